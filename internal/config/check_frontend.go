@@ -482,13 +482,14 @@ func (c *frontendChecker) rules() (all []route.Rule) {
 }
 
 func fitsAll(r *route.Rule) bool {
-	return len(r.Hosts)+len(r.Methods)+len(r.Paths)+len(r.Prefixes)+len(r.Headers)+len(r.HeaderRegex)+len(r.Sources) == 0 && r.Regex+r.HostRegex == ""
+	return len(r.Hosts)+len(r.Methods)+len(r.Paths)+len(r.Prefixes)+len(r.Headers)+len(r.HeaderRegex)+len(r.QueryRegex)+len(r.Sources) == 0 && r.Regex+r.HostRegex == ""
 }
 
 func (r *report) rule(raw *rawRule) route.Rule {
 	rule := route.Rule{
 		Hosts: words(raw.Host), Methods: words(raw.Method), Paths: words(raw.Path), Prefixes: words(raw.PathPrefix),
-		HostRegex: raw.HostRegex.V, Regex: raw.PathRegex.V, Headers: headerLines(raw.Header), HeaderRegex: headerLines(raw.HeaderExpr), Sources: r.networks(raw.Source), Rate: r.rate(raw.SourceRate), BodyLimit: int64(raw.MaxBodyBytes.V),
+		HostRegex: raw.HostRegex.V, Regex: raw.PathRegex.V, Headers: headerLines(raw.Header), HeaderRegex: headerLines(raw.HeaderExpr),
+		QueryRegex: words(raw.QueryRegex), Sources: r.networks(raw.Source), Rate: r.rate(raw.SourceRate), BodyLimit: int64(raw.MaxBodyBytes.V),
 		Auth: raw.Auth.V, Pool: raw.Pool.V, Redirect: raw.Redirect.V, Status: raw.Status.V, Body: raw.Body.V,
 		ReplacePrefix: raw.ReplacePrefix.V, Rewrite: raw.Rewrite.V, RewriteRegex: raw.RewriteRegex.V,
 		SetRequest: headerLines(raw.SetRequest), AddRequest: headerLines(raw.AddRequest), RemoveRequest: words(raw.RemoveRequest),

@@ -131,6 +131,7 @@ type rawRule struct {
 	PathRegex  text `toml:"path_regex"`
 	Header     list `toml:"header" max:"100"`
 	HeaderExpr list `toml:"header_regex" max:"100"`
+	QueryRegex list `toml:"query_regex" max:"100"`
 	Source     list `toml:"source" max:"100"`
 	SourceRate text `toml:"source_rate"`
 

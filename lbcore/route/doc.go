@@ -2,8 +2,8 @@
 // pure: no clock, socket, goroutine or global, and [Table.Match] allocates nothing.
 //
 // Rules have an order, and the first one that fits decides. A condition that a rule leaves out fits everything.
-// If a rule has several hosts, methods or paths, one of them must fit. If it has several headers, all of them
-// must fit:
+// If a rule has several hosts, methods or paths, one of them must fit. If it has several headers or
+// expressions for the query, all of them must fit:
 //
 //	t, err := route.Compile([]route.Rule{{Name: "api", Prefixes: []string{"/api"}, Pool: "api"}})
 //	i, ok := t.Match(&req, &scratch) // i < 0: no rule fits; !ok: answer 400
@@ -23,8 +23,8 @@
 // Segments that are "." or ".." under any of these readings are always refused. Clients resolve them (RFC 3986,
 // 5.2.4), so only an attacker sends them. None of this is done if no rule looks at paths.
 //
-// Paths are compared byte by byte, so upper and lower case are different. A query is never looked at. Hosts are
-// compared in lower case, without port and final dot.
+// Paths are compared byte by byte, so upper and lower case are different. A query is compared as it was sent, since
+// only the app knows how to decode it. Hosts are compared in lower case, without port and final dot.
 //
 // The backend gets the path that the client sent. Only a rule that rewrites the path changes it, and then only
 // the part that it replaces; a path made from groups of a regular expression is escaped again.

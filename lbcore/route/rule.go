@@ -26,6 +26,7 @@ type Rule struct {
 	Headers   [][2]string `json:"header,omitempty"`      // name and whole value of one of its lines; "" fits any value
 
 	HeaderRegex [][2]string `json:"header_regex,omitempty"` // name of a header, and an expression as Regex that must match in one of its lines
+	QueryRegex  []string    `json:"query_regex,omitempty"`  // expressions as Regex, which must all match in Request.Query
 
 	Sources []netip.Prefix `json:"source,omitempty"` // networks of clients
 
@@ -276,6 +277,10 @@ func (c *checker) conditions() {
 		}
 		c.regex("header_regex", h[1])
 	}
+	c.atMost("query_regex", len(r.QueryRegex))
+	for _, expr := range r.QueryRegex {
+		c.regex("query_regex", expr)
+	}
 }
 
 // path requires a path that every server reads in the same way.
@@ -287,7 +292,7 @@ func (c *checker) path(key string, i int, p string) {
 	case len(p) > MaxText:
 		c.add(key, i, "", "it has %d bytes, more than the %d that are allowed", len(p), MaxText)
 	case strings.ContainsAny(p, "?#"):
-		c.add(key, i, "a query is not looked at; %3F stands for a question mark in a path", "%q is more than a path", p)
+		c.add(key, i, "query_regex looks at the query; %3F stands for a question mark in a path", "%q is more than a path", p)
 	case strings.ContainsAny(p, "*") && key == "path":
 		c.add(key, i, "write it under path_prefix or path_regex; %2A stands for an asterisk", "%q holds an asterisk, and paths are compared whole", p)
 	case odd != 0 || dots && dotted(l) || strings.Contains(strings.ReplaceAll(string(l), "%25", ""), "%"):

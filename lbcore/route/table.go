@@ -32,6 +32,7 @@ type rule struct {
 	regex     *regexp.Regexp // nil if begins replaces it
 	rewrite   *regexp.Regexp // whose groups Rewrite uses; nil: the path is not rewritten by groups
 	headers   []header
+	queries   []*regexp.Regexp
 	sources   Networks
 	byHost    bool
 	byPath    bool
@@ -117,6 +118,9 @@ func newRule(r *Rule) rule {
 	}
 	for _, h := range r.HeaderRegex {
 		c.headers = append(c.headers, header{bytes.ToLower([]byte(h[0])), nil, regexp.MustCompile(anyByte(h[1]))})
+	}
+	for _, expr := range r.QueryRegex {
+		c.queries = append(c.queries, regexp.MustCompile(anyByte(expr)))
 	}
 	c.sources = NewNetworks(r.Sources)
 	c.byPath = len(c.paths)+len(c.prefixes)+len(c.begins) > 0 || c.regex != nil
@@ -209,6 +213,7 @@ const (
 	otherPath
 	otherHeader
 	otherSource
+	otherQuery
 )
 
 func (c *rule) unfit(r *Request, host, path []byte) reason {
@@ -225,6 +230,11 @@ func (c *rule) unfit(r *Request, host, path []byte) reason {
 	for i := range c.headers {
 		if !c.headers[i].in(r.Fields) {
 			return otherHeader
+		}
+	}
+	for _, q := range c.queries {
+		if !q.Match(r.Query) {
+			return otherQuery
 		}
 	}
 	return fits
@@ -465,6 +475,8 @@ func (c *rule) why(r reason, host string, req *Request, path string) string {
 			return "there is no header " + name
 		}
 		return fmt.Sprintf("no header %s is %s", name, value)
+	case otherQuery: // without the expression, which may hold a secret
+		return fmt.Sprintf("query is %q, which query_regex does not match", req.Query)
 	}
 	return ""
 }

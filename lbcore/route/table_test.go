@@ -99,6 +99,16 @@ func TestEachConditionFitsWhatItSays(t *testing.T) {
 			[]*Request{asked("GET", "x", "/", "user-agent", "GoogleBot/2", "cookie", "a=b; beta=1")},
 			[]*Request{asked("GET", "x", "/", "user-agent", "GoogleBot/2"), asked("GET", "x", "/", "cookie", "beta=1", "x-agent", "bot"), asked("GET", "x", "/", "user-agent", "bot", "cookie", "beta=12")},
 		},
+		{
+			Rule{QueryRegex: []string{`[?&]beta=1(&|$)`, `[?&]id=`}},
+			[]*Request{asked("GET", "x", "/?beta=1&id=7"), asked("GET", "x", "/a?id=&beta=1")},
+			[]*Request{asked("GET", "x", "/?beta=1"), asked("GET", "x", "/?id=7&beta=12"), asked("GET", "x", "/&beta=1&id=7"), asked("GET", "x", "/?id=7&beta=%31")},
+		},
+		{
+			Rule{QueryRegex: []string{`^$`}},
+			[]*Request{asked("GET", "x", "/")},
+			[]*Request{asked("GET", "x", "/?"), asked("GET", "x", "/?a")},
+		},
 	} {
 		tc.rule.Name = "it"
 		table := compile(t, tc.rule)
