@@ -28,7 +28,10 @@ func (p *proxy) checkOption(d directive, what string) (became, note string) {
 	put := func(key, value string) { p.pool.set(key, value, d.place) }
 	switch what {
 	case "httpchk":
-		return p.httpchk(d)
+		if became, note = p.httpchk(d); !p.namesHost() {
+			return Changed, note + "; the request has the server's address as Host, where HAProxy sends none"
+		}
+		return became, note
 	case "tcp-check":
 		return Taken, ""
 	case "ssl-hello-chk":
@@ -139,6 +142,14 @@ func (p *proxy) httpchk(d directive) (string, string) {
 		return Changed, note
 	}
 	return Taken, "check.http"
+}
+
+// namesHost says whether an HTTP check has a Host header: from option httpchk, or from an http-check send before or
+// behind it.
+func (p *proxy) namesHost() bool {
+	return p.pool.has("check.host") || slices.ContainsFunc(p.body, func(d directive) bool {
+		return d.words[0] == "http-check" && strings.Contains(strings.ToLower(strings.Join(d.words, " ")), " hdr host ")
+	})
 }
 
 // method sets the method of a check. The note says if the method had to change.
