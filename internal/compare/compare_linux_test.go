@@ -119,6 +119,25 @@ func TestAServerWithoutAPortIsReachedAtTheClients(t *testing.T) {
 	}
 }
 
+// HAProxy compares these with path and query. The site's first page must not become the statistics.
+func TestTheQueryOfAMonitorAndOfTheStatisticsCounts(t *testing.T) {
+	testneed.StartsTandem(t)
+	if _, err := exec.LookPath("haproxy"); err != nil {
+		testneed.Missing(t, "haproxy is not installed")
+	}
+	text := head + "listen a\n bind :8080\n stats uri /?stats\n monitor-uri /alive\n server s 10.0.0.1:80\n" +
+		"listen b\n bind :8081\n monitor-uri /?alive\n server s 10.0.0.2:80\n"
+	sources := []importer.Source{{Name: "haproxy.cfg", Data: []byte(text)}}
+	became, err := importer.Import(sources, importer.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := Run(t.Context(), Options{Sources: sources, Tandem: os.Getenv(tandemVar), TOML: became.TOML})
+	if err != nil || got.Asked == 0 || len(got.Differences) > 0 {
+		t.Errorf("%+v, %v\n%s", got, err, became.TOML)
+	}
+}
+
 // A random file made of lines that the importer supports means the same in both programs.
 func TestWhateverIsTakenOverMeansTheSame(t *testing.T) {
 	testneed.StartsTandem(t)

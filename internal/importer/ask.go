@@ -216,10 +216,10 @@ func (b *builder) variations(p *proxy, base Question) []Question {
 			seen.add(read, []string{"path_reg", e.regex})
 		}
 		if w[0] == "monitor-uri" && len(w) > 1 {
-			seen.paths = append(seen.paths, w[1])
+			seen.addTarget(w[1])
 		}
 		if w[0] == "stats" && len(w) > 2 && w[1] == "uri" {
-			seen.paths = append(seen.paths, w[2])
+			seen.addTarget(w[2])
 		}
 		if m := mapFetch().FindStringSubmatch(cmp.Or(strings.Join(w[min(1, len(w)):min(2, len(w))], ""), "-")); m != nil {
 			if keys, err := read.patternFile(m[4]); err == nil {
@@ -316,6 +316,12 @@ func (n *named) add(read reader, w []string) {
 			}
 		}
 	}
+}
+
+// addTarget records a path that may have a query, and its neighbours: the path alone, and with another query.
+func (n *named) addTarget(target string) {
+	path, _, _ := strings.Cut(target, "?")
+	n.paths = append(n.paths, target, path, path+"?other")
 }
 
 // addHeaders records a condition on a header or a cookie. It adds a matching value, both alone and after another value.

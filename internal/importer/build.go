@@ -57,14 +57,25 @@ func (b *block) vital(key, value string, from place) {
 
 // append adds a value to a list, unless the list contains it already.
 func (b *block) append(key, value string, from place) {
+	if l := b.list(key, from); !slices.ContainsFunc(l.items, func(x item) bool { return x.value == value }) {
+		l.items = append(l.items, item{value, from})
+	}
+}
+
+// repeat adds a value to a list in which each copy counts.
+func (b *block) repeat(key, value string, from place) {
+	l := b.list(key, from)
+	l.items = append(l.items, item{value, from})
+}
+
+// list returns the line of a list, and adds it if it is missing.
+func (b *block) list(key string, from place) *line {
 	i := slices.IndexFunc(b.lines, func(l line) bool { return l.key == key })
 	if i < 0 {
 		i = len(b.lines)
 		b.lines = append(b.lines, line{key: key, from: from})
 	}
-	if l := &b.lines[i]; !slices.ContainsFunc(l.items, func(x item) bool { return x.value == value }) {
-		l.items = append(l.items, item{value, from})
-	}
+	return &b.lines[i]
 }
 
 // value returns the value of a key; "" if the key is missing.

@@ -20,8 +20,18 @@ type match struct {
 	paths   []textTest
 	headers []string // all of them must match
 	fields  []string // likewise; each is a name and an expression for its value
+	queries []string // likewise; each is an expression for the query
 	sources []netip.Prefix
 	shown   string // the users whose password was shown: see asker. Only the line that asks for the password has this in its condition.
+}
+
+// target returns the match for requests whose path and query are this text (textIs), or begin with it (textBegins).
+func target(kind byte, text string) match {
+	path, _, hasQuery := strings.Cut(text, "?")
+	if kind == textBegins && !hasQuery {
+		return match{paths: []textTest{{textBegins, path}}}
+	}
+	return match{paths: []textTest{{textIs, path}}, queries: []string{textTest{kind, text[len(path):]}.expression()}}
 }
 
 // textTest is a test for a path or a host: equal, prefix, suffix, or regular expression.
@@ -64,7 +74,7 @@ func (a match) and(b match) (c match, ok bool, err error) {
 	if c.shown = cmp.Or(a.shown, b.shown); a.shown != "" && b.shown != "" && a.shown != b.shown {
 		return c, false, errors.New("it asks for two passwords")
 	}
-	c.headers, c.fields = joined(a.headers, b.headers), joined(a.fields, b.fields)
+	c.headers, c.fields, c.queries = joined(a.headers, b.headers), joined(a.fields, b.fields), joined(a.queries, b.queries)
 	c.paths, ok, err = commonTexts(a.paths, b.paths)
 	return c, ok && err == nil, err
 }
@@ -172,13 +182,13 @@ func (t textTest) holds(s string) bool {
 
 // all says whether it matches every request.
 func (a match) all() bool {
-	return len(a.hosts)+len(a.methods)+len(a.paths)+len(a.headers)+len(a.fields)+len(a.sources)+len(a.shown) == 0
+	return len(a.hosts)+len(a.methods)+len(a.paths)+len(a.headers)+len(a.fields)+len(a.queries)+len(a.sources)+len(a.shown) == 0
 }
 
 func (a match) equals(b match) bool { return a.key() == b.key() }
 
 func (a match) key() string {
-	return fmt.Sprintf("%q %q %q %q %q %q %q", a.hosts, a.methods, a.paths, a.headers, a.fields, a.sources, a.shown)
+	return fmt.Sprintf("%q %q %q %q %q %q %q %q", a.hosts, a.methods, a.paths, a.headers, a.fields, a.queries, a.sources, a.shown)
 }
 
 // step is a line that decides about the requests that meet its condition, unless an earlier line has decided.

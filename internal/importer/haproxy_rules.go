@@ -34,7 +34,7 @@ type rules struct {
 func (b *builder) rules(p *proxy, read reader) *rules {
 	r := &rules{said: map[place]verdict{}, plain: decider{seen: map[string]bool{}}}
 	if d, is := p.find("monitor-uri"); is && len(d.words) == 2 {
-		at := match{paths: []textTest{{textIs, d.words[1]}}}
+		at := target(textIs, d.words[1])
 		r.add(step{from: d.place, does: deed{status: 200}, cond: []conjunction{{is: []match{at}}}})
 	}
 	for _, list := range []string{"http-request", "redirect", "use_backend"} {
@@ -622,6 +622,7 @@ func (b *builder) rule(d decision, to string, h headers) {
 	one("path_regex", expression)
 	list("header", d.headers)
 	list("header_regex", d.fields)
+	list("query_regex", d.queries)
 	list("source", networksOf(d.sources))
 	one("redirect", d.redirect)
 	if d.status != 0 {
@@ -639,7 +640,7 @@ func (b *builder) rule(d decision, to string, h headers) {
 		blk.set("rewrite_regex", quote(d.path.regex), d.path.from)
 	}
 	for _, e := range h.of(b, to) {
-		blk.append(e.key, quote(e.value), e.from)
+		blk.repeat(e.key, quote(e.value), e.from)
 	}
 }
 

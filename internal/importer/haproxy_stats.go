@@ -44,12 +44,11 @@ func (r *rules) showStats(p *proxy, reach []conjunction) {
 	if !ok {
 		return
 	}
-	is := match{methods: []string{"GET", "HEAD", "POST"}} // other methods go on to the servers
-	if path, _, query := strings.Cut(uri, "?"); query {
-		is.paths = []textTest{{textIs, path}}
-	} else if uri != "/" {
-		is.paths = []textTest{{textBegins, uri}}
+	var is match
+	if uri != "/" {
+		is = target(textBegins, uri)
 	}
+	is.methods = []string{"GET", "HEAD", "POST"} // other methods go on to the servers
 	s := step{from: from, does: deed{pool: settings.StatsPool}, routes: true}
 	var err error
 	if s.cond, err = both(reach, []conjunction{{is: []match{is}}}); err != nil {
