@@ -240,6 +240,8 @@ func TestThePageAsksForThePassword(t *testing.T) {
 		{"GET", "/x", "s", "", 401, "password"},
 		{"GET", "/x", "s", "wrong", 401, "password"},
 		{"GET", "/x", "s", "right", 200, "<td>one<td"},
+		{"GET", "/x?stats", "s", "right", 200, `href="/x?stats;csv"`},
+		{"GET", `/x?"><b>`, "s", "right", 200, `href="/x?%22%3e%3cb%3e;csv"`},
 		{"GET", "/x;csv", "s", "right", 200, "# pxname,svname"},
 		{"GET", "/x?stats;csv", "s", "right", 200, "# pxname,svname"},
 		{"GET", "/;csv;norefresh", "s", "right", 200, "# pxname,svname"},
@@ -252,7 +254,7 @@ func TestThePageAsksForThePassword(t *testing.T) {
 			t.Errorf("%+v: %d %.200s", c, w.Code, w.Body)
 		}
 	}
-	for path, want := range map[string]string{"/x": "/x;st=DENY", "//other.example.com/x": "/other.example.com/x;st=DENY"} {
+	for path, want := range map[string]string{"/x?stats": "/x?stats;st=DENY", "//other.example.com/x": "/other.example.com/x;st=DENY"} {
 		if got := ask("POST", path, "s", "right").Header().Get("Location"); got != want {
 			t.Errorf("after an order at %s the browser goes to %s, want %s", path, got, want)
 		}

@@ -55,7 +55,7 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "A user and a password are needed to see the statistics.", http.StatusUnauthorized)
 		return
 	case r.Method == http.MethodPost: // an order: answer as HAProxy does where the page is read-only
-		h.Set("Location", "/"+strings.TrimLeft(r.URL.EscapedPath(), "/")+";st=DENY") // "//" would lead to another host
+		h.Set("Location", here(r)+";st=DENY")
 		w.WriteHeader(http.StatusSeeOther)
 		return
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
@@ -73,13 +73,19 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err := page.Execute(&out, struct {
 		status.Status
 		Rows []Row
-	}{s, Rows(s)}); err != nil {
+		Here string
+	}{s, Rows(s), here(r)}); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
 	h.Set("Content-Type", "text/html; charset=utf-8")
 	h.Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'")
 	_, _ = w.Write(out.Bytes())
+}
+
+// here returns the page's own address. A rule may lead here by path and query, so a link must keep both.
+func here(r *http.Request) string {
+	return "/" + strings.TrimLeft(r.URL.RequestURI(), "/") // "//" would lead to another host
 }
 
 // allowed checks user and password. It remembers a correct pair, since a check is slow on purpose.
@@ -120,7 +126,7 @@ td:nth-child(-n+3), th:nth-child(-n+3) { text-align: left } tr { border-bottom: 
 .DOWN { color: #d33; font-weight: 600 } .MAINT, .DRAIN { color: #b80 }
 </style>
 <h1>Statistics of {{.Node}}</h1>
-<p>The same as text: <a href=";csv">CSV</a>.</p>
+<p>The same as text: <a href="{{.Here}};csv">CSV</a>.</p>
 <table><tr><th>Proxy<th>Server<th>State<th>Weight<th>Now<th>Requests<th>Bytes in<th>Bytes out<th>Errors<th>Down for (s)<th>Last check</tr>
 {{range .Rows}}<tr><td>{{.pxname}}<td>{{.svname}}<td class="{{.status}}">{{.status}}<td>{{.weight}}<td>{{.scur}}<td>{{.req_tot}}<td>{{.bin}}<td>{{.bout}}<td>{{.eresp}}<td>{{.downtime}}<td>{{.last_chk}}</tr>
 {{end}}</table></html>
