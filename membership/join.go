@@ -483,7 +483,7 @@ func (c *Cluster) watch(ctx context.Context) {
 	for ctx.Err() == nil {
 		balancers, members := c.watched()
 		pause(ctx, jitter(max(time.Duration(2*max(1, len(balancers))-1)*watchInterval, time.Duration(members)*watchShare)))
-		if len(balancers) == 0 {
+		if balancers, _ = c.watched(); len(balancers) == 0 { // they may have changed during the pause
 			continue
 		}
 		next := after(last, balancers)
