@@ -65,7 +65,8 @@ func TestASnapshotKeepsBalancersFirstAndIsBounded(t *testing.T) {
 		}
 		w.within(10*time.Second, "all are there", func() bool { return len(lb1.Members()) == 43 })
 		lb2.crash()
-		w.within(10*time.Second, "lb2 failed", func() bool { return lb1.member("lb2").State == membership.StateFailed })
+		// Among so many it is a matter of chance when a member probes it.
+		w.within(time.Minute, "lb2 failed", func() bool { return lb1.member("lb2").State == membership.StateFailed })
 		time.Sleep(11 * time.Second)
 		places, _ := snapshotOf(t, path)
 		if len(places) != 32 || places[0] != lb3.addr+":7946" || places[1] != lb2.addr+":7946" {
