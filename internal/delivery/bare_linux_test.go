@@ -1,6 +1,8 @@
 package delivery
 
 import (
+	"crypto/sha256"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,6 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// suite is the release of Debian.
+const suite = "bookworm"
+
 // bare lists the packages that a bare system has beyond Debian's minimum. Machines made by Debian's installer or from a
 // Vagrant box have them, too.
 const bare = "systemd,systemd-sysv,dbus,iproute2,iputils-ping,procps,ca-certificates,curl,nftables"
@@ -21,15 +26,19 @@ const bare = "systemd,systemd-sysv,dbus,iproute2,iputils-ping,procps,ca-certific
 // for Ansible, a clone, a Docker client.
 const furniture = "keepalived haproxy psmisc openssh-server openssh-client python3-apt ansible-core git docker-compose"
 
-// bareVar names a file that keeps the bare systems between runs. It saves time when you change these tests:
-// TANDEM_TEST_SYSTEMS=1 TANDEM_TEST_BARE=/tmp/bare.tar go test ./internal/delivery.
-const bareVar = "TANDEM_TEST_BARE"
+// furnish installs them in the second layer, and disables the services that Debian has enabled. It removes apt's lists,
+// which each later apt would read.
+const furnish = `export DEBIAN_FRONTEND=noninteractive
+apt-get update -qq; apt-get install -qq --no-install-recommends ` + furniture + `; apt-get clean; rm -rf /var/lib/apt/lists/*
+systemctl disable keepalived haproxy
+ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519; cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys
+echo 'StrictHostKeyChecking no' > /root/.ssh/config`
 
 // bareSystems are in memory. On a disk, dpkg's calls of fsync would take minutes.
 var bareSystems struct {
-	memory, bare, furnished sync.Once
-	dir                     string // empty: not created yet
-	isBare, isFurnished     bool
+	sync.Once
+	dir  string // empty: not created yet
+	made bool
 }
 
 // The parts that all tests need are made first, both at the same time: the systems wait for downloads, the release for
@@ -41,14 +50,19 @@ func TestBareSystemsAndTheReleaseAreMade(t *testing.T) {
 	t.Run("release", func(t *testing.T) {
 		t.Parallel()
 		theRelease(t)
-		for _, arch := range []string{"amd64", "arm64"} { // the README's release then finds everything compiled
-			release(t, t.TempDir(), arch)
-		}
+		// The README's release has a build cache that ends with its test. What is compiled here serves the next run, too.
+		run(t, theSource(t), nil, "deploy/release.sh", "--no-deb", t.TempDir(), "arm64")
 	})
 }
 
-// bareSystem creates the root file system of all machines, once, and returns its single layer.
+// bareSystem returns the single layer of the root file system of all machines.
 func bareSystem(t *testing.T) []string {
+	t.Helper()
+	return furnishedSystem(t)[1:]
+}
+
+// furnishedSystem returns both layers, the upper one first. They are made once for all tests.
+func furnishedSystem(t *testing.T) []string {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		testneed.Missing(t, "root, to boot systems")
@@ -56,7 +70,7 @@ func bareSystem(t *testing.T) []string {
 	need(t, "mmdebstrap", "mmdebstrap")
 	need(t, "systemd-nspawn", "systemd-container")
 	s := &bareSystems
-	s.memory.Do(func() {
+	s.Do(func() {
 		dir, err := os.MkdirTemp("", "tandem-bare-") // TestMain removes it
 		if err == nil {
 			err = unix.Mount("tandem", dir, "tmpfs", 0, "size=6g,mode=755")
@@ -65,61 +79,52 @@ func bareSystem(t *testing.T) []string {
 			t.Fatal(err)
 		}
 		s.dir = dir
+		loadLayers(t, dir)
+		s.made = true
 	})
-	layer := filepath.Join(s.dir, "bare")
-	s.bare.Do(func() {
-		s.isBare = kept(t, layer, "", func() {
-			run(t, "", nil, "mmdebstrap", "--quiet", "--variant=minbase", "--include="+bare, "bookworm", layer)
-		})
-	})
-	if !s.isBare {
+	if !s.made {
 		t.Fatal("there is no bare system; see the first test that wanted it")
 	}
-	return []string{layer}
+	return []string{filepath.Join(s.dir, "furnished"), filepath.Join(s.dir, "bare")}
 }
 
-// furnishedSystem adds a second layer, once, with the services disabled that Debian has enabled.
-func furnishedSystem(t *testing.T) []string {
-	t.Helper()
-	below := bareSystem(t)
-	s := &bareSystems
-	layer := filepath.Join(s.dir, "furnished")
-	s.furnished.Do(func() {
-		s.isFurnished = kept(t, layer, ".furnished", func() {
-			root := overlayOn(t, layer, below)
-			defer unix.Unmount(root, unix.MNT_DETACH)
-			in := func(script string) { run(t, "", nil, "chroot", root, "sh", "-ec", script) }
-			in("export DEBIAN_FRONTEND=noninteractive; apt-get update -qq; apt-get install -qq --no-install-recommends " + furniture + "; apt-get clean; rm -rf /var/lib/apt/lists/*") // otherwise each later apt would read these lists
-			in("systemctl disable keepalived haproxy; ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519; cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys; echo 'StrictHostKeyChecking no' > /root/.ssh/config")
-		})
-	})
-	if !s.isFurnished {
-		t.Fatal("there is no furnished system; see the first test that wanted it")
-	}
-	return []string{layer, below[0]}
-}
+// keptFor is how long the layers are kept in the user's cache folder. Then they are made again, with Debian's updates.
+const keptFor = 7 * 24 * time.Hour
 
-// kept takes a layer from the file that keeps it, or builds it.
-func kept(t *testing.T, layer, suffix string, build func()) bool {
+// loadLayers puts the layers into dir: from the cache, or else it makes them and replaces what the cache has.
+func loadLayers(t *testing.T, dir string) {
 	t.Helper()
-	began := time.Now()
-	if err := os.Mkdir(layer, 0o755); err != nil {
+	cache, err := os.UserCacheDir()
+	if err != nil {
 		t.Fatal(err)
 	}
-	file := os.Getenv(bareVar)
-	if file != "" {
-		file += suffix
+	cache = filepath.Join(cache, "tandem-delivery")
+	file := filepath.Join(cache, fmt.Sprintf("%x.tar", sha256.Sum256([]byte(suite+bare+furnish))))
+	tar := func(args ...string) {
+		run(t, dir, nil, "tar", append([]string{"--numeric-owner", "--xattrs", "--xattrs-include=*"}, args...)...)
 	}
-	if _, err := os.Stat(file); err == nil {
-		run(t, layer, nil, "tar", "--numeric-owner", "--xattrs", "-xpf", file)
-		return true
+	if info, err := os.Stat(file); err == nil && time.Since(info.ModTime()) < keptFor {
+		tar("-xpf", file)
+		return
 	}
-	build()
-	if file != "" {
-		run(t, layer, nil, "tar", "--numeric-owner", "--xattrs", "-cf", file, ".")
+	makeLayers(t, dir)
+	if err := errors.Join(os.RemoveAll(cache), os.MkdirAll(cache, 0o700)); err != nil {
+		t.Fatal(err)
 	}
-	t.Logf("%s took %v", filepath.Base(layer), time.Since(began).Round(time.Second))
-	return true
+	tar("-cf", file+".new", "bare", "furnished")
+	if err := os.Rename(file+".new", file); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func makeLayers(t *testing.T, dir string) {
+	t.Helper()
+	began, below := time.Now(), filepath.Join(dir, "bare")
+	run(t, "", nil, "mmdebstrap", "--quiet", "--variant=minbase", "--include="+bare, suite, below)
+	root := overlayOn(t, filepath.Join(dir, "furnished"), []string{below})
+	defer unix.Unmount(root, unix.MNT_DETACH)
+	run(t, "", nil, "chroot", root, "sh", "-ec", furnish)
+	t.Logf("the systems took %v", time.Since(began).Round(time.Second))
 }
 
 // overlay creates a writable disk on top of layers, for one test, and returns its root.

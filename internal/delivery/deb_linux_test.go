@@ -32,7 +32,7 @@ func older(t *testing.T, deb string) string {
 			{ echo "# An older comment."; cat "usr/share/tandem/$name.toml"; } > "etc/tandem/$name.toml"
 			echo "/etc/tandem/$name.toml" >> DEBIAN/conffiles
 		done`)
-	run(t, "", nil, "dpkg-deb", "-Zgzip", "-z1", "-b", tree, out)
+	run(t, "", nil, "dpkg-deb", "-Znone", "-b", tree, out)
 	return out
 }
 

@@ -3,8 +3,10 @@
 // lab of virtual machines.
 //
 // A bare system is made by mmdebstrap once for all tests. It has Debian's minimum and little else. A second layer adds
-// what some documents expect, such as keepalived. Each machine has its own disk on these layers, and systemd-nspawn
-// boots it with its own systemd. So units, maintainer scripts and provisioning scripts run as on a real machine.
+// what some documents expect, such as keepalived. Both are kept for a week in ~/.cache/tandem-delivery.
+//
+// Each machine has its own disk on these layers, and systemd-nspawn boots it with its own systemd. So units, maintainer
+// scripts and provisioning scripts run as on a real machine.
 // Everything is in memory, in mount and process namespaces of the test, and ends with it. Each machine has its own
 // network namespace; a bridge in another namespace connects them. Docker Engine is this machine's.
 //

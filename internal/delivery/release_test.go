@@ -93,20 +93,20 @@ func copyTree(t *testing.T, to string) {
 	}
 }
 
-// release builds a release for one architecture.
-func release(t *testing.T, dist, arch string) {
+// release builds a release for this machine's architecture.
+func release(t *testing.T, dist string) {
 	t.Helper()
 	need(t, "dpkg-deb", "dpkg")
 	if runtime.GOOS != "linux" {
 		testneed.Missing(t, "Linux, whose date, install and touch the script uses")
 	}
-	run(t, theSource(t), []string{"TZ=Asia/Tokyo", "LANG=C.UTF-8"}, "deploy/release.sh", dist, arch)
+	run(t, theSource(t), []string{"TZ=Asia/Tokyo", "LANG=C.UTF-8"}, "deploy/release.sh", dist, runtime.GOARCH)
 }
 
 // files describes the tests' release.
 type files struct{ dir, binary, deb string }
 
-// distVar names a folder that keeps the release between runs. It saves time when you change these tests, like bareVar.
+// distVar names a folder that keeps the release between runs. It saves time when you change these tests.
 const distVar = "TANDEM_TEST_DIST"
 
 var removeDist = func() {}
@@ -129,7 +129,7 @@ func theRelease(t *testing.T) files {
 			removeDist = func() { os.RemoveAll(dir) } // TestMain calls it
 		}
 		if _, err := os.Stat(filepath.Join(dir, "SHA256SUMS")); err != nil {
-			release(t, dir, runtime.GOARCH)
+			release(t, dir)
 		}
 		version := strings.TrimPrefix(tag, "v")
 		released.files = files{dir, filepath.Join(dir, "tandem_"+version+"_linux_"+runtime.GOARCH), filepath.Join(dir, "tandem_"+version+"_"+runtime.GOARCH+".deb")}

@@ -177,6 +177,16 @@ type managed struct {
 	hosts   map[string]*machine
 }
 
+// ansibleConfig saves time. Otherwise Ansible looks for Python in each run, and for results 1,000 times a second.
+const ansibleConfig = `[defaults]
+nocolor = true
+interpreter_python = /usr/bin/python3
+internal_poll_interval = 0.02
+[ssh_connection]
+pipelining = true
+ssh_args = -o ControlMaster=auto -o ControlPersist=120s
+`
+
 func newManaged(t *testing.T) *managed {
 	t.Helper()
 	g := &managed{t: t, hosts: map[string]*machine{}}
@@ -186,6 +196,7 @@ func newManaged(t *testing.T) *managed {
 		t.Fatal(err)
 	}
 	g.control.put(theRelease(t).binary, "/usr/bin/tandem", 0o755)
+	g.control.write("/root/.ansible.cfg", ansibleConfig, 0o644)
 	addresses := map[string]string{"lb1": "192.168.42.11", "lb2": "192.168.42.12", "web1": "192.168.42.21"}
 	for name := range addresses {
 		g.hosts[name] = newFurnished(t, name)
@@ -214,7 +225,7 @@ func (g *managed) play(also string) (out string, changed map[string]string) {
 	g.t.Helper()
 	line := commands(g.t, "deploy/docs/install.md", "With Ansible")[0]
 	began := time.Now()
-	out, err := g.control.try("cd /root/tandem && ANSIBLE_PIPELINING=1 ANSIBLE_SSH_ARGS='-o ControlMaster=auto -o ControlPersist=60s' ANSIBLE_NOCOLOR=1 " + line + " --diff -v " + also)
+	out, err := g.control.try("cd /root/tandem && " + line + " --diff -v " + also)
 	g.t.Logf("%6v  %s %s", time.Since(began).Round(10*time.Millisecond), line, also)
 	changed = map[string]string{}
 	for _, row := range recap.FindAllStringSubmatch(out, -1) {
