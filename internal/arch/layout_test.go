@@ -95,7 +95,7 @@ func TestReadmeAndCIHoldTheSameCommands(t *testing.T) {
 	for _, file := range []string{"README.md", ".ci/run"} {
 		text := read(t, file)
 		for _, command := range commands {
-			if !regexp.MustCompile(`(?m)^\s*(step "[^"]*" (quietly )?(tested )?(env )?)?` + regexp.QuoteMeta(command) + `$`).MatchString(text) {
+			if !regexp.MustCompile(`(?m)^\s*(step "[^"]*" (tested )?(env )?)?` + regexp.QuoteMeta(command) + `$`).MatchString(text) {
 				t.Errorf("%s has no line %q", file, command)
 			}
 		}
