@@ -31,6 +31,7 @@ type Program struct {
 	Timeout time.Duration         // after that it is killed; 0: only when ctx ends
 	Output  io.Writer             // nil: the first 4 KiB of both outputs together are kept for the Result
 	Start   func(*exec.Cmd) error // nil: cmd.Start; another function can drop rights first
+	Wait    func(*exec.Cmd) error // nil: cmd.Wait
 }
 
 // Result is the result of a program.
@@ -76,13 +77,16 @@ func Run(ctx context.Context, p Program) Result {
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(p.Stdin), out, out
 	cmd.WaitDelay = closing
 	asGroup(cmd)
-	start := p.Start
+	start, wait := p.Start, p.Wait
 	if start == nil {
 		start = (*exec.Cmd).Start
 	}
+	if wait == nil {
+		wait = (*exec.Cmd).Wait
+	}
 	err := start(cmd)
 	if err == nil {
-		err = cmd.Wait()
+		err = wait(cmd)
 	}
 	r := Result{Output: strings.TrimSpace(kept.kept.String()), Took: time.Since(began), At: time.Now()}
 	switch {

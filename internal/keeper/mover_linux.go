@@ -97,7 +97,7 @@ func (m *mover) run(ctx context.Context, order moverOrder) error {
 	}
 	return hook.Run(ctx, hook.Program{
 		Argv: m.argv, Env: order.env(), Stdin: append(stdin, '\n'),
-		Start: func(cmd *exec.Cmd) error { return children.Start(cmd, m.who) },
+		Start: func(cmd *exec.Cmd) error { return children.Start(cmd, m.who) }, Wait: children.Wait,
 	}).Error()
 }
 

@@ -80,7 +80,7 @@ func (d *tracks) once(ctx context.Context, cfg config.Track) error {
 	defer cancel()
 	return hook.Run(ctx, hook.Program{
 		Argv: cfg.Command, Env: []string{hook.Path, "TANDEM_TRACK=" + cfg.Name, "TANDEM_NODE=" + d.name},
-		Start: func(cmd *exec.Cmd) error { return children.Start(cmd, d.who) },
+		Start: func(cmd *exec.Cmd) error { return children.Start(cmd, d.who) }, Wait: children.Wait,
 	}).Error()
 }
 

@@ -171,7 +171,7 @@ func Ask(ctx context.Context, name string, question []byte) (answer []byte, err 
 	}
 	answer, heard := io.ReadAll(io.LimitReader(mine, maxAnswer))
 	mine.Close()
-	ended := cmd.Wait()
+	ended := Wait(cmd)
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
@@ -193,7 +193,7 @@ func (c *Child) start() (conn *ipc.Conn, end func() error, err error) {
 	}
 	end = func() error {
 		cmd.Process.Kill()
-		return cmd.Wait()
+		return Wait(cmd)
 	}
 	c.PID.Store(int64(cmd.Process.Pid))
 	c.Since.Store(time.Now().UnixNano())

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
@@ -75,22 +76,56 @@ var usualPriority = sync.OnceValue(func() *unix.SchedAttr {
 	return attr
 })
 
-// takeTime gives the calling thread the usual priority. The kernel always allows this, since it never raises the
-// priority.
-func takeTime() {
-	if usual := usualPriority(); usual != nil {
-		attr := *usual // a copy, since the call writes to it
-		unix.SchedSetAttr(0, &attr, 0)
-	}
+// atUsualPriority calls f on a thread with the usual priority, which is never used again.
+func atUsualPriority(f func()) {
+	collecting.Lock()
+	defer collecting.Unlock()
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // waits until a running collection has ended, and prevents new ones
+	onThrowawayThread(func() {
+		if usual := usualPriority(); usual != nil {
+			attr := *usual                 // a copy, since the call writes to it
+			unix.SchedSetAttr(0, &attr, 0) // always allowed, since it does not raise the priority
+		}
+		f()
+	})
 }
 
-// collecting is held during a deliberate garbage collection, and while a process is started. The thread that starts a
-// process has ordinary priority, and the garbage collector waits for each thread in a loop, at real-time priority. With
-// one processor, the thread would get no time until the kernel interrupts the loop, after up to a second.
+// onThrowawayThread calls f on a thread that is never used again. That cannot be the main thread: the runtime keeps it,
+// and /proc/PID/status shows its rights as those of the process.
+func onThrowawayThread(f func()) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		runtime.LockOSThread()
+		if unix.Gettid() == os.Getpid() {
+			onThrowawayThread(f) // this thread is locked, so f runs on another one
+			runtime.UnlockOSThread()
+			return
+		}
+		f()
+	}()
+	<-done
+}
+
+// Wait does what cmd.Wait does, but removes the ended process at the usual priority.
+//
+// When a process with several threads ends, its last thread wakes the parent, and then removes its own entries from
+// /proc. A parent with real-time priority takes the processor from it halfway, and then waits for those entries in a loop
+// inside the kernel. Nothing ordinary runs on that processor until the kernel interrupts the loop, after a second.
+func Wait(cmd *exec.Cmd) (err error) {
+	// WNOWAIT leaves the process where it is. If this call fails, cmd.Wait says why.
+	for unix.Waitid(unix.P_PID, cmd.Process.Pid, nil, unix.WEXITED|unix.WNOWAIT, nil) == unix.EINTR {
+	}
+	atUsualPriority(func() { err = cmd.Wait() })
+	return err
+}
+
+// collecting is held during a deliberate garbage collection, and while a thread has the usual priority. The garbage
+// collector waits for each thread in a loop, at real-time priority. With one processor, that thread would get no time
+// until the kernel interrupts the loop, after up to a second.
 var collecting sync.Mutex
 
-// setPercent sets GOGC permanently, and returns the previous value. The start of a process changes GOGC only for a
-// moment.
+// setPercent sets GOGC permanently, and returns the previous value. atUsualPriority changes it only for a moment.
 func setPercent(to int) (was int) {
 	collecting.Lock()
 	defer collecting.Unlock()

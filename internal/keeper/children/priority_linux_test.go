@@ -2,7 +2,10 @@ package children
 
 import (
 	"context"
+	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"runtime/debug"
 	"syscall"
@@ -55,6 +58,69 @@ func TestAllThreadsOfTheKeeperComeFirstAndItsChildrenDoNot(t *testing.T) {
 	}
 	if got := policy(t, cmd.Process.Pid); got != usual {
 		t.Errorf("a child has policy and priority %v, want %v", got, usual)
+	}
+}
+
+// sleeperVar makes the test program a process with several threads, which says that it is ready and then sleeps.
+const sleeperVar = "TANDEM_TEST_SLEEPER"
+
+func init() {
+	if os.Getenv(sleeperVar) != "" {
+		fmt.Println("ready")
+		time.Sleep(time.Minute)
+		os.Exit(1)
+	}
+}
+
+// The comment of Wait describes the fault. It needs entries of the child's threads in /proc, as top and systemd make them.
+func TestTheEndOfAChildKeepsNoProcessorBusy(t *testing.T) {
+	var all, one unix.CPUSet
+	unix.SchedGetaffinity(0, &all)
+	for i := 0; one.Count() == 0; i++ {
+		if all.IsSet(i) {
+			one.Set(i)
+		}
+	}
+	t.Cleanup(func() {
+		eachThread(func(id int) error { return unix.SchedSetAttr(id, usualPriority(), 0) })
+		eachThread(func(id int) error { return unix.SchedSetaffinity(id, &all) })
+	})
+	if err := Hurry(); err != nil {
+		t.Logf("no right to real-time priority: %v", err)
+	}
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // see CollectAlone
+	// As on a busy machine, no other processor can take the child's last thread over.
+	eachThread(func(id int) error { return unix.SchedSetaffinity(id, &one) })
+	used := func() time.Duration {
+		var u unix.Rusage
+		unix.Getrusage(unix.RUSAGE_SELF, &u)
+		return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+	}
+	for range 10 {
+		cmd := exec.Command(os.Args[0])
+		cmd.Env, cmd.SysProcAttr = []string{sleeperVar + "=1"}, &syscall.SysProcAttr{}
+		out, err := cmd.StdoutPipe()
+		if err == nil {
+			err = Start(cmd, Identity{})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		out.Read(make([]byte, 16))
+		entries, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/*", cmd.Process.Pid))
+		for _, e := range entries {
+			os.Lstat(e)
+		}
+		before := used()
+		cmd.Process.Kill()
+		err = Wait(cmd)
+		took := used() - before
+		if err == nil || err.Error() != "signal: killed" {
+			t.Fatalf("it ended with %v", err)
+		}
+		if took > 400*time.Millisecond {
+			t.Fatalf("to wait for a child took %v of a processor", took)
+		}
 	}
 }
 

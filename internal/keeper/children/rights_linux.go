@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"os/user"
 	"runtime"
-	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -132,11 +131,7 @@ func start(cmd *exec.Cmd, who Identity, slack uintptr) (err error) {
 	// Go opens its own descriptors close-on-exec, but the program that started this process may have left others
 	// open. Linux before 5.11 lacks this call; nothing more is done there.
 	unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC)
-	collecting.Lock()
-	defer collecting.Unlock()
-	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // waits until a running collection has ended, and prevents new ones
-	onThrowawayThread(func() {
-		takeTime()
+	atUsualPriority(func() {
 		unix.Prctl(unix.PR_SET_TIMERSLACK, slack, 0, 0, 0)
 		if who.files {
 			cmd.SysProcAttr.AmbientCaps = fileRights()
@@ -147,23 +142,6 @@ func start(cmd *exec.Cmd, who Identity, slack uintptr) (err error) {
 		}
 	})
 	return err
-}
-
-// onThrowawayThread calls f on a thread that is never used again. That cannot be the main thread: the runtime keeps it,
-// and /proc/PID/status shows its rights as those of the process.
-func onThrowawayThread(f func()) {
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		runtime.LockOSThread()
-		if unix.Gettid() == os.Getpid() {
-			onThrowawayThread(f) // this thread is locked, so f runs on another one
-			runtime.UnlockOSThread()
-			return
-		}
-		f()
-	}()
-	<-done
 }
 
 // needed lists the capabilities of a keeper. If it runs as uid 0, it gives up all others.
