@@ -5,6 +5,9 @@ import (
 	"unsafe"
 )
 
+// Many tests wait until a silent client is accepted. With the usual setting that takes seven seconds.
+func init() { deferSeconds = 1 }
+
 // HoldLoops stops all loops until release is called, so that a test can make
 // several things happen in one round.
 func HoldLoops(p *Proxy) (release func()) {

@@ -69,10 +69,13 @@ func (e *engine) newListener(c listenerConfig) (*listener, error) {
 	return &listener{w: e.workers[c.loop], fd: c.fd, via: via}, nil
 }
 
-// deferAccept makes the kernel hold a connection back until its client has sent something, for a few seconds at most.
+// deferSeconds is about how long the kernel holds a silent client back. Tests change it.
+var deferSeconds = 5
+
+// deferAccept makes the kernel hold a connection back until its client has sent something, or for deferSeconds.
 // This is not for protocols in which the server speaks first.
 func deferAccept(fd int, serverFirst bool) {
-	seconds := 5
+	seconds := deferSeconds
 	if serverFirst {
 		seconds = 0
 	}

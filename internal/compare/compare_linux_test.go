@@ -51,11 +51,18 @@ const head = `defaults
     timeout server 20s
 `
 
-func TestWhatDiffersIsSeen(t *testing.T) {
+// needBoth begins a test that runs both programs. Such tests wait most of the time, so they run beside each other.
+func needBoth(t *testing.T) {
+	t.Helper()
 	testneed.StartsTandem(t)
 	if _, err := exec.LookPath("haproxy"); err != nil {
 		testneed.Missing(t, "haproxy is not installed")
 	}
+	t.Parallel()
+}
+
+func TestWhatDiffersIsSeen(t *testing.T) {
+	needBoth(t)
 	text := head + "frontend f\n bind :8080\n default_backend a\nbackend a\n server s 10.0.0.1:80\n"
 	elsewhere := filepath.Join(t.TempDir(), "haproxy.cfg") // as in /etc/haproxy, asked for from another directory
 	o := Options{Sources: []importer.Source{{Name: elsewhere, Data: []byte(text)}}, Import: importer.Options{Dir: t.TempDir()}, Tandem: os.Getenv(tandemVar), TOML: `
@@ -80,10 +87,7 @@ var (
 
 // A server's real Unix socket is a file that both programs could see. Neither may reach it.
 func TestAServerAtAUnixSocketIsPlayedToo(t *testing.T) {
-	testneed.StartsTandem(t)
-	if _, err := exec.LookPath("haproxy"); err != nil {
-		testneed.Missing(t, "haproxy is not installed")
-	}
+	needBoth(t)
 	text := head + "frontend f\n bind :8080\n use_backend b if { path_beg /b }\n default_backend a\n" +
 		"backend a\n server s /run/app.sock check\nbackend b\n server s unix@/run/app.sock2 send-proxy\n"
 	sources := []importer.Source{{Name: "haproxy.cfg", Data: []byte(text)}}
@@ -103,10 +107,7 @@ func TestAServerAtAUnixSocketIsPlayedToo(t *testing.T) {
 
 // HAProxy connects to such a server at the port that the client used.
 func TestAServerWithoutAPortIsReachedAtTheClients(t *testing.T) {
-	testneed.StartsTandem(t)
-	if _, err := exec.LookPath("haproxy"); err != nil {
-		testneed.Missing(t, "haproxy is not installed")
-	}
+	needBoth(t)
 	text := head + "listen web\n bind :8080-8081\n bind [::]:8082\n server a 10.0.0.1\nlisten shifted\n bind :8090\n server a [2001:db8::5]:-90\n"
 	sources := []importer.Source{{Name: "haproxy.cfg", Data: []byte(text)}}
 	became, err := importer.Import(sources, importer.Options{})
@@ -121,10 +122,7 @@ func TestAServerWithoutAPortIsReachedAtTheClients(t *testing.T) {
 
 // HAProxy compares these with path and query. The site's first page must not become the statistics.
 func TestTheQueryOfAMonitorAndOfTheStatisticsCounts(t *testing.T) {
-	testneed.StartsTandem(t)
-	if _, err := exec.LookPath("haproxy"); err != nil {
-		testneed.Missing(t, "haproxy is not installed")
-	}
+	needBoth(t)
 	text := head + "listen a\n bind :8080\n stats uri /?stats\n monitor-uri /alive\n server s 10.0.0.1:80\n" +
 		"listen b\n bind :8081\n monitor-uri /?alive\n server s 10.0.0.2:80\n"
 	sources := []importer.Source{{Name: "haproxy.cfg", Data: []byte(text)}}
@@ -140,10 +138,7 @@ func TestTheQueryOfAMonitorAndOfTheStatisticsCounts(t *testing.T) {
 
 // A random file made of lines that the importer supports means the same in both programs.
 func TestWhateverIsTakenOverMeansTheSame(t *testing.T) {
-	testneed.StartsTandem(t)
-	if _, err := exec.LookPath("haproxy"); err != nil {
-		testneed.Missing(t, "haproxy is not installed")
-	}
+	needBoth(t)
 	seeds := []int64{1, 2, 4, 5}
 	if *seedFlag >= 0 {
 		seeds = []int64{*seedFlag}
@@ -155,7 +150,7 @@ func TestWhateverIsTakenOverMeansTheSame(t *testing.T) {
 	}
 	for _, seed := range seeds {
 		t.Run(strconv.FormatInt(seed, 10), func(t *testing.T) {
-			t.Parallel() // they wait most of the time
+			t.Parallel()
 			compareRandomFile(t, seed)
 		})
 	}

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"flag"
 	"io"
 	"log/slog"
 	"net"
@@ -21,6 +22,11 @@ import (
 )
 
 const patience = 20 * time.Second
+
+func TestMain(m *testing.M) {
+	flag.Set("test.parallel", "8") // the tests mostly wait for reports, which come once a second
+	os.Exit(m.Run())
+}
 
 // bench plays the keeper and control for one proxy process, which runs inside the test process.
 type bench struct {
