@@ -144,3 +144,6 @@ func (h *Host) Isolate() error { return problem }
 
 // Unisolate fails here.
 func (h *Host) Unisolate() error { return problem }
+
+// OwnEveryAddress fails here.
+func (h *Host) OwnEveryAddress() error { return problem }

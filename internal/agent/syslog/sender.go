@@ -1,10 +1,18 @@
 package syslog
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
 	"log/slog"
+	"net"
+	"strconv"
+	"strings"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -234,4 +242,135 @@ func (s *Sender) transfer(ctx, sending context.Context, link *link) (sent bool, 
 			return sent, nil
 		}
 	}
+}
+
+// link is one connection to the collector.
+type link struct {
+	conn   net.Conn
+	framed bool       // each message begins with its length
+	broken chan error // the collector has closed the connection, or it is lost; capacity 1
+	reader sync.WaitGroup
+	stop   func() bool
+}
+
+// connect returns a link, which is closed when sending ends.
+func (s *Sender) connect(sending context.Context) (*link, error) {
+	ctx, cancel := context.WithTimeout(sending, dialTimeout)
+	defer cancel()
+	var (
+		conn net.Conn
+		err  error
+	)
+	switch s.cfg.Network {
+	case "tls":
+		conn, err = (&tls.Dialer{Config: s.cfg.TLS}).DialContext(ctx, "tcp", s.cfg.Address)
+	default:
+		conn, err = (&net.Dialer{}).DialContext(ctx, s.cfg.Network, s.cfg.Address)
+	}
+	if err != nil {
+		return nil, err
+	}
+	l := &link{conn: conn, framed: s.cfg.Network != "udp", broken: make(chan error, 1)}
+	l.stop = context.AfterFunc(sending, func() { conn.Close() })
+	if l.framed {
+		l.reader.Go(func() {
+			// A collector sends nothing. So if reading returns, the connection has ended, and further messages would be
+			// lost.
+			_, err := io.Copy(io.Discard, conn)
+			if err == nil {
+				err = errors.New("the collector has closed the connection")
+			}
+			l.broken <- err
+		})
+	}
+	return l, nil
+}
+
+// send writes one message. For UDP, it ignores the error that no program listens, since that is about an earlier
+// message.
+func (l *link) send(message []byte) error {
+	select {
+	case err := <-l.broken:
+		return err
+	default:
+	}
+	if err := l.conn.SetWriteDeadline(time.Now().Add(sendTimeout)); err != nil {
+		return err
+	}
+	if l.framed {
+		message = append(fmt.Appendf(nil, "%d ", len(message)), message...)
+	}
+	_, err := l.conn.Write(message)
+	if !l.framed && errors.Is(err, syscall.ECONNREFUSED) {
+		_, err = l.conn.Write(message)
+	}
+	return err
+}
+
+func (l *link) close() {
+	l.stop()
+	l.conn.Close()
+	l.reader.Wait()
+}
+
+// Severities of RFC 5424, 6.2.1, table 2.
+const (
+	severityError   = 3
+	severityWarning = 4
+	severityInfo    = 6
+)
+
+// ownName is the APP-NAME of the sender's own messages.
+const ownName = "tandem-agent"
+
+// encode returns the message in the form of RFC 5424, 6, version 1, without structured data.
+func (s *Sender) encode(m Message) []byte {
+	severity := severityInfo
+	switch {
+	case m.App == ownName:
+		severity = severityWarning
+	case m.Failing:
+		severity = severityError
+	}
+	pid := "-"
+	if m.PID > 0 {
+		pid = strconv.Itoa(m.PID)
+	}
+	b := fmt.Appendf(nil, "<%d>1 %s %s %s %s - - ", 8*s.cfg.Facility+severity,
+		m.Time.UTC().Format("2006-01-02T15:04:05.000000Z"), word(s.cfg.Host, 255), word(m.App, 48), pid)
+	b = append(b, text(m.Text)...)
+	if s.cfg.Network == "udp" && len(b) > maxDatagram {
+		b = bytes.ToValidUTF8(b[:maxDatagram], nil) // the cut may have split a character
+	}
+	return b
+}
+
+// word returns a header field of at most max bytes: printable ASCII without spaces, or "-" for an empty one.
+func word(s string, max int) string {
+	s = strings.Map(func(r rune) rune {
+		if r <= ' ' || r >= 0x7f {
+			return '_'
+		}
+		return r
+	}, s)
+	if s == "" {
+		return "-"
+	}
+	return s[:min(len(s), max)]
+}
+
+// text returns a MSG that every collector can read: UTF-8, without control characters that some take for the end of a
+// line.
+func text(s string) string {
+	return strings.Map(func(r rune) rune {
+		if r < ' ' && r != '\t' || r == 0x7f {
+			return ' '
+		}
+		return r
+	}, strings.ToValidUTF8(s, "\uFFFD"))
+}
+
+// dropNotice tells the collector how many messages were dropped.
+func dropNotice(n uint64) Message {
+	return Message{Time: time.Now(), App: ownName, Text: fmt.Sprintf("%d lines were dropped, since this collector did not take them in time", n)}
 }
