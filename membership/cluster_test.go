@@ -482,6 +482,7 @@ func view(c *membership.Cluster) string {
 }
 
 func TestOnRealSocketsMembersJoinTalkFailLeaveAndReturn(t *testing.T) {
+	t.Parallel()
 	lb1 := real(t, "lb1", "127.0.0.1:0")
 	lb2 := real(t, "lb2", "127.0.0.2:0", gossipAddr(lb1))
 	s1 := real(t, "s1", "127.0.0.3:0", gossipAddr(lb1))

@@ -378,6 +378,7 @@ func TestWhatCannotBeRelayedIsSaidAtOnce(t *testing.T) {
 
 // An agent carries datagrams over real sockets to a keeper that echoes them. The log shows how long one round takes.
 func TestOnRealSocketsADatagramGoesThereAndBackThroughAnAgent(t *testing.T) {
+	t.Parallel()
 	keeper, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)

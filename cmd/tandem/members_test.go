@@ -36,6 +36,7 @@ func (l *lines) all() []string {
 }
 
 func TestMembersAreWatched(t *testing.T) {
+	t.Parallel()
 	var mu sync.Mutex
 	members := example().Members
 	path := filepath.Join(t.TempDir(), "control.sock")

@@ -95,6 +95,7 @@ func TestTheJournalLearnsWhyAProcessEnded(t *testing.T) {
 
 // As in "nohup tandem agent … | logger": neither the death of logger nor the end of the terminal may end the apps.
 func TestAnAgentOutlivesTheReaderOfItsOutputAndItsTerminal(t *testing.T) {
+	t.Parallel()
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

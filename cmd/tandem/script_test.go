@@ -31,10 +31,13 @@ var update = flag.Bool("update", false, "write what is printed into testdata/scr
 
 func TestMain(m *testing.M) {
 	lab.Init() // a script may run a command that the lab starts again
+	// The parallel tests wait most of the time.
+	flag.Set("test.parallel", "8")
 	testscript.Main(m, map[string]func(){"tandem": main})
 }
 
 func TestScripts(t *testing.T) {
+	t.Parallel()
 	testscript.Run(t, testscript.Params{
 		Dir:           "testdata/script",
 		UpdateScripts: *update,

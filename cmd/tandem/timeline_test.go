@@ -17,6 +17,7 @@ import (
 
 // lb1 has all of the newest entries. lb2 has only older ones, and tells its present time with each answer.
 func TestAWatchedTimelineGoesOnAfterTheNewestEntries(t *testing.T) {
+	t.Parallel()
 	at := time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC)
 	entry := func(node, subject string, seq uint64, second int) status.Entry {
 		return status.Entry{Node: node, Seq: seq, Time: at.Add(time.Duration(second) * time.Second), Kind: timeline.KindMember, Subject: subject, To: "alive"}

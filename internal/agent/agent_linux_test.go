@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 	if how := os.Getenv(agentEnv); how != "" {
 		os.Exit(agentMain(how))
 	}
-	flag.Set("test.parallel", "8") // agents wait most of the time
+	flag.Set("test.parallel", "16") // agents wait most of the time
 	os.Exit(m.Run())
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/ipc"
 	"github.com/tandem-lb/tandem/internal/settings"
 	"github.com/tandem-lb/tandem/internal/status"
+	"github.com/tandem-lb/tandem/internal/testneed"
 )
 
 // The bytes are those of RFC 4271, 4.3, RFC 4760, 3, and RFC 8326, 4.
@@ -136,6 +137,7 @@ func TestWhatARouterSaysIsExplained(t *testing.T) {
 }
 
 func TestARouterThatFallsSilentIsLeft(t *testing.T) {
+	testneed.ForCI(t)
 	_, news := speak(t, router(t, func(c net.Conn) { greeted(c, 65000); _, _ = io.Copy(io.Discard, c) }))
 	if got := <-news; !got.Up {
 		t.Fatalf("%+v", got)

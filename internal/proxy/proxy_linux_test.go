@@ -19,6 +19,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/ipc"
 	"github.com/tandem-lb/tandem/internal/settings"
+	"github.com/tandem-lb/tandem/internal/testneed"
 )
 
 const patience = 20 * time.Second
@@ -236,6 +237,7 @@ func TestOrdersMakeAProxyThatServesAndReports(t *testing.T) {
 
 // Control counts a proxy as silent after three seconds, and shows when backends were last checked.
 func TestWithoutClientsEveryOtherReportIsASignOfLife(t *testing.T) {
+	testneed.ForCI(t)
 	b := newBench(t, time.Minute)
 	reports := b.control(app(t, "hello"))
 	b.until("the keeper hears of one backend up", isUp)

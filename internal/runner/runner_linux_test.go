@@ -10,6 +10,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/ipc"
 	"github.com/tandem-lb/tandem/internal/settings"
+	"github.com/tandem-lb/tandem/internal/testneed"
 )
 
 // bed is a runner in this process, with the keeper's and control's ends of its sockets.
@@ -157,6 +158,7 @@ func TestControlCannotHaveOtherThingsRun(t *testing.T) {
 }
 
 func TestARunnerThatIsToldToStopLetsWhatRunsEndAndNotForLong(t *testing.T) {
+	testneed.ForCI(t)
 	dir := t.TempDir()
 	b := newBed(t, script("short", `touch `+dir+`/began; sleep 0.3; touch `+dir+`/short`), script("long", `sleep 1000`))
 	b.send(b.control, &ipc.RunHook{ID: 1, Hook: "short"})
