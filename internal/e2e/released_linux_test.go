@@ -28,7 +28,7 @@ const (
 func wantsReleased() bool {
 	run, err := regexp.Compile(flag.Lookup("test.run").Value.String())
 	told := os.Getenv(releasedVar) + os.Getenv(releasedMissingVar)
-	return testneed.All() && told == "" && err == nil && run.MatchString("TestThisVersionAndTheReleasedOneAreAPair") && flag.Lookup("test.list").Value.String() == ""
+	return !testneed.Quick() && told == "" && err == nil && run.MatchString("TestThisVersionAndTheReleasedOneAreAPair") && flag.Lookup("test.list").Value.String() == ""
 }
 
 // buildReleased takes the released version out of the git history and compiles it. The binary is kept for later runs.

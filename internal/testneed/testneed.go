@@ -4,6 +4,7 @@ package testneed
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
@@ -35,13 +36,18 @@ func Missing(t T, format string, args ...any) {
 	t.Skip(message)
 }
 
-// ForCI ends a test that a quick run can do without: it is slow, or a smaller test proves nearly the same. With
-// TANDEM_TEST_REQUIRE=all in the environment, as in CI, the test runs.
+// ForCI ends a test that a quick run can do without: it is slow, or a smaller test proves nearly the same.
 func ForCI(t T) {
 	t.Helper()
-	if !All() {
-		t.Skip("left to CI; it runs with TANDEM_TEST_REQUIRE=all")
+	if Quick() {
+		t.Skip("left to CI; it runs with -run, or with TANDEM_TEST_REQUIRE=all")
 	}
+}
+
+// Quick reports whether this is a quick run: no test is asked for by name, and not all must run.
+func Quick() bool {
+	run := flag.Lookup("test.run")
+	return !All() && (run == nil || run.Value.String() == "")
 }
 
 // All reports whether every test must run.

@@ -1,6 +1,7 @@
 package testneed_test
 
 import (
+	"flag"
 	"fmt"
 	"testing"
 
@@ -31,12 +32,18 @@ func TestWhatIsMissingSkipsAndWhereAllIsRequiredFails(t *testing.T) {
 	}
 }
 
-func TestWhatIsLeftToCIRunsWhereAllIsRequired(t *testing.T) {
-	for require, want := range map[string]string{"": "skip left to CI; it runs with TANDEM_TEST_REQUIRE=all", "all": ""} {
-		t.Setenv("TANDEM_TEST_REQUIRE", require)
+func TestWhatIsLeftToCIRunsByNameAndWhereAllIsRequired(t *testing.T) {
+	defer flag.Set("test.run", flag.Lookup("test.run").Value.String())
+	for _, c := range []struct{ require, run, want string }{
+		{"", "", "skip left to CI; it runs with -run, or with TANDEM_TEST_REQUIRE=all"},
+		{"all", "", ""},
+		{"", "TestSlow", ""},
+	} {
+		t.Setenv("TANDEM_TEST_REQUIRE", c.require)
+		flag.Set("test.run", c.run)
 		f := new(fake)
-		if testneed.ForCI(f); f.said != want {
-			t.Errorf("TANDEM_TEST_REQUIRE=%q: %q, want %q", require, f.said, want)
+		if testneed.ForCI(f); f.said != c.want {
+			t.Errorf("%+v: %q", c, f.said)
 		}
 	}
 }
