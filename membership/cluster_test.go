@@ -563,6 +563,7 @@ var long = flag.Bool("long", false, "a thousand members in place of a hundred an
 // The largest cluster that is supported. All agents join at once, through one seed, and then a third of them leaves at
 // once. The benchmark of membership prints the figures that this test logs.
 func TestAThousandMembersJoinAtOnce(t *testing.T) {
+	testneed.ForCI(t)
 	count, rest := 150, 30*time.Second
 	if *long {
 		count, rest = 1000, 0

@@ -369,6 +369,7 @@ func TestBalancerFirst(t *testing.T) {
 }
 
 func TestBalancerLeavesWhileAnAppJoins(t *testing.T) {
+	testneed.ForCI(t)
 	s := newSite(t)
 	s.startLB("lb1", "lb2")
 	active := s.untilOwnedBy("")

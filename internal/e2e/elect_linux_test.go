@@ -119,6 +119,7 @@ func TestE12AVIPIsNoAddressOfItsOwn(t *testing.T) {
 // A DHCP client gives a backup another address, and its interface gets another name. A planned move there and back
 // still loses nothing.
 func TestABackupWithAnotherAddressAndInterfaceTakesOverWithoutLoss(t *testing.T) {
+	testneed.ForCI(t)
 	s, active := newPair(t)
 	backup := other(active)
 	s.setAddress(backup, fmt.Sprint("192.168.42.", numbers[backup]+40))

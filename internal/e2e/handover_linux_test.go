@@ -77,6 +77,7 @@ func TestABalancerThatEndsInOrderLosesNothing(t *testing.T) {
 // A second SIGTERM ends a balancer at once, without the rest of the drain. Remaining connections are
 // cut.
 func TestASecondSIGTERMEndsABalancerAtOnce(t *testing.T) {
+	testneed.ForCI(t)
 	s, active := newPair(t)
 	s.untilLinked(active)
 	conns := s.keepAlives(5) // idle, so that a drain lasts for a minute
@@ -301,6 +302,7 @@ func (s *site) noneFailed(tally client.Tally) {
 
 // IPv6 has rules of its own in the forward table.
 func TestAnIPv6VIPIsHandedOverAndNothingIsLost(t *testing.T) {
+	testneed.ForCI(t)
 	s := newSite(t)
 	s.extra = []string{"--vip", vip6.String()}
 	active := s.pair()
@@ -516,6 +518,7 @@ table netdev guard {
 // If the network filters source addresses, nothing can be forwarded. The handover says so, and
 // breaks connections at once instead of leaving them hanging.
 func TestAHandoverBehindASourceAddressFilterReleasesFirst(t *testing.T) {
+	testneed.ForCI(t)
 	s := newSite(t)
 	for _, lb := range balancers {
 		s.nft(lb, fmt.Sprintf(guarded, strings.TrimSuffix(fmt.Sprintf(subnet, numbers[lb]), "/24")))

@@ -125,6 +125,7 @@ func TestTheTimelineExplainsAPowerLoss(t *testing.T) {
 }
 
 func TestTheTimelineExplainsADeadKeeperAndSurvivesIt(t *testing.T) {
+	testneed.ForCI(t)
 	s := newSite(t)
 	state := map[string]string{"lb1": t.TempDir(), "lb2": t.TempDir()}
 	start := func(lb string) {
@@ -150,6 +151,7 @@ func TestTheTimelineExplainsADeadKeeperAndSurvivesIt(t *testing.T) {
 }
 
 func TestTheTimelineExplainsAHandoverAndNamesWhoAskedForIt(t *testing.T) {
+	testneed.ForCI(t)
 	s, active := newPair(t)
 	if out, err := s.tandem(active, "handover"); err != nil {
 		t.Fatal(out, err)

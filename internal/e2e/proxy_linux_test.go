@@ -319,6 +319,7 @@ func (s *site) onlyProxy(lb string) (pid int) {
 
 // The serving proxy dies while its successor warms up. The successor then serves.
 func TestAProxyThatDiesWhileItIsReplacedIsSucceeded(t *testing.T) {
+	testneed.ForCI(t)
 	s := newSite(t)
 	s.extra = slowCheck
 	s.startLB("lb1")

@@ -200,6 +200,7 @@ func (s *site) untilEnded(all []*visitor, ending string) {
 
 // A balancer in maintenance ends the connections that it carries, and carries new ones afterwards.
 func TestMaintenanceEndsConnectionsInOrder(t *testing.T) {
+	testneed.ForCI(t)
 	s, active := spreadPair(t)
 	from := s.addresses("192.168.42.%d", 24)
 	all := s.visitors(vip, from)
@@ -256,6 +257,7 @@ func TestABalancerThatEndsLosesNoConnectionThatItCarried(t *testing.T) {
 }
 
 func TestBothBalancersCarryAnIPv6VIP(t *testing.T) {
+	testneed.ForCI(t)
 	s := newSite(t)
 	s.conf = spreadConf() + "[[vip]]\naddress = \"fd42::42\"\nspread = true\n"
 	active := s.pair()
@@ -276,6 +278,7 @@ func TestBothBalancersCarryAnIPv6VIP(t *testing.T) {
 // A balancer that is older, or not configured to share, gets no connections. All else works as without spread.
 // lb2 runs the released version, if the test of that version has built it.
 func TestAPairSharesOnlyIfBothWantTo(t *testing.T) {
+	testneed.ForCI(t)
 	s := newSite(t)
 	s.exes = map[string]string{"lb2": os.Getenv(releasedVar)}
 	s.conf = spreadConf()

@@ -218,6 +218,7 @@ func TestADeadKeeperWithoutAPeerServesAgainWhenItIsStarted(t *testing.T) {
 
 // Both balancers lose their power and get it back. The apps run all the time.
 func TestBothBalancersRestartAtOnce(t *testing.T) {
+	testneed.ForCI(t)
 	s, _ := newPair(t)
 	for _, lb := range balancers {
 		s.power(lb, false)
@@ -338,6 +339,7 @@ func TestANewKeeperAdoptsTheProxyAndItsConnections(t *testing.T) {
 }
 
 func TestAProxyIsAdoptedAgainAndAgainAndThenReplaced(t *testing.T) {
+	testneed.ForCI(t)
 	s := newSite(t)
 	s.startLB("lb1")
 	s.startApp("web1")
@@ -366,6 +368,7 @@ func TestAProxyIsAdoptedAgainAndAgainAndThenReplaced(t *testing.T) {
 // The new keeper has a configuration that the old proxy cannot take over. It keeps the sockets and
 // the connections, and replaces the process.
 func TestAnAdoptedProxyOfAnotherConfigurationIsReplaced(t *testing.T) {
+	testneed.ForCI(t)
 	s := newSite(t)
 	s.startLB("lb1")
 	s.startApp("web1", "web2")

@@ -23,6 +23,7 @@ import (
 	"unsafe"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/testneed"
 	"golang.org/x/sys/unix"
 )
 
@@ -151,6 +152,7 @@ func TestForwardBringsTheUserIntoAHost(t *testing.T) {
 }
 
 func TestAllOfThisWorksForAnOrdinaryUser(t *testing.T) {
+	testneed.ForCI(t)
 	t.Parallel()
 	lab.Need(t)
 	if os.Getenv("LAB_TEST_AGAIN") != "" {
