@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 	if how := os.Getenv(agentEnv); how != "" {
 		os.Exit(agentMain(how))
 	}
-	flag.Set("test.parallel", "16") // agents wait most of the time
+	flag.Set("test.parallel", "8") // agents wait most of the time
 	os.Exit(m.Run())
 }
 
@@ -247,7 +247,9 @@ func (f *fixture) awaitKnown(agent string) {
 
 func (f *fixture) get(path string) string {
 	f.t.Helper()
-	resp, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d%s", f.port, path))
+	// Go repeats a GET that failed on a kept connection, so /crash could end the app's next run, too.
+	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	resp, err := c.Get(fmt.Sprintf("http://127.0.0.1:%d%s", f.port, path))
 	if err != nil {
 		return ""
 	}

@@ -100,7 +100,7 @@ func TestAsProcess1TheAgentReapsOrphansAndStillKnowsItsApp(t *testing.T) {
 	if !strings.Contains(out.String(), "all orphans are reaped") {
 		t.Errorf("output:\n%s", out.String())
 	}
-	if known, ends := len(regexp.MustCompile(`process=beside code=5\b`).FindAll(out.Bytes(), -1)), strings.Count(out.String(), "ended by itself process=beside"); known == 0 || known != ends {
+	if known, ends := len(regexp.MustCompile(`ended by itself process=beside code=5\b`).FindAll(out.Bytes(), -1)), strings.Count(out.String(), "ended by itself process=beside"); known == 0 || known != ends {
 		t.Errorf("of %d ends of the process beside, the code of %d is known:\n%s", ends, known, out.String())
 	}
 	if code := cmd.ProcessState.ExitCode(); code != 9 {

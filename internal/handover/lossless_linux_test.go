@@ -55,15 +55,21 @@ func reflectOn(t *testing.T, peer node) func(context.Context, handover.ProbeRequ
 	}
 }
 
+// bestOfThree repeats a self-test that fails. A keeper, too, tries three times before it believes a failure.
+func bestOfThree(t *testing.T, on, peer node) (r handover.Report) {
+	t.Helper()
+	for range 3 {
+		if r = selfTest(t.Context(), t, on, peer, nil); r.Err() == nil {
+			break
+		}
+	}
+	return r
+}
+
 func TestTwoNodesOnASwitchAreLossless(t *testing.T) {
 	bed := newBed(t)
 	for _, pair := range [][2]node{{bed.a, bed.b}, {bed.b, bed.a}} {
-		r := selfTest(t.Context(), t, pair[0], pair[1], nil)
-		for range 2 { // a keeper, too, tries three times before it believes a failure
-			if r.Err() != nil {
-				r = selfTest(t.Context(), t, pair[0], pair[1], nil)
-			}
-		}
+		r := bestOfThree(t, pair[0], pair[1])
 		if r.Err() != nil || r.RTT["IPv4"] <= 0 || r.RTT["IPv6"] <= 0 {
 			t.Errorf("%+v: %v", r, r.Err())
 		}
@@ -85,7 +91,7 @@ func wants(t *testing.T, r handover.Report, why string) {
 
 func TestAPairThatLosesPacketsIsToldWhy(t *testing.T) {
 	bed := newBed(t)
-	if r := selfTest(t.Context(), t, bed.a, bed.b, nil); r.Err() != nil { // the test has also made the nodes learn each other's hardware addresses
+	if r := bestOfThree(t, bed.a, bed.b); r.Err() != nil { // the test has also made the nodes learn each other's hardware addresses
 		t.Fatal(r.Err())
 	}
 	check(t, bed.b.Drop(bed.a.Host))
