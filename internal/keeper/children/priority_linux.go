@@ -113,10 +113,17 @@ func onThrowawayThread(f func()) {
 // /proc. A parent with real-time priority takes the processor from it halfway, and then waits for those entries in a loop
 // inside the kernel. Nothing ordinary runs on that processor until the kernel interrupts the loop, after a second.
 func Wait(cmd *exec.Cmd) (err error) {
-	// WNOWAIT leaves the process where it is. If this call fails, cmd.Wait says why.
+	// WNOWAIT leaves the process where it is. If this call fails, the next one says why.
 	for unix.Waitid(unix.P_PID, cmd.Process.Pid, nil, unix.WEXITED|unix.WNOWAIT, nil) == unix.EINTR {
 	}
-	atUsualPriority(func() { err = cmd.Wait() })
+	var state *os.ProcessState
+	atUsualPriority(func() { state, err = cmd.Process.Wait() })
+	// This waits for the rest of the output, and closes the pipes. That may take long, so it must not keep other processes
+	// from starting. Its error only says that the process is gone.
+	cmd.Wait()
+	if err == nil && !state.Success() {
+		return &exec.ExitError{ProcessState: state}
+	}
 	return err
 }
 

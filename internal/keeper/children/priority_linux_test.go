@@ -1,7 +1,9 @@
 package children
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -121,6 +123,49 @@ func TestTheEndOfAChildKeepsNoProcessorBusy(t *testing.T) {
 		if took > 400*time.Millisecond {
 			t.Fatalf("to wait for a child took %v of a processor", took)
 		}
+	}
+}
+
+// A script may leave a process behind that keeps its output open. The wait for that output must not delay the start
+// of a proxy.
+func TestAProcessStartsWhileTheOutputOfAnEndedOneIsStillOpen(t *testing.T) {
+	release, hold, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer hold.Close()
+	defer release.Close()
+	var out bytes.Buffer
+	script := exec.Command("/bin/sh", "-c", "cat <&3 & exit 3")
+	script.Stdout, script.ExtraFiles, script.SysProcAttr = &out, []*os.File{release}, &syscall.SysProcAttr{}
+	if err := Start(script, Identity{}); err != nil {
+		t.Fatal(err)
+	}
+	pid, ended := script.Process.Pid, make(chan error, 1)
+	go func() { ended <- Wait(script) }()
+	for unix.Kill(pid, 0) == nil { // until Wait has removed it
+		time.Sleep(time.Millisecond)
+	}
+
+	next := make(chan error, 1)
+	go func() {
+		cmd := exec.Command("/bin/true")
+		cmd.SysProcAttr = &syscall.SysProcAttr{}
+		next <- errors.Join(Start(cmd, Identity{}), cmd.Wait())
+	}()
+	select {
+	case err := <-next:
+		if err != nil {
+			t.Error(err)
+		}
+	case <-time.After(10 * time.Second):
+		t.Error("no process can start")
+	}
+
+	hold.WriteString("late")
+	hold.Close()
+	if err := <-ended; err == nil || err.Error() != "exit status 3" || out.String() != "late" {
+		t.Errorf("the script ended with %v, and wrote %q", err, &out)
 	}
 }
 
