@@ -61,6 +61,22 @@ func needBoth(t *testing.T) {
 	t.Parallel()
 }
 
+// sameInBoth imports a file of HAProxy, and wants the same answers from both programs.
+func sameInBoth(t *testing.T, text string) (o Options, asked int) {
+	t.Helper()
+	o = Options{Sources: []importer.Source{{Name: "haproxy.cfg", Data: []byte(text)}}, Tandem: os.Getenv(tandemVar)}
+	became, err := importer.Import(o.Sources, o.Import)
+	if err != nil {
+		t.Fatal(err)
+	}
+	o.TOML = became.TOML
+	got, err := Run(t.Context(), o)
+	if err != nil || got.Asked == 0 || len(got.Differences) > 0 {
+		t.Fatalf("%+v, %v\n%s", got, err, o.TOML)
+	}
+	return o, got.Asked
+}
+
 func TestWhatDiffersIsSeen(t *testing.T) {
 	needBoth(t)
 	text := head + "frontend f\n bind :8080\n default_backend a\nbackend a\n server s 10.0.0.1:80\n"
@@ -90,17 +106,9 @@ func TestAServerAtAUnixSocketIsPlayedToo(t *testing.T) {
 	needBoth(t)
 	text := head + "frontend f\n bind :8080\n use_backend b if { path_beg /b }\n default_backend a\n" +
 		"backend a\n server s /run/app.sock check\nbackend b\n server s unix@/run/app.sock2 send-proxy\n"
-	sources := []importer.Source{{Name: "haproxy.cfg", Data: []byte(text)}}
-	became, err := importer.Import(sources, importer.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	got, err := Run(t.Context(), Options{Sources: sources, Tandem: os.Getenv(tandemVar), TOML: became.TOML})
-	if err != nil || got.Asked == 0 || len(got.Differences) > 0 {
-		t.Errorf("%+v, %v", got, err)
-	}
-	sources[0].Data = []byte("global\n setenv APP /run/app.sock\n" + strings.Replace(text, "/run/app.sock ", "\"$APP\" ", 1))
-	if _, err := Run(t.Context(), Options{Sources: sources, Tandem: os.Getenv(tandemVar), TOML: became.TOML}); err == nil || !strings.Contains(err.Error(), "must not be asked") {
+	o, _ := sameInBoth(t, text)
+	o.Sources[0].Data = []byte("global\n setenv APP /run/app.sock\n" + strings.Replace(text, "/run/app.sock ", "\"$APP\" ", 1))
+	if _, err := Run(t.Context(), o); err == nil || !strings.Contains(err.Error(), "must not be asked") {
 		t.Errorf("a path that is not seen: %v", err)
 	}
 }
@@ -109,14 +117,8 @@ func TestAServerAtAUnixSocketIsPlayedToo(t *testing.T) {
 func TestAServerWithoutAPortIsReachedAtTheClients(t *testing.T) {
 	needBoth(t)
 	text := head + "listen web\n bind :8080-8081\n bind [::]:8082\n server a 10.0.0.1\nlisten shifted\n bind :8090\n server a [2001:db8::5]:-90\n"
-	sources := []importer.Source{{Name: "haproxy.cfg", Data: []byte(text)}}
-	became, err := importer.Import(sources, importer.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	got, err := Run(t.Context(), Options{Sources: sources, Tandem: os.Getenv(tandemVar), TOML: became.TOML})
-	if err != nil || got.Asked != 8 || len(got.Differences) > 0 {
-		t.Errorf("%+v, %v\n%s", got, err, became.TOML)
+	if _, asked := sameInBoth(t, text); asked != 8 {
+		t.Errorf("%d requests were compared, want 8", asked)
 	}
 }
 
@@ -125,15 +127,7 @@ func TestTheQueryOfAMonitorAndOfTheStatisticsCounts(t *testing.T) {
 	needBoth(t)
 	text := head + "listen a\n bind :8080\n stats uri /?stats\n monitor-uri /alive\n server s 10.0.0.1:80\n" +
 		"listen b\n bind :8081\n monitor-uri /?alive\n server s 10.0.0.2:80\n"
-	sources := []importer.Source{{Name: "haproxy.cfg", Data: []byte(text)}}
-	became, err := importer.Import(sources, importer.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	got, err := Run(t.Context(), Options{Sources: sources, Tandem: os.Getenv(tandemVar), TOML: became.TOML})
-	if err != nil || got.Asked == 0 || len(got.Differences) > 0 {
-		t.Errorf("%+v, %v\n%s", got, err, became.TOML)
-	}
+	sameInBoth(t, text)
 }
 
 // A random file made of lines that the importer supports means the same in both programs.
