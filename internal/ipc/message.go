@@ -1,7 +1,10 @@
 package ipc
 
 import (
+	"encoding/json"
+	"fmt"
 	"net/netip"
+	"reflect"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/settings"
@@ -80,57 +83,27 @@ func (*moreFiles) kind() Kind { return kindMoreFiles }
 // Message is implemented by each type that has a Kind.
 type Message interface{ kind() Kind }
 
+// messages has a value of each type that can be received.
+var messages = []Message{
+	new(ControlStart), new(ProxyStart), new(Link), new(moreFiles), new(Stop), new(Ready), new(KeeperState), new(Cluster),
+	new(Pools), new(ProxyState), new(RelayQuery), new(RelayAnswer), new(ReplaceProxy), new(HandOver), new(Maintain), new(Harm),
+	new(Outcome), new(Transition), new(Served),
+	new(Serve), new(Drain), new(Resume), new(Retire), new(Clients), new(Orphan), new(Recheck), new(AccessLog), new(AwaitFirst),
+	new(FirstServed),
+	new(Reload), new(Prepare), new(Prepared), new(Warm), new(Commit), new(Committed), new(Abort), new(Reloaded),
+	new(RunnerStart), new(RunHook), new(HookEnded), new(Render), new(Rendered),
+	new(Certify), new(Visit), new(Keep), new(Kept), new(Issue), new(Took),
+	new(SpeakerStart), new(Routes), new(Neighbours),
+}
+
+// newMessage returns an empty message of that kind, or nil if there is no such kind.
 func newMessage(k Kind) Message {
-	switch k {
-	case kindControlStart:
-		return new(ControlStart)
-	case kindProxyStart:
-		return new(ProxyStart)
-	case kindLink:
-		return new(Link)
-	case kindMoreFiles:
-		return new(moreFiles)
-	case kindStop:
-		return new(Stop)
-	case kindReady:
-		return new(Ready)
-	case kindKeeperState:
-		return new(KeeperState)
-	case kindCluster:
-		return new(Cluster)
-	case kindPools:
-		return new(Pools)
-	case kindProxyState:
-		return new(ProxyState)
-	case kindRelayQuery:
-		return new(RelayQuery)
-	case kindRelayAnswer:
-		return new(RelayAnswer)
-	case kindReplaceProxy:
-		return new(ReplaceProxy)
-	case kindHandOver:
-		return new(HandOver)
-	case kindMaintain:
-		return new(Maintain)
-	case kindHarm:
-		return new(Harm)
-	case kindOutcome:
-		return new(Outcome)
-	case kindTransition:
-		return new(Transition)
-	case kindServed:
-		return new(Served)
+	for _, m := range messages {
+		if m.kind() == k {
+			return reflect.New(reflect.TypeOf(m).Elem()).Interface().(Message)
+		}
 	}
-	if m := newRunnerMessage(k); m != nil {
-		return m
-	}
-	if m := newCertifyMessage(k); m != nil {
-		return m
-	}
-	if m := newSpeakerMessage(k); m != nil {
-		return m
-	}
-	return newLifeMessage(k)
+	return nil
 }
 
 // ControlStart is the keeper's first message to the control process. Its first descriptor is the listening admin
@@ -405,32 +378,6 @@ type Outcome struct {
 	Changes []status.Change `json:"changes,omitempty"` // of a reload
 }
 
-func newLifeMessage(k Kind) Message {
-	switch k {
-	case kindServe:
-		return new(Serve)
-	case kindDrain:
-		return new(Drain)
-	case kindResume:
-		return new(Resume)
-	case kindRetire:
-		return new(Retire)
-	case kindClients:
-		return new(Clients)
-	case kindOrphan:
-		return new(Orphan)
-	case kindRecheck:
-		return new(Recheck)
-	case kindAccessLog:
-		return new(AccessLog)
-	case kindAwaitFirst:
-		return new(AwaitFirst)
-	case kindFirstServed:
-		return new(FirstServed)
-	}
-	return newReloadMessage(k)
-}
-
 func (*Serve) kind() Kind        { return kindServe }
 func (*Drain) kind() Kind        { return kindDrain }
 func (*Resume) kind() Kind       { return kindResume }
@@ -526,3 +473,51 @@ type Harm struct {
 }
 
 func (*Harm) kind() Kind { return kindHarm }
+
+// Encoded is a message in the form that is sent. A process can pass it on without decoding it.
+type Encoded struct {
+	Kind Kind
+	Body []byte // JSON
+}
+
+func (e *Encoded) kind() Kind { return e.Kind }
+
+// Encode encodes a message, unless it is encoded already.
+func Encode(m Message) (*Encoded, error) {
+	if e, ok := m.(*Encoded); ok {
+		return e, nil
+	}
+	body, err := json.Marshal(m)
+	if err != nil {
+		return nil, fmt.Errorf("ipc: encode %T: %w", m, err)
+	}
+	return &Encoded{m.kind(), body}, nil
+}
+
+// WithIssued adds certificates of authorities to a [ProxyStart] that was encoded without them.
+func (e *Encoded) WithIssued(issued settings.Issued) *Encoded {
+	return &Encoded{e.Kind, fmt.Appendf(nil, `{"issued":%s,%s`, plain(issued), e.Body[1:])}
+}
+
+// Done returns the [Outcome] of an order, with the changes of an encoded [Reloaded].
+func (e *Encoded) Done(order uint64, message string) *Encoded {
+	return &Encoded{kindOutcome, fmt.Appendf(nil, `{"id":%d,"message":%s,%s`, order, plain(message), e.Body[1:])}
+}
+
+// plain returns the JSON of texts, numbers and bytes.
+func plain(v any) []byte {
+	b, err := json.Marshal(v)
+	if err != nil {
+		panic(err) // cannot happen: texts, numbers and bytes always have JSON
+	}
+	return b
+}
+
+// Preparing returns the [Prepare] for an encoded [ControlStart] or [ProxyStart].
+func (e *Encoded) Preparing(id uint64) *Encoded {
+	whose := "control"
+	if e.Kind == kindProxyStart {
+		whose = "proxy"
+	}
+	return &Encoded{kindPrepare, fmt.Appendf(nil, `{"id":%d,%q:%s}`, id, whose, e.Body)}
+}

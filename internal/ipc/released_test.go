@@ -14,3 +14,17 @@ func TestMessagesToAndFromAProxyKeepTheirNumbers(t *testing.T) {
 		}
 	}
 }
+
+// A kind that is missing from messages could be sent, but not received.
+func TestEveryKindCanBeReceived(t *testing.T) {
+	for _, span := range [][2]Kind{{kindControlStart, kindNeighbours}, {kindStop, kindMoreFiles}} {
+		for k := span[0]; k <= span[1]; k++ {
+			if m := newMessage(k); m == nil || m.kind() != k {
+				t.Errorf("kind %d gives %T", k, m)
+			}
+		}
+		if m := newMessage(span[1] + 1); m != nil {
+			t.Errorf("this test ends before %T", m)
+		}
+	}
+}

@@ -96,28 +96,6 @@ func fixed(was, is any, live ...string) string {
 	return ""
 }
 
-func newReloadMessage(k Kind) Message {
-	switch k {
-	case kindReload:
-		return new(Reload)
-	case kindPrepare:
-		return new(Prepare)
-	case kindPrepared:
-		return new(Prepared)
-	case kindWarm:
-		return new(Warm)
-	case kindCommit:
-		return new(Commit)
-	case kindCommitted:
-		return new(Committed)
-	case kindAbort:
-		return new(Abort)
-	case kindReloaded:
-		return new(Reloaded)
-	}
-	return nil
-}
-
 func (*Reload) kind() Kind    { return kindReload }
 func (*Prepare) kind() Kind   { return kindPrepare }
 func (*Prepared) kind() Kind  { return kindPrepared }

@@ -14,7 +14,7 @@
 // keeper. Suppose an attacker takes control over through the network. Then control can still run only programs that are
 // configured now or were before the last reload, and can set only variables named TANDEM_… and SERF_….
 //
-// A reload changes which programs may run. ipc/runner.go explains how orders keep their meaning meanwhile. Running
+// A reload changes which programs may run. ipc/helpers.go explains how orders keep their meaning meanwhile. Running
 // programs are not affected. If a runner's user has no programs any more, the runner ends when all of its running
 // programs have ended.
 //
