@@ -3,11 +3,14 @@ package keeper
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
+	"os"
 	"slices"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/harm"
 	"github.com/tandem-lb/tandem/internal/ipc"
 	"github.com/tandem-lb/tandem/internal/keeper/peers"
 	"github.com/tandem-lb/tandem/vip"
@@ -237,6 +240,105 @@ func (g *group) lossy() string {
 		return "the kernel answers for the VIPs and cannot be muted"
 	case st.IPv4.Mode == vip.ModeNone && st.IPv6.Mode == vip.ModeNone:
 		return "it is not known yet who answers for the VIPs"
+	}
+	return ""
+}
+
+// harmDelay is the time between answering a rehearsal's order and carrying it out, so that the answer can leave this
+// host.
+const harmDelay = 300 * time.Millisecond
+
+// peerFresh is how recently another balancer must have been heard to count as able to take over in a rehearsal.
+const peerFresh = time.Second
+
+// harmed is an event: the outcome of such an order.
+type harmed struct{ outcome *ipc.Outcome }
+
+// rehearsals disturb this host on purpose.
+type rehearsals struct {
+	*node
+	proxies *proxies
+	control *control
+	harms   harm.Desk
+}
+
+// order carries out a rehearsal's order. This node refuses faults that would cause an outage. needed is a group that no
+// other balancer could take over; "" if there is none.
+func (r *rehearsals) order(m *ipc.Harm, needed string) {
+	var (
+		did   string
+		do    func() error
+		later bool // wait until the answer has left this node
+	)
+	switch m.What {
+	case ipc.HarmEnd:
+		did, do = "nothing is disturbed any more", r.harms.End
+	case ipc.HarmBackend:
+		did = fmt.Sprintf("%s is out of its reach for %v at most", m.Backend, m.For)
+		do = func() error {
+			return r.harms.Block(netip.AddrPortFrom(m.Backend.Addr().Unmap(), m.Backend.Port()), m.For)
+		}
+	case ipc.HarmProxy:
+		pid := int(r.proxies.now.child.PID.Load())
+		did, later = "its proxy is killed", true
+		do = func() error {
+			if !killProxy(pid) {
+				return errors.New("it has no proxy")
+			}
+			return nil
+		}
+	case ipc.HarmKeeper:
+		did, later, do = fmt.Sprintf("its keeper is frozen for %v", m.For), true, func() error { return harm.Freeze(m.For) }
+	case ipc.HarmPower:
+		did, later, do = fmt.Sprintf("its links are cut for %v", m.For), true, func() error { return r.harms.CutLinks(m.For) }
+	default:
+		r.control.send(&ipc.Outcome{ID: m.ID, Error: fmt.Sprintf("a rehearsal cannot do %q here", m.What), Remedy: "are all balancers of one version?"})
+		return
+	}
+	if m.What == ipc.HarmProxy && r.proxies.start.Empty() {
+		r.control.send(&ipc.Outcome{ID: m.ID, Error: r.name + " has no proxy, since its configuration has no frontend"})
+		return
+	}
+	if m.What == ipc.HarmKeeper && os.Getpid() == 1 {
+		r.control.send(&ipc.Outcome{ID: m.ID, Error: r.name + ": its keeper is process 1 of a container, which cannot be frozen"})
+		return
+	}
+	if later && needed != "" {
+		r.control.send(&ipc.Outcome{
+			ID: m.ID, Error: fmt.Sprintf("no other balancer could take over group %s from %s", needed, r.name),
+			Remedy: "'tandem status' shows who is there and fit",
+		})
+		return
+	}
+	r.log.Warn("a rehearsal", "what", did)
+	done := &ipc.Outcome{ID: m.ID, Message: r.name + ": " + did}
+	if later {
+		r.control.send(done)
+		time.AfterFunc(harmDelay, func() {
+			if err := do(); err != nil {
+				r.log.Error("a disturbance of the rehearsal failed", "what", did, "err", err)
+			}
+		})
+		return
+	}
+	r.beside(func(context.Context) {
+		if err := do(); err != nil {
+			done = &ipc.Outcome{ID: m.ID, Error: r.name + ": " + err.Error()}
+		}
+		r.emit(harmed{done})
+	})
+}
+
+// withoutSpare returns a group that no other balancer could take over, judged by the adverts; "" if there is none.
+func (l *loop) withoutSpare(now time.Time) string {
+	for _, g := range l.groups {
+		spare := false
+		for _, p := range g.machine.Status().Peers {
+			spare = spare || p.Fitness > 0 && now.Sub(p.Heard) < peerFresh && (p.State == election.Backup || p.State == election.Draining || p.State == election.Active)
+		}
+		if !spare {
+			return g.name
+		}
 	}
 	return ""
 }

@@ -2,12 +2,18 @@ package keeper
 
 import (
 	"context"
+	"log/slog"
 	"net/netip"
+	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/ipc"
+	"github.com/tandem-lb/tandem/internal/keeper/children"
+	"github.com/tandem-lb/tandem/internal/settings"
 	"github.com/tandem-lb/tandem/vip"
 	"github.com/tandem-lb/tandem/vip/viptest"
 )
@@ -99,4 +105,171 @@ func TestE3AnActiveThatCannotAnswerDoesNotServe(t *testing.T) {
 			t.Errorf("it goes on, but %q", why)
 		}
 	})
+}
+
+func TestE3AProxyThatStandsStillIsGivenUpAfterAnotherTimeout(t *testing.T) {
+	const round = 50 * time.Millisecond
+	var s stuckProxy
+	now := time.Unix(0, 0)
+	for looks := 1; ; looks++ {
+		if s.hopeless(now, true, time.Second) {
+			if looks != 21 {
+				t.Errorf("given up at look %d, want the one after a second", looks)
+			}
+			break
+		}
+		if now = now.Add(round); looks > 100 {
+			t.Fatal("never given up")
+		}
+	}
+}
+
+func TestE3AfterAPauseOfTheNodeTheProxyHasTimeToMove(t *testing.T) {
+	var s stuckProxy
+	now := time.Unix(0, 0)
+	for range 5 { // a keeper that is stopped again and again sees a proxy that was stopped as well
+		if s.hopeless(now, true, time.Second) {
+			t.Fatal("given up after a few looks")
+		}
+		now = now.Add(time.Minute)
+	}
+	s.hopeless(now, false, time.Second)
+	for range stuckLooks {
+		if s.hopeless(now, true, time.Second) {
+			t.Fatal("given up at once: what was seen before it moved counts")
+		}
+	}
+}
+
+func TestALoopThatWentOnMayStandStillLongerForAWhile(t *testing.T) {
+	var r restless
+	now := time.Unix(1000, 0)
+	want := func(want time.Duration) {
+		t.Helper()
+		if got := r.limit(now, time.Second); got != want {
+			t.Fatalf("at %v the limit is %v, want %v", now.Unix(), got, want)
+		}
+	}
+	want(time.Second)
+	for _, grown := range []time.Duration{2, 4, 8, 8} {
+		r.saw(now, true)
+		now = now.Add(time.Second)
+		r.saw(now, true)
+		now = now.Add(time.Second)
+		r.saw(now, false)
+		want(grown * time.Second)
+	}
+	now = now.Add(calmAfter - 1)
+	want(8 * time.Second)
+	now = now.Add(1)
+	want(4 * time.Second)
+	now = now.Add(10 * calmAfter)
+	want(time.Second)
+}
+
+func TestALoopThatNeverWentOnIsJudgedAsTheFirst(t *testing.T) {
+	var r restless
+	now := time.Unix(1000, 0)
+	for range 100 {
+		r.saw(now, true)
+		now = now.Add(time.Second)
+	}
+	if got := r.limit(now, time.Second); got != time.Second {
+		t.Errorf("the limit is %v before the loop went on", got)
+	}
+}
+
+// servingProxy returns proxies with one ready proxy that has one loop.
+func servingProxy(t *testing.T) (d *proxies, now time.Time, ended func() bool) {
+	t.Helper()
+	p, err := newProgress(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { p.close() })
+	p.words = make([]uint64, 1) // the proxy's own memory is read-only here
+	now = time.Unix(1000, 0)
+	killed := false
+	d = &proxies{start: ipc.ProxyStart{Pools: make([]settings.Pool, 1)}, timeout: time.Second, node: &node{log: slog.New(slog.DiscardHandler)}, now: &proxy{progress: p, ready: true}}
+	d.now.child = &children.Child{}
+	d.now.child.PID.Store(1)
+	d.kill = func(*proxy) { killed = true }
+	d.shortage = shortage{log: d.log, threads: func(int) (map[string]turns, error) { return map[string]turns{"1": {}}, nil }}
+	p.restart(now)
+	d.look(now)
+	return d, now, func() bool { return killed }
+}
+
+// This was seen on two balancers of a host with too little processor time: each killed its own proxy, and no clients
+// were served for 4 s.
+func TestE3AProxyThatWaitsForAProcessorIsNotKilled(t *testing.T) {
+	for _, tc := range []struct {
+		what   string
+		turns  func(since time.Duration) turns
+		killed bool
+	}{
+		{"it has processors and does nothing", func(time.Duration) turns { return turns{} }, true},
+		{"it goes round in circles", func(d time.Duration) turns { return turns{ran: d, wants: true} }, true},
+		{"it waits for one again and again", func(d time.Duration) turns { return turns{waited: d * 9 / 10, ran: d / 10} }, false},
+		{"it has waited for one all the time", func(time.Duration) turns { return turns{wants: true} }, false},
+	} {
+		d, now, killed := servingProxy(t)
+		began := now
+		d.shortage.threads = func(int) (map[string]turns, error) {
+			return map[string]turns{"1": tc.turns(now.Sub(began))}, nil
+		}
+		var notServing time.Duration
+		for ; now.Sub(began) < 20*time.Second && !killed(); now = now.Add(50 * time.Millisecond) {
+			if reason, _ := d.look(now); reason != "" && notServing == 0 {
+				notServing = now.Sub(began)
+			}
+		}
+		if killed() != tc.killed {
+			t.Errorf("%s: killed is %v after %v", tc.what, killed(), now.Sub(began))
+		}
+		if late := notServing > 5*time.Second; late == tc.killed {
+			t.Errorf("%s: the VIP moves after %v", tc.what, notServing)
+		}
+	}
+}
+
+// After a stall that the proxy survived, the next one may last longer before the VIP moves. The proxy must not be
+// killed before that.
+func TestE3AProxyIsNotKilledBeforeItsGrownLimit(t *testing.T) {
+	d, now, killed := servingProxy(t)
+	word := &d.now.progress.words[0]
+	stall := func(span time.Duration) {
+		for end := now.Add(span); now.Before(end); now = now.Add(50 * time.Millisecond) {
+			d.look(now)
+		}
+	}
+	for range maxDoublings {
+		stall(d.restless.limit(now, d.timeout) + 500*time.Millisecond)
+		atomic.AddUint64(word, 1) // the loop continues
+		stall(100 * time.Millisecond)
+	}
+	stall(15 * time.Second)
+	if killed() {
+		t.Error("killed 7 s after it was seen to stand still, with a limit of 8 s")
+	}
+	stall(2 * time.Second)
+	if !killed() {
+		t.Error("never killed")
+	}
+}
+
+func TestTheKernelTellsOfAProcessesTurns(t *testing.T) {
+	all, err := threadTurns(os.Getpid())
+	if err != nil {
+		t.Fatal(err)
+	}
+	running := 0
+	for _, is := range all {
+		if is.wants && is.ran > 0 {
+			running++
+		}
+	}
+	if running == 0 {
+		t.Errorf("this thread runs, and none of %v does", all)
+	}
 }
