@@ -2,19 +2,26 @@ package config
 
 import (
 	"crypto/ed25519"
+	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
 	"net/netip"
 	"net/url"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/settings"
+	"github.com/tandem-lb/tandem/internal/textfile"
+	"github.com/tandem-lb/tandem/lbcore/password"
+	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
 // checker turns the raw values of a balancer's file into checked ones. It has a method for each table.
@@ -438,4 +445,203 @@ func (c *checker) tracing(raw *rawTracing) (t settings.Tracing) {
 		u.Path = tracesPath
 	}
 	return settings.Tracing{Endpoint: u.String(), Sample: raw.Sample.V}
+}
+
+func (c *checker) hooks(raws []*rawHook) []settings.Hook {
+	var hooks []settings.Hook
+	names := map[string]place{}
+	for _, raw := range raws {
+		h := settings.Hook{
+			Name: hookName(raw), Argv: c.argv(raw.Command, "command"), Format: raw.Format.V, User: c.user(raw.User),
+			Timeout: raw.Timeout.V, Concurrency: raw.Concurrency.V, Queue: raw.Queue.V, ActiveOnly: raw.ActiveOnly.V,
+		}
+		h.Events = c.events(raw)
+		for _, tag := range c.tags(raw.SerfTags) {
+			if h.SerfTags == nil {
+				h.SerfTags = map[string]string{}
+			}
+			h.SerfTags[tag[0]] = tag[1]
+		}
+		if len(raw.SerfTags.V) > 0 && raw.Format.V == "json" {
+			c.add(raw.SerfTags.At, "serf_tags are only for hooks with format = \"serf\"", `add format = "serf", or leave them out`)
+		}
+		at := raw.Name.At
+		if raw.Name.Set {
+			c.name(raw.Name, "the hook's name")
+		} else {
+			at = raw.Command.At
+		}
+		if first, ok := names[h.Name]; ok && !raw.Name.Bad && h.Name != "" {
+			c.add(at, fmt.Sprintf("there are two hooks with the name %q", h.Name), fmt.Sprintf("give one of them another name; %s", listedBefore(first)))
+		}
+		names[h.Name] = at
+		hooks = append(hooks, h)
+	}
+	return hooks
+}
+
+// hookName returns the hook's name, or the name of its program.
+func hookName(raw *rawHook) string {
+	if raw.Name.Set || len(raw.Command.V) == 0 {
+		return raw.Name.V
+	}
+	return path.Base(raw.Command.V[0].V)
+}
+
+// events reports unknown events, and events that do not exist in the hook's format.
+func (r *report) events(raw *rawHook) []string {
+	var events []string
+	seen := map[string]place{}
+	if raw.Events.Set && !raw.Events.Bad && len(raw.Events.V) == 0 && !r.partial {
+		r.add(raw.Events.At, "the hook is for no event", `name some, as in events = ["member-join"]`)
+	}
+	for _, t := range raw.Events.V {
+		switch {
+		case !slices.Contains(HookEvents, t.V):
+			r.add(t.At, fmt.Sprintf("there is no event %q", t.V), didYouMean(t.V, HookEvents))
+		case raw.Format.V == "serf" && !slices.Contains(SerfEvents, t.V):
+			r.add(t.At, fmt.Sprintf("Serf has no event %q", t.V), "give it a hook of its own, in the form json; Serf has "+strings.Join(SerfEvents, ", "))
+		default:
+			once(r, seen, t.V, t.At, "the event "+t.V)
+			events = append(events, t.V)
+		}
+	}
+	return events
+}
+
+func (c *checker) templates(raws []*rawTemplate) []settings.Template {
+	var templates []settings.Template
+	targets := map[string]place{}
+	for _, raw := range raws {
+		t := settings.Template{
+			Source: c.path(raw.Source, "source"), Target: c.path(raw.Target, "target"), User: c.user(raw.User),
+			Timeout: raw.Timeout.V, Quiescence: raw.Quiescence.V, Keep: raw.Keep.V,
+		}
+		if raw.Source.Set && !raw.Source.Bad {
+			t.Sum = c.sumOf(t.Source)
+		}
+		if raw.Check.Set {
+			t.Check = c.argv(raw.Check, "check")
+			if t.Check != nil && !strings.Contains(strings.Join(t.Check[1:], " "), FileWord) {
+				c.add(raw.Check.At, "the check does not name the new file", `write "`+FileWord+`" in its place, as in ["/usr/sbin/haproxy", "-c", "-f", "`+FileWord+`"]`)
+			}
+		}
+		if raw.Reload.Set {
+			t.Reload = c.argv(raw.Reload, "reload")
+		}
+		if raw.Target.Set && !raw.Target.Bad {
+			once(&c.report, targets, t.Target, raw.Target.At, "the target "+t.Target)
+			if t.Target == t.Source {
+				c.add(raw.Target.At, "the target would overwrite its own source", "give one of them another name")
+			}
+		}
+		templates = append(templates, t)
+	}
+	return templates
+}
+
+// sumOf returns the checksum of a file, or "" if this process cannot read it, which is not an error.
+func (f *files) sumOf(file string) string {
+	text, err := f.read(file)
+	if err != nil && !errors.Is(err, errTooOpen) {
+		return ""
+	}
+	sum := sha256.Sum256(text)
+	return hex.EncodeToString(sum[:8])
+}
+
+// stats checks [stats].
+func (c *checker) stats(raw *rawStats) Stats {
+	s := Stats{SocketGroup: raw.SocketGroup.V}
+	s.Users = c.users(raw.Users)
+	if raw.Socket.Set {
+		s.Socket = c.socket(raw.Socket)
+	}
+	return s
+}
+
+// users parses "NAME:HASH". A comment may follow after another colon, as in htpasswd files.
+func (r *report) users(l list) (all []settings.User) {
+	for _, t := range l.V {
+		name, hash, _ := strings.Cut(t.V, ":")
+		hash, _, _ = strings.Cut(hash, ":")
+		name, hash = textfile.Trim(name), textfile.Trim(hash)
+		problem := password.Problem(hash)
+		if name == "" {
+			problem = "a user is a name and the hash of a password, with a colon between them"
+		}
+		if problem != "" {
+			t.At.src, t.At.flag = nil, nil // an error with the line would show a password
+			r.add(t.At, problem, `make one by: htpasswd -nbB NAME PASSWORD`)
+			continue
+		}
+		all = append(all, settings.User{Name: name, Hash: hash})
+	}
+	return all
+}
+
+// auths checks the tables [auth.NAME].
+func (c *checker) auths(raws map[string]*rawAuth) map[string]settings.Auth {
+	all := map[string]settings.Auth{}
+	for _, name := range slices.Sorted(maps.Keys(raws)) {
+		raw := raws[name]
+		c.name(text{V: name, Set: true, At: raw.Key}, "the name of these users")
+		a := settings.Auth{Name: name, Realm: raw.Realm.V, Users: c.users(raw.Users)}
+		switch {
+		case raw.Users.Set && len(raw.Users.V) == 0:
+			c.add(raw.Key, "there are no users, so all requests would be refused", `give users = ["NAME:HASH"]`)
+		case strings.ContainsFunc(a.Realm, unicode.IsControl) || len(a.Realm) > 200:
+			c.add(raw.Realm.At, "browsers cannot show this text", "give a line of text, of 200 bytes at most")
+		}
+		all[name] = a
+	}
+	return all
+}
+
+// shows says whether requests can reach a pool.
+func (c *Config) shows(pool string) bool {
+	return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool {
+		return f.Pool == pool || slices.ContainsFunc(f.Rules, func(r route.Rule) bool { return r.Pool == pool })
+	})
+}
+
+// statsPool is the pool for the statistics. Its only backend is the control process.
+func statsPool() Pool {
+	var p Pool
+	p.Name, p.Members.Name, p.Policy = settings.StatsPool, settings.StatsPool, "roundrobin"
+	p.ConnectTimeout, p.ServerTimeout, p.IdleTimeout, p.QueueTimeout = time.Second, 10*time.Second, 10*time.Second, time.Second
+	p.MaxConn, p.Queue, p.MaxIdle, p.Retries = 10, 100, 1, 1
+	p.Check.Interval, p.Check.Timeout, p.Check.Rise, p.Check.Fall = time.Second, time.Second, 1, 1
+	return p
+}
+
+// Served returns the frontends in the form for the proxy: requests for the statistics name the frontend that they came
+// through, and HTTP/3 has its own socket.
+func (c *Config) Served() []settings.Frontend {
+	out := slices.Clone(c.Frontends)
+	for i := range out {
+		f := &out[i]
+		f.Rules = slices.Clone(f.Rules)
+		if f.Pool == settings.StatsPool || f.Pool == settings.MetricsPool {
+			f.Pool, f.Rules = "", append(f.Rules, route.Rule{Name: "stats", Pool: f.Pool})
+		}
+		for j := range f.Rules {
+			r, mark := &f.Rules[j], ""
+			switch r.Pool {
+			case settings.MetricsPool:
+				r.Pool, mark = settings.StatsPool, settings.MetricsMark
+			case settings.StatsPool:
+			default:
+				continue
+			}
+			r.SetRequest = append(slices.Clone(r.SetRequest), [2]string{settings.StatsHeader, c.Stats.Secret + mark})
+		}
+	}
+	for i := range c.Frontends {
+		if f := &out[i]; f.HTTP3 != nil {
+			f.HTTP3 = &settings.HTTP3{Node: settings.Mark(c.Node.Name), Secret: f.HTTP3.Secret}
+			out = append(out, f.Beside())
+		}
+	}
+	return out
 }
