@@ -1,3 +1,13 @@
+// Package check asks a server whether it is healthy, and describes the result in words. A pool's backends and
+// an agent's app are asked the same questions, and described in the same words.
+//
+//	a, err := check.New(check.Question{Kind: check.HTTP, Path: "/healthz"})
+//	err = a.Ask(ctx, addr, nil) // nil: it is well
+//
+// Each question has a connection of its own, which is closed afterwards. The answer is read up to a limit, and
+// never shown as it came: see [Reason].
+//
+// The caller decides when to ask, and what follows from an answer.
 package check
 
 import (
@@ -8,6 +18,8 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 )
 
 // Kind is the kind of a question.
@@ -212,4 +224,53 @@ func (a *Asker) expects() bool { return a.q.Expect != "" || a.pattern != nil }
 // visible tells whether s is printable ASCII without a space.
 func visible(s string) bool {
 	return strings.IndexFunc(s, func(r rune) bool { return r <= ' ' || r >= 0x7f }) < 0
+}
+
+const (
+	maxReason = 240 // bytes of a reason
+	maxQuote  = 48  // bytes that are quoted of an answer
+)
+
+// Unwell is an answer other than the expected one: the server itself says that it is not healthy. It may be
+// about to stop, and still finish its requests.
+type Unwell struct{ words string }
+
+func unwell(format string, args ...any) error { return &Unwell{fmt.Sprintf(format, args...)} }
+
+// Error implements error.
+func (u *Unwell) Error() string { return u.words }
+
+// Reason describes why something is not healthy, in a form that can be shown. It is one line of at most 240
+// bytes, valid UTF-8, without control characters, whatever the answer was.
+func Reason(err error) string {
+	s := strings.Map(func(r rune) rune {
+		if r == utf8.RuneError || !unicode.IsPrint(r) {
+			return ' '
+		}
+		return r
+	}, err.Error())
+	s = strings.Join(strings.Fields(s), " ")
+	if len(s) <= maxReason {
+		return s
+	}
+	return cut(s, maxReason-len("…")) + "…"
+}
+
+// quote shows the beginning of an answer.
+func quote(b []byte) string {
+	if len(b) <= maxQuote {
+		return strconv.QuoteToASCII(string(b))
+	}
+	q := strconv.QuoteToASCII(cut(string(b), maxQuote))
+	return strings.TrimSuffix(q, `"`) + `…"`
+}
+
+// cut returns the first n bytes of s, or a few less if that would split a character.
+func cut(s string, n int) string {
+	for less := range utf8.UTFMax {
+		if utf8.RuneStart(s[n-less]) {
+			return s[:n-less]
+		}
+	}
+	return s[:n] // it is not text
 }
