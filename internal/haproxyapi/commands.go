@@ -1,13 +1,25 @@
+// Package haproxyapi serves tools made for HAProxy: monitoring that reads the statistics page or its CSV, and scripts
+// that use the runtime socket (hatop, exporters, Ansible's haproxy module).
+//
+// HAProxy's backend is a pool here, and HAProxy's server is a backend of a pool. A server's name comes from the
+// configuration (name=web1), otherwise it is the backend's address or its agent's name.
+//
+// [Stat], [Info] and [API.Do] are pure. They turn Tandem's status into HAProxy's lines, and a command into an order
+// that operators can give as well. Values that HAProxy counts and Tandem does not are empty fields, never zeros.
 package haproxyapi
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/api"
 	"github.com/tandem-lb/tandem/internal/settings"
@@ -279,4 +291,78 @@ func ownWeight(b status.Backend) int {
 		return b.ByHand.OwnWeight
 	}
 	return b.Weight
+}
+
+// Bounds of the runtime socket.
+const (
+	maxLine     = 16 << 10 // bytes; HAProxy's own limit
+	maxClients  = 32       // further ones wait to be accepted
+	patience    = 10 * time.Second
+	interactive = time.Minute // after "prompt"
+	acceptPause = 100 * time.Millisecond
+)
+
+// ServeSocket answers commands on l until ctx ends. A client may send one line, or more after "prompt".
+func (a *API) ServeSocket(ctx context.Context, l net.Listener) error {
+	stop := context.AfterFunc(ctx, func() { l.Close() })
+	defer stop()
+	places := make(chan struct{}, maxClients)
+	for {
+		select {
+		case places <- struct{}{}:
+		case <-ctx.Done():
+			return nil
+		}
+		c, err := l.Accept()
+		for err != nil && ctx.Err() == nil && !errors.Is(err, net.ErrClosed) { // too many descriptors are open
+			select {
+			case <-time.After(acceptPause):
+				c, err = l.Accept()
+			case <-ctx.Done():
+			}
+		}
+		if ctx.Err() != nil {
+			if err == nil {
+				c.Close()
+			}
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		go func() {
+			defer func() { <-places }()
+			defer c.Close()
+			a.talk(ctx, c)
+		}()
+	}
+}
+
+func (a *API) talk(ctx context.Context, c net.Conn) {
+	r := bufio.NewReaderSize(c, maxLine)
+	wait, prompt := patience, ""
+	for {
+		_ = c.SetDeadline(time.Now().Add(wait)) // cannot fail: the connection is open
+		line, err := r.ReadSlice('\n')
+		if errors.Is(err, bufio.ErrBufferFull) {
+			_, _ = io.WriteString(c, "The line is too long.\n\n")
+			return
+		}
+		command := strings.TrimSpace(string(line))
+		switch command {
+		case "quit":
+			return
+		case "prompt":
+			wait, prompt = interactive, "\n> "
+		default:
+			_, werr := io.WriteString(c, a.Do(ctx, command))
+			err = errors.Join(err, werr)
+		}
+		if err != nil || prompt == "" {
+			return
+		}
+		if _, err := io.WriteString(c, prompt); err != nil {
+			return
+		}
+	}
 }
