@@ -51,7 +51,7 @@ func TestBareSystemsAndTheReleaseAreMade(t *testing.T) {
 		t.Parallel()
 		theRelease(t)
 		// The README's release has a build cache that ends with its test. What is compiled here serves the next run, too.
-		run(t, theSource(t), nil, "deploy/release.sh", "--no-deb", t.TempDir(), "arm64")
+		run(t, theSource(t), []string{"GOGC=off", "GOMEMLIMIT=1GiB"}, "deploy/release.sh", "--no-deb", t.TempDir(), "arm64")
 	})
 }
 
