@@ -130,6 +130,21 @@ func TestTheQueryOfAMonitorAndOfTheStatisticsCounts(t *testing.T) {
 	sameInBoth(t, text)
 }
 
+// -i is for the value. The name of a parameter or a cookie is always compared with case.
+func TestParametersAndCookiesAreFoundAsHAProxyFindsThem(t *testing.T) {
+	needBoth(t)
+	text := head
+	for i, condition := range []string{
+		"url_param(beta) yes 1", "urlp(beta) -i Yes", "urlp(debug) -m found", "urlp_beg(v) 2.", "urlp_end(file) -i .php", "urlp_sub(q) drop",
+		"urlp_reg(id) ^[0-9]+$", "url_param(lang) -m reg -i (de|fr)", "cook(beta) -i yes", "cook_reg(beta) -i ^y.s",
+	} {
+		text += fmt.Sprintf("listen l%d\n bind :%d\n http-request deny if { %s }\n server s 10.0.0.1:80\n", i, 8080+i, condition)
+	}
+	if _, asked := sameInBoth(t, text); asked < 45 {
+		t.Errorf("only %d requests were compared", asked)
+	}
+}
+
 // A random file made of lines that the importer supports means the same in both programs.
 func TestWhateverIsTakenOverMeansTheSame(t *testing.T) {
 	needBoth(t)

@@ -44,7 +44,7 @@ func (r reader) enters(to *proxy) bool { return to != nil && to != r.front }
 type notUnderstood struct{ what string }
 
 func (e notUnderstood) Error() string {
-	return fmt.Sprintf("its condition is not understood (%s): a rule looks at host, path, method, header lines and networks of clients", e.what)
+	return fmt.Sprintf("its condition is not understood (%s): a rule looks at host, path, query, method, header lines and networks of clients", e.what)
 }
 
 // condition parses the words after if or unless into alternatives. All parts of an alternative must be true.
@@ -211,6 +211,12 @@ func (r reader) sample(w []string) (s sample, err error) {
 	}
 	s = sample{fetch: strings.TrimPrefix(m[1], "req."), how: m[2], arg: m[3], fold: strings.Contains(m[4], "lower")}
 	s.lower = s.fold
+	if s.fetch == "url_param" {
+		s.fetch = "urlp"
+	}
+	if strings.Contains(m[4], "url_dec") && s.fetch != "path" && s.fetch != "url" { // rules decode only the path
+		return s, unknown
+	}
 	if strings.Contains(m[4], "(1,:)") && !strings.EqualFold(s.arg, "host") { // rules compare hosts without the port anyway
 		return s, unknown
 	}
@@ -285,6 +291,8 @@ func (r reader) criterion(w []string) ([]match, error) {
 		return []match{{headers: []string{s.arg}}}, nil
 	case s.fetch == "cook" && s.how == "found" && s.arg != "" && len(s.patterns) == 0:
 		return []match{{fields: []string{"Cookie: " + `(^|;)[ \t]*` + regexp.QuoteMeta(s.arg) + "="}}}, nil
+	case s.isParameter() && s.how == "found" && len(s.patterns) == 0:
+		return []match{{queries: []string{"[" + parameterEnds + "]" + regexp.QuoteMeta(s.arg) + "="}}}, nil
 	case r.passwords && (s.fetch == "http_auth" && len(s.patterns) == 0 || s.fetch == "http_auth_group" && len(s.patterns) > 0) && s.arg != "":
 		return []match{{shown: asker(s)}}, nil
 	case len(s.patterns) == 0 && s.listed:
@@ -321,7 +329,7 @@ func (r reader) criterion(w []string) ([]match, error) {
 		return texts(s, what, func(m *match, all []textTest) { m.hosts = all })
 	case s.fetch == "fhdr" && plain && !s.fold: // hdr splits values at commas
 		return lines(s.arg, s.patterns), nil
-	case (isHeader || s.fetch == "cook") && s.arg != "" && !strings.Contains(s.arg, ","):
+	case (isHeader || s.fetch == "cook") && s.arg != "" && !strings.Contains(s.arg, ","), s.isParameter():
 		if m, ok := s.fields(); ok {
 			return m, nil
 		}
@@ -333,10 +341,11 @@ func allDigits(s string) bool {
 	return s != "" && strings.Trim(s, "0123456789") == ""
 }
 
-// rewrites maps words of lines that change what conditions see to the affected fetches.
-var rewrites = map[string]string{
-	"set-src": "src", "set-method": "method", "set-path": "path", "set-pathq": "path", "set-uri": "path", "replace-path": "path", "replace-pathq": "path",
-	"replace-uri": "path", "normalize-uri": "path",
+// rewrites has, for each fetch, the words of the lines that change what it sees.
+var rewrites = map[string][]string{
+	"src": {"set-src"}, "method": {"set-method"},
+	"path": {"set-pathq", "set-uri", "replace-pathq", "replace-uri", "normalize-uri", "set-path", "replace-path"},
+	"urlp": {"set-pathq", "set-uri", "replace-pathq", "replace-uri", "normalize-uri", "set-query"},
 }
 
 // oldHeader matches an expression of reqrep for the line of one header. All others are for the request line.
@@ -345,19 +354,19 @@ var oldHeader = pattern.New(`^\^?([A-Za-z0-9-]+):`)
 // rewritten finds an earlier line that has changed the source of a sample. The choice of a pool comes after all such
 // lines.
 func (r reader) rewritten(s sample) (d directive, is bool) {
-	header := either(s.fetch == "cook", "cookie", s.arg)
+	header := either(s.fetch == "cook", "cookie", either(s.fetch == "urlp", "", s.arg))
 	changes := func(d directive) bool {
 		switch {
 		case (d.words[0] == "reqrep" || d.words[0] == "reqirep") && len(d.words) > 1:
 			if m := oldHeader().FindStringSubmatch(d.words[1]); m != nil {
 				return strings.EqualFold(m[1], header)
 			}
-			return s.fetch == "path" && !r.raw
+			return (s.fetch == "path" || s.fetch == "urlp") && !r.raw
 		case len(d.words) < 3 || (d.words[0] != "http-request" || r.raw) && d.words[0] != "tcp-request":
 			return false
 		}
 		touches := strings.HasSuffix(d.words[1], "-header") && header != "" && strings.EqualFold(d.words[2], header)
-		return touches || rewrites[d.words[1]] == s.fetch || rewrites[d.words[2]] == s.fetch
+		return touches || slices.Contains(rewrites[s.fetch], d.words[1]) || slices.Contains(rewrites[s.fetch], d.words[2])
 	}
 	ahead := r.body
 	if i := slices.IndexFunc(ahead, func(d directive) bool { return d.place == r.at }); i >= 0 {
@@ -495,9 +504,7 @@ func (s sample) test(p string) (t textTest, ok bool) {
 	if host { // only an expression may still have upper case
 		fold = text != strings.ToLower(text)
 	}
-	if fold {
-		text = "(?i:" + text + ")"
-	}
+	text = folded(text, fold)
 	if t.kind == 0 || fold || host && t.kind == textIs && strings.Contains(p, "*") { // in a rule, * stands for one label
 		t = textTest{textFits, text}
 	}
@@ -506,11 +513,22 @@ func (s sample) test(p string) (t textTest, ok bool) {
 	return t, err == nil && p != "" && !escaped
 }
 
-// fields creates the matches for a condition on a header (hdr, fhdr) or a cookie (cook).
+// parameterEnds are the characters that HAProxy finds between the parameters of a query.
+const parameterEnds = "?&;"
+
+// isParameter says whether the sample is a parameter of the query, with a name and without a separator of its own.
+func (s sample) isParameter() bool {
+	return s.fetch == "urlp" && s.arg != "" && !strings.ContainsAny(s.arg, ",="+parameterEnds)
+}
+
+// fields creates the matches for a condition on a header (hdr, fhdr), a cookie (cook) or a parameter (urlp).
 func (s sample) fields() (all []match, ok bool) {
-	name, separator, begin := s.arg, ',', "" // hdr checks each of several values separately
-	if s.fetch == "cook" {
-		name, separator, begin = "Cookie", ';', regexp.QuoteMeta(s.arg)+"="
+	name, separators, begin := s.arg, ",", "" // hdr checks each of several values separately
+	switch s.fetch {
+	case "cook":
+		name, separators, begin = "Cookie", ";", regexp.QuoteMeta(s.arg)+"="
+	case "urlp":
+		separators, begin = parameterEnds, regexp.QuoteMeta(s.arg)+"="
 	}
 	as := sample{fetch: "path", how: s.how} // like a path, since paths are compared with case
 	var list []string
@@ -519,14 +537,12 @@ func (s sample) fields() (all []match, ok bool) {
 		if !ok || t.text == "" {
 			return nil, false
 		}
-		expr := t.expression()
+		fold := s.fold && i >= s.exact
+		expr := folded(t.expression(), fold)
 		if s.fetch != "fhdr" {
-			if expr, ok = inList(t, separator, begin); !ok {
+			if expr, ok = inList(t, fold, separators, begin); !ok {
 				return nil, false
 			}
-		}
-		if s.fold && i >= s.exact {
-			expr = "(?i:" + expr + ")"
 		}
 		if n := len(list) - 1; n >= 0 && len(list[n])+len(expr) < route.MaxRegex/2 {
 			list[n] += "|" + expr
@@ -535,18 +551,25 @@ func (s sample) fields() (all []match, ok bool) {
 		}
 	}
 	for _, expr := range list {
-		all = append(all, match{fields: []string{name + ": " + expr}})
+		if s.fetch == "urlp" {
+			all = append(all, match{queries: []string{expr}})
+		} else {
+			all = append(all, match{fields: []string{name + ": " + expr}})
+		}
 	}
 	return all, true
 }
 
+// folded makes an expression ignore case, if fold is set.
+func folded(expr string, fold bool) string { return either(fold, "(?i:"+expr+")", expr) }
+
 // inList returns an expression for a list of values, each of which begins with begin. It matches if one value passes
-// the test.
-func inList(t textTest, separator rune, begin string) (string, bool) {
-	not := "[^" + string(separator) + "]"
-	first, last := "(^|"+string(separator)+`)[ \t]*`+begin, `[ \t]*($|`+string(separator)+")"
-	text := regexp.QuoteMeta(t.text)
-	switch possible := !strings.ContainsRune(t.text, separator); t.kind {
+// the test. fold is for the value alone: the name in begin is always compared with case.
+func inList(t textTest, fold bool, separators, begin string) (string, bool) {
+	one, not := either(len(separators) == 1, separators, "["+separators+"]"), "[^"+separators+"]"
+	first, last := "(^|"+one+`)[ \t]*`+begin, `[ \t]*($|`+one+")"
+	text := folded(regexp.QuoteMeta(t.text), fold)
+	switch possible := !strings.ContainsAny(t.text, separators); t.kind {
 	case textIs:
 		return first + text + last, possible
 	case textBegins:
@@ -554,7 +577,7 @@ func inList(t textTest, separator rune, begin string) (string, bool) {
 	case textEnds:
 		return either(begin == "", "", first+not+"*") + text + last, possible
 	}
-	re, err := syntax.Parse(t.text, syntax.Perl)
+	re, err := syntax.Parse(folded(t.text, fold), syntax.Perl)
 	if err != nil {
 		return "", false
 	}
@@ -574,9 +597,11 @@ func inList(t textTest, separator rune, begin string) (string, bool) {
 		case syntax.OpAnyChar, syntax.OpAnyCharNotNL:
 			return parse(not)
 		case syntax.OpLiteral:
-			possible = possible && !slices.Contains(re.Rune, separator)
+			possible = possible && !strings.ContainsAny(string(re.Rune), separators)
 		case syntax.OpCharClass:
-			re.Rune = lacking(re.Rune, separator)
+			for _, separator := range separators {
+				re.Rune = lacking(re.Rune, separator)
+			}
 		case syntax.OpConcat:
 			for i := 1; i < len(re.Sub); i++ {
 				if re.Sub[i-1].Op == syntax.OpBeginText {

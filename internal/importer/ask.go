@@ -291,6 +291,10 @@ func (n *named) add(read reader, w []string) {
 		n.addHeaders(s)
 		return
 	}
+	if s.isParameter() {
+		n.addParameters(s)
+		return
+	}
 	for _, p := range s.patterns {
 		text := p
 		switch s.how {
@@ -326,6 +330,27 @@ func (n *named) addTarget(target string) {
 
 // addHeaders records a condition on a header or a cookie. It adds a matching value, both alone and after another value.
 func (n *named) addHeaders(s sample) {
+	for _, text := range s.examples() {
+		if s.fetch == "cook" {
+			n.headers = append(n.headers, [2]string{"Cookie", "a=b; " + s.arg + "=" + text}, [2]string{"Cookie", strings.ToUpper(s.arg) + "=" + text})
+		} else {
+			n.headers = append(n.headers, [2]string{s.arg, text}, [2]string{s.arg, "a, " + text})
+		}
+	}
+}
+
+// addParameters records a condition on a parameter. It adds a matching value: alone, after another value of that name,
+// and under similar names.
+func (n *named) addParameters(s sample) {
+	for _, text := range s.examples() {
+		if p := s.arg + "=" + text; !strings.ContainsAny(p, " #") {
+			n.paths = append(n.paths, "/?"+p, "/?"+s.arg+"=other;"+p+"&a=b", "/?x"+p+"&"+strings.ToUpper(s.arg)+"="+text)
+		}
+	}
+}
+
+// examples returns a matching value for each pattern.
+func (s sample) examples() (all []string) {
 	values := map[string]string{"beg": "%sx", "end": "x%s", "sub": "x%sx"}
 	if s.how == "found" {
 		s.patterns = []string{"x"}
@@ -337,12 +362,9 @@ func (n *named) addHeaders(s sample) {
 		} else if s.how == "reg" {
 			text = example(p)
 		}
-		if s.fetch == "cook" {
-			n.headers = append(n.headers, [2]string{"Cookie", "a=b; " + s.arg + "=" + text})
-		} else {
-			n.headers = append(n.headers, [2]string{s.arg, text}, [2]string{s.arg, "a, " + text})
-		}
+		all = append(all, text)
 	}
+	return all
 }
 
 // example returns a short text that a regular expression matches, or at least resembles.
