@@ -208,7 +208,7 @@ func TestPlacesOfBackendsAreWrittenAsProxiesReadThem(t *testing.T) {
 	}
 }
 
-// A target that is mounted into a container cannot be replaced, and is tried again and again.
+// A target that cannot be replaced is tried again and again.
 func TestFailedReplacementsPushNoEarlierVersionOut(t *testing.T) {
 	b := newBed(t)
 	b.job.Reload = []string{"reload"}

@@ -38,6 +38,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 	"text/template"
 	"time"
 
@@ -83,7 +84,10 @@ func (j *Job) Apply(ctx context.Context, data Data) (changed bool, err error) {
 	switch {
 	case err == nil && bytes.Equal(old, text):
 	case err == nil || errors.Is(err, fs.ErrNotExist):
-		if err := j.replace(ctx, target, text); err != nil {
+		switch err := j.replace(ctx, target, text); {
+		case errors.Is(err, syscall.EXDEV), errors.Is(err, syscall.EBUSY): // as after docker run -v FILE:FILE
+			return false, fmt.Errorf("%w; a file that is mounted by itself cannot be replaced: mount its folder instead", err)
+		case err != nil:
 			return false, err
 		}
 		changed = true
