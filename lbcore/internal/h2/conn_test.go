@@ -325,6 +325,39 @@ func TestLeavingLosesNothing(t *testing.T) {
 	}
 }
 
+// RFC 9113, 6.8: a client may open a stream just after the last one was named. Go's client then resets it. Whatever
+// comes on that stream is ignored, and must not end the requests under way.
+func TestAStreamThatComesTooLateHarmsNoOther(t *testing.T) {
+	const late = 3
+	for name, then := range map[string]func(*http2.Framer){
+		"RST_STREAM":    func(fr *http2.Framer) { _ = fr.WriteRSTStream(late, http2.ErrCodeCancel) },
+		"WINDOW_UPDATE": func(fr *http2.Framer) { _ = fr.WriteWindowUpdate(late, 1<<20) },
+		"DATA":          func(fr *http2.Framer) { _ = fr.WriteData(late, false, []byte("body")) },
+		"trailers": func(fr *http2.Framer) {
+			_ = fr.WriteHeaders(http2.HeadersFrameParam{StreamID: late, EndHeaders: true, EndStream: true})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newPair(t)
+			a := p.client.Open()
+			p.write(a, "GET /a HTTP/1.1\r\nHost: a\r\n\r\n")
+			p.server.BeginLeaving()
+			p.exchange()
+			_ = p.client.fr.WriteHeaders(http2.HeadersFrameParam{StreamID: late, BlockFragment: encode(get), EndHeaders: true})
+			then(p.client.fr)
+			p.exchange()
+			if n := p.server.Streams(); n != 1 {
+				t.Errorf("%d streams are served", n)
+			}
+			p.write(p.changed[0], "HTTP/1.1 204 No Content\r\n\r\n")
+			p.exchange()
+			if got := read(a); got != "HTTP/1.1 204 \r\n\r\n" {
+				t.Errorf("answer %q", got)
+			}
+		})
+	}
+}
+
 // get is a request's fields.
 var get = []string{":method", "GET", ":scheme", "https", ":authority", "a", ":path", "/"}
 

@@ -109,10 +109,11 @@ func (s *Stream) Reset() (reset, refused bool) { return s.wasReset, s.refused }
 // Code is that of the peer's RST_STREAM.
 func (s *Stream) Code() http2.ErrCode { return s.code }
 
-// idle says that the stream was not opened yet.
+// idle says that the stream was not opened yet. After Leave a client may have opened streams that we have ignored, and
+// their frames are no error (RFC 9113, 6.8).
 func (c *Conn) idle(id uint32) bool {
 	if c.cfg.Server {
-		return id%2 == 0 || id > c.lastPeer
+		return id%2 == 0 || id > c.lastPeer && !c.left
 	}
 	return id%2 == 0 || id >= c.nextID
 }
@@ -133,7 +134,7 @@ func (c *Conn) data(f *http2.DataFrame) (*Stream, *Error) {
 	if s == nil {
 		c.credit(size)
 		switch {
-		case c.idle(f.StreamID) && !(c.left && f.StreamID%2 == 1):
+		case c.idle(f.StreamID):
 			return nil, c.fail(http2.ErrCodeProtocol, "DATA on a stream that is idle")
 		case c.wasReset(f.StreamID) || c.left:
 			return nil, c.spend()
