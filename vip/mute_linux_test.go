@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"os/signal"
 	"slices"
 	"strconv"
 	"strings"
@@ -615,9 +616,13 @@ const (
 
 func init() { play = holder }
 
-// holder runs in the stopped process. It holds both VIPs behind a vip.Gate. After a pause its loop
-// takes some time before the first stamp, and prints when that comes.
+// holder runs in the stopped process. It holds both VIPs behind a vip.Gate. On SIGUSR1 its loop waits to be stopped, so
+// that this does not happen in the middle of a round. After SIGCONT it takes some time before the first stamp, and
+// prints when that comes.
 func holder(role string) error {
+	pause, resume := make(chan os.Signal, 1), make(chan os.Signal, 1)
+	signal.Notify(pause, syscall.SIGUSR1)
+	signal.Notify(resume, syscall.SIGCONT)
 	ifi, err := vip.Find(viptest.VIP4, "")
 	if err != nil {
 		return err
@@ -648,9 +653,12 @@ func holder(role string) error {
 		return err
 	}
 	fmt.Println("claimed 0")
-	for last := time.Now(); ; last = time.Now() {
-		time.Sleep(stampInterval)
-		if time.Since(last) > stampLimit { // a pause, or a very busy machine
+	for {
+		select {
+		case <-time.After(stampInterval):
+		case <-pause:
+			fmt.Println("waiting")
+			<-resume
 			time.Sleep(thinking)
 			r := gate.Refused()
 			fmt.Println("stamping", time.Now().UnixNano(), r.Stale+r.Late)
@@ -668,10 +676,7 @@ func lines(t *testing.T, h *kernelHost, role string) (*lab.Process, <-chan []str
 	said := make(chan []string, 100)
 	go func() {
 		for in := bufio.NewScanner(r); in.Scan(); {
-			select {
-			case said <- strings.Fields(in.Text()):
-			default: // the machine is so busy that the process reports one pause after another
-			}
+			said <- strings.Fields(in.Text())
 		}
 	}()
 	t.Cleanup(func() { p.Signal(syscall.SIGKILL); <-p.Done(); w.Close() })
@@ -713,6 +718,8 @@ func TestAThawedProcessSaysNothingBeforeItsLoopHasStamped(t *testing.T) {
 		}
 	}
 
+	check(t, p.Signal(syscall.SIGUSR1))
+	await(t, said, "waiting")
 	check(t, p.Signal(syscall.SIGSTOP))
 	time.Sleep(2 * stampLimit) // until the process has stopped and its last frames have arrived
 	frozen := time.Now()
