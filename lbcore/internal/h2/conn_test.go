@@ -301,6 +301,40 @@ func TestWhoCostsTooMuchIsSentAway(t *testing.T) {
 	}
 }
 
+// RFC 9113, 5.1.1: the numbers of new streams must grow on the wire. A request may wait for room while a later one is
+// sent, or be given up before it is sent.
+func TestRequestsMayBeSentInAnotherOrderThanTheyWereOpened(t *testing.T) {
+	p := newPair(t)
+	first, second, givenUp := p.client.Open(), p.client.Open(), p.client.Open()
+	givenUp.Close(http2.ErrCodeCancel)
+	p.write(second, "GET /second HTTP/1.1\r\nHost: a\r\n\r\n")
+	p.write(first, "GET /first HTTP/1.1\r\nHost: a\r\n\r\n")
+	p.exchange()
+	for _, s := range p.changed {
+		p.write(s, "HTTP/1.1 204 No Content\r\nFor: "+strings.Fields(read(s))[1]+"\r\n\r\n")
+	}
+	p.exchange()
+	for path, s := range map[string]*Stream{"/first": first, "/second": second} {
+		if got := read(s); got != "HTTP/1.1 204 \r\nfor: "+path+"\r\n\r\n" {
+			t.Errorf("%s: answer %q", path, got)
+		}
+	}
+	if n := p.client.Streams() + p.server.Streams(); n != 0 {
+		t.Errorf("%d streams are open", n)
+	}
+}
+
+// RFC 9113, 6.8: after GOAWAY no stream may begin. So a request that was not sent yet is free to go elsewhere.
+func TestARequestThatWasNotSentIsRefusedByGoAway(t *testing.T) {
+	p := newPair(t)
+	waiting := p.client.Open()
+	p.server.BeginLeaving()
+	p.exchange()
+	if _, refused := waiting.Reset(); !refused || p.client.Lost() != waiting {
+		t.Errorf("refused: %v; or it is not among the lost ones", refused)
+	}
+}
+
 // Requests that are on their way when we begin to leave are still served. Then the last stream is named, and
 // later ones are ignored.
 func TestLeavingLosesNothing(t *testing.T) {

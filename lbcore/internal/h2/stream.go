@@ -84,20 +84,32 @@ func (s *Stream) recycle() {
 	c.free = append(c.free, s)
 }
 
+// unsent is set in the id of a stream that we have opened, until its head is sent. No frame can name such an id.
+const unsent = 1 << 31
+
 // Open opens a stream for a request. It returns nil if the peer takes no more now, or none at all.
 func (c *Conn) Open() *Stream {
 	if !c.CanOpen() {
 		return nil
 	}
-	s := c.newStream(c.nextID)
-	c.nextID += 2
 	c.Stats.Streams++
-	return s
+	return c.newStream(unsent | uint32(c.Stats.Streams))
+}
+
+// number gives a stream its real id, when its head is sent. The ids must grow in the order of the heads (RFC 9113,
+// 5.1.1), and a head that waits for room can be overtaken.
+func (s *Stream) number() {
+	c := s.c
+	delete(c.streams, s.id)
+	s.id = c.nextID
+	c.nextID += 2
+	c.streams[s.id] = s
 }
 
 // CanOpen says whether Open would make one.
 func (c *Conn) CanOpen() bool {
-	return !c.gone && uint32(len(c.streams)) < c.peer.streams && c.nextID < maxStreamID
+	open := uint32(len(c.streams)) // each of them may still need an id
+	return !c.gone && open < c.peer.streams && c.nextID+2*open < maxStreamID
 }
 
 // Ended says that the peer's message is complete.
@@ -273,7 +285,9 @@ func (s *Stream) Close(code http2.ErrCode) {
 	case s.sendEnded && s.src.complete():
 		return // only the mark of its end is still to come
 	}
-	s.c.sendReset(s.id, code)
+	if s.id&unsent == 0 { // otherwise the peer does not know it
+		s.c.sendReset(s.id, code)
+	}
 	s.close()
 }
 
@@ -502,6 +516,7 @@ func (s *Stream) writeHead(p []byte) (n int, ok bool) {
 		}
 		n, body = k, s.req.Body
 		s.requestFields()
+		s.number()
 	}
 	s.headSent = final
 	ends := final && (body.Kind == http1.None || body.Kind == http1.Length && body.Length == 0)
