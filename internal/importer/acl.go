@@ -354,7 +354,13 @@ var oldHeader = pattern.New(`^\^?([A-Za-z0-9-]+):`)
 // rewritten finds an earlier line that has changed the source of a sample. The choice of a pool comes after all such
 // lines.
 func (r reader) rewritten(s sample) (d directive, is bool) {
-	header := either(s.fetch == "cook", "cookie", either(s.fetch == "urlp", "", s.arg))
+	header := s.arg // the header that the sample reads
+	switch s.fetch {
+	case "cook":
+		header = "cookie"
+	case "urlp":
+		header = ""
+	}
 	changes := func(d directive) bool {
 		switch {
 		case (d.words[0] == "reqrep" || d.words[0] == "reqirep") && len(d.words) > 1:
