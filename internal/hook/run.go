@@ -94,7 +94,7 @@ func Run(ctx context.Context, p Program) Result {
 	case errors.Is(bound.Err(), context.DeadlineExceeded):
 		r.Err, r.TimedOut = fmt.Sprintf("killed after %v", r.Took.Round(time.Millisecond)), true
 	case bound.Err() != nil:
-		r.Err = "killed, since whoever ran it ended"
+		r.Err = "killed, since the process that ran it ended"
 	default:
 		r.Err = err.Error()
 	}

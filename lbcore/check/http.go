@@ -171,7 +171,7 @@ func grpcStatus(resp *http.Response) string {
 	}
 	code, err := strconv.ParseUint(from.Get("Grpc-Status"), 10, 31)
 	if err != nil {
-		return "the answer has no grpc-status: whoever answers speaks no gRPC"
+		return "the answer has no grpc-status: the server does not speak gRPC"
 	}
 	if code == 0 {
 		return ""
