@@ -5,7 +5,7 @@
 #
 # that is, static binaries, Debian packages, and SHA256SUMS. The same commit and
 # the same Go give the same bytes, in whatever folder and on whatever day. Go
-# stamps the version off the commit and its tags; 'tandem version' says it.
+# stamps the commit and its tag; 'tandem version' says the version that follows.
 # Packages need dpkg-deb (apt-get install dpkg); --no-deb leaves them out.
 set -euo pipefail
 export LC_ALL=C TZ=UTC
@@ -42,8 +42,8 @@ stamped() { go version -m "$1" | awk -v key="$2" -F'\t' '$2 == "build" && sub("^
 build "$work/tandem" "$(go env GOHOSTOS)" "$(go env GOHOSTARCH)"
 [[ -n $(stamped "$work/tandem" vcs.revision) ]] ||
 	fail "Go has stamped no commit: build from a clone made by git clone, with git installed"
-version=$(stamped "$work/tandem" mod)
-version=${version#v}
+version=$("$work/tandem" --version)
+version=${version#tandem v}
 SOURCE_DATE_EPOCH=$(date -d "$(stamped "$work/tandem" vcs.time)" +%s)
 export SOURCE_DATE_EPOCH
 

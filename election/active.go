@@ -5,9 +5,23 @@ import (
 	"time"
 )
 
-func (m *Machine) heardInActive(p *peer, was peer) {
-	m.noteHaste(p, was)
-	p.rival = p.mayHold()
+// activeState is what a node needs while it is Active.
+type activeState struct {
+	countedTakeover time.Time // the last takeover that the backoff has counted
+	lastPause       time.Duration
+	verifyFrom      time.Time // when the last check after a pause began
+	verifyBy        time.Time // that check ends then at the latest; zero: there is none
+	betterSince     time.Time // since when there is a clearly better peer; zero: there is none
+	defended        time.Time // the last announcement against a stranger's claim
+	endAt           time.Time // it was asked to end while it drained; zero: it was not
+
+	retry    handoverPlan // the handover that failed and will be tried again
+	retryDue time.Time    // zero: there is none
+}
+
+func (m *Machine) advertInActive(p *peer, was peer) {
+	m.noteNeedlessTakeover(p, was)
+	p.mayHaveHeld = p.mayHold()
 	switch {
 	case p.active():
 		m.contest(p)
@@ -18,9 +32,9 @@ func (m *Machine) heardInActive(p *peer, was peer) {
 		m.considerYield()
 	}
 	if m.state == Active {
-		m.heardDraining(p, was)
+		m.advertOfDraining(p, was)
 	}
-	if m.state == Active && was.rival && !p.rival {
+	if m.state == Active && was.mayHaveHeld && !p.mayHaveHeld {
 		m.announce() // it has let go, so the segment now learns that the VIP is here (E14, pauses)
 	}
 }
@@ -28,41 +42,54 @@ func (m *Machine) heardInActive(p *peer, was peer) {
 // considerYield hands the VIP to a fit peer if this node cannot serve (E3, serving), and notes since when there is a
 // clearly better one. Without a fit peer an unfit active keeps the VIP, since poor service beats none.
 func (m *Machine) considerYield() {
-	p := m.peers.successor(m.now)
-	if p != nil && !m.fit() {
+	if p := m.relief(); p != nil {
 		m.cannotServe(p)
 		return
 	}
 	switch {
 	case m.preferred() == 0:
-		m.betterSince = time.Time{}
-	case m.betterSince.IsZero():
-		m.betterSince = m.now
+		m.active.betterSince = time.Time{}
+	case m.active.betterSince.IsZero():
+		m.active.betterSince = m.now
 	}
+}
+
+// relief returns the peer that should take over at once, or nil: any fit one if this node is unfit (E3, serving), and a
+// fitter one if it is a last resort (E15, last resort).
+func (m *Machine) relief() *peer {
+	p := m.peers.successor(m.now)
+	if p != nil && (!m.fit() || m.outrankedBy(p) && !p.useless) {
+		return p
+	}
+	return nil
 }
 
 // cannotServe moves the VIP to the fit peer p. If only the proxy stands still, its connections may go on, so this is
 // a handover, but one with a short wait.
 func (m *Machine) cannotServe(p *peer) {
-	g := &m.give
+	g := &m.outgoing
 	switch {
 	case !m.serving && !m.alive:
 		m.becomeDraining(Reason{Why: WhyNotServing, Node: p.Node, Detail: m.notServing}, Backup)
-	case g.phase == giveOffered && !(g.must && g.why == WhyNotServing):
+	case g.phase == outOffered && !(g.must && g.why == WhyNotServing):
 		g.must, g.detail = true, m.notServing
 		g.by = earliest(g.by, m.now.Add(hurriedOffer))
-	case g.phase == giveNothing && !m.retries():
-		m.handOver(plan{why: WhyNotServing, then: Backup, must: true, detail: m.notServing})
+	case g.phase == outIdle && !m.retries():
+		w := handoverPlan{why: WhyNotServing, then: Backup, must: true, detail: m.notServing}
+		if m.fit() { // a node that still drains may be a last resort, too
+			w.to = p.Node
+		}
+		m.handOver(w)
 	}
 }
 
 // preferred returns why a peer should have the VIP although this node could serve, or 0. Preempt decides about a
 // higher priority, but not about a clearly better fitness (E9, rank; E10, fitness).
 func (m *Machine) preferred() Why {
-	p := m.peers.successor(m.now)
+	p := m.heir()
 	switch {
 	case p == nil || p.useless:
-	case m.cfg.Preempt && p.rank().compareMerit(m.rank()) > 0:
+	case m.cfg.Preempt && p.rank().compareMerit(m.rank()) > 0 && m.unsuited[p.Node] == "":
 		return WhyPreempted
 	case p.rank().bucket > m.rank().bucket:
 		return WhyFitter
@@ -73,18 +100,18 @@ func (m *Machine) preferred() Why {
 // preemptAt returns when this active yields to a better peer, or zero. By then the peer has been better for the
 // hold-down, and this node has been active for at least as long (E9, rank).
 func (m *Machine) preemptAt() time.Time {
-	if m.betterSince.IsZero() {
+	if m.active.betterSince.IsZero() {
 		return time.Time{}
 	}
-	return m.betterSince.Add(m.cfg.HoldDown)
+	return m.active.betterSince.Add(m.cfg.HoldDown)
 }
 
 func (m *Machine) tickActive() {
-	if m.due(m.endAt) {
+	if m.due(m.active.endAt) {
 		m.shutdown()
 		return
 	}
-	m.tickAgain()
+	m.tickRetry()
 	if m.state != Active {
 		return
 	}
@@ -94,18 +121,18 @@ func (m *Machine) tickActive() {
 	}
 	m.considerYield() // the better peer may have fallen silent meanwhile
 	if m.state == Active && m.due(m.preemptAt()) {
-		m.betterSince = time.Time{} // in any case the next attempt waits as long again
-		m.handOver(plan{why: m.preferred(), then: Backup})
+		m.active.betterSince = time.Time{} // in any case the next attempt waits as long again
+		m.handOver(handoverPlan{why: m.preferred(), then: Backup})
 	}
 }
 
 // defend answers a stranger's claim, at most once per DEFEND_INTERVAL. The VIP is configured as ours, so it is never
 // given up to a stranger (RFC 5227, 2.4 (c)).
 func (m *Machine) defend() {
-	if !m.defended.IsZero() && m.now.Sub(m.defended) < defendInterval {
+	if !m.active.defended.IsZero() && m.now.Sub(m.active.defended) < defendInterval {
 		return
 	}
-	m.defended = m.now
+	m.active.defended = m.now
 	m.announce()
 }
 
@@ -133,9 +160,10 @@ func (m *Machine) contest(p *peer) {
 }
 
 // lose gives the VIP up to p, which has the better claim. This node's connections live on if p can forward to it.
+// With voters they do not: only a node that has handed its lease over may drain (E17, majority).
 func (m *Machine) lose(p *peer) {
 	why := Reason{Why: WhyConflictLost, Node: p.Node}
-	if m.forwarding.lossy(p.Node) != "" || m.take.phase != takeNothing && m.take.node != p.Node {
+	if m.forwarding.lossy(p.Node) != "" || m.hasVoters() || m.incoming.phase != inIdle && m.incoming.node != p.Node {
 		m.becomeDraining(why, Backup)
 		return
 	}
@@ -143,16 +171,16 @@ func (m *Machine) lose(p *peer) {
 	if m.ending() || m.leaving {
 		then = Init
 	}
-	m.giveEnds(false)
+	m.endOutgoing(false)
 	m.fence()
 	m.kept = false
 	m.become(Draining, why)
-	m.give = giving{
-		phase: giveDrains, plan: plan{why: WhyConflictLost, then: then}, node: p.Node, boot: p.Boot, nonce: m.cfg.Boot,
+	m.outgoing = outgoingHandover{
+		phase: outDraining, handoverPlan: handoverPlan{why: WhyConflictLost, then: then}, node: p.Node, boot: p.Boot, nonce: m.cfg.Boot,
 		epoch: m.claim, since: m.now, by: m.now.Add(m.cfg.DrainDeadline), left: -1,
 	}
-	m.lost = Reason{Why: WhyActiveSilent, Node: p.Node}
-	m.floor, m.yieldedAt = m.now, time.Time{}
+	m.backup.lost = Reason{Why: WhyActiveSilent, Node: p.Node}
+	m.backup.floor, m.backup.yieldedAt = m.now, time.Time{}
 	m.do(Drain{For: m.cfg.DrainDeadline + leaseBeyondDrain})
 	m.do(DrainProxy{For: m.cfg.DrainDeadline})
 	m.send()
@@ -163,45 +191,45 @@ func (m *Machine) cannotForward(p *peer) string {
 	switch {
 	case m.forwarding.unable != "":
 		return m.forwarding.unable
-	case m.take.phase != takeNothing && m.take.node != p.Node:
-		return m.cfg.Node + " forwards to " + m.take.node
-	case m.give.phase != giveNothing:
-		return m.cfg.Node + " hands over to " + m.give.node
+	case m.incoming.phase != inIdle && m.incoming.node != p.Node:
+		return m.cfg.Node + " forwards to " + m.incoming.node
+	case m.outgoing.phase != outIdle:
+		return m.cfg.Node + " hands over to " + m.outgoing.node
 	}
 	return ""
 }
 
-// heardDraining handles a peer that still has connections of the VIP that this node has. If there was no handover,
+// advertOfDraining handles a peer that still has connections of the VIP that this node has. If there was no handover,
 // both were active, and this node may not even have noticed.
-func (m *Machine) heardDraining(p *peer, was peer) {
+func (m *Machine) advertOfDraining(p *peer, was peer) {
 	switch {
 	case p.Group.State != Draining || !p.Group.Standby || p.Group.Claiming:
 		return
-	case m.take.phase != takeNothing && m.take.node == p.Node:
-		if was.active() && !m.take.heals { // the table of an earlier drain is still in force
+	case m.incoming.phase != inIdle && m.incoming.node == p.Node:
+		if was.active() && !m.incoming.heals { // the table of an earlier drain is still in force
 			m.announce()
 		}
 		return
 	}
 	if why := m.cannotForward(p); why != "" {
-		m.tell(p.Node, p.Boot, Message{Kind: MsgUnable, Nonce: p.Boot, Text: why})
+		m.sendMessage(p.Node, p.Boot, Message{Kind: MsgUnable, Nonce: p.Boot, Text: why})
 		return
 	}
 	m.token++
-	m.take = taking{
-		phase: takeForwards, node: p.Node, boot: p.Boot, nonce: p.Boot, token: m.token, heals: true,
+	m.incoming = incomingHandover{
+		phase: inForwarding, node: p.Node, boot: p.Boot, nonce: p.Boot, token: m.token, heals: true,
 		by: m.now.Add(m.cfg.DrainDeadline + tableBeyondDrain),
 	}
 	m.do(Prepare{Token: m.token, Node: p.Node, Boot: p.Boot, For: m.cfg.DrainDeadline})
 }
 
-// healed handles the answer to the Prepare of heardDraining. This node announces the VIP only now, whether the
+// healed handles the answer to the Prepare of advertOfDraining. This node announces the VIP only now, whether the
 // forward table to the loser is ready or could not be made.
 func (m *Machine) healed(ev Prepared) {
-	t := &m.take
+	t := &m.incoming
 	t.heals = false
 	if ev.Err != nil {
-		m.tell(t.node, t.boot, Message{Kind: MsgUnable, Nonce: t.nonce, Text: ev.Err.Error()})
+		m.sendMessage(t.node, t.boot, Message{Kind: MsgUnable, Nonce: t.nonce, Text: ev.Err.Error()})
 		m.forgetTable()
 	}
 	m.announce()
@@ -212,37 +240,37 @@ func (m *Machine) healed(ev Prepared) {
 // node does the same before its silence counts. It then learns of an active that it cannot hear directly, and agrees
 // on a session with it (E2, trust), before it could claim (E11, cold start).
 
-// meetInterval returns how often a node asks. That is seldom enough not to burden the members that relay.
-func meetInterval(interval time.Duration) time.Duration { return max(10*interval, minMeet) }
+// pollInterval returns how often a node asks. That is seldom enough not to burden the members that relay.
+func pollInterval(interval time.Duration) time.Duration { return max(10*interval, minPollInterval) }
 
-const minMeet = 100 * time.Millisecond
+const minPollInterval = 100 * time.Millisecond
 
 // inTouch reports whether the adverts of all known balancers arrive and none of them has the VIP. Another active is
 // then unlikely.
 func (m *Machine) inTouch() bool {
 	apart := func(p *peer) bool { return p.holds() || m.now.Sub(p.advertAt) > p.asked }
-	return len(m.peers) > 0 && !slices.ContainsFunc(m.peers, apart) && !slices.ContainsFunc(m.known, m.notHeard)
+	return len(m.peers) > 0 && !slices.ContainsFunc(m.peers, apart) && !slices.ContainsFunc(m.backup.known, m.notHeard)
 }
 
-// meetAt returns when this node next asks all balancers which of them has the VIP, or zero for never.
-func (m *Machine) meetAt() time.Time {
+// pollAt returns when this node next asks all balancers which of them has the VIP, or zero for never.
+func (m *Machine) pollAt() time.Time {
 	switch {
-	case m.state == Active && m.verifyBy.IsZero(), m.state == Backup && !m.settled:
-		every := meetInterval(m.cfg.AdvertInterval)
+	case m.state == Active && m.active.verifyBy.IsZero(), m.state == Backup && !m.backup.settled:
+		every := pollInterval(m.cfg.AdvertInterval)
 		if m.inTouch() {
 			every = max(every, pingInterval)
 		}
-		return later(m.since, m.metAt.Add(every))
+		return later(m.since, m.queries.polledAt.Add(every))
 	}
 	return time.Time{}
 }
 
-// meet asks all balancers. An active cannot do so on the segment, where its question would come back to itself.
-func (m *Machine) meet() {
-	if !m.due(m.meetAt()) {
+// pollPeers asks all balancers. An active cannot do so on the segment, where its question would come back to itself.
+func (m *Machine) pollPeers() {
+	if !m.due(m.pollAt()) {
 		return
 	}
-	m.metAt = m.now
+	m.queries.polledAt = m.now
 	via := AllPaths
 	if m.state == Active {
 		via &^= PathWire

@@ -5,52 +5,65 @@ import (
 	"time"
 )
 
-// settle ends the wait of a cold start: from now on silence counts (E11, cold start).
-func (m *Machine) settle() {
-	if m.settled {
-		return
-	}
-	m.settled, m.settleBy = true, time.Time{}
-	m.floor = m.now.Add(activeDown(m.cfg.AdvertInterval))
+// backupState is what a node needs while it stands by.
+type backupState struct {
+	tried       bool      // all seeds have been tried
+	known       []string  // balancers to be heard before silence counts
+	settled     bool      // the cold start is over, and the active-down interval has begun
+	settleBy    time.Time // it begins then at the latest
+	floor       time.Time // no claim before this time
+	lost        Reason    // why a claim would be made
+	discardedAt time.Time // when it first discarded a silence because it had slept itself (E13, patience)
+	yieldedAt   time.Time // when an active that works asked to be relieved; zero: none did
+	useless     bool      // that active yielded because it did not answer on the segment (E6, usefulness)
 }
 
-// settleOnceHeard calls settle when the seeds have been tried and every known balancer has been heard.
-func (m *Machine) settleOnceHeard() {
-	if m.tried && !m.settled && !slices.ContainsFunc(m.known, m.notHeard) {
-		m.settle()
+// endColdStart ends the wait of a cold start: from now on silence counts (E11, cold start).
+func (m *Machine) endColdStart() {
+	if m.backup.settled {
+		return
+	}
+	m.backup.settled, m.backup.settleBy = true, time.Time{}
+	m.backup.floor = m.now.Add(activeDown(m.cfg.AdvertInterval))
+}
+
+// endColdStartOnceHeard calls settle when the seeds have been tried and every known balancer has been heard.
+func (m *Machine) endColdStartOnceHeard() {
+	if m.backup.tried && !m.backup.settled && !slices.ContainsFunc(m.backup.known, m.notHeard) {
+		m.endColdStart()
 	}
 }
 
 func (m *Machine) notHeard(node string) bool { return m.peers.find(node) == nil }
 
-func (m *Machine) heardInBackup(p *peer, was peer) {
+func (m *Machine) advertInBackup(p *peer, was peer) {
 	switch {
 	case m.waitsFor(p):
-		m.yieldedAt, m.voluntary, m.useless = time.Time{}, false, false
-		if !m.settled { // a node that hears the cluster need not look for it
-			m.settle()
+		m.backup.yieldedAt, m.voluntary, m.backup.useless = time.Time{}, false, false
+		if !m.backup.settled { // a node that hears the cluster need not look for it
+			m.endColdStart()
 		}
-		m.floor, m.discardedAt = m.now, time.Time{}
-		if !p.claiming() && !m.giver(p) {
-			m.lost = Reason{Why: WhyActiveSilent, Node: p.Node}
+		m.backup.floor, m.backup.discardedAt = m.now, time.Time{}
+		if !p.claiming() && !m.isPredecessor(p) {
+			m.backup.lost = Reason{Why: WhyActiveSilent, Node: p.Node}
 		}
 		if p.active() {
-			m.yielding = false
+			m.adverts.yielding = false
 		}
 	case !p.holds() && was.holds() && was.until.After(m.now):
 		// It yielded, or came back from a restart: only better candidates are worth a wait (E7, signals).
-		m.floor, m.yieldedAt = m.now, m.now
+		m.backup.floor, m.backup.yieldedAt = m.now, m.now
 		if was.claiming() && m.peers.othersHold(p) {
 			m.askFirst()
 		}
 		m.voluntary = p.Boot == was.Boot && p.Group.State == Backup && p.Group.Fitness > 0
-		m.useless = p.Group.Wire == WireSilent
-		p.useless = m.useless
+		m.backup.useless = p.Group.Wire == WireSilent
+		p.useless = m.backup.useless
 		if !was.claiming() {
-			m.lost = Reason{Why: WhyYielded, Node: p.Node}
+			m.backup.lost = Reason{Why: WhyYielded, Node: p.Node}
 		}
 	}
-	if m.pending != nothing && (p.active() && !m.giver(p) || p.claiming() && p.claimRank().compare(m.claimRank()) > 0) {
+	if m.pending != noRequest && (p.active() && !m.isPredecessor(p) || p.claiming() && p.claimRank().compare(m.claimRank()) > 0) {
 		m.withdraw(Reason{Why: WhyWithdrawn, Node: p.Node})
 	}
 	if m.kept && m.state == Backup && p.active() {
@@ -62,19 +75,19 @@ func (m *Machine) heardInBackup(p *peer, was peer) {
 // been wrong to think that the active is gone, and during that claim this node did not ask the active (E4, silence).
 func (m *Machine) askFirst() {
 	down := activeDown(m.cfg.AdvertInterval)
-	m.floor, m.yieldedAt = m.now.Add(down-questionsAfter(down)), time.Time{}
+	m.backup.floor, m.backup.yieldedAt = m.now.Add(down-questionsAfter(down)), time.Time{}
 }
 
 // tickBackup claims when the active-down interval has passed.
 func (m *Machine) tickBackup() {
 	switch {
-	case m.pending != nothing:
+	case m.pending != noRequest:
 		if m.due(m.answerBy) {
-			m.unanswered()
+			m.requestTimedOut()
 		}
 		return
-	case m.due(m.settleBy):
-		m.settle()
+	case m.due(m.backup.settleBy):
+		m.endColdStart()
 	}
 	w, ok := m.waiting()
 	if !ok {
@@ -82,22 +95,24 @@ func (m *Machine) tickBackup() {
 	}
 	m.watchWire()
 	turn := m.turn(w)
-	if m.due(m.askAt(w)) && (!m.due(turn) || !m.proven(w)) {
+	if m.due(m.askAt(w)) && (!m.due(turn) || !m.proven(w) || !m.backed()) {
 		m.askRound(w)
 	}
 	switch {
 	case !m.due(turn):
-	case m.slept && (m.discardedAt.IsZero() || m.now.Sub(m.discardedAt) < longestJitter(m.cfg.AdvertInterval)):
-		if m.discardedAt.IsZero() {
-			m.discardedAt = m.now
+	case m.slept && (m.backup.discardedAt.IsZero() || m.now.Sub(m.backup.discardedAt) < longestJitter(m.cfg.AdvertInterval)):
+		if m.backup.discardedAt.IsZero() {
+			m.backup.discardedAt = m.now
 		}
-		m.floor = m.now.Add(patience(m.cfg.AdvertInterval, m.late.longest(m.now)))
-		m.yieldedAt = time.Time{}
+		m.backup.floor = m.now.Add(patience(m.cfg.AdvertInterval, m.late.longest(m.now)))
+		m.backup.yieldedAt = time.Time{}
+	case m.proven(w) && !m.backed():
+		m.majority.campaigns = true
 	case m.proven(w):
 		m.beginClaim()
 	case !m.due(m.deafAt(w)):
 	case m.state == Draining: // it has connections to keep, so it tries again
-		m.floor = m.now.Add(activeDown(m.cfg.AdvertInterval))
+		m.backup.floor = m.now.Add(activeDown(m.cfg.AdvertInterval))
 	default:
 		m.becomeFault(Reason{Why: WhyDeaf})
 	}
@@ -105,24 +120,24 @@ func (m *Machine) tickBackup() {
 
 // beginClaim tells the peers, so that they hold back, and then starts the claim.
 func (m *Machine) beginClaim() {
-	if m.take.phase == takePrepares || m.take.phase == takeReady {
+	if m.incoming.phase == inPreparing || m.incoming.phase == inReady {
 		m.refuseLate(m.cfg.Node + " claims on its own")
 	}
 	m.claim = min(m.epoch+1, maxEpoch) // E8, epochs
 	m.epoch = m.claim
-	m.yielding = false
+	m.adverts.yielding = false
 	m.send()
 	if m.mustProbe {
-		m.ask(probing)
+		m.startRequest(probing)
 	} else {
-		m.ask(claiming)
+		m.startRequest(claiming)
 	}
 }
 
 // withdraw gives up a claim under way, because another node has the better right or this node has become unfit. The
 // Claim may still succeed, so a Release follows.
 func (m *Machine) withdraw(why Reason) {
-	if m.take.phase == takeClaims {
+	if m.incoming.phase == inClaiming {
 		m.refuseLate(m.cfg.Node + " gives its claim up: " + why.String())
 	}
 	switch {
@@ -135,20 +150,20 @@ func (m *Machine) withdraw(why Reason) {
 	}
 }
 
-// unanswered handles a Probe or Claim that was not answered in time.
-func (m *Machine) unanswered() {
+// requestTimedOut handles a Probe or Claim that was not answered in time.
+func (m *Machine) requestTimedOut() {
 	late := "no answer within " + m.cfg.AnswerTimeout.String()
 	if m.pending == probing {
 		m.notClear(Reason{Why: WhyProbeFailed, Detail: late})
 		return
 	}
 	m.becomeFault(Reason{Why: WhyClaimFailed, Detail: late})
-	m.held = true // it may still succeed
-	m.ask(releasing)
+	m.fault.held = true // it may still succeed
+	m.startRequest(releasing)
 }
 
 func (m *Machine) probed(ev Probed) {
-	if !m.answered(probing, ev.Token) {
+	if !m.endRequest(probing, ev.Token) {
 		return
 	}
 	switch {
@@ -159,7 +174,7 @@ func (m *Machine) probed(ev Probed) {
 		m.notClear(Reason{Why: WhyForeignOwner, Detail: ev.Owner})
 	default:
 		m.mustProbe = false
-		m.ask(claiming)
+		m.startRequest(claiming)
 	}
 }
 
@@ -168,16 +183,16 @@ func (m *Machine) notClear(why Reason) {
 	drains := m.state == Draining
 	m.becomeFault(why)
 	if drains {
-		m.held = true
-		m.ask(releasing)
+		m.fault.held = true
+		m.startRequest(releasing)
 	}
 }
 
 func (m *Machine) claimed(ev Claimed) {
-	if !m.answered(claiming, ev.Token) {
+	if !m.endRequest(claiming, ev.Token) {
 		return
 	}
-	switch unheard := m.now.Sub(m.sentAt); {
+	switch unheard := m.now.Sub(m.adverts.sentAt); {
 	case ev.Err != nil:
 		m.becomeFault(Reason{Why: WhyClaimFailed, Detail: ev.Err.Error()})
 	case unheard >= (missedAdverts-1)*m.cfg.AdvertInterval:
@@ -190,9 +205,9 @@ func (m *Machine) claimed(ev Claimed) {
 
 // received notes a proof that this node can hear (E5, reception).
 func (m *Machine) received(at time.Time) {
-	m.proof = later(m.proof, at)
+	m.segment.proof = later(m.segment.proof, at)
 	if m.state == Fault && m.reason.Why == WhyDeaf {
-		m.retryAt = m.now
+		m.fault.retryAt = m.now
 	}
 }
 
@@ -208,12 +223,12 @@ type wait struct {
 // waiting returns what this backup waits for, or false if it may not claim or is claiming. It depends only on what
 // was heard last from a node that has the VIP, not on the present time (E4, silence).
 func (m *Machine) waiting() (wait, bool) {
-	if !m.settled || !m.fit() || m.pending != nothing || m.isolated || m.mustGo() {
+	if !m.backup.settled || !m.fit() || m.pending != noRequest || m.segment.isolated || m.mustGo() {
 		return wait{}, false
 	}
-	down, floor := activeDown(m.cfg.AdvertInterval), later(m.floor, m.fitterUntil())
+	down, floor := activeDown(m.cfg.AdvertInterval), later(m.backup.floor, m.fitterUntil())
 	w := wait{until: floor, interval: m.cfg.AdvertInterval, ordinary: floor}
-	if m.yieldedAt.IsZero() || m.now.Sub(m.yieldedAt) > down+skew(MaxPeers, w.interval) {
+	if m.backup.yieldedAt.IsZero() || m.now.Sub(m.backup.yieldedAt) > down+skew(MaxPeers, w.interval) {
 		w.from = floor.Add(-down + questionsAfter(down))
 	}
 	for _, p := range m.peers {
@@ -245,7 +260,10 @@ func (m *Machine) fitterUntil() time.Time {
 
 // turn returns when this backup claims unless it hears something before. Its rank among the nodes that are still
 // alive when the wait ends decides (E9, rank).
-func (m *Machine) turn(w wait) time.Time { return w.until.Add(skew(m.rankAt(w.until), w.interval)) }
+func (m *Machine) turn(w wait) time.Time {
+	rank := m.rankAt(w.until)
+	return m.afterBetterNodes(w.until.Add(skew(rank, w.interval)), rank)
+}
 
 // deafAt returns when a backup whose turn has come must assume that it is deaf, since it has no proof that it hears
 // (E5, reception).
@@ -259,12 +277,12 @@ func (m *Machine) deafAt(w wait) time.Time {
 // VIP once a second and answer no question.
 func (m *Machine) proven(w wait) bool {
 	switch {
-	case !m.third || w.from.IsZero():
+	case !m.segment.thirdStation || w.from.IsZero():
 		return true
-	case w.p == nil && !m.proof.Before(w.until.Add(-activeDown(w.interval)-w.interval)):
+	case w.p == nil && !m.segment.proof.Before(w.until.Add(-activeDown(w.interval)-w.interval)):
 		return true
 	}
-	return !m.solicited.Before(w.from) && !m.proof.Before(m.solicited)
+	return !m.segment.solicited.Before(w.from) && !m.segment.proof.Before(m.segment.solicited)
 }
 
 // askAt returns when the next query round is due, or zero for none.
@@ -273,16 +291,19 @@ func (m *Machine) askAt(w wait) time.Time {
 		return time.Time{}
 	}
 	var first, next time.Time
-	if m.solicited.Before(w.from) {
+	if m.segment.solicited.Before(w.from) {
 		first = w.from
 	}
-	next = later(w.from, m.askedAt.Add(w.interval/2))
+	next = later(w.from, m.queries.askedAt.Add(w.interval/2))
 	if w.p != nil {
 		beat := max(pingInterval, w.p.Interval)
 		if w.p.path != 0 {
 			beat = w.p.Interval
 		}
-		next = earliest(later(w.from, m.askedAt.Add(w.p.Interval/2)), m.askedAt.Add(beat))
+		next = earliest(later(w.from, m.queries.askedAt.Add(w.p.Interval/2)), m.queries.askedAt.Add(beat))
+	}
+	if m.majority.campaigns { // this may last as long as a split does (E17, majority)
+		next = later(next, m.queries.askedAt.Add(pollInterval(w.interval)))
 	}
 	return earliest(first, next)
 }
@@ -292,11 +313,11 @@ func (m *Machine) askAt(w wait) time.Time {
 // once a second. While all is well, one question a second measures how long an answer takes (E7, signals).
 func (m *Machine) askRound(w wait) {
 	missed := m.due(w.from)
-	if missed && m.solicited.Before(w.from) {
-		m.solicited, m.round, m.solicitAt = m.now, 0, m.now
+	if missed && m.segment.solicited.Before(w.from) {
+		m.segment.solicited, m.queries.round, m.segment.solicitAt = m.now, 0, m.now
 	}
-	if missed && m.third && !m.proven(w) && m.due(m.solicitAt) { // repeated, since a frame may be lost
-		m.solicitAt = m.now.Add(w.interval)
+	if missed && m.segment.thirdStation && !m.proven(w) && m.due(m.segment.solicitAt) { // repeated, since a frame may be lost
+		m.segment.solicitAt = m.now.Add(w.interval)
 		m.do(Solicit{})
 	}
 	if w.p == nil {
@@ -312,14 +333,14 @@ func (m *Machine) askRound(w wait) {
 			to = nil // another node may have it, and its adverts may not arrive
 		}
 	case w.p.path == 0:
-		m.round = -1
-	case m.now.Sub(m.askedAll) >= pingInterval:
+		m.queries.round = -1
+	case m.now.Sub(m.queries.askedAll) >= pingInterval:
 		via = AllPaths
 	default:
 		via = w.p.path
 	}
 	if via == AllPaths {
-		m.askedAll = m.now
+		m.queries.askedAll = m.now
 	}
 	m.query(to, via)
 }
@@ -331,8 +352,11 @@ func (m *Machine) nextInBackup() time.Time {
 		return time.Time{}
 	}
 	turn := m.turn(w)
-	if m.due(turn) && !m.proven(w) && !m.solicited.Before(w.from) {
+	if m.due(turn) && !m.proven(w) && !m.segment.solicited.Before(w.from) {
 		turn = m.deafAt(w)
+	}
+	if m.majority.campaigns && m.proven(w) && !m.backed() {
+		turn = time.Time{} // the next vote decides
 	}
 	return earliest(m.askAt(w), m.watchAt(), turn)
 }

@@ -51,6 +51,14 @@ type Config struct {
 	// better by its fitness.
 	Preempt bool
 
+	// LastResort is the highest fitness that means "clients would hardly be served here" (E15, last resort). It must
+	// be the same on all nodes. Default 0: no fitness has that meaning.
+	LastResort uint8
+
+	// Majority lets a node hold the VIP only while a majority of voters backs it (E17, majority). Default nil: each side
+	// of a split holds the VIP.
+	Majority *Majority
+
 	SettleTimeout time.Duration // a cold start waits at most this long for SeedsTried; 1 ms to 1 min, default 3 s
 	AnswerTimeout time.Duration // a Probe, Claim or Release has failed after this time without an answer; 10 ms to 1 min, default 3 s
 	RetryInterval time.Duration // a Fault is tried again after this; 10 ms to 1 h, default 1 s
@@ -122,6 +130,9 @@ func (c Config) check() error {
 			fault("%s %v: want %v to %v", d.field, d.value, d.min, d.max)
 		}
 	}
+	if c.Majority != nil {
+		errs = append(errs, c.quorum().Check())
+	}
 	return errors.Join(errs...)
 }
 
@@ -159,6 +170,9 @@ const (
 	// newPatience is how long the silence of an active without a history is tolerated at least, as far as it counts as
 	// jitter (E13, patience).
 	newPatience = 2 * time.Second
+
+	// lastResortPatience is how long a last resort tolerates the silence of a fitter active (E15, last resort).
+	lastResortPatience = 2 * time.Second
 
 	// UnknownFor is how long a backup waits for its own fitness before it claims a VIP that no other node could take
 	// (E10, fitness). A check takes some milliseconds, and a node that is alone has to come up.

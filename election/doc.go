@@ -53,6 +53,10 @@
 //   - An unfit node does not claim. Neither does a node that heard an active within 4i, unless that active has taken it
 //     back, or its keeper is reported dead and it does not answer.
 //   - A node that was asked to end takes no VIP over.
+//   - With Config.Majority, no two nodes have the VIP and a running Hold at the same time, except for a drain after a
+//     handover. Package quorum says what that rests on. If a fit node can exchange datagrams with a majority, some node
+//     becomes active; without one, none does. The times above then grow by up to a lease time for each rank, and by
+//     quorum.MaxLease after the start of a voter that is needed. A planned move takes one more round trip.
 //   - Epochs only grow, and every transition has a reason.
 //
 // Adverts are as trustworthy as their key. Without a key (Sessions, Seal), anybody who can send a datagram can move the
@@ -116,6 +120,20 @@
 //   - E14, pauses: an active that stood still fences itself and asks. It goes on when all nodes that were there before
 //     have answered, or after an active-down interval. A pause voids a claim under way and a proof of reception. A new
 //     active tells the former one twice with Announce: when it hears it, and when the former one has let go.
+//   - E15, last resort: a fitness from 1 to Config.LastResort means that clients would hardly be served, as far as the
+//     node can tell. It may be wrong, and all nodes may be so; therefore it still claims a VIP that no other node takes.
+//     But it ranks below every fitter node, waits at least 2 s for a fitter active that is silent, gets no handover from
+//     a fitter one unless that has to go, and hands over without a hold-down as soon as a fitter one is there.
+//   - E16, suitability: the shell may know that a fit peer would not serve all of this node's clients (Unsuited). Then
+//     Preempt waits, an operator's handover to it is refused unless forced, and a planned move prefers another peer.
+//     Nothing else changes: it takes over from a node that fails, ends, cannot serve or is clearly less fit.
+//   - E17, majority: with Config.Majority, the node that these rules choose also needs the lease of package quorum. It
+//     asks for it when its turn has come or it is told to take over, and claims only when it has it. Meanwhile it
+//     keeps no other node from claiming. Each rank waits one lease time longer, and no active is waited for longer than
+//     a lease time or 4i, except by a last resort. A node that loses the lease, or hears no majority, goes into Fault
+//     like an isolated one. The votes go back when the VIP is off or handed over; otherwise they lapse. Only a node that
+//     has handed over may drain, and only while it hears a majority and the new active. Hold tells the shell
+//     until when the node may take packets.
 //   - Planned handover: loses no connection, if the shell can keep an address in silence, forward, and talk to the other
 //     keeper. The comment above MessageKind describes the steps and what each failure means. Otherwise the VIP goes off
 //     first, and then the yield is sent.

@@ -4,35 +4,49 @@ import (
 	"time"
 )
 
+// drainingState is what a node needs while it releases the VIP.
+type drainingState struct {
+	next       State     // Backup, or Init for a shutdown
+	yieldBy    time.Time // it yields then, even if the Release has not been answered
+	finalYield bool      // the VIP is off, and the last adverts are being sent
+}
+
+// faultState is what a node needs while it is in Fault.
+type faultState struct {
+	held    bool // the VIP may still be on this node, so Release comes first
+	retryAt time.Time
+}
+
 // released handles the answer to Release.
 func (m *Machine) released(ev Released) {
-	if !m.answered(releasing, ev.Token) {
+	if !m.endRequest(releasing, ev.Token) {
 		return
 	}
 	m.kept = m.kept && ev.Err != nil
+	m.majority.exposed = m.majority.exposed && ev.Err != nil
 	switch {
-	case m.state == Draining && m.next == Init:
-		m.sayFarewell()
+	case m.state == Draining && m.draining.next == Init:
+		m.sendFinalYield()
 	case ev.Err != nil:
 		m.releaseFailed(ev.Err.Error())
 	case m.state == Draining:
-		m.relieved()
+		m.releasedToBackup()
 	default:
-		m.held = false
-		if m.retryAt.IsZero() && !m.isolated {
+		m.fault.held = false
+		if m.fault.retryAt.IsZero() && !m.segment.isolated {
 			m.becomeBackup(Reason{Why: WhyRetry})
 		}
 	}
 }
 
-// relieved goes back to Backup. A node that yielded says so in the same advert, and repeats it until another node is
+// releasedToBackup goes back to Backup. A node that yielded says so in the same advert, and repeats it until another node is
 // active or its own turn has come.
-func (m *Machine) relieved() {
+func (m *Machine) releasedToBackup() {
 	if m.reason.Why.yields() && m.peers.active(m.now) == nil {
-		m.yielding, m.repeats = true, yieldRepeats
+		m.adverts.yielding, m.adverts.repeats = true, yieldRepeats
 	}
 	m.becomeBackup(m.reason)
-	if m.isolated && m.state == Backup { // since some time in the drain
+	if m.segment.isolated && m.state == Backup { // since some time in the drain
 		m.becomeFault(m.isolation())
 	}
 }
@@ -47,44 +61,44 @@ func (m *Machine) releaseFailed(detail string) {
 	if m.state == Draining {
 		m.becomeFault(Reason{Why: WhyReleaseFailed, Detail: detail})
 	}
-	m.held = true
-	m.retryAt = m.now.Add(m.cfg.RetryInterval)
+	m.fault.held = true
+	m.fault.retryAt = m.now.Add(m.cfg.RetryInterval)
 }
 
-// sayFarewell yields for the last time, with enough repetitions to be heard. Then the machine ends.
-func (m *Machine) sayFarewell() {
+// sendFinalYield yields for the last time, with enough repetitions to be heard. Then the machine ends.
+func (m *Machine) sendFinalYield() {
 	if m.peers.successor(m.now) == nil {
 		m.becomeInit()
 		return
 	}
-	m.farewell, m.yielding, m.repeats, m.yieldBy = true, true, yieldRepeats, time.Time{}
+	m.draining.finalYield, m.adverts.yielding, m.adverts.repeats, m.draining.yieldBy = true, true, yieldRepeats, time.Time{}
 	m.send()
 }
 
-// heardInDraining ends the machine as soon as a peer takes over.
-func (m *Machine) heardInDraining(p *peer) {
-	if m.farewell && (p.active() || p.claiming()) {
+// advertInDraining ends the machine as soon as a peer takes over.
+func (m *Machine) advertInDraining(p *peer) {
+	if m.draining.finalYield && (p.active() || p.claiming()) {
 		m.becomeInit()
 	}
 }
 
 func (m *Machine) tickDraining() {
 	switch {
-	case m.farewell:
-		if m.due(m.nextSend) && m.repeats == 0 {
+	case m.draining.finalYield:
+		if m.due(m.adverts.due) && m.adverts.repeats == 0 {
 			m.becomeInit()
 		}
 	case m.due(m.answerBy):
 		m.forgetRequest()
-		if m.next == Init {
-			m.sayFarewell()
+		if m.draining.next == Init {
+			m.sendFinalYield()
 			return
 		}
 		m.releaseFailed("no answer within " + m.cfg.AnswerTimeout.String())
-	case m.due(m.yieldBy):
+	case m.due(m.draining.yieldBy):
 		// While a Release hangs, the peers must not wait longer than for a silent node.
-		m.yieldBy = time.Time{}
-		m.yielding = true
+		m.draining.yieldBy = time.Time{}
+		m.adverts.yielding = true
 		m.send()
 	}
 }
@@ -95,12 +109,12 @@ func (m *Machine) tickFault() {
 		m.forgetRequest()
 		m.releaseFailed("no answer within " + m.cfg.AnswerTimeout.String())
 	}
-	if m.pending == releasing || m.isolated && !m.held || !m.due(m.retryAt) {
+	if m.pending == releasing || m.segment.isolated && !m.fault.held || !m.due(m.fault.retryAt) {
 		return
 	}
-	if m.held {
-		m.retryAt = time.Time{}
-		m.ask(releasing)
+	if m.fault.held {
+		m.fault.retryAt = time.Time{}
+		m.startRequest(releasing)
 		return
 	}
 	m.becomeBackup(Reason{Why: WhyRetry})
@@ -109,20 +123,20 @@ func (m *Machine) tickFault() {
 // paused handles a pause of this process. What the machine knew before the pause counts only once it is heard again
 // (E14, pauses).
 func (m *Machine) paused(d time.Duration) {
-	m.stoodStill = d
+	m.active.lastPause = d
 	m.slept = false // now the pause is known exactly
-	m.solicited, m.proof = time.Time{}, time.Time{}
+	m.segment.solicited, m.segment.proof = time.Time{}, time.Time{}
 	switch {
 	case m.standsBy():
-		if m.take.phase == takePrepares || m.take.phase == takeReady {
+		if m.incoming.phase == inPreparing || m.incoming.phase == inReady {
 			m.refuseLate(m.cfg.Node + " was paused")
 		}
-		if m.pending != nothing {
+		if m.pending != noRequest {
 			m.withdraw(Reason{Why: WhyPaused, Detail: d.String()})
 		}
-		m.floor, m.yieldedAt = later(m.floor, m.now.Add(activeDown(m.cfg.AdvertInterval))), time.Time{}
+		m.backup.floor, m.backup.yieldedAt = later(m.backup.floor, m.now.Add(activeDown(m.cfg.AdvertInterval))), time.Time{}
 	case m.state == Active:
-		if m.give.phase == giveOffered {
+		if m.outgoing.phase == outOffered {
 			m.offerFailed(m.cfg.Node+" was paused", MsgRefuse)
 		}
 		if m.state == Active {
@@ -135,14 +149,14 @@ func (m *Machine) paused(d time.Duration) {
 // that were alive before the pause, as long as they would have waited for this node.
 func (m *Machine) verify(d time.Duration) {
 	m.fence()
-	m.verifyFrom, m.verifyBy = m.now, m.now.Add(m.cfg.AdvertInterval)
+	m.active.verifyFrom, m.active.verifyBy = m.now, m.now.Add(m.cfg.AdvertInterval)
 	for _, p := range m.peers {
 		p.awaited = p.until.After(m.now.Add(-d))
 		if p.awaited {
-			m.verifyBy = m.now.Add(activeDown(m.cfg.AdvertInterval))
+			m.active.verifyBy = m.now.Add(activeDown(m.cfg.AdvertInterval))
 		}
 	}
-	m.round = 0
+	m.queries.round = 0
 	m.query(nil, AllPaths)
 }
 
@@ -160,7 +174,7 @@ func (m *Machine) verified(p *peer) {
 
 // resume ends the check after a pause: this node is still the active, and nothing was released.
 func (m *Machine) resume() {
-	m.verifyBy = time.Time{}
+	m.active.verifyBy = time.Time{}
 	m.unfence()
 	m.announce()
 	m.send()
@@ -169,7 +183,7 @@ func (m *Machine) resume() {
 // tickVerify asks again, and after the deadline goes on without the missing answers.
 func (m *Machine) tickVerify() {
 	switch {
-	case m.due(m.verifyBy):
+	case m.due(m.active.verifyBy):
 		m.resume()
 	case m.due(m.verifyAt()):
 		m.query(nil, AllPaths)
@@ -178,21 +192,21 @@ func (m *Machine) tickVerify() {
 
 // verifyAt returns when the next query round of this check is due, or zero if there is none.
 func (m *Machine) verifyAt() time.Time {
-	if m.verifyBy.IsZero() {
+	if m.active.verifyBy.IsZero() {
 		return time.Time{}
 	}
-	return m.askedAt.Add(m.cfg.AdvertInterval / 2)
+	return m.queries.askedAt.Add(m.cfg.AdvertInterval / 2)
 }
 
 // isolate handles a change of isolation. A node that hears no other host on the VIP's segment must not answer for the
 // VIP there. The address stays, so that a short network failure costs no connection. It goes when another node turns
 // out to have the VIP (E12, isolation).
 func (m *Machine) isolate() {
-	yes := m.unheard || m.noAddress
-	if yes == m.isolated {
+	yes := m.segment.unheard || m.segment.noAddress || m.majority.lacking
+	if yes == m.segment.isolated {
 		return
 	}
-	m.isolated = yes
+	m.segment.isolated = yes
 	why := m.isolation()
 	switch {
 	case yes && m.state == Active:
@@ -207,24 +221,30 @@ func (m *Machine) isolate() {
 		claiming := m.pending == claiming
 		m.becomeFault(why)
 		if claiming {
-			m.held = true // it may still succeed
-			m.ask(releasing)
+			m.fault.held = true // it may still succeed
+			m.startRequest(releasing)
 		}
 	case yes && m.standsBy():
-		if m.pending != nothing {
+		if m.pending != noRequest {
 			m.withdraw(why)
 		}
 	case !yes && m.standsBy():
-		m.floor = later(m.floor, m.now.Add(activeDown(m.cfg.AdvertInterval))) // it could not hear an active until now
-	case !yes && m.state == Fault && (m.reason.Why == WhyIsolated || m.retryAt.IsZero()) && m.pending == nothing && !m.held:
+		m.backup.floor = later(m.backup.floor, m.now.Add(activeDown(m.cfg.AdvertInterval))) // it could not hear an active until now
+	case !yes && m.state == Fault && (m.reason.Why.isolates() || m.fault.retryAt.IsZero()) && m.pending == noRequest && !m.fault.held:
 		m.becomeBackup(Reason{Why: WhyRetry})
 	}
 }
 
+// isolates reports whether a Fault for this reason ends as soon as the isolation does.
+func (w Why) isolates() bool { return w == WhyIsolated || w == WhyNoMajority }
+
 // isolation says why this node is isolated.
 func (m *Machine) isolation() Reason {
+	if !m.segment.unheard && !m.segment.noAddress {
+		return Reason{Why: WhyNoMajority}
+	}
 	why := Reason{Why: WhyIsolated}
-	if m.noAddress {
+	if m.segment.noAddress {
 		why.Detail = m.cfg.Node + " has lost its own address"
 	}
 	return why

@@ -103,7 +103,8 @@ type Fitness struct{ Value uint8 }
 type FitnessUnknown struct{}
 
 // Serving says whether this node's proxy serves. A new machine assumes that it does, so a shell whose proxy is not up
-// yet sends Serving{OK: false} before the first Tick. Reason is for people.
+// yet sends Serving{OK: false} before the first Tick. Reason is for people; with OK, it may say why the next Fitness
+// is that of a last resort.
 type Serving struct {
 	OK     bool
 	Reason string

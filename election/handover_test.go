@@ -13,8 +13,8 @@ func said(kind MessageKind, nonce uint64) Said {
 	return Said{Node: "b", Boot: 1, Message: Message{Kind: kind, Nonce: nonce, Epoch: 1, For: time.Minute}}
 }
 
-// newGiver returns an active with state channels to b, its candidate, and to c.
-func newGiver(t *testing.T) *Machine {
+// newOutgoing returns an active with state channels to b, its candidate, and to c.
+func newOutgoing(t *testing.T) *Machine {
 	t.Helper()
 	m := newActive(t, testConfig())
 	m.Step(m.now, Lossless{OK: true})
@@ -25,21 +25,21 @@ func newGiver(t *testing.T) *Machine {
 	return m
 }
 
-// newTaker returns a backup that has made the forward table for b and has promised to take over.
-func newTaker(t *testing.T) *Machine {
+// newIncoming returns a backup that has made the forward table for b and has promised to take over.
+func newIncoming(t *testing.T) *Machine {
 	t.Helper()
 	m := newMachine(t, testConfig())
 	m.Step(m.now, Lossless{OK: true})
 	m.Step(m.now, from("b", 2, activeAdvert(1)))
 	m.Step(m.now, said(MsgOffer, 7))
 	acts := m.Step(m.now, Prepared{Token: m.token})
-	if m.take.phase != takeReady || !tells(acts, MsgReady) {
-		t.Fatalf("%+v after Prepared: %+v", m.take, acts)
+	if m.incoming.phase != inReady || !messagesSent(acts, MsgReady) {
+		t.Fatalf("%+v after Prepared: %+v", m.incoming, acts)
 	}
 	return m
 }
 
-func tells(acts []Action, kind MessageKind) bool {
+func messagesSent(acts []Action, kind MessageKind) bool {
 	return slices.ContainsFunc(acts, func(a Action) bool { tell, ok := a.(Tell); return ok && tell.Message.Kind == kind })
 }
 
@@ -49,15 +49,15 @@ func index[A Action](acts []Action) int {
 
 // The giver stops answering for the VIP before it tells the taker to claim.
 func TestHandoverFencesBeforeItTellsTheOtherToClaim(t *testing.T) {
-	m := newGiver(t)
-	if acts := m.Step(m.now, Handover{ID: 1, To: "b"}); !tells(acts, MsgOffer) || m.state != Active {
+	m := newOutgoing(t)
+	if acts := m.Step(m.now, Handover{ID: 1, To: "b"}); !messagesSent(acts, MsgOffer) || m.state != Active {
 		t.Fatalf("no offer: %+v", acts)
 	}
-	if acts := m.Step(m.now, said(MsgReady, m.give.nonce+1)); len(acts) > 0 {
+	if acts := m.Step(m.now, said(MsgReady, m.outgoing.nonce+1)); len(acts) > 0 {
 		t.Errorf("an answer to another offer was heeded: %+v", acts)
 	}
-	acts := m.Step(m.now, said(MsgReady, m.give.nonce))
-	if fence, tell := index[Fence](acts), index[Tell](acts); fence < 0 || tell < fence || !tells(acts, MsgTake) || index[Drain](acts) < tell {
+	acts := m.Step(m.now, said(MsgReady, m.outgoing.nonce))
+	if fence, tell := index[Fence](acts), index[Tell](acts); fence < 0 || tell < fence || !messagesSent(acts, MsgTake) || index[Drain](acts) < tell {
 		t.Errorf("actions after Ready: %+v", acts)
 	}
 	if s := m.Status(); s.State != Draining || !s.Fenced {
@@ -67,13 +67,13 @@ func TestHandoverFencesBeforeItTellsTheOtherToClaim(t *testing.T) {
 
 // A late shell may pass in Take before the Tick that ends the promise. The promise has ended all the same.
 func TestHandoverAPromiseEndsThoughNobodyTicked(t *testing.T) {
-	m := newTaker(t)
-	acts := m.Step(m.take.by, said(MsgTake, 7))
-	if index[Claim](acts) >= 0 || !tells(acts, MsgRefuse) {
+	m := newIncoming(t)
+	acts := m.Step(m.incoming.by, said(MsgTake, 7))
+	if index[Claim](acts) >= 0 || !messagesSent(acts, MsgRefuse) {
 		t.Errorf("told when the promise had ended: %+v", acts)
 	}
-	m = newTaker(t)
-	if acts := m.Step(m.take.by.Add(-1), said(MsgTake, 7)); index[Claim](acts) < 0 {
+	m = newIncoming(t)
+	if acts := m.Step(m.incoming.by.Add(-1), said(MsgTake, 7)); index[Claim](acts) < 0 {
 		t.Errorf("told in time: %+v", acts)
 	}
 }
@@ -81,13 +81,13 @@ func TestHandoverAPromiseEndsThoughNobodyTicked(t *testing.T) {
 // newForwarder returns an active that has taken over from b, which drains.
 func newForwarder(t *testing.T) *Machine {
 	t.Helper()
-	m := newTaker(t)
+	m := newIncoming(t)
 	m.Step(m.now, said(MsgTake, 7))
 	m.Step(m.now, Claimed{Token: m.token})
 	h := from("b", 2, GroupAdvert{State: Draining, Standby: true, Priority: 100, Fitness: 255, Epoch: 2})
 	m.Step(m.now, h)
-	if m.state != Active || m.take.phase != takeForwards {
-		t.Fatalf("%+v, %+v", m.Status(), m.take)
+	if m.state != Active || m.incoming.phase != inForwarding {
+		t.Fatalf("%+v, %+v", m.Status(), m.incoming)
 	}
 	return m
 }
@@ -133,21 +133,21 @@ func TestHandoverWhileOneDrainsNobodyElseIsTakenIn(t *testing.T) {
 	if i := index[HandedOver](acts); i < 0 || !strings.Contains(acts[i].(HandedOver).Err, "b still drains") {
 		t.Errorf("handed over to a third node: %+v", acts)
 	}
-	if acts := m.Step(m.now, Handover{ID: 2}); !tells(acts, MsgOffer) || m.give.node != "b" {
+	if acts := m.Step(m.now, Handover{ID: 2}); !messagesSent(acts, MsgOffer) || m.outgoing.node != "b" {
 		t.Errorf("not back to the one that drains: %+v", acts)
 	}
 }
 
 // A node that was asked to end refuses every offer, so the other node stays active.
 func TestHandoverANodeThatEndsTakesNothingOver(t *testing.T) {
-	m := newGiver(t)
+	m := newOutgoing(t)
 	m.Step(m.now, Shutdown{})
-	m.Step(m.now, said(MsgReady, m.give.nonce))
+	m.Step(m.now, said(MsgReady, m.outgoing.nonce))
 	m.Step(m.now, from("b", 2, activeAdvert(9)))
-	if g := m.Advert(); m.give.phase != giveDrains || g.Priority != 0 || !g.Standby {
-		t.Fatalf("it says %+v while it drains: %+v", g, m.give)
+	if g := m.Advert(); m.outgoing.phase != outDraining || g.Priority != 0 || !g.Standby {
+		t.Fatalf("it says %+v while it drains: %+v", g, m.outgoing)
 	}
-	if acts := m.Step(m.now, said(MsgOffer, 7)); !tells(acts, MsgRefuse) {
+	if acts := m.Step(m.now, said(MsgOffer, 7)); !messagesSent(acts, MsgRefuse) {
 		t.Errorf("%+v to an offer", acts)
 	}
 }
@@ -156,20 +156,20 @@ func TestHandoverANodeThatEndsTakesNothingOver(t *testing.T) {
 // but a handover to c does not.
 func TestHandoverToANodeThatCannotForwardHereReleasesFirst(t *testing.T) {
 	for _, to := range []string{"b", "c"} {
-		m := newGiver(t)
+		m := newOutgoing(t)
 		m.Step(m.now, Lossless{To: "b", Reason: "filtered"})
 		acts := m.Step(m.now, Handover{ID: 1, To: to})
-		if lossy := index[Release](acts) >= 0; lossy != (to == "b") || tells(acts, MsgOffer) == lossy {
+		if lossy := index[Release](acts) >= 0; lossy != (to == "b") || messagesSent(acts, MsgOffer) == lossy {
 			t.Errorf("to %s: %+v", to, acts)
 		}
 		if to == "b" && !strings.Contains(m.Status().Reason.Detail, "filtered") {
 			t.Errorf("the reason is %v, want why connections break", m.Status().Reason)
 		}
 	}
-	m := newGiver(t)
+	m := newOutgoing(t)
 	m.Step(m.now, Lossless{To: "b", Reason: "filtered"})
 	m.Step(m.now, Lossless{To: "b", OK: true})
-	if acts := m.Step(m.now, Handover{ID: 1, To: "b"}); !tells(acts, MsgOffer) {
+	if acts := m.Step(m.now, Handover{ID: 1, To: "b"}); !messagesSent(acts, MsgOffer) {
 		t.Errorf("no offer after the way was clear again: %+v", acts)
 	}
 }
@@ -193,21 +193,21 @@ func TestHandoverANodeThatCannotForwardSaysSo(t *testing.T) {
 // the operator gets one answer, not one for each attempt.
 func TestHandoverIsTriedAgainWhenTheOtherWasToldTooLate(t *testing.T) {
 	for _, ends := range []bool{true, false} {
-		m := newGiver(t)
+		m := newOutgoing(t)
 		if ends {
 			m.Step(m.now, Shutdown{})
 		} else {
 			m.Step(m.now, Handover{ID: 1, To: "b"})
 		}
 		for try := 1; ; try++ {
-			if m.give.phase != giveOffered || m.give.node != "b" && !ends {
-				t.Fatalf("ends %v, attempt %d: %+v", ends, try, m.give)
+			if m.outgoing.phase != outOffered || m.outgoing.node != "b" && !ends {
+				t.Fatalf("ends %v, attempt %d: %+v", ends, try, m.outgoing)
 			}
-			to, boot := m.give.node, m.give.boot
+			to, boot := m.outgoing.node, m.outgoing.boot
 			say := func(kind MessageKind) []Action {
-				return m.Step(m.now, Said{Node: to, Boot: boot, Message: Message{Kind: kind, Nonce: m.give.nonce}})
+				return m.Step(m.now, Said{Node: to, Boot: boot, Message: Message{Kind: kind, Nonce: m.outgoing.nonce}})
 			}
-			if acts := say(MsgReady); !tells(acts, MsgTake) {
+			if acts := say(MsgReady); !messagesSent(acts, MsgTake) {
 				t.Fatalf("ends %v, attempt %d: %+v", ends, try, acts)
 			}
 			acts := say(MsgRefuse)
@@ -255,15 +255,15 @@ func TestHandoverABusyPairHasMoreTime(t *testing.T) {
 	m.Step(m.now, said(MsgOffer, 7))
 	acts := m.Step(m.now, Prepared{Token: m.token})
 	const want = 320 * time.Millisecond // E13's interval + 3 × late
-	if i := index[Tell](acts); i < 0 || acts[i].(Tell).Message.For != want || m.take.by.Sub(m.now) != want {
+	if i := index[Tell](acts); i < 0 || acts[i].(Tell).Message.For != want || m.incoming.by.Sub(m.now) != want {
 		t.Fatalf("%+v; want a promise for %v", acts, want)
 	}
-	g := newGiver(t)
+	g := newOutgoing(t)
 	g.Step(g.now, Handover{ID: 1, To: "b"})
-	ready := said(MsgReady, g.give.nonce)
+	ready := said(MsgReady, g.outgoing.nonce)
 	ready.Message.For = want
 	g.Step(g.now, ready)
-	if wait := g.floor.Sub(g.now); wait < want+2*promise(g.cfg.AdvertInterval) {
+	if wait := g.backup.floor.Sub(g.now); wait < want+2*promise(g.cfg.AdvertInterval) {
 		t.Errorf("the giver resumes after %v, when the other one may be claiming still", wait)
 	}
 }
@@ -271,14 +271,14 @@ func TestHandoverABusyPairHasMoreTime(t *testing.T) {
 // A proxy that stands still has connections that may go on, so the VIP is handed over. A proxy that has died has none.
 func TestE3WhatStandsStillIsHandedOver(t *testing.T) {
 	for _, alive := range []bool{true, false} {
-		m := newGiver(t)
+		m := newOutgoing(t)
 		acts := m.Step(m.now, Serving{Reason: "loop 0 stands still", Alive: alive})
-		if tells(acts, MsgOffer) != alive || (index[Release](acts) >= 0) == alive {
+		if messagesSent(acts, MsgOffer) != alive || (index[Release](acts) >= 0) == alive {
 			t.Errorf("alive %v: %+v", alive, acts)
 		}
 	}
 	// The candidate does not answer the offer. The VIP is released soon, since no client is served meanwhile.
-	m := newGiver(t)
+	m := newOutgoing(t)
 	m.Step(m.now, Serving{Reason: "loop 0 stands still", Alive: true})
 	began := m.now
 	tickBeside(t, m, func(a Action) bool { _, ok := a.(Release); return ok })
@@ -289,25 +289,25 @@ func TestE3WhatStandsStillIsHandedOver(t *testing.T) {
 		t.Errorf("the reason is %q", why)
 	}
 	// A handover that is already under way for another reason gets no more time than that.
-	m = newGiver(t)
+	m = newOutgoing(t)
 	m.Step(m.now, Handover{ID: 1})
 	m.Step(m.now, Serving{Reason: "loop 0 stands still", Alive: true})
-	if m.give.by.Sub(m.now) > hurriedOffer || !m.give.must {
-		t.Errorf("%+v", m.give)
+	if m.outgoing.by.Sub(m.now) > hurriedOffer || !m.outgoing.must {
+		t.Errorf("%+v", m.outgoing)
 	}
 }
 
 // A peer that could serve clearly better gets the VIP by a handover, after the hold-down, with or without Preempt.
 func TestE10AFitterPeerIsHandedTheVIP(t *testing.T) {
-	m := newGiver(t)
+	m := newOutgoing(t)
 	m.Step(m.now, Fitness{128})
 	began := m.now
 	for i, node := range []string{"b", "c"} {
 		m.Step(m.now, from(node, byte(2+i), backupAdvert()))
 	}
 	tickBeside(t, m, func(a Action) bool { tell, ok := a.(Tell); return ok && tell.Message.Kind == MsgOffer })
-	if m.give.why != WhyFitter || m.now.Sub(began) < m.cfg.HoldDown {
-		t.Errorf("%v after %v", m.give.why, m.now.Sub(began))
+	if m.outgoing.why != WhyFitter || m.now.Sub(began) < m.cfg.HoldDown {
+		t.Errorf("%v after %v", m.outgoing.why, m.now.Sub(began))
 	}
 }
 
@@ -318,12 +318,12 @@ func TestHandoverOfTwoWhoWaitOneTakesItsOwnBack(t *testing.T) {
 		epoch uint64 // of the other node's claim
 		want  bool
 	}{"this one claimed last": {0, true}, "the other one did": {3, false}} {
-		m := newGiver(t)
+		m := newOutgoing(t)
 		m.Step(m.now, Handover{ID: 1, To: "b"})
-		m.Step(m.now, said(MsgReady, m.give.nonce))
+		m.Step(m.now, said(MsgReady, m.outgoing.nonce))
 		c := from("c", 3, GroupAdvert{State: Draining, Priority: 100, Fitness: 255, Epoch: tc.epoch})
 		claimed := false
-		m.Step(m.now, said(MsgRefuse, m.give.nonce))
+		m.Step(m.now, said(MsgRefuse, m.outgoing.nonce))
 		for end := m.now.Add(time.Second); m.now.Before(end) && !claimed; {
 			at := m.now.Add(5 * time.Millisecond)
 			for d := m.Deadline(); !d.IsZero() && !d.After(at) && !claimed; d = m.Deadline() {

@@ -7,10 +7,10 @@ import (
 
 // Machine decides for one VIP group on one node. One goroutine owns it; its methods never block.
 type Machine struct {
-	cfg  Config
-	now  time.Time // the latest one passed in
-	acts []Action  // of the current Step or Tick
-	news []Action  // its transitions, which come last
+	cfg            Config
+	now            time.Time // the latest one passed in
+	actions        []Action  // of the current Step or Tick
+	transitionsDue []Action  // its transitions, which come last
 
 	state       State
 	since       time.Time
@@ -28,74 +28,44 @@ type Machine struct {
 	expected time.Time // when the shell has to wake up: deadline, but never earlier than now
 	slept    bool      // it woke up far too late: what it did not hear meanwhile proves nothing
 	late     recent    // how late it wakes up
-	haste    haste
-	nextSend time.Time
-	sentAt   time.Time   // the last advert
-	advert   GroupAdvert // by it
-	repeats  int         // adverts still to be sent in quick succession
-	yielding bool        // adverts say priority 0: the VIP is off this node, and a peer should take it
+	backoff  takeoverBackoff
 
 	token     uint64    // of the last request; each is used once
 	pending   request   // the request to the shell that is under way
 	answerBy  time.Time // pending has failed then
 	mustProbe bool      // no active was ever heard: ask the wire before a claim (E11, cold start)
 
-	asked    [maxAsked]asked // the latest queries, as a ring
-	queries  uint64          // how many there have been
-	round    int             // of the silence under way
-	askedAt  time.Time       // the last round
-	askedAll time.Time       // the last round by all paths
-	metAt    time.Time       // when all balancers were last asked whether they have the VIP (E8, epochs)
+	fenced    bool // the shell has been told to say nothing about the VIP
+	kept      bool // the VIP is still here, fenced, since an isolation
+	voluntary bool // the last active did not have to yield, or this node got the VIP by such a move (E9, rank)
+	leaving   bool // it was asked to end
 
-	third     bool      // a third station was heard recently (E5, reception)
-	solicited time.Time // when this node first asked for a proof that it hears, in this silence
-	solicitAt time.Time // when it may ask again
-	proof     time.Time // when it last got one
-	unheard   bool      // it hears no other host (E12, isolation)
-	noAddress bool      // it has no address by which others could reach it
-	isolated  bool      // unheard or noAddress
-	hears     bool      // it has been told of a Hearing; otherwise it does not ask on the wire (E6, usefulness)
-	hearing   Hearing
+	adverts advertState
+	queries queryState
+	segment segmentState
 
-	complaints uint64 // how many this machine has made
-	fenced     bool   // the shell has been told to say nothing about the VIP
-	kept       bool   // Fault, Backup: the VIP is still here, fenced, since an isolation
+	majority majorityState
 
-	tried       bool      // all seeds have been tried
-	known       []string  // balancers to be heard before silence counts
-	settled     bool      // Backup: the active-down interval has begun
-	settleBy    time.Time // Backup: it begins then at the latest
-	floor       time.Time // Backup: no claim before this time
-	lost        Reason    // Backup: why a claim would be made
-	discardedAt time.Time // Backup: when it first discarded a silence because it had slept itself (E13, patience)
+	backup   backupState
+	active   activeState
+	draining drainingState
+	fault    faultState
 
-	yieldedAt  time.Time     // Backup: when an active that works asked to be relieved; zero: none did
-	voluntary  bool          // Backup: that active did not have to yield; Active: this node got the VIP by such a move (E9, rank)
-	useless    bool          // Backup: the former active yielded because it did not answer on the segment (E6, usefulness)
-	hastyMove  time.Time     // the last takeover that haste has counted
-	stoodStill time.Duration // the last pause
-	verifyFrom time.Time     // Active: when the last check after a pause began
-	verifyBy   time.Time     // Active: the check after a pause ends then at the latest; zero: there is none
+	outgoing         outgoingHandover
+	incoming         incomingHandover
+	forwardedRequest requester // an operator's handover, passed on to the active
+	lossyRequest     requester // an operator's handover with an early release, answered once another node is active
+	forwarding       forwarding
+	unsuited         map[string]string // see Unsuited
+}
 
-	betterSince time.Time // Active: since when there is a clearly better peer; zero: there is none
-	defended    time.Time // Active: last announcement against a stranger's claim
-
-	next     State     // Draining: Backup, or Init for a shutdown
-	yieldBy  time.Time // Draining: yields then, even if the Release has not been answered
-	farewell bool      // Draining: the VIP is off, and the last adverts are being sent
-
-	leaving bool      // it was asked to end
-	held    bool      // Fault: the VIP may still be on this node, so Release comes first
-	retryAt time.Time // Fault
-
-	give       giving    // the handover from this node
-	again      plan      // the handover that failed and will be tried again
-	againAt    time.Time // Active: when; zero: there is none
-	take       taking    // the handover to this node
-	asking     asker     // a request to the active to hand over, made for this node's operator
-	moved      asker     // where the answer goes once another node is active
-	endAt      time.Time // Active: asked to end while it drained; zero: not
-	forwarding forwarding
+// advertState is what a machine knows of its own adverts (E1, adverts).
+type advertState struct {
+	due      time.Time
+	sentAt   time.Time
+	last     GroupAdvert
+	repeats  int  // adverts still to be sent in quick succession
+	yielding bool // adverts say priority 0: the VIP is off this node, and a peer should take it
 }
 
 // New returns a machine in Init whose Deadline is now: the first Tick starts it. The error lists every fault of cfg.
@@ -107,7 +77,7 @@ func New(cfg Config, now time.Time) (*Machine, error) {
 	return &Machine{
 		cfg: cfg, now: now, since: now, deadline: now,
 		ability: ability{fitness: 255, serving: true}, mustProbe: true,
-		lost: Reason{Why: WhyNoActive}, forwarding: newForwarding(),
+		backup: backupState{lost: Reason{Why: WhyNoActive}}, forwarding: newForwarding(), majority: newMajority(cfg, now),
 	}, nil
 }
 
@@ -118,12 +88,16 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 	if m.ended() {
 		return nil
 	}
+	if _, ok := ev.(Paused); ok {
+		m.excuseVoters()
+	}
+	m.checkMajority()
 	switch ev := ev.(type) {
 	case Heard:
-		m.hear(ev, 0)
+		m.handleAdvert(ev, 0)
 	case SeedsTried:
-		m.known, m.tried = ev.Known, true
-		m.settleOnceHeard()
+		m.backup.known, m.backup.tried = ev.Known, true
+		m.endColdStartOnceHeard()
 	case Probed:
 		m.probed(ev)
 	case Claimed:
@@ -137,53 +111,57 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 	case Fitness:
 		a := m.ability
 		a.fitness, a.unknown = ev.Value, false
-		m.judge(a)
+		m.setAbility(a)
 	case FitnessUnknown:
 		a := m.ability
 		a.unknown, m.unknownBy = true, m.now.Add(UnknownFor)
-		m.judge(a)
+		m.setAbility(a)
 	case Serving:
 		a := m.ability
 		a.serving, a.alive, a.notServing = ev.OK, ev.Alive, ev.Reason
-		m.judge(a)
+		m.setAbility(a)
 	case Shutdown:
 		m.shutdown()
 	case Answered:
-		m.answeredQuery(ev)
+		m.handleQueryAnswer(ev)
 	case Received:
 		m.received(ev.At)
 	case Stations:
-		m.third = ev.Third
+		m.segment.thirdStation = ev.Third
 	case Isolated:
-		m.unheard = ev.Yes
+		m.segment.unheard = ev.Yes
 		m.isolate()
 	case Address:
-		if m.noAddress = !ev.Addr.IsValid(); !m.noAddress {
+		if m.segment.noAddress = !ev.Addr.IsValid(); !m.segment.noAddress {
 			m.cfg.Addr = ev.Addr
 		}
 		m.isolate()
 	case Hearing:
-		m.hears, m.hearing = true, ev
+		m.segment.hears, m.segment.hearing = true, ev
 	case Complained:
-		m.complained(ev)
+		m.handleComplaint(ev)
 	case Gone:
 		m.gone(ev)
 	case Paused:
 		m.paused(ev.For)
 	case Handover:
-		m.askedToHandOver(ev)
+		m.handleHandover(ev)
 	case Said:
-		m.said(ev)
+		m.handleMessage(ev)
 	case Linked:
 		m.forwarding.linked(ev)
 	case Prepared:
-		m.prepared(ev)
+		m.handlePrepared(ev)
 	case Connections:
 		m.connections(ev.Left)
+	case Unsuited:
+		m.unsuited = ev.Why
 	case Lossless:
-		m.forwarding.told(ev)
+		m.forwarding.setLossless(ev)
 	case Configured:
 		m.configure(ev)
+	case Voted:
+		m.voted(ev)
 	default:
 		panic(fmt.Sprintf("election: unknown event %T", ev))
 	}
@@ -197,8 +175,9 @@ func (m *Machine) Tick(now time.Time) []Action {
 	if m.ended() {
 		return nil
 	}
-	m.tickTaking()
-	m.tickGiving()
+	m.checkMajority()
+	m.tickIncoming()
+	m.tickOutgoing()
 	m.answerLate(false)
 	switch {
 	case m.state == Init:
@@ -212,8 +191,8 @@ func (m *Machine) Tick(now time.Time) []Action {
 	case m.state == Fault:
 		m.tickFault()
 	}
-	m.meet()
-	if m.state != Init && m.due(m.nextSend) {
+	m.pollPeers()
+	if m.state != Init && m.due(m.adverts.due) {
 		m.sendOnTime()
 	}
 	m.slept = false
@@ -226,7 +205,7 @@ func (m *Machine) Deadline() time.Time { return m.deadline }
 // begin opens a Step or Tick. A clock that went backwards stands still.
 func (m *Machine) begin(now time.Time) {
 	m.now = later(now, m.now)
-	m.acts, m.news = nil, nil
+	m.actions, m.transitionsDue = nil, nil
 	if m.expected.IsZero() {
 		return
 	}
@@ -239,38 +218,39 @@ func (m *Machine) begin(now time.Time) {
 
 // end closes a Step or Tick.
 func (m *Machine) end() []Action {
+	m.canvass()
 	m.endRest()
 	m.deadline, m.expected = m.nextDeadline(), time.Time{}
 	if !m.deadline.IsZero() {
 		m.expected = later(m.deadline, m.now)
 	}
-	return append(m.acts, m.news...)
+	return append(m.actions, m.transitionsDue...)
 }
 
 func (m *Machine) nextDeadline() time.Time {
 	if m.ended() {
 		return time.Time{}
 	}
-	return earliest(m.stateDeadline(), m.giveDeadline(), m.takeDeadline(), m.asking.by, m.moved.by)
+	return earliest(m.stateDeadline(), m.outgoingDeadline(), m.incomingDeadline(), m.majorityDeadline(), m.forwardedRequest.by, m.lossyRequest.by)
 }
 
 func (m *Machine) stateDeadline() time.Time {
 	if m.standsBy() {
-		return earliest(m.nextSend, m.settleBy, m.answerBy, m.nextInBackup(), m.meetAt())
+		return earliest(m.adverts.due, m.backup.settleBy, m.answerBy, m.nextInBackup(), m.pollAt())
 	}
 	switch m.state {
 	case Active:
-		return earliest(m.nextSend, m.preemptAt(), m.verifyBy, m.verifyAt(), m.endAt, m.againAt, m.meetAt())
+		return earliest(m.adverts.due, m.preemptAt(), m.active.verifyBy, m.verifyAt(), m.active.endAt, m.active.retryDue, m.pollAt())
 	case Draining:
-		return earliest(m.nextSend, m.answerBy, m.yieldBy)
+		return earliest(m.adverts.due, m.answerBy, m.draining.yieldBy)
 	case Fault:
 		switch {
-		case m.pending != nothing:
-			return earliest(m.nextSend, m.answerBy)
-		case m.isolated && !m.held:
-			return m.nextSend
+		case m.pending != noRequest:
+			return earliest(m.adverts.due, m.answerBy)
+		case m.segment.isolated && !m.fault.held:
+			return m.adverts.due
 		}
-		return earliest(m.nextSend, m.retryAt)
+		return earliest(m.adverts.due, m.fault.retryAt)
 	}
 	return m.since
 }
@@ -301,14 +281,25 @@ func (a *ability) effectiveFitness() uint8 {
 }
 
 func (m *Machine) rank() rank {
-	return rank{m.standby(), fitnessBucket(m.effectiveFitness()), m.cfg.Priority, m.cfg.Addr, m.cfg.Node, m.cfg.Boot}
+	return rank{m.grade(m.effectiveFitness()), m.standby(), fitnessBucket(m.effectiveFitness()), m.cfg.Priority, m.cfg.Addr, m.cfg.Node, m.cfg.Boot}
+}
+
+// grade orders the last resorts by their fitness, and puts all other nodes above them as equals (E15, last resort).
+func (m *Machine) grade(fitness uint8) int { return min(max(int(fitness), 1), int(m.cfg.LastResort)+1) }
+
+// isLastResort reports whether a node with this fitness is one (E15, last resort).
+func (m *Machine) isLastResort(fitness uint8) bool { return fitness > 0 && fitness <= m.cfg.LastResort }
+
+// outrankedBy reports whether this node is a last resort, and p is fitter.
+func (m *Machine) outrankedBy(p *peer) bool {
+	return m.isLastResort(m.effectiveFitness()) && p.Group.Fitness > m.effectiveFitness()
 }
 
 func (m *Machine) claimRank() claimRank { return claimRank{m.claim, m.rank()} }
 
-// hear takes in what a peer says, by an advert (via 0) or as the answer to a query. The state decides what follows.
+// handleAdvert takes in what a peer says, by an advert (via 0) or as the answer to a query. The state decides what follows.
 // It returns nil if this was no news.
-func (m *Machine) hear(h Heard, via Path) *peer {
+func (m *Machine) handleAdvert(h Heard, via Path) *peer {
 	if h.Group.Name != m.cfg.Group || h.Node == m.cfg.Node && h.Boot == m.cfg.Boot {
 		return nil
 	}
@@ -328,17 +319,17 @@ func (m *Machine) hear(h Heard, via Path) *peer {
 	if p.active() {
 		m.mustProbe = false // the VIP is known to be ours, so only our own nodes answer for it
 	}
-	m.heardOfMove(p)
+	m.reportMove(p)
 	switch {
 	case m.standsBy():
-		m.settleOnceHeard()
-		m.heardInBackup(p, was)
-		m.heardStandingBy(p)
+		m.endColdStartOnceHeard()
+		m.advertInBackup(p, was)
+		m.advertInHandover(p)
 	case m.state == Active:
-		m.heardInActive(p, was)
+		m.advertInActive(p, was)
 		m.watchDrain()
 	case m.state == Draining:
-		m.heardInDraining(p)
+		m.advertInDraining(p)
 	}
 	return p
 }
@@ -356,8 +347,8 @@ func (m *Machine) conflict(mac string) {
 	}
 }
 
-// judge takes in how well this node could serve, and acts on it (E3, serving).
-func (m *Machine) judge(a ability) {
+// setAbility takes in how well this node could serve, and acts on it (E3, serving).
+func (m *Machine) setAbility(a ability) {
 	wasFit := m.fit()
 	m.ability = a
 	switch {
@@ -365,11 +356,11 @@ func (m *Machine) judge(a ability) {
 		m.considerYield()
 	case !m.standsBy() || m.fit() == wasFit:
 	case m.fit():
-		m.floor = later(m.floor, m.now) // its turn may be long past, so the skew counts from now
-		if m.lost.Why == WhyActiveSilent {
-			m.floor = m.now.Add(activeDown(m.cfg.AdvertInterval)) // no question has gone to the active that it heard last
+		m.backup.floor = later(m.backup.floor, m.now) // its turn may be long past, so the skew counts from now
+		if m.backup.lost.Why == WhyActiveSilent {
+			m.backup.floor = m.now.Add(activeDown(m.cfg.AdvertInterval)) // no question has gone to the active that it heard last
 		}
-	case m.pending != nothing:
+	case m.pending != noRequest:
 		m.withdraw(Reason{Why: WhyNotServing, Detail: m.notServing})
 	}
 }
@@ -378,18 +369,18 @@ func (m *Machine) judge(a ability) {
 // request waits for nothing.
 func (m *Machine) shutdown() {
 	m.leaving = true
-	m.endAt = time.Time{}
+	m.active.endAt = time.Time{}
 	switch {
-	case m.state == Active && m.give.phase == giveNothing && !(m.retries() && m.again.then == Init):
-		m.dropAgain(m.cfg.Node + " ends")
-		m.handOver(plan{why: WhyShutdown, then: Init, must: true})
-	case m.give.phase != giveNothing && m.give.then != Init:
-		m.give.then, m.give.must = Init, true
+	case m.state == Active && m.outgoing.phase == outIdle && !(m.retries() && m.active.retry.then == Init):
+		m.cancelRetry(m.cfg.Node + " ends")
+		m.handOver(handoverPlan{why: WhyShutdown, then: Init, must: true})
+	case m.outgoing.phase != outIdle && m.outgoing.then != Init:
+		m.outgoing.then, m.outgoing.must = Init, true
 	case m.state == Active: // the second request: do not even wait for an answer to the offer
 		m.becomeDraining(Reason{Why: WhyShutdown}, Init)
-	case m.state == Draining && m.give.phase == giveNothing && m.next != Init:
-		m.next = Init
-	case m.state == Backup && m.pending == claiming, m.state == Fault && m.held, m.kept && m.state != Draining:
+	case m.state == Draining && m.outgoing.phase == outIdle && m.draining.next != Init:
+		m.draining.next = Init
+	case m.state == Backup && m.pending == claiming, m.state == Fault && m.fault.held, m.kept && m.state != Draining:
 		m.becomeDraining(Reason{Why: WhyShutdown}, Init)
 	default:
 		m.becomeInit()
@@ -402,16 +393,16 @@ func (m *Machine) shutdown() {
 type request uint8
 
 const (
-	nothing request = iota
+	noRequest request = iota
 	probing
 	claiming
 	releasing
 )
 
-func (m *Machine) do(a Action) { m.acts = append(m.acts, a) }
+func (m *Machine) do(a Action) { m.actions = append(m.actions, a) }
 
-// ask requests a slow action.
-func (m *Machine) ask(r request) {
+// startRequest requests a slow action.
+func (m *Machine) startRequest(r request) {
 	m.token++
 	m.pending, m.answerBy = r, m.now.Add(m.cfg.AnswerTimeout)
 	if r == releasing {
@@ -427,8 +418,8 @@ func (m *Machine) ask(r request) {
 	}
 }
 
-// answered reports whether token answers the pending request r, and then ends that request.
-func (m *Machine) answered(r request, token uint64) bool {
+// endRequest reports whether token answers the pending request r, and then ends that request.
+func (m *Machine) endRequest(r request, token uint64) bool {
 	if m.pending != r || m.token != token {
 		return false
 	}
@@ -436,25 +427,25 @@ func (m *Machine) answered(r request, token uint64) bool {
 	return true
 }
 
-func (m *Machine) forgetRequest() { m.pending, m.answerBy = nothing, time.Time{} }
+func (m *Machine) forgetRequest() { m.pending, m.answerBy = noRequest, time.Time{} }
 
 // send advertises now.
 func (m *Machine) send() {
-	m.sentAt, m.advert = m.now, m.Advert()
-	m.nextSend = m.now.Add(m.Interval())
-	if m.repeats > 0 {
-		m.repeats--
-		m.nextSend = m.now.Add(min(m.cfg.AdvertInterval, yieldSpacing))
+	m.adverts.sentAt, m.adverts.last = m.now, m.Advert()
+	m.adverts.due = m.now.Add(m.Interval())
+	if m.adverts.repeats > 0 {
+		m.adverts.repeats--
+		m.adverts.due = m.now.Add(min(m.cfg.AdvertInterval, yieldSpacing))
 	}
 	m.do(Send{})
 }
 
 // sendOnTime sends the advert of each interval. It keeps the rhythm unless it has missed an advert.
 func (m *Machine) sendOnTime() {
-	beat, quick := m.nextSend.Add(m.Interval()), m.repeats > 0
+	beat, quick := m.adverts.due.Add(m.Interval()), m.adverts.repeats > 0
 	m.send()
 	if !quick && beat.After(m.now) {
-		m.nextSend = beat
+		m.adverts.due = beat
 	}
 }
 
@@ -470,7 +461,7 @@ func (m *Machine) Interval() time.Duration {
 // rests reports whether this is a backup that hears the active, so that no other node needs its adverts (E1,
 // adverts).
 func (m *Machine) rests() bool {
-	if m.state != Backup || m.pending != nothing || m.repeats > 0 || m.take.phase != takeNothing {
+	if m.state != Backup || m.pending != noRequest || m.adverts.repeats > 0 || m.incoming.phase != inIdle {
 		return false
 	}
 	p := m.peers.active(m.now)
@@ -479,8 +470,8 @@ func (m *Machine) rests() bool {
 
 // endRest has the next advert come at the usual time if there is something new to say, or the active is not heard.
 func (m *Machine) endRest() {
-	usual := m.sentAt.Add(m.cfg.AdvertInterval)
-	if m.nextSend.After(usual) && (!m.rests() || m.Advert() != m.advert) {
-		m.nextSend = later(usual, m.now)
+	usual := m.adverts.sentAt.Add(m.cfg.AdvertInterval)
+	if m.adverts.due.After(usual) && (!m.rests() || m.Advert() != m.adverts.last) {
+		m.adverts.due = later(usual, m.now)
 	}
 }

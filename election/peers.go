@@ -15,6 +15,8 @@ type peer struct {
 	until time.Time // after that its silence means that it is gone
 	since time.Time // when this boot of it was first heard
 
+	grade int // of its fitness (E15, last resort)
+
 	advertAt   time.Time       // when its last advert came; at may be the time of an answer
 	steady     time.Time       // since when its adverts come without a long gap
 	gaps       recent          // how late its adverts came
@@ -29,8 +31,8 @@ type peer struct {
 	complained complaintRecord // its complaints about this node (E6, usefulness)
 	useless    bool            // it yielded because its clients could not reach it, and has not said that this is over (E6, usefulness)
 
-	rival     bool      // it may have held the VIP together with this node: announce again when it has let go
-	contested time.Time // when this node last defended the VIP against it
+	mayHaveHeld bool      // it may have held the VIP together with this node: announce again when it has let go
+	contested   time.Time // when this node last defended the VIP against it
 }
 
 // record notes what p said and when, and how long its silence is tolerated from now on. That is longer if p reports
@@ -51,7 +53,7 @@ func (m *Machine) record(p *peer, h Heard, via Path) {
 	case missed && (p.path == 0 || via < p.path):
 		p.path = via
 	}
-	p.Heard, p.at = h, m.now
+	p.Heard, p.at, p.grade = h, m.now, m.grade(h.Group.Fitness)
 	p.useless = p.useless && h.Group.Wire != WireAnswers && !p.active()
 	p.lateness = min(max(h.Late, p.gaps.longest(m.now), m.late.longest(m.now)), longestJitter(h.Interval))
 	p.patience = patience(h.Interval, p.lateness)
@@ -60,7 +62,14 @@ func (m *Machine) record(p *peer, h Heard, via Path) {
 		if m.now.Sub(p.steady) < m.cfg.NewFor {
 			p.patience = max(p.patience, min(longestJitter(h.Interval), newPatience))
 		}
-		p.patience = max(p.patience, min(p.patience<<m.haste.level(m.now), longestJitter(h.Interval)))
+		if m.outrankedBy(p) {
+			p.patience = max(p.patience, lastResortPatience)
+		}
+		p.patience = max(p.patience, min(p.patience<<m.backoff.level(m.now), longestJitter(h.Interval)))
+		if m.hasVoters() && !m.outrankedBy(p) { // its lease protects an active that is only late (E17, majority)
+			p.patience = min(p.patience, max(m.majority.lease, activeDown(h.Interval)))
+			p.asked = min(p.asked, questionsAfter(p.patience))
+		}
 	}
 	p.from, p.until = m.now.Add(p.asked), m.now.Add(p.patience)
 }
@@ -75,7 +84,7 @@ func (m *Machine) advertCame(p *peer, interval time.Duration) {
 }
 
 func (p *peer) rank() rank {
-	return rank{p.Group.Standby, fitnessBucket(p.Group.Fitness), p.Group.Priority, p.Addr, p.Node, p.Boot}
+	return rank{p.grade, p.Group.Standby, fitnessBucket(p.Group.Fitness), p.Group.Priority, p.Addr, p.Node, p.Boot}
 }
 
 func (p *peer) claimRank() claimRank { return claimRank{p.Group.Epoch, p.rank()} }
@@ -124,14 +133,14 @@ func (p *peer) unmeasured() bool {
 // peers are the other nodes that were heard, sorted by name, at most MaxPeers.
 type peers []*peer
 
-// place returns where the node is in ps, or where it belongs.
-func (ps peers) place(node string) (i int, known bool) {
+// index returns where the node is in ps, or where it belongs.
+func (ps peers) index(node string) (i int, known bool) {
 	return slices.BinarySearchFunc(ps, node, func(p *peer, node string) int { return strings.Compare(p.Node, node) })
 }
 
 // find returns a node that was heard, or nil.
 func (ps peers) find(node string) *peer {
-	if i, known := ps.place(node); known {
+	if i, known := ps.index(node); known {
 		return ps[i]
 	}
 	return nil
@@ -148,7 +157,7 @@ func (ps *peers) findOrAdd(node string, now time.Time) *peer {
 			return nil
 		}
 	}
-	i, _ := ps.place(node)
+	i, _ := ps.index(node)
 	p := &peer{}
 	*ps = slices.Insert(*ps, i, p)
 	return p
@@ -156,7 +165,7 @@ func (ps *peers) findOrAdd(node string, now time.Time) *peer {
 
 // forget drops a node that gossip has lost, if it is silent as well: adverts are better evidence than gossip.
 func (ps *peers) forget(node string, now time.Time) {
-	if i, known := ps.place(node); known && !(*ps)[i].until.After(now) {
+	if i, known := ps.index(node); known && !(*ps)[i].until.After(now) {
 		*ps = slices.Delete(*ps, i, i+1)
 	}
 }
@@ -203,8 +212,8 @@ func (m *Machine) rankAt(t time.Time) int {
 		case !p.candidate() && !(m.unknown && p.unmeasured()) || !p.until.After(t):
 		case m.ending(): // it claims only if no other node can
 			n++
-		case m.useless && m.hearing.beats(p.Group.Hearing):
-		case p.rank().compare(own) > 0, m.useless && p.Group.Hearing.beats(m.hearing):
+		case m.backup.useless && m.segment.hearing.beats(p.Group.Hearing):
+		case p.rank().compare(own) > 0, m.backup.useless && p.Group.Hearing.beats(m.segment.hearing):
 			n++
 		}
 	}
@@ -214,6 +223,7 @@ func (m *Machine) rankAt(t time.Time) int {
 // rank orders the nodes that could hold a VIP (E9, rank). The same order decides which node claims first, which of
 // two actives with one epoch stays, and which peer is worth a preemption.
 type rank struct {
+	grade    int   // lower for a last resort
 	drains   bool  // it was the last active, and still has connections
 	bucket   uint8 // of fitness
 	priority uint8
@@ -226,6 +236,7 @@ type rank struct {
 // and name and boot if two nodes share an address by mistake.
 func (a rank) compare(b rank) int {
 	return cmp.Or(
+		cmp.Compare(a.grade, b.grade),
 		compareBool(a.drains, b.drains),
 		a.compareMerit(b),
 		a.addr.Unmap().Compare(b.addr.Unmap()),
@@ -246,7 +257,7 @@ func compareBool(a, b bool) int {
 
 // compareMerit ignores the tie-breakers: a voluntary move must be worth its cost, and a higher address is not.
 func (a rank) compareMerit(b rank) int {
-	return cmp.Or(cmp.Compare(a.bucket, b.bucket), cmp.Compare(a.priority, b.priority))
+	return cmp.Or(cmp.Compare(a.grade, b.grade), cmp.Compare(a.bucket, b.bucket), cmp.Compare(a.priority, b.priority))
 }
 
 // fitnessBucket rounds the fitness (E10, fitness), so that one backend more or less does not change the order: 0 for
@@ -259,44 +270,46 @@ type claimRank struct {
 	rank  rank
 }
 
+// compare ignores the grades: both nodes must come to the same result, also if only one of them knows last resorts.
 func (a claimRank) compare(b claimRank) int {
+	a.rank.grade, b.rank.grade = 0, 0
 	return cmp.Or(cmp.Compare(a.epoch, b.epoch), a.rank.compare(b.rank))
 }
 
-// haste counts needless takeovers: the active was alive, only late. Each one doubles how long an active's silence is
+// takeoverBackoff counts needless takeovers: the active was alive, only late. Each one doubles how long an active's silence is
 // tolerated, and five minutes without one halve it again (E13, patience). Otherwise two machines that are both short
 // of processor time would take the VIP from each other again and again.
-type haste struct {
+type takeoverBackoff struct {
 	doublings int
 	until     time.Time // one doubling less from then on
 }
 
 const (
-	hasteLasts = 5 * time.Minute
-	maxHaste   = 4 // from 80 ms to more than a second
+	backoffLifetime = 5 * time.Minute
+	maxBackoffLevel = 4 // from 80 ms to more than a second
 )
 
-func (h *haste) add(now time.Time) {
-	h.doublings, h.until = min(h.level(now)+1, maxHaste), now.Add(hasteLasts)
+func (h *takeoverBackoff) add(now time.Time) {
+	h.doublings, h.until = min(h.level(now)+1, maxBackoffLevel), now.Add(backoffLifetime)
 }
 
-func (h *haste) level(now time.Time) int {
+func (h *takeoverBackoff) level(now time.Time) int {
 	for h.doublings > 0 && !now.Before(h.until) {
-		h.doublings, h.until = h.doublings-1, h.until.Add(hasteLasts)
+		h.doublings, h.until = h.doublings-1, h.until.Add(backoffLifetime)
 	}
 	return h.doublings
 }
 
-// noteHaste notices, on both sides, that an active was taken over for a silence shorter than a pause (E13, patience).
+// noteNeedlessTakeover notices, on both sides, that an active was taken over for a silence shorter than a pause (E13, patience).
 // was is what p had said before.
-func (m *Machine) noteHaste(p *peer, was peer) {
+func (m *Machine) noteNeedlessTakeover(p *peer, was peer) {
 	longest := longestJitter(m.cfg.AdvertInterval)
 	took := m.reason.Why == WhyActiveSilent && m.reason.Node == p.Node && p.since.Before(m.since) && m.now.Sub(m.since) < longest
 	lost := p.active() && !was.active() && was.Boot == p.Boot && p.claimRank().compare(m.claimRank()) > 0 &&
-		m.now.Sub(was.at) < longest && m.stoodStill < longest
-	if (took || lost) && m.hastyMove != m.since {
-		m.hastyMove = m.since
-		m.haste.add(m.now)
+		m.now.Sub(was.at) < longest && m.active.lastPause < longest
+	if (took || lost) && m.active.countedTakeover != m.since {
+		m.active.countedTakeover = m.since
+		m.backoff.add(m.now)
 	}
 }
 

@@ -20,43 +20,53 @@ const (
 	pingInterval = time.Second
 )
 
-// asked is what is needed to judge the answer to one query.
-type asked struct {
+// sentQuery is what is needed to judge the answer to one query.
+type sentQuery struct {
 	nonce uint64
 	at    time.Time
 }
 
+// queryState is what a machine knows of its own queries.
+type queryState struct {
+	sent     [maxAsked]sentQuery // the latest ones, as a ring
+	count    uint64              // how many there have been
+	round    int                 // of the silence under way
+	askedAt  time.Time           // the last round
+	askedAll time.Time           // the last round by all paths
+	polledAt time.Time           // when all balancers were last asked whether they have the VIP (E8, epochs)
+}
+
 // query sends one round, to p or, if that is nil, to all.
 func (m *Machine) query(p *peer, via Path) {
-	m.round++
-	m.askedAt = m.now
-	m.question(p, Query{Round: m.round, Via: via})
+	m.queries.round++
+	m.queries.askedAt = m.now
+	m.question(p, Query{Round: m.queries.round, Via: via})
 }
 
 // question sends one question, to p or, if that is nil, to all.
 func (m *Machine) question(p *peer, q Query) {
 	q.Nonce = m.nonce()
-	a := asked{nonce: q.Nonce, at: m.now}
+	a := sentQuery{nonce: q.Nonce, at: m.now}
 	if p != nil {
 		q.Node, q.Addr = p.Node, p.Addr
 	}
-	m.asked[m.queries%maxAsked] = a
+	m.queries.sent[m.queries.count%maxAsked] = a
 	m.do(q)
 }
 
 // nonce returns a number that no machine has used before, made of this boot, this group and a counter. It need not be
 // secret: with a balancer key only balancers can make a question.
 func (m *Machine) nonce() uint64 {
-	m.queries++
+	m.queries.count++
 	b := binary.BigEndian.AppendUint64(nil, m.cfg.Boot)
-	b = binary.BigEndian.AppendUint64(b, m.queries)
+	b = binary.BigEndian.AppendUint64(b, m.queries.count)
 	sum := sha256.Sum256(append(b, m.cfg.Group...))
 	return max(1, binary.BigEndian.Uint64(sum[:]))
 }
 
-// answeredQuery treats an answer like an advert, but only if there was a question for it and nothing newer is known:
+// handleQueryAnswer treats an answer like an advert, but only if there was a question for it and nothing newer is known:
 // answers take paths of different length.
-func (m *Machine) answeredQuery(ev Answered) {
+func (m *Machine) handleQueryAnswer(ev Answered) {
 	q := m.outstanding(ev.Nonce)
 	if q == nil || ev.Path == 0 {
 		return
@@ -71,16 +81,16 @@ func (m *Machine) answeredQuery(ev Answered) {
 			p.rtt = max(p.rtt, m.now.Sub(q.at), 1) // 0 means unknown
 		}
 	}
-	p := m.hear(ev.Heard, ev.Path)
-	if p != nil && m.state == Active && !m.verifyBy.IsZero() && !q.at.Before(m.verifyFrom) {
+	p := m.handleAdvert(ev.Heard, ev.Path)
+	if p != nil && m.state == Active && !m.active.verifyBy.IsZero() && !q.at.Before(m.active.verifyFrom) {
 		m.verified(p)
 	}
 }
 
-func (m *Machine) outstanding(nonce uint64) *asked {
-	for i := range m.asked {
-		if m.asked[i].nonce == nonce && nonce != 0 {
-			return &m.asked[i]
+func (m *Machine) outstanding(nonce uint64) *sentQuery {
+	for i := range m.queries.sent {
+		if m.queries.sent[i].nonce == nonce && nonce != 0 {
+			return &m.queries.sent[i]
 		}
 	}
 	return nil
@@ -90,7 +100,7 @@ func (m *Machine) outstanding(nonce uint64) *asked {
 // signals).
 func (m *Machine) gone(ev Gone) {
 	p := m.peers.find(ev.Node)
-	if p == nil || !m.standsBy() || m.pending != nothing {
+	if p == nil || !m.standsBy() || m.pending != noRequest {
 		return
 	}
 	if p.Boot != ev.Boot || !p.holds() || p.rtt == 0 {
@@ -99,7 +109,7 @@ func (m *Machine) gone(ev Gone) {
 	round := max(minRound, 2*p.rtt, p.lateness)
 	if by := m.now.Add(round); by.Before(p.until) {
 		p.from, p.until = m.now, by
-		m.askedAt = time.Time{} // the next round is due now, even if the last one was just sent
+		m.queries.askedAt = time.Time{} // the next round is due now, even if the last one was just sent
 	}
 }
 

@@ -197,16 +197,16 @@ func TestE8OfTwoActivesExactlyOneStays(t *testing.T) {
 func TestE9RankOrdersByFitnessThenPriorityThenAddress(t *testing.T) {
 	addr := netip.MustParseAddr
 	ascending := []rank{
-		{false, 0, 254, addr("10.0.0.9"), "z", 9},
-		{false, 1, 1, addr("10.0.0.9"), "z", 9},
-		{false, 1, 2, addr("10.0.0.1"), "z", 9},
-		{false, 1, 2, addr("10.0.0.2"), "z", 9}, // RFC 9568, 6.4.3: the higher address
-		{false, 1, 2, addr("10.0.0.10"), "a", 1},
-		{false, 1, 2, addr("fd00::1"), "a", 1},
-		{false, 1, 2, addr("fd00::1"), "b", 1}, // a shared address is a mistake, yet one of them wins
-		{false, 1, 2, addr("fd00::1"), "b", 2},
-		{false, 2, 1, addr("10.0.0.1"), "a", 1},
-		{true, 1, 1, addr("10.0.0.1"), "a", 1}, // it has connections to lose
+		{1, false, 0, 254, addr("10.0.0.9"), "z", 9},
+		{1, false, 1, 1, addr("10.0.0.9"), "z", 9},
+		{1, false, 1, 2, addr("10.0.0.1"), "z", 9},
+		{1, false, 1, 2, addr("10.0.0.2"), "z", 9}, // RFC 9568, 6.4.3: the higher address
+		{1, false, 1, 2, addr("10.0.0.10"), "a", 1},
+		{1, false, 1, 2, addr("fd00::1"), "a", 1},
+		{1, false, 1, 2, addr("fd00::1"), "b", 1}, // a shared address is a mistake, yet one of them wins
+		{1, false, 1, 2, addr("fd00::1"), "b", 2},
+		{1, false, 2, 1, addr("10.0.0.1"), "a", 1},
+		{1, true, 1, 1, addr("10.0.0.1"), "a", 1}, // it has connections to lose
 	}
 	for i, a := range ascending {
 		for j, b := range ascending {
@@ -309,8 +309,8 @@ func TestE13ATakeoverForNothingMakesTheNextOneSlower(t *testing.T) {
 		for _, tc := range []struct {
 			after time.Duration
 			want  int
-		}{{0, 1}, {hasteLasts - time.Second, 1}, {hasteLasts, 0}} {
-			if got := m.haste.level(now.Add(tc.after)); got != tc.want {
+		}{{0, 1}, {backoffLifetime - time.Second, 1}, {backoffLifetime, 0}} {
+			if got := m.backoff.level(now.Add(tc.after)); got != tc.want {
 				t.Errorf("%s: after %v its patience is doubled %d times, want %d", name, tc.after, got, tc.want)
 			}
 		}
@@ -434,7 +434,7 @@ func TestE13AfterANetworkFailureAnActiveHasNoHistory(t *testing.T) {
 	}
 	advert := func() Event { return from("b", 2, activeAdvert(1)) }
 	answer := func() Event {
-		return Answered{Heard: from("b", 2, activeAdvert(1)), Nonce: m.asked[(m.queries-1)%maxAsked].nonce, Path: PathRelay}
+		return Answered{Heard: from("b", 2, activeAdvert(1)), Nonce: m.queries.sent[(m.queries.count-1)%maxAsked].nonce, Path: PathRelay}
 	}
 	claimsAfter := func() time.Duration {
 		silent, from := *m, m.now // what it would do: m itself goes on
@@ -666,5 +666,13 @@ func TestE8ActivesMeetThroughMembers(t *testing.T) {
 				t.Fatalf("seed %d, after %v: %v and %v own the VIP, want one; %v", seed, w.now.Sub(epochStart), a.owns(), b.owns(), w.err)
 			}
 		}
+	}
+}
+
+// Otherwise an active with preempt would try every hold-down to hand over to a balancer that cannot serve.
+func TestPriorityIsNoMeritOfALastResort(t *testing.T) {
+	able, lastResort := rank{grade: 4, bucket: 1, priority: 1}, rank{grade: 3, bucket: 1, priority: MaxPriority}
+	if lastResort.compareMerit(able) >= 0 || (claimRank{1, lastResort}).compare(claimRank{1, able}) <= 0 {
+		t.Error("the grade must outweigh the priority among candidates, and not between two claims")
 	}
 }

@@ -152,7 +152,7 @@ func (s *Sessions) Open(b []byte) (a Advert, reply []byte, err error) {
 		return Advert{}, reply, err
 	}
 	if a, err = Open(b, keys); err == nil {
-		err = s.speaks(a.Node, a.Boot, a.Session, peer)
+		err = s.checkSender(a.Node, a.Boot, a.Session, peer)
 	}
 	if err != nil {
 		return Advert{}, nil, err
@@ -167,7 +167,7 @@ func (s *Sessions) OpenQuestion(b []byte) (q Question, reply []byte, err error) 
 		return Question{}, reply, err
 	}
 	if q, err = OpenQuestion(b, keys); err == nil {
-		err = s.speaks(q.Node, q.Boot, q.Session, peer)
+		err = s.checkSender(q.Node, q.Boot, q.Session, peer)
 	}
 	if err != nil {
 		return Question{}, nil, err
@@ -185,7 +185,7 @@ func (s *Sessions) receive(b []byte) (keys [][]byte, peer string, reply []byte, 
 	case err != nil:
 		return nil, "", nil, err
 	case flags&flagHello != 0:
-		reply, err = s.heardHello(b)
+		reply, err = s.handleHello(b)
 		return nil, "", reply, err
 	case len(s.keys) == 0:
 		return nil, "", nil, nil
@@ -205,8 +205,8 @@ func (s *Sessions) receive(b []byte) (keys [][]byte, peer string, reply []byte, 
 	return nil, "", s.Greet(), ErrSession
 }
 
-// speaks returns nil if a datagram comes from the node and boot that agreed on its session.
-func (s *Sessions) speaks(node string, boot, id uint64, peer string) error {
+// checkSender returns nil if a datagram comes from the node and boot that agreed on its session.
+func (s *Sessions) checkSender(node string, boot, id uint64, peer string) error {
 	switch {
 	case node == s.node && boot == s.boot:
 		return ErrSelf
@@ -220,9 +220,9 @@ func (s *Sessions) speaks(node string, boot, id uint64, peer string) error {
 	return nil
 }
 
-// heardHello is the exchange. A hello that echoes our outstanding nonce is fresh, and makes a session. Any other one,
+// handleHello is the exchange. A hello that echoes our outstanding nonce is fresh, and makes a session. Any other one,
 // replayed or not, is an invitation: it changes nothing, and the answer carries that nonce.
-func (s *Sessions) heardHello(b []byte) (reply []byte, err error) {
+func (s *Sessions) handleHello(b []byte) (reply []byte, err error) {
 	h, key, err := s.openHello(b)
 	switch {
 	case err != nil:

@@ -22,7 +22,10 @@ var (
 
 // TestSimulation runs clusters through random faults and then lets them calm down. A schedule that fails is
 // repeated by its seed alone.
-func TestSimulation(t *testing.T) {
+func TestSimulation(t *testing.T) { runSchedules(t, simulate, 1) }
+
+// runSchedules runs a part of the wanted number of schedules: one in every.
+func runSchedules(t *testing.T, simulate func(seed uint64, trace func(string, ...any)) error, every int64) {
 	if *seedFlag >= 0 {
 		if err := simulate(uint64(*seedFlag), t.Logf); err != nil {
 			t.Error(err)
@@ -41,6 +44,7 @@ func TestSimulation(t *testing.T) {
 	if *long {
 		first, count = rand.Uint64()>>16, 100_000 // short enough to type
 	}
+	count = (count + every - 1) / every
 	begun := time.Now()
 	var next, failed atomic.Int64
 	var workers sync.WaitGroup
@@ -50,7 +54,7 @@ func TestSimulation(t *testing.T) {
 				seed := first + uint64(i)
 				if err := simulate(seed, nil); err != nil {
 					failed.Add(1)
-					t.Errorf("%v\nrepeat it:  go test ./election -run TestSimulation -seed %d -v", err, seed)
+					t.Errorf("%v\nrepeat it:  go test ./election -run '%s$' -seed %d -v", err, t.Name(), seed)
 				}
 			}
 		})
@@ -260,6 +264,7 @@ func (w *world) calmAfter() time.Duration {
 	cfg := w.nodes[0].groups[0].cfg
 	x := lateIntervals*w.interval + cfg.SettleTimeout + w.nodes[0].maxHang() + 2*cfg.RetryInterval +
 		3*w.longestPatience() + 6*w.maxWork + 20*w.maxTick + (isolatedAfter+stationAsks)*w.interval + w.handoverTakes()
+	x += w.votes.settleTime()
 	if w.preempt { // a yield to the best node, which may first have to hear the segment again (E6, usefulness)
 		x += 2*cfg.HoldDown + activeDown(w.interval) + UsefulAfter(w.interval)/2
 	}

@@ -47,11 +47,12 @@ func (w *world) maxTwoOwners() time.Duration {
 
 // maxUnmet is Y for two owners that can learn of each other only through relaying members. Each asks at its own times.
 func (w *world) maxUnmet() time.Duration {
-	return 2*(meetInterval(w.interval)*102/100+2*w.maxDelay) + 2*w.maxWork + 4*w.maxTick
+	return 2*(pollInterval(w.interval)*102/100+2*w.maxDelay) + 2*w.maxWork + 4*w.maxTick
 }
 
 func (v *invariants) check(w *world) {
 	v.wholeness(w)
+	w.votes.neverTwoOwners()
 	for k := range w.groups {
 		v.twoOwners(w, k)
 		v.answerable(w, k)
@@ -144,7 +145,7 @@ func (v *invariants) stepped(g *simGroup, ev Event) {
 }
 
 // heard records what a group was told, by an advert or as the answer to q.
-func (v *invariants) heard(g *simGroup, h *Heard, q *asked) {
+func (v *invariants) heard(g *simGroup, h *Heard, q *sentQuery) {
 	r, from := &g.seen, g.w.nodeOf(h.Node)
 	active := h.Group.State == Active && h.Group.Priority > 0
 	if active {
@@ -175,6 +176,7 @@ func (v *invariants) acted(g *simGroup) {
 // acts checks each action BEFORE the shell does it.
 func (v *invariants) acts(g *simGroup, a Action) {
 	w, r := g.w, &g.seen
+	w.votes.acts(g, a)
 	switch a := a.(type) {
 	case Probe:
 		r.probed = true
@@ -208,7 +210,7 @@ func (v *invariants) claims(g *simGroup, a Claim) {
 	}
 	// A node that was asked to end takes no VIP over. A node of unknown fitness does not claim while it hears a fit
 	// one.
-	if g.machine.leaving && g.machine.lost.Why == WhyHandover {
+	if g.machine.leaving && g.machine.backup.lost.Why == WhyHandover {
 		w.fail("%s takes over, but was asked to end", g)
 	}
 	for _, p := range g.machine.peers {

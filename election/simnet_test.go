@@ -45,6 +45,8 @@ type world struct {
 	swallow   float64                       // probability that a state channel loses a message
 	losesTell func(*simGroup, Message) bool // nil: chance decides
 
+	votes *simVotes // nil in a world without voters
+
 	quiet bool // no more faults: a node that ends is started again
 
 	inv   invariants
@@ -436,9 +438,9 @@ func (n *simNode) signOfLife() {
 	}
 }
 
-// look checks the segment each interval, as a shell does: which hosts the node hears (E6, usefulness), and whether it
+// observeSegment checks the segment each interval, as a shell does: which hosts the node hears (E6, usefulness), and whether it
 // hears any (E5, reception; E12, isolation).
-func (n *simNode) look() {
+func (n *simNode) observeSegment() {
 	n.segment.awaits, n.segment.told, n.segment.isolated = false, Hearing{}, false
 	n.segment.heard = [maxStations]time.Time{}
 	if len(n.w.stations) == 0 {

@@ -74,6 +74,7 @@ func (n *simNode) start() {
 	n.filter, n.seq, n.paused, n.inbox, n.pace = Filter{}, 0, false, nil, 0
 	n.gone = make(map[string]time.Time)
 	n.w.log("%s starts", n.name)
+	n.w.votes.startVoter(n.id)
 	for _, g := range n.groups {
 		g.start()
 	}
@@ -81,7 +82,7 @@ func (n *simNode) start() {
 		n.step(FitnessUnknown{})
 		n.later(n.w.upTo(10*n.w.interval), func() { n.step(Fitness{Value: 255}) })
 	}
-	n.look()
+	n.observeSegment()
 	if n.w.chance(0.7) { // else the seeds never answer, and SettleTimeout ends the wait
 		n.later(n.w.upTo(5*n.w.interval), func() { n.step(SeedsTried{Known: n.w.present(n)}) })
 	}
@@ -103,6 +104,7 @@ func (n *simNode) powerLoss() {
 	n.w.log("%s loses power", n.name)
 	n.up, n.paused, n.inbox = false, false, nil
 	for _, g := range n.groups {
+		g.fence.leftBehind(g)
 		g.machine, g.held = nil, false
 	}
 	n.life++
@@ -130,6 +132,7 @@ func (n *simNode) pause(d time.Duration, stops bool) {
 	if !n.up || n.paused {
 		return
 	}
+	stops = stops && n.w.votes == nil // no lease is safe from that
 	n.w.log("%s is paused for %v, its clock stops: %v", n.name, d, stops)
 	n.paused, n.pausedAt, n.stops = true, n.w.now, stops
 	n.later(d, n.resume)
@@ -269,8 +272,8 @@ func (n *simNode) receive(p *packet) {
 	}
 }
 
-// say sends an advert.
-func (n *simNode) say() { n.send(n.adverts()) }
+// sendAdverts sends an advert.
+func (n *simNode) sendAdverts() { n.send(n.adverts()) }
 
 func (n *simNode) send(groups []GroupAdvert) {
 	before := n.pace
@@ -339,6 +342,7 @@ type simGroup struct {
 	foreign string // the stranger that had the VIP when the wire was last asked; "" for none
 	seen    record // what the invariants know of it
 	ho      simHandover
+	fence   simFence
 }
 
 // in returns the same group on another node.
@@ -424,7 +428,7 @@ func (g *simGroup) step(ev Event) {
 // receive passes in what an advert says of this group.
 func (g *simGroup) receive(p *packet) {
 	var h Heard
-	var q *asked
+	var q *sentQuery
 	ev := p.tells[g.index]
 	switch ev := ev.(type) {
 	case nil:
@@ -455,12 +459,16 @@ func (g *simGroup) act(actions []Action) {
 		g.w.inv.acts(g, a)
 		switch a := a.(type) {
 		case Send:
-			g.say()
+			g.sendAdverts()
 		case Probe, Claim, Release, Drain:
 			g.jobs = append(g.jobs, a)
 			g.work()
 		case Tell, Prepare, Forget, DrainProxy, ResumeProxy, HandedOver:
 			g.actHandover(a)
+		case Canvass:
+			g.w.votes.canvass(g, a.Request)
+		case Hold:
+			g.fence.set(g, a)
 		case Query:
 			g.ask(a)
 		case Solicit:
@@ -560,7 +568,7 @@ func (g *simGroup) unknownOwner() string {
 	}
 	for _, o := range w.nodes {
 		known := g.machine.peers.find(o.name) != nil
-		if o != g.simNode && g.in(o).held && !known && w.onWire(g.simNode, o) && w.onWire(o, g.simNode) {
+		if o != g.simNode && g.in(o).held && g.in(o).passesFence() && !known && w.onWire(g.simNode, o) && w.onWire(o, g.simNode) {
 			return fmt.Sprintf("02:00:00:00:00:%02x", o.id)
 		}
 	}
@@ -594,14 +602,14 @@ func (g *simGroup) beginHandover() {
 	g.step(Lossless{OK: !g.ho.unable, Reason: "simulated"})
 	var look func()
 	look = func() {
-		g.lookForChannels()
+		g.reportChannels()
 		g.later(g.w.interval, look)
 	}
 	g.later(g.w.upTo(g.w.interval), look)
 }
 
-// lookForChannels tells the machine which state channels are up.
-func (g *simGroup) lookForChannels() {
+// reportChannels tells the machine which state channels are up.
+func (g *simGroup) reportChannels() {
 	for _, o := range g.w.nodes {
 		if o == g.simNode || g.paused {
 			continue
@@ -624,8 +632,8 @@ func (g *simGroup) lookForChannels() {
 	}
 }
 
-// tell sends a message over the state channel. A broken channel loses it.
-func (g *simGroup) tell(a Tell) {
+// sendMessage sends a message over the state channel. A broken channel loses it.
+func (g *simGroup) sendMessage(a Tell) {
 	for _, o := range g.w.nodes {
 		if o.name != a.Node || !g.w.connected(g.id, o.id) || g.w.chance(g.w.swallow) {
 			continue
@@ -649,7 +657,7 @@ func (g *simGroup) tell(a Tell) {
 func (g *simGroup) actHandover(a Action) {
 	switch a := a.(type) {
 	case Tell:
-		g.tell(a)
+		g.sendMessage(a)
 	case Prepare:
 		g.prepare(a)
 	case Forget:

@@ -78,13 +78,14 @@ const (
 	WhyHandover                 // → Draining: asked to hand over; → Active: it was handed over by Node
 	WhyResumed                  // Draining → Active: Node did not take over
 	WhyFitter                   // → Draining, Backup: a peer that could serve clearly better was heard for Config.HoldDown
+	WhyNoMajority               // Backup, Active → Fault: its lease has ended, or it hears no majority of the voters
 	numWhys
 )
 
 var whyNames = [numWhys]string{
 	"none", "started", "no-active", "active-silent", "yielded", "conflict-lost", "withdrawn", "not-serving",
 	"preempted", "foreign-owner", "claim-failed", "probe-failed", "release-failed", "retry", "shutdown",
-	"paused", "deaf", "isolated", "not-useful", "handover", "resumed", "fitter",
+	"paused", "deaf", "isolated", "not-useful", "handover", "resumed", "fitter", "no-majority",
 }
 
 // String returns the reason's word.
@@ -129,17 +130,17 @@ func (m *Machine) become(to State, why Reason) {
 		panic(fmt.Sprintf("election: invalid transition %v → %v (%v)", m.state, to, why))
 	}
 	if to != Draining {
-		m.giveEnds(false)
+		m.endOutgoing(false)
 	}
-	m.dropAgain(m.cfg.Node + " is not active any more")
-	m.news = append(m.news, Changed{From: m.state, To: to, Reason: why, Epoch: m.epoch})
+	m.cancelRetry(m.cfg.Node + " is not active any more")
+	m.transitionsDue = append(m.transitionsDue, Changed{From: m.state, To: to, Reason: why, Epoch: m.epoch})
 	m.state, m.since, m.reason = to, m.now, why
 	m.transitions++
 	m.forgetRequest()
-	m.settleBy, m.retryAt, m.yieldBy, m.betterSince = time.Time{}, time.Time{}, time.Time{}, time.Time{}
-	m.verifyBy, m.yieldedAt, m.endAt = time.Time{}, time.Time{}, time.Time{}
-	m.stoodStill = 0
-	m.voluntary, m.useless = m.voluntary && to == Active, false
+	m.backup.settleBy, m.fault.retryAt, m.draining.yieldBy, m.active.betterSince = time.Time{}, time.Time{}, time.Time{}, time.Time{}
+	m.active.verifyBy, m.backup.yieldedAt, m.active.endAt = time.Time{}, time.Time{}, time.Time{}
+	m.active.lastPause = 0
+	m.voluntary, m.backup.useless = m.voluntary && to == Active, false
 }
 
 // becomeBackup waits for the loss of the active, always for a full active-down interval. After the start this
@@ -155,36 +156,36 @@ func (m *Machine) becomeBackup(why Reason) {
 	}
 	m.send()
 	m.become(Backup, why)
-	m.held, m.discardedAt = false, time.Time{}
-	m.lost = Reason{Why: WhyNoActive}
-	m.floor = m.now.Add(activeDown(m.cfg.AdvertInterval))
-	if !m.settled {
-		m.settleBy = m.now.Add(m.cfg.SettleTimeout)
+	m.fault.held, m.backup.discardedAt = false, time.Time{}
+	m.backup.lost = Reason{Why: WhyNoActive}
+	m.backup.floor = m.now.Add(activeDown(m.cfg.AdvertInterval))
+	if !m.backup.settled {
+		m.backup.settleBy = m.now.Add(m.cfg.SettleTimeout)
 	}
 }
 
 // becomeActive follows a successful Claim. Clients come first: announce, then tell the peers.
 func (m *Machine) becomeActive() {
 	m.kept = false
-	ending, failed := m.ending(), m.give
-	if failed.phase == giveHands {
-		m.give.asker = asker{} // answered when there are no more attempts
+	ending, failed := m.ending(), m.outgoing
+	if failed.phase == outTransferring {
+		m.outgoing.asker = requester{} // answered when there are no more attempts
 	}
 	m.unfence()
 	m.do(Announce{})
 	m.send()
-	m.become(Active, m.lost)
+	m.become(Active, m.backup.lost)
 	m.answerLate(false)
 	m.tookOver()
-	m.defended = time.Time{}
+	m.active.defended = time.Time{}
 	for _, p := range m.peers {
-		p.rival, p.contested = p.mayHold(), time.Time{}
+		p.mayHaveHeld, p.contested = p.mayHold(), time.Time{}
 	}
 	switch {
-	case failed.phase == giveHands && m.tryAgain(failed.plan):
+	case failed.phase == outTransferring && m.scheduleRetry(failed.handoverPlan):
 	case ending:
-		m.endAt = m.now
-	case failed.phase == giveHands:
+		m.active.endAt = m.now
+	case failed.phase == outTransferring:
 		m.answer(failed.asker, HandedOver{Err: failed.node + " did not take over"})
 	}
 }
@@ -194,12 +195,12 @@ func (m *Machine) becomeDraining(why Reason, next State) {
 	if m.ending() {
 		next = Init // the shutdown stays in force, whatever has overtaken its handover
 	}
-	m.giveEnds(false)
+	m.endOutgoing(false)
 	m.fence()
 	m.become(Draining, why)
-	m.next, m.farewell = next, false
-	m.yieldBy = m.now.Add(activeDown(m.cfg.AdvertInterval))
-	m.ask(releasing)
+	m.draining.next, m.draining.finalYield = next, false
+	m.draining.yieldBy = m.now.Add(activeDown(m.cfg.AdvertInterval))
+	m.startRequest(releasing)
 }
 
 // becomeFault steps aside for Config.RetryInterval, and tells the peers at once that this node will not claim.
@@ -207,11 +208,11 @@ func (m *Machine) becomeFault(why Reason) {
 	if why.Why != WhyIsolated || m.state != Active {
 		m.refuseLate(m.cfg.Node + " is in fault")
 	}
-	m.repeats = yieldRepeats
+	m.adverts.repeats = yieldRepeats
 	m.send()
 	m.become(Fault, why)
-	m.yielding = false
-	m.retryAt = m.now.Add(m.cfg.RetryInterval)
+	m.adverts.yielding = false
+	m.fault.retryAt = m.now.Add(m.cfg.RetryInterval)
 }
 
 // becomeInit ends the machine. The last advert tells the peers not to wait for this node.

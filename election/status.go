@@ -32,22 +32,23 @@ type Status struct {
 
 // Peer is what is known about another node.
 type Peer struct {
-	Node     string
-	Boot     uint64
-	Addr     netip.Addr
-	State    State
-	Claiming bool
-	Priority uint8
-	Fitness  uint8
-	Epoch    uint64
-	Interval time.Duration
-	Heard    time.Time     // its last advert, or answer
-	Patience time.Duration // how long its silence is tolerated (E13, patience)
-	Path     Path          // by which it answers while its adverts do not arrive; 0 if they do
-	Silent   bool          // not heard for its active-down interval
-	Hearing  Hearing
-	Wire     Wire // how the active answers it on the VIP's segment; WireSilent of a node that yielded is its reason
-	Useless  bool // it yielded because its clients could not reach it, and has not said that this is over (E6, usefulness)
+	Node       string
+	Boot       uint64
+	Addr       netip.Addr
+	State      State
+	Claiming   bool
+	Priority   uint8
+	Fitness    uint8
+	Epoch      uint64
+	Interval   time.Duration
+	Heard      time.Time     // its last advert, or answer
+	Patience   time.Duration // how long its silence is tolerated (E13, patience)
+	Path       Path          // by which it answers while its adverts do not arrive; 0 if they do
+	Silent     bool          // not heard for its active-down interval
+	Hearing    Hearing
+	Wire       Wire // how the active answers it on the VIP's segment; WireSilent of a node that yielded is its reason
+	LastResort bool // its fitness is that of a last resort (E15, last resort)
+	Useless    bool // it yielded because its clients could not reach it, and has not said that this is over (E6, usefulness)
 }
 
 // Status returns a snapshot as of the last Step or Tick.
@@ -57,7 +58,7 @@ func (m *Machine) Status() Status {
 		State: m.state, Since: m.since, Reason: m.reason,
 		Epoch: m.epoch, Transitions: m.transitions,
 		Priority: m.cfg.Priority, Fitness: m.effectiveFitness(), Serving: m.serving, NotServing: m.notServing,
-		NotLossless: m.lossyBecause(), Foreign: m.foreign, PreemptAt: m.preemptAt(), HeldUntil: m.heldUntil(), Hearing: m.hearing,
+		NotLossless: m.lossyBecause(), Foreign: m.foreign, PreemptAt: m.preemptAt(), HeldUntil: m.heldUntil(), Hearing: m.segment.hearing,
 		Fenced: m.Fenced(),
 	}
 	if m.state == Active {
@@ -73,7 +74,7 @@ func (m *Machine) Status() Status {
 			Node: p.Node, Boot: p.Boot, Addr: p.Addr, State: p.Group.State, Claiming: p.Group.Claiming,
 			Priority: p.Group.Priority, Fitness: p.Group.Fitness, Epoch: p.Group.Epoch,
 			Interval: p.Interval, Heard: p.at, Patience: p.patience, Path: p.path, Silent: !p.until.After(m.now),
-			Hearing: p.Group.Hearing, Wire: p.Group.Wire, Useless: p.useless,
+			Hearing: p.Group.Hearing, Wire: p.Group.Wire, Useless: p.useless, LastResort: m.isLastResort(p.Group.Fitness),
 		})
 	}
 	return s
@@ -84,30 +85,30 @@ func (m *Machine) State() State { return m.state }
 
 // Fenced returns Status().Fenced without allocating.
 func (m *Machine) Fenced() bool {
-	return m.fenced && m.pending != claiming && (m.state == Active || m.state == Draining || m.held || m.kept)
+	return m.fenced && m.pending != claiming && (m.state == Active || m.state == Draining || m.fault.held || m.kept)
 }
 
 // Advert returns what this machine says about its group now.
 func (m *Machine) Advert() GroupAdvert {
 	g := GroupAdvert{
 		Name: m.cfg.Group, State: m.state, Priority: m.cfg.Priority, Fitness: m.effectiveFitness(), Epoch: m.epoch,
-		Hearing: m.hearing,
+		Hearing: m.segment.hearing,
 	}
 	switch m.state {
 	case Backup:
-		if m.isolated {
+		if m.segment.isolated {
 			g.Priority = 0
 		}
-		g.Claiming = m.pending != nothing
+		g.Claiming = m.pending != noRequest
 		if g.Claiming {
 			g.Epoch = m.claim
 		}
 		g.Wire = m.wire()
 	case Draining:
 		g.Epoch, g.Standby = m.claim, m.standby()
-		g.Claiming = g.Standby && m.pending != nothing
+		g.Claiming = g.Standby && m.pending != noRequest
 		switch {
-		case m.isolated && m.standsBy():
+		case m.segment.isolated && m.standsBy():
 			g.Priority = 0
 		case g.Standby && !g.Claiming:
 			g.Epoch = m.epoch
@@ -120,7 +121,7 @@ func (m *Machine) Advert() GroupAdvert {
 	case Init, Fault:
 		g.Priority = 0
 	}
-	if m.yielding {
+	if m.adverts.yielding {
 		g.Priority = 0
 		if m.reason.Why == WhyNotUseful {
 			g.Wire = WireSilent // of itself: the node that hears most on the segment should take over

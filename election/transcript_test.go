@@ -23,7 +23,7 @@ import (
 //
 // Commands; times are counted from the last new:
 //
-//	new node=a [addr= priority= interval= preempt settle= answer= retry= holddown=]
+//	new node=a [addr= priority= interval= preempt settle= answer= retry= holddown= lastresort= voters=a+b+w]
 //	new … active           the same, and then the cold start of a lone node up to Active, unprinted
 //	hear NODE STATE [epoch= priority= fitness= boot= addr= interval= late= seq= claiming gateway stations= wire=]
 //	keep NODE STATE …      the same, and again every interval during run, until silence NODE
@@ -31,9 +31,11 @@ import (
 //	sleep FOR              time passes without a Tick, then Tick
 //	nap FOR                time passes without a Tick
 //	seeds [known=b+c] | probed [owner= err=] | claimed [err=] | released [err=] | fitness N | serving yes|no
-//	conflict MAC | gone NODE (PeerGone) | ended NODE [boot=] (Gone) | shutdown
+//	handover [force] | unsuited [NODE…] | conflict MAC | gone NODE (PeerGone) | ended NODE [boot=] (Gone) | shutdown
 //	answered NODE STATE … [path= nonce= older] | received | stations yes|no | isolated yes|no | paused FOR
 //	hearing [gateway] [stations=] | complained NODE [seq= for= boot= gateway stations=]
+//	votes [VOTER=granted|NODE|starting…] (from now on these voters, and no others, answer at once: they grant what is
+//	                       asked, are promised to NODE, or have just started) | voters (what is known of them)
 //	status | advert | rounds (print each query round from now on, not only the first of a silence)
 //	keep-answering PATH (kept peers answer at once, by that path, with what they said last) | stop-answering
 //
@@ -66,6 +68,7 @@ type transcript struct {
 	asked      []Query
 	answering  Path   // by which questions are answered at once; 0: they are not
 	complaints uint64 // that were handed in
+	votes      transcriptVotes
 }
 
 // keptPeer is heard again every interval.
@@ -100,12 +103,17 @@ func (tr *transcript) command(t *testing.T, d *datadriven.TestData) string {
 		tr.answering = pathOf(d.CmdArgs[0].Key)
 	case "stop-answering":
 		tr.answering = 0
+	case "votes":
+		tr.votes.set(d)
+	case "voters":
+		tr.voters()
 	case "status":
 		tr.status()
 	case "advert":
 		fmt.Fprintln(&tr.out, advertText(tr.m.Advert()))
 	default:
 		tr.step(tr.event(t, d))
+		tr.vote()
 	}
 	if tr.out.Len() == 0 {
 		return "ok\n"
@@ -117,7 +125,7 @@ func (tr *transcript) create(t *testing.T, d *datadriven.TestData) {
 	cfg := Config{Group: "vip", Boot: 1, Preempt: d.HasArg("preempt")}
 	d.MaybeScanArgs(t, "node", &cfg.Node)
 	cfg.Addr = netip.MustParseAddr(arg(t, d, "addr", "10.0.0.1"))
-	cfg.Priority = uint8(number(t, d, "priority", 0))
+	cfg.Priority, cfg.LastResort = uint8(number(t, d, "priority", 0)), uint8(number(t, d, "lastresort", 0))
 	for name, field := range map[string]*time.Duration{
 		"interval": &cfg.AdvertInterval, "settle": &cfg.SettleTimeout, "answer": &cfg.AnswerTimeout,
 		"retry": &cfg.RetryInterval, "holddown": &cfg.HoldDown, "newfor": &cfg.NewFor,
@@ -126,6 +134,9 @@ func (tr *transcript) create(t *testing.T, d *datadriven.TestData) {
 	}
 	if !d.HasArg("newfor") { // by default a peer needs no history, so that transcripts need not begin with seconds of adverts
 		cfg.NewFor = -1
+	}
+	if d.HasArg("voters") {
+		cfg.Majority = &Majority{Voters: strings.Split(arg(t, d, "voters", ""), "+")}
 	}
 	m, err := New(cfg, epochStart)
 	if err != nil {
@@ -175,6 +186,14 @@ func (tr *transcript) event(t *testing.T, d *datadriven.TestData) Event {
 		return PeerGone{Node: d.CmdArgs[0].Key}
 	case "shutdown":
 		return Shutdown{}
+	case "handover":
+		return Handover{ID: 1, Force: d.HasArg("force")}
+	case "unsuited":
+		why := map[string]string{}
+		for _, node := range d.CmdArgs {
+			why[node.Key] = node.Key + " has no frontend :443"
+		}
+		return Unsuited{Why: why}
 	case "answered":
 		nonce := tr.nonce
 		if d.HasArg("older") { // it answers the question before the last
@@ -192,7 +211,7 @@ func (tr *transcript) event(t *testing.T, d *datadriven.TestData) Event {
 	case "complained":
 		return Complained{
 			Node: d.CmdArgs[0].Key, Boot: number(t, d, "boot", 1),
-			Complaint: Complaint{Group: "vip", Seq: tr.plaints(t, d), For: duration(t, arg(t, d, "for", "750ms")), Hearing: hearingOf(t, d)},
+			Complaint: Complaint{Group: "vip", Seq: tr.complaintSeq(t, d), For: duration(t, arg(t, d, "for", "750ms")), Hearing: hearingOf(t, d)},
 		}
 	case "ended":
 		return Gone{Node: d.CmdArgs[0].Key, Boot: number(t, d, "boot", 1)}
@@ -207,8 +226,8 @@ func hearingOf(t *testing.T, d *datadriven.TestData) Hearing {
 	return Hearing{Gateway: d.HasArg("gateway"), Peer: d.HasArg("peer"), Stations: uint8(number(t, d, "stations", 0))}
 }
 
-// plaints returns the number of a complaint. Like a complaining node, it counts them.
-func (tr *transcript) plaints(t *testing.T, d *datadriven.TestData) uint64 {
+// complaintSeq returns the number of a complaint. Like a complaining node, it counts them.
+func (tr *transcript) complaintSeq(t *testing.T, d *datadriven.TestData) uint64 {
 	tr.complaints++
 	return number(t, d, "seq", tr.complaints)
 }
@@ -273,6 +292,7 @@ func (tr *transcript) run(end time.Time) {
 
 // answer answers what has been asked, as keep-answering says.
 func (tr *transcript) answer() {
+	tr.vote()
 	questions := tr.asked
 	tr.asked = nil
 	for _, q := range questions {
@@ -358,6 +378,12 @@ func (tr *transcript) print(actions []Action) {
 			line = "solicit"
 			if a.Silent != "" {
 				line += ", whatever " + a.Silent + " sends"
+			}
+		case HandedOver:
+			line = fmt.Sprintf("handover ends: to %q, error %q", a.To, a.Err)
+		case Canvass, Hold:
+			if line = tr.votes.text(a, tr.now); line == "" {
+				continue
 			}
 		case Fence:
 			line = "fence"

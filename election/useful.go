@@ -5,6 +5,20 @@ import (
 	"time"
 )
 
+// segmentState is what a node knows of the VIP's segment (E5, reception; E6, usefulness; E12, isolation).
+type segmentState struct {
+	thirdStation bool      // a host that is neither this node nor the active was heard recently
+	solicited    time.Time // when this node first asked for a proof that it hears, in this silence
+	solicitAt    time.Time // when it may ask again
+	proof        time.Time // when it last got one
+	unheard      bool      // it hears no other host
+	noAddress    bool      // it has no address by which others could reach it
+	isolated     bool      // unheard or noAddress, or it lacks a majority (E17, majority)
+	hears        bool      // it has been told of a Hearing; otherwise it does not ask on the wire
+	hearing      Hearing
+	complaints   uint64 // how many this machine has made
+}
+
 // E6, usefulness. An active whose adverts arrive may still be out of its clients' reach: its interface on the VIP's
 // segment is dead, and the adverts take another way. So a backup asks it on the segment, too. It complains if no
 // answer comes back there for long, although others have just answered and it hears more than the active. The active
@@ -53,7 +67,7 @@ func (h Hearing) beats(other Hearing) bool {
 // watchAt returns when a backup next asks the active on the segment, or zero for never.
 func (m *Machine) watchAt() time.Time {
 	p := m.peers.active(m.now)
-	if p == nil || !m.hears {
+	if p == nil || !m.segment.hears {
 		return time.Time{}
 	}
 	return later(p.wire.next, m.since)
@@ -73,10 +87,10 @@ func (m *Machine) watchWire() {
 	if !v.since.IsZero() {
 		m.solicitForWire(p)
 		if m.complains(p) {
-			m.complaints++
+			m.segment.complaints++
 			q.Via = AllPaths
 			q.Complaint = Complaint{
-				Group: m.cfg.Group, Seq: m.complaints, For: min(v.silentFor(m.now), maxFor), Hearing: m.hearing,
+				Group: m.cfg.Group, Seq: m.segment.complaints, For: min(v.silentFor(m.now), maxFor), Hearing: m.segment.hearing,
 			}
 		}
 	}
@@ -105,15 +119,15 @@ func (m *Machine) solicitForWire(p *peer) {
 // believes a complaint only after it has lasted that long.
 func (m *Machine) complains(p *peer) bool {
 	after := UsefulAfter(m.cfg.AdvertInterval)
-	return p.wire.silentFor(m.now) >= after-after/wireBeat && !p.wire.first.IsZero() && !m.proof.Before(p.wire.first) &&
-		m.hearing.beats(p.Group.Hearing)
+	return p.wire.silentFor(m.now) >= after-after/wireBeat && !p.wire.first.IsZero() && !m.segment.proof.Before(p.wire.first) &&
+		m.segment.hearing.beats(p.Group.Hearing)
 }
 
 // wire is what this backup says about the active.
 func (m *Machine) wire() Wire {
 	p := m.peers.active(m.now)
 	switch {
-	case p == nil, !m.hears:
+	case p == nil, !m.segment.hears:
 		return WireUnknown
 	case p.wire.silentFor(m.now) >= UsefulAfter(m.cfg.AdvertInterval)/wireBeat:
 		return WireSilent
@@ -184,10 +198,10 @@ type complaintRecord struct {
 	since, last time.Time // the first and last of a series that this node's own hearing did not refute; zero for none
 }
 
-// complained handles a backup's complaint that this active does not answer on the segment. Before the active believes
+// handleComplaint handles a backup's complaint that this active does not answer on the segment. Before the active believes
 // the complaint, it asks the stations itself, so that both nodes have had the same chance to hear (E6, usefulness).
-func (m *Machine) complained(ev Complained) {
-	if m.state != Active || !m.verifyBy.IsZero() || ev.Group != m.cfg.Group {
+func (m *Machine) handleComplaint(ev Complained) {
+	if m.state != Active || !m.active.verifyBy.IsZero() || ev.Group != m.cfg.Group {
 		return
 	}
 	after := UsefulAfter(m.cfg.AdvertInterval)
@@ -200,7 +214,7 @@ func (m *Machine) complained(ev Complained) {
 	switch again := m.now.Sub(v.last) <= after/complaintGap; {
 	case ev.Seq <= v.seq:
 		return // repeated, or overtaken
-	case !p.candidate() || !ev.Hearing.beats(m.hearing):
+	case !p.candidate() || !ev.Hearing.beats(m.segment.hearing):
 		*v = complaintRecord{seq: ev.Seq}
 		return
 	case v.since.IsZero() || !again:
@@ -209,7 +223,7 @@ func (m *Machine) complained(ev Complained) {
 	v.seq, v.last = ev.Seq, m.now
 	switch held := m.heldUntil(); {
 	case m.now.Sub(v.since) < after/wireBeat:
-		m.lookAround()
+		m.solicitStations()
 	case !held.After(m.now):
 		m.becomeDraining(Reason{Why: WhyNotUseful, Node: p.Node, Detail: "silent on the wire for " + ev.For.String()}, Backup)
 	}
@@ -217,16 +231,16 @@ func (m *Machine) complained(ev Complained) {
 
 // askWhoComplains asks all balancers for their state, since the adverts of the complaining node do not arrive.
 func (m *Machine) askWhoComplains() {
-	if m.now.Sub(m.askedAt) >= m.cfg.AdvertInterval {
-		m.askedAt = m.now
+	if m.now.Sub(m.queries.askedAt) >= m.cfg.AdvertInterval {
+		m.queries.askedAt = m.now
 		m.question(nil, Query{Via: AllPaths})
 	}
 }
 
-// lookAround asks the stations, as the complaining node did.
-func (m *Machine) lookAround() {
-	if m.solicitAt.IsZero() || m.due(m.solicitAt) {
-		m.solicitAt = m.now.Add(m.cfg.AdvertInterval)
+// solicitStations asks the stations, as the complaining node did.
+func (m *Machine) solicitStations() {
+	if m.segment.solicitAt.IsZero() || m.due(m.segment.solicitAt) {
+		m.segment.solicitAt = m.now.Add(m.cfg.AdvertInterval)
 		m.do(Solicit{})
 	}
 }

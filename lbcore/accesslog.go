@@ -1,11 +1,14 @@
 package lbcore
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/logformat"
 )
 
 // LogFormat is how a line of the access log is written.
@@ -21,6 +24,8 @@ const (
 // AccessLog says what a frontend writes into the log of [Proxy.SetAccessLog].
 type AccessLog struct {
 	Format LogFormat
+	// Line, if not empty, describes each line in place of Format, in the notation of HAProxy's log-format.
+	Line string
 	// Sample thins out the log: of the successful requests, only one in Sample is written. A request is
 	// successful if its status is below 400, or if it became a tunnel that ended in order. All others are
 	// always written. 0 and 1 mean every request; at most MaxSample.
@@ -32,13 +37,22 @@ const MaxSample = 1_000_000
 
 // Memory of the access log: for each loop, at most logBuffers buffers of logBuffer bytes wait for the writer.
 const (
-	logBuffer  = 64 << 10
-	logBuffers = 8
-	logFull    = 56 << 10               // a buffer with this many bytes takes no more lines
-	logEnough  = 32 << 10               // a buffer with this many bytes goes to the writer at once
-	logWithin  = 200 * time.Millisecond // every line goes to the writer within this time
-	logEndTime = time.Second            // for writing the rest at the end
-	logPause   = time.Minute            // between log messages about an access log that cannot be written
+	logBuffer     = 64 << 10
+	logBuffers    = 8
+	logFull       = 56 << 10               // a buffer with this many bytes takes no more lines
+	logFlushSize  = 32 << 10               // a buffer with this many bytes goes to the writer at once
+	logFlushDelay = 200 * time.Millisecond // every line goes to the writer within this time
+	logEndTime    = time.Second            // for writing the rest at the end
+	logPause      = time.Minute            // between log messages about an access log that cannot be written
+)
+
+// The two letters of HAProxy's termination state: who ended a request, and in which phase.
+const (
+	byClient, byClientTimeout = 'C', 'c'
+	byServer, byServerTimeout = 'S', 's'
+	byProxy, byLocalReply     = 'P', 'L'
+
+	inRequest, inQueue, inConnect, inHeaders, inData = 'R', 'Q', 'C', 'H', 'D'
 )
 
 // AccessLogCounters count lines since the proxy's start.
@@ -55,11 +69,14 @@ type logSink struct {
 	free        chan []byte
 	ended       chan struct{}
 	kick        chan struct{}
-	complain    func(error)
+	onError     func(error)
+	sender      []byte                       // what follows the time in a syslog header
+	copyTo      atomic.Pointer[func([]byte)] // see Proxy.CopyAccessLog
 
-	mu   sync.Mutex // protects what follows
-	next *os.File   // the file to switch to; nil: none
-	swap bool       // next is to be taken, even if it is nil
+	mu      sync.Mutex // protects what follows
+	next    *os.File   // the file to switch to; nil: none
+	swap    bool       // next is to be taken, even if it is nil
+	hasFile bool
 }
 
 // logBatch holds whole lines.
@@ -68,10 +85,11 @@ type logBatch struct {
 	lines uint64
 }
 
-func newLogSink(loops int, complain func(error)) *logSink {
+func newLogSink(loops int, onError func(error)) *logSink {
 	return &logSink{
-		full: make(chan logBatch, loops*logBuffers), free: make(chan []byte, loops*logBuffers),
-		ended: make(chan struct{}), kick: make(chan struct{}, 1), complain: complain,
+		sender: logHeader(nil, time.Time{}, logHost())[len(logTime):],
+		full:   make(chan logBatch, loops*logBuffers), free: make(chan []byte, loops*logBuffers),
+		ended: make(chan struct{}), kick: make(chan struct{}, 1), onError: onError,
 	}
 }
 
@@ -83,46 +101,78 @@ func (p *Proxy) SetAccessLog(f *os.File) {
 	if s.swap && s.next != nil { // it was never used
 		s.next.Close()
 	}
-	s.next, s.swap = f, true
+	s.next, s.swap, s.hasFile = f, true, f != nil
+	s.on.Store(s.hasFile || s.copyTo.Load() != nil)
 	s.mu.Unlock()
-	s.on.Store(f != nil)
 	select {
 	case s.kick <- struct{}{}:
 	default:
 	}
 }
 
+// CopyAccessLog passes each line of the access log to send from now on, with or without a file. The line has no line
+// feed and no syslog header, and is valid only during the call. send should not block. nil ends this.
+func (p *Proxy) CopyAccessLog(send func(line []byte)) {
+	s := p.sink
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if send == nil {
+		s.copyTo.Store(nil)
+	} else {
+		s.copyTo.Store(&send)
+	}
+	s.on.Store(s.hasFile || send != nil)
+}
+
+// write passes whole lines on.
+func (s *logSink) write(file *os.File, text []byte) error {
+	if send := s.copyTo.Load(); send != nil {
+		for line := range bytes.Lines(text) {
+			if len(line) > len(logTime) {
+				if rest, is := bytes.CutPrefix(line[len(logTime):], s.sender); is {
+					line = rest
+				}
+			}
+			(*send)(line[:len(line)-1])
+		}
+		if file == nil {
+			return nil
+		}
+	}
+	return writeLog(file, text)
+}
+
 // run writes until full is closed.
 func (s *logSink) run() {
 	defer close(s.ended)
 	var file *os.File
-	var complained time.Time
-	defer func() { closeLog(s.take(file)) }()
+	var lastLogged time.Time
+	defer func() { closeLog(s.currentFile(file)) }()
 	for {
 		select {
 		case <-s.kick:
-			file = s.take(file)
+			file = s.currentFile(file)
 		case b, ok := <-s.full:
 			if !ok {
 				return
 			}
-			file = s.take(file)
-			if err := writeLog(file, b.text); err != nil {
+			file = s.currentFile(file)
+			if err := s.write(file, b.text); err != nil {
 				s.lost.Add(b.lines)
-				if now := time.Now(); now.Sub(complained) > logPause {
-					complained = now
-					s.complain(err)
+				if now := time.Now(); now.Sub(lastLogged) > logPause {
+					lastLogged = now
+					s.onError(err)
 				}
 			} else {
 				s.lines.Add(b.lines)
 			}
-			s.giveBack(b.text)
+			s.recycle(b.text)
 		}
 	}
 }
 
-// take returns the file to write to: a new one if there is one.
-func (s *logSink) take(file *os.File) *os.File {
+// currentFile returns the file to write to: a new one if there is one.
+func (s *logSink) currentFile(file *os.File) *os.File {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.swap {
@@ -146,7 +196,7 @@ func writeLog(f *os.File, text []byte) error {
 	return err
 }
 
-func (s *logSink) giveBack(b []byte) {
+func (s *logSink) recycle(b []byte) {
 	if cap(b) != logBuffer {
 		return
 	}
@@ -167,19 +217,33 @@ func (s *logSink) end() {
 
 func (c *AccessLog) check(bad func(string, ...any)) {
 	if c.Format != LogNone && c.Format != LogJSON && c.Format != LogHAProxy {
-		bad("access log in form %q: want %q or %q", c.Format, LogJSON, LogHAProxy)
+		bad("access log format %q: want %q or %q", c.Format, LogJSON, LogHAProxy)
+	}
+	if _, err := logformat.Parse(c.Line, logformat.InLog); err != nil {
+		bad("line of the access log: %w", err)
 	}
 	if c.Sample == 0 {
 		c.Sample = 1
 	}
 	if c.Sample < 1 || c.Sample > MaxSample {
-		bad("access log of one in %d: want 1 to %d", c.Sample, MaxSample)
+		bad("access log sample of one in %d: want 1 to %d", c.Sample, MaxSample)
 	}
 }
+
+// logHost returns this host's name for the log.
+func logHost() string {
+	if host, err := os.Hostname(); err == nil && host != "" {
+		return host
+	}
+	return "localhost"
+}
+
+// logTime is the layout of the time in a syslog header.
+const logTime = "Jan _2 15:04:05 "
 
 // logHeader begins a line of LogHAProxy as syslog does (RFC 3164, 4.1). So programs that read syslog's files
 // can read ours.
 func logHeader(dst []byte, now time.Time, host string) []byte {
-	dst = now.AppendFormat(dst, "Jan _2 15:04:05 ")
+	dst = now.AppendFormat(dst, logTime)
 	return fmt.Appendf(dst, "%s tandem[%d]: ", host, os.Getpid())
 }

@@ -8,51 +8,51 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
-// notes collects what the access log needs to know about an exchange. The zero value knows nothing yet.
-type notes struct {
-	on      bool          // text says what the client has asked for
-	first   time.Duration // when the request's first byte came
-	asked   time.Duration // when the first attempt began; 0: never
-	linked  time.Duration // when there was a connection to the backend; 0: never
-	head    time.Duration // when the whole head of the answer had come; 0: never
-	in, out uint64        // bytes
-	status  int           // of the final answer; 0: none
-	flags   [2]byte
-	reason  string
-	last    *Backend
-	retries int // attempts beyond the first
-	trace   traced
+// logRecord collects what the access log needs to know about an exchange. The zero value knows nothing yet.
+type logRecord struct {
+	captured       bool          // text says what the client has asked for
+	startAt        time.Duration // when the request's first byte came
+	firstAttemptAt time.Duration // when the first attempt began; 0: never
+	connectedAt    time.Duration // when there was a connection to the backend; 0: never
+	responseAt     time.Duration // when the whole head of the response had come; 0: never
+	in, out        uint64        // bytes
+	status         int           // of the final response; 0: none
+	flags          [2]byte
+	reason         string
+	backend        *Backend
+	retries        int // attempts beyond the first
+	trace          traceState
 
-	text []byte // method, host, target, user agent and referer, one after the other
+	text []byte // method, host, target, user agent and referer, one after the other; then the headers of a format
 	ends [5]uint32
 }
 
-// close records how the exchange ends, unless that was recorded before.
-func (r *notes) close(who, phase byte, reason string) {
+// setTermination records how the exchange ends, unless that was recorded before.
+func (r *logRecord) setTermination(who, phase byte, reason string) {
 	if r.flags[0] == 0 {
 		r.flags, r.reason = [2]byte{who, phase}, reason
 	}
 }
 
-// phase returns the phase of the exchange, for notes.close.
-func (x *exchange) phase() byte {
+// logPhase returns the phase of the exchange, for logRecord.setTermination.
+func (x *exchange) logPhase() byte {
 	switch {
-	case x.started:
-		return 'D'
+	case x.responseStarted:
+		return inData
 	case x.up == nil || x.up.connecting:
-		return 'C'
+		return inConnect
 	}
-	return 'H'
+	return inHeaders
 }
 
-// noteRequest copies what the log needs from the head in x.req.
-func (x *exchange) noteRequest() {
+// captureRequest copies what the log needs from the head in x.req.
+func (x *exchange) captureRequest() {
 	format := x.view.cfg.AccessLog.Format
 	if (format == LogNone || !x.w.sink.on.Load()) && !x.rec.trace.Sampled {
 		return
 	}
 	r := &x.rec
-	r.on = true
+	r.captured = true
 	parts := [5][]byte{x.req.Method, x.req.Host, x.req.Target}
 	if format == LogJSON {
 		parts[3], parts[4] = x.req.Get("user-agent"), x.req.Get("referer")
@@ -62,15 +62,21 @@ func (x *exchange) noteRequest() {
 		parts[i] = parts[i][:min(len(parts[i]), accesslog.MaxField)]
 		n += len(parts[i])
 	}
-	r.text = x.w.get(n)
+	var headers []byte
+	if f := x.view.logLine; f != nil {
+		headers = x.appendHeaders(x.w.access.scratch[:0], f, accesslog.MaxField)
+		x.w.access.scratch = headers
+	}
+	r.text = x.w.get(n + len(headers))
 	for i, p := range parts {
 		r.text = append(r.text, p...)
 		r.ends[i] = uint32(len(r.text))
 	}
+	r.text = append(r.text, headers...)
 }
 
-// said returns the i-th part of the text.
-func (r *notes) said(i int) []byte {
+// field returns the i-th part of the text.
+func (r *logRecord) field(i int) []byte {
 	from := uint32(0)
 	if i > 0 {
 		from = r.ends[i-1]
@@ -84,54 +90,64 @@ func (x *exchange) log() {
 	if r.trace.Sampled {
 		x.endSpan()
 	}
-	if x.view == nil || !r.on && r.status == 0 || !w.sink.on.Load() {
+	if x.view == nil || !r.captured && r.status == 0 || !w.sink.on.Load() {
 		return
 	}
 	cfg := &x.view.cfg.AccessLog
-	if cfg.Format == LogNone || cfg.Sample > 1 && r.well() && w.skip(cfg.Sample) {
+	if cfg.Format == LogNone || cfg.Sample > 1 && r.successful() && w.skip(cfg.Sample) {
 		return
 	}
 	e := accesslog.Entry{
 		Frontend: x.c.f.name, TCP: x.raw, TLS: x.c.overTLS(), HTTP2: x.c.via.stream != nil, HTTP3: x.c.overHTTP3(), Minor: x.minor,
-		Method: r.said(0), Host: r.said(1), Target: r.said(2), UserAgent: r.said(3), Referer: r.said(4),
+		Method: r.field(0), Host: r.field(1), Target: r.field(2), UserAgent: r.field(3), Referer: r.field(4),
 		Status: r.status, In: r.in, Out: r.out, Flags: r.flags, Reason: r.reason,
-		Request: since(r.first, x.begun), Queue: since(x.begun, r.asked), Connect: since(r.asked, r.linked), Response: since(r.linked, r.head),
-		Total: w.Now() - r.first, Retries: r.retries,
-		Conns: w.total.Load(), OfFrontend: x.c.count().current.Load(), OfPool: w.inFlight.Load(),
+		Request: since(r.startAt, x.headDoneAt), Queue: since(x.headDoneAt, r.firstAttemptAt), Connect: since(r.firstAttemptAt, r.connectedAt), Response: since(r.connectedAt, r.responseAt),
+		Total: w.Now() - r.startAt, Retries: r.retries,
+		Conns: w.total.Load(), FrontendConns: x.c.count().current.Load(), PoolConns: w.inFlight.Load(),
 	}
 	if x.raw {
-		e.Queue = since(r.first, r.asked)
+		e.Queue = since(r.startAt, r.firstAttemptAt)
 	}
 	e.Source, e.Trace = x.source, r.trace.Trace
 	e.Client = netip.AddrPortFrom(netip.AddrFrom16(x.c.peer).Unmap(), x.c.port)
 	if x.pool != nil { // also if it has no backend
-		e.Pool = x.to.name
+		e.Pool = x.targetPool.name
 	}
-	if r.last != nil {
-		e.Backend, e.OfB = r.last.id, r.last.slots[w.slot].count.current.Load()
-		e.Redispatched = len(x.tried) > 0 && r.last != x.tried[0]
+	if r.backend != nil {
+		e.Backend, e.BackendConns = r.backend.id, r.backend.slots[w.slot].count.current.Load()
+		e.Redispatched = len(x.tried) > 0 && r.backend != x.tried[0]
 	}
-	if x.act != nil {
-		e.Rule = x.act.Name
+	if x.rule != nil {
+		e.Rule = x.rule.Name
 	}
 	now := time.Now()
 	e.Time = now.Add(-e.Total)
+	if f := x.view.logLine; f != nil {
+		d := x.details(f)
+		e.Client, d.Headers = x.client(), r.text[r.ends[4]:]
+		if w.hasLogRoom() {
+			w.addLogLine(accesslog.AppendLine(w.access.buf, f.parts, &e, &d))
+		}
+		return
+	}
 	w.writeLog(&e, cfg.Format, now)
 }
 
-// overTLS says that the client speaks TLS, possibly with HTTP/2 on top of it.
+// overTLS reports whether the client speaks TLS, possibly with HTTP/2 on top of it.
 func (c *client) overTLS() bool {
 	if s := c.via.stream; s != nil {
-		return s.h.c.via.tls != nil || s.h.c.via.inner != nil
+		return s.h.c.via.tls != nil || s.h.c.via.h3 != nil
 	}
 	return c.via.tls != nil
 }
 
-// overHTTP3 says that the client is an HTTP/3 request.
-func (c *client) overHTTP3() bool { return c.via.stream != nil && c.via.stream.h.c.via.inner != nil }
+// overHTTP3 reports whether the client is an HTTP/3 request.
+func (c *client) overHTTP3() bool { return c.via.stream != nil && c.via.stream.h.c.via.h3 != nil }
 
-// well says that there is nothing remarkable about the exchange.
-func (r *notes) well() bool { return r.status < 400 && (r.flags[0] == 0 || r.flags[0] == 'L') }
+// successful reports whether there is nothing remarkable about the exchange.
+func (r *logRecord) successful() bool {
+	return r.status < 400 && (r.flags[0] == 0 || r.flags[0] == byLocalReply)
+}
 
 // since returns how long a phase took, measured from the end of the one before.
 func since(before, end time.Duration) time.Duration {
@@ -143,16 +159,17 @@ func since(before, end time.Duration) time.Duration {
 
 // logState is a loop's own part of the access log.
 type logState struct {
-	buf     []byte // lines for the writer
-	lines   uint64
-	made    int // buffers
-	sampled int
-	timer   loop.Timer // until buf goes to the writer
-	header  []byte     // of lines of LogHAProxy, valid for the second headed
-	headed  int64
+	buf       []byte // lines for the writer
+	lines     uint64
+	buffers   int // buffers
+	sampled   int
+	timer     loop.Timer // until buf goes to the writer
+	header    []byte     // of lines of LogHAProxy, valid for the second headed
+	headerSec int64
+	scratch   []byte // for the values of formats
 }
 
-// skip says whether to leave a line out of the sample.
+// skip reports whether to leave a line out of the sample.
 func (w *worker) skip(sample int) bool {
 	l := &w.access
 	l.sampled++
@@ -166,37 +183,52 @@ func (w *worker) skip(sample int) bool {
 // writeLog adds a line, or counts it as lost.
 func (w *worker) writeLog(e *accesslog.Entry, format LogFormat, now time.Time) {
 	l := &w.access
-	full := len(l.buf) >= logFull && !w.flushLog()
-	if full || l.buf == nil && !w.logRoom() {
-		w.sink.lost.Add(1)
+	if !w.hasLogRoom() {
 		return
 	}
 	if format == LogHAProxy {
-		if sec := now.Unix(); sec != l.headed {
-			l.headed, l.header = sec, logHeader(l.header[:0], now, w.host)
+		if sec := now.Unix(); sec != l.headerSec {
+			l.headerSec, l.header = sec, logHeader(l.header[:0], now, w.host)
 		}
-		l.buf = accesslog.AppendHAProxy(append(l.buf, l.header...), e)
+		w.addLogLine(accesslog.AppendHAProxy(append(l.buf, l.header...), e))
 	} else {
-		l.buf = accesslog.AppendJSON(l.buf, e)
-	}
-	l.lines++
-	if len(l.buf) >= logEnough {
-		w.flushLog()
-	} else if !l.timer.Active() {
-		w.Wheel.Set(&l.timer, logFlusher{w}, w.Now()+logWithin)
+		w.addLogLine(accesslog.AppendJSON(l.buf, e))
 	}
 }
 
-// logRoom gets a buffer, and reports whether there is one.
-func (w *worker) logRoom() bool {
+// hasLogRoom makes room for a line, or counts the line as lost.
+func (w *worker) hasLogRoom() bool {
+	l := &w.access
+	full := len(l.buf) >= logFull && !w.flushLog()
+	if full || l.buf == nil && !w.takeLogBuffer() {
+		w.sink.lost.Add(1)
+		return false
+	}
+	return true
+}
+
+// addLogLine takes the buffer back, with one more line in it.
+func (w *worker) addLogLine(buf []byte) {
+	l := &w.access
+	l.buf = buf
+	l.lines++
+	if len(l.buf) >= logFlushSize {
+		w.flushLog()
+	} else if !l.timer.Active() {
+		w.Wheel.Set(&l.timer, logFlusher{w}, w.Now()+logFlushDelay)
+	}
+}
+
+// takeLogBuffer gets a buffer, and reports whether there is one.
+func (w *worker) takeLogBuffer() bool {
 	l := &w.access
 	select {
 	case l.buf = <-w.sink.free:
 	default:
-		if l.made >= logBuffers {
+		if l.buffers >= logBuffers {
 			return false
 		}
-		l.made++
+		l.buffers++
 		l.buf = make([]byte, 0, logBuffer)
 	}
 	return true
@@ -215,7 +247,7 @@ func (w *worker) flushLog() bool {
 		return false
 	}
 	if grown {
-		l.made--
+		l.buffers--
 	}
 	l.buf, l.lines = nil, 0
 	w.Wheel.Stop(&l.timer)
@@ -239,6 +271,6 @@ type logFlusher struct{ w *worker }
 // Expired implements loop.Expirer.
 func (f logFlusher) Expired() {
 	if !f.w.flushLog() {
-		f.w.Wheel.Set(&f.w.access.timer, f, f.w.Now()+logWithin)
+		f.w.Wheel.Set(&f.w.access.timer, f, f.w.Now()+logFlushDelay)
 	}
 }

@@ -18,12 +18,12 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-func inLog(format lbcore.LogFormat) bedOption {
+func inLog(format lbcore.LogFormat) testbedOption {
 	return func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.AccessLog.Format = format }
 }
 
 // logged starts the access log of a bed, and returns a function that reads its lines.
-func logged(t *testing.T, l *bed) (lines func(n int) []string) {
+func logged(t *testing.T, l *testbed) (lines func(n int) []string) {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "access.log")
 	f, err := os.Create(name)
@@ -44,14 +44,14 @@ func logged(t *testing.T, l *bed) (lines func(n int) []string) {
 func TestTheLogCountsRetries(t *testing.T) {
 	dead, stop := stoppable(t, "dead")
 	stop()
-	l := newBed(t, []lbcore.BackendConfig{dead, httpBackend(t, "s1", hello("s1"))}, longChecks, oneLoop, inLog(lbcore.LogJSON), func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		p.Check.Checker = alwaysWell{}
+	l := newTestbed(t, []lbcore.BackendConfig{dead, httpBackend(t, "s1", hello("s1"))}, longChecks, oneLoop, inLog(lbcore.LogJSON), func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+		p.Check.Checker = alwaysHealthy{}
 	})
 	lines := logged(t, l)
 	c := l.dial()
 	for range 2 { // one of them reaches the dead backend first
-		c.say(get)
-		if resp, _ := c.answer(t, "GET"); resp.StatusCode != 200 {
+		c.send(get)
+		if resp, _ := c.response(t, "GET"); resp.StatusCode != 200 {
 			t.Fatal(resp.Status)
 		}
 	}
@@ -67,9 +67,9 @@ func TestTheLogSaysHowARequestEnded(t *testing.T) {
 	defer close(slow)
 	dead, stop := stoppable(t, "dead")
 	stop()
-	l := newBed(t, nil, longChecks, oneLoop, inLog(lbcore.LogJSON), func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	l := newTestbed(t, nil, longChecks, oneLoop, inLog(lbcore.LogJSON), func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.Timeouts.Server = time.Second
-		p.Check.Checker = alwaysWell{}
+		p.Check.Checker = alwaysHealthy{}
 		p.Retries = new(int)
 		f.Timeouts.Header = time.Second
 		f.Rules = []route.Rule{
@@ -92,12 +92,12 @@ func TestTheLogSaysHowARequestEnded(t *testing.T) {
 			case "/slow":
 				<-slow
 			case "/bad":
-				c.say("HTTP/9.9 huh\r\n\r\n")
+				c.send("HTTP/9.9 huh\r\n\r\n")
 			case "/cut":
-				c.say("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\n12345")
+				c.send("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\n12345")
 				return
 			default:
-				c.say(okAnswer)
+				c.send(okResponse)
 			}
 		}
 	}))))
@@ -134,16 +134,16 @@ func TestTheLogSaysHowARequestEnded(t *testing.T) {
 		{"GET / HT", 408, "cR", "client_timeout", "", false},
 	} {
 		c := l.dial()
-		c.say(tc.request)
+		c.send(tc.request)
 		if tc.leave {
 			eventually(t, "it is under way", func() bool { return l.Connections().InFlight == 1 })
 			time.Sleep(20 * time.Millisecond) // until the request has reached the backend
-			c.die()
+			c.reset()
 		} else {
 			if r, err := http.ReadResponse(c.r, nil); err == nil {
 				_, _ = io.Copy(io.Discard, r.Body) // otherwise the client would be the first to leave
 			}
-			c.die()
+			c.reset()
 		}
 		n++
 		var got line
@@ -153,7 +153,7 @@ func TestTheLogSaysHowARequestEnded(t *testing.T) {
 			t.Errorf("%q: %s", tc.request, text)
 		}
 		switch {
-		case n == 1 && (got.Method != "GET" || got.Target != `/ok?a="b` || got.Host != "x.example" || got.UserAgent != "it" || got.Pool != "web" || got.In != len(tc.request) || got.Out < len(okAnswer) || got.Rule != ""):
+		case n == 1 && (got.Method != "GET" || got.Target != `/ok?a="b` || got.Host != "x.example" || got.UserAgent != "it" || got.Pool != "web" || got.In != len(tc.request) || got.Out < len(okResponse) || got.Rule != ""):
 			t.Error(text)
 		case n == 2 && (got.Rule != "moved" || got.Pool != ""):
 			t.Error(text)
@@ -167,12 +167,12 @@ func TestTheLogSaysHowARequestEnded(t *testing.T) {
 }
 
 func TestTheLogInHAProxysForm(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks, oneLoop, inLog(lbcore.LogHAProxy))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks, oneLoop, inLog(lbcore.LogHAProxy))
 	lines := logged(t, l)
 	c := l.dial()
-	c.say(get + get)
-	c.answer(t, "GET")
-	c.answer(t, "GET")
+	c.send(get + get)
+	c.response(t, "GET")
+	c.response(t, "GET")
 	want := regexp.MustCompile(`^\w{3} [ \d]\d \d\d:\d\d:\d\d \S+ tandem\[\d+\]: 127\.0\.0\.1:\d+ \[\d\d/\w{3}/\d{4}:\d\d:\d\d:\d\d\.\d{3}\] http web/s1 \d+/\d+/\d+/\d+/\d+ 200 \d+ - - ---- 1/1/1/1/0 0/0 "GET / HTTP/1\.1"$`)
 	for _, line := range lines(2) {
 		if !want.MatchString(line) {
@@ -185,7 +185,7 @@ func TestTheLogInHAProxysForm(t *testing.T) {
 func TestTheLogOfHTTP2AndOfTCP(t *testing.T) {
 	t.Parallel()
 	t.Run("http2", func(t *testing.T) {
-		l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks, withHTTP2, inLog(lbcore.LogJSON))
+		l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks, withHTTP2, inLog(lbcore.LogJSON))
 		lines, c := logged(t, l), h2Client(t)
 		get2(t, c, l.url("/one?a=b"))
 		get2(t, c, l.url("/two"))
@@ -197,10 +197,10 @@ func TestTheLogOfHTTP2AndOfTCP(t *testing.T) {
 		}
 	})
 	t.Run("tcp", func(t *testing.T) {
-		l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) { _, _ = io.Copy(c, c.r) })), longChecks, inLog(lbcore.LogJSON),
+		l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) { _, _ = io.Copy(c, c.r) })), longChecks, inLog(lbcore.LogJSON),
 			func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.Mode = lbcore.ModeTCP })
 		lines, c := logged(t, l), l.dial()
-		c.say("hello")
+		c.send("hello")
 		must(t, c.CloseWrite())
 		c.ended(t)
 		want := regexp.MustCompile(`"frontend":"http","client":"127\.0\.0\.1:\d+","pool":"web","backend":"s1","bytes_in":5,"bytes_out":5,.*"flags":"--"`)
@@ -211,7 +211,7 @@ func TestTheLogOfHTTP2AndOfTCP(t *testing.T) {
 }
 
 func TestTheLogLeavesOutWhatWentWell(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/no" {
 			w.WriteHeader(404)
 		}
@@ -223,8 +223,8 @@ func TestTheLogLeavesOutWhatWentWell(t *testing.T) {
 		if i%10 == 9 {
 			path = "/no"
 		}
-		c.say("GET " + path + " HTTP/1.1\r\nHost: x\r\n\r\n")
-		c.answer(t, "GET")
+		c.send("GET " + path + " HTTP/1.1\r\nHost: x\r\n\r\n")
+		c.response(t, "GET")
 	}
 	all := strings.Join(lines(14), "\n")
 	if n, m := strings.Count(all, `"status":200`), strings.Count(all, `"status":404`); n != 9 || m != 5 {
@@ -234,7 +234,7 @@ func TestTheLogLeavesOutWhatWentWell(t *testing.T) {
 
 // If nobody reads the log, the proxy goes on, and counts the lost lines. Another file can take its place.
 func TestALogThatBlocksIsLost(t *testing.T) {
-	l := newBed(t, one(fixed(t, "s1", okAnswer)), longChecks, oneLoop, inLog(lbcore.LogJSON))
+	l := newTestbed(t, one(fixed(t, "s1", okResponse)), longChecks, oneLoop, inLog(lbcore.LogJSON))
 	var fds [2]int
 	must(t, unix.Pipe2(fds[:], unix.O_CLOEXEC))
 	defer unix.Close(fds[0])
@@ -245,7 +245,7 @@ func TestALogThatBlocksIsLost(t *testing.T) {
 	n := 0
 	eventually(t, "lines are lost", func() bool {
 		for range 100 {
-			askOnce(t, c, long, buf, []byte("\r\n\r\nok"))
+			roundTripOnce(t, c, long, buf, []byte("\r\n\r\nok"))
 			n++
 		}
 		return l.Snapshot().AccessLog.Lost > 0
@@ -258,7 +258,7 @@ func TestALogThatBlocksIsLost(t *testing.T) {
 				break
 			}
 		}
-		askOnce(t, c, []byte(get), buf, []byte("\r\n\r\nok"))
+		roundTripOnce(t, c, []byte(get), buf, []byte("\r\n\r\nok"))
 		n++
 		return l.Snapshot().AccessLog.Lines > 20
 	})
@@ -272,17 +272,17 @@ func TestALogThatBlocksIsLost(t *testing.T) {
 }
 
 func TestLoggingAllocatesNothing(t *testing.T) {
-	l := newBed(t, one(fixed(t, "s1", okAnswer)), longChecks, oneLoop, inLog(lbcore.LogHAProxy))
+	l := newTestbed(t, one(fixed(t, "s1", okResponse)), longChecks, oneLoop, inLog(lbcore.LogHAProxy))
 	f, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
 	must(t, err)
 	l.SetAccessLog(f)
-	if n := allocsOf(t, l, okAnswer[len(okAnswer)-5:]); n >= 500 {
+	if n := allocsOf(t, l, get, okResponse[len(okResponse)-5:]); n >= 500 {
 		t.Errorf("%d allocations for 1000 requests", n)
 	}
 }
 
 func TestTheLogNamesThePoolThatHasNoBackend(t *testing.T) {
-	l := newBed(t, nil, inLog(lbcore.LogJSON))
+	l := newTestbed(t, nil, inLog(lbcore.LogJSON))
 	lines := logged(t, l)
 	resp, err := http.Get(l.url("/"))
 	must(t, err)

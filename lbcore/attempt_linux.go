@@ -12,60 +12,60 @@ var errEnded = errors.New("connection ended")
 
 // attempt is the state of one try on one backend.
 type attempt struct {
-	pool   *poolView
-	up     *upstream // nil before the first attempt and after the last
-	since  time.Duration
-	handed bool          // a byte of the request was given to the kernel
-	deaf   bool          // the backend takes no more of the request
-	look   time.Duration // when to check whether the backend has acknowledged the request; 0: no more
+	pool                *poolView
+	up                  *upstream // nil before the first attempt and after the last
+	since               time.Duration
+	requestSent         bool          // a byte of the request was given to the kernel
+	upstreamWriteClosed bool          // the backend takes no more of the request
+	ackCheckAt          time.Duration // when to check whether the backend has acknowledged the request; 0: no more
 }
 
-// try picks a backend and sends the request to it, or answers that there is
+// dispatch picks a backend and sends the request to it, or answers that there is
 // none.
-func (x *exchange) try() {
-	if x.to == nil {
+func (x *exchange) dispatch() {
+	if x.targetPool == nil {
 		x.c.count().noBackend.Add(1)
-		x.rec.close('S', 'C', "no_backend")
-		x.answer(503)
+		x.rec.setTermination(byServer, inConnect, "no_backend")
+		x.sendError(503)
 		return
 	}
-	x.pool = x.to.view.Load()
+	x.pool = x.targetPool.view.Load()
 	n := &x.pool.slots[x.w.slot]
 	n.requests.Add(1)
-	n.spent.request(x.w.Now())
-	if u := x.own(nil); u != nil { // the client has signed in on this connection
-		if ok, held := u.b.enter(); ok {
-			x.tryOn(choice{b: u.b, held: held})
+	n.retryWindow.request(x.w.Now())
+	if u := x.privateConn(nil); u != nil { // the client has signed in on this connection
+		if ok, held := u.b.reserve(); ok {
+			x.startAttempt(pickResult{b: u.b, reserved: held})
 			return
 		}
 	}
 	if x.pool.pool.waiting.Load() > 0 { // requests that wait already come first
-		x.wait()
+		x.enqueue()
 		return
 	}
-	x.goOn(x.pick())
+	x.dispatchTo(x.pick())
 }
 
 // pick looks for a backend on which the request was not tried.
-func (x *exchange) pick() choice {
-	return x.pool.pick(wish{slot: x.w.slot, key: x.key, sticky: x.sticky, tried: x.tried, scratch: &x.w.scratch})
+func (x *exchange) pick() pickResult {
+	return x.pool.pick(pickRequest{slot: x.w.slot, key: x.key, preferred: x.preferred, tried: x.tried, scratch: &x.w.scratch})
 }
 
-// goOn sends the request to the chosen backend, queues it if all are full, or answers that there is none.
-func (x *exchange) goOn(got choice) {
+// dispatchTo sends the request to the chosen backend, queues it if all are full, or answers that there is none.
+func (x *exchange) dispatchTo(got pickResult) {
 	switch {
 	case got.b != nil:
 		if len(x.tried) > 0 {
 			x.countRetry()
 		}
-		x.tryOn(got)
+		x.startAttempt(got)
 	case got.full:
-		x.wait()
+		x.enqueue()
 	default:
 		x.pool.slots[x.w.slot].noBackend.Add(1)
 		x.c.count().noBackend.Add(1)
-		x.rec.close('S', 'C', "no_backend")
-		x.answer(503)
+		x.rec.setTermination(byServer, inConnect, "no_backend")
+		x.sendError(503)
 	}
 }
 
@@ -73,7 +73,7 @@ func (x *exchange) goOn(got choice) {
 func (x *exchange) mayRetry() bool {
 	b := x.pool.cfg.RetryBudget
 	n := &x.pool.slots[x.w.slot]
-	if b == nil || n.spent.retry(x.w.Now(), b, len(x.pool.slots)-1) {
+	if b == nil || n.retryWindow.retry(x.w.Now(), b, len(x.pool.slots)-1) {
 		return true
 	}
 	n.retriesRefused.Add(1)
@@ -86,100 +86,100 @@ func (x *exchange) countRetry() {
 	x.pool.slots[x.w.slot].retries.Add(1)
 }
 
-// elsewhere picks the backend for the next attempt, after one on b has failed.
-func (x *exchange) elsewhere(b *Backend, v verdict) choice {
-	if !v.again || !x.mayRetry() {
-		return choice{}
+// pickForRetry picks the backend for the next attempt, after one on b has failed.
+func (x *exchange) pickForRetry(b *Backend, v retryDecision) pickResult {
+	if !v.retry || !v.free && !x.mayRetry() {
+		return pickResult{}
 	}
-	pick := func(without []*Backend) choice {
-		return x.pool.pool.view.Load().pick(wish{slot: x.w.slot, key: x.key, tried: without, scratch: &x.w.scratch})
+	pick := func(without []*Backend) pickResult {
+		return x.pool.pool.view.Load().pick(pickRequest{slot: x.w.slot, key: x.key, tried: without, scratch: &x.w.scratch})
 	}
 	got := pick(append(x.tried, b))
-	if got.b == nil && !got.full && v.wait && x.rival == nil && !x.repeated {
+	if got.b == nil && !got.full && v.wait && x.hedgedConn == nil && !x.resent {
 		// The others were only slow to accept the request or to acknowledge it. That may be over, and b is probably lost.
 		got = pick([]*Backend{b})
 	}
 	if got.b == nil && v.same && b.available() {
-		got = choice{b: b, held: x.up.held} // the new attempt keeps the place
-		x.up.held = false
+		got = pickResult{b: b, reserved: x.up.reserved} // the new attempt keeps the place
+		x.up.reserved = false
 	}
 	return got
 }
 
-// tryOn sends the request to a backend. Only a first attempt may use a kept connection.
-func (x *exchange) tryOn(on choice) {
+// startAttempt sends the request to a backend. Only a first attempt may use a kept connection.
+func (x *exchange) startAttempt(on pickResult) {
 	b := on.b
 	x.attempt = attempt{pool: x.pool, since: x.w.Now()}
-	x.toBackend.taken = 0
+	x.toBackend.written = 0
 	if s := x.c.via.stream; s != nil {
 		s.s.Widen()
 	}
-	if x.rec.last = b; x.rec.asked == 0 {
-		x.rec.asked = x.since
+	if x.rec.backend = b; x.rec.firstAttemptAt == 0 {
+		x.rec.firstAttemptAt = x.since
 	}
 	n := &b.slots[x.w.slot].count
 	n.requests.Add(1)
 	n.current.Add(1)
-	u := x.kept(b)
+	u := x.idleConn(b)
 	if u != nil {
-		u.held = on.held
+		u.reserved = on.reserved
 		n.reused.Add(1)
 	} else if u = x.w.connect(on, x); u == nil {
 		return // it has failed, and that was handled
 	}
-	x.join(u)
+	x.attach(u)
 	if !u.connecting {
-		x.dropRival()
-		x.linked()
+		x.dropHedgedConn()
+		x.upstreamConnected()
 		x.flushRequest()
 	}
 }
 
-// linked records when the connection to the backend was made.
-func (x *exchange) linked() {
-	x.rec.linked = x.w.Now()
-	x.look = x.rec.linked + silentAfter
-	if x.signsIn {
-		x.up.serveOnly(x.c.conn())
+// upstreamConnected records when the connection to the backend was made.
+func (x *exchange) upstreamConnected() {
+	x.rec.connectedAt = x.w.Now()
+	x.ackCheckAt = x.rec.connectedAt + unackedAfter
+	if x.connAuth {
+		x.up.makePrivate(x.c.conn())
 	}
 }
 
-func (x *exchange) join(u *upstream) {
+func (x *exchange) attach(u *upstream) {
 	u.x, x.up = x, u
 	u.leaveOwner()
-	u.last = x.w.Now()
-	u.beBusy()
-	u.setPatience(x.patience())
+	u.lastActivity = x.w.Now()
+	u.markBusy()
+	u.setUserTimeout(x.userTimeout())
 }
 
-// repeatable says that the request may be sent again although a backend may have received it.
+// repeatable reports whether the request may be sent again although a backend may have received it.
 func (x *exchange) repeatable() bool { return x.idempotent && !x.hasBody }
 
-// patience returns how long sent bytes may stay unacknowledged (TCP_USER_TIMEOUT), since a host that lost its
+// userTimeout returns how long sent bytes may stay unacknowledged (TCP_USER_TIMEOUT), since a host that lost its
 // power sends no reset. A request that may be repeated waits no longer than a handshake would. For others,
 // giving up early does not help. It would also do harm: a backend that reads a body slowly closes its window,
 // and Linux takes that for silence.
-func (x *exchange) patience() time.Duration {
+func (x *exchange) userTimeout() time.Duration {
 	if x.repeatable() {
 		return x.pool.cfg.Timeouts.Connect
 	}
 	return x.pool.cfg.Timeouts.Server
 }
 
-// kept returns an idle connection to b, or nil. A retry gets a new connection, since all idle ones may have failed
+// idleConn returns an idle connection to b, or nil. A retry gets a new connection, since all idle ones may have failed
 // together. So does a request that could not be repeated if the idle connection turns out to be closing.
-func (x *exchange) kept(b *Backend) *upstream {
+func (x *exchange) idleConn(b *Backend) *upstream {
 	if len(x.tried) > 0 || x.raw || x.pool.cfg.SendProxy != 0 {
 		return nil
 	}
 	if x.pool.cfg.http2() {
-		if x.signsIn {
+		if x.connAuth {
 			return nil // other clients must not use that connection
 		}
 		return x.w.openStream(b, x.pool.tls != nil)
 	}
 	for {
-		u := x.own(b)
+		u := x.privateConn(b)
 		if u == nil {
 			u = x.w.popIdle(b)
 		}
@@ -200,43 +200,44 @@ func (x *exchange) failed(kind failureKind, err error) {
 	u := x.up
 	b := u.b
 	code := u.resetCode()
-	if x.started {
-		x.note(b, kind, err)
+	if x.responseStarted {
+		x.recordFailure(b, kind, err)
 		if x.passReset(code) {
 			return
 		}
-		x.rec.close(kind.ending(x.started))
+		x.rec.setTermination(kind.termination(x.responseStarted))
 		x.fail(502)
 		return
 	}
 	f := failure{
-		kind: kind, sent: x.handed, reused: u.reused,
-		repeatable: x.repeatable(),
-		replayable: x.replayable,
-		attempts:   len(x.tried) + 1, repeated: x.repeated,
+		kind: kind, sent: x.requestSent, reused: u.reused,
+		streamReset: code != 0 && !u.stream.conn.conn.GoAwayReceived(),
+		repeatable:  x.repeatable(),
+		replayable:  x.replayable,
+		attempts:    len(x.tried) + 1, resent: x.resent,
 	}
-	v := decide(f, *x.pool.cfg.Retries)
-	next := x.elsewhere(b, v)
-	if x.rival != nil || kind == silent {
+	v := decideRetry(f, *x.pool.cfg.Retries)
+	next := x.pickForRetry(b, v)
+	if x.hedgedConn != nil || kind == unacked {
 		next.full = false // another attempt is still running: wait for it, not for a free place
 	}
 	if v.wait && next.b == nil && !next.full {
 		return
 	}
-	x.note(b, kind, err)
+	x.recordFailure(b, kind, err)
 	x.dropUpstream()
 	x.tried = append(x.tried, b)
-	x.repeated = x.repeated || f.mayHaveActed()
+	x.resent = x.resent || f.mayHaveActed()
 	if next.b != nil || next.full {
 		x.pool = x.pool.pool.view.Load()
-		x.goOn(next)
+		x.dispatchTo(next)
 		return
 	}
-	if x.rival != nil {
-		x.up, x.rival = x.rival, nil
+	if x.hedgedConn != nil {
+		x.up, x.hedgedConn = x.hedgedConn, nil
 		return
 	}
-	if x.passReset(code) {
+	if x.passReset(code) || v.retry && x.pauseForRetry(b, kind) {
 		return
 	}
 	if v.status == 504 {
@@ -244,33 +245,33 @@ func (x *exchange) failed(kind failureKind, err error) {
 	} else {
 		x.c.count().badGateway.Add(1)
 	}
-	x.rec.close(kind.ending(x.started))
+	x.rec.setTermination(kind.termination(x.responseStarted))
 	x.fail(v.status)
 }
 
-// note counts and remembers a failure. It tells the checker if the failure says something about the backend's
+// recordFailure counts and remembers a failure. It tells the checker if the failure says something about the backend's
 // health.
-func (x *exchange) note(b *Backend, kind failureKind, err error) {
-	if kind == died && err == unix.ECONNREFUSED {
+func (x *exchange) recordFailure(b *Backend, kind failureKind, err error) {
+	if kind == connClosed && err == unix.ECONNREFUSED {
 		return // it has refused a stream, or left with GOAWAY: see readStream
 	}
-	b.trouble.Store(&trouble{kind, err, time.Now()})
+	b.lastError.Store(&requestError{kind, err, time.Now()})
 	// If this host has run out of ports or descriptors, that says nothing about the backend.
 	ours := errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE)
 	if !ours {
-		b.erred(&x.pool.cfg.Outlier)
+		b.observeError(&x.pool.cfg.Outlier)
 	}
 	n := &b.slots[x.w.slot].count
 	switch kind {
 	case connectFailed, connectTimeout:
 		n.errConnect.Add(1)
 		if !ours {
-			b.failed(err)
+			b.reportFailure(err)
 		}
-	case died, declaredDown, silent:
+	case connClosed, declaredDown, unacked:
 		n.errDied.Add(1)
 		if errors.Is(err, unix.ETIMEDOUT) || errors.Is(err, unix.EHOSTUNREACH) {
-			b.failed(err)
+			b.reportFailure(err)
 		}
 	case malformed:
 		n.errResponse.Add(1)
@@ -290,109 +291,85 @@ func (x *exchange) dropUpstream() {
 // In a LAN a connection takes less than a millisecond, and sent bytes are acknowledged within 40 ms, the longest
 // delay that Linux allows itself. If it takes much longer, the backend's host has probably lost its power.
 const (
-	// raceAfter is how long a connection attempt may take before a second one begins, to another backend.
-	raceAfter = 50 * time.Millisecond
-	// silentAfter is how long a request may stay unacknowledged before it is sent to another backend, too.
-	silentAfter = 60 * time.Millisecond
-	// movedWithin is the greatest age of requests that are moved because another request met silence. If a
-	// backend has worked on an answer for longer, the answer is worth waiting for, until checks have taken the
+	// hedgeAfter is how long a connection attempt may take before a second one begins, to another backend.
+	hedgeAfter = 50 * time.Millisecond
+	// unackedAfter is how long a request may stay unacknowledged before it is sent to another backend, too.
+	unackedAfter = 60 * time.Millisecond
+	// maxMoveAge is the greatest age of requests that are moved because another request was not acknowledged. If a
+	// backend has worked on a response for longer, the response is worth waiting for, until checks have taken the
 	// backend down.
-	movedWithin = time.Second
+	maxMoveAge = time.Second
 )
 
-// race begins a second connection, to another backend, because the first one takes so long. The connection that
+// hedge begins a second connection, to another backend, because the first one takes so long. The connection that
 // is established first serves the request (RFC 8305 does the same for the addresses of one host). The second
 // one counts as a retry.
-func (x *exchange) race() {
+func (x *exchange) hedge() {
 	u := x.up
-	if x.rival != nil || len(x.tried) >= *x.pool.cfg.Retries {
+	if x.hedgedConn != nil || len(x.tried) >= *x.pool.cfg.Retries {
 		return
 	}
-	next := x.elsewhere(u.b, verdict{again: true})
+	next := x.pickForRetry(u.b, retryDecision{retry: true})
 	if next.b == nil {
 		return
 	}
 	x.tried = append(x.tried, u.b)
-	x.rival, x.up = u, nil
+	x.hedgedConn, x.up = u, nil
 	x.pool = x.pool.pool.view.Load()
-	x.goOn(next)
+	x.dispatchTo(next)
 }
 
-// won ends a race that u has won.
-func (x *exchange) won(u *upstream) {
-	if x.rival == u {
-		x.rival, x.up = x.up, u
-		x.rec.last = u.b
+// hedgeWon keeps u, which connected first, and drops the other connection.
+func (x *exchange) hedgeWon(u *upstream) {
+	if x.hedgedConn == u {
+		x.hedgedConn, x.up = x.up, u
+		x.rec.backend = u.b
 	}
-	x.dropRival()
+	x.dropHedgedConn()
 }
 
-// dropRival gives up the other connection of a race, if there is one.
-func (x *exchange) dropRival() {
-	if u := x.rival; u != nil {
-		x.rival = nil
+// dropHedgedConn gives up the other connection of a hedged attempt, if there is one.
+func (x *exchange) dropHedgedConn() {
+	if u := x.hedgedConn; u != nil {
+		x.hedgedConn = nil
 		u.release(false)
 	}
 }
 
-// checkSilence checks whether the backend has acknowledged the request. If not, and if nothing has come from it on any
+// checkAcked checks whether the backend has acknowledged the request. If not, and if nothing has come from it on any
 // connection of this loop since then, the whole backend is suspected.
-func (x *exchange) checkSilence() {
+func (x *exchange) checkAcked() {
 	u, now := x.up, x.w.Now()
-	x.look = 0
+	x.ackCheckAt = 0
 	waited, rtt := loop.Unacknowledged(u.socket())
-	waited = min(waited, now-u.last)
-	if enough := max(silentAfter, 2*rtt+silentAfter/2); waited > 0 && waited < enough {
-		x.look = now + enough - waited
+	waited = min(waited, now-u.lastActivity)
+	if enough := max(unackedAfter, 2*rtt+unackedAfter/2); waited > 0 && waited < enough {
+		x.ackCheckAt = now + enough - waited
 		return
 	}
 	if waited == 0 {
 		return
 	}
-	if u.slot().heard < u.last {
-		u.b.doubt()
+	if u.slot().lastRead < u.lastActivity {
+		u.b.markSuspect()
 	}
-	x.failed(silent, errSilent)
+	x.failed(unacked, errUnacked)
 }
 
-// backendSilent moves the requests that wait for b to other backends, if they are new and may be repeated.
-func (w *worker) backendSilent(b *Backend) {
+// backendSuspect moves the requests that wait for b to other backends, if they are new and may be repeated.
+func (w *worker) backendSuspect(b *Backend) {
 	for u := b.slots[w.slot].conns.busy.first; u != nil; {
 		next := u.next
-		if x := u.x; x.up == u && !x.answered && w.Now()-x.since < movedWithin {
+		if x := u.x; x.up == u && !x.gotResponseByte && w.Now()-x.since < maxMoveAge {
 			c := x.c
 			switch {
 			case u.connecting:
-				x.race()
-			case x.repeatable() && !x.sendWaits():
-				x.failed(silent, errSilent)
+				x.hedge()
+			case x.repeatable() && !x.upstreamPending():
+				x.failed(unacked, errUnacked)
 			}
 			c.run()
 		}
 		u = next
 	}
-}
-
-// setCookie returns the Set-Cookie line for the client's backend, or nil if the client has it already.
-func (x *exchange) setCookie() []byte {
-	v := x.pool.sticky
-	b := x.up.b
-	if v == nil || b == x.sticky {
-		return nil
-	}
-	if x.sticky != nil && len(x.tried) == 0 && v.has(x.sticky) {
-		return nil // the client's own backend was only full
-	}
-	t := b.sticky.Load()
-	if t == nil || t.of != x.pool.cfg.Sticky {
-		return nil // the backend is leaving, or a reload is under way
-	}
-	line := t.plain
-	if &x.c.via.proto[0] == &protoHTTPS[0] {
-		line = t.secure
-	}
-	if x.resp.Private() {
-		return line[:len(line)-len(privateLine)]
-	}
-	return line
 }

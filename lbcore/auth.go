@@ -1,6 +1,7 @@
 package lbcore
 
 import (
+	"maps"
 	"strconv"
 	"strings"
 
@@ -19,18 +20,14 @@ type Auth struct {
 // MaxUsers bounds an Auth.
 const MaxUsers = 10_000
 
-// keyring is an Auth in the form that requests need. It is immutable.
-type keyring struct {
-	users     map[string]string
-	other     string        // compared for unknown names, so that these take as long as known ones
-	challenge *http1.Fields // of an answer 401
+// userList is an Auth in the form that requests need. It is immutable.
+type userList struct {
+	users     *password.Users
+	challenge *http1.Fields // of a response 401
 }
 
-func newKeyring(a *Auth) (*keyring, error) {
-	k := &keyring{users: a.Users}
-	for _, k.other = range a.Users {
-		break
-	}
+func newUserList(a *Auth) (*userList, error) {
+	k := &userList{users: password.NewUsers(maps.All(a.Users))}
 	realm := a.Realm
 	if realm == "" {
 		realm = a.Name
@@ -45,7 +42,7 @@ func (c *FrontendConfig) checkAuth(bad func(string, ...any)) {
 	for i := range c.Auth {
 		a := &c.Auth[i]
 		if a.Name == "" || known[a.Name] || len(a.Users) == 0 || len(a.Users) > MaxUsers {
-			bad("users %q: want a name of their own, and 1 to %d of them", a.Name, MaxUsers)
+			bad("user list %q: want a unique name, and 1 to %d users", a.Name, MaxUsers)
 		}
 		known[a.Name] = true
 		for name, hash := range a.Users {
@@ -53,13 +50,13 @@ func (c *FrontendConfig) checkAuth(bad func(string, ...any)) {
 				bad("password of %s: %s", strconv.Quote(name), p)
 			}
 		}
-		if _, err := newKeyring(a); err != nil {
+		if _, err := newUserList(a); err != nil {
 			bad("users %q: %v", a.Name, err)
 		}
 	}
 	for i := range c.Rules {
 		if r := &c.Rules[i]; r.Auth != "" && !known[r.Auth] {
-			bad("rule %q: there are no users %q", r.Name, r.Auth)
+			bad("rule %q: there is no user list %q", r.Name, r.Auth)
 		}
 	}
 }

@@ -10,14 +10,15 @@ import (
 
 	"github.com/tandem-lb/tandem/lbcore"
 	"github.com/tandem-lb/tandem/lbcore/route"
+	"golang.org/x/crypto/bcrypt"
 )
 
 // secretHash is the SHA-512 hash of "secret".
 const secretHash = "$6$abcdefgh$ltjgWl6579NluT/Vi1nwEvcil.G5Nbc4NiXZaNGStk8PSwGfQv72N2CKPPrVACtLtip/cZ/1GM/O6IND4WQhG."
 
-// guarded is a bed that requires a password below /admin.
-func guarded(t *testing.T) *bed {
-	l := ruled(t, "web")
+// withAuth is a bed that requires a password below /admin.
+func withAuth(t *testing.T) *testbed {
+	l := withRules(t, "web")
 	l.fe.Rules = []route.Rule{{Name: "admin", Prefixes: []string{"/admin"}, Pool: "api", Auth: "staff"}}
 	l.fe.Auth = []lbcore.Auth{{Name: "staff", Realm: `the "staff"`, Users: map[string]string{"ann": secretHash, "bob": secretHash}}}
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
@@ -29,7 +30,7 @@ func basic(user, word string) string {
 }
 
 func TestARuleAsksForAPassword(t *testing.T) {
-	l := guarded(t)
+	l := withAuth(t)
 	c := l.dial()
 	for _, tc := range []struct {
 		path, header string
@@ -52,8 +53,8 @@ func TestARuleAsksForAPassword(t *testing.T) {
 			if method == "POST" {
 				body = "hi"
 			}
-			c.say(fmt.Sprintf("%s %s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n%s\r\n%s", method, tc.path, len(body), tc.header, body))
-			resp, text := c.answer(t, method)
+			c.send(fmt.Sprintf("%s %s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n%s\r\n%s", method, tc.path, len(body), tc.header, body))
+			resp, text := c.response(t, method)
 			if resp.StatusCode != tc.status {
 				t.Errorf("%s %s with %q: %d, want %d", method, tc.path, tc.header, resp.StatusCode, tc.status)
 			}
@@ -73,13 +74,13 @@ func TestARulesOwnAnswerAsksForAPassword(t *testing.T) {
 		{Redirect: "https://{host}/new{path}"}, {Redirect: "/new", Status: 308}, {Status: 403}, {Status: 204}, {Status: 200, Body: "hello"},
 	} {
 		for _, body := range []string{"", "hi"} {
-			l := guarded(t)
+			l := withAuth(t)
 			rule.Name, rule.Prefixes, rule.Auth = "own", []string{"/admin"}, "staff"
 			l.fe.Rules = []route.Rule{rule}
 			must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
 			c := l.dial()
 			for i, header := range []string{"", basic("ann", "wrong"), basic("ann", "secret"), basic("ann", "secret"), ""} { // the last one is remembered
-				c.say(fmt.Sprintf("POST /admin HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n%s\r\n%s", len(body), header, body))
+				c.send(fmt.Sprintf("POST /admin HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n%s\r\n%s", len(body), header, body))
 				want, location := 401, ""
 				if i == 2 || i == 3 {
 					want = rule.Status
@@ -87,7 +88,7 @@ func TestARulesOwnAnswerAsksForAPassword(t *testing.T) {
 						want = 302
 					}
 				}
-				resp, text := c.answer(t, "POST")
+				resp, text := c.response(t, "POST")
 				if resp.StatusCode != want || resp.Header.Get("Location") != location || want == 200 && text != rule.Body {
 					t.Errorf("%+v, request %d: %s to %q, %q; want %d to %q", rule, i, resp.Status, resp.Header.Get("Location"), text, want, location)
 				}
@@ -98,7 +99,7 @@ func TestARulesOwnAnswerAsksForAPassword(t *testing.T) {
 
 // Clients that leave while their password is compared, and many that come at once, are all dealt with.
 func TestManyPasswordsAtOnce(t *testing.T) {
-	l := guarded(t)
+	l := withAuth(t)
 	var all sync.WaitGroup
 	for i := range 100 {
 		all.Go(func() {
@@ -107,26 +108,26 @@ func TestManyPasswordsAtOnce(t *testing.T) {
 				word, want = fmt.Sprint("wrong", i), http.StatusUnauthorized
 			}
 			c := l.dial()
-			c.say("GET /admin HTTP/1.1\r\nHost: x\r\n" + basic(user, word) + "\r\n")
+			c.send("GET /admin HTTP/1.1\r\nHost: x\r\n" + basic(user, word) + "\r\n")
 			if i%5 == 0 {
-				c.die()
+				c.reset()
 				return
 			}
-			if status, err := readAnswer(c); status != want && status != http.StatusServiceUnavailable {
+			if status, err := readResponse(c); status != want && status != http.StatusServiceUnavailable {
 				t.Errorf("%s: %d (%v), want %d", word, status, err, want)
 			}
 		})
 	}
 	all.Wait()
 	c := l.dial()
-	c.say("GET /admin HTTP/1.1\r\nHost: x\r\n" + basic("ann", "secret") + "\r\n")
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 200 {
+	c.send("GET /admin HTTP/1.1\r\nHost: x\r\n" + basic("ann", "secret") + "\r\n")
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 200 {
 		t.Errorf("afterwards: %d", resp.StatusCode)
 	}
 }
 
 func TestUsersThatCannotBeAskedForAreRefused(t *testing.T) {
-	l := guarded(t)
+	l := withAuth(t)
 	for _, change := range []func(*lbcore.FrontendConfig){
 		func(c *lbcore.FrontendConfig) { c.Auth = nil },
 		func(c *lbcore.FrontendConfig) { c.Auth = append(c.Auth, c.Auth[0]) },
@@ -143,5 +144,30 @@ func TestUsersThatCannotBeAskedForAreRefused(t *testing.T) {
 		if l.SetFrontends([]lbcore.FrontendConfig{f}) == nil {
 			t.Errorf("%+v is taken", f.Auth)
 		}
+	}
+}
+
+// Each request has a new connection, so that it may reach a loop that has not seen the user.
+func TestASignedInUserIsServedDuringAFloodOfWrongPasswords(t *testing.T) {
+	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), 10)
+	must(t, err)
+	l := withAuth(t)
+	l.fe.Auth[0].Users = map[string]string{"ann": string(hash)}
+	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
+	signIn := func() {
+		t.Helper()
+		c := l.dial()
+		c.send("GET /admin HTTP/1.1\r\nHost: x\r\n" + basic("ann", "secret") + "\r\n")
+		if status, err := readResponse(c); status != 200 {
+			t.Fatalf("status %d (%v)", status, err)
+		}
+	}
+	signIn()
+	for i := range 300 {
+		l.dial().send("GET /admin HTTP/1.1\r\nHost: x\r\n" + basic("ann", fmt.Sprint("wrong", i)) + "\r\n")
+	}
+	eventually(t, "the flood has arrived", func() bool { return l.Snapshot().Frontends[0].Counters.Requests > 300 })
+	for range 20 {
+		signIn()
 	}
 }

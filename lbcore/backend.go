@@ -1,7 +1,6 @@
 package lbcore
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -15,52 +14,58 @@ type Backend struct {
 	id     string
 	addr   netip.AddrPort
 	socket string // instead of addr
+	host   string // BackendConfig.Host
 	pool   *Pool
 
-	given     atomic.Int32 // the weight given to Pool.Set
-	weight    atomic.Int32 // the weight that policies use: less during a slow start
-	drain     atomic.Bool
-	backup    atomic.Bool
-	stickOnly atomic.Bool                  // BackendConfig.StickyOnly
-	unchecked atomic.Bool                  // BackendConfig.Unchecked
-	checkPort atomic.Uint32                // BackendConfig.CheckPort
-	own       atomic.Int64                 // its own maxconn; 0: the pool's
-	closed    atomic.Uint64                // BackendConfig.Closed
-	sticky    atomic.Pointer[stickyTokens] // of the last view; nil: none
-	out       atomic.Pointer[ejected]      // nil: it is not ejected
-	silent    atomic.Bool                  // it was silent when it should have answered: see Backend.doubt
-	ejections atomic.Uint64                // so far
-	checks    atomic.Uint64                // made so far
-	badChecks atomic.Uint64                // of these, bad ones
-	badRun    atomic.Int32                 // answers of 5xx in a row, on all loops
-	errorsRun atomic.Int32                 // errors in a row, on all loops
-	outlier   chan string                  // tells the checker why to eject the backend; one place
-	places    atomic.Int64                 // requests that count against its maxconn
-	retired   atomic.Bool                  // no longer in the set: keep no connection to it
-	status    atomic.Pointer[status]
+	name              atomic.Pointer[string] // BackendConfig.Name
+	withoutSNI        atomic.Bool            // see tlsClient.check
+	configuredWeight  atomic.Int32           // the weight given to Pool.Set
+	weight            atomic.Int32           // the weight that policies use: less during a slow start
+	drain             atomic.Bool
+	backup            atomic.Bool
+	stickOnly         atomic.Bool                  // BackendConfig.StickyOnly
+	unchecked         atomic.Bool                  // BackendConfig.Unchecked
+	checkPort         atomic.Uint32                // BackendConfig.CheckPort
+	ownMaxConn        atomic.Int64                 // its own maxconn; 0: the pool's
+	closed            atomic.Uint64                // BackendConfig.Closed
+	sticky            atomic.Pointer[stickyTokens] // of the last view; nil: none
+	ejection          atomic.Pointer[ejection]     // nil: it is not ejected
+	suspect           atomic.Bool                  // it was silent when it should have answered: see Backend.markSuspect
+	ejections         atomic.Uint64                // so far
+	checks            atomic.Uint64                // made so far
+	failedChecks      atomic.Uint64                // of these, bad ones
+	consecutive5xx    atomic.Int32                 // 5xx responses in a row, on all loops
+	consecutiveErrors atomic.Int32                 // errors in a row, on all loops
+	retired           atomic.Bool                  // no longer in the set: keep no connection to it
+	status            atomic.Pointer[healthStatus]
 
 	// slots has one entry for each loop, written by that loop alone. The last entry is for Pool.Acquire,
 	// guarded by Pool.mu.
 	slots []backendSlot
 
-	// suspect reports failed connections from loops to the checker. It has room for one: more reports would say the
-	// same.
-	suspect chan error
-	again   chan struct{}                      // asks the checker to start again; one place
-	cancel  atomic.Pointer[context.CancelFunc] // ends the check under way; nil: there is none
-	trouble atomic.Pointer[trouble]            // the last, nil if there was none
-	stop    func()                             // ends the checker
+	lastError atomic.Pointer[requestError] // the last, nil if there was none
+
+	// What the checker has been told, and has not handled yet. More of each would say the same.
+	failure              atomic.Pointer[error] // a failed connection
+	recheckDue, ejectDue atomic.Bool
+
+	checking checkState
+
+	// reservations are the requests that count against its maxconn. All loops write it, so it lies far from what each
+	// request reads.
+	reservations atomic.Int64
+	_            [56]byte
 }
 
-// trouble is what went wrong with a request.
-type trouble struct {
+// requestError is what went wrong with a request.
+type requestError struct {
 	kind failureKind
 	err  error // nil if kind says it all
 	at   time.Time
 }
 
-// status is what a checker last found out.
-type status struct {
+// healthStatus is what the checker last found out.
+type healthStatus struct {
 	up      bool
 	since   time.Time // when up last changed
 	reason  string
@@ -70,13 +75,13 @@ type status struct {
 
 // backendSlot is a loop's own part of a backend.
 type backendSlot struct {
-	credit int           // RoundRobin's
-	turn   uint64        // when its turn comes, in a large pool
-	conns  upstreams     // kept and busy connections
-	heard  time.Duration // when its last bytes came
-	took   time.Duration // how long the last connection took
-	count  backendCounts
-	_      [64]byte // keeps the next slot, of another core, out of the cache line
+	credit      int           // RoundRobin's
+	turn        uint64        // when its turn comes, in a large pool
+	conns       upstreams     // kept and busy connections
+	lastRead    time.Duration // when its last bytes came
+	connectTime time.Duration // how long the last connection took
+	count       backendCounts
+	_           [64]byte // keeps the next slot, of another core, out of the cache line
 }
 
 // backendCounts are written by one loop and read by Snapshot.
@@ -84,36 +89,38 @@ type backendCounts struct {
 	requests, connects, reused, bytesIn, bytesOut atomic.Uint64
 	responses                                     [6]atomic.Uint64
 	current, conns                                atomic.Int64
-	latency                                       histogram
+	latency                                       lazyHistogram
 
 	errConnect, errDied, errResponse, errTimeout atomic.Uint64
 }
 
 func newBackend(p *Pool, c BackendConfig, slots int, now time.Time) *Backend {
 	b := &Backend{
-		id:      c.ID,
-		addr:    c.Addr,
-		socket:  c.Socket,
-		pool:    p,
-		slots:   make([]backendSlot, slots),
-		suspect: make(chan error, 1),
-		again:   make(chan struct{}, 1),
-		outlier: make(chan string, 1),
+		id:     c.ID,
+		addr:   c.Addr,
+		socket: c.Socket,
+		host:   c.Host,
+		pool:   p,
+		slots:  make([]backendSlot, slots),
 	}
-	b.status.Store(&status{since: now, reason: "not checked yet"})
+	b.status.Store(&healthStatus{since: now, reason: "not checked yet"})
 	b.closed.Store(c.Closed)
+	b.unchecked.Store(c.Unchecked)
 	b.configure(c)
 	return b
 }
 
 func (b *Backend) configure(c BackendConfig) {
-	b.given.Store(int32(c.Weight))
+	b.configuredWeight.Store(int32(c.Weight))
 	b.weight.Store(int32(c.Weight))
 	b.drain.Store(c.Drain)
 	b.backup.Store(c.Backup)
+	if old := b.name.Load(); old == nil || *old != c.Name {
+		b.name.Store(new(c.Name))
+	}
 	b.stickOnly.Store(c.StickyOnly)
 	b.checkPort.Store(uint32(c.CheckPort))
-	b.own.Store(int64(c.MaxConn))
+	b.ownMaxConn.Store(int64(c.MaxConn))
 	if b.closed.Swap(c.Closed) < c.Closed {
 		b.pool.proxy.engine.closeBackend(b)
 	}
@@ -128,8 +135,8 @@ func (b *Backend) ID() string { return b.id }
 // Addr returns the address given to Pool.Set. It is not valid if the backend is at a Unix socket.
 func (b *Backend) Addr() netip.AddrPort { return b.addr }
 
-// where names the address or socket at which it listens.
-func (b *Backend) where() string {
+// address names the address or socket at which it listens.
+func (b *Backend) address() string {
 	if b.socket != "" {
 		return b.socket
 	}
@@ -137,12 +144,12 @@ func (b *Backend) where() string {
 }
 
 // Weight returns the weight that was given, 1 to MaxWeight.
-func (b *Backend) Weight() int { return int(b.given.Load()) }
+func (b *Backend) Weight() int { return int(b.configuredWeight.Load()) }
 
 // State returns its current state.
 func (b *Backend) State() State {
 	switch {
-	case !b.well():
+	case !b.healthy():
 		return StateDown
 	case b.drain.Load():
 		return StateDrain
@@ -158,33 +165,32 @@ func (b *Backend) inFlight() (n int64) {
 	return n
 }
 
-// available says whether it gets new requests.
+// available reports whether it gets new requests.
 func (b *Backend) available() bool { return b.State() == StateUp }
 
-// failed tells the checker that a connection attempt failed. It never blocks.
-func (b *Backend) failed(err error) {
-	select {
-	case b.suspect <- err:
-	default:
+// reportFailure tells the checker that a connection attempt failed. It never blocks.
+func (b *Backend) reportFailure(err error) {
+	if c := b.pool.proxy.checks; b.failure.Load() == nil && b.failure.CompareAndSwap(nil, &err) {
+		c.post(func() { c.handleFailure(b) })
 	}
 }
 
-// errSilent is what doubt tells the checker.
-var errSilent = errors.New("does not acknowledge what it is sent")
+// errUnacked is what markSuspect reports to the checker.
+var errUnacked = errors.New("does not acknowledge TCP data")
 
-// doubt tells the checker that the backend is silent, as when its host has lost its power. It never blocks.
-func (b *Backend) doubt() {
-	if !b.silent.Load() {
-		b.failed(errSilent)
+// markSuspect tells the checker that the backend is silent, as when its host has lost its power. It never blocks.
+func (b *Backend) markSuspect() {
+	if !b.suspect.Load() {
+		b.reportFailure(errUnacked)
 	}
 }
 
-// beSilent is called by the checker. Until the next good check, the pool prefers its other backends, and
+// confirmSuspect is called by the checker. Until the next good check, the pool prefers its other backends, and
 // requests that wait for this one are moved.
-func (b *Backend) beSilent() {
-	if b.status.Load().up && !b.silent.Swap(true) {
+func (b *Backend) confirmSuspect() {
+	if b.status.Load().up && !b.suspect.Swap(true) {
 		b.pool.refresh()
-		b.pool.proxy.engine.backendSilent(b)
+		b.pool.proxy.engine.backendSuspect(b)
 	}
 }
 
@@ -195,14 +201,14 @@ func (b *Backend) snapshot() BackendSnapshot {
 		Since: st.since, Reason: st.reason, CheckedAt: st.checked, CheckTook: st.took,
 	}
 	s.Ejections = b.ejections.Load()
-	s.Checks, s.BadChecks = b.checks.Load(), b.badChecks.Load()
-	if e := b.out.Load(); e != nil {
+	s.Checks, s.BadChecks = b.checks.Load(), b.failedChecks.Load()
+	if e := b.ejection.Load(); e != nil {
 		s.EjectedUntil = e.until
 		if st.up {
 			s.Since, s.Reason = e.since, e.String()
 		}
 	}
-	if t := b.trouble.Load(); t != nil {
+	if t := b.lastError.Load(); t != nil {
 		s.LastError, s.LastErrorAt = t.kind.String(), t.at
 		if t.err != nil {
 			s.LastError += ": " + t.err.Error()
@@ -232,10 +238,10 @@ func (c *BackendCounters) add(n *backendCounts) {
 	c.Errors.Timeout += n.errTimeout.Load()
 }
 
-// rampSteps is the number of steps in which a weight grows. leastRamp is the shortest time between two steps.
+// rampSteps is the number of steps in which a weight grows. minRampStep is the shortest time between two steps.
 const (
-	rampSteps = 50
-	leastRamp = 20 * time.Millisecond
+	rampSteps   = 50
+	minRampStep = 20 * time.Millisecond
 )
 
 // rampWeight returns the weight of a backend that has been up for the time up, during a slow start that takes
@@ -249,40 +255,36 @@ func rampWeight(weight int, up, over time.Duration) int {
 	return max(1, int(int64(weight)*int64(up)/int64(over)))
 }
 
-// reweigh sets the weight that policies use. It returns after how long to call it again; 0 means never. Any
+// updateWeight sets the weight that policies use. It returns after how long to call it again; 0 means never. Any
 // goroutine may call it.
-func (b *Backend) reweigh(now time.Time) (again time.Duration) {
+func (b *Backend) updateWeight(now time.Time) (again time.Duration) {
 	w := b.Weight()
 	if b.pool != nil {
 		over := b.pool.view.Load().cfg.SlowStart
 		if st := b.status.Load(); st.up && now.Sub(st.since) < over {
-			w, again = rampWeight(w, now.Sub(st.since), over), max(over/rampSteps, leastRamp)
+			w, again = rampWeight(w, now.Sub(st.since), over), max(over/rampSteps, minRampStep)
 		}
 	}
 	b.weight.Store(int32(w))
 	return again
 }
 
-// grow is called by the checker during a slow start. It returns a channel that fires when grow must be called
-// again, or nil at the end.
-func (b *Backend) grow(now time.Time) <-chan time.Time {
-	again := b.reweigh(now)
-	if again == 0 {
-		return nil
-	}
-	if v := b.pool.view.Load(); len(v.avail) > maxScanned || v.cfg.Policy == "hash" {
+// rampUp is called by the checker during a slow start. It returns after how long to call it again; 0 at the end.
+func (b *Backend) rampUp(now time.Time) (again time.Duration) {
+	again = b.updateWeight(now)
+	if v := b.pool.view.Load(); again > 0 && (len(v.avail) > maxScanned || v.cfg.Policy == "hash") {
 		b.pool.refresh() // the order of turns and the table of keys are made from the weights
 	}
-	return time.After(again)
+	return again
 }
 
 // OutlierConfig ejects backends that fail requests, whatever their checks say (passive health, like Envoy's outlier
 // detection). The zero value ejects none.
 type OutlierConfig struct {
-	// Consecutive5xx is how many answers in a row with a status of 500 or more eject a backend; 0: none do.
+	// Consecutive5xx is how many responses in a row with a status of 500 or more eject a backend; 0: none do.
 	Consecutive5xx int
 	// ConsecutiveErrors is how many errors in a row eject a backend; 0: none do. An error is no connection, no
-	// good answer, or no answer in time.
+	// good response, or no response in time.
 	ConsecutiveErrors int
 	// EjectionTime is how long the first ejection lasts. The second in a row lasts twice as long and so on, up
 	// to MaxEjectionTime. The defaults are 30 s and 5 min; 100 ms to 24 h are allowed.
@@ -301,129 +303,127 @@ func (c *OutlierConfig) check(bad func(string, ...any)) {
 		c.MaxEjected = 10
 	}
 	if min(c.Consecutive5xx, c.ConsecutiveErrors) < 0 || max(c.Consecutive5xx, c.ConsecutiveErrors) > 10_000 {
-		bad("ejection after %d answers and %d errors: want 1 to 10000, or 0 for never", c.Consecutive5xx, c.ConsecutiveErrors)
+		bad("ejection after %d responses and %d errors: want 1 to 10000, or 0 for never", c.Consecutive5xx, c.ConsecutiveErrors)
 	}
 	if c.EjectionTime < 100*time.Millisecond || c.MaxEjectionTime < c.EjectionTime || c.MaxEjectionTime > 24*time.Hour {
-		bad("ejection for %v to %v: want 100ms to 24h, and no less at most than at first", c.EjectionTime, c.MaxEjectionTime)
+		bad("ejection for %v to %v: want 100ms to 24h, and a maximum no shorter than the first", c.EjectionTime, c.MaxEjectionTime)
 	}
 	if c.MaxEjected < 1 || c.MaxEjected > 100 {
 		bad("%d percent ejected at most: want 1 to 100", c.MaxEjected)
 	}
 }
 
-// ejections remembers the ejections of one backend. It is pure, and owned by the backend's checker.
-type ejections struct {
+// ejectionHistory remembers the ejections of one backend. It is pure, and owned by the checker.
+type ejectionHistory struct {
 	times int       // ejections in a row; each EjectionTime without trouble takes one off
 	until time.Time // end of the last
 }
 
-// eject notes an ejection that begins now, and returns its end.
-func (e *ejections) eject(now time.Time, c *OutlierConfig) time.Time {
-	if well := now.Sub(e.until); e.times > 0 && well > 0 {
-		e.times = max(0, e.times-int(min(well/c.EjectionTime, 1<<20)))
+// eject records an ejection that begins now, and returns its end.
+func (e *ejectionHistory) eject(now time.Time, c *OutlierConfig) time.Time {
+	if quietFor := now.Sub(e.until); e.times > 0 && quietFor > 0 {
+		e.times = max(0, e.times-int(min(quietFor/c.EjectionTime, 1<<20)))
 	}
 	e.times = min(e.times+1, 1<<20)
 	e.until = now.Add(min(c.EjectionTime*time.Duration(min(e.times, int(c.MaxEjectionTime/c.EjectionTime)+1)), c.MaxEjectionTime))
 	return e.until
 }
 
-// mayEject says whether one more of n backends may be ejected.
+// mayEject reports whether one more of n backends may be ejected.
 func mayEject(ejected, n, percent int) bool {
 	return n > 1 && ejected < max(1, n*percent/100)
 }
 
-// ejected says why a backend gets no requests although its checks may be good.
-type ejected struct {
+// ejection says why a backend gets no requests although its checks may be good.
+type ejection struct {
 	since, until time.Time
 	reason       string
 }
 
-func (e *ejected) String() string {
+func (e *ejection) String() string {
 	return fmt.Sprintf("ejected for %v: %s", e.until.Sub(e.since).Round(time.Millisecond), e.reason)
 }
 
-// well says that its checks are good and it is not ejected.
-func (b *Backend) well() bool { return b.status.Load().up && b.out.Load() == nil }
+// healthy reports whether its checks are good and it is not ejected.
+func (b *Backend) healthy() bool { return b.status.Load().up && b.ejection.Load() == nil }
 
-// answered is called by loops for each answer, with the class of its status.
-func (b *Backend) answered(class int, c *OutlierConfig) {
+// observeResponse is called by loops for each response, with the class of its status.
+func (b *Backend) observeResponse(class int, c *OutlierConfig) {
 	if !c.on() {
 		return
 	}
-	if b.errorsRun.Load() != 0 {
-		b.errorsRun.Store(0)
+	if b.consecutiveErrors.Load() != 0 {
+		b.consecutiveErrors.Store(0)
 	}
 	switch {
 	case class < 5:
-		if b.badRun.Load() != 0 {
-			b.badRun.Store(0)
+		if b.consecutive5xx.Load() != 0 {
+			b.consecutive5xx.Store(0)
 		}
 	case c.Consecutive5xx > 0:
-		if n := b.badRun.Add(1); int(n) >= c.Consecutive5xx {
-			b.suspectOutlier(fmt.Sprintf("%d answers of 5xx in a row", n))
+		if n := b.consecutive5xx.Add(1); int(n) >= c.Consecutive5xx {
+			b.suspectOutlier(fmt.Sprintf("%d responses of 5xx in a row", n))
 		}
 	}
 }
 
-// erred is called by loops for each error of the backend.
-func (b *Backend) erred(c *OutlierConfig) {
+// observeError is called by loops for each error of the backend.
+func (b *Backend) observeError(c *OutlierConfig) {
 	if c.ConsecutiveErrors == 0 {
 		return
 	}
-	if n := b.errorsRun.Add(1); int(n) >= c.ConsecutiveErrors {
+	if n := b.consecutiveErrors.Add(1); int(n) >= c.ConsecutiveErrors {
 		b.suspectOutlier(fmt.Sprintf("%d errors in a row", n))
 	}
 }
 
 // suspectOutlier asks the checker to eject the backend. It never blocks.
 func (b *Backend) suspectOutlier(reason string) {
-	if b.out.Load() != nil {
-		return
-	}
-	select {
-	case b.outlier <- reason:
-	default: // the checker knows already
+	if c := b.pool.proxy.checks; b.ejection.Load() == nil && !b.ejectDue.Swap(true) {
+		c.post(func() {
+			c.eject(b, reason)
+			b.ejectDue.Store(false)
+		})
 	}
 }
 
-// eject is called by the checker. It returns a channel that fires when the ejection ends, or nil if the backend is
-// not ejected.
-func (b *Backend) eject(e *ejections, reason string, now time.Time) <-chan time.Time {
+// eject is called by the checker. It returns nil if the backend is not ejected.
+func (b *Backend) eject(e *ejectionHistory, reason string, now time.Time) *ejection {
 	p := b.pool
-	b.badRun.Store(0)
-	b.errorsRun.Store(0)
+	b.consecutive5xx.Store(0)
+	b.consecutiveErrors.Store(0)
 	c := &p.view.Load().cfg.Outlier
-	if !c.on() || b.out.Load() != nil {
+	if !c.on() || b.ejection.Load() != nil {
 		return nil
 	}
 	next := *e
-	out := &ejected{since: now, until: next.eject(now, c), reason: reason}
-	if !p.takeOut(b, out, c.MaxEjected) {
+	out := &ejection{since: now, until: next.eject(now, c), reason: reason}
+	if !p.tryEject(b, out, c.MaxEjected) {
 		return nil
 	}
 	*e = next
 	b.ejections.Add(1)
 	p.refresh()
-	p.proxy.log.Warn("backend ejected", "pool", p.name, "backend", b.id, "addr", b.where(), "for", out.until.Sub(now), "reason", reason)
-	return time.After(out.until.Sub(now))
+	p.proxy.log.Warn("backend ejected", "pool", p.name, "backend", b.id, "addr", b.address(), "for", out.until.Sub(now), "reason", reason)
+	return out
 }
 
-// takeBack ends the ejection, if there is one.
-func (b *Backend) takeBack() {
-	if b.out.Swap(nil) == nil {
+// uneject ends the ejection, if there is one.
+func (b *Backend) uneject() {
+	if b.ejection.Swap(nil) == nil {
 		return
 	}
 	b.pool.refresh()
-	b.pool.proxy.log.Info("an ejected backend is back", "pool", b.pool.name, "backend", b.id, "addr", b.where())
+	b.pool.proxy.log.Info("an ejected backend is back", "pool", b.pool.name, "backend", b.id, "addr", b.address())
 }
 
-// takeOut ejects b, if the pool allows one more ejected backend.
-func (p *Pool) takeOut(b *Backend, out *ejected, percent int) bool {
+// tryEject ejects b, if the pool allows one more ejected backend.
+func (p *Pool) tryEject(b *Backend, out *ejection, percent int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := 0
 	for _, o := range p.backends {
-		if o.out.Load() != nil {
+		if o.ejection.Load() != nil {
 			n++
 		}
 	}
@@ -431,6 +431,6 @@ func (p *Pool) takeOut(b *Backend, out *ejected, percent int) bool {
 		p.ejectRefused.Add(1)
 		return false
 	}
-	b.out.Store(out)
+	b.ejection.Store(out)
 	return true
 }

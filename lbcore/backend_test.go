@@ -69,7 +69,7 @@ func TestWhoComesUpStartsSlowlyAndSoAgain(t *testing.T) {
 
 func TestEjectionsGrowAndAreForgiven(t *testing.T) {
 	c := &OutlierConfig{EjectionTime: 30 * time.Second, MaxEjectionTime: 100 * time.Second}
-	var e ejections
+	var e ejectionHistory
 	now := time.Unix(1000, 0)
 	for i, step := range []struct{ well, want time.Duration }{
 		{0, 30 * time.Second},
@@ -120,31 +120,31 @@ func TestWhoFailsRequestsIsEjectedForAWhile(t *testing.T) {
 		p := outlierPool(t, 3, OutlierConfig{Consecutive5xx: 3, ConsecutiveErrors: 2})
 		c, b := &p.view.Load().cfg.Outlier, p.backends[0]
 		for _, class := range []int{5, 5, 2, 5, 5, 4, 5, 5} { // never three in a row
-			b.answered(class, c)
+			b.observeResponse(class, c)
 		}
-		b.answered(2, c)
-		b.erred(c)
-		b.answered(5, c) // an answer does not count as an error
-		b.erred(c)
+		b.observeResponse(2, c)
+		b.observeError(c)
+		b.observeResponse(5, c) // a response does not count as an error
+		b.observeError(c)
 		synctest.Wait()
 		if b.State() == StateDown {
 			t.Fatalf("ejected: %s", b.snapshot().Reason)
 		}
-		b.answered(2, c)
+		b.observeResponse(2, c)
 		for range 3 {
-			b.answered(5, c)
+			b.observeResponse(5, c)
 		}
 		synctest.Wait()
 		s := b.snapshot()
-		if s.State != StateDown || !strings.Contains(s.Reason, "ejected for 30s: 3 answers of 5xx in a row") || time.Until(s.EjectedUntil) != 30*time.Second {
+		if s.State != StateDown || !strings.Contains(s.Reason, "ejected for 30s: 3 responses of 5xx in a row") || time.Until(s.EjectedUntil) != 30*time.Second {
 			t.Fatalf("%+v", s)
 		}
 		if n := len(p.view.Load().avail); n != 2 {
 			t.Errorf("%d are given requests", n)
 		}
 		other := p.backends[1]
-		other.erred(c)
-		other.erred(c)
+		other.observeError(c)
+		other.observeError(c)
 		synctest.Wait()
 		if other.State() != StateUp || p.snapshot().Counters.EjectionsRefused != 1 {
 			t.Errorf("a second one of three was ejected, or not counted: %+v", p.snapshot().Counters)
@@ -153,8 +153,8 @@ func TestWhoFailsRequestsIsEjectedForAWhile(t *testing.T) {
 		if s := b.snapshot(); s.State != StateUp || !s.EjectedUntil.IsZero() || s.Ejections != 1 {
 			t.Errorf("after its time: %+v", s)
 		}
-		other.erred(c)
-		other.erred(c)
+		other.observeError(c)
+		other.observeError(c)
 		synctest.Wait()
 		if s := other.snapshot(); s.State != StateDown || !strings.Contains(s.Reason, "2 errors in a row") {
 			t.Errorf("then the other: %+v", s)
@@ -166,7 +166,7 @@ func TestAnEjectedBackendThatLeavesMakesRoomForTheNext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := outlierPool(t, 3, OutlierConfig{ConsecutiveErrors: 1})
 		c := &p.view.Load().cfg.Outlier
-		p.backends[0].erred(c)
+		p.backends[0].observeError(c)
 		synctest.Wait()
 		if p.backends[0].State() != StateDown {
 			t.Fatal("not ejected")
@@ -174,7 +174,7 @@ func TestAnEjectedBackendThatLeavesMakesRoomForTheNext(t *testing.T) {
 		if err := p.Set(manyConfigs(3)[1:]); err != nil {
 			t.Fatal(err)
 		}
-		p.backends[0].erred(c)
+		p.backends[0].observeError(c)
 		synctest.Wait()
 		if p.backends[0].State() != StateDown {
 			t.Error("the next was not ejected, as if the one that left still were")
@@ -190,8 +190,8 @@ func TestAnEjectionThatComesTooLateTakesNobodysPlace(t *testing.T) {
 		if err := p.Set(manyConfigs(3)[1:]); err != nil {
 			t.Fatal(err)
 		}
-		gone.eject(new(ejections), "too late", time.Now())
-		p.backends[0].erred(&p.view.Load().cfg.Outlier)
+		gone.eject(new(ejectionHistory), "too late", time.Now())
+		p.backends[0].observeError(&p.view.Load().cfg.Outlier)
 		synctest.Wait()
 		if p.backends[0].State() != StateDown {
 			t.Error("no other backend can be ejected")

@@ -14,7 +14,7 @@ import (
 
 // CheckConfig is the active check of a pool. The zero value only opens a TCP connection, with the defaults.
 type CheckConfig struct {
-	// Question says what a backend is asked, and which answer is good.
+	// Question says what a backend is asked, and which response is good.
 	check.Question
 	// TLS is used by the check; nil: as by the pool. Plain turns TLS off, whatever the pool does.
 	TLS   *BackendTLS
@@ -22,6 +22,9 @@ type CheckConfig struct {
 	// Interval from the start of one check to the start of the next (default 1 s,
 	// 10 ms to 1 h).
 	Interval time.Duration
+	// FastInterval replaces Interval while a backend is on its way up or down, and DownInterval while it is down.
+	// 0: they do not.
+	FastInterval, DownInterval time.Duration
 	// Jitter is the percentage of Interval by which each pause is longer or shorter at random, 0 to 100. Unless
 	// it is 0, the second check comes at any time within Interval.
 	Jitter int
@@ -36,8 +39,8 @@ type CheckConfig struct {
 	// Checker, if not nil, is a check of the caller's own that replaces Question.
 	Checker Checker
 
-	asker *check.Asker
-	late  error // the error of a check that takes longer than Timeout
+	prober     *check.Asker
+	errTimeout error // the error of a check that takes longer than Timeout
 }
 
 func (c CheckConfig) withDefaults(bad func(string, ...any)) CheckConfig {
@@ -45,18 +48,21 @@ func (c CheckConfig) withDefaults(bad func(string, ...any)) CheckConfig {
 	if err != nil {
 		bad("%w", err)
 	}
-	c.asker, c.Question = asker, asker.Question()
+	c.prober, c.Question = asker, asker.Question()
 	if c.TLS != nil {
 		c.TLS.check(bad)
 		if c.Plain {
-			bad("check over TLS and without it: give up one of them")
+			bad("a check cannot have both TLS and Plain")
 		}
 	}
 	orDefault(&c.Interval, time.Second)
 	orDefault(&c.Timeout, time.Second)
-	c.late = fmt.Errorf("timeout of %v", c.Timeout)
+	c.errTimeout = fmt.Errorf("timeout of %v", c.Timeout)
 	if c.Interval < 10*time.Millisecond || c.Interval > time.Hour {
 		bad("check interval %v: want 10ms to 1h", c.Interval)
+	}
+	if min(c.FastInterval, c.DownInterval) < 0 || max(c.FastInterval, c.DownInterval) > time.Hour {
+		bad("fast check interval %v, down interval %v: want at most 1h", c.FastInterval, c.DownInterval)
 	}
 	if c.Jitter < 0 || c.Jitter > 100 {
 		bad("check jitter %d percent: want 0 to 100", c.Jitter)
@@ -76,111 +82,18 @@ func (c CheckConfig) withDefaults(bad func(string, ...any)) CheckConfig {
 	return c
 }
 
-// Checker asks a backend whether it is healthy. Check returns nil if it is, and must end when ctx does. It is
-// called from one goroutine for each backend. addr is not valid for a backend at a Unix socket.
+// Checker asks a backend whether it is healthy. Check returns nil if it is, and must end when ctx does. Calls for one
+// backend do not overlap. addr is not valid for a backend at a Unix socket.
 type Checker interface {
 	Check(ctx context.Context, addr netip.AddrPort) error
 }
 
+// ErrNotChecked is for a [Checker] that could not make its check. The backend keeps its state. Only for a backend that
+// has no result yet does it count as a failure.
+var ErrNotChecked = errors.New("not checked")
+
 // recheckGap is the shortest pause between checks, so that many failed connections do not cause a storm of them.
 const recheckGap = 10 * time.Millisecond
-
-// keepChecking is the goroutine that owns the health of b. It checks at once,
-// then every interval, and soon after a loop has reported a failed connection.
-func (b *Backend) keepChecking(ctx context.Context) {
-	var h health
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	var growing, ejecting <-chan time.Time
-	var due checkTurns // nil: no check is due
-	var e ejections
-	p := newPace(rand.Uint64())
-	for {
-		view := b.pool.view.Load()
-		cfg := view.cfg.Check
-		h.rise, h.fall = cfg.Rise, cfg.Fall
-		if growing == nil {
-			growing = b.grow(time.Now())
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-growing:
-			growing = nil
-		case why := <-b.outlier:
-			if over := b.eject(&e, why, time.Now()); over != nil {
-				ejecting = over
-			}
-		case <-ejecting:
-			ejecting = nil
-			b.takeBack()
-		case err := <-b.suspect:
-			if errors.Is(err, errSilent) {
-				b.beSilent()
-				if timer.Reset(0); b.unchecked.Load() {
-					timer.Reset(cfg.Interval) // no event would tell that it is back, so try again
-				}
-				continue
-			}
-			if b.unchecked.Load() {
-				continue
-			}
-			b.learn(&h, fmt.Errorf("a request's connection failed: %w", err), 0)
-			timer.Reset(recheckGap)
-		case <-b.again:
-			h.excuse()
-			b.takeBack()
-			ejecting = nil
-			timer.Reset(0)
-		case <-timer.C:
-			if b.unchecked.Load() {
-				h.excuse()
-				b.learn(&h, nil, 0)
-				continue
-			}
-			due = b.pool.proxy.turns
-		case due <- struct{}{}:
-			start := time.Now()
-			var err error
-			done := false
-			due.during(func() { err, done = b.checkNow(ctx, view) })
-			due = nil
-			switch {
-			case ctx.Err() != nil:
-				return
-			case !done:
-				h.excuse()
-				timer.Reset(0)
-				continue
-			}
-			b.checks.Add(1)
-			if err != nil {
-				b.badChecks.Add(1)
-			}
-			b.learn(&h, err, time.Since(start))
-			timer.Reset(p.next(&cfg, view.many, time.Since(start)))
-		}
-	}
-}
-
-// checkNow makes one check. The result does not count if ctx has ended, or if Recheck was called meanwhile.
-// That is because packets that were sent while the network was away are repeated only after a second or more.
-func (b *Backend) checkNow(ctx context.Context, view *poolView) (err error, done bool) {
-	cfg := &view.cfg.Check
-	bound, cancel := context.WithTimeoutCause(ctx, cfg.Timeout, cfg.late)
-	defer cancel()
-	b.cancel.Store(&cancel)
-	defer b.cancel.Store(nil)
-	if len(b.again) == 0 { // otherwise Recheck may have found nothing to cancel
-		err = view.checkOnce(bound, b)
-	}
-	select {
-	case <-b.again:
-		return err, false
-	default:
-		return err, ctx.Err() == nil
-	}
-}
 
 // Recheck checks all backends now, instead of checks that are under way, and forgets counted failures. It is
 // for a node that was cut off, since those failures say nothing about the backends. A backend that had gone
@@ -202,13 +115,27 @@ func (p *Pool) recheck() {
 }
 
 func (b *Backend) recheck() {
-	select {
-	case b.again <- struct{}{}:
-	default: // it is about to check anyway
+	if c := b.pool.proxy.checks; !b.recheckDue.Swap(true) {
+		c.post(func() {
+			b.recheckDue.Store(false)
+			c.recheck(b)
+		})
 	}
-	if cancel := b.cancel.Load(); cancel != nil {
-		(*cancel)()
+}
+
+// checkKind returns PoolSnapshot.Check.
+func (v *poolView) checkKind() string {
+	switch c := &v.cfg.Check; {
+	case c.Checker != nil:
+		return "command"
+	case c.Kind != check.TCP:
+		return string(c.Kind)
+	case c.Expect != "" || c.Pattern != "" || len(c.Steps) > 0:
+		return "expect"
+	case v.checkTLS != nil:
+		return "tls"
 	}
+	return string(check.TCP)
 }
 
 func (v *poolView) checkOnce(ctx context.Context, b *Backend) error {
@@ -216,23 +143,23 @@ func (v *poolView) checkOnce(ctx context.Context, b *Backend) error {
 	if cfg.Checker != nil {
 		return cfg.Checker.Check(ctx, b.addr)
 	}
-	asker := cfg.asker
+	asker := cfg.prober
 	if b.socket != "" {
 		return asker.AskSocket(ctx, b.socket, v.checkTLS.base())
 	}
 	if port := uint16(b.checkPort.Load()); port != 0 {
 		asker = asker.At(port)
 	}
-	return asker.Ask(ctx, b.addr, v.checkTLS.base())
+	return v.checkTLS.check(ctx, asker, b)
 }
 
-// learn handles the result of a check, or of a request's connection attempt. For the latter, took is 0.
-func (b *Backend) learn(h *health, err error, took time.Duration) {
-	var turned bool
+// recordResult handles the result of a check, or of a request's connection attempt. For the latter, took is 0.
+func (b *Backend) recordResult(h *health, err error, took time.Duration) {
+	var changed bool
 	if err == nil {
-		turned = h.good()
+		changed = h.pass()
 	} else {
-		turned = h.bad()
+		changed = h.fail()
 	}
 	old := b.status.Load()
 	st := *old
@@ -243,17 +170,20 @@ func (b *Backend) learn(h *health, err error, took time.Duration) {
 	if took > 0 {
 		st.took = took
 	}
-	if turned {
+	if changed {
 		st.since = st.checked
 	}
 	b.status.Store(&st)
-	heard := (err == nil || turned) && b.silent.Swap(false)
-	if !turned && (heard || old.checked.IsZero()) {
+	cleared := (err == nil || changed) && b.suspect.Swap(false)
+	if !changed && (cleared || old.checked.IsZero()) {
 		b.pool.refresh()
 	}
-	if turned {
-		b.reweigh(st.since)
-		b.pool.turned(b, &st, old.since, err)
+	if st.up && err != nil && old.reason == "" {
+		b.pool.proxy.notifyChange()
+	}
+	if changed {
+		b.updateWeight(st.since)
+		b.pool.healthChanged(b, &st, old.since, err)
 	}
 }
 
@@ -262,62 +192,21 @@ func isDialError(err error) bool {
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-const (
-	// maxCheckTurns is how many new checks may compute at once. Checks are goroutines, and a loop that comes back
-	// from the kernel competes with all of them for one of Go's processors. Without this bound, with 5,000 checks a
-	// second, a request took 0.7 s.
-	maxCheckTurns = 32
-	// calmTurns is how many more may begin while few are under way. These need no timer. A timer would wake an
-	// idle process once more for each check.
-	calmTurns = 4
-	// longTurn is the time after which a check probably waits for its backend, and not for this machine. It
-	// goes on, but others may begin.
-	longTurn = 50 * time.Millisecond
-)
-
-// checkTurns bounds how many checks compute at once. 36 may begin. Each one that ends, or is 50 ms old, lets
-// another one begin, except for the first four. So even if no backend answers, at least 640 backends are asked
-// each second. To take a turn, a check sends to the channel, and waiting checks are served in order.
-type checkTurns chan struct{}
-
-func newCheckTurns() checkTurns { return make(checkTurns, maxCheckTurns+calmTurns) }
-
-// during calls f while it holds a turn. It gives the turn back when f has ended or has taken long.
-func (t checkTurns) during(f func()) {
-	if len(t) <= calmTurns {
-		f()
-		t.giveBack()
-		return
-	}
-	long := time.AfterFunc(longTurn, t.giveBack)
-	f()
-	if long.Stop() {
-		t.giveBack()
-	}
-}
-
-func (t checkTurns) giveBack() { <-t }
-
-// pace says how long to wait until the next check of one backend. It is pure: its random numbers follow from
-// its seed. Backends that were added together should not always be checked together, and two balancers should
-// not check them at the same moment. So with jitter, or in a large pool, each backend gets a random place
+// checkSchedule says how long to wait until the next check of one backend. It is pure, except for the random numbers
+// that it is given. Backends that were added together should not always be checked together, and two balancers should
+// not check them at the same moment. So with jitter, or among many, each backend gets a random place
 // within the interval from its second check on. With jitter, that place keeps moving.
-type pace struct {
-	dice  *rand.Rand
-	begun bool
-}
-
-func newPace(seed uint64) *pace { return &pace{dice: rand.New(rand.NewPCG(seed, 0))} }
+type checkSchedule struct{ started bool }
 
 // next returns the pause after a check that has taken this long.
-func (p *pace) next(c *CheckConfig, many bool, took time.Duration) time.Duration {
-	pause, off := c.Interval, c.Interval*time.Duration(c.Jitter)/100
+func (p *checkSchedule) next(random *rand.Rand, interval time.Duration, jitter int, many bool, took time.Duration) time.Duration {
+	pause, off := interval, interval*time.Duration(jitter)/100
 	switch {
-	case !p.begun && (many || off > 0):
-		pause = time.Duration(p.dice.Int64N(int64(c.Interval)))
+	case !p.started && (many || off > 0):
+		pause = time.Duration(random.Int64N(int64(interval)))
 	case off > 0:
-		pause += time.Duration(p.dice.Int64N(int64(2*off)+1)) - off
+		pause += time.Duration(random.Int64N(int64(2*off)+1)) - off
 	}
-	p.begun = true
+	p.started = true
 	return max(pause-took, recheckGap)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net/netip"
 	"sync/atomic"
 	"testing"
@@ -90,8 +91,8 @@ func TestFailedConnectionsTakeAKilledBackendDownWithoutWaitingForTheInterval(t *
 		killed := time.Now()
 		s.fail(errors.New("refused"))
 		for range 3 {
-			b.failed(errors.New("refused"))
-			b.failed(errors.New("refused")) // both count once
+			b.reportFailure(errors.New("refused"))
+			b.reportFailure(errors.New("refused")) // both count once
 			time.Sleep(recheckGap + time.Millisecond)
 		}
 		if b.State() != StateDown || time.Since(killed) > 100*time.Millisecond {
@@ -174,10 +175,10 @@ func TestARecheckTakesThePlaceOfAHangingCheckAndForgivesWhatWasFound(t *testing.
 	})
 }
 
-// silence answers no check before its time is up.
-type silence struct{ begun atomic.Int32 }
+// silentChecker answers no check before its time is up.
+type silentChecker struct{ begun atomic.Int32 }
 
-func (s *silence) Check(ctx context.Context, _ netip.AddrPort) error {
+func (s *silentChecker) Check(ctx context.Context, _ netip.AddrPort) error {
 	s.begun.Add(1)
 	<-ctx.Done()
 	return ctx.Err()
@@ -185,14 +186,14 @@ func (s *silence) Check(ctx context.Context, _ netip.AddrPort) error {
 
 func TestNotAllChecksBeginAtOnceAndSilentBackendsHoldUpNobodyForLong(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, s := testProxy(t), &silence{}
+		p, s := testProxy(t), &silentChecker{}
 		if err := p.SetPools([]PoolConfig{{Name: "web", Check: CheckConfig{Checker: s, Timeout: time.Minute}}}); err != nil {
 			t.Fatal(err)
 		}
 		p.checks.begin()
 		t.Cleanup(p.checks.stop)
 		var set []BackendConfig
-		for i := range 4 * maxCheckTurns {
+		for i := range 4 * maxNewChecks {
 			set = append(set, BackendConfig{ID: fmt.Sprint("s", i), Addr: netip.MustParseAddrPort("127.0.0.1:1")})
 		}
 		if err := p.Pool("web").Set(set); err != nil {
@@ -200,17 +201,16 @@ func TestNotAllChecksBeginAtOnceAndSilentBackendsHoldUpNobodyForLong(t *testing.
 		}
 		for turn := range 4 {
 			synctest.Wait()
-			atOnce := maxCheckTurns + calmTurns
-			if got, least := int(s.begun.Load()), min((turn+1)*maxCheckTurns+calmTurns, len(set)); got < least || got > (turn+1)*atOnce {
-				t.Errorf("%d checks have begun after %v, want at least %d, and at most %d at once", got, time.Duration(turn)*longTurn, least, atOnce)
+			if got, want := int(s.begun.Load()), (turn+1)*maxNewChecks; got != want {
+				t.Errorf("%d checks have begun after %v, want %d", got, time.Duration(turn)*slowCheck, want)
 			}
-			time.Sleep(longTurn)
+			time.Sleep(slowCheck)
 		}
 		synctest.Wait()
 		if got := int(s.begun.Load()); got != len(set) {
 			t.Errorf("%d checks have begun, want all %d", got, len(set))
 		}
-		if n := len(p.turns); n > calmTurns {
+		if n := p.checks.young; n != 0 {
 			t.Errorf("%d turns are not given back", n)
 		}
 	})
@@ -220,38 +220,41 @@ func TestChecksThatEndGiveTheirTurnsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{}
 		p, _ := checkedBackend(t, s, CheckConfig{})
-		for range 5 * maxCheckTurns {
+		for range 5 * maxNewChecks {
 			time.Sleep(time.Second)
 		}
 		synctest.Wait()
-		if n := s.calls.Load(); n < 4*maxCheckTurns || len(p.turns) != 0 {
-			t.Errorf("%d checks, and %d turns are still taken", n, len(p.turns))
+		if n := s.calls.Load(); n < 4*maxNewChecks || p.checks.young != 0 {
+			t.Errorf("%d checks, and %d turns are still taken", n, p.checks.young)
 		}
 	})
 }
 
 func TestPace(t *testing.T) {
 	const second = time.Second
-	cfg := func(jitter int) *CheckConfig { return &CheckConfig{Interval: second, Jitter: jitter} }
+	schedule := func(seed uint64, jitter int) func(took time.Duration) time.Duration {
+		p, random := new(checkSchedule), rand.New(rand.NewPCG(seed, 0))
+		return func(took time.Duration) time.Duration { return p.next(random, second, jitter, false, took) }
+	}
 	t.Run("without jitter each pause is the interval, less what the check took", func(t *testing.T) {
-		p := newPace(1)
+		next := schedule(1, 0)
 		for range 3 {
-			if d := p.next(cfg(0), false, 100*time.Millisecond); d != 900*time.Millisecond {
+			if d := next(100 * time.Millisecond); d != 900*time.Millisecond {
 				t.Error(d)
 			}
 		}
 	})
 	t.Run("a check that takes longer than the interval is not followed at once", func(t *testing.T) {
-		if d := newPace(1).next(cfg(0), false, 2*second); d != recheckGap {
+		if d := schedule(1, 0)(2 * second); d != recheckGap {
 			t.Error(d)
 		}
 	})
 	t.Run("the same seed, the same pauses", func(t *testing.T) {
-		a, b, c := newPace(1), newPace(1), newPace(2)
+		a, b, c := schedule(1, 10), schedule(1, 10), schedule(2, 10)
 		same, other := true, true
 		for range 10 {
-			d := a.next(cfg(10), false, 0)
-			same, other = same && d == b.next(cfg(10), false, 0), other && d == c.next(cfg(10), false, 0)
+			d := a(0)
+			same, other = same && d == b(0), other && d == c(0)
 		}
 		if !same || other {
 			t.Errorf("same %v, other %v", same, other)
@@ -261,9 +264,9 @@ func TestPace(t *testing.T) {
 		var first [4]int
 		sum := time.Duration(0)
 		for seed := range uint64(1000) {
-			p := newPace(seed)
-			first[min(3, p.next(cfg(10), false, 0)*4/second)]++
-			d := p.next(cfg(10), false, 0)
+			next := schedule(seed, 10)
+			first[min(3, next(0)*4/second)]++
+			d := next(0)
 			if d < 900*time.Millisecond || d > 1100*time.Millisecond {
 				t.Fatal(d)
 			}
@@ -284,7 +287,7 @@ func TestPace(t *testing.T) {
 func TestBackendsAreNotCheckedAtOneInstant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		atOnce := func(jitter int) (most int32) {
+		atOnce := func(jitter int) (maximum int32) {
 			var all []*script
 			for range 20 {
 				s := &script{}
@@ -302,9 +305,9 @@ func TestBackendsAreNotCheckedAtOneInstant(t *testing.T) {
 			for range 1000 {
 				time.Sleep(10 * time.Millisecond)
 				synctest.Wait()
-				most, before = max(most, sum()-before), sum()
+				maximum, before = max(maximum, sum()-before), sum()
 			}
-			return most
+			return maximum
 		}
 		if n := atOnce(0); n != 20 {
 			t.Errorf("without jitter at most %d of 20 are checked in the same 10 ms", n)
@@ -344,11 +347,11 @@ func TestHealth(t *testing.T) {
 				var turned bool
 				switch c {
 				case '+':
-					turned = h.good()
+					turned = h.pass()
 				case '-':
-					turned = h.bad()
+					turned = h.fail()
 				default:
-					h.excuse()
+					h.resetFailures()
 				}
 				if turned != (h.up != was) {
 					t.Errorf("after %q: turned %v, but up went from %v to %v", got, turned, was, h.up)
@@ -360,4 +363,18 @@ func TestHealth(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestTheFirstBadCheckIsTold(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &script{}
+		p, b := checkedBackend(t, s, CheckConfig{})
+		synctest.Wait()
+		<-p.Changes()
+		s.fail(errors.New("ill"))
+		time.Sleep(1500 * time.Millisecond)
+		if b.State() != StateUp || len(p.Changes()) != 1 {
+			t.Errorf("state %s, %d changes", b.State(), len(p.Changes()))
+		}
+	})
 }

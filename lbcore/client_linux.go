@@ -14,20 +14,20 @@ import (
 )
 
 const (
-	// turns bounds how much one connection may do before the others get their turn.
-	turns = 16
-	// lingerTime and lingerKiB bound how long, and how much, a connection is read after its last answer. If it
-	// was closed with bytes unread, the kernel would send a reset. That may destroy the answer before the
+	// maxSteps bounds how much one connection may do before the others get their turn.
+	maxSteps = 16
+	// lingerTime and lingerKiB bound how long, and how much, a connection is read after its last response. If it
+	// was closed with bytes unread, the kernel would send a reset. That may destroy the response before the
 	// client has read it (RFC 9112, 9.6).
 	lingerTime = 5 * time.Second
 	lingerKiB  = 16 << 10
 	// uploadTime is the only bound for a client that was answered while it still sends the body of its request.
-	// Many clients look at the answer only when they have sent everything.
+	// Many clients look at the response only when they have sent everything.
 	uploadTime = 30 * time.Second
 	// refusedTime is lingerTime for a connection that was refused.
 	refusedTime = time.Second
-	// watchAfter is how long a request may take before its connection is registered with epoll.
-	watchAfter = 50 * time.Millisecond
+	// registerAfter is how long a request may take before its connection is registered with epoll.
+	registerAfter = 50 * time.Millisecond
 )
 
 // phase is what a client connection is doing.
@@ -44,7 +44,7 @@ type phase uint8
 const (
 	phaseHead        phase = iota // idle (no exchange), or receiving a head
 	phaseProxyHeader              // a PROXY header must come first
-	phaseServerName               // a TLS greeting must come first, to route by its name
+	phaseServerName               // a TLS ClientHello must come first, to route by its name
 	phaseHandshake                // of TLS
 	phaseBusy                     // an exchange is under way
 	phaseTunnel                   // the backend has switched protocols
@@ -73,12 +73,15 @@ type client struct {
 	port               uint16 // the client's
 	drained            uint16 // KiB read while lingering, each read rounded up
 
-	refused refusal // why its first request is refused; wanted: it is served
-	counted uint8   // as one of its source's connections, by this many bits of the address; 0: not counted
+	refused     refusal // why its first request is refused; wanted: it is served
+	countedBits uint8   // as one of its source's connections, by this many bits of the address; 0: not counted
 }
 
 func (w *worker) newClient(l *listener, fd int, peer netip.AddrPort) {
 	c := w.addClient(&client{w: w, via: l.via, f: l.f, fd: int32(fd), peer: peer.Addr().As16(), port: peer.Port(), readable: true, writable: true})
+	if w.engine.memoryLow() {
+		c.limitUnsent()
+	}
 	c.begin(peer.Addr())
 	c.run()
 }
@@ -116,11 +119,11 @@ func (c *client) Ready(ev loop.Events) {
 		c.eof = true
 	}
 	if s := c.via.tls; s != nil {
-		if s.shaking != nil {
-			s.shaking.signal()
+		if s.handshake != nil {
+			s.handshake.signal()
 			return
 		}
-		s.told(ev)
+		s.onEvent(ev)
 	}
 	switch {
 	case ev&loop.Broken == 0:
@@ -135,19 +138,19 @@ func (c *client) Ready(ev loop.Events) {
 // run does everything that is possible now without waiting.
 func (c *client) run() {
 	more := !c.broken
-	for n := 0; more && n < turns; n++ {
+	for n := 0; more && n < maxSteps; n++ {
 		switch c.phase {
 		case phaseProxyHeader:
 			more = c.readProxyHeader()
 		case phaseServerName:
 			more = c.readServerName()
 		case phaseHandshake:
-			more = c.greet()
+			more = c.beginHandshake()
 		case phaseHead:
 			more = c.readRequest()
 		case phaseBusy:
-			if more = c.x.pump(); c.x != nil && c.x.toClient.encoder != nil {
-				n = turns // one compressed piece takes as long as many others
+			if more = c.x.pump(); c.x != nil && c.x.toClient.filter != nil {
+				n = maxSteps // one filtered piece may take as long as many others
 			}
 		case phaseTunnel:
 			more = c.x.pumpTunnel()
@@ -165,13 +168,13 @@ func (c *client) run() {
 		c.abort()
 		return
 	}
-	if c.refused != wanted && c.phase == phaseHead { // no timer runs for it
-		c.turnAway()
+	if c.refused != notRefused && c.phase == phaseHead { // no timer runs for it
+		c.refuseWithoutRequest()
 		c.run()
 		return
 	}
 	// Register with epoll before arm. Otherwise a short timer can fire first and cause a false 408.
-	if c.unregistered() && (more || !c.unwatched()) && !c.watch() {
+	if c.unregistered() && (more || !c.mayStayUnregistered()) && !c.register() {
 		return
 	}
 	switch c.phase {
@@ -190,16 +193,16 @@ func (c *client) run() {
 	}
 }
 
-// unwatched says that the connection may stay out of epoll, because its only request has been read and it waits
+// mayStayUnregistered reports whether the connection may stay out of epoll, because its only request has been read and it waits
 // for the backend alone. For connections with a single request, this saves the registration, and events that
-// would tell nothing new. watchAfter bounds how long the client's abort can go unnoticed.
-func (c *client) unwatched() bool {
-	return c.phase == phaseBusy && c.x.waiting.in == nil && c.x.toBackend.done && !c.x.wantsKeep && !c.x.outWaits()
+// would tell nothing new. registerAfter bounds how long the client's abort can go unnoticed.
+func (c *client) mayStayUnregistered() bool {
+	return c.phase == phaseBusy && c.x.queued.queue == nil && c.x.toBackend.done && !c.x.wantsKeepAlive && !c.x.clientPending()
 }
 
-// watch registers the connection with epoll, which reports at once what has come since the last read. It returns
+// register registers the connection with epoll, which reports at once what has come since the last read. It returns
 // whether the connection is still alive.
-func (c *client) watch() bool {
+func (c *client) register() bool {
 	var err error
 	if c.token, err = c.w.Register(int(c.fd), c, loop.Edge); err != nil {
 		c.w.log.Error("cannot watch a connection", "err", err)
@@ -208,9 +211,9 @@ func (c *client) watch() bool {
 	return err == nil
 }
 
-// closeUnwatched closes the connections that are not registered with the loop. The loop closes the others when it
+// closeUnregistered closes the connections that are not registered with the loop. The loop closes the others when it
 // ends.
-func (w *worker) closeUnwatched() {
+func (w *worker) closeUnregistered() {
 	w.Wheel.Each(func(owner loop.Expirer) {
 		if c, ok := owner.(*client); ok && c.unregistered() {
 			loop.Close(int(c.fd))
@@ -221,8 +224,8 @@ func (w *worker) closeUnwatched() {
 // readRequest reads bytes until a head is complete. It reports whether there is more to do.
 func (c *client) readRequest() bool {
 	x := c.x
-	if x != nil && x.unparsed {
-		x.unparsed = false
+	if x != nil && x.pipelined {
+		x.pipelined = false
 		return c.parse(x.in)
 	}
 	if !c.readable {
@@ -259,13 +262,13 @@ func (c *client) endHead() bool {
 func (c *client) parse(buf []byte) bool {
 	x := c.x
 	x.setView(c.f.view.Load())
-	if c.prefersHTTP2(buf, x.view) {
+	if c.detectH2C(buf, x.view) {
 		return true
 	}
 	n, err := x.req.Parse(buf, &x.view.limits)
 	switch {
-	case c.refused != wanted && (err != nil || n == 0):
-		c.turnAway()
+	case c.refused != notRefused && (err != nil || n == 0):
+		c.refuseWithoutRequest()
 		return true
 	case err != nil:
 		c.refuse(err.Status, err.Reason)
@@ -284,9 +287,9 @@ func (c *client) parse(buf []byte) bool {
 // refuse answers a request that is malformed or not allowed.
 func (c *client) refuse(status int, reason string) {
 	c.count().refuse(status)
-	c.x.rec.close('P', 'R', reason)
+	c.x.rec.setTermination(byProxy, inRequest, reason)
 	c.phase = phaseBusy
-	c.x.answer(status)
+	c.x.sendError(status)
 }
 
 // next makes the connection wait for its next request. If c.x is not nil, it holds the first bytes of that
@@ -297,12 +300,12 @@ func (c *client) next() {
 	wait := c.timeouts().Idle
 	if c.x != nil {
 		wait = c.timeouts().Header
-		c.x.rec.first = c.w.Now()
+		c.x.rec.startAt = c.w.Now()
 	}
 	c.w.Wheel.Set(&c.timer, c, c.w.Now()+wait)
 }
 
-// finish ends the connection after its last answer. It closes at once if everything that the client sent was
+// finish ends the connection after its last response. It closes at once if everything that the client sent was
 // read. Otherwise it reads on for a while. wait says how: phaseLinger or phaseUpload.
 func (c *client) finish(unread bool, wait phase) {
 	if c.x != nil {
@@ -323,7 +326,7 @@ func (c *client) linger(as phase) {
 	c.readable = true
 	wait := lingerTime
 	switch {
-	case c.refused != wanted:
+	case c.refused != notRefused:
 		wait = refusedTime
 	case as == phaseUpload:
 		wait = uploadTime
@@ -331,7 +334,7 @@ func (c *client) linger(as phase) {
 	c.w.Wheel.Set(&c.timer, c, c.w.Now()+wait)
 }
 
-// drain reads and drops what a client sends after its last answer.
+// drain reads and drops what a client sends after its last response.
 func (c *client) drain() bool {
 	if !c.readable {
 		return false
@@ -344,14 +347,14 @@ func (c *client) drain() bool {
 	return ok
 }
 
-// abort ends a connection that is broken, or whose answer cannot be completed.
+// abort ends a connection that is broken, or whose response cannot be completed.
 func (c *client) abort() {
 	if c.phase == phaseClosed {
 		return
 	}
 	if c.phase == phaseBusy || c.phase == phaseTunnel {
 		c.count().aborted.Add(1)
-		c.x.rec.close('C', c.x.phase(), "aborted")
+		c.x.rec.setTermination(byClient, c.x.logPhase(), "aborted")
 	}
 	if c.phase == phaseTunnel {
 		c.w.Reset(int(c.x.up.fd))
@@ -370,11 +373,11 @@ func (c *client) close() {
 	if c.via.h2 != nil {
 		c.via.h2.end()
 	}
-	for len(c.via.own) > 0 {
-		c.via.own[0].close()
+	for len(c.via.privateConns) > 0 {
+		c.via.privateConns[0].close()
 	}
 	if c.via.tls != nil {
-		c.endSecured()
+		c.closeTLS()
 	}
 	c.phase = phaseClosed
 	c.w.Wheel.Stop(&c.timer)
@@ -388,10 +391,10 @@ func (c *client) close() {
 		loop.Close(int(c.fd))
 	}
 	c.count().current.Add(-1)
-	if c.counted != 0 {
-		c.f.conns.Leave(limit.KeyOf(c.peer, int(c.counted), uint32(c.counted)))
+	if c.countedBits != 0 {
+		c.f.conns.Leave(limit.KeyOf(c.peer, int(c.countedBits), uint32(c.countedBits)))
 	}
-	c.f.roomMade()
+	c.f.notifyRoom()
 	c.w.conns--
 	c.w.total.Add(-1)
 	c.w.resumeAccepting()
@@ -406,16 +409,18 @@ func (c *client) Expired() {
 		c.via.h2.expired()
 		c.run()
 	case c.phase == phaseHandshake:
-		c.giveUpHandshake()
+		c.handshakeTimeout()
+	case c.phase == phaseServerName && c.startPlain(): // the client waits for the server to speak
+		c.run()
 	case c.phase == phaseProxyHeader || c.phase == phaseServerName:
 		c.count().headerTime.Add(1)
 		c.close()
 	case c.phase == phaseTunnel:
 		c.count().headerTime.Add(1)
-		c.x.rec.close('c', 'D', "client_timeout")
+		c.x.rec.setTermination(byClientTimeout, inData, "client_timeout")
 		c.close()
 	case c.phase == phaseBusy && c.unregistered():
-		if c.watch() {
+		if c.register() {
 			c.x.arm()
 		}
 	case c.phase == phaseBusy:
@@ -430,40 +435,40 @@ func (c *client) Expired() {
 	default:
 		c.count().headerTime.Add(1)
 		c.phase = phaseBusy
-		c.x.rec.close('c', 'R', "client_timeout")
-		c.x.answer(408)
+		c.x.rec.setTermination(byClientTimeout, inRequest, "client_timeout")
+		c.x.sendError(408)
 		c.run()
 	}
 }
 
-// A PROXY header or a TLS greeting is read with MSG_PEEK. So it stays in the kernel until it is complete, and a
+// A PROXY header or a TLS ClientHello is read with MSG_PEEK. So it stays in the kernel until it is complete, and a
 // connection that sends it in pieces uses no memory here.
 
 // begin decides what a new connection must send first.
 func (c *client) begin(peer netip.Addr) {
 	v := c.f.view.Load()
 	switch {
-	case len(v.cfg.AcceptProxy) > 0 && v.believes(peer.Unmap()):
+	case len(v.cfg.AcceptProxy) > 0 && v.expectsProxyHeader(peer.Unmap()):
 		c.phase = phaseProxyHeader
 		c.w.Wheel.Set(&c.timer, c, c.w.Now()+v.cfg.Timeouts.Header)
 	default:
-		c.beginOwn(v)
+		c.beginProtocol(v)
 	}
 }
 
-// beginOwn continues with the client's own bytes, after a PROXY header if there is one.
-func (c *client) beginOwn(v *frontendView) {
+// beginProtocol continues with the client's own bytes, after a PROXY header if there is one.
+func (c *client) beginProtocol(v *frontendView) {
 	wait := v.cfg.Timeouts.Header
 	switch {
-	case v.guard != nil && !c.admitted(v):
+	case !c.checkSource(v):
 		return
 	case v.tls != nil:
-		c.secure(v.tls)
+		c.startTLS(v.tls)
 		return
 	case v.byName != nil:
 		c.phase = phaseServerName
 	case v.cfg.Mode == ModeTCP:
-		c.passOn(v)
+		c.startTCP(v)
 		return
 	default:
 		c.phase = phaseHead
@@ -498,7 +503,7 @@ func (c *client) readProxyHeader() bool {
 	}
 	h, n, err := proxyproto.Parse(b)
 	if err == nil && n == 0 {
-		return c.incomplete()
+		return c.closeIfEOF()
 	}
 	if err != nil {
 		c.count().badProxy.Add(1)
@@ -517,12 +522,12 @@ func (c *client) readProxyHeader() bool {
 		}
 		c.via, c.peer, c.port = via, h.Src.Addr().As16(), h.Src.Port()
 	}
-	c.beginOwn(c.f.view.Load())
+	c.beginProtocol(c.f.view.Load())
 	return true
 }
 
-// incomplete gives up a connection if it ended before its first bytes were complete.
-func (c *client) incomplete() bool {
+// closeIfEOF gives up a connection if it ended before its first bytes were complete.
+func (c *client) closeIfEOF() bool {
 	if c.eof {
 		c.count().aborted.Add(1)
 		c.close()
@@ -530,7 +535,7 @@ func (c *client) incomplete() bool {
 	return false
 }
 
-// readServerName chooses the pool by the name in the TLS greeting. The greeting stays in the kernel, to be
+// readServerName chooses the pool by the name in the TLS ClientHello. The ClientHello stays in the kernel, to be
 // passed on.
 func (c *client) readServerName() bool {
 	b, ok := c.peek()
@@ -539,27 +544,39 @@ func (c *client) readServerName() bool {
 	}
 	name, done, err := hello.ServerName(b)
 	switch {
+	case err != nil && c.startPlain():
+		return true
 	case err != nil:
 		c.count().badHello.Add(1)
 		c.w.Reset(int(c.fd))
 		c.close()
 		return false
 	case !done:
-		return c.incomplete()
+		return c.closeIfEOF()
 	}
 	c.readable = true
-	c.passOn(c.f.view.Load().named(name))
+	c.startTCP(c.f.view.Load().forServerName(name))
 	return true
 }
 
-// mustLeave says whether the connection ends after the next answer, so that the client makes a new one. It does so also
-// if a reload requires client certificates, or other ones, since the connection was made.
-func (c *client) mustLeave() bool {
-	s := c.f.view.Load().tls
-	return c.f.retired.Load() || c.draining() || s != nil && s.wants != nil && s.wants != c.via.shown
+// startPlain sends a connection that does not begin with TLS to its pool, and reports whether there is one.
+func (c *client) startPlain() bool {
+	v := c.f.view.Load().byName[withoutTLS]
+	if v != nil {
+		c.readable = true
+		c.startTCP(v)
+	}
+	return v != nil
 }
 
-// draining says whether a drain ends this connection.
+// mustReconnect reports whether the connection ends after the next response, so that the client makes a new one. It does so also
+// if a reload requires client certificates, or other ones, since the connection was made.
+func (c *client) mustReconnect() bool {
+	s := c.f.view.Load().tls
+	return c.f.retired.Load() || c.draining() || s != nil && s.requiredCAs != nil && s.requiredCAs != c.via.verifiedBy
+}
+
+// draining reports whether a drain ends this connection.
 func (c *client) draining() bool {
 	addrs := c.w.draining.Load()
 	if addrs == nil || len(*addrs) == 0 {
@@ -569,7 +586,7 @@ func (c *client) draining() bool {
 	if via.stream != nil {
 		via = via.stream.h.c.via
 	}
-	if via.inner != nil {
+	if via.h3 != nil {
 		return slices.Contains(*addrs, via.dst.Addr().Unmap())
 	}
 	return slices.Contains(*addrs, loop.LocalAddr(int(c.fd)).Addr()) // not via.dst, which a PROXY header may have set
@@ -583,7 +600,7 @@ func (c *client) source() netip.AddrPort {
 	return loop.PeerAddr(int(c.fd))
 }
 
-func (c *client) target() netip.AddrPort {
+func (c *client) destination() netip.AddrPort {
 	if c.via.dst.IsValid() {
 		return c.via.dst
 	}

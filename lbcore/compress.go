@@ -6,14 +6,14 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/compress"
 )
 
-// CompressionConfig says which answers are compressed, for clients that accept this. Answers that are
+// CompressionConfig says which responses are compressed, for clients that accept this. Responses that are
 // compressed already, partial, a stream of events, or marked no-transform are never compressed.
 type CompressionConfig struct {
 	// Algorithms are some of "gzip", "br" and "zstd", the preferred first.
 	Algorithms []string
 	// Types are media types, such as "text/html". One "*" at the end or the start stands for any text.
 	Types []string
-	// MinSize is the size in bytes from which answers are compressed. Answers of unknown size are compressed,
+	// MinSize is the size in bytes from which responses are compressed. Responses of unknown size are compressed,
 	// too.
 	MinSize int64
 }
@@ -29,17 +29,17 @@ func (c *CompressionConfig) rule() (*compress.Rule, error) {
 // CompressionCounters only grow.
 type CompressionCounters struct {
 	Answers           uint64 // that were compressed
-	Full              uint64 // not compressed, because too many others were at that time
+	Full              uint64 // not compressed, because too many others were at that time, or memory was low
 	BytesIn, BytesOut uint64 // of bodies, before and after
 }
 
 // compressCounts are written by one loop.
 type compressCounts struct {
-	answers, full, in, out atomic.Uint64
+	responses, full, in, out atomic.Uint64
 }
 
 func (c *CompressionCounters) add(n *compressCounts) {
-	c.Answers += n.answers.Load()
+	c.Answers += n.responses.Load()
 	c.Full += n.full.Load()
 	c.BytesIn += n.in.Load()
 	c.BytesOut += n.out.Load()

@@ -42,8 +42,8 @@ func plainReader(t testing.TB, resp *http.Response) io.Reader {
 	return resp.Body
 }
 
-// ask sends a request with further header lines, "Name: value".
-func ask(t testing.TB, c *http.Client, method, url string, lines ...string) *http.Response {
+// fetch sends a request with further header lines, "Name: value".
+func fetch(t testing.TB, c *http.Client, method, url string, lines ...string) *http.Response {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, url, nil)
 	must(t, err)
@@ -65,7 +65,7 @@ func h1Client(t testing.TB) *http.Client {
 }
 
 // eachClient runs a test with clients of HTTP/1.1 and HTTP/2, and with backends of both protocols.
-func eachClient(t *testing.T, f func(t *testing.T, c *http.Client, options ...bedOption)) {
+func eachClient(t *testing.T, f func(t *testing.T, c *http.Client, options ...testbedOption)) {
 	t.Run("http1", func(t *testing.T) { f(t, h1Client(t), compressing) })
 	t.Run("h2", func(t *testing.T) { f(t, h2Client(t), compressing, withHTTP2) })
 	t.Run("h2 to h2", func(t *testing.T) { f(t, h2Client(t), compressing, withHTTP2, toHTTP2) })
@@ -74,8 +74,8 @@ func eachClient(t *testing.T, f func(t *testing.T, c *http.Client, options ...be
 func TestAnswersAreCompressed(t *testing.T) {
 	text := []byte(strings.Repeat("All happy families are alike; each unhappy one has its own load balancer.\n", 20000)) // 1.5 MB
 	changed := time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
-	eachClient(t, func(t *testing.T, c *http.Client, options ...bedOption) {
-		l := newBed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+	eachClient(t, func(t *testing.T, c *http.Client, options ...testbedOption) {
+		l := newTestbed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Type", "text/plain")
 			w.Header().Set("ETag", `"a"`)
 			switch r.URL.Path {
@@ -104,7 +104,7 @@ func TestAnswersAreCompressed(t *testing.T) {
 		}
 		for _, coding := range []string{"gzip", "br", "zstd"} {
 			for _, path := range []string{"/known", "/unknown"} {
-				resp := ask(t, c, "GET", l.url(path), "Accept-Encoding: "+coding)
+				resp := fetch(t, c, "GET", l.url(path), "Accept-Encoding: "+coding)
 				h := resp.Header
 				if got := read(resp); got != string(text) {
 					t.Errorf("%s in %s: %d bytes of %d, or others", path, coding, len(got), len(text))
@@ -117,7 +117,7 @@ func TestAnswersAreCompressed(t *testing.T) {
 				}
 			}
 		}
-		get, head := ask(t, c, "GET", l.url("/known"), "Accept-Encoding: br"), ask(t, c, "HEAD", l.url("/known"), "Accept-Encoding: br")
+		get, head := fetch(t, c, "GET", l.url("/known"), "Accept-Encoding: br"), fetch(t, c, "HEAD", l.url("/known"), "Accept-Encoding: br")
 		read(get)
 		for _, name := range []string{"Content-Encoding", "Vary", "ETag", "Content-Length", "Accept-Ranges"} {
 			if g, h := get.Header.Get(name), head.Header.Get(name); g != h {
@@ -125,7 +125,7 @@ func TestAnswersAreCompressed(t *testing.T) {
 			}
 		}
 
-		// These answers are not compressed.
+		// These responses are not compressed.
 		for _, a := range []struct {
 			path, vary, etag string
 			status           int
@@ -139,7 +139,7 @@ func TestAnswersAreCompressed(t *testing.T) {
 			{"/none", "", `"a"`, 204, []string{"Accept-Encoding: gzip"}, ""},
 			{"/known", "Accept-Encoding", `W/"a"`, 304, []string{"Accept-Encoding: gzip", `If-None-Match: W/"a"`}, ""},
 		} {
-			resp := ask(t, c, "GET", l.url(a.path), a.lines...)
+			resp := fetch(t, c, "GET", l.url(a.path), a.lines...)
 			if got := read(resp); resp.StatusCode != a.status || got != a.want || resp.Header.Get("Content-Encoding") != "" {
 				t.Errorf("%s %q: %s, %d bytes of %d, %v", a.path, a.lines, resp.Status, len(got), len(a.want), resp.Header)
 			}
@@ -155,9 +155,9 @@ func TestAnswersAreCompressed(t *testing.T) {
 
 // If the end of a page takes long, its beginning must arrive at once.
 func TestCompressedAnswersAreStreamed(t *testing.T) {
-	eachClient(t, func(t *testing.T, c *http.Client, options ...bedOption) {
+	eachClient(t, func(t *testing.T, c *http.Client, options ...testbedOption) {
 		seen := make(chan string)
-		l := newBed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, _ *http.Request) {
+		l := newTestbed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/html")
 			for i := range 5 {
 				fmt.Fprintf(w, "piece %d", i)
@@ -168,7 +168,7 @@ func TestCompressedAnswersAreStreamed(t *testing.T) {
 			}
 		})}, options...)
 		for _, coding := range []string{"gzip", "br", "zstd"} {
-			resp := ask(t, c, "GET", l.url("/"), "Accept-Encoding: "+coding)
+			resp := fetch(t, c, "GET", l.url("/"), "Accept-Encoding: "+coding)
 			if resp.Header.Get("Content-Encoding") != coding {
 				t.Fatalf("want %s: %v", coding, resp.Header)
 			}
@@ -190,24 +190,24 @@ func TestCompressedAnswersAreStreamed(t *testing.T) {
 func TestCompressedAnswersThatEndOddly(t *testing.T) {
 	t.Parallel()
 	body := strings.Repeat("text ", 50000)
-	l := newBed(t, []lbcore.BackendConfig{rawBackend(t, "b", func(_ int, c *rawConn) {
+	l := newTestbed(t, []lbcore.BackendConfig{rawBackend(t, "b", func(_ int, c *rawConn) {
 		r, err := c.request()
 		if err != nil {
 			return
 		}
-		c.say("HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\n")
+		c.send("HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\n")
 		if r.URL.Path == "/cut" {
-			c.say("Content-Length: 1000000\r\n")
+			c.send("Content-Length: 1000000\r\n")
 		}
-		c.say("\r\n" + body)
+		c.send("\r\n" + body)
 	})}, compressing)
 	for _, coding := range []string{"gzip", "br", "zstd"} {
-		resp := ask(t, h1Client(t), "GET", l.url("/"), "Accept-Encoding: "+coding)
+		resp := fetch(t, h1Client(t), "GET", l.url("/"), "Accept-Encoding: "+coding)
 		if got, err := io.ReadAll(plainReader(t, resp)); err != nil || string(got) != body {
 			t.Errorf("%s until the end: %d bytes of %d, %v", coding, len(got), len(body), err)
 		}
 		for range 40 { // more than there are encoders
-			resp := ask(t, h1Client(t), "GET", l.url("/cut"), "Accept-Encoding: "+coding)
+			resp := fetch(t, h1Client(t), "GET", l.url("/cut"), "Accept-Encoding: "+coding)
 			if _, err := io.Copy(io.Discard, resp.Body); err == nil {
 				t.Fatalf("%s: the client takes an answer that was cut off for whole", coding)
 			}
@@ -225,9 +225,9 @@ func TestCompressedAnswersThatEndOddly(t *testing.T) {
 	}
 }
 
-// Clients that read nothing keep encoders busy. Others still get their answers, uncompressed.
+// Clients that read nothing keep encoders busy. Others still get their responses, uncompressed.
 func TestCompressionIsBounded(t *testing.T) {
-	l := newBed(t, []lbcore.BackendConfig{httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, []lbcore.BackendConfig{httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/plain")
 		fmt.Fprint(w, strings.Repeat("x", 1000))
 		_ = http.NewResponseController(w).Flush()
@@ -236,9 +236,9 @@ func TestCompressionIsBounded(t *testing.T) {
 		}
 	})}, compressing, func(c *lbcore.Config, _ *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { c.Loops = 1 })
 	for range 32 {
-		ask(t, h1Client(t), "GET", l.url("/slow"), "Accept-Encoding: gzip")
+		fetch(t, h1Client(t), "GET", l.url("/slow"), "Accept-Encoding: gzip")
 	}
-	resp := ask(t, h1Client(t), "GET", l.url("/"), "Accept-Encoding: gzip")
+	resp := fetch(t, h1Client(t), "GET", l.url("/"), "Accept-Encoding: gzip")
 	if b, err := io.ReadAll(resp.Body); err != nil || len(b) != 1000 || resp.Header.Get("Content-Encoding") != "" || resp.Header.Get("Vary") == "" {
 		t.Errorf("%d bytes, %v, %v", len(b), resp.Header, err)
 	}

@@ -39,6 +39,10 @@ type Config struct {
 	// TotalMaxConns bounds the connections of all loops together, in the same way. 0 means that only MaxConns
 	// bounds them. Loops that accept at the same moment may exceed it, by one each.
 	TotalMaxConns int
+	// Memory, if not nil, gives the process a memory budget. It is called up to 50 times a second. Near the budget, the
+	// Proxy reads less ahead, compresses nothing, and forces garbage collections. Then it closes the slowest
+	// connections, and lets new ones wait.
+	Memory func() MemoryLimits
 	// Log receives what an operator should know. nil means slog.Default().
 	Log *slog.Logger
 }
@@ -63,7 +67,7 @@ type FrontendConfig struct {
 	// fields goes on, with our own entry after it.
 	Trusted []netip.Prefix
 	// Via is the pseudonym that requests get in the field Via (RFC 9110, 7.6.3), at most MaxVia bytes of
-	// visible ASCII; empty: none. Some servers do not compress their answers if there is one.
+	// visible ASCII; empty: none. Some servers do not compress their responses if there is one.
 	Via string
 	// Mode is ModeHTTP (the default) or ModeTCP. A TCP connection is a tunnel: see Timeouts.Tunnel. If no
 	// backend is up, it is reset.
@@ -71,6 +75,9 @@ type FrontendConfig struct {
 	// SNI sends connections to pools by the server name that they ask for. It is for ModeTCP without TLS.
 	// Connections that ask for no such name go to Pool. At most MaxSNIRoutes.
 	SNI []SNIRoute
+	// PlainPool gets the connections that do not begin with TLS, or send nothing within Timeouts.Header. It is for
+	// ModeTCP without TLS. Empty: with SNI they are reset, and without it they go to Pool.
+	PlainPool string
 	// AcceptProxy are the networks of proxies whose connections must begin with a header of the PROXY protocol,
 	// version 1 or 2. No other connection may begin with one. At most MaxAcceptProxy.
 	AcceptProxy []netip.Prefix
@@ -90,7 +97,7 @@ type FrontendConfig struct {
 	Tracing *Tracing
 	// Proofs are shown to authorities that issue certificates; nil: there are none.
 	Proofs *Proofs
-	// Compression says which answers of ModeHTTP are compressed; nil: none.
+	// Compression says which responses of ModeHTTP are compressed; nil: none.
 	Compression *CompressionConfig
 	// RedirectHTTPS, if not 0, answers every request with a redirect to the same URL over TLS, on this port.
 	RedirectHTTPS int
@@ -98,11 +105,17 @@ type FrontendConfig struct {
 	// request that matches no rule goes to Pool, or is answered with 404 if Pool is "". At most route.MaxRules;
 	// only with ModeHTTP, and without RedirectHTTPS.
 	Rules []route.Rule
+	// Filters protect and change requests. Every one that fits applies, whichever rule routes the request. At most
+	// route.MaxFilters; only with ModeHTTP, and without RedirectHTTPS.
+	Filters []route.Filter
 	// Auth has the users whose passwords rules can ask for.
 	Auth []Auth
+	// TrustedHeader is the header in which the proxies in Trusted name their client, by its last address. Empty:
+	// X-Forwarded-For or Forwarded, in which addresses of trusted proxies are skipped.
+	TrustedHeader string
 	// AccessLog says what is written about requests and TCP connections.
 	AccessLog AccessLog
-	// ErrorPages are bodies for answers that the proxy gives itself, by status, 400 to 599.
+	// ErrorPages are bodies for responses that the proxy gives itself, by status, 400 to 599.
 	ErrorPages map[int]ErrorPage
 	// ClientAddressHeader is a header field that tells backends the client's address, and replaces what the
 	// client has sent there; empty: none. If the client is a proxy in Trusted, it is the address of that
@@ -114,7 +127,9 @@ type FrontendConfig struct {
 	// HostHeader is a header field, such as X-Forwarded-Host, that tells backends the host that the client has
 	// asked for. It replaces what the client has sent there; empty: none.
 	HostHeader string
-	// ResponseHeaders are set on every final answer, and replace the backend's fields of the same name. At most
+	// RawPaths makes Rules compare paths as clients write them, and refuse none as ambiguous: see route.CompileFrontend.
+	RawPaths bool
+	// ResponseHeaders are set on every final response, and replace the backend's fields of the same name. At most
 	// 64. Fields that frame a message or belong to a connection are not allowed.
 	ResponseHeaders [][2]string
 }
@@ -122,16 +137,18 @@ type FrontendConfig struct {
 // Limits bound one request. The zero value means the defaults.
 type Limits struct {
 	// Head bounds request line and header fields together, in bytes. A request with more is answered with 431,
-	// or with 414 if the request line alone is longer. Head bounds the heads of answers as well (502). 1024 to
+	// or with 414 if the request line alone is longer. Head bounds the heads of responses as well (502). 1024 to
 	// 65535, default 16384.
 	Head int
 	// Body bounds a request body, in bytes. A larger one is answered with 413. 0 means no limit.
 	Body int64
-	// MinRate is the lowest rate, in bytes per second, at which a client may send a body or take an answer. It
+	// MinRate is the lowest rate, in bytes per second, at which a client may send a body or take a response. It
 	// is an average over the time in which the proxy waits for the client. Without it, a client could keep a
 	// connection for ever with a byte now and then. A client may lag behind by Timeouts.Client. 0 means
 	// DefaultMinRate, -1 none; at most 1 MiB.
 	MinRate int
+	// Fields bounds the number of header fields of a request (431) and of a response (502). At most 1000; 0 means 100.
+	Fields int
 }
 
 // FrontendTimeouts bound the phases of a client connection. Zero means the
@@ -140,17 +157,17 @@ type FrontendTimeouts struct {
 	// Handshake runs from accept to the end of the TLS handshake (default 10 s).
 	Handshake time.Duration
 	// Header bounds the time until the head of a request is complete (default 10 s). It runs from the request's
-	// first byte, or from accept or the end of the TLS handshake. Then the client gets 408, or no answer if it
+	// first byte, or from accept or the end of the TLS handshake. Then the client gets 408, or no response if it
 	// has sent nothing.
 	Header time.Duration
 	// Idle bounds how long a kept connection waits for its next request (default 60 s). Then the connection is
 	// closed.
 	Idle time.Duration
 	// Client bounds each wait for the client to send more of a body or to take
-	// more of an answer (default 30 s).
+	// more of a response (default 30 s).
 	Client time.Duration
 	// HalfClose is how long a client that closed its sending side may still
-	// wait for its answer to begin (default 2 s).
+	// wait for its response to begin (default 2 s).
 	HalfClose time.Duration
 	// Tunnel bounds the time without traffic in either direction (default 1 h); then the connection is closed.
 	// It is for connections of ModeTCP or upgraded to another protocol, and for gRPC calls whose client may
@@ -164,8 +181,12 @@ type BackendConfig struct {
 	// under the same ID is a new app, which is checked first.
 	ID   string
 	Addr netip.AddrPort
+	// Name is what formats show for the backend; empty: ID.
+	Name string
 	// Socket is the path of a Unix socket on this host, instead of Addr.
 	Socket string
+	// Host is the name by which Addr was found, if any: see BackendTLS.ServerName. A new Host is a new app.
+	Host string
 	// Weight is its share of the requests, 1 to MaxWeight. 0 means DefaultWeight.
 	Weight int
 	// MaxConn replaces the pool's MaxConn; 0: it does not.
@@ -181,7 +202,7 @@ type BackendConfig struct {
 	Unchecked bool
 	// CheckPort is the port for checks; 0: Addr's port.
 	CheckPort uint16
-	// Closed counts orders to close the backend's connections. When it grows, they are closed, together with
+	// Closed counts commands to close the backend's connections. When it grows, they are closed, together with
 	// the requests on them.
 	Closed uint64
 }
@@ -229,6 +250,9 @@ func (c FrontendConfig) withDefaults() (FrontendConfig, error) {
 	if c.Limits.Head < 1<<10 || c.Limits.Head > 1<<16-1 {
 		bad("head limit %d: want 1024 to 65535 bytes", c.Limits.Head)
 	}
+	if c.Limits.Fields < 0 || c.Limits.Fields > 1000 {
+		bad("limit of %d header fields: want 1 to 1000, or 0 for the default", c.Limits.Fields)
+	}
 	if c.Limits.Body < 0 {
 		bad("body limit %d is negative", c.Limits.Body)
 	}
@@ -236,9 +260,9 @@ func (c FrontendConfig) withDefaults() (FrontendConfig, error) {
 		c.Limits.MinRate = DefaultMinRate
 	}
 	if c.Limits.MinRate < -1 || c.Limits.MinRate > 1<<20 {
-		bad("least rate %d: want 1 to 1048576 bytes per second, or -1", c.Limits.MinRate)
+		bad("minimum rate %d: want 1 to 1048576 bytes per second, or -1", c.Limits.MinRate)
 	}
-	c.checkTelling(bad)
+	c.checkForwarded(bad)
 	t := &c.Timeouts
 	orDefault(&t.Handshake, 10*time.Second)
 	orDefault(&t.Header, 10*time.Second)
@@ -254,6 +278,7 @@ func (c FrontendConfig) withDefaults() (FrontendConfig, error) {
 	}
 	c.checkMode(bad)
 	c.checkRules(bad)
+	c.checkFilters(bad)
 	c.checkAuth(bad)
 	c.checkSources(bad)
 	c.HTTP2.check(bad)
@@ -263,7 +288,7 @@ func (c FrontendConfig) withDefaults() (FrontendConfig, error) {
 	}
 	c.AccessLog.check(bad)
 	c.Tracing.check(bad)
-	c.checkPages(bad)
+	checkPages(c.ErrorPages, bad)
 	if c.RedirectHTTPS < 0 || c.RedirectHTTPS > 65535 {
 		bad("redirect to port %d: want 1 to 65535", c.RedirectHTTPS)
 	}
@@ -299,7 +324,7 @@ func (c BackendConfig) withDefaults() (BackendConfig, error) {
 	case c.Socket != "" && (c.Addr.IsValid() || c.CheckPort != 0):
 		return c, fmt.Errorf("backend %q: a Unix socket has neither address nor port", c.ID)
 	case len(c.Socket) > check.MaxSocket || c.Socket != "" && c.Socket[0] != '/':
-		return c, fmt.Errorf("backend %q: socket %q: want a path from / on, of at most %d bytes", c.ID, c.Socket, check.MaxSocket)
+		return c, fmt.Errorf("backend %q: socket %q: want an absolute path of at most %d bytes", c.ID, c.Socket, check.MaxSocket)
 	case c.Socket == "" && (!c.Addr.IsValid() || c.Addr.Port() == 0 || c.Addr.Addr().IsUnspecified()):
 		return c, fmt.Errorf("backend %q: address %v: want an IP address and a port", c.ID, c.Addr)
 	case c.Addr.Addr().Zone() != "":
@@ -362,6 +387,8 @@ type PoolConfig struct {
 	Retries *int
 	// RetryBudget bounds the retries of all requests together; nil: only Retries bounds them.
 	RetryBudget *RetryBudget
+	// RetryDelay is how long a request that no backend has accepted waits for its next retry. With 0 it fails instead.
+	RetryDelay time.Duration
 	// Outlier ejects backends that fail requests.
 	Outlier OutlierConfig
 	// OneBackup means that only the first backup that is up gets requests, in the order of Pool.Set.
@@ -369,6 +396,8 @@ type PoolConfig struct {
 	// CloseOnDown closes the connections to a backend that goes down, together with the requests on them. It is
 	// for databases whose clients must not stay with a server that is no longer the leader.
 	CloseOnDown bool
+	// ErrorPages go before those of the frontend, once a request has been given to this pool.
+	ErrorPages map[int]ErrorPage
 	// SendProxy makes each connection to a backend begin with a header of the PROXY protocol of this version, 1
 	// or 2. Each connection then serves only one request or TCP connection. 0: no header. Checks send one too,
 	// which names no client, unless they have a port of their own.
@@ -391,8 +420,8 @@ type PoolTimeouts struct {
 	// unacknowledged, as on a host without power. After that, a request that may be repeated is moved to
 	// another backend.
 	Connect time.Duration
-	// Server bounds the wait for the head of the answer, and each later wait for more of its body (default 30
-	// s). Then the client gets 504, or a cut answer.
+	// Server bounds the wait for the head of the response, and each later wait for more of its body (default 30
+	// s). Then the client gets 504, or a cut response.
 	Server time.Duration
 	// Idle is how long an unused connection is kept (default 4 s). Node's HTTP server closes connections after
 	// 5 s, so the default makes sure that we close first.
@@ -407,6 +436,7 @@ func (c PoolConfig) withDefaults() (PoolConfig, error) {
 	if c.Name == "" {
 		bad("has no name")
 	}
+	checkPages(c.ErrorPages, bad)
 	if c.Policy == "" {
 		c.Policy = "roundrobin"
 	}
@@ -469,8 +499,8 @@ func (c PoolConfig) withDefaults() (PoolConfig, error) {
 // Validate reports everything that SetPools and SetFrontends would refuse in these sets, except for the
 // system's errors about listeners. It changes nothing.
 func (p *Proxy) Validate(pools []PoolConfig, frontends []FrontendConfig) error {
-	_, poolsErr := checked(pools, PoolConfig.withDefaults, func(c PoolConfig) string { return c.Name })
-	_, frontendsErr := checked(frontends, FrontendConfig.withDefaults, func(c FrontendConfig) string { return c.Name })
+	_, poolsErr := validateSet(pools, PoolConfig.withDefaults, func(c PoolConfig) string { return c.Name })
+	_, frontendsErr := validateSet(frontends, FrontendConfig.withDefaults, func(c FrontendConfig) string { return c.Name })
 	if err := errors.Join(poolsErr, frontendsErr); err != nil {
 		return fmt.Errorf("lbcore: %w", err)
 	}
@@ -480,14 +510,14 @@ func (p *Proxy) Validate(pools []PoolConfig, frontends []FrontendConfig) error {
 // MaxErrorPage bounds the body of an ErrorPage, in bytes.
 const MaxErrorPage = 32 << 10
 
-// ErrorPage is the body of an answer that the proxy gives itself.
+// ErrorPage is the body of a response that the proxy gives itself.
 type ErrorPage struct {
 	Type string // Content-Type
 	Body []byte // 1 to MaxErrorPage bytes
 }
 
-func (c *FrontendConfig) checkPages(bad func(string, ...any)) {
-	for status, p := range c.ErrorPages {
+func checkPages(pages map[int]ErrorPage, bad func(string, ...any)) {
+	for status, p := range pages {
 		if status < 400 || status > 599 || len(p.Body) == 0 || len(p.Body) > MaxErrorPage {
 			bad("error page of %d bytes for status %d: want 1 to %d, and 400 to 599", len(p.Body), status, MaxErrorPage)
 		}

@@ -33,16 +33,16 @@ func TestAllErrorsOfAConfigAreReportedAtOnce(t *testing.T) {
 			TLS:      &BackendTLS{MinVersion: 1}, Plain: true, Interval: time.Millisecond, Jitter: 101, Timeout: time.Hour, Rise: -1,
 		},
 	}.withDefaults()
-	mustSay(t, err, "no name", "magic", "retries 11", "maxidle -1", "negative", "icmp", "x y", "status 1", "check pattern", "least version", "and without it", "interval 1ms", "jitter 101", "timeout 1h", "rise -1")
+	wantError(t, err, "no name", "magic", "retries 11", "maxidle -1", "negative", "icmp", "x y", "status 1", "check pattern", "minimum version", "both TLS and Plain", "interval 1ms", "jitter 101", "timeout 1h", "rise -1")
 	_, err = FrontendConfig{Limits: Limits{Head: 1, Body: -1}, Timeouts: FrontendTimeouts{Idle: -1}}.withDefaults()
-	mustSay(t, err, "no name", "no listener", "head limit 1", "body limit -1", "negative")
+	wantError(t, err, "no name", "no listener", "head limit 1", "body limit -1", "negative")
 	_, err = Config{Loops: 65, MaxConns: -1}.withDefaults()
-	mustSay(t, err, "loops 65", "maxconns -1")
+	wantError(t, err, "loops 65", "maxconns -1")
 	_, err = Config{Loops: 2, Progress: make([]uint64, 1)}.withDefaults()
-	mustSay(t, err, "progress has 1 words")
+	wantError(t, err, "progress has 1 words")
 }
 
-func mustSay(t *testing.T, err error, words ...string) {
+func wantError(t *testing.T, err error, words ...string) {
 	t.Helper()
 	if err == nil {
 		t.Fatal("no error")

@@ -1,5 +1,5 @@
 // Package lbcore is the proxy core. It takes HTTP requests and TCP connections from listening sockets that the
-// caller has made, picks a backend, and streams the answer back.
+// caller has made, picks a backend, and streams the response back.
 //
 // # What it promises
 //
@@ -17,7 +17,7 @@
 //     MiB per loop; further ones are copied.
 //
 //   - Bounded time. Each phase of a connection has its timeout. There is also a lowest rate at which a client
-//     may send a body or take an answer.
+//     may send a body or take a response.
 //
 //   - Strict HTTP (RFC 9112, RFC 9113). A message that two parsers could read differently is refused (400, 413,
 //     414, 431, 501, 505), and the connection is closed.
@@ -31,7 +31,7 @@
 //   - A request is sent again only when no backend can have acted upon it, or when it may be repeated (RFC
 //     9110, 9.2.2): see retry.go.
 //
-//   - A drain breaks nothing. [Proxy.Drain] ends each connection after an answer that says so. It never closes
+//   - A drain breaks nothing. [Proxy.Drain] ends each connection after a response that says so. It never closes
 //     an idle one, since the client's next request may be on its way.
 //
 //   - A set is complete. [Proxy.SetFrontends], [Proxy.SetPools] and [Pool.Set] take everything that there is to
@@ -50,7 +50,7 @@
 //     process. See internal/h3.
 //
 //   - A TCP frontend passes bytes on as they are, and the server may speak first. It may route by the server
-//     name in a TLS greeting without terminating TLS.
+//     name in a TLS ClientHello without terminating TLS.
 //
 //   - A PROXY header is read only from trusted networks.
 //
@@ -66,14 +66,19 @@
 //
 // # Ownership
 //
-// [Proxy.Run] starts one goroutine per loop and one per backend (its checker), and returns when all have ended.
-// A loop owns its connections, and learns everything else by messages. A checker owns the health of its
-// backend; loops only report to it. What a loop reads about a pool is an immutable view behind one atomic
-// pointer.
+// [Proxy.Run] starts one goroutine per loop and one checker, and returns when all have ended. A loop owns its
+// connections, and learns everything else by messages. The checker owns the health of all backends; loops only
+// report to it. What a loop reads about a pool is an immutable view behind one atomic pointer.
+//
+// # Filters
+//
+// Before a backend sees a request, it passes a list of filters, which is built for each rule when the frontend is
+// configured. A filter lets the request proceed, responds itself, or suspends it until a result is there. The first
+// filter that responds decides. filter_linux.go lists them in their order.
 //
 // # Choices
 //
-//   - Expect: 100-continue is forwarded to the backend, and its interim answers (every 1xx except 101) to the
+//   - Expect: 100-continue is forwarded to the backend, and its interim responses (every 1xx except 101) to the
 //     client: only the backend knows whether it wants the body. If a backend never answers it, it gets the body
 //     when the client sends that anyway (RFC 9110, 10.1.1).
 //   - A backend is suspected when a connection to it takes more than 50 ms, or when it does not acknowledge a
@@ -81,7 +86,7 @@
 //     at once. If no other is left, a request returns to one that had only been slow. A backend that answers its
 //     check with a bad status gets no new requests, but keeps those that it has: it may be about to stop.
 //   - Upgrade is forwarded, but never to HTTP/2 (h2c): requests inside it would bypass every rule. A tunnel
-//     begins when the backend has the whole request and answers 101 with a protocol that was asked for; any
+//     begins when the backend has the whole request and responses 101 with a protocol that was asked for; any
 //     other 101 becomes a 502. Each direction ends by itself; a reset on one side resets the other.
 //   - A client may close its sending side while it waits, as tools such as `nc` do. It then waits for at most
 //     [FrontendTimeouts].HalfClose. After that, its request counts as aborted, and the backend's connection is

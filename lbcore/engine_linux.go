@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,27 +13,33 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/compress"
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
+	"github.com/tandem-lb/tandem/lbcore/password"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
 // engine is the loops and their listeners.
 type engine struct {
-	workers   []*worker
-	maxConns  int                      // of all loops together; 0: no bound
-	listeners map[int]*listener        // by descriptor; guarded by Proxy.mu
-	listening atomic.Pointer[[]served] // the same, for the loops
-	silent    atomic.Bool              // another process serves the listeners
-	turn      atomic.Uint64            // which loop gets the next connection of HTTP/3
-	http3     http3Servers             // guarded by Proxy.mu
+	workers       []*worker
+	maxConns      int                                // of all loops together; 0: no bound
+	listeners     map[int]*listener                  // by descriptor; guarded by Proxy.mu
+	listening     atomic.Pointer[[]frontendListener] // the same, for the loops
+	acceptStopped atomic.Bool                        // another process serves the listeners
+	nextLoop      atomic.Uint64                      // which loop gets the next connection of HTTP/3
+	http3         http3Servers                       // guarded by Proxy.mu
+	memory        governor
+	piped         atomic.Int64 // bytes that the pipes of all loops can hold
+	start         time.Time    // of the workers' clock
 }
 
+// clock is the workers' clock, for other goroutines.
+func (e *engine) clock() time.Duration { return time.Since(e.start) }
+
 func newEngine(cfg Config, draining *atomic.Pointer[[]netip.Addr], sink *logSink) (*engine, error) {
-	host, err := os.Hostname()
-	if err != nil || host == "" {
-		host = "localhost"
-	}
+	host := logHost()
 	e, start := &engine{listeners: make(map[int]*listener), maxConns: cfg.TotalMaxConns}, time.Now()
-	comparing := newComparing()
+	e.start = start
+	e.memory.e, e.memory.limits, e.memory.log = e, cfg.Memory, cfg.Log
+	passwords := newPasswordChecker()
 	for i := range cfg.Loops {
 		var progress *uint64
 		if cfg.Progress != nil {
@@ -48,10 +53,10 @@ func newEngine(cfg Config, draining *atomic.Pointer[[]netip.Addr], sink *logSink
 			return nil, err
 		}
 		w := newWorker(l, i, cfg, draining)
-		w.passwords = newPasswords(comparing)
+		w.passwords = passwords
 		w.engine = e
 		w.sink, w.host = sink, host
-		w.ahead = l.Origin().Sub(start)
+		w.clockOffset = l.Origin().Sub(start)
 		e.workers = append(e.workers, w)
 	}
 	return e, nil
@@ -61,19 +66,20 @@ func newEngine(cfg Config, draining *atomic.Pointer[[]netip.Addr], sink *logSink
 func (e *engine) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	e.lookOut()
+	e.startWatchdogs()
 	errs := make([]error, len(e.workers))
 	var wg sync.WaitGroup
+	wg.Go(func() { e.memory.run(ctx) })
 	for i, w := range e.workers {
 		wg.Go(func() {
 			defer cancel()
 			own, stop := context.WithCancel(context.WithoutCancel(ctx))
 			defer stop()
-			defer context.AfterFunc(ctx, func() { w.settle(); stop() })()
+			defer context.AfterFunc(ctx, func() { w.stopHandshakes(); stop() })()
 			errs[i] = w.Run(own)
 			w.endLog()
 			w.closePipes()
-			w.closeUnwatched()
+			w.closeUnregistered()
 		})
 	}
 	wg.Wait()
@@ -103,9 +109,9 @@ func (e *engine) setListeners(set []listenerConfig) error {
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-	all := make([]served, 0, len(set))
+	all := make([]frontendListener, 0, len(set))
 	for _, c := range set {
-		all = append(all, served{next[c.fd], c.frontend})
+		all = append(all, frontendListener{next[c.fd], c.frontend})
 	}
 	e.listening.Store(&all)
 	for _, c := range set {
@@ -126,7 +132,7 @@ func (e *engine) setListeners(set []listenerConfig) error {
 
 // setAccepting makes every loop stop or resume accepting connections.
 func (e *engine) setAccepting(on bool) {
-	e.silent.Store(!on)
+	e.acceptStopped.Store(!on)
 	for _, w := range e.workers {
 		w.Post(func() { w.setAccepting(on) })
 	}
@@ -141,8 +147,12 @@ func (e *engine) connections() (n ConnCounts) {
 	return n
 }
 
-// full says that all loops together have reached their limit of connections.
+// full reports whether all loops together have reached their limit of connections, or of memory.
 func (e *engine) full() bool {
+	return e.memory.paused.Load() || e.maxConnsReached()
+}
+
+func (e *engine) maxConnsReached() bool {
 	if e.maxConns == 0 {
 		return false
 	}
@@ -167,15 +177,15 @@ func (e *engine) backendDown(b *Backend) {
 	}
 }
 
-// backendSilent is called by the checker when nothing comes from b any more.
-func (e *engine) backendSilent(b *Backend) {
+// backendSuspect is called by the checker when nothing comes from b any more.
+func (e *engine) backendSuspect(b *Backend) {
 	for _, w := range e.workers {
-		w.Post(func() { w.backendSilent(b) })
+		w.Post(func() { w.backendSuspect(b) })
 	}
 }
 
-// room wakes every loop to check whether it can accept connections of f again.
-func (e *engine) room(f *frontend) {
+// resumeFrontend wakes every loop to check whether it can accept connections of f again.
+func (e *engine) resumeFrontend(f *frontend) {
 	for _, w := range e.workers {
 		w.Post(func() {
 			for _, l := range w.listeners {
@@ -186,13 +196,13 @@ func (e *engine) room(f *frontend) {
 	}
 }
 
-// leave makes every loop ask its HTTP/2 clients to open no more streams here.
-func (e *engine) leave() {
+// goAway makes every loop ask its HTTP/2 clients to open no more streams here.
+func (e *engine) goAway() {
 	for _, w := range e.workers {
 		w.Post(func() {
 			for h := range w.sessions {
 				if h.c.draining() {
-					h.leave()
+					h.goAway()
 				}
 			}
 		})
@@ -203,7 +213,7 @@ func (e *engine) leave() {
 // in them.
 const (
 	readSize    = 64 << 10
-	firstRead   = 16 << 10 // of an answer: bytes that come with its head are copied, the rest may be spliced
+	firstRead   = 16 << 10 // of a response: bytes that come with its head are copied, the rest may be spliced
 	smallBuffer = 4 << 10
 	bigBuffer   = readSize + 8<<10 // one read, plus the fields and chunk lines that we add
 	keptBuffers = 256              // of each size, per loop
@@ -213,11 +223,11 @@ const (
 // worker is one loop with everything that belongs to it. Everything below runs on its thread.
 type worker struct {
 	*loop.Loop
-	slot     int
-	ahead    time.Duration // added to the loop's Now to get clock
-	log      *slog.Logger
-	engine   *engine
-	maxConns int
+	slot        int
+	clockOffset time.Duration // added to the loop's Now to get clock
+	log         *slog.Logger
+	engine      *engine
+	maxConns    int
 
 	conns     int
 	full      bool // accepting is paused: maxconn is reached
@@ -237,30 +247,35 @@ type worker struct {
 	scratch    []*Backend
 
 	queues      map[*Pool]*queue // requests that wait for a free place
-	called      atomic.Bool      // serveQueues is posted
+	wakePosted  atomic.Bool      // serveQueues is posted
 	serveQueues func()           // serveWaiting, made once
 
-	seal          []byte // encrypted by TLS, to be sent
-	handshakes    int    // under way with clients
-	maxHandshakes int
-	greeting      []*client      // clients that wait for their handshake to begin
-	shaking       sync.WaitGroup // goroutines of handshakes, including those with backends
-	underway      map[*handshake]struct{}
-	settled       bool // no more handshakes begin
-	sessions      map[*h2session]struct{}
+	tlsOut            []byte // encrypted by TLS, to be sent
+	handshakes        int    // under way with clients
+	maxHandshakes     int
+	handshakeQueue    []*client      // clients that wait for their handshake to begin
+	handshakeGroup    sync.WaitGroup // goroutines of handshakes, including those with backends
+	activeHandshakes  map[*handshake]struct{}
+	handshakesStopped bool // no more handshakes begin
+	sessions          map[*h2session]struct{}
+
+	progress map[*client]progress // as of the last sweep; nil while there are none
 
 	sink     *logSink // the proxy's
 	access   logState
 	untraced int    // requests since the last one that was recorded
 	host     string // this machine's name
 
-	passwords *passwords
-	encoders  compress.Encoders
-	given     http1.Answer // the latest answer of our own
-	lines     []byte       // that an answer's head gains
+	tickets    uint64            // the id of the latest one
+	passwords  *password.Checker // shared by all loops
+	decoded    []byte            // scratch for credentials
+	encoders   compress.Encoders
+	localReply http1.LocalReply // the latest response of our own
+	lines      []byte           // that a response's head gains
 
 	routing route.Scratch
-	target  []byte // the target that a rule makes for the current request; empty: the client's
+	changes http1.Fields // see exchange.requestChanges
+	target  []byte       // scratch for a rewritten target or a Location
 
 	date    []byte
 	dateSec int64
@@ -268,25 +283,25 @@ type worker struct {
 
 func newWorker(l *loop.Loop, slot int, cfg Config, draining *atomic.Pointer[[]netip.Addr]) *worker {
 	w := &worker{
-		Loop:          l,
-		slot:          slot,
-		log:           cfg.Log.With("loop", slot),
-		maxConns:      cfg.MaxConns,
-		draining:      draining,
-		rbuf:          make([]byte, readSize),
-		wbuf:          make([]byte, 0, bigBuffer),
-		scratch:       make([]*Backend, 0, 64),
-		underway:      make(map[*handshake]struct{}),
-		sessions:      make(map[*h2session]struct{}),
-		maxHandshakes: maxHandshakes,
-		queues:        make(map[*Pool]*queue),
+		Loop:             l,
+		slot:             slot,
+		log:              cfg.Log.With("loop", slot),
+		maxConns:         cfg.MaxConns,
+		draining:         draining,
+		rbuf:             make([]byte, readSize),
+		wbuf:             make([]byte, 0, bigBuffer),
+		scratch:          make([]*Backend, 0, 64),
+		activeHandshakes: make(map[*handshake]struct{}),
+		sessions:         make(map[*h2session]struct{}),
+		maxHandshakes:    maxHandshakes,
+		queues:           make(map[*Pool]*queue),
 	}
 	w.serveQueues = w.serveWaiting
 	return w
 }
 
 // clock returns the time since a moment that is the same for all loops.
-func (w *worker) clock() time.Duration { return w.Now() + w.ahead }
+func (w *worker) clock() time.Duration { return w.Now() + w.clockOffset }
 
 // get returns an empty buffer for at least n bytes, n ≤ bigBuffer.
 func (w *worker) get(n int) []byte {
@@ -325,7 +340,7 @@ func (w *worker) grow(b []byte, n int) []byte {
 // growOut makes room in the output of an HTTP/2 connection for as much of n bytes as a stream may write now. If the
 // buffer grew in small steps, large bodies would cause several times as much garbage.
 func (w *worker) growOut(out []byte, n int) []byte {
-	return w.grow(out, min(n, max(0, h2Out-len(out)))+smallBuffer/4)
+	return w.grow(out, min(n, max(0, h2MaxOut-len(out)))+smallBuffer/4)
 }
 
 // newExchange returns an exchange for c.
@@ -338,7 +353,7 @@ func (w *worker) newExchange(c *client) *exchange {
 		x = new(exchange)
 	}
 	x.w, x.c = w, c
-	x.rec.first = w.Now()
+	x.rec.startAt = w.Now()
 	w.inFlight.Add(1)
 	return x
 }

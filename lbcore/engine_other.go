@@ -7,12 +7,31 @@ import (
 	"errors"
 	"net/netip"
 	"sync/atomic"
+	"time"
 )
 
 // upstreams exists only for Linux.
 type upstreams struct{}
 
+// Direct checks exist only for Linux.
+type (
+	directCheck  struct{}
+	checkSockets struct{}
+)
+
+func openCheckSockets(*checker) *checkSockets        { return nil }
+func (*checkSockets) start(*Backend, *poolView) bool { return false }
+func (*checkSockets) timeOut(*Backend)               {}
+func (*checkSockets) release(*Backend)               {}
+func (*checkSockets) poll()                          {}
+func (*checkSockets) watch()                         {}
+func (*checkSockets) close()                         {}
+
 type http3Servers struct{}
+
+type filterChain struct{}
+
+func (*frontendView) buildFilters() {}
 
 // engine exists only for Linux. Elsewhere New fails, so nothing below is ever called.
 type engine struct{}
@@ -29,13 +48,16 @@ func (*engine) newHTTP3s([]FrontendConfig, map[string]*frontend) (http3Servers, 
 
 func (*engine) useHTTP3s(http3Servers, []FrontendConfig, map[string]*frontend) {
 }
-func (*engine) dropHTTP3s(http3Servers) {}
-func (*engine) closeHTTP3s()            {}
-func (*engine) backendDown(*Backend)    {}
-func (*engine) closeBackend(*Backend)   {}
-func (*engine) backendSilent(*Backend)  {}
-func (*engine) callWaiting(*Pool)       {}
-func (*engine) room(*frontend)          {}
-func (*engine) setAccepting(bool)       {}
-func (*engine) leave()                  {}
-func (*engine) connections() ConnCounts { return ConnCounts{} }
+func (*engine) dropHTTP3s(http3Servers)        {}
+func (*engine) closeHTTP3s()                   {}
+func (*engine) backendDown(*Backend)           {}
+func (*engine) closeBackend(*Backend)          {}
+func (*engine) backendSuspect(*Backend)        {}
+func (*engine) wakeQueues(*Pool)               {}
+func (*engine) resumeFrontend(*frontend)       {}
+func (*engine) setAccepting(bool)              {}
+func (*engine) memoryLow() bool                { return false }
+func (*engine) memorySnapshot() MemorySnapshot { return MemorySnapshot{} }
+func (*engine) clock() time.Duration           { return 0 }
+func (*engine) goAway()                        {}
+func (*engine) connections() ConnCounts        { return ConnCounts{} }

@@ -2,6 +2,10 @@ package lbcore
 
 import (
 	"crypto/tls"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"testing"
 	"unsafe"
 )
 
@@ -59,7 +63,9 @@ func Listening(p *Proxy, i int) (n int) {
 func HandshakesUnderWay(p *Proxy) int { return sum(p, func(w *worker) int { return w.handshakes }) }
 
 // HandshakesWaiting counts the clients' handshakes that have not begun.
-func HandshakesWaiting(p *Proxy) int { return sum(p, func(w *worker) int { return len(w.greeting) }) }
+func HandshakesWaiting(p *Proxy) int {
+	return sum(p, func(w *worker) int { return len(w.handshakeQueue) })
+}
 
 func sum(p *Proxy, of func(*worker) int) (n int) {
 	for _, w := range p.engine.workers {
@@ -77,25 +83,62 @@ func BoundHandshakes(p *Proxy, n int) (reset func()) {
 	return func() { set(maxHandshakes) }
 }
 
-// ShakeAtTheEnd begins a handshake on a loop that is about to be stopped. It returns how many are under way then, and
+// HandshakeDuringShutdown begins a handshake on a loop that is about to be stopped. It returns how many are under way then, and
 // how this one ends.
-func ShakeAtTheEnd(p *Proxy) (begun int, err error) {
+func HandshakeDuringShutdown(p *Proxy) (begun int, err error) {
 	w := p.engine.workers[0]
-	w.settle()
+	w.stopHandshakes()
 	ended := make(chan error, 1)
 	w.Post(func() {
-		s := &secured{w: w}
+		s := &tlsConn{w: w}
 		s.conn = tls.Server(s, &tls.Config{})
-		w.shake(s, nil, func(err error) { ended <- err })
-		begun = len(w.underway)
+		w.startHandshake(s, nil, func(err error) { ended <- err })
+		begun = len(w.activeHandshakes)
 	})
 	err = <-ended
 	return begun, err
 }
 
-// Doubt tells the checker of a pool's i-th backend that the backend is silent.
-func Doubt(p *Pool, i int) {
+// AddSuspendingFilter adds a filter, before the rule's filters or after them, until the test ends. It suspends each
+// request with the field X-Wait, and sends a function that resumes it: with a status, or with 0 to let it proceed.
+func AddSuspendingFilter(t *testing.T, last bool) <-chan func(status int) {
+	waiting := make(chan func(int), 10)
+	suspending := filterFunc(func(x *exchange) step {
+		if x.req.Get("x-wait") == nil {
+			return proceed
+		}
+		w, ticket := x.w, x.ticket()
+		waiting <- func(status int) {
+			w.Post(func() {
+				ticket.resume(func(x *exchange) step {
+					if status != 0 {
+						return x.reject(status, "test")
+					}
+					return proceed
+				})
+			})
+		}
+		return suspend
+	})
+	old, at := ruleFilters, 0
+	if last {
+		at = len(old)
+	}
+	ruleFilters = slices.Insert(slices.Clone(old), at, func(*frontendView, *ruleAction) filter { return suspending })
+	t.Cleanup(func() { ruleFilters = old })
+	return waiting
+}
+
+// MarkSuspect tells the checker of a pool's i-th backend that the backend is silent.
+func MarkSuspect(p *Pool, i int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.backends[i].doubt()
+	p.backends[i].markSuspect()
+}
+
+// LiveMemory returns the memory of the process without its garbage.
+func LiveMemory() int64 {
+	runtime.GC() // the first one only moves what is in a sync.Pool
+	debug.FreeOSMemory()
+	return runtimeMemory()
 }

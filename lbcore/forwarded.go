@@ -28,31 +28,33 @@ var (
 	forParameter = []byte("for=")
 )
 
-// telling holds what backends are told about clients, and which proxies may name their own clients.
-type telling struct {
-	x, standard bool
-	via         []byte
-	trusted     []netip.Prefix
-	addrField   string // FrontendConfig.ClientAddressHeader
-	idField     string // FrontendConfig.RequestIDHeader
-	hostField   string // FrontendConfig.HostHeader
+// forwardedHeaders holds what backends are told about clients, and which proxies may name their own clients.
+type forwardedHeaders struct {
+	xForwarded, standard bool
+	via                  []byte
+	trusted              []netip.Prefix
+	trustedField         []byte // FrontendConfig.TrustedHeader
+	addrField            string // FrontendConfig.ClientAddressHeader
+	idField              string // FrontendConfig.RequestIDHeader
+	hostField            string // FrontendConfig.HostHeader
 }
 
-func newTelling(c *FrontendConfig) telling {
-	return telling{
-		x:        c.Forwarded == ForwardedX || c.Forwarded == ForwardedBoth,
-		standard: c.Forwarded == ForwardedStandard || c.Forwarded == ForwardedBoth,
-		via:      []byte(c.Via),
-		trusted:  c.Trusted,
+func newForwardedHeaders(c *FrontendConfig) forwardedHeaders {
+	return forwardedHeaders{
+		xForwarded: c.Forwarded == ForwardedX || c.Forwarded == ForwardedBoth,
+		standard:   c.Forwarded == ForwardedStandard || c.Forwarded == ForwardedBoth,
+		via:        []byte(c.Via),
+		trusted:    c.Trusted,
 
-		addrField: c.ClientAddressHeader,
-		idField:   c.RequestIDHeader,
-		hostField: c.HostHeader,
+		trustedField: []byte(c.TrustedHeader),
+		addrField:    c.ClientAddressHeader,
+		idField:      c.RequestIDHeader,
+		hostField:    c.HostHeader,
 	}
 }
 
-// believes says whether a is a trusted proxy, which may name its own clients.
-func (t *telling) believes(a netip.Addr) bool {
+// trusts reports whether a is a trusted proxy, which may name its own clients.
+func (t *forwardedHeaders) trusts(a netip.Addr) bool {
 	for _, p := range t.trusted {
 		if p.Contains(a) {
 			return true
@@ -71,8 +73,8 @@ func appendHop(dst []byte, client netip.Addr, proto []byte) []byte {
 	return append(append(dst, ";proto="...), proto...)
 }
 
-// checkTelling reports headers and networks that are not valid.
-func (c *FrontendConfig) checkTelling(bad func(string, ...any)) {
+// checkForwarded reports headers and networks that are not valid.
+func (c *FrontendConfig) checkForwarded(bad func(string, ...any)) {
 	switch c.Forwarded {
 	case "":
 		c.Forwarded = ForwardedX
@@ -96,14 +98,17 @@ func (c *FrontendConfig) checkTelling(bad func(string, ...any)) {
 // source returns the client's address: that of peer, unless peer is trusted and names another one in X-Forwarded-For
 // (or in Forwarded, if backends get only that field). The last address in the field counts, since each proxy appends
 // the one that it was called from. If that one is trusted too, the address before it counts, and so on. An unreadable
-// address ends the search.
-func (t *telling) source(peer netip.Addr, f route.Fields) netip.Addr {
-	if !t.believes(peer) {
+// address ends the search. With a TrustedHeader, only the last address in that field counts.
+func (t *forwardedHeaders) source(peer netip.Addr, f route.Fields) netip.Addr {
+	if !t.trusts(peer) {
 		return peer
 	}
 	name, read := forwardedFor, hopAddr
-	if t.standard && !t.x {
+	if t.standard && !t.xForwarded {
 		name, read = forwarded, elementAddr
+	}
+	if len(t.trustedField) > 0 {
+		name, read = t.trustedField, hopAddr
 	}
 	for i := f.NumFields() - 1; i >= 0; i-- {
 		n, list := f.Field(i)
@@ -120,7 +125,7 @@ func (t *telling) source(peer netip.Addr, f route.Fields) netip.Addr {
 			if !ok {
 				return peer
 			}
-			if peer = a; !t.believes(a) {
+			if peer = a; !t.trusts(a) || len(t.trustedField) > 0 {
 				return a
 			}
 		}

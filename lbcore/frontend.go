@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/sys/logformat"
 	"github.com/tandem-lb/tandem/lbcore/internal/compress"
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 	"github.com/tandem-lb/tandem/lbcore/internal/limit"
@@ -17,32 +18,35 @@ import (
 type frontend struct {
 	name    string
 	view    atomic.Pointer[frontendView]
-	retired atomic.Bool // answers carry Connection: close
+	retired atomic.Bool // responses carry Connection: close
 	slots   []frontendSlot
-	room    func() // makes the loops accept again
+	onRoom  func() // makes the loops accept again
 
 	waiting atomic.Bool  // a loop accepts no more until there is room
 	conns   *limit.Conns // open connections by source
 
 	// For the sources' rates; guarded by Proxy.mu.
 	buckets    *limit.Buckets // nil: there are none
-	remembered int            // how many sources the configuration wants to be remembered
-	limits     uint32         // how many rates of rules have a number
+	tableSize  int            // how many sources the configuration wants to be remembered
+	lastRateID uint32         // how many rates of rules have a number
 }
 
 // frontendView is immutable.
 type frontendView struct {
-	cfg    FrontendConfig
-	limits http1.Limits
-	tell   telling
-	set    *http1.Fields            // set on every final answer
-	pool   *Pool                    // nil: no such pool
-	rules  *ruleset                 // nil: none
-	guard  *guard                   // nil: there is no limit by source
-	tls    *tlsServer               // nil: no TLS
-	byName map[string]*frontendView // views by server name; nil: there are no such routes
+	logLine       *format // AccessLog.Line; nil: there is none
+	cfg           FrontendConfig
+	limits        http1.Limits
+	forwarded     forwardedHeaders
+	responseEdits *http1.Fields            // set on every final response
+	pool          *Pool                    // nil: no such pool
+	rules         *ruleset                 // nil: none
+	table         *filterTable             // nil: there are no FrontendConfig.Filters
+	limiter       *sourceLimiter           // nil: there is no limit by source
+	tls           *tlsServer               // nil: no TLS
+	byName        map[string]*frontendView // views by server name; nil: there are no such routes
 
-	compress *compress.Rule // nil: answers are not compressed
+	compress *compress.Rule // nil: responses are not compressed
+	filters  filterChain    // of requests that match no rule
 }
 
 // frontendSlot is a loop's own part of a frontend.
@@ -69,47 +73,50 @@ type frontendSlot struct {
 // newFrontend makes a frontend. room makes the loops accept its connections again.
 func newFrontend(name string, slots int, room func(*frontend)) *frontend {
 	f := &frontend{name: name, slots: make([]frontendSlot, slots), conns: limit.NewConns()}
-	f.room = func() { room(f) }
+	f.onRoom = func() { room(f) }
 	return f
 }
 
 func (f *frontend) configure(cfg FrontendConfig, pools map[string]*Pool) {
 	v := newView(f.name, cfg, pools)
 	var was *ruleset
+	var oldTable *filterTable
 	if old := f.view.Load(); old != nil {
-		was = old.rules
-		v.tls.follows(old.tls)
+		was, oldTable = old.rules, old.table
+		v.tls.inherit(old.tls)
 	}
 	v.rules = f.newRules(&cfg, pools, was)
-	v.guard = f.newGuard(v)
+	v.table = f.newFilters(&cfg, pools, oldTable)
+	v.limiter = f.newSourceLimiter(v)
+	v.buildFilters()
 	v.byName = v.routes(pools)
 	f.view.Store(v)
-	f.roomMade() // the limit may be higher now
+	f.notifyRoom() // the limit may be higher now
 }
 
-// hasRoom says whether one more connection is within MaxConn. Loops that look at the same time may each find
+// hasRoom reports whether one more connection is within MaxConn. Loops that look at the same time may each find
 // the last place.
 func (f *frontend) hasRoom() bool {
-	most := f.view.Load().cfg.MaxConn
-	if most == 0 {
+	maximum := f.view.Load().cfg.MaxConn
+	if maximum == 0 {
 		return true
 	}
 	open := int64(0)
 	for i := range f.slots {
 		open += f.slots[i].current.Load()
 	}
-	return open < int64(most)
+	return open < int64(maximum)
 }
 
-// roomMade must be called AFTER a place has become free. A loop notes that it waits BEFORE it looks for the
+// notifyRoom must be called AFTER a place has become free. A loop notes that it waits BEFORE it looks for the
 // last time. So no wake-up is lost.
-func (f *frontend) roomMade() {
+func (f *frontend) notifyRoom() {
 	if f.waiting.Load() && f.waiting.Swap(false) {
-		f.room()
+		f.onRoom()
 	}
 }
 
-// refuse counts a request that was refused as invalid or too large, by the status of the answer.
+// refuse counts a request that was refused as invalid or too large, by the status of the response.
 func (n *frontendSlot) refuse(status int) {
 	if status == 413 {
 		n.largeBody.Add(1)
@@ -180,10 +187,11 @@ const (
 	ModeTCP  Mode = "tcp"  // each client connection gets one to a backend, and bytes are passed on both ways
 )
 
-// SNIRoute sends connections to a pool by the server name in their TLS greeting. TLS is not terminated: the
+// SNIRoute sends connections to a pool by the server name in their TLS ClientHello. TLS is not terminated: the
 // greeting is passed on with all the rest.
 type SNIRoute struct {
-	// Names are host names. In one that begins with "*.", the star stands for one label.
+	// Names are host names. In one that begins with "*.", the star stands for one label; "**." stands for one
+	// or more.
 	Names []string
 	Pool  string
 }
@@ -203,10 +211,10 @@ func (c *FrontendConfig) checkMode(bad func(string, ...any)) {
 		bad("mode %q: want %q or %q", c.Mode, ModeHTTP, ModeTCP)
 	}
 	if c.Mode == ModeTCP && (c.RedirectHTTPS != 0 || len(c.ResponseHeaders) > 0) {
-		bad("mode %q has no requests to redirect and no answers to give headers", ModeTCP)
+		bad("redirects and response headers cannot be used with mode %q", ModeTCP)
 	}
-	if len(c.SNI) > 0 && (c.Mode != ModeTCP || c.TLS != nil) {
-		bad("routes by server name want mode %q without TLS of its own", ModeTCP)
+	if c.readsHello() && (c.Mode != ModeTCP || c.TLS != nil) {
+		bad("routes by server name need mode %q without TLS termination", ModeTCP)
 	}
 	if len(c.SNI) > MaxSNIRoutes || len(c.AcceptProxy) > MaxAcceptProxy {
 		bad("%d routes by server name and %d networks of proxies: want at most %d and %d", len(c.SNI), len(c.AcceptProxy), MaxSNIRoutes, MaxAcceptProxy)
@@ -214,11 +222,11 @@ func (c *FrontendConfig) checkMode(bad func(string, ...any)) {
 	seen := make(map[string]bool)
 	for _, r := range c.SNI {
 		if r.Pool == "" || len(r.Names) == 0 {
-			bad("a route by server name without name or pool")
+			bad("a route by server name needs a name and a pool")
 		}
 		for _, n := range r.Names {
 			n = strings.ToLower(n)
-			if strings.Contains(strings.TrimPrefix(n, "*."), "*") || n == "" {
+			if strings.Contains(strings.TrimPrefix(strings.TrimPrefix(n, "**."), "*."), "*") || n == "" {
 				bad("server name %q: want one such as \"www.example.com\" or \"*.example.com\"", n)
 			}
 			if seen[n] {
@@ -229,25 +237,35 @@ func (c *FrontendConfig) checkMode(bad func(string, ...any)) {
 	}
 }
 
-// serverSpeaksFirst says whether a client may wait for the server to send first.
+// serverSpeaksFirst reports whether a client may wait for the server to send first.
 func (c *FrontendConfig) serverSpeaksFirst() bool {
-	return c.Mode == ModeTCP && c.TLS == nil && len(c.SNI) == 0
+	return c.Mode == ModeTCP && c.TLS == nil && (len(c.SNI) == 0 || c.PlainPool != "")
 }
+
+// readsHello reports whether the first bytes of a connection choose its pool.
+func (c *FrontendConfig) readsHello() bool { return len(c.SNI) > 0 || c.PlainPool != "" }
+
+// withoutTLS is the key in frontendView.byName for FrontendConfig.PlainPool. No server name has upper case.
+const withoutTLS = "PLAIN"
 
 // newView makes a frontend's view, except for its routes by name.
 func newView(name string, cfg FrontendConfig, pools map[string]*Pool) *frontendView {
 	v := &frontendView{
-		cfg:  cfg,
-		tell: newTelling(&cfg),
-		pool: pools[cfg.Pool],
+		cfg:       cfg,
+		forwarded: newForwardedHeaders(&cfg),
+		pool:      pools[cfg.Pool],
 		limits: http1.Limits{
-			Head: cfg.Limits.Head,
-			Line: cfg.Limits.Head,
-			Body: cfg.widestBody(),
+			Head:   cfg.Limits.Head,
+			Line:   cfg.Limits.Head,
+			Fields: cfg.Limits.Fields,
+			Body:   cfg.maxBodyLimit(),
 		},
 	}
-	v.set, _ = http1.NewFields(cfg.ResponseHeaders) // they were checked before
-	v.compress, _ = cfg.Compression.rule()          // so was this
+	v.responseEdits, _ = http1.NewFields(cfg.ResponseHeaders) // they were checked before
+	v.compress, _ = cfg.Compression.rule()                    // so was this
+	if line := cfg.AccessLog.Line; line != "" {
+		v.logLine, _ = newFormat(line, logformat.InLog) // and this
+	}
 	if cfg.TLS != nil {
 		v.tls = newTLSServer(name, cfg.TLS, cfg.protocols())
 		if cfg.Proofs != nil {
@@ -257,23 +275,28 @@ func newView(name string, cfg FrontendConfig, pools map[string]*Pool) *frontendV
 	return v
 }
 
-// widestBody returns the limit of a body before it is known which rule its request matches; 0: there is none.
-func (c *FrontendConfig) widestBody() int64 {
-	most := c.Limits.Body
+// maxBodyLimit returns the limit of a body before it is known which rule its request matches; 0: there is none.
+func (c *FrontendConfig) maxBodyLimit() int64 {
+	maximum := c.Limits.Body
 	for i := range c.Rules {
-		if most != 0 {
-			most = max(most, c.Rules[i].BodyLimit)
+		if maximum != 0 {
+			maximum = max(maximum, c.Rules[i].BodyLimit)
 		}
 	}
-	return most
+	return maximum
 }
 
 // routes returns the views by server name, or nil if there are no routes.
 func (v *frontendView) routes(pools map[string]*Pool) map[string]*frontendView {
-	if len(v.cfg.SNI) == 0 {
+	if !v.cfg.readsHello() {
 		return nil
 	}
 	byName := make(map[string]*frontendView)
+	if v.cfg.PlainPool != "" {
+		other := *v
+		other.pool = pools[v.cfg.PlainPool]
+		byName[withoutTLS] = &other
+	}
 	for _, r := range v.cfg.SNI {
 		other := *v
 		other.pool = pools[r.Pool]
@@ -284,9 +307,9 @@ func (v *frontendView) routes(pools map[string]*Pool) map[string]*frontendView {
 	return byName
 }
 
-// named returns the view for a server name. An exact name goes before a wildcard. If there is no view, named
-// returns v itself.
-func (v *frontendView) named(name string) *frontendView {
+// forServerName returns the view for a server name. An exact name goes before a wildcard, and a longer suffix before a
+// shorter one. If there is no view, it returns v itself.
+func (v *frontendView) forServerName(name string) *frontendView {
 	if r := v.byName[name]; r != nil {
 		return r
 	}
@@ -295,19 +318,24 @@ func (v *frontendView) named(name string) *frontendView {
 			return r
 		}
 	}
+	for _, rest, ok := strings.Cut(name, "."); ok; _, rest, ok = strings.Cut(rest, ".") {
+		if r := v.byName["**."+rest]; r != nil {
+			return r
+		}
+	}
 	return v
 }
 
-// believes says whether connections from peer must begin with a PROXY header.
-func (v *frontendView) believes(peer netip.Addr) bool {
+// expectsProxyHeader reports whether connections from peer must begin with a PROXY header.
+func (v *frontendView) expectsProxyHeader(peer netip.Addr) bool {
 	return slices.ContainsFunc(v.cfg.AcceptProxy, func(p netip.Prefix) bool { return p.Contains(peer) })
 }
 
-// slowness measures how long a client has made us wait. Each byte that it sends or takes pays for some of that
+// rateMeter measures how long a client has made us wait. Each byte that it sends or takes pays for some of that
 // time, at the lowest allowed rate. Time in which we waited for others does not count. Payment only reduces the
 // debt: a client that was fast may not be slower afterwards.
-type slowness struct {
-	spent   time.Duration // the client is given up when it exceeds Timeouts.Client
+type rateMeter struct {
+	lag     time.Duration // the client is given up when it exceeds Timeouts.Client
 	since   time.Duration // when advance was called last
 	moved   int           // bytes since then
 	waiting bool          // the client was waited for since then
@@ -315,16 +343,16 @@ type slowness struct {
 
 // advance brings spent up to date. waiting says whether the client is waited for from now on. rate is
 // Limits.MinRate.
-func (s *slowness) advance(now time.Duration, waiting bool, rate int) {
+func (s *rateMeter) advance(now time.Duration, waiting bool, rate int) {
 	if s.waiting {
-		s.spent += now - s.since
+		s.lag += now - s.since
 	}
 	switch {
 	case s.moved == 0:
 	case rate < 0:
-		s.spent = 0
+		s.lag = 0
 	default:
-		s.spent = max(0, s.spent-time.Duration(s.moved)*(time.Second/time.Duration(rate)))
+		s.lag = max(0, s.lag-time.Duration(s.moved)*(time.Second/time.Duration(rate)))
 	}
 	s.since, s.waiting, s.moved = now, waiting, 0
 }

@@ -23,25 +23,25 @@ func TestSlowness(t *testing.T) {
 		{"dribbles without a least rate", 1, false, -1, 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			var s slowness
+			var s rateMeter
 			s.advance(0, !tc.busy, tc.rate)
 			for i := range 60 {
 				s.moved += tc.bytes
 				s.advance(time.Duration(i+1)*time.Second, !tc.busy, tc.rate)
 			}
-			if s.spent != tc.want {
-				t.Errorf("%v spent, want %v", s.spent, tc.want)
+			if s.lag != tc.want {
+				t.Errorf("%v spent, want %v", s.lag, tc.want)
 			}
 		})
 	}
 }
 
 func TestSlownessIsNotPaidInAdvance(t *testing.T) {
-	var s slowness
+	var s rateMeter
 	s.moved = 1 << 30
 	s.advance(0, true, 100)
 	s.advance(30*time.Second, true, 100)
-	if s.spent != 30*time.Second {
-		t.Errorf("%v spent, want 30s: it was fast before it fell silent", s.spent)
+	if s.lag != 30*time.Second {
+		t.Errorf("%v spent, want 30s: it was fast before it fell silent", s.lag)
 	}
 }

@@ -1,7 +1,12 @@
 package lbcore
 
+import (
+	"cmp"
+	"time"
+)
+
 // health decides from the results of checks whether a backend is up. It is pure: it has no clock and no lock.
-// The backend's checker owns it.
+// The checker owns it.
 //
 //	new ──1 good──► up ──fall bad in a row──► down ──rise good in a row──► up
 //	new ──1 bad───► down
@@ -17,8 +22,8 @@ type health struct {
 	streak     int  // good checks in a row while down, bad ones while up
 }
 
-// good notes a good check, and reports whether it brought the backend up.
-func (h *health) good() bool {
+// pass records a good check, and reports whether it brought the backend up.
+func (h *health) pass() bool {
 	if h.up {
 		h.streak = 0
 		return false
@@ -31,8 +36,8 @@ func (h *health) good() bool {
 	return true
 }
 
-// bad notes a bad check or a failed connection, and reports whether it took the backend down.
-func (h *health) bad() bool {
+// fail records a bad check or a failed connection, and reports whether it took the backend down.
+func (h *health) fail() bool {
 	if !h.up {
 		h.streak = 0
 		return false
@@ -45,9 +50,20 @@ func (h *health) bad() bool {
 	return true
 }
 
-// excuse forgets failed checks that were not the backend's fault. A backend that is up then goes down only
+// interval returns the time from this check to the next.
+func (h *health) interval(c *CheckConfig) time.Duration {
+	switch {
+	case h.streak > 0:
+		return cmp.Or(c.FastInterval, c.Interval)
+	case !h.up:
+		return cmp.Or(c.DownInterval, c.Interval)
+	}
+	return c.Interval
+}
+
+// resetFailures forgets failed checks that were not the backend's fault. A backend that is up then goes down only
 // after fall new failures. One that is down counts as new.
-func (h *health) excuse() {
+func (h *health) resetFailures() {
 	h.streak = 0
 	if !h.up {
 		h.wasUp = false

@@ -58,7 +58,7 @@ func h2Backend(t testing.TB, id string, h http.HandlerFunc) lbcore.BackendConfig
 }
 
 // bothProtocols runs a test with clients of HTTP/2, and with backends of either protocol.
-func bothProtocols(t *testing.T, f func(t *testing.T, options ...bedOption)) {
+func bothProtocols(t *testing.T, f func(t *testing.T, options ...testbedOption)) {
 	t.Run("http1", func(t *testing.T) { f(t, withHTTP2) })
 	t.Run("h2", func(t *testing.T) { f(t, withHTTP2, toHTTP2) })
 }
@@ -77,9 +77,9 @@ func get2(t *testing.T, c *http.Client, url string) (*http.Response, string) {
 }
 
 func TestHTTP2Requests(t *testing.T) {
-	bothProtocols(t, func(t *testing.T, options ...bedOption) {
+	bothProtocols(t, func(t *testing.T, options ...testbedOption) {
 		big := bytes.Repeat([]byte("0123456789abcdef"), 1<<17) // 2 MiB
-		l := newBed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+		l := newTestbed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
 			switch r.URL.Path {
 			case "/echo":
 				b, _ := io.ReadAll(r.Body)
@@ -134,8 +134,8 @@ func twentyfold(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(bytes.Repeat(b, 20))
 }
 
-// askAtOnce sends 300 different bodies at once to a backend that answers with twentyfold.
-func askAtOnce(t *testing.T, c *http.Client, url string) {
+// fetchConcurrently sends 300 different bodies at once to a backend that answers with twentyfold.
+func fetchConcurrently(t *testing.T, c *http.Client, url string) {
 	t.Helper()
 	var wg sync.WaitGroup
 	for i := range 300 {
@@ -156,9 +156,9 @@ func askAtOnce(t *testing.T, c *http.Client, url string) {
 }
 
 func TestHTTP2Concurrency(t *testing.T) {
-	bothProtocols(t, func(t *testing.T, options ...bedOption) {
-		l := newBed(t, []lbcore.BackendConfig{h2Backend(t, "b", twentyfold)}, options...)
-		askAtOnce(t, h2Client(t), l.url("/"))
+	bothProtocols(t, func(t *testing.T, options ...testbedOption) {
+		l := newTestbed(t, []lbcore.BackendConfig{h2Backend(t, "b", twentyfold)}, options...)
+		fetchConcurrently(t, h2Client(t), l.url("/"))
 		if n := l.counters(); n.HTTP2.Refused != 0 || n.Responses[2] != 300 {
 			t.Errorf("%+v", n)
 		}
@@ -169,7 +169,7 @@ func TestHTTP2Concurrency(t *testing.T) {
 func TestHTTP2WaitingUploadsStopNoOther(t *testing.T) {
 	const queue = 10
 	body := make([]byte, 3<<20)
-	l := newBed(t, one(httpBackend(t, "s1", twentieth)), withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	l := newTestbed(t, one(httpBackend(t, "s1", twentieth)), withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		f.HTTP2.Window = 1 << 20
 		p.MaxConn, p.Queue, p.QueueTimeout = 1, new(int), time.Minute
 		*p.Queue = queue
@@ -200,7 +200,7 @@ func twentieth(w http.ResponseWriter, r *http.Request) {
 
 // Each cookie is a field of its own in HTTP/2. The limit on the head is still that of HTTP/1.1.
 func TestHTTP2CookiesCountAsInHTTP1(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.Limits.Head = 8 << 10
 	})
 	cookies := strings.Repeat("name=a-value-of-some; ", 150)
@@ -229,8 +229,8 @@ func TestHTTP2CookiesCountAsInHTTP1(t *testing.T) {
 }
 
 func TestHTTP2TrailersAndInterimAnswers(t *testing.T) {
-	bothProtocols(t, func(t *testing.T, options ...bedOption) {
-		l := newBed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+	bothProtocols(t, func(t *testing.T, options ...testbedOption) {
+		l := newTestbed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Link", "</x>")
 			w.WriteHeader(103)
 			w.Header().Set("Trailer", "Sum")
@@ -264,9 +264,9 @@ func TestHTTP2TrailersAndInterimAnswers(t *testing.T) {
 
 // If a client gives up, its request is cancelled at the backend, and the connection goes on.
 func TestHTTP2ResetCancels(t *testing.T) {
-	bothProtocols(t, func(t *testing.T, options ...bedOption) {
+	bothProtocols(t, func(t *testing.T, options ...testbedOption) {
 		cancelled := make(chan struct{}, 1)
-		l := newBed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+		l := newTestbed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/" {
 				return
 			}
@@ -296,10 +296,10 @@ func TestHTTP2ResetCancels(t *testing.T) {
 	})
 }
 
-// If a backend breaks off, only that stream is reset. If it answers early, the client gets the answer.
+// If a backend breaks off, only that stream is reset. If it answers early, the client gets the response.
 func TestHTTP2CutAndEarlyAnswers(t *testing.T) {
-	bothProtocols(t, func(t *testing.T, options ...bedOption) {
-		l := newBed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+	bothProtocols(t, func(t *testing.T, options ...testbedOption) {
+		l := newTestbed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
 			switch r.URL.Path {
 			case "/cut":
 				_, _ = w.Write([]byte("begin"))
@@ -332,8 +332,8 @@ func TestHTTP2CutAndEarlyAnswers(t *testing.T) {
 
 // Bytes go both ways at once, as streams of gRPC do.
 func TestHTTP2StreamsBothWays(t *testing.T) {
-	bothProtocols(t, func(t *testing.T, options ...bedOption) {
-		l := newBed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+	bothProtocols(t, func(t *testing.T, options ...testbedOption) {
+		l := newTestbed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
 			_ = http.NewResponseController(w).EnableFullDuplex()
 			w.(http.Flusher).Flush()
 			b := make([]byte, 100)
@@ -371,7 +371,7 @@ func TestHTTP2StreamsBothWays(t *testing.T) {
 // elsewhere.
 func TestHTTP2Drain(t *testing.T) {
 	release := make(chan struct{})
-	l := newBed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/slow" {
 			<-release
 		}
@@ -411,7 +411,7 @@ func TestHTTP2BackendGoesAway(t *testing.T) {
 		servers = append(servers, s)
 		backends = append(backends, backendAt(id, s.Listener.Addr()))
 	}
-	l := newBed(t, backends, withHTTP2, toHTTP2)
+	l := newTestbed(t, backends, withHTTP2, toHTTP2)
 	c := h2Client(t)
 	var wg sync.WaitGroup
 	for i := range 4 {
@@ -434,7 +434,7 @@ func TestHTTP2BackendGoesAway(t *testing.T) {
 
 func TestHTTP2OverTLS(t *testing.T) {
 	cert := newAuthority(t).sign("localhost")
-	l := newBed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, r.Header.Get("X-Forwarded-Proto"))
 	})}, withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.TLS = &lbcore.TLSConfig{Certificates: []tls.Certificate{cert}}
@@ -500,13 +500,13 @@ func grpcBackend(t *testing.T, options ...grpc.ServerOption) lbcore.BackendConfi
 // A real gRPC client and a real gRPC server, with TLS on neither side, and on both.
 func TestGRPC(t *testing.T) {
 	t.Run("plain", func(t *testing.T) {
-		l := newBed(t, []lbcore.BackendConfig{grpcBackend(t)}, withHTTP2, toHTTP2)
+		l := newTestbed(t, []lbcore.BackendConfig{grpcBackend(t)}, withHTTP2, toHTTP2)
 		talkGRPC(t, l, insecure.NewCredentials())
 	})
 	t.Run("tls", func(t *testing.T) {
 		a := newAuthority(t)
 		cert := a.sign("localhost")
-		l := newBed(t, []lbcore.BackendConfig{grpcBackend(t, grpc.Creds(credentials.NewServerTLSFromCert(&cert)))}, withHTTP2, toHTTP2,
+		l := newTestbed(t, []lbcore.BackendConfig{grpcBackend(t, grpc.Creds(credentials.NewServerTLSFromCert(&cert)))}, withHTTP2, toHTTP2,
 			func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 				f.TLS = &lbcore.TLSConfig{Certificates: []tls.Certificate{cert}}
 				p.TLS = &lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "localhost"}
@@ -518,7 +518,7 @@ func TestGRPC(t *testing.T) {
 // If its client may still send, a stream is not cut for being silent or slow.
 func TestGRPCStreamMayBeSilent(t *testing.T) {
 	t.Parallel()
-	l := newBed(t, []lbcore.BackendConfig{grpcBackend(t)}, withHTTP2, toHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	l := newTestbed(t, []lbcore.BackendConfig{grpcBackend(t)}, withHTTP2, toHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		f.Timeouts.Client, p.Timeouts.Server = 50*time.Millisecond, 50*time.Millisecond
 	})
 	conn, err := grpc.NewClient("passthrough:///"+l.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -533,13 +533,13 @@ func TestGRPCStreamMayBeSilent(t *testing.T) {
 	}
 }
 
-func talkGRPC(t *testing.T, l *bed, creds credentials.TransportCredentials) {
+func talkGRPC(t *testing.T, l *testbed, creds credentials.TransportCredentials) {
 	conn, err := grpc.NewClient("passthrough:///"+l.addr, grpc.WithTransportCredentials(creds))
 	must(t, err)
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	say := func(ctx context.Context, text string, options ...grpc.CallOption) (string, error) {
+	send := func(ctx context.Context, text string, options ...grpc.CallOption) (string, error) {
 		out := new(wrapperspb.StringValue)
 		err := conn.Invoke(ctx, "/test.Echo/Say", wrapperspb.String(text), out, options...)
 		return out.Value, err
@@ -547,17 +547,17 @@ func talkGRPC(t *testing.T, l *bed, creds credentials.TransportCredentials) {
 
 	var trailer metadata.MD
 	for _, text := range []string{"", "hello", strings.Repeat("long ", 200_000)} {
-		if got, err := say(ctx, text, grpc.Trailer(&trailer)); err != nil || got != text {
+		if got, err := send(ctx, text, grpc.Trailer(&trailer)); err != nil || got != text {
 			t.Fatalf("%d bytes in place of %d: %v", len(got), len(text), err)
 		}
 	}
 	if got := trailer.Get("took"); len(got) != 1 || got[0] != "0s" {
 		t.Errorf("trailer %v", trailer)
 	}
-	if _, err := say(ctx, "fail"); status.Code(err) != codes.FailedPrecondition || status.Convert(err).Message() != "as asked" {
+	if _, err := send(ctx, "fail"); status.Code(err) != codes.FailedPrecondition || status.Convert(err).Message() != "as asked" {
 		t.Errorf("failure: %v", err)
 	}
-	if got, err := say(ctx, "how long"); err != nil || got != "bounded: true" {
+	if got, err := send(ctx, "how long"); err != nil || got != "bounded: true" {
 		t.Errorf("the deadline of a call does not arrive: %q, %v", got, err)
 	}
 	while, giveUp := context.WithCancel(ctx)
@@ -568,7 +568,7 @@ func talkGRPC(t *testing.T, l *bed, creds credentials.TransportCredentials) {
 		case <-ctx.Done():
 		}
 	}()
-	if _, err := say(while, "wait"); status.Code(err) != codes.Canceled {
+	if _, err := send(while, "wait"); status.Code(err) != codes.Canceled {
 		t.Errorf("a call that was given up: %v", err)
 	}
 	select {
@@ -597,7 +597,7 @@ func talkGRPC(t *testing.T, l *bed, creds credentials.TransportCredentials) {
 	}
 }
 
-// The code of RST_STREAM has a meaning for gRPC clients (CANCEL is CANCELLED). An answer of 502 would have
+// The code of RST_STREAM has a meaning for gRPC clients (CANCEL is CANCELLED). A response of 502 would have
 // another one.
 func TestGRPCClientsAreToldTheBackendsReset(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -628,7 +628,7 @@ func TestGRPCClientsAreToldTheBackendsReset(t *testing.T) {
 			}()
 		}
 	}()
-	l := newBed(t, []lbcore.BackendConfig{backendAt("b", ln.Addr())}, withHTTP2, toHTTP2)
+	l := newTestbed(t, []lbcore.BackendConfig{backendAt("b", ln.Addr())}, withHTTP2, toHTTP2)
 	resp, err := h2Client(t).Post(l.url("/s/m"), "application/grpc", strings.NewReader("\x00\x00\x00\x00\x00"))
 	if err == nil || !strings.Contains(err.Error(), "CANCEL") {
 		t.Errorf("%v, %v", resp, err)

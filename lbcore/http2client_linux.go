@@ -9,56 +9,56 @@ import (
 )
 
 const (
-	// h2Out is how many bytes may wait for a client before we stop reading from it. So a client that does not
-	// take our answers cannot ask for more.
-	h2Out = h2.MaxOut
-	// leaveTime is how long a client that was asked to leave may still open streams, if it does not answer.
-	leaveTime = time.Second
-	// resetAfter is how long after an early answer the rest of its stream is reset (RFC 9113, 8.1). If the
-	// reset comes together with the answer, curl 7.88 reports an error instead of the answer.
+	// h2MaxOut is how many bytes may wait for a client before we stop reading from it. So a client that does not
+	// take our responses cannot ask for more.
+	h2MaxOut = h2.MaxOut
+	// goAwayTimeout is how long a client that was asked to leave may still open streams, if it does not answer.
+	goAwayTimeout = time.Second
+	// resetAfter is how long after an early response the rest of its stream is reset (RFC 9113, 8.1). If the
+	// reset comes together with the response, curl 7.88 reports an error instead of the response.
 	resetAfter = 50 * time.Millisecond
 )
 
 // h2session is HTTP/2 on a connection with a client. Each of its streams is a client of its own, whose bytes
 // are HTTP/1.1: see internal/h2. So the same code handles a request, whatever protocol it came by.
 type h2session struct {
-	c       *client
-	conn    *h2.Conn
-	in      []byte // received but not yet used: part of a frame
-	streams map[*client]struct{}
-	ready   []*client // streams that have more to do
-	pumping bool
-	queued  bool // will be pumped in this round
-	unseen  bool // in has bytes that have not been parsed yet
-	over    bool // nothing more is read
+	c          *client
+	conn       *h2.Conn
+	in         []byte // received but not yet used: part of a frame
+	streams    map[*client]struct{}
+	ready      []*client // streams that have more to do
+	pumping    bool
+	queued     bool // will be pumped in this round
+	unparsed   bool // in has bytes that have not been parsed yet
+	readClosed bool // nothing more is read
 
-	moved   time.Duration // when the client last took something, or had taken everything
-	idle    time.Duration // since when it has had no stream
-	partial time.Duration // since when a header block, or a frame other than DATA, is incomplete; 0: none is
-	leaving time.Duration // when the client was asked to leave; 0: it was not
-	left    bool          // and streams that it opens now are not served
-	counted h2.Stats      // the part of conn's Stats that the frontend's counters include
+	lastWrite   time.Duration // when the client last took something, or had taken everything
+	idle        time.Duration // since when it has had no stream
+	partial     time.Duration // since when a header block, or a frame other than DATA, is incomplete; 0: none is
+	goAwayAt    time.Duration // when the client was asked to leave; 0: it was not
+	goAwayFinal bool          // and streams that it opens now are not served
+	counted     h2.Stats      // the part of conn's Stats that the frontend's counters include
 
-	late   int // streams to reset at lateAt, because their answer ended before the request did
+	late   int // streams to reset at lateAt, because their response ended before the request did
 	lateAt time.Duration
 }
 
-// speakHTTP2 turns the connection into an HTTP/2 one. in has the bytes that were already read from it.
-func (c *client) speakHTTP2(in []byte) {
+// startHTTP2 turns the connection into an HTTP/2 one. in has the bytes that were already read from it.
+func (c *client) startHTTP2(in []byte) {
 	v := c.f.view.Load()
 	// Each field counts for 32 bytes more here, and browsers send each cookie as a field of its own. The exact limit is
 	// applied to the request's text, as for HTTP/1.1.
 	t, list := v.cfg.HTTP2, 2*v.cfg.Limits.Head
-	if c.via.inner != nil {
-		list = innerHead
+	if c.via.h3 != nil {
+		list = h3MaxHead
 	}
-	h := &h2session{c: c, streams: make(map[*client]struct{}), moved: c.w.Now(), idle: c.w.Now(), partial: c.w.Now()}
+	h := &h2session{c: c, streams: make(map[*client]struct{}), lastWrite: c.w.Now(), idle: c.w.Now(), partial: c.w.Now()}
 	h.conn = h2.New(h2.Config{
 		Server: true, MaxStreams: uint32(t.MaxStreams),
 		StreamWindow: int32(t.StreamWindow), ConnWindow: int32(t.Window), HeaderList: list,
 	})
 	if len(in) > 0 {
-		h.in, h.unseen = append(c.w.get(bigBuffer), in...), true
+		h.in, h.unparsed = append(c.w.get(bigBuffer), in...), true
 	}
 	via := *c.via
 	via.h2 = h
@@ -71,7 +71,7 @@ func (c *client) speakHTTP2(in []byte) {
 
 // http2Of returns the counters for a connection that speaks HTTP/2, or that stands for one of HTTP/3.
 func (n *frontendSlot) http2Of(via *transport) *http2Counts {
-	if via.inner != nil {
+	if via.h3 != nil {
 		return &n.http3
 	}
 	return &n.http2
@@ -80,15 +80,15 @@ func (n *frontendSlot) http2Of(via *transport) *http2Counts {
 // h2cStart is enough of the preface (RFC 9113, 3.4) to tell it from everything else.
 var h2cStart = []byte("PRI * HTTP/2.0")
 
-// prefersHTTP2 turns the connection to HTTP/2 if buf, the first bytes of a plain connection, begins like that
+// detectH2C turns the connection to HTTP/2 if buf, the first bytes of a plain connection, begins like that
 // (RFC 9113, 3.3), and the frontend allows it.
-func (c *client) prefersHTTP2(buf []byte, v *frontendView) bool {
-	if !v.cfg.HTTP2.H2C || c.served || c.refused != wanted || c.via.tls != nil || c.via.stream != nil || !bytes.HasPrefix(buf, h2cStart) {
+func (c *client) detectH2C(buf []byte, v *frontendView) bool {
+	if !v.cfg.HTTP2.H2C || c.served || c.refused != notRefused || c.via.tls != nil || c.via.stream != nil || !bytes.HasPrefix(buf, h2cStart) {
 		return false
 	}
 	x := c.x
 	c.x = nil
-	c.speakHTTP2(buf)
+	c.startHTTP2(buf)
 	c.w.freeExchange(x)
 	return true
 }
@@ -106,7 +106,7 @@ func (h *h2session) pump() bool {
 	switch {
 	case c.broken || c.phase != phaseHTTP2:
 		return false
-	case h.over || len(h.streams) == 0 && h.conn.Over():
+	case h.readClosed || len(h.streams) == 0 && h.conn.Finished():
 		return h.finish()
 	}
 	return more || len(h.ready) > 0
@@ -115,11 +115,11 @@ func (h *h2session) pump() bool {
 // read takes what the client has sent, once. It reports whether there may be more.
 func (h *h2session) read() bool {
 	c := h.c
-	if h.over || len(h.conn.Out) >= h2Out {
+	if h.readClosed || len(h.conn.Out) >= h2MaxOut {
 		return false
 	}
-	came := h.unseen
-	h.unseen = false
+	came := h.unparsed
+	h.unparsed = false
 	if c.readable {
 		if cap(h.in)-len(h.in) < smallBuffer {
 			h.in = c.w.grow(h.in, readSize-len(h.in))
@@ -129,26 +129,26 @@ func (h *h2session) read() bool {
 		came = came || ok
 	}
 	if came {
-		h.take()
+		h.parseFrames()
 	}
 	if len(h.in) == 0 {
 		c.w.put(h.in)
 		h.in = nil
 	}
 	if c.eof && !c.readable {
-		h.over = true
+		h.readClosed = true
 	}
 	return came && c.readable
 }
 
-// take parses the frames that have come.
-func (h *h2session) take() {
+// parseFrames parses the frames that have come.
+func (h *h2session) parseFrames() {
 	taken := 0
-	for !h.over {
+	for !h.readClosed {
 		n, s, err := h.conn.Next(h.c.w.Now(), h.in[taken:])
 		taken += n
 		if s != nil {
-			h.changed(s)
+			h.onStreamEvent(s)
 		}
 		if err != nil {
 			h.failed(err)
@@ -160,16 +160,16 @@ func (h *h2session) take() {
 	h.in = h.in[:copy(h.in, h.in[taken:])]
 	// For a body, the client has the time that its request gives it. The fourth byte of a frame is its type.
 	cut := len(h.in) > 3 && h.in[3] != byte(http2.FrameData)
-	switch unfinished := cut || h.conn.Unfinished() || !h.conn.Greeted(); {
+	switch unfinished := cut || h.conn.Unfinished() || !h.conn.GotSettings(); {
 	case !unfinished:
 		h.partial = 0
-	case h.partial == 0 || taken > 0 && cut && !h.conn.Unfinished() && h.conn.Greeted():
+	case h.partial == 0 || taken > 0 && cut && !h.conn.Unfinished() && h.conn.GotSettings():
 		h.partial = h.c.w.Now() // this is another frame than before
 	}
 }
 
-// changed handles a stream that has received something.
-func (h *h2session) changed(s *h2.Stream) {
+// onStreamEvent handles a stream that has received something.
+func (h *h2session) onStreamEvent(s *h2.Stream) {
 	v, _ := s.Owner.(*client)
 	reset, _ := s.Reset()
 	switch {
@@ -188,7 +188,7 @@ func (h *h2session) changed(s *h2.Stream) {
 
 // failed ends the connection because of something that the client has done.
 func (h *h2session) failed(err *h2.Error) {
-	h.over = true
+	h.readClosed = true
 	n := h.c.count().http2Of(h.c.via)
 	switch err.Flood {
 	case "":
@@ -240,11 +240,11 @@ func (h *h2session) wake(v *client, again bool) {
 // streams had to wait, and these can go on.
 func (h *h2session) flush() (room bool) {
 	c := h.c
-	full := len(h.conn.Out) >= h2Out
+	full := len(h.conn.Out) >= h2MaxOut
 	for c.writable && !c.broken {
-		if c.sealedWaits() {
-			h.moved = c.w.Now()
-			if !c.flushSecured() {
+		if c.tlsPending() {
+			h.lastWrite = c.w.Now()
+			if !c.flushTLS() {
 				break
 			}
 		}
@@ -254,11 +254,11 @@ func (h *h2session) flush() (room bool) {
 		}
 		n := c.write(out, false)
 		if n > 0 {
-			h.moved = c.w.Now()
+			h.lastWrite = c.w.Now()
 		}
 		h.conn.Out = out[:copy(out, out[n:])]
 	}
-	room = full && len(h.conn.Out) < h2Out
+	room = full && len(h.conn.Out) < h2MaxOut
 	if len(h.conn.Out) == 0 {
 		c.w.put(h.conn.Out)
 		h.conn.Out = nil
@@ -266,17 +266,17 @@ func (h *h2session) flush() (room bool) {
 	return room
 }
 
-// waits says that something waits for the client.
-func (h *h2session) waits() bool { return len(h.conn.Out) > 0 || h.c.sealedWaits() }
+// pending reports whether something waits for the client.
+func (h *h2session) pending() bool { return len(h.conn.Out) > 0 || h.c.tlsPending() }
 
 // finish closes the connection once the client has everything. First it waits until the client has closed its
 // side, since a reset could destroy bytes that the client has not read yet.
 func (h *h2session) finish() bool {
 	c := h.c
-	if h.over {
+	if h.readClosed {
 		h.abortStreams()
 	}
-	if h.waits() && !c.eof {
+	if h.pending() && !c.eof {
 		return false
 	}
 	h.end()
@@ -289,17 +289,17 @@ func (h *h2session) finish() bool {
 	return true
 }
 
-// leave asks the client to open no more streams here.
-func (h *h2session) leave() {
-	if h.leaving == 0 {
-		h.leaving = h.c.w.Now()
+// goAway asks the client to open no more streams here.
+func (h *h2session) goAway() {
+	if h.goAwayAt == 0 {
+		h.goAwayAt = h.c.w.Now()
 		h.c.count().http2Of(h.c.via).leaves.Add(1)
-		if in := h.c.via.inner; in != nil {
-			h.left = true // an HTTP/3 client is told by in.leave, and then this connection ends
-			in.leave()
+		if in := h.c.via.h3; in != nil {
+			h.goAwayFinal = true // an HTTP/3 client is told by in.GoAway, and then this connection ends
+			in.GoAway()
 			return
 		}
-		h.conn.BeginLeaving()
+		h.conn.BeginShutdown()
 		h.wake(nil, false)
 	}
 }
@@ -308,16 +308,16 @@ func (h *h2session) leave() {
 func (h *h2session) arm() {
 	t := h.c.timeouts()
 	at := time.Duration(1<<63 - 1)
-	if h.waits() {
-		at = h.moved + t.Client
+	if h.pending() {
+		at = h.lastWrite + t.Client
 	}
 	if h.partial != 0 {
 		at = min(at, h.partial+t.Header)
 	}
 	switch {
-	case h.leaving != 0 && !h.left:
-		at = min(at, h.leaving+leaveTime)
-	case h.leaving == 0 && len(h.streams) == 0:
+	case h.goAwayAt != 0 && !h.goAwayFinal:
+		at = min(at, h.goAwayAt+goAwayTimeout)
+	case h.goAwayAt == 0 && len(h.streams) == 0:
 		at = min(at, h.idle+t.Idle)
 	}
 	if h.late == 0 {
@@ -341,19 +341,19 @@ func (h *h2session) expired() {
 		h.late = 0
 	}
 	switch {
-	case h.waits() && now >= h.moved+t.Client:
+	case h.pending() && now >= h.lastWrite+t.Client:
 		c.count().headerTime.Add(1)
 		c.w.Reset(int(c.fd))
 		c.close()
 	case h.partial != 0 && now >= h.partial+t.Header:
 		c.count().headerTime.Add(1)
-		h.conn.Leave()
-		h.over = true
-	case h.leaving != 0 && now >= h.leaving+leaveTime:
-		h.conn.Leave()
-		h.left = true
+		h.conn.GoAway()
+		h.readClosed = true
+	case h.goAwayAt != 0 && now >= h.goAwayAt+goAwayTimeout:
+		h.conn.GoAway()
+		h.goAwayFinal = true
 	case len(h.streams) == 0 && now >= h.idle+t.Idle:
-		h.leave()
+		h.goAway()
 	}
 }
 
@@ -371,7 +371,7 @@ func (h *h2session) end() {
 	if c.via.h2 == nil {
 		return
 	}
-	h.over = true
+	h.readClosed = true
 	h.abortStreams()
 	h.count()
 	via := *c.via
@@ -404,7 +404,7 @@ type h2stream struct {
 	s *h2.Stream
 
 	code http2.ErrCode // the backend's code, which is passed on to the client; 0: none
-	sent uint64        // conn.Sent at the start, or at the last call of waitsForOthers
+	sent uint64        // conn.Sent at the start, or at the last call of starvedByOthers
 	all  *streamClient // the memory that this is a part of
 }
 
@@ -426,13 +426,13 @@ func (h *h2session) open(s *h2.Stream) {
 		all = new(streamClient)
 	}
 	all.h2stream = h2stream{h: h, s: s, sent: h.conn.Sent, all: all}
-	all.transport = transport{port: c.via.port, proto: c.via.proto, src: c.via.src, dst: c.via.dst, shown: c.via.shown, stream: &all.h2stream}
+	all.transport = transport{port: c.via.port, proto: c.via.proto, src: c.via.src, dst: c.via.dst, verifiedBy: c.via.verifiedBy, stream: &all.h2stream}
 	v := &all.client
 	*v = client{w: c.w, via: &all.transport, f: c.f, fd: c.fd, peer: c.peer, port: c.port, readable: true, writable: true, phase: phaseHead}
 	s.Owner = v
 	h.streams[v] = struct{}{}
-	if c.mustLeave() {
-		h.leave()
+	if c.mustReconnect() {
+		h.goAway()
 	}
 	if s.TooLarge {
 		v.x = c.w.newExchange(v)
@@ -442,13 +442,13 @@ func (h *h2session) open(s *h2.Stream) {
 	v.run()
 }
 
-// unregistered says whether the client is a connection, not a stream, and is not in epoll.
+// unregistered reports whether the client is a connection, not a stream, and is not in epoll.
 func (c *client) unregistered() bool { return c.token == 0 && c.via.stream == nil }
 
-// resetAtClose makes the connection end with a reset, so that the client does not take a partial answer for a whole
+// resetAtClose makes the connection end with a reset, so that the client does not take a partial response for a whole
 // one.
 func (c *client) resetAtClose() {
-	if c.via.stream == nil { // a stream is always reset if its answer is not whole
+	if c.via.stream == nil { // a stream is always reset if its response is not whole
 		c.w.Reset(int(c.fd))
 	}
 }
@@ -458,7 +458,7 @@ func (c *client) readStream(buf []byte) (n int, ok bool) {
 	s := c.via.stream.s
 	n = s.Read(buf)
 	c.readable = s.Readable()
-	if c.moved(n); c.x != nil {
+	if c.touch(n); c.x != nil {
 		c.x.rec.in += uint64(n)
 	}
 	return n, n > 0
@@ -473,15 +473,15 @@ func (c *client) writeStream(buf []byte) int {
 	if n < len(buf) {
 		c.writable = false
 	}
-	if c.moved(n); c.x != nil {
+	if c.touch(n); c.x != nil {
 		c.x.rec.out += uint64(n)
 	}
 	return n
 }
 
-// waitsForOthers says that the stream only waits for its turn: since the last call, the client has taken the bodies of
-// other streams at the lowest rate or faster. Heads and answers to PING do not count, since they need no window.
-func (t *h2stream) waitsForOthers() bool {
+// starvedByOthers reports whether the stream only waits for its turn: since the last call, the client has taken the bodies of
+// other streams at the lowest rate or faster. Heads and responses to PING do not count, since they need no window.
+func (t *h2stream) starvedByOthers() bool {
 	cfg := &t.h.c.f.view.Load().cfg
 	sent := t.h.conn.Sent - t.sent
 	t.sent = t.h.conn.Sent
@@ -495,7 +495,7 @@ func (t *h2stream) end(c *client) {
 	}
 	delete(t.h.streams, c)
 	t.h.idle = c.w.Now()
-	code := http2.ErrCodeInternal // the answer could not be completed
+	code := http2.ErrCodeInternal // the response could not be completed
 	switch {
 	case t.code != 0:
 		code = t.code

@@ -42,7 +42,7 @@ func newFrames(c *rawConn) *frames {
 	return f
 }
 
-func (f *frames) greet() {
+func (f *frames) sendPreface() {
 	_ = f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: farAhead})
 	_ = f.WriteWindowUpdate(0, farAhead)
 }
@@ -61,7 +61,7 @@ func (f *frames) head(id uint32, ends bool, fields ...string) {
 	_ = f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: f.fields.Bytes(), EndHeaders: true, EndStream: ends})
 }
 
-func (f *frames) ask(id uint32, method, path string) {
+func (f *frames) request(id uint32, method, path string) {
 	f.head(id, method == "GET", ":method", method, ":scheme", "http", ":authority", "x", ":path", path)
 }
 
@@ -86,11 +86,11 @@ func (f *frames) ended() (id uint32, err error) {
 }
 
 // dialFrames connects a client that has sent nothing yet.
-func (l *bed) dialFrames() *frames {
+func (l *testbed) dialFrames() *frames {
 	l.t.Helper()
 	f := newFrames(l.dial())
 	f.out.WriteString(http2.ClientPreface)
-	f.greet()
+	f.sendPreface()
 	return f
 }
 
@@ -102,7 +102,7 @@ func frameBackend(t *testing.T, serve func(*frames)) lbcore.BackendConfig {
 			return
 		}
 		f := newFrames(c)
-		f.greet()
+		f.sendPreface()
 		f.send()
 		serve(f)
 	})
@@ -115,10 +115,10 @@ const (
 	soonRead = 8 << 20
 )
 
-// While a client takes a large answer more slowly than it comes, its other requests are answered.
+// While a client takes a large response more slowly than it comes, its other requests are answered.
 func TestHTTP2ClientIsHeardDuringALargeAnswer(t *testing.T) {
 	t.Parallel()
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 		piece := make([]byte, 64<<10)
 		for r.URL.Path == "/large" {
 			if _, err := w.Write(piece); err != nil {
@@ -128,7 +128,7 @@ func TestHTTP2ClientIsHeardDuringALargeAnswer(t *testing.T) {
 	})), withHTTP2)
 	f := l.dialFrames()
 	must(t, f.c.SetReadBuffer(64<<10))
-	f.ask(1, "GET", "/large")
+	f.request(1, "GET", "/large")
 	f.send()
 	for read, asked := 0, false; read < muchRead+soonRead; {
 		frame, err := f.ReadFrame()
@@ -144,20 +144,20 @@ func TestHTTP2ClientIsHeardDuringALargeAnswer(t *testing.T) {
 		}
 		if read > muchRead && !asked {
 			asked = true
-			f.ask(3, "GET", "/small")
+			f.request(3, "GET", "/small")
 			f.send()
 		}
 	}
 	t.Error("a small request is not answered")
 }
 
-// While a backend takes a large body more slowly than it comes, its answers to other requests are heard.
+// While a backend takes a large body more slowly than it comes, its responses to other requests are heard.
 func TestHTTP2BackendIsHeardDuringALargeBody(t *testing.T) {
 	t.Parallel()
-	heard := make(chan bool)
-	l := newBed(t, one(frameBackend(t, func(f *frames) {
+	received := make(chan bool)
+	l := newTestbed(t, one(frameBackend(t, func(f *frames) {
 		_ = f.c.SetReadBuffer(64 << 10)
-		for read, most := 0, farAhead; read < most; {
+		for read, maximum := 0, farAhead; read < maximum; {
 			frame, err := f.ReadFrame()
 			if err != nil {
 				return
@@ -170,11 +170,11 @@ func TestHTTP2BackendIsHeardDuringALargeBody(t *testing.T) {
 				if frame.StreamEnded() {
 					f.head(frame.StreamID, true, ":status", "204")
 					f.send()
-					most = read + soonRead
+					maximum = read + soonRead
 				}
 			}
 			select {
-			case <-heard:
+			case <-received:
 				return
 			default:
 			}
@@ -182,7 +182,7 @@ func TestHTTP2BackendIsHeardDuringALargeBody(t *testing.T) {
 		t.Error("the answer to a small request is not heard")
 	})), toHTTP2, oneLoop, longChecks)
 	large := l.dial()
-	large.say("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000000\r\n\r\n")
+	large.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000000\r\n\r\n")
 	go func() {
 		piece := make([]byte, 64<<10)
 		for err := error(nil); err == nil; {
@@ -190,23 +190,23 @@ func TestHTTP2BackendIsHeardDuringALargeBody(t *testing.T) {
 		}
 	}()
 	eventually(t, "much has gone on", func() bool { return l.poolState().Backends[0].Counters.BytesOut > muchRead })
-	if resp, _ := l.send("/small").answer(t, "GET"); resp.StatusCode != 204 {
+	if resp, _ := l.send("/small").response(t, "GET"); resp.StatusCode != 204 {
 		t.Errorf("a small request is answered %s", resp.Status)
 	}
-	close(heard)
+	close(received)
 }
 
-// The proxy's own answers need no backend, so no event of one continues those that had to wait.
+// The proxy's own responses need no backend, so no event of one continues those that had to wait.
 func TestHTTP2ClientGetsAllOwnAnswers(t *testing.T) {
-	l := newBed(t, nil, withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	l := newTestbed(t, nil, withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.Rules = []route.Rule{{Name: "none", Status: 404, Body: string(make([]byte, 8<<10))}}
 	})
 	f := l.dialFrames()
 	must(t, f.c.SetDeadline(time.Now().Add(10*time.Second)))
 	next := uint32(1)
-	for _, together := range []int{1, 20} { // 20 answers are more than may wait for a client
+	for _, together := range []int{1, 20} { // 20 responses are more than may wait for a client
 		for range together {
-			f.ask(next, "GET", "/")
+			f.request(next, "GET", "/")
 			next += 2
 		}
 		f.send()
@@ -218,9 +218,9 @@ func TestHTTP2ClientGetsAllOwnAnswers(t *testing.T) {
 	}
 }
 
-// Two requests that together are more than may wait for the backend begin while its answers are read.
+// Two requests that together are more than may wait for the backend begin while its responses are read.
 func TestHTTP2BackendGetsAllRequests(t *testing.T) {
-	l := newBed(t, one(frameBackend(t, func(f *frames) {
+	l := newTestbed(t, one(frameBackend(t, func(f *frames) {
 		for _, together := range []int{1, 2, 2} {
 			for range together {
 				id, err := f.ended()
@@ -236,17 +236,17 @@ func TestHTTP2BackendGetsAllRequests(t *testing.T) {
 		p.Timeouts.Server = 10 * time.Second
 	})
 	first := l.dial() // makes the connection that all others share
-	first.say(post(0))
-	first.answer(t, "POST")
+	first.send(post(0))
+	first.response(t, "POST")
 	var clients []*rawConn
 	for range 2 {
 		c := l.dial()
-		c.say(post(0) + post(40_000))
+		c.send(post(0) + post(40_000))
 		clients = append(clients, c)
 	}
 	for _, c := range clients {
 		for range 2 {
-			if resp, _ := c.answer(t, "POST"); resp.StatusCode != 204 {
+			if resp, _ := c.response(t, "POST"); resp.StatusCode != 204 {
 				t.Errorf("answered %s", resp.Status)
 			}
 		}
@@ -255,16 +255,16 @@ func TestHTTP2BackendGetsAllRequests(t *testing.T) {
 
 // A frame of a body may take longer than a head, and a part of any other frame may not.
 func TestHTTP2BodyMayPauseInAFrame(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), oneLoop, withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), oneLoop, withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.Timeouts.Header = 100 * time.Millisecond
 	})
 	body := l.dialFrames()
-	body.ask(1, "POST", "/")
+	body.request(1, "POST", "/")
 	_ = body.WriteData(1, true, []byte("hello"))
 	body.sendFirst(body.out.Len() - 3)
 	eventually(t, "the request begins", func() bool { return l.poolState().Backends[0].Counters.Current == 1 })
 	head := l.dialFrames()
-	head.ask(1, "GET", "/")
+	head.request(1, "GET", "/")
 	head.sendFirst(head.out.Len() - 3)
 	if _, err := head.ended(); err == nil {
 		t.Error("half a head is answered")
@@ -275,20 +275,20 @@ func TestHTTP2BodyMayPauseInAFrame(t *testing.T) {
 	}
 }
 
-// On a slow link, many answers share a connection, and each may wait for its turn longer than a client may pause.
+// On a slow link, many responses share a connection, and each may wait for its turn longer than a client may pause.
+// It runs alone: if other tests held up the client for that long, the reset would be right.
 func TestHTTP2AnswersMayWaitForTheirTurn(t *testing.T) {
-	t.Parallel()
-	const answers, pause = 40, 50 * time.Millisecond // the last one waits for 2 seconds
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, _ *http.Request) {
+	const answers, pause = 40, 100 * time.Millisecond // the last one waits for 4 seconds
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write(make([]byte, 16<<10))
 	})), withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-		f.Timeouts.Client = time.Second
+		f.Timeouts.Client = 2 * time.Second
 	})
 	f := newFrames(l.dial())
 	f.out.WriteString(http2.ClientPreface)
 	_ = f.WriteSettings() // the window of the connection stays small
 	for i := range uint32(answers) {
-		f.ask(2*i+1, "GET", "/")
+		f.request(2*i+1, "GET", "/")
 	}
 	f.send()
 	for whole, taken := 0, 0; whole < answers; {
@@ -311,10 +311,10 @@ func TestHTTP2AnswersMayWaitForTheirTurn(t *testing.T) {
 	}
 }
 
-// A client that takes no bodies cannot keep its answers by PING.
+// A client that takes no bodies cannot keep its responses by PING.
 func TestHTTP2ClientThatOnlyPingsIsNotSpared(t *testing.T) {
 	t.Parallel()
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, _ *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write(make([]byte, 100<<10))
 	})), withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.Timeouts.Client = 300 * time.Millisecond
@@ -323,8 +323,8 @@ func TestHTTP2ClientThatOnlyPingsIsNotSpared(t *testing.T) {
 	must(t, f.c.SetDeadline(time.Now().Add(20*time.Second)))
 	f.out.WriteString(http2.ClientPreface)
 	_ = f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20})
-	f.ask(1, "GET", "/")
-	f.ask(3, "GET", "/")
+	f.request(1, "GET", "/")
+	f.request(3, "GET", "/")
 	f.send()
 	for resets := 0; resets < 2; {
 		frame, err := f.ReadFrame()
@@ -343,7 +343,7 @@ func TestHTTP2ClientThatOnlyPingsIsNotSpared(t *testing.T) {
 // A client that never says that its request has ended cannot keep the connection for ever.
 func TestHTTP2RequestWithoutItsEndKeepsNoConnection(t *testing.T) {
 	t.Parallel()
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.Timeouts.Idle = 100 * time.Millisecond
 	})
 	f := l.dialFrames()
@@ -365,7 +365,7 @@ func TestHTTP2RefusedStreamsAreNoErrorsOfTheBackend(t *testing.T) {
 		"GOAWAY":         func(f *frames, id uint32) { _ = f.WriteGoAway(id-1, http2.ErrCodeNo, nil) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newBed(t, []lbcore.BackendConfig{frameBackend(t, func(f *frames) {
+			l := newTestbed(t, []lbcore.BackendConfig{frameBackend(t, func(f *frames) {
 				for {
 					id, err := f.ended()
 					if err != nil {
@@ -377,7 +377,7 @@ func TestHTTP2RefusedStreamsAreNoErrorsOfTheBackend(t *testing.T) {
 			}), h2Backend(t, "s2", hello("s2"))}, toHTTP2, longChecks)
 			refused := func() lbcore.BackendCounters { return l.poolState().Backends[0].Counters }
 			eventually(t, "five requests are refused", func() bool {
-				if resp, _ := l.send("/").answer(t, "GET"); resp.StatusCode != 200 {
+				if resp, _ := l.send("/").response(t, "GET"); resp.StatusCode != 200 {
 					t.Fatalf("answered %s", resp.Status)
 				}
 				return refused().Requests >= 5
@@ -396,7 +396,7 @@ func TestHTTP2AnswerOfABackendThatReadsNoMore(t *testing.T) {
 		id uint32
 	}
 	calls := make(chan call)
-	l := newBed(t, one(frameBackend(t, func(f *frames) {
+	l := newTestbed(t, one(frameBackend(t, func(f *frames) {
 		for {
 			frame, err := f.ReadFrame()
 			if err != nil {
@@ -410,15 +410,15 @@ func TestHTTP2AnswerOfABackendThatReadsNoMore(t *testing.T) {
 	})), toHTTP2, longChecks)
 	c := l.dial()
 	rest := strings.Repeat("x", 64<<10) // so much is written at once, and not with others
-	c.say(fmt.Sprintf("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", len(rest)))
+	c.send(fmt.Sprintf("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", len(rest)))
 	got := <-calls
 	must(t, unix.Shutdown(otherEnd(t, got.f.c), unix.SHUT_WR))
 	before := l.counters().BytesIn
-	c.say(rest)
+	c.send(rest)
 	eventually(t, "the body is read", func() bool { return l.counters().BytesIn > before })
 	got.f.head(got.id, true, ":status", "204")
 	got.f.send()
-	if resp, _ := c.answer(t, "POST"); resp.StatusCode != 204 {
+	if resp, _ := c.response(t, "POST"); resp.StatusCode != 204 {
 		t.Errorf("answered %s", resp.Status)
 	}
 }

@@ -15,13 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// innerHead bounds the fields of a request before the loop sees them. The loop knows the frontend's own limit.
-const innerHead = 2 * 65535
-
-// inner is the HTTP/3 connection that a connection from inside this process stands for.
-type inner struct {
-	leave func() // asks the client to leave
-}
+// h3MaxHead bounds the fields of a request before the loop sees them. The loop knows the frontend's own limit.
+const h3MaxHead = 2 * 65535
 
 // http3Server serves HTTP/3 on one socket. It uses a copy of the descriptor that the configuration names.
 type http3Server struct {
@@ -76,7 +71,7 @@ func (e *engine) useHTTP3s(all http3Servers, set []FrontendConfig, of map[string
 	}
 	for fd, s := range e.http3 {
 		if all[fd] == nil {
-			s.Retire(e.silent.Load())
+			s.Retire(e.acceptStopped.Load())
 			loop.Close(fd)
 		}
 	}
@@ -102,8 +97,9 @@ func (e *engine) newHTTP3(f *frontend, c *HTTP3Config) (*http3Server, error) {
 	port := strconv.AppendUint(nil, uint64(c.Port), 10)
 	s.Server, err = h3.New(h3.Config{
 		Socket: socket, Node: c.Node, Secret: c.Secret, Log: e.workers[0].log,
+		MemoryLow: e.memoryLow, Paused: e.memory.paused.Load,
 		Settings: func() h3.Settings { return s.f.Load().http3Settings() },
-		Open:     func(from *h3.Client) (net.Conn, error) { return e.openInner(s.f.Load(), port, from) },
+		Open:     func(from *h3.Client) (net.Conn, error) { return e.openBridge(s.f.Load(), port, from) },
 	})
 	return s, err
 }
@@ -123,7 +119,7 @@ func copyUDP(fd int) (*net.UDPConn, error) {
 	u, ok := c.(*net.UDPConn)
 	if !ok {
 		c.Close()
-		return nil, errors.New("this is no UDP socket")
+		return nil, errors.New("not a UDP socket")
 	}
 	return u, nil
 }
@@ -136,8 +132,8 @@ func (f *frontend) http3Settings() h3.Settings {
 		rate = DefaultMinRate
 	}
 	return h3.Settings{
-		TLS: v.http3TLS, Handshake: v.cfg.Timeouts.Handshake, Head: innerHead,
-		Write:   v.cfg.Timeouts.Client + h3.Piece*time.Second/time.Duration(rate),
+		TLS: v.http3TLS, Handshake: v.cfg.Timeouts.Handshake, Head: h3MaxHead,
+		Client: v.cfg.Timeouts.Client, MinRate: rate,
 		Streams: v.cfg.HTTP2.MaxStreams, StreamWindow: v.cfg.HTTP2.StreamWindow, Window: v.cfg.HTTP2.Window,
 	}
 }
@@ -150,10 +146,10 @@ func (v *frontendView) http3TLS(hello *tls.ClientHelloInfo) (*tls.Config, error)
 	return v.tls.config(time.Now()), nil
 }
 
-// openInner opens an HTTP/2 connection from inside this process to a loop, for a client of HTTP/3.
-func (e *engine) openInner(f *frontend, port []byte, from *h3.Client) (net.Conn, error) {
-	w := e.workers[e.turn.Add(1)%uint64(len(e.workers))]
-	if e.full() || !f.hasRoom() || w.total.Load() >= int64(w.maxConns) {
+// openBridge opens an HTTP/2 connection from inside this process to a loop, for a client of HTTP/3.
+func (e *engine) openBridge(f *frontend, port []byte, from *h3.Client) (net.Conn, error) {
+	w := e.workers[e.nextLoop.Add(1)%uint64(len(e.workers))]
+	if e.maxConnsReached() || !f.hasRoom() || w.total.Load() >= int64(w.maxConns) {
 		f.slots[len(f.slots)-1].full.Add(1)
 		return nil, h3.ErrFull
 	}
@@ -168,11 +164,11 @@ func (e *engine) openInner(f *frontend, port []byte, from *h3.Client) (net.Conn,
 		loop.Close(ends[1])
 		return nil, err
 	}
-	via := &transport{port: port, proto: protoHTTPS, src: from.From, dst: from.To, inner: &inner{leave: from.Leave}}
-	if v := f.view.Load(); from.Known && v.tls != nil {
-		via.shown = v.tls.wants
+	via := &transport{port: port, proto: protoHTTPS, src: from.From, dst: from.To, h3: from}
+	if v := f.view.Load(); from.HasCert && v.tls != nil {
+		via.verifiedBy = v.tls.requiredCAs
 	}
-	if !w.Post(func() { w.newInner(f, ends[1], via, from.Resumed) }) {
+	if !w.Post(func() { w.newBridgeClient(f, ends[1], via, from.Resumed) }) {
 		loop.Close(ends[1])
 		conn.Close()
 		return nil, errors.New("the proxy has ended")
@@ -180,16 +176,16 @@ func (e *engine) openInner(f *frontend, port []byte, from *h3.Client) (net.Conn,
 	return conn, nil
 }
 
-// newInner is newClient for such a connection.
-func (w *worker) newInner(f *frontend, fd int, via *transport, resumed bool) {
+// newBridgeClient is newClient for such a connection.
+func (w *worker) newBridgeClient(f *frontend, fd int, via *transport, resumed bool) {
 	c := w.addClient(&client{w: w, via: via, f: f, fd: int32(fd), peer: via.src.Addr().As16(), port: via.src.Port(), readable: true, writable: true})
 	n := &c.count().tls
 	n.handshakes.Add(1)
 	if resumed {
 		n.resumed.Add(1)
 	}
-	if v := f.view.Load(); v.guard == nil || c.admitted(v) {
-		c.speakHTTP2(nil)
+	if c.checkSource(f.view.Load()) {
+		c.startHTTP2(nil)
 	}
 	c.run()
 }

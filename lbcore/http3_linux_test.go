@@ -25,7 +25,7 @@ import (
 )
 
 // withHTTP3 makes the frontend speak HTTP/3 at *at, on a new socket.
-func withHTTP3(t testing.TB, at *string) bedOption {
+func withHTTP3(t testing.TB, at *string) testbedOption {
 	return func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		fd, addr := datagrams(t, "127.0.0.1:0")
 		*at = addr.String()
@@ -58,7 +58,7 @@ func h3Client(t testing.TB) *http.Client {
 func TestHTTP3Requests(t *testing.T) {
 	big := bytes.Repeat([]byte("0123456789abcdef"), 1<<17) // 2 MiB
 	var at string
-	l := newBed(t, []lbcore.BackendConfig{httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, []lbcore.BackendConfig{httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/echo":
 			b, _ := io.ReadAll(r.Body)
@@ -140,17 +140,17 @@ func TestHTTP3Requests(t *testing.T) {
 
 func TestHTTP3Concurrency(t *testing.T) {
 	var at string
-	newBed(t, []lbcore.BackendConfig{httpBackend(t, "b", twentyfold)}, withHTTP3(t, &at))
-	askAtOnce(t, h3Client(t), "https://"+at)
+	newTestbed(t, []lbcore.BackendConfig{httpBackend(t, "b", twentyfold)}, withHTTP3(t, &at))
+	fetchConcurrently(t, h3Client(t), "https://"+at)
 }
 
-// Bad requests get the same answers as over HTTP/2, and clients notice an answer that is cut off.
+// Bad requests get the same responses as over HTTP/2, and clients notice a response that is cut off.
 func TestHTTP3Refusals(t *testing.T) {
 	var at string
-	l := newBed(t, []lbcore.BackendConfig{rawBackend(t, "b", func(_ int, c *rawConn) {
+	l := newTestbed(t, []lbcore.BackendConfig{rawBackend(t, "b", func(_ int, c *rawConn) {
 		if _, err := c.request(); err == nil {
-			c.say("HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf")
-			c.die()
+			c.send("HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf")
+			c.reset()
 		}
 	})}, withHTTP3(t, &at), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.Limits.Body = 1000 })
 	c, url := h3Client(t), "https://"+at
@@ -183,7 +183,7 @@ func TestHTTP3Refusals(t *testing.T) {
 func TestHTTP3Drain(t *testing.T) {
 	var at string
 	begun, end := make(chan struct{}), make(chan struct{})
-	l := newBed(t, []lbcore.BackendConfig{httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, []lbcore.BackendConfig{httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/slow" {
 			close(begun)
 			<-end
@@ -229,7 +229,7 @@ func TestHTTP3Succession(t *testing.T) {
 		fmt.Fprint(w, len(b))
 	})
 	var at, unused string
-	old := newBed(t, []lbcore.BackendConfig{b}, withHTTP3(t, &at))
+	old := newTestbed(t, []lbcore.BackendConfig{b}, withHTTP3(t, &at))
 	c := h3Client(t)
 	slow, more := make(chan string, 1), make(chan struct{})
 	go func() {
@@ -249,7 +249,7 @@ func TestHTTP3Succession(t *testing.T) {
 		slow <- fmt.Sprint(string(got), err)
 	}()
 	<-begun
-	young := newBed(t, []lbcore.BackendConfig{b}, withHTTP3(t, &unused), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	young := newTestbed(t, []lbcore.BackendConfig{b}, withHTTP3(t, &unused), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		must(t, syscall.Close(f.HTTP3.Socket))
 		fd, err := syscall.Dup(old.fe.HTTP3.Socket)
 		must(t, err)
@@ -277,8 +277,8 @@ func TestHTTP3Succession(t *testing.T) {
 // A frontend can be renamed: the sockets stay the same.
 func TestHTTP3SocketPassesToAnotherFrontend(t *testing.T) {
 	var at string
-	l := newBed(t, one(httpBackend(t, "b", hello("ok"))), withHTTP3(t, &at))
-	ask := func(c *http.Client) {
+	l := newTestbed(t, one(httpBackend(t, "b", hello("ok"))), withHTTP3(t, &at))
+	roundTrip := func(c *http.Client) {
 		t.Helper()
 		resp, err := c.Get("https://" + at)
 		must(t, err)
@@ -288,14 +288,14 @@ func TestHTTP3SocketPassesToAnotherFrontend(t *testing.T) {
 		}
 	}
 	old := h3Client(t)
-	ask(old)
+	roundTrip(old)
 	l.fe.Name = "other"
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
 	if _, err := unix.FcntlInt(uintptr(l.fe.HTTP3.Socket), unix.F_GETFD, 0); err != nil {
 		t.Errorf("the socket: %v", err)
 	}
-	ask(old)
-	ask(h3Client(t))
+	roundTrip(old)
+	roundTrip(h3Client(t))
 	if n := l.counters().HTTP3; n.Connections == 0 {
 		t.Error("no client has reached the new frontend")
 	}
@@ -304,7 +304,7 @@ func TestHTTP3SocketPassesToAnotherFrontend(t *testing.T) {
 // After an error, the sockets still belong to the caller.
 func TestHTTP3SocketOfABadSetStaysOpen(t *testing.T) {
 	var at string
-	l := newBed(t, nil, withHTTP3(t, &at))
+	l := newTestbed(t, nil, withHTTP3(t, &at))
 	bad, h := l.fe, *l.fe.HTTP3
 	h.Socket, _ = datagrams(t, "127.0.0.1:0")
 	bad.Name, bad.HTTP3, bad.Listeners = "bad", &h, []int{h.Socket}
@@ -326,13 +326,13 @@ func TestHTTP3LossIsToldAtOnce(t *testing.T) {
 		<-r.Context().Done()
 	})
 	var at, other string
-	newBed(t, []lbcore.BackendConfig{b}, withHTTP3(t, &at))
-	newBed(t, []lbcore.BackendConfig{b}, withHTTP3(t, &other), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.HTTP3.Node[0] = 1 })
+	newTestbed(t, []lbcore.BackendConfig{b}, withHTTP3(t, &at))
+	newTestbed(t, []lbcore.BackendConfig{b}, withHTTP3(t, &other), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.HTTP3.Node[0] = 1 })
 	// From some moment on, the client's packets go to the other node.
 	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	must(t, err)
 	defer socket.Close()
-	turn := &turning{UDPConn: socket}
+	turn := &switchingConn{UDPConn: socket}
 	tr := &quic.Transport{Conn: turn}
 	defer tr.Close()
 	h := &http3.Transport{
@@ -354,15 +354,15 @@ func TestHTTP3LossIsToldAtOnce(t *testing.T) {
 	}
 }
 
-// turning is a socket that sends everything elsewhere from some moment on.
-type turning struct {
+// switchingConn is a socket that sends everything elsewhere from some moment on.
+type switchingConn struct {
 	*net.UDPConn
 	now atomic.Pointer[net.UDPAddr]
 }
 
-func (c *turning) to(a netip.AddrPort) { c.now.Store(net.UDPAddrFromAddrPort(a)) }
+func (c *switchingConn) to(a netip.AddrPort) { c.now.Store(net.UDPAddrFromAddrPort(a)) }
 
-func (c *turning) WriteMsgUDP(b, oob []byte, a *net.UDPAddr) (n, oobn int, err error) {
+func (c *switchingConn) WriteMsgUDP(b, oob []byte, a *net.UDPAddr) (n, oobn int, err error) {
 	if now := c.now.Load(); now != nil {
 		a = now
 	}

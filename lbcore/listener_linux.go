@@ -58,7 +58,7 @@ func (e *engine) newListener(c listenerConfig) (*listener, error) {
 	case *unix.SockaddrInet6:
 		port = sa.Port
 	default:
-		return nil, fmt.Errorf("descriptor %d is no TCP socket", c.fd)
+		return nil, fmt.Errorf("descriptor %d is not a TCP socket", c.fd)
 	}
 	// Accepted sockets inherit it.
 	if err := unix.SetsockoptInt(c.fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1); err != nil {
@@ -217,138 +217,138 @@ func (w *worker) listen() {
 // Expired implements loop.Expirer: the pause of accepting is over.
 func (w *worker) Expired() { w.resumeAccepting() }
 
-// Each loop checks the others every lookEvery. If a loop has not moved since the last check, it is woken,
+// Each loop checks the others every watchdogInterval. If a loop has not moved since the last check, it is woken,
 // unless it has just been found asleep for the first time. If it has not moved within wakeTime either, it
 // counts as stuck.
 const (
-	lookEvery = 70 * time.Millisecond
-	// restEvery is for loops that have next to nothing to do: at most idleRounds since the last check. It lets
+	watchdogInterval = 70 * time.Millisecond
+	// watchdogIdleInterval is for loops that have next to nothing to do: at most idleRounds since the last check. It lets
 	// an idle loop wake up only once, both for its own work and for the checks. Timers are up to 10 ms late.
-	restEvery  = loop.MaxSleep - 10*time.Millisecond
-	idleRounds = 4
-	wakeTime   = 20 * time.Millisecond
-	stillLooks = 2
-	// saidLooks is after how many checks a stuck loop is logged: after about a second. On a busy machine, loops
+	watchdogIdleInterval = loop.MaxSleep - 10*time.Millisecond
+	idleRounds           = 4
+	wakeTime             = 20 * time.Millisecond
+	takeOverAfterChecks  = 2
+	// logAfterChecks is after how many checks a stuck loop is logged: after about a second. On a busy machine, loops
 	// often stand still for less.
-	saidLooks = 14
+	logAfterChecks = 14
 )
 
-// A lookout lets a loop watch the others. Each loop has its own listening sockets, and the kernel gives each of
+// A watchdog lets a loop watch the others. Each loop has its own listening sockets, and the kernel gives each of
 // them a share of the new connections. The connections of a stuck loop would wait until the keeper replaces the
 // process (E3, serving). So the other loops accept them meanwhile. This does no harm if the loop was only slow,
 // since two loops may accept from one socket.
-type lookout struct {
+type watchdog struct {
 	w      *worker
-	all    *atomic.Pointer[[]served]
+	all    *atomic.Pointer[[]frontendListener]
 	timer  loop.Timer
-	others []neighbour
+	others []watchedLoop
 }
 
-// neighbour is another loop.
-type neighbour struct {
-	w      *worker
-	rounds uint64 // at the last look
-	still  int    // looks since it last moved
-	slept  bool   // whether it slept at the look before these
-	said   bool   // the log says that it is stuck
-	guests map[*listener]*listener
+// watchedLoop is another loop.
+type watchedLoop struct {
+	w             *worker
+	rounds        uint64 // at the last check
+	stalledChecks int    // checks since it last moved
+	slept         bool   // whether it slept at the check before these
+	logged        bool   // the log says that it is stuck
+	borrowed      map[*listener]*listener
 }
 
-// served is a listener with its frontend. The loops read all of them from a slice that is never changed.
-type served struct {
+// frontendListener is a listener with its frontend. The loops read all of them from a slice that is never changed.
+type frontendListener struct {
 	l *listener
 	f *frontend
 }
 
-// lookOut makes each loop look at the others. It is called before they run.
-func (e *engine) lookOut() {
+// startWatchdogs makes each loop watch the others. It is called before they run.
+func (e *engine) startWatchdogs() {
 	for _, w := range e.workers {
-		o := &lookout{w: w, all: &e.listening}
+		o := &watchdog{w: w, all: &e.listening}
 		for _, other := range e.workers {
 			if other != w {
-				o.others = append(o.others, neighbour{w: other, guests: make(map[*listener]*listener)})
+				o.others = append(o.others, watchedLoop{w: other, borrowed: make(map[*listener]*listener)})
 			}
 		}
 		if len(o.others) > 0 {
-			w.Wheel.Set(&o.timer, o, lookEvery)
+			w.Wheel.Set(&o.timer, o, watchdogInterval)
 		}
 	}
 }
 
 // Expired implements loop.Expirer.
-func (o *lookout) Expired() {
-	next := restEvery
+func (o *watchdog) Expired() {
+	next := watchdogIdleInterval
 	for i := range o.others {
-		next = min(next, o.look(&o.others[i]))
+		next = min(next, o.check(&o.others[i]))
 	}
 	o.w.Wheel.Set(&o.timer, o, o.w.Now()+next)
 }
 
-// look checks the other loop, and returns after which time to check it again.
-func (o *lookout) look(n *neighbour) time.Duration {
+// check checks the other loop, and returns after which time to check it again.
+func (o *watchdog) check(n *watchedLoop) time.Duration {
 	if rounds := n.w.Rounds(); rounds != n.rounds {
-		next := lookEvery
+		next := watchdogInterval
 		if rounds-n.rounds <= idleRounds && n.w.Sleeps() {
-			next = restEvery
+			next = watchdogIdleInterval
 		}
-		n.rounds, n.still, n.slept = rounds, 0, false
-		if len(n.guests) > 0 {
-			o.standIn(n, nil)
+		n.rounds, n.stalledChecks, n.slept = rounds, 0, false
+		if len(n.borrowed) > 0 {
+			o.acceptFor(n, nil)
 		}
-		if n.said {
-			n.said = false
-			o.w.log.Info("another loop moves again and accepts for itself", "other", n.w.slot)
+		if n.logged {
+			n.logged = false
+			o.w.log.Info("the stuck loop has recovered and accepts its own connections again", "other", n.w.slot)
 		}
 		return next
 	}
-	if n.still == 0 && !n.slept && n.w.Sleeps() { // it sleeps for about as long as the time between two looks
+	if n.stalledChecks == 0 && !n.slept && n.w.Sleeps() { // it sleeps for about as long as the time between two looks
 		n.slept = true
-		return lookEvery
+		return watchdogInterval
 	}
-	n.still++
-	if n.still == 1 {
+	n.stalledChecks++
+	if n.stalledChecks == 1 {
 		n.w.Post(func() {})
 		return wakeTime
 	}
-	if n.still >= stillLooks {
-		if n.still == saidLooks {
-			n.said = true
-			o.w.log.Warn("another loop stands still: this one accepts its new connections", "other", n.w.slot)
+	if n.stalledChecks >= takeOverAfterChecks {
+		if n.stalledChecks == logAfterChecks {
+			n.logged = true
+			o.w.log.Warn("another loop is stuck; this one accepts its new connections", "other", n.w.slot)
 		}
 		if all := o.all.Load(); all != nil {
-			o.standIn(n, *all)
+			o.acceptFor(n, *all)
 		}
 	}
-	return lookEvery
+	return watchdogInterval
 }
 
-// standIn makes this loop accept on the listeners of n. It closes copies of listeners that n has no more.
-func (o *lookout) standIn(n *neighbour, all []served) {
+// acceptFor makes this loop accept on the listeners of n. It closes copies of listeners that n has no more.
+func (o *watchdog) acceptFor(n *watchedLoop, all []frontendListener) {
 	wanted := make(map[*listener]bool)
 	for _, s := range all {
 		if s.l.w != n.w {
 			continue
 		}
 		wanted[s.l] = true
-		if g := n.guests[s.l]; g != nil {
+		if g := n.borrowed[s.l]; g != nil {
 			g.serve(s.f)
-		} else if fd, ok := s.l.share(); ok {
+		} else if fd, ok := s.l.dup(); ok {
 			g := &listener{w: o.w, fd: fd, via: s.l.via}
 			g.serve(s.f)
-			n.guests[s.l] = g
+			n.borrowed[s.l] = g
 		}
 	}
-	for l, g := range n.guests {
+	for l, g := range n.borrowed {
 		if !wanted[l] {
 			g.drop()
-			delete(n.guests, l)
+			delete(n.borrowed, l)
 		}
 	}
 }
 
-// share returns another descriptor of the socket, for another loop. It never waits for the loop that owns the
+// dup returns another descriptor of the socket, for another loop. It never waits for the loop that owns the
 // socket, since that one may be stuck anywhere.
-func (l *listener) share() (fd int, ok bool) {
+func (l *listener) dup() (fd int, ok bool) {
 	if !l.mu.TryLock() {
 		return 0, false
 	}

@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/test/labtest"
 	"github.com/tandem-lb/tandem/lbcore"
 	"github.com/tandem-lb/tandem/lbcore/check"
 	"github.com/tandem-lb/tandem/lbcore/route"
@@ -38,7 +39,7 @@ type load struct {
 	stop         func()
 }
 
-func (l *bed) startLoad(clients int, path string) *load {
+func (l *testbed) startLoad(clients int, path string) *load {
 	ctx, cancel := context.WithCancel(l.t.Context())
 	ld := &load{}
 	var wg sync.WaitGroup
@@ -105,7 +106,7 @@ func TestKilledBackendUnderLoadCostsNoGET(t *testing.T) {
 		p := startProcess(t, fmt.Sprint("s", i), "127.0.0.1:0")
 		procs, set = append(procs, p), append(set, p.BackendConfig)
 	}
-	l := newBed(t, set, quickHTTPCheck)
+	l := newTestbed(t, set, quickHTTPCheck)
 	ld := l.startLoad(8, "/?sleep=1ms")
 	for range 3 {
 		ld.more(t, 200)
@@ -120,7 +121,7 @@ func TestKilledBackendUnderLoadCostsNoGET(t *testing.T) {
 
 func TestFrozenBackendUnderLoadCostsNoGET(t *testing.T) {
 	a, b := startProcess(t, "s0", "127.0.0.1:0"), startProcess(t, "s1", "127.0.0.1:0")
-	l := newBed(t, []lbcore.BackendConfig{a.BackendConfig, b.BackendConfig}, quickHTTPCheck)
+	l := newTestbed(t, []lbcore.BackendConfig{a.BackendConfig, b.BackendConfig}, quickHTTPCheck)
 	ld := l.startLoad(8, "/")
 	ld.more(t, 200)
 	must(t, a.cmd.Process.Signal(syscall.SIGSTOP))
@@ -137,7 +138,7 @@ func TestSetUnderLoadLosesNothing(t *testing.T) {
 	for i := range 4 {
 		all = append(all, httpBackend(t, fmt.Sprint("s", i), hello("ok")))
 	}
-	l := newBed(t, all)
+	l := newTestbed(t, all)
 	ld := l.startLoad(8, "/")
 	for i := range 40 {
 		set := append([]lbcore.BackendConfig{}, all...)
@@ -165,7 +166,7 @@ func TestSetUnderLoadLosesNothing(t *testing.T) {
 func TestDescriptorsAreAllGivenBack(t *testing.T) {
 	before := descriptors(t)
 	for range 2 {
-		var l *bed
+		var l *testbed
 		t.Run("mixed", func(t *testing.T) {
 			slow := httpBackend(t, "slow", func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == "/wait" {
@@ -174,19 +175,19 @@ func TestDescriptorsAreAllGivenBack(t *testing.T) {
 				mirror(w, r)
 			})
 			dead, stop := stoppable(t, "dead")
-			l = newBed(t, []lbcore.BackendConfig{slow, dead}, longChecks)
+			l = newTestbed(t, []lbcore.BackendConfig{slow, dead}, longChecks)
 			stop()
 			ld := l.startLoad(6, "/?size=1000&framing=chunked")
 			ld.more(t, 300)
 			ld.mustBeGood(t)
 			for i := range 60 { // clients that leave at every stage
 				c := l.dial()
-				c.say([]string{
+				c.send([]string{
 					"", "GET / HT", "GET /wait HTTP/1.1\r\nHost: x\r\n\r\n", "GET /?size=5000000&framing=length HTTP/1.1\r\nHost: x\r\n\r\n",
 					"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\nabc", "nonsense\r\n\r\n",
 				}[i%6])
 				if i%2 == 0 {
-					c.die()
+					c.reset()
 				} else {
 					c.Close()
 				}
@@ -207,7 +208,7 @@ func descriptors(t *testing.T) int {
 
 func TestAbortedRequestEndsAtTheBackend(t *testing.T) {
 	for name, leave := range map[string]func(*rawConn){
-		"reset": (*rawConn).die,
+		"reset": (*rawConn).reset,
 		"close": func(c *rawConn) { c.Close() },
 	} {
 		for _, request := range []string{
@@ -218,7 +219,7 @@ func TestAbortedRequestEndsAtTheBackend(t *testing.T) {
 		} {
 			t.Run(name+" "+strings.Fields(request)[0]+strings.Fields(request)[1], func(t *testing.T) {
 				came, gone := make(chan bool, 1), make(chan bool, 1)
-				l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+				l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 					came <- true
 					if r.URL.Path == "/streaming" {
 						for r.Context().Err() == nil {
@@ -232,7 +233,7 @@ func TestAbortedRequestEndsAtTheBackend(t *testing.T) {
 					f.Timeouts.HalfClose = 20 * time.Millisecond
 				})
 				c := l.dial()
-				c.say(request)
+				c.send(request)
 				<-came
 				leave(c)
 				select {
@@ -286,21 +287,21 @@ func hasher(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(w, noise(byte(seed), n))
 }
 
-// resetAfter begins an answer and resets its connection.
+// resetAfter begins a response and resets its connection.
 func resetAfter(w http.ResponseWriter, begin io.Reader) {
 	_, _ = io.Copy(w, begin)
 	c, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
 		panic(err)
 	}
-	(&rawConn{TCPConn: c.(*net.TCPConn)}).die()
+	(&rawConn{TCPConn: c.(*net.TCPConn)}).reset()
 }
 
 // Bodies of every size arrive whole, both ways at once. Meanwhile other clients leave in the middle of their
-// bodies, and the backend in the middle of its answers.
+// bodies, and the backend in the middle of its responses.
 func TestLargeBodiesComeThroughWholeWhileOthersLeave(t *testing.T) {
 	t.Parallel()
-	l := newBed(t, one(httpBackend(t, "s1", hasher)), longChecks)
+	l := newTestbed(t, one(httpBackend(t, "s1", hasher)), longChecks)
 	large := size(32<<20, 1<<30)
 	var others, mine sync.WaitGroup
 	stop := make(chan bool)
@@ -328,8 +329,8 @@ func TestLargeBodiesComeThroughWholeWhileOthersLeave(t *testing.T) {
 	}
 }
 
-// beLeftInTheMiddle sends requests until stop. The backend cuts off their answers.
-func beLeftInTheMiddle(l *bed, stop chan bool) {
+// beLeftInTheMiddle sends requests until stop. The backend cuts off their responses.
+func beLeftInTheMiddle(l *testbed, stop chan bool) {
 	for i := 0; ; i++ {
 		select {
 		case <-stop:
@@ -337,13 +338,13 @@ func beLeftInTheMiddle(l *bed, stop chan bool) {
 		case <-time.After(time.Millisecond):
 		}
 		c := l.dial()
-		c.say(fmt.Sprintf("GET /?reset&size=%d&framing=%s HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n", 1<<(i%22), []string{"length", "chunked"}[i%2]))
+		c.send(fmt.Sprintf("GET /?reset&size=%d&framing=%s HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n", 1<<(i%22), []string{"length", "chunked"}[i%2]))
 		_, _ = io.Copy(io.Discard, c.r)
 		c.Close()
 	}
 }
 
-func leaveInTheMiddle(l *bed, i int, stop chan bool) {
+func leaveInTheMiddle(l *testbed, i int, stop chan bool) {
 	rng := rand.New(rand.NewPCG(1, uint64(i)))
 	for {
 		select {
@@ -352,10 +353,10 @@ func leaveInTheMiddle(l *bed, i int, stop chan bool) {
 		case <-time.After(time.Millisecond):
 		}
 		c := l.dial()
-		c.say("POST /?size=5000000&framing=length HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n")
+		c.send("POST /?size=5000000&framing=length HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n")
 		_, _ = c.Write(make([]byte, rng.IntN(1_000_001)))
 		if rng.IntN(2) == 0 {
-			c.die()
+			c.reset()
 		} else {
 			c.Close()
 		}
@@ -363,7 +364,7 @@ func leaveInTheMiddle(l *bed, i int, stop chan bool) {
 }
 
 // exchangeNoise sends n bytes, and receives as many.
-func exchangeNoise(l *bed, seed byte, n int64, framing string) error {
+func exchangeNoise(l *testbed, seed byte, n int64, framing string) error {
 	sent, err := hashOf(noise(seed, n))
 	if err != nil {
 		return err
@@ -396,20 +397,20 @@ func exchangeNoise(l *bed, seed byte, n int64, framing string) error {
 // After many requests, no descriptor and no memory is left in use.
 func TestManyRequestsLeaveNothingBehind(t *testing.T) {
 	const clients = 16
-	l := newBed(t, one(fixed(t, "s1", okAnswer)), longChecks)
+	l := newTestbed(t, one(fixed(t, "s1", okResponse)), longChecks)
 	var conns []*rawConn
 	for range clients {
 		c := l.dial()
 		must(t, c.SetDeadline(time.Now().Add(time.Hour)))
 		conns = append(conns, c)
 	}
-	ask := func(each int64) {
+	roundTrip := func(each int64) {
 		var wg sync.WaitGroup
 		for _, c := range conns {
 			wg.Go(func() {
-				request, buf, end := []byte(get), make([]byte, 4096), []byte(okAnswer[len(okAnswer)-5:])
+				request, buf, end := []byte(get), make([]byte, 4096), []byte(okResponse[len(okResponse)-5:])
 				for range each {
-					askOnce(t, c, request, buf, end)
+					roundTripOnce(t, c, request, buf, end)
 				}
 			})
 		}
@@ -424,9 +425,9 @@ func TestManyRequestsLeaveNothingBehind(t *testing.T) {
 		runtime.ReadMemStats(&m)
 		return m.HeapAlloc
 	}
-	ask(1000)
+	roundTrip(1000)
 	heap, fds := memory(), open()
-	ask(size(30_000, 1_000_000) / clients)
+	roundTrip(size(30_000, 1_000_000) / clients)
 	if after := open(); after > fds {
 		t.Errorf("%d descriptors became %d", fds, after)
 	}
@@ -435,7 +436,7 @@ func TestManyRequestsLeaveNothingBehind(t *testing.T) {
 	}
 }
 
-// Backends and clients die, stall and answer in every way. If a client gets a whole answer, it must be the
+// Backends and clients die, stall and answer in every way. If a client gets a whole response, it must be the
 // answer to its own request.
 func TestNoAnswerEverReachesTheWrongClient(t *testing.T) {
 	seed := rand.Uint64()
@@ -445,11 +446,11 @@ func TestNoAnswerEverReachesTheWrongClient(t *testing.T) {
 	for i := range 4 {
 		set = append(set, rawBackend(t, fmt.Sprint("s", i), func(n int, c *rawConn) {
 			rng := rand.New(rand.NewPCG(seed, uint64(i*1_000_000+n)))
-			for chaoticAnswer(rng, c) {
+			for chaoticResponse(rng, c) {
 			}
 		}))
 	}
-	l := newBed(t, set, longChecks, func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	l := newTestbed(t, set, longChecks, func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.Timeouts.Server, f.Timeouts.HalfClose = time.Second, 50*time.Millisecond
 	})
 	var wg sync.WaitGroup
@@ -506,15 +507,15 @@ func inPieces(rng *rand.Rand, c *rawConn, s string, cut int) {
 	}
 }
 
-// chaoticAnswer serves one request and reports whether to go on.
-func chaoticAnswer(rng *rand.Rand, c *rawConn) bool {
+// chaoticResponse serves one request and reports whether to go on.
+func chaoticResponse(rng *rand.Rand, c *rawConn) bool {
 	r, err := c.request()
 	if err != nil {
 		return false
 	}
 	fate := rng.IntN(100)
 	if fate < 3 {
-		c.die()
+		c.reset()
 		return false
 	}
 	id := r.URL.Path[1:]
@@ -524,7 +525,7 @@ func chaoticAnswer(rng *rand.Rand, c *rawConn) bool {
 			return false
 		}
 		if len(b) > 0 && string(b) != contentFor(id) {
-			c.say("HTTP/1.1 599 Mixed\r\nContent-Length: 0\r\n\r\n")
+			c.send("HTTP/1.1 599 Mixed\r\nContent-Length: 0\r\n\r\n")
 			return false
 		}
 	}
@@ -549,7 +550,7 @@ func chaoticAnswer(rng *rand.Rand, c *rawConn) bool {
 	}
 	inPieces(rng, c, wire, cut)
 	if fate >= 95 {
-		c.die()
+		c.reset()
 	}
 	return keep && fate > 5
 }
@@ -603,7 +604,7 @@ func chaoticClient(t *testing.T, rng *rand.Rand, c *rawConn, name string) (whole
 		defer close(sent)
 		inPieces(rand.New(rand.NewPCG(seed, 0)), c, wire.String(), cut)
 		if leave && seed%2 == 0 {
-			c.die()
+			c.reset()
 		} else if leave {
 			_ = c.CloseWrite()
 		}
@@ -684,7 +685,7 @@ func runProxy(addr string, backends []string) {
 
 // A host without power sends neither FIN nor RST: connections to it hang.
 func TestBackendThatLosesItsPowerUnderLoadCostsNoGET(t *testing.T) {
-	lab.Need(t)
+	labtest.Need(t)
 	l, err := lab.New(lab.Config{})
 	must(t, err)
 	t.Cleanup(func() { must(t, l.Close()) })
@@ -772,20 +773,44 @@ func fixed(t testing.TB, id, answer string) lbcore.BackendConfig {
 
 func TestRequestsInSteadyStateAllocateNothing(t *testing.T) {
 	for name, answer := range map[string]string{
-		"length":  okAnswer,
+		"length":  okResponse,
 		"chunked": "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n6\r\n world\r\n0\r\n\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newBed(t, []lbcore.BackendConfig{fixed(t, "s1", answer), fixed(t, "s2", answer)}, longChecks)
-			if n := allocsOf(t, l, answer[len(answer)-5:]); n >= 500 {
+			l := newTestbed(t, []lbcore.BackendConfig{fixed(t, "s1", answer), fixed(t, "s2", answer)}, longChecks)
+			if n := allocsOf(t, l, get, answer[len(answer)-5:]); n >= 500 {
 				t.Errorf("%d allocations for 1000 requests", n)
 			}
 			l.fe.Sources, l.fe.Rules = allLimits()
 			must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
-			if n := allocsOf(t, l, answer[len(answer)-5:]); n >= 500 {
+			if n := allocsOf(t, l, get, answer[len(answer)-5:]); n >= 500 {
 				t.Errorf("%d allocations for 1000 requests with limits", n)
 			}
 		})
+	}
+}
+
+// Each filter works on these requests: they carry a password and a cookie, and are rewritten and compressed.
+func TestFiltersAllocateNothing(t *testing.T) {
+	const text = "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: 5\r\n\r\nhello"
+	l := newTestbed(t, one(fixed(t, "s1", text)), longChecks, func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+		p.Sticky = &lbcore.StickyConfig{Cookie: "lb", Secrets: [][]byte{make([]byte, 16)}}
+		f.Proofs, f.Limits.Body = new(lbcore.Proofs), 10
+		f.Compression = &lbcore.CompressionConfig{Algorithms: []string{"gzip"}, Types: []string{"text/*"}}
+		f.Auth = []lbcore.Auth{{Name: "staff", Users: map[string]string{"ann": secretHash}}}
+		f.Sources, f.Rules = allLimits()
+		r := &f.Rules[0]
+		r.Auth, r.BodyLimit, r.Prefixes, r.ReplacePrefix = "staff", 5, []string{"/app"}, "/v2"
+		f.Rules = append(f.Rules, route.Rule{Name: "moved", Prefixes: []string{"/old"}, Redirect: "/new{path}"})
+	})
+	for path, end := range map[string]string{"/app/x": "\r\n0\r\n\r\n", "/old": "\r\n\r\n"} {
+		request := "GET " + path + " HTTP/1.1\r\nHost: x\r\nAccept-Encoding: gzip\r\nCookie: lb=stale\r\n" + basic("ann", "secret") + "\r\n"
+		if n := allocsOf(t, l, request, end); n >= 500 {
+			t.Errorf("%d allocations for 1000 requests of %s", n, path)
+		}
+	}
+	if c := l.counters(); c.Compression.Answers < 5000 || c.Responses[3] < 5000 || l.poolState().Counters.Sticky.Lost < 5000 {
+		t.Errorf("the filters had nothing to do: %+v", c)
 	}
 }
 
@@ -801,22 +826,22 @@ func allLimits() (lbcore.SourceLimits, []route.Rule) {
 }
 
 // allocsOf counts the allocations of 1000 requests. One in each request makes 1000, and on a busy machine the
-// runtime adds some. Each answer ends with end.
-func allocsOf(t *testing.T, l *bed, end string) uint64 {
+// runtime adds some. Each response ends with end.
+func allocsOf(t *testing.T, l *testbed, text, end string) uint64 {
 	t.Helper()
 	c := l.dial()
 	must(t, c.SetDeadline(time.Now().Add(5*time.Minute)))
-	request, buf := []byte(get), make([]byte, 4096)
-	ask := func() { askOnce(t, c, request, buf, []byte(end)) }
+	request, buf := []byte(text), make([]byte, 4096)
+	roundTrip := func() { roundTripOnce(t, c, request, buf, []byte(end)) }
 	for range 500 {
-		ask()
+		roundTrip()
 	}
 	best := uint64(1 << 62) // the least of several rounds, since other goroutines allocate now and then
 	for range 5 {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		for range 1000 {
-			ask()
+			roundTrip()
 		}
 		runtime.ReadMemStats(&after)
 		best = min(best, after.Mallocs-before.Mallocs)
@@ -830,14 +855,14 @@ func TestIdleConnectionsAreSmall(t *testing.T) {
 	}
 }
 
-// The packet of the last answer also has the end of the stream. So the client receives three packets: SYN, an
+// The packet of the last response also has the end of the stream. So the client receives three packets: SYN, an
 // acknowledgement, and this one.
 func TestTheLastAnswerTakesTheEndOfTheStreamWithIt(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))))
-	least := uint32(1 << 30)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))))
+	lowest := uint32(1 << 30)
 	for range 10 {
 		c := l.dial()
-		c.say("GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+		c.send("GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
 		if _, err := io.ReadAll(c.r); err != nil {
 			t.Fatal(err)
 		}
@@ -846,11 +871,11 @@ func TestTheLastAnswerTakesTheEndOfTheStreamWithIt(t *testing.T) {
 		must(t, raw.Control(func(fd uintptr) {
 			info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
 			must(t, err)
-			least = min(least, info.Segs_in)
+			lowest = min(lowest, info.Segs_in)
 		}))
 	}
-	if least > 3 {
-		t.Errorf("the client received %d packets, want 3", least)
+	if lowest > 3 {
+		t.Errorf("the client received %d packets, want 3", lowest)
 	}
 }
 
@@ -858,9 +883,9 @@ func TestTheLastAnswerTakesTheEndOfTheStreamWithIt(t *testing.T) {
 // sent into the closing connection.
 func TestPOSTIsNotSentIntoAClosingConnection(t *testing.T) {
 	closing := make(chan bool)
-	l := newBed(t, one(rawBackend(t, "s1", func(n int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(n int, c *rawConn) {
 		_, _ = c.request()
-		c.say(okAnswer)
+		c.send(okResponse)
 		if n == 0 {
 			<-closing
 			return
@@ -868,15 +893,15 @@ func TestPOSTIsNotSentIntoAClosingConnection(t *testing.T) {
 		_, _ = io.Copy(io.Discard, c.r)
 	})), longChecks, oneLoop)
 	c := l.dial()
-	c.say(get)
-	c.answer(t, "GET")
+	c.send(get)
+	c.response(t, "GET")
 	release := lbcore.HoldLoops(l.Proxy)
-	c.say(post(5))
+	c.send(post(5))
 	time.Sleep(20 * time.Millisecond) // the POST must be queued first; with another order the test proves nothing, but passes
 	close(closing)
 	time.Sleep(20 * time.Millisecond)
 	release()
-	if resp, _ := c.answer(t, "POST"); resp.StatusCode != 200 {
+	if resp, _ := c.response(t, "POST"); resp.StatusCode != 200 {
 		t.Fatalf("status %d", resp.StatusCode)
 	}
 }

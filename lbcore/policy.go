@@ -24,16 +24,16 @@ type Policy interface {
 // slot, so it survives changes of the set. More than 32 backends take turns at distances that follow from their
 // weights. So a pick costs no more than with a few backends.
 type RoundRobin struct {
-	slot int
-	rota *rota
+	slot      int
+	scheduler *strideScheduler
 }
 
 var _ Policy = RoundRobin{}
 
 // Pick implements Policy.
 func (r RoundRobin) Pick(avail []*Backend, _ uint64) *Backend {
-	if len(avail) > maxScanned && r.rota != nil {
-		return r.rota.next(avail)
+	if len(avail) > maxScanned && r.scheduler != nil {
+		return r.scheduler.next(avail)
 	}
 	var best *Backend
 	total := 0
@@ -54,12 +54,12 @@ func (r RoundRobin) Pick(avail []*Backend, _ uint64) *Backend {
 // slot, so it suits long requests. Of more than 32 backends, it compares only the eight whose turn is next:
 // among so many, one is nearly idle unless all are busy.
 type LeastConn struct {
-	slot int
-	rota *rota
+	slot      int
+	scheduler *strideScheduler
 }
 
-// drawn is how many backends LeastConn compares if there are many.
-const drawn = 8
+// leastConnSample is how many backends LeastConn compares if there are many.
+const leastConnSample = 8
 
 var _ Policy = LeastConn{}
 
@@ -68,23 +68,24 @@ func (l LeastConn) Pick(avail []*Backend, _ uint64) *Backend {
 	if len(avail) == 1 {
 		return avail[0]
 	}
-	if len(avail) > maxScanned && l.rota != nil {
-		return l.leastOfDrawn(avail)
+	if len(avail) > maxScanned && l.scheduler != nil {
+		return l.leastOfSample(avail)
 	}
-	least := avail[0]
-	n, w := least.inFlight(), int64(least.weight.Load())
+	var room [maxScanned]*Backend
+	lowest := append(room[:0], avail[0]) // each count is read once, since other cores write them
+	n, w := avail[0].inFlight(), int64(avail[0].weight.Load())
 	for _, b := range avail[1:] {
-		if m, v := b.inFlight(), int64(b.weight.Load()); m*w < n*v {
-			least, n, w = b, m, v
+		switch m, v := b.inFlight(), int64(b.weight.Load()); {
+		case m*w < n*v:
+			lowest, n, w = append(lowest[:0], b), m, v
+		case m*w == n*v:
+			lowest = append(lowest, b)
 		}
 	}
 	var best *Backend
 	total := 0
-	for _, b := range avail {
+	for _, b := range lowest {
 		v := int(b.weight.Load())
-		if b != least && b.inFlight()*w != n*int64(v) {
-			continue
-		}
 		total += v
 		b.slots[l.slot].credit += v
 		if best == nil || b.slots[l.slot].credit > best.slots[l.slot].credit {
@@ -95,17 +96,17 @@ func (l LeastConn) Pick(avail []*Backend, _ uint64) *Backend {
 	return best
 }
 
-func (l LeastConn) leastOfDrawn(avail []*Backend) *Backend {
-	var least *Backend
+func (l LeastConn) leastOfSample(avail []*Backend) *Backend {
+	var lowest *Backend
 	var n, w int64
-	for range drawn {
-		b := l.rota.next(avail)
+	for range leastConnSample {
+		b := l.scheduler.next(avail)
 		m, v := b.inFlight(), int64(b.weight.Load())
-		if least == nil || m*w < n*v {
-			least, n, w = b, m, v
+		if lowest == nil || m*w < n*v {
+			lowest, n, w = b, m, v
 		}
 	}
-	return least
+	return lowest
 }
 
 // First picks the first backend that is below its maxconn, so that the last ones can be switched off when there is
@@ -131,65 +132,70 @@ var policyNames = []string{"roundrobin", "leastconn", "random", "hash", "first"}
 func newPolicy(cfg *PoolConfig, slot int) Policy {
 	switch cfg.Policy {
 	case "leastconn":
-		return LeastConn{slot, &rota{slot: slot}}
+		return LeastConn{slot, &strideScheduler{slot: slot}}
 	case "random":
-		return newRandom(rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())))
+		source := new(struct {
+			rand.PCG
+			_ [48]byte // keeps the next one, of another core, out of the cache line
+		})
+		source.Seed(rand.Uint64(), rand.Uint64())
+		return newRandom(rand.New(source))
 	case "first":
 		return First{}
 	case "hash":
 		return Hash{factor: cfg.Hash.BalanceFactor, load: new(loadCount)}
 	}
-	return RoundRobin{slot, &rota{slot: slot}}
+	return RoundRobin{slot, &strideScheduler{slot: slot}}
 }
 
-// wish describes the backend that a caller of pick wants.
-type wish struct {
+// pickRequest describes the backend that a caller of pick wants.
+type pickRequest struct {
 	slot  int
 	key   uint64     // for policies that need a key
 	tried []*Backend // backends to leave out
-	// sticky goes before all other backends, if it gets requests. A request that waits for a free place waits
+	// preferred goes before all other backends, if it gets requests. A request that waits for a free place waits
 	// for this backend.
-	sticky *Backend
+	preferred *Backend
 	// scratch is memory for a list of candidates, which is needed only if some backends are left out or full. It
 	// grows as needed.
 	scratch *[]*Backend
 }
 
-// choice is what pick found.
-type choice struct {
-	b    *Backend // nil: none
-	held bool     // a place within its maxconn was taken, and must be given back: see Backend.leave
-	full bool     // no backend yet: all are at maxconn, or wait for their first check
+// pickResult is what pick found.
+type pickResult struct {
+	b        *Backend // nil: none
+	reserved bool     // a place within its maxconn was taken, and must be given back: see Backend.unreserve
+	full     bool     // no backend yet: all are at maxconn, or wait for their first check
 }
 
 // pick returns a backend that was not tried and has room.
-func (v *poolView) pick(w wish) choice {
-	if s := w.sticky; s != nil && v.sticky != nil && v.sticky.has(s) && !contains(w.tried, s) {
-		if ok, held := s.enter(); ok {
-			return choice{b: s, held: held}
+func (v *poolView) pick(w pickRequest) pickResult {
+	if s := w.preferred; s != nil && v.sticky != nil && v.sticky.has(s) && !contains(w.tried, s) {
+		if ok, held := s.reserve(); ok {
+			return pickResult{b: s, reserved: held}
 		}
 		if *v.cfg.Queue > 0 {
-			return choice{full: true}
+			return pickResult{full: true}
 		}
 	}
 	b := v.pickAny(w)
 	if b == nil {
-		return choice{full: v.unchecked && len(w.tried) == 0 && *v.cfg.Queue > 0}
+		return pickResult{full: v.unchecked && len(w.tried) == 0 && *v.cfg.Queue > 0}
 	}
-	if ok, held := b.enter(); ok {
-		return choice{b: b, held: held}
+	if ok, held := b.reserve(); ok {
+		return pickResult{b: b, reserved: held}
 	}
-	return v.pickRoom(w)
+	return v.pickWithRoom(w)
 }
 
 // pickAny uses the policy alone, and leaves out only the backends that were tried.
-func (v *poolView) pickAny(w wish) *Backend {
+func (v *poolView) pickAny(w pickRequest) *Backend {
 	avail := v.avail
 	if len(w.tried) > 0 {
 		if b := v.pickAnother(w); b != nil {
 			return b
 		}
-		avail = w.among(v.avail, func(b *Backend) bool { return !contains(w.tried, b) })
+		avail = w.filter(v.avail, func(b *Backend) bool { return !contains(w.tried, b) })
 	}
 	if len(avail) == 0 {
 		return nil
@@ -199,7 +205,7 @@ func (v *poolView) pickAny(w wish) *Backend {
 
 // pickAnother asks the policy of a large pool again. That is cheaper than a list without the tried backends. If
 // pickAnother returns nil, make that list.
-func (v *poolView) pickAnother(w wish) *Backend {
+func (v *poolView) pickAnother(w pickRequest) *Backend {
 	if len(v.avail) <= maxScanned {
 		return nil
 	}
@@ -211,22 +217,22 @@ func (v *poolView) pickAnother(w wish) *Backend {
 	return nil
 }
 
-// pickRoom is pick for the case that the policy's first choice had no room.
-func (v *poolView) pickRoom(w wish) choice {
+// pickWithRoom is pick for the case that the policy's first choice had no room.
+func (v *poolView) pickWithRoom(w pickRequest) pickResult {
 	for {
-		roomy := w.among(v.avail, func(b *Backend) bool { return b.hasRoom() && !contains(w.tried, b) })
-		if len(roomy) == 0 {
-			return choice{full: true}
+		candidates := w.filter(v.avail, func(b *Backend) bool { return b.hasRoom() && !contains(w.tried, b) })
+		if len(candidates) == 0 {
+			return pickResult{full: true}
 		}
-		b := v.policies[w.slot].Pick(roomy, w.key)
-		if ok, held := b.enter(); ok {
-			return choice{b: b, held: held}
+		b := v.policies[w.slot].Pick(candidates, w.key)
+		if ok, held := b.reserve(); ok {
+			return pickResult{b: b, reserved: held}
 		} // else another loop was faster, and there is less room to look for
 	}
 }
 
-// among returns the backends of list that are wanted. The result is valid until the next call.
-func (w *wish) among(list []*Backend, wanted func(*Backend) bool) []*Backend {
+// filter returns the backends of list that are wanted. The result is valid until the next call.
+func (w *pickRequest) filter(list []*Backend, wanted func(*Backend) bool) []*Backend {
 	var out []*Backend
 	if w.scratch != nil {
 		out = (*w.scratch)[:0]
@@ -255,10 +261,10 @@ func contains(list []*Backend, b *Backend) bool {
 // an order, so that a request costs no more.
 const maxScanned = 32
 
-// rota orders the turns of many backends (stride scheduling). The backend that is due first is picked; the
+// strideScheduler orders the turns of many backends (stride scheduling). The backend that is due first is picked; the
 // lower its weight, the later its next turn. A pick costs a few comparisons, however many backends there are. A
 // changed list takes effect at the next pick. One loop owns it.
-type rota struct {
+type strideScheduler struct {
 	slot int
 	list []*Backend // the ordered backends; kept, so that no other list can have the same address
 	heap []turn     // the first is due first
@@ -276,9 +282,9 @@ const turnLength = 1 << 24
 func (t turn) before(o turn) bool { return t.at < o.at || t.at == o.at && t.i < o.i }
 
 // next takes the turn of the backend that is due first among avail, which has more than one.
-func (t *rota) next(avail []*Backend) *Backend {
+func (t *strideScheduler) next(avail []*Backend) *Backend {
 	if len(t.list) != len(avail) || &t.list[0] != &avail[0] {
-		t.take(avail)
+		t.reset(avail)
 	}
 	first := t.heap[0]
 	b := t.list[first.i]
@@ -291,9 +297,9 @@ func (t *rota) next(avail []*Backend) *Backend {
 
 func stride(b *Backend) uint64 { return turnLength / uint64(b.weight.Load()) }
 
-// take replaces the list by avail. A backend that was there before keeps its place. One that is new, or was
+// reset replaces the list by avail. A backend that was there before keeps its place. One that is new, or was
 // away, is due now, and has no turns to make up for.
-func (t *rota) take(avail []*Backend) {
+func (t *strideScheduler) reset(avail []*Backend) {
 	fresh, now := len(t.heap) == 0, uint64(0)
 	if !fresh {
 		now = t.heap[0].at
@@ -313,7 +319,7 @@ func (t *rota) take(avail []*Backend) {
 }
 
 // down lets the turn at i sink to its place.
-func (t *rota) down(i int) {
+func (t *strideScheduler) down(i int) {
 	h := t.heap
 	x := h[i]
 	for {
@@ -336,12 +342,12 @@ func (t *rota) down(i int) {
 // Random draws two backends in proportion to their weights and takes the one with fewer
 // requests in flight for its weight (Mitzenmacher, "The Power of Two Choices in Randomized
 // Load Balancing", 2001). It costs the same with few backends and with many.
-type Random struct{ lots *lots }
+type Random struct{ table *weightTable }
 
 var _ Policy = Random{}
 
-// lots holds the weights from which Random draws. One loop owns it.
-type lots struct {
+// weightTable holds the weights from which Random draws. One loop owns it.
+type weightTable struct {
 	rng  *rand.Rand
 	list []*Backend // the backends of sums; kept, so that no other list can have the same address
 	sums []uint32   // for each backend, the sum of all weights up to its own
@@ -351,16 +357,16 @@ type lots struct {
 // same backend was drawn twice.
 const redraws = 8
 
-func newRandom(rng *rand.Rand) Random { return Random{&lots{rng: rng}} }
+func newRandom(rng *rand.Rand) Random { return Random{&weightTable{rng: rng}} }
 
 // Pick implements Policy.
 func (r Random) Pick(avail []*Backend, _ uint64) *Backend {
-	l := r.lots
+	l := r.table
 	if len(avail) == 1 {
 		return avail[0]
 	}
 	if len(l.list) != len(avail) || &l.list[0] != &avail[0] {
-		l.take(avail)
+		l.reset(avail)
 	}
 	i, j := l.draw(), l.draw()
 	for k := 0; i == j; k++ {
@@ -376,7 +382,7 @@ func (r Random) Pick(avail []*Backend, _ uint64) *Backend {
 	return a
 }
 
-func (l *lots) take(avail []*Backend) {
+func (l *weightTable) reset(avail []*Backend) {
 	l.list, l.sums = avail, l.sums[:0]
 	var sum uint32
 	for _, b := range avail {
@@ -386,7 +392,7 @@ func (l *lots) take(avail []*Backend) {
 }
 
 // draw returns the index of a random backend.
-func (l *lots) draw() (i int) {
+func (l *weightTable) draw() (i int) {
 	for range redraws {
 		n := l.rng.Uint32N(l.sums[len(l.sums)-1])
 		i = sort.Search(len(l.sums), func(i int) bool { return l.sums[i] > n })
@@ -422,7 +428,7 @@ func (c *PoolConfig) checkHash(bad func(string, ...any)) {
 	h := &c.Hash
 	if c.Policy != "hash" {
 		if *h != (HashConfig{}) {
-			bad("what to hash belongs to the policy \"hash\", not %q", c.Policy)
+			bad("hash settings need the policy \"hash\", not %q", c.Policy)
 		}
 		return
 	}
@@ -433,7 +439,7 @@ func (c *PoolConfig) checkHash(bad func(string, ...any)) {
 	case h.On != HashSource && h.On != HashPath && h.On != HashHeader:
 		bad("hash on %q: want %q, %q or %q", h.On, HashSource, HashPath, HashHeader)
 	case (h.On == HashHeader) != (h.Header != ""):
-		bad("hash on %q with the header %q: a header's name and no other goes with %q", h.On, h.Header, HashHeader)
+		bad("hash on %q with the header %q: a header name is needed with %q, and only with it", h.On, h.Header, HashHeader)
 	}
 	if err := checkFieldName(h.Header); h.Header != "" && err != nil {
 		bad("%v", err)
@@ -446,7 +452,7 @@ func (c *PoolConfig) checkHash(bad func(string, ...any)) {
 func checkFieldName(name string) error {
 	for i := range len(name) {
 		if c := name[i]; !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '-' || c == '_') {
-			return fmt.Errorf("%q is no name of a header field", name)
+			return fmt.Errorf("%q is not a valid header name", name)
 		}
 	}
 	return nil
@@ -454,7 +460,7 @@ func checkFieldName(name string) error {
 
 // hashKey returns the key by which the pool's policy picks a backend for a client, or 0 if the policy needs
 // none. peer is the address of the connection. r is nil if there is no request (ModeTCP).
-func (v *poolView) hashKey(r *http1.Request, tell *telling, peer *[16]byte) uint64 {
+func (v *poolView) hashKey(r *http1.Request, fwd *forwardedHeaders, peer *[16]byte) uint64 {
 	on := &v.cfg.Hash
 	switch {
 	case v.cfg.Policy != "hash":
@@ -468,7 +474,7 @@ func (v *poolView) hashKey(r *http1.Request, tell *telling, peer *[16]byte) uint
 			return hashBytes(value)
 		}
 	}
-	source := tell.source(netip.AddrFrom16(*peer).Unmap(), r).As16()
+	source := fwd.source(netip.AddrFrom16(*peer).Unmap(), r).As16()
 	return hashBytes(source[:])
 }
 
@@ -496,18 +502,18 @@ const maglevSize = 65537
 // the weights. When other backends come or go, nearly every key keeps its backend. The table is immutable, and
 // the same on all balancers that see the same backends. The checkers make it, so it costs a loop nothing.
 type maglev struct {
-	list   []*Backend // its backends
-	places []int32    // indexes in list
-	weight int        // the sum of all weights
+	list    []*Backend // its backends
+	entries []int32    // indexes in list
+	weight  int        // the sum of all weights
 }
 
 func newMaglev(list []*Backend) *maglev {
-	t := &maglev{list: list, places: make([]int32, maglevSize)}
+	t := &maglev{list: list, entries: make([]int32, maglevSize)}
 	if len(list) == 0 {
 		return t
 	}
-	for i := range t.places {
-		t.places[i] = -1
+	for i := range t.entries {
+		t.entries[i] = -1
 	}
 	type claimant struct {
 		i            int
@@ -515,26 +521,26 @@ func newMaglev(list []*Backend) *maglev {
 		weight, owed int
 	}
 	claimants := make([]claimant, len(list))
-	most := 0
+	maximum := 0
 	for i, b := range list {
 		h := hashBytes(b.id)
 		w := int(b.weight.Load()) // less than given during a slow start
 		claimants[i] = claimant{i: i, at: h % maglevSize, skip: mix(h+1)%(maglevSize-1) + 1, weight: w}
 		t.weight += w
-		most = max(most, w)
+		maximum = max(maximum, w)
 	}
 	slices.SortFunc(claimants, func(a, b claimant) int { return cmp.Compare(list[a.i].id, list[b.i].id) })
 	for left := maglevSize; ; {
 		for i := range claimants {
 			c := &claimants[i]
-			if c.owed += c.weight; c.owed < most { // lighter backends claim places less often
+			if c.owed += c.weight; c.owed < maximum { // lighter backends claim places less often
 				continue
 			}
-			c.owed -= most
-			for t.places[c.at] >= 0 {
+			c.owed -= maximum
+			for t.entries[c.at] >= 0 {
 				c.at = (c.at + c.skip) % maglevSize
 			}
-			t.places[c.at] = int32(c.i)
+			t.entries[c.at] = int32(c.i)
 			if left--; left == 0 {
 				return t
 			}
@@ -570,6 +576,7 @@ type loadCount struct {
 	of    *maglev
 	total int64
 	age   int
+	_     [40]byte // keeps the next one, of another core, out of the cache line
 }
 
 // countEvery is how many picks use the same count, if there are many backends.
@@ -584,31 +591,31 @@ func (h Hash) Pick(avail []*Backend, key uint64) *Backend {
 	if t == nil || len(t.list) != len(avail) || &t.list[0] != &avail[0] {
 		return rendezvous(avail, key) // the table still has the backends that were tried
 	}
-	b := t.list[t.places[key%maglevSize]]
+	b := t.list[t.entries[key%maglevSize]]
 	if h.factor == 0 || len(avail) == 1 {
 		return b
 	}
 	total := h.load.count(t) + 1 // with the new request
 	at := key
 	for range probes {
-		if t.list[t.places[at%maglevSize]].within(h.factor, total, t.weight) {
-			return t.list[t.places[at%maglevSize]]
+		if t.list[t.entries[at%maglevSize]].withinShare(h.factor, total, t.weight) {
+			return t.list[t.entries[at%maglevSize]]
 		}
 		at = mix(at + 1)
 	}
 	for i := range avail { // few backends have room, but at least one does
-		if o := avail[(key+uint64(i))%uint64(len(avail))]; o.within(h.factor, total, t.weight) {
+		if o := avail[(key+uint64(i))%uint64(len(avail))]; o.withinShare(h.factor, total, t.weight) {
 			return o
 		}
 	}
 	return b
 }
 
-// within says whether b, with one more request, has at most factor percent of its share of total, rounded up.
-func (b *Backend) within(factor int, total int64, weights int) bool {
+// withinShare reports whether b, with one more request, has at most factor percent of its share of total, rounded up.
+func (b *Backend) withinShare(factor int, total int64, weights int) bool {
 	share := 100 * int64(weights)
-	most := (int64(factor)*total*int64(b.weight.Load()) + share - 1) / share
-	return b.inFlight() < most
+	maximum := (int64(factor)*total*int64(b.weight.Load()) + share - 1) / share
+	return b.inFlight() < maximum
 }
 
 func (l *loadCount) count(t *maglev) int64 {
@@ -626,11 +633,11 @@ func (l *loadCount) count(t *maglev) int64 {
 // rendezvous is weighted rendezvous hashing. It needs no table, but looks at each backend.
 func rendezvous(avail []*Backend, key uint64) *Backend {
 	var best *Backend
-	least := math.Inf(1)
+	lowest := math.Inf(1)
 	for _, b := range avail {
 		u := (float64(mix(key^hashBytes(b.id))>>11) + 1) / (1<<53 + 1) // above 0, below 1
-		if score := -math.Log(u) / float64(b.weight.Load()); score < least || best == nil {
-			best, least = b, score
+		if score := -math.Log(u) / float64(b.weight.Load()); score < lowest || best == nil {
+			best, lowest = b, score
 		}
 	}
 	return best

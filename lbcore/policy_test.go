@@ -15,7 +15,7 @@ func backends(weights ...int) (list []*Backend) {
 	for i, w := range weights {
 		c := BackendConfig{ID: string(rune('a' + i)), Addr: netip.MustParseAddrPort(fmt.Sprintf("127.0.0.1:%d", i+1)), Weight: w}
 		b := newBackend(nil, c, 2, time.Time{})
-		b.status.Store(&status{up: true})
+		b.status.Store(&healthStatus{up: true})
 		list = append(list, b)
 	}
 	return list
@@ -258,7 +258,7 @@ func TestOfManyAnotherOneThanThoseTriedIsPicked(t *testing.T) {
 	v := &poolView{tiers: tiers{avail: list}, policies: []Policy{newPolicy(&PoolConfig{Policy: "roundrobin"}, 0)}}
 	tried := []*Backend{list[7]}
 	for range 1000 {
-		if b := v.pick(wish{tried: tried}).b; b == nil || b == list[7] {
+		if b := v.pick(pickRequest{tried: tried}).b; b == nil || b == list[7] {
 			t.Fatalf("picked %v", b)
 		}
 	}
@@ -288,7 +288,7 @@ func named(n int, weight func(i int) int) []*Backend {
 			w = weight(i)
 		}
 		list[i] = newBackend(nil, BackendConfig{ID: fmt.Sprintf("s%d", i), Addr: netip.MustParseAddrPort("127.0.0.1:1"), Weight: w}, 3, time.Time{})
-		list[i].status.Store(&status{up: true})
+		list[i].status.Store(&healthStatus{up: true})
 	}
 	return list
 }
@@ -432,9 +432,9 @@ func TestABoundedHashGivesNoBackendMoreThanItsFactor(t *testing.T) {
 			slack = countEvery // a count may be this many picks old
 		}
 		for _, b := range list {
-			most := 125*(total+slack)*int64(b.Weight())/int64(100*weights) + 1
-			if b.inFlight() > most {
-				t.Errorf("%d backends: %s has %d of %d requests, want at most %d", n, b.ID(), b.inFlight(), total, most)
+			maximum := 125*(total+slack)*int64(b.Weight())/int64(100*weights) + 1
+			if b.inFlight() > maximum {
+				t.Errorf("%d backends: %s has %d of %d requests, want at most %d", n, b.ID(), b.inFlight(), total, maximum)
 			}
 		}
 	}
@@ -457,8 +457,8 @@ func TestRandomDrawsInProportionToTheWeights(t *testing.T) {
 	rng := randomSeed(t)
 	for _, n := range []int{2, 3, 10, 1000} {
 		list := named(n, func(int) int { return 1 + rng.IntN(MaxWeight) })
-		l := newRandom(rng).lots
-		l.take(list)
+		l := newRandom(rng).table
+		l.reset(list)
 		got := map[*Backend]int{}
 		for range 200 * n {
 			got[list[l.draw()]]++

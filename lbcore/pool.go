@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,15 +25,16 @@ type Pool struct {
 
 	waiting      atomic.Int64 // requests in the queues of all loops
 	ejectRefused atomic.Uint64
+	checkID      checkIdentity // the checker's
 
-	mu       sync.Mutex // guards the fields below, and the last slot of backends and policies
-	cfg      *PoolConfig
-	policies []Policy // one per slot
-	tls      *tlsClient
-	checkTLS *tlsClient
-	backends []*Backend
-	closed   bool
-	later    *time.Timer // publishes waiting changes; nil: none wait
+	mu           sync.Mutex // guards the fields below, and the last slot of backends and policies
+	cfg          *PoolConfig
+	policies     []Policy // one per slot
+	tls          *tlsClient
+	checkTLS     *tlsClient
+	backends     []*Backend
+	closed       bool
+	publishTimer *time.Timer // publishes waiting changes; nil: none wait
 }
 
 // Publishing a change scans all backends, or rebuilds the hash table. After a start every backend changes at about the
@@ -50,7 +53,6 @@ type poolView struct {
 	tls      *tlsClient // nil: no TLS
 	checkTLS *tlsClient // for checks; nil: no TLS
 	tiers
-	many   bool        // more than manyBackends, available or not
 	sticky *stickyView // nil: no sticky sessions
 	slots  []poolSlot  // shared with the Pool: unlike the rest of this view, these counters change
 }
@@ -62,7 +64,7 @@ type poolSlot struct {
 	waiting                         atomic.Int64 // how many of queued wait now
 	retriesRefused                  atomic.Uint64
 	sticky                          stickyCounts
-	spent                           spending // of the retry budget; the loop's alone
+	retryWindow                     retryWindow // of the retry budget; the loop's alone
 	responses                       [6]atomic.Uint64
 	latency                         histogram
 	_                               [64]byte // keeps the next slot, of another core, out of the cache line
@@ -71,7 +73,7 @@ type poolSlot struct {
 func newPool(p *Proxy, cfg PoolConfig) *Pool {
 	pool := &Pool{name: cfg.Name, proxy: p, cfg: &cfg, slots: make([]poolSlot, p.slots())}
 	pool.choosePolicies()
-	pool.secure()
+	pool.configureTLS()
 	pool.publish()
 	return pool
 }
@@ -85,8 +87,8 @@ func (p *Pool) choosePolicies() {
 	}
 }
 
-// secure must be called in the same way as choosePolicies.
-func (p *Pool) secure() {
+// configureTLS must be called in the same way as choosePolicies.
+func (p *Pool) configureTLS() {
 	p.tls = newTLSClient(p.cfg.TLS, p.cfg.alpn())
 	switch c := &p.cfg.Check; {
 	case c.Plain:
@@ -137,65 +139,73 @@ func (p *Pool) replace(set []BackendConfig) {
 		old[b.id] = b
 	}
 	next := make([]*Backend, 0, len(set))
+	var added []*Backend
 	for _, c := range set {
 		b := old[c.ID]
-		if b == nil || b.addr != c.Addr || b.socket != c.Socket {
+		if b == nil || b.addr != c.Addr || b.socket != c.Socket || b.host != c.Host {
 			b = newBackend(p, c, p.proxy.slots(), time.Now())
-			p.proxy.startChecker(b)
+			added = append(added, b)
 		} else {
 			b.configure(c)
-			b.reweigh(time.Now())
+			b.updateWeight(time.Now())
 			delete(old, c.ID)
 		}
 		next = append(next, b)
 	}
 	for _, b := range old {
 		b.retired.Store(true)
-		b.stop()
 	}
 	p.backends = next
 	p.publish()
-	p.proxy.changed()
+	if c := p.proxy.checks; len(added)+len(old) > 0 {
+		c.post(func() {
+			for _, b := range old {
+				c.remove(b)
+			}
+			c.add(added)
+		})
+	}
+	p.proxy.notifyChange()
 }
 
 // publish makes the current state visible to loops. It is called with p.mu held, or before the pool is shared.
 func (p *Pool) publish() {
-	v := &poolView{pool: p, cfg: p.cfg, policies: p.policies, tls: p.tls, checkTLS: p.checkTLS, slots: p.slots, many: len(p.backends) > manyBackends}
+	v := &poolView{pool: p, cfg: p.cfg, policies: p.policies, tls: p.tls, checkTLS: p.checkTLS, slots: p.slots}
 	v.tiers = tiersOf(p.backends, p.cfg.PanicThreshold)
-	if v.spare && p.cfg.OneBackup {
+	if v.onBackups && p.cfg.OneBackup {
 		v.avail = v.avail[:1]
 	}
 	if old := p.view.Load(); old != nil {
-		p.tell(old.tiers, v.tiers)
+		p.logTierChange(old.tiers, v.tiers)
 	}
 	v.sticky = newSticky(p.cfg, append(v.avail[:len(v.avail):len(v.avail)], v.stickOnly...))
 	if p.cfg.Policy == "hash" {
 		v.policies = withTable(v.policies, newMaglev(v.avail))
 	}
 	p.view.Store(v)
-	p.callWaiting()
+	p.wakeQueues()
 }
 
-// refresh is called by checkers after a state has changed.
+// refresh is called by the checker after a state has changed.
 func (p *Pool) refresh() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
-	case p.later != nil:
+	case p.publishTimer != nil:
 	case len(p.backends) > manyBackends || p.cfg.Policy == "hash":
-		p.later = time.AfterFunc(publishDelay, p.publishLater)
+		p.publishTimer = time.AfterFunc(publishDelay, p.publishLater)
 	default:
 		p.publish()
-		p.proxy.changed()
+		p.proxy.notifyChange()
 	}
 }
 
 func (p *Pool) publishLater() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.later = nil
+	p.publishTimer = nil
 	p.publish()
-	p.proxy.changed()
+	p.proxy.notifyChange()
 }
 
 // reconfigure changes policy, check and timeouts; running checks take them up
@@ -205,11 +215,11 @@ func (p *Pool) reconfigure(cfg PoolConfig) {
 	defer p.mu.Unlock()
 	p.cfg = &cfg
 	p.choosePolicies()
-	p.secure()
+	p.configureTLS()
 	p.publish()
 }
 
-// close ends the pool. Its requests in flight still end, and its checkers stop.
+// close ends the pool. Its requests in flight still end, and its checks stop.
 func (p *Pool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -219,9 +229,9 @@ func (p *Pool) close() {
 
 // Lease is the right to send one request to one backend.
 type Lease struct {
-	b    *Backend
-	held bool // a place within its maxconn was taken
-	done atomic.Bool
+	b        *Backend
+	reserved bool // a place within its maxconn was taken
+	done     atomic.Bool
 }
 
 // Backend returns the backend to use.
@@ -235,8 +245,8 @@ func (l *Lease) Done(err error) {
 	}
 	c := &l.b.slots[len(l.b.slots)-1].count
 	c.current.Add(-1)
-	if l.held {
-		l.b.leave()
+	if l.reserved {
+		l.b.unreserve()
 	}
 	switch {
 	case err == nil:
@@ -244,7 +254,7 @@ func (l *Lease) Done(err error) {
 		c.errTimeout.Add(1)
 	case isDialError(err):
 		c.errConnect.Add(1)
-		l.b.failed(err)
+		l.b.reportFailure(err)
 	default:
 		c.errDied.Add(1)
 	}
@@ -256,24 +266,54 @@ func (p *Pool) Acquire(key uint64, tried ...*Backend) (*Lease, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	slot := p.proxy.slots() - 1
-	got := p.view.Load().pick(wish{slot: slot, key: key, tried: tried})
+	got := p.view.Load().pick(pickRequest{slot: slot, key: key, tried: tried})
 	if got.b == nil {
 		return nil, fmt.Errorf("pool %q: %w", p.name, ErrNoBackend)
 	}
 	c := &got.b.slots[slot].count
 	c.requests.Add(1)
 	c.current.Add(1)
-	return &Lease{b: got.b, held: got.held}, nil
+	return &Lease{b: got.b, reserved: got.reserved}, nil
+}
+
+// Backends yields the backends in the order of Set. Each value is valid only until the next one, so that thousands of
+// them cost no memory.
+func (p *Pool) Backends() iter.Seq[*BackendSnapshot] {
+	return func(yield func(*BackendSnapshot) bool) {
+		p.mu.Lock()
+		backends := p.backends // replaced, never changed
+		p.mu.Unlock()
+		var s BackendSnapshot
+		for _, b := range backends {
+			if s = b.snapshot(); !yield(&s) {
+				return
+			}
+		}
+	}
 }
 
 func (p *Pool) snapshot() PoolSnapshot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	v := p.view.Load()
-	s := PoolSnapshot{Name: p.name, Policy: p.cfg.Policy, Up: len(v.avail), Waiting: max(0, p.waiting.Load()), OnBackup: v.spare, Panic: v.panics}
+	s := p.totals()
+	s.Backends = slices.Grow(s.Backends, len(p.backends))
 	for _, b := range p.backends {
 		s.Backends = append(s.Backends, b.snapshot())
 	}
+	return s
+}
+
+// summary is snapshot without the backends.
+func (p *Pool) summary() PoolSnapshot {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.totals()
+}
+
+// totals is called with p.mu held.
+func (p *Pool) totals() PoolSnapshot {
+	v := p.view.Load()
+	s := PoolSnapshot{Name: p.name, Policy: p.cfg.Policy, Check: v.checkKind(), Up: len(v.avail), Waiting: max(0, p.waiting.Load()), OnBackup: v.onBackups, Panic: v.panicMode}
 	for i := range p.slots {
 		s.Counters.add(&p.slots[i])
 	}
@@ -288,7 +328,7 @@ func (c *PoolCounters) add(n *poolSlot) {
 	c.RetriesRefused += n.retriesRefused.Load()
 	c.Sticky.Kept += n.sticky.kept.Load()
 	c.Sticky.Lost += n.sticky.lost.Load()
-	c.Sticky.New += n.sticky.fresh.Load()
+	c.Sticky.New += n.sticky.absent.Load()
 	c.Queued += n.queued.Load()
 	c.QueueFull += n.queueFull.Load()
 	c.QueueTimeout += n.queueTimeout.Load()
@@ -298,17 +338,17 @@ func (c *PoolCounters) add(n *poolSlot) {
 	n.latency.addTo(&c.Latency)
 }
 
-// turned is called by a checker after its backend went up, or went down because of err. Requests that wait for
+// healthChanged is called by the checker after a backend went up, or went down because of err. Requests that wait for
 // a silent backend are moved.
-func (p *Pool) turned(b *Backend, st *status, since time.Time, err error) {
+func (p *Pool) healthChanged(b *Backend, st *healthStatus, since time.Time, err error) {
 	p.refresh()
-	attrs := []any{"pool", p.name, "backend", b.id, "addr", b.where(), "after", st.since.Sub(since).Round(time.Millisecond)}
+	attrs := []any{"pool", p.name, "backend", b.id, "addr", b.address(), "after", st.since.Sub(since).Round(time.Millisecond)}
 	if st.up {
 		p.proxy.log.Info("backend up", attrs...)
 		return
 	}
 	p.proxy.log.Warn("backend down", append(attrs, "reason", st.reason)...)
-	if said := (*check.Unwell)(nil); !errors.As(err, &said) || p.view.Load().cfg.CloseOnDown {
+	if unhealthy := (*check.Unwell)(nil); !errors.As(err, &unhealthy) || p.view.Load().cfg.CloseOnDown {
 		p.proxy.engine.backendDown(b)
 	}
 }
@@ -318,8 +358,8 @@ func (p *Pool) turned(b *Backend, st *status, since time.Time, err error) {
 // case, wrong checks or an overload are more likely than so many deaths at once (like Envoy's panic threshold).
 type tiers struct {
 	avail     []*Backend
-	spare     bool // avail are the backups
-	panics    bool // avail are all, whatever their checks say
+	onBackups bool // avail are the backups
+	panicMode bool // avail are all, whatever their checks say
 	unchecked bool // the first check of a backend has not ended yet
 
 	stickOnly []*Backend // get requests that stick to them, and no others
@@ -330,23 +370,23 @@ type tiers struct {
 func tiersOf(backends []*Backend, threshold int) (t tiers) {
 	var backups, known, silent []*Backend
 	for _, b := range backends {
-		st, well := b.status.Load(), b.well()
+		st, healthy := b.status.Load(), b.healthy()
 		t.unchecked = t.unchecked || st.checked.IsZero() && !b.drain.Load()
 		switch {
 		case b.drain.Load():
 		case b.stickOnly.Load():
-			if well {
+			if healthy {
 				t.stickOnly = append(t.stickOnly, b)
 			}
 		case b.backup.Load():
-			if well {
+			if healthy {
 				backups = append(backups, b)
 			}
 		default:
 			switch {
-			case well && b.silent.Load():
+			case healthy && b.suspect.Load():
 				silent = append(silent, b)
-			case well:
+			case healthy:
 				t.avail = append(t.avail, b)
 			}
 			if st.up || !st.checked.IsZero() {
@@ -357,29 +397,32 @@ func tiersOf(backends []*Backend, threshold int) (t tiers) {
 	up := len(t.avail) + len(silent)
 	switch {
 	case up == 0 && len(backups) > 0:
-		t.avail, t.spare = backups, true
+		t.avail, t.onBackups = backups, true
 	case up*100 < threshold*len(known):
-		t.avail, t.panics = known, true
+		t.avail, t.panicMode = known, true
 	case len(t.avail) == 0:
 		t.avail = silent
 	}
 	return t
 }
 
-// tell logs when another kind of backends begins to get requests.
-func (p *Pool) tell(old, now tiers) {
+// logTierChange logs when another kind of backends begins to get requests.
+func (p *Pool) logTierChange(old, now tiers) {
+	if now.panicMode == old.panicMode && now.onBackups == old.onBackups {
+		return
+	}
 	log := p.proxy.log.With("pool", p.name, "given_requests", len(now.avail))
 	switch {
-	case now.panics && !old.panics:
-		log.Warn("too few backends are up: all are given requests", "panic_threshold", p.cfg.PanicThreshold)
-	case old.panics && !now.panics:
-		log.Info("enough backends are up again: only they are given requests")
+	case now.panicMode && !old.panicMode:
+		log.Warn("too few backends are up; sending requests to all of them", "panic_threshold", p.cfg.PanicThreshold)
+	case old.panicMode && !now.panicMode:
+		log.Info("enough backends are up again; sending requests only to them")
 	}
 	switch {
-	case now.spare && !old.spare:
-		log.Warn("no backend is up but the backups: they are given requests")
-	case old.spare && !now.spare && len(now.avail) > 0:
-		log.Info("a backend is up again: the backups are given no requests")
+	case now.onBackups && !old.onBackups:
+		log.Warn("no regular backend is up; sending requests to the backups")
+	case old.onBackups && !now.onBackups && len(now.avail) > 0:
+		log.Info("a regular backend is up again; the backups get no more requests")
 	}
 }
 
@@ -392,49 +435,49 @@ const (
 
 const (
 	defaultQueueTimeout = 5 * time.Second
-	leastQueueTimeout   = 10 * time.Millisecond
-	mostQueueTimeout    = 10 * time.Minute
+	minQueueTimeout     = 10 * time.Millisecond
+	maxQueueTimeout     = 10 * time.Minute
 )
 
 // maxConn returns how many requests a backend may have in flight, on all loops together. A bound costs one word
 // that the loops share.
 func (b *Backend) maxConn() int64 {
-	if own := b.own.Load(); own != 0 || b.pool == nil {
+	if own := b.ownMaxConn.Load(); own != 0 || b.pool == nil {
 		return own
 	}
 	return int64(b.pool.view.Load().cfg.MaxConn)
 }
 
-// enter takes a place within the bound. held says that there is a bound, so that leave must give the place
+// reserve takes a place within the bound. reserved says that there is a bound, so that unreserve must give the place
 // back.
-func (b *Backend) enter() (ok, held bool) {
-	most := b.maxConn()
-	if most == 0 {
+func (b *Backend) reserve() (ok, held bool) {
+	maximum := b.maxConn()
+	if maximum == 0 {
 		return true, false
 	}
-	if b.places.Add(1) > most {
-		b.places.Add(-1)
+	if b.reservations.Add(1) > maximum {
+		b.reservations.Add(-1)
 		return false, false
 	}
 	return true, true
 }
 
 func (b *Backend) hasRoom() bool {
-	most := b.maxConn()
-	return most == 0 || b.places.Load() < most
+	maximum := b.maxConn()
+	return maximum == 0 || b.reservations.Load() < maximum
 }
 
-// leave gives back the place that enter took, and wakes the requests that wait for one.
-func (b *Backend) leave() {
-	b.places.Add(-1)
-	b.pool.callWaiting()
+// unreserve gives back the place that reserve took, and wakes the requests that wait for one.
+func (b *Backend) unreserve() {
+	b.reservations.Add(-1)
+	b.pool.wakeQueues()
 }
 
-// callWaiting makes every loop check whether its waiting requests can go on. It must be called AFTER a place
+// wakeQueues makes every loop check whether its waiting requests can go on. It must be called AFTER a place
 // has become free. Requests count as waiting BEFORE they look for the last time. So none is forgotten.
-func (p *Pool) callWaiting() {
+func (p *Pool) wakeQueues() {
 	if p.waiting.Load() > 0 {
-		p.proxy.engine.callWaiting(p)
+		p.proxy.engine.wakeQueues(p)
 	}
 }
 
@@ -450,7 +493,7 @@ func (c *PoolConfig) checkMaxConn(bad func(string, ...any)) {
 		bad("queue of %d: want 0 to %d", *c.Queue, MaxQueue)
 	}
 	orDefault(&c.QueueTimeout, defaultQueueTimeout)
-	if c.QueueTimeout < leastQueueTimeout || c.QueueTimeout > mostQueueTimeout {
-		bad("queue timeout %v: want %v to %v", c.QueueTimeout, leastQueueTimeout, mostQueueTimeout)
+	if c.QueueTimeout < minQueueTimeout || c.QueueTimeout > maxQueueTimeout {
+		bad("queue timeout %v: want %v to %v", c.QueueTimeout, minQueueTimeout, maxQueueTimeout)
 	}
 }

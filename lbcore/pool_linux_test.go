@@ -23,8 +23,8 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 )
 
-// answering returns n backends that answer with their ID.
-func answering(t testing.TB, n int) (list []lbcore.BackendConfig) {
+// namedBackends returns n backends that answer with their ID.
+func namedBackends(t testing.TB, n int) (list []lbcore.BackendConfig) {
 	for i := range n {
 		id := fmt.Sprintf("s%d", i)
 		list = append(list, httpBackend(t, id, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, id) }))
@@ -32,25 +32,30 @@ func answering(t testing.TB, n int) (list []lbcore.BackendConfig) {
 	return list
 }
 
-func policy(name string, h lbcore.HashConfig) bedOption {
+func policy(name string, h lbcore.HashConfig) testbedOption {
 	return func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.Policy, p.Hash = name, h }
 }
 
-// askFor sends a request for path, with a header X-Tenant unless it is empty. It returns the backend's name.
-func (l *bed) askFor(path, tenant string) string {
+// noRetries keeps a request at the backend that was chosen, also if a busy machine makes that backend slow.
+func noRetries(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	p.Retries = new(int)
+}
+
+// backendFor sends a request for path, with a header X-Tenant unless it is empty. It returns the backend's name.
+func (l *testbed) backendFor(path, tenant string) string {
 	l.t.Helper()
 	c := l.dial()
 	defer c.Close()
 	if tenant != "" {
 		tenant = "x-tenant: " + tenant + "\r\n"
 	}
-	c.say("GET " + path + " HTTP/1.1\r\nHost: a\r\n" + tenant + "Connection: close\r\n\r\n")
-	_, who := c.answer(l.t.(*testing.T), "GET")
+	c.send("GET " + path + " HTTP/1.1\r\nHost: a\r\n" + tenant + "Connection: close\r\n\r\n")
+	_, who := c.response(l.t.(*testing.T), "GET")
 	return who
 }
 
 func TestEachKeyHasItsBackend(t *testing.T) {
-	backends := answering(t, 5)
+	backends := namedBackends(t, 5)
 	for _, tc := range []struct {
 		name         string
 		hash         lbcore.HashConfig
@@ -61,16 +66,16 @@ func TestEachKeyHasItsBackend(t *testing.T) {
 		{"header", lbcore.HashConfig{On: lbcore.HashHeader, Header: "X-Tenant"}, 1, 5},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			l := newBed(t, backends, policy("hash", tc.hash))
+			l := newTestbed(t, backends, policy("hash", tc.hash), longChecks, noRetries)
 			byPath, byHead := map[string]bool{}, map[string]bool{}
 			for i := range 60 {
 				path := fmt.Sprintf("/%d", i)
-				who := l.askFor(path, "")
-				if again := l.askFor(path+"?q=1", ""); again != who {
+				who := l.backendFor(path, "")
+				if again := l.backendFor(path+"?q=1", ""); again != who {
 					t.Fatalf("%s was answered by %s and, with a query, by %s", path, who, again)
 				}
 				byPath[who] = true
-				byHead[l.askFor("/", fmt.Sprint("t", i))] = true
+				byHead[l.backendFor("/", fmt.Sprint("t", i))] = true
 			}
 			if len(byPath) != tc.paths || len(byHead) != tc.heads {
 				t.Errorf("%d backends for different paths and %d for different headers, want %d and %d", len(byPath), len(byHead), tc.paths, tc.heads)
@@ -81,17 +86,17 @@ func TestEachKeyHasItsBackend(t *testing.T) {
 
 // A client has the same backend whether it comes by a trusted proxy or not.
 func TestTheHashedSourceIsWhoATrustedProxySpeaksFor(t *testing.T) {
-	l := newBed(t, answering(t, 5), policy("hash", lbcore.HashConfig{}), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	l := newTestbed(t, namedBackends(t, 5), policy("hash", lbcore.HashConfig{}), longChecks, noRetries, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.Trusted = networks("127.0.0.1/32")
 	})
 	seen := map[string]bool{}
 	for i := range 60 {
 		client := fmt.Sprintf("127.0.0.%d", i+2)
 		direct, proxy := l.from(client), l.dial()
-		direct.say(get)
-		proxy.say("GET / HTTP/1.1\r\nHost: x\r\nX-Forwarded-For: " + client + "\r\n\r\n")
-		_, who := direct.answer(t, "GET")
-		if _, other := proxy.answer(t, "GET"); other != who {
+		direct.send(get)
+		proxy.send("GET / HTTP/1.1\r\nHost: x\r\nX-Forwarded-For: " + client + "\r\n\r\n")
+		_, who := direct.response(t, "GET")
+		if _, other := proxy.response(t, "GET"); other != who {
 			t.Errorf("%s is answered by %s, and by %s behind the proxy", client, who, other)
 		}
 		seen[who] = true
@@ -102,12 +107,12 @@ func TestTheHashedSourceIsWhoATrustedProxySpeaksFor(t *testing.T) {
 }
 
 func TestAHashedRequestGoesElsewhereWhenItsBackendIsGone(t *testing.T) {
-	backends := answering(t, 3)
+	backends := namedBackends(t, 3)
 	dead, stop := stoppable(t, "s9")
-	l := newBed(t, append(backends, dead), policy("hash", lbcore.HashConfig{On: lbcore.HashPath}), longChecks)
+	l := newTestbed(t, append(backends, dead), policy("hash", lbcore.HashConfig{On: lbcore.HashPath}), longChecks)
 	stop()
 	for i := range 40 {
-		if who := l.askFor(fmt.Sprintf("/%d", i), ""); len(who) != 2 {
+		if who := l.backendFor(fmt.Sprintf("/%d", i), ""); len(who) != 2 {
 			t.Fatalf("/%d was answered with %q", i, who)
 		}
 	}
@@ -117,29 +122,29 @@ func TestAHashedRequestGoesElsewhereWhenItsBackendIsGone(t *testing.T) {
 }
 
 func TestRandomIsServedByAll(t *testing.T) {
-	l := newBed(t, answering(t, 3), policy("random", lbcore.HashConfig{}))
+	l := newTestbed(t, namedBackends(t, 3), policy("random", lbcore.HashConfig{}))
 	seen := map[string]bool{}
 	for range 100 {
-		seen[l.askFor("/", "")] = true
+		seen[l.backendFor("/", "")] = true
 	}
 	if len(seen) != 3 {
 		t.Errorf("100 requests were answered by %v only", seen)
 	}
 }
 
-// ill is a check that fails for some addresses.
-type ill struct {
+// failingChecker is a check that fails for some addresses.
+type failingChecker struct {
 	who atomic.Pointer[map[netip.AddrPort]bool]
 }
 
-func (c *ill) Check(_ context.Context, a netip.AddrPort) error {
+func (c *failingChecker) Check(_ context.Context, a netip.AddrPort) error {
 	if m := c.who.Load(); m != nil && (*m)[a] {
 		return errors.New("ill")
 	}
 	return nil
 }
 
-func (c *ill) are(list ...lbcore.BackendConfig) {
+func (c *failingChecker) set(list ...lbcore.BackendConfig) {
 	m := make(map[netip.AddrPort]bool)
 	for _, b := range list {
 		m[b.Addr] = true
@@ -147,16 +152,16 @@ func (c *ill) are(list ...lbcore.BackendConfig) {
 	c.who.Store(&m)
 }
 
-func checkedBy(c lbcore.Checker) bedOption {
+func checkedBy(c lbcore.Checker) testbedOption {
 	return func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.Check.Checker = c }
 }
 
-// answerers sends so many requests that every backend which gets requests answers. It returns the backends'
+// countByBackend sends so many requests that every backend which gets requests answers. It returns the backends'
 // names.
-func (l *bed) answerers() string {
+func (l *testbed) countByBackend() string {
 	seen := map[string]bool{}
 	for range 20 {
-		seen[l.askFor("/", "")] = true
+		seen[l.backendFor("/", "")] = true
 	}
 	var who string
 	for _, id := range []string{"s0", "s1", "s2", "s3"} {
@@ -169,60 +174,60 @@ func (l *bed) answerers() string {
 
 func TestBackupsServeOnlyWhileNobodyElseIsUp(t *testing.T) {
 	t.Parallel()
-	list := answering(t, 4)
+	list := namedBackends(t, 4)
 	list[2].Backup, list[3].Backup = true, true
-	var checks ill
-	l := newBed(t, list[:2], checkedBy(&checks))
+	var checks failingChecker
+	l := newTestbed(t, list[:2], checkedBy(&checks))
 	must(t, l.Pool("web").Set(list))
-	given := func(n int, onBackup bool) {
+	wantServing := func(n int, onBackup bool) {
 		t.Helper()
 		eventually(t, "given requests", func() bool { s := l.poolState(); return s.Up == n && s.OnBackup == onBackup })
 	}
-	given(2, false)
+	wantServing(2, false)
 	eventually(t, "checked", func() bool { return l.poolState().Backends[3].State == lbcore.StateUp })
-	if who := l.answerers(); who != "s0s1" {
+	if who := l.countByBackend(); who != "s0s1" {
 		t.Errorf("%s answer", who)
 	}
-	checks.are(list[0], list[1])
+	checks.set(list[0], list[1])
 	eventually(t, "backups are used", func() bool { return l.poolState().OnBackup && l.poolState().Up == 2 })
-	if who := l.answerers(); who != "s2s3" {
+	if who := l.countByBackend(); who != "s2s3" {
 		t.Errorf("%s answer while only backups are up", who)
 	}
-	checks.are(list[0])
-	given(1, false)
-	if who := l.answerers(); who != "s1" {
+	checks.set(list[0])
+	wantServing(1, false)
+	if who := l.countByBackend(); who != "s1" {
 		t.Errorf("%s answer when one is up again", who)
 	}
 }
 
 func TestWhenTooFewAreUpAllAreGivenRequests(t *testing.T) {
 	t.Parallel()
-	list := answering(t, 3)
-	var checks ill
-	l := newBed(t, list, checkedBy(&checks), func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.PanicThreshold = 50 })
-	checks.are(list[0])
+	list := namedBackends(t, 3)
+	var checks failingChecker
+	l := newTestbed(t, list, checkedBy(&checks), func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.PanicThreshold = 50 })
+	checks.set(list[0])
 	eventually(t, "one is down", func() bool { s := l.poolState(); return s.Up == 2 && !s.Panic })
-	checks.are(list[0], list[1])
+	checks.set(list[0], list[1])
 	eventually(t, "panic", func() bool { s := l.poolState(); return s.Up == 3 && s.Panic })
-	if who := l.answerers(); who != "s0s1s2" {
+	if who := l.countByBackend(); who != "s0s1s2" {
 		t.Errorf("%s answer in panic", who)
 	}
-	checks.are()
+	checks.set()
 	eventually(t, "no panic", func() bool { s := l.poolState(); return s.Up == 3 && !s.Panic })
 }
 
 func TestABackendThatAnswers500IsEjectedAndOthersServe(t *testing.T) {
-	list := answering(t, 2)
+	list := namedBackends(t, 2)
 	sick := httpBackend(t, "s9", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(500) })
-	l := newBed(t, append(list, sick), longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	l := newTestbed(t, append(list, sick), longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.Outlier.Consecutive5xx = 3
 	})
 	eventually(t, "the sick one is ejected", func() bool {
-		l.askFor("/", "")
+		l.backendFor("/", "")
 		return l.poolState().Up == 2
 	})
 	for range 20 {
-		if who := l.askFor("/", ""); who != "s0" && who != "s1" {
+		if who := l.backendFor("/", ""); who != "s0" && who != "s1" {
 			t.Fatalf("%q answered", who)
 		}
 	}
@@ -230,14 +235,14 @@ func TestABackendThatAnswers500IsEjectedAndOthersServe(t *testing.T) {
 
 func TestASpentRetryBudgetEndsRetries(t *testing.T) {
 	dead, stop := stoppable(t, "s9")
-	l := newBed(t, append(answering(t, 1), dead), oneLoop, longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	l := newTestbed(t, append(namedBackends(t, 1), dead), oneLoop, longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.RetryBudget = &lbcore.RetryBudget{Percent: 0, PerSecond: 0}
 	})
 	stop()
 	failed := 0
 	for range 4 { // round robin: every other one, until the check has seen it
 		c := l.send("/")
-		if resp, _ := c.answer(t, "GET"); resp.StatusCode == 502 {
+		if resp, _ := c.response(t, "GET"); resp.StatusCode == 502 {
 			failed++
 		}
 	}
@@ -249,7 +254,7 @@ func TestASpentRetryBudgetEndsRetries(t *testing.T) {
 
 // A pool may use one protocol, and its checks another.
 func TestAPoolIsCheckedInAnyWay(t *testing.T) {
-	a, stranger := newAuthority(t), newAuthority(t)
+	a, untrusted := newAuthority(t), newAuthority(t)
 	cert := a.sign("app.example")
 	h := health.NewServer()
 	serve := func(options ...grpc.ServerOption) lbcore.BackendConfig {
@@ -275,7 +280,7 @@ func TestAPoolIsCheckedInAnyWay(t *testing.T) {
 		{"a connection", plain, lbcore.PoolConfig{Protocol: lbcore.ProtocolHTTP2}, ""},
 		{"HTTP/2 that the pool does not speak", plain, lbcore.PoolConfig{Check: lbcore.CheckConfig{Question: check.Question{Kind: check.HTTP, HTTP2: true, Status: check.Statuses{{100, 599}}}}}, ""},
 		{"TLS that the pool does not speak", secured, lbcore.PoolConfig{Check: lbcore.CheckConfig{TLS: trusted}}, ""},
-		{"with a stranger's authority", secured, lbcore.PoolConfig{Check: lbcore.CheckConfig{TLS: &lbcore.BackendTLS{RootCAs: stranger.pool(), ServerName: "app.example"}}}, "TLS handshake: x509: certificate signed by unknown authority"},
+		{"with a stranger's authority", secured, lbcore.PoolConfig{Check: lbcore.CheckConfig{TLS: &lbcore.BackendTLS{RootCAs: untrusted.pool(), ServerName: "app.example"}}}, "TLS handshake: x509: certificate signed by unknown authority"},
 		{"with another name", secured, lbcore.PoolConfig{TLS: trusted, Check: lbcore.CheckConfig{TLS: &lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "other.example"}}}, "not other.example"},
 		{"in plain text where the pool speaks TLS", secured, lbcore.PoolConfig{TLS: trusted, Check: lbcore.CheckConfig{Question: check.Question{Kind: check.HTTP}, Plain: true}}, "GET /: no answer"},
 		{"TLS is asked for the client's certificate", serve(grpc.Creds(credentials.NewTLS(&tls.Config{Certificates: []tls.Certificate{cert}, ClientCAs: a.pool(), ClientAuth: tls.RequireAndVerifyClientCert}))), lbcore.PoolConfig{
@@ -283,7 +288,7 @@ func TestAPoolIsCheckedInAnyWay(t *testing.T) {
 			TLS: &lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app.example", Certificates: []tls.Certificate{a.sign("lb")}},
 		}, ""},
 	} {
-		l := newBed(t, nil, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+		l := newTestbed(t, nil, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 			tc.pool.Name, tc.pool.Check.Interval, tc.pool.Check.Timeout = p.Name, 50*time.Millisecond, 20*time.Second
 			*p = tc.pool
 		})
@@ -295,7 +300,7 @@ func TestAPoolIsCheckedInAnyWay(t *testing.T) {
 		}
 	}
 
-	l := newBed(t, one(plain), func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	l := newTestbed(t, one(plain), func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.Protocol, p.Check.Question = lbcore.ProtocolHTTP2, byGRPC
 	})
 	h.Shutdown()
@@ -334,41 +339,41 @@ func (g *gate) has(t *testing.T, n int64) {
 	eventually(t, fmt.Sprint(g.ID, " has ", n), func() bool { return g.now.Load() == n })
 }
 
-func maxconn(n, queue int, timeout time.Duration) bedOption {
+func maxconn(n, queue int, timeout time.Duration) testbedOption {
 	return func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.MaxConn, p.Queue, p.QueueTimeout = n, &queue, timeout
-		p.Check.Checker = alwaysWell{}
+		p.Check.Checker = alwaysHealthy{}
 	}
 }
 
 // send asks for a path on a connection of its own.
-func (l *bed) send(path string) *rawConn {
+func (l *testbed) send(path string) *rawConn {
 	c := l.dial()
-	c.say("GET " + path + " HTTP/1.1\r\nHost: a\r\n\r\n")
+	c.send("GET " + path + " HTTP/1.1\r\nHost: a\r\n\r\n")
 	return c
 }
 
-func (l *bed) waitWaiting(n int64) {
+func (l *testbed) waitWaiting(n int64) {
 	l.t.Helper()
 	eventually(l.t, fmt.Sprint(n, " wait"), func() bool { return l.poolState().Waiting == n })
 }
 
 func TestRequestsBeyondMaxConnWaitInTheirOrder(t *testing.T) {
 	g := newGate(t, "s1")
-	l := newBed(t, []lbcore.BackendConfig{g.BackendConfig}, oneLoop, maxconn(1, 2, time.Minute))
+	l := newTestbed(t, []lbcore.BackendConfig{g.BackendConfig}, oneLoop, maxconn(1, 2, time.Minute))
 	first := l.send("/1")
 	g.has(t, 1)
 	second := l.send("/2")
 	l.waitWaiting(1)
 	third := l.send("/3")
 	l.waitWaiting(2)
-	resp, _ := l.send("/4").answer(t, "GET")
+	resp, _ := l.send("/4").response(t, "GET")
 	if resp.StatusCode != 503 {
 		t.Errorf("the queue was full: %s", resp.Status)
 	}
 	for i, c := range []*rawConn{first, second, third} {
 		g.open <- true
-		if _, body := c.answer(t, "GET"); body != fmt.Sprint("s1/", i+1) {
+		if _, body := c.response(t, "GET"); body != fmt.Sprint("s1/", i+1) {
 			t.Errorf("answer %d: %q", i+1, body)
 		}
 	}
@@ -386,11 +391,11 @@ func TestRequestsBeyondMaxConnWaitInTheirOrder(t *testing.T) {
 
 func TestWhoHasWaitedTooLongIsTold(t *testing.T) {
 	g := newGate(t, "s1")
-	l := newBed(t, []lbcore.BackendConfig{g.BackendConfig}, maxconn(1, 10, 50*time.Millisecond))
+	l := newTestbed(t, []lbcore.BackendConfig{g.BackendConfig}, maxconn(1, 10, 50*time.Millisecond))
 	l.send("/1")
 	g.has(t, 1)
 	c := l.send("/2")
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 503 {
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 503 {
 		t.Errorf("answered %s", resp.Status)
 	}
 	if n := l.counters().Errors; n.QueueTime != 1 || n.QueueFull != 0 {
@@ -398,28 +403,28 @@ func TestWhoHasWaitedTooLongIsTold(t *testing.T) {
 	}
 	g.open <- true
 	g.has(t, 0)
-	c.say("GET /3 HTTP/1.1\r\nHost: a\r\n\r\n") // the connection was kept
+	c.send("GET /3 HTTP/1.1\r\nHost: a\r\n\r\n") // the connection was kept
 	g.has(t, 1)
 	g.open <- true
-	if _, body := c.answer(t, "GET"); body != "s1/3" {
+	if _, body := c.response(t, "GET"); body != "s1/3" {
 		t.Errorf("then %q", body)
 	}
 }
 
 func TestWhoGoesAwayLeavesTheQueue(t *testing.T) {
 	g := newGate(t, "s1")
-	l := newBed(t, []lbcore.BackendConfig{g.BackendConfig}, maxconn(1, 10, time.Minute))
+	l := newTestbed(t, []lbcore.BackendConfig{g.BackendConfig}, maxconn(1, 10, time.Minute))
 	first := l.send("/1")
 	g.has(t, 1)
 	second := l.send("/2")
 	l.waitWaiting(1)
 	third := l.send("/3")
 	l.waitWaiting(2)
-	second.die()
+	second.reset()
 	l.waitWaiting(1)
 	for _, c := range []*rawConn{first, third} {
 		g.open <- true
-		c.answer(t, "GET")
+		c.response(t, "GET")
 	}
 	if n := l.counters().Errors.Aborted; n != 1 {
 		t.Errorf("%d aborted", n)
@@ -429,7 +434,7 @@ func TestWhoGoesAwayLeavesTheQueue(t *testing.T) {
 func TestAFullBackendIsPassedOver(t *testing.T) {
 	a, b := newGate(t, "s1"), newGate(t, "s2")
 	a.MaxConn = 1 // its own limit replaces the pool's
-	l := newBed(t, []lbcore.BackendConfig{a.BackendConfig, b.BackendConfig}, maxconn(3, 10, time.Minute))
+	l := newTestbed(t, []lbcore.BackendConfig{a.BackendConfig, b.BackendConfig}, maxconn(3, 10, time.Minute))
 	for i := range 5 {
 		l.send(fmt.Sprint("/", i))
 	}
@@ -441,22 +446,22 @@ func TestAFullBackendIsPassedOver(t *testing.T) {
 }
 
 // newGateAt is newGate for tests that need only the address.
-func newGateAt(t *testing.T, id string, most int) lbcore.BackendConfig {
+func newGateAt(t *testing.T, id string, maximum int) lbcore.BackendConfig {
 	c := newGate(t, id).BackendConfig
-	c.MaxConn = most
+	c.MaxConn = maximum
 	return c
 }
 
 func TestWhoWaitsIsToldWhenNobodyIsUpAnyMore(t *testing.T) {
 	g := newGate(t, "s1")
-	var checks ill
-	l := newBed(t, []lbcore.BackendConfig{g.BackendConfig}, maxconn(1, 10, time.Minute), checkedBy(&checks))
+	var checks failingChecker
+	l := newTestbed(t, []lbcore.BackendConfig{g.BackendConfig}, maxconn(1, 10, time.Minute), checkedBy(&checks))
 	l.send("/1")
 	g.has(t, 1)
 	c := l.send("/2")
 	l.waitWaiting(1)
-	checks.are(g.BackendConfig)
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 503 {
+	checks.set(g.BackendConfig)
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 503 {
 		t.Errorf("answered %s", resp.Status)
 	}
 	if n := l.counters().Errors; n.NoBackend != 1 {
@@ -466,7 +471,7 @@ func TestWhoWaitsIsToldWhenNobodyIsUpAnyMore(t *testing.T) {
 
 func TestABoundOnAPoolIsLiftedForThoseThatWait(t *testing.T) {
 	g := newGate(t, "s1")
-	l := newBed(t, []lbcore.BackendConfig{g.BackendConfig}, maxconn(1, 10, time.Minute))
+	l := newTestbed(t, []lbcore.BackendConfig{g.BackendConfig}, maxconn(1, 10, time.Minute))
 	for i := range 4 {
 		l.send(fmt.Sprint("/", i))
 	}
@@ -479,23 +484,23 @@ func TestABoundOnAPoolIsLiftedForThoseThatWait(t *testing.T) {
 
 // Two loops share a backend's bound. It is never exceeded, and no request is forgotten.
 func TestLoopsShareMaxConnAndForgetNobody(t *testing.T) {
-	var now, most atomic.Int64
+	var now, maximum atomic.Int64
 	handle := func(w http.ResponseWriter, _ *http.Request) {
 		n := now.Add(1)
-		for m := most.Load(); n > m && !most.CompareAndSwap(m, n); m = most.Load() {
+		for m := maximum.Load(); n > m && !maximum.CompareAndSwap(m, n); m = maximum.Load() {
 		}
 		time.Sleep(time.Millisecond)
 		now.Add(-1)
 		_, _ = io.WriteString(w, "ok")
 	}
-	l := newBed(t, []lbcore.BackendConfig{httpBackend(t, "s1", handle), httpBackend(t, "s2", handle)}, maxconn(2, 1000, time.Minute))
+	l := newTestbed(t, []lbcore.BackendConfig{httpBackend(t, "s1", handle), httpBackend(t, "s2", handle)}, maxconn(2, 1000, time.Minute))
 	var wg sync.WaitGroup
 	for range 40 {
 		c := l.dial()
 		wg.Go(func() {
 			for range 25 {
-				c.say(get)
-				if status, err := readAnswer(c); err != nil || status != 200 {
+				c.send(get)
+				if status, err := readResponse(c); err != nil || status != 200 {
 					t.Errorf("status %d: %v", status, err)
 					return
 				}
@@ -503,7 +508,7 @@ func TestLoopsShareMaxConnAndForgetNobody(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	if m := most.Load(); m > 4 {
+	if m := maximum.Load(); m > 4 {
 		t.Errorf("%d requests at once on two backends of 2", m)
 	}
 	s := l.poolState()
@@ -514,14 +519,14 @@ func TestLoopsShareMaxConnAndForgetNobody(t *testing.T) {
 
 func TestATCPConnectionWaitsForRoom(t *testing.T) {
 	echo := rawBackend(t, "s1", func(_ int, c *rawConn) { _, _ = io.Copy(c, c.r) })
-	l := newBed(t, []lbcore.BackendConfig{echo}, maxconn(1, 10, time.Minute), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.Mode = lbcore.ModeTCP })
+	l := newTestbed(t, []lbcore.BackendConfig{echo}, maxconn(1, 10, time.Minute), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.Mode = lbcore.ModeTCP })
 	first := l.dial()
-	first.say("1")
+	first.send("1")
 	buf := make([]byte, 1)
 	_, err := io.ReadFull(first.r, buf)
 	must(t, err)
 	second := l.dial()
-	second.say("2")
+	second.send("2")
 	l.waitWaiting(1)
 	first.Close()
 	if _, err := io.ReadFull(second.r, buf); err != nil || buf[0] != '2' {
@@ -529,7 +534,7 @@ func TestATCPConnectionWaitsForRoom(t *testing.T) {
 	}
 }
 
-func stickiness(secret string) bedOption {
+func stickiness(secret string) testbedOption {
 	return func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.Sticky = &lbcore.StickyConfig{Cookie: "lb", Secrets: [][]byte{[]byte(secret)}, MaxAge: time.Hour}
 	}
@@ -539,7 +544,7 @@ const sharedSecret = "a secret that the pair shares"
 
 // browse sends a request with a cookie, or without one if it is "". It returns the name of the backend, and the
 // cookie that was set, or "".
-func (l *bed) browse(cookie string) (who, set string) {
+func (l *testbed) browse(cookie string) (who, set string) {
 	l.t.Helper()
 	req, err := http.NewRequestWithContext(l.t.Context(), "GET", l.url("/"), nil)
 	must(l.t, err)
@@ -564,8 +569,8 @@ func (l *bed) browse(cookie string) (who, set string) {
 }
 
 func TestAClientComesBackToItsBackend(t *testing.T) {
-	list := answering(t, 3)
-	l := newBed(t, list, stickiness(sharedSecret))
+	list := namedBackends(t, 3)
+	l := newTestbed(t, list, stickiness(sharedSecret))
 	who, cookie := l.browse("")
 	if cookie == "" {
 		t.Fatal("no cookie was set")
@@ -593,8 +598,8 @@ func TestAClientComesBackToItsBackend(t *testing.T) {
 }
 
 func TestWhoseBackendIsGoneIsGivenAnother(t *testing.T) {
-	list := answering(t, 3)
-	l := newBed(t, list, stickiness(sharedSecret))
+	list := namedBackends(t, 3)
+	l := newTestbed(t, list, stickiness(sharedSecret))
 	who, cookie := l.browse("")
 	for i := range list {
 		list[i].Drain = list[i].ID == who
@@ -613,10 +618,10 @@ func TestWhoseBackendIsGoneIsGivenAnother(t *testing.T) {
 
 // The peer understands the cookies of the active balancer, though it shares nothing but the secret.
 func TestACookieSurvivesAFailoverToThePeer(t *testing.T) {
-	list := answering(t, 5)
-	active := newBed(t, list, stickiness(sharedSecret))
-	peer := newBed(t, []lbcore.BackendConfig{list[3], list[1], list[4], list[0], list[2]}, stickiness(sharedSecret))
-	stranger := newBed(t, list, stickiness("another secret altogether"))
+	list := namedBackends(t, 5)
+	active := newTestbed(t, list, stickiness(sharedSecret))
+	peer := newTestbed(t, []lbcore.BackendConfig{list[3], list[1], list[4], list[0], list[2]}, stickiness(sharedSecret))
+	untrusted := newTestbed(t, list, stickiness("another secret altogether"))
 	cookies := map[string]string{}
 	for range 30 {
 		who, cookie := active.browse("")
@@ -629,7 +634,7 @@ func TestACookieSurvivesAFailoverToThePeer(t *testing.T) {
 				t.Errorf("of %s the peer sends to %s, and sets %q", who, again, set)
 			}
 		}
-		if _, set := stranger.browse(cookie); set == "" {
+		if _, set := untrusted.browse(cookie); set == "" {
 			t.Error("a balancer with another secret takes the cookie")
 		}
 	}
@@ -637,7 +642,7 @@ func TestACookieSurvivesAFailoverToThePeer(t *testing.T) {
 
 func TestAStickyRequestWaitsForItsBackendAndBlocksNobody(t *testing.T) {
 	a, b := newGate(t, "s1"), newGate(t, "s2")
-	l := newBed(t, []lbcore.BackendConfig{a.BackendConfig, b.BackendConfig}, oneLoop, maxconn(1, 10, time.Minute), stickiness(sharedSecret))
+	l := newTestbed(t, []lbcore.BackendConfig{a.BackendConfig, b.BackendConfig}, oneLoop, maxconn(1, 10, time.Minute), stickiness(sharedSecret))
 	first := l.send("/1")
 	eventually(t, "the first is with one of them", func() bool { return a.now.Load()+b.now.Load() == 1 })
 	if b.now.Load() == 1 {
@@ -646,30 +651,30 @@ func TestAStickyRequestWaitsForItsBackendAndBlocksNobody(t *testing.T) {
 	second := l.send("/2")
 	b.has(t, 1)
 	a.open <- true
-	resp, _ := first.answer(t, "GET")
+	resp, _ := first.response(t, "GET")
 	cookie := resp.Cookies()[0].Value
 	a.has(t, 0)
 	again := l.dial()
-	ask := func(c *rawConn, path string) {
-		c.say("GET " + path + " HTTP/1.1\r\nHost: a\r\nCookie: lb=" + cookie + "\r\n\r\n")
+	roundTrip := func(c *rawConn, path string) {
+		c.send("GET " + path + " HTTP/1.1\r\nHost: a\r\nCookie: lb=" + cookie + "\r\n\r\n")
 	}
-	ask(first, "/3")
+	roundTrip(first, "/3")
 	a.has(t, 1)
-	ask(again, "/4")
+	roundTrip(again, "/4")
 	l.waitWaiting(1) // it waits for its own backend, not for any
 	other := l.send("/5")
 	l.waitWaiting(2)
 	b.open <- true
-	second.answer(t, "GET")
+	second.response(t, "GET")
 	b.has(t, 1) // this is the request after it, which may go to any backend
 	b.open <- true
-	if _, body := other.answer(t, "GET"); body != b.ID+"/5" {
+	if _, body := other.response(t, "GET"); body != b.ID+"/5" {
 		t.Errorf("the one behind it: %q", body)
 	}
 	a.open <- true
-	first.answer(t, "GET")
+	first.response(t, "GET")
 	a.open <- true
-	if _, body := again.answer(t, "GET"); body != a.ID+"/4" {
+	if _, body := again.response(t, "GET"); body != a.ID+"/4" {
 		t.Errorf("who waited for its own: %q", body)
 	}
 }
@@ -679,29 +684,29 @@ func TestARequestThatWaitsForTheOthersBlocksNobody(t *testing.T) {
 	g := newGate(t, "s1")
 	failsOnce := rawBackend(t, "s2", func(n int, c *rawConn) {
 		if _, err := c.request(); err == nil && n > 0 {
-			c.say(okAnswer)
+			c.send(okResponse)
 		}
 	})
-	l := newBed(t, []lbcore.BackendConfig{g.BackendConfig, failsOnce}, oneLoop, policy("first", lbcore.HashConfig{}), maxconn(1, 10, 10*time.Second))
+	l := newTestbed(t, []lbcore.BackendConfig{g.BackendConfig, failsOnce}, oneLoop, policy("first", lbcore.HashConfig{}), maxconn(1, 10, 10*time.Second))
 	l.send("/1")
 	g.has(t, 1)
 	failed := l.send("/2")
 	l.waitWaiting(1)
-	if resp, body := l.send("/3").answer(t, "GET"); body != "ok" {
+	if resp, body := l.send("/3").response(t, "GET"); body != "ok" {
 		t.Fatalf("the one behind it: %s", resp.Status)
 	}
 	g.open <- true
 	g.open <- true
-	if _, body := failed.answer(t, "GET"); body != "s1/2" {
+	if _, body := failed.response(t, "GET"); body != "s1/2" {
 		t.Errorf("who waited for the other: %q", body)
 	}
 }
 
 // Each stream of a connection goes to the backend that its cookie names.
 func TestCookiesAreFollowedOverHTTP2(t *testing.T) {
-	l := newBed(t, answering(t, 3), withHTTP2, stickiness(sharedSecret))
+	l := newTestbed(t, namedBackends(t, 3), withHTTP2, stickiness(sharedSecret))
 	c := h2Client(t)
-	ask := func(cookie string) (who, set string) {
+	roundTrip := func(cookie string) (who, set string) {
 		req, err := http.NewRequestWithContext(t.Context(), "GET", l.url("/"), nil)
 		must(t, err)
 		if cookie != "" { // in two fields, as HTTP/2 may have it (RFC 9113, 8.2.3)
@@ -719,7 +724,7 @@ func TestCookiesAreFollowedOverHTTP2(t *testing.T) {
 	}
 	cookies := map[string]string{}
 	for len(cookies) < 3 { // roundrobin
-		who, cookie := ask("")
+		who, cookie := roundTrip("")
 		if cookie == "" {
 			t.Fatal("no cookie was set")
 		}
@@ -727,7 +732,7 @@ func TestCookiesAreFollowedOverHTTP2(t *testing.T) {
 	}
 	for range 5 {
 		for who, cookie := range cookies {
-			if again, set := ask(cookie); again != who || set != "" {
+			if again, set := roundTrip(cookie); again != who || set != "" {
 				t.Errorf("the cookie of %s led to %s, and set %q", who, again, set)
 			}
 		}
@@ -740,7 +745,7 @@ func TestCookiesAreFollowedOverHTTP2(t *testing.T) {
 // The first request after a start comes before the first check has ended.
 func TestRequestsWaitForTheFirstCheck(t *testing.T) {
 	gate := make(chan error)
-	l := newBed(t, nil, oneLoop, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	l := newTestbed(t, nil, oneLoop, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.Check.Checker = checkFunc(func(ctx context.Context) error {
 			select {
 			case err := <-gate:
@@ -760,7 +765,7 @@ func TestRequestsWaitForTheFirstCheck(t *testing.T) {
 	l.waitWaiting(many)
 	gate <- nil
 	for i, c := range clients {
-		if resp, _ := c.answer(t, "GET"); resp.StatusCode != 200 {
+		if resp, _ := c.response(t, "GET"); resp.StatusCode != 200 {
 			t.Fatalf("%s after a good first check, for request %d", resp.Status, i)
 		}
 	}
@@ -768,7 +773,7 @@ func TestRequestsWaitForTheFirstCheck(t *testing.T) {
 	c := l.send("/")
 	l.waitWaiting(1)
 	gate <- errors.New("unwell")
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 503 {
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 503 {
 		t.Errorf("%s after a bad first check", resp.Status)
 	}
 }
@@ -780,19 +785,19 @@ func (f checkFunc) Check(ctx context.Context, _ netip.AddrPort) error { return f
 
 // A cache that many clients share must not give all of them the cookie of one client (RFC 9111, 7.3).
 func TestAnAnswerWithACookieIsPrivate(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 		if v := r.URL.Query().Get("v"); v != "" {
 			w.Header().Set("Cache-Control", v)
 		}
 	})), stickiness(sharedSecret))
-	for said, want := range map[string]string{
+	for present, want := range map[string]string{
 		"": "[private]", "max-age=60": "[max-age=60 private]", "no-store": "[no-store]", "max-age=60,+Private": "[max-age=60, Private]",
 	} {
-		resp, err := http.Get(l.url("/?v=" + said))
+		resp, err := http.Get(l.url("/?v=" + present))
 		must(t, err)
 		resp.Body.Close()
 		if got := fmt.Sprint(resp.Header["Cache-Control"]); got != want || len(resp.Cookies()) != 1 {
-			t.Errorf("%q became %s, with %d cookies", said, got, len(resp.Cookies()))
+			t.Errorf("%q became %s, with %d cookies", present, got, len(resp.Cookies()))
 		}
 	}
 }
@@ -807,16 +812,16 @@ func TestASecondConnectionBeginsWhenTheFirstTakesLong(t *testing.T) {
 			t.Cleanup(func() { c.Close() })
 		}
 	}
-	l := newBed(t, []lbcore.BackendConfig{backendAt("stuck", stuck), httpBackend(t, "s1", hello("s1"))}, oneLoop,
+	l := newTestbed(t, []lbcore.BackendConfig{backendAt("stuck", stuck), httpBackend(t, "s1", hello("s1"))}, oneLoop,
 		func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-			p.Check.Checker = alwaysWell{}
+			p.Check.Checker = alwaysHealthy{}
 			p.Timeouts.Connect = time.Hour
 		})
 	for range 4 {
 		c := l.dial()
 		must(t, c.SetDeadline(time.Now().Add(20*time.Second))) // the kernel gives a connection up after a minute or more
-		c.say("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\nConnection: close\r\n\r\nhi")
-		if resp, _ := c.answer(t, "POST"); resp.StatusCode != 200 {
+		c.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\nConnection: close\r\n\r\nhi")
+		if resp, _ := c.response(t, "POST"); resp.StatusCode != 200 {
 			t.Errorf("%s", resp.Status)
 		}
 	}
@@ -855,19 +860,19 @@ func TestAConnectionWinsARaceThatBeganInItsHandshake(t *testing.T) {
 		conns := make(handedOver, 1)
 		conns <- peeked{c}
 		t.Cleanup(func() { close(conns) })
-		_ = s.ServeTLS(conns, "", "") // if it fails, no answer comes, and the test fails
+		_ = s.ServeTLS(conns, "", "") // if it fails, no response comes, and the test fails
 	})
-	l := newBed(t, []lbcore.BackendConfig{slow, mute(t, "mute")}, toHTTP2, oneLoop, longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		p.Check.Checker = alwaysWell{}
+	l := newTestbed(t, []lbcore.BackendConfig{slow, silentBackend(t, "mute")}, toHTTP2, oneLoop, longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+		p.Check.Checker = alwaysHealthy{}
 		p.TLS = &lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app.example"}
 		p.Timeouts.Connect = 20 * time.Second
 	})
 	c := l.send("/")
 	<-shaking
-	lbcore.Doubt(l.Pool("web"), 0)
+	lbcore.MarkSuspect(l.Pool("web"), 0)
 	eventually(t, "another connection begins", func() bool { return l.poolState().Backends[1].Counters.Current == 1 })
 	close(goOn)
-	if resp, body := c.answer(t, "GET"); body != "slow" {
+	if resp, body := c.response(t, "GET"); body != "slow" {
 		t.Errorf("%s: %q", resp.Status, body)
 	}
 	if n := l.poolState().Backends[1].Counters.Current; n != 0 {
@@ -883,8 +888,8 @@ func (c peeked) Read(b []byte) (int, error) { return c.r.Read(b) }
 // These are settings of single backends from the files of older balancers.
 func TestBackendsWithOrdersOfTheirOwn(t *testing.T) {
 	never := checkFunc(func(context.Context) error { return errors.New("never well") })
-	set := answering(t, 4)
-	l := newBed(t, nil, oneLoop, stickiness(sharedSecret), func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	set := namedBackends(t, 4)
+	l := newTestbed(t, nil, oneLoop, stickiness(sharedSecret), func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.Check.Checker, p.OneBackup, p.Policy = never, true, "first"
 	})
 	who := func(cookie string) (id, set string) {
@@ -936,18 +941,18 @@ func TestABackendIsCheckedAtItsOwnPort(t *testing.T) {
 	dead, stop := stoppable(t, "s1")
 	stop()
 	dead.CheckPort = httpBackend(t, "check", hello("")).Addr.Port()
-	newBed(t, one(dead)) // newBed waits until it is up
+	newTestbed(t, one(dead)) // newTestbed waits until it is up
 }
 
 // A server that is no longer the leader keeps no clients.
 func TestConnectionsEndWithTheirBackendWhereAsked(t *testing.T) {
 	leader := &switchable{}
 	b := tcpBackend(t, "s1", func(c *net.TCPConn) { _, _ = io.Copy(c, c) })
-	l := newBed(t, one(b), tcpMode, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	l := newTestbed(t, one(b), tcpMode, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.Check.Checker, p.CloseOnDown = leader, true
 	})
 	c := l.dial()
-	c.say("x")
+	c.send("x")
 	if _, err := c.r.ReadByte(); err != nil {
 		t.Fatal(err)
 	}
@@ -959,9 +964,9 @@ func TestConnectionsEndWithTheirBackendWhereAsked(t *testing.T) {
 
 func TestAnOrderEndsTheConnectionsOfOneBackend(t *testing.T) {
 	b := tcpBackend(t, "s1", func(c *net.TCPConn) { _, _ = io.Copy(c, c) })
-	l := newBed(t, one(b), tcpMode, longChecks)
+	l := newTestbed(t, one(b), tcpMode, longChecks)
 	speaks := func(c *rawConn) error {
-		c.say("x")
+		c.send("x")
 		_, err := c.r.ReadByte()
 		return err
 	}
@@ -982,24 +987,24 @@ func TestAnOrderEndsTheConnectionsOfOneBackend(t *testing.T) {
 
 // The bound holds for all loops together.
 func TestConnectionsBeyondTheTotalWait(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), func(c *lbcore.Config, _ *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { c.TotalMaxConns = 3 })
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), func(c *lbcore.Config, _ *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { c.TotalMaxConns = 3 })
 	var open []*rawConn
 	for range 12 {
 		c := l.dial()
-		c.say(get)
+		c.send(get)
 		open = append(open, c)
 	}
-	answered := make(chan *rawConn)
+	responded := make(chan *rawConn)
 	for _, c := range open {
 		go func() {
-			if status, err := readAnswer(c); err != nil || status != 200 {
+			if status, err := readResponse(c); err != nil || status != 200 {
 				t.Errorf("status %d, %v", status, err)
 			}
-			answered <- c
+			responded <- c
 		}()
 	}
 	for range open {
-		c := <-answered
+		c := <-responded
 		if n := l.Connections().Total; n > 4 { // loops that accept at the same moment may take one more each
 			t.Errorf("%d connections", n)
 		}

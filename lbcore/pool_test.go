@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"reflect"
 	"strconv"
 	"strings"
 	"testing"
@@ -41,7 +42,7 @@ func at(id string, port uint16) BackendConfig {
 // allUp pretends that every backend was checked.
 func allUp(p *Pool) {
 	for _, b := range p.backends {
-		b.status.Store(&status{up: true})
+		b.status.Store(&healthStatus{up: true})
 	}
 	p.refresh()
 }
@@ -82,7 +83,7 @@ func TestSetRefusesAWholeListThatHasAnError(t *testing.T) {
 	bad.Weight = 300
 	zoned := BackendConfig{ID: "z", Addr: netip.MustParseAddrPort("[fe80::1%eth0]:80")}
 	err := p.Set([]BackendConfig{at("b", 2), at("b", 3), {ID: "y"}, bad, at("", 5), zoned})
-	mustSay(t, err, `"b" is given twice`, `"y"`, `weight 300`, "no id", "zone")
+	wantError(t, err, `"b" is given twice`, `"y"`, `weight 300`, "no id", "zone")
 	if s := p.snapshot(); len(s.Backends) != 1 || s.Backends[0].ID != "a" {
 		t.Errorf("the set was changed: %+v", s.Backends)
 	}
@@ -94,7 +95,7 @@ func TestAcquireLeavesOutTriedDrainedAndDownBackends(t *testing.T) {
 	drained.Drain = true
 	set(t, p, at("a", 1), at("b", 2), at("c", 3), drained)
 	allUp(p)
-	p.backends[2].status.Store(&status{})
+	p.backends[2].status.Store(&healthStatus{})
 	p.refresh()
 	for range 10 {
 		l, err := p.Acquire(0, p.backends[0])
@@ -121,7 +122,7 @@ func TestLeaseIsCountedUntilDone(t *testing.T) {
 	if n := p.snapshot().Backends[0].Counters; n.Current != 0 || n.Errors != (BackendErrors{Connect: 1}) {
 		t.Errorf("%+v", n)
 	}
-	if len(p.backends[0].suspect) != 1 {
+	if p.backends[0].failure.Load() == nil {
 		t.Error("the checker was not told of the failed connection")
 	}
 }
@@ -163,7 +164,7 @@ func TestChangesInAPoolOfManyAreShownTogether(t *testing.T) {
 		set(t, p, manyConfigs(manyBackends+1)...)
 		before := p.view.Load()
 		for _, b := range p.backends {
-			b.status.Store(&status{up: true})
+			b.status.Store(&healthStatus{up: true})
 			p.refresh()
 		}
 		if p.view.Load() != before {
@@ -173,7 +174,7 @@ func TestChangesInAPoolOfManyAreShownTogether(t *testing.T) {
 		if n := len(p.view.Load().avail); n != manyBackends+1 {
 			t.Errorf("%d are shown as up", n)
 		}
-		p.backends[7].status.Store(&status{})
+		p.backends[7].status.Store(&healthStatus{})
 		p.refresh()
 		waitFor(p)
 		if n := len(p.view.Load().avail); n != manyBackends {
@@ -185,7 +186,7 @@ func TestChangesInAPoolOfManyAreShownTogether(t *testing.T) {
 func waitFor(p *Pool) {
 	for {
 		p.mu.Lock()
-		done := p.later == nil
+		done := p.publishTimer == nil
 		p.mu.Unlock()
 		if done {
 			return
@@ -225,7 +226,7 @@ func inStates(letters string) (list []*Backend) {
 	for i, l := range primary + backup {
 		list[i].backup.Store(i >= len(primary))
 		list[i].drain.Store(l == 'D')
-		st := status{up: l == 'u' || l == 'D', checked: time.Unix(1, 0)}
+		st := healthStatus{up: l == 'u' || l == 'D', checked: time.Unix(1, 0)}
 		if l == 'n' {
 			st.checked = time.Time{}
 		}
@@ -267,9 +268,22 @@ func TestWhoIsGivenRequests(t *testing.T) {
 		for _, b := range got.avail {
 			who.WriteString(strings.TrimPrefix(b.ID(), "s"))
 		}
-		kind := map[[2]bool]string{{true, false}: "spare", {false, true}: "panic"}[[2]bool{got.spare, got.panics}]
+		kind := map[[2]bool]string{{true, false}: "spare", {false, true}: "panic"}[[2]bool{got.onBackups, got.panicMode}]
 		if who.String() != tc.want || kind != tc.kind {
 			t.Errorf("%s, threshold %d: %s %s, want %s %s", tc.states, tc.threshold, who.String(), kind, tc.want, tc.kind)
 		}
+	}
+}
+
+func TestASummaryAndTheBackendsMakeASnapshot(t *testing.T) {
+	p := testPool(t)
+	set(t, p, at("a", 1), at("b", 2))
+	p.backends[0].slots[0].count.latency.observe(time.Second)
+	got := p.proxy.Summary()
+	for b := range p.Backends() {
+		got.Pools[0].Backends = append(got.Pools[0].Backends, *b)
+	}
+	if want := p.proxy.Snapshot(); !reflect.DeepEqual(got, want) || want.Pools[0].Backends[0].Counters.Latency.Count() != 1 {
+		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

@@ -80,7 +80,7 @@ func (c *PoolConfig) checkProtocol(bad func(string, ...any)) {
 	case ProtocolHTTP1:
 	case ProtocolHTTP2:
 		if c.SendProxy != 0 {
-			bad("a PROXY header tells of one client, and a connection of protocol %q is for all: give up one of them", ProtocolHTTP2)
+			bad("a PROXY header cannot be sent with protocol %q: its connections are shared between clients", ProtocolHTTP2)
 		}
 	default:
 		bad("protocol %q: want %q or %q", c.Protocol, ProtocolHTTP1, ProtocolHTTP2)
@@ -162,7 +162,7 @@ func (c *FrontendConfig) checkHTTP3(bad func(string, ...any)) {
 		return
 	}
 	if c.TLS == nil || c.Mode != ModeHTTP {
-		bad("HTTP/3 wants mode %q with TLS", ModeHTTP)
+		bad("HTTP/3 needs mode %q with TLS", ModeHTTP)
 	}
 	if h.Port == 0 || len(h.Secret) < 16 {
 		bad("HTTP/3 at port %d with a secret of %d bytes: want a port, and 16 bytes or more", h.Port, len(h.Secret))

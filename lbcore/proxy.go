@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"runtime"
 	"slices"
@@ -19,29 +20,18 @@ type Proxy struct {
 	cfg     Config
 	log     *slog.Logger
 	engine  *engine
-	checks  checks
+	checks  *checker
 	changes chan struct{}
 	sink    *logSink
-	turns   checkTurns
 
-	draining atomic.Pointer[[]netip.Addr] // read by loops before each answer; nil: no drain; see DrainTo
+	draining atomic.Pointer[[]netip.Addr] // read by loops before each response; nil: no drain; see DrainTo
 
 	mu        sync.Mutex // guards the fields below; taken before Pool.mu
 	started   bool
 	ended     bool
 	pools     map[string]*Pool
 	frontends map[string]*frontend
-}
-
-// checks starts the checkers. All of them run within Run.
-type checks struct {
-	root context.Context // ends with Run
-	end  func()
-	wg   sync.WaitGroup
-
-	mu      sync.Mutex // guards the fields below; taken after all others
-	running bool
-	waiting []func() // those to start when Run begins
+	limits    sharedLimits
 }
 
 // New makes a Proxy without frontends and pools. The error names each value of
@@ -67,10 +57,9 @@ func newProxy(cfg Config) *Proxy {
 		changes:   make(chan struct{}, 1),
 		pools:     make(map[string]*Pool),
 		frontends: make(map[string]*frontend),
-		turns:     newCheckTurns(),
+		checks:    newChecker(),
 	}
 	p.sink = newLogSink(cfg.Loops, func(err error) { cfg.Log.Error("the access log cannot be written; lines are lost", "err", err) })
-	p.checks.root, p.checks.end = context.WithCancel(context.Background())
 	return p
 }
 
@@ -79,7 +68,7 @@ func newProxy(cfg Config) *Proxy {
 func (p *Proxy) slots() int { return p.cfg.Loops + 1 }
 
 // Run serves until ctx ends or a loop fails, and returns when all loops and
-// checkers have ended and every connection and listener is closed. The error is
+// checks have ended and every connection and listener is closed. The error is
 // nil if ctx ended. Run may be called once.
 func (p *Proxy) Run(ctx context.Context) error {
 	p.mu.Lock()
@@ -113,7 +102,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 // pool that is left out lets its requests in flight end. All errors are reported at once, and then nothing is
 // changed.
 func (p *Proxy) SetPools(pools []PoolConfig) error {
-	set, err := checked(pools, PoolConfig.withDefaults, func(c PoolConfig) string { return c.Name })
+	set, err := validateSet(pools, PoolConfig.withDefaults, func(c PoolConfig) string { return c.Name })
 	if err != nil {
 		return fmt.Errorf("lbcore: %w", err)
 	}
@@ -138,16 +127,16 @@ func (p *Proxy) SetPools(pools []PoolConfig) error {
 		cfg := f.view.Load().cfg
 		f.configure(cfg, p.pools)
 	}
-	p.changed()
+	p.notifyChange()
 	return nil
 }
 
 // SetFrontends replaces the whole set of frontends. A frontend that stays (by name) keeps its counters and
 // connections, and those of its listeners that are named again. A frontend that is left out stops listening.
-// Its connections end with their next answer or their idle timeout. All errors are reported at once, and then
+// Its connections end with their next response or their idle timeout. All errors are reported at once, and then
 // nothing is changed and no listener is taken over.
 func (p *Proxy) SetFrontends(frontends []FrontendConfig) error {
-	set, err := checked(frontends, FrontendConfig.withDefaults, func(c FrontendConfig) string { return c.Name })
+	set, err := validateSet(frontends, FrontendConfig.withDefaults, func(c FrontendConfig) string { return c.Name })
 	if err != nil {
 		return fmt.Errorf("lbcore: %w", err)
 	}
@@ -161,7 +150,7 @@ func (p *Proxy) SetFrontends(frontends []FrontendConfig) error {
 	for _, c := range set {
 		f := p.frontends[c.Name]
 		if f == nil {
-			f = newFrontend(c.Name, p.slots(), p.engine.room)
+			f = newFrontend(c.Name, p.slots(), p.engine.resumeFrontend)
 		}
 		next[c.Name] = f
 		for i, fd := range c.Listeners {
@@ -172,6 +161,9 @@ func (p *Proxy) SetFrontends(frontends []FrontendConfig) error {
 		if f := next[c.Name]; f.view.Load() == nil {
 			f.configure(c, p.pools) // before its first connection
 		}
+	}
+	if p.limits.early != nil {
+		p.indexLimits(next)
 	}
 	http3, err := p.engine.newHTTP3s(set, next)
 	if err != nil {
@@ -191,22 +183,23 @@ func (p *Proxy) SetFrontends(frontends []FrontendConfig) error {
 		}
 	}
 	p.frontends = next
+	p.indexLimits(next)
 	return nil
 }
 
 // SetMaxConn changes FrontendConfig.MaxConn of one frontend until the next SetFrontends. It does nothing if there is no
 // such frontend.
-func (p *Proxy) SetMaxConn(frontend string, most int) {
+func (p *Proxy) SetMaxConn(frontend string, maximum int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	f := p.frontends[frontend]
-	if f == nil || f.view.Load().cfg.MaxConn == most {
+	if f == nil || f.view.Load().cfg.MaxConn == maximum {
 		return
 	}
 	v := *f.view.Load()
-	v.cfg.MaxConn = most
+	v.cfg.MaxConn = maximum
 	f.view.Store(&v)
-	f.roomMade()
+	f.notifyRoom()
 }
 
 // Pool returns the pool with that name, or nil. It stays valid across SetPools as long as the name is in the
@@ -217,10 +210,11 @@ func (p *Proxy) Pool(name string) *Pool {
 	return p.pools[name]
 }
 
-// Changes receives a value after a backend's state or a set has changed. Several changes may come as one value.
+// Changes receives a value after a backend's state or a set has changed, and after the first bad check of a backend
+// that is up. Several changes may come as one value.
 func (p *Proxy) Changes() <-chan struct{} { return p.changes }
 
-func (p *Proxy) changed() {
+func (p *Proxy) notifyChange() {
 	select {
 	case p.changes <- struct{}{}:
 	default:
@@ -229,23 +223,28 @@ func (p *Proxy) changed() {
 
 // Snapshot returns all states and counters. It costs loops nothing but cache
 // misses.
-func (p *Proxy) Snapshot() Snapshot {
+func (p *Proxy) Snapshot() Snapshot { return p.snapshot((*Pool).snapshot) }
+
+// Summary is a Snapshot without PoolSnapshot.Backends. [Pool.Backends] yields these one by one.
+func (p *Proxy) Summary() Snapshot { return p.snapshot((*Pool).summary) }
+
+func (p *Proxy) snapshot(of func(*Pool) PoolSnapshot) Snapshot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s := Snapshot{AccessLog: AccessLogCounters{Lines: p.sink.lines.Load(), Lost: p.sink.lost.Load()}}
+	s := Snapshot{AccessLog: AccessLogCounters{Lines: p.sink.lines.Load(), Lost: p.sink.lost.Load()}, Memory: p.engine.memorySnapshot()}
 	for _, f := range p.frontends {
 		s.Frontends = append(s.Frontends, f.snapshot())
 	}
-	for _, pool := range p.pools {
-		s.Pools = append(s.Pools, pool.snapshot())
+	s.Pools = slices.Grow(s.Pools, len(p.pools))
+	for _, name := range slices.Sorted(maps.Keys(p.pools)) {
+		s.Pools = append(s.Pools, of(p.pools[name]))
 	}
 	slices.SortFunc(s.Frontends, func(a, b FrontendSnapshot) int { return cmp.Compare(a.Name, b.Name) })
-	slices.SortFunc(s.Pools, func(a, b PoolSnapshot) int { return cmp.Compare(a.Name, b.Name) })
 	return s
 }
 
 // Answered counts the requests that were served so far, over all current frontends. These are requests with an
-// answer of 2xx, 3xx or 4xx, counted when its head was passed on. It costs loops nothing but cache misses.
+// response of 2xx, 3xx or 4xx, counted when its head was passed on. It costs loops nothing but cache misses.
 func (p *Proxy) Answered() (n uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -259,8 +258,8 @@ func (p *Proxy) Answered() (n uint64) {
 	return n
 }
 
-// checked fills in defaults and validates a set; the error lists everything that is wrong.
-func checked[T any](set []T, complete func(T) (T, error), name func(T) string) ([]T, error) {
+// validateSet fills in defaults and validates a set; the error lists everything that is wrong.
+func validateSet[T any](set []T, complete func(T) (T, error), name func(T) string) ([]T, error) {
 	out := make([]T, len(set))
 	seen := make(map[string]bool, len(set))
 	var errs []error
@@ -277,53 +276,20 @@ func checked[T any](set []T, complete func(T) (T, error), name func(T) string) (
 	return out, errors.Join(errs...)
 }
 
-// startChecker starts checking b, now or when Run starts.
-func (p *Proxy) startChecker(b *Backend) {
-	c := &p.checks
-	ctx, stop := context.WithCancel(c.root)
-	b.stop = stop
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	switch {
-	case c.running:
-		c.wg.Go(func() { b.keepChecking(ctx) })
-	case c.root.Err() == nil:
-		c.waiting = append(c.waiting, func() { b.keepChecking(ctx) })
-	}
-}
-
-func (c *checks) begin() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.running = true
-	for _, f := range c.waiting {
-		c.wg.Go(f)
-	}
-	c.waiting = nil
-}
-
-func (c *checks) stop() {
-	c.mu.Lock()
-	c.running = false
-	c.end()
-	c.mu.Unlock()
-	c.wg.Wait()
-}
-
 // ConnCounts are the numbers of client connections at about one moment. They include those of frontends that
 // were left out.
 type ConnCounts struct {
 	Total int64
 	// InFlight have a request under way: from the first byte of its head until the kernel has the last byte of
-	// its answer.
+	// its response.
 	InFlight int64
 	// Tunnels were upgraded to another protocol; they are not InFlight.
 	Tunnels int64
 }
 
-// Drain ends the client connections without breaking one. From now on every final answer says Connection:
+// Drain ends the client connections without breaking one. From now on every final response says Connection:
 // close, and its connection is closed after it. If a client has sent requests ahead (pipelining), they are
-// answered first, and only the last answer says so. Tunnels run on.
+// answered first, and only the last response says so. Tunnels run on.
 //
 // A client that speaks HTTP/2 is asked at once to open no more streams (GOAWAY). Its streams, and those that
 // are on their way, are answered, and then the connection is closed.
@@ -337,7 +303,7 @@ func (p *Proxy) Drain() { p.DrainTo() }
 // DrainTo is like Drain, but only for connections to these addresses of this host. Without addresses it is Drain.
 func (p *Proxy) DrainTo(addrs ...netip.Addr) {
 	p.draining.Store(&addrs)
-	p.engine.leave()
+	p.engine.goAway()
 }
 
 // Resume undoes Drain and DrainTo.
@@ -346,6 +312,30 @@ func (p *Proxy) Resume() { p.draining.Store(nil) }
 // Connections counts the client connections. It costs loops nothing but cache
 // misses.
 func (p *Proxy) Connections() ConnCounts { return p.engine.connections() }
+
+// UncheckedBackend names a backend whose first check is not done, as POOL/ID. It returns "" if there is none. It costs
+// far less than a Snapshot.
+func (p *Proxy) UncheckedBackend() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for name, pool := range p.pools {
+		if b := pool.uncheckedBackend(); b != nil {
+			return name + "/" + b.id
+		}
+	}
+	return ""
+}
+
+func (p *Pool) uncheckedBackend() *Backend {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, b := range p.backends {
+		if b.status.Load().checked.IsZero() {
+			return b
+		}
+	}
+	return nil
+}
 
 // DrainingRequests counts the requests under way to backends that drain.
 func (p *Proxy) DrainingRequests() int64 {

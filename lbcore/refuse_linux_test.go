@@ -17,7 +17,7 @@ import (
 )
 
 func TestRefusedRequestsGetTheirStatusAndAClosedConnection(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.Limits = lbcore.Limits{Head: 4096, Body: 1000}
 	})
 	for _, tc := range []struct {
@@ -38,10 +38,10 @@ func TestRefusedRequestsGetTheirStatusAndAClosedConnection(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c := l.dial()
-			c.say(get)
-			c.answer(t, "GET") // a good one first
-			c.say(tc.request)
-			resp, _ := c.answer(t, "GET")
+			c.send(get)
+			c.response(t, "GET") // a good one first
+			c.send(tc.request)
+			resp, _ := c.response(t, "GET")
 			if resp.StatusCode != tc.status || !resp.Close {
 				t.Fatalf("status %d, close %v: want %d and close", resp.StatusCode, resp.Close, tc.status)
 			}
@@ -56,29 +56,29 @@ func TestRefusedRequestsGetTheirStatusAndAClosedConnection(t *testing.T) {
 }
 
 func TestAReloadMayLowerTheLimitOfAHeadThatIsComingIn(t *testing.T) {
-	l := newBed(t, nil)
+	l := newTestbed(t, nil)
 	c := l.dial()
-	c.say("GET / HTTP/1.1\r\nHost: x\r\nA: " + strings.Repeat("x", 3000))
+	c.send("GET / HTTP/1.1\r\nHost: x\r\nA: " + strings.Repeat("x", 3000))
 	eventually(t, "the beginning is read", func() bool { return l.counters().BytesIn > 3000 })
 	l.fe.Limits.Head = 1024
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
-	c.say("x")
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 431 {
+	c.send("x")
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 431 {
 		t.Errorf("%s", resp.Status)
 	}
 }
 
 func TestRefusalIsNotLostToAReset(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.Limits.Body = 1000
 	})
 	for range 10 {
 		c := l.dial()
 		go func() { // sends all of its body before it reads
-			c.say("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 4000000\r\n\r\n" + strings.Repeat("x", 4_000_000))
+			c.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 4000000\r\n\r\n" + strings.Repeat("x", 4_000_000))
 			_ = c.CloseWrite()
 		}()
-		time.Sleep(5 * time.Millisecond) // the answer comes before most of the body has left
+		time.Sleep(5 * time.Millisecond) // the response comes before most of the body has left
 		if got := c.ended(t); !strings.HasPrefix(got, "HTTP/1.1 413 ") {
 			t.Fatalf("got %q", got)
 		}
@@ -94,12 +94,12 @@ func TestNoBackendIs503(t *testing.T) {
 		"down":       {dead},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newBed(t, nil)
+			l := newTestbed(t, nil)
 			must(t, l.Pool("web").Set(backends))
 			c := l.dial()
 			for range 2 {
-				c.say(get)
-				if resp, _ := c.answer(t, "GET"); resp.StatusCode != 503 || resp.Close {
+				c.send(get)
+				if resp, _ := c.response(t, "GET"); resp.StatusCode != 503 || resp.Close {
 					t.Fatalf("status %d, close %v: want 503 on a connection that stays", resp.StatusCode, resp.Close)
 				}
 			}
@@ -111,11 +111,11 @@ func TestNoBackendIs503(t *testing.T) {
 }
 
 func TestFrontendWithoutPoolIs503(t *testing.T) {
-	l := newBed(t, nil)
+	l := newTestbed(t, nil)
 	must(t, l.SetPools(nil))
 	c := l.dial()
-	c.say(get)
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 503 {
+	c.send(get)
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 503 {
 		t.Fatalf("status %d", resp.StatusCode)
 	}
 }
@@ -136,15 +136,15 @@ func TestBadAnswersAre502(t *testing.T) {
 		"long head":       "HTTP/1.1 200 OK\r\nA: " + strings.Repeat("x", 70_000) + "\r\n\r\n",
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+			l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 				if _, err := c.request(); err == nil {
-					c.say(answer)
+					c.send(answer)
 				}
 			})))
 			c := l.dial()
 			for range 2 {
-				c.say(get)
-				if resp, _ := c.answer(t, "GET"); resp.StatusCode != 502 || resp.Close {
+				c.send(get)
+				if resp, _ := c.response(t, "GET"); resp.StatusCode != 502 || resp.Close {
 					t.Fatalf("status %d, close %v: want 502 on a connection that stays", resp.StatusCode, resp.Close)
 				}
 			}
@@ -162,20 +162,20 @@ func TestBadAnswersAre502(t *testing.T) {
 
 func TestInterimAnswersAreBounded(t *testing.T) {
 	for n, want := range map[int]int{100: 200, 101: 502} {
-		l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+		l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 			if _, err := c.request(); err == nil {
-				c.say(strings.Repeat("HTTP/1.1 102 Processing\r\n\r\n", n) + okAnswer)
+				c.send(strings.Repeat("HTTP/1.1 102 Processing\r\n\r\n", n) + okResponse)
 			}
 		})), longChecks)
 		c := l.dial()
 		for range 2 { // each request starts a new count
-			c.say(get)
+			c.send(get)
 			for range 100 {
-				if resp, _ := c.answer(t, "GET"); resp.StatusCode != 102 {
+				if resp, _ := c.response(t, "GET"); resp.StatusCode != 102 {
 					t.Fatalf("status %d", resp.StatusCode)
 				}
 			}
-			if resp, _ := c.answer(t, "GET"); resp.StatusCode != want {
+			if resp, _ := c.response(t, "GET"); resp.StatusCode != want {
 				t.Errorf("after %d interim answers: status %d, want %d", n, resp.StatusCode, want)
 			}
 		}
@@ -190,9 +190,9 @@ func TestCutAnswersAreSeenAsCut(t *testing.T) {
 	} {
 		for _, version := range []string{"1.1", "1.0"} {
 			t.Run(name+" "+version, func(t *testing.T) {
-				l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+				l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 					if _, err := c.request(); err == nil {
-						c.say(answer)
+						c.send(answer)
 					}
 				})))
 				c := l.dial()
@@ -210,14 +210,14 @@ func TestCutAnswersAreSeenAsCut(t *testing.T) {
 	}
 }
 
-// RFC 9112, 9.2 and 11.1: bytes that no request asked for must not become the answer to the next request. If a
+// RFC 9112, 9.2 and 11.1: bytes that no request asked for must not become the response to the next request. If a
 // body is spliced, its end is reached without a look at what follows.
 func TestSurplusBytesSpoilTheBackendsConnection(t *testing.T) {
 	for _, size := range []int{2, 32 << 10, 64<<10 - len("HTTP/1.1 200 OK\r\nContent-Length: 65497\r\n\r\n"), 300_000} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			const surplus = "HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\npoison"
 			answer := []byte(fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n", size) + strings.Repeat("x", size) + surplus)
-			l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+			l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 				for {
 					if _, err := c.request(); err != nil {
 						return
@@ -227,8 +227,8 @@ func TestSurplusBytesSpoilTheBackendsConnection(t *testing.T) {
 			})), longChecks)
 			c := l.dial()
 			for range 5 {
-				c.say(get)
-				if _, body := c.answer(t, "GET"); len(body) != size || strings.Contains(body, "poison") {
+				c.send(get)
+				if _, body := c.response(t, "GET"); len(body) != size || strings.Contains(body, "poison") {
 					t.Fatalf("a body of %d bytes", len(body))
 				}
 			}
@@ -265,13 +265,13 @@ func newRecorder(t testing.TB) *recorder {
 		for {
 			req, err := http.ReadRequest(br)
 			if err != nil {
-				c.say("HTTP/1.1 400 Bad\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+				c.send("HTTP/1.1 400 Bad\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
 				return
 			}
 			if _, err := io.Copy(io.Discard, req.Body); err != nil {
 				return
 			}
-			c.say(okAnswer)
+			c.send(okResponse)
 		}
 	})
 	return r
@@ -290,7 +290,7 @@ func (l lockedWriter) Write(b []byte) (int, error) {
 
 // take waits until the proxy's exchanges have ended and everything that they sent has arrived. It returns what
 // every connection has received, and forgets it.
-func (r *recorder) take(l *bed) (out [][]byte) {
+func (r *recorder) take(l *testbed) (out [][]byte) {
 	eventually(l.t, "the exchange ends", func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -441,11 +441,11 @@ func attacks() (list []string) {
 // RFC 9112, 11.2: whatever gets through can be read in one way only.
 func TestNothingThatTwoParsersReadDifferentlyReachesABackend(t *testing.T) {
 	r := newRecorder(t)
-	l := newBed(t, one(r.BackendConfig), longChecks, oneLoop)
+	l := newTestbed(t, one(r.BackendConfig), longChecks, oneLoop)
 	list, through := attacks(), 0
 	for _, attack := range list {
 		c := l.dial()
-		c.say(attack)
+		c.send(attack)
 		must(t, c.CloseWrite())
 		_, _ = io.Copy(io.Discard, c.r)
 		c.Close()
@@ -467,7 +467,7 @@ func FuzzForwarding(f *testing.F) {
 	f.Add([]byte(get + post(5) + get))
 	f.Add([]byte("PUT / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n3;x\r\nabc\r\n0\r\nA: b\r\n\r\n" + get))
 	r := newRecorder(f)
-	l := newBed(f, one(r.BackendConfig), longChecks, oneLoop, func(_ *lbcore.Config, fe *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	l := newTestbed(f, one(r.BackendConfig), longChecks, oneLoop, func(_ *lbcore.Config, fe *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		fe.Timeouts.HalfClose, fe.Timeouts.Client, p.Timeouts.Server = time.Second, time.Second, time.Second
 	})
 	f.Fuzz(func(t *testing.T, in []byte) {
@@ -488,8 +488,8 @@ func FuzzForwarding(f *testing.F) {
 // pieces, and close. Nothing may panic, and nothing may be left over.
 func FuzzExchange(f *testing.F) {
 	for _, s := range [][2]string{
-		{get, okAnswer},
-		{get + get + post(5), okAnswer + okAnswer},
+		{get, okResponse},
+		{get + get + post(5), okResponse + okResponse},
 		{"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n", "HTTP/1.1 200 OK\r\n\r\nuntil the end"},
 		{"POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n", "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n"},
 		{"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n", "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 204 No Content\r\n\r\n"},
@@ -511,7 +511,7 @@ func FuzzExchange(f *testing.F) {
 		_ = c.CloseWrite()
 		_, _ = io.Copy(io.Discard, c.r)
 	})
-	l := newBed(f, one(b), longChecks, func(c *lbcore.Config, fe *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	l := newTestbed(f, one(b), longChecks, func(c *lbcore.Config, fe *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		c.Loops = 1
 		fe.Timeouts.HalfClose, fe.Timeouts.Client, p.Timeouts.Server = time.Second, time.Second, time.Second
 	})
@@ -540,20 +540,20 @@ func split(b []byte, at int) (first, second []byte) {
 }
 
 func TestErrorPagesTakeThePlaceOfOurOwnAnswers(t *testing.T) {
-	l := newBed(t, nil, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	l := newTestbed(t, nil, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.ErrorPages = map[int]lbcore.ErrorPage{503: {Type: "text/html", Body: []byte("<h1>Sorry</h1>")}}
 		f.ResponseHeaders = [][2]string{{"X-A", "b"}}
 	})
 	c := l.dial()
 	for _, method := range []string{"GET", "HEAD"} {
-		c.say(method + " / HTTP/1.1\r\nHost: x\r\n\r\n")
-		resp, body := c.answer(t, method)
+		c.send(method + " / HTTP/1.1\r\nHost: x\r\n\r\n")
+		resp, body := c.response(t, method)
 		if resp.StatusCode != 503 || resp.ContentLength != 14 || resp.Header.Get("Content-Type") != "text/html" || resp.Header.Get("X-A") != "b" || resp.Header.Get("Cache-Control") != "no-store" || body != map[string]string{"GET": "<h1>Sorry</h1>"}[method] {
 			t.Errorf("%s: %d %v %q", method, resp.StatusCode, resp.Header, body)
 		}
 	}
-	c.say("GET /\r\n\r\n")
-	if resp, body := c.answer(t, "GET"); resp.StatusCode != 400 || body != "400 Bad Request\n" {
+	c.send("GET /\r\n\r\n")
+	if resp, body := c.response(t, "GET"); resp.StatusCode != 400 || body != "400 Bad Request\n" {
 		t.Errorf("%d %q", resp.StatusCode, body)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"testing"
 	"time"
 
 	"github.com/tandem-lb/tandem/lbcore"
@@ -150,4 +151,12 @@ var _ = func() {
 	_ = lbcore.StateDown
 	_ = lbcore.StateDrain
 	_ = lbcore.StateUp
+}
+
+// The first release had a window of 1 MiB and allowed 1000 rules. Both were raised in the second, and users of that
+// depend on the higher values.
+func TestReleasedLimitsKeepTheirValues(t *testing.T) {
+	if lbcore.DefaultH2Window != 8<<20 || route.MaxRules != 10_000 {
+		t.Errorf("DefaultH2Window is %d, MaxRules %d", lbcore.DefaultH2Window, route.MaxRules)
+	}
 }

@@ -4,8 +4,8 @@ import (
 	"time"
 )
 
-// failure is how one attempt to get an answer from a backend ended, before any
-// byte of the answer was sent to the client.
+// failure is how one attempt to get a response from a backend ended, before any
+// byte of the response was sent to the client.
 type failure struct {
 	kind failureKind
 	// sent says that a byte of the request was given to the kernel: the backend
@@ -14,6 +14,8 @@ type failure struct {
 	// reused says that the connection had served a request before, so that the
 	// backend may have closed it just then.
 	reused bool
+	// streamReset says that the backend has reset this request alone, and keeps the connection.
+	streamReset bool
 	// repeatable says that the method is idempotent (RFC 9110, 9.2.2) and that
 	// no byte of a body would be missing in a second attempt.
 	repeatable bool
@@ -22,86 +24,91 @@ type failure struct {
 	replayable bool
 	// attempts made so far, this one included.
 	attempts int
-	// repeated says that the request was already sent again once after a
+	// resent says that the request was already sent again once after a
 	// backend may have acted upon it.
-	repeated bool
+	resent bool
 }
 
-// mayHaveActed says that the backend may have acted upon the request. One that acknowledged nothing has not.
-func (f failure) mayHaveActed() bool { return f.sent && f.kind != silent }
+// mayHaveActed reports whether the backend may have acted upon the request. One that acknowledged nothing has not.
+func (f failure) mayHaveActed() bool { return f.sent && f.kind != unacked }
 
 type failureKind uint8
 
 const (
 	connectFailed  failureKind = iota + 1 // refused, unreachable
-	connectTimeout                        // no answer to the handshake
-	died                                  // connection ended before any byte of an answer
+	connectTimeout                        // no response to the handshake
+	connClosed                            // connection ended before any byte of a response
 	declaredDown                          // checks took the backend down while it was silent
-	malformed                             // the answer's head is malformed or was cut
-	serverTimeout                         // no answer in time
-	silent                                // what was sent was not acknowledged (by TCP) when it was due
+	malformed                             // the response's head is malformed or was cut
+	serverTimeout                         // no response in time
+	unacked                               // what was sent was not acknowledged (by TCP) when it was due
 )
 
-// ending returns what the access log says of a request that ended like this: which side ended it, in which phase, and
-// why. started says that its answer had begun.
-func (k failureKind) ending(started bool) (who, phase byte, reason string) {
+// termination returns what the access log says of a request that ended like this: which side ended it, in which phase, and
+// why. started says that its response had begun.
+func (k failureKind) termination(started bool) (who, phase byte, reason string) {
 	switch {
 	case k == serverTimeout && started:
-		return 's', 'D', "timeout"
+		return byServerTimeout, inData, "timeout"
 	case started:
-		return 'S', 'D', "cut"
+		return byServer, inData, "cut"
 	case k == connectFailed:
-		return 'S', 'C', "bad_gateway"
+		return byServer, inConnect, "bad_gateway"
 	case k == connectTimeout:
-		return 's', 'C', "bad_gateway"
+		return byServerTimeout, inConnect, "bad_gateway"
 	case k == serverTimeout:
-		return 's', 'H', "timeout"
+		return byServerTimeout, inHeaders, "timeout"
 	case k == malformed:
-		return 'P', 'H', "bad_gateway"
+		return byProxy, inHeaders, "bad_gateway"
 	}
-	return 'S', 'H', "bad_gateway"
+	return byServer, inHeaders, "bad_gateway"
 }
 
 // String says what happened, as a sentence about the backend.
 func (k failureKind) String() string {
 	switch k {
 	case connectFailed:
-		return "cannot be connected to"
+		return "did not accept the connection"
 	case connectTimeout:
-		return "does not answer the handshake"
-	case died:
-		return "ended the connection before an answer"
+		return "did not accept the connection in time"
+	case connClosed:
+		return "closed the connection before responding"
 	case declaredDown:
-		return "went down before an answer"
+		return "went down before responding"
 	case malformed:
-		return "gave a malformed or unfinished answer"
+		return "sent a malformed or incomplete response"
 	case serverTimeout:
 		return "did not answer in time"
-	case silent:
-		return errSilent.Error()
+	case unacked:
+		return errUnacked.Error()
 	}
 	return "unknown"
 }
 
-// verdict is what to do after a failure.
-type verdict struct {
-	// again says to try again, on another backend if there is one.
-	again bool
+// retryDecision is what to do after a failure.
+type retryDecision struct {
+	// retry says to try again, on another backend if there is one.
+	retry bool
 	// same says that the same backend may be tried on a new connection, if there is no other one.
 	same bool
+	// free says that the retry budget does not apply.
+	free bool
 	// wait says to go on waiting: nothing better can be done.
 	wait bool
-	// status is the client's answer if again is false, or if no backend is left.
+	// status is the client's response if retry is false, or if no backend is left.
 	status int
 }
 
-// decide returns what to do with a request after a failure. It is pure.
+// decideRetry returns what to do with a request after a failure. It is pure.
 //
 // A request that no backend can have received is sent elsewhere, whatever its method. One that a backend may
 // have received is repeated only if that is harmless, and only once: a request that kills its backend must not
 // kill the next ones.
-func decide(f failure, retries int) verdict {
-	v := verdict{status: 502}
+//
+// A backend may close a kept connection at any time, which is no sign of overload. So that retry needs no budget. A
+// request has at most one such retry, since only its first attempt uses a kept connection.
+func decideRetry(f failure, retries int) retryDecision {
+	v := retryDecision{status: 502}
 	untouched := f.kind == connectFailed || f.kind == connectTimeout || !f.sent
 	switch f.kind {
 	case malformed:
@@ -111,15 +118,16 @@ func decide(f failure, retries int) verdict {
 		return v
 	case connectTimeout:
 		v.status = 504
-	case declaredDown, silent:
+	case declaredDown, unacked:
 		v.wait = true
 	}
 	if f.attempts > retries || !f.replayable {
 		return v
 	}
-	if untouched || f.repeatable && !f.repeated {
-		v.again = true
-		v.same = f.kind == died && f.reused
+	if untouched || f.repeatable && !f.resent {
+		v.retry = true
+		v.same = f.kind == connClosed && f.reused
+		v.free = v.same && !f.streamReset
 	}
 	return v
 }
@@ -141,42 +149,42 @@ func (b *RetryBudget) check(bad func(string, ...any)) {
 // budgetSeconds is how many seconds a budget looks back.
 const budgetSeconds = 10
 
-// spending counts one loop's requests and retries to a pool in each of the last seconds. It is pure: now is any clock
+// retryWindow counts one loop's requests and retries to a pool in each of the last seconds. It is pure: now is any clock
 // that does not go back.
-type spending struct {
+type retryWindow struct {
 	second int64 // the newest second
-	given  [budgetSeconds]struct{ requests, retries int }
+	counts [budgetSeconds]struct{ requests, retries int }
 }
 
 // advance forgets counts that are too old.
-func (s *spending) advance(now time.Duration) {
+func (s *retryWindow) advance(now time.Duration) {
 	second := int64(now / time.Second)
 	for ; s.second < second; s.second++ {
 		if second-s.second > budgetSeconds {
 			s.second = second - budgetSeconds
 		}
-		s.given[(s.second+1)%budgetSeconds] = struct{ requests, retries int }{}
+		s.counts[(s.second+1)%budgetSeconds] = struct{ requests, retries int }{}
 	}
 }
 
-// request notes that a request was given to the pool.
-func (s *spending) request(now time.Duration) {
+// request records that a request was given to the pool.
+func (s *retryWindow) request(now time.Duration) {
 	s.advance(now)
-	s.given[s.second%budgetSeconds].requests++
+	s.counts[s.second%budgetSeconds].requests++
 }
 
 // retry reports whether a request may be sent again, and counts it then. PerSecond is shared by all loops.
-func (s *spending) retry(now time.Duration, b *RetryBudget, loops int) bool {
+func (s *retryWindow) retry(now time.Duration, b *RetryBudget, loops int) bool {
 	s.advance(now)
 	requests, retries := 0, 0
-	for _, g := range s.given {
+	for _, g := range s.counts {
 		requests += g.requests
 		retries += g.retries
 	}
-	most := requests*b.Percent/100 + (b.PerSecond*budgetSeconds+loops-1)/loops
-	if retries >= most {
+	maximum := requests*b.Percent/100 + (b.PerSecond*budgetSeconds+loops-1)/loops
+	if retries >= maximum {
 		return false
 	}
-	s.given[s.second%budgetSeconds].retries++
+	s.counts[s.second%budgetSeconds].retries++
 	return true
 }

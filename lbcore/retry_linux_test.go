@@ -20,9 +20,9 @@ func longChecks(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig
 	p.Check.Interval, p.Check.Fall = time.Hour, 100
 }
 
-const okAnswer = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+const okResponse = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
-// good answers every request with "ok" and counts them.
+// good responses every request with "ok" and counts them.
 func good(t *testing.T, id string, served *atomic.Int32) lbcore.BackendConfig {
 	return rawBackend(t, id, func(_ int, c *rawConn) {
 		for {
@@ -34,7 +34,7 @@ func good(t *testing.T, id string, served *atomic.Int32) lbcore.BackendConfig {
 				_, _ = c.r.Discard(int(r.ContentLength))
 			}
 			served.Add(1)
-			c.say(okAnswer)
+			c.send(okResponse)
 		}
 	})
 }
@@ -46,13 +46,13 @@ func post(n int) string {
 func TestRefusedConnectionIsRetriedElsewhereWhateverTheMethod(t *testing.T) {
 	var served atomic.Int32
 	bad, stop := stoppable(t, "bad")
-	l := newBed(t, []lbcore.BackendConfig{bad, good(t, "good", &served)}, longChecks)
+	l := newTestbed(t, []lbcore.BackendConfig{bad, good(t, "good", &served)}, longChecks)
 	stop()
 	c := l.dial()
 	for i, r := range []string{get, post(0), post(5), post(60_000), "PUT / HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\nab"} {
 		for range 4 {
-			c.say(r)
-			if resp, body := c.answer(t, "GET"); resp.StatusCode != 200 || body != "ok" {
+			c.send(r)
+			if resp, body := c.response(t, "GET"); resp.StatusCode != 200 || body != "ok" {
 				t.Fatalf("request %d: status %d, body %q", i, resp.StatusCode, body)
 			}
 		}
@@ -72,13 +72,13 @@ func TestRefusedEverywhereIs502(t *testing.T) {
 		b, stop := stoppable(t, fmt.Sprint(i))
 		set, stops = append(set, b), append(stops, stop)
 	}
-	l := newBed(t, set, longChecks)
+	l := newTestbed(t, set, longChecks)
 	for _, stop := range stops {
 		stop()
 	}
 	c := l.dial()
-	c.say(post(5))
-	if resp, _ := c.answer(t, "POST"); resp.StatusCode != 502 {
+	c.send(post(5))
+	if resp, _ := c.response(t, "POST"); resp.StatusCode != 502 {
 		t.Fatalf("status %d, want 502", resp.StatusCode)
 	}
 	if n := l.counters(); n.Retries != 2 {
@@ -101,14 +101,14 @@ func TestBackendThatDies(t *testing.T) {
 			if _, err := c.request(); err != nil {
 				return
 			}
-			c.say(okAnswer)
+			c.send(okResponse)
 			if _, err := c.request(); err == nil {
 				kill(c)
 			}
 		}
 	}
 	shut := func(c *rawConn) { c.Close() }
-	die := func(c *rawConn) { c.die() }
+	die := func(c *rawConn) { c.reset() }
 	for _, tc := range []struct {
 		name    string
 		backend func(int, *rawConn)
@@ -123,24 +123,24 @@ func TestBackendThatDies(t *testing.T) {
 		{"resets before answering POST", afterHead(die), post(5), 0, 502},
 		{"closes before answering PUT with body", afterHead(shut), strings.Replace(post(5), "POST", "PUT", 1), 0, 502},
 		{"closes before answering DELETE", afterHead(shut), strings.Replace(get, "GET", "DELETE", 1), 0, 200},
-		{"closes in the head", afterHead(func(c *rawConn) { c.say("HTTP/1.1 2") }), get, 0, 502},
+		{"closes in the head", afterHead(func(c *rawConn) { c.send("HTTP/1.1 2") }), get, 0, 502},
 		{"resets on a kept connection, GET", first(die), get, 2, 200},
 		{"closes on a kept connection, POST", first(shut), post(0), 2, 502},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			var served atomic.Int32
-			l := newBed(t, []lbcore.BackendConfig{rawBackend(t, "bad", tc.backend), good(t, "good", &served)},
+			l := newTestbed(t, []lbcore.BackendConfig{rawBackend(t, "bad", tc.backend), good(t, "good", &served)},
 				longChecks, oneLoop)
 			method, _, _ := strings.Cut(tc.request, " ")
 			c := l.dial()
 			for range tc.warm {
-				c.say(get)
-				if resp, _ := c.answer(t, "GET"); resp.StatusCode != 200 {
+				c.send(get)
+				if resp, _ := c.response(t, "GET"); resp.StatusCode != 200 {
 					t.Fatalf("warming up: status %d", resp.StatusCode)
 				}
 			}
-			c.say(tc.request)
-			if resp, _ := c.answer(t, method); resp.StatusCode != tc.want {
+			c.send(tc.request)
+			if resp, _ := c.response(t, method); resp.StatusCode != tc.want {
 				t.Fatalf("status %d, want %d", resp.StatusCode, tc.want)
 			}
 			eventually(t, "nothing in flight", func() bool {
@@ -160,17 +160,17 @@ func TestRequestThatKillsItsBackendIsRepeatedOnce(t *testing.T) {
 	kill := func(_ int, c *rawConn) {
 		if _, err := c.request(); err == nil {
 			kills.Add(1)
-			c.die()
+			c.reset()
 		}
 	}
 	var set []lbcore.BackendConfig
 	for i := range 5 {
 		set = append(set, rawBackend(t, fmt.Sprint(i), kill))
 	}
-	l := newBed(t, set, longChecks)
+	l := newTestbed(t, set, longChecks)
 	c := l.dial()
-	c.say(get)
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 502 {
+	c.send(get)
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 502 {
 		t.Fatalf("status %d", resp.StatusCode)
 	}
 	if kills.Load() != 2 {
@@ -181,9 +181,9 @@ func TestRequestThatKillsItsBackendIsRepeatedOnce(t *testing.T) {
 // A server may close its idle connections just when a request comes. Clients must not notice this, even if it
 // is the only backend.
 func TestClosedKeptConnectionIsReplaced(t *testing.T) {
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		if _, err := c.request(); err == nil {
-			c.say(okAnswer) // and closes the connection, although it has not said so
+			c.send(okResponse) // and closes the connection, although it has not said so
 		}
 	})), longChecks)
 	var wg sync.WaitGroup
@@ -195,8 +195,8 @@ func TestClosedKeptConnectionIsReplaced(t *testing.T) {
 				if i%2 == 1 {
 					r = "DELETE / HTTP/1.1\r\nHost: x\r\n\r\n"
 				}
-				c.say(r)
-				resp, err := readAnswer(c)
+				c.send(r)
+				resp, err := readResponse(c)
 				if err != nil || resp != 200 {
 					t.Errorf("status %d, %v", resp, err)
 					return
@@ -208,15 +208,15 @@ func TestClosedKeptConnectionIsReplaced(t *testing.T) {
 }
 
 func TestSilentBackendTimesOutWith504(t *testing.T) {
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		_, _ = c.request()
 		_, _ = c.r.ReadByte()
 	})), longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.Timeouts.Server = 50 * time.Millisecond
 	})
 	c := l.dial()
-	c.say(get)
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 504 {
+	c.send(get)
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 504 {
 		t.Fatalf("status %d, want 504", resp.StatusCode)
 	}
 	if n := l.counters(); n.Errors.Timeout != 1 || n.Retries != 0 {
@@ -225,34 +225,34 @@ func TestSilentBackendTimesOutWith504(t *testing.T) {
 }
 
 func TestBackendThatStallsInItsAnswerIsCut(t *testing.T) {
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		_, _ = c.request()
-		c.say("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\n12345")
+		c.send("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\n12345")
 		_, _ = c.r.ReadByte()
 	})), longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.Timeouts.Server = 50 * time.Millisecond
 	})
 	c := l.dial()
-	c.say(get)
+	c.send(get)
 	if got := c.ended(t); !strings.HasSuffix(got, "12345") {
 		t.Fatalf("got %q", got)
 	}
 }
 
-// If a connection attempt gets no answer, it costs the connect timeout, and then another backend is asked. A
+// If a connection attempt gets no response, it costs the connect timeout, and then another backend is asked. A
 // full accept queue stands in for a host without power.
 func TestUnansweredConnectionIsRetriedElsewhere(t *testing.T) {
 	var served atomic.Int32
-	l := newBed(t, []lbcore.BackendConfig{mute(t, "mute"), good(t, "good", &served)}, longChecks,
+	l := newTestbed(t, []lbcore.BackendConfig{silentBackend(t, "mute"), good(t, "good", &served)}, longChecks,
 		func(c *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 			c.Loops = 1
 			p.Timeouts.Connect = 50 * time.Millisecond
-			p.Check.Checker = alwaysWell{}
+			p.Check.Checker = alwaysHealthy{}
 		})
 	c := l.dial()
 	for range 4 {
-		c.say(post(5))
-		if resp, _ := c.answer(t, "POST"); resp.StatusCode != 200 {
+		c.send(post(5))
+		if resp, _ := c.response(t, "POST"); resp.StatusCode != 200 {
 			t.Fatalf("status %d", resp.StatusCode)
 		}
 	}
@@ -261,11 +261,11 @@ func TestUnansweredConnectionIsRetriedElsewhere(t *testing.T) {
 	}
 }
 
-// tenWait has ten clients ask, and reads no answer.
-func tenWait(l *bed) (clients []*rawConn) {
+// tenWait has ten clients ask, and reads no response.
+func tenWait(l *testbed) (clients []*rawConn) {
 	for range 10 {
 		c := l.dial()
-		c.say(get)
+		c.send(get)
 		clients = append(clients, c)
 	}
 	return clients
@@ -277,22 +277,22 @@ func TestWaitingRequestsLeaveABackendThatIsDeclaredDown(t *testing.T) {
 		_, _ = c.request()
 		_, _ = c.r.ReadByte()
 	})
-	well := &switchable{}
-	l := newBed(t, []lbcore.BackendConfig{frozen, good(t, "good", &served)},
+	checker := &switchable{}
+	l := newTestbed(t, []lbcore.BackendConfig{frozen, good(t, "good", &served)},
 		func(c *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-			p.Check.Checker, p.Check.Fall = well, 1
+			p.Check.Checker, p.Check.Fall = checker, 1
 		})
 	clients := tenWait(l)
 	poster := l.dial()
 	eventually(t, "some wait", func() bool { return l.poolState().Backends[0].Counters.Current > 0 })
-	well.down.Store(&frozen.Addr)
+	checker.down.Store(&frozen.Addr)
 	for _, c := range clients {
-		if resp, _ := c.answer(t, "GET"); resp.StatusCode != 200 {
+		if resp, _ := c.response(t, "GET"); resp.StatusCode != 200 {
 			t.Fatalf("status %d", resp.StatusCode)
 		}
 	}
-	poster.say(post(5))
-	if resp, _ := poster.answer(t, "POST"); resp.StatusCode != 200 {
+	poster.send(post(5))
+	if resp, _ := poster.response(t, "POST"); resp.StatusCode != 200 {
 		t.Fatalf("status %d", resp.StatusCode)
 	}
 	if served.Load() != 11 {
@@ -316,17 +316,17 @@ func TestWaitingRequestsStayWithABackendThatSaysItIsNotWell(t *testing.T) {
 			}
 		})
 	}
-	l := newBed(t, []lbcore.BackendConfig{app(1), app(2)}, quickHTTPCheck, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		p.Check.Timeout = 10 * time.Second // on a busy machine, a slow answer would look like silence
+	l := newTestbed(t, []lbcore.BackendConfig{app(1), app(2)}, quickHTTPCheck, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+		p.Check.Timeout = 10 * time.Second // on a busy machine, a slow response would look like silence
 	})
 	c := l.dial()
-	c.say("GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
+	c.send("GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
 	unwell.Store(<-came)
 	eventually(t, "it is down", func() bool { return l.poolState().Up == 1 })
 	unwell.Store(0)
 	eventually(t, "it is up", func() bool { return l.poolState().Up == 2 })
 	close(release)
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 200 {
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 200 {
 		t.Errorf("status %d", resp.StatusCode)
 	}
 	if len(came) != 0 || l.counters().Retries != 0 {
@@ -336,15 +336,15 @@ func TestWaitingRequestsStayWithABackendThatSaysItIsNotWell(t *testing.T) {
 
 // A backend that took too long for a moment may be the only one left when another one dies.
 func TestARequestGoesBackToABackendThatWasOnlySlowToAccept(t *testing.T) {
-	fd, addr := listenUnheard(t, 0)
+	fd, addr := listenWithoutAccept(t, 0)
 	slow := fill(t, "slow", addr)
 	frozen := rawBackend(t, "frozen", func(_ int, c *rawConn) {
 		_, _ = c.request()
 		_, _ = c.r.ReadByte()
 	})
-	well := &switchable{}
-	l := newBed(t, []lbcore.BackendConfig{slow, frozen}, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		p.Check.Checker, p.Check.Fall = well, 1
+	checker := &switchable{}
+	l := newTestbed(t, []lbcore.BackendConfig{slow, frozen}, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+		p.Check.Checker, p.Check.Fall = checker, 1
 	})
 	clients := tenWait(l)
 	eventually(t, "all wait for the frozen one", func() bool {
@@ -361,16 +361,16 @@ func TestARequestGoesBackToABackendThatWasOnlySlowToAccept(t *testing.T) {
 	server := &http.Server{Handler: hello("slow")}
 	go server.Serve(ln)
 	t.Cleanup(func() { server.Close() })
-	well.down.Store(&frozen.Addr)
+	checker.down.Store(&frozen.Addr)
 	for _, c := range clients {
-		if resp, body := c.answer(t, "GET"); resp.StatusCode != 200 || body != "slow" {
+		if resp, body := c.response(t, "GET"); resp.StatusCode != 200 || body != "slow" {
 			t.Fatalf("status %d, %q", resp.StatusCode, body)
 		}
 	}
 }
 
-// mute accepts no connection: its queue is full.
-func mute(t *testing.T, id string) lbcore.BackendConfig {
+// silentBackend accepts no connection: its queue is full.
+func silentBackend(t *testing.T, id string) lbcore.BackendConfig {
 	t.Helper()
 	return fill(t, id, listenBacklog(t, 0))
 }

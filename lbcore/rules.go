@@ -10,29 +10,30 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// MaxRuleFields bounds the lines that a rule sets, adds and removes: in requests, and in answers together with
+// MaxRuleFields bounds the lines that a rule sets, adds and removes: in requests, and in responses together with
 // those of its frontend.
 const MaxRuleFields = http1.MaxSetFields
 
 // ruleset has a frontend's rules in the form that requests need. Only its counters change.
 type ruleset struct {
-	table *route.Table
-	acts  []act // one for each rule
+	table   *route.Table
+	actions []ruleAction // one for each rule
 }
 
-// act is the part of a rule that its table does not know.
-type act struct {
+// ruleAction is the part of a rule that its table does not know.
+type ruleAction struct {
 	*route.Rule
-	pool     *Pool         // nil: the rule names none, or there is no such pool
-	request  *http1.Fields // changes of requests
-	response *http1.Fields // changes of answers, including those of the frontend
-	host     []byte        // the Host for backends; empty: the client's
-	kind     string        // Content-Type of body
-	body     []byte
-	count    *ruleCount
-	rate     limit.Rate
-	of       uint32   // identifies the buckets of rate
-	auth     *keyring // whose users may send such requests; nil: there is no restriction
+	index         int // in the table
+	filters       filterChain
+	pool          *Pool         // nil: the rule names none, or there is no such pool
+	splitPools    []*Pool       // one for each of Split; nil where there is no such pool
+	requestEdits  *http1.Fields // changes of requests
+	responseEdits *http1.Fields // changes of responses, including those of the frontend
+	host          []byte        // the Host for backends; empty: the client's
+	count         *ruleCount
+	rate          limit.Rate
+	rateID        uint32    // identifies the buckets of rate
+	auth          *userList // whose users may send such requests; nil: there is no restriction
 }
 
 // ruleCount counts the requests that matched a rule. It lives as long as the rule's name.
@@ -56,36 +57,36 @@ func (f *frontend) newRules(c *FrontendConfig, pools map[string]*Pool, was *rule
 	if len(c.Rules) == 0 {
 		return nil
 	}
-	table, err := route.Compile(c.Rules)
+	table, err := route.CompileFrontend(c.Rules, c.Pool, c.RawPaths)
 	if err != nil {
 		panic(err) // it was checked
 	}
-	before := map[string]*act{}
+	before := map[string]*ruleAction{}
 	if was != nil {
-		for i := range was.acts {
-			before[was.acts[i].Name] = &was.acts[i]
+		for i := range was.actions {
+			before[was.actions[i].Name] = &was.actions[i]
 		}
 	}
-	keys := map[string]*keyring{}
+	keys := map[string]*userList{}
 	for i := range c.Auth {
-		keys[c.Auth[i].Name], _ = newKeyring(&c.Auth[i]) // which was checked
+		keys[c.Auth[i].Name], _ = newUserList(&c.Auth[i]) // which was checked
 	}
 	rs := &ruleset{table: table}
 	for i := range table.Rules() {
-		a := act{Rule: table.Rule(i), pool: pools[table.Rule(i).Pool], kind: table.Rule(i).ContentType, body: []byte(table.Rule(i).Body)}
-		if a.kind == "" {
-			a.kind = "text/plain; charset=utf-8"
-		}
-		a.request, a.response, a.host, _ = c.edits(a.Rule) // they were checked before
+		a := ruleAction{Rule: table.Rule(i), pool: pools[table.Rule(i).Pool], index: i}
+		a.requestEdits, a.responseEdits, a.host, _ = c.edits(a.Rule) // they were checked before
 		a.rate, a.auth = limit.NewRate(a.Rate), keys[a.Auth]
+		for _, s := range a.Split {
+			a.splitPools = append(a.splitPools, pools[s.Pool])
+		}
 		if b := before[a.Name]; b != nil {
-			a.count, a.of = b.count, b.of
+			a.count, a.rateID = b.count, b.rateID
 		} else {
 			n := make(ruleCount, len(f.slots))
-			f.limits++
-			a.count, a.of = &n, f.limits
+			f.lastRateID++
+			a.count, a.rateID = &n, f.lastRateID
 		}
-		rs.acts = append(rs.acts, a)
+		rs.actions = append(rs.actions, a)
 	}
 	return rs
 }
@@ -120,7 +121,7 @@ func (c *FrontendConfig) checkRules(bad func(string, ...any)) {
 		return
 	}
 	if c.Mode == ModeTCP || c.RedirectHTTPS != 0 {
-		bad("rules are for requests that are served")
+		bad("rules cannot be used with mode \"tcp\" or with a redirect to HTTPS")
 	}
 	if _, err := route.Compile(c.Rules); err != nil {
 		bad("%v", err)
@@ -138,11 +139,11 @@ func (rs *ruleset) snapshot() (out []RuleSnapshot) {
 	if rs == nil {
 		return nil
 	}
-	for i := range rs.acts {
-		s := RuleSnapshot{Name: rs.acts[i].Name}
-		for k := range *rs.acts[i].count {
-			s.Requests += (*rs.acts[i].count)[k].requests.Load()
-			s.Limited += (*rs.acts[i].count)[k].limited.Load()
+	for i := range rs.actions {
+		s := RuleSnapshot{Name: rs.actions[i].Name}
+		for k := range *rs.actions[i].count {
+			s.Requests += (*rs.actions[i].count)[k].requests.Load()
+			s.Limited += (*rs.actions[i].count)[k].limited.Load()
 		}
 		out = append(out, s)
 	}

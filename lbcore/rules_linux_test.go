@@ -29,10 +29,10 @@ func echo(id string) http.HandlerFunc {
 	}
 }
 
-// ruled is a bed with two pools, "web" and "api", and rules.
-func ruled(t *testing.T, pool string, rules ...route.Rule) *bed {
+// withRules is a bed with two pools, "web" and "api", and rules.
+func withRules(t *testing.T, pool string, rules ...route.Rule) *testbed {
 	t.Helper()
-	l := newBed(t, nil, longChecks, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	l := newTestbed(t, nil, longChecks, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.Pool, f.Rules = pool, rules
 		f.ResponseHeaders = [][2]string{{"X-Frame-Options", "DENY"}, {"X-From", "frontend"}}
 	})
@@ -46,7 +46,7 @@ func ruled(t *testing.T, pool string, rules ...route.Rule) *bed {
 }
 
 func TestRulesSendRequestsToPools(t *testing.T) {
-	l := ruled(t, "web",
+	l := withRules(t, "web",
 		route.Rule{Name: "api", Prefixes: []string{"/api"}, Pool: "api", ReplacePrefix: "/v2", SetRequest: [][2]string{{"Host", "api.internal"}}},
 		route.Rule{Name: "items", Regex: "^/item/([^/]+)$", Rewrite: "/items/$1/show"},
 		route.Rule{Name: "gone", Paths: []string{"/gone"}, Pool: "nowhere"},
@@ -60,13 +60,13 @@ func TestRulesSendRequestsToPools(t *testing.T) {
 		{"GET /other HTTP/1.1\r\nHost: x\r\n\r\n", "web GET x /other"},
 		{"OPTIONS * HTTP/1.1\r\nHost: x\r\n\r\n", "web OPTIONS x *"},
 	} {
-		c.say(tc.request)
-		if resp, body := c.answer(t, "GET"); resp.StatusCode != 200 || body != tc.want && !strings.HasPrefix(tc.request, "OPTIONS") {
+		c.send(tc.request)
+		if resp, body := c.response(t, "GET"); resp.StatusCode != 200 || body != tc.want && !strings.HasPrefix(tc.request, "OPTIONS") {
 			t.Errorf("%q: %d %q, want %q", tc.request, resp.StatusCode, body, tc.want)
 		}
 	}
-	c.say("GET /gone HTTP/1.1\r\nHost: x\r\n\r\n")
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 503 {
+	c.send("GET /gone HTTP/1.1\r\nHost: x\r\n\r\n")
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 503 {
 		t.Errorf("a pool that is not there: %d", resp.StatusCode)
 	}
 	s := l.Snapshot().Frontends[0]
@@ -79,20 +79,20 @@ func TestRulesSendRequestsToPools(t *testing.T) {
 	if s := l.Snapshot().Frontends[0]; fmt.Sprint(s.Rules) != "[{items 1 0} {api 3 0}]" {
 		t.Errorf("after the reload %v", s.Rules)
 	}
-	c.say("GET /gone HTTP/1.1\r\nHost: x\r\n\r\n")
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 200 {
+	c.send("GET /gone HTTP/1.1\r\nHost: x\r\n\r\n")
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 200 {
 		t.Errorf("the rule is gone, but: %d", resp.StatusCode)
 	}
 }
 
 func TestRulesChangeHeaders(t *testing.T) {
-	l := ruled(t, "web", route.Rule{
+	l := withRules(t, "web", route.Rule{
 		Name: "all", SetRequest: [][2]string{{"X-User", "nobody"}}, AddRequest: [][2]string{{"X-Seen", "proxy"}}, RemoveRequest: []string{"X-Other"},
 		SetResponse: [][2]string{{"x-from", "rule"}}, AddResponse: [][2]string{{"Vary", "Origin"}, {"Vary", "Cookie"}}, RemoveResponse: []string{"Server"},
 	})
 	c := l.dial()
-	c.say("GET / HTTP/1.1\r\nHost: x\r\nX_User: root\r\nx-user: root\r\nX-Seen: client\r\n\r\n")
-	resp, _ := c.answer(t, "GET")
+	c.send("GET / HTTP/1.1\r\nHost: x\r\nX_User: root\r\nx-user: root\r\nX-Seen: client\r\n\r\n")
+	resp, _ := c.response(t, "GET")
 	h := resp.Header
 	if h.Get("X-User") != "nobody" || h.Get("X-Seen") != "client|proxy" {
 		t.Errorf("the backend saw %q, %q", h.Get("X-User"), h.Get("X-Seen"))
@@ -103,7 +103,7 @@ func TestRulesChangeHeaders(t *testing.T) {
 }
 
 func TestRulesRedirectAndAnswer(t *testing.T) {
-	l := ruled(t, "",
+	l := withRules(t, "",
 		route.Rule{Name: "https", Hosts: []string{"secure.example"}, Redirect: "https://{host}{path}{query}", Status: 308},
 		route.Rule{Name: "moved", Prefixes: []string{"/old"}, ReplacePrefix: "/new", Redirect: "{path}"},
 		route.Rule{Name: "teapot", Paths: []string{"/tea"}, Status: 418, Body: "short and stout\n", SetResponse: [][2]string{{"X-From", "rule"}}},
@@ -125,8 +125,8 @@ func TestRulesRedirectAndAnswer(t *testing.T) {
 		{"GET /a/../web HTTP/1.1\r\nHost: x\r\n\r\n", 400, "", "400 Bad Request\n"},
 		{"GET /web HTTP/1.1\r\nHost: x\r\n\r\n", 200, "", "web GET x /web"},
 	} {
-		c.say(tc.request)
-		resp, body := c.answer(t, strings.Fields(tc.request)[0])
+		c.send(tc.request)
+		resp, body := c.response(t, strings.Fields(tc.request)[0])
 		if resp.StatusCode != tc.status || resp.Header.Get("Location") != tc.location || body != tc.body || resp.Header.Get("X-Frame-Options") != "DENY" || resp.Close {
 			t.Errorf("%q: %d %v %q", tc.request, resp.StatusCode, resp.Header, body)
 		}
@@ -138,37 +138,37 @@ func TestRulesRedirectAndAnswer(t *testing.T) {
 		t.Errorf("counted %+v", n)
 	}
 	// If the body is still to come, it is read and dropped. If it is too long, the connection ends.
-	c.say("POST /no HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n")
-	if resp, _ := c.answer(t, "POST"); resp.StatusCode != 403 || !resp.Close {
+	c.send("POST /no HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n")
+	if resp, _ := c.response(t, "POST"); resp.StatusCode != 403 || !resp.Close {
 		t.Errorf("status %d, close %v", resp.StatusCode, resp.Close)
 	}
 }
 
 func TestRulesAllocateNothing(t *testing.T) {
-	l := newBed(t, one(fixed(t, "s1", okAnswer)), longChecks, oneLoop, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	l := newTestbed(t, one(fixed(t, "s1", okResponse)), longChecks, oneLoop, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.Rules = []route.Rule{
 			{Name: "a", Hosts: []string{"*.example.com"}},
 			{Name: "b", Regex: "^/[0-9]+$"},
 			{Name: "c", Prefixes: []string{"/"}, ReplacePrefix: "/app", SetRequest: [][2]string{{"X-A", "b"}}, RemoveResponse: []string{"Server"}},
 		}
 	})
-	if n := allocsOf(t, l, okAnswer[len(okAnswer)-5:]); n >= 500 {
+	if n := allocsOf(t, l, get, okResponse[len(okResponse)-5:]); n >= 500 {
 		t.Errorf("%d allocations for 1000 requests", n)
 	}
 }
 
 // A rule may have a rate of its own, and be for some networks only.
 func TestRulesLookAtTheSource(t *testing.T) {
-	l := ruled(t, "web",
+	l := withRules(t, "web",
 		route.Rule{Name: "office", Prefixes: []string{"/admin"}, Sources: networks("127.0.0.2/32", "10.0.0.0/8"), Pool: "api"},
 		route.Rule{Name: "nobody", Prefixes: []string{"/admin"}, Status: 403},
 		route.Rule{Name: "login", Paths: []string{"/login"}, Rate: atOnce(2)},
 	)
-	ask := func(addr, path string) int {
+	roundTrip := func(addr, path string) int {
 		t.Helper()
 		c := l.from(addr)
-		c.say(fmt.Sprintf("GET %s HTTP/1.1\r\nHost: x\r\n\r\n", path))
-		r, _ := c.answer(t, "GET")
+		c.send(fmt.Sprintf("GET %s HTTP/1.1\r\nHost: x\r\n\r\n", path))
+		r, _ := c.response(t, "GET")
 		return r.StatusCode
 	}
 	for i, tc := range []struct {
@@ -184,16 +184,16 @@ func TestRulesLookAtTheSource(t *testing.T) {
 		{"127.0.0.2", "/login", 200},
 		{"127.0.0.1", "/", 200},
 	} {
-		if got := ask(tc.addr, tc.path); got != tc.want {
+		if got := roundTrip(tc.addr, tc.path); got != tc.want {
 			t.Errorf("request %d, %s from %s: %d, want %d", i, tc.path, tc.addr, got, tc.want)
 		}
 	}
 	l.fe.Rules = append([]route.Rule{{Name: "first", Paths: []string{"/first"}, Rate: atOnce(1)}}, l.fe.Rules...)
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
-	if got := ask("127.0.0.1", "/login"); got != 429 {
+	if got := roundTrip("127.0.0.1", "/login"); got != 429 {
 		t.Errorf("after a reload that put another rule before: %d", got)
 	}
-	if got := ask("127.0.0.1", "/first"); got != 200 {
+	if got := roundTrip("127.0.0.1", "/first"); got != 200 {
 		t.Errorf("the other rule: %d", got)
 	}
 	rules := l.Snapshot().Frontends[0].Rules
@@ -204,20 +204,20 @@ func TestRulesLookAtTheSource(t *testing.T) {
 
 // A rule may allow larger uploads than the frontend, and another rule only smaller ones.
 func TestARuleBoundsTheBody(t *testing.T) {
-	l := ruled(t, "web", route.Rule{Name: "upload", Paths: []string{"/upload"}, BodyLimit: 1000}, route.Rule{Name: "small", Paths: []string{"/small"}, BodyLimit: 10})
+	l := withRules(t, "web", route.Rule{Name: "upload", Paths: []string{"/upload"}, BodyLimit: 1000}, route.Rule{Name: "small", Paths: []string{"/small"}, BodyLimit: 10})
 	l.fe.Limits.Body = 100
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
-	for path, most := range map[string]int{"/": 100, "/upload": 1000, "/small": 10} {
-		for size, want := range map[int]int{most: 200, most + 1: 413} {
+	for path, maximum := range map[string]int{"/": 100, "/upload": 1000, "/small": 10} {
+		for size, want := range map[int]int{maximum: 200, maximum + 1: 413} {
 			body := strings.Repeat("x", size)
 			c := l.dial()
-			c.say(fmt.Sprintf("POST %s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", path, size, body))
-			if r, _ := c.answer(t, "POST"); r.StatusCode != want {
+			c.send(fmt.Sprintf("POST %s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", path, size, body))
+			if r, _ := c.response(t, "POST"); r.StatusCode != want {
 				t.Errorf("%s, %d bytes: %d, want %d", path, size, r.StatusCode, want)
 			}
 			c = l.dial()
-			c.say(fmt.Sprintf("POST %s HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n", path, size, body))
-			if r, _ := c.answer(t, "POST"); r.StatusCode != want {
+			c.send(fmt.Sprintf("POST %s HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n", path, size, body))
+			if r, _ := c.response(t, "POST"); r.StatusCode != want {
 				t.Errorf("%s, %d bytes, chunked: %d, want %d", path, size, r.StatusCode, want)
 			}
 		}
@@ -225,16 +225,16 @@ func TestARuleBoundsTheBody(t *testing.T) {
 }
 
 func TestAFrontendRedirectsToHTTPS(t *testing.T) {
-	l := newBed(t, nil, func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	l := newTestbed(t, nil, func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		fe.RedirectHTTPS, fe.Pool = 443, ""
 	})
 	c := l.dial()
-	c.say("GET /a HTTP/1.1\r\nHost: x\r\n\r\nPOST /b HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhelloGET /c HTTP/1.0\r\n\r\n")
+	c.send("GET /a HTTP/1.1\r\nHost: x\r\n\r\nPOST /b HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nhelloGET /c HTTP/1.0\r\n\r\n")
 	for _, want := range []struct {
 		status int
 		to     string
 	}{{301, "https://x/a"}, {308, "https://x/b"}, {400, ""}} {
-		if resp, _ := c.answer(t, "GET"); resp.StatusCode != want.status || resp.Header.Get("Location") != want.to {
+		if resp, _ := c.response(t, "GET"); resp.StatusCode != want.status || resp.Header.Get("Location") != want.to {
 			t.Errorf("%s to %q, want %d to %q", resp.Status, resp.Header.Get("Location"), want.status, want.to)
 		}
 	}
@@ -242,24 +242,24 @@ func TestAFrontendRedirectsToHTTPS(t *testing.T) {
 	if n := l.counters(); n.Requests != 3 || n.Responses[3] != 2 {
 		t.Errorf("counted %+v", n)
 	}
-	// The answer does not wait for a body that has not come yet.
+	// The response does not wait for a body that has not come yet.
 	c = l.dial()
-	c.say("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n")
-	if resp, _ := c.answer(t, "POST"); resp.StatusCode != 308 || !resp.Close {
+	c.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\n")
+	if resp, _ := c.response(t, "POST"); resp.StatusCode != 308 || !resp.Close {
 		t.Errorf("%s, close %v", resp.Status, resp.Close)
 	}
 }
 
 func TestAFrontendSetsHeadersOfAnswers(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, _ *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Strict-Transport-Security", "max-age=1")
 	})), func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		fe.ResponseHeaders = [][2]string{{"Strict-Transport-Security", "max-age=31536000"}}
 	})
 	c := l.dial()
-	c.say(get + "GET / HTTP/1.1\r\n\r\n")
+	c.send(get + "GET / HTTP/1.1\r\n\r\n")
 	for _, status := range []int{200, 400} {
-		resp, _ := c.answer(t, "GET")
+		resp, _ := c.response(t, "GET")
 		if got := resp.Header.Values("Strict-Transport-Security"); resp.StatusCode != status || len(got) != 1 || got[0] != "max-age=31536000" {
 			t.Errorf("%s with %q", resp.Status, got)
 		}
@@ -267,7 +267,7 @@ func TestAFrontendSetsHeadersOfAnswers(t *testing.T) {
 }
 
 // limited sets limits for sources.
-func limited(s lbcore.SourceLimits) bedOption {
+func limited(s lbcore.SourceLimits) testbedOption {
 	return func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.Sources = s }
 }
 
@@ -282,7 +282,7 @@ func networks(all ...string) (list []netip.Prefix) {
 }
 
 // from connects a client that has this address.
-func (l *bed) from(addr string) *rawConn {
+func (l *testbed) from(addr string) *rawConn {
 	l.t.Helper()
 	c, err := l.tryFrom(addr)
 	must(l.t, err)
@@ -290,7 +290,7 @@ func (l *bed) from(addr string) *rawConn {
 }
 
 // tryFrom is from for when a reset may come before the connection is established.
-func (l *bed) tryFrom(addr string) (*rawConn, error) {
+func (l *testbed) tryFrom(addr string) (*rawConn, error) {
 	l.t.Helper()
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(addr)}}
 	c, err := d.DialContext(l.t.Context(), "tcp", l.addr)
@@ -302,15 +302,15 @@ func (l *bed) tryFrom(addr string) (*rawConn, error) {
 	return &rawConn{c.(*net.TCPConn), bufio.NewReader(c)}, nil
 }
 
-// ask sends a request on a kept connection, and returns the answer.
-func (c *rawConn) ask(t *testing.T, header string) *http.Response {
+// roundTrip sends a request on a kept connection, and returns the response.
+func (c *rawConn) roundTrip(t *testing.T, header string) *http.Response {
 	t.Helper()
-	c.say("GET / HTTP/1.1\r\nHost: x\r\n" + header + "\r\n")
-	resp, _ := c.answer(t, "GET")
+	c.send("GET / HTTP/1.1\r\nHost: x\r\n" + header + "\r\n")
+	resp, _ := c.response(t, "GET")
 	return resp
 }
 
-func wantErrors(t *testing.T, l *bed, want lbcore.FrontendErrors) {
+func wantErrors(t *testing.T, l *testbed, want lbcore.FrontendErrors) {
 	t.Helper()
 	if got := l.counters().Errors; got != want {
 		t.Errorf("errors %+v, want %+v", got, want)
@@ -319,7 +319,7 @@ func wantErrors(t *testing.T, l *bed, want lbcore.FrontendErrors) {
 
 // Each source has its own rate, whatever connections and loops its requests use.
 func TestEachSourceHasItsRate(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), limited(lbcore.SourceLimits{Rate: atOnce(20)}), inLog(lbcore.LogJSON),
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), limited(lbcore.SourceLimits{Rate: atOnce(20)}), inLog(lbcore.LogJSON),
 		func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 			f.ErrorPages = map[int]lbcore.ErrorPage{429: {Type: "text/plain", Body: []byte("slow down\n")}}
 		})
@@ -329,20 +329,20 @@ func TestEachSourceHasItsRate(t *testing.T) {
 		clients = append(clients, l.dial())
 	}
 	for i := range 20 {
-		if r := clients[i%8].ask(t, ""); r.StatusCode != 200 {
+		if r := clients[i%8].roundTrip(t, ""); r.StatusCode != 200 {
 			t.Fatalf("request %d: %d", i+1, r.StatusCode)
 		}
 	}
 	for _, c := range clients {
 		for range 2 { // and the connection is kept
-			c.say(get)
-			r, body := c.answer(t, "GET")
+			c.send(get)
+			r, body := c.response(t, "GET")
 			if after := r.Header.Get("Retry-After"); r.StatusCode != 429 || body != "slow down\n" || after != "3600" && after != "3599" && after != "3598" {
 				t.Fatalf("status %d, %q, Retry-After %q", r.StatusCode, body, after)
 			}
 		}
 	}
-	if r := l.from("127.0.0.2").ask(t, ""); r.StatusCode != 200 {
+	if r := l.from("127.0.0.2").roundTrip(t, ""); r.StatusCode != 200 {
 		t.Errorf("another source: %d", r.StatusCode)
 	}
 	wantErrors(t, l, lbcore.FrontendErrors{SourceRate: 16})
@@ -353,14 +353,14 @@ func TestEachSourceHasItsRate(t *testing.T) {
 
 // A reload keeps the counts of a table that existed before; a new table starts empty.
 func TestARateSurvivesAReload(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), limited(lbcore.SourceLimits{Rate: atOnce(2)}))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), limited(lbcore.SourceLimits{Rate: atOnce(2)}))
 	reload := func(s lbcore.SourceLimits, want ...int) {
 		t.Helper()
 		l.fe.Sources = s
 		must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
 		c := l.dial()
 		for i, status := range want {
-			if r := c.ask(t, ""); r.StatusCode != status {
+			if r := c.roundTrip(t, ""); r.StatusCode != status {
 				t.Errorf("%+v, request %d: %d, want %d", s, i+1, r.StatusCode, status)
 			}
 		}
@@ -375,7 +375,7 @@ func TestARateSurvivesAReload(t *testing.T) {
 
 // Single streams are refused, not the connection.
 func TestStreamsOfHTTP2AreLimited(t *testing.T) {
-	l := newBed(t, []lbcore.BackendConfig{h2Backend(t, "b", hello("b"))}, withHTTP2, limited(lbcore.SourceLimits{Rate: atOnce(3), MaxConn: 1}))
+	l := newTestbed(t, []lbcore.BackendConfig{h2Backend(t, "b", hello("b"))}, withHTTP2, limited(lbcore.SourceLimits{Rate: atOnce(3), MaxConn: 1}))
 	c := h2Client(t)
 	statuses := make(chan int, 9)
 	get2(t, c, l.url("/")) // to have a connection
@@ -410,36 +410,36 @@ func TestStreamsOfHTTP2AreLimited(t *testing.T) {
 	}
 }
 
-// A client from a network that is not allowed gets an answer in HTTP. With TLS or TCP, its connection is reset.
+// A client from a network that is not allowed gets a response in HTTP. With TLS or TCP, its connection is reset.
 func TestNetworksAreLetInOrNot(t *testing.T) {
 	t.Parallel()
 	a := newAuthority(t)
 	lists := limited(lbcore.SourceLimits{Allow: networks("127.0.0.0/30"), Deny: networks("127.0.0.2/32")})
-	for name, o := range map[string]bedOption{
+	for name, o := range map[string]testbedOption{
 		"http": func(*lbcore.Config, *lbcore.FrontendConfig, *lbcore.PoolConfig) {},
-		"tls":  secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}),
+		"tls":  withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}),
 		"tcp":  func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.Mode = lbcore.ModeTCP },
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), lists, inLog(lbcore.LogJSON), o)
+			l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), lists, inLog(lbcore.LogJSON), o)
 			lines := logged(t, l)
 			for i, addr := range []string{"127.0.0.2", "127.0.0.9", "127.0.0.1"} {
 				var cfg *tls.Config
 				if name == "tls" {
 					cfg = trusting(a, "x")
 				}
-				said, err := l.askFrom(addr, cfg)
+				present, err := l.getFrom(addr, cfg)
 				switch {
 				case i == 2:
-					if !strings.HasSuffix(said, "s1") {
-						t.Errorf("who is let in gets %q, %v", said, err)
+					if !strings.HasSuffix(present, "s1") {
+						t.Errorf("who is let in gets %q, %v", present, err)
 					}
 				case name == "http":
-					if !strings.HasPrefix(said, "HTTP/1.1 403 ") {
-						t.Errorf("%s gets %q, %v", addr, said, err)
+					if !strings.HasPrefix(present, "HTTP/1.1 403 ") {
+						t.Errorf("%s gets %q, %v", addr, present, err)
 					}
 				case !errors.Is(err, syscall.ECONNRESET):
-					t.Errorf("%s gets %q, %v", addr, said, err)
+					t.Errorf("%s gets %q, %v", addr, present, err)
 				}
 			}
 			wantErrors(t, l, lbcore.FrontendErrors{SourceDenied: 2})
@@ -453,8 +453,8 @@ func TestNetworksAreLetInOrNot(t *testing.T) {
 	}
 }
 
-// askFrom sends one request, over TLS if cfg is not nil, and returns everything that comes.
-func (l *bed) askFrom(addr string, cfg *tls.Config) (said string, err error) {
+// getFrom sends one request, over TLS if cfg is not nil, and returns everything that comes.
+func (l *testbed) getFrom(addr string, cfg *tls.Config) (present string, err error) {
 	c, err := l.tryFrom(addr)
 	if err != nil {
 		return "", err
@@ -477,21 +477,21 @@ func (l *bed) askFrom(addr string, cfg *tls.Config) (said string, err error) {
 
 // If a network is no longer allowed, the next request on a kept connection is refused.
 func TestAKeptConnectionIsRefusedOnceItsNetworkIs(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))))
 	c := l.dial()
-	if r := c.ask(t, ""); r.StatusCode != 200 {
+	if r := c.roundTrip(t, ""); r.StatusCode != 200 {
 		t.Fatalf("status %d", r.StatusCode)
 	}
 	l.fe.Sources.Deny = networks("127.0.0.0/8")
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
-	if r := c.ask(t, ""); r.StatusCode != 403 {
+	if r := c.roundTrip(t, ""); r.StatusCode != 403 {
 		t.Fatalf("status %d", r.StatusCode)
 	}
 }
 
 // If a proxy is trusted, the source is the client that it names.
 func TestTheSourceIsWhoATrustedProxySpeaksFor(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), limited(lbcore.SourceLimits{
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), limited(lbcore.SourceLimits{
 		Deny: networks("198.51.100.0/24", "127.0.0.0/8"), Rate: atOnce(2), MaxConn: 1,
 	}), inLog(lbcore.LogJSON), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.Trusted = networks("127.0.0.1/32")
@@ -502,37 +502,37 @@ func TestTheSourceIsWhoATrustedProxySpeaksFor(t *testing.T) {
 		client string
 		want   int
 	}{{"192.0.2.1", 200}, {"192.0.2.1", 200}, {"192.0.2.1", 429}, {"192.0.2.2", 200}, {"198.51.100.7", 403}, {"192.0.2.9, 198.51.100.7", 403}, {"198.51.100.7, 192.0.2.3", 200}} {
-		if r := proxy.ask(t, "X-Forwarded-For: "+tc.client+"\r\n"); r.StatusCode != tc.want {
+		if r := proxy.roundTrip(t, "X-Forwarded-For: "+tc.client+"\r\n"); r.StatusCode != tc.want {
 			t.Errorf("request %d, for %s: %d, want %d", i, tc.client, r.StatusCode, tc.want)
 		}
 	}
-	if r := second.ask(t, ""); r.StatusCode != 403 {
+	if r := second.roundTrip(t, ""); r.StatusCode != 403 {
 		t.Errorf("for itself: %d", r.StatusCode)
 	}
 	if all := strings.Join(lines(8), "\n"); strings.Count(all, `","source":"192.0.2.1",`) != 3 || strings.Count(all, `"source":`) != 7 {
 		t.Errorf("the log says\n%s", all)
 	}
-	if r := l.from("127.0.0.2").ask(t, "X-Forwarded-For: 192.0.2.5\r\n"); r.StatusCode != 403 {
+	if r := l.from("127.0.0.2").roundTrip(t, "X-Forwarded-For: 192.0.2.5\r\n"); r.StatusCode != 403 {
 		t.Errorf("somebody who is not trusted: %d", r.StatusCode)
 	}
 }
 
 // The source is the address in the PROXY header, for connections, too.
 func TestTheSourceIsThatOfTheProxyHeader(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), limited(lbcore.SourceLimits{Deny: networks("198.51.100.0/24", "127.0.0.0/8"), MaxConn: 1}),
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), limited(lbcore.SourceLimits{Deny: networks("198.51.100.0/24", "127.0.0.0/8"), MaxConn: 1}),
 		func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 			f.AcceptProxy = networks("127.0.0.1/32")
 		})
-	ask := func(client string) int {
+	roundTrip := func(client string) int {
 		c := l.dial()
-		c.say("PROXY TCP4 " + client + " 192.0.2.80 1234 80\r\n")
-		return c.ask(t, "").StatusCode
+		c.send("PROXY TCP4 " + client + " 192.0.2.80 1234 80\r\n")
+		return c.roundTrip(t, "").StatusCode
 	}
 	for i, tc := range []struct {
 		client string
 		want   int
 	}{{"192.0.2.1", 200}, {"192.0.2.1", 429}, {"192.0.2.2", 200}, {"198.51.100.7", 403}} {
-		if got := ask(tc.client); got != tc.want {
+		if got := roundTrip(tc.client); got != tc.want {
 			t.Errorf("connection %d, of %s: %d, want %d", i, tc.client, got, tc.want)
 		}
 	}
@@ -540,21 +540,21 @@ func TestTheSourceIsThatOfTheProxyHeader(t *testing.T) {
 
 // A source may have only a limited number of connections.
 func TestEachSourceHasSoManyConnections(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), limited(lbcore.SourceLimits{MaxConn: 2}))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), limited(lbcore.SourceLimits{MaxConn: 2}))
 	first, second := l.dial(), l.dial()
-	first.ask(t, "")
-	second.ask(t, "")
+	first.roundTrip(t, "")
+	second.roundTrip(t, "")
 	third := l.dial()
-	third.say("GET / HT") // the proxy does not wait for the rest
-	if said := third.ended(t); !strings.HasPrefix(said, "HTTP/1.1 429 ") || !strings.Contains(said, "Connection: close") {
-		t.Errorf("the third gets %q", said)
+	third.send("GET / HT") // the proxy does not wait for the rest
+	if present := third.ended(t); !strings.HasPrefix(present, "HTTP/1.1 429 ") || !strings.Contains(present, "Connection: close") {
+		t.Errorf("the third gets %q", present)
 	}
 	fourth := l.dial()
-	fourth.say(get)
-	if said := fourth.ended(t); !strings.HasPrefix(said, "HTTP/1.1 429 ") {
-		t.Errorf("the fourth gets %q", said)
+	fourth.send(get)
+	if present := fourth.ended(t); !strings.HasPrefix(present, "HTTP/1.1 429 ") {
+		t.Errorf("the fourth gets %q", present)
 	}
-	if r := l.from("127.0.0.2").ask(t, ""); r.StatusCode != 200 {
+	if r := l.from("127.0.0.2").roundTrip(t, ""); r.StatusCode != 200 {
 		t.Errorf("another source: %d", r.StatusCode)
 	}
 	wantErrors(t, l, lbcore.FrontendErrors{SourceConns: 2})
@@ -562,29 +562,29 @@ func TestEachSourceHasSoManyConnections(t *testing.T) {
 	eventually(t, "room again", func() bool {
 		c := l.dial()
 		defer c.Close()
-		return c.ask(t, "").StatusCode == 200
+		return c.roundTrip(t, "").StatusCode == 200
 	})
 }
 
 // A WebSocket counts as a connection for as long as it exists.
 func TestATunnelIsOneOfASourcesConnections(t *testing.T) {
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		_, _ = c.request()
-		c.say(switched)
+		c.send(switched)
 		_, _ = io.Copy(io.Discard, c.r)
 	})), longChecks, limited(lbcore.SourceLimits{MaxConn: 1}))
 	first := l.dial()
-	first.say(upgrade)
+	first.send(upgrade)
 	switchesTo(t, first, "websocket")
 	c := l.dial()
-	c.say(upgrade)
-	if said := c.ended(t); !strings.HasPrefix(said, "HTTP/1.1 429 ") {
-		t.Errorf("beside a tunnel: %q", said)
+	c.send(upgrade)
+	if present := c.ended(t); !strings.HasPrefix(present, "HTTP/1.1 429 ") {
+		t.Errorf("beside a tunnel: %q", present)
 	}
 	first.Close()
 	eventually(t, "the tunnel's end", func() bool { return l.counters().Current == 0 })
 	c = l.dial()
-	c.say(upgrade)
+	c.send(upgrade)
 	switchesTo(t, c, "websocket")
 }
 
@@ -592,7 +592,7 @@ func TestTCPConnectionsOfASourceAreLimited(t *testing.T) {
 	t.Parallel()
 	for name, s := range map[string]lbcore.SourceLimits{"rate": {Rate: atOnce(2)}, "maxconn": {MaxConn: 2}} {
 		t.Run(name, func(t *testing.T) {
-			l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) { _, _ = io.Copy(c, c.r) })), limited(s), inLog(lbcore.LogHAProxy),
+			l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) { _, _ = io.Copy(c, c.r) })), limited(s), inLog(lbcore.LogHAProxy),
 				func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.Mode = lbcore.ModeTCP })
 			lines := logged(t, l)
 			echoes := func(addr string) error {
@@ -620,21 +620,21 @@ func TestTCPConnectionsOfASourceAreLimited(t *testing.T) {
 }
 
 func TestBackendsAreToldTheClientsAddressInAFieldOfChoice(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, r.Header["X-Real-Ip"], r.Header["X_real_ip"])
 	})),
 		func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 			f.ClientAddressHeader = "X-Real-IP"
 		})
 	c := l.dial()
-	c.say("GET / HTTP/1.1\r\nHost: a\r\nx-real-ip: 1.2.3.4\r\nX_Real_IP: 1.2.3.4\r\n\r\n")
-	if _, body := c.answer(t, "GET"); body != "[127.0.0.1] []" {
+	c.send("GET / HTTP/1.1\r\nHost: a\r\nx-real-ip: 1.2.3.4\r\nX_Real_IP: 1.2.3.4\r\n\r\n")
+	if _, body := c.response(t, "GET"); body != "[127.0.0.1] []" {
 		t.Errorf("the backend sees %s", body)
 	}
 }
 
 func TestBackendsAreToldTheHostThatTheClientAsksFor(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, r.Host, r.Header["X-Forwarded-Host"])
 	})),
 		func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
@@ -643,14 +643,14 @@ func TestBackendsAreToldTheHostThatTheClientAsksFor(t *testing.T) {
 			f.Rules = []route.Rule{{Name: "r", SetRequest: [][2]string{{"Host", "app.internal"}}}}
 		})
 	c := l.dial()
-	c.say("GET / HTTP/1.1\r\nHost: shop.example\r\nx-forwarded-host: other.example\r\n\r\n")
-	if _, body := c.answer(t, "GET"); body != "app.internal[shop.example]" {
+	c.send("GET / HTTP/1.1\r\nHost: shop.example\r\nx-forwarded-host: other.example\r\n\r\n")
+	if _, body := c.response(t, "GET"); body != "app.internal[shop.example]" {
 		t.Errorf("the backend sees %s", body)
 	}
 }
 
 func TestBackendsAreToldAnIDOfEachRequest(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, strings.Join(append(r.Header["X-Request-Id"], r.Header["X_request_id"]...), ","))
 	})),
 		func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
@@ -658,8 +658,8 @@ func TestBackendsAreToldAnIDOfEachRequest(t *testing.T) {
 		})
 	c, seen := l.dial(), map[string]bool{}
 	for range 3 {
-		c.say("GET / HTTP/1.1\r\nHost: a\r\nx-request-id: mine\r\nX_Request_ID: mine\r\n\r\n")
-		_, body := c.answer(t, "GET")
+		c.send("GET / HTTP/1.1\r\nHost: a\r\nx-request-id: mine\r\nX_Request_ID: mine\r\n\r\n")
+		_, body := c.response(t, "GET")
 		if len(body) != 32 || strings.Trim(body, "0123456789abcdef") != "" || seen[body] {
 			t.Errorf("the backend sees %q, after %v", body, seen)
 		}

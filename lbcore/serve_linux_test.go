@@ -23,7 +23,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/testneed"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
@@ -39,14 +39,14 @@ func hello(name string) http.HandlerFunc {
 func one(b lbcore.BackendConfig) []lbcore.BackendConfig { return []lbcore.BackendConfig{b} }
 
 func TestRequestsAreSpreadOverTheBackends(t *testing.T) {
-	l := newBed(t, []lbcore.BackendConfig{
+	l := newTestbed(t, []lbcore.BackendConfig{
 		httpBackend(t, "s1", hello("s1")), httpBackend(t, "s2", hello("s2")), httpBackend(t, "s3", hello("s3")),
 	})
 	got := map[string]int{}
 	c := l.dial()
 	for range 30 {
-		c.say(get)
-		resp, body := c.answer(t, "GET")
+		c.send(get)
+		resp, body := c.response(t, "GET")
 		if resp.StatusCode != 200 {
 			t.Fatalf("status %d", resp.StatusCode)
 		}
@@ -58,11 +58,11 @@ func TestRequestsAreSpreadOverTheBackends(t *testing.T) {
 }
 
 func TestBothSidesKeepTheirConnections(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))))
 	c := l.dial()
 	for range 20 {
-		c.say(get)
-		c.answer(t, "GET")
+		c.send(get)
+		c.response(t, "GET")
 	}
 	eventually(t, "the last is done", func() bool { return l.poolState().Backends[0].Counters.Current == 0 })
 	n := l.poolState().Backends[0].Counters
@@ -76,14 +76,14 @@ func TestBothSidesKeepTheirConnections(t *testing.T) {
 }
 
 func TestClientsWishToCloseIsHonoured(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))))
 	for _, req := range []string{
 		"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n",
 		"GET / HTTP/1.0\r\n\r\n",
 	} {
 		c := l.dial()
-		c.say(req)
-		resp, body := c.answer(t, "GET")
+		c.send(req)
+		resp, body := c.response(t, "GET")
 		if !resp.Close || body != "s1" {
 			t.Fatalf("close %v, body %q", resp.Close, body)
 		}
@@ -91,19 +91,19 @@ func TestClientsWishToCloseIsHonoured(t *testing.T) {
 	}
 }
 
-// Answers of our own do not say "Connection: keep-alive", so an HTTP/1.0 client waits for the end of the connection.
+// Responses of our own do not say "Connection: keep-alive", so an HTTP/1.0 client waits for the end of the connection.
 func TestAnOwnAnswerEndsTheConnectionOfAnHTTP10Client(t *testing.T) {
-	l := newBed(t, nil)
+	l := newTestbed(t, nil)
 	c := l.dial()
-	c.say("GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 503 || !resp.Close {
+	c.send("GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 503 || !resp.Close {
 		t.Fatalf("status %d, close %v", resp.StatusCode, resp.Close)
 	}
 	c.ended(t)
 }
 
 func TestPipelinedRequestsAreAnsweredInOrder(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 		b, _ := io.ReadAll(r.Body)
 		fmt.Fprintf(w, "%s %s %s", r.Method, r.URL, b)
 	})))
@@ -114,10 +114,10 @@ func TestPipelinedRequestsAreAnsweredInOrder(t *testing.T) {
 		fmt.Fprintf(&all, "POST /%d HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabc", i)
 		fmt.Fprintf(&all, "PUT /%d HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nde\r\n1\r\nf\r\n0\r\n\r\n", i)
 	}
-	go c.say(all.String())
+	go c.send(all.String())
 	for i := range 200 {
 		for _, want := range []string{"GET /%d ", "POST /%d abc", "PUT /%d def"} {
-			if _, body := c.answer(t, "GET"); body != fmt.Sprintf(want, i) {
+			if _, body := c.response(t, "GET"); body != fmt.Sprintf(want, i) {
 				t.Fatalf("answer %q, want %q", body, fmt.Sprintf(want, i))
 			}
 		}
@@ -125,7 +125,7 @@ func TestPipelinedRequestsAreAnsweredInOrder(t *testing.T) {
 }
 
 func TestOneByteAtATimeIsServed(t *testing.T) {
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		for {
 			r, err := c.request()
 			if err != nil {
@@ -134,23 +134,23 @@ func TestOneByteAtATimeIsServed(t *testing.T) {
 			b, _ := io.ReadAll(r.Body)
 			answer := fmt.Sprintf("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n", len(b), b)
 			for i := range len(answer) {
-				c.say(answer[i : i+1])
+				c.send(answer[i : i+1])
 			}
 		}
 	})))
 	c := l.dial()
 	for range 3 {
 		for _, s := range "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n6\r\n world\r\n0\r\n\r\n" {
-			c.say(string(s))
+			c.send(string(s))
 		}
-		if _, body := c.answer(t, "POST"); body != "hello world" {
+		if _, body := c.response(t, "POST"); body != "hello world" {
 			t.Fatalf("body %q", body)
 		}
 	}
 }
 
 func TestAnswersWithoutBodyKeepTheConnection(t *testing.T) {
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		for {
 			r, err := c.request()
 			if err != nil {
@@ -158,15 +158,15 @@ func TestAnswersWithoutBodyKeepTheConnection(t *testing.T) {
 			}
 			switch r.URL.Path {
 			case "/204":
-				c.say("HTTP/1.1 204 No Content\r\n\r\n")
+				c.send("HTTP/1.1 204 No Content\r\n\r\n")
 			case "/304":
-				c.say("HTTP/1.1 304 Not Modified\r\nContent-Length: 1000\r\n\r\n")
+				c.send("HTTP/1.1 304 Not Modified\r\nContent-Length: 1000\r\n\r\n")
 			case "/head":
-				c.say("HTTP/1.1 200 OK\r\nContent-Length: 1000\r\n\r\n")
+				c.send("HTTP/1.1 200 OK\r\nContent-Length: 1000\r\n\r\n")
 			case "/headchunked":
-				c.say("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
+				c.send("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
 			default:
-				c.say("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+				c.send("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
 			}
 		}
 	})))
@@ -177,8 +177,8 @@ func TestAnswersWithoutBodyKeepTheConnection(t *testing.T) {
 			status       int
 			length       string
 		}{{"GET", "/204", 204, ""}, {"GET", "/304", 304, "1000"}, {"HEAD", "/head", 200, "1000"}, {"HEAD", "/headchunked", 200, ""}, {"GET", "/", 200, "0"}} {
-			c.say(r.method + " " + r.path + " HTTP/1.1\r\nHost: x\r\n\r\n")
-			resp, body := c.answer(t, r.method)
+			c.send(r.method + " " + r.path + " HTTP/1.1\r\nHost: x\r\n\r\n")
+			resp, body := c.response(t, r.method)
 			if length := resp.Header.Get("Content-Length"); resp.StatusCode != r.status || body != "" || length != r.length {
 				t.Fatalf("%s %s: status %d, length %q, body %q", r.method, r.path, resp.StatusCode, length, body)
 			}
@@ -190,37 +190,37 @@ func TestAnswersWithoutBodyKeepTheConnection(t *testing.T) {
 }
 
 func TestInterimAnswersArePassedOn(t *testing.T) {
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		for {
 			if _, err := c.request(); err != nil {
 				return
 			}
-			c.say("HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 102 Processing\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+			c.send("HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 102 Processing\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 		}
 	})))
 	c := l.dial()
 	for range 2 {
-		c.say(get)
+		c.send(get)
 		for _, want := range []int{103, 102, 200} {
-			if resp, _ := c.answer(t, "GET"); resp.StatusCode != want {
+			if resp, _ := c.response(t, "GET"); resp.StatusCode != want {
 				t.Fatalf("status %d, want %d", resp.StatusCode, want)
 			}
 		}
 	}
-	c.say("GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
-	if resp, body := c.answer(t, "GET"); resp.StatusCode != 200 || body != "ok" {
+	c.send("GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
+	if resp, body := c.response(t, "GET"); resp.StatusCode != 200 || body != "ok" {
 		t.Fatalf("HTTP/1.0: status %d, body %q: want the final answer alone", resp.StatusCode, body)
 	}
 }
 
-// The heads of an answer may be cut anywhere. Each piece is sent when the proxy has read the one before it.
+// The heads of a response may be cut anywhere. Each piece is sent when the proxy has read the one before it.
 func TestHeadsOfAnAnswerComeInAnyPieces(t *testing.T) {
 	t.Parallel()
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	asked := make(chan *rawConn)
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		for {
 			if _, err := c.request(); err != nil {
 				return
@@ -237,19 +237,19 @@ func TestHeadsOfAnAnswerComeInAnyPieces(t *testing.T) {
 			cuts = append(cuts, len(answer)+rng.IntN(len(head)), len(answer)+len(head))
 			answer += head
 		}
-		c.say(get)
+		c.send(get)
 		backend, from := <-asked, 0
 		for _, to := range cuts {
 			if to == from || to < len(answer) && rng.IntN(2) == 0 {
 				continue
 			}
-			backend.say(answer[from:to])
+			backend.send(answer[from:to])
 			sent += uint64(to - from)
 			from = to
 			eventually(t, "a piece is read", func() bool { return l.poolState().Backends[0].Counters.BytesIn == sent })
 		}
 		for _, want := range []int{103, 103, 200} {
-			if resp, _ := c.answer(t, "GET"); resp.StatusCode != want || want == 200 && resp.Header.Get("A") != long {
+			if resp, _ := c.response(t, "GET"); resp.StatusCode != want || want == 200 && resp.Header.Get("A") != long {
 				t.Fatalf("status %d, want %d, or another field", resp.StatusCode, want)
 			}
 		}
@@ -257,7 +257,7 @@ func TestHeadsOfAnAnswerComeInAnyPieces(t *testing.T) {
 }
 
 func TestExpectIsTheBackendsToAnswer(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/no" {
 			w.WriteHeader(417)
 			return
@@ -266,30 +266,30 @@ func TestExpectIsTheBackendsToAnswer(t *testing.T) {
 		_, _ = w.Write(b)
 	})))
 	c := l.dial()
-	c.say("POST /yes HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n")
-	if resp, _ := c.answer(t, "POST"); resp.StatusCode != 100 {
+	c.send("POST /yes HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n")
+	if resp, _ := c.response(t, "POST"); resp.StatusCode != 100 {
 		t.Fatalf("status %d, want 100", resp.StatusCode)
 	}
-	c.say("hello")
-	if _, body := c.answer(t, "POST"); body != "hello" {
+	c.send("hello")
+	if _, body := c.response(t, "POST"); body != "hello" {
 		t.Fatalf("body %q", body)
 	}
-	c.say("POST /no HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n")
-	resp, _ := c.answer(t, "POST")
+	c.send("POST /no HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nExpect: 100-continue\r\n\r\n")
+	resp, _ := c.response(t, "POST")
 	if resp.StatusCode != 417 || !resp.Close {
 		t.Fatalf("status %d, close %v: want a final 417 that closes", resp.StatusCode, resp.Close)
 	}
-	c.say("hello") // too late, but no reset may destroy the answer
+	c.send("hello") // too late, but no reset may destroy the response
 	c.ended(t)
 }
 
 func TestForwardedFieldsTellTheBackendWhoAsks(t *testing.T) {
 	var seen http.Header
 	var host string
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) { seen, host = r.Header.Clone(), r.Host })))
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) { seen, host = r.Header.Clone(), r.Host })))
 	c := l.dial()
-	c.say("GET / HTTP/1.1\r\nHost: example.org\r\nX-Forwarded-For: 6.6.6.6\r\nX-Secret: 1\r\nConnection: X-Secret\r\nTE: x\r\n\r\n")
-	resp, _ := c.answer(t, "GET")
+	c.send("GET / HTTP/1.1\r\nHost: example.org\r\nX-Forwarded-For: 6.6.6.6\r\nX-Secret: 1\r\nConnection: X-Secret\r\nTE: x\r\n\r\n")
+	resp, _ := c.response(t, "GET")
 	port := fmt.Sprint(netip.MustParseAddrPort(l.addr).Port())
 	for name, want := range map[string]string{
 		"X-Forwarded-For": "127.0.0.1", "X-Forwarded-Port": port, "X-Forwarded-Proto": "http", "X-Secret": "", "Te": "",
@@ -301,8 +301,8 @@ func TestForwardedFieldsTellTheBackendWhoAsks(t *testing.T) {
 	if host != "example.org" || resp.Header.Get("Date") == "" {
 		t.Errorf("host %q, date %q", host, resp.Header.Get("Date"))
 	}
-	c.say("GET / HTTP/1.0\r\n\r\n")
-	c.answer(t, "GET")
+	c.send("GET / HTTP/1.0\r\n\r\n")
+	c.response(t, "GET")
 	if host != l.addr {
 		t.Errorf("host for HTTP/1.0 %q, want %q", host, l.addr)
 	}
@@ -310,17 +310,17 @@ func TestForwardedFieldsTellTheBackendWhoAsks(t *testing.T) {
 
 func TestAnswerIsGivenToAClientThatClosedItsSendingSide(t *testing.T) {
 	release := make(chan bool)
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 		<-release
 		_, _ = io.WriteString(w, r.URL.Path)
 	})))
 	c := l.dial()
-	c.say("GET /a HTTP/1.1\r\nHost: x\r\n\r\nGET /b HTTP/1.1\r\nHost: x\r\n\r\n")
+	c.send("GET /a HTTP/1.1\r\nHost: x\r\n\r\nGET /b HTTP/1.1\r\nHost: x\r\n\r\n")
 	must(t, c.CloseWrite())
 	eventually(t, "request at the backend", func() bool { return l.poolState().Backends[0].Counters.Current == 1 })
 	close(release)
 	for _, want := range []string{"/a", "/b"} {
-		if _, body := c.answer(t, "GET"); body != want {
+		if _, body := c.response(t, "GET"); body != want {
 			t.Fatalf("body %q, want %q", body, want)
 		}
 	}
@@ -328,37 +328,37 @@ func TestAnswerIsGivenToAClientThatClosedItsSendingSide(t *testing.T) {
 }
 
 func TestEarlyAnswerIsPassedOnWhileTheBodyIsStillComing(t *testing.T) {
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		if _, err := c.request(); err != nil {
 			return
 		}
-		c.say("HTTP/1.1 403 Forbidden\r\nContent-Length: 2\r\n\r\nno")
+		c.send("HTTP/1.1 403 Forbidden\r\nContent-Length: 2\r\n\r\nno")
 		_, _ = io.Copy(io.Discard, c.r)
 	})))
 	c := l.dial()
-	c.say("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\nbeginning")
-	resp, body := c.answer(t, "POST")
+	c.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\nbeginning")
+	resp, body := c.response(t, "POST")
 	if resp.StatusCode != 403 || body != "no" || !resp.Close {
 		t.Fatalf("status %d, body %q, close %v", resp.StatusCode, body, resp.Close)
 	}
-	c.say(strings.Repeat("x", 100_000))
+	c.send(strings.Repeat("x", 100_000))
 	c.ended(t)
 	eventually(t, "backend connection closed", func() bool { return l.poolState().Backends[0].Counters.Conns == 0 })
 }
 
 func TestEarlyAnswerOfABackendThatClosesReachesTheClient(t *testing.T) {
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		if _, err := c.request(); err != nil {
 			return
 		}
-		c.say("HTTP/1.1 413 Too Large\r\nContent-Length: 2\r\nConnection: close\r\n\r\nno")
+		c.send("HTTP/1.1 413 Too Large\r\nContent-Length: 2\r\nConnection: close\r\n\r\nno")
 	}))) // closes with bytes unread: the proxy's sending fails with a reset
 	for range 20 {
 		c := l.dial()
-		go c.say("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 3000000\r\n\r\n" + strings.Repeat("x", 3_000_000))
+		go c.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 3000000\r\n\r\n" + strings.Repeat("x", 3_000_000))
 		resp, err := http.ReadResponse(c.r, nil)
 		must(t, err)
-		// The kernel may drop the answer if the reset overtakes it. The request may have been received, so it
+		// The kernel may drop the response if the reset overtakes it. The request may have been received, so it
 		// is not sent again: 502.
 		if resp.StatusCode != 413 && resp.StatusCode != 502 {
 			t.Fatalf("status %d, want 413 or 502", resp.StatusCode)
@@ -366,22 +366,22 @@ func TestEarlyAnswerOfABackendThatClosesReachesTheClient(t *testing.T) {
 	}
 }
 
-// Many clients look at the answer only when they have sent everything.
+// Many clients look at the response only when they have sent everything.
 func TestAClientMaySendItsWholeBodyAfterAnEarlyAnswer(t *testing.T) {
 	t.Parallel()
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, _ *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(403)
 	})))
 	c := l.dial()
 	const size = 40 << 20
-	c.say(fmt.Sprintf("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", size))
+	c.send(fmt.Sprintf("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", size))
 	piece := make([]byte, 1<<20)
 	for range size / len(piece) {
 		if _, err := c.Write(piece); err != nil {
 			t.Fatalf("the body is cut: %v", err)
 		}
 	}
-	if resp, _ := c.answer(t, "POST"); resp.StatusCode != 403 {
+	if resp, _ := c.response(t, "POST"); resp.StatusCode != 403 {
 		t.Fatalf("status %d, want 403", resp.StatusCode)
 	}
 }
@@ -397,16 +397,16 @@ func TestCarelesslyWrittenAnswersReachTheClient(t *testing.T) {
 		"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5   \r\nhello\r\n0   \r\n\r\n",
 		"HTTP/1.1 200 OK\r\nConnection: Keep-Alive; timeout=5\r\nContent-Length: 5\r\n\r\nhello",
 	}
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		if r, err := c.request(); err == nil {
 			i, _ := strconv.Atoi(r.URL.Path[1:])
-			c.say(answers[i])
+			c.send(answers[i])
 		}
 	})))
 	for i, a := range answers {
 		c := l.dial()
-		c.say(fmt.Sprintf("GET /%d HTTP/1.1\r\nHost: x\r\n\r\n", i))
-		if resp, body := c.answer(t, "GET"); resp.StatusCode != 200 || body != "hello" {
+		c.send(fmt.Sprintf("GET /%d HTTP/1.1\r\nHost: x\r\n\r\n", i))
+		if resp, body := c.response(t, "GET"); resp.StatusCode != 200 || body != "hello" {
 			t.Errorf("%q becomes %s with %q", a, resp.Status, body)
 		}
 	}
@@ -415,7 +415,7 @@ func TestCarelesslyWrittenAnswersReachTheClient(t *testing.T) {
 // RFC 9110, 10.1.1: a client need not wait for ever, and a backend need not answer 100 at all.
 func TestABodyThatDoesNotWaitFor100IsForwarded(t *testing.T) {
 	expects := make(chan string, 3)
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		for {
 			r, err := c.request()
 			if err != nil {
@@ -423,7 +423,7 @@ func TestABodyThatDoesNotWaitFor100IsForwarded(t *testing.T) {
 			}
 			expects <- r.Header.Get("Expect")
 			b, _ := io.ReadAll(r.Body)
-			c.say(fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(b), b))
+			c.send(fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(b), b))
 		}
 	})), longChecks)
 	c := l.dial()
@@ -432,30 +432,30 @@ func TestABodyThatDoesNotWaitFor100IsForwarded(t *testing.T) {
 		{"Transfer-Encoding: chunked\r\nExpect: 100-Continue\r\n", "5\r\nhello\r\n0\r\n\r\n", "100-continue"},
 		{"Content-Length: 0\r\nExpect: 100-continue\r\n", "", ""}, // nothing to wait for
 	} {
-		c.say("POST / HTTP/1.1\r\nHost: x\r\n" + tc.head + "\r\n" + tc.body)
-		if resp, body := c.answer(t, "POST"); resp.StatusCode != 200 || body != strings.Trim(tc.body, "0123456789\r\n") {
+		c.send("POST / HTTP/1.1\r\nHost: x\r\n" + tc.head + "\r\n" + tc.body)
+		if resp, body := c.response(t, "POST"); resp.StatusCode != 200 || body != strings.Trim(tc.body, "0123456789\r\n") {
 			t.Errorf("status %d, body %q", resp.StatusCode, body)
 		}
 		if got := <-expects; got != tc.expect {
 			t.Errorf("Expect %q, want %q", got, tc.expect)
 		}
 	}
-	c.say("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nExpect: something\r\n\r\nhello")
-	if resp, _ := c.answer(t, "POST"); resp.StatusCode != 417 || !resp.Close {
+	c.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\nExpect: something\r\n\r\nhello")
+	if resp, _ := c.response(t, "POST"); resp.StatusCode != 417 || !resp.Close {
 		t.Errorf("status %d, close %v", resp.StatusCode, resp.Close)
 	}
 }
 
-// A client has only one request at a time at a backend, so the answers come in order.
+// A client has only one request at a time at a backend, so the responses come in order.
 func TestTheNextPipelinedRequestWaitsForTheAnswer(t *testing.T) {
 	came, release := make(chan string, 2), make(chan bool)
 	slow := func(w http.ResponseWriter, r *http.Request) {
 		came <- r.URL.Path
 		<-release
 	}
-	l := newBed(t, []lbcore.BackendConfig{httpBackend(t, "s1", slow), httpBackend(t, "s2", slow)}, longChecks)
+	l := newTestbed(t, []lbcore.BackendConfig{httpBackend(t, "s1", slow), httpBackend(t, "s2", slow)}, longChecks)
 	c := l.dial()
-	c.say("GET /1 HTTP/1.1\r\nHost: x\r\n\r\nGET /2 HTTP/1.1\r\nHost: x\r\n\r\n")
+	c.send("GET /1 HTTP/1.1\r\nHost: x\r\n\r\nGET /2 HTTP/1.1\r\nHost: x\r\n\r\n")
 	if got := <-came; got != "/1" {
 		t.Errorf("%s came first", got)
 	}
@@ -466,22 +466,22 @@ func TestTheNextPipelinedRequestWaitsForTheAnswer(t *testing.T) {
 	default:
 	}
 	release <- true
-	c.answer(t, "GET")
+	c.response(t, "GET")
 	if got := <-came; got != "/2" {
 		t.Errorf("%s came second", got)
 	}
 	release <- true
-	c.answer(t, "GET")
+	c.response(t, "GET")
 }
 
 // RFC 9112, 7.1: extensions and trailers are not passed on, and the next request after them is found.
 func TestExtensionsAndTrailersStayBehind(t *testing.T) {
 	r := newRecorder(t)
-	l := newBed(t, one(r.BackendConfig), longChecks, oneLoop)
+	l := newTestbed(t, one(r.BackendConfig), longChecks, oneLoop)
 	c := l.dial()
-	c.say("POST /1 HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\nTrailer: A\r\n\r\n5;x=y\r\nhello\r\n0;z\r\nA: secret\r\n\r\nGET /2 HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+	c.send("POST /1 HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\nTrailer: A\r\n\r\n5;x=y\r\nhello\r\n0;z\r\nA: secret\r\n\r\nGET /2 HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
 	for range 2 {
-		if resp, _ := c.answer(t, "GET"); resp.StatusCode != 200 {
+		if resp, _ := c.response(t, "GET"); resp.StatusCode != 200 {
 			t.Errorf("status %d", resp.StatusCode)
 		}
 	}
@@ -532,7 +532,7 @@ func mirror(w http.ResponseWriter, r *http.Request) {
 
 func TestBodiesArriveWholeInBothDirections(t *testing.T) {
 	t.Parallel()
-	l := newBed(t, []lbcore.BackendConfig{httpBackend(t, "s1", mirror), httpBackend(t, "s2", mirror)})
+	l := newTestbed(t, []lbcore.BackendConfig{httpBackend(t, "s1", mirror), httpBackend(t, "s2", mirror)})
 	for name, client := range map[string]*http.Client{
 		"default buffers": {Transport: &http.Transport{}},
 		"small buffers":   {Transport: &http.Transport{DialContext: smallBuffers}},
@@ -598,7 +598,7 @@ func exchange(t *testing.T, client *http.Client, url string, size int, framing s
 }
 
 func TestChunksOfAllSizesAreReframed(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", mirror)))
+	l := newTestbed(t, one(httpBackend(t, "s1", mirror)))
 	c := l.dial()
 	content, _ := io.ReadAll(pattern(100_000, 1))
 	for round := range 5 {
@@ -612,7 +612,7 @@ func TestChunksOfAllSizesAreReframed(t *testing.T) {
 		}
 		wire.WriteString("0\r\nTrailer: dropped\r\n\r\n")
 		go func(b []byte) { _, _ = c.Write(b) }(wire.Bytes())
-		resp, _ := c.answer(t, "POST")
+		resp, _ := c.response(t, "POST")
 		if resp.Header.Get("X-Received") != sum(bytes.NewReader(content)) {
 			t.Fatalf("round %d: the backend received something else", round)
 		}
@@ -620,11 +620,11 @@ func TestChunksOfAllSizesAreReframed(t *testing.T) {
 }
 
 func TestChunkedAndEndlessBodiesReachOldClients(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", mirror)))
+	l := newTestbed(t, one(httpBackend(t, "s1", mirror)))
 	for _, framing := range []string{"length", "chunked", "close"} {
 		c := l.dial()
-		c.say("GET /?size=300000&framing=" + framing + " HTTP/1.0\r\n\r\n")
-		resp, body := c.answer(t, "GET")
+		c.send("GET /?size=300000&framing=" + framing + " HTTP/1.0\r\n\r\n")
+		resp, body := c.response(t, "GET")
 		if resp.TransferEncoding != nil || sum(strings.NewReader(body)) != sum(pattern(300_000, 2)) {
 			t.Errorf("%s: encoding %v, %d bytes", framing, resp.TransferEncoding, len(body))
 		}
@@ -634,9 +634,9 @@ func TestChunkedAndEndlessBodiesReachOldClients(t *testing.T) {
 func TestSlowReaderStopsTheBackend(t *testing.T) {
 	t.Parallel()
 	const size = 64 << 20
-	l := newBed(t, one(httpBackend(t, "s1", mirror)))
+	l := newTestbed(t, one(httpBackend(t, "s1", mirror)))
 	c := l.dial()
-	c.say(fmt.Sprintf("GET /?size=%d&framing=length HTTP/1.1\r\nHost: x\r\n\r\n", size))
+	c.send(fmt.Sprintf("GET /?size=%d&framing=length HTTP/1.1\r\nHost: x\r\n\r\n", size))
 	last, same := uint64(0), 0
 	eventually(t, "the flow stops", func() bool {
 		n := l.poolState().Backends[0].Counters.BytesIn
@@ -650,7 +650,7 @@ func TestSlowReaderStopsTheBackend(t *testing.T) {
 	if last > size/2 {
 		t.Errorf("%d bytes were taken from the backend for a client that reads none", last)
 	}
-	if _, body := c.answer(t, "GET"); sum(strings.NewReader(body)) != sum(pattern(size, 2)) {
+	if _, body := c.response(t, "GET"); sum(strings.NewReader(body)) != sum(pattern(size, 2)) {
 		t.Errorf("the client received something else")
 	}
 }
@@ -659,13 +659,13 @@ func TestSlowBackendStopsTheUploader(t *testing.T) {
 	t.Parallel()
 	const size = 64 << 20
 	release := make(chan bool)
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 		<-release
 		mirror(w, r)
 	})))
 	c := l.dial()
 	go func() {
-		c.say(fmt.Sprintf("POST /?size=1&framing=length HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", size))
+		c.send(fmt.Sprintf("POST /?size=1&framing=length HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", size))
 		_, _ = io.Copy(struct{ io.Writer }{c}, pattern(size, 1))
 	}()
 	last, same := uint64(0), 0
@@ -682,7 +682,7 @@ func TestSlowBackendStopsTheUploader(t *testing.T) {
 		t.Errorf("%d bytes were taken from the client for a backend that reads none", last)
 	}
 	close(release)
-	if resp, _ := c.answer(t, "POST"); resp.Header.Get("X-Received") != sum(pattern(size, 1)) {
+	if resp, _ := c.response(t, "POST"); resp.Header.Get("X-Received") != sum(pattern(size, 1)) {
 		t.Errorf("the backend received something else")
 	}
 }
@@ -706,7 +706,7 @@ func needH11(t testing.TB) {
 		return
 	}
 	if err := exec.Command(debianPython, "-c", "import h11").Run(); err != nil {
-		testneed.Missing(t, "python3-h11 (%v): apt-get install python3-h11", err)
+		testenv.Missing(t, "python3-h11 (%v): apt-get install python3-h11", err)
 	}
 	cmd := exec.Command(debianPython, "testdata/h11_reader.py")
 	cmd.Stderr = os.Stderr
@@ -780,12 +780,12 @@ func TestBackendsThatSpeakHTTP10(t *testing.T) {
 		{"with an upgrade, which it cannot mean", "HTTP/1.0 101 No\r\nConnection: upgrade\r\nUpgrade: x\r\n\r\n", 502, false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+			l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 				for {
 					if r, err := c.request(); err != nil || r.ProtoMinor != 1 {
 						return
 					}
-					c.say(tc.answer)
+					c.send(tc.answer)
 					if !tc.reused {
 						return // and end the connection
 					}
@@ -793,8 +793,8 @@ func TestBackendsThatSpeakHTTP10(t *testing.T) {
 			})), longChecks, oneLoop)
 			c := l.dial()
 			for range 2 {
-				c.say(get)
-				resp, body := c.answer(t, "GET")
+				c.send(get)
+				resp, body := c.response(t, "GET")
 				if resp.StatusCode != tc.status || resp.Proto != "HTTP/1.1" || tc.status == 200 && body != "hello" {
 					t.Fatalf("%s %s, body %q", resp.Proto, resp.Status, body)
 				}
@@ -810,29 +810,29 @@ func TestBackendsThatSpeakHTTP10(t *testing.T) {
 }
 
 // RFC 9112, 9.3 and 9110, 15.2: an HTTP/1.0 client's connection ends with its
-// answer unless it asks for more, and it never sees an interim answer.
+// answer unless it asks for more, and it never sees an interim response.
 func TestClientsThatSpeakHTTP10(t *testing.T) {
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		for {
 			r, err := c.request()
 			if err != nil {
 				return
 			}
-			c.say("HTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\n")
+			c.send("HTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\n")
 			if r.ProtoMinor == 1 && r.Header.Get("Connection") == "" {
-				c.say(okAnswer)
+				c.send(okResponse)
 			}
 		}
 	})), longChecks, oneLoop)
 	c := l.dial()
 	for range 2 {
-		c.say("GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
-		resp, body := c.answer(t, "GET")
+		c.send("GET / HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
+		resp, body := c.response(t, "GET")
 		if resp.StatusCode != 200 || !strings.EqualFold(resp.Header.Get("Connection"), "keep-alive") || body != "ok" {
 			t.Fatalf("%s, %v, body %q", resp.Status, resp.Header, body)
 		}
 	}
-	c.say("GET / HTTP/1.0\r\n\r\n")
+	c.send("GET / HTTP/1.0\r\n\r\n")
 	if got := c.ended(t); !strings.HasPrefix(got, "HTTP/1.1 200 ") || !strings.Contains(got, "Connection: close") {
 		t.Errorf("got %q", got)
 	}
@@ -844,7 +844,7 @@ func TestClientsThatSpeakHTTP10(t *testing.T) {
 // What a client says about itself reaches a backend only if the client is a trusted proxy. Our own entry comes
 // after it.
 func TestWhoIsBelievedAndWhatIsTold(t *testing.T) {
-	const said = "X-Forwarded-For: 6.6.6.6\r\nForwarded: for=6.6.6.6;proto=https\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Host: evil\r\nVia: 1.0 cdn\r\n"
+	const present = "X-Forwarded-For: 6.6.6.6\r\nForwarded: for=6.6.6.6;proto=https\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Host: evil\r\nVia: 1.0 cdn\r\n"
 	loopback, other := netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("10.0.0.0/8")
 	for _, tc := range []struct {
 		name string
@@ -874,11 +874,11 @@ func TestWhoIsBelievedAndWhatIsTold(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			var seen http.Header
-			l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) { seen = r.Header.Clone() })),
+			l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) { seen = r.Header.Clone() })),
 				func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { tc.set(f) })
 			c := l.dial()
-			c.say("GET / HTTP/1.1\r\nHost: x\r\n" + said + "\r\n")
-			c.answer(t, "GET")
+			c.send("GET / HTTP/1.1\r\nHost: x\r\n" + present + "\r\n")
+			c.response(t, "GET")
 			seen.Del("X-Forwarded-Port")
 			for name := range seen {
 				if got := strings.Join(seen[name], "|"); got != tc.want[name] {
@@ -903,18 +903,18 @@ func TestLatenciesAreCountedWhereTheyArise(t *testing.T) {
 		w.(http.Flusher).Flush()
 		<-goOn
 	})
-	l := newBed(t, []lbcore.BackendConfig{slow, dead}, longChecks)
+	l := newTestbed(t, []lbcore.BackendConfig{slow, dead}, longChecks)
 	stop()
 	for range 4 { // every second one tries the dead backend first
 		c := l.dial()
-		c.say(get)
+		c.send(get)
 		_, err := c.r.Peek(1)
 		must(t, err)
 		time.Sleep(wait) // the client has the head by now
 		goOn <- true
-		c.answer(t, "GET")
-		c.say("nonsense\r\n\r\n") // this is no request
-		c.answer(t, "GET")
+		c.response(t, "GET")
+		c.send("nonsense\r\n\r\n") // this is no request
+		c.response(t, "GET")
 	}
 	var frontend lbcore.Histogram
 	eventually(t, "all is counted", func() bool { frontend = l.counters().Latency; return frontend.Count() == 4 })
@@ -936,13 +936,13 @@ func TestLatenciesAreCountedWhereTheyArise(t *testing.T) {
 }
 
 func TestAPoolGoesOnCountingWhenItsBackendsLeave(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))))
 	c := l.dial()
-	c.say(get)
-	c.answer(t, "GET")
+	c.send(get)
+	c.response(t, "GET")
 	must(t, l.Pool("web").Set(nil))
-	c.say(get)
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 503 {
+	c.send(get)
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 503 {
 		t.Fatal(resp.Status)
 	}
 	eventually(t, "both are counted", func() bool { n := l.counters(); return n.Latency.Count() == 2 })
@@ -967,11 +967,11 @@ func ntlmBackend(t *testing.T, id string) lbcore.BackendConfig {
 			}
 			switch {
 			case r.URL.Path == "/open":
-				c.say("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+				c.send("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
 			case user == "":
-				c.say("HTTP/1.1 401 Who\r\nWWW-Authenticate: NTLM\r\nContent-Length: 0\r\n\r\n")
+				c.send("HTTP/1.1 401 Who\r\nWWW-Authenticate: NTLM\r\nContent-Length: 0\r\n\r\n")
 			default:
-				c.say(fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(user), user))
+				c.send(fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(user), user))
 			}
 		}
 	})
@@ -988,8 +988,8 @@ func TestAConnectionThatWasSignedInServesItsClientOnly(t *testing.T) {
 		"HTTP/2": func() *http.Client { return h2Client(t) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newBed(t, []lbcore.BackendConfig{ntlmBackend(t, "a"), ntlmBackend(t, "b")}, withHTTP2, oneLoop)
-			ask := func(c *http.Client, path, user string) string {
+			l := newTestbed(t, []lbcore.BackendConfig{ntlmBackend(t, "a"), ntlmBackend(t, "b")}, withHTTP2, oneLoop)
+			roundTrip := func(c *http.Client, path, user string) string {
 				t.Helper()
 				req, err := http.NewRequestWithContext(t.Context(), "GET", l.url(path), nil)
 				must(t, err)
@@ -1004,22 +1004,22 @@ func TestAConnectionThatWasSignedInServesItsClientOnly(t *testing.T) {
 				return fmt.Sprint(resp.StatusCode, " ", string(b))
 			}
 			alice := client()
-			ask(alice, "/open", "") // leaves a connection that any client may use
-			if got := ask(alice, "/", ""); got != "401 " {
+			roundTrip(alice, "/open", "") // leaves a connection that any client may use
+			if got := roundTrip(alice, "/", ""); got != "401 " {
 				t.Fatalf("without a name: %s", got)
 			}
-			if got := ask(alice, "/", "alice"); got != "200 alice" {
+			if got := roundTrip(alice, "/", "alice"); got != "200 alice" {
 				t.Fatalf("signed in: %s", got)
 			}
 			for range 6 {
-				if got := ask(alice, "/", ""); got != "200 alice" {
+				if got := roundTrip(alice, "/", ""); got != "200 alice" {
 					t.Errorf("who has signed in is taken for %s", got)
 				}
-				stranger := client()
-				if got := ask(stranger, "/", ""); got != "401 " {
+				untrusted := client()
+				if got := roundTrip(untrusted, "/", ""); got != "401 " {
 					t.Errorf("a stranger is taken for %s", got)
 				}
-				stranger.CloseIdleConnections()
+				untrusted.CloseIdleConnections()
 			}
 			alice.CloseIdleConnections()
 			eventually(t, "the connection ends with its client", func() bool {
@@ -1035,12 +1035,12 @@ func TestAConnectionThatWasSignedInServesItsClientOnly(t *testing.T) {
 
 // RFC 9110, 7.6.2: the last recipient that a request may reach answers it.
 func TestMaxForwardsEndsHere(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))))
 	for in, want := range map[string]int{"OPTIONS 0": 200, "TRACE 0": 501, "OPTIONS 1": 200, "GET 0": 200} {
 		method, n, _ := strings.Cut(in, " ")
 		c := l.dial()
-		c.say(method + " / HTTP/1.1\r\nHost: a\r\nMax-Forwards: " + n + "\r\n\r\n")
-		resp, body := c.answer(t, method)
+		c.send(method + " / HTTP/1.1\r\nHost: a\r\nMax-Forwards: " + n + "\r\n\r\n")
+		resp, body := c.response(t, method)
 		if ours := body == "" || want != 200; resp.StatusCode != want || ours != (n == "0" && method != "GET") {
 			t.Errorf("%s: %s %q", in, resp.Status, body)
 		}

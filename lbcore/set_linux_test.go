@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/testneed"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
@@ -34,17 +34,17 @@ func TestRemovedAndDrainedBackendsEndTheirRequestsInFlight(t *testing.T) {
 				<-release
 				_, _ = io.WriteString(w, "ended")
 			})
-			l := newBed(t, one(b))
+			l := newTestbed(t, one(b))
 			slow, late := l.dial(), l.dial()
-			slow.say(get)
+			slow.send(get)
 			<-came
 			must(t, l.Pool("web").Set(leave(b)))
-			late.say(get)
-			if resp, _ := late.answer(t, "GET"); resp.StatusCode != 503 {
+			late.send(get)
+			if resp, _ := late.response(t, "GET"); resp.StatusCode != 503 {
 				t.Errorf("a new request got status %d, want 503", resp.StatusCode)
 			}
 			close(release)
-			if _, body := slow.answer(t, "GET"); body != "begun ended" {
+			if _, body := slow.response(t, "GET"); body != "begun ended" {
 				t.Errorf("the request in flight got %q", body)
 			}
 		})
@@ -53,7 +53,7 @@ func TestRemovedAndDrainedBackendsEndTheirRequestsInFlight(t *testing.T) {
 
 func TestDrainedBackendComesBackWithoutACheck(t *testing.T) {
 	b := httpBackend(t, "s1", hello("s1"))
-	l := newBed(t, one(b), longChecks)
+	l := newTestbed(t, one(b), longChecks)
 	must(t, l.Pool("web").Set(one(withDrain(b))))
 	if s := l.poolState().Backends[0]; s.State != lbcore.StateDrain {
 		t.Errorf("state %s", s.State)
@@ -66,7 +66,7 @@ func TestDrainedBackendComesBackWithoutACheck(t *testing.T) {
 
 func TestChangesAreToldAndReasonsGiven(t *testing.T) {
 	b, stop := stoppable(t, "s1")
-	l := newBed(t, one(b))
+	l := newTestbed(t, one(b))
 	for len(l.Changes()) > 0 {
 		<-l.Changes()
 	}
@@ -81,7 +81,7 @@ func TestChangesAreToldAndReasonsGiven(t *testing.T) {
 func TestIPv6OnBothSides(t *testing.T) {
 	ln, err := net.Listen("tcp", "[::1]:0")
 	if err != nil {
-		testneed.Missing(t, "IPv6 on lo: %v; enable it with `sysctl net.ipv6.conf.lo.disable_ipv6=0`", err)
+		testenv.Missing(t, "IPv6 on lo: %v; enable it with `sysctl net.ipv6.conf.lo.disable_ipv6=0`", err)
 	}
 	var from string
 	s := &httptest.Server{Listener: ln, Config: &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -89,7 +89,7 @@ func TestIPv6OnBothSides(t *testing.T) {
 	})}}
 	s.Start()
 	t.Cleanup(s.Close)
-	l := newBed(t, one(backendAt("s1", ln.Addr())))
+	l := newTestbed(t, one(backendAt("s1", ln.Addr())))
 	fds, addr := listenAt(t, "[::1]:0", 2)
 	l.fe.Listeners = fds
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
@@ -105,12 +105,12 @@ func TestIPv6OnBothSides(t *testing.T) {
 func TestIPv4ClientOfADualStackListenerIsNamedAsSuch(t *testing.T) {
 	probe, err := net.Listen("tcp6", "[::]:0")
 	if err != nil {
-		testneed.Missing(t, "IPv6: %v; enable it with `sysctl net.ipv6.conf.all.disable_ipv6=0`", err)
+		testenv.Missing(t, "IPv6: %v; enable it with `sysctl net.ipv6.conf.all.disable_ipv6=0`", err)
 	}
 	must(t, probe.Close())
 	heads := make(chan http.Header, 2)
 	hosts := make(chan string, 2)
-	l := newBed(t, one(httpBackend(t, "s1", func(_ http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(_ http.ResponseWriter, r *http.Request) {
 		heads <- r.Header.Clone()
 		hosts <- r.Host
 	})))
@@ -121,8 +121,8 @@ func TestIPv4ClientOfADualStackListenerIsNamedAsSuch(t *testing.T) {
 	must(t, err)
 	l.addr = "127.0.0.1:" + port
 	c := l.dial()
-	c.say("GET / HTTP/1.0\r\n\r\n")
-	c.answer(t, "GET")
+	c.send("GET / HTTP/1.0\r\n\r\n")
+	c.response(t, "GET")
 	h := <-heads
 	if from, host := h.Get("X-Forwarded-For"), <-hosts; from != "127.0.0.1" || h.Get("X-Forwarded-Port") != port || host != l.addr {
 		t.Errorf("X-Forwarded-For %q, port %q, host %q", from, h.Get("X-Forwarded-Port"), host)
@@ -130,7 +130,7 @@ func TestIPv4ClientOfADualStackListenerIsNamedAsSuch(t *testing.T) {
 }
 
 func TestBadListenersAreRefusedAndNothingIsChanged(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))))
 	fds, _ := listenAt(t, "127.0.0.1:0", 1)
 	for name, bad := range map[string][]int{
 		"not open":   {1 << 20},
@@ -145,8 +145,8 @@ func TestBadListenersAreRefusedAndNothingIsChanged(t *testing.T) {
 		}
 	}
 	c := l.dial()
-	c.say(get)
-	if _, body := c.answer(t, "GET"); body != "s1" {
+	c.send(get)
+	if _, body := c.response(t, "GET"); body != "s1" {
 		t.Errorf("body %q", body)
 	}
 	l.fe.Listeners = fds // the test still owns them
@@ -164,23 +164,23 @@ func TestThePolicyOfAPoolMayChange(t *testing.T) {
 			_, _ = io.WriteString(w, name)
 		})
 	}
-	l := newBed(t, []lbcore.BackendConfig{slow("s1"), slow("s2")}, longChecks)
+	l := newTestbed(t, []lbcore.BackendConfig{slow("s1"), slow("s2")}, longChecks)
 	waiting := l.dial()
-	waiting.say("GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
+	waiting.send("GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
 	busy := <-came
 	cfg := l.pool
 	cfg.Policy = "leastconn"
 	must(t, l.SetPools([]lbcore.PoolConfig{cfg}))
 	c := l.dial()
 	for range 6 {
-		c.say(get)
-		if _, body := c.answer(t, "GET"); body == busy {
+		c.send(get)
+		if _, body := c.response(t, "GET"); body == busy {
 			t.Errorf("%s was picked, which is busy", body)
 		}
 		eventually(t, "the last is done", func() bool { return l.Connections().InFlight == 1 })
 	}
 	close(release)
-	waiting.answer(t, "GET")
+	waiting.response(t, "GET")
 }
 
 func TestWeightsShareTheRequests(t *testing.T) {
@@ -190,12 +190,12 @@ func TestWeightsShareTheRequests(t *testing.T) {
 		b.Weight = w
 		set = append(set, b)
 	}
-	l := newBed(t, set)
+	l := newTestbed(t, set)
 	c := l.dial()
 	got := map[string]int{}
 	for range 60 {
-		c.say(get)
-		_, body := c.answer(t, "GET")
+		c.send(get)
+		_, body := c.response(t, "GET")
 		got[body]++
 	}
 	if got["s0"] != 10 || got["s1"] != 20 || got["s2"] != 30 {
@@ -204,27 +204,27 @@ func TestWeightsShareTheRequests(t *testing.T) {
 }
 
 func TestDrainingClosesEachConnectionBehindItsNextAnswer(t *testing.T) {
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		for {
 			if _, err := c.request(); err != nil {
 				return
 			}
-			c.say("HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" + okAnswer)
+			c.send("HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n" + okResponse)
 		}
 	})))
 	kept := l.dial()
-	kept.say(get)
-	kept.answer(t, "GET")
-	if resp, _ := kept.answer(t, "GET"); resp.Close {
+	kept.send(get)
+	kept.response(t, "GET")
+	if resp, _ := kept.response(t, "GET"); resp.Close {
 		t.Fatal("closed before the drain")
 	}
 	l.Drain()
 	for name, c := range map[string]*rawConn{"kept": kept, "new": l.dial()} {
-		c.say(get)
-		if resp, _ := c.answer(t, "GET"); resp.StatusCode != 103 || resp.Close {
+		c.send(get)
+		if resp, _ := c.response(t, "GET"); resp.StatusCode != 103 || resp.Close {
 			t.Errorf("%s: interim answer %d, close %v", name, resp.StatusCode, resp.Close)
 		}
-		if resp, body := c.answer(t, "GET"); resp.StatusCode != 200 || body != "ok" || !resp.Close {
+		if resp, body := c.response(t, "GET"); resp.StatusCode != 200 || body != "ok" || !resp.Close {
 			t.Errorf("%s: status %d, body %q, close %v: want an answer that closes", name, resp.StatusCode, body, resp.Close)
 		}
 		c.ended(t)
@@ -234,20 +234,20 @@ func TestDrainingClosesEachConnectionBehindItsNextAnswer(t *testing.T) {
 	l.Resume()
 	c := l.dial()
 	for range 2 {
-		c.say(get)
-		c.answer(t, "GET")
-		if resp, _ := c.answer(t, "GET"); resp.Close {
+		c.send(get)
+		c.response(t, "GET")
+		if resp, _ := c.response(t, "GET"); resp.Close {
 			t.Error("closed after the drain")
 		}
 	}
 }
 
 func TestOurOwnAnswersCloseWhileDraining(t *testing.T) {
-	l := newBed(t, nil)
+	l := newTestbed(t, nil)
 	l.Drain()
 	c := l.dial()
-	c.say(get)
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 503 || !resp.Close {
+	c.send(get)
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 503 || !resp.Close {
 		t.Errorf("status %d, close %v", resp.StatusCode, resp.Close)
 	}
 	c.ended(t)
@@ -257,33 +257,33 @@ func TestOurOwnAnswersCloseWhileDraining(t *testing.T) {
 // connection that never sent a request does not.
 func TestDrainingNeverClosesAnIdleConnection(t *testing.T) {
 	t.Parallel()
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), shortTimeouts)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), shortTimeouts)
 	l.Drain()
 	l.Resume()
 	kept := l.dial()
-	kept.say(get)
-	kept.answer(t, "GET")
+	kept.send(get)
+	kept.response(t, "GET")
 	l.Drain()
 	mute := l.dial()
 	mute.ended(t)
 	time.Sleep(200 * time.Millisecond) // four idle timeouts; fewer prove less but pass
-	kept.say(get)
-	if resp, body := kept.answer(t, "GET"); !resp.Close || body != "s1" {
+	kept.send(get)
+	if resp, body := kept.response(t, "GET"); !resp.Close || body != "s1" {
 		t.Errorf("close %v, body %q", resp.Close, body)
 	}
 	kept.ended(t)
 
 	other := l.dial()
 	l.Resume()
-	other.say(get)
-	other.answer(t, "GET")
+	other.send(get)
+	other.response(t, "GET")
 	other.ended(t) // by the idle timeout, which counts again
 }
 
 func TestRequestsSentAheadAreAllAnsweredWhileDraining(t *testing.T) {
 	const n = 100
 	came, release := make(chan bool), make(chan bool)
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/0" {
 			close(came)
 			<-release
@@ -291,17 +291,17 @@ func TestRequestsSentAheadAreAllAnsweredWhileDraining(t *testing.T) {
 		_, _ = io.WriteString(w, r.URL.Path)
 	})))
 	c := l.dial()
-	c.say("GET /0 HTTP/1.1\r\nHost: x\r\n\r\n")
+	c.send("GET /0 HTTP/1.1\r\nHost: x\r\n\r\n")
 	<-came
 	l.Drain()
 	var rest strings.Builder
 	for i := 1; i < n; i++ {
 		fmt.Fprintf(&rest, "GET /%d HTTP/1.1\r\nHost: x\r\n\r\n", i)
 	}
-	c.say(rest.String()) // on the loopback this is in the proxy's queue now
+	c.send(rest.String()) // on the loopback this is in the proxy's queue now
 	close(release)
 	for i := range n {
-		resp, body := c.answer(t, "GET")
+		resp, body := c.response(t, "GET")
 		if body != fmt.Sprintf("/%d", i) || resp.Close != (i == n-1) {
 			t.Fatalf("answer %d: %q, close %v", i, body, resp.Close)
 		}
@@ -312,7 +312,7 @@ func TestRequestsSentAheadAreAllAnsweredWhileDraining(t *testing.T) {
 func TestRequestsInFlightRunOnWhileDraining(t *testing.T) {
 	t.Parallel()
 	came, release := make(chan bool), make(chan bool)
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(w, "begun ")
 		w.(http.Flusher).Flush()
 		came <- true
@@ -320,12 +320,12 @@ func TestRequestsInFlightRunOnWhileDraining(t *testing.T) {
 		_, _ = io.WriteString(w, "ended")
 	})))
 	c, idle := l.dial(), l.dial()
-	c.say(get)
+	c.send(get)
 	<-came
 	eventually(t, "both are counted", func() bool { return l.Connections() == lbcore.ConnCounts{Total: 2, InFlight: 1} })
 	l.Drain()
 	close(release)
-	if _, body := c.answer(t, "GET"); body != "begun ended" {
+	if _, body := c.response(t, "GET"); body != "begun ended" {
 		t.Errorf("body %q", body)
 	}
 	eventually(t, "none is in flight", func() bool { return l.Connections().InFlight == 0 })
@@ -333,9 +333,9 @@ func TestRequestsInFlightRunOnWhileDraining(t *testing.T) {
 }
 
 func TestHalfAHeadCountsAsInFlight(t *testing.T) {
-	l := newBed(t, nil)
+	l := newTestbed(t, nil)
 	c := l.dial()
-	c.say("GET / HT")
+	c.send("GET / HT")
 	eventually(t, "in flight", func() bool { return l.Connections() == lbcore.ConnCounts{Total: 1, InFlight: 1} })
 	c.Close()
 	eventually(t, "gone", func() bool { return l.Connections() == lbcore.ConnCounts{} })
@@ -345,7 +345,7 @@ func TestHalfAHeadCountsAsInFlight(t *testing.T) {
 // connection, and closes none by closing its own descriptors.
 func TestStopAcceptingLeavesTheQueueToAnother(t *testing.T) {
 	b := httpBackend(t, "s1", hello("old"))
-	old := newBed(t, one(b))
+	old := newTestbed(t, one(b))
 	shared := make([]int, len(old.fds))
 	for i, fd := range old.fds {
 		var err error
@@ -353,18 +353,18 @@ func TestStopAcceptingLeavesTheQueueToAnother(t *testing.T) {
 		must(t, err)
 	}
 	kept := old.dial()
-	kept.say(get)
-	kept.answer(t, "GET")
+	kept.send(get)
+	kept.response(t, "GET")
 	old.StopAccepting()
 	quiet(old)
 	var waiting []*rawConn
 	for range 20 {
 		c := old.dial()
-		c.say(get)
+		c.send(get)
 		waiting = append(waiting, c)
 	}
-	kept.say(get)
-	kept.answer(t, "GET")
+	kept.send(get)
+	kept.response(t, "GET")
 	must(t, old.SetFrontends(nil))
 	quiet(old)
 	if n := old.Connections().Total; n != 1 {
@@ -383,7 +383,7 @@ func TestStopAcceptingLeavesTheQueueToAnother(t *testing.T) {
 	go func() { ended <- next.Run(ctx) }()
 	eventually(t, "backend up", func() bool { return next.Snapshot().Pools[0].Up == 1 })
 	for _, c := range waiting {
-		if resp, body := c.answer(t, "GET"); resp.StatusCode != 200 && resp.StatusCode != 503 || resp.StatusCode == 200 && body != "new" {
+		if resp, body := c.response(t, "GET"); resp.StatusCode != 200 && resp.StatusCode != 503 || resp.StatusCode == 200 && body != "new" {
 			t.Errorf("status %d, body %q", resp.StatusCode, body)
 		}
 	}
@@ -392,24 +392,24 @@ func TestStopAcceptingLeavesTheQueueToAnother(t *testing.T) {
 }
 
 func TestStartAcceptingTakesWhatHasWaited(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))))
 	l.StopAccepting()
 	quiet(l)
 	c := l.dial()
-	c.say(get)
+	c.send(get)
 	quiet(l)
 	if n := l.Connections().Total; n != 0 {
 		t.Errorf("%d connections accepted", n)
 	}
 	l.StartAccepting()
-	if _, body := c.answer(t, "GET"); body != "s1" {
+	if _, body := c.response(t, "GET"); body != "s1" {
 		t.Errorf("body %q", body)
 	}
 }
 
 // quiet waits until all loops have done what they were told, and then looked at
 // their listeners once more.
-func quiet(l *bed) {
+func quiet(l *testbed) {
 	for range 3 {
 		lbcore.HoldLoops(l.Proxy)()
 	}
@@ -417,12 +417,12 @@ func quiet(l *bed) {
 
 // E3 bounds how long a loop may be stuck. This bounds the cost of it: no new connection waits for the loop.
 func TestNewConnectionsOfAStuckLoopAreServedByAnother(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks)
 	release := lbcore.HoldLoop(l.Proxy, 0)
 	for range 40 { // the kernel gives half of them to each loop
 		c := l.dial()
-		c.say(get)
-		c.answer(t, "GET")
+		c.send(get)
+		c.response(t, "GET")
 		c.Close()
 	}
 	if n := lbcore.Listening(l.Proxy, 1); n != 2 {
@@ -432,22 +432,22 @@ func TestNewConnectionsOfAStuckLoopAreServedByAnother(t *testing.T) {
 	eventually(t, "the loop has its listener back", func() bool { return lbcore.Listening(l.Proxy, 1) == 1 })
 	for range 20 {
 		c := l.dial()
-		c.say(get)
-		c.answer(t, "GET")
+		c.send(get)
+		c.response(t, "GET")
 		c.Close()
 	}
 }
 
 // The second time, the copy gets the same number as the first time.
 func TestALoopMayBeStuckTwice(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks)
 	for range 3 {
 		release := lbcore.HoldLoop(l.Proxy, 1)
 		eventually(t, "stood in for", func() bool { return lbcore.Listening(l.Proxy, 0) == 2 })
 		for range 10 {
 			c := l.dial()
-			c.say(get)
-			c.answer(t, "GET")
+			c.send(get)
+			c.response(t, "GET")
 			c.Close()
 		}
 		release()
@@ -456,7 +456,7 @@ func TestALoopMayBeStuckTwice(t *testing.T) {
 }
 
 func TestFrontendsChangeWhileALoopIsStuck(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks)
 	defer lbcore.HoldLoop(l.Proxy, 0)()
 	fds, addr := listenAt(t, "127.0.0.1:0", 2)
 	second := lbcore.FrontendConfig{Name: "second", Pool: "web", Listeners: fds}
@@ -464,8 +464,8 @@ func TestFrontendsChangeWhileALoopIsStuck(t *testing.T) {
 	l.addr = addr
 	for range 20 {
 		c := l.dial()
-		c.say(get)
-		c.answer(t, "GET")
+		c.send(get)
+		c.response(t, "GET")
 		c.Close()
 	}
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
@@ -474,7 +474,7 @@ func TestFrontendsChangeWhileALoopIsStuck(t *testing.T) {
 
 // The keeper has the same sockets, and may pass one on again after a reload.
 func TestASocketComesBackUnderItsNumber(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks, oneLoop)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks, oneLoop)
 	kept, err := syscall.Dup(l.fds[0])
 	must(t, err)
 	defer syscall.Close(kept)
@@ -483,31 +483,31 @@ func TestASocketComesBackUnderItsNumber(t *testing.T) {
 	must(t, syscall.Dup3(kept, l.fds[0], syscall.O_CLOEXEC))
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
 	c := l.dial()
-	c.say(get)
-	c.answer(t, "GET")
+	c.send(get)
+	c.response(t, "GET")
 }
 
 // Connections beyond the frontend's limit wait in the kernel's queue, and are served as soon as there is room.
 func TestConnectionsBeyondMaxConnWait(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.MaxConn = 2 })
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.MaxConn = 2 })
 	var clients []*rawConn
 	for range 12 {
 		c := l.dial()
-		c.say(get)
+		c.send(get)
 		clients = append(clients, c)
 	}
 	// Loops that accept at the same moment may take one more each.
-	answered := make(chan *rawConn)
+	responded := make(chan *rawConn)
 	for _, c := range clients {
 		go func() {
-			if status, err := readAnswer(c); err != nil || status != 200 {
+			if status, err := readResponse(c); err != nil || status != 200 {
 				t.Errorf("status %d, %v", status, err)
 			}
-			answered <- c
+			responded <- c
 		}()
 	}
 	for range clients {
-		c := <-answered
+		c := <-responded
 		if n := l.counters().Current; n > 3 {
 			t.Errorf("%d connections are open", n)
 		}
@@ -523,12 +523,12 @@ func TestConnectionsBeyondMaxConnWait(t *testing.T) {
 	} {
 		full := []*rawConn{l.dial(), l.dial(), l.dial(), l.dial()}
 		for _, c := range full {
-			c.say(get)
+			c.send(get)
 		}
 		eventually(t, "full", func() bool { return l.counters().Current >= 2 })
 		more()
 		for _, c := range full {
-			c.answer(t, "GET")
+			c.response(t, "GET")
 			c.Close()
 		}
 		eventually(t, "they have left", func() bool { return l.counters().Current == 0 })
@@ -540,13 +540,13 @@ func TestConnectionsBeyondMaxConnWait(t *testing.T) {
 func TestADrainOfOtherAddressesLeavesAConnection(t *testing.T) {
 	t.Parallel()
 	other, own := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("127.0.0.1")
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), withHTTP2)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), withHTTP2)
 	old, young := l.dial(), h2Client(t)
 	get2(t, young, l.url("/"))
 	l.DrainTo(other)
 	for range 2 {
-		old.say(get)
-		if resp, _ := old.answer(t, "GET"); resp.Close {
+		old.send(get)
+		if resp, _ := old.response(t, "GET"); resp.Close {
 			t.Fatal("a drain of another address ends the connection")
 		}
 		get2(t, young, l.url("/"))
@@ -555,8 +555,8 @@ func TestADrainOfOtherAddressesLeavesAConnection(t *testing.T) {
 		t.Errorf("a drain of another address: %+v", n)
 	}
 	l.DrainTo(other, own)
-	old.say(get)
-	if resp, _ := old.answer(t, "GET"); !resp.Close {
+	old.send(get)
+	if resp, _ := old.response(t, "GET"); !resp.Close {
 		t.Error("the connection may stay open")
 	}
 	old.ended(t)

@@ -23,6 +23,7 @@ type Snapshot struct {
 	Frontends []FrontendSnapshot // by name
 	Pools     []PoolSnapshot     // by name
 	AccessLog AccessLogCounters
+	Memory    MemorySnapshot
 }
 
 // FrontendSnapshot is one frontend as its clients see it.
@@ -36,6 +37,7 @@ type FrontendSnapshot struct {
 type PoolSnapshot struct {
 	Name     string
 	Policy   string
+	Check    string            // the kind of its check: a check.Kind, "tls" for a handshake, "expect" for TCP with an answer, or "command" for a Checker
 	Up       int               // backends that are given requests
 	Waiting  int64             // requests that wait for room on one
 	OnBackup bool              // only backups get requests
@@ -85,7 +87,7 @@ type FrontendCounters struct {
 	Retries   uint64 // attempts beyond the first
 	BytesIn   uint64 // received from clients
 	BytesOut  uint64 // sent to clients
-	// Latency of each request, from its complete head until the kernel had the last byte of its answer. For an
+	// Latency of each request, from its complete head until the kernel had the last byte of its response. For an
 	// upgrade, it ends when the tunnel begins. Requests that the codec refused, or that were broken off, are
 	// left out. Times are exact to a round of a loop.
 	Latency Histogram
@@ -101,17 +103,17 @@ type FrontendCounters struct {
 type FrontendErrors struct {
 	BadRequest uint64 // refused by the codec, by a limit on its head, or because of its path
 	LargeBody  uint64 // 413: its body is larger than the frontend or the rule allows
-	NoRule     uint64 // 404: it met no rule, and the frontend has no pool of its own
+	NoRule     uint64 // 404: it matched no rule, and the frontend has no pool of its own
 	NoBackend  uint64 // 503
 	BadGateway uint64 // 502
 	Timeout    uint64 // 504
 	HeaderTime uint64 // 408, and silent closes of idle or slow connections
 	Aborted    uint64 // client went away during a request
-	Cut        uint64 // answer cut off after it had begun
+	Cut        uint64 // response cut off after it had begun
 	BadProxy   uint64 // no PROXY header, or a bad one, from a proxy that must send one
 	QueueFull  uint64 // 503, since all backends and the queue were full
 	QueueTime  uint64 // 503, since it waited too long for room on a backend
-	BadHello   uint64 // no TLS greeting, or a bad one, where it is routed by name
+	BadHello   uint64 // no TLS ClientHello, or a bad one, where it is routed by name
 
 	SourceDenied uint64 // 403, or a closed connection: the source's network is not allowed
 	SourceRate   uint64 // 429, or a closed connection: too many requests from this source
@@ -150,8 +152,8 @@ type BackendCounters struct {
 	Reused    uint64    // attempts on a kept connection
 	BytesIn   uint64    // received from the backend
 	BytesOut  uint64    // sent to the backend
-	// Latency of each answer, from the start of its attempt until its head had come. This includes the time for
-	// a new connection. Interim answers are left out.
+	// Latency of each response, from the start of its attempt until its head had come. This includes the time for
+	// a new connection. Interim responses are left out.
 	Latency Histogram
 	Errors  BackendErrors
 }
@@ -159,9 +161,9 @@ type BackendCounters struct {
 // BackendErrors counts by kind.
 type BackendErrors struct {
 	Connect  uint64 // refused, unreachable or timed out
-	Died     uint64 // connection ended before any byte of an answer
+	Died     uint64 // connection ended before any byte of a response
 	Response uint64 // malformed, or cut off
-	Timeout  uint64 // no answer, or no more of it, in time
+	Timeout  uint64 // no response, or no more of it, in time
 }
 
 // The buckets of a [Histogram]: one below 16 µs, then four in each doubling up to
@@ -252,6 +254,24 @@ type histogram struct {
 func (h *histogram) observe(d time.Duration) {
 	h.counts[bucketOf(d)].Add(1)
 	h.sum.Add(int64(d))
+}
+
+// lazyHistogram is a histogram that takes its memory with the first request. It is most of a backend's memory.
+type lazyHistogram struct{ made atomic.Pointer[histogram] }
+
+func (l *lazyHistogram) observe(d time.Duration) {
+	h := l.made.Load()
+	if h == nil {
+		h = new(histogram)
+		l.made.Store(h)
+	}
+	h.observe(d)
+}
+
+func (l *lazyHistogram) addTo(sum *Histogram) {
+	if h := l.made.Load(); h != nil {
+		h.addTo(sum)
+	}
 }
 
 // addTo adds what h has counted to sum.

@@ -29,7 +29,7 @@ func TestABackendAtAUnixSocketIsServedAsAnyOther(t *testing.T) {
 	big := strings.Repeat("0123456789abcdef", 1<<14)
 	for _, tc := range []struct {
 		name   string
-		option bedOption
+		option testbedOption
 	}{
 		{"HTTP/1.1", func(*lbcore.Config, *lbcore.FrontendConfig, *lbcore.PoolConfig) {}},
 		{"HTTP/2", toHTTP2},
@@ -47,7 +47,7 @@ func TestABackendAtAUnixSocketIsServedAsAnyOther(t *testing.T) {
 			s.Protocols.SetUnencryptedHTTP2(true)
 			go s.Serve(ln)
 			t.Cleanup(func() { s.Close() })
-			l := newBed(t, []lbcore.BackendConfig{app}, tc.option)
+			l := newTestbed(t, []lbcore.BackendConfig{app}, tc.option)
 			for range 3 { // on a kept connection too
 				resp, err := http.Post(l.url("/"), "text/plain", strings.NewReader(big))
 				must(t, err)
@@ -84,7 +84,7 @@ func TestAPROXYHeaderGoesToAUnixSocket(t *testing.T) {
 			c.Close()
 		}
 	}()
-	l := newBed(t, []lbcore.BackendConfig{app}, longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.SendProxy = 1 })
+	l := newTestbed(t, []lbcore.BackendConfig{app}, longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.SendProxy = 1 })
 	resp, err := http.Get(l.url("/"))
 	must(t, err)
 	resp.Body.Close()
@@ -99,7 +99,7 @@ func TestAPROXYHeaderGoesToAUnixSocket(t *testing.T) {
 
 // The kernel then notices that a silent client is gone.
 func TestConnectionsOfClientsHaveKeepalive(t *testing.T) {
-	l := newBed(t, nil)
+	l := newTestbed(t, nil)
 	for _, fd := range l.fds { // accepted sockets inherit it
 		on, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE)
 		if must(t, err); on != 1 {
@@ -108,7 +108,7 @@ func TestConnectionsOfClientsHaveKeepalive(t *testing.T) {
 	}
 }
 
-// If an app does not keep up, its queue of connections is full. New requests then wait, as they would with TCP.
+// If an app does not keep up, its listen backlog is full. New requests then wait, as they would with TCP.
 func TestAUnixSocketWithAFullQueueIsWaitedFor(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "app.sock")
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
@@ -116,7 +116,7 @@ func TestAUnixSocketWithAFullQueueIsWaitedFor(t *testing.T) {
 	defer unix.Close(fd)
 	must(t, unix.Bind(fd, &unix.SockaddrUnix{Name: path}))
 	must(t, unix.Listen(fd, 0))
-	l := newBed(t, nil)
+	l := newTestbed(t, nil)
 	must(t, l.Pool("web").Set([]lbcore.BackendConfig{{ID: "app", Socket: path, Unchecked: true}}))
 	l.waitUp(1)
 	const many = 8
@@ -154,7 +154,7 @@ func TestAUnixSocketWithAFullQueueIsWaitedFor(t *testing.T) {
 }
 
 func TestAUnixSocketThatCannotBeReachedSaysWhy(t *testing.T) {
-	l := newBed(t, nil)
+	l := newTestbed(t, nil)
 	must(t, l.Pool("web").Set([]lbcore.BackendConfig{{ID: "app", Socket: filepath.Join(t.TempDir(), "none.sock")}}))
 	eventually(t, "the reason", func() bool {
 		return strings.Contains(l.poolState().Backends[0].Reason, "no such file or directory: is the app running")

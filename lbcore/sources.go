@@ -46,13 +46,13 @@ func (c *FrontendConfig) checkSources(bad func(string, ...any)) {
 		s.Prefix6 = limit.DefaultPrefix6
 	}
 	if s.Prefix6 < 32 || s.Prefix6 > 128 {
-		bad("%d bits of IPv6 addresses: want 32 to 128", s.Prefix6)
+		bad("IPv6 source prefix of %d bits: want 32 to 128", s.Prefix6)
 	}
 	if s.Remembered == 0 {
 		s.Remembered = limit.DefaultSources
 	}
 	if s.Remembered < limit.MinSources || s.Remembered > limit.MaxSources {
-		bad("%d sources remembered: want %d to %d", s.Remembered, limit.MinSources, limit.MaxSources)
+		bad("source table of %d entries: want %d to %d", s.Remembered, limit.MinSources, limit.MaxSources)
 	}
 	if s.Rate != nil {
 		if msg := s.Rate.Problem(); msg != "" {
@@ -71,9 +71,9 @@ func (c *FrontendConfig) checkSources(bad func(string, ...any)) {
 	}
 }
 
-// guard has a frontend's limits by source, in the form that requests need. It is immutable except for the
+// sourceLimiter has a frontend's limits by source, in the form that requests need. It is immutable except for the
 // counts.
-type guard struct {
+type sourceLimiter struct {
 	allow, deny route.Networks
 	rate        limit.Rate
 	buckets     *limit.Buckets // for this rate and those of the rules; nil: there is no rate
@@ -81,23 +81,26 @@ type guard struct {
 	prefix6     int
 }
 
-// newGuard makes the guard of a view that has its rules. It returns nil if there are no limits by source. If
-// the previous guard remembers as many sources, the new one goes on with its counts.
-func (f *frontend) newGuard(v *frontendView) *guard {
+// newSourceLimiter makes the limiter of a view that has its rules. It returns nil if there are no limits by source. If
+// the previous limiter remembers as many sources, the new one goes on with its counts.
+func (f *frontend) newSourceLimiter(v *frontendView) *sourceLimiter {
 	s := &v.cfg.Sources
-	g := &guard{allow: route.NewNetworks(s.Allow), deny: route.NewNetworks(s.Deny), rate: limit.NewRate(s.Rate), maxConn: s.MaxConn, prefix6: s.Prefix6}
-	rates, bySource := g.rate.On(), false
+	g := &sourceLimiter{allow: route.NewNetworks(s.Allow), deny: route.NewNetworks(s.Deny), rate: limit.NewRate(s.Rate), maxConn: s.MaxConn, prefix6: s.Prefix6}
+	rates, bySource := g.rate.On(), len(v.cfg.Trusted) > 0 && (v.cfg.TrustedHeader != "" || v.logLine != nil)
 	if v.rules != nil {
-		bySource = v.rules.table.BySource()
-		for i := range v.rules.acts {
-			rates = rates || v.rules.acts[i].rate.On()
+		bySource = bySource || v.rules.table.BySource()
+		for i := range v.rules.actions {
+			rates = rates || v.rules.actions[i].rate.On()
 		}
+	}
+	for e := range v.table.each(allFilters) {
+		rates, bySource = rates || e.rate.On(), true
 	}
 	switch {
 	case !rates:
 		f.buckets = nil
-	case f.buckets == nil || f.remembered != s.Remembered:
-		f.buckets, f.remembered = limit.NewBuckets(s.Remembered), s.Remembered
+	case f.buckets == nil || f.tableSize != s.Remembered:
+		f.buckets, f.tableSize = limit.NewBuckets(s.Remembered), s.Remembered
 	}
 	g.buckets = f.buckets
 	if !rates && !bySource && g.maxConn == 0 && g.allow.Empty() && g.deny.Empty() {
@@ -106,8 +109,8 @@ func (f *frontend) newGuard(v *frontendView) *guard {
 	return g
 }
 
-// admits checks a source against the lists.
-func (g *guard) admits(a netip.Addr) bool {
+// allows checks a source against the lists.
+func (g *sourceLimiter) allows(a netip.Addr) bool {
 	return !g.deny.Contains(a) && (g.allow.Empty() || g.allow.Contains(a))
 }
 
@@ -115,7 +118,7 @@ func (g *guard) admits(a netip.Addr) bool {
 type refusal uint8
 
 const (
-	wanted refusal = iota // it is not refused
+	notRefused refusal = iota // it is not refused
 	sourceDenied
 	sourceRate
 	sourceConns

@@ -22,11 +22,11 @@ func TestWhatABackendCannotBeToldIsRefused(t *testing.T) {
 		Name: "http", Listeners: []int{3}, Forwarded: "x", Via: "a b",
 		Trusted: []netip.Prefix{{}, netip.MustParsePrefix("10.0.0.1/8"), netip.MustParsePrefix("::ffff:10.0.0.0/104")},
 	}.withDefaults()
-	mustSay(t, err, `forwarded "x"`, `via "a b"`, "trusted invalid Prefix", "trusted 10.0.0.1/8", "trusted ::ffff:10.0.0.0/104")
+	wantError(t, err, `forwarded "x"`, `via "a b"`, "trusted invalid Prefix", "trusted 10.0.0.1/8", "trusted ::ffff:10.0.0.0/104")
 	_, err = FrontendConfig{
 		Name: "http", Listeners: []int{3}, Via: strings.Repeat("v", MaxVia+1), Trusted: make([]netip.Prefix, MaxTrusted+1),
 	}.withDefaults()
-	mustSay(t, err, "at most 64", "at most 100")
+	wantError(t, err, "at most 64", "at most 100")
 	f, err := FrontendConfig{Name: "http", Listeners: []int{3}}.withDefaults()
 	if err != nil || f.Forwarded != ForwardedX {
 		t.Errorf("%q, %v", f.Forwarded, err)
@@ -75,8 +75,8 @@ func TestWhoseRequestItIs(t *testing.T) {
 		{ForwardedStandard, peer, lines{{"Forwarded", "for=_hidden"}}, peer},
 		{ForwardedStandard, peer, lines{{"Forwarded", "proto=https"}}, peer},
 	} {
-		tell := newTelling(&FrontendConfig{Forwarded: tc.form, Trusted: trusted})
-		if got := tell.source(netip.MustParseAddr(tc.peer), tc.fields); got != netip.MustParseAddr(tc.want) {
+		fwd := newForwardedHeaders(&FrontendConfig{Forwarded: tc.form, Trusted: trusted})
+		if got := fwd.source(netip.MustParseAddr(tc.peer), tc.fields); got != netip.MustParseAddr(tc.want) {
 			t.Errorf("%s, %v from %s: %v, want %s", tc.form, tc.fields, tc.peer, got, tc.want)
 		}
 	}

@@ -7,10 +7,9 @@ import (
 	"encoding/base64"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
-
-	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 )
 
 // StickyConfig makes each client return to the backend that answered it, by a cookie. The cookie has a MAC of the
@@ -25,8 +24,14 @@ type StickyConfig struct {
 	// MaxAge is how long a browser keeps the cookie, in whole seconds, up to a year. 0 means until the browser
 	// is closed.
 	MaxAge time.Duration
-	// SameSite is "Lax" (the default), "Strict" or "None".
+	// SameSite is "Lax" (the default), "Strict", "None", or "Unset" for a cookie without this attribute.
 	SameSite string
+	// Secure says when the cookie has that attribute: "tls" (the default) on connections with TLS, "always" or "never".
+	Secure string
+	// Domain is the domain to whose hosts a browser sends the cookie. Empty means the host that set it.
+	Domain string
+	// Scripts lets the scripts of a page read the cookie: it is not HttpOnly.
+	Scripts bool
 }
 
 func (c *StickyConfig) check(bad func(string, ...any)) {
@@ -37,7 +42,7 @@ func (c *StickyConfig) check(bad func(string, ...any)) {
 		}
 	}
 	if c.Cookie == "" || len(c.Cookie) > 64 {
-		bad("a cookie's name of %d bytes: want 1 to 64", len(c.Cookie))
+		bad("cookie name of %d bytes: want 1 to 64", len(c.Cookie))
 	}
 	for _, s := range c.Secrets {
 		if len(s) < 16 {
@@ -48,12 +53,20 @@ func (c *StickyConfig) check(bad func(string, ...any)) {
 		bad("no secret for the cookie")
 	}
 	if c.MaxAge < 0 || c.MaxAge > 366*24*time.Hour || c.MaxAge%time.Second != 0 {
-		bad("a cookie that is kept for %v: want whole seconds, up to a year", c.MaxAge)
+		bad("cookie max age %v: want whole seconds, up to a year", c.MaxAge)
 	}
 	switch c.SameSite {
-	case "", "Lax", "Strict", "None":
+	case "", "Lax", "Strict", "None", "Unset":
 	default:
-		bad("same site %q: want \"Lax\", \"Strict\" or \"None\"", c.SameSite)
+		bad("same site %q: want \"Lax\", \"Strict\", \"None\" or \"Unset\"", c.SameSite)
+	}
+	switch c.Secure {
+	case "", "tls", "always", "never":
+	default:
+		bad("secure %q: want \"tls\", \"always\" or \"never\"", c.Secure)
+	}
+	if len(c.Domain) > 254 || !visible(c.Domain) || strings.Contains(c.Domain, ";") {
+		bad("cookie domain %q: want a domain name", c.Domain)
 	}
 }
 
@@ -66,26 +79,41 @@ func (c *StickyConfig) token(secret []byte, pool, id string) string {
 
 // stickyTokens are a backend's tokens and Set-Cookie lines.
 type stickyTokens struct {
-	of     *StickyConfig
+	cfg    *StickyConfig
 	tokens []string
 	plain  []byte // the line without TLS, and privateLine after it
 	secure []byte // the same with TLS
 }
 
-// privateLine goes with the cookie if the answer does not say so itself. Otherwise a cache that many clients
+// privateLine goes with the cookie if the response does not say so itself. Otherwise a cache that many clients
 // share would give all of them the cookie of one (RFC 9111, 3.5 and 7.3).
 const privateLine = "Cache-Control: private\r\n"
 
 func (c *StickyConfig) tokensOf(pool, id string) *stickyTokens {
-	t := &stickyTokens{of: c}
+	t := &stickyTokens{cfg: c}
 	for _, s := range c.Secrets {
 		t.tokens = append(t.tokens, c.token(s, pool, id))
 	}
-	line := "Set-Cookie: " + c.Cookie + "=" + t.tokens[0] + "; Path=/; HttpOnly; SameSite=" + c.SameSite
+	line := "Set-Cookie: " + c.Cookie + "=" + t.tokens[0] + "; Path=/"
+	if c.Domain != "" {
+		line += "; Domain=" + c.Domain
+	}
+	if !c.Scripts {
+		line += "; HttpOnly"
+	}
+	if c.SameSite != "Unset" {
+		line += "; SameSite=" + c.SameSite
+	}
 	if c.MaxAge > 0 {
 		line += "; Max-Age=" + strconv.Itoa(int(c.MaxAge/time.Second))
 	}
 	t.plain, t.secure = []byte(line+"\r\n"+privateLine), []byte(line+"; Secure\r\n"+privateLine)
+	switch c.Secure {
+	case "always":
+		t.plain = t.secure
+	case "never":
+		t.secure = t.plain
+	}
 	return t
 }
 
@@ -103,7 +131,7 @@ func newSticky(cfg *PoolConfig, avail []*Backend) *stickyView {
 	v := &stickyView{name: []byte(cfg.Sticky.Cookie), byToken: make(map[string]*Backend, len(avail)*len(cfg.Sticky.Secrets))}
 	for _, b := range avail {
 		t := b.sticky.Load()
-		if t == nil || t.of != cfg.Sticky {
+		if t == nil || t.cfg != cfg.Sticky {
 			t = cfg.Sticky.tokensOf(cfg.Name, b.id)
 			b.sticky.Store(t)
 		}
@@ -114,15 +142,15 @@ func newSticky(cfg *PoolConfig, avail []*Backend) *stickyView {
 	return v
 }
 
-// has says whether b gets requests.
+// has reports whether b gets requests.
 func (v *stickyView) has(b *Backend) bool {
 	t := b.sticky.Load()
 	return t != nil && v.byToken[t.tokens[0]] == b
 }
 
-// find looks for the backend in the value of a Cookie field. said reports whether the field has our cookie at
+// find looks for the backend in the value of a Cookie field. present reports whether the field has our cookie at
 // all.
-func (v *stickyView) find(value []byte) (b *Backend, said bool) {
+func (v *stickyView) find(value []byte) (b *Backend, present bool) {
 	for len(value) > 0 {
 		var one []byte
 		one, value, _ = bytes.Cut(value, []byte{';'})
@@ -130,39 +158,13 @@ func (v *stickyView) find(value []byte) (b *Backend, said bool) {
 		if !bytes.Equal(name, v.name) {
 			continue
 		}
-		said = true
+		present = true
 		if b := v.byToken[string(bytes.Trim(token, " \t\""))]; b != nil {
 			return b, true
 		}
 	}
-	return nil, said
-}
-
-// stickTo returns the backend that the cookies of r name, if it is given requests, and counts the result.
-func (v *poolView) stickTo(r *http1.Request, slot int) *Backend {
-	if v.sticky == nil {
-		return nil
-	}
-	n, said := &v.slots[slot].sticky, false
-	for i := range r.NumFields() {
-		name, value := r.Field(i)
-		if !bytes.EqualFold(name, []byte("cookie")) {
-			continue
-		}
-		b, here := v.sticky.find(value)
-		if b != nil {
-			n.kept.Add(1)
-			return b
-		}
-		said = said || here
-	}
-	if said {
-		n.lost.Add(1)
-	} else {
-		n.fresh.Add(1)
-	}
-	return nil
+	return nil, present
 }
 
 // stickyCounts are written by one loop.
-type stickyCounts struct{ kept, lost, fresh atomic.Uint64 }
+type stickyCounts struct{ kept, lost, absent atomic.Uint64 }

@@ -26,8 +26,8 @@ func TestACookieIsFoundAmongOthers(t *testing.T) {
 	v := stickyOf(list, oneSecret)
 	token := list[1].sticky.Load().tokens[0]
 	for value, want := range map[string]struct {
-		b    *Backend
-		said bool
+		b       *Backend
+		present bool
 	}{
 		"lb=" + token:                          {list[1], true},
 		"a=b; lb=" + token + "; c=d":           {list[1], true},
@@ -42,8 +42,8 @@ func TestACookieIsFoundAmongOthers(t *testing.T) {
 		"":                                     {nil, false},
 		"a=\"lb=" + token + "\"; lb2=" + token: {nil, false},
 	} {
-		if b, said := v.find([]byte(value)); b != want.b || said != want.said {
-			t.Errorf("%q: %v, %v", value, b, said)
+		if b, present := v.find([]byte(value)); b != want.b || present != want.present {
+			t.Errorf("%q: %v, %v", value, b, present)
 		}
 	}
 }
@@ -58,7 +58,7 @@ func TestSecretsRotateAndAreNeededAndTokensDifferByPool(t *testing.T) {
 	if b, _ := stickyOf(list, otherSecret, oneSecret).find([]byte("lb=" + token)); b != list[0] {
 		t.Error("an old secret's cookie is not taken while that is accepted")
 	}
-	if b, said := stickyOf(list, otherSecret).find([]byte("lb=" + token)); b != nil || !said {
+	if b, present := stickyOf(list, otherSecret).find([]byte("lb=" + token)); b != nil || !present {
 		t.Error("a cookie of an unknown secret is taken")
 	}
 	c := &StickyConfig{}
@@ -77,21 +77,41 @@ func FuzzCookie(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, value string) {
 		var want *Backend
-		said := false
+		present := false
 		for _, one := range strings.Split(value, ";") {
 			name, token, _ := strings.Cut(strings.TrimLeft(one, " \t"), "=")
 			if name != "lb" {
 				continue
 			}
-			said = true
+			present = true
 			for _, b := range list {
 				if want == nil && strings.Trim(token, " \t\"") == b.sticky.Load().tokens[0] {
 					want = b
 				}
 			}
 		}
-		if b, s := v.find([]byte(value)); b != want || s != said {
-			t.Errorf("%q: %v, %v, want %v, %v", value, b, s, want, said)
+		if b, s := v.find([]byte(value)); b != want || s != present {
+			t.Errorf("%q: %v, %v, want %v, %v", value, b, s, want, present)
 		}
 	})
+}
+
+func TestTheCookieHasItsAttributes(t *testing.T) {
+	for _, x := range []struct {
+		c          StickyConfig
+		plain, tls string
+	}{
+		{StickyConfig{SameSite: "Lax"}, "Path=/; HttpOnly; SameSite=Lax", "Path=/; HttpOnly; SameSite=Lax; Secure"},
+		{StickyConfig{SameSite: "Unset", Secure: "never", Scripts: true}, "Path=/", "Path=/"},
+		{StickyConfig{SameSite: "Unset", Secure: "always", Domain: "a.example"}, "Path=/; Domain=a.example; HttpOnly; Secure", "Path=/; Domain=a.example; HttpOnly; Secure"},
+	} {
+		x.c.Cookie, x.c.Secrets = "lb", [][]byte{[]byte(oneSecret)}
+		got := x.c.tokensOf("web", "a")
+		line := func(attributes string) string {
+			return "Set-Cookie: lb=" + got.tokens[0] + "; " + attributes + "\r\n" + privateLine
+		}
+		if string(got.plain) != line(x.plain) || string(got.secure) != line(x.tls) {
+			t.Errorf("%+v: %q, and over TLS %q", x.c, got.plain, got.secure)
+		}
+	}
 }

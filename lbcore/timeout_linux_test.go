@@ -17,21 +17,21 @@ import (
 )
 
 func TestIdleBackendConnectionsAreClosedInTime(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.Timeouts.Idle = 50 * time.Millisecond
 	})
 	c := l.dial()
-	c.say(get)
-	c.answer(t, "GET")
+	c.send(get)
+	c.response(t, "GET")
 	eventually(t, "closed", func() bool { return l.poolState().Backends[0].Counters.Conns == 0 })
-	c.say(get)
-	c.answer(t, "GET")
+	c.send(get)
+	c.response(t, "GET")
 }
 
 func TestProgressIsToldIdleOrNot(t *testing.T) {
 	t.Parallel()
 	words := make([]uint64, 2)
-	newBed(t, nil, func(c *lbcore.Config, _ *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { c.Progress = words })
+	newTestbed(t, nil, func(c *lbcore.Config, _ *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { c.Progress = words })
 	for range 5 {
 		a, b := atomic.LoadUint64(&words[0]), atomic.LoadUint64(&words[1])
 		eventually(t, "both loops move", func() bool {
@@ -41,29 +41,29 @@ func TestProgressIsToldIdleOrNot(t *testing.T) {
 }
 
 func TestConnectionsBeyondTheBoundWait(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), func(c *lbcore.Config, _ *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), func(c *lbcore.Config, _ *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		c.Loops, c.MaxConns = 1, 2
 	})
 	a, b, waiting := l.dial(), l.dial(), l.dial()
 	for _, c := range []*rawConn{a, b} {
-		c.say(get)
-		c.answer(t, "GET")
+		c.send(get)
+		c.response(t, "GET")
 	}
-	waiting.say(get)
+	waiting.send(get)
 	if n := l.counters(); n.Current != 2 {
 		t.Fatalf("%d connections accepted, want 2", n.Current)
 	}
 	a.Close()
-	if _, body := waiting.answer(t, "GET"); body != "s1" {
+	if _, body := waiting.response(t, "GET"); body != "s1" {
 		t.Fatalf("body %q", body)
 	}
 }
 
 func TestRemovedFrontendServesWhatItHasAndAcceptsNoMore(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))))
 	kept := l.dial()
-	kept.say(get)
-	kept.answer(t, "GET")
+	kept.send(get)
+	kept.response(t, "GET")
 	must(t, l.SetFrontends(nil))
 	eventually(t, "port closed", func() bool {
 		resp, err := http.Get(l.url("/"))
@@ -72,8 +72,8 @@ func TestRemovedFrontendServesWhatItHasAndAcceptsNoMore(t *testing.T) {
 		}
 		return err != nil
 	})
-	kept.say(get)
-	if resp, body := kept.answer(t, "GET"); !resp.Close || body != "s1" {
+	kept.send(get)
+	if resp, body := kept.response(t, "GET"); !resp.Close || body != "s1" {
 		t.Fatalf("close %v, body %q", resp.Close, body)
 	}
 	kept.ended(t)
@@ -82,10 +82,10 @@ func TestRemovedFrontendServesWhatItHasAndAcceptsNoMore(t *testing.T) {
 func TestRunEndsWithEverythingClosed(t *testing.T) {
 	before := descriptors(t)
 	t.Run("lab", func(t *testing.T) {
-		l := newBed(t, one(httpBackend(t, "s1", hello("s1"))))
+		l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))))
 		c := l.dial()
-		c.say(get)
-		c.answer(t, "GET")
+		c.send(get)
+		c.response(t, "GET")
 		l.stop()
 		if _, err := c.Read(make([]byte, 1)); err == nil {
 			t.Error("the connection is still open")
@@ -104,14 +104,14 @@ func TestRunEndsWithEverythingClosed(t *testing.T) {
 func TestRunEndsInTheMiddleOfAConnectionsOnlyRequest(t *testing.T) {
 	came, done := make(chan bool), make(chan bool)
 	defer close(done)
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		if _, err := c.request(); err == nil {
 			close(came)
 			<-done
 		}
 	})))
 	c := l.dial()
-	c.say("GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+	c.send("GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
 	<-came
 	l.stop()
 	if _, err := c.Read(make([]byte, 1)); err == nil {
@@ -122,12 +122,12 @@ func TestRunEndsInTheMiddleOfAConnectionsOnlyRequest(t *testing.T) {
 }
 
 func TestConnectionsWaitWhileThereAreNoDescriptors(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks)
 	release := lbcore.HoldLoops(l.Proxy)
 	var waiting []*rawConn
 	for range 5 {
 		c := l.dial()
-		c.say(get)
+		c.send(get)
 		waiting = append(waiting, c)
 	}
 	giveBack := takeAllDescriptors(t)
@@ -139,7 +139,7 @@ func TestConnectionsWaitWhileThereAreNoDescriptors(t *testing.T) {
 	}
 	giveBack()
 	for _, c := range waiting {
-		if resp, body := c.answer(t, "GET"); resp.StatusCode != 200 || body != "s1" {
+		if resp, body := c.response(t, "GET"); resp.StatusCode != 200 || body != "s1" {
 			t.Errorf("status %d, body %q", resp.StatusCode, body)
 		}
 	}
@@ -173,11 +173,11 @@ func takeAllDescriptors(t *testing.T) (giveBack func()) {
 	return giveBack
 }
 
-// A client that is refused, or has got its last answer, cannot hold its connection by sending on.
+// A client that is refused, or has got its last response, cannot hold its connection by sending on.
 func TestRefusedClientThatSendsForEverIsCutOff(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))))
 	c := l.dial()
-	c.say("nonsense\r\n\r\n")
+	c.send("nonsense\r\n\r\n")
 	block := make([]byte, 64<<10)
 	sent := 0
 	for {
@@ -192,11 +192,11 @@ func TestRefusedClientThatSendsForEverIsCutOff(t *testing.T) {
 	eventually(t, "gone", func() bool { return l.Connections() == lbcore.ConnCounts{} })
 }
 
-// If a client sends requests ahead but reads no answer, the proxy does not read them without bound, and cuts
+// If a client sends requests ahead but reads no response, the proxy does not read them without bound, and cuts
 // the client off.
 func TestPipeliningWithoutReadingIsBounded(t *testing.T) {
 	t.Parallel()
-	l := newBed(t, one(httpBackend(t, "s1", mirror)), longChecks, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	l := newTestbed(t, one(httpBackend(t, "s1", mirror)), longChecks, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.Timeouts.Client = 500 * time.Millisecond
 	})
 	c := l.dial()
@@ -221,7 +221,7 @@ func shortTimeouts(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolCon
 
 func TestSlowHeadIs408AndSilenceIsSilentlyClosed(t *testing.T) {
 	t.Parallel()
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), shortTimeouts)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), shortTimeouts)
 	for _, tc := range []struct{ name, say, want string }{
 		{"nothing", "", ""},
 		{"half a head", "GET / HTTP/1.1\r\nHo", "HTTP/1.1 408 "},
@@ -230,7 +230,7 @@ func TestSlowHeadIs408AndSilenceIsSilentlyClosed(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c := l.dial()
-			c.say(tc.say)
+			c.send(tc.say)
 			got := c.ended(t)
 			if last := got[max(strings.LastIndex(got, "HTTP/1.1 "), 0):]; !strings.HasPrefix(last, tc.want) || tc.want == "" && got != "" {
 				t.Fatalf("got %q, want the last answer to begin with %q", got, tc.want)
@@ -240,18 +240,18 @@ func TestSlowHeadIs408AndSilenceIsSilentlyClosed(t *testing.T) {
 }
 
 func TestAByteNowAndThenDoesNotStretchTheHeadersTime(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), shortTimeouts)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), shortTimeouts)
 	c := l.dial()
 	stop := make(chan bool)
 	defer close(stop)
 	go func() {
-		c.say("GET / HTTP/1.1\r\nHost: x\r\nA: ")
+		c.send("GET / HTTP/1.1\r\nHost: x\r\nA: ")
 		for {
 			select {
 			case <-stop:
 				return
 			case <-time.After(5 * time.Millisecond):
-				c.say("x")
+				c.send("x")
 			}
 		}
 	}()
@@ -271,11 +271,11 @@ func TestDribbledBodyIs408(t *testing.T) {
 		{"large enough to splice", "Content-Length: 100000000", "x"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			l := newBed(t, one(httpBackend(t, "s1", mirror)), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+			l := newTestbed(t, one(httpBackend(t, "s1", mirror)), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 				f.Limits.MinRate, f.Timeouts.Client = 10_000, 100*time.Millisecond
 			})
 			c := l.dial()
-			c.say("POST / HTTP/1.1\r\nHost: x\r\n" + tc.fields + "\r\n\r\n")
+			c.send("POST / HTTP/1.1\r\nHost: x\r\n" + tc.fields + "\r\n\r\n")
 			stop := make(chan bool)
 			defer close(stop)
 			go func() {
@@ -284,7 +284,7 @@ func TestDribbledBodyIs408(t *testing.T) {
 					case <-stop:
 						return
 					case <-time.After(5 * time.Millisecond):
-						c.say(tc.piece)
+						c.send(tc.piece)
 					}
 				}
 			}()
@@ -301,7 +301,7 @@ func TestDribbledBodyIs408(t *testing.T) {
 func TestABodyThatTheBackendTakesSlowlyGoesThrough(t *testing.T) {
 	t.Parallel()
 	const size = 64 << 20 // more than the kernel's buffers take
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 		time.Sleep(3 * time.Second)
 		if n, err := io.Copy(io.Discard, r.Body); n == size && err == nil {
 			_, _ = io.WriteString(w, "all")
@@ -310,17 +310,17 @@ func TestABodyThatTheBackendTakesSlowlyGoesThrough(t *testing.T) {
 		f.Limits.MinRate, f.Timeouts.Client = 1<<10, time.Second
 	})
 	c, body := l.dial(), make([]byte, size, size+7) // made before the proxy waits for it
-	c.say("POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n" + strconv.FormatInt(size, 16) + "\r\n")
+	c.send("POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n" + strconv.FormatInt(size, 16) + "\r\n")
 	go func() { _, _ = c.Write(append(body, "\r\n0\r\n\r\n"...)) }()
-	if resp, body := c.answer(t, "POST"); resp.StatusCode != 200 || body != "all" {
+	if resp, body := c.response(t, "POST"); resp.StatusCode != 200 || body != "all" {
 		t.Fatalf("%s: %q", resp.Status, body)
 	}
 }
 
 func TestStalledBodyIs408(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), shortTimeouts)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), shortTimeouts)
 	c := l.dial()
-	c.say("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nabc")
+	c.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nabc")
 	if got := c.ended(t); !strings.HasPrefix(got, "HTTP/1.1 408 ") {
 		t.Fatalf("got %q", got)
 	}
@@ -328,9 +328,9 @@ func TestStalledBodyIs408(t *testing.T) {
 }
 
 func TestClientThatReadsNothingIsCutOff(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", mirror)), shortTimeouts)
+	l := newTestbed(t, one(httpBackend(t, "s1", mirror)), shortTimeouts)
 	c := l.dial()
-	c.say("GET /?size=100000000&framing=length HTTP/1.1\r\nHost: x\r\n\r\n")
+	c.send("GET /?size=100000000&framing=length HTTP/1.1\r\nHost: x\r\n\r\n")
 	eventually(t, "cut off", func() bool { n := l.counters(); return n.Errors.Aborted == 1 && n.Current == 0 })
 }
 
@@ -348,7 +348,7 @@ func TestSlowButSteadyTransfersAreNotCut(t *testing.T) {
 			last = time.Now()
 		}
 	}
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		steadily(func() { _, _ = io.WriteString(w, body); w.(http.Flusher).Flush() })
 	})), longChecks, func(c *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
@@ -357,8 +357,8 @@ func TestSlowButSteadyTransfersAreNotCut(t *testing.T) {
 	for range 20 {
 		worst.Store(0)
 		c := l.dial()
-		c.say("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: " + strconv.Itoa(pieces*size) + "\r\n\r\n")
-		steadily(func() { c.say(body) })
+		c.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: " + strconv.Itoa(pieces*size) + "\r\n\r\n")
+		steadily(func() { c.send(body) })
 		resp, err := http.ReadResponse(c.r, nil)
 		must(t, err)
 		got, err := io.ReadAll(resp.Body)
@@ -376,12 +376,12 @@ func TestSlowButSteadyTransfersAreNotCut(t *testing.T) {
 
 // This is slowloris by reading: the client takes a little now and then.
 func TestAnAnswerThatIsTakenDropByDropIsCutOff(t *testing.T) {
-	l := newBed(t, one(httpBackend(t, "s1", mirror)), longChecks, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	l := newTestbed(t, one(httpBackend(t, "s1", mirror)), longChecks, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.Limits.MinRate, f.Timeouts.Client = 1<<20, 200*time.Millisecond
 	})
 	c := l.dial()
 	must(t, c.SetReadBuffer(4096))
-	c.say("GET /?size=100000000&framing=length HTTP/1.1\r\nHost: x\r\n\r\n")
+	c.send("GET /?size=100000000&framing=length HTTP/1.1\r\nHost: x\r\n\r\n")
 	buf, cut := make([]byte, 1000), error(nil)
 	for cut == nil {
 		_, cut = c.Read(buf)
@@ -398,9 +398,9 @@ func TestAnAnswerThatIsTakenDropByDropIsCutOff(t *testing.T) {
 // This is slowloris by a backend: here, too, a byte now and then does not extend the timeout.
 func TestAHeadThatTheBackendSendsByteByByteIs504(t *testing.T) {
 	var pieces atomic.Int32
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		_, _ = c.request()
-		c.say("HTTP/1.1 200 OK\r\nA: ")
+		c.send("HTTP/1.1 200 OK\r\nA: ")
 		for {
 			if _, err := io.WriteString(c, "x"); err != nil {
 				return
@@ -412,8 +412,8 @@ func TestAHeadThatTheBackendSendsByteByByteIs504(t *testing.T) {
 		p.Timeouts.Server = 100 * time.Millisecond
 	})
 	c := l.dial()
-	c.say(get)
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 504 || pieces.Load() > 200 {
+	c.send(get)
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 504 || pieces.Load() > 200 {
 		t.Errorf("status %d after %d bytes", resp.StatusCode, pieces.Load())
 	}
 }
@@ -423,14 +423,14 @@ func TestAHeadThatTheBackendSendsByteByByteIs504(t *testing.T) {
 func TestSlowlorisInTheFramingOfABody(t *testing.T) {
 	t.Parallel()
 	const start = "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
-	for name, said := range map[string]string{
+	for name, present := range map[string]string{
 		"chunk size": start + "5", "extension": start + "5;a=", "chunk": start + "5\r\nhel", "its end": start + "5\r\nhello",
 		"next size": start + "5\r\nhello\r\n", "last chunk": start + "0\r\n", "trailer": start + "0\r\nA: ", "last line": start + "0\r\nA: b\r\n\r",
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), shortTimeouts)
+			l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), shortTimeouts)
 			c := l.dial()
-			c.say(said)
+			c.send(present)
 			if got := c.ended(t); !strings.HasPrefix(got, "HTTP/1.1 408 ") {
 				t.Errorf("got %q", got)
 			}

@@ -1,22 +1,16 @@
 package lbcore
 
 import (
-	"bytes"
-	"crypto/ecdsa"
-	"crypto/elliptic"
+	"cmp"
 	"crypto/hkdf"
-	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/asn1"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
-	"math/big"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -27,7 +21,7 @@ import (
 // MaxCertificates bounds the certificates of one frontend.
 const MaxCertificates = 1000
 
-// ClientCerts says whether clients must show a certificate.
+// ClientCerts reports whether clients must show a certificate.
 type ClientCerts string
 
 // Whether clients are asked for a certificate, and may be without one. A bad one
@@ -43,7 +37,7 @@ type TLSConfig struct {
 	// Certificates with their keys, 1 to MaxCertificates. A client gets the one for the name that it asks for.
 	// An exact name goes before a wildcard, which stands for one label. If none fits, the client gets the first
 	// certificate. If there are several for one name, for example with different kinds of keys, the client gets
-	// the first one that it can use.
+	// the first one that it can use. A certificate that is not valid now is used only if no valid one fits.
 	Certificates []tls.Certificate
 	// StrictSNI refuses a client that asks for a name for which there is no certificate, or for no name.
 	StrictSNI bool
@@ -72,7 +66,7 @@ func (c *TLSConfig) check(bad func(string, ...any)) {
 		}
 	}
 	if v := c.MinVersion; v != 0 && v != tls.VersionTLS12 && v != tls.VersionTLS13 {
-		bad("least version %s: want TLS 1.2 or TLS 1.3", tls.VersionName(v))
+		bad("minimum version %s: want TLS 1.2 or TLS 1.3", tls.VersionName(v))
 	}
 	for _, id := range c.CipherSuites {
 		if !safeSuite(id) {
@@ -83,7 +77,7 @@ func (c *TLSConfig) check(bad func(string, ...any)) {
 	case "", ClientCertsNone:
 	case ClientCertsOptional, ClientCertsRequired:
 		if c.ClientCAs == nil {
-			bad("client certificates are %s, but nobody is named who signs them", c.ClientCerts)
+			bad("client certificates are %s, but no certificate authority is given", c.ClientCerts)
 		}
 	default:
 		bad("client certificates %q: want %q, %q or %q", c.ClientCerts, ClientCertsNone, ClientCertsOptional, ClientCertsRequired)
@@ -107,19 +101,19 @@ func safeSuite(id uint16) bool {
 // tlsServer has what the handshakes of one frontend need. A connection keeps the one that it began with. A new
 // one is for later handshakes.
 type tlsServer struct {
-	cfg   *tls.Config
-	wants *x509.CertPool // who must have signed the client's certificate; nil: it needs none
+	cfg         *tls.Config
+	requiredCAs *x509.CertPool // who must have signed the client's certificate; nil: it needs none
 
 	secrets [][]byte
 	scope   string
-	mu      sync.Mutex // protects period
-	period  int64      // the period of the ticket keys in cfg; 0: there are none yet
+	mu      sync.Mutex   // held while the keys change
+	period  atomic.Int64 // the period of the ticket keys in cfg; 0: there are none yet
 }
 
 func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer {
 	names := namedCertificates(c.Certificates)
 	if c.StrictSNI {
-		names.any = nil
+		names.fallback = nil
 	}
 	s := &tlsServer{
 		secrets: c.TicketSecrets,
@@ -138,37 +132,36 @@ func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer 
 		s.cfg.ClientAuth = tls.VerifyClientCertIfGiven
 	case ClientCertsRequired:
 		s.cfg.ClientAuth = tls.RequireAndVerifyClientCert
-		s.wants = c.ClientCAs
+		s.requiredCAs = c.ClientCAs
 	}
 	return s
 }
 
-// follows takes over what clients have shown to the server before a reload, if that is still enough.
-func (s *tlsServer) follows(old *tlsServer) {
-	if s != nil && old != nil && s.wants != nil && old.wants != nil && s.wants.Equal(old.wants) {
-		s.wants = old.wants
+// inherit takes over what clients have shown to the server before a reload, if that is still enough.
+func (s *tlsServer) inherit(old *tlsServer) {
+	if s != nil && old != nil && s.requiredCAs != nil && old.requiredCAs != nil && s.requiredCAs.Equal(old.requiredCAs) {
+		s.requiredCAs = old.requiredCAs
 	}
 }
 
 // config returns the configuration for a handshake at that time.
 func (s *tlsServer) config(now time.Time) *tls.Config {
-	if len(s.secrets) == 0 {
+	p := ticketPeriod(now)
+	if len(s.secrets) == 0 || p == s.period.Load() {
 		return s.cfg
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p := ticketPeriod(now); p != s.period {
-		s.period = p
-		s.cfg.SetSessionTicketKeys(ticketKeys(s.secrets, s.scope, p))
-	}
+	s.cfg.SetSessionTicketKeys(ticketKeys(s.secrets, s.scope, p))
+	s.period.Store(p)
 	return s.cfg
 }
 
 // certificates are a frontend's certificates by name, in lower case. The name of a wildcard begins with "*.".
 type certificates struct {
-	all    []tls.Certificate
-	byName map[string][]*tls.Certificate
-	any    []*tls.Certificate // for all other names: the first, and others for one of its names; nil: refused
+	all      []tls.Certificate
+	byName   map[string][]*tls.Certificate
+	fallback []*tls.Certificate // for all other names: the first, and others for one of its names; nil: refused
 }
 
 func namedCertificates(all []tls.Certificate) *certificates {
@@ -178,9 +171,14 @@ func namedCertificates(all []tls.Certificate) *certificates {
 			c.byName[name] = append(c.byName[name], &all[i])
 		}
 	}
-	c.any = []*tls.Certificate{&all[0]}
+	c.fallback = []*tls.Certificate{&all[0]}
 	if names := certificateNames(&all[0]); len(names) > 0 {
-		c.any = c.byName[names[0]]
+		c.fallback = c.byName[names[0]]
+	}
+	for name, exact := range c.byName { // a wildcard may have to stand in for an expired certificate
+		if label, rest, _ := strings.Cut(name, "."); label != "*" {
+			c.byName[name] = slices.Concat(exact, c.byName["*."+rest])
+		}
 	}
 	return c
 }
@@ -196,19 +194,25 @@ func certificateNames(c *tls.Certificate) (names []string) {
 
 // choose implements tls.Config.GetCertificate.
 func (c *certificates) choose(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-	fitting := c.lookup(strings.ToLower(strings.TrimSuffix(hello.ServerName, ".")))
-	switch len(fitting) {
+	matching := c.lookup(strings.ToLower(strings.TrimSuffix(hello.ServerName, ".")))
+	switch len(matching) {
 	case 0:
 		return nil, nil // crypto/tls then says unrecognized_name (RFC 6066, 3)
 	case 1:
-		return fitting[0], nil
+		return matching[0], nil
 	}
-	for _, cert := range fitting {
-		if hello.SupportsCertificate(cert) == nil {
+	var invalid *tls.Certificate
+	now := time.Now()
+	for _, cert := range matching {
+		switch {
+		case hello.SupportsCertificate(cert) != nil:
+		case !now.Before(cert.Leaf.NotBefore) && !now.After(cert.Leaf.NotAfter):
 			return cert, nil
+		case invalid == nil:
+			invalid = cert
 		}
 	}
-	return fitting[0], nil
+	return cmp.Or(invalid, matching[0]), nil
 }
 
 // lookup returns the certificates for a name. There is at least one, except with StrictSNI.
@@ -221,15 +225,15 @@ func (c *certificates) lookup(name string) []*tls.Certificate {
 			return found
 		}
 	}
-	return c.any
+	return c.fallback
 }
 
 // BackendTLS is for TLS with the backends of a pool.
 type BackendTLS struct {
 	// RootCAs sign the certificates of backends; nil means those of the system.
 	RootCAs *x509.CertPool
-	// ServerName is sent to the backend, and must be in its certificate. If it is empty, the backend's address
-	// takes its place.
+	// ServerName is sent to the backend, and must be in its certificate. If it is empty, the certificate must
+	// have the backend's address or its Host, which is sent unless the backend is Unverified.
 	ServerName string
 	// Certificates are shown to backends that ask for one.
 	Certificates []tls.Certificate
@@ -245,7 +249,7 @@ const keptSessions = 1000
 
 func (c *BackendTLS) check(bad func(string, ...any)) {
 	if v := c.MinVersion; v != 0 && v != tls.VersionTLS12 && v != tls.VersionTLS13 {
-		bad("least version %s for backends: want TLS 1.2 or TLS 1.3", tls.VersionName(v))
+		bad("minimum version %s for backends: want TLS 1.2 or TLS 1.3", tls.VersionName(v))
 	}
 }
 
@@ -274,7 +278,9 @@ func (t *tlsClient) base() *tls.Config {
 // config returns the configuration for one backend. raw means that the connection does not carry HTTP.
 func (t *tlsClient) config(b *Backend, raw bool) *tls.Config {
 	cfg := t.cfg
-	if cfg.ServerName == "" || raw {
+	if t.usesHost(b) {
+		cfg = t.forHost(b, b.withoutSNI.Load())
+	} else if cfg.ServerName == "" || raw {
 		cfg = cfg.Clone()
 	}
 	if cfg.ServerName == "" {
@@ -358,8 +364,8 @@ func (f TLSFailures) Total() uint64 {
 
 // tlsCounts are written by one loop.
 type tlsCounts struct {
-	handshakes, resumed                                                           atomic.Uint64
-	timeout, gone, notTLS, noCommon, unknownName, certificate, refused, otherwise atomic.Uint64
+	handshakes, resumed                                                       atomic.Uint64
+	timeout, gone, notTLS, noCommon, unknownName, certificate, refused, other atomic.Uint64
 }
 
 func (c *TLSCounters) add(n *tlsCounts) {
@@ -372,7 +378,7 @@ func (c *TLSCounters) add(n *tlsCounts) {
 	c.Failed.UnknownName += n.unknownName.Load()
 	c.Failed.Certificate += n.certificate.Load()
 	c.Failed.Refused += n.refused.Load()
-	c.Failed.Other += n.otherwise.Load()
+	c.Failed.Other += n.other.Load()
 }
 
 // failed counts a handshake that failed with err.
@@ -418,94 +424,5 @@ func (n *tlsCounts) reason(err error) *atomic.Uint64 {
 			return &n.noCommon
 		}
 	}
-	return &n.otherwise
-}
-
-// A Proof shows a certificate authority that we control a name. Over HTTP it is Text at
-// /.well-known/acme-challenge/Token (RFC 8555, 8.3). Over TLS it is a certificate made from Text (RFC 8737).
-type Proof struct {
-	Name, Token, Text string
-}
-
-// Proofs are shown by all frontends that have them, before any rule or limit looks at a request. Any goroutine
-// may change them at any time. The zero value shows none.
-type Proofs struct {
-	now atomic.Pointer[proofs]
-}
-
-// proofs are immutable.
-type proofs struct {
-	texts map[string][]byte      // by path
-	certs map[string]*tls.Config // by name
-}
-
-const (
-	proofPath = "/.well-known/acme-challenge/"
-	alpnProof = "acme-tls/1"
-)
-
-// acmeIdentifier is the extension that holds a proof (RFC 8737, 3).
-var acmeIdentifier = asn1.ObjectIdentifier{1, 3, 6, 1, 5, 5, 7, 1, 31}
-
-// Set replaces all proofs by list.
-func (p *Proofs) Set(list []Proof) error {
-	next := &proofs{texts: make(map[string][]byte), certs: make(map[string]*tls.Config)}
-	for _, proof := range list {
-		cert, err := proof.certificate()
-		if err != nil {
-			return fmt.Errorf("lbcore: proof for %s: %w", proof.Name, err)
-		}
-		next.texts[proofPath+proof.Token] = []byte(proof.Text)
-		next.certs[strings.ToLower(proof.Name)] = &tls.Config{
-			Certificates: []tls.Certificate{*cert}, NextProtos: []string{alpnProof}, MinVersion: tls.VersionTLS12, SessionTicketsDisabled: true,
-		}
-	}
-	if len(list) == 0 {
-		next = nil
-	}
-	p.now.Store(next)
-	return nil
-}
-
-func (p *Proof) certificate() (*tls.Certificate, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, err
-	}
-	sum := sha256.Sum256([]byte(p.Text))
-	value, err := asn1.Marshal(sum[:])
-	if err != nil {
-		return nil, err
-	}
-	now := time.Now()
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Hour), NotAfter: now.Add(24 * time.Hour), DNSNames: []string{p.Name},
-		ExtraExtensions: []pkix.Extension{{Id: acmeIdentifier, Critical: true, Value: value}},
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		return nil, err
-	}
-	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, nil
-}
-
-// text returns the proof for this target. It returns nil if there is none: a backend may know it.
-func (p *Proofs) text(target []byte) []byte {
-	now := p.now.Load()
-	if now == nil || !bytes.HasPrefix(target, []byte(proofPath)) {
-		return nil
-	}
-	return now.texts[string(target)]
-}
-
-// config implements tls.Config.GetConfigForClient. If a client offers only this protocol, it is an authority
-// that checks a proof.
-func (p *Proofs) config(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	if len(hello.SupportedProtos) != 1 || hello.SupportedProtos[0] != alpnProof {
-		return nil, nil
-	}
-	if now := p.now.Load(); now != nil {
-		return now.certs[strings.ToLower(hello.ServerName)], nil
-	}
-	return nil, nil
+	return &n.other
 }

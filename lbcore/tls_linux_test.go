@@ -28,18 +28,18 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go/http3"
-	"github.com/tandem-lb/tandem/internal/testneed"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
-// secure gives the frontend certificates of a.
-func secure(c *lbcore.TLSConfig) bedOption {
+// withTLS gives the frontend certificates of a.
+func withTLS(c *lbcore.TLSConfig) testbedOption {
 	return func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { fe.TLS = c }
 }
 
 // dialTLS connects a client that trusts a.
-func (l *bed) dialTLS(cfg *tls.Config) (*rawTLS, error) {
+func (l *testbed) dialTLS(cfg *tls.Config) (*rawTLS, error) {
 	l.t.Helper()
 	c := l.dial()
 	conn := tls.Client(c.TCPConn, cfg)
@@ -49,7 +49,7 @@ func (l *bed) dialTLS(cfg *tls.Config) (*rawTLS, error) {
 	return &rawTLS{conn, bufio.NewReader(conn), c}, nil
 }
 
-func (l *bed) mustTLS(cfg *tls.Config) *rawTLS {
+func (l *testbed) mustTLS(cfg *tls.Config) *rawTLS {
 	l.t.Helper()
 	c, err := l.dialTLS(cfg)
 	must(l.t, err)
@@ -62,9 +62,9 @@ type rawTLS struct {
 	raw *rawConn
 }
 
-func (c *rawTLS) say(s string) { _, _ = io.WriteString(c, s) }
+func (c *rawTLS) send(s string) { _, _ = io.WriteString(c, s) }
 
-func (c *rawTLS) answer(t *testing.T) (*http.Response, string) {
+func (c *rawTLS) response(t *testing.T) (*http.Response, string) {
 	t.Helper()
 	resp, err := http.ReadResponse(c.r, nil)
 	if err != nil {
@@ -84,20 +84,20 @@ func trusting(a *authority, name string) *tls.Config {
 func TestAKeptTLSConnectionIsServedLikeAnother(t *testing.T) {
 	a := newAuthority(t)
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-		l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+		l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body)
 			fmt.Fprintf(w, "%s %s %d", r.Header.Get("X-Forwarded-Proto"), r.Method, len(body))
-		})), secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
+		})), withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
 		cfg := trusting(a, "x")
 		cfg.MaxVersion = version
 		c := l.mustTLS(cfg)
 		for i := range 5 {
-			c.say(get)
-			if resp, body := c.answer(t); resp.StatusCode != 200 || body != "https GET 0" {
+			c.send(get)
+			if resp, body := c.response(t); resp.StatusCode != 200 || body != "https GET 0" {
 				t.Fatalf("answer %d: %s %q", i, resp.Status, body)
 			}
-			c.say(post(100_000 * i))
-			if resp, body := c.answer(t); resp.StatusCode != 200 || body != fmt.Sprintf("https POST %d", 100_000*i) {
+			c.send(post(100_000 * i))
+			if resp, body := c.response(t); resp.StatusCode != 200 || body != fmt.Sprintf("https POST %d", 100_000*i) {
 				t.Fatalf("answer %d: %s %q", i, resp.Status, body)
 			}
 		}
@@ -116,7 +116,7 @@ func TestBodiesPassTLSUnchangedAndASlowClientStopsTheBackend(t *testing.T) {
 	t.Parallel()
 	a := newAuthority(t)
 	const size = 16 << 20
-	l := newBed(t, one(httpBackend(t, "s1", mirror)), secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
+	l := newTestbed(t, one(httpBackend(t, "s1", mirror)), withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
 	transport := &http.Transport{TLSClientConfig: trusting(a, "x")}
 	t.Cleanup(transport.CloseIdleConnections)
 	for _, framing := range []string{"length", "chunked", "close"} {
@@ -135,7 +135,7 @@ func TestBodiesPassTLSUnchangedAndASlowClientStopsTheBackend(t *testing.T) {
 	}
 	before := l.poolState().Backends[0].Counters.BytesIn
 	c := l.mustTLS(trusting(a, "x"))
-	c.say(fmt.Sprintf("GET /?size=%d&framing=length HTTP/1.1\r\nHost: x\r\n\r\n", size))
+	c.send(fmt.Sprintf("GET /?size=%d&framing=length HTTP/1.1\r\nHost: x\r\n\r\n", size))
 	taken, still := uint64(0), 0
 	eventually(t, "the backend is read no further", func() bool {
 		n := l.poolState().Backends[0].Counters.BytesIn - before
@@ -148,7 +148,7 @@ func TestBodiesPassTLSUnchangedAndASlowClientStopsTheBackend(t *testing.T) {
 	if taken > size*3/4 {
 		t.Errorf("%d bytes were taken from the backend for a client that reads nothing", taken)
 	}
-	if _, body := c.answer(t); sum(strings.NewReader(body)) != sum(pattern(size, 2)) {
+	if _, body := c.response(t); sum(strings.NewReader(body)) != sum(pattern(size, 2)) {
 		t.Error("the client received something else")
 	}
 }
@@ -156,7 +156,7 @@ func TestBodiesPassTLSUnchangedAndASlowClientStopsTheBackend(t *testing.T) {
 func TestTheCertificateIsChosenByName(t *testing.T) {
 	a := newAuthority(t)
 	rsa := a.signRSA("both.example.com")
-	l := newBed(t, nil, secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{
+	l := newTestbed(t, nil, withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{
 		a.sign("default.example.org"), a.sign("www.example.com"), a.sign("*.example.com", "example.com"), rsa, a.sign("both.example.com"),
 	}}))
 	for _, c := range []struct{ ask, get string }{
@@ -186,8 +186,8 @@ func TestTheCertificateIsChosenByName(t *testing.T) {
 
 func TestHandshakesThatFailAreCountedByReason(t *testing.T) {
 	t.Parallel()
-	a, stranger := newAuthority(t), newAuthority(t)
-	l := newBed(t, nil, secure(&lbcore.TLSConfig{
+	a, untrusted := newAuthority(t), newAuthority(t)
+	l := newTestbed(t, nil, withTLS(&lbcore.TLSConfig{
 		Certificates: []tls.Certificate{a.sign("x")}, MinVersion: tls.VersionTLS13,
 		ClientCerts: lbcore.ClientCertsRequired, ClientCAs: a.pool(),
 	}), func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
@@ -211,17 +211,17 @@ func TestHandshakesThatFailAreCountedByReason(t *testing.T) {
 	h2 := trusting(a, "x")
 	h2.NextProtos = []string{"h3"}
 	try(h2)
-	try(trusting(stranger, "x"))
+	try(trusting(untrusted, "x"))
 	try(trusting(a, "x"))
 	bad := trusting(a, "x")
-	bad.Certificates = []tls.Certificate{stranger.sign("me")}
+	bad.Certificates = []tls.Certificate{untrusted.sign("me")}
 	bad.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &bad.Certificates[0], nil }
 	try(bad)
 	plain := l.dial()
-	plain.say(get)
+	plain.send(get)
 	l.dial().Close()
 	half := l.dial()
-	half.say("\x16\x03\x01\x02\x00\x01")
+	half.send("\x16\x03\x01\x02\x00\x01")
 	quiet := l.dial()
 	want := lbcore.TLSFailures{Timeout: 2, Gone: 1, NotTLS: 1, NoCommon: 2, Certificate: 2, Refused: 1}
 	eventually(t, "all are counted", func() bool { return l.counters().TLS.Failed.Total() == want.Total() })
@@ -237,12 +237,12 @@ func TestHandshakesThatFailAreCountedByReason(t *testing.T) {
 }
 
 func TestAClientCertificateLetsIn(t *testing.T) {
-	a, stranger := newAuthority(t), newAuthority(t)
+	a, untrusted := newAuthority(t), newAuthority(t)
 	for _, mode := range []lbcore.ClientCerts{lbcore.ClientCertsOptional, lbcore.ClientCertsRequired} {
-		l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), secure(&lbcore.TLSConfig{
+		l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), withTLS(&lbcore.TLSConfig{
 			Certificates: []tls.Certificate{a.sign("x")}, ClientCerts: mode, ClientCAs: a.pool(),
 		}))
-		ask := func(certs ...tls.Certificate) error {
+		roundTrip := func(certs ...tls.Certificate) error {
 			cfg := trusting(a, "x")
 			if len(certs) > 0 {
 				cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &certs[0], nil }
@@ -251,17 +251,17 @@ func TestAClientCertificateLetsIn(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			c.say(get)
+			c.send(get)
 			_, err = http.ReadResponse(c.r, nil)
 			return err
 		}
-		if err := ask(a.sign("me")); err != nil {
+		if err := roundTrip(a.sign("me")); err != nil {
 			t.Errorf("%s: with a good certificate: %v", mode, err)
 		}
-		if err := ask(stranger.sign("me")); err == nil {
+		if err := roundTrip(untrusted.sign("me")); err == nil {
 			t.Errorf("%s: a stranger's certificate lets in", mode)
 		}
-		if err := ask(); (err == nil) != (mode == lbcore.ClientCertsOptional) {
+		if err := roundTrip(); (err == nil) != (mode == lbcore.ClientCertsOptional) {
 			t.Errorf("%s: without a certificate: %v", mode, err)
 		}
 	}
@@ -283,7 +283,7 @@ func TestAReloadThatRequiresClientCertificatesAsksEveryClient(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var datagrams string
-			l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), withHTTP3(t, &datagrams))
+			l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), withHTTP3(t, &datagrams))
 			at := l.addr
 			if name == "HTTP/3" {
 				at = datagrams
@@ -295,7 +295,7 @@ func TestAReloadThatRequiresClientCertificatesAsksEveryClient(t *testing.T) {
 				l.fe.TLS = &lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}, ClientCerts: mode, ClientCAs: who.pool()}
 				must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
 			}
-			ask := func() error {
+			roundTrip := func() error {
 				resp, err := c.Get("https://" + at)
 				if err != nil {
 					return err
@@ -310,7 +310,7 @@ func TestAReloadThatRequiresClientCertificatesAsksEveryClient(t *testing.T) {
 			asksOn := func(connections uint64) {
 				t.Helper()
 				eventually(t, fmt.Sprintf("the client is on connection %d", connections), func() bool {
-					must(t, ask())
+					must(t, roundTrip())
 					return l.counters().TLS.Handshakes == connections
 				})
 			}
@@ -323,16 +323,16 @@ func TestAReloadThatRequiresClientCertificatesAsksEveryClient(t *testing.T) {
 				asksOn(2)
 			}
 			reload(lbcore.ClientCertsRequired, newAuthority(t))
-			eventually(t, "a certificate that others have signed is refused", func() bool { return ask() != nil })
+			eventually(t, "a certificate that others have signed is refused", func() bool { return roundTrip() != nil })
 		})
 	}
 }
 
 // close_notify announces the end of a TLS stream before the connection ends. Without it, a client cannot tell a
-// whole answer from one that was cut off.
+// whole response from one that was cut off.
 func TestTheEndOfTheStreamIsTold(t *testing.T) {
 	a := newAuthority(t)
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}),
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}),
 		func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 			fe.Timeouts.Idle = 100 * time.Millisecond
 		})
@@ -358,7 +358,7 @@ func TestTheEndOfTheStreamIsTold(t *testing.T) {
 	}
 }
 
-// alerts notes that the connection's own end was read.
+// alerts records that the connection's own end was read.
 type alerts struct {
 	net.Conn
 	ended bool
@@ -370,17 +370,17 @@ func (a *alerts) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// A client that has sent close_notify still gets its answer, since it has ended only its own side.
+// A client that has sent close_notify still gets its response, since it has ended only its own side.
 func TestAClientMayCloseItsSideOfTLSAndIsAnswered(t *testing.T) {
 	a := newAuthority(t)
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, _ *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, _ *http.Request) {
 		time.Sleep(50 * time.Millisecond)
 		_, _ = io.WriteString(w, "late")
-	})), secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
+	})), withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
 	c := l.mustTLS(trusting(a, "x"))
-	c.say(get)
+	c.send(get)
 	must(t, c.CloseWrite())
-	if _, body := c.answer(t); body != "late" {
+	if _, body := c.response(t); body != "late" {
 		t.Errorf("answer %q", body)
 	}
 	if rest, err := io.ReadAll(c.r); len(rest) > 0 || err != nil {
@@ -390,14 +390,14 @@ func TestAClientMayCloseItsSideOfTLSAndIsAnswered(t *testing.T) {
 
 func TestADrainEndsTLSConnectionsBehindAnAnswer(t *testing.T) {
 	a := newAuthority(t)
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
 	c := l.mustTLS(trusting(a, "x"))
-	c.say(get)
-	c.answer(t)
+	c.send(get)
+	c.response(t)
 	l.Drain()
-	c.say(get + get + get) // sent ahead: all are answered, the last one ends
+	c.send(get + get + get) // sent ahead: all are answered, the last one ends
 	for i := range 3 {
-		if resp, _ := c.answer(t); resp.Close != (i == 2) {
+		if resp, _ := c.response(t); resp.Close != (i == 2) {
 			t.Errorf("answer %d says close: %v", i, resp.Close)
 		}
 	}
@@ -409,7 +409,7 @@ func TestADrainEndsTLSConnectionsBehindAnAnswer(t *testing.T) {
 func TestCertificatesAreReplacedUnderLiveConnections(t *testing.T) {
 	a := newAuthority(t)
 	first, second := a.sign("x"), a.sign("x")
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{first}}))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{first}}))
 	old := l.mustTLS(trusting(a, "x"))
 	fe := l.fe
 	fe.TLS = &lbcore.TLSConfig{Certificates: []tls.Certificate{second}}
@@ -418,8 +418,8 @@ func TestCertificatesAreReplacedUnderLiveConnections(t *testing.T) {
 		t.Error("a new connection got the old certificate")
 	}
 	for range 3 {
-		old.say(get)
-		if resp, _ := old.answer(t); resp.StatusCode != 200 || resp.Close {
+		old.send(get)
+		if resp, _ := old.response(t); resp.StatusCode != 200 || resp.Close {
 			t.Fatalf("the old connection: %s, close %v", resp.Status, resp.Close)
 		}
 	}
@@ -434,17 +434,17 @@ func TestCertificatesAreReplacedUnderLiveConnections(t *testing.T) {
 
 func TestRunEndsAHandshakeUnderWay(t *testing.T) {
 	a := newAuthority(t)
-	l := newBed(t, nil, secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
+	l := newTestbed(t, nil, withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
 	c := l.dial()
-	c.say("\x16\x03\x01\x02\x00\x01") // the beginning of a greeting; a goroutine waits for the rest
+	c.send("\x16\x03\x01\x02\x00\x01") // the beginning of a greeting; a goroutine waits for the rest
 	eventually(t, "the handshake is under way", func() bool { return lbcore.HandshakesUnderWay(l.Proxy) == 1 })
 	l.stop()
 }
 
 // When Run ends, it waits for the handshakes under way, so no other may begin.
 func TestNoHandshakeBeginsWhenRunEnds(t *testing.T) {
-	l := newBed(t, nil)
-	if begun, err := lbcore.ShakeAtTheEnd(l.Proxy); begun != 0 || err == nil {
+	l := newTestbed(t, nil)
+	if begun, err := lbcore.HandshakeDuringShutdown(l.Proxy); begun != 0 || err == nil {
 		t.Errorf("%d have begun, and the error is %v", begun, err)
 	}
 }
@@ -452,11 +452,11 @@ func TestNoHandshakeBeginsWhenRunEnds(t *testing.T) {
 // Handshakes beyond the bound wait for those before them, and begin when one has ended.
 func TestHandshakesBeyondTheBoundWait(t *testing.T) {
 	a := newAuthority(t)
-	l := newBed(t, nil, oneLoop, secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
+	l := newTestbed(t, nil, oneLoop, withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
 	defer lbcore.BoundHandshakes(l.Proxy, 2)()
 	stalled := []*rawConn{l.dial(), l.dial()}
 	for _, c := range stalled {
-		c.say("\x16\x03\x01\x02\x00\x01")
+		c.send("\x16\x03\x01\x02\x00\x01")
 	}
 	eventually(t, "two are under way", func() bool { return lbcore.HandshakesUnderWay(l.Proxy) == 2 })
 	done := make(chan error, 3)
@@ -478,11 +478,11 @@ func TestHandshakesBeyondTheBoundWait(t *testing.T) {
 // Clients that send nothing, or have gone, do not use up the room that a handshake leaves.
 func TestAWaitingHandshakeBeginsAfterClientsThatNeedNone(t *testing.T) {
 	a := newAuthority(t)
-	l := newBed(t, nil, oneLoop, acceptProxy, secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
+	l := newTestbed(t, nil, oneLoop, acceptProxy, withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
 	defer lbcore.BoundHandshakes(l.Proxy, 1)()
-	dial := func(say string) *rawConn {
+	dial := func(send string) *rawConn {
 		c := l.dial()
-		c.say("PROXY TCP4 192.0.2.1 192.0.2.2 5000 8080\r\n" + say) // without it, the kernel would hold a silent client back
+		c.send("PROXY TCP4 192.0.2.1 192.0.2.2 5000 8080\r\n" + send) // without it, the kernel would hold a silent client back
 		return c
 	}
 	stalled := dial("\x16\x03\x01\x02\x00\x01")
@@ -513,7 +513,7 @@ func tool(t *testing.T, name string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		testneed.Missing(t, "%s: apt-get install %[1]s", name)
+		testenv.Missing(t, "%s: apt-get install %[1]s", name)
 	}
 	return path
 }
@@ -526,7 +526,7 @@ type openssl struct {
 	cmd *exec.Cmd
 }
 
-func (l *bed) openssl(t *testing.T, args ...string) *openssl {
+func (l *testbed) openssl(t *testing.T, args ...string) *openssl {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), tool(t, "openssl"), append([]string{"s_client", "-connect", l.addr, "-servername", "x"}, args...)...)
 	in, err := cmd.StdinPipe()
@@ -562,7 +562,7 @@ func (o *openssl) until(what string) string {
 
 func TestOpenSSLUpdatesItsKeysAndIsServedOn(t *testing.T) {
 	a := newAuthority(t)
-	l := newBed(t, one(httpBackend(t, "s1", hello("served\n"))), secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("served\n"))), withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
 	o := l.openssl(t, "-tls1_3", "-CAfile", a.caFile(), "-verify_return_error")
 	o.until("Verify return code: 0 (ok)")
 	for _, command := range []string{"k", "K", "K"} { // the keys of its side, or of both
@@ -575,7 +575,7 @@ func TestOpenSSLUpdatesItsKeysAndIsServedOn(t *testing.T) {
 
 func TestOpenSSLMayNotRenegotiate(t *testing.T) {
 	a := newAuthority(t)
-	l := newBed(t, one(httpBackend(t, "s1", hello("served\n"))), secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("served\n"))), withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
 	o := l.openssl(t, "-tls1_2", "-CAfile", a.caFile())
 	o.until("Verify return code: 0 (ok)")
 	fmt.Fprintln(o.in, "R")
@@ -589,8 +589,8 @@ func TestOpenSSLMayNotRenegotiate(t *testing.T) {
 func TestASessionOfOneBalancerResumesAtTheOther(t *testing.T) {
 	a := newAuthority(t)
 	secret := [][]byte{bytes.Repeat([]byte{7}, 32)}
-	frontend := func(secret [][]byte) *bed {
-		return newBed(t, one(httpBackend(t, "s1", hello("served"))), secure(&lbcore.TLSConfig{
+	frontend := func(secret [][]byte) *testbed {
+		return newTestbed(t, one(httpBackend(t, "s1", hello("served"))), withTLS(&lbcore.TLSConfig{
 			Certificates: []tls.Certificate{a.sign("x")}, TicketSecrets: secret,
 		}))
 	}
@@ -601,12 +601,12 @@ func TestASessionOfOneBalancerResumesAtTheOther(t *testing.T) {
 		cfg.MaxVersion = version
 		cfg.ClientSessionCache = tls.NewLRUClientSessionCache(1)
 		for i, step := range []struct {
-			at      *bed
+			at      *testbed
 			resumes bool
 		}{{lb1, false}, {lb1, true}, {lb2, true}, {lb1, true}, {other, false}, {without, false}} {
 			c := step.at.mustTLS(cfg)
-			c.say(get) // with TLS 1.3, it brings the tickets
-			c.answer(t)
+			c.send(get) // with TLS 1.3, it brings the tickets
+			c.response(t)
 			if got := c.ConnectionState().DidResume; got != step.resumes {
 				t.Errorf("%s, step %d: resumed %v, want %v", tls.VersionName(version), i, got, step.resumes)
 			}
@@ -627,10 +627,10 @@ func TestASessionOfOneBalancerResumesAtTheOther(t *testing.T) {
 
 func TestCurlAsksOverTLS(t *testing.T) {
 	a := newAuthority(t)
-	l := newBed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
 		n, _ := io.Copy(io.Discard, r.Body)
 		fmt.Fprintf(w, "%s %d;", r.Header.Get("X-Forwarded-Proto"), n)
-	})), secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}, ClientCerts: lbcore.ClientCertsRequired, ClientCAs: a.pool()}))
+	})), withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}, ClientCerts: lbcore.ClientCertsRequired, ClientCAs: a.pool()}))
 	host, port, _ := strings.Cut(l.addr, ":")
 	url := "https://x:" + port + "/"
 	me := a.certFile(a.sign("me"))
@@ -737,13 +737,13 @@ func (a *authority) certFile(c tls.Certificate) string {
 // With strict_sni there is no default certificate. A client whose name has none is told so.
 func TestStrictSNIShakesHandsForItsNamesOnly(t *testing.T) {
 	a := newAuthority(t)
-	l := newBed(t, one(httpBackend(t, "s1", hello("s1"))), secure(&lbcore.TLSConfig{
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), withTLS(&lbcore.TLSConfig{
 		StrictSNI: true, Certificates: []tls.Certificate{a.sign("www.example.com"), a.sign("*.example.org")},
 	}))
 	for _, name := range []string{"www.example.com", "a.example.org"} {
 		c := l.mustTLS(trusting(a, name))
-		c.say(get)
-		if resp, _ := c.answer(t); resp.StatusCode != 200 {
+		c.send(get)
+		if resp, _ := c.response(t); resp.StatusCode != 200 {
 			t.Errorf("%s: status %d", name, resp.StatusCode)
 		}
 	}
@@ -759,7 +759,7 @@ func TestStrictSNIShakesHandsForItsNamesOnly(t *testing.T) {
 	}
 }
 
-func backendTLS(c *lbcore.BackendTLS) bedOption {
+func backendTLS(c *lbcore.BackendTLS) testbedOption {
 	return func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.TLS = c }
 }
 
@@ -778,23 +778,23 @@ func TestBackendsAreSpokenToOverTLSOnKeptConnections(t *testing.T) {
 	a := newAuthority(t)
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 		cfg := &tls.Config{Certificates: []tls.Certificate{a.sign("app.example")}, MaxVersion: version, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: a.pool()}
-		l := newBed(t, one(tlsBackend(t, "s1", cfg, mirror)), longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+		l := newTestbed(t, one(tlsBackend(t, "s1", cfg, mirror)), longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 			p.TLS = &lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app.example", Certificates: []tls.Certificate{a.sign("lb")}}
 			p.Check.Kind, p.Check.Path = check.HTTP, "/?size=1&framing=length"
 		})
 		c := l.dial()
 		for i, framing := range []string{"length", "chunked", "length"} {
 			body := 1_000_000 * i
-			c.say(fmt.Sprintf("POST /?size=3000000&framing=%s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", framing, body))
+			c.send(fmt.Sprintf("POST /?size=3000000&framing=%s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", framing, body))
 			go func() { _, _ = io.Copy(c, pattern(body, 1)) }()
-			resp, got := c.answer(t, "POST")
+			resp, got := c.response(t, "POST")
 			if resp.StatusCode != 200 || resp.Header.Get("X-Received") != sum(pattern(body, 1)) || sum(strings.NewReader(got)) != sum(pattern(3_000_000, 2)) {
 				t.Errorf("%s, %s: one side received something else (%s)", tls.VersionName(version), framing, resp.Status)
 			}
 		}
 		time.Sleep(50 * time.Millisecond) // a kept connection receives tickets meanwhile, which must not end it
-		c.say(get)
-		c.answer(t, "GET")
+		c.send(get)
+		c.response(t, "GET")
 		if n := l.poolState().Backends[0].Counters; n.Connects != 1 || n.Reused != 3 || n.Errors != (lbcore.BackendErrors{}) {
 			t.Errorf("%s: counted %+v", tls.VersionName(version), n)
 		}
@@ -802,42 +802,44 @@ func TestBackendsAreSpokenToOverTLSOnKeptConnections(t *testing.T) {
 }
 
 func TestABackendThatCannotProveWhoItIsIsDownAndGetsNothing(t *testing.T) {
-	a, stranger := newAuthority(t), newAuthority(t)
+	a, untrusted := newAuthority(t), newAuthority(t)
 	served := false
 	serve := func(http.ResponseWriter, *http.Request) { served = true }
 	signed := func(by *authority, name string) *tls.Config {
 		return &tls.Config{Certificates: []tls.Certificate{by.sign(name)}}
 	}
 	for name, c := range map[string]struct {
-		cfg  *tls.Config
-		says string
+		cfg      *tls.Config
+		wantText string
 	}{
 		"another name":      {signed(a, "other.example"), "other.example"},
-		"another authority": {signed(stranger, "app.example"), "unknown authority"},
+		"another authority": {signed(untrusted, "app.example"), "unknown authority"},
 		"too old":           {&tls.Config{Certificates: []tls.Certificate{a.sign("app.example")}, MaxVersion: tls.VersionTLS12}, "version"},
 	} {
-		l := newBed(t, nil, backendTLS(&lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app.example", MinVersion: tls.VersionTLS13}))
+		l := newTestbed(t, nil, backendTLS(&lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app.example", MinVersion: tls.VersionTLS13}))
 		must(t, l.Pool("web").Set(one(tlsBackend(t, "s1", c.cfg, serve))))
 		eventually(t, name+" is checked", func() bool { return !l.poolState().Backends[0].CheckedAt.IsZero() })
-		if b := l.poolState().Backends[0]; b.State != lbcore.StateDown || !strings.Contains(b.Reason, c.says) {
-			t.Errorf("%s: %s because %q, want %q", name, b.State, b.Reason, c.says)
+		if b := l.poolState().Backends[0]; b.State != lbcore.StateDown || !strings.Contains(b.Reason, c.wantText) {
+			t.Errorf("%s: %s because %q, want %q", name, b.State, b.Reason, c.wantText)
 		}
 		// Even if the pool's own check accepts such a backend, no request reaches it.
-		l = newBed(t, one(tlsBackend(t, "s1", c.cfg, serve)), backendTLS(&lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app.example", MinVersion: tls.VersionTLS13}),
-			func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.Check.Checker = alwaysWell{} })
+		l = newTestbed(t, one(tlsBackend(t, "s1", c.cfg, serve)), backendTLS(&lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app.example", MinVersion: tls.VersionTLS13}),
+			func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+				p.Check.Checker = alwaysHealthy{}
+			})
 		conn := l.dial()
-		conn.say(get)
-		if resp, _ := conn.answer(t, "GET"); resp.StatusCode != 502 && resp.StatusCode != 503 || served {
+		conn.send(get)
+		if resp, _ := conn.response(t, "GET"); resp.StatusCode != 502 && resp.StatusCode != 503 || served {
 			t.Errorf("%s: %s, served %v", name, resp.Status, served)
 		}
-		if b := l.poolState().Backends[0]; !strings.Contains(b.LastError, c.says) {
+		if b := l.poolState().Backends[0]; !strings.Contains(b.LastError, c.wantText) {
 			t.Errorf("%s: the last error is %q", name, b.LastError)
 		}
 	}
-	l := newBed(t, one(tlsBackend(t, "s1", signed(stranger, "x"), hello("unverified"))), backendTLS(&lbcore.BackendTLS{Unverified: true}))
+	l := newTestbed(t, one(tlsBackend(t, "s1", signed(untrusted, "x"), hello("unverified"))), backendTLS(&lbcore.BackendTLS{Unverified: true}))
 	conn := l.dial()
-	conn.say(get)
-	if _, body := conn.answer(t, "GET"); body != "unverified" {
+	conn.send(get)
+	if _, body := conn.response(t, "GET"); body != "unverified" {
 		t.Errorf("%q", body)
 	}
 }
@@ -849,15 +851,15 @@ func TestABackendThatStallsInItsHandshakeIsGivenUp(t *testing.T) {
 	stalls := backendAt("stalls", listenBacklog(t, 10))
 	good := tlsBackend(t, "good", &tls.Config{Certificates: []tls.Certificate{a.sign("app")}}, hello("good"))
 	before := descriptors(t)
-	l := newBed(t, []lbcore.BackendConfig{stalls, good}, oneLoop, backendTLS(&lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app"}),
+	l := newTestbed(t, []lbcore.BackendConfig{stalls, good}, oneLoop, backendTLS(&lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app"}),
 		func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-			p.Check.Checker = alwaysWell{}
+			p.Check.Checker = alwaysHealthy{}
 			p.Timeouts.Connect = 200 * time.Millisecond
 		})
 	for range 2 {
 		c := l.dial()
-		c.say(get)
-		if resp, body := c.answer(t, "GET"); resp.StatusCode != 200 || body != "good" {
+		c.send(get)
+		if resp, body := c.response(t, "GET"); resp.StatusCode != 200 || body != "good" {
 			t.Errorf("%s %q", resp.Status, body)
 		}
 		c.Close()
@@ -875,17 +877,17 @@ func TestAKeptConnectionFromBeforeAReloadIsNotUsedWithoutTLS(t *testing.T) {
 	secured := tlsBackend(t, "s1", &tls.Config{Certificates: []tls.Certificate{a.sign("app")}}, func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, r.TLS != nil)
 	})
-	l := newBed(t, one(secured), longChecks, backendTLS(&lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app"}))
+	l := newTestbed(t, one(secured), longChecks, backendTLS(&lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app"}))
 	c := l.dial()
-	c.say(get)
-	if _, body := c.answer(t, "GET"); body != "true" {
+	c.send(get)
+	if _, body := c.response(t, "GET"); body != "true" {
 		t.Fatalf("%q", body)
 	}
 	plain := l.pool
 	plain.TLS = nil
 	must(t, l.SetPools([]lbcore.PoolConfig{plain}))
-	c.say(get)
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 400 { // net/http's answer to plain text
+	c.send(get)
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 400 { // net/http's answer to plain text
 		t.Errorf("%s", resp.Status)
 	}
 }

@@ -26,7 +26,7 @@ func (d *drip) Read(p []byte) (int, error) {
 	d.ready = !d.ready
 	switch {
 	case d.ready:
-		return 0, errAgain
+		return 0, errWouldBlock
 	case len(d.in) == 0:
 		return 0, io.EOF
 	}
@@ -40,7 +40,7 @@ func (d *drip) Read(p []byte) (int, error) {
 // its documentation does not promise it.
 func TestCryptoTLSGoesOnAfterATemporaryError(t *testing.T) {
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-		server, client := shaken(t, version)
+		server, client := handshakenPair(t, version)
 		sent := bytes.Repeat([]byte("0123456789abcdef"), 4096) // of several records
 		records := record(t, client, func() {
 			_, _ = client.Conn.Write(sent[:10])
@@ -53,7 +53,7 @@ func TestCryptoTLSGoesOnAfterATemporaryError(t *testing.T) {
 		for {
 			n, err := server.Conn.Read(buf)
 			got = append(got, buf[:n]...)
-			if errors.Is(err, errAgain) {
+			if errors.Is(err, errWouldBlock) {
 				interrupted++
 			} else if errors.Is(err, io.EOF) {
 				break
@@ -65,7 +65,7 @@ func TestCryptoTLSGoesOnAfterATemporaryError(t *testing.T) {
 			t.Errorf("%s: received %d bytes of %d, interrupted %d times in %d", tls.VersionName(version), len(got), len(sent), interrupted, len(records))
 		}
 	}
-	server, _ := shaken(t, tls.VersionTLS13)
+	server, _ := handshakenPair(t, tls.VersionTLS13)
 	server.under.Conn = failing{}
 	if _, err := server.Conn.Read(make([]byte, 1)); !errors.Is(err, io.ErrClosedPipe) {
 		t.Fatal(err)
@@ -91,8 +91,8 @@ type side struct {
 	under *swap
 }
 
-// shaken returns the two ends of a connection after its handshake.
-func shaken(t *testing.T, version uint16) (server, client side) {
+// handshakenPair returns the two ends of a connection after its handshake.
+func handshakenPair(t *testing.T, version uint16) (server, client side) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

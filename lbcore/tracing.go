@@ -47,8 +47,8 @@ type Span struct {
 	Start     time.Time     // when its first byte came
 	Asked     time.Duration // from Start until the first attempt on a backend; -1: there was none
 	Connected time.Duration // from Start until there was a connection to the backend that answered
-	Answered  time.Duration // from Start until the head of its answer had come
-	Total     time.Duration // from Start until the kernel had the last byte of the answer
+	Answered  time.Duration // from Start until the head of its response had come
+	Total     time.Duration // from Start until the kernel had the last byte of the response
 
 	Frontend, Rule, Pool string
 	Backend              string   // the last one that was tried
@@ -57,12 +57,12 @@ type Span struct {
 	TLS, HTTP2           bool
 	HTTP3                bool   // HTTP2 is set as well, since HTTP/3 becomes HTTP/2 inside
 	Method, Host, Path   string // without the query, which may hold secrets
-	Status               int    // 0: no answer was sent
+	Status               int    // 0: no response was sent
 	Reason               string // why the proxy ended it, a stable word
 }
 
 func (t *Tracing) check(bad func(string, ...any)) {
 	if t != nil && (t.Sample < 1 || t.Sample > MaxSample || t.Spans == nil) {
-		bad("one of %d requests is traced: want 1 to %d, and somebody who takes them", t.Sample, MaxSample)
+		bad("tracing one in %d requests: want 1 to %d, and a queue for the spans", t.Sample, MaxSample)
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/trace"
 )
 
-// traced is what an exchange knows about its trace.
-type traced struct {
+// traceState is what an exchange knows about its trace.
+type traceState struct {
 	trace.Context         // our own if the request is recorded; else the sender's, or nothing
 	parent        [8]byte // the sender's span
 }
@@ -22,7 +22,7 @@ func (x *exchange) joinTrace(t *Tracing) {
 	if v := x.req.Get("traceparent"); v != nil {
 		r.Context, _ = trace.Parse(v)
 	}
-	wanted := r.Sampled && x.view.tell.believes(netip.AddrFrom16(x.c.peer).Unmap())
+	wanted := r.Sampled && x.view.forwarded.trusts(netip.AddrFrom16(x.c.peer).Unmap())
 	if r.Sampled = wanted || !x.w.skipTrace(t.Sample); !r.Sampled {
 		return
 	}
@@ -34,7 +34,7 @@ func (x *exchange) joinTrace(t *Tracing) {
 	binary.BigEndian.PutUint64(r.Span[:], rand.Uint64()|1)
 }
 
-// skipTrace says whether to leave this request out of the sample.
+// skipTrace reports whether to leave this request out of the sample.
 func (w *worker) skipTrace(sample int) bool {
 	if w.untraced++; w.untraced < sample {
 		return true
@@ -47,24 +47,24 @@ func (w *worker) skipTrace(sample int) bool {
 func (x *exchange) endSpan() {
 	r, t := &x.rec, x.view.cfg.Tracing
 	now := x.w.Now()
-	path, _, _ := bytes.Cut(r.said(2), []byte{'?'})
+	path, _, _ := bytes.Cut(r.field(2), []byte{'?'})
 	s := Span{
 		Trace: r.trace.Trace, ID: r.trace.Span, Parent: r.trace.parent,
-		Start: time.Now().Add(r.first - now), Asked: since(r.first, r.asked), Connected: since(r.first, r.linked), Answered: since(r.first, r.head), Total: now - r.first,
+		Start: time.Now().Add(r.startAt - now), Asked: since(r.startAt, r.firstAttemptAt), Connected: since(r.startAt, r.connectedAt), Answered: since(r.startAt, r.responseAt), Total: now - r.startAt,
 		Frontend: x.c.f.name, Client: netip.AddrPortFrom(netip.AddrFrom16(x.c.peer).Unmap(), x.c.port), TLS: x.c.overTLS(), HTTP2: x.c.via.stream != nil, HTTP3: x.c.overHTTP3(),
-		Method: string(r.said(0)), Host: string(r.said(1)), Path: string(path), Status: r.status, Reason: r.reason,
+		Method: string(r.field(0)), Host: string(r.field(1)), Path: string(path), Status: r.status, Reason: r.reason,
 	}
 	if x.pool != nil {
-		s.Pool = x.to.name
+		s.Pool = x.targetPool.name
 	}
-	if r.last != nil {
-		s.Backend = r.last.id
+	if r.backend != nil {
+		s.Backend = r.backend.id
 	}
 	for _, b := range x.tried {
 		s.Tried = append(s.Tried, b.id)
 	}
-	if x.act != nil {
-		s.Rule = x.act.Name
+	if x.rule != nil {
+		s.Rule = x.rule.Name
 	}
 	r.trace.Sampled = false // a request has only one span
 	t.Spans.Put(s)

@@ -8,9 +8,11 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"runtime"
 	"sync/atomic"
 	"time"
 
+	"github.com/tandem-lb/tandem/lbcore/internal/h3"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 	"golang.org/x/sys/unix"
 )
@@ -18,17 +20,17 @@ import (
 // transport is what carries a client's bytes. The plain connections of a listener
 // share one; others have their own.
 type transport struct {
-	port     []byte         // on which the client was accepted, as text
-	proto    []byte         // http or https, for backends
-	tls      *secured       // nil: no TLS
-	src, dst netip.AddrPort // from a PROXY header; else invalid
-	shown    *x509.CertPool // who signed the certificate that the client had to show; nil: it was not asked for one
+	port       []byte         // on which the client was accepted, as text
+	proto      []byte         // http or https, for backends
+	tls        *tlsConn       // nil: no TLS
+	src, dst   netip.AddrPort // from a PROXY header; else invalid
+	verifiedBy *x509.CertPool // who signed the certificate that the client had to show; nil: it was not asked for one
 
-	inner  *inner     // the HTTP/3 connection that it stands for; nil: an ordinary connection
+	h3     *h3.Client // the HTTP/3 connection that it stands for; nil: an ordinary connection
 	h2     *h2session // HTTP/2 on this connection; nil: another protocol
 	stream *h2stream  // nil: this is a connection, not a stream
 
-	own []*upstream // idle connections that serve this client only: see upstream.serveOnly
+	privateConns []*upstream // idle connections that serve this client only: see upstream.makePrivate
 }
 
 var (
@@ -43,7 +45,7 @@ func (c *client) read(buf []byte) (n int, ok bool) {
 	case c.via.stream != nil:
 		return c.readStream(buf)
 	case c.via.tls != nil:
-		return c.readSecured(buf)
+		return c.readTLS(buf)
 	}
 	return c.receive(buf)
 }
@@ -65,7 +67,7 @@ func (c *client) receive(buf []byte) (n int, ok bool) {
 	if n < len(buf) {
 		c.readable = c.eof // an end that an event has reported must still be read
 	}
-	c.got(n)
+	c.countIn(n)
 	return n, true
 }
 
@@ -75,7 +77,7 @@ func (c *client) write(buf []byte, last bool) int {
 	case c.via.stream != nil:
 		return c.writeStream(buf)
 	case c.via.tls != nil:
-		return c.writeSecured(buf, last)
+		return c.writeTLS(buf, last)
 	}
 	send := c.w.Write
 	if last {
@@ -93,38 +95,38 @@ func (c *client) write(buf []byte, last bool) int {
 	if n < len(buf) {
 		c.writable = false
 	}
-	c.gave(n)
+	c.countOut(n)
 	return n
 }
 
-// moved notes that the client brought or took n bytes.
-func (c *client) moved(n int) {
+// touch records that the client brought or took n bytes.
+func (c *client) touch(n int) {
 	if c.x != nil {
-		c.x.lastMove = c.w.Now()
-		c.x.slow.moved += n
+		c.x.lastActivity = c.w.Now()
+		c.x.clientRate.moved += n
 	}
 }
 
-// got counts bytes from the client, and gave bytes to it.
-func (c *client) got(n int) {
+// countIn counts bytes from the client, and countOut bytes to it.
+func (c *client) countIn(n int) {
 	c.count().bytesIn.Add(uint64(n))
-	if c.moved(n); c.x != nil {
+	if c.touch(n); c.x != nil {
 		c.x.rec.in += uint64(n)
 	}
 }
 
-func (c *client) gave(n int) {
+func (c *client) countOut(n int) {
 	c.count().bytesOut.Add(uint64(n))
-	if c.moved(n); c.x != nil {
+	if c.touch(n); c.x != nil {
 		c.x.rec.out += uint64(n)
 	}
 }
 
-// readSecured is client.read with TLS.
-func (c *client) readSecured(buf []byte) (n int, ok bool) {
+// readTLS is client.read with TLS.
+func (c *client) readTLS(buf []byte) (n int, ok bool) {
 	n, err := c.via.tls.receive(buf)
 	switch {
-	case errors.Is(err, errAgain):
+	case errors.Is(err, errWouldBlock):
 		c.readable = false
 	case errors.Is(err, io.EOF):
 		c.eof, c.readable = true, false
@@ -134,34 +136,34 @@ func (c *client) readSecured(buf []byte) (n int, ok bool) {
 	if n == 0 {
 		return 0, false
 	}
-	c.got(n)
+	c.countIn(n)
 	return n, true
 }
 
-// writeSecured is client.write with TLS.
-func (c *client) writeSecured(buf []byte, last bool) int {
+// writeTLS is client.write with TLS.
+func (c *client) writeTLS(buf []byte, last bool) int {
 	s := c.via.tls
 	n, broken := s.send(buf, last)
 	c.broken = c.broken || broken
-	if s.waits() {
+	if s.pending() {
 		c.writable = false
 	}
-	c.gave(n)
+	c.countOut(n)
 	return n
 }
 
-// sealedWaits says that encrypted bytes wait for the client, although the exchange has already passed them on.
-func (c *client) sealedWaits() bool { return c.via.tls != nil && c.via.tls.waits() }
+// tlsPending reports whether encrypted bytes wait for the client, although the exchange has already passed them on.
+func (c *client) tlsPending() bool { return c.via.tls != nil && c.via.tls.pending() }
 
-// flushSecured sends the bytes that wait. It reports whether all were sent.
-func (c *client) flushSecured() bool {
+// flushTLS sends the bytes that wait. It reports whether all were sent.
+func (c *client) flushTLS() bool {
 	s := c.via.tls
-	before := s.taken
+	before := s.written
 	broken := s.flush()
 	c.broken = c.broken || broken
-	if s.waits() {
+	if s.pending() {
 		c.writable = false
-		c.moved(s.taken - before)
+		c.touch(s.written - before)
 		return false
 	}
 	return !broken
@@ -171,9 +173,9 @@ func (c *client) flushSecured() bool {
 // they were sent.
 func (c *client) closeWrite() bool {
 	if s := c.via.tls; s != nil {
-		s.notify()
+		s.closeNotify()
 		c.broken = s.push(true) || c.broken
-		if s.waits() {
+		if s.pending() {
 			c.writable = false
 			return false
 		}
@@ -182,95 +184,95 @@ func (c *client) closeWrite() bool {
 	return true
 }
 
-// endSecured is the part of close for TLS. It tells an idle client that the stream ends (close_notify).
-func (c *client) endSecured() {
+// closeTLS is the part of close for TLS. It tells an idle client that the stream ends (close_notify).
+func (c *client) closeTLS() {
 	s := c.via.tls
-	if c.phase == phaseHead && !c.broken && !s.waits() {
-		s.notify()
+	if c.phase == phaseHead && !c.broken && !s.pending() {
+		s.closeNotify()
 		_ = s.push(true)
 	}
 	s.drop()
-	c.w.seal = c.w.seal[:0]
+	c.w.tlsOut = c.w.tlsOut[:0]
 }
 
-// sentAhead says that the client has sent more than the request that was read.
-func (x *exchange) sentAhead() bool {
+// hasPipelined reports whether the client has sent more than the request that was read.
+func (x *exchange) hasPipelined() bool {
 	c := x.c
 	if c.via.tls == nil {
 		return c.w.Holds(int(c.fd)) || loop.Waiting(int(c.fd))
 	}
 	x.in = c.w.get(smallBuffer)
-	n, _ := c.readSecured(x.in[:cap(x.in)])
+	n, _ := c.readTLS(x.in[:cap(x.in)])
 	if n == 0 {
 		x.w.put(x.in)
 		x.in = nil
 		return false
 	}
-	x.in, x.unparsed = x.in[:n], true
+	x.in, x.pipelined = x.in[:n], true
 	return true
 }
 
 const (
-	// sealPiece is how many bytes are encrypted at a time. What the socket does not take of them waits in the
+	// tlsChunk is how many bytes are encrypted at a time. What the socket does not take of them waits in the
 	// connection.
-	sealPiece = 32 << 10
-	// maxSealed bounds the bytes that may wait although nothing was written. These are answers to key updates,
+	tlsChunk = 32 << 10
+	// maxCiphertext bounds the bytes that may wait although nothing was written. These are responses to key updates,
 	// if the client does not read them.
-	maxSealed = 64 << 10
+	maxCiphertext = 64 << 10
 )
 
-// secured is TLS on a connection of a loop. crypto/tls uses it as a net.Conn:
+// tlsConn is TLS on a connection of a loop. crypto/tls uses it as a net.Conn:
 //
-//   - Read takes what the socket has. If that is nothing, it fails with errAgain. tls.Conn.Read can then be
+//   - Read takes what the socket has. If that is nothing, it fails with errWouldBlock. tls.Conn.Read can then be
 //     called again, and goes on where it was, even in the middle of a record: it does not remember an error
 //     that is Temporary.
 //   - Write never fails and takes everything, since tls.Conn cannot go on after a part of a record. The bytes
 //     go into the loop's buffer, which is sent at once. What the socket does not take waits here.
 //
 // During the handshake, a goroutine uses it, and both methods wait: see handshake.
-type secured struct {
+type tlsConn struct {
 	w    *worker
 	conn *tls.Conn
 	fd   int32
 
-	drained  bool // the socket had no more bytes, and no event has come since
-	hungUp   bool // an event has reported its end, which must still be read
-	cutOff   bool // the connection ended before the stream did (close_notify)
-	notified bool // we have sent the end of our stream (close_notify)
+	drained         bool // the socket had no more bytes, and no event has come since
+	hungUp          bool // an event has reported its end, which must still be read
+	truncated       bool // the connection ended before the stream did (close_notify)
+	closeNotifySent bool // we have sent the end of our stream (close_notify)
 
-	sealed []byte // waits for the socket, which has taken the first taken bytes
-	taken  int
+	ciphertext []byte // waits for the socket, which has taken the first written bytes
+	written    int
 
-	shaking *handshake // nil when the handshake is over
-	queued  bool       // it waits for its handshake to begin
+	handshake *handshake // nil when the handshake is over
+	queued    bool       // it waits for its handshake to begin
 }
 
-// again is the error that Read returns when there is nothing to read yet.
-type again struct{}
+// wouldBlock is the error that Read returns when there is nothing to read yet.
+type wouldBlock struct{}
 
-func (again) Error() string   { return "nothing to read yet" }
-func (again) Timeout() bool   { return false }
-func (again) Temporary() bool { return true }
+func (wouldBlock) Error() string   { return "nothing to read yet" }
+func (wouldBlock) Timeout() bool   { return false }
+func (wouldBlock) Temporary() bool { return true }
 
-var errAgain net.Error = again{}
+var errWouldBlock net.Error = wouldBlock{}
 
 // Read implements net.Conn.
-func (s *secured) Read(p []byte) (int, error) {
-	if s.shaking != nil {
-		return s.shaking.read(p)
+func (s *tlsConn) Read(p []byte) (int, error) {
+	if s.handshake != nil {
+		return s.handshake.read(p)
 	}
 	if s.drained {
-		return 0, errAgain
+		return 0, errWouldBlock
 	}
 	n, errno := s.w.Receive(int(s.fd), p)
 	switch {
 	case errno == unix.EAGAIN:
 		s.drained = true
-		return 0, errAgain
+		return 0, errWouldBlock
 	case errno != 0:
 		return 0, errno
 	case n == 0:
-		s.cutOff = true // after close_notify nothing is read
+		s.truncated = true // after close_notify nothing is read
 		return 0, io.EOF
 	}
 	s.drained = n < len(p) && !s.hungUp
@@ -278,34 +280,34 @@ func (s *secured) Read(p []byte) (int, error) {
 }
 
 // Write implements net.Conn.
-func (s *secured) Write(p []byte) (int, error) {
-	if s.shaking != nil {
-		return s.shaking.write(p)
+func (s *tlsConn) Write(p []byte) (int, error) {
+	if s.handshake != nil {
+		return s.handshake.write(p)
 	}
-	s.w.seal = append(s.w.seal, p...)
+	s.w.tlsOut = append(s.w.tlsOut, p...)
 	return len(p), nil
 }
 
 // Close implements net.Conn. The loop closes the connection.
-func (s *secured) Close() error { return nil }
+func (s *tlsConn) Close() error { return nil }
 
 // LocalAddr implements net.Conn.
-func (s *secured) LocalAddr() net.Addr { return nil }
+func (s *tlsConn) LocalAddr() net.Addr { return nil }
 
 // RemoteAddr implements net.Conn.
-func (s *secured) RemoteAddr() net.Addr { return nil }
+func (s *tlsConn) RemoteAddr() net.Addr { return nil }
 
 // SetDeadline implements net.Conn. The loop has timers of its own.
-func (s *secured) SetDeadline(time.Time) error { return nil }
+func (s *tlsConn) SetDeadline(time.Time) error { return nil }
 
 // SetReadDeadline implements net.Conn.
-func (s *secured) SetReadDeadline(time.Time) error { return nil }
+func (s *tlsConn) SetReadDeadline(time.Time) error { return nil }
 
 // SetWriteDeadline implements net.Conn.
-func (s *secured) SetWriteDeadline(time.Time) error { return nil }
+func (s *tlsConn) SetWriteDeadline(time.Time) error { return nil }
 
-// told notes an event.
-func (s *secured) told(ev loop.Events) {
+// onEvent records an event.
+func (s *tlsConn) onEvent(ev loop.Events) {
 	if ev&(loop.Readable|loop.HangUp|loop.Broken) != 0 {
 		s.drained = false
 	}
@@ -314,20 +316,20 @@ func (s *secured) told(ev loop.Events) {
 	}
 }
 
-// receive fills buf with the bytes that have come. err is errAgain, or the reason why the connection has ended:
+// receive fills buf with the bytes that have come. err is errWouldBlock, or the reason why the connection has ended:
 // io.EOF if it ended in order. The next call returns that reason again.
-func (s *secured) receive(buf []byte) (n int, err error) {
+func (s *tlsConn) receive(buf []byte) (n int, err error) {
 	for n < len(buf) && err == nil {
 		var k int
 		k, err = s.conn.Read(buf[n:])
 		n += k
 	}
-	if len(s.w.seal) > 0 { // an answer to a key update, or an alert
-		if broken := s.push(false); broken || len(s.sealed)-s.taken > maxSealed {
+	if len(s.w.tlsOut) > 0 { // a response to a key update, or an alert
+		if broken := s.push(false); broken || len(s.ciphertext)-s.written > maxCiphertext {
 			err = unix.ECONNRESET
 		}
 	}
-	if n > 0 && !errors.Is(err, errAgain) {
+	if n > 0 && !errors.Is(err, errWouldBlock) {
 		s.drained, err = false, nil
 	}
 	return n, err
@@ -335,16 +337,16 @@ func (s *secured) receive(buf []byte) (n int, err error) {
 
 // send encrypts as much of buf as the socket takes, and one more piece, which waits. last says that the stream
 // ends after buf.
-func (s *secured) send(buf []byte, last bool) (n int, broken bool) {
-	for n < len(buf) && !s.waits() {
-		k := min(len(buf)-n, sealPiece)
+func (s *tlsConn) send(buf []byte, last bool) (n int, broken bool) {
+	for n < len(buf) && !s.pending() {
+		k := min(len(buf)-n, tlsChunk)
 		if _, err := s.conn.Write(buf[n : n+k]); err != nil {
 			return n, true
 		}
 		n += k
 		ends := last && n == len(buf)
 		if ends {
-			s.notify()
+			s.closeNotify()
 		}
 		if broken := s.push(ends); broken {
 			return n, true
@@ -353,49 +355,49 @@ func (s *secured) send(buf []byte, last bool) (n int, broken bool) {
 	return n, false
 }
 
-// notify encrypts the end of our stream, once.
-func (s *secured) notify() {
-	if !s.notified {
-		s.notified = true
+// closeNotify encrypts the end of our stream, once.
+func (s *tlsConn) closeNotify() {
+	if !s.closeNotifySent {
+		s.closeNotifySent = true
 		_ = s.conn.CloseWrite() // it fails only if an alert was sent before
 	}
 }
 
-// waits says that sealed bytes wait for the socket.
-func (s *secured) waits() bool { return s.taken < len(s.sealed) }
+// pending reports whether encrypted bytes wait for the socket.
+func (s *tlsConn) pending() bool { return s.written < len(s.ciphertext) }
 
 // push sends the encrypted bytes.
-func (s *secured) push(last bool) (broken bool) {
-	out := s.w.seal
-	s.w.seal = out[:0]
+func (s *tlsConn) push(last bool) (broken bool) {
+	out := s.w.tlsOut
+	s.w.tlsOut = out[:0]
 	n := 0
-	if !s.waits() {
+	if !s.pending() {
 		if n, broken = s.write(out, last); broken {
 			return true
 		}
 	}
 	if n < len(out) {
-		if s.sealed == nil {
-			s.sealed = s.w.get(len(out) - n)
+		if s.ciphertext == nil {
+			s.ciphertext = s.w.get(len(out) - n)
 		}
-		s.sealed = append(s.sealed, out[n:]...)
+		s.ciphertext = append(s.ciphertext, out[n:]...)
 	}
 	return false
 }
 
 // flush sends the bytes that wait.
-func (s *secured) flush() (broken bool) {
-	if !s.waits() {
+func (s *tlsConn) flush() (broken bool) {
+	if !s.pending() {
 		return false
 	}
-	n, broken := s.write(s.sealed[s.taken:], s.notified)
-	if s.taken += n; s.taken == len(s.sealed) {
+	n, broken := s.write(s.ciphertext[s.written:], s.closeNotifySent)
+	if s.written += n; s.written == len(s.ciphertext) {
 		s.drop()
 	}
 	return broken
 }
 
-func (s *secured) write(out []byte, last bool) (n int, broken bool) {
+func (s *tlsConn) write(out []byte, last bool) (n int, broken bool) {
 	send := s.w.Write
 	if last {
 		send = s.w.WriteLast
@@ -405,9 +407,9 @@ func (s *secured) write(out []byte, last bool) (n int, broken bool) {
 }
 
 // drop gives back what the connection holds.
-func (s *secured) drop() {
-	s.w.put(s.sealed)
-	s.sealed, s.taken = nil, 0
+func (s *tlsConn) drop() {
+	s.w.put(s.ciphertext)
+	s.ciphertext, s.written = nil, 0
 }
 
 // maxHandshakes bounds the clients' handshakes that one loop has under way, since each has a goroutine, and
@@ -418,35 +420,45 @@ const maxHandshakes = 1000
 // key, and must not hold up a loop. The loop waits for events, and wakes the goroutine. The descriptor stays
 // open until the handshake is over.
 type handshake struct {
-	s       *secured
+	s       *tlsConn
 	first   []byte        // bytes that the loop has already read
 	wake    chan struct{} // one place: something happened to the descriptor
 	aborted atomic.Bool
 }
 
-// shake does the handshake of s beside the loop, then calls done on it.
-func (w *worker) shake(s *secured, first []byte, done func(error)) {
+// startHandshake does the handshake of s beside the loop, then calls done on it.
+func (w *worker) startHandshake(s *tlsConn, first []byte, done func(error)) {
 	h := &handshake{s: s, first: append([]byte(nil), first...), wake: make(chan struct{}, 1)}
-	s.shaking = h
-	if w.settled { // settle waits for the goroutines, so none may begin
+	s.handshake = h
+	if w.handshakesStopped { // stopHandshakes waits for the goroutines, so none may begin
 		w.Post(func() {
-			s.shaking = nil
+			s.handshake = nil
 			done(errAborted)
 		})
 		return
 	}
 	w.Direct(int(s.fd))
-	w.underway[h] = struct{}{}
-	w.shaking.Add(1)
+	w.activeHandshakes[h] = struct{}{}
+	w.handshakeGroup.Add(1)
 	go func() {
-		defer w.shaking.Done()
+		defer w.handshakeGroup.Done()
+		growStack()
 		err := s.conn.HandshakeContext(context.Background())
 		w.Post(func() {
-			delete(w.underway, h)
-			s.shaking = nil
+			delete(w.activeHandshakes, h)
+			s.handshake = nil
 			done(err)
 		})
 	}()
+}
+
+// growStack gives a new goroutine the 16 KiB of stack that a handshake needs, while there is nothing on it to copy.
+// Growing step by step inside crypto/tls took 6 % of a connection's time.
+//
+//go:noinline
+func growStack() {
+	var frame [12 << 10]byte
+	runtime.KeepAlive(&frame)
 }
 
 // signal tells that something happened to the descriptor.
@@ -504,26 +516,26 @@ func (h *handshake) write(p []byte) (int, error) {
 	}
 }
 
-// secure makes a client's connection begin with a TLS handshake.
-func (c *client) secure(server *tlsServer) {
-	s := &secured{w: c.w, fd: c.fd}
+// startTLS makes a client's connection begin with a TLS handshake.
+func (c *client) startTLS(server *tlsServer) {
+	s := &tlsConn{w: c.w, fd: c.fd}
 	s.conn = tls.Server(s, server.config(time.Now()))
 	via := *c.via
-	via.proto, via.tls, via.shown = protoHTTPS, s, server.wants
+	via.proto, via.tls, via.verifiedBy = protoHTTPS, s, server.requiredCAs
 	c.via = &via
 	c.phase = phaseHandshake
 	c.w.Wheel.Set(&c.timer, c, c.w.Now()+c.timeouts().Handshake)
 }
 
-// greet waits for a client's first bytes before the handshake begins. So a client that sends none costs no more
+// beginHandshake waits for a client's first bytes before the handshake begins. So a client that sends none costs no more
 // than a plain connection.
-func (c *client) greet() bool {
+func (c *client) beginHandshake() bool {
 	s := c.via.tls
-	if s.shaking != nil || s.queued || !c.readable || c.token == 0 && !c.watch() {
+	if s.handshake != nil || s.queued || !c.readable || c.token == 0 && !c.register() {
 		return false
 	}
 	if c.w.handshakes >= c.w.maxHandshakes {
-		c.w.greeting = append(c.w.greeting, c)
+		c.w.handshakeQueue = append(c.w.handshakeQueue, c)
 		s.queued = true
 		return false
 	}
@@ -536,14 +548,14 @@ func (c *client) greet() bool {
 		return false
 	}
 	c.w.handshakes++
-	c.w.shake(s, c.w.rbuf[:n], c.shaken)
+	c.w.startHandshake(s, c.w.rbuf[:n], c.handshakeDone)
 	return false
 }
 
-// shaken is called when the handshake is over.
-func (c *client) shaken(err error) {
+// handshakeDone is called when the handshake is over.
+func (c *client) handshakeDone(err error) {
 	c.w.handshakes--
-	c.w.greetNext()
+	c.w.startQueuedHandshakes()
 	n := &c.count().tls
 	if err != nil {
 		n.failed(err)
@@ -556,7 +568,7 @@ func (c *client) shaken(err error) {
 	if c.via.tls.conn.ConnectionState().DidResume {
 		n.resumed.Add(1)
 	}
-	if c.via.tls.conn.ConnectionState().NegotiatedProtocol == alpnProof { // it has seen the proof, and was not asked for a client certificate
+	if c.via.tls.conn.ConnectionState().NegotiatedProtocol == alpnACME { // it has seen the proof, and was not asked for a client certificate
 		c.closeWrite()
 		c.linger(phaseLinger)
 		c.run()
@@ -564,34 +576,34 @@ func (c *client) shaken(err error) {
 	}
 	c.readable, c.writable = true, true
 	if v := c.f.view.Load(); v.cfg.Mode == ModeTCP {
-		c.passOn(v)
+		c.startTCP(v)
 		c.run()
 		return
 	}
 	c.w.Wheel.Set(&c.timer, c, c.w.Now()+c.timeouts().Header)
 	if c.via.tls.conn.ConnectionState().NegotiatedProtocol == alpnHTTP2 {
-		c.speakHTTP2(nil)
+		c.startHTTP2(nil)
 	} else {
 		c.phase = phaseHead
 	}
 	c.run()
 }
 
-// giveUpHandshake ends a handshake that takes too long.
-func (c *client) giveUpHandshake() {
+// handshakeTimeout ends a handshake that takes too long.
+func (c *client) handshakeTimeout() {
 	c.count().tls.timeout.Add(1)
-	if h := c.via.tls.shaking; h != nil {
+	if h := c.via.tls.handshake; h != nil {
 		h.abort() // this ends the handshake
 		return
 	}
 	c.close()
 }
 
-// greetNext begins waiting handshakes while there is room. A client that has sent nothing yet, or has gone, needs none.
-func (w *worker) greetNext() {
-	for len(w.greeting) > 0 && w.handshakes < w.maxHandshakes {
-		c := w.greeting[0]
-		w.greeting = w.greeting[1:]
+// startQueuedHandshakes begins waiting handshakes while there is room. A client that has sent nothing yet, or has gone, needs none.
+func (w *worker) startQueuedHandshakes() {
+	for len(w.handshakeQueue) > 0 && w.handshakes < w.maxHandshakes {
+		c := w.handshakeQueue[0]
+		w.handshakeQueue = w.handshakeQueue[1:]
 		if c.phase == phaseHandshake {
 			c.via.tls.queued = false
 			c.run()
@@ -599,18 +611,18 @@ func (w *worker) greetNext() {
 	}
 }
 
-// settle ends all use of the loop's descriptors by goroutines, for good. The loop still runs, and is about to
+// stopHandshakes ends all use of the loop's descriptors by goroutines, for good. The loop still runs, and is about to
 // be stopped.
-func (w *worker) settle() {
-	told := make(chan struct{})
+func (w *worker) stopHandshakes() {
+	posted := make(chan struct{})
 	if w.Post(func() {
-		w.settled = true
-		for h := range w.underway {
+		w.handshakesStopped = true
+		for h := range w.activeHandshakes {
 			h.abort()
 		}
-		close(told)
+		close(posted)
 	}) {
-		<-told
-		w.shaking.Wait()
+		<-posted
+		w.handshakeGroup.Wait()
 	}
 }

@@ -20,8 +20,8 @@ type tunnel struct {
 	backendDone bool // the backend has sent its last byte
 	clientShut  bool // the client was told that
 	backendGone bool // the backend's connection was reset after that
-	upMuch      bool // so many bytes come from the client at once that a pipe is cheaper
-	downMuch    bool // the same for the backend
+	spliceUp    bool // so many bytes come from the client at once that a pipe is cheaper
+	spliceDown  bool // the same for the backend
 }
 
 // openTunnel turns the exchange into a tunnel. Bytes that the client has sent after its request are the first
@@ -29,8 +29,8 @@ type tunnel struct {
 func (x *exchange) openTunnel() {
 	x.toBackend.free(x.w)
 	x.replayable = false
-	if x.unparsed {
-		x.toBackend.out, x.in, x.unparsed = x.in, nil, false
+	if x.pipelined {
+		x.toBackend.out, x.in, x.pipelined = x.in, nil, false
 	}
 	x.tunnel = tunnel{open: true}
 	if !x.raw {
@@ -41,7 +41,7 @@ func (x *exchange) openTunnel() {
 	x.w.tunnels.Add(1)
 	x.c.count().tunnels.Add(1)
 	x.w.Wheel.Stop(&x.up.timer)
-	x.up.setPatience(x.view.cfg.Timeouts.Tunnel)
+	x.up.setUserTimeout(x.view.cfg.Timeouts.Tunnel)
 }
 
 // countTunnelEnd is called once for each openTunnel.
@@ -65,7 +65,7 @@ func (x *exchange) pumpTunnel() bool {
 	case x.c.broken: // the caller ends it
 	case !ok:
 		x.c.count().cut.Add(1)
-		x.rec.close('S', 'D', "cut")
+		x.rec.setTermination(byServer, inData, "cut")
 		x.w.Reset(int(x.c.fd))
 		x.c.close()
 	case x.tunnel.clientShut && x.tunnel.clientDone:
@@ -81,7 +81,7 @@ func (x *exchange) pumpTunnel() bool {
 func (x *exchange) tunnelUp() (more, ok bool) {
 	c, u, t := x.c, x.up, &x.tunnel
 	switch {
-	case x.sendWaits():
+	case x.upstreamPending():
 		return x.flushUp()
 	case t.clientDone:
 		return false, true
@@ -91,7 +91,7 @@ func (x *exchange) tunnelUp() (more, ok bool) {
 	case !c.readable:
 		return false, true
 	}
-	if t.upMuch {
+	if t.spliceUp {
 		if more, ok, done := x.spliceUp(); done {
 			return more, ok
 		}
@@ -100,14 +100,14 @@ func (x *exchange) tunnelUp() (more, ok bool) {
 	if !got {
 		return c.eof && !c.readable, true
 	}
-	t.upMuch = n >= spliceMin && x.plain()
+	t.spliceUp = n >= spliceMin && x.canSplice()
 	k := 0
 	if u.writable {
 		if k, ok = u.write(x.w.rbuf[:n]); !ok {
 			return false, false
 		}
 	}
-	x.toBackend.keep(x.w, x.w.rbuf[k:n])
+	x.toBackend.buffer(x.w, x.w.rbuf[k:n])
 	return true, true
 }
 
@@ -117,14 +117,14 @@ func (x *exchange) flushUp() (more, ok bool) {
 	switch {
 	case !u.writable:
 		return false, true
-	case u.sealedWaits():
-		return u.flushSecured()
+	case u.tlsPending():
+		return u.flushTLS()
 	case x.toBackend.pipe != nil:
 		x.toBackend.pipe, ok = u.drainPipe(x.toBackend.pipe)
 		return x.toBackend.pipe == nil, ok
 	}
-	n, ok := u.write(x.toBackend.rest())
-	return x.toBackend.took(x.w, n), ok
+	n, ok := u.write(x.toBackend.unwritten())
+	return x.toBackend.advance(x.w, n), ok
 }
 
 // spliceUp is tunnelUp through a pipe. done is false if no pipe is free.
@@ -137,7 +137,7 @@ func (x *exchange) spliceUp() (more, ok, done bool) {
 	case p == nil:
 		return c.eof && !c.readable, true, true
 	}
-	x.tunnel.upMuch = p.Held() >= spliceMin
+	x.tunnel.spliceUp = p.Held() >= spliceMin
 	x.toBackend.pipe, ok = x.up.drainPipe(p)
 	return true, ok, true
 }
@@ -147,17 +147,17 @@ func (x *exchange) spliceUp() (more, ok, done bool) {
 func (x *exchange) tunnelDown() (more, ok bool) {
 	u, t := x.up, &x.tunnel
 	switch {
-	case x.outWaits():
+	case x.clientPending():
 		return x.flush(), true
 	case t.clientShut:
 		return false, true
 	case t.backendDone:
 		t.clientShut = x.c.closeWrite()
-		return t.clientShut != x.outWaits(), true
+		return t.clientShut != x.clientPending(), true
 	case !u.readable:
 		return false, true
 	}
-	if t.downMuch {
+	if t.spliceDown {
 		if p, ended, got, errno := u.fill(loop.PipeSize); got {
 			switch {
 			case ended:
@@ -166,7 +166,7 @@ func (x *exchange) tunnelDown() (more, ok bool) {
 			case p == nil:
 				return false, true
 			}
-			t.downMuch = p.Held() >= spliceMin
+			t.spliceDown = p.Held() >= spliceMin
 			x.toClient.pipe = x.c.drainPipe(p)
 			return true, true
 		}
@@ -181,14 +181,14 @@ func (x *exchange) tunnelDown() (more, ok bool) {
 		t.backendDone = true
 		return true, true
 	}
-	t.downMuch = n >= spliceMin && x.plain()
+	t.spliceDown = n >= spliceMin && x.canSplice()
 	x.deliver(x.w.rbuf[:n])
 	return true, true
 }
 
 // tunnelDeadline returns when a tunnel without traffic is closed.
 func (x *exchange) tunnelDeadline() time.Duration {
-	return max(x.lastMove, x.up.last) + x.view.cfg.Timeouts.Tunnel
+	return max(x.lastActivity, x.up.lastActivity) + x.view.cfg.Timeouts.Tunnel
 }
 
 const (
@@ -199,9 +199,12 @@ const (
 	maxPipes = 64
 )
 
-// takePipe returns an empty pipe, or nil if there are too many. A connection
+// takePipe returns an empty pipe, or nil if there are too many or memory is low. A connection
 // keeps one only while something is in it.
 func (w *worker) takePipe() *loop.Pipe {
+	if w.engine.memoryLow() {
+		return nil
+	}
 	if n := len(w.freePipes); n > 0 {
 		p := w.freePipes[n-1]
 		w.freePipes = w.freePipes[:n-1]
@@ -215,6 +218,7 @@ func (w *worker) takePipe() *loop.Pipe {
 		return nil
 	}
 	w.pipes = append(w.pipes, p)
+	w.engine.piped.Add(loop.PipeSize)
 	return p
 }
 
@@ -226,6 +230,7 @@ func (w *worker) putPipe(p *loop.Pipe) {
 		w.freePipes = append(w.freePipes, p)
 	default:
 		w.pipes = slices.DeleteFunc(w.pipes, func(o *loop.Pipe) bool { return o == p })
+		w.engine.piped.Add(-loop.PipeSize)
 		p.Close()
 	}
 }
@@ -237,8 +242,8 @@ func (w *worker) closePipes() {
 	}
 }
 
-// fill is read into a pipe, for at most most bytes. p is nil if nothing came. ok is false if no pipe is free.
-func (c *client) fill(most int64) (p *loop.Pipe, ok bool) {
+// fill is read into a pipe, for at most maximum bytes. p is nil if nothing came. ok is false if no pipe is free.
+func (c *client) fill(maximum int64) (p *loop.Pipe, ok bool) {
 	if c.w.Holds(int(c.fd)) {
 		return nil, false
 	}
@@ -246,7 +251,7 @@ func (c *client) fill(most int64) (p *loop.Pipe, ok bool) {
 	if p == nil {
 		return nil, false
 	}
-	n, errno := p.Fill(int(c.fd), most)
+	n, errno := p.Fill(int(c.fd), maximum)
 	switch {
 	case errno == unix.EAGAIN:
 		c.readable = false
@@ -255,7 +260,7 @@ func (c *client) fill(most int64) (p *loop.Pipe, ok bool) {
 	case n == 0:
 		c.eof, c.readable = true, false
 	default:
-		c.got(n)
+		c.countIn(n)
 		return p, true
 	}
 	c.w.putPipe(p)
@@ -273,7 +278,7 @@ func (c *client) drainPipe(p *loop.Pipe) *loop.Pipe {
 			c.broken = true
 			return p
 		default:
-			c.gave(n)
+			c.countOut(n)
 			if p.Held() == 0 {
 				c.w.putPipe(p)
 				return nil
@@ -284,7 +289,7 @@ func (c *client) drainPipe(p *loop.Pipe) *loop.Pipe {
 }
 
 // fill is read into a pipe: see client.fill. ended says that the connection has ended: in order if errno is 0.
-func (u *upstream) fill(most int64) (p *loop.Pipe, ended, ok bool, errno syscall.Errno) {
+func (u *upstream) fill(maximum int64) (p *loop.Pipe, ended, ok bool, errno syscall.Errno) {
 	if u.w.Holds(int(u.fd)) {
 		return nil, false, false, 0
 	}
@@ -292,9 +297,9 @@ func (u *upstream) fill(most int64) (p *loop.Pipe, ended, ok bool, errno syscall
 	if p == nil {
 		return nil, false, false, 0
 	}
-	n, errno := p.Fill(int(u.fd), most)
+	n, errno := p.Fill(int(u.fd), maximum)
 	if n > 0 {
-		u.got(n)
+		u.countIn(n)
 		return p, false, true, 0
 	}
 	u.w.putPipe(p)
@@ -316,7 +321,7 @@ func (u *upstream) drainPipe(p *loop.Pipe) (rest *loop.Pipe, ok bool) {
 		case errno != 0:
 			return p, false
 		default:
-			u.last = u.w.Now()
+			u.lastActivity = u.w.Now()
 			u.count().bytesOut.Add(uint64(n))
 			if p.Held() == 0 {
 				u.w.putPipe(p)
@@ -327,14 +332,14 @@ func (u *upstream) drainPipe(p *loop.Pipe) (rest *loop.Pipe, ok bool) {
 	return p, true
 }
 
-// plain says that bytes can pass unchanged, because neither side uses TLS.
-func (x *exchange) plain() bool {
+// canSplice reports whether bytes can pass unchanged, because neither side uses TLS.
+func (x *exchange) canSplice() bool {
 	return x.c.via.tls == nil && x.c.via.stream == nil && x.up.tls == nil && x.up.stream == nil
 }
 
-// spliceAnswer passes on a part of a large body through a pipe. ok is false if the body must be copied.
-func (x *exchange) spliceAnswer() (more, ok bool) {
-	if !x.plain() || !x.started || x.toClient.framing == http1.Chunked || len(x.rin) > 0 || x.toClient.body.Raw() < spliceMin {
+// spliceResponse passes on a part of a large body through a pipe. ok is false if the body must be copied.
+func (x *exchange) spliceResponse() (more, ok bool) {
+	if !x.canSplice() || !x.responseStarted || x.toClient.framing == http1.Chunked || len(x.partialHead) > 0 || x.toClient.body.Raw() < spliceMin {
 		return false, false
 	}
 	p, ended, ok, errno := x.up.fill(x.toClient.body.Raw())
@@ -342,7 +347,7 @@ func (x *exchange) spliceAnswer() (more, ok bool) {
 	case !ok:
 		return false, false
 	case ended:
-		x.backendEnded(errno)
+		x.upstreamClosed(errno)
 		return true, true
 	case p == nil:
 		return false, true
@@ -354,7 +359,7 @@ func (x *exchange) spliceAnswer() (more, ok bool) {
 
 // spliceBody passes on a part of a large request body through a pipe. ok is false if the body must be copied.
 func (x *exchange) spliceBody() (more, ok bool) {
-	if !x.plain() || x.toBackend.framing == http1.Chunked || x.toBackend.body.Raw() < spliceMin {
+	if !x.canSplice() || x.toBackend.framing == http1.Chunked || x.toBackend.body.Raw() < spliceMin {
 		return false, false
 	}
 	c := x.c
@@ -371,7 +376,7 @@ func (x *exchange) spliceBody() (more, ok bool) {
 	x.replayable = false
 	x.toBackend.free(x.w)
 	x.toBackend.splice(p)
-	x.handed = true
+	x.requestSent = true
 	x.flushSendPipe()
 	return true, true
 }
@@ -381,23 +386,23 @@ func (x *exchange) flushSendPipe() (more bool) {
 	rest, ok := x.up.drainPipe(x.toBackend.pipe)
 	x.toBackend.pipe = rest
 	if !ok {
-		x.backendDeaf()
+		x.stopWritingUpstream()
 	}
 	return rest == nil || !ok
 }
 
-// passOn gives the client a connection of its own to a backend. It does so at once, since the server may send
+// startTCP gives the client a connection of its own to a backend. It does so at once, since the server may send
 // first. It uses an exchange whose only task is to become a tunnel.
-func (c *client) passOn(v *frontendView) {
+func (c *client) startTCP(v *frontendView) {
 	x := c.w.newExchange(c)
 	c.x, c.phase = x, phaseBusy
-	x.rec.on = true
+	x.rec.captured = true
 	x.setView(v)
 	x.raw, x.toBackend.done, x.replayable = true, true, true
-	if x.to != nil {
-		x.key = x.to.view.Load().hashKey(nil, &v.tell, &c.peer)
+	if x.targetPool != nil {
+		x.key = x.targetPool.view.Load().hashKey(nil, &v.forwarded, &c.peer)
 	}
-	x.try()
+	x.dispatch()
 }
 
 // pumpRaw waits for the backend's connection.
@@ -405,7 +410,7 @@ func (x *exchange) pumpRaw() bool {
 	if x.up == nil || x.up.connecting {
 		return false
 	}
-	x.answered, x.started = true, true
+	x.gotResponseByte, x.responseStarted = true, true
 	x.openTunnel()
 	return true
 }
@@ -417,15 +422,15 @@ func (x *exchange) refuseRaw() {
 	c.close()
 }
 
-// introduce sends a PROXY header that names the client, if the pool wants one. A fresh socket has room for it.
-func (u *upstream) introduce() bool {
+// sendProxyHeader sends a PROXY header that names the client, if the pool wants one. A fresh socket has room for it.
+func (u *upstream) sendProxyHeader() bool {
 	x := u.x
 	version := x.pool.cfg.SendProxy
 	if version == 0 {
 		return true
 	}
 	c := x.c
-	b := proxyproto.Append(u.w.wbuf[:0], version, &proxyproto.Header{Src: c.source(), Dst: c.target(), TLS: &c.via.proto[0] == &protoHTTPS[0]})
+	b := proxyproto.Append(u.w.wbuf[:0], version, &proxyproto.Header{Src: c.source(), Dst: c.destination(), TLS: &c.via.proto[0] == &protoHTTPS[0]})
 	n, errno := loop.Write(int(u.fd), b)
 	return errno == 0 && n == len(b)
 }

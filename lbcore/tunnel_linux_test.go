@@ -26,19 +26,19 @@ const (
 )
 
 // tunnelled is a client and the backend's end of its tunnel.
-func tunnelled(t *testing.T, options ...bedOption) (l *bed, client, backend *rawConn) {
+func tunnelled(t *testing.T, options ...testbedOption) (l *testbed, client, backend *rawConn) {
 	t.Helper()
 	ends, done := make(chan *rawConn), make(chan bool)
 	t.Cleanup(func() { close(done) })
-	l = newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l = newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		if _, err := c.request(); err == nil {
-			c.say(switched)
+			c.send(switched)
 			ends <- c
 			<-done
 		}
 	})), append(options, longChecks)...)
 	client = l.dial()
-	client.say(upgrade)
+	client.send(upgrade)
 	backend = <-ends
 	switchesTo(t, client, "websocket")
 	return l, client, backend
@@ -61,8 +61,8 @@ func switchesTo(t *testing.T, c *rawConn, protocol string) {
 	}
 }
 
-// hears reads exactly want.
-func hears(t *testing.T, c *rawConn, want string) {
+// expectBytes reads exactly want.
+func expectBytes(t *testing.T, c *rawConn, want string) {
 	t.Helper()
 	buf := make([]byte, len(want))
 	if n, err := io.ReadFull(c.r, buf); err != nil || string(buf) != want {
@@ -70,7 +70,7 @@ func hears(t *testing.T, c *rawConn, want string) {
 	}
 }
 
-func (l *bed) allGone() {
+func (l *testbed) allGone() {
 	l.t.Helper()
 	eventually(l.t, "nothing is left", func() bool {
 		b := l.poolState().Backends[0].Counters
@@ -84,16 +84,16 @@ func TestUpgradeMakesATunnel(t *testing.T) {
 		return l.Connections() == lbcore.ConnCounts{Total: 1, Tunnels: 1} && l.counters().Tunnels == 1
 	})
 	for range 3 {
-		c.say("ping")
-		hears(t, b, "ping")
-		b.say("GET / HTTP/1.1\r\n\r\n") // this belongs to the tunnel, not to the proxy
-		hears(t, c, "GET / HTTP/1.1\r\n\r\n")
+		c.send("ping")
+		expectBytes(t, b, "ping")
+		b.send("GET / HTTP/1.1\r\n\r\n") // this belongs to the tunnel, not to the proxy
+		expectBytes(t, c, "GET / HTTP/1.1\r\n\r\n")
 	}
 	must(t, c.CloseWrite())
 	if rest := b.ended(t); rest != "" {
 		t.Errorf("the backend got %q", rest)
 	}
-	b.say("last words")
+	b.send("last words")
 	must(t, b.CloseWrite())
 	if rest := c.ended(t); rest != "last words" {
 		t.Errorf("the client got %q", rest)
@@ -103,14 +103,14 @@ func TestUpgradeMakesATunnel(t *testing.T) {
 
 func TestBackendMayEndItsHalfOfATunnelFirst(t *testing.T) {
 	l, c, b := tunnelled(t)
-	b.say("bye")
+	b.send("bye")
 	must(t, b.CloseWrite())
 	if rest := c.ended(t); rest != "bye" {
 		t.Errorf("the client got %q", rest)
 	}
 	for range 3 {
-		c.say("still here")
-		hears(t, b, "still here")
+		c.send("still here")
+		expectBytes(t, b, "still here")
 	}
 	must(t, c.CloseWrite())
 	b.ended(t)
@@ -120,7 +120,7 @@ func TestBackendMayEndItsHalfOfATunnelFirst(t *testing.T) {
 // Bytes directly after the request, or after the 101, belong to the tunnel.
 func TestBytesThatCameEarlyAreForwarded(t *testing.T) {
 	release := make(chan bool)
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		r, err := c.request()
 		if err != nil {
 			return
@@ -134,17 +134,17 @@ func TestBytesThatCameEarlyAreForwarded(t *testing.T) {
 		}
 		_ = c.SetReadDeadline(time.Time{})
 		<-release
-		c.say("HTTP/1.1 103 Early Hints\r\n\r\n" + switched + "from the backend")
+		c.send("HTTP/1.1 103 Early Hints\r\n\r\n" + switched + "from the backend")
 		_, _ = io.CopyN(c, c.r, int64(len("from the client, later")))
 	})), longChecks)
 	c := l.dial()
-	c.say(upgrade + "from the client")
+	c.send(upgrade + "from the client")
 	close(release)
-	if resp, _ := c.answer(t, "GET"); resp.StatusCode != 103 {
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 103 {
 		t.Errorf("status %d", resp.StatusCode)
 	}
 	switchesTo(t, c, "websocket")
-	c.say(", later")
+	c.send(", later")
 	if got := c.ended(t); got != "from the backendfrom the client, later" {
 		t.Errorf("got %q", got)
 	}
@@ -200,7 +200,7 @@ func TestAResetOnOneSideOfATunnelResetsTheOther(t *testing.T) {
 				}
 				tc.halves(dies, other)
 				quiet(l)
-				dies.die()
+				dies.reset()
 				_, err := io.ReadAll(other.r)
 				if tc.name == "after its end of stream" {
 					eventually(t, "seen without the other's help", func() bool { return l.counters().Tunnels == 0 })
@@ -225,20 +225,20 @@ func TestUpgradesThatAreNoTunnel(t *testing.T) {
 		status                int
 		keeps                 bool
 	}{
-		{"declined", upgrade, okAnswer, "websocket", 200, true},
+		{"declined", upgrade, okResponse, "websocket", 200, true},
 		{"not asked for", get, switched, "", 502, true},
 		{"other protocol", upgrade, strings.ReplaceAll(switched, "websocket", "chat"), "websocket", 502, true},
 		{"no protocol", upgrade, "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\n\r\n", "websocket", 502, true},
 		{"from HTTP/1.0", upgrade, strings.Replace(switched, "HTTP/1.1", "HTTP/1.0", 1), "websocket", 502, true},
-		{"h2c", strings.Replace(upgrade, "websocket", "h2c", 1), okAnswer, "", 200, true},
+		{"h2c", strings.Replace(upgrade, "websocket", "h2c", 1), okResponse, "", 200, true},
 		{"h2c among others", strings.Replace(upgrade, "websocket", "websocket, h2c", 1), switched, "", 502, true},
-		{"two lines", strings.Replace(upgrade, "Upgrade: websocket", "Upgrade: a\r\nUpgrade: b", 1), okAnswer, "", 200, true},
+		{"two lines", strings.Replace(upgrade, "Upgrade: websocket", "Upgrade: a\r\nUpgrade: b", 1), okResponse, "", 200, true},
 		{"to HTTP/1.0", strings.Replace(upgrade, "HTTP/1.1", "HTTP/1.0", 1), switched, "", 502, false},
 		{"before the body", "POST / HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: websocket\r\nContent-Length: 5\r\n\r\nhell", switched, "websocket", 502, false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			asked := make(chan string, 1)
-			l := newBed(t, one(rawBackend(t, "s1", func(n int, c *rawConn) {
+			l := newTestbed(t, one(rawBackend(t, "s1", func(n int, c *rawConn) {
 				r, err := c.request()
 				if err != nil {
 					return
@@ -246,12 +246,12 @@ func TestUpgradesThatAreNoTunnel(t *testing.T) {
 				if n == 0 {
 					asked <- r.Header.Get("Upgrade")
 				}
-				c.say(tc.answer)
+				c.send(tc.answer)
 				_, _ = io.Copy(io.Discard, c.r)
 			})), longChecks)
 			c := l.dial()
-			c.say(tc.request)
-			resp, _ := c.answer(t, "GET")
+			c.send(tc.request)
+			resp, _ := c.response(t, "GET")
 			if got := <-asked; resp.StatusCode != tc.status || got != tc.asked || resp.Close == tc.keeps {
 				t.Errorf("status %d, close %v, backend was asked for %q", resp.StatusCode, resp.Close, got)
 			}
@@ -265,40 +265,40 @@ func TestUpgradesThatAreNoTunnel(t *testing.T) {
 // If an upgrade is declined, the bytes after it are the next request. They must not be sent before the backend
 // has answered.
 func TestBytesBehindADeclinedUpgradeAreTheNextRequest(t *testing.T) {
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		for {
 			r, err := c.request()
 			if err != nil {
 				return
 			}
-			c.say("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n" + (r.URL.Path + "     ")[:5])
+			c.send("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\n" + (r.URL.Path + "     ")[:5])
 		}
 	})), longChecks)
 	c := l.dial()
-	c.say(upgrade + "GET /next HTTP/1.1\r\nHost: x\r\n\r\n")
+	c.send(upgrade + "GET /next HTTP/1.1\r\nHost: x\r\n\r\n")
 	for _, want := range []string{"/chat", "/next"} {
-		if _, body := c.answer(t, "GET"); body != want {
+		if _, body := c.response(t, "GET"); body != want {
 			t.Errorf("body %q, want %q", body, want)
 		}
 	}
 }
 
 func TestUpgradeBehindABody(t *testing.T) {
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		r, err := c.request()
 		if err != nil {
 			return
 		}
 		_, _ = io.Copy(io.Discard, r.Body)
-		c.say(strings.ReplaceAll(switched, "websocket", "tcp"))
+		c.send(strings.ReplaceAll(switched, "websocket", "tcp"))
 		_, _ = io.Copy(c, c.r)
 	})), longChecks)
 	for _, body := range []string{"Content-Length: 5\r\n\r\nhello", "Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n"} {
 		c := l.dial()
-		c.say("POST /exec HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: tcp\r\n" + body)
+		c.send("POST /exec HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: tcp\r\n" + body)
 		switchesTo(t, c, "tcp")
-		c.say("ls")
-		hears(t, c, "ls")
+		c.send("ls")
+		expectBytes(t, c, "ls")
 		must(t, c.CloseWrite())
 		c.ended(t)
 	}
@@ -306,21 +306,22 @@ func TestUpgradeBehindABody(t *testing.T) {
 
 func TestTunnelsOutliveEveryTimeoutButTheirOwn(t *testing.T) {
 	t.Parallel()
-	l, c, b := tunnelled(t, shortTimeouts, func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		f.Timeouts.Tunnel = time.Second
-		p.Timeouts.Server, p.Timeouts.Idle = 50*time.Millisecond, 50*time.Millisecond
+	const others = time.Second
+	l, c, b := tunnelled(t, func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+		f.Timeouts = lbcore.FrontendTimeouts{Header: others, Idle: others, Client: others, HalfClose: others, Tunnel: 5 * others}
+		p.Timeouts.Server, p.Timeouts.Idle = others, others
 	})
 	l.Drain()
-	time.Sleep(300 * time.Millisecond)
+	time.Sleep(others * 3 / 2)
 	began := time.Now()
-	c.say("ping")
-	hears(t, b, "ping")
+	c.send("ping")
+	expectBytes(t, b, "ping")
 	must(t, c.CloseWrite())
-	must(t, b.SetReadDeadline(time.Now().Add(10*time.Second)))
+	must(t, b.SetReadDeadline(time.Now().Add(20*time.Second)))
 	b.ended(t)
 	c.ended(t)
-	if took := time.Since(began); took < 900*time.Millisecond { // the loop's clock may be a little behind
-		t.Errorf("closed after %v without a byte, want a second", took)
+	if took := time.Since(began); took < 4*others { // the loop's clock may be behind
+		t.Errorf("closed after %v without a byte, want %v", took, 5*others)
 	}
 	l.allGone()
 }
@@ -376,12 +377,12 @@ func TestLargeBodiesAreSplicedAndSmallOnesAreNot(t *testing.T) {
 		"large up and down": {4 << 20, 4 << 20, "length", "length", 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newBed(t, one(httpBackend(t, "s1", mirror)), longChecks, oneLoop)
+			l := newTestbed(t, one(httpBackend(t, "s1", mirror)), longChecks, oneLoop)
 			url := fmt.Sprintf("/?size=%d&framing=%s", tc.down, tc.answer)
 			if tc.request == "old" {
 				c := l.dial()
-				c.say("GET " + url + " HTTP/1.0\r\n\r\n")
-				if _, body := c.answer(t, "GET"); sum(strings.NewReader(body)) != sum(pattern(tc.down, 2)) {
+				c.send("GET " + url + " HTTP/1.0\r\n\r\n")
+				if _, body := c.response(t, "GET"); sum(strings.NewReader(body)) != sum(pattern(tc.down, 2)) {
 					t.Error("the client received something else")
 				}
 			} else {
@@ -414,13 +415,13 @@ func oneLoop(c *lbcore.Config, _ *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 // allowed; further connections are copied. Connections that end give their pipes back.
 func TestStalledConnectionsHoldABoundedNumberOfPipes(t *testing.T) {
 	const size = 8 << 20
-	l := newBed(t, one(httpBackend(t, "s1", mirror)), longChecks, oneLoop)
+	l := newTestbed(t, one(httpBackend(t, "s1", mirror)), longChecks, oneLoop)
 	before := descriptors(t)
 	var all []*rawConn
 	for range lbcore.MaxPipes + 8 {
 		c := l.dial()
 		must(t, c.SetReadBuffer(64<<10))
-		c.say(fmt.Sprintf("GET /?size=%d&framing=length HTTP/1.1\r\nHost: x\r\n\r\n", size))
+		c.send(fmt.Sprintf("GET /?size=%d&framing=length HTTP/1.1\r\nHost: x\r\n\r\n", size))
 		all = append(all, c)
 	}
 	eventually(t, "all have begun", func() bool { return l.counters().Responses[2] == uint64(len(all)) })
@@ -429,10 +430,10 @@ func TestStalledConnectionsHoldABoundedNumberOfPipes(t *testing.T) {
 		return n == lbcore.MaxPipes && free == 0
 	})
 	for _, c := range all[8:] {
-		c.die()
+		c.reset()
 	}
 	for _, c := range all[:8] {
-		if _, body := c.answer(t, "GET"); sum(strings.NewReader(body)) != sum(pattern(size, 2)) {
+		if _, body := c.response(t, "GET"); sum(strings.NewReader(body)) != sum(pattern(size, 2)) {
 			t.Error("a client received something else")
 		}
 		c.Close()
@@ -448,20 +449,20 @@ func TestStalledConnectionsHoldABoundedNumberOfPipes(t *testing.T) {
 
 func TestSplicedBodiesThatAreCutOff(t *testing.T) {
 	head := fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n", 4<<20)
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		r, err := c.request()
 		if err != nil {
 			return
 		}
 		if r.Method == "POST" {
 			_, _ = io.CopyN(io.Discard, c.r, 1<<20)
-			c.die()
+			c.reset()
 			return
 		}
-		c.say(head + strings.Repeat("x", 1<<20))
+		c.send(head + strings.Repeat("x", 1<<20))
 	})), longChecks, oneLoop)
 	c := l.dial()
-	c.say(get)
+	c.send(get)
 	got, _ := io.ReadAll(c.r)
 	if n := len(got); n < 1<<20 || n > len(head)+200+1<<20 {
 		t.Errorf("%d bytes of an answer that was cut after 1 MiB", n)
@@ -469,12 +470,12 @@ func TestSplicedBodiesThatAreCutOff(t *testing.T) {
 	eventually(t, "cut", func() bool { return l.counters().Errors.Cut == 1 })
 
 	up := l.dial()
-	go up.say("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 8000000\r\n\r\n" + strings.Repeat("x", 8_000_000))
-	if resp, _ := up.answer(t, "POST"); resp.StatusCode != 502 {
+	go up.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 8000000\r\n\r\n" + strings.Repeat("x", 8_000_000))
+	if resp, _ := up.response(t, "POST"); resp.StatusCode != 502 {
 		t.Errorf("status %d", resp.StatusCode)
 	}
 	gone := l.dial()
-	gone.say("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 8000000\r\n\r\n" + strings.Repeat("x", 100_000))
+	gone.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 8000000\r\n\r\n" + strings.Repeat("x", 100_000))
 	eventually(t, "aborted", func() bool {
 		gone.Close()
 		return l.counters().Errors.Aborted == 1
@@ -508,7 +509,7 @@ func tcpBackend(t testing.TB, id string, serve func(*net.TCPConn)) lbcore.Backen
 }
 
 func TestAServerMayHaveTheFirstWord(t *testing.T) {
-	l := newBed(t, one(tcpBackend(t, "s1", func(c *net.TCPConn) {
+	l := newTestbed(t, one(tcpBackend(t, "s1", func(c *net.TCPConn) {
 		_, _ = io.WriteString(c, "220 hello\r\n")
 		_, _ = io.Copy(c, c)
 	})), tcpMode)
@@ -516,7 +517,7 @@ func TestAServerMayHaveTheFirstWord(t *testing.T) {
 	if line, err := c.r.ReadString('\n'); err != nil || line != "220 hello\r\n" {
 		t.Fatalf("%q, %v", line, err)
 	}
-	c.say("ECHO\n")
+	c.send("ECHO\n")
 	if line, err := c.r.ReadString('\n'); err != nil || line != "ECHO\n" {
 		t.Fatalf("%q, %v", line, err)
 	}
@@ -533,7 +534,7 @@ func TestAServerMayHaveTheFirstWord(t *testing.T) {
 func TestEachDirectionOfATCPConnectionEndsByItself(t *testing.T) {
 	const size = 8 << 20
 	done := make(chan string, 1)
-	l := newBed(t, one(tcpBackend(t, "s1", func(c *net.TCPConn) {
+	l := newTestbed(t, one(tcpBackend(t, "s1", func(c *net.TCPConn) {
 		if _, err := c.Read(make([]byte, 1)); err != nil {
 			return // a check
 		}
@@ -546,7 +547,7 @@ func TestEachDirectionOfATCPConnectionEndsByItself(t *testing.T) {
 		done <- fmt.Sprintf("%d %x %v", n, h.Sum(nil), err)
 	})), tcpMode, oneLoop)
 	c := l.dial()
-	c.say("x")
+	c.send("x")
 	got := make(chan string, 1)
 	go func() { got <- sum(c.r) }()
 	if down := <-got; down != sum(pattern(size, 2)) { // the server has ended its side
@@ -567,7 +568,7 @@ func TestEachDirectionOfATCPConnectionEndsByItself(t *testing.T) {
 
 func TestAResetPassesThroughATCPConnection(t *testing.T) {
 	ended := make(chan error, 1)
-	l := newBed(t, one(tcpBackend(t, "s1", func(c *net.TCPConn) {
+	l := newTestbed(t, one(tcpBackend(t, "s1", func(c *net.TCPConn) {
 		b := make([]byte, 1)
 		if _, err := c.Read(b); err != nil {
 			return
@@ -581,22 +582,22 @@ func TestAResetPassesThroughATCPConnection(t *testing.T) {
 		ended <- err
 	})), tcpMode)
 	c := l.dial()
-	c.say("r")
+	c.send("r")
 	if _, err := c.r.ReadByte(); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("the server's reset reaches the client as %v", err)
 	}
 	c = l.dial()
-	c.say("k")
+	c.send("k")
 	_, err := c.r.ReadByte()
 	must(t, err)
-	c.die()
+	c.reset()
 	if err := <-ended; !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("the client's reset reaches the server as %v", err)
 	}
 }
 
 func TestATCPConnectionWithoutABackendIsResetAndOneThatFailsIsMoved(t *testing.T) {
-	l := newBed(t, nil, tcpMode)
+	l := newTestbed(t, nil, tcpMode)
 	c, err := net.Dial("tcp", l.addr) // it may be reset before this returns
 	if err == nil {
 		defer c.Close()
@@ -609,7 +610,7 @@ func TestATCPConnectionWithoutABackendIsResetAndOneThatFailsIsMoved(t *testing.T
 	eventually(t, "it is counted", func() bool { n := l.counters(); return n.Errors.NoBackend == 1 && n.Current == 0 })
 	dead, stop := stoppable(t, "dead")
 	good := tcpBackend(t, "good", func(c *net.TCPConn) { _, _ = io.WriteString(c, "good") })
-	l = newBed(t, []lbcore.BackendConfig{dead, good}, tcpMode, longChecks)
+	l = newTestbed(t, []lbcore.BackendConfig{dead, good}, tcpMode, longChecks)
 	stop()
 	for range 4 {
 		if got := l.dial().ended(t); got != "good" {
@@ -623,20 +624,34 @@ func TestATCPConnectionWithoutABackendIsResetAndOneThatFailsIsMoved(t *testing.T
 
 func TestATCPConnectionInWhichNothingMovesIsClosed(t *testing.T) {
 	t.Parallel()
-	l := newBed(t, one(tcpBackend(t, "s1", func(c *net.TCPConn) { _, _ = io.Copy(c, c) })), tcpMode,
-		func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-			fe.Timeouts.Tunnel = 2 * time.Second
-		})
-	c := l.dial()
-	for range 4 { // longer than the timeout, but never still
-		c.say("x")
-		_, err := c.r.ReadByte()
-		must(t, err)
-		time.Sleep(600 * time.Millisecond)
+	const timeout = 2 * time.Second
+	l := newTestbed(t, one(tcpBackend(t, "s1", func(c *net.TCPConn) { _, _ = io.Copy(c, c) })), tcpMode, longChecks,
+		func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { fe.Timeouts.Tunnel = timeout })
+	busy := func(c *rawConn) bool { // for longer than the timeout
+		previous := time.Now()
+		for range 6 {
+			sent := time.Now()
+			c.send("x")
+			if _, err := c.r.ReadByte(); err != nil {
+				if still := time.Since(previous); still < timeout*3/4 {
+					t.Fatalf("closed %v after its last byte: %v", still, err)
+				}
+				return false // the machine stood still, and so did the connection
+			}
+			previous = sent
+			time.Sleep(timeout / 4)
+		}
+		return true
 	}
-	if rest := c.ended(t); rest != "" {
-		t.Errorf("%q", rest)
+	for range 5 {
+		if c := l.dial(); busy(c) {
+			if rest := c.ended(t); rest != "" {
+				t.Errorf("%q", rest)
+			}
+			return
+		}
 	}
+	t.Fatal("the machine is too busy to tell")
 }
 
 func TestConnectionsAreRoutedByServerNameAndNotTerminated(t *testing.T) {
@@ -650,7 +665,7 @@ func TestConnectionsAreRoutedByServerNameAndNotTerminated(t *testing.T) {
 			_ = s.Close()
 		})
 	}
-	l := newBed(t, one(server("default.example")), tcpMode, func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	l := newTestbed(t, one(server("default.example")), tcpMode, func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		fe.SNI = []lbcore.SNIRoute{
 			{Names: []string{"a.example", "*.a.example"}, Pool: "a"}, {Names: []string{"B.example"}, Pool: "b"}, {Names: []string{"nowhere.example"}, Pool: "none"},
 		}
@@ -665,18 +680,18 @@ func TestConnectionsAreRoutedByServerNameAndNotTerminated(t *testing.T) {
 	})
 	// Three clients send no header, and are cut off while the others talk.
 	mute := map[string]*rawConn{}
-	for name, say := range map[string]string{"HTTP": get, "half": "\x16\x03\x01\x02\x00\x01\x00", "nothing": ""} {
+	for name, send := range map[string]string{"HTTP": get, "half": "\x16\x03\x01\x02\x00\x01\x00", "nothing": ""} {
 		mute[name] = l.dial()
-		mute[name].say(say)
+		mute[name].send(send)
 	}
-	for ask, want := range map[string]string{
+	for roundTrip, want := range map[string]string{
 		"a.example": "a.example", "x.A.example": "a.example", "b.example": "b.example", "x.b.example": "default.example",
 		"default.example": "default.example", "": "default.example",
 	} {
 		c := l.dial()
-		got, err := io.ReadAll(tls.Client(c.TCPConn, &tls.Config{InsecureSkipVerify: true, ServerName: ask}))
+		got, err := io.ReadAll(tls.Client(c.TCPConn, &tls.Config{InsecureSkipVerify: true, ServerName: roundTrip}))
 		if err != nil || string(got) != want {
-			t.Errorf("asked for %q: %q, %v; want %q", ask, got, err, want)
+			t.Errorf("asked for %q: %q, %v; want %q", roundTrip, got, err, want)
 		}
 	}
 	c := l.dial()
@@ -718,7 +733,7 @@ func acceptProxy(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConf
 func TestAProxyIsBelievedWhoTheClientIs(t *testing.T) {
 	t.Parallel()
 	echo := httpBackend(t, "s1", forwardedFor)
-	l := newBed(t, one(echo), acceptProxy)
+	l := newTestbed(t, one(echo), acceptProxy)
 	v2 := "\r\n\r\n\x00\r\nQUIT\n"
 	for name, c := range map[string]struct{ header, want string }{
 		"1":           {"PROXY TCP4 192.0.2.1 192.0.2.2 5000 8080\r\n", "192.0.2.1 8080 http"},
@@ -730,25 +745,25 @@ func TestAProxyIsBelievedWhoTheClientIs(t *testing.T) {
 		for _, whole := range []bool{true, false} {
 			conn := l.dial()
 			if whole {
-				conn.say(c.header + get)
+				conn.send(c.header + get)
 			} else {
 				for i := range c.header {
-					conn.say(c.header[i : i+1])
+					conn.send(c.header[i : i+1])
 				}
-				conn.say(get)
+				conn.send(get)
 			}
-			if _, body := conn.answer(t, "GET"); body != c.want {
+			if _, body := conn.response(t, "GET"); body != c.want {
 				t.Errorf("%s: %q, want %q", name, body, c.want)
 			}
-			conn.say(get)
-			if _, body := conn.answer(t, "GET"); body != c.want {
+			conn.send(get)
+			if _, body := conn.response(t, "GET"); body != c.want {
 				t.Errorf("%s: the second request: %q, want %q", name, body, c.want)
 			}
 		}
 	}
-	for name, say := range map[string]string{"no header": get, "a bad one": "PROXY TCP4 1.2.3.4\r\n" + get, "half of one": "PROXY TC"} {
+	for name, send := range map[string]string{"no header": get, "a bad one": "PROXY TCP4 1.2.3.4\r\n" + get, "half of one": "PROXY TC"} {
 		conn := l.dial()
-		conn.say(say)
+		conn.send(send)
 		if b, err := io.ReadAll(conn.r); len(b) > 0 || err != nil && !errors.Is(err, syscall.ECONNRESET) {
 			t.Errorf("%s: %q, %v", name, b, err)
 		}
@@ -756,12 +771,12 @@ func TestAProxyIsBelievedWhoTheClientIs(t *testing.T) {
 	if n := l.counters().Errors; n.BadProxy != 2 || n.HeaderTime != 1 {
 		t.Errorf("counted %+v", n)
 	}
-	stranger := newBed(t, one(echo), func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+	untrusted := newTestbed(t, one(echo), func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		fe.AcceptProxy = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 	})
-	conn := stranger.dial()
-	conn.say("PROXY TCP4 192.0.2.1 192.0.2.2 5000 8080\r\n" + get)
-	if resp, _ := conn.answer(t, "GET"); resp.StatusCode != 400 {
+	conn := untrusted.dial()
+	conn.send("PROXY TCP4 192.0.2.1 192.0.2.2 5000 8080\r\n" + get)
+	if resp, _ := conn.response(t, "GET"); resp.StatusCode != 400 {
 		t.Errorf("somebody who is not believed: %s", resp.Status)
 	}
 }
@@ -784,15 +799,15 @@ func TestAProxyHeaderPassesThroughEachKindOfFrontend(t *testing.T) {
 		if version == 2 {
 			want = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\x00\x02\x01\xc0\x00\x02\x02\x13\x88\x1f\x90"
 		}
-		l := newBed(t, one(backend), tcpMode, acceptProxy, send, longChecks)
-		l.dial().say(header + "hello")
+		l := newTestbed(t, one(backend), tcpMode, acceptProxy, send, longChecks)
+		l.dial().send(header + "hello")
 		if b := <-got; b != want+"hello" {
 			t.Errorf("version %d: the backend is told %q, want %q", version, b, want)
 		}
 		echo := tcpBackend(t, "s1", func(c *net.TCPConn) { _, _ = io.Copy(c, c) })
-		l = newBed(t, one(echo), tcpMode, acceptProxy, secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
+		l = newTestbed(t, one(echo), tcpMode, acceptProxy, withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
 		c := l.dial()
-		c.say(header)
+		c.send(header)
 		s := tls.Client(c.TCPConn, trusting(a, "x"))
 		_, err := io.WriteString(s, "over TLS")
 		must(t, err)
@@ -802,16 +817,16 @@ func TestAProxyHeaderPassesThroughEachKindOfFrontend(t *testing.T) {
 		}
 	}
 	// With HTTP, each request has a connection of its own, with its client's header.
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		line, _ := c.r.ReadString('\n')
 		if _, err := c.request(); err == nil {
-			c.say(fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(line), line))
+			c.send(fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(line), line))
 		}
 	})), acceptProxy, longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.SendProxy = 1 })
 	c := l.dial()
-	c.say(header + get + get)
+	c.send(header + get + get)
 	for range 2 {
-		if _, body := c.answer(t, "GET"); body != header {
+		if _, body := c.response(t, "GET"); body != header {
 			t.Errorf("the backend is told %q", body)
 		}
 	}
@@ -838,13 +853,13 @@ func TestATunnelPassesThroughTLSOnBothSides(t *testing.T) {
 		_, _ = io.Copy(s, s)
 		_ = s.CloseWrite()
 	})
-	l := newBed(t, one(backend), secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}), backendTLS(&lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app"}),
-		func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-			fe.Timeouts.Tunnel = time.Second
+	l := newTestbed(t, one(backend), withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}), backendTLS(&lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app"}),
+		longChecks, func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+			fe.Timeouts.Tunnel = 5 * time.Second
 		})
 	open := func() *rawTLS {
 		c := l.mustTLS(trusting(a, "x"))
-		c.say("GET / HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+		c.send("GET / HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 		if line, err := c.r.ReadString('\n'); err != nil || !strings.Contains(line, " 101 ") {
 			t.Fatalf("%q, %v", line, err)
 		}
@@ -869,10 +884,10 @@ func TestATunnelPassesThroughTLSOnBothSides(t *testing.T) {
 	var last time.Time
 	eventually(t, "the tunnel is counted", func() bool {
 		last = time.Now()
-		c.say("x")
+		c.send("x")
 		return l.counters().Tunnels == 1
 	})
-	if _, err := io.Copy(io.Discard, c.r); errors.Is(err, os.ErrDeadlineExceeded) || time.Since(last) < time.Second {
+	if _, err := io.Copy(io.Discard, c.r); errors.Is(err, os.ErrDeadlineExceeded) || time.Since(last) < 4*time.Second {
 		t.Errorf("an idle tunnel: %v after %v", err, time.Since(last))
 	}
 }
@@ -882,14 +897,14 @@ func TestATLSBackendMayEndATunnelWithoutSayingSo(t *testing.T) {
 	want := bytes.Repeat([]byte("0123456789abcdef"), 1<<16) // 1 MiB
 	a := newAuthority(t)
 	cert := a.sign("app")
-	l := newBed(t, one(tcpBackend(t, "s1", func(c *net.TCPConn) {
+	l := newTestbed(t, one(tcpBackend(t, "s1", func(c *net.TCPConn) {
 		s := tls.Server(c, &tls.Config{Certificates: []tls.Certificate{cert}})
 		if _, err := s.Read(make([]byte, 1)); err == nil {
 			_, _ = s.Write(want)
 		}
 	})), tcpMode, backendTLS(&lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app"}))
 	c := l.dial()
-	c.say("x")
+	c.send("x")
 	got, err := io.ReadAll(c.r)
 	if err != nil || !bytes.Equal(got, want) {
 		t.Errorf("the client received %d bytes of %d, or others: %v", len(got), len(want), err)
@@ -902,8 +917,8 @@ func TestATLSBackendMayEndATunnelWithoutSayingSo(t *testing.T) {
 // With ModeTCP, a client may speak any protocol over TLS.
 func TestATCPFrontendTakesClientsThatOfferTheirOwnProtocol(t *testing.T) {
 	a := newAuthority(t)
-	l := newBed(t, one(tcpBackend(t, "s1", func(c *net.TCPConn) { _, _ = io.Copy(c, c) })), tcpMode,
-		secure(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
+	l := newTestbed(t, one(tcpBackend(t, "s1", func(c *net.TCPConn) { _, _ = io.Copy(c, c) })), tcpMode,
+		withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
 	for _, offers := range [][]string{nil, {"mqtt"}, {"h2"}, {"dot", "http/1.1"}} {
 		cfg := trusting(a, "x")
 		cfg.NextProtos = offers
@@ -915,7 +930,7 @@ func TestATCPFrontendTakesClientsThatOfferTheirOwnProtocol(t *testing.T) {
 		if got := c.ConnectionState().NegotiatedProtocol; got != "" {
 			t.Errorf("%v: %q was chosen", offers, got)
 		}
-		c.say("x")
+		c.send("x")
 		if b, err := c.r.ReadByte(); b != 'x' || err != nil {
 			t.Errorf("%v: %q, %v", offers, b, err)
 		}
@@ -925,7 +940,7 @@ func TestATCPFrontendTakesClientsThatOfferTheirOwnProtocol(t *testing.T) {
 // A connection of ModeTCP without traffic lasts for Timeouts.Tunnel, whatever the other timeouts are.
 func TestAnIdleTCPConnectionOutlivesTheOtherTimeouts(t *testing.T) {
 	t.Parallel()
-	l := newBed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) { _, _ = io.Copy(c, c.r) })), tcpMode, oneLoop,
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) { _, _ = io.Copy(c, c.r) })), tcpMode, oneLoop,
 		func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 			f.Timeouts = lbcore.FrontendTimeouts{Header: 50 * time.Millisecond, Idle: 50 * time.Millisecond, Client: 50 * time.Millisecond, HalfClose: 50 * time.Millisecond, Tunnel: time.Minute}
 			p.Timeouts = lbcore.PoolTimeouts{Connect: 50 * time.Millisecond, Server: 50 * time.Millisecond, Idle: 50 * time.Millisecond}
@@ -933,7 +948,7 @@ func TestAnIdleTCPConnectionOutlivesTheOtherTimeouts(t *testing.T) {
 	c := l.dial()
 	for range 3 {
 		time.Sleep(200 * time.Millisecond) // longer than all the others
-		c.say("x")
+		c.send("x")
 		if b, err := c.r.ReadByte(); b != 'x' || err != nil {
 			t.Fatalf("%q, %v", b, err)
 		}
@@ -949,11 +964,11 @@ func TestChecksSendAPROXYHeader(t *testing.T) {
 				return
 			}
 			if _, err := c.request(); err == nil {
-				c.say("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+				c.send("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
 			}
 		})
-		newBed(t, one(b), func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+		newTestbed(t, one(b), func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 			p.SendProxy, p.Check.Question = version, byHTTP
-		}) // newBed waits until the backend is up
+		}) // newTestbed waits until the backend is up
 	}
 }

@@ -12,50 +12,50 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-var errHandshake = errors.New("no connection in time")
+var errConnectTimeout = errors.New("no connection in time")
 
 // upstream is one connection to a backend. It is in exactly one of its
 // backend's lists.
 type upstream struct {
-	w          *worker
-	b          *Backend
-	x          *exchange // nil while idle
-	list       *upList
-	next, prev *upstream
-	token      loop.Token
-	timer      loop.Timer
-	begun      time.Duration // when the connection attempt began
-	last       time.Duration // last progress, while the exchange waits for the backend
-	patience   time.Duration // TCP_USER_TIMEOUT as set
-	fd         int32
-	tls        *secured // nil: no TLS
-	trunk      *h2trunk // HTTP/2 on this connection; nil: another protocol
-	stream     *h2call  // nil: this is a connection, not a stream
-	owner      *client  // the only client that this connection may serve; nil: any
+	w            *worker
+	b            *Backend
+	x            *exchange // nil while idle
+	list         *upstreamList
+	next, prev   *upstream
+	token        loop.Token
+	timer        loop.Timer
+	dialedAt     time.Duration // when the connection attempt began
+	lastActivity time.Duration // last progress, while the exchange waits for the backend
+	userTimeout  time.Duration // TCP_USER_TIMEOUT as set
+	fd           int32
+	tls          *tlsConn          // nil: no TLS
+	h2           *h2UpstreamConn   // HTTP/2 on this connection; nil: another protocol
+	stream       *h2UpstreamStream // nil: this is a connection, not a stream
+	owner        *client           // the only client that this connection may serve; nil: any
 
-	held               bool // it has a place within the backend's maxconn, to be given back
+	reserved           bool // it has a place within the backend's maxconn, to be given back
 	connecting         bool
 	reused             bool
 	readable, writable bool
 	eof                bool
-	spoilt             bool // must not be used again
+	noReuse            bool // must not be used again
 }
 
-// upstreams are one loop's connections to one backend. Those that speak HTTP/2 are in trunks, and each of their streams
+// upstreams are one loop's connections to one backend. Those that speak HTTP/2 are in h2, and each of their streams
 // is a busy connection.
 type upstreams struct {
-	idle, busy upList
-	owned      upList // idle ones that serve one client only
-	trunks     []*h2trunk
+	idle, busy upstreamList
+	private    upstreamList // idle ones that serve one client only
+	h2         []*h2UpstreamConn
 }
 
-// upList is a list of connections, newest first.
-type upList struct {
+// upstreamList is a list of connections, newest first.
+type upstreamList struct {
 	first *upstream
 	n     int
 }
 
-func (l *upList) push(u *upstream) {
+func (l *upstreamList) push(u *upstream) {
 	u.list, u.prev, u.next = l, nil, l.first
 	if l.first != nil {
 		l.first.prev = u
@@ -85,35 +85,35 @@ func (u *upstream) slot() *backendSlot    { return &u.b.slots[u.w.slot] }
 func (u *upstream) count() *backendCounts { return &u.slot().count }
 
 // connect begins a connection for x. It returns nil if that failed at once. x was told of this.
-func (w *worker) connect(on choice, x *exchange) *upstream {
+func (w *worker) connect(on pickResult, x *exchange) *upstream {
 	b := on.b
 	t := &x.pool.cfg.Timeouts
-	patience := x.patience()
-	u := &upstream{w: w, b: b, held: on.held, patience: patience, writable: true, begun: w.Now()}
+	userTimeout := x.userTimeout()
+	u := &upstream{w: w, b: b, reserved: on.reserved, userTimeout: userTimeout, writable: true, dialedAt: w.Now()}
 	err := u.dial(x)
 	u.count().conns.Add(1)
-	if err == errCrowded {
-		w.Wheel.Set(&u.timer, u, u.begun+crowdedPause)
+	if err == errBacklogFull {
+		w.Wheel.Set(&u.timer, u, u.dialedAt+backlogPause)
 		return u
 	}
 	if err != nil {
-		x.join(u)
+		x.attach(u)
 		x.failed(connectFailed, err)
 		return nil
 	}
 	u.count().connects.Add(1)
 	// A distant backend gets three times as long as its last connection took.
-	w.Wheel.Set(&u.timer, u, u.begun+min(t.Connect, max(raceAfter, 3*u.slot().took)))
+	w.Wheel.Set(&u.timer, u, u.dialedAt+min(t.Connect, max(hedgeAfter, 3*u.slot().connectTime)))
 	return u
 }
 
 // A program that listens at a Unix socket may have a full queue of connections. The kernel does not wait for
 // room in it, as it would for TCP.
-var errCrowded = errors.New("its queue of connections is full")
+var errBacklogFull = errors.New("its listen backlog is full")
 
-const crowdedPause = 5 * time.Millisecond
+const backlogPause = 5 * time.Millisecond
 
-// dial makes the socket and begins to connect it. After errCrowded it must be called again.
+// dial makes the socket and begins to connect it. After errBacklogFull it must be called again.
 func (u *upstream) dial(x *exchange) (err error) {
 	var (
 		fd    int
@@ -122,13 +122,13 @@ func (u *upstream) dial(x *exchange) (err error) {
 	if u.b.socket != "" {
 		fd, errno = loop.ConnectUnix(u.b.socket)
 	} else {
-		fd, errno = loop.Connect(u.b.addr, int(u.patience.Milliseconds()))
+		fd, errno = loop.Connect(u.b.addr, int(u.userTimeout.Milliseconds()))
 	}
 	u.fd = int32(fd)
 	switch {
 	case errno == unix.EAGAIN && u.b.socket != "":
 		u.connecting = true
-		return errCrowded
+		return errBacklogFull
 	case errno != 0 && errno != unix.EINPROGRESS:
 		return errno
 	}
@@ -149,7 +149,7 @@ func (w *worker) popIdle(b *Backend) *upstream {
 	return u
 }
 
-func (u *upstream) beBusy() {
+func (u *upstream) markBusy() {
 	u.unlink()
 	u.slot().conns.busy.push(u)
 }
@@ -160,9 +160,9 @@ func (u *upstream) release(ok bool) {
 	x := u.x
 	u.x = nil
 	u.count().current.Add(-1)
-	if u.held {
-		u.held = false
-		u.b.leave()
+	if u.reserved {
+		u.reserved = false
+		u.b.unreserve()
 	}
 	if u.stream != nil {
 		u.close()
@@ -170,8 +170,8 @@ func (u *upstream) release(ok bool) {
 	}
 	t := &x.pool.cfg.Timeouts
 	idle := &u.slot().conns.idle
-	ok = ok && !x.raw && !u.sealedWaits() && x.pool.cfg.SendProxy == 0 && (!u.readable || u.quiet())
-	if !ok || u.spoilt || u.eof || u.connecting || u.b.retired.Load() || !u.b.status.Load().up || idle.n >= x.pool.cfg.MaxIdle {
+	ok = ok && !x.raw && !u.tlsPending() && x.pool.cfg.SendProxy == 0 && (!u.readable || u.quiet())
+	if !ok || u.noReuse || u.eof || u.connecting || u.b.retired.Load() || !u.b.status.Load().up || idle.n >= x.pool.cfg.MaxIdle {
 		u.close()
 		return
 	}
@@ -191,21 +191,21 @@ func (u *upstream) quiet() bool {
 	case u.stream != nil:
 		return !u.stream.s.Readable()
 	case u.tls != nil:
-		return u.quietSecured()
+		return u.quietTLS()
 	}
 	u.readable = u.w.Holds(int(u.fd)) || !loop.Quiet(int(u.fd))
 	return !u.readable
 }
 
-// maxOwned bounds the idle connections that only one client may use. With HTTP/1.1, a client can use only one
+// maxPrivate bounds the idle connections that only one client may use. With HTTP/1.1, a client can use only one
 // for each pool.
-const maxOwned = 16
+const maxPrivate = 16
 
-// serveOnly makes the connection serve only this client from now on. The client has signed in on it, or was
+// makePrivate makes the connection serve only this client from now on. The client has signed in on it, or was
 // asked to, and such a sign-in holds for everything that comes on the connection (RFC 4559, 6).
-func (u *upstream) serveOnly(c *client) {
+func (u *upstream) makePrivate(c *client) {
 	if u.stream != nil {
-		u.stream.t.retired = true // it serves the streams that it has, and no more
+		u.stream.conn.retired = true // it serves the streams that it has, and no more
 		return
 	}
 	u.owner = c
@@ -214,30 +214,30 @@ func (u *upstream) serveOnly(c *client) {
 // waitForOwner keeps the connection for the next request of its client, as long as the client stays.
 func (u *upstream) waitForOwner() {
 	c := u.owner
-	if c.phase == phaseClosed || len(c.via.own) >= maxOwned {
+	if c.phase == phaseClosed || len(c.via.privateConns) >= maxPrivate {
 		u.close()
 		return
 	}
 	u.unlink()
-	u.slot().conns.owned.push(u)
+	u.slot().conns.private.push(u)
 	u.w.Wheel.Stop(&u.timer)
 	via := *c.via // a copy, since other clients may share it
-	via.own = append(via.own, u)
+	via.privateConns = append(via.privateConns, u)
 	c.via = &via
 }
 
 // leaveOwner takes the connection out of the client's list of idle ones.
 func (u *upstream) leaveOwner() {
-	if u.owner != nil && u.list == &u.slot().conns.owned {
-		u.owner.via.own = slices.DeleteFunc(u.owner.via.own, func(o *upstream) bool { return o == u })
+	if u.owner != nil && u.list == &u.slot().conns.private {
+		u.owner.via.privateConns = slices.DeleteFunc(u.owner.via.privateConns, func(o *upstream) bool { return o == u })
 	}
 }
 
-// own returns an idle connection that serves only this client, or nil. It must be to b. If b is nil, it may be
+// privateConn returns an idle connection that serves only this client, or nil. It must be to b. If b is nil, it may be
 // to any backend of the request's pool that gets requests.
-func (x *exchange) own(b *Backend) *upstream {
-	for _, u := range x.c.conn().via.own {
-		if u.b == b || b == nil && u.b.pool == x.to && u.b.available() {
+func (x *exchange) privateConn(b *Backend) *upstream {
+	for _, u := range x.c.conn().via.privateConns {
+		if u.b == b || b == nil && u.b.pool == x.targetPool && u.b.available() {
 			u.reused = true
 			return u
 		}
@@ -253,20 +253,20 @@ func (u *upstream) close() {
 	case u.stream != nil:
 		u.stream.end(u)
 		return
-	case u.trunk != nil:
-		u.trunk.end()
+	case u.h2 != nil:
+		u.h2.end()
 	}
-	if u.token != 0 && (u.tls == nil || u.closeSecured()) {
+	if u.token != 0 && (u.tls == nil || u.closeTLS()) {
 		u.w.Close(u.token)
 		u.token = 0
 	}
 	u.count().conns.Add(-1)
 }
 
-// setPatience bounds how long sent bytes may go unacknowledged.
-func (u *upstream) setPatience(d time.Duration) {
-	if u.patience != d && u.token != 0 {
-		u.patience = d
+// setUserTimeout bounds how long sent bytes may go unacknowledged.
+func (u *upstream) setUserTimeout(d time.Duration) {
+	if u.userTimeout != d && u.token != 0 {
+		u.userTimeout = d
 		loop.SetInt(int(u.fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(d.Milliseconds()))
 	}
 }
@@ -283,14 +283,14 @@ func (u *upstream) Ready(ev loop.Events) {
 		u.eof = true
 	}
 	if s := u.tls; s != nil {
-		if s.shaking != nil {
-			s.shaking.signal()
+		if s.handshake != nil {
+			s.handshake.signal()
 			return
 		}
-		s.told(ev)
+		s.onEvent(ev)
 	}
-	if u.trunk != nil {
-		u.trunk.pump()
+	if u.h2 != nil {
+		u.h2.pump()
 		return
 	}
 	x := u.x
@@ -310,8 +310,8 @@ func (u *upstream) Ready(ev loop.Events) {
 		if errno := loop.SocketError(int(u.fd)); errno != 0 {
 			u.failed(connectFailed, errno)
 		} else {
-			u.slot().took = u.w.Now() - u.begun
-			x.won(u)
+			u.slot().connectTime = u.w.Now() - u.dialedAt
+			x.hedgeWon(u)
 			u.connected()
 		}
 		c.run()
@@ -326,7 +326,7 @@ func (u *upstream) read(buf []byte) (n int, ok bool, errno syscall.Errno) {
 	case u.stream != nil:
 		return u.readStream(buf)
 	case u.tls != nil:
-		return u.readSecured(buf)
+		return u.readTLS(buf)
 	}
 	n, errno = u.w.Receive(int(u.fd), buf)
 	if errno == unix.EAGAIN {
@@ -336,15 +336,15 @@ func (u *upstream) read(buf []byte) (n int, ok bool, errno syscall.Errno) {
 	if n < len(buf) {
 		u.readable = u.eof
 	}
-	u.got(n)
+	u.countIn(n)
 	return n, true, errno
 }
 
-// got notes that n bytes have come from the backend.
-func (u *upstream) got(n int) {
-	u.last = u.w.Now()
+// countIn records that n bytes have come from the backend.
+func (u *upstream) countIn(n int) {
+	u.lastActivity = u.w.Now()
 	s := u.slot()
-	s.heard = u.last
+	s.lastRead = u.lastActivity
 	s.count.bytesIn.Add(uint64(n))
 }
 
@@ -355,7 +355,7 @@ func (u *upstream) write(buf []byte) (n int, ok bool) {
 	case u.stream != nil:
 		return u.writeStream(buf)
 	case u.tls != nil:
-		return u.writeSecured(buf)
+		return u.writeTLS(buf)
 	}
 	n, errno := u.w.Write(int(u.fd), buf)
 	if errno != 0 && errno != unix.EAGAIN {
@@ -364,7 +364,7 @@ func (u *upstream) write(buf []byte) (n int, ok bool) {
 	if n < len(buf) {
 		u.writable = false
 	}
-	u.last = u.w.Now()
+	u.lastActivity = u.w.Now()
 	u.count().bytesOut.Add(uint64(n))
 	return n, true
 }
@@ -377,55 +377,55 @@ func (u *upstream) Expired() {
 		return
 	}
 	c, now := x.c, u.w.Now()
-	switch deadline := u.begun + x.pool.cfg.Timeouts.Connect; {
+	switch deadline := u.dialedAt + x.pool.cfg.Timeouts.Connect; {
 	case u.connecting && u.token == 0 && now < deadline:
 		switch err := u.dial(x); err {
 		case nil: // an event will come when it is connected
 			u.w.Wheel.Set(&u.timer, u, deadline)
-		case errCrowded:
-			u.w.Wheel.Set(&u.timer, u, now+crowdedPause)
+		case errBacklogFull:
+			u.w.Wheel.Set(&u.timer, u, now+backlogPause)
 		default:
 			u.failed(connectFailed, err)
 		}
 	case u.connecting && u.token == 0:
-		u.failed(connectTimeout, errCrowded)
+		u.failed(connectTimeout, errBacklogFull)
 	case u.connecting && now < deadline:
 		u.w.Wheel.Set(&u.timer, u, deadline)
 		if u.tls == nil && x.up == u {
-			u.b.doubt()
-			x.race()
+			u.b.markSuspect()
+			x.hedge()
 		}
 	case u.connecting:
-		u.failed(connectTimeout, errHandshake)
-	case x.look != 0 && !x.answered && now < u.last+x.pool.cfg.Timeouts.Server:
-		x.checkSilence()
+		u.failed(connectTimeout, errConnectTimeout)
+	case x.ackCheckAt != 0 && !x.gotResponseByte && now < u.lastActivity+x.serverTimeout():
+		x.checkAcked()
 	default:
 		x.failed(serverTimeout, nil)
 	}
 	c.run()
 }
 
-// failed tells the request that the connection could not be made, or has ended. If two connections race, one of
+// failed tells the request that the connection could not be made, or has ended. If two connections are hedged, one of
 // them may fail.
 func (u *upstream) failed(kind failureKind, err error) {
 	x := u.x
-	if x.rival != u {
+	if x.hedgedConn != u {
 		x.failed(kind, err)
 		return
 	}
-	x.note(u.b, kind, err)
-	x.dropRival()
+	x.recordFailure(u.b, kind, err)
+	x.dropHedgedConn()
 }
 
 // socket returns the descriptor that the bytes go through.
 func (u *upstream) socket() int {
 	if u.stream != nil {
-		return int(u.stream.t.u.fd)
+		return int(u.stream.conn.u.fd)
 	}
 	return int(u.fd)
 }
 
-// backendDown closes the idle connections to b. Requests that still wait for its answer, and may be repeated,
+// backendDown closes the idle connections to b. Requests that still wait for its response, and may be repeated,
 // are moved to other backends.
 func (w *worker) backendDown(b *Backend) {
 	w.closeIdle(b)
@@ -433,7 +433,7 @@ func (w *worker) backendDown(b *Backend) {
 	// Those that move leave the list; new ones are not added while b is down.
 	for u := conns.busy.first; u != nil; {
 		next := u.next
-		if x := u.x; !x.answered {
+		if x := u.x; !x.gotResponseByte {
 			c := x.c
 			u.failed(declaredDown, errEnded)
 			c.run()
@@ -451,10 +451,10 @@ func (w *worker) closeIdle(b *Backend) {
 	for conns.idle.first != nil {
 		conns.idle.first.close()
 	}
-	for conns.owned.first != nil {
-		conns.owned.first.close()
+	for conns.private.first != nil {
+		conns.private.first.close()
 	}
-	for _, t := range slices.Clone(conns.trunks) {
+	for _, t := range slices.Clone(conns.h2) {
 		t.retire()
 	}
 }
@@ -475,7 +475,7 @@ func (w *worker) closeBackend(b *Backend) {
 // connected goes on after the TCP handshake: with a PROXY header and a TLS handshake, if the pool wants them.
 func (u *upstream) connected() {
 	x := u.x
-	if !u.introduce() {
+	if !u.sendProxyHeader() {
 		x.failed(connectFailed, syscall.ECONNRESET)
 		return
 	}
@@ -484,23 +484,23 @@ func (u *upstream) connected() {
 		u.ready()
 		return
 	}
-	u.tls = &secured{w: u.w, fd: u.fd}
+	u.tls = &tlsConn{w: u.w, fd: u.fd}
 	u.tls.conn = tls.Client(u.tls, t.config(u.b, x.raw))
-	u.w.shake(u.tls, nil, u.shaken)
+	u.w.startHandshake(u.tls, nil, u.handshakeDone)
 }
 
 func (u *upstream) ready() {
 	u.connecting = false
-	u.last = u.w.Now()
-	u.x.linked()
+	u.lastActivity = u.w.Now()
+	u.x.upstreamConnected()
 	if u.x.pool.cfg.http2() && !u.x.raw {
-		u.speakHTTP2()
+		u.startHTTP2()
 	}
 }
 
-// shaken is called when the TLS handshake is over. The connection may have been given
+// handshakeDone is called when the TLS handshake is over. The connection may have been given
 // up meanwhile.
-func (u *upstream) shaken(err error) {
+func (u *upstream) handshakeDone(err error) {
 	x := u.x
 	if x == nil {
 		u.w.Close(u.token)
@@ -515,75 +515,75 @@ func (u *upstream) shaken(err error) {
 		u.failed(connectFailed, err)
 	} else {
 		u.readable, u.writable = true, true
-		x.won(u) // the race may have begun during the handshake: see backendSilent
+		x.hedgeWon(u) // hedging may have begun during the handshake: see backendSuspect
 		u.ready()
 	}
 	c.run()
 }
 
-// closeSecured is the part of close for TLS. It returns false if a handshake is under way, which must end
+// closeTLS is the part of close for TLS. It returns false if a handshake is under way, which must end
 // first.
-func (u *upstream) closeSecured() bool {
-	if h := u.tls.shaking; h != nil {
+func (u *upstream) closeTLS() bool {
+	if h := u.tls.handshake; h != nil {
 		h.abort()
 		return false
 	}
-	if !u.tls.waits() && !u.spoilt {
-		u.tls.notify()
+	if !u.tls.pending() && !u.noReuse {
+		u.tls.closeNotify()
 		_ = u.tls.push(false)
 	}
 	u.tls.drop()
-	u.w.seal = u.w.seal[:0]
+	u.w.tlsOut = u.w.tlsOut[:0]
 	return true
 }
 
-// readSecured is read with TLS.
-func (u *upstream) readSecured(buf []byte) (n int, ok bool, errno syscall.Errno) {
+// readTLS is read with TLS.
+func (u *upstream) readTLS(buf []byte) (n int, ok bool, errno syscall.Errno) {
 	n, err := u.tls.receive(buf)
 	if n > 0 {
-		if errors.Is(err, errAgain) {
+		if errors.Is(err, errWouldBlock) {
 			u.readable = false
 		}
-		u.got(n)
+		u.countIn(n)
 		return n, true, 0
 	}
 	switch {
-	case errors.Is(err, errAgain):
+	case errors.Is(err, errWouldBlock):
 		u.readable = false
 		return 0, false, 0
-	case errors.Is(err, io.EOF) && (!u.tls.cutOff || u.x != nil && u.x.tunnel.open): // many servers leave out close_notify
+	case errors.Is(err, io.EOF) && (!u.tls.truncated || u.x != nil && u.x.tunnel.open): // many servers leave out close_notify
 		return 0, true, 0
 	}
 	return 0, true, unix.ECONNRESET
 }
 
-// writeSecured is write with TLS. It takes one piece more than it can send, and that piece waits.
-func (u *upstream) writeSecured(buf []byte) (n int, ok bool) {
+// writeTLS is write with TLS. It takes one piece more than it can send, and that piece waits.
+func (u *upstream) writeTLS(buf []byte) (n int, ok bool) {
 	broken := u.tls.flush()
-	if !broken && !u.tls.waits() {
+	if !broken && !u.tls.pending() {
 		n, broken = u.tls.send(buf, false)
 	}
-	if u.tls.waits() {
+	if u.tls.pending() {
 		u.writable = false
 	}
 	if n > 0 {
-		u.last = u.w.Now()
+		u.lastActivity = u.w.Now()
 	}
 	u.count().bytesOut.Add(uint64(n))
 	return n, !broken
 }
 
-// sealedWaits says that encrypted bytes wait for the backend, although the exchange has already passed them on.
-func (u *upstream) sealedWaits() bool { return u != nil && u.tls != nil && u.tls.waits() }
+// tlsPending reports whether encrypted bytes wait for the backend, although the exchange has already passed them on.
+func (u *upstream) tlsPending() bool { return u != nil && u.tls != nil && u.tls.pending() }
 
-// flushSecured sends the bytes that wait. done says that all were sent. ok is false if the connection is gone.
-func (u *upstream) flushSecured() (done, ok bool) {
-	before := u.tls.taken
+// flushTLS sends the bytes that wait. done says that all were sent. ok is false if the connection is gone.
+func (u *upstream) flushTLS() (done, ok bool) {
+	before := u.tls.written
 	broken := u.tls.flush()
-	if u.tls.waits() {
+	if u.tls.pending() {
 		u.writable = false
-		if u.tls.taken > before {
-			u.last = u.w.Now()
+		if u.tls.written > before {
+			u.lastActivity = u.w.Now()
 		}
 		return false, !broken
 	}
@@ -593,8 +593,8 @@ func (u *upstream) flushSecured() (done, ok bool) {
 // closeWrite sends the end of the stream. It returns false if it must be called again.
 func (u *upstream) closeWrite() bool {
 	if s := u.tls; s != nil {
-		s.notify()
-		if s.push(false); s.waits() {
+		s.closeNotify()
+		if s.push(false); s.pending() {
 			u.writable = false
 			return false
 		}
@@ -603,9 +603,9 @@ func (u *upstream) closeWrite() bool {
 	return true
 }
 
-// quietSecured is quiet with TLS. It reads session tickets and key updates, which do not count.
-func (u *upstream) quietSecured() bool {
+// quietTLS is quiet with TLS. It reads session tickets and key updates, which do not count.
+func (u *upstream) quietTLS() bool {
 	n, err := u.tls.receive(u.w.rbuf[:1])
-	u.readable = n > 0 || !errors.Is(err, errAgain)
+	u.readable = n > 0 || !errors.Is(err, errWouldBlock)
 	return !u.readable
 }

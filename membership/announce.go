@@ -30,7 +30,7 @@ func (c *Cluster) SetMeta(ctx context.Context, meta Meta) error {
 	if c.hasLeft {
 		return ErrClosed
 	}
-	next := statement{meta: meta.withDefaults(), seq: c.said.seq + 1}
+	next := announcement{meta: meta.withDefaults(), seq: c.ownStatement.seq + 1}
 	b, err := next.encode()
 	if err != nil {
 		return err
@@ -39,14 +39,14 @@ func (c *Cluster) SetMeta(ctx context.Context, meta Meta) error {
 }
 
 // announce replaces what this node says about itself by next, and waits up to gossip until memberlist has spread it.
-func (c *Cluster) announce(ctx context.Context, next statement, b []byte, gossip time.Duration) error {
-	c.said = next
+func (c *Cluster) announce(ctx context.Context, next announcement, b []byte, gossip time.Duration) error {
+	c.ownStatement = next
 	c.metaBytes.Store(&b)
 	earlier, gossiped := c.gossiped, make(chan struct{})
 	c.gossiped = gossiped
-	if !c.work(func() {
+	if !c.spawn(func() {
 		defer close(gossiped)
-		if earlier != nil { // its caller may have given up. Side by side, the older statement could get the higher number
+		if earlier != nil { // its caller may have given up. Side by side, the older announcement could get the higher number
 			<-earlier
 		}
 		_ = c.ml.UpdateNode(gossip) // its only error means that gossip still goes on
@@ -96,7 +96,7 @@ func (c *Cluster) pushToBalancers(ctx context.Context, b []byte) error {
 // answer.
 func (c *Cluster) Send(ctx context.Context, name string, payload []byte) error {
 	if len(payload) > MaxPayload {
-		return fmt.Errorf("%w: %d bytes where %d fit", ErrPayloadTooLarge, len(payload), MaxPayload)
+		return fmt.Errorf("%w: %d bytes exceed the limit of %d", ErrPayloadTooLarge, len(payload), MaxPayload)
 	}
 	return c.sendFrame(ctx, name, encodeFrame(framePayload, c.wire, payload))
 }
@@ -107,7 +107,7 @@ func (c *Cluster) sendFrame(ctx context.Context, name string, frame []byte) erro
 		return err
 	}
 	sent := make(chan error, 1)
-	if !c.work(func() { sent <- c.ml.SendReliable(node, frame) }) {
+	if !c.spawn(func() { sent <- c.ml.SendReliable(node, frame) }) {
 		return ErrClosed
 	}
 	select {
@@ -116,7 +116,7 @@ func (c *Cluster) sendFrame(ctx context.Context, name string, frame []byte) erro
 		err = ctx.Err()
 	}
 	if err != nil {
-		return fmt.Errorf("membership: cannot tell %s at %s: %w", name, node.Address(), err)
+		return fmt.Errorf("membership: cannot send to %s at %s: %w", name, node.Address(), err)
 	}
 	return nil
 }
@@ -146,7 +146,7 @@ func (c *Cluster) Leave(ctx context.Context) error {
 	}
 	c.hasLeft = true
 	close(c.left)
-	bye := c.said
+	bye := c.ownStatement
 	bye.seq++
 	bye.leaving = true
 	bye.meta.Tags = nil // so that it fits in any case
@@ -156,7 +156,7 @@ func (c *Cluster) Leave(ctx context.Context) error {
 	}
 	err = c.announce(ctx, bye, b, leaveGossip)
 	gone := make(chan struct{})
-	if !c.work(func() {
+	if !c.spawn(func() {
 		defer close(gone)
 		_ = c.ml.Leave(leaveEnd) // its only error means that gossip still goes on
 	}) {

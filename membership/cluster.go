@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/tandem-lb/tandem/internal/sys/connlimit"
 )
 
 // MaxPayload is the largest payload of [Cluster.Send] in bytes.
@@ -25,7 +27,7 @@ const maxMessages = 256
 var (
 	ErrMetaTooLarge    = errors.New("membership: meta is too large")
 	ErrPayloadTooLarge = errors.New("membership: payload is too large")
-	ErrUnknownMember   = errors.New("membership: no such member is there")
+	ErrUnknownMember   = errors.New("membership: no such member")
 	ErrNotEncrypted    = errors.New("membership: gossip is not encrypted; give every member a key file and start it again")
 	ErrWrongKey        = errors.New("membership: the other side uses another gossip key")
 	ErrPortTaken       = errors.New("membership: the gossip port is taken")
@@ -40,7 +42,7 @@ type Stats struct {
 	DroppedMessages uint64 // messages dropped since they were not received
 	MergedEvents    uint64 // events dropped in favour of a newer one of the same member
 	Relayed         uint64 // answers brought back to others; see Relay
-	RefusedOrders   uint64 // orders refused: from an unknown member, for an earlier run, too many at once, or from a member that may not give them
+	RefusedOrders   uint64 // commands refused: from an unknown member, for an earlier run, too many at once, or from a member that may not give them
 	RefusedRelays   uint64 // refused requests to carry a datagram, and answers that came unasked or too late
 }
 
@@ -55,20 +57,24 @@ type Cluster struct {
 	ml    *memberlist.Memberlist
 	net   *socketTransport // nil with Config.Transport
 
-	strangers strangers
+	stored  []netip.AddrPort // members of an earlier run
+	damaged []error          // see DamagedFiles
 
-	metaBytes atomic.Pointer[[]byte] // what memberlist announces
-	inbox     chan Message           // from delegate to Run
-	messages  chan Message           // from Run to the user
-	events    chan Event             // from Run to the user
-	wakeup    chan struct{}          // there are events in the queue; capacity 1
-	dispute   chan struct{}          // there may be a contest; capacity 1
-	tried     chan struct{}          // closed by triedOnce
-	reseed    chan []seed            // from SetSeeds to Run; capacity 1
-	silence   chan struct{}          // a balancer does not answer; capacity 1
-	news      chan struct{}          // a member may have come, gone or changed; capacity 1, for the rejoin loop
-	triedOnce func()
-	ran       atomic.Bool
+	strangers strangers
+	streams   *connlimit.Limiter
+
+	metaBytes      atomic.Pointer[[]byte] // what memberlist announces
+	inbox          chan Message           // from delegate to Run
+	messages       chan Message           // from Run to the user
+	events         chan Event             // from Run to the user
+	wakeup         chan struct{}          // there are events in the queue; capacity 1
+	conflictSignal chan struct{}          // there may be a name conflict; capacity 1
+	tried          chan struct{}          // closed by triedOnce
+	reseed         chan []seed            // from SetSeeds to Run; capacity 1
+	suspectSignal  chan struct{}          // a balancer does not answer; capacity 1
+	changeSignal   chan struct{}          // a member may have come, gone or changed; capacity 1, for the rejoin loop
+	triedOnce      func()
+	ran            atomic.Bool
 
 	done      chan struct{}  // closed by Close
 	left      chan struct{}  // closed by Leave
@@ -77,23 +83,27 @@ type Cluster struct {
 
 	attempts   *attempts
 	ring       *ring
-	orders     *orders
+	commands   *commands
+	challenges challenges
 	userInbox  chan UserEvent // from delegate to Run
 	userEvents chan UserEvent // from Run to the user
 
-	questions *questions // what others carry for this node
-	carrier   *carrier   // what this node carries for others
+	relayRequests *relayRequests // what others carry for this node
+	relayServer   *relayServer   // what this node carries for others
+	probeServer   *relayServer   // the probes that it makes for others, within bounds of their own
 
-	announcing sync.Mutex // held by SetMeta and Leave; protects said, gossiped and hasLeft
-	said       statement
-	gossiped   chan struct{} // closed when memberlist has taken over what was said last; nil: nothing was
-	hasLeft    bool
+	announcing   sync.Mutex // held by SetMeta and Leave; protects said, gossiped and hasLeft
+	ownStatement announcement
+	gossiped     chan struct{} // closed when memberlist has taken over what was said last; nil: nothing was
+	hasLeft      bool
 
 	mu     sync.Mutex // protects the following; taken after memberlist's node lock, never before
 	table  *table
 	queue  *eventQueue
 	stats  Stats
 	closed bool
+
+	verifying map[string]*verification // by wire name
 }
 
 // Open checks cfg, binds the sockets and starts memberlist (see the package's section on goroutines). It joins no other
@@ -106,20 +116,25 @@ func Open(cfg Config) (*Cluster, error) {
 	c := &Cluster{
 		cfg: cfg, log: cfg.Log, seeds: seeds, wire: newWireName(cfg.Name, time.Now()),
 		inbox: make(chan Message, maxMessages), messages: make(chan Message), events: make(chan Event),
-		wakeup: make(chan struct{}, 1), dispute: make(chan struct{}, 1), tried: make(chan struct{}), reseed: make(chan []seed, 1),
-		silence: make(chan struct{}, 1), news: make(chan struct{}, 1),
+		wakeup: make(chan struct{}, 1), conflictSignal: make(chan struct{}, 1), tried: make(chan struct{}), reseed: make(chan []seed, 1),
+		suspectSignal: make(chan struct{}, 1), changeSignal: make(chan struct{}, 1),
 		done: make(chan struct{}), left: make(chan struct{}), queue: newEventQueue(),
-		questions: newQuestions(), carrier: newCarrier(), orders: newOrders(), attempts: newAttempts(),
+		relayRequests: newRelayRequests(), relayServer: newRelayServer(), commands: newCommands(), challenges: newChallenges(), attempts: newAttempts(),
 		userInbox: make(chan UserEvent, maxUserEvents), userEvents: make(chan UserEvent),
+		probeServer: newRelayServer(), verifying: map[string]*verification{},
 	}
 	var note string
 	if c.ring, note = openRing(cfg.Keys, cfg.RingFile); note != "" {
 		c.log.Info(note)
 	}
+	if err := c.ring.readErr; err != nil {
+		c.damaged = append(c.damaged, fmt.Errorf("the file of rotated gossip keys is cut or damaged: %w", err))
+	}
+	c.stored = c.loadMembers()
 	c.triedOnce = sync.OnceFunc(func() { close(c.tried) })
 	c.table = newTable(c.wire)
-	c.said = statement{meta: cfg.Meta.withDefaults(), seq: 1}
-	b, err := c.said.encode()
+	c.ownStatement = announcement{meta: cfg.Meta.withDefaults(), seq: 1}
+	b, err := c.ownStatement.encode()
 	if err != nil {
 		return nil, err
 	}
@@ -133,21 +148,22 @@ func Open(cfg Config) (*Cluster, error) {
 
 // start binds and begins to gossip.
 func (c *Cluster) start() error {
-	logger := newLogger(c.log, c.suspected, &c.strangers, c.done)
+	logger := newLogger(c.log, c.markSuspect, &c.strangers, c.done)
 	conf := profile(c.wire, c.cfg.Meta.Role, c.ring.keys)
 	conf.Logger = logger
 	d := delegate{c}
 	conf.Delegate, conf.Events, conf.Alive, conf.Ping = d, d, d, d
+	c.streams = c.newStreamLimiter()
 	transport := c.cfg.Transport
 	if transport == nil {
-		err := c.cfg.place()
+		err := c.cfg.chooseAddrs()
 		if err != nil {
 			return err
 		}
-		c.net, err = newSocketTransport(c.cfg.Bind, c.cfg.Advertise, c.log)
+		c.net, err = newSocketTransport(c.cfg.Bind, c.cfg.Advertise, c.streams, c.log)
 		if errors.Is(err, ErrPortTaken) && c.cfg.AnyPort {
 			c.cfg.Bind = netip.AddrPortFrom(c.cfg.Bind.Addr(), 0)
-			c.net, err = newSocketTransport(c.cfg.Bind, c.cfg.Advertise, c.log)
+			c.net, err = newSocketTransport(c.cfg.Bind, c.cfg.Advertise, c.streams, c.log)
 		}
 		if err != nil {
 			return err
@@ -179,15 +195,16 @@ func (c *Cluster) Run(ctx context.Context) error {
 	joining, stopJoining := context.WithCancel(ctx)
 	defer stopJoining()
 	var wg sync.WaitGroup
-	wg.Go(func() { newRejoiner(c, c.seeds, c.remembered()).run(joining) })
-	wg.Go(func() { c.judgeContests(joining) })
+	wg.Go(func() { newRejoiner(c, c.seeds, c.stored).run(joining) })
+	wg.Go(func() { c.resolveConflicts(joining) })
 	if c.cfg.Meta.Role == RoleAgent {
 		wg.Go(func() { c.watch(joining) })
 	}
 	wg.Go(func() { c.deliverEvents(ctx) })
 	wg.Go(func() { deliver(ctx, c.inbox, c.messages) })
 	wg.Go(func() { deliver(ctx, c.userInbox, c.userEvents) })
-	wg.Go(func() { c.carrier.serve(ctx) })
+	wg.Go(func() { c.relayServer.serve(ctx) })
+	wg.Go(func() { c.probeServer.serve(ctx) })
 	wg.Go(func() { c.keepSnapshot(ctx) })
 	select {
 	case <-ctx.Done():
@@ -252,7 +269,7 @@ func (c *Cluster) Close() error {
 		c.closed = true
 		c.mu.Unlock()
 		close(c.done)
-		c.questions.close()
+		c.relayRequests.close()
 		if c.net != nil {
 			c.net.cancel()
 		}
@@ -262,8 +279,8 @@ func (c *Cluster) Close() error {
 	return err
 }
 
-// work runs f in a goroutine that Close waits for. After Close it does not run f, and returns false.
-func (c *Cluster) work(f func()) bool {
+// spawn runs f in a goroutine that Close waits for. After Close it does not run f, and returns false.
+func (c *Cluster) spawn(f func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
@@ -273,20 +290,20 @@ func (c *Cluster) work(f func()) bool {
 	return true
 }
 
-// note changes the table, and queues the resulting events.
-func (c *Cluster) note(change func(now time.Time) []Event) {
+// updateTable changes the table, and queues the resulting events.
+func (c *Cluster) updateTable(change func(now time.Time) []Event) {
 	c.mu.Lock()
 	events := change(time.Now())
 	c.queue.push(events)
-	dispute := c.table.dispute
-	c.table.dispute = false
+	dispute := c.table.mayConflict
+	c.table.mayConflict = false
 	c.mu.Unlock()
 	if len(events) > 0 {
 		wake(c.wakeup)
 	}
-	wake(c.news)
+	wake(c.changeSignal)
 	if dispute {
-		wake(c.dispute)
+		wake(c.conflictSignal)
 	}
 	for _, ev := range events {
 		c.logEvent(ev)
@@ -298,9 +315,9 @@ func (c *Cluster) logEvent(ev Event) {
 	addr := netip.AddrPortFrom(m.Addr, m.Port)
 	switch {
 	case ev.Kind == EventConflict && m.Self:
-		c.log.Error("another live member uses this node's name; rename one of both", "name", m.Name, "addr", addr, "other", ev.Other)
+		c.log.Error("another live member uses this node's name; rename one of them", "name", m.Name, "addr", addr, "other", ev.Other)
 	case ev.Kind == EventConflict:
-		c.log.Error("two live members use one name; rename one of both", "name", m.Name, "addr", addr, "other", ev.Other)
+		c.log.Error("two live members use one name; rename one of them", "name", m.Name, "addr", addr, "other", ev.Other)
 	case ev.Kind == EventUpdate:
 		c.log.Debug("member update", "name", m.Name, "addr", addr, "apps", m.Meta.Apps)
 	case !m.Self && m.Meta.Role == RoleAgent && c.cfg.Meta.Role == RoleAgent:
@@ -310,23 +327,23 @@ func (c *Cluster) logEvent(ev Event) {
 	}
 }
 
-// suspected notes that the run called wire has not answered this node. If it is a balancer, the rejoin loop tries its
+// markSuspect notes that the incarnation called wire has not answered this node. If it is a balancer, the rejoin loop tries its
 // address at once.
-func (c *Cluster) suspected(wire string) {
+func (c *Cluster) markSuspect(wire string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r := c.table.runs[wire]
+	r := c.table.incarnations[wire]
 	if r == nil || r.suspect {
 		return
 	}
 	c.table.suspect(wire, true, time.Now())
-	if r.said.meta.Role == RoleBalancer {
-		wake(c.silence)
+	if r.announced.meta.Role == RoleBalancer {
+		wake(c.suspectSignal)
 	}
 }
 
-// answered notes that the run called wire has answered this node.
-func (c *Cluster) answered(wire string) {
+// markAlive notes that the incarnation called wire has answered this node.
+func (c *Cluster) markAlive(wire string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.table.suspect(wire, false, time.Now())
@@ -383,29 +400,29 @@ func (c *Cluster) Stats() Stats {
 	return s
 }
 
-// places are the addresses that matter to the rejoin loop.
-type places struct {
+// joinState are the addresses that matter to the rejoin loop.
+type joinState struct {
 	members         int                     // that are there, this node included
 	present         map[netip.AddrPort]bool // whether a member is there; for the addresses that were asked for, and those of failed members
 	balancers       int                     // balancers that are there, without this node
-	sure            int                     // those of them that have answered this node's last probe
+	confirmed       int                     // those of them that have answered this node's last probe
 	silent          []netip.AddrPort        // the others
-	unmet           []netip.AddrPort        // those of them with which this node has not exchanged the state
+	unsynced        []netip.AddrPort        // those of them with which this node has not exchanged the state
 	failed          []netip.AddrPort        // a member failed there, and none is there now
 	failedBalancers []netip.AddrPort        // those of them that were balancers
 }
 
 // settled reports whether a member is at addr and has answered this node.
-func (p places) settled(addr netip.AddrPort) bool {
+func (p joinState) settled(addr netip.AddrPort) bool {
 	return p.present[addr] && !slices.Contains(p.silent, addr)
 }
 
-// places collects them from all members. It checks only the addresses in of for whether a member is there.
-func (c *Cluster) places(of ...netip.AddrPort) places {
+// joinState collects them from all members. It checks only the addresses in of for whether a member is there.
+func (c *Cluster) joinState(of ...netip.AddrPort) joinState {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.table.expire(time.Now())
-	p := places{present: make(map[netip.AddrPort]bool)}
+	p := joinState{present: make(map[netip.AddrPort]bool)}
 	for _, addr := range of {
 		p.present[addr] = false
 	}
@@ -414,7 +431,7 @@ func (c *Cluster) places(of ...netip.AddrPort) places {
 			p.present[netip.AddrPortFrom(e.shown.Addr, e.shown.Port)] = false
 		}
 	}
-	for _, r := range c.table.runs {
+	for _, r := range c.table.incarnations {
 		if !r.present() {
 			continue
 		}
@@ -422,18 +439,18 @@ func (c *Cluster) places(of ...netip.AddrPort) places {
 		if _, asked := p.present[r.addr]; asked {
 			p.present[r.addr] = true
 		}
-		if r.said.meta.Role != RoleBalancer || r.wire == c.wire {
+		if r.announced.meta.Role != RoleBalancer || r.wire == c.wire {
 			continue
 		}
 		p.balancers++
 		switch {
 		case r.suspect:
 			p.silent = append(p.silent, r.addr)
-		case !r.met:
-			p.unmet = append(p.unmet, r.addr)
-			p.sure++
+		case !r.synced:
+			p.unsynced = append(p.unsynced, r.addr)
+			p.confirmed++
 		default:
-			p.sure++
+			p.confirmed++
 		}
 	}
 	for _, e := range c.table.entries {
@@ -449,29 +466,29 @@ func (c *Cluster) places(of ...netip.AddrPort) places {
 	return p
 }
 
-// met notes that this node and the member at addr have exchanged their whole state. It reports whether a member is
+// markSynced notes that this node and the member at addr have exchanged their whole state. It reports whether a member is
 // known at that address.
-func (c *Cluster) met(addr netip.AddrPort) (known bool) {
+func (c *Cluster) markSynced(addr netip.AddrPort) (known bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, r := range c.table.runs {
+	for _, r := range c.table.incarnations {
 		if r.addr == addr && r.present() {
-			r.met, known = true, true
+			r.synced, known = true, true
 		}
 	}
 	return known
 }
 
-// findBehind finds out which balancer is behind addr, a VIP at which this node has just exchanged its state with an
+// identifyVIPOwner finds out which balancer is behind addr, a VIP at which this node has just exchanged its state with an
 // unknown balancer. It calls all balancers by their names at that address; only the right one answers. Otherwise this
-// node would exchange the whole state with it again, at its own address. It waits for behindTime at most.
-func (c *Cluster) findBehind(ctx context.Context, addr netip.AddrPort) {
-	ctx, found := context.WithTimeout(ctx, behindTime)
+// node would exchange the whole state with it again, at its own address. It waits for identifyTimeout at most.
+func (c *Cluster) identifyVIPOwner(ctx context.Context, addr netip.AddrPort) {
+	ctx, found := context.WithTimeout(ctx, identifyTimeout)
 	balancers, _ := c.watched()
 	for _, b := range balancers {
 		go func() { // which ends by itself, as memberlist's own probes do
 			if _, err := c.ml.Ping(b.wire, net.UDPAddrFromAddrPort(addr)); err == nil {
-				c.met(b.addr)
+				c.markSynced(b.addr)
 				found()
 			}
 		}()
@@ -480,8 +497,8 @@ func (c *Cluster) findBehind(ctx context.Context, addr netip.AddrPort) {
 	found()
 }
 
-// behindTime is how long an answer may take from a balancer close to the agent.
-const behindTime = 50 * time.Millisecond
+// identifyTimeout is how long an answer may take from a balancer close to the agent.
+const identifyTimeout = 50 * time.Millisecond
 
 // maxEvents is how many events may wait before older ones of the same member are merged.
 const maxEvents = 8192

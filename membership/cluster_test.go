@@ -18,7 +18,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/testneed"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/membership"
 	"github.com/tandem-lb/tandem/membership/membershiptest"
 )
@@ -168,8 +168,8 @@ func (n *node) app(name string) membership.App {
 	return membership.App{}
 }
 
-// heard returns "kind name" of every event so far, in order.
-func (n *node) heard() []string {
+// eventLog returns "kind name" of every event so far, in order.
+func (n *node) eventLog() []string {
 	synctest.Wait()
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -183,7 +183,7 @@ func (n *node) heard() []string {
 // heardOf returns the kind of every event so far about one member, in order.
 func (n *node) heardOf(name string) []string {
 	var kinds []string
-	for _, ev := range n.heard() {
+	for _, ev := range n.eventLog() {
 		if kind, who, _ := strings.Cut(ev, " "); who == name {
 			kinds = append(kinds, kind)
 		}
@@ -261,7 +261,7 @@ func TestAnAppThatJoinsWhileTheOnlyBalancerIsDownIsFoundWhenItReturns(t *testing
 	})
 }
 
-func TestACrashIsSeenAndTold(t *testing.T) {
+func TestACrashIsDetectedAndReported(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		lb1 := w.start("lb1", 11, bothSeeds, nil)
 		lb2 := w.start("lb2", 12, bothSeeds, nil)
@@ -271,7 +271,7 @@ func TestACrashIsSeenAndTold(t *testing.T) {
 		took := w.agree(3*time.Second, "lb1:alive lb2:alive s1:failed", lb1, lb2)
 		t.Logf("seen after %v", took)
 		for _, n := range []*node{lb1, lb2} {
-			if got := n.heard(); got[len(got)-1] != "failed s1" {
+			if got := n.eventLog(); got[len(got)-1] != "failed s1" {
 				t.Errorf("%s heard %q, want failed s1 at the end", n.addr, got)
 			}
 		}
@@ -351,7 +351,7 @@ func TestTheSameNameAtANewAddressIsNoConflict(t *testing.T) {
 		t.Logf("new address in use after %v", took)
 		time.Sleep(2 * time.Minute)
 		for _, n := range []*node{lb1, lb2, s1} {
-			for _, ev := range n.heard() {
+			for _, ev := range n.eventLog() {
 				if strings.HasPrefix(ev, "conflict") || ev == "failed s1" || ev == "leave s1" {
 					t.Errorf("%s heard %q", n.addr, ev)
 				}
@@ -360,7 +360,7 @@ func TestTheSameNameAtANewAddressIsNoConflict(t *testing.T) {
 	})
 }
 
-func TestTwoLiveMembersOfOneNameAreAConflictThatBothAreTold(t *testing.T) {
+func TestADuplicateNameIsReportedToBothMembers(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		lb1 := w.start("lb1", 11, bothSeeds, nil)
 		a := w.start("s1", 21, bothSeeds, nil)
@@ -369,13 +369,13 @@ func TestTwoLiveMembersOfOneNameAreAConflictThatBothAreTold(t *testing.T) {
 		time.Sleep(time.Minute)
 		for _, n := range []*node{lb1, a, b} {
 			count := 0
-			for _, ev := range n.heard() {
+			for _, ev := range n.eventLog() {
 				if ev == "conflict s1" {
 					count++
 				}
 			}
 			if count != 1 {
-				t.Errorf("%s heard of %d conflicts, want 1: %q", n.addr, count, n.heard())
+				t.Errorf("%s heard of %d conflicts, want 1: %q", n.addr, count, n.eventLog())
 			}
 		}
 		for _, n := range []*node{a, b} {
@@ -511,7 +511,7 @@ func TestOnRealSocketsMembersJoinTalkFailLeaveAndReturn(t *testing.T) {
 
 func TestAnIPv6AddressIsBoundWhenItIsAdvertised(t *testing.T) {
 	if l, err := net.Listen("tcp6", "[::1]:0"); err != nil {
-		testneed.Missing(t, "IPv6 (%v); sysctl -w net.ipv6.conf.lo.disable_ipv6=0", err)
+		testenv.Missing(t, "IPv6 (%v); sysctl -w net.ipv6.conf.lo.disable_ipv6=0", err)
 	} else {
 		l.Close()
 	}
@@ -547,7 +547,7 @@ func TestAPortThatIsTakenIsNamedWithARemedy(t *testing.T) {
 	}
 }
 
-func TestAllThatIsWrongWithAConfigIsSaidAtOnce(t *testing.T) {
+func TestAllConfigErrorsAreReportedAtOnce(t *testing.T) {
 	_, err := membership.Open(membership.Config{
 		Name: "a b", Seeds: []string{"http://lb"}, Keys: [][]byte{[]byte("short")}, RejoinInterval: -1,
 	})
@@ -563,7 +563,7 @@ var long = flag.Bool("long", false, "a thousand members in place of a hundred an
 // The largest cluster that is supported. All agents join at once, through one seed, and then a third of them leaves at
 // once. The benchmark of membership prints the figures that this test logs.
 func TestAThousandMembersJoinAtOnce(t *testing.T) {
-	testneed.ForCI(t)
+	testenv.ForCI(t)
 	count, rest := 150, 30*time.Second
 	if *long {
 		count, rest = 1000, 0
@@ -740,7 +740,7 @@ func TestAnAppThatJoinsThroughTheVIPFollowsItToAnUnknownBalancer(t *testing.T) {
 			return lb2.member("s1").State == membership.StateAlive && lb2.member("s2").State == membership.StateAlive
 		})
 		t.Logf("found %v after the VIP had moved", took)
-		for _, ev := range append(s1.heard(), s2.heard()...) {
+		for _, ev := range append(s1.eventLog(), s2.eventLog()...) {
 			if strings.HasPrefix(ev, "conflict") {
 				t.Error(ev)
 			}

@@ -15,7 +15,7 @@ import (
 	"unicode/utf8"
 )
 
-// The binary form of a member's statement about itself: one version byte, then fields. Each field is a tag byte, the
+// The binary form of a member's announcement about itself: one version byte, then fields. Each field is a tag byte, the
 // length of the value (uvarint) and the value. Unknown tags are skipped, so newer members may add fields. If an older
 // member would misunderstand a change, it needs another version byte.
 const metaVersion = 2
@@ -29,22 +29,23 @@ const (
 	fieldTag                // length of the key (uvarint), key, value; once per tag
 	fieldApp                // once per app; see appendApp
 	fieldConfig             // text
+	fieldLabels             // text
 )
 
-const flagLeaving = 1 // statement.leaving
+const flagLeaving = 1 // announcement.leaving
 
 const flagDrain = 1 // App.Drain
 
-// statement is what a member says about itself. Of the statements of one run, the one with the highest seq counts,
+// announcement is what a member says about itself. Of the announcements of one run, the one with the highest seq counts,
 // however it arrived.
-type statement struct {
+type announcement struct {
 	meta    Meta
 	seq     uint64
 	leaving bool // goodbye: for memberlist's delegates, members that left and members that failed look the same
 }
 
 // encode returns the binary form, or an error such as ErrMetaTooLarge.
-func (s statement) encode() ([]byte, error) {
+func (s announcement) encode() ([]byte, error) {
 	m := s.meta
 	if err := m.check(); err != nil {
 		return nil, fmt.Errorf("membership: meta cannot be announced: %w", err)
@@ -60,6 +61,7 @@ func (s statement) encode() ([]byte, error) {
 	b = appendField(b, fieldVersion, []byte(m.Version))
 	b = appendField(b, fieldAdvert, addrBytes(m.AdvertAddr))
 	b = appendField(b, fieldConfig, []byte(m.Config))
+	b = appendField(b, fieldLabels, []byte(m.Labels))
 	for _, k := range slices.Sorted(maps.Keys(m.Tags)) {
 		v := binary.AppendUvarint(nil, uint64(len(k)))
 		v = append(append(v, k...), m.Tags[k]...)
@@ -69,7 +71,7 @@ func (s statement) encode() ([]byte, error) {
 		b = appendField(b, fieldApp, appendApp(nil, a))
 	}
 	if len(b) > MaxMeta {
-		return nil, fmt.Errorf("%w: %d bytes where %d fit; shorten or drop tags, or announce fewer apps", ErrMetaTooLarge, len(b), MaxMeta)
+		return nil, fmt.Errorf("%w: %d bytes exceed the limit of %d; shorten or drop tags, or announce fewer apps", ErrMetaTooLarge, len(b), MaxMeta)
 	}
 	return b, nil
 }
@@ -124,16 +126,16 @@ func addrBytes(a netip.AddrPort) []byte {
 	return binary.BigEndian.AppendUint16(a.Addr().Unmap().AsSlice(), a.Port())
 }
 
-// decodeStatement decodes a statement. It never panics, and accepts only what encode could have written.
-func decodeStatement(b []byte) (statement, error) {
-	var s statement
+// decodeAnnouncement decodes an announcement. It never panics, and accepts only what encode could have written.
+func decodeAnnouncement(b []byte) (announcement, error) {
+	var s announcement
 	if len(b) > MaxMeta {
-		return s, fmt.Errorf("%w: %d bytes where %d are allowed", ErrMetaTooLarge, len(b), MaxMeta)
+		return s, fmt.Errorf("%w: %d bytes exceed the limit of %d", ErrMetaTooLarge, len(b), MaxMeta)
 	}
 	if len(b) == 0 || b[0] != metaVersion {
 		return s, fmt.Errorf("meta is not of version %d", metaVersion)
 	}
-	var seen [fieldConfig + 1]bool // by tag; fieldTag and fieldApp may be repeated
+	var seen [fieldLabels + 1]bool // by tag; fieldTag and fieldApp may be repeated
 	for b = b[1:]; len(b) > 0; {
 		tag := b[0]
 		value, rest, ok := cutBytes(b[1:])
@@ -154,7 +156,7 @@ func decodeStatement(b []byte) (statement, error) {
 	return s, s.meta.check()
 }
 
-func (s *statement) setField(tag byte, v []byte) (err error) {
+func (s *announcement) setField(tag byte, v []byte) (err error) {
 	m := &s.meta
 	switch tag {
 	case fieldSeq:
@@ -173,6 +175,8 @@ func (s *statement) setField(tag byte, v []byte) (err error) {
 		m.Version = string(v)
 	case fieldConfig:
 		m.Config = string(v)
+	case fieldLabels:
+		m.Labels = string(v)
 	case fieldAdvert:
 		m.AdvertAddr, err = parseAddrBytes(v)
 	case fieldTag:
@@ -283,14 +287,17 @@ func parseWireName(wire string) (name string, start int64, err error) {
 }
 
 // The format of direct messages: one byte for the kind, the length (uvarint) and the wire name of the sender, and the
-// body. The body of framePush is a statement in binary form.
+// body. The body of framePush is an announcement in binary form.
 const (
 	framePayload = 1
 	framePush    = 2
 	frameRelay   = 3 // a request to carry a datagram
 	frameAnswer  = 4 // the answer to that datagram
-	frameOrder   = 5 // an order
-	frameReport  = 6 // the result of an order
+	frameCommand = 5 // a command
+	frameReport  = 6 // the result of a command
+	frameProbe   = 7 // a request to probe a member; the body is its wire name, also in the two results
+	frameAlive   = 8 // it has answered that probe
+	frameSilent  = 9 // it has not
 )
 
 func encodeFrame(kind byte, wire string, body []byte) []byte {
@@ -299,7 +306,7 @@ func encodeFrame(kind byte, wire string, body []byte) []byte {
 }
 
 func decodeFrame(b []byte) (kind byte, wire string, body []byte, err error) {
-	if len(b) == 0 || b[0] < framePayload || b[0] > frameReport {
+	if len(b) == 0 || b[0] < framePayload || b[0] > frameSilent {
 		return 0, "", nil, errors.New("unknown kind of message")
 	}
 	from, body, ok := cutBytes(b[1:])
@@ -351,7 +358,7 @@ func encodeAnswer(id uint64, datagram []byte) []byte {
 
 func decodeAnswer(body []byte) (id uint64, datagram []byte, err error) {
 	if len(body) <= relayHead || len(body) > relayHead+MaxRelay {
-		return 0, nil, fmt.Errorf("answer of %d bytes to what was relayed", len(body))
+		return 0, nil, fmt.Errorf("relayed response of %d bytes", len(body))
 	}
 	return binary.BigEndian.Uint64(body), body[relayHead:], nil
 }

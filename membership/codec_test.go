@@ -17,8 +17,8 @@ import (
 
 var compareAddrs = cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b })
 
-func fullStatement() statement {
-	return statement{
+func fullAnnouncement() announcement {
+	return announcement{
 		meta: Meta{
 			Role: RoleAgent, Apps: []App{
 				{Pool: "web", Addr: netip.MustParseAddrPort("192.168.42.21:3000"), Weight: 256, Drain: true},
@@ -31,20 +31,20 @@ func fullStatement() statement {
 	}
 }
 
-func TestWhatIsSaidIsWhatIsUnderstood(t *testing.T) {
-	for name, want := range map[string]statement{
-		"everything": fullStatement(),
+func TestAnnouncementsRoundTrip(t *testing.T) {
+	for name, want := range map[string]announcement{
+		"everything": fullAnnouncement(),
 		"least":      {meta: Meta{Role: RoleBalancer}},
 	} {
 		b, err := want.encode()
 		if err != nil {
 			t.Fatal(name, err)
 		}
-		got, err := decodeStatement(b)
+		got, err := decodeAnnouncement(b)
 		if err != nil {
 			t.Fatal(name, err)
 		}
-		if diff := cmp.Diff(want, got, cmp.AllowUnexported(statement{}), compareAddrs); diff != "" {
+		if diff := cmp.Diff(want, got, cmp.AllowUnexported(announcement{}), compareAddrs); diff != "" {
 			t.Errorf("%s (-said +understood)\n%s", name, diff)
 		}
 		t.Logf("%s: %d bytes", name, len(b))
@@ -66,13 +66,13 @@ func TestMetaThatCannotBeBelievedIsRefusedByBothSides(t *testing.T) {
 		"tag without key":   func(m *Meta) { m.Tags = map[string]string{"": "v"} },
 		"too many apps":     func(m *Meta) { m.Apps = slices.Repeat(m.Apps, MaxApps) },
 	} {
-		s := fullStatement()
+		s := fullAnnouncement()
 		change(&s.meta)
 		if _, err := s.encode(); err == nil {
 			t.Errorf("%s: encoded without complaint", name)
 		}
 	}
-	good, _ := fullStatement().encode()
+	good, _ := fullAnnouncement().encode()
 	for name, b := range map[string][]byte{
 		"nothing":           nil,
 		"another version":   append([]byte{1}, good[1:]...),
@@ -87,39 +87,39 @@ func TestMetaThatCannotBeBelievedIsRefusedByBothSides(t *testing.T) {
 		"17 apps":           append([]byte{metaVersion, fieldRole, 1, 2}, bytes.Repeat([]byte{fieldApp, 3, 0, 1, 0}, MaxApps+1)...),
 		"too large":         append(append([]byte(nil), good...), bytes.Repeat([]byte{200, 0}, MaxMeta)...),
 	} {
-		if _, err := decodeStatement(b); err == nil {
+		if _, err := decodeAnnouncement(b); err == nil {
 			t.Errorf("%s: decoded without complaint", name)
 		}
 	}
 }
 
 func TestMetaOfANewerMemberIsUnderstoodAsFarAsItGoes(t *testing.T) {
-	b, err := fullStatement().encode()
+	b, err := fullAnnouncement().encode()
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := decodeStatement(append(b, 200, 3, 'n', 'e', 'w'))
+	got, err := decodeAnnouncement(append(b, 200, 3, 'n', 'e', 'w'))
 	if err != nil || got.meta.Apps[0].Pool != "web" {
 		t.Errorf("got %+v, %v", got, err)
 	}
 }
 
 func TestTooMuchMetaIsRefusedWithTheReason(t *testing.T) {
-	s := fullStatement()
+	s := fullAnnouncement()
 	s.meta.Tags["long"] = strings.Repeat("x", MaxMeta)
 	_, err := s.encode()
-	if !errors.Is(err, ErrMetaTooLarge) || !strings.Contains(err.Error(), "512 fit") {
+	if !errors.Is(err, ErrMetaTooLarge) || !strings.Contains(err.Error(), "limit of 512") {
 		t.Errorf("got %v", err)
 	}
 }
 
 func FuzzStatement(f *testing.F) {
-	full, _ := fullStatement().encode()
+	full, _ := fullAnnouncement().encode()
 	f.Add(full)
 	f.Add([]byte{metaVersion, fieldRole, 1, 1})
 	f.Add([]byte{metaVersion, fieldTag, 2, 1, 'k', fieldTag, 2, 1, 'k'})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		s, err := decodeStatement(b)
+		s, err := decodeAnnouncement(b)
 		if err != nil {
 			return
 		}
@@ -130,8 +130,8 @@ func FuzzStatement(f *testing.F) {
 		if err != nil {
 			t.Fatalf("understood, but could not be said: %v", err)
 		}
-		back, err := decodeStatement(again)
-		if diff := cmp.Diff(s, back, cmp.AllowUnexported(statement{}), compareAddrs); err != nil || diff != "" {
+		back, err := decodeAnnouncement(again)
+		if diff := cmp.Diff(s, back, cmp.AllowUnexported(announcement{}), compareAddrs); err != nil || diff != "" {
 			t.Fatalf("%v\n%s", err, diff)
 		}
 	})
@@ -208,9 +208,9 @@ func fuzzed() (*Cluster, delegate) {
 	c := &Cluster{
 		cfg: Config{Name: "lb1"}, log: slog.New(slog.NewTextHandler(io.Discard, nil)), wire: "lb1#1-AA",
 		inbox: make(chan Message, maxMessages), userInbox: make(chan UserEvent, maxUserEvents),
-		wakeup: make(chan struct{}, 1), dispute: make(chan struct{}, 1),
+		wakeup: make(chan struct{}, 1), conflictSignal: make(chan struct{}, 1),
 		done: make(chan struct{}), left: make(chan struct{}), queue: newEventQueue(), table: newTable("lb1#1-AA"),
-		questions: newQuestions(), carrier: newCarrier(), orders: newOrders(),
+		relayRequests: newRelayRequests(), relayServer: newRelayServer(), commands: newCommands(),
 		closed: true, // so no order is carried out: it would be answered, and there is no network
 	}
 	c.ring, _ = openRing(nil, nil)

@@ -3,6 +3,7 @@ package membership
 import (
 	"cmp"
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -83,6 +84,19 @@ type Config struct {
 	// asks gets the first 200 bytes of an error. Default: no question is answered.
 	Answer func(from Member, question []byte) ([]byte, error)
 
+	// TrustedKeys returns the public keys of the balancers. If there are any, this member changes its gossip keys, accepts
+	// a user event, and answers a question that NeedsSignature only if one of them has signed that command for it.
+	// Default none: the gossip key is enough.
+	TrustedKeys func() []ed25519.PublicKey
+
+	// SigningKey returns the key with which this member signs commands for members that have TrustedKeys. Default
+	// none: they refuse with ErrNotSigned.
+	SigningKey func() ed25519.PrivateKey
+
+	// NeedsSignature reports whether a question changes this member. It may arrive more than once, for up to 12 s.
+	// Default: none does.
+	NeedsSignature func(question []byte) bool
+
 	// Transport replaces the sockets, in tests. It then deals with Bind and Advertise.
 	Transport memberlist.NodeAwareTransport
 
@@ -109,7 +123,7 @@ func (cfg *Config) complete() ([]seed, error) {
 		errs = append(errs, err)
 	}
 	if len(cfg.Keys) > MaxKeys {
-		errs = append(errs, fmt.Errorf("membership: %d gossip keys where %d are allowed", len(cfg.Keys), MaxKeys))
+		errs = append(errs, fmt.Errorf("membership: %d gossip keys; at most %d are allowed", len(cfg.Keys), MaxKeys))
 	}
 	for i, key := range cfg.Keys {
 		if err := memberlist.ValidateKey(key); err != nil {
@@ -135,8 +149,8 @@ func (cfg *Config) complete() ([]seed, error) {
 	return seeds, errors.Join(errs...)
 }
 
-// place chooses the addresses that the Config does not set.
-func (cfg *Config) place() error {
+// chooseAddrs chooses the addresses that the Config does not set.
+func (cfg *Config) chooseAddrs() error {
 	advertise, err := chooseAdvertise(*cfg)
 	if err != nil {
 		return err
@@ -228,8 +242,8 @@ func profile(wire string, role Role, keys *memberlist.Keyring) *memberlist.Confi
 // lookupTime limits how long to wait for the names of seeds, if the choice of the advertised address depends on them.
 const lookupTime = 2 * time.Second
 
-// surroundings are the facts, besides the Config, on which the choice of an address depends.
-type surroundings struct {
+// hostNetwork are the facts, besides the Config, on which the choice of an address depends.
+type hostNetwork struct {
 	own     []netip.Prefix                             // of the interfaces that are up
 	source  func(to netip.AddrPort) (netip.Addr, bool) // from which the kernel would talk to it
 	resolve func(seed) ([]netip.AddrPort, error)
@@ -241,14 +255,14 @@ func chooseAdvertise(cfg Config) (netip.Addr, error) {
 	if err != nil {
 		return netip.Addr{}, err
 	}
-	return surroundings{own, sourceFor, func(s seed) ([]netip.AddrPort, error) {
+	return hostNetwork{own, sourceFor, func(s seed) ([]netip.AddrPort, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), lookupTime)
 		defer cancel()
 		return s.addrs(ctx, cfg.Resolve)
 	}}.choose(cfg)
 }
 
-func (s surroundings) choose(cfg Config) (netip.Addr, error) {
+func (s hostNetwork) choose(cfg Config) (netip.Addr, error) {
 	if cfg.Advertise.IsValid() {
 		return cfg.Advertise.Unmap(), nil
 	}
@@ -271,7 +285,7 @@ func (s surroundings) choose(cfg Config) (netip.Addr, error) {
 }
 
 // named returns an address of this host that is one of the seeds. Balancers list all balancers, also themselves.
-func (s surroundings) named(seeds []string) (netip.Addr, bool) {
+func (s hostNetwork) named(seeds []string) (netip.Addr, bool) {
 	for _, text := range seeds {
 		addr, err := parseSeedAddr(text)
 		for _, p := range s.own {
@@ -284,7 +298,7 @@ func (s surroundings) named(seeds []string) (netip.Addr, bool) {
 }
 
 // near returns this host's address on the network of one of the vips, the first that has one.
-func (s surroundings) near(vips []netip.Addr) (netip.Addr, bool) {
+func (s hostNetwork) near(vips []netip.Addr) (netip.Addr, bool) {
 	for _, vip := range vips {
 		for _, p := range s.own {
 			if p.Contains(vip) && p.Addr() != vip && !p.IsSingleIP() && p.Addr().IsGlobalUnicast() {
@@ -297,7 +311,7 @@ func (s surroundings) near(vips []netip.Addr) (netip.Addr, bool) {
 
 // toSeeds returns the source address that the kernel would use for the first seed for which that address is plausible.
 // It looks names up only if the answer depends on them, since a name may not be known yet, and everything waits for it.
-func (s surroundings) toSeeds(seeds []string) (netip.Addr, bool) {
+func (s hostNetwork) toSeeds(seeds []string) (netip.Addr, bool) {
 	var names []seed
 	for _, text := range seeds {
 		parsed, err := parseSeed(text)

@@ -99,7 +99,7 @@ func TestTheAddressOnTheRightNetworkIsAdvertised(t *testing.T) {
 		{"the seed is on this host", prefixes("127.0.0.1/8", "10.1.0.5/24"), Config{Seeds: []string{"127.0.0.1:7000"}}, "127.0.0.1"},
 		{"nothing but loopback", prefixes("127.0.0.1/8", "fe80::1/64"), Config{Seeds: []string{"10.1.0.1"}}, ""},
 	} {
-		s := surroundings{tc.own, kernel(tc.own, "10.1.0.5"), func(s seed) ([]netip.AddrPort, error) {
+		s := hostNetwork{tc.own, kernel(tc.own, "10.1.0.5"), func(s seed) ([]netip.AddrPort, error) {
 			switch s.host {
 			case "unknown":
 				return nil, errors.New("no such host")
@@ -131,13 +131,13 @@ func TestGossipListensWhereItIsToBeReached(t *testing.T) {
 		if tc.bind != "" {
 			cfg.Bind = netip.MustParseAddrPort(tc.bind)
 		}
-		err := cfg.place()
+		err := cfg.chooseAddrs()
 		if tc.want == "" && (err == nil || !strings.Contains(err.Error(), "[::]:8000")) || tc.want != "" && (err != nil || cfg.Bind.String() != tc.want) {
 			t.Errorf("%+v: %v, %v", tc, cfg.Bind, err)
 		}
 	}
 	cfg := Config{Advertise: netip.MustParseAddr("fd00::5"), Bind: netip.AddrPortFrom(netip.Addr{}, 8000)}
-	if err := cfg.place(); err != nil || cfg.Bind.String() != "[::]:8000" {
+	if err := cfg.chooseAddrs(); err != nil || cfg.Bind.String() != "[::]:8000" {
 		t.Errorf("a port alone: %v, %v", cfg.Bind, err)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/tandem-lb/tandem/internal/datagram"
+	"github.com/tandem-lb/tandem/internal/sys/rawudp"
 	"golang.org/x/sys/unix"
 )
 
@@ -36,10 +36,10 @@ func newDatagrams(c *net.UDPConn) (datagrams, error) {
 func (d datagrams) read(b []byte) (n int, from netip.AddrPort, err error) {
 	var (
 		errno  syscall.Errno
-		sender datagram.Sender
+		sender rawudp.Sender
 	)
 	err = d.raw.Read(func(fd uintptr) bool {
-		n, errno = datagram.Receive(fd, b, &sender)
+		n, errno = rawudp.Receive(fd, b, &sender)
 		return errno != unix.EAGAIN
 	})
 	if err == nil && errno != 0 {
@@ -56,7 +56,7 @@ func (d datagrams) read(b []byte) (n int, from netip.AddrPort, err error) {
 func (d datagrams) write(b []byte, to netip.AddrPort) error {
 	var errno syscall.Errno
 	err := d.raw.Write(func(fd uintptr) bool {
-		errno = datagram.Send(fd, d.only4, b, to, 0)
+		errno = rawudp.Send(fd, d.only4, b, to, 0)
 		return errno != unix.EAGAIN
 	})
 	if err == nil && errno != 0 {

@@ -13,6 +13,7 @@
 //   - An agent asks its balancers a few times a second whether they live (less often in a large cluster), and returns to
 //     the seeds when none answers. It rarely probes other agents, so hundreds of agents cost each other little. Only
 //     balancers try to reach an agent that was found dead, as long as one of them is there.
+//   - A balancer with a reason to doubt an agent need not wait for gossip: [Cluster.Verify] finds out within a second.
 //   - A member that starts again under its old name is the same member, at its old or at a new address. Two live members
 //     with one name are a conflict: both get an Event, and log an error.
 //   - If the path from a node to a balancer is broken, other members carry datagrams for it ([Cluster.Relay]): only to the
@@ -36,14 +37,16 @@
 //
 // Open binds the sockets and starts memberlist, whose goroutines end with Close. All goroutines of this package belong
 // to Run, which returns when they have ended. There are two exceptions. memberlist knows no contexts, so a Send,
-// SetMeta, Join or Leave whose context has ended continues for up to 3 s, and Close waits for it. A ping under way ends
+// SetMeta, Join or Leave whose context has ended continues for up to 3 s, and Close waits for it, as for a Verify. A ping under way ends
 // within half a second. Without Run, others can join this Cluster, but it does not join others, delivers nothing and
 // carries nothing.
 //
 // # Security
 //
 // A host that has the gossip key can announce itself in any role, and declare other members dead. Without a key, every
-// host on the network can. If it claims to be a balancer, it can also change keys. Therefore:
+// host on the network can. Therefore:
+//   - A member with Config.TrustedKeys changes its keys and accepts user events only if the command is signed. Without
+//     them it obeys every member that claims to be a balancer. [Cluster.Send] and answers are never signed.
 //   - This package does not decide which balancer is active. Package election has its own key.
 //   - The code that fills a pool with members decides from which networks they may come.
 //   - A hostile member can give any address as its advert address. Each member then sends up to 1600 datagrams of 1200

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/backoff"
 )
 
 // maxAddrs is how many addresses of one name are tried at a time.
@@ -35,7 +37,7 @@ func (c *Cluster) Join(ctx context.Context, seeds ...string) error {
 			errs = append(errs, err)
 			continue
 		}
-		if !c.work(func() { results <- c.joinSeed(ctx, s, new(atomic.Bool)) }) {
+		if !c.spawn(func() { results <- c.joinSeed(ctx, s, new(atomic.Bool)) }) {
 			return ErrClosed
 		}
 		running++
@@ -71,12 +73,12 @@ func (c *Cluster) joinSeed(ctx context.Context, s seed, connected *atomic.Bool) 
 	}
 	errs := []error{}
 	reached := false
-	known := c.places(addrs...)
+	known := c.joinState(addrs...)
 	for _, addr := range addrs {
 		if c.isSelf(addr) {
 			continue
 		}
-		if known.settled(addr) && !slices.Contains(known.unmet, addr) {
+		if known.settled(addr) && !slices.Contains(known.unsynced, addr) {
 			reached = true
 			continue
 		}
@@ -109,8 +111,8 @@ func (c *Cluster) joinAddr(ctx context.Context, addr netip.AddrPort, connected *
 	defer c.attempts.end(name)
 	_, err := c.ml.Join([]string{name + "/" + addr.String()})
 	if err == nil {
-		if !c.met(addr) {
-			c.findBehind(ctx, addr)
+		if !c.markSynced(addr) {
+			c.identifyVIPOwner(ctx, addr)
 		}
 		return nil
 	}
@@ -155,7 +157,7 @@ func (c *Cluster) isSelf(addr netip.AddrPort) bool {
 	return false
 }
 
-// probe reports whether the run called wire answers at addr now.
+// probe reports whether the incarnation called wire answers at addr now.
 func (c *Cluster) probe(ctx context.Context, wire string, addr netip.AddrPort) bool {
 	for range 3 {
 		if ctx.Err() != nil {
@@ -188,15 +190,15 @@ const (
 	firstRound            = 3 * time.Second
 	maxTrying             = 16                   // attempts under way at once
 	maxTryingOne          = 4                    // of these for one address
-	hurryFactor           = 4                    // while no app can be served, this many attempts start in a RejoinInterval
-	meetShare             = 4 * time.Millisecond // per member: in a large cluster, balancers are met at a random moment within this time
+	urgentFactor          = 4                    // while no app can be served, this many attempts start in a RejoinInterval
+	syncSpreadPerMember   = 4 * time.Millisecond // per member: in a large cluster, balancers are met at a random moment within this time
 	fewMembers            = 16                   // are not a large cluster
 	busyFactor            = 4                    // pauses grow to this many if the connection was accepted, but the member was too busy for more
-	keyComplaint          = time.Minute
+	keyWarnInterval       = time.Minute
 )
 
-// try is the loop's memory of one address; the key is its text.
-type try struct {
+// attemptState is the loop's memory of one address; the key is its text.
+type attemptState struct {
 	next    time.Time
 	pause   time.Duration
 	running int // attempts under way
@@ -205,7 +207,7 @@ type try struct {
 	err     error        // of the last attempt that has ended
 }
 
-type tryResult struct {
+type attemptResult struct {
 	seed      seed
 	err       error
 	connected bool
@@ -218,26 +220,26 @@ type tryResult struct {
 // a restart, a new run is there that knows no other member.
 //
 // Pauses start at an eighth of RejoinInterval, and double. Without another balancer no app can be served. So while none
-// is there, the seeds, and balancers that are dead or silent, are tried hurryFactor times in a RejoinInterval. Such an
+// is there, the seeds, and balancers that are dead or silent, are tried urgentFactor times in a RejoinInterval. Such an
 // attempt does not wait for an earlier one that was not accepted yet: a connection to a host that is off hangs until
 // its first packets are repeated, and the host may be back before that. A host that accepts connections but is too busy
 // to answer is not asked more often, since hundreds that join at once would keep it busy. Otherwise the pauses grow to
 // slowFactor times RejoinInterval. A rejoiner belongs to one goroutine.
 type rejoiner struct {
-	c          *Cluster
-	seeds      []seed
-	remembered []netip.AddrPort // from the snapshot, until a balancer is there and each was tried
-	tries      map[string]*try
-	results    chan tryResult
-	running    int       // attempts under way
-	attached   bool      // another balancer is there
-	heard      bool      // and has answered this node's last probe
-	alone      bool      // it was logged that no seed answers
-	complained time.Time // when it was last logged that keys differ
+	c           *Cluster
+	seeds       []seed
+	remembered  []netip.AddrPort // from the snapshot, until a balancer is there and each was tried
+	tries       map[string]*attemptState
+	results     chan attemptResult
+	running     int       // attempts under way
+	attached    bool      // another balancer is there
+	confirmed   bool      // and has answered this node's last probe
+	alone       bool      // it was logged that no seed answers
+	keyWarnedAt time.Time // when it was last logged that keys differ
 }
 
 func newRejoiner(c *Cluster, seeds []seed, remembered []netip.AddrPort) *rejoiner {
-	return &rejoiner{c: c, seeds: seeds, remembered: remembered, tries: map[string]*try{}, results: make(chan tryResult)}
+	return &rejoiner{c: c, seeds: seeds, remembered: remembered, tries: map[string]*attemptState{}, results: make(chan attemptResult)}
 }
 
 // run returns when ctx has ended and no attempt is under way.
@@ -248,10 +250,10 @@ func (r *rejoiner) run(ctx context.Context) {
 		next := r.start(ctx)
 		if len(r.tries) == 0 { // no address needs an attempt, until there is news
 			select {
-			case <-r.c.news: // news comes often while many members join, so the next look waits as usual
+			case <-r.c.changeSignal: // news comes often while many members join, so the next look waits as usual
 			case r.seeds = <-r.c.reseed:
 				continue
-			case <-r.c.silence:
+			case <-r.c.suspectSignal:
 				continue
 			case <-ctx.Done():
 				continue
@@ -262,7 +264,7 @@ func (r *rejoiner) run(ctx context.Context) {
 		case res := <-r.results:
 			r.finish(res)
 		case r.seeds = <-r.c.reseed:
-		case <-r.c.silence:
+		case <-r.c.suspectSignal:
 		case <-wait.C:
 		case <-ctx.Done():
 		}
@@ -276,19 +278,19 @@ func (r *rejoiner) run(ctx context.Context) {
 // start begins the attempts that are due, and returns how long to wait for the next one.
 func (r *rejoiner) start(ctx context.Context) time.Duration {
 	now := time.Now()
-	known := r.c.places(r.asked()...)
-	elsewhere := r.elsewhere(known)
+	known := r.c.joinState(r.addrsOfInterest()...)
+	elsewhere := r.extraAddrs(known)
 	r.forget(known, elsewhere)
-	r.noteAttached(known)
+	r.logAttached(known)
 	all := true
 	next := now.Add(r.c.cfg.RejoinInterval)
 	due := func(s seed) {
 		t := r.tries[s.text]
 		if t == nil {
-			t = &try{next: now.Add(r.patience(s, known)), pause: r.c.cfg.RejoinInterval / 8}
+			t = &attemptState{next: now.Add(r.initialDelay(s, known)), pause: r.c.cfg.RejoinInterval / 8}
 			r.tries[s.text] = t
 		}
-		hurry := known.sure == 0 && r.urgent(s, known) && !(t.running > 0 && t.latest.Load())
+		hurry := known.confirmed == 0 && r.urgent(s, known) && !(t.running > 0 && t.latest.Load())
 		switch {
 		case t.running > 0 && !hurry || t.running >= maxTryingOne || r.running >= maxTrying:
 		case t.next.After(now):
@@ -297,14 +299,14 @@ func (r *rejoiner) start(ctx context.Context) time.Duration {
 			t.running++
 			r.running++
 			if hurry {
-				t.next = now.Add(jitter(min(t.pause, r.c.cfg.RejoinInterval/hurryFactor)))
+				t.next = now.Add(jitter(min(t.pause, r.c.cfg.RejoinInterval/urgentFactor)))
 				next = earlier(next, t.next)
 			}
 			connected := new(atomic.Bool)
 			t.latest = connected
 			go func() {
 				err := r.c.joinSeed(ctx, s, connected)
-				r.results <- tryResult{s, err, connected.Load()}
+				r.results <- attemptResult{s, err, connected.Load()}
 			}()
 		}
 	}
@@ -320,23 +322,23 @@ func (r *rejoiner) start(ctx context.Context) time.Duration {
 	}
 	if all {
 		r.c.triedOnce()
-		r.noteAlone()
+		r.logAlone()
 	}
 	return next.Sub(now)
 }
 
-// patience is how long an address waits for its first attempt. When many agents join through one balancer at once, all
+// initialDelay is how long an address waits for its first attempt. When many agents join through one balancer at once, all
 // of them learn of the other balancers at once, and each exchanges its whole state with each of these.
-func (r *rejoiner) patience(s seed, known places) time.Duration {
+func (r *rejoiner) initialDelay(s seed, known joinState) time.Duration {
 	crowd := known.members - fewMembers
-	if crowd <= 0 || !slices.Contains(known.unmet, s.addr) {
+	if crowd <= 0 || !slices.Contains(known.unsynced, s.addr) {
 		return 0
 	}
-	return rand.N(time.Duration(crowd) * meetShare)
+	return rand.N(time.Duration(crowd) * syncSpreadPerMember)
 }
 
-// asked returns the addresses for which the loop must know whether a member is there.
-func (r *rejoiner) asked() []netip.AddrPort {
+// addrsOfInterest returns the addresses for which the loop must know whether a member is there.
+func (r *rejoiner) addrsOfInterest() []netip.AddrPort {
 	all := slices.Clone(r.remembered)
 	for _, s := range r.seeds {
 		all = append(all, s.addr)
@@ -344,8 +346,8 @@ func (r *rejoiner) asked() []netip.AddrPort {
 	return all
 }
 
-// elsewhere returns the addresses to try in addition to the seeds.
-func (r *rejoiner) elsewhere(known places) []netip.AddrPort {
+// extraAddrs returns the addresses to try in addition to the seeds.
+func (r *rejoiner) extraAddrs(known joinState) []netip.AddrPort {
 	if known.balancers > 0 { // gossip would find them, but two balancers that start together know no other member
 		r.remembered = slices.DeleteFunc(r.remembered, func(a netip.AddrPort) bool {
 			t := r.tries[a.String()]
@@ -353,10 +355,10 @@ func (r *rejoiner) elsewhere(known places) []netip.AddrPort {
 		})
 	}
 	failed := known.failed
-	if r.c.cfg.Meta.Role == RoleAgent && known.sure > 0 { // a balancer is there, which tries the agents
+	if r.c.cfg.Meta.Role == RoleAgent && known.confirmed > 0 { // a balancer is there, which tries the agents
 		failed = known.failedBalancers
 	}
-	all := slices.Concat(failed, known.unmet, known.silent)
+	all := slices.Concat(failed, known.unsynced, known.silent)
 	for _, addr := range r.remembered {
 		if !known.present[addr] && !slices.Contains(all, addr) {
 			all = append(all, addr)
@@ -366,7 +368,7 @@ func (r *rejoiner) elsewhere(known places) []netip.AddrPort {
 }
 
 // finish notes the result of an attempt, and when the next one is due.
-func (r *rejoiner) finish(res tryResult) {
+func (r *rejoiner) finish(res attemptResult) {
 	r.running--
 	now := time.Now()
 	t := r.tries[res.seed.text]
@@ -375,37 +377,37 @@ func (r *rejoiner) finish(res tryResult) {
 	}
 	t.tried, t.err = true, res.err
 	t.running--
-	known := r.c.places()
+	known := r.c.joinState()
 	switch {
 	case res.err == nil, errors.Is(res.err, errOnlySelf):
 		t.pause = reachedFactor * r.c.cfg.RejoinInterval
 	case res.connected && !errors.Is(res.err, ErrWrongKey):
-		t.pause = min(2*max(t.pause, r.c.cfg.RejoinInterval/hurryFactor), busyFactor*r.c.cfg.RejoinInterval)
-	case known.sure > 0 || !r.urgent(res.seed, known):
-		t.pause = min(2*t.pause, slowFactor*r.c.cfg.RejoinInterval)
+		t.pause = backoff.Delay(max(t.pause, r.c.cfg.RejoinInterval/urgentFactor), busyFactor*r.c.cfg.RejoinInterval, 1)
+	case known.confirmed > 0 || !r.urgent(res.seed, known):
+		t.pause = backoff.Delay(t.pause, slowFactor*r.c.cfg.RejoinInterval, 1)
 	default:
-		t.pause = min(2*t.pause, r.c.cfg.RejoinInterval/hurryFactor)
+		t.pause = backoff.Delay(t.pause, r.c.cfg.RejoinInterval/urgentFactor, 1)
 	}
 	if res.err != nil {
 		r.c.log.Debug("not reached", "place", res.seed.text, "err", res.err, "next", t.pause)
 	}
 	t.next = now.Add(jitter(t.pause))
-	if errors.Is(res.err, ErrWrongKey) && now.Sub(r.complained) >= keyComplaint {
-		r.complained = now
+	if errors.Is(res.err, ErrWrongKey) && now.Sub(r.keyWarnedAt) >= keyWarnInterval {
+		r.keyWarnedAt = now
 		r.c.log.Error("cannot join: the other side uses another gossip key, or only one side uses any",
 			"seed", res.seed.text, "remedy", "give all members the same gossip key")
 	}
 }
 
 // urgent reports whether a balancer is expected at s.
-func (r *rejoiner) urgent(s seed, known places) bool {
+func (r *rejoiner) urgent(s seed, known joinState) bool {
 	return slices.ContainsFunc(r.seeds, func(o seed) bool { return o.text == s.text }) ||
 		slices.Contains(known.failedBalancers, s.addr) || slices.Contains(known.silent, s.addr)
 }
 
 // forget drops addresses that need no more attempts, and seeds at which a member is present: if that member vanishes,
 // the seed is tried at once again.
-func (r *rejoiner) forget(known places, elsewhere []netip.AddrPort) {
+func (r *rejoiner) forget(known joinState, elsewhere []netip.AddrPort) {
 	keep := make(map[string]bool, len(r.seeds)+len(elsewhere))
 	for _, s := range r.seeds {
 		keep[s.text] = !known.settled(s.addr)
@@ -420,13 +422,13 @@ func (r *rejoiner) forget(known places, elsewhere []netip.AddrPort) {
 	}
 }
 
-// noteAttached notes whether another balancer is there, and logs when that changes. When none is left, or none answers,
+// logAttached notes whether another balancer is there, and logs when that changes. When none is left, or none answers,
 // slow attempts become urgent: an unknown balancer may be behind the VIP.
-func (r *rejoiner) noteAttached(known places) {
-	was, heard := r.attached, r.heard
-	r.attached, r.heard = known.balancers > 0, known.sure > 0
-	if was && !r.attached || heard && !r.heard {
-		maps.DeleteFunc(r.tries, func(_ string, t *try) bool { return t.running == 0 })
+func (r *rejoiner) logAttached(known joinState) {
+	was, heard := r.attached, r.confirmed
+	r.attached, r.confirmed = known.balancers > 0, known.confirmed > 0
+	if was && !r.attached || heard && !r.confirmed {
+		maps.DeleteFunc(r.tries, func(_ string, t *attemptState) bool { return t.running == 0 })
 	}
 	switch {
 	case r.attached == was:
@@ -437,8 +439,8 @@ func (r *rejoiner) noteAttached(known places) {
 	}
 }
 
-// noteAlone logs once that no seed has answered, since one may be mistyped.
-func (r *rejoiner) noteAlone() {
+// logAlone logs once that no seed has answered, since one may be mistyped.
+func (r *rejoiner) logAlone() {
 	if r.alone || r.attached || len(r.seeds) == 0 || len(r.tries) == 0 {
 		return
 	}
@@ -486,47 +488,47 @@ func (c *Cluster) watch(ctx context.Context) {
 		if balancers, _ = c.watched(); len(balancers) == 0 { // they may have changed during the pause
 			continue
 		}
-		next := after(last, balancers)
-		if last = next.wire; c.look(ctx, next, false) {
+		next := nextEndpoint(last, balancers)
+		if last = next.wire; c.checkBalancer(ctx, next, false) {
 			continue
 		}
 		var wg sync.WaitGroup
 		for _, b := range balancers {
-			wg.Go(func() { c.look(ctx, b, true) })
+			wg.Go(func() { c.checkBalancer(ctx, b, true) })
 		}
 		wg.Wait()
 	}
 }
 
-// place is the gossip address of a run.
-type place struct {
+// endpoint is the gossip address of a run.
+type endpoint struct {
 	wire string
 	addr netip.AddrPort
 }
 
-// after returns the place whose name follows last, or the first one.
-func after(last string, all []place) place {
-	slices.SortFunc(all, func(a, b place) int { return strings.Compare(a.wire, b.wire) })
-	i := slices.IndexFunc(all, func(p place) bool { return p.wire > last })
+// nextEndpoint returns the place whose name follows last, or the first one.
+func nextEndpoint(last string, all []endpoint) endpoint {
+	slices.SortFunc(all, func(a, b endpoint) int { return strings.Compare(a.wire, b.wire) })
+	i := slices.IndexFunc(all, func(p endpoint) bool { return p.wire > last })
 	return all[max(i, 0)]
 }
 
 // watched returns up to maxWatched of the balancers that are there, in random order, and how many members are.
-func (c *Cluster) watched() (balancers []place, members int) {
+func (c *Cluster) watched() (balancers []endpoint, members int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for wire, r := range c.table.runs { // in random order
-		if r.said.meta.Role == RoleBalancer && r.present() && len(balancers) < maxWatched {
-			balancers = append(balancers, place{wire, r.addr})
+	for wire, r := range c.table.incarnations { // in random order
+		if r.announced.meta.Role == RoleBalancer && r.present() && len(balancers) < maxWatched {
+			balancers = append(balancers, endpoint{wire, r.addr})
 		}
 	}
-	return balancers, len(c.table.runs)
+	return balancers, len(c.table.incarnations)
 }
 
-// look asks a balancer, notes the result, and reports whether it answered; with last set, a balancer without an answer
+// checkBalancer asks a balancer, notes the result, and reports whether it answered; with last set, a balancer without an answer
 // counts as silent. If this process itself stood still, the result is not noted. That happens when a machine starts
 // hundreds of apps at once, and each of them would then ask for the whole state again.
-func (c *Cluster) look(ctx context.Context, b place, last bool) (answers bool) {
+func (c *Cluster) checkBalancer(ctx context.Context, b endpoint, last bool) (answers bool) {
 	asked := time.Now()
 	answer := make(chan error, 1)
 	go func() { // which ends by itself, as memberlist's own probes do: it knows no context
@@ -537,10 +539,10 @@ func (c *Cluster) look(ctx context.Context, b place, last bool) (answers bool) {
 	case err := <-answer:
 		switch {
 		case err == nil:
-			c.answered(b.wire)
+			c.markAlive(b.wire)
 			return true
 		case last && time.Since(asked) < agentProbeTimeout+watchLate:
-			c.suspected(b.wire)
+			c.markSuspect(b.wire)
 		}
 	case <-ctx.Done():
 	}

@@ -34,8 +34,8 @@ type KeyReport struct {
 	Failed  []string
 }
 
-// wrong returns the members that did not carry out the order, each with the reason.
-func (r KeyReport) wrong() string {
+// failures returns the members that did not carry out the command, each with the reason.
+func (r KeyReport) failures() string {
 	var all []string
 	for _, h := range r.Holders {
 		if h.Err != nil {
@@ -54,18 +54,18 @@ func (c *Cluster) ListKeys(ctx context.Context) (KeyReport, error) {
 	if fingerprints, _ := c.ring.list(); len(fingerprints) == 0 {
 		return KeyReport{}, ErrNotEncrypted
 	}
-	return c.keysEverywhere(ctx, orderListKeys, nil), nil
+	return c.keysEverywhere(ctx, cmdListKeys, nil), nil
 }
 
 // AddKey makes every present member accept key (16, 24 or 32 bytes), in addition to its other keys, and returns the
 // key's fingerprint. After an error some members do not have the key; the error and the report name them, and AddKey
 // can be repeated.
 func (c *Cluster) AddKey(ctx context.Context, key []byte) (string, KeyReport, error) {
-	if err := c.changeRing(c.cfg.Name, orderAddKey, key); err != nil {
+	if err := c.changeRing(c.cfg.Name, cmdAddKey, key); err != nil {
 		return "", KeyReport{}, fmt.Errorf("membership: the key is not added: %w", err)
 	}
-	r := c.keysEverywhere(ctx, orderAddKey, key)
-	if wrong := r.wrong(); wrong != "" {
+	r := c.keysEverywhere(ctx, cmdAddKey, key)
+	if wrong := r.failures(); wrong != "" {
 		return fingerprint(key), r, fmt.Errorf("membership: not every member has the key yet: %s; add it again", wrong)
 	}
 	return fingerprint(key), r, nil
@@ -88,14 +88,14 @@ func (c *Cluster) UseKey(ctx context.Context, print string) (KeyReport, error) {
 		}
 	}
 	if len(lack) > 0 {
-		return r, fmt.Errorf("%w: not known to hold %s: %s; add the key first", ErrKeyOrder, print, strings.Join(lack, ", "))
+		return r, fmt.Errorf("%w: these members are not known to hold %s: %s; add the key first", ErrKeyOrder, print, strings.Join(lack, ", "))
 	}
-	r = c.keysEverywhere(ctx, orderUseKey, []byte(print))
-	if err := c.changeRing(c.cfg.Name, orderUseKey, []byte(print)); err != nil {
+	r = c.keysEverywhere(ctx, cmdUseKey, []byte(print))
+	if err := c.changeRing(c.cfg.Name, cmdUseKey, []byte(print)); err != nil {
 		return r, fmt.Errorf("membership: %s itself: %w", c.cfg.Name, err)
 	}
-	c.ownHolding(&r)
-	if wrong := r.wrong(); wrong != "" {
+	c.addOwnKeys(&r)
+	if wrong := r.failures(); wrong != "" {
 		return r, fmt.Errorf("membership: not every member uses the key yet: %s; use it again", wrong)
 	}
 	return r, nil
@@ -122,27 +122,27 @@ func (c *Cluster) RemoveKey(ctx context.Context, print string) (KeyReport, error
 	}
 	switch {
 	case len(using) > 0:
-		return r, fmt.Errorf("%w: perhaps still encrypt with %s: %s; use another key first", ErrKeyOrder, print, strings.Join(using, ", "))
+		return r, fmt.Errorf("%w: these members may still encrypt with %s: %s; use another key first", ErrKeyOrder, print, strings.Join(using, ", "))
 	case !known:
 		return r, fmt.Errorf("membership: nobody holds a key %s", print)
 	}
-	if err := c.changeRing(c.cfg.Name, orderRemoveKey, []byte(print)); err != nil {
+	if err := c.changeRing(c.cfg.Name, cmdRemoveKey, []byte(print)); err != nil {
 		return r, fmt.Errorf("membership: %s itself: %w", c.cfg.Name, err)
 	}
-	r = c.keysEverywhere(ctx, orderRemoveKey, []byte(print))
-	if wrong := r.wrong(); wrong != "" {
+	r = c.keysEverywhere(ctx, cmdRemoveKey, []byte(print))
+	if wrong := r.failures(); wrong != "" {
 		return r, fmt.Errorf("membership: not every member has dropped the key: %s; remove it again", wrong)
 	}
 	return r, nil
 }
 
-// keysEverywhere sends an order about keys to all other members, and adds this member's keys to the report.
+// keysEverywhere sends a command about keys to all other members, and adds this member's keys to the report.
 func (c *Cluster) keysEverywhere(ctx context.Context, op byte, body []byte) KeyReport {
 	targets := c.targets()
 	r := KeyReport{Holders: make([]KeyHolder, len(targets), len(targets)+1)}
-	c.askAll(ctx, targets, op, body, func(i int, rep report, err error) {
+	c.sendCommandToAll(ctx, targets, op, body, func(i int, rep report, err error) {
 		h := KeyHolder{Name: targets[i].name, Addr: targets[i].addr, Err: err}
-		if keys, kept, bad := decodeHolding(rep.body); bad == nil {
+		if keys, kept, bad := decodeKeyList(rep.body); bad == nil {
 			h.Keys, h.Kept = keys, kept
 		} else if err == nil {
 			h.Err = bad
@@ -151,7 +151,7 @@ func (c *Cluster) keysEverywhere(ctx context.Context, op byte, body []byte) KeyR
 	})
 	r.Holders = append(r.Holders, KeyHolder{Name: c.cfg.Name, Addr: c.addr})
 	slices.SortStableFunc(r.Holders, func(a, b KeyHolder) int { return strings.Compare(a.Name, b.Name) })
-	c.ownHolding(&r)
+	c.addOwnKeys(&r)
 	for _, m := range c.Members() {
 		if m.State == StateFailed {
 			r.Failed = append(r.Failed, m.Name)
@@ -160,8 +160,8 @@ func (c *Cluster) keysEverywhere(ctx context.Context, op byte, body []byte) KeyR
 	return r
 }
 
-// ownHolding adds this member's keys to r.
-func (c *Cluster) ownHolding(r *KeyReport) {
+// addOwnKeys adds this member's keys to r.
+func (c *Cluster) addOwnKeys(r *KeyReport) {
 	for i := range r.Holders {
 		if h := &r.Holders[i]; h.Addr == c.addr && h.Name == c.cfg.Name {
 			h.Keys, h.Kept = c.ring.list()
@@ -169,33 +169,33 @@ func (c *Cluster) ownHolding(r *KeyReport) {
 	}
 }
 
-// changeRing carries out an order of the member called from. Only the fingerprint is logged.
+// changeRing carries out a command of the member called from. Only the fingerprint is logged.
 func (c *Cluster) changeRing(from string, op byte, body []byte) error {
 	var err error
 	print, did := string(body), ""
 	switch op {
-	case orderListKeys:
+	case cmdListKeys:
 		return nil
-	case orderAddKey:
+	case cmdAddKey:
 		print, did = fingerprint(body), "gossip key added"
 		err = c.ring.add(body)
-	case orderUseKey:
+	case cmdUseKey:
 		did = "gossip key in use"
 		err = c.ring.use(print)
-	case orderRemoveKey:
+	case cmdRemoveKey:
 		did = "gossip key removed"
 		err = c.ring.remove(print)
 	}
 	if err != nil {
-		c.log.Warn("order about gossip keys not carried out", "from", from, "err", err)
+		c.log.Warn("a command about gossip keys failed", "from", from, "err", err)
 		return err
 	}
 	c.log.Info(did, "key", print, "from", from)
 	return nil
 }
 
-// encodeHolding encodes a member's keys: one byte, 1 if they are kept for the next run, and the fingerprints.
-func encodeHolding(fingerprints []string, kept bool) []byte {
+// encodeKeyList encodes a member's keys: one byte, 1 if they are kept for the next run, and the fingerprints.
+func encodeKeyList(fingerprints []string, kept bool) []byte {
 	b := []byte{0}
 	if kept {
 		b[0] = 1
@@ -207,9 +207,9 @@ func encodeHolding(fingerprints []string, kept bool) []byte {
 	return b
 }
 
-func decodeHolding(b []byte) (fingerprints []string, kept bool, err error) {
+func decodeKeyList(b []byte) (fingerprints []string, kept bool, err error) {
 	if len(b) == 0 || b[0] > 1 || (len(b)-1)%fingerprintSize != 0 || len(b)-1 > MaxKeys*fingerprintSize {
-		return nil, false, errors.New("its answer is not one about keys")
+		return nil, false, errors.New("its response is not a list of keys")
 	}
 	for f := range slices.Chunk(b[1:], fingerprintSize) {
 		fingerprints = append(fingerprints, hex.EncodeToString(f))
@@ -232,6 +232,8 @@ func fingerprint(key []byte) string {
 
 // ring has this member's gossip keys, and the file that keeps them for its next run.
 type ring struct {
+	readErr error // why the file could not be read at the start
+
 	mu   sync.Mutex          // held by each change, its write to the file included
 	keys *memberlist.Keyring // nil: gossip is not encrypted
 	file *os.File            // nil: a change is lost with this run
@@ -250,10 +252,10 @@ func openRing(keys [][]byte, file *os.File) (r *ring, note string) {
 	r.base = ringBase(keys)
 	if file != nil {
 		state, err := readRing(file)
-		r.seq = state.seq
+		r.seq, r.readErr = state.seq, err
 		switch {
 		case err != nil:
-			note = fmt.Sprintf("the kept gossip keys cannot be read (%v); using those of the key file", err)
+			note = fmt.Sprintf("the stored gossip keys cannot be read (%v); using those of the key file", err)
 		case state.seq > 0 && state.base == r.base:
 			keys, note = state.keys, "using the gossip keys as they were rotated"
 		case state.seq > 0:
@@ -284,7 +286,7 @@ func (r *ring) fingerprints() []string {
 // Errors of a change. They name keys only by their fingerprints.
 var (
 	errNotEncrypted = errors.New("its gossip is not encrypted; give every member a key file and start it again")
-	errRingFull     = fmt.Errorf("it holds %d keys, and no more fit; remove one", MaxKeys)
+	errRingFull     = fmt.Errorf("it already holds the maximum of %d keys; remove one", MaxKeys)
 	errNotHeld      = errors.New("it does not hold that key; add it first")
 	errPrimary      = errors.New("that key encrypts; use another one first")
 )
@@ -375,7 +377,7 @@ func (r *ring) keep() error {
 		return nil
 	}
 	if err := writeRing(r.file, ringState{seq: r.seq + 1, base: r.base, keys: r.keys.GetKeys()}); err != nil {
-		return fmt.Errorf("done, but it is not kept for its next run: %w", err)
+		return fmt.Errorf("done, but the change could not be stored for its next start: %w", err)
 	}
 	r.seq++
 	r.kept = true
@@ -444,7 +446,7 @@ func decodeRing(slot []byte) (ringState, error) {
 	var s ringState
 	rest, ok := bytes.CutPrefix(slot, []byte(ringHead))
 	if !ok || len(rest) < 8+len(s.base)+1 {
-		return s, errors.New("it is no list of gossip keys")
+		return s, errors.New("it is not a list of gossip keys")
 	}
 	s.seq = binary.BigEndian.Uint64(rest)
 	rest = rest[8:]
@@ -452,7 +454,7 @@ func decodeRing(slot []byte) (ringState, error) {
 	n := int(rest[0])
 	rest = rest[1:]
 	if s.seq == 0 || n == 0 || n > MaxKeys {
-		return ringState{}, errors.New("it is no list of gossip keys")
+		return ringState{}, errors.New("it is not a list of gossip keys")
 	}
 	for range n {
 		if len(rest) == 0 || int(rest[0]) > len(rest)-1 {
@@ -466,7 +468,7 @@ func decodeRing(slot []byte) (ringState, error) {
 	}
 	sum := sha256.Sum256(slot[:len(slot)-len(rest)])
 	if !bytes.HasPrefix(rest, sum[:]) {
-		return ringState{}, errors.New("it was written in part only")
+		return ringState{}, errors.New("it was only partly written")
 	}
 	return s, nil
 }

@@ -71,7 +71,7 @@ func TestKeysAreRotatedWhileEverybodyStays(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		for _, n := range []*node{lb1, lb2, s1} {
-			if got := strings.Join(n.heard(), " "); strings.Contains(got, "failed") {
+			if got := strings.Join(n.eventLog(), " "); strings.Contains(got, "failed") {
 				t.Errorf("%s heard %s", n.addr, got)
 			}
 		}
@@ -134,7 +134,7 @@ func TestAKeyThatSomebodyLacksIsNotUsed(t *testing.T) {
 	})
 }
 
-func TestAnAgentGivesNoOrdersAboutKeys(t *testing.T) {
+func TestAnAgentCannotChangeKeys(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		one := func(cfg *membership.Config) { cfg.Keys = [][]byte{oldKey} }
 		lb1 := w.start("lb1", 11, bothSeeds, one)

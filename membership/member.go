@@ -47,7 +47,7 @@ type Member struct {
 	Name  string
 	Addr  netip.Addr // where it gossips
 	Port  uint16     // where it gossips, TCP and UDP
-	Meta  Meta       // its statement about itself; for a failed or left member the last one
+	Meta  Meta       // its announcement about itself; for a failed or left member the last one
 	State State
 	Since time.Time // since when it is in this State, by this node's clock
 	Self  bool      // it is this node
@@ -153,6 +153,7 @@ type Meta struct {
 	AdvertAddr netip.AddrPort    // balancers: where its keeper receives adverts
 	Config     string            // balancers: a hash of the configuration in effect
 	Tags       map[string]string // the user's own
+	Labels     string            // agents: a hash of a container's labels, which balancers can ask for; empty: there are none
 }
 
 // App is one app that an agent announces.
@@ -166,12 +167,12 @@ type App struct {
 // Equal reports whether both say the same.
 func (m Meta) Equal(o Meta) bool {
 	return m.Role == o.Role && slices.Equal(m.Apps, o.Apps) && m.Version == o.Version && m.AdvertAddr == o.AdvertAddr &&
-		m.Config == o.Config && maps.Equal(m.Tags, o.Tags)
+		m.Config == o.Config && m.Labels == o.Labels && maps.Equal(m.Tags, o.Tags)
 }
 
 // Validate returns the error that SetMeta would return, such as ErrMetaTooLarge.
 func (m Meta) Validate() error {
-	_, err := statement{meta: m.withDefaults(), seq: math.MaxUint64}.encode()
+	_, err := announcement{meta: m.withDefaults(), seq: math.MaxUint64}.encode()
 	return err
 }
 
@@ -192,9 +193,9 @@ func (m Meta) check() error {
 		errs = append(errs, errors.New("role is neither balancer nor agent"))
 	}
 	if len(m.Apps) > MaxApps {
-		errs = append(errs, fmt.Errorf("%d apps where %d are allowed", len(m.Apps), MaxApps))
+		errs = append(errs, fmt.Errorf("%d apps; at most %d are allowed", len(m.Apps), MaxApps))
 	}
-	texts, addrs := []string{m.Version, m.Config}, []netip.AddrPort{m.AdvertAddr}
+	texts, addrs := []string{m.Version, m.Config, m.Labels}, []netip.AddrPort{m.AdvertAddr}
 	for _, a := range m.Apps {
 		if a.Weight < MinWeight || a.Weight > MaxWeight {
 			errs = append(errs, fmt.Errorf("weight %d is not within %d to %d", a.Weight, MinWeight, MaxWeight))
@@ -208,7 +209,7 @@ func (m Meta) check() error {
 	}
 	for k, v := range m.Tags {
 		if k == "" || !cleanText(k) || !cleanText(v) {
-			errs = append(errs, fmt.Errorf("tag %q = %q: key is empty, or one of both is not UTF-8 without control characters", k, v))
+			errs = append(errs, fmt.Errorf("tag %q = %q: key is empty, or key or value is not UTF-8 without control characters", k, v))
 		}
 	}
 	for _, addr := range addrs {

@@ -261,7 +261,7 @@ func TestOneWayLossAndHeavyLossMakeNobodyFail(t *testing.T) {
 				tc.harm(w, all)
 				time.Sleep(2 * time.Minute)
 				for _, n := range all {
-					if got := strings.Join(n.heard(), " "); strings.Contains(got, "failed") {
+					if got := strings.Join(n.eventLog(), " "); strings.Contains(got, "failed") {
 						t.Errorf("%s heard %s", n.addr, got)
 					}
 				}
@@ -287,7 +287,7 @@ func TestEventsTellTheWholeStoryInOrder(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		lb1.heard()
+		lb1.eventLog()
 		lb1.mu.Lock()
 		defer lb1.mu.Unlock()
 		want, state := 1, membership.State(0)

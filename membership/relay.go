@@ -24,14 +24,14 @@ const MaxRelayFanout = 8
 
 // Limits for this node's requests.
 const (
-	answerTime   = carryTime + 100*time.Millisecond // how long to wait for answers
-	maxQuestions = 512                              // of them at once; a query round every 2.5 ms needs 240
-	maxGood      = 64                               // targets for which the last successful carrier is remembered
+	relayTimeout     = exchangeTimeout + 100*time.Millisecond // how long to wait for answers
+	maxRelayRequests = 512                                    // of them at once; a query round every 2.5 ms needs 240
+	maxGood          = 64                                     // targets for which the last successful carrier is remembered
 )
 
 // Errors of Relay.
 var (
-	ErrNoRelay   = errors.New("membership: there is no other member that could carry a datagram")
+	ErrNoRelay   = errors.New("membership: no other member can relay a datagram")
 	ErrRelayBusy = errors.New("membership: too many relayed datagrams wait for their answers")
 )
 
@@ -61,9 +61,9 @@ func (c *Cluster) Relay(to netip.AddrPort, datagram []byte, fanout int, answered
 	case !reachable(to):
 		return fmt.Errorf("membership: %v is not an address and port that others could relay to", to)
 	case len(datagram) > MaxRelay:
-		return fmt.Errorf("%w: %d bytes where %d can be relayed", ErrPayloadTooLarge, len(datagram), MaxRelay)
+		return fmt.Errorf("%w: %d bytes exceed the relay's limit of %d", ErrPayloadTooLarge, len(datagram), MaxRelay)
 	case len(datagram) == 0 || fanout < 1 || fanout > MaxRelayFanout:
-		return fmt.Errorf("membership: cannot relay %d bytes through %d members; 1 to %d members carry at least one byte",
+		return fmt.Errorf("membership: cannot relay %d bytes through %d members; 1 to %d members and at least one byte are required",
 			len(datagram), fanout, MaxRelayFanout)
 	}
 	select {
@@ -71,11 +71,11 @@ func (c *Cluster) Relay(to netip.AddrPort, datagram []byte, fanout int, answered
 		return ErrClosed
 	default:
 	}
-	carriers := c.carriers(to, fanout, c.questions.lastGood(to))
+	carriers := c.chooseRelays(to, fanout, c.relayRequests.lastGood(to))
 	if len(carriers) == 0 {
 		return ErrNoRelay
 	}
-	id, err := c.questions.ask(to, carriers, answered)
+	id, err := c.relayRequests.add(to, carriers, answered)
 	if err != nil {
 		return err
 	}
@@ -87,16 +87,16 @@ func (c *Cluster) Relay(to netip.AddrPort, datagram []byte, fanout int, answered
 		}
 	}
 	if len(errs) == len(carriers) {
-		c.questions.forget(id)
+		c.relayRequests.forget(id)
 		return errors.Join(errs...)
 	}
 	return nil
 }
 
-// carriers chooses up to n members to carry something to to.
-func (c *Cluster) carriers(to netip.AddrPort, n int, good string) []*memberlist.Node {
+// chooseRelays chooses up to n members to carry something to to.
+func (c *Cluster) chooseRelays(to netip.AddrPort, n int, good string) []*memberlist.Node {
 	type candidate struct {
-		run  *run
+		run  *incarnation
 		cost int
 	}
 	var all []candidate
@@ -131,36 +131,36 @@ func (c *Cluster) carriers(to netip.AddrPort, n int, good string) []*memberlist.
 	return chosen
 }
 
-// questions are the datagrams that others carry for this node, until they are answered or too old.
-type questions struct {
+// relayRequests are the datagrams that others carry for this node, until they are answered or too old.
+type relayRequests struct {
 	mu      sync.Mutex // protects the following; nothing is called with it held
-	waiting map[uint64]*question
+	waiting map[uint64]*relayRequest
 	good    map[netip.AddrPort]string // wire name of the member that brought the last answer from there
 	closed  bool
 }
 
-type question struct {
+type relayRequest struct {
 	to       netip.AddrPort
-	carriers map[string]bool // wire names of those that have not answered
+	relays   map[string]bool // wire names of those that have not answered
 	answered func(RelayAnswer)
 	expiry   *time.Timer
 }
 
-func newQuestions() *questions {
-	return &questions{waiting: map[uint64]*question{}, good: map[netip.AddrPort]string{}}
+func newRelayRequests() *relayRequests {
+	return &relayRequests{waiting: map[uint64]*relayRequest{}, good: map[netip.AddrPort]string{}}
 }
 
-func (q *questions) lastGood(to netip.AddrPort) string {
+func (q *relayRequests) lastGood(to netip.AddrPort) string {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.good[to]
 }
 
-// ask starts a question. Its number is random, so that only the members that were asked can answer it.
-func (q *questions) ask(to netip.AddrPort, carriers []*memberlist.Node, answered func(RelayAnswer)) (uint64, error) {
-	one := &question{to: to, carriers: make(map[string]bool, len(carriers)), answered: answered}
+// add starts a question. Its number is random, so that only the members that were asked can answer it.
+func (q *relayRequests) add(to netip.AddrPort, carriers []*memberlist.Node, answered func(RelayAnswer)) (uint64, error) {
+	one := &relayRequest{to: to, relays: make(map[string]bool, len(carriers)), answered: answered}
 	for _, n := range carriers {
-		one.carriers[n.Name] = true
+		one.relays[n.Name] = true
 	}
 	id := rand.Uint64()
 	q.mu.Lock()
@@ -168,16 +168,16 @@ func (q *questions) ask(to netip.AddrPort, carriers []*memberlist.Node, answered
 	if q.closed {
 		return 0, ErrClosed
 	}
-	if len(q.waiting) >= maxQuestions || q.waiting[id] != nil {
+	if len(q.waiting) >= maxRelayRequests || q.waiting[id] != nil {
 		return 0, ErrRelayBusy
 	}
 	q.waiting[id] = one
-	one.expiry = time.AfterFunc(answerTime, func() { q.forget(id) })
+	one.expiry = time.AfterFunc(relayTimeout, func() { q.forget(id) })
 	return id, nil
 }
 
 // forget ends a question, if it has not ended yet.
-func (q *questions) forget(id uint64) {
+func (q *relayRequests) forget(id uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if one := q.waiting[id]; one != nil {
@@ -187,15 +187,15 @@ func (q *questions) forget(id uint64) {
 }
 
 // answer passes on an answer from the member called wire, and reports whether that member was asked.
-func (q *questions) answer(wire string, id uint64, datagram []byte) bool {
+func (q *relayRequests) answer(wire string, id uint64, datagram []byte) bool {
 	q.mu.Lock()
 	one := q.waiting[id]
-	if one == nil || !one.carriers[wire] {
+	if one == nil || !one.relays[wire] {
 		q.mu.Unlock()
 		return false
 	}
-	delete(one.carriers, wire)
-	if len(one.carriers) == 0 {
+	delete(one.relays, wire)
+	if len(one.relays) == 0 {
 		one.expiry.Stop()
 		delete(q.waiting, id)
 	}
@@ -210,7 +210,7 @@ func (q *questions) answer(wire string, id uint64, datagram []byte) bool {
 }
 
 // close ends all questions, and refuses new ones.
-func (q *questions) close() {
+func (q *relayRequests) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closed = true
@@ -223,33 +223,33 @@ func (q *questions) close() {
 // Limits for what this node carries for others, in total and for each member. In one window a pair with the shortest
 // advert interval (5 ms, so a round of queries every 2.5 ms) needs 40 requests.
 const (
-	carryTime      = 500 * time.Millisecond // how long to wait for an answer
-	maxCarrying    = 64                     // datagrams that wait for their answer, each on a socket
-	maxCarryingOne = 32
-	carryWindow    = 100 * time.Millisecond
-	maxAsked       = 160 // requests looked at per window
-	maxAskedOne    = 50
+	exchangeTimeout       = 500 * time.Millisecond // how long to wait for an answer
+	maxRelaying           = 64                     // datagrams that wait for their answer, each on a socket
+	maxRelayingPerMember  = 32
+	relayWindow           = 100 * time.Millisecond
+	maxRelayRate          = 160 // requests looked at per window
+	maxRelayRatePerMember = 50
 )
 
-// carrier enforces these limits.
-type carrier struct {
+// relayServer enforces these limits.
+type relayServer struct {
 	running sync.WaitGroup
 
-	mu       sync.Mutex      // protects the following
-	serving  context.Context // while Run runs
-	carrying map[string]int  // datagrams under way, by the wire name of the member that asked
-	total    int             // of them
-	window   time.Time       // when the present window began
-	asked    map[string]int  // requests in it, by wire name
-	askedAll int
+	mu          sync.Mutex      // protects the following
+	serving     context.Context // while Run runs
+	active      map[string]int  // datagrams under way, by the wire name of the member that asked
+	total       int             // of them
+	window      time.Time       // when the present window began
+	requests    map[string]int  // requests in it, by wire name
+	allRequests int
 }
 
-func newCarrier() *carrier {
-	return &carrier{carrying: map[string]int{}, asked: map[string]int{}}
+func newRelayServer() *relayServer {
+	return &relayServer{active: map[string]int{}, requests: map[string]int{}}
 }
 
 // serve allows datagrams to be carried until ctx ends. It returns when none is under way any more.
-func (r *carrier) serve(ctx context.Context) {
+func (r *relayServer) serve(ctx context.Context) {
 	r.mu.Lock()
 	r.serving = ctx
 	r.mu.Unlock()
@@ -261,55 +261,55 @@ func (r *carrier) serve(ctx context.Context) {
 }
 
 // admit counts a request of the member called wire, and reports whether it may be read.
-func (r *carrier) admit(wire string, now time.Time) bool {
+func (r *relayServer) admit(wire string, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if now.Sub(r.window) >= carryWindow {
-		r.window, r.askedAll = now, 0
-		clear(r.asked)
+	if now.Sub(r.window) >= relayWindow {
+		r.window, r.allRequests = now, 0
+		clear(r.requests)
 	}
-	if r.askedAll >= maxAsked || r.asked[wire] >= maxAskedOne {
+	if r.allRequests >= maxRelayRate || r.requests[wire] >= maxRelayRatePerMember {
 		return false
 	}
-	r.askedAll++
-	r.asked[wire]++
+	r.allRequests++
+	r.requests[wire]++
 	return true
 }
 
-// carry runs f for the member called wire, unless too much is under way, and reports whether it does.
-func (r *carrier) carry(wire string, f func(ctx context.Context)) bool {
+// relay runs f for the member called wire, unless too much is under way, and reports whether it does.
+func (r *relayServer) relay(wire string, f func(ctx context.Context)) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.serving == nil || r.total >= maxCarrying || r.carrying[wire] >= maxCarryingOne {
+	if r.serving == nil || r.total >= maxRelaying || r.active[wire] >= maxRelayingPerMember {
 		return false
 	}
 	ctx := r.serving
 	r.total++
-	r.carrying[wire]++
+	r.active[wire]++
 	r.running.Go(func() {
 		f(ctx)
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.total--
-		if r.carrying[wire]--; r.carrying[wire] == 0 {
-			delete(r.carrying, wire)
+		if r.active[wire]--; r.active[wire] == 0 {
+			delete(r.active, wire)
 		}
 	})
 	return true
 }
 
-// carryFor carries out the request in body, the body of a frameRelay (see Relay), of the member called wire. It does
+// handleRelay carries out the request in body, the body of a frameRelay (see Relay), of the member called wire. It does
 // not block.
-func (c *Cluster) carryFor(wire string, body []byte) {
+func (c *Cluster) handleRelay(wire string, body []byte) {
 	id, to, datagram, err := decodeRelay(body)
 	if err != nil {
 		c.count(&c.stats.BadMessages)
 		return
 	}
 	datagram = slices.Clone(datagram) // body is memberlist's
-	back := c.mayCarry(wire, to)
-	ok := back != nil && c.carrier.carry(wire, func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(ctx, carryTime)
+	back := c.mayRelay(wire, to)
+	ok := back != nil && c.relayServer.relay(wire, func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 		defer cancel()
 		answer, err := c.cfg.Exchange(ctx, to, datagram)
 		if err != nil || len(answer) == 0 || len(answer) > MaxRelay {
@@ -323,15 +323,15 @@ func (c *Cluster) carryFor(wire string, body []byte) {
 	}
 }
 
-// mayCarry returns the member called wire if it may send something to to now, else nil. The member must be present, and
+// mayRelay returns the member called wire if it may send something to to now, else nil. The member must be present, and
 // to must be the advert address of a balancer that is present. So members cannot be used to reach anything else.
-func (c *Cluster) mayCarry(wire string, to netip.AddrPort) *memberlist.Node {
-	if !c.carrier.admit(wire, time.Now()) {
+func (c *Cluster) mayRelay(wire string, to netip.AddrPort) *memberlist.Node {
+	if !c.relayServer.admit(wire, time.Now()) {
 		return nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	r := c.table.runs[wire]
+	r := c.table.incarnations[wire]
 	if r == nil || !r.present() || wire == c.wire {
 		return nil
 	}

@@ -91,44 +91,44 @@ func TestOnASocketTheWaitEndsWithItsContext(t *testing.T) {
 	}
 }
 
-func TestWhatIsCarriedIsBoundedInAllAndForEach(t *testing.T) {
-	r := newCarrier()
-	if r.carry("early", func(context.Context) {}) {
+func TestRelayingIsBoundedInTotalAndPerMember(t *testing.T) {
+	r := newRelayServer()
+	if r.relay("early", func(context.Context) {}) {
 		t.Error("carried before Run")
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() { defer close(ended); r.serve(ctx) }()
 	waiting := func(ctx context.Context) { <-ctx.Done() }
-	for !r.carry("a", waiting) { // until serve has begun
+	for !r.relay("a", waiting) { // until serve has begun
 		time.Sleep(time.Millisecond)
 	}
 	count := func(wire string) (n int) {
-		for range 2 * maxCarrying {
-			if r.carry(wire, waiting) {
+		for range 2 * maxRelaying {
+			if r.relay(wire, waiting) {
 				n++
 			}
 		}
 		return n
 	}
 	a, b, c := count("a")+1, count("b"), count("c")
-	if a != maxCarryingOne || b != maxCarryingOne || c != maxCarrying-2*maxCarryingOne {
+	if a != maxRelayingPerMember || b != maxRelayingPerMember || c != maxRelaying-2*maxRelayingPerMember {
 		t.Errorf("carried %d, %d and %d at once", a, b, c)
 	}
 	cancel()
 	<-ended
-	if r.carry("a", waiting) || r.total != 0 || len(r.carrying) != 0 {
-		t.Errorf("after the end %d are under way: %v", r.total, r.carrying)
+	if r.relay("a", waiting) || r.total != 0 || len(r.active) != 0 {
+		t.Errorf("after the end %d are under way: %v", r.total, r.active)
 	}
 }
 
 func TestRequestsAreBoundedInRateInAllAndForEach(t *testing.T) {
-	r := newCarrier()
+	r := newRelayServer()
 	now := time.Unix(1000, 0)
 	for range 3 { // windows
 		admitted := map[string]int{}
 		all := 0
-		for i := range 10 * maxAsked {
+		for i := range 10 * maxRelayRate {
 			for _, wire := range []string{"loud", "quiet" + strconv.Itoa(i)} {
 				if r.admit(wire, now) {
 					admitted[wire]++
@@ -136,21 +136,21 @@ func TestRequestsAreBoundedInRateInAllAndForEach(t *testing.T) {
 				}
 			}
 		}
-		if admitted["loud"] != maxAskedOne || admitted["quiet0"] != 1 || all != maxAsked {
+		if admitted["loud"] != maxRelayRatePerMember || admitted["quiet0"] != 1 || all != maxRelayRate {
 			t.Errorf("admitted %d in all, %d of the loud one, %d of a quiet one", all, admitted["loud"], admitted["quiet0"])
 		}
-		if len(r.asked) > maxAsked {
-			t.Errorf("%d names are kept", len(r.asked))
+		if len(r.requests) > maxRelayRate {
+			t.Errorf("%d names are kept", len(r.requests))
 		}
-		now = now.Add(carryWindow)
+		now = now.Add(relayWindow)
 	}
 }
 
 func TestOnlyThoseWhoWereAskedCanAnswerAndOnlyOnce(t *testing.T) {
-	q := newQuestions()
+	q := newRelayRequests()
 	to := netip.MustParseAddrPort("10.0.0.12:7947")
 	var got []string
-	id, err := q.ask(to, []*memberlist.Node{{Name: "s1#1-A"}, {Name: "s2#1-A"}}, func(a RelayAnswer) {
+	id, err := q.add(to, []*memberlist.Node{{Name: "s1#1-A"}, {Name: "s2#1-A"}}, func(a RelayAnswer) {
 		got = append(got, a.Via+" "+string(a.Datagram))
 	})
 	if err != nil {

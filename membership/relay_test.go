@@ -203,7 +203,7 @@ func frame(kind byte, wire string, body ...[]byte) []byte {
 	return slices.Concat([]byte{kind, byte(len(wire))}, []byte(wire), slices.Concat(body...))
 }
 
-func TestAStrangerGetsNothingCarriedAndNothingDelivered(t *testing.T) {
+func TestNothingIsRelayedOrDeliveredForANonMember(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		lb1, _, apps := relayWorld(w)
 		w.net.Answer(advertOf.String(), func(netip.Addr, []byte) []byte { t.Error("lb2 was reached"); return nil })
@@ -323,7 +323,7 @@ func TestAnAnswerThatIsLateOrTwiceOrTooLargeIsNotDelivered(t *testing.T) {
 	}
 }
 
-func TestAMemberThatStopsWhileItCarriesLetsGoAtOnce(t *testing.T) {
+func TestStoppingAbortsRelaysAtOnce(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		lb1, _, apps := relayWorld(w)
 		w.net.Answer(advertOf.String(), func(netip.Addr, []byte) []byte { return nil })
@@ -346,7 +346,7 @@ func TestAMemberThatStopsWhileItCarriesLetsGoAtOnce(t *testing.T) {
 	})
 }
 
-func TestWhatCannotBeRelayedIsSaidAtOnce(t *testing.T) {
+func TestAnImpossibleRelayFailsAtOnce(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		lb1 := w.start("lb1", 11, bothSeeds, nil)
 		for _, tc := range []struct {
@@ -359,7 +359,7 @@ func TestWhatCannotBeRelayedIsSaidAtOnce(t *testing.T) {
 			{"0.0.0.0:7947", 1, 3, "not an address and port"},
 			{"10.0.0.12:0", 1, 3, "not an address and port"},
 			{"10.0.0.12:7947", 0, 3, "at least one byte"},
-			{"10.0.0.12:7947", 1201, 3, "1201 bytes where 1200"},
+			{"10.0.0.12:7947", 1201, 3, "1201 bytes exceed"},
 			{"10.0.0.12:7947", 1, 0, "1 to 8 members"},
 			{"10.0.0.12:7947", 1, 9, "1 to 8 members"},
 		} {

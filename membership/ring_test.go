@@ -136,12 +136,12 @@ func FuzzRing(f *testing.F) {
 }
 
 func FuzzOrder(f *testing.F) {
-	f.Add(encodeOrder(order{7, "s1#mft2k9x1-AB", orderAddKey, testKey(1)}))
-	f.Add(encodeReport(report{7, "no", encodeHolding([]string{fingerprint(testKey(1))}, true)}))
+	f.Add(encodeCommand(command{7, "s1#mft2k9x1-AB", cmdAddKey, testKey(1)}))
+	f.Add(encodeReport(report{7, "no", encodeKeyList([]string{fingerprint(testKey(1))}, true)}))
 	f.Add(encodeUserEvent("deploy", []byte("v2")))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if o, err := decodeOrder(b); err == nil {
-			again, err := decodeOrder(encodeOrder(o))
+		if o, err := decodeCommand(b); err == nil {
+			again, err := decodeCommand(encodeCommand(o))
 			if diff := cmp.Diff(fmt.Sprint(o), fmt.Sprint(again)); err != nil || diff != "" {
 				t.Fatalf("%v\n%s", err, diff)
 			}
@@ -152,7 +152,7 @@ func FuzzOrder(f *testing.F) {
 				t.Fatalf("%v\n%s", err, diff)
 			}
 		}
-		if prints, kept, err := decodeHolding(b); err == nil && !bytes.Equal(encodeHolding(prints, kept), b) {
+		if prints, kept, err := decodeKeyList(b); err == nil && !bytes.Equal(encodeKeyList(prints, kept), b) {
 			t.Fatalf("%q is not what is said of %v", b, prints)
 		}
 		if name, payload, err := decodeUserEvent(b); err == nil && (checkName(name) != nil || len(payload) > MaxEventPayload) {

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/rewrite"
+	"github.com/tandem-lb/tandem/internal/sys/statefile"
 )
 
 // Bounds of a snapshot.
@@ -31,17 +31,17 @@ const (
 // address and port at which a member gossips.
 const snapshotHead = "tandem members 1 "
 
-func encodeSnapshot(places []netip.AddrPort, now time.Time) []byte {
+func encodeSnapshot(addrs []netip.AddrPort, now time.Time) []byte {
 	b := strconv.AppendInt([]byte(snapshotHead), now.Unix(), 10)
 	b = append(b, '\n')
-	for _, p := range places {
+	for _, p := range addrs {
 		b = append(p.AppendTo(b), '\n')
 	}
 	return b
 }
 
 // decodeSnapshot accepts only what encodeSnapshot could have written, except for white space at the end.
-func decodeSnapshot(b []byte) (places []netip.AddrPort, written time.Time, err error) {
+func decodeSnapshot(b []byte) (addrs []netip.AddrPort, written time.Time, err error) {
 	if len(b) > maxSnapshotBytes {
 		return nil, written, fmt.Errorf("it has more than %d bytes", maxSnapshotBytes)
 	}
@@ -59,41 +59,50 @@ func decodeSnapshot(b []byte) (places []netip.AddrPort, written time.Time, err e
 		if err != nil || !reachable(addr) {
 			return nil, written, fmt.Errorf("line %d: %q is not an address and port that others can reach", i+2, line)
 		}
-		places = append(places, addr)
+		addrs = append(addrs, addr)
 	}
-	return places, time.Unix(seconds, 0), nil
+	return addrs, time.Unix(seconds, 0), nil
 }
 
-// remembered returns the addresses in the snapshot of an earlier run, if it can be used.
-func (c *Cluster) remembered() []netip.AddrPort {
+// loadMembers returns the addresses in the snapshot of an earlier run, if it can be used.
+func (c *Cluster) loadMembers() []netip.AddrPort {
 	s := c.snapshotStore()
 	if s == nil {
 		return nil
 	}
-	places, err := loadSnapshot(s, time.Now())
+	addrs, err := loadSnapshot(s, time.Now())
+	if errors.Is(err, errBadSnapshot) {
+		c.damaged = append(c.damaged, err)
+	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist): // the first run
 	case err != nil:
-		c.log.Warn("the snapshot of members is ignored; the seeds are tried all the same", "path", s.name(), "err", err)
-	case len(places) > 0:
-		c.log.Info("members of an earlier run are tried too", "path", s.name(), "members", len(places))
+		c.log.Warn("the snapshot of members is ignored; the seeds are still tried", "path", s.name(), "err", err)
+	case len(addrs) > 0:
+		c.log.Info("members of an earlier run are tried too", "path", s.name(), "members", len(addrs))
 	}
-	return places
+	return addrs
 }
+
+var errBadSnapshot = errors.New("the file of members is cut or damaged")
+
+// DamagedFiles returns an error for each stored file that Open could not decode: the key ring and the snapshot of
+// members. The Cluster runs without their contents.
+func (c *Cluster) DamagedFiles() []error { return slices.Clone(c.damaged) }
 
 func loadSnapshot(s store, now time.Time) ([]netip.AddrPort, error) {
 	b, err := s.load()
 	if err != nil {
 		return nil, err
 	}
-	places, written, err := decodeSnapshot(b)
+	addrs, written, err := decodeSnapshot(b)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", errBadSnapshot, err)
 	}
 	if age := now.Sub(written); age > snapshotAge {
 		return nil, fmt.Errorf("it was written %v ago; after %v others may have these addresses", age, snapshotAge)
 	}
-	return places, nil
+	return addrs, nil
 }
 
 // keepSnapshot writes the addresses of the present members to the snapshot, at each change and when ctx ends. The
@@ -105,20 +114,20 @@ func (c *Cluster) keepSnapshot(ctx context.Context) {
 	}
 	var last []netip.AddrPort
 	var written time.Time
-	complained := false
+	warned := false
 	save := func(refresh time.Duration) {
-		places, now := c.worthKeeping(), time.Now()
-		if len(places) == 0 || slices.Equal(places, last) && now.Sub(written) < refresh {
+		addrs, now := c.snapshotAddrs(), time.Now()
+		if len(addrs) == 0 || slices.Equal(addrs, last) && now.Sub(written) < refresh {
 			return
 		}
-		if err := s.save(encodeSnapshot(places, now)); err != nil {
-			if !complained {
-				c.log.Warn("the snapshot of members cannot be written; is its directory there, and ours to write?", "err", err)
+		if err := s.save(encodeSnapshot(addrs, now)); err != nil {
+			if !warned {
+				c.log.Warn("the snapshot of members cannot be written; does its directory exist, and is it writable?", "err", err)
 			}
-			complained = true
+			warned = true
 			return
 		}
-		last, written, complained = places, now, false
+		last, written, warned = addrs, now, false
 	}
 	tick := time.NewTicker(firstSnapshot)
 	defer tick.Stop()
@@ -135,9 +144,9 @@ func (c *Cluster) keepSnapshot(ctx context.Context) {
 	}
 }
 
-// worthKeeping returns the addresses to keep: present balancers, then failed ones, then present agents. It returns none
+// snapshotAddrs returns the addresses to keep: present balancers, then failed ones, then present agents. It returns none
 // while no other member is there.
-func (c *Cluster) worthKeeping() []netip.AddrPort {
+func (c *Cluster) snapshotAddrs() []netip.AddrPort {
 	type place struct {
 		addr netip.AddrPort
 		rank int
@@ -161,14 +170,14 @@ func (c *Cluster) worthKeeping() []netip.AddrPort {
 		return nil
 	}
 	slices.SortStableFunc(all, func(a, b place) int { return cmp.Compare(a.rank, b.rank) })
-	var places []netip.AddrPort
+	var addrs []netip.AddrPort
 	for _, p := range all[:min(len(all), maxSnapshot)] {
-		places = append(places, p.addr)
+		addrs = append(addrs, p.addr)
 	}
-	return places
+	return addrs
 }
 
-// store keeps a snapshot. load reads only as much as it needs to notice that the file is too long.
+// store keeps a snapshot. load reads a bounded amount.
 type store interface {
 	name() string
 	load() ([]byte, error)
@@ -201,18 +210,7 @@ func (p pathStore) load() ([]byte, error) {
 }
 
 // save replaces the file as a whole, or leaves it as it is.
-func (p pathStore) save(b []byte) (err error) {
-	fresh := string(p) + ".new"
-	f, err := os.OpenFile(fresh, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(b)
-	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(fresh, string(p))
-}
+func (p pathStore) save(b []byte) error { return statefile.Replace(string(p), b, 0o600) }
 
 // openStore is a file that was opened by the caller.
 type openStore struct{ f *os.File }
@@ -221,11 +219,11 @@ func (o openStore) name() string { return o.f.Name() }
 
 // load returns no snapshot if the file is empty, since it was then created for this run.
 func (o openStore) load() ([]byte, error) {
-	b, err := io.ReadAll(io.NewSectionReader(o.f, 0, maxSnapshotBytes+1))
+	b, err := statefile.Read(o.f)
 	if err == nil && len(b) == 0 {
 		return nil, os.ErrNotExist
 	}
 	return b, err
 }
 
-func (o openStore) save(b []byte) error { return rewrite.File(o.f, b) }
+func (o openStore) save(b []byte) error { return statefile.Write(o.f, b) }

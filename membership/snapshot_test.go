@@ -119,7 +119,7 @@ func TestOnceABalancerIsFoundTheSnapshotIsForgotten(t *testing.T) {
 	})
 }
 
-func TestASnapshotThatCannotBeUsedIsIgnoredAndSaid(t *testing.T) {
+func TestAnUnusableSnapshotIsIgnoredAndLogged(t *testing.T) {
 	stamp := func(ago time.Duration) string { // of the fake clock, which begins in 2000
 		return fmt.Sprintf("tandem members 1 %d\n", time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC).Add(-ago).Unix())
 	}
@@ -156,7 +156,7 @@ func TestASnapshotThatCannotBeUsedIsIgnoredAndSaid(t *testing.T) {
 				if joined := lb2.sees() == "lb2:alive s1:alive"; joined != good {
 					t.Errorf("joined: %v", joined)
 				}
-				if said := strings.Contains(s1.logged(), "level=WARN msg=\"the snapshot of members is ignored"); said == good {
+				if announced := strings.Contains(s1.logged(), "level=WARN msg=\"the snapshot of members is ignored"); announced == good {
 					t.Errorf("the log says:\n%s", s1.logged())
 				}
 			})
@@ -164,7 +164,7 @@ func TestASnapshotThatCannotBeUsedIsIgnoredAndSaid(t *testing.T) {
 	}
 }
 
-func TestASnapshotThatCannotBeWrittenIsSaidOnceAndHarmsNothing(t *testing.T) {
+func TestAnUnwritableSnapshotIsLoggedOnceAndHarmless(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "gone", "members")
 	inWorld(t, func(t *testing.T, w *world) {
 		lb1 := w.start("lb1", 11, bothSeeds, keeping(path))

@@ -12,13 +12,15 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/tandem-lb/tandem/internal/sys/connlimit"
 )
 
 // socketTransport carries gossip over one TCP and one UDP socket of the same port. memberlist's own transport takes 64
 // KiB of new memory for each datagram, however small. In an idle member, collecting that garbage was the greatest
 // cost.
 type socketTransport struct {
-	tcp       *net.TCPListener
+	tcp       net.Listener
 	udp       *net.UDPConn
 	datagrams datagrams // of udp
 	advertise netip.AddrPort
@@ -42,7 +44,7 @@ const (
 )
 
 // newSocketTransport binds TCP and UDP at bind.
-func newSocketTransport(bind netip.AddrPort, advertise netip.Addr, log *slog.Logger) (*socketTransport, error) {
+func newSocketTransport(bind netip.AddrPort, advertise netip.Addr, streams *connlimit.Limiter, log *slog.Logger) (*socketTransport, error) {
 	tcp, udp, err := listenBoth(bind)
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
@@ -57,7 +59,7 @@ func newSocketTransport(bind netip.AddrPort, advertise netip.Addr, log *slog.Log
 		return nil, errors.Join(fmt.Errorf("membership: %w", err), tcp.Close(), udp.Close())
 	}
 	t := &socketTransport{
-		tcp: tcp, udp: udp, datagrams: datagrams, log: log, advertise: netip.AddrPortFrom(advertise, tcp.Addr().(*net.TCPAddr).AddrPort().Port()),
+		tcp: streams.Listener(tcp), udp: udp, datagrams: datagrams, log: log, advertise: netip.AddrPortFrom(advertise, tcp.Addr().(*net.TCPAddr).AddrPort().Port()),
 		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn),
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
@@ -87,7 +89,7 @@ func listenBoth(bind netip.AddrPort) (*net.TCPListener, *net.UDPConn, error) {
 
 func (t *socketTransport) accept() {
 	for {
-		conn, err := t.tcp.AcceptTCP()
+		conn, err := t.tcp.Accept()
 		switch {
 		case t.ctx.Err() != nil:
 			if err == nil {

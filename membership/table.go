@@ -10,78 +10,82 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/tandem-lb/tandem/internal/sys/backoff"
 )
 
 // Bounds of the table.
 const (
-	keepFailed = 24 * time.Hour // how long a failed member is shown and tried again
-	keepLeft   = time.Hour      // how long a member that left is shown
-	maxAbsent  = 1024           // failed and left members together
-	maxRuns    = 16384          // runs known at once; further ones are refused
-	maxEarly   = 256            // kept statements of runs that gossip has not reported yet
-	maxRivals  = 8              // runs of one name that contests looks at
+	keepFailed      = 24 * time.Hour // how long a failed member is shown and tried again
+	keepLeft        = time.Hour      // how long a member that left is shown
+	maxAbsent       = 1024           // failed and left members together
+	maxIncarnations = 16384          // runs known at once; further ones are refused
+	maxEarly        = 256            // kept announcements of runs that gossip has not reported yet
+	maxContenders   = 8              // runs of one name that contests looks at
 )
 
-// run is one run of a member. For memberlist it is a node.
-type run struct {
-	wire  string
-	start int64 // in ms, by its host's clock: comparable between runs on one host only
-	addr  netip.AddrPort
-	said  statement
-	raw   []byte // what gossip said last, as it came: memberlist's, not to be changed
-	alive bool   // memberlist says so
+// incarnation is one run of a member. For memberlist it is a node.
+type incarnation struct {
+	wire      string
+	start     int64 // in ms, by its host's clock: comparable between runs on one host only
+	addr      netip.AddrPort
+	announced announcement
+	raw       []byte // what gossip said last, as it came: memberlist's, not to be changed
+	alive     bool   // memberlist says so
 
-	suspect    bool // this node's last probe was not answered
-	superseded bool // a later run has its address, so it is gone, even while memberlist still lists it
-	met        bool // this node has exchanged the whole state with it, so it knows this node
+	suspect     bool // this node's last probe was not answered
+	superseded  bool // a later run has its address, so it is gone, even while memberlist still lists it
+	synced      bool // this node has exchanged the whole state with it, so it knows this node
+	unreachable bool // Verify has found it dead, even while memberlist still lists it
 }
 
-func (r *run) present() bool { return r.alive && !r.superseded && !r.said.leaving }
+func (r *incarnation) present() bool {
+	return r.alive && !r.superseded && !r.unreachable && !r.announced.leaving
+}
 
 // repeats reports whether n says only what is already known of r.
-func (r *run) repeats(n *memberlist.Node) bool {
+func (r *incarnation) repeats(n *memberlist.Node) bool {
 	ip, ok := netip.AddrFromSlice(n.Addr)
 	return ok && r.raw != nil && netip.AddrPortFrom(ip.Unmap(), n.Port) == r.addr && bytes.Equal(r.raw, n.Meta)
 }
 
 // node returns r in the form that memberlist needs to send something to it.
-func (r *run) node() *memberlist.Node {
+func (r *incarnation) node() *memberlist.Node {
 	return &memberlist.Node{Name: r.wire, Addr: r.addr.Addr().AsSlice(), Port: r.addr.Port()}
 }
 
 // entry is all that is known under one name.
 type entry struct {
-	runs     []*run // those that are present or still alive to memberlist, and current
-	current  *run   // the one that is shown
-	shown    Member // the member as in the last event
-	conflict string // wire name of the live run that a conflict was reported about
+	incarnations []*incarnation // those that are present or still alive to memberlist, and current
+	current      *incarnation   // the one that is shown
+	shown        Member         // the member as in the last event
+	conflict     string         // wire name of the live run that a conflict was reported about
 }
 
 // table combines memberlist's nodes into members, and finds out what happened. It is pure: it has no lock and no clock.
 // A change first goes to the runs; then settle compares what should be shown with what was shown.
 type table struct {
-	self    string // own wire name
-	entries map[string]*entry
-	runs    map[string]*run // by wire name
-	early   map[string]statement
-	entry   *admission
-	dispute bool // set when a name may have two live runs; see contests
+	self         string // own wire name
+	entries      map[string]*entry
+	incarnations map[string]*incarnation // by wire name
+	early        map[string]announcement
+	entry        *admission
+	mayConflict  bool // set when a name may have two live runs; see contests
 }
 
 func newTable(self string) *table {
-	return &table{self: self, entries: map[string]*entry{}, runs: map[string]*run{}, early: map[string]statement{}, entry: newAdmission()}
+	return &table{self: self, entries: map[string]*entry{}, incarnations: map[string]*incarnation{}, early: map[string]announcement{}, entry: newAdmission()}
 }
 
-// heard notes that memberlist considers the run called wire alive, at addr, with the statement said. The wire name must
+// markAlive notes that memberlist considers the incarnation called wire alive, at addr, with the announcement said. The wire name must
 // be valid.
-func (t *table) heard(wire string, addr netip.AddrPort, said statement, now time.Time) []Event {
+func (t *table) markAlive(wire string, addr netip.AddrPort, announced announcement, now time.Time) []Event {
 	name, start, _ := parseWireName(wire)
-	r := t.runs[wire]
+	r := t.incarnations[wire]
 	if r == nil {
-		r = &run{wire: wire, start: start, said: said}
-		t.runs[wire] = r
-		if early, ok := t.early[wire]; ok && early.seq > said.seq {
-			r.said = early
+		r = &incarnation{wire: wire, start: start, announced: announced}
+		t.incarnations[wire] = r
+		if early, ok := t.early[wire]; ok && early.seq > announced.seq {
+			r.announced = early
 		}
 		delete(t.early, wire)
 	}
@@ -90,76 +94,89 @@ func (t *table) heard(wire string, addr netip.AddrPort, said statement, now time
 		e = &entry{}
 		t.entries[name] = e
 	}
-	if !slices.Contains(e.runs, r) {
-		e.runs = append(e.runs, r)
+	if !slices.Contains(e.incarnations, r) {
+		e.incarnations = append(e.incarnations, r)
 	}
-	if said.seq >= r.said.seq { // else a direct push was faster than gossip
-		r.said = said
+	if announced.seq >= r.announced.seq { // else a direct push was faster than gossip
+		r.announced = announced
 	}
 	t.entry.moved(r.addr.Addr(), addr.Addr())
-	r.addr, r.alive, r.suspect = addr, true, false
-	for _, o := range e.runs {
+	r.addr, r.alive, r.suspect, r.unreachable = addr, true, false, false
+	for _, o := range e.incarnations {
 		switch {
 		case o == r || !o.present():
 		case o.addr == addr: // one host, one clock: the later run has replaced the earlier
 			o.superseded = o.start <= r.start && o.wire != t.self
 			r.superseded = !o.superseded
 		default:
-			t.dispute = true
+			t.mayConflict = true
 		}
 	}
-	return t.settle(name, e, now)
+	return t.reconcile(name, e, now)
 }
 
-// pushed notes a statement that the run called wire has sent directly.
-func (t *table) pushed(wire string, said statement, now time.Time) []Event {
-	r := t.runs[wire]
+// pushed notes an announcement that the incarnation called wire has sent directly.
+func (t *table) pushed(wire string, announced announcement, now time.Time) []Event {
+	r := t.incarnations[wire]
 	if r == nil {
 		if len(t.early) < maxEarly || t.early[wire].seq != 0 {
-			t.early[wire] = said
+			t.early[wire] = announced
 		}
 		return nil
 	}
-	if said.seq <= r.said.seq {
+	if announced.seq <= r.announced.seq {
 		return nil
 	}
-	r.said = said
+	r.announced = announced
 	name, _, _ := parseWireName(wire)
-	return t.settle(name, t.entries[name], now)
+	return t.reconcile(name, t.entries[name], now)
 }
 
-// gone notes that memberlist considers the run called wire dead.
+// gone notes that memberlist considers the incarnation called wire dead.
 func (t *table) gone(wire string, now time.Time) []Event {
-	r := t.runs[wire]
+	r := t.incarnations[wire]
 	if r == nil {
 		return nil
 	}
 	r.alive = false
 	name, _, _ := parseWireName(wire)
 	e := t.entries[name]
-	for _, o := range e.runs {
+	for _, o := range e.incarnations {
 		if o.addr == r.addr {
 			o.superseded = false // the wrong run was chosen if that host's clock was set back
 		}
 	}
-	return t.settle(name, e, now)
+	return t.reconcile(name, e, now)
 }
 
-// suspect notes whether the run called wire has answered this node's last probe. It causes no event.
+// suspect notes whether the incarnation called wire has answered this node's last probe. It causes no event.
 func (t *table) suspect(wire string, suspect bool, now time.Time) {
-	r := t.runs[wire]
+	r := t.incarnations[wire]
 	if r == nil || r.suspect == suspect || wire == t.self {
 		return
 	}
 	r.suspect = suspect
 	name, _, _ := parseWireName(wire)
-	t.settle(name, t.entries[name], now)
+	t.reconcile(name, t.entries[name], now)
 }
 
-// settle chooses the run to show, and returns the events since the last time.
-func (t *table) settle(name string, e *entry, now time.Time) []Event {
+// markUnreachable notes whether Verify takes the incarnation called wire for dead. A run that another one has replaced
+// at its address does not come back: the sign of life was that one's.
+func (t *table) markUnreachable(wire string, unreachable bool, now time.Time) []Event {
+	r := t.incarnations[wire]
+	if r == nil {
+		return nil
+	}
+	name, _, _ := parseWireName(wire)
+	e := t.entries[name]
+	r.unreachable = unreachable || e.current != r && e.current.addr == r.addr
+	return t.reconcile(name, e, now)
+}
+
+// reconcile chooses the run to show, and returns the events since the last time.
+func (t *table) reconcile(name string, e *entry, now time.Time) []Event {
 	e.current = t.choose(e)
-	e.runs = slices.DeleteFunc(e.runs, func(r *run) bool {
+	e.incarnations = slices.DeleteFunc(e.incarnations, func(r *incarnation) bool {
 		drop := !r.alive && r != e.current
 		if drop {
 			t.drop(r)
@@ -190,12 +207,12 @@ func (t *table) settle(name string, e *entry, now time.Time) []Event {
 
 // choose returns the run to show: this node's own; else the one that is shown, as long as it is present; else the
 // latest present one; else the one that was shown last.
-func (t *table) choose(e *entry) *run {
+func (t *table) choose(e *entry) *incarnation {
 	if e.current != nil && (e.current.wire == t.self || e.current.present()) {
 		return e.current
 	}
-	var best *run
-	for _, r := range e.runs {
+	var best *incarnation
+	for _, r := range e.incarnations {
 		if r.wire == t.self {
 			return r
 		}
@@ -207,15 +224,15 @@ func (t *table) choose(e *entry) *run {
 		return e.current
 	}
 	if best == nil {
-		return e.runs[0]
+		return e.incarnations[0]
 	}
 	return best
 }
 
-func (t *table) show(name string, r *run) Member {
-	m := Member{Name: name, Addr: r.addr.Addr(), Port: r.addr.Port(), Meta: r.said.meta, Self: r.wire == t.self}
+func (t *table) show(name string, r *incarnation) Member {
+	m := Member{Name: name, Addr: r.addr.Addr(), Port: r.addr.Port(), Meta: r.announced.meta, Self: r.wire == t.self}
 	switch {
-	case r.said.leaving:
+	case r.announced.leaving:
 		m.State = StateLeft
 	case !r.present():
 		m.State = StateFailed
@@ -227,13 +244,13 @@ func (t *table) show(name string, r *run) Member {
 	return m
 }
 
-// contests returns, by name, the present runs of names that more than one of them uses. They differ in address.
-func (t *table) contests() map[string][]run {
-	found := map[string][]run{}
+// duplicates returns, by name, the present runs of names that more than one of them uses. They differ in address.
+func (t *table) duplicates() map[string][]incarnation {
+	found := map[string][]incarnation{}
 	for name, e := range t.entries {
-		var present []run
-		for _, r := range e.runs {
-			if r.present() && len(present) < maxRivals {
+		var present []incarnation
+		for _, r := range e.incarnations {
+			if r.present() && len(present) < maxContenders {
 				present = append(present, *r)
 			}
 		}
@@ -246,15 +263,15 @@ func (t *table) contests() map[string][]run {
 	return found
 }
 
-// contested notes which runs of name (by wire name) have just answered a probe. If the shown one is silent and another
+// duplicated notes which runs of name (by wire name) have just answered a probe. If the shown one is silent and another
 // is not, the other one is shown. If both are live, that is a conflict, which is reported once.
-func (t *table) contested(name string, answered map[string]bool, now time.Time) []Event {
+func (t *table) duplicated(name string, answered map[string]bool, now time.Time) []Event {
 	e := t.entries[name]
 	if e == nil {
 		return nil
 	}
-	var other *run
-	for _, r := range e.runs {
+	var other *incarnation
+	for _, r := range e.incarnations {
 		if r != e.current && r.present() && answered[r.wire] && (other == nil || r.start > other.start) {
 			other = r
 		}
@@ -264,7 +281,7 @@ func (t *table) contested(name string, answered map[string]bool, now time.Time) 
 		return nil
 	case e.current.wire != t.self && !answered[e.current.wire]:
 		e.current = other
-		return t.settle(name, e, now)
+		return t.reconcile(name, e, now)
 	case e.conflict == other.wire:
 		return nil
 	}
@@ -288,7 +305,7 @@ func (t *table) expire(now time.Time) {
 	for name, e := range t.entries {
 		age := now.Sub(e.shown.Since)
 		switch {
-		case e.shown.State.Present():
+		case e.shown.State.Present(), e.current.alive && e.current.unreachable: // memberlist would not report it again
 		case e.shown.State == StateLeft && age > keepLeft, age > keepFailed:
 			t.forget(name)
 		default:
@@ -307,71 +324,70 @@ func (t *table) expire(now time.Time) {
 }
 
 func (t *table) forget(name string) {
-	for _, r := range t.entries[name].runs {
+	for _, r := range t.entries[name].incarnations {
 		t.drop(r)
 	}
 	delete(t.entries, name)
 }
 
-func (t *table) drop(r *run) {
-	if t.runs[r.wire] == r {
+func (t *table) drop(r *incarnation) {
+	if t.incarnations[r.wire] == r {
 		t.entry.moved(r.addr.Addr(), netip.Addr{})
-		delete(t.runs, r.wire)
+		delete(t.incarnations, r.wire)
 	}
 }
 
 // Two live runs of one name are probed again after this time, and each time after twice as long.
 const (
-	firstContest = time.Second
-	lastContest  = 30 * time.Second
-	maxContests  = 8 // names looked at per round
+	firstConflictCheck = time.Second
+	lastConflictCheck  = 30 * time.Second
+	maxConflicts       = 8 // names looked at per round
 )
 
-// judgeContests finds out, when two runs use one name at different addresses, which of them live. If only one does, the
+// resolveConflicts finds out, when two runs use one name at different addresses, which of them live. If only one does, the
 // member was created again elsewhere, and that run is shown at once. If both live, it is a conflict.
-func (c *Cluster) judgeContests(ctx context.Context) {
-	again := firstContest
+func (c *Cluster) resolveConflicts(ctx context.Context) {
+	retry := backoff.Backoff{Min: firstConflictCheck, Max: lastConflictCheck}
 	for ctx.Err() == nil {
-		if c.contestRound(ctx) == 0 {
-			again = firstContest
+		if c.conflictRound(ctx) == 0 {
+			retry.Reset()
 			select {
-			case <-c.dispute:
+			case <-c.conflictSignal:
 			case <-ctx.Done():
 			}
 			continue
 		}
-		wait := time.NewTimer(again)
+		wait := time.NewTimer(retry.Next())
 		select {
-		case <-c.dispute:
-			again = firstContest
+		case <-c.conflictSignal:
+			retry.Reset()
 		case <-wait.C:
-			again = min(2*again, lastContest)
 		case <-ctx.Done():
 		}
 		wait.Stop()
 	}
 }
 
-// contestRound probes the runs of contested names and returns how many names there are.
-func (c *Cluster) contestRound(ctx context.Context) int {
+// conflictRound probes the runs of contested names and returns how many names there are.
+func (c *Cluster) conflictRound(ctx context.Context) int {
 	c.mu.Lock()
-	found := c.table.contests()
+	found := c.table.duplicates()
 	c.mu.Unlock()
 	looked := 0
 	for name, runs := range found {
-		if looked++; looked > maxContests {
+		if looked++; looked > maxConflicts {
 			break
 		}
-		answered := c.probeRuns(ctx, runs)
+		answered := c.probeIncarnations(ctx, runs)
 		if ctx.Err() != nil {
 			return 0
 		}
-		c.note(func(now time.Time) []Event { return c.table.contested(name, answered, now) })
+		c.updateTable(func(now time.Time) []Event { return c.table.duplicated(name, answered, now) })
 	}
 	return len(found)
 }
 
-func (c *Cluster) probeRuns(ctx context.Context, runs []run) map[string]bool {
+func (c *Cluster) probeIncarnations(ctx context.Context, runs []incarnation) map[string]bool {
 	var mu sync.Mutex // protects answered
 	answered := map[string]bool{c.wire: true}
 	var wg sync.WaitGroup

@@ -31,12 +31,12 @@ func (w *tableWorld) add(events []Event) {
 	w.now = w.now.Add(time.Second)
 }
 
-func said(seq uint64, pool string) statement {
-	return statement{meta: Meta{Role: RoleAgent, Apps: []App{{Pool: pool, Weight: 100}}}, seq: seq}
+func announced(seq uint64, pool string) announcement {
+	return announcement{meta: Meta{Role: RoleAgent, Apps: []App{{Pool: pool, Weight: 100}}}, seq: seq}
 }
 
-func (w *tableWorld) heard(wire, addr string, s statement) {
-	w.add(w.tab.heard(wire, netip.AddrPortFrom(netip.MustParseAddr(addr), 7946), s, w.now))
+func (w *tableWorld) markAlive(wire, addr string, s announcement) {
+	w.add(w.tab.markAlive(wire, netip.AddrPortFrom(netip.MustParseAddr(addr), 7946), s, w.now))
 }
 
 func (w *tableWorld) want(text string) {
@@ -49,10 +49,10 @@ func (w *tableWorld) want(text string) {
 
 func TestADirectPushIsNotUndoneByOlderGossip(t *testing.T) {
 	w := newTableWorld(t)
-	w.heard("s1#5-A", "10.0.0.1", said(1, "web"))
-	w.add(w.tab.pushed("s1#5-A", said(3, "api"), w.now))
-	w.heard("s1#5-A", "10.0.0.1", said(2, "old"))
-	w.add(w.tab.pushed("s1#5-A", said(2, "old"), w.now))
+	w.markAlive("s1#5-A", "10.0.0.1", announced(1, "web"))
+	w.add(w.tab.pushed("s1#5-A", announced(3, "api"), w.now))
+	w.markAlive("s1#5-A", "10.0.0.1", announced(2, "old"))
+	w.add(w.tab.pushed("s1#5-A", announced(2, "old"), w.now))
 	w.want("join s1@10.0.0.1, update s1@10.0.0.1")
 	if got := w.tab.members()[0].Meta.Apps[0].Pool; got != "api" {
 		t.Errorf("pool is %q", got)
@@ -61,15 +61,15 @@ func TestADirectPushIsNotUndoneByOlderGossip(t *testing.T) {
 
 func TestAPushThatIsFasterThanTheJoinIsNotLost(t *testing.T) {
 	w := newTableWorld(t)
-	w.add(w.tab.pushed("s1#5-A", said(2, "api"), w.now))
+	w.add(w.tab.pushed("s1#5-A", announced(2, "api"), w.now))
 	w.want("")
-	w.heard("s1#5-A", "10.0.0.1", said(1, "web"))
+	w.markAlive("s1#5-A", "10.0.0.1", announced(1, "web"))
 	w.want("join s1@10.0.0.1")
 	if got := w.tab.members()[0].Meta.Apps[0].Pool; got != "api" {
 		t.Errorf("pool is %q", got)
 	}
 	for i := range 2 * maxEarly {
-		w.add(w.tab.pushed(fmt.Sprintf("x%d#5-A", i), said(1, ""), w.now))
+		w.add(w.tab.pushed(fmt.Sprintf("x%d#5-A", i), announced(1, ""), w.now))
 	}
 	if n := len(w.tab.early); n > maxEarly {
 		t.Errorf("%d early pushes are kept", n)
@@ -80,7 +80,7 @@ func TestTheLaterRunAtOneAddressReplacesTheEarlierWhateverTheOrder(t *testing.T)
 	for _, order := range [][]string{{"s1#5-A", "s1#6-B"}, {"s1#6-B", "s1#5-A"}} {
 		w := newTableWorld(t)
 		for _, wire := range order {
-			w.heard(wire, "10.0.0.1", said(1, wire))
+			w.markAlive(wire, "10.0.0.1", announced(1, wire))
 		}
 		if got := w.tab.members()[0].Meta.Apps[0].Pool; got != "s1#6-B" {
 			t.Errorf("%v: shown is %s", order, got)
@@ -88,7 +88,7 @@ func TestTheLaterRunAtOneAddressReplacesTheEarlierWhateverTheOrder(t *testing.T)
 		w.all = nil
 		w.add(w.tab.gone("s1#5-A", w.now))
 		w.want("")
-		if w.tab.dispute {
+		if w.tab.mayConflict {
 			t.Error("two runs at one address were taken for a dispute")
 		}
 	}
@@ -96,8 +96,8 @@ func TestTheLaterRunAtOneAddressReplacesTheEarlierWhateverTheOrder(t *testing.T)
 
 func TestAClockThatWasSetBackHidesARestartOnlyUntilTheOldRunIsFoundDead(t *testing.T) {
 	w := newTableWorld(t)
-	w.heard("s1#9-A", "10.0.0.1", said(1, "old"))
-	w.heard("s1#2-B", "10.0.0.1", said(1, "new"))
+	w.markAlive("s1#9-A", "10.0.0.1", announced(1, "old"))
+	w.markAlive("s1#2-B", "10.0.0.1", announced(1, "new"))
 	w.all = nil
 	w.add(w.tab.gone("s1#9-A", w.now))
 	w.want("update s1@10.0.0.1")
@@ -108,8 +108,8 @@ func TestAClockThatWasSetBackHidesARestartOnlyUntilTheOldRunIsFoundDead(t *testi
 
 func TestNothingThatIsStillGossipedReplacesThisNode(t *testing.T) {
 	w := newTableWorld(t)
-	w.heard("me#1-A", "10.0.0.1", said(1, "now"))
-	w.heard("me#9-B", "10.0.0.1", said(1, "before the clock was set back"))
+	w.markAlive("me#1-A", "10.0.0.1", announced(1, "now"))
+	w.markAlive("me#9-B", "10.0.0.1", announced(1, "before the clock was set back"))
 	w.add(w.tab.gone("me#9-B", w.now))
 	w.want("join me@10.0.0.1")
 	if m := w.tab.members()[0]; !m.Self || m.Meta.Apps[0].Pool != "now" || m.State != StateAlive {
@@ -117,22 +117,22 @@ func TestNothingThatIsStillGossipedReplacesThisNode(t *testing.T) {
 	}
 }
 
-func TestWhoSaidGoodbyeHasLeftAndWhoDidNotHasFailed(t *testing.T) {
+func TestLeavingAndFailingAreDistinguished(t *testing.T) {
 	w := newTableWorld(t)
-	bye := said(2, "web")
+	bye := announced(2, "web")
 	bye.leaving = true
-	w.heard("s1#5-A", "10.0.0.1", said(1, "web"))
-	w.heard("s1#5-A", "10.0.0.1", bye)
+	w.markAlive("s1#5-A", "10.0.0.1", announced(1, "web"))
+	w.markAlive("s1#5-A", "10.0.0.1", bye)
 	w.add(w.tab.gone("s1#5-A", w.now))
 	w.want("join s1@10.0.0.1, leave s1@10.0.0.1")
-	w.heard("s1#7-A", "10.0.0.1", said(1, "web"))
+	w.markAlive("s1#7-A", "10.0.0.1", announced(1, "web"))
 	w.add(w.tab.gone("s1#7-A", w.now))
 	w.want("join s1@10.0.0.1, failed s1@10.0.0.1")
 }
 
 func TestSuspicionIsShownAndIsNoEvent(t *testing.T) {
 	w := newTableWorld(t)
-	w.heard("s1#5-A", "10.0.0.1", said(1, "web"))
+	w.markAlive("s1#5-A", "10.0.0.1", announced(1, "web"))
 	w.tab.suspect("s1#5-A", true, w.now)
 	if m := w.tab.members()[0]; m.State != StateSuspect || !m.Since.Equal(w.now) {
 		t.Errorf("shown is %v since %v", m.State, m.Since)
@@ -146,11 +146,11 @@ func TestSuspicionIsShownAndIsNoEvent(t *testing.T) {
 
 func TestAbsentMembersAreForgottenInTime(t *testing.T) {
 	w := newTableWorld(t)
-	bye := said(2, "web")
+	bye := announced(2, "web")
 	bye.leaving = true
-	w.heard("here#1-A", "10.0.0.1", said(1, "web"))
-	w.heard("left#1-A", "10.0.0.2", bye)
-	w.heard("failed#1-A", "10.0.0.3", said(1, "web"))
+	w.markAlive("here#1-A", "10.0.0.1", announced(1, "web"))
+	w.markAlive("left#1-A", "10.0.0.2", bye)
+	w.markAlive("failed#1-A", "10.0.0.3", announced(1, "web"))
 	w.add(w.tab.gone("failed#1-A", w.now))
 	names := func() string {
 		var all []string
@@ -169,12 +169,12 @@ func TestAbsentMembersAreForgottenInTime(t *testing.T) {
 			t.Errorf("after %v: %q, want %q", step.after, got, step.want)
 		}
 	}
-	if len(w.tab.runs) != 1 {
-		t.Errorf("%d runs are kept", len(w.tab.runs))
+	if len(w.tab.incarnations) != 1 {
+		t.Errorf("%d runs are kept", len(w.tab.incarnations))
 	}
 	for i := range maxAbsent + 10 {
 		wire := fmt.Sprintf("x%d#1-A", i)
-		w.heard(wire, "10.0.0.9", said(1, ""))
+		w.markAlive(wire, "10.0.0.9", announced(1, ""))
 		w.add(w.tab.gone(wire, w.now))
 	}
 	w.tab.expire(w.now)
@@ -187,7 +187,7 @@ func TestManyRestartsLeaveNothingBehind(t *testing.T) {
 	w := newTableWorld(t)
 	for i := range 1000 {
 		wire := fmt.Sprintf("s1#%d-A", i+1)
-		w.heard(wire, "10.0.0.1", said(1, ""))
+		w.markAlive(wire, "10.0.0.1", announced(1, ""))
 		if i%2 == 0 {
 			w.add(w.tab.gone(wire, w.now))
 		}
@@ -195,8 +195,8 @@ func TestManyRestartsLeaveNothingBehind(t *testing.T) {
 	for i := range 1000 {
 		w.add(w.tab.gone(fmt.Sprintf("s1#%d-A", i+1), w.now))
 	}
-	if len(w.tab.runs) != 1 || len(w.tab.entries["s1"].runs) != 1 {
-		t.Errorf("%d runs are kept", len(w.tab.runs))
+	if len(w.tab.incarnations) != 1 || len(w.tab.entries["s1"].incarnations) != 1 {
+		t.Errorf("%d runs are kept", len(w.tab.incarnations))
 	}
 }
 
@@ -345,16 +345,16 @@ func TestEventsAndMembersTellTheSameStory(t *testing.T) {
 				told[m.Name] = m
 			}
 		}
-		heard := func(wire string, addr byte, s statement) {
+		heard := func(wire string, addr byte, s announcement) {
 			alive[wire] = true
-			note(tab.heard(wire, netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, addr}), 7946), s, now))
+			note(tab.markAlive(wire, netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, addr}), 7946), s, now))
 		}
-		heard("me#5-A", 1, said(1, "mine"))
+		heard("me#5-A", 1, announced(1, "mine"))
 		drawWire := rapid.Custom(func(t *rapid.T) string {
 			return fmt.Sprintf("%s#%d-A", rapid.SampledFrom([]string{"me", "s1", "s2"}).Draw(t, "name"), rapid.IntRange(1, 9).Draw(t, "start"))
 		}).Filter(func(wire string) bool { return wire != "me#5-A" })
-		drawSaid := rapid.Custom(func(t *rapid.T) statement {
-			s := said(rapid.Uint64Range(1, 4).Draw(t, "seq"), rapid.SampledFrom([]string{"a", "b"}).Draw(t, "pool"))
+		drawSaid := rapid.Custom(func(t *rapid.T) announcement {
+			s := announced(rapid.Uint64Range(1, 4).Draw(t, "seq"), rapid.SampledFrom([]string{"a", "b"}).Draw(t, "pool"))
 			s.leaving = rapid.IntRange(0, 3).Draw(t, "leaving") == 0
 			return s
 		})
@@ -371,12 +371,12 @@ func TestEventsAndMembersTellTheSameStory(t *testing.T) {
 			case "suspect":
 				tab.suspect(wire, rapid.Bool().Draw(t, "suspect"), now)
 			case "contested":
-				for name, runs := range tab.contests() {
+				for name, runs := range tab.duplicates() {
 					answered := map[string]bool{"me#5-A": true}
 					for _, r := range runs {
 						answered[r.wire] = rapid.Bool().Draw(t, "answers")
 					}
-					note(tab.contested(name, answered, now))
+					note(tab.duplicated(name, answered, now))
 				}
 			case "time":
 				now = now.Add(time.Duration(rapid.IntRange(1, 7200).Draw(t, "seconds")) * time.Second)
@@ -404,14 +404,14 @@ func checkTable(t *rapid.T, tab *table, told map[string]Member, alive map[string
 	}
 	kept := 0
 	for name, e := range tab.entries {
-		for _, r := range e.runs {
+		for _, r := range e.incarnations {
 			kept++
-			if tab.runs[r.wire] != r {
+			if tab.incarnations[r.wire] != r {
 				t.Fatalf("%s: run %s is not in the table of runs", name, r.wire)
 			}
 		}
 	}
-	if kept != len(tab.runs) || kept > len(alive)+len(tab.entries) {
-		t.Fatalf("%d runs in entries, %d in the table, %d alive, %d names", kept, len(tab.runs), len(alive), len(tab.entries))
+	if kept != len(tab.incarnations) || kept > len(alive)+len(tab.entries) {
+		t.Fatalf("%d runs in entries, %d in the table, %d alive, %d names", kept, len(tab.incarnations), len(alive), len(tab.entries))
 	}
 }

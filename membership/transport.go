@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/tandem-lb/tandem/internal/sys/connlimit"
 )
 
 // Bounds of TCP connections to other members.
@@ -26,6 +28,28 @@ const (
 	connectTimeout = 1500 * time.Millisecond
 	streamTimeout  = 3 * time.Second // everything on one stream together
 )
+
+// Bounds of incoming streams together. A stream proves the key only with its last byte, and memberlist would keep 20 MiB
+// of each until then.
+const (
+	maxStreams     = 1024
+	maxStreamBytes = 12 << 20 // a state of maxIncarnations members fits
+)
+
+// newStreamLimiter returns the limiter of incoming streams, in which members have a larger share than other hosts.
+func (c *Cluster) newStreamLimiter() *connlimit.Limiter {
+	return connlimit.New(connlimit.Config{
+		Name: "gossip", Conns: maxStreams, Bytes: maxStreamBytes, Log: c.log,
+		Known: func(addr netip.Addr) bool {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			return c.table.entry.byAddr[addr] > 0
+		},
+	})
+}
+
+// DroppedStreams returns how many incoming TCP connections were closed because of a limit.
+func (c *Cluster) DroppedStreams() uint64 { return c.streams.Dropped() }
 
 // boundedTransport limits the time of every outgoing stream (memberlist sets no deadline on some of them), and informs
 // attempts to join when they are connected.
@@ -127,8 +151,8 @@ const (
 	maxStrangers = 16
 )
 
-// met notes a host, and reports whether it is a new one.
-func (s *strangers) met(from netip.Addr, now time.Time) (fresh bool) {
+// add notes a host, and reports whether it is a new one.
+func (s *strangers) add(from netip.Addr, now time.Time) (fresh bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.forget(now)
@@ -169,6 +193,9 @@ func (l *mlLog) Write(p []byte) (int, error) {
 	if strings.HasPrefix(text, "Got ping for unexpected node") || strings.HasPrefix(text, `discarding stream with unacceptable label ""`) {
 		level = slog.LevelDebug
 	}
+	if strings.Contains(text, net.ErrClosed.Error()+" from=") { // the limiter has dropped the stream, and reports that itself
+		level = slog.LevelDebug
+	}
 	select {
 	case <-l.closed:
 		level = slog.LevelDebug
@@ -177,7 +204,7 @@ func (l *mlLog) Write(p []byte) (int, error) {
 	if _, at, found := strings.Cut(text, " from="); found && level != slog.LevelDebug && strings.HasPrefix(text, "failed to receive: ") && isKeyError(text) {
 		if from, err := netip.ParseAddrPort(at); err == nil {
 			level = slog.LevelDebug
-			if l.strangers.met(from.Addr().Unmap(), time.Now()) {
+			if l.strangers.add(from.Addr().Unmap(), time.Now()) {
 				l.log.Warn("a host with another gossip key, or none, wants to join", "host", from.Addr().Unmap(), "remedy", "give it a copy of the gossip key file")
 			}
 		}
@@ -228,9 +255,9 @@ const (
 
 // Errors of admission.
 var (
-	errTooManyRuns   = errors.New("too many members")
-	errTooManyAtAddr = errors.New("too many members at one address")
-	errTooManyNew    = errors.New("too many new members at once")
+	errTooManyIncarnations = errors.New("too many members")
+	errTooManyAtAddr       = errors.New("too many members at one address")
+	errTooManyNew          = errors.New("too many new members at once")
 )
 
 // admission decides which unknown runs are accepted now: a bucket of newAtOnce, refilled with newPerSecond, and at most
@@ -246,8 +273,8 @@ func newAdmission() *admission { return &admission{left: newAtOnce, byAddr: map[
 // admit returns why a new run at addr must wait, while known runs are known.
 func (a *admission) admit(addr netip.Addr, known int, now time.Time) error {
 	switch {
-	case known >= maxRuns:
-		return errTooManyRuns
+	case known >= maxIncarnations:
+		return errTooManyIncarnations
 	case a.byAddr[addr] >= maxPerAddr:
 		return errTooManyAtAddr
 	}
@@ -294,7 +321,7 @@ func (d delegate) NodeMeta(int) []byte { return *d.c.metaBytes.Load() }
 func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	d.c.mu.Lock()
 	defer d.c.mu.Unlock()
-	r := d.c.table.runs[n.Name]
+	r := d.c.table.incarnations[n.Name]
 	if r != nil && r.repeats(n) { // nearly always: there is nothing to decode
 		d.c.table.suspect(n.Name, false, time.Now())
 		return nil
@@ -305,7 +332,7 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 		return err
 	}
 	if r == nil && n.Name != d.c.wire {
-		if err := d.c.table.entry.admit(addr.Addr(), len(d.c.table.runs), time.Now()); err != nil {
+		if err := d.c.table.entry.admit(addr.Addr(), len(d.c.table.incarnations), time.Now()); err != nil {
 			d.c.stats.RefusedNew++
 			return err
 		}
@@ -314,17 +341,17 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 	return nil
 }
 
-func (d delegate) NotifyJoin(n *memberlist.Node)   { d.heard(n) }
-func (d delegate) NotifyUpdate(n *memberlist.Node) { d.heard(n) }
+func (d delegate) NotifyJoin(n *memberlist.Node)   { d.handleAlive(n) }
+func (d delegate) NotifyUpdate(n *memberlist.Node) { d.handleAlive(n) }
 
-func (d delegate) heard(n *memberlist.Node) {
-	addr, said, err := readNode(n)
+func (d delegate) handleAlive(n *memberlist.Node) {
+	addr, announced, err := readNode(n)
 	if err != nil {
 		return // not possible: NotifyAlive has refused it
 	}
-	d.c.note(func(now time.Time) []Event {
-		events := d.c.table.heard(n.Name, addr, said, now)
-		if r := d.c.table.runs[n.Name]; r != nil {
+	d.c.updateTable(func(now time.Time) []Event {
+		events := d.c.table.markAlive(n.Name, addr, announced, now)
+		if r := d.c.table.incarnations[n.Name]; r != nil {
 			r.raw = n.Meta
 		}
 		return events
@@ -332,9 +359,9 @@ func (d delegate) heard(n *memberlist.Node) {
 }
 
 // NotifyLeave is called for members that left and for members that failed. The table knows which from their last
-// statement.
+// announcement.
 func (d delegate) NotifyLeave(n *memberlist.Node) {
-	d.c.note(func(now time.Time) []Event { return d.c.table.gone(n.Name, now) })
+	d.c.updateTable(func(now time.Time) []Event { return d.c.table.gone(n.Name, now) })
 }
 
 // NotifyMsg receives a direct message from another member.
@@ -346,12 +373,12 @@ func (d delegate) NotifyMsg(b []byte) {
 	}
 	switch kind {
 	case framePush:
-		said, err := decodeStatement(body)
+		announced, err := decodeAnnouncement(body)
 		if err != nil {
 			d.c.count(&d.c.stats.BadMessages)
 			return
 		}
-		d.c.note(func(now time.Time) []Event { return d.c.table.pushed(wire, said, now) })
+		d.c.updateTable(func(now time.Time) []Event { return d.c.table.pushed(wire, announced, now) })
 	case framePayload:
 		name, _, _ := parseWireName(wire) // decodeFrame has checked it
 		select {
@@ -359,8 +386,8 @@ func (d delegate) NotifyMsg(b []byte) {
 		default:
 			d.c.count(&d.c.stats.DroppedMessages)
 		}
-	case frameOrder:
-		d.c.obey(wire, body)
+	case frameCommand:
+		d.c.handleCommand(wire, body)
 	case frameReport:
 		r, err := decodeReport(body)
 		switch {
@@ -368,16 +395,20 @@ func (d delegate) NotifyMsg(b []byte) {
 			d.c.count(&d.c.stats.BadMessages)
 		default:
 			r.body = slices.Clone(r.body) // b is memberlist's
-			d.c.orders.reported(wire, r)
+			d.c.commands.reported(wire, r)
 		}
 	case frameRelay:
-		d.c.carryFor(wire, body)
+		d.c.handleRelay(wire, body)
+	case frameProbe:
+		d.c.handleProbe(wire, string(body))
+	case frameAlive, frameSilent:
+		d.c.handleWitness(string(body), kind == frameAlive)
 	case frameAnswer:
 		id, datagram, err := decodeAnswer(body)
 		switch {
 		case err != nil:
 			d.c.count(&d.c.stats.BadMessages)
-		case !d.c.questions.answer(wire, id, datagram):
+		case !d.c.relayRequests.answer(wire, id, datagram):
 			d.c.count(&d.c.stats.RefusedRelays)
 		}
 	}
@@ -388,7 +419,7 @@ func (d delegate) AckPayload() []byte { return nil }
 
 // NotifyPingComplete ends a suspicion, since a probe was answered.
 func (d delegate) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []byte) {
-	d.c.answered(n.Name)
+	d.c.markAlive(n.Name)
 }
 
 // GetBroadcasts, LocalState and MergeRemoteState are memberlist's other ways to carry data; we do not need them.
@@ -396,16 +427,16 @@ func (d delegate) GetBroadcasts(int, int) [][]byte { return nil }
 func (d delegate) LocalState(bool) []byte          { return nil }
 func (d delegate) MergeRemoteState([]byte, bool)   {}
 
-// readNode returns the address and the statement of a node, or why they are invalid.
-func readNode(n *memberlist.Node) (netip.AddrPort, statement, error) {
+// readNode returns the address and the announcement of a node, or why they are invalid.
+func readNode(n *memberlist.Node) (netip.AddrPort, announcement, error) {
 	if _, _, err := parseWireName(n.Name); err != nil {
-		return netip.AddrPort{}, statement{}, err
+		return netip.AddrPort{}, announcement{}, err
 	}
 	ip, ok := netip.AddrFromSlice(n.Addr)
 	addr := netip.AddrPortFrom(ip.Unmap(), n.Port)
 	if !ok || !reachable(addr) {
-		return netip.AddrPort{}, statement{}, fmt.Errorf("%v:%d is not an address and port that others can reach", n.Addr, n.Port)
+		return netip.AddrPort{}, announcement{}, fmt.Errorf("%v:%d is not an address and port that others can reach", n.Addr, n.Port)
 	}
-	said, err := decodeStatement(n.Meta)
-	return addr, said, err
+	announced, err := decodeAnnouncement(n.Meta)
+	return addr, announced, err
 }

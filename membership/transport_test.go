@@ -21,7 +21,7 @@ func TestNewRunsAreAdmittedInBoundsAndTheBoundsRefill(t *testing.T) {
 	if err := a.admit(one, newAtOnce, now.Add(time.Second)); err != nil {
 		t.Errorf("a second later: %v", err)
 	}
-	if err := a.admit(one, maxRuns, now.Add(time.Minute)); !errors.Is(err, errTooManyRuns) {
+	if err := a.admit(one, maxIncarnations, now.Add(time.Minute)); !errors.Is(err, errTooManyIncarnations) {
 		t.Errorf("when the table is full: %v", err)
 	}
 }
@@ -51,14 +51,14 @@ func TestRunsAtOneAddressAreBoundedAndForgotten(t *testing.T) {
 // A member with the gossip key may pass anything to the delegate, in any order. Nothing panics, and memory stays
 // bounded.
 func FuzzDelegate(f *testing.F) {
-	statementOf := func(s statement) []byte {
+	statementOf := func(s announcement) []byte {
 		b, _ := s.encode()
 		return b
 	}
-	agent := statementOf(statement{seq: 3, meta: Meta{Role: RoleAgent, Apps: []App{{Pool: "web", Addr: netip.MustParseAddrPort("10.0.0.3:3000"), Weight: 1}}}})
+	agent := statementOf(announcement{seq: 3, meta: Meta{Role: RoleAgent, Apps: []App{{Pool: "web", Addr: netip.MustParseAddrPort("10.0.0.3:3000"), Weight: 1}}}})
 	f.Add([]byte("s1#mft2k9x1-AB"), []byte{10, 0, 0, 3}, uint16(7946), agent, encodeFrame(framePush, "s1#mft2k9x1-AB", agent))
-	f.Add([]byte("lb1#mft2k9x1-AB"), []byte{10, 0, 0, 1}, uint16(7946), statementOf(statement{leaving: true, meta: Meta{Role: RoleBalancer}}),
-		encodeFrame(frameOrder, "lb1#mft2k9x1-AB", encodeOrder(order{1, "lb1#1-AA", orderListKeys, nil})))
+	f.Add([]byte("lb1#mft2k9x1-AB"), []byte{10, 0, 0, 1}, uint16(7946), statementOf(announcement{leaving: true, meta: Meta{Role: RoleBalancer}}),
+		encodeFrame(frameCommand, "lb1#mft2k9x1-AB", encodeCommand(command{1, "lb1#1-AA", cmdListKeys, nil})))
 	f.Add([]byte("evil"), []byte("sixteen bytes ok"), uint16(0), []byte{metaVersion}, []byte{frameReport, 0xff})
 	f.Fuzz(func(t *testing.T, name, addr []byte, port uint16, meta, msg []byte) {
 		c, d := fuzzed()
@@ -69,21 +69,21 @@ func FuzzDelegate(f *testing.F) {
 				d.NotifyPingComplete(n, 0, nil)
 			}
 			d.NotifyMsg(msg)
-			c.suspected(string(name))
+			c.markSuspect(string(name))
 			n.Meta = msg
 			if d.NotifyAlive(n) == nil {
 				d.NotifyUpdate(n)
 			}
 			d.NotifyLeave(n)
 		}
-		c.places()
+		c.joinState()
 		for _, m := range c.Members() {
 			if checkName(m.Name) != nil || !reachable(netip.AddrPortFrom(m.Addr, m.Port)) || m.Meta.check() != nil {
 				t.Fatalf("%+v is shown", m)
 			}
 		}
-		if len(c.table.runs) > 4 || len(c.table.early) > 4 || len(c.table.entry.byAddr) > 4 {
-			t.Fatalf("%d runs, %d early statements are kept", len(c.table.runs), len(c.table.early))
+		if len(c.table.incarnations) > 4 || len(c.table.early) > 4 || len(c.table.entry.byAddr) > 4 {
+			t.Fatalf("%d runs, %d early statements are kept", len(c.table.incarnations), len(c.table.early))
 		}
 	})
 }

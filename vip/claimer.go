@@ -31,7 +31,7 @@ type Claimer struct {
 
 	op        chan struct{} // held by the operation that uses link and wire
 	wake      chan struct{} // tells Run that its timers have changed
-	beat      chan struct{} // asks the listener whether it is alive
+	ping      chan struct{} // asks the listener whether it is alive
 	listening chan struct{} // closed when the listener begins
 	events    chan Event    // sent and closed by Run
 	ran       atomic.Bool
@@ -39,8 +39,8 @@ type Claimer struct {
 	stations stations
 	sending  chan struct{} // held by the listener while it answers
 
-	askMu sync.Mutex
-	asked map[*pending]bool // Resolves that wait
+	resolveMu sync.Mutex
+	resolving map[*pendingResolve]bool // Resolves that wait
 
 	mu sync.Mutex // protects what follows; never held across a system call
 	st Status
@@ -50,7 +50,7 @@ type Claimer struct {
 	mustIntroduce bool
 	peers         []net.HardwareAddr
 	muted         bool      // Muter was asked, and st.IPv4.Mode and st.IPv6.Mode are valid
-	beaten        time.Time // when the listener was last alive
+	lastPong      time.Time // when the listener was last alive
 	// drainUntil is when the kernel removes the addresses of a draining node. Zero: it does not
 	// drain.
 	drainUntil time.Time
@@ -77,10 +77,10 @@ func NewClaimer(cfg Config, link Link, wire Wire, log *slog.Logger) (*Claimer, e
 		log:       log,
 		op:        make(chan struct{}, 1),
 		wake:      make(chan struct{}, 1),
-		beat:      make(chan struct{}, 1),
+		ping:      make(chan struct{}, 1),
 		listening: make(chan struct{}),
 		events:    make(chan Event),
-		asked:     make(map[*pending]bool),
+		resolving: make(map[*pendingResolve]bool),
 		sending:   make(chan struct{}, 1),
 		st:        Status{Addrs: cfg.Addrs},
 	}, nil
@@ -110,7 +110,7 @@ func (c *Claimer) Claim(ctx context.Context) error {
 	defer c.end()
 	asked := time.Now()
 	if err := c.claim(ctx); err != nil {
-		return fmt.Errorf("vip: claim: %w", errors.Join(err, c.takeBack(ctx)))
+		return fmt.Errorf("vip: claim: %w", errors.Join(err, c.withdraw(ctx)))
 	}
 	c.becomeHeld(asked)
 	c.log.Info("claimed", "vip", c.cfg.Addrs, "took", time.Since(asked))
@@ -125,7 +125,7 @@ func (c *Claimer) claim(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.takePlace(ctx, st); err != nil {
+	if err := c.removeOtherPrefixes(ctx, st); err != nil {
 		return err
 	}
 	if err := c.addAll(ctx); err != nil {
@@ -134,8 +134,8 @@ func (c *Claimer) claim(ctx context.Context) error {
 	if c.cfg.Mover == nil {
 		return c.announceAll(ctx)
 	}
-	if !c.pass(time.Time{}) {
-		return fmt.Errorf("having the addresses routed here: %w", ErrGateShut)
+	if !c.checkGate(time.Time{}) {
+		return fmt.Errorf("routing the addresses to this node: %w", ErrGateShut)
 	}
 	return c.cfg.Mover.Claim(ctx)
 }
@@ -154,12 +154,12 @@ func (c *Claimer) claimable(ctx context.Context) (LinkState, error) {
 	if err := c.follow(st); err != nil {
 		return st, err
 	}
-	return st, c.survey(st).err
+	return st, c.findAddrs(st).err
 }
 
-// takeBack removes the addresses after a failed Claim, and for Release. If nothing was held, it
+// withdraw removes the addresses after a failed Claim, and for Release. If nothing was held, it
 // removes only addresses that a Claimer has added.
-func (c *Claimer) takeBack(ctx context.Context) error {
+func (c *Claimer) withdraw(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
 	if c.becomeIdle() {
 		err := c.delAll(ctx)
@@ -169,7 +169,7 @@ func (c *Claimer) takeBack(ctx context.Context) error {
 		return err
 	}
 	if st, err := c.link.State(ctx); err == nil {
-		return c.del(ctx, c.survey(st).ours)
+		return c.del(ctx, c.findAddrs(st).ours)
 	}
 	return c.delAll(ctx)
 }
@@ -185,7 +185,7 @@ func (c *Claimer) Release(ctx context.Context) error {
 	}
 	defer c.end()
 	_, held := c.heldSince()
-	if err := c.takeBack(ctx); err != nil {
+	if err := c.withdraw(ctx); err != nil {
 		return fmt.Errorf("vip: release: %w; the lease ends it within %v", err, c.lease())
 	}
 	if held {
@@ -202,7 +202,7 @@ func (c *Claimer) Announce(ctx context.Context) error {
 	}
 	defer c.end()
 	now := time.Now()
-	if !c.speaks(now) {
+	if !c.announces(now) {
 		return fmt.Errorf("vip: announce: %w", ErrNotClaimed)
 	}
 	c.restartSchedule(now)
@@ -314,7 +314,7 @@ func (c *Claimer) announceAll(ctx context.Context) error {
 
 // announce sends one announcement, if the gate is open.
 func (c *Claimer) announce(ctx context.Context, addr netip.Addr, triggered time.Time) error {
-	if !c.pass(triggered) {
+	if !c.checkGate(triggered) {
 		return fmt.Errorf("announcing %s: %w", addr, ErrGateShut)
 	}
 	err := c.wire.Announce(ctx, addr)
@@ -326,9 +326,9 @@ func (c *Claimer) announce(ctx context.Context, addr netip.Addr, triggered time.
 	return err
 }
 
-// pass asks the gate, and counts refusals. Write the frame immediately afterwards: if the process
+// checkGate asks the gate, and counts refusals. Write the frame immediately afterwards: if the process
 // is paused in between, it still sends that frame when it wakes up.
-func (c *Claimer) pass(triggered time.Time) bool {
+func (c *Claimer) checkGate(triggered time.Time) bool {
 	if c.cfg.Gate(triggered) {
 		return true
 	}
@@ -386,6 +386,17 @@ func (c *Claimer) muteKernel(ctx context.Context) error {
 	return nil
 }
 
+// followMuter ends ModeLease for each family that the Muter has muted at a later try. The kernel no longer answers
+// there, so this process must. The caller holds mu.
+func (c *Claimer) followMuter() {
+	if c.st.IPv4.Mode == ModeLease && c.muting().IPv4.InForce {
+		c.st.IPv4.Mode = ModeKeeper
+	}
+	if c.st.IPv6.Mode == ModeLease && c.muting().IPv6.InForce {
+		c.st.IPv6.Mode = ModeKeeper
+	}
+}
+
 var errNoMuter = errors.New("no muter is configured")
 
 // muting is the state of Config.Muter.
@@ -437,7 +448,7 @@ func (c *Claimer) Resume(ctx context.Context) error {
 	if err := c.announceAll(ctx); err != nil {
 		return fmt.Errorf("vip: resume: %w", err)
 	}
-	c.becomeLoud()
+	c.becomeAnnouncing()
 	c.log.Info("resumed", "vip", c.cfg.Addrs)
 	return nil
 }
@@ -458,7 +469,7 @@ func (c *Claimer) Unmute(ctx context.Context) error {
 		return errors.New("vip: unmute: the addresses are held; release them first")
 	}
 	if st, err := c.link.State(ctx); err == nil {
-		if foreign := c.survey(st).foreign; len(foreign) > 0 {
+		if foreign := c.findAddrs(st).foreign; len(foreign) > 0 {
 			c.log.Warn("another program has put these addresses on this node, so the kernel is left silent about them; 'tandem release' ends that",
 				"addresses", foreign)
 			return nil

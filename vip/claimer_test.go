@@ -70,7 +70,7 @@ func TestAfterReleaseNothingMoreIsSent(t *testing.T) {
 		check(t, a.SetCarrier(false))
 		wait(time.Second)
 		check(t, a.SetCarrier(true))
-		shout(t, seg.Station())
+		sendClaim(t, seg.Station())
 		wait(time.Hour)
 		if got := len(seg.Sent()); got != sent+1 { // the shout
 			t.Errorf("%d frames were sent after Release", got-sent-1)
@@ -78,8 +78,8 @@ func TestAfterReleaseNothingMoreIsSent(t *testing.T) {
 	})
 }
 
-// shout announces theVIP from a station that does not have it.
-func shout(t *testing.T, s *viptest.Station) {
+// sendClaim announces theVIP from a station that does not have it.
+func sendClaim(t *testing.T, s *viptest.Station) {
 	t.Helper()
 	w := s.Wire()
 	defer w.Close()
@@ -106,7 +106,7 @@ func TestAConflictIsDefendedAtMostOnceInTenSeconds(t *testing.T) {
 				check(t, node.Claim(t.Context()))
 				wait(6 * time.Second) // beyond the schedule's first part
 				for range 250 {
-					shout(t, foe)
+					sendClaim(t, foe)
 					wait(100 * time.Millisecond)
 				}
 				scheduled := 7
@@ -129,7 +129,7 @@ func TestAConflictIsDefendedAtMostOnceInTenSeconds(t *testing.T) {
 }
 
 // A stranger that has the address, such as a keepalived, announces it a few times and then only
-// answers questions. Every host that has learned from it is corrected, until the stranger is gone.
+// answers requests. Every host that has learned from it is corrected, until the stranger is gone.
 func TestAnAddressIsDefendedAsLongAsAStrangerHasIt(t *testing.T) {
 	inBubble(t, func(t *testing.T, seg *viptest.Segment) {
 		a, foe, client := seg.Station(), seg.Station(), seg.Station()
@@ -138,9 +138,9 @@ func TestAnAddressIsDefendedAsLongAsAStrangerHasIt(t *testing.T) {
 		check(t, node.Claim(t.Context()))
 		wait(6 * time.Second)
 		check(t, foe.AddAddr(netip.PrefixFrom(theVIP, 32)))
-		shout(t, foe)
+		sendClaim(t, foe)
 		wait(time.Second)
-		shout(t, foe)
+		sendClaim(t, foe)
 		wait(18 * time.Second)
 		if mac, err := client.Resolve(theVIP); err != nil || !slices.Equal(mac, a.Interface().MAC) {
 			t.Errorf("a client that has learned from the stranger reaches %v (%v)", mac, err)
@@ -163,14 +163,14 @@ func TestWhatWasHeardBeforeTheClaimIsNoConflict(t *testing.T) {
 		claimed := make(chan error)
 		go func() { claimed <- node.Claim(t.Context()) }()
 		wait(700 * time.Millisecond) // Run waits for the Claim by now and does not listen
-		shout(t, former)
+		sendClaim(t, former)
 		wait(time.Millisecond)
 		check(t, <-claimed)
 		wait(0)
 		if got := node.Events(vip.Conflict); len(got) > 0 {
 			t.Errorf("events %v", got)
 		}
-		shout(t, former)
+		sendClaim(t, former)
 		wait(0)
 		if got := node.Events(vip.Conflict); len(got) != 1 {
 			t.Errorf("a claim after ours: events %v", got)
@@ -178,7 +178,7 @@ func TestWhatWasHeardBeforeTheClaimIsNoConflict(t *testing.T) {
 	})
 }
 
-func TestAClaimantWhoseLeaseRanOutLetsGoAndDoesNotGrabItBack(t *testing.T) {
+func TestAnExpiredLeaseIsReleasedAndNotReclaimed(t *testing.T) {
 	inBubble(t, func(t *testing.T, seg *viptest.Segment) {
 		a := seg.Station()
 		node := viptest.Start(t, a, vip.Config{Addrs: []netip.Addr{theVIP}})
@@ -281,7 +281,7 @@ func TestStatusDoesNotWaitForASlowKernelAndOthersWaitNoLongerThanTheirContext(t 
 	})
 }
 
-func TestWhatNetlinkDidNotTellIsSeenAllTheSame(t *testing.T) {
+func TestChangesWithoutANetlinkEventAreNoticed(t *testing.T) {
 	for _, c := range []struct {
 		sentence string
 		told     bool
@@ -381,7 +381,7 @@ func TestNothingIsReportedTwiceAndNothingDroppedForASlowReader(t *testing.T) {
 		check(t, c.Claim(ctx))
 		wait(time.Second)
 		for range 500 { // more than the wire's queue
-			shout(t, foe)
+			sendClaim(t, foe)
 			synctest.Wait()
 		}
 		check(t, a.SetCarrier(false))
@@ -411,7 +411,7 @@ func TestNothingIsReportedTwiceAndNothingDroppedForASlowReader(t *testing.T) {
 
 // What a Claimer does on a mute kernel, in fake time.
 
-// ask sends one question for theVIP, and waits until everything that follows at once has happened.
+// ask sends one request for theVIP, and waits until everything that follows at once has happened.
 func ask(t *testing.T, w vip.Wire) {
 	t.Helper()
 	check(t, w.Ask(t.Context(), theVIP))
@@ -452,7 +452,7 @@ func TestAnAnswerDoesNotWaitForNetlink(t *testing.T) {
 		check(t, node.Claim(t.Context()))
 		wait(time.Second)
 		a.link.pause.Store(int64(30 * time.Second))
-		wait(time.Second) // the next look has begun
+		wait(time.Second) // the next comparison has begun
 		before := node.Status().Answered
 		ask(t, asker)
 		if got := node.Status().Answered - before; got != 1 {
@@ -466,7 +466,7 @@ func TestAnAnswerDoesNotWaitForNetlink(t *testing.T) {
 	})
 }
 
-func TestAFloodOfQuestionsIsAnsweredWithinBoundsAndCounted(t *testing.T) {
+func TestRepliesToAFloodAreBoundedAndCounted(t *testing.T) {
 	inBubble(t, func(t *testing.T, seg *viptest.Segment) {
 		a, mad, sane := seg.Station(), seg.Station().Wire(), seg.Station().Wire()
 		node := viptest.Start(t, a, viptest.Muted(t, a, theVIP))
@@ -534,7 +534,7 @@ func TestWhoWasRefusedAnAnswerLearnsFromAnAnnouncement(t *testing.T) {
 	inBubble(t, func(t *testing.T, seg *viptest.Segment) {
 		a, client := seg.Station(), seg.Station()
 		cfg := viptest.Muted(t, a, theVIP)
-		cfg.Gate = func(triggered time.Time) bool { return triggered.IsZero() } // every question comes too late
+		cfg.Gate = func(triggered time.Time) bool { return triggered.IsZero() } // every request comes too late
 		node := viptest.Start(t, a, cfg)
 		check(t, node.Claim(t.Context()))
 		wait(10 * time.Second)
@@ -606,13 +606,13 @@ func TestADefenceThatTheGateRefusedIsNotCountedAsOne(t *testing.T) {
 		wait(6 * time.Second)
 		before := node.Status().Announced
 		shut.Store(true)
-		shout(t, foe)
+		sendClaim(t, foe)
 		wait(0)
 		if node.Status().Announced != before || !asked[len(asked)-1].Equal(time.Now()) {
 			t.Errorf("defended behind a shut gate, or the gate was not told why: %v", asked[len(asked)-1])
 		}
 		shut.Store(false)
-		shout(t, foe)
+		sendClaim(t, foe)
 		wait(0)
 		if node.Status().Announced != before+1 {
 			t.Error("not defended once the gate was open")
@@ -659,7 +659,7 @@ func TestAnAnnouncementIsNotAnswered(t *testing.T) {
 		check(t, node.Claim(t.Context()))
 		wait(6 * time.Second)
 		sent := len(seg.Sent())
-		shout(t, peer)
+		sendClaim(t, peer)
 		wait(0)
 		if got := len(seg.Sent()) - sent; got != 1 || node.Status().Answered != 0 {
 			t.Errorf("%d frames were sent, want the announcement alone; %d answers", got, node.Status().Answered)

@@ -80,7 +80,7 @@ func (f Form) problem(a netip.Addr) error {
 	case f.Label != "" && !a.Is4():
 		return fmt.Errorf("%s: only IPv4 addresses have a label", a)
 	case len(f.Label) > MaxLabel || strings.ContainsFunc(f.Label, func(r rune) bool { return r <= ' ' || r > '~' }):
-		return fmt.Errorf("%s: label %q: at most %d letters, digits and signs are possible", a, f.Label, MaxLabel)
+		return fmt.Errorf("%s: label %q: at most %d letters, digits and punctuation marks are allowed", a, f.Label, MaxLabel)
 	}
 	return nil
 }
@@ -174,24 +174,24 @@ const (
 	// call Announce if that is too slow.
 	gateRetry = 500 * time.Millisecond
 
-	// healDelay is the pause from a question that the gate did not allow to answer until the announcement
-	// that replaces the answer. healInterval is the shortest time between two such announcements.
-	healDelay    = 50 * time.Millisecond
-	healInterval = time.Second
+	// reannounceDelay is the pause from a request that the gate did not allow to answer until the announcement
+	// that replaces the answer. reannounceInterval is the shortest time between two such announcements.
+	reannounceDelay    = 50 * time.Millisecond
+	reannounceInterval = time.Second
 
 	// claimsQueue is how many frames that claim our addresses wait for the goroutine that judges them. More
 	// are counted as missed.
 	claimsQueue = 64
 
-	// lookInterval is the longest time between two readings of the interface, which also renew the lease.
+	// reconcileInterval is the longest time between two readings of the interface, which also renew the lease.
 	// Polling is needed because the kernel reports a flapping carrier up to 0.6 s late (measured).
-	lookInterval = 500 * time.Millisecond
+	reconcileInterval = 500 * time.Millisecond
 
 	// checkInterval is how often this node checks that the kernel would accept the addresses, as long as it
 	// would.
 	checkInterval = 10 * time.Second
 
-	// A new owner introduces its addresses to the stations that it knows, in batches: at most 3200 questions
+	// A new owner introduces its addresses to the stations that it knows, in batches: at most 3200 requests
 	// per second. A second later it asks those again that have not answered.
 	introduceBatch  = 32
 	introducePause  = 10 * time.Millisecond

@@ -58,6 +58,9 @@
 // cleans up after a crash: it is 60 s, and renewed every 10 s. A group with one family in each
 // mode has the short lease.
 //
+// While [Claimer.Run] runs, the Muter tries a refused table again, after pauses of 0.1 s to a minute. When
+// that succeeds, the family changes from ModeLease to ModeKeeper.
+//
 // [ModeHook] must be chosen: Config.Mover lets another system, such as a cloud's API, route the
 // addresses to this node. Nothing is sent on the segment. The kernel is muted if possible, and
 // the addresses are on the interface while they are held. They stay routed to a dead owner until
@@ -68,16 +71,16 @@
 // The Muter's nftables tables (arp and ip6, named tandem_GROUP; their rules are explained at
 // arpRules and ndpRules) drop the kernel's answers for a VIP. If the kernel asks with a VIP as
 // the sender, they replace it by the node's own address. They only filter output: the kernel may
-// learn from what it receives, which saves a question before its first packet to a new client.
+// learn from what it receives, which saves a request before its first packet to a new client.
 // From Linux 6.9 on the tables have an owner, so no other process and no 'nft flush ruleset' can
 // remove them, and they persist after a crash, so that the next run takes them over. On older
 // kernels they have no owner. They persist as well, and if something removes them, they are back
 // within milliseconds.
 //
-// Frames go over packet sockets. A separate goroutine reads them and answers questions (RFC 826;
+// Frames go over packet sockets. A separate goroutine reads them and answers requests (RFC 826;
 // RFC 4861, 7.2.4), at most 5000 per second and 1000 per sender. It never waits for netlink. An
 // answer takes about 15 µs longer than the kernel's (62 instead of 48 µs, the median that the
-// sender of the question sees, on two busy cores).
+// sender of the request sees, on two busy cores).
 //
 // The Claimer announces (RFC 5227, 2.3, as a request; RFC 4861, 7.2.6, with the override flag),
 // probes (RFC 5227, 2.1.1; RFC 4862, 5.4.2), listens, and defends an address at most once in ten
@@ -94,7 +97,7 @@
 // # What the keeper does with it
 //
 //   - It stamps the Gate in each round of its loop, after it has read all pending adverts. So
-//     after a pause it reads adverts before it answers questions. Shut and Open close and open the
+//     after a pause it reads adverts before it answers requests. Shut and Open close and open the
 //     gate explicitly. Announce, Claim and Resume return [ErrGateShut] while it is closed.
 //   - It calls Beat once per round, to see when the answering goroutine was last alive: an active
 //     balancer must also serve.
@@ -116,7 +119,7 @@
 //   - In ModeLease, the monotonic clock stands still while the machine is suspended, so the lease
 //     still looks valid when it wakes up.
 //   - A station that neither this node nor its kernel knows cannot be asked with a VIP as sender.
-//   - If a network card filters multicast, a backup does not see IPv6 questions for the VIP.
+//   - If a network card filters multicast, a backup does not see IPv6 requests for the VIP.
 //   - If something removes a table without an owner, the kernel answers for some milliseconds;
 //     Status says so. Only tables with an owner keep two processes on one node apart.
 //   - Only Ethernet is supported.
@@ -124,7 +127,7 @@
 // # Goroutines, locks and namespaces
 //
 // Constructors start no goroutine. [Claimer.Run] starts those that read frames, watch netlink and
-// the muter, and answer questions; it returns when all have ended. Run and its callers take turns
+// the muter, and answer requests; it returns when all have ended. Run and its callers take turns
 // in using link and muter and in announcing. Answers do not wait for them, and neither does
 // [Claimer.Status].
 //

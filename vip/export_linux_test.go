@@ -7,16 +7,16 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tandem-lb/tandem/internal/nft"
+	"github.com/tandem-lb/tandem/internal/sys/nft"
 )
 
 // PlainTables makes a Muter behave as on a kernel before Linux 6.9.
 func PlainTables(m Muter) { m.(*kernelMuter).kinds = []nft.TableFlags{0} }
 
-// SkipWhereAskedAsIs skips a test if the kernel's questions keep a muted VIP as their sender.
+// SkipWhereAskedAsIs skips a test if the kernel's requests keep a muted VIP as their sender.
 func SkipWhereAskedAsIs(t *testing.T, m Muter) {
 	t.Helper()
-	if k := m.(*kernelMuter); k.four.asIs || k.six.asIs {
+	if k := m.(*kernelMuter); k.four.noRewrite || k.six.noRewrite {
 		t.Skip("this kernel lets no user namespace change packets (Linux 6.18.44)")
 	}
 }
@@ -29,6 +29,14 @@ func RefuseTables(m Muter, family nft.Family, err error) {
 			f.commit = func(*nft.Batch) error { return err }
 		}
 	}
+}
+
+// AcceptTables undoes RefuseTables.
+func AcceptTables(m Muter) {
+	k := m.(*kernelMuter)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.four.commit, k.six.commit = nil, nil
 }
 
 // TableOf is the name of the Muter's tables.

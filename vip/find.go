@@ -74,9 +74,9 @@ func choose(all []candidate, addr netip.Addr, name string) (Interface, error) {
 	}
 	switch {
 	case rivals == 0:
-		return Interface{}, errors.New(lookedAt(all, addr, name))
+		return Interface{}, errors.New(describeCandidates(all, addr, name))
 	case rivals > 1:
-		return Interface{}, fmt.Errorf("%d interfaces are in %s; name one of them (%s)", rivals, own.Masked(), lookedAt(all, addr, name))
+		return Interface{}, fmt.Errorf("%d interfaces are in %s; name one of them (%s)", rivals, own.Masked(), describeCandidates(all, addr, name))
 	}
 	return Interface{Name: best.Name, Index: best.Index, MAC: best.HardwareAddr, Addr: own, Own: best.addrs}, nil
 }
@@ -122,8 +122,8 @@ func (c candidate) unusable() string {
 	return ""
 }
 
-// lookedAt lists the interfaces that were considered, and says what to do.
-func lookedAt(all []candidate, addr netip.Addr, name string) string {
+// describeCandidates lists the interfaces that were considered, and says what to do.
+func describeCandidates(all []candidate, addr netip.Addr, name string) string {
 	var seen []string
 	for _, c := range all {
 		var parts []string

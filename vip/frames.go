@@ -29,17 +29,17 @@ func arpRequest(mac net.HardwareAddr, sender, target netip.Addr) ([]byte, error)
 	return arpFrame(arp.OperationRequest, mac, sender, ethernet.Broadcast, make(net.HardwareAddr, 6), target)
 }
 
-// arpQuestionTo builds a request to one station, with a VIP as the sender. If the station's
+// arpRequestTo builds a request to one station, with a VIP as the sender. If the station's
 // hardware address is not known, the request goes to all.
-func arpQuestionTo(mac net.HardwareAddr, vip netip.Addr, s Station) ([]byte, error) {
+func arpRequestTo(mac net.HardwareAddr, vip netip.Addr, s Station) ([]byte, error) {
 	if !isStation(s.MAC[:]) {
 		return arpRequest(mac, vip, s.Addr)
 	}
 	return arpFrame(arp.OperationRequest, mac, vip, s.MAC[:], make(net.HardwareAddr, 6), s.Addr)
 }
 
-// arpAnswer builds the reply to a request (RFC 826), which goes only to the sender of the request.
-func arpAnswer(mac net.HardwareAddr, q Frame) ([]byte, error) {
+// arpReply builds the reply to a request (RFC 826), which goes only to the sender of the request.
+func arpReply(mac net.HardwareAddr, q Frame) ([]byte, error) {
 	asker := q.Owner
 	if !asker.IsValid() { // a probe
 		asker = netip.IPv4Unspecified()
@@ -125,10 +125,10 @@ func naAnnouncement(mac net.HardwareAddr, addr netip.Addr) []byte {
 	return ndpFrame(mac, multicastMAC(allNodes), addr, allNodes, naBody(mac, flagOverride, addr))
 }
 
-// naAnswer builds the answer to a solicitation (RFC 4861, 7.2.4). It goes only to the sender. If
+// naReply builds the answer to a solicitation (RFC 4861, 7.2.4). It goes only to the sender. If
 // the sender has no address yet, because it is probing, the answer goes to all nodes, without the
 // solicited flag.
-func naAnswer(mac net.HardwareAddr, q Frame) []byte {
+func naReply(mac net.HardwareAddr, q Frame) []byte {
 	if !q.Owner.IsValid() {
 		return naAnnouncement(mac, q.Target)
 	}
@@ -143,17 +143,17 @@ func naBody(mac net.HardwareAddr, flags byte, addr netip.Addr) []byte {
 	return append(body, mac...)
 }
 
-// nsQuestion builds a solicitation in a node's own name, RFC 4861, 7.2.2.
-func nsQuestion(mac net.HardwareAddr, own, addr netip.Addr) []byte {
+// nsRequest builds a solicitation in a node's own name, RFC 4861, 7.2.2.
+func nsRequest(mac net.HardwareAddr, own, addr netip.Addr) []byte {
 	group := solicitedNode(addr)
 	return ndpFrame(mac, multicastMAC(group), own, group, nsBody(mac, addr))
 }
 
-// nsQuestionTo does the same for IPv6. RFC 4861, 7.2.3: the receiver of a solicitation takes the
+// nsRequestTo does the same for IPv6. RFC 4861, 7.2.3: the receiver of a solicitation takes the
 // sender's hardware address from it.
-func nsQuestionTo(mac net.HardwareAddr, vip netip.Addr, s Station) []byte {
+func nsRequestTo(mac net.HardwareAddr, vip netip.Addr, s Station) []byte {
 	if !isStation(s.MAC[:]) {
-		return nsQuestion(mac, vip, s.Addr)
+		return nsRequest(mac, vip, s.Addr)
 	}
 	return ndpFrame(mac, s.MAC[:], vip, s.Addr, nsBody(mac, s.Addr))
 }

@@ -32,7 +32,7 @@ const (
 		" fd770000000000000000000000000100 ff020000000000000000000000000001" +
 		" 8800 f9ae 20000000 fd770000000000000000000000000100 0201 02005e000001"
 	// RFC 4861, 7.2.2: solicitation in the node's own name, source link-layer address.
-	hexQuestion = "3333ff000100 02005e000002 86dd 60000000 0020 3a ff" +
+	hexRequest = "3333ff000100 02005e000002 86dd 60000000 0020 3a ff" +
 		" fd770000000000000000000000000002 ff0200000000000000000001ff000100" +
 		" 8700 1cab 00000000 fd770000000000000000000000000100 0101 02005e000002"
 	// RFC 4861, 7.2.4: the answer to it, solicited and override, to the asker alone.
@@ -64,7 +64,7 @@ func TestFramesAreAsTheRFCsDrawThem(t *testing.T) {
 		t.Fatal(err)
 	}
 	asker := net.HardwareAddr{0x02, 0x00, 0x5e, 0x00, 0x00, 0x02}
-	reply, err := arpAnswer(testMAC, Frame{Kind: ARPRequest, MAC: asker, Target: test4})
+	reply, err := arpReply(testMAC, Frame{Kind: ARPRequest, MAC: asker, Target: test4})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,9 +75,9 @@ func TestFramesAreAsTheRFCsDrawThem(t *testing.T) {
 		want string
 	}{
 		"ARP reply to a probe":   {reply, hexARPReply},
-		"question":               {nsQuestion(asker, own, test6), hexQuestion},
-		"answer":                 {naAnswer(testMAC, question), hexNAAnswer},
-		"answer to a probe":      {naAnswer(testMAC, Frame{Kind: Solicitation, MAC: asker, Target: test6}), hexNA},
+		"question":               {nsRequest(asker, own, test6), hexRequest},
+		"answer":                 {naReply(testMAC, question), hexNAAnswer},
+		"answer to a probe":      {naReply(testMAC, Frame{Kind: Solicitation, MAC: asker, Target: test6}), hexNA},
 		"ARP announcement":       {announcement, hexARPAnnouncement},
 		"ARP probe":              {probe, hexARPProbe},
 		"neighbor advertisement": {naAnnouncement(testMAC, test6), hexNA},
@@ -196,7 +196,7 @@ func FuzzDecodeARP(f *testing.F) {
 			t.Fatalf("decoded nonsense: %+v", got)
 		}
 		if got.Kind == ARPRequest {
-			answer, err := arpAnswer(testMAC, got)
+			answer, err := arpReply(testMAC, got)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -219,7 +219,7 @@ func FuzzDecodeARP(f *testing.F) {
 }
 
 func FuzzDecodeNDP(f *testing.F) {
-	for _, s := range []string{hexNA, hexNS, hexQuestion, hexNAAnswer, hexARPProbe} {
+	for _, s := range []string{hexNA, hexNS, hexRequest, hexNAAnswer, hexARPProbe} {
 		f.Add(unhex(f, s))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -237,7 +237,7 @@ func FuzzDecodeNDP(f *testing.F) {
 				if !ok || f.Owner != got.Owner || !bytes.Equal(f.MAC, got.MAC) {
 					t.Fatalf("round trip: %+v became %+v", got, f)
 				}
-			} else if f, ok := decodeNDP(naAnswer(testMAC, got)); !ok || f.Owner != got.Target || !bytes.Equal(f.MAC, testMAC) {
+			} else if f, ok := decodeNDP(naReply(testMAC, got)); !ok || f.Owner != got.Target || !bytes.Equal(f.MAC, testMAC) {
 				t.Fatalf("%+v was answered by %+v", got, f)
 			}
 		}

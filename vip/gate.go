@@ -66,15 +66,15 @@ func (g *Gate) Allow(triggered time.Time) bool {
 	if !triggered.IsZero() {
 		age = time.Since(triggered)
 	}
-	why := judge(g.shut.Load(), stamp != 0, g.clock()-stamp, g.limit, age, g.maxAge)
+	why := checkAllowed(g.shut.Load(), stamp != 0, g.clock()-stamp, g.limit, age, g.maxAge)
 	if why != allowed {
 		g.refused[why].Add(1)
 	}
 	return why == allowed
 }
 
-// judge is Allow without clocks. PURE.
-func judge(shut, stamped bool, stampAge, limit, frameAge, maxAge time.Duration) refusal {
+// checkAllowed is Allow without clocks. It is pure.
+func checkAllowed(shut, stamped bool, stampAge, limit, frameAge, maxAge time.Duration) refusal {
 	switch {
 	case shut:
 		return refusedShut

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestTheGateJudgesByStampByOrderAndByAge(t *testing.T) {
+func TestTheGateChecksStampShutAndAge(t *testing.T) {
 	const limit, maxAge = 100 * time.Millisecond, 20 * time.Millisecond
 	for _, c := range []struct {
 		sentence           string
@@ -22,7 +22,7 @@ func TestTheGateJudgesByStampByOrderAndByAge(t *testing.T) {
 		{"and the first reason counts", true, false, 2 * limit, 2 * maxAge, refusedShut},
 		{"then the second", false, true, 2 * limit, 2 * maxAge, refusedStale},
 	} {
-		if got := judge(c.shut, c.stamped, c.stampAge, limit, c.frameAge, maxAge); got != c.want {
+		if got := checkAllowed(c.shut, c.stamped, c.stampAge, limit, c.frameAge, maxAge); got != c.want {
 			t.Errorf("%s: %d, want %d", c.sentence, got, c.want)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/tandem-lb/tandem/internal/nft"
+	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
@@ -33,7 +33,7 @@ func SegmentHosts(ifi Interface) (Hosts, error) {
 	for _, n := range neighbours {
 		addr, ok := netip.AddrFromSlice(n.IP)
 		switch {
-		case !ok || n.State&unix.NUD_NOARP != 0: // multicast and loopback need no question
+		case !ok || n.State&unix.NUD_NOARP != 0: // multicast and loopback need no request
 		case n.State&(unix.NUD_INCOMPLETE|unix.NUD_FAILED) != 0:
 			h.Unanswered = append(h.Unanswered, addr.Unmap())
 		case len(n.HardwareAddr) > 0:

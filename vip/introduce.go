@@ -10,8 +10,8 @@ import (
 
 // After a power loss the neighbours' caches still contain the dead node. Announcements correct most
 // of them, but some hosts and routers ignore messages that they did not ask for. They cannot ignore
-// a question, since they need the sender's hardware address to answer it. So a new owner sends a
-// question to each station that it knows, with the VIPs as the sender.
+// a request, since they need the sender's hardware address to answer it. So a new owner sends a
+// request to each station that it knows, with the VIPs as the sender.
 
 // Additional abilities of the kernel's wire and link.
 type (
@@ -25,45 +25,45 @@ type (
 	}
 )
 
-// introduction is a series of such questions that is under way.
+// introduction is a series of such requests that is under way.
 type introduction struct {
 	at    time.Time // when to go on; zero: it is done
 	began time.Time
 	round int
-	left  []question // of this round
+	left  []introRequest // of this round
 }
 
-type question struct {
+type introRequest struct {
 	vip netip.Addr
 	to  Station
 }
 
-// introduce sends questions to the next stations, if it is time.
-func (k *keeping) introduce(ctx context.Context) error {
+// introduce sends requests to the next stations, if it is time.
+func (k *runner) introduce(ctx context.Context) error {
 	i, now := &k.intro, time.Now()
-	if k.introduceAsked() {
+	if k.introductionDue() {
 		*i = introduction{at: now, began: now}
 	}
 	if i.at.IsZero() || now.Before(i.at) {
 		return nil
 	}
-	return k.alone(ctx, func() error {
+	return k.exclusive(ctx, func() error {
 		wire, ok := k.wire.(introducer)
-		if !ok || k.cfg.Mover != nil || !k.speaks(now) {
+		if !ok || k.cfg.Mover != nil || !k.announces(now) {
 			*i = introduction{}
 			return nil
 		}
 		if len(i.left) == 0 {
-			i.left = k.toAsk(ctx, i.began)
+			i.left = k.introRequests(ctx, i.began)
 			i.round++
 		}
 		for range min(introduceBatch, len(i.left)) {
-			if !k.pass(time.Time{}) {
+			if !k.checkGate(time.Time{}) {
 				i.at = now.Add(gateRetry)
 				return nil
 			}
 			if err := wire.AskAs(ctx, i.left[0].vip, i.left[0].to); err != nil {
-				k.noteTrouble(ctx, fmt.Errorf("introducing the addresses: %w", err))
+				k.recordError(ctx, fmt.Errorf("introducing the addresses: %w", err))
 				i.left = nil // the next round tries again
 				break
 			}
@@ -81,8 +81,8 @@ func (k *keeping) introduce(ctx context.Context) error {
 	})
 }
 
-// introduceAsked reports whether the addresses were claimed since the last call.
-func (c *Claimer) introduceAsked() bool {
+// introductionDue reports whether the addresses were claimed since the last call.
+func (c *Claimer) introductionDue() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	asked := c.mustIntroduce
@@ -90,14 +90,14 @@ func (c *Claimer) introduceAsked() bool {
 	return asked
 }
 
-// toAsk lists the questions: first to the stations that were heard last, then to those that the
+// introRequests lists the requests: first to the stations that were heard last, then to those that the
 // kernel knows, at most maxStations of each. It leaves out stations that have sent a frame only to
 // this node since then, since they already know its address.
-func (k *keeping) toAsk(ctx context.Context, since time.Time) (all []question) {
+func (k *runner) introRequests(ctx context.Context, since time.Time) (all []introRequest) {
 	stations := k.stations.heard(nil, time.Time{})
 	if n, ok := k.link.(neighbourhood); ok {
 		more, err := n.Neighbours(ctx)
-		k.noteTrouble(ctx, err)
+		k.recordError(ctx, err)
 		stations = append(stations, more[:min(len(more), maxStations)]...)
 	}
 	answered := k.stations.direct(nil, since)
@@ -110,7 +110,7 @@ func (k *keeping) toAsk(ctx context.Context, since time.Time) (all []question) {
 		asked[s.Addr] = true
 		for _, vip := range k.cfg.Addrs {
 			if vip.Is4() == s.Addr.Is4() {
-				all = append(all, question{vip, s})
+				all = append(all, introRequest{vip, s})
 			}
 		}
 	}

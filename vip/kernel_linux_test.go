@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/test/labtest"
 	"github.com/tandem-lb/tandem/vip"
 	"github.com/tandem-lb/tandem/vip/viptest"
 	"github.com/vishvananda/netlink"
@@ -23,7 +24,7 @@ import (
 
 func TestClaimerOnTheRealKernel(t *testing.T) {
 	t.Parallel()
-	lab.Need(t)
+	labtest.Need(t)
 	viptest.Run(t, func(t *testing.T, body func(*testing.T, viptest.Net)) {
 		t.Parallel()
 		body(t, newKernelNet(t))
@@ -57,7 +58,7 @@ func (n *kernelNet) host() *kernelHost {
 	check(n.t, err)
 	k := &kernelHost{Host: h}
 	check(n.t, h.Do(func() (err error) {
-		// A host gives up after three questions without an answer. Shorten the wait from 3 s for the
+		// A host gives up after three requests without an answer. Shorten the wait from 3 s for the
 		// tests.
 		for _, family := range []string{"ipv4", "ipv6"} {
 			err = errors.Join(err, os.WriteFile("/proc/sys/net/"+family+"/neigh/eth0/retrans_time_ms", []byte("100"), 0))
@@ -176,7 +177,7 @@ func kernelAddr(p netip.Prefix) *netlink.Addr {
 
 func kernelHosts(t testing.TB, n int) []*kernelHost {
 	t.Helper()
-	lab.Need(t)
+	labtest.Need(t)
 	kn := newKernelNet(t)
 	var hosts []*kernelHost
 	for range n {
@@ -328,10 +329,10 @@ func TestAFrameTellsWhenItArrivedHoweverLongItWaited(t *testing.T) {
 		defer late.Close()
 		before := time.Now()
 		check(t, from.Announce(ctx, theVIP))
-		hear(t, early)
+		awaitFrame(t, early)
 		arrived := time.Now()
 		go late.Run(ctx) // ends with Close
-		f := hear(t, late)
+		f := awaitFrame(t, late)
 		return !f.At.Before(before) && !f.At.After(arrived)
 	})
 }
@@ -353,8 +354,8 @@ func running(t *testing.T, ctx context.Context, h *kernelHost) vip.Wire {
 	return w
 }
 
-// hear returns the next frame that claims theVIP.
-func hear(t *testing.T, w vip.Wire) vip.Frame {
+// awaitFrame returns the next frame that claims theVIP.
+func awaitFrame(t *testing.T, w vip.Wire) vip.Frame {
 	t.Helper()
 	for f := range w.Heard() {
 		if f.Owner == theVIP {
@@ -364,7 +365,7 @@ func hear(t *testing.T, w vip.Wire) vip.Frame {
 	panic("unreachable: Heard is never closed")
 }
 
-func TestAProbeBeforeRunWaitsAndDoesNotSayNobody(t *testing.T) {
+func TestAProbeBeforeRunWaits(t *testing.T) {
 	t.Parallel()
 	a := kernelHosts(t, 1)[0]
 	w, err := a.OpenWire()
@@ -541,7 +542,7 @@ func TestAMoverTakesThePlaceOfARPAndNDP(t *testing.T) {
 	}
 	kernelSilent(t, b)
 	for _, addr := range bothVIPs {
-		shoutAs(t, b, addr)
+		sendClaimAs(t, b, addr)
 	}
 	check(t, node.Announce(t.Context()))
 	check(t, a.DelAddr(netip.PrefixFrom(theVIP, theVIP.BitLen())))
@@ -575,8 +576,8 @@ func TestAMoverTakesThePlaceOfARPAndNDP(t *testing.T) {
 	}
 }
 
-// shoutAs claims addr from a host that does not have it.
-func shoutAs(t *testing.T, h *kernelHost, addr netip.Addr) {
+// sendClaimAs claims addr from a host that does not have it.
+func sendClaimAs(t *testing.T, h *kernelHost, addr netip.Addr) {
 	t.Helper()
 	wire, err := h.OpenWire()
 	check(t, err)
@@ -622,7 +623,7 @@ func TestWhatAMoverRefusesIsTakenBackAndAShutGateComesBeforeIt(t *testing.T) {
 }
 
 func TestANudgeIsHeardAndAnotherARPRequestIsNot(t *testing.T) {
-	lab.Need(t)
+	labtest.Need(t)
 	t.Parallel()
 	net := newKernelNet(t)
 	asker, peer := net.host(), net.host()

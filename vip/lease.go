@@ -22,7 +22,7 @@ func (c *Claimer) becomeHeld(asked time.Time) {
 	c.renewedLocked(asked)
 	c.schedule = startSchedule(now).sent(now)
 	c.mustIntroduce = true
-	c.nudge()
+	c.wakeRun()
 }
 
 // becomeAdopted does the same without announcements. If the kernel is mute, the group starts muted.
@@ -35,7 +35,7 @@ func (c *Claimer) becomeAdopted(asked time.Time) {
 
 // becomeIdle notes that nothing is held, and reports whether something was.
 func (c *Claimer) becomeIdle() bool {
-	defer c.settle()
+	defer c.awaitReply()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	was := c.st.Held
@@ -49,25 +49,25 @@ func (c *Claimer) becomeIdle() bool {
 
 // becomeQuiet notes that this node no longer announces the group, nor answers for it.
 func (c *Claimer) becomeQuiet() {
-	defer c.settle()
+	defer c.awaitReply()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.st.Quiet = true
 	c.schedule = schedule{}
 }
 
-// becomeLoud undoes becomeQuiet, each address having been announced once.
-func (c *Claimer) becomeLoud() {
+// becomeAnnouncing undoes becomeQuiet, each address having been announced once.
+func (c *Claimer) becomeAnnouncing() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.st.Quiet, c.drainUntil = false, time.Time{}
 	c.schedule = startSchedule(time.Now()).sent(time.Now())
 	c.mustIntroduce = true
-	c.nudge()
+	c.wakeRun()
 }
 
-// settle waits until an answer that is being sent is out. No answer follows it.
-func (c *Claimer) settle() {
+// awaitReply waits until an answer that is being sent is out. No answer follows it.
+func (c *Claimer) awaitReply() {
 	c.sending <- struct{}{}
 	<-c.sending
 }
@@ -92,19 +92,20 @@ func (c *Claimer) holds(now time.Time) bool {
 	return c.st.Held && now.Before(c.st.LeaseUntil)
 }
 
-// speaks reports whether this node announces the group and answers for it at now.
-func (c *Claimer) speaks(now time.Time) bool {
+// announces reports whether this node announces the group and answers for it at now.
+func (c *Claimer) announces(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.speaksLocked(now)
+	return c.announcesLocked(now)
 }
 
-func (c *Claimer) speaksLocked(now time.Time) bool {
+func (c *Claimer) announcesLocked(now time.Time) bool {
 	return c.st.Held && !c.st.Quiet && now.Before(c.st.LeaseUntil)
 }
 
 // muteLocked reports whether the kernel is mute about the whole group.
 func (c *Claimer) muteLocked() bool {
+	c.followMuter()
 	return c.muted && c.st.IPv4.Mode != ModeLease && c.st.IPv6.Mode != ModeLease
 }
 
@@ -138,7 +139,7 @@ func (c *Claimer) renewalLocked() time.Duration {
 	if c.muteLocked() {
 		return c.leaseLocked() / mutedRenewals
 	}
-	return min(c.leaseLocked()/renewals, lookInterval)
+	return min(c.leaseLocked()/renewals, reconcileInterval)
 }
 
 // renewalDue reports whether the next renewal is due before then.
@@ -148,8 +149,8 @@ func (c *Claimer) renewalDue(then time.Time) bool {
 	return then.After(c.st.Renewed.Add(c.renewalLocked()))
 }
 
-// speaksSince returns whether the group is held and spoken for, and since when it is held.
-func (c *Claimer) speaksSince() (time.Time, bool) {
+// announcesSince returns whether the group is held and spoken for, and since when it is held.
+func (c *Claimer) announcesSince() (time.Time, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.st.Since, c.st.Held && !c.st.Quiet
@@ -174,7 +175,7 @@ func (c *Claimer) restartSchedule(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.schedule = startSchedule(now).sent(now)
-	c.nudge()
+	c.wakeRun()
 }
 
 // postponeAnnouncements restarts the schedule at that time.
@@ -184,7 +185,7 @@ func (c *Claimer) postponeAnnouncements(at time.Time) {
 	if c.st.Held && !c.st.Quiet {
 		c.schedule = startSchedule(at)
 	}
-	c.nudge()
+	c.wakeRun()
 }
 
 // announceDue reports whether an announcement is due, and counts it as sent.
@@ -217,8 +218,8 @@ func (c *Claimer) isPeer(mac net.HardwareAddr) bool {
 	return slices.ContainsFunc(c.peers, func(p net.HardwareAddr) bool { return slices.Equal(p, mac) })
 }
 
-// nudge makes Run read its timers again.
-func (c *Claimer) nudge() {
+// wakeRun makes Run read its timers again.
+func (c *Claimer) wakeRun() {
 	select {
 	case c.wake <- struct{}{}:
 	default:

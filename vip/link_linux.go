@@ -26,7 +26,7 @@ type kernelLink struct {
 	handle  *netlink.Handle   // for requests
 	changes *nl.NetlinkSocket // for notifications; open from the start so that none is missed
 	watched atomic.Bool
-	known   reading
+	known   stateCache
 
 	// mu is held for reading by requests, and for ever by Close. Without it, the library's handle
 	// would open a new socket after its Close, in whatever namespace the thread is in.
@@ -69,10 +69,10 @@ func (l *kernelLink) State(ctx context.Context) (LinkState, error) {
 	return l.known.get(time.Now(), l.carrier, l.read)
 }
 
-// reading is what was last read of the interface. Reading everything takes half a millisecond, and
+// stateCache is what was last read of the interface. Reading everything takes half a millisecond, and
 // the kernel reports changes. Only a flapping carrier is reported too late, so the carrier is asked
 // for each time, which is cheap.
-type reading struct {
+type stateCache struct {
 	changed atomic.Bool // the kernel has reported a change since then, or this process has made one
 
 	mu    sync.Mutex // protects what follows
@@ -83,7 +83,7 @@ type reading struct {
 // readInterval is how long a reading is used.
 const readInterval = 5 * time.Second
 
-func (r *reading) get(now time.Time, carrier func() (up, ok bool), read func() (LinkState, error)) (LinkState, error) {
+func (r *stateCache) get(now time.Time, carrier func() (up, ok bool), read func() (LinkState, error)) (LinkState, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.changed.Swap(false) && now.Before(r.until) {

@@ -17,12 +17,12 @@ import (
 // wait for netlink.
 type listener struct {
 	*Claimer
-	limiter limiter
-	claims  chan Frame // frames that claim our addresses, for keeping to judge
-	healed  time.Time  // when a refusal last brought the announcements forward
+	limiter     limiter
+	claims      chan Frame // frames that claim our addresses, for keeping to judge
+	reannounced time.Time  // when a refusal last brought the announcements forward
 }
 
-// listen handles frames until ctx ends: it answers questions, remembers the stations, and passes
+// listen handles frames until ctx ends: it answers requests, remembers the stations, and passes
 // claims on.
 func (l *listener) listen(ctx context.Context) error {
 	close(l.listening)
@@ -32,26 +32,26 @@ func (l *listener) listen(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case f := <-heard:
-			l.hear(ctx, f)
-		case <-l.beat:
+			l.handleFrame(ctx, f)
+		case <-l.ping:
 		}
 		l.mu.Lock()
-		l.beaten = time.Now()
+		l.lastPong = time.Now()
 		l.mu.Unlock()
 	}
 }
 
-func (l *listener) hear(ctx context.Context, f Frame) {
-	if l.isQuestion(f) {
-		l.answer(ctx, f) // first, since a host waits for the answer
+func (l *listener) handleFrame(ctx context.Context, f Frame) {
+	if l.isRequest(f) {
+		l.respond(ctx, f) // first, since a host waits for the answer
 	}
-	l.noteMissed(f.Missed)
+	l.countMissed(f.Missed)
 	claims := slices.Contains(l.cfg.Addrs, f.Owner)
 	sender := f
 	if claims { // it does not say which address is the sender's own
 		sender.Owner = netip.Addr{}
 	}
-	l.stations.note(sender)
+	l.stations.record(sender)
 	l.resolved(f)
 	if !claims {
 		return
@@ -59,19 +59,19 @@ func (l *listener) hear(ctx context.Context, f Frame) {
 	select {
 	case l.claims <- f:
 	default:
-		l.noteMissed(1)
+		l.countMissed(1)
 	}
 }
 
-// isQuestion reports whether the frame asks for an address of the group. An announcement looks like
-// a question, but asks nothing. Frames for other stations are not ours to answer.
-func (l *listener) isQuestion(f Frame) bool {
+// isRequest reports whether the frame asks for an address of the group. An announcement looks like
+// a request, but asks nothing. Frames for other stations are not ours to answer.
+func (l *listener) isRequest(f Frame) bool {
 	return f.Target.IsValid() && f.Target != f.Owner && !f.Other && slices.Contains(l.cfg.Addrs, f.Target)
 }
 
-// answer answers the question, if this node holds the address, the kernel is mute about it, there
-// are not too many questions, and the gate is open.
-func (l *listener) answer(ctx context.Context, question Frame) {
+// respond answers the request, if this node holds the address, the kernel is mute about it, there
+// are not too many requests, and the gate is open.
+func (l *listener) respond(ctx context.Context, question Frame) {
 	l.sending <- struct{}{}
 	defer func() { <-l.sending }()
 	now := time.Now()
@@ -84,13 +84,13 @@ func (l *listener) answer(ctx context.Context, question Frame) {
 		l.mu.Unlock()
 		return
 	}
-	if !l.pass(question.At) {
-		l.heal(now)
+	if !l.checkGate(question.At) {
+		l.scheduleReannounce(now)
 		return
 	}
 	err := l.wire.Answer(ctx, question)
 	if err != nil {
-		l.noteTrouble(ctx, fmt.Errorf("answering for %s: %w", question.Target, err))
+		l.recordError(ctx, fmt.Errorf("answering for %s: %w", question.Target, err))
 		return
 	}
 	l.mu.Lock()
@@ -98,13 +98,13 @@ func (l *listener) answer(ctx context.Context, question Frame) {
 	l.st.Answered++
 }
 
-// heal schedules an announcement after a question that the gate did not allow to answer, at most
+// scheduleReannounce schedules an announcement after a request that the gate did not allow to answer, at most
 // once a second; the host would ask again only after a second. The announcement also needs an open
 // gate.
-func (l *listener) heal(now time.Time) {
-	if now.Sub(l.healed) >= healInterval {
-		l.healed = now
-		l.postponeAnnouncements(now.Add(healDelay))
+func (l *listener) scheduleReannounce(now time.Time) {
+	if now.Sub(l.reannounced) >= reannounceInterval {
+		l.reannounced = now
+		l.postponeAnnouncements(now.Add(reannounceDelay))
 	}
 }
 
@@ -112,30 +112,26 @@ func (l *listener) heal(now time.Time) {
 func (c *Claimer) answersFor(addr netip.Addr, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	mode := c.st.IPv6.Mode
-	if addr.Is4() {
-		mode = c.st.IPv4.Mode
-	}
-	return mode == ModeKeeper && c.speaksLocked(now)
+	return c.modeLocked(addr) == ModeKeeper && c.announcesLocked(now)
 }
 
 // Beat asks the answering goroutine to show that it is alive, and returns when it last did; zero
 // before the first time. It never waits. A caller that uses it at regular intervals notices one
-// interval later that questions are not answered (rule E3).
+// interval later that requests are not answered (rule E3).
 func (c *Claimer) Beat() time.Time {
 	select {
-	case c.beat <- struct{}{}:
+	case c.ping <- struct{}{}:
 	default:
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.beaten
+	return c.lastPong
 }
 
 // BeatAfter is Beat for a caller that needs no sign of life more recent than d: it asks only if the last one is older.
 func (c *Claimer) BeatAfter(d time.Duration) time.Time {
 	c.mu.Lock()
-	last := c.beaten
+	last := c.lastPong
 	c.mu.Unlock()
 	if time.Since(last) < d {
 		return last
@@ -165,17 +161,17 @@ func (c *Claimer) HeardOther(than net.HardwareAddr, since time.Time) bool {
 	return c.stations.heardOther(than, since)
 }
 
-// pending is a Resolve that waits for its answer.
-type pending struct {
+// pendingResolve is a Resolve that waits for its answer.
+type pendingResolve struct {
 	addr   netip.Addr
 	answer chan net.HardwareAddr // room for one
 }
 
 // resolved passes a station's address on to the Resolves that wait for it.
 func (c *Claimer) resolved(f Frame) {
-	c.askMu.Lock()
-	defer c.askMu.Unlock()
-	for p := range c.asked {
+	c.resolveMu.Lock()
+	defer c.resolveMu.Unlock()
+	for p := range c.resolving {
 		if p.addr == f.Owner {
 			select {
 			case p.answer <- f.MAC:
@@ -195,14 +191,14 @@ func (c *Claimer) Resolve(ctx context.Context, addr netip.Addr) (net.HardwareAdd
 	case <-ctx.Done():
 		return nil, fmt.Errorf("vip: resolve %s before Run: %w", addr, ctx.Err())
 	}
-	p := &pending{addr: addr, answer: make(chan net.HardwareAddr, 1)}
-	c.askMu.Lock()
-	c.asked[p] = true
-	c.askMu.Unlock()
+	p := &pendingResolve{addr: addr, answer: make(chan net.HardwareAddr, 1)}
+	c.resolveMu.Lock()
+	c.resolving[p] = true
+	c.resolveMu.Unlock()
 	defer func() {
-		c.askMu.Lock()
-		delete(c.asked, p)
-		c.askMu.Unlock()
+		c.resolveMu.Lock()
+		delete(c.resolving, p)
+		c.resolveMu.Unlock()
 	}()
 	ticker := time.NewTicker(probeInterval)
 	defer ticker.Stop()
@@ -238,17 +234,17 @@ func (c *Claimer) Solicit(ctx context.Context, addrs ...netip.Addr) error {
 // matter only in a flood: one broken host cannot use up all answers, and all answers together cost
 // this node a few percent of a core.
 const (
-	maxAnswers      = 5000
-	maxAnswersOfOne = 1000
-	askerSlots      = 256
+	maxReplies        = 5000
+	maxRepliesPerHost = 1000
+	requesterSlots    = 256
 )
 
 // limiter limits the answers, in total and for each sender. Senders share a few slots, so a flood
-// of invented senders needs no more memory. Its zero value is ready. PURE.
+// of invented senders needs no more memory. Its zero value is ready. It is pure.
 type limiter struct {
 	start time.Time // of the second that counts now
 	total int
-	of    [askerSlots]int
+	of    [requesterSlots]int
 }
 
 // allow reports whether the asker may be answered, and counts it.
@@ -260,7 +256,7 @@ func (l *limiter) allow(asker net.HardwareAddr, now time.Time) bool {
 	for _, b := range asker {
 		slot = slot*31 + b
 	}
-	if l.total >= maxAnswers || l.of[slot] >= maxAnswersOfOne {
+	if l.total >= maxReplies || l.of[slot] >= maxRepliesPerHost {
 		return false
 	}
 	l.total++
@@ -268,8 +264,8 @@ func (l *limiter) allow(asker net.HardwareAddr, now time.Time) bool {
 	return true
 }
 
-// stationMemory is how long after its last frame a station still counts.
-const stationMemory = time.Minute
+// stationTTL is how long after its last frame a station still counts.
+const stationTTL = time.Minute
 
 // maxStations is how many stations are remembered. The one that was heard longest ago is dropped
 // first.
@@ -284,11 +280,11 @@ type Stations struct {
 // stations remembers which hosts have sent ARP or NDP frames, and when.
 type stations struct {
 	mu   sync.Mutex
-	seen map[[6]byte]sighting
+	seen map[[6]byte]stationRecord
 }
 
-// sighting is what was last heard of one station.
-type sighting struct {
+// stationRecord is what was last heard of one station.
+type stationRecord struct {
 	at     time.Time
 	direct time.Time  // the last frame for this node alone; zero: none
 	addr   netip.Addr // the owner that it named
@@ -302,14 +298,14 @@ type Station struct {
 	Addr netip.Addr // what it last said it has; invalid: it said nothing
 }
 
-func (s *stations) note(f Frame) {
+func (s *stations) record(f Frame) {
 	if !isStation(f.Source) {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.seen == nil {
-		s.seen = make(map[[6]byte]sighting)
+		s.seen = make(map[[6]byte]stationRecord)
 	}
 	key := [6]byte(f.Source)
 	last, known := s.seen[key]
@@ -377,7 +373,7 @@ func (s *stations) count(now time.Time) (st Stations) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, last := range s.seen {
-		if now.Sub(last.at) > stationMemory {
+		if now.Sub(last.at) > stationTTL {
 			continue // see introduce: its neighbour cache may still lead elsewhere
 		}
 		st.Count++

@@ -13,13 +13,13 @@ func TestOneMadAskerDoesNotTakeAllAnswers(t *testing.T) {
 	now := time.Unix(1000, 0)
 	mad, sane := net.HardwareAddr{2, 0, 0, 0, 0, 1}, net.HardwareAddr{2, 0, 0, 0, 0, 2}
 	got := 0
-	for range 10 * maxAnswers {
+	for range 10 * maxReplies {
 		if l.allow(mad, now) {
 			got++
 		}
 	}
-	if got != maxAnswersOfOne {
-		t.Errorf("%d answers for one asker in a second, want %d", got, maxAnswersOfOne)
+	if got != maxRepliesPerHost {
+		t.Errorf("%d answers for one asker in a second, want %d", got, maxRepliesPerHost)
 	}
 	if !l.allow(sane, now) {
 		t.Error("another asker goes without")
@@ -36,13 +36,13 @@ func TestAllAskersTogetherAreBounded(t *testing.T) {
 	var l limiter
 	now := time.Unix(1000, 0)
 	got := 0
-	for i := range 10 * maxAnswers {
+	for i := range 10 * maxReplies {
 		if l.allow(net.HardwareAddr{2, 0, 0, byte(i >> 16), byte(i >> 8), byte(i)}, now) {
 			got++
 		}
 	}
-	if got != maxAnswers {
-		t.Errorf("%d answers in a second, want %d", got, maxAnswers)
+	if got != maxReplies {
+		t.Errorf("%d answers in a second, want %d", got, maxReplies)
 	}
 }
 
@@ -52,17 +52,17 @@ func frameOf(mac net.HardwareAddr, at time.Time) Frame { return Frame{Source: ma
 
 // A broadcast shows only that this node hears the station. A frame for this node alone shows that
 // the station hears this node, too.
-func TestWhoSpokeToThisNodeIsToldFromWhoSpoke(t *testing.T) {
+func TestUnicastSendersAreDistinguishedFromOthers(t *testing.T) {
 	var s stations
 	start := time.Unix(1000, 0)
-	s.note(frameOf(station(1), start))
+	s.record(frameOf(station(1), start))
 	if got := s.direct(nil, start); len(got) != 0 {
 		t.Errorf("after a broadcast: %+v", got)
 	}
 	direct := frameOf(station(1), start.Add(time.Second))
 	direct.Direct, direct.Owner = true, netip.MustParseAddr("10.0.0.1")
-	s.note(direct)
-	s.note(frameOf(station(1), start.Add(2*time.Second)))
+	s.record(direct)
+	s.record(frameOf(station(1), start.Add(2*time.Second)))
 	if got := s.direct(nil, direct.At); len(got) != 1 || !bytes.Equal(got[0].MAC[:], station(1)) || got[0].Addr != direct.Owner {
 		t.Errorf("after a frame for this node: %+v", got)
 	}
@@ -74,11 +74,11 @@ func TestWhoSpokeToThisNodeIsToldFromWhoSpoke(t *testing.T) {
 func TestStationsAreCountedForAMinute(t *testing.T) {
 	var s stations
 	start := time.Unix(1000, 0)
-	s.note(frameOf(station(1), start))
-	s.note(frameOf(station(2), start.Add(10*time.Second)))
-	s.note(frameOf(station(1), start.Add(5*time.Second)))
-	s.note(frameOf(station(1), start))                                                // read late
-	s.note(frameOf(net.HardwareAddr{0x33, 0x33, 0, 0, 0, 1}, start.Add(time.Second))) // a multicast address belongs to no station
+	s.record(frameOf(station(1), start))
+	s.record(frameOf(station(2), start.Add(10*time.Second)))
+	s.record(frameOf(station(1), start.Add(5*time.Second)))
+	s.record(frameOf(station(1), start))                                                // read late
+	s.record(frameOf(net.HardwareAddr{0x33, 0x33, 0, 0, 0, 1}, start.Add(time.Second))) // a multicast address belongs to no station
 	if got, want := s.count(start.Add(20*time.Second)), (Stations{2, start.Add(10 * time.Second)}); got != want {
 		t.Errorf("%+v, want %+v", got, want)
 	}
@@ -93,7 +93,7 @@ func TestStationsAreCountedForAMinute(t *testing.T) {
 func TestAFrameOfAnotherStationIsProofOfReception(t *testing.T) {
 	var s stations
 	start := time.Unix(1000, 0)
-	s.note(frameOf(station(1), start))
+	s.record(frameOf(station(1), start))
 	if s.heardOther(station(1), start) {
 		t.Error("the station itself counts as another")
 	}
@@ -109,7 +109,7 @@ func TestStationsAreBoundedAndTheLongestSilentIsForgotten(t *testing.T) {
 	var s stations
 	start := time.Unix(1000, 0)
 	for n := range 10 * maxStations {
-		s.note(frameOf(station(n), start.Add(time.Duration(n)*time.Millisecond)))
+		s.record(frameOf(station(n), start.Add(time.Duration(n)*time.Millisecond)))
 	}
 	if got := s.count(start.Add(3 * time.Second)); got.Count != maxStations {
 		t.Errorf("%d stations, want %d", got.Count, maxStations)

@@ -13,7 +13,8 @@ import (
 	"time"
 
 	"github.com/mdlayher/arp"
-	"github.com/tandem-lb/tandem/internal/nft"
+	"github.com/tandem-lb/tandem/internal/sys/backoff"
+	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -23,22 +24,25 @@ const tablePrefix = "tandem_"
 // A dying process may still own its table: a child that it has forked keeps the socket open until
 // it executes its program.
 const (
-	ownerPatience = 500 * time.Millisecond
-	ownerRetry    = 10 * time.Millisecond
+	ownerTimeout = 500 * time.Millisecond
+	ownerRetry   = 10 * time.Millisecond
 )
 
-// mendRetry is the pause after a removed table could not be restored.
-const mendRetry = 100 * time.Millisecond
+// The first and the longest pause after a table could not be installed.
+const (
+	firstMuteRetry = 100 * time.Millisecond
+	lastMuteRetry  = time.Minute
+)
 
 // kernelMuter mutes the kernel by nftables, with one table for each family.
 type kernelMuter struct {
-	table string
-	four  muteFamily
-	six   muteFamily
-	watch *nft.Watcher // nil: nftables is not available
-	ran   atomic.Bool
-	kinds []nft.TableFlags // of tables, the strongest first
-	mend  chan struct{}    // a token: a table may be missing
+	table   string
+	four    muteFamily
+	six     muteFamily
+	watch   *nft.Watcher // nil: nftables is not available
+	ran     atomic.Bool
+	kinds   []nft.TableFlags // of tables, the strongest first
+	recheck chan struct{}    // a token: a table may be missing
 
 	mu     sync.Mutex // protects what follows; held across system calls
 	conn   *nft.Conn  // nil: nftables is not available
@@ -76,11 +80,11 @@ func OpenMuter(ifi Interface, group string, addrs ...netip.Addr) (Muter, error) 
 
 func newKernelMuter(ifi Interface, group string, addrs []netip.Addr) *kernelMuter {
 	m := &kernelMuter{
-		table: tableName(group),
-		four:  muteFamily{family: nft.ARP, rules: arpRules},
-		six:   muteFamily{family: nft.IPv6, rules: ndpRules},
-		kinds: []nft.TableFlags{nft.Owned | nft.Persistent, 0},
-		mend:  make(chan struct{}, 1),
+		table:   tableName(group),
+		four:    muteFamily{family: nft.ARP, rules: arpRules},
+		six:     muteFamily{family: nft.IPv6, rules: ndpRules},
+		kinds:   []nft.TableFlags{nft.Owned | nft.Persistent, 0},
+		recheck: make(chan struct{}, 1),
 	}
 	for _, a := range addrs {
 		f := &m.six
@@ -123,10 +127,11 @@ func (m *kernelMuter) Mute(ctx context.Context) error {
 	if m.conn == nil {
 		return nil
 	}
-	for end := time.Now().Add(ownerPatience); ; {
-		err := m.putAll()
+	for end := time.Now().Add(ownerTimeout); ; {
+		err := m.installAll()
 		if err == nil {
 			m.wanted = true
+			m.requestCheck() // in case the kernel has refused a table
 			return nil
 		}
 		select {
@@ -140,10 +145,10 @@ func (m *kernelMuter) Mute(ctx context.Context) error {
 	}
 }
 
-// putAll installs both tables. It returns an error only if they belong to another process.
-func (m *kernelMuter) putAll() error {
+// installAll installs both tables. It returns an error only if they belong to another process.
+func (m *kernelMuter) installAll() error {
 	for _, f := range m.families() {
-		if err := m.put(f); errors.Is(err, ErrNotOurs) {
+		if err := m.install(f); errors.Is(err, ErrNotOurs) {
 			return err
 		}
 	}
@@ -152,9 +157,9 @@ func (m *kernelMuter) putAll() error {
 
 func (m *kernelMuter) families() []*muteFamily { return []*muteFamily{&m.four, &m.six} }
 
-// put installs the family's table, or replaces an existing one, in one transaction. The caller
+// install installs the family's table, or replaces an existing one, in one transaction. The caller
 // holds mu.
-func (m *kernelMuter) put(f *muteFamily) error {
+func (m *kernelMuter) install(f *muteFamily) error {
 	if len(f.vips) == 0 {
 		return m.conn.Remove(f.family, m.table) // an earlier run may have had some
 	}
@@ -185,18 +190,18 @@ func (m *kernelMuter) replace(f *muteFamily) (flags nft.TableFlags, err error) {
 		return 0, fmt.Errorf("%w: the nftables table %s is owned by another process (netlink port %d); is another tandem lb running here?",
 			ErrNotOurs, m.table, old.Owner)
 	}
-	flags, err = m.strongest(f, old)
-	if errors.Is(err, nft.ErrOwned) && !f.asIs {
-		f.asIs = true
-		if flags, err = m.strongest(f, old); err != nil {
-			f.asIs = false // the error had another cause
+	flags, err = m.installBest(f, old)
+	if errors.Is(err, nft.ErrOwned) && !f.noRewrite {
+		f.noRewrite = true
+		if flags, err = m.installBest(f, old); err != nil {
+			f.noRewrite = false // the error had another cause
 		}
 	}
 	return flags, err
 }
 
-// strongest does the work of replace. old is the existing table, or nil.
-func (m *kernelMuter) strongest(f *muteFamily, old *nft.Table) (_ nft.TableFlags, err error) {
+// installBest does the work of replace. old is the existing table, or nil.
+func (m *kernelMuter) installBest(f *muteFamily, old *nft.Table) (_ nft.TableFlags, err error) {
 	for _, flags := range m.kinds {
 		if old != nil && old.Flags&nft.Persistent == flags&nft.Persistent {
 			// Keep the table and the chain, and replace only the rules. A new chain would come
@@ -218,7 +223,7 @@ func (m *kernelMuter) refill(f *muteFamily, flags nft.TableFlags) *nft.Batch {
 	b := new(nft.Batch)
 	b.Table(f.family, m.table, flags)
 	b.Flush(f.family, m.table)
-	f.rules(b, m.table, f.vips, f.asIs)
+	f.rules(b, m.table, f.vips, f.noRewrite)
 	return b
 }
 
@@ -229,7 +234,7 @@ func (m *kernelMuter) recreate(f *muteFamily, flags nft.TableFlags, old bool) *n
 		b.Delete(f.family, m.table)
 	}
 	b.Table(f.family, m.table, flags)
-	f.rules(b, m.table, f.vips, f.asIs)
+	f.rules(b, m.table, f.vips, f.noRewrite)
 	return b
 }
 
@@ -268,7 +273,7 @@ func (m *kernelMuter) Run(ctx context.Context) error {
 	g.Go(func() error {
 		err := m.watch.Run(ctx, func(_ nft.Family, table string) {
 			if table == m.table || table == "" { // news were lost
-				m.suspect()
+				m.requestCheck()
 			}
 		})
 		m.mu.Lock()
@@ -278,34 +283,32 @@ func (m *kernelMuter) Run(ctx context.Context) error {
 		}
 		return err
 	})
-	g.Go(func() error { return m.mending(ctx) })
+	g.Go(func() error { return m.restoreLoop(ctx) })
 	return g.Wait()
 }
 
-// suspect makes mending check the tables.
-func (m *kernelMuter) suspect() {
+// requestCheck makes mending check the tables.
+func (m *kernelMuter) requestCheck() {
 	select {
-	case m.mend <- struct{}{}:
+	case m.recheck <- struct{}{}:
 	default:
 	}
 }
 
-// mending restores tables that something else has removed.
-func (m *kernelMuter) mending(ctx context.Context) error {
-	for {
+// restoreLoop installs tables that the kernel has refused, or that something else has removed.
+func (m *kernelMuter) restoreLoop(ctx context.Context) error {
+	retry := backoff.Backoff{Min: firstMuteRetry, Max: lastMuteRetry}
+	for next := (<-chan time.Time)(nil); ; {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-m.mend:
+		case <-m.recheck:
+		case <-next:
 		}
-		if m.restore() {
-			continue
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(mendRetry):
-			m.suspect()
+		if next = nil; m.restore() {
+			retry.Reset()
+		} else {
+			next = time.After(retry.Next())
 		}
 	}
 }
@@ -317,9 +320,10 @@ func (m *kernelMuter) restore() bool {
 	if m.closed || !m.wanted {
 		return true
 	}
-	well := true
+	ok := true
 	for _, f := range m.families() {
-		if !f.muted { // muting never worked for this family
+		if !f.muted { // muting has not worked for this family so far
+			ok = (len(f.vips) == 0 || m.install(f) == nil) && ok
 			continue
 		}
 		if n, err := m.conn.Rules(f.family, m.table); err == nil && n == rulesPerVIP*len(f.vips) {
@@ -329,9 +333,9 @@ func (m *kernelMuter) restore() bool {
 		state.InForce = false
 		state.Restored++
 		f.set(state)
-		well = m.put(f) == nil && well
+		ok = m.install(f) == nil && ok
 	}
-	return well
+	return ok
 }
 
 // Follow implements follower: the rules contain this node's own address, which may have changed.
@@ -347,7 +351,7 @@ func (m *kernelMuter) Follow(now Interface) error {
 			}
 		}
 		if changed && f.muted && m.wanted && !m.closed {
-			errs = append(errs, m.put(f))
+			errs = append(errs, m.install(f))
 		}
 	}
 	return errors.Join(errs...)
@@ -400,14 +404,14 @@ func (m *kernelMuter) State() MuteState {
 type muteFamily struct {
 	family nft.Family
 	vips   []mutedVIP
-	rules  func(b *nft.Batch, table string, vips []mutedVIP, asIs bool)
-	// asIs means that the kernel's questions with a VIP as the sender go out unchanged: since Linux
+	rules  func(b *nft.Batch, table string, vips []mutedVIP, noRewrite bool)
+	// noRewrite means that the kernel's requests with a VIP as the sender go out unchanged: since Linux
 	// 6.18.44 no user namespace may change packets. If they were dropped, the active balancer could
-	// not find its clients. From a muted node that drains, such a question may mislead a neighbour
+	// not find its clients. From a muted node that drains, such a request may mislead a neighbour
 	// until the next announcement.
-	asIs   bool
-	commit func(*nft.Batch) error // nil but in tests: the connection's
-	muted  bool                   // it was in force once; the muter's mu protects it
+	noRewrite bool
+	commit    func(*nft.Batch) error // nil but in tests: the connection's
+	muted     bool                   // it was in force once; the muter's mu protects it
 
 	mu    sync.Mutex // protects state; never held across system calls
 	state Muting
@@ -435,7 +439,7 @@ type mutedVIP struct {
 const rulesPerVIP = 2
 
 // chainOut is the only chain of both tables. It filters what the kernel sends, not what it
-// receives. So the kernel still learns addresses from questions, and need not ask before it sends a
+// receives. So the kernel still learns addresses from requests, and need not ask before it sends a
 // packet; and announcements of other nodes reach its cache.
 const chainOut = "output"
 
@@ -459,7 +463,7 @@ const (
 // The second rule is for requests that the kernel sends for connections of the VIP. With the VIP as
 // the sender, they would change the neighbours' caches, even if this node no longer owns the VIP.
 // If they were dropped, the kernel could not find the hosts that it asks for.
-func arpRules(b *nft.Batch, table string, vips []mutedVIP, asIs bool) {
+func arpRules(b *nft.Batch, table string, vips []mutedVIP, noRewrite bool) {
 	reply := binary.BigEndian.AppendUint16(nil, uint16(arp.OperationReply))
 	b.Chain(nft.ARP, table, nft.Chain{Name: chainOut, Hook: nft.HookARPOut})
 	for _, v := range vips {
@@ -469,7 +473,7 @@ func arpRules(b *nft.Batch, table string, vips []mutedVIP, asIs bool) {
 		}
 		fromVIP := nft.Equal(nft.NetworkHeader, arpSenderIP, v.addr.AsSlice())
 		b.Rule(nft.ARP, table, chainOut, nft.Equal(nft.NetworkHeader, arpOperation, reply), fromVIP, nft.Drop)
-		if asIs {
+		if noRewrite {
 			b.Rule(nft.ARP, table, chainOut, fromVIP, nft.Equal(nft.NetworkHeader, arpTargetIP, v.addr.AsSlice()), nft.Drop)
 			continue
 		}
@@ -493,7 +497,7 @@ const (
 //			icmpv6 type nd-neighbor-solicit ip6 saddr VIP ip6 saddr set OWN
 //		}
 //	}
-func ndpRules(b *nft.Batch, table string, vips []mutedVIP, asIs bool) {
+func ndpRules(b *nft.Batch, table string, vips []mutedVIP, noRewrite bool) {
 	kind := func(t byte) nft.Part {
 		return append(nft.Protocol(protoICMPv6), nft.Equal(nft.TransportHeader, ndpType, []byte{t})...)
 	}
@@ -502,7 +506,7 @@ func ndpRules(b *nft.Batch, table string, vips []mutedVIP, asIs bool) {
 		addr := v.addr.AsSlice()
 		rewrite := nft.Drop // the node has no own address of this family to ask with
 		switch {
-		case asIs:
+		case noRewrite:
 			rewrite = nft.Accept
 		case v.own.IsValid():
 			rewrite = nft.SetPseudo(ip6Source, v.own.AsSlice())

@@ -21,8 +21,8 @@ import (
 
 	"github.com/mdlayher/packet"
 	"github.com/tandem-lb/tandem/internal/lab"
-	"github.com/tandem-lb/tandem/internal/nft"
-	"github.com/tandem-lb/tandem/internal/testneed"
+	"github.com/tandem-lb/tandem/internal/sys/nft"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/vip"
 	"github.com/tandem-lb/tandem/vip/viptest"
 	"github.com/vishvananda/netlink"
@@ -73,7 +73,7 @@ func TestFlushingTheRulesetDoesNotUnmute(t *testing.T) {
 	kinds(t, func(t *testing.T, a, client *kernelHost, node *viptest.Node, cfg vip.Config) {
 		flush, err := exec.LookPath("nft")
 		if err != nil {
-			testneed.Missing(t, "nft: apt-get install nftables")
+			testenv.Missing(t, "nft: apt-get install nftables")
 		}
 		before := node.Status()
 		for range 3 {
@@ -263,20 +263,47 @@ func TestWhereNftablesIsRefusedTheLeaseAloneHolds(t *testing.T) {
 	check(t, node.Unmute(t.Context()))
 }
 
+func TestMutingThatFailedIsTriedAgain(t *testing.T) {
+	t.Parallel()
+	h := kernelHosts(t, 2)
+	a, client := h[0], h[1]
+	cfg := viptest.Muted(t, a, bothVIPs...)
+	for _, family := range []nft.Family{nft.ARP, nft.IPv6} {
+		vip.RefuseTables(cfg.Muter, family, nft.ErrNotFound)
+	}
+	node := viptest.Start(t, a, cfg)
+	check(t, node.Claim(t.Context()))
+	if st := node.Status(); st.IPv4.Mode != vip.ModeLease || st.IPv6.Mode != vip.ModeLease {
+		t.Fatalf("%+v; want lease only at first", st)
+	}
+	vip.AcceptTables(cfg.Muter)
+	for end := time.Now().Add(10 * time.Second); !cfg.Muter.State().IPv4.InForce || !cfg.Muter.State().IPv6.InForce; time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("the kernel is still not muted: %+v", cfg.Muter.State())
+		}
+	}
+	for _, addr := range bothVIPs {
+		if !viptest.PointsAt(t, client, addr, a) {
+			t.Errorf("%s is no longer answered for", addr)
+		}
+	}
+	check(t, node.Mute(t.Context()))
+}
+
 // What a mute kernel and its neighbours say to each other, heard by a neighbour.
 
-// ear collects the frames of one station that a host receives.
-type ear struct {
+// sniffer collects the frames of one station that a host receives.
+type sniffer struct {
 	mu     sync.Mutex
 	frames []vip.Frame
 }
 
 // listenFor starts an ear on one host for the frames of another, until the test ends.
-func listenFor(t *testing.T, on, of *kernelHost) *ear {
+func listenFor(t *testing.T, on, of *kernelHost) *sniffer {
 	t.Helper()
 	wire, err := on.OpenWire()
 	check(t, err)
-	e := new(ear)
+	e := new(sniffer)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{}, 2)
 	go func() { wire.Run(ctx); ended <- struct{}{} }()
@@ -305,7 +332,7 @@ func listenFor(t *testing.T, on, of *kernelHost) *ear {
 }
 
 // heard returns the frames so far that fit.
-func (e *ear) heard(fits func(vip.Frame) bool) (found []vip.Frame) {
+func (e *sniffer) heard(fits func(vip.Frame) bool) (found []vip.Frame) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, f := range e.frames {
@@ -330,8 +357,8 @@ func (h *kernelHost) ownAddr(t *testing.T, of netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// sayAs sends a datagram from the VIP, so that the kernel asks for the receiver in the VIP's name.
-func (h *kernelHost) sayAs(t *testing.T, from, to netip.Addr) {
+// sendAs sends a datagram from the VIP, so that the kernel asks for the receiver in the VIP's name.
+func (h *kernelHost) sendAs(t *testing.T, from, to netip.Addr) {
 	t.Helper()
 	check(t, h.Forget(to))
 	check(t, h.Do(func() error {
@@ -365,7 +392,7 @@ func TestAMutedNodeAsksInItsOwnNameForConnectionsOfTheVIP(t *testing.T) {
 			check(t, err)
 			to := b.ownAddr(t, addr)
 			e := listenFor(t, b, a)
-			a.sayAs(t, addr, to)
+			a.sendAs(t, addr, to)
 			var questions []vip.Frame
 			viptest.Eventually(t, "b is asked", func() bool {
 				questions = e.heard(func(f vip.Frame) bool { return f.Target == to })
@@ -489,7 +516,7 @@ func TestAKernelThatAdvertisesWhenItComesUpDoesNotNameAMutedVIP(t *testing.T) {
 	}
 }
 
-func TestAMutedKernelLearnsFromQuestions(t *testing.T) {
+func TestAMutedKernelLearnsFromRequests(t *testing.T) {
 	t.Parallel()
 	for _, addr := range bothVIPs {
 		h := kernelHosts(t, 2)
@@ -497,8 +524,8 @@ func TestAMutedKernelLearnsFromQuestions(t *testing.T) {
 		node := viptest.Start(t, a, viptest.Muted(t, a, addr))
 		check(t, node.Claim(t.Context()))
 		asker := client.ownAddr(t, addr)
-		// The kernel joins the multicast group for questions about an IPv6 address a moment after it
-		// has the address, so it may miss the first question.
+		// The kernel joins the multicast group for requests about an IPv6 address a moment after it
+		// has the address, so it may miss the first request.
 		viptest.Eventually(t, "the node has learnt "+asker.String()+", who asked for "+addr.String(), func() bool {
 			check(t, errors.Join(a.Forget(asker), client.Forget(addr)))
 			if !viptest.PointsAt(t, client, addr, a) {
@@ -511,7 +538,7 @@ func TestAMutedKernelLearnsFromQuestions(t *testing.T) {
 	}
 }
 
-func TestAStrayQuestionIsNotAnswered(t *testing.T) {
+func TestAStrayRequestIsNotAnswered(t *testing.T) {
 	t.Parallel()
 	h := kernelHosts(t, 2)
 	a, client := h[0], h[1]
@@ -547,7 +574,7 @@ func TestAStrayQuestionIsNotAnswered(t *testing.T) {
 	}
 }
 
-// BenchmarkAnswer measures how long a host waits for the answer to its question.
+// BenchmarkAnswer measures how long a host waits for the answer to its request.
 func BenchmarkAnswer(b *testing.B) {
 	for _, by := range []string{"kernel", "keeper"} {
 		for _, addr := range bothVIPs {
@@ -611,7 +638,7 @@ func BenchmarkAnswer(b *testing.B) {
 const (
 	stampInterval = 5 * time.Millisecond
 	stampLimit    = 100 * time.Millisecond // of a gate
-	thinking      = 500 * time.Millisecond // how long the holder's loop reads adverts after a pause
+	stampPause    = 500 * time.Millisecond // how long the holder's loop reads adverts after a pause
 )
 
 func init() { play = holder }
@@ -659,7 +686,7 @@ func holder(role string) error {
 		case <-pause:
 			fmt.Println("waiting")
 			<-resume
-			time.Sleep(thinking)
+			time.Sleep(stampPause)
 			r := gate.Refused()
 			fmt.Println("stamping", time.Now().UnixNano(), r.Stale+r.Late)
 		}
@@ -699,7 +726,7 @@ func await(t *testing.T, said <-chan []string, word string) []string {
 	}
 }
 
-func TestAThawedProcessSaysNothingBeforeItsLoopHasStamped(t *testing.T) {
+func TestAThawedProcessSendsNothingBeforeItsLoopHasStamped(t *testing.T) {
 	t.Parallel()
 	h := kernelHosts(t, 2)
 	a, client := h[0], h[1]

@@ -75,16 +75,16 @@ func (c *Claimer) interfaceNow() Interface {
 	return c.st.Interface
 }
 
-// found lists the addresses of the group that are on this node while nothing is held.
-type found struct {
+// foundAddrs lists the addresses of the group that are on this node while nothing is held.
+type foundAddrs struct {
 	ours    []netip.Prefix // put there by an earlier Claim: they have a lease
 	foreign []netip.Prefix // put there by another program
 	err     error          // ErrNotOurs, if the kernel answers for a foreign one
 }
 
-// survey finds the addresses of the group on this node. Addresses of other programs do no harm while the
+// findAddrs finds the addresses of the group on this node. Addresses of other programs do no harm while the
 // kernel is silent about them. Call muteKernel first, since err depends on it.
-func (c *Claimer) survey(st LinkState) (f found) {
+func (c *Claimer) findAddrs(st LinkState) (f foundAddrs) {
 	for _, a := range st.Addrs {
 		vip := a.Prefix.Addr()
 		switch {
@@ -111,16 +111,21 @@ func (c *Claimer) survey(st LinkState) (f found) {
 func (c *Claimer) modeOf(a netip.Addr) Mode {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	return c.modeLocked(a)
+}
+
+func (c *Claimer) modeLocked(a netip.Addr) Mode {
+	c.followMuter()
 	if a.Is4() {
 		return c.st.IPv4.Mode
 	}
 	return c.st.IPv6.Mode
 }
 
-// takePlace removes IPv6 addresses of the group that have another prefix length than ours, since an interface
+// removeOtherPrefixes removes IPv6 addresses of the group that have another prefix length than ours, since an interface
 // can have an IPv6 address only once. IPv4 addresses stay, since other addresses may depend on them; ours can
 // be added beside them.
-func (c *Claimer) takePlace(ctx context.Context, st LinkState) error {
+func (c *Claimer) removeOtherPrefixes(ctx context.Context, st LinkState) error {
 	var errs []error
 	for _, a := range st.Addrs {
 		vip := a.Prefix.Addr()
@@ -137,12 +142,12 @@ type permission struct {
 	err error
 }
 
-// lookForObstacles finds out why a Claim would fail now, for Status.
-func (k *keeping) lookForObstacles(ctx context.Context, st LinkState, stErr error) {
-	there := k.survey(st)
+// updateBlocked finds out why a Claim would fail now, for Status.
+func (k *runner) updateBlocked(ctx context.Context, st LinkState, stErr error) {
+	there := k.findAddrs(st)
 	var blocked error
 	if _, held := k.heldSince(); !held {
-		blocked = k.obstacle(ctx, st, errors.Join(stErr, there.err))
+		blocked = k.blocker(ctx, st, errors.Join(stErr, there.err))
 	} else if errors.Is(stErr, ErrNoInterface) {
 		blocked = stErr
 	}
@@ -162,9 +167,9 @@ func (k *keeping) lookForObstacles(ctx context.Context, st LinkState, stErr erro
 	}
 }
 
-// obstacle returns why a Claim would fail, as far as that is known without trying. It asks the kernel from
+// blocker returns why a Claim would fail, as far as that is known without trying. It asks the kernel from
 // time to time, and at each call while the kernel refuses.
-func (k *keeping) obstacle(ctx context.Context, st LinkState, known error) error {
+func (k *runner) blocker(ctx context.Context, st LinkState, known error) error {
 	switch {
 	case known != nil:
 		return known

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tandem-lb/tandem/internal/nft"
+	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"github.com/tandem-lb/tandem/vip"
 	"github.com/tandem-lb/tandem/vip/viptest"
 	"github.com/vishvananda/netlink"

@@ -8,7 +8,7 @@ import (
 
 func TestAnInterfaceIsReadAgainWhenSomethingMayHaveChanged(t *testing.T) {
 	var (
-		r       reading
+		r       stateCache
 		reads   int
 		failure error
 		link    = true

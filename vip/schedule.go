@@ -21,7 +21,7 @@ var announceOffsets = [...]time.Duration{
 // hardly help.
 const announceRefresh = 30 * time.Second
 
-// schedule says when the next announcement is due. Its zero value is stopped. PURE.
+// schedule says when the next announcement is due. Its zero value is stopped. It is pure.
 type schedule struct {
 	start time.Time // of the claim; zero means stopped
 	n     int       // index of the next announcement

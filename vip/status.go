@@ -17,10 +17,10 @@ type Status struct {
 	Renewed    time.Time    // last renewal of the whole group which the kernel acknowledged
 	LeaseUntil time.Time    // when the addresses are removed unless they are renewed; zero when not held
 	Announced  uint64       // announcements sent, of all addresses, ever
-	Answered   uint64       // questions answered
-	Flooded    uint64       // questions not answered because there were too many in one second
+	Answered   uint64       // requests answered
+	Flooded    uint64       // requests not answered because there were too many in one second
 	Refused    uint64       // frames that the gate refused; Gate.Refused has the reasons
-	IPv4, IPv6 FamilyStatus // how questions are answered; settled when Run or Claim begins
+	IPv4, IPv6 FamilyStatus // how requests are answered; known once Run or Claim has begun
 	Carrier    bool         // as last seen by Run
 	Missed     uint64       // frames dropped because this node read too slowly
 	Err        error        // why the last renewal or announcement failed; nil when it did not
@@ -37,7 +37,7 @@ type Status struct {
 	Interface Interface
 }
 
-// FamilyStatus says how questions for the addresses of one family are answered.
+// FamilyStatus says how requests for the addresses of one family are answered.
 type FamilyStatus struct {
 	Mode Mode
 	// Muting says, with ModeKeeper, whether the table is there now. With ModeLease, Err is why it
@@ -50,6 +50,7 @@ func (c *Claimer) Status() Status {
 	muting := c.muting()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.followMuter()
 	st := c.st
 	st.Addrs, st.Foreign = slices.Clone(st.Addrs), slices.Clone(st.Foreign)
 	if st.IPv4.Mode != ModeNone {
@@ -61,8 +62,8 @@ func (c *Claimer) Status() Status {
 	return st
 }
 
-// noteTrouble keeps the error for Status. It logs only the first of several in a row.
-func (c *Claimer) noteTrouble(ctx context.Context, err error) {
+// recordError keeps the error for Status. It logs only the first of several in a row.
+func (c *Claimer) recordError(ctx context.Context, err error) {
 	if err == nil || ctx.Err() != nil {
 		return
 	}
@@ -75,7 +76,7 @@ func (c *Claimer) noteTrouble(ctx context.Context, err error) {
 	}
 }
 
-func (c *Claimer) noteMissed(n uint64) {
+func (c *Claimer) countMissed(n uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.st.Missed += n

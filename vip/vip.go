@@ -20,7 +20,7 @@ var (
 	// ErrNoInterface: the interface does not exist.
 	ErrNoInterface = errors.New("no such interface")
 	// ErrRenamed: the interface is missing, and one of another name has this node's address.
-	ErrRenamed = errors.New("another interface has taken its place; a new start finds it")
+	ErrRenamed = errors.New("another interface has taken its place; restart to use it")
 	// ErrClosed: the Link, Wire or Muter was closed.
 	ErrClosed = errors.New("use of a closed link or wire")
 	// ErrGateShut: the gate (Config.Gate) does not let this node speak for the addresses now.
@@ -110,7 +110,7 @@ type Wire interface {
 	Probe(ctx context.Context, addr netip.Addr) (owner net.HardwareAddr, err error)
 	// Announce sends one announcement that addr is at this interface.
 	Announce(ctx context.Context, addr netip.Addr) error
-	// Answer answers a question, which is an ARP request or a neighbour solicitation: its target is
+	// Answer answers a request, which is an ARP request or a neighbour solicitation: its target is
 	// at this interface.
 	Answer(ctx context.Context, question Frame) error
 	// Ask asks the host that has addr for its hardware address, with this node's own address as the

@@ -222,15 +222,15 @@ func (w *kernelWire) Answer(ctx context.Context, q Frame) error {
 		return err
 	}
 	err := w.send(q.Target,
-		func(mac net.HardwareAddr, _ netip.Addr) ([]byte, error) { return arpAnswer(mac, q) },
-		func(mac net.HardwareAddr, _ netip.Addr) []byte { return naAnswer(mac, q) })
+		func(mac net.HardwareAddr, _ netip.Addr) ([]byte, error) { return arpReply(mac, q) },
+		func(mac net.HardwareAddr, _ netip.Addr) []byte { return naReply(mac, q) })
 	if err != nil {
 		return w.wrap("answering for "+q.Target.String(), err)
 	}
 	return nil
 }
 
-// Ask implements Wire. The question has a sender, since one without would disturb a host that is
+// Ask implements Wire. The request has a sender, since one without would disturb a host that is
 // just probing for its own address (RFC 5227, 2.1.1; RFC 4862, 5.4.3).
 func (w *kernelWire) Ask(ctx context.Context, addr netip.Addr) error {
 	if err := ctx.Err(); err != nil {
@@ -242,21 +242,21 @@ func (w *kernelWire) Ask(ctx context.Context, addr netip.Addr) error {
 	}
 	err := w.send(addr,
 		func(mac net.HardwareAddr, addr netip.Addr) ([]byte, error) { return arpRequest(mac, own, addr) },
-		func(mac net.HardwareAddr, addr netip.Addr) []byte { return nsQuestion(mac, own, addr) })
+		func(mac net.HardwareAddr, addr netip.Addr) []byte { return nsRequest(mac, own, addr) })
 	if err != nil {
 		return w.wrap("asking "+addr.String(), err)
 	}
 	return nil
 }
 
-// AskAs implements introducer. The question goes only to the station.
+// AskAs implements introducer. The request goes only to the station.
 func (w *kernelWire) AskAs(ctx context.Context, addr netip.Addr, s Station) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	err := w.send(addr,
-		func(mac net.HardwareAddr, addr netip.Addr) ([]byte, error) { return arpQuestionTo(mac, addr, s) },
-		func(mac net.HardwareAddr, addr netip.Addr) []byte { return nsQuestionTo(mac, addr, s) })
+		func(mac net.HardwareAddr, addr netip.Addr) ([]byte, error) { return arpRequestTo(mac, addr, s) },
+		func(mac net.HardwareAddr, addr netip.Addr) []byte { return nsRequestTo(mac, addr, s) })
 	if err != nil {
 		return w.wrap("asking "+s.Addr.String()+" as "+addr.String(), err)
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/mdlayher/sdnotify"
 	"github.com/spf13/cobra"
 
 	"github.com/tandem-lb/tandem/internal/agent"
@@ -61,7 +62,7 @@ With --docker each container of this host that has the label tandem.pool is anno
 			for _, w := range cfg.Warnings {
 				log.Warn(w.Error())
 			}
-			return runAgent(agent.Config{Agent: *cfg, Version: version, Log: log})
+			return runAgent(agent.Config{Agent: *cfg, Version: version, Log: log, Stdout: logQueues.stdout.Relay(), Stderr: logQueues.stderr.Relay()})
 		},
 	}
 	f := cmd.Flags()
@@ -107,7 +108,13 @@ func runAgent(cfg agent.Config) error {
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, wanted...)
 	defer signal.Stop(signals)
-	code, err := agent.Run(context.Background(), cfg, withoutDoubles(signals))
+	cfg.Started = systemdReady(cfg.Log)
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	if err := startWitness(ctx, cfg.Witness, cfg.Log); err != nil {
+		return err
+	}
+	code, err := agent.Run(ctx, cfg, withoutDoubles(signals))
 	if err != nil {
 		return &exitError{code, err}
 	}
@@ -115,4 +122,24 @@ func runAgent(cfg agent.Config) error {
 		return &exitError{code: code}
 	}
 	return nil
+}
+
+// systemdReady returns the function that lets 'systemctl start' succeed, or nil if systemd does not wait for this
+// process. The apps must not find systemd's socket.
+func systemdReady(log *slog.Logger) func() {
+	socket := os.Getenv(sdnotify.Socket)
+	if socket == "" {
+		return nil
+	}
+	os.Unsetenv(sdnotify.Socket)
+	return func() {
+		systemd, err := sdnotify.Open(socket)
+		if err == nil {
+			defer systemd.Close()
+			err = systemd.Notify(sdnotify.Ready)
+		}
+		if err != nil {
+			log.Warn("cannot tell systemd that this process has started", "err", err)
+		}
+	}
 }

@@ -11,39 +11,40 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tandem-lb/tandem/internal/api"
-	"github.com/tandem-lb/tandem/internal/paint"
-	"github.com/tandem-lb/tandem/internal/status"
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
+	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
 func newBackends() *cobra.Command {
 	var (
-		look lookFlags
+		opts clientFlags
 		node string
-		more again
+		more watchFlag
 	)
 	cmd := &cobra.Command{
 		Use:     "backends [POOL…]",
 		Short:   "show every backend, and why one gets no requests",
-		GroupID: groupLook,
+		GroupID: groupShow,
 		Long: `Show the backends of all pools, or of the pools that you name: their state as all balancers
 see it (or --node alone), their load, and why one gets no requests. Then, for each pool:
 retries that were refused because the retry budget was spent, and ejected outliers.
 
-At the end stand the apps that are in no pool: their member is gone, their check fails, or
+Last come the apps that are in no pool: their member is gone, their check fails, or
 the pool does not accept them. 'tandem why BACKEND' explains one backend.`,
 		Example: `  tandem backends
   tandem backends web --node lb2
   tandem backends --watch
   tandem backends --json | jq '.backends[] | select(.why)'`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			client := api.NewClient(look.socket)
-			return more.run(cmd, look.json, func(ctx context.Context, w io.Writer) error {
-				return showBackends(ctx, w, client, node, args, look.json)
+			client := api.NewClient(opts.socket)
+			return more.run(cmd, opts.json, func(ctx context.Context, w io.Writer) error {
+				return showBackends(ctx, w, client, node, args, opts.json)
 			})
 		},
 	}
-	look.add(cmd)
+	opts.add(cmd)
 	nodeFlag(cmd, &node)
 	more.add(cmd)
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
@@ -77,7 +78,7 @@ func showBackends(ctx context.Context, w io.Writer, client *api.Client, node str
 
 // nodeFlag adds a flag that selects one balancer's view instead of all.
 func nodeFlag(cmd *cobra.Command, node *string) {
-	cmd.Flags().StringVar(node, "node", "", "what this balancer alone sees and carries (default all)")
+	cmd.Flags().StringVar(node, "node", "", "show only the view of this balancer (default all)")
 	completeFlag(cmd, "node", peerNames)
 }
 
@@ -128,15 +129,15 @@ type poolRow struct {
 func (r poolRow) String() string {
 	var parts []string
 	for _, c := range []struct {
-		n    uint64
-		what string
+		n               uint64
+		one, many, what string
 	}{
-		{r.RetriesRefused, "retries refused (the budget was spent)"},
-		{r.Ejections, "outliers ejected"},
-		{r.EjectionsRefused, "ejections refused (too many were out)"},
+		{r.RetriesRefused, "retry", "retries", "refused (the budget was spent)"},
+		{r.Ejections, "outlier", "outliers", "ejected"},
+		{r.EjectionsRefused, "ejection", "ejections", "refused (too many were out)"},
 	} {
 		if c.n > 0 {
-			parts = append(parts, fmt.Sprint(c.n, " ", c.what))
+			parts = append(parts, plural.Count(c.n, c.one, c.many)+" "+c.what)
 		}
 	}
 	return strings.Join(parts, ", ")
@@ -146,7 +147,7 @@ func (r poolRow) String() string {
 func poolRows(c status.Cluster) []poolRow {
 	out := []poolRow{}
 	for _, v := range c.Nodes {
-		if !v.Heard() {
+		if !v.Fresh() {
 			continue
 		}
 		for _, p := range v.Status.Pools {
@@ -212,7 +213,7 @@ func (l *backendList) keep(pools []string) error {
 func (l *backendList) print(w io.Writer, c status.Cluster) error {
 	printSources(w, c)
 	fmt.Fprintln(w)
-	if len(l.Backends)+len(l.Outside) == 0 && len(l.pools) > 0 && !slices.ContainsFunc(c.Nodes, func(v status.NodeView) bool { return untold(v) > 0 }) {
+	if len(l.Backends)+len(l.Outside) == 0 && len(l.pools) > 0 && !slices.ContainsFunc(c.Nodes, func(v status.NodeView) bool { return omittedBackends(v) > 0 }) {
 		_, err := fmt.Fprintf(w, "no backends; start 'tandem agent --pool %s' beside an app, or list its address in [pool.%s]\n", l.pools[0], l.pools[0])
 		return err
 	}
@@ -230,7 +231,7 @@ func printRefused(w io.Writer, pools []poolRow) {
 	gap := "\n"
 	for _, p := range pools {
 		if what := p.String(); what != "" {
-			fmt.Fprintf(w, "%s%s: %s\n", gap, paint.To(w).Bold(p.Pool), what)
+			fmt.Fprintf(w, "%s%s: %s\n", gap, color.To(w).Bold(p.Pool), what)
 			gap = ""
 		}
 	}
@@ -241,7 +242,7 @@ func printOutside(w io.Writer, outside []status.Outside) error {
 	if len(outside) == 0 {
 		return nil
 	}
-	fmt.Fprintln(w, "\n"+paint.To(w).Yellow("in no pool:"))
+	fmt.Fprintln(w, "\n"+color.To(w).Yellow("in no pool:"))
 	t := newTable(w, "POOL", "APP", "ADDRESS", "WHY")
 	for _, o := range outside {
 		addr := ""

@@ -4,27 +4,55 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"log"
 	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/logqueue"
 )
 
+// logQueues are a daemon's standard error and standard output, which never block.
+var logQueues struct{ stderr, stdout *logqueue.Writer }
+
+// flushTime is how long a daemon waits for its logs when it ends.
+const flushTime = time.Second
+
 // newLog creates the log of a daemon: text on standard error, with one line for each event. The daemon lives on if the
-// program that reads its output dies. For that the signal must be caught; children would inherit an ignored one.
+// program that reads its output stalls or dies. For that SIGPIPE must be caught; children would inherit an ignored one.
 func newLog(process string, level slog.Leveler) *slog.Logger {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
-	return slog.New(slog.NewTextHandler(standardError(), &slog.HandlerOptions{Level: level})).With("process", process)
+	to := func(w io.Writer, level slog.Leveler) *slog.Logger {
+		return slog.New(slog.NewTextHandler(withPriority(w), &slog.HandlerOptions{Level: level})).With("process", process)
+	}
+	notice := func(lines uint64) []byte {
+		var b bytes.Buffer
+		to(&b, nil).Warn("log lines were dropped, because this output was blocked or failed", "lines", lines)
+		return b.Bytes()
+	}
+	logQueues.stderr, logQueues.stdout = logqueue.New(os.Stderr, notice), logqueue.New(os.Stdout, notice)
+	log.SetOutput(logQueues.stderr) // libraries such as net/http write there
+	return to(logQueues.stderr, level)
 }
 
-// standardError is the destination of errors and logs. If it is the journal, each line gets its priority, so that
-// 'journalctl -p err' finds errors.
-func standardError() io.Writer {
-	if stream := os.Getenv("JOURNAL_STREAM"); stream != "" && stream == identity(os.Stderr) {
-		return journal{os.Stderr}
+// flushLogs gives the last lines of a daemon a moment to be written.
+func flushLogs() {
+	if logQueues.stderr != nil {
+		deadline := time.Now().Add(flushTime)
+		logQueues.stderr.Flush(deadline)
+		logQueues.stdout.Flush(deadline)
 	}
-	return os.Stderr
+}
+
+// withPriority wraps a writer that leads to standard error. If that is the journal, each line gets its priority, so
+// that 'journalctl -p err' finds errors.
+func withPriority(w io.Writer) io.Writer {
+	if stream := os.Getenv("JOURNAL_STREAM"); stream != "" && stream == identity(os.Stderr) {
+		return journal{w}
+	}
+	return w
 }
 
 // journal adds the priority before each line, in the form of sd-daemon(3).
@@ -52,8 +80,8 @@ func (j journal) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// sameOrder is the longest time between two signals that count as one.
-const sameOrder = 100 * time.Millisecond
+// doubleSignalWindow is the longest time between two signals that count as one.
+const doubleSignalWindow = 100 * time.Millisecond
 
 // withoutDoubles passes signals on, but drops a SIGTERM or SIGINT that comes twice at almost the same time. timeout(1)
 // and some supervisors send it both to the process and to its group. Otherwise the second one would end everything by
@@ -65,7 +93,7 @@ func withoutDoubles(signals <-chan os.Signal) <-chan os.Signal {
 		for sig := range signals {
 			if sig == syscall.SIGTERM || sig == syscall.SIGINT {
 				now := time.Now()
-				if now.Sub(last) < sameOrder {
+				if now.Sub(last) < doubleSignalWindow {
 					continue
 				}
 				last = now

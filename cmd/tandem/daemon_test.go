@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestASignalThatIsSentTwiceAtOnceIsOneOrder(t *testing.T) {
+func TestASignalThatIsSentTwiceAtOnceIsOneCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		signals := make(chan os.Signal, 8)
 		out := withoutDoubles(signals)
@@ -31,7 +31,7 @@ func TestASignalThatIsSentTwiceAtOnceIsOneOrder(t *testing.T) {
 		if want := []os.Signal{syscall.SIGHUP, syscall.SIGHUP, syscall.SIGTERM}; !slices.Equal(got, want) {
 			t.Errorf("at once: %v, want %v", got, want)
 		}
-		time.Sleep(sameOrder)
+		time.Sleep(doubleSignalWindow)
 		signals <- syscall.SIGTERM
 		if take(); len(got) != 4 {
 			t.Errorf("a second order is not passed on: %v", got)

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/tandem-lb/tandem/internal/demo"
 	"github.com/tandem-lb/tandem/internal/lab"
-	"github.com/tandem-lb/tandem/internal/webapp"
+	"github.com/tandem-lb/tandem/internal/tools/demo"
+	"github.com/tandem-lb/tandem/internal/tools/webapp"
 )
 
 func newDemo() *cobra.Command {

@@ -16,12 +16,13 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"github.com/tandem-lb/tandem/internal/agent"
-	"github.com/tandem-lb/tandem/internal/api"
+
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/internal/doctor"
-	"github.com/tandem-lb/tandem/internal/paint"
-	"github.com/tandem-lb/tandem/internal/status"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
+	"github.com/tandem-lb/tandem/internal/tools/color"
+	"github.com/tandem-lb/tandem/internal/tools/doctor"
 )
 
 // defaultConfig is the path of the configuration in packages and in the unit.
@@ -29,7 +30,7 @@ const defaultConfig = "/etc/tandem/tandem.toml"
 
 func newDoctor() *cobra.Command {
 	var (
-		look   lookFlags
+		opts   clientFlags
 		file   string
 		flags  config.Flags
 		listen time.Duration
@@ -49,9 +50,11 @@ says what is there, why it matters and what to do. It checks:
   - other VRRP routers on the network
   - whether the other balancers answer, hear this one, and get large packets
   - keys and configurations that differ
+  - MySQL servers whose check only connects
 
 Nothing is changed. It sends an ARP probe for each VIP, and connects to the other balancers
-and pings them. The VIPs and balancers are those of the configuration, or of the flags, which
+and pings them. It connects to backends of TCP services, and tries to log in to those that
+greet like MySQL. The VIPs and balancers are those of the configuration, or of the flags, which
 are the same as for 'tandem lb'.
 
 The exit code is 0 if there is no error; warnings do not count. Run it as root: otherwise it
@@ -65,19 +68,20 @@ leave other containers out.`,
   sudo tandem doctor --json | jq '.[] | select(.level == "error")'`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if docker != "" {
-				return doctorOfDocker(cmd, docker, flags.Advertise, look.json)
+				return doctorOfDocker(cmd, docker, flags.Advertise, opts.json)
 			}
 			cfg, err := doctorConfig(file, flags, cluster)
 			if err != nil {
 				return err
 			}
-			running, err := runningBalancer(cmd.Context(), cmp.Or(look.socket, cfg.Control.Socket))
+			running, err := runningBalancer(cmd.Context(), cmp.Or(opts.socket, cfg.Control.Socket))
 			if err != nil {
 				return err
 			}
-			want := wanted(cmd.Context(), cfg)
+			want := doctorInput(cmd.Context(), cfg)
 			if running != nil && len(want.VIPs) == 0 { // the balancer was started with flags only
 				want.VIPs, want.Interface = running.VIPs, running.Interface
+				want.Following = want.VIPs[min(1, len(want.VIPs)):]
 				want.Peers = slices.SortedFunc(maps.Keys(running.At), netip.Addr.Compare)
 				for addr, node := range running.HeardAt {
 					if !slices.Contains(running.Balancers, node) { // gossip does not reach the node
@@ -85,8 +89,9 @@ leave other containers out.`,
 					}
 				}
 			}
+			want.BareChecks = bareChecks(cfg, running)
 			found := doctor.Check(doctor.Collect(cmd.Context(), want, running, listen))
-			if look.json {
+			if opts.json {
 				err = printJSON(cmd.OutOrStdout(), found)
 			} else {
 				err = printFindings(cmd.OutOrStdout(), found, running != nil)
@@ -98,8 +103,8 @@ leave other containers out.`,
 		},
 	}
 	f := cmd.Flags()
-	look.add(cmd)
-	f.Lookup("socket").DefValue, look.socket = "", ""
+	opts.add(cmd)
+	f.Lookup("socket").DefValue, opts.socket = "", ""
 	f.Lookup("socket").Usage = "control socket of the balancer (default the configuration's)"
 	f.StringVarP(&file, "config", "c", "", "configuration file (default "+defaultConfig+", if it is there)")
 	nodeFlags(f, &flags.Overrides)
@@ -112,7 +117,7 @@ leave other containers out.`,
 // doctorConfig reads the configuration that the balancer is started with.
 func doctorConfig(file string, flags config.Flags, cluster *pflag.FlagSet) (*config.Config, error) {
 	if _, err := os.Stat(defaultConfig); err == nil && file == "" && len(flags.VIPs) == 0 {
-		if err := noneGiven(cluster, defaultConfig, "give --vip, too, to do without the file"); err != nil {
+		if err := noneSet(cluster, defaultConfig, "give --vip, too, to do without the file"); err != nil {
 			return nil, err
 		}
 		file = defaultConfig
@@ -121,13 +126,16 @@ func doctorConfig(file string, flags config.Flags, cluster *pflag.FlagSet) (*con
 	return loadConfig(file, flags, cluster)
 }
 
-// wanted translates the configuration for package doctor.
-func wanted(ctx context.Context, c *config.Config) doctor.Wanted {
+// doctorInput translates the configuration for package doctor.
+func doctorInput(ctx context.Context, c *config.Config) doctor.Wanted {
 	w := doctor.Wanted{
 		Node: c.Node.Name, Misnamed: c.Misnamed(), Interface: c.Node.Interface, GossipPort: c.Cluster.Gossip.Port(), AdvertPort: c.Cluster.AdvertPort, StatusPort: c.Control.Status.Port(),
 	}
-	for _, v := range c.VIPs {
+	for i, v := range c.VIPs {
 		w.VIPs = append(w.VIPs, v.Address)
+		if v.Interface == "" && v.Hook == nil && slices.ContainsFunc(c.VIPs[:i], func(first config.VIP) bool { return first.Group == v.Group }) {
+			w.Following = append(w.Following, v.Address)
+		}
 		w.Interface, w.Hook = cmp.Or(v.Interface, w.Interface), w.Hook || v.Hook != nil
 	}
 	for _, f := range c.Frontends {
@@ -188,7 +196,7 @@ func runningBalancer(ctx context.Context, socket string) (*doctor.Running, error
 	c, err := client.Cluster(ctx)
 	v, _ := c.Find(c.Node)
 	if err == nil && v.Status == nil {
-		err = fmt.Errorf("the balancer on %s does not say how it is", socket)
+		err = fmt.Errorf("the balancer on %s reported no status", socket)
 	}
 	switch {
 	case errors.Is(err, os.ErrPermission):
@@ -200,9 +208,16 @@ func runningBalancer(ctx context.Context, socket string) (*doctor.Running, error
 	}
 	s := *v.Status
 	r := &doctor.Running{Node: s.Node, At: map[netip.Addr]string{}, HeardAt: map[netip.Addr]string{}, OtherKey: s.Adverts.OtherKey, Authenticated: s.Authenticated, Encrypted: s.Encrypted, OtherConfigs: s.Config.Others, Routers: map[netip.Addr]string{}}
+	addTroubles(r, c)
 	for _, c := range s.Certificates {
 		if c.Ordered != nil && c.Ordered.Failures > 0 {
 			r.NotIssued = append(r.NotIssued, strings.Join(c.Names, ", ")+": "+c.Ordered.Error)
+		}
+	}
+	r.Backends = map[string][]netip.AddrPort{}
+	for _, p := range s.Pools {
+		for _, b := range p.Backends {
+			r.Backends[p.Name] = append(r.Backends[p.Name], b.Addr)
 		}
 	}
 	if s.Consul != nil {
@@ -251,16 +266,25 @@ func runningBalancer(ctx context.Context, socket string) (*doctor.Running, error
 func doctorGroup(g status.Group, interval time.Duration) doctor.Group {
 	out := doctor.Group{
 		Name: g.Name, State: g.State, Reason: g.Reason, Active: g.Active, Foreign: g.Foreign, Answers: g.Answers.IPv4, Note: g.Answers.Note, Lossy: g.Lossy,
-		SelfTests: map[string]string{}, NoVIP: map[string]string{},
+		SelfTests: map[string]string{}, NoVIP: map[string]string{}, Problems: map[string]string{}, CannotServe: g.CannotServe, ForwardError: g.ForwardError,
+		NATProblems: map[string]string{},
 	}
 	for _, f := range g.Forwards {
 		maps.Copy(out.NoVIP, f.NoVIP)
+		if f.NAT != nil {
+			maps.Copy(out.NATProblems, f.Problems)
+			continue
+		}
+		maps.Copy(out.Problems, f.Problems)
+	}
+	if g.Tracking != nil {
+		out.NATWarnings = g.Tracking.Warnings
 	}
 	if out.Answers == "none" {
 		out.Answers = g.Answers.IPv6
 	}
 	for _, p := range g.Peers {
-		if p.HeardAgo < heardFor(interval) {
+		if p.HeardAgo < advertMaxAge(interval) {
 			out.Heard = append(out.Heard, p.Node)
 		}
 	}
@@ -275,11 +299,13 @@ func doctorGroup(g status.Group, interval time.Duration) doctor.Group {
 // deafTo returns the balancers that report that they do not hear the answering one.
 func deafTo(c status.Cluster, group string) (names []string) {
 	for _, v := range c.Nodes {
-		if v.Node == c.Node || !v.Heard() {
+		if v.Node == c.Node || !v.Fresh() {
 			continue
 		}
 		for _, g := range v.Status.Groups {
-			hears := slices.ContainsFunc(g.Peers, func(p status.Peer) bool { return p.Node == c.Node && p.HeardAgo < heardFor(v.Status.AdvertInterval) })
+			hears := slices.ContainsFunc(g.Peers, func(p status.Peer) bool {
+				return p.Node == c.Node && p.HeardAgo < advertMaxAge(v.Status.AdvertInterval)
+			})
 			if g.Name == group && !hears {
 				names = append(names, v.Node)
 			}
@@ -288,12 +314,12 @@ func deafTo(c status.Cluster, group string) (names []string) {
 	return names
 }
 
-// heardFor is how long an advert counts as recent.
-func heardFor(interval time.Duration) time.Duration { return max(time.Second, 10*interval) }
+// advertMaxAge is how long an advert counts as recent.
+func advertMaxAge(interval time.Duration) time.Duration { return max(time.Second, 10*interval) }
 
 // keysDiffer returns the members with other gossip keys than this node.
 func keysDiffer(ctx context.Context, client *api.Client, own string) (names []string) {
-	k, err := client.Keys(ctx, api.KeyOrder{Do: "list"})
+	k, err := client.Keys(ctx, api.KeyCommand{Do: "list"})
 	if err != nil {
 		return nil
 	}
@@ -317,8 +343,8 @@ func printFindings(w io.Writer, found []doctor.Finding, running bool) error {
 }
 
 func listFindings(w io.Writer, found []doctor.Finding) error {
-	ink := paint.To(w)
-	levels := map[string]alarm{doctor.Error: broken, doctor.Warning: look, doctor.Good: good}
+	ink := color.To(w)
+	levels := map[string]alarm{doctor.Error: broken, doctor.Warning: warn, doctor.Good: good}
 	counts := map[string]int{}
 	for _, f := range found {
 		counts[f.Level]++
@@ -330,8 +356,7 @@ func listFindings(w io.Writer, found []doctor.Finding) error {
 			fmt.Fprintf(w, "         fix: %s\n", f.Fix)
 		}
 	}
-	many := func(n int, what string) string { return fmt.Sprintf("%d %s%s", n, what, either(n == 1, "", "s")) }
-	_, err := fmt.Fprintf(w, "\n%s, %s, %s, %d good\n", many(counts[doctor.Error], "error"), many(counts[doctor.Warning], "warning"), many(counts[doctor.Note], "note"), counts[doctor.Good])
+	_, err := fmt.Fprintf(w, "\n%s, %s, %s, %d good\n", plural.Count(counts[doctor.Error], "error"), plural.Count(counts[doctor.Warning], "warning"), plural.Count(counts[doctor.Note], "note"), counts[doctor.Good])
 	return err
 }
 
@@ -357,52 +382,4 @@ func doctorOfDocker(cmd *cobra.Command, socket, advertise string, asJSON bool) e
 		err = &exitError{code: exitFailed}
 	}
 	return err
-}
-
-// dockerFindings describe how 'tandem agent --docker' would announce this host's containers.
-func dockerFindings(ctx context.Context, socket, advertise string) []doctor.Finding {
-	self, err := netip.ParseAddr(advertise)
-	for _, a := range ownAddrs() {
-		if err != nil && !a.IsLoopback() && !a.IsLinkLocalUnicast() {
-			self, err = a, nil
-		}
-	}
-	seen, routes, err := agent.LookAtDocker(ctx, config.Docker{Socket: socket}, self)
-	if err != nil {
-		return []doctor.Finding{{
-			ID: "docker-silent", Level: doctor.Error, What: err.Error(), Why: "No container can be announced.",
-			Fix: "start Docker, run this as root, or name its socket: --docker=PATH",
-		}}
-	}
-	found := []doctor.Finding{}
-	announced := 0
-	for _, c := range seen.Containers {
-		if c.Why != "" {
-			found = append(found, doctor.Finding{ID: "container-not-announced", Level: doctor.Warning, What: fmt.Sprintf("The container %s is not announced: %s.", c.Container, c.Why)})
-			continue
-		}
-		announced++
-		found = append(found, doctor.Finding{ID: "container", Level: doctor.Good, What: fmt.Sprintf("The container %s joins the pool %s, at %s.", c.Container, c.Pool, c.Addr)})
-	}
-	if len(seen.Containers) == 0 {
-		found = append(found, doctor.Finding{
-			ID: "no-container", Level: doctor.Note, What: fmt.Sprintf("Docker Engine %s runs no container that has the label tandem.pool, or Traefik's.", seen.Engine),
-			Fix: "docker run --label tandem.pool=web …",
-		})
-	}
-	if len(routes) > 0 {
-		var rules strings.Builder
-		for _, r := range routes {
-			rules.WriteString("\n" + r.TOML())
-		}
-		found = append(found, doctor.Finding{
-			ID: "traefik-rules", Level: doctor.Note, What: "Traefik's labels say which requests a container gets.",
-			Why: "Here the balancers' configuration does, so that no container can take the requests of another.",
-			Fix: "have these rules, in this order, below [[frontend]], and a [pool.NAME] for each pool:\n" + rules.String(),
-		})
-	}
-	if seen.Error != "" {
-		found = append(found, doctor.Finding{ID: "traefik-rule-unknown", Level: doctor.Warning, What: seen.Error, Fix: "write such a rule yourself: [[frontend.rule]]"})
-	}
-	return found
 }

@@ -13,20 +13,20 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
-	"github.com/tandem-lb/tandem/internal/guide"
+	"github.com/tandem-lb/tandem/internal/test/doctest"
 )
 
 const repository = "../.."
 
-func documents(t *testing.T) []guide.Document {
+func documents(t *testing.T) []doctest.Document {
 	t.Helper()
-	files, err := guide.Files(repository)
+	files, err := doctest.Files(repository)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var docs []guide.Document
+	var docs []doctest.Document
 	for _, f := range files {
-		d, err := guide.Read(f)
+		d, err := doctest.Read(f)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -43,7 +43,7 @@ type spoken struct {
 }
 
 // commandsOf returns every command line of a document, for any program.
-func commandsOf(d guide.Document) (all []spoken) {
+func commandsOf(d doctest.Document) (all []spoken) {
 	for _, b := range d.Blocks {
 		if b.TOML() {
 			continue
@@ -54,13 +54,13 @@ func commandsOf(d guide.Document) (all []spoken) {
 				i++
 				line = strings.TrimSuffix(line, `\`) + b.Lines[i]
 			}
-			for _, w := range guide.Words(line) {
+			for _, w := range doctest.Words(line) {
 				all = append(all, spoken{at, w, true})
 			}
 		}
 	}
 	for _, c := range d.Code {
-		for _, w := range guide.Words(c.Text) {
+		for _, w := range doctest.Words(c.Text) {
 			all = append(all, spoken{c.At(), w, false})
 		}
 	}
@@ -165,8 +165,8 @@ func TestEveryLinkInTheDocumentsLeadsSomewhere(t *testing.T) {
 			if u.Fragment == "" {
 				continue
 			}
-			to, err := guide.Read(target)
-			if err != nil || !slices.ContainsFunc(to.Headings, func(h string) bool { return guide.Anchor(h) == u.Fragment }) {
+			to, err := doctest.Read(target)
+			if err != nil || !slices.ContainsFunc(to.Headings, func(h string) bool { return doctest.Anchor(h) == u.Fragment }) {
 				t.Errorf("%s: %q: there is no such heading, %v", l.At(), l.Text, err)
 			}
 		}
@@ -219,15 +219,19 @@ func hasTest(t *testing.T, at, dir, pattern string) {
 // those of the system.
 var standIns = map[string]string{
 	"/etc/tandem/tandem.toml":         "deploy/examples/small.toml",
-	"/etc/haproxy/haproxy.cfg":        "internal/importer/testdata/roundrobin.cfg",
-	"/etc/keepalived/keepalived.conf": "internal/importer/testdata/vip.conf",
-	"keepalived.conf":                 "internal/importer/testdata/vip.conf",
+	"/etc/haproxy/haproxy.cfg":        "internal/tools/importer/testdata/roundrobin.cfg",
+	"/etc/keepalived/keepalived.conf": "internal/tools/importer/testdata/vip.conf",
+	"keepalived.conf":                 "internal/tools/importer/testdata/vip.conf",
 	"deploy/examples/site.toml":       "deploy/examples/small.toml", // its keys do not exist here
 }
 
 func TestTheHarmlessCommandsInTheDocumentsRun(t *testing.T) {
 	agent := filepath.Join(t.TempDir(), "agent.toml")
 	if err := os.WriteFile(agent, []byte("[[app]]\npool = \"web\"\nport = 3000\n\n[cluster]\njoin = [\"192.168.42.42\"]\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	key := filepath.Join(t.TempDir(), "balancer.key")
+	if _, err := makeKeys([]string{key}); err != nil {
 		t.Fatal(err)
 	}
 	root, err := filepath.Abs(repository)
@@ -247,6 +251,9 @@ func TestTheHarmlessCommandsInTheDocumentsRun(t *testing.T) {
 				}
 				if a == "/etc/tandem/agent.toml" {
 					args[i] = agent
+				}
+				if a == "/etc/tandem/balancer.key" {
+					args[i] = key
 				}
 			}
 			t.Chdir(t.TempDir())
@@ -315,7 +322,7 @@ func TestEveryCommandIsExplainedAndShowsAnExample(t *testing.T) {
 
 func TestEveryCommandThatPrintsDataHasJSON(t *testing.T) {
 	without := map[string]bool{ // commands that run, or that write a file in its own format
-		"lb": true, "agent": true, "demo": true, "check": true, "keygen": true, "release": true, "version": true, "help": true, "completion": true,
+		"lb": true, "agent": true, "witness": true, "demo": true, "check": true, "keygen": true, "release": true, "version": true, "help": true, "completion": true,
 		"bash": true, "zsh": true, "fish": true, "powershell": true, "watch": true, "top": true, "keys": true, // keys needs list, add, use or remove
 		"init":     true,                 // leads a person through the steps
 		"template": true, "render": true, // the first needs a subcommand, the second writes a file of any format
@@ -364,24 +371,30 @@ func TestTheVersionSaysAllThatIsStamped(t *testing.T) {
 			{Key: "vcs.revision", Value: "c453f47"}, {Key: "vcs.time", Value: "2026-11-30T14:49:54Z"}, {Key: "vcs.modified", Value: "true"},
 		},
 	}
-	var said strings.Builder
-	if err := buildOf(info).write(&said); err != nil {
+	var shown strings.Builder
+	if err := buildOf(info).write(&shown); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
 		"tandem v1.2.3\n\n", "commit    c453f47 of 2026-11-30 14:49:54 UTC, and changes that are in no commit\n",
 		"modules   a.example/one v1.0.0\n          b.example/two v2.0.1\n",
 	} {
-		if !strings.Contains(said.String(), want) {
-			t.Errorf("no %q in\n%s", want, &said)
+		if !strings.Contains(shown.String(), want) {
+			t.Errorf("no %q in\n%s", want, &shown)
 		}
 	}
 }
 
-func TestAVersionThatNobodyKnowsIsDev(t *testing.T) {
-	for _, main := range []string{"", "(devel)"} {
-		if got := buildOf(&debug.BuildInfo{Main: debug.Module{Version: main}}).Version; got != "dev" {
-			t.Errorf("%q: %q, want dev", main, got)
+func TestABuildWithoutATagShowsTheReleaseToo(t *testing.T) {
+	for stamped, want := range map[string]string{
+		"":                                   release + "+dev",
+		"(devel)":                            release + "+dev",
+		"v0.0.0-20261130144954-c453f47aa001": release + "+20261130144954.c453f47aa001",
+		"v0.0.0-20261130144954-c453f47aa001+dirty": release + "+20261130144954.c453f47aa001.dirty",
+		"v1.2.4-0.20261130144954-c453f47aa001":     "v1.2.4-0.20261130144954-c453f47aa001",
+	} {
+		if got := buildOf(&debug.BuildInfo{Main: debug.Module{Version: stamped}}).Version; got != want {
+			t.Errorf("%q: %q, want %q", stamped, got, want)
 		}
 	}
 }

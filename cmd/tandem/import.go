@@ -11,9 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tandem-lb/tandem/internal/compare"
-	"github.com/tandem-lb/tandem/internal/importer"
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
+	"github.com/tandem-lb/tandem/internal/tools/compare"
+	"github.com/tandem-lb/tandem/internal/tools/importer"
 )
 
 // maxImport limits a file to import, in bytes.
@@ -37,8 +38,8 @@ lines have no counterpart. --all also lists the lines that were converted.
 
 --compare tests the result, if haproxy is installed: it starts HAProxy with the old file and
 Tandem with the new one, in namespaces with a mock in place of each server. It sends both the
-same requests, and shows where the answers differ. It needs no root, but must be able to read
-the certificates.
+same requests, shows where clients or servers see a difference, and lists what it could not
+ask. It needs no root, but must be able to read the certificates.
 
 Variables in the files come from the environment of this command, so run it with that of the
 service (systemd: EnvironmentFile). Relative names of certificates and other files are looked
@@ -89,7 +90,7 @@ line, accept it by --accept FILE:LINE. Then make the key files: tandem keygen.`,
 			if err != nil {
 				return err
 			}
-			return letIn(r.Report, accepted)
+			return checkAccepted(r.Report, accepted)
 		},
 	}
 	f := cmd.Flags()
@@ -124,9 +125,9 @@ func compared(cmd *cobra.Command, o compare.Options) error {
 	return r.Print(cmd.ErrOrStderr())
 }
 
-// letIn returns an error if the new configuration refuses less than its sources did. So a script does not use it by
+// checkAccepted returns an error if the new configuration refuses less than its sources did. So a script does not use it by
 // accident.
-func letIn(report []importer.Item, accepted []string) error {
+func checkAccepted(report []importer.Item, accepted []string) error {
 	var places []string
 	for _, i := range report {
 		if at := fmt.Sprintf("%s:%d", i.File, i.Line); i.LetsIn && !slices.Contains(accepted, at) {
@@ -136,7 +137,7 @@ func letIn(report []importer.Item, accepted []string) error {
 	if len(places) == 0 {
 		return nil
 	}
-	return fmt.Errorf("what was written lets in more than %s did: see the report, refuse it by allow, deny or rules of the frontend, and import with --accept %s then", strings.Join(places, ", "), places[0])
+	return fmt.Errorf("the new configuration lets in more than %s did: see the report, add allow, deny or rules to the frontend, then import again with --accept %s", strings.Join(places, ", "), places[0])
 }
 
 func readBounded(name string) ([]byte, error) {
@@ -155,7 +156,7 @@ func readBounded(name string) ([]byte, error) {
 func printImport(w io.Writer, report []importer.Item, all bool) error {
 	counts := map[string]int{}
 	note := "" // consecutive lines with the same note share it
-	say := func(next string) {
+	flushNote := func(next string) {
 		if note != "" && next != note {
 			fmt.Fprintf(w, "    %s\n", note)
 		}
@@ -166,14 +167,14 @@ func printImport(w io.Writer, report []importer.Item, all bool) error {
 		if i.Became == importer.Taken && !all {
 			continue
 		}
-		say(i.Note)
+		flushNote(i.Note)
 		if i.Line > 0 {
 			fmt.Fprintf(w, "%s:%d: %s: %s\n", i.File, i.Line, i.Became, i.Text)
 		} else {
 			fmt.Fprintf(w, "%s:\n", i.Became)
 		}
 	}
-	say("")
-	_, err := fmt.Fprintf(w, "%d lines taken, %d changed, %d left\n", counts[importer.Taken], counts[importer.Changed], counts[importer.Left])
+	flushNote("")
+	_, err := fmt.Fprintf(w, "%s taken, %d changed, %d left\n", plural.Count(counts[importer.Taken], "line"), counts[importer.Changed], counts[importer.Left])
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -23,11 +24,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tandem-lb/tandem/internal/api"
+	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/internal/doctor"
-	"github.com/tandem-lb/tandem/internal/invite"
-	"github.com/tandem-lb/tandem/internal/paint"
+	"github.com/tandem-lb/tandem/internal/daemon/apply"
+	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
+	"github.com/tandem-lb/tandem/internal/sys/statefile"
+	"github.com/tandem-lb/tandem/internal/sys/textfile"
+	"github.com/tandem-lb/tandem/internal/tools/color"
+	"github.com/tandem-lb/tandem/internal/tools/doctor"
+	"github.com/tandem-lb/tandem/internal/tools/enroll"
 )
 
 // The files of a balancer, in its directory.
@@ -58,14 +63,16 @@ Then init prints a command for the second machine, and waits for it. With the to
 command the second machine gets the same files. The token works once, and only while init
 waits. 'tandem init --invite' prints another one, also for a third machine.
 
-Existing files are not overwritten, and nothing is started.`,
+The second machine also gets the certificates and pages that the configuration names. A
+configuration that exists is not overwritten, unless it has only comments, as the package's
+has. Nothing is started.`,
 		Example: `  sudo tandem init
   echo TOKEN | sudo tandem init --join
   sudo tandem init --invite`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
-			s.out, s.ink = cmd.OutOrStdout(), paint.To(cmd.OutOrStdout())
+			s.out, s.ink = cmd.OutOrStdout(), color.To(cmd.OutOrStdout())
 			if join {
 				return s.join(ctx, cmd.InOrStdin())
 			}
@@ -80,7 +87,7 @@ Existing files are not overwritten, and nothing is started.`,
 	f := cmd.Flags()
 	f.StringVar(&s.dir, "dir", "/etc/tandem", "directory of the configuration and the keys")
 	f.StringVar(&s.vip, "vip", "", "address that clients use (default a free one of the subnet)")
-	f.StringVar(&s.iface, "interface", "", "interface of the clients' network (default the one of the default route)")
+	f.StringVar(&s.iface, "interface", "", "interface of the clients' network (default the one of --vip, or of the default route)")
 	f.StringVar(&s.pool, "pool", "web", "pool that the apps join")
 	f.BoolVar(&join, "join", false, "get the files from the first machine; the token is read from standard input")
 	f.BoolVar(&inviting, "invite", false, "write nothing, and wait for a further machine")
@@ -96,19 +103,19 @@ type setup struct {
 	wait                  time.Duration
 	port                  uint16
 	out                   io.Writer
-	ink                   paint.Ink
+	ink                   color.Ink
 }
 
 func (s *setup) path(name string) string { return filepath.Join(s.dir, name) }
 
-func (s *setup) say(format string, args ...any) { fmt.Fprintf(s.out, format+"\n", args...) }
+func (s *setup) printf(format string, args ...any) { fmt.Fprintf(s.out, format+"\n", args...) }
 
 // write creates the configuration and the keys.
 func (s *setup) write(ctx context.Context) error {
-	head, err := s.room()
-	if err != nil {
+	if err := s.checkNoConfig(); err != nil {
 		return err
 	}
+	s.iface = cmp.Or(s.iface, interfaceOf(s.vip))
 	home, subnet, err := doctor.Home(s.iface)
 	if err != nil {
 		return err
@@ -128,12 +135,13 @@ func (s *setup) write(ctx context.Context) error {
 			return err
 		}
 	}
-	text := fmt.Sprintf(`# The same file belongs on every balancer. 'tandem check' reads it, 'tandem reload' loads it again.
+	text := fmt.Sprintf(`# Change this file on any balancer. 'sudo tandem apply' then makes it the configuration of all of them.
 
 [cluster]
 join              = [%q]
 gossip_key_file   = %q
 balancer_key_file = %q
+apply             = true # whoever has the balancer key may replace this file
 
 [[vip]]
 address = %q
@@ -144,35 +152,72 @@ pool   = %q
 
 [pool.%s]
 `, subnet.Addr(), s.path(gossipName), s.path(balancerName), vip, s.pool, s.pool)
-	if err := s.put(configName, append(head, text...)); err != nil {
+	if err := s.keepComments(); err != nil {
 		return err
 	}
-	s.say("%s is written: VIP %s on %s (%s), port 80 to pool %s.\n%s and %s hold the keys.\n", s.path(configName), s.ink.Bold(vip.String()), home.Name, note, s.pool, gossipName, balancerName)
+	if err := s.put(configName, []byte(text)); err != nil {
+		return err
+	}
+	s.printf("%s is written: VIP %s on %s (%s), port 80 to pool %s.\n%s and %s hold the keys.\n", s.path(configName), s.ink.Bold(vip.String()), home.Name, note, s.pool, gossipName, balancerName)
 	return nil
 }
 
-// room makes sure that there is no configuration yet. A file with only comments, as in the package, does not count. Its
-// comments are returned, so that they can be kept.
-func (s *setup) room() (comments []byte, err error) {
-	comments, err = os.ReadFile(s.path(configName))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
+// interfaceOf returns the interface whose subnet contains the address vip; "" unless there is exactly one.
+func interfaceOf(vip string) string {
+	addr, err := netip.ParseAddr(vip)
 	if err != nil {
-		return nil, err
+		return ""
 	}
-	for line := range bytes.Lines(comments) {
-		if line = bytes.TrimSpace(line); len(line) > 0 && line[0] != '#' {
-			return nil, fmt.Errorf("%s already exists, and stays as it is; 'tandem init --invite' gives it to another balancer", s.path(configName))
+	var found []string
+	all, _ := net.Interfaces() // doctor.Home reports if there are none
+	for _, i := range all {
+		if _, subnet, err := doctor.Home(i.Name); err == nil && subnet.Contains(addr) {
+			found = append(found, i.Name)
 		}
 	}
-	return comments, nil
+	if len(found) != 1 {
+		return ""
+	}
+	return found[0]
+}
+
+// packageTemplate is the file with only comments that the package puts in the place of the configuration.
+const packageTemplate = "/usr/share/tandem/" + configName
+
+// checkNoConfig makes sure that there is no configuration yet. A file with only comments, as in the package, does not count.
+func (s *setup) checkNoConfig() error {
+	data, err := os.ReadFile(s.path(configName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if text, err := textfile.Decode(data); err == nil {
+		data = text
+	}
+	for line := range bytes.Lines(data) {
+		if line = bytes.TrimSpace(line); len(line) > 0 && line[0] != '#' {
+			return fmt.Errorf("%s already exists, and stays as it is; 'tandem init --invite' gives it to another balancer", s.path(configName))
+		}
+	}
+	return nil
+}
+
+// keepComments copies a file with only comments aside before it is replaced, unless it is the package's own.
+func (s *setup) keepComments() error {
+	comments, _ := os.ReadFile(s.path(configName)) // checkNoConfig has reported an error
+	if template, _ := os.ReadFile(packageTemplate); len(bytes.TrimSpace(comments)) == 0 || bytes.Equal(comments, template) {
+		return nil
+	}
+	s.printf("%s has only comments, which are kept as %[1]s.before-init.", s.path(configName))
+	return s.put(configName+".before-init", comments)
 }
 
 // address returns the VIP, and what is known about it.
 func (s *setup) address(ctx context.Context, home doctor.Interface, subnet netip.Prefix) (vip netip.Addr, note string, err error) {
 	if s.vip == "" {
-		s.say("looking for a free address of %s on %s", subnet.Masked(), home.Name)
+		s.printf("looking for a free address of %s on %s", subnet.Masked(), home.Name)
 		vip, err = doctor.Free(ctx, home, subnet, wireTime)
 		if errors.Is(err, fs.ErrPermission) {
 			err = errors.New("only root can look for a free address; run it with sudo, or name one with --vip")
@@ -210,21 +255,17 @@ func (s *setup) put(name string, text []byte) error {
 			mode = info.Mode().Perm()
 		}
 	}
-	f, err := os.CreateTemp(s.dir, "."+name)
+	d, err := statefile.NewDraft(s.path(name), text, func(f *os.File) error { return f.Chmod(mode) })
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name())
-	_, err = f.Write(text)
-	if err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
-		return err
-	}
+	defer d.Discard()
 	if name == configName {
-		if _, err := config.Load(f.Name()); err != nil {
+		if _, _, err := config.Collect(d.Path, s.path(name)); err != nil {
 			return fmt.Errorf("the new configuration is not valid: %w", err)
 		}
 	}
-	return os.Rename(f.Name(), s.path(name))
+	return d.Commit()
 }
 
 // invite waits for the second machine. It says what to do there, and what to do next.
@@ -241,37 +282,61 @@ func (s *setup) invite(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	i, err := invite.Open(netip.AddrPortFrom(subnet.Addr(), s.port))
+	i, err := enroll.Open(netip.AddrPortFrom(subnet.Addr(), s.port))
 	if errors.Is(err, syscall.EADDRINUSE) {
-		i, err = invite.Open(netip.AddrPortFrom(subnet.Addr(), 0))
+		i, err = enroll.Open(netip.AddrPortFrom(subnet.Addr(), 0))
 	}
 	if err != nil {
 		return err
 	}
-	s.say("Now run this on the second machine, within %v:\n\n  %s\n\nWaiting for it here. Ctrl-C goes on without it.", s.wait, s.ink.Bold("echo "+i.Token()+" | sudo tandem init --join"))
+	s.printf("Now run this on the second machine, within %v:\n\n  %s\n\nWaiting for it here. Ctrl-C goes on without it.", s.wait, s.ink.Bold("echo "+i.Token()+" | sudo tandem init --join"))
 	waiting, cancel := context.WithTimeout(ctx, s.wait)
 	defer cancel()
-	guest, err := i.Wait(waiting, s.give)
+	joiner, err := i.Wait(waiting, s.filesFor)
 	switch {
 	case waiting.Err() != nil:
-		s.say("\nNo machine has asked for the files. 'tandem init --invite' waits again, with another token.")
+		s.printf("\nNo machine has asked for the files. 'tandem init --invite' waits again, with another token.")
 	case err != nil:
 		return err
 	default:
-		s.say("\n%s (%s) has got the files.", s.ink.Green(plainText(guest.Name)), guest.Addr)
-		if _, err := api.NewClient(cfg.Control.Socket).Status(ctx); err == nil {
-			s.say("The balancer on this host already runs: run 'tandem reload', so that it knows the new one.")
-		}
-		if had := len(cfg.Cluster.Join); had > 1 { // this host, and another one
-			if cfg, err = config.Load(s.path(configName)); err != nil {
-				return err
-			}
-			if len(cfg.Cluster.Join) > had {
-				s.say("Copy %s to the other balancers, too, and run 'tandem reload' there.", s.path(configName))
-			}
+		s.printf("\n%s (%s) has got the files.", s.ink.Green(plainText(joiner.Name)), joiner.Addr)
+		if err := s.announce(ctx, cfg); err != nil {
+			return err
 		}
 	}
 	s.next(cfg)
+	return nil
+}
+
+// announce tells the balancers that already run of the new one. was is the configuration without it.
+func (s *setup) announce(ctx context.Context, was *config.Config) error {
+	cfg, err := config.Load(s.path(configName))
+	if err != nil || len(cfg.Cluster.Join) == len(was.Cluster.Join) {
+		return err
+	}
+	_, down := api.NewClient(cfg.Control.Socket).Status(ctx)
+	switch {
+	case cfg.Cluster.Apply && down == nil:
+		a := applying{clientFlags: clientFlags{socket: cfg.Control.Socket}, out: s.out, order: rollout.Order{Note: "init --invite"}}
+		if err := a.coordinate(ctx, true, func(client *apply.Client, c *rollout.Coordinator) (rollout.Result, error) {
+			if home := config.Resolve(s.path(configName), configName); client.File != home {
+				return rollout.Result{}, fmt.Errorf("the balancer on this host uses %s, not %s", client.File, home)
+			}
+			return a.file(c, client.File, client.File)
+		}); err != nil {
+			s.printf("%v\nThe balancers that run do not know the new one yet: run 'sudo tandem apply'.", err)
+		}
+		return nil
+	case down == nil:
+		s.printf("The balancer on this host already runs: run 'tandem reload', so that it knows the new one.")
+	}
+	switch {
+	case len(was.Cluster.Join) < 2: // there is only this host
+	case cfg.Cluster.Apply:
+		s.printf("Run 'sudo tandem apply' here when the balancers run, so that all of them know the new one.")
+	default:
+		s.printf("Copy %s to the other balancers, too, and run 'tandem reload' there.", s.path(configName))
+	}
 	return nil
 }
 
@@ -291,38 +356,48 @@ func withSeed(text []byte, addr string) ([]byte, bool) {
 	return slices.Concat(text[:at[2]], list, []byte(addr), text[at[3]:]), true
 }
 
-// give adds a machine to the list of balancers, and returns the files for it.
-func (s *setup) give(g invite.Guest) (invite.Files, error) {
-	files := invite.Files{"dir": []byte(s.dir)}
-	for _, name := range []string{configName, gossipName, balancerName} {
-		text, err := os.ReadFile(s.path(name))
-		if err != nil {
-			return nil, err
-		}
-		files[name] = text
+// What an invitation passes on besides the three files, which are all that older versions know.
+const (
+	dirEntry     = "dir"     // the directory of the files
+	bundleEntry  = "bundle"  // a config.Bundle
+	privateEntry = "private" // present if other users may not read the configuration
+)
+
+// filesFor adds a machine to the list of balancers, and returns the files for it.
+func (s *setup) filesFor(g enroll.Joiner) (enroll.Files, error) {
+	path := s.path(configName)
+	cfg, err := config.Load(path)
+	if err != nil {
+		return nil, err
 	}
-	cfg, err := config.Load(s.path(configName))
+	b, _, err := config.Collect(path, path)
 	if err != nil {
 		return nil, err
 	}
 	if addr := g.Addr.String(); !slices.Contains(cfg.Cluster.Join, addr) {
-		text, found := withSeed(files[configName], strconv.Quote(addr))
-		if !found {
-			s.say("\nAdd %q to 'join' of [cluster] on all balancers: it is not in one line there.", addr)
-			return files, nil
-		}
-		if err := s.put(configName, text); err != nil {
+		var found bool
+		if b.Text, found = withSeed(b.Text, strconv.Quote(addr)); !found {
+			s.printf("\nAdd %q to 'join' of [cluster] on all balancers: it is not in one line there.", addr)
+		} else if err := s.put(configName, b.Text); err != nil {
 			return nil, err
 		}
-		files[configName] = text
 	}
-	return files, nil
+	files := enroll.Files{dirEntry: []byte(s.dir), configName: b.Text}
+	for _, name := range []string{gossipName, balancerName} {
+		if files[name], err = os.ReadFile(s.path(name)); err != nil {
+			return nil, err
+		}
+	}
+	if info, err := os.Stat(path); err == nil && info.Mode()&0o004 == 0 {
+		files[privateEntry] = []byte{}
+	}
+	files[bundleEntry], err = json.Marshal(b)
+	return files, err
 }
 
 // join gets the files from the first machine.
 func (s *setup) join(ctx context.Context, in io.Reader) error {
-	comments, err := s.room()
-	if err != nil {
+	if err := s.checkNoConfig(); err != nil {
 		return err
 	}
 	for _, name := range []string{gossipName, balancerName} {
@@ -335,38 +410,66 @@ func (s *setup) join(ctx context.Context, in io.Reader) error {
 		return usage("the token is read from standard input: echo TOKEN | sudo tandem init --join")
 	}
 	host, _ := os.Hostname() // only shown to people
-	files, first, err := invite.Accept(ctx, token, host)
+	files, first, err := enroll.Accept(ctx, token, host)
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(s.dir, 0o755); err != nil {
-		return err
-	}
-	text := files[configName]
-	if dir := string(files["dir"]); dir != s.dir {
-		text = bytes.ReplaceAll(text, []byte(`"`+dir+`/`), []byte(`"`+s.dir+`/`))
-	}
-	if !bytes.HasPrefix(text, comments) {
-		text = append(comments, text...)
-	}
-	for _, f := range []struct {
-		name string
-		text []byte
-	}{{gossipName, files[gossipName]}, {balancerName, files[balancerName]}, {configName, text}} {
-		if err := s.put(f.name, f.text); err != nil {
-			for _, key := range []string{gossipName, balancerName} { // they would keep the next try from the files
-				_ = os.Remove(s.path(key))
-			}
-			return fmt.Errorf("%w\nnothing is kept here: copy the files that are missing from %s, run 'tandem init --invite' there, and use the new token", err, first)
+	if err := s.install(files); err != nil {
+		for _, key := range []string{gossipName, balancerName} { // they would keep the next try from the files
+			_ = os.Remove(s.path(key))
 		}
+		return fmt.Errorf("%w\nnothing is kept here: copy the files that are missing from %s, run 'tandem init --invite' there, and use the new token", err, first)
 	}
 	cfg, err := config.Load(s.path(configName))
 	if err != nil {
 		return err
 	}
-	s.say("%s, %s and %s in %s are the same as on %s.", configName, gossipName, balancerName, s.dir, first)
+	s.printf("%s, %s and %s in %s are the same as on %s.", configName, gossipName, balancerName, s.dir, first)
 	s.next(cfg)
 	return nil
+}
+
+// install writes what the first machine has sent, as 'tandem apply' does.
+func (s *setup) install(files enroll.Files) error {
+	if err := os.MkdirAll(s.dir, 0o755); err != nil {
+		return err
+	}
+	for _, key := range []string{gossipName, balancerName} {
+		if err := s.put(key, files[key]); err != nil {
+			return err
+		}
+	}
+	if err := s.keepComments(); err != nil {
+		return err
+	}
+	from, to := string(files[dirEntry])+"/", s.dir+"/"
+	text := bytes.ReplaceAll(files[configName], []byte(`"`+from), []byte(`"`+to))
+	if files[bundleEntry] == nil { // an older version sends no other files
+		return s.put(configName, text)
+	}
+	var sent config.Bundle
+	if err := json.Unmarshal(files[bundleEntry], &sent); err != nil {
+		return err
+	}
+	b := &config.Bundle{Text: text, Files: map[string]config.File{}}
+	for name, f := range sent.Files {
+		if rest, moved := strings.CutPrefix(name, from); moved {
+			name = to + rest
+		}
+		b.Files[name] = f
+	}
+	if _, err := b.Parse(s.path(configName)); err != nil {
+		return err
+	}
+	comments, _ := os.ReadFile(s.path(configName))
+	if err := (apply.Installation{Path: s.path(configName), Bundle: b, Over: &config.Bundle{Text: comments}}).Run(); err != nil {
+		return err
+	}
+	mode := fs.FileMode(0o644)
+	if _, private := files[privateEntry]; private {
+		mode = 0o600
+	}
+	return os.Chmod(s.path(configName), mode)
 }
 
 // next says what to do now.
@@ -380,13 +483,16 @@ func (s *setup) next(cfg *config.Config) {
 		vip = cfg.VIPs[0].Address.String()
 	}
 	pool := cmp.Or(strings.Join(poolNames(cfg)[:min(1, len(cfg.Pools))], ""), s.pool)
-	s.say(`
+	s.printf(`
 Next:
   1. On each balancer:   sudo tandem doctor, which checks the host; then
                          %s
   2. Beside each app, with a copy of %s:
      tandem agent --pool %s --port 3000 --join %s --gossip-key-file %s
   3. See how it goes:     tandem status, or http://%s/`, start, gossipName, pool, vip, s.path(gossipName), net.JoinHostPort(vip, "1936"))
+	if cfg.Cluster.Apply {
+		s.printf("  4. To change something: edit %s on any balancer, and run sudo tandem apply", s.path(configName))
+	}
 }
 
 func poolNames(cfg *config.Config) (names []string) {

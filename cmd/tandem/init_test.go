@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/internal/invite"
+	"github.com/tandem-lb/tandem/internal/tools/enroll"
 )
 
 // pairOf returns the setups of a machine with this configuration, and of one that has nothing. The text may name the
@@ -48,7 +48,7 @@ func TestAnInvitedBalancerIsAddedThoughACommentNamesIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 { // the second time it is in the list
-		files, err := first.give(invite.Guest{Addr: netip.MustParseAddr("192.168.42.12")})
+		files, err := first.filesFor(enroll.Joiner{Addr: netip.MustParseAddr("192.168.42.12")})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -62,7 +62,57 @@ func TestAnInvitedBalancerIsAddedThoughACommentNamesIt(t *testing.T) {
 	}
 }
 
-// A machine that takes another's place lacks files that the configuration has come to name.
+// pass lets the second machine join, with the files that give returns.
+func pass(t *testing.T, second setup, give func(enroll.Joiner) (enroll.Files, error)) error {
+	t.Helper()
+	i, err := enroll.Open(netip.MustParseAddrPort("127.0.0.1:0"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	gave := make(chan error, 1)
+	go func() {
+		_, err := i.Wait(t.Context(), give)
+		gave <- err
+	}()
+	err = second.join(t.Context(), strings.NewReader(i.Token()+"\n"))
+	if err := <-gave; err != nil {
+		t.Error(err)
+	}
+	return err
+}
+
+func TestAJoinerGetsAllThatTheFileNamesInPlaceOfItsComments(t *testing.T) {
+	elsewhere := filepath.Join(t.TempDir(), "503.html")
+	text := strings.Replace(invitedTo, "[pool.web]", "error_pages = [\"503="+elsewhere+"\"]\n[pool.web]", 1) + "[control]\nadmin_token_file = \"DIR/admin.token\"\n"
+	first, second := pairOf(t, text)
+	const comments = "\ufeff# [cluster]\r\n"
+	for path, text := range map[string]string{first.path("admin.token"): "0123456789abcdef0123456789abcdef\n", elsewhere: "sorry", second.path(configName): comments} {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	err := pass(t, second, func(j enroll.Joiner) (enroll.Files, error) {
+		defer os.Remove(elsewhere) // the second machine does not have it
+		return first.filesFor(j)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg, err := config.Load(second.path(configName))
+	if err != nil || string(cfg.Frontends[0].ErrorPages[0].Body) != "sorry" || len(cfg.Control.AdminTokens) != 1 {
+		t.Fatalf("%v, %+v", err, cfg)
+	}
+	if _, err := os.Stat(elsewhere); err == nil {
+		t.Error("a file outside the directory was written")
+	}
+	written, _ := os.ReadFile(second.path(configName))
+	kept, _ := os.ReadFile(second.path(configName + ".before-init"))
+	if !strings.HasPrefix(string(written), "# join") || string(kept) != comments {
+		t.Errorf("the file is\n%s\nand %q is kept", written, kept)
+	}
+}
+
+// An older version sends only three files.
 func TestAMachineThatLacksFilesCanTryAgain(t *testing.T) {
 	first, second := pairOf(t, invitedTo+"\n[control]\nadmin_token_file = \"DIR/admin.token\"\n")
 	const token = "0123456789abcdef0123456789abcdef\n"
@@ -70,21 +120,11 @@ func TestAMachineThatLacksFilesCanTryAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	join := func() error {
-		t.Helper()
-		i, err := invite.Open(netip.MustParseAddrPort("127.0.0.1:0"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		gave := make(chan error, 1)
-		go func() {
-			_, err := i.Wait(t.Context(), first.give)
-			gave <- err
-		}()
-		err = second.join(t.Context(), strings.NewReader(i.Token()+"\n"))
-		if err := <-gave; err != nil {
-			t.Error(err)
-		}
-		return err
+		return pass(t, second, func(j enroll.Joiner) (enroll.Files, error) {
+			files, err := first.filesFor(j)
+			delete(files, bundleEntry)
+			return files, err
+		})
 	}
 	err := join()
 	if err == nil {

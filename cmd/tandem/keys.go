@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/tandem-lb/tandem/internal/api"
+	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/config"
 )
 
@@ -41,18 +41,18 @@ last start, it always wins.`,
 		RunE:    func(*cobra.Command, []string) error { return usage("say what to do: list, add, use or remove") },
 	}
 	list := keysCommand("list", "show which keys each member has", cobra.NoArgs,
-		func([]string) ([]api.KeyOrder, error) { return []api.KeyOrder{{Do: "list"}}, nil })
-	add := keysCommand("add FILE", "make every member accept the keys in a file, too", cobra.ExactArgs(1), func(args []string) ([]api.KeyOrder, error) {
+		func([]string) ([]api.KeyCommand, error) { return []api.KeyCommand{{Do: "list"}}, nil })
+	add := keysCommand("add FILE", "make every member accept the keys in a file, too", cobra.ExactArgs(1), func(args []string) ([]api.KeyCommand, error) {
 		keys, err := config.ReadKeys("FILE", args[0])
-		var orders []api.KeyOrder
+		var commands []api.KeyCommand
 		for _, k := range keys {
-			orders = append(orders, api.KeyOrder{Do: "add", Key: k})
+			commands = append(commands, api.KeyCommand{Do: "add", Key: k})
 		}
-		return orders, err
+		return commands, err
 	})
-	named := func(do string) func([]string) ([]api.KeyOrder, error) {
-		return func(args []string) ([]api.KeyOrder, error) {
-			return []api.KeyOrder{{Do: do, Fingerprint: args[0]}}, nil
+	named := func(do string) func([]string) ([]api.KeyCommand, error) {
+		return func(args []string) ([]api.KeyCommand, error) {
+			return []api.KeyCommand{{Do: do, Fingerprint: args[0]}}, nil
 		}
 	}
 	cmd.AddCommand(list, add,
@@ -61,22 +61,22 @@ last start, it always wins.`,
 	return cmd
 }
 
-// keysCommand creates a command that gives orders and prints the result of the last one.
-func keysCommand(use, short string, args cobra.PositionalArgs, orders func([]string) ([]api.KeyOrder, error)) *cobra.Command {
-	var look lookFlags
+// keysCommand creates a subcommand that sends key commands and prints the result of the last one.
+func keysCommand(use, short string, args cobra.PositionalArgs, commands func([]string) ([]api.KeyCommand, error)) *cobra.Command {
+	var opts clientFlags
 	cmd := &cobra.Command{
 		Use: use, Short: short, Args: args,
 		Long:    "One of the steps that 'tandem keys --help' explains: " + short + ".\nPrint which keys each member has afterwards.",
 		Example: "  tandem keys " + strings.NewReplacer("FILE", "new.key", "FINGERPRINT", "0b6c5a8d1e2f3a4b").Replace(use),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			list, err := orders(args)
+			list, err := commands(args)
 			if err != nil {
 				return err
 			}
 			var k api.Keys
 			var added []string
 			for _, o := range list {
-				if k, err = api.NewClient(look.socket).Keys(cmd.Context(), o); err != nil {
+				if k, err = api.NewClient(opts.socket).Keys(cmd.Context(), o); err != nil {
 					return err
 				}
 				if k.Added != "" {
@@ -86,7 +86,7 @@ func keysCommand(use, short string, args cobra.PositionalArgs, orders func([]str
 					break
 				}
 			}
-			if look.json {
+			if opts.json {
 				err = printJSON(cmd.OutOrStdout(), k)
 			} else {
 				err = printKeys(cmd.OutOrStdout(), k, added)
@@ -97,7 +97,7 @@ func keysCommand(use, short string, args cobra.PositionalArgs, orders func([]str
 			return err
 		},
 	}
-	look.add(cmd)
+	opts.add(cmd)
 	return cmd
 }
 
@@ -127,6 +127,8 @@ func newKeygen() *cobra.Command {
 	var (
 		asJSON bool
 		public string
+
+		witness, balancerKeyFile string
 	)
 	cmd := &cobra.Command{
 		Use:     "keygen [FILE…]",
@@ -136,7 +138,7 @@ func newKeygen() *cobra.Command {
 Without FILE, make both keys of a cluster in the current directory:
 
   gossip.key    encrypts gossip: copy it to every balancer and every agent
-  balancer.key  allows to move the VIP: copy it only to the balancers
+  balancer.key  authorizes moving the VIP: copy it only to the balancers
 
 'tandem lb' takes them as gossip_key_file and balancer_key_file, or with
 --gossip-key-file and --balancer-key-file. 'tandem keys' replaces the gossip key while the
@@ -145,12 +147,19 @@ cluster runs.
 An agent shows its log only to balancers. It knows them by the public half of the balancer key:
 a line in the gossip key file that begins with "balancer". keygen adds that line if both files
 are in one directory and have "gossip" and "balancer" in their names. Otherwise --public prints
-it, and you add it to the gossip key file.`,
+it, and you add it to the gossip key file.
+
+--witness makes the key of a voter of policy "safety" from the balancer key, in FILE or in
+witness.key. Copy it only to that witness.`,
 		Example: `  tandem keygen
   tandem keygen new-gossip.key
-  tandem keygen --public balancer.key >> gossip.key`,
+  tandem keygen --public balancer.key >> gossip.key
+  tandem keygen --witness witness --balancer-key-file /etc/tandem/balancer.key`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			w := cmd.OutOrStdout()
+			if cmd.Flags().Changed("witness") {
+				return makeWitnessKey(w, witness, balancerKeyFile, args, asJSON)
+			}
 			if public != "" {
 				if len(args) > 0 {
 					return usage("--public prints a line and makes no file; leave %q out", args)
@@ -178,6 +187,9 @@ it, and you add it to the gossip key file.`,
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	cmd.Flags().StringVar(&public, "public", "", "print the public line of this balancer key file, and make nothing")
+	cmd.Flags().StringVar(&witness, "witness", "", "make the key of the witness that has this name among the voters")
+	cmd.Flags().StringVar(&balancerKeyFile, "balancer-key-file", "balancer.key", "with --witness: file with the balancer key")
+	cmd.MarkFlagsMutuallyExclusive("witness", "public")
 	return cmd
 }
 
@@ -193,7 +205,7 @@ func makeKeys(paths []string) (notes []string, err error) {
 			}
 			return notes, err
 		}
-		note, err := introduce(path)
+		note, err := addPublicLine(path)
 		if err != nil {
 			return notes, fmt.Errorf("%w (%s was made)", err, path)
 		}
@@ -204,9 +216,9 @@ func makeKeys(paths []string) (notes []string, err error) {
 	return notes, nil
 }
 
-// introduce adds the public line of the balancer key to the gossip key file next to it, once both files exist. A user
+// addPublicLine adds the public line of the balancer key to the gossip key file next to it, once both files exist. A user
 // creates them one after the other, as 'tandem check' says. path is the newer one.
-func introduce(path string) (note string, err error) {
+func addPublicLine(path string) (note string, err error) {
 	dir, name := filepath.Split(path)
 	gossip, balancer := path, path
 	switch {
@@ -239,7 +251,7 @@ func introduce(path string) (note string, err error) {
 		line = "\n" + line
 	}
 	_, err = f.WriteString(line)
-	return fmt.Sprintf("%s now has the public line of %s: by it agents know the balancers", gossip, balancer), errors.Join(err, f.Close())
+	return fmt.Sprintf("%s now has the public line of %s: agents recognize the balancers by it", gossip, balancer), errors.Join(err, f.Close())
 }
 
 // isGossipName says whether a file is a gossip key, judged by its name.

@@ -7,8 +7,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/internal/keeper"
-	"github.com/tandem-lb/tandem/internal/paint"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
+	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
 func newLB() *cobra.Command {
@@ -33,6 +34,11 @@ SIGUSR1 reopens the access log, for log rotation.`,
 		Example: `  tandem lb --vip 192.168.42.42 --join 192.168.42.11,192.168.42.12 --listen :80 --pool web
   tandem lb --config /etc/tandem/tandem.toml`,
 		RunE: func(*cobra.Command, []string) error {
+			if file != "" { // first, since it may start this program again, and a large file should be read only once
+				if err := dropPrivileges(); err != nil {
+					return err
+				}
+			}
 			cfg, err := loadConfig(file, flags, cluster)
 			if err != nil {
 				return err
@@ -84,7 +90,7 @@ func loadConfig(file string, flags config.Flags, cluster *pflag.FlagSet) (*confi
 		}
 		return cfg, nil
 	}
-	if err := noneGiven(cluster, file, "leave --config out"); err != nil {
+	if err := noneSet(cluster, file, "leave --config out"); err != nil {
 		return nil, err
 	}
 	cfg, err := config.Load(file)
@@ -94,11 +100,11 @@ func loadConfig(file string, flags config.Flags, cluster *pflag.FlagSet) (*confi
 	return cfg, cfg.Apply(flags.Overrides)
 }
 
-// noneGiven returns an error if one of these flags was given beside a file. otherwise says how to do without the file.
-func noneGiven(cluster *pflag.FlagSet, file, otherwise string) (err error) {
+// noneSet returns an error if one of these flags was given beside a file. otherwise says how to do without the file.
+func noneSet(cluster *pflag.FlagSet, file, otherwise string) (err error) {
 	cluster.VisitAll(func(f *pflag.Flag) {
 		if f.Changed && err == nil {
-			err = usage("--%s says what %s should say: write it there, or %s", f.Name, file, otherwise)
+			err = usage("--%s cannot be used together with %s: set it in that file, or %s", f.Name, file, otherwise)
 		}
 	})
 	return err
@@ -116,16 +122,16 @@ correct it. As root it also checks that the balancer's own user can read the key
 certificates.`,
 		Example: "  tandem check /etc/tandem/tandem.toml\n  tandem check --agent /etc/tandem/agent.toml",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			ink := paint.To(cmd.OutOrStdout())
+			ink := color.To(cmd.OutOrStdout())
 			if agents {
-				a, err := config.LoadAgent(args[0], config.AgentFlags{})
+				a, err := config.CheckAgent(args[0])
 				if err != nil {
 					return err
 				}
 				for _, w := range a.Warnings {
 					fmt.Fprintf(cmd.OutOrStdout(), "%s %v\n", ink.Yellow("warning:"), w)
 				}
-				_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is %s: %d apps, %d processes\n", args[0], ink.Green("good"), len(a.Apps), len(a.Processes))
+				_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is %s: %s, %s\n", args[0], ink.Green("good"), plural.Count(len(a.Apps), "app"), plural.Count(len(a.Processes), "process"))
 				return err
 			}
 			cfg, err := loadAsBalancer(args[0])
@@ -138,8 +144,8 @@ certificates.`,
 			for _, w := range cfg.Warnings {
 				fmt.Fprintf(cmd.OutOrStdout(), "%s %v\n", ink.Yellow("warning:"), w)
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is %s: %d VIPs, %d frontends, %d pools\n",
-				args[0], ink.Green("good"), len(cfg.VIPs), len(cfg.Frontends), len(cfg.Pools))
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is %s: %s, %s, %s\n",
+				args[0], ink.Green("good"), plural.Count(len(cfg.VIPs), "VIP"), plural.Count(len(cfg.Frontends), "frontend"), plural.Count(len(cfg.Pools), "pool"))
 			return err
 		},
 	}

@@ -17,25 +17,26 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tandem-lb/tandem/internal/api"
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
 )
 
 // followInterval is how often logs --follow asks for new lines.
 const followInterval = 500 * time.Millisecond
 
-// maxAskedAtOnce limits the agents that are asked at the same time.
-const maxAskedAtOnce = 8
+// maxConcurrentQueries limits the agents that are asked at the same time.
+const maxConcurrentQueries = 8
 
 func newLogs() *cobra.Command {
 	var (
-		look   lookFlags
+		opts   clientFlags
 		follow bool
 		query  api.LogQuery
 	)
 	cmd := &cobra.Command{
 		Use:     "logs [NODE…]",
 		Short:   "show what the apps have printed",
-		GroupID: groupLook,
+		GroupID: groupShow,
 		Long: `Show the newest lines that apps have printed, of the agents that you name or of all. The
 balancer on this host fetches them. Each agent keeps the newest 256 KiB (keep_bytes in its
 file). With --follow it goes on, until Ctrl-C.
@@ -50,26 +51,26 @@ the public half of the balancer key in its gossip key file (see 'tandem keygen -
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
-			client := api.NewClient(look.socket)
+			client := api.NewClient(opts.socket)
 			if members, err := client.Members(ctx, ""); err == nil { // after an error, the first question will report it
 				var names []string
 				for _, m := range members {
 					names = append(names, m.Name)
 				}
 				for i, typed := range args {
-					if name, err := meant("member", typed, names); err == nil {
+					if name, err := resolveName("member", typed, names); err == nil {
 						args[i] = name
 					}
 				}
 			}
-			f := &follower{client: client, out: cmd.OutOrStdout(), errOut: cmd.ErrOrStderr(), json: look.json, first: query, at: map[string]api.LogQuery{}, failed: map[string]string{}}
+			f := &follower{client: client, out: cmd.OutOrStdout(), errOut: cmd.ErrOrStderr(), json: opts.json, first: query, at: map[string]api.LogQuery{}, failed: map[string]string{}}
 			return f.run(ctx, args, follow)
 		},
 	}
-	look.add(cmd)
+	opts.add(cmd)
 	f := cmd.Flags()
 	f.BoolVarP(&follow, "follow", "f", false, "go on with what is printed, until interrupted")
-	f.IntVar(&query.Last, "last", 100, "the newest so many lines of each agent, to begin with")
+	f.IntVar(&query.Last, "last", 100, "how many of the newest lines to show for each agent")
 	f.StringVar(&query.Process, "process", "", "only of this process")
 	return cmd
 }
@@ -148,7 +149,7 @@ func (f *follower) agents(ctx context.Context) ([]string, error) {
 func (f *follower) round(ctx context.Context, nodes []string) (lines []nodeLine, more bool, err error) {
 	pages, errs := make([]api.LogPage, len(nodes)), make([]error, len(nodes))
 	var wg sync.WaitGroup
-	slots := make(chan struct{}, maxAskedAtOnce)
+	slots := make(chan struct{}, maxConcurrentQueries)
 	for i, node := range nodes {
 		q, known := f.at[node]
 		if !known {
@@ -167,7 +168,7 @@ func (f *follower) round(ctx context.Context, nodes []string) (lines []nodeLine,
 			if errors.Is(errs[i], api.ErrUnreachable) {
 				return nil, false, errs[i]
 			}
-			f.complain(ctx, nodes[i], errs[i])
+			f.reportFailure(ctx, nodes[i], errs[i])
 			err = &exitError{code: exitFailed}
 			continue
 		}
@@ -176,7 +177,7 @@ func (f *follower) round(ctx context.Context, nodes []string) (lines []nodeLine,
 		if known && was.Run != page.Run {
 			fmt.Fprintf(f.errOut, "tandem: the agent %s was started again\n", nodes[i])
 		} else if known && page.Lost > 0 {
-			fmt.Fprintf(f.errOut, "tandem: %d lines of %s are not kept any more\n", page.Lost, nodes[i])
+			fmt.Fprintf(f.errOut, "tandem: missed %s of %s, which its agent no longer has\n", plural.Count(page.Lost, "line"), nodes[i])
 		}
 		f.at[nodes[i]] = api.LogQuery{Node: nodes[i], Run: page.Run, After: page.Next, Process: f.first.Process, Last: f.first.Last}
 		more = more || page.More
@@ -188,8 +189,8 @@ func (f *follower) round(ctx context.Context, nodes []string) (lines []nodeLine,
 	return lines, more, err
 }
 
-// complain reports once why a node does not answer.
-func (f *follower) complain(ctx context.Context, node string, err error) {
+// reportFailure reports once why a node does not answer.
+func (f *follower) reportFailure(ctx context.Context, node string, err error) {
 	if ctx.Err() == nil && f.failed[node] != err.Error() {
 		f.failed[node] = err.Error()
 		fmt.Fprintf(f.errOut, "tandem: no log of %s: %v\n", node, err)
@@ -205,7 +206,7 @@ func (f *follower) print(l nodeLine) {
 	if l.Cut {
 		mark = " …"
 	}
-	fmt.Fprintf(f.out, "%s %s/%s %s%s\n", l.Time.Local().Format("15:04:05.000"), l.Node, l.Process, plainText(l.Text), mark)
+	fmt.Fprintf(f.out, "%s %s/%s %s%s\n", l.Time.Local().Format("15:04:05.000"), l.Node, plainText(l.Process), plainText(l.Text), mark)
 }
 
 // colours matches the escape sequences for colours, which many logs contain.

@@ -14,14 +14,16 @@ import (
 	"os"
 
 	"github.com/spf13/cobra"
-	"github.com/tandem-lb/tandem/internal/api"
+	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/lab"
-	"github.com/tandem-lb/tandem/internal/paint"
+	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
 func main() {
 	lab.Init() // a helper process of the lab never returns from here
-	os.Exit(execute(os.Args[1:], os.Stdout, standardError()))
+	code := execute(os.Args[1:], os.Stdout, withPriority(os.Stderr))
+	flushLogs()
+	os.Exit(code)
 }
 
 // Exit codes.
@@ -53,10 +55,10 @@ func usage(format string, args ...any) error {
 }
 
 const (
-	groupRun   = "run"
-	groupSteer = "steer"
-	groupLook  = "look"
-	groupSetup = "setup"
+	groupRun     = "run"
+	groupControl = "steer"
+	groupShow    = "look"
+	groupSetup   = "setup"
 )
 
 // execute runs one command line and returns its exit code.
@@ -66,10 +68,10 @@ func execute(args []string, out, errOut io.Writer) int {
 	root.SetOut(out)
 	root.SetErr(errOut)
 	began := false // until a command's own code runs, every error is about usage
-	root.SetFlagErrorFunc(flagMeant)
+	root.SetFlagErrorFunc(suggestFlag)
 	eachCommand(root, func(c *cobra.Command) {
 		if want := c.Args; want != nil && !c.HasSubCommands() {
-			c.Args = func(cmd *cobra.Command, args []string) error { return argumentsMeant(cmd, args, want(cmd, args)) }
+			c.Args = func(cmd *cobra.Command, args []string) error { return explainArgs(cmd, args, want(cmd, args)) }
 		}
 		if run := c.RunE; run != nil {
 			c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -95,7 +97,10 @@ func execute(args []string, out, errOut io.Writer) int {
 	case errors.Is(err, api.ErrUnreachable):
 		code = exitUnreachable
 	}
-	fmt.Fprintf(errOut, "%s %v\n", paint.To(errOut).Red("tandem:"), err)
+	if logQueues.stderr != nil { // the last line of a daemon must not block either
+		errOut = withPriority(logQueues.stderr)
+	}
+	fmt.Fprintf(errOut, "%s %v\n", color.To(errOut).Red("tandem:"), err)
 	if next := nextStep(err); next != "" && code == exitFailed {
 		fmt.Fprintln(errOut, next)
 	}
@@ -107,11 +112,11 @@ func execute(args []string, out, errOut io.Writer) int {
 
 // nextStep returns what to do about an error that does not say so itself.
 func nextStep(err error) string {
-	var told *api.Error
+	var known *api.Error
 	switch {
-	case errors.As(err, &told) && told.Remedy == "":
+	case errors.As(err, &known) && known.Remedy == "":
 		return "'tandem status', 'tandem timeline' and the balancer's log may say more."
-	case errors.As(err, &told):
+	case errors.As(err, &known):
 		return ""
 	case errors.Is(err, fs.ErrPermission):
 		return "Try it as root, or as the user that the balancer runs as."
@@ -146,14 +151,14 @@ themselves. Try it on this machine, without root:
 	root.SetVersionTemplate("tandem {{.Version}}\n")
 	root.AddGroup(
 		&cobra.Group{ID: groupRun, Title: "Run:"},
-		&cobra.Group{ID: groupSteer, Title: "Control a running balancer:"},
-		&cobra.Group{ID: groupLook, Title: "Show:"},
+		&cobra.Group{ID: groupControl, Title: "Control a running balancer:"},
+		&cobra.Group{ID: groupShow, Title: "Show:"},
 		&cobra.Group{ID: groupSetup, Title: "Set up:"},
 	)
 	root.SetHelpCommandGroupID(groupSetup)
 	root.SetCompletionCommandGroupID(groupSetup)
 	root.AddCommand(
-		newDemo(), newLB(), newAgent(), newReload(), newHandover(), newDrain(), newReady(), newMaint(), newWeight(), newRehearse(), newJoin(), newLeave(), newEvent(),
+		newDemo(), newLB(), newAgent(), newWitness(), newApply(), newConfirm(), newRollback(), newHistory(), newReload(), newRenew(), newHandover(), newDrain(), newReady(), newMaint(), newWeight(), newRehearse(), newJoin(), newLeave(), newEvent(),
 		newStatus(), newTop(), newMembers(), newBackends(), newTimeline(), newWhy(), newLogs(), newWatch(), newTemplate(), newRoute(),
 		newInit(), newCheck(), newDoctor(), newImport(), newKeygen(), newKeys(), newRelease(), newVersion(),
 		newWebapp(), newMan(),

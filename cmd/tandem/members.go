@@ -15,9 +15,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tandem-lb/tandem/internal/api"
-	"github.com/tandem-lb/tandem/internal/paint"
-	"github.com/tandem-lb/tandem/internal/status"
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
 // watchInterval is how often a balancer is asked for changes.
@@ -25,31 +25,31 @@ const watchInterval = 250 * time.Millisecond
 
 func newMembers() *cobra.Command {
 	var (
-		look  lookFlags
+		opts  clientFlags
 		watch bool
 		node  string
 	)
 	cmd := &cobra.Command{
 		Use:     "members",
 		Short:   "show the members of the cluster",
-		GroupID: groupLook,
+		GroupID: groupShow,
 		Args:    cobra.NoArgs,
 		Long: `Show the members of the cluster as the balancer on this host sees them, or --node. Below
-stand the apps that are in no pool, with the reason. With --watch print a line for each
+are the apps that are in no pool, with the reason. With --watch print a line for each
 member, and then one for each change, until Ctrl-C; with --json each line is an object.`,
 		Example: "  tandem members\n  tandem members --watch --json\n  tandem members --node lb2",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client := api.NewClient(look.socket)
+			client := api.NewClient(opts.socket)
 			if watch {
 				ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 				defer stop()
-				return watchMembers(ctx, cmd.OutOrStdout(), client, node, look.json)
+				return watchMembers(ctx, cmd.OutOrStdout(), client, node, opts.json)
 			}
 			m, err := client.Members(cmd.Context(), node)
 			if err != nil {
 				return err
 			}
-			if look.json {
+			if opts.json {
 				return printJSON(cmd.OutOrStdout(), m)
 			}
 			if node != "" {
@@ -68,7 +68,7 @@ member, and then one for each change, until Ctrl-C; with --json each line is an 
 			return nil
 		},
 	}
-	look.add(cmd)
+	opts.add(cmd)
 	cmd.Flags().BoolVar(&watch, "watch", false, "go on, and print each change")
 	cmd.Flags().StringVar(&node, "node", "", "as this balancer sees them (default the one that answers)")
 	completeFlag(cmd, "node", peerNames)
@@ -138,7 +138,7 @@ func (c memberChange) print(w io.Writer, asJSON bool) error {
 		return json.NewEncoder(w).Encode(c)
 	}
 	m := c.Member
-	words := []string{c.At.Format("15:04:05.000"), state(paint.To(w), c.Change), m.Name, m.Role, m.Addr.String()}
+	words := []string{c.At.Format("15:04:05.000"), state(color.To(w), c.Change), m.Name, m.Role, m.Addr.String()}
 	for _, a := range m.Apps {
 		words = append(words, "pool", a.Pool, "app", appOf(a))
 	}

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/api"
-	"github.com/tandem-lb/tandem/internal/status"
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
 // lines is written by one goroutine and read by another.

@@ -11,7 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"github.com/tandem-lb/tandem/internal/api"
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
 )
 
@@ -54,8 +55,8 @@ func one(what, typed string, fit, all []string) (string, error) {
 	return "", fmt.Errorf("%q fits several: %s; name one of them", typed, strings.Join(fit, ", "))
 }
 
-// meant returns the name for a typed word: exactly that name, or the only one that it is short for.
-func meant(what, typed string, names []string) (string, error) {
+// resolveName returns the name for a typed word: exactly that name, or the only one that it is short for.
+func resolveName(what, typed string, names []string) (string, error) {
 	if slices.Contains(names, typed) {
 		return typed, nil
 	}
@@ -68,9 +69,9 @@ func meant(what, typed string, names []string) (string, error) {
 	return one(what, typed, fit, names)
 }
 
-// backendMeant does the same for a backend. The pool's name and a slash may come before it. If the balancer does not
-// report its backends, it returns the typed word, and the order itself will report the error.
-func backendMeant(ctx context.Context, c *api.Client, typed string) (string, error) {
+// resolveBackend does the same for a backend. The pool's name and a slash may come before it. If the balancer does not
+// report its backends, it returns the typed word, and the command itself will report the error.
+func resolveBackend(ctx context.Context, c *api.Client, typed string) (string, error) {
 	s, err := c.Status(ctx)
 	if err != nil || len(s.Pools) == 0 {
 		return typed, nil
@@ -102,11 +103,15 @@ func backendMeant(ctx context.Context, c *api.Client, typed string) (string, err
 			}
 		}
 	}
+	pool := strings.TrimSuffix(typed, "/*")
+	if len(fit) == 0 && slices.ContainsFunc(s.Pools, func(p status.Pool) bool { return p.Name == pool }) {
+		return pool + "/*", nil
+	}
 	return one("backend", typed, fit, all)
 }
 
-// flagMeant adds to an error about an unknown flag which flag was probably meant.
-func flagMeant(cmd *cobra.Command, err error) error {
+// suggestFlag adds to an error about an unknown flag which flag was probably meant.
+func suggestFlag(cmd *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	if !errors.As(err, &unknown) {
 		return err
@@ -124,9 +129,9 @@ func flagMeant(cmd *cobra.Command, err error) error {
 	return err
 }
 
-// argumentsMeant explains how to call a command that got too many or too few arguments. If a name was probably meant as
+// explainArgs explains how to call a command that got too many or too few arguments. If a name was probably meant as
 // the value of a flag, it says so.
-func argumentsMeant(cmd *cobra.Command, args []string, err error) error {
+func explainArgs(cmd *cobra.Command, args []string, err error) error {
 	if err == nil {
 		return nil
 	}

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/tandem-lb/tandem/internal/api"
-	"github.com/tandem-lb/tandem/internal/status"
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
 func TestTheHostIsEnoughForANameWithPorts(t *testing.T) {
@@ -55,7 +55,7 @@ func TestABackendIsMeantByTheNameThatTheStatusShows(t *testing.T) {
 		"web/web-1":                          "web/web-1-3000",
 		"api/web-1":                          "",
 	} {
-		if got, err := backendMeant(t.Context(), api.NewClient(path), typed); got != want || (err == nil) != (want != "") {
+		if got, err := resolveBackend(t.Context(), api.NewClient(path), typed); got != want || (err == nil) != (want != "") {
 			t.Errorf("%s: %q, %v; want %q", typed, got, err, want)
 		}
 	}

@@ -16,20 +16,20 @@ import (
 	"unicode"
 
 	"github.com/spf13/cobra"
-	"github.com/tandem-lb/tandem/internal/paint"
-	"github.com/tandem-lb/tandem/internal/status"
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/tools/color"
 	"golang.org/x/term"
 )
 
 // table aligns cells below a heading. Each column is as wide as its visible text. An empty cell is shown as a dash.
 type table struct {
 	w    io.Writer
-	ink  paint.Ink
+	ink  color.Ink
 	rows [][]string // all of the same length
 }
 
 func newTable(w io.Writer, heading ...string) *table {
-	t := &table{w: w, ink: paint.To(w)}
+	t := &table{w: w, ink: color.To(w)}
 	for i := range heading {
 		heading[i] = t.ink.Bold(heading[i])
 	}
@@ -50,7 +50,7 @@ func (t *table) flush() error {
 	widths := make([]int, len(t.rows[0]))
 	for _, r := range t.rows {
 		for i, c := range r {
-			widths[i] = max(widths[i], paint.Width(c))
+			widths[i] = max(widths[i], color.Width(c))
 		}
 	}
 	b := bufio.NewWriter(t.w)
@@ -58,7 +58,7 @@ func (t *table) flush() error {
 		for i, c := range r {
 			b.WriteString(c)
 			if i < len(r)-1 {
-				b.WriteString(strings.Repeat(" ", widths[i]-paint.Width(c)+gap))
+				b.WriteString(strings.Repeat(" ", widths[i]-color.Width(c)+gap))
 			}
 		}
 		b.WriteByte('\n')
@@ -72,18 +72,18 @@ type alarm int
 const (
 	plain alarm = iota
 	good
-	look
+	warn
 	broken
 )
 
 var alarms = map[string]alarm{
 	"active": good, "up": good, "alive": good, "ready": good,
-	"init": look, "draining": look, "drain": look, "maint": look, "suspect": look, "unknown": look,
+	"init": warn, "draining": warn, "drain": warn, "maint": warn, "suspect": warn, "unknown": warn,
 	"fault": broken, "down": broken, "failed": broken, "conflict": broken, "refused": broken,
 }
 
 // state colours a list of states by the worst one: if one balancer sees a backend down, it is not well.
-func state(ink paint.Ink, words string) string {
+func state(ink color.Ink, words string) string {
 	worst := plain
 	for _, w := range strings.FieldsFunc(words, func(r rune) bool { return !unicode.IsLetter(r) }) {
 		worst = max(worst, alarms[w])
@@ -91,11 +91,11 @@ func state(ink paint.Ink, words string) string {
 	return alarmed(ink, worst, words)
 }
 
-func alarmed(ink paint.Ink, a alarm, s string) string {
+func alarmed(ink color.Ink, a alarm, s string) string {
 	switch a {
 	case good:
 		return ink.Green(s)
-	case look:
+	case warn:
 		return ink.Yellow(s)
 	case broken:
 		return ink.Red(s)
@@ -104,7 +104,7 @@ func alarmed(ink paint.Ink, a alarm, s string) string {
 }
 
 // counted colours a number of failures. 0 has no colour.
-func counted(ink paint.Ink, n uint64, s string) string {
+func counted(ink color.Ink, n uint64, s string) string {
 	if n == 0 {
 		return s
 	}
@@ -112,7 +112,7 @@ func counted(ink paint.Ink, n uint64, s string) string {
 }
 
 // safe colours the answer whether a balancer can be rebooted.
-func safe(ink paint.Ink, r status.Reboot) string {
+func safe(ink color.Ink, r status.Reboot) string {
 	switch r.Safe {
 	case status.RebootYes:
 		return ink.Green(r.Safe)
@@ -122,18 +122,18 @@ func safe(ink paint.Ink, r status.Reboot) string {
 	return ink.Yellow(r.Safe)
 }
 
-// againEvery is how often --watch repeats the output.
-const againEvery = time.Second
+// refreshInterval is how often --watch repeats the output.
+const refreshInterval = time.Second
 
-// again shows something once, or repeatedly with --watch.
-type again struct{ watch bool }
+// watchFlag shows something once, or repeatedly with --watch.
+type watchFlag struct{ watch bool }
 
-func (a *again) add(cmd *cobra.Command) {
+func (a *watchFlag) add(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&a.watch, "watch", false, "show it again every second, until Ctrl-C; with --json one object a line")
 }
 
 // run calls show once, or repeatedly until Ctrl-C or SIGTERM, which is not an error.
-func (a *again) run(cmd *cobra.Command, asJSON bool, show func(ctx context.Context, w io.Writer) error) error {
+func (a *watchFlag) run(cmd *cobra.Command, asJSON bool, show func(ctx context.Context, w io.Writer) error) error {
 	out := cmd.OutOrStdout()
 	if !a.watch {
 		return show(cmd.Context(), out)
@@ -157,11 +157,11 @@ type page struct {
 // watch ends when ctx ends, which is not an error, or with an error of the first call of show. Later errors, such as
 // during a restart of the balancer, are printed instead of the output.
 func (p *page) watch(ctx context.Context, show func(ctx context.Context, w io.Writer) error) error {
-	tick := time.NewTicker(againEvery)
+	tick := time.NewTicker(refreshInterval)
 	defer tick.Stop()
 	for first := true; ; first = false {
 		var b bytes.Buffer
-		err := show(ctx, paint.With(&b, paint.To(p.out)))
+		err := show(ctx, color.With(&b, color.To(p.out)))
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -173,7 +173,7 @@ func (p *page) watch(ctx context.Context, show func(ctx context.Context, w io.Wr
 		case err != nil:
 			fmt.Fprintf(&b, "\n%v\n", err)
 		}
-		if err := p.turn(b.Bytes(), first); err != nil {
+		if err := p.show(b.Bytes(), first); err != nil {
 			return err
 		}
 		select {
@@ -184,8 +184,8 @@ func (p *page) watch(ctx context.Context, show func(ctx context.Context, w io.Wr
 	}
 }
 
-// turn shows the next output.
-func (p *page) turn(text []byte, first bool) error {
+// show shows the next output.
+func (p *page) show(text []byte, first bool) error {
 	var b bytes.Buffer
 	switch {
 	case p.json:

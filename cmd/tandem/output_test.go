@@ -21,7 +21,7 @@ func watched(t *testing.T, p page) string {
 	n := 0
 	err := p.watch(ctx, func(_ context.Context, w io.Writer) error {
 		if n++; n == 3 {
-			defer time.AfterFunc(againEvery/2, stop)
+			defer time.AfterFunc(refreshInterval/2, stop)
 		}
 		if n == 2 {
 			return errors.New("no balancer answers")

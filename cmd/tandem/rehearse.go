@@ -14,19 +14,22 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"unicode"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"github.com/tandem-lb/tandem/internal/api"
-	"github.com/tandem-lb/tandem/internal/rehearse"
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/sys/statefile"
+	"github.com/tandem-lb/tandem/internal/tools/rehearse"
 )
 
 func newRehearse() *cobra.Command {
 	var (
-		look    lookFlags
+		opts    clientFlags
 		only    []string
 		url     string
+		urlFile string
 		every   string
 		yes     bool
 		dry     bool
@@ -35,13 +38,13 @@ func newRehearse() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "rehearse",
 		Short:   "disturb the pair on purpose, and report what users noticed",
-		GroupID: groupSteer,
+		GroupID: groupControl,
 		Args:    cobra.NoArgs,
 		Long: `Go through the faults that this pair is built for, before they come by themselves. A client on
 the machine of an app asks for a page at the VIP all the time. Meanwhile the VIP is handed over
 and back, a backend is drained, one is stopped and one is cut off; then the active balancer
-loses its proxy, its keeper and its links. The report compares each outage with the documents,
-and says what to mend first.
+loses its proxy, its links and its keeper. The report compares each outage with the documents,
+and says what to fix first. The exit code is 1 if a step failed or was slower than documented.
 
 Nothing is done before you agree, nor while the pair is not fit. The rehearsal stops at the
 first thing that is not as it should be, and at Ctrl-C, and puts everything back. Each
@@ -59,32 +62,36 @@ it, in working hours.`,
 					return usage("there is no step %q; the steps are %s", name, strings.Join(rehearse.Names(), ", "))
 				}
 			}
+			if urlFile != "" {
+				b, err := os.ReadFile(urlFile)
+				if err != nil {
+					return err
+				}
+				url = strings.TrimSpace(string(b))
+			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
 			if every != "" {
-				args := []string{"rehearse", "--yes", "--socket", look.socket}
+				args := []string{"rehearse", "--yes", "--socket", opts.socket}
 				if len(only) > 0 {
 					args = append(args, "--only", strings.Join(only, ","))
 				}
-				if url != "" {
-					args = append(args, "--url", url)
-				}
-				return repeat(ctx, cmd.OutOrStdout(), unitDir, every, args)
+				return repeat(ctx, cmd.OutOrStdout(), unitDir, every, url, args)
 			}
 			people := cmd.OutOrStdout()
-			if look.json {
+			if opts.json {
 				people = cmd.ErrOrStderr()
 			}
-			report, err := rehearse.Run(ctx, api.NewClient(look.socket), rehearse.Options{
+			report, err := rehearse.Run(ctx, api.NewClient(opts.socket), rehearse.Options{
 				URL: url, Only: only, DryRun: dry,
-				Say:     func(format string, args ...any) { fmt.Fprintf(people, format+"\n", args...) },
+				Printf:  func(format string, args ...any) { fmt.Fprintf(people, format+"\n", args...) },
 				Confirm: func() (bool, error) { return yes || agreed(cmd.InOrStdin(), people), nil },
 			})
 			if err != nil {
 				return err
 			}
 			switch planned := dry && report.Stopped == ""; {
-			case look.json:
+			case opts.json:
 				err = printJSON(cmd.OutOrStdout(), report)
 			case !planned: // the plan has already been printed
 				report.Print(people)
@@ -95,15 +102,17 @@ it, in working hours.`,
 			return err
 		},
 	}
-	look.add(cmd)
+	opts.add(cmd)
 	f := cmd.Flags()
 	f.StringSliceVar(&only, "only", nil, "only these steps: "+strings.Join(rehearse.Names(), ", "))
 	f.StringVar(&url, "url", "", "page to ask for at the VIP (default the first site that is served)")
+	f.StringVar(&urlFile, "url-file", "", "file with that URL, so that a password in it stays out of the process list")
 	f.BoolVar(&yes, "yes", false, "do not ask")
 	f.BoolVar(&dry, "dry-run", false, "say what would be done, and do nothing")
 	f.StringVar(&every, "every", "", "have systemd repeat it every 7d, 30d or 90d; \"never\" ends that")
 	f.StringVar(&unitDir, "unit-dir", "/etc/systemd/system", "where --every puts its units")
 	f.Lookup("unit-dir").Hidden = true
+	cmd.MarkFlagsMutuallyExclusive("url", "url-file")
 	cmd.MarkFlagsMutuallyExclusive("every", "dry-run")
 	_ = cmd.RegisterFlagCompletionFunc("only", cobra.FixedCompletions(rehearse.Names(), cobra.ShellCompDirectiveNoFileComp))
 	_ = cmd.RegisterFlagCompletionFunc("every", cobra.FixedCompletions([]string{"7d", "30d", "90d", "never"}, cobra.ShellCompDirectiveNoFileComp))
@@ -132,9 +141,11 @@ var calendar = map[string]string{
 
 const timerName = "tandem-rehearse.timer"
 
-// repeat tells systemd to run the command regularly, or to stop that.
-func repeat(ctx context.Context, out io.Writer, dir, every string, args []string) error {
+// repeat tells systemd to run the command regularly, or to stop that. Every user can read a unit and a command line, so a
+// URL with a password or a query is kept in a file of its own.
+func repeat(ctx context.Context, out io.Writer, dir, every, url string, args []string) error {
 	timer, service := filepath.Join(dir, timerName), filepath.Join(dir, "tandem-rehearse.service")
+	urlFile := filepath.Join(dir, "tandem-rehearse.url")
 	if every == "never" {
 		if _, err := os.Stat(timer); errors.Is(err, fs.ErrNotExist) {
 			fmt.Fprintln(out, "no rehearsal was planned")
@@ -143,7 +154,7 @@ func repeat(ctx context.Context, out io.Writer, dir, every string, args []string
 		if err := systemctl(ctx, "disable", "--now", timerName); err != nil {
 			return err
 		}
-		if err := errors.Join(os.Remove(timer), os.Remove(service)); err != nil {
+		if err := errors.Join(os.Remove(timer), os.Remove(service), os.RemoveAll(urlFile)); err != nil {
 			return err
 		}
 		fmt.Fprintln(out, "no rehearsal is planned any more")
@@ -157,6 +168,20 @@ func repeat(ctx context.Context, out io.Writer, dir, every string, args []string
 	if err != nil {
 		return err
 	}
+	if strings.ContainsFunc(exe+dir+url+strings.Join(args, ""), unicode.IsControl) {
+		return usage("the URL or a path has a line feed or another control character, which cannot go into a unit")
+	}
+	switch {
+	case strings.ContainsAny(url, "@?#"):
+		args, err = append(args, "--url-file", urlFile), statefile.Replace(urlFile, []byte(url+"\n"), 0o600)
+	case url != "":
+		args, err = append(args, "--url", url), os.RemoveAll(urlFile)
+	default:
+		err = os.RemoveAll(urlFile)
+	}
+	if err != nil {
+		return err
+	}
 	line := []string{quoted(exe)}
 	for _, a := range args {
 		line = append(line, quoted(a))
@@ -167,7 +192,7 @@ func repeat(ctx context.Context, out io.Writer, dir, every string, args []string
 			"\n# The two balancers do not begin together.\nRandomizedDelaySec=2h\n\n[Install]\nWantedBy=timers.target\n",
 	}
 	for _, path := range []string{service, timer} {
-		if err := os.WriteFile(path, []byte(units[path]), 0o644); err != nil {
+		if err := statefile.Replace(path, []byte(units[path]), 0o644); err != nil {
 			return err
 		}
 	}
@@ -177,7 +202,7 @@ func repeat(ctx context.Context, out io.Writer, dir, every string, args []string
 	if err := systemctl(ctx, "enable", "--now", timerName); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "systemd rehearses from now on (%s, within two hours); the reports are in: journalctl -u tandem-rehearse\nThe metric tandem_rehearsal_time_seconds tells when it last did. Do the same on the other balancer.\n", when)
+	fmt.Fprintf(out, "systemd rehearses from now on (%s, within two hours); the reports are in: journalctl -u tandem-rehearse\nThe metric tandem_rehearsal_time_seconds has the time of the last one. Do the same on the other balancer.\n", when)
 	return nil
 }
 

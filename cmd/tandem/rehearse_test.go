@@ -12,8 +12,8 @@ import (
 // systemd must be able to read the units, and they must be removed afterwards.
 func TestARehearsalIsRepeatedBySystemd(t *testing.T) {
 	bin, units := t.TempDir(), t.TempDir()
-	told := filepath.Join(bin, "told")
-	if err := os.WriteFile(filepath.Join(bin, "systemctl"), []byte("#!/bin/sh\necho \"$@\" >> "+told+"\n"), 0o755); err != nil {
+	known := filepath.Join(bin, "told")
+	if err := os.WriteFile(filepath.Join(bin, "systemctl"), []byte("#!/bin/sh\necho \"$@\" >> "+known+"\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
@@ -44,16 +44,51 @@ func TestARehearsalIsRepeatedBySystemd(t *testing.T) {
 			}
 		}
 	}
-	if said := run(exitUsage, "--every", "month"); !strings.Contains(said, "30d") {
-		t.Errorf("it says %q, and no length that is known", said)
+	if shown := run(exitUsage, "--every", "month"); !strings.Contains(shown, "30d") {
+		t.Errorf("it says %q, and no length that is known", shown)
 	}
 	run(exitDone, "--every", "never")
 	run(exitDone, "--every", "never")
 	if left, _ := os.ReadDir(units); len(left) > 0 {
 		t.Errorf("%v is left", left)
 	}
-	calls, err := os.ReadFile(told)
+	calls, err := os.ReadFile(known)
 	if want := "daemon-reload\nenable --now tandem-rehearse.timer\ndisable --now tandem-rehearse.timer\ndaemon-reload\n"; err != nil || string(calls) != want {
 		t.Errorf("systemctl was told %q, %v; want %q", calls, err, want)
+	}
+}
+
+func TestTheUnitOfARehearsalHasNoSecretAndNoForeignLine(t *testing.T) {
+	bin, units := t.TempDir(), t.TempDir()
+	if err := os.WriteFile(filepath.Join(bin, "systemctl"), []byte("#!/bin/sh\n"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+	every := func(args ...string) (int, string) {
+		var out bytes.Buffer
+		return execute(append([]string{"rehearse", "--unit-dir", units, "--every"}, args...), &out, &out), out.String()
+	}
+	for _, flag := range []string{"--url", "--socket"} {
+		if code, out := every("7d", flag, "http://anna:s3cret@example.com/\nExecStartPre=/bin/false"); code != exitUsage || strings.Contains(out, "s3cret") {
+			t.Errorf("a line feed in %s: exit code %d: %s", flag, code, out)
+		}
+	}
+	for _, url := range []string{"http://anna:s3cret@example.com/", "http://example.com/?token=s3cret"} {
+		if code, out := every("7d", "--url", url); code != exitDone {
+			t.Fatal(out)
+		}
+		service, _ := os.ReadFile(filepath.Join(units, "tandem-rehearse.service"))
+		file := filepath.Join(units, "tandem-rehearse.url")
+		if bytes.Contains(service, []byte("s3cret")) || !bytes.Contains(service, []byte(`"--url-file" "`+file+`"`)) {
+			t.Errorf("the service is\n%s", service)
+		}
+		kept, _ := os.ReadFile(file)
+		if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 || strings.TrimSpace(string(kept)) != url {
+			t.Errorf("%s has %q: %v, %v", file, kept, info, err)
+		}
+	}
+	every("never")
+	if left, _ := os.ReadDir(units); len(left) > 0 {
+		t.Errorf("%v is left", left)
 	}
 }

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/tandem-lb/tandem/internal/api"
-	"github.com/tandem-lb/tandem/internal/status"
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/api/trouble"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
 // allNodes stands for every balancer.
@@ -18,14 +20,14 @@ const allNodes = "all"
 
 func newReload() *cobra.Command {
 	var (
-		look       lookFlags
+		opts       clientFlags
 		proxy, dry bool
 		node       string
 	)
 	cmd := &cobra.Command{
 		Use:     "reload",
 		Short:   "bring the changed configuration into effect, losing no request",
-		GroupID: groupSteer,
+		GroupID: groupControl,
 		Args:    cobra.NoArgs,
 		Long: `Have the balancer on this host, or --node, load its configuration file and key files
 again, as SIGHUP does. Either all of it takes effect or nothing does: after an error in the
@@ -34,7 +36,8 @@ stays as it was. Connections go on. Backends that stay keep their state and coun
 ones are checked before they get requests.
 
 With --node all every balancer reloads, one after the other. Each first says what would
-change; if one refuses, none reloads.` + otherNodeHelp + `
+change; if one refuses, none reloads. Each loads its own file. Differences that remain are
+named, and the command fails if one balancer would not serve the clients of another.` + otherNodeHelp + `
 
 With --proxy the configuration stays the same, and a new proxy process replaces the one that
 serves, on the same listening sockets. The old one takes no new connections, closes each
@@ -44,21 +47,21 @@ that it has after its next answer, and ends when none is left, or after drain_ti
   tandem reload --node all
   tandem reload --proxy`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			r := reloading{client: api.NewClient(look.socket), out: cmd.OutOrStdout(), json: look.json, dry: dry, proxy: proxy}
+			r := reloading{client: api.NewClient(opts.socket), out: cmd.OutOrStdout(), json: opts.json, dry: dry, proxy: proxy}
 			if node == allNodes {
 				return r.all(cmd.Context())
 			}
-			a, err := r.ask(cmd.Context(), node, dry)
+			a, err := r.request(cmd.Context(), node, dry)
 			if err != nil {
 				return err
 			}
 			return r.print(a)
 		},
 	}
-	look.add(cmd)
+	opts.add(cmd)
 	cmd.Flags().BoolVar(&dry, "dry-run", false, "only show what would change")
 	cmd.Flags().BoolVar(&proxy, "proxy", false, "replace the proxy process, and leave the configuration")
-	orderedNodeFlag(cmd, &node, "the balancer, or all of them (default the one that answers)")
+	targetNodeFlag(cmd, &node, "the balancer, or all of them (default the one that answers)")
 	cmd.MarkFlagsMutuallyExclusive("dry-run", "proxy")
 	return cmd
 }
@@ -71,8 +74,8 @@ type reloading struct {
 	dry, proxy bool
 }
 
-// ask sends the order to one balancer.
-func (r reloading) ask(ctx context.Context, node string, dry bool) (api.Reload, error) {
+// request sends the command to one balancer.
+func (r reloading) request(ctx context.Context, node string, dry bool) (api.Reload, error) {
 	if r.proxy {
 		done, err := r.client.ReplaceProxy(ctx, node)
 		return api.Reload{Message: done.Message, Changes: []status.Change{}}, err
@@ -101,7 +104,7 @@ type nodeReload struct {
 	*api.Reload
 }
 
-// all sends the order to every balancer in turn, and prints the answers.
+// all sends the command to every balancer in turn, and prints the answers.
 func (r reloading) all(ctx context.Context) error {
 	c, err := r.client.Cluster(ctx)
 	if err != nil {
@@ -119,6 +122,10 @@ func (r reloading) all(ctx context.Context) error {
 	if refusals(answers) > 0 && err == nil {
 		err = &exitError{code: exitFailed}
 	}
+	var differences []trouble.Trouble
+	if err == nil && !r.dry && !r.proxy {
+		differences, err = r.differences(ctx)
+	}
 	if r.json {
 		return errors.Join(printJSON(r.out, answers), err)
 	}
@@ -132,7 +139,39 @@ func (r reloading) all(ctx context.Context) error {
 		}
 		fmt.Fprintf(r.out, "%s: %s\n", a.Node, strings.Join(lines, "\n"))
 	}
+	for _, t := range differences {
+		fmt.Fprintln(r.out, t.What)
+	}
 	return err
+}
+
+// Balancers learn of each other's reloads within settleStep as a rule. A grave difference counts after settleSteps.
+const (
+	settleStep  = 200 * time.Millisecond
+	settleSteps = 10
+)
+
+// differences compares the balancers after their reloads. Those for which clients would fail are the error.
+func (r reloading) differences(ctx context.Context) (others []trouble.Trouble, err error) {
+	for range settleSteps {
+		time.Sleep(settleStep)
+		c, failed := r.client.Cluster(ctx)
+		if failed != nil {
+			return nil, failed
+		}
+		others, err = nil, nil
+		for _, t := range trouble.Differences(c) {
+			if t.Bad {
+				err = errors.Join(err, errors.New(t.What))
+			} else {
+				others = append(others, t)
+			}
+		}
+		if err == nil {
+			return others, nil
+		}
+	}
+	return others, fmt.Errorf("each balancer has loaded its own file, and they differ; 'tandem apply' gives all the same\n%w", err)
 }
 
 // each asks the live balancers. It reports those that do not answer, and continues with the others.
@@ -145,7 +184,7 @@ func (r reloading) each(ctx context.Context, c status.Cluster, dry bool) (answer
 			answers = append(answers, nodeReload{Node: v.Node, Error: notThere})
 			continue
 		}
-		a, err := r.ask(ctx, v.Node, dry)
+		a, err := r.request(ctx, v.Node, dry)
 		if err != nil {
 			answers = append(answers, nodeReload{Node: v.Node, Error: err.Error()})
 			continue
@@ -167,7 +206,7 @@ func refusals(answers []nodeReload) (n int) {
 	return n
 }
 
-// printDone prints the result of an order.
+// printDone prints the result of a command.
 func printDone(w io.Writer, done api.Done, asJSON bool) error {
 	if asJSON {
 		return printJSON(w, done)

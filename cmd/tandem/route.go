@@ -1,23 +1,25 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/tandem-lb/tandem/internal/api"
-	"github.com/tandem-lb/tandem/internal/api/trace"
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/api/trace"
 	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/internal/paint"
-	"github.com/tandem-lb/tandem/internal/settings"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
 func newRoute() *cobra.Command {
 	var (
-		look             lookFlags
+		opts             clientFlags
 		method, frontend string
 		from             string
 		headers          []string
@@ -26,10 +28,10 @@ func newRoute() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "route URL",
 		Short:   "show where a request would go, and why",
-		GroupID: groupLook,
+		GroupID: groupShow,
 		Args:    cobra.ExactArgs(1),
 		Long: `Show which rule a request for URL matches, where it goes, and why the rules before do not
-match. Nothing is sent.
+match. The filters that apply are listed, too. Nothing is sent.
 
 The rules are those of the balancer on this host, or of the file that --config names; then no
 balancer needs to run. The frontend is the one that listens on the port of the URL, or
@@ -40,25 +42,25 @@ source). Limits on rates and connections are left out: they depend on the curren
   tandem route http://www.example.com/admin --from 192.0.2.7
   tandem route --config /etc/tandem/tandem.toml --json https://www.example.com/`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			question := trace.Question{URL: args[0], Method: method, Headers: headers, From: from, Frontend: frontend}
+			question := trace.Query{URL: args[0], Method: method, Headers: headers, From: from, Frontend: frontend}
 			if err := question.Check(); err != nil {
 				return usage("%w", err)
 			}
-			all, err := routesOf(cmd.Context(), file, look.socket)
+			all, err := routesOf(cmd.Context(), file, opts.socket)
 			if err != nil {
 				return err
 			}
-			a, err := trace.Ask(all, question)
+			a, err := trace.Explain(all, question)
 			if err != nil {
 				return err
 			}
-			if look.json {
+			if opts.json {
 				return printJSON(cmd.OutOrStdout(), a)
 			}
 			return printTrace(cmd.OutOrStdout(), a)
 		},
 	}
-	look.add(cmd)
+	opts.add(cmd)
 	f := cmd.Flags()
 	f.StringVar(&method, "method", "GET", "method of the request")
 	f.StringArrayVar(&headers, "header", nil, `header of the request, "Name: value"; may be repeated`)
@@ -86,8 +88,8 @@ func routesOf(ctx context.Context, file, socket string) ([]settings.Routes, erro
 	return all, nil
 }
 
-func printTrace(w io.Writer, a *trace.Answer) error {
-	ink := paint.To(w)
+func printTrace(w io.Writer, a *trace.Result) error {
+	ink := color.To(w)
 	fmt.Fprintf(w, "%s, frontend %s\n", ink.Bold(a.Method+" "+a.URL), a.Frontend)
 	for _, s := range a.Steps {
 		if s.Fits {
@@ -95,6 +97,12 @@ func printTrace(w io.Writer, a *trace.Answer) error {
 		} else {
 			fmt.Fprintf(w, "  %s: %s\n", s.Rule, s.Why)
 		}
+	}
+	for _, f := range a.Filters {
+		fmt.Fprintf(w, "  filter %s: %s\n", f.Name, ink.Green(cmp.Or(strings.Join(f.Effects, ", "), "fits")))
+	}
+	for _, text := range a.Warnings {
+		fmt.Fprintf(w, "%s %s\n", ink.Yellow("warning:"), text)
 	}
 	switch a.Outcome {
 	case "refused":
@@ -104,7 +112,7 @@ func printTrace(w io.Writer, a *trace.Answer) error {
 	case "answer":
 		fmt.Fprintf(w, "answered with %s\n", ink.Bold(strconv.Itoa(a.Status)))
 	default:
-		fmt.Fprintf(w, "goes to pool %s as %s\n", ink.Bold(a.Pool), a.Sends)
+		fmt.Fprintf(w, "goes to pool %s as %s\n", ink.Bold(poolsOf(a)), a.Sends)
 	}
 	if c := a.Changes; c != nil {
 		printLines(w, "request", "set", c.SetRequest)
@@ -115,6 +123,15 @@ func printTrace(w io.Writer, a *trace.Answer) error {
 		printNames(w, "answer", c.RemoveResponse)
 	}
 	return nil
+}
+
+// poolsOf names the pool of a request, or all pools that it may go to.
+func poolsOf(a *trace.Result) string {
+	var all []string
+	for _, s := range a.Split {
+		all = append(all, fmt.Sprintf("%s (weight %d)", s.Pool, s.Weight))
+	}
+	return cmp.Or(strings.Join(all, " or "), a.Pool)
 }
 
 func printLines(w io.Writer, of, what string, lines [][2]string) {

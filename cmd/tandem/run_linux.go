@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -13,26 +14,25 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
-	"github.com/tandem-lb/tandem/internal/acme"
-	"github.com/tandem-lb/tandem/internal/bgp"
 	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/internal/control"
-	"github.com/tandem-lb/tandem/internal/keeper"
-	"github.com/tandem-lb/tandem/internal/keeper/children"
-	"github.com/tandem-lb/tandem/internal/proxy"
-	"github.com/tandem-lb/tandem/internal/runner"
+	"github.com/tandem-lb/tandem/internal/daemon/acme"
+	"github.com/tandem-lb/tandem/internal/daemon/apply"
+	"github.com/tandem-lb/tandem/internal/daemon/bgp"
+	"github.com/tandem-lb/tandem/internal/daemon/control"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/daemon/proxy"
+	"github.com/tandem-lb/tandem/internal/daemon/runner"
 )
 
-// childFD is the child's descriptor for its end of the keeper's socket pair.
-const childFD = 3
-
-// runLB runs the keeper. The first SIGTERM or SIGINT ends it in good order, the second one at once. SIGHUP reloads the
+// runLB runs the keeper. The first SIGTERM or SIGINT ends it gracefully, the second one at once. SIGHUP reloads the
 // file, if there is one, and SIGUSR1 reopens the access log.
 func runLB(cfg *config.Config, file string, beside config.Overrides) error {
-	if err := children.ShedRights(); err != nil {
+	if err := children.DropPrivileges(); err != nil {
 		return err
 	}
-	callMyself("tandem")
+	setProcessName("tandem")
 	hangups := make(chan os.Signal, 1) // BEFORE anything runs that a SIGHUP could end
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
@@ -40,9 +40,24 @@ func runLB(cfg *config.Config, file string, beside config.Overrides) error {
 	signal.Notify(rotated, syscall.SIGUSR1)
 	defer signal.Stop(rotated)
 	level := new(slog.LevelVar)
-	k, err := keeper.New(cfg, version, level, newLog("keeper", level))
+	log, env := newLog("keeper", level), os.Environ() // the keeper hides systemd's variables from its children
+	again := func() error {
+		flushLogs()
+		signal.Ignore(syscall.SIGHUP, syscall.SIGUSR1) // lasts until the new program asks for them
+		return children.Again(env)
+	}
+	node, applies := cfg.Node.Name, cfg.Cluster.Apply
+	k, err := keeper.New(cfg, version, level, log)
 	if err != nil {
-		return err
+		if !applies || errors.Is(err, keeper.ErrRunning) {
+			return err
+		}
+		back, failed := apply.Abandon(file, node, err)
+		if !back || failed != nil {
+			return errors.Join(err, failed)
+		}
+		log.Error("the applied configuration does not start, so the one before it is used", "err", err)
+		return again()
 	}
 	var source *keeper.Source
 	if file != "" {
@@ -67,12 +82,21 @@ func runLB(cfg *config.Config, file string, beside config.Overrides) error {
 		<-ends
 		close(force)
 	}()
-	return k.Run(ctx, force)
+	if err := k.Run(ctx, force); !errors.Is(err, keeper.ErrRestart) {
+		return err
+	}
+	signal.Stop(signals) // from now on they end the process
+	if ctx.Err() != nil {
+		return nil
+	}
+	return again()
 }
 
-// callMyself sets the name of this process in ps and top. Otherwise a process started from /proc/self/exe is called
+func dropPrivileges() error { return children.DropPrivileges() }
+
+// setProcessName sets the name of this process in ps and top. Otherwise a process started from /proc/self/exe is called
 // "exe". At most 15 bytes are shown. An error does not matter.
-func callMyself(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
+func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }
 
 // identity returns the device and inode of a file, as in JOURNAL_STREAM (systemd.exec(5)).
 func identity(f *os.File) string {
@@ -128,11 +152,11 @@ func childCommands() []*cobra.Command {
 			Hidden: true,
 			Args:   cobra.NoArgs,
 			RunE: func(*cobra.Command, []string) error {
-				f := os.NewFile(childFD, "keeper")
+				f := ipc.KeeperEnd()
 				if st, err := f.Stat(); err != nil || st.Mode()&os.ModeSocket == 0 {
 					return usage("'tandem %s' is started by 'tandem lb' and does nothing by itself", name)
 				}
-				callMyself("tandem-" + name)
+				setProcessName("tandem-" + name)
 				level := new(slog.LevelVar)
 				if err := run(f, level, newLog(name, level)); err != nil {
 					return fmt.Errorf("%s: %w", name, err)
@@ -141,5 +165,5 @@ func childCommands() []*cobra.Command {
 			},
 		}
 	}
-	return []*cobra.Command{child("control", control.Run), child("proxy", proxy.Run), child("reader", keeper.Read), child("runner", runner.Run), child("acme", acme.Run), child("speaker", bgp.Run)}
+	return []*cobra.Command{child("control", control.Run), child("proxy", proxy.Run), child("reader", keeper.Read), child("runner", runner.Run), child("acme", acme.Run), child("applier", apply.Run), child("speaker", bgp.Run)}
 }

@@ -24,25 +24,25 @@ func TestCheckReadsKeysWithTheRightsOfABalancer(t *testing.T) {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code, said := ran("keygen", key); code != exitDone {
-		t.Fatal(said)
+	if code, shown := ran("keygen", key); code != exitDone {
+		t.Fatal(shown)
 	}
-	if code, said := ran("check", file); code != exitDone {
-		t.Fatalf("of root's own key it says %s", said)
+	if code, shown := ran("check", file); code != exitDone {
+		t.Fatalf("of root's own key it says %s", shown)
 	}
 	if err := os.Chown(key, 1, 1); err != nil {
 		t.Fatal(err)
 	}
-	code, said := ran("check", file)
+	code, shown := ran("check", file)
 	for _, want := range []string{"tandem.toml:2", "permission denied", "chown root"} {
-		if code != exitFailed || !strings.Contains(said, want) {
-			t.Errorf("exit code %d, want %q in\n%s", code, want, said)
+		if code != exitFailed || !strings.Contains(shown, want) {
+			t.Errorf("exit code %d, want %q in\n%s", code, want, shown)
 		}
 	}
 }
 
 // ran runs a command line in this process.
-func ran(args ...string) (code int, said string) {
+func ran(args ...string) (code int, shown string) {
 	var b strings.Builder
 	code = execute(args, &b, &b)
 	return code, b.String()

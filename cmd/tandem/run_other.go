@@ -20,6 +20,8 @@ On macOS or Windows run it in a Linux VM, in WSL 2, or in a container:
 
 func runLB(*config.Config, string, config.Overrides) error { return errNeedsLinux }
 
+func dropPrivileges() error { return nil }
+
 func releaseAll(context.Context, string, []netip.Addr) ([]string, error) { return nil, errNeedsLinux }
 
 func childCommands() []*cobra.Command { return nil }

@@ -19,11 +19,11 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/tandem-lb/tandem/internal/api"
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/hook/template"
 	"github.com/tandem-lb/tandem/internal/lab"
-	"github.com/tandem-lb/tandem/internal/render"
-	"github.com/tandem-lb/tandem/internal/settings"
-	"github.com/tandem-lb/tandem/internal/status"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
@@ -76,7 +76,7 @@ func serveExample(env *testscript.Env, path string) error {
 	ctx, stop := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() {
-		done <- (&api.Server{Status: example, Cluster: exampleCluster, MembersOf: exampleMembers, ReplaceProxy: replaced, Reload: reloaded, Keys: exampleKeys, Join: joined, SetBackend: setBackend, Event: told, TemplateData: exampleData, Timeline: exampleTimeline, Why: exampleWhy, Logs: exampleLogs, Routes: exampleRoutes}).Serve(ctx, l)
+		done <- (&api.Server{Status: example, Cluster: exampleCluster, MembersOf: exampleMembers, ReplaceProxy: replaced, Reload: reloaded, Keys: exampleKeys, Join: joined, SetBackend: setBackend, Event: exampleEvent, TemplateData: exampleData, Timeline: exampleTimeline, Why: exampleWhy, Logs: exampleLogs, Routes: exampleRoutes}).Serve(ctx, l)
 	}()
 	env.Defer(func() {
 		stop()
@@ -95,12 +95,12 @@ func serveLeaver(env *testscript.Env, path string) error {
 	}
 	mux := http.NewServeMux()
 	srv := &http.Server{Handler: mux}
-	said := func(stage string) http.HandlerFunc {
+	shown := func(stage string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintf(w, `{"name": "web1", "stage": %q}`, stage) }
 	}
-	mux.HandleFunc("POST /v1/leave", said("draining"))
+	mux.HandleFunc("POST /v1/leave", shown("draining"))
 	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, r *http.Request) {
-		said("leaving")(w, r)
+		shown("leaving")(w, r)
 		l.Close() // also removes the socket
 	})
 	go srv.Serve(l)
@@ -109,7 +109,7 @@ func serveLeaver(env *testscript.Env, path string) error {
 }
 
 func exampleData(context.Context) (any, error) {
-	return render.Data{Node: "lb1", Pools: []render.Pool{{Name: "web", Backends: []render.Backend{{Name: "web1", Host: "10.0.0.21", Port: 3000, Weight: 100, State: "up"}}}}}, nil
+	return template.Data{Node: "lb1", Pools: []template.Pool{{Name: "web", Backends: []template.Backend{{Name: "web1", Host: "10.0.0.21", Port: 3000, Weight: 100, State: "up"}}}}}, nil
 }
 
 func exampleMembers(_ context.Context, node string) ([]status.Member, error) {
@@ -125,7 +125,7 @@ func exampleRoutes() []settings.Routes {
 
 func replaced(_ context.Context, node string) (api.Done, error) {
 	if node == "lb2" {
-		return api.Done{}, &api.Error{Message: "an order for another balancer must be proven, and this one has no balancer key"}
+		return api.Done{}, &api.Error{Message: "a command for another balancer must be signed, and this one has no balancer key"}
 	}
 	return api.Done{Message: "the proxy (process 102) was replaced by process 103"}, nil
 }
@@ -143,7 +143,7 @@ func reloaded(_ context.Context, node string, dryRun bool) (api.Reload, error) {
 }
 
 // exampleKeys has the old key 0b6c…, which is the only key of lb2.
-func exampleKeys(_ context.Context, o api.KeyOrder) (api.Keys, error) {
+func exampleKeys(_ context.Context, o api.KeyCommand) (api.Keys, error) {
 	const old, fresh = "0b6c5a8d1e2f3a4b", "77aa01c2d3e4f506"
 	k := api.Keys{Holders: []api.KeyHolder{
 		{Name: "lb1", Addr: netip.MustParseAddrPort("192.168.42.11:7946"), Keys: []string{old, fresh}, Kept: true},
@@ -158,7 +158,7 @@ func exampleKeys(_ context.Context, o api.KeyOrder) (api.Keys, error) {
 	return k, nil
 }
 
-func setBackend(_ context.Context, o api.BackendOrder) (api.Done, error) {
+func setBackend(_ context.Context, o api.BackendCommand) (api.Done, error) {
 	if o.Backend == "web9" {
 		return api.Done{}, &api.Error{Message: "there is no backend \"web9\"", Remedy: "'tandem status' shows all backends"}
 	}
@@ -172,7 +172,7 @@ func joined(_ context.Context, seeds []string) (api.Done, error) {
 	return api.Done{Message: "joined through " + strings.Join(seeds, " and ")}, nil
 }
 
-func told(_ context.Context, e api.Event) (api.Done, error) {
+func exampleEvent(_ context.Context, e api.Event) (api.Done, error) {
 	return api.Done{Message: "5 members have taken " + e.Name + " " + string(e.Payload)}, nil
 }
 
@@ -194,7 +194,7 @@ func example() status.Status {
 		Frontends: []status.Frontend{{Name: ":80", Requests: 1234, Current: 5, Status: map[string]uint64{"2xx": 1230, "5xx": 4}, Errors: map[string]uint64{"source_rate": 7, "maxconn": 2, "aborted": 1}}},
 		Pools: []status.Pool{{Name: "web", Policy: "roundrobin", RetriesRefused: 12, EjectionsRefused: 1, Backends: []status.Backend{
 			{ID: "web1", Addr: netip.MustParseAddrPort("192.168.42.21:3000"), State: "up", Since: now.Add(-49 * time.Hour), Weight: 100, Requests: 700, Ejections: 2},
-			{ID: "web2", Addr: netip.MustParseAddrPort("192.168.42.22:3000"), State: "down", Since: now.Add(-2 * time.Second), Reason: "connection refused", Why: "Its check fails: connection refused.", Weight: 50, Errors: 3, ByHand: &status.ByHand{Weight: 50, Who: "uid 0 (process 300)", Node: "lb2", At: now.Add(-time.Hour)}},
+			{ID: "web2", Addr: netip.MustParseAddrPort("192.168.42.22:3000"), State: "down", Since: now.Add(-2 * time.Second), Reason: "connection refused", Why: "Its check fails: connection refused.", Weight: 50, Errors: 3, Override: &status.Override{Weight: 50, Who: "uid 0 (process 300)", Node: "lb2", At: now.Add(-time.Hour)}},
 		}}},
 		Neighbours: []status.Neighbour{{Addr: netip.MustParseAddr("192.168.42.1"), AS: 65000, Up: true, Since: now.Add(-time.Hour), Routes: 1}},
 		Consul:     &status.Consul{Answers: 12, Failures: 1},

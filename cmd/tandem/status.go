@@ -14,34 +14,36 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/tandem-lb/tandem/internal/api"
-	"github.com/tandem-lb/tandem/internal/api/trouble"
-	"github.com/tandem-lb/tandem/internal/paint"
-	"github.com/tandem-lb/tandem/internal/status"
+
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/api/trouble"
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
+	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
-// lookFlags are shared by the commands that print what a balancer knows.
-type lookFlags struct {
+// clientFlags are shared by the commands that print what a balancer knows.
+type clientFlags struct {
 	socket string
 	json   bool
 }
 
-func (l *lookFlags) add(cmd *cobra.Command) {
+func (l *clientFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&l.socket, "socket", api.DefaultSocket, "control socket of the balancer")
 	cmd.Flags().BoolVar(&l.json, "json", false, "print JSON")
 }
 
 func newStatus() *cobra.Command {
 	var (
-		look lookFlags
+		opts clientFlags
 		node string
 		all  bool
-		more again
+		more watchFlag
 	)
 	cmd := &cobra.Command{
 		Use:     "status",
 		Short:   "show who is active, the processes, and the backends",
-		GroupID: groupLook,
+		GroupID: groupShow,
 		Args:    cobra.NoArgs,
 		Long: `Show first what is wrong, the worst on top, and what to do about it. Then show:
 
@@ -57,15 +59,15 @@ func newStatus() *cobra.Command {
   tandem status --cluster --watch
   tandem status --json | jq '.groups[] | {name, state, active}'`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client := api.NewClient(look.socket)
-			return more.run(cmd, look.json, func(ctx context.Context, w io.Writer) error {
-				return showStatus(ctx, w, client, node, all, look.json)
+			client := api.NewClient(opts.socket)
+			return more.run(cmd, opts.json, func(ctx context.Context, w io.Writer) error {
+				return showStatus(ctx, w, client, node, all, opts.json)
 			})
 		},
 	}
-	look.add(cmd)
+	opts.add(cmd)
 	cmd.Flags().StringVar(&node, "node", "", "balancer to show (default the one that answers)")
-	cmd.Flags().BoolVar(&all, "cluster", false, "show the lines of all balancers alone")
+	cmd.Flags().BoolVar(&all, "cluster", false, "show only the overview of all balancers")
 	more.add(cmd)
 	return cmd
 }
@@ -111,7 +113,7 @@ func printJSON(w io.Writer, v any) error {
 }
 
 func printStatus(w io.Writer, s status.Status) error {
-	ink := paint.To(w)
+	ink := color.To(w)
 	fmt.Fprintf(w, "%s  tandem %s, up %s, adverts every %v %s, gossip %s\n", ink.Bold(s.Node), s.Version, ago(s.At, s.Since), s.AdvertInterval,
 		either(s.Authenticated, "authenticated", "unauthenticated"), either(s.Encrypted, "encrypted", "unencrypted"))
 	if len(s.Config.Others) > 0 {
@@ -125,11 +127,16 @@ func printStatus(w io.Writer, s status.Status) error {
 	}
 	for _, g := range s.Groups {
 		printGroup(w, g, s.At)
+		printCopies(w, s.Node, g)
 	}
 	for _, t := range s.Tracks {
 		switch t.State {
 		case "down":
-			fmt.Fprintf(w, "track %s: %s since %s, which costs %d of the fitness: %s\n", t.Name, ink.Red("down"), ago(s.At, t.Since), t.Weight, t.Reason)
+			groups := ""
+			if len(t.Groups) > 0 {
+				groups = " for " + strings.Join(t.Groups, ", ")
+			}
+			fmt.Fprintf(w, "track %s: %s since %s, which costs %d of the fitness%s: %s\n", t.Name, ink.Red("down"), ago(s.At, t.Since), t.Weight, groups, t.Reason)
 		case "up":
 			fmt.Fprintf(w, "track %s: %s since %s\n", t.Name, ink.Green("up"), ago(s.At, t.Since))
 		default:
@@ -138,16 +145,17 @@ func printStatus(w io.Writer, s status.Status) error {
 	}
 	for _, n := range s.Neighbours {
 		if n.Up {
-			fmt.Fprintf(w, "router %v (AS %d): %s since %s, knows %d VIPs\n", n.Addr, n.AS, ink.Green("up"), ago(s.At, n.Since), n.Routes)
+			fmt.Fprintf(w, "router %v (AS %d): %s since %s, %s sent\n", n.Addr, n.AS, ink.Green("up"), ago(s.At, n.Since), plural.Count(n.Routes, "VIP"))
 		} else {
 			fmt.Fprintf(w, "router %v (AS %d): %s since %s: %s\n", n.Addr, n.AS, ink.Red("down"), ago(s.At, n.Since), n.Error)
 		}
 	}
+	printLabels(w, s.Labels)
 	if r := s.Rehearsal; r != nil {
-		fmt.Fprintf(w, "rehearsed %s ago: %s\n", ago(s.At, r.At), either(r.OK, ink.Green("as documented"), ink.Red(r.Text)))
+		fmt.Fprintf(w, "rehearsed %s ago: %s\n", ago(s.At, r.At), either(r.OK, ink.Green(r.Text), ink.Red(r.Text)))
 	}
 	if c := s.Consul; c != nil {
-		fmt.Fprintf(w, "consul: %d answers, %s\n", c.Answers, counted(ink, c.Failures, fmt.Sprintf("%d failures", c.Failures)))
+		fmt.Fprintf(w, "consul: %s, %s\n", plural.Count(c.Answers, "answer"), counted(ink, c.Failures, plural.Count(c.Failures, "failure")))
 	}
 	fmt.Fprintln(w)
 	t := newTable(w, "PROCESS", "PID", "UP", "RESTARTS", "READY", "UID", "NO_NEW_PRIVS", "MEMORY", "CAPABILITIES")
@@ -158,7 +166,7 @@ func printStatus(w io.Writer, s status.Status) error {
 		}
 		name := p.Name
 		if p.Doing != "" && p.Doing != "serving" {
-			name = fmt.Sprintf("%s, %s, %d clients", p.Name, p.Doing, p.Clients)
+			name = fmt.Sprintf("%s, %s, %s", p.Name, p.Doing, plural.Count(p.Clients, "client"))
 		}
 		t.row(name, fmt.Sprint(p.PID), ago(s.At, p.Since), fmt.Sprint(p.Restarts), either(p.Ready, "yes", ink.Yellow("no")),
 			uid, either(p.NoNewPriv, "yes", ink.Yellow("no")), fmt.Sprintf("%.1f MiB", float64(p.RSSBytes)/(1<<20)), capabilities(p.CapEff))
@@ -167,20 +175,20 @@ func printStatus(w io.Writer, s status.Status) error {
 		return err
 	}
 	for _, f := range s.Frontends {
-		fmt.Fprintf(w, "\nfrontend %s: %d requests, %d connections now, %s, 4xx %d\n", ink.Bold(f.Name), f.Requests, f.Current,
+		fmt.Fprintf(w, "\nfrontend %s: %s, %s now, %s, 4xx %d\n", ink.Bold(f.Name), plural.Count(f.Requests, "request"), plural.Count(f.Current, "connection"),
 			counted(ink, f.Status["5xx"], fmt.Sprintf("5xx %d", f.Status["5xx"])), f.Status["4xx"])
 		if r := refusedBy(f.Errors); r != "" {
 			fmt.Fprintf(w, "  %s %s\n", ink.Yellow("refused:"), r)
 		}
 		if t := f.TLS; t != nil {
-			fmt.Fprintf(w, "  TLS: %d handshakes, %d of them resumed; failed:%s\n", t.Handshakes, t.Resumed, reasons(t.Failed))
+			fmt.Fprintf(w, "  TLS: %s, %d of them resumed; failed:%s\n", plural.Count(t.Handshakes, "handshake"), t.Resumed, reasons(t.Failed))
 		}
 		for _, p := range []struct {
 			name string
 			*status.HTTP2
 		}{{"HTTP/2", f.HTTP2}, {"HTTP/3", f.HTTP3}} {
 			if h := p.HTTP2; h != nil {
-				fmt.Fprintf(w, "  %s: %d connections, %d of them now, %d streams; resets:%s; ended:%s\n", p.name, h.Connections, h.Current, h.Streams, reasons(h.Resets), reasons(h.GoAways))
+				fmt.Fprintf(w, "  %s: %s, %d open, %s; resets:%s; ended:%s\n", p.name, plural.Count(h.Connections, "connection"), h.Current, plural.Count(h.Streams, "stream"), reasons(h.Resets), reasons(h.GoAways))
 			}
 		}
 	}
@@ -231,7 +239,7 @@ func printHooks(w io.Writer, hooks []status.Hook, now time.Time) error {
 }
 
 func printGroup(w io.Writer, g status.Group, now time.Time) {
-	ink := paint.To(w)
+	ink := color.To(w)
 	active := g.Active
 	if active == "" {
 		active = ink.Red("none")
@@ -253,7 +261,16 @@ func printGroup(w io.Writer, g status.Group, now time.Time) {
 	if who == "hook" {
 		fmt.Fprintln(w, "  moved by: hook")
 	} else {
-		fmt.Fprintf(w, "  ARP and NDP answered by: %s%s; %d answers, %d withheld\n", who, note, g.Answers.Given, g.Answers.Refused)
+		fmt.Fprintf(w, "  ARP and NDP answered by: %s%s; %s, %d withheld\n", who, note, plural.Count(g.Answers.Given, "answer"), g.Answers.Refused)
+	}
+	if g.CannotServe != "" {
+		fmt.Fprintf(w, "  %s: %s\n", ink.Red("this balancer cannot serve"), g.CannotServe)
+	}
+	if g.ForwardError != "" {
+		fmt.Fprintf(w, "  %s: %s\n", ink.Red("the kernel does not forward as planned"), g.ForwardError)
+	}
+	for _, route := range g.MissingRoutes {
+		fmt.Fprintf(w, "  %s: %s\n", ink.Red("the kernel refuses a route"), route)
 	}
 	if g.Blocked != "" {
 		fmt.Fprintf(w, "  %s: %s\n", ink.Red("this balancer could not take the VIP now"), g.Blocked)
@@ -262,28 +279,29 @@ func printGroup(w io.Writer, g status.Group, now time.Time) {
 	case g.Lossy != "":
 		fmt.Fprintf(w, "  handover: %s: %s\n", ink.Yellow("not lossless"), g.Lossy)
 	case g.State == "draining":
-		fmt.Fprintf(w, "  handover: %d connections have not ended yet\n", g.Left)
+		fmt.Fprintf(w, "  handover: draining, %s left\n", plural.Count(g.Left, "connection"))
 	}
-	for _, t := range g.SelfTests {
-		if slices.ContainsFunc(g.Peers, func(p status.Peer) bool {
-			return p.Node == t.Peer && (p.Priority == 0 || p.HeardAgo > status.StaleAfter)
-		}) {
-			continue // it has stopped, is in maintenance, or is silent
-		}
+	for _, t := range g.CurrentSelfTests() {
 		if t.Lossless {
 			fmt.Fprintf(w, "  handover to %s: %s\n", t.Peer, ink.Green("lossless"))
 		} else {
 			fmt.Fprintf(w, "  handover to %s: %s: %s\n", t.Peer, ink.Yellow("not lossless"), t.Why)
 		}
 	}
+	printVotes(w, g.Votes)
 	printSpread(w, g.Spread)
 	printRoutes(w, g.Routes)
 	printForwards(w, g.Forwards)
+	if g.Tracking != nil {
+		for _, warning := range g.Tracking.Warnings {
+			fmt.Fprintf(w, "  %s\n", color.To(w).Red(warning))
+		}
+	}
 	if t := g.Tickle; t.Told+t.Known > 0 || t.Sent+t.Unsent > 0 {
-		fmt.Fprintf(w, "  reconnecting clients after a crash: the others know %d connections of this balancer; it knows %d of theirs, and has told %d clients so far\n", t.Told, t.Known, t.Sent)
+		fmt.Fprintf(w, "  reconnecting clients after a crash: the others know %s of this balancer; it knows %d of theirs, and has prompted %s to reconnect\n", plural.Count(t.Told, "connection"), t.Known, plural.Count(t.Sent, "client"))
 	}
 	if g.Fenced {
-		fmt.Fprintln(w, ink.Yellow("  fenced:")+" this balancer stood still, or hears no other host; it does not answer for the VIP until it knows more")
+		fmt.Fprintln(w, ink.Yellow("  fenced:")+" this balancer stood still, hears no other host, or lacks votes; it does not answer for the VIP until it knows more")
 	}
 	if g.Degraded != "" {
 		fmt.Fprintf(w, "  %s the active's adverts do not arrive; it answers by %s\n", ink.Yellow("path degraded:"), g.Degraded)
@@ -298,11 +316,11 @@ func printGroup(w io.Writer, g status.Group, now time.Time) {
 func printForwards(w io.Writer, all []status.Forward) {
 	for _, f := range all {
 		if f.Error != "" && f.Frontend == "" {
-			fmt.Fprintf(w, "  %s: %s\n", paint.To(w).Red("packets are not forwarded to backends"), f.Error)
+			fmt.Fprintf(w, "  %s: %s\n", color.To(w).Red("packets are not forwarded to backends"), f.Error)
 			continue
 		}
 		if f.Error != "" {
-			fmt.Fprintf(w, "  %s: %s\n", paint.To(w).Yellow("some packets for "+f.Frontend+" still go to earlier backends"), f.Error)
+			fmt.Fprintf(w, "  %s: %s\n", color.To(w).Yellow("some packets for "+f.Frontend+" still go to earlier backends"), f.Error)
 		}
 		var to, not []string
 		for _, id := range slices.Sorted(maps.Keys(f.Backends)) {
@@ -311,13 +329,18 @@ func printForwards(w io.Writer, all []status.Forward) {
 		for _, id := range slices.Sorted(maps.Keys(f.LeftOut)) {
 			not = append(not, fmt.Sprintf("%s (%s)", id, f.LeftOut[id]))
 		}
-		fmt.Fprintf(w, "  packets for %s go to %s", f.Frontend, cmp.Or(strings.Join(to, ", "), paint.To(w).Red("no backend")))
+		fmt.Fprintf(w, "  packets for %s go to %s", f.Frontend, cmp.Or(strings.Join(to, ", "), color.To(w).Red("no backend")))
 		if len(not) > 0 {
 			fmt.Fprintf(w, "; not to %s", strings.Join(not, ", "))
 		}
 		fmt.Fprintln(w)
-		for _, id := range slices.Sorted(maps.Keys(f.NoVIP)) {
-			fmt.Fprintf(w, "  %s: it does not have %s, and drops what is forwarded to it; 'tandem doctor' says what to do\n", paint.To(w).Red(id), f.NoVIP[id])
+		if n := f.NAT; n != nil {
+			fmt.Fprintf(w, "    connections: %d open, %d in all, %d denied, %d without a backend; bytes: %d in, %d out; %.0f%% of the source ports in use\n",
+				n.Open, n.Connections, n.Denied, n.NoBackend, n.BytesIn, n.BytesOut, 100*n.PortsUsed)
+		}
+		problems := f.AllProblems()
+		for _, id := range slices.Sorted(maps.Keys(problems)) {
+			fmt.Fprintf(w, "  %s: %s; see 'tandem doctor'\n", color.To(w).Red(id), problems[id])
 		}
 	}
 }
@@ -327,17 +350,17 @@ func printSpread(w io.Writer, s *status.Spread) {
 	if s == nil {
 		return
 	}
-	how := paint.To(w).Green("on")
+	how := color.To(w).Green("on")
 	if !s.On {
-		how = paint.To(w).Yellow("off") + ": " + s.Why
+		how = color.To(w).Yellow("off") + ": " + s.Why
 	}
 	var carriers []string
 	for _, c := range s.Carriers {
-		said := fmt.Sprintf("%s gets %d%% of new clients and has %d connections", c.Node, c.Percent, c.Connections)
+		shown := fmt.Sprintf("%s gets %d%% of new clients and has %s", c.Node, c.Percent, plural.Count(c.Connections, "connection"))
 		if c.Why != "" {
-			said += " (" + c.Why + ")"
+			shown += " (" + c.Why + ")"
 		}
-		carriers = append(carriers, said)
+		carriers = append(carriers, shown)
 	}
 	fmt.Fprintf(w, "  spread: %s; %s\n", how, strings.Join(carriers, ", "))
 }
@@ -347,43 +370,43 @@ func printRoutes(w io.Writer, r *status.Routes) {
 	switch {
 	case r == nil:
 	case r.Why == "":
-		fmt.Fprintf(w, "  routers: %s of the VIPs\n", paint.To(w).Green("told"))
+		fmt.Fprintf(w, "  routes to the VIPs: %s\n", color.To(w).Green("sent"))
 	case r.All:
-		fmt.Fprintf(w, "  routers: %s of the VIPs: %s\n", paint.To(w).Yellow("not told"), r.Why)
+		fmt.Fprintf(w, "  routes to the VIPs: %s: %s\n", color.To(w).Yellow("not sent"), r.Why)
 	default:
-		fmt.Fprintf(w, "  routers: not told of the VIPs: %s\n", r.Why)
+		fmt.Fprintf(w, "  routes to the VIPs: not sent: %s\n", r.Why)
 	}
 }
 
 // refusedBy says how much a frontend's limits have refused; "" if nothing.
 func refusedBy(errors map[string]uint64) string {
-	var said []string
+	var shown []string
 	for _, r := range []struct{ reason, what string }{
 		{"source_denied", "by network"}, {"source_rate", "by source_rate"}, {"source_maxconn", "by source_maxconn"}, {"max_body_bytes", "by max_body_bytes"},
 	} {
 		if n := errors[r.reason]; n > 0 {
-			said = append(said, fmt.Sprintf("%d %s", n, r.what))
+			shown = append(shown, fmt.Sprintf("%d %s", n, r.what))
 		}
 	}
 	if n := errors["maxconn"]; n > 0 {
-		said = append(said, fmt.Sprintf("maxconn reached %d times", n))
+		shown = append(shown, "maxconn reached "+plural.Count(n, "time"))
 	}
-	return strings.Join(said, ", ")
+	return strings.Join(shown, ", ")
 }
 
 func printPool(w io.Writer, p status.Pool, now time.Time) error {
-	fmt.Fprintf(w, "\npool %s (%s)%s\n", paint.To(w).Bold(p.Name), p.Policy, paint.To(w).Yellow(exceptional(p)))
+	fmt.Fprintf(w, "\npool %s (%s)%s\n", color.To(w).Bold(p.Name), p.Policy, color.To(w).Yellow(exceptional(p)))
 	t := newTable(w, "BACKEND", "ADDRESS", "STATE", "SINCE", "WEIGHT", "REQUESTS", "NOW", "ERRORS", "LAST CHECK")
 	for _, b := range p.Backends {
-		t.row(b.ID, b.Place(), state(t.ink, b.State)+either(b.Backup, ", backup", ""), ago(now, b.Since), weight(b), fmt.Sprint(b.Requests),
-			underWay(b), counted(t.ink, b.Errors, fmt.Sprint(b.Errors)), b.Reason)
+		t.row(b.ID, b.Endpoint(), state(t.ink, b.State)+either(b.Backup, ", backup", ""), ago(now, b.Since), weight(b), fmt.Sprint(b.Requests),
+			inFlight(b), counted(t.ink, b.Errors, fmt.Sprint(b.Errors)), b.Reason)
 	}
 	if err := t.flush(); err != nil {
 		return err
 	}
 	for _, b := range p.Backends {
-		if b.ByHand != nil {
-			fmt.Fprintln(w, "  "+paint.To(w).Yellow(byHand(b, now)))
+		if b.Override != nil {
+			fmt.Fprintln(w, "  "+color.To(w).Yellow(describeOverride(b, now)))
 		}
 	}
 	return nil
@@ -394,12 +417,12 @@ func exceptional(p status.Pool) string {
 	var what []string
 	switch {
 	case p.Panic:
-		what = append(what, "too few are up, so all are given requests")
+		what = append(what, "too few are up, so all get requests")
 	case p.OnBackup:
 		what = append(what, "only backups are up")
 	}
 	if p.Waiting > 0 {
-		what = append(what, fmt.Sprintf("%d requests wait for room", p.Waiting))
+		what = append(what, plural.Count(p.Waiting, "request")+" queued")
 	}
 	if n := p.Sticky; n != nil {
 		what = append(what, fmt.Sprintf("sticky: %d kept, %d lost, %d new", n["kept"], n["lost"], n["new"]))
@@ -410,8 +433,8 @@ func exceptional(p status.Pool) string {
 	return ": " + strings.Join(what, "; ")
 }
 
-// underWay returns the number of running requests of a backend, and its limit.
-func underWay(b status.Backend) string {
+// inFlight returns the number of running requests of a backend, and its limit.
+func inFlight(b status.Backend) string {
 	if b.MaxConn > 0 {
 		return fmt.Sprintf("%d of %d", b.Current, b.MaxConn)
 	}
@@ -426,22 +449,22 @@ func weight(b status.Backend) string {
 	return fmt.Sprint(b.Weight)
 }
 
-// byHand says what operators have set for a backend, and who did it.
-func byHand(b status.Backend, now time.Time) string {
+// describeOverride says what operators have set for a backend, and who did it.
+func describeOverride(b status.Backend, now time.Time) string {
 	var what []string
-	if b.ByHand.State != "" {
-		what = append(what, b.ByHand.State)
+	if b.Override.State != "" {
+		what = append(what, b.Override.State)
 	}
-	if b.ByHand.Weight != 0 {
-		what = append(what, fmt.Sprintf("weight %d", b.ByHand.Weight))
+	if b.Override.Weight != 0 {
+		what = append(what, fmt.Sprintf("weight %d", b.Override.Weight))
 	}
-	if b.ByHand.MaxConn != 0 {
-		what = append(what, fmt.Sprintf("maxconn %d", b.ByHand.MaxConn))
+	if b.Override.MaxConn != 0 {
+		what = append(what, fmt.Sprintf("maxconn %d", b.Override.MaxConn))
 	}
-	if b.ByHand.Addr.IsValid() {
-		what = append(what, fmt.Sprintf("at %v", b.ByHand.Addr))
+	if b.Override.Addr.IsValid() {
+		what = append(what, fmt.Sprintf("at %v", b.Override.Addr))
 	}
-	return fmt.Sprintf("%s: %s by hand, set by %s on %s %s ago", b.ID, strings.Join(what, " and "), b.ByHand.Who, b.ByHand.Node, ago(now, b.ByHand.At))
+	return fmt.Sprintf("%s: %s by hand, set by %s on %s %s ago", b.ID, strings.Join(what, " and "), b.Override.Who, b.Override.Node, ago(now, b.Override.At))
 }
 
 func either(is bool, yes, no string) string {
@@ -501,20 +524,20 @@ func ago(now, then time.Time) string {
 
 // printCluster prints which balancer is active and why, and a line for each balancer and group.
 func printCluster(w io.Writer, c status.Cluster) error {
-	fmt.Fprintf(w, "%s answers for %s\n\n", c.Node, balancers(len(c.Nodes)))
-	printTrouble(w, trouble.Of(c))
+	fmt.Fprintf(w, "%s answers for %s\n\n", c.Node, plural.Count(len(c.Nodes), "balancer"))
+	printTrouble(w, append(trouble.Exposure(c), trouble.Of(c)...))
 	printActive(w, c)
 	t := newTable(w, "BALANCER", "VIP", "STATE", "SINCE", "EPOCH", "FITNESS", "SAFE TO REBOOT", "REPORT")
 	for _, v := range c.Nodes {
 		if v.Status == nil {
-			t.row(v.Node, "", state(t.ink, "unknown"), "", "", "", safe(t.ink, v.Reboot), neverSaid(v))
+			t.row(v.Node, "", state(t.ink, "unknown"), "", "", "", safe(t.ink, v.Reboot), noReport(v))
 			continue
 		}
 		for _, g := range v.Status.Groups {
-			t.row(v.Node, addrs(g.VIPs), state(t.ink, stateIn(c, v, g)), ago(v.Status.At, g.Since), fmt.Sprint(g.Epoch), fmt.Sprint(g.Fitness), safe(t.ink, v.Reboot), said(c, v))
+			t.row(v.Node, addrs(g.VIPs), state(t.ink, stateIn(c, v, g)), ago(v.Status.At, g.Since), fmt.Sprint(g.Epoch), fmt.Sprint(g.Fitness), safe(t.ink, v.Reboot), reportAge(c, v))
 		}
 		if len(v.Status.Groups) == 0 {
-			t.row(v.Node, "", "", "", "", "", safe(t.ink, v.Reboot), said(c, v))
+			t.row(v.Node, "", "", "", "", "", safe(t.ink, v.Reboot), reportAge(c, v))
 		}
 	}
 	return t.flush()
@@ -522,7 +545,7 @@ func printCluster(w io.Writer, c status.Cluster) error {
 
 // printTrouble prints the problems, and what to do about them.
 func printTrouble(w io.Writer, all []trouble.Trouble) {
-	ink := paint.To(w)
+	ink := color.To(w)
 	for _, t := range all {
 		word := ink.Yellow("note:")
 		if t.Bad {
@@ -535,18 +558,11 @@ func printTrouble(w io.Writer, all []trouble.Trouble) {
 	}
 }
 
-func balancers(n int) string {
-	if n == 1 {
-		return "1 balancer"
-	}
-	return fmt.Sprintf("%d balancers", n)
-}
-
 // printReboots says for each balancer whether it can be rebooted.
 func printReboots(w io.Writer, c status.Cluster) {
 	fmt.Fprintln(w)
 	for _, v := range c.Nodes {
-		fmt.Fprintf(w, "reboot %s? %s: %s", v.Node, safe(paint.To(w), v.Reboot), v.Reboot.Why)
+		fmt.Fprintf(w, "reboot %s? %s: %s", v.Node, safe(color.To(w), v.Reboot), v.Reboot.Why)
 		if v.Reboot.First != "" {
 			fmt.Fprintf(w, " First: %s.", v.Reboot.First)
 		}
@@ -560,19 +576,19 @@ func printSources(w io.Writer, c status.Cluster) {
 	for _, v := range c.Nodes {
 		switch {
 		case v.Status == nil:
-			words = append(words, v.Node+" has said "+neverSaid(v))
+			words = append(words, v.Node+" has said "+noReport(v))
 		case v.Node != c.Node || v.Status.KeeperAge > status.StaleAfter:
-			words = append(words, fmt.Sprintf("%s said this %s", v.Node, said(c, v)))
+			words = append(words, fmt.Sprintf("%s said this %s", v.Node, reportAge(c, v)))
 		}
-		if n := untold(v); n > 0 {
-			words = append(words, fmt.Sprintf("%d backends that it sees up did not fit into that: ask on %s itself", n, v.Node))
+		if n := omittedBackends(v); n > 0 {
+			words = append(words, fmt.Sprintf("its report had no room for %s: ask on %s itself", plural.Count(n, "healthy backend"), v.Node))
 		}
 	}
 	fmt.Fprintln(w, strings.Join(words, "; "))
 }
 
-// untold returns how many backends are missing in a node's report, since there was no room for them.
-func untold(v status.NodeView) (n int) {
+// omittedBackends returns how many backends are missing in a node's report, since there was no room for them.
+func omittedBackends(v status.NodeView) (n int) {
 	if v.Status != nil {
 		for _, p := range v.Status.Pools {
 			n += p.MoreUp
@@ -583,20 +599,20 @@ func untold(v status.NodeView) (n int) {
 
 // printActive says for each group which balancer is active, since when, and why.
 func printActive(w io.Writer, c status.Cluster) {
-	told := map[string]bool{}
+	known := map[string]bool{}
 	for _, v := range c.Nodes {
 		if v.Status == nil {
 			continue
 		}
 		for _, g := range v.Status.Groups {
-			if told[g.Name] {
+			if known[g.Name] {
 				continue
 			}
-			told[g.Name] = true
-			fmt.Fprintf(w, "%s: %s\n", paint.To(w).Bold(addrs(g.VIPs)), strings.Join(activeIn(c, g.Name), "; "))
+			known[g.Name] = true
+			fmt.Fprintf(w, "%s: %s\n", color.To(w).Bold(addrs(g.VIPs)), strings.Join(activeIn(c, g.Name), "; "))
 		}
 	}
-	if len(told) > 0 {
+	if len(known) > 0 {
 		fmt.Fprintln(w)
 	}
 }
@@ -605,7 +621,7 @@ func printActive(w io.Writer, c status.Cluster) {
 func activeIn(c status.Cluster, group string) (all []string) {
 	foreign := ""
 	for _, v := range c.Nodes {
-		if !v.Heard() {
+		if !v.Fresh() {
 			continue
 		}
 		for _, g := range v.Status.Groups {
@@ -618,14 +634,14 @@ func activeIn(c status.Cluster, group string) (all []string) {
 			}
 		}
 	}
-	if h, ok := c.HeardActive(group); ok && len(all) == 0 {
+	if h, ok := c.AdvertisedActive(group); ok && len(all) == 0 {
 		return []string{fmt.Sprintf("%v; %s has no report from %s", h, c.Node, h.Active)}
 	}
 	if len(all) == 0 && foreign != "" {
-		return []string{"no balancer is active: " + foreign + " has the address; it is asked for every second"}
+		return []string{"no balancer is active: " + foreign + " has the address; the balancers check that every second"}
 	}
 	if len(all) == 0 {
-		return []string{"no balancer is known to be active; 'tandem why' tells what happened"}
+		return []string{"no balancer is known to be active; 'tandem why' shows what happened"}
 	}
 	return all
 }
@@ -638,8 +654,8 @@ func stateIn(c status.Cluster, v status.NodeView, g status.Group) string {
 	return "unknown (was " + g.State + ")"
 }
 
-// said returns the age of a node's report.
-func said(c status.Cluster, v status.NodeView) string {
+// reportAge returns the age of a node's report.
+func reportAge(c status.Cluster, v status.NodeView) string {
 	var words []string
 	if v.Node == c.Node {
 		words = append(words, "now")
@@ -658,7 +674,7 @@ func said(c status.Cluster, v status.NodeView) string {
 	return strings.Join(words, ", ")
 }
 
-func neverSaid(v status.NodeView) string {
+func noReport(v status.NodeView) string {
 	if v.Error != "" {
 		return "nothing: " + v.Error
 	}
@@ -674,13 +690,13 @@ func pick(c status.Cluster, node string) (status.NodeView, error) {
 	for _, v := range c.Nodes {
 		names = append(names, v.Node)
 	}
-	name, err := meant("balancer", node, names)
+	name, err := resolveName("balancer", node, names)
 	if err != nil {
 		return status.NodeView{}, err
 	}
 	v, _ := c.Find(name)
 	if v.Status == nil {
-		return v, fmt.Errorf("%s has not told %s its status: %s; ask on %s itself", node, c.Node, neverSaid(v), node)
+		return v, fmt.Errorf("%s has sent %s no status: %s; ask on %s itself", node, c.Node, noReport(v), node)
 	}
 	return v, nil
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/status"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
 // exampleCluster contains the example's node, its peer, a node that has died, and one that never reported.
@@ -24,7 +24,7 @@ func exampleCluster(context.Context) status.Cluster {
 	}}
 }
 
-func TestWhoIsActiveIsSaidByOthersToo(t *testing.T) {
+func TestWhoIsActiveIsReportedByOthersToo(t *testing.T) {
 	c := exampleCluster(context.Background())
 	c.Nodes[0].Age = time.Minute // the active sends no reports
 	c.Node = "lb2"
@@ -33,7 +33,7 @@ func TestWhoIsActiveIsSaidByOthersToo(t *testing.T) {
 		{"", "", "no balancer is known to be active"},
 		{"lb2", "", "no balancer is known to be active"}, // no node reports that it is active
 		{"lb1", "", "lb1 is active, as lb2 hears from its adverts; lb2 has no report from lb1"},
-		{"lb1", "relay", "lb1 is active, as its answers say that reach lb2 by relay while its adverts do not"},
+		{"lb1", "relay", "lb1 is active: its answers reach lb2 by relay while its adverts do not"},
 	} {
 		peer.Active, peer.Degraded = heard.active, heard.path
 		if got := strings.Join(activeIn(c, "default"), "; "); !strings.HasPrefix(got, heard.want) {
@@ -53,19 +53,19 @@ func TestBackendsThatDidNotFitIntoAReportAreNotCalledMissing(t *testing.T) {
 	if err := list.print(&out, c); err != nil {
 		t.Fatal(err)
 	}
-	if got := out.String(); !strings.Contains(got, "5000 backends that it sees up did not fit into that: ask on lb2 itself") || strings.Contains(got, "no backends") {
+	if got := out.String(); !strings.Contains(got, "its report had no room for 5000 healthy backends: ask on lb2 itself") || strings.Contains(got, "no backends") {
 		t.Errorf("it says:\n%s", got)
 	}
 }
 
-func TestEachSettingByHandIsShown(t *testing.T) {
+func TestEachOverrideIsShown(t *testing.T) {
 	now := time.Unix(1000, 0)
-	for want, by := range map[string]status.ByHand{
+	for want, by := range map[string]status.Override{
 		"drain and weight 7 by hand": {State: "drain", Weight: 7},
 		"web1: maxconn 5 by hand":    {MaxConn: 5},
 		"web1: at 10.0.0.9:80 by":    {Addr: netip.MustParseAddrPort("10.0.0.9:80")},
 	} {
-		if got := byHand(status.Backend{ID: "web1", ByHand: &by}, now); !strings.Contains(got, want) {
+		if got := describeOverride(status.Backend{ID: "web1", Override: &by}, now); !strings.Contains(got, want) {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}

@@ -6,15 +6,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/tandem-lb/tandem/internal/api"
-	"github.com/tandem-lb/tandem/internal/render"
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/hook/template"
 )
 
 func newTemplate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "template",
 		Short:   "try a template",
-		GroupID: groupLook,
+		GroupID: groupShow,
 		Long: `A [[template]] of the configuration writes a file from the current members, pools and backends,
 and writes it again when they change. These commands show the data that a template gets, and
 what it makes of them, without writing anything.`,
@@ -41,11 +41,11 @@ Nothing is written, checked or reloaded: a [[template]] in the configuration doe
 			if err != nil {
 				return err
 			}
-			var data render.Data
+			var data template.Data
 			if err := json.Unmarshal(b, &data); err != nil {
 				return fmt.Errorf("the balancer's data is not what this version of tandem expects: %w", err)
 			}
-			text, err := render.Text(args[0], data)
+			text, err := template.Text(args[0], data)
 			if err != nil {
 				return fmt.Errorf("%w; 'tandem template data' prints what a template sees", err)
 			}
@@ -58,7 +58,7 @@ Nothing is written, checked or reloaded: a [[template]] in the configuration doe
 }
 
 func newTemplateData() *cobra.Command {
-	var look lookFlags
+	var opts clientFlags
 	cmd := &cobra.Command{
 		Use:   "data",
 		Short: "print what templates see now, as JSON",
@@ -67,13 +67,13 @@ of the cluster, and the pools with their backends. Always JSON, with or without 
 		Example: "  tandem template data | jq '.pools[].backends[].name'",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			b, err := api.NewClient(look.socket).TemplateData(cmd.Context())
+			b, err := api.NewClient(opts.socket).TemplateData(cmd.Context())
 			if err != nil {
 				return err
 			}
 			return printJSON(cmd.OutOrStdout(), b)
 		},
 	}
-	look.add(cmd)
+	opts.add(cmd)
 	return cmd
 }

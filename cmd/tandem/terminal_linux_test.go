@@ -16,10 +16,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/api"
-	"github.com/tandem-lb/tandem/internal/doctor"
-	"github.com/tandem-lb/tandem/internal/paint"
-	"github.com/tandem-lb/tandem/internal/status"
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/tools/color"
+	"github.com/tandem-lb/tandem/internal/tools/doctor"
 	"golang.org/x/sys/unix"
 )
 
@@ -224,7 +224,7 @@ func TestColoursAreForATerminalThatShowsThem(t *testing.T) {
 func TestDoctorsFindingsArePainted(t *testing.T) {
 	var b bytes.Buffer
 	found := []doctor.Finding{{ID: "a", Level: doctor.Error, What: "x"}, {ID: "b", Level: doctor.Warning, What: "y"}, {ID: "c", Level: doctor.Good, What: "z"}}
-	if err := printFindings(paint.With(&b, true), found, false); err != nil {
+	if err := printFindings(color.With(&b, true), found, false); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"\x1b[31merror  \x1b[0m  x", "\x1b[33mwarning\x1b[0m  y", "\x1b[32mgood   \x1b[0m  z"} {

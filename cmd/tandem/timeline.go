@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/tandem-lb/tandem/internal/api"
-	"github.com/tandem-lb/tandem/internal/paint"
-	"github.com/tandem-lb/tandem/internal/status"
-	"github.com/tandem-lb/tandem/internal/timeline"
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/admin/timeline"
+	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
 // timelineInterval is how often timeline --watch asks for new entries.
@@ -26,7 +26,7 @@ var timelineKinds = []string{"state", "member", "backend", "order", "process", "
 
 func newTimeline() *cobra.Command {
 	var (
-		look         lookFlags
+		opts         clientFlags
 		since, until string
 		watch        bool
 		query        api.TimelineQuery
@@ -34,11 +34,11 @@ func newTimeline() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "timeline",
 		Short:   "show what happened on all balancers, and why",
-		GroupID: groupLook,
+		GroupID: groupShow,
 		Args:    cobra.NoArgs,
 		Long: `Show what happened on all balancers, or on --node alone, oldest first: which balancer took
 or lost the VIP, why, and how long each phase took; members that came and went; backends
-that went up and down; processes that were replaced or ended; orders of operators.
+that went up and down; processes that were replaced or ended; commands of operators.
 
 You can ask any balancer: it asks the others. The first lines say which balancers have
 answered; of a dead one you see what it reported last. Times of all balancers are converted
@@ -64,17 +64,17 @@ The timeline survives a restart if the balancer has a state directory (--state).
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
-			return showTimeline(ctx, cmd.OutOrStdout(), api.NewClient(look.socket), query, look.json, watch)
+			return showTimeline(ctx, cmd.OutOrStdout(), api.NewClient(opts.socket), query, opts.json, watch)
 		},
 	}
-	look.add(cmd)
+	opts.add(cmd)
 	f := cmd.Flags()
 	f.StringVar(&since, "since", "", "only what is newer: 15m, 24h, or a time such as 2026-11-22T23:00:00Z")
 	f.StringVar(&until, "until", "", "only what is older, likewise")
 	f.StringVar(&query.Node, "node", "", "only this balancer's part (default all)")
 	f.StringSliceVar(&query.Kinds, "kind", nil, "only these kinds: "+strings.Join(timelineKinds, ", "))
 	f.StringVar(&query.Group, "group", "", "only this VIP group, or pool")
-	f.IntVar(&query.Limit, "last", 0, "only the newest so many (default all)")
+	f.IntVar(&query.Limit, "last", 0, "show only this many of the newest entries (default all)")
 	f.BoolVar(&watch, "watch", false, "go on with what happens, until interrupted; with --json an entry a line")
 	cmd.MarkFlagsMutuallyExclusive("until", "watch")
 	completeFlag(cmd, "kind", func(status.Status) []string { return timelineKinds })
@@ -101,7 +101,7 @@ func momentFlag(flag, s string, now time.Time) (time.Time, error) {
 
 // showTimeline prints the present entries and, with watch, new ones. JSON is one object on each line.
 func showTimeline(ctx context.Context, w io.Writer, c *api.Client, q api.TimelineQuery, asJSON, watch bool) error {
-	said := "" // which balancers answered when that was last printed
+	shown := "" // which balancers answered when that was last printed
 	q.After = make(map[string]uint64)
 	last := q.Limit
 	if watch {
@@ -117,9 +117,9 @@ func showTimeline(ctx context.Context, w io.Writer, c *api.Client, q api.Timelin
 		case asJSON && !watch:
 			return printJSON(w, t)
 		}
-		if now := answering(t); now != said && !asJSON {
-			fmt.Fprintf(w, "%s\n", tellers(t))
-			said = now
+		if now := answering(t); now != shown && !asJSON {
+			fmt.Fprintf(w, "%s\n", timelineSources(t))
+			shown = now
 		}
 		older := 0
 		if last > 0 {
@@ -131,7 +131,7 @@ func showTimeline(ctx context.Context, w io.Writer, c *api.Client, q api.Timelin
 				continue
 			}
 			if !asJSON {
-				fmt.Fprintln(w, entryLine(paint.To(w), e))
+				fmt.Fprintln(w, entryLine(color.To(w), e))
 			} else if err := json.NewEncoder(w).Encode(e); err != nil {
 				return err
 			}
@@ -159,8 +159,8 @@ func answering(t status.Timeline) string {
 	return strings.Join(words, " ")
 }
 
-// tellers says where the entries come from and how old they are, with a line for each balancer.
-func tellers(t status.Timeline) string {
+// timelineSources says where the entries come from and how old they are, with a line for each balancer.
+func timelineSources(t status.Timeline) string {
 	b := new(strings.Builder)
 	for _, n := range t.Nodes {
 		b.WriteString(n.Node)
@@ -191,7 +191,7 @@ func clockOf(offset, exact time.Duration) string {
 }
 
 // entryLine returns one entry as a line for people.
-func entryLine(ink paint.Ink, e status.Entry) string {
+func entryLine(ink color.Ink, e status.Entry) string {
 	b := new(strings.Builder)
 	fmt.Fprintf(b, "%s  %s  %-7s  ", ink.Dim(e.Time.Local().Format("2006-01-02 15:04:05.000")), e.Node, e.Kind)
 	switch e.Kind {
@@ -228,9 +228,11 @@ func became(state string) string {
 	case "backup":
 		return "is a backup"
 	case "draining":
-		return "hands the VIP over"
+		return "gives up the VIP"
 	case "fault":
 		return "cannot hold the VIP"
+	case "init":
+		return "leaves the election"
 	}
 	return "became " + state
 }
@@ -260,7 +262,7 @@ func phases(p *status.Phases) string {
 	return "; " + strings.Join(words, ", ")
 }
 
-func change(ink paint.Ink, e status.Entry) string {
+func change(ink color.Ink, e status.Entry) string {
 	if e.From == "" {
 		return state(ink, e.To)
 	}
@@ -276,13 +278,13 @@ func short(d time.Duration) time.Duration {
 
 func newWhy() *cobra.Command {
 	var (
-		look lookFlags
+		opts clientFlags
 		node string
 	)
 	cmd := &cobra.Command{
 		Use:     "why [VIP|GROUP|BACKEND|POOL]",
 		Short:   "explain why a balancer is active, or why a backend gets no requests",
-		GroupID: groupLook,
+		GroupID: groupShow,
 		Args:    cobra.MaximumNArgs(1),
 		Long: `Explain the last change of a VIP: what happened, why, how sure that is, how long each phase
 took, and what to look at next. You can ask any balancer; it knows the whole cluster. --node
@@ -294,18 +296,18 @@ how each balancer sees it, and what happened to it.`,
   tandem why 192.168.42.42
   tandem why web1`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := api.NewClient(look.socket).Why(cmd.Context(), strings.Join(args, ""), node)
+			s, err := api.NewClient(opts.socket).Why(cmd.Context(), strings.Join(args, ""), node)
 			if err != nil {
 				return err
 			}
-			if look.json {
+			if opts.json {
 				return printJSON(cmd.OutOrStdout(), s)
 			}
 			printStory(cmd.OutOrStdout(), s)
 			return nil
 		},
 	}
-	look.add(cmd)
+	opts.add(cmd)
 	cmd.Flags().StringVar(&node, "node", "", "the last change of this balancer alone (default of any)")
 	completeFlag(cmd, "node", peerNames)
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
@@ -315,7 +317,7 @@ how each balancer sees it, and what happened to it.`,
 }
 
 func printStory(w io.Writer, s status.Story) {
-	ink := paint.To(w)
+	ink := color.To(w)
 	fmt.Fprintf(w, "%s\n%s\n", ink.Bold(s.Headline+"."), s.Why)
 	section := func(title string, lines []string) {
 		if len(lines) == 0 {

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/api"
-	"github.com/tandem-lb/tandem/internal/status"
-	"github.com/tandem-lb/tandem/internal/timeline"
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/admin/timeline"
 )
 
 // lb1 has all of the newest entries. lb2 has only older ones, and tells its present time with each answer.

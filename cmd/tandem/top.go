@@ -15,15 +15,15 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/tandem-lb/tandem/internal/api"
-	"github.com/tandem-lb/tandem/internal/paint"
-	"github.com/tandem-lb/tandem/internal/status"
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/tools/color"
 	"golang.org/x/term"
 )
 
 func newTop() *cobra.Command {
 	var (
-		look     lookFlags
+		opts     clientFlags
 		interval time.Duration
 		times    int
 		node     string
@@ -31,7 +31,7 @@ func newTop() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "top",
 		Short:   "watch requests, errors and latencies as they come",
-		GroupID: groupLook,
+		GroupID: groupShow,
 		Args:    cobra.NoArgs,
 		Long: `Show what is wrong, which balancer is active, and then for each frontend, pool and backend:
 requests and errors a second, requests refused by limits, latency (half of the requests
@@ -52,21 +52,21 @@ prints it.`,
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
-			t := &topRun{client: api.NewClient(look.socket), out: cmd.OutOrStdout(), interval: interval, times: times, node: node}
+			t := &topRun{client: api.NewClient(opts.socket), out: cmd.OutOrStdout(), interval: interval, times: times, node: node}
 			out, ok := t.out.(*os.File)
 			live := ok && term.IsTerminal(int(out.Fd())) && term.IsTerminal(int(os.Stdin.Fd())) && os.Getenv("TERM") != "dumb"
-			if live && times == 0 && !look.json {
+			if live && times == 0 && !opts.json {
 				return t.watch(ctx, out)
 			}
 			if times == 0 && !live {
 				t.times = 1
 			}
-			return t.print(ctx, look.json)
+			return t.print(ctx, opts.json)
 		},
 	}
-	look.add(cmd)
-	cmd.Flags().DurationVar(&interval, "interval", time.Second, "time between two looks")
-	cmd.Flags().IntVarP(&times, "times", "n", 0, "how often to look (default: until Ctrl-C in a terminal, else once)")
+	opts.add(cmd)
+	cmd.Flags().DurationVar(&interval, "interval", time.Second, "time between two updates")
+	cmd.Flags().IntVarP(&times, "times", "n", 0, "number of updates (default: until Ctrl-C in a terminal, else once)")
 	nodeFlag(cmd, &node)
 	return cmd
 }
@@ -80,8 +80,8 @@ type topRun struct {
 	node     string
 }
 
-// look asks the balancer once.
-func (t *topRun) look(ctx context.Context) (status.Cluster, error) {
+// fetch asks the balancer once.
+func (t *topRun) fetch(ctx context.Context) (status.Cluster, error) {
 	c, err := t.client.Cluster(ctx)
 	if err != nil {
 		return c, err
@@ -96,7 +96,7 @@ func (t *topRun) print(ctx context.Context, asJSON bool) error {
 		if n > 0 && !pause(ctx, t.interval) {
 			return nil
 		}
-		c, err := t.look(ctx)
+		c, err := t.fetch(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -108,7 +108,7 @@ func (t *topRun) print(ctx context.Context, asJSON bool) error {
 			if n > 0 {
 				fmt.Fprintln(t.out)
 			}
-			m.answered(c, nil)
+			m.update(c, nil)
 			err = m.print(t.out)
 		}
 		if err != nil {
@@ -140,7 +140,7 @@ const (
 // watch shows the model on a separate screen until a key or ctx ends it. A balancer that does not answer at the start
 // is an error. One that stops later may come back.
 func (t *topRun) watch(ctx context.Context, out *os.File) error {
-	c, err := t.look(ctx)
+	c, err := t.fetch(ctx)
 	if err != nil {
 		return err
 	}
@@ -163,8 +163,8 @@ func (t *topRun) watch(ctx context.Context, out *os.File) error {
 // show draws the answers. It draws again after each key and each new size, until a key or ctx ends it. It never waits
 // for an answer, so the keys work even if a balancer does not answer.
 func (t *topRun) show(ctx context.Context, out *os.File, first status.Cluster, keys <-chan string, resized <-chan os.Signal) {
-	m := topModel{ink: paint.To(out)}
-	m.answered(first, nil)
+	m := topModel{ink: color.To(out)}
+	m.update(first, nil)
 	tick := time.NewTicker(t.interval)
 	defer tick.Stop()
 	type answer struct {
@@ -185,7 +185,7 @@ func (t *topRun) show(ctx context.Context, out *os.File, first status.Cluster, k
 		case <-resized:
 		case a := <-answers:
 			answers = nil
-			m.answered(a.c, a.err)
+			m.update(a.c, a.err)
 		case <-tick.C:
 			if answers != nil {
 				continue
@@ -193,7 +193,7 @@ func (t *topRun) show(ctx context.Context, out *os.File, first status.Cluster, k
 			ask := make(chan answer, 1)
 			answers = ask
 			go func() {
-				c, err := t.look(ctx)
+				c, err := t.fetch(ctx)
 				ask <- answer{c, err}
 			}()
 		}
@@ -297,7 +297,7 @@ func topRows(c status.Cluster) (frontends, pools []*topRow) {
 		return all[name]
 	}
 	for _, v := range c.Nodes {
-		if !v.Heard() {
+		if !v.Fresh() {
 			continue
 		}
 		for _, f := range v.Status.Frontends {
@@ -344,7 +344,7 @@ func (r *topRow) backend(node string, b status.Backend) {
 	one := r.children[i]
 	one.add(b.Live, b.Current)
 	one.seen = append(one.seen, seenState{node, b.State})
-	one.addr, one.weight, one.why = b.Place(), b.Weight, cmp.Or(one.why, b.Why)
+	one.addr, one.weight, one.why = b.Endpoint(), b.Weight, cmp.Or(one.why, b.Why)
 	r.Current += b.Current
 }
 
@@ -362,8 +362,8 @@ func (r *topRow) seenAs() string {
 	return strings.Join(words, ", ")
 }
 
-// painted returns the state with colours.
-func (r *topRow) painted(ink paint.Ink) string {
+// colored returns the state with colours.
+func (r *topRow) colored(ink color.Ink) string {
 	switch {
 	case r.children == nil:
 		return state(ink, r.State)
@@ -411,7 +411,7 @@ func perSecond(v float64) string {
 }
 
 // errorRate writes a rate of errors.
-func errorRate(ink paint.Ink, v float64) string {
+func errorRate(ink color.Ink, v float64) string {
 	if v == 0 {
 		return perSecond(v)
 	}
@@ -420,7 +420,7 @@ func errorRate(ink paint.Ink, v float64) string {
 
 // refusedRate writes the rate of requests refused by limits. Refusing them is right, but a high rate deserves
 // attention.
-func refusedRate(ink paint.Ink, v float64) string {
+func refusedRate(ink color.Ink, v float64) string {
 	if v == 0 {
 		return perSecond(v)
 	}
@@ -462,11 +462,11 @@ type topModel struct {
 	room    int   // lines below the head when it was last drawn
 	quit    bool
 	asked   bool      // there has been an answer
-	ink     paint.Ink // colours of the screen
+	ink     color.Ink // colours of the screen
 }
 
-// answered handles an answer of the balancer.
-func (m *topModel) answered(c status.Cluster, err error) {
+// update handles an answer of the balancer.
+func (m *topModel) update(c status.Cluster, err error) {
 	switch {
 	case m.held:
 	case err != nil:
@@ -504,7 +504,7 @@ func (m *topModel) screen(width, height int) []string {
 	}
 	var b bytes.Buffer
 	if m.asked {
-		m.print(paint.With(&b, m.ink))
+		m.print(color.With(&b, m.ink))
 	}
 	body := strings.Split(strings.TrimRight(b.String(), "\n"), "\n")
 	m.room = max(0, height-len(head))
@@ -512,7 +512,7 @@ func (m *topModel) screen(width, height int) []string {
 	body = body[m.first:]
 	lines := append(head, body[:min(len(body), m.room)]...)
 	for i, l := range lines {
-		lines[i] = paint.Cut(l, width)
+		lines[i] = color.Cut(l, width)
 	}
 	return lines[:min(len(lines), height)]
 }
@@ -552,5 +552,5 @@ func (m *topModel) print(w io.Writer) error {
 }
 
 func (t *table) topRow(name string, r *topRow) {
-	t.row(name, r.painted(t.ink), perSecond(r.Live.Requests), errorRate(t.ink, r.Live.Errors), briefly(r.Live.P50), briefly(r.Live.P95), briefly(r.Live.P99), fmt.Sprint(r.Current))
+	t.row(name, r.colored(t.ink), perSecond(r.Live.Requests), errorRate(t.ink, r.Live.Errors), briefly(r.Live.P50), briefly(r.Live.P95), briefly(r.Live.P99), fmt.Sprint(r.Current))
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/tandem-lb/tandem/internal/status"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
 // busy is the example's cluster under load. Most requests go through lb1, a few through lb2. lb2 sees a backend down
@@ -61,7 +61,7 @@ func TestTopSortsItsBackends(t *testing.T) {
 
 func TestTopsScreenHasNoMoreThanFits(t *testing.T) {
 	var m topModel
-	m.answered(busy(), nil)
+	m.update(busy(), nil)
 	for _, size := range [][2]int{{80, 24}, {20, 5}, {200, 100}, {1, 1}, {80, 0}} {
 		lines := m.screen(size[0], size[1])
 		if len(lines) > size[1] {
@@ -83,18 +83,18 @@ func TestTopsScreenHasNoMoreThanFits(t *testing.T) {
 
 func TestTopsKeysDoWhatTheySay(t *testing.T) {
 	var m topModel
-	m.answered(busy(), nil)
+	m.update(busy(), nil)
 	m.pressed("s")
 	if !strings.Contains(m.title(), "s sorts by errors") || topOrders[m.order] != "requests" {
 		t.Errorf("after s: %q", m.title())
 	}
 	m.pressed(" ")
-	m.answered(status.Cluster{Node: "other"}, nil)
+	m.update(status.Cluster{Node: "other"}, nil)
 	if m.cluster.Node != "lb1" || !strings.Contains(m.title(), "HELD") {
 		t.Errorf("held, it shows %q of %s", m.title(), m.cluster.Node)
 	}
 	m.pressed(" ")
-	m.answered(status.Cluster{}, errors.New("gone"))
+	m.update(status.Cluster{}, errors.New("gone"))
 	if lines := m.screen(80, 24); lines[1] != "! gone" || len(lines) < 5 {
 		t.Errorf("a balancer that does not answer: %q", lines[:2])
 	}
@@ -136,7 +136,7 @@ func TestKeysThatCameAtOnceAreTakenApart(t *testing.T) {
 func TestTopPrintsAsOftenAsIsAsked(t *testing.T) {
 	var out bytes.Buffer
 	var m topModel
-	m.answered(busy(), nil)
+	m.update(busy(), nil)
 	if err := m.print(&out); err != nil {
 		t.Fatal(err)
 	}

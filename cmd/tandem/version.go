@@ -8,11 +8,15 @@ import (
 	"runtime"
 	"runtime/debug"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
 )
+
+// release is the version of this source. A clone without tags knows no other. Raise it in the commit that gets the tag.
+const release = "v1.0.0"
 
 // linked is set by the linker if a package is built without the repository: -ldflags '-X main.linked=v1.2.3'. Otherwise
 // Go takes the version from the commit.
@@ -23,7 +27,7 @@ var version = readBuild().Version
 
 // A build contains everything that a binary knows about its own build. It is also the form of 'tandem version --json'.
 type build struct {
-	Version    string    `json:"version"`              // the tag, or Go's pseudo-version of the commit; "dev" if unknown
+	Version    string    `json:"version"`              // see versionOf
 	Commit     string    `json:"commit,omitempty"`     // empty if it was built without the repository
 	CommitDate time.Time `json:"commit_date,omitzero"` // UTC
 	Modified   bool      `json:"modified"`             // the files differed from the commit's
@@ -46,13 +50,22 @@ func readBuild() build {
 	return buildOf(info)
 }
 
+// versionOf turns what Go has stamped into the version. A tag stays, and so does Go's name for a commit after a tag.
+// Where Go has seen no tag, the time and the commit follow the release, because balancers must tell two builds apart.
+func versionOf(stamped string) string {
+	if stamped == "" || stamped == "(devel)" {
+		return release + "+dev"
+	}
+	if commit, untagged := strings.CutPrefix(stamped, "v0.0.0-"); untagged {
+		return release + "+" + strings.NewReplacer("-", ".", "+", ".").Replace(commit)
+	}
+	return stamped
+}
+
 // buildOf reads the build information from the compiler.
 func buildOf(info *debug.BuildInfo) build {
 	b := build{Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH, Modules: []module{}}
-	if v := info.Main.Version; v != "(devel)" {
-		b.Version = v
-	}
-	b.Version = cmp.Or(linked, b.Version, "dev")
+	b.Version = cmp.Or(linked, versionOf(info.Main.Version))
 	for _, s := range info.Settings {
 		switch s.Key {
 		case "vcs.revision":

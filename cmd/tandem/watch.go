@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tandem-lb/tandem/internal/api"
+	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/hook"
 )
 
@@ -35,7 +35,7 @@ func newWatch() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "watch [EVENT…] [-- PROGRAM ARG…]",
 		Short:   "run a program, or print a line, when something happens",
-		GroupID: groupLook,
+		GroupID: groupShow,
 		Long: `Wait for events and run PROGRAM for each, or print each event if you name no program. Name
 the kinds of events that you want, or none for all.
 
@@ -70,7 +70,7 @@ The events: ` + strings.Join(hook.Names, ", ") + `.`,
 	f.StringArrayVar(&w.sockets, "socket", []string{api.DefaultSocket}, "control socket of a balancer; may be repeated")
 	f.BoolVar(&w.json, "json", false, "print JSON, an object a line")
 	f.BoolVar(&w.query.ActiveOnly, "active", false, "only events of the balancer that is active")
-	f.StringVar(&w.format, "format", w.format, "how PROGRAM is told: json, or serf for one that was written for Serf")
+	f.StringVar(&w.format, "format", w.format, "how PROGRAM gets the event: json, or serf for one that was written for Serf")
 	f.DurationVar(&w.timeout, "timeout", 10*time.Minute, "PROGRAM is killed after so long")
 	f.IntVar(&w.concurrency, "concurrency", 1, "how many of PROGRAM may run at one time, 1 to 16")
 	return cmd
@@ -133,7 +133,7 @@ func (w *watching) print(ctx context.Context, lines <-chan json.RawMessage, out 
 			if !w.json {
 				var e hook.Event
 				if err := json.Unmarshal(line, &e); err != nil {
-					return fmt.Errorf("the balancer tells something else than this version of tandem expects: %w", err)
+					return fmt.Errorf("the balancer sent an event that this version of tandem cannot read: %w", err)
 				}
 				text = eventLine(e)
 			}
@@ -217,5 +217,5 @@ func eventLine(e hook.Event) string {
 	if len(e.Payload) > 0 {
 		fmt.Fprintf(b, " %q", e.Payload)
 	}
-	return b.String()
+	return plainText(b.String())
 }

@@ -4,7 +4,7 @@ package main
 import (
 	"os"
 
-	"github.com/tandem-lb/tandem/internal/webapp"
+	"github.com/tandem-lb/tandem/internal/tools/webapp"
 )
 
 func main() { os.Exit(webapp.Main(os.Args[1:], os.Stderr)) }

@@ -13,12 +13,14 @@ all:
       vars:
         # Flags that differ from host to host.
         tandem_flags: --advertise={{ ansible_host }}
-        # The same file on all balancers; names of files in it are whole.
+        # The same file on all balancers; names of files in it are whole. With
+        # apply = true a change reaches all of them or none, also a new VIP.
         tandem_config: |
           [cluster]
           join              = ["192.168.42.11", "192.168.42.12"]
           gossip_key_file   = "/etc/tandem/gossip.key"
           balancer_key_file = "/etc/tandem/balancer.key"
+          apply             = true
 
           [[vip]]
           address = "192.168.42.42"

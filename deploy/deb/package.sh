@@ -23,12 +23,14 @@ package() {
 	place 755 "$1" /usr/bin
 	mv "$tree/usr/bin/${1##*/}" "$tree/usr/bin/tandem"
 
-	place 644 deploy/systemd/tandem.service deploy/systemd/tandem-agent.service /usr/lib/systemd/system
+	place 644 deploy/systemd/tandem{,-agent,-witness}.service /usr/lib/systemd/system
 	mkdir -p "$tree/usr/lib/sysusers.d"
 	install -m 644 deploy/deb/sysusers.conf "$tree/usr/lib/sysusers.d/tandem.conf"
 	mkdir -p "$tree/usr/share/tandem"
 	install -m 644 deploy/deb/apparmor "$tree/usr/share/tandem/apparmor"
 	configuration
+	place 755 deploy/cloud/floating-ip /usr/share/tandem
+	install -D -m 644 deploy/examples/logrotate "$tree/etc/logrotate.d/tandem"
 	documents "$1"
 	generated
 	place 755 deploy/deb/{postinst,prerm,postrm} /DEBIAN
@@ -48,19 +50,18 @@ package() {
 # dpkg ask everybody which file to keep.
 configuration() {
 	mkdir -p "$tree/etc/default"
-	local name
-	for name in tandem:small agent:agent; do
-		{
-			cat "deploy/deb/head-${name%:*}.toml"
-			sed -e '1,/^$/d' -e 's/^\(.\)/#\1/' "deploy/examples/${name#*:}.toml"
-		} > "$tree/usr/share/tandem/${name%:*}.toml"
-	done
+	{
+		cat deploy/deb/head-tandem.toml
+		sed -e '1,/^$/d' -e 's/^\(.\)/#\1/' deploy/examples/small.toml
+	} > "$tree/usr/share/tandem/tandem.toml"
+	place 644 deploy/deb/agent.toml /usr/share/tandem
 	install -m 644 deploy/deb/default "$tree/etc/default/tandem"
 	chmod 644 "$tree"/usr/share/tandem/*
 }
 
 documents() {
-	place 644 deploy/deb/copyright README.md deploy/docs/*.md "$doc"
+	place 644 deploy/deb/copyright README.md docs/*.md "$doc"
+	place 644 docs/recipes/*.md "$doc/recipes"
 	place 644 deploy/examples/* internal/config/reference.toml internal/config/agent-reference.toml "$doc/examples"
 	local author="Tandem maintainers <maintainers@users.noreply.github.com>"
 	printf 'tandem (%s) unstable; urgency=medium\n\n  * Commit\n    %s\n\n -- %s  %s\n' \
@@ -81,12 +82,15 @@ documents() {
 	chmod 644 "$tree$doc"/*.gz
 }
 
-# What the binary says of itself.
+# What the binary says of itself, and what is generated from the reference of the configuration.
 generated() {
 	local share=$tree/usr/share
 	mkdir -p "$share"/{man/man1,bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
 	"$work/tandem" man "$share/man/man1"
 	gzip -9n "$share"/man/man1/*
+	place 644 docs/tandem.toml.5 /usr/share/man/man5
+	gzip -9n "$share/man/man5/tandem.toml.5"
+	place 644 docs/tandem.schema.json /usr/share/tandem
 	"$work/tandem" completion bash > "$share/bash-completion/completions/tandem"
 	"$work/tandem" completion zsh > "$share/zsh/vendor-completions/_tandem"
 	"$work/tandem" completion fish > "$share/fish/vendor_completions.d/tandem.fish"
@@ -106,6 +110,7 @@ control() {
 		Maintainer: Tandem maintainers <maintainers@users.noreply.github.com>
 		Installed-Size: $(installed_size)
 		Recommends: ca-certificates
+		Suggests: logrotate
 		Section: net
 		Priority: optional
 		Homepage: https://github.com/tandem-lb/tandem

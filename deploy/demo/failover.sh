@@ -14,6 +14,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 logs=${LOGS:-logs}
+rate=100 # the client's requests a second
 
 usage() { sed -n '2,15s/^# \{0,1\}//p' "$0" >&2 && exit 2; }
 fail() { printf 'failover: %s\n' "$*" >&2 && exit 1; }
@@ -64,9 +65,21 @@ docker_site() {
 
 vagrant_site() {
 	vip=192.168.42.42
-	vagrant status > /dev/null || fail "there are no machines: vagrant up"
-	on() { vagrant ssh "$1" --no-tty -c "sudo $(printf '%q ' "${@:2}")"; }
-	from_client() { exec vagrant ssh client --no-tty -c bash; }
+	local name
+	mapfile -t machines < <(vagrant status --machine-readable | awk -F, '$3 == "state" && $4 == "running" { print $2 }')
+	for name in lb1 lb2 client; do
+		[[ " ${machines[*]} " == *" $name "* ]] || fail "$name does not run: vagrant up"
+	done
+	# Vagrant needs seconds to start, so it is asked once how the machines are reached, and ssh keeps its connections.
+	vagrant ssh-config "${machines[@]}" > "$work/ssh"
+	ssh=(ssh -T -F "$work/ssh" -o ControlMaster=auto -o ControlPath="$work/%n" -o ControlPersist=30)
+
+	on() { "${ssh[@]}" "$1" "sudo $(printf '%q ' "${@:2}")"; }
+	from_client() { exec "${ssh[@]}" client bash; }
+	if [[ $(on client systemd-detect-virt < /dev/null) == qemu ]]; then
+		rate=10
+		say "the machines are emulated: a takeover takes seconds, and on a busy host requests time out without any fault"
+	fi
 	harm_stop() { on "$1" systemctl stop tandem; }
 	heal_stop() { on "$1" systemctl start tandem; }
 	harm_kill() { on "$1" systemctl kill --kill-who=all -s KILL tandem; } # systemd starts it again
@@ -78,9 +91,9 @@ vagrant_site() {
 	heal_disconnect() { on_wire "$1" up; }
 	collect_logs() {
 		local name
-		vagrant status > "$1/vagrant-status"
-		for name in lb1 lb2 web1 web2 web3; do
-			on "$name" journalctl --no-pager -o short-precise -u tandem -u tandem-agent > "$1/$name.log"
+		printf '%s running\n' "${machines[@]}" > "$1/vagrant-status"
+		for name in "${machines[@]}"; do
+			[[ $name == client ]] || on "$name" journalctl --no-pager -o short-precise -u tandem -u tandem-agent > "$1/$name.log"
 		done
 	}
 }
@@ -99,14 +112,21 @@ until_is() {
 	fail "$2 has not become $1 within a minute: it is '${now:-silent}'"
 }
 
-# The client asks on a new connection each time, and waits for a second at most.
+# The client asks on a new connection each time, and waits for a second at most. Starting curl takes
+# longer than a request, on an emulated machine half a second, so one curl makes many (since curl 7.84).
 client() {
 	from_client <<- END
 		export LC_ALL=C
+		requests=(--rate $rate/s 'http://$vip/#[1-100000]')
+		curl --rate 1/s --version > /dev/null 2>&1 || requests=(http://$vip/)
+		trap 'kill \$! 2> /dev/null' EXIT
 		while :; do
-			began=\$EPOCHREALTIME
-			status=\$(curl -s -o /dev/null -m 1 -w '%{http_code}' http://$vip/) || true
-			echo "\$began \$EPOCHREALTIME \$status" || exit
+			while read -r took status; do
+				ended=\$EPOCHREALTIME
+				began=\$((\${ended/.} - 10#\${took/.}))
+				echo "\${began::-6}.\${began: -6} \$ended \$status" || exit
+			done < <(exec curl -s -m 1 -H 'Connection: close' -w '%{stderr}%{time_total} %{http_code}\n' "\${requests[@]}" 2>&1 > /dev/null)
+			wait \$! # never more than one curl, whatever went wrong
 			sleep 0.01
 		done
 	END
@@ -140,6 +160,13 @@ declare -A what=(
 	[pause]="the active stands still for 3 s, and goes on"
 	[disconnect]="the active is taken off the network"
 )
+work=$(mktemp -d)
+client=
+clean_up() {
+	[[ -z $client ]] || { kill "$client" && wait "$client"; } 2> /dev/null || true
+	rm -rf "$work"
+}
+trap clean_up EXIT
 case $kind in
 docker) docker_site ;;
 vagrant) vagrant_site ;;
@@ -147,11 +174,13 @@ vagrant) vagrant_site ;;
 esac
 
 mkdir -p "$logs"
+: > "$logs/client" # the lines of an earlier run must not be counted
 client > "$logs/client" &
 client=$!
-trap 'kill "$client" 2> /dev/null || true; wait "$client" 2> /dev/null || true' EXIT
+deadline=$((SECONDS + 120))
 while [[ $(lines) -lt 10 ]]; do
 	kill -0 "$client" 2> /dev/null || fail "the client has ended"
+	((SECONDS < deadline)) || fail "the client makes no requests"
 	sleep 0.1
 done
 

@@ -27,7 +27,7 @@ tests:
         alertname: TandemNoBackup
         exp_alerts:
           - exp_labels: {severity: warning, job: tandem, group: default}
-            exp_annotations: {summary: "tandem: group default has no balancer that could take over", action: "The next fault is an outage. See which node is missing: tandem members on the other."}
+            exp_annotations: {summary: "tandem: group default has no balancer that could take over", action: "The next fault is an outage. tandem status says which balancer is missing, or why it cannot serve."}
 
   # A keeper hangs, with its control process alive: it is not active for ever.
   - name: a silent keeper
@@ -42,7 +42,7 @@ tests:
         alertname: TandemKeeperSilent
         exp_alerts:
           - exp_labels: {severity: critical, job: tandem, instance: lb1, process: keeper}
-            exp_annotations: {summary: "lb1: the keeper has said nothing for 20 s", action: "It hangs, or its machine does. journalctl -u tandem; the peer takes over by itself."}
+            exp_annotations: {summary: "lb1: the keeper has not reported for 20 s", action: "It hangs, or its machine does. journalctl -u tandem; the peer takes over by itself."}
       - eval_time: 80s
         alertname: TandemNobodyIsActive
         exp_alerts:
@@ -210,7 +210,7 @@ tests:
         alertname: TandemProxySilent
         exp_alerts:
           - exp_labels: {severity: critical, job: tandem, instance: lb2, process: proxy}
-            exp_annotations: {summary: "lb2: the proxy has said nothing for 9 s", action: "journalctl -u tandem; the keeper replaces a proxy that hangs."}
+            exp_annotations: {summary: "lb2: the proxy has not reported for 9 s", action: "journalctl -u tandem; the keeper replaces a proxy that hangs."}
       - eval_time: 10m
         alertname: TandemErrors
         exp_alerts:
@@ -240,7 +240,7 @@ tests:
         alertname: TandemCertificateEnds
         exp_alerts:
           - exp_labels: {severity: critical, job: tandem, frontend: https}
-            exp_annotations: {summary: "tandem: a certificate of frontend https ends in 1d 23h 30m 0s", action: "tandem status names it, and says why it was not renewed. One from a file: renew it, then tandem reload."}
+            exp_annotations: {summary: "tandem: a certificate of frontend https expires in 1d 23h 30m 0s", action: "tandem status names it, and says why it was not renewed. One from a file: renew it, then tandem reload."}
 
   # A rehearsal that systemd repeats found something, and a balancer on which none was ever ordered says nothing.
   - name: rehearsal
@@ -256,4 +256,22 @@ tests:
         alertname: TandemRehearsalFailed
         exp_alerts:
           - exp_labels: {severity: warning, job: tandem, instance: lb1}
-            exp_annotations: {summary: "lb1: the last rehearsal found something to mend", action: "journalctl -u tandem-rehearse has the report; afterwards, run sudo tandem rehearse again."}
+            exp_annotations: {summary: "lb1: the last rehearsal found something to fix", action: "journalctl -u tandem-rehearse has the report; afterwards, run sudo tandem rehearse again."}
+
+  - name: a backup that cannot serve
+    interval: 15s
+    input_series:
+      - {series: 'up{job="tandem", instance="lb1"}', values: 1x20}
+      - {series: 'up{job="tandem", instance="lb2"}', values: 1x20}
+      - {series: 'tandem_vip_state{job="tandem", instance="lb1", group="default", state="active"}', values: 1x20}
+      - {series: 'tandem_vip_state{job="tandem", instance="lb2", group="default", state="backup"}', values: 1x20}
+      - {series: 'tandem_vip_ready{job="tandem", instance="lb2", group="default"}', values: 1x9 0x10}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: TandemNoBackup, exp_alerts: []}
+      - eval_time: 5m
+        alertname: TandemNoBackup
+        exp_alerts:
+          - exp_labels: {job: tandem, group: default, severity: warning}
+            exp_annotations:
+              summary: "tandem: group default has no balancer that could take over"
+              action: "The next fault is an outage. tandem status says which balancer is missing, or why it cannot serve."

@@ -24,13 +24,16 @@ groups:
 
       - alert: TandemNoBackup
         expr: |
-          count by (job, group) (tandem_vip_state{state=~"active|backup"} == 1) == 1
+          count by (job, group) (
+              tandem_vip_state{state="active"} == 1
+            or tandem_vip_state{state="backup"} == 1 unless on (job, instance, group) tandem_vip_ready == 0
+          ) == 1
             and on (job) count by (job) (up{job=~".*tandem.*"}) > 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: group {{ $labels.group }} has no balancer that could take over"
-          action: "The next fault is an outage. See which node is missing: tandem members on the other."
+          action: "The next fault is an outage. tandem status says which balancer is missing, or why it cannot serve."
 
       - alert: TandemFault
         expr: tandem_vip_state{state="fault"} == 1
@@ -76,14 +79,14 @@ groups:
         expr: tandem_report_age_seconds{process="keeper"} > 5
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: the keeper has said nothing for {{ $value | printf \"%.0f\" }} s"
+          summary: "{{ $labels.instance }}: the keeper has not reported for {{ $value | printf \"%.0f\" }} s"
           action: "It hangs, or its machine does. journalctl -u tandem; the peer takes over by itself."
 
       - alert: TandemProxySilent
         expr: tandem_report_age_seconds{process="proxy"} > 5
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: the proxy has said nothing for {{ $value | printf \"%.0f\" }} s"
+          summary: "{{ $labels.instance }}: the proxy has not reported for {{ $value | printf \"%.0f\" }} s"
           action: "journalctl -u tandem; the keeper replaces a proxy that hangs."
 
       - alert: TandemProcessRestarts
@@ -143,7 +146,7 @@ groups:
         expr: tandem_rehearsal_good == 0 and tandem_rehearsal_time_seconds > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the last rehearsal found something to mend"
+          summary: "{{ $labels.instance }}: the last rehearsal found something to fix"
           action: "journalctl -u tandem-rehearse has the report; afterwards, run sudo tandem rehearse again."
 
       - alert: TandemTemplateFails
@@ -168,7 +171,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }}: a certificate of frontend {{ $labels.frontend }} ends in {{ $value | humanizeDuration }}"
+          summary: "{{ $labels.job }}: a certificate of frontend {{ $labels.frontend }} expires in {{ $value | humanizeDuration }}"
           action: "tandem status names it, and says why it was not renewed. One from a file: renew it, then tandem reload."
 
       - alert: TandemCertificateNotIssued

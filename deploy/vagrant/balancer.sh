@@ -4,6 +4,11 @@
 set -eu
 dpkg --force-confold -i /tmp/tandem.deb
 install -m 644 /tmp/tandem.toml /etc/tandem/tandem.toml
+# An emulated processor is slow, and stands still at times. That must not look like a failure.
+if [ "$(systemd-detect-virt)" = qemu ]; then
+	sed -i '/^\[cluster\]/a advert_interval = "500ms"' /etc/tandem/tandem.toml
+	printf '\n[proxy]\ntimeout = "5s"\n' >> /etc/tandem/tandem.toml
+fi
 echo "TANDEM_FLAGS=--advertise=$1" > /etc/default/tandem
 tandem check /etc/tandem/tandem.toml
 systemctl enable tandem

@@ -23,9 +23,9 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/agent"
+	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/internal/talk"
-	"github.com/tandem-lb/tandem/internal/testneed"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore/check"
 	"github.com/tandem-lb/tandem/membership"
 )
@@ -132,7 +132,7 @@ func start(t *testing.T, how string, change func(*fixture, *agent.Config)) *fixt
 func startWith(t *testing.T, keys [][]byte, how string, change func(*fixture, *agent.Config)) *fixture {
 	t.Helper()
 	f := &fixture{
-		t: t, port: testneed.FreePort(t), signals: make(chan os.Signal, 8), out: &syncBuffer{}, code: make(chan int, 1), dir: t.TempDir(),
+		t: t, port: testenv.FreePort(t), signals: make(chan os.Signal, 8), out: &syncBuffer{}, code: make(chan int, 1), dir: t.TempDir(),
 	}
 	balancer, err := membership.Open(membership.Config{
 		Name: "lb1", Bind: netip.MustParseAddrPort("127.0.0.1:0"),
@@ -195,11 +195,11 @@ func startWith(t *testing.T, keys [][]byte, how string, change func(*fixture, *a
 
 // answer answers the agent's questions about running requests.
 func (f *fixture) answer(_ membership.Member, question []byte) ([]byte, error) {
-	if q, err := talk.ParseQuestion(question); err != nil || q.InFlight == nil {
+	if q, err := protocol.ParseQuestion(question); err != nil || q.InFlight == nil {
 		return nil, fmt.Errorf("not a question about requests: %q, %w", question, err)
 	}
 	f.asked.Add(1)
-	return talk.Encode(talk.InFlight{Requests: int(f.requests.Load())})
+	return protocol.Encode(protocol.InFlight{Requests: int(f.requests.Load())})
 }
 
 // await waits for cond, as long as a busy machine may need.
@@ -235,13 +235,13 @@ func (f *fixture) announced() bool { return f.app().Addr.IsValid() }
 // awaitKnown waits until an agent knows the balancer. An agent that knows no balancer does not wait when it drains.
 func (f *fixture) awaitKnown(agent string) {
 	f.t.Helper()
-	question, err := talk.Encode(talk.Question{InFlight: &talk.InFlightQuestion{}})
+	question, err := protocol.Encode(protocol.Question{InFlight: &protocol.InFlightQuestion{}})
 	if err != nil {
 		f.t.Fatal(err)
 	}
 	f.await(agent+" knows the balancer", func() bool {
 		_, err := f.balancer.Ask(f.t.Context(), agent, question)
-		return err != nil && strings.Contains(err.Error(), "a question for a balancer") // only known members get this error
+		return err != nil && strings.Contains(err.Error(), "request is for a balancer") // only known members get this error
 	})
 }
 
@@ -517,7 +517,7 @@ func TestConnectionsThatBypassTheBalancersAreAwaitedToo(t *testing.T) {
 func TestAnAppThatListensOnIPv6OnlyIsAnnouncedAtItsIPv6Address(t *testing.T) {
 	t.Parallel()
 	if l, err := net.Listen("tcp", "[::1]:0"); err != nil {
-		testneed.Missing(t, "IPv6 on loopback (%v): sysctl -w net.ipv6.conf.lo.disable_ipv6=0", err)
+		testenv.Missing(t, "IPv6 on loopback (%v): sysctl -w net.ipv6.conf.lo.disable_ipv6=0", err)
 	} else {
 		l.Close()
 	}

@@ -5,11 +5,7 @@ package agent
 import (
 	"context"
 	"errors"
-	"net/netip"
 	"os"
-
-	"github.com/tandem-lb/tandem/internal/agent/docker"
-	"github.com/tandem-lb/tandem/internal/config"
 )
 
 // Run needs Linux. The error says how to get it.
@@ -19,8 +15,3 @@ func Run(context.Context, Config, <-chan os.Signal) (exitCode int, err error) {
 
 // Signals returns the signals that Run expects.
 func Signals() []os.Signal { return []os.Signal{os.Interrupt} }
-
-// LookAtDocker needs Linux, too.
-func LookAtDocker(context.Context, config.Docker, netip.Addr) (DockerStatus, []docker.Route, error) {
-	return DockerStatus{}, nil, errors.New("containers are looked at on Linux only")
-}

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/settings"
+	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
@@ -59,7 +59,7 @@ func (c *checker) loop(ctx context.Context, out chan<- checkResult) {
 	for ctx.Err() == nil {
 		res := checkResult{app: c.app, run: c.run.Load()}
 		asked := time.Now()
-		res.err = c.probe.ask(ctx)
+		res.err = c.probe.run(ctx)
 		took := time.Since(asked)
 		select {
 		case out <- res:
@@ -95,7 +95,7 @@ func (c *checker) pause(ctx context.Context, d time.Duration) {
 
 // probe is one kind of check.
 type probe struct {
-	asker    *check.Asker
+	checker  *check.Asker
 	tls      *tls.Config // nil: plain text
 	target   netip.AddrPort
 	alsoIPv6 bool // if target refuses the connection, ask ::1: the app may listen on IPv6 only
@@ -108,7 +108,7 @@ func newProbe(cfg settings.Check, addr netip.Addr, port uint16) probe {
 		addr = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	}
 	asker, _ := check.New(cfg.Question)
-	return probe{asker: asker, tls: tlsOf(cfg.TLS), target: netip.AddrPortFrom(addr, port), timeout: cfg.Timeout}
+	return probe{checker: asker, tls: tlsOf(cfg.TLS), target: netip.AddrPortFrom(addr, port), timeout: cfg.Timeout}
 }
 
 // tlsOf returns a check's TLS settings; nil: no TLS. Sessions are not resumed, so that each check sees the certificate.
@@ -124,13 +124,13 @@ func tlsOf(t *settings.PoolTLS) *tls.Config {
 	return cfg
 }
 
-// ask does one check and returns why it failed.
-func (p probe) ask(ctx context.Context) error {
+// run does one check and returns why it failed.
+func (p probe) run(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, p.timeout, fmt.Errorf("timeout of %v", p.timeout))
 	defer cancel()
-	err := p.asker.Ask(ctx, p.target, p.tls)
+	err := p.checker.Ask(ctx, p.target, p.tls)
 	if p.alsoIPv6 && errors.Is(err, syscall.ECONNREFUSED) {
-		err = p.asker.Ask(ctx, netip.AddrPortFrom(netip.IPv6Loopback(), p.target.Port()), p.tls)
+		err = p.checker.Ask(ctx, netip.AddrPortFrom(netip.IPv6Loopback(), p.target.Port()), p.tls)
 	}
 	return err
 }
@@ -139,7 +139,7 @@ func (p probe) ask(ctx context.Context) error {
 func (p probe) until(ctx context.Context) bool {
 	tick := time.NewTicker(eagerInterval)
 	defer tick.Stop()
-	for p.ask(ctx) != nil {
+	for p.run(ctx) != nil {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -152,27 +152,27 @@ func (p probe) until(ctx context.Context) bool {
 // health decides from the results of checks whether an app is well. It is pure.
 type health struct {
 	rise, fall int
-	well       bool
+	healthy    bool
 	fresh      bool // no check has succeeded since the app started: one is enough
 	streak     int  // results in a row that contradict the present state
 }
 
 // begin resets the state, since the app is new or gone.
-func (h *health) begin() { h.well, h.fresh, h.streak = false, true, 0 }
+func (h *health) begin() { h.healthy, h.fresh, h.streak = false, true, 0 }
 
 // observe records the result of a check and reports whether the app is well.
 func (h *health) observe(passed bool) bool {
 	switch {
-	case passed == h.well:
+	case passed == h.healthy:
 		h.streak = 0
-		return h.well
+		return h.healthy
 	case passed && h.fresh:
 		h.streak = h.rise
 	default:
 		h.streak++
 	}
 	if need := map[bool]int{true: h.rise, false: h.fall}[passed]; h.streak >= need {
-		h.well, h.streak, h.fresh = passed, 0, false
+		h.healthy, h.streak, h.fresh = passed, 0, false
 	}
-	return h.well
+	return h.healthy
 }

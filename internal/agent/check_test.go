@@ -3,7 +3,6 @@ package agent
 import (
 	"encoding/pem"
 	"errors"
-	"fmt"
 	"io"
 	"log"
 	"net/http"
@@ -62,22 +61,11 @@ func TestHealthCountsRiseAndFall(t *testing.T) {
 			} else {
 				h.observe(r == '+')
 			}
-			got.WriteByte(map[bool]byte{true: 'W', false: '.'}[h.well])
+			got.WriteByte(map[bool]byte{true: 'W', false: '.'}[h.healthy])
 		}
 		if got.String() != tc.want {
 			t.Errorf("%s: %s gives %s, want %s", tc.what, tc.results, got.String(), tc.want)
 		}
-	}
-}
-
-func TestBackoffDoublesUpToItsBoundAndForgetsAfterALongRun(t *testing.T) {
-	b := backoff{least: time.Second, most: 5 * time.Second}
-	var got []time.Duration
-	for _, ran := range []time.Duration{0, 0, 0, 0, 4 * time.Second, 5 * time.Second, 0} {
-		got = append(got, b.after(ran))
-	}
-	if want := "[1s 2s 4s 5s 5s 1s 2s]"; fmt.Sprint(got) != want {
-		t.Errorf("got %v, want %s", got, want)
 	}
 }
 
@@ -124,7 +112,7 @@ func TestAnAppThatSpeaksTLSIsAskedByTLS(t *testing.T) {
 				t.Fatal(err)
 			}
 			at := netip.MustParseAddrPort(s.Listener.Addr().String())
-			err = newProbe(a.Apps[0].Check, at.Addr(), at.Port()).ask(t.Context())
+			err = newProbe(a.Apps[0].Check, at.Addr(), at.Port()).run(t.Context())
 			if (err == nil) != (tc.want == "") || err != nil && !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("found %v, want %q", err, tc.want)
 			}

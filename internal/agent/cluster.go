@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/talk"
+	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -49,7 +49,7 @@ func (a *announcer) loop(ctx context.Context) {
 		m := *next
 		go func() {
 			defer close(done)
-			a.tell(telling, m)
+			a.announce(telling, m)
 		}()
 		next = nil
 		select {
@@ -62,11 +62,11 @@ func (a *announcer) loop(ctx context.Context) {
 	}
 }
 
-// tell announces m. Balancers that it cannot reach directly learn it by gossip.
-func (a *announcer) tell(ctx context.Context, m membership.Meta) {
+// announce announces m. Balancers that it cannot reach directly learn it by gossip.
+func (a *announcer) announce(ctx context.Context, m membership.Meta) {
 	err := a.cluster.SetMeta(ctx, m)
 	if err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, membership.ErrClosed) {
-		a.log.Warn("a balancer was not told of a change directly; gossip will tell it", "err", err)
+		a.log.Warn("a change could not be sent to a balancer directly; it will arrive by gossip", "err", err)
 	}
 }
 
@@ -76,15 +76,15 @@ const (
 	drainAnswer   = time.Second // limit for one answer in a round
 )
 
-// drainNews contains the balancers' answers in one round.
-type drainNews struct {
+// drainStatus contains the balancers' answers in one round.
+type drainStatus struct {
 	requests  int      // running requests to the apps, as far as known
 	waiting   []string // balancers that still send requests, have running ones, or did not answer
 	forwarded bool     // a client has a connection to a VIP on this host, which no balancer counts
 }
 
 // none reports whether no request is under way, and none will come.
-func (n drainNews) none() bool { return len(n.waiting) == 0 && !n.forwarded }
+func (n drainStatus) none() bool { return len(n.waiting) == 0 && !n.forwarded }
 
 // balancersOf returns the names of the balancers that are alive.
 func balancersOf(members []membership.Member) []string {
@@ -97,34 +97,34 @@ func balancersOf(members []membership.Member) []string {
 	return names
 }
 
-// askRound asks each balancer once, all at the same time.
-func askRound(ctx context.Context, balancers []string, ask func(context.Context, string) (talk.InFlight, error)) drainNews {
+// pollBalancers asks each balancer once, all at the same time.
+func pollBalancers(ctx context.Context, balancers []string, ask func(context.Context, string) (protocol.InFlight, error)) drainStatus {
 	ctx, cancel := context.WithTimeout(ctx, drainAnswer)
 	defer cancel()
 	var (
-		wg   sync.WaitGroup
-		mu   sync.Mutex // protects news
-		news drainNews
+		wg     sync.WaitGroup
+		mu     sync.Mutex // protects news
+		update drainStatus
 	)
 	for _, name := range balancers {
 		wg.Go(func() {
 			answer, err := ask(ctx, name)
 			mu.Lock()
 			defer mu.Unlock()
-			news.requests += answer.Requests
+			update.requests += answer.Requests
 			if err != nil || answer.Accepting || answer.Requests > 0 {
-				news.waiting = append(news.waiting, name)
+				update.waiting = append(update.waiting, name)
 			}
 		})
 	}
 	wg.Wait()
-	slices.Sort(news.waiting)
-	return news
+	slices.Sort(update.waiting)
+	return update
 }
 
-func askInFlight(ctx context.Context, c *membership.Cluster, name string) (talk.InFlight, error) {
-	var answer talk.InFlight
-	question, err := talk.Encode(talk.Question{InFlight: &talk.InFlightQuestion{}})
+func queryInFlight(ctx context.Context, c *membership.Cluster, name string) (protocol.InFlight, error) {
+	var answer protocol.InFlight
+	question, err := protocol.Encode(protocol.Question{InFlight: &protocol.InFlightQuestion{}})
 	if err != nil {
 		return answer, err
 	}
@@ -132,8 +132,8 @@ func askInFlight(ctx context.Context, c *membership.Cluster, name string) (talk.
 	if err != nil {
 		return answer, err
 	}
-	if err := talk.ParseAnswer(b, &answer); err != nil {
-		return talk.InFlight{}, err
+	if err := protocol.ParseAnswer(b, &answer); err != nil {
+		return protocol.InFlight{}, err
 	}
 	answer.Requests = max(answer.Requests, 0)
 	return answer, nil

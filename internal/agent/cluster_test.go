@@ -8,35 +8,35 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/talk"
+	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/membership"
 )
 
 func TestARoundIsDoneWhenEachBalancerHasNothingUnderWay(t *testing.T) {
-	type answers map[string]talk.InFlight // a balancer without an entry does not answer
+	type answers map[string]protocol.InFlight // a balancer without an entry does not answer
 	for _, tc := range []struct {
 		what      string
 		balancers []string
 		said      answers
-		want      drainNews
+		want      drainStatus
 	}{
-		{"nobody to ask", nil, nil, drainNews{}},
-		{"all done", []string{"lb1", "lb2"}, answers{"lb1": {}, "lb2": {}}, drainNews{}},
-		{"one has requests", []string{"lb1", "lb2"}, answers{"lb1": {Requests: 3}, "lb2": {}}, drainNews{requests: 3, waiting: []string{"lb1"}}},
-		{"one still sends", []string{"lb1", "lb2"}, answers{"lb1": {}, "lb2": {Accepting: true, Requests: 1}}, drainNews{requests: 1, waiting: []string{"lb2"}}},
-		{"one is silent, one refuses", []string{"lb3", "lb2", "lb1"}, answers{"lb2": {}}, drainNews{waiting: []string{"lb1", "lb3"}}},
+		{"nobody to ask", nil, nil, drainStatus{}},
+		{"all done", []string{"lb1", "lb2"}, answers{"lb1": {}, "lb2": {}}, drainStatus{}},
+		{"one has requests", []string{"lb1", "lb2"}, answers{"lb1": {Requests: 3}, "lb2": {}}, drainStatus{requests: 3, waiting: []string{"lb1"}}},
+		{"one still sends", []string{"lb1", "lb2"}, answers{"lb1": {}, "lb2": {Accepting: true, Requests: 1}}, drainStatus{requests: 1, waiting: []string{"lb2"}}},
+		{"one is silent, one refuses", []string{"lb3", "lb2", "lb1"}, answers{"lb2": {}}, drainStatus{waiting: []string{"lb1", "lb3"}}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			begun := time.Now()
-			got := askRound(t.Context(), tc.balancers, func(ctx context.Context, name string) (talk.InFlight, error) {
+			got := pollBalancers(t.Context(), tc.balancers, func(ctx context.Context, name string) (protocol.InFlight, error) {
 				if said, ok := tc.said[name]; ok {
 					return said, nil
 				}
 				if name == "lb3" {
-					return talk.InFlight{}, errors.New("no")
+					return protocol.InFlight{}, errors.New("no")
 				}
 				<-ctx.Done()
-				return talk.InFlight{}, ctx.Err()
+				return protocol.InFlight{}, ctx.Err()
 			})
 			if fmt.Sprint(got) != fmt.Sprint(tc.want) || time.Since(begun) > drainAnswer {
 				t.Errorf("%s: %+v after %v, want %+v", tc.what, got, time.Since(begun), tc.want)

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"crypto/ed25519"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -26,12 +27,16 @@ type Config struct {
 	Version        string       // of the binary; announced to the cluster
 	Log            *slog.Logger // default slog.Default()
 	Stdout, Stderr io.Writer    // for the output lines of the processes; default: the agent's own
+	Started        func()       // called once when nothing can keep the agent from running any more; may be nil
 
-	news <-chan situation // about the container that this agent is for; nil: it is not for a container
+	updates <-chan containerState // about the container that this agent is for; nil: it is not for a container
+
+	labels    []byte // that container's labels for Traefik, which balancers ask for; nil: none
+	labelsSum string // their hash
 }
 
-// situation is the engine's last report about a running container.
-type situation struct {
+// containerState is the engine's last report about a running container.
+type containerState struct {
 	held  string // why the app must not be announced, even if its check succeeds
 	drain bool   // the container was told to stop
 	away  bool   // the engine does not answer, so the rest is old
@@ -70,7 +75,7 @@ func howToRun(command []string, err error) string {
 	case strings.Contains(program, "="):
 		return "\nVariables do not belong to the command: set them before tandem, or by env in the file."
 	case len(command) == 1 && strings.ContainsAny(program, " \t"):
-		return fmt.Sprintf("\nThe program and each argument must be a text of its own: %q", strings.Fields(program))
+		return fmt.Sprintf("\nThe program and each argument must be a separate string: %q", strings.Fields(program))
 	case errors.Is(err, fs.ErrNotExist):
 		return "\nIs the path right?"
 	}
@@ -115,20 +120,21 @@ func (cfg *Config) collector() (*syslog.Sender, error) {
 // membership returns the settings for joining the cluster, at first without an app.
 func (cfg *Config) membership() membership.Config {
 	bind, anyPort := cfg.bind()
-	meta := membership.Meta{Role: membership.RoleAgent, Version: cfg.Version, Tags: cfg.Tags}
+	meta := membership.Meta{Role: membership.RoleAgent, Version: cfg.Version, Tags: cfg.Tags, Labels: cfg.labelsSum}
 	for _, a := range cfg.Apps {
 		meta.Apps = append(meta.Apps, membership.App{Pool: a.Pool, Weight: a.Weight})
 	}
 	return membership.Config{
 		Name: cfg.Name, Bind: bind, AnyPort: anyPort, Advertise: cfg.Advertise, Seeds: cfg.Join, Keys: cfg.Keys,
 		Snapshot: cfg.Snapshot, Meta: meta, Log: cfg.gossipLog(),
+		TrustedKeys: func() []ed25519.PublicKey { return cfg.Balancers },
 	}
 }
 
 // gossipLog returns the log for gossip. The agent of a container leaves out messages that its parent agent logs as
 // well.
 func (cfg *Config) gossipLog() *slog.Logger {
-	if cfg.news == nil {
+	if cfg.updates == nil {
 		return cfg.Log
 	}
 	return slog.New(warnings{cfg.Log.Handler()})

@@ -19,7 +19,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/agent"
 	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/internal/testneed"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -132,7 +132,7 @@ func (e *engine) run(id string, port uint16, labels map[string]string) {
 
 // listen runs a listening app until the test ends.
 func listen(t *testing.T) uint16 {
-	port := testneed.FreePort(t)
+	port := testenv.FreePort(t)
 	l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
 		t.Fatal(err)
@@ -237,7 +237,7 @@ func TestContainersServeOnWhileTheEngineIsAway(t *testing.T) {
 	f := startDocker(t, e)
 	f.awaitServed("s1-shop-one web %d, s1-shop-two web %d", one, two)
 	e.stop()
-	f.await("it is told", func() bool { return strings.Contains(f.out.String(), "the Docker engine is not followed") })
+	f.await("it is told", func() bool { return strings.Contains(f.out.String(), "no connection to the Docker engine") })
 	if got := f.served(); !strings.Contains(got, "one") || !strings.Contains(got, "two") {
 		t.Errorf("without the engine there is %s", got)
 	}
@@ -251,7 +251,7 @@ func TestContainersServeOnWhileTheEngineIsAway(t *testing.T) {
 func TestAFailedAppStaysOutUntilTheEngineIsBack(t *testing.T) {
 	t.Parallel()
 	e := newEngine(t)
-	port := testneed.FreePort(t)
+	port := testenv.FreePort(t)
 	var asked atomic.Int64
 	app := func() *httptest.Server {
 		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
@@ -270,7 +270,7 @@ func TestAFailedAppStaysOutUntilTheEngineIsBack(t *testing.T) {
 	f := startDocker(t, e)
 	f.awaitServed("s1-shop-one web %d", port)
 	e.stop()
-	f.await("it is told", func() bool { return strings.Contains(f.out.String(), "the Docker engine is not followed") })
+	f.await("it is told", func() bool { return strings.Contains(f.out.String(), "no connection to the Docker engine") })
 	own.Close()
 	f.awaitServed("s1-shop-one web 0")
 	asked.Store(0)
@@ -284,7 +284,7 @@ func TestAFailedAppStaysOutUntilTheEngineIsBack(t *testing.T) {
 }
 
 func TestAContainerThatCannotBeDescribedStopsNoOther(t *testing.T) {
-	testneed.ForCI(t)
+	testenv.ForCI(t)
 	t.Parallel()
 	e := newEngine(t)
 	port := listen(t)
@@ -293,7 +293,7 @@ func TestAContainerThatCannotBeDescribedStopsNoOther(t *testing.T) {
 		e.broken[id] = id != "c"
 		e.run(id, port, web)
 	}
-	seen, _, err := agent.LookAtDocker(t.Context(), config.Docker{Socket: e.socket}, netip.MustParseAddr("127.0.0.1"))
+	seen, _, err := agent.InspectDocker(t.Context(), config.Docker{Socket: e.socket}, netip.MustParseAddr("127.0.0.1"))
 	if err != nil || len(seen.Containers) != 3 || !strings.Contains(seen.Containers[0].Why, "500") || seen.Containers[2].Why != "" {
 		t.Errorf("the doctor sees %+v, %v", seen.Containers, err)
 	}
@@ -325,7 +325,7 @@ func TestAnEngineThatFailsAtOnceIsAskedLessAndLess(t *testing.T) {
 }
 
 func TestAContainerThatIgnoresItsStopSignalServesOn(t *testing.T) {
-	testneed.ForCI(t)
+	testenv.ForCI(t)
 	t.Parallel()
 	e := newEngine(t)
 	port := listen(t)

@@ -32,12 +32,12 @@
 //
 // Every host with the gossip key can claim to be a balancer, and the other apps have that key. So an agent shows its
 // log only over encrypted gossip, and only to a balancer that signs its question with a key derived from the balancer
-// key. The public half of that key is in the agent's gossip key file (package talk). A host with the gossip key that
+// key. The public half of that key is in the agent's gossip key file (package protocol). A host with the gossip key that
 // can capture the traffic between the two can still read the log. A false balancer can also claim that requests are
 // running, and so delay the end of the agent until the drain time is over.
 //
 // For a rehearsal, a balancer that proves its identity in the same way may tell the agent to restart one app, and to
-// request a page of the site for a while (answer_linux.go).
+// request a page of the site for a while (requests_linux.go).
 //
 // plan.go decides what runs when, and is pure. One goroutine (loop) owns all state; other goroutines send it functions
 // to call. Run owns all its goroutines and the processes, and returns when all have ended.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/agent"
 	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/internal/testneed"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // agentEnv makes the test binary a separate agent: "init" in a new pid namespace, or "plain".
@@ -79,7 +79,7 @@ func awaitReaped() string {
 }
 
 func TestAsProcess1TheAgentReapsOrphansAndStillKnowsItsApp(t *testing.T) {
-	port := strconv.Itoa(int(testneed.FreePort(t)))
+	port := strconv.Itoa(int(testenv.FreePort(t)))
 	file := "/tmp/tandem-agent-orphans-" + port
 	t.Cleanup(func() { os.Remove(file) })
 	orphans := `for i in 1 2 3 4 5; do sh -c 'sleep 0.1 & echo $! >> ` + file + `'; done; trap 'exit 9' TERM; while :; do sleep 0.05; done`
@@ -95,7 +95,7 @@ func TestAsProcess1TheAgentReapsOrphansAndStillKnowsItsApp(t *testing.T) {
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err := cmd.Run()
 	if cmd.ProcessState == nil || strings.Contains(out.String(), "no proc:") {
-		testneed.Missing(t, "a user namespace with its own /proc (%v %s): sysctl -w user.max_user_namespaces=10000 kernel.apparmor_restrict_unprivileged_userns=0", err, out.String())
+		testenv.Missing(t, "a user namespace with its own /proc (%v %s): sysctl -w user.max_user_namespaces=10000 kernel.apparmor_restrict_unprivileged_userns=0", err, out.String())
 	}
 	if !strings.Contains(out.String(), "all orphans are reaped") {
 		t.Errorf("output:\n%s", out.String())
@@ -109,7 +109,7 @@ func TestAsProcess1TheAgentReapsOrphansAndStillKnowsItsApp(t *testing.T) {
 }
 
 func TestTheAppDiesWithItsAgent(t *testing.T) {
-	port := testneed.FreePort(t)
+	port := testenv.FreePort(t)
 	cmd := exec.Command(os.Args[0], "/usr/bin/env", "-u", agentEnv, appEnv+"=polite", os.Args[0])
 	cmd.Env = append(os.Environ(), agentEnv+"=plain", "PORT="+strconv.Itoa(int(port)))
 	f := &fixture{t: t, port: port, out: &syncBuffer{}}
@@ -169,7 +169,7 @@ func TestSeveralAgentsFitOnOneHost(t *testing.T) {
 	var out syncBuffer
 	for i := range signals {
 		go func() {
-			cfg, err := config.LoadAgent("", config.AgentFlags{Pools: []string{"web"}, Ports: []string{strconv.Itoa(int(testneed.FreePort(t)))}, Advertise: "127.0.0.1"})
+			cfg, err := config.LoadAgent("", config.AgentFlags{Pools: []string{"web"}, Ports: []string{strconv.Itoa(int(testenv.FreePort(t)))}, Advertise: "127.0.0.1"})
 			if err != nil {
 				t.Error(err)
 			}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/sys/backoff"
 )
 
 // phase is the state of a process in its life.
@@ -20,18 +21,18 @@ const (
 	waiting phase = iota // for the processes that it depends on
 	running
 	pausing // before a restart
-	over    // permanently ended
+	exited  // permanently ended
 )
 
-// planned is one process in the plan.
-type planned struct {
+// plannedProcess is one process in the plan.
+type plannedProcess struct {
 	config.Process
 	isApp    bool // an app is announced for this process
 	phase    phase
 	ready    bool // it was ready once, so that processes that depend on it may start
 	started  time.Time
 	due      time.Time // while pausing: time of the restart
-	backoff  backoff
+	backoff  backoff.Backoff
 	streak   int  // restarts in a row
 	code     int  // exit code of its last run
 	termSent bool // it was told to end
@@ -41,16 +42,16 @@ type planned struct {
 
 // plan decides when each process is started and stopped. It is pure: its caller reports events and the time.
 type plan struct {
-	procs    []*planned // in the order of the file
-	draining bool       // apps are no longer started
-	stopping bool       // no process is started any more
+	procs    []*plannedProcess // in the order of the file
+	draining bool              // apps are no longer started
+	stopping bool              // no process is started any more
 }
 
 func newPlan(processes []config.Process, apps []config.App) *plan {
 	p := &plan{}
 	for _, cfg := range processes {
-		p.procs = append(p.procs, &planned{
-			Process: cfg, backoff: backoff{least: cfg.MinBackoff, most: cfg.MaxBackoff},
+		p.procs = append(p.procs, &plannedProcess{
+			Process: cfg, backoff: backoff.Backoff{Min: cfg.MinBackoff, Max: cfg.MaxBackoff},
 			isApp: slices.ContainsFunc(apps, func(a config.App) bool { return a.Process == cfg.Name }),
 		})
 	}
@@ -59,7 +60,7 @@ func newPlan(processes []config.Process, apps []config.App) *plan {
 
 // index returns the index of the process called name, or -1.
 func (p *plan) index(name string) int {
-	return slices.IndexFunc(p.procs, func(o *planned) bool { return o.Name == name })
+	return slices.IndexFunc(p.procs, func(o *plannedProcess) bool { return o.Name == name })
 }
 
 // toStart returns the processes to start at now, in order.
@@ -110,15 +111,16 @@ func (p *plan) ended(i, code int, now time.Time) (again bool, pause time.Duratio
 	}
 	o.code = code
 	if ran >= o.MaxBackoff {
+		o.backoff.Reset()
 		o.streak = 0
 	}
 	o.streak++
 	switch {
 	case p.stopping, p.draining && o.isApp, o.Restart == config.RestartNever, o.Restart == config.RestartOnFailure && code == 0, o.Limit > 0 && o.streak > o.Limit:
-		o.phase, o.ready = over, true
+		o.phase, o.ready = exited, true
 		return false, 0
 	}
-	pause = o.backoff.after(ran)
+	pause = o.backoff.Next()
 	o.phase, o.due = pausing, now.Add(pause)
 	return true, pause
 }
@@ -127,7 +129,7 @@ func (p *plan) ended(i, code int, now time.Time) (again bool, pause time.Duratio
 // reason to continue.
 func (p *plan) finished() (code int, ok bool) {
 	for _, o := range p.procs {
-		if o.isApp && o.phase == over {
+		if o.isApp && o.phase == exited {
 			return o.code, true
 		}
 	}
@@ -142,7 +144,7 @@ func (p *plan) stop() {
 	p.stopping = true
 	for _, o := range p.procs {
 		if o.phase == waiting || o.phase == pausing {
-			o.phase, o.code = over, 0 // it does not run, which is the aim
+			o.phase, o.code = exited, 0 // it does not run, which is the aim
 		}
 	}
 }
@@ -151,7 +153,7 @@ func (p *plan) stop() {
 func (p *plan) toStop(now time.Time) []int {
 	var all []int
 	for i, o := range p.procs {
-		needed := slices.ContainsFunc(p.procs, func(other *planned) bool {
+		needed := slices.ContainsFunc(p.procs, func(other *plannedProcess) bool {
 			return other.phase == running && slices.Contains(other.After, o.Name)
 		})
 		if o.phase == running && !o.termSent && !needed {
@@ -176,7 +178,7 @@ func (p *plan) toKill(now time.Time) []int {
 
 // stopped reports whether all processes have ended.
 func (p *plan) stopped() bool {
-	return !slices.ContainsFunc(p.procs, func(o *planned) bool { return o.phase == running })
+	return !slices.ContainsFunc(p.procs, func(o *plannedProcess) bool { return o.phase == running })
 }
 
 // exitCode returns the agent's own exit code after stop: the code of the first process that is an app. It is 0 if that
@@ -192,20 +194,4 @@ func (p *plan) exitCode() int {
 		}
 	}
 	return 0
-}
-
-// backoff is the pause before a restart. It doubles while the runs are short.
-type backoff struct {
-	least, most time.Duration
-	next        time.Duration
-}
-
-// after returns the pause after a run that lasted ran.
-func (b *backoff) after(ran time.Duration) time.Duration {
-	if b.next == 0 || ran >= b.most {
-		b.next = b.least
-	}
-	wait := b.next
-	b.next = min(2*b.next, b.most)
-	return wait
 }

@@ -18,7 +18,7 @@ type script struct {
 	t    *testing.T
 	plan *plan
 	now  time.Time
-	said []string
+	log  []string
 }
 
 func (s *script) name(i int) string { return s.plan.procs[i].Name }
@@ -33,9 +33,9 @@ func (s *script) play(steps string) string {
 			var n int
 			fmt.Sscan(code, &n)
 			if again, pause := s.plan.ended(i, n, s.now); again {
-				s.said = append(s.said, fmt.Sprintf("%s:%v", name, pause))
+				s.log = append(s.log, fmt.Sprintf("%s:%v", name, pause))
 			} else {
-				s.said = append(s.said, name+":over")
+				s.log = append(s.log, name+":over")
 			}
 		case strings.HasSuffix(step, "+"):
 			s.plan.started(i, s.now)
@@ -51,20 +51,20 @@ func (s *script) play(steps string) string {
 			s.t.Fatalf("no step %q", step)
 		}
 		for _, i := range s.plan.toStart(s.now) {
-			s.said = append(s.said, s.name(i)+"+")
+			s.log = append(s.log, s.name(i)+"+")
 			s.plan.started(i, s.now)
 		}
 		if s.plan.stopping {
 			for _, i := range s.plan.toStop(s.now) {
-				s.said = append(s.said, s.name(i)+"-")
+				s.log = append(s.log, s.name(i)+"-")
 			}
 			for _, i := range s.plan.toKill(s.now) {
-				s.said = append(s.said, s.name(i)+"#")
+				s.log = append(s.log, s.name(i)+"#")
 			}
 		}
 	}
-	out := strings.Join(s.said, " ")
-	s.said = nil
+	out := strings.Join(s.log, " ")
+	s.log = nil
 	return out
 }
 

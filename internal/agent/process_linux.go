@@ -24,9 +24,9 @@ import (
 // may keep the pipe open forever.
 const outputGrace = time.Second
 
-// lastWords is how long the agent waits for the last output of a process before it handles the end. Usually this takes
+// outputWait is how long the agent waits for the last output of a process before it handles the end. Usually this takes
 // microseconds.
-const lastWords = 50 * time.Millisecond
+const outputWait = 50 * time.Millisecond
 
 // groupPause is the pause between two looks for the rest of a group.
 const groupPause = 50 * time.Millisecond
@@ -85,7 +85,7 @@ func startProcess(index int, cfg config.Process, env []string, out, errs *stream
 		go func() { defer close(printed); copying.Wait() }()
 		select {
 		case <-printed: // read its last lines BEFORE the end is handled, so that they come before the consequences in the log
-		case <-time.After(lastWords):
+		case <-time.After(outputWait):
 		}
 		if err == nil {
 			exits <- p

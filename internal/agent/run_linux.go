@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/agent/lines"
+	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/internal/talk"
 	"github.com/tandem-lb/tandem/lbcore/check"
 	"github.com/tandem-lb/tandem/membership"
 )
@@ -22,8 +22,8 @@ import (
 const (
 	leaveTimeout = 3 * time.Second // limit for leaving the cluster
 	sendGrace    = 2 * time.Second // for sending the last lines to the collector
-	complainTime = 5 * time.Second // an app that fails for this long is logged, and again every minute
-	complainGap  = time.Minute
+	warnAfter    = 5 * time.Second // an app that fails for this long is logged, and again every minute
+	warnInterval = time.Minute
 )
 
 // Signals returns the signals that Run expects on its channel.
@@ -49,7 +49,7 @@ func Run(ctx context.Context, cfg Config, signals <-chan os.Signal) (exitCode in
 	cfg.Log = a.output.withOwn(cfg.Log) // the sender keeps the previous log, since it must not send its own messages to the collector
 	a.cfg.Log = cfg.Log
 	mc := cfg.membership()
-	mc.Answer = a.answer
+	mc.Answer = a.handleRequest
 	if cfg.Keyring != "" {
 		if mc.RingFile, err = os.OpenFile(cfg.Keyring, os.O_RDWR|os.O_CREATE, 0o600); err != nil {
 			return 1, fmt.Errorf("agent: the file of the gossip keys: %w", err)
@@ -78,12 +78,15 @@ func Run(ctx context.Context, cfg Config, signals <-chan os.Signal) (exitCode in
 	if err := a.meta(true).Validate(); err != nil {
 		return 1, fmt.Errorf("agent: the apps cannot be announced: %w", err)
 	}
-	if len(cfg.Join) == 0 && cfg.Snapshot == "" && cfg.news == nil {
-		cfg.Log.Warn("there is nobody to join, so no balancer hears of the app unless one joins this agent", "remedy", "name the VIP or a balancer: --join")
+	if len(cfg.Join) == 0 && cfg.Snapshot == "" && cfg.updates == nil {
+		cfg.Log.Warn("no address to join is set, so no balancer learns of the app unless it joins this agent", "remedy", "name the VIP or a balancer: --join")
 	}
 	a.announcer = newAnnouncer(a.cluster, cfg.Log)
 	if cfg.Docker.Socket != "" {
 		a.containers = newContainers(a)
+	}
+	if cfg.Started != nil {
+		cfg.Started()
 	}
 	return a.run(ctx, signals, listener)
 }
@@ -94,14 +97,14 @@ func newAgent(cfg Config) *agent {
 		cfg: cfg, plan: newPlan(cfg.Processes, cfg.Apps), procs: make([]*process, len(cfg.Processes)), runID: rand.Text(),
 		output:  &output{prefixed: cfg.prefixed(), maxLine: cfg.Agent.Log.MaxLine, ring: lines.NewRing(cfg.Agent.Log.Keep)},
 		results: make(chan checkResult), exits: make(chan *process, len(cfg.Processes)), readied: make(chan *process),
-		calls: make(chan func()), drained: make(chan drainNews), over: make(chan struct{}), opened: make(chan struct{}),
+		calls: make(chan func()), drained: make(chan drainStatus), loopDone: make(chan struct{}), opened: make(chan struct{}),
 	}
 	rand.Read(a.challenges.Secret[:]) // never fails
 	for i, c := range cfg.Apps {
 		app := &app{App: c, addr: c.Addr.Unmap(), weight: c.Weight, proc: a.plan.index(c.Process)}
 		app.health = health{rise: c.Check.Rise, fall: c.Check.Fall}
 		app.health.begin()
-		app.complain = time.Now().Add(complainTime)
+		app.warnAt = time.Now().Add(warnAfter)
 		app.checker = newChecker(c.Check, c.Addr, c.Port, i)
 		a.apps = append(a.apps, app)
 	}
@@ -114,7 +117,7 @@ func (a *agent) run(ctx context.Context, signals <-chan os.Signal, socket net.Li
 	a.background = background
 	var wg sync.WaitGroup
 	defer func() {
-		close(a.over)
+		close(a.loopDone)
 		cancel()
 		a.cluster.Close()
 		wg.Wait()
@@ -135,7 +138,7 @@ func (a *agent) run(ctx context.Context, signals <-chan os.Signal, socket net.Li
 	wg.Go(func() { a.announcer.loop(background) })
 	wg.Go(func() { a.reaper.loop(background) })
 	if len(a.cfg.VIPs) > 0 {
-		wg.Go(func() { bearVIPs(background, a.cfg.VIPs, a.cfg.Log) })
+		wg.Go(func() { holdVIPs(background, a.cfg.VIPs, a.cfg.Log) })
 	}
 	if socket != nil {
 		wg.Go(func() { a.serveSocket(background, socket) })
@@ -165,15 +168,15 @@ func ignore[T any](ch <-chan T) {
 // app is one announced app.
 type app struct {
 	config.App
-	addr     netip.Addr // where balancers reach it
-	proc     int        // index of its process in the plan; -1: the agent does not run it
-	checker  *checker
-	health   health
-	weight   int       // as announced
-	drain    bool      // requested through the socket
-	ending   bool      // it is stopped as soon as no request is under way
-	complain time.Time // when to log (again) that it fails its check
-	taken    bool      // the log already says that another process has its port
+	addr       netip.Addr // where balancers reach it
+	proc       int        // index of its process in the plan; -1: the agent does not run it
+	checker    *checker
+	health     health
+	weight     int       // as announced
+	drain      bool      // requested through the socket
+	ending     bool      // it is stopped as soon as no request is under way
+	warnAt     time.Time // when to log (again) that it fails its check
+	portWarned bool      // the log already says that another process has its port
 }
 
 // stage is the state of the agent.
@@ -195,9 +198,9 @@ type agent struct {
 	cluster    *membership.Cluster
 	announcer  *announcer
 	output     *output
-	runID      string          // identifies this run, so that a reader of the log notices a restart
-	challenges talk.Challenges // a balancer must sign one before it gets the log
-	opened     chan struct{}   // closed when cluster is set
+	runID      string              // identifies this run, so that a reader of the log notices a restart
+	challenges protocol.Challenges // a balancer must sign one before it gets the log
+	opened     chan struct{}       // closed when cluster is set
 	background context.Context
 	running    sync.WaitGroup // runs of processes that have not ended, or whose output has not
 	helpers    sync.WaitGroup // goroutines that end with background or over
@@ -205,20 +208,20 @@ type agent struct {
 	results    chan checkResult
 	exits      chan *process // has room for one run of each process
 	readied    chan *process
-	drained    chan drainNews
-	over       chan struct{} // closed when calls is no longer read
+	drained    chan drainStatus
+	loopDone   chan struct{} // closed when calls is no longer read
 	calls      chan func()   // functions for loop to call
 
 	stage         stage
 	drainBy       time.Time
 	apps          []*app
 	plan          *plan
-	visiting      visit           // has its own lock
-	restarting    *orderedRestart // the last restart that a balancer ordered; nil: none
+	pageProbe     pageProbe       // has its own lock
+	restarting    *restartCommand // the last restart that a balancer ordered; nil: none
 	procs         []*process      // the running ones, by their index in the plan
 	announcedMeta membership.Meta
 	code          *int        // exit code of the process that caused the stop
-	asked         bool        // a signal asked for the end
+	stopRequested bool        // a signal asked for the end
 	left          chan error  // result of leaving the cluster
 	forced        os.Signal   // the signal that ends everything at once
 	containers    *containers // nil: Docker is not used
@@ -234,11 +237,11 @@ func (a *agent) loop(ctx context.Context, signals <-chan os.Signal) int {
 		containersGone = a.containers.gone
 	}
 	select {
-	case s := <-a.cfg.news: // before any check can succeed
-		a.situated(s)
+	case s := <-a.cfg.updates: // before any check can succeed
+		a.handleContainerState(s)
 	default:
 	}
-	for a.act(time.Now()) {
+	for a.reconcile(time.Now()) {
 		timer := time.NewTimer(time.Until(a.deadline()))
 		select {
 		case res := <-a.results:
@@ -249,12 +252,12 @@ func (a *agent) loop(ctx context.Context, signals <-chan os.Signal) int {
 			if a.procs[p.index] == p {
 				a.plan.isReady(p.index)
 			}
-		case news := <-a.drained:
-			a.drainedSoFar(news)
+		case update := <-a.drained:
+			a.drainedSoFar(update)
 		case call := <-a.calls:
 			call()
-		case s := <-a.cfg.news:
-			a.situated(s)
+		case s := <-a.cfg.updates:
+			a.handleContainerState(s)
 		case <-containersGone:
 			containersGone, a.containers = nil, nil
 		case sig := <-signals:
@@ -286,8 +289,8 @@ func (a *agent) deadline() time.Time {
 	return next
 }
 
-// act does everything that is due now, and reports whether the agent continues.
-func (a *agent) act(now time.Time) bool {
+// reconcile does everything that is due now, and reports whether the agent continues.
+func (a *agent) reconcile(now time.Time) bool {
 	if a.forced != nil {
 		a.abort()
 		return false
@@ -297,11 +300,11 @@ func (a *agent) act(now time.Time) bool {
 	}
 	if code, ok := a.plan.finished(); ok && a.stage == serving {
 		a.code = &code
-		a.cfg.Log.Info("stopping: a process that is an app has ended for good", "code", code)
+		a.cfg.Log.Info("stopping: an app's process has ended and will not be restarted", "code", code)
 		a.shutDown()
 	}
 	if a.stage == draining && !now.Before(a.drainBy) {
-		a.cfg.Log.Warn("the drain time is over; stopping all the same", "drain_time", a.cfg.DrainTime)
+		a.cfg.Log.Warn("the drain time is over; stopping anyway", "drain_time", a.cfg.DrainTime)
 		a.stopProcesses()
 	}
 	if a.stage == stopping {
@@ -376,8 +379,8 @@ func (a *agent) signalled(sig os.Signal) {
 				p.signal(sig.(syscall.Signal))
 			}
 		}
-	case !a.asked:
-		a.asked = true
+	case !a.stopRequested:
+		a.stopRequested = true
 		a.cfg.Log.Info("stopping", "signal", sig)
 		a.shutDown()
 	default:
@@ -423,10 +426,10 @@ func (a *agent) start(i int) {
 	a.procs[i] = p
 	a.plan.started(i, now)
 	a.cfg.Log.Info("started", "process", o.Name, "pid", p.cmd.Process.Pid, "program", o.Command[0])
-	hasApp := a.renew(i)
+	hasApp := a.resetHealth(i)
 	for _, app := range a.apps {
 		if app.proc == i {
-			app.complain = now.Add(complainTime)
+			app.warnAt = now.Add(warnAfter)
 		}
 	}
 	switch {
@@ -457,8 +460,8 @@ func (a *agent) untilReady(p *process, probe probe) {
 	}
 }
 
-// renew resets the health of the apps of process i, and reports whether there are any.
-func (a *agent) renew(i int) bool {
+// resetHealth resets the health of the apps of process i, and reports whether there are any.
+func (a *agent) resetHealth(i int) bool {
 	any := false
 	for _, app := range a.apps {
 		if app.proc == i {
@@ -476,7 +479,7 @@ func (a *agent) ended(p *process) {
 	i, o := p.index, a.plan.procs[p.index]
 	a.procs[i] = nil
 	a.reaper.forget(p)
-	a.renew(i)
+	a.resetHealth(i)
 	now, code := time.Now(), p.exitCode()
 	ran := now.Sub(o.started).Round(time.Millisecond)
 	asked := o.termSent
@@ -490,11 +493,11 @@ func (a *agent) ended(p *process) {
 		a.cfg.Log.Info("ended", "process", o.Name, "code", code)
 	case again && code == 0:
 		a.cfg.Log.Warn("ended by itself", "process", o.Name, "code", code, "ran", ran, "restart_in", pause,
-			"remedy", "if it goes on in the background, have it stay in the foreground")
+			"remedy", "if it forks into the background, configure it to stay in the foreground")
 	case again:
 		a.cfg.Log.Warn("ended by itself", "process", o.Name, "code", code, "ran", ran, "restart_in", pause)
 	default:
-		a.cfg.Log.Warn("ended by itself, for good", "process", o.Name, "code", code, "ran", ran, "restart", o.Restart)
+		a.cfg.Log.Warn("ended by itself, and will not be restarted", "process", o.Name, "code", code, "ran", ran, "restart", o.Restart)
 	}
 }
 
@@ -505,19 +508,19 @@ func (a *agent) checked(res checkResult) {
 		return
 	}
 	if app.proc >= 0 && a.procs[app.proc] == nil {
-		if res.err == nil && !app.taken && a.stage == serving {
+		if res.err == nil && !app.portWarned && a.stage == serving {
 			a.cfg.Log.Warn("another process answers on the app's port", "at", app.checker.probe.target, "remedy", "stop it: the app cannot listen there")
-			app.taken = true
+			app.portWarned = true
 		}
 		return
 	}
 	switch {
 	case app.ending && res.err != nil: // it may only be busy, and balancers count no requests of an app that is not announced
 		return
-	case a.away && !app.health.well: // another container may have its port by now
+	case a.away && !app.health.healthy: // another container may have its port by now
 		return
 	}
-	was := app.health.well
+	was := app.health.healthy
 	well := app.health.observe(res.err == nil)
 	switch now := time.Now(); {
 	case well && !was:
@@ -528,11 +531,11 @@ func (a *agent) checked(res checkResult) {
 		a.readyByApps(app.proc)
 	case !well && was:
 		a.cfg.Log.Warn("app is not well", "pool", app.Pool, "addr", app.announcedAt(), "err", check.Reason(res.err))
-		app.complain = now.Add(complainGap)
-	case !well && res.err != nil && now.After(app.complain):
+		app.warnAt = now.Add(warnInterval)
+	case !well && res.err != nil && now.After(app.warnAt):
 		a.cfg.Log.Warn("app is not announced, since its check fails; does it listen there?",
 			"at", app.checker.probe.target, "err", check.Reason(res.err))
-		app.complain = now.Add(complainGap)
+		app.warnAt = now.Add(warnInterval)
 	}
 	a.announce()
 }
@@ -556,7 +559,7 @@ func (a *agent) readyByApps(proc int) {
 		return
 	}
 	for _, app := range a.apps {
-		if app.proc == proc && !app.health.well {
+		if app.proc == proc && !app.health.healthy {
 			return
 		}
 	}
@@ -568,7 +571,7 @@ func (o *app) announcedAt() netip.AddrPort { return netip.AddrPortFrom(o.addr, o
 // announced reports whether a balancer may send requests to any app.
 func (a *agent) announced() bool {
 	for _, app := range a.apps {
-		if app.health.well {
+		if app.health.healthy {
 			return true
 		}
 	}
@@ -591,7 +594,7 @@ func (a *agent) meta(all bool) membership.Meta {
 	m.Apps = make([]membership.App, len(a.apps))
 	for i, app := range a.apps {
 		m.Apps[i] = membership.App{Pool: app.Pool, Weight: app.weight, Drain: app.drain || a.stage != serving}
-		if all || app.health.well {
+		if all || app.health.healthy {
 			m.Apps[i].Addr = app.announcedAt()
 		}
 	}
@@ -614,8 +617,8 @@ func (a *agent) do(ctx context.Context, f func()) error {
 		<-done
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("agent: not in time: %w", ctx.Err())
-	case <-a.over:
+		return fmt.Errorf("agent: timed out: %w", ctx.Err())
+	case <-a.loopDone:
 		return fmt.Errorf("agent: it is ending already")
 	}
 }

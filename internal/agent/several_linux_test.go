@@ -20,10 +20,10 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/agent"
+	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/internal/settings"
-	"github.com/tandem-lb/tandem/internal/talk"
-	"github.com/tandem-lb/tandem/internal/testneed"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore/check"
 	"github.com/tandem-lb/tandem/membership"
 )
@@ -35,7 +35,7 @@ func shell(name, script string) config.Process {
 
 func TestProcessesStartWhenThoseBeforeThemAreReadyAndEndInReverse(t *testing.T) {
 	t.Parallel()
-	ready := testneed.FreePort(t)
+	ready := testenv.FreePort(t)
 	f := start(t, "polite", func(_ *fixture, cfg *agent.Config) {
 		log := shell("log", `trap 'echo log ends; exit 0' TERM; printf '%0600d\n' 7; while :; do sleep 0.01; done`)
 		log.Ready, log.ReadyPort = &settings.Check{Timeout: time.Second}, ready
@@ -93,7 +93,7 @@ func TestTheAgentEndsWithTheCodeOfAnAppThatIsNotStartedAgain(t *testing.T) {
 
 func TestSeveralAppsOfOneAgentAreAnnouncedEachByItsOwnCheck(t *testing.T) {
 	t.Parallel()
-	other := testneed.FreePort(t)
+	other := testenv.FreePort(t)
 	f := start(t, "polite", func(_ *fixture, cfg *agent.Config) {
 		second := cfg.Apps[0]
 		second.Pool, second.Port, second.Weight, second.Process, second.Check.Kind = "admin", other, 7, "", check.TCP
@@ -194,10 +194,10 @@ func TestTheAppCanChangeItsWeightAndDrainOnASocket(t *testing.T) {
 
 // ask sends a question from the member from to the agent. A question about a log contains the proof that the sender is
 // the balancer lb1.
-func ask(t *testing.T, from *membership.Cluster, q talk.Question, into any) error {
+func ask(t *testing.T, from *membership.Cluster, q protocol.Question, into any) error {
 	t.Helper()
 	if q.Log != nil {
-		var first talk.Log
+		var first protocol.Log
 		if err := askUnproven(t, from, q, &first); err != nil {
 			return err
 		}
@@ -212,9 +212,9 @@ func ask(t *testing.T, from *membership.Cluster, q talk.Question, into any) erro
 	return askUnproven(t, from, q, into)
 }
 
-func askUnproven(t *testing.T, from *membership.Cluster, q talk.Question, into any) error {
+func askUnproven(t *testing.T, from *membership.Cluster, q protocol.Question, into any) error {
 	t.Helper()
-	b, err := talk.Encode(q)
+	b, err := protocol.Encode(q)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -222,7 +222,7 @@ func askUnproven(t *testing.T, from *membership.Cluster, q talk.Question, into a
 	if err != nil {
 		return err
 	}
-	return talk.ParseAnswer(answer, into)
+	return protocol.ParseAnswer(answer, into)
 }
 
 func TestABalancerReadsTheAgentsLog(t *testing.T) {
@@ -231,19 +231,19 @@ func TestABalancerReadsTheAgentsLog(t *testing.T) {
 		cfg.Processes = []config.Process{shell("app", `i=0; while [ $i -lt 2000 ]; do i=$((i+1)); echo "line $i of one hundred bytes or so, as most lines are that web apps print, and here it ends"; done; echo end; exec sleep 1000`)}
 	})
 	f.await("all 2001 lines are kept", func() bool {
-		var page talk.Log
-		return ask(t, f.balancer, talk.Question{Log: &talk.LogQuestion{Last: 1, Process: "app"}}, &page) == nil &&
+		var page protocol.Log
+		return ask(t, f.balancer, protocol.Question{Log: &protocol.LogQuestion{Last: 1, Process: "app"}}, &page) == nil &&
 			len(page.Lines) == 1 && page.Lines[0].Text == "end"
 	})
-	var got []talk.Line
-	next := talk.LogQuestion{Last: 1500, Process: "app"}
+	var got []protocol.Line
+	next := protocol.LogQuestion{Last: 1500, Process: "app"}
 	for pages := 1; ; pages++ {
-		var page talk.Log
-		if err := ask(t, f.balancer, talk.Question{Log: &next}, &page); err != nil {
+		var page protocol.Log
+		if err := ask(t, f.balancer, protocol.Question{Log: &next}, &page); err != nil {
 			t.Fatal(err)
 		}
 		got = append(got, page.Lines...)
-		next = talk.LogQuestion{Run: page.Run, After: page.Next, Process: "app"}
+		next = protocol.LogQuestion{Run: page.Run, After: page.Next, Process: "app"}
 		if !page.More {
 			if pages < 3 {
 				t.Errorf("1500 lines came on %d pages", pages)
@@ -264,24 +264,24 @@ func TestABalancerReadsTheAgentsLog(t *testing.T) {
 		t.Errorf("%d lines, want as many of the newest 1500 as 256 KiB hold", len(got))
 	}
 	f.await("the agent's own lines stand with them", func() bool {
-		var page talk.Log
-		err := ask(t, f.balancer, talk.Question{Log: &talk.LogQuestion{Last: 100, Process: "tandem"}}, &page)
-		return err == nil && slices.ContainsFunc(page.Lines, func(l talk.Line) bool {
+		var page protocol.Log
+		err := ask(t, f.balancer, protocol.Question{Log: &protocol.LogQuestion{Last: 100, Process: "tandem"}}, &page)
+		return err == nil && slices.ContainsFunc(page.Lines, func(l protocol.Line) bool {
 			return strings.HasPrefix(l.Text, "level=") && !strings.Contains(l.Text, "time=")
 		})
 	})
-	if err := ask(t, f.balancer, talk.Question{InFlight: &talk.InFlightQuestion{}}, nil); err == nil || !strings.Contains(err.Error(), "a question for a balancer") {
+	if err := ask(t, f.balancer, protocol.Question{InFlight: &protocol.InFlightQuestion{}}, nil); err == nil || !strings.Contains(err.Error(), "request is for a balancer") {
 		t.Errorf("of what is under way: %v", err)
 	}
 }
 
-func TestALogIsToldToNobodyWhoOnlySaysThatItIsABalancer(t *testing.T) {
+func TestTheLogIsRefusedToAnUnprovenBalancer(t *testing.T) {
 	t.Parallel()
 	f := start(t, "polite", nil)
 	f.await("the app is announced", f.announced)
-	var page talk.Log
-	q := talk.LogQuestion{Last: 10, Challenge: []byte("guessed"), Proof: []byte("forged")}
-	if err := askUnproven(t, f.balancer, talk.Question{Log: &q}, &page); err != nil || len(page.Challenge) == 0 || len(page.Lines) > 0 {
+	var page protocol.Log
+	q := protocol.LogQuestion{Last: 10, Challenge: []byte("guessed"), Proof: []byte("forged")}
+	if err := askUnproven(t, f.balancer, protocol.Question{Log: &q}, &page); err != nil || len(page.Challenge) == 0 || len(page.Lines) > 0 {
 		t.Errorf("with a forged proof it says %+v, %v", page, err)
 	}
 	stranger := config.ProofKey(gossipKey)
@@ -289,32 +289,32 @@ func TestALogIsToldToNobodyWhoOnlySaysThatItIsABalancer(t *testing.T) {
 	if err := q.Sign(stranger, "lb1", "s1"); err != nil {
 		t.Fatal(err)
 	}
-	page = talk.Log{}
-	if err := askUnproven(t, f.balancer, talk.Question{Log: &q}, &page); err != nil || len(page.Challenge) == 0 || len(page.Lines) > 0 {
+	page = protocol.Log{}
+	if err := askUnproven(t, f.balancer, protocol.Question{Log: &q}, &page); err != nil || len(page.Challenge) == 0 || len(page.Lines) > 0 {
 		t.Errorf("with the gossip key's proof it says %+v, %v", page, err)
 	}
 }
 
-func TestALogIsToldIfTheAgentTrustsEverybodyOrToNobodyWithoutAPublicKey(t *testing.T) {
+func TestWithoutAPublicKeyTheLogNeedsReadByAnyone(t *testing.T) {
 	t.Parallel()
 	trusting := start(t, "polite", func(_ *fixture, cfg *agent.Config) { cfg.Agent.Log.ReadByAnyone = true })
 	trusting.await("the app is announced", trusting.announced)
 	trusting.await("its first line is told", func() bool {
-		var page talk.Log
-		return askUnproven(t, trusting.balancer, talk.Question{Log: &talk.LogQuestion{Last: 10}}, &page) == nil && len(page.Lines) > 0
+		var page protocol.Log
+		return askUnproven(t, trusting.balancer, protocol.Question{Log: &protocol.LogQuestion{Last: 10}}, &page) == nil && len(page.Lines) > 0
 	})
 	ignorant := start(t, "polite", func(_ *fixture, cfg *agent.Config) { cfg.Balancers = nil })
 	ignorant.await("the app is announced", ignorant.announced)
-	if err := askUnproven(t, ignorant.balancer, talk.Question{Log: &talk.LogQuestion{}}, nil); err == nil || !strings.Contains(err.Error(), "keygen --public") {
+	if err := askUnproven(t, ignorant.balancer, protocol.Question{Log: &protocol.LogQuestion{}}, nil); err == nil || !strings.Contains(err.Error(), "keygen --public") {
 		t.Errorf("it says %v", err)
 	}
 }
 
-func TestALogIsToldToNobodyWithoutTheKeyAndToNoAgent(t *testing.T) {
+func TestTheLogIsRefusedWithoutEncryptionAndToAgents(t *testing.T) {
 	t.Parallel()
 	f := startWith(t, nil, "polite", nil)
 	f.await("the app is announced", f.announced)
-	if err := ask(t, f.balancer, talk.Question{Log: &talk.LogQuestion{}}, nil); err == nil || !strings.Contains(err.Error(), "not encrypted") {
+	if err := ask(t, f.balancer, protocol.Question{Log: &protocol.LogQuestion{}}, nil); err == nil || !strings.Contains(err.Error(), "not encrypted") {
 		t.Errorf("without encryption: %v", err)
 	}
 	self := f.balancer.Self()
@@ -338,7 +338,7 @@ func TestALogIsToldToNobodyWithoutTheKeyAndToNoAgent(t *testing.T) {
 		for _, m := range other.Members() {
 			known.WriteString(m.Name)
 		}
-		err := ask(t, other, talk.Question{Log: &talk.LogQuestion{}}, nil)
+		err := ask(t, other, protocol.Question{Log: &protocol.LogQuestion{}}, nil)
 		return strings.Contains(known.String(), "s1") && err != nil && strings.Contains(err.Error(), "only a balancer")
 	})
 }

@@ -69,11 +69,21 @@ type ContainerStatus struct {
 	Pool      string `json:"pool,omitempty"`
 	Addr      string `json:"addr,omitempty"`
 	Why       string `json:"why,omitempty"` // why it is not announced
-	id        string
+
+	Apps    []ContainerApp `json:"apps,omitempty"`    // Pool and Addr are those of the first
+	Ignored []string       `json:"ignored,omitempty"` // Traefik's labels without effect, each with the reason
+	id      string
 }
 
-// socketOrder is the body of a POST request to the socket.
-type socketOrder struct {
+// ContainerApp is an announced port of a container.
+type ContainerApp struct {
+	Service string `json:"service,omitempty"` // in Traefik's labels
+	Pool    string `json:"pool"`
+	Addr    string `json:"addr"`
+}
+
+// socketCommand is the body of a POST request to the socket.
+type socketCommand struct {
 	Port   uint16 `json:"port"`   // of the app; 0: all apps
 	Weight *int   `json:"weight"` // for /v1/weight
 }
@@ -108,7 +118,7 @@ func listenSocket(path string) (net.Listener, error) {
 // control contains the functions behind the socket.
 type control interface {
 	status(ctx context.Context) (Status, error)
-	order(ctx context.Context, o socketOrder, drain *bool) error
+	handleCommand(ctx context.Context, o socketCommand, drain *bool) error
 	leave(ctx context.Context) error
 }
 
@@ -133,14 +143,14 @@ func socketRoutes(c control) http.Handler {
 		defer cancel()
 		s, err := c.status(ctx)
 		if err != nil {
-			say(w, http.StatusServiceUnavailable, socketError{Message: err.Error()})
+			writeJSON(w, http.StatusServiceUnavailable, socketError{Message: err.Error()})
 			return
 		}
-		say(w, http.StatusOK, s)
+		writeJSON(w, http.StatusOK, s)
 	}
 	take := func(drain *bool) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
-			var o socketOrder
+			var o socketCommand
 			body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxSocketBody))
 			if err == nil && len(body) > 0 {
 				err = json.Unmarshal(body, &o)
@@ -151,10 +161,10 @@ func socketRoutes(c control) http.Handler {
 			ctx, cancel := context.WithTimeout(r.Context(), socketTimeout)
 			defer cancel()
 			if err == nil {
-				err = c.order(ctx, o, drain)
+				err = c.handleCommand(ctx, o, drain)
 			}
 			if err != nil {
-				say(w, http.StatusBadRequest, socketError{err.Error(), `the body is {"port": 3000}, or nothing for all apps, and for /v1/weight {"weight": 1 to 256}`})
+				writeJSON(w, http.StatusBadRequest, socketError{err.Error(), `the body is {"port": 3000}, or nothing for all apps, and for /v1/weight {"weight": 1 to 256}`})
 				return
 			}
 			answer(w, r)
@@ -169,18 +179,18 @@ func socketRoutes(c control) http.Handler {
 		ctx, cancel := context.WithTimeout(r.Context(), socketTimeout)
 		defer cancel()
 		if err := c.leave(ctx); err != nil {
-			say(w, http.StatusServiceUnavailable, socketError{Message: err.Error()})
+			writeJSON(w, http.StatusServiceUnavailable, socketError{Message: err.Error()})
 			return
 		}
 		answer(w, r)
 	})
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		say(w, http.StatusNotFound, socketError{fmt.Sprintf("no %s %s here", r.Method, r.URL.Path), "there is GET /v1/status, and POST /v1/weight, /v1/drain, /v1/ready and /v1/leave"})
+		writeJSON(w, http.StatusNotFound, socketError{fmt.Sprintf("no %s %s here", r.Method, r.URL.Path), "there is GET /v1/status, and POST /v1/weight, /v1/drain, /v1/ready and /v1/leave"})
 	})
 	return mux
 }
 
-func say(w http.ResponseWriter, status int, v any) {
+func writeJSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(v) // an error means that the client went away

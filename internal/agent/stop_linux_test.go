@@ -16,10 +16,10 @@ func TestAContainerThatStopsSlowlyGetsNothingNew(t *testing.T) {
 		{time.Second, time.Second, 10 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := &containers{tenants: map[string]*tenant{"one": {news: make(chan situation, 1)}}, survived: make(chan string)}
+			c := &containers{agents: map[string]*containerAgent{"one": {updates: make(chan containerState, 1)}}, survived: make(chan string)}
 			told := time.Now()
 			c.drain("one", docker.Container{StopTimeout: tc.own})
-			if s := <-c.tenants["one"].news; !s.drain {
+			if s := <-c.agents["one"].updates; !s.drain {
 				t.Error("it does not drain")
 			}
 			<-c.survived

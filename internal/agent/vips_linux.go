@@ -26,29 +26,29 @@ const (
 	vipRenew = vipLease / 4
 )
 
-// bearVIPs keeps the VIPs on this host until ctx ends.
-func bearVIPs(ctx context.Context, vips []netip.Addr, log *slog.Logger) {
+// holdVIPs keeps the VIPs on this host until ctx ends.
+func holdVIPs(ctx context.Context, vips []netip.Addr, log *slog.Logger) {
 	var all sync.WaitGroup
 	for _, a := range vips {
 		all.Go(func() {
-			if err := bearVIP(ctx, a, log); err != nil {
-				log.Error("packets that balancers forward are not taken here; give the agent CAP_NET_ADMIN, or as root: "+byHand(a), "vip", a, "err", err)
+			if err := holdVIP(ctx, a, log); err != nil {
+				log.Error("the VIP could not be added, so this host drops forwarded packets; give the agent CAP_NET_ADMIN, or as root: "+manualCommands(a), "vip", a, "err", err)
 			}
 		})
 	}
 	all.Wait()
 }
 
-// byHand returns the commands with which an administrator can do the same.
-func byHand(a netip.Addr) string {
+// manualCommands returns the commands with which an administrator can do the same.
+func manualCommands(a netip.Addr) string {
 	if a.Is4() {
 		return fmt.Sprintf("sysctl net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2 && ip address add %v/32 dev lo", a)
 	}
 	return fmt.Sprintf("ip address add %v/128 dev lo", a)
 }
 
-// bearVIP keeps one VIP on this host.
-func bearVIP(ctx context.Context, a netip.Addr, log *slog.Logger) (err error) {
+// holdVIP keeps one VIP on this host.
+func holdVIP(ctx context.Context, a netip.Addr, log *slog.Logger) (err error) {
 	ifi, err := vip.Find(a, "")
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func bearVIP(ctx context.Context, a netip.Addr, log *slog.Logger) (err error) {
 	if err := lo.Add(ctx, address, vipLease); err != nil {
 		return err
 	}
-	log.Info("packets that balancers forward are taken here", "vip", a)
+	log.Info("the VIP was added; this host accepts forwarded packets", "vip", a)
 	watching, stop := context.WithCancel(ctx)
 	var watch sync.WaitGroup
 	watch.Go(func() { muter.Run(watching) }) // restores the rules if another program removes them
@@ -115,8 +115,8 @@ func connected(vips []netip.Addr, apps []config.App) bool {
 		}
 		defer file.Close()
 		for lines := bufio.NewScanner(file); lines.Scan(); {
-			f := strings.Fields(lines.Text()) // number: local address, remote address, state …
-			if len(f) < 4 || f[3] != established || !places[f[1]] {
+			f := strings.Fields(lines.Text()) // number: local address, remote address, state, queues …
+			if len(f) < 5 || !live(f[3], f[4]) || !places[f[1]] {
 				continue
 			}
 			own, _, _ := strings.Cut(f[1], ":")
@@ -128,8 +128,13 @@ func connected(vips []netip.Addr, apps []config.App) bool {
 	return false
 }
 
-// established is the state of an open connection in /proc/net/tcp.
-const established = "01"
+// live reports whether a connection is open, or was closed while the kernel still has data to send. Its FIN counts as
+// one byte of the send queue.
+func live(state, queues string) bool {
+	const established, finWait1, lastAck, closing = "01", "04", "09", "0B"
+	sendQueue, _, _ := strings.Cut(queues, ":")
+	return state == established || (state == finWait1 || state == lastAck || state == closing) && sendQueue > "00000001"
+}
 
 // procAddr returns an address as /proc/net/tcp shows it: words in the byte order of the machine.
 func procAddr(ip []byte, port uint16) string {

@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/settings"
+	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
@@ -44,6 +44,7 @@ type Agent struct {
 	Docker    Docker
 	Log       AgentLog
 	Syslog    Syslog
+	Witness   Witness
 
 	Warnings Errors // need attention, but prevent nothing
 }
@@ -113,15 +114,16 @@ type rawAgent struct {
 	Docker  rawDocker              `toml:"docker"`
 	Log     rawLog                 `toml:"log"`
 	Syslog  rawSyslog              `toml:"syslog"`
+	Witness rawWitness             `toml:"witness"`
 }
 
 type rawSelf struct {
 	table
-	Name      text `toml:"name"`
-	Tags      list `toml:"tags" max:"16"`
-	Socket    text `toml:"socket"`
-	DrainTime span `toml:"drain_time" default:"20s" min:"0s" max:"24h"`
-	VIPs      list `toml:"vips" max:"16"`
+	Name      text     `toml:"name"`
+	Tags      list     `toml:"tags" max:"16"`
+	Socket    text     `toml:"socket"`
+	DrainTime duration `toml:"drain_time" default:"20s" min:"0s" max:"24h"`
+	VIPs      list     `toml:"vips" max:"16"`
 }
 
 type rawMembership struct {
@@ -147,11 +149,11 @@ type rawApp struct {
 // rawAppCheck is the check of an app, which uses the app's own port.
 type rawAppCheck struct {
 	rawCheck
-	Protocol   text   `toml:"protocol" default:"http1" oneof:"http1,h2"`
-	TLS        toggle `toml:"tls"`
-	ServerName text   `toml:"server_name"`
-	CAFile     text   `toml:"ca_file"`
-	Verify     toggle `toml:"verify" default:"true"`
+	Protocol   text    `toml:"protocol" default:"http1" oneof:"http1,h2"`
+	TLS        boolean `toml:"tls"`
+	ServerName text    `toml:"server_name"`
+	CAFile     text    `toml:"ca_file"`
+	Verify     boolean `toml:"verify" default:"true"`
 }
 
 type rawProcess struct {
@@ -162,25 +164,25 @@ type rawProcess struct {
 	After        list     `toml:"after" max:"32"`
 	Restart      text     `toml:"restart" default:"always" oneof:"always,on-failure,never"`
 	RestartLimit number   `toml:"restart_limit" default:"0" min:"0" max:"1000000"`
-	MinBackoff   span     `toml:"min_backoff" default:"100ms" min:"10ms" max:"10s"`
-	MaxBackoff   span     `toml:"max_backoff" default:"30s" min:"10s" max:"24h"`
-	StopTimeout  span     `toml:"stop_timeout" default:"10s" min:"10ms" max:"24h"`
+	MinBackoff   duration `toml:"min_backoff" default:"100ms" min:"10ms" max:"10s"`
+	MaxBackoff   duration `toml:"max_backoff" default:"30s" min:"10s" max:"24h"`
+	StopTimeout  duration `toml:"stop_timeout" default:"10s" min:"10ms" max:"24h"`
 	Ready        rawReady `toml:"ready"`
 }
 
 type rawReady struct {
 	table
-	Port    number `toml:"port" min:"1" max:"65535"`
-	HTTP    text   `toml:"http"`
-	Timeout span   `toml:"timeout" default:"1s" min:"10ms" max:"1m"`
+	Port    number   `toml:"port" min:"1" max:"65535"`
+	HTTP    text     `toml:"http"`
+	Timeout duration `toml:"timeout" default:"1s" min:"10ms" max:"1m"`
 }
 
 type rawLog struct {
 	table
-	Prefix       text   `toml:"prefix" default:"auto" oneof:"auto,always,never"`
-	MaxLineBytes number `toml:"max_line_bytes" default:"16384" min:"256" max:"32768"`
-	KeepBytes    number `toml:"keep_bytes" default:"262144" min:"4096" max:"67108864"`
-	ReadByAnyone toggle `toml:"read_by_anyone" default:"false"`
+	Prefix       text    `toml:"prefix" default:"auto" oneof:"auto,always,never"`
+	MaxLineBytes number  `toml:"max_line_bytes" default:"16384" min:"256" max:"32768"`
+	KeepBytes    number  `toml:"keep_bytes" default:"262144" min:"4096" max:"67108864"`
+	ReadByAnyone boolean `toml:"read_by_anyone" default:"false"`
 }
 
 type rawSyslog struct {
@@ -221,25 +223,34 @@ type AgentFlags struct {
 
 // LoadAgent checks the file at path, if path is not empty, together with the flags, and reads the named key file. The
 // error is of type [Errors].
-func LoadAgent(path string, f AgentFlags) (*Agent, error) {
+func LoadAgent(path string, f AgentFlags) (*Agent, error) { return new(agentChecker).load(path, f) }
+
+// CheckAgent is LoadAgent for a caller that starts no agent. The certificate files of [syslog] may be installed
+// later, or be readable only by the agent's user, so problems with them are warnings.
+func CheckAgent(path string) (*Agent, error) {
+	return (&agentChecker{checkOnly: true}).load(path, AgentFlags{})
+}
+
+func (c *agentChecker) load(path string, f AgentFlags) (*Agent, error) {
+	c.read = readKeyFile
 	if path == "" {
-		return agentOf("", nil, "", f, readKeyFile)
+		return c.parse("", nil, f)
 	}
 	data, err := readConfig(path)
 	if err != nil {
-		return nil, Errors{{File: path, Msg: "cannot read the agent's configuration: " + plain(err).Error()}}
+		return nil, Errors{{File: path, Msg: "cannot read the agent's configuration: " + withoutPath(err).Error()}}
 	}
-	return agentOf(path, data, filepath.Dir(path), f, readKeyFile)
+	c.dir = filepath.Dir(path)
+	return c.parse(path, data, f)
 }
 
 // ParseAgent checks a configuration held in memory, as [Parse] does.
 func ParseAgent(name string, data []byte, readFile func(string) ([]byte, error)) (*Agent, error) {
-	return agentOf(name, data, "", AgentFlags{}, readFile)
+	return (&agentChecker{files: files{read: readFile}}).parse(name, data, AgentFlags{})
 }
 
-func agentOf(path string, data []byte, dir string, f AgentFlags, readFile func(string) ([]byte, error)) (*Agent, error) {
-	c := &agentChecker{files: files{read: readFile}, dir: dir}
-	root, src := newTable(place{file: "flags"}), (*source)(nil)
+func (c *agentChecker) parse(path string, data []byte, f AgentFlags) (*Agent, error) {
+	root, src := newTable(position{file: "flags"}), (*source)(nil)
 	if data != nil {
 		if root, src, c.errs = readTree(path, data); root == nil {
 			return nil, c.sorted()
@@ -284,7 +295,7 @@ func (f *AgentFlags) command(c *agentChecker, root *node) {
 	if len(f.Command) == 0 {
 		for flag, value := range map[string]string{"--restart": f.Restart, "--restart-limit": f.RestartLimit, "--stop-timeout": f.StopTimeout} {
 			if value != "" {
-				c.add(flagValue(flag, kindText, value).at, "is for the command after --, and there is none", "processes of the file have it there")
+				c.add(flagValue(flag, kindText, value).at, "is for the command after --, and there is none", "for a process in the file, set it in the file")
 			}
 		}
 		return
@@ -294,7 +305,7 @@ func (f *AgentFlags) command(c *agentChecker, root *node) {
 		c.add(earlier.key, "there is a command after --, too, which is the process called app", "give this one another name, or leave out the command")
 		return
 	}
-	p := newTable(place{file: "--"})
+	p := newTable(position{file: "--"})
 	p.flags("command", "--", f.Command)
 	p.flag("restart", "--restart", kindText, f.Restart)
 	p.flag("restart_limit", "--restart-limit", kindNumber, f.RestartLimit)
@@ -306,16 +317,16 @@ func (f *AgentFlags) command(c *agentChecker, root *node) {
 // applies to all. The same holds for --weight and --check.
 func (f *AgentFlags) apps(c *agentChecker, root *node) {
 	if len(f.Pools)+len(f.Ports) == 0 {
-		for _, given := range [][2]string{
+		for _, flag := range [][2]string{
 			{"--addr", f.Addr},
 			{"--weight", first(f.Weights)},
 			{"--check", first(f.Checks)},
 		} {
-			if given[1] != "" {
-				c.add(flagValue(given[0], kindText, given[1]).at, "is for an app given by --pool and --port, and there is none", "apps of the file have it there")
+			if flag[1] != "" {
+				c.add(flagValue(flag[0], kindText, flag[1]).at, "is for an app given by --pool and --port, and there is none", "for an app in the file, set it in the file")
 			}
 		}
-		for _, given := range [][2]string{
+		for _, flag := range [][2]string{
 			{"--check-interval", f.CheckInterval},
 			{"--check-timeout", f.CheckTimeout},
 			{"--check-tls", map[bool]string{true: "true"}[f.CheckTLS]},
@@ -324,8 +335,8 @@ func (f *AgentFlags) apps(c *agentChecker, root *node) {
 			{"--rise", f.Rise},
 			{"--fall", f.Fall},
 		} {
-			if given[1] != "" { // no error, since the agents of released services start with such flags
-				c.warn(flagValue(given[0], kindText, given[1]).at, "has no effect: it is for an app given by --pool and --port", "apps of the file have it there")
+			if flag[1] != "" { // no error, since the agents of released services start with such flags
+				c.warn(flagValue(flag[0], kindText, flag[1]).at, "has no effect: it is for an app given by --pool and --port", "for an app in the file, set it in the file")
 			}
 		}
 		return
@@ -336,9 +347,9 @@ func (f *AgentFlags) apps(c *agentChecker, root *node) {
 	}
 	switch {
 	case len(f.Ports) == 0:
-		c.add(place{file: "--port"}, "is needed beside --pool", "say where the app listens: --port 3000")
+		c.add(position{file: "--port"}, "is required with --pool", "say where the app listens: --port 3000")
 	case len(f.Pools) == 0:
-		c.add(place{file: "--pool"}, "is needed beside --port", "say which pool the app serves: --pool web")
+		c.add(position{file: "--pool"}, "is required with --port", "say which pool the app serves: --pool web")
 	}
 	if len(c.errs) > 0 {
 		c.partial = true
@@ -346,19 +357,19 @@ func (f *AgentFlags) apps(c *agentChecker, root *node) {
 	}
 	for flag, values := range map[string][]string{"--pool": f.Pools, "--weight": f.Weights, "--check": f.Checks} {
 		if n := len(values); n > 1 && n != len(f.Ports) {
-			c.add(place{file: flag}, fmt.Sprintf("is given %d times, beside %d times --port", n, len(f.Ports)), "give it once for all ports, or once for each, in the same order")
+			c.add(position{file: flag}, fmt.Sprintf("is given %d times, but the number of --port flags is %d", n, len(f.Ports)), "give it once for all ports, or once for each, in the same order")
 			c.partial = true
 		}
 	}
-	at := place{file: "flags"}
+	at := position{file: "flags"}
 	apps := &node{kind: kindList, headers: true, key: at, at: at}
 	for i := range f.Ports {
 		app, check := newTable(at), newTable(at)
-		app.flag("pool", "--pool", kindText, nth(f.Pools, i))
-		app.flag("port", "--port", kindNumber, nth(f.Ports, i))
-		app.flag("weight", "--weight", kindNumber, nth(f.Weights, i))
+		app.flag("pool", "--pool", kindText, nthOrOnly(f.Pools, i))
+		app.flag("port", "--port", kindNumber, nthOrOnly(f.Ports, i))
+		app.flag("weight", "--weight", kindNumber, nthOrOnly(f.Weights, i))
 		app.flag("addr", "--addr", kindText, f.Addr)
-		if path := nth(f.Checks, i); path != "tcp" {
+		if path := nthOrOnly(f.Checks, i); path != "tcp" {
 			check.flag("http", "--check", kindText, path)
 		}
 		check.flag("interval", "--check-interval", kindText, f.CheckInterval)
@@ -376,10 +387,10 @@ func (f *AgentFlags) apps(c *agentChecker, root *node) {
 	root.put("app", apps)
 }
 
-func first(values []string) string { return nth(values, 0) }
+func first(values []string) string { return nthOrOnly(values, 0) }
 
-// nth returns the i-th value, or the only one.
-func nth(values []string, i int) string {
+// nthOrOnly returns the i-th value, or the only one.
+func nthOrOnly(values []string, i int) string {
 	switch {
 	case len(values) == 1:
 		return values[0]
@@ -398,7 +409,7 @@ func (n *node) sub(name string) *node {
 		}
 		return child
 	}
-	child := newTable(place{file: "flags"})
+	child := newTable(position{file: "flags"})
 	n.put(name, child)
 	return child
 }
@@ -406,7 +417,8 @@ func (n *node) sub(name string) *node {
 // agentChecker turns an agent's raw values into checked ones.
 type agentChecker struct {
 	files
-	dir string // start of relative paths in the file
+	dir       string // start of relative paths in the file
+	checkOnly bool   // see CheckAgent
 }
 
 func (c *agentChecker) agent(path string, raw *rawAgent) *Agent {
@@ -430,6 +442,9 @@ func (c *agentChecker) agent(path string, raw *rawAgent) *Agent {
 		a.Socket = c.socket(raw.Agent.Socket)
 	}
 	c.membership(a, &raw.Cluster)
+	witnessKey := raw.Witness.KeyFile
+	witnessKey.V = c.absPath(witnessKey)
+	a.Witness = c.witness(witnessKey, raw.Witness.Votes)
 	c.processes(a, raw)
 	c.apps(a, raw)
 	a.Name = c.memberName(raw.Agent.Name, a.Apps)
@@ -441,13 +456,13 @@ func (c *agentChecker) memberName(t text, apps []App) string {
 	if t.Set {
 		c.name(t, "the member's name")
 		if !t.Bad && strings.Contains(t.V, ":") {
-			c.add(t.At, fmt.Sprintf("the member's name cannot be %q", t.V), "it has no colon: that stands between the name and the port of an app")
+			c.add(t.At, fmt.Sprintf("the member's name cannot be %q", t.V), "leave out the colon: it separates the name and the port of an app")
 		}
 		return t.V
 	}
 	host, err := os.Hostname()
 	if err != nil {
-		c.add(place{file: "--name"}, fmt.Sprintf("is needed: this machine's host name cannot be found: %v", err), "give it: --name web1")
+		c.add(position{file: "--name"}, fmt.Sprintf("is needed: this machine's host name cannot be found: %v", err), "give it: --name web1")
 		return ""
 	}
 	if len(apps) == 0 {
@@ -467,13 +482,13 @@ func (c *agentChecker) membership(a *Agent, raw *rawMembership) {
 	}
 	a.Advertise = c.host(raw.Advertise)
 	key := raw.GossipKeyFile
-	key.V = c.beside(key)
+	key.V = c.absPath(key)
 	a.Keys, a.Balancers = c.keysAndPublic(key)
-	a.Keyring, a.Snapshot = c.beside(raw.Keyring), c.beside(raw.Snapshot)
+	a.Keyring, a.Snapshot = c.absPath(raw.Keyring), c.absPath(raw.Snapshot)
 }
 
-// beside returns an absolute path. A path in a file may be relative to that file.
-func (c *agentChecker) beside(t text) string {
+// absPath returns an absolute path. A path in a file may be relative to that file.
+func (c *agentChecker) absPath(t text) string {
 	if !t.Set || t.Bad || t.At.line == 0 || filepath.IsAbs(t.V) {
 		return t.V
 	}
@@ -485,14 +500,14 @@ func (c *agentChecker) apps(a *Agent, raw *rawAgent) {
 		pool string
 		port int
 	}
-	seen := map[served]place{}
+	seen := map[served]position{}
 	for _, r := range raw.App {
 		if !r.Pool.Bad {
 			c.name(r.Pool, "the pool's name")
 		}
 		app := App{Pool: r.Pool.V, Port: uint16(r.Port.V), Addr: c.host(r.Addr), Weight: r.Weight.V, Check: c.appCheck(&r.Check)}
 		if !r.Port.Bad && !r.Pool.Bad {
-			once(&c.report, seen, served{app.Pool, r.Port.V}, r.Port.At, fmt.Sprintf("port %d for pool %s", app.Port, app.Pool))
+			reportDuplicate(&c.report, seen, served{app.Pool, r.Port.V}, r.Port.At, fmt.Sprintf("port %d for pool %s", app.Port, app.Pool))
 		}
 		switch {
 		case !r.Process.Set:
@@ -507,7 +522,7 @@ func (c *agentChecker) apps(a *Agent, raw *rawAgent) {
 		a.Apps = append(a.Apps, app)
 	}
 	if len(raw.App) == 0 && a.Docker.Socket == "" && !c.partial {
-		c.add(place{file: cmp.Or(a.Path, "flags")}, "names no app to announce", "add [[app]] with pool and port, or give --pool and --port; or --docker for containers")
+		c.add(position{file: cmp.Or(a.Path, "flags")}, "names no app to announce", "add [[app]] with pool and port, or give --pool and --port; or --docker for containers")
 	}
 }
 
@@ -564,11 +579,11 @@ func (c *agentChecker) process(name string, r *rawProcess) Process {
 		Command: words(r.Command), After: words(r.After), Env: words(r.Env),
 	}
 	if r.Command.Set && !r.Command.Bad && len(p.Command) == 0 {
-		c.add(r.Command.At, "the command is empty", `write it so: command = ["node", "server.js"]`)
+		c.add(r.Command.At, "the command is empty", `for example: command = ["node", "server.js"]`)
 	}
 	for _, t := range r.Env.V {
 		if key, _, ok := strings.Cut(t.V, "="); !ok || key == "" {
-			c.add(t.At, "this is no variable", `write "KEY=VALUE"`)
+			c.add(t.At, "this is not an environment variable", `write "KEY=VALUE"`)
 		}
 	}
 	p.Ready, p.ReadyPort = c.ready(&r.Ready)
@@ -608,44 +623,53 @@ func (c *agentChecker) syslog(r *rawSyslog) Syslog {
 		port, known := syslogPorts[network]
 		switch {
 		case !known || !isSeed(address):
-			c.add(r.To.At, fmt.Sprintf("%q is no collector", r.To.V), `for example "tls://logs.example.com:6514", "tcp://10.0.0.5:514" or "udp://10.0.0.5:514"`)
+			c.add(r.To.At, fmt.Sprintf("%q is not the address of a syslog collector", r.To.V), `for example "tls://logs.example.com:6514", "tcp://10.0.0.5:514" or "udp://10.0.0.5:514"`)
 		default:
 			s.Network, s.Address = network, withPort(address, port)
 		}
 	}
 	for _, t := range []text{r.CAFile, r.CertFile, r.KeyFile} {
 		if t.Set && !t.Bad && s.Network != "tls" && !r.To.Bad {
-			c.add(t.At, "certificates belong to a collector that is reached by TLS", `write to = "tls://…", or leave this out`)
+			c.add(t.At, "certificates are used only with a tls:// collector", `write to = "tls://…", or leave this out`)
 		}
-	}
-	if s.Network == "tls" {
-		ca := r.CAFile
-		ca.V = c.beside(ca)
-		s.CAs = c.authorities(ca)
 	}
 	if r.CertFile.Set != r.KeyFile.Set {
 		at := r.CertFile.At
 		if r.KeyFile.Set {
 			at = r.KeyFile.At
 		}
-		c.add(at, "cert_file and key_file belong together", "give both, or none")
-	} else if s.Network == "tls" && r.CertFile.Set && !r.CertFile.Bad && !r.KeyFile.Bad {
-		s.Certificate = c.shown(r.CertFile, r.KeyFile)
+		c.add(at, "cert_file and key_file must be given together", "give both, or none")
+	}
+	if s.Network != "tls" {
+		return s
+	}
+	before, ca := len(c.errs), r.CAFile
+	ca.V = c.absPath(ca)
+	s.CAs = c.caCerts(ca)
+	if r.CertFile.Set && r.KeyFile.Set && !r.CertFile.Bad && !r.KeyFile.Bad {
+		s.Certificate = c.clientCertificate(r.CertFile, r.KeyFile)
+	}
+	if c.checkOnly {
+		for _, e := range c.errs[before:] {
+			e.Msg += " (the agent will not start like this)"
+			c.warnings = append(c.warnings, e)
+		}
+		c.errs = c.errs[:before]
 	}
 	return s
 }
 
-// shown reads the agent's certificate for the collector. Other users may be able to read its key, since agents run as
+// clientCertificate reads the agent's certificate for the collector. Other users may be able to read its key, since agents run as
 // all kinds of users.
-func (c *agentChecker) shown(certFile, keyFile text) (cert settings.Certificate) {
+func (c *agentChecker) clientCertificate(certFile, keyFile text) (cert settings.Certificate) {
 	for _, f := range []struct {
 		text
 		to *[]byte
 	}{{certFile, &cert.Chain}, {keyFile, (*[]byte)(&cert.Key)}} {
-		name := c.beside(f.text)
+		name := c.absPath(f.text)
 		data, err := c.text(name)
 		if err != nil && !errors.Is(err, errTooOpen) {
-			c.add(f.At, fmt.Sprintf("cannot read %s: %v", name, plain(err)), "")
+			c.add(f.At, fmt.Sprintf("cannot read %s: %v", name, withoutPath(err)), "")
 			return settings.Certificate{}
 		}
 		blocks, _ := pemBlocks(data[:min(len(data), maxPEMFile)])

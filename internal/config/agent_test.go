@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tandem-lb/tandem/internal/settings"
+	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
@@ -47,7 +47,7 @@ func TestAnAgentNeedsNoFile(t *testing.T) {
 }
 
 func TestACheckSpeaksTLSWhereAnythingIsSaidAboutIt(t *testing.T) {
-	given := func(f AgentFlags) *settings.PoolTLS {
+	tlsOf := func(f AgentFlags) *settings.PoolTLS {
 		t.Helper()
 		f.Name, f.Pools, f.Ports = "s1", []string{"web"}, []string{"3000"}
 		a, err := LoadAgent("", f)
@@ -56,13 +56,13 @@ func TestACheckSpeaksTLSWhereAnythingIsSaidAboutIt(t *testing.T) {
 		}
 		return a.Apps[0].Check.TLS
 	}
-	if got := given(AgentFlags{Checks: []string{"/"}}); got != nil {
+	if got := tlsOf(AgentFlags{Checks: []string{"/"}}); got != nil {
 		t.Errorf("nothing is said, and it speaks TLS: %+v", got)
 	}
-	if got := given(AgentFlags{Checks: []string{"/"}, CheckTLS: true}); got == nil || !got.Verify || got.ServerName != "" {
+	if got := tlsOf(AgentFlags{Checks: []string{"/"}, CheckTLS: true}); got == nil || !got.Verify || got.ServerName != "" {
 		t.Errorf("--check-tls makes %+v", got)
 	}
-	if got := given(AgentFlags{CheckServerName: "web.example.com"}); got == nil || !got.Verify || got.ServerName != "web.example.com" {
+	if got := tlsOf(AgentFlags{CheckServerName: "web.example.com"}); got == nil || !got.Verify || got.ServerName != "web.example.com" {
 		t.Errorf("--check-server-name makes %+v", got)
 	}
 }
@@ -154,9 +154,9 @@ func TestFlagsThatContradictTheFileOrEachOtherAreRefused(t *testing.T) {
 		{path, AgentFlags{Restart: "never"}, "--restart: is for the command after --"},
 		{path + "x", AgentFlags{}, "cannot read the agent's configuration"},
 		{"", AgentFlags{}, "names no app to announce"},
-		{"", AgentFlags{Ports: []string{"3000"}}, "--pool: is needed beside --port"},
-		{"", AgentFlags{Pools: []string{"web"}}, "--port: is needed beside --pool\n       say where the app listens: --port 3000"},
-		{"", AgentFlags{Pools: []string{"web", "api"}, Ports: []string{"1", "2", "3"}}, "--pool: is given 2 times, beside 3 times --port"},
+		{"", AgentFlags{Ports: []string{"3000"}}, "--pool: is required with --port"},
+		{"", AgentFlags{Pools: []string{"web"}}, "--port: is required with --pool\n       say where the app listens: --port 3000"},
+		{"", AgentFlags{Pools: []string{"web", "api"}, Ports: []string{"1", "2", "3"}}, "--pool: is given 2 times, but the number of --port flags is 3"},
 		{"", AgentFlags{Pools: []string{"web"}, Ports: []string{"70000"}}, "--port 70000"},
 		{"", AgentFlags{Pools: []string{"web"}, Ports: []string{"80"}, Advertise: "lb1"}, `"lb1" is not an IP address`},
 	} {
@@ -200,4 +200,22 @@ func FuzzParseAgent(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestMissingSyslogCertificatesFailOnlyTheStart(t *testing.T) {
+	for _, keys := range []string{`ca_file = "ca.pem"`, "cert_file = \"agent.pem\"\nkey_file = \"agent.key\""} {
+		path := filepath.Join(t.TempDir(), "agent.toml")
+		text := "[[app]]\npool = \"web\"\nport = 3000\n[syslog]\nto = \"tls://127.0.0.1\"\n" + keys + "\n"
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if a, err := CheckAgent(path); err != nil {
+			t.Errorf("%s: the check fails: %v", keys, err)
+		} else if len(a.Warnings) != 1 || !strings.Contains(a.Warnings[0].Msg, "cannot read") {
+			t.Errorf("%s: warnings %v, want one about the file", keys, a.Warnings)
+		}
+		if _, err := LoadAgent(path, AgentFlags{}); err == nil {
+			t.Errorf("%s: an agent would start without the file", keys)
+		}
+	}
 }

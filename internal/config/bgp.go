@@ -8,14 +8,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/settings"
-	"github.com/tandem-lb/tandem/internal/textfile"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/textfile"
 )
 
 type rawBGP struct {
 	table
 	AS        number          `toml:"as" default:"65001" min:"1" max:"4294967295"`
-	HoldTime  span            `toml:"hold_time" default:"9s" min:"3s" max:"1h"`
+	HoldTime  duration        `toml:"hold_time" default:"9s" min:"3s" max:"1h"`
 	Announce  text            `toml:"announce" default:"active" oneof:"active,all"`
 	Neighbour []*rawNeighbour `toml:"neighbour" max:"16"`
 }
@@ -36,22 +36,22 @@ func (c *checker) bgp(raw *rawBGP, vips []*rawVIP) settings.BGP {
 	all := raw.Announce.V == "all"
 	if len(raw.Neighbour) == 0 {
 		if all {
-			c.add(raw.Announce.At, "there is no router that could share clients out", "add a [[bgp.neighbour]], or leave announce out")
+			c.add(raw.Announce.At, "there is no BGP neighbour to spread clients over the balancers", "add a [[bgp.neighbour]], or leave announce out")
 		}
 		return settings.BGP{}
 	}
 	if i := slices.IndexFunc(vips, func(v *rawVIP) bool { return v.Claim.V == "hook" }); all && i >= 0 {
-		c.add(raw.Announce.At, fmt.Sprintf(`not every balancer can announce %s, which has claim = "hook": the network lets only one node speak for the address`, vips[i].Address.V),
+		c.add(raw.Announce.At, fmt.Sprintf(`not every balancer can announce %s, which has claim = "hook": the network lets only one node hold the address`, vips[i].Address.V),
 			`leave announce out, or claim with "announce"`)
 	}
 	b := settings.BGP{AS: uint32(raw.AS.V), HoldTime: raw.HoldTime.V.Truncate(time.Second), All: all}
-	seen := map[netip.Addr]place{}
+	seen := map[netip.Addr]position{}
 	for _, r := range raw.Neighbour {
 		n := settings.Neighbour{AS: uint32(r.AS.V), Password: c.password(r.PasswordFile)}
 		if r.Address.Set && !r.Address.Bad {
 			if a := c.host(r.Address); a.IsValid() {
 				n.Addr = netip.AddrPortFrom(a, uint16(r.Port.V))
-				once(&c.report, seen, a, r.Address.At, "the neighbour "+a.String())
+				reportDuplicate(&c.report, seen, a, r.Address.At, "the neighbour "+a.String())
 			}
 		}
 		b.Neighbours = append(b.Neighbours, n)
@@ -75,11 +75,11 @@ func (f *files) password(t text) string {
 		err = errors.New("it has more than one line")
 	}
 	if err != nil {
-		f.add(t.At, fmt.Sprintf("the password cannot be read from %s: %v", t.V, plain(err)), readRemedy(t.V, err))
+		f.add(t.At, fmt.Sprintf("the password cannot be read from %s: %v", t.V, withoutPath(err)), readRemedy(t.V, err))
 		return ""
 	}
 	if textfile.Trim(password) != password {
-		f.warn(t.At, fmt.Sprintf("the password in %s begins or ends with a space, or another character that nobody sees: it counts", t.V), "take it out if it is not meant")
+		f.warn(t.At, fmt.Sprintf("the password in %s begins or ends with a space, or another invisible character, which is part of the password", t.V), "remove it if that is not intended")
 	}
 	return password
 }

@@ -14,30 +14,49 @@ import (
 // leaf is one value of a raw type.
 type leaf[T any] struct {
 	V   T
-	Set bool   // the value was given; otherwise V is the default
-	Bad bool   // the value was given, is not valid, and has been reported
-	At  place  // of the value; if it was not given, of its table
-	key string // key of the value; empty in a list
+	Set bool     // the value was given; otherwise V is the default
+	Bad bool     // the value was given, is not valid, and has been reported
+	At  position // of the value; if it was not given, of its table
+	key string   // key of the value; empty in a list
 }
 
 // value is any leaf.
 type value interface {
-	given() (key string, at place, ok bool)
+	isSet() (key string, at position, ok bool)
 }
 
-func (l leaf[T]) given() (key string, at place, ok bool) { return l.key, l.At, l.Set }
+func (l leaf[T]) isSet() (key string, at position, ok bool) { return l.key, l.At, l.Set }
+
+// defaulted is a pointer to any leaf. The argument of its methods points to a leaf of the same type.
+type defaulted interface {
+	setDefault(from any, at position)
+	hasValueOf(other any) bool
+}
+
+func (l *leaf[T]) setDefault(from any, at position) {
+	*l = *from.(*leaf[T])
+	l.At = at
+}
+
+// hasValueOf takes lists as equal only if both are empty.
+func (l *leaf[T]) hasValueOf(other any) bool {
+	if own, ok := any(l).(*list); ok {
+		return len(own.V)+len(other.(*list).V) == 0
+	}
+	return any(l.V) == any(other.(*leaf[T]).V)
+}
 
 type (
-	text   = leaf[string]
-	number = leaf[int]
-	toggle = leaf[bool]
-	span   = leaf[time.Duration]
-	list   = leaf[[]text]
+	text     = leaf[string]
+	number   = leaf[int]
+	boolean  = leaf[bool]
+	duration = leaf[time.Duration]
+	list     = leaf[[]text]
 )
 
 // table is embedded in the raw type of each table.
 type table struct {
-	Key place // the header or key of the table
+	Key position // the header or key of the table
 }
 
 // problem says what is wrong with a value whose place is known.
@@ -61,11 +80,13 @@ func (r *report) fill(raw any, n *node, path string) {
 type tableKeys struct {
 	fields []keyField
 	known  map[string]bool
+	header []int // the index of the field table.Key; nil: there is none
 }
 
 type keyField struct {
 	key string
 	reflect.StructField
+	missing any // points to the leaf that stands for a missing key; nil: it is a table, or must be given
 }
 
 // keysOfTypes caches the results of keysOf, since listing the fields of a type takes longer than reading a rule.
@@ -78,26 +99,45 @@ func keysOf(t reflect.Type) *tableKeys {
 	keys := &tableKeys{known: make(map[string]bool)}
 	for _, f := range reflect.VisibleFields(t) {
 		if key := f.Tag.Get("toml"); key != "" {
-			keys.fields = append(keys.fields, keyField{key, f})
+			keys.fields = append(keys.fields, keyField{key, f, missingLeaf(f)})
 			keys.known[key] = true
 		}
 	}
+	if f, ok := t.FieldByName("Key"); ok {
+		keys.header = f.Index
+	}
 	keysOfTypes.Store(t, keys)
 	return keys
+}
+
+// missingLeaf returns keyField.missing. Most keys of a large file are missing, so each default is parsed only once.
+func missingLeaf(f reflect.StructField) any {
+	v := reflect.New(f.Type)
+	if _, ok := v.Interface().(defaulted); !ok || f.Tag.Get("need") != "" {
+		return nil
+	}
+	binder{}.field(nil, v.Elem(), f.Tag, position{}, "")
+	return v.Interface()
 }
 
 // table fills the struct v from n. n is nil for a missing table; then all values get their defaults. path names the
 // table in messages.
 func (b binder) table(n *node, v reflect.Value, path string) {
 	if n == nil {
-		n = newTable(place{})
-	}
-	if t := v.FieldByName("Key"); t.IsValid() {
-		t.Set(reflect.ValueOf(n.key))
+		n = &node{kind: kindTable}
 	}
 	keys := keysOf(v.Type())
-	for _, f := range keys.fields {
-		b.field(n.fields[f.key], v.FieldByIndex(f.Index), f.Tag, n.key, join(path, f.key))
+	if keys.header != nil {
+		*v.FieldByIndex(keys.header).Addr().Interface().(*position) = n.key
+	}
+	for i := range keys.fields {
+		f := &keys.fields[i]
+		given, field := n.fields[f.key], v.FieldByIndex(f.Index)
+		if given == nil && f.missing != nil {
+			field.Addr().Interface().(defaulted).setDefault(f.missing, n.key)
+		} else {
+			b.field(given, field, f.Tag, n.key, join(path, f.key))
+		}
 	}
 	for _, name := range n.order {
 		if !keys.known[name] {
@@ -107,7 +147,7 @@ func (b binder) table(n *node, v reflect.Value, path string) {
 }
 
 // field fills one field: a leaf, a table, a list of tables or a map of them.
-func (b binder) field(n *node, v reflect.Value, tag reflect.StructTag, owner place, path string) {
+func (b binder) field(n *node, v reflect.Value, tag reflect.StructTag, owner position, path string) {
 	if n != nil && n.broken && v.Kind() != reflect.Struct {
 		b.partial = true
 		return
@@ -117,10 +157,10 @@ func (b binder) field(n *node, v reflect.Value, tag reflect.StructTag, owner pla
 		bindLeaf(b, l, n, tag, owner, path, parseText)
 	case *number:
 		bindLeaf(b, l, n, tag, owner, path, parseNumber)
-	case *toggle:
-		bindLeaf(b, l, n, tag, owner, path, parseToggle)
-	case *span:
-		bindLeaf(b, l, n, tag, owner, path, parseSpan)
+	case *boolean:
+		bindLeaf(b, l, n, tag, owner, path, parseBool)
+	case *duration:
+		bindLeaf(b, l, n, tag, owner, path, parseDuration)
 	case *list:
 		bindLeaf(b, l, n, tag, owner, path, b.parseList)
 	default:
@@ -183,7 +223,7 @@ func (b binder) tablesByName(n *node, v reflect.Value, tag reflect.StructTag, pa
 	remedy := fmt.Sprintf("write [%s.NAME]", path)
 	if n.kind != kindTable {
 		b.partial = true
-		b.add(n.key, fmt.Sprintf("%s is %s, but must be tables with names", path, n.kind), remedy)
+		b.add(n.key, fmt.Sprintf("%s is %s, but must contain named tables", path, n.kind), remedy)
 		return
 	}
 	b.atMost(n, len(n.order), tag, path)
@@ -194,7 +234,7 @@ func (b binder) tablesByName(n *node, v reflect.Value, tag reflect.StructTag, pa
 			b.partial = true
 		case item.kind != kindTable:
 			b.partial = true
-			b.add(item.key, fmt.Sprintf("%q stands in [%s], which holds tables with names only", name, path), remedy)
+			b.add(item.key, fmt.Sprintf("%q is in [%s], which may contain only named tables", name, path), remedy)
 		default:
 			element := reflect.New(v.Type().Elem().Elem())
 			b.table(item, element.Elem(), join(path, name))
@@ -210,7 +250,7 @@ func (b binder) atMost(n *node, count int, tag reflect.StructTag, path string) {
 }
 
 // bindLeaf sets one value. It parses the value and checks it against the limits in its tag, or sets the default.
-func bindLeaf[T any](b binder, l *leaf[T], n *node, tag reflect.StructTag, owner place, path string,
+func bindLeaf[T any](b binder, l *leaf[T], n *node, tag reflect.StructTag, owner position, path string,
 	parse func(*node, reflect.StructTag) (T, *problem),
 ) {
 	l.At, l.key = owner, tag.Get("toml")
@@ -259,7 +299,7 @@ func defaultKind(l any) kind {
 	switch l.(type) {
 	case *number:
 		return kindNumber
-	case *toggle:
+	case *boolean:
 		return kindBool
 	default:
 		return kindText
@@ -275,10 +315,10 @@ func wrongKind(n *node, want kind) *problem {
 		p.remedy = fmt.Sprintf("write %q", n.items[0].text)
 	case want == kindText && n.kind == kindList && len(n.items) > 1:
 		p.remedy = fmt.Sprintf("write %q here, and another table like this one for %q", n.items[0].text, n.items[1].text)
-	case want == kindNumber && numberMeant(n.text) != "":
-		p.remedy = "write " + numberMeant(n.text)
-	case want == kindBool && truth[n.text] != "":
-		p.remedy = "write " + truth[n.text]
+	case want == kindNumber && suggestNumber(n.text) != "":
+		p.remedy = "write " + suggestNumber(n.text)
+	case want == kindBool && foreignBools[n.text] != "":
+		p.remedy = "write " + foreignBools[n.text]
 	}
 	return p
 }
@@ -321,12 +361,12 @@ func parseNumber(n *node, tag reflect.StructTag) (int, *problem) {
 	lowest, _ := strconv.ParseInt(low, 10, 64)
 	highest, _ := strconv.ParseInt(high, 10, 64)
 	if v < lowest || v > highest {
-		return 0, &problem{msg: fmt.Sprintf("is %d, which is not from %s to %s", v, low, high)}
+		return 0, &problem{msg: fmt.Sprintf("is %d, but must be from %s to %s", v, low, high)}
 	}
 	return int(v), nil
 }
 
-func parseToggle(n *node, _ reflect.StructTag) (bool, *problem) {
+func parseBool(n *node, _ reflect.StructTag) (bool, *problem) {
 	if n.kind != kindBool {
 		p := wrongKind(n, kindBool)
 		if n.text == "true" || n.text == "false" {
@@ -337,40 +377,43 @@ func parseToggle(n *node, _ reflect.StructTag) (bool, *problem) {
 	return n.text == "true", nil
 }
 
-func parseSpan(n *node, tag reflect.StructTag) (time.Duration, *problem) {
-	remedy := `a duration is a number with ms, s, m or h, in quotes: "20ms", "1.5s", "10m"`
-	if meant := spanMeant(n.text); meant != "" {
-		remedy = fmt.Sprintf("write %q; %s", meant, remedy)
+func parseDuration(n *node, tag reflect.StructTag) (time.Duration, *problem) {
+	remedy := func() string {
+		const form = `a duration is a number with ms, s, m or h, in quotes: "20ms", "1.5s", "10m"`
+		if meant := suggestDuration(n.text); meant != "" {
+			return fmt.Sprintf("write %q; %s", meant, form)
+		}
+		return form
 	}
 	if n.kind != kindText {
-		return 0, &problem{msg: fmt.Sprintf("must be a duration, but is %s", n.kind), remedy: remedy}
+		return 0, &problem{msg: fmt.Sprintf("must be a duration, but is %s", n.kind), remedy: remedy()}
 	}
 	v, err := time.ParseDuration(n.text)
 	if err != nil {
-		return 0, &problem{msg: fmt.Sprintf("is not a duration: %q", n.text), remedy: remedy}
+		return 0, &problem{msg: fmt.Sprintf("is not a duration: %q", n.text), remedy: remedy()}
 	}
 	lowest, _ := time.ParseDuration(tag.Get("min"))
 	highest, _ := time.ParseDuration(tag.Get("max"))
 	if v < lowest || v > highest {
-		return 0, &problem{msg: fmt.Sprintf("is %s, which is not from %s to %s", n.text, tag.Get("min"), tag.Get("max"))}
+		return 0, &problem{msg: fmt.Sprintf("is %s, but must be from %s to %s", n.text, tag.Get("min"), tag.Get("max"))}
 	}
 	return v, nil
 }
 
-// commands are the keys whose lists contain a program and its arguments.
-var commands = []string{"command", "hook", "dns", "check", "reload"}
+// commandKeys are the keys whose lists contain a program and its arguments.
+var commandKeys = []string{"command", "hook", "dns", "check", "reload"}
 
 // parseList reports invalid items itself and returns the valid ones.
 func (b binder) parseList(n *node, tag reflect.StructTag) ([]text, *problem) {
 	if n.kind != kindList {
 		p := wrongKind(n, kindList)
 		if n.kind == kindText {
-			p.remedy = "write " + listMeant(n.text, slices.Contains(commands, tag.Get("toml")))
+			p.remedy = "write " + suggestList(n.text, slices.Contains(commandKeys, tag.Get("toml")))
 		}
 		return nil, p
 	}
 	b.atMost(n, len(n.items), tag, "the list")
-	var texts []text
+	texts := slices.Grow([]text(nil), len(n.items))
 	for _, item := range n.items {
 		v, p := parseText(item, "")
 		if p != nil {
@@ -397,13 +440,13 @@ func (b binder) unknownRemedy(name string, known map[string]bool) string {
 		names = append(names, k)
 	}
 	sort.Strings(names)
-	home := homeOf(b.root, name)
+	home := tablesWithKey(b.root, name)
 	balancer, agent := reflect.TypeFor[rawConfig](), reflect.TypeFor[rawAgent]()
 	switch {
-	case home == "" && b.root == agent && homeOf(balancer, name) != "":
-		return fmt.Sprintf("it is a balancer's, in %s", homeOf(balancer, name))
+	case home == "" && b.root == agent && tablesWithKey(balancer, name) != "":
+		return fmt.Sprintf("this key belongs to a balancer's configuration, in %s", tablesWithKey(balancer, name))
 	case home == "" && b.root == balancer && known["vip"] && keysOf(agent).known[name]:
-		return "it is an agent's: if the whole file is, use tandem check --agent"
+		return "this key belongs to an agent's configuration; to check one, use tandem check --agent"
 	}
 	near := didYouMean(name, names)
 	if strings.HasPrefix(near, "did you mean") {

@@ -18,8 +18,9 @@ import (
 	"unicode"
 
 	"github.com/tandem-lb/tandem/election"
-	"github.com/tandem-lb/tandem/internal/settings"
-	"github.com/tandem-lb/tandem/internal/textfile"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/iproute"
+	"github.com/tandem-lb/tandem/internal/sys/textfile"
 	"github.com/tandem-lb/tandem/lbcore/password"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
@@ -35,8 +36,9 @@ func (c *checker) check(path string, raw *rawConfig) {
 	cfg := &Config{Path: path, Nodes: map[string]Node{}, Cluster: c.cluster(&raw.Cluster)}
 	c.cfg = cfg
 	cfg.Control, cfg.AccessLog, cfg.Stats, cfg.Log = c.control(&raw.Control), c.access(&raw.Access), c.stats(&raw.Stats), Log{Level: level(raw.Log.Level)}
+	cfg.Syslog = c.collectors(raw.Access.Syslog)
 	cfg.Proxy = Proxy{
-		Loops: raw.Proxy.Loops.V, MaxConn: raw.Proxy.MaxConn.V, TotalConn: raw.Proxy.TotalConn.V,
+		Loops: raw.Proxy.Loops.V, MaxConn: raw.Proxy.MaxConn.V, TotalConn: raw.Proxy.TotalConn.V, MaxMemory: c.maxMemory(raw.Proxy.MaxMemory),
 		OrphanTime: raw.Proxy.OrphanTime.V, Timeout: raw.Proxy.Timeout.V, DrainTime: raw.Proxy.DrainTime.V,
 	}
 	for _, name := range slices.Sorted(maps.Keys(raw.Node)) {
@@ -44,6 +46,7 @@ func (c *checker) check(path string, raw *rawConfig) {
 		c.name(text{V: name, Set: true, At: n.Key}, "the node's name")
 		cfg.Nodes[name] = c.node(name, n)
 	}
+	cfg.Pools = slices.Grow(cfg.Pools, len(raw.Pool))
 	for _, name := range slices.Sorted(maps.Keys(raw.Pool)) {
 		cfg.Pools = append(cfg.Pools, c.pool(name, raw.Pool[name]))
 	}
@@ -51,8 +54,9 @@ func (c *checker) check(path string, raw *rawConfig) {
 		cfg.Tracks = append(cfg.Tracks, c.track(name, raw.Track[name]))
 	}
 	cfg.VIPs, cfg.BGP, cfg.Consul = c.vips(raw.VIP), c.bgp(&raw.BGP, raw.VIP), c.consul(&raw.Consul)
+	cfg.Cluster.Voters = c.voters(raw)
 	cfg.Frontends = c.frontends(raw.Frontend, c.auths(raw.Auth))
-	if cfg.shows(settings.StatsPool) || cfg.shows(settings.MetricsPool) {
+	if cfg.routesTo(settings.StatsPool) || cfg.routesTo(settings.MetricsPool) {
 		cfg.Pools = append(cfg.Pools, statsPool())
 		for _, secret := range secretsFor("tandem statistics", cfg.Cluster.BalancerKeys) {
 			cfg.Stats.Secret = hex.EncodeToString(secret)
@@ -60,14 +64,27 @@ func (c *checker) check(path string, raw *rawConfig) {
 		}
 	}
 	cfg.Hooks, cfg.Templates = c.hooks(raw.Hook), c.templates(raw.Template)
+	cfg.CheckCommands = checkCommands(cfg.Pools)
 	c.priorities(raw)
+	c.trackGroups(raw)
 	c.ports(raw)
 	c.coverage(raw)
-	c.circles(raw)
+	c.proxyLoops(raw)
 	c.redirects(raw)
+	cfg.Labels = c.labels(raw)
 	cfg.ACME = c.acme(raw)
 	cfg.Tracing = c.tracing(&raw.Tracing)
 	cfg.Warnings = c.warnings
+}
+
+// minMemory is the smallest memory budget of the proxy, in bytes.
+const minMemory = 64 << 20
+
+func (r *report) maxMemory(n number) int64 {
+	if n.V > 0 && n.V < minMemory {
+		r.add(n.At, fmt.Sprintf("the proxy cannot work with %d bytes of memory", n.V), fmt.Sprintf("give at least %d (64 MiB), or leave it out", minMemory))
+	}
+	return int64(n.V)
 }
 
 func (c *checker) node(name string, raw *rawNode) Node {
@@ -92,14 +109,10 @@ func (c *checker) node(name string, raw *rawNode) Node {
 
 // priorities reports priorities of groups that do not exist.
 func (c *checker) priorities(raw *rawConfig) {
-	var groups []string
-	for _, v := range c.cfg.VIPs {
-		groups = append(groups, v.Group)
-	}
 	for _, n := range raw.Node {
 		for _, t := range n.Priorities.V {
-			if group, _, found := strings.Cut(t.V, "="); found && !c.partial && !slices.Contains(groups, group) {
-				c.add(t.At, fmt.Sprintf("no VIP is in the group %q", group), didYouMean(group, groups))
+			if group, _, found := strings.Cut(t.V, "="); found {
+				c.requireGroup(t.At, group)
 			}
 		}
 	}
@@ -114,8 +127,7 @@ func level(t text) (l slog.Level) {
 }
 
 func (c *checker) cluster(raw *rawCluster) Cluster {
-	cl := Cluster{AdvertPort: uint16(raw.AdvertPort.V), AdvertInterval: raw.AdvertInterval.V}
-	c.policy(raw.Policy)
+	cl := Cluster{AdvertPort: uint16(raw.AdvertPort.V), AdvertInterval: raw.AdvertInterval.V, Apply: c.apply(raw)}
 	cl.Join = c.seeds(raw.Join)
 	cl.Gossip, _ = c.listen(raw.Gossip)
 	cl.GossipKeys = c.keyFile(raw.GossipKeyFile)
@@ -139,20 +151,12 @@ func (c *checker) cluster(raw *rawCluster) Cluster {
 	return cl
 }
 
-// policy refuses the unsafe value: a site that asks for safety must not silently get availability.
-func (r *report) policy(t text) {
-	if t.V == "safety" {
-		r.add(t.At, `policy "safety" (a VIP is held with the votes of a majority only) does not exist yet`,
-			`write "availability", which lets both parts of a divided network hold the VIP`)
-	}
-}
-
 // statusOff turns the status page off.
 const statusOff = "off"
 
-// private are the networks that are not routed on the internet: loopback, link-local, and those of RFC 1918 and RFC
+// privateNetworks are the networks that are not routed on the internet: loopback, link-local, and those of RFC 1918 and RFC
 // 4193.
-var private = []netip.Prefix{
+var privateNetworks = []netip.Prefix{
 	netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("::1/128"),
 	netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12"), netip.MustParsePrefix("192.168.0.0/16"),
 	netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fe80::/10"), netip.MustParsePrefix("fc00::/7"),
@@ -166,7 +170,7 @@ func (c *checker) control(raw *rawControl) Control {
 	ctl.StatusAllow = c.networks(raw.StatusAllow)
 	switch {
 	case !raw.StatusAllow.Set:
-		ctl.StatusAllow = private
+		ctl.StatusAllow = privateNetworks
 	case len(raw.StatusAllow.V) == 0 && !raw.StatusAllow.Bad:
 		c.add(raw.StatusAllow.At, "status_allow is empty, so the status page could not be opened", fmt.Sprintf("write status = %q to have none, or leave status_allow out", statusOff))
 	}
@@ -185,7 +189,7 @@ func (c *checker) control(raw *rawControl) Control {
 	}
 	if len(ctl.AdminTokens) > 0 && !raw.StatusCert.Set && ctl.Status.Port() != 0 && !ctl.Status.Addr().IsLoopback() {
 		c.warn(raw.AdminTokenFile.At, "the admin token crosses the network unencrypted: anybody who reads it can control the balancers",
-			`give status_certificate, or serve the page on this host alone: status = "127.0.0.1:1936", and come by ssh -L`)
+			`give status_certificate, or serve the page on this host alone: status = "127.0.0.1:1936", and connect through ssh -L`)
 	}
 	return ctl
 }
@@ -194,30 +198,31 @@ const maxGroup = 16 // addresses of one group
 
 func (c *checker) vips(raws []*rawVIP) []VIP {
 	var vips []VIP
-	addresses, groups, sizes := map[netip.Addr]place{}, map[string]*rawVIP{}, map[string]int{}
+	addresses, groups, sizes := map[netip.Addr]position{}, map[string]*rawVIP{}, map[string]int{}
+	routes := map[iproute.Route]position{}
 	for _, raw := range raws {
 		v := VIP{
 			Interface: c.device(raw.Interface), Group: raw.Group.V, Preempt: raw.Preempt.V, Spread: raw.Spread.V,
-			Hook: c.hook(raw), HookTimeout: raw.HookTimeout.V,
+			Hook: c.hook(raw), HookTimeout: raw.HookTimeout.V, Routes: c.routes(raw.Routes, routes),
 		}
 		if raw.Address.Set && !raw.Address.Bad {
 			if a, ok := c.unicast(raw.Address); ok {
 				v.Address = a
-				once(&c.report, addresses, a, raw.Address.At, "the VIP "+a.String())
-				v.Prefix, v.Label = c.form(raw, a)
+				reportDuplicate(&c.report, addresses, a, raw.Address.At, "the VIP "+a.String())
+				v.Prefix, v.Label = c.prefixAndLabel(raw, a)
 			}
 		}
 		c.name(raw.Group, "the group's name")
 		if raw.Spread.V && raw.Claim.V == "hook" {
-			c.add(raw.Spread.At, `connections cannot be spread with claim = "hook": the network lets only one node speak for the address`, `leave spread out, or claim with "announce"`)
+			c.add(raw.Spread.At, `connections cannot be spread with claim = "hook": the network lets only one node hold the address`, `leave spread out, or claim with "announce"`)
 		}
 		if first, ok := groups[raw.Group.V]; ok {
-			agree(c, "preempt", raw.Preempt, first.Preempt, raw.Group.V)
-			agree(c, "spread", raw.Spread, first.Spread, raw.Group.V)
-			agree(c, "interface", raw.Interface, first.Interface, raw.Group.V)
-			agree(c, "claim", raw.Claim, first.Claim, raw.Group.V)
-			agree(c, "hook", joined(raw.Hook), joined(first.Hook), raw.Group.V)
-			agree(c, "hook_timeout", raw.HookTimeout, first.HookTimeout, raw.Group.V)
+			requireSameInGroup(c, "preempt", raw.Preempt, first.Preempt, raw.Group.V)
+			requireSameInGroup(c, "spread", raw.Spread, first.Spread, raw.Group.V)
+			requireSameInGroup(c, "interface", raw.Interface, first.Interface, raw.Group.V)
+			requireSameInGroup(c, "claim", raw.Claim, first.Claim, raw.Group.V)
+			requireSameInGroup(c, "hook", joined(raw.Hook), joined(first.Hook), raw.Group.V)
+			requireSameInGroup(c, "hook_timeout", raw.HookTimeout, first.HookTimeout, raw.Group.V)
 		} else {
 			if groups[raw.Group.V] = raw; len(groups) == election.MaxGroups+1 {
 				// no error, since a balancer without peers works all the same
@@ -233,8 +238,8 @@ func (c *checker) vips(raws []*rawVIP) []VIP {
 	return vips
 }
 
-// form returns the prefix length and the label of a VIP.
-func (r *report) form(raw *rawVIP, a netip.Addr) (prefix int, label string) {
+// prefixAndLabel returns the prefix length and the label of a VIP.
+func (r *report) prefixAndLabel(raw *rawVIP, a netip.Addr) (prefix int, label string) {
 	if int(raw.Prefix.V) > a.BitLen() {
 		r.add(raw.Prefix.At, fmt.Sprintf("%s cannot have the prefix length %d", a, raw.Prefix.V), fmt.Sprintf("give 1 to %d", a.BitLen()))
 	}
@@ -269,33 +274,33 @@ func joined(l list) text {
 	return text{V: strings.Join(words(l), " "), Set: l.Set, Bad: l.Bad, At: l.At}
 }
 
-// agree reports VIPs of one group with different values for a setting of the whole group.
-func agree[T comparable](c *checker, key string, v, first leaf[T], group string) {
+// requireSameInGroup reports VIPs of one group with different values for a setting of the whole group.
+func requireSameInGroup[T comparable](c *checker, key string, v, first leaf[T], group string) {
 	if v.V == first.V || v.Bad || first.Bad {
 		return
 	}
-	at, own, other := v.At, shown(v.V), first
+	at, own, other := v.At, displayText(v.V), first
 	if !v.Set {
-		at, own, other = first.At, shown(first.V), v
+		at, own, other = first.At, displayText(first.V), v
 	}
-	c.add(at, fmt.Sprintf("%s is %s here, but %s for another VIP of the group %q", key, own, said(other), group),
-		"VIPs of one group move together: give all of them the same, or groups of their own")
+	c.add(at, fmt.Sprintf("%s is %s here, but %s for another VIP of the group %q", key, own, fileText(other), group),
+		"VIPs of one group move together: give them the same value, or separate groups")
 }
 
-// said writes a value as it is in the file.
-func said[T any](l leaf[T]) string {
+// fileText writes a value as it is in the file.
+func fileText[T any](l leaf[T]) string {
 	switch {
 	case !l.Set:
 		return "not given"
 	case l.At.line > 0:
-		return fmt.Sprintf("%s on line %d", shown(l.V), l.At.line)
+		return fmt.Sprintf("%s on line %d", displayText(l.V), l.At.line)
 	default:
-		return shown(l.V)
+		return displayText(l.V)
 	}
 }
 
-// shown writes a value as it would be in a file.
-func shown(v any) string {
+// displayText writes a value as it would be in a file.
+func displayText(v any) string {
 	if d, ok := v.(time.Duration); ok {
 		v = d.String()
 	}
@@ -306,7 +311,7 @@ func (c *checker) track(name string, raw *rawTrack) Track {
 	c.name(text{V: name, Set: true, At: raw.Key}, "the track's name")
 	t := Track{
 		Name: name, Command: words(raw.Command), Interval: raw.Interval.V, Timeout: raw.Timeout.V,
-		Rise: raw.Rise.V, Fall: raw.Fall.V, Weight: raw.Weight.V,
+		Rise: raw.Rise.V, Fall: raw.Fall.V, Weight: raw.Weight.V, Groups: words(raw.Groups),
 	}
 	switch {
 	case raw.Command.Bad:
@@ -323,8 +328,8 @@ func (c *checker) access(raw *rawAccess) AccessLog {
 	if f.Set && !f.Bad && f.V != "stdout" && !strings.HasPrefix(f.V, "/") {
 		c.add(f.At, fmt.Sprintf("the log's path %q is not absolute", f.V), `begin it with /, or write "stdout"`)
 	}
-	if !f.Set && !c.partial {
-		c.useless("is about an access log, and there is none", `give file = "/var/log/tandem/access.log", or "stdout"`, raw.Format, raw.Sample)
+	if !f.Set && !raw.Syslog.Set && !c.partial {
+		c.noEffect("has no effect without an access log", `give file = "/var/log/tandem/access.log", or "stdout"`, raw.Format, raw.Sample)
 	}
 	return AccessLog{File: f.V, Format: raw.Format.V, Sample: raw.Sample.V}
 }
@@ -369,7 +374,7 @@ func (c *checker) coverage(raw *rawConfig) {
 		return
 	}
 	for i, v := range c.cfg.VIPs {
-		covered := !v.Address.IsValid()
+		covered := !v.Address.IsValid() || c.translatesIn(v.Group)
 		for _, f := range c.cfg.Frontends {
 			// A frontend without a port is an error that was reported before. It may have been meant for this VIP.
 			covered = covered || f.Listen == "" || covers(f.Addr().Addr(), v.Address)
@@ -397,7 +402,7 @@ func (c *checker) redirects(raw *rawConfig) {
 		}
 		switch {
 		case f.TLS != nil:
-			c.add(r.Redirect.At, "this frontend speaks TLS: its clients would be redirected in circles", "redirect on the one without [frontend.tls]")
+			c.add(r.Redirect.At, "this frontend speaks TLS: its clients would be redirected in a loop", "redirect on the one without [frontend.tls]")
 		case target == 0 && !c.partial:
 			c.add(r.Redirect.At, "no frontend speaks TLS, so the redirect would lead nowhere", "add a [[frontend]] with [frontend.tls]")
 		}
@@ -405,8 +410,8 @@ func (c *checker) redirects(raw *rawConfig) {
 	}
 }
 
-// circles reports backends that are this balancer's own frontends, since requests would go in circles.
-func (c *checker) circles(raw *rawConfig) {
+// proxyLoops reports backends that are this balancer's own frontends, since requests would go in circles.
+func (c *checker) proxyLoops(raw *rawConfig) {
 	own := map[netip.AddrPort]bool{}
 	for _, v := range c.cfg.VIPs {
 		for _, f := range c.cfg.Frontends {
@@ -418,7 +423,7 @@ func (c *checker) circles(raw *rawConfig) {
 	for _, p := range raw.Pool {
 		for _, t := range p.Backends.V {
 			if ap, err := netip.ParseAddrPort(firstWord(t.V)); err == nil && own[ap] {
-				c.add(t.At, fmt.Sprintf("%s is a frontend of these balancers: requests would run in circles", ap), "give the app's own address")
+				c.add(t.At, fmt.Sprintf("%s is a frontend of these balancers: requests would loop", ap), "give the app's own address")
 			}
 		}
 	}
@@ -436,7 +441,7 @@ func (c *checker) tracing(raw *rawTracing) (t settings.Tracing) {
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil {
 		remedy := `write "http://127.0.0.1:4318", the port for OTLP over HTTP`
 		if strings.HasSuffix(raw.Endpoint.V, ":4317") {
-			remedy += "; 4317 is that for gRPC"
+			remedy += "; 4317 is the port for gRPC"
 		}
 		c.add(raw.Endpoint.At, fmt.Sprintf("%q is not the address of a collector", raw.Endpoint.V), remedy)
 		return t
@@ -444,12 +449,12 @@ func (c *checker) tracing(raw *rawTracing) (t settings.Tracing) {
 	if u.Path == "" || u.Path == "/" {
 		u.Path = tracesPath
 	}
-	return settings.Tracing{Endpoint: u.String(), Sample: raw.Sample.V}
+	return settings.Tracing{Endpoint: u.String(), Headers: c.tracingHeaders(raw.HeadersFile, u), Sample: raw.Sample.V}
 }
 
 func (c *checker) hooks(raws []*rawHook) []settings.Hook {
 	var hooks []settings.Hook
-	names := map[string]place{}
+	names := map[string]position{}
 	for _, raw := range raws {
 		h := settings.Hook{
 			Name: hookName(raw), Argv: c.argv(raw.Command, "command"), Format: raw.Format.V, User: c.user(raw.User),
@@ -491,18 +496,18 @@ func hookName(raw *rawHook) string {
 // events reports unknown events, and events that do not exist in the hook's format.
 func (r *report) events(raw *rawHook) []string {
 	var events []string
-	seen := map[string]place{}
+	seen := map[string]position{}
 	if raw.Events.Set && !raw.Events.Bad && len(raw.Events.V) == 0 && !r.partial {
-		r.add(raw.Events.At, "the hook is for no event", `name some, as in events = ["member-join"]`)
+		r.add(raw.Events.At, "the hook has no events", `name some, as in events = ["member-join"]`)
 	}
 	for _, t := range raw.Events.V {
 		switch {
 		case !slices.Contains(HookEvents, t.V):
 			r.add(t.At, fmt.Sprintf("there is no event %q", t.V), didYouMean(t.V, HookEvents))
 		case raw.Format.V == "serf" && !slices.Contains(SerfEvents, t.V):
-			r.add(t.At, fmt.Sprintf("Serf has no event %q", t.V), "give it a hook of its own, in the form json; Serf has "+strings.Join(SerfEvents, ", "))
+			r.add(t.At, fmt.Sprintf("Serf has no event %q", t.V), "give it a hook of its own, with format json; Serf has "+strings.Join(SerfEvents, ", "))
 		default:
-			once(r, seen, t.V, t.At, "the event "+t.V)
+			reportDuplicate(r, seen, t.V, t.At, "the event "+t.V)
 			events = append(events, t.V)
 		}
 	}
@@ -511,14 +516,14 @@ func (r *report) events(raw *rawHook) []string {
 
 func (c *checker) templates(raws []*rawTemplate) []settings.Template {
 	var templates []settings.Template
-	targets := map[string]place{}
+	targets := map[string]position{}
 	for _, raw := range raws {
 		t := settings.Template{
 			Source: c.path(raw.Source, "source"), Target: c.path(raw.Target, "target"), User: c.user(raw.User),
 			Timeout: raw.Timeout.V, Quiescence: raw.Quiescence.V, Keep: raw.Keep.V,
 		}
 		if raw.Source.Set && !raw.Source.Bad {
-			t.Sum = c.sumOf(t.Source)
+			t.Sum = c.checksum(t.Source)
 		}
 		if raw.Check.Set {
 			t.Check = c.argv(raw.Check, "check")
@@ -530,7 +535,7 @@ func (c *checker) templates(raws []*rawTemplate) []settings.Template {
 			t.Reload = c.argv(raw.Reload, "reload")
 		}
 		if raw.Target.Set && !raw.Target.Bad {
-			once(&c.report, targets, t.Target, raw.Target.At, "the target "+t.Target)
+			reportDuplicate(&c.report, targets, t.Target, raw.Target.At, "the target "+t.Target)
 			if t.Target == t.Source {
 				c.add(raw.Target.At, "the target would overwrite its own source", "give one of them another name")
 			}
@@ -540,8 +545,8 @@ func (c *checker) templates(raws []*rawTemplate) []settings.Template {
 	return templates
 }
 
-// sumOf returns the checksum of a file, or "" if this process cannot read it, which is not an error.
-func (f *files) sumOf(file string) string {
+// checksum returns the checksum of a file, or "" if this process cannot read it, which is not an error.
+func (f *files) checksum(file string) string {
 	text, err := f.read(file)
 	if err != nil && !errors.Is(err, errTooOpen) {
 		return ""
@@ -553,7 +558,14 @@ func (f *files) sumOf(file string) string {
 // stats checks [stats].
 func (c *checker) stats(raw *rawStats) Stats {
 	s := Stats{SocketGroup: raw.SocketGroup.V}
-	s.Users = c.users(raw.Users)
+	s.Users, s.Admins = c.users(raw.Users), c.users(raw.Admins)
+	if len(s.Users) > 0 { // an admin may see the page, too
+		for _, u := range s.Admins {
+			if !slices.ContainsFunc(s.Users, func(o settings.User) bool { return o.Name == u.Name }) {
+				s.Users = append(s.Users, u)
+			}
+		}
+	}
 	if raw.Socket.Set {
 		s.Socket = c.socket(raw.Socket)
 	}
@@ -585,7 +597,7 @@ func (c *checker) auths(raws map[string]*rawAuth) map[string]settings.Auth {
 	all := map[string]settings.Auth{}
 	for _, name := range slices.Sorted(maps.Keys(raws)) {
 		raw := raws[name]
-		c.name(text{V: name, Set: true, At: raw.Key}, "the name of these users")
+		c.name(text{V: name, Set: true, At: raw.Key}, "the user list's name")
 		a := settings.Auth{Name: name, Realm: raw.Realm.V, Users: c.users(raw.Users)}
 		switch {
 		case raw.Users.Set && len(raw.Users.V) == 0:
@@ -598,8 +610,8 @@ func (c *checker) auths(raws map[string]*rawAuth) map[string]settings.Auth {
 	return all
 }
 
-// shows says whether requests can reach a pool.
-func (c *Config) shows(pool string) bool {
+// routesTo reports whether requests can reach a pool.
+func (c *Config) routesTo(pool string) bool {
 	return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool {
 		return f.Pool == pool || slices.ContainsFunc(f.Rules, func(r route.Rule) bool { return r.Pool == pool })
 	})
@@ -613,6 +625,22 @@ func statsPool() Pool {
 	p.MaxConn, p.Queue, p.MaxIdle, p.Retries = 10, 100, 1, 1
 	p.Check.Interval, p.Check.Timeout, p.Check.Rise, p.Check.Fall = time.Second, time.Second, 1, 1
 	return p
+}
+
+// requireStatsUser makes the proxy check the password of the statistics before control does. The proxy knows the
+// client's address, and wrong passwords then take no places in the pool. A rule that has its own users keeps them.
+func (c *Config) requireStatsUser(f *settings.Frontend, r *route.Rule) {
+	names := map[string]bool{}
+	for _, u := range c.Stats.Users {
+		names[u.Name] = true
+	}
+	if r.Auth != "" || len(names) == 0 || len(names) < len(c.Stats.Users) { // the proxy knows one password for each name
+		return
+	}
+	r.Auth = settings.StatsPool
+	if !slices.ContainsFunc(f.Auth, func(a settings.Auth) bool { return a.Name == r.Auth }) {
+		f.Auth = append(slices.Clip(f.Auth), settings.Auth{Name: r.Auth, Realm: "HAProxy Statistics", Users: c.Stats.Users})
+	}
 }
 
 // Served returns the frontends in the form for the proxy: requests for the statistics name the frontend that they came
@@ -631,6 +659,7 @@ func (c *Config) Served() []settings.Frontend {
 			case settings.MetricsPool:
 				r.Pool, mark = settings.StatsPool, settings.MetricsMark
 			case settings.StatsPool:
+				c.requireStatsUser(f, r)
 			default:
 				continue
 			}

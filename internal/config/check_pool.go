@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/pattern"
-	"github.com/tandem-lb/tandem/internal/settings"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
@@ -23,12 +23,13 @@ func (c *checker) pool(name string, raw *rawPool) Pool {
 	p.ConnectTimeout, p.ServerTimeout, p.IdleTimeout = raw.ConnectTimeout.V, raw.ServerTimeout.V, raw.IdleTimeout.V
 	p.MaxIdle, p.Retries = raw.MaxIdle.V, raw.Retries.V
 	p.OneBackup, p.CloseOnDown = raw.OneBackup.V, raw.CloseOnDown.V
-	p.Hash = c.hash(raw)
+	p.Hash, p.ErrorPages = c.hash(raw), c.errorPages(raw.ErrorPages)
 	p.SendProxy = map[string]int{"v1": 1, "v2": 2}[raw.SendProxy.V]
 	p.TLS = c.poolTLS(name, &raw.TLS)
 	c.protocol(raw, &p)
 	p.Check = c.poolCheck(&raw.Check, &p)
-	seen := map[string]place{}
+	seen := make(map[string]position, len(raw.Backends.V))
+	p.Members.Backends = slices.Grow(p.Members.Backends, len(raw.Backends.V))
 	for _, t := range raw.Backends.V {
 		if b, ok := c.backend(t); ok {
 			who := b.Addr.String()
@@ -39,15 +40,17 @@ func (c *checker) pool(name string, raw *rawPool) Pool {
 			case b.Host != "":
 				who = strings.ToLower(firstWord(t.V))
 			}
-			once(&c.report, seen, who, t.At, "the backend "+who)
+			reportDuplicate(&c.report, seen, who, t.At, "the backend "+who)
 			p.Members.Backends = append(p.Members.Backends, b)
 		}
 	}
 	p.Members.BackupTags, p.SlowStart, p.PanicThreshold = c.tags(raw.BackupTags), raw.SlowStart.V, raw.PanicThreshold.V
 	p.RetryBudget = &settings.RetryBudget{Percent: raw.RetryBudget.V, PerSecond: raw.RetryBudgetFloor.V}
+	p.RetryDelay = raw.RetryDelay.V
 	p.Outlier = outlier(&raw.Outlier)
 	p.Sticky = c.sticky(name, &raw.Sticky)
 	p.MaxConn, p.Queue, p.QueueTimeout = raw.MaxConn.V, raw.Queue.V, raw.QueueTimeout.V
+	c.nameservers(raw.Nameservers, p.Members.Backends)
 	p.Members.MinBackends, p.Members.MinAfter = raw.MinBackends.V, raw.MinAfter.V
 	p.Members.Allow, p.Members.SpeakFor = c.networks(raw.Allow), c.networks(raw.SpeakFor)
 	p.Members.AllowTags = c.tags(raw.AllowTags)
@@ -56,12 +59,12 @@ func (c *checker) pool(name string, raw *rawPool) Pool {
 
 // poolTLS checks [pool.NAME.tls]; nil if there is none.
 func (c *checker) poolTLS(name string, raw *rawPoolTLS) *settings.PoolTLS {
-	if raw.Key == (place{}) {
+	if raw.Key == (position{}) {
 		return nil
 	}
-	t := &settings.PoolTLS{CAs: c.authorities(raw.CAFile), ServerName: raw.ServerName.V, MinVersion: tlsVersions[raw.MinVersion.V], Verify: raw.Verify.V}
+	t := &settings.PoolTLS{CAs: c.caCerts(raw.CAFile), ServerName: raw.ServerName.V, MinVersion: tlsVersions[raw.MinVersion.V], Verify: raw.Verify.V}
 	if raw.ServerName.Set && !raw.ServerName.Bad && !isHost(t.ServerName) {
-		c.add(raw.ServerName.At, fmt.Sprintf("%q is not a host name", t.ServerName), "write the name that stands in the certificates of the backends")
+		c.add(raw.ServerName.At, fmt.Sprintf("%q is not a host name", t.ServerName), "write the name that is in the certificates of the backends")
 	}
 	if raw.Certificate.Set && !raw.Certificate.Bad {
 		if cert, ok := c.certificate(raw.Certificate); ok {
@@ -71,7 +74,7 @@ func (c *checker) poolTLS(name string, raw *rawPoolTLS) *settings.PoolTLS {
 	switch {
 	case raw.Verify.Bad || t.Verify:
 	case raw.CAFile.Set:
-		c.add(raw.CAFile.At, "ca_file names who is trusted, but verify = false trusts everybody", "leave one of them out")
+		c.add(raw.CAFile.At, "ca_file has no effect with verify = false", "leave one of them out")
 	default:
 		c.warn(raw.Verify.At, fmt.Sprintf("the certificates of the backends of pool %s are not verified: a host that answers in place of a backend can read and change all requests", name), "give ca_file, and leave verify out")
 	}
@@ -85,18 +88,18 @@ func (c *checker) protocol(raw *rawPool, p *Pool) {
 		return
 	}
 	if p.SendProxy != 0 {
-		c.add(raw.SendProxy.At, `a PROXY header says whose a connection is, and one of protocol "h2" is everybody's`, "leave one of the two out")
+		c.add(raw.SendProxy.At, `send_proxy cannot be used with protocol "h2": its connections are shared between clients`, "leave one of the two out")
 	}
 }
 
 // backendRemedy explains the form of a static backend. Host names are refused here: the file must mean the same on both
 // balancers and at every start, even while the name server is down.
 func backendRemedy(s string) string {
-	switch meant := endpointMeant(s, 3000); {
+	switch meant := suggestEndpoint(s, 3000); {
 	case !isSeed(meant):
 		return `for example "10.0.0.21:3000", "[2001:db8::21]:3000" or "app.internal:3000"; ports are 1 to 65535`
 	case strings.HasSuffix(s, ","):
-		return fmt.Sprintf("write %q; spaces stand between it and what follows, and no commas", meant)
+		return fmt.Sprintf("write %q; separate the options with spaces, not commas", meant)
 	case !strings.Contains(s, meant[strings.LastIndexByte(meant, ':'):]):
 		return fmt.Sprintf("add the app's port, as in %q", meant)
 	default:
@@ -120,7 +123,7 @@ func (r *report) backend(t text) (b settings.StaticBackend, ok bool) {
 	b = settings.StaticBackend{Addr: ap, Weight: defaultWeight}
 	if path, unix := strings.CutPrefix(firstWord(t.V), unixPrefix); unix {
 		if !strings.HasPrefix(path, "/") || path != filepath.Clean(path) || len(path) > check.MaxSocket {
-			r.add(t.At, fmt.Sprintf("%q is not the path of a Unix socket", path), fmt.Sprintf(`write all of it, from / on, in at most %d bytes: "unix:/run/app/app.sock"`, check.MaxSocket))
+			r.add(t.At, fmt.Sprintf("%q is not the path of a Unix socket", path), fmt.Sprintf(`write an absolute path of at most %d bytes: "unix:/run/app/app.sock"`, check.MaxSocket))
 			return b, false
 		}
 		b.Addr, b.Socket = netip.AddrPort{}, path
@@ -134,7 +137,7 @@ func (r *report) backend(t text) (b settings.StaticBackend, ok bool) {
 	for _, word := range words[1:] {
 		key, value, valued := strings.Cut(word, "=")
 		if seen[key] {
-			r.add(t.At, fmt.Sprintf("%s is said twice", key), "leave one of them out")
+			r.add(t.At, fmt.Sprintf("%s is given twice", key), "leave one of them out")
 			return b, false
 		}
 		seen[key] = true
@@ -142,12 +145,12 @@ func (r *report) backend(t text) (b settings.StaticBackend, ok bool) {
 		case key == "addresses" && b.Host != "" && err == nil && n >= 1 && n <= maxAddresses:
 			b.Addresses = n
 		case key == "addresses":
-			r.add(t.At, fmt.Sprintf("%q does not say how many addresses of a host name are used", word), "for example app.internal:8080 addresses=3")
+			r.add(t.At, fmt.Sprintf("%q is not a valid number of addresses for a host name", word), "for example app.internal:8080 addresses=3")
 			return b, false
 		case key == "name" && label().MatchString(value):
 			b.Name = value
 		case key == "name":
-			r.add(t.At, fmt.Sprintf("%q is no name of a backend", word), "for example name=web1; 1 to 63 letters, digits, dots, colons, dashes and underscores")
+			r.add(t.At, fmt.Sprintf("%q is not a valid backend name", word), "for example name=web1; 1 to 63 letters, digits, dots, colons, dashes and underscores")
 			return b, false
 		case key == "backup" && !valued:
 			b.Backup = true
@@ -158,20 +161,20 @@ func (r *report) backend(t text) (b settings.StaticBackend, ok bool) {
 		case key == "check_port" && err == nil && n >= 1 && n <= 65535:
 			b.CheckPort = uint16(n)
 		case key == "check_port":
-			r.add(t.At, fmt.Sprintf("%q is no port", word), "for example check_port=8080")
+			r.add(t.At, fmt.Sprintf("%q is not a valid port", word), "for example check_port=8080")
 			return b, false
 		case key == "weight" && err == nil && n >= 1 && n <= 256:
 			b.Weight = n
 		case key == "maxconn" && err == nil && n >= 1 && n <= maxMaxConn:
 			b.MaxConn = n
 		case key == "maxconn":
-			r.add(t.At, fmt.Sprintf("%q is no bound", word), fmt.Sprintf("for example maxconn=100; from 1 to %d", maxMaxConn))
+			r.add(t.At, fmt.Sprintf("%q is not a valid connection limit", word), fmt.Sprintf("for example maxconn=100; from 1 to %d", maxMaxConn))
 			return b, false
 		case key == "weight":
-			r.add(t.At, fmt.Sprintf("%q is no weight", word), "for example weight=50; from 0 to 256")
+			r.add(t.At, fmt.Sprintf("%q is not a valid weight", word), "for example weight=50; from 0 to 256")
 			return b, false
 		default:
-			r.add(t.At, fmt.Sprintf("%q says nothing of a backend", word), backendWords)
+			r.add(t.At, fmt.Sprintf("%q is not a backend option", word), backendOptions)
 			return b, false
 		}
 	}
@@ -182,16 +185,18 @@ func (r *report) backend(t text) (b settings.StaticBackend, ok bool) {
 const unixPrefix = "unix:"
 
 // atSocket refuses settings that do not work with a Unix socket.
-func (c *checker) atSocket(at place, b *settings.StaticBackend, p *Pool) {
+func (c *checker) atSocket(at position, b *settings.StaticBackend, p *Pool) {
 	switch {
+	case p.Check.Command != nil:
+		c.add(at, "a check command needs an address, which a Unix socket does not have", "use another kind of check")
 	case b.CheckPort != 0 || p.Check.Port != 0:
 		c.add(at, "a Unix socket has no port that could be checked", "leave out check_port, and port of the pool's check")
 	case p.TLS != nil && p.TLS.Verify && p.TLS.ServerName == "":
-		c.add(at, "a Unix socket has no name that its certificate could be for", "add server_name to [pool."+p.Name+".tls]")
+		c.add(at, "a Unix socket has no host name to verify its certificate against", "add server_name to [pool."+p.Name+".tls]")
 	}
 }
 
-// atSocket says whether a backend of the pool uses a Unix socket.
+// atSocket reports whether a backend of the pool uses a Unix socket.
 func (p *Pool) atSocket() bool {
 	return slices.ContainsFunc(p.Members.Backends, func(b settings.StaticBackend) bool { return b.Socket != "" })
 }
@@ -211,9 +216,9 @@ func backendName(s string) (name string, port uint16, ok bool) {
 }
 
 // service is a name of SRV records (RFC 2782).
-var service = pattern.New(`^_[A-Za-z0-9-]+\._(tcp|udp)(\.[A-Za-z0-9_-]+)+\.?$`)
+var service = lazyregexp.New(`^_[A-Za-z0-9-]+\._(tcp|udp)(\.[A-Za-z0-9_-]+)+\.?$`)
 
-const backendWords = `behind the address there may be name=NAME, weight=N, maxconn=N, check_port=N, nocheck and backup, as in "10.0.0.21:3000 weight=50 backup"`
+const backendOptions = `the address may be followed by name=NAME, weight=N, maxconn=N, check_port=N, nocheck and backup, as in "10.0.0.21:3000 weight=50 backup"`
 
 func firstWord(s string) string {
 	if words := strings.Fields(s); len(words) > 0 {
@@ -224,17 +229,17 @@ func firstWord(s string) string {
 
 func (c *checker) hash(raw *rawPool) (h settings.Hash) {
 	if raw.Policy.V != "hash" {
-		c.useless(`is for the policy "hash"`, `add policy = "hash", or leave it out`, raw.HashOn, raw.HashFactor)
+		c.noEffect(`is for the policy "hash"`, `add policy = "hash", or leave it out`, &raw.HashOn, &raw.HashFactor)
 		return h
 	}
 	h.On, h.Header, _ = strings.Cut(raw.HashOn.V, ":")
 	named := h.On == "header" && isToken(h.Header)
 	if !raw.HashOn.Bad && !named && raw.HashOn.V != "source" && raw.HashOn.V != "path" {
-		c.add(raw.HashOn.At, fmt.Sprintf("%q is nothing to hash", raw.HashOn.V), `write "source", "path" or, with the name of one, "header:X-Tenant"`)
+		c.add(raw.HashOn.At, fmt.Sprintf("%q is not a valid hash key", raw.HashOn.V), `write "source", "path" or a header, as in "header:X-Tenant"`)
 	}
 	h.BalanceFactor = raw.HashFactor.V
 	if f := h.BalanceFactor; f > 0 && f <= 100 {
-		c.add(raw.HashFactor.At, fmt.Sprintf("hash_balance_factor = %d leaves no room for all requests", f), "give 101 or more, such as 125, or 0 for no bound")
+		c.add(raw.HashFactor.At, fmt.Sprintf("hash_balance_factor = %d is too low to place every request", f), "give 101 or more, such as 125, or 0 for no bound")
 	}
 	return h
 }
@@ -248,7 +253,7 @@ func outlier(raw *rawOutlier) settings.Outlier {
 
 func (c *checker) sticky(pool string, raw *rawSticky) *settings.Sticky {
 	if !raw.Cookie.Set {
-		c.useless("needs a cookie", `add cookie = "lb"`, raw.MaxAge, raw.SameSite)
+		c.noEffect("needs a cookie", `add cookie = "lb"`, &raw.MaxAge, &raw.SameSite, &raw.Secure, &raw.Domain, &raw.HTTPOnly)
 		return nil
 	}
 	if !raw.Cookie.Bad && (!isToken(raw.Cookie.V) || !isCookieName(raw.Cookie.V)) {
@@ -257,7 +262,11 @@ func (c *checker) sticky(pool string, raw *rawSticky) *settings.Sticky {
 	if raw.MaxAge.V%time.Second != 0 {
 		c.add(raw.MaxAge.At, fmt.Sprintf("a browser keeps a cookie for whole seconds, not for %v", raw.MaxAge.V), `for example "12h"`)
 	}
+	if raw.Domain.Set && !raw.Domain.Bad && !isHost(strings.TrimPrefix(raw.Domain.V, ".")) {
+		c.add(raw.Domain.At, fmt.Sprintf("%q is not a domain", raw.Domain.V), `for example "example.com"`)
+	}
 	return &settings.Sticky{
+		Secure: strings.TrimPrefix(raw.Secure.V, "tls"), Domain: raw.Domain.V, Scripts: !raw.HTTPOnly.V,
 		Cookie: raw.Cookie.V, MaxAge: raw.MaxAge.V, SameSite: raw.SameSite.V, Secrets: secretsFor("tandem sticky cookies", c.cfg.Cluster.BalancerKeys),
 	}
 }
@@ -276,30 +285,34 @@ func isCookieName(s string) bool {
 // poolCheck checks [pool.NAME.check].
 func (c *checker) poolCheck(raw *rawPoolCheck, p *Pool) settings.Check {
 	ch := c.healthCheck(&raw.rawCheck)
-	ch.Jitter = raw.Jitter.V
+	ch.Jitter, ch.FastInterval, ch.DownInterval = raw.Jitter.V, raw.FastInterval.V, raw.DownInterval.V
 	ch.Port = uint16(raw.Port.V)
 	switch {
 	case raw.Protocol.Set && !raw.Protocol.Bad && ch.Kind != check.HTTP:
-		c.add(raw.Protocol.At, "protocol belongs to a check by http", `add http = "/", or leave it out`)
+		c.add(raw.Protocol.At, "protocol applies only to an http check", `add http = "/", or leave it out`)
 	case raw.Protocol.Set:
 		ch.HTTP2 = raw.Protocol.V == "h2"
 	case ch.Kind == check.HTTP:
 		ch.HTTP2 = p.Protocol == "h2"
+	}
+	if raw.Command.Set {
+		c.checkCommand(raw, &ch)
+		return ch
 	}
 	c.checkTLS(raw, p, &ch)
 	for _, s := range raw.Steps {
 		ch.Steps = append(ch.Steps, c.step(s))
 	}
 	if len(raw.Steps) > 0 && (ch.Kind != check.TCP || raw.Send.Set || raw.Expect.Set || raw.ExpectRegex.Set) {
-		c.add(raw.Steps[0].Key, "steps belong to a TCP check that has no send and expect of its own", "put those into steps, or leave the steps out")
+		c.add(raw.Steps[0].Key, "steps can be used only in a TCP check without send and expect", "put those into steps, or leave the steps out")
 	}
 	return ch
 }
 
 // step checks one of the steps of a TCP check.
 func (r *report) step(raw *rawStep) check.Step {
-	r.short(raw.Send, "what is sent", check.MaxSend)
-	r.short(raw.Expect, "what is expected", check.MaxExpect)
+	r.maxLength(raw.Send, "what is sent", check.MaxSend)
+	r.maxLength(raw.Expect, "what is expected", check.MaxExpect)
 	r.pattern(raw.ExpectRegex)
 	return check.Step{Send: raw.Send.V, Expect: raw.Expect.V, Pattern: raw.ExpectRegex.V}
 }
@@ -310,21 +323,21 @@ func (c *checker) checkTLS(raw *rawPoolCheck, p *Pool, ch *settings.Check) {
 	if raw.TLS.Bad {
 		return
 	}
-	speaks := p.TLS != nil
+	usesTLS := p.TLS != nil
 	if raw.TLS.Set {
-		speaks = raw.TLS.V
+		usesTLS = raw.TLS.V
 	}
-	ch.Plain = !speaks && p.TLS != nil
-	if !speaks {
-		c.useless("belongs to a check that speaks TLS", "add tls = true, or leave it out", raw.ServerName, raw.CAFile, raw.Verify)
+	ch.Plain = !usesTLS && p.TLS != nil
+	if !usesTLS {
+		c.noEffect("applies only to a check with TLS", "add tls = true, or leave it out", &raw.ServerName, &raw.CAFile, &raw.Verify)
 		return
 	}
 	if raw.CAFile.Set && p.TLS != nil {
-		c.add(raw.CAFile.At, "the pool's own table says who is trusted", fmt.Sprintf("put ca_file into [pool.%s.tls]", p.Name))
+		c.add(raw.CAFile.At, "the check uses the trusted authorities of the pool", fmt.Sprintf("put ca_file into [pool.%s.tls]", p.Name))
 		return
 	}
 	if raw.ServerName.Set && !raw.ServerName.Bad && !isHost(raw.ServerName.V) {
-		c.add(raw.ServerName.At, fmt.Sprintf("%q is not a host name", raw.ServerName.V), "write the name that stands in the certificates of the backends")
+		c.add(raw.ServerName.At, fmt.Sprintf("%q is not a host name", raw.ServerName.V), "write the name that is in the certificates of the backends")
 		return
 	}
 	switch {
@@ -334,7 +347,7 @@ func (c *checker) checkTLS(raw *rawPoolCheck, p *Pool, ch *settings.Check) {
 		own := *p.TLS
 		ch.TLS = &own
 	default:
-		ch.TLS = &settings.PoolTLS{CAs: c.authorities(raw.CAFile), MinVersion: tlsVersions["1.2"], Verify: true}
+		ch.TLS = &settings.PoolTLS{CAs: c.caCerts(raw.CAFile), MinVersion: tlsVersions["1.2"], Verify: true}
 	}
 	if ch.TLS.Verify = ch.TLS.Verify && raw.Verify.V; raw.ServerName.Set {
 		ch.TLS.ServerName = raw.ServerName.V
@@ -356,14 +369,21 @@ func (r *report) healthCheck(raw *rawCheck) settings.Check {
 		q.Headers, q.Status = r.checkHeaders(raw.Headers), r.statuses(raw.Status)
 	case check.GRPC:
 		q.Host, q.Service = raw.Host.V, raw.Service.V
-		r.short(raw.Service, "the service's name", check.MaxService)
+		r.maxLength(raw.Service, "the service's name", check.MaxService)
+		return ch
+	case check.MySQL, check.Postgres:
+		q.User = raw.User.V
+		r.maxLength(raw.User, "the user's name", check.MaxUser)
+		if strings.Contains(q.User, "\x00") {
+			r.add(raw.User.At, fmt.Sprintf("%q is not the name of a user", q.User), "")
+		}
 		return ch
 	case check.LDAP:
 		return ch
 	}
 	q.Send, q.Expect, q.Pattern = raw.Send.V, raw.Expect.V, raw.ExpectRegex.V
-	r.short(raw.Send, "what is sent", check.MaxSend)
-	r.short(raw.Expect, "what is expected", check.MaxExpect)
+	r.maxLength(raw.Send, "what is sent", check.MaxSend)
+	r.maxLength(raw.Expect, "what is expected", check.MaxExpect)
 	r.pattern(raw.ExpectRegex)
 	if q.Expect == "" && q.Pattern == "" {
 		return ch
@@ -374,28 +394,30 @@ func (r *report) healthCheck(raw *rawCheck) settings.Check {
 
 // checkKind finds out which kind of check is meant.
 func (r *report) checkKind(raw *rawCheck, ch *settings.Check) {
-	var said []place
+	var setAt []position
 	for _, k := range []struct {
 		kind check.Kind
 		set  bool
-		at   place
+		at   position
 	}{
 		{check.HTTP, raw.HTTP.Set, raw.HTTP.At},
 		{check.GRPC, raw.GRPC.V, raw.GRPC.At},
 		{check.LDAP, raw.LDAP.V, raw.LDAP.At},
+		{check.MySQL, raw.MySQL.V, raw.MySQL.At},
+		{check.Postgres, raw.Postgres.V, raw.Postgres.At},
 		{check.TCP, raw.TCP.V, raw.TCP.At},
 	} {
 		if k.set {
-			if len(said) == 0 {
+			if len(setAt) == 0 {
 				ch.Kind = k.kind
 			}
-			said = append(said, k.at)
+			setAt = append(setAt, k.at)
 		}
 	}
 	switch {
-	case len(said) > 1:
-		r.add(said[len(said)-1], "a check is one of http, grpc, ldap and tcp", "leave the others out")
-	case len(said) == 0 && raw.TCP.Set && !raw.TCP.Bad:
+	case len(setAt) > 1:
+		r.add(setAt[len(setAt)-1], "a check is one of http, grpc, ldap, mysql, postgres and tcp", "leave the others out")
+	case len(setAt) == 0 && raw.TCP.Set && !raw.TCP.Bad:
 		r.add(raw.TCP.At, "tcp = false leaves no check", `write http = "/", or leave tcp out`)
 	}
 }
@@ -405,40 +427,46 @@ func (r *report) strayKeys(raw *rawCheck, kind check.Kind) {
 	const remedy = `add http = "/", or leave it out`
 	http := kind == check.HTTP
 	if !http && kind != check.GRPC {
-		r.useless("belongs to a check by http or grpc", remedy, raw.Host)
+		r.noEffect("applies only to an http or grpc check", remedy, &raw.Host)
 	}
 	if !http {
-		r.useless("belongs to a check by http", remedy, raw.Status, raw.Method, raw.Headers)
+		r.noEffect("applies only to an http check", remedy, &raw.Status, &raw.Method, &raw.Headers)
 	}
 	if kind != check.GRPC {
-		r.useless("belongs to a check by grpc", "add grpc = true, or leave it out", raw.Service)
+		r.noEffect("applies only to a grpc check", "add grpc = true, or leave it out", &raw.Service)
+	}
+	if kind != check.MySQL && kind != check.Postgres {
+		r.noEffect("applies only to a mysql or postgres check", "add mysql = true or postgres = true, or leave it out", &raw.User)
 	}
 	if !http && kind != check.TCP {
-		r.useless("belongs to a check by http or tcp", remedy, raw.Send, raw.Expect, raw.ExpectRegex, raw.ExpectBytes)
+		r.noEffect("applies only to an http or tcp check", remedy, &raw.Send, &raw.Expect, &raw.ExpectRegex, &raw.ExpectBytes)
 	}
 	switch method := raw.Method.V; {
 	case raw.Host.Set && !raw.Host.Bad && kind != check.TCP && !isSeed(raw.Host.V):
 		r.add(raw.Host.At, fmt.Sprintf("%q is not a host", raw.Host.V), `for example "www.example.com"`)
 	case raw.ExpectBytes.Set && !raw.Expect.Set && !raw.ExpectRegex.Set && kind != check.GRPC:
-		r.add(raw.ExpectBytes.At, "nothing is expected in those bytes", "add expect or expect_regex, or leave it out")
+		r.add(raw.ExpectBytes.At, "expect_bytes has no effect without expect or expect_regex", "add expect or expect_regex, or leave it out")
 	case kind != check.HTTP || raw.Method.Bad:
 	case raw.Send.Set && method != "POST" && method != "PUT":
-		r.add(raw.Send.At, fmt.Sprintf("a %s brings no body", method), `write method = "POST", or leave send out`)
+		r.add(raw.Send.At, fmt.Sprintf("a %s request has no body", method), `write method = "POST", or leave send out`)
 	case method == "HEAD" && (raw.Expect.Set || raw.ExpectRegex.Set):
-		r.add(raw.Method.At, "an answer to HEAD has no body that could be looked at", `write method = "GET", or expect nothing`)
+		r.add(raw.Method.At, "a response to HEAD has no body to match", `write method = "GET", or expect nothing`)
 	}
 }
 
-// short reports a text that is too long for a check.
-func (r *report) short(t text, what string, atMost int) {
+// maxLength reports a text that is too long for a check.
+func (r *report) maxLength(t text, what string, atMost int) {
 	if t.Set && !t.Bad && len(t.V) > atMost {
 		r.add(t.At, fmt.Sprintf("%s has %d bytes, more than %d", what, len(t.V), atMost), "")
 	}
 }
 
-// pattern checks a regular expression for answers.
+// pattern checks a regular expression for responses.
 func (r *report) pattern(t text) {
-	r.short(t, "what is expected", check.MaxExpect)
+	if t.V == "" {
+		return
+	}
+	r.maxLength(t, "what is expected", check.MaxExpect)
 	if _, err := regexp.Compile(t.V); err != nil {
 		r.add(t.At, strings.TrimPrefix(err.Error(), "error parsing regexp: "), "see https://github.com/google/re2/wiki/Syntax")
 	}
@@ -447,12 +475,12 @@ func (r *report) pattern(t text) {
 // checkPath checks the path of an HTTP check.
 func (r *report) checkPath(t text) string {
 	if t.Set && !t.Bad && !isPath(t.V) {
-		r.add(t.At, fmt.Sprintf("%q is not a path to ask for", t.V), `begin it with "/", without spaces and host name`)
+		r.add(t.At, fmt.Sprintf("%q is not a valid request path", t.V), `begin it with "/", without spaces and host name`)
 	}
 	return t.V
 }
 
-// isPath says whether s can be the path in a request line.
+// isPath reports whether s can be the path in a request line.
 func isPath(s string) bool {
 	if !strings.HasPrefix(s, "/") || len(s) > 1024 {
 		return false
@@ -467,7 +495,7 @@ func isPath(s string) bool {
 func (r *report) checkHeaders(l list) [][2]string {
 	for _, t := range l.V {
 		if name, _, _ := strings.Cut(t.V, ":"); strings.EqualFold(name, "host") {
-			r.add(t.At, "the host is asked for by a key of its own", `write host = "www.example.com"`)
+			r.add(t.At, "the Host header is set by the key host", `write host = "www.example.com"`)
 		}
 	}
 	return r.responseHeaders(l)
@@ -502,28 +530,28 @@ func (r *report) statuses(t text) (all check.Statuses) {
 func (c *agentChecker) appCheck(raw *rawAppCheck) settings.Check {
 	ch := c.healthCheck(&raw.rawCheck)
 	if raw.Protocol.Set && !raw.Protocol.Bad && ch.Kind != check.HTTP {
-		c.add(raw.Protocol.At, "protocol belongs to a check by http", `add http = "/", or leave it out`)
+		c.add(raw.Protocol.At, "protocol applies only to an http check", `add http = "/", or leave it out`)
 	}
 	ch.HTTP2 = raw.Protocol.V == "h2"
-	if raw.TLS.Bad || !c.speaksTLS(raw) {
+	if raw.TLS.Bad || !c.usesTLS(raw) {
 		return ch
 	}
 	if raw.CAFile.Set && !raw.Verify.V && !raw.Verify.Bad {
 		c.add(raw.CAFile.At, "ca_file has no effect with verify = false", "leave ca_file out, or verify = false")
 	}
 	if t := raw.ServerName; t.Set && !t.Bad && !isHost(t.V) {
-		c.add(t.At, fmt.Sprintf("%q is not a host name", t.V), "write the name that stands in the certificate of the app")
+		c.add(t.At, fmt.Sprintf("%q is not a host name", t.V), "write the name that is in the certificate of the app")
 	}
 	ca := raw.CAFile
-	ca.V = c.beside(ca)
-	ch.TLS = &settings.PoolTLS{CAs: c.authorities(ca), ServerName: raw.ServerName.V, MinVersion: tlsVersions["1.2"], Verify: raw.Verify.V}
+	ca.V = c.absPath(ca)
+	ch.TLS = &settings.PoolTLS{CAs: c.caCerts(ca), ServerName: raw.ServerName.V, MinVersion: tlsVersions["1.2"], Verify: raw.Verify.V}
 	return ch
 }
 
-// speaksTLS says whether the check uses TLS. It does if there is any setting about TLS.
-func (c *agentChecker) speaksTLS(raw *rawAppCheck) bool {
+// usesTLS reports whether the check uses TLS. It does if there is any setting about TLS.
+func (c *agentChecker) usesTLS(raw *rawAppCheck) bool {
 	if raw.TLS.Set && !raw.TLS.V {
-		c.useless("belongs to a check that speaks TLS", "write tls = true, or leave it out", raw.ServerName, raw.CAFile, raw.Verify)
+		c.noEffect("applies only to a check with TLS", "write tls = true, or leave it out", &raw.ServerName, &raw.CAFile, &raw.Verify)
 		return false
 	}
 	return raw.TLS.V || raw.ServerName.Set || raw.CAFile.Set || raw.Verify.Set
@@ -539,16 +567,16 @@ type rawConsul struct {
 
 // consul checks the settings for the Consul catalog.
 func (c *checker) consul(raw *rawConsul) settings.Consul {
-	s := settings.Consul{Token: c.password(raw.TokenFile), Datacenter: raw.Datacenter.V, CAs: c.authorities(raw.CAFile)}
+	s := settings.Consul{Token: c.password(raw.TokenFile), Datacenter: raw.Datacenter.V, CAs: c.caCerts(raw.CAFile)}
 	address := strings.TrimSuffix(raw.Address.V, "/")
 	if address != settings.DefaultConsul {
 		s.Address = address
 	}
 	if u, err := url.Parse(address); !raw.Address.Bad && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.Path != "" || u.RawQuery != "" || u.User != nil) {
-		c.add(raw.Address.At, fmt.Sprintf("%q is not where Consul can be asked", raw.Address.V), `for example "http://127.0.0.1:8500", without a path`)
+		c.add(raw.Address.At, fmt.Sprintf("%q is not a valid Consul address", raw.Address.V), `for example "http://127.0.0.1:8500", without a path`)
 	}
 	if s.Token != "" && strings.HasPrefix(s.Address, "http://") && !strings.HasPrefix(s.Address, "http://127.") && !strings.HasPrefix(s.Address, "http://localhost") {
-		c.warn(raw.TokenFile.At, "the token crosses the network unencrypted", "ask the agent on this host, or by https")
+		c.warn(raw.TokenFile.At, "the token crosses the network unencrypted", "use the Consul agent on this host, or https")
 	}
 	return s
 }
@@ -560,4 +588,24 @@ func consulService(s string) (host string, ok bool) {
 		ok = ok && label().MatchString(word)
 	}
 	return s, ok
+}
+
+// nameservers gives the backends with host names the pool's name servers.
+func (c *checker) nameservers(l list, backends []settings.StaticBackend) {
+	var servers []string
+	for _, t := range l.V {
+		at, err := netip.ParseAddrPort(t.V)
+		if a, bare := netip.ParseAddr(t.V); bare == nil {
+			at, err = netip.AddrPortFrom(a, 53), nil
+		}
+		if err != nil || at.Port() == 0 {
+			c.add(t.At, fmt.Sprintf("%q is not the address of a name server", t.V), `for example "10.0.0.2" or "127.0.0.1:8600"`)
+		}
+		servers = append(servers, at.String())
+	}
+	for i := range backends {
+		if b := &backends[i]; b.Host != "" && !strings.HasPrefix(b.Host, settings.ConsulPrefix) {
+			b.Nameservers = strings.Join(servers, ",")
+		}
+	}
 }

@@ -14,19 +14,19 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/settings"
-	"github.com/tandem-lb/tandem/internal/textfile"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/textfile"
 )
 
-// certSoon is how long before its end a certificate causes a warning.
-const certSoon = 7 * 24 * time.Hour
+// expiryWarning is how long before its end a certificate causes a warning.
+const expiryWarning = 7 * 24 * time.Hour
 
 // errNotRegular says that a path does not lead to a regular file.
 var errNotRegular = errors.New("is not a regular file")
 
-// tls checks [frontend.tls]; nil if there is none.
-func (c *checker) tls(raw *rawFrontendTLS) *settings.TLS {
-	if raw.Key == (place{}) {
+// tls checks [frontend.tls]; nil if there is none. labelled says that labels name hosts for it.
+func (c *checker) tls(raw *rawFrontendTLS, labelled bool) *settings.TLS {
+	if raw.Key == (position{}) {
 		return nil
 	}
 	t := &settings.TLS{
@@ -36,8 +36,8 @@ func (c *checker) tls(raw *rawFrontendTLS) *settings.TLS {
 	if t.SessionTickets {
 		t.TicketSecrets = secretsFor("tandem session tickets", c.cfg.Cluster.BalancerKeys)
 	}
-	t.Names = c.ordered(raw)
-	if !raw.Certificates.Set && len(raw.Names.V) == 0 && !raw.Names.Bad && !c.partial {
+	t.Names = c.acmeNames(raw)
+	if !raw.Certificates.Set && len(raw.Names.V) == 0 && !raw.Names.Bad && !labelled && !c.partial {
 		c.add(raw.Key, "frontend.tls has no certificates", `for example: certificates = ["/etc/tandem/tls/www.example.com.pem"], or names = ["www.example.com"] to have them ordered`)
 	}
 	for _, name := range raw.Certificates.V {
@@ -48,7 +48,7 @@ func (c *checker) tls(raw *rawFrontendTLS) *settings.TLS {
 	if raw.Certificates.Set && !raw.Certificates.Bad && len(raw.Certificates.V) == 0 {
 		c.add(raw.Certificates.At, "the list of certificates is empty", "name one file at least, or leave [frontend.tls] out")
 	}
-	t.ClientCAs = c.authorities(raw.ClientCAFile)
+	t.ClientCAs = c.caCerts(raw.ClientCAFile)
 	switch {
 	case raw.ClientCAFile.Set:
 		t.ClientCerts = raw.ClientCertificate.V
@@ -84,7 +84,7 @@ func (r *report) suites(raw *rawFrontendTLS) (ids []uint16) {
 		case weak[t.V]:
 			r.add(t.At, fmt.Sprintf("%s is broken or without forward secrecy", t.V), "known here: "+strings.Join(names, ", "))
 		case strings.HasPrefix(t.V, "TLS_AES_"), strings.HasPrefix(t.V, "TLS_CHACHA20_"):
-			r.add(t.At, fmt.Sprintf("%s is of TLS 1.3, whose ciphers are all good and cannot be chosen", t.V), "leave it out")
+			r.add(t.At, fmt.Sprintf("%s is a TLS 1.3 cipher suite; these are always enabled and cannot be chosen", t.V), "leave it out")
 		default:
 			r.add(t.At, fmt.Sprintf("there is no cipher suite %q", t.V), didYouMean(t.V, names))
 		}
@@ -139,7 +139,7 @@ func (f *files) readPEM(t text, file string) (blocks []*pem.Block, ok bool) {
 	case err != nil:
 		remedy := readRemedy(file, err)
 		if remedy == keyRemedy(file) { // tandem keygen makes no certificates
-			remedy = "is the name right? a relative one means beside this file"
+			remedy = "check the name; a relative path starts at the directory of this file"
 			if strings.HasSuffix(file, ".key") {
 				remedy = "the private key is looked for there, since it is not in " + t.V
 				if name := path.Base(t.V); name == "fullchain.pem" || name == "cert.pem" {
@@ -150,19 +150,19 @@ func (f *files) readPEM(t text, file string) (blocks []*pem.Block, ok bool) {
 		if errors.Is(err, errNotRegular) {
 			remedy = `for a directory with fullchain.pem and privkey.pem, end the name with "/"`
 		}
-		f.add(t.At, fmt.Sprintf("cannot read %s: %v", file, plain(err)), remedy)
+		f.add(t.At, fmt.Sprintf("cannot read %s: %v", file, withoutPath(err)), remedy)
 		return nil, false
 	case len(data) > maxPEMFile:
 		f.add(t.At, fmt.Sprintf("%s is larger than %d bytes", file, maxPEMFile), "is it a PEM file at all?")
 		return nil, false
 	case damaged > 0 && len(blocks) == 0:
-		f.add(t.At, fmt.Sprintf("%s: what begins on line %d is damaged", file, damaged), "copy it there again, from -----BEGIN to -----END")
+		f.add(t.At, fmt.Sprintf("%s: the PEM block on line %d is damaged", file, damaged), "copy it there again, from -----BEGIN to -----END")
 		return nil, false
 	case len(blocks) == 0:
-		f.add(t.At, fmt.Sprintf("%s holds nothing in PEM form", file), "a PEM file has lines such as -----BEGIN CERTIFICATE-----; openssl makes one of DER by x509 -inform der, and of .pfx and .p12 by pkcs12 -nodes")
+		f.add(t.At, fmt.Sprintf("%s contains no PEM data", file), "a PEM file has lines such as -----BEGIN CERTIFICATE-----; convert DER with openssl x509 -inform der, and .pfx or .p12 with openssl pkcs12 -nodes")
 		return nil, false
 	case damaged > 0:
-		f.warn(t.At, fmt.Sprintf("%s: what begins on line %d is damaged, and is left out", file, damaged), "copy it there again, from -----BEGIN to -----END")
+		f.warn(t.At, fmt.Sprintf("%s: the PEM block on line %d is damaged, and is left out", file, damaged), "copy it there again, from -----BEGIN to -----END")
 	}
 	return blocks, true
 }
@@ -203,7 +203,7 @@ func (f *files) certificate(t text) (cert settings.Certificate, ok bool) {
 		case b.Type == "CERTIFICATE":
 			cert.Chain = append(cert.Chain, pem.EncodeToMemory(b)...)
 		case isKey(b) && (strings.HasPrefix(b.Type, "ENCRYPTED") || b.Headers["DEK-Info"] != ""):
-			f.add(t.At, fmt.Sprintf("the key in %s is encrypted with a passphrase", keyFile), "take it off: openssl pkey -in "+keyFile+" -out plain.key")
+			f.add(t.At, fmt.Sprintf("the key in %s is encrypted with a passphrase", keyFile), "remove the passphrase: openssl pkey -in "+keyFile+" -out plain.key")
 			return cert, false
 		case isKey(b):
 			cert.Key = append(cert.Key, pem.EncodeToMemory(b)...)
@@ -233,7 +233,7 @@ func leafFirst(chain, key []byte) []byte {
 // pair checks that chain and key belong together, and when the certificate ends.
 func (f *files) pair(t text, cert *settings.Certificate, keyFile string) bool {
 	if len(cert.Chain) == 0 {
-		f.add(t.At, fmt.Sprintf("%s holds no certificate", cert.File), "it needs the server's certificate, and the intermediate ones behind it")
+		f.add(t.At, fmt.Sprintf("%s holds no certificate", cert.File), "it needs the server's certificate, and the intermediate ones after it")
 		return false
 	}
 	if len(cert.Key) == 0 {
@@ -259,11 +259,11 @@ func (f *files) pair(t text, cert *settings.Certificate, keyFile string) bool {
 	now := time.Now()
 	switch {
 	case leaf.NotAfter.Before(now):
-		f.warn(t.At, fmt.Sprintf("the certificate in %s expired on %s: clients will refuse it", cert.File, day(leaf.NotAfter)), "renew it; it is served all the same")
+		f.warn(t.At, fmt.Sprintf("the certificate in %s expired on %s: clients will refuse it", cert.File, formatDate(leaf.NotAfter)), "renew it; it is served all the same")
 	case leaf.NotBefore.After(now):
-		f.warn(t.At, fmt.Sprintf("the certificate in %s is not valid before %s: clients will refuse it until then", cert.File, day(leaf.NotBefore)), "is this machine's clock right?")
-	case leaf.NotAfter.Before(now.Add(certSoon)):
-		f.warn(t.At, fmt.Sprintf("the certificate in %s expires on %s", cert.File, day(leaf.NotAfter)), "renew it, then: tandem reload")
+		f.warn(t.At, fmt.Sprintf("the certificate in %s is not valid before %s: clients will refuse it until then", cert.File, formatDate(leaf.NotBefore)), "is this machine's clock right?")
+	case leaf.NotAfter.Before(now.Add(expiryWarning)):
+		f.warn(t.At, fmt.Sprintf("the certificate in %s expires on %s", cert.File, formatDate(leaf.NotAfter)), "renew it, then: tandem reload")
 	}
 	if len(leaf.DNSNames) == 0 {
 		f.warn(t.At, fmt.Sprintf("the certificate in %s names no host in its subjectAltName: browsers refuse it", cert.File), "get a new one that has it")
@@ -271,10 +271,10 @@ func (f *files) pair(t text, cert *settings.Certificate, keyFile string) bool {
 	return true
 }
 
-func day(t time.Time) string { return t.UTC().Format("2 January 2006 15:04 MST") }
+func formatDate(t time.Time) string { return t.UTC().Format("2 January 2006 15:04 MST") }
 
-// authorities reads the certificates of the authorities; nil if none are named.
-func (f *files) authorities(t text) []byte {
+// caCerts reads the certificates of the authorities; nil if none are named.
+func (f *files) caCerts(t text) []byte {
 	if !t.Set || t.Bad {
 		return nil
 	}
@@ -294,7 +294,7 @@ func (f *files) authorities(t text) []byte {
 		out.Write(pem.EncodeToMemory(b))
 	}
 	if out.Len() == 0 {
-		f.add(t.At, fmt.Sprintf("%s holds no certificate", t.V), "it needs those of the authorities to trust, in PEM form")
+		f.add(t.At, fmt.Sprintf("%s holds no certificate", t.V), "it must contain the certificates of the trusted authorities, in PEM form")
 		return nil
 	}
 	return out.Bytes()
@@ -302,36 +302,41 @@ func (f *files) authorities(t text) []byte {
 
 // ACME says which certificates are ordered, and from which authority.
 type ACME struct {
-	Names     []string // of all frontends, sorted; none: no certificates are ordered
+	Names     []string // of all frontends, sorted
+	ForLabels bool     // others are ordered for the hosts that containers' labels name
 	Emails    []string // addresses to which the authority may write, sorted
 	Directory string   // address of the authority's directory
 	CAs       []byte   // PEM; authorities for the ACME server's own certificate; nil: those that the system trusts
 	DNS       []string // the program that writes DNS records, and its arguments; nil: frontends prove the names
 	HTTP, TLS bool     // a frontend can show a proof over HTTP, or over TLS
+	EABKeyID  string   // for external account binding; empty: none
+	EABKey    []byte   // its secret
 }
 
-// maxOrdered limits the names of all frontends together.
-const maxOrdered = 1000
+// maxACMENames limits the names of all frontends together.
+const maxACMENames = 1000
 
 // acme checks [acme], and the names of all frontends.
 func (c *checker) acme(raw *rawConfig) ACME {
-	a := ACME{Directory: raw.ACME.Directory.V, CAs: c.authorities(raw.ACME.CAFile), DNS: c.argv(raw.ACME.DNS, "dns")}
+	a := ACME{Directory: raw.ACME.Directory.V, CAs: c.caCerts(raw.ACME.CAFile), DNS: c.argv(raw.ACME.DNS, "dns")}
 	if u, err := url.Parse(a.Directory); !raw.ACME.Directory.Bad && (err != nil || u.Scheme != "https" || u.Host == "") {
-		c.add(raw.ACME.Directory.At, fmt.Sprintf("%q is not the address of an authority", a.Directory), `it begins with https://, as in "https://acme-v02.api.letsencrypt.org/directory"`)
+		c.add(raw.ACME.Directory.At, fmt.Sprintf("%q is not the URL of an ACME directory", a.Directory), `it begins with https://, as in "https://acme-v02.api.letsencrypt.org/directory"`)
 	}
+	a.EABKeyID, a.EABKey = c.accountBinding(&raw.ACME)
 	ports := map[uint16]bool{}
 	for i, f := range c.cfg.Frontends {
 		t := &raw.Frontend[i].TLS
 		for _, name := range t.Names.V {
 			if strings.HasPrefix(name.V, "*.") && len(a.DNS) == 0 {
-				c.add(name.At, name.V+" can be proven by DNS only", "add [acme] with dns, a program that writes DNS records")
+				c.add(name.At, name.V+" needs a DNS challenge", "add [acme] with dns, a program that writes DNS records")
 			}
 		}
 		switch port := f.Addr().Port(); {
 		case f.TLS != nil:
 			a.Names = append(a.Names, f.TLS.Names...)
 			a.Emails = append(a.Emails, c.email(t.Email)...)
-			a.TLS = a.TLS || len(f.TLS.Names) > 0
+			labelled := f.Labels != nil && f.Labels.Orders
+			a.TLS, a.ForLabels = a.TLS || len(f.TLS.Names) > 0 || labelled, a.ForLabels || labelled
 			ports[port] = true
 		case f.Mode == "http":
 			a.HTTP, ports[port] = true, true
@@ -342,14 +347,14 @@ func (c *checker) acme(raw *rawConfig) ACME {
 	if ports[80] || ports[443] {
 		a.HTTP, a.TLS = a.HTTP && ports[80], a.TLS && ports[443]
 	}
-	if len(a.Names) == 0 {
+	if len(a.Names) == 0 && !a.ForLabels {
 		return ACME{}
 	}
 	slices.Sort(a.Names)
 	slices.Sort(a.Emails)
 	a.Names, a.Emails = slices.Compact(a.Names), slices.Compact(a.Emails)
-	if len(a.Names) > maxOrdered {
-		c.add(raw.Frontend[0].Key, fmt.Sprintf("certificates for %d names are ordered: want at most %d", len(a.Names), maxOrdered), "order one for all names of a domain: *.example.com")
+	if len(a.Names) > maxACMENames {
+		c.add(raw.Frontend[0].Key, fmt.Sprintf("certificates for %d names are ordered: want at most %d", len(a.Names), maxACMENames), "order one for all names of a domain: *.example.com")
 	}
 	if len(c.cfg.Cluster.BalancerKeys) == 0 && len(c.cfg.Cluster.Join) > 0 {
 		c.warn(raw.Frontend[0].Key, "certificates are ordered, and cannot be shared with another balancer: there is no balancer key", "tandem keygen makes one; name it in cluster.balancer_key_file")
@@ -357,9 +362,9 @@ func (c *checker) acme(raw *rawConfig) ACME {
 	return a
 }
 
-// ordered checks the names of a frontend whose certificates are ordered.
-func (r *report) ordered(raw *rawFrontendTLS) (names []string) {
-	seen := map[string]place{}
+// acmeNames checks the names of a frontend whose certificates are ordered.
+func (r *report) acmeNames(raw *rawFrontendTLS) (names []string) {
+	seen := map[string]position{}
 	for _, t := range raw.Names.V {
 		name := strings.ToLower(strings.TrimSuffix(t.V, "."))
 		if !isHost(strings.TrimPrefix(name, "*.")) || !strings.Contains(name, ".") {
@@ -370,7 +375,7 @@ func (r *report) ordered(raw *rawFrontendTLS) (names []string) {
 			r.add(t.At, fmt.Sprintf("no authority issues a certificate for %q", t.V), remedy)
 			continue
 		}
-		once(r, seen, name, t.At, "the name "+name)
+		reportDuplicate(r, seen, name, t.At, "the name "+name)
 		names = append(names, name)
 	}
 	return names

@@ -7,12 +7,12 @@ import (
 	"maps"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/settings"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/iproute"
 )
 
 // Config is a checked configuration: every value is within its limits, every name in it exists, and nothing has to be
@@ -20,6 +20,8 @@ import (
 type Config struct {
 	// Path is the file that it was read from; empty if there were only flags.
 	Path string
+	// Files are the other files that [Load] has read.
+	Files []string `json:",omitempty"`
 	// Node has the settings of this machine only. [Config.Apply] sets it.
 	Node Node
 	// Nodes holds the file's [node.NAME] tables, by name.
@@ -35,7 +37,9 @@ type Config struct {
 	Hooks     []settings.Hook     // in the order of the file; may be empty
 	Templates []settings.Template // in the order of the file; may be empty
 	AccessLog AccessLog
+	Syslog    []settings.Syslog // collectors of the access log
 	ACME      ACME
+	Labels    settings.Labels
 	Tracing   settings.Tracing
 	Control   Control
 	Proxy     Proxy
@@ -46,7 +50,11 @@ type Config struct {
 	// order of the file.
 	Warnings Errors
 
-	settings []setting // every key with its effective value, in the order of the schema
+	settings []setting // what differs from the defaults, in the order of the schema
+	bundle   *Bundle   // see [Config.Bundle]
+
+	// CheckCommands repeats the checks that run a program, by pool, since the keeper does not keep Pools.
+	CheckCommands map[string]settings.CheckCommand `json:",omitempty"`
 }
 
 // Node has the settings that differ between the balancers of one cluster.
@@ -81,6 +89,8 @@ type Cluster struct {
 	BalancerKeys   [][]byte       // likewise for adverts, and only on balancers; nil: adverts are not authenticated
 	AdvertPort     uint16         // adverts (UDP) and keeper state (TCP); default 7947
 	AdvertInterval time.Duration  // 5 ms to 10 s, default 20 ms
+	Apply          bool           // this balancer takes part in 'tandem apply'
+	Voters         Voters         // with policy "safety", at least three
 }
 
 // VIP is one address that the active balancer of its group holds.
@@ -92,6 +102,8 @@ type VIP struct {
 	Group     string     // VIPs of one group move together; default "default"
 	Preempt   bool       // the same for all VIPs of a group
 	Spread    bool       // all balancers carry connections; the same for all VIPs of a group
+
+	Routes []iproute.Route `json:",omitempty"` // are in the kernel of the balancer that has the address
 
 	// Hook is the program that routes the address to a node, instead of ARP and NDP. It starts with an absolute path,
 	// followed by arguments; nil: none. HookTimeout limits a claim or a release by the program, including repeated
@@ -129,6 +141,7 @@ type Track struct {
 	Rise     int           // successes in a row until a failing track counts as well
 	Fall     int           // failures in a row until a track counts as failing
 	Weight   int           // subtracted from the node's fitness, which is 255 at best, while the track fails
+	Groups   []string      // the VIP groups for which it counts; none: all
 }
 
 // AccessLog says where and how requests are logged.
@@ -163,6 +176,7 @@ type Proxy struct {
 	Loops      int           // event loops; 0: one per CPU
 	MaxConn    int           // connections of each event loop; more have to wait
 	TotalConn  int           // connections of all event loops together; 0: no limit
+	MaxMemory  int64         // the budget in bytes; 0: half of the memory of the host or the cgroup
 	OrphanTime time.Duration // how long the proxy serves without a keeper before it drains
 	Timeout    time.Duration // a loop without progress for this long counts as hung
 	DrainTime  time.Duration // limit for a drain: connections left after it are cut
@@ -174,19 +188,8 @@ type Log struct {
 }
 
 // Load reads, parses and checks the file at path, and the key files that it names. Relative paths start at the file's
-// directory. The error is of type [Errors].
-func Load(path string) (*Config, error) {
-	data, err := readConfig(path)
-	if err != nil {
-		return nil, Errors{{File: path, Msg: "cannot read the configuration: " + plain(err).Error(), Remedy: readConfigRemedy(err)}}
-	}
-	return Parse(path, data, func(key string) ([]byte, error) {
-		if !filepath.IsAbs(key) {
-			key = filepath.Join(filepath.Dir(path), key)
-		}
-		return readKeyFile(key)
-	})
-}
+// directory. Where 'tandem apply' has left [Copies], they are read instead. The error is of type [Errors].
+func Load(path string) (*Config, error) { return load(path) }
 
 // readConfig reads at most one byte more than the limit for a configuration.
 func readConfig(path string) ([]byte, error) {

@@ -28,7 +28,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/tandem-lb/tandem/internal/settings"
+	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/lbcore/check"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
@@ -66,7 +66,7 @@ func smallConfig() *Config {
 		Frontends: []settings.Frontend{{
 			Name: ":80", Listen: ":80", Pool: "web",
 			HeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute, ClientTimeout: 30 * time.Second,
-			HalfClose: 2 * time.Second, TunnelTimeout: time.Hour, MaxHead: 16 << 10, MinRate: 128, Forwarded: "x-forwarded", Mode: "http", LogSample: 1,
+			HalfClose: 2 * time.Second, TunnelTimeout: time.Hour, MaxHead: 16 << 10, MaxFields: 100, MinRate: 128, Forwarded: "x-forwarded", Mode: "http", LogSample: 1,
 			HTTP2:   settings.HTTP2{Enabled: true, MaxStreams: 100, StreamWindow: 256 << 10, Window: 8 << 20},
 			Sources: settings.Sources{Prefix6: 64, Table: 65536},
 		}},
@@ -77,7 +77,7 @@ func smallConfig() *Config {
 			Check:   settings.Check{Question: check.Question{Kind: check.HTTP, Method: "GET", Path: "/", Status: check.Statuses{{200, 399}}}, Interval: 2 * time.Second, Jitter: 10, Timeout: time.Second, Rise: 2, Fall: 3},
 		}}},
 		AccessLog: AccessLog{Format: "json", Sample: 1},
-		Control:   Control{Socket: "/run/tandem/control.sock", Status: netip.AddrPortFrom(netip.Addr{}, 1936), StatusAllow: private},
+		Control:   Control{Socket: "/run/tandem/control.sock", Status: netip.AddrPortFrom(netip.Addr{}, 1936), StatusAllow: privateNetworks},
 		Proxy:     Proxy{MaxConn: 50_000, OrphanTime: 10 * time.Second, Timeout: time.Second, DrainTime: 5 * time.Minute},
 	}
 }
@@ -173,7 +173,7 @@ func TestFlagErrorsPointIntoWhatWasTyped(t *testing.T) {
 	for _, want := range []string{
 		"\n--pool: is needed where there is no configuration file\n",
 		"\n--vip: \"192.168.42.420\" is not an IP address\n       | --vip 192.168.42.420\n       |       ^^^^^^^^^^^^^^\n",
-		"\n--listen: \"80\" is not", "\n--check: \"health\" is not a path", "\n--backend: \"app:0\" is not",
+		"\n--listen: \"80\" is not", "\n--check: \"health\" is not a valid request path", "\n--backend: \"app:0\" is not",
 		"\n--advert-port: ", "\n--advert-interval: cluster.advert_interval is 1ms", "\n--gossip-key-file: cannot read",
 		"\n--socket: ", "\n--name: ", "\n--priority: ", "\n--interface: ", "\n--advertise: ",
 	} {
@@ -262,6 +262,8 @@ func TestLoadReadsKeysBesideTheFile(t *testing.T) {
 	write("balancer.key", testKeys["balancer.key"], 0o600)
 	write("admin.token", testKeys["admin.token"], 0o600)
 	write("bgp.password", testKeys["bgp.password"], 0o600)
+	write("eab.key", testKeys["eab.key"], 0o600)
+	write("collector.headers", testKeys["collector.headers"], 0o600)
 	write("consul.token", testKeys["consul.token"], 0o600)
 	write("sorry.html", testKeys["sorry.html"], 0o644) // not a secret
 	if err := os.MkdirAll(filepath.Join(dir, "live", "example.org"), 0o755); err != nil {
@@ -422,11 +424,11 @@ func TestAccessLogsAndErrorPagesThatAreNoGood(t *testing.T) {
 		{`error_pages = ["503=a.html", "503=b.html"]`, "", "x", "the error page of 503"},
 		{`error_pages = ["503=none.html"]`, "", "x", "cannot read none.html"},
 		{`error_pages = ["503=a.html"]`, "", "", "is empty"},
-		{`error_pages = ["503=a.http"]`, "", "sorry", "a.http does not hold an HTTP answer"},
-		{`error_pages = ["503=a.http"]`, "", "HTTP/1.1 200 OK\n\nsorry", "it is an answer with the status 200"},
+		{`error_pages = ["503=a.http"]`, "", "sorry", "a.http does not contain an HTTP response"},
+		{`error_pages = ["503=a.http"]`, "", "HTTP/1.1 200 OK\n\nsorry", "it is a response with the status 200"},
 		{`error_pages = ["503=a.html"]`, "", strings.Repeat("x", maxErrorPage+1), "larger than 32768 bytes"},
 		{"", "[access_log]\nfile = \"access.log\"", "", "is not absolute"},
-		{"", "[access_log]\nsample = 10", "", "sample is about an access log, and there is none"},
+		{"", "[access_log]\nsample = 10", "", "sample has no effect without an access log"},
 	} {
 		if _, err := accessConfig(t, tc.frontend, tc.top, tc.page); err == nil || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%+v: %v", tc, err)
@@ -506,8 +508,8 @@ func TestAReloadChangesLimits(t *testing.T) {
 		}
 	}
 	want := []string{
-		`~ frontend.http.deny: ["10.0.0.0/8"] → []`, "~ frontend.http.maxconn: 0 → 5", "~ frontend.http.source_maxconn: 0 → 2",
-		`~ frontend.http.source_rate: none → "10/s"`, `~ frontend.http.rule.login.source_rate: none → "5/m"`,
+		"~ frontend.http.maxconn: 0 → 5", "~ frontend.http.source_maxconn: 0 → 2",
+		`~ frontend.http.source_rate: none → "10/s"`, `~ frontend.http.rule.login.source_rate: none → "5/m"`, `~ frontend.http.deny: ["10.0.0.0/8"] → []`,
 	}
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("the changes are\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
@@ -566,8 +568,8 @@ func TestTheOrderOfRulesIsAChange(t *testing.T) {
 
 func TestRulesThatContradictTheirFrontendAreRefused(t *testing.T) {
 	for with, want := range map[string]string{
-		"mode = \"tcp\"\npool = \"web\"": "rules are about HTTP",
-		"redirect = \"https\"":           "so that nothing meets a rule",
+		"mode = \"tcp\"\npool = \"web\"": "rules apply only to HTTP",
+		"redirect = \"https\"":           "so no rule ever applies",
 	} {
 		_, err := Parse("t.toml", []byte(strings.Replace(twoRules, `name   = "http"`, with, 1)), nil)
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -742,7 +744,7 @@ func TestABadCertificateIsAnErrorThatNamesFileAndRemedy(t *testing.T) {
 		"keyonly.pem":   {"keyonly.pem holds no certificate"},
 		"mismatch.pem":  {"mismatch.pem", "does not match", "openssl pkey"},
 		"encrypted.pem": {"encrypted.pem", "passphrase", "openssl pkey"},
-		"rubbish.pem":   {"rubbish.pem holds nothing in PEM form"},
+		"rubbish.pem":   {"rubbish.pem contains no PEM data"},
 		"broken.pem":    {"broken.pem"},
 		"huge.pem":      {"huge.pem is larger"},
 	} {
@@ -930,7 +932,7 @@ client_ca_file = "cas.pem"
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.ContainsFunc(got.Warnings, func(w *Error) bool { return strings.Contains(w.Msg, "nobody sees") }) {
+	if !slices.ContainsFunc(got.Warnings, func(w *Error) bool { return strings.Contains(w.Msg, "invisible character") }) {
 		t.Errorf("a password with a space at its end gets no warning: %v", got.Warnings)
 	}
 	if diff := cmp.Diff(want.Frontends[0].TLS, got.Frontends[0].TLS, compare) + cmp.Diff(want.Cluster, got.Cluster, compare); diff != "" {
@@ -951,10 +953,10 @@ func TestADamagedCertificateIsNamed(t *testing.T) {
 	}
 	damaged := "# a comment\n" + strings.Replace(good, "\n", " # ours\n", 1)
 	cfg, err := read(damaged + good)
-	if err != nil || len(cfg.Warnings) != 1 || !strings.Contains(cfg.Warnings[0].Msg, "begins on line 2 is damaged") {
+	if err != nil || len(cfg.Warnings) != 1 || !strings.Contains(cfg.Warnings[0].Msg, "the PEM block on line 2 is damaged") {
 		t.Errorf("beside a good one: %v, %v", cfg, err)
 	}
-	if _, err := read(damaged); err == nil || !strings.Contains(err.Error(), "begins on line 2 is damaged") {
+	if _, err := read(damaged); err == nil || !strings.Contains(err.Error(), "the PEM block on line 2 is damaged") {
 		t.Errorf("alone: %v", err)
 	}
 }

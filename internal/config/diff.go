@@ -11,9 +11,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/settings"
+	"github.com/tandem-lb/tandem/internal/config/settings"
 )
 
 // Change is one difference between two configurations.
@@ -21,8 +22,8 @@ type Change struct {
 	// Key is the changed key, or the added or removed table, with the table's own name in it:
 	// "frontend.http.idle_timeout", "pool.web", "vip.192.168.42.42".
 	Key string `json:"key"`
-	// From and To are the old and the new value, as written in the file. Both are empty if only the contents of a named
-	// file have changed. They are also empty for a table, where What says "added" or "removed".
+	// From and To are the old and the new value, as written in the file, with stars for what may be secret. Both are empty
+	// if only the contents of a named file have changed, and for a table, where What says "added" or "removed".
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
 	What string `json:"what"` // added, removed, changed
@@ -68,12 +69,12 @@ func (c *Config) Summary() *Summary {
 // Diff returns the changes from old to new, as [Summary.Diff] does.
 func Diff(old, new *Config) []Change { return old.Summary().Diff(new.Summary()) }
 
-// Diff returns the changes from s to new in the order of the schema, with removed settings last. Settings of other
-// nodes than new.Node.Name do not count.
+// Diff returns the changes from s to new in the order of the schema, with removed tables and returns to a
+// default last. Settings of other nodes than new.Node.Name do not count.
 func (s *Summary) Diff(new *Summary) []Change {
 	var changes []Change
 	before, after := byName(s.Settings), byName(new.Settings)
-	walk := func(list []setting, others map[string]setting, what string) {
+	walk := func(list []setting, others map[string]*setting, what string) {
 		table := "" // the present table, if it is new as a whole
 		for _, s := range list {
 			if table != "" && strings.HasPrefix(s.Name, table+".") || strings.HasPrefix(s.Name, "node.") {
@@ -85,8 +86,12 @@ func (s *Summary) Diff(new *Summary) []Change {
 			case !known && s.Table:
 				table = s.Name
 				changes = append(changes, Change{Key: s.Name, What: what, Live: s.Live})
-			case known && what == "added" && o.Value != s.Value:
-				changes = append(changes, Change{Key: s.Name, What: "changed", From: o.Value, To: s.Value, Live: s.Live})
+			case !known && what == "added":
+				changes = append(changes, s.change(s.Default, s.Value))
+			case !known:
+				changes = append(changes, s.change(s.Value, s.Default))
+			case what == "added" && o.Value != s.Value:
+				changes = append(changes, s.change(o.Value, s.Value))
 			}
 		}
 	}
@@ -99,8 +104,8 @@ func (s *Summary) Diff(new *Summary) []Change {
 	}
 	for _, is := range new.Contents {
 		was, known := held[is.Key]
-		told := func(c Change) bool { return c.Key == is.Key || strings.HasPrefix(is.Key, c.Key+".") }
-		if known && !bytes.Equal(was, is.Sum) && !slices.ContainsFunc(changes, told) {
+		covered := func(c Change) bool { return c.Key == is.Key || strings.HasPrefix(is.Key, c.Key+".") }
+		if known && !bytes.Equal(was, is.Sum) && !slices.ContainsFunc(changes, covered) {
 			changes = append(changes, Change{Key: is.Key, What: "changed", Live: true})
 		}
 	}
@@ -116,10 +121,15 @@ func (s *Summary) Diff(new *Summary) []Change {
 	return changes
 }
 
-func byName(list []setting) map[string]setting {
-	m := make(map[string]setting, len(list))
-	for _, s := range list {
-		m[s.Name] = s
+func (s setting) change(from, to string) Change {
+	key := s.Name[strings.LastIndexByte(s.Name, '.')+1:]
+	return Change{Key: s.Name, What: "changed", From: hideValue(key, from), To: hideValue(key, to), Live: s.Live}
+}
+
+func byName(list []setting) map[string]*setting {
+	m := make(map[string]*setting, len(list))
+	for i := range list {
+		m[list[i].Name] = &list[i]
 	}
 	return m
 }
@@ -196,6 +206,13 @@ func contentsOf(c *Config) (all []content) {
 		}
 	}
 	for _, p := range c.Pools {
+		var pages [][]byte
+		for _, page := range p.ErrorPages {
+			pages = append(pages, []byte(strconv.Itoa(page.Status)), []byte(page.Type), page.Body)
+		}
+		if len(pages) > 0 {
+			add("pool."+p.Name+".error_pages", pages...)
+		}
 		if p.TLS == nil {
 			continue
 		}
@@ -210,6 +227,8 @@ func contentsOf(c *Config) (all []content) {
 		add("bgp.neighbour."+n.Addr.Addr().String()+".password_file", []byte(n.Password))
 	}
 	add("acme.ca_file", c.ACME.CAs)
+	add("acme.eab_key_file", c.ACME.EABKey)
+	add("tracing.headers_file", []byte(c.Tracing.Headers))
 	if c.Control.StatusCert != nil {
 		certificates("control.status_certificate", *c.Control.StatusCert)
 	}
@@ -219,24 +238,39 @@ func contentsOf(c *Config) (all []content) {
 	return all
 }
 
-// setting is one key with its effective value or default, or one optional table. Its name is that of the key. For
+// setting is one key whose value is not the default, or one optional table. Its name is that of the key. For
 // tables in a list, it contains the table's own name or address: frontend.http.listen, vip.192.168.42.42.group.
 type setting struct {
-	Name  string
-	Value string // as a person would write it
-	Table bool   // the setting stands for a whole table
-	Live  bool   // a reload is enough to change it; for a table: to add or remove it
+	Name    string
+	Value   string // as a person would write it
+	Default string // likewise
+	Table   bool   // the setting stands for a whole table
+	Live    bool   // a reload is enough to change it; for a table: to add or remove it
 }
 
 // settingsOf lists all settings of a checked configuration.
 func settingsOf(raw *rawConfig) []setting {
-	return settingsIn(nil, reflect.ValueOf(raw).Elem(), "", false)
+	const perPool = 3 // its table, its backends and another key
+	return settingsIn(slices.Grow([]setting(nil), perPool*len(raw.Pool)), reflect.ValueOf(raw).Elem(), "", false)
 }
 
 // settingsIn appends the settings of one table to all.
 func settingsIn(all []setting, v reflect.Value, path string, inLive bool) []setting {
-	for _, field := range keysOf(v.Type()).fields {
-		name, f := join(path, field.key), v.FieldByIndex(field.Index)
+	defaults := defaultsOf(v.Type())
+	fields := keysOf(v.Type()).fields
+	for i := range fields {
+		field := &fields[i]
+		f := v.FieldByIndex(field.Index)
+		if field.missing != nil && f.Addr().Interface().(defaulted).hasValueOf(field.missing) {
+			continue
+		}
+		var text string
+		if defaults[i] != "" {
+			if text = valueText(f.Interface()); text == defaults[i] {
+				continue
+			}
+		}
+		name := join(path, field.key)
 		live := inLive || field.Tag.Get("reload") == "live"
 		each := func(element reflect.Value, own string) {
 			own = join(name, own)
@@ -250,18 +284,41 @@ func settingsIn(all []setting, v reflect.Value, path string, inLive bool) []sett
 			}
 		case f.Kind() == reflect.Slice:
 			if rules, ok := f.Interface().([]*rawRule); ok {
-				all = append(all, setting{Name: name, Value: ruleOrder(rules), Live: live})
+				all = append(all, setting{Name: name, Value: order(rules), Live: live})
+			}
+			if filters, ok := f.Interface().([]*rawFilter); ok && len(filters) > 0 {
+				all = append(all, setting{Name: name, Value: order(filters), Default: "[]", Live: live})
 			}
 			for i := range f.Len() {
 				each(f.Index(i), elementName(f.Index(i).Interface(), i))
 			}
-		case f.FieldByName("Key").IsValid():
+		case defaults[i] == "":
 			all = settingsIn(all, f, name, live)
 		default:
-			all = append(all, setting{Name: name, Value: valueText(f.Interface()), Live: live})
+			all = append(all, setting{Name: name, Value: text, Default: defaults[i], Live: live})
 		}
 	}
 	return all
+}
+
+// defaultsOfTypes caches the results of defaultsOf.
+var defaultsOfTypes sync.Map // reflect.Type → []string
+
+// defaultsOf returns the default of each key of a raw type as text, and "" for keys of tables.
+func defaultsOf(t reflect.Type) []string {
+	if texts, ok := defaultsOfTypes.Load(t); ok {
+		return texts.([]string)
+	}
+	empty, fields := reflect.New(t), keysOf(t).fields
+	new(report).fill(empty.Interface(), nil, "") // it reports the keys that have no default
+	texts := make([]string, len(fields))
+	for i, field := range fields {
+		if l, ok := empty.Elem().FieldByIndex(field.Index).Interface().(value); ok {
+			texts[i] = valueText(l)
+		}
+	}
+	defaultsOfTypes.Store(t, texts)
+	return texts
 }
 
 // elementName returns a unique name for one table of a list.
@@ -272,7 +329,9 @@ func elementName(element any, i int) string {
 	case *rawFrontend:
 		return cmp.Or(e.Name.V, e.Listen.V)
 	case *rawRule:
-		return ruleName(e, i)
+		return e.name(i)
+	case *rawFilter:
+		return e.name(i)
 	case *rawHook:
 		return hookName(e)
 	case *rawTemplate:
@@ -281,11 +340,11 @@ func elementName(element any, i int) string {
 	return strconv.Itoa(i + 1)
 }
 
-// ruleOrder is a separate setting, since the same rules in another order mean something else.
-func ruleOrder(rules []*rawRule) string {
+// order is a separate setting, since the same rules or filters in another order mean something else.
+func order[T interface{ name(int) string }](rules []T) string {
 	names := make([]string, len(rules))
 	for i, r := range rules {
-		names[i] = ruleName(r, i)
+		names[i] = r.name(i)
 	}
 	return "[" + strings.Join(names, ", ") + "]"
 }
@@ -302,16 +361,16 @@ func valueText(leaf any) string {
 		return "[" + strings.Join(words, ", ") + "]"
 	case number:
 		return strconv.Itoa(l.V)
-	case toggle:
+	case boolean:
 		return strconv.FormatBool(l.V)
-	case span:
-		return quoted(spanText(l.V))
+	case duration:
+		return quoted(durationText(l.V))
 	}
 	return fmt.Sprint(leaf)
 }
 
-// spanText writes a duration as people do: 1h, not 1h0m0s.
-func spanText(d time.Duration) string {
+// durationText writes a duration as people do: 1h, not 1h0m0s.
+func durationText(d time.Duration) string {
 	s := d.String()
 	if strings.HasSuffix(s, "m0s") {
 		s = strings.TrimSuffix(s, "0s")

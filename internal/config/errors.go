@@ -10,8 +10,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/tandem-lb/tandem/internal/pattern"
-	"github.com/tandem-lb/tandem/internal/textfile"
+	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/internal/sys/textfile"
 )
 
 // Error is one error in a configuration, with its place.
@@ -93,18 +93,18 @@ type report struct {
 	partial  bool   // a table could not be read, so missing settings may have been in it
 }
 
-func (r *report) add(at place, msg, remedy string) {
+func (r *report) add(at position, msg, remedy string) {
 	r.errs = append(r.errs, at.error(msg, remedy))
 }
 
-func (r *report) warn(at place, msg, remedy string) {
+func (r *report) warn(at position, msg, remedy string) {
 	r.warnings = append(r.warnings, at.error(msg, remedy))
 }
 
-// useless reports each given value that has no effect. why completes the sentence that begins with the value's key.
-func (r *report) useless(why, remedy string, values ...value) {
+// noEffect reports each given value that has no effect. why completes the sentence that begins with the value's key.
+func (r *report) noEffect(why, remedy string, values ...value) {
 	for _, v := range values {
-		if key, at, given := v.given(); given {
+		if key, at, set := v.isSet(); set {
 			r.add(at, key+" "+why, remedy)
 		}
 	}
@@ -149,8 +149,8 @@ func editDistance(a, b string) int {
 
 // What follows guesses what people mean by what they type. Remedies suggest the guess. It is never used silently.
 
-// elsewhere maps words of other tools to Tandem's.
-var elsewhere = map[string]string{
+// foreignKeys maps words of other tools to Tandem's.
+var foreignKeys = map[string]string{
 	"bind": "listen", "port": "listen", "ip": "address", "vip": "address", "virtual_ipaddress": "address",
 	"virtual_ip": "vip", "vrrp_instance": "vip", "server": "frontend", "backend": "pool", "upstream": "pool", "default_backend": "pool",
 	"servers": "backends", "members": "backends", "balance": "policy", "algorithm": "policy",
@@ -168,7 +168,7 @@ func didYouMean(word string, known []string) string {
 			best, distance = k, d
 		}
 	}
-	if other := elsewhere[word]; distance > 1 && slices.Contains(known, other) {
+	if other := foreignKeys[word]; distance > 1 && slices.Contains(known, other) {
 		best = other
 	}
 	for _, k := range known {
@@ -190,13 +190,13 @@ func didYouMean(word string, known []string) string {
 func Suggest(word string, known []string) string { return didYouMean(word, known) }
 
 var (
-	spanTyped   = pattern.New(`(?i)^([0-9]+(?:[.,][0-9]+)?) *(ms|millis|msecs?|milliseconds?|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?)?\.?$`)
-	numberTyped = pattern.New(`(?i)^([0-9]+|[0-9]{1,3}(?:[ ,.'_][0-9]{3})+) *(%|[kmgt]?i?b?|bytes)$`)
+	durationLike = lazyregexp.New(`(?i)^([0-9]+(?:[.,][0-9]+)?) *(ms|millis|msecs?|milliseconds?|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?)?\.?$`)
+	numberLike   = lazyregexp.New(`(?i)^([0-9]+|[0-9]{1,3}(?:[ ,.'_][0-9]{3})+) *(%|[kmgt]?i?b?|bytes)$`)
 )
 
-// spanMeant returns a duration in the correct form; empty if s does not look like one.
-func spanMeant(s string) string {
-	m := spanTyped().FindStringSubmatch(textfile.Trim(s))
+// suggestDuration returns a duration in the correct form; empty if s does not look like one.
+func suggestDuration(s string) string {
+	m := durationLike().FindStringSubmatch(textfile.Trim(s))
 	if m == nil {
 		return ""
 	}
@@ -213,9 +213,9 @@ func spanMeant(s string) string {
 	return number + unit[:1]
 }
 
-// numberMeant returns a whole number in the correct form, with units multiplied out; empty if s does not look like one.
-func numberMeant(s string) string {
-	m := numberTyped().FindStringSubmatch(textfile.Trim(s))
+// suggestNumber returns a whole number in the correct form, with units multiplied out; empty if s does not look like one.
+func suggestNumber(s string) string {
+	m := numberLike().FindStringSubmatch(textfile.Trim(s))
 	if m == nil {
 		return ""
 	}
@@ -233,8 +233,8 @@ func numberMeant(s string) string {
 	return strconv.FormatUint(n, 10)
 }
 
-// addressMeant extracts an address from s, which may have spaces, a prefix, a port, or leading zeros.
-func addressMeant(s string) (a netip.Addr, ok bool) {
+// suggestAddress extracts an address from s, which may have spaces, a prefix, a port, or leading zeros.
+func suggestAddress(s string) (a netip.Addr, ok bool) {
 	s, _, _ = strings.Cut(textfile.Trim(s), "/")
 	if host, _, err := net.SplitHostPort(s); err == nil {
 		s = host
@@ -252,9 +252,9 @@ func addressMeant(s string) (a netip.Addr, ok bool) {
 	return a, err == nil
 }
 
-// endpointMeant extracts the host and port from s, which may be a URL, or an IPv6 address without brackets. If s has no
+// suggestEndpoint extracts the host and port from s, which may be a URL, or an IPv6 address without brackets. If s has no
 // port, it uses the given one.
-func endpointMeant(s string, port int) string {
+func suggestEndpoint(s string, port int) string {
 	s = strings.Trim(textfile.Trim(s), ",;")
 	if _, rest, found := strings.Cut(s, "://"); found {
 		s = rest
@@ -281,8 +281,8 @@ func endpointMeant(s string, port int) string {
 	return ""
 }
 
-// listMeant turns a text into the list that was probably meant. A command is split into words, other texts at commas.
-func listMeant(s string, command bool) string {
+// suggestList turns a text into the list that was probably meant. A command is split into words, other texts at commas.
+func suggestList(s string, command bool) string {
 	items := strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == ';' })
 	if command {
 		items = strings.Fields(s)

@@ -13,8 +13,8 @@ func TestWhatIsProbablyAMistakeIsAWarning(t *testing.T) {
 	defer delete(testKeys, "gossip with a public line")
 	rule := "[[frontend]]\nlisten = \":80\"\n[[frontend.rule]]\npool = \"web\"\n%s\n[pool.web]\n"
 	for text, want := range map[string]string{
-		fmt.Sprintf(rule, `path_prefix = ["/api/*"]`):                                                              `path_prefix = ["/api"] is for all that begin so`,
-		fmt.Sprintf(rule, `path_prefix = ["/*"]`):                                                                  `path_prefix = ["/"] is for all`,
+		fmt.Sprintf(rule, `path_prefix = ["/api/*"]`):                                                              `path_prefix = ["/api"] matches all paths with that prefix`,
+		fmt.Sprintf(rule, `path_prefix = ["/*"]`):                                                                  `path_prefix = ["/"] matches all`,
 		fmt.Sprintf(rule, `path_regex = "\b(a|b)"`):                                                                "single quotes",
 		fmt.Sprintf(rule, `header_regex = ["User-Agent: bot\b"]`):                                                  "single quotes",
 		"[[frontend]]\nlisten = \":443\"\npool = \"web\"\n[pool.web]\n":                                            "[frontend.tls]",
@@ -65,7 +65,7 @@ func TestTypedNumbersAndDurationsAreUnderstood(t *testing.T) {
 		"10k": {"", "10000"}, "64 KB": {"", "65536"}, "1GiB": {"", "1073741824"}, "50 %": {"", "50"}, "1.234.567": {"", "1234567"}, "12 bytes": {"", "12"},
 		"five": {}, "1.5": {"1.5s", ""}, "": {}, "-1": {}, "99999999999999999999": {"99999999999999999999s", ""},
 	} {
-		if got := [2]string{spanMeant(typed), numberMeant(typed)}; got != want {
+		if got := [2]string{suggestDuration(typed), suggestNumber(typed)}; got != want {
 			t.Errorf("%q: %q, want %q", typed, got, want)
 		}
 	}
@@ -76,18 +76,18 @@ func TestWhatRemediesNameIsGood(t *testing.T) {
 	for _, typed := range []string{
 		"http://10.0.0.1:81/", "2001:db8::1:81", "2001:db8::1", "[2001:db8::1]", " 10.0.0.1:81 ", "10.0.0.1/24:81", "10.0.0.1", "app.internal", "https://app.internal/x",
 	} {
-		meant := endpointMeant(typed, 80)
+		meant := suggestEndpoint(typed, 80)
 		if _, _, ok := backendName(meant); !ok && !isSeed(meant) || slices.Contains([]string{"", typed}, meant) {
 			t.Errorf("%q: %q", typed, meant)
 		}
 	}
 	for _, typed := range []string{"10.0.0.1:0", "10.0.0.1:99999", "a b", ":80", "", "10.0.0.300", "/run/a.sock", "::::"} {
-		if meant := endpointMeant(typed, 80); meant != "" {
+		if meant := suggestEndpoint(typed, 80); meant != "" {
 			t.Errorf("%q: %q", typed, meant)
 		}
 	}
 	for typed, want := range map[string]string{"10.000.010.1": "10.0.10.1", "10.0.0.1/24": "10.0.0.1", "[2001:db8::1]:80": "2001:db8::1", "10.0.0.300": "", "10..0.1": ""} {
-		if a, ok := addressMeant(typed); ok != (want != "") || ok && a.String() != want {
+		if a, ok := suggestAddress(typed); ok != (want != "") || ok && a.String() != want {
 			t.Errorf("%q: %v", typed, a)
 		}
 	}

@@ -46,7 +46,7 @@ type Flags struct {
 func FromFlags(f Flags) (*Config, error) {
 	c := &checker{files: files{read: readKeyFile}}
 	if f.Pool == "" && !f.addressOnly() {
-		c.add(place{file: "--pool"}, "is needed where there is no configuration file", "name the pool that the apps join: --pool web")
+		c.add(position{file: "--pool"}, "is needed where there is no configuration file", "name the pool that the apps join: --pool web")
 		f.Pool = "unnamed"
 	}
 	cfg := c.config("", f.tree())
@@ -75,33 +75,33 @@ func (c *checker) nodeFor(o Overrides) Node {
 	if o.Name == "" {
 		var err error
 		if name.V, err = os.Hostname(); err != nil {
-			c.add(place{file: "--name"}, fmt.Sprintf("is needed: this machine's host name cannot be found: %v", err), "give it: --name lb1")
+			c.add(position{file: "--name"}, fmt.Sprintf("is needed: this machine's host name cannot be found: %v", err), "give it: --name lb1")
 			return Node{}
 		}
-		name.At = place{file: "--name"}
+		name.At = position{file: "--name"}
 	}
 	c.name(name, "this node's name")
 
-	flags := newTable(place{file: "flags"})
+	flags := newTable(position{file: "flags"})
 	flags.flag("interface", "--interface", kindText, o.Interface)
 	flags.flag("priority", "--priority", kindNumber, o.Priority)
 	flags.flag("advertise", "--advertise", kindText, o.Advertise)
 	var raw rawNode
 	c.fill(&raw, flags, "node")
-	given := c.node(name.V, &raw)
+	fromFlags := c.node(name.V, &raw)
 
 	node, ok := c.cfg.Nodes[name.V]
 	if !ok {
-		return given
+		return fromFlags
 	}
 	if raw.Interface.Set {
-		node.Interface = given.Interface
+		node.Interface = fromFlags.Interface
 	}
 	if raw.Priority.Set {
-		node.Priority = given.Priority
+		node.Priority = fromFlags.Priority
 	}
 	if raw.Advertise.Set {
-		node.Advertise = given.Advertise
+		node.Advertise = fromFlags.Advertise
 	}
 	return node
 }
@@ -126,7 +126,7 @@ func (c *Config) Misnamed() string {
 
 // logFor returns the log's settings. The flag overrides the file.
 func (c *checker) logFor(o Overrides) Log {
-	flags := newTable(place{file: "flags"})
+	flags := newTable(position{file: "flags"})
 	flags.flag("level", "--log-level", kindText, strings.ToLower(o.LogLevel))
 	var raw rawLogging
 	c.fill(&raw, flags, "log")
@@ -136,14 +136,14 @@ func (c *checker) logFor(o Overrides) Log {
 	return Log{Level: level(raw.Level)}
 }
 
-// addressOnly says that the VIP is for another service on this host.
+// addressOnly reports whether the VIP is for another service on this host.
 func (f *Flags) addressOnly() bool {
 	return len(f.VIPs) > 0 && f.Pool == "" && len(f.Listen)+len(f.Backends) == 0 && f.Check == ""
 }
 
 // tree returns the tree of a file with the same content.
 func (f *Flags) tree() *node {
-	at := place{file: "flags"}
+	at := position{file: "flags"}
 	cluster, control := newTable(at), newTable(at)
 	cluster.flags("join", "--join", f.Join)
 	cluster.flag("gossip", "--gossip", kindText, f.Gossip)
@@ -195,7 +195,7 @@ func (f *Flags) tree() *node {
 
 // flagValue is a value that was given as a flag.
 func flagValue(flag string, k kind, value string) *node {
-	at := place{file: flag, flag: &flagText{
+	at := position{file: flag, flag: &flagText{
 		col: utf8.RuneCountInString(flag) + 2, width: max(1, utf8.RuneCountInString(value)), text: printable(flag + " " + value),
 	}}
 	return &node{kind: k, text: value, key: at, at: at}
@@ -213,7 +213,7 @@ func (n *node) flags(key, flag string, values []string) {
 	if len(values) == 0 {
 		return
 	}
-	list := &node{kind: kindList, key: place{file: flag}, at: place{file: flag}}
+	list := &node{kind: kindList, key: position{file: flag}, at: position{file: flag}}
 	for _, v := range values {
 		list.items = append(list.items, flagValue(flag, kindText, v))
 	}

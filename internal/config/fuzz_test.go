@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/pelletier/go-toml/v2"
+	"github.com/tandem-lb/tandem/internal/sys/textfile"
 )
 
 // For any text there must be no panic, and either a complete configuration or errors that point into the text.
@@ -17,8 +18,9 @@ func FuzzParse(f *testing.F) {
 	f.Add("[[vip]]\naddress=1\n[vip]\n[vip.x]\nvip = \n'a'.\"b\" = '''x\ny'''\r\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		cfg, err := Parse("fuzz.toml", []byte(text), readTestKey)
+		decoded, _ := textfile.Decode([]byte(text))
 		if err == nil {
-			if invalid := toml.Unmarshal([]byte(strings.TrimPrefix(text, "\uFEFF")), &map[string]any{}); invalid != nil {
+			if invalid := toml.Unmarshal(decoded, &map[string]any{}); invalid != nil {
 				t.Errorf("accepted what is not TOML: %v", invalid)
 			}
 			for _, front := range cfg.Frontends {
@@ -37,7 +39,7 @@ func FuzzParse(f *testing.F) {
 		if cfg != nil || !errors.As(err, &errs) || len(errs) == 0 {
 			t.Fatalf("%v beside %#v", cfg, err)
 		}
-		lines := strings.Count(text, "\n") + 1
+		lines := strings.Count(string(decoded), "\n") + 1
 		for _, e := range errs {
 			if e.Msg == "" || e.Line > lines || e.Line > 0 && (e.Col < 1 || e.Width < 1) || strings.ContainsAny(e.Source, "\n\x1b") {
 				t.Errorf("%#v for %d lines", e, lines)

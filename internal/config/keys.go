@@ -18,7 +18,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/tandem-lb/tandem/internal/textfile"
+	"github.com/tandem-lb/tandem/internal/sys/textfile"
 )
 
 const (
@@ -103,7 +103,7 @@ func (f *files) keysAndPublic(t text) ([][]byte, []ed25519.PublicKey) {
 	}
 	data, err := f.text(t.V)
 	if err != nil {
-		f.add(t.At, fmt.Sprintf("cannot read the key file: %v", plain(err)), readRemedy(t.V, err))
+		f.add(t.At, fmt.Sprintf("cannot read the key file: %v", withoutPath(err)), readRemedy(t.V, err))
 		return nil, nil
 	}
 	if len(data) > maxKeyFile {
@@ -118,8 +118,8 @@ func (f *files) keysAndPublic(t text) ([][]byte, []ed25519.PublicKey) {
 	return keys, public
 }
 
-// plain removes "open PATH:" from an error, since the line above it already shows the path.
-func plain(err error) error {
+// withoutPath removes "open PATH:" from an error, since the line above it already shows the path.
+func withoutPath(err error) error {
 	var perr *fs.PathError
 	if errors.As(err, &perr) {
 		return perr.Err
@@ -159,7 +159,7 @@ func parseKeys(data []byte) ([][]byte, []ed25519.PublicKey, error) {
 		if s == "" || s[0] == '#' {
 			continue
 		}
-		if words := strings.Fields(s); words[0] == provenWord {
+		if words := strings.Fields(s); words[0] == publicKeyPrefix {
 			key, err := parsePublic(strings.Join(words[1:], ""))
 			if err != nil {
 				return nil, nil, fmt.Errorf("line %d: %w", number, err)
@@ -235,6 +235,12 @@ func WriteKeys(gossip, balancer string) error {
 // WriteKey creates a key of 32 bytes in a new file that only its owner may read, followed by the lines in more. It
 // never changes an existing file.
 func WriteKey(path string, more ...string) error {
+	var key [32]byte
+	rand.Read(key[:]) // never fails
+	return writeKeyFile(path, append([]string{base64.StdEncoding.EncodeToString(key[:])}, more...))
+}
+
+func writeKeyFile(path string, lines []string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("%s is there already, and is left as it is; name another file, or remove it if nobody uses it", path)
@@ -242,9 +248,6 @@ func WriteKey(path string, more ...string) error {
 	if err != nil {
 		return fmt.Errorf("write a key: %w", err)
 	}
-	var key [32]byte
-	rand.Read(key[:]) // never fails
-	lines := append([]string{base64.StdEncoding.EncodeToString(key[:])}, more...)
 	_, err = fmt.Fprintln(f, strings.Join(lines, "\n"))
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		os.Remove(path)
@@ -253,8 +256,8 @@ func WriteKey(path string, more ...string) error {
 	return nil
 }
 
-// provenWord begins the line of a gossip key file with a public key of the balancers.
-const provenWord = "balancer"
+// publicKeyPrefix begins the line of a gossip key file with a public key of the balancers.
+const publicKeyPrefix = "balancer"
 
 // ProofKey derives a signing key from a balancer key; nil for nil. With it, balancers prove their identity to agents,
 // and to each other when they give orders. It has no other use, and the balancer key cannot be derived from it.
@@ -273,14 +276,14 @@ func ProofKey(balancerKey []byte) ed25519.PrivateKey {
 // not a secret.
 func PublicLine(balancerKey []byte) string {
 	public := ProofKey(balancerKey).Public().(ed25519.PublicKey)
-	return provenWord + " " + base64.StdEncoding.EncodeToString(public)
+	return publicKeyPrefix + " " + base64.StdEncoding.EncodeToString(public)
 }
 
-// parsePublic parses the text after provenWord.
+// parsePublic parses the text after publicKeyPrefix.
 func parsePublic(s string) (ed25519.PublicKey, error) {
 	key, err := base64.StdEncoding.DecodeString(s)
 	if err != nil || len(key) != ed25519.PublicKeySize {
-		return nil, fmt.Errorf("%q is not followed by the base64 text of %d bytes", provenWord, ed25519.PublicKeySize)
+		return nil, fmt.Errorf("%q is not followed by the base64 text of %d bytes", publicKeyPrefix, ed25519.PublicKeySize)
 	}
 	return key, nil
 }

@@ -54,7 +54,7 @@ const labelPrefix = "tandem."
 // Lists are separated by commas. Labels are in lower case. The error is of type [Errors].
 func ParseLabels(labels map[string]string) (*Labelled, error) {
 	c := &agentChecker{files: files{read: readKeyFile}}
-	root := newTable(place{file: "labels"})
+	root := newTable(position{file: "labels"})
 	known := kindsBelow(reflect.TypeFor[rawLabels](), labelPrefix)
 	for _, label := range slices.Sorted(maps.Keys(labels)) {
 		if !strings.HasPrefix(label, labelPrefix) {
@@ -72,7 +72,7 @@ func ParseLabels(labels map[string]string) (*Labelled, error) {
 		if !ok {
 			near := didYouMean(full, slices.Sorted(maps.Keys(known)))
 			if !strings.HasPrefix(near, "did you mean") {
-				near = "they are called as the keys of [[app]] in the agent's reference"
+				near = "labels are named after the keys of [[app]] in the agent's reference"
 			}
 			c.add(at, "there is no such label", near)
 			continue
@@ -83,7 +83,7 @@ func ParseLabels(labels map[string]string) (*Labelled, error) {
 		}
 		switch lower := strings.ToLower(value); {
 		case table.fields[key] != nil:
-			c.add(at, "says again what another label says", "leave out one of them")
+			c.add(at, "duplicates another label", "leave out one of them")
 		case want == kindList:
 			table.flags(key, "label "+label, split(value))
 		case want == kindBool && (lower == "true" || lower == "false"):
@@ -126,11 +126,11 @@ func kindsBelow(t reflect.Type, prefix string) map[string]kind {
 	for _, f := range reflect.VisibleFields(t) {
 		name := f.Tag.Get("toml")
 		switch f.Type {
-		case reflect.TypeFor[text](), reflect.TypeFor[span]():
+		case reflect.TypeFor[text](), reflect.TypeFor[duration]():
 			all[prefix+name] = kindText
 		case reflect.TypeFor[number]():
 			all[prefix+name] = kindNumber
-		case reflect.TypeFor[toggle]():
+		case reflect.TypeFor[boolean]():
 			all[prefix+name] = kindBool
 		case reflect.TypeFor[list]():
 			all[prefix+name] = kindList

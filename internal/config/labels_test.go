@@ -36,9 +36,9 @@ func TestWrongLabelsAreNamed(t *testing.T) {
 		{"tandem.weight", "heavy", "must be a whole number"},
 		{"tandem.check.tls", "yes", "must be true or false"},
 		{"tandem.check.interval", "5", "is not a duration"},
-		{"tandem.name", "a:b", "has no colon"},
+		{"tandem.name", "a:b", "leave out the colon"},
 		{"tandem.tags", "zone", "is not a tag"},
-		{"tandem.check.http", "/x", "says again what another label says"},
+		{"tandem.check.http", "/x", "duplicates another label"},
 	} {
 		_, err := ParseLabels(map[string]string{"tandem.pool": "web", "tandem.port": "3000", "tandem.check": "/", tc[0]: tc[1]})
 		if err == nil || !strings.Contains(err.Error(), tc[2]) || !strings.Contains(err.Error(), "label "+tc[0]) {

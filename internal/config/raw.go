@@ -28,6 +28,7 @@ type rawConfig struct {
 	Template []*rawTemplate       `toml:"template" max:"32" reload:"live"`
 	Access   rawAccess            `toml:"access_log" reload:"live"`
 	ACME     rawACME              `toml:"acme" reload:"live"`
+	Labels   rawLabelTable        `toml:"labels" reload:"live"`
 	Tracing  rawTracing           `toml:"tracing" reload:"live"`
 	Control  rawControl           `toml:"control"`
 	Proxy    rawProxy             `toml:"proxy"`
@@ -48,52 +49,63 @@ type rawNode struct {
 
 type rawCluster struct {
 	table
-	Join            list   `toml:"join" max:"64" reload:"live"`
-	Gossip          text   `toml:"gossip" default:":7946"`
-	GossipKeyFile   text   `toml:"gossip_key_file" reload:"live"`
-	BalancerKeyFile text   `toml:"balancer_key_file" reload:"live"`
-	AdvertPort      number `toml:"advert_port" default:"7947" min:"1" max:"65535"`
-	AdvertInterval  span   `toml:"advert_interval" default:"20ms" min:"5ms" max:"10s"`
-	Policy          text   `toml:"policy" default:"availability" oneof:"availability,safety"`
+	Join            list     `toml:"join" max:"64" reload:"live"`
+	Gossip          text     `toml:"gossip" default:":7946"`
+	GossipKeyFile   text     `toml:"gossip_key_file" reload:"live"`
+	BalancerKeyFile text     `toml:"balancer_key_file" reload:"live"`
+	AdvertPort      number   `toml:"advert_port" default:"7947" min:"1" max:"65535"`
+	AdvertInterval  duration `toml:"advert_interval" default:"20ms" min:"5ms" max:"10s"`
+	Policy          text     `toml:"policy" default:"availability" oneof:"availability,safety"`
+	Voters          list     `toml:"voters" max:"15"`
+	Apply           boolean  `toml:"apply" default:"false" reload:"live"`
 }
 
 type rawVIP struct {
 	table
-	Address   text   `toml:"address" need:"192.168.42.42"`
-	Interface text   `toml:"interface"`
-	Prefix    number `toml:"prefix" default:"0" min:"0" max:"128"`
-	Label     text   `toml:"label"`
-	Group     text   `toml:"group" default:"default"`
-	Preempt   toggle `toml:"preempt" default:"false" reload:"live"`
-	Spread    toggle `toml:"spread" default:"false" reload:"live"`
+	Address   text    `toml:"address" need:"192.168.42.42"`
+	Interface text    `toml:"interface"`
+	Prefix    number  `toml:"prefix" default:"0" min:"0" max:"128"`
+	Label     text    `toml:"label"`
+	Group     text    `toml:"group" default:"default"`
+	Preempt   boolean `toml:"preempt" default:"false" reload:"live"`
+	Spread    boolean `toml:"spread" default:"false" reload:"live"`
 
-	Claim       text `toml:"claim" default:"announce" oneof:"announce,hook"`
-	Hook        list `toml:"hook" max:"32"`
-	HookTimeout span `toml:"hook_timeout" default:"10s" min:"100ms" max:"45s"`
+	Routes list `toml:"routes" max:"64" reload:"live"`
+
+	Claim       text     `toml:"claim" default:"announce" oneof:"announce,hook"`
+	Hook        list     `toml:"hook" max:"32"`
+	HookTimeout duration `toml:"hook_timeout" default:"10s" min:"100ms" max:"45s"`
 }
 
 type rawFrontend struct {
 	table
-	Name           text   `toml:"name"`
-	Listen         text   `toml:"listen" need:":80"`
-	Pool           text   `toml:"pool"`
-	HeaderTimeout  span   `toml:"header_timeout" default:"10s" min:"100ms" max:"10m"`
-	IdleTimeout    span   `toml:"idle_timeout" default:"60s" min:"100ms" max:"24h"`
-	ClientTimeout  span   `toml:"client_timeout" default:"30s" min:"100ms" max:"24h"`
-	HalfClose      span   `toml:"half_close_timeout" default:"2s" min:"10ms" max:"24h"`
-	TunnelTimeout  span   `toml:"tunnel_timeout" default:"1h" min:"100ms" max:"168h"`
-	MaxHeaderBytes number `toml:"max_header_bytes" default:"16384" min:"1024" max:"65535"`
-	MaxBodyBytes   number `toml:"max_body_bytes" default:"0" min:"0" max:"1099511627776"`
-	MinRate        number `toml:"min_rate" default:"128" min:"0" max:"1048576"`
-	Forwarded      text   `toml:"forwarded" default:"x-forwarded" oneof:"x-forwarded,forwarded,both,none"`
-	Trusted        list   `toml:"trusted" max:"100"`
-	Via            text   `toml:"via"`
-	ClientHeader   text   `toml:"client_address_header"`
-	RequestID      text   `toml:"request_id_header"`
-	HostHeader     text   `toml:"host_header"`
+	Name            text     `toml:"name"`
+	Listen          text     `toml:"listen" need:":80"`
+	Pool            text     `toml:"pool"`
+	HeaderTimeout   duration `toml:"header_timeout" default:"10s" min:"100ms" max:"10m"`
+	IdleTimeout     duration `toml:"idle_timeout" default:"60s" min:"100ms" max:"24h"`
+	ClientTimeout   duration `toml:"client_timeout" default:"30s" min:"100ms" max:"24h"`
+	HalfClose       duration `toml:"half_close_timeout" default:"2s" min:"10ms" max:"24h"`
+	TunnelTimeout   duration `toml:"tunnel_timeout" default:"1h" min:"100ms" max:"168h"`
+	MaxHeaderBytes  number   `toml:"max_header_bytes" default:"16384" min:"1024" max:"65535"`
+	MaxHeaderFields number   `toml:"max_header_fields" default:"100" min:"16" max:"1000"`
+	MaxBodyBytes    number   `toml:"max_body_bytes" default:"0" min:"0" max:"1099511627776"`
+	MinRate         number   `toml:"min_rate" default:"128" min:"0" max:"1048576"`
+	Forwarded       text     `toml:"forwarded" default:"x-forwarded" oneof:"x-forwarded,forwarded,both,none"`
+	Trusted         list     `toml:"trusted" max:"100"`
+	TrustedHeader   text     `toml:"trusted_header"`
+	Via             text     `toml:"via"`
+	ClientHeader    text     `toml:"client_address_header"`
+	RequestID       text     `toml:"request_id_header"`
+	HostHeader      text     `toml:"host_header"`
+	RawPaths        boolean  `toml:"raw_paths" default:"false"`
 
-	Mode            text           `toml:"mode" default:"http" oneof:"http,tcp,udp,forward"`
+	Mode            text           `toml:"mode" default:"http" oneof:"http,tcp,udp,forward,nat"`
+	NATSource       text           `toml:"nat_source" default:"vip"`
 	SNIPools        list           `toml:"sni_pools" max:"1000"`
+	PlainPool       text           `toml:"plain_pool"`
+	LabelHosts      list           `toml:"label_hosts" max:"100"`
+	Entrypoints     list           `toml:"entrypoints" max:"16"`
 	AcceptProxy     list           `toml:"accept_proxy" max:"100"`
 	Redirect        text           `toml:"redirect" default:"none" oneof:"none,https"`
 	ResponseHeaders list           `toml:"response_headers" max:"64"`
@@ -104,13 +116,15 @@ type rawFrontend struct {
 	SourceRate      text           `toml:"source_rate"`
 	SourcePrefix6   number         `toml:"source_prefix6" default:"64" min:"32" max:"128"`
 	SourceTable     number         `toml:"source_table" default:"65536" min:"1024" max:"4194304"`
-	AccessLog       toggle         `toml:"access_log" default:"true"`
+	AccessLog       boolean        `toml:"access_log" default:"true"`
+	LogFormat       text           `toml:"log_format"`
 	ErrorPages      list           `toml:"error_pages" max:"64"`
 	TLS             rawFrontendTLS `toml:"tls"`
-	HTTP3           toggle         `toml:"http3" default:"false"`
+	HTTP3           boolean        `toml:"http3" default:"false"`
 	HTTP2           rawHTTP2       `toml:"http2"`
 	Compression     rawCompression `toml:"compression"`
 	Rule            []*rawRule     `toml:"rule" max:"10000"`
+	Filter          []*rawFilter   `toml:"filter" max:"64"`
 }
 
 type rawCompression struct {
@@ -120,8 +134,8 @@ type rawCompression struct {
 	MinBytes   number `toml:"min_bytes" default:"1024" min:"0" max:"1073741824"`
 }
 
-type rawRule struct {
-	table
+// rawEntry has the keys that rules and filters share.
+type rawEntry struct {
 	Name       text `toml:"name"`
 	Host       list `toml:"host" max:"100"`
 	HostRegex  text `toml:"host_regex"`
@@ -134,10 +148,30 @@ type rawRule struct {
 	QueryRegex list `toml:"query_regex" max:"100"`
 	Source     list `toml:"source" max:"100"`
 	SourceRate text `toml:"source_rate"`
+	Auth       text `toml:"auth"`
 
+	NotHost       list `toml:"not_host" max:"100"`
+	NotMethod     list `toml:"not_method" max:"100"`
+	NotPath       list `toml:"not_path" max:"100"`
+	NotPathPrefix list `toml:"not_path_prefix" max:"100"`
+	NotPathRegex  text `toml:"not_path_regex"`
+	NotHeader     list `toml:"not_header" max:"100"`
+	NotSource     list `toml:"not_source" max:"100"`
+
+	SetRequest     list `toml:"set_request_headers" max:"64"`
+	AddRequest     list `toml:"add_request_headers" max:"64"`
+	RemoveRequest  list `toml:"remove_request_headers" max:"64"`
+	SetResponse    list `toml:"set_response_headers" max:"64"`
+	AddResponse    list `toml:"add_response_headers" max:"64"`
+	RemoveResponse list `toml:"remove_response_headers" max:"64"`
+}
+
+type rawRule struct {
+	table
+	rawEntry
 	MaxBodyBytes number `toml:"max_body_bytes" default:"0" min:"0" max:"1099511627776"`
 
-	Auth          text   `toml:"auth"`
+	Split         list   `toml:"split" max:"100"`
 	Pool          text   `toml:"pool"`
 	Redirect      text   `toml:"redirect"`
 	Status        number `toml:"status" default:"0" min:"0" max:"599"`
@@ -146,13 +180,28 @@ type rawRule struct {
 	ReplacePrefix text   `toml:"replace_prefix"`
 	Rewrite       text   `toml:"rewrite"`
 	RewriteRegex  text   `toml:"rewrite_regex"`
+}
 
-	SetRequest     list `toml:"set_request_headers" max:"64"`
-	AddRequest     list `toml:"add_request_headers" max:"64"`
-	RemoveRequest  list `toml:"remove_request_headers" max:"64"`
-	SetResponse    list `toml:"set_response_headers" max:"64"`
-	AddResponse    list `toml:"add_response_headers" max:"64"`
-	RemoveResponse list `toml:"remove_response_headers" max:"64"`
+type rawFilter struct {
+	table
+	rawEntry
+	Allow list `toml:"allow" max:"1000"`
+	Deny  list `toml:"deny" max:"1000"`
+
+	ForwardAuth        text     `toml:"forward_auth"`
+	ForwardAuthPath    text     `toml:"forward_auth_path" default:"/"`
+	ForwardAuthHeaders list     `toml:"forward_auth_headers" max:"32"`
+	ForwardAuthTimeout duration `toml:"forward_auth_timeout" default:"5s" min:"100ms" max:"1m"`
+
+	Pools           list `toml:"pools" max:"10000"`
+	RequireBackends list `toml:"require_backends" max:"100"`
+	FormatRequest   list `toml:"format_request_headers" max:"64"`
+	FormatResponse  list `toml:"format_response_headers" max:"64"`
+
+	EditRequest   list     `toml:"edit_request_headers" max:"64"`
+	EditResponse  list     `toml:"edit_response_headers" max:"64"`
+	Compression   boolean  `toml:"compression" default:"true"`
+	ServerTimeout duration `toml:"server_timeout" min:"100ms" max:"24h"`
 }
 
 type rawAuth struct {
@@ -163,25 +212,25 @@ type rawAuth struct {
 
 type rawHTTP2 struct {
 	table
-	Enabled      toggle `toml:"enabled" default:"true"`
-	H2C          toggle `toml:"h2c" default:"false"`
-	MaxStreams   number `toml:"max_concurrent_streams" default:"100" min:"1" max:"1000"`
-	StreamWindow number `toml:"stream_window_bytes" default:"262144" min:"65535" max:"16777216"`
-	Window       number `toml:"window_bytes" default:"8388608" min:"65535" max:"16777216"`
+	Enabled      boolean `toml:"enabled" default:"true"`
+	H2C          boolean `toml:"h2c" default:"false"`
+	MaxStreams   number  `toml:"max_concurrent_streams" default:"100" min:"1" max:"1000"`
+	StreamWindow number  `toml:"stream_window_bytes" default:"262144" min:"65535" max:"16777216"`
+	Window       number  `toml:"window_bytes" default:"8388608" min:"65535" max:"16777216"`
 }
 
 type rawFrontendTLS struct {
 	table
-	Certificates      list   `toml:"certificates" max:"1000"`
-	Names             list   `toml:"names" max:"1000"`
-	Email             text   `toml:"email"`
-	MinVersion        text   `toml:"min_version" default:"1.2" oneof:"1.2,1.3"`
-	Ciphers           list   `toml:"ciphers" max:"32"`
-	ClientCAFile      text   `toml:"client_ca_file"`
-	ClientCertificate text   `toml:"client_certificate" default:"required" oneof:"required,optional"`
-	StrictSNI         toggle `toml:"strict_sni" default:"false"`
-	SessionTickets    toggle `toml:"session_tickets" default:"true"`
-	HandshakeTimeout  span   `toml:"handshake_timeout" default:"10s" min:"100ms" max:"10m"`
+	Certificates      list     `toml:"certificates" max:"1000"`
+	Names             list     `toml:"names" max:"1000"`
+	Email             text     `toml:"email"`
+	MinVersion        text     `toml:"min_version" default:"1.2" oneof:"1.2,1.3"`
+	Ciphers           list     `toml:"ciphers" max:"32"`
+	ClientCAFile      text     `toml:"client_ca_file"`
+	ClientCertificate text     `toml:"client_certificate" default:"required" oneof:"required,optional"`
+	StrictSNI         boolean  `toml:"strict_sni" default:"false"`
+	SessionTickets    boolean  `toml:"session_tickets" default:"true"`
+	HandshakeTimeout  duration `toml:"handshake_timeout" default:"10s" min:"100ms" max:"10m"`
 }
 
 type rawPool struct {
@@ -190,69 +239,80 @@ type rawPool struct {
 	HashOn         text         `toml:"hash_on" default:"source"`
 	HashFactor     number       `toml:"hash_balance_factor" default:"0" min:"0" max:"65535"`
 	Backends       list         `toml:"backends" max:"10000"`
-	ConnectTimeout span         `toml:"connect_timeout" default:"1s" min:"10ms" max:"1m"`
-	ServerTimeout  span         `toml:"server_timeout" default:"30s" min:"100ms" max:"24h"`
-	IdleTimeout    span         `toml:"idle_timeout" default:"4s" min:"10ms" max:"24h"`
+	ConnectTimeout duration     `toml:"connect_timeout" default:"1s" min:"10ms" max:"1m"`
+	ServerTimeout  duration     `toml:"server_timeout" default:"30s" min:"100ms" max:"24h"`
+	IdleTimeout    duration     `toml:"idle_timeout" default:"4s" min:"10ms" max:"24h"`
 	MaxIdle        number       `toml:"max_idle" default:"1000" min:"1" max:"10000"`
 	Retries        number       `toml:"retries" default:"2" min:"0" max:"10"`
 	Allow          list         `toml:"allow" max:"100"`
 	AllowTags      list         `toml:"allow_tags" max:"16"`
 	SpeakFor       list         `toml:"speak_for" max:"100"`
 	BackupTags     list         `toml:"backup_tags" max:"16"`
-	SlowStart      span         `toml:"slowstart" default:"0s" min:"0s" max:"1h"`
+	SlowStart      duration     `toml:"slowstart" default:"0s" min:"0s" max:"1h"`
 	MaxConn        number       `toml:"maxconn" default:"0" min:"0" max:"1000000"`
 	Queue          number       `toml:"queue" default:"1000" min:"0" max:"100000"`
-	QueueTimeout   span         `toml:"queue_timeout" default:"5s" min:"10ms" max:"10m"`
+	QueueTimeout   duration     `toml:"queue_timeout" default:"5s" min:"10ms" max:"10m"`
 	PanicThreshold number       `toml:"panic_threshold" default:"0" min:"0" max:"100"`
-	OneBackup      toggle       `toml:"one_backup" default:"false"`
-	CloseOnDown    toggle       `toml:"close_on_down" default:"false"`
+	OneBackup      boolean      `toml:"one_backup" default:"false"`
+	CloseOnDown    boolean      `toml:"close_on_down" default:"false"`
 	MinBackends    number       `toml:"min_backends" default:"0" min:"0" max:"1000"`
-	MinAfter       span         `toml:"min_backends_after" default:"5s" min:"1s" max:"10m"`
+	MinAfter       duration     `toml:"min_backends_after" default:"5s" min:"1s" max:"10m"`
 	Check          rawPoolCheck `toml:"check"`
 	SendProxy      text         `toml:"send_proxy" default:"none" oneof:"none,v1,v2"`
 	Protocol       text         `toml:"protocol" default:"http1" oneof:"http1,h2"`
+
+	Nameservers list `toml:"nameservers" max:"8"`
+	ErrorPages  list `toml:"error_pages" max:"64"`
 
 	TLS    rawPoolTLS `toml:"tls"`
 	Sticky rawSticky  `toml:"sticky"`
 
 	RetryBudget      number     `toml:"retry_budget" default:"20" min:"0" max:"100"`
+	RetryDelay       duration   `toml:"retry_delay" default:"0s" min:"0s" max:"10s"`
 	RetryBudgetFloor number     `toml:"retry_budget_floor" default:"10" min:"0" max:"10000"`
 	Outlier          rawOutlier `toml:"outlier"`
 }
 
 type rawOutlier struct {
 	table
-	Consecutive5xx    number `toml:"consecutive_5xx" default:"0" min:"0" max:"10000"`
-	ConsecutiveErrors number `toml:"consecutive_errors" default:"0" min:"0" max:"10000"`
-	EjectionTime      span   `toml:"ejection_time" default:"30s" min:"100ms" max:"24h"`
-	MaxEjectionTime   span   `toml:"max_ejection_time" default:"5m" min:"100ms" max:"24h"`
-	MaxEjected        number `toml:"max_ejected" default:"10" min:"1" max:"100"`
+	Consecutive5xx    number   `toml:"consecutive_5xx" default:"0" min:"0" max:"10000"`
+	ConsecutiveErrors number   `toml:"consecutive_errors" default:"0" min:"0" max:"10000"`
+	EjectionTime      duration `toml:"ejection_time" default:"30s" min:"100ms" max:"24h"`
+	MaxEjectionTime   duration `toml:"max_ejection_time" default:"5m" min:"100ms" max:"24h"`
+	MaxEjected        number   `toml:"max_ejected" default:"10" min:"1" max:"100"`
 }
 
 type rawSticky struct {
 	table
-	Cookie   text `toml:"cookie"`
-	MaxAge   span `toml:"max_age" default:"0s" min:"0s" max:"720h"`
-	SameSite text `toml:"same_site" default:"lax" oneof:"lax,strict,none"`
+	Cookie   text     `toml:"cookie"`
+	MaxAge   duration `toml:"max_age" default:"0s" min:"0s" max:"720h"`
+	SameSite text     `toml:"same_site" default:"lax" oneof:"lax,strict,none,unset"`
+	Secure   text     `toml:"secure" default:"tls" oneof:"tls,always,never"`
+	Domain   text     `toml:"domain"`
+	HTTPOnly boolean  `toml:"http_only" default:"true"`
 }
 
 type rawPoolTLS struct {
 	table
-	CAFile      text   `toml:"ca_file"`
-	ServerName  text   `toml:"server_name"`
-	MinVersion  text   `toml:"min_version" default:"1.2" oneof:"1.2,1.3"`
-	Certificate text   `toml:"certificate"`
-	Verify      toggle `toml:"verify" default:"true"`
+	CAFile      text    `toml:"ca_file"`
+	ServerName  text    `toml:"server_name"`
+	MinVersion  text    `toml:"min_version" default:"1.2" oneof:"1.2,1.3"`
+	Certificate text    `toml:"certificate"`
+	Verify      boolean `toml:"verify" default:"true"`
 }
 
 // rawCheck contains the keys that the checks of pools and agents have in common.
 type rawCheck struct {
 	table
-	HTTP    text   `toml:"http"`
-	TCP     toggle `toml:"tcp"`
-	GRPC    toggle `toml:"grpc" default:"false"`
-	LDAP    toggle `toml:"ldap" default:"false"`
-	Service text   `toml:"service"`
+	HTTP    text    `toml:"http"`
+	TCP     boolean `toml:"tcp"`
+	GRPC    boolean `toml:"grpc" default:"false"`
+	LDAP    boolean `toml:"ldap" default:"false"`
+	Service text    `toml:"service"`
+
+	MySQL    boolean `toml:"mysql" default:"false"`
+	Postgres boolean `toml:"postgres" default:"false"`
+	User     text    `toml:"user"`
 
 	Method      text   `toml:"method" default:"GET" oneof:"GET,HEAD,OPTIONS,POST,PUT"`
 	Host        text   `toml:"host"`
@@ -263,24 +323,28 @@ type rawCheck struct {
 	ExpectRegex text   `toml:"expect_regex"`
 	ExpectBytes number `toml:"expect_bytes" default:"16384" min:"1" max:"1048576"`
 
-	Interval span   `toml:"interval" default:"1s" min:"50ms" max:"1h"`
-	Timeout  span   `toml:"timeout" default:"1s" min:"10ms" max:"1m"`
-	Rise     number `toml:"rise" default:"2" min:"1" max:"100"`
-	Fall     number `toml:"fall" default:"3" min:"1" max:"100"`
+	Interval duration `toml:"interval" default:"1s" min:"50ms" max:"1h"`
+	Timeout  duration `toml:"timeout" default:"1s" min:"10ms" max:"1m"`
+	Rise     number   `toml:"rise" default:"2" min:"1" max:"100"`
+	Fall     number   `toml:"fall" default:"3" min:"1" max:"100"`
 }
 
 // rawPoolCheck is the check of a pool.
 type rawPoolCheck struct {
 	rawCheck
-	Port       number `toml:"port" default:"0" min:"0" max:"65535"`
-	Protocol   text   `toml:"protocol" oneof:"http1,h2"`
-	TLS        toggle `toml:"tls"`
-	ServerName text   `toml:"server_name"`
-	CAFile     text   `toml:"ca_file"`
-	Verify     toggle `toml:"verify" default:"true"`
-	Jitter     number `toml:"jitter" default:"10" min:"0" max:"100"`
+	Port       number  `toml:"port" default:"0" min:"0" max:"65535"`
+	Protocol   text    `toml:"protocol" oneof:"http1,h2"`
+	TLS        boolean `toml:"tls"`
+	ServerName text    `toml:"server_name"`
+	CAFile     text    `toml:"ca_file"`
+	Verify     boolean `toml:"verify" default:"true"`
+	Jitter     number  `toml:"jitter" default:"10" min:"0" max:"100"`
 
-	Steps []*rawStep `toml:"steps" max:"16"`
+	FastInterval duration `toml:"fast_interval" min:"50ms" max:"1h"`
+	DownInterval duration `toml:"down_interval" min:"50ms" max:"1h"`
+
+	Steps   []*rawStep `toml:"steps" max:"16"`
+	Command list       `toml:"command"`
 }
 
 type rawStep struct {
@@ -292,58 +356,63 @@ type rawStep struct {
 
 type rawTrack struct {
 	table
-	Command  list   `toml:"command" max:"32" need:"/path/of/program"`
-	Interval span   `toml:"interval" default:"1s" min:"100ms" max:"1h"`
-	Timeout  span   `toml:"timeout" default:"1s" min:"10ms" max:"1m"`
-	Rise     number `toml:"rise" default:"2" min:"1" max:"100"`
-	Fall     number `toml:"fall" default:"3" min:"1" max:"100"`
-	Weight   number `toml:"weight" default:"64" min:"1" max:"255"`
+	Command  list     `toml:"command" max:"32" need:"/path/of/program"`
+	Interval duration `toml:"interval" default:"1s" min:"100ms" max:"1h"`
+	Timeout  duration `toml:"timeout" default:"1s" min:"10ms" max:"1m"`
+	Rise     number   `toml:"rise" default:"2" min:"1" max:"100"`
+	Fall     number   `toml:"fall" default:"3" min:"1" max:"100"`
+	Weight   number   `toml:"weight" default:"64" min:"1" max:"255"`
+	Groups   list     `toml:"groups" max:"64"`
 }
 
 type rawHook struct {
 	table
-	Events      list   `toml:"events" need:"member-join"`
-	Command     list   `toml:"command" need:"/usr/local/bin/handler"`
-	Name        text   `toml:"name"`
-	Format      text   `toml:"format" default:"json" oneof:"json,serf"`
-	SerfTags    list   `toml:"serf_tags" max:"32"`
-	User        text   `toml:"user" default:"tandem-hook"`
-	Timeout     span   `toml:"timeout" default:"30s" min:"100ms" max:"1h"`
-	Concurrency number `toml:"concurrency" default:"1" min:"1" max:"16"`
-	Queue       number `toml:"queue" default:"256" min:"1" max:"4096"`
-	ActiveOnly  toggle `toml:"active_only" default:"false"`
+	Events      list     `toml:"events" need:"member-join"`
+	Command     list     `toml:"command" need:"/usr/local/bin/handler"`
+	Name        text     `toml:"name"`
+	Format      text     `toml:"format" default:"json" oneof:"json,serf"`
+	SerfTags    list     `toml:"serf_tags" max:"32"`
+	User        text     `toml:"user" default:"tandem-hook"`
+	Timeout     duration `toml:"timeout" default:"30s" min:"100ms" max:"1h"`
+	Concurrency number   `toml:"concurrency" default:"1" min:"1" max:"16"`
+	Queue       number   `toml:"queue" default:"256" min:"1" max:"4096"`
+	ActiveOnly  boolean  `toml:"active_only" default:"false"`
 }
 
 type rawTemplate struct {
 	table
-	Source     text   `toml:"source" need:"/etc/tandem/haproxy.cfg.tmpl"`
-	Target     text   `toml:"target" need:"/etc/haproxy/haproxy.cfg"`
-	Check      list   `toml:"check" max:"32"`
-	Reload     list   `toml:"reload" max:"32"`
-	User       text   `toml:"user" default:"tandem-hook"`
-	Timeout    span   `toml:"timeout" default:"30s" min:"100ms" max:"1h"`
-	Quiescence span   `toml:"quiescence" default:"500ms" min:"10ms" max:"1m"`
-	Keep       number `toml:"keep" default:"3" min:"0" max:"100"`
+	Source     text     `toml:"source" need:"/etc/tandem/haproxy.cfg.tmpl"`
+	Target     text     `toml:"target" need:"/etc/haproxy/haproxy.cfg"`
+	Check      list     `toml:"check" max:"32"`
+	Reload     list     `toml:"reload" max:"32"`
+	User       text     `toml:"user" default:"tandem-hook"`
+	Timeout    duration `toml:"timeout" default:"30s" min:"100ms" max:"1h"`
+	Quiescence duration `toml:"quiescence" default:"500ms" min:"10ms" max:"1m"`
+	Keep       number   `toml:"keep" default:"3" min:"0" max:"100"`
 }
 
 type rawAccess struct {
 	table
 	File   text   `toml:"file"`
+	Syslog list   `toml:"syslog" max:"4"`
 	Format text   `toml:"format" default:"json" oneof:"json,haproxy"`
 	Sample number `toml:"sample" default:"1" min:"1" max:"1000000"`
 }
 
 type rawTracing struct {
 	table
-	Endpoint text   `toml:"endpoint"`
-	Sample   number `toml:"sample" default:"100" min:"1" max:"1000000"`
+	Endpoint    text   `toml:"endpoint"`
+	HeadersFile text   `toml:"headers_file"`
+	Sample      number `toml:"sample" default:"100" min:"1" max:"1000000"`
 }
 
 type rawACME struct {
 	table
-	Directory text `toml:"directory" default:"https://acme-v02.api.letsencrypt.org/directory"`
-	CAFile    text `toml:"ca_file"`
-	DNS       list `toml:"dns" max:"32"`
+	Directory  text `toml:"directory" default:"https://acme-v02.api.letsencrypt.org/directory"`
+	CAFile     text `toml:"ca_file"`
+	DNS        list `toml:"dns" max:"32"`
+	EABKeyID   text `toml:"eab_key_id"`
+	EABKeyFile text `toml:"eab_key_file"`
 }
 
 type rawControl struct {
@@ -364,18 +433,20 @@ type rawControl struct {
 type rawStats struct {
 	table
 	Users       list `toml:"users" max:"100" reload:"live"`
+	Admins      list `toml:"admins" max:"100" reload:"live"`
 	Socket      text `toml:"socket"`
 	SocketGroup text `toml:"socket_group"`
 }
 
 type rawProxy struct {
 	table
-	Loops      number `toml:"loops" default:"0" min:"0" max:"64"`
-	MaxConn    number `toml:"maxconn" default:"50000" min:"1" max:"10000000"`
-	TotalConn  number `toml:"total_maxconn" default:"0" min:"0" max:"10000000"`
-	OrphanTime span   `toml:"orphan_time" default:"10s" min:"1s" max:"10m" reload:"live"`
-	Timeout    span   `toml:"timeout" default:"1s" min:"250ms" max:"1m" reload:"live"`
-	DrainTime  span   `toml:"drain_time" default:"5m" min:"1s" max:"24h" reload:"live"`
+	Loops      number   `toml:"loops" default:"0" min:"0" max:"64"`
+	MaxConn    number   `toml:"maxconn" default:"50000" min:"1" max:"10000000"`
+	TotalConn  number   `toml:"total_maxconn" default:"0" min:"0" max:"10000000"`
+	MaxMemory  number   `toml:"max_memory_bytes" default:"0" min:"0" max:"1099511627776"`
+	OrphanTime duration `toml:"orphan_time" default:"10s" min:"1s" max:"10m" reload:"live"`
+	Timeout    duration `toml:"timeout" default:"1s" min:"250ms" max:"1m" reload:"live"`
+	DrainTime  duration `toml:"drain_time" default:"5m" min:"1s" max:"24h" reload:"live"`
 }
 
 type rawLogging struct {
@@ -417,8 +488,26 @@ func schemaOf(t reflect.Type, header, path string) []schemaKey {
 	return keys
 }
 
-// homeOf returns the tables in which a key belongs, or the tables of that name; empty if there are none.
-func homeOf(root reflect.Type, name string) string {
+// Limits are the default and the bounds of a key, as a file would write them. For a list of tables, Max is their
+// greatest number.
+type Limits struct{ Default, Min, Max string }
+
+// LimitsOf returns the limits of a balancer's key, such as "pool.check.timeout". It panics if there is no such key.
+func LimitsOf(path string) Limits {
+	f := reflect.StructField{Type: reflect.TypeFor[rawConfig]()}
+	for key := range strings.SplitSeq(path, ".") {
+		t := f.Type
+		for t.Kind() != reflect.Struct {
+			t = t.Elem()
+		}
+		fields := keysOf(t).fields
+		f = fields[slices.IndexFunc(fields, func(f keyField) bool { return f.key == key })].StructField
+	}
+	return Limits{f.Tag.Get("default"), f.Tag.Get("min"), f.Tag.Get("max")}
+}
+
+// tablesWithKey returns the tables in which a key belongs, or the tables of that name; empty if there are none.
+func tablesWithKey(root reflect.Type, name string) string {
 	var homes, tables []string
 	for _, k := range schema(root) {
 		if k.name == name {

@@ -12,20 +12,23 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
-	"github.com/tandem-lb/tandem/internal/guide"
+	"github.com/tandem-lb/tandem/internal/test/doctest"
 )
 
 var (
 	testKeys = map[string]string{
-		"consul.token": "secret\n",
-		"bgp.password": "secret\n",
-		"sorry.html":   "<h1>Sorry</h1>\n",
-		"gossip.key":   "MDEyMzQ1Njc4OWFiY2RlZg==\n",
-		"admin.token":  "YWRtaW5hZG1pbmFkbWluMQ==\n",
-		"balancer.key": "# new one first\nZmVkY2JhOTg3NjU0MzIxMA==\n\nYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWE=\n",
+		"consul.token":      "secret\n",
+		"eab.key":           "c2VjcmV0c2VjcmV0c2VjcmV0\n",
+		"collector.headers": "Authorization: Bearer secret\n",
+		"bgp.password":      "secret\n",
+		"sorry.html":        "<h1>Sorry</h1>\n",
+		"gossip.key":        "MDEyMzQ1Njc4OWFiY2RlZg==\n",
+		"witness.key":       "d2l0bmVzc3dpdG5lc3MxMg==\n",
+		"admin.token":       "YWRtaW5hZG1pbmFkbWluMQ==\n",
+		"balancer.key":      "# new one first\nZmVkY2JhOTg3NjU0MzIxMA==\n\nYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWE=\n",
 	}
 	// neededByOthers are keys that the reference as written cannot do without.
-	neededByOthers = map[string]bool{"rewrite": true, "cookie": true, "http": true, "tls": true, "pool": true, "certificates": true, "client_ca_file": true, "file": true, "path_prefix": true, "path_regex": true, "redirect": true, "body": true}
+	neededByOthers = map[string]bool{"forward_auth": true, "rewrite": true, "cookie": true, "http": true, "tls": true, "pool": true, "certificates": true, "client_ca_file": true, "file": true, "path_prefix": true, "path_regex": true, "redirect": true, "body": true, "eab_key_id": true, "eab_key_file": true}
 	compare        = cmp.Options{cmpopts.IgnoreUnexported(Config{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b }), cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b }), cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })}
 )
 
@@ -86,7 +89,7 @@ func (r reference) documentedKeys() []documented {
 			comment = append(comment, strings.TrimSpace(strings.TrimPrefix(text, "#")))
 			continue
 		case strings.HasPrefix(text, "["):
-			header = strings.NewReplacer("pool.web", "pool.NAME", "pool.cache", "pool.NAME", "pool.rpc", "pool.NAME", "pool.redis", "pool.NAME", "pool.smtp", "pool.NAME", "node.lb1", "node.NAME", "track.uplink", "track.NAME", "auth.staff", "auth.NAME", "process.shop", "process.NAME", "process.forwarder", "process.NAME").Replace(text)
+			header = strings.NewReplacer("pool.web", "pool.NAME", "pool.cache", "pool.NAME", "pool.rpc", "pool.NAME", "pool.db", "pool.NAME", "pool.galera", "pool.NAME", "pool.redis", "pool.NAME", "pool.smtp", "pool.NAME", "node.lb1", "node.NAME", "track.uplink", "track.NAME", "auth.staff", "auth.NAME", "process.shop", "process.NAME", "process.forwarder", "process.NAME").Replace(text)
 		case keyLine.MatchString(text):
 			name := keyLine.FindStringSubmatch(text)[1]
 			if !seen[header+name] {
@@ -267,7 +270,7 @@ func completed(snippet string) string {
 }
 
 func TestTheSnippetsOfTheDocumentsParse(t *testing.T) {
-	files, err := guide.Files("../..")
+	files, err := doctest.Files("../..")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -279,7 +282,7 @@ func TestTheSnippetsOfTheDocumentsParse(t *testing.T) {
 	}
 	n := 0
 	for _, f := range files {
-		d, err := guide.Read(f)
+		d, err := doctest.Read(f)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,23 +6,24 @@ import (
 	"fmt"
 	"slices"
 	"sort"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/pelletier/go-toml/v2"
 	"github.com/pelletier/go-toml/v2/unstable"
-	"github.com/tandem-lb/tandem/internal/pattern"
-	"github.com/tandem-lb/tandem/internal/textfile"
+	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/internal/sys/textfile"
 )
 
 // kind is the type of a node.
 type kind string
 
 const (
-	kindText   kind = "a text in quotes"
+	kindText   kind = "a string in quotes"
 	kindNumber kind = "a whole number"
 	kindBool   kind = "true or false"
-	kindFloat  kind = "a number with a point"
+	kindFloat  kind = "a decimal number"
 	kindDate   kind = "a date or time"
 	kindList   kind = "a list"
 	kindTable  kind = "a table"
@@ -35,15 +36,17 @@ type node struct {
 	items  []*node
 	order  []string // a table's keys in the order of the file
 	fields map[string]*node
-	key    place
-	at     place
+	key    position
+	at     position
 
 	header  bool // a table with its own [header]
 	headers bool // a list made of [[headers]]
+	inline  bool // a table in braces
+	dotted  bool // a table that a dotted key has made
 	broken  bool // its line had a syntax error, which was reported
 }
 
-func newTable(at place) *node {
+func newTable(at position) *node {
 	return &node{kind: kindTable, fields: map[string]*node{}, key: at, at: at}
 }
 
@@ -58,12 +61,14 @@ type builder struct {
 	broken map[int]bool // lines whose value was removed
 	errs   Errors
 	parser unstable.Parser
+
+	unusual bool // the file has something that the parser takes, but TOML may forbid
 }
 
 // build reads the source. A syntax error ends it.
 func (b *builder) build() (*node, error) {
 	b.parser.Reset(b.src.data)
-	root := newTable(place{file: b.src.file})
+	root := newTable(position{file: b.src.file})
 	table := root
 	for b.parser.NextExpression() {
 		e := b.parser.Expression()
@@ -79,14 +84,14 @@ func (b *builder) build() (*node, error) {
 	return root, b.parser.Error()
 }
 
-func (b *builder) place(r unstable.Range) place {
+func (b *builder) place(r unstable.Range) position {
 	return b.src.at(int(r.Offset), int(r.Length))
 }
 
 // walk follows all parts of a key except the last one, and creates missing tables. It returns the last table, the last
 // part and its place; nil after a conflict.
-func (b *builder) walk(from *node, keys unstable.Iterator) (*node, string, place) {
-	table := from
+func (b *builder) walk(from *node, e *unstable.Node) (*node, string, position) {
+	table, keys, dotted := from, e.Key(), e.Kind == unstable.KeyValue
 	keys.Next()
 	for {
 		part := keys.Node()
@@ -97,8 +102,10 @@ func (b *builder) walk(from *node, keys unstable.Iterator) (*node, string, place
 		child, ok := table.fields[name]
 		if !ok {
 			child = newTable(at)
+			child.dotted = dotted
 			table.put(name, child)
 		}
+		b.unusual = b.unusual || child.inline || dotted && !child.dotted
 		if child.kind == kindList && child.headers && len(child.items) > 0 {
 			child = child.items[len(child.items)-1]
 		}
@@ -110,11 +117,11 @@ func (b *builder) walk(from *node, keys unstable.Iterator) (*node, string, place
 	}
 }
 
-func (b *builder) conflict(name string, at place, earlier *node) {
+func (b *builder) conflict(name string, at position, earlier *node) {
 	if earlier.broken {
 		return
 	}
-	remedy := fmt.Sprintf("it stands on line %d already, as %s", earlier.key.line, earlier.kind)
+	remedy := fmt.Sprintf("it is already on line %d, as %s", earlier.key.line, earlier.kind)
 	if earlier.kind == kindTable {
 		remedy += ": put all of its keys there"
 	}
@@ -123,7 +130,7 @@ func (b *builder) conflict(name string, at place, earlier *node) {
 
 // openTable handles [header]. After a conflict, the keys that follow go into a table that is ignored.
 func (b *builder) openTable(root *node, e *unstable.Node) *node {
-	parent, name, at := b.walk(root, e.Key())
+	parent, name, at := b.walk(root, e)
 	if parent == nil {
 		return newTable(at)
 	}
@@ -136,14 +143,15 @@ func (b *builder) openTable(root *node, e *unstable.Node) *node {
 		b.conflict(name, at, table)
 		return newTable(at)
 	}
+	b.unusual = b.unusual || table.dotted
 	table.header, table.key, table.at = true, at, at
 	return table
 }
 
 // openElement handles [[header]].
 func (b *builder) openElement(root *node, e *unstable.Node) *node {
-	element := newTable(place{})
-	parent, name, at := b.walk(root, e.Key())
+	element := newTable(position{})
+	parent, name, at := b.walk(root, e)
 	element.key, element.at = at, at
 	if parent == nil {
 		return element
@@ -163,7 +171,7 @@ func (b *builder) openElement(root *node, e *unstable.Node) *node {
 
 // keyValue handles key = value in a table, inline ones included.
 func (b *builder) keyValue(table *node, e *unstable.Node) {
-	parent, name, at := b.walk(table, e.Key())
+	parent, name, at := b.walk(table, e)
 	if parent == nil {
 		return
 	}
@@ -177,8 +185,8 @@ func (b *builder) keyValue(table *node, e *unstable.Node) {
 }
 
 // value copies a parser's node, which is valid for only one expression.
-func (b *builder) value(v *unstable.Node, key place) *node {
-	n := &node{key: key, at: key, text: strings.Clone(string(v.Data))}
+func (b *builder) value(v *unstable.Node, key position) *node {
+	n := &node{key: key, at: key, text: string(v.Data)}
 	if v.Raw.Length > 0 {
 		n.at = b.place(v.Raw)
 	}
@@ -187,10 +195,11 @@ func (b *builder) value(v *unstable.Node, key place) *node {
 		n.kind = kindText
 	case unstable.Integer:
 		n.kind = kindNumber
+		b.unusual = b.unusual || !isPlainNumber(n.text)
 	case unstable.Bool:
 		n.kind = kindBool
 	case unstable.Float:
-		n.kind = kindFloat
+		n.kind, b.unusual = kindFloat, true
 	case unstable.Array:
 		n.kind = kindList
 		for items := v.Children(); items.Next(); {
@@ -198,14 +207,20 @@ func (b *builder) value(v *unstable.Node, key place) *node {
 		}
 	case unstable.InlineTable:
 		n.kind, n.fields = kindTable, map[string]*node{}
-		n.header = true
+		n.header, n.inline = true, true
 		for items := v.Children(); items.Next(); {
 			b.keyValue(n, items.Node())
 		}
 	default:
-		n.kind = kindDate
+		n.kind, b.unusual = kindDate, true
 	}
 	return n
+}
+
+// isPlainNumber reports whether a number is written as Go would write it.
+func isPlainNumber(text string) bool {
+	n, err := strconv.ParseInt(text, 10, 64)
+	return err == nil && strconv.FormatInt(n, 10) == text
 }
 
 const (
@@ -238,6 +253,7 @@ func readTree(file string, data []byte) (root *node, src *source, errs Errors) {
 		b := &builder{src: src, broken: broken}
 		root, err := b.build()
 		if err == nil {
+			src.usual = !b.unusual
 			return root, src, append(errs, b.errs...)
 		}
 		offset := src.offset(err)
@@ -246,7 +262,7 @@ func readTree(file string, data []byte) (root *node, src *source, errs Errors) {
 			return nil, src, errs // the replacement for the value does not help: the line is inside a list
 		}
 		errs = append(errs, syntaxError(src, offset, err))
-		doc, ok := takeOut(src, line)
+		doc, ok := blankValue(src, line)
 		if !ok || len(errs) == maxSyntaxErrors {
 			return nil, src, errs
 		}
@@ -266,17 +282,17 @@ func (s *source) offset(err error) int {
 }
 
 // assignment is a line that gives a key a value.
-var assignment = pattern.New(`^(\s*[A-Za-z0-9_.-]+\s*=[ \t]*)(.*)$`)
+var assignment = lazyregexp.New(`^(\s*[A-Za-z0-9_.-]+\s*=[ \t]*)(.*)$`)
 
 // unquoted is a value that was meant as text but has no quotes.
-var unquoted = pattern.New(`^[^\s"'\[\]{}#,]+$`)
+var unquoted = lazyregexp.New(`^[^\s"'\[\]{}#,]+$`)
 
 // typographic are quotation marks that editors and web pages use instead of ".
 const typographic = "“”„‟‘’‚«»"
 
 var (
-	unescaped = pattern.New(`^"[^"']*"$`)
-	bareList  = pattern.New(`^\[[^"'{}\[\]=]+\]$`)
+	unescaped = lazyregexp.New(`^"[^"']*"$`)
+	bareList  = lazyregexp.New(`^\[[^"'{}\[\]=]+\]$`)
 )
 
 // otherFormat recognizes files of other formats that users often pass by mistake.
@@ -293,7 +309,7 @@ func otherFormat(line []byte) (msg, remedy string) {
 	return "", ""
 }
 
-var yamlLine = pattern.New(`^(\{.*|[a-z_]+:)\s*$`)
+var yamlLine = lazyregexp.New(`^(\{.*|[a-z_]+:)\s*$`)
 
 // openList returns the line of the list that is still open at offset; 0 if there is none above it.
 func openList(src *source, offset int) int {
@@ -309,9 +325,9 @@ func openList(src *source, offset int) int {
 	return 0
 }
 
-// takeOut returns the text with one line's value replaced by an empty one. Then the rest of the file can be read and
+// blankValue returns the text with one line's value replaced by an empty one. Then the rest of the file can be read and
 // all of its errors reported at once. It refuses lines that are not key = value.
-func takeOut(src *source, line int) ([]byte, bool) {
+func blankValue(src *source, line int) ([]byte, bool) {
 	from, to := src.span(line)
 	m := assignment().FindSubmatchIndex(src.data[from:to])
 	if m == nil {
@@ -320,8 +336,8 @@ func takeOut(src *source, line int) ([]byte, bool) {
 	return slices.Concat(src.data[:from+m[4]], []byte(`""`), src.data[to:]), true
 }
 
-// truth contains words for true and false from other formats.
-var truth = map[string]string{
+// foreignBools contains words for true and false from other formats.
+var foreignBools = map[string]string{
 	"yes": "true", "on": "true", "no": "false", "off": "false",
 	"True": "true", "TRUE": "true", "False": "false", "FALSE": "false", "1": "true", "0": "false",
 }
@@ -341,7 +357,7 @@ func syntaxError(src *source, offset int, err error) *Error {
 			return src.at(from, to-from).error(msg, remedy)
 		}
 		if begin := openList(src, offset); begin > 0 {
-			return src.at(offset, 1).error(fmt.Sprintf("the list that begins on line %d has no end before this", begin), "write ] behind its last value")
+			return src.at(offset, 1).error(fmt.Sprintf("the list that begins on line %d is not closed before this", begin), "write ] after its last value")
 		}
 		return src.at(offset, 1).error(reword(err.Error()))
 	}
@@ -353,8 +369,8 @@ func syntaxError(src *source, offset int, err error) *Error {
 	switch {
 	case value == "":
 		return at.error(key+" has no value", "give it one, or delete the line")
-	case truth[value] != "":
-		return at.error(value+" is no value", fmt.Sprintf("write %s = %s", key, truth[value]))
+	case foreignBools[value] != "":
+		return at.error(value+" is no value", fmt.Sprintf("write %s = %s", key, foreignBools[value]))
 	case strings.ContainsRune(typographic, sign):
 		straight := strings.Map(func(r rune) rune {
 			if strings.ContainsRune(typographic, r) {
@@ -362,43 +378,47 @@ func syntaxError(src *source, offset int, err error) *Error {
 			}
 			return r
 		}, value)
-		return src.at(offset, 1).error("this is a quotation mark of print", fmt.Sprintf("write %s = %s", key, straight))
+		return src.at(offset, 1).error("this is a typographic quotation mark", fmt.Sprintf("write %s = %s", key, straight))
 	case strings.Contains(err.Error(), "escape") && unescaped().MatchString(value):
-		return at.error("a backslash has a meaning of its own in double quotes", fmt.Sprintf("write %s = '%s'", key, value[1:len(value)-1]))
-	case numberMeant(value) != "" && (spanMeant(value) == "" || value[len(value)-1] <= '9'):
-		return at.error(value+" is no value", fmt.Sprintf("write %s = %s", key, numberMeant(value)))
+		return at.error("a backslash begins an escape in double quotes", fmt.Sprintf("write %s = '%s'", key, value[1:len(value)-1]))
+	case suggestNumber(value) != "" && (suggestDuration(value) == "" || value[len(value)-1] <= '9'):
+		return at.error(value+" is no value", fmt.Sprintf("write %s = %s", key, suggestNumber(value)))
 	case bareList().MatchString(value):
-		return at.error("texts in a list must stand in quotes", fmt.Sprintf("write %s = %s", key, listMeant(value[1:len(value)-1], false)))
+		return at.error("strings in a list must be in quotes", fmt.Sprintf("write %s = %s", key, suggestList(value[1:len(value)-1], false)))
 	case unquoted().MatchString(value):
-		return at.error("this value must stand in quotes", fmt.Sprintf("write %s = %q", key, value))
+		return at.error("this value must be in quotes", fmt.Sprintf("write %s = %q", key, value))
 	default:
 		return src.at(offset, 1).error(reword(err.Error()))
 	}
 }
 
 // reword returns message and remedy for the parser's message.
-func reword(said string) (msg, remedy string) {
+func reword(parserMsg string) (msg, remedy string) {
 	for _, r := range []struct{ part, msg, remedy string }{
-		{"cannot have new lines", "this text has no closing quote", ""},
-		{"after array value", "a list goes wrong before this", `write it so: ["a", "b"], texts in quotes, commas between them, ] at the end`},
-		{"inline table key-value", "an inline table goes wrong before this", `write it so: { a = 1, b = "c" }, commas between, } at the end`},
-		{"start of value", "no value can begin so", `a value is a "text", a number, true, false, a [list] or a { table }`},
-		{"'=' after key", "a = is missing", "a line is: key = value, [table], [[table]], or # and a comment"},
-		{"start of key", "no key can begin so", "a line is: key = value, [table], [[table]], or # and a comment"},
-		{"close table name", "a closing ] is missing", "dots stand between the parts of a name, as in [pool.web]"},
+		{"cannot have new lines", "this string has no closing quote", ""},
+		{"after array value", "syntax error in the list before this", `for example: ["a", "b"], with strings in quotes, commas between them, ] at the end`},
+		{"inline table key-value", "syntax error in the inline table before this", `for example: { a = 1, b = "c" }, commas between, } at the end`},
+		{"start of value", "a value cannot begin with this character", `a value is a "text", a number, true, false, a [list] or a { table }`},
+		{"'=' after key", "an equals sign is missing", "a line is: key = value, [table], [[table]], or # and a comment"},
+		{"start of key", "a key cannot begin with this character", "a line is: key = value, [table], [[table]], or # and a comment"},
+		{"close table name", "a closing ] is missing", "dots separate the parts of a name, as in [pool.web]"},
 		{"close array table name", "the closing ]] is missing", ""},
 		{"expected newline", "the line should end before this", "each key has a line of its own, and a comment begins with #"},
 	} {
-		if strings.Contains(said, r.part) {
+		if strings.Contains(parserMsg, r.part) {
 			return r.msg, r.remedy
 		}
 	}
-	return "not TOML: " + said, ""
+	return "not TOML: " + parserMsg, ""
 }
 
 // validate adds errors that single expressions do not show, such as a table extended where TOML forbids it. It skips
-// lines that already have an error.
+// lines that already have an error. A usual file has no such errors, and is spared the search, whose time grows with the
+// square of its tables.
 func (r *report) validate(src *source) {
+	if src.usual && len(r.errs) == 0 {
+		return
+	}
 	var derr *toml.DecodeError
 	if err := toml.Unmarshal(src.data, &map[string]any{}); !errors.As(err, &derr) {
 		return
@@ -413,9 +433,9 @@ func (r *report) validate(src *source) {
 	r.add(src.at(from+col-1, 1), "not TOML: "+strings.TrimPrefix(derr.Error(), "toml: "), "")
 }
 
-// place is a position in a file or on the command line. Columns are counted and lines copied only for errors, since a
+// position is a position in a file or on the command line. Columns are counted and lines copied only for errors, since a
 // line may contain ten thousand values.
-type place struct {
+type position struct {
 	file   string // or the flag
 	line   int32  // counted from 1; 0 for flags
 	offset int32  // in src
@@ -431,7 +451,7 @@ type flagText struct {
 }
 
 // error returns an Error that points at the place.
-func (p place) error(msg, remedy string) *Error {
+func (p position) error(msg, remedy string) *Error {
 	e := &Error{File: p.file, Line: int(p.line), Msg: msg, Remedy: remedy}
 	switch {
 	case p.src != nil:
@@ -440,6 +460,7 @@ func (p place) error(msg, remedy string) *Error {
 		e.Col = utf8.RuneCount(data[from:start]) + 1
 		e.Width = max(1, min(utf8.RuneCount(data[start:start+int(p.length)]), maxShown))
 		e.Source = p.src.shown.text(e.Line)
+		e.Msg, e.Remedy = p.src.shown.hideSecrets(e.Line, msg), p.src.shown.hideSecrets(e.Line, remedy)
 	case p.flag != nil:
 		e.Col, e.Width, e.Source = p.flag.col, p.flag.width, p.flag.text
 	}
@@ -452,6 +473,9 @@ type source struct {
 	data   []byte
 	starts []int   // offset of each line's first byte
 	shown  *source // the user's text, if this one was repaired
+	usual  bool    // see builder.unusual
+
+	secrets map[int][]secret // by line; nil until an error needs them
 }
 
 func newSource(file string, data []byte) *source {
@@ -480,19 +504,19 @@ func (s *source) span(line int) (from, to int) {
 }
 
 // at returns the place of length bytes starting at offset. It ends at the end of the line.
-func (s *source) at(offset, length int) place {
+func (s *source) at(offset, length int) position {
 	offset = min(offset, len(s.data))
 	line := s.line(offset)
 	_, to := s.span(line)
 	start := min(offset, to)
 	end := max(start, min(offset+length, to))
-	return place{file: s.file, line: int32(line), offset: int32(start), length: int32(end - start), src: s}
+	return position{file: s.file, line: int32(line), offset: int32(start), length: int32(end - start), src: s}
 }
 
-// text returns a line that is safe for a terminal.
+// text returns a line that is safe for a terminal, without its secrets.
 func (s *source) text(line int) string {
 	from, to := s.span(line)
-	return printable(string(s.data[from:min(to, from+utf8.UTFMax*(maxShown+1))]))
+	return printable(s.masked(line, from, min(to, from+utf8.UTFMax*(maxShown+1))))
 }
 
 // maxShown is how much of a line errors show. Hand-written lines are shorter.

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tandem-lb/tandem/internal/pattern"
+	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 )
 
 // This file checks single values: names, addresses, networks, paths. Each method reports errors and returns the checked
@@ -18,7 +18,7 @@ import (
 
 // label is the form of node, pool, frontend, group and VIP names. They are used in gossip, in metrics and in shell
 // commands.
-var label = pattern.New(`^[A-Za-z0-9]([A-Za-z0-9._:-]{0,61}[A-Za-z0-9])?$`)
+var label = lazyregexp.New(`^[A-Za-z0-9]([A-Za-z0-9._:-]{0,61}[A-Za-z0-9])?$`)
 
 // name reports a name that is not a label.
 func (r *report) name(t text, what string) {
@@ -38,7 +38,7 @@ func (r *report) device(t text) string {
 	if name == "" || len(name) > 15 || strings.ContainsAny(name, "/ \t") || name == "." || name == ".." {
 		r.add(t.At, fmt.Sprintf("no network interface can be called %q", t.V), "see: ip link")
 	} else if alias {
-		r.warn(t.At, fmt.Sprintf("%q is taken as the interface %s", t.V, name), fmt.Sprintf("write %q; what stands behind a colon is the label of an address", name))
+		r.warn(t.At, fmt.Sprintf("%q is taken as the interface %s", t.V, name), fmt.Sprintf("write %q; the part after a colon is the label of an address", name))
 	}
 	return name
 }
@@ -62,7 +62,7 @@ func (r *report) unicast(t text) (netip.Addr, bool) {
 	case a.IsLoopback():
 		why = "is a loopback address, which no other host can reach"
 	case a.IsMulticast(), a == netip.AddrFrom4([4]byte{255, 255, 255, 255}):
-		why = "is for many hosts, not one"
+		why = "is a multicast or broadcast address"
 	case a.Is6() && a.IsLinkLocalUnicast():
 		why = "is link-local: it means something else on each interface"
 	default:
@@ -80,7 +80,7 @@ func addressRemedy(s string) string {
 	if ap, err := netip.ParseAddrPort(s); err == nil {
 		return fmt.Sprintf("write %s without a port", ap.Addr())
 	}
-	if a, ok := addressMeant(s); ok {
+	if a, ok := suggestAddress(s); ok {
 		return fmt.Sprintf("write %q", a)
 	}
 	return `for example "192.168.42.42" or "2001:db8::42"`
@@ -129,7 +129,7 @@ func listenRemedy(s string) string {
 	if _, err := strconv.ParseUint(s, 10, 16); err == nil {
 		return fmt.Sprintf("write %q for all addresses", ":"+s)
 	}
-	if ap, err := netip.ParseAddrPort(endpointMeant(s, 80)); err == nil {
+	if ap, err := netip.ParseAddrPort(suggestEndpoint(s, 80)); err == nil {
 		return fmt.Sprintf("write %q", ap)
 	}
 	if rest, found := strings.CutPrefix(s, "*:"); found {
@@ -205,7 +205,7 @@ func (r *report) socket(t text) string {
 }
 
 // host is a DNS name (RFC 1123, 2.1, plus the underscores that Docker uses).
-var host = pattern.New(`^[A-Za-z0-9_]([A-Za-z0-9_-]{0,62})(\.[A-Za-z0-9_][A-Za-z0-9_-]{0,62})*\.?$`)
+var host = lazyregexp.New(`^[A-Za-z0-9_]([A-Za-z0-9_-]{0,62})(\.[A-Za-z0-9_][A-Za-z0-9_-]{0,62})*\.?$`)
 
 func (r *report) seeds(l list) []string {
 	var seeds []string
@@ -219,7 +219,7 @@ func (r *report) seeds(l list) []string {
 	return seeds
 }
 
-// isSeed says whether s is an address or host name, with or without a port.
+// isSeed reports whether s is an address or host name, with or without a port.
 func isSeed(s string) bool {
 	if a, err := netip.ParseAddr(s); err == nil {
 		return !a.IsUnspecified() && !a.IsMulticast()
@@ -238,7 +238,7 @@ func isSeed(s string) bool {
 	return isHost(name)
 }
 
-// isHost says whether s can be a host name. If its last part is a number, it is a mistyped address.
+// isHost reports whether s can be a host name. If its last part is a number, it is a mistyped address.
 func isHost(s string) bool {
 	last := strings.TrimSuffix(s, ".")
 	last = last[strings.LastIndexByte(last, '.')+1:]
@@ -253,9 +253,9 @@ func seedRemedy(s string) string {
 		return fmt.Sprintf("write %q", p.Addr().String())
 	}
 	if strings.Contains(s, ",") {
-		return "write a list: " + listMeant(s, false)
+		return "write a list: " + suggestList(s, false)
 	}
-	if meant := endpointMeant(s, 7946); isSeed(meant) {
+	if meant := suggestEndpoint(s, 7946); isSeed(meant) {
 		return fmt.Sprintf("write %q", meant)
 	}
 	return `for example "192.168.42.11", "lb1.example.com" or "[2001:db8::11]:7946"`
@@ -267,7 +267,7 @@ func (r *report) program(argv list, what string) {
 	case !strings.HasPrefix(first.V, "/"):
 		r.add(first.At, fmt.Sprintf("the %s %q is not an absolute path", what, first.V), "write the whole path: programs are not looked for in PATH")
 	case len(argv.V) == 1 && strings.Contains(first.V, " "):
-		r.warn(first.At, fmt.Sprintf("the name of the program is %q, with all its spaces", first.V), "if that has arguments, write them as texts of their own: "+listMeant(first.V, true))
+		r.warn(first.At, fmt.Sprintf("the name of the program is %q, with all its spaces", first.V), "if that has arguments, write them as separate strings: "+suggestList(first.V, true))
 	}
 }
 
@@ -293,11 +293,11 @@ func (r *report) path(t text, what string) string {
 	return path.Clean(t.V)
 }
 
-// login is what useradd(8) accepts.
-var login = pattern.New(`^[a-z_][a-z0-9_-]{0,31}$`)
+// userName is what useradd(8) accepts.
+var userName = lazyregexp.New(`^[a-z_][a-z0-9_-]{0,31}$`)
 
 func (r *report) user(t text) string {
-	if !t.Bad && !login().MatchString(t.V) {
+	if !t.Bad && !userName().MatchString(t.V) {
 		r.add(t.At, fmt.Sprintf("%q is not a user's name", t.V), `for example "tandem-hook"`)
 	}
 	return t.V
@@ -311,8 +311,8 @@ func words(l list) (out []string) {
 	return out
 }
 
-// once reports a value that was already used in an earlier place.
-func once[K comparable](r *report, seen map[K]place, key K, at place, what string) {
+// reportDuplicate reports a value that was already used in an earlier place.
+func reportDuplicate[K comparable](r *report, seen map[K]position, key K, at position, what string) {
 	if first, ok := seen[key]; ok {
 		r.add(at, what+" is listed twice", listedBefore(first))
 		return
@@ -320,11 +320,11 @@ func once[K comparable](r *report, seen map[K]place, key K, at place, what strin
 	seen[key] = at
 }
 
-func listedBefore(first place) string {
+func listedBefore(first position) string {
 	if first.line == 0 {
 		return "give it once"
 	}
-	return fmt.Sprintf("it stands on line %d already", first.line)
+	return fmt.Sprintf("it is already on line %d", first.line)
 }
 
 // framingHeaders are headers that a proxy writes itself.
@@ -351,7 +351,7 @@ func (r *report) responseHeaders(l list) (all [][2]string) {
 	return all
 }
 
-// isToken says whether s can be the name of a header (RFC 9110, 5.6.2).
+// isToken reports whether s can be the name of a header (RFC 9110, 5.6.2).
 func isToken(s string) bool {
 	return s != "" && strings.IndexFunc(s, func(r rune) bool {
 		return r <= ' ' || r >= 0x7f || strings.ContainsRune("\"(),/:;<=>?@[\\]{}", r)

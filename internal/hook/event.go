@@ -15,7 +15,7 @@ import (
 // All events. Those about members have Serf's names.
 const (
 	MemberJoin   = "member-join"   // a new member is there
-	MemberLeave  = "member-leave"  // a member left in good order
+	MemberLeave  = "member-leave"  // a member left gracefully
 	MemberFailed = "member-failed" // a member was found dead
 	MemberUpdate = "member-update" // a member has changed its announcement
 	User         = "user"          // somebody sent an event to the cluster: tandem event
@@ -251,7 +251,7 @@ func (m Member) serfLine() string {
 		tags = make(map[string]string)
 	}
 	put := func(key, value string) {
-		if _, given := tags[key]; !given && value != "" {
+		if _, set := tags[key]; !set && value != "" {
 			tags[key] = value
 		}
 	}

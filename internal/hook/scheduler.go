@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/backoff"
 )
 
 // MaxRunning limits the running programs of all hooks together.
@@ -223,6 +225,9 @@ const (
 	// gives a program that starts apps time for its work. And a watcher that missed an event gets it again soon.
 	firstRepeat   = 10 * time.Second
 	longestRepeat = time.Minute
+
+	// viewLag is how much later than this node its successor is taken to notice a shortage.
+	viewLag = 2 * time.Second
 )
 
 // Minimum checks that enough backends of one pool are up. It is pure.
@@ -234,25 +239,28 @@ const (
 //	 └─────────────────── up ≥ Wanted, while active: pool-minimum-met ───────────┘
 //
 // Only the active node raises events. A node that becomes active during a shortage raises it again, with its own
-// pauses. A node that is no longer active raises nothing more about it.
+// pauses. A node that is no longer active raises only the end of its own shortage, and only if that comes so soon that
+// its successor may not have counted it as one. So an end can be raised twice.
 type Minimum struct {
 	Pool   string
 	Wanted int           // at least 1
 	After  time.Duration // how long the shortage must last before the first event
 
-	since time.Time // when the shortage began; zero: there is none
-	next  time.Time // when to raise the next event
-	pause time.Duration
-	up    int  // backends that were up at the last event
-	told  bool // this node or another one has raised the shortage, so its end must be raised, too
+	since     time.Time     // when the shortage began; zero: there is none
+	next      time.Time     // when to raise the next event
+	pause     time.Duration // before that event
+	raised    int           // events since this node began to raise the shortage
+	up        int           // backends that were up at the last event
+	ownUntil  time.Time     // until when this node raises the end even if it is no longer active
+	announced bool          // this node or another one has raised the shortage, so its end must be raised, too
 }
 
-// Look gets the number of backends that are up now, and whether this node is the active one. It returns the event that
+// Check gets the number of backends that are up now, and whether this node is the active one. It returns the event that
 // is due, without its node and number; nil: there is none. Call it on each change, and at least once a second.
-func (m *Minimum) Look(now time.Time, up int, active bool) *Event {
+func (m *Minimum) Check(now time.Time, up int, active bool) *Event {
 	if up >= m.Wanted {
-		met := m.told && active
-		m.since, m.next, m.told = time.Time{}, time.Time{}, false
+		met := m.announced && (active || now.Before(m.ownUntil))
+		m.since, m.next, m.ownUntil, m.announced = time.Time{}, time.Time{}, time.Time{}, false
 		if !met {
 			return nil
 		}
@@ -267,9 +275,10 @@ func (m *Minimum) Look(now time.Time, up int, active bool) *Event {
 	}
 	if !active {
 		// The other node has raised the shortage by now. If this node becomes active again, it raises it at once.
-		m.next, m.pause, m.told = time.Time{}, 0, true
+		m.next, m.raised, m.announced = time.Time{}, 0, true
 		return nil
 	}
+	m.ownUntil = now.Add(m.After + viewLag)
 	next := m.next
 	if !next.IsZero() && up < m.up { // a further loss is raised early, but not before the first pause is over
 		next = next.Add(firstRepeat - m.pause)
@@ -277,8 +286,9 @@ func (m *Minimum) Look(now time.Time, up int, active bool) *Event {
 	if now.Before(next) {
 		return nil
 	}
-	m.pause = min(max(2*m.pause, firstRepeat), longestRepeat)
-	m.next, m.up, m.told = now.Add(m.pause), up, true
+	m.pause = backoff.Delay(firstRepeat, longestRepeat, m.raised)
+	m.raised++
+	m.next, m.up, m.announced = now.Add(m.pause), up, true
 	return m.event(PoolBelowMinimum, now, up)
 }
 

@@ -32,8 +32,8 @@ func below(pool string, up int) hook.Event {
 	return hook.Event{Name: hook.PoolBelowMinimum, Pool: pool, Node: "lb1", Shortage: &hook.Shortage{Wanted: 3, Up: up, Missing: 3 - up}}
 }
 
-// told returns the events that programs were started with, in short form.
-func told(runs []hook.Started) string {
+// started returns the events that programs were started with, in short form.
+func started(runs []hook.Started) string {
 	var all []string
 	for _, r := range runs {
 		words := []string{r.Event.Name}
@@ -48,9 +48,9 @@ func told(runs []hook.Started) string {
 	return strings.Join(all, "; ")
 }
 
-func wantTold(t *testing.T, runs []hook.Started, want string) {
+func wantStarted(t *testing.T, runs []hook.Started, want string) {
 	t.Helper()
-	if got := told(runs); got != want {
+	if got := started(runs); got != want {
 		t.Errorf("started %q, want %q", got, want)
 	}
 }
@@ -59,13 +59,13 @@ func TestABurstOfJoinsWhileAHandlerRunsIsOneMoreRunOfIt(t *testing.T) {
 	s := hook.NewScheduler([]hook.Rule{{Name: "h", Concurrency: 1, Queue: 4}})
 	s.Add(joins("a"))
 	first := s.Start(nil)
-	wantTold(t, first, "member-join a")
+	wantStarted(t, first, "member-join a")
 	for _, n := range []string{"b", "c", "d", "b", "e", "f"} {
 		s.Add(joins(n))
 	}
-	wantTold(t, s.Start(nil), "") // one at a time
+	wantStarted(t, s.Start(nil), "") // one at a time
 	s.Ended(first[0].ID, hook.Result{At: at})
-	wantTold(t, s.Start(nil), "member-join b c d e f")
+	wantStarted(t, s.Start(nil), "member-join b c d e f")
 	if st := s.Stats()[0]; st.Dropped != 0 || st.Runs != 1 || st.Running != 1 || st.Waiting != 0 {
 		t.Errorf("%+v", st)
 	}
@@ -80,7 +80,7 @@ func TestWhatHappenedBetweenTwoJoinsStaysBetweenThem(t *testing.T) {
 	}
 	var all []string
 	for len(run) > 0 {
-		all = append(all, told(run))
+		all = append(all, started(run))
 		s.Ended(run[0].ID, hook.Result{})
 		run = s.Start(nil)
 	}
@@ -95,9 +95,9 @@ func TestMergingLeavesWhatAnotherHookWaitsForAlone(t *testing.T) {
 	s.Start(nil)
 	e := joins("b")
 	s.Add(e)
-	wantTold(t, s.Start(nil), "member-join b") // for the fast hook
+	wantStarted(t, s.Start(nil), "member-join b") // for the fast hook
 	s.Add(joins("c"))
-	wantTold(t, s.Start(nil), "member-join c")
+	wantStarted(t, s.Start(nil), "member-join c")
 	if len(e.Members) != 1 {
 		t.Errorf("the event has become %v", e.Members)
 	}
@@ -150,7 +150,7 @@ func TestANewerShortageTakesThePlaceOfTheOneThatWaits(t *testing.T) {
 	for len(run) > 0 {
 		s.Ended(run[0].ID, hook.Result{})
 		run = s.Start(nil)
-		all = append(all, told(run))
+		all = append(all, started(run))
 	}
 	if got := strings.Join(all, "; "); got != "pool-below-minimum web 0; pool-minimum-met api 3; " {
 		t.Errorf("started %q", got)
@@ -212,7 +212,7 @@ func TestOtherRulesKeepWhatWaitsAndWhatRuns(t *testing.T) {
 	for i := range 4 { // the first one runs, three wait
 		s.Add(hook.Event{Name: hook.Fault, Seq: uint64(i)})
 		if i == 0 {
-			wantTold(t, s.Start(nil), "fault; fault; fault")
+			wantStarted(t, s.Start(nil), "fault; fault; fault")
 		}
 	}
 	dropped := s.Set([]hook.Rule{
@@ -343,7 +343,7 @@ func watch(life string, active func(second int) bool) string {
 	m := hook.Minimum{Pool: "web", Wanted: 3, After: 5 * time.Second}
 	var got []string
 	for second, up := range life {
-		e := m.Look(at.Add(time.Duration(second)*time.Second), int(up-'0'), active(second))
+		e := m.Check(at.Add(time.Duration(second)*time.Second), int(up-'0'), active(second))
 		if e == nil {
 			continue
 		}
@@ -401,7 +401,7 @@ func TestEveryShortageHasAnEnd(t *testing.T) {
 	now, raised, last := at, false, time.Time{}
 	for i := range 5000 {
 		up := ups[(i/7+i*i/50)%len(ups)]
-		e := m.Look(now, up, true)
+		e := m.Check(now, up, true)
 		switch {
 		case e == nil && raised && up >= 2:
 			t.Fatalf("step %d: the minimum is met, and nobody says so", i)
@@ -421,5 +421,19 @@ func TestEveryShortageHasAnEnd(t *testing.T) {
 	}
 	if !slices.Contains(ups, 0) || last.IsZero() {
 		t.Error("the test has shown nothing")
+	}
+}
+
+func TestAShortageThatEndsJustAfterAHandoverIsEndedByWhoRaisedIt(t *testing.T) {
+	for after, want := range map[time.Duration]bool{300 * time.Millisecond: true, 10 * time.Second: false} {
+		m, now := hook.Minimum{Pool: "web", Wanted: 2, After: time.Second}, time.Unix(1000, 0)
+		m.Check(now, 0, true)
+		if now = now.Add(time.Second); m.Check(now, 0, true) == nil {
+			t.Fatal("the shortage was not raised")
+		}
+		m.Check(now, 1, false)
+		if e := m.Check(now.Add(after), 2, false); (e != nil && e.Name == hook.PoolMinimumMet) != want {
+			t.Errorf("%v after the handover: %+v", after, e)
+		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/hook"
-	"github.com/tandem-lb/tandem/internal/testneed"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // handle runs one of Serf's handlers like a hook with format serf.
@@ -34,7 +34,7 @@ func handle(t *testing.T, script, cfg string, e hook.Event) string {
 func TestHandlersThatWereWrittenForSerfRunAsTheyAre(t *testing.T) {
 	for _, tool := range []string{"bash", "awk", "sed"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			testneed.Missing(t, "%s: apt-get install bash mawk sed", tool)
+			testenv.Missing(t, "%s: apt-get install bash mawk sed", tool)
 		}
 	}
 	cfg := filepath.Join(t.TempDir(), "haproxy.cfg")

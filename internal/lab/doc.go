@@ -38,7 +38,7 @@
 //		err = b.PowerOff()                          // or b.PortDown(), a.CutLink(b), a.Drop(b), p.Signal(…)
 //	}
 //
-// Tests call os.Exit(lab.TestMain(m)) in their TestMain, and lab.Need(t) in each test that builds a lab.
+// Tests call os.Exit(lab.TestMain(m)) in their TestMain, and labtest.Need(t) in each test that builds a lab.
 //
 // # What it promises
 //

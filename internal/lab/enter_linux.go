@@ -73,7 +73,7 @@ func Preflight() error {
 		return err
 	}
 	w.close()
-	return reword(cmd.Wait())
+	return wrapHelperError(cmd.Wait())
 }
 
 // Enter runs this program again (same arguments, environment, standard input and output) inside new network, mount, pid, uts
@@ -109,7 +109,7 @@ func Enter() (inside bool, code int, err error) {
 		}
 		return false, state.ExitCode(), nil
 	}
-	return false, 1, reword(err)
+	return false, 1, wrapHelperError(err)
 }
 
 // enterAs starts this program as pid 1 of new namespaces in the given role, and waits until they are set up. The caller's
@@ -193,7 +193,7 @@ func awaitReady(w *wire, user bool) error {
 		m.Failed.User, m.Failed.Root = user, os.Geteuid() == 0
 		return diagnose(*m.Failed, os.DirFS("/"))
 	case !m.Ready:
-		return errors.New("lab: a helper said something unexpected")
+		return errors.New("lab: unexpected message from a helper")
 	}
 	return nil
 }
@@ -251,8 +251,8 @@ func sendListener(w *wire, port int) {
 	w.send(message{Listening: &ok}, int(f.Fd()))
 }
 
-// reword adds this package's name to the error with which a helper ended.
-func reword(err error) error {
+// wrapHelperError adds this package's name to the error with which a helper ended.
+func wrapHelperError(err error) error {
 	if err == nil {
 		return nil
 	}

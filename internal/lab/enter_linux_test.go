@@ -23,12 +23,13 @@ import (
 	"unsafe"
 
 	"github.com/tandem-lb/tandem/internal/lab"
-	"github.com/tandem-lb/tandem/internal/testneed"
+	"github.com/tandem-lb/tandem/internal/test/labtest"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
 )
 
 func TestCloseLeavesNothing(t *testing.T) {
-	lab.Need(t)
+	labtest.Need(t)
 	count := func() [4]int {
 		fds, _ := os.ReadDir("/proc/self/fd")
 		links, _ := net.Interfaces()
@@ -72,7 +73,7 @@ func TestCloseLeavesNothing(t *testing.T) {
 }
 
 func TestASIGKILLOfTheOuterProcessLeavesNothing(t *testing.T) {
-	lab.Need(t)
+	labtest.Need(t)
 	cmd, out := outerProcess(t, "outer")
 	expect(t, out, "ready\n")
 	family := descendants(t, cmd.Process.Pid)
@@ -85,7 +86,7 @@ func TestASIGKILLOfTheOuterProcessLeavesNothing(t *testing.T) {
 }
 
 func TestAPanicInsideEndsEverything(t *testing.T) {
-	lab.Need(t)
+	labtest.Need(t)
 	cmd := exec.Command("/proc/self/exe")
 	var errs bytes.Buffer
 	cmd.Env, cmd.Stderr = roleEnv("outer panic"), &errs
@@ -103,7 +104,7 @@ func TestAPanicInsideEndsEverything(t *testing.T) {
 }
 
 func TestASignalIsPassedOnOnceAndTheExitCodeComesBack(t *testing.T) {
-	lab.Need(t)
+	labtest.Need(t)
 	cmd, out := outerProcess(t, "outer")
 	expect(t, out, "ready\n")
 	cmd.Process.Signal(syscall.SIGTERM)
@@ -114,7 +115,7 @@ func TestASignalIsPassedOnOnceAndTheExitCodeComesBack(t *testing.T) {
 }
 
 func TestForwardBringsTheUserIntoAHost(t *testing.T) {
-	lab.Need(t)
+	labtest.Need(t)
 	cmd, out := outerProcess(t, "outer forward")
 	at, err := out.ReadString('\n')
 	if err != nil || !strings.HasPrefix(at, "127.0.0.1:") {
@@ -152,9 +153,9 @@ func TestForwardBringsTheUserIntoAHost(t *testing.T) {
 }
 
 func TestAllOfThisWorksForAnOrdinaryUser(t *testing.T) {
-	testneed.ForCI(t)
+	testenv.ForCI(t)
 	t.Parallel()
-	lab.Need(t)
+	labtest.Need(t)
 	if os.Getenv("LAB_TEST_AGAIN") != "" {
 		return // this is the second run
 	}

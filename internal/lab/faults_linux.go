@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/nft"
+	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
@@ -38,7 +38,7 @@ func (h *Host) setPorts(down bool) error {
 	for _, n := range h.nics {
 		var err error
 		if down {
-			err = h.lab.sw.ask(func(nl *netlink.Handle) error {
+			err = h.lab.sw.withNetlink(func(nl *netlink.Handle) error {
 				return nl.LinkSetDown(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: n.port}})
 			})
 		} else {
@@ -54,7 +54,7 @@ func (h *Host) setPorts(down bool) error {
 // connect brings a port up and waits until frames pass. The kernel notices a carrier a little later, in its own work queue.
 // What is sent before that is lost, and a lost ARP request costs a whole second.
 func (h *Host) connect(n nic) error {
-	err := h.lab.sw.ask(func(nl *netlink.Handle) error {
+	err := h.lab.sw.withNetlink(func(nl *netlink.Handle) error {
 		return nl.LinkSetUp(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: n.port}})
 	})
 	if err != nil {
@@ -63,8 +63,8 @@ func (h *Host) connect(n nic) error {
 	for end := time.Now().Add(carrierLimit); time.Now().Before(end); time.Sleep(500 * time.Microsecond) {
 		var port, host bool
 		err := errors.Join(
-			h.lab.sw.ask(func(nl *netlink.Handle) (err error) { port, err = usable(nl, n.port); return err }),
-			h.last.ask(func(nl *netlink.Handle) (err error) { host, err = usable(nl, n.name); return err }))
+			h.lab.sw.withNetlink(func(nl *netlink.Handle) (err error) { port, err = usable(nl, n.port); return err }),
+			h.last.withNetlink(func(nl *netlink.Handle) (err error) { host, err = usable(nl, n.name); return err }))
 		if err != nil || port && host {
 			return err
 		}

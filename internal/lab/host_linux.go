@@ -93,9 +93,9 @@ func (h *Host) plug(n nic) error {
 		LinkAttrs: attrs, PeerName: n.name, PeerHardwareAddr: n.mac,
 		PeerNamespace: netlink.NsFd(h.last.net.Fd()),
 	}
-	err := h.lab.sw.ask(func(nl *netlink.Handle) error { return nl.LinkAdd(port) })
+	err := h.lab.sw.withNetlink(func(nl *netlink.Handle) error { return nl.LinkAdd(port) })
 	if err == nil {
-		err = h.last.ask(func(nl *netlink.Handle) error { return bringUp(nl, n) })
+		err = h.last.withNetlink(func(nl *netlink.Handle) error { return bringUp(nl, n) })
 	}
 	if err == nil && !h.down {
 		err = h.connect(n)
@@ -112,7 +112,7 @@ func (h *Host) plug(n nic) error {
 
 // unplug removes a port, and with it the host's end of the cable.
 func (l *Lab) unplug(port int) error {
-	return l.sw.ask(func(nl *netlink.Handle) error {
+	return l.sw.withNetlink(func(nl *netlink.Handle) error {
 		return nl.LinkDel(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Index: port}})
 	})
 }
@@ -209,7 +209,7 @@ func (h *Host) Addrs() (addrs []netip.Prefix, err error) {
 		return nil, err
 	}
 	var list []netlink.Addr
-	err = m.ask(func(nl *netlink.Handle) (err error) {
+	err = m.withNetlink(func(nl *netlink.Handle) (err error) {
 		for range 10 { // the list may change while it is read
 			if list, err = nl.AddrList(nil, netlink.FAMILY_ALL); !errors.Is(err, netlink.ErrDumpInterrupted) {
 				break
@@ -260,7 +260,7 @@ func (h *Host) halt() error {
 		return nil
 	}
 	h.last.kill()
-	return h.last.bury()
+	return h.last.awaitEnd()
 }
 
 // clear removes what halt left. The caller holds h.mu.
@@ -301,7 +301,7 @@ func (h *Host) Neighbour(ip netip.Addr) (net.HardwareAddr, error) {
 		family = netlink.FAMILY_V6
 	}
 	var list []netlink.Neigh
-	err = m.ask(func(nl *netlink.Handle) (err error) {
+	err = m.withNetlink(func(nl *netlink.Handle) (err error) {
 		for range 10 { // the list may change while it is read
 			if list, err = nl.NeighList(0, family); !errors.Is(err, netlink.ErrDumpInterrupted) {
 				break
@@ -326,8 +326,8 @@ const (
 	dialLimit    = 2 * time.Second // for a forwarded connection to reach its host
 )
 
-// asking is held while the outer process handles a question, so that each answer belongs to its question.
-var asking sync.Mutex
+// outerRequestMu is held while the outer process handles a question, so that each answer belongs to its question.
+var outerRequestMu sync.Mutex
 
 // forwards are the listeners of a lab's Forward calls and the connections through them.
 type forwards struct {
@@ -417,8 +417,8 @@ func (h *Host) accept(l net.Listener, to netip.AddrPort) {
 // listenOutside makes the outer process open the socket. A socket stays in the network in which it was opened, whichever
 // process has it.
 func listenOutside(port int) (net.Listener, error) {
-	asking.Lock()
-	defer asking.Unlock()
+	outerRequestMu.Lock()
+	defer outerRequestMu.Unlock()
 	if err := outer.send(message{Listen: &port}); err != nil {
 		return nil, err
 	}
@@ -489,7 +489,7 @@ func (h *Host) OwnEveryAddress() error {
 	if err != nil {
 		return err
 	}
-	err = m.ask(func(nl *netlink.Handle) error {
+	err = m.withNetlink(func(nl *netlink.Handle) error {
 		lo, err := nl.LinkByName("lo")
 		if err != nil {
 			return err

@@ -12,8 +12,6 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-
-	"github.com/tandem-lb/tandem/internal/testneed"
 )
 
 // A Problem says why no lab can be built here, and the one thing to do about it.
@@ -64,14 +62,14 @@ func (e *ExitError) Error() string {
 	return fmt.Sprintf("lab: process ended with exit code %d", e.Code)
 }
 
-// preflight is the error that TestMain found; Need reports it.
+// preflight is the error that TestMain found.
 var preflight error
 
 // TestMain runs a package's tests inside a lab's namespaces: call it as
 //
 //	func TestMain(m *testing.M) { os.Exit(lab.TestMain(m)) }
 //
-// If no lab can be built here, the tests run outside, and those that call Need skip. The same holds for go test -fuzz, whose
+// If no lab can be built here, the tests run outside, and those that call labtest.Need skip. The same holds for go test -fuzz, whose
 // workers speak with their parent over descriptors that Enter does not pass on.
 //
 // Eight tests run at once for every two processors, unless -parallel or a call of flag.Set says otherwise, since tests in a lab
@@ -104,13 +102,8 @@ func isFuzzing(arg string) bool {
 	return strings.HasPrefix(arg, "-test.fuzz=") || strings.HasPrefix(arg, "-test.fuzzworker")
 }
 
-// Need ends the test with one line, the cause and the remedy, if no lab can be built here (testneed.Missing).
-func Need(t testneed.T) {
-	t.Helper()
-	if preflight != nil {
-		testneed.Missing(t, "a lab: %v", preflight)
-	}
-}
+// Unavailable returns the reason why TestMain could not enter a lab, or nil.
+func Unavailable() error { return preflight }
 
 // A failure is the first refusal of the kernel when a lab was tried.
 type failure struct {
@@ -132,9 +125,9 @@ const (
 	stageVeth   = "create a veth pair"
 )
 
-// knobs are the sysctls that can forbid namespaces, each with the remedy. They are read only after a failure. So a setting that
+// namespaceSysctls are the sysctls that can forbid namespaces, each with the remedy. They are read only after a failure. So a setting that
 // forbids something, but does not apply (root is exempt from some), is never blamed.
-var knobs = []struct {
+var namespaceSysctls = []struct {
 	path, forbids string
 	userOnly      bool // matters only where a user namespace is needed
 	cause, remedy string
@@ -183,7 +176,7 @@ func diagnose(f failure, root fs.FS) *Problem {
 		return &Problem{"the kernel has no pidfds (" + f.Text + ")", "use Linux 5.4 or later"}
 	}
 	if denied(f.Errno) {
-		for _, k := range knobs {
+		for _, k := range namespaceSysctls {
 			value, err := fs.ReadFile(root, k.path)
 			if err == nil && strings.TrimSpace(string(value)) == k.forbids && (f.User || !k.userOnly) {
 				return &Problem{k.cause, k.remedy}

@@ -63,9 +63,9 @@ func New(cfg Config) (*Lab, error) {
 // so that multicast reaches all hosts, as on a simple switch.
 func (l *Lab) addSegment(name string) error {
 	if !nameForm.MatchString(name) || l.segments[name] != 0 {
-		return fmt.Errorf("lab: segment name %q is doubled or not 1 to 12 of a-z, 0-9 and -, beginning with a letter", name)
+		return fmt.Errorf("lab: segment name %q is a duplicate, or is not 1 to 12 of a-z, 0-9 and -, beginning with a letter", name)
 	}
-	return l.sw.ask(func(nl *netlink.Handle) error {
+	return l.sw.withNetlink(func(nl *netlink.Handle) error {
 		off := false
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name = name
@@ -105,7 +105,7 @@ func (l *Lab) register(name string, addrs []netip.Prefix) (*Host, error) {
 	case l.closed:
 		return nil, ErrClosed
 	case !nameForm.MatchString(name) || l.hosts[name] != nil:
-		return nil, fmt.Errorf("lab: host name %q is doubled or not 1 to 12 of a-z, 0-9 and -, beginning with a letter", name)
+		return nil, fmt.Errorf("lab: host name %q is a duplicate, or is not 1 to 12 of a-z, 0-9 and -, beginning with a letter", name)
 	case len(l.order) == maxHosts:
 		return nil, fmt.Errorf("lab: at most %d hosts are allowed", maxHosts)
 	}
@@ -141,7 +141,7 @@ func (l *Lab) Close() error {
 		errs = append(errs, h.remove())
 	}
 	l.sw.kill()
-	errs = append(errs, l.sw.bury())
+	errs = append(errs, l.sw.awaitEnd())
 	l.sw.release()
 	quiet := make(chan struct{})
 	go func() {

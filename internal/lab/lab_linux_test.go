@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/test/labtest"
 )
 
 func TestMain(m *testing.M) {
@@ -172,7 +173,7 @@ func TestNamesAreChecked(t *testing.T) {
 // newLab makes a lab for one test.
 func newLab(t *testing.T, segments ...string) *lab.Lab {
 	t.Helper()
-	lab.Need(t)
+	labtest.Need(t)
 	l, err := lab.New(lab.Config{Segments: segments})
 	if err != nil {
 		t.Fatal(err)

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	startLimit = 20 * time.Second // for a host to start a program
-	endLimit   = 20 * time.Second // for the kernel to end a host
-	askLimit   = 10 * time.Second // for the kernel to answer on netlink
+	startLimit     = 20 * time.Second // for a host to start a program
+	endLimit       = 20 * time.Second // for the kernel to end a host
+	netlinkTimeout = 10 * time.Second // for the kernel to answer on netlink
 )
 
 // A machine is one life of a host (from power on to power off) or the switch: an init process and its namespaces.
@@ -92,7 +92,7 @@ func (m *machine) open() error {
 	if m.nl, err = netlink.NewHandleAt(netns.NsHandle(f.Fd()), unix.NETLINK_ROUTE); err != nil {
 		return err
 	}
-	return m.nl.SetSocketTimeout(askLimit)
+	return m.nl.SetSocketTimeout(netlinkTimeout)
 }
 
 // watch handles the init's messages until it ends, and then settles the processes that ran there.
@@ -106,7 +106,7 @@ func (m *machine) watch() {
 		}
 		switch {
 		case msg.Started != nil:
-			m.answer(*msg.Started, fds)
+			m.finishStart(*msg.Started, fds)
 		case msg.Exited != nil:
 			closeAll(fds)
 			m.exited(msg.Exited.ID, unix.WaitStatus(msg.Exited.Status))
@@ -142,8 +142,8 @@ func (m *machine) kill() {
 	}
 }
 
-// bury waits for the end after a kill.
-func (m *machine) bury() error {
+// awaitEnd waits for the end after a kill.
+func (m *machine) awaitEnd() error {
 	select {
 	case <-m.dead:
 		return nil
@@ -165,8 +165,8 @@ func (m *machine) release() {
 	m.nl, m.net = nil, nil
 }
 
-// answer notes the result of a start.
-func (m *machine) answer(s started, fds []int) {
+// finishStart notes the result of a start.
+func (m *machine) finishStart(s started, fds []int) {
 	m.mu.Lock()
 	c := m.starts[s.ID]
 	delete(m.starts, s.ID)
@@ -228,8 +228,8 @@ func (m *machine) enter() error {
 	return netns.Set(netns.NsHandle(m.net.Fd()))
 }
 
-// ask calls f with a netlink handle of the machine's network namespace.
-func (m *machine) ask(f func(nl *netlink.Handle) error) error {
+// withNetlink calls f with a netlink handle of the machine's network namespace.
+func (m *machine) withNetlink(f func(nl *netlink.Handle) error) error {
 	m.use.RLock()
 	defer m.use.RUnlock()
 	if m.nl == nil {

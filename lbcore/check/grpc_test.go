@@ -45,7 +45,7 @@ func TestGRPC(t *testing.T) {
 			h.SetServingStatus("shop.Cart", grpc_health_v1.HealthCheckResponse_SERVING)
 			h.SetServingStatus("shop.Till", grpc_health_v1.HealthCheckResponse_NOT_SERVING)
 			_, without := serve(func(*grpc.Server) {})
-			_, angry := serve(func(s *grpc.Server) { grpc_health_v1.RegisterHealthServer(s, angryHealth{}) })
+			_, angry := serve(func(s *grpc.Server) { grpc_health_v1.RegisterHealthServer(s, failingHealth{}) })
 			for _, tc := range []struct {
 				name, service string
 				addr          net.Addr
@@ -58,15 +58,15 @@ func TestGRPC(t *testing.T) {
 				{"without the health service", "", without, "gRPC health: status 12 UNIMPLEMENTED"},
 				{"an error with odd words", "", angry, `status 14 UNAVAILABLE: "\u00e4rger\n\x1b[2J"`},
 			} {
-				said(t, tc.name, ask(t, Question{Kind: GRPC, Service: tc.service}, addrOf(tc.addr), cfg), tc.want)
+				wantReason(t, tc.name, probe(t, Question{Kind: GRPC, Service: tc.service}, addrOf(tc.addr), cfg), tc.want)
 			}
 			h.Shutdown()
-			said(t, "while it shuts down", ask(t, Question{Kind: GRPC, Service: "shop.Cart"}, addrOf(addr), cfg), "NOT_SERVING")
+			wantReason(t, "while it shuts down", probe(t, Question{Kind: GRPC, Service: "shop.Cart"}, addrOf(addr), cfg), "NOT_SERVING")
 		})
 	}
 	h1 := httptest.NewServer(http.HandlerFunc(echo))
 	defer h1.Close()
-	said(t, "no HTTP/2", ask(t, Question{Kind: GRPC}, addrOf(h1.Listener.Addr()), nil), "gRPC health: no answer")
+	wantReason(t, "no HTTP/2", probe(t, Question{Kind: GRPC}, addrOf(h1.Listener.Addr()), nil), "gRPC health: no answer")
 	h2c := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != healthPath || r.Header.Get("Te") != "trailers" || r.Header.Get("Content-Type") != "application/grpc" || r.Host != "app.example" {
 			w.WriteHeader(http.StatusNotFound)
@@ -76,15 +76,15 @@ func TestGRPC(t *testing.T) {
 	h2c.Config.Protocols.SetUnencryptedHTTP2(true)
 	h2c.Start()
 	defer h2c.Close()
-	said(t, "no gRPC", ask(t, Question{Kind: GRPC, Host: "app.example"}, addrOf(h2c.Listener.Addr()), nil), "the answer has no grpc-status")
-	said(t, "another host", ask(t, Question{Kind: GRPC}, addrOf(h2c.Listener.Addr()), nil), "status 404 Not Found of HTTP, want 200")
+	wantReason(t, "no gRPC", probe(t, Question{Kind: GRPC, Host: "app.example"}, addrOf(h2c.Listener.Addr()), nil), "the response has no grpc-status")
+	wantReason(t, "another host", probe(t, Question{Kind: GRPC}, addrOf(h2c.Listener.Addr()), nil), "HTTP status 404 Not Found, want 200")
 }
 
-type angryHealth struct {
+type failingHealth struct {
 	grpc_health_v1.UnimplementedHealthServer
 }
 
-func (angryHealth) Check(context.Context, *grpc_health_v1.HealthCheckRequest) (*grpc_health_v1.HealthCheckResponse, error) {
+func (failingHealth) Check(context.Context, *grpc_health_v1.HealthCheckRequest) (*grpc_health_v1.HealthCheckResponse, error) {
 	return nil, status.Error(codes.Unavailable, "ärger\n\x1b[2J")
 }
 
@@ -113,7 +113,7 @@ func FuzzHealthAnswer(f *testing.F) {
 	f.Add([]byte{1, 0, 0, 0, 0})
 	f.Add([]byte{0, 0xff, 0xff, 0xff, 0xff, 8})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		state, err := healthAnswer(b)
+		state, err := parseHealthResponse(b)
 		if err != nil {
 			return
 		}

@@ -18,39 +18,51 @@ import (
 )
 
 const (
-	maxHead    = 64 << 10 // bytes of an answer's head, interim answers included
-	maxInterim = 16       // interim answers
+	maxHead    = 64 << 10 // bytes of a response's head, interim responses included
+	maxInterim = 16       // interim responses
 )
 
-func (a *Asker) askHTTP(ctx context.Context, c net.Conn, host string) error {
-	asked := a.q.Method + " " + a.q.Path + a.elsewhere()
+func (a *Asker) probeHTTP(ctx context.Context, c net.Conn, host string) error {
+	resp, err := a.send(c, a.httpRequest(ctx, c, host))
+	return a.judgeHTTP(ctx, resp, err)
+}
+
+func (a *Asker) httpRequest(ctx context.Context, c net.Conn, host string) *http.Request {
 	req := a.request(ctx, c, host, a.q.Send)
 	for _, h := range a.q.Headers {
+		if http.CanonicalHeaderKey(h[0]) == "User-Agent" { // only the first is sent
+			req.Header.Del(h[0])
+		}
 		req.Header.Add(h[0], h[1])
 	}
-	resp, err := a.send(c, req)
+	return req
+}
+
+// judgeHTTP reads the rest of a response, and returns nil if it is good. err says why there is no response.
+func (a *Asker) judgeHTTP(ctx context.Context, resp *http.Response, err error) error {
+	what := func() string { return a.q.Method + " " + withoutQuery(a.q.Path) + a.portSuffix() }
 	if err != nil {
-		return fmt.Errorf("%s: no answer: %w", asked, because(ctx, err))
+		return fmt.Errorf("%s: no answer: %w", what(), a.hideInError(failureCause(ctx, err)))
 	}
 	defer resp.Body.Close()
 	if !a.q.Status.has(resp.StatusCode) {
-		return unwell("%s: status %s, want %v", asked, statusWords(resp.StatusCode), a.q.Status)
+		return unhealthy("%s: status %s, want %v", what(), statusText(resp.StatusCode), a.q.Status)
 	}
 	if !a.expects() {
 		return nil
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, int64(a.q.ExpectBytes)))
 	if err != nil {
-		return fmt.Errorf("%s: the body does not end: %w", asked, because(ctx, err))
+		return fmt.Errorf("%s: cannot read the body: %w", what(), failureCause(ctx, err))
 	}
-	if lacks := a.lacks(body); lacks != "" {
-		return unwell("%s: the body %s", asked, lacks)
+	if lacks := a.mismatch(body); lacks != "" {
+		return unhealthy("%s: the body %s", what(), lacks)
 	}
 	return nil
 }
 
-// statusWords returns a status in digits, and in words if it has any.
-func statusWords(code int) string {
+// statusText returns a status in digits, and in words if it has any.
+func statusText(code int) string {
 	return strings.TrimSpace(fmt.Sprint(code, " ", http.StatusText(code)))
 }
 
@@ -71,7 +83,7 @@ func (a *Asker) request(ctx context.Context, c net.Conn, host, body string) *htt
 	return req
 }
 
-// send sends the one request of a connection, and reads the head of its final answer.
+// send sends the one request of a connection, and reads the head of its final response.
 func (a *Asker) send(c net.Conn, req *http.Request) (*http.Response, error) {
 	if a.q.HTTP2 {
 		return sendHTTP2(c, req)
@@ -79,27 +91,36 @@ func (a *Asker) send(c net.Conn, req *http.Request) (*http.Response, error) {
 	if err := req.Write(c); err != nil {
 		return nil, err
 	}
-	r := bufio.NewReader(io.LimitReader(c, int64(maxHead+2*a.q.ExpectBytes))) // chunks have heads of their own
+	return readHead(bufio.NewReader(a.limited(c)), req)
+}
+
+// limited bounds what is read of a response.
+func (a *Asker) limited(r io.Reader) io.Reader {
+	return io.LimitReader(r, int64(maxHead+2*a.q.ExpectBytes)) // chunks have heads of their own
+}
+
+// readHead reads the head of the final response.
+func readHead(r *bufio.Reader, req *http.Request) (*http.Response, error) {
 	for range maxInterim {
 		resp, err := http.ReadResponse(r, req)
 		if errors.Is(err, io.ErrUnexpectedEOF) {
-			return nil, errors.New("the connection ended, or the head does not")
+			return nil, errors.New("the connection closed before the response headers were complete, or they are too long")
 		}
 		if err != nil || resp.StatusCode >= 200 || resp.StatusCode == http.StatusSwitchingProtocols {
 			return resp, err
 		}
 	}
-	return nil, errors.New("too many interim answers")
+	return nil, errors.New("too many interim responses")
 }
 
 // sendHTTP2 is send over HTTP/2, with TLS or without.
 func sendHTTP2(c net.Conn, req *http.Request) (*http.Response, error) {
-	given := false
+	hasHeader := false
 	once := func(context.Context, string, string) (net.Conn, error) {
-		if given {
+		if hasHeader {
 			return nil, errors.New("the connection ended")
 		}
-		given = true
+		hasHeader = true
 		return c, nil
 	}
 	t := &http.Transport{
@@ -115,7 +136,7 @@ func sendHTTP2(c net.Conn, req *http.Request) (*http.Response, error) {
 const (
 	healthPath = "/grpc.health.v1.Health/Check"
 	framePart  = 5    // bytes before a message: compressed or not, and its length
-	maxMessage = 4096 // bytes of an answer; an honest one has two
+	maxMessage = 4096 // bytes of a response; an honest one has two
 )
 
 // servingStates are those of HealthCheckResponse.
@@ -130,35 +151,35 @@ var grpcCodes = []string{
 	"UNAUTHENTICATED",
 }
 
-func (a *Asker) askGRPC(ctx context.Context, c net.Conn, host string) error {
-	asked := "gRPC health" + a.elsewhere()
+func (a *Asker) probeGRPC(ctx context.Context, c net.Conn, host string) error {
+	what := "gRPC health" + a.portSuffix()
 	if a.q.Service != "" {
-		asked = fmt.Sprintf("gRPC health of %s%s", quote([]byte(a.q.Service)), a.elsewhere())
+		what = fmt.Sprintf("gRPC health of %s%s", quote([]byte(a.q.Service)), a.portSuffix())
 	}
 	req := a.request(ctx, c, host, string(healthRequest(a.q.Service)))
 	req.Header.Set("Content-Type", "application/grpc")
 	req.Header.Set("Te", "trailers")
 	resp, err := a.send(c, req)
 	if err != nil {
-		return fmt.Errorf("%s: no answer: %w", asked, because(ctx, err))
+		return fmt.Errorf("%s: no answer: %w", what, failureCause(ctx, err))
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return unwell("%s: status %s of HTTP, want 200", asked, statusWords(resp.StatusCode))
+		return unhealthy("%s: HTTP status %s, want 200", what, statusText(resp.StatusCode))
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, framePart+maxMessage+1)) // trailers come with its end
 	if err != nil {
-		return fmt.Errorf("%s: the answer does not end: %w", asked, because(ctx, err))
+		return fmt.Errorf("%s: cannot read the response: %w", what, failureCause(ctx, err))
 	}
 	if words := grpcStatus(resp); words != "" {
-		return unwell("%s: %s", asked, words)
+		return unhealthy("%s: %s", what, words)
 	}
-	state, err := healthAnswer(body)
+	state, err := parseHealthResponse(body)
 	switch {
 	case err != nil:
-		return unwell("%s: %v", asked, err)
+		return unhealthy("%s: %v", what, err)
 	case state != serving:
-		return unwell("%s: %s, want SERVING", asked, nameOf(servingStates, state))
+		return unhealthy("%s: %s, want SERVING", what, nameOf(servingStates, state))
 	}
 	return nil
 }
@@ -167,11 +188,11 @@ func (a *Asker) askGRPC(ctx context.Context, c net.Conn, host string) error {
 func grpcStatus(resp *http.Response) string {
 	from := resp.Trailer
 	if from.Get("Grpc-Status") == "" {
-		from = resp.Header // an answer without a message has no trailers
+		from = resp.Header // a response without a message has no trailers
 	}
 	code, err := strconv.ParseUint(from.Get("Grpc-Status"), 10, 31)
 	if err != nil {
-		return "the answer has no grpc-status: the server does not speak gRPC"
+		return "the response has no grpc-status: the server does not speak gRPC"
 	}
 	if code == 0 {
 		return ""
@@ -190,7 +211,7 @@ func nameOf(names []string, n uint64) string {
 	if n < uint64(len(names)) {
 		return names[n]
 	}
-	return fmt.Sprintf("of no name (%d)", n)
+	return fmt.Sprintf("unknown (%d)", n)
 }
 
 // healthRequest is a HealthCheckRequest in its frame.
@@ -202,20 +223,20 @@ func healthRequest(service string) []byte {
 	return append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(m))), m...)
 }
 
-// healthAnswer reads the state from a HealthCheckResponse in its frame. It skips fields that it does not know.
+// parseHealthResponse reads the state from a HealthCheckResponse in its frame. It skips fields that it does not know.
 // If a field is there twice, the last one counts, as always in protobuf.
-func healthAnswer(b []byte) (state uint64, err error) {
+func parseHealthResponse(b []byte) (state uint64, err error) {
 	if len(b) < framePart {
-		return 0, errors.New("the answer holds no message")
+		return 0, errors.New("the response contains no message")
 	}
 	n := binary.BigEndian.Uint32(b[1:])
 	switch m := b[framePart:]; {
 	case b[0] != 0:
-		return 0, errors.New("the answer is compressed, which was not asked for")
+		return 0, errors.New("the response is compressed, which was not requested")
 	case n > maxMessage:
-		return 0, fmt.Errorf("the answer has %d bytes, more than %d", n, maxMessage)
+		return 0, fmt.Errorf("the response has %d bytes, more than %d", n, maxMessage)
 	case uint32(len(m)) != n:
-		return 0, fmt.Errorf("the answer says that it has %d bytes, and has %d", n, len(m))
+		return 0, fmt.Errorf("the response announces %d bytes, but has %d", n, len(m))
 	default:
 		b = m
 	}
@@ -238,4 +259,4 @@ func healthAnswer(b []byte) (state uint64, err error) {
 	return state, nil
 }
 
-var errMalformed = errors.New("the answer is no HealthCheckResponse")
+var errMalformed = errors.New("the response is not a HealthCheckResponse")

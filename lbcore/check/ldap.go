@@ -8,58 +8,58 @@ import (
 	"net"
 )
 
-// An anonymous bind of LDAPv3, as message 1 (RFC 4511, 4.2), and the tags of its answer.
+// An anonymous bind of LDAPv3, as message 1 (RFC 4511, 4.2), and the tags of its response.
 const (
 	bindRequest = "\x30\x0c\x02\x01\x01\x60\x07\x02\x01\x03\x04\x00\x80\x00"
 
 	berSequence, berEnumerated, ldapBindResponse = 0x30, 0x0a, 0x61
 )
 
-func (a *Asker) askLDAP(ctx context.Context, c net.Conn) error {
+func (a *Asker) probeLDAP(ctx context.Context, c net.Conn, _ string) error {
 	if _, err := io.WriteString(c, bindRequest); err != nil {
-		return fmt.Errorf("cannot send: %w", because(ctx, err))
+		return fmt.Errorf("cannot send: %w", failureCause(ctx, err))
 	}
 	buf := make([]byte, 0, maxMessage)
 	for {
 		n, err := c.Read(buf[len(buf):cap(buf)])
 		buf = buf[:len(buf)+n]
-		code, words, more := bindAnswer(buf)
+		code, words, more := parseBindResponse(buf)
 		switch {
 		case !more && code == 0:
 			return nil
 		case !more && code < 0, len(buf) == cap(buf):
-			return unwell("the answer is none to a bind by LDAP: it is %s", quote(buf))
+			return unhealthy("the response is not an LDAP bind response: %s", quote(buf))
 		case !more:
-			return unwell("the anonymous bind failed with LDAP's code %d: %s", code, quote(words))
+			return unhealthy("the anonymous bind failed with LDAP result code %d: %s", code, quote(words))
 		case errors.Is(err, io.EOF):
 			return errors.New("no answer: the connection ended")
 		case err != nil:
-			return fmt.Errorf("no answer: %w", because(ctx, err))
+			return fmt.Errorf("no answer: %w", failureCause(ctx, err))
 		}
 	}
 }
 
-// bindAnswer reads the result of a bind, and the server's message about it. code is -1 if b is something else.
-// more says that the end has not come yet.
-func bindAnswer(b []byte) (code int, words []byte, more bool) {
-	tag, message, _, more := element(b)
+// parseBindResponse reads the result of a bind, and the server's message about it. code is -1 if b is something else.
+// more reports whether the end has not come yet.
+func parseBindResponse(b []byte) (code int, words []byte, more bool) {
+	tag, message, _, more := cutBER(b)
 	if more && (len(b) == 0 || b[0] == berSequence) {
 		return -1, nil, true
 	}
-	_, _, rest, _ := element(message) // its number
-	answer, result, _, _ := element(rest)
-	kind, value, rest, _ := element(result)
+	_, _, rest, _ := cutBER(message) // its number
+	answer, result, _, _ := cutBER(rest)
+	kind, value, rest, _ := cutBER(result)
 	if tag != berSequence || answer != ldapBindResponse || kind != berEnumerated || len(value) != 1 {
 		return -1, nil, false
 	}
-	_, _, rest, _ = element(rest) // the entry that it is about
-	_, words, _, _ = element(rest)
+	_, _, rest, _ = cutBER(rest) // the entry that it is about
+	_, words, _, _ = cutBER(rest)
 	return int(value[0]), words, false
 }
 
-// element cuts the first BER element off b. It accepts all lengths that LDAP allows, since servers do not
+// cutBER cuts the first BER element off b. It accepts all lengths that LDAP allows, since servers do not
 // always write them in the shortest way. The tag is 0 if there is no element.
-func element(b []byte) (tag byte, value, rest []byte, more bool) {
+func cutBER(b []byte) (tag byte, value, rest []byte, more bool) {
 	if len(b) < 2 {
 		return 0, nil, nil, true
 	}

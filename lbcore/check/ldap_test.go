@@ -18,25 +18,25 @@ func TestLDAP(t *testing.T) {
 	}{
 		{"bound", bound, true, ""},
 		{"bound, with long lengths", boundLong, true, ""},
-		{"anonymous binds are not allowed", notAllowed, true, `the anonymous bind failed with LDAP's code 48: "no\x1b!"`},
-		{"it is about to stop", disconnects, true, "the answer is none to a bind by LDAP"},
-		{"another protocol", "220 smtp.example ESMTP\r\n", true, `the answer is none to a bind by LDAP: it is "220 smtp`},
+		{"anonymous binds are not allowed", notAllowed, true, `the anonymous bind failed with LDAP result code 48: "no\x1b!"`},
+		{"it is about to stop", disconnects, true, "the response is not an LDAP bind response"},
+		{"another protocol", "220 smtp.example ESMTP\r\n", true, `the response is not an LDAP bind response: "220 smtp`},
 		{"half an answer", bound[:9], false, "no answer: the connection ended"},
-		{"a length beyond the bound", "\x30\x84\x7f\xff\xff\xff", true, "the answer is none to a bind by LDAP"},
+		{"a length beyond the bound", "\x30\x84\x7f\xff\xff\xff", true, "the response is not an LDAP bind response"},
 	} {
-		said(t, tc.name, ask(t, q, raw(t, tc.answer, tc.hold), nil), tc.want)
+		wantReason(t, tc.name, probe(t, q, raw(t, tc.answer, tc.hold), nil), tc.want)
 	}
 }
 
-// Any bytes: no panic, and the result does not depend on how the answer is cut into pieces.
+// Any bytes: no panic, and the result does not depend on how the response is cut into pieces.
 func FuzzBindAnswer(f *testing.F) {
 	for _, s := range []string{bound, boundLong, notAllowed, disconnects, "\x30\x80\x00\x00"} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		code, words, more := bindAnswer(b)
+		code, words, more := parseBindResponse(b)
 		for n := range b {
-			c, w, early := bindAnswer(b[:n])
+			c, w, early := parseBindResponse(b[:n])
 			if !early && (more || c != code || string(w) != string(words)) {
 				t.Fatalf("% x: %d %q (%v), and of its first %d bytes %d %q", b, code, words, more, n, c, w)
 			}

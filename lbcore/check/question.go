@@ -4,18 +4,20 @@
 //	a, err := check.New(check.Question{Kind: check.HTTP, Path: "/healthz"})
 //	err = a.Ask(ctx, addr, nil) // nil: it is well
 //
-// Each question has a connection of its own, which is closed afterwards. The answer is read up to a limit, and
+// Each question has a connection of its own, which is closed afterwards. The response is read up to a limit, and
 // never shown as it came: see [Reason].
 //
-// The caller decides when to ask, and what follows from an answer.
+// The caller decides when to ask, and what follows from a response.
 package check
 
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -31,6 +33,9 @@ const (
 	HTTP Kind = "http" // a request, HTTP/1.1 or HTTP/2
 	GRPC Kind = "grpc" // grpc.health.v1.Health/Check, over HTTP/2
 	LDAP Kind = "ldap" // an anonymous bind, which must succeed
+
+	MySQL    Kind = "mysql"    // a login to MySQL or MariaDB, without a password
+	Postgres Kind = "postgres" // the start of a session with PostgreSQL
 )
 
 // Bounds of a [Question].
@@ -41,12 +46,13 @@ const (
 	MaxExpect      = 1024    // bytes of the expected text
 	MaxExpectBytes = 1 << 20 // bytes in which it is searched
 	MaxService     = 256     // bytes of a service's name
+	MaxUser        = 128     // bytes of a user's name
 	MaxSteps       = 16
 
 	DefaultExpectBytes = 16 << 10
 )
 
-// Question says what to ask, and which answer is good. The zero value only opens a connection.
+// Question says what to ask, and which response is good. The zero value only opens a connection.
 type Question struct {
 	Kind Kind `json:"kind"`
 	// Port replaces the port of the address; 0: it does not.
@@ -65,7 +71,7 @@ type Question struct {
 
 	// Send is the body of a request by HTTP, or what TCP sends first.
 	Send string `json:"send,omitempty"`
-	// Expect must be in the answer: in the body of an HTTP answer, or in what comes over TCP. Pattern, an
+	// Expect must be in the response: in the body of an HTTP response, or in what comes over TCP. Pattern, an
 	// expression of package regexp, must match it. Both look only at the first ExpectBytes (default
 	// DefaultExpectBytes). With HTTP, the pattern is tried once, when all of these bytes are there. Over TCP,
 	// nothing says when that is, so it is tried at each piece that comes.
@@ -81,9 +87,13 @@ type Question struct {
 
 	// Service is the service that GRPC asks about; empty: the server as a whole.
 	Service string `json:"service,omitempty"`
+
+	// User is the name that MySQL and Postgres log in with. With MySQL that login must succeed; if User is empty, the
+	// server may also deny access.
+	User string `json:"user,omitempty"`
 }
 
-// Step is a part of a conversation over TCP. It sends something, and then waits for an answer, if one is
+// Step is a part of a conversation over TCP. It sends something, and then waits for a response, if one is
 // expected.
 type Step struct {
 	Send    string `json:"send,omitempty"`
@@ -131,7 +141,7 @@ func New(q Question) (*Asker, error) {
 	bad := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	var err error
 	if a.url, err = url.ParseRequestURI(a.q.Path); err != nil || a.q.Path[0] != '/' || !visible(a.q.Path) || !visible(a.q.Host) {
-		bad("check of path %q, host %q: want visible ASCII, and a path that begins with /", a.q.Path, a.q.Host)
+		bad("check of path %q, host %q: want visible ASCII, and a path that begins with /", withoutQuery(a.q.Path), a.q.Host)
 	}
 	if a.q.Pattern != "" {
 		if a.pattern, err = regexp.Compile(a.q.Pattern); err != nil {
@@ -176,11 +186,14 @@ func (a *Asker) defaults() {
 
 func (a *Asker) validate(bad func(string, ...any)) {
 	q := &a.q
-	if q.Kind != TCP && q.Kind != HTTP && q.Kind != GRPC && q.Kind != LDAP {
-		bad("check kind %q: want %q, %q, %q or %q", q.Kind, TCP, HTTP, GRPC, LDAP)
+	if probes[q.Kind] == nil {
+		bad("check kind %q: want one of %q", q.Kind, slices.Sorted(maps.Keys(probes)))
 	}
 	if strings.Trim(q.Method, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") != "" || q.Method == http.MethodConnect {
 		bad("check method %q: want one of upper-case letters, and not CONNECT", q.Method)
+	}
+	if strings.Contains(q.User, "\x00") {
+		bad("check user %q: want a name without NUL", q.User)
 	}
 	for _, r := range q.Status {
 		if r[0] < 100 || r[1] > 599 || r[0] > r[1] {
@@ -198,6 +211,7 @@ func (a *Asker) validate(bad func(string, ...any)) {
 		{"bytes to expect", max(len(q.Expect), len(q.Pattern)), MaxExpect},
 		{"bytes to look at", q.ExpectBytes, MaxExpectBytes},
 		{"bytes of a service's name", len(q.Service), MaxService},
+		{"bytes of a user's name", len(q.User), MaxUser},
 	} {
 		if bound.n < 0 || bound.n > bound.atMost {
 			bad("check with %d %s: want at most %d", bound.n, bound.what, bound.atMost)
@@ -221,27 +235,27 @@ func (a *Asker) onlyConnects() bool {
 
 func (a *Asker) expects() bool { return a.q.Expect != "" || a.pattern != nil }
 
-// visible tells whether s is printable ASCII without a space.
+// visible reports whether s is printable ASCII without a space.
 func visible(s string) bool {
 	return strings.IndexFunc(s, func(r rune) bool { return r <= ' ' || r >= 0x7f }) < 0
 }
 
 const (
 	maxReason = 240 // bytes of a reason
-	maxQuote  = 48  // bytes that are quoted of an answer
+	maxQuote  = 48  // bytes that are quoted of a response
 )
 
-// Unwell is an answer other than the expected one: the server itself says that it is not healthy. It may be
+// Unwell is a response other than the expected one: the server itself says that it is not healthy. It may be
 // about to stop, and still finish its requests.
-type Unwell struct{ words string }
+type Unwell struct{ reason string }
 
-func unwell(format string, args ...any) error { return &Unwell{fmt.Sprintf(format, args...)} }
+func unhealthy(format string, args ...any) error { return &Unwell{fmt.Sprintf(format, args...)} }
 
 // Error implements error.
-func (u *Unwell) Error() string { return u.words }
+func (u *Unwell) Error() string { return u.reason }
 
 // Reason describes why something is not healthy, in a form that can be shown. It is one line of at most 240
-// bytes, valid UTF-8, without control characters, whatever the answer was.
+// bytes, valid UTF-8, without control characters, whatever the response was.
 func Reason(err error) string {
 	s := strings.Map(func(r rune) rune {
 		if r == utf8.RuneError || !unicode.IsPrint(r) {
@@ -253,20 +267,20 @@ func Reason(err error) string {
 	if len(s) <= maxReason {
 		return s
 	}
-	return cut(s, maxReason-len("…")) + "…"
+	return truncate(s, maxReason-len("…")) + "…"
 }
 
-// quote shows the beginning of an answer.
+// quote shows the beginning of a response.
 func quote(b []byte) string {
 	if len(b) <= maxQuote {
 		return strconv.QuoteToASCII(string(b))
 	}
-	q := strconv.QuoteToASCII(cut(string(b), maxQuote))
+	q := strconv.QuoteToASCII(truncate(string(b), maxQuote))
 	return strings.TrimSuffix(q, `"`) + `…"`
 }
 
-// cut returns the first n bytes of s, or a few less if that would split a character.
-func cut(s string, n int) string {
+// truncate returns the first n bytes of s, or a few less if that would split a character.
+func truncate(s string, n int) string {
 	for less := range utf8.UTFMax {
 		if utf8.RuneStart(s[n-less]) {
 			return s[:n-less]

@@ -72,7 +72,7 @@ func TestTLS(t *testing.T) {
 		{"no HTTP/2", serve(good, false), Question{Kind: HTTP, HTTP2: true}, &tls.Config{RootCAs: trusted, ServerName: "app.example"}, "TLS handshake: "},
 		{"a stranger by HTTP", serve(good, false), Question{Kind: HTTP}, &tls.Config{RootCAs: trustedOld, ServerName: "app.example"}, "unknown authority"},
 	} {
-		said(t, tc.name, ask(t, tc.q, addrOf(tc.s.Listener.Addr()), tc.cfg), tc.want)
+		wantReason(t, tc.name, probe(t, tc.q, addrOf(tc.s.Listener.Addr()), tc.cfg), tc.want)
 	}
-	said(t, "no TLS there", ask(t, Question{}, raw(t, "220 mail.example ESMTP\r\n", false), &tls.Config{RootCAs: trusted}), "TLS handshake: tls: first record does not look like a TLS handshake")
+	wantReason(t, "no TLS there", probe(t, Question{}, raw(t, "220 mail.example ESMTP\r\n", false), &tls.Config{RootCAs: trusted}), "TLS handshake: tls: first record does not look like a TLS handshake")
 }

@@ -2,7 +2,7 @@
 // $2b$, $2y$), SHA-256 and SHA-512 ($5$, $6$), yescrypt ($y$) and MD5 ($1$, $apr1$).
 //
 // A comparison is made to take long: from a thousandth of a second up to some seconds. So it must not run where
-// others wait for it.
+// others wait for it. A [Checker] runs comparisons for clients that are not trusted.
 package password
 
 import (
@@ -25,24 +25,32 @@ const (
 )
 
 // Problem says why a text is not a hash that passwords can be compared with. It returns "" if it is one.
+// It computes no hash.
 func Problem(hash string) string {
 	cost, err := bcrypt.Cost([]byte(hash))
 	_, isMD5 := parseMD5(hash)
-	known := err == nil || isMD5 || digest(hash) != nil
-	if strings.HasPrefix(hash, "$y$") && strings.Count(hash, "$") == 4 {
-		_, err := yescrypt.Hash(nil, []byte(hash))
-		known = err == nil
-	}
+	known := err == nil || isMD5 || isYescrypt(hash) || digest(hash) != nil
 	_, rounds, _ := strings.Cut(hash, "$rounds=")
 	rounds, _, _ = strings.Cut(rounds, "$")
 	n, _ := strconv.Atoi(rounds)
 	switch {
 	case !known:
-		return "it is no hash of bcrypt ($2y$), SHA-512 ($6$), SHA-256 ($5$), yescrypt ($y$) or MD5 ($apr1$, $1$)"
+		return "it is not a hash made by bcrypt ($2y$), SHA-512 ($6$), SHA-256 ($5$), yescrypt ($y$) or MD5 ($apr1$, $1$)"
 	case cost > maxBcrypt || n > maxSHA:
 		return "each login would take seconds: make the hash with fewer rounds"
 	}
 	return ""
+}
+
+// isYescrypt reports whether package yescrypt takes the parameters and the salt of a hash. That package can only tell
+// by computing it.
+func isYescrypt(hash string) bool {
+	w := strings.Split(hash, "$")
+	if len(w) != 5 || w[0] != "" || w[1] != "y" {
+		return false
+	}
+	_, logN, r, err := yescrypt.DecodeSetting([]byte(w[2]))
+	return err == nil && logN >= 10 && logN <= 18 && r >= 1 && r <= 32 && yescrypt.Decode64([]byte(w[3])) != nil
 }
 
 // digest decodes a SHA hash. It returns nil if the text is none.
@@ -57,7 +65,7 @@ func digest(hash string) algorithm.Digest {
 	return d
 }
 
-// Fits says whether a hash, which must have no Problem, was made from a password.
+// Fits reports whether a hash, which must have no Problem, was made from a password.
 func Fits(hash, password string) bool {
 	if len(password) > maxLength {
 		return false

@@ -1,8 +1,12 @@
 package password
 
 import (
+	"runtime"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/go-crypt/x/yescrypt"
 )
 
 // Made by crypt(3) of Debian 12 and by openssl passwd.
@@ -52,6 +56,35 @@ func TestWhatIsNoHashHasAProblem(t *testing.T) {
 		}
 		if len(h) < 40 && Fits(h, "secret") {
 			t.Errorf("%q fits", h)
+		}
+	}
+}
+
+// A configuration may have 10,000 users, and several processes validate it at each reload.
+func TestValidationComputesNoHash(t *testing.T) {
+	for _, h := range hashes {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		began := time.Now()
+		for i := range 10_000 {
+			if Problem(h) != "" || time.Since(began) > 5*time.Second {
+				t.Fatalf("%s: refused, or only %d validated in 5 s", h, i)
+			}
+		}
+		runtime.ReadMemStats(&after)
+		if each := (after.TotalAlloc - before.TotalAlloc) / 10_000; each > 2048 {
+			t.Errorf("%s: %d bytes allocated for each", h, each)
+		}
+	}
+}
+
+func TestYescryptIsValidIfItCanBeComputed(t *testing.T) {
+	for _, setting := range []string{"j7.", "j7T", "j8/", "j6.", "jG.", "j7U", "j!.", "j7!", "k7.", "j7", "j7..", ""} {
+		for _, salt := range []string{"", ".", "..", "zz", "F5Jx5fExrKuPp53xLKQ..1", "a!"} {
+			h := "$y$" + setting + "$" + salt + "$GmcwIgvdUC9qLWcKCi6gklUa1dM3ziD43YxYNURLKy0"
+			if _, err := yescrypt.Hash(nil, []byte(h)); (err == nil) != (Problem(h) == "") {
+				t.Errorf("%s: computing it gives %v, but the problem is %q", h, err, Problem(h))
+			}
 		}
 	}
 }

@@ -1,4 +1,4 @@
-// Package route decides which of a frontend's rules a request meets, and what happens to its target. It is
+// Package route decides which of a frontend's rules a request matches, and what happens to its target. It is
 // pure: no clock, socket, goroutine or global, and [Table.Match] allocates nothing.
 //
 // Rules have an order, and the first one that fits decides. A condition that a rule leaves out fits everything.
@@ -12,7 +12,8 @@
 //
 // Another spelling of a path must not bypass a rule, but servers differ in how they read a path. So a path is
 // compared decoded, except for %2F and %25. If it holds something that servers read in different ways, it is
-// compared once for each way and their combinations. It is refused unless the same rule fits each time:
+// compared once for each way and their combinations. It is refused unless the same rule fits each time
+// ([CompileFor] and [Filters.Match] refuse fewer):
 //
 //   - %2F is a slash, or a part of a name; so is a backslash (%5C);
 //   - what follows ";" up to the next slash belongs to the name, or is dropped, before escapes are decoded or

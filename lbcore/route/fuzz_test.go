@@ -98,7 +98,7 @@ func FuzzNoServerReadsAnotherRule(f *testing.F) {
 		if !sendable(p) {
 			return
 		}
-		got := met(table, asked("GET", "h", p))
+		got := matchedRule(table, request("GET", "h", p))
 		if got == "refused" {
 			return
 		}
@@ -110,7 +110,7 @@ func FuzzNoServerReadsAnotherRule(f *testing.F) {
 	})
 }
 
-// sendable says that http1 lets the path through.
+// sendable reports whether http1 lets the path through.
 func sendable(p string) bool {
 	if !strings.HasPrefix(p, "/") || strings.ContainsAny(p, `?#\`) || strings.Contains(p, "%00") {
 		return false
@@ -141,7 +141,7 @@ func FuzzRewrittenPathsAreGood(f *testing.F) {
 			if err != nil {
 				continue
 			}
-			r := asked("GET", "h", p)
+			r := request("GET", "h", p)
 			var s Scratch
 			i, ok := table.Match(r, &s)
 			if i < 0 || !ok {
@@ -152,7 +152,8 @@ func FuzzRewrittenPathsAreGood(f *testing.F) {
 				continue
 			}
 			sent := out[1:]
-			if len(sent) == 0 || sent[0] != '/' || bytes.HasPrefix(sent, []byte("//")) || !visible(sent) || bytes.ContainsAny(sent, `#`) {
+			untouched := rule.Name == "any path" && string(sent) == p // the expression does not match
+			if len(sent) == 0 || sent[0] != '/' || bytes.HasPrefix(sent, []byte("//")) && !untouched || !visible(sent) || bytes.ContainsAny(sent, `#`) {
 				t.Fatalf("%s makes %q of %q", rule.Name, sent, p)
 			}
 			if rest := strings.TrimPrefix(p, "/api"); rule.Name == "prefix" && rest != p && !strings.HasSuffix(string(sent), strings.TrimLeft(rest, "/")) {

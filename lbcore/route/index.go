@@ -133,37 +133,37 @@ func (x *index) sharedPath(r *rule) (most int) {
 // first is the first rule that fits, or -1.
 func (x *index) first(t *Table, r *Request, host, path []byte) int {
 	best := int32(len(t.rules))
-	look := func(list []int32) {
+	scan := func(list []int32) {
 		for _, i := range list {
 			if i >= best {
 				return
 			}
-			if t.rules[i].unfit(r, host, path) == fits {
+			if t.rules[i].mismatch(r, host, path) == matches {
 				best = i
 				return
 			}
 		}
 	}
-	look(x.hosts[string(host)])
+	scan(x.hosts[string(host)])
 	if dot := bytes.IndexByte(host, '.'); dot > 0 && len(x.domains) > 0 {
-		look(x.domains[string(host[dot:])])
+		scan(x.domains[string(host[dot:])])
 	}
-	look(x.paths[string(path)])
+	scan(x.paths[string(path)])
 	for _, n := range x.beginLengths {
 		if n > len(path) {
 			break
 		}
-		look(x.begins[string(path[:n])])
+		scan(x.begins[string(path[:n])])
 	}
 	for _, n := range x.prefixLengths {
 		if n > len(path) {
 			break
 		}
 		if n == len(path) || path[n] == '/' || path[n] == ';' {
-			look(x.prefixes[string(path[:n])])
+			scan(x.prefixes[string(path[:n])])
 		}
 	}
-	look(x.rest)
+	scan(x.rest)
 	if int(best) == len(t.rules) {
 		return -1
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// With the index, a request meets the same rule as without.
+// With the index, a request matches the same rule as without.
 func TestManyRulesDecideAsIfTheyWereAskedInTurn(t *testing.T) {
 	seed := rand.Uint64()
 	rng := rand.New(rand.NewPCG(seed, 0))
@@ -39,8 +39,8 @@ func TestManyRulesDecideAsIfTheyWereAskedInTurn(t *testing.T) {
 		plain := *table
 		plain.index = nil
 		for range 50 {
-			q := asked(pick("GET", "POST"), host(), path())
-			if got, want := met(table, q), met(&plain, q); got != want {
+			q := request(pick("GET", "POST"), host(), path())
+			if got, want := matchedRule(table, q), matchedRule(&plain, q); got != want {
 				t.Fatalf("seed %d: %s %s %s meets %q, and %q when asked in turn", seed, q.Method, q.Host, q.Path, got, want)
 			}
 		}
@@ -51,7 +51,7 @@ func TestAnExpressionThatOnlySaysHowAPathBeginsIsNone(t *testing.T) {
 	for expr, want := range map[string]string{
 		"^/api": "[/api]", `^/v1\.0/|^/b`: "[/v1.0/ /b]", "": "[]", "/api": "[]", "^/api$": "[]", "^/a.c": "[]", `^/\d`: "[]", "^/a|b": "[]", "^(/a)": "[]", `^/a\`: "[]",
 	} {
-		all, _ := beginnings(expr)
+		all, _ := literalPrefixes(expr)
 		if got := fmt.Sprintf("%s", all); got != want {
 			t.Errorf("%q: %s, want %s", expr, got, want)
 		}

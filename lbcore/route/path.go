@@ -6,21 +6,21 @@ import (
 	"strings"
 )
 
-// oddity is something in a path that servers read in different ways, as bits.
-type oddity uint8
+// ambiguity is something in a path that servers read in different ways, as bits.
+type ambiguity uint8
 
 const (
-	oddSlash  oddity = 1 << iota // "%2F" or "\"
-	oddDouble                    // "%25" before two hexadecimal digits
-	oddEarly                     // ";" with one of the two above: what follows is dropped before they are decoded
-	oddParam                     // ";"
-	oddMerge                     // "//"
-	oddities
+	oddSlash  ambiguity = 1 << iota // "%2F" or "\"
+	oddDouble                       // "%25" before two hexadecimal digits
+	oddEarly                        // ";" with one of the two above: what follows is dropped before they are decoded
+	oddParam                        // ";"
+	oddMerge                        // "//"
+	ambiguities
 )
 
 // literal appends the path with every escape decoded except %2F and %25, and says what is odd about it. Text
 // that is not a valid escape stays as it is. dots says that a segment may be "." or "..".
-func literal(dst, path []byte) (out []byte, odd oddity, dots bool) {
+func literal(dst, path []byte) (out []byte, odd ambiguity, dots bool) {
 	start := true // of a segment
 	for i := 0; i < len(path); {
 		c, n := unescape(path[i:])
@@ -84,8 +84,8 @@ func unhex(c byte) byte {
 	}
 }
 
-// read appends a literal path in the way a server with the oddities in how would read it. tmp is scratch.
-func read(dst, tmp, path []byte, how oddity) (out, scratch []byte) {
+// interpret appends a literal path in the way a server with the ambiguities in how would read it. tmp is scratch.
+func interpret(dst, tmp, path []byte, how ambiguity) (out, scratch []byte) {
 	dst = append(dst, path...)
 	if how&oddEarly != 0 {
 		dst = dropParams(dst)
@@ -166,8 +166,8 @@ func mergeSlashes(path []byte) []byte {
 	return out
 }
 
-// dotted says whether a segment of the path is "." or "..".
-func dotted(path []byte) bool {
+// hasDotSegment reports whether a segment of the path is "." or "..".
+func hasDotSegment(path []byte) bool {
 	for i := 0; i < len(path); i++ {
 		if path[i] != '.' || i > 0 && path[i-1] != '/' {
 			continue
@@ -183,19 +183,23 @@ func dotted(path []byte) bool {
 	return false
 }
 
-// Rewrites says that rule i changes the path.
+// Rewrites reports whether rule i changes the path.
 func (t *Table) Rewrites(i int) bool {
 	return t.rules[i].ReplacePrefix != "" || t.rules[i].Rewrite != ""
 }
 
-// AppendPath appends the path that rule i makes from the request's path. The request must have met that rule in
+// AppendPath appends the path that rule i makes from the request's path. The request must have matched that rule in
 // the last Match with s. ok is false if the result would have a dot segment.
 func (t *Table) AppendPath(dst []byte, i int, r *Request, s *Scratch) (out []byte, ok bool) {
 	c, from := &t.rules[i], len(dst)
 	switch {
 	case c.ReplacePrefix != "":
 		dst = append(dst, strings.TrimSuffix(c.ReplacePrefix, "/")...)
-		rest := r.Path[sent(r.Path, c.prefix(s.literal)):]
+		n := c.prefix(s.literal)
+		if !t.raw {
+			n = rawLength(r.Path, n)
+		}
+		rest := r.Path[max(n, 0):]
 		if len(dst) == from && (len(rest) == 0 || rest[0] != '/') {
 			dst = append(dst, '/')
 		}
@@ -205,22 +209,29 @@ func (t *Table) AppendPath(dst []byte, i int, r *Request, s *Scratch) (out []byt
 		if groups == nil || !bytes.HasPrefix(r.Path, []byte("/")) {
 			return append(dst, r.Path...), true
 		}
-		s.reading = c.rewrite.Expand(s.reading[:0], []byte(c.Rewrite), s.literal, groups)
-		dst = appendEscaped(dst, s.reading)
+		s.interpreted = c.rewrite.Expand(s.interpreted[:0], []byte(c.Rewrite), s.literal, groups)
+		if t.raw {
+			dst = append(dst, s.interpreted...)
+		} else {
+			dst = appendEscaped(dst, s.interpreted)
+		}
 	default:
 		return append(dst, r.Path...), true
 	}
+	if t.raw {
+		return dst, true
+	}
 	dst = oneSlash(dst, from)
-	var odd oddity
+	var odd ambiguity
 	var dots bool
-	if s.made, odd, dots = literal(s.made[:0], dst[from:]); dots && s.dotted(s.made, odd) {
+	if s.rewritten, odd, dots = literal(s.rewritten[:0], dst[from:]); dots && s.hasDotSegment(s.rewritten, odd) {
 		return dst[:from], false
 	}
 	return dst, true
 }
 
-// sent returns how many bytes of a path, as it was sent, correspond to the first n bytes of its literal form.
-func sent(path []byte, n int) int {
+// rawLength returns how many bytes of a path, as it was sent, correspond to the first n bytes of its literal form.
+func rawLength(path []byte, n int) int {
 	i := 0
 	for n > 0 {
 		c, k := unescape(path[i:])
@@ -261,13 +272,13 @@ func isPath(c byte) bool {
 	return '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || strings.IndexByte("/-._~!$&'()*+,;=:@", c) >= 0
 }
 
-// AppendLocation appends the target to which rule i redirects the request. The request must have met that rule
-// in the last Match with s. ok is false if the request does not say which host it means, or for the same reason
+// AppendLocation appends the target to which rule i redirects the request. The request must have matched that rule
+// in the last Match with s. ok is false if the request names no host, or for the same reason
 // as in AppendPath.
 func (t *Table) AppendLocation(dst []byte, i int, r *Request, s *Scratch) (out []byte, ok bool) {
 	from := len(dst)
 	for rest := t.rules[i].Redirect; rest != ""; {
-		text, word, more := cutWord(rest)
+		text, word, more := cutPlaceholder(rest)
 		dst = append(dst, text...)
 		switch word {
 		case "{host}":
@@ -290,7 +301,9 @@ func (t *Table) AppendLocation(dst []byte, i int, r *Request, s *Scratch) (out [
 			if dst, ok = t.AppendPath(dst, i, r, s); !ok {
 				return dst[:from], false
 			}
-			dst = oneSlash(dst, at)
+			if !t.raw || at == from {
+				dst = oneSlash(dst, at)
+			}
 		case "{query}":
 			dst = append(dst, r.Query...)
 		}
@@ -299,13 +312,13 @@ func (t *Table) AppendLocation(dst []byte, i int, r *Request, s *Scratch) (out [
 	return dst, true
 }
 
-// words may stand in the target of a redirect; {authority} is the host with the port that the client named.
-var words = []string{"{host}", "{authority}", "{path}", "{query}"}
+// placeholders may stand in the target of a redirect; {authority} is the host with the port that the client named.
+var placeholders = []string{"{host}", "{authority}", "{path}", "{query}"}
 
-// cutWord cuts a target at its first word in braces.
-func cutWord(target string) (text, word, rest string) {
+// cutPlaceholder cuts a target at its first word in braces.
+func cutPlaceholder(target string) (text, word, rest string) {
 	at, found := len(target), ""
-	for _, w := range words {
+	for _, w := range placeholders {
 		if i := strings.Index(target, w); i >= 0 && i < at {
 			at, found = i, w
 		}
@@ -317,21 +330,21 @@ func cutWord(target string) (text, word, rest string) {
 func badTarget(target string) (msg, remedy string) {
 	const example = `for example "https://{host}{path}{query}"`
 	plain := target
-	for _, w := range words {
+	for _, w := range placeholders {
 		plain = strings.ReplaceAll(plain, w, "")
 	}
 	scheme, rest, _ := strings.Cut(target, "://")
 	whole := (scheme == "https" || scheme == "http") && rest != "" && (strings.HasPrefix(rest, "{host}") || strings.HasPrefix(rest, "{authority}") || !strings.ContainsAny(rest[:1], `/{?#\`))
 	switch {
 	case !visible([]byte(target)):
-		return fmt.Sprintf("%q holds something else than visible ASCII", target), "escape it as in %20"
+		return fmt.Sprintf("%q contains characters other than visible ASCII", target), "escape it as in %20"
 	case strings.ContainsAny(plain, "{}"):
-		return fmt.Sprintf("%q holds a word that is not known", target), "known here: " + strings.Join(words, ", ")
+		return fmt.Sprintf("%q contains an unknown placeholder", target), "known here: " + strings.Join(placeholders, ", ")
 	case whole:
 	case strings.HasPrefix(target, "{path}"):
 	case strings.HasPrefix(target, "/") && !strings.HasPrefix(target, "//") && !strings.HasPrefix(target, "/{") && !strings.HasPrefix(target, `/\`):
 	default:
-		return fmt.Sprintf("%q is no target: it begins neither with http:// or https:// and a host, nor with a path", target), example
+		return fmt.Sprintf("%q is not a redirect target: it must begin with http:// or https:// and a host, or with a path", target), example
 	}
 	return "", ""
 }

@@ -30,11 +30,25 @@ type Rule struct {
 
 	Sources []netip.Prefix `json:"source,omitempty"` // networks of clients
 
+	// Negated conditions, written as those above. A request that fits any item of them does not fit the rule.
+	NotHosts    []string       `json:"not_host,omitempty"`
+	NotMethods  []string       `json:"not_method,omitempty"`
+	NotPaths    []string       `json:"not_path,omitempty"`
+	NotPrefixes []string       `json:"not_path_prefix,omitempty"`
+	NotRegex    string         `json:"not_path_regex,omitempty"`
+	NotHeaders  [][2]string    `json:"not_header,omitempty"`
+	NotSources  []netip.Prefix `json:"not_source,omitempty"`
+
+	Split []Share `json:"split,omitempty"` // pools that share the requests, instead of Pool
+
 	BodyLimit int64 `json:"max_body,omitempty"` // limit of a request's body in bytes; more is answered with 413; 0: the frontend's limit
 
 	Rate *Rate `json:"source_rate,omitempty"` // requests beyond this rate get a 429; nil: no limit
 
 	Auth string `json:"auth,omitempty"` // whose users may send such requests, with their passwords; "": there is no restriction
+
+	Filters      []string      `json:"filters,omitempty"`       // names of filters that apply in addition to those that fit; see Filter.Attached
+	URLRedirects []URLRedirect `json:"url_redirects,omitempty"` // tried in order, before any password is asked for
 
 	Pool        string `json:"pool,omitempty"`
 	Redirect    string `json:"redirect,omitempty"`     // a target with {host}, {authority}, {path} and {query}
@@ -54,6 +68,37 @@ type Rule struct {
 	AddResponse    [][2]string `json:"add_response_headers,omitempty"`
 	RemoveResponse []string    `json:"remove_response_headers,omitempty"`
 }
+
+// Share is a pool's part of the requests of a rule.
+type Share struct {
+	Pool   string `json:"pool"`
+	Weight int    `json:"weight"` // 0 to MaxWeight
+}
+
+// MaxWeight bounds a Share.
+const MaxWeight = 10_000
+
+// exceptions returns the negated conditions as rules, none of which a request may fit. Each is named by its key.
+func (r *Rule) exceptions() (all []Rule) {
+	add := func(n int, e Rule) {
+		if n > 0 {
+			all = append(all, e)
+		}
+	}
+	add(len(r.NotHosts), Rule{Name: "not_host", Hosts: r.NotHosts})
+	add(len(r.NotMethods), Rule{Name: "not_method", Methods: r.NotMethods})
+	add(len(r.NotPaths), Rule{Name: "not_path", Paths: r.NotPaths})
+	add(len(r.NotPrefixes), Rule{Name: "not_path_prefix", Prefixes: r.NotPrefixes})
+	add(len(r.NotRegex), Rule{Name: "not_path_regex", Regex: r.NotRegex})
+	add(len(r.NotSources), Rule{Name: "not_source", Sources: r.NotSources})
+	for i := range r.NotHeaders {
+		add(1, Rule{Name: "not_header", Headers: r.NotHeaders[i : i+1]})
+	}
+	return all
+}
+
+// Negates reports whether r has a negated condition.
+func (r *Rule) Negates() bool { return len(r.exceptions()) > 0 }
 
 // Bounds of a Rule.
 const (
@@ -83,9 +128,9 @@ type Fields interface {
 
 // Scratch is memory that Match reuses. It belongs to one goroutine.
 type Scratch struct {
-	host, literal  []byte // of the request
-	made           []byte // the literal path that a rule makes
-	reading, other []byte
+	host, literal    []byte // of the request
+	rewritten        []byte // the literal path that a rule makes
+	interpreted, tmp []byte
 }
 
 // Rate is how many requests each source may make: Burst at once, refilled evenly by Count in each Per.
@@ -106,7 +151,7 @@ const (
 func (r *Rate) Problem() string {
 	switch {
 	case r.Count < 1 || r.Count > MaxRate || r.Burst < 1 || r.Burst > MaxRate:
-		return fmt.Sprintf("%d requests, %d at once: want 1 to %d", r.Count, r.Burst, MaxRate)
+		return fmt.Sprintf("%d requests with a burst of %d: want 1 to %d", r.Count, r.Burst, MaxRate)
 	case r.Per < MinPer || r.Per > MaxPer:
 		return fmt.Sprintf("requests in %v: want %v to %v", r.Per, MinPer, MaxPer)
 	}
@@ -158,10 +203,10 @@ func spanOf(p netip.Prefix) span {
 	return s
 }
 
-// Empty says that it holds nothing.
+// Empty reports whether it holds nothing.
 func (n Networks) Empty() bool { return len(n.four)+len(n.six) == 0 }
 
-// Contains says whether the address is in one of the networks. An IPv4 address may have the form of IPv6.
+// Contains reports whether the address is in one of the networks. An IPv4 address may have the form of IPv6.
 func (n Networks) Contains(a netip.Addr) bool {
 	spans := n.six
 	switch {
@@ -206,6 +251,8 @@ func (r *Rule) Problems() []Problem {
 	c := &checker{r: r}
 	c.conditions()
 	c.action()
+	c.split()
+	c.urlRedirects()
 	c.rewriting()
 	c.fields()
 	return c.found
@@ -258,7 +305,7 @@ func (c *checker) conditions() {
 		}
 	}
 	if r.BodyLimit < 0 {
-		c.add("max_body_bytes", 0, "", "%d bytes are less than none", r.BodyLimit)
+		c.add("max_body_bytes", 0, "", "the size %d is negative", r.BodyLimit)
 	}
 	if r.Rate != nil {
 		if msg := r.Rate.Problem(); msg != "" {
@@ -281,6 +328,32 @@ func (c *checker) conditions() {
 	for _, expr := range r.QueryRegex {
 		c.regex("query_regex", expr)
 	}
+	c.atMost("not_header", len(r.NotHeaders))
+	for _, e := range r.exceptions() {
+		for _, p := range e.Problems() {
+			p.Key = e.Name
+			c.found = append(c.found, p)
+		}
+	}
+}
+
+func (c *checker) split() {
+	r, total := c.r, 0
+	if len(r.Split) == 0 {
+		return
+	}
+	c.atMost("split", len(r.Split))
+	if r.Pool != "" || r.Redirect != "" || r.Status != 0 {
+		c.add("split", 0, "leave out split, or pool, redirect and status", "the rule says in two ways what happens to a request")
+	}
+	for i, s := range r.Split {
+		if total += s.Weight; s.Pool == "" || s.Weight < 0 || s.Weight > MaxWeight {
+			c.add("split", i, "", "pool %q with weight %d: want a pool, and a weight from 0 to %d", s.Pool, s.Weight, MaxWeight)
+		}
+	}
+	if total == 0 {
+		c.add("split", 0, "give one pool a weight", "all weights are 0")
+	}
 }
 
 // path requires a path that every server reads in the same way.
@@ -292,11 +365,11 @@ func (c *checker) path(key string, i int, p string) {
 	case len(p) > MaxText:
 		c.add(key, i, "", "it has %d bytes, more than the %d that are allowed", len(p), MaxText)
 	case strings.ContainsAny(p, "?#"):
-		c.add(key, i, "query_regex looks at the query; %3F stands for a question mark in a path", "%q is more than a path", p)
+		c.add(key, i, "query_regex looks at the query; %3F stands for a question mark in a path", "%q contains more than a path", p)
 	case strings.ContainsAny(p, "*") && key == "path":
-		c.add(key, i, "write it under path_prefix or path_regex; %2A stands for an asterisk", "%q holds an asterisk, and paths are compared whole", p)
-	case odd != 0 || dots && dotted(l) || strings.Contains(strings.ReplaceAll(string(l), "%25", ""), "%"):
-		c.add(key, i, `leave out "//", ";", backslashes, %2F and dot segments, and write %25 for a percent sign`, "servers do not agree how to read %q", p)
+		c.add(key, i, "write it under path_prefix or path_regex; %2A stands for an asterisk", "%q contains an asterisk, but paths are matched exactly", p)
+	case odd != 0 || dots && hasDotSegment(l) || strings.Contains(strings.ReplaceAll(string(l), "%25", ""), "%"):
+		c.add(key, i, `leave out "//", ";", backslashes, %2F and dot segments, and write %25 for a percent sign`, "%q is ambiguous: servers interpret it in different ways", p)
 	}
 }
 
@@ -328,7 +401,7 @@ func (c *checker) action() {
 	r := c.r
 	switch {
 	case r.Pool != "" && (r.Redirect != "" || r.Status != 0):
-		c.add("pool", 0, "leave out pool, or redirect and status", "what is redirected or answered reaches no pool")
+		c.add("pool", 0, "leave out pool, or redirect and status", "a rule that redirects or responds by itself cannot also have a pool")
 	case r.Redirect != "":
 		if msg, remedy := badTarget(r.Redirect); msg != "" {
 			c.add("redirect", 0, remedy, "%s", msg)
@@ -340,17 +413,17 @@ func (c *checker) action() {
 			c.add("status", 0, "write 301, 302, 303, 307 or 308", "%d is not the status of a redirect", r.Status)
 		}
 	case r.Status != 0 && (r.Status < 200 || r.Status > 599 || slices.Contains(redirects, r.Status) || r.Status == 304 || r.Status == 205):
-		c.add("status", 0, "from 200 to 599; a redirect needs redirect", "%d cannot be answered with", r.Status)
+		c.add("status", 0, "from 200 to 599; a redirect needs redirect", "%d is not a valid response status", r.Status)
 	}
 	fixed := r.Redirect == "" && r.Status != 0
 	switch {
 	case r.Body != "" && (!fixed || r.Status == 204):
-		c.add("body", 0, "give a status that has a body", "there is no answer for it to be the body of")
+		c.add("body", 0, "give a status that has a body", "the rule sends no response that could have a body")
 	case len(r.Body) > MaxBody:
 		c.add("body", 0, "have a backend serve it", "it has %d bytes, more than the %d that are allowed", len(r.Body), MaxBody)
 	}
 	if r.ContentType != "" && (r.Body == "" || !isValue(r.ContentType)) {
-		c.add("content_type", 0, "", "%q is not the type of a body", r.ContentType)
+		c.add("content_type", 0, "", "%q is not a content type", r.ContentType)
 	}
 }
 
@@ -362,20 +435,20 @@ func (c *checker) rewriting() {
 		c.add("rewrite", 0, "leave out one of them", "replace_prefix rewrites the path already")
 	case r.ReplacePrefix != "":
 		if len(r.Prefixes) == 0 || byPath {
-			c.add("replace_prefix", 0, "give path_prefix, and neither path nor path_regex", "it is not known which prefix it replaces")
+			c.add("replace_prefix", 0, "give path_prefix, and neither path nor path_regex", "the rule has no single kind of prefix to replace")
 		}
 		c.target("replace_prefix", r.ReplacePrefix)
 	case r.Rewrite != "":
 		if r.RewriteRegex == "" && (r.Regex == "" || len(r.Paths)+len(r.Prefixes) > 0) {
-			c.add("rewrite", 0, "give rewrite_regex; or path_regex, and neither path nor path_prefix", "there is no regular expression whose groups it could hold")
+			c.add("rewrite", 0, "give rewrite_regex; or path_regex, and neither path nor path_prefix", "the rule has no regular expression for it to rewrite with")
 		}
 		c.target("rewrite", r.Rewrite)
 	case r.RewriteRegex != "":
-		c.add("rewrite_regex", 0, "give rewrite, too", "it is not said what the path becomes")
+		c.add("rewrite_regex", 0, "give rewrite, too", "the new path is missing")
 	}
 	c.regex("rewrite_regex", r.RewriteRegex)
 	if r.Status != 0 && r.Redirect == "" && r.ReplacePrefix+r.Rewrite != "" {
-		c.add("status", 0, "leave out what rewrites the path", "the answer does not depend on the path")
+		c.add("status", 0, "leave out what rewrites the path", "rewriting the path has no effect on this rule's response")
 	}
 }
 
@@ -385,24 +458,24 @@ func (c *checker) target(key, p string) {
 	}
 }
 
-// own are the fields that the proxy writes itself. They frame a message, belong to one connection, or are the
+// reservedFields are the fields that the proxy writes itself. They frame a message, belong to one connection, or are the
 // proxy's word about the client.
 var (
-	own = []string{
+	reservedFields = []string{
 		"connection", "keep-alive", "proxy-connection", "te", "trailer", "transfer-encoding", "upgrade", "http2-settings", "content-length",
 	}
-	ownInRequests  = append([]string{"expect", "proxy", "forwarded", "x-forwarded-for", "x-forwarded-port", "x-forwarded-proto"}, own...)
-	ownInResponses = append([]string{"date"}, own...)
+	reservedInRequests  = append([]string{"expect", "proxy", "forwarded", "x-forwarded-for", "x-forwarded-port", "x-forwarded-proto"}, reservedFields...)
+	reservedInResponses = append([]string{"date"}, reservedFields...)
 )
 
 func (c *checker) fields() {
 	r := c.r
-	c.lines("set_request_headers", r.SetRequest, ownInRequests)
-	c.lines("add_request_headers", r.AddRequest, append([]string{"host"}, ownInRequests...))
-	c.names("remove_request_headers", r.RemoveRequest, append([]string{"host"}, ownInRequests...))
-	c.lines("set_response_headers", r.SetResponse, ownInResponses)
-	c.lines("add_response_headers", r.AddResponse, ownInResponses)
-	c.names("remove_response_headers", r.RemoveResponse, ownInResponses)
+	c.lines("set_request_headers", r.SetRequest, reservedInRequests)
+	c.lines("add_request_headers", r.AddRequest, append([]string{"host"}, reservedInRequests...))
+	c.names("remove_request_headers", r.RemoveRequest, append([]string{"host"}, reservedInRequests...))
+	c.lines("set_response_headers", r.SetResponse, reservedInResponses)
+	c.lines("add_response_headers", r.AddResponse, reservedInResponses)
+	c.names("remove_response_headers", r.RemoveResponse, reservedInResponses)
 }
 
 func (c *checker) lines(key string, lines [][2]string, forbidden []string) {
@@ -429,19 +502,19 @@ func (c *checker) name(key string, i int, name string, forbidden []string) {
 	switch {
 	case !isToken(name):
 		c.add(key, i, `write "Name: value"; only the name where headers are removed`, "%q is not the name of a header", name)
-	case slices.ContainsFunc(forbidden, func(f string) bool { return alike([]byte(name), []byte(f)) }):
-		c.add(key, i, "leave it out", "%s is not for a rule to change: the proxy writes it", name)
+	case slices.ContainsFunc(forbidden, func(f string) bool { return sameFieldName([]byte(name), []byte(f)) }):
+		c.add(key, i, "leave it out", "a rule cannot change %s: the proxy sets it", name)
 	}
 }
 
-// isToken tells whether s is a token (RFC 9110, 5.6.2).
+// isToken reports whether s is a token (RFC 9110, 5.6.2).
 func isToken(s string) bool {
 	return s != "" && strings.IndexFunc(s, func(r rune) bool {
 		return r <= ' ' || r >= 0x7f || strings.ContainsRune("\"(),/:;<=>?@[\\]{}", r)
 	}) < 0
 }
 
-// isValue tells whether s can be the value of a header as a whole.
+// isValue reports whether s can be the value of a header as a whole.
 func isValue(s string) bool {
 	return s == strings.Trim(s, " \t") && strings.IndexFunc(s, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }) < 0
 }
@@ -456,7 +529,7 @@ func withoutPortText(s string) string {
 	return host
 }
 
-// isHost tells whether s is a host name, an IPv4 address, or an IPv6 address in brackets.
+// isHost reports whether s is a host name, an IPv4 address, or an IPv6 address in brackets.
 func isHost(s string) bool {
 	if len(s) > 2 && s[0] == '[' && s[len(s)-1] == ']' {
 		return strings.Trim(s[1:len(s)-1], "0123456789abcdefABCDEF:.") == ""

@@ -14,10 +14,13 @@ type Table struct {
 	rules []rule
 	paths bool // some rule looks at paths, or has an expression that rewrites them
 	hosts bool // some rule looks at hosts
+	raw   bool // paths are compared as they are written
 
 	sources bool // some rule looks at the clients' addresses
 
 	index *index // nil: there are few rules
+
+	fallback *rule // stands for no rule; nil: all readings of a path must match the same rule. See CompileFor
 }
 
 // rule is a compiled Rule.
@@ -34,6 +37,7 @@ type rule struct {
 	headers   []header
 	queries   []*regexp.Regexp
 	sources   Networks
+	except    []rule // the negated conditions
 	byHost    bool
 	byPath    bool
 }
@@ -49,8 +53,10 @@ type header struct {
 }
 
 // Compile makes a Table. The error has all [Problem]s of all rules.
-func Compile(rules []Rule) (*Table, error) {
-	t := new(Table)
+func Compile(rules []Rule) (*Table, error) { return newTable(rules, false) }
+
+func newTable(rules []Rule, raw bool) (*Table, error) {
+	t := &Table{raw: raw}
 	var errs []error
 	if len(rules) > MaxRules {
 		errs = append(errs, fmt.Errorf("%d rules: want at most %d", len(rules), MaxRules))
@@ -70,17 +76,27 @@ func Compile(rules []Rule) (*Table, error) {
 		return nil, err
 	}
 	for _, r := range rules {
-		c := newRule(&r)
+		c := newRuleFor(&r, raw)
 		t.rules = append(t.rules, c)
-		t.paths = t.paths || c.byPath || c.rewrite != nil
-		t.hosts = t.hosts || c.byHost
-		t.sources = t.sources || !c.sources.Empty()
+		t.paths = t.paths || c.readsPath() || c.rewrite != nil
+		t.hosts = t.hosts || c.byHost || len(r.NotHosts) > 0
+		t.sources = t.sources || len(r.Sources)+len(r.NotSources) > 0
 	}
 	t.index = newIndex(t.rules)
 	return t, nil
 }
 
-func newRule(r *Rule) rule {
+// compared returns the form in which a path is compared.
+func compared(path []byte, raw bool) []byte {
+	if !raw {
+		path, _, _ = literal(nil, path)
+	}
+	return path
+}
+
+func newRule(r *Rule) rule { return newRuleFor(r, false) }
+
+func newRuleFor(r *Rule, raw bool) rule {
 	c := rule{Rule: r}
 	for _, h := range r.Hosts {
 		h = strings.ToLower(h)
@@ -95,14 +111,14 @@ func newRule(r *Rule) rule {
 		c.methods = append(c.methods, []byte(m))
 	}
 	for _, p := range r.Paths {
-		l, _, _ := literal(nil, []byte(p))
+		l := compared([]byte(p), raw)
 		c.paths = append(c.paths, l)
 	}
 	for _, p := range r.Prefixes {
-		l, _, _ := literal(nil, []byte(p))
+		l := compared([]byte(p), raw)
 		c.prefixes = append(c.prefixes, bytes.TrimSuffix(l, []byte("/")))
 	}
-	if begins, ok := beginnings(r.Regex); ok && (r.Rewrite == "" || r.RewriteRegex != "") {
+	if begins, ok := literalPrefixes(r.Regex); ok && (r.Rewrite == "" || r.RewriteRegex != "") {
 		c.begins = begins
 	} else if r.Regex != "" {
 		c.regex = regexp.MustCompile(anyByte(r.Regex))
@@ -124,7 +140,15 @@ func newRule(r *Rule) rule {
 	}
 	c.sources = NewNetworks(r.Sources)
 	c.byPath = len(c.paths)+len(c.prefixes)+len(c.begins) > 0 || c.regex != nil
+	for _, e := range r.exceptions() {
+		c.except = append(c.except, newRuleFor(&e, raw))
+	}
 	return c
+}
+
+// readsPath reports whether a condition, negated or not, is about the path.
+func (c *rule) readsPath() bool {
+	return c.byPath || len(c.NotPaths)+len(c.NotPrefixes)+len(c.NotRegex) > 0
 }
 
 // anyByte makes "." stand for a line feed, too. Otherwise a path with one in it (%0A) could slip through
@@ -134,13 +158,13 @@ func anyByte(expr string) string { return "(?s:" + expr + ")" }
 // Rules is the number of rules.
 func (t *Table) Rules() int { return len(t.rules) }
 
-// BySource says that some rule looks at Request.Source.
+// BySource reports whether some rule looks at Request.Source.
 func (t *Table) BySource() bool { return t.sources }
 
 // Rule returns the i-th rule as it was given.
 func (t *Table) Rule(i int) *Rule { return t.rules[i].Rule }
 
-// Match returns the index of the rule that the request meets, or -1. ok is false if that
+// Match returns the index of the rule that the request matches, or -1. ok is false if that
 // depends on how a server reads the path: see the package's comment.
 func (t *Table) Match(r *Request, s *Scratch) (i int, ok bool) {
 	if t.hosts {
@@ -149,41 +173,45 @@ func (t *Table) Match(r *Request, s *Scratch) (i int, ok bool) {
 	if !t.paths || len(r.Path) == 0 || r.Path[0] != '/' {
 		return t.first(r, s.host, nil), true
 	}
-	var odd oddity
+	if t.raw {
+		s.literal = append(s.literal[:0], r.Path...)
+		return t.first(r, s.host, s.literal), true
+	}
+	var odd ambiguity
 	var dots bool
 	s.literal, odd, dots = literal(s.literal[:0], r.Path)
-	if dots && s.dotted(s.literal, odd) {
+	if dots && s.hasDotSegment(s.literal, odd) {
 		return -1, false
 	}
 	i = t.first(r, s.host, s.literal)
-	if odd != 0 && !t.same(i, r, s, odd) {
+	if odd != 0 && !t.unambiguous(i, r, s, odd) {
 		return -1, false
 	}
 	return i, true
 }
 
-// dotted says that a server may find a dot segment in the literal path.
-func (s *Scratch) dotted(path []byte, odd oddity) bool {
-	for how := oddity(0); how < oddities; how++ {
+// hasDotSegment reports whether a server may find a dot segment in the literal path.
+func (s *Scratch) hasDotSegment(path []byte, odd ambiguity) bool {
+	for how := ambiguity(0); how < ambiguities; how++ {
 		if how&^odd != 0 {
 			continue
 		}
-		s.reading, s.other = read(s.reading[:0], s.other, path, how)
-		if dotted(s.reading) {
+		s.interpreted, s.tmp = interpret(s.interpreted[:0], s.tmp, path, how)
+		if hasDotSegment(s.interpreted) {
 			return true
 		}
 	}
 	return false
 }
 
-// same says that every reading of the literal path meets rule i.
-func (t *Table) same(i int, r *Request, s *Scratch, odd oddity) bool {
-	for how := oddity(0); how < oddities; how++ {
+// unambiguous reports whether every reading of the literal path matches rule i, or one that may stand for it.
+func (t *Table) unambiguous(i int, r *Request, s *Scratch, odd ambiguity) bool {
+	for how := ambiguity(0); how < ambiguities; how++ {
 		if how == 0 || how&^odd != 0 {
 			continue
 		}
-		s.reading, s.other = read(s.reading[:0], s.other, s.literal, how)
-		if t.first(r, s.host, s.reading) != i {
+		s.interpreted, s.tmp = interpret(s.interpreted[:0], s.tmp, s.literal, how)
+		if !t.interchangeable(i, t.first(r, s.host, s.interpreted)) {
 			return false
 		}
 	}
@@ -196,39 +224,40 @@ func (t *Table) first(r *Request, host, path []byte) int {
 		return t.index.first(t, r, host, path)
 	}
 	for i := range t.rules {
-		if t.rules[i].unfit(r, host, path) == fits {
+		if t.rules[i].mismatch(r, host, path) == matches {
 			return i
 		}
 	}
 	return -1
 }
 
-// reason is why a rule does not fit.
-type reason uint8
+// mismatch is why a rule does not fit.
+type mismatch uint8
 
 const (
-	fits reason = iota
+	matches mismatch = iota
 	otherHost
 	otherMethod
 	otherPath
 	otherHeader
 	otherSource
 	otherQuery
+	excluded
 )
 
-func (c *rule) unfit(r *Request, host, path []byte) reason {
+func (c *rule) mismatch(r *Request, host, path []byte) mismatch {
 	switch {
-	case c.byHost && !c.fitsHost(host):
+	case c.byHost && !c.matchesHost(host):
 		return otherHost
-	case len(c.methods) > 0 && !among(c.methods, r.Method):
+	case len(c.methods) > 0 && !containsText(c.methods, r.Method):
 		return otherMethod
-	case c.byPath && !c.fitsPath(path):
+	case c.byPath && !c.matchesPath(path):
 		return otherPath
 	case !c.sources.Empty() && !c.sources.Contains(r.Source):
 		return otherSource
 	}
 	for i := range c.headers {
-		if !c.headers[i].in(r.Fields) {
+		if !c.headers[i].matches(r.Fields) {
 			return otherHeader
 		}
 	}
@@ -237,10 +266,15 @@ func (c *rule) unfit(r *Request, host, path []byte) reason {
 			return otherQuery
 		}
 	}
-	return fits
+	for i := range c.except {
+		if c.except[i].mismatch(r, host, path) == matches {
+			return excluded
+		}
+	}
+	return matches
 }
 
-func (c *rule) fitsHost(name []byte) bool {
+func (c *rule) matchesHost(name []byte) bool {
 	for i := range c.hosts {
 		h := &c.hosts[i]
 		switch {
@@ -257,7 +291,7 @@ func (c *rule) fitsHost(name []byte) bool {
 	return c.hostRegex != nil && c.hostRegex.Match(name)
 }
 
-func among(list [][]byte, b []byte) bool {
+func containsText(list [][]byte, b []byte) bool {
 	for _, x := range list {
 		if bytes.Equal(x, b) {
 			return true
@@ -266,8 +300,8 @@ func among(list [][]byte, b []byte) bool {
 	return false
 }
 
-func (c *rule) fitsPath(path []byte) bool {
-	return path != nil && (among(c.paths, path) || c.prefix(path) >= 0 || c.begin(path) || c.regex != nil && c.regex.Match(path))
+func (c *rule) matchesPath(path []byte) bool {
+	return path != nil && (containsText(c.paths, path) || c.prefix(path) >= 0 || c.begin(path) || c.regex != nil && c.regex.Match(path))
 }
 
 // prefix returns the length of the prefix that fits, or -1. A ";" ends a name as a slash does.
@@ -289,9 +323,9 @@ func (c *rule) begin(path []byte) bool {
 	return false
 }
 
-// beginnings reads a regular expression that only says how a path may begin, such as "^/api|^/shop". Such a
+// literalPrefixes reads a regular expression that only says how a path may begin, such as "^/api|^/shop". Such a
 // rule needs no regular expression, and thousands of them can be looked up at once.
-func beginnings(expr string) (all [][]byte, ok bool) {
+func literalPrefixes(expr string) (all [][]byte, ok bool) {
 	for rest := expr; ; {
 		if rest == "" || rest[0] != '^' {
 			return nil, false
@@ -321,12 +355,12 @@ func isAlphanumeric(c byte) bool {
 	return '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
 }
 
-// in says whether a line of that name has that value. "_" counts as "-", since some servers cannot tell them
+// matches reports whether a line of that name has that value. "_" counts as "-", since some servers cannot tell them
 // apart.
-func (h *header) in(f Fields) bool {
+func (h *header) matches(f Fields) bool {
 	for i := range f.NumFields() {
 		name, value := f.Field(i)
-		if !alike(name, h.name) {
+		if !sameFieldName(name, h.name) {
 			continue
 		}
 		if h.regex != nil && h.regex.Match(value) || h.regex == nil && (len(h.value) == 0 || bytes.Equal(value, h.value)) {
@@ -336,7 +370,7 @@ func (h *header) in(f Fields) bool {
 	return false
 }
 
-func alike(name, lower []byte) bool {
+func sameFieldName(name, lower []byte) bool {
 	if len(name) != len(lower) {
 		return false
 	}
@@ -376,7 +410,7 @@ func withoutPort(host []byte) []byte {
 	return host
 }
 
-// Explanation says why a request meets its rule.
+// Explanation says why a request matches its rule.
 type Explanation struct {
 	Winner int    // index of the rule; -1: none
 	Why    string // why the request is refused; else empty
@@ -402,12 +436,12 @@ func (t *Table) Explain(r *Request) Explanation {
 	i, ok := t.Match(r, &s)
 	e := Explanation{Winner: i, Path: string(s.literal)}
 	if !ok {
-		e.Why = t.refused(r, &s)
+		e.Why = t.whyAmbiguous(r, &s)
 		return e
 	}
 	var path []byte
 	if len(r.Path) > 0 && r.Path[0] == '/' {
-		path, _, _ = literal(nil, r.Path)
+		path = compared(r.Path, t.raw)
 		e.Path = string(path)
 	}
 	host := plainHost(nil, r.Host)
@@ -415,8 +449,8 @@ func (t *Table) Explain(r *Request) Explanation {
 		if k > i && i >= 0 {
 			break
 		}
-		why := t.rules[k].unfit(r, host, path)
-		step := Step{Rule: t.rules[k].Name, Fits: why == fits, Why: t.rules[k].why(why, string(host), r, string(path))}
+		why := t.rules[k].mismatch(r, host, path)
+		step := Step{Rule: t.rules[k].Name, Fits: why == matches, Why: t.rules[k].explain(why, string(host), r, string(path))}
 		if why == otherHeader {
 			if name, value := t.rules[k].missing(r.Fields); value != "" {
 				step.Header = name
@@ -428,18 +462,18 @@ func (t *Table) Explain(r *Request) Explanation {
 	if i >= 0 {
 		sends, ok := t.AppendPath(nil, i, r, &s)
 		if e.Sends = string(sends); !ok {
-			e.Why = fmt.Sprintf("what rule %s makes of the path would hold a dot segment", t.rules[i].Name)
+			e.Why = fmt.Sprintf("rule %s would rewrite the path to one with a dot segment", t.rules[i].Name)
 			return e
 		}
 		at, ok := t.AppendLocation(nil, i, r, &s)
 		if e.Location = string(at); !ok {
-			e.Why = "the request does not say which host it means"
+			e.Why = "the request names no host"
 		}
 	}
 	return e
 }
 
-func (c *rule) why(r reason, host string, req *Request, path string) string {
+func (c *rule) explain(r mismatch, host string, req *Request, path string) string {
 	switch r {
 	case otherHost:
 		want := list(c.Hosts)
@@ -475,6 +509,12 @@ func (c *rule) why(r reason, host string, req *Request, path string) string {
 			return "there is no header " + name
 		}
 		return fmt.Sprintf("no header %s is %s", name, value)
+	case excluded:
+		for i := range c.except {
+			if c.except[i].mismatch(req, []byte(host), []byte(path)) == matches {
+				return c.except[i].Name + " excludes it"
+			}
+		}
 	case otherQuery: // without the expression, which may hold a secret
 		return fmt.Sprintf("query is %q, which query_regex does not match", req.Query)
 	}
@@ -485,7 +525,7 @@ func (c *rule) why(r reason, host string, req *Request, path string) string {
 func (c *rule) missing(fields Fields) (name, value string) {
 	for i := range c.headers {
 		switch h := &c.headers[i]; {
-		case h.in(fields):
+		case h.matches(fields):
 		case h.regex != nil:
 			h := c.HeaderRegex[i-len(c.Headers)]
 			return h[0], "matched by " + h[1]
@@ -514,26 +554,26 @@ func list(words []string) string {
 	return strings.Join(quoted, " or ")
 }
 
-// refused says why a path is refused. s has its literal form.
-func (t *Table) refused(r *Request, s *Scratch) string {
+// whyAmbiguous says why a path is refused. s has its literal form.
+func (t *Table) whyAmbiguous(r *Request, s *Scratch) string {
 	_, odd, dots := literal(nil, r.Path)
-	if dots && s.dotted(s.literal, odd) {
-		return "the path holds a dot segment, for some servers at least: clients resolve these before they ask"
+	if dots && s.hasDotSegment(s.literal, odd) {
+		return "the path contains a dot segment, at least for some servers; clients must resolve these before they send a request"
 	}
 	plain := t.first(r, s.host, s.literal)
-	for how := oddity(1); how < oddities; how++ {
+	for how := ambiguity(1); how < ambiguities; how++ {
 		if how&^odd != 0 {
 			continue
 		}
-		s.reading, s.other = read(s.reading[:0], s.other, s.literal, how)
-		if i := t.first(r, s.host, s.reading); i != plain {
-			return fmt.Sprintf("the path can be read as %q, which meets %s, and as %q, which meets %s", s.literal, t.called(plain), s.reading, t.called(i))
+		s.interpreted, s.tmp = interpret(s.interpreted[:0], s.tmp, s.literal, how)
+		if i := t.first(r, s.host, s.interpreted); !t.interchangeable(plain, i) {
+			return fmt.Sprintf("the path can be read as %q, which matches %s, and as %q, which matches %s", s.literal, t.describeRule(plain), s.interpreted, t.describeRule(i))
 		}
 	}
 	return ""
 }
 
-func (t *Table) called(i int) string {
+func (t *Table) describeRule(i int) string {
 	if i < 0 {
 		return "no rule"
 	}

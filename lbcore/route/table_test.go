@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// asked makes a request of a line: METHOD host path, and headers.
-func asked(method, host, target string, headers ...string) *Request {
+// request makes a request of a line: METHOD host path, and headers.
+func request(method, host, target string, headers ...string) *Request {
 	path, query := target, ""
 	for i := range len(target) {
 		if target[i] == '?' {
@@ -36,8 +36,8 @@ func compile(t testing.TB, rules ...Rule) *Table {
 	return table
 }
 
-// met returns the name of the rule that a request meets, "" for none, or "refused".
-func met(table *Table, r *Request) string {
+// matchedRule returns the name of the rule that a request matches, "" for none, or "refused".
+func matchedRule(table *Table, r *Request) string {
 	var s Scratch
 	switch i, ok := table.Match(r, &s); {
 	case !ok:
@@ -56,69 +56,69 @@ func TestEachConditionFitsWhatItSays(t *testing.T) {
 	}{
 		{
 			Rule{Hosts: []string{"www.Example.com", "*.example.org"}},
-			[]*Request{asked("GET", "WWW.example.com:8080", "/"), asked("GET", "www.example.com.", "/"), asked("GET", "a.example.org", "/")},
-			[]*Request{asked("GET", "example.com", "/"), asked("GET", "example.org", "/"), asked("GET", "a.b.example.org", "/"), asked("GET", "", "/"), asked("GET", ".example.org", "/x")},
+			[]*Request{request("GET", "WWW.example.com:8080", "/"), request("GET", "www.example.com.", "/"), request("GET", "a.example.org", "/")},
+			[]*Request{request("GET", "example.com", "/"), request("GET", "example.org", "/"), request("GET", "a.b.example.org", "/"), request("GET", "", "/"), request("GET", ".example.org", "/x")},
 		},
 		{
 			Rule{Hosts: []string{"shop.test"}, HostRegex: `(^|\.)example\.org$`},
-			[]*Request{asked("GET", "example.org:81", "/"), asked("GET", "a.B.example.org", "/"), asked("GET", "shop.test", "/")},
-			[]*Request{asked("GET", "badexample.org", "/"), asked("GET", "example.org.test", "/"), asked("GET", "", "/")},
+			[]*Request{request("GET", "example.org:81", "/"), request("GET", "a.B.example.org", "/"), request("GET", "shop.test", "/")},
+			[]*Request{request("GET", "badexample.org", "/"), request("GET", "example.org.test", "/"), request("GET", "", "/")},
 		},
 		{
 			Rule{Methods: []string{"GET", "HEAD"}},
-			[]*Request{asked("GET", "x", "/"), asked("HEAD", "x", "/")},
-			[]*Request{asked("POST", "x", "/"), asked("get", "x", "/")},
+			[]*Request{request("GET", "x", "/"), request("HEAD", "x", "/")},
+			[]*Request{request("POST", "x", "/"), request("get", "x", "/")},
 		},
 		{
 			Rule{Paths: []string{"/a", "/caf%C3%A9"}},
-			[]*Request{asked("GET", "x", "/a?b=c"), asked("GET", "x", "/%61"), asked("GET", "x", "/café"), asked("GET", "x", "/caf%c3%a9")},
-			[]*Request{asked("GET", "x", "/a/"), asked("GET", "x", "/A"), asked("GET", "x", "/"), asked("OPTIONS", "x", "*")},
+			[]*Request{request("GET", "x", "/a?b=c"), request("GET", "x", "/%61"), request("GET", "x", "/café"), request("GET", "x", "/caf%c3%a9")},
+			[]*Request{request("GET", "x", "/a/"), request("GET", "x", "/A"), request("GET", "x", "/"), request("OPTIONS", "x", "*")},
 		},
 		{
 			Rule{Prefixes: []string{"/api/"}},
-			[]*Request{asked("GET", "x", "/api"), asked("GET", "x", "/api/"), asked("GET", "x", "/api/a%2Fb"), asked("GET", "x", "/ap%69/b"), asked("GET", "x", "/api;v=1")},
-			[]*Request{asked("GET", "x", "/apix"), asked("GET", "x", "/"), asked("GET", "x", "/x/api")},
+			[]*Request{request("GET", "x", "/api"), request("GET", "x", "/api/"), request("GET", "x", "/api/a%2Fb"), request("GET", "x", "/ap%69/b"), request("GET", "x", "/api;v=1")},
+			[]*Request{request("GET", "x", "/apix"), request("GET", "x", "/"), request("GET", "x", "/x/api")},
 		},
 		{
 			Rule{Prefixes: []string{"/"}},
-			[]*Request{asked("GET", "x", "/"), asked("GET", "x", "/a")},
-			[]*Request{asked("OPTIONS", "x", "*")},
+			[]*Request{request("GET", "x", "/"), request("GET", "x", "/a")},
+			[]*Request{request("OPTIONS", "x", "*")},
 		},
 		{
 			Rule{Regex: `^/v[0-9]+/.*\.json$`},
-			[]*Request{asked("GET", "x", "/v1/a.json"), asked("GET", "x", "/v1/a%0Ab.json")},
-			[]*Request{asked("GET", "x", "/v/a.json"), asked("GET", "x", "/v1/a.json%0A"), asked("OPTIONS", "x", "*")},
+			[]*Request{request("GET", "x", "/v1/a.json"), request("GET", "x", "/v1/a%0Ab.json")},
+			[]*Request{request("GET", "x", "/v/a.json"), request("GET", "x", "/v1/a.json%0A"), request("OPTIONS", "x", "*")},
 		},
 		{
 			Rule{Headers: [][2]string{{"X-Debug", ""}, {"X-Beta", "yes"}}},
-			[]*Request{asked("GET", "x", "/", "x-debug", "", "x-beta", "no", "X-Beta", "yes"), asked("GET", "x", "/", "X_Debug", "1", "x-beta", "yes")},
-			[]*Request{asked("GET", "x", "/", "x-beta", "yes"), asked("GET", "x", "/", "x-debug", "1", "x-beta", "yes, no")},
+			[]*Request{request("GET", "x", "/", "x-debug", "", "x-beta", "no", "X-Beta", "yes"), request("GET", "x", "/", "X_Debug", "1", "x-beta", "yes")},
+			[]*Request{request("GET", "x", "/", "x-beta", "yes"), request("GET", "x", "/", "x-debug", "1", "x-beta", "yes, no")},
 		},
 		{
 			Rule{HeaderRegex: [][2]string{{"User-Agent", "(?i)bot|crawler"}, {"Cookie", "(^|; *)beta=1(;|$)"}}},
-			[]*Request{asked("GET", "x", "/", "user-agent", "GoogleBot/2", "cookie", "a=b; beta=1")},
-			[]*Request{asked("GET", "x", "/", "user-agent", "GoogleBot/2"), asked("GET", "x", "/", "cookie", "beta=1", "x-agent", "bot"), asked("GET", "x", "/", "user-agent", "bot", "cookie", "beta=12")},
+			[]*Request{request("GET", "x", "/", "user-agent", "GoogleBot/2", "cookie", "a=b; beta=1")},
+			[]*Request{request("GET", "x", "/", "user-agent", "GoogleBot/2"), request("GET", "x", "/", "cookie", "beta=1", "x-agent", "bot"), request("GET", "x", "/", "user-agent", "bot", "cookie", "beta=12")},
 		},
 		{
 			Rule{QueryRegex: []string{`[?&]beta=1(&|$)`, `[?&]id=`}},
-			[]*Request{asked("GET", "x", "/?beta=1&id=7"), asked("GET", "x", "/a?id=&beta=1")},
-			[]*Request{asked("GET", "x", "/?beta=1"), asked("GET", "x", "/?id=7&beta=12"), asked("GET", "x", "/&beta=1&id=7"), asked("GET", "x", "/?id=7&beta=%31")},
+			[]*Request{request("GET", "x", "/?beta=1&id=7"), request("GET", "x", "/a?id=&beta=1")},
+			[]*Request{request("GET", "x", "/?beta=1"), request("GET", "x", "/?id=7&beta=12"), request("GET", "x", "/&beta=1&id=7"), request("GET", "x", "/?id=7&beta=%31")},
 		},
 		{
 			Rule{QueryRegex: []string{`^$`}},
-			[]*Request{asked("GET", "x", "/")},
-			[]*Request{asked("GET", "x", "/?"), asked("GET", "x", "/?a")},
+			[]*Request{request("GET", "x", "/")},
+			[]*Request{request("GET", "x", "/?"), request("GET", "x", "/?a")},
 		},
 	} {
 		tc.rule.Name = "it"
 		table := compile(t, tc.rule)
 		for _, r := range tc.fits {
-			if got := met(table, r); got != "it" {
+			if got := matchedRule(table, r); got != "it" {
 				t.Errorf("%+v: %s %s %s: %q", tc.rule, r.Method, r.Host, r.Path, got)
 			}
 		}
 		for _, r := range tc.not {
-			if got := met(table, r); got != "" {
+			if got := matchedRule(table, r); got != "" {
 				t.Errorf("%+v: %s %s %s: %q, want none", tc.rule, r.Method, r.Host, r.Path, got)
 			}
 		}
@@ -146,7 +146,7 @@ func TestAnExpressionOfItsOwnRewritesThePathOfAnyRule(t *testing.T) {
 		{table, "b", "*", "*"},
 		{alone, "b", "/api/y", "/x/y"},
 	} {
-		r := asked("GET", tc.host, tc.path+"?q=1")
+		r := request("GET", tc.host, tc.path+"?q=1")
 		var s Scratch
 		i, ok := tc.table.Match(r, &s)
 		if i < 0 || !ok || !tc.table.Rewrites(i) {
@@ -176,7 +176,7 @@ func TestARedirectMayNameThePathTwice(t *testing.T) {
 	} {
 		tc.rule.Redirect = "https://{host}{path}?from={path}"
 		table := compile(t, tc.rule)
-		r := asked("GET", "h", tc.path)
+		r := request("GET", "h", tc.path)
 		var s Scratch
 		i, _ := table.Match(r, &s)
 		if got, ok := table.AppendLocation(nil, i, r, &s); !ok || string(got) != "https://h"+tc.want+"?from="+tc.want {
@@ -191,7 +191,7 @@ func TestARedirectMayNameThePathTwice(t *testing.T) {
 func TestTheFirstRuleThatFitsDecides(t *testing.T) {
 	table := compile(t, Rule{Name: "a", Paths: []string{"/x"}}, Rule{Name: "b", Prefixes: []string{"/x"}}, Rule{Name: "rest"})
 	for path, want := range map[string]string{"/x": "a", "/x/y": "b", "/": "rest"} {
-		if got := met(table, asked("GET", "h", path)); got != want {
+		if got := matchedRule(table, request("GET", "h", path)); got != want {
 			t.Errorf("%s: %s, want %s", path, got, want)
 		}
 	}
@@ -205,7 +205,7 @@ func TestNoSpellingGetsRoundARule(t *testing.T) {
 		"/a%2F..%2Fadmin/x", "/%2Fadmin/x", "/;x/admin", "/a/%252e%252e/admin", "/%5Cadmin", "/a/..%5C..%5Cadmin", "/%252Fadmin/x",
 		"/.;%2Fadmin", "/a;%2F../admin", "//admin/..;/..",
 	} {
-		if got := met(table, asked("GET", "h", path)); got != "refused" {
+		if got := matchedRule(table, request("GET", "h", path)); got != "refused" {
 			t.Errorf("%s: %q, want it refused", path, got)
 		}
 	}
@@ -213,12 +213,12 @@ func TestNoSpellingGetsRoundARule(t *testing.T) {
 		"/%61dmin/x": "admin", "/admin;x/y": "admin", "/admin%2Fx": "refused", "/ADMIN": "rest", "/a%2Fb": "rest", "/a//b": "rest", "/a;b/c": "rest",
 		"/admin/a%2Fb": "admin", "/admin/a//b;c": "admin", "/a/...": "rest", "/a/.well-known": "rest", "/a%252Fb": "rest", "/x%25": "rest",
 	} {
-		if got := met(table, asked("GET", "h", path)); got != want {
+		if got := matchedRule(table, request("GET", "h", path)); got != want {
 			t.Errorf("%s: %q, want %q", path, got, want)
 		}
 	}
 	hosts := compile(t, Rule{Name: "h", Hosts: []string{"h"}})
-	if got := met(hosts, asked("GET", "h", "/a/..//b")); got != "h" {
+	if got := matchedRule(hosts, request("GET", "h", "/a/..//b")); got != "h" {
 		t.Errorf("no rule looks at paths, but a path was refused: %q", got)
 	}
 }
@@ -226,7 +226,7 @@ func TestNoSpellingGetsRoundARule(t *testing.T) {
 func TestMatchingAllocatesNothing(t *testing.T) {
 	table := compile(t, Rule{Name: "re", Regex: "^/x[0-9]+$"}, Rule{Name: "h", Hosts: []string{"*.example.org"}, Headers: [][2]string{{"X-A", "b"}}}, Rule{Name: "rest"})
 	var s Scratch
-	for _, r := range []*Request{asked("GET", "www.example.com:80", "/a%2Fb;c//d%252F?x"), asked("GET", "a", "/x123")} {
+	for _, r := range []*Request{request("GET", "www.example.com:80", "/a%2Fb;c//d%252F?x"), request("GET", "a", "/x123")} {
 		r.Fields = none{}
 		if n := testing.AllocsPerRun(100, func() { table.Match(r, &s) }); n != 0 {
 			t.Errorf("%v allocations for %s", n, r.Path)
@@ -264,7 +264,7 @@ func BenchmarkMatch(b *testing.B) {
 					rules = append(rules, r)
 				}
 				table := compile(b, rules...)
-				r := asked("GET", fmt.Sprintf("host%04d.example.com", n-1), fmt.Sprintf("/service%04d/v1/items/42?page=3", n-1))
+				r := request("GET", fmt.Sprintf("host%04d.example.com", n-1), fmt.Sprintf("/service%04d/v1/items/42?page=3", n-1))
 				r.Fields = none{}
 				var s Scratch
 				b.ReportAllocs()

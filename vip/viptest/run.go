@@ -54,17 +54,17 @@ type Host interface {
 	Forget(addr netip.Addr) error
 }
 
-// patience bounds every wait for a condition. It is a watchdog for the busiest
+// waitLimit bounds every wait for a condition. It is a watchdog for the busiest
 // machine, not a promise.
-const patience = 20 * time.Second
+const waitLimit = 20 * time.Second
 
 // Eventually waits for the condition, which is tried every millisecond, and fails
 // the test when it does not come.
 func Eventually(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !cond(); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(waitLimit); !cond(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", patience, what)
+			t.Fatalf("not within %v: %s", waitLimit, what)
 		}
 	}
 }
@@ -153,8 +153,8 @@ func (n *Node) Ended(t *testing.T) error {
 	t.Helper()
 	select {
 	case <-n.ended:
-	case <-time.After(patience):
-		t.Fatalf("Run did not end within %v", patience)
+	case <-time.After(waitLimit):
+		t.Fatalf("Run did not end within %v", waitLimit)
 	}
 	return n.err
 }

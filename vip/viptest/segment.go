@@ -20,7 +20,7 @@ const maxSent = 4096
 // updated, unless by a gratuitous request (net.ipv4.neigh.*.locktime, 1 s).
 const locktime = time.Second
 
-// resolveTime is how long a station waits for the answer to its question.
+// resolveTime is how long a station waits for the answer to its request.
 const resolveTime = 100 * time.Millisecond
 
 // Segment is a simulated Ethernet segment. It is safe for concurrent use and starts
@@ -161,7 +161,7 @@ func (s *Station) Resolve(addr netip.Addr) (net.HardwareAddr, error) {
 		n, known := s.cache[addr]
 		if !known && send {
 			s.cache[addr] = neighbour{} // incomplete
-			s.question(addr)
+			s.request(addr)
 			n = s.cache[addr]
 		}
 		return n.mac
@@ -269,8 +269,8 @@ func (s *Station) notify(change vip.LinkChange) {
 	}
 }
 
-// question asks the segment for addr in the station's own name.
-func (s *Station) question(addr netip.Addr) {
+// request asks the segment for addr in the station's own name.
+func (s *Station) request(addr netip.Addr) {
 	f := vip.Frame{Kind: vip.ARPRequest, Target: addr, Owner: s.ifi.Addr.Addr()}
 	if addr.Is6() {
 		f.Kind, f.Owner = vip.Solicitation, s.own6
@@ -308,7 +308,7 @@ func (s *Station) receive(from *Station, f vip.Frame) {
 		w.receive(f)
 	}
 	s.learn(f)
-	// A kernel that has the address and is not muted answers a question, and in IPv4
+	// A kernel that has the address and is not muted answers a request, and in IPv4
 	// even another station's announcement of it.
 	if !f.Target.IsValid() || !s.has(f.Target) || s.muted(f.Target) {
 		return
@@ -515,7 +515,7 @@ type Wire struct {
 	st      *Station
 	heard   chan vip.Frame
 	missed  uint64
-	probes  map[chan net.HardwareAddr]netip.Addr // a Probe's answer and question
+	probes  map[chan net.HardwareAddr]netip.Addr // a Probe's answer and request
 	ran     bool
 	running chan struct{} // closed when Run begins
 	ended   chan struct{} // closed when Run has ended
@@ -653,7 +653,7 @@ func (w *Wire) Ask(ctx context.Context, addr netip.Addr) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	w.st.question(addr)
+	w.st.request(addr)
 	return nil
 }
 

@@ -25,7 +25,7 @@ var (
 // bubble.
 func Run(t *testing.T, with func(t *testing.T, body func(t *testing.T, n Net))) {
 	for _, b := range slices.Concat(behaviours, muteBehaviours) {
-		t.Run(b.sentence, func(t *testing.T) {
+		t.Run(b.name, func(t *testing.T) {
 			t.Parallel()
 			for _, addr := range []netip.Addr{VIP4, VIP6} {
 				family := "IPv6"
@@ -33,7 +33,7 @@ func Run(t *testing.T, with func(t *testing.T, body func(t *testing.T, n Net))) 
 					family = "IPv4"
 				}
 				t.Run(family, func(t *testing.T) {
-					with(t, func(t *testing.T, n Net) { b.prove(t, n, addr) })
+					with(t, func(t *testing.T, n Net) { b.test(t, n, addr) })
 				})
 			}
 		})
@@ -41,15 +41,15 @@ func Run(t *testing.T, with func(t *testing.T, body func(t *testing.T, n Net))) 
 }
 
 type behaviour struct {
-	sentence string
-	prove    func(t *testing.T, n Net, addr netip.Addr)
+	name string
+	test func(t *testing.T, n Net, addr netip.Addr)
 }
 
 var behaviours = []behaviour{
 	{"after Claim the address is there with a lease and neighbours send to us", claimed},
 	{"claiming and releasing twice is no error", twice},
 	{"a group moves as one", group},
-	{"a Claim that cannot announce takes everything back", takenBack},
+	{"a Claim that cannot announce takes everything back", withdrawn},
 	{"a Claim without carrier is refused and leaves nothing", noCarrier},
 	{"a neighbour follows a takeover even if its cache was updated a moment ago", takeover},
 	{"who stops renewing loses the address by itself", leaseEnds},
@@ -147,7 +147,7 @@ func group(t *testing.T, n Net, addr netip.Addr) {
 	}
 }
 
-func takenBack(t *testing.T, n Net, addr netip.Addr) {
+func withdrawn(t *testing.T, n Net, addr netip.Addr) {
 	a := n.Host()
 	node := Start(t, a, holding(addr, addr.Next()))
 	must(t, node.Wire.Close())
@@ -280,7 +280,7 @@ func conflict(t *testing.T, n Net, addr netip.Addr) {
 	node := Start(t, a, holding(addr))
 	must(t, node.Claim(t.Context()))
 	Eventually(t, "the client sends to the claimant", func() bool { return PointsAt(t, client, addr, a) })
-	shout(t, foe, addr)
+	sendClaim(t, foe, addr)
 	if ev := node.Await(t, vip.Conflict); ev.Addr != addr || ev.Peer || !slices.Equal(ev.By, foe.Interface().MAC) {
 		t.Errorf("event %+v; want %s claimed by %v, not a peer", ev, addr, foe.Interface().MAC)
 	}
@@ -292,14 +292,14 @@ func peerClaims(t *testing.T, n Net, addr netip.Addr) {
 	node := Start(t, a, holding(addr))
 	node.SetPeers([]net.HardwareAddr{peer.Interface().MAC})
 	must(t, node.Claim(t.Context()))
-	shout(t, peer, addr)
+	sendClaim(t, peer, addr)
 	if ev := node.Await(t, vip.Conflict); !ev.Peer {
 		t.Errorf("event %+v; want a peer's", ev)
 	}
 }
 
-// shout announces addr from a host that does not have it.
-func shout(t *testing.T, h Host, addr netip.Addr) {
+// sendClaim announces addr from a host that does not have it.
+func sendClaim(t *testing.T, h Host, addr netip.Addr) {
 	t.Helper()
 	wire, err := h.OpenWire()
 	must(t, err)
@@ -408,9 +408,9 @@ func closedUnder(t *testing.T, n Net, addr netip.Addr) {
 // What changes when the kernel is mute and the Claimer answers.
 var muteBehaviours = []behaviour{
 	{"a claimant answers for a muted address, and nobody does while it is quiet", answered},
-	{"who dies lets go at once though the address stays, and nobody sees it again", deadLetsGo},
+	{"who dies lets go at once though the address stays, and nobody sees it again", deadReleases},
 	{"behind a shut gate nothing is answered, announced or claimed", gateShut},
-	{"the gate is told when each question came", toldWhen},
+	{"the gate is told when each question came", gateGetsTrigger},
 	{"a muted node's own cache follows another node's announcement", ownCache},
 	{"a mute left by a killed run is taken over and the addresses are quiet until Resume", adoptedMuted},
 	{"a second process can neither mute nor unmute the same group", secondProcess},
@@ -423,14 +423,14 @@ var muteBehaviours = []behaviour{
 	{"Solicit makes others speak, and that is remembered by station", solicits},
 }
 
-// isAnswered reports whether the host answers for addr, both to a probe and to a question.
+// isAnswered reports whether the host answers for addr, both to a probe and to a request.
 func isAnswered(t *testing.T, client Host, addr netip.Addr, by Host) bool {
 	t.Helper()
 	must(t, client.Forget(addr))
 	return slices.Equal(Answers(t, client, addr), by.Interface().MAC) && PointsAt(t, client, addr, by)
 }
 
-// nobodyAnswers fails if any host answers for addr, to a probe or to a question.
+// nobodyAnswers fails if any host answers for addr, to a probe or to a request.
 func nobodyAnswers(t *testing.T, client Host, addr netip.Addr) {
 	t.Helper()
 	must(t, client.Forget(addr))
@@ -490,7 +490,7 @@ func answered(t *testing.T, n Net, addr netip.Addr) {
 	}
 }
 
-func deadLetsGo(t *testing.T, n Net, addr netip.Addr) {
+func deadReleases(t *testing.T, n Net, addr netip.Addr) {
 	a, b, client := n.Host(), n.Host(), n.Host()
 	dead := Start(t, a, Muted(t, a, addr))
 	heir := Start(t, b, Muted(t, b, addr))
@@ -557,7 +557,7 @@ func gateShut(t *testing.T, n Net, addr netip.Addr) {
 	}
 }
 
-func toldWhen(t *testing.T, n Net, addr netip.Addr) {
+func gateGetsTrigger(t *testing.T, n Net, addr netip.Addr) {
 	a, client := n.Host(), n.Host()
 	var claimed atomic.Bool
 	var mu sync.Mutex
@@ -685,7 +685,7 @@ func defendedMuted(t *testing.T, n Net, addr netip.Addr) {
 	node := Start(t, a, Muted(t, a, addr))
 	must(t, node.Claim(t.Context()))
 	Eventually(t, "the client sends to the claimant", func() bool { return PointsAt(t, client, addr, a) })
-	shout(t, foe, addr)
+	sendClaim(t, foe, addr)
 	if ev := node.Await(t, vip.Conflict); ev.Addr != addr || !slices.Equal(ev.By, foe.Interface().MAC) {
 		t.Errorf("event %+v; want %s claimed by %v", ev, addr, foe.Interface().MAC)
 	}
@@ -743,12 +743,12 @@ func foreign(t *testing.T, n Net, addr netip.Addr) {
 	}
 }
 
-// An ignorant host can be told to ignore announcements.
-type ignorant interface{ IgnoreAnnouncements() error }
+// An announcementIgnorer host can be told to ignore announcements.
+type announcementIgnorer interface{ IgnoreAnnouncements() error }
 
 func introduced(t *testing.T, n Net, addr netip.Addr) {
 	a, b, client := n.Host(), n.Host(), n.Host()
-	host, ok := client.(ignorant)
+	host, ok := client.(announcementIgnorer)
 	if !ok {
 		t.Skip("these hosts heed all announcements")
 	}

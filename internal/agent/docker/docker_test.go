@@ -28,9 +28,9 @@ func TestAContainerIsReadFromTheEnginesAnswer(t *testing.T) {
 		ID: "1339a45afe35", Name: "shop-web-1", Labels: map[string]string{"tandem.pool": "web"}, Running: true, Health: "starting",
 		StopSignal: "SIGQUIT", StopTimeout: 30e9, Exposed: []uint16{3000, 9000},
 		Published: []Published{{netip.MustParseAddrPort("0.0.0.0:49153"), 3000}, {netip.MustParseAddrPort("[::]:49153"), 3000}},
-		Networks:  []Network{{"shop_default", netip.MustParsePrefix("172.20.0.3/16")}},
+		Networks:  []Network{{Name: "shop_default", Subnet: netip.MustParsePrefix("172.20.0.3/16")}},
 	}
-	if diff := cmp.Diff(want, got, cmpopts.EquateComparable(netip.AddrPort{}, netip.Prefix{})); diff != "" {
+	if diff := cmp.Diff(want, got, cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{}, netip.Prefix{})); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -48,20 +48,10 @@ func FuzzAnswers(f *testing.F) {
 			return
 		}
 		if len(c.Labels) > 0 {
-			Translate(c)
+			Apps(c, Traefik(c))
 		}
 		if at, err := Place(c, 3000, "", netip.MustParseAddr("10.0.0.1")); err == nil && !at.IsValid() {
 			t.Errorf("%+v is placed nowhere", c)
-		}
-	})
-}
-
-func FuzzRule(f *testing.F) {
-	f.Add("Host(`a.example.com`) && (PathPrefix(`/x`) || PathPrefix(`/y`))")
-	f.Fuzz(func(t *testing.T, rule string) {
-		routes, err := parseRule(rule)
-		if err == nil && len(routes) == 0 {
-			t.Errorf("%q means nothing, without an error", rule)
 		}
 	})
 }
@@ -91,9 +81,21 @@ func TestTraefiksLabelsMeanTheSame(t *testing.T) {
 			"tandem.pool": "web", "Tandem.Check": "tcp", "traefik.http.services.shop.loadbalancer.server.port": "3000",
 			"traefik.http.services.shop.loadbalancer.healthcheck.path": "/healthz",
 		}, "check=tcp pool=web port=3000"},
+		{"two services", map[string]string{
+			"traefik.http.routers.a.service": "console", "traefik.http.routers.b.service": "s3", "tandem.weight": "7",
+			"traefik.http.services.s3.loadbalancer.server.port": "9000", "traefik.http.services.console.loadbalancer.server.port": "9001",
+		}, "pool=console port=9001 weight=7; pool=s3 port=9000 weight=7"},
+		{"ours are about one of them", map[string]string{
+			"tandem.pool": "web", "tandem.port": "9000",
+			"traefik.http.services.s3.loadbalancer.server.port": "9000", "traefik.http.services.console.loadbalancer.server.port": "9001",
+		}, "pool=console port=9001; pool=web port=9000"},
 	} {
-		got := Translate(Container{Name: "c", Labels: tc.labels, Exposed: []uint16{80, 443}})
-		text := strings.ReplaceAll(strings.TrimSuffix(strings.TrimPrefix(fmt.Sprint(got), "map["), "]"), "tandem.", "")
+		c := Container{Name: "c", Labels: tc.labels, Exposed: []uint16{80, 443}}
+		var got []string
+		for _, app := range Apps(c, Traefik(c)) {
+			got = append(got, strings.TrimSuffix(strings.TrimPrefix(fmt.Sprint(app.Labels), "map["), "]"))
+		}
+		text := strings.ReplaceAll(strings.Join(got, "; "), "tandem.", "")
 		if want := strings.ReplaceAll(tc.want, "=", ":"); text != want {
 			t.Errorf("%s: %s, want %s", tc.name, text, want)
 		}
@@ -101,7 +103,7 @@ func TestTraefiksLabelsMeanTheSame(t *testing.T) {
 }
 
 func TestWhereAContainerIsReached(t *testing.T) {
-	bridge := []Network{{"back", netip.MustParsePrefix("10.9.0.2/24")}, {"shop_site", netip.MustParsePrefix("172.30.42.130/24")}}
+	bridge := []Network{{Name: "back", Subnet: netip.MustParsePrefix("10.9.0.2/24")}, {Name: "shop_site", Subnet: netip.MustParsePrefix("172.30.42.130/24")}}
 	published := func(host string) []Published { return []Published{{netip.MustParseAddrPort(host), 3000}} }
 	for _, tc := range []struct {
 		name          string
@@ -129,39 +131,29 @@ func TestWhereAContainerIsReached(t *testing.T) {
 	}
 }
 
-func TestTraefiksRulesBecomeRulesOfAFrontend(t *testing.T) {
-	for rule, want := range map[string]string{
-		"Host(`a.example.com`)":                                   "[a.example.com] []",
-		"Host(`a`) || Host(\"b\")":                                "[a b] []",
-		"Host(`a`, `b`) && PathPrefix(`/x`)":                      "[a b] [/x]",
-		"Host(`a`) && (PathPrefix(`/x`) || PathPrefix(`/y`))":     "[a] [/x]; [a] [/y]",
-		"(Host(`a`) && PathPrefix(`/x`)) || PathPrefix(`/y`)":     "[a] [/x]; [] [/y]",
-		"Host(`a`) && Method(`GET`)":                              "",
-		"!Host(`a`)":                                              "",
-		"Host(`a`) && Host(`b`)":                                  "",
-		"Host(`{name:[a-z]+}.example.com`)":                       "",
-		"Host(`a`":                                                "",
-		"Host()":                                                  "",
-		strings.Repeat("(", 100) + "Host(`a`)":                    "",
-		strings.Repeat("(Host(`a`)||Host(`b`))&&", 50) + "Host()": "",
+func TestTraefiksNetworkCountsWhereTheBalancersCanReachIt(t *testing.T) {
+	addr := netip.MustParseAddr
+	networks := []Network{
+		{"back", netip.MustParsePrefix("10.9.0.2/24"), addr("10.9.0.1")},
+		{"shop_proxy", netip.MustParsePrefix("10.8.0.2/24"), addr("10.8.0.1")},
+	}
+	published := []Published{{netip.MustParseAddrPort("0.0.0.0:49153"), 80}}
+	host, beside := []netip.Addr{addr("192.168.1.5"), addr("10.9.0.1"), addr("10.8.0.1")}, []netip.Addr{addr("10.9.0.7"), addr("10.8.0.7")}
+	for _, tc := range []struct {
+		published     []Published
+		own           []netip.Addr
+		network, want string
+	}{
+		{published, beside, "proxy", "10.8.0.2:80"},
+		{published, host, "proxy", "192.168.1.5:49153"},
+		{nil, host, "proxy", "10.8.0.2:80"},
+		{nil, host, "", "port 80 of it is not published"},
+		{nil, host, "front", "it is not on the network front"},
+		{nil, []netip.Addr{addr("10.7.0.7"), addr("10.8.0.7")}, "", "10.8.0.2:80"},
 	} {
-		routes, err := parseRule(rule)
-		var got []string
-		for _, r := range routes {
-			got = append(got, fmt.Sprint(r.Hosts, " ", r.Prefix))
+		at, err := PlaceAsTraefik(Container{Networks: networks, Published: tc.published}, 80, tc.network, tc.own[0], tc.own)
+		if got := fmt.Sprint(at, err); !strings.Contains(got, tc.want) {
+			t.Errorf("%v: %s", tc, got)
 		}
-		if strings.Join(got, "; ") != want || (err != nil) != (want == "") {
-			t.Errorf("%s: %q, %v, want %q", rule, got, err, want)
-		}
-	}
-	one := func(rule string) Container {
-		return Container{Name: "c", Exposed: []uint16{80}, Labels: map[string]string{"traefik.http.routers.shop.rule": rule}}
-	}
-	routes, err := Routes([]Container{one("Host(`a`)"), one("Host(`a`)"), one("Host(`a`) && PathPrefix(`/x`)"), one("Headers(`a`, `b`)")})
-	if len(routes) != 2 || routes[0].TOML() != "[[frontend.rule]]\nhost = [\"a\"]\npath_prefix = [\"/x\"]\npool = \"shop\"\n" {
-		t.Errorf("%+v", routes)
-	}
-	if err == nil || !strings.Contains(err.Error(), "the router shop, Headers(") {
-		t.Errorf("%v", err)
 	}
 }

@@ -26,8 +26,8 @@ import (
 
 // Limits for what is read from an engine.
 const (
-	answerTime = 10 * time.Second
-	maxAnswer  = 16 << 20 // bytes
+	requestTimeout = 10 * time.Second
+	maxAnswer      = 16 << 20 // bytes
 )
 
 // The preferred API version, unless the engine supports only older or newer ones. Engine 25 and all later ones so far
@@ -49,7 +49,7 @@ func Open(ctx context.Context, socket string) (*Engine, error) {
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", socket)
 		},
-		MaxIdleConns: 1, IdleConnTimeout: answerTime,
+		MaxIdleConns: 1, IdleConnTimeout: requestTimeout,
 	}}}
 	var version struct{ Version, APIVersion, MinAPIVersion string }
 	if err := e.get(ctx, "/version", &version); err != nil {
@@ -94,9 +94,9 @@ var errGone = errors.New("docker: no such container")
 
 // get sends one request and decodes the answer.
 func (e *Engine) get(ctx context.Context, path string, into any) error {
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	body, err := e.ask(ctx, path)
+	body, err := e.request(ctx, path)
 	if err != nil {
 		return err
 	}
@@ -114,8 +114,8 @@ func (e *Engine) get(ctx context.Context, path string, into any) error {
 	return nil
 }
 
-// ask returns the body of a successful answer.
-func (e *Engine) ask(ctx context.Context, path string) (io.ReadCloser, error) {
+// request returns the body of a successful answer.
+func (e *Engine) request(ctx context.Context, path string) (io.ReadCloser, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://docker"+path, nil)
 	if err != nil {
 		return nil, err
@@ -180,6 +180,7 @@ type Container struct {
 	Exposed     []uint16      // TCP ports, sorted
 	Published   []Published   // TCP ports
 	Networks    []Network     // sorted by name
+	Aliases     []string      // its other names on them
 }
 
 // Published is a port of the host that leads to a port of a container.
@@ -190,8 +191,9 @@ type Published struct {
 
 // Network is a network that a container is connected to.
 type Network struct {
-	Name   string
-	Subnet netip.Prefix // with the container's own address in it
+	Name    string
+	Subnet  netip.Prefix // with the container's own address in it
+	Gateway netip.Addr   // the host's address in it
 }
 
 // Container asks about one container. Running is false if the container no longer exists.
@@ -225,10 +227,12 @@ type inspected struct {
 	NetworkSettings struct {
 		Ports    map[string][]struct{ HostIP, HostPort string }
 		Networks map[string]*struct {
-			IPAddress           string
-			IPPrefixLen         int
-			GlobalIPv6Address   string
-			GlobalIPv6PrefixLen int
+			IPAddress            string
+			IPPrefixLen          int
+			Gateway, IPv6Gateway string
+			Aliases              []string
+			GlobalIPv6Address    string
+			GlobalIPv6PrefixLen  int
 		}
 	}
 }
@@ -272,12 +276,14 @@ func parseContainer(data []byte) (Container, error) {
 		if n == nil {
 			continue
 		}
+		c.Aliases = append(c.Aliases, n.Aliases...)
 		for _, at := range []struct {
-			ip   string
-			bits int
-		}{{n.IPAddress, n.IPPrefixLen}, {n.GlobalIPv6Address, n.GlobalIPv6PrefixLen}} {
+			ip, gateway string
+			bits        int
+		}{{n.IPAddress, n.Gateway, n.IPPrefixLen}, {n.GlobalIPv6Address, n.IPv6Gateway, n.GlobalIPv6PrefixLen}} {
 			if ip, err := netip.ParseAddr(at.ip); err == nil && netip.PrefixFrom(ip, at.bits).IsValid() {
-				c.Networks = append(c.Networks, Network{name, netip.PrefixFrom(ip, at.bits)})
+				gateway, _ := netip.ParseAddr(at.gateway) // an internal network has none
+				c.Networks = append(c.Networks, Network{name, netip.PrefixFrom(ip, at.bits), gateway})
 			}
 		}
 	}
@@ -310,7 +316,7 @@ var watched = []string{"start", "die", "kill", "pause", "unpause", "health_statu
 // with every event. It never returns nil.
 func (e *Engine) Events(ctx context.Context, begin func(), each func(Event)) error {
 	filters, _ := json.Marshal(map[string][]string{"type": {"container", "network"}, "event": watched})
-	body, err := e.ask(ctx, e.api+"/events?filters="+url.QueryEscape(string(filters)))
+	body, err := e.request(ctx, e.api+"/events?filters="+url.QueryEscape(string(filters)))
 	if err != nil {
 		return err
 	}
@@ -320,7 +326,7 @@ func (e *Engine) Events(ctx context.Context, begin func(), each func(Event)) err
 	for {
 		var raw json.RawMessage
 		if err := stream.Decode(&raw); err != nil {
-			return fmt.Errorf("docker: the engine's events end: %w", err)
+			return fmt.Errorf("docker: the event stream ended: %w", err)
 		}
 		if ev, ok := parseEvent(raw); ok {
 			each(ev)

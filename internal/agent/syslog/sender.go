@@ -1,5 +1,5 @@
 // Package syslog sends lines to a collector as messages of RFC 5424: over UDP (RFC 5426), TCP with octet counting (RFC
-// 6587, 3.4.1) or TLS (RFC 5425).
+// 6587, 3.4.1) or TLS (RFC 5425). It can also write the older form of RFC 3164, and to a Unix socket such as /dev/log.
 //
 // It guarantees:
 //   - [Sender.Send] never blocks. Messages that the collector does not accept wait in a buffer of
@@ -17,6 +17,7 @@ package syslog
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -29,17 +30,22 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/backoff"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
 )
 
 // Config says where to send messages, and describes their sender.
 type Config struct {
-	Network  string // "udp", "tcp" or "tls"
-	Address  string // host and port
+	Network  string // "udp", "tcp", "tls" or "unixgram"
+	Address  string // host and port, or the path of a socket
 	TLS      *tls.Config
 	Host     string // HOSTNAME of the messages
 	Facility int    // 0 to 23
 	Buffer   int    // bytes of messages that may wait
 	Log      *slog.Logger
+	BSD      bool   // messages have the older form of RFC 3164, without HOSTNAME; over TCP a line feed ends each
+	Name     string // APP-NAME of the notice about dropped messages; empty: the agent's
 }
 
 // Message is one line.
@@ -49,6 +55,8 @@ type Message struct {
 	PID     int    // PROCID; 0: none
 	Failing bool   // severity error instead of informational
 	Text    string
+
+	notice bool // about dropped messages
 }
 
 // Stats contains counters since New, and the present state.
@@ -124,7 +132,9 @@ func (s *Sender) next() (m Message, told uint64, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.dropped > 0 {
-		return dropNotice(s.dropped), s.dropped, true
+		m = dropNotice(s.dropped)
+		m.App, m.notice = cmp.Or(s.cfg.Name, m.App), true
+		return m, s.dropped, true
 	}
 	if len(s.waiting) == 0 {
 		return m, 0, false
@@ -161,26 +171,26 @@ func (s *Sender) Run(ctx context.Context, grace time.Duration) {
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(grace, cancel) })
 	defer stop()
-	pause := minPause
+	retry := backoff.Backoff{Min: minPause, Max: maxPause}
 	for sending.Err() == nil && !s.idle(ctx) {
 		link, err := s.connect(sending)
 		if err == nil {
 			s.open()
 			var sent bool
 			if sent, err = s.transfer(ctx, sending, link); sent {
-				pause = minPause
+				retry.Reset()
 			}
 			link.close()
 		}
 		if err == nil {
 			return // ctx has ended, and no message waits
 		}
+		pause := retry.Next()
 		s.failed(err, pause)
 		select {
 		case <-time.After(pause):
 		case <-sending.Done():
 		}
-		pause = min(2*pause, maxPause)
 	}
 }
 
@@ -201,7 +211,7 @@ func (s *Sender) failed(err error, pause time.Duration) {
 	if first {
 		level = slog.LevelWarn
 	}
-	s.cfg.Log.Log(context.Background(), level, "the log collector does not take lines", "to", s.cfg.Address, "err", err,
+	s.cfg.Log.Log(context.Background(), level, "the log collector does not accept lines", "to", s.cfg.Address, "err", err,
 		"waiting", waiting, "dropped", dropped, "again_in", pause)
 }
 
@@ -219,7 +229,7 @@ func (s *Sender) taken() {
 	dropped := s.stats.Dropped
 	s.mu.Unlock()
 	if again {
-		s.cfg.Log.Info("the log collector takes lines again", "to", s.cfg.Address, "dropped", dropped)
+		s.cfg.Log.Info("the log collector accepts lines again", "to", s.cfg.Address, "dropped", dropped)
 	}
 }
 
@@ -259,6 +269,9 @@ func (s *Sender) transfer(ctx, sending context.Context, link *link) (sent bool, 
 	}
 }
 
+// stream reports whether messages follow each other in a stream of bytes.
+func (s *Sender) stream() bool { return s.cfg.Network == "tcp" || s.cfg.Network == "tls" }
+
 // link is one connection to the collector.
 type link struct {
 	conn   net.Conn
@@ -285,9 +298,9 @@ func (s *Sender) connect(sending context.Context) (*link, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &link{conn: conn, framed: s.cfg.Network != "udp", broken: make(chan error, 1)}
+	l := &link{conn: conn, framed: s.stream() && !s.cfg.BSD, broken: make(chan error, 1)}
 	l.stop = context.AfterFunc(sending, func() { conn.Close() })
-	if l.framed {
+	if s.stream() {
 		l.reader.Go(func() {
 			// A collector sends nothing. So if reading returns, the connection has ended, and further messages would be
 			// lost.
@@ -316,7 +329,7 @@ func (l *link) send(message []byte) error {
 		message = append(fmt.Appendf(nil, "%d ", len(message)), message...)
 	}
 	_, err := l.conn.Write(message)
-	if !l.framed && errors.Is(err, syscall.ECONNREFUSED) {
+	if _, udp := l.conn.(*net.UDPConn); udp && errors.Is(err, syscall.ECONNREFUSED) {
 		_, err = l.conn.Write(message)
 	}
 	return err
@@ -338,11 +351,11 @@ const (
 // ownName is the APP-NAME of the sender's own messages.
 const ownName = "tandem-agent"
 
-// encode returns the message in the form of RFC 5424, 6, version 1, without structured data.
+// encode returns the message in the form of RFC 5424, 6, version 1, without structured data; or in that of RFC 3164.
 func (s *Sender) encode(m Message) []byte {
 	severity := severityInfo
 	switch {
-	case m.App == ownName:
+	case m.App == ownName || m.notice:
 		severity = severityWarning
 	case m.Failing:
 		severity = severityError
@@ -351,11 +364,21 @@ func (s *Sender) encode(m Message) []byte {
 	if m.PID > 0 {
 		pid = strconv.Itoa(m.PID)
 	}
-	b := fmt.Appendf(nil, "<%d>1 %s %s %s %s - - ", 8*s.cfg.Facility+severity,
-		m.Time.UTC().Format("2006-01-02T15:04:05.000000Z"), word(s.cfg.Host, 255), word(m.App, 48), pid)
+	b := fmt.Appendf(nil, "<%d>", 8*s.cfg.Facility+severity)
+	switch {
+	case !s.cfg.BSD:
+		b = fmt.Appendf(b, "1 %s %s %s %s - - ", m.Time.UTC().Format("2006-01-02T15:04:05.000000Z"), word(s.cfg.Host, 255), word(m.App, 48), pid)
+	case m.PID > 0:
+		b = fmt.Appendf(b, "%s %s[%s]: ", m.Time.Format(time.Stamp), word(m.App, 32), pid)
+	default:
+		b = fmt.Appendf(b, "%s %s: ", m.Time.Format(time.Stamp), word(m.App, 32))
+	}
 	b = append(b, text(m.Text)...)
 	if s.cfg.Network == "udp" && len(b) > maxDatagram {
 		b = bytes.ToValidUTF8(b[:maxDatagram], nil) // the cut may have split a character
+	}
+	if s.cfg.BSD {
+		b = append(b, '\n')
 	}
 	return b
 }
@@ -387,5 +410,5 @@ func text(s string) string {
 
 // dropNotice tells the collector how many messages were dropped.
 func dropNotice(n uint64) Message {
-	return Message{Time: time.Now(), App: ownName, Text: fmt.Sprintf("%d lines were dropped, since this collector did not take them in time", n)}
+	return Message{Time: time.Now(), App: ownName, Text: "this collector was too slow: " + plural.Count(n, "line") + " dropped"}
 }

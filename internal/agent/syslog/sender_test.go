@@ -195,7 +195,7 @@ func TestTheOldestLinesAreDroppedAndTheCollectorToldHowMany(t *testing.T) {
 		t.Errorf("stats are %+v, want 40 dropped and 10 waiting", st)
 	}
 	c := collect(t, listen(t, addr))
-	c.want("local use 0 (local0) warning tandem-agent[-]: 40 lines were dropped, since this collector did not take them in time")
+	c.want("local use 0 (local0) warning tandem-agent[-]: this collector was too slow: 40 lines dropped")
 	for i := 1040; i < 1050; i++ {
 		c.want(said(i))
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 // CrowdConfig says which clients a [Crowd] has. Target and Dial are required. There may be no client
-// of a kind. The paths are those of internal/webapp.
+// of a kind. The paths are those of internal/tools/webapp.
 type CrowdConfig struct {
 	Target netip.AddrPort // IPv4 or IPv6
 	Dial   func(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error)
@@ -117,11 +117,11 @@ func (c *Crowd) Run(ctx context.Context) {
 	for i := range c.cfg.Slow {
 		wg.Go(func() {
 			c.pauseFirst(ctx, c.cfg.SlowTime, i, c.cfg.Slow)
-			c.askOn(ctx, fmt.Sprintf("/slow?ms=%d", c.cfg.SlowTime.Milliseconds()), 0)
+			c.requestLoop(ctx, fmt.Sprintf("/slow?ms=%d", c.cfg.SlowTime.Milliseconds()), 0)
 		})
 	}
 	for range c.cfg.Keep {
-		wg.Go(func() { c.askOn(ctx, "/", c.cfg.KeepPause) })
+		wg.Go(func() { c.requestLoop(ctx, "/", c.cfg.KeepPause) })
 	}
 	for i := range c.cfg.Streams {
 		wg.Go(func() { c.streamOn(ctx, i) })
@@ -144,8 +144,8 @@ func (c *Crowd) Report() CrowdReport {
 // errorsMax is how many errors a report keeps.
 const errorsMax = 10
 
-// note changes the report, and keeps err if there is one.
-func (c *Crowd) note(err error, change func(r *CrowdReport)) {
+// record changes the report, and keeps err if there is one.
+func (c *Crowd) record(err error, change func(r *CrowdReport)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	change(&c.report)
@@ -173,30 +173,30 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// line is a connection for more than one request.
-type line struct {
+// crowdConn is a connection for more than one request.
+type crowdConn struct {
 	net.Conn
 	r *bufio.Reader
 }
 
 // dial opens a connection. It does not end with the crowd's context, since each client finishes its
 // work.
-func (c *Crowd) dial() (*line, error) {
+func (c *Crowd) dial() (*crowdConn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), c.cfg.Patience)
 	defer cancel()
 	conn, err := c.cfg.Dial(ctx, "tcp", c.cfg.Target)
 	if err != nil {
 		return nil, err
 	}
-	return &line{conn, bufio.NewReader(conn)}, nil
+	return &crowdConn{conn, bufio.NewReader(conn)}, nil
 }
 
 func (c *Crowd) host() string { return c.cfg.Target.String() }
 
-// askOn asks for path again and again, with a pause after each answer. If an answer announces the
+// requestLoop asks for path again and again, with a pause after each answer. If an answer announces the
 // end of its connection, the client opens another one. Any other end is a failure.
-func (c *Crowd) askOn(ctx context.Context, path string, between time.Duration) {
-	var l *line
+func (c *Crowd) requestLoop(ctx context.Context, path string, between time.Duration) {
+	var l *crowdConn
 	for ctx.Err() == nil {
 		var err error
 		if l == nil {
@@ -204,9 +204,9 @@ func (c *Crowd) askOn(ctx context.Context, path string, between time.Duration) {
 		}
 		last := false
 		if err == nil {
-			last, err = c.ask(l, path)
+			last, err = c.request(l, path)
 		}
-		c.note(err, func(r *CrowdReport) {
+		c.record(err, func(r *CrowdReport) {
 			r.Requests++
 			if err != nil {
 				r.Failed++
@@ -229,8 +229,8 @@ func (c *Crowd) askOn(ctx context.Context, path string, between time.Duration) {
 	}
 }
 
-// ask sends a request and reads its answer. last means that the server will close the connection.
-func (c *Crowd) ask(l *line, path string) (last bool, err error) {
+// request sends a request and reads its answer. last means that the server will close the connection.
+func (c *Crowd) request(l *crowdConn, path string) (last bool, err error) {
 	if err := l.SetDeadline(time.Now().Add(c.cfg.Patience)); err != nil {
 		return false, err
 	}
@@ -257,7 +257,7 @@ func (c *Crowd) streamOn(ctx context.Context, i int) {
 	life := c.cfg.StreamLife * time.Duration(i+1) / time.Duration(c.cfg.Streams)
 	for ctx.Err() == nil {
 		err := c.stream(ctx, i, life)
-		c.note(err, func(r *CrowdReport) {
+		c.record(err, func(r *CrowdReport) {
 			r.Streams++
 			if err != nil {
 				r.Broken++
@@ -297,7 +297,7 @@ func (c *Crowd) stream(ctx context.Context, i int, life time.Duration) error {
 			return fmt.Errorf("stream, answer %d: %w", n, err)
 		}
 		took := time.Since(sent)
-		c.note(nil, func(r *CrowdReport) {
+		c.record(nil, func(r *CrowdReport) {
 			r.Messages++
 			r.Stall = max(r.Stall, took)
 			if !bytes.Equal(got, want) {
@@ -310,7 +310,7 @@ func (c *Crowd) stream(ctx context.Context, i int, life time.Duration) error {
 }
 
 // upgrade turns a new connection into a stream (RFC 9110, 7.8).
-func (c *Crowd) upgrade(l *line) error {
+func (c *Crowd) upgrade(l *crowdConn) error {
 	if err := l.SetDeadline(time.Now().Add(c.cfg.Patience)); err != nil {
 		return err
 	}
@@ -331,7 +331,7 @@ func (c *Crowd) upgrade(l *line) error {
 func (c *Crowd) uploadOn(ctx context.Context) {
 	for ctx.Err() == nil {
 		n, same, err := c.upload(ctx)
-		c.note(err, func(r *CrowdReport) {
+		c.record(err, func(r *CrowdReport) {
 			r.Sent += n
 			switch {
 			case err != nil:
@@ -378,15 +378,15 @@ func (c *Crowd) upload(ctx context.Context) (n int64, same bool, err error) {
 	if err != nil {
 		return n, false, fmt.Errorf("upload, after %d bytes: %w", n, err)
 	}
-	told, err := c.toldHash(l)
+	reported, err := c.reportedHash(l)
 	if err != nil {
 		return n, false, fmt.Errorf("upload of %d bytes: %w", n, err)
 	}
-	return n, told == hex.EncodeToString(hash.Sum(nil)), nil
+	return n, reported == hex.EncodeToString(hash.Sum(nil)), nil
 }
 
-// toldHash reads the app's answer to an upload.
-func (c *Crowd) toldHash(l *line) (string, error) {
+// reportedHash reads the app's answer to an upload.
+func (c *Crowd) reportedHash(l *crowdConn) (string, error) {
 	if err := l.SetDeadline(time.Now().Add(c.cfg.Patience)); err != nil {
 		return "", err
 	}
@@ -398,6 +398,6 @@ func (c *Crowd) toldHash(l *line) (string, error) {
 	if resp.StatusCode != http.StatusOK {
 		return "", fmt.Errorf("answer %s", resp.Status)
 	}
-	var told struct{ SHA256 string }
-	return told.SHA256, json.NewDecoder(io.LimitReader(resp.Body, AnswerMax)).Decode(&told)
+	var reported struct{ SHA256 string }
+	return reported.SHA256, json.NewDecoder(io.LimitReader(resp.Body, AnswerMax)).Decode(&reported)
 }

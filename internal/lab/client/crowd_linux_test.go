@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// app answers like internal/webapp. With wrong set, it lies about what it has received.
+// app answers like internal/tools/webapp. With wrong set, it lies about what it has received.
 func app(t *testing.T, wrong bool) netip.AddrPort {
 	t.Helper()
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -92,54 +92,13 @@ func (c Config) checked() (Config, error) {
 	return c, nil
 }
 
-// Kind says why a request failed. The zero Kind is a good answer.
-type Kind string
-
-// The ways a request can fail.
-const (
-	Refused     Kind = "refused"     // the connection was refused (RST to the SYN)
-	Reset       Kind = "reset"       // the connection was reset after it stood
-	Timeout     Kind = "timeout"     // no complete answer within Config.Timeout of Start
-	Unreachable Kind = "unreachable" // no route, or no answer to ARP
-	Status      Kind = "status"      // a complete answer that is not 2xx
-	Truncated   Kind = "truncated"   // the connection closed before the answer was complete
-	Malformed   Kind = "malformed"   // not an HTTP answer, or a larger one than AnswerMax
-	Overrun     Kind = "overrun"     // never sent: MaxOpen requests were open already
-	Local       Kind = "local"       // the client itself could not: no port, no descriptor
-
-	// Skipped was not sent either, because the client's own thread was late on a
-	// busy machine. It says nothing about the site, and [Count] counts it
-	// separately.
-	Skipped Kind = "skipped"
-)
-
-// Request is the result of one GET. Times are monotonic, counted from the zero time
-// of the [Log].
-type Request struct {
-	Due   time.Duration // when the schedule wanted it to start
-	Start time.Duration // when its connection was begun; Start − Due is the client's own lateness
-	End   time.Duration // when its answer was complete, or it was given up
-	Code  int           // HTTP status, 0 when none came
-	From  string        // the app that answered, from Config.NameHeader; empty if unknown
-	Fail  Kind          // empty when the answer was good
-}
-
-// Good reports whether the whole answer came and its status was 2xx.
-func (r Request) Good() bool { return r.Fail == "" }
-
-// Window is a stretch of the log's time, From included, To excluded.
-type Window struct{ From, To time.Duration }
-
-// Has reports whether t lies in w.
-func (w Window) Has(t time.Duration) bool { return t >= w.From && t < w.To }
-
 // AnswerMax is the most bytes of an answer, head and body, that are accepted.
 const AnswerMax = 64 << 10
 
 var getRequest = &http.Request{Method: http.MethodGet}
 
-// answer is what the bytes received so far show.
-type answer struct {
+// response is what the bytes received so far show.
+type response struct {
 	done bool // the answer is complete, or can no longer become good
 	code int
 	from string
@@ -148,9 +107,9 @@ type answer struct {
 
 // parse reads the bytes of a connection as the answer to one GET; eof says that
 // no more will come. It is called again with more bytes while done is false.
-func parse(b []byte, eof bool, nameHeader string) answer {
+func parse(b []byte, eof bool, nameHeader string) response {
 	if len(b) > AnswerMax {
-		return answer{done: true, fail: Malformed}
+		return response{done: true, fail: Malformed}
 	}
 	src := bytes.NewReader(b)
 	resp, err := http.ReadResponse(bufio.NewReader(src), getRequest)
@@ -158,23 +117,23 @@ func parse(b []byte, eof bool, nameHeader string) answer {
 		short := errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF)
 		switch {
 		case short && !eof:
-			return answer{}
+			return response{}
 		case short:
-			return answer{done: true, fail: Truncated}
+			return response{done: true, fail: Truncated}
 		}
-		return answer{done: true, fail: Malformed}
+		return response{done: true, fail: Malformed}
 	}
 	_, err = io.Copy(io.Discard, resp.Body)
 	untilClose := resp.ContentLength < 0 && len(resp.TransferEncoding) == 0
 	switch {
 	case err != nil && !errors.Is(err, io.ErrUnexpectedEOF):
-		return answer{done: true, code: resp.StatusCode, fail: Malformed}
+		return response{done: true, code: resp.StatusCode, fail: Malformed}
 	case (err != nil || untilClose) && !eof:
-		return answer{}
+		return response{}
 	case err != nil:
-		return answer{done: true, code: resp.StatusCode, fail: Truncated}
+		return response{done: true, code: resp.StatusCode, fail: Truncated}
 	}
-	a := answer{done: true, code: resp.StatusCode, from: resp.Header.Get(nameHeader)}
+	a := response{done: true, code: resp.StatusCode, from: resp.Header.Get(nameHeader)}
 	if a.code < 200 || a.code > 299 {
 		a.fail = Status
 	}

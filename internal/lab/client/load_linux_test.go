@@ -44,7 +44,7 @@ func until(t *testing.T, cfg Config, cond func(*Log) bool) *Log {
 	deadline := time.Now().Add(20 * time.Second)
 	for !cond(log) {
 		if time.Now().After(deadline) {
-			t.Errorf("condition not met; %d requests: %+v", len(log.Requests()), Count(log.Requests(), Window{0, log.Now()}))
+			t.Errorf("condition not met; %d requests: %+v", len(log.Requests()), Count(log.Requests(), Window{From: 0, To: log.Now()}))
 			break
 		}
 		time.Sleep(5 * time.Millisecond)
@@ -166,7 +166,7 @@ func TestAClientThatComesLateSkipsWhatItMissedAndSaysSo(t *testing.T) {
 	// overrun.
 	lp := &loop{Load: &Load{cfg: Config{Interval: 2 * ms, MaxOpen: 0}, log: log}}
 	lp.startDue(1000 * ms)
-	sum := Count(log.Requests(), Window{0, time.Hour})
+	sum := Count(log.Requests(), Window{From: 0, To: time.Hour})
 	if sum.Requests != catchUp || sum.Kinds[Overrun] != catchUp || sum.Skipped != 500+1-catchUp {
 		t.Errorf("got %+v, want the latest %d requests and %d skipped", sum, catchUp, 500+1-catchUp)
 	}
@@ -182,7 +182,7 @@ func TestWhatTheClientSleepsIsNoDelayOfTheAnswer(t *testing.T) {
 		c := &conn{fd: -1, req: Request{Start: begun}}
 		lp := &loop{Load: &Load{cfg: Config{Interval: 2 * ms, Timeout: time.Second}, log: log}, order: []*conn{c}}
 		lp.woke = log.Now() - slept
-		lp.noteAbsence(log.Now())
+		lp.recordStall(log.Now())
 		lp.giveUp()
 		if got := len(log.Requests()); got != want {
 			t.Errorf("asleep for %v of 1.6 s: %d requests are given up, want %d", slept, got, want)

@@ -51,63 +51,63 @@ func TestOutageIsTheLongestGapBetweenGoodAnswersThatOverlapsTheWindow(t *testing
 		until time.Duration
 		want  Gap
 	}{
-		{"nothing was asked", nil, Window{0, 10 * ms}, 10 * ms, Gap{}},
-		{"steady answers: their pace", steady, Window{2 * ms, 6 * ms}, 7 * ms, Gap{1 * ms, 3 * ms}},
+		{"nothing was asked", nil, Window{From: 0, To: 10 * ms}, 10 * ms, Gap{}},
+		{"steady answers: their pace", steady, Window{From: 2 * ms, To: 6 * ms}, 7 * ms, Gap{From: 1 * ms, To: 3 * ms}},
 		{
 			"a gap inside",
 			[]Request{good(0, 1*ms), bad(2*ms, 50*ms), good(60*ms, 61*ms)},
-			Window{2 * ms, 70 * ms},
+			Window{From: 2 * ms, To: 70 * ms},
 			61 * ms,
-			Gap{1 * ms, 61 * ms},
+			Gap{From: 1 * ms, To: 61 * ms},
 		},
 		{
 			"a gap that begins before the window counts whole",
 			[]Request{good(0, 1*ms), good(90*ms, 91*ms), good(100*ms, 101*ms)},
-			Window{50 * ms, 200 * ms},
+			Window{From: 50 * ms, To: 200 * ms},
 			101 * ms,
-			Gap{1 * ms, 91 * ms},
+			Gap{From: 1 * ms, To: 91 * ms},
 		},
 		{
 			"a longer gap elsewhere does not",
 			[]Request{good(0, 1*ms), good(500*ms, 501*ms), good(510*ms, 511*ms), good(520*ms, 521*ms)},
-			Window{501 * ms, 521 * ms},
+			Window{From: 501 * ms, To: 521 * ms},
 			521 * ms,
-			Gap{501 * ms, 511 * ms},
+			Gap{From: 501 * ms, To: 511 * ms},
 		},
 		{
 			"a gap that ends where the window begins does not overlap it",
 			[]Request{good(0, 1*ms), good(100*ms, 101*ms), good(103*ms, 104*ms)},
-			Window{101 * ms, 110 * ms},
+			Window{From: 101 * ms, To: 110 * ms},
 			104 * ms,
-			Gap{101 * ms, 104 * ms},
+			Gap{From: 101 * ms, To: 104 * ms},
 		},
 		{
 			"answers complete out of order",
 			[]Request{good(0, 1*ms), good(4*ms, 5*ms), good(2*ms, 30*ms), good(6*ms, 7*ms)},
-			Window{0, 40 * ms},
+			Window{From: 0, To: 40 * ms},
 			30 * ms,
-			Gap{7 * ms, 30 * ms},
+			Gap{From: 7 * ms, To: 30 * ms},
 		},
 		{
 			"never good again: until the end of the record",
 			[]Request{good(0, 1*ms), bad(2*ms, 1002*ms), bad(4*ms, 1004*ms)},
-			Window{2 * ms, 800 * ms},
+			Window{From: 2 * ms, To: 800 * ms},
 			1006 * ms,
-			Gap{1 * ms, 1006 * ms},
+			Gap{From: 1 * ms, To: 1006 * ms},
 		},
 		{
 			"never good before: from the first request on",
 			[]Request{bad(10*ms, 11*ms), good(40*ms, 41*ms)},
-			Window{0, 50 * ms},
+			Window{From: 0, To: 50 * ms},
 			41 * ms,
-			Gap{10 * ms, 41 * ms},
+			Gap{From: 10 * ms, To: 41 * ms},
 		},
 		{
 			"never good at all",
 			[]Request{bad(10*ms, 11*ms), bad(40*ms, 41*ms)},
-			Window{0, 50 * ms},
+			Window{From: 0, To: 50 * ms},
 			42 * ms,
-			Gap{10 * ms, 42 * ms},
+			Gap{From: 10 * ms, To: 42 * ms},
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -130,7 +130,7 @@ func TestCountTakesWhatEndedInTheWindowWheneverItWasDue(t *testing.T) {
 		bad(19*ms, 50*ms),
 		good(49*ms, 51*ms),
 	}
-	got := Count(reqs, Window{10 * ms, 50 * ms})
+	got := Count(reqs, Window{From: 10 * ms, To: 50 * ms})
 	want := Tally{
 		Requests: 5, Failed: 3, Late: 1, Skipped: 1,
 		Kinds:   map[Kind]int{Status: 1, Timeout: 1, Overrun: 1},

@@ -77,7 +77,7 @@ func (lp *loop) serve() error {
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			return os.NewSyscallError("epoll_wait", err)
 		}
-		lp.noteAbsence(lp.log.Now())
+		lp.recordStall(lp.log.Now())
 		for _, ev := range events[:max(n, 0)] {
 			if int(ev.Fd) == lp.timer {
 				_, _ = unix.Read(lp.timer, lp.buf[:8])
@@ -89,14 +89,14 @@ func (lp *loop) serve() error {
 		}
 		lp.giveUp()
 		lp.startDue(lp.log.Now())
-		lp.log.settle(lp.settled())
+		lp.log.setSettled(lp.settled())
 	}
 	return nil
 }
 
-// noteAbsence is called in each round, and the timer starts a round at each interval. If the thread did not get the
+// recordStall is called in each round, and the timer starts a round at each interval. If the thread did not get the
 // processor in between, the answers that it waits for are not late because of that.
-func (lp *loop) noteAbsence(now time.Duration) {
+func (lp *loop) recordStall(now time.Duration) {
 	if gone := now - lp.woke; gone > LateAfter+lp.cfg.Interval {
 		lp.away += gone
 	}

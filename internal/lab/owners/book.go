@@ -28,9 +28,9 @@ type Report struct {
 	Doubled int           // requests answered by two or more owners
 }
 
-// Book records which hosts answered and which had the address. Its times are
+// History records which hosts answered and which had the address. Its times are
 // monotonic, on one clock of the caller's. It may be used from any goroutine.
-type Book struct {
+type History struct {
 	known map[string]bool // hosts whose kernel is asked
 
 	mu      sync.Mutex // protects what follows
@@ -54,9 +54,9 @@ type change struct {
 	has bool
 }
 
-// NewBook returns a book about these hosts, none of which has the address yet.
-func NewBook(hosts ...string) *Book {
-	b := &Book{known: map[string]bool{}, address: map[string][]change{}}
+// NewHistory returns a book about these hosts, none of which has the address yet.
+func NewHistory(hosts ...string) *History {
+	b := &History{known: map[string]bool{}, address: map[string][]change{}}
 	for _, h := range hosts {
 		b.known[h] = true
 	}
@@ -64,7 +64,7 @@ func NewBook(hosts ...string) *Book {
 }
 
 // Sent notes a request that leaves at that time, and returns its number.
-func (b *Book) Sent(at time.Duration) int {
+func (b *History) Sent(at time.Duration) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.probes) >= probesMax {
@@ -78,7 +78,7 @@ func (b *Book) Sent(at time.Duration) int {
 
 // Answer notes that a host answered the request of that number. A second answer
 // of the same host to the same request is ignored.
-func (b *Book) Answer(number int, host string, at time.Duration) {
+func (b *History) Answer(number int, host string, at time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	i := number - b.first
@@ -94,7 +94,7 @@ func (b *Book) Answer(number int, host string, at time.Duration) {
 }
 
 // Address notes that a host has the address from then on, or no longer.
-func (b *Book) Address(host string, has bool, at time.Duration) {
+func (b *History) Address(host string, has bool, at time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	list := b.address[host]
@@ -109,7 +109,7 @@ func (b *Book) Address(host string, has bool, at time.Duration) {
 
 // Has reports whether a host has the address now, as far as its kernel has
 // reported.
-func (b *Book) Has(host string) bool {
+func (b *History) Has(host string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	list := b.address[host]
@@ -117,7 +117,7 @@ func (b *Book) Has(host string) bool {
 }
 
 // Report sums up a window.
-func (b *Book) Report(w Window) Report {
+func (b *History) Report(w Window) Report {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	probes := b.within(w)
@@ -155,7 +155,7 @@ func (b *Book) Report(w Window) Report {
 
 // Sole returns the one host that answered at least half of the window's
 // requests, if no other owner answered any of them.
-func (b *Book) Sole(w Window) (host string, ok bool) {
+func (b *History) Sole(w Window) (host string, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	probes := b.within(w)
@@ -178,7 +178,7 @@ func (b *Book) Sole(w Window) (host string, ok bool) {
 
 // Owned reports whether a host answered any request sent in w while it owned the address. asked tells
 // whether there was such a request.
-func (b *Book) Owned(host string, w Window) (owner, asked bool) {
+func (b *History) Owned(host string, w Window) (owner, asked bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	probes := b.within(w)
@@ -191,7 +191,7 @@ func (b *Book) Owned(host string, w Window) (owner, asked bool) {
 }
 
 // within returns the requests sent in w.
-func (b *Book) within(w Window) []probe {
+func (b *History) within(w Window) []probe {
 	at := func(t time.Duration) int {
 		i, _ := slices.BinarySearchFunc(b.probes, t, func(p probe, t time.Duration) int { return int(p.sent - t) })
 		return i
@@ -201,7 +201,7 @@ func (b *Book) within(w Window) []probe {
 
 // owning reports whether the answer's host had the address at some time between the
 // request and the answer.
-func (b *Book) owning(p probe, a answer) bool {
+func (b *History) owning(p probe, a answer) bool {
 	if !b.known[a.host] {
 		return true
 	}
@@ -227,7 +227,7 @@ type run struct {
 }
 
 // runs finds every run in successive requests.
-func (b *Book) runs(probes []probe) []run {
+func (b *History) runs(probes []probe) []run {
 	var done []run
 	open := map[string]*run{}
 	for _, p := range probes {

@@ -12,8 +12,8 @@ const ms = time.Millisecond
 // story fills a book: a request every 5 ms from 0 on. Each text names the hosts
 // that answer one request, a letter per host; "." means none. Answers arrive 1 ms
 // after their request, or 4 ms after it if the letter is a capital (the same host).
-func story(answers ...string) *Book {
-	b := NewBook("a", "b", "c")
+func story(answers ...string) *History {
+	b := NewHistory("a", "b", "c")
 	for i, who := range answers {
 		sent := time.Duration(i) * 5 * ms
 		n := b.Sent(sent)
@@ -30,7 +30,7 @@ func story(answers ...string) *Book {
 	return b
 }
 
-func everywhere(b *Book) *Book {
+func everywhere(b *History) *History {
 	for _, h := range []string{"a", "b", "c"} {
 		b.Address(h, true, -ms)
 	}
@@ -40,7 +40,7 @@ func everywhere(b *Book) *Book {
 func TestOwnersAtOnceAreCountedOnlyWhereAnswersProveIt(t *testing.T) {
 	for _, tc := range []struct {
 		name string
-		book *Book
+		book *History
 		w    Window
 		want Report
 	}{
@@ -100,7 +100,7 @@ func TestOwnersAtOnceAreCountedOnlyWhereAnswersProveIt(t *testing.T) {
 			Report{Max: 1, Hosts: []string{"a"}, None: 5 * ms, Probes: 2},
 		},
 		{
-			"answers without the address are no ownership", func() *Book {
+			"answers without the address are no ownership", func() *History {
 				b := story("ab", "ab", "ab")
 				b.Address("a", true, -ms)
 				return b
@@ -114,7 +114,7 @@ func TestOwnersAtOnceAreCountedOnlyWhereAnswersProveIt(t *testing.T) {
 			Report{Max: 1, Hosts: []string{"a"}, None: 5 * ms, Probes: 3},
 		},
 		{
-			"an address that goes while its last answer is under way", func() *Book {
+			"an address that goes while its last answer is under way", func() *History {
 				b := story("a", "a", "a")
 				b.Address("a", true, -ms)
 				b.Address("a", false, 5*ms+500*time.Microsecond)
@@ -124,7 +124,7 @@ func TestOwnersAtOnceAreCountedOnlyWhereAnswersProveIt(t *testing.T) {
 			Report{Max: 1, Hosts: []string{"a"}, None: 10 * ms, Probes: 3},
 		},
 		{
-			"a stranger counts: he draws the traffic", func() *Book {
+			"a stranger counts: he draws the traffic", func() *History {
 				b := everywhere(story("a", "a", "a"))
 				for n := range 3 {
 					b.Answer(n, "02:00:00:00:00:99", time.Duration(n)*5*ms+2*ms)
@@ -146,7 +146,7 @@ func TestOwnersAtOnceAreCountedOnlyWhereAnswersProveIt(t *testing.T) {
 func TestSoleIsTheOnlyOwnerThatAnsweredHalf(t *testing.T) {
 	for _, tc := range []struct {
 		name string
-		book *Book
+		book *History
 		host string
 		ok   bool
 	}{
@@ -167,8 +167,8 @@ func TestSoleIsTheOnlyOwnerThatAnsweredHalf(t *testing.T) {
 	}
 }
 
-func TestTheBookForgetsTheOldestAndKeepsItsNumbers(t *testing.T) {
-	b := everywhere(NewBook("a"))
+func TestTheHistoryDropsTheOldestAndKeepsItsNumbers(t *testing.T) {
+	b := everywhere(NewHistory("a"))
 	for i := range probesMax + 10 {
 		at := time.Duration(i) * 5 * ms
 		if n := b.Sent(at); n != i {

@@ -36,6 +36,6 @@
 // own MAC ([macs] in turn), which the answer repeats. So each answer can be matched
 // to its request.
 //
-// [Book] is the pure bookkeeping; [Watch] fills one from sockets (Linux). Run and
+// [History] is the pure bookkeeping; [Watch] fills one from sockets (Linux). Run and
 // Follow own their goroutines and sockets and have ended them when they return.
 package owners

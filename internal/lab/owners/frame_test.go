@@ -24,7 +24,7 @@ func answerTo(req []byte, mac [6]byte) []byte {
 	return b
 }
 
-func TestARequestsAnswerTellsWhichAndWho(t *testing.T) {
+func TestAReplyIdentifiesItsRequestAndSender(t *testing.T) {
 	mac := [6]byte{2, 1, 2, 3, 4, 5}
 	for _, n := range []int{0, 1, macs - 1, macs, 12345} {
 		got, who, ok := reply(answerTo(request(n, sender, vip), mac), vip)

@@ -27,9 +27,9 @@ type Config struct {
 	Now       func() time.Duration // the clock that stamps the book; monotonic
 }
 
-// Watch fills a [Book] from the wire and from the kernels.
+// Watch fills a [History] from the wire and from the kernels.
 type Watch struct {
-	*Book
+	*History
 	cfg   Config
 	names map[[6]byte]string
 }
@@ -57,7 +57,7 @@ func New(cfg Config) (*Watch, error) {
 		w.names[[6]byte(h.MAC())] = h.Name()
 		hosts = append(hosts, h.Name())
 	}
-	w.Book = NewBook(hosts...)
+	w.History = NewHistory(hosts...)
 	return w, nil
 }
 

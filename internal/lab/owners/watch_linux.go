@@ -38,7 +38,7 @@ func (w *Watch) Run(ctx context.Context) error {
 	// recent maps each MAC to the number of the latest request that used it.
 	var recent [macs]atomic.Int64
 	g, gctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return w.ask(gctx, conn, &recent) })
+	g.Go(func() error { return w.probeLoop(gctx, conn, &recent) })
 	g.Go(func() error { return w.listen(gctx, conn, &recent) })
 	g.Go(func() error {
 		<-gctx.Done()
@@ -47,7 +47,7 @@ func (w *Watch) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-func (w *Watch) ask(ctx context.Context, conn *packet.Conn, recent *[macs]atomic.Int64) error {
+func (w *Watch) probeLoop(ctx context.Context, conn *packet.Conn, recent *[macs]atomic.Int64) error {
 	tick := time.NewTicker(w.cfg.Interval)
 	defer tick.Stop()
 	to := &packet.Addr{HardwareAddr: net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}}

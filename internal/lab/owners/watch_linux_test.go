@@ -15,6 +15,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/owners"
+	"github.com/tandem-lb/tandem/internal/test/labtest"
 )
 
 func TestMain(m *testing.M) { os.Exit(lab.TestMain(m)) }
@@ -34,7 +35,7 @@ type scene struct {
 func stage(t *testing.T) *scene {
 	t.Helper()
 	t.Parallel()
-	lab.Need(t)
+	labtest.Need(t)
 	l, err := lab.New(lab.Config{})
 	if err != nil {
 		t.Fatal(err)
@@ -79,8 +80,8 @@ func (s *scene) in(h *lab.Host, fn func() error) {
 	}
 }
 
-// give and take move the VIP by hand, as `ip addr add` and `del` would.
-func (s *scene) give(h *lab.Host) {
+// addAddress and take move the VIP by hand, as `ip addr add` and `del` would.
+func (s *scene) addAddress(h *lab.Host) {
 	s.Helper()
 	s.in(h, func() error { return change(netlink.AddrAdd) })
 }
@@ -132,11 +133,11 @@ func TestAMoveByHandIsSeenAsOneOwnerAfterTheOther(t *testing.T) {
 	if r := s.watch.Report(owners.Window{From: 0, To: s.now()}); r.Max != 0 {
 		t.Errorf("nobody has the address yet: %+v", r)
 	}
-	s.give(s.a)
+	s.addAddress(s.a)
 	s.untilSole("a")
 	from := s.now()
 	s.take(s.a)
-	s.give(s.b)
+	s.addAddress(s.b)
 	s.untilSole("b")
 	r := s.watch.Report(owners.Window{From: from - 100*ms, To: s.now()})
 	if r.Max != 1 || !slices.Equal(r.Hosts, []string{"a", "b"}) {
@@ -149,9 +150,9 @@ func TestAMoveByHandIsSeenAsOneOwnerAfterTheOther(t *testing.T) {
 
 func TestTwoHostsThatBothHoldTheAddressAreTwoOwners(t *testing.T) {
 	s := stage(t)
-	s.give(s.a)
+	s.addAddress(s.a)
 	s.untilSole("a")
-	s.give(s.b)
+	s.addAddress(s.b)
 	s.until("two owners", func(w owners.Window) bool { return s.watch.Report(w).Max == 2 })
 	if _, ok := s.watch.Sole(owners.Window{From: s.now() - 20*ms, To: s.now()}); ok {
 		t.Error("one of two passes for the only one")
@@ -162,11 +163,11 @@ func TestTwoHostsThatBothHoldTheAddressAreTwoOwners(t *testing.T) {
 
 func TestAHostThatHasTheAddressButIsSilentIsNoOwner(t *testing.T) {
 	s := stage(t)
-	s.give(s.a)
+	s.addAddress(s.a)
 	s.in(s.b, func() error { // 8: answer for no local address (Documentation/networking/ip-sysctl.rst)
 		return os.WriteFile("/proc/sys/net/ipv4/conf/eth0/arp_ignore", []byte("8"), 0)
 	})
-	s.give(s.b)
+	s.addAddress(s.b)
 	s.until("b to have it", func(owners.Window) bool { return s.watch.Has("b") })
 	s.until("thirty requests", func(w owners.Window) bool { return s.watch.Report(w).Probes >= 30 })
 	s.untilSole("a")
@@ -177,7 +178,7 @@ func TestAHostThatHasTheAddressButIsSilentIsNoOwner(t *testing.T) {
 
 func TestAHostWithoutPowerOwnsNothing(t *testing.T) {
 	s := stage(t)
-	s.give(s.a)
+	s.addAddress(s.a)
 	s.untilSole("a")
 	if err := s.a.PowerOff(); err != nil {
 		t.Fatal(err)
@@ -190,7 +191,7 @@ func TestAHostWithoutPowerOwnsNothing(t *testing.T) {
 
 func TestWatchingDoesNotTellTheClientWhereTheAddressIs(t *testing.T) {
 	s := stage(t)
-	s.give(s.a)
+	s.addAddress(s.a)
 	s.untilSole("a")
 	s.in(s.client, func() error {
 		list, err := netlink.NeighList(0, netlink.FAMILY_V4)
@@ -206,7 +207,7 @@ func TestWatchingDoesNotTellTheClientWhereTheAddressIs(t *testing.T) {
 // A test may end before the watch of its lab has begun.
 func TestAWatchThatEndsBeforeItBeginsHasNotFailed(t *testing.T) {
 	t.Parallel()
-	lab.Need(t)
+	labtest.Need(t)
 	l, err := lab.New(lab.Config{})
 	if err != nil {
 		t.Fatal(err)

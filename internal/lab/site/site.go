@@ -27,15 +27,15 @@ import (
 // Config of a [Site].
 type Config struct {
 	Lab      lab.Config
-	Client   Place
-	Machines []Place
+	Client   HostSpec
+	Machines []HostSpec
 	VIP      netip.Addr    // the address whose owners are recorded; IPv4
-	Asker    netip.Addr    // sender of the questions for the VIP; an address of the segment that no host has
+	Prober   netip.Addr    // sender of the questions for the VIP; an address of the segment that no host has
 	Load     client.Config // what the client sends; without a Target, nothing
 }
 
-// Place is a machine's name and its addresses.
-type Place struct {
+// HostSpec is a machine's name and its addresses.
+type HostSpec struct {
 	Name  string
 	Addrs []netip.Prefix
 }
@@ -85,7 +85,7 @@ func (s *Site) populate(cfg Config) (err error) {
 		s.Machines = append(s.Machines, &Machine{Host: h, site: s})
 		hosts = append(hosts, h)
 	}
-	s.Owners, err = owners.New(owners.Config{VIP: cfg.VIP, Sender: cfg.Asker, Eye: s.Client, Hosts: hosts, Now: s.Log.Now})
+	s.Owners, err = owners.New(owners.Config{VIP: cfg.VIP, Sender: cfg.Prober, Eye: s.Client, Hosts: hosts, Now: s.Log.Now})
 	if err != nil || !cfg.Load.Target.IsValid() {
 		return err
 	}
@@ -140,15 +140,16 @@ func (s *Site) Close() error {
 	return err
 }
 
-// sureFor is how long a machine must have owned the VIP, alone, to count as its owner.
-const sureFor = 100 * time.Millisecond
+// minOwnership is how long a machine must have owned the VIP, alone, to count as its owner.
+const minOwnership = 100 * time.Millisecond
 
-// Owner returns the one machine that owned the VIP during the last sureFor, or "" if there was not exactly one.
+// Owner returns the one machine that owned the VIP during the last minOwnership, or "" if there was not exactly one.
+// It also returns "" if the observer got no processor in that time, so only a name proves something.
 func (s *Site) Owner() string { return s.OwnerAt(s.Log.Now()) }
 
 // OwnerAt returns the same for another time.
 func (s *Site) OwnerAt(t time.Duration) string {
-	name, ok := s.Owners.Sole(owners.Window{From: t - sureFor, To: t})
+	name, ok := s.Owners.Sole(owners.Window{From: t - minOwnership, To: t})
 	if !ok {
 		return ""
 	}

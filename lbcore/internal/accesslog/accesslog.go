@@ -41,19 +41,19 @@ type Entry struct {
 	Request  time.Duration // from its first byte until its head was complete
 	Queue    time.Duration // until the first attempt on a backend
 	Connect  time.Duration // until there was a connection to the backend that answered
-	Response time.Duration // until the head of its answer had come
-	Total    time.Duration // from the first byte until the last one of the answer was with the kernel
+	Response time.Duration // until the head of its response had come
+	Total    time.Duration // from the first byte until the last one of the response was with the kernel
 
 	// Flags say how the request or connection ended, like HAProxy's first two. The first one is the side that
 	// ended it: C and c the client, by its own will or a timeout; S and s the backend; P this proxy; L this
 	// proxy, as it should; - none. The second one is the phase: R the request, Q the queue, C the connection, H
-	// the head of the answer, D data, - none.
+	// the head of the response, D data, - none.
 	Flags  [2]byte
 	Reason string // why the proxy ended it, a stable word
 
-	Retries                        int
-	Redispatched                   bool
-	Conns, OfFrontend, OfPool, OfB int64 // connections and requests under way, as HAProxy's actconn, feconn, beconn and srv_conn
+	Retries                                       int
+	Redispatched                                  bool
+	Conns, FrontendConns, PoolConns, BackendConns int64 // connections and requests under way, as HAProxy's actconn, feconn, beconn and srv_conn
 }
 
 // plain appends a text. It writes bytes that could end a field or a line as '_'.
@@ -119,7 +119,7 @@ func AppendHAProxy(dst []byte, e *Entry) []byte {
 	if !e.TCP {
 		dst = append(dst, "--"...)
 	}
-	for i, n := range [4]int64{e.Conns, e.OfFrontend, e.OfPool, e.OfB} {
+	for i, n := range [4]int64{e.Conns, e.FrontendConns, e.PoolConns, e.BackendConns} {
 		dst = strconv.AppendInt(append(dst, " /"[min(i, 1)]), n, 10)
 	}
 	dst = append(dst, '/')
@@ -153,6 +153,9 @@ func (e *Entry) appendLine(dst []byte) []byte {
 		return append(dst, "<BADREQ>"...)
 	}
 	dst = append(encode(dst, e.Method), ' ')
+	if len(e.Target) == 0 { // so that the line keeps its number of fields
+		dst = append(dst, '-')
+	}
 	dst = encode(dst, cut(e.Target))
 	return append(dst, e.proto()...)
 }

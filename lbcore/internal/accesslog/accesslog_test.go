@@ -11,7 +11,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/tandem-lb/tandem/internal/testneed"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func example() Entry {
@@ -19,7 +19,7 @@ func example() Entry {
 		Time: time.Date(2026, 11, 30, 16, 4, 16, 123e6, time.UTC), Frontend: "http", Client: netip.MustParseAddrPort("192.0.2.1:40000"),
 		Method: []byte("GET"), Host: []byte("x"), Target: []byte("/a?b"), Minor: 1, Rule: "api", Pool: "web", Backend: "static s1", Status: 200, In: 70, Out: 243,
 		Request: 0, Queue: 0, Connect: 1 * time.Millisecond, Response: 12345 * time.Microsecond, Total: 14 * time.Millisecond,
-		Retries: 1, Redispatched: true, Conns: 5, OfFrontend: 4, OfPool: 2, OfB: 1, UserAgent: []byte(`curl "8"`),
+		Retries: 1, Redispatched: true, Conns: 5, FrontendConns: 4, PoolConns: 2, BackendConns: 1, UserAgent: []byte(`curl "8"`),
 	}
 }
 
@@ -64,7 +64,7 @@ func TestWritingAllocatesNothing(t *testing.T) {
 func TestHalogReadsTheLines(t *testing.T) {
 	halog, err := exec.LookPath("halog")
 	if err != nil {
-		testneed.Missing(t, "halog: apt-get install haproxy")
+		testenv.Missing(t, "halog: apt-get install haproxy")
 	}
 	var in []byte
 	for i := range 10 {
@@ -108,7 +108,7 @@ func FuzzALineIsALine(f *testing.F) {
 		if bytes.Count(line, []byte("\n")) != 1 || bytes.Count(line, []byte(`"`)) != 2 {
 			t.Fatalf("%q", line)
 		}
-		if n := len(strings.Fields(string(line))); len(method) > 0 && n != 15 {
+		if n := len(strings.FieldsFunc(string(line), func(r rune) bool { return r <= ' ' })); len(method) > 0 && n != 15 {
 			t.Fatalf("%d fields: %q", n, line)
 		}
 	})

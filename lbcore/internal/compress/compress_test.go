@@ -17,7 +17,7 @@ import (
 type lines []string
 
 func (l lines) NumFields() int { return len(l) }
-func (l lines) LeaveOut(i int) { l[i] = "" }
+func (l lines) Remove(i int)   { l[i] = "" }
 func (l lines) Field(i int) (name, value []byte) {
 	n, v, _ := strings.Cut(l[i], ": ")
 	return []byte(n), []byte(v)
@@ -53,7 +53,7 @@ func TestWish(t *testing.T) {
 		{lines{"Accept-Encoding: gzip;q=high, br;q=0.5x, zstd;level=1"}, None},
 		{lines{"Accept-Encoding: gzip", "Cache-Control: max-age=0, no-transform"}, None},
 	} {
-		if got := r.Wish(c.head); got != c.want {
+		if got := r.AcceptedEncoding(c.head); got != c.want {
 			t.Errorf("%q: %v, want %v", c.head, got, c.want)
 		}
 	}
@@ -89,12 +89,12 @@ func TestFits(t *testing.T) {
 		{lines{"Content-Type: text/html", "Content-Range: bytes */1000"}, 416, 1000, false},
 		{lines{"Repr-Digest: sha-256=:AAAA:", "Content-Type: text/html"}, 200, 1000, false},
 	} {
-		if got := r.Fits(c.head, c.status, c.length); got != c.want {
+		if got := r.Applies(c.head, c.status, c.length); got != c.want {
 			t.Errorf("%d, %d bytes, %q: %v, want %v", c.status, c.length, c.head, got, c.want)
 		}
 	}
 	all := rule(t, "gzip", "*")
-	if !all.Fits(lines{"Content-Type: application/x-own"}, 200, -1) || all.Fits(lines{"Content-Type: application/grpc+proto"}, 200, -1) {
+	if !all.Applies(lines{"Content-Type: application/x-own"}, 200, -1) || all.Applies(lines{"Content-Type: application/grpc+proto"}, 200, -1) {
 		t.Error(`the type "*" does not mean all but streams`)
 	}
 }
@@ -117,14 +117,14 @@ func TestMark(t *testing.T) {
 		{lines{"Vary: *"}, lines{"Vary: *"}, None, ""},
 	} {
 		head := append(lines(nil), c.head...)
-		if got := string(Mark(nil, head, c.coding)); got != c.want || strings.Join(head, "\n") != strings.Join(c.left, "\n") {
+		if got := string(EditHead(nil, head, c.coding)); got != c.want || strings.Join(head, "\n") != strings.Join(c.left, "\n") {
 			t.Errorf("%q in %v: %q and %q, want %q and %q", c.head, c.coding, got, head, c.want, c.left)
 		}
 	}
-	if got := string(Renew(nil, lines{`ETag: "a"`}, Gzip)); got != "ETag: W/\"a\"\r\nVary: Accept-Encoding\r\n" {
+	if got := string(EditNotModified(nil, lines{`ETag: "a"`}, Gzip)); got != "ETag: W/\"a\"\r\nVary: Accept-Encoding\r\n" {
 		t.Errorf("304: %q", got)
 	}
-	if got := string(Renew(nil, lines{`ETag: "a"`}, None)); got != "Vary: Accept-Encoding\r\n" {
+	if got := string(EditNotModified(nil, lines{`ETag: "a"`}, None)); got != "Vary: Accept-Encoding\r\n" {
 		t.Errorf("304 to a client that reads no coding: %q", got)
 	}
 }

@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// MaxEncoders bounds the answers that one event loop compresses at a time. Each takes 1 to 2 MB.
+	// MaxEncoders bounds the responses that one event loop compresses at a time. Each takes 1 to 2 MB.
 	MaxEncoders = 32
-	// keptEncoders is how many encoders of each coding are kept for the next answers, since a new one costs
-	// more than a small answer.
+	// keptEncoders is how many encoders of each coding are kept for the next responses, since a new one costs
+	// more than a small response.
 	keptEncoders = 2
 )
 
@@ -35,10 +35,10 @@ func (e *Encoders) Write(b []byte) (int, error) {
 
 // An Encoder compresses one body at a time.
 type Encoder struct {
-	coding Coding
-	all    *Encoders
-	w      writer
-	held   bool // something was written that has not come out yet
+	coding   Coding
+	all      *Encoders
+	w        writer
+	buffered bool // something was written that has not come out yet
 }
 
 type writer interface {
@@ -57,7 +57,7 @@ func (e *Encoders) Take(c Coding) *Encoder {
 		enc := e.free[c][n-1]
 		e.free[c] = e.free[c][:n-1]
 		enc.w.Reset(e)
-		enc.held = false
+		enc.buffered = false
 		return enc
 	}
 	return &Encoder{coding: c, all: e, w: newWriter(c, e)}
@@ -98,11 +98,11 @@ func (e *Encoder) Release() {
 func (e *Encoder) Next(piece []byte, now bool) []byte {
 	e.all.out = e.all.out[:0]
 	if len(piece) > 0 {
-		e.held = true
+		e.buffered = true
 		e.w.Write(piece) // this cannot fail, since Encoders.Write cannot
 	}
-	if now && e.held {
-		e.held = false
+	if now && e.buffered {
+		e.buffered = false
 		e.w.Flush()
 	}
 	return e.all.out

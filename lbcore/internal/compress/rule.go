@@ -1,9 +1,9 @@
-// Package compress decides which answers are compressed on their way to the client, and does so piece by piece,
+// Package compress decides which responses are compressed on their way to the client, and does so piece by piece,
 // as they come from the backend.
 //
-// A [Rule] is what a frontend asks for. Its methods judge one request or one answer at a time, and change
+// A [Rule] is what a frontend asks for. Its methods judge one request or one response at a time, and change
 // nothing except the header fields that they are given. An [Encoder] belongs to one event loop and holds about
-// a megabyte. So [Encoders] bounds their number, and further answers pass as they are.
+// a megabyte. So [Encoders] bounds their number, and further responses pass as they are.
 package compress
 
 import (
@@ -34,11 +34,11 @@ func (c Coding) String() string { return names[c] }
 // Names returns the names of all codings.
 func Names() []string { return names[None+1:] }
 
-// A Rule says which answers are compressed, and how.
+// A Rule says which responses are compressed, and how.
 type Rule struct {
 	codings []Coding // the preferred first
 	types   []pattern
-	least   int64
+	minSize int64
 }
 
 // pattern matches a media type that begins or ends with text, or is text.
@@ -48,13 +48,13 @@ type pattern struct {
 }
 
 // New makes a Rule. codings are names, the preferred first. types are media types such as "text/html"; one "*"
-// at the end or the start stands for any text. least is the size in bytes from which answers are compressed.
+// at the end or the start stands for any text. least is the size in bytes from which responses are compressed.
 func New(codings, types []string, least int64) (*Rule, error) {
-	r := &Rule{least: least}
+	r := &Rule{minSize: least}
 	for _, name := range codings {
 		i := slices.Index(names[:], name)
 		if i <= 0 || slices.Contains(r.codings, Coding(i)) {
-			return nil, fmt.Errorf("content coding %q: want each of %q once at most", name, Names())
+			return nil, fmt.Errorf("content coding %q: want one of %q, each at most once", name, Names())
 		}
 		r.codings = append(r.codings, Coding(i))
 	}
@@ -67,7 +67,7 @@ func New(codings, types []string, least int64) (*Rule, error) {
 		r.types = append(r.types, p)
 	}
 	if len(r.codings) == 0 || len(r.types) == 0 || least < 0 {
-		return nil, fmt.Errorf("%d codings, %d media types and at least %d bytes: want some of each", len(r.codings), len(r.types), least)
+		return nil, fmt.Errorf("%d codings, %d media types and at least %d bytes: want at least one coding, one media type, and a size of 0 or more", len(r.codings), len(r.types), least)
 	}
 	return r, nil
 }
@@ -78,32 +78,32 @@ type Head interface {
 	Field(i int) (name, value []byte)
 }
 
-// An AnswerHead is one from which field lines can be taken.
-type AnswerHead interface {
+// An ResponseHead is one from which field lines can be taken.
+type ResponseHead interface {
 	Head
-	LeaveOut(i int)
+	Remove(i int)
 }
 
-// Wish returns the coding that the client prefers, according to its request: by the client's own weights (RFC
+// AcceptedEncoding returns the coding that the client prefers, according to its request: by the client's own weights (RFC
 // 9110, 12.5.3), and where these are equal, by the order of the rule.
-func (r *Rule) Wish(request Head) Coding {
+func (r *Rule) AcceptedEncoding(request Head) Coding {
 	var weights [codings]int // of each coding, plus 1; 0: the request does not name it
 	others := 0
 	for i := range request.NumFields() {
 		name, value := request.Field(i)
 		switch {
-		case is(name, "cache-control") && lists(value, "no-transform"):
+		case equalFold(name, "cache-control") && listHas(value, "no-transform"):
 			return None
-		case !is(name, "accept-encoding"):
+		case !equalFold(name, "accept-encoding"):
 			continue
 		}
 		for item := range bytes.SplitSeq(value, []byte{','}) {
-			coding, weight := weighed(item)
-			if is(coding, "*") {
+			coding, weight := parseQuality(item)
+			if equalFold(coding, "*") {
 				others = weight + 1
 			}
 			for c := None + 1; c < codings; c++ {
-				if is(coding, names[c]) || c == Gzip && is(coding, "x-gzip") {
+				if equalFold(coding, names[c]) || c == Gzip && equalFold(coding, "x-gzip") {
 					weights[c] = weight + 1
 				}
 			}
@@ -122,12 +122,12 @@ func (r *Rule) Wish(request Head) Coding {
 	return best
 }
 
-// weighed returns the coding in an element of Accept-Encoding, and its weight in thousandths. If the element
+// parseQuality returns the coding in an element of Accept-Encoding, and its weight in thousandths. If the element
 // cannot be read, the weight is 0. Then the client gets what every client can read.
-func weighed(item []byte) (coding []byte, weight int) {
-	coding, parameter, given := bytes.Cut(item, []byte{';'})
+func parseQuality(item []byte) (coding []byte, weight int) {
+	coding, parameter, hasParameter := bytes.Cut(item, []byte{';'})
 	coding = bytes.Trim(coding, " \t")
-	if !given {
+	if !hasParameter {
 		return coding, 1000
 	}
 	q := bytes.Trim(parameter, " \t")
@@ -150,24 +150,24 @@ func weighed(item []byte) (coding []byte, weight int) {
 // neverTypes are streams whose pieces must arrive one by one, or that have a framing of their own.
 var neverTypes = []string{"text/event-stream", "multipart/", "application/grpc"}
 
-// spoilt are fields that describe the exact bytes of the body, so compression would make them wrong.
-var spoilt = []string{"content-md5", "digest", "content-digest", "repr-digest", "content-range"}
+// bodyDependentFields are fields that describe the exact bytes of the body, so compression would make them wrong.
+var bodyDependentFields = []string{"content-md5", "digest", "content-digest", "repr-digest", "content-range"}
 
-// Fits says whether to compress the answer for clients that accept that. length is its Content-Length, or -1.
-func (r *Rule) Fits(h Head, status int, length int64) bool {
-	if status < 200 || status == 204 || status == 205 || status == 206 || status == 304 || length >= 0 && length < max(r.least, 1) {
+// Applies reports whether to compress the response for clients that accept that. length is its Content-Length, or -1.
+func (r *Rule) Applies(h Head, status int, length int64) bool {
+	if status < 200 || status == 204 || status == 205 || status == 206 || status == 304 || length >= 0 && length < max(r.minSize, 1) {
 		return false
 	}
 	typed := false
 	for i := range h.NumFields() {
 		switch name, value := h.Field(i); {
-		case is(name, "content-type"):
-			typed = r.typed(value)
-		case is(name, "content-encoding") && !is(value, "identity"), is(name, "cache-control") && lists(value, "no-transform"):
+		case equalFold(name, "content-type"):
+			typed = r.matchesType(value)
+		case equalFold(name, "content-encoding") && !equalFold(value, "identity"), equalFold(name, "cache-control") && listHas(value, "no-transform"):
 			return false
 		default:
-			for _, s := range spoilt {
-				if is(name, s) {
+			for _, s := range bodyDependentFields {
+				if equalFold(name, s) {
 					return false
 				}
 			}
@@ -176,11 +176,11 @@ func (r *Rule) Fits(h Head, status int, length int64) bool {
 	return typed
 }
 
-func (r *Rule) typed(value []byte) bool {
+func (r *Rule) matchesType(value []byte) bool {
 	value, _, _ = bytes.Cut(value, []byte{';'})
 	value = bytes.TrimRight(value, " \t")
 	for _, never := range neverTypes {
-		if len(value) >= len(never) && is(value[:len(never)], never) {
+		if len(value) >= len(never) && equalFold(value[:len(never)], never) {
 			return false
 		}
 	}
@@ -189,26 +189,26 @@ func (r *Rule) typed(value []byte) bool {
 		n := len(p.text)
 		switch {
 		case len(value) < n || !p.begins && !p.ends && len(value) != n:
-		case p.ends && is(value[len(value)-n:], string(p.text)), !p.ends && is(value[:n], string(p.text)):
+		case p.ends && equalFold(value[len(value)-n:], string(p.text)), !p.ends && equalFold(value[:n], string(p.text)):
 			return true
 		}
 	}
 	return false
 }
 
-// Mark changes the head of an answer that fits, for a body in the coding c. It appends the field lines that the
+// EditHead changes the head of a response that fits, for a body in the coding c. It appends the field lines that the
 // head gains. With None, it only tells caches that other clients may get another body.
-func Mark(dst []byte, h AnswerHead, c Coding) []byte {
+func EditHead(dst []byte, h ResponseHead, c Coding) []byte {
 	varies := false
 	for i := range h.NumFields() {
 		name, value := h.Field(i)
 		switch {
-		case is(name, "vary"):
-			varies = varies || lists(value, "accept-encoding") || lists(value, "*")
+		case equalFold(name, "vary"):
+			varies = varies || listHas(value, "accept-encoding") || listHas(value, "*")
 		case c == None:
-		case is(name, "content-encoding"), is(name, "accept-ranges"): // the ranges would be those of the uncompressed body
-			h.LeaveOut(i)
-		case is(name, "etag"):
+		case equalFold(name, "content-encoding"), equalFold(name, "accept-ranges"): // the ranges would be those of the uncompressed body
+			h.Remove(i)
+		case equalFold(name, "etag"):
 			dst = weaken(dst, h, i, value)
 		}
 	}
@@ -221,40 +221,40 @@ func Mark(dst []byte, h AnswerHead, c Coding) []byte {
 	return dst
 }
 
-// Renew is Mark for a 304. A 304 is about the answer that the client already has. If the client wished that,
-// this answer may have been compressed. The 304 names it by its validator, and a weak one stands for both
+// EditNotModified is EditHead for a 304. A 304 is about the response that the client already has. If the client accepts a coding,
+// this response may have been compressed. The 304 names it by its validator, and a weak one stands for both
 // forms.
-func Renew(dst []byte, h AnswerHead, wish Coding) []byte {
+func EditNotModified(dst []byte, h ResponseHead, accepted Coding) []byte {
 	for i := range h.NumFields() {
-		if name, value := h.Field(i); wish != None && is(name, "etag") {
+		if name, value := h.Field(i); accepted != None && equalFold(name, "etag") {
 			dst = weaken(dst, h, i, value)
 		}
 	}
-	return Mark(dst, h, None)
+	return EditHead(dst, h, None)
 }
 
 // weaken turns a strong validator into a weak one, since a body may be compressed to different bytes at
 // different times.
-func weaken(dst []byte, h AnswerHead, i int, value []byte) []byte {
+func weaken(dst []byte, h ResponseHead, i int, value []byte) []byte {
 	if bytes.HasPrefix(value, []byte("W/")) {
 		return dst
 	}
-	h.LeaveOut(i)
+	h.Remove(i)
 	return append(append(append(dst, "ETag: W/"...), value...), "\r\n"...)
 }
 
-// lists says that a comma-separated value has the element lower.
-func lists(value []byte, lower string) bool {
+// listHas reports whether a comma-separated value has the element lower.
+func listHas(value []byte, lower string) bool {
 	for item := range bytes.SplitSeq(value, []byte{','}) {
-		if is(bytes.Trim(item, " \t"), lower) {
+		if equalFold(bytes.Trim(item, " \t"), lower) {
 			return true
 		}
 	}
 	return false
 }
 
-// is reports whether b equals lower, ignoring ASCII case.
-func is(b []byte, lower string) bool {
+// equalFold reports whether b equals lower, ignoring ASCII case.
+func equalFold(b []byte, lower string) bool {
 	if len(b) != len(lower) {
 		return false
 	}

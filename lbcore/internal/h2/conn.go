@@ -31,8 +31,8 @@ const (
 	// number, and the bytes of each one's head and body.
 	keptStreams = 64
 	keptText    = 4 << 10
-	// maxKnown bounds Conn.known: the number of entries, and the bytes of each.
-	maxKnown = 128
+	// maxInterned bounds Conn.interned: the number of entries, and the bytes of each.
+	maxInterned = 128
 	// resetsKept is how many of the streams that we reset are remembered. Frames for them that were already under way
 	// are no error.
 	resetsKept = 64
@@ -93,21 +93,21 @@ type Conn struct {
 
 	sendWindow int64 // of the connection
 	recvWindow int64
-	unsaid     int64 // bytes that were passed on, but not yet given back to the peer's window
+	unreturned int64 // bytes that were passed on, but not yet given back to the peer's window
 	peer       peerSettings
 
-	preface int  // bytes of the client's preface that have come
-	greeted bool // the peer's SETTINGS have come
-	leaving bool // GOAWAY was sent: new streams are still served
-	left    bool // GOAWAY with the last stream was sent
-	gone    bool // the peer has sent GOAWAY
+	preface        int  // bytes of the client's preface that have come
+	gotSettings    bool // the peer's SETTINGS have come
+	shuttingDown   bool // GOAWAY was sent: new streams are still served
+	goAwaySent     bool // GOAWAY with the last stream was sent
+	goAwayReceived bool // the peer has sent GOAWAY
 
-	waiting []*Stream         // for a window or room; the longest wait comes first
-	lost    []*Stream         // see Lost
-	late    []*Stream         // see Late
-	free    []*Stream         // ended streams, to be used again
-	text    []byte            // room for the head that is being made
-	known   map[string]string // names and values that were sent lately, so that each string is made only once
+	waiting  []*Stream         // for a window or room; the longest wait comes first
+	lost     []*Stream         // see Lost
+	late     []*Stream         // see Late
+	free     []*Stream         // ended streams, to be used again
+	text     []byte            // room for the head that is being made
+	interned map[string]string // names and values that were sent lately, so that each string is made only once
 
 	resetBudget, frameBudget budget
 }
@@ -132,7 +132,7 @@ func New(cfg Config) *Conn {
 	c := &Conn{
 		cfg:        cfg,
 		streams:    make(map[uint32]*Stream),
-		known:      make(map[string]string),
+		interned:   make(map[string]string),
 		nextID:     1,
 		sendWindow: initialWindow,
 		recvWindow: int64(cfg.ConnWindow),
@@ -176,10 +176,10 @@ func (o *output) Write(p []byte) (int, error) {
 // Streams is the number of those that are open.
 func (c *Conn) Streams() int { return len(c.streams) }
 
-// Greeted says whether the peer's SETTINGS have come.
-func (c *Conn) Greeted() bool { return c.greeted }
+// GotSettings reports whether the peer's SETTINGS have come.
+func (c *Conn) GotSettings() bool { return c.gotSettings }
 
-// Unfinished says whether a header block has begun but not ended.
+// Unfinished reports whether a header block has begun but not ended.
 func (c *Conn) Unfinished() bool { return c.block.id != 0 }
 
 // Next takes the frame at the start of in. n is how many bytes it took. 0 means that it needs more bytes, at
@@ -198,7 +198,7 @@ func (c *Conn) Next(now time.Duration, in []byte) (n int, s *Stream, err *Error)
 	if size > maxFrame {
 		return 0, nil, c.fail(http2.ErrCodeFrameSize, "frame too large")
 	}
-	if !c.greeted && in[3] != byte(http2.FrameSettings) {
+	if !c.gotSettings && in[3] != byte(http2.FrameSettings) {
 		return 0, nil, c.fail(http2.ErrCodeProtocol, "does not begin with SETTINGS")
 	}
 	n = frameHeader + size
@@ -258,7 +258,7 @@ func (c *Conn) frame(f http2.Frame) (*Stream, *Error) {
 	case *http2.SettingsFrame:
 		return nil, c.settings(f)
 	case *http2.GoAwayFrame:
-		c.goAway(f)
+		c.onGoAway(f)
 		return nil, nil
 	case *http2.PingFrame:
 		return nil, c.ping(f)
@@ -274,7 +274,7 @@ func (c *Conn) frame(f http2.Frame) (*Stream, *Error) {
 
 func (c *Conn) settings(f *http2.SettingsFrame) *Error {
 	if f.IsAck() {
-		if !c.greeted {
+		if !c.gotSettings {
 			return c.fail(http2.ErrCodeProtocol, "does not begin with SETTINGS")
 		}
 		return c.spend()
@@ -308,15 +308,15 @@ func (c *Conn) settings(f *http2.SettingsFrame) *Error {
 			}
 		}
 	}
-	c.greeted = true
+	c.gotSettings = true
 	_ = c.fr.WriteSettingsAck()
 	return c.spend()
 }
 
 func (c *Conn) ping(f *http2.PingFrame) *Error {
 	if f.IsAck() {
-		if c.leaving && f.Data == leavePing {
-			c.Leave()
+		if c.shuttingDown && f.Data == shutdownPing {
+			c.GoAway()
 		}
 		return c.spend()
 	}
@@ -346,14 +346,14 @@ func (c *Conn) firstWindow() int32 {
 	return c.cfg.StreamWindow
 }
 
-// credit notes that n bytes were passed on, so the peer may send as many again. The peer is told once that would
+// credit records that n bytes were passed on, so the peer may send as many again. The peer is told once that would
 // double its window. A fixed threshold might never be reached, since streams that wait hold a part of the window.
 func (c *Conn) credit(n int) {
-	c.unsaid += int64(n)
-	if c.unsaid > 0 && c.unsaid >= c.recvWindow {
-		_ = c.fr.WriteWindowUpdate(0, uint32(c.unsaid))
-		c.recvWindow += c.unsaid
-		c.unsaid = 0
+	c.unreturned += int64(n)
+	if c.unreturned > 0 && c.unreturned >= c.recvWindow {
+		_ = c.fr.WriteWindowUpdate(0, uint32(c.unreturned))
+		c.recvWindow += c.unreturned
+		c.unreturned = 0
 	}
 }
 
@@ -363,11 +363,11 @@ func (s *Stream) credit(n int) {
 	if s.recvEnded || s.closed {
 		return
 	}
-	s.unsaid += int64(n)
-	if !s.narrow && s.unsaid >= int64(s.c.cfg.StreamWindow)/2 {
-		_ = s.c.fr.WriteWindowUpdate(s.id, uint32(s.unsaid))
-		s.recvWindow += s.unsaid
-		s.unsaid = 0
+	s.unreturned += int64(n)
+	if !s.narrow && s.unreturned >= int64(s.c.cfg.StreamWindow)/2 {
+		_ = s.c.fr.WriteWindowUpdate(s.id, uint32(s.unreturned))
+		s.recvWindow += s.unreturned
+		s.unreturned = 0
 	}
 }
 
@@ -438,7 +438,7 @@ func (s *Stream) unblock() {
 	}
 }
 
-// Queued says that the stream could send more if it were its turn.
+// Queued reports whether the stream could send more if it were its turn.
 func (s *Stream) Queued() bool { return s.queued }
 
 func (s *Stream) queue() {
@@ -520,7 +520,7 @@ func (b *budget) earn(n int64) { b.tokens = min(b.tokens+n, b.burst) }
 // spend pays for a frame that carries nothing.
 func (c *Conn) spend() *Error {
 	if !c.frameBudget.take(c.now) {
-		return c.flood("frames", "too many frames that carry nothing")
+		return c.flood("frames", "too many empty or control frames")
 	}
 	return nil
 }
@@ -528,7 +528,7 @@ func (c *Conn) spend() *Error {
 // spendReset pays for a stream that came to nothing.
 func (c *Conn) spendReset() *Error {
 	if !c.resetBudget.take(c.now) {
-		return c.flood("resets", "too many streams that come to nothing")
+		return c.flood("resets", "too many reset or refused streams")
 	}
 	return nil
 }
@@ -539,48 +539,48 @@ func (c *Conn) flood(kind, reason string) *Error {
 	return err
 }
 
-// leavePing marks the PING that goes with the first GOAWAY. Its answer shows that the peer has read the GOAWAY.
-var leavePing = [8]byte{'g', 'o', 'o', 'd', ' ', 'b', 'y', 'e'}
+// shutdownPing marks the PING that goes with the first GOAWAY. Its response shows that the peer has read the GOAWAY.
+var shutdownPing = [8]byte{'g', 'o', 'o', 'd', ' ', 'b', 'y', 'e'}
 
-// BeginLeaving asks the client to open no more streams. Those that are on their way are still served (RFC 9113,
-// 6.8), until the answer to a PING comes or Leave is called.
-func (c *Conn) BeginLeaving() {
-	if c.leaving || !c.cfg.Server {
+// BeginShutdown asks the client to open no more streams. Those that are on their way are still served (RFC 9113,
+// 6.8), until the response to a PING comes or Leave is called.
+func (c *Conn) BeginShutdown() {
+	if c.shuttingDown || !c.cfg.Server {
 		return
 	}
-	c.leaving = true
+	c.shuttingDown = true
 	_ = c.fr.WriteGoAway(maxStreamID, http2.ErrCodeNo, nil)
-	_ = c.fr.WritePing(false, leavePing)
+	_ = c.fr.WritePing(false, shutdownPing)
 }
 
-// Leave tells the peer which stream was the last. The connection must be closed once no stream is open.
-func (c *Conn) Leave() {
-	if c.left {
+// GoAway tells the peer which stream was the last. The connection must be closed once no stream is open.
+func (c *Conn) GoAway() {
+	if c.goAwaySent {
 		return
 	}
-	c.leaving, c.left = true, true
+	c.shuttingDown, c.goAwaySent = true, true
 	_ = c.fr.WriteGoAway(c.lastPeer, http2.ErrCodeNo, nil)
 }
 
-// Leaving says that BeginLeaving or Leave was called.
-func (c *Conn) Leaving() bool { return c.leaving }
+// ShuttingDown reports whether BeginShutdown or Leave was called.
+func (c *Conn) ShuttingDown() bool { return c.shuttingDown }
 
-// Over says that one side has said that it goes, and that no stream is open.
-func (c *Conn) Over() bool { return (c.left || c.gone) && len(c.streams) == 0 }
+// Finished reports whether one side has sent GOAWAY and no stream is open.
+func (c *Conn) Finished() bool { return (c.goAwaySent || c.goAwayReceived) && len(c.streams) == 0 }
 
-// Gone says that the peer has sent GOAWAY, and takes no more streams.
-func (c *Conn) Gone() bool { return c.gone }
+// GoAwayReceived reports whether the peer has sent GOAWAY, and takes no more streams.
+func (c *Conn) GoAwayReceived() bool { return c.goAwayReceived }
 
-// goAway handles the peer's GOAWAY. The server has not processed the streams after the last one that it names.
-func (c *Conn) goAway(f *http2.GoAwayFrame) {
-	c.gone = true
+// onGoAway handles the peer's GOAWAY. The server has not processed the streams after the last one that it names.
+func (c *Conn) onGoAway(f *http2.GoAwayFrame) {
+	c.goAwayReceived = true
 	if c.cfg.Server {
 		return
 	}
 	for id, s := range c.streams {
 		if id > f.LastStreamID {
 			s.wasReset, s.refused, s.code = true, true, http2.ErrCodeRefusedStream
-			left := s.left
+			left := s.closeCalled
 			if s.close(); !left {
 				c.lost = append(c.lost, s)
 			}

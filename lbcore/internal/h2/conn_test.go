@@ -75,7 +75,7 @@ func (p *pair) write(s *Stream, text string) (rest string) {
 	return text[n:]
 }
 
-// RFC 9113, 8.3: a request and its answer, with trailers both ways, come out as they went in.
+// RFC 9113, 8.3: a request and its response, with trailers both ways, come out as they went in.
 func TestMessagesComeThrough(t *testing.T) {
 	p := newPair(t)
 	c := p.client.Open()
@@ -214,7 +214,7 @@ func TestTheWindowOfAStreamOpensOnRequest(t *testing.T) {
 	}
 }
 
-// Many clients read an early answer only when they have sent their whole request.
+// Many clients read an early response only when they have sent their whole request.
 func TestTheWindowOfAStreamOpensAfterAnEarlyAnswer(t *testing.T) {
 	const window = 256 << 10
 	p := newWindowPair(t, window)
@@ -328,7 +328,7 @@ func TestRequestsMayBeSentInAnotherOrderThanTheyWereOpened(t *testing.T) {
 func TestARequestThatWasNotSentIsRefusedByGoAway(t *testing.T) {
 	p := newPair(t)
 	waiting := p.client.Open()
-	p.server.BeginLeaving()
+	p.server.BeginShutdown()
 	p.exchange()
 	if _, refused := waiting.Reset(); !refused || p.client.Lost() != waiting {
 		t.Errorf("refused: %v; or it is not among the lost ones", refused)
@@ -341,20 +341,20 @@ func TestLeavingLosesNothing(t *testing.T) {
 	p := newPair(t)
 	a := p.client.Open()
 	p.write(a, "GET /a HTTP/1.1\r\nHost: a\r\n\r\n") // is on its way
-	p.server.BeginLeaving()
+	p.server.BeginShutdown()
 	p.exchange()
-	if !p.client.Gone() || p.client.CanOpen() {
+	if !p.client.GoAwayReceived() || p.client.CanOpen() {
 		t.Error("the client does not know")
 	}
-	if p.server.Over() || !p.server.left {
-		t.Errorf("over %v, left %v", p.server.Over(), p.server.left)
+	if p.server.Finished() || !p.server.goAwaySent {
+		t.Errorf("over %v, left %v", p.server.Finished(), p.server.goAwaySent)
 	}
 	p.write(p.changed[0], "HTTP/1.1 204 No Content\r\n\r\n")
 	p.exchange()
 	if got := read(a); got != "HTTP/1.1 204 \r\n\r\n" {
 		t.Errorf("answer %q", got)
 	}
-	if !p.server.Over() {
+	if !p.server.Finished() {
 		t.Error("is not over")
 	}
 }
@@ -375,7 +375,7 @@ func TestAStreamThatComesTooLateHarmsNoOther(t *testing.T) {
 			p := newPair(t)
 			a := p.client.Open()
 			p.write(a, "GET /a HTTP/1.1\r\nHost: a\r\n\r\n")
-			p.server.BeginLeaving()
+			p.server.BeginShutdown()
 			p.exchange()
 			_ = p.client.fr.WriteHeaders(http2.HeadersFrameParam{StreamID: late, BlockFragment: encode(get), EndHeaders: true})
 			then(p.client.fr)
@@ -472,7 +472,7 @@ func TestCookiesBecomeOneField(t *testing.T) {
 // A body must be as long as Content-Length says (RFC 9113, 8.1.1).
 func TestBodiesOfWrongLengthAreRefused(t *testing.T) {
 	for _, lengths := range [][]int{{4}, {2}, {1, 1}, {2, 2}} {
-		var s source
+		var s inbound
 		s.begin(nil, message{length: 3}, false)
 		ok := true
 		for i, n := range lengths {
@@ -484,7 +484,7 @@ func TestBodiesOfWrongLengthAreRefused(t *testing.T) {
 	}
 }
 
-// If an answer is whole before its request, the reset does not follow at once. It comes when the owner says so.
+// If a response is whole before its request, the reset does not follow at once. It comes when the owner says so.
 func TestAnEarlyAnswerIsNotFollowedByItsResetAtOnce(t *testing.T) {
 	p := newPair(t)
 	c := p.client.Open()

@@ -39,7 +39,7 @@ func (c *Conn) emit(f hpack.HeaderField) {
 	b.fields = append(b.fields, f)
 }
 
-// headers begins a header block: of a new stream, of an answer, or of trailers.
+// headers begins a header block: of a new stream, of a response, or of trailers.
 func (c *Conn) headers(f *http2.HeadersFrame) (*Stream, *Error) {
 	c.frameBudget.earn(frameGain)
 	id := f.StreamID
@@ -51,7 +51,7 @@ func (c *Conn) headers(f *http2.HeadersFrame) (*Stream, *Error) {
 	case c.wasReset(id):
 		b.drop = true
 	case c.cfg.Server && id%2 == 1 && id > c.lastPeer:
-		if c.left {
+		if c.goAwaySent {
 			b.drop = true // the peer was told that this is too late
 		} else {
 			c.lastPeer = id
@@ -91,7 +91,7 @@ func (c *Conn) fragment(p []byte, ended bool) (*Stream, *Error) {
 	if err := c.dec.Close(); err != nil {
 		return nil, c.fail(http2.ErrCodeCompression, "header block: "+err.Error())
 	}
-	s, err := c.judge(b)
+	s, err := c.finishBlock(b)
 	clear(b.fields)
 	if b.fields = b.fields[:0]; cap(b.fields) > 64 {
 		b.fields = nil
@@ -100,8 +100,8 @@ func (c *Conn) fragment(p []byte, ended bool) (*Stream, *Error) {
 	return s, err
 }
 
-// judge turns a complete header block into a new stream, an answer or trailers, or refuses it.
-func (c *Conn) judge(b *block) (*Stream, *Error) {
+// finishBlock turns a complete header block into a new stream, a response or trailers, or refuses it.
+func (c *Conn) finishBlock(b *block) (*Stream, *Error) {
 	switch {
 	case b.drop:
 		return nil, c.spend()
@@ -109,7 +109,7 @@ func (c *Conn) judge(b *block) (*Stream, *Error) {
 		return c.streamError(b.id, http2.ErrCodeProtocol)
 	case b.s == nil:
 		return c.open(b)
-	case b.s.left:
+	case b.s.closeCalled:
 		b.s.end(b.ended)
 		return nil, nil
 	case b.s.recvEnded:
@@ -117,7 +117,7 @@ func (c *Conn) judge(b *block) (*Stream, *Error) {
 	case b.s.gotHead:
 		return c.trailers(b)
 	}
-	return c.answer(b)
+	return c.onResponse(b)
 }
 
 // keepText keeps the memory of a head's text for the next one. The text itself was copied, or will be copied
@@ -152,8 +152,8 @@ func (c *Conn) open(b *block) (*Stream, *Error) {
 	return s, nil
 }
 
-// answer handles the head of a server's answer, interim answers included.
-func (c *Conn) answer(b *block) (*Stream, *Error) {
+// onResponse handles the head of a server's response, interim responses included.
+func (c *Conn) onResponse(b *block) (*Stream, *Error) {
 	if b.large {
 		return c.streamError(b.id, http2.ErrCodeProtocol)
 	}
@@ -175,7 +175,7 @@ func (c *Conn) answer(b *block) (*Stream, *Error) {
 	return b.s, nil
 }
 
-// maxInterimText bounds interim answers that have not been read yet.
+// maxInterimText bounds interim responses that have not been read yet.
 const maxInterimText = 16 << 10
 
 func (c *Conn) trailers(b *block) (*Stream, *Error) {
@@ -204,7 +204,7 @@ const (
 	badHost       = "host differs from authority"
 	badLength     = "content-length"
 	badStatus     = "status"
-	badEnd        = "end of an interim answer"
+	badEnd        = "END_STREAM on an interim response"
 )
 
 // fieldsText appends all fields but the pseudo-fields, and returns the announced length of the body. Cookies become
@@ -292,7 +292,7 @@ func validValue(v string) bool {
 	return true
 }
 
-// pseudoFields are those of a request (8.3.1) or an answer (8.3.2).
+// pseudoFields are those of a request (8.3.1) or a response (8.3.2).
 type pseudoFields struct {
 	method, scheme, authority, path, status *string
 }
@@ -416,7 +416,7 @@ func authority(fields []hpack.HeaderField, pseudo *string) (host, reason string)
 	return host, ""
 }
 
-// responseText makes the HTTP/1.1 head of an answer; headOnly says that it is to HEAD.
+// responseText makes the HTTP/1.1 head of a response; headOnly says that it is to HEAD.
 func responseText(dst []byte, fields []hpack.HeaderField, ended, headOnly bool) (text []byte, m message, reason string) {
 	p, reason := pseudo(fields)
 	switch {

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// Stream is one request and its answer.
+// Stream is one request and its response.
 //
 //	open ──END_STREAM from both──► closed
 //	  └────RST_STREAM of either──► closed
@@ -25,22 +25,22 @@ type Stream struct {
 	c  *Conn
 	id uint32
 
-	src      source // the peer's message
-	headOnly bool   // the request is HEAD
-	gotHead  bool   // the peer's final head came, not just an interim one
+	src      inbound // the peer's message
+	headOnly bool    // the request is HEAD
+	gotHead  bool    // the peer's final head came, not just an interim one
 
-	recvEnded bool // END_STREAM came
-	sendEnded bool // END_STREAM was sent
-	closed    bool
-	left      bool          // Close was called: the stream only waits for its end
-	late      bool          // is in Conn.late
-	code      http2.ErrCode // why the peer has reset it
-	wasReset  bool
-	refused   bool // the peer has not processed it
+	recvEnded   bool // END_STREAM came
+	sendEnded   bool // END_STREAM was sent
+	closed      bool
+	closeCalled bool          // Close was called: the stream only waits for its end
+	late        bool          // is in Conn.late
+	code        http2.ErrCode // why the peer has reset it
+	wasReset    bool
+	refused     bool // the peer has not processed it
 
-	sendWindow, recvWindow, unsaid int64
-	narrow                         bool // a client's stream has only its first window: see Widen
-	blocked, queued                bool
+	sendWindow, recvWindow, unreturned int64
+	narrow                             bool // a client's stream has only its first window: see Widen
+	blocked, queued                    bool
 
 	// Our message.
 	headSent bool
@@ -58,22 +58,22 @@ func (c *Conn) newStream(id uint32) *Stream {
 		s = new(Stream)
 	}
 	s.c, s.id, s.sendWindow, s.recvWindow = c, id, c.peer.window, int64(c.firstWindow())
-	s.unsaid, s.narrow = int64(c.cfg.StreamWindow)-s.recvWindow, c.cfg.Server
+	s.unreturned, s.narrow = int64(c.cfg.StreamWindow)-s.recvWindow, c.cfg.Server
 	c.streams[id] = s
 	return s
 }
 
 // Gone replaces a stream after its Close, because its memory may belong to another stream by then. It does
 // nothing.
-var Gone = &Stream{closed: true, left: true}
+var Gone = &Stream{closed: true, closeCalled: true}
 
 // recycle keeps the memory of a stream that has ended and is no longer used.
 func (s *Stream) recycle() {
 	c := s.c
-	if !s.closed || !s.left || s.late || c.block.s == s || len(c.free) >= keptStreams {
+	if !s.closed || !s.closeCalled || s.late || c.block.s == s || len(c.free) >= keptStreams {
 		return
 	}
-	src := source{kept: s.src.kept[:0], body: s.src.body[:0]}
+	src := inbound{kept: s.src.kept[:0], body: s.src.body[:0]}
 	if cap(src.kept) > keptText {
 		src.kept = nil
 	}
@@ -96,9 +96,9 @@ func (c *Conn) Open() *Stream {
 	return c.newStream(unsent | uint32(c.Stats.Streams))
 }
 
-// number gives a stream its real id, when its head is sent. The ids must grow in the order of the heads (RFC 9113,
+// assignID gives a stream its real id, when its head is sent. The ids must grow in the order of the heads (RFC 9113,
 // 5.1.1), and a head that waits for room can be overtaken.
-func (s *Stream) number() {
+func (s *Stream) assignID() {
 	c := s.c
 	delete(c.streams, s.id)
 	s.id = c.nextID
@@ -106,26 +106,26 @@ func (s *Stream) number() {
 	c.streams[s.id] = s
 }
 
-// CanOpen says whether Open would make one.
+// CanOpen reports whether Open would make one.
 func (c *Conn) CanOpen() bool {
 	open := uint32(len(c.streams)) // each of them may still need an id
-	return !c.gone && open < c.peer.streams && c.nextID+2*open < maxStreamID
+	return !c.goAwayReceived && open < c.peer.streams && c.nextID+2*open < maxStreamID
 }
 
-// Ended says that the peer's message is complete.
+// Ended reports whether the peer's message is complete.
 func (s *Stream) Ended() bool { return s.recvEnded }
 
-// Reset says that the stream was ended too early. refused says that the peer has certainly not processed it.
+// Reset reports whether the stream was ended too early. refused says that the peer has certainly not processed it.
 func (s *Stream) Reset() (reset, refused bool) { return s.wasReset, s.refused }
 
 // Code is that of the peer's RST_STREAM.
 func (s *Stream) Code() http2.ErrCode { return s.code }
 
-// idle says that the stream was not opened yet. After Leave a client may have opened streams that we have ignored, and
+// idle reports whether the stream was not opened yet. After Leave a client may have opened streams that we have ignored, and
 // their frames are no error (RFC 9113, 6.8).
 func (c *Conn) idle(id uint32) bool {
 	if c.cfg.Server {
-		return id%2 == 0 || id > c.lastPeer && !c.left
+		return id%2 == 0 || id > c.lastPeer && !c.goAwaySent
 	}
 	return id%2 == 0 || id >= c.nextID
 }
@@ -148,7 +148,7 @@ func (c *Conn) data(f *http2.DataFrame) (*Stream, *Error) {
 		switch {
 		case c.idle(f.StreamID):
 			return nil, c.fail(http2.ErrCodeProtocol, "DATA on a stream that is idle")
-		case c.wasReset(f.StreamID) || c.left:
+		case c.wasReset(f.StreamID) || c.goAwaySent:
 			return nil, c.spend()
 		}
 		return c.streamError(f.StreamID, http2.ErrCodeStreamClosed)
@@ -159,7 +159,7 @@ func (c *Conn) data(f *http2.DataFrame) (*Stream, *Error) {
 	}
 	if padding := size - len(data); padding > 0 { // it is not passed on, and does not show that anything reads the stream
 		c.credit(padding)
-		if !f.StreamEnded() && !s.left {
+		if !f.StreamEnded() && !s.closeCalled {
 			_ = c.fr.WriteWindowUpdate(s.id, uint32(padding))
 			s.recvWindow += int64(padding)
 		}
@@ -171,7 +171,7 @@ func (c *Conn) data(f *http2.DataFrame) (*Stream, *Error) {
 	case !s.gotHead:
 		c.credit(len(data))
 		return c.streamError(s.id, http2.ErrCodeProtocol)
-	case s.left: // the stream's own window stays closed
+	case s.closeCalled: // the stream's own window stays closed
 		c.credit(len(data))
 		s.end(f.StreamEnded())
 		return nil, nil
@@ -183,16 +183,16 @@ func (c *Conn) data(f *http2.DataFrame) (*Stream, *Error) {
 	return s, nil
 }
 
-// end notes that the peer's message is complete, if ended is true.
+// end records that the peer's message is complete, if ended is true.
 func (s *Stream) end(ended bool) {
 	if ended {
 		s.recvEnded = true
-		s.settle()
+		s.closeIfEnded()
 	}
 }
 
-// settle closes a stream that has ended in both directions.
-func (s *Stream) settle() {
+// closeIfEnded closes a stream that has ended in both directions.
+func (s *Stream) closeIfEnded() {
 	if s.recvEnded && s.sendEnded {
 		s.close()
 	}
@@ -229,7 +229,7 @@ func (c *Conn) reset(f *http2.RSTStreamFrame) (*Stream, *Error) {
 	c.Stats.ResetsIn++
 	s.wasReset, s.code = true, f.ErrCode
 	s.refused = f.ErrCode == http2.ErrCodeRefusedStream
-	left := s.left
+	left := s.closeCalled
 	if s.close(); left {
 		s = nil
 	}
@@ -260,7 +260,7 @@ func (c *Conn) sendReset(id uint32, code http2.ErrCode) {
 	c.nextRst = (c.nextRst + 1) % resetsKept
 }
 
-// wasReset says that we may have reset the closed stream while frames for it were under way. Of the streams that
+// wasReset reports whether we may have reset the closed stream while frames for it were under way. Of the streams that
 // clients open, only the last ones are remembered. Towards a backend, every closed stream counts as reset, since
 // many calls may be cancelled at once, and the backend still answers some of them.
 func (c *Conn) wasReset(id uint32) bool {
@@ -269,17 +269,17 @@ func (c *Conn) wasReset(id uint32) bool {
 
 // Close ends the owner's use of the stream. If our message is not complete, the stream is reset with code.
 func (s *Stream) Close(code http2.ErrCode) {
-	if s.left {
+	if s.closeCalled {
 		return
 	}
-	s.left, s.Owner = true, nil
+	s.closeCalled, s.Owner = true, nil
 	s.release()
 	switch {
 	case s.closed:
 		s.recycle()
 		return
 	case s.sendEnded && s.c.cfg.Server:
-		s.Widen() // many clients read the answer only after they have sent everything
+		s.Widen() // many clients read the response only after they have sent everything
 		s.c.late, s.late = append(s.c.late, s), true
 		return
 	case s.sendEnded && s.src.complete():
@@ -291,11 +291,11 @@ func (s *Stream) Close(code http2.ErrCode) {
 	s.close()
 }
 
-// Late returns how many streams wait for ResetLate. Their answers are whole, and the rest of their requests is
+// Late returns how many streams wait for ResetLate. Their responses are whole, and the rest of their requests is
 // not needed. That rest may be only END_STREAM, which a client could hold back for ever.
 func (c *Conn) Late() int { return len(c.late) }
 
-// ResetLate resets the first n of these streams, with NO_ERROR (8.1). Some clients lose the answer if the reset
+// ResetLate resets the first n of these streams, with NO_ERROR (8.1). Some clients lose the response if the reset
 // comes right after it.
 func (c *Conn) ResetLate(n int) {
 	for _, s := range c.late[:n] {
@@ -313,13 +313,13 @@ func (c *Conn) ResetLate(n int) {
 // message has the facts about a head that are needed besides its text.
 type message struct {
 	headOnly bool  // a request is HEAD
-	interim  bool  // an answer is not the final one
+	interim  bool  // a response is not the final one
 	length   int64 // of the body, as Content-Length says; -1: it does not say
 	bodiless bool  // it has no body, whatever length it names
 }
 
-// source holds a message of the peer, to be read as HTTP/1.1 text.
-type source struct {
+// inbound holds a message of the peer, to be read as HTTP/1.1 text.
+type inbound struct {
 	kept    []byte // memory for the first head
 	head    []byte // text that waits: the head, or the end of a chunked body
 	body    []byte // of the body; the bytes from off on wait
@@ -336,12 +336,12 @@ type source struct {
 const chunkFrame = len("ffffffff\r\n\r\n")
 
 // begin starts a message with the head in text. It is appended if an earlier head has not been read yet.
-func (s *source) begin(text []byte, m message, ended bool) {
+func (s *inbound) begin(text []byte, m message, ended bool) {
 	if len(s.head) == 0 {
 		s.kept = append(s.kept[:0], text...)
 		s.head = s.kept
 	} else {
-		s.head = append(s.head, text...) // after interim answers
+		s.head = append(s.head, text...) // after interim responses
 	}
 	s.begun, s.ended = true, ended
 	s.left = m.length
@@ -356,7 +356,7 @@ func (s *source) begin(text []byte, m message, ended bool) {
 }
 
 // add takes a part of the body. It returns false if the body does not have the announced length.
-func (s *source) add(data []byte, ended bool) bool {
+func (s *inbound) add(data []byte, ended bool) bool {
 	if !s.chunked {
 		if s.left -= int64(len(data)); s.left < 0 || ended && s.left > 0 {
 			return false
@@ -373,7 +373,7 @@ func (s *source) add(data []byte, ended bool) bool {
 }
 
 // finish takes the trailers, and with them the end of the message.
-func (s *source) finish(trailers []byte) bool {
+func (s *inbound) finish(trailers []byte) bool {
 	if !s.chunked && s.left > 0 {
 		return false
 	}
@@ -381,16 +381,16 @@ func (s *source) finish(trailers []byte) bool {
 	return true
 }
 
-// complete says that the message is whole, except perhaps for the mark of its end.
-func (s *source) complete() bool { return s.begun && (s.ended || !s.chunked && s.left == 0) }
+// complete reports whether the message is whole, except perhaps for the mark of its end.
+func (s *inbound) complete() bool { return s.begun && (s.ended || !s.chunked && s.left == 0) }
 
-// waits says that there is something to read.
-func (s *source) waits() bool {
+// pending reports whether there is something to read.
+func (s *inbound) pending() bool {
 	return len(s.head) > 0 || s.off < len(s.body) || s.chunked && s.ended && !s.closed
 }
 
 // read fills buf with text. body is how many of its bytes belong to the peer's body.
-func (s *source) read(buf []byte) (n, body int) {
+func (s *inbound) read(buf []byte) (n, body int) {
 	for {
 		if len(s.head) > 0 {
 			k := copy(buf[n:], s.head)
@@ -410,7 +410,7 @@ func (s *source) read(buf []byte) (n, body int) {
 	}
 }
 
-func (s *source) readBody(buf []byte) (n, body int) {
+func (s *inbound) readBody(buf []byte) (n, body int) {
 	data := s.body[s.off:]
 	switch {
 	case len(data) == 0:
@@ -434,7 +434,7 @@ func (s *source) readBody(buf []byte) (n, body int) {
 }
 
 // drop forgets the text that waits, and returns how much of it was body.
-func (s *source) drop() int {
+func (s *inbound) drop() int {
 	n := len(s.body) - s.off
 	s.head, s.body, s.off, s.tail = nil, s.body[:0], 0, nil
 	s.closed = true
@@ -458,8 +458,11 @@ func (s *Stream) Read(buf []byte) int {
 	return n
 }
 
-// Readable says that Read would give something.
-func (s *Stream) Readable() bool { return s.src.waits() }
+// Buffer returns the memory that holds the part of the peer's body that has come. It is for measuring.
+func (s *Stream) Buffer() []byte { return s.src.body }
+
+// Readable reports whether Read would give something.
+func (s *Stream) Readable() bool { return s.src.pending() }
 
 // Write takes our message as HTTP/1.1 text, and returns how many bytes it took. If that is less than all, the
 // stream must wait until Conn.Writable returns it. A head must come whole. ok is false if p is no such text, or
@@ -500,7 +503,7 @@ func (s *Stream) writeHead(p []byte) (n int, ok bool) {
 	var body http1.Body
 	final := true
 	if c.cfg.Server {
-		k, err := s.resp.Parse(p, &limits, http1.Asked{Head: s.headOnly})
+		k, err := s.resp.Parse(p, &limits, http1.RequestInfo{Head: s.headOnly})
 		if err != nil || k == 0 {
 			return 0, false
 		}
@@ -516,7 +519,7 @@ func (s *Stream) writeHead(p []byte) (n int, ok bool) {
 		}
 		n, body = k, s.req.Body
 		s.requestFields()
-		s.number()
+		s.assignID()
 	}
 	s.headSent = final
 	ends := final && (body.Kind == http1.None || body.Kind == http1.Length && body.Length == 0)
@@ -572,17 +575,17 @@ func (c *Conn) passField(name, value []byte) {
 // intern returns b as a string. It reuses strings that were sent lately, since most of a head is the same as in
 // the last one.
 func (c *Conn) intern(b []byte) string {
-	if s, ok := c.known[string(b)]; ok {
+	if s, ok := c.interned[string(b)]; ok {
 		return s
 	}
 	s := string(b)
-	if len(b) > maxKnown {
+	if len(b) > maxInterned {
 		return s
 	}
-	if len(c.known) >= maxKnown {
-		clear(c.known)
+	if len(c.interned) >= maxInterned {
+		clear(c.interned)
 	}
-	c.known[s] = s
+	c.interned[s] = s
 	return s
 }
 
@@ -647,7 +650,7 @@ func (s *Stream) writeBody(p []byte) (n int, ok bool) {
 	return n, true
 }
 
-// lengthKnown says whether the body's last byte can be known as such.
+// lengthKnown reports whether the body's last byte can be known as such.
 func (s *Stream) lengthKnown() bool {
 	if s.c.cfg.Server {
 		return s.resp.Body.Kind == http1.Length
@@ -686,5 +689,5 @@ func (s *Stream) writeData(p []byte, ends bool) {
 
 func (s *Stream) finishSending() {
 	s.sendEnded = true
-	s.settle()
+	s.closeIfEnded()
 }

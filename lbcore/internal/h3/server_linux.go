@@ -1,6 +1,6 @@
 // Package h3 speaks HTTP/3 (RFC 9114) with clients, by quic-go. Each client's connection becomes an HTTP/2
 // connection inside this process, which the proxy core serves like any other. So the same code handles a
-// request, whatever protocol it came by. This package has no rules, limits, logs or counters of its own.
+// request, whatever protocol it came by. This package has no rules, logs or counters of its own.
 package h3
 
 import (
@@ -13,6 +13,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -21,15 +22,15 @@ import (
 
 const (
 	// keepAlive is how often a silent client is asked whether it is still there. deadAfter is how long it may
-	// leave that without an answer.
+	// leave that without a response.
 	keepAlive = 15 * time.Second
 	deadAfter = 40 * time.Second
-	// leaveTime is how long a client may stay after it was asked to leave and has all its answers. Then its
+	// goAwayTimeout is how long a client may stay after it was asked to leave and has all its responses. Then its
 	// connection is closed, and everything that it has not acknowledged is lost.
-	leaveTime = 5 * time.Second
-	// closeTime bounds how long Close waits for answers under way, and settled is how long the last of them may take.
-	closeTime = time.Second
-	settled   = 100 * time.Millisecond
+	goAwayTimeout = 5 * time.Second
+	// closeTime bounds how long Close waits for responses under way, and settled is how long the last of them may take.
+	closeTime  = time.Second
+	closeGrace = 100 * time.Millisecond
 )
 
 // Config is what a Server is made of.
@@ -44,14 +45,17 @@ type Config struct {
 	Settings func() Settings
 	// Open returns the other end of a client's connection, which speaks HTTP/2.
 	Open func(*Client) (net.Conn, error)
-	Log  *slog.Logger
+	// MemoryLow lowers the bound of handshakes. While Paused, new clients get no response, and try again.
+	MemoryLow, Paused func() bool
+	Log               *slog.Logger
 }
 
 // Settings are how one connection is served.
 type Settings struct {
 	TLS                  func(*tls.ClientHelloInfo) (*tls.Config, error)
 	Handshake            time.Duration // how long it may take
-	Write                time.Duration // how long a client may take to accept a piece of an answer
+	Client               time.Duration // how long a client may take to accept a piece of a response
+	MinRate              int           // bytes per second at which a client must accept a response
 	Head                 int           // the limit for a request's fields, in bytes
 	Streams              int           // requests in flight
 	StreamWindow, Window int           // bytes that a client may send ahead: of one request, and of all
@@ -61,8 +65,12 @@ type Settings struct {
 type Client struct {
 	From, To netip.AddrPort
 	Resumed  bool   // its TLS session was resumed
-	Known    bool   // it has shown a certificate
-	Leave    func() // asks the client to make no more requests on this connection; it returns at once
+	HasCert  bool   // it has shown a certificate
+	GoAway   func() // asks the client to make no more requests on this connection; it returns at once
+	Abort    func() // closes the connection because of the server's load; it returns at once
+	// Progress returns the bytes of messages that have passed so far, and an estimate of those that quic-go has received
+	// and still holds.
+	Progress func() (moved, unread int64)
 }
 
 // ErrFull is for Config.Open: there is no room for another connection.
@@ -70,11 +78,12 @@ var ErrFull = errors.New("no room for another connection")
 
 // Server serves the clients of one socket.
 type Server struct {
-	cfg       Config
-	socket    *socket
-	transport *quic.Transport
-	listener  *quic.Listener
-	running   sync.WaitGroup
+	cfg        Config
+	socket     *socket
+	transport  *quic.Transport
+	listener   *quic.Listener
+	running    sync.WaitGroup
+	handshakes atomic.Int64 // under way
 
 	mu       sync.Mutex // protects what follows
 	sessions map[*session]struct{}
@@ -84,13 +93,16 @@ type Server struct {
 // New begins to serve.
 func New(cfg Config) (*Server, error) {
 	s := &Server{cfg: cfg, sessions: make(map[*session]struct{})}
-	key, own := resetKey(cfg.Secret), newPlace(cfg.Node)
+	key, own := resetKey(cfg.Secret), newProcessID(cfg.Node)
 	var err error
 	if s.socket, err = newSocket(cfg.Socket, own); err != nil {
 		cfg.Socket.Close()
 		return nil, fmt.Errorf("http3: %w", err)
 	}
-	s.transport = &quic.Transport{Conn: s.socket, ConnectionIDGenerator: own, StatelessResetKey: &key}
+	s.socket.paused = cfg.Paused
+	s.transport = &quic.Transport{
+		Conn: s.socket, ConnectionIDGenerator: own, StatelessResetKey: &key, VerifySourceAddress: s.needsRetry, ConnContext: s.beginHandshake,
+	}
 	s.listener, err = s.transport.Listen(
 		&tls.Config{GetConfigForClient: s.tls},
 		&quic.Config{GetConfigForClient: func(*quic.ClientInfo) (*quic.Config, error) { return s.quic(), nil }, Versions: []quic.Version{quic.Version1}},
@@ -139,9 +151,10 @@ func (s *Server) accept() {
 		if err != nil {
 			return // closed
 		}
+		endHandshake(conn)
 		s.running.Go(func() {
 			if err := s.serve(conn); err != nil {
-				s.cfg.Log.Debug("a connection of HTTP/3 has ended", "client", conn.RemoteAddr(), "err", err)
+				s.cfg.Log.Debug("an HTTP/3 connection has ended", "client", conn.RemoteAddr(), "err", err)
 			}
 		})
 	}
@@ -154,7 +167,8 @@ func (s *Server) serve(conn *quic.Conn) error {
 	defer func() { conn.CloseWithError(quic.ApplicationErrorCode(code), "") }()
 	state := conn.ConnectionState().TLS
 	inner, err := s.cfg.Open(&Client{
-		From: addrPort(conn.RemoteAddr()), To: addrPort(conn.LocalAddr()), Resumed: state.DidResume, Known: len(state.PeerCertificates) > 0, Leave: one.leave,
+		From: addrPort(conn.RemoteAddr()), To: addrPort(conn.LocalAddr()), Resumed: state.DidResume, HasCert: len(state.PeerCertificates) > 0,
+		GoAway: one.goAway, Abort: one.abort, Progress: one.progress,
 	})
 	if err == nil {
 		err = one.connect(inner)
@@ -169,7 +183,7 @@ func (s *Server) serve(conn *quic.Conn) error {
 	retired := s.retired
 	s.mu.Unlock()
 	if retired {
-		one.leave()
+		one.goAway()
 	}
 	defer func() {
 		s.mu.Lock()
@@ -189,13 +203,13 @@ func (s *Server) Retire(succeeded bool) {
 	s.mu.Lock()
 	s.retired = true
 	for one := range s.sessions {
-		one.leave()
+		one.goAway()
 	}
 	s.mu.Unlock()
 	go s.end()
 }
 
-// Close ends all connections, and tells the clients. Answers that the core has given already get a moment to
+// Close ends all connections, and tells the clients. Responses that the core has given already get a moment to
 // arrive.
 func (s *Server) Close() {
 	s.listener.Close()
@@ -203,7 +217,7 @@ func (s *Server) Close() {
 	s.retired = true
 	s.mu.Unlock()
 	for end := time.Now().Add(closeTime); s.busy() && time.Now().Before(end); {
-		time.Sleep(settled / 10)
+		time.Sleep(closeGrace / 10)
 	}
 	s.mu.Lock()
 	for one := range s.sessions {
@@ -213,12 +227,12 @@ func (s *Server) Close() {
 	s.end()
 }
 
-// busy says that a client may still wait for something.
+// busy reports whether a client may still wait for something.
 func (s *Server) busy() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for one := range s.sessions {
-		if one.underway.Load() > 0 || time.Since(time.Unix(0, one.answered.Load())) < settled {
+		if one.inFlight.Load() > 0 || time.Since(time.Unix(0, one.lastResponse.Load())) < closeGrace {
 			return true
 		}
 	}

@@ -24,10 +24,11 @@ type session struct {
 	server *http3.Server // for this connection alone, so that it can be shut down by itself
 	inner  *http.ClientConn
 
-	underway atomic.Int64 // requests in flight
-	answered atomic.Int64 // when the last one was answered, in nanoseconds of Unix time
-	leaving  sync.Once
-	left     atomic.Bool
+	inFlight       atomic.Int64 // requests in flight
+	lastResponse   atomic.Int64 // when the last one was answered, in nanoseconds of Unix time
+	sent, received atomic.Int64 // bytes of messages
+	leaving        sync.Once
+	left           atomic.Bool
 }
 
 func newSession(conn *quic.Conn, set Settings) *session {
@@ -36,13 +37,16 @@ func newSession(conn *quic.Conn, set Settings) *session {
 	return s
 }
 
+// innerWindow is how much of a response the core may send before the client has taken it.
+const innerWindow = 64 << 10
+
 // connect begins HTTP/2 on the inner connection.
 func (s *session) connect(inner net.Conn) error {
 	t := &http.Transport{
 		DialContext:        func(context.Context, string, string) (net.Conn, error) { return inner, nil },
 		Protocols:          new(http.Protocols),
 		DisableCompression: true,
-		HTTP2:              &http.HTTP2Config{MaxReceiveBufferPerStream: max(s.set.StreamWindow, 64<<10)},
+		HTTP2:              &http.HTTP2Config{MaxReceiveBufferPerStream: innerWindow},
 	}
 	t.Protocols.SetUnencryptedHTTP2(true)
 	var err error
@@ -52,131 +56,148 @@ func (s *session) connect(inner net.Conn) error {
 	}
 	s.inner.SetStateHook(func(cc *http.ClientConn) {
 		if cc.Err() != nil { // the core has ended it
-			s.leave()
+			s.goAway()
 		}
 	})
 	return nil
 }
 
-// leave asks the client to make no more requests here. The connection is closed when all have been answered.
-func (s *session) leave() {
+// goAway asks the client to make no more requests here. The connection is closed when all have been answered.
+func (s *session) goAway() {
 	s.leaving.Do(func() {
 		go s.server.Shutdown(context.Background()) // returns when the connection has ended
 		s.left.Store(true)
-		if s.underway.Load() == 0 {
+		if s.inFlight.Load() == 0 {
 			s.closeSoon()
 		}
 	})
 }
 
+func (s *session) abort() {
+	go s.conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeExcessiveLoad), "")
+}
+
+// packetOverhead is a generous size for what a packet has besides the bytes of messages.
+const packetOverhead = 128
+
+func (s *session) progress() (moved, unread int64) {
+	stats, received := s.conn.ConnectionStats(), s.received.Load()
+	unread = int64(stats.BytesReceived) - packetOverhead*int64(stats.PacketsReceived) - received
+	return s.sent.Load() + received, min(max(unread, 0), int64(s.set.Window))
+}
+
+func headSize(r *http.Request) int64 {
+	n := len(r.Host) + len(r.RequestURI)
+	for name, values := range r.Header {
+		for _, v := range values {
+			n += len(name) + len(v)
+		}
+	}
+	return int64(n)
+}
+
 func (s *session) closeSoon() {
-	time.AfterFunc(leaveTime, func() {
-		if s.underway.Load() == 0 {
+	time.AfterFunc(goAwayTimeout, func() {
+		if s.inFlight.Load() == 0 {
 			s.conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeNoError), "")
 		}
 	})
 }
 
-// ServeHTTP passes a request on to the core, and its answer back.
+// ServeHTTP passes a request on to the core, and its response back.
 func (s *session) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	s.underway.Add(1)
+	s.inFlight.Add(1)
 	defer func() {
-		s.answered.Store(time.Now().UnixNano())
-		if s.underway.Add(-1) == 0 && s.left.Load() {
+		s.lastResponse.Store(time.Now().UnixNano())
+		if s.inFlight.Add(-1) == 0 && s.left.Load() {
 			s.closeSoon()
 		}
 	}()
-	resp, err := s.inner.RoundTrip(request(w, r))
+	s.received.Add(headSize(r))
+	body := &requestBody{stream: r.Body, control: http.NewResponseController(w), length: r.ContentLength, received: &s.received}
+	resp, err := s.inner.RoundTrip(s.request(w, r, body))
 	if err != nil {
 		panic(http.ErrAbortHandler) // this resets the stream
 	}
 	defer resp.Body.Close()
 	h := w.Header()
-	h["Date"], h["Content-Type"] = nil, nil // otherwise the server would add them where the answer has none
+	h["Date"], h["Content-Type"] = nil, nil // otherwise the server would add them where the response has none
 	for name, values := range resp.Header {
 		h[name] = values
 	}
+	s.beginWrite(w)
 	w.WriteHeader(resp.StatusCode)
-	if err := s.pass(w, resp); err != nil {
+	if err := s.copyBody(w, resp); err != nil {
 		panic(http.ErrAbortHandler)
 	}
+	s.beginWrite(w)
+	body.discard()
+	s.beginWrite(w) // for what the server sends after the handler
 	for name, values := range resp.Trailer {
 		h[http.TrailerPrefix+name] = values
 	}
 }
 
+// beginWrite gives the client its time to accept what is written next.
+func (s *session) beginWrite(w http.ResponseWriter) {
+	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(s.set.Client)) // fails only where the write does
+}
+
 // request makes the request for the core. The target is as the client has sent it, and nothing is added.
-func request(w http.ResponseWriter, r *http.Request) *http.Request {
+func (s *session) request(w http.ResponseWriter, r *http.Request, body *requestBody) *http.Request {
 	ctx := httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{Got1xxResponse: func(code int, header textproto.MIMEHeader) error {
 		h := w.Header()
 		for name, values := range header {
 			h[name] = values
 		}
+		s.beginWrite(w)
 		w.WriteHeader(code)
 		clear(h)
 		return nil
 	}})
 	out := &http.Request{
-		Method: r.Method, Host: r.Host, Header: r.Header, Body: r.Body, ContentLength: r.ContentLength, Trailer: r.Trailer,
+		Method: r.Method, Host: r.Host, Header: r.Header, Body: body, ContentLength: r.ContentLength, Trailer: r.Trailer,
 		URL: &url.URL{Scheme: "http", Host: r.Host, Opaque: "//" + r.Host + r.RequestURI},
 	}
-	if _, told := out.Header["User-Agent"]; !told {
+	if _, present := out.Header["User-Agent"]; !present {
 		out.Header["User-Agent"] = []string{""} // this leaves the field out
 	}
-	if _, told := out.Header["Content-Length"]; !told && bodiless[r.Method] {
-		out.Body, out.ContentLength = begun(r.Body)
+	wait := firstByteWait
+	if bodiless[r.Method] {
+		wait = s.set.Client // the core does not know the request yet, so it has no timer for it
+	}
+	if body.isEmpty(wait) {
+		out.Body, out.ContentLength = http.NoBody, 0
 	}
 	return out.WithContext(ctx)
 }
 
-// bodiless are methods whose requests usually have no body. Such a request ends with its fields, but quic-go
-// does not say so.
-var bodiless = map[string]bool{"GET": true, "HEAD": true, "OPTIONS": true, "DELETE": true, "TRACE": true}
+// Bounds for how many bytes of a response are written at a time.
+const (
+	minPiece = 128
+	maxPiece = 16 << 10
+)
 
-// begun waits for the first byte of a body, or for its end.
-func begun(body io.ReadCloser) (io.ReadCloser, int64) {
-	var first [1]byte
-	n, err := io.ReadFull(body, first[:])
-	if errors.Is(err, io.EOF) {
-		return http.NoBody, 0
-	}
-	return &ahead{body, first[:n], err}, -1
-}
+// pieces are borrowed while a response is passed on.
+var pieces = sync.Pool{New: func() any { return new([maxPiece]byte) }}
 
-// ahead is a body of which some bytes were already read.
-type ahead struct {
-	io.ReadCloser
-	first []byte
-	err   error
-}
-
-func (a *ahead) Read(p []byte) (int, error) {
-	if len(a.first) > 0 {
-		n := copy(p, a.first)
-		a.first = a.first[n:]
-		return n, nil
-	}
-	if a.err != nil {
-		return 0, a.err
-	}
-	return a.ReadCloser.Read(p)
-}
-
-// Piece is how many bytes of an answer are written at a time.
-const Piece = 16 << 10
-
-// pieces are borrowed while an answer is passed on.
-var pieces = sync.Pool{New: func() any { return new([Piece]byte) }}
-
-// pass sends the body to the client as it comes.
-func (s *session) pass(w http.ResponseWriter, resp *http.Response) error {
-	buf := pieces.Get().(*[Piece]byte)
+// copyBody sends the body to the client as it comes. The client has Settings.Client for each piece. So a slow client
+// gets pieces that it can accept in that time at the lowest rate, and a fast one gets larger ones, which cost less.
+func (s *session) copyBody(w http.ResponseWriter, resp *http.Response) error {
+	buf := pieces.Get().(*[maxPiece]byte)
 	defer pieces.Put(buf)
 	to := http.NewResponseController(w)
-	for left := resp.ContentLength; ; {
-		n, err := resp.Body.Read(buf[:])
+	if resp.ContentLength < 0 { // the first byte of a stream may be far off
+		if err := to.Flush(); err != nil {
+			return err
+		}
+	}
+	smallest := min(max(int(float64(s.set.MinRate)*s.set.Client.Seconds()), minPiece), maxPiece)
+	for left, size := resp.ContentLength, smallest; ; {
+		n, err := resp.Body.Read(buf[:size])
 		if n > 0 {
-			to.SetWriteDeadline(time.Now().Add(s.set.Write)) // fails only where the next call does
+			began := time.Now()
+			to.SetWriteDeadline(began.Add(s.set.Client)) // fails only where the next call does
 			if _, err := w.Write(buf[:n]); err != nil {
 				return err
 			}
@@ -184,6 +205,10 @@ func (s *session) pass(w http.ResponseWriter, resp *http.Response) error {
 				if err := to.Flush(); err != nil {
 					return err
 				}
+			}
+			s.sent.Add(int64(n))
+			if size = min(4*size, maxPiece); time.Since(began) > s.set.Client/8 {
+				size = smallest
 			}
 		}
 		switch {

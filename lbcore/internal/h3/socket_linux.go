@@ -21,37 +21,38 @@ import (
 // When a process takes over from another one, both have the same UDP socket. Each client's packets must reach
 // the process that has its connection. The new process reads the socket. By their connection ids, it finds
 // packets that belong to the old process, and passes them on. The old process no longer reads the socket, but
-// still sends its answers by it.
+// still sends its responses by it.
 
 // socket is what quic-go reads from: the UDP socket, and packets that other processes pass on.
 type socket struct {
 	*net.UDPConn
-	batches *ipv4.PacketConn
-	own     place
-	relay   *net.UnixConn // where other processes find this one
-	passed  chan []byte   // by other processes; see pass for the form
-	closed  chan struct{}
+	batches   *ipv4.PacketConn
+	own       processID
+	relay     *net.UnixConn // where other processes find this one
+	forwarded chan []byte   // by other processes; see pass for the form
+	closed    chan struct{}
+	paused    func() bool // see Config.Paused
 
-	mu     sync.Mutex // protects what follows, and the deadline
-	silent bool       // another process reads the UDP socket
-	ended  bool
+	mu          sync.Mutex // protects what follows, and the deadline
+	readStopped bool       // another process reads the UDP socket
+	ended       bool
 }
 
 var _ quic.OOBCapablePacketConn = (*socket)(nil)
 
-// maxPassed bounds the size of a packet that is passed on, with the data that goes with it. waiting bounds how
+// maxForwarded bounds the size of a packet that is passed on, with the data that goes with it. waiting bounds how
 // many may wait.
 const (
-	maxPassed = 2048
-	waiting   = 256
+	maxForwarded = 2048
+	waiting      = 256
 )
 
-func newSocket(udp *net.UDPConn, own place) (*socket, error) {
+func newSocket(udp *net.UDPConn, own processID) (*socket, error) {
 	relay, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: own.name(), Net: "unixgram"})
 	if err != nil {
 		return nil, err
 	}
-	s := &socket{UDPConn: udp, batches: ipv4.NewPacketConn(udp), own: own, relay: relay, passed: make(chan []byte, waiting), closed: make(chan struct{})}
+	s := &socket{UDPConn: udp, batches: ipv4.NewPacketConn(udp), own: own, relay: relay, forwarded: make(chan []byte, waiting), closed: make(chan struct{})}
 	raw, err := relay.SyscallConn()
 	if err == nil {
 		raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PASSCRED, 1) })
@@ -60,33 +61,33 @@ func newSocket(udp *net.UDPConn, own place) (*socket, error) {
 		relay.Close()
 		return nil, fmt.Errorf("relay: %w", err)
 	}
-	go s.hear()
+	go s.receiveForwarded()
 	return s, nil
 }
 
-// hear receives packets from other processes, until the relay is closed.
-func (s *socket) hear() {
-	buf, control := make([]byte, maxPassed), make([]byte, 64)
+// receiveForwarded receives packets from other processes, until the relay is closed.
+func (s *socket) receiveForwarded() {
+	buf, control := make([]byte, maxForwarded), make([]byte, 64)
 	for {
 		n, oobn, _, _, err := s.relay.ReadMsgUnix(buf, control)
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		if err != nil || !mine(control[:oobn]) {
+		if err != nil || !sameUser(control[:oobn]) {
 			continue
 		}
 		select {
-		case s.passed <- bytes.Clone(buf[:n]):
+		case s.forwarded <- bytes.Clone(buf[:n]):
 			s.mu.Lock()
-			s.UDPConn.SetReadDeadline(time.Unix(1, 0)) // this makes ReadBatch look at passed
+			s.UDPConn.SetReadDeadline(time.Unix(1, 0)) // this makes ReadBatch read forwarded
 			s.mu.Unlock()
 		default: // the packet is lost, as packets may be
 		}
 	}
 }
 
-// mine says whether the sender is a process of the same user.
-func mine(control []byte) bool {
+// sameUser reports whether the sender is a process of the same user.
+func sameUser(control []byte) bool {
 	messages, err := unix.ParseSocketControlMessage(control)
 	if err != nil || len(messages) == 0 {
 		return false
@@ -99,15 +100,15 @@ func mine(control []byte) bool {
 func (s *socket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 	for {
 		s.mu.Lock()
-		silent := s.silent
-		if !s.ended && !silent && len(s.passed) == 0 {
+		silent := s.readStopped
+		if !s.ended && !silent && len(s.forwarded) == 0 {
 			s.UDPConn.SetReadDeadline(time.Time{})
 		}
 		s.mu.Unlock()
 		if silent {
 			select {
-			case p := <-s.passed:
-				if take(p, &ms[0]) {
+			case p := <-s.forwarded:
+				if parseForwarded(p, &ms[0]) {
 					return 1, nil
 				}
 				continue
@@ -116,8 +117,8 @@ func (s *socket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 			}
 		}
 		select {
-		case p := <-s.passed:
-			if take(p, &ms[0]) {
+		case p := <-s.forwarded:
+			if parseForwarded(p, &ms[0]) {
 				return 1, nil
 			}
 			continue
@@ -132,18 +133,22 @@ func (s *socket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		if n = s.keep(ms[:n]); n > 0 {
+		if n = s.forwardForeign(ms[:n]); n > 0 {
 			return n, nil
 		}
 	}
 }
 
-// keep passes on the packets that belong to other processes. It moves the others to the front, and returns
-// their number. Their buffers stay where they are, since quic-go knows them by their places.
-func (s *socket) keep(ms []ipv4.Message) (n int) {
+// forwardForeign passes on the packets that belong to other processes, and drops those of new clients during a pause.
+// It moves the others to the front, and returns their number.
+// Their buffers stay where they are, since quic-go knows them by their places.
+func (s *socket) forwardForeign(ms []ipv4.Message) (n int) {
 	for i := range ms {
 		m := &ms[i]
-		if to, ok := placeOf(m.Buffers[0][:m.N]); ok && to.node() == s.own.node() && to != s.own && s.pass(m, to) {
+		if to, ok := processOf(m.Buffers[0][:m.N]); ok && to.node() == s.own.node() && to != s.own && s.forward(m, to) {
+			continue
+		}
+		if isInitial(m.Buffers[0][:m.N]) && s.paused() {
 			continue
 		}
 		if i != n {
@@ -155,11 +160,11 @@ func (s *socket) keep(ms []ipv4.Message) (n int) {
 	return n
 }
 
-// pass sends a packet to another process. It reports false if there is none, so that its client can be told.
+// forward sends a packet to another process. It reports false if there is none, so that its client can be told.
 //
 // The message has 16 bytes for the client's address, 2 for its port, and 2 for the length of the control
 // messages. Then come these, and then the packet.
-func (s *socket) pass(m *ipv4.Message, to place) bool {
+func (s *socket) forward(m *ipv4.Message, to processID) bool {
 	from, ok := m.Addr.(*net.UDPAddr)
 	if !ok {
 		return false
@@ -178,8 +183,8 @@ func (s *socket) pass(m *ipv4.Message, to place) bool {
 	return err == nil || errors.Is(err, unix.EAGAIN) // in that case the packet is lost
 }
 
-// take reads a message that pass has written.
-func take(p []byte, m *ipv4.Message) bool {
+// parseForwarded reads a message that pass has written.
+func parseForwarded(p []byte, m *ipv4.Message) bool {
 	if len(p) < 20 {
 		return false
 	}
@@ -196,7 +201,7 @@ func take(p []byte, m *ipv4.Message) bool {
 func (s *socket) leave() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.silent = true
+	s.readStopped = true
 	s.UDPConn.SetReadDeadline(time.Unix(1, 0))
 }
 
@@ -216,39 +221,39 @@ func (s *socket) SetReadDeadline(t time.Time) error {
 func (s *socket) Close() error { return errors.Join(s.relay.Close(), s.UDPConn.Close()) }
 
 // name returns the address at which the process listens for packets, in its network namespace.
-func (p place) name() string { return "@tandem-http3-" + hex.EncodeToString(p[:]) }
+func (p processID) name() string { return "@tandem-http3-" + hex.EncodeToString(p[:]) }
 
 // A connection id begins with the place of its connection: 4 bytes name the node, and 4 the process on it. The
 // rest is random.
 const (
-	idNode   = 4
-	idPlace  = 8
-	idLength = 16
+	idNode    = 4
+	idProcess = 8
+	idLength  = 16
 )
 
-type place [idPlace]byte
+type processID [idProcess]byte
 
-func (p place) node() [idNode]byte { return [idNode]byte(p[:]) }
+func (p processID) node() [idNode]byte { return [idNode]byte(p[:]) }
 
-// newPlace returns a new place for this process.
-func newPlace(node [idNode]byte) (p place) {
+// newProcessID returns a new place for this process.
+func newProcessID(node [idNode]byte) (p processID) {
 	rand.Read(p[copy(p[:], node[:]):])
 	return p
 }
 
 // GenerateConnectionID implements quic.ConnectionIDGenerator.
-func (p place) GenerateConnectionID() (quic.ConnectionID, error) {
+func (p processID) GenerateConnectionID() (quic.ConnectionID, error) {
 	var id [idLength]byte
 	rand.Read(id[copy(id[:], p[:]):])
 	return quic.ConnectionIDFromBytes(id[:]), nil
 }
 
 // ConnectionIDLen implements quic.ConnectionIDGenerator.
-func (p place) ConnectionIDLen() int { return idLength }
+func (p processID) ConnectionIDLen() int { return idLength }
 
-// placeOf returns where a packet's connection is, if the connection id is one of ours (RFC 8999). A client
+// processOf returns where a packet's connection is, if the connection id is one of ours (RFC 8999). A client
 // chooses the id of its first packet, which looks like ours only by chance.
-func placeOf(packet []byte) (p place, ok bool) {
+func processOf(packet []byte) (p processID, ok bool) {
 	at := 1 // in a short header
 	if len(packet) > 0 && packet[0]&0x80 != 0 {
 		if at = 6; len(packet) < at || packet[at-1] != idLength {
@@ -258,5 +263,5 @@ func placeOf(packet []byte) (p place, ok bool) {
 	if len(packet) < at+idLength {
 		return p, false
 	}
-	return place(packet[at:]), true
+	return processID(packet[at:]), true
 }

@@ -96,14 +96,14 @@ func checkHeader(b []byte) error {
 	return nil
 }
 
-// bytesOf are read from the front. Once something was missing, ok stays false.
-type bytesOf struct {
+// cursor are read from the front. Once something was missing, ok stays false.
+type cursor struct {
 	b  []byte
 	ok bool
 }
 
 // vector reads a length of lengthBytes bytes, and then as many bytes as it says.
-func (s *bytesOf) vector(lengthBytes int) []byte {
+func (s *cursor) vector(lengthBytes int) []byte {
 	n := 0
 	for _, c := range s.take(lengthBytes) {
 		n = n<<8 | int(c)
@@ -111,7 +111,7 @@ func (s *bytesOf) vector(lengthBytes int) []byte {
 	return s.take(n)
 }
 
-func (s *bytesOf) take(n int) []byte {
+func (s *cursor) take(n int) []byte {
 	if len(s.b) < n {
 		s.b, s.ok = nil, false
 		return nil
@@ -123,7 +123,7 @@ func (s *bytesOf) take(n int) []byte {
 
 // sni reads a ClientHello (RFC 8446, 4.1.2).
 func sni(message []byte) (name string, ok bool) {
-	s := bytesOf{message, true}
+	s := cursor{message, true}
 	s.take(2 + 32) // legacy_version, random
 	s.vector(1)    // legacy_session_id
 	suites := s.vector(2)
@@ -134,7 +134,7 @@ func sni(message []byte) (name string, ok bool) {
 	if len(s.b) == 0 {
 		return "", true // TLS 1.2 without extensions
 	}
-	list := bytesOf{s.vector(2), true}
+	list := cursor{s.vector(2), true}
 	if !s.ok || len(s.b) > 0 {
 		return "", false
 	}
@@ -162,8 +162,8 @@ func sni(message []byte) (name string, ok bool) {
 // hostName reads the extension. It must be a list of one host (RFC 6066, 3: there is only one type, and no two
 // hosts may be of one type).
 func hostName(body []byte) (string, bool) {
-	s := bytesOf{body, true}
-	list := bytesOf{s.vector(2), true}
+	s := cursor{body, true}
+	list := cursor{s.vector(2), true}
 	if !s.ok || len(s.b) > 0 {
 		return "", false
 	}

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// greeting returns the first message of crypto/tls's client.
-func greeting(t testing.TB, cfg *tls.Config) []byte {
+// clientHelloOf returns the first message of crypto/tls's client.
+func clientHelloOf(t testing.TB, cfg *tls.Config) []byte {
 	t.Helper()
 	var w recorder
 	_ = tls.Client(&w, cfg).Handshake()
@@ -65,7 +65,7 @@ func split(b []byte, n int) (out []byte) {
 func TestTheNameIsFoundHoweverTheGreetingIsCut(t *testing.T) {
 	for _, name := range []string{"www.example.com", "WWW.Example.COM", "a_b.example", ""} {
 		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-			whole := greeting(t, &tls.Config{ServerName: name, InsecureSkipVerify: true, MaxVersion: version})
+			whole := clientHelloOf(t, &tls.Config{ServerName: name, InsecureSkipVerify: true, MaxVersion: version})
 			for _, b := range [][]byte{whole, split(whole, 100), split(whole, 1)} {
 				for i := 0; i < len(b); i += 1 + i%7 {
 					if got, done, err := ServerName(b[:i]); done || err != nil || got != "" {
@@ -82,7 +82,7 @@ func TestTheNameIsFoundHoweverTheGreetingIsCut(t *testing.T) {
 }
 
 func TestWhatIsNoGreetingIsRefusedAtOnce(t *testing.T) {
-	good := greeting(t, &tls.Config{ServerName: "x.example", InsecureSkipVerify: true})
+	good := clientHelloOf(t, &tls.Config{ServerName: "x.example", InsecureSkipVerify: true})
 	change := func(at int, to byte) []byte {
 		b := bytes.Clone(good)
 		b[at] = to
@@ -118,7 +118,7 @@ func TestWhatIsNoGreetingIsRefusedAtOnce(t *testing.T) {
 // that selected it.
 func FuzzServerName(f *testing.F) {
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-		b := greeting(f, &tls.Config{ServerName: "www.example.com", InsecureSkipVerify: true, MaxVersion: version})
+		b := clientHelloOf(f, &tls.Config{ServerName: "www.example.com", InsecureSkipVerify: true, MaxVersion: version})
 		f.Add(b)
 		f.Add(split(b, 50))
 	}

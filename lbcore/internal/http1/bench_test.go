@@ -41,11 +41,11 @@ func BenchmarkRequestWrk(b *testing.B)     { benchmarkRequest(b, wrkRequest) }
 
 func BenchmarkResponse(b *testing.B) {
 	var r Response
-	buf, dst, p := []byte(typicalResponse), make([]byte, 0, 4096), &Reply{Minor: 1, KeepAlive: true}
+	buf, dst, p := []byte(typicalResponse), make([]byte, 0, 4096), &ResponseOptions{Minor: 1, KeepAlive: true}
 	b.ReportAllocs()
 	b.SetBytes(int64(len(buf)))
 	for b.Loop() {
-		if n, err := r.Parse(buf, nil, Asked{}); n != len(buf) || err != nil {
+		if n, err := r.Parse(buf, nil, RequestInfo{}); n != len(buf) || err != nil {
 			b.Fatal(n, err)
 		}
 		dst = AppendResponse(dst[:0], &r, p)
@@ -73,16 +73,16 @@ func TestNothingIsAllocatedPerMessage(t *testing.T) {
 		if _, err := r.Parse(bad, nil); err == nil {
 			t.Error("accepted")
 		}
-		if n, err := p.Parse(answer, nil, Asked{}); n == 0 || err != nil {
+		if n, err := p.Parse(answer, nil, RequestInfo{}); n == 0 || err != nil {
 			t.Error(n, err)
 		}
-		dst = AppendResponse(dst[:0], &p, &Reply{Minor: 0, KeepAlive: true})
+		dst = AppendResponse(dst[:0], &p, &ResponseOptions{Minor: 0, KeepAlive: true})
 		b.Reset(Body{Kind: Chunked}, 100, false)
 		if _, _, done, err := b.Next(body); !done || err != nil {
 			t.Error(done, err)
 		}
 		dst = append(AppendChunk(dst[:0], body), LastChunk...)
-		dst = AppendError(dst[:0], &Answer{Status: 503, CloseConn: true})
+		dst = AppendError(dst[:0], &LocalReply{Status: 503, CloseConn: true})
 	}); n != 0 {
 		t.Errorf("%v allocations", n)
 	}

@@ -25,7 +25,7 @@ func (h *head) framing(minor int) (Body, code) {
 	return Body{}, ok
 }
 
-// oddlyChunked says whether a response is chunked although it also has a Content-Length, or is HTTP/1.0. Apps
+// oddlyChunked reports whether a response is chunked although it also has a Content-Length, or is HTTP/1.0. Apps
 // send both. The chunks count, but the connection must not be used again, since others may read the message
 // differently (RFC 9112, 6.1).
 func (h *head) oddlyChunked(minor int) bool {
@@ -102,7 +102,7 @@ func (h *head) connectionOptions() code {
 func (h *head) markNamed(option []byte) {
 	for i := range h.fields {
 		f := &h.fields[i]
-		if int(f.nameEnd-f.name) != len(option) || kept.has(f.id) {
+		if int(f.nameEnd-f.name) != len(option) || unremovable.has(f.id) {
 			continue
 		}
 		f.named = f.named || sameName(h.buf[f.name:f.nameEnd], option)
@@ -234,7 +234,7 @@ func (b *BodyReader) EOF() *Error {
 	return b.fail(truncated)
 }
 
-// Done says that the body has been read to its end.
+// Done reports whether the body has been read to its end.
 func (b *BodyReader) Done() bool {
 	if b.kind == Chunked {
 		return b.chunk.state == chunkDone

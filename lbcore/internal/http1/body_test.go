@@ -343,8 +343,8 @@ func responseSnapshot(r *Response, n int, err *Error) snapshot {
 	return snapshot{
 		N: n, Minor: r.Minor, Status: r.Status, StatusReason: string(r.Reason), Body: r.Body, KeepAlive: r.KeepAlive,
 		ContentLength: r.ContentLength, Interim: r.Interim(), Upgrade: string(r.Upgrade), Fields: fieldsOf(&r.head),
-		Sent:              string(AppendResponse(nil, r, &Reply{Minor: 1, KeepAlive: true})),
-		ReplyMinor0Length: len(AppendResponse(nil, r, &Reply{Minor: 0, KeepAlive: true})),
+		Sent:              string(AppendResponse(nil, r, &ResponseOptions{Minor: 1, KeepAlive: true})),
+		ReplyMinor0Length: len(AppendResponse(nil, r, &ResponseOptions{Minor: 0, KeepAlive: true})),
 	}
 }
 
@@ -390,15 +390,15 @@ func parseRequest(t testing.TB, in string, lim *Limits) snapshot {
 	return whole
 }
 
-// askedFor is the request that the tests' responses answer.
-func askedFor(headOnly bool) Asked {
-	return Asked{Head: headOnly, Upgrade: []byte("WebSocket, foo/2")}
+// requestInfoFor is the request that the tests' responses answer.
+func requestInfoFor(headOnly bool) RequestInfo {
+	return RequestInfo{Head: headOnly, Upgrade: []byte("WebSocket, foo/2")}
 }
 
 // parseResponse does the same for a response.
 func parseResponse(t testing.TB, in string, lim *Limits, headOnly bool) snapshot {
 	t.Helper()
-	asked := askedFor(headOnly)
+	asked := requestInfoFor(headOnly)
 	var r Response
 	n, err := r.Parse([]byte(in), lim, asked)
 	whole := responseSnapshot(&r, n, err)

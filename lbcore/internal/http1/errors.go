@@ -71,7 +71,7 @@ const (
 	codes
 )
 
-// refused has the client's answer for each code.
+// refused has the client's response for each code.
 var refused = [codes]Error{
 	emptyLine:          {400, "empty-line"},
 	badMethod:          {400, "method"},

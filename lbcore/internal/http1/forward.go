@@ -82,24 +82,24 @@ func AppendRequest(dst []byte, r *Request, f *Forward) []byte {
 		drop |= 1 << fieldForwarded // this one, too
 	}
 	f.Set.replaces(&r.head)
-	hops := r.Hops()
+	hops := r.MaxForwards()
 	if hops > 0 {
-		r.leaveOut("max-forwards")
+		r.remove("max-forwards")
 	}
 	if f.AddrField != "" {
-		r.leaveOut(f.AddrField)
+		r.remove(f.AddrField)
 	}
 	if f.IDField != "" {
-		r.leaveOut(f.IDField)
+		r.remove(f.IDField)
 	}
 	if f.HostField != "" {
-		r.leaveOut(f.HostField)
+		r.remove(f.HostField)
 	}
 	if len(f.Trace) > 0 {
-		r.leaveOut("traceparent")
+		r.remove("traceparent")
 	}
 	if f.NewTrace {
-		r.leaveOut("tracestate")
+		r.remove("tracestate")
 	}
 	dst = r.appendFields(dst, drop)
 	if len(f.Trace) > 0 {
@@ -141,8 +141,8 @@ func AppendRequest(dst []byte, r *Request, f *Forward) []byte {
 	return append(dst, "\r\n"...)
 }
 
-// leaveOut keeps fields of that name from being appended. Case does not matter, and "_" counts as "-".
-func (h *head) leaveOut(field string) {
+// remove keeps fields of that name from being appended. Case does not matter, and "_" counts as "-".
+func (h *head) remove(field string) {
 	for i := range h.fields {
 		if name, _ := h.Field(i); len(name) == len(field) && sameFold(name, field) {
 			h.fields[i].named = true

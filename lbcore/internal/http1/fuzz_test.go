@@ -107,10 +107,10 @@ func FuzzResponse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte, headOnly, old bool) {
 		first := parseResponse(t, string(in), nil, headOnly)
 		var r Response
-		if n, _ := r.Parse(in, nil, askedFor(headOnly)); n == 0 {
+		if n, _ := r.Parse(in, nil, requestInfoFor(headOnly)); n == 0 {
 			return
 		}
-		p := &Reply{Minor: 1, KeepAlive: true}
+		p := &ResponseOptions{Minor: 1, KeepAlive: true}
 		if old {
 			p.Minor = 0
 		}

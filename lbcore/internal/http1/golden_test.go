@@ -52,13 +52,13 @@ func sentRequest(t *testing.T, d *datadriven.TestData, in string) string {
 }
 
 func sentResponse(t *testing.T, d *datadriven.TestData, in string) string {
-	head, p := d.HasArg("head"), Reply{Minor: 1, KeepAlive: !d.HasArg("close"), Date: arg(d, "date"), Via: arg(d, "via")}
+	head, p := d.HasArg("head"), ResponseOptions{Minor: 1, KeepAlive: !d.HasArg("close"), Date: arg(d, "date"), Via: arg(d, "via")}
 	if d.HasArg("old") {
 		p.Minor = 0
 	}
 	parseResponse(t, in, nil, head)
 	var r Response
-	n, err := r.Parse([]byte(in), nil, askedFor(head))
+	n, err := r.Parse([]byte(in), nil, requestInfoFor(head))
 	if err != nil {
 		return fmt.Sprintf("%d %s\n", err.Status, err.Reason)
 	}

@@ -41,8 +41,8 @@ type head struct {
 
 	response bool // field rules differ a little: see addField
 
-	seen  fieldSet         // IDs met
-	place [fieldIDs]uint16 // index in fields of the last with that ID, if seen
+	seen      fieldSet         // IDs seen
+	lastIndex [fieldIDs]uint16 // index in fields of the last with that ID, if seen
 
 	close, keepAlive, upgrade bool // connection options
 }
@@ -78,7 +78,7 @@ func (h *head) Get(lower string) []byte {
 
 // last returns the value of the last field with that ID, which must have been seen.
 func (h *head) last(id fieldID) []byte {
-	_, v := h.Field(int(h.place[id]))
+	_, v := h.Field(int(h.lastIndex[id]))
 	return v
 }
 
@@ -213,11 +213,11 @@ func (h *head) addField(b []byte, stop int) code {
 		id = fieldOther
 	}
 	if id != fieldOther {
-		if h.seen.has(id) && (once.has(id) || !h.response && onceAsked.has(id)) && !h.repeats(id, b[h.mark+1:stop]) {
+		if h.seen.has(id) && (singletons.has(id) || !h.response && requestSingletons.has(id)) && !h.repeats(id, b[h.mark+1:stop]) {
 			return twice(id)
 		}
 		h.seen |= 1 << id
-		h.place[id] = uint16(len(h.fields))
+		h.lastIndex[id] = uint16(len(h.fields))
 	}
 	start, end := h.mark+1, stop
 	for start < end && (b[start] == ' ' || b[start] == '\t') {
@@ -233,8 +233,8 @@ func (h *head) addField(b []byte, stop int) code {
 	return ok
 }
 
-// repeats says whether a response only repeats its Content-Length (RFC 9112, 6.3, 5). Apps do that if they copy
-// the header of another answer into theirs. It is rare, and must not make addField slower.
+// repeats reports whether a response only repeats its Content-Length (RFC 9112, 6.3, 5). Apps do that if they copy
+// the header of another response into theirs. It is rare, and must not make addField slower.
 //
 //go:noinline
 func (h *head) repeats(id fieldID, value []byte) bool {
@@ -253,9 +253,9 @@ func twice(id fieldID) code {
 	return otherExpect
 }
 
-// signsInConnection says whether a challenge or credentials sign in the connection, and not one request. NTLM
+// isConnAuth reports whether a challenge or credentials sign in the connection, and not one request. NTLM
 // does that, and Negotiate may (RFC 4559, 6). Such a connection must never serve another client.
-func signsInConnection(v []byte) bool {
+func isConnAuth(v []byte) bool {
 	for l := (list{v}); ; {
 		item, more := l.next()
 		if !more {
@@ -330,14 +330,14 @@ func appendLine(dst []byte, nv [2]string) []byte { return append(dst, nv[0]+": "
 func checkField(name, value string, own fieldSet) error {
 	for i := range len(name) {
 		if class[name[i]]&isToken == 0 {
-			return fmt.Errorf("%q is no name of a header field", name)
+			return fmt.Errorf("%q is not a valid header name", name)
 		}
 	}
 	if name == "" {
 		return fmt.Errorf("a header field without a name")
 	}
 	if own.has(idOf(name)) {
-		return fmt.Errorf("the header field %s is not for others to set", name)
+		return fmt.Errorf("the header %s cannot be changed: the proxy sets it", name)
 	}
 	for i := range len(value) {
 		if c := value[i]; c < ' ' && c != '\t' || c == 0x7f {
@@ -465,13 +465,13 @@ const (
 	forwarded fieldSet = 1<<fieldForwarded | 1<<fieldForwardedFor | 1<<fieldForwardedPort | 1<<fieldForwardedProto |
 		1<<fieldForwardedRest
 
-	// once may occur in one line only. In requests, the same holds for onceAsked.
-	once      fieldSet = 1<<fieldContentLength | 1<<fieldTransferEncoding
-	onceAsked fieldSet = 1<<fieldHost | 1<<fieldExpect
+	// singletons may occur in one line only. In requests, the same holds for requestSingletons.
+	singletons        fieldSet = 1<<fieldContentLength | 1<<fieldTransferEncoding
+	requestSingletons fieldSet = 1<<fieldHost | 1<<fieldExpect
 
-	// kept are fields that cannot be removed by naming them in Connection. They frame or route a message, or
+	// unremovable are fields that cannot be removed by naming them in Connection. They frame or route a message, or
 	// are a proxy's word about the client.
-	kept = forwarded | 1<<fieldHost | 1<<fieldContentLength | 1<<fieldTransferEncoding
+	unremovable = forwarded | 1<<fieldHost | 1<<fieldContentLength | 1<<fieldTransferEncoding
 )
 
 // namesByLength has the known names by their length, so that most fields need only one or two comparisons.
@@ -489,13 +489,13 @@ var namesByLength = func() (t [18][]fieldID) {
 func lookup(name []byte) (id fieldID, alias bool) {
 	if len(name) < len(namesByLength) {
 		for _, known := range namesByLength[len(name)] {
-			if fold[name[0]] == fieldNames[known][0] && alike(name, fieldNames[known]) {
+			if fold[name[0]] == fieldNames[known][0] && isLookalike(name, fieldNames[known]) {
 				id = known
 				break
 			}
 		}
 	}
-	if id == fieldOther && len(name) > len(forwardedPrefix) && fold[name[0]] == forwardedPrefix[0] && alike(name[:len(forwardedPrefix)], forwardedPrefix) {
+	if id == fieldOther && len(name) > len(forwardedPrefix) && fold[name[0]] == forwardedPrefix[0] && isLookalike(name[:len(forwardedPrefix)], forwardedPrefix) {
 		id = fieldForwardedRest
 	}
 	return id, id != fieldOther && bytes.IndexByte(name, '_') >= 0
@@ -541,8 +541,8 @@ var fold = func() (t [256]byte) {
 	return t
 }()
 
-// alike reports whether b, as long as lower, is lower but for case and "_" in place of "-".
-func alike(b []byte, lower string) bool {
+// isLookalike reports whether b, as long as lower, is lower but for case and "_" in place of "-".
+func isLookalike(b []byte, lower string) bool {
 	for i, c := range b {
 		if fold[c] != lower[i] {
 			return false

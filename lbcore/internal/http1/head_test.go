@@ -12,21 +12,21 @@ func TestFieldsAreSetInPlaceOfTheBackends(t *testing.T) {
 	}
 	var r Response
 	head := "HTTP/1.1 200 OK\r\nx-a: theirs\r\nstrict-transport-security: max-age=0\r\nX-B: kept\r\nX-A: again\r\nContent-Length: 2\r\n\r\n"
-	if _, perr := r.Parse([]byte(head), nil, Asked{}); perr != nil {
+	if _, perr := r.Parse([]byte(head), nil, RequestInfo{}); perr != nil {
 		t.Fatal(perr)
 	}
 	want := "HTTP/1.1 200 OK\r\nX-B: kept\r\nStrict-Transport-Security: max-age=31536000\r\nX-A: \r\nContent-Length: 2\r\n\r\n"
-	if got := string(AppendResponse(nil, &r, &Reply{Minor: 1, KeepAlive: true, Set: set})); got != want {
+	if got := string(AppendResponse(nil, &r, &ResponseOptions{Minor: 1, KeepAlive: true, Set: set})); got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
-	if got := string(AppendError(nil, &Answer{Status: 503, CloseConn: true, Set: set})); !strings.Contains(got, "\r\nX-A: \r\n") {
+	if got := string(AppendError(nil, &LocalReply{Status: 503, CloseConn: true, Set: set})); !strings.Contains(got, "\r\nX-A: \r\n") {
 		t.Errorf("an answer of our own: %q", got)
 	}
 	interim := "HTTP/1.1 103 Early Hints\r\nX-A: theirs\r\n\r\n"
-	if _, perr := r.Parse([]byte(interim), nil, Asked{}); perr != nil {
+	if _, perr := r.Parse([]byte(interim), nil, RequestInfo{}); perr != nil {
 		t.Fatal(perr)
 	}
-	if got := string(AppendResponse(nil, &r, &Reply{Minor: 1, Set: set})); got != interim {
+	if got := string(AppendResponse(nil, &r, &ResponseOptions{Minor: 1, Set: set})); got != interim {
 		t.Errorf("an interim answer became %q", got)
 	}
 }
@@ -84,16 +84,16 @@ func TestSignInsOfConnections(t *testing.T) {
 		if _, err := q.Parse([]byte("GET / HTTP/1.1\r\nHost: a\r\nAuthorization: "+value+"\r\n\r\n"), nil); err != nil {
 			t.Fatal(err)
 		}
-		if q.SignsIn() != want {
+		if q.ConnAuth() != want {
 			t.Errorf("Authorization: %s: %v", value, !want)
 		}
 		for status, asks := range map[string]bool{"401": want, "407": want, "200": false} {
 			var r Response
 			head := "HTTP/1.1 " + status + " X\r\nWWW-Authenticate: Basic\r\nWWW-Authenticate: " + value + "\r\nContent-Length: 0\r\n\r\n"
-			if _, err := r.Parse([]byte(head), nil, Asked{}); err != nil {
+			if _, err := r.Parse([]byte(head), nil, RequestInfo{}); err != nil {
 				t.Fatal(err)
 			}
-			if r.SignsIn() != asks {
+			if r.ConnAuth() != asks {
 				t.Errorf("%s, WWW-Authenticate: %s: %v", status, value, !asks)
 			}
 		}

@@ -15,7 +15,7 @@ func get(lines string) string { return "GET / HTTP/1.1\r\n" + host + lines + "\r
 // target returns a request with that target.
 func target(s string) string { return "GET " + s + " HTTP/1.1\r\n" + host + "\r\n" }
 
-// refusals has for each bad request the section that forbids it, the answer, and our name for the reason.
+// refusals has for each bad request the section that forbids it, the response, and our name for the reason.
 var refusals = []struct {
 	section string // of RFC 9112 if no other is named; "ours" where we are stricter than the RFC asks
 	in      string
@@ -334,10 +334,10 @@ func TestLimitsMayBeLoweredWithinAHead(t *testing.T) {
 	}
 	for cut := range len(response) - 1 {
 		var r Response
-		if n, err := r.Parse(response[:cut], nil, Asked{}); n != 0 || err != nil {
+		if n, err := r.Parse(response[:cut], nil, RequestInfo{}); n != 0 || err != nil {
 			t.Fatal(cut, n, err)
 		}
-		if _, err := r.Parse(response[:cut+1], low, Asked{}); (err != nil) != (cut+1 >= low.Head) {
+		if _, err := r.Parse(response[:cut+1], low, RequestInfo{}); (err != nil) != (cut+1 >= low.Head) {
 			t.Fatalf("byte %d of a response: %v", cut+1, err)
 		}
 	}

@@ -5,8 +5,8 @@ import (
 	"strconv"
 )
 
-// Reply says how a response is sent on to the client. All text is written as it is: it must not hold CR or LF.
-type Reply struct {
+// ResponseOptions says how a response is sent on to the client. All text is written as it is: it must not hold CR or LF.
+type ResponseOptions struct {
 	Minor     int     // the client's: 0 or 1, from Request.Minor
 	KeepAlive bool    // the client's connection stays open after this response
 	Date      []byte  // IMF-fixdate to add where the backend gave no Date (RFC 9110, 6.6.1); empty: none is added
@@ -20,7 +20,7 @@ type Reply struct {
 // UntilClose bodies. These become Chunked for HTTP/1.1 clients, and UntilClose for HTTP/1.0 clients. With
 // UntilClose, the connection must be closed at the end. AppendResponse then says Connection: close, whatever
 // KeepAlive is.
-func (p *Reply) Framing(r *Response) Body {
+func (p *ResponseOptions) Framing(r *Response) Body {
 	switch {
 	case r.Body.Kind < Chunked:
 		return r.Body
@@ -33,7 +33,7 @@ func (p *Reply) Framing(r *Response) Body {
 // AppendResponse appends the head to send to the client. It is always HTTP/1.1 (RFC 9110, 2.5), without
 // hop-by-hop fields and those that Connection names, and framed as Framing says. HTTP/1.0 clients get no
 // interim responses (RFC 9110, 15.2): nothing is appended for them.
-func AppendResponse(dst []byte, r *Response, p *Reply) []byte {
+func AppendResponse(dst []byte, r *Response, p *ResponseOptions) []byte {
 	if r.Interim() && p.Minor == 0 {
 		return dst
 	}

@@ -59,14 +59,14 @@ func (r *Request) Path() []byte {
 	return path
 }
 
-// SignsIn says that the request signs in its connection: see signsInConnection.
-func (r *Request) SignsIn() bool {
-	return r.seen.has(fieldAuthorization) && signsInConnection(r.last(fieldAuthorization))
+// ConnAuth reports whether the request signs in its connection: see isConnAuth.
+func (r *Request) ConnAuth() bool {
+	return r.seen.has(fieldAuthorization) && isConnAuth(r.last(fieldAuthorization))
 }
 
-// Hops returns how many more proxies the request may pass, as Max-Forwards says (RFC 9110, 7.6.2). It returns
+// MaxForwards returns how many more proxies the request may pass, as Max-Forwards says (RFC 9110, 7.6.2). It returns
 // -1 if there is no limit. Only TRACE and OPTIONS requests can have one.
-func (r *Request) Hops() int64 {
+func (r *Request) MaxForwards() int64 {
 	if m := string(r.Method); m != "TRACE" && m != "OPTIONS" {
 		return -1
 	}
@@ -234,7 +234,7 @@ func (r *Request) chooseHost() code {
 		}
 		return ok
 	}
-	f := &r.fields[r.place[fieldHost]]
+	f := &r.fields[r.lastIndex[fieldHost]]
 	host := span{int(f.value), int(f.valueEnd)}
 	if !validHost(r.buf[host.start:host.end]) {
 		return badHost

@@ -11,7 +11,7 @@ type Response struct {
 	Minor         int    // 0 or 1: HTTP/1.Minor
 	Status        int    // 100 to 999
 	Reason        []byte // may be empty
-	Body          Body   // what follows on the wire: None for 1xx, 204, 304 and answers to HEAD
+	Body          Body   // what follows on the wire: None for 1xx, 204, 304 and responses to HEAD
 	ContentLength int64  // value of Content-Length, -1 if absent; says something even where Body is None
 	KeepAlive     bool   // the backend's connection may be used again once this, the final response, has been read
 	Upgrade       []byte // what a 101 switches to: after this head, the connection is no longer HTTP; else nil
@@ -19,15 +19,15 @@ type Response struct {
 	reason span
 }
 
-// Asked is what must be known about the request to read its response.
-type Asked struct {
+// RequestInfo is what must be known about the request to read its response.
+type RequestInfo struct {
 	Head    bool   // its method is HEAD
 	Upgrade []byte // the protocols of Request.Upgrade that were forwarded; empty if none
 }
 
 // Parse reads the head of a response at the start of buf, as Request.Parse does. Every error has Status 502. Interim
 // responses (1xx) are reported like others: see Interim. A 101 is an error unless it switches to what was asked for.
-func (r *Response) Parse(buf []byte, lim *Limits, asked Asked) (n int, err *Error) {
+func (r *Response) Parse(buf []byte, lim *Limits, asked RequestInfo) (n int, err *Error) {
 	if r.state == stateStart || r.state == stateEnd {
 		r.Reset()
 	}
@@ -43,27 +43,27 @@ func (r *Response) Parse(buf []byte, lim *Limits, asked Asked) (n int, err *Erro
 	return r.at, nil
 }
 
-// Interim says that another response to the same request follows: 1xx, but not 101.
+// Interim reports whether another response to the same request follows: 1xx, but not 101.
 func (r *Response) Interim() bool { return r.Status < 200 && r.Status != 101 }
 
-// LeaveOut keeps the i-th field line from the client.
-func (r *Response) LeaveOut(i int) { r.fields[i].named = true }
+// Remove keeps the i-th field line from the client.
+func (r *Response) Remove(i int) { r.fields[i].named = true }
 
-// SignsIn says that the response asks the client to sign in its connection: see signsInConnection.
-func (r *Response) SignsIn() bool {
+// ConnAuth reports whether the response asks the client to sign in its connection: see isConnAuth.
+func (r *Response) ConnAuth() bool {
 	if r.Status != 401 && r.Status != 407 {
 		return false
 	}
 	for i := range r.fields {
 		name, value := r.Field(i)
-		if (equalFold(name, "www-authenticate") || equalFold(name, "proxy-authenticate")) && signsInConnection(value) {
+		if (equalFold(name, "www-authenticate") || equalFold(name, "proxy-authenticate")) && isConnAuth(value) {
 			return true
 		}
 	}
 	return false
 }
 
-// Private says that a cache which several clients share must not store the response (RFC 9111, 5.2.2).
+// Private reports whether a cache which several clients share must not store the response (RFC 9111, 5.2.2).
 func (r *Response) Private() bool {
 	for i := range r.fields {
 		name, value := r.Field(i)
@@ -90,7 +90,7 @@ func (r *Response) Reset() {
 	*r = Response{head: r.head}
 }
 
-func (r *Response) parse(buf []byte, lim Limits, asked Asked) (done bool, c code) {
+func (r *Response) parse(buf []byte, lim Limits, asked RequestInfo) (done bool, c code) {
 	r.buf = buf[:min(len(buf), lim.Head)]
 	if r.state < stateField {
 		line, full := r.startLine(lim)
@@ -149,7 +149,7 @@ func (r *Response) statusLine(b []byte) (done bool, c code) {
 	return true, ok
 }
 
-func (r *Response) finish(asked Asked) code {
+func (r *Response) finish(asked RequestInfo) code {
 	r.Reason = r.buf[r.reason.start:r.reason.end]
 	body, c := r.framing(r.Minor)
 	if c != ok {
@@ -213,8 +213,8 @@ func reasonOf(status int) string {
 	return otherReasons[status/100]
 }
 
-// An Answer is a whole response that a balancer gives itself.
-type Answer struct {
+// An LocalReply is a whole response that a balancer gives itself.
+type LocalReply struct {
 	Status    int    // 200 to 599
 	Location  []byte // of a redirect; empty: none
 	Type      string // Content-Type of Body
@@ -227,8 +227,8 @@ type Answer struct {
 	RetryAfter int // seconds; 0: the field is left out
 }
 
-// AppendAnswer appends a whole response.
-func AppendAnswer(dst []byte, a *Answer) []byte {
+// AppendLocalReply appends a whole response.
+func AppendLocalReply(dst []byte, a *LocalReply) []byte {
 	dst = append(dst, "HTTP/1.1 "...)
 	dst = appendStatus(dst, a.Status, reasonOf(a.Status))
 	dst = append(dst, "\r\n"...)
@@ -264,7 +264,7 @@ func AppendAnswer(dst []byte, a *Answer) []byte {
 
 // AppendError appends a. Its text body is the status and its reason, and is left out for HEAD. No cache may
 // store it. A status that is not from 200 to 599 becomes 500.
-func AppendError(dst []byte, a *Answer) []byte {
+func AppendError(dst []byte, a *LocalReply) []byte {
 	e := *a
 	if e.Status < 200 || e.Status > 599 {
 		e.Status = 500
@@ -272,7 +272,7 @@ func AppendError(dst []byte, a *Answer) []byte {
 	var room [64]byte
 	e.Type, e.NoStore = "text/plain; charset=utf-8", true
 	e.Body = append(appendStatus(room[:0], e.Status, reasonOf(e.Status)), '\n')
-	return AppendAnswer(dst, &e)
+	return AppendLocalReply(dst, &e)
 }
 
 func appendStatus(dst []byte, status int, reason string) []byte {

@@ -6,14 +6,14 @@ import (
 	"testing"
 )
 
-func answer(lines string) string { return "HTTP/1.1 200 OK\r\n" + lines + "\r\n" }
+func response(lines string) string { return "HTTP/1.1 200 OK\r\n" + lines + "\r\n" }
 
 var badResponses = []struct{ section, in, reason string }{
 	{"2.2", "\r\nHTTP/1.1 200 OK\r\n\r\n", "status-line"},
 	{"2.2", "HTTP/1.1 200 OK\rX\r\n\r\n", "bare-cr"},
 	{"2.2", "HTTP/1.1 200\rX", "bare-cr"},
-	{"2.2", answer("A: b\rc\r\n"), "bare-cr"},
-	{"2.2", answer(" A: b\r\n"), "obs-fold"},
+	{"2.2", response("A: b\rc\r\n"), "bare-cr"},
+	{"2.2", response(" A: b\r\n"), "obs-fold"},
 	{"2.3", "HTTP/2.0 200 OK\r\n\r\n", "status-line"},
 	{"2.3", "HTTP/1.2 200 OK\r\n\r\n", "version-unsupported"},
 	{"2.3", "HTTP/1.x 200 OK\r\n\r\n", "status-line"},
@@ -40,25 +40,25 @@ var badResponses = []struct{ section, in, reason string }{
 	{"9110 8.6 101 with content", "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\nContent-Length: 2\r\n\r\n", "switching-protocols"},
 	{"6.1 101 chunked", "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\nTransfer-Encoding: chunked\r\n\r\n", "switching-protocols"},
 	{"4", "<html>\r\n", "status-line"},
-	{"5.1", answer("A : b\r\n"), "space-before-colon"},
-	{"5.1", answer("Content-Length : 5\r\n"), "space-before-colon"},
-	{"5.1", answer("A\r\n"), "bare-cr"},
-	{"5", answer(": b\r\n"), "field-name-empty"},
-	{"5.2", answer("A: b\r\n c\r\n"), "obs-fold"},
-	{"9110 5.1", answer("A@B: c\r\n"), "field-name"},
-	{"9110 5.5", answer("A: b\x00\r\n"), "control-byte"},
-	{"9110 5.5", answer("A: \x1b[2J\r\n"), "control-byte"},
-	{"6.1", answer("Transfer-Encoding: gzip, chunked\r\n"), "te-unsupported"},
-	{"6.1", answer("Transfer-Encoding: identity\r\n"), "te-unsupported"},
-	{"6.3", answer("Transfer-Encoding: chunked, gzip\r\n"), "te"},
-	{"6.1", answer("Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n"), "te-twice"},
-	{"6.3", answer("Content-Length: 5\r\nContent-Length: 6\r\n"), "cl-twice"},
-	{"6.3", answer("Content-Length: 5\r\nContent-Length: 5\r\nContent-Length: 6\r\n"), "cl-twice"},
-	{"6.3", answer("Content-Length: 5, 5\r\n"), "cl"},
-	{"6.3", answer("Content-Length: -5\r\n"), "cl"},
-	{"6.3", answer("Content-Length: 9223372036854775808\r\n"), "cl"},
-	{"9110 5.4", answer(strings.Repeat("A: b\r\n", DefaultFields+1)), "too-many-fields"},
-	{"9110 5.4", answer("A: " + strings.Repeat("b", DefaultHead) + "\r\n"), "head-too-large"},
+	{"5.1", response("A : b\r\n"), "space-before-colon"},
+	{"5.1", response("Content-Length : 5\r\n"), "space-before-colon"},
+	{"5.1", response("A\r\n"), "bare-cr"},
+	{"5", response(": b\r\n"), "field-name-empty"},
+	{"5.2", response("A: b\r\n c\r\n"), "obs-fold"},
+	{"9110 5.1", response("A@B: c\r\n"), "field-name"},
+	{"9110 5.5", response("A: b\x00\r\n"), "control-byte"},
+	{"9110 5.5", response("A: \x1b[2J\r\n"), "control-byte"},
+	{"6.1", response("Transfer-Encoding: gzip, chunked\r\n"), "te-unsupported"},
+	{"6.1", response("Transfer-Encoding: identity\r\n"), "te-unsupported"},
+	{"6.3", response("Transfer-Encoding: chunked, gzip\r\n"), "te"},
+	{"6.1", response("Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n"), "te-twice"},
+	{"6.3", response("Content-Length: 5\r\nContent-Length: 6\r\n"), "cl-twice"},
+	{"6.3", response("Content-Length: 5\r\nContent-Length: 5\r\nContent-Length: 6\r\n"), "cl-twice"},
+	{"6.3", response("Content-Length: 5, 5\r\n"), "cl"},
+	{"6.3", response("Content-Length: -5\r\n"), "cl"},
+	{"6.3", response("Content-Length: 9223372036854775808\r\n"), "cl"},
+	{"9110 5.4", response(strings.Repeat("A: b\r\n", DefaultFields+1)), "too-many-fields"},
+	{"9110 5.4", response("A: " + strings.Repeat("b", DefaultHead) + "\r\n"), "head-too-large"},
 	{"4", "HTTP/1.1 200 " + strings.Repeat("x", DefaultLine), "line-too-long"},
 }
 
@@ -89,12 +89,12 @@ func TestResponsesThatMustBeUnderstood(t *testing.T) {
 		{"4 no reason", "HTTP/1.1 200\r\nContent-Length: 0\r\n\r\n", false, 200, Body{Length, 0}, 0, true},
 		{"4 obs-text", "HTTP/1.1 200 d\xe9j\xe0\tvu\r\nContent-Length: 0\r\n\r\n", false, 200, Body{Length, 0}, 0, true},
 		{"9110 15 beyond 599", "HTTP/1.1 999 Denied\r\nContent-Length: 0\r\n\r\n", false, 999, Body{Length, 0}, 0, true},
-		{"6.3 chunked", answer("transfer-encoding: Chunked\r\n"), false, 200, Body{Kind: Chunked}, -1, true},
-		{"6.3 until close", answer(""), false, 200, untilClose, -1, false},
-		{"6.3 until close, whatever Connection says", answer("Connection: keep-alive\r\n"), false, 200, untilClose, -1, false},
-		{"6.3 HEAD", answer("Content-Length: 5\r\n"), true, 200, Body{}, 5, true},
-		{"6.3 HEAD without length", answer(""), true, 200, Body{}, -1, true},
-		{"6.3 HEAD chunked", answer("Transfer-Encoding: chunked\r\n"), true, 200, Body{}, -1, true},
+		{"6.3 chunked", response("transfer-encoding: Chunked\r\n"), false, 200, Body{Kind: Chunked}, -1, true},
+		{"6.3 until close", response(""), false, 200, untilClose, -1, false},
+		{"6.3 until close, whatever Connection says", response("Connection: keep-alive\r\n"), false, 200, untilClose, -1, false},
+		{"6.3 HEAD", response("Content-Length: 5\r\n"), true, 200, Body{}, 5, true},
+		{"6.3 HEAD without length", response(""), true, 200, Body{}, -1, true},
+		{"6.3 HEAD chunked", response("Transfer-Encoding: chunked\r\n"), true, 200, Body{}, -1, true},
 		{"6.3 304", "HTTP/1.1 304 Not Modified\r\nContent-Length: 5\r\n\r\n", false, 304, Body{}, 5, true},
 		{"6.3 204", "HTTP/1.1 204 No Content\r\n\r\n", false, 204, Body{}, -1, true},
 		{"9110 8.6 204 with length 0", "HTTP/1.1 204 No Content\r\nContent-Length: 0\r\n\r\n", false, 204, Body{}, 0, true},
@@ -102,16 +102,16 @@ func TestResponsesThatMustBeUnderstood(t *testing.T) {
 		{"6.1 204 chunked", "HTTP/1.1 204 No Content\r\nTransfer-Encoding: chunked\r\n\r\n", false, 204, Body{}, -1, false},
 		{"2.2 LF alone", "HTTP/1.1 200 OK\nContent-Length: 5\nA: b\n\n", false, 200, Body{Length, 5}, 5, true},
 		{"2.2 LF alone, no reason", "HTTP/1.1 200\nContent-Length: 5\r\n\n", false, 200, Body{Length, 5}, 5, true},
-		{"6.3 the same length twice", answer("Content-Length: 5\r\nContent-Length:  5 \r\n"), false, 200, Body{Length, 5}, 5, true},
-		{"6.3 chunks and a length", answer("Content-Length: 5\r\nTransfer-Encoding: chunked\r\n"), false, 200, Body{Kind: Chunked}, -1, false},
+		{"6.3 the same length twice", response("Content-Length: 5\r\nContent-Length:  5 \r\n"), false, 200, Body{Length, 5}, 5, true},
+		{"6.3 chunks and a length", response("Content-Length: 5\r\nTransfer-Encoding: chunked\r\n"), false, 200, Body{Kind: Chunked}, -1, false},
 		{"6.1 chunks in HTTP/1.0", "HTTP/1.0 200 OK\r\nTransfer-Encoding: chunked\r\nConnection: keep-alive\r\n\r\n", false, 200, Body{Kind: Chunked}, -1, false},
-		{"9110 7.6.1 no token", answer("Connection: Keep-Alive; timeout=5\r\nContent-Length: 5\r\n"), false, 200, Body{Length, 5}, 5, true},
+		{"9110 7.6.1 no token", response("Connection: Keep-Alive; timeout=5\r\nContent-Length: 5\r\n"), false, 200, Body{Length, 5}, 5, true},
 		{"9110 15.2 100", Continue, false, 100, Body{}, -1, true},
 		{"8297 103", "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n", false, 103, Body{}, -1, true},
-		{"9.3 close", answer("Content-Length: 5\r\nConnection: close\r\n"), false, 200, Body{Length, 5}, 5, false},
+		{"9.3 close", response("Content-Length: 5\r\nConnection: close\r\n"), false, 200, Body{Length, 5}, 5, false},
 		{"9.3 HTTP/1.0", "HTTP/1.0 200 OK\r\nContent-Length: 5\r\n\r\n", false, 200, Body{Length, 5}, 5, false},
 		{"9.3 HTTP/1.0 keep-alive", "HTTP/1.0 200 OK\r\nContent-Length: 5\r\nConnection: Keep-Alive\r\n\r\n", false, 200, Body{Length, 5}, 5, true},
-		{"9110 5 odd fields are the backend's affair", answer("Host: a\r\nHost: b\r\nDate: x\r\nDate: y\r\nContent_Length: 7\r\nContent-Length: 0\r\n"), false, 200, Body{Length, 0}, 0, true},
+		{"9110 5 odd fields are the backend's affair", response("Host: a\r\nHost: b\r\nDate: x\r\nDate: y\r\nContent_Length: 7\r\nContent-Length: 0\r\n"), false, 200, Body{Length, 0}, 0, true},
 	} {
 		t.Run(fmt.Sprintf("%02d %s", i, c.section), func(t *testing.T) {
 			got := parseResponse(t, c.in, nil, c.head)
@@ -130,7 +130,7 @@ func TestA101SwitchesToWhatWasAskedFor(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 	var r Response
-	if _, err := r.Parse([]byte(in), nil, Asked{}); err == nil || err.Status != 502 {
+	if _, err := r.Parse([]byte(in), nil, RequestInfo{}); err == nil || err.Status != 502 {
 		t.Errorf("not asked for: %v, want a 502", err)
 	}
 }
@@ -150,7 +150,7 @@ func TestBodiesAreFramedForTheClientsVersion(t *testing.T) {
 		{Body{Kind: UntilClose}, 1, Body{Kind: Chunked}},
 		{Body{Kind: UntilClose}, 0, Body{Kind: UntilClose}},
 	} {
-		p := Reply{Minor: c.minor, KeepAlive: true}
+		p := ResponseOptions{Minor: c.minor, KeepAlive: true}
 		if got := p.Framing(&Response{Body: c.from}); got != c.to {
 			t.Errorf("%+v for HTTP/1.%d: got %+v, want %+v", c.from, c.minor, got, c.to)
 		}
@@ -161,9 +161,9 @@ func TestErrorsAreWholeResponses(t *testing.T) {
 	for _, status := range []int{400, 403, 404, 408, 411, 413, 414, 417, 421, 429, 431, 500, 501, 502, 503, 504, 505} {
 		for _, closeConn := range []bool{false, true} {
 			for _, head := range []bool{false, true} {
-				out := AppendError(nil, &Answer{Status: status, CloseConn: closeConn, HeadOnly: head})
+				out := AppendError(nil, &LocalReply{Status: status, CloseConn: closeConn, HeadOnly: head})
 				var r Response
-				n, err := r.Parse(out, nil, Asked{Head: head})
+				n, err := r.Parse(out, nil, RequestInfo{Head: head})
 				if err != nil || r.Status != status || r.KeepAlive == closeConn || len(r.Reason) == 0 {
 					t.Fatalf("%q: %v", out, err)
 				}
@@ -183,7 +183,7 @@ func TestErrorsAreWholeResponses(t *testing.T) {
 
 func TestOtherStatusesBecome500(t *testing.T) {
 	for _, status := range []int{-1, 0, 100, 199, 600, 1 << 30} {
-		if out := string(AppendError(nil, &Answer{Status: status, CloseConn: true})); !strings.HasPrefix(out, "HTTP/1.1 500 Internal Server Error\r\n") {
+		if out := string(AppendError(nil, &LocalReply{Status: status, CloseConn: true})); !strings.HasPrefix(out, "HTTP/1.1 500 Internal Server Error\r\n") {
 			t.Errorf("%d: got %q", status, out)
 		}
 	}

@@ -10,8 +10,10 @@ package limit
 import (
 	"encoding/binary"
 	"hash/maphash"
+	"math"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tandem-lb/tandem/lbcore/route"
@@ -60,7 +62,7 @@ func NewRate(r *route.Rate) Rate {
 	return Rate{every: every, room: every * time.Duration(r.Burst)}
 }
 
-// On says that there is a limit.
+// On reports whether there is a limit.
 func (r Rate) On() bool { return r.every > 0 }
 
 // take takes one token from a bucket at the time now. full is the time at which the bucket will be full again,
@@ -68,9 +70,9 @@ func (r Rate) On() bool { return r.every > 0 }
 // token.
 //
 // This is GCRA, which needs only one word for a bucket: the time at which it will be full again, at most room
-// from now. A later time comes from another rate, or from a loop whose clock is ahead, and is cut to that.
-func (r Rate) take(full, now time.Duration) (then, wait time.Duration) {
-	full = min(max(full, now), now+r.room)
+// and debt tokens from now. A later time comes from another rate, or from a loop whose clock is ahead, and is cut to that.
+func (r Rate) take(full, now time.Duration, debt uint16) (then, wait time.Duration) {
+	full = min(max(full, now), now+r.room+r.Cost(int(debt)))
 	if late := full + r.every - now - r.room; late > 0 {
 		return full, late
 	}
@@ -87,6 +89,9 @@ const (
 // ways is how many sources share a lock. They also share their places if there is no more room.
 const ways = 8
 
+// blockSets is how many sets share a mark that there is something to collect.
+const blockSets = 64
+
 // Buckets holds the token buckets of sources, a bounded number of them: 32 bytes for each.
 //
 // A source whose bucket is full needs no entry, so an entry is free again as soon as the whole burst is back.
@@ -96,7 +101,8 @@ const ways = 8
 // small makes a limit looser, never stricter: no source can cause others to be refused.
 type Buckets struct {
 	seed maphash.Seed
-	sets []set // a power of two
+	sets []set         // a power of two
+	used []atomic.Bool // by block: a token was taken since Collect
 }
 
 type set struct {
@@ -106,32 +112,48 @@ type set struct {
 
 // entry is free once the time full has passed. So the zero value is free.
 type entry struct {
-	key  Key
-	full time.Duration // when the whole burst is back
+	hi, lo uint64 // with of, its Key, whose padding the counters use
+	of     uint32
+	taken  uint16        // tokens since Collect
+	debt   uint16        // tokens beyond the burst that other processes have taken
+	full   time.Duration // when the whole burst is back
 }
+
+func (e *entry) key() Key { return Key{e.hi, e.lo, e.of} }
+
+func (e *entry) is(k Key) bool { return e.lo == k.lo && e.hi == k.hi && e.of == k.Of }
 
 // NewBuckets makes room for n sources, MinSources to MaxSources, rounded up to a power of two. Hashing does not
 // spread them quite evenly: some places are full when half of the table is.
 func NewBuckets(n int) *Buckets {
-	sets := 1
+	sets := blockSets
 	for sets*ways < n {
 		sets *= 2
 	}
-	return &Buckets{seed: maphash.MakeSeed(), sets: make([]set, sets)}
+	return &Buckets{seed: maphash.MakeSeed(), sets: make([]set, sets), used: make([]atomic.Bool, sets/blockSets)}
 }
+
+func (b *Buckets) setOf(k Key) uint64 { return k.hash(b.seed) & uint64(len(b.sets)-1) }
 
 // Take lets the source k do one thing under rate r, at the time now. All callers must count now from the same
 // moment. If k must wait, wait is how long, and else 0.
 func (b *Buckets) Take(k Key, r Rate, now time.Duration) (wait time.Duration) {
-	s := &b.sets[k.hash(b.seed)&uint64(len(b.sets)-1)]
+	i := b.setOf(k)
+	s := &b.sets[i]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.find(k)
-	if e.key != k {
-		*e = entry{key: k}
+	if !e.is(k) {
+		*e = entry{hi: k.hi, lo: k.lo, of: k.Of}
 	}
-	e.full, wait = r.take(e.full, now)
-	return wait
+	if e.full, wait = r.take(e.full, now, e.debt); wait > 0 {
+		return wait
+	}
+	if used := &b.used[i/blockSets]; e.taken == 0 && !used.Load() {
+		used.Store(true)
+	}
+	e.taken, e.debt = min(e.taken, math.MaxUint16-1)+1, 0
+	return 0
 }
 
 // find returns the entry of k. If it has none, it gets the entry of the fullest bucket, which is a free one if
@@ -140,7 +162,7 @@ func (s *set) find(k Key) *entry {
 	least := &s.entries[0]
 	for i := range s.entries {
 		e := &s.entries[i]
-		if e.key == k {
+		if e.is(k) {
 			return e
 		}
 		if e.full < least.full {
@@ -158,6 +180,8 @@ const connParts = 64
 type Conns struct {
 	seed  maphash.Seed
 	parts [connParts]connPart
+
+	others atomic.Pointer[map[Key]int32] // connections elsewhere; the map never changes
 }
 
 type connPart struct {
@@ -177,8 +201,12 @@ func NewConns() *Conns {
 
 func (c *Conns) part(k Key) *connPart { return &c.parts[k.hash(c.seed)%connParts] }
 
-// Enter counts a connection of k. If k already has most connections, it returns false and counts nothing.
+// Enter counts a connection of k. If k already has most connections, here and elsewhere, it returns false and counts
+// nothing.
 func (c *Conns) Enter(k Key, most int) bool {
+	if others := c.others.Load(); others != nil {
+		most -= int((*others)[k])
+	}
 	p := c.part(k)
 	p.mu.Lock()
 	defer p.mu.Unlock()

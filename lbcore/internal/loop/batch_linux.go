@@ -18,9 +18,9 @@ import (
 // The methods below keep the order of all bytes, so that a handler sees no difference. Without io_uring, each
 // call is made at once.
 const (
-	fewWrites = 16      // sent together; more would keep the other side waiting
-	pieceSize = 4 << 10 // the most that one of these reads or writes moves
-	payTime   = 10 * time.Second
+	fewWrites    = 16      // sent together; more would keep the other side waiting
+	pieceSize    = 4 << 10 // the most that one of these reads or writes moves
+	flushTimeout = 10 * time.Second
 )
 
 // FewEvents is the number of events up to which a round makes each call by itself. Tests change it.
@@ -31,39 +31,39 @@ type batches struct {
 	ring    *ring // nil: there is none
 	on      bool  // this round uses it
 	sockets []socket
-	reads   []piece
-	writes  []piece
+	reads   []batchOp
+	writes  []batchOp
 	gotten  func(i int, result int32)
 	sent    func(i int, result int32)
 }
 
 // socket is what the loop knows about a descriptor. The descriptor's number is its index.
 type socket struct {
-	known bool  // it is registered
-	small bool  // it had little to read the last time
-	read  uint8 // 1 + its place in reads; 0: it has none
-	write uint8 // the same in writes
-	left  *left // what a round has left behind, which is rare
+	registered bool      // it is registered
+	small      bool      // it had little to read the last time
+	read       uint8     // 1 + its place in reads; 0: it has none
+	write      uint8     // the same in writes
+	leftover   *leftover // what a round has left behind, which is rare
 }
 
-// left is the state that outlives its round.
-type left struct {
-	in   ahead
+// leftover is the state that outlives its round.
+type leftover struct {
+	in   prefetched
 	out  []byte // the socket had no room for it
 	last bool   // the end of the stream comes after out
 }
 
-// ahead are bytes that were read before a handler asked for them.
-type ahead struct {
+// prefetched are bytes that were read before a handler asked for them.
+type prefetched struct {
 	data  []byte
 	errno syscall.Errno // follows data
 	more  bool          // the socket may have more
 }
 
-type piece struct {
-	ahead
+type batchOp struct {
+	prefetched
 	fd   int32
-	made bool // the kernel has made the call
+	done bool // the kernel has made the call
 	room []byte
 }
 
@@ -74,19 +74,19 @@ func (b *batches) begin() {
 		return
 	}
 	b.ring = ring
-	pieces, room := make([]piece, batch+fewWrites), make([]byte, (batch+fewWrites)*pieceSize)
+	pieces, room := make([]batchOp, batch+fewWrites), make([]byte, (batch+fewWrites)*pieceSize)
 	for i := range pieces {
 		pieces[i].room = room[i*pieceSize : (i+1)*pieceSize]
 	}
 	b.reads, b.writes = pieces[:0:batch], pieces[batch:batch]
 	b.gotten = func(i int, result int32) {
 		p := &b.reads[i]
-		p.made = true
-		p.ahead = ahead{data: p.room[:max(result, 0)], errno: syscall.Errno(max(-result, 0)), more: result == pieceSize}
+		p.done = true
+		p.prefetched = prefetched{data: p.room[:max(result, 0)], errno: syscall.Errno(max(-result, 0)), more: result == pieceSize}
 	}
 	b.sent = func(i int, result int32) {
 		p := &b.writes[i]
-		if p.made = true; result >= 0 {
+		if p.done = true; result >= 0 {
 			p.data = p.data[result:]
 		} else if syscall.Errno(-result) != unix.EAGAIN {
 			p.data = nil // the connection is gone, as its next event will tell
@@ -110,17 +110,19 @@ func (b *batches) socket(fd int) *socket {
 }
 
 // held returns what was read ahead from a socket, or nil.
-func (b *batches) held(s *socket) *ahead {
+func (b *batches) held(s *socket) *prefetched {
 	switch {
 	case s.read != 0:
-		return &b.reads[s.read-1].ahead
-	case s.left != nil && !s.left.in.empty():
-		return &s.left.in
+		return &b.reads[s.read-1].prefetched
+	case s.leftover != nil && !s.leftover.in.empty():
+		return &s.leftover.in
 	}
 	return nil
 }
 
-func (a *ahead) empty() bool { return len(a.data) == 0 && (a.errno == 0 || a.errno == unix.EAGAIN) }
+func (a *prefetched) empty() bool {
+	return len(a.data) == 0 && (a.errno == 0 || a.errno == unix.EAGAIN)
+}
 
 // readAhead begins a round with n events.
 func (l *Loop) readAhead(n int) {
@@ -134,11 +136,11 @@ func (l *Loop) readAhead(n int) {
 		if e == nil || ev.Events&uint32(Readable) == 0 {
 			continue
 		}
-		if s := b.socket(int(e.fd)); s.small && s.left == nil {
+		if s := b.socket(int(e.fd)); s.small && s.leftover == nil {
 			k := len(b.reads)
 			b.reads = b.reads[:k+1]
 			p := &b.reads[k]
-			p.fd, p.made = e.fd, false
+			p.fd, p.done = e.fd, false
 			b.ring.add(ringReceive, e.fd, p.room, k)
 			s.read = uint8(k + 1)
 		}
@@ -147,14 +149,14 @@ func (l *Loop) readAhead(n int) {
 		b.end()
 	}
 	for i := range b.reads {
-		if p := &b.reads[i]; !p.made {
+		if p := &b.reads[i]; !p.done {
 			b.sockets[p.fd].read = 0
 		}
 	}
 }
 
-// settle ends a round.
-func (l *Loop) settle() {
+// finishRound ends a round.
+func (l *Loop) finishRound() {
 	b := &l.batches
 	if !b.on {
 		return
@@ -168,17 +170,17 @@ func (l *Loop) settle() {
 		}
 		s.read, s.small = 0, false
 		if !p.empty() {
-			s.keep().in = ahead{data: slices.Clone(p.data), errno: p.errno, more: true}
+			s.keep().in = prefetched{data: slices.Clone(p.data), errno: p.errno, more: true}
 		}
 	}
 	b.reads, b.on = b.reads[:0], false
 }
 
-func (s *socket) keep() *left {
-	if s.left == nil {
-		s.left = new(left)
+func (s *socket) keep() *leftover {
+	if s.leftover == nil {
+		s.leftover = new(leftover)
 	}
-	return s.left
+	return s.leftover
 }
 
 // Receive is the function of the same name, for a socket of this loop.
@@ -195,17 +197,17 @@ func (l *Loop) Receive(fd int, buf []byte) (n int, errno syscall.Errno) {
 		}
 	}
 	k, errno := Receive(fd, buf[n:])
-	s.small = s.known && errno == 0 && 0 < k && n+k < pieceSize
+	s.small = s.registered && errno == 0 && 0 < k && n+k < pieceSize
 	if n > 0 && errno != 0 {
 		if errno != unix.EAGAIN {
-			s.keep().in = ahead{errno: errno, more: true}
+			s.keep().in = prefetched{errno: errno, more: true}
 		}
 		errno = 0
 	}
 	return n + k, errno
 }
 
-// Holds says that Receive has bytes that the socket no longer has.
+// Holds reports whether Receive has bytes that the socket no longer has.
 func (l *Loop) Holds(fd int) bool {
 	a := l.batches.held(l.batches.socket(fd))
 	return a != nil && !a.empty()
@@ -218,7 +220,7 @@ func (l *Loop) Direct(fd int) { l.batches.socket(fd).small = false }
 func (l *Loop) Write(fd int, buf []byte) (n int, errno syscall.Errno) {
 	b := &l.batches
 	s := b.socket(fd)
-	collect := b.on && s.known && len(buf) <= pieceSize
+	collect := b.on && s.registered && len(buf) <= pieceSize
 	if collect && s.write != 0 {
 		if p := &b.writes[s.write-1]; len(p.data)+len(buf) <= pieceSize {
 			p.data = append(p.data, buf...)
@@ -237,7 +239,7 @@ func (l *Loop) Write(fd int, buf []byte) (n int, errno syscall.Errno) {
 	k := len(b.writes)
 	b.writes = b.writes[:k+1]
 	p := &b.writes[k]
-	p.fd, p.made, p.data = int32(fd), false, append(p.room[:0], buf...)
+	p.fd, p.done, p.data = int32(fd), false, append(p.room[:0], buf...)
 	s.write = uint8(k + 1)
 	return len(buf), 0
 }
@@ -253,7 +255,7 @@ func (l *Loop) WriteLast(fd int, buf []byte) (n int, errno syscall.Errno) {
 // CloseWrite is the function of the same name, for a socket of this loop.
 func (l *Loop) CloseWrite(fd int) {
 	if !l.Push(fd) {
-		l.batches.socket(fd).left.last = true
+		l.batches.socket(fd).leftover.last = true
 		return
 	}
 	CloseWrite(fd)
@@ -262,7 +264,7 @@ func (l *Loop) CloseWrite(fd int) {
 // Reset is the function of the same name, for a socket of this loop.
 func (l *Loop) Reset(fd int) {
 	if !l.Push(fd) {
-		l.batches.socket(fd).left.out = nil
+		l.batches.socket(fd).leftover.out = nil
 	}
 	Reset(fd)
 }
@@ -281,11 +283,11 @@ func (l *Loop) Push(fd int) bool {
 	if s.write != 0 {
 		l.send()
 	}
-	return s.left == nil || s.left.pay(fd)
+	return s.leftover == nil || s.leftover.flush(fd)
 }
 
-// pay writes the bytes for which the socket had no room, and reports whether all are written.
-func (o *left) pay(fd int) bool {
+// flush writes the bytes for which the socket had no room, and reports whether all are written.
+func (o *leftover) flush(fd int) bool {
 	if len(o.out) == 0 {
 		return true
 	}
@@ -324,41 +326,41 @@ func (l *Loop) send() {
 		s := &b.sockets[p.fd]
 		if s.write = 0; len(p.data) > 0 {
 			s.keep().out = slices.Clone(p.data)
-			if !p.made {
-				s.left.pay(int(p.fd))
+			if !p.done {
+				s.leftover.flush(int(p.fd))
 			}
 		}
 	}
 	b.writes = b.writes[:0]
 }
 
-// debt is a socket that was closed before it had taken all bytes. It is really closed when it has taken them.
-type debt struct {
+// closingSocket is a socket that was closed before it had taken all bytes. It is really closed when it has taken them.
+type closingSocket struct {
 	loop  *Loop
 	token Token
 	timer Timer
 }
 
-// owes turns the socket of an entry into a debt, if it still has bytes to write.
-func (l *Loop) owes(t Token, e *entry) bool {
-	if _, late := e.handler.(*debt); late || l.Push(int(e.fd)) {
+// deferClose turns the socket of an entry into a closingSocket, if it still has bytes to write.
+func (l *Loop) deferClose(t Token, e *entry) bool {
+	if _, late := e.handler.(*closingSocket); late || l.Push(int(e.fd)) {
 		return false
 	}
-	d := &debt{loop: l, token: t}
+	d := &closingSocket{loop: l, token: t}
 	e.handler = d
-	l.Wheel.Set(&d.timer, d, l.now+payTime)
+	l.Wheel.Set(&d.timer, d, l.now+flushTimeout)
 	return true
 }
 
 // Ready implements Handler. If possible, the bytes that were left have been written before this call.
-func (d *debt) Ready(ev Events) {
+func (d *closingSocket) Ready(ev Events) {
 	if e := d.loop.lookup(d.token); ev&Broken != 0 || d.loop.Push(int(e.fd)) {
 		d.Expired()
 	}
 }
 
 // Expired implements Expirer.
-func (d *debt) Expired() {
+func (d *closingSocket) Expired() {
 	d.loop.Wheel.Stop(&d.timer)
 	d.loop.Close(d.token)
 }

@@ -197,7 +197,7 @@ func TestWhatAFullSocketDidNotTakeIsSentAfterItWasClosed(t *testing.T) {
 						break
 					}
 				}
-				if l.batches.socket(a).left == nil {
+				if l.batches.socket(a).leftover == nil {
 					t.Error("the socket took everything: this shows nothing")
 				}
 				if how == "shut" {
@@ -227,7 +227,7 @@ func TestWhatAFullSocketDidNotTakeIsSentAfterItWasClosed(t *testing.T) {
 func TestAnErrorBehindBytesIsToldAfterThem(t *testing.T) {
 	for _, size := range []int{1, pieceSize, pieceSize + 1} {
 		s := &Loop{}
-		s.batches.socket(5).left = &left{in: ahead{data: make([]byte, size), errno: unix.ECONNRESET}}
+		s.batches.socket(5).leftover = &leftover{in: prefetched{data: make([]byte, size), errno: unix.ECONNRESET}}
 		var got []syscall.Errno
 		total := 0
 		for range 3 {

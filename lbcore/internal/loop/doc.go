@@ -7,10 +7,10 @@
 //     be used again while an event for the old one is still queued. Each event carries a generation, so such an
 //     event is dropped.
 //   - Nothing blocks except for the one epoll_wait of an idle loop, which takes at most [MaxSleep]. The
-//     progress word is incremented before each.
+//     progress word moves before each, at most once in a millisecond.
 //   - Timers fire late by at most MaxSleep, never early, and cost no system call. Events that are ready when a
-//     timer is due are handled first. So after a pause of the loop, data that came in time does not count as
-//     late.
+//     timer is due are handled first, and after a standstill of the loop all timers wait 50 ms. So a peer that
+//     answers in time does not count as late.
 //   - No event, timer or deferred call allocates.
 //   - Bytes of a socket keep their order, although a busy round makes its reads and writes together (see
 //     batches).

@@ -86,7 +86,9 @@ type Loop struct {
 
 	epoll    int
 	wake     int // eventfd
+	rounds   atomic.Uint64
 	progress *uint64
+	reportAt time.Duration // when progress may be written again
 	origin   time.Time
 	now      time.Duration
 	entries  entries
@@ -98,22 +100,23 @@ type Loop struct {
 	stopped  bool
 	busy     bool        // there were events in the last round
 	sleeps   atomic.Bool // it waits in park
-	pulse    pulse
+	ticker   ticker
+	gate     timerGate
 
-	door  int             // an epoll descriptor that the runtime polls: see park
-	file  *os.File        // door
-	raw   syscall.RawConn // door
-	ajar  bool            // epoll is in door
-	look  func(uintptr) bool
-	found int           // events that look has found
-	errno syscall.Errno // of look
+	pollFD   int             // an epoll descriptor that the runtime polls: see park
+	file     *os.File        // of pollFD
+	raw      syscall.RawConn // of pollFD
+	polled   bool            // epoll is in pollFD
+	peekFunc func(uintptr) bool
+	found    int           // events that peek has found
+	errno    syscall.Errno // of peek
 
 	mu     sync.Mutex // guards posted and ended
 	posted []func()
 	ended  bool
 }
 
-// New makes a loop that counts its rounds in progress, if not nil.
+// New makes a loop that shows in progress, if not nil, that it makes rounds.
 func New(progress *uint64) (*Loop, error) {
 	if progress == nil {
 		progress = new(uint64)
@@ -129,12 +132,12 @@ func New(progress *uint64) (*Loop, error) {
 	if l.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
 		return nil, os.NewSyscallError("epoll_create1", err)
 	}
-	if l.door, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
+	if l.pollFD, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
 		Close(l.epoll)
 		return nil, os.NewSyscallError("epoll_create1", err)
 	}
-	_ = unix.SetNonblock(l.door, true) // otherwise NewFile would not let the runtime poll it
-	l.file, l.look = os.NewFile(uintptr(l.door), "epoll"), l.peek
+	_ = unix.SetNonblock(l.pollFD, true) // otherwise NewFile would not let the runtime poll it
+	l.file, l.peekFunc = os.NewFile(uintptr(l.pollFD), "epoll"), l.peek
 	if l.wake, err = unix.Eventfd(0, unix.EFD_NONBLOCK|unix.EFD_CLOEXEC); err != nil {
 		Close(l.epoll)
 		l.file.Close()
@@ -148,7 +151,7 @@ func New(progress *uint64) (*Loop, error) {
 		l.Discard()
 		return nil, err
 	}
-	if err := l.pulse.register(l); err != nil {
+	if err := l.ticker.register(l); err != nil {
 		l.Discard()
 		return nil, err
 	}
@@ -158,7 +161,7 @@ func New(progress *uint64) (*Loop, error) {
 
 // Discard closes a loop that will not run.
 func (l *Loop) Discard() {
-	l.Close(l.pulse.token)
+	l.Close(l.ticker.token)
 	l.batches.end()
 	l.file.Close()
 	Close(l.epoll)
@@ -188,7 +191,7 @@ func (l *Loop) Register(fd int, h Handler, t Trigger) (Token, error) {
 		l.free = append(l.free, i)
 		return 0, err
 	}
-	l.batches.socket(fd).known = true
+	l.batches.socket(fd).registered = true
 	return token, nil
 }
 
@@ -204,7 +207,7 @@ func (l *Loop) Resume(t Token, tr Trigger) {
 
 // Close closes a registered descriptor; its handler is not called again.
 func (l *Loop) Close(t Token) {
-	if e := l.lookup(t); e != nil && !l.owes(t, e) {
+	if e := l.lookup(t); e != nil && !l.deferClose(t, e) {
 		*l.batches.socket(int(e.fd)) = socket{}
 		Close(int(e.fd))
 		e.handler = nil
@@ -222,10 +225,33 @@ func (l *Loop) Remove(t Token) {
 	}
 }
 
-// Rounds is the progress word. It may be called from any goroutine.
-func (l *Loop) Rounds() uint64 { return atomic.LoadUint64(l.progress) }
+// EachHandler calls f with the handlers in n places of the loop's table, beginning at from. It reports whether there
+// are more places. f must register and close nothing.
+func (l *Loop) EachHandler(from, n int, f func(Handler)) (more bool) {
+	for i := from; i < min(from+n, int(l.entries.n)); i++ {
+		if h := l.entries.at(uint32(i)).handler; h != nil {
+			f(h)
+		}
+	}
+	return from+n < int(l.entries.n)
+}
 
-// Sleeps says whether the loop waits for something to do. It may be called from any goroutine.
+// Rounds returns how many rounds the loop has begun. It may be called from any goroutine.
+func (l *Loop) Rounds() uint64 { return l.rounds.Load() }
+
+// progressInterval is the shortest time between two changes of the progress word. The words of eight loops share a
+// cache line, which would otherwise move between their cores in each round.
+const progressInterval = time.Millisecond
+
+func (l *Loop) countRound() {
+	l.rounds.Add(1)
+	if l.now >= l.reportAt {
+		l.reportAt = l.now + progressInterval
+		atomic.AddUint64(l.progress, 1)
+	}
+}
+
+// Sleeps reports whether the loop waits for something to do. It may be called from any goroutine.
 func (l *Loop) Sleeps() bool { return l.sleeps.Load() }
 
 // Again makes the loop call the handler with Again in the next round, after other descriptors have had their
@@ -243,9 +269,10 @@ func (l *Loop) Post(f func()) bool {
 	if l.ended {
 		return false
 	}
-	l.posted = append(l.posted, f)
-	one := uint64(1)
-	_, _ = unix.Write(l.wake, (*[8]byte)(unsafe.Pointer(&one))[:])
+	if l.posted = append(l.posted, f); len(l.posted) == 1 { // otherwise the loop was woken already
+		one := uint64(1)
+		_, _, _ = unix.RawSyscall(unix.SYS_WRITE, uintptr(l.wake), uintptr(unsafe.Pointer(&one)), unsafe.Sizeof(one))
+	}
 	return true
 }
 
@@ -256,28 +283,24 @@ func (l *Loop) Run(ctx context.Context) error {
 	defer runtime.UnlockOSThread()
 	defer l.end()
 	defer context.AfterFunc(ctx, func() { l.Post(l.Stop) })()
-	put := uint32(0) // rounds in which timers were put off
 	for !l.stopped {
-		atomic.AddUint64(l.progress, 1)
+		l.countRound()
 		n, err := l.wait()
 		if err != nil {
 			return err
 		}
 		l.busy = n > 0
-		l.pulse.events += n
+		l.ticker.events += n
 		l.now = time.Since(l.origin)
 		l.readAhead(n)
 		for i := range l.events[:n] {
 			l.dispatch(&l.events[i])
 		}
 		l.runAgain()
-		// A full batch means that more events are waiting. They come before the timers. Otherwise, after a
-		// pause of the process, data that came in time would count as late.
-		if put++; n < batch || put > l.entries.n/batch+1 {
+		if l.gate.open(l.now, n == batch, l.entries.n/batch+1) {
 			l.Wheel.Advance(l.now)
-			put = 0
 		}
-		l.settle()
+		l.finishRound()
 	}
 	return nil
 }
@@ -291,8 +314,8 @@ func (l *Loop) dispatch(ev *unix.EpollEvent) {
 		return
 	}
 	if e := l.lookup(t); e != nil {
-		if left := l.batches.socket(int(e.fd)).left; left != nil && ev.Events&uint32(Writable) != 0 {
-			left.pay(int(e.fd))
+		if left := l.batches.socket(int(e.fd)).leftover; left != nil && ev.Events&uint32(Writable) != 0 {
+			left.flush(int(e.fd))
 		}
 		e.handler.Ready(Events(ev.Events))
 	}
@@ -331,11 +354,11 @@ func (l *Loop) runPosted() {
 	}
 }
 
-// nap is how many milliseconds a loop that has just been busy sleeps without telling Go's scheduler. Giving the
+// shortSleep is how many milliseconds a loop that has just been busy sleeps without telling Go's scheduler. Giving the
 // processor back and getting it again costs more than most requests. Other goroutines have a processor of their
 // own, since GOMAXPROCS is more than the number of loops; the garbage collector interrupts the sleep by a
 // signal.
-const nap = 2
+const shortSleep = 2
 
 // wait returns the number of events. It does not sleep while there is work left.
 func (l *Loop) wait() (int, error) {
@@ -343,21 +366,22 @@ func (l *Loop) wait() (int, error) {
 		n, _ := l.poll(0, unix.RawSyscall6)
 		return n, nil
 	}
-	sleep := l.Wheel.Next(time.Since(l.origin), MaxSleep)
+	now := time.Since(l.origin)
+	sleep := max(l.Wheel.Next(now, MaxSleep), l.gate.heldUntil-now)
 	ms := int((sleep + time.Millisecond - 1) / time.Millisecond)
 	if l.busy || ms == 0 {
-		_ = l.open(false) // if it fails, sleeping costs more, and the next sleep tries again
-		if ms > nap && l.pulse.beats() {
+		_ = l.setPolled(false) // if it fails, sleeping costs more, and the next sleep tries again
+		if ms > shortSleep && l.ticker.active() {
 			n, e := l.poll(-1, unix.RawSyscall6)
 			return n, failure(e)
 		}
-		n, e := l.poll(min(ms, nap), unix.RawSyscall6)
-		if n > 0 || ms <= nap || e != 0 {
+		n, e := l.poll(min(ms, shortSleep), unix.RawSyscall6)
+		if n > 0 || ms <= shortSleep || e != 0 {
 			return n, failure(e)
 		}
-		ms -= nap
+		ms -= shortSleep
 	}
-	l.pulse.rest()
+	l.ticker.stop()
 	return l.park(ms)
 }
 
@@ -369,13 +393,13 @@ func (l *Loop) park(ms int) (int, error) {
 	l.found, l.errno = 0, 0
 	l.sleeps.Store(true)
 	defer l.sleeps.Store(false)
-	err := l.open(true)
+	err := l.setPolled(true)
 	if err == nil {
-		err = l.pulse.once(time.Duration(ms) * time.Millisecond)
+		err = l.ticker.once(time.Duration(ms) * time.Millisecond)
 	}
 	if err == nil { // the thread that gets an event goes on with it: waking another one costs more than the round
 		runtime.UnlockOSThread()
-		err = l.raw.Read(l.look)
+		err = l.raw.Read(l.peekFunc)
 		runtime.LockOSThread()
 	}
 	if err != nil { // it cannot be polled here
@@ -384,20 +408,20 @@ func (l *Loop) park(ms int) (int, error) {
 	return l.found, failure(l.errno)
 }
 
-// open makes the runtime's poller watch the loop's events, or stops that. It must not watch them while the loop
+// setPolled makes the runtime's poller watch the loop's events, or stops that. It must not watch them while the loop
 // is busy: each event of a socket would wake another thread as well, which made a small request cost 1.4 times
 // as much.
-func (l *Loop) open(ajar bool) error {
-	if l.ajar == ajar {
+func (l *Loop) setPolled(ajar bool) error {
+	if l.polled == ajar {
 		return nil
 	}
 	op := unix.EPOLL_CTL_DEL
 	if ajar {
 		op = unix.EPOLL_CTL_ADD
 	}
-	err := unix.EpollCtl(l.door, op, l.epoll, &unix.EpollEvent{Events: unix.EPOLLIN})
+	err := unix.EpollCtl(l.pollFD, op, l.epoll, &unix.EpollEvent{Events: unix.EPOLLIN})
 	if err == nil {
-		l.ajar = ajar
+		l.polled = ajar
 	}
 	return err
 }
@@ -448,21 +472,21 @@ func (l *Loop) end() {
 	l.Discard()
 }
 
-// pulse wakes a busy loop every nap, so that its sleeps need no time limit. The kernel sets and clears a timer for each
+// ticker wakes a busy loop every shortSleep, so that its sleeps need no time limit. The kernel sets and clears a timer for each
 // limited sleep, which costs a virtual machine more than all else that a sleep does.
-type pulse struct {
+type ticker struct {
 	loop    *Loop
 	fd      int // a timerfd
 	token   Token
-	beating bool
+	running bool
 	sleeps  int // since the last rest
 	events  int // since the last beat, including the beat
 }
 
-// fewSleeps is the number of short sleeps that cost less than starting and stopping the pulse.
+// fewSleeps is the number of short sleeps that cost less than starting and stopping the ticker.
 const fewSleeps = 16
 
-func (p *pulse) register(l *Loop) error {
+func (p *ticker) register(l *Loop) error {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {
 		return os.NewSyscallError("timerfd_create", err)
@@ -474,38 +498,38 @@ func (p *pulse) register(l *Loop) error {
 	return err
 }
 
-// beats says whether the pulse will end a sleep, and starts it when the loop has been busy for some time.
-func (p *pulse) beats() bool {
-	if p.sleeps++; !p.beating && p.sleeps > fewSleeps {
+// active reports whether the ticker will end a sleep, and starts it when the loop has been busy for some time.
+func (p *ticker) active() bool {
+	if p.sleeps++; !p.running && p.sleeps > fewSleeps {
 		p.events = 0
-		p.beating = p.set(nap*time.Millisecond, nap*time.Millisecond) == nil
+		p.running = p.set(shortSleep*time.Millisecond, shortSleep*time.Millisecond) == nil
 	}
-	return p.beating
+	return p.running
 }
 
 // Ready handles a beat. If there was no other event, the loop is idle.
-func (p *pulse) Ready(Events) {
+func (p *ticker) Ready(Events) {
 	if p.events == 1 {
 		p.loop.busy = false
 	}
 	p.events = 0
 }
 
-// rest stops the pulse, since it must not wake an idle loop.
-func (p *pulse) rest() {
+// stop stops the ticker, since it must not wake an idle loop.
+func (p *ticker) stop() {
 	p.sleeps = 0
-	if p.beating {
-		p.beating = p.set(0, 0) != nil
+	if p.running {
+		p.running = p.set(0, 0) != nil
 	}
 }
 
 // once ends the next sleep after that time. It replaces a beat that was set before.
-func (p *pulse) once(after time.Duration) error {
-	p.events, p.beating = 0, false
+func (p *ticker) once(after time.Duration) error {
+	p.events, p.running = 0, false
 	return p.set(after, 0)
 }
 
-func (p *pulse) set(first, every time.Duration) error {
+func (p *ticker) set(first, every time.Duration) error {
 	t := unix.ItimerSpec{Interval: unix.NsecToTimespec(int64(every)), Value: unix.NsecToTimespec(int64(first))}
 	if _, _, errno := unix.RawSyscall6(unix.SYS_TIMERFD_SETTIME, uintptr(p.fd), 0, uintptr(unsafe.Pointer(&t)), 0, 0, 0); errno != 0 {
 		return os.NewSyscallError("timerfd_settime", errno)

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/tandem-lb/tandem/internal/testneed"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // running starts a loop and returns it with a way to call its methods.
@@ -248,7 +248,7 @@ func TestBusyLoopMovesItsProgressWordToo(t *testing.T) {
 			t.Cleanup(func() { Close(peer) })
 			var token Token
 			token, _ = l.Register(fd, handler(func(Events) {
-				if now := atomic.LoadUint64(&word); now != seen {
+				if now := l.Rounds(); now != seen {
 					seen, calls = now, 0
 				}
 				calls++
@@ -259,9 +259,14 @@ func TestBusyLoopMovesItsProgressWordToo(t *testing.T) {
 		}
 	})
 	wait(t, "many calls", func() bool { return total.Load() > 20_000 })
+	was := atomic.LoadUint64(&word)
+	wait(t, "progress", func() bool { return atomic.LoadUint64(&word) > was+2 })
 	do(func() {
+		if took := time.Since(l.Origin()); word > 1+uint64(took/progressInterval) {
+			t.Errorf("the word has moved %d times in %v", word, took)
+		}
 		if most > 2*batch {
-			t.Errorf("%d calls without progress, want at most %d", most, 2*batch)
+			t.Errorf("%d calls in one round, want at most %d", most, 2*batch)
 		}
 	})
 }
@@ -315,7 +320,7 @@ func TestConnectAcceptAndQuiet(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := unix.Bind(ln, sa); err != nil {
-			testneed.Missing(t, "address %s: %v; enable IPv6 with `sysctl net.ipv6.conf.lo.disable_ipv6=0`", ip, err)
+			testenv.Missing(t, "address %s: %v; enable IPv6 with `sysctl net.ipv6.conf.lo.disable_ipv6=0`", ip, err)
 		}
 		if err := unix.Listen(ln, 1); err != nil {
 			t.Fatal(err)

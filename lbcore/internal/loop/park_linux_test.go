@@ -20,14 +20,14 @@ func TestOnlyAnIdleLoopIsInTheRuntimesPoller(t *testing.T) {
 	}
 	idle, busy := false, true
 	l.Wheel.Set(new(Timer), timed(func() { // nothing has happened for longer than a nap
-		idle = l.ajar
+		idle = l.polled
 		l.Post(func() {
 			l.Post(func() { // the round before had an event, too
-				busy = l.ajar
+				busy = l.polled
 				l.Stop()
 			})
 		})
-	}), 10*nap*time.Millisecond)
+	}), 10*shortSleep*time.Millisecond)
 	if err := l.Run(context.Background()); err != nil {
 		t.Fatal(err)
 	}
@@ -43,13 +43,13 @@ func TestALoopThatCannotBeWatchedSleepsAllTheSame(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	door := l.door
-	l.door = l.wake // which is no epoll descriptor
+	door := l.pollFD
+	l.pollFD = l.wake // which is no epoll descriptor
 	l.Post(l.Stop)
 	if n, err := l.park(60_000); n != 1 || err != nil {
 		t.Errorf("%d events, %v; want the one that was posted", n, err)
 	}
-	l.door = door
+	l.pollFD = door
 	l.Discard()
 }
 
@@ -62,7 +62,7 @@ func TestThePulseBeatsWhileTheLoopIsBusy(t *testing.T) {
 	beaten, left := false, 4*fewSleeps
 	var work func()
 	work = func() { // one event a round, by another goroutine: each ends a sleep
-		beaten = beaten || l.pulse.beating
+		beaten = beaten || l.ticker.running
 		if left--; left > 0 {
 			go l.Post(work)
 		}
@@ -70,7 +70,7 @@ func TestThePulseBeatsWhileTheLoopIsBusy(t *testing.T) {
 	l.Post(work)
 	idle := true
 	l.Wheel.Set(new(Timer), timed(func() { // set for long after the work: without a beat nothing would end the last sleep
-		idle = !l.pulse.beating
+		idle = !l.ticker.running
 		l.Stop()
 	}), 500*time.Millisecond)
 	if err := l.Run(context.Background()); err != nil {
@@ -86,9 +86,9 @@ func TestALoopThatNeverRanLeavesNoDescriptorOpen(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	timer := l.pulse.fd
+	timer := l.ticker.fd
 	l.Discard()
 	if _, err := unix.FcntlInt(uintptr(timer), unix.F_GETFD, 0); err != unix.EBADF {
-		t.Errorf("the pulse's timer: %v, want %v", err, unix.EBADF)
+		t.Errorf("the ticker's timer: %v, want %v", err, unix.EBADF)
 	}
 }

@@ -16,7 +16,10 @@ type ring struct {
 	fd    int
 	maps  [][]byte // shared with the kernel
 	calls []ringCall
-	added uint32 // since the last run
+	// buffers has the buffer of each call. The kernel gets its address as a number, which the runtime does not know.
+	// This pointer keeps the buffer alive, and off the stack, which may move.
+	buffers []*byte
+	added   uint32 // since the last run
 
 	callTail, resultHead, resultTail *uint32
 	callMask, resultMask             uint32
@@ -63,13 +66,13 @@ const (
 
 // newRing makes a ring for size calls at a time, a power of two. Old kernels, containers and careful
 // administrators refuse it.
-func newRing(size uint32) (r *ring, err error) {
+func newRing(size uint32) (_ *ring, err error) {
 	var p ringSetup
 	fd, _, errno := unix.Syscall(unix.SYS_IO_URING_SETUP, uintptr(size), uintptr(unsafe.Pointer(&p)), 0)
 	if errno != 0 {
 		return nil, os.NewSyscallError("io_uring_setup", errno)
 	}
-	r = &ring{fd: int(fd)}
+	r := &ring{fd: int(fd), buffers: make([]*byte, p.calls)}
 	defer func() {
 		if err != nil {
 			r.close()
@@ -94,11 +97,11 @@ func newRing(size uint32) (r *ring, err error) {
 	for i := range p.calls {
 		*word(p.callAt.array + 4*i) = i // each place of the queue has its own call
 	}
-	return r, r.try()
+	return r, r.selfTest()
 }
 
-// try sends a byte to itself. Before Linux 5.6 there are rings, but they do not work for sockets.
-func (r *ring) try() error {
+// selfTest sends a byte to itself. Before Linux 5.6 there are rings, but they do not work for sockets.
+func (r *ring) selfTest() error {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return os.NewSyscallError("socketpair", err)
@@ -110,7 +113,7 @@ func (r *ring) try() error {
 	r.add(ringSend, int32(ends[0]), moved[:1], 0)
 	r.add(ringReceive, int32(ends[1]), moved[1:], 1)
 	if errno := r.run(func(int, int32) {}); errno != 0 || moved[1] != 1 {
-		return errors.New("io_uring: the kernel does not send and receive by it")
+		return errors.New("io_uring: this kernel does not support it for sockets")
 	}
 	return nil
 }
@@ -131,10 +134,12 @@ func (r *ring) close() {
 	Close(r.fd)
 }
 
-// add adds a call for the next run. buf must stay where it is until then.
+// add adds a call for the next run.
 func (r *ring) add(op uint8, fd int32, buf []byte, number int) {
-	r.calls[(*r.callTail+r.added)&r.callMask] = ringCall{
-		op: op, fd: fd, buf: uint64(uintptr(unsafe.Pointer(unsafe.SliceData(buf)))), size: uint32(len(buf)),
+	i := (*r.callTail + r.added) & r.callMask
+	r.buffers[i] = unsafe.SliceData(buf)
+	r.calls[i] = ringCall{
+		op: op, fd: fd, buf: uint64(uintptr(unsafe.Pointer(r.buffers[i]))), size: uint32(len(buf)),
 		flags: unix.MSG_DONTWAIT | unix.MSG_NOSIGNAL, number: uint64(number),
 	}
 	r.added++

@@ -113,6 +113,21 @@ func swap(port uint16) uint16 {
 // if it is connected already, and EINPROGRESS if an event will report the result. After any other errno, the
 // socket is closed and fd is -1.
 func Connect(to netip.AddrPort, userTimeoutMs int) (fd int, errno syscall.Errno) {
+	if fd, errno = Socket(to); errno != 0 {
+		return -1, errno
+	}
+	SetInt(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1)
+	SetInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, userTimeoutMs)
+	SetInt(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1)
+	if errno = ConnectSocket(fd, to); errno != 0 && errno != unix.EINPROGRESS {
+		Close(fd)
+		return -1, errno
+	}
+	return fd, errno
+}
+
+// Socket makes a non-blocking TCP socket for a connection to an address.
+func Socket(to netip.AddrPort) (fd int, errno syscall.Errno) {
 	family := uintptr(unix.AF_INET)
 	if to.Addr().Is6() {
 		family = unix.AF_INET6
@@ -121,25 +136,29 @@ func Connect(to netip.AddrPort, userTimeoutMs int) (fd int, errno syscall.Errno)
 	if e != 0 {
 		return -1, e
 	}
-	fd = int(r)
-	SetInt(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1)
-	SetInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, userTimeoutMs)
-	SetInt(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1)
-	if family == unix.AF_INET {
-		sa := unix.RawSockaddrInet4{Family: unix.AF_INET, Port: swap(to.Port()), Addr: to.Addr().As4()}
-		_, _, e = unix.RawSyscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(&sa)), unsafe.Sizeof(sa))
-	} else {
-		sa := unix.RawSockaddrInet6{Family: unix.AF_INET6, Port: swap(to.Port()), Addr: to.Addr().As16()}
-		_, _, e = unix.RawSyscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(&sa)), unsafe.Sizeof(sa))
-	}
-	if e != 0 && e != unix.EINPROGRESS {
-		Close(fd)
-		return -1, e
-	}
-	return fd, e
+	return int(r), 0
 }
 
-// ConnectUnix does the same for the path of a Unix socket. Such a connection is made at once, or not at all.
+// ConnectSocket begins to connect a Socket. After EINPROGRESS, an event reports the result.
+func ConnectSocket(fd int, to netip.AddrPort) (errno syscall.Errno) {
+	if to.Addr().Is6() {
+		sa := unix.RawSockaddrInet6{Family: unix.AF_INET6, Port: swap(to.Port()), Addr: to.Addr().As16()}
+		_, _, errno = unix.RawSyscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(&sa)), unsafe.Sizeof(sa))
+		return errno
+	}
+	sa := unix.RawSockaddrInet4{Family: unix.AF_INET, Port: swap(to.Port()), Addr: to.Addr().As4()}
+	_, _, errno = unix.RawSyscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(&sa)), unsafe.Sizeof(sa))
+	return errno
+}
+
+// Disconnect resets the connection of a Socket, which can then connect again (connect(2)).
+func Disconnect(fd int) syscall.Errno {
+	sa := unix.RawSockaddr{Family: unix.AF_UNSPEC}
+	_, _, errno := unix.RawSyscall(unix.SYS_CONNECT, uintptr(fd), uintptr(unsafe.Pointer(&sa)), unsafe.Sizeof(sa))
+	return errno
+}
+
+// ConnectUnix is Connect for the path of a Unix socket. Such a connection is made at once, or not at all.
 // errno is EAGAIN while the program that listens there has no room for another one.
 func ConnectUnix(path string) (fd int, errno syscall.Errno) {
 	r, _, e := unix.RawSyscall(unix.SYS_SOCKET, unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
@@ -188,6 +207,24 @@ func Unacknowledged(fd int) (waited, rtt time.Duration) {
 		return 0, 0
 	}
 	return time.Duration(info.Last_ack_recv) * time.Millisecond, time.Duration(info.Rtt) * time.Microsecond
+}
+
+// Moved returns how many bytes the peer of a TCP socket has sent or acknowledged so far.
+func Moved(fd int) int64 {
+	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+	if err != nil {
+		return 0
+	}
+	return int64(info.Bytes_acked + info.Bytes_received)
+}
+
+// Buffered returns how much memory the kernel uses for the bytes that wait in a socket, in both directions.
+func Buffered(fd int) int64 {
+	var info [unix.SK_MEMINFO_VARS]uint32
+	size := uint32(unsafe.Sizeof(info))
+	_, _, _ = unix.RawSyscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_SOCKET, unix.SO_MEMINFO, uintptr(unsafe.Pointer(&info)), uintptr(unsafe.Pointer(&size)), 0)
+	// A Unix socket has no queue for sending, but is charged for what its peer has not read.
+	return int64(info[unix.SK_MEMINFO_RMEM_ALLOC]) + int64(max(info[unix.SK_MEMINFO_WMEM_QUEUED], info[unix.SK_MEMINFO_WMEM_ALLOC]))
 }
 
 // LocalAddr returns the address that the peer has connected to.

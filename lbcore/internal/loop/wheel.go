@@ -19,7 +19,7 @@ type Timer struct {
 	owner      Expirer
 }
 
-// Active says whether the timer is set.
+// Active reports whether the timer is set.
 func (t *Timer) Active() bool { return t.next != nil }
 
 // Wheel is a hashed timer wheel: setting and stopping cost a few pointer writes

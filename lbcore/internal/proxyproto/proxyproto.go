@@ -35,7 +35,7 @@ var (
 	ErrNone     = errors.New("no PROXY header")
 	ErrVersion1 = errors.New("malformed PROXY header of version 1")
 	ErrVersion2 = errors.New("malformed PROXY header of version 2")
-	ErrFamily   = errors.New("PROXY header of something else than TCP")
+	ErrFamily   = errors.New("PROXY header for a protocol other than TCP")
 	ErrLong     = errors.New("PROXY header too long")
 )
 
@@ -56,7 +56,7 @@ func Parse(b []byte) (h Header, n int, err error) {
 	return h, 0, ErrNone
 }
 
-// begins says whether b begins with s, as far as b goes.
+// begins reports whether b begins with s, as far as b goes.
 func begins(b, s []byte) bool {
 	n := min(len(b), len(s))
 	return bytes.Equal(b[:n], s[:n])

@@ -1,0 +1,304 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"os/user"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+	"unicode"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/daemon/apply"
+	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
+)
+
+// The bounds of --confirm.
+const (
+	minConfirm = time.Second
+	maxConfirm = 24 * time.Hour
+)
+
+// applying is one run of a command that changes the version of the configuration.
+type applying struct {
+	clientFlags
+	order rollout.Order
+	out   io.Writer
+	notes []string
+}
+
+// applyOutput is what those commands print with --json.
+type applyOutput struct {
+	rollout.Result
+	Away  []string `json:"away"`
+	Notes []string `json:"notes"`
+	Error string   `json:"error,omitempty"`
+}
+
+func (a *applying) addFlags(cmd *cobra.Command) {
+	a.add(cmd)
+	f := cmd.Flags()
+	f.DurationVar(&a.order.Confirm, "confirm", 0, "go back after this time, 1s to 24h, unless 'tandem confirm' follows")
+	f.BoolVar(&a.order.DryRun, "dry-run", false, "only show what would change, and have each balancer check it")
+	f.BoolVar(&a.order.Force, "force", false, "overwrite changes of other balancers, accept pools without backends, and restart without a spare")
+}
+
+func newApply() *cobra.Command {
+	var a applying
+	cmd := &cobra.Command{
+		Use:     "apply [FILE]",
+		Short:   "make a configuration that of all balancers, or of none",
+		GroupID: groupControl,
+		Args:    cobra.MaximumNArgs(1),
+		Long: `Make FILE, and the certificates, keys and pages that it names, the configuration of all
+balancers. Without FILE it is the file of the balancer on this host, as it is on disk now.
+
+Each balancer checks it first. Then it takes effect on the backups, and on the active one
+when those serve with it. If a change needs a restart, they restart one after the other and
+lose no request. If any step fails, all go back. A balancer that is away gets the version
+when it returns.
+
+Each balancer's own file must say apply = true in [cluster], as 'tandem init' writes it.`,
+		Example: `  sudo tandem apply
+  sudo tandem apply --dry-run new.toml
+  sudo tandem apply --confirm 5m
+  sudo certbot renew --deploy-hook 'tandem apply'`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return a.run(cmd, true, func(client *apply.Client, c *rollout.Coordinator) (rollout.Result, error) {
+				return a.file(c, cmp.Or(strings.Join(args, ""), client.File), client.File)
+			})
+		},
+	}
+	a.addFlags(cmd)
+	return cmd
+}
+
+// file applies a file to the balancers, one of which has its configuration at home.
+func (a *applying) file(c *rollout.Coordinator, file, home string) (rollout.Result, error) {
+	b, notes, err := config.Collect(file, home)
+	if err != nil {
+		return rollout.Result{}, err
+	}
+	for _, note := range notes {
+		a.note(note)
+	}
+	if a.order.Bundle, err = json.Marshal(b); err != nil {
+		return rollout.Result{}, err
+	}
+	a.order.Sum = b.Sum()
+	if os.Getenv("RENEWED_LINEAGE") != "" { // certbot sets it for its deploy hook
+		a.order.Note = "certbot"
+	}
+	r, err := c.Apply(a.order)
+	kept, _ := os.ReadFile(home + apply.RejectedSuffix) // usually there is none
+	if own, _ := os.ReadFile(file); err != nil && bytes.Equal(kept, b.Text) && !bytes.Equal(own, b.Text) && file == home {
+		err = fmt.Errorf("%w\nthe file that was refused is kept as %s", err, home+apply.RejectedSuffix)
+	}
+	return r, err
+}
+
+func newRollback() *cobra.Command {
+	var a applying
+	cmd := &cobra.Command{
+		Use:     "rollback [N]",
+		Short:   "apply an earlier version of the configuration",
+		GroupID: groupControl,
+		Args:    cobra.MaximumNArgs(1),
+		Long: `Apply version N of 'tandem history' again, with the certificates and other files that it had.
+It becomes a new version, by the steps of 'tandem apply'. Without N it is the version before
+the newest. While a version waits for 'tandem confirm', that one is undone.`,
+		Example: "  sudo tandem rollback\n  sudo tandem rollback 7",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			number := 0
+			for _, arg := range args {
+				var err error
+				if number, err = strconv.Atoi(arg); err != nil || number < 1 {
+					return usage("%q is not the number of a version; 'tandem history' lists them", arg)
+				}
+			}
+			return a.run(cmd, true, func(_ *apply.Client, c *rollout.Coordinator) (rollout.Result, error) {
+				return c.Rollback(number, a.order)
+			})
+		},
+	}
+	a.addFlags(cmd)
+	return cmd
+}
+
+func newConfirm() *cobra.Command {
+	var a applying
+	cmd := &cobra.Command{
+		Use:     "confirm",
+		Short:   "keep the configuration that was applied with --confirm",
+		GroupID: groupControl,
+		Args:    cobra.NoArgs,
+		Long: `Keep the version that 'tandem apply --confirm' has put into effect, so that the balancers do not
+go back. It works on any balancer.`,
+		Example: "  sudo tandem confirm",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.run(cmd, false, func(_ *apply.Client, c *rollout.Coordinator) (rollout.Result, error) { return c.Confirm() })
+		},
+	}
+	a.add(cmd)
+	return cmd
+}
+
+type coordination func(*apply.Client, *rollout.Coordinator) (rollout.Result, error)
+
+// run carries out a command. The first signal makes the balancers go back, and the second one ends the command.
+func (a *applying) run(cmd *cobra.Command, needsAll bool, do coordination) error {
+	if c := a.order.Confirm; cmd.Flags().Changed("confirm") && (c < minConfirm || c > maxConfirm) {
+		return usage("--confirm %v: the time must be between 1s and 24h", c)
+	}
+	ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	defer stop()
+	context.AfterFunc(ctx, stop)
+	a.out = cmd.OutOrStdout()
+	return a.coordinate(ctx, needsAll, do)
+}
+
+// coordinate finds the balancers, calls do, and prints the result.
+func (a *applying) coordinate(ctx context.Context, needsAll bool, do coordination) error {
+	a.order.ID, a.order.User = rand.Text(), operator()
+	out := applyOutput{Away: []string{}}
+	client, err := apply.Connect(ctx, a.socket, a.printLine)
+	if err != nil {
+		return err
+	}
+	c, err := client.Coordinator(needsAll)
+	if err == nil {
+		out.Away = append(out.Away, client.Away...)
+		out.Result, err = do(client, c)
+	}
+	if a.json {
+		out.Notes, out.Balancers = append([]string{}, a.notes...), append([]rollout.Plan{}, out.Balancers...)
+		if err != nil {
+			out.Error = err.Error()
+		}
+		return cmp.Or(printJSON(a.out, out), err)
+	}
+	if err != nil {
+		return err
+	}
+	a.printLine(out.Message)
+	for _, node := range out.Away {
+		a.printLine(node + " is away, and gets the current version when it returns")
+	}
+	return nil
+}
+
+func (a *applying) printLine(line string) {
+	if !a.json {
+		fmt.Fprintln(a.out, printable(line))
+	}
+}
+
+func (a *applying) note(text string) {
+	a.notes = append(a.notes, text)
+	a.printLine("note: " + text)
+}
+
+// printable keeps what a file or another machine says from controlling the terminal.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) && r != '\n' && r != '\t' {
+			return '·'
+		}
+		return r
+	}, text)
+}
+
+// operator returns who runs the command: the user who called sudo, if there is one.
+func operator() string {
+	name := strconv.Itoa(os.Getuid())
+	if u, err := user.Current(); err == nil {
+		name = u.Username
+	}
+	return cmp.Or(os.Getenv("SUDO_USER"), name)
+}
+
+// historyOutput is what 'tandem history --json' prints.
+type historyOutput struct {
+	Node      string            `json:"node"`
+	Versions  []rollout.Version `json:"versions"` // the newest first
+	Trial     *rollout.Version  `json:"trial,omitempty"`
+	ConfirmBy time.Time         `json:"confirm_by,omitzero"`
+	ByHand    bool              `json:"changed_by_hand"` // what is in effect is not the newest version
+}
+
+func newHistory() *cobra.Command {
+	var opts clientFlags
+	cmd := &cobra.Command{
+		Use:     "history",
+		Short:   "list the versions of the configuration",
+		GroupID: groupShow,
+		Args:    cobra.NoArgs,
+		Long: fmt.Sprintf(`List the last %d versions that 'tandem apply' has made, the newest first: when, by whom, and
+what changed. 'tandem rollback' takes their numbers.`, rollout.MaxVersions),
+		Example: "  sudo tandem history",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			client, err := apply.Connect(cmd.Context(), opts.socket, nil)
+			if err != nil {
+				return err
+			}
+			l, err := client.Ledger()
+			if err != nil {
+				return err
+			}
+			h := historyOutput{Node: l.Node, Versions: append([]rollout.Version{}, l.Line.Versions...)}
+			slices.Reverse(h.Versions)
+			if l.Trial != nil {
+				h.Trial, h.ConfirmBy = new(l.Trial.Line.Head()), l.Trial.ConfirmBy
+			}
+			h.ByHand = len(h.Versions) > 0 && l.Trial == nil && l.Want == nil && l.InEffect != l.Line.Head().Sum
+			if opts.json {
+				return printJSON(cmd.OutOrStdout(), h)
+			}
+			_, err = io.WriteString(cmd.OutOrStdout(), printable(h.text(time.Now())))
+			return err
+		},
+	}
+	opts.add(cmd)
+	return cmd
+}
+
+func (h *historyOutput) text(now time.Time) string {
+	var b strings.Builder
+	write := func(v rollout.Version, state string) {
+		words := []string{v.Time.Local().Format("2006-01-02 15:04:05"), strings.TrimSpace(v.User + " on " + v.Node), v.Note, state}
+		fmt.Fprintf(&b, "%-3d %s\n", v.Number, strings.Join(slices.DeleteFunc(words, func(w string) bool { return w == "" }), "  "))
+		for _, change := range v.Changes {
+			fmt.Fprintf(&b, "      %s\n", change)
+		}
+	}
+	newest := "(in effect)"
+	switch {
+	case h.Trial != nil && h.ConfirmBy.IsZero():
+		newest = ""
+		write(*h.Trial, "(being applied)")
+	case h.Trial != nil:
+		newest = ""
+		write(*h.Trial, fmt.Sprintf("(in effect, and undone in %v without 'tandem confirm')", max(0, h.ConfirmBy.Sub(now).Round(time.Second))))
+	case h.ByHand:
+		newest = "(changed by hand on " + h.Node + " since then)"
+	case len(h.Versions) == 0:
+		return "there is no version yet; 'tandem apply' makes the first\n"
+	}
+	for _, v := range h.Versions {
+		write(v, newest)
+		newest = ""
+	}
+	return b.String()
+}

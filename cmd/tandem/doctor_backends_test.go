@@ -1,0 +1,35 @@
+package main
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/tools/doctor"
+	"github.com/tandem-lb/tandem/lbcore/check"
+)
+
+func TestDoctorTriesOnlyBareChecksOfTCPServices(t *testing.T) {
+	at := netip.MustParseAddrPort
+	var c config.Config
+	add := func(name, mode string, q check.Question, backends ...settings.StaticBackend) {
+		c.Frontends = append(c.Frontends, settings.Frontend{Pool: name, Mode: mode})
+		c.Pools = append(c.Pools, config.Pool{Pool: settings.Pool{Name: name, Check: settings.Check{Question: q}}, Members: settings.Members{Backends: backends}})
+	}
+	one, bare := settings.StaticBackend{Addr: at("127.0.0.1:1")}, check.Question{Kind: check.TCP}
+	add("db", "tcp", bare, one, settings.StaticBackend{Host: "db.test", Port: 2}, settings.StaticBackend{Addr: at("127.0.0.1:3"), Unchecked: true})
+	add("port", "forward", check.Question{Kind: check.TCP, Port: 9}, one)
+	add("web", "http", bare, one)
+	add("good", "tcp", check.Question{Kind: check.MySQL}, one)
+	running := &doctor.Running{Backends: map[string][]netip.AddrPort{"db": {one.Addr, at("127.0.0.1:3"), at("127.0.0.2:2"), {}}}}
+	for r, want := range map[*doctor.Running]string{
+		nil:     "[{db 127.0.0.1 1} {port 127.0.0.1 9} {db db.test 2}]",
+		running: "[{db 127.0.0.1 1} {port 127.0.0.1 9} {db 127.0.0.2 2}]",
+	} {
+		if got := fmt.Sprint(bareChecks(&c, r)); got != want {
+			t.Errorf("%s, want %s", got, want)
+		}
+	}
+}

@@ -1,0 +1,61 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/tandem-lb/tandem/internal/admin/api/trace"
+	"github.com/tandem-lb/tandem/internal/admin/api/trouble"
+	"github.com/tandem-lb/tandem/internal/admin/web"
+	"github.com/tandem-lb/tandem/internal/daemon/acme"
+	"github.com/tandem-lb/tandem/internal/test/pinned"
+	"github.com/tandem-lb/tandem/internal/tools/doctor"
+	"github.com/tandem-lb/tandem/internal/tools/importer"
+	"github.com/tandem-lb/tandem/internal/tools/rehearse"
+)
+
+// commandLines lists each command, and each flag with its letter, type and default.
+func commandLines() (lines []string) {
+	eachCommand(newRoot(), func(c *cobra.Command) {
+		lines = append(lines, c.CommandPath())
+		c.Flags().VisitAll(func(f *pflag.Flag) {
+			lines = append(lines, fmt.Sprintf("%s --%s %q %s %q %q", c.CommandPath(), f.Name, f.Shorthand, f.Value.Type(), f.DefValue, f.NoOptDefVal))
+		})
+	})
+	return lines
+}
+
+func TestReleasedCommandsAndFlagsAreStillThere(t *testing.T) {
+	t.Setenv("TANDEM_SOCKET", "")
+	released, err := os.ReadFile("testdata/5ffb9af-commands.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	now := commandLines()
+	for line := range strings.Lines(string(released)) {
+		// That release showed no default here, and refused to run without a value.
+		line = strings.Replace(line, `tandem leave --socket "" string ""`, `tandem leave --socket "" string "/run/tandem/control.sock"`, 1)
+		if !slices.Contains(now, strings.TrimSpace(line)) {
+			t.Errorf("gone or different: %s", line)
+		}
+	}
+	if got := []int{exitDone, exitFailed, exitUsage, exitUnreachable}; !slices.Equal(got, []int{0, 1, 2, 3}) {
+		t.Errorf("the exit codes are %v", got)
+	}
+}
+
+// The types of the control socket are pinned in package control.
+func TestReleasedJSONOfCommandsIsWrittenAsBefore(t *testing.T) {
+	pinned.Check(t, "testdata/5ffb9af.json", map[string]any{
+		"backends": backendList{}, "doctor": doctor.Finding{}, "import": importer.Result{}, "logs": nodeLine{},
+		"members --watch": memberChange{}, "rehearse": rehearse.Report{}, "reload --node all": nodeReload{}, "route": trace.Result{},
+		"version":       build{},
+		"page: trouble": trouble.Trouble{}, "page: command": web.Command{}, "certificates": acme.CertStore{},
+	})
+}

@@ -1,0 +1,163 @@
+package quorum
+
+import (
+	"bytes"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"slices"
+	"time"
+)
+
+// A datagram, with numbers in network byte order, times in nanoseconds, and a length byte before each name:
+//
+//	request   "TQ" 1 'r'  voter group node  boot(8) sent(8)  ticket(8) wish(1)   lease(8) list(8)  tag(16)
+//	vote      "TQ" 1 'v'  voter group node  boot(8) sent(8)  ticket(8) answer(1) holder            tag(16)
+//
+// The tag is the first half of the HMAC-SHA256 of all that precedes it, under the voter's key.
+const (
+	requestMagic = "TQ\x01r"
+	voteMagic    = "TQ\x01v"
+	tagLen       = 16
+
+	// MaxDatagram bounds a sealed request or vote, in bytes.
+	MaxDatagram = len(voteMagic) + 4*(1+MaxNameLen) + 3*8 + 1 + tagLen
+)
+
+// Why a datagram is refused.
+var (
+	ErrFormat = errors.New("not a well-formed request or vote")
+	ErrTag    = errors.New("request or vote sealed with another key, or altered")
+)
+
+// Key derives a voter's key, of 32 bytes, from a balancer key. Neither that key nor another voter's follows from it.
+func Key(balancerKey []byte, voter string) []byte {
+	return sum(balancerKey, []byte("tandem voter key\x00"+voter))
+}
+
+// Digest returns a number that tells lists of voters apart, whatever their order.
+func Digest(voters []string) uint64 {
+	var b []byte
+	for _, name := range slices.Sorted(slices.Values(voters)) {
+		b = appendName(b, name)
+	}
+	digest := sha256.Sum256(b)
+	return binary.BigEndian.Uint64(digest[:])
+}
+
+// IsRequest reports whether b claims to be a request. No advert, question or hello of package election does.
+func IsRequest(b []byte) bool { return bytes.HasPrefix(b, []byte(requestMagic)) }
+
+// IsVote reports whether b claims to be a vote.
+func IsVote(b []byte) bool { return bytes.HasPrefix(b, []byte(voteMagic)) }
+
+// Seal returns the datagram of a request that a Candidate made. key is that of r.Voter.
+func (r Request) Seal(key []byte) []byte {
+	b := append(r.begin(requestMagic, r.Ticket), byte(r.Wish))
+	b = binary.BigEndian.AppendUint64(b, uint64(r.Lease))
+	return seal(binary.BigEndian.AppendUint64(b, r.List), key)
+}
+
+// Seal returns the datagram of a vote that a Voter made. key is the one that opened the request.
+func (v Vote) Seal(key []byte) []byte {
+	b := append(v.begin(voteMagic, v.Ticket), byte(v.Answer))
+	return seal(appendName(b, v.Holder), key)
+}
+
+// OpenRequest reads a request that is sealed with one of this voter's keys, and returns that key for the vote.
+func OpenRequest(b []byte, keys [][]byte) (Request, []byte, error) {
+	d := newDecoder(b, requestMagic)
+	r := Request{Round: d.round(), Ticket: d.number(), Wish: Wish(d.take(1)[0]), Lease: time.Duration(d.number()), List: d.number()}
+	if !d.atTag() || r.Wish >= numWishes || r.Lease < MinLease || r.Lease > MaxLease {
+		return Request{}, nil, ErrFormat
+	}
+	key := sealedWith(b, keys)
+	if key == nil {
+		return Request{}, nil, ErrTag
+	}
+	return r, key, nil
+}
+
+// OpenVote reads a vote. keys has the keys of each voter by its name; only those of the voter that the vote names are
+// tried.
+func OpenVote(b []byte, keys map[string][][]byte) (Vote, error) {
+	d := newDecoder(b, voteMagic)
+	v := Vote{Round: d.round(), Ticket: d.number(), Answer: Answer(d.take(1)[0]), Holder: d.name()}
+	if !d.atTag() || v.Answer >= numAnswers || len(v.Holder) > MaxNameLen {
+		return Vote{}, ErrFormat
+	}
+	if sealedWith(b, keys[v.Voter]) == nil {
+		return Vote{}, ErrTag
+	}
+	return v, nil
+}
+
+// begin returns what requests and votes have in common.
+func (r Round) begin(magic string, ticket uint64) []byte {
+	b := append(make([]byte, 0, MaxDatagram), magic...)
+	for _, name := range []string{r.Voter, r.Group, r.Node} {
+		b = appendName(b, name)
+	}
+	for _, n := range []uint64{r.Boot, uint64(r.Sent), ticket} {
+		b = binary.BigEndian.AppendUint64(b, n)
+	}
+	return b
+}
+
+func appendName(b []byte, name string) []byte { return append(append(b, byte(len(name))), name...) }
+
+func isName(s string) bool { return s != "" && len(s) <= MaxNameLen }
+
+func sum(key, b []byte) []byte {
+	mac := hmac.New(sha256.New, key)
+	mac.Write(b)
+	return mac.Sum(nil)
+}
+
+func seal(b, key []byte) []byte { return append(b, sum(key, b)[:tagLen]...) }
+
+// sealedWith returns the key that made the tag at the end of b, or nil. An empty key opens nothing.
+func sealedWith(b []byte, keys [][]byte) []byte {
+	body, tag := b[:len(b)-tagLen], b[len(b)-tagLen:]
+	for _, key := range keys {
+		if len(key) > 0 && hmac.Equal(sum(key, body)[:tagLen], tag) {
+			return key
+		}
+	}
+	return nil
+}
+
+// decoder reads fields in order. Beyond the end it returns zeros, and remembers the fault.
+type decoder struct {
+	rest []byte
+	bad  bool
+}
+
+func newDecoder(b []byte, magic string) *decoder {
+	rest, ok := bytes.CutPrefix(b, []byte(magic))
+	return &decoder{rest: rest, bad: !ok}
+}
+
+func (d *decoder) take(n int) []byte {
+	if n > len(d.rest) {
+		d.bad = true
+		return make([]byte, n)
+	}
+	field := d.rest[:n]
+	d.rest = d.rest[n:]
+	return field
+}
+
+func (d *decoder) number() uint64 { return binary.BigEndian.Uint64(d.take(8)) }
+
+func (d *decoder) name() string { return string(d.take(int(d.take(1)[0]))) }
+
+func (d *decoder) round() Round {
+	r := Round{Voter: d.name(), Group: d.name(), Node: d.name(), Boot: d.number(), Sent: time.Duration(d.number())}
+	d.bad = d.bad || !isName(r.Voter) || !isName(r.Group) || !isName(r.Node) || r.Boot == 0 || r.Sent <= 0
+	return r
+}
+
+// atTag reports whether all fields were sound, and only the tag is left.
+func (d *decoder) atTag() bool { return !d.bad && len(d.rest) == tagLen }

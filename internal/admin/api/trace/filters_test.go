@@ -1,0 +1,40 @@
+package trace_test
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/admin/api/trace"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/lbcore/route"
+)
+
+func TestFiltersAndHiddenRulesAreListed(t *testing.T) {
+	admin := []string{"/admin"}
+	routes := []settings.Routes{{
+		Frontend: "f", Listen: ":80", Pool: "web",
+		Rules: []route.Rule{{Name: "api", Hosts: []string{"api"}, Pool: "api"}, {Name: "admin", Prefixes: admin, Auth: "staff"}},
+		Filters: []route.Filter{
+			{Rule: route.Rule{Name: "office", Prefixes: admin}, Allow: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}},
+			{Rule: route.Rule{Name: "key", SetRequest: [][2]string{{"X-Key", "secret"}}}},
+		},
+	}}
+	const both = "[{office [allows only 10.0.0.0/8]} {key [sets request header X-Key]}]"
+	for _, tc := range []struct{ url, from, want string }{
+		{"http://api/", "", "pool 0 [{key [sets request header X-Key]}] []"},
+		{"http://api/admin", "10.0.0.1", "pool 0 " + both + " [rule api hides the password of rule admin"},
+		{"http://www/admin", "10.0.0.1", "pool 0 " + both + " []"},
+		{"http://www/admin", "192.0.2.1", "refused 403 " + both},
+		{"http://api//admin", "", "refused 400"},
+	} {
+		a, err := trace.Explain(routes, trace.Query{URL: tc.url, From: tc.from})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := fmt.Sprintf("%s %d %v %v", a.Outcome, a.Status, a.Filters, a.Warnings); !strings.HasPrefix(got, tc.want) {
+			t.Errorf("%s from %q: %s, want %s", tc.url, tc.from, got, tc.want)
+		}
+	}
+}

@@ -1,0 +1,143 @@
+package trouble
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
+const sameFile = "put the same files on all balancers: tandem apply, on the one that has the right ones; or copy them, then: tandem reload --node all"
+
+// Differences returns the problems that come from differences between the balancers, the worst first.
+func Differences(c status.Cluster) []Trouble {
+	f := &finder{c: c}
+	f.differences()
+	return f.all
+}
+
+// Certificates returns the problems with the certificates that the balancers have from files.
+func Certificates(c status.Cluster) []Trouble {
+	f := &finder{c: c}
+	f.expiring()
+	return f.all
+}
+
+// Files returns the problems with the balancers' configurations on disk.
+func Files(c status.Cluster) []Trouble {
+	f := &finder{c: c}
+	f.files()
+	return f.all
+}
+
+// fresh returns the balancers whose reports are recent.
+func (f *finder) fresh() []status.NodeView {
+	return slices.DeleteFunc(slices.Clone(f.c.Nodes), func(v status.NodeView) bool { return !v.Fresh() })
+}
+
+// differences looks for what one balancer serves and another would not, and for other settings that differ.
+func (f *finder) differences() {
+	said := f.gaps()
+	var (
+		differ, more bool
+		named        []string
+		versions     []string
+		notCompared  []string
+	)
+	for _, v := range f.fresh() {
+		s := v.Status
+		if !slices.Contains(versions, s.Version) {
+			versions = append(versions, s.Version)
+		}
+		differ = differ || len(s.Config.Others) > 0
+		if v.Node != f.c.Node { // the answering balancer has compared itself with all
+			continue
+		}
+		notCompared = s.Config.NotCompared
+		for _, d := range s.Config.Differences {
+			more = more || d.More
+			for _, what := range d.What {
+				if !slices.Contains(named, what) {
+					named = append(named, what)
+				}
+			}
+		}
+	}
+	compared := len(named) > 0
+	named = slices.DeleteFunc(named, func(what string) bool { return said[what] })
+	if len(named) > maxNames {
+		named, more = named[:maxNames], true
+	}
+	if more {
+		named = append(named, "there is more")
+	}
+	switch {
+	case len(named) > 0:
+		f.add(false, sameFile, "The balancers have different configurations: %s.", strings.Join(named, "; "))
+	case differ && !compared && len(versions) == 1:
+		f.add(false, sameFile, "The balancers have different configurations.")
+	}
+	switch {
+	case len(versions) > 1 && (len(notCompared) > 0 || differ && !compared): // one new key is enough to make the hashes differ
+		f.add(false, "finish the upgrade", "The balancers run different versions (%s), so their configurations are not compared.", strings.Join(versions, ", "))
+	case len(notCompared) > 0: // builds without the repository have the same name
+		f.add(false, "finish the upgrade; if there is none, compare the balancer keys: tandem doctor", "The balancers run different versions or have different keys, so the configuration of %s is not compared.", names(notCompared))
+	}
+}
+
+// gaps reports what a balancer lacks to serve another one's clients, and returns the clauses that it has used.
+func (f *finder) gaps() (said map[string]bool) {
+	said = map[string]bool{}
+	for _, v := range f.fresh() {
+		for _, gap := range slices.Concat(v.Status.Config.Gaps, f.missingVIPs(v)) {
+			gap.Lacks = slices.DeleteFunc(slices.Clone(gap.Lacks), func(lack string) bool { return said[gap.Node+" "+lack] })
+			for _, lack := range gap.Lacks {
+				said[gap.Node+" "+lack] = true
+			}
+			if len(gap.Lacks) > 0 {
+				f.add(true, sameFile, "%v: while it is active, it fails clients that %s would serve.", gap, v.Node)
+			}
+		}
+	}
+	return said
+}
+
+// missingVIPs compares the VIPs of a balancer with those that the others report. This works with every version, and also
+// between balancers that ignore each other's adverts because of the difference.
+func (f *finder) missingVIPs(v status.NodeView) (all []status.Gap) {
+	for _, o := range f.fresh() {
+		if len(o.Status.Processes)+len(o.Status.Groups) == 0 { // its keeper has not reported yet
+			continue
+		}
+		for _, g := range v.Status.Groups {
+			gap := status.Gap{Node: o.Node, Group: g.Name}
+			for _, vip := range g.VIPs {
+				if theirs := o.Group(g.Name); theirs == nil || !slices.Contains(theirs.VIPs, vip) {
+					gap.Lacks = append(gap.Lacks, status.NoVIP(vip, g.Name))
+				}
+			}
+			all = append(all, gap)
+		}
+	}
+	return all
+}
+
+// files looks for balancers that would not start again.
+func (f *finder) files() {
+	for _, v := range f.fresh() {
+		if file := v.Status.Config.File; file != nil && file.State == status.FileBroken {
+			f.add(true, "correct it; on "+v.Node+": tandem check "+file.Path, "%s would not start again with its configuration on disk: %s.", v.Node, strings.TrimSuffix(file.Error, "."))
+		}
+		said := func(what string) bool {
+			return slices.ContainsFunc(f.all, func(t Trouble) bool { return t.What == what })
+		}
+		switch a := v.Status.Config.Applied; {
+		case a == nil:
+		case a.Trouble != "" && !said(a.Trouble+"."):
+			f.add(true, "compare 'tandem history' on the balancers; on the one whose files shall count: tandem apply --force", "%s.", a.Trouble)
+		case !a.ConfirmBy.IsZero() && v.Node == f.c.Node:
+			f.add(false, "to keep it: tandem confirm", "The configuration in effect is not confirmed, and is undone in %v.", max(0, a.ConfirmBy.Sub(v.Status.At).Round(time.Second)))
+		}
+	}
+}

@@ -1,0 +1,442 @@
+package timeline
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
+)
+
+const (
+	before = time.Minute      // how far back the causes of a change may lie
+	after  = 15 * time.Second // gossip notices a death within this time
+	most   = 12               // events in a story
+)
+
+// Why explains the last change of a group ("" for any group) from the merged entries of all nodes: the last time that a
+// node became active or gave that up. With a node, it explains that node's own last claim, loss or fault. It explains
+// the return to backup after a drain only if there is nothing else. ok is false if there is no change at all.
+func Why(entries []status.Entry, group, node string) (s status.Story, ok bool) {
+	at := lastChange(entries, group, node)
+	if at < 0 {
+		return status.Story{}, false
+	}
+	e := entries[at]
+	s = status.Story{Headline: headline(e), Why: Because(e), Next: next(e), Took: took(e, firstServed(entries, e)), Complete: complete(entries, e)}
+	origin := e // the entry that has the reason
+	if c, ok := cause(entries, at); ok {
+		origin = c
+		s.Why, s.Next = fmt.Sprintf("%s gave up the VIP: %s", c.Node, because(c, "it")), next(c)
+		if c.Evidence != nil && c.Evidence.Silence > 0 {
+			s.Took = append([]string{fmt.Sprintf("%v until %s was sure that it was cut off", round(c.Evidence.Silence), c.Node)}, s.Took...)
+		}
+	}
+	is := 0 // index of e in the events
+	for i, o := range entries {
+		since := o.Time.Sub(e.Time)
+		switch {
+		case i == at:
+			is = len(s.Events)
+		case since < -before || since > after || !concerns(o, e):
+			continue
+		}
+		s.Events = append(s.Events, o)
+	}
+	s.Sure = evidence(e, s.Events)
+	if origin.Reason == "handover" && slices.ContainsFunc(s.Events, func(o status.Entry) bool {
+		return o.Kind == KindMember && o.Node == e.Node && o.Subject == e.Peer && e.Peer != "" && o.To == "left"
+	}) {
+		s.Why += " Then it was shut down."
+	}
+	if o, ok := rehearsal(entries, origin); ok {
+		s.Why = fmt.Sprintf("This was a rehearsal: %s ran '%s' against %s. %s", o.Who, o.Subject, o.Node, s.Why)
+		s.Next = []string{"nothing needs to be done; 'tandem status' shows the result of the rehearsal"}
+	}
+	if over := len(s.Events) - most; over > 0 {
+		from := min(max(0, is-most+4), over)
+		s.Events = s.Events[from : from+most]
+	}
+	return s, true
+}
+
+// maxEntrySkew is how far apart the two entries of one change may be, since the clocks of two nodes differ a little.
+const maxEntrySkew = 30 * time.Second
+
+// cause returns the peer's entry that explains a change. If a node became active because its peer gave the VIP up, only
+// the peer's entry has the reason. If an operator asked for the handover, there is no further reason.
+func cause(entries []status.Entry, at int) (c status.Entry, ok bool) {
+	e := entries[at]
+	if e.To != "active" || e.Peer == "" || e.Reason != "handover" && e.Reason != "yielded" {
+		return c, false
+	}
+	for _, o := range entries {
+		apart := o.Time.Sub(e.Time).Abs()
+		if o.Kind != KindState || o.Group != e.Group || o.Node != e.Peer || o.From != "active" || apart > maxEntrySkew {
+			continue
+		}
+		if !ok || apart < c.Time.Sub(e.Time).Abs() {
+			c, ok = o, true
+		}
+	}
+	return c, ok && c.Reason != "handover" && c.Reason != "conflict-lost"
+}
+
+// rehearsalAge is how soon after its command a rehearsed fault moves the VIP, at the latest.
+const rehearsalAge = 5 * time.Second
+
+// rehearsal returns the order of the rehearsed fault that caused a change, if there is one.
+func rehearsal(entries []status.Entry, e status.Entry) (command status.Entry, ok bool) {
+	victim := e.Node
+	if e.To == "active" {
+		victim = e.Peer
+	}
+	for _, o := range entries {
+		age := e.Time.Sub(o.Time)
+		if o.Kind != KindCommand || o.Node != victim || !slices.Contains(rehearsedFaults, o.Subject) || age < -time.Second || age > rehearsalAge {
+			continue
+		}
+		if o.To != "done" {
+			command, ok = o, o.To == "asked"
+		}
+	}
+	return command, ok && e.Reason != "handover" && e.Reason != "shutdown"
+}
+
+// rehearsedFaults are the commands of a rehearsal that can move a VIP.
+var rehearsedFaults = []string{"rehearse proxy", "rehearse keeper", "rehearse power"}
+
+// concerns says whether an entry may have to do with a group's change. Changes of backends and agents matter only if
+// one node saw fewer of them than another.
+func concerns(o, e status.Entry) bool {
+	switch o.Kind {
+	case KindState, KindServed:
+		return o.Group == e.Group
+	case KindBackend:
+		return e.Reason == "fitter"
+	case KindMember:
+		return e.Reason == "fitter" || !strings.HasPrefix(o.Detail, "agent ")
+	case KindCommand:
+		return movesVIP(o.Subject)
+	}
+	return true
+}
+
+// movesVIP says whether a command can move a VIP.
+func movesVIP(command string) bool {
+	word, arg, _ := strings.Cut(command, " ")
+	return slices.Contains(rehearsedFaults, command) || word == "handover" || word == "reload" || word == "maint" && (arg == "on" || arg == "off")
+}
+
+// lastChange returns the index of the change to explain, or -1. This is the last claim, or a later entry in which that
+// node gave the VIP up. It ignores a former active that returns and only then reports what it did when it was replaced.
+func lastChange(entries []status.Entry, group, node string) int {
+	claim, fault, any := -1, -1, -1
+	concerned := func(e status.Entry) bool {
+		return e.Kind == KindState && (group == "" || e.Group == group) && (node == "" || e.Node == node)
+	}
+	for i, e := range entries {
+		if concerned(e) && e.To == "active" && (claim < 0 || e.Group != entries[claim].Group || e.Epoch >= entries[claim].Epoch || countsAnew(entries, i)) {
+			claim = i
+		}
+	}
+	for i, e := range slices.Backward(entries) {
+		if !concerned(e) {
+			continue
+		}
+		gaveUp := e.From == "active" && (claim < 0 || e.Group != entries[claim].Group || e.Node == entries[claim].Node && e.Epoch >= entries[claim].Epoch)
+		if i == claim || gaveUp || node != "" && e.To == "fault" {
+			return i
+		}
+		if e.To == "fault" && fault < 0 {
+			fault = i
+		}
+		if any < 0 {
+			any = i
+		}
+	}
+	if fault >= 0 {
+		return fault
+	}
+	return any
+}
+
+// complete says whether the entries of e's node go back far enough to include the causes of e. Number 1 is the first one
+// ever. A node without files begins with a higher number, since it does not know what happened before its restart.
+func complete(entries []status.Entry, e status.Entry) bool {
+	first := entries[slices.IndexFunc(entries, func(o status.Entry) bool { return o.Node == e.Node })]
+	return first.Seq == 1 || first.Time.Before(e.Time.Add(-before))
+}
+
+func headline(e status.Entry) string {
+	became := "became " + e.To
+	switch {
+	case e.From == "active":
+		became = fmt.Sprintf("gave up being active and is now in state %s", e.To)
+	case e.From == "draining" && e.To == "active":
+		became = "became active again"
+	}
+	return fmt.Sprintf("%s %s for group %s at %s (epoch %d)", e.Node, became, e.Group, e.Time.Format("2006-01-02 15:04:05.000 MST"), e.Epoch)
+}
+
+// signalled says whether the evidence contains a signal with these words.
+func signalled(e status.Entry, words string) bool {
+	return e.Evidence != nil && slices.ContainsFunc(e.Evidence.Signals, func(s string) bool { return strings.Contains(s, words) })
+}
+
+// Because returns the reason for a change of state as a sentence. The sentence names the node, since its reader may be
+// on another one.
+func Because(e status.Entry) string { return because(e, nodeOf(e)) }
+
+func because(e status.Entry, node string) string {
+	peer := peerOf(e)
+	text, known := reasons[e.Reason]
+	if !known {
+		return "The reason was " + e.Reason + "."
+	}
+	switch {
+	case e.To == "active" && text.active != "":
+		text.because = text.active
+	case keeperEnded(e):
+		text.because = text.ended
+	}
+	out := strings.NewReplacer("PEER", peer, "NODE", node).Replace(text.because)
+	if e.Detail != "" {
+		out = strings.TrimSuffix(out, ".") + " (" + e.Detail + ")."
+	}
+	return out
+}
+
+// keeperEnded says whether the other node's keeper has ended. The node itself may still run.
+func keeperEnded(e status.Entry) bool {
+	return reasons[e.Reason].ended != "" && signalled(e, "the keeper of "+peerOf(e)+" has ended")
+}
+
+func nodeOf(e status.Entry) string {
+	if e.Node == "" {
+		return "this node"
+	}
+	return e.Node
+}
+
+func peerOf(e status.Entry) string {
+	if e.Peer == "" {
+		return "the other node"
+	}
+	return e.Peer
+}
+
+func next(e status.Entry) []string {
+	lines := reasons[e.Reason].next
+	if keeperEnded(e) {
+		lines = []string{"PEER itself may be well: look at the log of its tandem at that time ('journalctl -u tandem' there)", "is it started again? 'tandem status --node PEER'"}
+	}
+	var out []string
+	for _, line := range lines {
+		out = append(out, strings.NewReplacer("PEER", peerOf(e), "NODE", nodeOf(e)).Replace(line))
+	}
+	if len(out) == 0 {
+		out = append(out, "nothing needs to be done; 'tandem timeline' shows what came before")
+	}
+	return out
+}
+
+// firstServed returns how long after a claim the first request was served, or 0 if that is unknown.
+func firstServed(entries []status.Entry, e status.Entry) time.Duration {
+	for _, o := range entries {
+		since := o.Time.Sub(e.Time) // much earlier, it is of an earlier start with the same epoch
+		if o.Kind == KindServed && o.Node == e.Node && o.Group == e.Group && o.Epoch == e.Epoch && o.Phases != nil && since > -100*time.Millisecond && since < before {
+			return o.Phases.Serve
+		}
+	}
+	return 0
+}
+
+func took(e status.Entry, served time.Duration) []string {
+	p := e.Phases
+	if p == nil || e.To != "active" {
+		return nil
+	}
+	var out []string
+	for _, phase := range []struct {
+		d    time.Duration
+		what string
+	}{
+		{p.Detect, "to notice the first missing advert and ask about it"},
+		{p.Decide, "to decide on the takeover"},
+		{p.Claim, "to put the VIP on the interface"},
+		{p.Announce, "to announce it"},
+	} {
+		if phase.d > 0 {
+			out = append(out, fmt.Sprintf("%v %s", round(phase.d), phase.what))
+		}
+	}
+	out = append(out, fmt.Sprintf("%v in total, by the clock of %s", round(p.Total()), nodeOf(e)))
+	if served > 0 {
+		out = append(out, fmt.Sprintf("%v from when the VIP was on the interface until the first request was served", round(served)))
+	}
+	return out
+}
+
+// evidence says what the evidence proves, and what it does not.
+func evidence(e status.Entry, around []status.Entry) []string {
+	var out []string
+	ev := e.Evidence
+	if ev == nil {
+		return []string{"no evidence was stored with this entry"}
+	}
+	switch {
+	case e.Reason == "isolated" && ev.Silence > 0:
+		out = append(out, fmt.Sprintf("%s heard no other host for %v, though it asked several", nodeOf(e), round(ev.Silence)))
+	case ev.Silence > 0:
+		missed := ""
+		if ev.Missed > 0 {
+			missed = ": " + plural.Count(ev.Missed, "advert") + " did not arrive"
+		}
+		out = append(out, fmt.Sprintf("%s was silent for %v%s", peerOf(e), round(ev.Silence), missed))
+	}
+	answered := 0
+	for _, n := range ev.Answers {
+		answered += n
+	}
+	switch {
+	case ev.Rounds == 0:
+	case answered == 0 && e.Peer == "":
+		out = append(out, fmt.Sprintf("%s asked %s for an active balancer, and got no answer", nodeOf(e), plural.Count(ev.Rounds, "time")))
+	case answered == 0:
+		out = append(out, fmt.Sprintf("%s was asked %s by every path, and never answered", peerOf(e), plural.Count(ev.Rounds, "time")))
+	default:
+		out = append(out, fmt.Sprintf("%s was asked %s, and answered %s", peerOf(e), plural.Count(ev.Rounds, "time"), paths(ev.Answers)))
+	}
+	switch {
+	case ev.Rounds == 0:
+	case ev.Proof:
+		out = append(out, "meanwhile "+nodeOf(e)+" heard another host on the VIP's segment, so its own network worked")
+	case ev.Bare:
+		out = append(out, "no third host was heard on the VIP's segment, so "+nodeOf(e)+" could not tell a dead balancer from a cut between the two")
+	default:
+		out = append(out, "nothing proved that the network of "+nodeOf(e)+" itself worked")
+	}
+	for _, s := range ev.Signals {
+		out = append(out, strings.ReplaceAll(s, "this node", nodeOf(e)))
+	}
+	for _, o := range around {
+		if o.Kind == KindMember && o.Node == e.Node && o.Subject == e.Peer && (o.To == "failed" || o.To == "left") && e.Peer != "" {
+			out = append(out, fmt.Sprintf("gossip reported %s as %s %v %s", o.Subject, o.To, round(max(o.Time.Sub(e.Time), e.Time.Sub(o.Time))), either(o.Time.After(e.Time), "later", "before")))
+		}
+		if o.Kind == KindCommand && movesVIP(o.Subject) && o.To == "asked" && !o.Time.After(e.Time.Add(time.Second)) {
+			out = append(out, fmt.Sprintf("%s asked on %s for: %s", o.Who, o.Node, o.Subject))
+		}
+	}
+	if ev.PeerFitness >= 0 {
+		out = append(out, fmt.Sprintf("%s had fitness %d; %s last reported %d and the state %s", nodeOf(e), ev.Fitness, peerOf(e), ev.PeerFitness, ev.PeerState))
+	}
+	return out
+}
+
+// paths names the ways on which answers came.
+func paths(answers map[string]int) string {
+	var words []string
+	for _, path := range []struct{ path, words string }{
+		{"direct", "directly"}, {"wire", "on the VIP's segment"}, {"relay", "through other members"},
+	} {
+		if n := answers[path.path]; n > 0 {
+			words = append(words, fmt.Sprintf("%s %s", plural.Count(n, "time"), path.words))
+		}
+	}
+	return strings.Join(words, ", ")
+}
+
+func either(is bool, yes, no string) string {
+	if is {
+		return yes
+	}
+	return no
+}
+
+// round rounds a duration to a precision that is useful to people.
+func round(d time.Duration) time.Duration {
+	switch {
+	case d > 10*time.Second:
+		return d.Round(time.Second)
+	case d > 10*time.Millisecond:
+		return d.Round(time.Millisecond)
+	}
+	return d.Round(10 * time.Microsecond)
+}
+
+// reason explains one of election's reasons. NODE stands for the node that changed its state, PEER for the other one.
+type reason struct {
+	because string
+	active  string // replaces because if NODE became active
+	ended   string // replaces because if the state channel showed that PEER's keeper has ended
+	next    []string
+}
+
+// reasons explains each reason that election gives for a change of state.
+var reasons = map[string]reason{
+	"started":   {because: "NODE was started and waits for the active balancer."},
+	"no-active": {because: "No balancer was active, so NODE took the VIP."},
+	"active-silent": {
+		because: "PEER was active and fell silent: its adverts stopped and it answered no query.",
+		ended:   "PEER was active and its keeper ended: its state channel closed, its adverts stopped and it answered no query.",
+		next:    []string{"is PEER up? look at its power, its network, and its log at that time", "'tandem members' shows whether gossip reaches it"},
+	},
+	"yielded": {
+		because: "PEER asked NODE to take over, or came back without the VIP.",
+		next:    []string{"'tandem why --node PEER' says why it gave the VIP up", "'tandem status --node PEER' shows whether its proxy was restarted"},
+	},
+	"conflict-lost": {
+		because: "PEER was active, too, and had the better claim. So NODE gave the VIP up at once, and finishes its connections.",
+		next:    []string{"the balancers did not hear each other: look at the network between them", "'tandem status' shows whether a path is degraded"},
+	},
+	"withdrawn": {because: "NODE began to take the VIP, but PEER had a better claim."},
+	"not-serving": {
+		because: "NODE could not serve, and another one could.",
+		next:    []string{"'tandem status --node NODE' shows whether it can serve again", "look at the log of NODE at that time"},
+	},
+	"preempted": {because: "PEER would clearly serve better, and preempt is on."},
+	"fitter": {
+		because: "PEER could serve clearly better than NODE, and did so for a while: it sees more backends up, or a check fails at NODE.",
+		next:    []string{"'tandem backends' shows which balancer sees what up", "look at the network between NODE and the backends"},
+	},
+	"no-majority": {
+		because: "A majority of the voters did not back NODE, or did not answer it in time. With policy safety it must not hold the VIP then.",
+		next:    []string{"'tandem status --node NODE' shows which voters it hears", "look at the network between NODE and the other voters"},
+	},
+	"foreign-owner": {
+		because: "A host that is not a balancer answers for the VIP.",
+		next:    []string{"find the host with that MAC address: another use of the VIP, or a balancer of another cluster"},
+	},
+	"claim-failed":   {because: "NODE could not put the VIP on its interface.", next: []string{"look at the interface of NODE and at its log"}},
+	"probe-failed":   {because: "NODE could not ask the network who has the VIP.", next: []string{"look at the interface of NODE and at its log"}},
+	"release-failed": {because: "NODE could not take the VIP off its interface.", next: []string{"look at the interface; 'tandem release' takes the VIP off when the balancer is stopped"}},
+	"retry":          {because: "NODE tries again after a fault."},
+	"shutdown":       {because: "NODE was shut down."},
+	"paused": {
+		because: "NODE stood still while it was taking the VIP.",
+		next:    []string{"look for a pause of the virtual machine, a CPU quota, or a stop signal at that time"},
+	},
+	"deaf": {
+		because: "NODE heard nothing from the active balancer, but nothing from any other host either: its own network may be at fault.",
+		next:    []string{"look at the network of NODE: its port, cable, or virtual switch"},
+	},
+	"isolated": {
+		because: "NODE was cut off: it heard no other host on the VIP's segment any more.",
+		next:    []string{"look at the network of NODE: its port, cable, or virtual switch"},
+	},
+	"not-useful": {
+		because: "NODE heard no host on the VIP's segment, while PEER heard some.",
+		next:    []string{"look at what NODE receives on the VIP's interface"},
+	},
+	"handover": {
+		because: "The VIP was handed over, as planned.",
+		active:  "PEER handed the VIP over.",
+	},
+	"resumed": {
+		because: "NODE began a handover, but PEER did not take over. So NODE stayed active.",
+		next:    []string{"'tandem timeline --node PEER' shows what kept it from taking over"},
+	},
+}

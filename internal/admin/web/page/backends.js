@@ -1,0 +1,152 @@
+// The backends of all pools: what is broken comes first, and a filter finds one among hundreds.
+
+import { el, svgEl, text, cls, sync, badge, table, row } from "./dom.js";
+import { heard } from "./cluster.js";
+import { duration, since, rate, count, counted, tone } from "./words.js";
+import { spark } from "./charts.js";
+import { steerBackend, steerButton } from "./admin.js";
+
+const $ = (id) => document.getElementById(id);
+const few = matchMedia("(max-width: 44rem)").matches ? 5 : 20; // rows of a pool that are shown at first
+const sparks = new Map(); // "pool backend" → requests per second, of late
+const open = new Set(); // pools of which all rows are shown
+let last = null;
+
+const columns = [["backend", ""], ["state", ""], ["for", ""], ["last check", "wide"], ["requests/s", "r"], ["", "minor"], ["errors/s", "r"], ["p50", "r minor"], ["p99", "r minor"], ["under way", "r minor"],
+  ["weight", "r minor"], ["requests so far", "r minor"], ["errors", "r minor"], ["down", "r minor"], ["", "steer"]];
+const caption = "Rates and counts are of all balancers together, latencies of the one with most requests. So far, errors and down: since they were started.";
+
+// worst ranks states: what needs somebody comes first.
+const ranks = { down: 0, mixed: 1, maint: 2, drain: 3, up: 4 };
+
+// backendsOf puts together what all balancers that are heard say of each backend.
+function backendsOf(c) {
+  const pools = new Map();
+  for (const v of c.nodes) for (const p of heard(v) ? v.status.pools ?? [] : []) {
+    const pool = pools.get(p.name) ?? { name: p.name, policy: p.policy, backends: new Map() };
+    pools.set(p.name, pool);
+    for (const b of p.backends ?? []) {
+      if (!pool.backends.has(b.id)) pool.backends.set(b.id, { pool: p.name, id: b.id, at: v.status.at, seen: [] });
+      pool.backends.get(b.id).seen.push({ node: v.node, b });
+    }
+  }
+  for (const pool of pools.values()) {
+    pool.all = [...pool.backends.values()];
+    for (const one of pool.all) one.state = one.seen.every((s) => s.b.state === one.seen[0].b.state) ? one.seen[0].b.state : "mixed";
+    pool.all.sort((a, b) => (ranks[a.state] ?? 0) - (ranks[b.state] ?? 0) || a.id.localeCompare(b.id, undefined, { numeric: true }));
+  }
+  return [...pools.values()].sort((a, b) => (ranks[a.all[0]?.state] ?? 9) - (ranks[b.all[0]?.state] ?? 9));
+}
+
+// fits says whether the filter lets a backend through.
+function fits(b) {
+  const name = $("f-name").value.trim().toLowerCase(), pool = $("f-pool").value, state = $("f-state").value;
+  if (pool && b.pool !== pool) return false;
+  if (state === "not up" ? b.state === "up" : state && !b.seen.some((s) => s.b.state === state)) return false;
+  return !name || `${b.pool}/${b.id} ${b.seen[0].b.addr}`.toLowerCase().includes(name);
+}
+
+export function filterTo(pool, state) {
+  $("f-name").value = "";
+  $("f-pool").value = pool;
+  $("f-state").value = state;
+  showBackends(last);
+  $("h-pools").scrollIntoView({ block: "start" });
+  $("f-name").focus({ preventScroll: true });
+}
+
+$("filter").onsubmit = (e) => e.preventDefault();
+$("filter").oninput = () => last && showBackends(last);
+$("filter").onreset = () => setTimeout(() => last && showBackends(last)); // once the fields are empty
+document.addEventListener("keydown", (e) => {
+  if (e.key !== "/" || e.ctrlKey || e.metaKey || e.altKey || /^(INPUT|SELECT|TEXTAREA)$/.test(e.target.tagName) || $("ask").open) return;
+  e.preventDefault();
+  $("f-name").focus();
+});
+
+export function showBackends(c) {
+  last = c;
+  const pools = backendsOf(c), names = pools.map((p) => p.name).sort();
+  const options = $("f-pool");
+  if (options.names !== names.join("\n")) {
+    options.names = names.join("\n");
+    const chosen = options.value;
+    options.replaceChildren(el("option", "", "all"), ...names.map((n) => el("option", "", n)));
+    options.firstChild.value = "";
+    options.value = names.includes(chosen) ? chosen : "";
+  }
+  let all = 0, shown = 0;
+  for (const p of pools) {
+    all += p.all.length;
+    p.fit = p.all.filter(fits);
+    shown += p.fit.length;
+  }
+  const filtered = $("f-name").value.trim() || $("f-pool").value || $("f-state").value;
+  text($("f-count"), filtered ? `${shown} of ${counted(all, "backend")}` : counted(all, "backend"));
+  sync($("pools"), pools.filter((p) => p.fit.length || !filtered), (p) => p.name, makePool, showPool);
+  showOutside(c);
+}
+
+function makePool(p) {
+  const e = el("article", "card");
+  e.about = el("span", "about");
+  e.table = table(columns, caption);
+  e.more = el("button", "quiet more");
+  e.more.onclick = () => {
+    if (!open.delete(p.name)) open.add(p.name);
+    showBackends(last);
+  };
+  e.append(el("div", "head", el("h3", "", `Pool ${p.name}`), e.about), el("div", "scroll", e.table), e.more);
+  return e;
+}
+
+function showPool(e, p) {
+  const up = p.all.filter((b) => b.seen.some((s) => s.b.state === "up")).length;
+  text(e.about, `${up} of ${p.all.length} up · ${p.policy}`);
+  const rows = open.has(p.name) ? p.fit : p.fit.slice(0, few);
+  e.more.hidden = p.fit.length <= few;
+  e.more.setAttribute("aria-expanded", open.has(p.name));
+  text(e.more, open.has(p.name) ? `Show ${few} only` : `Show all ${p.fit.length}`);
+  sync(e.table.tBodies[0], rows, (b) => b.id, (b) => {
+    const tr = row(columns);
+    tr.name = el("span"); tr.addr = el("small", "mono"); tr.badge = el("span"); tr.spark = svgEl("spark");
+    tr.cells[0].append(tr.name, tr.addr); tr.cells[1].append(tr.badge); tr.cells[5].append(tr.spark);
+    tr.cells[14].append(steerButton(`Steer ${b.id}`, () => steerBackend(`${b.pool}/${b.id.replace(/^static /, "")}`, tr.weight)));
+    return tr;
+  }, showBackend);
+}
+
+function showBackend(tr, { pool, id, at, state, seen }) {
+  const b = seen.reduce((most, s) => ((s.b.live?.requests_per_s ?? 0) > (most.live?.requests_per_s ?? 0) ? s.b : most), seen[0].b);
+  const sum = (of) => seen.reduce((n, s) => n + (of(s.b) ?? 0), 0);
+  const requests = sum((b) => b.live?.requests_per_s), errors = sum((b) => b.live?.errors_per_s);
+  badge(tr.badge, state === "mixed" ? "warn" : tone(state), state === "mixed" ? seen.map((s) => `${s.b.state} on ${s.node}`).join(", ") : state);
+  const key = `${pool} ${id}`, past = sparks.get(key) ?? [];
+  past.push(requests);
+  if (past.length > 60) past.shift();
+  sparks.set(key, past);
+  spark(tr.spark, past, `requests a second of ${id}, of late`);
+  const down = Math.max(...seen.map((s) => s.b.down_time ?? 0));
+  const check = (seen.find((s) => s.b.why)?.b.why ?? "") || (state === "up" ? "" : b.reason || b.last_error) || (b.checked_at ? `good, ${duration(b.check_took)}` : "");
+  text(tr.name, id.replace(/^static /, ""));
+  text(tr.addr, tr.name.textContent === b.addr ? "" : b.addr);
+  [null, null, since(at, b.since), check, rate(requests), null, rate(errors), duration(b.live?.p50), duration(b.live?.p99), count(sum((b) => b.current)), b.weight, count(sum((b) => b.requests)), count(sum((b) => b.errors)), duration(down)]
+    .forEach((v, i) => { if (v !== null) text(tr.cells[i], v); });
+  tr.weight = b.weight;
+  cls(tr.cells[6], errors > 0 ? "r bad" : "r");
+}
+
+const outsideColumns = [["app", ""], ["pool", ""], ["address", "mono"], ["why", "wide"]];
+
+// showOutside lists the apps of members that no pool has.
+function showOutside(c) {
+  const s = c.nodes.find((v) => v.node === c.node).status, e = $("outside"), all = s.outside ?? [];
+  e.hidden = all.length === 0;
+  if (!e.table) {
+    e.table = table(outsideColumns, `Apps of members that get no requests, since no pool has them, as ${s.node} sees it.`);
+    e.append(el("div", "head", el("h3", "", "In no pool")), el("div", "scroll", e.table));
+  }
+  sync(e.table.tBodies[0], all, (o) => `${o.pool} ${o.app}`, () => row(outsideColumns), (tr, o) => {
+    [o.app, o.pool, o.addr || "–", o.why].forEach((v, i) => text(tr.cells[i], v));
+  });
+}

@@ -1,0 +1,29 @@
+package web
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+)
+
+func TestReleasedRoutesAreStillThere(t *testing.T) {
+	empty := func() []byte { return []byte("{}") }
+	url := serve(t, &Server{Allow: local, Metrics: metrics(""), Cluster: empty, History: empty, Route: func(string, string) ([]byte, error) { return empty(), nil }})
+	for route, want := range map[string]int{
+		"GET /": 200, "GET /metrics": 200, "GET /events": 200, "GET /admin": 200, "GET /route?url=http://example.com/": 200,
+		"POST /admin": 403, "GET /nothing": 404,
+	} {
+		method, path, _ := strings.Cut(route, " ")
+		req, err := http.NewRequestWithContext(t.Context(), method, url+path, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp, err := http.DefaultClient.Do(req)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if resp.Body.Close(); resp.StatusCode != want {
+			t.Errorf("%s: status %d, want %d", route, resp.StatusCode, want)
+		}
+	}
+}

@@ -1,0 +1,308 @@
+// Package protocol defines the questions and answers between agents and balancers. They are JSON, sent as membership's
+// questions and answers. No other package may import both sides, and neither side needs to import the other.
+//
+// An agent that drains asks each balancer how many requests to its apps are still running ([InFlight]). A balancer asks
+// an agent for log lines of its processes ([Log]).
+//
+// All sizes are bounded. The worst that a hostile member can cause is an error.
+package protocol
+
+import (
+	"crypto/ed25519"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+)
+
+// MaxBytes bounds a question and an answer. It is the limit of membership.
+const MaxBytes = 60 << 10
+
+// MaxLogBytes is how much text an agent reads for one answer. As JSON it usually fits. If much of it needs escapes, Fit
+// leaves some lines for the next answer.
+const MaxLogBytes = 40 << 10
+
+// maxLineBytes is the length to which a line is cut if it alone would not fit. In JSON, one byte may take six.
+const maxLineBytes = 8 << 10
+
+// Question has exactly one field set.
+type Question struct {
+	InFlight *InFlightQuestion `json:"in_flight,omitempty"`
+	Log      *LogQuestion      `json:"log,omitempty"`
+	Restart  *RestartQuestion  `json:"restart,omitempty"`
+	Visit    *VisitQuestion    `json:"visit,omitempty"`
+	Labels   *LabelsQuestion   `json:"labels,omitempty"`
+}
+
+// InFlightQuestion asks a balancer about requests to all apps of the asking agent.
+type InFlightQuestion struct{}
+
+// InFlight is the answer to an InFlightQuestion.
+type InFlight struct {
+	// Accepting says that a new request may still reach one of the apps, because not every proxy of the balancer has
+	// confirmed that the apps drain.
+	Accepting bool `json:"accepting"`
+	Requests  int  `json:"requests"` // still running, upgraded connections included
+}
+
+// LogQuestion asks an agent for output lines of its processes.
+type LogQuestion struct {
+	Run     string `json:"run,omitempty"`     // the agent's run, from an earlier answer; if the agent has restarted since, After is ignored
+	After   uint64 `json:"after,omitempty"`   // number of the newest line that the asker has
+	Last    int    `json:"last,omitempty"`    // if Run is empty: how many of the newest lines
+	Process string `json:"process,omitempty"` // only lines of this process
+
+	Challenge []byte `json:"challenge,omitempty"` // from an earlier answer
+	Proof     []byte `json:"proof,omitempty"`     // see Sign
+}
+
+// Log is the answer to a LogQuestion.
+type Log struct {
+	Run   string `json:"run"`
+	Lines []Line `json:"lines"` // oldest first
+	Next  uint64 `json:"next"`  // After for the next question
+	Lost  uint64 `json:"lost,omitempty"`
+	More  bool   `json:"more,omitempty"` // more lines are there already
+
+	// If Challenge is set, all other fields are empty: the asker must sign it first; see LogQuestion.Sign.
+	Challenge []byte `json:"challenge,omitempty"`
+}
+
+// Line is one line of a log.
+type Line struct {
+	Seq     uint64    `json:"seq"`
+	Time    time.Time `json:"time"`
+	Process string    `json:"process"`
+	Stream  string    `json:"stream"` // out or err
+	Text    string    `json:"text"`
+	Cut     bool      `json:"cut,omitempty"` // the next line of this process continues it
+}
+
+// Encode encodes a question or an answer. It fails if the result is too long to send.
+func Encode(v any) ([]byte, error) {
+	b, err := json.Marshal(v)
+	if err == nil && len(b) > MaxBytes {
+		err = fmt.Errorf("agent protocol: %d bytes exceed the limit of %d", len(b), MaxBytes)
+	}
+	return b, err
+}
+
+// ParseQuestion reads a question.
+func ParseQuestion(b []byte) (Question, error) {
+	var q Question
+	if err := decode(b, &q); err != nil {
+		return q, err
+	}
+	kinds := 0
+	for _, there := range []bool{q.InFlight != nil, q.Log != nil, q.Restart != nil, q.Visit != nil, q.Labels != nil} {
+		if there {
+			kinds++
+		}
+	}
+	if kinds != 1 {
+		return q, errors.New("agent protocol: unknown kind of request; does one side run an older version?")
+	}
+	return q, nil
+}
+
+// ParseAnswer decodes an answer into the given value.
+func ParseAnswer(b []byte, into any) error { return decode(b, into) }
+
+func decode(b []byte, into any) error {
+	if len(b) > MaxBytes {
+		return fmt.Errorf("agent protocol: %d bytes exceed the limit of %d", len(b), MaxBytes)
+	}
+	if err := json.Unmarshal(b, into); err != nil {
+		return fmt.Errorf("agent protocol: malformed message: %w", err)
+	}
+	return nil
+}
+
+// Fit encodes the answer. If it is too long, Fit leaves out the newest lines, which belong to the next answer, and cuts
+// a line that is too long by itself.
+func (l Log) Fit() ([]byte, error) {
+	for {
+		b, err := json.Marshal(l)
+		if err != nil || len(b) <= MaxBytes || len(l.Lines) == 0 {
+			return b, err
+		}
+		if half := len(l.Lines) / 2; half > 0 {
+			l.Lines = l.Lines[:half]
+			l.Next, l.More = l.Lines[half-1].Seq, true
+			continue
+		}
+		line := l.Lines[0]
+		line.Text, line.Cut = strings.ToValidUTF8(line.Text[:min(len(line.Text), maxLineBytes)], ""), true
+		l.Lines = []Line{line}
+	}
+}
+
+// Any member with a gossip key can claim to be a balancer. So a question about a log is signed with a key derived from
+// the balancer key. Agents hold only the public half. The signature covers the names of both ends and a challenge from
+// the agent that is asked. So a recorded question is useful for at most twice [ChallengeTime], and only to a member
+// that claims to be the same balancer.
+
+// ChallengeTime is how long a challenge is valid at least. It is valid for twice that time at most.
+const ChallengeTime = time.Minute
+
+// Sign proves to agent that the balancer asker asks q. q.Challenge must come from that agent.
+func (q *LogQuestion) Sign(key ed25519.PrivateKey, asker, agent string) error {
+	text, err := q.signed(asker, agent)
+	if err == nil {
+		q.Proof = ed25519.Sign(key, text)
+	}
+	return err
+}
+
+// Proven reports whether asker, a balancer that holds one of the private keys, asks agent this question.
+func (q LogQuestion) Proven(keys []ed25519.PublicKey, asker, agent string) bool {
+	text, err := q.signed(asker, agent)
+	return err == nil && Proves(keys, text, q.Proof)
+}
+
+// Proves reports whether proof is the signature of text by one of the keys.
+func Proves[Key ~[]byte](keys []Key, text, proof []byte) bool {
+	return slices.ContainsFunc(keys, func(key Key) bool {
+		return len(key) == ed25519.PublicKeySize && ed25519.Verify(ed25519.PublicKey(key), text, proof)
+	})
+}
+
+// signed returns the signed text: q without the proof, and the names of both ends.
+func (q LogQuestion) signed(asker, agent string) ([]byte, error) {
+	q.Proof = nil
+	b, err := json.Marshal(struct {
+		What         string
+		Asker, Agent string
+		Question     LogQuestion
+	}{"tandem log question", asker, agent, q})
+	if err != nil {
+		return nil, fmt.Errorf("agent protocol: sign: %w", err)
+	}
+	return b, nil
+}
+
+// Challenges makes an agent's challenges from the time and a secret of this run, so that the agent need not store them.
+type Challenges struct{ Secret [32]byte }
+
+// For returns the challenge for asker at the given time.
+func (c Challenges) For(asker string, now time.Time) []byte {
+	return c.of(asker, now.Unix()/int64(ChallengeTime/time.Second))
+}
+
+// Good reports whether challenge is the present one for asker, or the previous one.
+func (c Challenges) Good(challenge []byte, asker string, now time.Time) bool {
+	window := now.Unix() / int64(ChallengeTime/time.Second)
+	return hmac.Equal(challenge, c.of(asker, window)) || hmac.Equal(challenge, c.of(asker, window-1))
+}
+
+func (c Challenges) of(asker string, window int64) []byte {
+	h := hmac.New(sha256.New, c.Secret[:])
+	h.Write(binary.BigEndian.AppendUint64(nil, uint64(window)))
+	h.Write([]byte(asker))
+	return h.Sum(nil)
+}
+
+// RestartQuestion asks an agent to stop one of its apps in good order, as a deployment does, and to start it again. A
+// question with the same ID asks for the progress.
+type RestartQuestion struct {
+	ID  []byte         `json:"id"`  // 16 bytes, random
+	App netip.AddrPort `json:"app"` // the address that the agent announced
+
+	Challenge []byte `json:"challenge,omitempty"` // from an earlier answer
+	Proof     []byte `json:"proof,omitempty"`     // see Sign
+}
+
+// Restart is the answer to a RestartQuestion.
+type Restart struct {
+	Challenge []byte `json:"challenge,omitempty"` // if set, all other fields are empty: sign this first
+	Pending   bool   `json:"pending,omitempty"`   // the restart has not ended: ask again
+
+	Process string        `json:"process,omitempty"`
+	Took    time.Duration `json:"took,omitempty"`   // from SIGTERM to the end of the process
+	Killed  bool          `json:"killed,omitempty"` // the process had not ended after its stop_timeout
+}
+
+// Sign proves to agent that the balancer asker gives the order. q.Challenge must come from that agent.
+func (q *RestartQuestion) Sign(key ed25519.PrivateKey, asker, agent string) {
+	q.Proof = ed25519.Sign(key, q.signed(asker, agent))
+}
+
+// Proven reports whether asker, a balancer that holds one of the private keys, gives this order to agent.
+func (q RestartQuestion) Proven(keys []ed25519.PublicKey, asker, agent string) bool {
+	return Proves(keys, q.signed(asker, agent), q.Proof)
+}
+
+func (q RestartQuestion) signed(asker, agent string) []byte {
+	q.Proof = nil
+	return signedText("tandem restart question", asker, agent, q)
+}
+
+// VisitQuestion asks an agent to request a page of the site every 10 ms, as a user would, and to report the results.
+// The agent continues for [VisitTime] after each question with the same ID.
+type VisitQuestion struct {
+	ID    []byte         `json:"id"`  // 16 bytes, random
+	URL   string         `json:"url"` // of the page
+	At    netip.AddrPort `json:"at"`  // the address to connect to; the URL's name is not looked up
+	After int            `json:"after,omitempty"`
+
+	Challenge []byte `json:"challenge,omitempty"` // from an earlier answer
+	Proof     []byte `json:"proof,omitempty"`     // see Sign
+}
+
+// VisitTime is how long an agent continues without another question. It is longer than any fault of a rehearsal.
+const VisitTime = 20 * time.Second
+
+// MaxVisits bounds the requests reported in one answer.
+const MaxVisits = 500
+
+// Visit is the answer to a VisitQuestion.
+type Visit struct {
+	Challenge []byte `json:"challenge,omitempty"` // if set, all other fields are empty: sign this first
+
+	Requests []VisitRequest `json:"requests"`
+	Next     int            `json:"next"`    // After for the next question
+	Now      time.Duration  `json:"now"`     // by this visit's clock
+	Settled  time.Duration  `json:"settled"` // all requests due before this time have ended
+}
+
+// VisitRequest is the result of one request.
+type VisitRequest struct {
+	Due  time.Duration `json:"d"`
+	End  time.Duration `json:"e"`
+	Code int           `json:"c,omitempty"`
+	Fail string        `json:"f,omitempty"` // a fixed word for the failure; "": the request was answered
+}
+
+// Sign proves to agent that the balancer asker asks. q.Challenge must come from that agent.
+func (q *VisitQuestion) Sign(key ed25519.PrivateKey, asker, agent string) {
+	q.Proof = ed25519.Sign(key, q.signed(asker, agent))
+}
+
+// Proven reports whether asker, a balancer that holds one of the private keys, asks agent this question.
+func (q VisitQuestion) Proven(keys []ed25519.PublicKey, asker, agent string) bool {
+	return Proves(keys, q.signed(asker, agent), q.Proof)
+}
+
+func (q VisitQuestion) signed(asker, agent string) []byte {
+	q.Proof = nil
+	return signedText("tandem visit question", asker, agent, q)
+}
+
+// signedText returns the signed text: the kind of question, the names of both ends, and the question without its proof.
+func signedText(what, asker, agent string, question any) []byte {
+	b, err := json.Marshal(struct {
+		What         string
+		Asker, Agent string
+		Question     any
+	}{what, asker, agent, question})
+	if err != nil { // cannot happen: there are only texts, bytes and numbers
+		panic(err)
+	}
+	return b
+}

@@ -1,7 +1,0 @@
-//go:build !linux
-
-package bgp
-
-import "github.com/tandem-lb/tandem/internal/settings"
-
-func prepare(int, settings.Neighbour) error { return nil }

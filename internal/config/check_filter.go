@@ -1,0 +1,147 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/lbcore/route"
+)
+
+// filters checks [[frontend.filter]].
+func (c *frontendChecker) filters() (all []route.Filter) {
+	names := map[string]position{}
+	for i, raw := range c.raw.Filter {
+		f := route.Filter{
+			Rule: c.entry(&raw.rawEntry), Allow: c.networks(raw.Allow), Deny: c.networks(raw.Deny), ForwardAuth: c.forwardAuth(raw),
+			EditRequest: headerEdits(raw.EditRequest), EditResponse: headerEdits(raw.EditResponse),
+			NoCompression: !raw.Compression.V, ServerTimeout: raw.ServerTimeout.V,
+			Pools: words(raw.Pools), RequireBackends: c.required(raw.RequireBackends),
+			FormatRequest: headerLines(raw.FormatRequest), FormatResponse: headerLines(raw.FormatResponse),
+		}
+		for _, t := range raw.Pools.V {
+			c.ownPool(t)
+		}
+		f.Name = raw.name(i)
+		at := raw.Key
+		if raw.Name.Set {
+			at = raw.Name.At
+			c.name(raw.Name, "the filter's name")
+		}
+		reportDuplicate(&c.report, names, f.Name, at, fmt.Sprintf("the filter %q", f.Name))
+		for _, p := range f.Problems() {
+			c.add(positionOf(raw, raw.Key, p), p.Key+": "+p.Msg, p.Remedy)
+		}
+		if max(len(f.SetRequest)+len(f.AddRequest)+len(f.RemoveRequest), len(f.SetResponse)+len(f.AddResponse)+len(f.RemoveResponse)) > maxHeaders {
+			c.add(raw.Key, fmt.Sprintf("filter %s changes more than %d headers of a message", f.Name, maxHeaders), "make two filters of it")
+		}
+		if raw.Allow.Set && !raw.Allow.Bad && len(raw.Allow.V) == 0 {
+			c.warn(raw.Allow.At, "an empty allow lets every client in", `to refuse all, write deny = ["0.0.0.0/0", "::/0"]`)
+		}
+		all = append(all, f)
+	}
+	switch {
+	case len(all) == 0:
+	case c.raw.Mode.V != "http":
+		c.add(c.raw.Filter[0].Key, fmt.Sprintf("filters apply only to HTTP, but the mode is %q", c.raw.Mode.V), "leave them out; the frontend has allow and deny")
+	case c.raw.Redirect.V == "https":
+		c.add(c.raw.Redirect.At, "every request is redirected, so no filter ever applies", "move the filters to the frontend with TLS")
+	}
+	return all
+}
+
+// forwardAuth checks a filter's sign-in service; nil if it has none.
+func (c *frontendChecker) forwardAuth(raw *rawFilter) *route.ForwardAuth {
+	t := raw.ForwardAuth
+	if !t.Set {
+		c.noEffect("needs forward_auth", "name the pool of the sign-in service in forward_auth", raw.ForwardAuthPath, raw.ForwardAuthHeaders, raw.ForwardAuthTimeout)
+		return nil
+	}
+	c.ownPool(t)
+	if slices.ContainsFunc(c.cfg.Pools, func(p Pool) bool { return p.Name == t.V && (p.SendProxy != 0 || p.Protocol == "h2") }) {
+		c.add(t.At, fmt.Sprintf("the pool %q uses send_proxy or HTTP/2, and a sign-in service is asked in plain HTTP/1.1", t.V), "give the service a pool without them")
+	}
+	return &route.ForwardAuth{Pool: t.V, Path: raw.ForwardAuthPath.V, Headers: words(raw.ForwardAuthHeaders), Timeout: raw.ForwardAuthTimeout.V}
+}
+
+// ownPool requires the name of a [pool] table.
+func (c *frontendChecker) ownPool(t text) {
+	switch {
+	case t.Bad:
+	case t.V == settings.StatsPool || t.V == settings.MetricsPool:
+		c.add(t.At, fmt.Sprintf("the built-in pool %q cannot be used here", t.V), "name a [pool] of this file")
+	case !c.pools[t.V] && !c.partial:
+		c.unknownPool(t)
+	}
+}
+
+// split checks "POOL=WEIGHT" items.
+func (c *frontendChecker) split(l list) (all []route.Share) {
+	for _, t := range l.V {
+		pool, digits, _ := strings.Cut(t.V, "=")
+		weight, err := strconv.Atoi(digits)
+		if err != nil {
+			c.add(t.At, fmt.Sprintf("%q is not a pool and a weight", t.V), `for example ["web=95", "canary=5"]`)
+			continue
+		}
+		t.V = pool
+		c.ownPool(t)
+		all = append(all, route.Share{Pool: pool, Weight: weight})
+	}
+	return all
+}
+
+// required checks "POOL=COUNT" items.
+func (c *frontendChecker) required(l list) (all []route.Required) {
+	for _, t := range l.V {
+		pool, digits, _ := strings.Cut(t.V, "=")
+		count, err := strconv.Atoi(digits)
+		if err != nil {
+			c.add(t.At, fmt.Sprintf("%q is not a pool and a count", t.V), `for example ["web=2"]`)
+			continue
+		}
+		t.V = pool
+		c.ownPool(t)
+		all = append(all, route.Required{Pool: pool, Count: count})
+	}
+	return all
+}
+
+// UsesFormats reports whether the configuration has keys that came with formats, and that an older proxy would ignore.
+func (c *Config) UsesFormats() bool {
+	filter := func(f route.Filter) bool {
+		return len(f.Pools)+len(f.RequireBackends)+len(f.FormatRequest)+len(f.FormatResponse) > 0
+	}
+	frontend := func(f settings.Frontend) bool {
+		return f.LogLine+f.TrustedHeader+f.PlainPool != "" || slices.ContainsFunc(f.Filters, filter)
+	}
+	pool := func(p Pool) bool { return len(p.ErrorPages) > 0 || p.Check.FastInterval+p.Check.DownInterval > 0 }
+	return len(c.Syslog) > 0 || slices.ContainsFunc(c.Frontends, frontend) || slices.ContainsFunc(c.Pools, pool)
+}
+
+// headerEdits splits "Name: PATTERN REPLACEMENT" lines. Invalid lines fail their check later.
+func headerEdits(l list) (all []route.HeaderEdit) {
+	for _, line := range headerLines(l) {
+		pattern, replacement, _ := strings.Cut(line[1], " ")
+		all = append(all, route.HeaderEdit{Name: line[0], Pattern: pattern, Replacement: strings.TrimLeft(replacement, " ")})
+	}
+	return all
+}
+
+// warnHidden warns where a rule takes requests from a later one that would have protected them.
+func (c *frontendChecker) warnHidden(rules []route.Rule) {
+	if !slices.ContainsFunc(rules, func(r route.Rule) bool { return r.Auth != "" || r.Rate != nil || r.Status >= 400 }) {
+		return
+	}
+	table, err := route.Compile(rules)
+	if err != nil {
+		return // it has been reported
+	}
+	for _, h := range table.Hidden() {
+		c.warn(c.raw.Rule[h.Rule].Key,
+			fmt.Sprintf("rule %s hides the %s of rule %s: a request that fits both follows only the first", rules[h.By].Name, h.What, rules[h.Rule].Name),
+			"move it to a [[frontend.filter]], which applies whichever rule routes the request; if the exception is intended, state it with not_host, not_path_prefix or the like")
+	}
+}

@@ -1,0 +1,63 @@
+package config
+
+import (
+	"strings"
+	"testing"
+)
+
+func parseEntries(text string) (*Config, error) {
+	text = strings.NewReplacer("RULE", "[[frontend.rule]]", "FILTER", "[[frontend.filter]]", "; ", "\n").Replace(text)
+	users := "\n[auth.staff]\nusers = [\"b:$2a$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy\"]\n"
+	return Parse("t.toml", []byte(completed(text)+users), readTestKey)
+}
+
+func TestARuleThatHidesProtectionIsAWarning(t *testing.T) {
+	const admin = `; RULE; path_prefix = ["/admin"]; `
+	for text, want := range map[string]string{
+		`RULE; host = ["api.example.com"]; pool = "api"` + admin + `auth = "staff"`:                        "password",
+		`RULE; path_prefix = ["/admin/api"]` + admin + `source_rate = "5/m"`:                               "limit",
+		`RULE; path_regex = '\.php$'` + admin + `status = 403`:                                             "refusal",
+		`RULE; host = ["*.example.com"]` + admin + `host = ["a.example.com"]; auth = "staff"`:              "password",
+		`RULE; host = ["a.example.com"]` + admin + `host = ["b.example.com"]; auth = "staff"`:              "",
+		`RULE; host = ["a.example.com"]` + admin + `not_host = ["a.example.com"]; auth = "staff"`:          "",
+		`RULE; path_prefix = ["/administrator"]` + admin + `auth = "staff"`:                                "",
+		`RULE; path_regex = '^/v[0-9]/'` + admin + `auth = "staff"`:                                        "",
+		`RULE; method = ["GET"]` + admin + `method = ["POST"]; auth = "staff"`:                             "",
+		`RULE; host = ["a.example.com"]; redirect = "/"` + admin + `auth = "staff"`:                        "",
+		`RULE; path_prefix = ["/admin"]; source = ["10.0.0.0/8"]` + admin + `status = 403`:                 "",
+		`RULE; host = ["api.example.com"]; pool = "api"; FILTER; path_prefix = ["/admin"]; auth = "staff"`: "",
+	} {
+		cfg, err := parseEntries(text)
+		if err != nil {
+			t.Fatalf("%s: %v", text, err)
+		}
+		got := ""
+		for _, w := range cfg.Warnings {
+			if _, rest, found := strings.Cut(w.Msg, "rule 1 hides the "); found {
+				got, _, _ = strings.Cut(rest, " of rule 2")
+			}
+		}
+		if got != want {
+			t.Errorf("%s: warns of %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestInvalidFiltersAreRefused(t *testing.T) {
+	for text, want := range map[string]string{
+		`FILTER; auth = "nobody"`:                                  "no user list",
+		`FILTER; forward_auth = "nowhere"`:                         "no pool",
+		`FILTER; forward_auth_headers = ["X-User"]`:                "needs forward_auth",
+		`FILTER; forward_auth = "web"; forward_auth_path = "auth"`: "not a path",
+		`FILTER; edit_response_headers = ["Location: ( x"]`:        "not a regular expression",
+		`FILTER; edit_request_headers = ["X-Forwarded-Host: a b"]`: "cannot be edited",
+		`FILTER; set_request_headers = ["Host: a"]`:                "cannot change Host",
+		`FILTER; not_path_prefix = ["public"]`:                     "not_path_prefix",
+		`RULE; split = ["web=0"]`:                                  "all weights are 0",
+		`RULE; split = ["web"]`:                                    "not a pool and a weight",
+	} {
+		if _, err := parseEntries(text); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", text, err, want)
+		}
+	}
+}

@@ -1,0 +1,63 @@
+package config
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/tandem-lb/tandem/internal/config/settings"
+)
+
+// nat checks what is special about mode = "nat", and fills in the frontend's settings for it.
+func (c *frontendChecker) nat(f *settings.Frontend) {
+	t := c.raw.NATSource
+	if !f.NAT() {
+		if t.V != settings.NATFromVIP {
+			c.noEffect(fmt.Sprintf("applies only to mode \"nat\", but the mode is %q", f.Mode), "leave it out", t)
+		}
+		return
+	}
+	f.NATSource = t.V
+	if i := slices.IndexFunc(c.cfg.Pools, func(p Pool) bool { return p.Name == f.Pool }); i >= 0 {
+		p := &c.cfg.Pools[i]
+		f.NATByAddress, f.NATCloseOnDown = p.Policy == "hash" && p.Hash.On == "source", p.CloseOnDown
+	}
+	vips := slices.DeleteFunc(slices.Clone(c.cfg.VIPs), func(v VIP) bool { return !covers(f.Addr().Addr(), v.Address) })
+	switch {
+	case c.partial || f.Listen == "":
+	case len(vips) == 0:
+		c.add(c.raw.Listen.At, fmt.Sprintf("mode \"nat\" is only for VIPs, and %s has none", c.raw.Listen.V), `listen on a VIP, or set mode = "tcp" or "udp"`)
+	case c.cfg.BGP.All:
+		c.add(c.raw.Mode.At, `addresses cannot be translated with announce = "all": a backend's answer may reach another balancer than the request did`,
+			`set announce = "active", or mode = "forward", "tcp" or "udp"`)
+	}
+	if !t.Bad && t.V != settings.NATFromVIP && t.V != settings.NATFromClient {
+		f.NATSource = c.natAddress(t, vips)
+	}
+}
+
+// natAddress checks that a source address moves with the frontend's VIPs, so that answers follow them.
+func (c *frontendChecker) natAddress(t text, vips []VIP) string {
+	addr, err := netip.ParseAddr(t.V)
+	if err != nil {
+		c.add(t.At, fmt.Sprintf("%q is not a source for translated packets", t.V), `write "vip", "client" or the address of a VIP`)
+		return ""
+	}
+	i := slices.IndexFunc(c.cfg.VIPs, func(v VIP) bool { return v.Address == addr })
+	for _, v := range vips {
+		if !c.partial && (i < 0 || c.cfg.VIPs[i].Group != v.Group) {
+			c.add(t.At, fmt.Sprintf("%v does not move with the VIP %v, so the backends' answers would not follow a takeover", addr, v.Address),
+				fmt.Sprintf("make it a [[vip]] of the group %q, and listen only on VIPs of that group", v.Group))
+			break
+		}
+	}
+	return addr.String()
+}
+
+// translatesIn reports whether a frontend with mode = "nat" listens on a VIP of the group. Its other VIPs may then be
+// there for the backends alone, as their gateway or as the source that they see.
+func (c *checker) translatesIn(group string) bool {
+	return slices.ContainsFunc(c.cfg.VIPs, func(v VIP) bool {
+		return v.Group == group && slices.ContainsFunc(c.cfg.Frontends, func(f settings.Frontend) bool { return f.NAT() && covers(f.Addr().Addr(), v.Address) })
+	})
+}

@@ -1,0 +1,154 @@
+package settings
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/check"
+)
+
+// Pool says how the proxy uses the backends of a pool. The backends are in [Members].
+type Pool struct {
+	Name           string        `json:"name"`
+	Policy         string        `json:"policy"` // roundrobin, leastconn, random, hash or first
+	Hash           Hash          `json:"hash,omitzero"`
+	RetryBudget    *RetryBudget  `json:"retry_budget,omitempty"` // nil: none
+	RetryDelay     time.Duration `json:"retry_delay,omitempty"`  // 0: a request that no backend accepts fails at once
+	Outlier        Outlier       `json:"outlier,omitzero"`
+	Sticky         *Sticky       `json:"sticky,omitempty"`    // nil: clients get any backend
+	SlowStart      time.Duration `json:"slowstart,omitempty"` // how long the weight of a backend grows after it came up; 0: it does not
+	MaxConn        int           `json:"maxconn,omitempty"`   // running requests on each backend; 0: no limit
+	Queue          int           `json:"queue"`               // requests that may wait while all backends have reached MaxConn
+	QueueTimeout   time.Duration `json:"queue_timeout,omitempty"`
+	PanicThreshold int           `json:"panic_threshold,omitempty"` // if fewer percent of the backends are up, all backends get requests; 0: never
+	Check          Check         `json:"check"`
+	ConnectTimeout time.Duration `json:"connect_timeout"`
+	ServerTimeout  time.Duration `json:"server_timeout"` // how long a backend may be silent before and during its answer
+	IdleTimeout    time.Duration `json:"idle_timeout"`   // how long an unused connection is kept
+	MaxIdle        int           `json:"max_idle"`       // unused connections, for each event loop and backend
+	Retries        int           `json:"retries"`        // on other backends, for requests that a backend certainly has not received
+
+	OneBackup   bool `json:"one_backup,omitempty"`    // while no other backend is up, only the first backup gets requests
+	CloseOnDown bool `json:"close_on_down,omitempty"` // close the connections to a backend that goes down
+
+	ErrorPages []ErrorPage `json:"error_pages,omitempty"` // they go before the frontend's
+
+	SendProxy int      `json:"send_proxy,omitempty"` // version of the PROXY header at the start of each connection; 0: none
+	Protocol  string   `json:"protocol,omitempty"`   // http1 or h2
+	TLS       *PoolTLS `json:"tls,omitempty"`        // nil: plain text
+}
+
+// Members contains the backends of a pool, and says which agents may join it. Only control needs it, not the proxy.
+type Members struct {
+	Name     string          `json:"name"` // of the pool
+	Backends []StaticBackend `json:"backends,omitempty"`
+	Allow    []netip.Prefix  `json:"allow,omitempty"` // networks from which agents may join; none: any
+
+	AllowTags  [][2]string    `json:"allow_tags,omitempty"`  // keys and values; an agent must have all
+	BackupTags [][2]string    `json:"backup_tags,omitempty"` // apps of agents with all of these are backups; none: no app is
+	SpeakFor   []netip.Prefix `json:"speak_for,omitempty"`   // networks in which an agent may announce an address other than its own
+
+	MinBackends int           `json:"min_backends,omitempty"` // how many should be up; 0: no event is raised
+	MinAfter    time.Duration `json:"min_after,omitempty"`    // how long there must be fewer before an event is raised
+}
+
+// StaticBackend is a backend in the configuration, with an address or a host name.
+type StaticBackend struct {
+	Addr      netip.AddrPort `json:"addr"`
+	Socket    string         `json:"socket,omitempty"`    // instead of Addr: the path of a Unix socket on the balancer itself
+	Host      string         `json:"host,omitempty"`      // instead of Addr: a name that control looks up; one that begins with "_" has SRV records
+	Port      uint16         `json:"port,omitempty"`      // for Host; 0: SRV records contain it
+	Addresses int            `json:"addresses,omitempty"` // how many of Host's addresses are used; 0: all
+	Name      string         `json:"name,omitempty"`      // name for operators, besides the address
+	Weight    int            `json:"weight"`              // 1 to 256
+	MaxConn   int            `json:"maxconn,omitempty"`   // running requests; 0: the pool's limit
+	Backup    bool           `json:"backup,omitempty"`    // gets requests only while no other backend is up
+
+	StickyOnly bool   `json:"sticky_only,omitempty"` // gets only requests whose cookie names it
+	Unchecked  bool   `json:"unchecked,omitempty"`   // counts as up without a health check
+	CheckPort  uint16 `json:"check_port,omitempty"`  // port for health checks; 0: the port of Addr
+
+	Nameservers string `json:"nameservers,omitempty"` // for Host: "ADDRESS:PORT", separated by commas; empty: those of the system
+}
+
+// Lookup returns the name under which Host is watched: with its name servers after an "@", if it has its own.
+func (b *StaticBackend) Lookup() string {
+	if b.Nameservers == "" {
+		return b.Host
+	}
+	return b.Host + "@" + b.Nameservers
+}
+
+// Hash has the settings of the policy "hash".
+type Hash struct {
+	On            string `json:"on"` // source, path or header
+	Header        string `json:"header,omitempty"`
+	BalanceFactor int    `json:"balance_factor,omitempty"` // percent of its share of requests that a backend may have; 0: no limit
+}
+
+// Sticky makes clients return to the backend that answered them, by a cookie. It contains secrets, so only the keeper
+// and the proxy may have it.
+type Sticky struct {
+	Cookie   string        `json:"cookie"`
+	Secrets  [][]byte      `json:"secrets,omitempty"` // the first one signs; none: the proxy makes one
+	MaxAge   time.Duration `json:"max_age,omitempty"` // whole seconds; 0: until the browser is closed
+	SameSite string        `json:"same_site"`         // lax, strict, none or unset
+	Secure   string        `json:"secure,omitempty"`  // always or never; empty: over TLS
+	Domain   string        `json:"domain,omitempty"`
+	Scripts  bool          `json:"scripts,omitempty"` // the cookie is not HttpOnly
+}
+
+// RetryBudget limits the retries of a pool over the last ten seconds.
+type RetryBudget struct {
+	Percent   int `json:"percent"`    // of the requests
+	PerSecond int `json:"per_second"` // allowed in addition
+}
+
+// Outlier says when backends that fail requests are ejected, and for how long.
+type Outlier struct {
+	Consecutive5xx    int           `json:"consecutive_5xx,omitempty"`    // answers in a row; 0: they do not cause an ejection
+	ConsecutiveErrors int           `json:"consecutive_errors,omitempty"` // errors in a row; 0: they do not cause an ejection
+	EjectionTime      time.Duration `json:"ejection_time"`                // for the first ejection; the second in a row lasts twice as long, and so on
+	MaxEjectionTime   time.Duration `json:"max_ejection_time"`
+	MaxEjected        int           `json:"max_ejected"` // percent of the pool
+}
+
+// Check has the settings for health checks of a backend, or of an agent's app.
+type Check struct {
+	check.Question
+	Command  []string      `json:"command,omitempty"` // a program that replaces Question; only for pools
+	TLS      *PoolTLS      `json:"tls,omitempty"`     // nil: the pool's settings
+	Plain    bool          `json:"plain,omitempty"`   // no TLS, even if the pool uses it
+	Interval time.Duration `json:"interval"`
+	Jitter   int           `json:"jitter,omitempty"` // percent of Interval by which each pause varies at random
+	Timeout  time.Duration `json:"timeout"`
+	Rise     int           `json:"rise"` // successes in a row until a backend that is down counts as up
+	Fall     int           `json:"fall"` // failures in a row until a backend that is up counts as down
+
+	FastInterval time.Duration `json:"fast_interval,omitempty"` // while a backend is on its way up or down; 0: Interval
+	DownInterval time.Duration `json:"down_interval,omitempty"` // while it is down; 0: Interval
+}
+
+// PoolTLS has the settings for TLS with the backends of a pool.
+type PoolTLS struct {
+	CAs         []byte       `json:"cas,omitempty"`         // PEM; authorities for the backends' certificates; none: those of the system
+	ServerName  string       `json:"server_name,omitempty"` // name that the backends' certificates must have; empty: the backend's address
+	MinVersion  uint16       `json:"min_version"`
+	Certificate *Certificate `json:"certificate,omitempty"` // for backends that ask for one; nil: none
+	Verify      bool         `json:"verify"`                // false: any certificate is accepted
+}
+
+// ConsulPrefix begins the Host of a [StaticBackend] that stands for a service in a Consul catalog. The service's name
+// follows, and then the tags that its instances must have, each after a comma.
+const ConsulPrefix = "consul:"
+
+// DefaultConsul is the default address of Consul's agent on its own host.
+const DefaultConsul = "http://127.0.0.1:8500"
+
+// Consul says where to find the catalog.
+type Consul struct {
+	Address    string `json:"address,omitempty"` // a URL without a path; empty: DefaultConsul
+	Token      string `json:"token,omitempty"`
+	Datacenter string `json:"datacenter,omitempty"` // empty: that of the agent asked
+	CAs        []byte `json:"cas,omitempty"`        // PEM; none: those of the system
+}

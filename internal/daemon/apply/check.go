@@ -1,0 +1,173 @@
+package apply
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
+)
+
+// maxSettle limits the wait for changed health checks and tracks.
+const maxSettle = 30 * time.Second
+
+// outline is what the applier needs of a configuration.
+type outline struct {
+	summary *config.Summary
+	cluster config.Cluster
+	socket  string
+	vips    []config.VIP
+	drain   time.Duration
+	pools   map[string]string        // by frontend
+	settle  map[string]time.Duration // by the key of a pool or a track: how long it takes to find a failure
+}
+
+func outlineOf(bundle []byte, path string, o config.Overrides) (*outline, error) {
+	b, err := decodeBundle(bundle)
+	if err != nil {
+		return nil, err
+	}
+	cfg, err := b.Parse(path)
+	if err == nil {
+		err = cfg.Apply(o)
+	}
+	if err == nil {
+		err = cfg.Cluster.Voters.Require(cfg.Node.Name)
+	}
+	if err != nil {
+		return nil, err
+	}
+	out := &outline{
+		summary: cfg.Summary(), cluster: cfg.Cluster, socket: cfg.Control.Socket, vips: cfg.VIPs, drain: cfg.Proxy.DrainTime,
+		pools: map[string]string{}, settle: map[string]time.Duration{},
+	}
+	for _, f := range cfg.Frontends {
+		out.pools[f.Name] = f.Pool
+	}
+	for _, p := range cfg.Pools {
+		out.settle["pool."+p.Name] = time.Duration(p.Check.Fall)*p.Check.Interval + p.Check.Timeout
+	}
+	for _, t := range cfg.Tracks {
+		out.settle["track."+t.Name] = time.Duration(t.Fall)*t.Interval + t.Timeout
+	}
+	return out, nil
+}
+
+func (o *outline) keys() (k keys) {
+	for i, key := range o.cluster.BalancerKeys {
+		own := config.ApplyKey(key)
+		if i == 0 {
+			k.Own = own
+		}
+		k.Known = append(k.Known, own.Public().(ed25519.PublicKey))
+	}
+	return k
+}
+
+// compare returns what changes from o to next.
+func (o *outline) compare(next *outline) (r rollout.Report) {
+	for _, c := range o.summary.Diff(next.summary) {
+		r.Changes, r.Restart = append(r.Changes, c.String()), r.Restart || !c.Live
+		// Backends and tracks that stay keep their state, so it takes a while until a wrong check shows.
+		for _, part := range []string{".check.", ".tls.", ".protocol", ".send_proxy", ".command"} {
+			if i := strings.Index(c.Key, part); i > 0 {
+				r.Settle = min(max(r.Settle, next.settle[c.Key[:i]]), maxSettle)
+			}
+		}
+	}
+	if r.Restart {
+		r.Drain = max(o.drain, next.drain)
+	}
+	return r
+}
+
+// compatible says why a balancer with o and one with next could not work together, as they must while the version is on its
+// way.
+func (o *outline) compatible(next *outline) error {
+	const byHand = "; change it by hand on each balancer"
+	knows := func(all [][]byte, key []byte) bool {
+		return slices.ContainsFunc(all, func(k []byte) bool { return bytes.Equal(k, key) })
+	}
+	switch was, is := o.cluster, next.cluster; {
+	case !is.Apply:
+		return errors.New("the new configuration lacks apply = true in [cluster], so it could not be undone; add that line, or turn it off by hand on each balancer")
+	case was.AdvertPort != is.AdvertPort:
+		return errors.New("with another advert_port the balancers would not hear each other meanwhile" + byHand)
+	case !was.Voters.Overlaps(is.Voters):
+		return errors.New("the old and the new voters could each elect a balancer meanwhile; add or remove one voter with each apply")
+	case o.socket != next.socket:
+		return errors.New("with another control socket the command would lose the balancer" + byHand)
+	case !knows(is.BalancerKeys, was.BalancerKeys[0]) || !knows(was.BalancerKeys, is.BalancerKeys[0]):
+		return errors.New("with this balancer key the balancers would not trust each other meanwhile; apply three times: add the new key below the old one, move it to the top, remove the old one")
+	case (len(was.GossipKeys) == 0) != (len(is.GossipKeys) == 0):
+		return errors.New("members with and without a gossip key do not hear each other" + byHand)
+	}
+	for _, v := range next.vips {
+		if i := slices.IndexFunc(o.vips, func(old config.VIP) bool { return old.Address == v.Address }); i >= 0 && o.vips[i].Group != v.Group {
+			return fmt.Errorf("%v moves to another group, so two balancers would hold it meanwhile; remove it first, and add it with a second apply", v.Address)
+		}
+	}
+	return nil
+}
+
+// healthOf judges a balancer's status. The configuration o has been in effect for so long, and next is what a start
+// would read.
+func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.Health {
+	h := rollout.Health{Ready: max(st.KeeperAge, st.ProxyAge) < min(age, status.StaleAfter), Spare: true, Lossless: true, Maintenance: !st.Maint.IsZero()}
+	for _, p := range st.Processes {
+		h.Ready = h.Ready && (p.Ready || p.Name != "proxy" || p.Doing == "draining")
+	}
+	for _, g := range st.Groups {
+		h.Ready = h.Ready && g.State != "init"
+		stays := slices.ContainsFunc(next.vips, func(v config.VIP) bool { return v.Group == g.Name })
+		if g.State == "active" && stays { // nobody needs to take over a group that is removed
+			h.Active, h.Lossless = true, h.Lossless && g.Lossy == ""
+			h.Spare = h.Spare && slices.ContainsFunc(g.Peers, func(p status.Peer) bool { return p.CanTakeOver() && heard(st, p) })
+		}
+		if v := g.Votes; v != nil && len(next.cluster.Voters) > 0 {
+			others := slices.DeleteFunc(v.Ready(), func(name string) bool { return name == st.Node })
+			h.Ready = h.Ready && len(others) < len(v.Ready()) // its own voter has started
+			h.Needed = h.Needed || len(others) < v.Majority
+		}
+		if g.Blocked != "" {
+			h.Faults = append(h.Faults, "it cannot hold the VIPs of "+g.Name)
+		}
+		if g.Foreign != "" {
+			h.Faults = append(h.Faults, "another host answers for a VIP of "+g.Name)
+		}
+		if g.ForwardError != "" {
+			h.Faults = append(h.Faults, "it cannot forward packets for "+g.Name)
+		}
+	}
+	for _, t := range st.Tracks {
+		if t.State != "up" {
+			h.Faults = append(h.Faults, "the track "+t.Name+" fails")
+		}
+	}
+	for _, n := range st.Neighbours {
+		if !n.Up {
+			h.Faults = append(h.Faults, fmt.Sprintf("there is no BGP session with %v", n.Addr))
+		}
+	}
+	empty := map[string]bool{}
+	for _, p := range st.Pools {
+		if _, own := o.settle["pool."+p.Name]; own && !slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.State == "up" }) {
+			empty[p.Name], h.Faults = true, append(h.Faults, "the pool "+p.Name+" has no backend that is up")
+		}
+	}
+	// A frontend that had backends must not be led to a pool that never had any. A new frontend may wait for its apps.
+	for frontend, pool := range o.pools {
+		if !empty[pool] {
+			h.Serving = append(h.Serving, frontend)
+		} else {
+			h.Unserved = append(h.Unserved, frontend)
+		}
+	}
+	return h
+}

@@ -1,0 +1,14 @@
+//go:build unix
+
+package apply
+
+import (
+	"io/fs"
+	"os"
+	"syscall"
+)
+
+// keepGroup gives f the group of another file.
+func keepGroup(f *os.File, of fs.FileInfo) error {
+	return f.Chown(-1, int(of.Sys().(*syscall.Stat_t).Gid))
+}

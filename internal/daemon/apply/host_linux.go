@@ -1,0 +1,158 @@
+package apply
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/admin/timeline"
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+)
+
+// The process is a rollout.Host by these methods, and by those of its store.
+
+const (
+	// statusLimit limits the wait for the control process.
+	statusLimit = 3 * time.Second
+	// maxDetail limits the changes in an entry of the timeline.
+	maxDetail = 5
+)
+
+func (*process) Now() time.Time { return time.Now() }
+
+func (p *process) InEffect() string { return p.effect.Load().sum }
+
+func (p *process) OnDisk() string {
+	cfg, err := config.Load(p.path)
+	if err != nil || cfg.Bundle() == nil {
+		return ""
+	}
+	return cfg.Bundle().Sum()
+}
+
+func (p *process) Bundle(sum string) ([]byte, error) {
+	if e := p.effect.Load(); e.sum == sum {
+		return e.bundle, nil
+	}
+	data, _, err := p.files(sum)
+	return data, err
+}
+
+func (p *process) Check(bundle []byte) (rollout.Report, error) {
+	now := p.effect.Load()
+	next, err := outlineOf(bundle, p.path, p.overrides)
+	if err == nil {
+		err = cmp.Or(now.compatible(next), p.writable())
+	}
+	if err == nil {
+		err = p.order(func(id uint64) ipc.Message { return &ipc.TryVersion{ID: id, Bundle: bundle} })
+	}
+	if err != nil {
+		return rollout.Report{}, err
+	}
+	return now.compare(next), nil
+}
+
+func (p *process) Compare(sum string, bundle []byte) (rollout.Report, error) {
+	e := p.effect.Load()
+	from := e.outline
+	if e.sum != sum {
+		old, _, err := p.files(sum)
+		if err == nil {
+			from, err = outlineOf(old, p.path, p.overrides)
+		}
+		if err != nil {
+			return rollout.Report{}, err
+		}
+	}
+	to, err := outlineOf(bundle, p.path, p.overrides)
+	if err != nil {
+		return rollout.Report{}, err
+	}
+	return from.compare(to), nil
+}
+
+func (p *process) Install(w rollout.Want) error {
+	if bundle, err := p.Bundle(w.Sum); err == nil {
+		next, _ := outlineOf(bundle, p.path, p.overrides) // without it, all groups count as staying
+		p.installed.Store(next)
+	}
+	return p.store.Install(w)
+}
+
+func (p *process) Reload() error {
+	return p.order(func(id uint64) ipc.Message { return &ipc.Reload{ID: id} })
+}
+
+func (p *process) Restart() { p.keeper.Send(&ipc.Restart{}) }
+
+func (p *process) Health() rollout.Health {
+	ctx, cancel := context.WithTimeout(p.ctx, statusLimit)
+	defer cancel()
+	e := p.effect.Load()
+	age := time.Since(e.since)
+	st, err := api.NewClient(e.socket).Status(ctx)
+	if err != nil {
+		return rollout.Health{}
+	}
+	return healthOf(&st, e.outline, cmp.Or(p.installed.Load(), e.outline), age)
+}
+
+func (p *process) Ask(q rollout.Request) (all []rollout.Response) {
+	start := p.start.Load()
+	answers, errs := callPeers(p.ctx, start.Peers, p.effect.Load().trust, q)
+	for i, a := range answers {
+		known := a.Node == start.Node || slices.ContainsFunc(all, func(b rollout.Response) bool { return b.Node == a.Node })
+		if errs[i] == nil && a.Error == "" && !known {
+			all = append(all, a)
+		}
+	}
+	return all
+}
+
+func (p *process) Publish(s rollout.State) {
+	m := ipc.Applied{Status: status.Applied{Version: s.Version, Busy: s.Busy, ConfirmBy: s.ConfirmBy, Trouble: s.Trouble}, Outdated: s.Outdated}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.published != nil && *p.published == m {
+		return
+	}
+	if s.Trouble != "" && (p.published == nil || p.published.Status.Trouble != s.Trouble) {
+		p.log.Warn(s.Trouble)
+	}
+	p.published = &m
+	p.keeper.Send(&m)
+}
+
+func (p *process) Record(e rollout.Event) {
+	v := e.Version
+	p.log.Info("a version of the configuration is "+e.What, "version", v.Number, "user", v.User, "on", v.Node, "why", e.Why)
+	if e.Echo {
+		return
+	}
+	details := slices.Clone(v.Changes[:min(len(v.Changes), maxDetail)])
+	for i, change := range details { // the timeline is for more eyes than the history, so it has no values
+		details[i], _, _ = strings.Cut(change, ": ")
+		details[i], _, _ = strings.Cut(details[i], "  (")
+	}
+	if more := len(v.Changes) - maxDetail; more > 0 {
+		details = append(details, fmt.Sprintf("and %d more", more))
+	}
+	if v.Note != "" {
+		details = slices.Insert(details, 0, v.Note)
+	}
+	detail := fmt.Sprintf("by %s on %s", v.User, v.Node)
+	if rest := cmp.Or(e.Why, strings.Join(details, ", ")); rest != "" {
+		detail += ": " + rest
+	}
+	p.keeper.Send(&ipc.VersionEvent{Entry: &status.Entry{
+		Kind: timeline.KindReload, Subject: fmt.Sprintf("configuration version %d", v.Number), To: e.What, Who: v.User, Detail: detail,
+	}})
+}

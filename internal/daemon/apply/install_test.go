@@ -1,0 +1,245 @@
+package apply
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
+)
+
+// place is a directory with a configuration, and one that must not be written.
+type place struct {
+	t             *testing.T
+	path, outside string
+}
+
+func newPlace(t *testing.T) place {
+	return place{t, filepath.Join(t.TempDir(), "tandem.toml"), t.TempDir()}
+}
+
+func (p place) in(name string) string { return filepath.Join(filepath.Dir(p.path), name) }
+
+func (p place) write(path, text string) {
+	p.t.Helper()
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+const balancerKey = "YWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWE=\n"
+
+// version returns a bundle with these pages, each of which has the text that also heads the configuration.
+func version(text string, pages ...string) *config.Bundle {
+	b := &config.Bundle{Files: map[string]config.File{"balancer.key": {Data: []byte(balancerKey)}}}
+	var list []string
+	for i, name := range pages {
+		list, b.Files[name] = append(list, fmt.Sprintf("'%d=%s'", 502+i, name)), config.File{Data: []byte(text), Public: true}
+	}
+	b.Text = fmt.Appendf(nil, "# %s\n[cluster]\napply = true\nbalancer_key_file = 'balancer.key'\n[[frontend]]\nlisten = ':80'\npool = 'web'\nerror_pages = [%s]\n[pool.web]\n", text, strings.Join(list, ", "))
+	return b
+}
+
+func (p place) install(in Installation) {
+	p.t.Helper()
+	in.Path = p.path
+	if err := in.Run(); err != nil {
+		p.t.Fatal(err)
+	}
+	if got := p.loaded(); got != in.Bundle.Sum() {
+		p.t.Fatal("a start would not read what was installed")
+	}
+}
+
+func (p place) loaded() string {
+	p.t.Helper()
+	cfg, err := config.Load(p.path)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	return cfg.Bundle().Sum()
+}
+
+func (p place) has(path, want string) {
+	p.t.Helper()
+	if got, _ := os.ReadFile(path); !bytes.HasPrefix(got, []byte(want)) || want == "" && got != nil {
+		p.t.Errorf("%s has %q, want %q", path, got, want)
+	}
+}
+
+func TestAfterEachWriteAStartReadsAWholeVersion(t *testing.T) {
+	p := newPlace(t)
+	far := filepath.Join(p.outside, "far.html")
+	old, next := version("old", "a.html", "pages/b.html", far), version("new", "a.html", "pages/c.html", far)
+	for stop := 1; ; stop++ {
+		p.install(Installation{Bundle: old, Over: next})
+		writes, switched := 0, false
+		func() {
+			defer func() { recover() }() // the power is cut
+			Installation{Path: p.path, Bundle: next, Over: old, wrote: func() {
+				if writes++; writes == stop {
+					panic("cut")
+				}
+			}}.Run()
+		}()
+		switch p.loaded() {
+		case next.Sum():
+			switched = true
+		case old.Sum():
+		default:
+			t.Fatalf("after write %d the files are a mixture", stop)
+		}
+		p.install(Installation{Bundle: next, Over: old}) // as the applier does after the start
+		if writes < stop {
+			if !switched || stop < 5 {
+				t.Errorf("after all %d writes: switched %v", writes, switched)
+			}
+			break
+		}
+	}
+	if kept, _ := filepath.Glob(p.in("*" + keptSuffix)); len(kept) > 0 {
+		t.Errorf("files of versions were kept aside: %v", kept)
+	}
+}
+
+func TestNothingIsWrittenOutsideTheDirectory(t *testing.T) {
+	p := newPlace(t)
+	p.write(filepath.Join(p.outside, "linked.html"), "theirs")
+	for name, to := range map[string]string{"dir": p.outside, "file.html": filepath.Join(p.outside, "linked.html")} {
+		if err := os.Symlink(to, p.in(name)); err != nil {
+			t.Skip(err)
+		}
+	}
+	up := "../" + filepath.Base(p.outside) + "/up.html"
+	p.install(Installation{Bundle: version("ours", "dir/new.html", "file.html", up)})
+	p.install(Installation{Bundle: version("ours", "tandem.toml.applied/ledger.json")})
+	p.has(p.in("tandem.toml.applied/ledger.json"), "")
+	p.has(filepath.Join(p.outside, "linked.html"), "theirs")
+	if all, _ := os.ReadDir(p.outside); len(all) != 1 {
+		t.Errorf("outside there is %v", all)
+	}
+	for name, want := range map[string]fs.FileMode{"balancer.key": 0o600, "tandem.toml": 0o600, "tandem.toml.applied/copies.json": 0o600} {
+		if info, err := os.Stat(p.in(name)); err != nil || info.Mode().Perm() != want {
+			t.Errorf("%s: %v, %v", name, info, err)
+		}
+	}
+}
+
+func TestWhatAnOperatorWroteIsKept(t *testing.T) {
+	p := newPlace(t)
+	old, next := version("old", "a.html"), version("new", "a.html")
+	p.install(Installation{Bundle: old})
+	p.write(p.in("a.html"), "by hand")
+	p.install(Installation{Bundle: next, Over: old})
+	p.has(p.in("a.html"+keptSuffix), "by hand")
+	p.has(p.path+keptSuffix, "")
+	p.install(Installation{Bundle: old, Over: next, Rejected: true})
+	p.has(p.path+RejectedSuffix, "# new")
+	p.has(p.path, "# old")
+}
+
+func TestACopyCountsUntilItsFileChanges(t *testing.T) {
+	p := newPlace(t)
+	far := filepath.Join(p.outside, "far.html")
+	collected := func(want string, notes int) {
+		t.Helper()
+		b, said, err := config.Collect(p.path, p.path)
+		if err != nil || string(b.Files[far].Data) != want || len(said) != notes {
+			t.Fatalf("apply would take %+v, want %q; %q, %v", b, want, said, err)
+		}
+	}
+	p.write(far, "stale")
+	old := version("old", far)
+	p.install(Installation{Bundle: old})
+	collected("old", 1)
+
+	p.write(far, "renewed")
+	collected("renewed", 0)
+	renewed := version("old", far)
+	renewed.Files[far] = config.File{Data: []byte("renewed")}
+	if p.loaded() != renewed.Sum() {
+		t.Error("a reload would not read the renewed file")
+	}
+	p.install(Installation{Bundle: old}) // from a peer, which knows nothing of the renewal
+	collected("renewed", 0)
+	p.install(Installation{Bundle: renewed, Over: old})
+	p.install(Installation{Bundle: old, Over: renewed, Rejected: true})
+	collected("renewed", 0) // for the next attempt
+
+	p.install(Installation{Bundle: renewed, Over: old})
+	p.install(Installation{Bundle: old, Over: renewed}) // a rollback
+	collected("old", 1)
+	if err := os.Chtimes(far, time.Time{}, time.Now().Add(time.Minute)); err != nil {
+		t.Fatal(err)
+	}
+	collected("renewed", 0)
+}
+
+func TestABundleWithAFileThatItDoesNotNameIsRefused(t *testing.T) {
+	b := version("any")
+	b.Files["agent.toml"] = config.File{}
+	if _, err := b.Parse("tandem.toml"); err == nil {
+		t.Error("it is accepted")
+	}
+}
+
+func TestAVersionThatDoesNotStartIsAbandoned(t *testing.T) {
+	p := newPlace(t)
+	s, old, next := store{p.path}, version("old"), version("new")
+	for _, b := range []*config.Bundle{old, next} {
+		data, _ := json.Marshal(b)
+		if _, err := s.Keep(data); err != nil {
+			t.Fatal(err)
+		}
+	}
+	p.install(Installation{Bundle: next})
+	trial := &rollout.Trial{Line: rollout.Line{Versions: []rollout.Version{{ID: "a", Sum: next.Sum()}}}, Before: old.Sum(), Active: true}
+	if err := s.Save(&rollout.Ledger{Trial: trial}); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []bool{true, false} {
+		if back, err := Abandon(p.path, "lb1", fs.ErrPermission); back != want || err != nil || p.loaded() != old.Sum() {
+			t.Fatalf("%v, %v; want %v and the old version", back, err, want)
+		}
+	}
+	if l, err := s.read(); err != nil || l.Dropped.Why != "lb1 did not start with it: permission denied" {
+		t.Errorf("%+v, %v", l, err)
+	}
+	if _, _, err := s.files("../ledger.json"); err == nil || !strings.Contains(err.Error(), "not the sum") {
+		t.Errorf("a path as a sum: %v", err)
+	}
+}
+
+// What format 1 has stored opens in every later version.
+func TestTheFirstFormatIsRead(t *testing.T) {
+	p := newPlace(t)
+	s := store{p.path}
+	if err := s.makeDirs(); err != nil {
+		t.Fatal(err)
+	}
+	const sum = "41974e085a8ae8eee179b2a3444128b1"
+	p.write(s.ledgerFile(), `{"format":1,"line":{"versions":[{"number":3,"id":"a","sum":"`+sum+`","time":"2026-01-02T03:04:05Z","user":"ann","node":"lb1"}],"known":["a"]}}`)
+	p.write(filepath.Join(s.versionsDir(), sum), `{"text":"IyBhCg==","files":{"a.html":{"data":"YQ==","public":true}}}`)
+	p.write(p.in("tandem.toml.applied/copies.json"), `{"format":1,"copies":{"/a.html":{"digest":"ab","over":"cd 1","waits":true}}}`)
+	l, err := s.read()
+	if v := l.Line.Head(); err != nil || v.Number != 3 || v.User != "ann" || !l.Line.Has("a") {
+		t.Errorf("%+v, %v", l, err)
+	}
+	if _, b, err := s.files(sum); err != nil || string(b.Text) != "# a\n" || !b.Files["a.html"].Public {
+		t.Errorf("%+v, %v", b, err)
+	}
+	if c, err := config.ReadCopies(p.path); err != nil || c["/a.html"] != (config.Copy{Digest: "ab", Over: "cd 1", Waits: true}) {
+		t.Errorf("%+v, %v", c, err)
+	}
+	p.write(s.ledgerFile(), `{"format":2}`)
+	if _, err := s.read(); err == nil {
+		t.Error("a later format is read")
+	}
+}

@@ -1,0 +1,525 @@
+package rollout
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	pollInterval = 200 * time.Millisecond
+	// busyWait is how long a command waits for balancers that are still changing their configuration.
+	busyWait = 30 * time.Second
+	// silenceLimit is how long a balancer may give no answer, and restartSilence the same while it restarts.
+	silenceLimit   = 8 * time.Second
+	restartSilence = 45 * time.Second
+	// stepLimit is the time for one balancer to put files into effect, without the wait for its connections.
+	stepLimit = 2 * time.Minute
+	// reloadWarmup and restartWarmup are how long a balancer may then have new faults. After a restart it must find its apps
+	// again.
+	reloadWarmup  = 8 * time.Second
+	restartWarmup = 30 * time.Second
+)
+
+// Cluster is the way to the balancers.
+type Cluster interface {
+	Now() time.Time
+	// Sleep returns an error once the operator has interrupted the command.
+	Sleep(time.Duration) error
+	// Call returns an error if there is no answer. The request may have been carried out all the same.
+	Call(node string, q Request) (Response, error)
+	// Say tells the operator what is happening.
+	Say(line string)
+}
+
+// Coordinator carries out an operator's commands.
+type Coordinator struct {
+	Cluster
+	Self  string   // the balancer on which the command runs
+	Nodes []string // all that can be reached, with Self, sorted
+}
+
+// Order is a version to apply.
+type Order struct {
+	Bundle     []byte
+	Sum        string
+	ID         string // random
+	User, Note string
+	Confirm    time.Duration // 0: it needs no confirmation
+	DryRun     bool
+	Force      bool
+}
+
+// Result is what a command has done.
+type Result struct {
+	Message   string    `json:"message"`
+	Changed   bool      `json:"changed"` // files were replaced, or would be
+	Version   int       `json:"version,omitempty"`
+	ConfirmBy time.Time `json:"confirm_by,omitzero"`
+	Balancers []Plan    `json:"balancers"`
+}
+
+// Plan is what changes on one balancer.
+type Plan struct {
+	Node    string   `json:"node"`
+	Changes []string `json:"changes"`
+	Restart bool     `json:"restart"`
+}
+
+type answers map[string]Response
+
+// call is Call, with a refusal as an error.
+func (c *Coordinator) call(node string, q Request) (Response, error) {
+	a, err := c.Call(node, q)
+	switch {
+	case err != nil:
+		return a, fmt.Errorf("%s does not answer: %w", node, err)
+	case a.Error != "":
+		return a, fmt.Errorf("%s: %s", node, a.Error)
+	}
+	return a, nil
+}
+
+func (c *Coordinator) callAll(q Request) (answers, error) {
+	all := answers{}
+	var errs []error
+	for _, node := range c.Nodes {
+		a, err := c.call(node, q)
+		all[node], errs = a, append(errs, err)
+	}
+	return all, errors.Join(errs...)
+}
+
+// survey returns how the balancers stand, once none of them is changing its configuration.
+func (c *Coordinator) survey() (answers, error) {
+	for end := c.Now().Add(busyWait); ; {
+		all, err := c.callAll(Request{Op: OpInfo, Health: true, Disk: true})
+		if err != nil {
+			return nil, err
+		}
+		for _, node := range c.Nodes {
+			switch a := all[node]; {
+			case a.Trial != nil && !a.Trial.ConfirmBy.IsZero():
+				return nil, fmt.Errorf("version %d waits for its confirmation; first run 'tandem confirm' or 'tandem rollback'", a.Trial.Line.Head().Number)
+			case a.Trial != nil || a.Want != nil:
+				err = fmt.Errorf("%s is changing its configuration; try again when that is done", node)
+			}
+		}
+		if err == nil || c.Now().After(end) {
+			return all, err
+		}
+		if err := c.Sleep(pollInterval); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// objection says why a version from this balancer would overwrite what its operator may not know.
+func (c *Coordinator) objection(all answers, sum string) error {
+	own := all[c.Self]
+	for _, node := range c.Nodes {
+		switch a := all[node]; {
+		case node == c.Self:
+		case own.Line.Parted(a.Line):
+			v := a.Line.Head()
+			return fmt.Errorf("%s and %s were changed apart from each other: %s has version %d, applied by %s on %s\n"+
+				"'tandem history' on each shows how; run 'tandem apply --force' on the one whose files shall count", c.Self, node, node, v.Number, v.User, v.Node)
+		case a.InEffect == sum || a.InEffect == own.InEffect:
+		case own.Line.Behind(a.Line):
+			return fmt.Errorf("%s lacks version %d, which %s has; run the command there, or overrule that version with --force", c.Self, a.Line.Head().Number, node)
+		case a.Line.Head().ID != "" && !a.Line.Holds(a.InEffect) && !own.Line.Holds(a.InEffect):
+			return fmt.Errorf("the configuration of %s was changed by hand; run 'tandem apply' there to keep that, or overwrite it with --force", node)
+		}
+	}
+	return nil
+}
+
+// Apply makes a version that of all balancers, or of none.
+func (c *Coordinator) Apply(o Order) (Result, error) {
+	before, err := c.survey()
+	if err != nil {
+		return Result{}, err
+	}
+	if c.allHave(before, o.Sum) {
+		n := before[c.Self].Line.Head().Number
+		return Result{Version: n, Message: fmt.Sprintf("nothing changes: this is version %d, which is in effect on %s", n, c.names())}, nil
+	}
+	checked, err := c.callAll(Request{Op: OpCheck, Bundle: o.Bundle})
+	if err != nil {
+		return Result{}, fmt.Errorf("%w\nnothing has changed", err)
+	}
+	r := c.show(before, checked, o.Sum)
+	if err := cmp.Or(c.objection(before, o.Sum), c.mayRestart(before, r)); err != nil && !o.Force {
+		return r, fmt.Errorf("%w\nnothing has changed", err)
+	}
+	line := c.nextLine(before, r, o)
+	if r.Version = line.Head().Number; o.DryRun {
+		r.Message = fmt.Sprintf("this would be version %d, and passes the check on %s; nothing has changed", r.Version, c.names())
+		return r, nil
+	}
+	t := &attempt{Coordinator: c, id: o.ID, force: o.Force, before: before, checked: checked, heard: map[string]time.Time{}}
+	if err := t.run(o, line); err != nil {
+		return r, fmt.Errorf("%w\n%s", err, t.undo(FirstLine(err.Error())))
+	}
+	if o.Confirm > 0 {
+		r.ConfirmBy = c.Now().Add(o.Confirm)
+		r.Message = fmt.Sprintf("version %d is in effect on %s, and is undone in %v unless you run 'tandem confirm'", r.Version, c.names(), o.Confirm)
+		return r, nil
+	}
+	r.Message, err = c.commit(line.Head())
+	return r, err
+}
+
+func (c *Coordinator) names() string { return strings.Join(c.Nodes, ", ") }
+
+// allHave says whether the files with this sum are the newest version, in effect and on the disk everywhere.
+func (c *Coordinator) allHave(all answers, sum string) bool {
+	head := all[c.Self].Line.Head()
+	for _, a := range all {
+		if a.Line.Head().ID != head.ID || a.InEffect != sum || a.OnDisk != sum {
+			return false
+		}
+	}
+	return head.Sum == sum
+}
+
+// show tells the operator what changes: once, if it is the same everywhere.
+func (c *Coordinator) show(before, checked answers, sum string) (r Result) {
+	alike := true
+	for _, node := range c.Nodes {
+		report, was := checked[node].Report, before[node]
+		p := Plan{Node: node, Changes: append([]string{}, report.Changes...), Restart: report.Restart}
+		if len(p.Changes) == 0 && was.InEffect != sum {
+			p.Changes = []string{"~ comments, layout, or the settings of other balancers"}
+		}
+		r.Balancers, r.Changed = append(r.Balancers, p), r.Changed || was.InEffect != sum || was.OnDisk != sum
+		alike = alike && slices.Equal(p.Changes, r.Balancers[0].Changes)
+	}
+	for _, p := range r.Balancers {
+		prefix := p.Node + ": "
+		if alike {
+			prefix = ""
+		}
+		for _, change := range p.Changes {
+			c.Say(prefix + change)
+		}
+		if alike {
+			break
+		}
+	}
+	return r
+}
+
+// mayRestart says why a restart would interrupt the service.
+func (c *Coordinator) mayRestart(all answers, r Result) error {
+	for _, p := range r.Balancers {
+		switch h := all[p.Node].Health; {
+		case !p.Restart:
+		case h.Maintenance:
+			return fmt.Errorf("%s must restart, which would end its maintenance; run 'tandem maint off' first, or use --force", p.Node)
+		case len(c.Nodes) == 1:
+			return fmt.Errorf("%s must restart, and there is no other balancer to serve meanwhile; --force accepts the interruption", p.Node)
+		}
+	}
+	return nil
+}
+
+// nextLine returns the line that all balancers have after the commit. If the files in effect here are not the newest
+// version, they become one first, so that a rollback can return to them.
+func (c *Coordinator) nextLine(all answers, r Result, o Order) Line {
+	own := all[c.Self]
+	line, number := own.Line, 0
+	for _, node := range c.Nodes {
+		if other := all[node].Line; line.Behind(other) {
+			line = other
+		}
+	}
+	for _, node := range c.Nodes {
+		line, number = line.overruling(all[node].Line), max(number, all[node].Line.Head().Number)
+	}
+	add := func(v Version, changes []string) {
+		if more := len(changes) - maxChanges; more > 0 {
+			changes = append(changes[:maxChanges:maxChanges], fmt.Sprintf("and %d more", more))
+		}
+		number++
+		v.Number, v.Time, v.Node, v.Changes = number, c.Now().UTC().Truncate(time.Second), c.Self, changes
+		line = line.with(v)
+	}
+	// byHand returns how the files in effect differ from the newest version, if that can still be told.
+	byHand := func() []string {
+		files, err := c.call(c.Self, Request{Op: OpFetch, Sum: own.InEffect})
+		if err != nil || line.Head().Sum == "" {
+			return nil
+		}
+		a, _ := c.call(c.Self, Request{Op: OpCheck, Sum: line.Head().Sum, Bundle: files.Bundle})
+		return a.Report.Changes
+	}
+	var changes []string
+	switch {
+	case own.InEffect == line.Head().Sum:
+	case own.InEffect == o.Sum:
+		changes = byHand()
+	default:
+		add(Version{ID: o.ID + "-found", Sum: own.InEffect, Note: "found in effect"}, byHand())
+	}
+	seen := map[string]bool{}
+	for _, p := range r.Balancers {
+		changes = append(changes, p.Changes...)
+	}
+	changes = slices.DeleteFunc(changes, func(change string) bool {
+		again := seen[change]
+		seen[change] = true
+		return again
+	})
+	add(Version{ID: o.ID, Sum: o.Sum, User: o.User, Note: o.Note}, changes)
+	return line
+}
+
+// commit decides for a version. One balancer that stores the decision is enough, since the others follow it.
+func (c *Coordinator) commit(v Version) (message string, err error) {
+	var done, missing []string
+	var errs []error
+	for _, node := range c.Nodes {
+		if _, err := c.call(node, Request{Op: OpCommit, ID: v.ID}); err != nil {
+			missing, errs = append(missing, node), append(errs, err)
+		} else {
+			done = append(done, node)
+		}
+	}
+	if len(done) == 0 {
+		return "", fmt.Errorf("%w\nno balancer has confirmed version %d; they will agree on it or on the one before, and 'tandem history' shows which", errors.Join(errs...), v.Number)
+	}
+	message = fmt.Sprintf("version %d is in effect on %s", v.Number, strings.Join(done, ", "))
+	if len(missing) > 0 {
+		message += "; it follows on " + strings.Join(missing, ", ") + ", which did not confirm it"
+	}
+	return message, nil
+}
+
+// waiting returns the trial that waits for a confirmation, or nil.
+func (c *Coordinator) waiting() (*Trial, answers, error) {
+	all, err := c.callAll(Request{Op: OpInfo})
+	for _, node := range c.Nodes {
+		if t := all[node].Trial; t != nil && !t.ConfirmBy.IsZero() {
+			return t, all, nil
+		}
+	}
+	return nil, all, err
+}
+
+// Confirm commits the version that waits for it.
+func (c *Coordinator) Confirm() (Result, error) {
+	t, all, err := c.waiting()
+	switch dropped := all[c.Self].Dropped; {
+	case err != nil:
+		return Result{}, err
+	case t == nil && dropped.ID != "" && dropped.At.After(all[c.Self].Line.Head().Time) && !all[c.Self].Line.Has(dropped.ID):
+		return Result{}, fmt.Errorf("no version waits for a confirmation; the last one was undone: %s", dropped.Why)
+	case t == nil:
+		return Result{}, errors.New("no version waits for a confirmation")
+	}
+	r := Result{Version: t.Line.Head().Number}
+	r.Message, err = c.commit(t.Line.Head())
+	return r, err
+}
+
+// Rollback applies an earlier version again, as a new one. Number 0 undoes the version that waits for a confirmation, or
+// else means the one before the newest. o has no files.
+func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
+	t, all, err := c.waiting()
+	if err != nil {
+		return Result{}, err
+	}
+	if t != nil && number == 0 {
+		return c.giveUp(t, all, o)
+	}
+	versions := all[c.Self].Line.Versions
+	i := slices.IndexFunc(versions, func(v Version) bool { return v.Number == number })
+	switch {
+	case number == 0 && len(versions) < 2:
+		return Result{}, errors.New("there is no earlier version")
+	case number == 0:
+		i = len(versions) - 2
+	case i < 0:
+		return Result{}, fmt.Errorf("there is no version %d; 'tandem history' lists those that are kept", number)
+	}
+	for _, node := range c.Nodes {
+		if a, err := c.call(node, Request{Op: OpFetch, Sum: versions[i].Sum}); err == nil {
+			o.Bundle, o.Sum, o.Note = a.Bundle, versions[i].Sum, fmt.Sprintf("rollback to %d", versions[i].Number)
+			return c.Apply(o)
+		}
+	}
+	return Result{}, fmt.Errorf("the files of version %d are not on %s", versions[i].Number, c.names())
+}
+
+// giveUp undoes a version that waits for its confirmation.
+func (c *Coordinator) giveUp(t *Trial, all answers, o Order) (Result, error) {
+	number := t.Line.Head().Number
+	r := Result{Changed: true, Version: all[c.Self].Line.Head().Number}
+	if o.DryRun {
+		r.Message = fmt.Sprintf("this would undo version %d, which is not confirmed; nothing has changed", number)
+		return r, nil
+	}
+	back := &attempt{Coordinator: c, id: t.ID(), before: answers{}, checked: answers{}}
+	for node, a := range all {
+		if a.Trial.ID() == t.ID() {
+			files, _ := c.call(node, Request{Op: OpFetch, Sum: a.Trial.Before})
+			back.before[node] = Response{InEffect: a.Trial.Before}
+			back.checked[node], _ = c.call(node, Request{Op: OpCheck, Bundle: files.Bundle}) // only for the time that it may take
+		}
+	}
+	if outcome := back.undo("it was rolled back by " + o.User); outcome != allBack {
+		return r, errors.New(outcome)
+	}
+	r.Message = fmt.Sprintf("version %d is undone: %s", number, allBack)
+	return r, nil
+}
+
+// attempt is one version on its way.
+type attempt struct {
+	*Coordinator
+	id      string
+	force   bool
+	before  answers
+	checked answers
+	heard   map[string]time.Time // when each balancer last answered
+}
+
+// run does everything before the commit.
+func (t *attempt) run(o Order, line Line) error {
+	for _, node := range t.Nodes { // always in the same order, so that one of two commands wins
+		was := t.before[node]
+		if _, err := t.call(node, Request{Op: OpBegin, ID: was.Line.Head().ID, Sum: was.InEffect, Bundle: o.Bundle, Line: line, Force: o.Force}); err != nil {
+			return err
+		}
+		t.heard[node] = t.Now()
+	}
+	for left := slices.Clone(t.Nodes); len(left) > 0; {
+		i := max(0, slices.IndexFunc(left, func(node string) bool { // a VIP may have moved since the last step
+			a, err := t.Call(node, Request{Op: OpInfo, ID: t.id, Health: true})
+			return err == nil && !a.Health.Active
+		}))
+		if err := t.activate(left[i], o.Sum); err != nil {
+			return err
+		}
+		left = slices.Delete(left, i, i+1)
+	}
+	if o.Confirm > 0 {
+		_, err := t.callAll(Request{Op: OpHold, ID: t.id, For: o.Confirm})
+		return err
+	}
+	return nil
+}
+
+// activate puts the version into effect on one balancer, and waits until it serves with it.
+func (t *attempt) activate(node, sum string) error {
+	report, was := t.checked[node].Report, t.before[node]
+	limit, warmup := stepLimit, reloadWarmup
+	if report.Restart {
+		limit, warmup = limit+report.Drain, restartWarmup
+		t.Say(node + ": restarts, after it has handed over its clients")
+	}
+	if _, err := t.call(node, Request{Op: OpActivate, ID: t.id}); err != nil {
+		return err
+	}
+	var loaded, since time.Time // in effect; and ready, too
+	for end := t.Now().Add(limit); ; {
+		a, err := t.poll(node, report.Restart)
+		if err != nil {
+			return err
+		}
+		now := t.Now()
+		inEffect := a.InEffect == sum && a.Want == nil
+		if inEffect && loaded.IsZero() { // its connections no longer hold it up
+			loaded, end = now, now.Add(report.Settle+2*restartWarmup)
+		}
+		if inEffect && a.Health.Ready {
+			since = cmp.Or(since, now)
+			faults := a.Health.faultsSince(was.Health)
+			switch late := now.Sub(since) > report.Settle+warmup; {
+			case len(faults) == 0 && now.Sub(since) >= report.Settle:
+				t.Say(node + ": in effect")
+				return nil
+			case late && t.force:
+				t.Say(node + ": in effect, although " + strings.Join(faults, "; "))
+				return nil
+			case late:
+				return fmt.Errorf("%s: %s\n--force applies it all the same", node, strings.Join(faults, "; "))
+			}
+		} else if now.After(end) {
+			return fmt.Errorf("%s does not come to serve with the new version; its log may say why", node)
+		}
+		if err := t.Sleep(pollInterval); err != nil {
+			return err
+		}
+	}
+}
+
+// poll tells all balancers that the coordinator is still there, and returns the answer of one. The error says that one of
+// them has given up, or is gone.
+func (t *attempt) poll(of string, restarts bool) (wanted Response, _ error) {
+	for _, node := range t.Nodes {
+		limit := silenceLimit
+		if node == of && restarts {
+			limit = restartSilence
+		}
+		switch a, err := t.call(node, Request{Op: OpInfo, ID: t.id, Health: node == of}); {
+		case err != nil && t.Now().Sub(t.heard[node]) > limit:
+			return wanted, err
+		case err != nil:
+		case a.Dropped.ID == t.id:
+			return wanted, errors.New(a.Dropped.Why)
+		case a.Trial.ID() != t.id:
+			return wanted, fmt.Errorf("%s has forgotten the new version", node)
+		default:
+			if t.heard[node] = t.Now(); node == of {
+				wanted = a
+			}
+		}
+	}
+	return wanted, nil
+}
+
+const allBack = "all balancers have the configuration that they had before"
+
+// undo drops the trial everywhere, waits until the balancers have gone back, and says how that has ended.
+func (t *attempt) undo(why string) string {
+	left, heard, end := map[string]bool{}, map[string]time.Time{}, t.Now().Add(stepLimit)
+	for node := range t.before {
+		left[node], heard[node], end = true, t.Now(), end.Add(t.checked[node].Report.Drain)
+	}
+	var notes []string
+	restarts := map[string]bool{}
+	for len(left) > 0 {
+		for _, node := range slices.Sorted(maps.Keys(left)) {
+			a, err := t.Call(node, Request{Op: OpAbort, ID: t.id, Why: why, Health: true})
+			switch silent := t.Now().Sub(heard[node]); {
+			case err != nil && silent > restartSilence, err != nil && silent > silenceLimit && !restarts[node]:
+				notes = append(notes, node+" goes back by itself when it returns")
+			case err != nil:
+				continue
+			case a.Error != "":
+				notes = append(notes, node+": "+a.Error)
+			case a.Dropped.ID != t.id: // it has never begun
+			case a.Want != nil || !a.Health.Ready && t.checked[node].Report.Restart:
+				heard[node], restarts[node] = t.Now(), t.checked[node].Report.Restart
+				continue
+			case a.InEffect != t.before[node].InEffect:
+				notes = append(notes, node+" could not go back; 'tandem status' says why")
+			}
+			delete(left, node)
+		}
+		if len(left) > 0 && (t.Now().After(end) || t.Sleep(pollInterval) != nil) {
+			notes = append(notes, "going back is still under way on "+strings.Join(slices.Sorted(maps.Keys(left)), ", "))
+			break
+		}
+	}
+	if len(notes) == 0 {
+		return allBack
+	}
+	return "the new version is undone; " + strings.Join(notes, "; ")
+}

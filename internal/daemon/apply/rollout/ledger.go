@@ -1,0 +1,162 @@
+package rollout
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// MaxVersions is how many versions a line keeps.
+	MaxVersions = 50
+	// maxKnown is how many it remembers. A balancer that has missed more counts as changed during a split.
+	maxKnown = 500
+	// maxChanges limits the lines of a version's difference.
+	maxChanges = 100
+)
+
+// Version is one configuration in the history.
+type Version struct {
+	Number  int       `json:"number"`
+	ID      string    `json:"id"`  // unique, also among the two sides of a split
+	Sum     string    `json:"sum"` // of its files
+	Time    time.Time `json:"time"`
+	User    string    `json:"user,omitempty"`
+	Node    string    `json:"node"`           // where it was applied
+	Note    string    `json:"note,omitempty"` // how it came about, unless by an ordinary apply
+	Changes []string  `json:"changes,omitempty"`
+}
+
+// Line is the history of a balancer. Its methods never change it.
+type Line struct {
+	Versions []Version `json:"versions,omitempty"` // the oldest first
+	Known    []string  `json:"known,omitempty"`    // the IDs of these, of older ones, and of those that were overruled
+}
+
+// Head returns the newest version, or the zero value if there is none.
+func (l Line) Head() Version {
+	if len(l.Versions) == 0 {
+		return Version{}
+	}
+	return l.Versions[len(l.Versions)-1]
+}
+
+// Has says whether the line has come past the version with this ID. Every line has come past "".
+func (l Line) Has(id string) bool { return id == "" || slices.Contains(l.Known, id) }
+
+// Holds says whether one of the versions has the files with this sum.
+func (l Line) Holds(sum string) bool {
+	return slices.ContainsFunc(l.Versions, func(v Version) bool { return v.Sum == sum })
+}
+
+// Behind says whether other continues this line.
+func (l Line) Behind(other Line) bool { return other.Has(l.Head().ID) && !l.Has(other.Head().ID) }
+
+// Parted says whether each line has a version that the other one lacks.
+func (l Line) Parted(other Line) bool { return !other.Has(l.Head().ID) && !l.Has(other.Head().ID) }
+
+// with returns the line with one more version.
+func (l Line) with(v Version) Line {
+	return Line{last(append(slices.Clone(l.Versions), v), MaxVersions), last(append(slices.Clone(l.Known), v.ID), maxKnown)}
+}
+
+// overruling returns the line as one that has come past all of other.
+func (l Line) overruling(other Line) Line {
+	l.Known = slices.Clone(l.Known)
+	for _, id := range other.Known {
+		if !l.Has(id) {
+			l.Known = append(l.Known, id)
+		}
+	}
+	return l
+}
+
+func last[T any](all []T, n int) []T { return all[max(0, len(all)-n):] }
+
+// Ledger is what a balancer stores. Whatever it points to is replaced, never changed.
+type Ledger struct {
+	Line    Line    `json:"line"`
+	Trial   *Trial  `json:"trial,omitempty"`
+	Want    *Want   `json:"want,omitempty"`
+	Dropped Dropped `json:"dropped,omitzero"`
+}
+
+// Trial is a version that is not committed yet.
+type Trial struct {
+	Line      Line      `json:"line"`   // after the commit; the version is its head
+	Before    string    `json:"before"` // the sum of what was in effect
+	Active    bool      `json:"active,omitempty"`
+	Edited    bool      `json:"edited,omitempty"`  // its files were on the disk already, so a start would use them
+	Force     bool      `json:"force,omitempty"`   // restart even if no other balancer can take over
+	Follows   bool      `json:"follows,omitempty"` // a peer has committed it, so it needs no coordinator
+	ConfirmBy time.Time `json:"confirm_by,omitzero"`
+}
+
+// ID returns the ID of the version, or "" if there is no trial.
+func (t *Trial) ID() string {
+	if t == nil {
+		return ""
+	}
+	return t.Line.Head().ID
+}
+
+// OnDisk says whether a start may read the files of the trial.
+func (t *Trial) OnDisk() bool { return t != nil && (t.Active || t.Edited) }
+
+// Want says which files must be put on the disk and into effect. It is stored before the first file is touched.
+type Want struct {
+	Sum string `json:"sum"`
+	// Over is the sum of the files that are replaced. Any other content that is overwritten must be kept aside.
+	Over string `json:"over,omitempty"`
+	// Rejected says that Over was this balancer's own proposal, which its operator will want to correct.
+	Rejected bool `json:"rejected,omitempty"`
+}
+
+// Dropped is the last trial that was given up.
+type Dropped struct {
+	ID     string    `json:"id"`
+	Why    string    `json:"why"`
+	At     time.Time `json:"at"`
+	Failed bool      `json:"failed,omitempty"` // this balancer could not put it into effect
+}
+
+// Sums returns the sums of all files that the ledger refers to.
+func (l *Ledger) Sums() (all []string) {
+	for _, v := range l.Line.Versions {
+		all = append(all, v.Sum)
+	}
+	if l.Trial != nil {
+		all = append(all, l.Trial.Before, l.Trial.Line.Head().Sum)
+	}
+	if l.Want != nil {
+		all = append(all, l.Want.Sum, l.Want.Over)
+	}
+	return all
+}
+
+// activate makes the trial the wanted version.
+func (l *Ledger) activate() {
+	t := *l.Trial
+	t.Active = true
+	l.Trial, l.Want = &t, &Want{Sum: t.Line.Head().Sum}
+	if t.Line.Holds(t.Before) {
+		l.Want.Over = t.Before
+	}
+}
+
+// commit makes the trial the newest version.
+func (l *Ledger) commit() {
+	if !l.Trial.Active {
+		l.activate()
+	}
+	l.Line, l.Trial = l.Trial.Line, nil
+}
+
+// Drop gives up the trial of the balancer called self, and wants back what was in effect before it.
+func (l *Ledger) Drop(self, why string, failed bool, now time.Time) {
+	t := l.Trial
+	v := t.Line.Head()
+	l.Trial, l.Dropped = nil, Dropped{v.ID, why, now, failed}
+	if t.OnDisk() {
+		l.Want = &Want{Sum: t.Before, Over: v.Sum, Rejected: v.Node == self && !t.Follows}
+	}
+}

@@ -1,0 +1,95 @@
+package rollout
+
+import (
+	"encoding/json"
+	"slices"
+	"time"
+)
+
+// Balancers of different versions exchange these messages as JSON. Fields may be added, but never renamed or removed.
+
+// Op is what a request asks for.
+type Op string
+
+// The requests, with the fields of [Request] that each one uses.
+const (
+	OpInfo     Op = "info"     // Health, Disk; ID says that the coordinator of this trial is still there
+	OpFetch    Op = "fetch"    // Sum
+	OpCheck    Op = "check"    // Bundle; with Sum, only the difference to those files
+	OpBegin    Op = "begin"    // Bundle, Line, Force; ID and Sum are the head and the files in effect that were seen
+	OpActivate Op = "activate" // ID
+	OpHold     Op = "hold"     // ID, For
+	OpCommit   Op = "commit"   // ID
+	OpAbort    Op = "abort"    // ID, Why
+)
+
+// Request is a question or an order to a balancer.
+type Request struct {
+	Op     Op              `json:"op"`
+	ID     string          `json:"id,omitempty"`
+	Sum    string          `json:"sum,omitempty"`
+	Bundle json.RawMessage `json:"bundle,omitempty"`
+	Line   Line            `json:"line,omitzero"`
+	For    time.Duration   `json:"for,omitempty"`
+	Why    string          `json:"why,omitempty"`
+	Force  bool            `json:"force,omitempty"`
+	Health bool            `json:"health,omitempty"`
+	Disk   bool            `json:"disk,omitempty"`
+}
+
+// Response is the answer to any request. It always says how the balancer stands after it.
+type Response struct {
+	Ledger
+	Node     string          `json:"node"`
+	InEffect string          `json:"in_effect"`         // the sum of the files
+	OnDisk   string          `json:"on_disk,omitempty"` // the sum of what a start would read
+	Restart  Turn            `json:"restart,omitempty"`
+	Health   Health          `json:"health,omitzero"`
+	Report   Report          `json:"report,omitzero"`
+	Bundle   json.RawMessage `json:"bundle,omitempty"`
+	Error    string          `json:"error,omitempty"`
+}
+
+// Turn says how far a balancer is on its way to a restart.
+type Turn string
+
+// Balancers restart one at a time.
+const (
+	Waits Turn = "waits"
+	Goes  Turn = "goes"
+)
+
+// Health is how a balancer serves.
+type Health struct {
+	Ready       bool     `json:"ready,omitempty"`  // its frontends listen, and all else here is about the files in effect
+	Active      bool     `json:"active,omitempty"` // it holds a VIP
+	Spare       bool     `json:"spare,omitempty"`  // another balancer can take each VIP that it holds
+	Needed      bool     `json:"needed,omitempty"` // without its vote there is no majority
+	Lossless    bool     `json:"lossless,omitempty"`
+	Maintenance bool     `json:"maintenance,omitempty"`
+	Faults      []string `json:"faults,omitempty"`   // such as pools without a backend; the same fault always has the same text
+	Serving     []string `json:"serving,omitempty"`  // frontends
+	Unserved    []string `json:"unserved,omitempty"` // frontends whose own pool has no backend
+}
+
+// faultsSince returns what is worse than before.
+func (h Health) faultsSince(before Health) []string {
+	faults := slices.DeleteFunc(slices.Clone(h.Faults), func(f string) bool { return slices.Contains(before.Faults, f) })
+	if len(faults) > 0 {
+		return faults
+	}
+	for _, frontend := range h.Unserved {
+		if slices.Contains(before.Serving, frontend) {
+			faults = append(faults, "the frontend "+frontend+" now has a pool without a backend that is up")
+		}
+	}
+	return faults
+}
+
+// Report is what a version would change on one balancer.
+type Report struct {
+	Changes []string      `json:"changes,omitempty"` // one line each
+	Restart bool          `json:"restart,omitempty"`
+	Drain   time.Duration `json:"drain,omitempty"`  // how long a restart may wait for connections
+	Settle  time.Duration `json:"settle,omitempty"` // how long changed health checks need to find a backend down
+}

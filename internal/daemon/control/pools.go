@@ -1,0 +1,382 @@
+package control
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/membership"
+)
+
+// staticPrefix begins the ID of a static backend. A member's name cannot contain a space.
+const staticPrefix = "static "
+
+// refusal is an app that may not serve the pool it asks for.
+type refusal struct {
+	App, Pool, Reason string
+}
+
+// maxBackends limits the apps of members in all pools together, well above the usual number. The oldest ones are kept,
+// so a flood of new members displaces none.
+const maxBackends = 16384
+
+// failedGrace is how long an app may still serve after gossip has reported its agent as dead; see [dropFailed].
+const failedGrace = time.Minute
+
+// candidate is an app that may belong in a pool, with its place in the lists.
+type candidate struct {
+	pool    int
+	backend ipc.Backend
+	since   time.Time // when its member joined or failed
+	failed  bool
+}
+
+// poolLists computes every pool's whole list. The order is stable: static backends as in the configuration, then
+// members by name. up says whether a proxy sees the backend with that ID up.
+func poolLists(static []settings.Members, kept staticLists, members []membership.Member, up func(id string) bool, now time.Time) (*ipc.Pools, []refusal) {
+	out := &ipc.Pools{Pools: slices.Grow([]ipc.PoolBackends(nil), len(static))}
+	for i := range static {
+		out.Pools = append(out.Pools, ipc.PoolBackends{Name: static[i].Name, Backends: kept.of(static[i].Backends)})
+	}
+	all, refused := candidates(static, members)
+	all = slices.DeleteFunc(all, func(c candidate) bool { return c.failed && (now.Sub(c.since) > failedGrace || !up(c.backend.ID)) })
+	all = dropFailed(all, len(static))
+	if len(all) > maxBackends {
+		byAge := slices.SortedStableFunc(slices.Values(all), func(a, b candidate) int { return a.since.Compare(b.since) })
+		last := byAge[maxBackends].since
+		all = slices.DeleteFunc(all, func(c candidate) bool {
+			if c.since.Before(last) {
+				return false
+			}
+			refused = append(refused, refusal{c.backend.ID, static[c.pool].Name, fmt.Sprintf("%d apps are in the pools, and no more fit", maxBackends)})
+			return true
+		})
+	}
+	for _, c := range all {
+		out.Pools[c.pool].Backends = append(out.Pools[c.pool].Backends, c.backend)
+	}
+	return out, refused
+}
+
+// candidates returns the apps of all members that are alive or have failed, and the apps that no pool accepts.
+func candidates(static []settings.Members, members []membership.Member) (all []candidate, refused []refusal) {
+	index := make(map[string]int) // of the pools that apps ask for; -1: there is no such pool
+	for _, m := range members {
+		for _, app := range m.Meta.Apps {
+			index[app.Pool] = -1
+		}
+	}
+	for i := range static {
+		if _, asked := index[static[i].Name]; asked {
+			index[static[i].Name] = i
+		}
+	}
+	for _, m := range members { // sorted by name
+		failed := m.State == membership.StateFailed
+		if m.Meta.Role != membership.RoleAgent || !m.State.Present() && !failed {
+			continue
+		}
+		first := len(all)
+		for nth, app := range m.Meta.Apps {
+			if !app.Addr.IsValid() {
+				continue
+			}
+			i, id := index[app.Pool], m.AppID(nth)
+			var reason string
+			if i < 0 {
+				reason = noPool(static)
+			} else {
+				reason = refusalReason(static[i], m, app.Addr.Addr())
+			}
+			if slices.ContainsFunc(all[first:], func(c candidate) bool { return c.pool == i && c.backend.ID == id }) {
+				reason = "it announces the same port for this pool twice"
+			}
+			switch {
+			case reason == "":
+				backup := len(static[i].BackupTags) > 0 && missingTag(m, static[i].BackupTags) == ""
+				all = append(all, candidate{i, ipc.Backend{ID: id, Addr: app.Addr, Weight: app.Weight, Drain: app.Drain, Backup: backup}, m.Since, failed})
+			case !failed:
+				refused = append(refused, refusal{id, app.Pool, reason})
+			}
+		}
+	}
+	return all, refused
+}
+
+// noPool lists the existing pools, since a name was mistyped or a table is missing.
+func noPool(static []settings.Members) string {
+	var names []string
+	for _, s := range static[:min(len(static), 5)] {
+		if !strings.HasPrefix(s.Name, "@") {
+			names = append(names, s.Name)
+		}
+	}
+	return "no such pool is configured; there are: " + cmp.Or(strings.Join(names, ", "), "none")
+}
+
+// dropFailed drops the apps of failed members, even if the proxy sees them up. So a death takes effect before a health
+// check notices it. But if more than half of a pool would go at once, gossip itself is probably broken, by a firewall
+// or a dishonest member. Then only the health checks count for [failedGrace].
+func dropFailed(all []candidate, pools int) []candidate {
+	failed, present := make([]int, pools), make([]int, pools)
+	for _, c := range all {
+		if c.failed {
+			failed[c.pool]++
+		} else {
+			present[c.pool]++
+		}
+	}
+	return slices.DeleteFunc(all, func(c candidate) bool { return c.failed && failed[c.pool] <= present[c.pool] })
+}
+
+// inherit adds the backends that the proxy got from an earlier control process and reports as up, if gossip has not
+// mentioned them yet. A new control process knows no members at first, and that must not take an app out of service.
+// Pools that are no longer configured get none.
+func inherit(lists *ipc.Pools, reported []status.Pool, members []membership.Member) {
+	known := make(map[string]bool, len(members))
+	for _, m := range members {
+		known[m.Name] = true
+	}
+	apps := map[string][]*status.Backend{} // by pool
+	for i := range reported {
+		for j := range reported[i].Backends {
+			if b := &reported[i].Backends[j]; b.State == "up" && !strings.HasPrefix(b.ID, staticPrefix) {
+				apps[reported[i].Name] = append(apps[reported[i].Name], b)
+			}
+		}
+	}
+	for i := range lists.Pools {
+		pool := &lists.Pools[i]
+		addApps(known, pool.Backends) // do not add them again for another proxy
+		for _, b := range apps[pool.Name] {
+			if !known[b.ID] && !known[membership.AppMember(b.ID)] {
+				pool.Backends = append(pool.Backends, ipc.Backend{ID: b.ID, Addr: b.Addr, Socket: b.Socket, Weight: b.Weight, Backup: b.Backup}) // the pool's maxconn applies
+			}
+		}
+	}
+}
+
+// addApps adds the IDs of the backends that are not static to a set.
+func addApps(set map[string]bool, backends []ipc.Backend) {
+	for i := range backends {
+		if id := backends[i].ID; !strings.HasPrefix(id, staticPrefix) {
+			set[id] = true
+		}
+	}
+}
+
+func backendsByPool(pools []status.Pool) map[string][]status.Backend {
+	m := make(map[string][]status.Backend, len(pools))
+	for i := range pools {
+		m[pools[i].Name] = pools[i].Backends
+	}
+	return m
+}
+
+// refusalReason says why the agent m may not announce an app at addr for a pool; "" if it may. An agent that announces another
+// address than its own could direct the pool's traffic, and its health checks, to any host.
+func refusalReason(pool settings.Members, m membership.Member, addr netip.Addr) string {
+	switch {
+	case len(pool.Allow) > 0 && !within(pool.Allow, addr):
+		return "its address is in none of the networks that the pool allows"
+	case addr != m.Addr && !within(pool.SpeakFor, addr):
+		return "it announces an address that is not its own and in none of the pool's speak_for networks"
+	}
+	if tag := missingTag(m, pool.AllowTags); tag != "" {
+		return "it does not have the tag " + tag
+	}
+	return ""
+}
+
+// missingTag returns the first tag that m does not have; "" if it has all.
+func missingTag(m membership.Member, tags [][2]string) string {
+	for _, tag := range tags {
+		if value, ok := m.Meta.Tags[tag[0]]; !ok || value != tag[1] {
+			return tag[0] + "=" + tag[1]
+		}
+	}
+	return ""
+}
+
+func within(networks []netip.Prefix, addr netip.Addr) bool {
+	return slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(addr) })
+}
+
+// maxBalancers limits the other balancers that are reported to the keeper. It sends adverts to no more.
+const maxBalancers = 64
+
+// balancers returns the addresses for adverts to the other balancers, sorted by name. If there are too many, it returns
+// those that joined first.
+func balancers(members []membership.Member) []ipc.Balancer {
+	all := slices.DeleteFunc(slices.Clone(members), func(m membership.Member) bool {
+		return m.Meta.Role != membership.RoleBalancer || !m.State.Present() || m.Self || !m.Meta.AdvertAddr.IsValid()
+	})
+	slices.SortStableFunc(all, func(a, b membership.Member) int { return a.Since.Compare(b.Since) })
+	all = all[:min(len(all), maxBalancers)]
+	slices.SortFunc(all, func(a, b membership.Member) int { return strings.Compare(a.Name, b.Name) })
+	var out []ipc.Balancer
+	for _, m := range all {
+		out = append(out, ipc.Balancer{Node: m.Name, Addr: m.Meta.AdvertAddr})
+	}
+	return out
+}
+
+// refusedBy begins the reason why a healthy app is in no pool.
+const refusedBy = "The pool does not take it: "
+
+// maxOutside limits the reported apps that are in no pool.
+const maxOutside = 64
+
+// outside returns the apps that are in no pool, with the reason: their member is gone, their agent does not announce
+// them, or the pool refuses them.
+func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) (out []status.Outside) {
+	in := make(map[string]bool)
+	for _, l := range lists.Pools {
+		addApps(in, l.Backends)
+	}
+	for _, m := range members {
+		if m.Meta.Role != membership.RoleAgent {
+			continue
+		}
+		for nth, app := range m.Meta.Apps {
+			one := status.Outside{Member: m.Name, App: m.AppID(nth), Pool: app.Pool, Addr: app.Addr}
+			at := slices.IndexFunc(refused, func(r refusal) bool { return r.App == one.App && r.Pool == one.Pool })
+			switch {
+			case len(out) == maxOutside:
+				return out
+			case at >= 0:
+				one.Why = refusedBy + refused[at].Reason + "."
+			case in[one.App]:
+				continue
+			case !m.State.Present():
+				one.Why = fmt.Sprintf("Its agent %s is gone: gossip says %s.", m.Name, m.State)
+			case !app.Addr.IsValid():
+				one.Why = "Its agent does not announce it: the app does not run there, or its check fails."
+			default:
+				one.Why = status.AnnouncedNow
+			}
+			out = append(out, one)
+		}
+	}
+	for _, r := range refused { // apps that were announced by host name belong to no member above
+		if why, ok := strings.CutPrefix(r.Reason, noAddress); ok && len(out) < maxOutside {
+			out = append(out, status.Outside{App: r.App, Pool: r.Pool, Why: "It has no address: " + why + "."})
+		}
+	}
+	return out
+}
+
+// addIdleReasons adds the reason to each backend that gets no new requests.
+func addIdleReasons(s *status.Status) {
+	for i := range s.Pools {
+		for j := range s.Pools[i].Backends {
+			b := &s.Pools[i].Backends[j]
+			if b.Why = idleReason(*b); b.Why == "" && b.Backup && !s.Pools[i].OnBackup {
+				b.Why = "It is a backup: it gets requests only while no other backend of its pool is up."
+			}
+		}
+	}
+}
+
+// idleReason returns why a backend gets no new requests; "" if it may get some.
+func idleReason(b status.Backend) string {
+	by := ""
+	if h := b.Override; h != nil && h.State != "" {
+		by = fmt.Sprintf("by %s on %s at %s", cmp.Or(h.Who, "somebody"), h.Node, h.At.Format("2006-01-02 15:04:05 MST"))
+	}
+	switch {
+	case b.State == "maint":
+		return "It was put into maintenance by hand, " + by + "."
+	case b.State == "drain" && by != "":
+		return "It was drained by hand, " + by + "."
+	case b.State == "drain":
+		return "Its agent drains it, as it does before it stops the app."
+	case b.State != "down":
+		return ""
+	case b.CheckedAt.IsZero():
+		return "It has not been checked yet."
+	}
+	return "Its check fails: " + strings.TrimSuffix(cmp.Or(b.Reason, "no reason is known"), ".") + "."
+}
+
+// Limits for log messages about apps that no pool accepts. Otherwise any member that can announce apps could fill the
+// log.
+const (
+	maxRefusalLogs   = 50
+	refusalLogWindow = time.Minute
+)
+
+// refusalLog remembers which apps were refused at the last look, so that each is logged once.
+type refusalLog struct {
+	known      map[refusal]bool
+	window     time.Time // when the present minute began
+	logged     int       // messages logged in this minute
+	suppressed int       // messages left out in this minute
+	leftOut    int       // messages left out in an earlier minute, as set by news
+}
+
+// toLog returns the refusals to log now. It sets leftOut to the number that was not logged in an earlier minute, if
+// that must be logged now.
+func (c *refusalLog) toLog(refused []refusal, now time.Time) []refusal {
+	c.leftOut = 0
+	if now.Sub(c.window) >= refusalLogWindow {
+		c.window, c.leftOut, c.logged, c.suppressed = now, c.suppressed, 0, 0
+	}
+	var out []refusal
+	next := make(map[refusal]bool, len(refused))
+	for _, r := range refused {
+		next[r] = true
+		switch {
+		case c.known[r]:
+		case c.logged < maxRefusalLogs:
+			c.logged++
+			out = append(out, r)
+		default:
+			c.suppressed++
+		}
+	}
+	c.known = next
+	return out
+}
+
+// Limits for how often the lists are computed. The cost grows with the number of members, and in a burst of joins each
+// one is an event.
+const (
+	pauseFactor = 10                     // the pause after a computation is this many times as long as the computation
+	maxPause    = 100 * time.Millisecond // but no longer than this
+)
+
+// throttle says when to compute the lists again. After a quiet time that is at once, so that a single new app is served at
+// once. In a burst of events the work takes a tenth of the time at most. The zero pace is due. One goroutine owns it.
+type throttle struct {
+	fresh bool // there was no event since the last look
+	until time.Time
+	timer <-chan time.Time
+}
+
+// due reports whether to look now.
+func (p *throttle) due(now time.Time) bool {
+	p.fresh = false
+	return !now.Before(p.until)
+}
+
+// done records the times of a look that has just ended.
+func (p *throttle) done(began, ended time.Time) {
+	p.fresh = true
+	p.until = ended.Add(min(pauseFactor*ended.Sub(began), maxPause))
+	p.timer = nil
+}
+
+// expired returns a channel that ends the pause if there was an event in it, otherwise nil.
+func (p *throttle) expired() <-chan time.Time {
+	if !p.fresh && p.timer == nil {
+		p.timer = time.After(time.Until(p.until))
+	}
+	return p.timer
+}

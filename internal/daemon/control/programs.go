@@ -1,0 +1,170 @@
+package control
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/hook"
+	"github.com/tandem-lb/tandem/internal/hook/template"
+	"github.com/tandem-lb/tandem/membership"
+)
+
+var (
+	memberEvents = map[membership.EventKind]string{
+		membership.EventJoin: hook.MemberJoin, membership.EventUpdate: hook.MemberUpdate, membership.EventLeave: hook.MemberLeave,
+		membership.EventFail: hook.MemberFailed, membership.EventConflict: hook.Conflict,
+	}
+	stateEvents     = []string{hook.Active, hook.Backup, hook.Draining, hook.Fault}
+	conflictReasons = []string{"conflict-lost", "foreign-owner"} // reasons used by the election
+)
+
+func hookRules(hooks []settings.Hook) []hook.Rule {
+	var out []hook.Rule
+	for _, h := range hooks {
+		out = append(out, hook.Rule{Name: h.Name, Events: h.Events, ActiveOnly: h.ActiveOnly, Concurrency: h.Concurrency, Queue: h.Queue})
+	}
+	return out
+}
+
+// minimums returns the pools' minimums. A pool that had one before keeps its state.
+func minimums(pools []settings.Members, before []*hook.Minimum) []*hook.Minimum {
+	var out []*hook.Minimum
+	old := make(map[string]*hook.Minimum, len(before))
+	for _, m := range before {
+		old[m.Pool] = m
+	}
+	for _, p := range pools {
+		if p.MinBackends == 0 {
+			continue
+		}
+		m := old[p.Name]
+		if m == nil {
+			m = &hook.Minimum{Pool: p.Name}
+		}
+		m.Wanted, m.After = p.MinBackends, p.MinAfter
+		out = append(out, m)
+	}
+	return out
+}
+
+func hookResult(m *ipc.HookEnded) hook.Result {
+	return hook.Result{Err: m.Error, TimedOut: m.TimedOut, Output: m.Output, Took: m.Took, At: m.At}
+}
+
+func hookMember(m membership.Member) hook.Member {
+	out := hook.Member{Name: m.Name, Role: m.Meta.Role.String(), Addr: netip.AddrPortFrom(m.Addr, m.Port), Tags: m.Meta.Tags}
+	for _, a := range m.Meta.Apps {
+		out.Apps = append(out.Apps, hook.App(a))
+	}
+	return out
+}
+
+func userEvent(ev membership.UserEvent) hook.Event {
+	return hook.Event{Name: hook.User, UserEvent: ev.Name, Payload: ev.Payload, Sender: ev.From}
+}
+
+// backendEvents compares two reports of a proxy and returns the changes. A new backend counts as down until its first
+// check, which is not an event. A removed backend counts as down.
+func backendEvents(was, is *ipc.ProxyState, now time.Time) []hook.Event {
+	type key struct{ pool, id string }
+	before := make(map[key]string) // states
+	for _, pool := range was.Pools {
+		for _, b := range pool.Backends {
+			before[key{pool.Name, b.ID}] = b.State
+		}
+	}
+	var out []hook.Event
+	add := func(name, pool string, b status.Backend) {
+		out = append(out, hook.Event{Name: name, Time: b.Since, Pool: pool, Backend: b.ID, Addr: b.Addr, Reason: b.Reason})
+	}
+	for _, pool := range is.Pools {
+		for _, b := range pool.Backends {
+			old, known := before[key{pool.Name, b.ID}]
+			delete(before, key{pool.Name, b.ID})
+			switch {
+			case b.State == old:
+			case b.State == "up":
+				add(hook.BackendUp, pool.Name, b)
+			case b.State == "down" && known:
+				add(hook.BackendDown, pool.Name, b)
+			}
+		}
+	}
+	for _, pool := range was.Pools {
+		for _, b := range pool.Backends {
+			if gone, ok := before[key{pool.Name, b.ID}]; ok && gone != "down" {
+				b.Since, b.Reason = now, "it is no longer in the pool"
+				add(hook.BackendDown, pool.Name, b)
+			}
+		}
+	}
+	return out
+}
+
+// templateData assembles the data for templates. It leaves out values that change without being news, such as counters.
+func templateData(node string, seen snapshot, lists *ipc.Pools) template.Data {
+	d := template.Data{Node: node, VIPs: []netip.Addr{}, Members: []template.Member{}, Pools: []template.Pool{}}
+	if seen.keeper != nil {
+		for _, g := range seen.keeper.Groups {
+			d.VIPs = append(d.VIPs, g.VIPs...)
+		}
+		d.Active = len(seen.keeper.Groups) == 0 || seen.keeper.Groups[0].State == hook.Active
+	}
+	tags := make(map[string]map[string]string) // by backend
+	for _, m := range seen.members {
+		if !m.State.Present() {
+			continue
+		}
+		d.Members = append(d.Members, template.Member{Name: m.Name, Role: m.Meta.Role.String(), Host: m.Addr.String(), Tags: m.Meta.Tags})
+		for nth := range m.Meta.Apps {
+			tags[m.AppID(nth)] = m.Meta.Tags
+		}
+	}
+	states := make(map[[2]string]string)
+	if seen.proxy != nil {
+		for _, p := range seen.proxy.Pools {
+			for _, b := range p.Backends {
+				states[[2]string{p.Name, b.ID}] = b.State
+			}
+		}
+	}
+	for _, p := range lists.Pools {
+		if p.Name == settings.StatsPool { // it is in no configuration, and its port is another one after each restart
+			continue
+		}
+		out := template.Pool{Name: p.Name, Backends: []template.Backend{}}
+		for _, b := range p.Backends {
+			state, known := states[[2]string{p.Name, b.ID}]
+			if !known {
+				state = "down" // until its first check
+			}
+			host := b.Addr.Addr().String()
+			if b.Socket != "" {
+				host = "unix:" + b.Socket
+			}
+			out.Backends = append(out.Backends, template.Backend{
+				Name: strings.TrimPrefix(b.ID, staticPrefix), Host: host, Port: int(b.Addr.Port()),
+				Weight: b.Weight, State: state, Drain: b.Drain, Tags: tags[b.ID],
+			})
+		}
+		d.Pools = append(d.Pools, out)
+	}
+	return d
+}
+
+// vipsOf returns the VIPs of a group.
+func vipsOf(k *ipc.KeeperState, group string) []netip.Addr {
+	if k == nil {
+		return nil
+	}
+	i := slices.IndexFunc(k.Groups, func(g status.Group) bool { return g.Name == group })
+	if i < 0 {
+		return nil
+	}
+	return k.Groups[i].VIPs
+}

@@ -1,0 +1,213 @@
+package control
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/admin/timeline"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+)
+
+// transition records a change of state that the keeper reports. A new control process gets the latest ones again.
+func (p *Process) transition(t *ipc.Transition) {
+	if t.ID > p.timeline.Newest(t.Boot) {
+		p.timeline.record(transition(t))
+		p.raiseState(t)
+	}
+}
+
+// recordBackends records changes between two reports of the serving proxy. The first checks of a new proxy do not count.
+func (p *Process) recordBackends(was, is *ipc.ProxyState) {
+	type key struct{ pool, id string }
+	type state struct {
+		State string
+		Since time.Time
+	}
+	before := make(map[key]state)
+	for _, pool := range was.Pools {
+		for _, b := range pool.Backends {
+			before[key{pool.Name, b.ID}] = state{b.State, b.Since}
+		}
+	}
+	for _, pool := range is.Pools {
+		for _, b := range pool.Backends {
+			from, known := before[key{pool.Name, b.ID}]
+			if from.State == b.State {
+				continue
+			}
+			if from.State == "down" {
+				p.down.ended(pool.Name, b.ID, b.Since.Sub(from.Since), time.Since(p.began))
+			}
+			e := status.Entry{Kind: timeline.KindBackend, Group: pool.Name, Subject: b.ID, From: from.State, To: b.State, Detail: b.Reason}
+			if !known || b.Since.After(from.Since) { // otherwise the backend was up all along, and has just begun to drain
+				e.Time = b.Since
+			}
+			p.timeline.record(e)
+		}
+	}
+}
+
+// audited runs a command. It records the command and its author first, and the outcome afterwards, so that the
+// timeline shows them around the effects.
+func (p *Process) audited(ctx context.Context, what, group string, cmd func() (api.Done, error)) (api.Done, error) {
+	p.timeline.record(status.Entry{Kind: timeline.KindCommand, Subject: what, Group: group, To: "asked", Who: api.Caller(ctx)})
+	done, err := cmd()
+	e := status.Entry{Kind: timeline.KindCommand, Subject: what, Group: group, To: "done", Who: api.Caller(ctx), Detail: done.Message}
+	if err != nil {
+		e.To, e.Detail = "refused", err.Error()
+	}
+	p.timeline.record(e)
+	return done, err
+}
+
+// caller asks the kernel for the user and process that have connected.
+func caller(c net.Conn) string {
+	u, ok := c.(*net.UnixConn)
+	if !ok {
+		return ""
+	}
+	raw, err := u.SyscallConn()
+	if err != nil {
+		return ""
+	}
+	var cred *unix.Ucred
+	if raw.Control(func(fd uintptr) { cred, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED) }) != nil || err != nil {
+		return ""
+	}
+	return fmt.Sprintf("uid %d (process %d)", cred.Uid, cred.Pid)
+}
+
+// mergedTimeline returns what happened on all balancers, or on the named one.
+func (p *Process) mergedTimeline(ctx context.Context, q api.TimelineQuery) (status.Timeline, error) {
+	nodes, parts, err := p.gather(ctx, q)
+	if err != nil {
+		return status.Timeline{}, err
+	}
+	all := timeline.Merge(parts...)
+	if over := len(all) - q.Limit; q.Limit > 0 && over > 0 {
+		all = all[over:]
+	}
+	return status.Timeline{Node: p.initial.Node, At: time.Now(), Nodes: nodes, Entries: entries(all)}, nil
+}
+
+// gather asks all balancers at once for their entries. If one does not answer, its last report is used.
+func (p *Process) gather(ctx context.Context, q api.TimelineQuery) ([]status.NodeTimeline, []timeline.Part, error) {
+	own := p.initial.Node
+	views := slices.DeleteFunc(p.views.list(time.Now()), func(v status.NodeView) bool { return q.Node != "" && v.Node != q.Node })
+	if q.Node != "" && q.Node != own && len(views) == 0 {
+		return nil, nil, noBalancer(q.Node)
+	}
+	all, about := make([]peerTimeline, len(views), len(views)+1), make([]status.NodeTimeline, len(views), len(views)+1)
+	var asking sync.WaitGroup
+	for i, v := range views {
+		asking.Go(func() { all[i], about[i] = p.fetchTimeline(ctx, v, requestFor(q, v.Node)) })
+	}
+	asking.Wait()
+	if q.Node == "" || q.Node == own {
+		mine := peerTimeline{Part: timeline.Part{Entries: p.timeline.Query(requestFor(q, own).filter())}}
+		all, about = append(all, mine), append(about, mine.origin(own))
+	}
+	slices.SortFunc(about, func(a, b status.NodeTimeline) int { return strings.Compare(a.Node, b.Node) })
+	parts := make([]timeline.Part, len(all))
+	for i, t := range all {
+		parts[i] = t.Part
+	}
+	return about, parts, nil
+}
+
+// fetchTimeline asks one other balancer.
+func (p *Process) fetchTimeline(ctx context.Context, v status.NodeView, q timelineRequest) (peerTimeline, status.NodeTimeline) {
+	t, err := peerTimeline{}, fmt.Errorf("it is not there: gossip says %s", v.Member)
+	if v.Member == "alive" || v.Member == "suspect" {
+		t, err = queryTimeline(ctx, p.cluster, v.Node, q)
+	}
+	if err == nil {
+		about := t.origin(v.Node)
+		return t, about
+	}
+	t = lastReported(v, q)
+	about := t.origin(v.Node)
+	about.Age, about.Error = v.Age, err.Error()
+	return t, about
+}
+
+// why explains the last change of a VIP or group, or why a backend gets no requests. It always asks all balancers,
+// since others may know what led to it.
+func (p *Process) why(ctx context.Context, of, node string) (status.Story, error) {
+	if _, err := p.isRemote(node); err != nil {
+		return status.Story{}, err
+	}
+	group, isGroup := p.groupOf(of)
+	cluster := make(chan status.Cluster, 1)
+	if !isGroup {
+		go func() { cluster <- p.freshClusterView(ctx) }()
+	}
+	nodes, parts, err := p.gather(ctx, api.TimelineQuery{})
+	if err != nil {
+		return status.Story{}, err
+	}
+	var story status.Story
+	if all := timeline.Merge(parts...); isGroup {
+		s, ok := timeline.Why(all, group, node)
+		if !ok {
+			return status.Story{}, &api.Error{Message: "nothing has changed since the timeline begins", Remedy: "'tandem status' shows who is active now"}
+		}
+		story = s
+		story.Events = entries(s.Events)
+	} else if s, ok := backendStory(<-cluster, of, all); ok {
+		story = s
+	} else {
+		return status.Story{}, &api.Error{
+			Message: fmt.Sprintf("there is no VIP, group, backend, pool or member %q here", of),
+			Remedy:  "'tandem status' and 'tandem members' name them; an app that never joined is known to its own host alone: look at the log of its agent there",
+		}
+	}
+	story.Nodes = nodes
+	return story, nil
+}
+
+// groupOf returns the VIP group for a name or an address; "" means any.
+func (p *Process) groupOf(name string) (group string, ok bool) {
+	if name == "" {
+		return "", true
+	}
+	addr, _ := netip.ParseAddr(name)
+	if k := p.observed.snapshot().keeper; k != nil {
+		for _, g := range k.Groups {
+			if g.Name == name || slices.Contains(g.VIPs, addr) {
+				return g.Name, true
+			}
+		}
+	}
+	return "", false
+}
+
+// newest returns the end of this node's timeline.
+func (p *Process) newest() []status.Entry {
+	return entries(p.timeline.Query(timeline.Filter{Limit: maxNewest}))
+}
+
+// recordHistory records the current figures of all balancers' frontends.
+func (p *Process) recordHistory(now time.Time) {
+	seen, own := p.observed.snapshot(), status.Status{}
+	if seen.proxy != nil {
+		addProxy(&own, &ipc.ProxyState{Frontends: seen.proxy.Frontends}, seen.live)
+	}
+	age := now.Sub(seen.proxyAt)
+	nodes := append(p.views.list(now), status.NodeView{Node: p.initial.Node, Age: age, Status: &own})
+	p.history.add(status.Cluster{At: now, Nodes: nodes})
+	// While clients move, the others are asked each second. Their requests are then counted at the right time.
+	if k := seen.keeper; k != nil && slices.ContainsFunc(k.Groups, func(g status.Group) bool { return now.Sub(g.Since) < idleInterval }) {
+		p.views.markViewed(now)
+	}
+}

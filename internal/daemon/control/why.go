@@ -1,0 +1,280 @@
+package control
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/admin/timeline"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
+	"github.com/tandem-lb/tandem/membership"
+)
+
+// maxStoryEvents limits the timeline entries in the story of a backend.
+const maxStoryEvents = 12
+
+type backendView struct {
+	node string
+	at   time.Time // time of that balancer's report
+	pool string
+	b    status.Backend
+}
+
+func (s backendView) id() string { return s.pool + "/" + s.b.ID }
+
+// names returns all names that an operator may use for a backend.
+func (s backendView) names() []string {
+	short := strings.TrimPrefix(s.b.ID, staticPrefix)
+	names := []string{s.b.ID, short, s.b.Endpoint(), s.pool + "/" + short, s.pool + "/" + s.b.Endpoint()}
+	if s.b.Name != "" {
+		names = append(names, s.b.Name, s.pool+"/"+s.b.Name)
+	}
+	if short == s.b.ID {
+		names = append(names, membership.AppMember(s.b.ID))
+	}
+	if s.b.Socket == "" {
+		names = append(names, s.b.Addr.Addr().String())
+		if host, _, named := strings.Cut(short, "/"); named {
+			host, _, _ = strings.Cut(host, ":")
+			names = append(names, host)
+		}
+	}
+	return names
+}
+
+// member returns the member that has the app, or "" for a static backend.
+func (s backendView) member() string {
+	if strings.HasPrefix(s.b.ID, staticPrefix) {
+		return ""
+	}
+	return membership.AppMember(s.b.ID)
+}
+
+func outsideNames(o status.Outside) []string {
+	host, _, _ := strings.Cut(o.App, ":") // the name in the configuration, without the port
+	return []string{o.App, o.Member, o.Addr.String(), o.Pool + "/" + o.App, host}
+}
+
+// matches says whether a name is one of names. If host is true, it also matches the host that an agent named its members
+// after, such as web1 for web1-3000.
+func matches(name string, names []string, host bool) bool {
+	return slices.ContainsFunc(names, func(n string) bool { return n == name || host && strings.HasPrefix(n, name+"-") })
+}
+
+// backendStory explains why a backend gets no requests, or says that it gets some. If a name matches several backends,
+// the story is about the first one without requests. ok is false if no balancer knows the name.
+func backendStory(c status.Cluster, name string, all []status.Entry) (story status.Story, ok bool) {
+	for _, host := range []bool{false, true} {
+		seen := backendViews(c, func(s backendView) bool { return s.pool == name || matches(name, s.names(), host) })
+		for _, o := range outsideOf(c) {
+			of := slices.ContainsFunc(seen, func(s backendView) bool { return s.id() == o.Pool+"/"+o.App })
+			if matches(name, outsideNames(o), host) && !of {
+				return outsideStory(o, all), true
+			}
+		}
+		if len(seen) > 0 {
+			return storyOf(c, name, seen, all), true
+		}
+	}
+	return status.Story{}, false
+}
+
+// backendViews returns the backends as seen by each balancer that answers.
+func backendViews(c status.Cluster, which func(backendView) bool) (seen []backendView) {
+	for _, v := range c.Nodes {
+		if !v.Fresh() {
+			continue
+		}
+		for _, p := range v.Status.Pools {
+			for _, b := range p.Backends {
+				if s := (backendView{v.Node, v.Status.At, p.Name, b}); which(s) {
+					seen = append(seen, s)
+				}
+			}
+		}
+	}
+	return seen
+}
+
+func storyOf(c status.Cluster, name string, seen []backendView, all []status.Entry) status.Story {
+	first := seen[0]
+	if i := slices.IndexFunc(seen, func(s backendView) bool { return s.b.Why != "" }); i >= 0 {
+		first = seen[i]
+	}
+	same := slices.DeleteFunc(slices.Clone(seen), func(s backendView) bool { return s.id() != first.id() })
+	story := status.Story{Complete: true, Events: eventsOf(first.names(), all), Next: nextFor(first)}
+	var rate status.Live
+	for _, s := range same {
+		story.Sure = append(story.Sure, seenBy(s))
+		if s.b.Live != nil {
+			rate.Requests += s.b.Live.Requests
+			rate.Errors += s.b.Live.Errors
+		}
+	}
+	story.Headline, story.Why = verdict(c, first, same, rate)
+	var others []string
+	for _, s := range seen {
+		if s.id() != first.id() && !slices.Contains(others, s.id()) {
+			others = append(others, s.id())
+		}
+	}
+	if len(others) > 0 {
+		story.Next = append(story.Next, fmt.Sprintf("%s also means %s", name, strings.Join(others[:min(len(others), 8)], ", ")))
+	}
+	return story
+}
+
+// verdict sums up the story in two sentences.
+func verdict(c status.Cluster, first backendView, same []backendView, rate status.Live) (headline, why string) {
+	who := fmt.Sprintf("%s in pool %s", strings.TrimPrefix(first.b.ID, staticPrefix), first.pool)
+	without, current := 0, int64(0)
+	for _, s := range same {
+		current += s.b.Current
+		if s.b.Why != "" {
+			without++
+		}
+	}
+	switch {
+	case without == len(same):
+		return who + " gets no requests", first.b.Why
+	case without > 0:
+		return fmt.Sprintf("%s gets no requests from %s", who, first.node), first.b.Why + " The other balancers see it up."
+	case rate.Errors > 0:
+		return fmt.Sprintf("%s gets requests, but %.1f a second fail there", who, rate.Errors), "It is up" + lastFailure(same)
+	case rate.Requests > 0:
+		return fmt.Sprintf("%s gets requests: %.1f a second", who, rate.Requests), "Nothing is wrong with it."
+	case current > 0:
+		return fmt.Sprintf("%s is serving %s", who, plural.Count(current, "request or connection", "requests or connections")), "It is up; no new one has come in the last seconds."
+	}
+	if headline, why := forwardVerdict(c, who, first.b.ID); headline != "" {
+		return headline, why
+	}
+	pool := 0.0
+	for _, v := range c.Nodes {
+		if !v.Fresh() {
+			continue
+		}
+		for _, p := range v.Status.Pools {
+			if p.Name == first.pool && p.MoreUp > 0 {
+				return who + " is up", fmt.Sprintf("%s sees too many backends to report on each: ask on %s itself how many requests it gets.", v.Node, v.Node)
+			}
+			if p.Name == first.pool && p.Live != nil {
+				pool += p.Live.Requests
+			}
+		}
+	}
+	if pool == 0 {
+		return who + " gets no requests", "It is up, but its pool gets no requests at the moment."
+	}
+	return who + " has had no requests lately", fmt.Sprintf("It is up; the %.1f requests a second of its pool go to others, by the policy and the weights.", pool)
+}
+
+// forwardVerdict is the verdict on a backend whose packets bypass the proxy; empty if it is not such a backend.
+func forwardVerdict(c status.Cluster, who, id string) (headline, why string) {
+	for _, v := range c.Nodes {
+		if !v.Fresh() {
+			continue
+		}
+		for _, g := range v.Status.Groups {
+			for _, f := range g.Forwards {
+				switch share, listed := f.Backends[id]; {
+				case g.State != "active":
+				case f.AllProblems()[id] != "":
+					return fmt.Sprintf("clients of %s do not get through to %s", f.Frontend, who), fmt.Sprintf("%s reports: %s.", v.Node, f.AllProblems()[id])
+				case f.LeftOut[id] != "":
+					return fmt.Sprintf("%s gets no clients of %s", who, f.Frontend), fmt.Sprintf("%s leaves it out: %s.", v.Node, f.LeftOut[id])
+				case listed:
+					return fmt.Sprintf("%s gets %d%% of the new clients of %s", who, share, f.Frontend), fmt.Sprintf("It is up. The kernel of %s forwards their packets, so requests are not counted.", v.Node)
+				}
+			}
+		}
+	}
+	return "", ""
+}
+
+// lastFailure says how the last failed request to the backend failed, over all balancers.
+func lastFailure(same []backendView) string {
+	last := slices.MaxFunc(same, func(a, b backendView) int { return a.b.LastAt.Compare(b.b.LastAt) })
+	if last.b.LastError == "" { // missing in a large status
+		return "."
+	}
+	return ". For the last one that failed, it " + last.b.LastError + "."
+}
+
+// seenBy says how one balancer sees the backend.
+func seenBy(s backendView) string {
+	b := s.b
+	out := fmt.Sprintf("%s sees it %s since %s", s.node, b.State, b.Since.Format("2006-01-02 15:04:05 MST"))
+	if b.Reason != "" {
+		out += ": " + b.Reason
+	}
+	if !b.CheckedAt.IsZero() {
+		out += fmt.Sprintf("; last checked %v earlier", max(0, s.at.Sub(b.CheckedAt)).Round(time.Millisecond))
+	}
+	return out + fmt.Sprintf("; weight %d, %s so far, %d now", b.Weight, plural.Count(b.Requests, "request"), b.Current)
+}
+
+// eventsOf returns the entries about a backend and its member, and the commands about either.
+func eventsOf(names []string, all []status.Entry) []status.Entry {
+	out := slices.DeleteFunc(slices.Clone(all), func(e status.Entry) bool {
+		words := strings.Fields(e.Subject)
+		switch e.Kind {
+		case timeline.KindBackend, timeline.KindMember:
+			return !slices.Contains(names, e.Subject)
+		case timeline.KindCommand: // "drain web/web1"
+			return len(words) < 2 || !slices.Contains(names, words[len(words)-1])
+		}
+		return true
+	})
+	return entries(out[max(0, len(out)-maxStoryEvents):])
+}
+
+func nextFor(s backendView) []string {
+	name := strings.TrimPrefix(s.b.ID, staticPrefix)
+	member := s.member()
+	switch s.b.State {
+	case "maint", "drain":
+		if s.b.Override != nil && s.b.Override.State != "" {
+			return []string{fmt.Sprintf("'tandem ready %s' gives it requests again", name)}
+		}
+		return []string{fmt.Sprintf("'tandem members' shows what its agent announces; 'tandem logs %s' shows what the app prints", member)}
+	case "down":
+		next := []string{fmt.Sprintf("does the app run, and answer at %s? ask it from a balancer", s.b.Endpoint())}
+		if s.b.Socket != "" {
+			next[0] = fmt.Sprintf("does the app run, and may the user tandem-proxy write to its socket? sudo -u tandem-proxy curl --unix-socket %s http://localhost/", s.b.Socket)
+		}
+		if member != "" && strings.Contains(s.b.Reason, "refused") { // the agent announces the app, so its own check there succeeds
+			next[0] = fmt.Sprintf("its agent reaches it: does it listen on 127.0.0.1 only, or does a firewall refuse %s? it should listen on 0.0.0.0", s.b.Endpoint())
+		}
+		if strings.Contains(s.b.Reason, "expired or is not yet valid") {
+			next = []string{fmt.Sprintf("is the clock of %s right? 'date' there shows it; if it is, renew the certificate of %s", s.node, s.b.Endpoint())}
+		}
+		if member != "" {
+			next = append(next, fmt.Sprintf("'tandem logs %s' shows what it prints", member))
+		}
+		return next
+	}
+	return []string{"'tandem top' shows who gets how many"}
+}
+
+func outsideOf(c status.Cluster) []status.Outside {
+	for _, v := range c.Nodes {
+		if v.Node == c.Node && v.Status != nil {
+			return v.Status.Outside
+		}
+	}
+	return nil
+}
+
+func outsideStory(o status.Outside, all []status.Entry) status.Story {
+	next := []string{fmt.Sprintf("is the host of %s up, and its agent? 'tandem members' shows what is known of it", o.Member), fmt.Sprintf("'tandem logs %s' shows what it prints", o.Member)}
+	if strings.HasPrefix(o.Why, refusedBy) {
+		next = []string{fmt.Sprintf("compare --pool, --tag and --addr of its agent with [pool.%s] of the balancers", o.Pool)}
+	}
+	return status.Story{
+		Headline: fmt.Sprintf("%s gets no requests: it is not in pool %s", o.App, o.Pool), Why: o.Why, Complete: true,
+		Events: eventsOf(outsideNames(o), all), Sure: []string{"no balancer has it in a pool"}, Next: next,
+	}
+}

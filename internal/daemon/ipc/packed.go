@@ -1,0 +1,232 @@
+package ipc
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"net/netip"
+	"reflect"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
+// PackedState is a [ProxyState] whose pools are sent in binary, since their JSON would be most of the work of a balancer
+// with thousands of backends. It arrives as a ProxyState, in which neighbours may share a map.
+//
+// The form may change with each build, so it is only for a control process of the same build: see [Link].
+type PackedState struct{ ProxyState }
+
+func (*PackedState) kind() Kind { return kindPackedState }
+
+// pack returns the body of the message: the JSON of all but the pools, and then the pools.
+func (s *PackedState) pack() ([]byte, error) {
+	rest := s.ProxyState
+	rest.Pools = nil
+	head, err := json.Marshal(&rest)
+	if err != nil {
+		return nil, err
+	}
+	size := len(head) + usualSize*(len(s.Pools)+s.Total)
+	c := &coder{data: append(binary.AppendUvarint(make([]byte, 0, size), uint64(len(head))), head...)}
+	c.pools(&s.Pools)
+	return c.data, nil
+}
+
+// usualSize is enough bytes for most pools and backends.
+const usualSize = 96
+
+func unpackState(body []byte) (*ProxyState, error) {
+	c, s := &coder{data: body, reads: true}, new(ProxyState)
+	if err := json.Unmarshal(c.take(c.length(0)), s); err != nil {
+		return nil, err
+	}
+	if c.pools(&s.Pools); c.failed || len(c.data) > 0 {
+		return nil, errors.New("its pools are damaged")
+	}
+	return s, nil
+}
+
+// coder writes values to data, or reads them from it. The same methods do both, so the two cannot disagree. Writing
+// changes no value. A text or a map that equals that of the pool or backend before takes one byte, and no memory.
+type coder struct {
+	data   []byte
+	reads  bool
+	failed bool // data was damaged; all that is read from then on is zero
+}
+
+func (c *coder) pools(all *[]status.Pool) {
+	list(c, all)
+	before, backendBefore := new(status.Pool), new(status.Backend)
+	for i := range *all {
+		p := &(*all)[i]
+		c.pool(p, before)
+		list(c, &p.Backends)
+		for j := range p.Backends {
+			c.backend(&p.Backends[j], backendBefore)
+			backendBefore = &p.Backends[j]
+		}
+		before = p
+	}
+}
+
+func (c *coder) pool(p, before *status.Pool) {
+	c.text(&p.Name, before.Name)
+	c.text(&p.Policy, before.Policy)
+	c.text(&p.Check, before.Check)
+	c.flag(&p.OnBackup)
+	c.flag(&p.Panic)
+	numbers(c, &p.Requests, &p.NoBackend, &p.Retries, &p.Queued, &p.RetriesRefused, &p.EjectionsRefused)
+	numbers(c, &p.Waiting)
+	c.counts(&p.Status, before.Status)
+	c.counts(&p.Sticky, before.Sticky)
+	c.counts(&p.Queue, before.Queue)
+	c.histogram(&p.Latency)
+}
+
+func (c *coder) backend(b, before *status.Backend) {
+	c.text(&b.ID, before.ID)
+	c.address(&b.Addr)
+	c.text(&b.Socket, before.Socket)
+	c.text(&b.State, before.State)
+	c.text(&b.Reason, before.Reason)
+	c.text(&b.LastError, before.LastError)
+	c.flag(&b.Backup)
+	c.times(&b.Since, &b.EjectedUntil, &b.CheckedAt, &b.LastAt)
+	numbers(c, &b.Weight, &b.Share, &b.MaxConn)
+	numbers(c, &b.Current, &b.Conns)
+	numbers(c, &b.Ejections, &b.Requests, &b.Errors, &b.Connects, &b.Reused, &b.BytesIn, &b.BytesOut, &b.Checks, &b.BadChecks)
+	numbers(c, &b.CheckTook)
+	c.counts(&b.Status, before.Status)
+	c.counts(&b.ErrorsBy, before.ErrorsBy)
+	c.histogram(&b.Latency)
+}
+
+// number writes n, or ignores it and reads one. Either way it returns the number that data has.
+func (c *coder) number(n uint64) uint64 {
+	if !c.reads {
+		c.data = binary.AppendUvarint(c.data, n)
+		return n
+	}
+	n, size := binary.Uvarint(c.data)
+	if size <= 0 {
+		c.data, c.failed = nil, true
+		return 0
+	}
+	c.data = c.data[size:]
+	return n
+}
+
+// length is number for the count of things that follow, each with a byte at least.
+func (c *coder) length(n int) int {
+	got := c.number(uint64(n))
+	if c.reads && got > uint64(len(c.data)) {
+		c.data, c.failed = nil, true
+		return 0
+	}
+	return int(got)
+}
+
+// is is number for a truth value.
+func (c *coder) is(b bool) bool {
+	if b {
+		return c.number(1) == 1
+	}
+	return c.number(0) == 1
+}
+
+// take reads as many bytes as length has returned.
+func (c *coder) take(n int) (b []byte) {
+	b, c.data = c.data[:n], c.data[n:]
+	return b
+}
+
+func numbers[T ~int | ~int64 | ~uint64](c *coder, all ...*T) {
+	for _, n := range all {
+		if got := c.number(uint64(*n)); c.reads {
+			*n = T(got)
+		}
+	}
+}
+
+// list codes the length of a slice. The caller codes its elements.
+func list[T any](c *coder, s *[]T) {
+	if n := c.length(len(*s)); c.reads && n > 0 {
+		*s = make([]T, n)
+	}
+}
+
+func (c *coder) flag(b *bool) {
+	if got := c.is(*b); c.reads {
+		*b = got
+	}
+}
+
+func (c *coder) text(s *string, before string) {
+	switch same := c.is(*s == before); {
+	case same && c.reads:
+		*s = before
+	case same:
+	case c.reads:
+		*s = strings.ToValidUTF8(string(c.take(c.length(0))), "\uFFFD") // as in JSON; a reason may quote a backend
+	default:
+		c.length(len(*s))
+		c.data = append(c.data, *s...)
+	}
+}
+
+func (c *coder) times(all ...*time.Time) {
+	for _, t := range all {
+		if c.is(t.IsZero()) {
+			continue
+		}
+		if s, ns := c.number(uint64(t.Unix())), c.number(uint64(t.Nanosecond())); c.reads {
+			*t = time.Unix(int64(s), int64(ns))
+		}
+	}
+}
+
+func (c *coder) address(a *netip.AddrPort) {
+	if c.reads {
+		c.failed = a.UnmarshalBinary(c.take(c.length(0))) != nil || c.failed
+		return
+	}
+	var room [18]byte
+	b, _ := a.AppendBinary(room[:0]) // never fails
+	c.length(len(b))
+	c.data = append(c.data, b...)
+}
+
+// counts takes a map as equal to the one before only if it is the very same.
+func (c *coder) counts(m *map[string]uint64, before map[string]uint64) {
+	switch same := c.is(reflect.ValueOf(*m).UnsafePointer() == reflect.ValueOf(before).UnsafePointer()); {
+	case same && c.reads:
+		*m = before
+	case same:
+	case c.reads:
+		for range c.length(0) {
+			if *m == nil {
+				*m = map[string]uint64{}
+			}
+			var key string
+			c.text(&key, "")
+			(*m)[key] = c.number(0)
+		}
+	default:
+		c.length(len(*m))
+		for key, n := range *m {
+			c.text(&key, "")
+			c.number(n)
+		}
+	}
+}
+
+func (c *coder) histogram(h *status.Histogram) {
+	numbers(c, &h.From)
+	numbers(c, &h.Sum)
+	list(c, &h.Counts)
+	for i := range h.Counts {
+		numbers(c, &h.Counts[i])
+	}
+}

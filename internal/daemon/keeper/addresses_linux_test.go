@@ -1,0 +1,46 @@
+package keeper
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/tandem-lb/tandem/vip"
+)
+
+func TestOwnAddressesAreWithoutTheVIPs(t *testing.T) {
+	var addrs []net.Addr
+	for _, s := range []string{"192.168.42.42/32", "10.0.0.1/8", "192.168.42.52/16", "2001:db8::1/64"} {
+		ip, on, err := net.ParseCIDR(s)
+		if err != nil {
+			t.Fatal(err)
+		}
+		addrs = append(addrs, &net.IPNet{IP: ip, Mask: on.Mask})
+	}
+	got := ownOf(addrs, []netip.Addr{netip.MustParseAddr("192.168.42.42")})
+	want := []netip.Prefix{netip.MustParsePrefix("10.0.0.1/8"), netip.MustParsePrefix("192.168.42.52/16"), netip.MustParsePrefix("2001:db8::1/64")}
+	if !slices.Equal(got, want) {
+		t.Errorf("%v, want %v", got, want)
+	}
+}
+
+// Linux lists the newest IPv6 address first. That may be a VIP of another group, which moves away.
+func TestPeersReachANodeByNoVIPOfAnyGroup(t *testing.T) {
+	lo, err := net.InterfaceByName("lo")
+	if err != nil {
+		t.Fatal(err)
+	}
+	g := someGroup()
+	g.iface.vips = addrs("2001:db8::80", "2001:db8::81")
+	g.iface.set(vip.Interface{Name: lo.Name, Own: []netip.Prefix{netip.MustParsePrefix("2001:db8::81/128"), netip.MustParsePrefix("2001:db8::1/64")}})
+	if got, want := newSelfTester(g, g.iface.vips[:1]).own(), addrs("2001:db8::1"); !slices.Equal(got, want) {
+		t.Errorf("it has itself tested at %v, want %v", got, want)
+	}
+	if got, want := g.iface.near(addrs("2001:db8::81", "2001:db8::2")), addrs("2001:db8::2"); !slices.Equal(got, want) {
+		t.Errorf("it forwards to %v, want %v", got, want)
+	}
+	if talk, err := g.peerAddrsMessage(); err != nil || !slices.Equal(talk.Addrs.Addrs, addrs("2001:db8::1")) {
+		t.Errorf("it tells its peers %+v, %v; want its own address alone", talk.Addrs, err)
+	}
+}

@@ -1,0 +1,162 @@
+package keeper
+
+import (
+	"context"
+	"encoding/binary"
+	"net"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Health checks take seconds to find that the way to the backends is gone. If an interface has lost its link, the
+// kernel knows at once. So the keeper remembers by which interfaces the backends that are up are reached.
+
+const (
+	// linkPause is the shortest time between two searches. A host with containers changes its links all the time.
+	linkPause = 50 * time.Millisecond
+	// linkMemory is how long an interface that is down counts as the way to a backend, although the kernel has chosen
+	// another route. By then the checks know whether that one works.
+	linkMemory = 15 * time.Second
+)
+
+// linksLost is an event: the interfaces that lead to backends and are down.
+type linksLost []string
+
+// backendLinks watches these interfaces. Any goroutine may call its methods.
+type backendLinks struct {
+	backends atomic.Pointer[[]netip.Addr]
+	wake     chan struct{}
+}
+
+func newBackendLinks() *backendLinks { return &backendLinks{wake: make(chan struct{}, 1)} }
+
+// set takes one backend of each network, as the proxy reports them.
+func (b *backendLinks) set(backends []netip.Addr) {
+	if old := b.backends.Swap(&backends); old == nil || !slices.Equal(*old, backends) {
+		b.changed()
+	}
+}
+
+// changed says that a link of this host has changed.
+func (b *backendLinks) changed() {
+	select {
+	case b.wake <- struct{}{}:
+	default:
+	}
+}
+
+// run reports each change of the lost links until ctx ends.
+func (b *backendLinks) run(ctx context.Context, emit func(event)) {
+	var (
+		routes  backendRoutes
+		lost    []string
+		expires <-chan time.Time
+	)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-b.wake:
+		case <-expires:
+		}
+		backends := b.backends.Load()
+		links, err := hostLinks()
+		if backends == nil || err != nil {
+			continue
+		}
+		if now := routes.lost(time.Now(), *backends, links, sourceFor); !slices.Equal(now, lost) {
+			lost = now
+			emit(linksLost(lost))
+		}
+		if expires = nil; len(lost) > 0 {
+			expires = time.After(time.Second)
+		}
+		time.Sleep(linkPause)
+	}
+}
+
+// hostLink is an interface of this host.
+type hostLink struct {
+	name  string
+	up    bool // it has a carrier
+	addrs []netip.Addr
+}
+
+// backendRoutes has the interface of each backend.
+type backendRoutes map[netip.Addr]backendRoute
+
+type backendRoute struct {
+	link string
+	left time.Time // when the kernel stopped choosing it, since it is down; zero: it still does
+}
+
+// lost returns the interfaces that lead to these backends and are down or gone. source returns the address from which
+// the kernel would reach a backend.
+func (r *backendRoutes) lost(now time.Time, backends []netip.Addr, links []hostLink, source func(netip.Addr) netip.Addr) (lost []string) {
+	isUp := func(name string) bool {
+		return slices.ContainsFunc(links, func(l hostLink) bool { return l.name == name && l.up })
+	}
+	next := make(backendRoutes, len(backends))
+	for _, backend := range backends {
+		route, known := (*r)[backend]
+		from := source(backend)
+		i := slices.IndexFunc(links, func(l hostLink) bool { return slices.Contains(l.addrs, from) })
+		switch {
+		case i >= 0 && (!known || isUp(route.link) || links[i].name == route.link):
+			route = backendRoute{link: links[i].name}
+		case !known || isUp(route.link):
+			continue
+		case route.left.IsZero(): // its routes have gone with it
+			route.left = now
+		case now.Sub(route.left) >= linkMemory:
+			continue
+		}
+		if next[backend] = route; !isUp(route.link) && !slices.Contains(lost, route.link) {
+			lost = append(lost, route.link)
+		}
+	}
+	*r = next
+	return lost
+}
+
+// hostLinks lists this host's interfaces. Package net would read all addresses once for each of them.
+func hostLinks() (links []hostLink, _ error) {
+	interfaces, err := net.Interfaces()
+	if err != nil {
+		return nil, err
+	}
+	dump, err := syscall.NetlinkRIB(unix.RTM_GETADDR, unix.AF_UNSPEC)
+	if err != nil {
+		return nil, err
+	}
+	messages, err := syscall.ParseNetlinkMessage(dump)
+	addrs := make(map[int][]netip.Addr)
+	for _, m := range messages {
+		attrs, _ := syscall.ParseNetlinkRouteAttr(&m) // none at the end of the list
+		for _, a := range attrs {
+			if addr, ok := netip.AddrFromSlice(a.Value); ok && (a.Attr.Type == unix.IFA_ADDRESS || a.Attr.Type == unix.IFA_LOCAL) {
+				index := int(binary.NativeEndian.Uint32(m.Data[4:])) // of struct ifaddrmsg
+				addrs[index] = append(addrs[index], addr)
+			}
+		}
+	}
+	for _, ifi := range interfaces {
+		links = append(links, hostLink{ifi.Name, ifi.Flags&net.FlagRunning != 0, addrs[ifi.Index]})
+	}
+	return links, err
+}
+
+// sourceFor returns the address from which the kernel would reach a host, or an invalid one. It sends nothing.
+func sourceFor(to netip.Addr) netip.Addr {
+	c, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 9)))
+	if err != nil {
+		return netip.Addr{}
+	}
+	defer c.Close()
+	return c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap().WithZone("")
+}

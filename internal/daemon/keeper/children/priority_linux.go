@@ -1,0 +1,186 @@
+package children
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// bestNice is the highest ordinary priority.
+const bestNice = -20
+
+// RaisePriority gives all threads of this process the lowest real-time priority. Threads started later inherit it. If real-time
+// priority is not allowed, they get the highest ordinary priority, and the error says why.
+//
+// All threads must have the same priority. In a test only the sender had a higher one. The kernel's trace of a busy
+// machine showed that the sender woke up and took the processor from a thread that was scanning the sender's own stack
+// for garbage. Then the sender waited for that thread in a loop: for 160 ms, until the kernel had found a second
+// processor for the other thread, or for a second, until the kernel took the real-time priority away for a moment. This
+// caused two false takeovers in ten minutes.
+func RaisePriority() error {
+	usualPriority()
+	lowest := &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_RR, Priority: 1}
+	rr := eachThread(func(id int) error { return unix.SchedSetAttr(id, lowest, 0) })
+	if rr == nil {
+		return nil
+	}
+	rr = fmt.Errorf("SCHED_RR: %w", rr)
+	if err := eachThread(func(id int) error { return unix.Setpriority(unix.PRIO_PROCESS, id, bestNice) }); err != nil {
+		return fmt.Errorf("%w, and nice %d: %w", rr, bestNice, err)
+	}
+	return rr
+}
+
+// Again executes this program again in this process, with env and with the priority that it was started with. It returns
+// only if that fails.
+func Again(env []string) error {
+	runtime.LockOSThread() // the new program has the priority of this thread
+	defer runtime.UnlockOSThread()
+	if usual := usualPriority(); usual != nil {
+		_ = eachThread(func(id int) error { // lowering is always allowed
+			attr := *usual
+			return unix.SchedSetAttr(id, &attr, 0)
+		})
+	}
+	return fmt.Errorf("start again: %w", syscall.Exec("/proc/self/exe", os.Args, env))
+}
+
+// eachThread calls f for every thread of this process, except those that end meanwhile. A new thread inherits the
+// priority of the thread that starts it, which f may not have changed by then. So eachThread repeats until there is no
+// new thread.
+func eachThread(f func(id int) error) error {
+	seen := make(map[int]bool)
+	for {
+		threads, err := os.ReadDir("/proc/self/task")
+		if err != nil {
+			return err
+		}
+		before := len(seen)
+		for _, d := range threads {
+			id, err := strconv.Atoi(d.Name())
+			if err != nil || seen[id] {
+				continue
+			}
+			seen[id] = true
+			if err := f(id); err != nil && err != unix.ESRCH {
+				return err
+			}
+		}
+		if len(seen) == before {
+			return nil
+		}
+	}
+}
+
+// usualPriority is the priority that this process was started with. Its children get it, too. nil: unknown.
+var usualPriority = sync.OnceValue(func() *unix.SchedAttr {
+	attr, err := unix.SchedGetAttr(0, 0)
+	if err != nil {
+		return nil
+	}
+	return attr
+})
+
+// atUsualPriority calls f on a thread with the usual priority, which is never used again.
+func atUsualPriority(f func()) {
+	collecting.Lock()
+	defer collecting.Unlock()
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // waits until a running collection has ended, and prevents new ones
+	onThrowawayThread(func() {
+		if usual := usualPriority(); usual != nil {
+			attr := *usual                 // a copy, since the call writes to it
+			unix.SchedSetAttr(0, &attr, 0) // always allowed, since it does not raise the priority
+		}
+		f()
+	})
+}
+
+// onThrowawayThread calls f on a thread that is never used again. That cannot be the main thread: the runtime keeps it,
+// and /proc/PID/status shows its rights as those of the process.
+func onThrowawayThread(f func()) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		runtime.LockOSThread()
+		if unix.Gettid() == os.Getpid() {
+			onThrowawayThread(f) // this thread is locked, so f runs on another one
+			runtime.UnlockOSThread()
+			return
+		}
+		f()
+	}()
+	<-done
+}
+
+// Wait does what cmd.Wait does, but removes the ended process at the usual priority.
+//
+// When a process with several threads ends, its last thread wakes the parent, and then removes its own entries from
+// /proc. A parent with real-time priority takes the processor from it halfway, and then waits for those entries in a loop
+// inside the kernel. Nothing ordinary runs on that processor until the kernel interrupts the loop, after a second.
+func Wait(cmd *exec.Cmd) (err error) {
+	// WNOWAIT leaves the process where it is. If this call fails, the next one says why.
+	for unix.Waitid(unix.P_PID, cmd.Process.Pid, nil, unix.WEXITED|unix.WNOWAIT, nil) == unix.EINTR {
+	}
+	var state *os.ProcessState
+	atUsualPriority(func() { state, err = cmd.Process.Wait() })
+	// This waits for the rest of the output, and closes the pipes. That may take long, so it must not keep other processes
+	// from starting. Its error only says that the process is gone.
+	cmd.Wait()
+	if err == nil && !state.Success() {
+		return &exec.ExitError{ProcessState: state}
+	}
+	return err
+}
+
+// collecting is held during a deliberate garbage collection, and while a thread has the usual priority. The garbage
+// collector waits for each thread in a loop, at real-time priority. With one processor, that thread would get no time
+// until the kernel interrupts the loop, after up to a second.
+var collecting sync.Mutex
+
+// setPercent sets GOGC permanently, and returns the previous value. atUsualPriority changes it only for a moment.
+func setPercent(to int) (was int) {
+	collecting.Lock()
+	defer collecting.Unlock()
+	return debug.SetGCPercent(to)
+}
+
+// CollectGarbage collects garbage whenever the heap has grown by growth bytes. It is for hosts with one processor, where
+// the Go runtime must not collect by itself: its sweeping thread waits for another thread in a loop, for a whole time
+// slice, which is 0.1 s at real-time priority. CollectGarbage lets only one thread run Go code meanwhile, so there is no
+// other thread to wait for.
+func CollectGarbage(ctx context.Context, growth uint64) {
+	defer setPercent(setPercent(-1))
+	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
+	size := func() uint64 {
+		metrics.Read(heap)
+		return heap[0].Value.Uint64()
+	}
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for left := size(); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		if size() < left+growth {
+			continue
+		}
+		collecting.Lock()
+		places := runtime.GOMAXPROCS(1)
+		runtime.GC()
+		runtime.GOMAXPROCS(places)
+		collecting.Unlock()
+		left = size()
+	}
+}

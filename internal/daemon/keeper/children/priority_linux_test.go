@@ -1,0 +1,228 @@
+package children
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"runtime/debug"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// policy is the scheduling class and priority of a thread.
+func policy(t *testing.T, id int) [2]uint32 {
+	t.Helper()
+	attr, err := unix.SchedGetAttr(id, 0)
+	if err != nil {
+		return [2]uint32{unix.SCHED_RR, 1} // the thread has ended
+	}
+	return [2]uint32{attr.Policy, attr.Priority}
+}
+
+// If one thread had a higher priority, it would wait for others that then cannot run.
+func TestAllThreadsOfTheKeeperComeFirstAndItsChildrenDoNot(t *testing.T) {
+	usual := policy(t, 0)
+	t.Cleanup(func() {
+		eachThread(func(id int) error { return unix.SchedSetAttr(id, usualPriority(), 0) })
+	})
+	if err := RaisePriority(); err != nil {
+		if hasCap(unix.CAP_SYS_NICE) {
+			t.Fatal(err)
+		}
+		t.Logf("no right to it: %v", err)
+	} else {
+		eachThread(func(id int) error {
+			if got := policy(t, id); got != [2]uint32{unix.SCHED_RR, 1} {
+				t.Errorf("thread %d has policy and priority %v, want SCHED_RR and 1", id, got)
+			}
+			return nil
+		})
+	}
+	percent := debug.SetGCPercent(100)
+	debug.SetGCPercent(percent)
+	cmd := exec.Command("/bin/sleep", "60")
+	cmd.SysProcAttr = &syscall.SysProcAttr{}
+	if err := Start(cmd, Identity{}); err != nil {
+		t.Fatal(err)
+	}
+	defer cmd.Wait()
+	defer cmd.Process.Kill()
+	if now := debug.SetGCPercent(percent); now != percent {
+		t.Errorf("garbage is collected at %d %% after the start of a process, and at %d %% before", now, percent)
+	}
+	if got := policy(t, cmd.Process.Pid); got != usual {
+		t.Errorf("a child has policy and priority %v, want %v", got, usual)
+	}
+}
+
+// sleeperVar makes the test program a process with several threads, which says that it is ready and then sleeps.
+const sleeperVar = "TANDEM_TEST_SLEEPER"
+
+func init() {
+	if os.Getenv(sleeperVar) != "" {
+		fmt.Println("ready")
+		time.Sleep(time.Minute)
+		os.Exit(1)
+	}
+}
+
+// The comment of Wait describes the fault. It needs entries of the child's threads in /proc, as top and systemd make them.
+func TestTheEndOfAChildKeepsNoProcessorBusy(t *testing.T) {
+	var all, one unix.CPUSet
+	unix.SchedGetaffinity(0, &all)
+	for i := 0; one.Count() == 0; i++ {
+		if all.IsSet(i) {
+			one.Set(i)
+		}
+	}
+	t.Cleanup(func() {
+		eachThread(func(id int) error { return unix.SchedSetAttr(id, usualPriority(), 0) })
+		eachThread(func(id int) error { return unix.SchedSetaffinity(id, &all) })
+	})
+	if err := RaisePriority(); err != nil {
+		t.Logf("no right to real-time priority: %v", err)
+	}
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // see CollectGarbage
+	// As on a busy machine, no other processor can take the child's last thread over.
+	eachThread(func(id int) error { return unix.SchedSetaffinity(id, &one) })
+	used := func() time.Duration {
+		var u unix.Rusage
+		unix.Getrusage(unix.RUSAGE_SELF, &u)
+		return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+	}
+	for range 10 {
+		cmd := exec.Command(os.Args[0])
+		cmd.Env, cmd.SysProcAttr = []string{sleeperVar + "=1"}, &syscall.SysProcAttr{}
+		out, err := cmd.StdoutPipe()
+		if err == nil {
+			err = Start(cmd, Identity{})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		out.Read(make([]byte, 16))
+		entries, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/*", cmd.Process.Pid))
+		for _, e := range entries {
+			os.Lstat(e)
+		}
+		before := used()
+		cmd.Process.Kill()
+		err = Wait(cmd)
+		took := used() - before
+		if err == nil || err.Error() != "signal: killed" {
+			t.Fatalf("it ended with %v", err)
+		}
+		if took > 400*time.Millisecond {
+			t.Fatalf("to wait for a child took %v of a processor", took)
+		}
+	}
+}
+
+// A script may leave a process behind that keeps its output open. The wait for that output must not delay the start
+// of a proxy.
+func TestAProcessStartsWhileTheOutputOfAnEndedOneIsStillOpen(t *testing.T) {
+	release, hold, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer hold.Close()
+	defer release.Close()
+	var out bytes.Buffer
+	script := exec.Command("/bin/sh", "-c", "cat <&3 & exit 3")
+	script.Stdout, script.ExtraFiles, script.SysProcAttr = &out, []*os.File{release}, &syscall.SysProcAttr{}
+	if err := Start(script, Identity{}); err != nil {
+		t.Fatal(err)
+	}
+	pid, ended := script.Process.Pid, make(chan error, 1)
+	go func() { ended <- Wait(script) }()
+	for unix.Kill(pid, 0) == nil { // until Wait has removed it
+		time.Sleep(time.Millisecond)
+	}
+
+	next := make(chan error, 1)
+	go func() {
+		cmd := exec.Command("/bin/true")
+		cmd.SysProcAttr = &syscall.SysProcAttr{}
+		next <- errors.Join(Start(cmd, Identity{}), cmd.Wait())
+	}()
+	select {
+	case err := <-next:
+		if err != nil {
+			t.Error(err)
+		}
+	case <-time.After(10 * time.Second):
+		t.Error("no process can start")
+	}
+
+	hold.WriteString("late")
+	hold.Close()
+	if err := <-ended; err == nil || err.Error() != "exit status 3" || out.String() != "late" {
+		t.Errorf("the script ended with %v, and wrote %q", err, &out)
+	}
+}
+
+func TestThreadsThatStartMeanwhileAreReachedToo(t *testing.T) {
+	end := make(chan struct{})
+	defer close(end)
+	var late []int
+	reached := make(map[int]bool)
+	if err := eachThread(func(id int) error {
+		reached[id] = true
+		if len(late) > 0 {
+			return nil
+		}
+		started := make(chan int)
+		for range 50 { // more threads than are idle
+			go func() {
+				runtime.LockOSThread() // never unlocked, so the thread ends with the goroutine
+				started <- unix.Gettid()
+				<-end
+			}()
+			late = append(late, <-started)
+		}
+		return nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+	for _, id := range late {
+		if !reached[id] {
+			t.Errorf("thread %d keeps the priority of the thread that started it", id)
+		}
+	}
+}
+
+func TestGarbageIsCollectedAlone(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // no other collection may start
+	places := runtime.GOMAXPROCS(0)
+	ctx, stop := context.WithCancel(t.Context())
+	done := make(chan struct{})
+	go func() {
+		CollectGarbage(ctx, 8<<20)
+		close(done)
+	}()
+	collections := func() int64 {
+		var stats debug.GCStats
+		debug.ReadGCStats(&stats)
+		return stats.NumGC
+	}
+	var garbage []byte
+	for before, end := collections(), time.Now().Add(20*time.Second); collections() == before; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("no garbage was collected, the last of %d bytes", len(garbage))
+		}
+		garbage = make([]byte, 1<<20)
+	}
+	stop()
+	<-done
+	if now := runtime.GOMAXPROCS(0); now != places {
+		t.Errorf("%d threads may run at once, and %d before", now, places)
+	}
+}

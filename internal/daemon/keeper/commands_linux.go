@@ -1,0 +1,185 @@
+package keeper
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+)
+
+// commands are handovers that operators wait for, by the number of the order. Maintenance also begins with one.
+type commands map[uint64]*command
+
+// command is what an operator waits for.
+type command struct {
+	pendingGroups int // groups that are not done yet
+	result        string
+	failed        string
+	forced        bool
+	remedy        string                                // for failed; "": the usual one
+	end           func(did, failed string) *ipc.Outcome // for maintenance; nil: the order is only a handover
+}
+
+// done records the result of a handover for one group. After the last group it returns the answer. compared says
+// whether it is known what a peer serves.
+func (os commands) done(g *group, a election.HandedOver, compared func(g *group, peer string) bool) *ipc.Outcome {
+	o := os[a.ID]
+	if o == nil {
+		return nil
+	}
+	o.pendingGroups--
+	if a.Err != "" {
+		o.failed = join(o.failed, g.name+": "+g.explainRefusal(strings.ToValidUTF8(a.Err, "")))
+		if a.NeedsForce() {
+			o.remedy = "give all balancers the same configuration ('tandem status' names the differences), or move the clients anyway with --force"
+		}
+	} else {
+		o.result = join(o.result, g.name+": "+a.To+" is active"+g.fateOfConnections(a)+g.fateOfClients(a, o.forced, compared))
+	}
+	if o.pendingGroups > 0 {
+		return nil
+	}
+	delete(os, a.ID)
+	if o.end != nil {
+		return o.end(o.result, o.failed)
+	}
+	out := &ipc.Outcome{ID: a.ID, Message: o.result, Error: o.failed}
+	if o.failed != "" {
+		out.Remedy = cmp.Or(o.remedy, "'tandem status' shows who is there and fit")
+	}
+	return out
+}
+
+// explainRefusal adds why the balancer that an error begins with cannot serve. The election knows only its fitness.
+func (g *group) explainRefusal(err string) string {
+	if why := g.readiness.verdict.Reason; why != "" && err == g.node.name+" cannot serve" {
+		return err + ": " + why
+	}
+	for _, p := range g.machine.Status().Peers {
+		if why := g.peerReason(p); why != "" && strings.HasPrefix(err, p.Node+" cannot") && !strings.Contains(err, why) {
+			return err + ": " + why
+		}
+	}
+	return err
+}
+
+// fateOfConnections says what is known of the connections after a handover. They are known to be kept only if a
+// self-test has shown that packets can be forwarded between the two balancers.
+func (g *group) fateOfConnections(a election.HandedOver) string {
+	other := a.To
+	if other == g.node.name {
+		other = g.machine.Status().Reason.Node
+	}
+	switch test := g.selfTester.result(other); {
+	case a.Lossy:
+		return "; connections were not kept"
+	case g.proxies.start.Empty():
+		return fmt.Sprintf("; there is no frontend, so connections to the former active's services end in %v", election.DefaultDrainLinger)
+	case test == nil || !test.Lossless:
+		return "; old connections are forwarded, but no self-test has shown that they arrive"
+	}
+	return ", no connection was lost"
+}
+
+// fateOfClients says if the new active lacks something that the former one served, or may do so.
+func (g *group) fateOfClients(a election.HandedOver, forced bool, compared func(g *group, peer string) bool) string {
+	other := a.To
+	if other == g.node.name {
+		other = g.machine.Status().Reason.Node
+	}
+	for _, gap := range g.readiness.verdict.Gaps {
+		if gap.Peer == a.To {
+			return "; but " + gapState(g, gap).String()
+		}
+	}
+	switch {
+	case !compared(g, other):
+		return "; what the two serve was not compared, since " + other + " does not tell"
+	case forced && g.machine.Status().Reason.Node != a.To: // only the former active knows what the new one lacks
+		return "; it was forced, so see 'tandem status' for what is not served"
+	}
+	return ""
+}
+
+// enteringMaintenance says whether there is a handover because this node goes into maintenance.
+func (os commands) enteringMaintenance() bool {
+	for _, o := range os {
+		if o.end != nil {
+			return true
+		}
+	}
+	return false
+}
+
+func join(a, b string) string {
+	if a == "" {
+		return b
+	}
+	return a + "; " + b
+}
+
+// handOver carries out an operator's order. It passes the order on to each named group, and answers when all are done.
+func (l *loop) handOver(m *ipc.HandOver) {
+	var groups []*group
+	for _, g := range l.groups {
+		if m.Group == "" || m.Group == g.name {
+			groups = append(groups, g)
+		}
+	}
+	if len(groups) == 0 {
+		l.control.send(&ipc.Outcome{ID: m.ID, Error: "there is no VIP group " + m.Group, Remedy: "'tandem status' names them"})
+		return
+	}
+	l.commands[m.ID] = &command{pendingGroups: len(groups), forced: m.Force}
+	for _, g := range groups {
+		l.step(g, election.Handover{ID: m.ID, To: m.To, Force: m.Force})
+	}
+}
+
+// maintain puts this node into maintenance, or ends that. First it hands over its VIPs; if that fails, nothing
+// changes. In maintenance it never takes a VIP, whatever happens to the other nodes. Its remaining connections go on.
+func (l *loop) maintain(m *ipc.Maintain) {
+	l.changed = true
+	switch {
+	case m.On == !l.maintSince.IsZero():
+		l.control.send(&ipc.Outcome{ID: m.ID, Message: map[bool]string{
+			true: l.node.name + " is in maintenance already", false: l.node.name + " is not in maintenance",
+		}[m.On]})
+	case m.On:
+		l.beginMaintenance(m.ID, m.Force)
+	default:
+		l.maintSince = time.Time{}
+		l.log.Info("maintenance has ended")
+		l.control.send(&ipc.Outcome{ID: m.ID, Message: l.node.name + " is in service again; VIPs move to it when they are handed over, or their node fails"})
+	}
+}
+
+func (l *loop) beginMaintenance(id uint64, force bool) {
+	o := &command{forced: force}
+	o.end = func(did, failed string) *ipc.Outcome {
+		if failed != "" {
+			return &ipc.Outcome{ID: id, Message: did, Error: failed + "; " + l.node.name + " is not in maintenance", Remedy: cmp.Or(o.remedy, "'tandem status' shows who is there and fit to take over")}
+		}
+		l.maintSince, l.changed = time.Now(), true
+		l.log.Info("maintenance begins: this node is no candidate until 'tandem maint off'")
+		return &ipc.Outcome{ID: id, Message: join(did, l.node.name+" is in maintenance until 'tandem maint off' or a restart")}
+	}
+	var active []*group
+	for _, g := range l.groups {
+		if g.machine.State() == election.Active {
+			active = append(active, g)
+		}
+	}
+	o.pendingGroups = len(active)
+	if o.pendingGroups == 0 {
+		l.control.send(o.end("", ""))
+		return
+	}
+	l.commands[id] = o
+	for _, g := range active {
+		l.step(g, election.Handover{ID: id, Force: force})
+	}
+}

@@ -1,0 +1,54 @@
+package keeper
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+)
+
+// One proxy serves the VIPs of all groups.
+func TestADrainOfOneGroupLeavesTheConnectionsOfOthers(t *testing.T) {
+	c, heard := newFixture(t)
+	group := func(name, vip string) *group {
+		g := someGroup()
+		g.name, g.vips = name, []netip.Addr{netip.MustParseAddr(vip)}
+		var err error
+		if g.machine, err = election.New(election.Config{Group: name, Node: "lb1", Boot: 1, Addr: netip.MustParseAddr("192.0.2.1")}, c.now); err != nil {
+			t.Fatal(err)
+		}
+		return g
+	}
+	a, b := group("a", "192.0.2.80"), group("b", "192.0.2.81")
+	c.l.groups = append(c.l.groups, a, b)
+	b.machine.Step(c.now, election.Serving{OK: true})
+	for at := c.now; b.machine.State() != election.Active; at = at.Add(100 * time.Millisecond) {
+		if at.Sub(c.now) > time.Minute {
+			t.Fatalf("b is %v, want active", b.machine.State())
+		}
+		for todo := b.machine.Tick(at); len(todo) > 0; todo = todo[1:] {
+			switch a := todo[0].(type) {
+			case election.Probe:
+				todo = append(todo, b.machine.Step(at, election.Probed{Token: a.Token})...)
+			case election.Claim:
+				todo = append(todo, b.machine.Step(at, election.Claimed{Token: a.Token})...)
+			}
+		}
+	}
+	a.forwarding.out.Drain = true
+	c.l.reconcileProxyDrain(c.now)
+	if m := next[*ipc.Drain](t, heard); !slices.Equal(m.VIPs, a.vips) {
+		t.Errorf("while b is active, connections to %v end; want %v", m.VIPs, a.vips)
+	}
+	c.l.groups = c.l.groups[:1]
+	c.l.reconcileProxyDrain(c.now)
+	if m := next[*ipc.Drain](t, heard); len(m.VIPs) > 0 {
+		t.Errorf("no group is active, and only connections to %v end", m.VIPs)
+	}
+	a.forwarding.out.Drain = false
+	c.l.reconcileProxyDrain(c.now)
+	next[*ipc.Resume](t, heard)
+}

@@ -1,0 +1,253 @@
+package keeper
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
+	"github.com/tandem-lb/tandem/internal/forward"
+	"github.com/tandem-lb/tandem/internal/forward/dsr"
+	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/forward/nat"
+	"github.com/tandem-lb/tandem/vip"
+)
+
+const (
+	// watchRounds is how many rounds of questions, of 0.3 s each, must stay without an answer until a silent balancer's
+	// host counts as gone. After a power loss, clients with open connections wait that long. In return, a link that was
+	// down for half a second costs no connection.
+	watchRounds = 2
+	// watchInterval is the pause between questions to a host that answers.
+	watchInterval = 500 * time.Millisecond
+)
+
+// forwarding connects a group with package forward, which decides what the kernel forwards.
+type forwarding struct {
+	cfg     forward.Config
+	planner forward.Planner
+	applier *forward.Applier
+	kernel  kernel
+
+	actions   []election.Action  // since the last plan
+	out       forward.Output     // the last one
+	stopWatch context.CancelFunc // ends the questions to out.Watch; nil: none are asked
+}
+
+// Events of forwarding.
+type (
+	planApplied struct {
+		g      *group
+		result forward.Result
+	}
+	hostGone struct {
+		g     *group
+		watch forward.Watch
+	}
+)
+
+// openForwarding creates the applier. It changes nothing yet.
+func (g *group) openForwarding() {
+	g.forwarding.kernel = kernel{vips: g.vips, probe: g.layer4.probe, log: g.log}
+	g.layer4.translator = nat.New(g.name, g.promptEnds, g.log)
+	g.forwarding.applier = forward.NewApplier(forward.ApplierConfig{
+		Group: g.name, VIPs: g.vips, Kernel: &g.forwarding.kernel, NAT: g.layer4.translator, Pins: g.clients.flows.Pins, Log: g.log,
+		SendFlows: func(flows []dsr.Exception) {
+			for chunk := range slices.Chunk(flows, peers.MaxFlows) {
+				g.peers.Broadcast(peers.Message{Group: g.name, Flows: chunk})
+			}
+		},
+	})
+}
+
+// reconcileForwarding makes a group's next plan, and starts what it asks for.
+func (l *loop) reconcileForwarding(g *group, now time.Time) {
+	f := &g.forwarding
+	g.reportLossless()
+	in := forward.Input{
+		Config: f.cfg, Election: g.machine.Status(), Actions: f.actions, Device: g.device(), Paths: g.paths(),
+		Excluded: g.readiness.verdict.Excluded, CannotForward: g.lossy(), HasVIPs: g.claimer.Status().Held, Inherited: g.inherited != nil,
+		Stopping: l.stopping, Maintenance: !l.maintSince.IsZero() || l.commands.enteringMaintenance(),
+		BackendsUp: l.proxies.current.up, Connections: int(l.proxies.connections().Total),
+	}
+	before, out := f.out, f.planner.Plan(now, in)
+	f.actions, f.out = nil, out
+	f.applier.Submit(out.Plan)
+	l.changed = l.changed || out.Plan.Seq != before.Plan.Seq || out.Routes != before.Routes
+
+	g.clients.holds.Store(in.Election.State == election.Active || in.Election.State == election.Draining || out.Carries)
+	if out.Report != nil {
+		l.peers.Broadcast(peers.Message{Group: g.name, Spread: out.Report})
+	}
+	if out.Watch != before.Watch {
+		g.watchHost(out.Watch)
+	}
+	for _, lost := range out.Lost {
+		// In this queue it comes after the announcement of a takeover, which brings the clients' answers here.
+		g.enqueue(func(context.Context) event { g.clients.resetClientsOf(lost); return nil }, "reset clients")
+	}
+	if out.Drain != before.Drain {
+		l.reconcileProxyDrain(now)
+	}
+	for _, ev := range out.Events {
+		l.step(g, ev)
+	}
+}
+
+// reportLossless tells the machine when a handover starts or stops losing connections.
+func (g *group) reportLossless() {
+	if why := g.lossy(); g.reportedLossy == nil || *g.reportedLossy != why {
+		g.reportedLossy, g.node.changed = &why, true
+		g.step(election.Lossless{OK: why == "", Reason: why})
+	}
+}
+
+// lossy says why a handover would break connections; "" if it would not.
+func (g *group) lossy() string {
+	st := g.claimer.Status()
+	switch {
+	case g.movedByHook:
+		return "a program moves the VIPs"
+	case st.IPv4.Mode == vip.ModeLease || st.IPv6.Mode == vip.ModeLease:
+		return "the kernel answers for the VIPs and cannot be muted"
+	case st.IPv4.Mode == vip.ModeNone && st.IPv6.Mode == vip.ModeNone:
+		return "it is not known yet who answers for the VIPs"
+	}
+	return ""
+}
+
+func (g *group) device() forward.Device {
+	return forward.Device{Name: g.iface.current().Name, Index: g.index}
+}
+
+// paths returns the ways to the peers that have introduced themselves.
+func (g *group) paths() map[string]forward.Path {
+	paths := make(map[string]forward.Path, len(g.peerAddrs))
+	for key, w := range g.peerAddrs {
+		path := forward.Path{Member: forward.Member{Node: key.Node, Boot: key.Boot, Addrs: g.iface.near(w.Addrs), MACs: w.MACs}}
+		if test := g.selfTester.result(key.Node); test != nil {
+			path.Tested, path.Broken = true, test.Why
+		}
+		paths[key.Node] = path
+	}
+	return paths
+}
+
+// forwardError says why the kernel does not forward as planned; "" if it does.
+func (f *forwarding) forwardError() string {
+	r := f.planner.Result()
+	if err := cmp.Or(r.TableErr, r.VIPErr, r.DirectErr, r.NATErr); err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
+// watchHost asks the host of a silent balancer for signs of life, until it gives none or there is another watch.
+func (g *group) watchHost(w forward.Watch) {
+	f := &g.forwarding
+	if f.stopWatch != nil {
+		f.stopWatch()
+		f.stopWatch = nil
+	}
+	if w.Node == "" {
+		return
+	}
+	if _, fenced := g.machine.Quorum(); fenced { // even if that host runs, its kernel drops the packets of the VIPs
+		g.node.goBackground(func(context.Context) { g.node.emit(hostGone{g, w}) })
+		return
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	f.stopWatch = stop
+	g.node.goBackground(func(life context.Context) {
+		defer context.AfterFunc(life, stop)()
+		answered := false
+		for missed := 0; missed < watchRounds; {
+			mac, err := g.claimer.Resolve(ctx, w.Addr)
+			if ctx.Err() != nil {
+				return
+			}
+			if missed++; err != nil || mac == nil {
+				continue
+			}
+			if !answered {
+				g.log.Info("the host of the silent balancer answers; its connections are forwarded to it", "node", w.Node)
+			}
+			missed, answered = 0, true
+			select {
+			case <-ctx.Done():
+			case <-time.After(watchInterval):
+			}
+		}
+		g.log.Info("the host of the silent balancer does not answer", "node", w.Node, "after", time.Since(w.Since))
+		g.node.emit(hostGone{g, w})
+	})
+}
+
+// cleanTables removes the tables of an earlier run, before anything is forwarded.
+func (g *group) cleanTables() {
+	if err := dsr.Clean(); err != nil {
+		g.log.Debug("layer 4 tables of an earlier run were not removed", "err", err)
+	}
+	removed, err := handover.Clean(g.name)
+	if err != nil {
+		g.log.Debug("forward tables of an earlier run were not removed", "err", err)
+	}
+	if len(removed) > 0 {
+		g.log.Warn("removed forward tables of an earlier run", "tables", removed)
+	}
+}
+
+// kernel is the real [forward.Kernel].
+type kernel struct {
+	vips     []netip.Addr
+	probe    *backendProbe
+	log      *slog.Logger
+	loopback vip.Link // nil: not needed yet
+}
+
+func (k *kernel) OpenTable(ctx context.Context, cfg handover.Config) (forward.PeerTable, error) {
+	return handover.Open(ctx, cfg)
+}
+
+func (k *kernel) OpenDirect(cfg dsr.Config) (forward.DirectTable, error) {
+	disableLRO(cfg.Device, k.log)
+	table, err := dsr.Open(cfg)
+	if err == nil {
+		k.probe.setTable(table)
+	}
+	return table, err
+}
+
+// HoldVIPs puts the VIPs on the loopback interface. The group's muter keeps the kernel from answering for them, and from
+// asking in their name.
+func (k *kernel) HoldVIPs(ctx context.Context, lease time.Duration) error {
+	if k.loopback == nil {
+		link, err := vip.OpenLink(vip.Interface{Name: "lo", Index: 1})
+		if err != nil {
+			return err
+		}
+		k.loopback = link
+	}
+	var errs []error
+	for _, a := range k.vips {
+		errs = append(errs, k.loopback.Add(ctx, netip.PrefixFrom(a, a.BitLen()), lease))
+	}
+	return errors.Join(errs...)
+}
+
+// close removes the VIPs from the loopback interface.
+func (k *kernel) close() error {
+	if k.loopback == nil {
+		return nil
+	}
+	var errs []error
+	for _, a := range k.vips {
+		errs = append(errs, k.loopback.Del(context.Background(), netip.PrefixFrom(a, a.BitLen())))
+	}
+	return errors.Join(append(errs, k.loopback.Close())...)
+}

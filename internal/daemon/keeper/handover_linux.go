@@ -1,0 +1,90 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
+	"github.com/tandem-lb/tandem/vip"
+)
+
+// The machines decide on a planned move of VIPs (election/handover.go). This file applies it with the state
+// channel, the claimer and the proxies; package forward plans the table.
+
+// applyHandoverAction starts an action that belongs to a handover. It returns false for other actions.
+func (l *loop) applyHandoverAction(g *group, a election.Action) bool {
+	switch a := a.(type) {
+	case election.Tell:
+		g.log.Debug("handover: says", "peer", a.Node, "message", a.Message.Kind.String(), "text", a.Message.Text)
+		l.peers.Send(peers.ID{Node: a.Node, Boot: a.Boot}, peers.Message{Group: g.name, Election: &a.Message})
+	case election.Prepare, election.Forget, election.DrainProxy: // the next plan of forwarding follows them
+	case election.Drain:
+		g.enqueue(func(ctx context.Context) event {
+			if err := g.claimer.Drain(ctx, a.For); err != nil && !errors.Is(err, vip.ErrNotClaimed) {
+				g.log.Error("draining", "err", err)
+			}
+			return nil
+		}, "drain")
+	case election.ResumeProxy:
+		g.log.Info("the drain has ended", "connections_left", l.proxies.connections().Total)
+	case election.HandedOver:
+		if out := l.commands.done(g, a, l.comparedWith); out != nil {
+			l.control.send(out)
+		}
+	default:
+		return false
+	}
+	return true
+}
+
+// reconcileProxyDrain tells the proxies to end their connections while a group drains. If another group is active here, its
+// connections go on, though the same proxies serve them.
+func (l *loop) reconcileProxyDrain(now time.Time) {
+	var vips []netip.Addr
+	for _, g := range l.groups {
+		if g.forwarding.out.Drain {
+			vips = append(vips, g.vips...)
+		}
+	}
+	drains, ordered := len(vips) > 0, !l.proxies.drainAt.IsZero()
+	if !l.anyInState(election.Active) {
+		vips = nil // all connections end
+	}
+	switch {
+	case drains && !(ordered && slices.Equal(vips, l.proxies.drainVIPs)):
+		l.proxies.drain(now, drainDelay, vips...)
+	case !drains && ordered:
+		l.proxies.resume()
+	}
+}
+
+// reportConnectionsLeft tells the draining groups how many connections are left.
+func (l *loop) reportConnectionsLeft(now time.Time) {
+	for _, g := range l.groups {
+		if !g.forwarding.out.Drain || g.machine.State() != election.Draining {
+			continue
+		}
+		if left, known := l.connectionsLeft(g, now); known {
+			l.step(g, election.Connections{Left: left})
+		}
+	}
+}
+
+// connectionsLeft returns how many connections a drain still waits for. A proxy's count from before its drain is too
+// old, and without a proxy there is nothing to wait for.
+func (l *loop) connectionsLeft(g *group, now time.Time) (left int, known bool) {
+	switch p, open := l.proxies.current, int(l.proxies.connections().Total); {
+	case p.ready && !p.clients.Draining:
+		return 0, false
+	case open > 0 && len(l.proxies.drainVIPs) > 0 && g.noneOfItsOwn(l.proxies.drainAt, now):
+		return 0, true
+	case open > 0 || !p.runs:
+		g.closing = closingSockets{}
+		return open, true
+	}
+	return g.closing.count(now, g.vips), true
+}

@@ -1,0 +1,451 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/alarm"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/listen"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
+	"github.com/tandem-lb/tandem/vip"
+)
+
+const (
+	// proxyGrace is how long the proxy may finish requests after the VIP has gone.
+	proxyGrace = 5 * time.Second
+	// controlGrace limits the time for leaving the cluster.
+	controlGrace = 3 * time.Second
+)
+
+// ErrRunning says that another tandem lb of the same cluster runs on this host.
+var ErrRunning = errors.New("another tandem lb runs here")
+
+// Keeper is the parent process of a balancer.
+type Keeper struct {
+	cfg     *config.Config // in the form of a plan
+	plan    *plan          // from the start
+	log     *slog.Logger
+	admin   *net.UnixListener
+	loop    *loop
+	orphan  *orphanProxy // a living proxy of an earlier keeper; nil: there is none
+	closers []func() error
+
+	reloadSignals <-chan os.Signal
+	logSignals    <-chan os.Signal
+}
+
+// New acquires everything that can fail, so that an error shows before anything has changed on the host: the lock,
+// the listening sockets, the interface of each VIP. It starts nothing. Run or Close must follow. level is the level
+// of log; a reload can change it.
+func New(cfg *config.Config, version string, level *slog.LevelVar, log *slog.Logger) (_ *Keeper, err error) {
+	k := &Keeper{cfg: cfg, log: log}
+	defer func() {
+		if err != nil {
+			k.Close()
+		}
+	}()
+	if err := k.takeLock(); err != nil {
+		return nil, err
+	}
+	k.findProxy()
+	if err := k.listenAdmin(); err != nil {
+		return nil, err
+	}
+	logWarnings(k.log, cfg)
+	if k.plan, err = firstPlan(cfg, &planInput{Version: version, Loops: k.loopCount()}); err != nil {
+		return nil, err
+	}
+	k.cfg = k.plan.Config
+	return k, k.build(version, level)
+}
+
+// build creates the loop and everything that it works with.
+func (k *Keeper) build(version string, level *slog.LevelVar) error {
+	cfg, now := k.cfg, time.Now()
+	level.Set(cfg.Log.Level)
+	l := &loop{
+		node:    node{name: cfg.Node.Name, interval: cfg.Cluster.AdvertInterval, since: now, log: k.log, commands: make(commands)},
+		events:  make(chan event, eventQueue),
+		links:   newBackendLinks(),
+		serving: newServingState(cfg.Cluster.AdvertInterval),
+	}
+	l.tracks = newTracks(&l.node)
+	boot := newBoot()
+	l.transitions.boot = boot
+	k.loop = l
+	if err := peers.Free(cfg.Cluster.AdvertPort); err != nil { // otherwise a second balancer on this host would treat the first one's VIP as left by a killed keeper
+		return err
+	}
+	if did, err := removeLeftRoutes(); len(did) > 0 || err != nil {
+		k.log.Warn("an earlier keeper may have left routes", "did", did, "err", err)
+	}
+	k.closers = append(k.closers, l.voting.close) // runs after those of the groups
+	for _, gc := range groupConfigs(cfg) {
+		gc.vip.Adopt = k.orphan != nil // the proxy's connections need the address
+		g, err := openGroup(gc, boot, now, k.log)
+		if err != nil {
+			return err
+		}
+		k.closers = append(k.closers, g.close)
+		if k.orphan != nil {
+			g.inherited = new(inherited)
+			g.trace.startNote = "the keeper before this one has ended and left its proxy, which serves on"
+		}
+		l.groups = append(l.groups, g)
+		l.serving.beats = append(l.serving.beats, func() time.Time { return g.claimer.BeatAfter(beatAfter) })
+	}
+	var err error
+	if l.peers, err = openPeers(l, boot, cfg); err != nil {
+		return err
+	}
+	k.closers = append(k.closers, l.peers.Close)
+	if err := l.openVoting(cfg.Cluster.Voters, boot); err != nil {
+		return err
+	}
+	if l.alarm, err = alarm.New(); err != nil {
+		return err
+	}
+	k.closers = append(k.closers, func() error { l.alarm.Close(); return nil })
+	if err := l.peers.Watch(l.alarm); err != nil {
+		return err
+	}
+	if len(l.groups) > 0 { // without VIPs, a balancer needs no rights
+		if l.nudges, err = vip.ListenForNudges(); err != nil {
+			return err
+		}
+		k.closers = append(k.closers, l.nudges.Close)
+	}
+	if g := l.discoveryGroup(); g != nil {
+		if err := l.peers.JoinSegment(g.iface.current().Name, g.iface.current().Addr.Addr()); err != nil {
+			return err
+		}
+	}
+	l.pauses.Limit = election.PauseAfter(l.node.interval)
+	k.openSystemd()
+	if err := k.buildProxy(cfg.Log.Level); err != nil {
+		return err
+	}
+	if err := k.buildControl(); err != nil {
+		return err
+	}
+	l.connect(k.plan, level)
+	l.reloads.version = version
+	return nil
+}
+
+// openPeers opens the sockets for talking to the other keepers.
+func openPeers(l *loop, boot uint64, cfg *config.Config) (*peers.Peers, error) {
+	set := peers.Config{
+		Node: l.node.name, Boot: boot, Port: cfg.Cluster.AdvertPort, Interval: l.node.interval,
+		Join: cfg.Cluster.Join, Keys: cfg.Cluster.BalancerKeys, Serving: l.serving.serving,
+	}
+	for i, g := range l.groups {
+		if i == 0 {
+			set.Addr = g.iface.current().Addr.Addr()
+		}
+		set.VIPs = g.iface.vips
+	}
+	return peers.Open(set, peers.Loop{
+		Advert:        l.handleAdvert,
+		Relay:         func(to netip.AddrPort, datagram []byte) { l.control.send(&ipc.RelayQuery{To: to, Datagram: datagram}) },
+		Emit:          func(ev any) { l.emit(ev) },
+		Go:            func(f func(context.Context)) { l.goBackground(f) },
+		FirstMessages: l.firstMessages,
+		Bulk:          l.handleBulk,
+	}, l.log)
+}
+
+func (k *Keeper) buildControl() error {
+	admin, err := k.admin.File()
+	if err != nil {
+		return fmt.Errorf("admin socket: %w", err)
+	}
+	k.closers = append(k.closers, admin.Close)
+	files := []*os.File{admin}
+	for _, f := range k.openStateFiles() {
+		k.closers = append(k.closers, f.Close)
+		files = append(files, f)
+	}
+	if addr := k.cfg.Control.Status; addr.Port() != 0 {
+		f, err := listen.Status(addr)
+		if err != nil {
+			return err
+		}
+		k.closers = append(k.closers, f.Close)
+		files = append(files, f)
+	}
+	if k.cfg.Stats.Socket != "" {
+		f, err := k.statsSocket()
+		if err != nil {
+			return err
+		}
+		files = append(files, f)
+	}
+	all, err := newRunners(runnerStarts(k.cfg, 0), k.cfg, k.log)
+	if err != nil {
+		return err
+	}
+	k.loop.runners = &runners{all: all}
+	k.loop.speaker = k.newSpeaker()
+	k.loop.control = &control{
+		process: process{child: newChild(controlName, controlUID, k.log)},
+		start:   k.plan.Control,
+		files:   files,
+	}
+	return nil
+}
+
+// openStateFiles opens the files of state_dir. If they cannot be written, as on a read-only disk, clients are served all
+// the same.
+func (k *Keeper) openStateFiles() []*os.File {
+	files, err := openState(stateDir(k.cfg.Control.StateDir))
+	if err != nil {
+		k.log.Error("state_dir cannot be used: members, gossip keys, overrides of backends and the timeline are lost at a restart", "err", err)
+		k.loop.stateError = err.Error()
+	}
+	return files
+}
+
+// statsSocket creates the socket for HAProxy's tools. It is not needed to serve clients. If its path cannot be used, as
+// in a directory that systemd hides from this service, the socket is placed beside the admin socket.
+func (k *Keeper) statsSocket() (*os.File, error) {
+	path := k.cfg.Stats.Socket
+	f, err := listen.Stats(path, k.cfg.Stats.SocketGroup)
+	if err != nil {
+		path = filepath.Join(filepath.Dir(k.cfg.Control.Socket), "haproxy.sock")
+		k.log.Error("the statistics socket cannot be at its configured path", "err", err, "instead", path)
+		f, err = listen.Stats(path, "")
+	}
+	if err == nil {
+		k.closers = append(k.closers, f.Close, func() error { return os.Remove(path) })
+	}
+	return f, err
+}
+
+// Users of the children, if the system has no user of their name. The numbers lie in the range that systemd gives to
+// dynamic users, and no distribution assigns them.
+const (
+	controlUID   = 61947
+	proxyUID     = 61948
+	moverUID     = 61949
+	certifierUID = 61950
+	speakerUID   = 61951
+)
+
+const (
+	// sparePs is how many threads, beyond the number of cores, may run Go code at once.
+	sparePs = 6
+	// spareHeap is the percentage by which the heap may grow before garbage is collected (GOGC). At the shortest
+	// advert interval it takes a keeper a minute to fill the minimum of 32 MB.
+	spareHeap = 800
+	// spareBytes is the growth in bytes for a host with one processor.
+	spareBytes = 32 << 20
+)
+
+// tuneRuntime keeps the Go runtime from delaying adverts (E1, adverts) on a busy machine. A thread may be suspended by the
+// kernel while it runs Go code, or wait for the kernel to change a table. It then still counts towards GOMAXPROCS, and
+// the next advert needs another thread. With GOMAXPROCS at 1 an idle keeper uses a third less processor time. But
+// timers were up to 42 ms late while tables were changed, and 20 ms with two or more. Garbage is collected rarely,
+// since each collection stops all threads several times.
+func tuneRuntime() {
+	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), runtime.NumCPU()+sparePs))
+	if old := debug.SetGCPercent(spareHeap); old != 100 {
+		debug.SetGCPercent(old) // GOGC is set in the environment
+	}
+}
+
+func newChild(name string, uid uint32, log *slog.Logger) *children.Child {
+	return children.New(name, children.IdentityFor(name, uid), log)
+}
+
+// Run runs the balancer until ctx ends. Then the VIPs are released, the peers are told, and the children stop in
+// order. A value on force, or closing it, cuts that short.
+func (k *Keeper) Run(ctx context.Context, force <-chan struct{}) error {
+	defer k.Close()
+	debug.FreeOSMemory() // frees memory after reading a large configuration
+	tuneRuntime()
+	if err := children.RaisePriority(); err != nil {
+		k.log.Info("adverts may be late on a busy machine: there is no real-time priority; CAP_SYS_NICE or RLIMIT_RTPRIO grants it", "err", err)
+	}
+	l := k.loop
+	work, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stop()
+	g, work := errgroup.WithContext(work)
+
+	l.emit = func(ev event) {
+		select {
+		case l.events <- ev:
+			l.alarm.Ring()
+		case <-work.Done():
+		}
+	}
+	l.goWithTimeout = func(f func(context.Context)) {
+		g.Go(func() error {
+			bound, cancel := context.WithTimeout(work, actionTimeout)
+			defer cancel()
+			f(bound)
+			return nil
+		})
+	}
+	l.goBackground = func(f func(context.Context)) {
+		g.Go(func() error { f(work); return nil })
+	}
+	l.keepAlive = func(c *children.Child, grace time.Duration) {
+		g.Go(func() error { return c.Run(work, force, l.emit, grace) })
+	}
+	l.tracks.set(k.cfg.Tracks)
+	for _, gr := range l.groups {
+		gr.cleanTables()
+	}
+	l.cleanNATTables()
+	l.begin()
+
+	if runtime.NumCPU() == 1 {
+		g.Go(func() error { children.CollectGarbage(work, spareBytes); return nil })
+	}
+	g.Go(func() error { l.alarm.Guard(work, l.nudges.File(), l.peers.SendOverdue); return nil })
+	g.Go(func() error { return l.peers.Run(work) })
+	g.Go(func() error { watchAddresses(work, l.groups, &l.node, l.links); return nil })
+	g.Go(func() error { l.links.run(work, l.emit); return nil })
+	g.Go(func() error { return k.listenForReloads(work) })
+	g.Go(func() error { return k.listenForLogs(work) })
+	for _, gr := range l.groups {
+		g.Go(func() error { return gr.run(work, l.peers, l.emit) })
+	}
+	l.keepAlive(l.control.child, controlGrace)
+	for _, r := range l.runners.all {
+		l.keepAlive(r.child, runnerGrace)
+	}
+	if l.speaker != nil {
+		l.keepAlive(l.speaker.child, speakerGrace)
+	}
+	if !l.proxies.start.Empty() || l.proxies.current.adopted != nil {
+		l.proxies.begin()
+	}
+	l.certifier.configure(l.certifier.cfg)
+	g.Go(func() error {
+		defer stop()
+		err := l.run(ctx, force, work.Done())
+		l.peers.SendAdverts() // repeat the loop's last adverts, since a datagram may be lost
+		return err
+	})
+	k.log.Info("balancer started", "node", l.node.name, "pid", os.Getpid())
+	if !l.peers.Secured() {
+		k.log.Warn("adverts are not authenticated: anybody who reaches their port can move the VIP; set balancer_key_file", "port", k.cfg.Cluster.AdvertPort)
+	}
+	err := g.Wait()
+	k.removeAdoptionSocket()
+	k.log.Info("balancer ended", "node", l.node.name)
+	if err == nil && l.applier.restarting && ctx.Err() == nil {
+		return ErrRestart
+	}
+	return err
+}
+
+// Close releases what New has acquired, and the VIPs if they are held. It may be called twice.
+func (k *Keeper) Close() error {
+	var errs []error
+	for i := len(k.closers) - 1; i >= 0; i-- {
+		if err := k.closers[i](); err != nil && !errors.Is(err, net.ErrClosed) && !errors.Is(err, os.ErrClosed) {
+			errs = append(errs, err)
+		}
+	}
+	k.closers = nil
+	return errors.Join(errs...)
+}
+
+// takeLock makes sure that no second keeper runs with the same admin socket (E11, cold start). It would take the
+// first one's VIP and ports.
+func (k *Keeper) takeLock() error {
+	f, err := lock(k.cfg.Control.Socket)
+	if err != nil {
+		return err
+	}
+	k.closers = append(k.closers, func() error { return unlock(f) })
+	return nil
+}
+
+// lock takes the lock that a keeper with this admin socket holds for life.
+func lock(socket string) (*os.File, error) {
+	path := socket + ".lock"
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return nil, fmt.Errorf("admin socket: %w; name another place with --socket", err)
+	}
+	for {
+		f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
+		if err != nil {
+			return nil, fmt.Errorf("lock: %w; name another place with --socket", err)
+		}
+		if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+			f.Close()
+			return nil, fmt.Errorf("%w (it holds %s); stop it first, or give this one its own --socket", ErrRunning, path)
+		}
+		ours, err := f.Stat()
+		if err != nil {
+			f.Close()
+			return nil, fmt.Errorf("lock: %w", err)
+		}
+		if there, err := os.Stat(path); err == nil && os.SameFile(ours, there) {
+			return f, nil
+		}
+		f.Close() // an ending keeper has removed this file since it was opened
+	}
+}
+
+// unlock removes the file while the lock is still held, as lock expects.
+func unlock(f *os.File) error {
+	err := os.Remove(f.Name())
+	if errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	return errors.Join(err, f.Close())
+}
+
+// ReleaseAll removes what a killed keeper left on a host: the tables that keep the kernel silent, and those of the
+// given VIPs that are still on an interface. It returns what it did. The error is ErrRunning while a keeper with this
+// admin socket runs.
+func ReleaseAll(ctx context.Context, socket string, vips ...netip.Addr) (did []string, err error) {
+	f, err := lock(socket)
+	if err != nil {
+		return nil, err
+	}
+	defer unlock(f)
+	routes, routesErr := removeLeftRoutes()
+	tables, tablesErr := removeLeftNATTables()
+	did, err = vip.ReleaseAll(ctx, vips...)
+	return slices.Concat(routes, tables, did), errors.Join(routesErr, tablesErr, err)
+}
+
+// listenAdmin makes the admin socket for the control process, which lacks the rights to do so.
+func (k *Keeper) listenAdmin() error {
+	l, err := listen.Unix(k.cfg.Control.Socket, 0o660) // this process holds the lock, so an existing socket file is stale
+	if err != nil {
+		return fmt.Errorf("admin socket: %w", err)
+	}
+	k.admin = l
+	k.closers = append(k.closers, l.Close)
+	if group := k.cfg.Control.SocketGroup; group != "" {
+		if err := listen.Share(k.cfg.Control.Socket, group); err != nil { // no reason not to serve clients
+			k.log.Error("only root can use the control socket", "socket_group", group, "err", err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,129 @@
+package keeper
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/config"
+	"golang.org/x/sys/unix"
+)
+
+func TestToolsFindTheirSocketBesideTheAdminSocket(t *testing.T) {
+	dir := t.TempDir()
+	var reported strings.Builder
+	k := &Keeper{cfg: &config.Config{}, log: slog.New(slog.NewTextHandler(&reported, nil))}
+	k.cfg.Control.Socket = filepath.Join(dir, "control.sock")
+	k.cfg.Stats.Socket, k.cfg.Stats.SocketGroup = "/proc/haproxy/admin.sock", "no such group"
+	f, err := k.statsSocket()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	there := filepath.Join(dir, "haproxy.sock")
+	if c, err := net.Dial("unix", there); err != nil || !strings.Contains(reported.String(), there) {
+		t.Errorf("%v; the log says %q", err, reported.String())
+	} else {
+		c.Close()
+	}
+}
+
+func TestMoreGroupsThanAnAdvertDescribesAreReported(t *testing.T) {
+	text := "[[frontend]]\nlisten = \":80\"\npool = \"web\"\n[pool.web]\n"
+	for n := 1; n <= election.MaxGroups+1; n++ {
+		text += fmt.Sprintf("[[vip]]\naddress = \"192.0.2.%d\"\ngroup = \"g%d\"\n", n, n)
+		c, err := config.Parse("groups.toml", []byte(text), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if (len(c.Warnings) == 0) != (n <= election.MaxGroups) {
+			t.Errorf("%d groups: warnings %v; want one above %d", n, c.Warnings, election.MaxGroups)
+		}
+	}
+}
+
+func TestTheControlSocketIsSharedWithItsGroup(t *testing.T) {
+	group, err := user.LookupGroup("daemon")
+	if os.Geteuid() != 0 { // an ordinary user can give files only to groups of its own
+		group, err = user.LookupGroupId(strconv.Itoa(os.Getegid()))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, gid := range map[string]string{group.Name: group.Gid, "no such group": strconv.Itoa(os.Getegid())} {
+		var reported strings.Builder
+		k := &Keeper{cfg: &config.Config{}, log: slog.New(slog.NewTextHandler(&reported, nil))}
+		k.cfg.Control.Socket, k.cfg.Control.SocketGroup = filepath.Join(t.TempDir(), "control.sock"), name
+		if err := k.listenAdmin(); err != nil {
+			t.Fatal(err)
+		}
+		defer k.admin.Close()
+		var there unix.Stat_t
+		if err := unix.Stat(k.cfg.Control.Socket, &there); err != nil || there.Mode&0o777 != 0o660 || fmt.Sprint(there.Gid) != gid {
+			t.Errorf("%s: group %d, want %s; mode %o, %v", name, there.Gid, gid, there.Mode, err)
+		}
+		if failed := strings.Contains(reported.String(), "only root can use the control socket"); failed != (name != group.Name) {
+			t.Errorf("%s: the log says %q", name, reported.String())
+		}
+	}
+}
+
+func TestAStateThatCannotBeWrittenIsSaidAndNoObstacle(t *testing.T) {
+	k := &Keeper{cfg: &config.Config{}, loop: &loop{}, log: slog.New(slog.DiscardHandler)}
+	k.cfg.Control.StateDir = "/proc/tandem"
+	if files := k.openStateFiles(); len(files) > 0 || !strings.Contains(k.loop.stateError, "/proc/tandem") {
+		t.Errorf("%d files, and the status says %q", len(files), k.loop.stateError)
+	}
+}
+
+func TestALockIsForOneKeeperAndLeavesNoFile(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "control.sock")
+	var holders atomic.Int32
+	var wg sync.WaitGroup
+	for range 8 {
+		wg.Go(func() {
+			for range 200 {
+				f, err := lock(socket)
+				if errors.Is(err, ErrRunning) {
+					continue
+				} else if err != nil {
+					t.Error(err)
+					return
+				}
+				if n := holders.Add(1); n != 1 {
+					t.Errorf("%d keepers hold the lock", n)
+				}
+				holders.Add(-1)
+				if err := unlock(f); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	if left, err := os.ReadDir(filepath.Dir(socket)); err != nil || len(left) > 0 {
+		t.Errorf("%v is left, %v", left, err)
+	}
+}
+
+func TestEachProcessHasAUserOfItsOwn(t *testing.T) {
+	names := make(map[int]string)
+	for name, uid := range map[string]int{
+		controlName: controlUID, proxyName: proxyUID, moverName: moverUID, certifierName: certifierUID, speakerName: speakerUID,
+	} {
+		if other := names[uid]; other != "" {
+			t.Errorf("%s and %s run as user %d", name, other, uid)
+		}
+		names[uid] = name
+	}
+}

@@ -1,0 +1,33 @@
+package keeper
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+)
+
+func TestABalancerOffersItsLabelHosts(t *testing.T) {
+	var b serviceBuilder
+	at := netip.MustParseAddrPort("192.0.2.1:80")
+	b.labels(&settings.Frontend{}, "g", at)
+	b.labels(&settings.Frontend{Labels: &settings.FrontendLabels{Hosts: []string{"a.example"}}}, "g", at)
+	if len(b.offered) != 1 || fmt.Sprint(b.needs[0].AnyOf) != "[labels 80 a.example labels 80 *.example labels 80 *]" {
+		t.Errorf("%+v", b)
+	}
+}
+
+func TestLabelsOrderOnlyAllowedNamesAndNotWithoutEnd(t *testing.T) {
+	c := &certifier{cfg: ipc.Certify{Names: []string{"www.example"}, ForLabels: true}, proxies: new(proxies)}
+	c.proxies.start.Frontends = []settings.Frontend{{}, {Labels: &settings.FrontendLabels{Hosts: []string{"*.example"}, Orders: true}}}
+	c.proxies.start.Issued.Certificates = map[string]settings.Certificate{"www.example": {}}
+	for i := range settings.MaxLabelNames - 1 {
+		c.proxies.start.Issued.Certificates[fmt.Sprint("old", i, ".example")] = settings.Certificate{}
+	}
+	c.labelled = []string{"a.bank", "a.example", "b.example", "old1.example"}
+	if got := fmt.Sprint(c.names()); got != "[a.example old1.example www.example]" {
+		t.Error(got)
+	}
+}

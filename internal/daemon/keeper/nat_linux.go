@@ -1,0 +1,183 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/forward/conntrack"
+	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/forward/nat"
+	"github.com/tandem-lb/tandem/vip"
+)
+
+// This file connects a group's frontends with mode = "nat" with package nat.
+
+// natServicesOf returns those frontends that listen on some of these VIPs. Each has its Listen as its name.
+func natServicesOf(c *config.Config, vips []netip.Addr) (all []nat.Service) {
+	for _, f := range c.Frontends {
+		at := f.Addr().Addr()
+		served := slices.DeleteFunc(slices.Clone(vips), func(v netip.Addr) bool {
+			return at.IsValid() && at != v && !(at.IsUnspecified() && at.Is4() == v.Is4())
+		})
+		if !f.NAT() || len(served) == 0 {
+			continue
+		}
+		s := nat.Service{
+			Name: f.Listen, VIPs: served, Port: f.Addr().Port(), KeepClient: f.NATSource == settings.NATFromClient,
+			Allow: f.Sources.Allow, Deny: f.Sources.Deny, TCP: f.TunnelTimeout, UDP: f.IdleTimeout, ByAddress: f.NATByAddress, CloseOnDown: f.NATCloseOnDown,
+		}
+		s.Source, _ = netip.ParseAddr(f.NATSource) // invalid for the two words
+		all = append(all, s)
+	}
+	return all
+}
+
+// datagramPortsOf returns the ports at which a balancer itself takes datagrams.
+func datagramPortsOf(c *config.Config) []uint16 {
+	ports := []uint16{c.Cluster.AdvertPort, c.Cluster.Gossip.Port()}
+	for _, f := range c.Served() {
+		if f.UDP() || f.Datagrams() {
+			ports = append(ports, f.Addr().Port())
+		}
+	}
+	return ports
+}
+
+// natPlan returns what to translate; nil: nothing.
+func (g *group) natPlan() *nat.Plan {
+	if len(g.layer4.nat) == 0 {
+		return nil
+	}
+	p := &nat.Plan{Config: nat.Config{Services: g.layer4.nat, OwnUDP: g.layer4.ownUDP}, Backends: make(map[string][]nat.Backend)}
+	add := func(ifi vip.Interface, vips []netip.Addr) {
+		p.Interfaces = append(p.Interfaces, nat.Interface{Name: ifi.Name, Index: ifi.Index})
+		for _, v := range vips {
+			p.Networks = append(p.Networks, nat.Network{VIP: v, Subnet: subnetOf(ifi, v)})
+		}
+	}
+	add(g.iface.current(), g.vips)
+	for _, s := range g.sides {
+		add(s.iface(), s.vips)
+	}
+	for _, f := range g.layer4.natFrontends() {
+		p.Backends[f.Listen], _ = g.natBackendsOf(f)
+	}
+	return p
+}
+
+// natFrontends returns the proxy's reports on the frontends that are configured.
+func (d *layer4) natFrontends() []ipc.Forward {
+	return slices.DeleteFunc(slices.Clone(d.reported), func(f ipc.Forward) bool { return d.natService(f) == nil })
+}
+
+func (d *layer4) natService(f ipc.Forward) *nat.Service {
+	if i := slices.IndexFunc(d.nat, func(s nat.Service) bool { return s.Name == f.Listen }); i >= 0 {
+		return &d.nat[i]
+	}
+	return nil
+}
+
+func unmapped(a netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(a.Addr().Unmap(), a.Port()) }
+
+// natBackendsOf returns the backends of a frontend that packets can reach, and their state for the status.
+func (g *group) natBackendsOf(f ipc.Forward) (backends []nat.Backend, state status.Forward) {
+	vips, own := g.layer4.natService(f).VIPs, g.iface.current().Own
+	for _, s := range g.sides {
+		own = slices.Concat(own, s.iface().Own)
+	}
+	state = forwardState(f, func(b ipc.ForwardBackend) string {
+		switch addr := b.Addr.Addr().Unmap(); {
+		case addr.IsLoopback() || g.iface.isVIP(addr) || slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr() == addr }):
+			return "it runs on this balancer"
+		case !slices.ContainsFunc(vips, func(v netip.Addr) bool { return v.Is4() == addr.Is4() }):
+			return fmt.Sprintf("the frontend has no VIP of the family of %v", addr)
+		}
+		return ""
+	})
+	for _, b := range f.Backends {
+		be := nat.Backend{Addr: unmapped(b.Addr), Failed: b.Failed}
+		if _, used := state.Backends[b.ID]; used {
+			be.Weight = b.Weight
+		}
+		if state.Problems[b.ID] == "" {
+			backends = append(backends, be)
+		}
+	}
+	slices.SortStableFunc(backends, func(a, b nat.Backend) int { return a.Addr.Compare(b.Addr) })
+	return backends, state
+}
+
+// natState returns the frontends and the kernel's tracking for the status.
+func (g *group) natState() (all []status.Forward, _ *status.Tracking) {
+	if len(g.layer4.nat) == 0 {
+		return nil, nil
+	}
+	usage := g.layer4.translator.Usage()
+	for _, f := range g.layer4.natFrontends() {
+		_, state := g.natBackendsOf(f)
+		u := usage.Services[f.Listen]
+		state.NAT = &status.NAT{
+			Connections: u.Connections, Denied: u.Denied, NoBackend: u.NoBackend, BytesIn: u.BytesIn, BytesOut: u.BytesOut, ByBackend: make(map[string]int),
+		}
+		for _, b := range u.Backends {
+			state.NAT.Open += b.Open
+			state.NAT.PortsUsed = max(state.NAT.PortsUsed, float64(b.Ports)/nat.Ports)
+		}
+		for _, b := range f.Backends {
+			used := u.Backends[unmapped(b.Addr)]
+			state.NAT.ByBackend[b.ID] = used.Open
+			if _, up := state.Backends[b.ID]; up && used.Silent.IsValid() {
+				state.Problems[b.ID] = fmt.Sprintf("no answer to connections from %v comes back through this balancer", used.Silent)
+			}
+		}
+		all = append(all, state)
+	}
+	return all, &status.Tracking{Entries: usage.Entries, Limit: usage.Limit, Warnings: usage.Warnings}
+}
+
+// promptEnds sends an ACK to both ends of connections that were closed here. Their answers get a reset, so even an idle
+// client learns of it at once.
+func (g *group) promptEnds(ctx context.Context, closed []conntrack.Entry) {
+	var clients, backends []handover.Flow
+	for _, e := range closed {
+		clients = append(clients, handover.Flow{Client: e.Client, Server: e.Service})
+		backends = append(backends, handover.Flow{Client: e.Backend, Server: e.Source})
+	}
+	t, err := handover.NewTickler(handover.TicklerConfig{Device: g.iface.current().Name})
+	if err == nil {
+		_, err = t.Fire(ctx, append(clients, backends...), func() bool { return g.clients.mayTickle(ctx) })
+		err = errors.Join(err, t.Close())
+	}
+	if err != nil {
+		g.log.Warn("some clients of a backend that is down learn of it only when they send", "err", err)
+	}
+}
+
+// cleanNATTables removes the tables of an earlier run for groups that translate nothing now. The others replace theirs.
+func (l *loop) cleanNATTables() {
+	var keep []string
+	for _, g := range l.groups {
+		if len(g.layer4.nat) > 0 {
+			keep = append(keep, g.name)
+		}
+	}
+	if _, err := nat.Clean(keep...); err != nil {
+		l.log.Debug("tables for address translation of an earlier run were not removed", "err", err)
+	}
+}
+
+// removeLeftNATTables removes the tables of a keeper that was killed, and says what it did.
+func removeLeftNATTables() (did []string, err error) {
+	removed, err := nat.Clean()
+	for _, name := range removed {
+		did = append(did, "removed nftables table inet "+name)
+	}
+	return did, err
+}

@@ -1,0 +1,218 @@
+package peers
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tandem-lb/tandem/election"
+)
+
+// A backup that misses an advert asks the active for a sign of life. It uses three paths that share as little as
+// possible (E4, silence): to the active's own address from the adverts' socket; to the VIP from a socket bound to the
+// VIP's interface, so that the host that answers ARP for the VIP gets the question; and through members of the cluster.
+// The socket that receives the answer shows the path.
+
+// answersPerSecond limits the answers to questions. A round of queries has only a few.
+const answersPerSecond = 1000
+
+// queryAnswer is an authentic answer to a question of this node.
+type queryAnswer struct {
+	a    election.Advert
+	path election.Path
+}
+
+// For returns what the answer says about a group.
+func (qa *queryAnswer) For(group string) (election.Event, bool) { return qa.a.Answered(group, qa.path) }
+
+// OpenWire opens the socket for questions on a VIP's segment.
+func OpenWire(ifname string) (*net.UDPConn, error) {
+	lc := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
+		var bound error
+		err := c.Control(func(fd uintptr) { bound = unix.BindToDevice(int(fd), ifname) })
+		return errors.Join(err, bound)
+	}}
+	conn, err := lc.ListenPacket(context.Background(), "udp", ":0")
+	if err != nil {
+		return nil, fmt.Errorf("queries on %s: %w", ifname, err)
+	}
+	return conn.(*net.UDPConn), nil
+}
+
+// ServeWire passes on the answers from a VIP's segment until ctx ends.
+func (p *Peers) ServeWire(ctx context.Context, wire *net.UDPConn) error {
+	stop := context.AfterFunc(ctx, func() { wire.SetReadDeadline(time.Unix(1, 0)) })
+	defer stop()
+	raw, err := wire.SyscallConn()
+	if err != nil {
+		return fmt.Errorf("queries: %w", err)
+	}
+	in := newReceiver()
+	for {
+		err := raw.Read(in.receive)
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err != nil:
+			return fmt.Errorf("queries: %w", err)
+		case in.errno != 0:
+			continue // an ICMP error: the port is closed there
+		}
+		from := in.from()
+		r, err := p.trust.open(in.buf[:in.n], from.Addr(), time.Now())
+		if r.reply != nil {
+			wire.WriteToUDPAddrPort(r.reply, from)
+		}
+		switch {
+		case err != nil:
+			p.socket.refuse(err)
+		case r.agreed != "":
+			p.loop.Emit(Arrival{&newSession{r.agreed, from}})
+		case r.advert.Node != "":
+			p.loop.Emit(Arrival{&queryAnswer{r.advert, election.PathWire}})
+		}
+	}
+}
+
+// Query sends one question by each requested path. A failed send is like a missing answer: the machine does not depend
+// on a single path. wire is the socket on the VIP's segment. vip must be invalid if this node holds the VIP, since it
+// would get the question itself.
+func (p *Peers) Query(q election.Query, wire *net.UDPConn, vip netip.Addr) error {
+	p.asked.add(q.Nonce, time.Now())
+	question := election.Question{Node: p.node, Boot: p.boot, Nonce: q.Nonce, Target: q.Node, Complaint: q.Complaint}
+	asked := []target{{netip.AddrPortFrom(q.Addr, p.port), q.Node}}
+	if !q.Addr.IsValid() {
+		asked = *p.sender.to.Load()
+	}
+	var last []byte
+	for _, to := range asked {
+		datagram, err := p.trust.sealQuestion(to.node, &question)
+		if err != nil {
+			return err
+		}
+		if datagram == nil { // no session yet: start an exchange by every path, so that the node can answer the next question
+			datagram = p.trust.handshakes.Load().greet
+		}
+		if q.Via&election.PathDirect != 0 {
+			p.socket.write(datagram, to.addr)
+		}
+		if q.Via&election.PathRelay != 0 {
+			p.loop.Relay(to.addr, datagram)
+		}
+		// On the segment there is one receiver, whatever the target.
+		if q.Via&election.PathWire != 0 && vip.IsValid() && !bytes.Equal(datagram, last) {
+			if raw, err := wire.SyscallConn(); err == nil {
+				write(raw, p.socket.only4, datagram, netip.AddrPortFrom(vip, p.port))
+			}
+		}
+		last = datagram
+	}
+	return nil
+}
+
+// Relayed handles an answer that came back through a member. Members may forge it, which trust detects.
+func (p *Peers) Relayed(datagram []byte, from netip.AddrPort) {
+	r, err := p.trust.open(datagram, from.Addr(), time.Now())
+	if r.reply != nil { // an exchange needs one relay for each of its datagrams
+		p.loop.Relay(from, r.reply)
+	}
+	switch {
+	case err != nil:
+		p.socket.refuse(err)
+	case r.agreed != "":
+		p.take(&newSession{node: r.agreed})
+	case r.advert.Node != "":
+		p.take(&queryAnswer{r.advert, election.PathRelay})
+	}
+}
+
+// expected says whether an answer counts. Only the first one from each path does. A repetition would only make the path
+// look slower than it is.
+func (p *Peers) expected(qa *queryAnswer) bool {
+	err := p.asked.expects(qa, time.Now())
+	if err != nil && !(errors.Is(err, election.ErrReplay) && qa.path == election.PathRelay) { // several members forward each question
+		p.socket.refuse(err)
+	}
+	return err == nil
+}
+
+// answerQuestion answers at once by the path of the question, in the goroutine that reads the socket. The sender checks
+// at this moment whether this node serves (E3, serving).
+func (s *advertSocket) answerQuestion(q election.Question, from netip.AddrPort) {
+	switch {
+	case q.Target != "" && q.Target != s.node:
+		return
+	case !s.mayAnswer(time.Now()):
+		s.refuse(errTooMany)
+		return
+	}
+	if datagram := s.answer(q.Node, q.Nonce); datagram != nil {
+		s.reply(datagram, from)
+	}
+}
+
+// questions remembers the nonces of the latest queries in a ring, and which nodes have answered.
+type questions struct {
+	ring [64]struct {
+		nonce   uint64
+		at      time.Time
+		answers []answer
+	}
+	next int
+}
+
+// answer identifies one answer: a node and a path.
+type answer struct {
+	node string
+	path election.Path
+}
+
+// answerAge is how late an answer may come. No wait lasts that long.
+const answerAge = 2 * time.Second
+
+var errUnasked = errors.New("answer to no question that waits for one")
+
+func (q *questions) add(nonce uint64, now time.Time) {
+	e := &q.ring[q.next%len(q.ring)]
+	e.nonce, e.at, e.answers = nonce, now, e.answers[:0]
+	q.next++
+}
+
+// expects returns nil for a node's first answer by a path to a recent question. Otherwise it returns errUnasked or
+// election.ErrReplay.
+func (q *questions) expects(qa *queryAnswer, now time.Time) error {
+	for i := range q.ring {
+		e := &q.ring[i]
+		if e.nonce != qa.a.Echo || e.nonce == 0 || now.Sub(e.at) > answerAge {
+			continue
+		}
+		a := answer{qa.a.Node, qa.path}
+		if slices.Contains(e.answers, a) || len(e.answers) >= 3*election.MaxPeers {
+			return election.ErrReplay
+		}
+		e.answers = append(e.answers, a)
+		return nil
+	}
+	return errUnasked
+}
+
+var errTooMany = errors.New("too many questions in one second")
+
+// mayAnswer limits the answers in each second.
+func (s *advertSocket) mayAnswer(now time.Time) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if second := now.Unix(); second != s.second {
+		s.second, s.answers = second, 0
+	}
+	s.answers++
+	return s.answers <= answersPerSecond
+}

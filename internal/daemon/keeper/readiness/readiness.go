@@ -1,0 +1,256 @@
+// Package readiness answers one question: can this balancer serve this VIP group now?
+//
+// The keeper collects the [Facts], and an [Evaluator] turns them into a [Verdict]. Everything that gives a balancer
+// clients follows that verdict: the election, a handover, the shares of spread, and the routes of BGP. The status shows
+// it. So a new reason for which a balancer cannot serve is one field of Facts and one case in [Evaluator.Evaluate].
+//
+// Most facts are only evidence, and all balancers may have the same fault. So few of them make a balancer refuse the
+// VIP altogether. The others make it a last resort, which holds the VIP only while no fitter balancer does.
+//
+// The package is pure: it has no clock, goroutine or socket.
+package readiness
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+)
+
+// The lowest values of the fitness say what is wrong. Their order matters: if no balancer can serve, the VIP goes to
+// one that apps can at least join.
+const (
+	Unable      = 0 // never takes the VIP
+	Unreachable = 1 // clients cannot reach it
+	NoBackend   = 2 // it cannot reach the backends
+	TracksFail  = 3 // its failing tracks outweigh all else
+
+	// LastResort is the highest of these (election.Config).
+	LastResort = TracksFail
+
+	// base is the fitness without any backend. The share of backends that are up adds to it, up to 255.
+	base = 128
+	// neverWeight is the weight of a track whose failure makes a balancer Unable.
+	neverWeight = 255
+)
+
+// The balancers check the backends independently, so one of them is always the first to notice a change. These are the
+// times for which a balancer may lag behind a peer before that counts.
+const (
+	// lagAfterLoss is for an active that has just lost its last backend. Its clients get errors meanwhile, so this only
+	// gives the peers the time to learn of it and to withdraw their own backends (Verdict.LivePools).
+	lagAfterLoss = 250 * time.Millisecond
+	// lagAfterRecovery is for an active without backends whose peer has found one.
+	lagAfterRecovery = 2 * time.Second
+	// lagOfSomePools is for a balancer that still serves other pools. With many pools, one of them is often changing.
+	lagOfSomePools = 10 * time.Second
+)
+
+// InMaintenance is the reason of a balancer in maintenance.
+const InMaintenance = "it is in maintenance"
+
+// Facts are what a balancer has seen. The zero value is a healthy backup without backends.
+type Facts struct {
+	Active      bool // it holds the VIPs
+	Maintenance bool
+	ProxyFault  string // why the proxy does not serve
+	ClaimFault  string // why the VIPs cannot be put on the interface
+	Outdated    string // why its configuration is not the one that the balancers have agreed on
+	Copying     bool   // it does not have a copy of the active's translated connections yet
+
+	SilentInterface string     // the VIPs' interface, if hosts that should answer there do not
+	Unrouted        netip.Addr // a VIP that only BGP makes reachable, if there is no session for it
+
+	Backends     Backends
+	LostLink     string // an interface that leads to backends, and is down
+	ForwardFault string // why the kernel does not forward packets to the backends
+
+	FailingTracks []Track
+	Peers         []Peer // those that are heard
+
+	Group string // its name
+	Needs []Need // of the clients of all groups
+}
+
+// Backends counts what the health checks have found.
+type Backends struct {
+	Up, Total        int
+	LivePools, Pools int       // a live pool has a backend that is up
+	PassedAt         time.Time // when a check last succeeded
+}
+
+// Track is an operator's check of this host.
+type Track struct {
+	Name   string
+	Weight int
+}
+
+// Peer is another balancer.
+type Peer struct {
+	Name      string
+	Fitness   uint8
+	LivePools int // see LivePoolsOf if the peer does not report them
+	Offer     Offer
+}
+
+// LivePoolsOf returns how many live pools a peer has at least, judged by its fitness alone.
+func LivePoolsOf(fitness uint8) int {
+	if fitness > base {
+		return 1
+	}
+	return 0
+}
+
+// Verdict says how well a balancer can serve.
+type Verdict struct {
+	Fitness uint8  // for the election
+	Reason  string // why it cannot serve, as a clause; "": nothing speaks against it
+	Down    bool   // the reason is certain, and no client would get an answer
+	// Excluded is Reason if the balancer must get no share of the clients, by spread or by routes. It is "" for one that
+	// cannot serve but is the best that there is.
+	Excluded string
+
+	// LivePools is what to tell the peers. When one of them has lost its last backend, the backends may have died, and
+	// this balancer's checks may not know yet. So it is 0 from then on until a check has succeeded.
+	LivePools int
+	Recheck   bool // that time begins now: check all backends
+
+	// Gaps are the peers that would not serve all of this balancer's clients. They get them after a failure, since most
+	// service beats none, but not by an operator's handover unless it is forced, and not by preempt.
+	Gaps []Gap
+}
+
+// Evaluator judges the facts of one VIP group. Its zero value is ready.
+type Evaluator struct {
+	livePools   int       // at the last evaluation
+	lostAt      time.Time // when the last live pool died
+	laggingFrom time.Time // when the present lag behind a peer counts; zero: there is none
+
+	livePeers   int       // peers with a live pool, at the last evaluation
+	suspectFrom time.Time // when one of them last lost its backends
+}
+
+// Evaluate returns the verdict on the facts at now. Call it again when they change, and several times a second.
+func (e *Evaluator) Evaluate(now time.Time, f Facts) Verdict {
+	lag := e.lag(now, f)
+	fitness, tracks := f.fitness()
+	var v Verdict
+	switch {
+	case f.Maintenance:
+		v = Verdict{Reason: InMaintenance, Down: true}
+	case f.ProxyFault != "":
+		v = Verdict{Reason: f.ProxyFault, Down: true}
+	case f.ClaimFault != "":
+		v = Verdict{Reason: "it cannot hold the VIPs: " + f.ClaimFault, Down: true}
+	case fitness == Unable:
+		v = Verdict{Reason: tracks}
+	case f.SilentInterface != "":
+		v = Verdict{Fitness: Unreachable, Reason: "no host answers it on " + f.SilentInterface}
+	case f.Unrouted.IsValid():
+		v = Verdict{Fitness: Unreachable, Reason: fmt.Sprintf("it has no BGP session, and %v is in none of its subnets", f.Unrouted)}
+	case f.LostLink != "":
+		v = Verdict{Fitness: NoBackend, Reason: fmt.Sprintf("its link to the backends, %s, is down", f.LostLink)}
+	case f.ForwardFault != "":
+		v = Verdict{Fitness: NoBackend, Reason: "it cannot forward packets to the backends: " + f.ForwardFault}
+	case lag != "":
+		v = Verdict{Fitness: NoBackend, Reason: lag}
+	case f.Outdated != "" && !f.Active:
+		v = Verdict{Fitness: TracksFail, Reason: f.Outdated}
+	case f.Copying:
+		v = Verdict{Fitness: TracksFail, Reason: "it is still copying the active's connections"}
+	case fitness == TracksFail:
+		v = Verdict{Fitness: TracksFail, Reason: tracks}
+	default:
+		v = Verdict{Fitness: fitness}
+	}
+	if v.Down || v.Fitness == Unable && !f.Active || f.bestFitness() > v.Fitness {
+		v.Excluded = v.Reason
+	}
+	v.LivePools, v.Recheck = e.confirmedPools(now, f)
+	v.Gaps = f.gaps(now)
+	return v
+}
+
+// fitness returns the fitness by backends and tracks, and which tracks fail.
+func (f *Facts) fitness() (uint8, string) {
+	left := base
+	if b := f.Backends; b.Total > 0 {
+		left += (255 - base) * b.Up / b.Total
+	}
+	var names []string
+	for _, t := range f.FailingTracks {
+		if t.Weight >= neverWeight {
+			return Unable, "its track " + t.Name + " fails"
+		}
+		left -= t.Weight
+		names = append(names, t.Name)
+	}
+	if len(names) == 1 {
+		return uint8(max(left, TracksFail)), "its track " + names[0] + " fails"
+	}
+	return uint8(max(left, TracksFail)), "its tracks " + strings.Join(names, ", ") + " fail"
+}
+
+func (f *Facts) bestFitness() (best uint8) {
+	for _, p := range f.Peers {
+		best = max(best, p.Fitness)
+	}
+	return best
+}
+
+// lag describes a pool without a backend here that has one at a peer, once that has lasted long enough. A pool that is
+// dead at all balancers says nothing about this one.
+func (e *Evaluator) lag(now time.Time, f Facts) string {
+	own := f.Backends
+	if own.LivePools == 0 && e.livePools > 0 {
+		e.lostAt = now
+	}
+	e.livePools = own.LivePools
+	var best Peer
+	for _, p := range f.Peers {
+		if p.LivePools > best.LivePools {
+			best = p
+		}
+	}
+	if own.LivePools >= min(best.LivePools, own.Pools) {
+		e.laggingFrom = time.Time{}
+		return ""
+	}
+	var allowed time.Duration
+	switch {
+	case f.LostLink != "": // the cause is known
+	case own.LivePools > 0:
+		allowed = lagOfSomePools
+	case !f.Active: // no VIP moves for this
+	case now.Sub(e.lostAt) < lagAfterRecovery:
+		allowed = lagAfterLoss - now.Sub(e.lostAt)
+	default:
+		allowed = lagAfterRecovery
+	}
+	if from := now.Add(allowed); e.laggingFrom.IsZero() || from.Before(e.laggingFrom) {
+		e.laggingFrom = from
+	}
+	switch {
+	case now.Before(e.laggingFrom):
+		return ""
+	case own.LivePools == 0:
+		return "it sees no backend up, but " + best.Name + " does"
+	}
+	return fmt.Sprintf("it sees backends up in %d of %d pools, but %s in %d", own.LivePools, own.Pools, best.Name, best.LivePools)
+}
+
+// confirmedPools returns Verdict.LivePools and Verdict.Recheck.
+func (e *Evaluator) confirmedPools(now time.Time, f Facts) (pools int, recheck bool) {
+	live := 0
+	for _, p := range f.Peers {
+		live += min(p.LivePools, 1)
+	}
+	confirmed := !f.Backends.PassedAt.Before(e.suspectFrom)
+	if recheck = confirmed && f.Backends.LivePools > 0 && live < e.livePeers && live < len(f.Peers); recheck {
+		e.suspectFrom = now
+	}
+	if e.livePeers = live; recheck || !confirmed {
+		return 0, recheck
+	}
+	return f.Backends.LivePools, false
+}

@@ -1,0 +1,143 @@
+package keeper
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
+)
+
+// readinessInterval is how often the peers get this node's verdict if it does not change.
+const readinessInterval = time.Second
+
+// groupReadiness connects a group with package readiness, which decides whether this node can serve it.
+type groupReadiness struct {
+	evaluator readiness.Evaluator
+	verdict   readiness.Verdict
+	measured  bool // the machine has a fitness
+
+	peers  map[peers.ID]peers.Readiness // what they last said; at most peers.Max
+	sent   peers.Readiness
+	sentAt time.Time
+}
+
+// reconcileReadiness collects the facts, and passes each group's verdict to its machine and to the peers (E3, serving;
+// E10, fitness; E15, last resort).
+func (l *loop) reconcileReadiness(now time.Time) {
+	proxyFault, _ := l.proxies.checkHealth(now)
+	facts := readiness.Facts{
+		Maintenance: !l.maintSince.IsZero(), ProxyFault: cmp.Or(proxyFault, l.serving.answering(now)),
+		Backends: l.proxies.backends(),
+	}
+	for _, g := range l.groups {
+		r := &g.readiness
+		failing, known := l.tracks.failing(g.name)
+		facts.FailingTracks = failing
+		v := r.evaluator.Evaluate(now, l.factsOf(g, facts))
+		if v.Reason != r.verdict.Reason {
+			l.changed = true
+			g.log.Info("serving changed", "serving", v.Reason == "", "reason", v.Reason)
+		}
+		if v.Recheck && g == l.groups[0] { // all groups have the same backends
+			l.proxies.send(&ipc.Recheck{})
+		}
+		l.reportGaps(g, v.Gaps)
+		for _, ev := range r.update(v, known && l.compared(now), l.proxies.canServe()) {
+			l.step(g, ev)
+		}
+		if own := (peers.Readiness{LivePools: v.LivePools, Reason: v.Reason}); own != r.sent || now.Sub(r.sentAt) >= readinessInterval {
+			r.sent, r.sentAt = own, now
+			l.peers.Broadcast(peers.Message{Group: g.name, Readiness: &own})
+		}
+	}
+	l.notServing = facts.ProxyFault
+	if len(l.groups) > 0 {
+		l.notServing = l.groups[0].readiness.verdict.Reason
+	}
+}
+
+// update stores a verdict, and returns what the machine must be told. The first fitness waits for the first result
+// of each of the group's tracks; a track that a reload adds counts from its own on.
+func (r *groupReadiness) update(v readiness.Verdict, tracksKnown, proxyAlive bool) (events []election.Event) {
+	if v.Reason != r.verdict.Reason || v.Down != r.verdict.Down {
+		events = append(events, election.Serving{OK: !v.Down, Reason: v.Reason, Alive: proxyAlive})
+	}
+	if r.measured && v.Fitness != r.verdict.Fitness || !r.measured && tracksKnown {
+		r.measured = true
+		events = append(events, election.Fitness{Value: v.Fitness})
+	}
+	r.verdict = v
+	return events
+}
+
+// factsOf adds a group's own facts to those of the whole node.
+func (l *loop) factsOf(g *group, f readiness.Facts) readiness.Facts {
+	st, ifi := g.machine.Status(), g.iface.current()
+	f.Active, f.ClaimFault = st.State == election.Active, cmp.Or(g.blocked(), l.voting.fenceFault(g))
+	f.Outdated, f.Copying = l.applier.outdated(), g.copies.joining
+	f.Group, f.Needs = g.name, l.reloads.plan.Service.Needs
+	if g.segment.unanswered() {
+		f.SilentInterface = ifi.Name
+	}
+	for _, v := range g.vips {
+		onLink := slices.ContainsFunc(ifi.Own, func(p netip.Prefix) bool { return p.Contains(v) })
+		if l.speaker != nil && !g.movedByHook && !onLink && !l.speaker.announces(v) {
+			f.Unrouted = v
+		}
+	}
+	for _, name := range l.lostLinks {
+		if name != ifi.Name { // that one is the election's business (E12, isolation)
+			f.LostLink = name
+		}
+	}
+	if err := g.forwarding.planner.Result().DirectErr; err != nil {
+		f.ForwardFault = err.Error()
+	}
+	for _, p := range st.Peers {
+		if p.Silent {
+			continue
+		}
+		peer := readiness.Peer{Name: p.Node, Fitness: p.Fitness, LivePools: readiness.LivePoolsOf(p.Fitness)}
+		if reported, ok := g.readiness.peers[peers.ID{Node: p.Node, Boot: p.Boot}]; ok {
+			peer.LivePools = reported.LivePools
+		}
+		peer.Offer = l.offers.peers[peers.ID{Node: p.Node, Boot: p.Boot}]
+		f.Peers = append(f.Peers, peer)
+	}
+	return f
+}
+
+// blocked says why this node could not take the group's VIPs now; "" if it could, or has them.
+func (g *group) blocked() string {
+	if st := g.claimer.Status(); st.Blocked != nil && !st.Held {
+		return st.Blocked.Error()
+	}
+	return ""
+}
+
+// peerReason returns why a peer cannot serve, in its own words; "" if it can, or has not said why not.
+func (g *group) peerReason(p election.Peer) string {
+	if p.Fitness > readiness.LastResort {
+		return ""
+	}
+	return g.readiness.peers[peers.ID{Node: p.Node, Boot: p.Boot}].Reason
+}
+
+// remember stores a peer's latest message, in place of those of its earlier incarnations.
+func remember[T any](all map[peers.ID]T, from peers.ID, latest T) bool {
+	for key := range all {
+		if key.Node == from.Node {
+			delete(all, key)
+		}
+	}
+	if len(all) >= peers.Max {
+		return false
+	}
+	all[from] = latest
+	return true
+}

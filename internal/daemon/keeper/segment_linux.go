@@ -1,0 +1,438 @@
+package keeper
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
+	"github.com/tandem-lb/tandem/vip"
+)
+
+const (
+	// observeInterval is how often the stations on the segment are counted.
+	observeInterval = 250 * time.Millisecond
+	// maxSolicited is how many hosts are asked for a sign of life at once (E5, reception).
+	maxSolicited = 4
+	// maxGateways is how many gateways are asked in addition.
+	maxGateways = 4
+	// reconnectHosts is how many of the hosts that did not answer the kernel are asked again when this node is back on
+	// the segment.
+	reconnectHosts = 64
+	// minHostsForFastPace is how many hosts must have answered within answeredFor. With fewer hosts, their common silence could
+	// be a coincidence.
+	minHostsForFastPace = 2
+	answeredFor         = time.Minute
+	// recheckAfter is the shortest silence after which all backends are checked again.
+	recheckAfter = 250 * time.Millisecond
+	// listedFor is how long the kernel's list of hosts is used for asking for signs of life, which happens twice a
+	// second on a quiet segment.
+	listedFor = 10 * time.Second
+	// answerTime is longer than an answer takes on a segment.
+	answerTime = 5 * time.Millisecond
+	// carrierGrace is how long the interface may be without a carrier while peers are heard over another network. They
+	// see no reason to take over, so after that time this node must say that it is cut off.
+	carrierGrace = 300 * time.Millisecond
+	// resolveInterval is how often a peer's hardware address is asked for again.
+	resolveInterval = 30 * time.Second
+)
+
+// segment is what the loop knows about the hosts on a group's segment.
+type segment struct {
+	g            *group
+	observedAt   time.Time                       // when this node last checked whether it hears any host
+	counted      time.Time                       // when the stations were last counted
+	thirdStation bool                            // a host that is not a balancer was heard in the last minute
+	silent       string                          // the silent node, whose frames prove nothing now
+	solicited    time.Time                       // since when a frame is awaited; zero: none is
+	everAnswered bool                            // a host that is not a balancer has answered this node once
+	answered     int                             // how many of them have answered within answeredFor
+	silence      silence                         // of all hosts
+	isolated     time.Time                       // since when this node considers itself cut off; zero: it does not
+	ignored      time.Time                       // since when hosts that should answer do not, if none ever has; zero: they do
+	asked        map[netip.Addr]time.Time        // when each peer's hardware address was last asked for
+	macs         map[netip.Addr]net.HardwareAddr // of peers, by their own IP address
+	hosts        vip.Hosts                       // from the kernel's list
+	listed       time.Time                       // when the list was read
+	senders      []vip.Station                   // reused by listen
+	hearing      election.Hearing                // as last reported to the machine
+	reported     bool                            // the machine has a first report
+}
+
+// peerMAC is an event: a peer's hardware address.
+type peerMAC struct {
+	g    *group
+	addr netip.Addr
+	mac  net.HardwareAddr
+}
+
+// observe tells the machine about the segment: whether this node receives frames (E5, reception), which hosts it
+// hears (E6, usefulness), and whether any of them is not a balancer.
+func (s *segment) observe(now time.Time) {
+	g := s.g
+	s.reportHearing(now)
+	if !s.solicited.IsZero() && g.claimer.HeardOther(s.silentMAC(), s.solicited) {
+		s.solicited = time.Time{}
+		g.step(election.Received{At: now})
+	}
+	if !s.isolated.IsZero() && g.claimer.HeardOther(nil, s.isolated) {
+		s.isolated, s.silence = time.Time{}, silence{}
+		g.step(election.Isolated{Yes: false})
+		s.reconnected()
+	}
+	if !s.ignored.IsZero() && g.claimer.HeardOther(nil, s.ignored) {
+		s.ignored = time.Time{}
+	}
+	if s.isolated.IsZero() && !g.downAt.IsZero() && g.peers.HeardAt.Sub(g.downAt) > carrierGrace {
+		s.isolate(now, g.downAt)
+	}
+	if s.silence.asks > 1 && now.Sub(s.silence.last) > answerTime { // a sign of life after this time shows that all answers were read
+		g.claimer.Beat()
+	}
+	pace := s.pace(now)
+	if now.Sub(s.observedAt) < pace.every {
+		return
+	}
+	s.observedAt = now
+	s.detectIsolation(pace, now)
+	if now.Sub(s.counted) < observeInterval {
+		return
+	}
+	s.counted = now
+	s.senders = g.claimer.SpokeTo(s.senders[:0], now.Add(-answeredFor))
+	s.answered = int(s.hearingOf(s.senders).Stations)
+	peers := g.machine.Status().Peers
+	if third := g.claimer.Stations().Count > len(peers); third != s.thirdStation {
+		s.thirdStation = third
+		g.step(election.Stations{Third: third})
+	}
+	for _, p := range peers {
+		s.resolve(p.Addr, now)
+	}
+}
+
+// waits says whether a frame from another host would change anything.
+func (s *segment) waits() bool {
+	return !s.solicited.IsZero() || !s.isolated.IsZero() || s.silence.asks > 1
+}
+
+// pace determines how soon this node considers itself cut off when it hears no host (E12, isolation). The clients of an
+// active that is cut off wait this long.
+type pace struct {
+	quiet time.Duration // a silence up to this length is normal
+	every time.Duration // after that, hosts are asked this often
+	asks  int           // at least this many questions must stay without an answer
+	lasts time.Duration // and the silence must last at least this long
+}
+
+var (
+	normalPace = pace{quiet: 500 * time.Millisecond, every: observeInterval, asks: 2, lasts: 700 * time.Millisecond}
+	// fastPace is the pace when the adverts of all peers stop at the same moment. Either the peers have gone, and then
+	// other hosts answer within a millisecond, or this node is deaf.
+	fastPace = pace{every: 50 * time.Millisecond, asks: 3, lasts: 150 * time.Millisecond}
+)
+
+// pace returns the pace for this moment.
+func (s *segment) pace(now time.Time) pace {
+	p, interval := s.g.peers, s.g.node.interval
+	silent := now.Sub(p.HeardAt)
+	if s.answered >= minHostsForFastPace && silent > max(3*interval, p.HeardEvery+interval) && silent < time.Second && p.Late(now) < interval {
+		return fastPace
+	}
+	return normalPace
+}
+
+// silence is a time in which no host is heard on a segment. It is pure.
+type silence struct {
+	asked time.Time // when hosts were first asked for a frame
+	last  time.Time // when they were last asked
+	asks  int
+}
+
+// silenceVerdict says what to do about a silence.
+type silenceVerdict int
+
+const (
+	allWell silenceVerdict = iota
+	solicitNow
+	cutOff     // no host answers, so this node hears nothing
+	heardAgain // after a silence that may have broken connections
+)
+
+// judge judges by the newest frame heard. read is when the received frames were last read, and late is how late this
+// process was woken up. A process that does not get a processor misses answers, so it concludes nothing.
+func (s *silence) judge(now, newest, read time.Time, late time.Duration, p pace) silenceVerdict {
+	switch {
+	case !s.asked.IsZero() && newest.After(s.asked):
+		lasted, asks := newest.Sub(s.asked), s.asks
+		*s = silence{}
+		if lasted >= recheckAfter && asks > 1 {
+			return heardAgain
+		}
+		return allWell
+	case s.asked.IsZero() && now.Sub(newest) < p.quiet:
+		return allWell
+	case s.asked.IsZero():
+		s.asked = now
+	case s.asks >= p.asks && now.Sub(s.asked) >= p.lasts+3*late && read.Sub(s.last) > answerTime:
+		return cutOff
+	case now.Sub(s.last) < p.every:
+		return allWell
+	case s.asks >= p.asks && read.Sub(s.last) <= answerTime && now.Sub(s.last) < 2*p.every:
+		return allWell // the answers to the last question may not have been read yet
+	}
+	s.last = now
+	s.asks++
+	return solicitNow
+}
+
+// detectIsolation finds out whether any host on the segment answers. If one that is not a balancer has done so before,
+// their silence means that this node is cut off (E12, isolation). Otherwise the segment may be empty, and the silence
+// only makes this node a last resort, if a gateway or a peer should be there.
+func (s *segment) detectIsolation(p pace, now time.Time) {
+	g := s.g
+	if !s.isolated.IsZero() || !s.everAnswered && g.movedByHook { // where a program moves the VIPs, no host need answer
+		return
+	}
+	newest := g.claimer.Stations().Newest
+	var read time.Time
+	if now.Sub(newest) >= p.quiet {
+		read = g.claimer.Beat()
+	}
+	switch verdict := s.silence.judge(now, newest, read, g.peers.Late(now), p); {
+	case verdict == solicitNow:
+		s.solicitHosts(known, maxSolicited)
+	case verdict == heardAgain:
+		s.reconnected()
+	case verdict == cutOff && s.everAnswered:
+		if g.peers.HeardAt.After(newest) { // adverts may come over this segment, too
+			newest = g.peers.HeardAt
+		}
+		s.isolate(now, newest)
+	case verdict == cutOff:
+		s.silence, s.ignored = silence{}, time.Time{}
+		if len(s.hosts.Gateways) > 0 || len(s.peersHere()) > 0 {
+			s.ignored = now
+		}
+	}
+}
+
+// isolate tells the machine that no host has been heard since then.
+func (s *segment) isolate(now, since time.Time) {
+	g := s.g
+	s.isolated, g.trace.unheard = now, now.Sub(since)
+	g.log.Warn("no other host is heard on the VIP's segment any more", "for", g.trace.unheard)
+	g.step(election.Isolated{Yes: true})
+}
+
+// unanswered says whether hosts that should answer on the segment do not.
+func (s *segment) unanswered() bool { return !s.isolated.IsZero() || !s.ignored.IsZero() }
+
+// peersHere returns the addresses on this segment of the peers that are heard, by whatever network.
+func (s *segment) peersHere() (addrs []netip.Addr) {
+	for _, p := range s.g.machine.Status().Peers {
+		if w := s.g.peerAddrs[peers.ID{Node: p.Node, Boot: p.Boot}]; w != nil && !p.Silent {
+			addrs = append(addrs, s.g.iface.near(w.Addrs)...)
+		}
+	}
+	return addrs
+}
+
+// reconnected handles the end of such a silence. Backends may seem down only because of it, so all are checked again at
+// once. The kernel waits up to a second before it asks an unresponsive host again. But it also learns from answers to
+// this node's own questions.
+func (s *segment) reconnected() {
+	g := s.g
+	g.log.Info("back on the segment; all backends are checked again")
+	g.proxies.send(&ipc.Recheck{})
+	s.solicitHosts(unanswered, reconnectHosts)
+}
+
+// resolve asks for a peer's hardware address, outside of the loop, unless it did so recently.
+func (s *segment) resolve(addr netip.Addr, now time.Time) {
+	g := s.g
+	if now.Sub(s.asked[addr]) < resolveInterval || len(s.asked) > peers.Max {
+		return
+	}
+	s.asked[addr] = now
+	g.node.goWithTimeout(func(ctx context.Context) {
+		if mac, err := g.claimer.Resolve(ctx, addr); err == nil && mac != nil {
+			g.node.emit(peerMAC{g, addr, mac})
+		}
+	})
+}
+
+// learnMAC tells the claimer which hosts are balancers, since the election judges their claims.
+func (s *segment) learnMAC(ev peerMAC) {
+	macs := s.macs
+	macs[ev.addr] = ev.mac
+	all := make([]net.HardwareAddr, 0, len(macs))
+	for _, mac := range macs {
+		all = append(all, mac)
+	}
+	s.g.claimer.SetPeers(all)
+}
+
+// silentMAC returns the hardware address of the silent peer, or nil if it is unknown. The peer's own frames prove
+// nothing.
+func (s *segment) silentMAC() net.HardwareAddr {
+	g := s.g
+	for _, p := range g.machine.Status().Peers {
+		if p.Node == s.silent {
+			return s.macs[p.Addr]
+		}
+	}
+	return nil
+}
+
+// newSilence gets the machine's actions before they are carried out. The first round of questions begins a new silence,
+// and frames from the last one prove nothing about it.
+func (s *segment) newSilence(actions []election.Action) {
+	for _, a := range actions {
+		if q, ok := a.(election.Query); ok && q.Round == 1 {
+			s.silent, s.solicited = q.Node, time.Time{}
+		}
+	}
+}
+
+// solicit asks hosts on the segment for a frame, outside of the loop: the gateway, the hosts heard last, and those that
+// this node has talked to. All of them answer ARP and NDP.
+func (s *segment) solicit(a election.Solicit) {
+	if a.Silent != "" && a.Silent != s.silent {
+		s.silent, s.solicited = a.Silent, time.Time{}
+	}
+	if s.solicited.IsZero() { // the first request of a silence counts
+		s.solicited = time.Now()
+	}
+	s.solicitHosts(known, maxSolicited)
+}
+
+func (s *segment) solicitHosts(which hostKind, most int) {
+	g := s.g
+	var heard []netip.Addr
+	if which == known {
+		for _, st := range g.claimer.Heard(nil, time.Now().Add(-answeredFor)) {
+			if st.Addr.IsValid() && !s.isPeer(st.MAC[:]) {
+				heard = append(heard, st.Addr)
+			}
+		}
+	}
+	if !s.everAnswered {
+		heard = append(heard, s.peersHere()...)
+	}
+	hosts := s.hosts
+	// The first question on a quiet segment is routine, and may use an older list, as may those on a segment that has
+	// always been empty. All others need the present hosts.
+	routine := which == known && s.solicited.IsZero() && time.Since(s.listed) < listedFor && (!s.everAnswered || s.silence.asks == 1 && len(hosts.Answered) > 0)
+	g.node.goWithTimeout(func(ctx context.Context) {
+		if !routine {
+			var err error
+			if hosts, err = vip.SegmentHosts(g.iface.current()); err != nil {
+				g.log.Debug("asking for signs of life", "err", err)
+				return
+			}
+			g.node.emit(hostsListed{g, hosts, time.Now()})
+		}
+		hosts.Answered = append(heard, hosts.Answered...)
+		if err := g.claimer.Solicit(ctx, hostsToSolicit(hosts, which, g.claimer.Status().Addrs, most)...); err != nil {
+			g.log.Debug("asking for signs of life", "err", err)
+		}
+	})
+}
+
+// hostKind selects hosts that the kernel knows.
+type hostKind bool
+
+const (
+	known      hostKind = false // they have answered
+	unanswered hostKind = true  // the kernel asked, and they did not answer
+)
+
+// hostsToSolicit returns the gateways and up to most other hosts of that kind, without duplicates and VIPs. It alternates
+// between the address families, since one family may only have hosts that left long ago.
+func hostsToSolicit(h vip.Hosts, which hostKind, vips []netip.Addr, most int) []netip.Addr {
+	others := h.Answered
+	if which == unanswered {
+		others = h.Unanswered
+	}
+	var asked []netip.Addr
+	ask := func(addr netip.Addr, bound int) {
+		if len(asked) < bound && !slices.Contains(vips, addr) && !slices.Contains(asked, addr) {
+			asked = append(asked, addr)
+		}
+	}
+	for _, addr := range h.Gateways {
+		ask(addr, maxGateways)
+	}
+	bound := len(asked) + most
+	four, six := byFamily(others)
+	for i := range max(len(four), len(six)) {
+		if i < len(four) {
+			ask(four[i], bound)
+		}
+		if i < len(six) {
+			ask(six[i], bound)
+		}
+	}
+	return asked
+}
+
+func byFamily(addrs []netip.Addr) (four, six []netip.Addr) {
+	for _, a := range addrs {
+		if a.Is4() {
+			four = append(four, a)
+		} else {
+			six = append(six, a)
+		}
+	}
+	return four, six
+}
+
+// An active may be alive but useless: no host on the VIP's segment hears it, or it hears no host (E6, usefulness). So
+// both balancers report which hosts have sent frames to them directly.
+
+// hostsListed is an event: the hosts on a group's segment that the kernel knows.
+type hostsListed struct {
+	g     *group
+	hosts vip.Hosts
+	at    time.Time
+}
+
+// reportHearing tells the machine which hosts this node hears, at the start and after each change.
+func (s *segment) reportHearing(now time.Time) {
+	g := s.g
+	s.senders = g.claimer.SpokeTo(s.senders[:0], now.Add(-election.UsefulAfter(g.node.interval)))
+	if h := s.hearingOf(s.senders); h != s.hearing || !s.reported {
+		s.hearing, s.reported, s.everAnswered = h, true, s.everAnswered || h.Stations > 0
+		g.step(h)
+	}
+}
+
+// hearingOf translates the stations that sent frames to this node for the election.
+func (s *segment) hearingOf(spoke []vip.Station) (h election.Hearing) {
+	for _, st := range spoke {
+		switch {
+		case s.isPeer(st.MAC[:]):
+			h.Peer = true
+			continue
+		case h.Stations < 255:
+			h.Stations++
+		}
+		h.Gateway = h.Gateway || slices.Contains(s.hosts.Gateways, st.Addr)
+	}
+	return h
+}
+
+func (s *segment) isPeer(mac net.HardwareAddr) bool {
+	for _, m := range s.macs {
+		if bytes.Equal(m, mac) {
+			return true
+		}
+	}
+	return false
+}

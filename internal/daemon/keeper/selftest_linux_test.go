@@ -1,0 +1,92 @@
+package keeper
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
+	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/vip"
+)
+
+func someTester() *selfTester {
+	g := someGroup()
+	g.iface.ifi.Store(&vip.Interface{Own: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")}})
+	return newSelfTester(g, nil)
+}
+
+// toLB2 is a link to lb2, boot 2.
+type toLB2 chan peers.Message
+
+func (l toLB2) Connected(to peers.ID) bool       { return to == lb2 }
+func (l toLB2) Send(_ peers.ID, t peers.Message) { l <- t }
+
+var (
+	lb2      = peers.ID{Node: "lb2", Boot: 2}
+	question = handover.ProbeRequest{From: netip.MustParseAddr("192.0.2.1"), To: netip.MustParseAddr("192.0.2.2"), Port: 4000}
+)
+
+func TestASelfTestTakesItsOwnAnswerOnly(t *testing.T) {
+	ts, ch := someTester(), make(toLB2, 4)
+	go func() {
+		q := <-ch
+		ts.handleProbe(lb2, peers.Probe{Nonce: q.Probe.Nonce + 2, Failed: "another's"})
+		ts.handleProbe(lb2, peers.Probe{Nonce: q.Probe.Nonce, Reply: &handover.ProbeReply{Forwarded: 5}})
+		ts.handleProbe(lb2, peers.Probe{Nonce: q.Probe.Nonce, Failed: "twice"})
+	}()
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	if reply, err := ts.request(ctx, ch, lb2, question); err != nil || reply.Forwarded != 5 {
+		t.Errorf("%+v, %v; want the answer to the question", reply, err)
+	}
+	done, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := ts.request(done, ch, lb2, question); !errors.Is(err, context.Canceled) {
+		t.Errorf("a test that is not answered ended with %v", err)
+	}
+	if len(ts.waits) != 0 {
+		t.Errorf("%d tests still wait", len(ts.waits))
+	}
+}
+
+func TestQuestionsOfSelfTestsAreBounded(t *testing.T) {
+	ts := someTester()
+	for range testQueue + 3 {
+		ts.handleProbe(lb2, peers.Probe{Request: &question})
+	}
+	if len(ts.requests) != testQueue {
+		t.Errorf("%d questions wait, want %d", len(ts.requests), testQueue)
+	}
+}
+
+// Only one run of a peer is tested, if there is a channel to it and its last test is old.
+func TestEachPeerIsTestedInItsTurn(t *testing.T) {
+	ts, w := someTester(), &peers.PeerAddrs{Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.2")}}
+	ch := make(toLB2)
+	ts.addPeer(peers.ID{Node: "lb2", Boot: 1}, w)
+	if _, target, _ := ts.next(time.Now(), ch); target != nil {
+		t.Error("a life with which no channel stands is tested")
+	}
+	ts.addPeer(lb2, w)
+	peer, target, _ := ts.next(time.Now(), ch)
+	if target == nil || peer.Boot != 2 || len(ts.targets) != 1 || len(target.addrs) != 1 {
+		t.Fatalf("%+v %+v of %d", peer, target, len(ts.targets))
+	}
+	target.due = time.Now().Add(testEvery)
+	if _, target, _ := ts.next(time.Now(), ch); target != nil {
+		t.Error("it is tested again too early")
+	}
+	ts.retest()
+	if _, target, _ := ts.next(time.Now(), ch); target == nil {
+		t.Error("it is not tested again after the link was down")
+	}
+	for i := range peers.Max + 5 {
+		ts.addPeer(peers.ID{Node: string(rune('a' + i)), Boot: 1}, w)
+	}
+	if len(ts.targets) > peers.Max {
+		t.Errorf("%d peers, want %d at most", len(ts.targets), peers.Max)
+	}
+}

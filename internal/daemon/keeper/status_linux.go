@@ -1,0 +1,191 @@
+package keeper
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
+	"github.com/tandem-lb/tandem/internal/sys/logqueue"
+	"github.com/tandem-lb/tandem/vip"
+)
+
+// onWallClock converts a time to the present wall clock. If the clock has been corrected since then, ages would otherwise
+// be wrong.
+func onWallClock(then, now time.Time) time.Time { return shiftedByClockStep(then, now, now.Sub(then)) }
+
+func shiftedByClockStep(then, now time.Time, passed time.Duration) time.Time {
+	if step := now.Round(0).Sub(then.Round(0)) - passed; step.Abs() > time.Second {
+		return now.Add(-passed)
+	}
+	return then
+}
+
+// state returns everything that the keeper knows, for the status.
+func (l *loop) state(now time.Time) *ipc.KeeperState {
+	since := onWallClock(l.node.since, now)
+	s := &ipc.KeeperState{
+		Node:     l.node.name,
+		Since:    since,
+		Secured:  l.peers.Secured(),
+		Interval: l.node.interval,
+		Sessions: l.peers.Sessions(),
+		Maint:    l.maintSince,
+		Adverts:  l.peers.Counts(now),
+		Processes: []status.Process{
+			children.WithRights(status.Process{
+				Name: "keeper", PID: os.Getpid(), Since: since, Ready: true, LogDropped: logqueue.Dropped(),
+				OwnUser: l.control.child.Identity.Cred != nil && l.proxies.current.child.Identity.Cred != nil,
+			}),
+			l.control.child.State(),
+		},
+	}
+	s.Tracks, s.ShortOfCPU, s.StateError = l.tracks.states(), l.proxies.cpuShortage.seen, l.stateError
+	s.Gaps, s.File = l.gaps(), l.diskFile.result
+	s.Channels, _ = l.peers.Listeners()
+	s.Processes = append(s.Processes, l.proxies.states()...)
+	for _, r := range l.runners.all {
+		s.Processes = append(s.Processes, r.child.State())
+	}
+	if l.certifier.running {
+		s.Processes = append(s.Processes, l.certifier.child.State())
+	}
+	s.Certificates = l.certifier.orderedStates()
+	l.applier.addTo(s)
+	if l.speaker != nil {
+		s.Processes = append(s.Processes, l.speaker.child.State())
+		s.Neighbours = l.speaker.neighbours
+	}
+	for _, g := range l.groups {
+		gs := g.state(now)
+		gs.Subnet, gs.Prefixes = g.iface.current().Addr.Masked(), prefixes(l.reloads.plan.Config.VIPs, g.name)
+		gs.Spread, gs.Forwards = g.forwarding.planner.Status(), g.layer4State()
+		translated, tracking := g.natState()
+		gs.Forwards, gs.Tracking = append(gs.Forwards, translated...), tracking
+		sides, held := g.sideVIPs()
+		gs.VIPs, gs.Holding = slices.Concat(gs.VIPs, sides), slices.Concat(gs.Holding, held)
+		gs.CannotServe, gs.ForwardError = g.readiness.verdict.Reason, cmp.Or(g.forwarding.forwardError(), g.sideError())
+		gs.MissingRoutes, gs.Copies = g.routes.missing(), g.copies.state()
+		gs.Votes = l.voting.state(g, now)
+		if routes := g.forwarding.out.Routes.Routes; l.speaker != nil {
+			gs.Routes = &routes
+		}
+		if g.forwarding.out.Drain {
+			gs.Left = l.proxies.connections().Total
+		}
+		s.Groups = append(s.Groups, gs)
+	}
+	return s
+}
+
+// prefixes returns the prefix lengths in the configuration for a group's VIPs.
+func prefixes(vips []config.VIP, group string) (all map[netip.Addr]int) {
+	for _, v := range vips {
+		if v.Group == group && v.Prefix != 0 {
+			if all == nil {
+				all = make(map[netip.Addr]int)
+			}
+			all[v.Address] = v.Prefix
+		}
+	}
+	return all
+}
+
+// foreignFor is how long another host's claim to a VIP is reported. A host that still has the address is heard every
+// ten seconds.
+const foreignFor = 25 * time.Second
+
+func (g *group) state(now time.Time) status.Group {
+	st, held := g.machine.Status(), g.claimer.Status()
+	out := status.Group{
+		Name: g.name, VIPs: held.Addrs, Interface: g.iface.current().Name,
+		State: st.State.String(), Since: onWallClock(st.Since, now), Reason: st.Reason.String(), Active: st.Active,
+		Epoch: st.Epoch, Priority: st.Priority, Fitness: st.Fitness,
+	}
+	out.Transitions = g.transitionCounts.byState()
+	out.Fenced, out.Degraded = st.Fenced, st.PathDegraded.String()
+	out.Answers, out.Lossy = answers(held), st.NotLossless
+	out.Tickle, out.SelfTests = g.clients.state(), g.selfTester.results()
+	if why := st.Reason.Why; st.Active == "" && (why == election.WhyForeignOwner || why == election.WhyRetry) {
+		out.Foreign = st.Foreign
+	} else if now.Sub(g.foreignAt) < foreignFor {
+		out.Foreign = g.foreign
+	}
+	if held.Blocked != nil {
+		out.Blocked = held.Blocked.Error()
+	}
+	if held.Held {
+		out.Holding, out.LeaseUntil = held.Addrs, held.LeaseUntil
+	}
+	for _, p := range st.Peers {
+		_, signs := g.readiness.peers[peers.ID{Node: p.Node, Boot: p.Boot}] // every version that sends its readiness does
+		out.Peers = append(out.Peers, status.Peer{
+			Node: p.Node, Addr: p.Addr, State: p.State.String(), Priority: p.Priority,
+			Epoch: p.Epoch, Fitness: p.Fitness, HeardAgo: now.Sub(p.Heard), CannotServe: g.peerReason(p), SignsCommands: signs,
+		})
+	}
+	return out
+}
+
+func answers(st vip.Status) status.Answers {
+	a := status.Answers{IPv4: st.IPv4.Mode.String(), IPv6: st.IPv6.Mode.String(), Given: st.Answered, Refused: st.Refused}
+	for _, f := range []vip.FamilyStatus{st.IPv4, st.IPv6} {
+		switch {
+		case f.Mode == vip.ModeLease && f.Err != nil:
+			a.Note = f.Err.Error()
+		case f.Mode == vip.ModeKeeper && !f.InForce:
+			a.Note = "unmuted: something removed the nftables table that keeps the kernel silent; it is being put back"
+		}
+	}
+	return a
+}
+
+// stateVariable is systemd's name for a unit's StateDirectory: a list separated by colons.
+const stateVariable = "STATE_DIRECTORY"
+
+// stateDir returns the configured directory, or systemd's; empty: there is none.
+func stateDir(configured string) string {
+	if configured != "" {
+		return configured
+	}
+	dir, _, _ := strings.Cut(os.Getenv(stateVariable), ":")
+	return dir
+}
+
+// openState opens the files that control needs after a restart, since control itself may not open files. They contain
+// the members of the cluster, so that control finds the apps at once; the rotated gossip keys; the timeline; and what
+// operators set for backends. openState returns none if there is no directory. Then the apps find the balancer, and the
+// keys come from the key file.
+func openState(dir string) ([]*os.File, error) {
+	if dir == "" {
+		return nil, nil
+	}
+	err := os.MkdirAll(dir, 0o700)
+	var files []*os.File
+	for _, name := range []string{"members", "gossip-keys", "timeline.0", "timeline.1", "backends"} {
+		var f *os.File
+		if err == nil {
+			f, err = os.OpenFile(filepath.Join(dir, name), os.O_RDWR|os.O_CREATE, 0o600)
+		}
+		if err == nil {
+			files = append(files, f)
+		}
+	}
+	if err != nil {
+		for _, f := range files {
+			f.Close()
+		}
+		return nil, fmt.Errorf("state_dir: %w", err)
+	}
+	return files, nil
+}

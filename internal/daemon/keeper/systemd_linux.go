@@ -1,0 +1,149 @@
+package keeper
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/mdlayher/sdnotify"
+	"github.com/tandem-lb/tandem/election"
+	"golang.org/x/sys/unix"
+)
+
+// openSystemd connects to systemd, or to a similar program, if it started this balancer. The children must not find
+// that socket.
+func (k *Keeper) openSystemd() {
+	n, err := sdnotify.New()
+	switch {
+	case errors.Is(err, os.ErrNotExist): // not started by systemd
+	case err != nil:
+		k.log.Warn("cannot send status to systemd", "err", err)
+	default:
+		k.closers = append(k.closers, n.Close)
+		k.loop.notifier = systemdNotifier{systemd: n, watchdog: watchdogTime()}
+	}
+	for _, name := range []string{sdnotify.Socket, "WATCHDOG_USEC", "WATCHDOG_PID"} {
+		os.Unsetenv(name)
+	}
+}
+
+// watchdogTime returns how often systemd expects a sign of life from this process; 0: never.
+func watchdogTime() time.Duration {
+	if pid := os.Getenv("WATCHDOG_PID"); pid != "" && pid != strconv.Itoa(os.Getpid()) {
+		return 0
+	}
+	usec, err := strconv.ParseInt(os.Getenv("WATCHDOG_USEC"), 10, 64)
+	if err != nil || usec <= 0 {
+		return 0
+	}
+	return time.Duration(usec) * time.Microsecond
+}
+
+// notifySystemd sends due notices at the end of a round of the loop. The socket never blocks for long: if it is full, a
+// notice is lost, and the next ones repeat what matters.
+func (l *loop) notifySystemd(now time.Time) {
+	if l.notifier.systemd == nil {
+		return
+	}
+	lines := l.notifier.next(now, monotonic(), systemdFacts{
+		serving: l.proxies.canServe() && !l.anyInState(election.Init), alive: l.serving.answering(now) == "",
+		reloading: l.reloads.current != nil && !l.reloads.current.dry, status: l.summary(),
+		stopping: l.stopping && !l.applier.restarting, // the process goes on after a restart
+	})
+	if len(lines) == 0 {
+		return
+	}
+	if err := l.notifier.systemd.Notify(lines...); err != nil {
+		l.log.Debug("systemd was not told", "what", lines, "err", err)
+	}
+}
+
+// monotonic returns CLOCK_MONOTONIC in microseconds.
+func monotonic() int64 {
+	var ts unix.Timespec
+	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {
+		return 0
+	}
+	return ts.Nano() / 1000
+}
+
+// summary returns this balancer's state in one line.
+func (l *loop) summary() string {
+	var words []string
+	for _, g := range l.groups {
+		st := g.machine.Status()
+		word := st.State.String()
+		if len(l.groups) > 1 {
+			word = g.name + " " + word
+		}
+		if st.State != election.Active && st.Active != "" {
+			word += " (active is " + st.Active + ")"
+		}
+		words = append(words, word)
+	}
+	if !l.proxies.start.Empty() {
+		words = append(words, fmt.Sprintf("%d of %d backends up", l.proxies.current.up, l.proxies.current.total))
+	}
+	if l.notServing != "" {
+		words = append(words, l.notServing)
+	}
+	return strings.Join(words, ", ")
+}
+
+// Notices to systemd (sd_notify(3)). After READY=1 it starts the units that are ordered after this one. The keeper
+// sends that when clients can be served: the proxy accepts connections, and the election has left its initial state.
+// WATCHDOG=1 comes only from the keeper's loop, never from a timer: a timer would hide a loop that hangs.
+
+// statusInterval is how often STATUS may change.
+const statusInterval = time.Second
+
+// systemdFacts are the input for the notices.
+type systemdFacts struct {
+	serving   bool // the proxy serves, and every group has a state
+	alive     bool // everything that the loop watches has recently given a sign of life
+	reloading bool
+	stopping  bool
+	status    string
+}
+
+// systemdNotifier decides what to tell systemd, and when. Only one goroutine may use it.
+type systemdNotifier struct {
+	systemd  *sdnotify.Notifier // nil: not started by systemd
+	watchdog time.Duration      // between two signs of life; 0: systemd does not expect any
+
+	ready, reloading, stopping bool
+	status                     string
+	statusAt, pingAt           time.Time
+}
+
+// next returns what to tell systemd now, as one message. Usually there is nothing. usec is the monotonic clock in
+// microseconds, which a notice about a reload must contain.
+func (n *systemdNotifier) next(now time.Time, usec int64, f systemdFacts) (lines []string) {
+	switch {
+	case f.stopping && !n.stopping:
+		n.stopping = true
+		lines = append(lines, "STOPPING=1")
+	case f.stopping:
+	case f.serving && !n.ready:
+		n.ready = true
+		lines = append(lines, "READY=1")
+	case n.ready && f.reloading && !n.reloading:
+		n.reloading = true
+		lines = append(lines, "RELOADING=1", fmt.Sprintf("MONOTONIC_USEC=%d", usec))
+	case n.reloading && !f.reloading:
+		n.reloading = false
+		lines = append(lines, "READY=1")
+	}
+	if f.status != n.status && now.Sub(n.statusAt) >= statusInterval {
+		n.status, n.statusAt = f.status, now
+		lines = append(lines, "STATUS="+strings.ReplaceAll(f.status, "\n", " "))
+	}
+	if n.watchdog > 0 && f.alive && now.Sub(n.pingAt) >= n.watchdog/4 {
+		n.pingAt = now
+		lines = append(lines, "WATCHDOG=1")
+	}
+	return lines
+}

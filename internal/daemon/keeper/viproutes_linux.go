@@ -1,0 +1,104 @@
+package keeper
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/iproute"
+)
+
+// routeRepair is how often the holder of the VIPs adds their routes again. The kernel removes routes without notice when
+// their interface goes down, and refuses them while their gateway is in no subnet.
+const routeRepair = time.Second
+
+// vipRoutes keeps a group's routes in the kernel for as long as this node has the group's VIPs. That includes a drain,
+// whose connections may need them. The loop calls configure, notice and missing; the group's runActions does the rest.
+type vipRoutes struct {
+	log        *slog.Logger
+	due        chan struct{} // follow has something to do
+	configured atomic.Pointer[[]iproute.Route]
+	refused    atomic.Pointer[[]string]
+
+	held  bool            // as the loop last saw it
+	added []iproute.Route // may be in the kernel
+}
+
+func (r *vipRoutes) configure(routes []iproute.Route) {
+	r.configured.Store(&routes)
+	r.wake()
+}
+
+// notice is for VIPs that come or go without an action: they are adopted, or their lease ends.
+func (r *vipRoutes) notice(held bool) {
+	if held != r.held {
+		r.held = held
+		r.wake()
+	}
+}
+
+func (r *vipRoutes) wake() {
+	select {
+	case r.due <- struct{}{}:
+	default:
+	}
+}
+
+// missing returns the routes that the kernel has refused, each with the reason.
+func (r *vipRoutes) missing() []string {
+	if refused := r.refused.Load(); refused != nil {
+		return *refused
+	}
+	return nil
+}
+
+// follow adds and removes routes. It returns a channel that says when to call it again; nil: only after a change.
+func (r *vipRoutes) follow(held bool) <-chan time.Time {
+	var wanted []iproute.Route
+	if configured := r.configured.Load(); held && configured != nil {
+		wanted = *configured
+	}
+	if len(wanted)+len(r.added) == 0 {
+		return nil
+	}
+	kernel, err := iproute.Open()
+	if err != nil {
+		r.log.Error("the routes of the VIPs cannot be changed", "err", err)
+		return time.After(routeRepair)
+	}
+	defer kernel.Close()
+	var left []iproute.Route
+	for _, route := range slices.Backward(r.added) {
+		if slices.Contains(wanted, route) {
+			continue
+		}
+		if err := kernel.Remove(route); err != nil {
+			r.log.Error("a route of the VIPs cannot be removed", "route", route.String(), "err", err)
+			left = append(left, route)
+		}
+	}
+	var refused []string
+	for _, route := range wanted {
+		if err := kernel.Add(route); err != nil {
+			refused = append(refused, fmt.Sprintf("%s: %v", route, err))
+			if !slices.Contains(r.missing(), refused[len(refused)-1]) {
+				r.log.Warn("the kernel refuses a route of the VIPs; it is tried again every second", "route", route.String(), "err", err)
+			}
+		}
+	}
+	r.added = append(left, wanted...)
+	r.refused.Store(&refused)
+	return time.After(routeRepair)
+}
+
+// removeLeftRoutes removes the routes of a keeper that was killed, and says what it did. Unlike addresses, IPv4 routes
+// cannot have a lease.
+func removeLeftRoutes() (did []string, err error) {
+	removed, err := iproute.RemoveAll()
+	for _, to := range removed {
+		did = append(did, "removed the route to "+to.String())
+	}
+	return did, err
+}

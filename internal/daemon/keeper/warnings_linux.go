@@ -1,0 +1,22 @@
+package keeper
+
+import (
+	"fmt"
+
+	"github.com/tandem-lb/tandem/internal/config"
+)
+
+// shownWarnings bounds the warnings in the result of a reload.
+const shownWarnings = 5
+
+// withWarnings appends a line for each warning to the result of a reload. It does not quote the file, which may
+// have secrets.
+func withWarnings(message string, warnings config.Errors) string {
+	for i, w := range warnings {
+		if i == shownWarnings {
+			return message + "\nwarning: there are more; 'tandem check FILE' shows them"
+		}
+		message += fmt.Sprintf("\nwarning: %s:%d: %s", w.File, w.Line, w.Msg)
+	}
+	return message
+}

@@ -1,0 +1,17 @@
+package keeper
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestTheResultOfAReloadHasTheWarningsOfItsPlan(t *testing.T) {
+	const rules = "[[frontend.rule]]\nhost = [\"api\"]\n[[frontend.rule]]\npath = [\"/login\"]\nsource_rate = \"5/m\"\n"
+	p, err := readInChild(t.Context(), readRequestFor(t, "[pool.web]\n[[frontend]]\nlisten = \":80\"\npool = \"web\"\n"+rules))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := withWarnings("done", p.Config.Warnings); !strings.Contains(got, "tandem.toml:7: rule 1 hides the limit of rule 2") {
+		t.Errorf("the result is %q", got)
+	}
+}

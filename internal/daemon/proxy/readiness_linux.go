@@ -1,0 +1,60 @@
+package proxy
+
+import (
+	"math"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/lbcore"
+)
+
+// maxNetworks bounds the networks of backends whose links the keeper watches.
+const maxNetworks = 32
+
+// recheckTime is how long healthy backends take to answer a check. The keeper waits for the result.
+const recheckTime = 100 * time.Millisecond
+
+// recheck checks all backends now, and reports soon after.
+func (p *Process) recheck() {
+	p.core.Recheck()
+	time.AfterFunc(recheckTime, func() {
+		select {
+		case p.stateNow <- struct{}{}:
+		default:
+		}
+	})
+}
+
+// keeperState returns the part of a state by which the keeper judges whether this balancer can serve.
+func keeperState(s *ipc.ProxyState) *ipc.ProxyState {
+	out := &ipc.ProxyState{Up: s.Up, Total: s.Total, Listed: s.Listed, PoolCount: len(s.Pools), PassedAgo: math.MaxInt64 / 2}
+	for _, pool := range s.Pools {
+		live := false
+		for _, b := range pool.Backends {
+			if b.State != string(lbcore.StateUp) {
+				continue
+			}
+			if live = true; b.Reason == "" {
+				out.PassedAgo = min(out.PassedAgo, time.Since(b.CheckedAt))
+			}
+			addr := b.Addr.Addr().Unmap()
+			if addr.IsValid() && len(out.Networks) < maxNetworks && !slices.ContainsFunc(out.Networks, networkOf(addr).Contains) {
+				out.Networks = append(out.Networks, addr)
+			}
+		}
+		if live {
+			out.LivePools++
+		}
+	}
+	return out
+}
+
+// networkOf returns the addresses that are most likely reached by the same interface as addr.
+func networkOf(addr netip.Addr) netip.Prefix {
+	if addr.Is4() {
+		return netip.PrefixFrom(addr, 24)
+	}
+	return netip.PrefixFrom(addr, 64)
+}

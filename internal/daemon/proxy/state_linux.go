@@ -1,0 +1,157 @@
+package proxy
+
+import (
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/lbcore"
+)
+
+// state turns a summary and the backends of its pools into what control shows.
+func (p *Process) state(s lbcore.Snapshot) *ipc.ProxyState {
+	out := &ipc.ProxyState{LatencyBounds: latencyBounds, LogLines: s.AccessLog.Lines, LogLost: s.AccessLog.Lost}
+	if m := s.Memory; m.Budget > 0 {
+		out.Memory = &status.Memory{Budget: m.Budget, Used: m.Used, Low: m.Low, Shed: m.Shed}
+	}
+	for _, f := range s.Frontends {
+		c := f.Counters
+		var rules []status.Rule
+		for _, r := range f.Rules {
+			rules = append(rules, status.Rule(r))
+		}
+		out.Frontends = append(out.Frontends, status.Frontend{
+			Name: f.Name, Connections: c.Accepted, Current: c.Current, Requests: c.Requests,
+			BytesIn: c.BytesIn, BytesOut: c.BytesOut, Status: classes(c.Responses),
+			Tunnels: c.Tunnels, Retries: c.Retries,
+			Errors: map[string]uint64{
+				"bad_request": c.Errors.BadRequest, "max_body_bytes": c.Errors.LargeBody, "no_rule": c.Errors.NoRule, "no_backend": c.Errors.NoBackend, "bad_gateway": c.Errors.BadGateway,
+				"timeout": c.Errors.Timeout, "client_timeout": c.Errors.HeaderTime, "aborted": c.Errors.Aborted, "cut": c.Errors.Cut,
+				"bad_proxy_header": c.Errors.BadProxy, "bad_tls_greeting": c.Errors.BadHello,
+				"queue_full": c.Errors.QueueFull, "queue_timeout": c.Errors.QueueTime,
+				"source_denied": c.Errors.SourceDenied, "source_rate": c.Errors.SourceRate, "source_maxconn": c.Errors.SourceConns, "maxconn": c.Errors.Full,
+			},
+			Latency: histogram(&c.Latency), TLS: tlsState(c.TLS), HTTP2: http2State(c.HTTP2), HTTP3: http2State(c.HTTP3), Rules: rules, Compression: compressionState(c.Compression),
+		})
+	}
+	out.Pools = slices.Grow(out.Pools, len(s.Pools))
+	backends := make([]status.Backend, 0, p.backendCount.Load()) // of all pools
+	for i := range s.Pools {
+		pool, first := &s.Pools[i], len(backends)
+		if pool.Name == settings.StatsPool { // the statistics page does not show how well this node serves
+			continue
+		}
+		for b := range p.backendsOf(pool.Name) {
+			if b.State != lbcore.StateDrain { // a draining backend is not expected to take requests
+				out.Total++
+			}
+			if b.State == lbcore.StateUp {
+				out.Up++
+			}
+			backends = append(backends, backendState(b))
+		}
+		out.Pools = append(out.Pools, poolState(pool, slices.Clip(backends[first:])))
+	}
+	p.backendCount.Store(int64(len(backends)))
+	return out
+}
+
+// All pools and backends that have counted nothing share these maps, which are never changed.
+var (
+	noResponses = map[string]uint64{"1xx": 0, "2xx": 0, "3xx": 0, "4xx": 0, "5xx": 0}
+	noErrors    = map[string]uint64{"connect": 0, "died": 0, "response": 0, "timeout": 0}
+	noRefusals  = map[string]uint64{"full": 0, "timeout": 0}
+)
+
+func poolState(p *lbcore.PoolSnapshot, backends []status.Backend) status.Pool {
+	c, refusals := &p.Counters, noRefusals
+	if c.QueueFull+c.QueueTimeout > 0 {
+		refusals = map[string]uint64{"full": c.QueueFull, "timeout": c.QueueTimeout}
+	}
+	return status.Pool{
+		Name: p.Name, Policy: p.Policy, Check: p.Check, OnBackup: p.OnBackup, Panic: p.Panic, Backends: backends,
+		Waiting: p.Waiting, Queued: c.Queued, Queue: refusals, Sticky: stickyCounts(c.Sticky),
+		RetriesRefused: c.RetriesRefused, EjectionsRefused: c.EjectionsRefused,
+		Requests: c.Requests, Status: classes(c.Responses),
+		NoBackend: c.NoBackend, Retries: c.Retries, Latency: histogram(&c.Latency),
+	}
+}
+
+func backendState(b *lbcore.BackendSnapshot) status.Backend {
+	c, e := &b.Counters, &b.Counters.Errors
+	failed, reasons := e.Connect+e.Died+e.Response+e.Timeout, noErrors
+	if failed > 0 {
+		reasons = map[string]uint64{"connect": e.Connect, "died": e.Died, "response": e.Response, "timeout": e.Timeout}
+	}
+	return status.Backend{
+		ID: b.ID, Addr: b.Addr, Socket: b.Socket, State: string(b.State), Since: b.Since, Reason: b.Reason, Weight: b.Weight,
+		Share: share(b), Backup: b.Backup, MaxConn: b.MaxConn, EjectedUntil: b.EjectedUntil, Ejections: b.Ejections,
+		Current: c.Current, Requests: c.Requests, Status: classes(c.Responses), Errors: failed, ErrorsBy: reasons,
+		Conns: c.Conns, Connects: c.Connects, Reused: c.Reused, BytesIn: c.BytesIn, BytesOut: c.BytesOut,
+		CheckedAt: b.CheckedAt, CheckTook: b.CheckTook, Checks: b.Checks, BadChecks: b.BadChecks, LastError: b.LastError, LastAt: b.LastErrorAt,
+		Latency: histogram(&c.Latency),
+	}
+}
+
+// backendsOf yields the backends of a pool; none if it was removed just now.
+func (p *Process) backendsOf(name string) iter.Seq[*lbcore.BackendSnapshot] {
+	if pool := p.core.Pool(name); pool != nil {
+		return pool.Backends()
+	}
+	return slices.Values([]*lbcore.BackendSnapshot(nil))
+}
+
+// forwardedPools returns a summary in which the pools of these frontends have their backends.
+func (p *Process) forwardedPools(frontends []settings.Frontend, summary lbcore.Snapshot) lbcore.Snapshot {
+	for i := range summary.Pools {
+		pool := &summary.Pools[i]
+		if slices.ContainsFunc(frontends, func(f settings.Frontend) bool { return f.Pool == pool.Name }) {
+			for b := range p.backendsOf(pool.Name) {
+				pool.Backends = append(pool.Backends, *b)
+			}
+		}
+	}
+	return summary
+}
+
+// share returns the share of a backend whose weight is reduced now, and 0 for all others.
+func share(b *lbcore.BackendSnapshot) int {
+	if b.State != lbcore.StateUp || b.Share == b.Weight {
+		return 0
+	}
+	return b.Share
+}
+
+// classes counts responses by the first digit of their status.
+func classes(n [6]uint64) map[string]uint64 {
+	if n == [6]uint64{} {
+		return noResponses
+	}
+	return map[string]uint64{"1xx": n[1], "2xx": n[2], "3xx": n[3], "4xx": n[4], "5xx": n[5]}
+}
+
+// latencyBounds are the upper bounds of each histogram's buckets. The last bucket has none.
+var latencyBounds = func() (bounds []time.Duration) {
+	for i := range lbcore.HistogramBuckets - 1 {
+		bounds = append(bounds, lbcore.HistogramBound(i))
+	}
+	return bounds
+}()
+
+// histogram leaves out the empty buckets at both ends.
+func histogram(h *lbcore.Histogram) status.Histogram {
+	from, to := 0, len(h.Counts)
+	for from < to && h.Counts[from] == 0 {
+		from++
+	}
+	for to > from && h.Counts[to-1] == 0 {
+		to--
+	}
+	if from == to {
+		return status.Histogram{}
+	}
+	return status.Histogram{From: from, Counts: slices.Clone(h.Counts[from:to]), Sum: h.Sum}
+}

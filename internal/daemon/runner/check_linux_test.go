@@ -1,0 +1,41 @@
+package runner
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+)
+
+func TestCheckCommandsAreBoundedInTimeAndNumber(t *testing.T) {
+	b := newFixture(t)
+	b.send(b.keeper, &ipc.Prepare{Runner: &ipc.RunnerStart{Programs: 1, Checks: map[string]settings.CheckCommand{
+		"slow":  {Argv: []string{"/bin/sleep", "60"}, Timeout: 50 * time.Millisecond},
+		"stuck": {Argv: []string{"/bin/sleep", "60"}, Timeout: time.Minute},
+	}}})
+	await(t, b.ready)
+	ended := make(chan *ipc.CheckEnded, 2*maxChecks)
+	mine, its := pair(t)
+	control := conn(t, mine, func(m ipc.Message) { ended <- m.(*ipc.CheckEnded) })
+	b.send(b.keeper, &ipc.Link{}, its)
+	its.Close()
+
+	b.send(control, &ipc.RunCheck{Programs: 1, Pool: "slow"})
+	if e := await(t, ended); e.Error == "" || e.NotRun {
+		t.Errorf("too slow: %+v", e)
+	}
+	b.send(control, &ipc.RunCheck{Programs: 1, Pool: "other"})
+	if e := await(t, ended); !e.NotRun {
+		t.Errorf("not configured: %+v", e)
+	}
+	for id := range uint64(maxChecks + 1) {
+		b.send(control, &ipc.RunCheck{ID: id, Programs: 1, Pool: "stuck"})
+	}
+	if e := await(t, ended); e.ID != maxChecks || !e.NotRun || !strings.Contains(e.Error, "the limit") {
+		t.Errorf("too many: %+v", e)
+	}
+	b.send(b.keeper, &ipc.Stop{})
+	await(t, b.done)
+}

@@ -1,0 +1,152 @@
+package dns
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/tandem-lb/tandem/internal/discovery"
+)
+
+// server runs a name server on loopback, by UDP and TCP.
+func server(t *testing.T, answer dns.HandlerFunc) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := net.ListenPacket("udp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range []*dns.Server{{Listener: l, Handler: answer}, {PacketConn: p, Handler: answer}} {
+		started := make(chan struct{})
+		s.NotifyStartedFunc = func() { close(started) }
+		go s.ActivateAndServe()
+		<-started
+		t.Cleanup(func() { s.Shutdown() })
+	}
+	return l.Addr().String()
+}
+
+func TestNamesAreLookedUp(t *testing.T) {
+	at := server(t, func(w dns.ResponseWriter, q *dns.Msg) {
+		a := new(dns.Msg).SetReply(q)
+		add := func(s string) {
+			rr, err := dns.NewRR(s)
+			if err != nil {
+				t.Error(err)
+			}
+			a.Answer = append(a.Answer, rr)
+		}
+		switch asked := q.Question[0]; {
+		case asked.Name == "many.test." && asked.Qtype == dns.TypeA:
+			for i := range 200 {
+				add(fmt.Sprintf("many.test. 7 IN A 10.0.1.%d", i))
+			}
+			if w.LocalAddr().Network() == "udp" {
+				a.Truncate(1232)
+			}
+		case asked.Name == "_http._tcp.app.test.":
+			add("_http._tcp.app.test. 30 IN SRV 1 50 8080 one.test.")
+			add("_http._tcp.app.test. 30 IN SRV 2 50 9090 none.test.")
+		case asked.Name == "one.test." && asked.Qtype == dns.TypeA:
+			add("one.test. 9 IN A 10.0.2.1")
+		case asked.Name == "six.test." && asked.Qtype == dns.TypeAAAA:
+			add("six.test. 9 IN AAAA fd00::1")
+		case asked.Name == "broken.test.", asked.Qtype == dns.TypeA && (asked.Name == "half.test." || asked.Name == "six.test."):
+			a.Rcode = dns.RcodeServerFailure
+		case asked.Name == "none.test.":
+			a.Rcode = dns.RcodeNameError
+		}
+		w.WriteMsg(a)
+	})
+	hosts := filepath.Join(t.TempDir(), "hosts")
+	if err := os.WriteFile(hosts, []byte("10.0.3.1 Near near.test # here\r\nnonsense near\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r := Resolver{Hosts: hosts, Servers: []string{at}}
+	if a, err := r.Lookup(t.Context(), "many.test"); err != nil || len(a.Targets) != 200 || a.TTL != 7*time.Second {
+		t.Errorf("a long answer: %d, %v, %v", len(a.Targets), a.TTL, err)
+	}
+	want := discovery.Target{Addr: netip.MustParseAddr("10.0.2.1"), Port: 8080, Weight: 50}
+	if a, err := r.Lookup(t.Context(), "_http._tcp.app.test"); err != nil || len(a.Targets) != 1 || a.Targets[0] != want || a.TTL != 9*time.Second {
+		t.Errorf("services: %+v, %v", a, err)
+	}
+	if a, err := r.Lookup(t.Context(), "near"); err != nil || len(a.Targets) != 1 || a.Targets[0].Addr.String() != "10.0.3.1" {
+		t.Errorf("the hosts file: %+v, %v", a, err)
+	}
+	if _, err := r.Lookup(t.Context(), "none.test"); !errors.Is(err, discovery.ErrNone) {
+		t.Errorf("no such name: %v", err)
+	}
+	if _, err := r.Lookup(t.Context(), "broken.test"); err == nil || errors.Is(err, discovery.ErrNone) {
+		t.Errorf("a server that fails: %v", err)
+	}
+	if _, err := r.Lookup(t.Context(), "half.test"); err == nil || errors.Is(err, discovery.ErrNone) {
+		t.Errorf("a server that fails for A, and knows no AAAA: %v", err)
+	}
+	if a, err := r.Lookup(t.Context(), "six.test"); err != nil || len(a.Targets) != 1 || !a.No4 || a.No6 {
+		t.Errorf("a server that fails for A, and knows an AAAA: %+v, %v", a, err)
+	}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := r.Lookup(ended, "one.test"); err == nil {
+		t.Error("it goes on after its context has ended")
+	}
+}
+
+func TestSRVPrioritiesAndWeights(t *testing.T) {
+	for _, tc := range []struct {
+		why     string
+		records []string
+		want    string // port, weight and backup of each target
+	}{
+		{"small weights stay", []string{"1 60 1 a.test.", "1 20 2 a.test."}, "1:60 2:20"},
+		{"large weights are scaled", []string{"1 9000 1 a.test.", "1 1000 2 a.test.", "1 1 3 a.test."}, "1:256 2:28 3:1"},
+		{"weight 0 gets very little", []string{"1 1 1 a.test.", "1 0 2 a.test."}, "1:256 2:1"},
+		{"no weights", []string{"1 0 1 a.test.", "1 0 2 a.test."}, "1:1 2:1"},
+		{"later priorities are backups", []string{"20 9000 2 a.test.", "10 50 1 a.test.", "30 5 3 a.test."}, "1:50 2:256:backup 3:5:backup"},
+		{"the first priority has no address", []string{"10 50 1 none.test.", "20 50 2 a.test."}, "2:50"},
+		{"a backup cannot be looked up", []string{"10 50 1 a.test.", "20 50 2 broken.test."}, "1:50 and the known backups"},
+		{"a record names itself", []string{"10 50 1 _http._tcp.app.test.", "10 50 2 a.test."}, "2:50"},
+	} {
+		at := server(t, func(w dns.ResponseWriter, q *dns.Msg) {
+			a := new(dns.Msg).SetReply(q)
+			switch asked := q.Question[0]; {
+			case asked.Qtype == dns.TypeSRV:
+				for _, r := range tc.records {
+					rr, _ := dns.NewRR(asked.Name + " 30 IN SRV " + r)
+					a.Answer = append(a.Answer, rr)
+				}
+			case asked.Name == "a.test." && asked.Qtype == dns.TypeA:
+				rr, _ := dns.NewRR("a.test. 30 IN A 10.0.0.1")
+				a.Answer = append(a.Answer, rr)
+			case asked.Name == "broken.test.":
+				a.Rcode = dns.RcodeServerFailure
+			}
+			w.WriteMsg(a)
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		a, err := Resolver{Hosts: os.DevNull, Servers: []string{at}}.Lookup(ctx, "_http._tcp.app.test")
+		cancel()
+		var got []string
+		for _, one := range a.Targets {
+			got = append(got, fmt.Sprintf("%d:%d%s", one.Port, one.Weight, map[bool]string{true: ":backup"}[one.Backup]))
+		}
+		if a.NoBackups {
+			got = append(got, "and the known backups")
+		}
+		if got := strings.Join(got, " "); got != tc.want || err != nil {
+			t.Errorf("%s: %s, %v, want %s", tc.why, got, err, tc.want)
+		}
+	}
+}

@@ -1,0 +1,39 @@
+package traefik
+
+import (
+	"slices"
+
+	"github.com/tandem-lb/tandem/internal/config/settings"
+)
+
+// Preview is what balancers would make of some containers, if their frontends allowed all that the labels ask for.
+type Preview struct {
+	Result
+	Hosts       []string // that the routers name, sorted; "*" if one names none
+	Entrypoints []string // that they name, sorted
+}
+
+// Try returns a [Preview]. Its frontends are called "http" and "https".
+func Try(containers []Container) (p Preview) {
+	secure := map[string]bool{"websecure": true, "https": true}
+	for _, c := range containers {
+		for _, r := range c.routers {
+			p.Entrypoints = append(p.Entrypoints, r.entrypoints...)
+			if r.tls && len(r.entrypoints) == 1 {
+				secure[r.entrypoints[0]] = true
+			}
+			for _, m := range r.matches {
+				if p.Hosts = append(p.Hosts, m.Hosts...); len(m.Hosts) == 0 {
+					p.Hosts = append(p.Hosts, "*")
+				}
+			}
+		}
+	}
+	p.Hosts, p.Entrypoints = slices.Compact(slices.Sorted(slices.Values(p.Hosts))), slices.Compact(slices.Sorted(slices.Values(p.Entrypoints)))
+	frontend := func(name string, tls bool) settings.Routes {
+		entrypoints := slices.DeleteFunc(slices.Clone(p.Entrypoints), func(e string) bool { return secure[e] != tls })
+		return settings.Routes{Frontend: name, TLS: tls, Labels: &settings.FrontendLabels{Hosts: []string{"*"}, Entrypoints: entrypoints, FreeHeaders: maxHeaders}}
+	}
+	p.Result = Translate(settings.Labels{ExposedByDefault: true}, []settings.Routes{frontend("http", false), frontend("https", true)}, containers)
+	return p
+}

@@ -1,0 +1,68 @@
+// Package handover lets VIPs move from one node to another without breaking a connection. After a crash, it
+// lets the clients of the dead node know at once that their connections are gone.
+//
+// # A planned move, from A to B
+//
+// B is about to claim the VIPs, and A has connections to them. B opens a [Table] before it claims. From then
+// on, B forwards to A all packets for a VIP that do not belong to B's own connections. A still has the address
+// and the connection, and answers the client itself.
+//
+//	t, err := handover.Open(ctx, handover.Config{
+//		Device: "eth0", VIPs: vips, Peers: addrsOfA, PeerMACs: macsOfA, Drain: 5 * time.Minute,
+//	})
+//	…                         // B tells A that it is ready, A falls silent, B claims
+//	n, err := t.Stats()       // how many packets went on to A
+//	err = t.Close()           // A has no connections left, or its time is up, or it died
+//
+// The table is at the interface's ingress hook. It needs no connection tracking, forwarding sysctl, route or
+// BPF. Its rules are shown in table_linux.go. It belongs to the process: the kernel removes it when the process
+// dies ([Stats].Owned). Before Linux 5.12 it is left behind, so call [Clean] at start.
+//
+// The old owner must be mute about the VIPs, as package vip makes it. Otherwise its kernel asks for the
+// clients' hardware addresses in the VIP's name, and the clients' caches point to the old owner again. Over
+// IPv6, the answers then go to the new owner, and the old one cannot reply to anybody.
+//
+// The VIPs may move back while the table exists. Then A opens a table of its own towards B. A packet that one
+// node has forwarded to the other is never sent back, because each table ignores frames from the other node's
+// hardware addresses. If the VIPs then return to B, it opens a new table before it closes its old one. Three
+// nodes that forward to each other in a ring would not notice the ring. So refuse a handover to a third node
+// while a table exists.
+//
+// # Two nodes that both take new connections
+//
+// With [Config.Spread], each node has such a table towards the other all the time. [Table.AssignSlots] says which
+// clients' new connections go to the peer (package slots decides that). The table finds the node of an existing
+// connection as in a move. So existing connections stay where they are when the shares change, and when the
+// VIPs move. Open a new table before [Config.Drain] is over: it starts with the connections that still exist.
+//
+// With [Spread.Peers], there may be more than two such nodes. Then the table also says which node each client
+// belongs to. [FlowTable.Pins] finds the connections that are at another node, and [Table.Share] changes both at
+// once.
+//
+// Whether all this works depends on the network between the two nodes. [Lossless] finds out, with the peer's
+// [Reflect].
+//
+// # A crash
+//
+// Connections that a process of the dead node terminated are lost. Clients that wait for an answer do not know
+// this, and would wait for their own timeout. So the active node tells its peer about its connections: a
+// [Collector] lists them again and again and encodes the changes, and the peer keeps them in a [FlowTable]. After
+// its takeover, the peer calls [Tickler.Fire], which sends one bare ACK in the name of each lost connection.
+// The ACK does not fit any connection that the client knows. So the client answers with the state of its own
+// connection (RFC 9293, section 3.10.7.4). The peer's kernel has no such connection, and replies with a valid
+// RST. The ACK does no harm if the connection still lives, or if the client does not know it. A stateful
+// firewall on the way or on the peer may drop the ACK or the client's answer. Then the client waits as long as
+// without the ACK.
+//
+// # Limits
+//
+// Later fragments of TCP segments stay on the node where they arrive, because they have no port that tells
+// their connection. ICMP errors other than "too big" go to the new owner, which ignores them. If a node also
+// reaches its clients through the peer, as a router, it cannot forward for the peer.
+//
+// # Goroutines, locks and namespaces
+//
+// No goroutine outlives a call. All sockets are opened by [Open], [Clean], [NewCollector], [NewTickler],
+// [Reflect] and [Lossless], in the network namespace of the calling thread, and keep it. A Table, a Book and a
+// Tickler may be used by any goroutine, a Collector by one at a time.
+package handover

@@ -1,0 +1,89 @@
+package handover
+
+import (
+	"context"
+	"iter"
+	"net/netip"
+	"slices"
+
+	"github.com/tandem-lb/tandem/internal/sys/nft"
+)
+
+// TablePrefix begins the names of all tables.
+const TablePrefix = tablePrefix
+
+// Step holds what a test changes or does while Open runs.
+type Step struct {
+	AfterWatch, AfterList func()
+	More                  []Flow // in addition to those that the kernel lists
+	Plain                 bool   // as on kernels without owned tables
+}
+
+// OpenWith is Open with the steps of a test in between.
+func OpenWith(ctx context.Context, cfg Config, at Step) (*Table, error) {
+	k := stepped{kernel{tableKinds}, at}
+	if at.Plain {
+		k.kinds = []nft.TableFlags{0}
+	}
+	return open(ctx, cfg, k)
+}
+
+type stepped struct {
+	kernel
+	at Step
+}
+
+func (s stepped) list(ctx context.Context, cfg Config) ([]Flow, error) {
+	if s.at.AfterWatch != nil {
+		s.at.AfterWatch()
+	}
+	flows, err := s.kernel.list(ctx, cfg)
+	if s.at.AfterList != nil {
+		s.at.AfterList()
+	}
+	return append(flows, s.at.More...), err
+}
+
+// ListFlows returns this node's connections in any state of LiveStates, and how many sockets
+// the kernel's filter let through.
+func ListFlows(vips []netip.Addr, each func(Flow)) (sockets int, err error) {
+	d, err := openDiag()
+	if err != nil {
+		return 0, err
+	}
+	defer d.close()
+	for _, family := range families {
+		filter := vipFilter(family, vips)
+		if filter == nil {
+			continue
+		}
+		if err := d.request(family, liveStates, filter); err != nil {
+			return 0, err
+		}
+		if err := d.readResponses(context.Background(), func([]byte) error { sockets++; return nil }); err != nil {
+			return 0, err
+		}
+	}
+	return sockets, d.list(context.Background(), vips, liveStates, func(s socket) error { each(s.Flow); return nil })
+}
+
+// Gone checks whether the kernel has removed a closed table.
+func Gone(t *Table) error { return t.verifyGone() }
+
+// Note adds connections of a peer to the table.
+func (b *FlowTable) Note(peer string, flows iter.Seq[Flow]) {
+	for _, message := range (Batch{Added: slices.Collect(flows)}).encode() {
+		if err := b.Apply(peer, message); err != nil {
+			panic(err)
+		}
+	}
+}
+
+// RewriteOffloadFlags reads a device's flags from its driver, and writes them back.
+func RewriteOffloadFlags(device string) (uint32, error) {
+	flags, err := ethtool(device, ethtoolGetFlags, 0)
+	if err == nil {
+		_, err = ethtool(device, ethtoolSetFlags, flags)
+	}
+	return flags, err
+}

@@ -1,0 +1,72 @@
+package nat
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// Plan is what a [Translator] puts in force.
+type Plan struct {
+	Config
+	Backends map[string][]Backend // by the service's name; a service is missing until its backends are known
+}
+
+// Config is the part of a plan that the rules are made of. A change replaces the table.
+type Config struct {
+	Interfaces []Interface // that have VIPs; the first one is the group's own
+	Networks   []Network
+	Services   []Service
+	OwnUDP     []uint16 // ports at which programs of this host take datagrams for the VIPs, even from a backend's port
+}
+
+// Interface is a network interface. One that is deleted and created again has another index.
+type Interface struct {
+	Name  string
+	Index int
+}
+
+// Network is a VIP of the group and the subnet in which it lies.
+type Network struct {
+	VIP    netip.Addr
+	Subnet netip.Prefix // invalid: it is in no subnet of this host
+}
+
+// Service is one port of some VIPs, for TCP and UDP.
+type Service struct {
+	Name string
+	VIPs []netip.Addr
+	Port uint16
+
+	// Backends see the client's address if KeepClient is set, and else Source if it is of the client's family. Otherwise
+	// they see the VIP that the client has asked for, or another one if only that is in their subnet.
+	KeepClient bool
+	Source     netip.Addr
+
+	ByAddress   bool           // the client's port does not count for the choice of a backend
+	Allow, Deny []netip.Prefix // of clients; without Allow, all are allowed that are not in Deny
+	TCP, UDP    time.Duration  // how long a silent connection or flow is remembered
+	CloseOnDown bool           // the TCP connections of a backend end when it fails
+}
+
+// Serves reports whether a packet for this address and port belongs to the service.
+func (s *Service) Serves(at netip.AddrPort) bool {
+	return s.Port == at.Port() && slices.Contains(s.VIPs, at.Addr())
+}
+
+// Backend is a server that connections are translated to.
+type Backend struct {
+	Addr   netip.AddrPort
+	Weight int  // 0: it keeps its connections but gets no new ones
+	Failed bool // its checks have failed
+}
+
+// serviceAt returns the service of an address and port; nil if there is none.
+func (c *Config) serviceAt(at netip.AddrPort) *Service {
+	for i := range c.Services {
+		if c.Services[i].Serves(at) {
+			return &c.Services[i]
+		}
+	}
+	return nil
+}

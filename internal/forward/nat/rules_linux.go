@@ -1,0 +1,328 @@
+package nat
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/forward/slots"
+	"github.com/tandem-lb/tandem/internal/sys/nft"
+	"golang.org/x/sys/unix"
+)
+
+// A table looks like this, and has the same for IPv6. SERVICE is the connection's original destination and port.
+//
+//	chain prerouting { ip daddr . th dport @services4 goto choose4 }
+//	chain choose4 { ip daddr VIP th dport PORT goto admitN_4 }
+//	chain admitN_4 {
+//		FLOW @closed4 accept                                      (with CloseOnDown)
+//		ip saddr DENIED goto denied4;  ip saddr ALLOWED goto pickN_4
+//	}
+//	chain pickN_4 { ct timeout set …;  dnat to jhash CLIENT mod 997 map @slotsN_4 }
+//	chain postrouting { SERVICE @services4 goto source4 }
+//	chain source4 {
+//		SERVICE with a source of its own: snat to it, or accept
+//		ip daddr SUBNET, and the VIP is not in it: snat to that subnet's VIP
+//		snat to ct original ip daddr
+//	}
+//	chain input { STRAYS }
+//	chain forward { SERVICE @services4 goto count4;  ct status dnat accept;  STRAYS;  iif @opened4 drop }
+//	chain before_handover { hook ingress priority -5;  packets of services and backends: set a bit of the mark }
+//	chain after_handover  { hook ingress priority 5;   clear it }
+//
+// STRAYS are packets that were not translated:
+//
+//	FLOW @closed4 reject with tcp reset
+//	ct state established,related accept
+//	to @services4: SYN reject with tcp reset, others drop        (the client is denied, or there is no backend)
+//	from @backends4 to a VIP, and not a SYN: drop                (the connection's copy has not come yet)
+//
+// Between the last two chains are the tables of package handover, which would send these packets to another balancer.
+
+const (
+	// seed is the same on all balancers, so that they find the same slot for a client.
+	seed = 0x7a4de4
+	// timeWait is how long a closed connection keeps its port: as long as a backend with Linux remembers it.
+	timeWait = time.Minute
+	// closedTime is how long the packets of a connection that was closed here get a reset.
+	closedTime = 2 * time.Minute
+	maxClosed  = 1 << 20
+
+	// Tandem's chains come before those of a firewall, which may reject strays or translate other addresses.
+	filterPriority, dnatPriority, snatPriority = -150, -101, 99
+	markPriority, unmarkPriority               = -5, 5
+)
+
+// Names of sets. The name of the address family follows, except for setOwnUDP.
+const (
+	setServices = "services"
+	setBackends = "backends"
+	setVIPs     = "vips"
+	setClosed   = "closed"
+	setOpened   = "opened"
+	setOwnUDP   = "own_udp"
+)
+
+// The sets that count, by service. They are read in this order, which is that of a first packet's way.
+const (
+	countDenied = iota
+	countStarted
+	countUnserved
+	countPassed
+	countIn
+	countOut
+)
+
+var counterSets = [...]string{"denied", "started", "unserved", "passed", "bytes_in", "bytes_out"}
+
+var (
+	families = []*nft.IP{nft.IP4, nft.IP6}
+	tcp, udp = nft.Protocol(unix.IPPROTO_TCP), nft.Protocol(unix.IPPROTO_UDP)
+)
+
+func slotsOf(service int, f *nft.IP) string { return fmt.Sprintf("slots%d_%s", service, f.Name) }
+
+func addrPortKey(a netip.AddrPort) []byte { return nft.Key(a.Addr().AsSlice(), nft.Port(a.Port())) }
+
+// flowKey is the key of setClosed.
+func flowKey(from, to netip.AddrPort) []byte { return append(addrPortKey(from), addrPortKey(to)...) }
+
+// builder adds commands for one table to a batch.
+type builder struct {
+	*nft.Batch
+	table string
+	cfg   *Config
+}
+
+func (b builder) set(s nft.KeySet)                     { b.KeySet(nft.Inet, b.table, s) }
+func (b builder) chain(name string)                    { b.SubChain(nft.Inet, b.table, name) }
+func (b builder) hook(c nft.Chain)                     { b.Chain(nft.Inet, b.table, c) }
+func (b builder) rule(chain string, parts ...nft.Part) { b.Rule(nft.Inet, b.table, chain, parts...) }
+
+func (b builder) add(set string, keys [][]byte) {
+	for part := range slices.Chunk(keys, nft.MaxElements) {
+		b.Elements(nft.Inet, b.table, set, part)
+	}
+}
+
+// body makes the table with all sets, and the chains without a hook. No packet meets them yet.
+func (b builder) body(k kind) {
+	b.Table(nft.Inet, b.table, k.flags)
+	b.set(nft.KeySet{Name: setOwnUDP, Key: []nft.Field{nft.Service}})
+	for _, port := range b.cfg.OwnUDP {
+		b.add(setOwnUDP, [][]byte{nft.Key(nft.Port(port))})
+	}
+	for _, f := range families {
+		b.sets(f)
+		b.chain("denied" + f.Name)
+		b.rule("denied"+f.Name, f.Packets(), count(countDenied, f))
+		b.chain("choose" + f.Name)
+		for i := range b.cfg.Services {
+			b.serviceRules(f, i, k.timeouts)
+		}
+		b.sourceRules(f)
+		b.chain("count" + f.Name)
+		b.rule("count"+f.Name, nft.Reply, f.Packets(), count(countOut, f), nft.Accept)
+		b.rule("count"+f.Name, f.Packets(), count(countIn, f))
+	}
+}
+
+func (b builder) sets(f *nft.IP) {
+	addrPort := []nft.Field{f.Addr, nft.Service}
+	b.set(nft.KeySet{Name: setServices + f.Name, Key: addrPort})
+	b.set(nft.KeySet{Name: setBackends + f.Name, Key: addrPort})
+	b.set(nft.KeySet{Name: setVIPs + f.Name, Key: []nft.Field{f.Addr}})
+	b.set(nft.KeySet{Name: setClosed + f.Name, Key: slices.Concat(addrPort, addrPort), Timeout: closedTime, Size: maxClosed})
+	b.set(nft.KeySet{Name: setOpened + f.Name, Key: []nft.Field{nft.InterfaceIndex}})
+	for _, name := range counterSets {
+		b.set(nft.KeySet{Name: name + f.Name, Key: addrPort})
+	}
+	for _, n := range b.cfg.Networks {
+		if nft.IPOf(n.VIP) == f {
+			b.add(setVIPs+f.Name, [][]byte{n.VIP.AsSlice()})
+		}
+	}
+}
+
+func count(counter int, f *nft.IP) nft.Part {
+	addr, port := f.Original()
+	return nft.CountIn(counterSets[counter]+f.Name, addr, port)
+}
+
+// vipsOf returns a service's VIPs of one family.
+func vipsOf(s *Service, f *nft.IP) []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(s.VIPs), func(a netip.Addr) bool { return nft.IPOf(a) != f })
+}
+
+// serviceRules admit the clients of a service, and choose their backends.
+func (b builder) serviceRules(f *nft.IP, i int, timeouts bool) {
+	s, t := &b.cfg.Services[i], f.Tuple()
+	if len(vipsOf(s, f)) == 0 {
+		return
+	}
+	admit, pick, denied := fmt.Sprintf("admit%d_%s", i, f.Name), fmt.Sprintf("pick%d_%s", i, f.Name), "denied"+f.Name
+	b.set(nft.KeySet{Name: slotsOf(i, f), Key: []nft.Field{nft.Number}, Value: f.AddrPort(), Size: 2 * slots.Slots})
+	b.chain(pick)
+	if timeouts {
+		for _, t := range []nft.Timeouts{{Protocol: unix.IPPROTO_TCP, Idle: s.TCP, TimeWait: timeWait}, {Protocol: unix.IPPROTO_UDP, Idle: s.UDP}} {
+			t.Name = fmt.Sprintf("idle%d_%d", t.Protocol, t.Idle.Milliseconds())
+			b.Timeouts(nft.Inet, b.table, t)
+			b.rule(pick, nft.UseTimeouts(t.Name))
+		}
+	}
+	client := []nft.Load{t.Client, t.ClientPort}
+	if s.ByAddress {
+		client = client[:1]
+	}
+	b.rule(pick, f.Packets(), count(countStarted, f))
+	for _, protocol := range []nft.Part{tcp, udp} {
+		b.rule(pick, f.Packets(), protocol, f.DNATBySlot(slotsOf(i, f), slots.Slots, seed, client...))
+	}
+	b.rule(pick, f.Packets(), count(countUnserved, f))
+
+	b.chain(admit)
+	if s.CloseOnDown {
+		b.rule(admit, closed(f), nft.Accept)
+	}
+	from := func(networks []netip.Prefix, chain string) {
+		for _, p := range networks {
+			if nft.IPOf(p.Addr()) == f {
+				b.rule(admit, f.Packets(), f.Source.Within(p), nft.Goto(chain))
+			}
+		}
+	}
+	from(s.Deny, denied)
+	from(s.Allow, pick)
+	if len(s.Allow) > 0 {
+		b.rule(admit, nft.Goto(denied))
+	} else {
+		b.rule(admit, nft.Goto(pick))
+	}
+	for _, vip := range vipsOf(s, f) {
+		b.add(setServices+f.Name, [][]byte{addrPortKey(netip.AddrPortFrom(vip, s.Port))})
+		b.rule("choose"+f.Name, f.Packets(), t.Server.Is(vip.AsSlice()), t.ToPort(s.Port), nft.Goto(admit))
+	}
+}
+
+// closed matches the segments of a connection that was closed here.
+func closed(f *nft.IP) nft.Part {
+	t := f.Tuple()
+	return slices.Concat(f.Packets(), tcp, nft.NotSYN, nft.In(setClosed+f.Name, t.Client, t.ClientPort, t.Server, t.ServerPort))
+}
+
+// sourceRules choose the source that a backend sees.
+func (b builder) sourceRules(f *nft.IP) {
+	chain := "source" + f.Name
+	addr, port := f.Original()
+	b.chain(chain)
+	b.rule(chain, f.Packets(), count(countPassed, f))
+	for i := range b.cfg.Services {
+		s, verdict := &b.cfg.Services[i], nft.Accept
+		switch {
+		case s.KeepClient:
+		case s.Source.IsValid() && nft.IPOf(s.Source) == f:
+			verdict = f.SNAT(s.Source)
+		default:
+			continue
+		}
+		for _, vip := range vipsOf(s, f) {
+			b.rule(chain, f.Packets(), addr.Is(vip.AsSlice()), port.Is(nft.Port(s.Port)), verdict)
+		}
+	}
+	for _, n := range b.cfg.Networks {
+		if n.Subnet.IsValid() && nft.IPOf(n.VIP) == f {
+			b.rule(chain, f.Packets(), f.Dest.Within(n.Subnet), addr.Outside(n.Subnet), f.SNAT(n.VIP))
+		}
+	}
+	b.rule(chain, f.Packets(), f.SNATToOriginal())
+}
+
+// hooks put the table in force. Commit them as one transaction.
+func (b builder) hooks() {
+	device := b.cfg.Interfaces[0].Name
+	b.hook(nft.Chain{Name: "prerouting", Hook: nft.HookPrerouting, Priority: dnatPriority, NAT: true})
+	b.hook(nft.Chain{Name: "postrouting", Hook: nft.HookPostrouting, Priority: snatPriority, NAT: true})
+	b.hook(nft.Chain{Name: "input", Hook: nft.HookIn, Priority: filterPriority})
+	b.hook(nft.Chain{Name: "forward", Hook: nft.HookForward, Priority: filterPriority})
+	b.hook(nft.Chain{Name: "before_handover", Hook: nft.HookInetIngress, Priority: markPriority, Device: device})
+	b.hook(nft.Chain{Name: "after_handover", Hook: nft.HookInetIngress, Priority: unmarkPriority, Device: device})
+	for _, f := range families {
+		t := f.Tuple()
+		addr, port := f.Original()
+		ours := slices.Concat(f.Packets(), nft.Translated, nft.In(setServices+f.Name, addr, port))
+		for _, protocol := range []nft.Part{tcp, udp} {
+			b.rule("prerouting", f.Packets(), protocol, toService(f, t), nft.Goto("choose"+f.Name))
+		}
+		b.rule("postrouting", ours, nft.Goto("source"+f.Name))
+		b.rule("forward", ours, nft.Goto("count"+f.Name))
+		b.rule("before_handover", f.Packets(), tcp, toService(f, t), nft.MarkToStay, nft.Accept)
+		b.rule("before_handover", f.Packets(), tcp, fromBackend(f, t), nft.MarkToStay, nft.Accept)
+		b.rule("before_handover", f.Packets(), f.TooBig(unix.IPPROTO_TCP), toService(f, f.QuotedTuple()), nft.MarkToStay)
+		b.rule("before_handover", f.Packets(), f.TooBig(unix.IPPROTO_TCP), fromBackend(f, f.QuotedTuple()), nft.MarkToStay)
+	}
+	b.rule("after_handover", nft.UnmarkToStay)
+	b.rule("forward", nft.Translated, nft.Accept)
+	b.strayRules("input", false)
+	b.strayRules("forward", slices.ContainsFunc(b.cfg.Services, func(s Service) bool { return s.KeepClient }))
+	for _, f := range families {
+		b.rule("forward", f.Packets(), nft.FromInterfaceIn(setOpened+f.Name), nft.Drop)
+	}
+}
+
+func toService(f *nft.IP, t nft.Tuple) nft.Part {
+	return nft.In(setServices+f.Name, t.Server, t.ServerPort)
+}
+
+func fromBackend(f *nft.IP, t nft.Tuple) nft.Part {
+	return nft.In(setBackends+f.Name, t.Client, t.ClientPort)
+}
+
+// strayRules deal with the packets of clients and backends that were not translated. With toClients, the backends'
+// packets are addressed to their clients, and not to a VIP.
+func (b builder) strayRules(chain string, toClients bool) {
+	if slices.ContainsFunc(b.cfg.Services, func(s Service) bool { return s.CloseOnDown }) {
+		for _, f := range families {
+			b.rule(chain, closed(f), nft.Reset)
+		}
+	}
+	b.rule(chain, nft.Established, nft.Accept)
+	for _, f := range families {
+		t := f.Tuple()
+		b.rule(chain, f.Packets(), tcp, toService(f, t), nft.SYN, nft.Reset)
+		b.rule(chain, f.Packets(), tcp, toService(f, t), nft.Drop)
+		b.rule(chain, f.Packets(), udp, toService(f, t), nft.Drop)
+		answer := fromBackend(f, t)
+		if !toClients {
+			answer = append(answer, nft.In(setVIPs+f.Name, f.Dest)...)
+		}
+		b.rule(chain, f.Packets(), tcp, nft.NotSYN, answer, nft.Drop)
+		if chain == "input" {
+			b.rule(chain, f.Packets(), udp, nft.In(setOwnUDP, t.ServerPort), nft.Accept)
+		}
+		b.rule(chain, f.Packets(), udp, answer, nft.Drop)
+	}
+}
+
+// fillSlots makes a service's new connections go to these backends.
+func (b builder) fillSlots(i int, backends []Backend) {
+	for _, f := range families {
+		if len(vipsOf(&b.cfg.Services[i], f)) == 0 {
+			continue
+		}
+		var members []slots.Member
+		keys := make(map[string][]byte)
+		for _, be := range backends {
+			if nft.IPOf(be.Addr.Addr()) == f {
+				members = append(members, slots.Member{Name: be.Addr.String(), Weight: be.Weight})
+				keys[be.Addr.String()] = addrPortKey(be.Addr)
+			}
+		}
+		var entries []nft.Entry
+		for slot, owner := range slots.New(members) {
+			entries = append(entries, nft.Entry{Key: nft.NumberKey(uint32(slot)), Value: keys[owner]})
+		}
+		b.Empty(nft.Inet, b.table, slotsOf(i, f))
+		b.Entries(nft.Inet, b.table, slotsOf(i, f), entries)
+	}
+}

@@ -1,0 +1,188 @@
+package nat
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/tandem-lb/tandem/internal/forward/conntrack"
+)
+
+const (
+	// Ports is how many connections of one protocol a backend's port can have from one source address.
+	Ports = 1<<16 - 1024
+	// warnAt is the part of a limit from which its use is reported, in percent.
+	warnAt = 80
+	// minAttempts is how many connections must fail, with none that succeeds, until that is reported.
+	minAttempts = 3
+)
+
+// Usage is what was seen at the last survey.
+type Usage struct {
+	Services       map[string]ServiceUsage // by name
+	Entries, Limit int                     // of the host's table of tracked connections
+	Warnings       []string                // what makes connections fail, or soon will, each with its remedy
+}
+
+// ServiceUsage is the part of one service. The totals count since the process has started.
+type ServiceUsage struct {
+	Connections       uint64 // and flows of datagrams, that were sent to a backend
+	Denied, NoBackend uint64 // that were refused
+	BytesIn, BytesOut uint64 // of IP packets from and to clients
+	Backends          map[netip.AddrPort]BackendUsage
+}
+
+// BackendUsage counts a backend's tracked connections. On a standby these are copies.
+type BackendUsage struct {
+	Open   int
+	Ports  int        // the most that are in use at one source address, also by connections that have just closed
+	Silent netip.Addr // a source to which it has answered no attempt at a connection; invalid: there is none
+}
+
+// survey counts the tracked connections once, and finds those that must end. It is pure.
+type survey struct {
+	plan     *Plan
+	backends map[string]map[netip.AddrPort]Backend // of the plan
+	open     map[backendOf]int
+	ports    map[portRange]int
+	attempts map[netip.AddrPort]attempts
+	ending   []conntrack.Entry
+}
+
+type backendOf struct {
+	service string
+	addr    netip.AddrPort
+}
+
+// portRange is what connections have in common that cannot have the same source port.
+type portRange struct {
+	udp     bool
+	source  netip.Addr
+	backend netip.AddrPort
+}
+
+// attempts counts the TCP connections to a backend.
+type attempts struct {
+	waiting, answered int
+	source            netip.Addr // of one that waits
+}
+
+func (a attempts) silent() bool { return a.waiting >= minAttempts && a.answered == 0 }
+
+func newSurvey(p *Plan) *survey {
+	s := &survey{
+		plan: p, backends: make(map[string]map[netip.AddrPort]Backend),
+		open: make(map[backendOf]int), ports: make(map[portRange]int), attempts: make(map[netip.AddrPort]attempts),
+	}
+	for name, all := range p.Backends {
+		s.backends[name] = make(map[netip.AddrPort]Backend, len(all))
+		for _, b := range all {
+			s.backends[name][b.Addr] = b
+		}
+	}
+	return s
+}
+
+// add takes in one tracked connection of the host.
+func (s *survey) add(e conntrack.Entry) {
+	service := s.plan.serviceAt(e.Service)
+	if service == nil {
+		return
+	}
+	if !service.KeepClient {
+		s.ports[portRange{e.UDP, e.Source.Addr(), e.Backend}]++
+	}
+	a := s.attempts[e.Backend]
+	switch {
+	case e.State == conntrack.SynSent:
+		a.waiting, a.source = a.waiting+1, e.Source.Addr()
+	case !e.UDP && e.State != conntrack.Close: // a client that gives up may send a reset
+		a.answered++
+	}
+	s.attempts[e.Backend] = a
+	if e.State.Closed() {
+		return
+	}
+	s.open[backendOf{service.Name, e.Backend}]++
+	if s.ends(e) {
+		s.ending = append(s.ending, e)
+	}
+}
+
+// ends reports whether a connection must end, since its backend is lost. Datagrams would go there for as long as their
+// client sends them.
+func (s *survey) ends(e conntrack.Entry) bool {
+	service := s.plan.serviceAt(e.Service)
+	if service == nil {
+		return false
+	}
+	backends, known := s.backends[service.Name]
+	b, listed := backends[e.Backend]
+	return b.Failed && (e.UDP || service.CloseOnDown) || e.UDP && known && !listed
+}
+
+// inUse returns the backends that have tracked connections.
+func (s *survey) inUse() map[netip.AddrPort]bool {
+	all := make(map[netip.AddrPort]bool, len(s.attempts))
+	for addr := range s.attempts {
+		all[addr] = true
+	}
+	return all
+}
+
+// backendUsage returns the counts by service, and warns of ports that run out. A backend is silent only if it was so in
+// the survey before, too, since an answer may be on its way.
+func (s *survey) backendUsage(before *survey) (all map[string]map[netip.AddrPort]BackendUsage, warnings []string) {
+	ports := make(map[netip.AddrPort]int)
+	for r, n := range s.ports {
+		ports[r.backend] = max(ports[r.backend], n)
+		if 100*n >= warnAt*Ports {
+			warnings = append(warnings, fmt.Sprintf("%d of the %d ports from %v to the backend %v are in use; add backends, or set nat_source = \"client\"", n, Ports, r.source, r.backend))
+		}
+	}
+	all = make(map[string]map[netip.AddrPort]BackendUsage)
+	for name, backends := range s.backends {
+		all[name] = make(map[netip.AddrPort]BackendUsage)
+		for addr := range backends {
+			all[name][addr] = BackendUsage{Ports: ports[addr]}
+		}
+	}
+	for b, n := range s.open {
+		u := BackendUsage{Open: n, Ports: ports[b.addr]}
+		if a := s.attempts[b.addr]; a.silent() && before != nil && before.attempts[b.addr].silent() {
+			u.Silent = a.source
+		}
+		if all[b.service] == nil {
+			all[b.service] = make(map[netip.AddrPort]BackendUsage)
+		}
+		all[b.service][b.addr] = u
+	}
+	slices.Sort(warnings)
+	return all, warnings
+}
+
+// hostWarnings judges the host's connection tracking.
+func hostWarnings(entries, limit int, picksUp bool) (all []string) {
+	if limit > 0 && 100*entries >= warnAt*limit {
+		all = append(all, fmt.Sprintf("the kernel tracks %d connections, and drops new ones at %d; raise the sysctl net.netfilter.nf_conntrack_max", entries, limit))
+	}
+	if !picksUp {
+		all = append(all, "a takeover loses the newest connections, since the kernel tracks none whose beginning it has missed; set the sysctl net.netfilter.nf_conntrack_tcp_loose=1")
+	}
+	return all
+}
+
+// blockage notices that a service's connections get a backend, but do not leave the host.
+type blockage struct {
+	passed uint64
+	lost   int64 // when passed has last grown
+}
+
+// observe takes in how many connections were given a backend, and how many of them have left.
+func (b *blockage) observe(translated int64, passed uint64) (blocked bool) {
+	lost := translated - int64(passed)
+	if passed != b.passed {
+		b.passed, b.lost = passed, max(lost, b.lost)
+	}
+	return lost-b.lost >= minAttempts
+}

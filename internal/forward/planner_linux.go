@@ -1,0 +1,323 @@
+package forward
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/forward/nat"
+)
+
+// orphanTime is how long a host keeps connections without a keeper. By then its proxy has ended them, and its kernel
+// drops the VIPs soon after (vip.MutedLease).
+const orphanTime = 45 * time.Second
+
+// Planner decides what one VIP group forwards. One goroutine owns it. Its zero value is ready.
+type Planner struct {
+	now time.Time
+	in  Input
+	out Output
+
+	plan   Plan   // the last one
+	result Result // the last one
+	table  *Table
+	direct *Direct
+	nat    *nat.Plan
+	serial uint64    // of the newest table
+	opened time.Time // when it was planned
+
+	prepare    *election.Prepare // the election's wish for a table; nil: it has none
+	prepareSeq uint64            // the plan whose result answers it; 0: it is answered
+	watch      Watch
+	losses     []pendingLoss // at most one for each peer
+
+	draining bool // the election wants the connections to end
+	stays    bool // it has handed over, but the connections go on here
+
+	spread spread
+	routes routes
+}
+
+// pendingLoss waits for a plan to be in force.
+type pendingLoss struct {
+	Loss
+	seq uint64
+}
+
+// SetDirect sets what goes straight to backends from the next plan on.
+func (p *Planner) SetDirect(d *Direct) {
+	if !reflect.DeepEqual(d, p.direct) {
+		p.direct = d
+	}
+}
+
+// SetNAT sets what is translated from the next plan on.
+func (p *Planner) SetNAT(n *nat.Plan) {
+	if !reflect.DeepEqual(n, p.nat) {
+		p.nat = n
+	}
+}
+
+// Applied takes in the result of a plan.
+func (p *Planner) Applied(r Result) { p.result = r }
+
+// Result returns the last result.
+func (p *Planner) Result() Result { return p.result }
+
+// HostGone says that a watched host does not answer.
+func (p *Planner) HostGone(w Watch) {
+	if w == p.watch && w.Node != "" {
+		p.lose(w.Node)
+	}
+}
+
+// Plan returns what to do at now. Call it after each event, and several times a second.
+func (p *Planner) Plan(now time.Time, in Input) Output {
+	p.now, p.in, p.out = now, in, Output{}
+	p.trackPeers()
+	for _, a := range in.Actions {
+		p.handle(a)
+	}
+	p.endWatch()
+	p.chooseTable()
+	p.beginWatch()
+	p.shareOut()
+	p.out.Routes = p.planRoutes()
+	p.report()
+	p.finishPlan()
+	p.answerApplied()
+	if p.stays && in.Election.State == election.Draining {
+		p.emit(election.Connections{Left: 0}) // none has to end
+	}
+	p.out.Watch, p.out.Carries = p.watch, p.table.shared()
+	p.out.Drain = p.draining || p.leaves()
+	return p.out
+}
+
+func (p *Planner) emit(ev election.Event) { p.out.Events = append(p.out.Events, ev) }
+
+func (p *Planner) active() bool { return p.in.Election.State == election.Active }
+
+// peer returns what the election knows of a node. One that it does not know is silent.
+func (p *Planner) peer(node string) election.Peer {
+	if i := slices.IndexFunc(p.in.Election.Peers, func(e election.Peer) bool { return e.Node == node }); i >= 0 {
+		return p.in.Election.Peers[i]
+	}
+	return election.Peer{Node: node, Silent: true}
+}
+
+// present reports whether a peer is heard and on the VIPs' segment. Adverts may arrive over another network from one
+// that is cut off there, and then say that it is in fault.
+func (p *Planner) present(node string) bool {
+	peer := p.peer(node)
+	return !peer.Silent && peer.State != election.Fault
+}
+
+// handle takes in an action of the election.
+func (p *Planner) handle(a election.Action) {
+	switch a := a.(type) {
+	case election.Prepare:
+		p.beginHandover(a)
+	case election.Forget:
+		p.endHandover()
+	case election.DrainProxy:
+		p.stays = p.KeepsConnections()
+		p.draining = !p.stays
+	case election.ResumeProxy:
+		p.draining, p.stays = false, false
+	case election.Changed:
+		if a.To == election.Active {
+			p.tookOver(a.Reason)
+		}
+	}
+}
+
+// beginHandover plans a new table towards the node that hands over, even if there is one: only a new one knows exactly
+// which connections are here.
+func (p *Planner) beginHandover(a election.Prepare) {
+	if path, known := p.in.Paths[a.Node]; !known || path.Boot != a.Boot {
+		p.emit(election.Prepared{Token: a.Token, Err: errors.New(a.Node + " has not said where to forward to")})
+		return
+	}
+	p.prepare, p.prepareSeq, p.watch = &a, p.plan.Seq+1, Watch{}
+	if p.table.shared() && slices.Contains(p.table.names(), a.Node) {
+		p.spread.main = a.Node
+		p.open(p.sharedTable(p.members()))
+		return
+	}
+	p.open(p.tableTo(a.Node, a.For))
+}
+
+// endHandover removes that table, unless the other node goes on carrying connections. A node that has finished its
+// drain has lost nothing; one that fell silent or was restarted has.
+func (p *Planner) endHandover() {
+	if p.prepare == nil {
+		return
+	}
+	node := p.prepare.Node
+	p.prepare, p.prepareSeq = nil, 0
+	if p.table.shared() {
+		return
+	}
+	p.table = nil
+	switch peer := p.peer(node); {
+	case !p.active():
+	case !p.present(node):
+		p.addLoss(Loss{Node: node})
+	default:
+		p.addLoss(Loss{Node: node, ExceptBoot: peer.Boot})
+	}
+}
+
+// tookOver decides what becomes of the connections of the former active.
+func (p *Planner) tookOver(why election.Reason) {
+	switch {
+	case p.prepare != nil: // the end of that handover decides
+		return
+	case why.Why == election.WhyActiveSilent, why.Why == election.WhyYielded && !p.present(why.Node):
+		if p.table.target() == why.Node && p.watchTarget() {
+			return
+		}
+		p.addLoss(Loss{Node: why.Node})
+	case why.Why == election.WhyYielded: // it has asked for this and lives, or it has come back without its connections
+		p.addLoss(Loss{Node: why.Node, ExceptBoot: p.peer(why.Node).Boot})
+	}
+	if !p.table.shared() {
+		p.table = nil
+	}
+}
+
+// chooseTable plans the peer table. The package comment has the reasons for one.
+func (p *Planner) chooseTable() {
+	st := &p.in.Election
+	p.chooseMain()
+	switch members := p.members(); {
+	case p.prepare != nil && !p.table.shared():
+		p.keep(p.tableTo(p.prepare.Node, p.prepare.For))
+	case p.spreadsWith(members):
+		if p.table.shared() && p.now.Sub(p.opened) >= sharedLifetime/2 {
+			p.open(p.sharedTable(members))
+		}
+		p.keep(p.sharedTable(members))
+	case st.State != election.Backup && st.State != election.Draining:
+	case p.table.shared() && p.table.target() == st.Active: // it has stopped sharing, and this node's connections go on
+	case p.in.CannotForward == "" && !p.in.Inherited && p.in.Paths[st.Active].Tested && p.in.Paths[st.Active].Broken == "":
+		// It may have to know this node's connections for two drains: while they end here, and after a takeover
+		// meanwhile, for as long as those of the other node last.
+		p.keep(p.tableTo(st.Active, min(2*p.in.DrainTime, handover.MaxDrain)))
+	}
+	if t := p.table; t != nil && t.Device != p.in.Device {
+		moved := *t
+		moved.Device = p.in.Device
+		p.open(&moved)
+	}
+}
+
+// tableTo describes a table towards one peer that takes no new connections.
+func (p *Planner) tableTo(node string, lifetime time.Duration) *Table {
+	m := p.in.Paths[node].Member
+	m.Node = node
+	return &Table{Device: p.in.Device, Members: []Member{m}, HTTP3: p.in.HTTP3, Lifetime: lifetime}
+}
+
+// keep plans t, unless the present table is the same.
+func (p *Planner) keep(t *Table) {
+	if p.table != nil {
+		t.Serial = p.table.Serial
+	}
+	if !reflect.DeepEqual(t, p.table) {
+		p.open(t)
+	}
+}
+
+// open plans t in place of the present table.
+func (p *Planner) open(t *Table) {
+	if t.several() && !slices.Equal(t.names(), p.table.names()) {
+		p.spread.changed = p.now
+	}
+	p.serial++
+	t.Serial = p.serial
+	p.table, p.opened = t, p.now
+}
+
+// beginWatch watches the first member of a shared table when it stops taking part.
+func (p *Planner) beginWatch() {
+	if p.active() && p.table.shared() && p.watch.Node == "" && !p.takesPart(p.table.target()) && !p.watchTarget() && !p.present(p.table.target()) {
+		p.lose(p.table.target())
+	}
+}
+
+// watchTarget begins to watch the table's first member. It returns false if no packet would get there.
+func (p *Planner) watchTarget() bool {
+	m := p.table.Members[0]
+	if len(m.Addrs) == 0 || p.result.Target != m.Node && (!p.table.several() || p.result.Target == "") {
+		return false
+	}
+	p.watch = Watch{Node: m.Node, Addr: m.Addrs[0], Since: p.now}
+	return true
+}
+
+// endWatch ends the watch when its reason is over, or when the host's connections must have ended.
+func (p *Planner) endWatch() {
+	w := p.watch
+	if w.Node == "" {
+		return
+	}
+	limit := min(orphanTime, p.in.DrainTime)
+	if peer := p.peer(w.Node); !peer.Silent && peer.Heard.After(w.Since) { // its keeper is back, and keeps the VIPs for a drain
+		limit = p.in.DrainTime
+	}
+	switch {
+	case !p.active(), p.table.shared() && p.takesPart(w.Node) && p.spread.peers[w.Node].at.After(w.Since):
+		p.watch = Watch{}
+	case p.now.Sub(w.Since) > limit:
+		p.lose(w.Node)
+	}
+}
+
+// lose gives up the connections of a peer.
+func (p *Planner) lose(node string) {
+	p.watch = Watch{}
+	p.addLoss(Loss{Node: node})
+	if p.table.several() {
+		p.spread.lost = node
+	}
+	p.spread.drop(node, p.now)
+	if !p.table.several() {
+		p.table = nil
+	}
+}
+
+func (p *Planner) addLoss(l Loss) {
+	p.losses = slices.DeleteFunc(p.losses, func(old pendingLoss) bool { return old.Node == l.Node })
+	p.losses = append(p.losses, pendingLoss{l, p.plan.Seq + 1})
+}
+
+// finishPlan gives the plan a new number if it has changed, or if a loss waits for it.
+func (p *Planner) finishPlan() {
+	old := p.plan
+	p.plan.Table, p.plan.Slots, p.plan.Direct, p.plan.NAT, p.plan.Active = p.table, p.spread.slots, p.direct, p.nat, p.active()
+	awaited := slices.ContainsFunc(p.losses, func(l pendingLoss) bool { return l.seq > old.Seq })
+	if awaited || old.Table != p.plan.Table || old.Direct != p.plan.Direct || old.NAT != p.plan.NAT || old.Active != p.plan.Active || !slices.Equal(old.Slots, p.plan.Slots) {
+		p.plan.Seq++
+	}
+	p.out.Plan = p.plan
+}
+
+// answerApplied passes on what has waited for a plan to be in force.
+func (p *Planner) answerApplied() {
+	if p.prepareSeq != 0 && p.result.Seq >= p.prepareSeq {
+		p.prepareSeq = 0
+		p.emit(election.Prepared{Token: p.prepare.Token, Err: p.result.TableErr})
+	}
+	p.losses = slices.DeleteFunc(p.losses, func(l pendingLoss) bool {
+		if l.seq > p.result.Seq {
+			return false
+		}
+		p.out.Lost = append(p.out.Lost, l.Loss)
+		return true
+	})
+}

@@ -1,0 +1,237 @@
+package arch
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+// part is one part of the repository with all folders below it, and the parts that it may import. Imports inside a part
+// are always allowed.
+type part struct {
+	name string
+	may  []string
+	why  string
+}
+
+// imports splits a list of parts. Those below internal are written without it.
+func imports(list string) (all []string) {
+	for name := range strings.FieldsSeq(list) {
+		if rank("internal/"+name) >= 0 {
+			name = "internal/" + name
+		}
+		all = append(all, name)
+	}
+	return all
+}
+
+var parts = []part{
+	{"cmd/tandem", imports(`daemon/keeper daemon/keeper/children daemon/control daemon/proxy daemon/runner daemon/acme daemon/bgp daemon/ipc
+		daemon/apply daemon/apply/rollout sys/textfile
+		agent agent/witness discovery/traefik admin/api admin/timeline admin/status admin/web config config/settings hook hook/template lab lbcore/route lbcore/check tools/demo tools/doctor
+		tools/enroll tools/rehearse tools/importer tools/compare tools/webapp tools/color`), "flags and exit codes only: it starts what internal packages do"},
+	{"cmd/webapp", imports("tools/webapp"), "three lines around the app"},
+
+	{"election", nil, "pure: who is active depends only on its input"},
+	{"membership", imports("sys/rawudp"), "memberlist, wrapped once"},
+	{"lbcore", imports("lbcore/route lbcore/check lbcore/password"), "what clients send must reach no other code of ours"},
+	{"lbcore/route", nil, "rules mean the same when a file is checked, explained and served"},
+	{"lbcore/check", nil, "a health check is the same for a pool's backends and an agent's app"},
+	{"lbcore/password", nil, "password hashes are the same when a file is checked and when a client signs in"},
+	{"vip", imports("sys/nft"), "holds addresses; there is one encoder of nftables batches"},
+
+	{
+		"internal/daemon/keeper", imports(`sys/iproute daemon/keeper/alarm daemon/keeper/children daemon/keeper/listen daemon/keeper/peers daemon/keeper/fault daemon/keeper/fence
+		daemon/keeper/readiness daemon/ipc election vip config config/settings admin/status forward forward/ctsync forward/handover forward/dsr forward/nat forward/conntrack hook`),
+		"the privileged process: no gossip and no client's byte comes near it",
+	},
+	{"internal/daemon/keeper/alarm", nil, "wakes the loop"},
+	{"internal/daemon/keeper/children", imports("daemon/ipc admin/status"), "starts processes, and does not know what they are for"},
+	{"internal/daemon/keeper/fault", imports("sys/nft"), "a rehearsal cuts links by nftables batches"},
+	{"internal/daemon/keeper/fence", imports("sys/nft sys/rawudp"), "drops a VIP's packets after a time, and does not know who sets that time"},
+	{"internal/daemon/keeper/listen", imports("daemon/ipc daemon/proxy/udp config/settings"), "opens sockets, and does not know who reads them"},
+	{"internal/daemon/keeper/peers", imports("election sys/rawudp daemon/ipc forward forward/handover forward/dsr daemon/keeper/alarm admin/status"), "carries messages between keepers, and does not act on them"},
+	{"internal/daemon/keeper/readiness", nil, "pure: the verdict depends only on the facts"},
+	{"internal/daemon/control", imports(`membership config/settings daemon/ipc admin/status admin/api admin/web admin/metrics admin/timeline admin/haproxyapi
+		hook hook/template agent/protocol discovery discovery/dns discovery/consul discovery/traefik`), "the operator's side: it can ask the keeper, but has none of its rights"},
+	{"internal/daemon/proxy", imports("daemon/proxy/udp agent/syslog lbcore lbcore/route config/settings admin/status daemon/ipc"), "the process that clients talk to knows nothing else"},
+	{"internal/daemon/proxy/udp", nil, "relays datagrams; its caller picks the backends"},
+	{"internal/daemon/apply/rollout", nil, "decides; files, sockets and the clock are passed in"},
+	{"internal/daemon/apply", imports("daemon/apply/rollout daemon/ipc config admin/api admin/status admin/timeline sys/keytls"), "writes the configuration, and asks the keeper for all that needs rights"},
+	{"internal/daemon/acme", imports("config/settings admin/status daemon/ipc sys/keytls"), "holds the keys of certificates and talks to strangers, so it knows only what to order"},
+	{"internal/daemon/runner", imports("daemon/ipc hook hook/template config/settings"), "runs hooks and templates as their own user, and knows only what to run"},
+	{"internal/daemon/bgp", imports("daemon/ipc config/settings admin/status"), "talks to routers without any right, and knows only which VIPs to announce"},
+	{"internal/daemon/ipc", imports("config/settings admin/status"), "messages between a balancer's processes"},
+
+	{"internal/agent", imports("membership vip config config/settings agent/protocol agent/httpprobe agent/syslog discovery/traefik lbcore/check"), "runs beside an app; of a balancer's code it needs only the health checks"},
+	{"internal/agent/httpprobe", nil, "the client of a rehearsal"},
+	{"internal/agent/syslog", nil, "sends lines to a collector, for agents and for the access log"},
+	{"internal/agent/witness", imports("election"), "only votes: it has no way to command a balancer"},
+	{"internal/agent/protocol", nil, "agents and balancers both import it, and neither the other"},
+
+	{"internal/forward", imports("election admin/status forward/handover forward/dsr forward/nat forward/slots"), "plans from the election's status, and applies the plan to the three kinds of table"},
+	{"internal/forward/handover", imports("sys/nft forward/slots forward/segment"), "tables towards peers; who gets a client is decided elsewhere"},
+	{"internal/forward/dsr", imports("sys/nft forward/slots forward/segment"), "tables towards backends; who gets a client is decided elsewhere"},
+	{"internal/forward/conntrack", nil, "reads and changes the kernel's connection tracking entries"},
+	{"internal/forward/nat", imports("sys/nft forward/slots forward/conntrack"), "tables that translate addresses; which backends are up is decided elsewhere"},
+	{"internal/forward/ctsync", imports("forward/conntrack admin/status"), "copies those entries between balancers, by messages that others carry"},
+	{"internal/forward/segment", nil, "builds and reads TCP segments"},
+	{"internal/forward/slots", nil, "pure: which balancer a client belongs to depends on names and weights alone"},
+
+	{"internal/discovery", nil, "the interface of a source of backends"},
+	{"internal/discovery/dns", imports("discovery"), "a source"},
+	{"internal/discovery/traefik", imports("config/settings lbcore/route lbcore/password"), "pure: labels mean the same to agents and to all balancers"},
+	{"internal/discovery/consul", imports("discovery config/settings admin/status"), "a source"},
+
+	{"internal/config", imports("election sys/iproute sys/textfile sys/lazyregexp config/settings lbcore/route lbcore/check lbcore/password"), "values are checked by the code that will use them"},
+	{"internal/config/settings", imports("lbcore/route lbcore/check"), "what the processes are told; rules and checks are passed as they are"},
+
+	{"internal/admin/status", nil, "the same between processes, on the control socket and in the metrics"},
+	{"internal/admin/api", imports("config/settings admin/status lbcore/route"), "the control socket; rules are passed as they are"},
+	{"internal/admin/web", nil, "the status page is handed what it shows"},
+	{"internal/admin/metrics", imports("admin/status"), "shows to Prometheus what the status shows to people"},
+	{"internal/admin/timeline", imports("admin/status"), "stores and explains what happened"},
+	{"internal/admin/haproxyapi", imports("config/settings admin/status admin/api lbcore/password"), "the status and the commands, in HAProxy's words"},
+
+	{"internal/hook", nil, "runs a program within bounds"},
+	{"internal/hook/template", imports("sys/textfile"), "knows what a template sees, and not where that comes from"},
+
+	{"internal/tools/color", nil, "colours in a terminal"},
+	{"internal/tools/compare", imports("tools/importer lab sys/lazyregexp sys/plural"), "runs the old program and the new one side by side, from outside"},
+	{"internal/tools/demo", imports("lab tools/color"), "what it prints is observed from outside, never asked of the daemons"},
+	{"internal/tools/doctor", imports("lbcore/check"), "examines the machine and its backends, not our code"},
+	{"internal/tools/enroll", nil, "hands files to a machine that shows a token, and does not know what they are"},
+	{"internal/tools/importer", imports("election sys/textfile sys/lazyregexp config config/settings lbcore/check lbcore/password lbcore/route sys/iproute"), "writes what config reads, within the same limits"},
+	{"internal/tools/rehearse", imports("admin/api admin/status agent/httpprobe tools/color config/settings"), "gives commands as an operator does"},
+	{"internal/tools/webapp", nil, "an app as others write them"},
+
+	{"internal/sys/backoff", nil, "a leaf"},
+	{"internal/sys/connlimit", nil, "a leaf"},
+	{"internal/sys/keytls", nil, "a leaf"},
+	{"internal/sys/lazyregexp", nil, "a leaf"},
+	{"internal/sys/logformat", nil, "a leaf"},
+	{"internal/sys/logqueue", nil, "a leaf"},
+	{"internal/sys/nft", nil, "a leaf"},
+	{"internal/sys/plural", nil, "a leaf"},
+	{"internal/sys/rawudp", nil, "a leaf"},
+	{"internal/sys/reqlog", nil, "a leaf"},
+	{"internal/sys/statefile", nil, "a leaf"},
+	{"internal/sys/textfile", nil, "a leaf"},
+	{"internal/sys/iproute", nil, "a leaf"},
+
+	{"internal/lab", imports("sys/nft"), "builds networks, and knows nothing of the product"},
+
+	{"internal/test/acmetest", nil, "a certificate authority for tests"},
+	{"internal/test/arch", nil, "reads the others as text"},
+	{"internal/test/bench", imports("lab test/sessions"), "measures processes, so it needs none of their packages"},
+	{"internal/test/delivery", nil, "tests files, packages and the systems made of them"},
+	{"internal/test/doctest", nil, "reads the documents for tests that hold them to what they say"},
+	{"internal/test/e2e", imports("lab test/sessions forward/conntrack forward/handover config"), "tests processes; of their packages it needs only the lists of a host's sockets and tracked connections, and what a start would read"},
+	{"internal/test/labtest", imports("lab test/testenv"), "ends a test that cannot have a lab"},
+	{"internal/test/pinned", nil, "compares with what a release has promised"},
+	{"internal/test/sessions", imports("lab"), "runs real clients and servers, and knows nothing of the product"},
+	{"internal/test/simulation", imports("election daemon/keeper/readiness forward forward/handover forward/dsr forward/slots"), "runs the pure parts together"},
+	{"internal/test/testenv", nil, "ends a test that lacks something"},
+}
+
+// partOf returns the innermost part that a folder belongs to, or nil.
+func partOf(dir string) *part {
+	var found *part
+	for i := range parts {
+		if under(dir, parts[i].name) && (found == nil || under(parts[i].name, found.name)) {
+			found = &parts[i]
+		}
+	}
+	return found
+}
+
+func TestEachPackageHasImportRules(t *testing.T) {
+	for _, f := range tree(t) {
+		if partOf(f.dir) == nil {
+			t.Errorf("%s: %s has no import rules; give it a line in internal/test/arch/arrows_test.go, with what it may import and why", f.path, f.dir)
+		}
+	}
+}
+
+func TestImportsFollowTheArrows(t *testing.T) {
+	for _, f := range tree(t) {
+		from := partOf(f.dir)
+		for imported := range f.imports {
+			dir, mine := ours(imported)
+			if !mine || from == nil || allowed(f, from, dir) {
+				continue
+			}
+			may := "nothing of ours"
+			if len(from.may) > 0 {
+				may = strings.Join(from.may, ", ")
+			}
+			t.Errorf("%s imports %s, but %s may import %s: %s", f.path, dir, from.name, may, from.why)
+		}
+	}
+}
+
+func TestEachArrowIsNeeded(t *testing.T) {
+	used := make(map[[2]string]bool)
+	for _, f := range tree(t) {
+		for imported := range f.imports {
+			if dir, mine := ours(imported); mine && partOf(f.dir) != nil && partOf(dir) != nil {
+				used[[2]string{partOf(f.dir).name, partOf(dir).name}] = true
+			}
+		}
+	}
+	for _, p := range parts {
+		for _, to := range p.may {
+			if !used[[2]string{p.name, to}] {
+				t.Errorf("%s may import %s, and does not", p.name, to)
+			}
+		}
+	}
+}
+
+// forAll are the small leaves that every part but election may import.
+var forAll = []string{"internal/sys/backoff", "internal/sys/connlimit", "internal/sys/logformat", "internal/sys/logqueue", "internal/sys/plural", "internal/sys/reqlog", "internal/sys/statefile"}
+
+// allowed tells whether a file of a part may import a package of this module. Any test may import testenv to report
+// what its machine lacks. Tests that need their own network may import the lab, but only from an external test package.
+// So the lab never becomes a dependency of the code under test.
+func allowed(f *file, from *part, dir string) bool {
+	to := partOf(dir)
+	if to == nil {
+		return false
+	}
+	if to == from || slices.Contains(forAll, to.name) && from.name != "election" || slices.Contains(from.may, to.name) {
+		return true
+	}
+	forTests := []string{"internal/test/testenv", "internal/test/labtest", "internal/test/doctest", "internal/test/acmetest", "internal/test/pinned"}
+	return f.test && slices.Contains(forTests, to.name) || f.external() && to.name == "internal/lab"
+}
+
+// If the table allowed too much, the test above would be worthless.
+func TestTheRuleRefusesWhatItShould(t *testing.T) {
+	inside, outside := &file{pkg: "vip", test: true}, &file{pkg: "vip_test", test: true}
+	for _, c := range []struct {
+		f        *file
+		from, to string
+		want     bool
+	}{
+		{&file{}, "election", "membership", false},
+		{&file{}, "vip", "internal/lab", false},
+		{inside, "vip", "internal/lab/client", false},
+		{outside, "vip", "internal/lab/client", true},
+		{outside, "vip", "election", false},
+		{inside, "vip", "internal/test/testenv", true},
+		{&file{}, "vip", "internal/test/testenv", false},
+		{&file{}, "internal/daemon/keeper", "lbcore", false},
+		{&file{}, "internal/daemon/keeper", "vip", true},
+		{&file{}, "lbcore", "lbcore/internal/http1", true},
+		{&file{}, "internal/tools/demo", "internal/admin/api", false},
+		{&file{}, "internal/tools/demo", "internal/unknown", false},
+	} {
+		if got := allowed(c.f, partOf(c.from), c.to); got != c.want {
+			t.Errorf("%s → %s: %v, want %v", c.from, c.to, got, c.want)
+		}
+	}
+	if partOf("electionx") != nil || partOf("lbcore/internal/http1").name != "lbcore" {
+		t.Error("a folder was given to the wrong part")
+	}
+}

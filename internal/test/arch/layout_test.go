@@ -1,0 +1,123 @@
+package arch
+
+import (
+	"bufio"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+func read(t *testing.T, name string) string {
+	t.Helper()
+	data, err := os.ReadFile(filepath.Join(root, name))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(data)
+}
+
+func TestTheModuleAsksForAnExactGoAndNoToolchain(t *testing.T) {
+	mod := read(t, "go.mod")
+	if !regexp.MustCompile(`(?m)^go 1\.26\.0$`).MatchString(mod) {
+		t.Error("go.mod does not say go 1.26.0: with the .0 an older Go fetches the toolchain by itself")
+	}
+	if regexp.MustCompile(`(?m)^toolchain`).MatchString(mod) {
+		t.Error("go.mod has a toolchain line, which would tie users to one patch release")
+	}
+	for _, line := range []string{"replace ", "exclude "} {
+		if strings.Contains(mod, "\n"+line) {
+			t.Errorf("go.mod has a %sline, which go install ignores or refuses", line)
+		}
+	}
+}
+
+// What the top folder holds: the program, and what Go and GitHub look for there.
+var (
+	program = []string{"cmd", "vip", "election", "lbcore", "membership", "deploy", "docs", "Vagrantfile", "go.mod", "README.md"}
+	needed  = []string{"go.sum", "internal", ".ci", ".github", ".gitignore", "LICENSE"}
+)
+
+func TestTheTopFolderHoldsWhatIsListed(t *testing.T) {
+	entries, err := os.ReadDir(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var names []string
+	for _, e := range entries {
+		names = append(names, e.Name())
+		if known := slices.Contains(program, e.Name()) || slices.Contains(needed, e.Name()) || e.Name() == ".git"; !known && !ignored(t, e.Name()) {
+			t.Errorf("%s has no place at the top", e.Name())
+		}
+	}
+	for _, name := range slices.Concat(program, needed) {
+		if !slices.Contains(names, name) {
+			t.Errorf("%s is missing at the top", name)
+		}
+	}
+}
+
+// When files are merged or renamed, comments may still name the old ones.
+func TestCommentsNameFilesThatAreThere(t *testing.T) {
+	named := regexp.MustCompile(`(?:^|[\s(])([a-z0-9_]+\.go)\b`)
+	for _, f := range tree(t) {
+		for _, group := range f.syntax.Comments {
+			for _, m := range named.FindAllStringSubmatch(group.Text(), -1) {
+				if _, err := os.Stat(filepath.Join(root, f.dir, m[1])); err != nil {
+					t.Errorf("%s speaks of %s, which is not beside it", f.at(group), m[1])
+				}
+			}
+		}
+	}
+}
+
+// ignored tells whether git ignores a name at the top.
+func ignored(t *testing.T, name string) bool {
+	lines := bufio.NewScanner(strings.NewReader(read(t, ".gitignore")))
+	for lines.Scan() {
+		pattern := strings.Trim(strings.TrimSpace(lines.Text()), "/")
+		if match, err := path.Match(pattern, name); err == nil && match && !strings.HasPrefix(pattern, "#") {
+			return true
+		}
+	}
+	return false
+}
+
+// A fresh machine with Go can run the first two commands. The third command boots systems and needs root.
+func TestReadmeAndCIHoldTheSameCommands(t *testing.T) {
+	commands := []string{"go run -v ./cmd/tandem demo", "go test ./...", "TANDEM_TEST_SYSTEMS=1 go test -timeout 25m ./internal/test/delivery"}
+	for _, file := range []string{"README.md", ".ci/run"} {
+		text := read(t, file)
+		for _, command := range commands {
+			if !regexp.MustCompile(`(?m)^\s*(.*step "[^"]*" (\.ci/retry |env )?)?` + regexp.QuoteMeta(command) + `$`).MatchString(text) {
+				t.Errorf("%s has no line %q", file, command)
+			}
+		}
+	}
+}
+
+func TestTheVagrantfileIsRuby(t *testing.T) {
+	ruby, err := exec.LookPath("ruby")
+	if err != nil {
+		testenv.Missing(t, "ruby: apt-get install ruby")
+	}
+	if out, err := exec.Command(ruby, "-c", filepath.Join(root, "Vagrantfile")).CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+func TestTheCIScriptIsBash(t *testing.T) {
+	bash, err := exec.LookPath("bash")
+	if err != nil {
+		testenv.Missing(t, "bash: apt-get install bash")
+	}
+	if out, err := exec.Command(bash, "-n", filepath.Join(root, ".ci/run")).CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}

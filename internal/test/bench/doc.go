@@ -1,0 +1,137 @@
+// Package main measures whether Tandem keeps its promises, and compares it with its best peer. It does so from
+// outside, with real processes in a lab of namespaces (internal/lab).
+//
+//	go run ./internal/test/bench failover                       # every fault, 10 times, Tandem alone
+//	go run ./internal/test/bench failover --peer keepalived     # the same, beside keepalived and HAProxy
+//	go run ./internal/test/bench failover --json -n 3 --fault power-loss,node-freeze --interval 20ms,5ms
+//	go run ./internal/test/bench failover --check --sites 4 -n 1 # fails when Tandem breaks a promise; CI's form
+//	go run ./internal/test/bench table RUN.json                 # a saved --json as the table of docs/measured.md (as --table)
+//	go run ./internal/test/bench handover --peer keepalived     # planned switches under load, and a crash under waiting clients
+//	go run ./internal/test/bench docker                         # the site of deploy/docker, on Docker Engine
+//	go run ./internal/test/bench apps -n 5 --peer serf          # an app joins, leaves, dies: beside Serf with HAProxy
+//	go run ./internal/test/bench membership                     # hundreds of agents at once, and pools of thousands
+//	go run ./internal/test/bench checks --peer haproxy          # what the checks of 5,000 backends cost
+//	go run ./internal/test/bench large --peer haproxy           # start, rest and reload with 10,000 backends or pools
+//	go run ./internal/test/bench overload --minutes 10 --interval 5ms --quota 0.5
+//	go run ./internal/test/bench overload --minutes 10 --busy 50 --share 1   # pair, apps and 100 busy loops on one processor
+//	go run ./internal/test/bench idle --peer keepalived         # what a pair uses that has nothing to do
+//	go run ./internal/test/bench spread --peer keepalived-0.1s  # both balancers carry: what it costs, and what is lost with one
+//	go run ./internal/test/bench forward --peer keepalived-0.1s # packets past the proxy: throughput, and what is lost with the active
+//	go run ./internal/test/bench nat --peer keepalived-0.1s     # pgbench, LISTEN, ssh and a WebSocket through power losses; and speed
+//	go run ./internal/test/bench copies                         # 100,000 translated connections are copied: how long it takes, and how late adverts get
+//	go run ./internal/test/bench soak --minutes 30              # apps come and go, the VIP moves, the file changes; nothing may be lost or grow
+//
+// Results go to standard output as a table, or with --json as one object (for overload, a list) and nothing
+// else. Standard error gets a line for each repetition, with the time at which the run will be over. With
+// --logs, the output of every daemon goes to files. The program runs as root or as an ordinary user. Exit code
+// 0 means that every repetition could be carried out, whatever it measured. With --check it also means that
+// Tandem kept what it promises at any speed (check.go), and that it reported each change of state once, with
+// the name of the fault. ^C, or the end of --within between two repetitions, ends the run with the results so
+// far.
+//
+// # What is measured
+//
+// A client sends a request to the VIP on a new connection every 2 ms (internal/lab/client), and a watcher sees
+// which host owns the VIP (internal/lab/owners). Neither of them asks a daemon anything. A repetition has these
+// steps: build a fresh site, wait until it serves calmly, inject the fault (faults_linux.go), hold it, undo it,
+// and wait until the site serves calmly again. Tandem gets its fault only after it has served for 5 s. Before
+// that, a backup waits longer when the active node is silent: a second.
+//
+//	outage       longest gap between two good responses that overlaps the time from the
+//	             fault until it is undone
+//	on return    longest such gap that begins after the undoing: what a thaw, a heal, or
+//	             the return of a lost node costs
+//	failed       requests without a good response, of those due from the fault to the end
+//	two owners   how long more than one host owned the VIP, over the same time
+//	none         the longest time in which nobody owned it
+//	wrong cache  how long the client's ARP cache pointed at a host that did not own it, to
+//	             15 ms; a host that lost its keeper may serve on meanwhile
+//
+// Some faults have a fixed length. The others last as long as the stack needs to notice what it can notice: 2
+// s, or 4.5 s with adverts every second. A repetition is over when the site has served calmly for 1.5 s without
+// a break, and the stack has settled. It has settled when the VIP is back where it always ends (keepalived
+// preempts), or when the time for that has passed: the time to notice a fault, plus half a second. A repetition
+// ends after a minute at most. So the sum of failed requests depends on these times. The outages do not, if
+// they are shorter.
+//
+// A thread is stopped in the way of debuggers (ptrace). The threads of a proxy that run its loops are found by
+// their processor time; the keeper's sender has a name.
+//
+// Each repetition has a fresh site, so that it does not depend on the one before, and only one lab exists at a
+// time. Repetitions of different stacks alternate, and their order rotates, so that other work on the machine
+// affects all stacks alike. That is also why absolute numbers from a busy machine mean little, and ratios mean
+// more. The fault called nothing is the control: its figures come from the machine alone.
+//
+// # Planned switches
+//
+// handover moves the VIP in a planned way while many clients are at work (internal/lab/client). There is a
+// request on a new connection every 2 ms, 20 requests of 3 s each in flight, 10 clients on kept connections, 20
+// streams of messages that are compared, and an upload whose hash is checked. Whatever one of them does not get
+// counts as failed. A move lasts from the order until the new owner answers on the wire. keepalived and HAProxy
+// are stopped as gracefully as they can be: first keepalived, which hands the VIP over, then HAProxy by
+// SIGUSR1, its soft stop, which may go on for 10 s. In a crash, 20 clients wait for a response when the active
+// node loses its power. Each one comes back when it learns that its connection is gone, and gives up after 15
+// s.
+//
+// # The programs compared
+//
+// All stacks get the same hosts, apps, load and faults: two balancers, three apps and a client on one switch.
+// Tandem's apps join by themselves; HAProxy's are in its configuration. keepalived and HAProxy are Debian's
+// packages, configured as their documents show (peer_conf.go). Their adverts come every 1 s (the default),
+// every 0.1 s, or every 0.01 s at real-time priority. HAProxy is started again 100 ms after its end, as by
+// Debian's unit. Killed VIP daemons are started again when the fault ends, on both sides. A stack is stopped in
+// the kindest order: first keepalived, which hands the VIP over, and then HAProxy. If no faults are named, the
+// two faster settings go through only those faults in which the interval of adverts matters most. Only Tandem
+// goes through faults of its own parts.
+//
+// overload keeps every processor busy four times over while the client sends requests. Nothing is broken, so
+// each change of the owner is a false alarm. --quota also limits each balancer by cgroups, and gives it a busy
+// loop of its own that uses up the quota. So the whole balancer is stopped for the rest of each 100 ms, except
+// for threads of real-time priority.
+//
+// # The proxy
+//
+// proxy measures the cost of a request, beside HAProxy and nginx (Debian's haproxy and nginx-light), one proxy
+// at a time. The cost is processor time from /proc: that of the process that carries the traffic, and that of
+// all processes of the product. A whole `tandem lb` runs, with keeper and control. The proxy has one processor;
+// generator and backend share another. All run in one fresh host for each measurement, over its loopback
+// device. All proxies add X-Forwarded-For, count, and keep their backend connections. They check the backend if
+// they can, and write logs only in the scenarios site and shared. HAProxy splices large bodies. --before runs another build
+// of Tandem beside this one, to show the effect of a change. Ratios compare proxies within a repetition. Gate
+// on ratios and on processor time: the number of requests per second is limited by the generator as often as by
+// the proxy. The scenarios large and reload measure how long clients wait while a large file is loaded: with
+// one processor, all parts of the balancer share it. In the scenarios loops and shared, the proxy may use both
+// processors, with one loop or thread and with two. In tls-new and tls-resumed the client offers only X25519, so
+// that all proxies do the same work. In tls-new-hybrid it also offers X25519MLKEM768, as browsers do; Tandem takes
+// that, and peers with OpenSSL before 3.5 cannot.
+//
+// # Apps and members
+//
+// apps takes one of three apps through its life while the client sends 500 requests per second: the app is
+// stopped gracefully, started, killed, and its host loses power. Tandem is compared with two designs. One is
+// the teaching lab's own: a Serf agent beside each app and each HAProxy, whose handler writes haproxy.cfg and
+// reloads HAProxy. The other is HAProxy with its servers in the configuration and its best retry-on. The
+// benchmark builds Serf outside this repository, in the user's cache. The time to the first request served
+// counts from before the app's processes are started.
+//
+// membership starts a pair and many agents whose hosts are unplugged. It plugs them in, makes a third of them
+// leave at once, and takes the power of three of ten hosts. Meanwhile it reads the pair's own status. The
+// agents of a host share its address, because a kernel keeps no more than 1024 neighbours for all its
+// namespaces together. The output includes what go test measures in fake time, and the cost of single
+// operations. For pools, it compares the processor time of a request with 5,000 backends and with three. All
+// backends are one process, and the cost of the checks without requests is subtracted.
+//
+// # Parts
+//
+// Code that needs no network is in files for every system: options, check, report and the tables. The site
+// (internal/lab/site) gets a stack (stack_linux.go), and trial_linux.go does one repetition with a fault of
+// faults_linux.go. Each other measurement has a file of its own name. The outer process builds the binary.
+// Everything else happens inside the lab, and ends with it.
+//
+// # Docker
+//
+// docker builds the image of deploy/docker, and runs the site of its compose.yaml under names of its own. It
+// scales, stops, kills, pauses and disconnects the containers, while a client in one more container sends a
+// request to the VIP on a new connection every 4 ms. It also searches for the keys in everything that Docker
+// shows. It needs Docker Engine and Compose, and pulls nothing.
+package main

@@ -1,0 +1,196 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+const twoStatic = `backends = ["192.168.42.21:3000", "192.168.42.22:3000"]` + "\n"
+
+// overridden returns the manual state of a backend on a balancer; "" if it has none.
+func (s *site) overridden(lb, addr string) string {
+	s.t.Helper()
+	var st struct {
+		Pools []struct {
+			Backends []struct {
+				Addr     string
+				Override struct{ State string } `json:"by_hand"`
+			}
+		}
+	}
+	if err := s.getJSON(lb, "/v1/status", &st); err != nil {
+		return err.Error()
+	}
+	for _, p := range st.Pools {
+		for _, b := range p.Backends {
+			if b.Addr == addr {
+				return b.Override.State
+			}
+		}
+	}
+	return "no such backend"
+}
+
+func (s *site) untilOverridden(lb, addr, state string) {
+	s.t.Helper()
+	s.until(fmt.Sprintf("%s has the manual state %q on %s", addr, state, lb), func() (bool, string) {
+		got := s.overridden(lb, addr)
+		return got == state, got
+	})
+}
+
+func (s *site) run(host string, args ...string) string {
+	s.t.Helper()
+	out, err := s.tandem(host, args...)
+	if err != nil {
+		s.t.Fatalf("tandem %s on %s: %s%v", strings.Join(args, " "), host, out, err)
+	}
+	return out
+}
+
+// startWithGossipKey starts a balancer on web3 that has only what every app has.
+func (s *site) startWithGossipKey(gossip string) {
+	s.t.Helper()
+	conf := pairConf(fmt.Sprintf("gossip_key_file = %q", gossip)) + twoStatic
+	s.configured("web3", strings.Replace(conf, "192.168.42.42", "192.168.42.43", 1))
+	for _, host := range []string{"lb1", "lb2", "web3"} {
+		s.untilMembers(host, map[string]string{"lb1": "alive", "lb2": "alive", "web3": "alive"})
+	}
+	s.untilOverridden("web3", "192.168.42.21:3000", "")
+}
+
+func TestTheGossipKeyChangesNoBalancerAndNoAgent(t *testing.T) {
+	s := newSite(t)
+	gossip := s.keyed("", twoStatic)
+	s.startLB("lb1", "lb2")
+	s.start("web1", "agent", "--pool", "web", "--port", "3001", "--join", "192.168.42.11,192.168.42.12", "--gossip-key-file", gossip)
+	s.startWithGossipKey(gossip)
+	for _, host := range []string{"lb1", "web3"} {
+		s.untilMembers(host, map[string]string{"web1-3001": "alive"})
+	}
+	keys := s.run("lb1", "keys", "list")
+
+	if out := s.run("web3", "maint", "192.168.42.22:3000"); strings.Contains(out, "did the same") || !strings.Contains(out, "balancer key") {
+		t.Errorf("maint with the gossip key alone: %s", out)
+	}
+	for _, args := range [][]string{{"keys", "add", s.keyFile("new.key", key('n'))}, {"event", "deploy"}} {
+		out, err := s.tandem("web3", args...)
+		if said := fmt.Sprint(out, err); err == nil || !strings.Contains(said, "balancer key") {
+			t.Errorf("%v with the gossip key alone: %s", args, said)
+		}
+	}
+	for _, host := range []string{"lb1", "lb2", "web1"} {
+		if log := strings.Join(s.logs[host].Last(1000), "\n"); strings.Contains(log, "gossip key added") || strings.Contains(log, "user event") {
+			t.Errorf("%s has obeyed", host)
+		}
+	}
+
+	s.run("lb1", "drain", "192.168.42.21:3000")
+	s.untilOverridden("lb2", "192.168.42.21:3000", "drain")
+	s.run("lb1", "event", "deploy")
+	for _, lb := range []string{"lb1", "lb2"} {
+		if got := s.overridden(lb, "192.168.42.22:3000"); got != "" {
+			t.Errorf("on %s the backend has the manual state %q", lb, got)
+		}
+	}
+	if s.run("lb1", "keys", "add", s.keyFile("new.key", key('m'))); s.run("lb1", "keys", "list") == keys {
+		t.Error("a balancer could not add a key")
+	}
+}
+
+// Released versions do not sign overrides. Theirs count because their adverts are signed, not because of their version.
+func TestThisVersionAndTheReleasedOneAreAPairForOverrides(t *testing.T) {
+	for _, released := range releases {
+		t.Run(released, func(t *testing.T) {
+			s := newSite(t)
+			old := s.needReleased(released)
+			s.exes = map[string]string{"lb1": old}
+			gossip := s.keyed("", twoStatic)
+			s.startLB("lb1", "lb2")
+			active := s.untilOwnedBy("")
+			s.untilHeard(active, "active")
+			s.untilHeard(other(active), "backup")
+			const first, second = "192.168.42.21:3000", "192.168.42.22:3000"
+			for _, lb := range []string{"lb1", "lb2"} {
+				s.untilMembers(lb, map[string]string{"lb1": "alive", "lb2": "alive"})
+				s.untilOverridden(lb, first, "")
+			}
+			for _, lb := range []string{"lb1", "lb2"} {
+				if out := s.run(lb, "drain", first); !strings.Contains(out, other(lb)+" did the same") {
+					t.Error(out)
+				}
+				s.untilOverridden(other(lb), first, "drain")
+				s.run(other(lb), "ready", first)
+				s.untilOverridden(lb, first, "")
+			}
+			s.run("lb2", "event", "deploy")
+			s.run("lb2", "keys", "add", s.keyFile("new.key", key('n')))
+
+			s.exes = map[string]string{"web3": old}
+			s.restart("lb1")
+			s.startWithGossipKey(gossip)
+			s.run("web3", "maint", second)
+			for _, lb := range []string{"lb1", "lb2"} {
+				s.until(lb+" refuses unsigned overrides", func() (bool, string) {
+					log := strings.Join(s.logs[lb].Last(1000), "\n")
+					return regexp.MustCompile(`refused unsigned manual settings.* from=web3`).MatchString(log), "not in its log"
+				})
+				if got := s.overridden(lb, second); got != "" {
+					t.Errorf("on %s the backend has the manual state %q", lb, got)
+				}
+			}
+		})
+	}
+}
+
+// The overrides need more than one message. lb2 has no state directory, so it gets all of them again after its restart.
+func TestHundredsOfBackendsAreDrainedOnBothBalancers(t *testing.T) {
+	s := newSite(t)
+	var addrs []string
+	for i := range 600 {
+		addrs = append(addrs, fmt.Sprintf("192.168.42.21:%d", 4000+i))
+	}
+	s.keyed("", `backends = ["`+strings.Join(addrs, `", "`)+`"]`+"\n")
+	s.startLB("lb1", "lb2")
+	for _, lb := range []string{"lb1", "lb2"} {
+		s.untilMembers(lb, map[string]string{"lb1": "alive", "lb2": "alive"})
+		s.untilOverridden(lb, addrs[0], "")
+	}
+	socket, err := s.hosts["lb1"].File("/run/tandem/control.sock")
+	s.must(err)
+	c := http.Client{Timeout: patience, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", socket)
+	}}}
+	defer c.CloseIdleConnections()
+	for _, addr := range addrs {
+		resp, err := c.Post("http://lb1/v1/backend", "application/json", strings.NewReader(fmt.Sprintf(`{"backend": %q, "state": "drain"}`, addr)))
+		s.must(err)
+		out, err := io.ReadAll(resp.Body)
+		if resp.Body.Close(); !strings.Contains(string(out), "lb2 did the same") {
+			t.Fatalf("%s: %s, %v", addr, out, err)
+		}
+	}
+	s.restart("lb2")
+	s.until("lb2 has all overrides again", func() (bool, string) {
+		var st json.RawMessage
+		err := s.getJSON("lb2", "/v1/status", &st)
+		n := strings.Count(string(st), `"by_hand"`)
+		return n == len(addrs), fmt.Sprint(n, err)
+	})
+}
+
+func (s *site) needReleased(released string) string {
+	s.t.Helper()
+	old := releasedBinary(released)
+	if old == "" {
+		s.t.Skip("the released versions are built only together with TestThisVersionAndTheReleasedOneAreAPair")
+	}
+	return old
+}

@@ -1,0 +1,275 @@
+package e2e
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/forward/conntrack"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// copiesConf translates port 3000 of both VIPs to port 4000 of web1.
+const copiesConf = `
+[[vip]]
+address = "fd42::42"
+[[frontend]]
+listen = ":3000"
+mode = "nat"
+pool = "pushers"
+idle_timeout = "10m"
+[pool.pushers]
+backends = ["192.168.42.21:4000 nocheck", "[fd42::15]:4000 nocheck"]
+`
+
+// pushed is a connection or a flow of datagrams on which only the server speaks. A balancer cannot rebuild its entry from
+// the server's packets, so it lives only as long as the active has the entry.
+type pushed struct {
+	client net.Conn
+	send   func([]byte) error
+	close  func() error // at the server; nil for datagrams
+}
+
+// pushSite is a site with such connections.
+type pushSite struct {
+	*site
+	tcp   map[netip.Addr]net.Listener // by VIP
+	udp   map[netip.Addr]net.PacketConn
+	open  []pushed
+	round byte
+}
+
+func newPushSite(t *testing.T) *pushSite {
+	testenv.ForCI(t)
+	s := &pushSite{site: newSite(t), tcp: map[netip.Addr]net.Listener{}, udp: map[netip.Addr]net.PacketConn{}}
+	s.conf = pairConf("") + copiesConf
+	for i, v := range []netip.Addr{vip, vip6} {
+		at := netip.AddrPortFrom(place("web1").Addrs[i].Addr(), 4000)
+		l, err := s.hosts["web1"].Listen("tcp", at)
+		s.must(err)
+		p, err := s.hosts["web1"].ListenPacket("udp", at)
+		s.must(err)
+		t.Cleanup(func() { l.Close(); p.Close() })
+		s.tcp[v], s.udp[v] = l, p
+	}
+	return s
+}
+
+// boot starts a balancer on a host that forwards IPv6, which Tandem cannot turn on by itself with every kernel.
+func (s *pushSite) boot(lb string) {
+	s.t.Helper()
+	s.must(s.hosts[lb].Do(func() error { return os.WriteFile("/proc/sys/net/ipv6/conf/all/forwarding", []byte("1"), 0) }))
+	s.startLB(lb)
+}
+
+// connect opens n connections and n flows to each VIP.
+func (s *pushSite) connect(n int) {
+	s.t.Helper()
+	for _, v := range []netip.Addr{vip, vip6} {
+		for range n {
+			var client net.Conn
+			s.until("a client connects", func() (bool, string) {
+				var err error
+				client, err = s.client.Dial(s.t.Context(), "tcp", netip.AddrPortFrom(v, 3000))
+				return err == nil, fmt.Sprint(err)
+			})
+			s.must(s.tcp[v].(*net.TCPListener).SetDeadline(time.Now().Add(patience)))
+			server, err := s.tcp[v].Accept()
+			s.must(err)
+			s.must(client.(*net.TCPConn).SetKeepAlive(false)) // a probe would rebuild the entry
+			datagrams, err := s.client.Dial(s.t.Context(), "udp", netip.AddrPortFrom(v, 3000))
+			s.must(err)
+			s.t.Cleanup(func() { client.Close(); server.Close(); datagrams.Close() })
+			var from net.Addr
+			s.until("a datagram arrives", func() (bool, string) {
+				name := []byte(datagrams.LocalAddr().String())
+				datagrams.Write(name)
+				s.udp[v].SetReadDeadline(time.Now().Add(time.Second))
+				for got := make([]byte, 100); ; {
+					n, addr, err := s.udp[v].ReadFrom(got)
+					if from = addr; err != nil || bytes.Equal(got[:n], name) {
+						return err == nil, fmt.Sprint(err)
+					}
+				}
+			})
+			s.open = append(s.open,
+				pushed{client, func(b []byte) error { _, err := server.Write(b); return err }, server.Close},
+				pushed{datagrams, func(b []byte) error { _, err := s.udp[v].WriteTo(b, from); return err }, nil})
+		}
+	}
+}
+
+// push makes the server speak on all of them. A connection gets more than a window, so that a balancer which has not seen
+// it no longer knows where the window is.
+func (s *pushSite) push(when string) {
+	s.t.Helper()
+	s.round++
+	for i, p := range s.open {
+		if p.close == nil {
+			s.until(fmt.Sprintf("flow %d gets a datagram %s", i, when), func() (bool, string) {
+				s.must(p.send([]byte{s.round}))
+				p.client.SetReadDeadline(time.Now().Add(200 * time.Millisecond))
+				got := []byte{0}
+				_, err := p.client.Read(got)
+				return err == nil && got[0] == s.round, fmt.Sprint(got, err)
+			})
+			continue
+		}
+		want := bytes.Repeat([]byte{s.round}, 1<<20)
+		go p.send(want) // a failure shows at the client
+		got := make([]byte, len(want))
+		p.client.SetReadDeadline(time.Now().Add(patience))
+		if _, err := io.ReadFull(p.client, got); err != nil || !bytes.Equal(got, want) {
+			s.t.Fatalf("connection %d to %v is lost %s: %v", i, p.client.RemoteAddr(), when, err)
+		}
+	}
+}
+
+// copiesStatus is what a balancer says of its copies.
+type copiesStatus struct {
+	State       string
+	CannotServe string `json:"cannot_serve"`
+	Copies      struct {
+		InStep  bool `json:"in_step"`
+		Entries int
+		Failed  uint64
+	}
+}
+
+func (s *pushSite) copiesOn(lb string) (copiesStatus, error) {
+	var st struct{ Groups []copiesStatus }
+	if err := s.getJSON(lb, "/v1/status", &st); err != nil || len(st.Groups) != 1 {
+		return copiesStatus{}, fmt.Errorf("%+v, %v", st, err)
+	}
+	return st.Groups[0], nil
+}
+
+// untilCopied waits until one balancer is a standby that is ready and has a copy of exactly what is open, and returns both.
+func (s *pushSite) untilCopied() (active, standby string) {
+	s.t.Helper()
+	s.until(fmt.Sprintf("the standby has %d copies", len(s.open)), func() (bool, string) {
+		active = s.untilOwnedBy("")
+		st, err := s.copiesOn(other(active))
+		c := st.Copies
+		return st.State == "backup" && st.CannotServe == "" && c.InStep && c.Entries == len(s.open) && c.Failed == 0, fmt.Sprintf("%+v, %v", st, err)
+	})
+	return active, other(active)
+}
+
+func TestCopiedConnectionsSurviveFailoversThereAndBack(t *testing.T) {
+	s := newPushSite(t)
+	s.boot("lb1")
+	s.untilOwnedBy("lb1")
+	s.connect(3) // these reach lb2 with the whole table
+	s.boot("lb2")
+	for range 2 {
+		s.untilCopied()
+		s.connect(1) // these reach the standby one by one
+		active, _ := s.untilCopied()
+		s.power(active, false)
+		s.push("after a power loss")
+		s.power(active, true)
+		s.boot(active)
+	}
+	for range 2 { // the former active keeps its entries, with the windows of that time
+		s.untilCopied()
+		s.connect(1)
+		active, standby := s.untilCopied()
+		s.until("the VIP is handed over", func() (bool, string) {
+			out, err := s.tandem(active, "handover", "--to", standby)
+			return err == nil || s.net.Owner() == standby, fmt.Sprint(out, err)
+		})
+		s.untilOwnedBy(standby)
+		s.push("after a planned switch")
+	}
+	s.until("the active says that its peer is in step", func() (bool, string) {
+		active, standby := s.untilCopied()
+		out, err := s.tandem(active, "status")
+		return strings.Contains(out, fmt.Sprintf("copies on %s: in step, %d connections", standby, len(s.open))), fmt.Sprint(out, err)
+	})
+}
+
+// closeOne ends the first TCP connection in good order.
+func (s *pushSite) closeOne() {
+	s.t.Helper()
+	for i, p := range s.open {
+		if p.close != nil {
+			s.must(p.close())
+			p.client.SetReadDeadline(time.Now().Add(patience))
+			_, err := io.ReadAll(p.client)
+			s.must(err)
+			s.must(p.client.Close())
+			s.open = append(s.open[:i], s.open[i+1:]...)
+			return
+		}
+	}
+}
+
+// translated returns the states of the translated entries in a balancer's kernel.
+func (s *site) translated(lb string) map[conntrack.Flow]conntrack.State {
+	s.t.Helper()
+	states := map[conntrack.Flow]conntrack.State{}
+	s.must(s.hosts[lb].Do(func() error {
+		table, err := conntrack.Open()
+		if err != nil {
+			return err
+		}
+		defer table.Close()
+		return table.List(func(e conntrack.Entry) { states[e.Flow] = e.State })
+	}))
+	return states
+}
+
+// untilCopiedFrom waits until the standbys have the TCP connections that the active has now, unless those end. One that is
+// younger than its copy does not survive a takeover if only its server speaks.
+func (s *site) untilCopiedFrom(active string, standbys ...string) {
+	s.t.Helper()
+	open := s.translated(active)
+	for _, lb := range standbys {
+		s.until(lb+" has copied the open connections", func() (bool, string) {
+			copies, originals := s.translated(lb), s.translated(active)
+			for flow := range open {
+				if originals[flow] == conntrack.Established && copies[flow] != conntrack.Established {
+					return false, fmt.Sprintf("it lacks %+v", flow)
+				}
+			}
+			return true, ""
+		})
+	}
+}
+
+func TestAStandbyThatWasAwayCatchesUpWithTheConnections(t *testing.T) {
+	s := newPushSite(t)
+	s.boot("lb1")
+	s.boot("lb2")
+	var active, standby string
+	untilInKernel := func() {
+		t.Helper()
+		s.until("the standby's kernel has what is open, and no more", func() (bool, string) {
+			active, standby = s.untilCopied()
+			n := len(s.translated(standby))
+			return n == len(s.open), fmt.Sprint(n, " entries")
+		})
+	}
+	untilInKernel()
+	s.connect(3)
+	untilInKernel()
+	s.closeOne()
+	untilInKernel()
+
+	s.signal(standby, syscall.SIGKILL) // its kernel keeps the copies
+	s.ended(standby)
+	s.closeOne()
+	s.connect(1)
+	s.boot(standby)
+	untilInKernel()
+	s.power(active, false)
+	s.push("after a power loss")
+}

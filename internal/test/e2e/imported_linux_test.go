@@ -1,0 +1,187 @@
+package e2e
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// startImported starts both balancers with what 'tandem import' makes of a keepalived.conf. lb1 has the higher priority.
+func (s *site) startImported(dir, old string) {
+	s.t.Helper()
+	file := filepath.Join(dir, "keepalived.conf")
+	write(s.t, file, old)
+	conf := s.run("lb1", "import", "--node", "lb1", file)
+	if !strings.Contains(conf, "[cluster]\n") {
+		conf += "[cluster]\n"
+	}
+	for _, lb := range balancers {
+		s.configured(lb, conf)
+	}
+}
+
+// keepalived has no proxy, opens no TCP port, and leaves the VIP somewhere whatever scripts with a weight say.
+func TestAnImportedAddressBehavesAsUnderKeepalived(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	dir := openDir(t)
+	for _, lb := range balancers {
+		s.start(lb, "webapp", "--listen", ":1936", "--name", lb)
+	}
+	s.startImported(dir, strings.ReplaceAll(`
+vrrp_script one {
+  script "/bin/false"
+  weight -2
+}
+vrrp_script two {
+  script "/bin/false"
+  weight -2
+}
+vrrp_instance db {
+  interface eth0
+  virtual_router_id 7
+  priority 150
+  virtual_ipaddress {
+    192.168.42.42
+  }
+  virtual_routes {
+    10.8.0.0/16 gw 192.168.42.21
+  }
+  track_script {
+    one
+    two
+  }
+  notify_backup "/bin/touch DIR/backup-$TANDEM_NODE"
+}
+`, "DIR", dir))
+	s.untilStates("active", "backup")
+	s.untilRoutes("lb1", "10.8.0.0/16 via 192.168.42.21")
+	notified := filepath.Join(dir, "backup-lb1")
+	exists := func() (bool, string) { _, err := os.Stat(notified); return err == nil, fmt.Sprint(err) }
+	s.until("notify_backup has run at the start", exists)
+	s.must(os.Remove(notified))
+
+	s.run("lb1", "maint", "on")
+	s.until("notify_backup has run", exists)
+	s.until("lb1 has given the address up", func() (bool, string) { return !s.holds("lb1"), "it has it" })
+	s.run("lb1", "maint", "off")
+	s.untilHeard("lb1", "backup")
+	s.signal("lb2", syscall.SIGTERM)
+	s.must(s.ended("lb2"))
+	s.untilOwnedBy("lb1")
+}
+
+// With lb_kind DR the servers have the VIP themselves, and see the client's address.
+func TestAnImportedVirtualServerKeepsTheClientsAddress(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	var listener net.Listener
+	s.must(s.hosts["web1"].Do(func() (err error) {
+		for name, value := range map[string]string{"arp_ignore": "1", "arp_announce": "2"} {
+			if err := os.WriteFile("/proc/sys/net/ipv4/conf/all/"+name, []byte(value), 0); err != nil {
+				return err
+			}
+		}
+		listener, err = net.Listen("tcp4", ":3000")
+		return err
+	}))
+	s.ip("web1", "address add 192.168.42.42/32 dev lo")
+	server := http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("X-Served-By", r.RemoteAddr) })}
+	go server.Serve(listener)
+	defer server.Close()
+	s.startImported(t.TempDir(), `
+vrrp_instance web {
+  interface eth0
+  virtual_router_id 7
+  priority 150
+  virtual_ipaddress {
+    192.168.42.42
+  }
+}
+virtual_server 192.168.42.42 3000 {
+  lb_kind DR
+  protocol TCP
+  real_server 192.168.42.21 3000 {
+    TCP_CHECK {
+    }
+  }
+}
+`)
+	s.untilStates("active", "backup")
+	s.checkClientsKeepAddressAndConnection()
+}
+
+// With lb_kind NAT the server is on a network of its own, whose gateway moves with the VIP. It sees the client's address.
+func TestAnImportedNATDirectorKeepsTheClientsAddressAndItsConnections(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSiteOn(t, lab.Config{Segments: []string{"lan", "back"}})
+	for _, host := range []string{"lb1", "lb2", "web1"} {
+		s.must(s.hosts[host].Attach("back", netip.MustParsePrefix(fmt.Sprintf("10.1.0.%d/24", numbers[host]))))
+	}
+	s.ip("web1", "address flush dev eth0")
+	s.ip("web1", "route add default via 10.1.0.1")
+	listener, err := s.hosts["web1"].Listen("tcp", netip.MustParseAddrPort("10.1.0.21:8080"))
+	s.must(err)
+	server := http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("X-Served-By", r.RemoteAddr) })}
+	go server.Serve(listener)
+	defer server.Close()
+	s.startImported(t.TempDir(), `
+vrrp_sync_group director {
+  group {
+    back
+    front
+  }
+}
+vrrp_instance back {
+  interface eth1
+  priority 150
+  virtual_ipaddress {
+    10.1.0.1/24
+  }
+}
+vrrp_instance front {
+  interface eth0
+  priority 150
+  virtual_ipaddress {
+    192.168.42.42/24
+  }
+}
+virtual_server 192.168.42.42 3000 {
+  lb_kind NAT
+  protocol TCP
+  persistence_timeout 50
+  real_server 10.1.0.21 8080 {
+    TCP_CHECK {
+    }
+  }
+}
+`)
+	s.untilStates("active", "backup")
+	s.untilBothServe()
+	s.checkClientsKeepAddressAndConnection()
+}
+
+// checkClientsKeepAddressAndConnection fails unless the server sees its clients' own addresses, and their connections outlive
+// lb1, which must be active.
+func (s *site) checkClientsKeepAddressAndConnection() {
+	s.t.Helper()
+	s.untilForwarded(1)
+	conns := s.openForwarded(2)
+	for _, c := range conns {
+		if c.by != c.LocalAddr().String() {
+			s.t.Errorf("the server sees %s, and the client is %s", c.by, c.LocalAddr())
+		}
+	}
+	s.power("lb1", false)
+	s.untilState("lb2", "active")
+	s.checkForwarded(conns)
+}

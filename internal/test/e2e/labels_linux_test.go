@@ -1,0 +1,280 @@
+package e2e
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/acmetest"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// dockerHost stands for the Docker engine of a host, whose containers use the host's network.
+type dockerHost struct {
+	s      *site
+	host   string
+	events chan string
+
+	mu         sync.Mutex
+	containers map[string]map[string]string // labels by name
+}
+
+// dockerHost starts such an engine, and an agent that follows it.
+func (s *site) dockerHost(host, gossip string) *dockerHost {
+	d := &dockerHost{s: s, host: host, events: make(chan string, 100), containers: map[string]map[string]string{}}
+	socket := filepath.Join(s.t.TempDir(), "d.sock")
+	l, err := net.Listen("unix", socket)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	server := &http.Server{Handler: d}
+	go server.Serve(l)
+	s.t.Cleanup(func() { server.Close() })
+	s.start(host, "agent", "--docker="+socket, "--name", host, "--gossip-key-file", gossip, "--join", "192.168.42.11,192.168.42.12")
+	return d
+}
+
+func (d *dockerHost) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	for strings.HasSuffix(r.URL.Path, "/events") {
+		w.(http.Flusher).Flush()
+		select {
+		case ev := <-d.events:
+			fmt.Fprintln(w, ev)
+		case <-r.Context().Done():
+			return
+		}
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	var answer any = struct{}{}
+	if _, name, ok := strings.Cut(r.URL.Path, "/containers/"); name == "json" {
+		list := []any{}
+		for name, labels := range d.containers {
+			list = append(list, map[string]any{"Id": name, "Labels": labels})
+		}
+		answer = list
+	} else if name = strings.TrimSuffix(name, "/json"); ok {
+		answer = map[string]any{
+			"Id": name, "Name": name, "State": map[string]any{"Running": d.containers[name] != nil},
+			"HostConfig": map[string]any{"NetworkMode": "host"}, "Config": map[string]any{"Labels": d.containers[name]},
+		}
+	}
+	json.NewEncoder(w).Encode(answer)
+}
+
+// run starts a container with a label on each line, without "traefik.http." in front. No lines end it.
+func (d *dockerHost) run(name, lines string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.containers, name)
+	for line := range strings.Lines(strings.ReplaceAll(lines, "'", "`")) {
+		if d.containers[name] == nil {
+			d.containers[name] = map[string]string{}
+		}
+		label, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+		d.containers[name]["traefik.http."+label] = value
+	}
+	d.events <- fmt.Sprintf(`{"Type": "container", "Action": %q, "Actor": {"ID": %q}}`, map[bool]string{true: "die", false: "start"}[lines == ""], name)
+}
+
+// listen serves ports of the host. A response has the port, the path and the user. The path /verify is a sign-in service.
+func (d *dockerHost) listen(ports ...uint16) {
+	for _, port := range ports {
+		l, err := d.s.hosts[d.host].Listen("tcp", netip.AddrPortFrom(netip.IPv4Unspecified(), port))
+		if err != nil {
+			d.s.t.Fatal(err)
+		}
+		server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.URL.Path != "/verify":
+				fmt.Fprint(w, port, " ", r.URL.Path, " ", r.Header.Get("Remote-User"))
+			case r.Header.Get("Cookie") == "":
+				w.WriteHeader(http.StatusUnauthorized)
+			default:
+				w.Header().Set("Remote-User", "ann")
+			}
+		})}
+		go server.Serve(l)
+		d.s.t.Cleanup(func() { server.Close() })
+	}
+}
+
+// visit requests "URL [Header:value]" at an address, and returns the status with the body or the target of a redirect.
+func (s *site) visit(at netip.Addr, trust *tls.Config, request string) string {
+	url, header, _ := strings.Cut(request, " ")
+	r, err := http.NewRequest(http.MethodGet, url, nil)
+	if err != nil {
+		return err.Error()
+	}
+	if name, value, ok := strings.Cut(header, ":"); ok {
+		r.Header.Set(name, value)
+	}
+	c := http.Client{
+		Timeout: loadTimeout, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: trust, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return s.client.Dial(ctx, "tcp", netip.AddrPortFrom(at, map[string]uint16{"http": 80, "https": 443}[r.URL.Scheme]))
+		}},
+	}
+	resp, err := c.Do(r)
+	if err != nil {
+		return err.Error()
+	}
+	defer resp.Body.Close()
+	body, _ := io.ReadAll(resp.Body)
+	if resp.StatusCode != http.StatusOK {
+		body = []byte(resp.Header.Get("Location"))
+	}
+	return strings.TrimSpace(fmt.Sprint(resp.StatusCode, " ", string(body)))
+}
+
+func (s *site) untilVisited(at netip.Addr, trust *tls.Config, want map[string]string) {
+	s.t.Helper()
+	for request, answer := range want {
+		s.until(fmt.Sprintf("%s at %v gives %s", request, at, answer), func() (bool, string) { got := s.visit(at, trust, request); return got == answer, got })
+	}
+}
+
+var bothBalancers = []netip.Addr{netip.MustParseAddr("192.168.42.11"), netip.MustParseAddr("192.168.42.12")}
+
+const (
+	twoServices = `routers.s3.rule=Host('s3.example.com') || Host('bank.example.org')
+		routers.s3.service=s3
+		routers.s3.tls.certresolver=le
+		routers.console.rule=Host('s3.example.com') && PathPrefix('/console')
+		routers.console.service=console
+		routers.console.tls=true
+		routers.console.priority=100
+		routers.console.middlewares=lan,password,strip
+		routers.up.rule=Host('s3.example.com')
+		routers.up.service=s3
+		routers.up.middlewares=up
+		middlewares.up.redirectscheme.scheme=https
+		middlewares.lan.ipallowlist.sourcerange=192.168.42.0/24
+		middlewares.password.basicauth.users=test:$apr1$H6uskkkW$IgXLP6ewTrSuBkTrqE8wj/
+		middlewares.strip.stripprefix.prefixes=/console
+		services.s3.loadbalancer.server.port=9000
+		services.s3.loadbalancer.sticky.cookie=true
+		services.console.loadbalancer.server.port=9001`
+	testPassword = " Authorization:Basic dGVzdDp0ZXN0"
+)
+
+func TestTraefiksLabelsAreEnoughOnBothBalancers(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	dir := s.authority()
+	gossip := s.keyed("", "")
+	conf := func(lb, hosts string) {
+		write(t, filepath.Join(dir, lb+".toml"), strings.Replace(s.conf, "pool = \"web\"\n[pool.web]", "label_hosts = "+hosts, 1)+fmt.Sprintf(`
+[[frontend.rule]]
+host = ["own.example.com"]
+status = 204
+[[frontend]]
+listen = ":443"
+label_hosts = ["*.example.com"]
+[frontend.tls]
+[control]
+state_dir = %q
+[acme]
+directory = "https://%s:14000%s"
+ca_file = %q
+`, filepath.Join(dir, lb), authorityAddr, acmetest.DirectoryPath, filepath.Join(dir, "own.pem")))
+	}
+	for _, lb := range []string{"lb1", "lb2"} {
+		conf(lb, `["*.example.com"]`)
+		s.start(lb, "lb", "--config", filepath.Join(dir, lb+".toml"))
+	}
+	one, two := s.dockerHost("web1", gossip), s.dockerHost("web2", gossip)
+	one.listen(9000, 9001, 9091)
+	two.listen(80)
+	one.run("store", twoServices)
+	one.run("signin", "services.signin.loadbalancer.server.port=9091\nmiddlewares.in.forwardauth.address=http://signin:9091/verify\nmiddlewares.in.forwardauth.authResponseHeaders=Remote-User")
+	two.run("wiki", `routers.wiki.rule=Host('wiki.example.com') || Host('own.example.com')
+		routers.wiki.middlewares=in
+		routers.far.rule=Host('far.example.com')
+		routers.far.middlewares=far
+		middlewares.far.ipallowlist.sourcerange=10.0.0.0/8
+		services.wiki.loadbalancer.server.port=80`)
+	two.run("vault", "routers.vault.rule=Host('vault.example.com')\nrouters.vault.middlewares=d\nmiddlewares.d.digestauth.users=a:b:c\nservices.vault.loadbalancer.server.port=80")
+	trust := trusting(t, dir, "")
+	want := map[string]string{
+		"http://s3.example.com/a?b": "302 https://s3.example.com/a?b", "https://s3.example.com/a": "200 9000 /a",
+		"https://s3.example.com/console/a": "401", "https://s3.example.com/console/a" + testPassword: "200 9001 /a",
+		"http://wiki.example.com/ Remote-User:root": "401", "http://wiki.example.com/ Cookie:a=b": "200 80 / ann",
+		"http://far.example.com/": "403", "http://own.example.com/": "204", "http://vault.example.com/": "404",
+		"http://bank.example.org/": "404",
+	}
+	for i, at := range bothBalancers {
+		s.untilVisited(at, trust, want)
+		s.until("the status says why a container has no route", func() (bool, string) {
+			out := s.run(fmt.Sprint("lb", i+1), "status")
+			return strings.Contains(out, "labels of web2-vault: it gets no route: router vault: middleware d: Tandem has no middleware digestauth"), out
+		})
+	}
+	if out := s.run("lb1", "route", "http://far.example.com/", "--from", "192.0.2.1"); !strings.Contains(out, "403") {
+		t.Errorf("tandem route says: %s", out)
+	}
+	s.run("lb1", "maint", "web1-store:9000")
+	s.untilVisited(bothBalancers[1], trust, map[string]string{"https://s3.example.com/a": "503"})
+	s.run("lb1", "ready", "web1-store:9000")
+	s.untilVisited(bothBalancers[0], trust, want)
+
+	// A new control process, a new proxy and a reload keep the routes.
+	kept := func(what string, done func() bool) {
+		s.until(what, func() (bool, string) {
+			if got := s.visit(bothBalancers[0], trust, "https://s3.example.com/console/a"); got != "401" {
+				t.Fatalf("until %s: %s", what, got)
+			}
+			return done(), ""
+		})
+	}
+	s.each("lb1", func(pid int, args []string) {
+		if args[1] == "control" {
+			syscall.Kill(pid, syscall.SIGKILL)
+		}
+	})
+	two.run("late", "routers.late.rule=Host('late.example.com')\nservices.late.loadbalancer.server.port=80")
+	kept("a new control process adds a route", func() bool { return s.visit(bothBalancers[0], nil, "http://late.example.com/") == "200 80 /" })
+	s.run("lb1", "reload", "--proxy")
+	conf("lb1", `["wiki.example.com"]`)
+	s.run("lb1", "reload")
+	kept("a reload takes a host away", func() bool { return s.visit(bothBalancers[0], nil, "http://late.example.com/") == "404" })
+	conf("lb1", `["*.example.com"]`)
+	s.run("lb1", "reload")
+
+	active := s.untilOwnedBy("")
+	s.power(active, false)
+	s.untilOwnedBy(other(active))
+	s.untilVisited(vip, trust, want)
+	if finished, _ := os.ReadFile(filepath.Join(dir, "finished")); string(finished) != "one\n" {
+		t.Errorf("orders: %q, want one", finished)
+	}
+	one.run("signin", "")
+	s.untilVisited(vip, trust, map[string]string{"http://wiki.example.com/ Cookie:a=b": "404"})
+}
+
+// A released balancer routes by its file, and finds the services of the labels in its pools.
+func TestThisVersionAndTheReleasedOneAreAPairForLabels(t *testing.T) {
+	s := newSite(t)
+	s.exes = map[string]string{"lb1": s.needReleased(releases[len(releases)-1])}
+	gossip := s.keyed("", "")
+	s.conf = strings.ReplaceAll(s.conf, "web", "s3")
+	s.startLB("lb1")
+	s.conf = strings.Replace(s.conf, `pool = "s3"`, "pool = \"s3\"\nlabel_hosts = [\"*.example.com\"]", 1)
+	s.startLB("lb2")
+	d := s.dockerHost("web1", gossip)
+	d.listen(9000, 9001)
+	d.run("store", twoServices)
+	s.untilVisited(bothBalancers[0], nil, map[string]string{"http://s3.example.com/": "200 9000 /"})
+	s.untilVisited(bothBalancers[1], nil, map[string]string{"http://s3.example.com/": "302 https://s3.example.com/", "http://other.example.org/": "200 9000 /"})
+}

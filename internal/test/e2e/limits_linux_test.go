@@ -1,0 +1,212 @@
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// limitedFrontend has limits of each kind that hardly refill during a test. /probe has a large one, with which a test can
+// wait for counts to arrive.
+const limitedFrontend = `
+[[frontend]]
+listen = ":81"
+pool = "web"
+source_rate = "3/h"
+[[frontend]]
+listen = ":82"
+pool = "web"
+[[frontend.rule]]
+path = ["/rule"]
+pool = "web"
+source_rate = "3/h"
+[[frontend.filter]]
+path = ["/filter"]
+source_rate = "3/h"
+[[frontend.filter]]
+path = ["/probe"]
+source_rate = "1/h burst 200"
+[[frontend.filter]]
+path = ["/quick"]
+source_rate = "20/s"
+[[frontend]]
+listen = ":83"
+pool = "web"
+source_maxconn = 3
+`
+
+var slowLimits = map[string]uint16{"/": 81, "/rule": 82, "/filter": 82}
+
+func addressOf(host string, port uint16) netip.AddrPort {
+	return netip.AddrPortFrom(place(host).Addrs[0].Addr(), port)
+}
+
+// admitted asks once, and returns the open connection unless the answer is a 429. It waits for a balancer that starts.
+func (s *site) admitted(at netip.AddrPort, path string) (c net.Conn) {
+	s.t.Helper()
+	s.until(fmt.Sprint(at, " answers"), func() (bool, string) {
+		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+		defer cancel()
+		var err error
+		if c, err = s.client.Dial(ctx, "tcp", at); err != nil {
+			return false, err.Error()
+		}
+		c.SetDeadline(time.Now().Add(loadTimeout))
+		fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: www\r\n\r\n", path)
+		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+		if err != nil || resp.StatusCode == http.StatusTooManyRequests {
+			c.Close()
+			c = nil
+		}
+		return err == nil, fmt.Sprint(err)
+	})
+	return c
+}
+
+// allowedAt counts the requests that are allowed before the first is refused.
+func (s *site) allowedAt(at netip.AddrPort, path string, pause time.Duration) (n int) {
+	s.t.Helper()
+	for c := s.admitted(at, path); c != nil && n < 1000; c = s.admitted(at, path) {
+		c.Close()
+		n++
+		time.Sleep(pause)
+	}
+	return n
+}
+
+// stillRefused checks that a balancer knows that the client has used up all slow limits.
+func (s *site) stillRefused(when string, addr netip.Addr) {
+	s.t.Helper()
+	if n := s.allowedAt(netip.AddrPortFrom(addr, 82), "/probe", 200*time.Millisecond); n >= 200 {
+		s.t.Fatalf("%s, the client got its whole burst again", when)
+	}
+	for path, port := range slowLimits {
+		if n := s.allowedAt(netip.AddrPortFrom(addr, port), path, 0); n > 0 {
+			s.t.Errorf("%s, %d more requests for %s were allowed", when, n, path)
+		}
+	}
+}
+
+func (s *site) useUpLimits(host string) {
+	s.t.Helper()
+	for path, port := range slowLimits {
+		if n := s.allowedAt(addressOf(host, port), path, 0); n != 3 {
+			s.t.Fatalf("%s allowed %d requests for %s, want 3", host, n, path)
+		}
+	}
+	time.Sleep(time.Second) // so that the counts of /probe arrive last
+	s.allowedAt(addressOf(host, 82), "/probe", 0)
+}
+
+func TestLimitsBySourceSurviveAFailoverAndNewProcesses(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	s.conf = s.keyedConf(key('a')) + limitedFrontend
+	s.startLB("lb1", "lb2")
+	s.startApp("web1", "web2")
+	s.untilPeerFit("lb1")
+	s.untilPeerFit("lb2")
+	first := s.untilOwnedBy("")
+	second := other(first)
+	s.useUpLimits(first)
+	s.stillRefused("at the backup", addressOf(second, 0).Addr())
+
+	s.power(first, false)
+	s.untilOwnedBy(second)
+	s.stillRefused("after a failover", vip)
+
+	replace := func() {
+		s.untilTold(second, "reload --proxy", "was replaced")
+		s.until("the old proxy has ended", func() (bool, string) { all := s.proxyProcesses(second); return len(all) == 1, fmt.Sprint(all) })
+	}
+	replace()
+	s.stillRefused("with a new proxy", vip)
+	s.kill(s.process(second, "proxy"))
+	s.stillRefused("after a crash of the proxy", vip)
+	s.kill(s.process(second, "control"))
+	s.untilPeerFit(second)
+	replace()
+	s.stillRefused("after a crash of control, with a new proxy", vip)
+
+	s.power(first, true)
+	s.startLB(first)
+	s.stillRefused("at a balancer that has returned", addressOf(first, 0).Addr())
+}
+
+// withoutVIP is the configuration of balancers that all get clients at their own addresses.
+func withoutVIP(s *site, balancerKey string) string {
+	return strings.Replace(s.keyedConf(balancerKey), "[[vip]]\naddress = \"192.168.42.42\"\n", "", 1) + limitedFrontend
+}
+
+func TestBalancersThatCarryTogetherKeepOneLimit(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	s.conf = withoutVIP(s, key('a'))
+	s.startLB("lb1", "lb2")
+	s.untilMembers("lb1", map[string]string{"lb1": "alive", "lb2": "alive"})
+	s.until("both together allow what one would, within the stated error", func() (bool, string) {
+		began, allowed := time.Now(), 0
+		for i := range 600 {
+			if c := s.admitted(addressOf(balancers[i%2], 82), "/quick"); c != nil {
+				c.Close()
+				allowed++
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+		took := time.Since(began).Seconds()
+		least, most := 20*(took-2), 20+20*(took+1)+20+20*0.5
+		t.Logf("%d requests allowed in %.1f s; one balancer would allow %.0f, and two that count alone twice that", allowed, took, 20+20*took)
+		return least <= float64(allowed) && float64(allowed) <= most, fmt.Sprintf("%d requests, want %.0f to %.0f", allowed, least, most)
+	})
+
+	s.until("connections at one count at the other, until they end", func() (bool, string) {
+		var held []net.Conn
+		release := func() {
+			for _, c := range held {
+				c.Close()
+			}
+		}
+		defer release()
+		for range 3 {
+			c := s.admitted(addressOf("lb1", 83), "/")
+			if c == nil {
+				return false, "lb1 refuses"
+			}
+			held = append(held, c)
+		}
+		if n := s.allowedAt(addressOf("lb2", 83), "/", 20*time.Millisecond); n >= 1000 {
+			return false, "lb2 allows a fourth connection"
+		}
+		release()
+		s.until("lb2 allows a connection again", func() (bool, string) {
+			c := s.admitted(addressOf("lb2", 83), "/")
+			return c != nil && c.Close() == nil, "it is refused"
+		})
+		return true, ""
+	})
+}
+
+func TestAMemberWithoutTheBalancerKeyUsesUpNobodysLimit(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	s.configured("lb1", withoutVIP(s, key('a')))
+	s.configured("lb2", withoutVIP(s, key('b'))+"[log]\nlevel = \"debug\"\n")
+	s.useUpLimits("lb2")
+	s.until("lb1 has refused the counts of lb2", func() (bool, string) {
+		for _, line := range s.logs["lb2"].Last(300) {
+			if strings.Contains(line, "counts of limits by source not sent") && strings.Contains(line, "needs a signature") {
+				return true, ""
+			}
+		}
+		return false, "lb2 has not logged that"
+	})
+	s.useUpLimits("lb1")
+}

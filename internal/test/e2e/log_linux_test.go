@@ -1,0 +1,174 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tandem-lb/tandem/internal/lab"
+	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+)
+
+// logPipe is a balancer's standard error. Its reader can stall, as a log driver does.
+type logPipe struct {
+	r, w   *os.File
+	tail   *testsite.Tail
+	copied chan struct{}
+}
+
+const pipeSize = 4096
+
+// startLogged starts tandem with a pipe as its standard output and error.
+func (s *site) startLogged(host string, args ...string) *logPipe {
+	s.t.Helper()
+	r, w, err := os.Pipe()
+	if err == nil {
+		_, err = unix.FcntlInt(w.Fd(), unix.F_SETPIPE_SZ, pipeSize)
+	}
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(func() { r.Close(); w.Close() })
+	p := &logPipe{r: r, w: w, tail: new(testsite.Tail)}
+	s.logs[host] = p.tail
+	p.resume()
+	if s.procs[host], err = s.hosts[host].Start(lab.Command{Path: s.exe(host), Args: args, Stdout: w, Stderr: w}); err != nil {
+		s.t.Fatal(err)
+	}
+	return p
+}
+
+func (p *logPipe) resume() {
+	p.r.SetReadDeadline(time.Time{})
+	p.copied = make(chan struct{})
+	go func() {
+		defer close(p.copied)
+		io.Copy(p.tail, p.r)
+	}()
+}
+
+// stall stops the reader, and returns when the pipe is full.
+func (s *site) stall(p *logPipe) {
+	p.r.SetReadDeadline(time.Unix(1, 0))
+	<-p.copied
+	go func() {
+		for range pipeSize {
+			p.w.WriteString("\n")
+		}
+	}()
+	s.until("the pipe is full", func() (bool, string) {
+		n, err := unix.IoctlGetInt(int(p.w.Fd()), unix.TIOCINQ)
+		return n == pipeSize, fmt.Sprint(n, err)
+	})
+}
+
+func TestAFullLogPipeStopsNothing(t *testing.T) {
+	s := newSite(t)
+	path := filepath.Join(t.TempDir(), "tandem.toml")
+	if err := os.WriteFile(path, []byte(pairConf("")+`backends = ["192.168.42.21:3000", "192.168.42.22:3000"]`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	app := func(host string) { s.start(host, "webapp", "--name", host) }
+	app("web1")
+	app("web2")
+	pipes := map[string]*logPipe{}
+	for _, lb := range balancers {
+		pipes[lb] = s.startLogged(lb, "lb", "--config", path)
+	}
+	s.untilServedBy("web1", "web2")
+	active := s.untilOwnedBy("")
+	s.untilFit(other(active))
+	for _, p := range pipes {
+		s.stall(p)
+	}
+	began := time.Now()
+	var st struct {
+		Config    struct{ Loaded, Refused int }
+		Processes []struct {
+			LogDropped int `json:"log_dropped"`
+		}
+	}
+
+	s.must(appendTo(path, "\nmin_backends = 1\n"))
+	s.signal(active, syscall.SIGHUP)
+	s.until("the reload is done", func() (bool, string) {
+		err := s.getJSON(active, "/v1/status", &st)
+		return st.Config.Loaded == 1, fmt.Sprintf("%+v, %v", st.Config, err)
+	})
+	s.untilOwnedBy(active) // it still answers ARP
+
+	active = s.move(active)
+	s.untilOwnedBy(active)
+	s.untilDrained(other(active))
+	if most := s.mostOwners(began); most > 1 {
+		t.Errorf("the VIP had %d owners at once", most)
+	}
+
+	s.signal("web2", syscall.SIGKILL)
+	s.until("web2 is down", func() (bool, string) {
+		now, err := s.status(active)
+		return err == nil && now.Pools[0].Backends[1].State == "down", fmt.Sprint(now.Pools, err)
+	})
+	app("web2")
+	s.untilServedBy("web1", "web2")
+
+	socket, err := s.hosts[active].File("/run/tandem/control.sock")
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", socket) }}}
+	defer c.CloseIdleConnections()
+	s.until("the status counts dropped lines", func() (bool, string) {
+		for range 400 { // each event is a line of the log
+			if resp, err := c.Post("http://lb/v1/event", "", strings.NewReader(`{"name": "`+strings.Repeat("e", 64)+`"}`)); err == nil {
+				io.Copy(io.Discard, resp.Body)
+				resp.Body.Close()
+			}
+		}
+		err, dropped := s.getJSON(active, "/v1/status", &st), 0
+		for _, p := range st.Processes {
+			dropped += p.LogDropped
+		}
+		return dropped > 0, fmt.Sprint(err)
+	})
+	if out, err := s.tandem(active, "status"); !strings.Contains(out, active+" has dropped ") {
+		t.Errorf("status does not mention the dropped lines: %s%v", out, err)
+	}
+	pipes[active].resume()
+	s.until("the log reports the dropped lines", func() (bool, string) {
+		last := strings.Join(pipes[active].tail.Last(300), "\n")
+		return strings.Contains(last, "log lines were dropped"), last
+	})
+
+	s.signal(other(active), syscall.SIGTERM) // its pipe is still full
+	if err := s.ended(other(active)); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestAFullLogPipeStopsNeitherAnAgentNorItsApp(t *testing.T) {
+	s := newSite(t)
+	s.startLB("lb1")
+	gate := filepath.Join(t.TempDir(), "gate")
+	p := s.startLogged("web1", "agent", "--pool", "web", "--port", "3000", "--join", "192.168.42.11", "--", "/bin/sh", "-c",
+		`until [ -e "$1" ]; do sleep 0.05; done; yes | head -n 300000; exec "$0" webapp --name web1`, os.Getenv(binaryVar), gate)
+	s.stall(p)
+	if err := os.WriteFile(gate, nil, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	s.untilServedBy("web1")
+	s.signal("web1", syscall.SIGTERM)
+	if err := s.ended("web1"); err != nil {
+		t.Error(err)
+	}
+}

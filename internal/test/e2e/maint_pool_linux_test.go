@@ -1,0 +1,92 @@
+package e2e
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// untilPage waits until the VIP responds with this status and body.
+func (s *site) untilPage(want string) {
+	s.t.Helper()
+	s.until("the VIP responds with "+want, func() (bool, string) {
+		c, err := s.client.Dial(s.t.Context(), "tcp", netip.AddrPortFrom(vip, 80))
+		if err != nil {
+			return false, err.Error()
+		}
+		defer c.Close()
+		c.SetDeadline(time.Now().Add(2 * time.Second))
+		fmt.Fprint(c, "GET / HTTP/1.1\r\nHost: site\r\n\r\n")
+		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+		if err != nil {
+			return false, err.Error()
+		}
+		body, _ := io.ReadAll(resp.Body)
+		got := fmt.Sprint(resp.StatusCode, " ", string(body))
+		return got == want, got
+	})
+}
+
+func TestAPoolInMaintenanceShowsItsPageAfterAFailoverToo(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	page := filepath.Join(openDir(t), "sorry.html")
+	write(t, page, "<p>Back soon</p>")
+	s.conf = strings.Replace(onePool, "[pool.web]", fmt.Sprintf("error_pages = ['503=%s']\n[pool.web]", page), 1)
+	active := s.pair()
+	backup := other(active)
+	s.run(active, "drain", "web2")
+
+	if out := s.run(backup, "maint", "web"); !strings.Contains(out, "pool web is in maintenance") || !strings.Contains(out, active+" did the same") {
+		t.Error(out)
+	}
+	s.untilPage("503 <p>Back soon</p>")
+	if out := s.run(active, "ready", "web1"); !strings.Contains(out, "the whole pool is in maintenance") {
+		t.Errorf("ready of one backend says %q", out)
+	}
+	if out, err := s.tandem(active, "weight", "web", "5"); err == nil {
+		t.Errorf("a pool got a weight: %s", out)
+	}
+
+	// An app that joins later is in maintenance, too.
+	s.startApp("web3")
+	s.until("the new app is in maintenance", func() (bool, string) {
+		out := s.run(backup, "status")
+		return strings.Contains(out, "web3-3000: maint by hand"), out
+	})
+	if owner := s.untilOwnedBy(""); owner != active {
+		t.Errorf("the maintenance moved the VIP to %q", owner)
+	}
+	s.signal(active, syscall.SIGKILL)
+	s.ended(active)
+	s.untilOwnedBy(backup)
+	s.untilPage("503 <p>Back soon</p>")
+
+	s.run(backup, "ready", "web/*")
+	s.untilServedBy("web1", "web3") // web2 still drains
+}
+
+func TestThisVersionAndTheReleasedOneAreAPairForAPoolInMaintenance(t *testing.T) {
+	s := newSite(t)
+	s.exes = map[string]string{"lb1": s.needReleased(releases[len(releases)-1])}
+	s.keyed("", twoStatic)
+	s.startLB("lb1", "lb2")
+	for _, lb := range []string{"lb1", "lb2"} {
+		s.untilMembers(lb, map[string]string{"lb1": "alive", "lb2": "alive"})
+		s.untilOverridden(lb, "192.168.42.21:3000", "")
+	}
+	if out := s.run("lb2", "maint", "web"); !strings.Contains(out, "lb1 refuses it: it runs an older version, which goes on serving the pool") {
+		t.Error(out)
+	}
+	s.run("lb2", "drain", "192.168.42.21:3000") // the list that carries this has the pool's setting, too
+	s.untilOverridden("lb1", "192.168.42.21:3000", "drain")
+}

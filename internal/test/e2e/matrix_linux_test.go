@@ -1,0 +1,364 @@
+package e2e
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// The matrix crosses how a VIP is served (mode) with the network around it (surroundings) and with what happens (event).
+// A new feature adds a row to one of the three tables.
+
+// mode is a way to serve the VIP's port 80.
+type mode struct {
+	name     string
+	frontend string // the frontend's mode; "": there is none, and a service runs on the balancers
+	spread   bool
+	announce string // by BGP, for a VIP in no subnet
+	safety   bool   // three balancers vote, whatever the surroundings
+}
+
+var modes = []mode{
+	{name: "proxy", frontend: "http"},
+	{name: "tcp", frontend: "tcp"},
+	{name: "spread", frontend: "http", spread: true},
+	{name: "forward", frontend: "forward"},
+	{name: "address"},
+	{name: "bgp", frontend: "http", announce: "active"},
+	{name: "bgp-all", frontend: "http", announce: "all"},
+	{name: "safety", frontend: "http", safety: true},
+	{name: "bgp-safety", frontend: "http", announce: "active", safety: true},
+	{name: "nat", frontend: "nat"},
+}
+
+// everyBalancerCarries reports whether a backup has clients, too.
+func (m mode) everyBalancerCarries() bool { return m.spread || m.announce == "all" }
+
+// surroundings are the network of a site. Its gateway is a router.
+type surroundings struct {
+	name     string
+	near     bool // the clients are on the VIP's segment, unless only BGP makes the VIP reachable
+	back     bool // backends and join are on a second network
+	smallMTU bool // between the router and the clients
+	firewall bool // the router and the balancers drop what belongs to no connection that they know
+	ipv6     bool
+	three    bool // balancers
+}
+
+var allSurroundings = []surroundings{
+	{name: "one-network", near: true},
+	{name: "two-networks", back: true},
+	{name: "small-mtu", smallMTU: true},
+	{name: "firewall", firewall: true},
+	{name: "ipv6", ipv6: true},
+	{name: "three", three: true},
+}
+
+// incident is something that happens to one balancer of a healthy site.
+type incident struct {
+	name   string
+	backup bool // it happens to a backup, and not to the active
+	// do returns what the command has printed, if any, and what undoes the event.
+	do func(c *cell, lb string) (printed string, undo func())
+	// outage returns the time that docs/failures.md gives. With 0, no connection may be lost unless Tandem has said so.
+	outage func(c *cell) time.Duration
+	// unable says that the balancer runs on, cannot serve, and must say so.
+	unable bool
+}
+
+func always(d time.Duration) func(*cell) time.Duration {
+	return func(*cell) time.Duration { return d }
+}
+
+// byNetworks returns one outage for a site with one network, and another for two.
+func byNetworks(one, two time.Duration) func(*cell) time.Duration {
+	return func(c *cell) time.Duration {
+		if c.back {
+			return two
+		}
+		return one
+	}
+}
+
+// ofChecks is the outage until the default health checks, or a track, know.
+const ofChecks = 5 * time.Second
+
+// backOutage is for a fault of the port on which a balancer reaches its backends. Mode "forward" and a service on
+// the balancers do not use a second network.
+func backOutage(one, two time.Duration) func(*cell) time.Duration {
+	return func(c *cell) time.Duration {
+		if c.back && !c.usesBack() {
+			return 0
+		}
+		return byNetworks(one, two)(c)
+	}
+}
+
+var events = []incident{
+	{name: "handover", outage: always(0), do: func(c *cell, lb string) (string, func()) { return c.mustRun(lb, "handover"), func() {} }},
+	{name: "stop", outage: always(0), do: func(c *cell, lb string) (string, func()) {
+		c.signal(lb, syscall.SIGTERM)
+		return "", func() { c.must(c.ended(lb)); c.startBalancer(lb) }
+	}},
+	{name: "reload", outage: always(0), do: func(c *cell, lb string) (string, func()) {
+		write(c.t, c.file, c.conf+"[[frontend]]\nlisten = \":81\"\npool = \"more\"\n[pool.more]\nbackends = "+c.backendList()+"\n")
+		if c.frontend == "" {
+			write(c.t, c.file, c.conf+"[log]\nlevel = \"debug\"\n")
+		}
+		for _, backup := range c.besides(lb) {
+			c.mustRun(backup, "reload")
+		}
+		return c.mustRun(lb, "reload"), func() {}
+	}},
+	{name: "power-loss", outage: always(100 * time.Millisecond), do: func(c *cell, lb string) (string, func()) {
+		c.must(c.hosts[lb].PowerOff())
+		return "", func() { c.must(c.hosts[lb].PowerOn()); c.prepareBalancer(lb); c.startBalancer(lb) }
+	}},
+	{name: "front-link-down", unable: true, outage: byNetworks(100*time.Millisecond, 500*time.Millisecond), do: unplug(front)},
+	{name: "front-port-dead", unable: true, outage: byNetworks(150*time.Millisecond, 2*time.Second), do: cutOff(front)},
+	{name: "back-link-down", unable: true, outage: backOutage(100*time.Millisecond, 500*time.Millisecond), do: unplug(back)},
+	{name: "back-port-dead", unable: true, outage: backOutage(150*time.Millisecond, ofChecks), do: cutOff(back)},
+	{name: "backups-front-port-dead", backup: true, unable: true, do: cutOff(front), outage: func(c *cell) time.Duration {
+		if !c.everyBalancerCarries() {
+			return 0
+		}
+		return byNetworks(150*time.Millisecond, 2*time.Second)(c)
+	}},
+	{name: "backends-lost", unable: true, outage: always(ofChecks), do: (*cell).loseBackends},
+}
+
+func front(*cell) string { return "lan" }
+
+func back(c *cell) string {
+	if c.back {
+		return "back"
+	}
+	return "lan"
+}
+
+func unplug(segment func(*cell) string) func(*cell, string) (string, func()) {
+	return func(c *cell, lb string) (string, func()) {
+		c.must(c.hosts[lb].Unplug(segment(c)))
+		return "", func() { c.must(c.hosts[lb].Replug(segment(c))) }
+	}
+}
+
+func cutOff(segment func(*cell) string) func(*cell, string) (string, func()) {
+	return func(c *cell, lb string) (string, func()) {
+		c.must(c.hosts[lb].CutOff(segment(c)))
+		return "", func() { c.must(c.hosts[lb].Reattach(segment(c))) }
+	}
+}
+
+// sessionShut is for the modes with BGP.
+var sessionShut = incident{name: "session-shut", unable: true, outage: always(500 * time.Millisecond), do: func(c *cell, lb string) (string, func()) {
+	c.birdc("disable", lb)
+	return "", func() { c.birdc("enable", lb) }
+}}
+
+// combination is one cell of the matrix.
+type combination struct {
+	mode
+	surroundings
+	event incident
+}
+
+func (c combination) String() string {
+	return c.mode.name + "," + c.surroundings.name + "," + c.event.name
+}
+
+// combinations returns cells in which every pair of values meets, and those with which sites have gone down.
+func combinations() (all []combination) {
+	twoNetworks := allSurroundings[1]
+	for i, m := range modes {
+		for j, e := range events {
+			s := allSurroundings[(i+j)%len(allSurroundings)]
+			all = append(all, combination{m, s, e})
+			if e.unable && !s.back && (m.name == "proxy" || m.everyBalancerCarries() || m.name == "nat" && strings.HasPrefix(e.name, "back-")) {
+				all = append(all, combination{m, twoNetworks, e})
+			}
+		}
+		if m.announce != "" {
+			onBackup := sessionShut
+			onBackup.name, onBackup.backup = "backups-session-shut", true
+			all = append(all, combination{m, allSurroundings[0], sessionShut}, combination{m, allSurroundings[4], onBackup})
+		}
+	}
+	return all
+}
+
+func TestEveryPairOfValuesMeetsInTheMatrix(t *testing.T) {
+	met := map[[2]string]bool{}
+	for _, c := range combinations() {
+		m, s, e := c.mode.name, c.surroundings.name, c.event.name
+		met[[2]string{m, s}], met[[2]string{m, e}], met[[2]string{s, e}] = true, true, true
+	}
+	for _, m := range modes {
+		for _, s := range allSurroundings {
+			for _, e := range events {
+				if !met[[2]string{m.name, s.name}] || !met[[2]string{m.name, e.name}] || !met[[2]string{s.name, e.name}] {
+					t.Fatalf("two of %s, %s and %s never meet", m.name, s.name, e.name)
+				}
+			}
+		}
+	}
+}
+
+// slack is added to each documented time. Several cells run at once, with slow adverts, on a machine that may stand
+// still; 'bench failover' measures the times themselves.
+const slack = 2500 * time.Millisecond
+
+// cellVote is how long a vote lasts with slowAdverts.
+const cellVote = 875 * time.Millisecond
+
+// In every cell: if some balancer could serve, the clients are served within the documented time, and what Tandem says
+// agrees with what they saw.
+func TestMatrix(t *testing.T) {
+	testenv.ForCI(t)
+	t.Parallel()
+	for _, combined := range combinations() {
+		t.Run(combined.String(), func(t *testing.T) {
+			c, e := newCell(t, combined.mode, combined.surroundings), combined.event
+			c.startBalancers()
+			c.untilSteady()
+			lb := c.untilHealthy()
+			if e.backup {
+				lb = c.besides(lb)[0]
+			}
+			promised := c.promisesNoLoss()
+			clients := c.startClients()
+			if c.frontend == "nat" && !e.backup {
+				c.untilCopiedFrom(lb, c.besides(lb)...)
+			}
+			began := time.Now()
+			printed, undo := e.do(c, lb)
+			documented := e.outage(c)
+			if c.safety && documented > 0 {
+				documented += cellVote
+			}
+			unable := e.unable && (!strings.HasPrefix(e.name, "back-") || !c.back || c.usesBack())
+			if unable {
+				c.untilUnable(lb)
+			}
+			outage := clients.untilServed(began)
+			failed, broken := clients.stop()
+			t.Logf("outage %v (documented: %v), %d requests failed, %d of %d streams broke", outage.Round(time.Millisecond), documented, failed, broken, len(c.sources))
+
+			if e.name == "handover" {
+				promised = strings.Contains(printed, "no connection was lost")
+			}
+			switch {
+			case outage > documented+slack:
+				t.Errorf("a client was not served for %v, and %v are documented", outage, documented)
+			case documented == 0 && promised && failed+broken > 0:
+				t.Errorf("%d requests failed and %d streams broke, though Tandem said that nothing would be lost: %s", failed, broken, printed)
+			case documented == 0 && !promised && c.frontend != "":
+				t.Errorf("Tandem does not promise to lose nothing here: %s", printed)
+			case (c.frontend == "forward" || c.frontend == "nat") && broken > 0:
+				t.Errorf("%d streams broke, though layer 4 keeps them", broken)
+			}
+			if unable {
+				c.checkSaysUnable(lb)
+			}
+			undo()
+			c.untilHealthy()
+			c.startClients().untilServed(time.Now())
+		})
+	}
+}
+
+// untilUnable waits until a balancer says that it cannot serve, and another one is active.
+func (c *cell) untilUnable(lb string) {
+	c.t.Helper()
+	c.until(lb+" says that it cannot serve, and another balancer is active", func() (bool, string) {
+		own, other := c.group(lb), c.group(c.besides(lb)[0])
+		return own.CannotServe != "" && other.Active != "" && other.Active != lb, fmt.Sprintf("%+v and %+v", own, other)
+	})
+}
+
+// checkSaysUnable fails unless the commands on a healthy balancer know that lb is of no use.
+func (c *cell) checkSaysUnable(lb string) {
+	c.t.Helper()
+	healthy := c.besides(lb)[0]
+	if out, err := c.tandem(healthy, "handover", "--to", lb); err == nil {
+		c.t.Errorf("%s cannot serve, and the VIP is handed to it: %s", lb, out)
+	}
+	if c.three {
+		return
+	}
+	c.until("the status says that there is no spare", func() (bool, string) {
+		out, _ := c.tandem(healthy, "status")
+		return strings.Contains(out, "No spare"), out
+	})
+}
+
+// The backup has never heard a host on the VIP's segment, since its port there is dead. When the active stands still for
+// a moment, the backup must not take the VIP to where no client gets.
+func TestABackupWithADeadPortDoesNotTakeTheVIPFromAnActiveThatPauses(t *testing.T) {
+	c := newCell(t, modes[0], allSurroundings[1])
+	c.must(c.hosts["lb2"].CutOff("lan"))
+	c.startBalancer("lb1")
+	c.until("lb1 is active", func() (bool, string) { g := c.group("lb1"); return g.State == "active", g.State })
+	c.startBalancer("lb2")
+	c.untilUnable("lb2")
+	c.untilSteady()
+	clients := c.startClients()
+	began := time.Now()
+	c.signal("lb1", syscall.SIGSTOP)
+	time.Sleep(400 * time.Millisecond) // the length of the fault
+	c.signal("lb1", syscall.SIGCONT)
+	clients.untilServed(began)
+	if failed, broken := clients.stop(); failed+broken > 0 || c.group("lb1").Epoch != 1 {
+		t.Errorf("%d requests failed and %d streams broke; lb1: %+v", failed, broken, c.group("lb1"))
+	}
+	c.checkSaysUnable("lb2")
+}
+
+// Only a weight of 255 means never.
+func TestAVIPStaysUpWhenLightTracksFailEverywhere(t *testing.T) {
+	c := newCell(t, modes[4], allSurroundings[0])
+	write(t, c.file, c.conf+"[track.a]\ncommand = [\"/bin/false\"]\nweight = 64\n[track.b]\ncommand = [\"/bin/false\"]\nweight = 64\n")
+	c.startBalancers()
+	c.startClients().untilServed(time.Now())
+	if g := c.group("lb1"); !strings.Contains(g.CannotServe, "tracks a, b fail") {
+		t.Errorf("lb1 does not name the tracks: %+v", g)
+	}
+}
+
+// Without a frontend there is no connection to wait for. A database's hook must soon learn that the VIP has gone.
+func TestAVIPWithoutAFrontendLeavesSoonAfterAHandover(t *testing.T) {
+	c := newCell(t, modes[4], allSurroundings[0])
+	c.startBalancers()
+	lb := c.untilHealthy()
+	if out := c.mustRun(lb, "handover"); strings.Contains(out, "no connection was lost") {
+		t.Errorf("connections to the service end, and Tandem says: %s", out)
+	}
+	c.until(lb+" is the backup", func() (bool, string) { g := c.group(lb); return g.State == "backup", g.State })
+	if addrs, err := c.hosts[lb].Addrs(); err != nil || slices.ContainsFunc(addrs, func(p netip.Prefix) bool { return p.Addr() == c.vip }) {
+		t.Errorf("%s has %v, %v", lb, addrs, err)
+	}
+}
+
+// The active learns it first, from its requests. The backup cannot serve either, although its checks do not know yet.
+func TestTheVIPStaysWhenAllBackendsFallSilent(t *testing.T) {
+	c := newCell(t, modes[0], allSurroundings[0])
+	c.startBalancers()
+	lb := c.untilHealthy()
+	epoch := c.group(lb).Epoch
+	c.startClients()
+	for _, name := range cellBackends {
+		c.must(c.hosts[name].Isolate())
+	}
+	for _, name := range c.balancers {
+		c.until(name+" knows", func() (bool, string) { g := c.group(name); return g.Fitness == 128, fmt.Sprintf("%+v", g) })
+	}
+	if g := c.group(lb); g.Epoch != epoch {
+		t.Errorf("the VIP has moved: %+v", g)
+	}
+}

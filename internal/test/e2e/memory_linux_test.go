@@ -1,0 +1,333 @@
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/http3"
+	"github.com/tandem-lb/tandem/internal/lab"
+	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+const (
+	memoryLimit = 512 << 20
+	// slowTime is how long slow clients keep coming. Those of each kind come every slowInterval.
+	slowTime     = 30 * time.Second
+	slowInterval = 100 * time.Millisecond
+	slowStreams  = 20  // requests on each connection of HTTP/2 and HTTP/3
+	idleConns    = 300 // at each of the other ports
+)
+
+// Slow and never-reading clients of all protocols and idle connections at all other ports come together, while the
+// active balancer has 512 MB. Without a budget they would take more.
+func TestMemoryLimit(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	dir := t.TempDir()
+	tlsFile(t, filepath.Join(dir, "www.pem"), 1)
+	write(t, filepath.Join(dir, "balancer.key"), key('a')+"\n")
+	conf := slowAdverts(`
+[cluster]
+join = ["192.168.42.11", "192.168.42.12"]
+balancer_key_file = "balancer.key"
+[[vip]]
+address = "192.168.42.42"
+[[frontend]]
+listen = ":80"
+pool = "web"
+[[frontend]]
+listen = ":443"
+pool = "web"
+http3 = true
+[frontend.tls]
+certificates = ["www.pem"]
+[pool.web]
+backends = ["192.168.42.21:3000"]
+[proxy]
+timeout = "4s"
+`)
+	s.serveEndless("web1")
+	file := filepath.Join(dir, "tandem.toml")
+	if procs, err := s.memoryCgroup(); err == nil {
+		write(t, file, conf)
+		s.startIn(procs, "lb1", "lb", "--config", file)
+	} else {
+		t.Logf("no cgroup, so the key sets the budget: %v", err)
+		write(t, file, conf+fmt.Sprintln("max_memory_bytes =", memoryLimit/2))
+		s.start("lb1", "lb", "--config", file)
+	}
+	s.untilOwnedBy("lb1")
+	s.start("lb2", "lb", "--config", file)
+	s.untilServedBy("web1")
+	s.until("lb2 is the backup", func() (bool, string) {
+		st, err := s.status("lb2")
+		return err == nil && len(st.Groups) > 0 && st.Groups[0].State == "backup", fmt.Sprint(st, err)
+	})
+	before, _ := s.peakMemory("lb1")
+
+	ctx, stop := context.WithCancel(t.Context())
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer stop()
+	var last map[string]float64
+	began := time.Now()
+	tally := s.load(func() {
+		for _, port := range []uint16{1936, 7946, 7947} {
+			for range idleConns {
+				clients.Go(func() { s.holdIdle(ctx, port) })
+			}
+		}
+		for _, protocol := range []int{1, 2, 3} {
+			clients.Go(func() { s.behave(ctx, protocol) })
+		}
+		tick := time.NewTicker(slowInterval)
+		defer tick.Stop()
+		for i := 0; time.Since(began) < slowTime && !t.Failed(); i++ {
+			for _, protocol := range []int{1, 2, 3} {
+				clients.Go(func() { s.readSlowly(ctx, protocol, i%2 == 0) })
+			}
+			if i%5 == 0 {
+				last = s.scrapeMemory()
+			}
+			<-tick.C
+		}
+	})
+	after, peak := s.peakMemory("lb1")
+	t.Logf("the processes' peaks add up to %d MB; %v", peak>>20, last)
+	if tally.Failed > 0 {
+		t.Errorf("%d requests have failed: %v", tally.Failed, tally.Kinds)
+	}
+	if !slices.Equal(before, after) || peak > memoryLimit {
+		t.Errorf("the processes were %v and are %v, with a peak of %d MB", before, after, peak>>20)
+	}
+	s.untilOwnedBy("lb1")
+	if st, err := s.status("lb1"); err != nil || st.Groups[0].Epoch != 1 || s.mostOwners(began) != 1 {
+		t.Errorf("the VIP has moved, or up to %d had it at once: %+v, %v", s.mostOwners(began), st.Groups, err)
+	}
+	if b := last["budget_bytes"]; b == 0 || b > memoryLimit/2 || last["low"] != 1 || last["shed_connections_total"] == 0 {
+		t.Errorf("the metrics say %v", last)
+	}
+	if !strings.Contains(s.logs["lb1"].String(), "memory is low") {
+		t.Error("the log does not say that memory is low")
+	}
+}
+
+// memoryCgroup makes a cgroup with memoryLimit below the test's own, and returns its file cgroup.procs.
+func (s *site) memoryCgroup() (procs string, err error) {
+	own, err := os.ReadFile("/proc/self/cgroup")
+	if err != nil {
+		return "", err
+	}
+	mount, limit := "/sys/fs/cgroup/memory", "memory.limit_in_bytes"
+	_, parent, found := strings.Cut(string(own), ":memory:")
+	if !found {
+		mount, limit = "/sys/fs/cgroup", "memory.max"
+		_, parent, _ = strings.Cut(string(own), "0::")
+	}
+	parent, _, _ = strings.Cut(parent, "\n")
+	dir, err := os.MkdirTemp(filepath.Join(mount, parent), "tandem-test")
+	if err != nil {
+		return "", err
+	}
+	s.t.Cleanup(func() {
+		_ = s.machine("lb1").PowerOff() // if this fails, the cgroup stays busy
+		s.until("the cgroup is removed", func() (bool, string) { err := os.Remove(dir); return err == nil, fmt.Sprint(err) })
+	})
+	if err := os.Chmod(dir, 0o755); err != nil {
+		return "", err
+	}
+	f, err := os.OpenFile(filepath.Join(dir, limit), os.O_WRONLY, 0)
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	_, err = fmt.Fprint(f, memoryLimit)
+	return filepath.Join(dir, "cgroup.procs"), err
+}
+
+// startIn is start within a cgroup.
+func (s *site) startIn(procs, host string, args ...string) {
+	log := new(testsite.Tail)
+	args = append([]string{"-c", `echo 0 >"$0" && exec "$@"`, procs, s.exe(host)}, args...)
+	p, err := s.hosts[host].Start(lab.Command{Path: "/bin/sh", Args: args, Stdout: log, Stderr: log})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.logs[host], s.procs[host] = log, p
+}
+
+// peakMemory returns a balancer's processes, and the sum of the most memory that each has had.
+func (s *site) peakMemory(lb string) (pids []int, sum int) {
+	s.each(lb, func(pid int, _ []string) {
+		number, _, _ := strings.Cut(strings.TrimSpace(testsite.Status(fmt.Sprint("/proc/", pid), "VmHWM:")), " ")
+		kib, err := strconv.Atoi(number)
+		if err != nil {
+			s.t.Errorf("the peak of process %d: %v", pid, err)
+		}
+		pids, sum = append(pids, pid), sum+kib<<10
+	})
+	slices.Sort(pids)
+	return pids, sum
+}
+
+// serveEndless runs an app whose response to /endless has a terabyte.
+func (s *site) serveEndless(host string) {
+	l, err := s.hosts[host].Listen("tcp", netip.AddrPortFrom(netip.IPv4Unspecified(), 3000))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	piece := make([]byte, 32<<10)
+	app := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("X-Served-By", host)
+		if r.URL.Path != "/endless" {
+			fmt.Fprintln(w, "hello from", host)
+			return
+		}
+		w.Header().Set("Content-Length", fmt.Sprint(int64(1)<<40))
+		for {
+			if _, err := w.Write(piece); err != nil {
+				return
+			}
+		}
+	})}
+	app.ConnState = func(c net.Conn, state http.ConnState) {
+		if tcp, ok := c.(*net.TCPConn); ok && state == http.StateNew {
+			tcp.SetWriteBuffer(64 << 10) // the app's own buffers are not under test
+		}
+	}
+	go app.Serve(l)
+	s.t.Cleanup(func() { app.Close() })
+}
+
+// clientOf returns a client that speaks that version of HTTP with the VIP, on connections of its own.
+func (s *site) clientOf(protocol int) (c *http.Client, url string, end func()) {
+	insecure := &tls.Config{InsecureSkipVerify: true}
+	if protocol == 3 {
+		socket, err := s.client.ListenPacket("udp", netip.AddrPortFrom(netip.IPv4Unspecified(), 0))
+		if err != nil {
+			s.t.Error(err)
+			return &http.Client{}, "", func() {}
+		}
+		tr := &quic.Transport{Conn: socket}
+		h := &http3.Transport{
+			TLSClientConfig: insecure,
+			QUICConfig:      &quic.Config{InitialStreamReceiveWindow: 32 << 10, KeepAlivePeriod: time.Second, HandshakeIdleTimeout: loadTimeout},
+			Dial: func(ctx context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
+				return tr.Dial(ctx, net.UDPAddrFromAddrPort(netip.AddrPortFrom(vip, 443)), t, q)
+			},
+		}
+		return &http.Client{Transport: h}, "https://www.example", func() { h.Close(); tr.Close(); socket.Close() }
+	}
+	url, port := "https://www.example", uint16(443)
+	if protocol == 1 {
+		url, port = "http://www.example", 80
+	}
+	h := &http.Transport{
+		TLSClientConfig: insecure, ForceAttemptHTTP2: true, HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: 32 << 10},
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return s.client.Dial(ctx, "tcp", netip.AddrPortFrom(vip, port))
+		},
+	}
+	return &http.Client{Transport: h}, url, h.CloseIdleConnections
+}
+
+// behave makes small requests on a kept connection until ctx ends. None may fail.
+func (s *site) behave(ctx context.Context, protocol int) {
+	c, url, end := s.clientOf(protocol)
+	defer end()
+	c.Timeout = loadTimeout
+	for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+		resp, err := c.Post(url, "", nil) // the client would repeat a GET by itself
+		if err == nil {
+			_, err = io.Copy(io.Discard, resp.Body)
+			resp.Body.Close()
+		}
+		if err != nil || resp.StatusCode != 200 || resp.ProtoMajor != protocol {
+			s.t.Errorf("the well-behaved client of HTTP/%d: %v, %v", protocol, resp, err)
+			return
+		}
+	}
+}
+
+// readSlowly asks for endless responses. It reads a kilobyte a second of each, or nothing, until ctx ends.
+func (s *site) readSlowly(ctx context.Context, protocol int, reads bool) {
+	c, url, end := s.clientOf(protocol)
+	defer end()
+	var readers sync.WaitGroup
+	defer readers.Wait()
+	requests := slowStreams
+	if protocol == 1 {
+		requests = 2 // each has its own connection
+	}
+	for range requests {
+		req, _ := http.NewRequestWithContext(ctx, "GET", url+"/endless", nil)
+		resp, err := c.Do(req)
+		if err != nil {
+			return
+		}
+		readers.Go(func() {
+			defer resp.Body.Close()
+			for buf := make([]byte, 1024); reads; time.Sleep(time.Second) {
+				if _, err := resp.Body.Read(buf); err != nil || ctx.Err() != nil {
+					return
+				}
+			}
+			<-ctx.Done()
+		})
+	}
+}
+
+// holdIdle keeps a silent connection to a port of the VIP until ctx ends. It makes a new one after each that is closed.
+func (s *site) holdIdle(ctx context.Context, port uint16) {
+	for ; ctx.Err() == nil; time.Sleep(time.Second) {
+		if c, err := s.client.Dial(ctx, "tcp", netip.AddrPortFrom(vip, port)); err == nil {
+			stop := context.AfterFunc(ctx, func() { c.Close() })
+			_, _ = io.Copy(io.Discard, c)
+			stop()
+			c.Close()
+		}
+	}
+}
+
+// scrapeMemory scrapes lb1 from a host of its own, as Prometheus does, and returns the metrics about the proxy's memory.
+func (s *site) scrapeMemory() map[string]float64 {
+	c := &http.Client{Timeout: loadTimeout, Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, to string) (net.Conn, error) {
+			return s.hosts["web2"].Dial(ctx, "tcp", netip.MustParseAddrPort(to))
+		},
+	}}
+	resp, err := c.Get("http://192.168.42.11:1936/metrics")
+	if err != nil {
+		s.t.Errorf("scrape: %v", err)
+		return nil
+	}
+	defer resp.Body.Close()
+	values, lines := map[string]float64{}, bufio.NewScanner(resp.Body)
+	for lines.Scan() {
+		if rest, ok := strings.CutPrefix(lines.Text(), "tandem_proxy_memory_"); ok {
+			name, value, _ := strings.Cut(rest, " ")
+			values[name], _ = strconv.ParseFloat(value, 64)
+		}
+	}
+	if resp.StatusCode != 200 || lines.Err() != nil {
+		s.t.Errorf("scrape: %s, %v", resp.Status, lines.Err())
+	}
+	return values
+}

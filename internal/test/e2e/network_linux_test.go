@@ -1,0 +1,628 @@
+package e2e
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/lab/client"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// stays checks that a node is the only owner of the VIP for all of d.
+func (s *site) stays(owner string, d time.Duration) {
+	s.t.Helper()
+	began := time.Now()
+	for time.Since(began) < d {
+		time.Sleep(20 * time.Millisecond)
+		if o := s.net.Owner(); o != "" && o != owner {
+			s.t.Fatalf("%v after the cut %s owns the VIP, want %s", time.Since(began), o, owner)
+		}
+	}
+	if most := s.mostOwners(began); most > 1 {
+		s.t.Errorf("the VIP had %d owners at once", most)
+	}
+	s.untilOwnedBy(owner)
+}
+
+// The balancers cannot hear each other, but apps and clients reach both. Through the apps, the
+// backup learns that the active lives (E4).
+func TestE4ACutBetweenTheBalancersMovesNothing(t *testing.T) {
+	s, active := newPair(t)
+	tally := s.load(func() {
+		if err := s.hosts["lb1"].CutLink(s.hosts["lb2"]); err != nil {
+			t.Fatal(err)
+		}
+		s.stays(active, 2*time.Second)
+		if err := s.hosts["lb1"].HealLink(s.hosts["lb2"]); err != nil {
+			t.Fatal(err)
+		}
+		s.stays(active, time.Second)
+	})
+	if tally.Failed != 0 {
+		t.Errorf("%d of %d GETs failed: %v; want none", tally.Failed, tally.Requests, tally.Kinds)
+	}
+}
+
+// A backup that receives nothing must not take the VIP from a healthy active (E5).
+func TestE5ADeafBackupTakesNothing(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := newPair(t)
+	backup := s.hosts[other(active)]
+	tally := s.load(func() {
+		if err := backup.Deafen(); err != nil { // at once: a balancer that still reaches the apps may take over
+			t.Fatal(err)
+		}
+		s.stays(active, 2*time.Second)
+		if err := backup.Undeafen(); err != nil {
+			t.Fatal(err)
+		}
+		s.stays(active, time.Second)
+	})
+	if tally.Failed != 0 {
+		t.Errorf("%d of %d GETs failed: %v; want none", tally.Failed, tally.Requests, tally.Kinds)
+	}
+}
+
+// An active whose port goes down is replaced, and is backup when the port is back. There are never
+// two owners, and the returning node hears the winner (E8).
+func TestE8AnActiveThatWasCutOffIsBackupAfterwards(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := newPair(t)
+	cut := time.Now()
+	if err := s.hosts[active].PortDown(); err != nil {
+		t.Fatal(err)
+	}
+	s.untilOwnedBy(other(active))
+	s.untilServedBy("web1", "web2")
+	if err := s.hosts[active].PortUp(); err != nil {
+		t.Fatal(err)
+	}
+	s.until(active+" knows that it is backup", func() (bool, string) {
+		st, err := s.status(active)
+		if err != nil || len(st.Groups) == 0 {
+			return false, "no status"
+		}
+		return st.Groups[0].State == "backup", st.Groups[0].State
+	})
+	s.stays(other(active), time.Second)
+	s.untilServedBy("web1", "web2")
+	if most := s.mostOwners(cut); most > 1 {
+		t.Errorf("the VIP had %d owners at once", most)
+	}
+}
+
+// nft gives rules, or a command such as "flush ruleset", to a host's firewall.
+func (s *site) nft(host, rules string) {
+	s.t.Helper()
+	path, err := exec.LookPath("nft")
+	if err != nil {
+		testenv.Missing(s.t, "nft: apt-get install nftables")
+	}
+	var out bytes.Buffer
+	err = s.hosts[host].Do(func() error {
+		cmd := exec.Command(path, "-f", "-")
+		cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(rules), &out, &out
+		return cmd.Run()
+	})
+	if err != nil {
+		s.t.Fatalf("nft in %s: %v: %s", host, err, out.String())
+	}
+}
+
+func noFailures(t *testing.T, s *site, f func()) {
+	t.Helper()
+	tally := s.load(f)
+	if tally.Failed != 0 {
+		t.Errorf("%d of %d GETs failed: %v; want none", tally.Failed, tally.Requests, tally.Kinds)
+	}
+}
+
+// Frames pass in one direction between the balancers and not in the other.
+func TestE4ACutInOneDirectionMovesNothing(t *testing.T) {
+	testenv.ForCI(t)
+	t.Parallel()
+	for _, tc := range []struct {
+		name string
+		from func(active string) string
+	}{
+		{"the backup does not hear the active", func(active string) string { return active }},
+		{"the active does not hear the backup", other},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			s, active := newPair(t)
+			from := tc.from(active)
+			noFailures(t, s, func() {
+				if err := s.hosts[from].Drop(s.hosts[other(from)]); err != nil {
+					t.Fatal(err)
+				}
+				s.stays(active, 2*time.Second)
+				if err := s.hosts[from].Undrop(s.hosts[other(from)]); err != nil {
+					t.Fatal(err)
+				}
+				s.stays(active, time.Second)
+			})
+		})
+	}
+}
+
+// A firewall drops adverts and the state channel. The wire and the apps still work.
+func TestE4AFirewallOnTheAdvertPathMovesNothing(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := newPair(t)
+	noFailures(t, s, func() {
+		for _, lb := range balancers {
+			s.nft(lb, `table inet wall {
+				chain in {
+					type filter hook input priority 0
+					ip saddr { 192.168.42.11, 192.168.42.12 } udp dport 7947 drop
+					tcp dport 7947 drop
+				}
+			}`)
+		}
+		s.stays(active, 2*time.Second)
+		for _, lb := range balancers {
+			s.nft(lb, `delete table inet wall`)
+		}
+		s.stays(active, time.Second)
+	})
+}
+
+// A firewall rejects the state port. The existing connection ends, and a new one is refused, as if
+// the keeper were dead. But the keeper still answers questions.
+func TestE7AFirewallThatRejectsTheStatePortMovesNothing(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := newPair(t)
+	for _, lb := range balancers {
+		s.nft(lb, `table inet wall {
+			chain in {
+				type filter hook input priority 0
+				tcp dport 7947 reject with tcp reset
+			}
+		}`)
+	}
+	noFailures(t, s, func() {
+		s.until("a balancer takes its peer's keeper for gone", func() (bool, string) { // noticed by TCP's keep-alive, after 15 s
+			return strings.Contains(s.logs[other(active)].String(), "the keeper of a peer is gone"), "it does not"
+		})
+		s.stays(active, time.Second)
+	})
+}
+
+// An operator flushes the ruleset of the active. The active is still the only owner of the VIP, and
+// still loses the VIP when it is killed.
+func TestAFlushedRulesetChangesNothing(t *testing.T) {
+	s, active := newPair(t)
+	noFailures(t, s, func() {
+		for range 3 {
+			s.nft(active, "flush ruleset")
+			s.stays(active, 300*time.Millisecond)
+		}
+	})
+	s.nft(other(active), "flush ruleset")
+	killed := time.Now()
+	s.kill(s.process(active, "keeper"))
+	s.untilOwnedBy(other(active))
+	s.untilServedBy("web1", "web2")
+	if most := s.mostOwners(killed); most > 1 {
+		t.Errorf("the VIP had %d owners at once: the dead one's kernel answers", most)
+	}
+}
+
+// The active hears no other host, or no other host hears it, though its port is up. The peer hears
+// more, so it takes over. It keeps the VIP when all is well again.
+func TestE6AnActiveThatIsHalfDeadOnTheSegmentIsReplaced(t *testing.T) {
+	testenv.ForCI(t)
+	t.Parallel()
+	for _, tc := range []struct {
+		name      string
+		cut, heal func(s *site, host string) error
+	}{
+		{"it hears nobody", func(s *site, h string) error { return s.hosts[h].Deafen() }, func(s *site, h string) error { return s.hosts[h].Undeafen() }},
+		{"nobody hears it", func(s *site, h string) error { return s.hosts[h].Silence() }, func(s *site, h string) error { return s.hosts[h].Unsilence() }},
+		{"both", func(s *site, h string) error { return s.hosts[h].Isolate() }, func(s *site, h string) error { return s.hosts[h].Unisolate() }},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			s, active := newPair(t)
+			cut := time.Now()
+			if err := tc.cut(s, active); err != nil {
+				t.Fatal(err)
+			}
+			s.untilOwnedBy(other(active))
+			s.untilServedBy("web1", "web2")
+			t.Logf("served again %v after the cut", time.Since(cut))
+			// A node that reaches no other host can find that out only by itself, a little later.
+			// Until then both nodes hold the VIP, but neither can reach the other's side.
+			s.untilNot(active, "active")
+			if err := tc.heal(s, active); err != nil {
+				t.Fatal(err)
+			}
+			s.untilBackup(active)
+			s.stays(other(active), time.Second)
+			s.untilServedBy("web1", "web2")
+			if most := s.mostOwners(cut); most > 1 {
+				t.Errorf("the VIP had %d owners at once", most)
+			}
+		})
+	}
+}
+
+// untilBackup waits until a balancer says that it is backup and knows the other as active.
+func (s *site) untilBackup(lb string) {
+	s.t.Helper()
+	s.until(lb+" knows that it is backup", func() (bool, string) {
+		st, err := s.status(lb)
+		if err != nil || len(st.Groups) == 0 {
+			return false, fmt.Sprint("no status: ", err)
+		}
+		g := st.Groups[0]
+		return g.State == "backup" && g.Active == other(lb), fmt.Sprintf("%+v", g)
+	})
+}
+
+// The network falls into two halves. Both balancers become active, since neither can know of the
+// other. When the network heals, one of them stays active, and the clients of the other keep their
+// connections.
+func TestE8AHealedPartitionLeavesOneActiveAndBreaksNoConnection(t *testing.T) {
+	s := newSite(t)
+	s.startLB("lb1", "lb2")
+	s.startApp("web1")
+	s.startFor("other", vip.String(), "web2") // an app on the other side, so that the backup can hear a host
+	s.untilServedBy("web1")
+	active := s.untilOwnedBy("")
+	s.untilLinked(active)
+	here, there := []string{active, "web1", "client"}, []string{other(active), "web2", "web3"}
+	r := s.work(client.CrowdConfig{Target: netip.AddrPortFrom(vip, 80), Streams: 20, Uploads: 1}, func() {
+		s.between(here, there, (*lab.Host).CutLink)
+		s.untilState(other(active), "active")
+		s.untilState(active, "active")
+		s.untilServedBy("web1")
+		s.between(here, there, (*lab.Host).HealLink)
+		s.untilOwnedBy(other(active)) // the client could not reach it before
+		s.stays(other(active), time.Second)
+	})
+	if r.Streams != 20 || r.Uploads != 1 {
+		t.Errorf("%d streams and %d uploads, want the same 20 and 1 from beginning to end", r.Streams, r.Uploads)
+	}
+	s.untilBackup(active)
+	s.untilServedBy("web1")
+	s.untilClean(active)
+	s.untilClean(other(active))
+}
+
+// The two halves of a partition heal, but the balancers still cannot hear each other. They learn of
+// each other through members, and one of them yields.
+func TestE8ActivesMeetThroughMembers(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	active := s.pair()
+	here, there := []string{active, "web1", "client"}, []string{other(active), "web2", "web3"}
+	s.between(here, there, (*lab.Host).CutLink)
+	s.untilState(other(active), "active")
+	s.untilState(active, "active")
+	s.between(here, there[1:], (*lab.Host).HealLink)
+	s.between(here[1:], there[:1], (*lab.Host).HealLink)
+	s.stays(s.activeOf("lb1", "lb2"), time.Second)
+	s.untilServedBy("web1", "web2")
+}
+
+// between calls do for each link between one of these hosts and one of those.
+func (s *site) between(these, those []string, do func(a, b *lab.Host) error) {
+	s.t.Helper()
+	for _, a := range these {
+		for _, b := range those {
+			if err := do(s.hosts[a], s.hosts[b]); err != nil {
+				s.t.Fatal(err)
+			}
+		}
+	}
+}
+
+func (s *site) untilState(lb, state string) {
+	s.t.Helper()
+	s.untilStateIs(lb, lb+" is "+state, func(is string) bool { return is == state })
+}
+
+func (s *site) untilNot(lb, state string) {
+	s.t.Helper()
+	s.untilStateIs(lb, lb+" is not "+state+" any more", func(is string) bool { return is != state })
+}
+
+func (s *site) untilStateIs(lb, what string, ok func(state string) bool) {
+	s.t.Helper()
+	s.until(what, func() (bool, string) {
+		st, err := s.status(lb)
+		if err != nil || len(st.Groups) == 0 {
+			return false, fmt.Sprint("no status: ", err)
+		}
+		return ok(st.Groups[0].State), st.Groups[0].State
+	})
+}
+
+// keepAlive is a client's connection to the VIP that stays open between requests.
+type keepAlive struct {
+	conn net.Conn
+	in   *bufio.Reader
+}
+
+// keepAlives opens connections and sends a request on each.
+func (s *site) keepAlives(n int) []*keepAlive {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	conns := make([]*keepAlive, n)
+	for i := range conns {
+		c, err := s.client.Dial(ctx, "tcp", netip.AddrPortFrom(vip, 80))
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		s.t.Cleanup(func() { c.Close() })
+		conns[i] = &keepAlive{conn: c, in: bufio.NewReader(c)}
+		if err := conns[i].get(); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	return conns
+}
+
+// get sends a request and reads its answer, which must be 200.
+func (k *keepAlive) get() error {
+	if err := k.conn.SetDeadline(time.Now().Add(patience)); err != nil {
+		return err
+	}
+	if _, err := fmt.Fprintf(k.conn, "GET / HTTP/1.1\r\nHost: %s\r\n\r\n", vip); err != nil {
+		return err
+	}
+	resp, err := http.ReadResponse(k.in, nil)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
+		return err
+	}
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("answered %s", resp.Status)
+	}
+	return nil
+}
+
+// configured starts a balancer with this configuration and slow adverts.
+func (s *site) configured(host, text string) {
+	s.t.Helper()
+	text = slowAdverts(text)
+	path := filepath.Join(s.t.TempDir(), "tandem.toml")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		s.t.Fatal(err)
+	}
+	s.start(host, "lb", "--config", path)
+}
+
+// blip takes the port of a host down for a while, as when a switch computes its spanning tree.
+func (s *site) blip(host string, d time.Duration) (up time.Time) {
+	s.t.Helper()
+	if err := s.hosts[host].PortDown(); err != nil {
+		s.t.Fatal(err)
+	}
+	time.Sleep(d)
+	if err := s.hosts[host].PortUp(); err != nil {
+		s.t.Fatal(err)
+	}
+	return time.Now()
+}
+
+// nervous makes all backends go down with the port. Their checks would need 100 good results, 10 s,
+// to bring them back.
+const nervous = `
+[[vip]]
+address = "192.168.42.42"
+[[frontend]]
+listen = ":80"
+pool = "web"
+[pool.web]
+check = { tcp = true, interval = "100ms", timeout = "100ms", fall = 1, rise = 100 }
+`
+
+func TestABlipOfTheOnlyBalancersPortLosesNoConnection(t *testing.T) {
+	s := newSite(t)
+	s.configured("lb1", nervous)
+	s.startApp("web1", "web2")
+	s.untilServedBy("web1", "web2")
+	conns := s.keepAlives(20)
+	for try := 1; ; try++ { // on a busy machine a check may fail by chance, which costs the same 10 s
+		up := s.blip("lb1", 500*time.Millisecond)
+		s.until("a request is answered", func() (bool, string) {
+			app, err := s.get()
+			return err == nil, fmt.Sprint(app, err)
+		})
+		took := time.Since(up)
+		t.Logf("a request was answered %v after the link was up", took)
+		if took < 5*time.Second {
+			break
+		}
+		if try == 3 {
+			t.Fatalf("a request was answered only %v after the link was up, %d times: the checks did not start anew", took, try)
+		}
+	}
+	for i, k := range conns {
+		if err := k.get(); err != nil {
+			t.Errorf("connection %d after the blip: %v", i, err)
+		}
+	}
+}
+
+// An app and a balancer are cut off from the other two for so long that each side gives the other
+// up. When the network heals, all members find each other again by themselves, and both apps are
+// served.
+func TestMembersOfAHealedPartitionFindEachOtherAgain(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	s.pair()
+	here, there := []string{"lb1", "web1"}, []string{"lb2", "web2"}
+	for _, a := range here {
+		for _, b := range there {
+			if err := s.hosts[a].CutLink(s.hosts[b]); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	s.untilMembers("lb1", map[string]string{"lb1": "alive", "lb2": "failed", "web1-3000": "alive", "web2-3000": "failed"})
+	s.untilMembers("lb2", map[string]string{"lb1": "failed", "lb2": "alive", "web1-3000": "failed", "web2-3000": "alive"})
+	for _, a := range here {
+		for _, b := range there {
+			if err := s.hosts[a].HealLink(s.hosts[b]); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	for _, lb := range balancers {
+		s.untilMembers(lb, map[string]string{"lb1": "alive", "lb2": "alive", "web1-3000": "alive", "web2-3000": "alive"})
+	}
+	s.untilServedBy("web1", "web2")
+}
+
+// untilMembers waits until a balancer sees each member in that state.
+func (s *site) untilMembers(lb string, want map[string]string) {
+	s.t.Helper()
+	s.until(fmt.Sprintf("%s sees %v", lb, want), func() (bool, string) {
+		var members []struct{ Name, State string }
+		err := s.getJSON(lb, "/v1/members", &members)
+		seen := map[string]string{}
+		for _, m := range members {
+			seen[m.Name] = m.State
+		}
+		for name, state := range want {
+			if seen[name] != state {
+				return false, fmt.Sprint(seen, err)
+			}
+		}
+		return true, ""
+	})
+}
+
+// newTwoSegmentPair returns a pair with keys. Its balancers have a second segment for themselves,
+// beside the VIP's.
+func newTwoSegmentPair(t *testing.T) (s *site, active string) {
+	s = newSiteOn(t, lab.Config{Segments: []string{"front", "back"}})
+	for _, lb := range balancers {
+		if err := s.hosts[lb].Attach("back", netip.MustParsePrefix(fmt.Sprintf("10.9.0.%d/24", numbers[lb]))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.extra = []string{"--join", "10.9.0.11,10.9.0.12", "--balancer-key-file", s.keyFile("key", key('a'))}
+	return s, s.pair()
+}
+
+// Two balancers start without hearing each other, and both take the VIPs of two segments. When they
+// hear each other, they agree on one of them for each VIP (E8), although on the second segment each
+// has a higher address than the one in the other's adverts (E9).
+func TestE8TwoActivesAgreeOnEachSegment(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSiteOn(t, lab.Config{Segments: []string{"front", "back"}})
+	for _, lb := range balancers {
+		s.must(s.hosts[lb].Attach("back", netip.MustParsePrefix(fmt.Sprintf("198.18.0.%d/24", numbers[lb]))))
+	}
+	s.conf = pairConf("") + "[[vip]]\naddress = \"198.18.0.42\"\ngroup = \"back\"\n"
+	s.must(s.hosts["lb1"].CutLink(s.hosts["lb2"]))
+	s.startLB("lb1", "lb2")
+	s.untilStates("active active", "active active")
+	s.must(s.hosts["lb1"].HealLink(s.hosts["lb2"]))
+	s.until("each VIP has one owner", func() (bool, string) {
+		one, two := strings.Fields(s.states("lb1")), strings.Fields(s.states("lb2"))
+		agree := len(one) == 2 && len(two) == 2
+		for i := range min(len(one), len(two)) {
+			agree = agree && slices.Contains([]string{"active backup", "backup active"}, one[i]+" "+two[i])
+		}
+		return agree, fmt.Sprint(one, two)
+	})
+}
+
+// The adverts of an active arrive, but its frames on the VIP's segment do not. It yields properly,
+// and says why (E6). It still hears the others' broadcasts there, so it is not isolated (E12).
+func TestE6AnActiveThatIsOfNoUseYields(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := newTwoSegmentPair(t)
+	cut := time.Now()
+	if err := s.hosts[active].SilenceOn("front"); err != nil {
+		t.Fatal(err)
+	}
+	s.untilOwnedBy(other(active))
+	t.Logf("the VIP moved %v after the cut", time.Since(cut)) // 1.5 s on an idle machine
+	s.untilServedBy("web1", "web2")
+	st := s.untilHeard(other(active), "active")
+	if reason := st.Groups[0].Reason; !strings.Contains(reason, "yield") {
+		t.Errorf("%s is active since %q; want that it was asked to be", other(active), reason)
+	}
+	if out := s.logs[active].String(); !strings.Contains(out, "not-useful") {
+		t.Errorf("%s does not say why it yielded", active)
+	}
+	if err := s.hosts[active].Reattach("front"); err != nil {
+		t.Fatal(err)
+	}
+	s.stays(other(active), time.Second)
+	if most := s.mostOwners(cut); most > 1 {
+		t.Errorf("the VIP had %d owners at once", most)
+	}
+}
+
+// A backup that is itself cut off does not complain (E6).
+func TestE6ABackupThatIsOfNoUseAsksForNothing(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := newTwoSegmentPair(t)
+	tally := s.load(func() {
+		if err := s.hosts[other(active)].CutOff("front"); err != nil {
+			t.Fatal(err)
+		}
+		s.stays(active, 3*time.Second)
+		if err := s.hosts[other(active)].Reattach("front"); err != nil {
+			t.Fatal(err)
+		}
+		s.stays(active, time.Second)
+	})
+	if tally.Failed != 0 {
+		t.Errorf("%d of %d GETs failed: %v; want none", tally.Failed, tally.Requests, tally.Kinds)
+	}
+}
+
+// Every host is also on a second network, whose IPv4 addresses come first by every other rule, as
+// with Docker's bridges. A pair and apps that join by IPv6 addresses are found at those, and listen
+// there.
+func TestMembersOnSeveralNetworksAreReachedOnTheRightOne(t *testing.T) {
+	s := newSiteOn(t, lab.Config{Segments: []string{"lan", "apart"}})
+	for _, name := range []string{"lb1", "lb2", "web1", "web2"} {
+		if err := s.hosts[name].Attach("apart", netip.MustParsePrefix(fmt.Sprintf("10.9.0.%d/24", numbers[name]))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const join = "fd42::b,fd42::c"
+	for _, lb := range balancers {
+		s.start(lb, "lb", "--vip", vip.String(), "--join", join, "--listen", ":80", "--pool", "web")
+	}
+	s.startAppJoining(join, "web1")
+	s.startAppJoining("fd42::c", "web2")
+	for _, lb := range balancers {
+		s.until("on "+lb+" all members are where they can be reached", func() (bool, string) {
+			out, err := s.tandem(lb, "members")
+			for _, addr := range []string{"[fd42::b]:7946", "[fd42::c]:7946", "[fd42::15]:7946", "[fd42::16]:7946"} {
+				if !strings.Contains(out, addr) {
+					return false, fmt.Sprint(out, err)
+				}
+			}
+			return strings.Count(out, "alive") == 4, fmt.Sprint(out, err)
+		})
+	}
+	s.untilServedBy("web1", "web2")
+}

@@ -1,0 +1,265 @@
+package e2e
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+)
+
+const portsPage = "../../../docs/ports.md"
+
+// startWithAllSockets starts a pair with both keys and every kind of socket, and an agent. It returns the active.
+func (s *site) startWithAllSockets() (active string) {
+	s.t.Helper()
+	cert := filepath.Join(s.t.TempDir(), "www.pem")
+	tlsFile(s.t, cert, 1)
+	gossipKey := s.keyFile("gossip.key", key('g'))
+	s.conf = pairConf(fmt.Sprintf("apply = true\nbalancer_key_file = %q\ngossip_key_file = %q", s.keyFile("key", key('a')), gossipKey)) + fmt.Sprintf(`
+[[vip]]
+address = "fd42::42"
+[[frontend]]
+listen = ":443"
+pool = "web"
+http3 = true
+[frontend.tls]
+certificates = [%q]
+[[frontend]]
+listen = ":8404"
+pool = "@stats"
+[stats]
+socket = "/run/tandem/haproxy.sock"
+`, cert)
+	s.startLB("lb1", "lb2")
+	s.start("web1", "agent", "--pool", "web", "--port", "3000", "--join", vip.String(), "--gossip-key-file", gossipKey, "--socket", "/run/agent.sock",
+		"--", os.Getenv(binaryVar), "webapp", "--listen", ":3000", "--name", "web1")
+	s.untilServedBy("web1")
+	active = s.untilOwnedBy("")
+	s.untilHeard(other(active), "backup")
+	return active
+}
+
+// procNet returns the fields of each socket in a table of a host's /proc/net.
+func (s *site) procNet(host, table string) (rows [][]string) {
+	s.t.Helper()
+	var text []byte
+	err := s.hosts[host].Do(func() (err error) {
+		text, err = os.ReadFile("/proc/thread-self/net/" + table)
+		return err
+	})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	for line := range strings.Lines(string(text)) {
+		rows = append(rows, strings.Fields(line))
+	}
+	return rows[1:]
+}
+
+// openSockets returns the sockets on which a host receives, named as in the document.
+func (s *site) openSockets(host string) (names []string) {
+	const listening, unconnected, loopback, appPort = "0A", "07", "0100007F", 3000
+	for _, table := range []string{"tcp", "tcp6", "udp", "udp6"} {
+		protocol := strings.ToUpper(table[:3])
+		for _, f := range s.procNet(host, table) {
+			addr, hex, _ := strings.Cut(f[1], ":")
+			port, _ := strconv.ParseUint(hex, 16, 16)
+			switch {
+			case f[3] != map[string]string{"TCP": listening, "UDP": unconnected}[protocol], port == appPort:
+			case port == 80 || port == 443 || port == 8404:
+				names = append(names, protocol+" frontend")
+			case addr == loopback:
+				names = append(names, protocol+" 127.0.0.1")
+			case port >= 32768:
+				names = append(names, protocol+" random port")
+			default:
+				names = append(names, fmt.Sprint(protocol, " ", port))
+			}
+		}
+	}
+	for _, f := range s.procNet(host, "unix") {
+		if len(f) > 7 {
+			names = append(names, regexp.MustCompile(`-[0-9a-f]+$`).ReplaceAllString(filepath.Base(f[7]), "-*"))
+		}
+	}
+	for _, f := range s.procNet(host, "packet") {
+		names = append(names, strings.NewReplacer("0806", "ARP", "86dd", "NDP").Replace(f[3]))
+	}
+	for _, f := range append(s.procNet(host, "raw"), s.procNet(host, "raw6")...) {
+		if _, protocol, _ := strings.Cut(f[1], ":"); protocol != "00FF" { // IPPROTO_RAW only sends
+			names = append(names, "raw "+protocol)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+var backquoted = regexp.MustCompile("`([^`]+)`")
+
+// documentedSockets returns the sockets in the document's first table, of a balancer and of an agent.
+func documentedSockets(t *testing.T) (balancer, agent []string) {
+	page, err := os.ReadFile(portsPage)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(page), "## Open sockets")
+	section, _, _ = strings.Cut(section, "\n## ")
+	for line := range strings.Lines(section) {
+		if cells := strings.Split(line, "|"); len(cells) > 2 {
+			sockets, _, _ := strings.Cut(cells[1], "with")
+			for _, m := range backquoted.FindAllStringSubmatch(sockets, -1) {
+				if strings.Contains(cells[2], "agent") {
+					agent = append(agent, m[1])
+				}
+				if strings.TrimSpace(cells[2]) != "agent" {
+					balancer = append(balancer, m[1])
+				}
+			}
+		}
+	}
+	slices.Sort(balancer)
+	slices.Sort(agent)
+	return slices.Compact(balancer), agent
+}
+
+func TestTheDocumentListsEveryOpenSocket(t *testing.T) {
+	s := newSite(t)
+	balancer, agent := documentedSockets(t)
+	active := s.startWithAllSockets()
+	for host, want := range map[string][]string{active: balancer, "web1": agent} {
+		s.until(fmt.Sprintf("%s has the sockets %q", host, want), func() (bool, string) {
+			got := s.openSockets(host)
+			return slices.Equal(got, want), fmt.Sprintf("%q", got)
+		})
+	}
+}
+
+func TestTheTestsThatTheListOfSocketsNamesExist(t *testing.T) {
+	page, err := os.ReadFile(portsPage)
+	if err != nil {
+		t.Fatal(err)
+	}
+	missing := map[string]bool{}
+	for _, m := range regexp.MustCompile("`((?:Test|Fuzz)\\w+)`").FindAllSubmatch(page, -1) {
+		missing[string(m[1])] = true
+	}
+	if len(missing) == 0 {
+		t.Fatal("the document names no test")
+	}
+	declared := regexp.MustCompile(`\nfunc (\w+)\(`)
+	err = filepath.WalkDir("../../..", func(path string, _ os.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(path, "_test.go") {
+			return err
+		}
+		text, err := os.ReadFile(path)
+		for _, m := range declared.FindAllSubmatch(text, -1) {
+			delete(missing, string(m[1]))
+		}
+		return err
+	})
+	if err != nil || len(missing) > 0 {
+		t.Errorf("missing: %v; %v", slices.Sorted(maps.Keys(missing)), err)
+	}
+}
+
+// occupy keeps n connections from a host open, each of which sends first and then nothing. One that is closed is made
+// again after a pause. It ends with stop, or after a minute.
+func (s *site) occupy(host string, to netip.AddrPort, n int, first []byte) (stop func()) {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	var all sync.WaitGroup
+	for range n {
+		all.Go(func() {
+			for ctx.Err() == nil {
+				if conn, err := s.hosts[host].Dial(ctx, "tcp", to); err == nil {
+					release := context.AfterFunc(ctx, func() { conn.Close() })
+					conn.Write(first)
+					io.Copy(io.Discard, conn)
+					release()
+					conn.Close()
+				}
+				select {
+				case <-ctx.Done():
+				case <-time.After(500 * time.Millisecond):
+				}
+			}
+		})
+	}
+	stop = func() { cancel(); all.Wait() }
+	s.t.Cleanup(stop)
+	return stop
+}
+
+// occupyPorts fills the status, gossip and keepers' ports at an address, from a host without keys.
+func (s *site) occupyPorts(host string, at netip.Addr) (stop func()) {
+	const hasLabel, encrypted = "\xf4\x06tandem", "\x0a"
+	stream := append(binary.BigEndian.AppendUint32([]byte(hasLabel+encrypted), 20<<20), make([]byte, 19<<20)...)
+	stops := []func(){
+		s.occupy(host, netip.AddrPortFrom(at, 1936), 100, []byte("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")),
+		s.occupy(host, netip.AddrPortFrom(at, 7946), 20, stream),
+		s.occupy(host, netip.AddrPortFrom(at, 7947), 150, nil),
+	}
+	return func() {
+		for _, stop := range stops {
+			stop()
+		}
+	}
+}
+
+// While a host without keys fills the ports of the active, its peer restarts and takes the VIP without a lost request,
+// and the metrics can be scraped.
+func TestAStrangerAtEveryPortKeepsNobodyOut(t *testing.T) {
+	s := newSite(t)
+	active := s.startWithAllSockets()
+	addr := place(active).Addrs[0].Addr()
+	s.occupyPorts("web3", addr)
+	s.until("each port reports dropped connections", func() (bool, string) {
+		log := s.logs[active].String()
+		return strings.Count(log, "connections are dropped") >= 3, log
+	})
+	s.restart(other(active))
+	s.untilHeard(other(active), "backup")
+	scraper := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return s.client.Dial(ctx, "tcp", netip.AddrPortFrom(addr, 1936))
+	}}}
+	tally := s.load(func() {
+		for range 10 {
+			resp, err := scraper.Get("http://localhost/metrics")
+			if err != nil {
+				t.Fatal(err)
+			}
+			resp.Body.Close()
+			if resp.StatusCode != http.StatusOK {
+				t.Error(resp.Status)
+			}
+		}
+		s.until("the VIP is handed over", func() (bool, string) {
+			out, err := s.tandem(active, "handover")
+			return err == nil, fmt.Sprint(out, err)
+		})
+		s.untilOwnedBy(other(active))
+	})
+	if tally.Failed > 0 {
+		t.Errorf("%d requests failed", tally.Failed)
+	}
+	s.each(active, func(pid int, args []string) {
+		peak, _ := strconv.Atoi(strings.TrimSuffix(testsite.Status(fmt.Sprint("/proc/", pid), "VmHWM:"), " kB"))
+		if t.Logf("%s: at most %d MB", args[1], peak>>10); peak == 0 || peak>>10 > 128 {
+			t.Errorf("%s took %d MB, want at most 128", args[1], peak>>10)
+		}
+	})
+}

@@ -1,0 +1,686 @@
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"math/big"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/lab"
+	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// conn is a client's connection to the VIP for many requests.
+type conn struct {
+	net.Conn
+	r *bufio.Reader
+}
+
+func (s *site) dial() (*conn, error) { return s.dialFrom(s.client) }
+
+func (s *site) dialFrom(h *lab.Host) (*conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	c, err := h.Dial(ctx, "tcp", netip.AddrPortFrom(vip, 80))
+	if err != nil {
+		return nil, err
+	}
+	return &conn{c, bufio.NewReader(c)}, nil
+}
+
+// get asks for path and reads the whole answer. last means that the server will close this
+// connection.
+func (c *conn) get(path string) (last bool, err error) {
+	c.SetDeadline(time.Now().Add(patience))
+	if _, err := fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: %s\r\n\r\n", path, vip); err != nil {
+		return false, err
+	}
+	resp, err := http.ReadResponse(c.r, nil)
+	if err != nil {
+		return false, err
+	}
+	defer resp.Body.Close()
+	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
+		return false, err
+	}
+	if resp.StatusCode != http.StatusOK {
+		return false, fmt.Errorf("status %s", resp.Status)
+	}
+	return resp.Close, nil
+}
+
+// backgroundClients is a set of clients that keep their connections open, as browsers do.
+type backgroundClients struct {
+	s    *site
+	stop chan struct{}
+	wg   sync.WaitGroup
+
+	mu       sync.Mutex // protects what follows
+	requests int
+	moved    int // connections that the server ended after announcing it
+	failed   []error
+}
+
+// keep runs n clients that ask for path again and again, with a pause after each answer. If an
+// answer announces the end of its connection, the client opens another one. Any other end is a
+// failure.
+func (c *backgroundClients) keep(n int, path string, pause time.Duration) {
+	for range n {
+		c.wg.Go(func() {
+			var k *conn
+			for {
+				select {
+				case <-c.stop:
+					if k != nil {
+						k.Close()
+					}
+					return
+				default:
+				}
+				last, err := false, error(nil)
+				if k == nil {
+					k, err = c.s.dial()
+				}
+				if err == nil {
+					last, err = k.get(path)
+				}
+				c.note(last, err)
+				if k != nil && (last || err != nil) {
+					k.Close()
+					k = nil
+				}
+				time.Sleep(pause)
+			}
+		})
+	}
+}
+
+// underWay waits until the clients are at work.
+func (c *backgroundClients) underWay() {
+	c.s.t.Helper()
+	c.s.until("the clients are at work", func() (bool, string) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return c.requests > 20, fmt.Sprint(c.requests, " requests")
+	})
+}
+
+func (c *backgroundClients) note(last bool, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.requests++
+	if last {
+		c.moved++
+	}
+	if err != nil && len(c.failed) < 10 {
+		c.failed = append(c.failed, err)
+	}
+}
+
+func (s *site) startBackgroundClients() *backgroundClients {
+	return &backgroundClients{s: s, stop: make(chan struct{})}
+}
+
+// end lets each client finish its request, and fails the test if anything has failed.
+func (c *backgroundClients) end() {
+	c.s.t.Helper()
+	close(c.stop)
+	c.wg.Wait()
+	c.s.t.Logf("%d requests on kept connections, %d connections were ended in order, failed: %v", c.requests, c.moved, c.failed)
+	if err := errors.Join(c.failed...); err != nil {
+		c.s.t.Errorf("requests on kept connections failed: %v", err)
+	}
+}
+
+// proxies returns the pids of a balancer's proxy processes, by their states.
+func (s *site) proxies(lb string) map[string][]int {
+	st, err := s.status(lb)
+	if err != nil {
+		return nil
+	}
+	out := map[string][]int{}
+	for _, p := range st.Processes {
+		if p.Name == "proxy" {
+			out[p.Doing] = append(out[p.Doing], p.PID)
+		}
+	}
+	return out
+}
+
+func (s *site) epoch(lb string) uint64 {
+	s.t.Helper()
+	st, err := s.status(lb)
+	if err != nil || len(st.Groups) == 0 {
+		s.t.Fatalf("status of %s: %v", lb, err)
+	}
+	return st.Groups[0].Epoch
+}
+
+func TestTheProxyIsReplacedUnderLoadAndNothingIsLost(t *testing.T) {
+	s, active := newPair(t)
+	epoch := s.epoch(active)
+	c := s.startBackgroundClients()
+	c.keep(10, "/", 20*time.Millisecond)
+	c.keep(20, "/slow?ms=1500", 0)
+	c.underWay()
+	first := s.process(active, "proxy")
+	tally := s.load(func() {
+		for range times(6, 20) {
+			time.Sleep(100 * time.Millisecond) // so that each proxy has connections of each kind
+			if out, err := s.tandem(active, "reload", "--proxy"); err != nil {
+				t.Fatalf("reload --proxy: %q, %v", out, err)
+			}
+		}
+		s.until("the old proxies have ended", func() (bool, string) {
+			p := s.proxies(active)
+			return len(p["serving"]) == 1 && len(p["draining"]) == 0, fmt.Sprint(p)
+		})
+	})
+	c.end()
+	if tally.Failed != 0 {
+		t.Errorf("%d of %d GETs failed: %v; want none", tally.Failed, tally.Requests, tally.Kinds)
+	}
+	if c.moved < 10 {
+		t.Errorf("%d kept connections were ended behind an answer, want each of 30 several times: nothing was replaced", c.moved)
+	}
+	if args := testsite.Args(first); len(args) != 0 {
+		t.Error("the first proxy still runs")
+	}
+	if now := s.epoch(active); now != epoch || s.untilOwnedBy("") != active {
+		t.Errorf("the VIP moved: epoch %d, was %d", now, epoch)
+	}
+}
+
+// slowCheck makes a new proxy warm up for some time.
+var slowCheck = []string{"--check", "/slow?ms=400"}
+
+// beside waits for a second proxy process of lb1 and returns it.
+func (s *site) beside(old int) (pid int) {
+	s.t.Helper()
+	s.until("there is a second proxy", func() (bool, string) {
+		pid = s.another(old)
+		return pid != 0, "there is none"
+	})
+	return pid
+}
+
+// A proxy that cannot do its work must not replace one that can.
+func TestAReplacementThatDiesChangesNothing(t *testing.T) {
+	s := newSite(t)
+	s.extra = slowCheck
+	s.startLB("lb1")
+	s.startApp("web1", "web2")
+	s.untilServedBy("web1", "web2")
+	old := s.process("lb1", "proxy")
+	c := s.startBackgroundClients()
+	c.keep(5, "/", 20*time.Millisecond)
+	tally := s.load(func() {
+		for range times(2, 5) {
+			said := make(chan string, 1)
+			go func() {
+				out, err := s.tandem("lb1", "reload", "--proxy")
+				said <- fmt.Sprint(out, err)
+			}()
+			s.kill(s.beside(old))
+			if out := <-said; !strings.Contains(out, "the old one serves on") {
+				t.Fatalf("the operator was told %q", out)
+			}
+		}
+	})
+	c.end()
+	if tally.Failed != 0 {
+		t.Errorf("%d of %d GETs failed: %v; want none", tally.Failed, tally.Requests, tally.Kinds)
+	}
+}
+
+// A process dies at any moment of a replacement. Soon one proxy serves, and no other is left.
+func TestADeathAtAnyMomentOfAReplacementLeavesOneProxy(t *testing.T) {
+	testenv.ForCI(t)
+	t.Parallel()
+	for _, victim := range []string{"old", "new", "keeper"} {
+		t.Run(victim, func(t *testing.T) {
+			s := newSite(t)
+			s.startLB("lb1")
+			s.startApp("web1")
+			s.untilServedBy("web1")
+			proxy := s.process("lb1", "proxy")
+			for moment := range times(5, 12) {
+				said := make(chan string, 1)
+				go func() {
+					out, err := s.tandem("lb1", "reload", "--proxy")
+					said <- fmt.Sprint(out, err)
+				}()
+				var next int
+				s.until("the replacement runs", func() (bool, string) {
+					next = s.another(proxy)
+					return next != 0 || len(said) > 0, "it does not"
+				})
+				time.Sleep(time.Duration(moment) * time.Millisecond) // it may be any moment
+				switch {
+				case victim == "old":
+					syscall.Kill(proxy, syscall.SIGKILL)
+				case victim == "new" && next != 0:
+					syscall.Kill(next, syscall.SIGKILL)
+				case victim == "keeper":
+					s.kill(s.process("lb1", "keeper"))
+					s.ended("lb1")
+					s.startLB("lb1")
+				}
+				<-said
+				s.untilServedBy("web1")
+				proxy = s.onlyProxy("lb1")
+			}
+			s.untilOwnedBy("lb1")
+		})
+	}
+}
+
+// another returns the pid of another proxy of lb1 than old, or 0.
+func (s *site) another(old int) int {
+	for _, child := range s.childrenOf(s.procs["lb1"].Pid()) {
+		if args := testsite.Args(child); len(args) > 1 && args[1] == "proxy" && child != old {
+			return child
+		}
+	}
+	return 0
+}
+
+// onlyProxy waits until a host has exactly one proxy, and returns its pid.
+func (s *site) onlyProxy(lb string) (pid int) {
+	s.t.Helper()
+	s.until(lb+" has one proxy", func() (bool, string) {
+		all := s.proxyProcesses(lb)
+		if len(all) != 1 {
+			return false, fmt.Sprint(all)
+		}
+		pid = all[0]
+		st := s.proxies(lb)
+		return len(st["serving"]) == 1 && len(st["draining"]) == 0 && len(st["warming up"]) == 0, fmt.Sprint(st)
+	})
+	return pid
+}
+
+// The serving proxy dies while its successor warms up. The successor then serves.
+func TestAProxyThatDiesWhileItIsReplacedIsSucceeded(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	s.extra = slowCheck
+	s.startLB("lb1")
+	s.startApp("web1")
+	s.untilServedBy("web1")
+	for range times(2, 5) {
+		old := s.process("lb1", "proxy")
+		said := make(chan error, 1)
+		go func() {
+			_, err := s.tandem("lb1", "reload", "--proxy")
+			said <- err
+		}()
+		s.beside(old)
+		s.kill(old)
+		if err := <-said; err != nil {
+			t.Errorf("reload --proxy, whose old proxy died meanwhile: %v", err)
+		}
+		s.untilServedBy("web1")
+		s.until("there is one proxy", func() (bool, string) {
+			p := s.proxies("lb1")
+			return len(p["serving"]) == 1 && len(p["draining"]) == 0 && len(p["warming up"]) == 0, fmt.Sprint(p)
+		})
+	}
+	s.untilOwnedBy("lb1")
+}
+
+// reloadConf returns a configuration that differs from each of the two before it. A frontend comes
+// and goes, and the one under load changes its pool, timeouts and check.
+func reloadConf(i int) string {
+	other := ""
+	if i%2 == 1 {
+		other = "[[frontend]]\nlisten = \":81\"\npool = \"static\"\n"
+	}
+	return slowAdverts(fmt.Sprintf(`
+[cluster]
+join = ["192.168.42.11", "192.168.42.12"]
+[[vip]]
+address = "192.168.42.42"
+[[frontend]]
+listen = ":80"
+pool = %q
+idle_timeout = "%ds"
+%s
+[pool.web]
+policy = %q
+server_timeout = "%ds"
+check = { http = "/whoami", interval = "%dms", jitter = 20, host = "check.example", headers = ["X-Forwarded-For: check"], status = "200-299,304", expect = '"host":"check.example"', expect_regex = '"forwarded_for":"[a-z]+"' }
+[pool.static]
+backends = ["192.168.42.2%d:3000"]
+[node.lb1]
+priority = %d
+`, []string{"web", "static", "web"}[i%3], 30+i, other, []string{"roundrobin", "leastconn"}[i%2], 10+i, 100+i, 1+i/3%2, 100+i%5))
+}
+
+// logTo returns the configuration that writes the access log to a file.
+func logTo(file string) string { return fmt.Sprintf("[access_log]\nfile = %q\n", file) }
+
+// write puts a configuration into a balancer's file.
+func write(t *testing.T, file, text string) {
+	t.Helper()
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestReloadsUnderLoadCostNoRequestAndWhatCannotBeIsRefusedByName(t *testing.T) {
+	testenv.ForCI(t)
+	reloads := times(12, 50)
+	s := newSite(t)
+	dir := t.TempDir()
+	file, log := filepath.Join(dir, "tandem.toml"), filepath.Join(dir, "access.log")
+	write(t, file, reloadConf(0)+logTo(log))
+	s.start("lb1", "webapp", "--listen", ":9000", "--name", "neighbour")
+	s.start("lb1", "lb", "--config", file)
+	s.startApp("web1", "web2")
+	s.untilServedBy("web1", "web2")
+	keeper, proxy, epoch := s.process("lb1", "keeper"), s.process("lb1", "proxy"), s.epoch("lb1")
+
+	c := s.startBackgroundClients()
+	c.keep(5, "/", 20*time.Millisecond)
+	c.keep(5, "/slow?ms=1000", 0)
+	c.underWay()
+	tally := s.load(func() {
+		for i := 1; i <= reloads; i++ {
+			write(t, file, reloadConf(i)+logTo(log))
+			if out, err := s.tandem("lb1", "reload"); err != nil || !strings.Contains(out, "in effect") {
+				t.Fatalf("reload %d: %q, %v", i, out, err)
+			}
+		}
+		write(t, file, reloadConf(reloads+1)+logTo(log))
+		s.signal("lb1", syscall.SIGHUP)
+		s.until("the signal has reloaded it", func() (bool, string) {
+			said := s.logs["lb1"].String()
+			n := strings.Count(said, "configuration reloaded")
+			return strings.Contains(said, fmt.Sprintf("idle_timeout = \"%ds\"", 30+reloads+1)) || n > reloads, fmt.Sprint(n, " reloads")
+		})
+	})
+	c.end()
+	if tally.Failed != 0 {
+		t.Errorf("%d of %d GETs failed: %v; want none", tally.Failed, tally.Requests, tally.Kinds)
+	}
+	if k, p := s.process("lb1", "keeper"), s.process("lb1", "proxy"); k != keeper || p != proxy || s.epoch("lb1") != epoch {
+		t.Errorf("something was started anew, or the VIP moved: keeper %d was %d, proxy %d was %d", k, keeper, p, proxy)
+	}
+
+	s.rotate("lb1", log)
+
+	// A refused configuration changes nothing, and the refusal names the reason. A dry run shows the
+	// changes.
+	good := reloadConf(reloads+1) + logTo(log)
+	for text, want := range map[string]string{
+		strings.Replace(good, "[[vip]]", "advert_port = 7999\n[[vip]]", 1):       "cluster.advert_port",
+		strings.Replace(good, "192.168.42.42", "192.168.42.43", 1):               "vip.192.168.42.43",
+		strings.Replace(good, "idle_timeout", "idle_tmeout", 1):                  `did you mean "idle_timeout"`,
+		good + "[[frontend]]\nlisten = \"192.168.42.11:9000\"\npool = \"web\"\n": "something else has this port",
+	} {
+		write(t, file, text)
+		if out, err := s.tandem("lb1", "reload"); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("want a refusal that says %q, got %q, %v", want, out, err)
+		}
+	}
+	write(t, file, strings.Replace(good, ":81", ":82", 1))
+	out, err := s.tandem("lb1", "reload", "--dry-run")
+	if err != nil || !strings.Contains(out, "+ frontend.:82\n- frontend.:81\n") {
+		t.Errorf("--dry-run: %q, %v", out, err)
+	}
+	if out, err := s.tandem("lb1", "timeline", "--kind", "reload"); err != nil || strings.Count(out, "\n") < reloads || !strings.Contains(out, "refused") {
+		t.Errorf("the timeline of reloads: %q, %v", out, err)
+	}
+
+	// If the peer has another file, both balancers show that.
+	s.conf = strings.Replace(good, "[pool.web]", "[pool.web]\nretries = 1", 1)
+	s.startLB("lb2")
+	for lb, peer := range map[string]string{"lb1": "lb2", "lb2": "lb1"} {
+		s.until(lb+" says that "+peer+" has another configuration", func() (bool, string) {
+			out, err := s.tandem(lb, "status")
+			return err == nil && strings.Contains(out, "differs from that of "+peer), fmt.Sprint(out, err)
+		})
+	}
+	write(t, file, s.conf)
+	if out, err := s.tandem("lb1", "reload"); err != nil {
+		t.Fatalf("%q, %v", out, err)
+	}
+	s.until("both have the same configuration", func() (bool, string) {
+		out, err := s.tandem("lb2", "status")
+		return err == nil && !strings.Contains(out, "differs from that of"), fmt.Sprint(out, err)
+	})
+
+	// The result of a check is shown in words.
+	write(t, file, strings.Replace(s.conf, `"host":"check.example"`, "ready", 1))
+	if out, err := s.tandem("lb1", "reload"); err != nil {
+		t.Fatalf("%q, %v", out, err)
+	}
+	const why = `Its check fails: GET /whoami: the body lacks "ready": it is "{\"name\":\"web`
+	s.until("backends, why and the timeline say what the check found", func() (bool, string) {
+		var all string
+		for _, args := range [][]string{{"backends", "--node", "lb1"}, {"why", "web1"}, {"timeline", "--kind", "backend"}} {
+			out, err := s.tandem("lb1", args...)
+			if all += fmt.Sprint(out, err, "\n"); !strings.Contains(out, strings.TrimPrefix(why, "Its check fails: ")) {
+				return false, all
+			}
+		}
+		return strings.Contains(all, why), all
+	})
+}
+
+// rotate does what logrotate does to a balancer's access log, which then continues in a new file.
+func (s *site) rotate(lb, log string) {
+	s.t.Helper()
+	if err := os.Rename(log, log+".1"); err != nil {
+		s.t.Fatal(err)
+	}
+	s.signal(lb, syscall.SIGUSR1)
+	s.until("the access log is opened anew", func() (bool, string) {
+		_, err := os.Stat(log)
+		return err == nil, fmt.Sprint(err)
+	})
+	before, err := os.ReadFile(log + ".1")
+	if err != nil || !strings.Contains(string(before), `"status":200`) {
+		s.t.Errorf("the old log holds no request: %v", err)
+	}
+	s.until("a request is in the new log", func() (bool, string) {
+		_, _ = s.get()
+		b, err := os.ReadFile(log)
+		return strings.Contains(string(b), `"status":200`), fmt.Sprint(string(b), err)
+	})
+	after, err := os.ReadFile(log + ".1")
+	if lines := strings.Split(string(after), "\n"); err != nil || lines[len(lines)-1] != "" {
+		s.t.Errorf("the old log ends in %q, %v", lines[len(lines)-1], err)
+	}
+}
+
+// tlsFile writes a self-signed certificate for www.example, and its key.
+func tlsFile(t *testing.T, file string, serial int64) *x509.CertPool {
+	t.Helper()
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(serial), DNSNames: []string{"www.example"},
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(30 * 24 * time.Hour),
+		IsCA: true, BasicConstraintsValid: true,
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	private, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	out := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})) +
+		string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}))
+	write(t, file, out)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(out))
+	return roots
+}
+
+// dialVIP connects the client to a port of the VIP.
+func (s *site) dialVIP(port uint16) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
+	c, err := s.client.Dial(ctx, "tcp", netip.AddrPortFrom(vip, port))
+	if err == nil {
+		err = c.SetDeadline(time.Now().Add(patience))
+	}
+	return c, err
+}
+
+// tlsClient is a connection that stays open.
+type tlsClient struct {
+	net.Conn
+	r *bufio.Reader
+}
+
+func (a *tlsClient) get() (*http.Response, error) {
+	if _, err := fmt.Fprint(a, "GET / HTTP/1.1\r\nHost: www.example\r\n\r\n"); err != nil {
+		return nil, err
+	}
+	resp, err := http.ReadResponse(a.r, nil)
+	if err != nil {
+		return nil, err
+	}
+	_, err = bufio.NewReader(resp.Body).WriteTo(discard{})
+	return resp, err
+}
+
+type discard struct{}
+
+func (discard) Write(p []byte) (int, error) { return len(p), nil }
+
+func (s *site) tlsVIP(cfg *tls.Config) (*tlsClient, tls.ConnectionState, error) {
+	c, err := s.dialVIP(443)
+	if err != nil {
+		return nil, tls.ConnectionState{}, err
+	}
+	conn := tls.Client(c, cfg)
+	a := &tlsClient{conn, bufio.NewReader(conn)}
+	if _, err = a.get(); err != nil {
+		c.Close()
+		return nil, tls.ConnectionState{}, err
+	}
+	return a, conn.ConnectionState(), nil
+}
+
+// TLS at the VIP: a reload brings a renewed certificate and breaks nothing. After a power loss, the
+// peer resumes the sessions of the lost node. HTTP/3 survives a new proxy and a handover. There are
+// also a frontend that redirects, and one that forwards TCP.
+func TestTLSAtTheVIPRenewsItsCertificateAndItsSessionsSurviveATakeover(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	dir := t.TempDir()
+	file, cert := filepath.Join(dir, "tandem.toml"), filepath.Join(dir, "www.pem")
+	roots := tlsFile(t, cert, 1)
+	write(t, filepath.Join(dir, "balancer.key"), key('a')+"\n")
+	write(t, file, slowAdverts(`
+[cluster]
+join = ["192.168.42.11", "192.168.42.12"]
+balancer_key_file = "balancer.key"
+[[vip]]
+address = "192.168.42.42"
+[[frontend]]
+listen = ":80"
+pool = "web"
+[[frontend]]
+listen = ":81"
+redirect = "https"
+[[frontend]]
+name = "https"
+listen = ":443"
+pool = "web"
+http3 = true
+response_headers = ["Strict-Transport-Security: max-age=31536000"]
+[frontend.tls]
+certificates = ["www.pem"]
+[[frontend]]
+listen = ":8080"
+pool = "web"
+mode = "tcp"
+[pool.web]
+`))
+	s.start("lb1", "lb", "--config", file)
+	s.start("lb2", "lb", "--config", file)
+	active := s.settled()
+
+	cfg := &tls.Config{RootCAs: roots, ServerName: "www.example", ClientSessionCache: tls.NewLRUClientSessionCache(4)}
+	kept, first, err := s.tlsVIP(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if resp, err := kept.get(); err != nil || resp.StatusCode != 200 || resp.Header.Get("Strict-Transport-Security") == "" {
+		t.Fatalf("over TLS: %v, %v", resp, err)
+	}
+	for port, want := range map[uint16]string{81: "301 Moved Permanently", 8080: "200 OK"} {
+		c, err := s.dialVIP(port)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if resp, err := (&tlsClient{c, bufio.NewReader(c)}).get(); err != nil || resp.Status != want {
+			t.Errorf("port %d: %v, %v; want %s", port, resp, err, want)
+		}
+		c.Close()
+	}
+
+	renewed := tlsFile(t, cert, 2)
+	for _, lb := range []string{"lb1", "lb2"} {
+		if out, err := s.tandem(lb, "reload"); err != nil || !strings.Contains(out, "frontend.https.tls.certificates") {
+			t.Fatalf("reload of %s: %q, %v", lb, out, err)
+		}
+	}
+	if resp, err := kept.get(); err != nil || resp.StatusCode != 200 || resp.Close {
+		t.Errorf("a connection from before the renewal: %v, %v", resp, err)
+	}
+	cfg = &tls.Config{RootCAs: renewed, ServerName: "www.example", ClientSessionCache: tls.NewLRUClientSessionCache(4)}
+	_, second, err := s.tlsVIP(cfg)
+	if err != nil || second.DidResume || second.PeerCertificates[0].Equal(first.PeerCertificates[0]) {
+		t.Fatalf("after the renewal: resumed %v, %v", second.DidResume, err)
+	}
+	write(t, cert, "no certificate")
+	if out, err := s.tandem("lb1", "reload"); err == nil || !strings.Contains(err.Error(), "www.pem") {
+		t.Errorf("a bad certificate: %q, %v", out, err)
+	}
+
+	http3 := s.http3Client(renewed)
+	if now := s.http3Survives(http3, active); now != active {
+		active = now
+		if _, _, err := s.tlsVIP(cfg); err != nil { // this request gets a session of the new active
+			t.Error(err)
+		}
+	}
+	s.http3Ends(s.http3Client(renewed), active) // the other client may still be served by the first balancer
+	s.until("a session of the lost node resumes", func() (bool, string) {
+		_, state, err := s.tlsVIP(cfg)
+		return err == nil && state.DidResume, fmt.Sprint(state.DidResume, err)
+	})
+	s.until("status counts it", func() (bool, string) { // its data about the proxy is up to a second old
+		out, err := s.tandem(other(active), "status")
+		return err == nil && strings.Contains(out, "of them resumed"), fmt.Sprint(out, err)
+	})
+}

@@ -1,0 +1,301 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/net/websocket"
+
+	"github.com/tandem-lb/tandem/internal/lab"
+	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/acmetest"
+	"github.com/tandem-lb/tandem/internal/test/doctest"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// A recipe is what the test adds to a page in docs/recipes. Each function may be nil.
+type recipe struct {
+	prepare func(*reader) // starts the backends; nil: three web apps
+	attempt func(*reader) // runs before each attempt at the page's line
+	then    func(*reader) // checks what the page promises beyond its line
+}
+
+var recipes = map[string]recipe{
+	"https": {prepare: func(r *reader) {
+		r.webApps()
+		dir := r.authority()
+		r.file += fmt.Sprintf("[acme]\ndirectory = \"https://%s:14000%s\"\nca_file = %q\n", authorityAddr, acmetest.DirectoryPath, dir+"/own.pem")
+		r.curlrc("resolve = www.example.com:80:%[1]s\nresolve = www.example.com:443:%[1]s\ncacert = %s/root.pem\n", vip, dir)
+	}},
+	"hosts": {then: func(r *reader) {
+		r.expect(`client$ curl -s -H 'Host: example.com' -w '%{http_code} %{redirect_url}' '192.168.42.42/a?b'`, "301 http://www.example.com/a?b")
+	}},
+	"password": {then: func(r *reader) {
+		r.expect("client$ curl -s 192.168.42.42/admin 192.168.42.42/public", "401 Unauthorized", "web…")
+	}},
+	"sign-in": {prepare: (*reader).signInService, then: func(r *reader) {
+		r.expect("client$ curl -s -b session=ann -H 'X-Auth-Request-User: root' 192.168.42.42/headers | grep X-Auth", "X-Auth-Request-User: ann")
+		r.expect("client$ curl -s 192.168.42.42/oauth2/callback", "the sign-in service")
+	}},
+	"headers": {then: func(r *reader) {
+		r.expect("client$ curl -s -H 'X-Internal: yes' -H 'X-Real-IP: 10.0.0.1' -H 'X-Forwarded-For: 10.0.0.1' 192.168.42.42/headers | grep ^X-",
+			"X-Forwarded-For: 192.168.42.100", "X-Forwarded-Port: 80", "X-Forwarded-Proto: http", "X-Real-Ip: 192.168.42.100", "X-Request-Id: …")
+	}},
+	"sticky": {then: func(r *reader) {
+		const again = "client$ curl -s -b cookies '192.168.42.42/?[1-10]' | uniq"
+		mine := r.expect(again, "web…")
+		r.handOver()
+		r.expect(again, mine)
+	}},
+	"rate-limits": {attempt: (*reader).newAddress},
+	"websockets": {then: func(r *reader) {
+		// The connection is lost if the VIP moves by itself before the handover, so all of it may be repeated.
+		r.until("a WebSocket lives through a handover", func() (bool, string) {
+			err := r.webSocketThrough(r.handOver)
+			return err == nil, fmt.Sprint(err)
+		})
+	}},
+	"postgresql": {prepare: (*reader).postgreSQL, then: func(r *reader) {
+		const ask = "psql -h 192.168.42.42 -U app -d postgres -Atc 'select inet_server_addr(), pg_is_in_recovery()'"
+		r.expect("client$ for i in 1 2 3 4; do "+ask+" -p 5433; done | sort -u", "192.168.42.21|f", "192.168.42.22|t")
+		r.power("web1", false)
+		r.expect(`web2$ psql -h /run -U postgres -Atc 'select not pg_is_in_recovery() or pg_promote()'`, "t")
+		r.expect("client$ "+ask, "192.168.42.22|f")
+	}},
+	"mariadb": {prepare: (*reader).mariaDB, then: func(r *reader) {
+		r.power("web1", false)
+		r.expect("client$ mariadb -h 192.168.42.42 -u app -NBe 'select @@hostname'", "web2")
+	}},
+	"kubernetes": {prepare: (*reader).apiServers, then: func(r *reader) {
+		r.expect("client$ for i in 1 2 3 4 5 6; do curl -sk https://192.168.42.42:6443/name; done | sort -u", "web1", "web2") // web3 is not ready
+	}},
+	"maintenance": {prepare: func(r *reader) {
+		r.webApps()
+		r.beside["sorry.html"] = r.block("<!doctype")
+	}, then: func(r *reader) {
+		r.expect("web3$ curl -s 192.168.42.42", "web…")
+		r.run("lb2", "maint", "web")
+		r.expect(`web3$ curl -s -o /dev/null -w '%{http_code}' 192.168.42.42`, "503")
+		r.expect("client$ curl -s 192.168.42.42", "web…")
+	}},
+	"canary": {then: func(r *reader) {
+		r.expect("client$ n=$(curl -s '192.168.42.42/?[1-1000]' | grep -c web3); echo $n $((n > 70 && n < 130))", "… 1")
+		r.expect("client$ curl -s -H 'X-Canary: yes' -c cookies '192.168.42.42/?[1-20]' | uniq", "web3")
+		r.expect("client$ curl -s -b cookies '192.168.42.42/?[1-20]' | uniq", "web3")
+	}},
+}
+
+// Each recipe is followed from its page on a fresh pair: its file is applied, and its line must print what
+// the page shows.
+func TestTheRecipes(t *testing.T) {
+	testenv.ForCI(t)
+	t.Parallel()
+	pages, err := filepath.Glob("../../../docs/recipes/*.md")
+	if err != nil || len(pages) != len(recipes) {
+		t.Fatalf("%d pages for %d recipes: %v", len(pages), len(recipes), err)
+	}
+	for name, recipe := range recipes {
+		t.Run(name, func(t *testing.T) {
+			r := newReader(t, name)
+			if recipe.prepare == nil {
+				recipe.prepare = (*reader).webApps
+			}
+			r.newPair()
+			recipe.prepare(r)
+			r.apply()
+			r.attempt = recipe.attempt
+			session := strings.Split(strings.TrimSpace(r.block("client$ ", "lb1$ ")), "\n")
+			t.Logf("%s\n%s", session[0], r.expect(session[0], session[1:]...))
+			if recipe.then != nil {
+				recipe.then(r)
+			}
+		})
+	}
+}
+
+// A reader follows one page on a site of its own.
+type reader struct {
+	*site
+	page     doctest.Document
+	file     string            // the page's configuration
+	beside   map[string]string // the files that it names
+	home     string            // where lines are typed
+	attempt  func(*reader)
+	attempts int
+}
+
+func newReader(t *testing.T, name string) *reader {
+	if _, err := exec.LookPath("curl"); err != nil {
+		testenv.Missing(t, "curl: apt-get install curl")
+	}
+	r := &reader{site: newSite(t), beside: map[string]string{}, home: t.TempDir()}
+	var err error
+	r.page, err = doctest.Read("../../../docs/recipes/" + name + ".md")
+	r.must(err)
+	r.file = r.block("[cluster]")
+	r.curlrc("")
+	return r
+}
+
+// block returns the block of the page that begins in one of these ways.
+func (r *reader) block(beginnings ...string) string {
+	r.t.Helper()
+	for _, b := range r.page.Blocks {
+		if slices.ContainsFunc(beginnings, func(s string) bool { return strings.HasPrefix(b.Text(), s) }) {
+			return b.Text()
+		}
+	}
+	r.t.Fatalf("%s has no block that begins with %q", r.page.File, beginnings)
+	return ""
+}
+
+// recipeDir stands for /etc/tandem. Each host has a /run of its own.
+const recipeDir = "/run/etc-tandem"
+
+// onHost returns the path by which the test reaches a file in recipeDir of a host.
+func (r *reader) onHost(host, name string) string {
+	path, err := r.hosts[host].File(recipeDir + "/" + name)
+	r.must(err)
+	return path
+}
+
+// newPair makes a running pair, as the README does.
+func (r *reader) newPair() {
+	r.t.Helper()
+	r.start("lb1", "init", "--dir", recipeDir, "--vip", vip.String())
+	var join string
+	r.until("init prints a line for the second machine", func() (bool, string) {
+		said := r.logs["lb1"].String()
+		join = regexp.MustCompile(`echo \S+ \| sudo tandem init --join`).FindString(said)
+		return join != "", said
+	})
+	r.command("lb2", "/bin/sh", "-c", strings.Replace(join, "sudo tandem", r.exe("lb2"), 1)+" --dir "+recipeDir)
+	r.must(r.ended("lb1"))
+	for _, lb := range balancers {
+		text, err := os.ReadFile(r.onHost(lb, "tandem.toml"))
+		r.must(err)
+		write(r.t, r.onHost(lb, "tandem.toml"), slowAdverts(string(text)))
+		r.env = append(os.Environ(), "STATE_DIRECTORY="+r.t.TempDir()) // as systemd does
+		r.start(lb, "lb", "--config", recipeDir+"/tandem.toml")
+	}
+}
+
+// apply puts the page's files on one balancer, and applies them.
+func (r *reader) apply() {
+	r.t.Helper()
+	r.untilOwnedBy("")
+	r.beside["tandem.toml"] = slowAdverts(r.file)
+	r.until("the file is in effect on both balancers", func() (bool, string) {
+		for name, text := range r.beside {
+			write(r.t, r.onHost("lb1", name), text)
+		}
+		out, err := r.tandem("lb1", "apply")
+		onPeer, _ := os.ReadFile(r.onHost("lb2", "tandem.toml"))
+		return err == nil && string(onPeer) == r.beside["tandem.toml"], fmt.Sprint(out, err)
+	})
+}
+
+// expect types a line such as "lb1$ tandem status" until it prints these lines, and returns what it printed. … stands
+// for anything within a line, and the amount of white space does not count.
+func (r *reader) expect(typed string, want ...string) (printed string) {
+	r.t.Helper()
+	host, line, _ := strings.Cut(typed, "$ ")
+	line = strings.NewReplacer("sudo tandem", r.exe(host), "/etc/tandem", recipeDir).Replace(line)
+	pattern := regexp.MustCompile(`^` + strings.ReplaceAll(regexp.QuoteMeta(strings.Join(want, "\n")), "…", ".+") + `$`)
+	r.until(fmt.Sprintf("%s prints %q", typed, want), func() (bool, string) {
+		if r.attempts++; r.attempt != nil {
+			r.attempt(r)
+		}
+		var out strings.Builder
+		p, err := r.hosts[host].Start(lab.Command{
+			Path: "/bin/sh", Args: []string{"-c", line}, Dir: r.home, Stdout: &out, Stderr: &out,
+			Env: []string{"PATH=" + os.Getenv("PATH"), "HOME=" + r.home, "PGCONNECT_TIMEOUT=10"},
+		})
+		r.must(err)
+		_ = p.Wait() // its output tells how it ended
+		var lines []string
+		for l := range strings.Lines(out.String()) {
+			lines = append(lines, strings.Join(strings.Fields(l), " "))
+		}
+		printed = strings.Join(lines, "\n")
+		return pattern.MatchString(printed), printed
+	})
+	return printed
+}
+
+// curlrc gives curl options that the page's reader gets from the system, such as a name server.
+func (r *reader) curlrc(format string, args ...any) {
+	write(r.t, filepath.Join(r.home, ".curlrc"), "max-time = 20\n"+fmt.Sprintf(format, args...))
+}
+
+// newAddress makes curl a client that has not used up anything yet.
+func (r *reader) newAddress() {
+	addr := fmt.Sprint("192.168.42.", 101+r.attempts%100)
+	r.command("client", "/sbin/ip", "address", "replace", addr+"/24", "dev", "eth0")
+	r.curlrc("interface = %s\n", addr)
+}
+
+// handOver moves the VIP to the other balancer.
+func (r *reader) handOver() {
+	r.t.Helper()
+	r.until("the VIP is handed over without loss", func() (bool, string) {
+		active := r.untilOwnedBy("")
+		if st, err := r.status(active); err != nil || len(st.Groups) == 0 || st.Groups[0].Lossy != "" {
+			return false, fmt.Sprint(st.Groups, err)
+		}
+		out, err := r.tandem(active, "handover")
+		return err == nil && strings.Contains(out, "no connection was lost"), fmt.Sprint(out, err)
+	})
+}
+
+// webSocketThrough exchanges a message on one WebSocket before and after an event.
+func (r *reader) webSocketThrough(event func()) error {
+	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
+	defer cancel()
+	c, err := r.client.Dial(ctx, "tcp", netip.AddrPortFrom(vip, 80))
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	config, err := websocket.NewConfig("ws://192.168.42.42/ws", "http://192.168.42.42")
+	r.must(err)
+	c.SetDeadline(time.Now().Add(patience))
+	ws, err := websocket.NewClient(config, c)
+	if err != nil {
+		return err
+	}
+	echo := func(sent string) error {
+		var got string
+		c.SetDeadline(time.Now().Add(10 * time.Second))
+		if err := websocket.Message.Send(ws, sent); err != nil {
+			return err
+		}
+		if err := websocket.Message.Receive(ws, &got); err != nil || got != sent {
+			return fmt.Errorf("sent %q and got %q: %v", sent, got, err)
+		}
+		return nil
+	}
+	if err := echo("before"); err != nil {
+		return err
+	}
+	event()
+	return echo("after")
+}
+
+// background runs a shell script in a host until the test ends. If the test fails, its output is shown.
+func (r *reader) background(host, script string) {
+	r.t.Helper()
+	log := new(testsite.Tail)
+	r.logs[host] = log
+	_, err := r.hosts[host].Start(lab.Command{Path: "/bin/sh", Args: []string{"-ec", script}, Dir: r.home, Stdout: log, Stderr: log})
+	r.must(err)
+}

@@ -1,0 +1,309 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// rehearsal is what 'tandem rehearse --json' prints.
+type rehearsal struct {
+	Node  string
+	Steps []struct {
+		Name, Verdict    string
+		Requests, Failed int
+		Outage           time.Duration
+	}
+	LeftOut  []string `json:"left_out"`
+	Stopped  string
+	Findings []rehearsalFinding
+}
+
+type rehearsalFinding struct{ What, Do string }
+
+// rehearse makes a balancer rehearse these steps, and returns its report.
+func (s *site) rehearse(lb string, steps string) (r rehearsal, good bool) {
+	s.t.Helper()
+	out, err := s.tandem(lb, "rehearse", "--yes", "--json", "--only", steps)
+	if jerr := json.Unmarshal([]byte(out), &r); jerr != nil {
+		s.t.Fatalf("%v in %q; %v", jerr, out, err)
+	}
+	s.t.Logf("%s\n%v", out, err)
+	return r, err == nil
+}
+
+// passed fails the test if a step found a defect, or if the exit code disagrees with the steps. A step may be slower
+// than documented: those times are for 20 ms between adverts, and the pairs of these tests have 50 ms.
+func (r rehearsal) passed(t *testing.T, good bool) {
+	t.Helper()
+	slower := false
+	for _, step := range r.Steps {
+		slower = slower || step.Verdict == "slower than documented"
+		if !strings.HasSuffix(step.Verdict, " documented") {
+			t.Errorf("%+v", step)
+		}
+	}
+	if good == slower || r.Stopped != "" {
+		t.Errorf("%+v, success: %v; want success exactly if no step was slower", r, good)
+	}
+}
+
+// found fails the test unless the rehearsal reports a defect with these words.
+func (r rehearsal) found(t *testing.T, good bool, words ...string) {
+	t.Helper()
+	if good {
+		t.Error("the rehearsal found nothing to mend")
+	}
+	for _, f := range r.Findings {
+		all := f.Do != ""
+		for _, w := range words {
+			all = all && strings.Contains(f.What, w)
+		}
+		if all {
+			return
+		}
+	}
+	t.Errorf("no finding has %q: %+v", words, r.Findings)
+}
+
+// keyed makes the keys of a pair, and writes the configuration of its balancers. lines is added to [pool.web].
+func (s *site) keyed(vip, lines string) (gossip string) {
+	s.t.Helper()
+	dir := s.t.TempDir()
+	gossip, balancer := filepath.Join(dir, "gossip.key"), filepath.Join(dir, "balancer.key")
+	if _, err := s.tandem("client", "keygen", gossip, balancer); err != nil {
+		s.t.Fatal(err)
+	}
+	public, err := s.tandem("client", "keygen", "--public", balancer)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	if err := appendTo(gossip, public); err != nil {
+		s.t.Fatal(err)
+	}
+	conf := pairConf(fmt.Sprintf("gossip_key_file = %q\nbalancer_key_file = %q", gossip, balancer))
+	s.conf = strings.Replace(conf, `address = "192.168.42.42"`, `address = "192.168.42.42"`+"\n"+vip, 1) + lines
+	return gossip
+}
+
+// startKeyed starts an agent with keys on each host. The agent runs command, or the usual app.
+func (s *site) startKeyed(gossip, command string, hosts ...string) {
+	s.t.Helper()
+	for _, h := range hosts {
+		app := fmt.Sprintf(`exec %s webapp --listen :3000 --name %s`, os.Getenv(binaryVar), h)
+		if command != "" {
+			app = fmt.Sprintf(command, strings.TrimPrefix(app, "exec "))
+		}
+		s.start(h, "agent", "--pool", "web", "--port", "3000", "--join", "192.168.42.11,192.168.42.12", "--gossip-key-file", gossip, "--stop-timeout", "2s", "--", "/bin/sh", "-c", app)
+	}
+}
+
+// keyedPair is a site with keys, two balancers and an agent in front of each app.
+func keyedPair(t *testing.T, vip, command string, apps ...string) *site {
+	t.Helper()
+	s := newSite(t)
+	gossip := s.keyed(vip, "")
+	s.startLB("lb1", "lb2")
+	s.startKeyed(gossip, command, apps...)
+	s.untilServedBy(apps...)
+	return s
+}
+
+// staticPair has no agents. The file lists its apps, with words after each address.
+func staticPair(t *testing.T, words string) *site {
+	t.Helper()
+	s := newSite(t)
+	s.keyed("", fmt.Sprintf(`backends = ["192.168.42.21:3000%s", "192.168.42.22:3000%s"]`, words, words))
+	s.startLB("lb1", "lb2")
+	for _, h := range []string{"web1", "web2"} {
+		s.start(h, "webapp", "--listen", ":3000", "--name", h)
+	}
+	s.untilServedBy("web1", "web2")
+	for _, lb := range []string{"lb1", "lb2"} { // a rehearsal starts from the state that the balancers report
+		s.until(lb+" reports two backends up", func() (bool, string) {
+			st, err := s.status(lb)
+			up := 0
+			for _, p := range st.Pools {
+				for _, b := range p.Backends {
+					if b.State == "up" {
+						up++
+					}
+				}
+			}
+			return up == 2, fmt.Sprint(st.Pools, err)
+		})
+	}
+	return s
+}
+
+const allSteps = "switch,drain,stop,death,proxy,keeper,power"
+
+func TestARehearsalGoesThroughAllFaultsOfAHealthyPair(t *testing.T) {
+	testenv.ForCI(t)
+	s := keyedPair(t, "", "", "web1", "web2", "web3")
+	active := s.untilOwnedBy("")
+	out, err := s.tandem("lb1", "rehearse", "--dry-run")
+	if err != nil || !strings.Contains(out, "cut the links of the active balancer") || s.untilOwnedBy("") != active {
+		t.Errorf("a dry run: %v\n%s", err, out)
+	}
+	r, good := s.rehearse("lb1", allSteps)
+	for range 2 { // other tests on a busy machine make outages longer, and the rehearsal then stops
+		if r.Stopped == "" || !slices.ContainsFunc(r.Findings, func(f rehearsalFinding) bool { return strings.Contains(f.What, "no answer for") }) {
+			break
+		}
+		r, good = s.rehearse("lb1", allSteps)
+	}
+	if r.passed(t, good); len(r.Steps) != 7 || len(r.LeftOut) > 0 {
+		t.Errorf("%+v: want seven steps", r)
+	}
+	if out, err := s.tandem("lb1", "timeline", "--kind", "order"); !strings.Contains(out, "rehearse power") {
+		t.Errorf("the timeline lacks the order by which 'tandem why' knows a rehearsal: %s%v", out, err)
+	}
+	s.untilOwnedBy(active)
+	s.untilServedBy("web1", "web2", "web3")
+	if text := s.fetch(pageOf("lb1") + "/metrics"); !strings.Contains(text, fmt.Sprintf("\ntandem_rehearsal_good %d\n", map[bool]int{true: 1}[good])) {
+		t.Error("the metrics do not tell of the rehearsal")
+	}
+}
+
+func TestARehearsalNamesAMissingSpare(t *testing.T) {
+	s := newSite(t)
+	gossip := s.keyed("", "")
+	s.startLB("lb1")
+	s.startKeyed(gossip, "", "web1", "web2")
+	s.untilServedBy("web1", "web2")
+	r, good := s.rehearse("lb1", allSteps)
+	r.found(t, good, "No spare")
+	if len(r.Steps) > 0 {
+		t.Errorf("%+v was done all the same", r.Steps)
+	}
+}
+
+func TestARehearsalNamesADeafBackup(t *testing.T) {
+	testenv.ForCI(t)
+	s := keyedPair(t, "", "", "web1", "web2")
+	active := s.untilOwnedBy("")
+	deaf := other(active)
+	s.untilBackup(deaf)
+	s.must(s.hosts[deaf].Deafen())
+	r, good := s.rehearse(active, allSteps)
+	r.found(t, good, "No spare", deaf)
+	s.must(s.hosts[deaf].Undeafen())
+}
+
+func TestARehearsalNamesAWrongPrefixOfTheVIP(t *testing.T) {
+	s := keyedPair(t, "prefix = 16", "", "web1", "web2")
+	r, good := s.rehearse("lb1", allSteps)
+	r.found(t, good, "192.168.42.42 has the prefix /16")
+}
+
+func TestARehearsalNamesACheckThatNeverFails(t *testing.T) {
+	testenv.ForCI(t)
+	s := staticPair(t, " nocheck")
+	r, good := s.rehearse("lb1", "death")
+	r.found(t, good, "The check of web/192.168.42.2", "never fails")
+	s.untilServedBy("web1", "web2")
+}
+
+func TestARehearsalNamesAnAppThatIgnoresSIGTERM(t *testing.T) {
+	testenv.ForCI(t)
+	s := keyedPair(t, "", `trap "" TERM; %s & while :; do sleep 1; done`, "web1", "web2")
+	r, good := s.rehearse("lb1", "stop")
+	r.found(t, good, "web/web", "ignores SIGTERM")
+	s.untilServedBy("web1", "web2")
+}
+
+// The backup's firewall lets the balancers talk, but drops the clients' packets. Only a switch to the backup shows
+// that.
+func TestARehearsalStopsAndSwitchesBackWhenTheBackupServesNobody(t *testing.T) {
+	testenv.ForCI(t)
+	s := keyedPair(t, "", "", "web1", "web2")
+	s.must(s.handOver("lb1"))
+	s.nft("lb2", "table inet firewall {\n chain in {\n type filter hook input priority 0\n tcp dport 80 drop\n }\n}\n")
+	r, good := s.rehearse("lb1", "switch,power")
+	r.found(t, good, "did not answer", "while lb2 was active")
+	if len(r.Steps) != 1 {
+		t.Errorf("it went on: %+v", r.Steps)
+	}
+	s.untilOwnedBy("lb1")
+}
+
+// handOver makes a balancer active, if it is not.
+func (s *site) handOver(lb string) error {
+	if s.untilOwnedBy("") == lb {
+		return nil
+	}
+	s.untilBackup(lb)
+	if _, err := s.tandem(lb, "handover", "--to", lb); err != nil {
+		return err
+	}
+	s.untilOwnedBy(lb)
+	return nil
+}
+
+// No process is left that could undo the step: the command is killed, and on one balancer the keeper, too.
+func TestWhatARehearsalDisturbsIsPutBackWithoutIt(t *testing.T) {
+	testenv.ForCI(t)
+	s := staticPair(t, " nocheck")
+	s.untilOwnedBy("")
+	keeper := s.procs["lb1"]
+	command := s.start("lb1", "rehearse", "--yes", "--only", "death")
+	disturbed := func(want bool, lbs ...string) {
+		t.Helper()
+		for _, lb := range lbs {
+			s.until(fmt.Sprintf("%s is disturbed: %v", lb, want), func() (bool, string) {
+				tables := s.runNft(lb, "list", "tables")
+				return strings.Contains(tables, "tandem-rehearsal") == want, tables
+			})
+		}
+	}
+	disturbed(true, "lb1", "lb2")
+	s.must(command.Signal(syscall.SIGKILL))
+	s.must(keeper.Signal(syscall.SIGKILL))
+	disturbed(false, "lb1", "lb2")
+	s.startLB("lb1")
+	s.untilServedBy("web1", "web2")
+}
+
+// The user presses Ctrl-C in the middle of a step.
+func TestAnInterruptedRehearsalPutsEverythingBack(t *testing.T) {
+	s := staticPair(t, " nocheck")
+	active := s.untilOwnedBy("")
+	command := s.start("lb1", "rehearse", "--yes", "--only", "death")
+	s.until("lb2 is disturbed", func() (bool, string) {
+		tables := s.runNft("lb2", "list", "tables")
+		return strings.Contains(tables, "tandem-rehearsal"), tables
+	})
+	s.must(command.Signal(syscall.SIGINT))
+	if err := s.ended("lb1"); err == nil {
+		t.Error("an interrupted rehearsal ended well")
+	}
+	for _, lb := range balancers {
+		if tables := s.runNft(lb, "list", "tables"); strings.Contains(tables, "tandem-rehearsal") {
+			t.Errorf("%s is still disturbed when the command has ended", lb)
+		}
+	}
+	s.untilOwnedBy(active)
+	s.untilPrints("lb1", "the timeline tells of it", "rehearsal", "timeline")
+}
+
+// Without an agent, the rehearsal's client runs on the balancer itself. That balancer must be without the VIP to see
+// anything.
+func TestARehearsalWithoutAgentsSeesTheOtherBalancerFail(t *testing.T) {
+	testenv.ForCI(t)
+	s := staticPair(t, "")
+	s.must(s.handOver("lb1"))
+	r, good := s.rehearse("lb1", "stop,keeper,power")
+	if r.passed(t, good); len(r.Steps) != 2 || len(r.LeftOut) != 1 {
+		t.Errorf("%+v: want two steps, and no app stopped", r)
+	}
+	s.untilOwnedBy("lb1")
+}

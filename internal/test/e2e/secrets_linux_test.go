@@ -1,0 +1,72 @@
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// firstEvent returns the first report of a balancer's event stream.
+func (s *site) firstEvent(lb string) string {
+	s.t.Helper()
+	addr := netip.MustParseAddrPort(strings.TrimPrefix(pageOf(lb), "http://"))
+	c, err := s.client.Dial(context.Background(), "tcp", addr)
+	s.must(err)
+	defer c.Close()
+	s.must(c.SetDeadline(time.Now().Add(patience)))
+	fmt.Fprintf(c, "GET /events HTTP/1.0\r\nHost: %s\r\n\r\n", addr)
+	for r := bufio.NewReader(c); ; {
+		line, err := r.ReadString('\n')
+		if s.must(err); strings.HasPrefix(line, "data:") && strings.Contains(line, `"nodes"`) {
+			return line
+		}
+	}
+}
+
+func TestNoSecretOfTheConfigurationShowsWithoutTheControlSocket(t *testing.T) {
+	s := newSite(t)
+	const secret = "s3cret"
+	conf := func(header string) []byte {
+		return []byte(pairConf("") + fmt.Sprintf(`backends = ["192.168.42.21:3000", "192.168.42.22:3000"]
+check = { http = "/nowhere?token=%s", headers = [%q] }
+[[frontend]]
+listen = ":8404"
+pool = "@stats"
+`, secret, header))
+	}
+	file := filepath.Join(t.TempDir(), "tandem.toml")
+	s.must(os.WriteFile(file, conf("Authorization: Bearer "+secret), 0o600))
+	s.start("web1", "webapp", "--listen", ":3000")
+	s.start("lb1", "lb", "--config", file)
+	s.untilOwnedBy("lb1")
+	s.untilPrints("lb1", "the check has got an answer", "404", "backends")
+	s.must(os.WriteFile(file, conf("Authorization Bearer "+secret), 0o600))
+	if out, err := s.tandem("lb1", "reload"); err == nil {
+		t.Fatalf("a header without a colon is accepted: %s", out)
+	}
+	var events string
+	s.until("the page shows the refused reload", func() (bool, string) {
+		events = s.firstEvent("lb1")
+		return strings.Contains(events, `"to":"refused"`), events
+	})
+	csv := s.fetch("http://192.168.42.42:8404/;csv")
+	if !strings.Contains(csv, "404") || !strings.Contains(events, "No keys on lb1") {
+		t.Errorf("the statistics lack the result of the check, or the page does not say that keys are missing:\n%s\n%s", csv, events)
+	}
+	for where, text := range map[string]string{
+		"/events": events, ";csv": csv, "the statistics page": s.fetch("http://192.168.42.42:8404/"),
+		"/metrics":                         s.fetch(pageOf("lb1") + "/metrics"),
+		"the log":                          strings.Join(s.logs["lb1"].Last(1000), "\n"),
+		"the status, which gossip carries": s.run("lb1", "status", "--json"), "the timeline": s.run("lb1", "timeline", "--json"),
+	} {
+		if i := strings.Index(text, secret); i >= 0 {
+			t.Errorf("%s shows the secret: %s", where, text[max(0, i-150):i+len(secret)])
+		}
+	}
+}

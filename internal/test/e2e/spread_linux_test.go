@@ -1,0 +1,418 @@
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// spreadConf returns the configuration of a pair that shares the VIP's connections.
+func spreadConf() string {
+	return strings.Replace(pairConf(""), `address = "192.168.42.42"`, "address = \"192.168.42.42\"\nspread = true", 1)
+}
+
+// spreadPair starts such a pair, and waits until both balancers carry connections.
+func spreadPair(t *testing.T) (s *site, active string) {
+	t.Helper()
+	s = newSite(t)
+	s.conf = spreadConf()
+	active = s.pair()
+	s.untilSpread(active)
+	return s, active
+}
+
+func (s *site) untilSpread(active string) {
+	s.t.Helper()
+	for _, lb := range []string{active, other(active)} {
+		s.until(lb+" says that both carry connections", func() (bool, string) {
+			st, err := s.status(lb)
+			if err != nil || len(st.Groups) == 0 || st.Groups[0].Spread == nil {
+				return false, fmt.Sprint(err)
+			}
+			return st.Groups[0].Spread.On, st.Groups[0].Spread.Why
+		})
+	}
+}
+
+// clientConn is a client with its own address and one lasting connection.
+type clientConn struct {
+	from    netip.Addr
+	conn    net.Conn
+	in      *bufio.Reader
+	carrier string // the balancer that sent its first answer
+	last    bool   // the balancer has announced the end of the connection
+}
+
+// openClients returns a client for each of these addresses of the client's host, each connected to the VIP.
+func (s *site) openClients(vip netip.Addr, from []netip.Addr) (all []*clientConn) {
+	s.t.Helper()
+	for _, a := range from {
+		v := &clientConn{from: a}
+		err := s.client.Do(func() (err error) {
+			ctx, cancel := context.WithTimeout(context.Background(), patience)
+			defer cancel()
+			d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(a, 0))}
+			v.conn, err = d.DialContext(ctx, "tcp", netip.AddrPortFrom(vip, 80).String())
+			return err
+		})
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		s.t.Cleanup(func() { v.conn.Close() })
+		v.in = bufio.NewReader(v.conn)
+		if v.carrier, err = v.get(); err != nil {
+			s.t.Fatalf("%v: %v", a, err)
+		}
+		all = append(all, v)
+	}
+	return all
+}
+
+// get sends a request, and returns the balancer through which it reached the app.
+func (v *clientConn) get() (carrier string, err error) {
+	v.conn.SetDeadline(time.Now().Add(patience))
+	if _, err := fmt.Fprint(v.conn, "GET /whoami HTTP/1.1\r\nHost: vip\r\n\r\n"); err != nil {
+		return "", err
+	}
+	resp, err := http.ReadResponse(v.in, nil)
+	if err != nil {
+		return "", err
+	}
+	defer resp.Body.Close()
+	v.last = resp.Close
+	var who struct{ Remote string }
+	if err := json.NewDecoder(resp.Body).Decode(&who); err != nil {
+		return "", err
+	}
+	for _, lb := range threeBalancers {
+		if strings.HasPrefix(who.Remote, fmt.Sprintf("192.168.42.%d:", numbers[lb])) {
+			return lb, nil
+		}
+	}
+	return "", fmt.Errorf("the app was asked by %q", who.Remote)
+}
+
+// checkConnections sends another request on each connection. Those carried by the balancer lost must be broken. All others
+// must still be answered by the same balancer.
+func (s *site) checkConnections(all []*clientConn, lost string) {
+	s.t.Helper()
+	for _, v := range all {
+		switch carrier, err := v.get(); {
+		case v.carrier == lost:
+			if err == nil {
+				s.t.Errorf("%v: %s answers for %s, which is lost", v.from, carrier, lost)
+			}
+		case err != nil:
+			s.t.Errorf("%v: the connection to %s has broken: %v", v.from, v.carrier, err)
+		case carrier != v.carrier:
+			s.t.Errorf("%v: the connection has moved from %s to %s", v.from, v.carrier, carrier)
+		}
+	}
+}
+
+// carriers counts the visitors of each balancer. Both balancers must have some.
+func (s *site) carriers(all []*clientConn) {
+	s.t.Helper()
+	of := map[string]int{}
+	for _, v := range all {
+		of[v.carrier]++
+	}
+	s.t.Logf("carriers: %v", of)
+	if of["lb1"] == 0 || of["lb2"] == 0 {
+		s.t.Fatalf("of %d clients %v were carried by each; want some by both", len(all), of)
+	}
+}
+
+// addresses adds more addresses to the client's host.
+func (s *site) addresses(format string, bits int) (all []netip.Addr) {
+	s.t.Helper()
+	for i := range 16 {
+		a := netip.MustParseAddr(fmt.Sprintf(format, 101+i))
+		s.ip("client", fmt.Sprintf("addr add %v/%d dev eth0", a, bits))
+		all = append(all, a)
+	}
+	return all
+}
+
+func TestBothBalancersCarryTheVIPAndALossEndsOnlyItsOwnConnections(t *testing.T) {
+	t.Parallel()
+	for _, lost := range []string{"the active", "the other"} {
+		t.Run(lost, func(t *testing.T) {
+			s, active := spreadPair(t)
+			from := s.addresses("192.168.42.%d", 24)
+			all := s.openClients(vip, from)
+			s.carriers(all)
+			s.move(active) // no connection moves with the VIP
+			active = other(active)
+			s.untilOwnedBy(active)
+			s.untilSpread(active)
+			s.checkConnections(all, "")
+			all = append(all, s.openClients(vip, from)...)
+			s.checkConnections(all, "")
+
+			gone := active
+			if lost == "the other" {
+				gone = other(active)
+			}
+			s.power(gone, false)
+			s.untilOwnedBy(other(gone))
+			s.checkConnections(all, gone)
+			for _, v := range s.openClients(vip, from) {
+				if v.carrier == gone {
+					t.Errorf("%v is carried by %s, which has no power", v.from, gone)
+				}
+			}
+		})
+	}
+}
+
+// untilEnded sends requests on each connection until one balancer has properly ended all of its own.
+func (s *site) untilEnded(all []*clientConn, ending string) {
+	s.t.Helper()
+	s.until("the connections to "+ending+" have ended in order", func() (bool, string) {
+		left := 0
+		for _, v := range all {
+			if v.last {
+				continue
+			}
+			if carrier, err := v.get(); err != nil || carrier != v.carrier {
+				s.t.Fatalf("%v: carried by %s before, and then by %q: %v", v.from, v.carrier, carrier, err)
+			}
+			if v.carrier == ending && !v.last {
+				left++
+			}
+		}
+		return left == 0, fmt.Sprint(left, " are left")
+	})
+}
+
+// A balancer in maintenance ends the connections that it carries, and carries new ones afterwards.
+func TestMaintenanceEndsConnectionsInOrder(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := spreadPair(t)
+	from := s.addresses("192.168.42.%d", 24)
+	all := s.openClients(vip, from)
+	s.carriers(all)
+	if out, err := s.tandem(other(active), "maint", "on"); err != nil {
+		t.Fatalf("%q, %v", out, err)
+	}
+	s.untilEnded(all, other(active))
+	if out, err := s.tandem(other(active), "maint", "off"); err != nil {
+		t.Fatalf("%q, %v", out, err)
+	}
+	s.untilSpread(active)
+	s.until("both carry for long again", func() (bool, string) {
+		again := s.openClients(vip, from)
+		s.carriers(again)
+		ended := 0
+		for _, v := range again {
+			if v.last {
+				ended++
+			}
+		}
+		return ended == 0, fmt.Sprint(ended, " of them were ended behind their first answer")
+	})
+}
+
+// A balancer that carries connections but is not active is stopped. It ends each connection after an answer,
+// and new ones go to the other balancer.
+func TestABalancerThatEndsLosesNoConnectionThatItCarried(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := spreadPair(t)
+	from := s.addresses("192.168.42.%d", 24)
+	all := s.openClients(vip, from)
+	s.carriers(all)
+	ending := other(active)
+	s.signal(ending, syscall.SIGTERM)
+	s.until("nothing new goes to "+ending, func() (bool, string) {
+		st, err := s.status(active)
+		return err == nil && !st.Groups[0].Spread.On, fmt.Sprintf("%+v, %v", st.Groups, err)
+	})
+	s.untilEnded(all, ending)
+	if err := s.ended(ending); err != nil {
+		t.Errorf("it ended with %v", err)
+	}
+	for _, v := range all {
+		if v.carrier == active && v.last {
+			t.Errorf("%v: %s, which goes on, has ended the connection", v.from, active)
+		}
+	}
+	for _, v := range s.openClients(vip, from) {
+		if v.carrier != active {
+			t.Errorf("%v is carried by %s, which has ended", v.from, v.carrier)
+		}
+	}
+}
+
+func TestBothBalancersCarryAnIPv6VIP(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	s.conf = spreadConf() + "[[vip]]\naddress = \"fd42::42\"\nspread = true\n"
+	active := s.pair()
+	s.until6(active)
+	s.untilSpread(active)
+	from := s.addresses("fd42:0:0:%d::1", 128)
+	for _, lb := range []string{"lb1", "lb2"} {
+		s.ip(lb, "-6 route add fd42::/32 via fd42::64")
+	}
+	all := s.openClients(vip6, from)
+	s.carriers(all)
+	s.move(active)
+	s.untilOwnedBy(other(active))
+	s.until6(other(active))
+	s.checkConnections(all, "")
+}
+
+// A balancer that is older, or not configured to share, gets no connections. All else works as without spread.
+// lb2 runs the released version, if the test of that version has built it.
+func TestAPairSharesOnlyIfBothWantTo(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	s.exes = map[string]string{"lb2": releasedBinary(releases[0])}
+	s.conf = spreadConf()
+	s.startLB("lb1")
+	s.conf = pairConf("")
+	s.startLB("lb2")
+	active := s.settled()
+	from := s.addresses("192.168.42.%d", 24)
+	for range 2 {
+		s.until("lb1 says why nothing is shared", func() (bool, string) {
+			st, err := s.status("lb1")
+			if err != nil || len(st.Groups) == 0 || st.Groups[0].Spread == nil {
+				return false, fmt.Sprint(err)
+			}
+			sp := st.Groups[0].Spread
+			return !sp.On && strings.Contains(sp.Why, "lb2 does not spread connections"), fmt.Sprintf("%+v", sp)
+		})
+		all := s.openClients(vip, from)
+		for _, v := range all {
+			if v.carrier != active {
+				t.Errorf("%v is carried by %s, and %s is active", v.from, v.carrier, active)
+			}
+		}
+		s.move(active)
+		s.untilOwnedBy(other(active))
+		s.checkConnections(all, "")
+		for _, v := range all {
+			v.conn.Close()
+		}
+		s.untilDrained(active)
+		active = other(active)
+	}
+}
+
+// A keeper dies, of either balancer. Its proxy lives on, the next keeper adopts it, and its connections
+// continue.
+func TestNoConnectionEndsWithAKeeperOfAPairThatShares(t *testing.T) {
+	t.Parallel()
+	for _, which := range []string{"the active's", "the other's"} {
+		t.Run(which, func(t *testing.T) {
+			s, active := spreadPair(t)
+			all := s.openClients(vip, s.addresses("192.168.42.%d", 24))
+			s.carriers(all)
+			struck, stays := active, other(active)
+			if which == "the other's" {
+				struck, stays = stays, struck
+			}
+			s.killKeeper(struck)
+			s.untilOwnedBy(stays)
+			s.checkConnections(all, "")
+			s.startLB(struck)
+			s.untilFit(struck)
+			s.untilSpread(stays)
+			s.checkConnections(all, "")
+			for _, v := range all {
+				if v.last {
+					t.Errorf("%v: %s has ended the connection", v.from, v.carrier)
+				}
+			}
+		})
+	}
+}
+
+// threeBalancers is for tests that need a third balancer, which runs on the host of an app.
+var threeBalancers = []string{"lb1", "lb2", "web3"}
+
+// untilShared waits until exactly these balancers say that each of them gets a fair part.
+func (s *site) untilShared(among ...string) {
+	s.t.Helper()
+	for _, lb := range among {
+		s.until(fmt.Sprintf("%s says that %v share", lb, among), func() (bool, string) {
+			st, err := s.status(lb)
+			if err != nil || len(st.Groups) == 0 || st.Groups[0].Spread == nil {
+				return false, fmt.Sprint(err)
+			}
+			sp := st.Groups[0].Spread
+			carry := 0
+			for _, c := range sp.Carriers {
+				if c.Percent > 60/len(among) {
+					carry++
+				}
+			}
+			return sp.On && carry == len(among), fmt.Sprintf("%+v", sp)
+		})
+	}
+}
+
+func TestThreeBalancersCarryAndEachLossEndsOnlyItsOwnConnections(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	s.conf = spreadConf()
+	active := s.pair()
+	from := s.addresses("192.168.42.%d", 24)
+	s.untilSpread(active)
+	all := s.openClients(vip, from)
+	s.startLB("web3")
+	s.untilShared(threeBalancers...)
+	s.checkConnections(all, "") // connections stay where they are, even if their slot now belongs to the third balancer
+	all = append(all, s.openClients(vip, from)...)
+	of := map[string]int{}
+	for _, v := range all {
+		of[v.carrier]++
+	}
+	if len(of) != 3 {
+		t.Fatalf("%v carry, want all three", of)
+	}
+	s.until("the VIP is handed over", func() (bool, string) {
+		out, err := s.tandem(active, "handover")
+		return err == nil && strings.Contains(out, "no connection was lost"), fmt.Sprint(out, err)
+	})
+	s.until("the VIP has moved", func() (bool, string) { now := s.net.Owner(); return now != "" && now != active, now })
+	s.checkConnections(all, "")
+
+	left := threeBalancers
+	for _, which := range []string{"the active", "another"} {
+		active = s.untilOwnedBy("")
+		gone := active
+		if which == "another" {
+			gone = left[0]
+			if gone == active {
+				gone = left[1]
+			}
+		}
+		s.untilShared(left...)
+		s.power(gone, false)
+		left = slices.DeleteFunc(slices.Clone(left), func(lb string) bool { return lb == gone })
+		s.until(which+" is lost and the VIP is there", func() (bool, string) { now := s.net.Owner(); return slices.Contains(left, now), now })
+		t.Logf("%s, %s, has lost its power; %s has the VIP", which, gone, s.net.Owner())
+		s.checkConnections(all, gone)
+		all = slices.DeleteFunc(all, func(v *clientConn) bool { return v.carrier == gone })
+		for _, v := range s.openClients(vip, from) {
+			if !slices.Contains(left, v.carrier) {
+				t.Errorf("%v is carried by %s, which has no power", v.from, v.carrier)
+			}
+			all = append(all, v)
+		}
+	}
+}

@@ -1,0 +1,106 @@
+package e2e
+
+import (
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// answered fails the test for each client that got no answer.
+func (w *waiters) answered() {
+	w.s.t.Helper()
+	lost := 0
+	for range w.n {
+		if e := <-w.ends; e.err != nil {
+			lost++
+			w.s.t.Logf("a client that waited: %v", e.err)
+		}
+	}
+	if lost > 0 {
+		w.s.t.Errorf("%d of %d requests in flight were lost", lost, w.n)
+	}
+}
+
+// untilLossless waits until a balancer knows that it could forward to its peer.
+func (s *site) untilLossless(lb string) {
+	s.t.Helper()
+	s.until(lb+" has tested the way to its peer", func() (bool, string) {
+		st, err := s.status(lb)
+		if err != nil || len(st.Groups) == 0 || len(st.Groups[0].SelfTests) == 0 {
+			return false, fmt.Sprint(err)
+		}
+		return st.Groups[0].SelfTests[0].Lossless, fmt.Sprintf("%+v", st.Groups[0].SelfTests)
+	})
+	time.Sleep(3 * 100 * time.Millisecond) // the loop makes the forward table at its next look
+}
+
+// A killed keeper loses the VIP, but its host and its proxy live on. No client that waits for an
+// answer loses it.
+func TestRequestsInFlightSurviveAKilledKeeper(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := newKeyedPair(t)
+	s.untilLossless(other(active))
+	w := s.wait(20, 15*time.Second)
+	s.untilKnown(other(active), 20)
+	s.kill(s.process(active, "keeper"))
+	s.untilOwnedBy(other(active))
+	if err := s.keepAlives(1)[0].get(); err != nil {
+		t.Errorf("a new client: %v", err)
+	}
+	w.answered()
+}
+
+// A link that is down for half a second makes the peer take over, but breaks no connection.
+func TestRequestsInFlightSurviveABlinkOfTheActivesLink(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := newKeyedPair(t)
+	s.untilLossless(other(active))
+	w := s.wait(20, 15*time.Second)
+	s.untilKnown(other(active), 20)
+	s.blip(active, 500*time.Millisecond)
+	w.answered()
+}
+
+// A node that stands still for some seconds loses the VIP, but not its connections.
+func TestRequestsInFlightSurviveAFrozenNode(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := newKeyedPair(t)
+	s.untilLossless(other(active))
+	w := s.wait(20, 15*time.Second)
+	s.untilKnown(other(active), 20)
+	s.signalAll(active, syscall.SIGSTOP)
+	s.untilOwnedBy(other(active))
+	time.Sleep(2 * time.Second) // longer than the new active tries to find the former one's host
+	s.signalAll(active, syscall.SIGCONT)
+	s.untilBackup(active)
+	w.answered()
+}
+
+// Just after a handover, while the old active still drains, the keeper of the new one is killed. The old active takes
+// over again, and no client that waits for an answer of either node loses it.
+func TestRequestsInFlightSurviveAKilledKeeperDuringADrain(t *testing.T) {
+	testenv.ForCI(t)
+	s, a := newKeyedPair(t)
+	b := other(a)
+	s.untilLossless(a)
+	s.untilLossless(b)
+	first := s.wait(10, 20*time.Second)
+	if out, err := s.tandem(a, "handover"); err != nil {
+		t.Fatal(out, err)
+	}
+	s.untilOwnedBy(b)
+	second := s.wait(10, 15*time.Second)
+	s.untilKnown(a, 10)
+	s.until(a+" has a table that knows its connections for two drains, of 5 minutes each, and a minute", func() (bool, string) {
+		rules := s.runNft(a, "list", "ruleset")
+		return strings.Contains(rules, "timeout 11m") && strings.Contains(rules, "fwd ip to"), rules
+	})
+	s.kill(s.process(b, "keeper"))
+	s.untilOwnedBy(a)
+	first.answered()
+	second.answered()
+}

@@ -1,0 +1,471 @@
+package e2e
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/lab"
+	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/doctest"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// manager receives what a service manager would (sd_notify).
+type manager struct {
+	conn *net.UnixConn
+
+	mu    sync.Mutex // protects what follows
+	lines []string
+	pings []time.Time
+}
+
+func listenAsManager(t *testing.T) (m *manager, path string) {
+	t.Helper()
+	path = filepath.Join(t.TempDir(), "notify")
+	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	m = &manager{conn: conn}
+	t.Cleanup(func() { conn.Close() })
+	go func() {
+		b := make([]byte, 4096)
+		for {
+			n, err := conn.Read(b)
+			if err != nil {
+				return
+			}
+			m.mu.Lock()
+			for line := range strings.SplitSeq(string(b[:n]), "\n") {
+				if line == "WATCHDOG=1" {
+					m.pings = append(m.pings, time.Now())
+				} else if line != "" {
+					m.lines = append(m.lines, line)
+				}
+			}
+			m.mu.Unlock()
+		}
+	}()
+	return m, path
+}
+
+// received returns all messages except signs of life and status.
+func (m *manager) received() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var words []string
+	for _, l := range m.lines {
+		if key, _, _ := strings.Cut(l, "="); key != "STATUS" {
+			words = append(words, key)
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+func (m *manager) status() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for i := len(m.lines) - 1; i >= 0; i-- {
+		if s, ok := strings.CutPrefix(m.lines[i], "STATUS="); ok {
+			return s
+		}
+	}
+	return ""
+}
+
+func (m *manager) pinged() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.pings)
+}
+
+func TestTheServiceManagerHearsHowTheBalancerFares(t *testing.T) {
+	s := newSite(t)
+	m, path := listenAsManager(t)
+	file := filepath.Join(t.TempDir(), "tandem.toml")
+	write(t, file, reloadConf(0))
+	log := new(testsite.Tail)
+	s.logs["lb1"] = log
+	p, err := s.hosts["lb1"].Start(lab.Command{
+		Path: os.Getenv(binaryVar), Args: []string{"lb", "--config", file}, Stdout: log, Stderr: log,
+		Env: append(os.Environ(), "NOTIFY_SOCKET="+path, "WATCHDOG_USEC=400000"),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.procs["lb1"] = p
+	said := func(want string) {
+		t.Helper()
+		s.until("the manager has heard "+want, func() (bool, string) { got := m.received(); return got == want, got })
+	}
+	said("READY")
+	if st, err := s.status("lb1"); err != nil || len(st.Groups) != 1 || st.Groups[0].State == "init" || len(s.proxies("lb1")["serving"]) != 1 {
+		t.Errorf("ready, it is %+v, %v", st, err)
+	}
+	s.until("it tells that it is active", func() (bool, string) { got := m.status(); return strings.HasPrefix(got, "active, "), got })
+
+	write(t, file, reloadConf(1))
+	s.signal("lb1", syscall.SIGHUP)
+	said("READY RELOADING MONOTONIC_USEC READY")
+
+	// Signs of life come only from the keeper's loop, while it runs.
+	s.until("there are signs of life", func() (bool, string) { return m.pinged() > 3, "none" })
+	keeper := s.process("lb1", "keeper")
+	s.signal("lb1", syscall.SIGSTOP)
+	frozen := m.pinged()
+	time.Sleep(time.Second) // how long the fault lasts, not a wait for a condition
+	if more := m.pinged() - frozen; more > 1 {
+		t.Errorf("%d signs of life while keeper %d stood still", more, keeper)
+	}
+	s.signal("lb1", syscall.SIGCONT)
+	s.until("it gives signs of life again", func() (bool, string) { return m.pinged() > frozen+3, "none" })
+
+	s.signal("lb1", syscall.SIGTERM)
+	if err := s.ended("lb1"); err != nil {
+		t.Error(err)
+	}
+	said("READY RELOADING MONOTONIC_USEC READY STOPPING")
+}
+
+// A host of the lab has no systemd. If a document says systemctl, this binary does its work, called
+// by that name. It starts the ExecStart of a unit, waits until the program is ready, as with
+// Type=notify, and ends it with SIGTERM. unitsVar lists the folders of units, like PATH. A file in
+// the host's own /run has the pid of each running unit.
+
+const unitsVar = "TANDEM_E2E_UNITS"
+
+// systemctl returns the exit code. args are start, stop, enable or disable, perhaps --now, and names
+// of units. It never enables anything, since a host of the lab does not boot.
+func systemctl(args []string) int {
+	var do string
+	now := false
+	var units []string
+	for _, a := range args {
+		switch {
+		case a == "--now":
+			now = true
+		case do == "":
+			do = a
+		default:
+			units = append(units, a)
+		}
+	}
+	act := map[string]func(string) error{"start": startUnit, "stop": stopUnit}[do]
+	switch {
+	case do == "enable" && now:
+		act = startUnit
+	case do == "disable" && now:
+		act = stopUnit
+	case do == "enable" || do == "disable":
+		act = func(u string) error { _, err := readUnit(u); return err }
+	case act == nil:
+		act = func(string) error { return fmt.Errorf("unknown command %q", do) }
+	}
+	for _, u := range units {
+		if err := act(u); err != nil {
+			fmt.Fprintf(os.Stderr, "systemctl %s %s: %v\n", do, u, err)
+			return 1
+		}
+	}
+	return 0
+}
+
+// A unit has the parts of a unit's file that matter here.
+type unit struct {
+	start  string   // ExecStart
+	env    []string // Environment and EnvironmentFile, NAME=VALUE
+	notify bool
+}
+
+func readUnit(name string) (u unit, err error) {
+	for _, dir := range filepath.SplitList(os.Getenv(unitsVar)) {
+		text, err := os.ReadFile(filepath.Join(dir, name+".service"))
+		if errors.Is(err, os.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return u, err
+		}
+		for line := range strings.Lines(string(text)) {
+			key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+			switch key {
+			case "ExecStart":
+				u.start = value
+			case "Type":
+				u.notify = value == "notify"
+			case "Environment":
+				u.env = append(u.env, strings.Split(strings.Trim(value, `"`), `" "`)...)
+			}
+		}
+		return u, nil
+	}
+	return u, fmt.Errorf("unit %s.service not found in %s", name, os.Getenv(unitsVar))
+}
+
+func pidFile(unit string) string { return "/run/systemctl-" + unit + ".pid" }
+
+func startUnit(name string) error {
+	u, err := readUnit(name)
+	if err != nil {
+		return err
+	}
+	if _, err := os.Stat(pidFile(name)); err == nil {
+		return nil // it runs already, which is no error for systemd either
+	}
+	home := filepath.Join("/run", name) // RuntimeDirectory; it also serves as StateDirectory
+	if err := os.MkdirAll(home, 0o755); err != nil {
+		return err
+	}
+	socket := "/run/systemctl-" + name + ".notify"
+	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	defer os.Remove(socket)
+	log, err := os.OpenFile("/run/systemctl-"+name+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	cmd := exec.Command("/bin/sh", "-c", "exec "+u.start)
+	cmd.Env = append(append(os.Environ(), u.env...), "NOTIFY_SOCKET="+socket, "STATE_DIRECTORY="+home)
+	cmd.Stdout, cmd.Stderr = log, log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	if err := os.WriteFile(pidFile(name), []byte(strconv.Itoa(cmd.Process.Pid)), 0o644); err != nil {
+		return err
+	}
+	if !u.notify {
+		return nil
+	}
+	return ready(name, l, cmd, log.Name())
+}
+
+// ready waits for READY=1, or for the pid file of keepalived, which notifies systemd only if that is
+// process 1.
+func ready(name string, l *net.UnixConn, cmd *exec.Cmd, log string) error {
+	ended := make(chan error, 1)
+	go func() { ended <- cmd.Wait() }()
+	buf := make([]byte, 4096)
+	for end := time.Now().Add(patience); time.Now().Before(end); {
+		l.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
+		n, _ := l.Read(buf) // nothing yet, most of the time
+		if slices.Contains(strings.Split(string(buf[:n]), "\n"), "READY=1") {
+			return nil
+		}
+		if _, err := os.Stat("/run/keepalived.pid"); err == nil && name == "keepalived" {
+			return nil
+		}
+		select {
+		case err := <-ended:
+			said, _ := os.ReadFile(log) // as far as it was written
+			return fmt.Errorf("it ended: %v; its log: %s", err, said)
+		default:
+		}
+	}
+	said, _ := os.ReadFile(log)
+	return fmt.Errorf("not ready within %v; its log: %s", patience, said)
+}
+
+// stopUnit ends a unit with SIGTERM, and returns when it has ended.
+func stopUnit(name string) error {
+	text, err := os.ReadFile(pidFile(name))
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	pid, err := strconv.Atoi(string(text))
+	if err != nil {
+		return err
+	}
+	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
+		return err
+	}
+	for end := time.Now().Add(patience); !gone(pid); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(end) {
+			return fmt.Errorf("process %d did not end within %v", pid, patience)
+		}
+	}
+	return os.Remove(pidFile(name))
+}
+
+// gone reports whether a process has ended. A zombie has.
+func gone(pid int) bool {
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	_, after, _ := strings.Cut(string(stat), ") ")
+	return err != nil || strings.HasPrefix(after, "Z")
+}
+
+// TestTheMigrationGuide runs the commands of docs/migrate.md, there and back, with Debian's
+// keepalived and HAProxy.
+func TestTheMigrationGuide(t *testing.T) {
+	testenv.ForCI(t)
+	for _, program := range []string{"/usr/sbin/keepalived", "/usr/sbin/haproxy", "/usr/bin/killall", "/usr/bin/curl"} {
+		if _, err := os.Stat(program); err != nil {
+			testenv.Missing(t, "%s: apt-get install keepalived haproxy psmisc curl", program)
+		}
+	}
+	s := newSite(t)
+	m := newMigration(s)
+	for _, web := range []string{"web1", "web2", "web3"} {
+		s.start(web, "webapp", "--listen", ":3000", "--name", web)
+	}
+	m.run("lb1", "systemctl start haproxy keepalived")
+	m.run("lb2", "systemctl start haproxy keepalived")
+	s.untilOwnedBy("lb1")
+	s.untilServedBy("web1", "web2", "web3")
+	began := time.Now()
+
+	m.loses("preparing", 0, func() {
+		m.follow("1. Prepare both hosts", 0, 2)
+		m.follow("2. The backup becomes Tandem", 0, 3)
+		s.untilState("lb2", "fault")
+		m.follow("The way back", 0, 1) // from here, once, and forward again
+		m.follow("2. The backup becomes Tandem", 1, 3)
+		s.untilState("lb2", "fault")
+		s.untilOwnedBy("lb1")
+	})
+	m.loses("the move", -1, func() {
+		m.follow("3. The VIP moves", 0, 1)
+		s.untilOwnedBy("lb2")
+		m.follow("3. The VIP moves", 1, 2)
+	})
+	m.loses("the other host", 0, func() {
+		m.follow("4. The other host becomes Tandem", 0, 1)
+		s.untilState("lb1", "backup")
+		s.untilLinked("lb2")
+		m.follow("4. The other host becomes Tandem", 1, 2)
+		s.untilOwnedBy("lb1")
+		s.untilServedBy("web1", "web2", "web3")
+	})
+	m.follow("The way back", 1, 4)
+	s.untilOwnedBy("lb1")
+	s.untilServedBy("web1", "web2", "web3")
+	if n := s.mostOwners(began); n != 1 {
+		t.Errorf("%d owners of the VIP at once", n)
+	}
+	for _, b := range m.steps.Left() {
+		t.Errorf("%s was not run", b.At(0))
+	}
+}
+
+// migration is a pair of hosts, each with its own systemctl and /etc.
+type migration struct {
+	*site
+	env   []string
+	steps *doctest.Steps
+}
+
+func newMigration(s *site) *migration {
+	s.t.Helper()
+	root, err := filepath.Abs("../../..")
+	m := &migration{site: s}
+	must := func(err error) {
+		s.t.Helper()
+		if err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	must(err)
+	doc, err := doctest.Read(filepath.Join(root, "docs/migrate.md"))
+	must(err)
+	m.steps = doc.Steps()
+	dir := s.t.TempDir()
+	tools := filepath.Join(dir, "bin")
+	m.env = append(os.Environ(), "PATH="+tools+":/usr/sbin:/usr/bin:/sbin:/bin", unitsVar+"="+tools+":/lib/systemd/system")
+	self, err := os.Executable()
+	must(err)
+	must(os.Mkdir(tools, 0o755))
+	must(os.Symlink(self, filepath.Join(tools, "systemctl")))
+	must(os.Symlink(os.Getenv(binaryVar), filepath.Join(tools, "tandem")))
+	unit, err := os.ReadFile(filepath.Join(root, "deploy/systemd/tandem.service"))
+	must(err)
+	here := strings.ReplaceAll(string(unit), "/usr/bin/tandem", os.Getenv(binaryVar))
+	must(os.WriteFile(filepath.Join(tools, "tandem.service"), []byte(here), 0o644))
+	// There is no sshd: a host's /etc is a folder here.
+	scp := fmt.Sprintf("#!/bin/sh\n[ \"$1 $3\" = '-rp lb2:/etc/' ] && exec cp -rp \"$2\" %s/lb2/etc/\n", dir)
+	must(os.WriteFile(filepath.Join(tools, "scp"), []byte(scp), 0o755))
+	for i, lb := range balancers {
+		state := []string{"MASTER", "BACKUP"}[i]
+		must(etcOf(filepath.Join(dir, lb, "etc"), map[string]string{
+			"haproxy/haproxy.cfg":        doctest.OldHAProxy,
+			"keepalived/keepalived.conf": doctest.OldKeepalived("/usr/bin/killall", "eth0", state, 101-i),
+		}))
+		m.run(lb, "mount --bind "+filepath.Join(dir, lb, "etc")+" /etc")
+	}
+	return m
+}
+
+// etcOf copies the readable part of the system's /etc to a new folder, without the files of an
+// installed Tandem, and adds files.
+func etcOf(etc string, files map[string]string) error {
+	if err := os.MkdirAll(filepath.Dir(etc), 0o755); err != nil {
+		return err
+	}
+	exec.Command("cp", "-a", "/etc", etc).Run() // an ordinary user cannot read all of it, and need not
+	if err := os.RemoveAll(filepath.Join(etc, "tandem")); err != nil {
+		return err
+	}
+	for file, text := range files {
+		file = filepath.Join(etc, file)
+		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
+			return err
+		}
+		if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// run executes text in a shell in a host. The shell ends with the first command that fails.
+func (m *migration) run(host, text string) {
+	m.t.Helper()
+	log := new(testsite.Tail)
+	p, err := m.hosts[host].Start(lab.Command{
+		Path: "/bin/bash", Args: []string{"-euo", "pipefail", "-c", text}, Dir: "/", Stdout: log, Stderr: log, Env: m.env,
+	})
+	if err == nil {
+		err = p.Wait()
+	}
+	m.t.Logf("%s# %s\n%s", host, strings.TrimSpace(text), log.String())
+	if err != nil {
+		m.t.Fatalf("%s: %v", host, err)
+	}
+}
+
+// follow runs the steps under a heading, from number from to the one before to.
+func (m *migration) follow(heading string, from, to int) {
+	m.t.Helper()
+	typed := func(host string, b doctest.Block) { m.run(host, b.Text()) }
+	if err := m.steps.Follow(heading, from, to, typed); err != nil {
+		m.t.Fatal(err)
+	}
+}
+
+// loses logs what became of the requests while f ran. No more than most may fail, unless most is
+// negative.
+func (m *migration) loses(what string, most int, f func()) {
+	m.t.Helper()
+	tally := m.load(f)
+	m.t.Logf("%s: %d of %d requests failed %v, the slowest took %v", what, tally.Failed, tally.Requests, tally.Kinds, tally.Slowest)
+	if most >= 0 && tally.Failed > most {
+		m.t.Errorf("%s: %d of %d requests failed: %v; want %d at most", what, tally.Failed, tally.Requests, tally.Kinds, most)
+	}
+}

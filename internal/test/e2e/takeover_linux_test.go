@@ -1,0 +1,764 @@
+package e2e
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/lab/client"
+	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// process returns the pid of one of a balancer's three processes, as the test sees it.
+func (s *site) process(lb, name string) int {
+	s.t.Helper()
+	keeper := s.procs[lb].Pid()
+	if name == "keeper" {
+		return keeper
+	}
+	all := s.processes(lb, name)
+	if len(all) == 0 {
+		s.t.Fatalf("the keeper of %s has no child %s", lb, name)
+	}
+	return all[0]
+}
+
+// processes returns the keeper's children of that name.
+func (s *site) processes(lb, name string) (all []int) {
+	s.t.Helper()
+	for _, pid := range s.childrenOf(s.procs[lb].Pid()) {
+		if args := testsite.Args(pid); len(args) > 1 && args[1] == name {
+			all = append(all, pid)
+		}
+	}
+	return all
+}
+
+func (s *site) kill(pid int) {
+	s.t.Helper()
+	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// untilRestarted waits until the keeper of lb has started another child of that name, and it is
+// ready.
+func (s *site) untilRestarted(lb, name string, times int) {
+	s.t.Helper()
+	s.until(fmt.Sprintf("%s's %s was restarted and is ready", lb, name), func() (bool, string) {
+		st, err := s.status(lb)
+		if err != nil {
+			return false, err.Error()
+		}
+		for _, p := range st.Processes {
+			if p.Name == name {
+				return p.Ready && p.Restarts == times, fmt.Sprintf("%+v", p)
+			}
+		}
+		return false, fmt.Sprintf("%+v", st.Processes)
+	})
+}
+
+func newPair(t *testing.T) (s *site, active string) {
+	s = newSite(t)
+	return s, s.pair()
+}
+
+// pair starts two balancers and two apps, and returns the active when all know each other.
+func (s *site) pair() (active string) {
+	s.t.Helper()
+	s.startLB("lb1", "lb2")
+	return s.settled()
+}
+
+// settled starts two apps, and returns the active when all know each other.
+func (s *site) settled() (active string) {
+	s.t.Helper()
+	s.startApp("web1", "web2")
+	s.untilServedBy("web1", "web2")
+	active = s.untilOwnedBy("")
+	s.until("the backup hears the active and sees the apps", func() (bool, string) {
+		if owner := s.net.Owner(); owner == other(active) {
+			s.t.Fatalf("the VIP moved from %s to %s during the start", active, owner)
+		}
+		st, err := s.status(other(active))
+		if err != nil || len(st.Groups) == 0 || len(st.Pools) == 0 {
+			return false, fmt.Sprint(err)
+		}
+		up := 0
+		for _, b := range st.Pools[0].Backends {
+			if b.State == "up" {
+				up++
+			}
+		}
+		return st.Groups[0].State == "backup" && st.Groups[0].Active == active && up == 2, fmt.Sprintf("%s owns it; %+v", active, st)
+	})
+	return active
+}
+
+func TestADeadControlProcessMovesNothing(t *testing.T) {
+	s, active := newPair(t)
+	tally := s.load(func() {
+		s.kill(s.process(active, "control"))
+		s.untilRestarted(active, "control", 1)
+		s.untilServedBy("web1", "web2")
+	})
+	if tally.Failed != 0 {
+		t.Errorf("%d of %d GETs failed: %v; want none", tally.Failed, tally.Requests, tally.Kinds)
+	}
+	if holder := s.untilOwnedBy(""); holder != active {
+		t.Errorf("the VIP moved from %s to %s", active, holder)
+	}
+	// The new control process knows the cluster, and its messages reach the proxy.
+	s.startApp("web3")
+	s.untilServedBy("web1", "web2", "web3")
+}
+
+// A balancer whose proxy has died asks its peer to take over. On a busy machine the peer may not
+// claim within 0.1 s, and the balancer then claims again. So the test tries more than once.
+func TestADeadProxyHandsTheVIPToAFitPeer(t *testing.T) {
+	s, active := newPair(t)
+	s.untilLinked(active)
+	for try := 1; ; try++ {
+		s.kill(s.process(active, "proxy"))
+		back := false
+		s.until("the peer has the VIP, or nobody was quick enough", func() (bool, string) {
+			out := s.logs[active].String()
+			back = strings.Count(out, "from=backup to=active") > try // the first was the start
+			return back || s.net.Owner() == other(active), out
+		})
+		s.untilServedBy("web1", "web2")
+		s.untilRestarted(active, "proxy", try)
+		if !back {
+			s.untilOwnedBy(other(active))
+			return
+		}
+		if try == 3 {
+			t.Fatalf("%s has the VIP still; want the peer, which is fit", active)
+		}
+	}
+}
+
+func TestADeadProxyWithoutAPeerIsStartedAgain(t *testing.T) {
+	s := newSite(t)
+	s.startLB("lb1")
+	s.startApp("web1")
+	s.untilServedBy("web1")
+	s.kill(s.process("lb1", "proxy"))
+	s.untilRestarted("lb1", "proxy", 1)
+	s.untilServedBy("web1")
+	s.untilOwnedBy("lb1") // there was no peer that could take it
+}
+
+// briefOrphan makes a proxy end soon after its keeper has died.
+const briefOrphan = `
+[cluster]
+join = ["192.168.42.11", "192.168.42.12"]
+[proxy]
+orphan_time = "4s"
+[[vip]]
+address = "192.168.42.42"
+[[frontend]]
+listen = ":80"
+pool = "web"
+[pool.web]
+`
+
+func TestADeadKeeperIsReplacedByThePeer(t *testing.T) {
+	s := newSite(t)
+	s.conf = briefOrphan
+	active := s.pair()
+	proxy := s.process(active, "proxy")
+	killed := time.Now()
+	s.kill(s.process(active, "keeper"))
+	s.untilOwnedBy(other(active))
+	if args := testsite.Args(proxy); len(args) < 2 || args[1] != "proxy" {
+		t.Errorf("the proxy ended with its keeper; want it to serve on for orphan_time")
+	}
+	s.untilServedBy("web1", "web2")
+	if most := s.mostOwners(killed); most > 1 {
+		t.Errorf("the VIP had %d owners at once: a dead keeper did not let go", most)
+	}
+	s.until("the orphaned proxy has ended", func() (bool, string) { return len(testsite.Args(proxy)) == 0, "it runs" })
+}
+
+func TestADeadControlProcessWithoutAPeerMovesNothing(t *testing.T) {
+	s := newSite(t)
+	s.startLB("lb1")
+	s.startApp("web1")
+	s.untilServedBy("web1")
+	noFailures(t, s, func() {
+		s.kill(s.process("lb1", "control"))
+		s.untilRestarted("lb1", "control", 1)
+		s.untilServedBy("web1")
+	})
+	s.untilOwnedBy("lb1")
+	s.startApp("web2") // the proxy hears the new control process
+	s.untilServedBy("web1", "web2")
+}
+
+// Without a peer, only the balancer's supervisor can start it again.
+func TestADeadKeeperWithoutAPeerServesAgainWhenItIsStarted(t *testing.T) {
+	s := newSite(t)
+	s.startLB("lb1")
+	s.startApp("web1")
+	s.untilServedBy("web1")
+	s.kill(s.process("lb1", "keeper"))
+	s.ended("lb1")
+	s.until("nobody owns the VIP", func() (bool, string) { return s.net.Owner() == "", s.net.Owner() })
+	s.startLB("lb1")
+	s.untilOwnedBy("lb1")
+	s.untilServedBy("web1")
+}
+
+// Both balancers lose their power and get it back. The apps run all the time.
+func TestBothBalancersRestartAtOnce(t *testing.T) {
+	testenv.ForCI(t)
+	s, _ := newPair(t)
+	for _, lb := range balancers {
+		s.power(lb, false)
+	}
+	time.Sleep(time.Second) // the length of the outage, which the apps may or may not notice
+	on := time.Now()
+	for _, lb := range balancers {
+		s.power(lb, true)
+		s.startLB(lb)
+	}
+	s.untilServedBy("web1", "web2")
+	t.Logf("served again %v after the power was back", time.Since(on))
+	s.untilOwnedBy("")
+	if most := s.mostOwners(on); most > 1 {
+		t.Errorf("the VIP had %d owners at once", most)
+	}
+}
+
+func TestASecondBalancerOnAHostHarmsNothing(t *testing.T) {
+	s := newSite(t)
+	s.startLB("lb1")
+	s.startApp("web1")
+	s.untilServedBy("web1")
+	first := s.procs["lb1"]
+	tally := s.load(func() {
+		s.startLB("lb1")
+		if err := s.ended("lb1"); err == nil {
+			t.Error("a second tandem lb on the same host ended without an error")
+		}
+	})
+	s.procs["lb1"] = first
+	if tally.Failed != 0 {
+		t.Errorf("%d of %d GETs failed: %v; want none", tally.Failed, tally.Requests, tally.Kinds)
+	}
+	s.untilOwnedBy("lb1")
+	s.untilServedBy("web1")
+}
+
+// A killed keeper leaves its host silent about the VIP, on purpose. 'tandem release' undoes that,
+// but refuses while a balancer runs.
+func TestReleaseClearsWhatAKilledBalancerLeft(t *testing.T) {
+	s := newSite(t)
+	s.startLB("lb1")
+	s.startApp("web1")
+	s.untilServedBy("web1")
+	if out, err := s.tandem("lb1", "release", vip.String()); err == nil {
+		t.Errorf("release while a balancer runs: %q, want a refusal", out)
+	}
+	s.untilOwnedBy("lb1")
+	s.kill(s.process("lb1", "keeper"))
+	if err := s.ended("lb1"); err == nil {
+		t.Fatal("the killed keeper ended well")
+	}
+	s.until("nobody owns the VIP", func() (bool, string) { return s.net.Owner() == "", s.net.Owner() })
+	out, err := s.tandem("lb1", "release", vip.String())
+	if err != nil || out == "" {
+		t.Fatalf("release: %q, %v", out, err)
+	}
+	addrs, err := s.hosts["lb1"].Addrs()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, a := range addrs {
+		if a.Addr() == vip {
+			t.Error("the VIP is on the interface after its release")
+		}
+	}
+	if out, err := s.tandem("lb1", "release", vip.String()); err != nil || !strings.Contains(out, "nothing was left") {
+		t.Errorf("a second release: %q, %v; want that nothing was left", out, err)
+	}
+}
+
+// killKeeper kills only a balancer's keeper, and returns the pid of its proxy, which lives on.
+func (s *site) killKeeper(lb string) (proxy int) {
+	s.t.Helper()
+	proxy = s.process(lb, "proxy")
+	s.kill(s.process(lb, "keeper"))
+	if err := s.ended(lb); err == nil {
+		s.t.Fatal("the killed keeper ended well")
+	}
+	return proxy
+}
+
+func (s *site) untilProxyIs(lb string, pid int, doing string) {
+	s.t.Helper()
+	inside := s.pidInside(pid)
+	s.until(fmt.Sprintf("%s has its proxy %d %s", lb, inside, doing), func() (bool, string) {
+		p := s.proxies(lb)
+		return slices.Contains(p[doing], inside), fmt.Sprint(p)
+	})
+}
+
+// Without a peer that takes the VIP, no new client can connect until the keeper is started again.
+// Existing connections stay, and are answered (E11).
+func TestANewKeeperAdoptsTheProxyAndItsConnections(t *testing.T) {
+	s := newSite(t)
+	s.startLB("lb1")
+	s.startApp("web1", "web2")
+	s.untilServedBy("web1", "web2")
+	c := s.startBackgroundClients()
+	c.keep(5, "/", 20*time.Millisecond)
+	c.keep(5, "/slow?ms=1500", 0)
+	c.underWay()
+	proxy := s.killKeeper("lb1")
+	s.until("nobody owns the VIP", func() (bool, string) { return s.net.Owner() == "", s.net.Owner() })
+	s.startLB("lb1")
+	s.untilOwnedBy("lb1")
+	s.untilServedBy("web1", "web2")
+	s.untilProxyIs("lb1", proxy, "serving")
+	c.end()
+	if c.moved != 0 {
+		t.Errorf("%d connections were ended; want that they go on", c.moved)
+	}
+	// The new keeper's messages reach the proxy: a new app is served, and the proxy stops properly.
+	s.startApp("web3")
+	s.untilServedBy("web1", "web2", "web3")
+	s.untilProxyIs("lb1", proxy, "serving")
+}
+
+func TestAProxyIsAdoptedAgainAndAgainAndThenReplaced(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	s.startLB("lb1")
+	s.startApp("web1")
+	s.untilServedBy("web1")
+	c := s.startBackgroundClients()
+	c.keep(5, "/", 20*time.Millisecond)
+	c.underWay()
+	proxy := s.process("lb1", "proxy")
+	for range 3 {
+		s.kill(s.process("lb1", "keeper"))
+		s.ended("lb1")
+		s.until("nobody owns the VIP", func() (bool, string) { return s.net.Owner() == "", s.net.Owner() })
+		s.startLB("lb1")
+		s.untilOwnedBy("lb1")
+		s.untilProxyIs("lb1", proxy, "serving")
+		s.untilServedBy("web1")
+	}
+	if out, err := s.tandem("lb1", "reload", "--proxy"); err != nil {
+		t.Fatalf("reload --proxy: %q, %v", out, err)
+	}
+	s.until("the adopted proxy has ended", func() (bool, string) { return len(testsite.Args(proxy)) == 0, "it runs" })
+	s.untilServedBy("web1")
+	c.end()
+}
+
+// The new keeper has a configuration that the old proxy cannot take over. It keeps the sockets and
+// the connections, and replaces the process.
+func TestAnAdoptedProxyOfAnotherConfigurationIsReplaced(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	s.startLB("lb1")
+	s.startApp("web1", "web2")
+	s.untilServedBy("web1", "web2")
+	c := s.startBackgroundClients()
+	c.keep(5, "/", 20*time.Millisecond)
+	c.keep(5, "/slow?ms=1500", 0)
+	c.underWay()
+	proxy := s.killKeeper("lb1")
+	adopted := s.pidInside(proxy) // read while the process surely exists
+	s.extra = []string{"--check", "/healthz"}
+	s.startLB("lb1")
+	s.untilOwnedBy("lb1")
+	s.until("another proxy serves", func() (bool, string) {
+		p := s.proxies("lb1")
+		return len(p["serving"]) == 1 && p["serving"][0] != adopted, fmt.Sprint(p)
+	})
+	s.until("the adopted proxy has ended", func() (bool, string) { return len(testsite.Args(proxy)) == 0, "it runs" })
+	s.untilServedBy("web1", "web2")
+	c.end()
+}
+
+// A new keeper does not wait for a frozen proxy, and the frozen proxy does not swallow connections.
+func TestAFrozenProxyIsNotAdopted(t *testing.T) {
+	s := newSite(t)
+	s.startLB("lb1")
+	s.startApp("web1")
+	s.untilServedBy("web1")
+	proxy := s.killKeeper("lb1")
+	// Stop the proxy only now: the kernel ends a stopped process whose parent dies (SIGHUP).
+	if err := syscall.Kill(proxy, syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	s.startLB("lb1")
+	s.untilOwnedBy("lb1")
+	s.untilServedBy("web1")
+	if len(testsite.Args(proxy)) != 0 {
+		t.Error("the frozen proxy is still there")
+	}
+}
+
+// holds reports whether a host has the VIP on its interface.
+func (s *site) holds(lb string) bool {
+	s.t.Helper()
+	addrs, err := s.hosts[lb].Addrs()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return slices.ContainsFunc(addrs, func(a netip.Prefix) bool { return a.Addr() == vip })
+}
+
+// With a peer, the VIP has moved there by then, and never has two owners. The address that the
+// killed keeper left is removed if the proxy has no connection.
+func TestAnAdoptedVIPIsReleasedWhenThePeerIsActive(t *testing.T) {
+	s, active := newPair(t)
+	killed := time.Now()
+	proxy := s.killKeeper(active)
+	s.untilOwnedBy(other(active))
+	s.startLB(active)
+	s.until("the adopted address was released", func() (bool, string) { return !s.holds(active), "it is there" })
+	s.untilProxyIs(active, proxy, "serving")
+	s.stays(other(active), time.Second)
+	if most := s.mostOwners(killed); most > 1 {
+		t.Errorf("the VIP had %d owners at once", most)
+	}
+	// The restarted balancer can take over again.
+	s.power(other(active), false)
+	s.untilOwnedBy(active)
+	s.untilServedBy("web1", "web2")
+}
+
+// If the adopted proxy has a connection, it drains. It keeps the address, but does not answer for
+// it. If the VIP comes back before the drain's deadline, the connection continues. The peer cannot
+// tell the client of this test that the active has died. Other clients learn it
+// (TestClientsOfALostBalancerDoNotHang).
+func TestAnAdoptedProxyDrainsMuteWhileThePeerIsActive(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := newPair(t)
+	if err := s.hosts[other(active)].Drop(s.hosts["web3"]); err != nil {
+		t.Fatal(err)
+	}
+	k, err := s.dialFrom(s.hosts["web3"])
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer k.Close()
+	if _, err := k.get("/"); err != nil {
+		t.Fatal(err)
+	}
+	s.untilKnown(other(active), 1)
+	killed := time.Now()
+	proxy := s.killKeeper(active)
+	s.untilOwnedBy(other(active))
+	s.startLB(active)
+	s.untilProxyIs(active, proxy, "serving")
+	s.until("the proxy drains", func() (bool, string) {
+		log := s.logs[active].String()
+		return strings.Contains(log, "connections_left=1"), "it does not say so"
+	})
+	s.stays(other(active), time.Second)
+	if !s.holds(active) {
+		t.Error("the address went, and with it the connection")
+	}
+	if most := s.mostOwners(killed); most > 1 {
+		t.Errorf("the VIP had %d owners at once", most)
+	}
+	s.power(other(active), false)
+	s.untilOwnedBy(active)
+	if last, err := k.get("/"); err != nil || last {
+		t.Errorf("on the connection from before: %v, ended %v; want that it goes on", err, last)
+	}
+	s.untilServedBy("web1", "web2")
+}
+
+// A proxy that stands still is killed after twice proxy_timeout. This timeout is long enough for the
+// test.
+const patient = `
+[cluster]
+join = ["192.168.42.11", "192.168.42.12"]
+[proxy]
+timeout = "2s"
+[[vip]]
+address = "192.168.42.42"
+[[frontend]]
+listen = ":80"
+pool = "web"
+[pool.web]
+`
+
+// freeze stops a keeper until it no longer owns the VIP, and then lets it go on.
+func (s *site) freeze(lb string) (thawed time.Time) {
+	s.t.Helper()
+	s.signal(lb, syscall.SIGSTOP)
+	s.until(lb+" no longer owns the VIP", func() (bool, string) { return s.net.Owner() != lb, "it does" })
+	s.signal(lb, syscall.SIGCONT)
+	return time.Now()
+}
+
+func TestAFrozenKeeperWithoutAPeerOwnsItsVIPAgainOnThaw(t *testing.T) {
+	s := newSite(t)
+	s.startLB("lb1")
+	s.startApp("web1")
+	s.untilServedBy("web1")
+	s.untilOwnedBy("lb1")
+	s.freeze("lb1")
+	s.untilOwnedBy("lb1")
+	s.untilServedBy("web1")
+}
+
+func TestAFrozenKeeperWithAPeerIsBackupOnThaw(t *testing.T) {
+	s, active := newPair(t)
+	frozen := time.Now()
+	s.signal(active, syscall.SIGSTOP)
+	s.untilOwnedBy(other(active))
+	s.signal(active, syscall.SIGCONT)
+	s.until(active+" knows that it is backup", func() (bool, string) {
+		st, err := s.status(active)
+		if err != nil || len(st.Groups) == 0 {
+			return false, "no status"
+		}
+		return st.Groups[0].State == "backup" && st.Groups[0].Active == other(active), st.Groups[0].State
+	})
+	s.untilServedBy("web1", "web2")
+	s.untilOwnedBy(other(active))
+	if most := s.mostOwners(frozen); most > 1 {
+		t.Errorf("the VIP had %d owners at once", most)
+	}
+}
+
+// signalAll sends a signal to all three processes of a balancer, as if a hypervisor stopped the
+// machine.
+func (s *site) signalAll(lb string, sig syscall.Signal) {
+	s.t.Helper()
+	for _, name := range []string{"keeper", "control", "proxy"} {
+		if err := syscall.Kill(s.process(lb, name), sig); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+}
+
+func TestE14AFrozenNodeIsBackupOnThaw(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := newPair(t)
+	frozen := time.Now()
+	s.signalAll(active, syscall.SIGSTOP)
+	s.untilOwnedBy(other(active))
+	s.untilServedBy("web1", "web2")
+	thawed := s.load(func() {
+		s.signalAll(active, syscall.SIGCONT)
+		s.untilBackup(active)
+		s.stays(other(active), time.Second)
+	})
+	if thawed.Failed != 0 {
+		t.Errorf("the thaw cost %d of %d GETs: %v; want none", thawed.Failed, thawed.Requests, thawed.Kinds)
+	}
+	if most := s.mostOwners(frozen); most > 1 {
+		t.Errorf("the VIP had %d owners at once", most)
+	}
+}
+
+func TestE3AFrozenProxyHandsTheVIPToAFitPeer(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := newPair(t)
+	frozen := time.Now()
+	proxy := s.process(active, "proxy")
+	if err := syscall.Kill(proxy, syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	s.untilOwnedBy(other(active))
+	s.untilServedBy("web1", "web2")
+	syscall.Kill(proxy, syscall.SIGCONT) // if it still exists
+	s.stays(other(active), time.Second)
+	if most := s.mostOwners(frozen); most > 1 {
+		t.Errorf("the VIP had %d owners at once", most)
+	}
+}
+
+// A proxy that stands still for a while, as on a busy machine, still has its connections. The VIP is
+// handed over, and the peer forwards the packets of these connections.
+func TestE3AProxyThatStoodStillLosesNoConnection(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	s.conf = patient
+	active := s.pair()
+	s.untilLinked(active)
+	proxy := s.process(active, "proxy")
+	r := s.work(client.CrowdConfig{Target: netip.AddrPortFrom(vip, 80), Streams: 20, Uploads: 1}, func() {
+		if err := syscall.Kill(proxy, syscall.SIGSTOP); err != nil {
+			t.Fatal(err)
+		}
+		s.untilOwnedBy(other(active))
+		if err := syscall.Kill(proxy, syscall.SIGCONT); err != nil {
+			t.Fatal(err)
+		}
+		s.untilServedBy("web1", "web2")
+	})
+	if r.Streams != 20 || r.Uploads != 1 || r.Stall < time.Second {
+		t.Errorf("%+v: want the same 20 streams and 1 upload from beginning to end, which stood still for a while", r)
+	}
+	s.untilBackup(active)
+	s.untilClean(active)
+	s.untilClean(other(active))
+}
+
+func TestE3AFrozenProxyWithoutAPeerIsReplaced(t *testing.T) {
+	testenv.ForCI(t)
+	s := newSite(t)
+	s.startLB("lb1")
+	s.startApp("web1")
+	s.untilServedBy("web1")
+	if err := syscall.Kill(s.process("lb1", "proxy"), syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	s.untilRestarted("lb1", "proxy", 1)
+	s.untilServedBy("web1")
+	s.untilOwnedBy("lb1")
+}
+
+// waiters are clients that wait for a slow answer.
+type waiters struct {
+	s    *site
+	ends chan ending
+	n    int
+}
+
+// ending says how and when a client's wait ended.
+type ending struct {
+	err error
+	at  time.Time
+}
+
+// maxResetDelay is how long a client may wait for the news that its connection is gone. The news takes
+// milliseconds, and more on a busy machine. Without it, a client would wait for patience.
+const maxResetDelay = 10 * time.Second
+
+// wait starts n clients that ask for a slow answer.
+func (s *site) wait(n int, takes time.Duration) *waiters {
+	s.t.Helper()
+	w := &waiters{s: s, ends: make(chan ending, n), n: n}
+	for range n {
+		c, err := s.dial()
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		s.t.Cleanup(func() { c.Close() })
+		go func() {
+			_, err := c.get(fmt.Sprintf("/slow?ms=%d", takes.Milliseconds()))
+			w.ends <- ending{err, time.Now()}
+		}()
+	}
+	return w
+}
+
+// reset returns when the last client learnt that its connection was gone.
+func (w *waiters) reset() (last time.Time) {
+	w.s.t.Helper()
+	for range w.n {
+		e := <-w.ends
+		if e.err == nil {
+			w.s.t.Error("an answer came from a balancer that had no power")
+		}
+		if e.at.After(last) {
+			last = e.at
+		}
+	}
+	return last
+}
+
+// untilKnown waits until a balancer knows n connections of its peer.
+func (s *site) untilKnown(lb string, n int) {
+	s.t.Helper()
+	s.until(fmt.Sprintf("%s knows %d connections of its peer", lb, n), func() (bool, string) {
+		st, err := s.status(lb)
+		if err != nil || len(st.Groups) == 0 {
+			return false, fmt.Sprint(err)
+		}
+		return st.Groups[0].Tickle.Known == n, fmt.Sprintf("%+v", st.Groups[0].Tickle)
+	})
+}
+
+// Clients wait for an answer of a balancer that has lost its power. The next active tells them that
+// their connections are gone, and they connect again.
+func TestClientsOfALostBalancerDoNotHang(t *testing.T) {
+	t.Parallel()
+	for name, crash := range map[string]func(s *site, lb string){
+		"its power": func(s *site, lb string) { s.power(lb, false) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, active := newKeyedPair(t)
+			w := s.wait(20, time.Minute)
+			s.untilKnown(other(active), 20)
+			crash(s, active)
+			s.untilOwnedBy(other(active))
+			st, err := s.status(other(active))
+			if err != nil {
+				t.Fatal(err)
+			}
+			took := w.reset().Sub(st.Groups[0].Since)
+			t.Logf("the last of 20 clients learnt it %v after the takeover", took)
+			if took > maxResetDelay {
+				t.Errorf("the last client learnt it %v after the takeover", took)
+			}
+			if err := s.keepAlives(1)[0].get(); err != nil {
+				t.Errorf("a client that comes again: %v", err)
+			}
+			s.until("it is counted", func() (bool, string) {
+				st, err := s.status(other(active))
+				return err == nil && st.Groups[0].Tickle.Sent == 20, fmt.Sprintf("%+v, %v", st.Groups[0].Tickle, err)
+			})
+		})
+	}
+}
+
+// After an orderly move no client is told that its connection is gone: the connections go on.
+func TestAHandoverTicklesNobody(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := newPair(t)
+	w := s.wait(5, 10*time.Second)
+	s.untilKnown(other(active), 5)
+	s.signal(active, syscall.SIGTERM)
+	s.untilOwnedBy(other(active))
+	for range w.n {
+		if e := <-w.ends; e.err != nil {
+			t.Errorf("a client that waited: %v", e.err)
+		}
+	}
+	if err := s.ended(active); err != nil {
+		t.Errorf("%s ended with %v", active, err)
+	}
+	st, err := s.status(other(active))
+	if err != nil || st.Groups[0].Tickle.Sent != 0 {
+		t.Errorf("status: %+v, %v; want that nobody was told", st.Groups[0].Tickle, err)
+	}
+}
+
+// A balancer has handed over, and loses its power while it drains. Its clients learn that, too.
+func TestClientsOfALostDrainDoNotHang(t *testing.T) {
+	testenv.ForCI(t)
+	s, active := newKeyedPair(t)
+	w := s.wait(20, time.Minute)
+	s.untilKnown(other(active), 20)
+	if out, err := s.tandem(active, "handover"); err != nil {
+		t.Fatalf("handover: %q, %v", out, err)
+	}
+	s.untilOwnedBy(other(active))
+	lost := time.Now()
+	s.power(active, false)
+	took := w.reset().Sub(lost)
+	t.Logf("the last of 20 clients learnt it %v after the power was lost", took)
+	if took > maxResetDelay {
+		t.Errorf("the last client learnt it after %v", took)
+	}
+}

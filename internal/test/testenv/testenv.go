@@ -1,0 +1,132 @@
+// Package testenv ends a test on a machine that lacks something, and a slow test where not all must run. The test skips,
+// and says what to do. Where everything must be present, as in CI, the test runs, or fails.
+package testenv
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"sync"
+	"syscall"
+)
+
+// T is the part of testing.TB that this package needs. With it no program links package testing.
+type T interface {
+	Helper()
+	Skip(args ...any)
+	Fatal(args ...any)
+}
+
+// Missing ends the test. The message names what is missing and the remedy. With TANDEM_TEST_REQUIRE=all in the
+// environment the test fails, otherwise it skips.
+func Missing(t T, format string, args ...any) {
+	t.Helper()
+	message := "missing: " + fmt.Sprintf(format, args...)
+	if All() {
+		t.Fatal(message)
+	}
+	t.Skip(message)
+}
+
+// ForCI ends a test that a quick run can do without: it is slow, or a smaller test proves nearly the same.
+func ForCI(t T) {
+	t.Helper()
+	if Quick() {
+		t.Skip("left to CI; it runs with -run, or with TANDEM_TEST_REQUIRE=all")
+	}
+}
+
+// Quick reports whether this is a quick run: no test is asked for by name, and not all must run.
+func Quick() bool {
+	run := flag.Lookup("test.run")
+	return !All() && (run == nil || run.Value.String() == "")
+}
+
+// All reports whether every test must run.
+func All() bool { return os.Getenv("TANDEM_TEST_REQUIRE") == "all" }
+
+// FreePort chooses from these ports. They lie below the range from which the kernel picks ports by itself
+// (net.ipv4.ip_local_port_range). So neither a connection nor a listener on port 0 can take the port before the test
+// does.
+const firstPort, lastPort = 15_000, 32_767
+
+// FreePort returns a TCP port on which no process listens, on any address of this host.
+func FreePort(t T) uint16 {
+	t.Helper()
+	for range 100 {
+		port := firstPort + rand.N(lastPort-firstPort+1)
+		if isFree(port) {
+			return uint16(port)
+		}
+	}
+	t.Fatal(fmt.Sprintf("no port from %d to %d is free", firstPort, lastPort))
+	return 0
+}
+
+// isFree tries to listen at a port. Meanwhile no process may start: it would inherit the socket, and keep the port for a
+// moment longer. (Only on Linux does net.Listen not take that lock itself.)
+func isFree(port int) bool {
+	if runtime.GOOS == "linux" {
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+	}
+	l, err := net.Listen("tcp", fmt.Sprintf(":%d", port))
+	if err != nil {
+		return false
+	}
+	l.Close()
+	return true
+}
+
+// Tandem builds the program of this module at path. It uses go run because go caches the linked program for go run, but
+// not for go build. So the program is linked once, and not for each package that starts it.
+func Tandem(path string) error {
+	out, err := exec.Command("go", "run", "-exec", "cp", "github.com/tandem-lb/tandem/cmd/tandem", path).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("build tandem: %w\n%s", err, out)
+	}
+	return nil
+}
+
+// StartsTandem is for tests that start the program, if TestMain has built it. It looks at the sources: go test keeps the
+// result of a test until a file changes that the test has looked at, and knows nothing of the programs that it starts.
+func StartsTandem(t T) {
+	t.Helper()
+	if err := statSources(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+var statSources = sync.OnceValue(func() error {
+	root, err := os.Getwd()
+	if err != nil {
+		return err
+	}
+	for ; ; root = filepath.Dir(root) {
+		if _, err := os.Stat(filepath.Join(root, "go.mod")); err == nil {
+			break
+		}
+		if root == filepath.Dir(root) {
+			return errors.New("there is no go.mod above this folder")
+		}
+	}
+	return filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && path != root && (d.Name() == "testdata" || d.Name()[0] == '.'):
+			return filepath.SkipDir
+		case d.Type().IsRegular() && !strings.HasSuffix(path, "_test.go"):
+			_, err = os.Stat(path) // go notes this call
+		}
+		return err
+	})
+})

@@ -1,0 +1,49 @@
+package testenv_test
+
+import (
+	"flag"
+	"fmt"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// fake is a test that records how it ended.
+type fake struct{ said string }
+
+func (f *fake) Helper()           {}
+func (f *fake) Skip(args ...any)  { f.said += "skip " + fmt.Sprint(args...) }
+func (f *fake) Fatal(args ...any) { f.said += "fail " + fmt.Sprint(args...); panic(f) }
+
+func TestWhatIsMissingSkipsAndWhereAllIsRequiredFails(t *testing.T) {
+	for require, want := range map[string]string{
+		"":    "skip missing: ruby: apt-get install ruby",
+		"all": "fail missing: ruby: apt-get install ruby",
+	} {
+		t.Setenv("TANDEM_TEST_REQUIRE", require)
+		f := new(fake)
+		func() {
+			defer func() { recover() }() // Fatal does not return
+			testenv.Missing(f, "%s: apt-get install %[1]s", "ruby")
+		}()
+		if f.said != want {
+			t.Errorf("TANDEM_TEST_REQUIRE=%q: %q, want %q", require, f.said, want)
+		}
+	}
+}
+
+func TestWhatIsLeftToCIRunsByNameAndWhereAllIsRequired(t *testing.T) {
+	defer flag.Set("test.run", flag.Lookup("test.run").Value.String())
+	for _, c := range []struct{ require, run, want string }{
+		{"", "", "skip left to CI; it runs with -run, or with TANDEM_TEST_REQUIRE=all"},
+		{"all", "", ""},
+		{"", "TestSlow", ""},
+	} {
+		t.Setenv("TANDEM_TEST_REQUIRE", c.require)
+		flag.Set("test.run", c.run)
+		f := new(fake)
+		if testenv.ForCI(f); f.said != c.want {
+			t.Errorf("%+v: %q", c, f.said)
+		}
+	}
+}

@@ -1,0 +1,17 @@
+// Package compare shows whether an imported configuration does what the old one did.
+//
+// It starts HAProxy with the old file and Tandem with the new one, each in a host of its own in the lab, where
+// every address is local and a mock answers in place of each server. Nothing outside the lab is touched. Then it
+// compares, in this order:
+//
+//  1. the ports on which the programs listen, as the kernel lists them;
+//  2. the checks that the servers get;
+//  3. the requests that package importer makes of the old file's conditions;
+//  4. for each result of these, other methods, headers, spellings, responses and handshakes, and how repeated requests
+//     are shared among the servers;
+//  5. what happens while the servers restart, and when they show a certificate that nobody has signed.
+//
+// Of each request it compares all that the client and the server see, except for the headers that concern one
+// connection. The few ways in which Tandem differs on purpose, for every file, are listed apart (see intended_linux.go), and so
+// is all that could not be asked.
+package compare

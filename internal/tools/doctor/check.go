@@ -1,0 +1,733 @@
+package doctor
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/plural"
+)
+
+// checks lists all checks by subject.
+var checks = []func(Facts) []Finding{
+	capabilities, interfaces, owners, clonedHosts, vrrp, ports, peers, paths, advertPaths, routers, catalog, keys, configurations, certificates, clock, kernel, losslessness, forwarding, bareChecks, limits, managers,
+}
+
+// The capabilities that a keeper needs, by number (capabilities(7)).
+var needed = []struct {
+	bit  uint
+	name string
+}{{10, "NET_BIND_SERVICE"}, {12, "NET_ADMIN"}, {13, "NET_RAW"}}
+
+func capabilities(f Facts) []Finding {
+	if f.Running != nil {
+		return nil
+	}
+	var missing []string
+	for _, c := range needed {
+		if f.Caps&(1<<c.bit) == 0 {
+			missing = append(missing, c.name)
+		}
+	}
+	if len(missing) == 0 {
+		return []Finding{{ID: "capabilities", Level: Good, What: "this user may hold a VIP and speak ARP"}}
+	}
+	return []Finding{{
+		ID: "capabilities-missing", Level: Error, What: "this user lacks " + strings.Join(missing, ", "),
+		Why: "a balancer puts the VIP on an interface, answers ARP for it, and listens on ports below 1024",
+		Fix: "start it by systemd, with sudo, or: setcap cap_net_admin,cap_net_raw,cap_net_bind_service+ep $(command -v tandem)",
+	}}
+}
+
+// home returns the configured interface, or the interfaces whose subnet contains the VIP.
+func (f Facts) home(vip netip.Addr) []Interface {
+	var named, inSubnet []Interface
+	for _, i := range f.Interfaces {
+		in := slices.ContainsFunc(i.Addrs, func(p netip.Prefix) bool { return !p.IsSingleIP() && p.Contains(vip) })
+		switch {
+		case i.Name == f.Wanted.Interface && in:
+			return []Interface{i}
+		case i.Name == f.Wanted.Interface:
+			named = append(named, i)
+		case in:
+			inSubnet = append(inSubnet, i)
+		}
+	}
+	if f.Wanted.Interface == "" || len(inSubnet) > 0 && slices.Contains(f.Wanted.Following, vip) {
+		return inSubnet
+	}
+	return named
+}
+
+func interfaces(f Facts) (all []Finding) {
+	for _, vip := range f.Wanted.VIPs {
+		home := f.home(vip)
+		switch {
+		case len(home) == 0 && f.Wanted.Interface != "":
+			all = append(all, Finding{
+				ID: "no-interface", Level: Error, What: "there is no interface " + f.Wanted.Interface,
+				Why: "it is to hold " + vip.String(), Fix: "see 'ip link', and correct interface in [[vip]]; where balancers differ, leave it out there and set it in [node.NAME]",
+			})
+			continue
+		case len(home) == 0:
+			all = append(all, Finding{
+				ID: "no-subnet", Level: Error, What: fmt.Sprintf("no interface has an address in the subnet of %s", vip),
+				Why: "clients and routers reach the VIP through the interface whose subnet it is in", Fix: "give the interface an address of that subnet, or choose a VIP of one that is there",
+			})
+			continue
+		case len(home) > 1:
+			all = append(all, Finding{
+				ID: "two-interfaces", Level: Warning, What: fmt.Sprintf("%s and %s are both in the subnet of %s", home[0].Name, home[1].Name, vip),
+				Why: "the VIP may be put on the wrong one, and the kernel answers ARP for addresses of both on either", Fix: "name one in [node.NAME] interface, and set net.ipv4.conf.all.arp_ignore=1",
+			})
+		}
+		all = append(all, link(home[0], vip)...)
+		if !f.Wanted.Hook {
+			all = append(all, vipPlacement(home[0], vip)...)
+			all = append(all, f.answers(home[0], vip)...)
+		}
+	}
+	return all
+}
+
+// vipPlacement checks whether other hosts can reach a VIP on this interface.
+func vipPlacement(i Interface, vip netip.Addr) []Finding {
+	for _, p := range i.Addrs {
+		if p.IsSingleIP() || !p.Contains(vip) {
+			continue
+		}
+		if vip.Is4() && p.Bits() < 31 && (vip == p.Masked().Addr() || vip == last(p)) {
+			return []Finding{{
+				ID: "vip-reserved", Level: Error, What: fmt.Sprintf("%s is the %s address of %s", vip, map[bool]string{true: "network", false: "broadcast"}[vip == p.Masked().Addr()], p.Masked()),
+				Why: "no client can connect to it", Fix: "choose another VIP of that subnet",
+			}}
+		}
+		return []Finding{{ID: "interface", Level: Good, What: fmt.Sprintf("%s belongs on %s", vip, i.Name)}}
+	}
+	return []Finding{{
+		ID: "vip-off-subnet", Level: Warning, What: fmt.Sprintf("%s is in no subnet of %s", vip, i.Name),
+		Why: "no client reaches it there, unless routers have a route for it to this network", Fix: "choose a VIP of a subnet of " + i.Name + ", name another interface, or add that route",
+	}}
+}
+
+// last returns the highest address of a subnet.
+func last(p netip.Prefix) netip.Addr {
+	b := p.Addr().As4()
+	for i := p.Bits(); i < 32; i++ {
+		b[i/8] |= 1 << (7 - i%8)
+	}
+	return netip.AddrFrom4(b)
+}
+
+// link checks the interface of a VIP.
+func link(i Interface, vip netip.Addr) (all []Finding) {
+	add := func(id, level, what, why, fix string) {
+		all = append(all, Finding{ID: id, Level: level, What: what, Why: why, Fix: fix})
+	}
+	switch {
+	case !i.Up:
+		add("interface-down", Error, i.Name+" is down", "it is to hold "+vip.String(), "ip link set "+i.Name+" up")
+	case !i.Carrier:
+		add("no-carrier", Error, i.Name+" has no carrier", "this balancer cannot announce that it has "+vip.String(), "look at the cable, the switch port, or the hypervisor's network")
+	}
+	if i.MTU < 1280 {
+		add("small-mtu", Warning, fmt.Sprintf("%s has an MTU of %d", i.Name, i.MTU), "adverts of many VIP groups have up to 1200 bytes, and IPv6 needs 1280", "ip link set "+i.Name+" mtu 1500")
+	}
+	if i.ProxyARP {
+		add("proxy-arp", Warning, "proxy_arp is on for "+i.Name, "this host answers ARP for addresses of others, and may for the VIP while a peer has it", "sysctl -w net.ipv4.conf."+i.Name+".proxy_arp=0")
+	}
+	return all
+}
+
+// answers checks the way back to clients behind a router, if the default route is not on the VIP's interface.
+func (f Facts) answers(i Interface, vip netip.Addr) (all []Finding) {
+	way := slices.IndexFunc(f.Interfaces, func(o Interface) bool { return o.Default })
+	ruled := slices.ContainsFunc(f.Ruled, func(p netip.Prefix) bool { return p.Contains(vip) })
+	if way < 0 || i.Default || ruled || !vip.Is4() {
+		return nil
+	}
+	all = append(all, Finding{
+		ID: "answers-elsewhere", Level: Warning, What: fmt.Sprintf("%s is on %s, and the default route on %s", vip, i.Name, f.Interfaces[way].Name),
+		Why: fmt.Sprintf("answers to clients beyond a router leave by %s, where they are often dropped", f.Interfaces[way].Name),
+		Fix: fmt.Sprintf("on all balancers, with the address of the router on %[1]s: ip route add default via ROUTER dev %[1]s table 42; ip rule add from %[2]s lookup 42; ip rule add lookup main suppress_prefixlength 0", i.Name, vip),
+	})
+	if i.RPFilter == 1 {
+		all = append(all, Finding{
+			ID: "rp-filter", Level: Warning, What: "rp_filter is strict on " + i.Name + ", which does not have the default route",
+			Why: "the kernel drops what clients beyond a router send to the VIP", Fix: "add that rule, or: sysctl -w net.ipv4.conf." + i.Name + ".rp_filter=2",
+		})
+	}
+	return all
+}
+
+// owners checks which hosts answer for a VIP, and which have it.
+func owners(f Facts) (all []Finding) {
+	if f.Wanted.Hook {
+		return nil
+	}
+	for _, i := range f.Interfaces {
+		for _, p := range i.Addrs {
+			if macs := f.ARP[p.Addr()]; len(macs) > 0 && !slices.Contains(f.Wanted.VIPs, p.Addr()) {
+				all = append(all, Finding{
+					ID: "address-taken", Level: Error, What: fmt.Sprintf("another host (%s) has the address of this one, too: %s", strings.Join(macs, ", "), p.Addr()),
+					Why: "packets for this balancer end there: checks, gossip and commands fail now and then", Fix: "find that host in the switch's table, and give one of them another address",
+				})
+			}
+		}
+	}
+	for _, vip := range f.Wanted.VIPs {
+		macs := f.ARP[vip]
+		if len(macs) > 1 {
+			all = append(all, Finding{
+				ID: "two-owners", Level: Error, What: fmt.Sprintf("more than one host answers for %s: %s", vip, strings.Join(macs, " and ")),
+				Why: "some clients reach one, some the other", Fix: "find both MACs in the switch's table; stop the one that is not a balancer",
+			})
+			continue
+		}
+		if f.Running != nil {
+			continue // the running balancer defends the VIP, and reports conflicts
+		}
+		for _, i := range f.Interfaces {
+			if slices.ContainsFunc(i.Addrs, func(p netip.Prefix) bool { return p.Addr() == vip }) {
+				all = append(all, Finding{
+					ID: "vip-here", Level: Error, What: fmt.Sprintf("%s is on %s of this host, and no balancer runs", vip, i.Name),
+					Why: "something else holds it (keepalived, or the network configuration), or a balancer that was killed left it", Fix: "stop that program; if a balancer left the address: tandem release " + vip.String(),
+				})
+			}
+		}
+		if len(macs) == 1 && len(f.Wanted.Peers) == 0 {
+			all = append(all, Finding{
+				ID: "vip-taken", Level: Error, What: fmt.Sprintf("%s answers for %s, and no peer is configured", macs[0], vip),
+				Why: "a balancer does not claim an address that another host has", Fix: "find that host in the switch's table and take the address from it, or choose another VIP",
+			})
+		} else if len(macs) == 1 {
+			all = append(all, Finding{
+				ID: "vip-owner", Level: Note, What: fmt.Sprintf("%s answers for %s", macs[0], vip),
+				Why: "if that is not a balancer of this cluster, this one will end in fault", Fix: "compare with 'ip link' on the peers",
+			})
+		}
+	}
+	return all
+}
+
+func vrrp(f Facts) (all []Finding) {
+	for _, v := range f.VRRP {
+		finding := Finding{
+			ID: "foreign-vrrp", Level: Note,
+			What: fmt.Sprintf("%s speaks VRRP version %d on %s: VRID %d, priority %d, for %s", v.From, v.Version, v.Interface, v.VRID, v.Priority, list(v.Addrs)),
+			Why:  "another pair (keepalived, a router) is on this segment; Tandem does not speak VRRP, so neither disturbs the other",
+		}
+		if i := slices.IndexFunc(v.Addrs, func(a netip.Addr) bool { return slices.Contains(f.Wanted.VIPs, a) }); i >= 0 {
+			finding.ID, finding.Level = "vrrp-same-vip", Error
+			finding.Why = fmt.Sprintf("it holds or wants %s as well: there would be two owners", v.Addrs[i])
+			finding.Fix = "stop keepalived there, or take the address out of its configuration ('tandem import keepalived.conf' reads it)"
+		}
+		all = append(all, finding)
+	}
+	return all
+}
+
+func list(addrs []netip.Addr) string {
+	words := make([]string, len(addrs))
+	for i, a := range addrs {
+		words[i] = a.String()
+	}
+	return strings.Join(words, ", ")
+}
+
+func clock(f Facts) (all []Finding) {
+	const why = "the timeline and the dates of certificates depend on it; the election does not"
+	if f.Synced != nil && !*f.Synced {
+		all = append(all, Finding{ID: "clock-unsynced", Level: Warning, What: "the clock is not synchronised", Why: why, Fix: "start chrony or systemd-timesyncd"})
+	}
+	for _, p := range f.Peers {
+		if p.Offset != nil && p.Offset.Abs() > 2*time.Second {
+			all = append(all, Finding{
+				ID: "clock-offset", Level: Warning, What: fmt.Sprintf("the clock of %s differs by about %v", p.Peer, p.Offset.Round(time.Second)), Why: why,
+				Fix: "synchronise both with the same servers",
+			})
+		}
+	}
+	return all
+}
+
+// kernel checks what the kernel can do. If a balancer runs, its own tests say more.
+func kernel(f Facts) (all []Finding) {
+	if f.Running != nil {
+		for _, g := range f.Running.Groups {
+			if g.Answers == "lease-only" {
+				all = append(all, Finding{
+					ID: "lease-only", Level: Warning, What: fmt.Sprintf("the kernel answers ARP for group %s: %s", g.Name, g.Note),
+					Why: "a keeper that is killed lets go of the VIP after 2 s, not at once, and a handover breaks connections", Fix: "a kernel with nftables and its arp family (CONFIG_NF_TABLES_ARP); in a container: NET_ADMIN",
+				})
+			}
+		}
+		return all
+	}
+	if !f.NFTables {
+		all = append(all, Finding{
+			ID: "no-nftables", Level: Warning, What: "nftables does not work here",
+			Why: "without it the kernel answers ARP for the VIP, a killed keeper lets go of it only after 2 s, and a handover breaks connections", Fix: "modprobe nf_tables; in a container: give it NET_ADMIN",
+		})
+	}
+	if f.Kernel != [2]int{} && (f.Kernel[0] < 5 || f.Kernel[0] == 5 && f.Kernel[1] < 12) {
+		all = append(all, Finding{
+			ID: "old-kernel", Level: Note, What: fmt.Sprintf("the kernel is %d.%d", f.Kernel[0], f.Kernel[1]),
+			Why: "before 5.12 tables are not removed by the kernel when their owner dies; the next start cleans them up",
+		})
+	}
+	return all
+}
+
+// losslessness reports the self-tests of the running balancer.
+func losslessness(f Facts) (all []Finding) {
+	if f.Running == nil {
+		return nil
+	}
+	for _, g := range f.Running.Groups {
+		if g.Lossy != "" {
+			all = append(all, Finding{
+				ID: "handover-lossy", Level: Warning, What: fmt.Sprintf("a handover of group %s breaks connections: %s", g.Name, g.Lossy),
+				Why: "a planned switch ends the open connections, as a crash does", Fix: "open TCP of the advert port (7947) between the balancers, both ways, and see what 'tandem status' says of who answers for the VIP",
+			})
+			continue
+		}
+		for _, peer := range slices.Sorted(maps.Keys(g.SelfTests)) {
+			why := g.SelfTests[peer]
+			if !slices.Contains(g.Heard, peer) {
+				continue // the peer is silent now, so an old test says nothing
+			}
+			if why == "" {
+				all = append(all, Finding{ID: "handover", Level: Good, What: fmt.Sprintf("group %s can be handed over to %s without loss", g.Name, peer)})
+				continue
+			}
+			all = append(all, Finding{
+				ID: "self-test", Level: Warning, What: fmt.Sprintf("group %s cannot be handed over to %s without loss: %s", g.Name, peer, why),
+				Why: "packets that the new active balancer forwards do not reach the old one", Fix: "allow forged source addresses between them (hypervisors: MAC spoofing, forged transmits), turn LRO off, and put both on one segment",
+			})
+		}
+	}
+	return all
+}
+
+// forwarding reports backends that drop forwarded packets.
+func forwarding(f Facts) (all []Finding) {
+	if f.Running == nil {
+		return nil
+	}
+	for _, g := range f.Running.Groups {
+		if g.CannotServe != "" {
+			all = append(all, Finding{
+				ID: "cannot-serve", Level: Warning, What: fmt.Sprintf("this balancer cannot serve group %s: %s", g.Name, g.CannotServe),
+				Why: "it cannot stand in for another one, and clients that reach it get no answer", Fix: "remove that cause; 'tandem status' shows when it is gone",
+			})
+		}
+		if g.ForwardError != "" {
+			all = append(all, Finding{
+				ID: "forwarding-fails", Level: Error, What: fmt.Sprintf("the kernel does not forward for group %s as planned: %s", g.Name, g.ForwardError),
+				Why: "connections may break or go to the wrong host", Fix: "look at the balancer's log; it keeps trying",
+			})
+		}
+		for _, warning := range g.NATWarnings {
+			what, fix, _ := strings.Cut(warning, "; ")
+			all = append(all, Finding{ID: "nat-at-risk", Level: Warning, What: what, Why: `connections to frontends with mode = "nat" may fail`, Fix: fix})
+		}
+		for _, id := range slices.Sorted(maps.Keys(g.NATProblems)) {
+			all = append(all, Finding{
+				ID: "nat-backend-unreachable", Level: Error, What: fmt.Sprintf("translated clients do not reach the backend %s: %s", id, g.NATProblems[id]),
+				Why: "they get no answer", Fix: "let its firewall accept that source, and route its answers to a VIP of the group; or run it on another host",
+			})
+		}
+		for _, id := range slices.Sorted(maps.Keys(g.Problems)) {
+			if g.NoVIP[id] == "" {
+				all = append(all, Finding{
+					ID: "backend-unreachable", Level: Error, What: fmt.Sprintf("forwarded clients do not reach the backend %s: %s", id, g.Problems[id]),
+					Why: "they get no answer", Fix: "put the backend on the VIP's segment, and let it send packets with the VIP as their source",
+				})
+			}
+		}
+		for _, id := range slices.Sorted(maps.Keys(g.NoVIP)) {
+			vip := g.NoVIP[id]
+			add := "sysctl -w net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2 && ip address add " + vip + "/32 dev lo"
+			if strings.Contains(vip, ":") {
+				add = "ip address add " + vip + "/128 dev lo"
+			}
+			all = append(all, Finding{
+				ID: "backend-without-vip", Level: Error, What: fmt.Sprintf("the backend %s does not answer from %s, although packets for that address are forwarded to it", id, vip),
+				Why: "it does not have the VIP, or a source filter at its switch port drops packets from the VIP, so its clients get no answer",
+				Fix: fmt.Sprintf("there, set vips = [%q] in [agent], or as root: %s; or let its firewall answer unknown TCP packets with a reset", vip, add),
+			})
+		}
+	}
+	return all
+}
+
+// enoughFiles is a limit for open files that 10,000 clients do not reach. Each request needs two.
+const enoughFiles = 65536
+
+func limits(f Facts) (all []Finding) {
+	if f.NoRing != "" {
+		all = append(all, Finding{
+			ID: "no-io-uring", Level: Note, What: f.NoRing + " refuses io_uring",
+			Why: "with it, a busy proxy enters the kernel once for many requests", Fix: "see 'cheaper requests under load' in the tuning table of production.md",
+		})
+	}
+	if f.OpenFiles > 0 && f.OpenFiles < enoughFiles {
+		all = append(all, Finding{
+			ID: "few-files", Level: Warning, What: fmt.Sprintf("%d files may be open at once", f.OpenFiles),
+			Why: "each client needs one, and its request another; when none is left, new connections wait", Fix: "LimitNOFILE=1048576 in the unit, or ulimit -n",
+		})
+	}
+	if f.CPUs > 0 && f.CPUs < 1 {
+		what := fmt.Sprintf("a CPU quota of %.2f is set for this cgroup", f.CPUs)
+		if f.Throttled > 0 {
+			what += fmt.Sprintf(", and was used up in %s", plural.Count(f.Throttled, "period"))
+		}
+		all = append(all, Finding{
+			ID: "cpu-quota", Level: Warning, What: what,
+			Why: "when it is used up the kernel stops the keeper for the rest of 100 ms: adverts are late, and a peer may suspect that this balancer is dead", Fix: "give the unit no CPUQuota, or weigh it (CPUWeight)",
+		})
+	}
+	return all
+}
+
+// managers reports programs that manage the network. They may remove addresses that they did not set.
+func managers(f Facts) (all []Finding) {
+	fixes := map[string]string{
+		"NetworkManager":   "nmcli device set IFACE managed no, or leave it: the balancer puts a VIP back within milliseconds",
+		"systemd-networkd": "KeepConfiguration=yes in the .network file, or leave it: the balancer puts a VIP back within milliseconds",
+	}
+	for _, m := range f.Managers {
+		all = append(all, Finding{
+			ID: "network-manager", Level: Note, What: m + " manages the network here", Why: "when it configures the interface again it removes addresses that are not its own, the VIP among them",
+			Fix: fixes[m],
+		})
+	}
+	return all
+}
+
+// ports checks which programs use the ports that a balancer needs.
+func ports(f Facts) (all []Finding) {
+	if f.Running != nil {
+		return nil
+	}
+	for _, l := range f.Listeners {
+		what := f.Wanted.purpose(l)
+		if what == "" {
+			continue
+		}
+		by := l.Process
+		if by == "" {
+			by = "something"
+		}
+		fix := "stop it, or change the port in the configuration"
+		if l.Addr.Port() == 7946 {
+			fix = "7946 is also the port of Docker Swarm and of MetalLB: stop that, or set cluster.gossip on all members"
+		}
+		all = append(all, Finding{
+			ID: "port-taken", Level: Error, What: fmt.Sprintf("%s has %s port %d (%s)", by, strings.ToUpper(l.Network), l.Addr.Port(), l.Addr.Addr()),
+			Why: "the balancer needs it for " + what, Fix: fix,
+		})
+	}
+	return all
+}
+
+// purpose returns what the balancer needs l's port for, or "" if it does not need that port.
+func (w Wanted) purpose(l Listener) string {
+	port, tcp := l.Addr.Port(), l.Network == "tcp"
+	switch {
+	case port == w.GossipPort:
+		return "gossip"
+	case port == w.AdvertPort && tcp:
+		return "the state channel"
+	case port == w.AdvertPort:
+		return "adverts"
+	case port == w.StatusPort && tcp:
+		return "the status page"
+	}
+	for _, f := range w.Frontends {
+		if tcp && f.Port() == port && (!f.Addr().IsValid() || f.Addr().IsUnspecified() || l.Addr.Addr().IsUnspecified() || f.Addr() == l.Addr.Addr()) {
+			return "a frontend"
+		}
+	}
+	return ""
+}
+
+// clonedHosts looks for identities that a copied machine still shares with the other balancer.
+func clonedHosts(f Facts) (all []Finding) {
+	peers := slices.Clone(f.Wanted.Peers)
+	if f.Running != nil {
+		peers = append(peers, slices.Collect(maps.Keys(f.Running.HeardAt))...)
+		if slices.ContainsFunc(f.Running.Groups, func(g Group) bool { return slices.Contains(g.Heard, f.Running.Node) }) {
+			all = append(all, Finding{
+				ID: "same-name", Level: Error, What: "another balancer is called " + f.Running.Node + ", too",
+				Why: "gossip, commands and the status know only one of them", Fix: "give each host a name of its own, or each balancer by --name, and restart it",
+			})
+		}
+	}
+	slices.SortFunc(peers, netip.Addr.Compare)
+	for _, peer := range slices.Compact(peers) {
+		for _, i := range f.Interfaces {
+			if i.MAC != "" && f.Neighbours[peer] == i.MAC {
+				all = append(all, Finding{
+					ID: "same-mac", Level: Error, What: fmt.Sprintf("%s has the MAC address of %s on this host: %s", peer, i.Name, i.MAC),
+					Why: "a switch sends the packets of both to one of them, so the VIP moves to and fro", Fix: "have the hypervisor give the copied machine a new MAC address",
+				})
+			}
+		}
+	}
+	return all
+}
+
+// peers checks the ports of the peers as seen from this host.
+func peers(f Facts) (all []Finding) {
+	for _, name := range f.Wanted.NoAddress {
+		all = append(all, Finding{
+			ID: "peer-without-address", Level: Warning, What: fmt.Sprintf("the name %q in cluster.join leads to no address", name),
+			Why: "this balancer does not find the other one by it", Fix: "write its address instead, or add the name to /etc/hosts on all balancers",
+		})
+	}
+	if len(f.Wanted.Peers)+len(all) == 0 && f.Running == nil {
+		return []Finding{{
+			ID: "no-peer", Level: Note, What: "no other balancer is named", Why: "no balancer can take over when this host fails",
+			Fix: "list all balancers in cluster.join",
+		}}
+	}
+	seen := map[netip.Addr][]PeerPort{}
+	for _, p := range f.Peers {
+		seen[p.Peer] = append(seen[p.Peer], p)
+	}
+	for _, peer := range f.Wanted.Peers {
+		if ports := seen[peer]; len(ports) > 0 {
+			all = append(all, f.peerPorts(peer, ports))
+		}
+	}
+	return all
+}
+
+func (f Facts) peerPorts(peer netip.Addr, ports []PeerPort) Finding {
+	var silent, refused []string
+	for _, p := range ports {
+		switch p.State {
+		case PortSilent:
+			silent = append(silent, fmt.Sprint(p.Port))
+		case PortRefused:
+			refused = append(refused, fmt.Sprint(p.Port))
+		}
+	}
+	switch {
+	case len(silent) == len(ports):
+		return Finding{
+			ID: "peer-silent", Level: Warning, What: fmt.Sprintf("%s does not answer on TCP %s", peer, strings.Join(silent, ", ")),
+			Why: "it is off, or a firewall is between: then both balancers could hold the VIP", Fix: "open TCP and UDP of these ports between the balancers, both ways; 'ping' tells whether the host is there",
+		}
+	case len(silent) > 0:
+		return Finding{
+			ID: "peer-filtered", Level: Error, What: fmt.Sprintf("%s answers, but not on TCP %s", peer, strings.Join(silent, ", ")),
+			Why: "a firewall drops it: gossip (7946), adverts and state (7947) need their ports, TCP and UDP, both ways", Fix: "open them on " + peer.String(),
+		}
+	case len(refused) > 0:
+		return Finding{
+			ID: "peer-not-started", Level: Note, What: fmt.Sprintf("no balancer listens at %s yet (TCP %s)", peer, strings.Join(refused, ", ")),
+			Why: "the start order does not matter: this balancer keeps trying",
+		}
+	}
+	if f.Running != nil && f.Running.At[peer] != "" {
+		return Finding{ID: "peer", Level: Good, What: fmt.Sprintf("the balancer %s answers at %s", f.Running.At[peer], peer)}
+	}
+	page := slices.ContainsFunc(ports, func(p PeerPort) bool { return p.Page })
+	switch {
+	case f.Running != nil && len(f.Running.At) < len(f.Wanted.Peers): // otherwise all are there, under other addresses
+		return Finding{
+			ID: "peer-stranger", Level: Error, What: fmt.Sprintf("%s listens at %s, and is no balancer of this cluster", map[bool]string{true: "a balancer", false: "something"}[page], peer),
+			Why: "it has other keys, or another program has these ports: neither side takes over from the other", Fix: "compare the key files ('sha256sum'), and check there what listens: ss -lntp",
+		}
+	case page || f.Running != nil:
+		return Finding{ID: "peer", Level: Good, What: fmt.Sprintf("a balancer answers at %s", peer)}
+	}
+	return Finding{
+		ID: "peer-unproven", Level: Note, What: fmt.Sprintf("something listens at %s; it did not show that it is a balancer", peer),
+		Why: "another program may have these ports (Docker Swarm has 7946), or its status page is off", Fix: "check there what listens: ss -lntp; once a balancer runs here, doctor knows",
+	}
+}
+
+// paths checks which packets get through to the peers.
+func paths(f Facts) (all []Finding) {
+	for _, p := range f.Paths {
+		if p.MTU > 0 && p.MTU < p.Want {
+			all = append(all, Finding{
+				ID: "path-mtu", Level: Error, What: fmt.Sprintf("%s answers packets of %d bytes, but none of %d bytes, which this host sends", p.Peer, p.MTU, p.Want),
+				Why: "small adverts get through, but larger packets are lost: gossip, and the connections that a handover forwards", Fix: fmt.Sprintf("give all hosts and the switches between the same MTU; ping -M do -s %d %s tries it", p.Want-echoBytes, p.Peer),
+			})
+		}
+		refused := slices.ContainsFunc(f.Peers, func(o PeerPort) bool {
+			return o.Peer == p.Peer && o.Port == f.Wanted.AdvertPort && o.State == PortRefused
+		})
+		if refused && p.UDP == PortSilent && f.Running == nil { // a running balancer contacts the peer as well, and a host reports only one refused datagram a second
+			all = append(all, Finding{
+				ID: "udp-filtered", Level: Warning, What: fmt.Sprintf("%s refuses connections to TCP %d, and does not answer on UDP", p.Peer, f.Wanted.AdvertPort),
+				Why: "a firewall seems to drop UDP, and adverts are UDP", Fix: fmt.Sprintf("open UDP %d on %s; once both balancers run, doctor knows whether they hear each other", f.Wanted.AdvertPort, p.Peer),
+			})
+		}
+	}
+	return all
+}
+
+// echoBytes is the length of a ping's headers, which its size does not include.
+const echoBytes = 28
+
+// advertPaths checks whether the running balancer hears all balancers that gossip knows.
+func advertPaths(f Facts) (all []Finding) {
+	if f.Running == nil {
+		return nil
+	}
+	for _, b := range f.Running.Gone {
+		all = append(all, Finding{
+			ID: "balancer-gone", Level: Error, What: "the balancer " + b + " is not there: gossip has lost it",
+			Why: "without another balancer there is no takeover", Fix: "look at its power, its network and its log; 'tandem why' shows what happened to it",
+		})
+	}
+	strangers := len(f.Running.otherKeys()) > 0
+	for _, g := range f.Running.Groups {
+		for _, b := range f.Running.Balancers {
+			if !slices.Contains(g.Heard, b) && !strangers { // the other key is reported below, as the cause
+				all = append(all, Finding{
+					ID: "peer-unheard", Level: Error, What: fmt.Sprintf("gossip knows the balancer %s, but its adverts do not arrive (group %s)", b, g.Name),
+					Why: "before a takeover the balancers can ask each other only through others, which is slower", Fix: "open UDP and TCP of advert_port (7947) between them, both ways; 'tandem status' says what else answers",
+				})
+			}
+		}
+		for _, b := range g.DeafTo {
+			if strangers {
+				break
+			}
+			all = append(all, Finding{
+				ID: "not-heard", Level: Error, What: fmt.Sprintf("the balancer %s does not hear the adverts of this one (group %s)", b, g.Name),
+				Why: "UDP does not reach it: before a takeover it can ask only through others, which is slower", Fix: "open UDP and TCP of advert_port (7947) on " + b + ", for this host",
+			})
+		}
+		if g.Foreign != "" && g.Active == "" {
+			all = append(all, Finding{
+				ID: "vip-taken", Level: Error, What: fmt.Sprintf("%s has the VIPs of group %s, and is no balancer of this cluster", g.Foreign, g.Name),
+				Why: "clients reach that host; this balancer takes the VIPs as soon as it gives them up", Fix: "find that host in the switch's table, and stop what has them there: keepalived, or a fixed address",
+			})
+			continue
+		}
+		if g.Active == "" && (g.State == "backup" || g.State == "fault") {
+			all = append(all, Finding{
+				ID: "nobody-active", Level: Error, What: fmt.Sprintf("no balancer holds the VIPs of group %s, as far as this one knows", g.Name),
+				Why: "clients get no answer", Fix: "'tandem why' shows what happened; 'tandem status' shows what keeps each balancer from it",
+			})
+		}
+		if g.State == "fault" {
+			all = append(all, Finding{
+				ID: "fault", Level: Error, What: fmt.Sprintf("group %s is in fault here: %s", g.Name, g.Reason),
+				Why: "this balancer cannot take the VIP", Fix: "'tandem why' shows what happened",
+			})
+		}
+	}
+	return all
+}
+
+// otherKeys returns hosts with another balancer key. It returns none if all known balancers are heard, because such
+// hosts then belong to another cluster nearby.
+func (r *Running) otherKeys() []netip.Addr {
+	heard := len(r.Balancers) > 0
+	for _, b := range r.Balancers {
+		heard = heard && !slices.ContainsFunc(r.Groups, func(g Group) bool { return !slices.Contains(g.Heard, b) })
+	}
+	if heard {
+		return nil
+	}
+	return r.OtherKey
+}
+
+func keys(f Facts) (all []Finding) {
+	r := f.Running
+	if r == nil {
+		return nil
+	}
+	add := func(id, level, what, why, fix string) {
+		all = append(all, Finding{ID: id, Level: level, What: what, Why: why, Fix: fix})
+	}
+	if !r.Authenticated {
+		add("unauthenticated", Warning, "adverts are not authenticated", "every host that reaches their port can move the VIP", "tandem keygen balancer.key, and name it as balancer_key_file on all balancers")
+	}
+	if !r.Encrypted {
+		add("unencrypted", Note, "gossip is not encrypted", "every host that reaches its port can announce apps", "tandem keygen gossip.key, and name it as gossip_key_file everywhere")
+	}
+	for _, host := range r.otherKeys() {
+		add("balancer-keys-differ", Error, fmt.Sprintf("%v uses another balancer key, or none: its adverts are refused", host), "a balancer with another balancer key takes no part here, and both would hold the VIP", "put the same balancer_key_file on all balancers; sha256sum tells whether they are the same")
+	}
+	if len(r.KeysDiffer) > 0 {
+		add("gossip-keys-differ", Warning, "these members hold other gossip keys than this one: "+strings.Join(r.KeysDiffer, ", "), "a rotation is not finished", "'tandem keys list' shows who holds which; finish it with 'tandem keys'")
+	}
+	slices.SortStableFunc(all, func(a, b Finding) int { return strings.Compare(a.ID+a.What, b.ID+b.What) })
+	return all
+}
+
+func routers(f Facts) (all []Finding) {
+	if f.Running == nil {
+		return nil
+	}
+	for _, r := range slices.SortedFunc(maps.Keys(f.Running.Routers), netip.Addr.Compare) {
+		if why := f.Running.Routers[r]; why != "" {
+			all = append(all, Finding{
+				ID: "router-untold", Level: Error, What: fmt.Sprintf("there is no BGP session with the router %v: %s", r, why),
+				Why: "clients behind it find the VIP only while another balancer announces it", Fix: "see [bgp] in the configuration, and the router's own; TCP port 179 must be open",
+			})
+		} else {
+			all = append(all, Finding{ID: "router", Level: Good, What: fmt.Sprintf("the router %v knows the VIPs by BGP", r)})
+		}
+	}
+	if why := f.Running.Unrouted; why != "" {
+		all = append(all, Finding{
+			ID: "router-elsewhere", Level: Warning, What: "routers send no clients to this balancer: " + why,
+			Why: "the other balancers get all of them", Fix: "'tandem status' says more",
+		})
+	}
+	return all
+}
+
+func catalog(f Facts) []Finding {
+	if f.Running == nil || f.Running.Consul == "" {
+		return nil
+	}
+	return []Finding{{
+		ID: "consul-unread", Level: Warning, What: "the Consul catalog was not read: " + f.Running.Consul,
+		Why: "instances that start or stop are not noticed", Fix: "see [consul] in the configuration",
+	}}
+}
+
+func configurations(f Facts) (all []Finding) {
+	if table := f.Wanted.Misnamed; table != "" {
+		all = append(all, Finding{
+			ID: "node-not-used", Level: Warning, What: fmt.Sprintf("[node.%q] is not used here: this balancer is called %q", table, f.Wanted.Node),
+			Why: "its interface, priority and address do not apply", Fix: fmt.Sprintf("write [node.%q]", f.Wanted.Node),
+		})
+	}
+	if f.Running != nil && len(f.Running.OtherConfigs) > 0 {
+		all = append(all, Finding{
+			ID: "configurations-differ", Level: Warning, What: "another configuration is in effect on " + strings.Join(f.Running.OtherConfigs, ", "),
+			Why: "what works now may not after a failover", Fix: "put the same file on all balancers, and run 'tandem reload' on each",
+		})
+	}
+	return all
+}
+
+func certificates(f Facts) (all []Finding) {
+	if f.Running == nil {
+		return nil
+	}
+	all = append(all, f.Running.Troubles...)
+	for _, name := range f.Running.NotIssued {
+		all = append(all, Finding{
+			ID: "certificate-not-issued", Level: Error, What: "there is no new certificate for " + name,
+			Why: "clients refuse to connect without one, or will when the last one expires", Fix: "the name must lead to the VIP, and the authority reach it on port 80 or 443",
+		})
+	}
+	return all
+}

@@ -1,0 +1,283 @@
+package doctor
+
+import (
+	"encoding/json"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+var (
+	vip   = netip.MustParseAddr("192.168.42.42")
+	other = netip.MustParseAddr("192.168.42.12")
+)
+
+// healthy returns the facts of a machine that is ready for a balancer.
+func healthy() Facts {
+	synced := true
+	return Facts{
+		Wanted: Wanted{
+			VIPs: []netip.Addr{vip}, Peers: []netip.Addr{other}, GossipPort: 7946, AdvertPort: 7947, StatusPort: 1936,
+			Frontends: []netip.AddrPort{netip.AddrPortFrom(netip.Addr{}, 80)},
+		},
+		Caps: 1<<10 | 1<<12 | 1<<13,
+		Interfaces: []Interface{
+			{Name: "eth0", Up: true, Carrier: true, MTU: 1500, Default: true, Addrs: []netip.Prefix{netip.MustParsePrefix("10.0.0.1/24")}},
+			{Name: "eth1", Up: true, Carrier: true, MTU: 1500, Addrs: []netip.Prefix{netip.MustParsePrefix("192.168.42.11/24")}},
+		},
+		Ruled:  []netip.Prefix{netip.PrefixFrom(vip, 32)},
+		ARP:    map[netip.Addr][]string{},
+		Peers:  []PeerPort{{Peer: other, Port: 7946, State: PortOpen, Page: true}, {Peer: other, Port: 7947, State: PortOpen}},
+		Synced: &synced, Kernel: [2]int{6, 1}, NFTables: true, OpenFiles: 1 << 20,
+	}
+}
+
+// served returns the same with a running balancer.
+func served() Facts {
+	f := healthy()
+	f.Caps = 0
+	f.Running = &Running{
+		Node: "lb1", Authenticated: true, Encrypted: true, Balancers: []string{"lb2"}, At: map[netip.Addr]string{other: "lb2"},
+		Groups: []Group{{Name: "default", State: "active", Active: "lb1", Answers: "keeper", Heard: []string{"lb2"}, SelfTests: map[string]string{"lb2": ""}}},
+	}
+	return f
+}
+
+func listener(network, addr string) []Listener {
+	return []Listener{{network, netip.MustParseAddrPort(addr), "dockerd (process 7)"}}
+}
+
+var faults = []struct {
+	id, level string
+	from      func() Facts
+	with      func(*Facts)
+	says      string
+}{
+	{"capabilities-missing", Error, healthy, func(f *Facts) { f.Caps = 1 << 12 }, "NET_BIND_SERVICE, NET_RAW"},
+	{"no-interface", Error, healthy, func(f *Facts) { f.Wanted.Interface = "eth9" }, "eth9"},
+	{"no-subnet", Error, healthy, func(f *Facts) { f.Interfaces = f.Interfaces[:1] }, "192.168.42.42"},
+	{"two-interfaces", Warning, healthy, func(f *Facts) { f.Interfaces[0].Addrs = f.Interfaces[1].Addrs }, "eth0 and eth1"},
+	{"vip-off-subnet", Warning, healthy, func(f *Facts) { f.Wanted.Interface = "eth0" }, "192.168.42.42 is in no subnet of eth0"},
+	{"vip-reserved", Error, healthy, func(f *Facts) { f.Wanted.VIPs[0] = netip.MustParseAddr("192.168.42.255") }, "the broadcast address of 192.168.42.0/24"},
+	{"vip-reserved", Error, healthy, func(f *Facts) { f.Wanted.VIPs[0] = netip.MustParseAddr("192.168.42.0") }, "the network address"},
+	{"peer-unproven", Note, healthy, func(f *Facts) { f.Peers[0].Page = false }, "192.168.42.12"},
+	{"peer-stranger", Error, served, func(f *Facts) { f.Running.At = nil }, "no balancer of this cluster"},
+	{"nobody-active", Error, served, func(f *Facts) { f.Running.Groups[0].State, f.Running.Groups[0].Active = "backup", "" }, "group default"},
+	{"interface-down", Error, healthy, func(f *Facts) { f.Interfaces[1].Up = false }, "eth1"},
+	{"no-carrier", Error, healthy, func(f *Facts) { f.Interfaces[1].Carrier = false }, "eth1"},
+	{"small-mtu", Warning, healthy, func(f *Facts) { f.Interfaces[1].MTU = 1000 }, "1000"},
+	{"answers-elsewhere", Warning, healthy, func(f *Facts) { f.Ruled = nil }, "leave by eth0"},
+	{"rp-filter", Warning, healthy, func(f *Facts) { f.Ruled, f.Interfaces[1].RPFilter = nil, 1 }, "eth1"},
+	{"proxy-arp", Warning, healthy, func(f *Facts) { f.Interfaces[1].ProxyARP = true }, "eth1"},
+	{"two-owners", Error, served, func(f *Facts) { f.ARP[vip] = []string{"02::1", "02::2"} }, "02::1 and 02::2"},
+	{"vip-here", Error, healthy, func(f *Facts) { f.Interfaces[1].Addrs = append(f.Interfaces[1].Addrs, netip.PrefixFrom(vip, 32)) }, "tandem release"},
+	{"address-taken", Error, served, func(f *Facts) { f.ARP[netip.MustParseAddr("192.168.42.11")] = []string{"02::7"} }, "02::7"},
+	{"same-name", Error, served, func(f *Facts) { f.Running.Groups[0].Heard = []string{"lb1", "lb2"} }, "called lb1"},
+	{"same-mac", Error, healthy, func(f *Facts) {
+		f.Interfaces[1].MAC, f.Neighbours = "02:00:00:00:00:07", parseNeighbours("IP address HW type Flags HW address Mask Device\n192.168.42.12 0x1 0x2 02:00:00:00:00:07 * eth1\n")
+	}, "192.168.42.12 has the MAC address of eth1"},
+	{"peer-without-address", Warning, healthy, func(f *Facts) { f.Wanted.NoAddress = []string{"lb2.example.com"} }, "lb2.example.com"},
+	{"vip-taken", Error, healthy, func(f *Facts) { f.ARP[vip], f.Wanted.Peers = []string{"02::1"}, nil }, "02::1"},
+	{"vip-owner", Note, healthy, func(f *Facts) { f.ARP[vip] = []string{"02::1"} }, "02::1"},
+	{"foreign-vrrp", Note, healthy, func(f *Facts) { f.VRRP = []VRRP{{From: other, Version: 2, VRID: 51, Priority: 150}} }, "VRID 51, priority 150"},
+	{"vrrp-same-vip", Error, healthy, func(f *Facts) { f.VRRP = []VRRP{{From: other, Version: 3, VRID: 51, Addrs: []netip.Addr{vip}}} }, "VRID 51"},
+	{"port-taken", Error, healthy, func(f *Facts) { f.Listeners = listener("udp", "0.0.0.0:7946") }, "Docker Swarm"},
+	{"port-taken", Error, healthy, func(f *Facts) { f.Listeners = listener("tcp", "[::]:80") }, "dockerd"},
+	{"no-peer", Note, healthy, func(f *Facts) { f.Wanted.Peers, f.Peers = nil, nil }, "cluster.join"},
+	{"peer-silent", Warning, healthy, func(f *Facts) { f.Peers[0].State, f.Peers[1].State = PortSilent, PortSilent }, "7946, 7947"},
+	{"peer-filtered", Error, healthy, func(f *Facts) { f.Peers[1].State = PortSilent }, "7947"},
+	{"peer-not-started", Note, healthy, func(f *Facts) { f.Peers[0].State = PortRefused }, "7946"},
+	{"path-mtu", Error, healthy, func(f *Facts) { f.Paths = []PeerPath{{other, 1500, 1400, PortSilent}} }, "ping -M do -s 1472"},
+	{"udp-filtered", Warning, healthy, func(f *Facts) {
+		f.Peers[1].State, f.Paths = PortRefused, []PeerPath{{other, 1500, 1500, PortSilent}}
+	}, "UDP 7947"},
+	{"not-heard", Error, served, func(f *Facts) { f.Running.Groups[0].DeafTo = []string{"lb2"} }, "lb2"},
+	{"peer-unheard", Error, served, func(f *Facts) { f.Running.Groups[0].Heard = nil }, "lb2"},
+	{"balancer-gone", Error, served, func(f *Facts) {
+		f.Running.Balancers, f.Running.Gone, f.Running.Groups[0].Heard = nil, []string{"lb2"}, nil
+	}, "lb2"},
+	{"vip-taken", Error, served, func(f *Facts) {
+		f.Running.Groups[0].State, f.Running.Groups[0].Active, f.Running.Groups[0].Foreign = "fault", "", "02::7"
+	}, "02::7 has the VIPs of group default"},
+	{"fault", Error, served, func(f *Facts) { f.Running.Groups[0].State, f.Running.Groups[0].Reason = "fault", "conflict" }, "conflict"},
+	{"unauthenticated", Warning, served, func(f *Facts) { f.Running.Authenticated = false }, "balancer_key_file"},
+	{"unencrypted", Note, served, func(f *Facts) { f.Running.Encrypted = false }, "gossip_key_file"},
+	{"balancer-keys-differ", Error, served, func(f *Facts) {
+		f.Running.Groups[0].Heard, f.Running.OtherKey = nil, []netip.Addr{other}
+	}, "192.168.42.12 uses another balancer key"},
+	{"gossip-keys-differ", Warning, served, func(f *Facts) { f.Running.KeysDiffer = []string{"web1"} }, "web1"},
+	{"consul-unread", Warning, served, func(f *Facts) { f.Running.Consul = "it does not answer" }, "it does not answer"},
+	{"router-untold", Error, served, func(f *Facts) {
+		f.Running.Routers = map[netip.Addr]string{netip.MustParseAddr("192.168.42.1"): "it does not answer"}
+	}, "192.168.42.1"},
+	{"router-elsewhere", Warning, served, func(f *Facts) { f.Running.Unrouted = "it does not have the address" }, "it does not have the address"},
+	{"node-not-used", Warning, healthy, func(f *Facts) { f.Wanted.Node, f.Wanted.Misnamed = "lb1.example.com", "lb1" }, "is not used here"},
+	{"configurations-differ", Warning, served, func(f *Facts) { f.Running.OtherConfigs = []string{"lb2"} }, "lb2"},
+	{"certificate-not-issued", Error, served, func(f *Facts) { f.Running.NotIssued = []string{"a.example.com: Timeout"} }, "a.example.com: Timeout"},
+	{"clock-unsynced", Warning, healthy, func(f *Facts) { *f.Synced = false }, "chrony"},
+	{"clock-offset", Warning, healthy, func(f *Facts) { f.Peers[0].Offset = new(-90 * time.Second) }, "-1m30s"},
+	{"lease-only", Warning, served, func(f *Facts) { f.Running.Groups[0].Answers, f.Running.Groups[0].Note = "lease-only", "no arp family" }, "no arp family"},
+	{"no-nftables", Warning, healthy, func(f *Facts) { f.NFTables = false }, "nf_tables"},
+	{"old-kernel", Note, healthy, func(f *Facts) { f.Kernel = [2]int{5, 10} }, "5.10"},
+	{"handover-lossy", Warning, served, func(f *Facts) { f.Running.Groups[0].Lossy = "a program moves the VIPs" }, "a program"},
+	{"self-test", Warning, served, func(f *Facts) { f.Running.Groups[0].SelfTests["lb2"] = "nothing came back" }, "nothing came back"},
+	{"backend-without-vip", Error, served, func(f *Facts) { f.Running.Groups[0].NoVIP = map[string]string{"db1-5432": "192.168.42.42"} }, "db1-5432"},
+	{"backend-unreachable", Error, served, func(f *Facts) {
+		f.Running.Groups[0].Problems = map[string]string{"db1-5432": "it is on another segment"}
+	}, "another segment"},
+	{"nat-backend-unreachable", Error, served, func(f *Facts) { f.Running.Groups[0].NATProblems = map[string]string{"db1-5432": "no answer"} }, "no answer"},
+	{"nat-at-risk", Warning, served, func(f *Facts) { f.Running.Groups[0].NATWarnings = []string{"the table is full; raise it"} }, "the table is full"},
+	{"forwarding-fails", Error, served, func(f *Facts) { f.Running.Groups[0].ForwardError = "no such table" }, "no such table"},
+	{"cannot-serve", Warning, served, func(f *Facts) { f.Running.Groups[0].CannotServe = "it has no BGP session" }, "no BGP session"},
+	{"no-io-uring", Note, healthy, func(f *Facts) { f.NoRing = "a seccomp profile" }, "a seccomp profile refuses"},
+	{"few-files", Warning, healthy, func(f *Facts) { f.OpenFiles = 1024 }, "1024"},
+	{"cpu-quota", Warning, served, func(f *Facts) { f.CPUs, f.Throttled = 0.5, 12 }, "12 periods"},
+	{"network-manager", Note, healthy, func(f *Facts) { f.Managers = []string{"NetworkManager"} }, "nmcli"},
+	{"not-looked-at", Note, healthy, func(f *Facts) { f.Unknown = []string{"VRRP on eth1: operation not permitted"} }, "eth1"},
+}
+
+func TestNothingIsFoundOnAHealthyHost(t *testing.T) {
+	for name, f := range map[string]Facts{"before": healthy(), "running": served()} {
+		for _, found := range Check(f) {
+			if found.Level != Good {
+				t.Errorf("%s: %+v", name, found)
+			}
+		}
+	}
+}
+
+func TestEachFaultIsNamedWithWhatToDo(t *testing.T) {
+	for _, fault := range faults {
+		t.Run(fault.id, func(t *testing.T) {
+			f := fault.from()
+			fault.with(&f)
+			found := Check(f)
+			i := slices.IndexFunc(found, func(f Finding) bool { return f.ID == fault.id })
+			if i < 0 {
+				t.Fatalf("not found; instead %+v", found)
+			}
+			text, err := json.Marshal(found[i])
+			if err != nil || !strings.Contains(string(text), fault.says) || found[i].Level != fault.level {
+				t.Errorf("found %s, %v; want level %s and %q", text, err, fault.level, fault.says)
+			}
+			if found[i].Why == "" && fault.id != "not-looked-at" || found[i].Fix == "" && found[i].Level != Note {
+				t.Errorf("it does not say why it matters, or what to do: %s", text)
+			}
+			if Worst(found) == Good {
+				t.Error("the worst finding is a good one")
+			}
+			for n := range found[1:] {
+				if slices.Index(levels, found[n].Level) > slices.Index(levels, found[n+1].Level) {
+					t.Errorf("%s stands before %s", found[n].Level, found[n+1].Level)
+				}
+			}
+		})
+	}
+}
+
+// The table above must contain every finding.
+func TestNoFindingIsWithoutATest(t *testing.T) {
+	files, err := filepath.Glob("check*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	good := []string{"capabilities", "interface", "peer", "handover", "router"}
+	for _, file := range files {
+		tree, err := parser.ParseFile(token.NewFileSet(), file, nil, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ast.Inspect(tree, func(n ast.Node) bool {
+			var value ast.Expr
+			switch n := n.(type) {
+			case *ast.KeyValueExpr:
+				if key, ok := n.Key.(*ast.Ident); ok && key.Name == "ID" {
+					value = n.Value
+				}
+			case *ast.CallExpr:
+				if f, ok := n.Fun.(*ast.Ident); ok && f.Name == "add" {
+					value = n.Args[0]
+				}
+			}
+			lit, ok := value.(*ast.BasicLit)
+			if !ok || strings.HasSuffix(file, "_test.go") {
+				return true
+			}
+			id, _ := strconv.Unquote(lit.Value)
+			known := slices.Contains(good, id)
+			for _, f := range faults {
+				known = known || f.id == id
+			}
+			if !known {
+				t.Errorf("%s: %q has no row in faults", file, id)
+			}
+			return true
+		})
+	}
+}
+
+func TestPortsThatAreNotWantedAreNoMatter(t *testing.T) {
+	for _, l := range []string{"0.0.0.0:22", "127.0.0.1:81"} {
+		f := healthy()
+		f.Listeners = append(listener("tcp", l), listener("udp", "0.0.0.0:80")...)
+		for _, found := range Check(f) {
+			if found.ID == "port-taken" {
+				t.Errorf("%s: %+v", l, found)
+			}
+		}
+	}
+}
+
+// vrrpPacket is an advert of version 2 from 10.0.0.1 for one address, VRID 51, priority 150.
+var vrrpPacket = []byte{
+	0x45, 0xc0, 0, 40, 0, 1, 0, 0, 255, 112, 0, 0, 10, 0, 0, 1, 224, 0, 0, 18,
+	0x21, 51, 150, 1, 0, 1, 0, 0, 192, 168, 42, 42, 0, 0, 0, 0, 0, 0, 0, 0,
+}
+
+func TestAVRRPAdvertIsRead(t *testing.T) {
+	want := VRRP{From: netip.MustParseAddr("10.0.0.1"), Version: 2, VRID: 51, Priority: 150, Addrs: []netip.Addr{vip}}
+	if got, ok := parseVRRP(vrrpPacket); !ok || !reflect.DeepEqual(got, want) {
+		t.Errorf("read %+v, %v; want %+v", got, ok, want)
+	}
+	for n := range 32 {
+		if v, ok := parseVRRP(vrrpPacket[:n]); ok {
+			t.Errorf("%d bytes of it are read as %+v", n, v)
+		}
+	}
+}
+
+func TestAnAnswerToAProbeSaysWhoHasIt(t *testing.T) {
+	mac := net.HardwareAddr{2, 0, 0, 0, 0, 7}
+	probe := arpProbe(mac, vip)
+	if _, _, ok := parseARP(probe); ok || len(probe) != arpLen {
+		t.Errorf("a probe claims something: % x", probe)
+	}
+	answer := append([]byte{}, probe...)
+	answer[7] = 2
+	copy(answer[14:], vip.AsSlice())
+	if got, addr, ok := parseARP(answer); !ok || got.String() != mac.String() || addr != vip {
+		t.Errorf("read %v, %v, %v", got, addr, ok)
+	}
+}
+
+func FuzzFrames(f *testing.F) {
+	f.Add(vrrpPacket)
+	f.Add(arpProbe(net.HardwareAddr{2, 0, 0, 0, 0, 7}, vip))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if v, ok := parseVRRP(b); ok && len(v.Addrs)*4+28 > len(b) {
+			t.Errorf("%d addresses in %d bytes", len(v.Addrs), len(b))
+		}
+		if mac, addr, ok := parseARP(b); ok && (len(mac) != 6 || !addr.Is4()) {
+			t.Errorf("%v, %v", mac, addr)
+		}
+	})
+}

@@ -1,0 +1,125 @@
+package importer
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+)
+
+// Some lines become keys only when the frontends and pools stand: logs, ciphers, filters and the like. They are imported
+// in three steps, and their results replace those that the lines got on the way.
+
+// amendments is what these steps remember.
+type amendments struct {
+	results map[position]lineResult
+	headers map[*block]*headerPlan // by frontend
+	clients map[*proxy]clientHeader
+	logs    accessLog
+	admins  map[string]bool // of the statistics, with their passwords
+}
+
+// prepareAmendments runs before any section is imported.
+func (b *builder) prepareAmendments() {
+	b.late = amendments{results: map[position]lineResult{}, headers: map[*block]*headerPlan{}, clients: map[*proxy]clientHeader{}, admins: map[string]bool{}}
+	for _, p := range b.proxies {
+		b.findClientHeader(p)
+		b.called = b.called || slices.ContainsFunc(p.body, func(d directive) bool { return optionOf(d.words, "stats") == "admin" })
+	}
+	b.findLogs()
+}
+
+// amendFrontend runs when the frontend for one bind is complete.
+func (b *builder) amendFrontend(f *block, bind directive, read reader) {
+	b.logRequests(f, read.front)
+	b.ciphers(f, bind)
+	if read.front.tcp {
+		return
+	}
+	b.trustClientHeader(f, read.front)
+	headers := b.headerPlan(f, read).filters
+	b.emitFilters(f, read.front, slices.Concat(b.monitorFilters(read), b.rateFilters(read, len(headers)), headers))
+}
+
+// finishAmendments runs when all sections are imported.
+func (b *builder) finishAmendments() {
+	b.writeLogs()
+	b.otherCiphers()
+	pages := b.frontendPages()
+	for _, p := range b.proxies {
+		b.statsAdmins(p)
+		if p.pool != nil {
+			b.poolPages(p, pages)
+			b.nameservers(p)
+			b.externalPath(p)
+		}
+	}
+	for at, v := range b.late.results {
+		b.record(at, v.became, v.note)
+	}
+	b.explainScripts()
+}
+
+// amend sets the final result for a line. If there are several, the worst one counts.
+func (b *builder) amend(at position, became, note string) {
+	if was := b.late.results[at].became; was != Left && (was != Changed || became == Left) {
+		b.late.results[at] = lineResult{became, note}
+	}
+}
+
+// linesOf returns the lines of all sections of a kind that begin with a word.
+func (b *builder) linesOf(kind, word string) (all []directive) {
+	for _, sec := range b.all {
+		for _, d := range sec.body {
+			if sec.kind == kind && d.words[0] == word && d.wrong == "" {
+				all = append(all, d)
+			}
+		}
+	}
+	return all
+}
+
+// scripting are the parts of HAProxy that make a program of a configuration, with expressions that find them in a line.
+var scripting = []struct {
+	name  string
+	finds func(string) bool
+}{
+	{"Lua", func(s string) bool { return luaCall().MatchString(s) }},
+	{"variables", func(s string) bool { return variableUse().MatchString(s) }},
+	{"converters", func(s string) bool { return converterUse().MatchString(s) }},
+}
+
+var (
+	luaCall      = lazyregexp.New(`(^|[ \[,])lua[.-]`)
+	variableUse  = lazyregexp.New(`(^|[ \[,])(set-|unset-)?var(-fmt)?[ (]`)
+	converterUse = lazyregexp.New(`(%\[|\{ |^acl \S+ |^http-\S+ set-(src|var\S*) )[a-z0-9_.]+(\([^()]*\))?,[a-z]`)
+)
+
+// explainScripts says of each line that was left out whether it needs Lua, variables or converters.
+func (b *builder) explainScripts() {
+	type place struct {
+		file string
+		line int
+	}
+	final := map[place]Item{}
+	for _, i := range b.items {
+		final[place{i.File, i.Line}] = i
+	}
+	for _, sec := range b.all {
+		for _, d := range sec.body {
+			i := final[place{d.file, d.line}]
+			if i.Became != Left {
+				continue
+			}
+			note, text := i.Note, strings.Join(d.words, " ")
+			for _, s := range scripting {
+				if s.finds(text) && !strings.Contains(note, "no "+s.name) {
+					note += "; Tandem has no " + s.name
+				}
+			}
+			if note != i.Note {
+				b.record(d.position, Left, note)
+			}
+		}
+	}
+}

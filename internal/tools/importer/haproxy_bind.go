@@ -1,0 +1,400 @@
+package importer
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// statusPort is the default port of Tandem's status page.
+const statusPort = ":1936"
+
+// frontends creates a frontend for each address that a section binds.
+func (b *builder) frontends(p *proxy, name string) {
+	pool, poolFrom := "", p.from.position
+	if p.pool != nil {
+		pool = p.poolName
+	}
+	if d, is := p.find("default_backend"); is && len(d.words) > 1 {
+		pool, poolFrom = b.poolName(d.words[1]), d.position
+	}
+	if i := slices.IndexFunc(p.body, func(d directive) bool {
+		return p.tcp && d.words[0] == "use_backend" && len(d.words) == 2 && !strings.Contains(d.words[1], "%[")
+	}); i >= 0 {
+		pool, poolFrom = b.poolName(p.body[i].words[1]), p.body[i].position
+		b.recordWorst(poolFrom, Taken, "frontend.pool")
+	}
+	count := 0
+	for _, d := range p.binds() {
+		b.restrict(p, d)
+		made, lost := count, ""
+		for _, addr := range eachPort(strings.Split(d.words[1], ",")) {
+			at, ok := listenOf(addr)
+			listen, less := b.listen(d, at)
+			if !ok {
+				lost = fmt.Sprintf("nothing listens at %s: an IP address and a port are needed, or a range of at most %d ports", addr, maxRange)
+				continue
+			}
+			f := b.add("[[frontend]]", d.position)
+			if count++; count == 1 {
+				f.set("name", quote(name), p.from.position)
+			} else {
+				f.set("name", quote(fmt.Sprintf("%s-%d", name, count)), p.from.position)
+			}
+			f.setRequired("listen", quote(listen), d.position)
+			if pool != "" {
+				f.setRequired("pool", quote(pool), poolFrom)
+			}
+			if p.tcp {
+				f.setRequired("mode", quote("tcp"), p.from.position)
+			}
+			b.tunnelTimeout(p, f)
+			if !p.tcp {
+				p.putTimeouts(f, "frontend")
+			}
+			f.lines = append(f.lines, p.limits.lines...)
+			own, err := strconv.Atoi(optionOf(d.words[2:], "maxconn"))
+			if all, none := strconv.Atoi(f.value("maxconn")); err == nil && own > 0 && (none != nil || own < all) {
+				f.set("maxconn", strconv.Itoa(own), d.position)
+			}
+			if !p.tcp && b.bufsize.key != "" {
+				f.lines = append(f.lines, b.bufsize)
+			}
+			tls := slices.Contains(d.words, "ssl")
+			read := reader{front: p, body: p.body, tls: tls, port: strconv.Itoa(int(at.Port())), readFile: b.ReadFile}
+			if p.tcp {
+				if !b.byHello(p, f, read, pool) {
+					continue
+				}
+			} else {
+				h := headers{frontend: f, edits: b.edits(f, p, read), paths: b.pathEdits(p, read), read: read}
+				b.errorPages(p, f)
+				if id, from := p.requestID(); id != "" {
+					f.set("request_id_header", quote(id), from)
+				}
+				if b.compress(p, f, pool) {
+					h.edits = append(h.edits, edit{how: "del", name: "Accept-Encoding", from: d.position})
+				}
+				b.decide(p, f, pool, h)
+				b.dropDuplicateEdits(f)
+				b.restoreFrontend(p, f, b.blocks[slices.Index(b.blocks, f):])
+			}
+			b.bindTLS(p, f, d)
+			b.amendFrontend(f, d, read)
+			if pool == "" && p.tcp {
+				b.addDifference(d.position, "connections that match no line are reset: they go to a pool without servers")
+			}
+			if less != "" {
+				b.addDifference(d.position, less)
+			}
+		}
+		if lost != "" && count == made {
+			b.record(d.position, Left, lost)
+		} else if lost != "" {
+			b.addDifference(d.position, lost)
+		}
+	}
+}
+
+// binds returns the lines that say where a section listens.
+func (p *proxy) binds() (all []directive) {
+	for _, d := range p.body[p.own:] {
+		if d.words[0] == "bind" && len(d.words) > 1 {
+			all = append(all, d)
+		}
+	}
+	if len(p.from.words) > 2 { // the old form: listen NAME ADDRESS
+		all = append(all, directive{position: p.from.position, words: append([]string{"bind"}, p.from.words[2:]...)})
+	}
+	return all
+}
+
+// addresses returns the addresses of all bind lines.
+func (p *proxy) addresses() (all []string) {
+	for _, d := range p.binds() {
+		all = append(all, eachPort(strings.Split(d.words[1], ","))...)
+	}
+	return all
+}
+
+// optionOf returns the word after the name of an option; "" if the option is missing.
+func optionOf(words []string, name string) string {
+	if i := slices.Index(words, name); i >= 0 && i+1 < len(words) {
+		return words[i+1]
+	}
+	return ""
+}
+
+// hasRoutingLines reports whether a frontend without a default_backend has lines that decide about requests.
+func (p *proxy) hasRoutingLines() bool {
+	if _, _, shows := p.statistics(); shows {
+		return true
+	}
+	return slices.ContainsFunc(p.body, func(d directive) bool {
+		if d.words[0] == "use_backend" {
+			return true
+		}
+		does, _, ok := parseAction(d.words)
+		return !p.tcp && ok && (does.pool != "" || does.status != 0)
+	})
+}
+
+// decide adds the rules of a section below a frontend.
+func (b *builder) decide(p *proxy, f *block, pool string, h headers) {
+	r := b.rules(p, h.read)
+	for at, v := range r.results {
+		was, seen := b.ruled[at]
+		if was.became == Left || seen && v.note == unreachableNote { // keep the result for another bind
+			continue
+		}
+		b.ruled[at] = v
+	}
+	for _, at := range r.acls {
+		b.ruled[at] = lineResult{Taken, ""}
+	}
+	b.emit(p, f, r, pool, h)
+}
+
+// bindTLS adds the certificates of a bind line. If that fails, it removes the frontend, which would otherwise serve
+// unencrypted.
+func (b *builder) bindTLS(p *proxy, f *block, d directive) {
+	became, note := Taken, ""
+	record := func(what string) {
+		became = Changed
+		if strings.HasPrefix(what, letsIn) {
+			note = strings.TrimSuffix(what+"; "+note, "; ")
+		} else {
+			note = strings.TrimPrefix(note+"; "+what, "; ")
+		}
+	}
+	if proxies := p.limits.proxies; len(proxies) > 0 {
+		f.setRequired("accept_proxy", quoteList(networksOf(proxies)), d.position)
+		if slices.Equal(proxies, everywhere) {
+			record("accept_proxy trusts every source, as HAProxy does: it is safer to list the networks of the proxies in front")
+		}
+	}
+	if name := optionOf(d.words[2:], "interface"); name != "" {
+		record(letsIn + "clients at all interfaces: give the address of " + name + " to listen")
+	}
+	for _, word := range []string{"accept-netscaler-cip", "namespace", "tcp-md5sig", "transparent"} {
+		if slices.Contains(d.words[2:], word) {
+			record(word + " is not there")
+		}
+	}
+	tcp := f.value("mode") == quote("tcp")
+	if !slices.Contains(d.words, "ssl") {
+		if optionOf(d.words[2:], "proto") == "h2" && !tcp {
+			f.set("http2.h2c", "true", d.position)
+		}
+		b.record(d.position, became, note)
+		return
+	}
+	protocols := cmp.Or(optionOf(d.words[2:], "alpn"), optionOf(d.words[2:], "proto"))
+	if protocols != "" && !strings.Contains(protocols, "h2") && !tcp {
+		f.set("http2.enabled", "false", d.position)
+	}
+	t := &block{head: tlsHead, from: d.position}
+	i := slices.Index(b.blocks, f) + 1
+	b.blocks = slices.Insert(b.blocks, i, t)
+	f.lines[slices.IndexFunc(f.lines, func(l line) bool { return l.key == "listen" })].required = true
+	var ca, verify string
+	newest := false // only TLS 1.3 is allowed
+	words := slices.Concat(b.bindOptions, d.words[2:])
+	for i := 0; i < len(words); i++ {
+		next := ""
+		if i+1 < len(words) {
+			next = words[i+1]
+		}
+		switch word := words[i]; word {
+		case "crt":
+			name := b.file("crt-base", next, d.position)
+			files := b.certificatesIn(name)
+			if len(files) > 0 {
+				record("the certificates in " + name + " as they are: import again when one is added")
+			} else {
+				files = []string{name}
+			}
+			for _, file := range files {
+				t.append("certificates", quote(file), d.position)
+			}
+		case "crt-list":
+			what, asks := b.certificateList(t, b.file("", next, d.position), d.position)
+			record(what)
+			if asks && optionOf(d.words[2:], "verify") != "required" {
+				record(letsIn + "clients without a certificate, for the names in " + next + " with verify required: client_ca_file is for all names of a frontend")
+			}
+		case "ca-file":
+			ca = b.file("ca-base", next, d.position)
+		case "verify":
+			verify = next
+		case "ca-ignore-err", "crt-ignore-err":
+			record("clients with an invalid certificate are refused (" + word + ")")
+		case "crl-file":
+			record(letsIn + "revoked certificates are not checked (crl-file)")
+		case "strict-sni":
+			t.set("strict_sni", "true", d.position)
+			continue
+		case "no-tls-tickets":
+			t.set("session_tickets", "false", d.position)
+			continue
+		case "no-tlsv12", "force-tlsv13":
+			newest = true
+			continue
+		case "ssl-min-ver":
+			newest = next == "TLSv1.3"
+		default:
+			continue
+		}
+		i++
+	}
+	if newest {
+		t.set("min_version", quote("1.3"), d.position)
+	}
+	if t.has("certificates") {
+		t.list("certificates", d.position).required = true
+	}
+	if verify == "required" || verify == "optional" {
+		t.setRequired("client_ca_file", quote(ca), d.position)
+		if verify == "optional" {
+			t.set("client_certificate", quote("optional"), d.position)
+		}
+	}
+	if protocols != "" && tcp {
+		record("no protocol is agreed by ALPN with mode = \"tcp\", so clients do not use " + protocols)
+	}
+	if slices.ContainsFunc(words, func(w string) bool { return w == "no-tlsv13" || w == "force-tlsv12" }) || strings.HasPrefix(optionOf(words, "ssl-max-ver"), "TLSv1.2") {
+		record("clients may use TLS 1.3, too")
+	}
+	if wait, from, set := p.timeoutOf("client"); set {
+		if wait, isDefault := clampTimeout("frontend.tls.handshake_timeout", wait); !isDefault {
+			t.set("handshake_timeout", quoteDuration(wait), from)
+		}
+	}
+	if protocols == "" && !tcp {
+		record("clients may use HTTP/2, too")
+	}
+	record("TLS 1.2 and 1.3 are supported; other options of TLS are in [frontend.tls]")
+	b.record(d.position, became, note)
+}
+
+// certificatesIn returns the certificates that HAProxy would find in a directory. It returns none if name is a file.
+func (b *builder) certificatesIn(name string) []string {
+	if b.Glob == nil || strings.ContainsAny(name, `*?[\`) {
+		return nil
+	}
+	all, _ := b.Glob(filepath.Join(name, "*")) // cannot fail: the pattern is valid
+	return slices.DeleteFunc(all, func(file string) bool {
+		return strings.HasPrefix(filepath.Base(file), ".") || slices.Contains([]string{".key", ".issuer", ".ocsp", ".sctl"}, filepath.Ext(file))
+	})
+}
+
+// certificateList adds the certificates of a list file. Each line names one, perhaps with options and the names that it
+// is for. asks says whether some of these names need a client certificate.
+func (b *builder) certificateList(t *block, file string, from position) (note string, asks bool) {
+	lines, err := reader{readFile: b.ReadFile}.patternFile(file)
+	if err != nil {
+		return err.Error(), false
+	}
+	options := ""
+	for _, l := range lines {
+		name, _, _ := strings.Cut(strings.Fields(l)[0], "[")
+		t.append("certificates", quote(b.file("crt-base", name, from)), from)
+		_, words, _ := strings.Cut(l, "[")
+		if words, _, _ = strings.Cut(words, "]"); words != "" {
+			options = "; its options in brackets are left out"
+			asks = asks || optionOf(strings.Fields(words), "verify") == "required"
+		}
+	}
+	return "the certificates in " + file + " as it is: import again when it changes; a client gets the certificate for its server name, and the file's filters are ignored" + options, asks
+}
+
+// maxRange limits the ports of a range, since each becomes a separate frontend.
+const maxRange = 200
+
+// eachPort expands a range of ports such as :8080-8083 into one address for each. A range that is too long stays
+// unchanged.
+func eachPort(addrs []string) (all []string) {
+	for _, addr := range addrs {
+		i := strings.LastIndexByte(addr, ':') + 1
+		from, to, _ := strings.Cut(addr[i:], "-")
+		first, err := strconv.ParseUint(from, 10, 16)
+		last, wrong := strconv.ParseUint(to, 10, 16)
+		if err != nil || wrong != nil || last < first || last-first >= maxRange {
+			all = append(all, addr)
+			continue
+		}
+		for port := first; port <= last; port++ {
+			all = append(all, fmt.Sprint(addr[:i], port))
+		}
+	}
+	return all
+}
+
+// listenOf parses the address of a bind line.
+func listenOf(addr string) (at netip.AddrPort, ok bool) {
+	everything := netip.IPv4Unspecified() // for an address with only a port
+	for _, family := range []string{"ipv4@", "ipv6@", "tcp@", "tcp4@", "tcp6@"} {
+		if rest, is := strings.CutPrefix(addr, family); is {
+			addr = rest
+			if strings.HasSuffix(family, "6@") {
+				everything = netip.IPv6Unspecified()
+			}
+		}
+	}
+	i := strings.LastIndexByte(addr, ':')
+	if i < 0 {
+		return at, false
+	}
+	port, err := strconv.ParseUint(addr[i+1:], 10, 16)
+	if err != nil || port == 0 {
+		return at, false
+	}
+	host := strings.Trim(addr[:i], "[]")
+	if host == "" || host == "*" {
+		return netip.AddrPortFrom(everything, uint16(port)), true
+	}
+	if strings.EqualFold(host, "localhost") {
+		host = choose(everything.Is4(), "127.0.0.1", "::1")
+	}
+	ip, err := netip.ParseAddr(host)
+	return netip.AddrPortFrom(ip, uint16(port)), err == nil
+}
+
+// listens returns the addresses of all bind lines.
+func (b *builder) listens() (all []netip.AddrPort) {
+	if b.bound != nil {
+		return b.bound
+	}
+	defer func() { b.bound = all }()
+	for _, p := range b.proxies {
+		for _, addr := range p.addresses() {
+			if at, ok := listenOf(addr); ok {
+				all = append(all, at)
+			}
+		}
+	}
+	return all
+}
+
+// listen returns the value of the key listen for an address of a bind line. On Linux, :: is for IPv4, too, except where
+// another line has the same port. less says which clients are lost; "" if none are.
+func (b *builder) listen(d directive, at netip.AddrPort) (value, less string) {
+	if at.Addr() != netip.IPv6Unspecified() || slices.Contains(d.words, "v6only") {
+		return at.String(), ""
+	}
+	value = fmt.Sprintf(":%d", at.Port())
+	for _, other := range b.listens() {
+		switch {
+		case other.Port() != at.Port() || other.Addr().Is6():
+		case other.Addr().IsUnspecified():
+			return at.String(), ""
+		default:
+			value, less = at.String(), "it is for IPv6 alone, since another line has this port at an IPv4 address: give each further IPv4 address a [[frontend]]"
+		}
+	}
+	return value, less
+}

@@ -1,0 +1,471 @@
+package importer
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/check"
+)
+
+// checkOptions select how servers are checked. The last one counts.
+var checkOptions = map[string]bool{
+	"httpchk": true, "tcp-check": true, "ssl-hello-chk": true, "smtpchk": true, "ldap-check": true, "mysql-check": true, "pgsql-check": true, "redis-check": true,
+	"external-check": true, "spop-check": true,
+}
+
+// checkOption takes over the option that counts.
+func (p *proxy) checkOption(d directive, what string) (became, note string) {
+	if p.pool == nil {
+		return Left, "no section with servers uses it"
+	}
+	if p.check != what {
+		return Taken, "a later line says how servers are checked"
+	}
+	put := func(key, value string) { p.pool.set(key, value, d.position) }
+	switch what {
+	case "httpchk":
+		if became, note = p.httpchk(d); !p.namesHost() {
+			return Changed, note + "; the request has the server's address as Host, where HAProxy sends none"
+		}
+		return became, note
+	case "tcp-check":
+		return Taken, ""
+	case "external-check":
+		return Changed, "check.command, if external-check command names a program by its absolute path; otherwise the check only connects"
+	case "ssl-hello-chk":
+		put("check.tls", "true")
+		put("check.verify", "false")
+		return Taken, "a handshake that accepts any certificate"
+	case "redis-check":
+		put("check.send", `"*1\r\n$4\r\nPING\r\n"`)
+		put("check.expect", quote("+PONG"))
+		return Taken, "check.send and check.expect"
+	case "smtpchk":
+		hello := "HELO localhost"
+		if len(d.words) > 3 {
+			hello = d.words[2] + " " + d.words[3]
+		}
+		p.steps, p.stepsFrom = []checkStep{{"", "expect_regex", "^2[0-9][0-9][ -]"}, {hello + "\r\n", "expect_regex", "(?m)^2[0-9][0-9] "}, {send: "QUIT\r\n"}}, d.position
+		return Taken, "check.steps"
+	case "ldap-check":
+		put("check.ldap", "true")
+		return Taken, "check.ldap"
+	case "mysql-check", "pgsql-check":
+		key := "check.mysql"
+		if what == "pgsql-check" {
+			key = "check.postgres"
+		}
+		put(key, "true")
+		i := slices.Index(d.words, "user")
+		if i < 0 || i+1 == len(d.words) {
+			return Changed, key + `: the check tries to log in as "tandem-check"; the login need not succeed`
+		}
+		put("check.user", quote(d.words[i+1]))
+		if slices.Contains(d.words[i+2:], "pre-41") {
+			return Changed, key + ": the check speaks the protocol of MySQL 4.1 and later"
+		}
+		return Taken, key + " and check.user"
+	}
+	return Changed, "there is no such check: the check only connects"
+}
+
+// externalCheck parses external-check command. A shell gives the program HAProxy's arguments and main variables.
+func (p *proxy) externalCheck(d directive) (string, string) {
+	switch w := d.words; {
+	case p.pool == nil || p.check != "external-check":
+		return Taken, "servers do not use this kind of check"
+	case len(w) == 3 && w[1] == "path":
+		return Left, "the program gets the PATH of hooks"
+	case len(w) != 3 || w[1] != "command" || !strings.HasPrefix(w[2], "/"):
+		return Left, "want a command with an absolute path"
+	}
+	const script = `export HAPROXY_PROXY_NAME=$TANDEM_POOL HAPROXY_SERVER_ADDR=$TANDEM_BACKEND_HOST HAPROXY_SERVER_PORT=$TANDEM_BACKEND_PORT; ` +
+		`exec "$0" NOT_USED NOT_USED $TANDEM_BACKEND_HOST $TANDEM_BACKEND_PORT`
+	p.pool.set("check.command", `["/bin/sh", "-c", '`+script+`', `+quote(d.words[2])+"]", d.position)
+	return Changed, "check.command: it runs as tandem-hook, and is told the server's address and port and the pool's name, but nothing else"
+}
+
+// checkStep is one exchange of a TCP check.
+type checkStep struct{ send, key, expect string }
+
+// finishCheck writes the steps of tcp-check, and HAProxy's defaults for missing settings.
+func (p *proxy) finishCheck(checked bool) {
+	if !checked {
+		p.pool.lines = slices.DeleteFunc(p.pool.lines, func(l line) bool { return strings.HasPrefix(l.key, "check.") })
+		return
+	}
+	interval := 2 * time.Second
+	if is := p.pool.value("check.interval"); is != "" {
+		interval, _ = time.ParseDuration(strings.Trim(is, `"`))
+	} else {
+		p.pool.set("check.interval", quoteDuration(interval), p.from.position)
+	}
+	timeout, from, set := p.timeoutOf("check")
+	if connect, _, _ := p.timeoutOf("connect"); set {
+		timeout += min(connect, interval)
+	} else {
+		timeout = interval
+	}
+	if p.pool.has("check.command") { // the program makes the connection
+		timeout = min(timeout, 30*time.Second)
+		p.pool.lines = slices.DeleteFunc(p.pool.lines, func(l line) bool {
+			return slices.Contains([]string{"check.port", "check.tls", "check.verify", "check.server_name", "check.ca_file"}, l.key)
+		})
+	}
+	putTimeout(p.pool, "pool.check.timeout", timeout, from)
+	switch n := len(p.steps); {
+	case n == 1:
+		if s := p.steps[0]; s.send != "" {
+			p.pool.set("check.send", quote(s.send), p.stepsFrom)
+		}
+		if s := p.steps[0]; s.key != "" {
+			p.pool.set("check."+s.key, quote(s.expect), p.stepsFrom)
+		}
+	case n > 1:
+		var all []string
+		for _, s := range p.steps {
+			var keys []string
+			if s.send != "" {
+				keys = append(keys, "send = "+quote(s.send))
+			}
+			if s.key != "" {
+				keys = append(keys, s.key+" = "+quote(s.expect))
+			}
+			all = append(all, "{ "+strings.Join(keys, ", ")+" }")
+		}
+		p.pool.set("check.steps", "["+strings.Join(all, ", ")+"]", p.stepsFrom)
+	}
+}
+
+// httpchk parses option httpchk [METHOD] URI [VERSION]. The version may include headers (configuration.txt, 4.2).
+func (p *proxy) httpchk(d directive) (string, string) {
+	method, uri, version := "OPTIONS", "/", ""
+	switch w := d.words[2:]; len(w) {
+	case 0:
+		for _, before := range p.body {
+			if before.position == d.position {
+				break
+			}
+			if len(before.words) > 2 && before.words[0] == "http-check" && before.words[1] == "send" {
+				return Taken, fmt.Sprintf("line %d defines the request", before.line)
+			}
+		}
+	case 1:
+		uri = w[0]
+	default:
+		method, uri, version = w[0], w[1], strings.Join(w[2:], " ")
+	}
+	p.pool.set("check.http", quote(uri), d.position)
+	note := p.method(method, d)
+	for _, line := range strings.Split(version, "\n")[1:] {
+		if name, value, is := strings.Cut(strings.TrimSpace(line), ":"); is {
+			p.header(name, strings.TrimSpace(value), d)
+		}
+	}
+	if note != "" {
+		return Changed, note
+	}
+	return Taken, "check.http"
+}
+
+// namesHost reports whether an HTTP check has a Host header: from option httpchk, or from an http-check send before or
+// behind it.
+func (p *proxy) namesHost() bool {
+	return p.pool.has("check.host") || slices.ContainsFunc(p.body, func(d directive) bool {
+		return d.words[0] == "http-check" && strings.Contains(strings.ToLower(strings.Join(d.words, " ")), " hdr host ")
+	})
+}
+
+// method sets the method of a check. The note says if the method had to change.
+func (p *proxy) method(method string, d directive) (note string) {
+	p.pool.lines = slices.DeleteFunc(p.pool.lines, func(l line) bool { return l.key == "check.method" })
+	switch method {
+	case "GET": // the default
+	case "HEAD", "OPTIONS", "POST", "PUT":
+		p.pool.set("check.method", quote(method), d.position)
+	default:
+		return "the check uses GET: there is no check with " + method
+	}
+	return ""
+}
+
+// header sets a header of a check.
+func (p *proxy) header(name, value string, d directive) {
+	if strings.EqualFold(name, "host") {
+		p.pool.set("check.host", quote(value), d.position)
+		return
+	}
+	p.pool.append("check.headers", quote(name+": "+value), d.position)
+}
+
+// httpCheck parses http-check send and expect (configuration.txt, 4.2).
+func (p *proxy) httpCheck(d directive) (string, string) {
+	w := d.words
+	if len(w) < 2 {
+		return Left, "not understood"
+	}
+	if p.pool == nil {
+		return Left, "no section with servers uses it"
+	}
+	if p.check != "httpchk" {
+		return Taken, "servers are not checked by HTTP"
+	}
+	if became, note := p.otherCheck(d); became != "" {
+		return became, note
+	}
+	switch w[1] {
+	case "expect":
+		return p.expect(d, w[2:])
+	case "send":
+		return p.checkSend(d, w[2:])
+	case "connect":
+		return p.checkConnect(d, w[2:])
+	}
+	return Left, "there is no such step in a check"
+}
+
+// otherCheck reports a step that does not belong to the check of the servers; became is "" for all others. A check makes
+// one connection. HAProxy ignores the steps of defaults if the section has steps of its own.
+func (p *proxy) otherCheck(d directive) (became, note string) {
+	isStep := func(x directive) bool {
+		return x.words[0] == d.words[0] && len(x.words) > 1 && (x.words[1] == "connect" || x.words[1] == "expect" || strings.HasPrefix(x.words[1], "send") && x.words[1] != "send-state")
+	}
+	if !isStep(d) {
+		return "", ""
+	}
+	isThis := func(x directive) bool { return x.position == d.position }
+	steps := p.body
+	if own := p.body[p.own:]; slices.ContainsFunc(own, isStep) {
+		steps = own
+	}
+	if !slices.ContainsFunc(steps, isThis) {
+		return Taken, "the section has steps of its own"
+	}
+	first := true
+	for _, x := range steps {
+		switch {
+		case !isStep(x):
+			continue
+		case !first && x.words[1] == "connect":
+			return Left, fmt.Sprintf("a check makes one connection, and line %d begins another", x.line)
+		case isThis(x):
+			return "", ""
+		}
+		first = false
+	}
+	return "", ""
+}
+
+func (p *proxy) checkSend(d directive, w []string) (string, string) {
+	note := ""
+	for i := 0; i < len(w); i += 2 {
+		next := ""
+		if i+1 < len(w) {
+			next = w[i+1]
+		}
+		switch w[i] {
+		case "uri":
+			p.pool.set("check.http", quote(next), d.position)
+		case "meth":
+			note = p.method(next, d)
+		case "hdr":
+			if i+2 >= len(w) {
+				return Left, "a header has a name and a value"
+			}
+			if p.header(next, w[i+2], d); strings.Contains(w[i+2], "%") {
+				note = "the value of " + next + " is sent literally"
+			}
+			i++
+		case "body":
+			p.pool.set("check.send", quote(next), d.position)
+		case "ver", "comment":
+		default:
+			note = w[i] + " is not there"
+		}
+	}
+	if note != "" {
+		return Changed, note
+	}
+	return Taken, "check"
+}
+
+// checkConnect parses the target of http-check and tcp-check connect.
+func (p *proxy) checkConnect(d directive, w []string) (string, string) {
+	note := ""
+	for i := 0; i < len(w); i++ {
+		next := ""
+		if i+1 < len(w) {
+			next = w[i+1]
+		}
+		switch w[i] {
+		case "ssl":
+			p.pool.set("check.tls", "true", d.position)
+		case "port", "sni":
+			p.pool.set(map[string]string{"port": "check.port", "sni": "check.server_name"}[w[i]], number(next), d.position)
+			i++
+		case "default":
+		case "alpn", "proto", "addr", "via-socks4", "comment":
+			note = w[i] + " is not there"
+			i++
+		default:
+			note = w[i] + " is not there"
+		}
+	}
+	if note != "" {
+		return Changed, note
+	}
+	return Taken, ""
+}
+
+// number writes a number as in TOML, and everything else as a text.
+func number(s string) string {
+	if _, err := strconv.ParseUint(s, 10, 31); err == nil {
+		return s
+	}
+	return quote(s)
+}
+
+// expect parses the expected answer of a check.
+func (p *proxy) expect(d directive, w []string) (string, string) {
+	for len(w) > 2 && slices.Contains([]string{"min-recv", "comment"}, w[0]) {
+		w = w[2:]
+	}
+	if len(w) != 2 {
+		return Left, "a check can only require a match, not forbid one"
+	}
+	key := ""
+	switch w[0] {
+	case "status":
+		p.pool.set("check.status", quote(w[1]), d.position)
+		return Taken, "check.status"
+	case "rstatus":
+		ranges := statusesOf(w[1])
+		if len(ranges) == 0 || len(ranges) > check.MaxStatus {
+			return Left, "these statuses cannot be written as ranges"
+		}
+		p.pool.set("check.status", quote(ranges.String()), d.position)
+		return Taken, "check.status"
+	case "string":
+		key = "check.expect"
+	case "rstring":
+		key = "check.expect_regex"
+	default:
+		return Left, "a check can test only the status and a text"
+	}
+	if p.has("check.expect") || p.has("check.expect_regex") {
+		return Left, "a check tests one response for one text"
+	}
+	p.pool.set(key, quote(w[1]), d.position)
+	if d.words[0] == "http-check" && !p.has("check.status") {
+		return Changed, key + "; check.status must be good, too"
+	}
+	return Taken, key
+}
+
+func (p *proxy) has(key string) bool {
+	return slices.ContainsFunc(p.pool.lines, func(l line) bool { return l.key == key })
+}
+
+// statusesOf finds the final statuses that an expression matches.
+func statusesOf(pattern string) (out check.Statuses) {
+	re, err := regexp.Compile(pattern)
+	if err != nil {
+		return nil
+	}
+	for status := 200; status < 600; status++ {
+		switch n := len(out); {
+		case !re.MatchString(strconv.Itoa(status)):
+		case n > 0 && out[n-1][1] == status-1:
+			out[n-1][1] = status
+		default:
+			out = append(out, [2]int{status, status})
+		}
+	}
+	return out
+}
+
+// tcpCheck parses the steps of tcp-check, which all use one connection.
+func (p *proxy) tcpCheck(d directive) (string, string) {
+	w := d.words
+	if len(w) < 2 {
+		return Left, "not understood"
+	}
+	if p.pool == nil || p.check != "tcp-check" {
+		return Taken, "servers do not use this kind of check"
+	}
+	if became, note := p.otherCheck(d); became != "" {
+		return became, note
+	}
+	p.stepsFrom = d.position
+	switch w[1] {
+	case "connect":
+		return p.checkConnect(d, w[2:])
+	case "send":
+		if len(w) < 3 {
+			return Left, "not understood"
+		}
+		if n := len(p.steps); n > 0 && p.steps[n-1].key == "" {
+			p.steps[n-1].send += w[2]
+		} else {
+			p.steps = append(p.steps, checkStep{send: w[2]})
+		}
+		return Taken, "check.send"
+	case "expect":
+		w = w[2:]
+		for len(w) > 2 && slices.Contains([]string{"min-recv", "comment"}, w[0]) {
+			w = w[2:]
+		}
+		key := map[string]string{"string": "expect", "rstring": "expect_regex"}
+		if len(w) != 2 || key[w[0]] == "" {
+			return Left, "a check can only require a text, not forbid it"
+		}
+		if n := len(p.steps); n == 0 || p.steps[n-1].key != "" {
+			p.steps = append(p.steps, checkStep{})
+		}
+		s := &p.steps[len(p.steps)-1]
+		s.key, s.expect = key[w[0]], w[1]
+		return Taken, "check." + s.key
+	case "comment":
+		return Taken, "it is only a comment"
+	}
+	return Left, "there is no such step in a check"
+}
+
+// serverCheck takes over the check settings of a server line. All servers of a pool are checked in the same way.
+func (p *proxy) serverCheck(word, value string, d directive, tls bool) (note string) {
+	once := func(key, value string) {
+		for _, l := range p.pool.lines {
+			if l.key == key && l.value != value {
+				note = fmt.Sprintf("all backends of a pool are checked alike: %s is %s", key, l.value)
+				return
+			}
+		}
+		p.pool.set(key, value, d.position)
+	}
+	if !tls && slices.Contains([]string{"check-sni", "ca-file", "verify"}, word) {
+		return word + " has no effect without check-ssl"
+	}
+	switch word {
+	case "check-ssl":
+		once("check.tls", "true")
+	case "plain": // on its own port, the check uses TLS only if it is told to
+		once("check.tls", "false")
+	case "check-sni":
+		once("check.server_name", quote(value))
+	case "port":
+		once("check.port", number(value))
+	case "ca-file":
+		once("check.ca_file", quote(value))
+	case "verify":
+		if value == "none" {
+			once("check.verify", "false")
+		}
+	default:
+		note = word + " is not there"
+	}
+	return note
+}

@@ -1,0 +1,166 @@
+package importer
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// HAProxy and Tandem differ where a file says nothing. The import writes the key that restores HAProxy's behaviour. If
+// there is none, or if it would open a hole, the report says what differs.
+
+// restoreFrontend writes these keys for a frontend for HTTP. tables are its rules and filters.
+func (b *builder) restoreFrontend(p *proxy, f *block, tables []*block) {
+	from := p.from.position
+	sections := append(b.backendsOf(p), p)
+	if !f.has("forwarded") && !slices.ContainsFunc(sections, (*proxy).sendsForwarded) {
+		f.set("forwarded", quote("none"), from)
+	}
+	f.set("min_rate", "0", from)
+	if b.maxFields.key != "" {
+		f.lines = append(f.lines, b.maxFields)
+	}
+	if _, _, set := p.timeoutOf("client-fin"); !set { // HAProxy waits for the server, unless it is told to abort
+		var longest time.Duration
+		for _, to := range sections {
+			if t, _, set := to.timeoutOf("server"); set && !to.enabled("abortonclose") {
+				longest = max(longest, t)
+			}
+		}
+		if longest > 0 {
+			putTimeout(f, "frontend.half_close_timeout", longest, from)
+		}
+	}
+	switch {
+	case !slices.ContainsFunc(tables, func(x *block) bool { return x.head == ruleHead && x.usesPath() }):
+	case !protectsPaths(tables) && !p.decodesPaths():
+		f.set("raw_paths", "true", from)
+	default:
+		b.guarded[p] = true
+	}
+}
+
+// sendsForwarded reports whether a section sets one of the headers X-Forwarded-*.
+func (p *proxy) sendsForwarded() bool {
+	return slices.ContainsFunc(p.body, func(d directive) bool {
+		w := d.words
+		if len(w) > 1 && w[0] == "option" && w[1] == "forwardfor" {
+			return !slices.Contains(w, "header") || strings.EqualFold(optionOf(w, "header"), "x-forwarded-for")
+		}
+		return len(w) > 2 && w[0] == "http-request" && w[1] != "del-header" && strings.HasPrefix(strings.ToLower(w[2]), "x-forwarded-")
+	})
+}
+
+// decodesPaths reports whether a section looks at paths in another form than the client's.
+func (p *proxy) decodesPaths() bool {
+	return slices.ContainsFunc(p.body, func(d directive) bool {
+		return strings.Contains(d.text, "url_dec") || slices.Contains(d.words, "normalize-uri")
+	})
+}
+
+// usesPath reports whether a rule compares the path, rewrites it, or puts it into a redirect.
+func (b *block) usesPath() bool {
+	return b.readsPath() || b.has("rewrite") || strings.Contains(b.value("redirect"), "{path}")
+}
+
+func (b *block) readsPath() bool {
+	return slices.ContainsFunc(b.lines, func(l line) bool {
+		return strings.HasPrefix(strings.TrimPrefix(l.key, "not_"), "path")
+	})
+}
+
+// protectsPaths reports whether it may depend on the path that a rule refuses a request or asks for a password: the rule
+// or one before it looks at the path. HAProxy lets another spelling of the path get round that.
+func protectsPaths(tables []*block) bool {
+	byPath := false
+	for _, x := range tables {
+		if x.head != ruleHead {
+			continue
+		}
+		byPath = byPath || x.readsPath()
+		noBackend := x.value("status") == "503" && !x.readsPath()
+		if byPath && !noBackend && x.protects() && x.value("pool") != quote("@stats") {
+			return true
+		}
+	}
+	return false
+}
+
+// restoreRetries makes a pool retry as HAProxy does: three times, and after a second at the latest if no other server is
+// left.
+func (p *proxy) restoreRetries() {
+	if len(p.servers) == 0 {
+		return
+	}
+	if !p.pool.has("retries") {
+		p.pool.set("retries", "3", p.from.position)
+	}
+	if connect, _, _ := p.timeoutOf("connect"); p.pool.value("retries") != "0" {
+		p.pool.set("retry_delay", quoteDuration(min(connect, time.Second)), p.from.position)
+	}
+}
+
+// isForwardProxy reports whether the servers of a section seem to be forward proxies.
+func (p *proxy) isForwardProxy() bool {
+	return !p.tcp && (p.enabled("http_proxy") || slices.ContainsFunc(p.body, func(d directive) bool {
+		return d.words[0] == "server" && len(d.words) > 2 && (strings.HasSuffix(d.words[2], ":3128") || strings.Contains(strings.ToLower(p.from.name+d.text), "squid"))
+	}))
+}
+
+// noteDefaults reports what differs for single sections although no line says so.
+func (b *builder) noteDefaults() {
+	for _, p := range b.proxies {
+		if became, _ := b.lastResult(p.from.position); became == Left {
+			continue
+		}
+		if b.guarded[p] {
+			b.addDifference(p.from.position, `rules compare decoded paths, and a path that servers read in different ways ("//", "/../", ";", %2F) may get 400, since it could get round a refusal or a password; raw_paths = true compares as HAProxy does`)
+		}
+		if p.isForwardProxy() {
+			b.addDifference(p.from.position, `its servers seem to be forward proxies, which Tandem serves only with mode = "tcp": CONNECT gets 501, and a request for a whole URL arrives with its path alone`)
+		}
+	}
+}
+
+// keepStatusPrivate keeps Tandem's own status page, which HAProxy does not have, from showing more than HAProxy did.
+func (b *builder) keepStatusPrivate() {
+	if len(b.proxies) == 0 {
+		return
+	}
+	at := "127.0.0.1" + statusPort
+	for port := 1937; b.listensAt(at[strings.IndexByte(at, ':'):]); port++ {
+		at = "127.0.0.1:" + strconv.Itoa(port)
+	}
+	note := fmt.Sprintf("Tandem's own status page, which shows the backends without a password, is for this host alone, at %s", at)
+	if b.userSets {
+		at, note = "off", "Tandem's own status page is off, since it shows the backends without the password of your statistics"
+	}
+	b.table("[control]", position{}).set("status", quote(at), position{})
+	b.items = append(b.items, Item{Became: Changed, Note: note + ": see status in [control]"})
+}
+
+// listensAt reports whether a frontend has this port, which is written with its colon.
+func (b *builder) listensAt(port string) bool {
+	return slices.ContainsFunc(b.blocks, func(x *block) bool {
+		return x.head == "[[frontend]]" && strings.HasSuffix(x.value("listen"), port+`"`)
+	})
+}
+
+// generalDifferences hold for every frontend for HTTP.
+var generalDifferences = []string{
+	"Tandem removes X-Forwarded-*, Forwarded and Proxy from the requests of clients, and HAProxy passes them on. If other proxies are in front, such as a CDN or a balancer that terminates TLS, name their networks in trusted of each frontend: otherwise apps do not learn the client's address, nor that it used https. Where X-Forwarded-For is sent, -Proto and -Port are sent, too",
+	`Tandem answers CONNECT with 501, and sends "GET http://host/path" on as "GET /path". It answers 400 to a request with bare line feeds, or with "\" or a stray "%" in its path. If no server accepts the connection, the status is 502 or 504, not 503`,
+}
+
+// noteGeneral reports these.
+func (b *builder) noteGeneral() {
+	http := func(x *block) bool { return x.head == "[[frontend]]" && x.value("mode") == "" }
+	if len(b.all) == 0 || !slices.ContainsFunc(b.blocks, http) {
+		return
+	}
+	for _, note := range generalDifferences {
+		b.items = append(b.items, Item{Became: Changed, Note: note})
+	}
+}

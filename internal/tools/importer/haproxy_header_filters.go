@@ -1,0 +1,263 @@
+package importer
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/internal/sys/logformat"
+	"github.com/tandem-lb/tandem/lbcore/route"
+)
+
+// headerPlan has the filters of one frontend for the lines about headers that no rule can express: those with a
+// condition, a pattern or a computed value. Filters apply after the rule. So a later line about the same header becomes a
+// filter, too.
+type headerPlan struct {
+	filters []*filter
+	taken   map[position]bool
+	why     map[position]error // for lines that cannot become filters
+}
+
+// headerStep is a line about a header, in the form of a filter.
+type headerStep struct {
+	edit
+	key, item string
+	filters   []*filter // without their effect
+	acls      []position
+	needed    bool // no rule can do it
+	forwarded bool // a key of the frontend can do it
+	note      string
+}
+
+func (s *headerStep) header() string { return fmt.Sprint(s.response, strings.ToLower(s.name)) }
+
+// headerPlan returns the plan for a frontend.
+func (b *builder) headerPlan(f *block, read reader) *headerPlan {
+	if plan := b.late.headers[f]; plan != nil {
+		return plan
+	}
+	plan := &headerPlan{taken: map[position]bool{}, why: map[position]error{}}
+	b.late.headers[f] = plan
+	read.body, read.before = read.front.body, nil
+	readers, backends := b.sectionsOf(read)
+	var steps, last []*headerStep // responses pass the frontend last
+	needed, forwardedAs := map[string]bool{}, map[bool]string{}
+	for i, r := range readers {
+		allowed := false
+		for _, d := range r.body {
+			if does, _, _ := parseAction(d.words); does.allow {
+				allowed = true
+			}
+			s, err := r.headerStep(d, backends[i])
+			if err != nil {
+				plan.why[d.position] = err
+			}
+			if s == nil {
+				continue
+			}
+			if allowed && !s.response {
+				s.note += "; it also applies to the requests that an earlier line allows"
+			}
+			if kind := sourceFetches[s.value]; s.forwarded && forwardedAs[kind] == "" {
+				forwardedAs[kind] = s.header()
+			} else if s.forwarded && forwardedAs[kind] != s.header() { // the frontend has one key of each kind
+				s.needed = true
+			}
+			if needed[s.header()] = needed[s.header()] || s.needed; s.response && i == 0 {
+				last = append(last, s)
+			} else {
+				steps = append(steps, s)
+			}
+		}
+	}
+	begun := map[string]bool{}
+	for _, s := range append(steps, last...) {
+		if begun[s.header()] = begun[s.header()] || s.needed || s.forwarded && needed[s.header()]; begun[s.header()] {
+			b.planStep(plan, s)
+		}
+	}
+	return plan
+}
+
+// planStep adds the filters of a line. It shares the last one if that has the same conditions, and changes other headers.
+func (b *builder) planStep(plan *headerPlan, s *headerStep) {
+	if len(plan.filters)+len(s.filters) >= route.MaxFilters { // one is kept for monitor fail
+		plan.why[s.from] = errManyFilters
+		return
+	}
+	for _, f := range s.filters {
+		f.responses = s.response
+		if d := f.differences(); !strings.Contains(s.note, d) {
+			s.note += d
+		}
+		n := len(plan.filters) - 1
+		if n >= 0 && plan.filters[n].conditions == f.conditions && plan.filters[n].responses == s.response && !slices.Contains(plan.filters[n].headers, s.header()) {
+			f = plan.filters[n]
+		} else {
+			plan.filters = append(plan.filters, f)
+		}
+		f.append(s.key, quote(s.item), s.from)
+		f.headers = append(f.headers, s.header())
+	}
+	plan.taken[s.from] = true
+	b.takeACLs(s.acls)
+	b.amend(s.from, choose(s.note == "", Taken, Changed), "frontend.filter with "+s.key+s.note)
+}
+
+// headerStep reads a line about a header. It returns nil for any other line, and for one that has no effect here.
+func (r reader) headerStep(d directive, backend *proxy) (*headerStep, error) {
+	e, cond, ok := headerLine(d)
+	if w := d.words; !ok && len(w) > 4 && w[1] == "replace-header" && (w[0] == "http-request" || w[0] == "http-response") {
+		e, cond, ok = edit{response: w[0] == "http-response", how: "replace", name: w[2], value: w[4], from: d.position}, w[5:], true
+	}
+	if !ok {
+		return nil, nil
+	}
+	e.value = r.constants(e.value)
+	holds, known := r.always(cond)
+	if _, sent := alwaysSent(e, r); known && !holds || sent && known {
+		return nil, nil
+	}
+	r.at = d.position
+	s := &headerStep{edit: e, needed: !known}
+	if err := s.effect(r, d, backend); err != nil {
+		return nil, err
+	}
+	if e.response && len(cond) > 0 && !r.knownInResponse(cond[1:]) {
+		return nil, errors.New("a filter's conditions see the request, and this one is evaluated for the response")
+	}
+	st, acls, err := r.step(d.position, ruleAction{}, cond)
+	if err == nil {
+		s.filters, err = newFilters(st.cond, backend, d.position)
+	}
+	if err == nil && len(s.filters) > 1 && (strings.HasPrefix(s.key, "add") || e.how == "replace") {
+		err = errAlternative
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.acls = acls
+	return s, nil
+}
+
+// effect sets the key and the item of a step.
+func (s *headerStep) effect(r reader, d directive, backend *proxy) error {
+	what := choose(s.response, "_response_headers", "_request_headers")
+	text, plain := plainFormat(s.value, r.front.from.name)
+	if backend != nil {
+		text = strings.ReplaceAll(text, backendName, backend.from.name)
+	}
+	plain = plain && !strings.Contains(text, backendName)
+	var f route.Filter // for its checks
+	switch {
+	case s.how == "del":
+		s.key, s.item = "remove"+what, s.name
+		f.SetRequest = [][2]string{{s.name, "x"}}
+	case s.how == "replace" && !plain:
+		return errors.New("a replacement is text with groups: what " + s.value + " stands for is not filled in")
+	case s.how == "replace":
+		e, err := substitution(s.name, d.words[3], text)
+		if err != nil {
+			return err
+		}
+		s.key, s.item, s.needed = "edit"+what, s.name+": "+e.Pattern+" "+e.Replacement, true
+		f.EditRequest = []route.HeaderEdit{e}
+	case plain:
+		s.key, s.item = s.how+what, s.name+": "+text
+		f.SetRequest = [][2]string{{s.name, text}}
+	case s.how == "add" && s.response:
+		return errors.New("a computed header replaces those of its name, and this line adds one")
+	default:
+		if err := r.computable(s.value, s.response); err != nil {
+			return err
+		}
+		s.forwarded = !s.response && !s.needed && (sourceFetches[s.value] || hostFetches().MatchString(s.value))
+		s.key, s.item, s.needed = "format"+what, s.name+": "+s.value, !s.forwarded && (s.needed || !isPlain(s.value))
+		s.note = choose(s.how == "add", "; it replaces a client's own "+s.name, "")
+		f.SetRequest = [][2]string{{s.name, s.value}}
+	}
+	if s.response {
+		f.SetResponse, f.EditResponse, f.SetRequest, f.EditRequest = f.SetRequest, f.EditRequest, nil, nil
+	}
+	if problems := f.Problems(); len(problems) > 0 {
+		return errors.New(problems[0].Msg)
+	}
+	if !s.response && r.front.tells(s.name) {
+		return errors.New("a key of the frontend sets this header")
+	}
+	return nil
+}
+
+func isPlain(value string) bool {
+	_, plain := plainFormat(value, "")
+	return plain
+}
+
+// tells reports whether an option of the section sets that header.
+func (p *proxy) tells(name string) bool {
+	id, _ := p.requestID()
+	return strings.EqualFold(id, name) || slices.ContainsFunc(p.body, func(d directive) bool {
+		return optionOf(d.words, "option") == "forwardfor" && strings.EqualFold(optionOf(d.words, "header"), name)
+	})
+}
+
+// constants fills in the placeholders of a value that are the same for all requests to a bind.
+func (r reader) constants(value string) string {
+	if !strings.Contains(value, "%[") {
+		return value
+	}
+	return strings.NewReplacer("%[ssl_fc]", choose(r.tls, "1", "0"), "%[ssl_fc,iif(https,http)]", choose(r.tls, "https", "http"), "%[dst_port]", r.port).Replace(value)
+}
+
+// computable says why Tandem would not compute a value as HAProxy does.
+func (r reader) computable(value string, response bool) error {
+	use := logformat.InRequest
+	if response {
+		use = logformat.InResponse
+	}
+	format, err := logformat.Parse(value, use)
+	for _, p := range format {
+		s := sample{fetch: map[string]string{"ci": "src", "HM": "method", "HU": "path", "HP": "path", "HPO": "path", "HQ": "urlp"}[p.Name], arg: p.Header}
+		if d, is := r.rewritten(s); is && p.Name != "" {
+			return fmt.Errorf("line %d modifies what it reads, and a filter reads the request as it came", d.line)
+		}
+	}
+	return err
+}
+
+// knownInResponse reports whether a condition only tests what HAProxy still knows of the request when the response comes.
+func (r reader) knownInResponse(cond []string) bool {
+	for _, p := range partsOf(r.body, cond) {
+		for _, w := range p.criteria {
+			if !strings.HasPrefix(w[0], "var(txn.") && !slices.Contains([]string{"src", "dst_port", "ssl_fc", "method", "always_true", "always_false"}, w[0]) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// backReference matches what is special in a replacement of HAProxy, or in one of Go.
+var backReference = lazyregexp.New(`\\.|\$`)
+
+// substitution translates replace-header. HAProxy replaces the whole value if the pattern matches anywhere in it.
+func substitution(name, pattern, replacement string) (e route.HeaderEdit, err error) {
+	if _, err := regexp.Compile(pattern); err != nil {
+		return e, fmt.Errorf("its pattern is not one of RE2: %w", err)
+	}
+	e = route.HeaderEdit{Name: name, Pattern: "^.*?(?:" + strings.NewReplacer(`\\`, `\\`, `\ `, `\x20`, " ", `\x20`).Replace(pattern) + ").*$"}
+	e.Replacement = backReference().ReplaceAllStringFunc(replacement, func(s string) string {
+		switch {
+		case s == "$":
+			return "$$"
+		case s[1] >= '1' && s[1] <= '9':
+			return "${" + s[1:] + "}"
+		}
+		err = fmt.Errorf("%s in its replacement is not understood", s)
+		return s
+	})
+	return e, err
+}

@@ -1,0 +1,597 @@
+package importer
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/lbcore/check"
+)
+
+// server is a server line during parsing.
+type server struct {
+	p       *proxy
+	from    directive
+	addr    string
+	notes   []string // small differences to HAProxy
+	weight  int      // as in HAProxy: 1 by default
+	words   []string // options after the backend's address
+	checked bool
+	proto   string // PROXY header for it, or "none"
+	tls     serverTLS
+	port    bool // the check has its own port
+
+	relative bool // its port is the client's port, plus or minus an offset
+
+	shared map[string]string // keys that must be the same for all backends of a pool, with this server's values
+}
+
+// server parses server NAME ADDRESS:PORT with its options, after those of default-server.
+func (b *builder) server(p *proxy, d directive) (became, note string) {
+	w, maximum := d.words, 1
+	if p.pool == nil || len(w) < 3 {
+		return Left, "it belongs to a backend, with a name and an address"
+	}
+	if w[0] == "server-template" && len(w) > 3 { // PREFIX NUMBER or FROM-TO, then as in server
+		from, to, ranged := strings.Cut(w[2], "-")
+		first, err := strconv.Atoi(from)
+		if maximum = first; ranged {
+			last, lerr := strconv.Atoi(to)
+			maximum, err = last-first+1, cmp.Or(err, lerr)
+		}
+		if err != nil || maximum < 1 {
+			return Left, "the server count is not a number"
+		}
+		w = slices.Delete(slices.Clone(w), 2, 3)
+	}
+	addr := strings.TrimPrefix(strings.TrimPrefix(w[2], "ipv4@"), "ipv6@")
+	socket := b.socketOf(addr)
+	if len(strings.Fields(socket)) > 1 || len(socket) > check.MaxSocket {
+		return Left, fmt.Sprintf("the path of a socket has no spaces here, and at most %d bytes", check.MaxSocket)
+	}
+	host, port, is := cutPort(addr)
+	here := is && slices.Contains([]string{"", "*", "0.0.0.0", "::"}, host) && allDigits(port)
+	if here {
+		host, addr = "127.0.0.1", "127.0.0.1:"+port
+	}
+	s := &server{p: p, from: d, addr: addr, weight: 1, proto: "none", shared: map[string]string{}}
+	if socket == "" && !strings.HasPrefix(addr, "_") && (!is || host == "" || !allDigits(port)) {
+		var offset int
+		if host, offset, s.relative = cutOffset(addr); !s.relative || host == "" || strings.ContainsAny(host, "@/") {
+			return Left, "it has no address that is understood"
+		}
+		s.addr = fmt.Sprintf("%s:%+d", host, offset)
+	}
+	if b.called && label(w[1]) != "" {
+		s.word("name", label(w[1]))
+	}
+	if here {
+		s.note("it is on this host: HAProxy connects to the address that the client asked for, and Tandem to 127.0.0.1")
+	}
+	if socket != "" {
+		s.addr = unixPrefix + socket
+		s.note("the user tandem-proxy must be allowed to write to the socket")
+	} else if _, err := netip.ParseAddr(host); err != nil {
+		s.word("addresses", strconv.Itoa(min(maximum, 1000)))
+		if host == "consul" || host == "unix" { // in lower case, with the colon, these begin other kinds of backends
+			s.addr = strings.ToUpper(s.addr[:1]) + s.addr[1:]
+			s.note("the capital letter keeps Tandem from reading " + host + ": as a kind of backend")
+		}
+		s.note("its name is looked up again when its TTL expires")
+	}
+	options := slices.Concat(p.serverDefaults, w[3:])
+	s.tls.on, s.tls.check = isOn(options, "ssl"), isOn(options, "check-ssl")
+	s.port = slices.Contains(options, "port")
+	for i := 0; i < len(options); {
+		next := ""
+		if i+1 < len(options) {
+			next = options[i+1]
+		}
+		n, why := b.serverOption(s, options[i], next)
+		if why != "" {
+			return Left, why
+		}
+		i += n
+	}
+	if s.tls.verify == "" && b.trusting && (s.tls.on || s.tls.check) {
+		s.tls.verify = "none"
+	}
+	s.tls.caFile, s.tls.cert = b.file("ca-base", s.tls.caFile, d.position), b.file("crt-base", s.tls.cert, d.position)
+	if p.addrs[s.addr] {
+		return Left, "an earlier server has this address: raise its weight instead"
+	}
+	s.share()
+	if why := b.setProtocol(s); why != "" {
+		return Left, why
+	}
+	if p.addrs == nil {
+		p.addrs = map[string]bool{}
+	}
+	p.servers, p.addrs[s.addr] = append(p.servers, s), true
+	if len(s.notes) > 0 {
+		return Changed, strings.Join(s.notes, "; ")
+	}
+	return Taken, ""
+}
+
+// isOn reports whether a server has an option. The last one of NAME and no-NAME counts.
+func isOn(options []string, name string) bool {
+	last := ""
+	for _, o := range options {
+		if o == name || o == "no-"+name {
+			last = o
+		}
+	}
+	return last == name
+}
+
+// unixPrefix marks a backend with a Unix socket.
+const unixPrefix = "unix:"
+
+// socketOf returns the path of a server's Unix socket; "" if its address names none. HAProxy's paths start at its
+// chroot.
+func (b *builder) socketOf(addr string) string {
+	path, named := strings.CutPrefix(addr, "unix@")
+	if !named && !strings.HasPrefix(path, "/") {
+		return ""
+	}
+	return filepath.Join("/", b.bases["chroot"], path)
+}
+
+// cutPort splits HOST:PORT. An IPv6 address may lack its brackets.
+func cutPort(addr string) (host, port string, ok bool) {
+	i := strings.LastIndexByte(addr, ':')
+	if i < 0 || strings.HasPrefix(addr, "/") || strings.Contains(addr, "@") {
+		return "", "", false
+	}
+	return strings.Trim(addr[:i], "[]"), addr[i+1:], true
+}
+
+// enabled reports whether an option is on. The last line about it counts.
+func (p *proxy) enabled(option string) (on bool) {
+	for _, d := range p.body {
+		switch strings.Join(d.words, " ") {
+		case "option " + option:
+			on = true
+		case "no option " + option:
+			on = false
+		}
+	}
+	return on
+}
+
+// finish writes the settings that all servers of a section share.
+func (p *proxy) finish() {
+	p.putTimeouts(p.pool, "pool")
+	p.restoreRetries()
+	weighted, checked, backups := false, false, 0
+	for _, s := range p.servers {
+		if slices.ContainsFunc(s.words, func(w string) bool { return strings.HasPrefix(w, "maxconn=") }) {
+			p.pool.set("queue", config.LimitsOf("pool.queue").Max, s.from.position) // HAProxy's queues have no limit
+		}
+		weighted = weighted || s.weight != p.servers[0].weight || s.weight == 0
+		checked = checked || s.checked
+		if slices.Contains(s.words, "backup") {
+			backups++
+		}
+	}
+	for _, s := range p.servers {
+		words := slices.Clone(s.words)
+		if p.has("check.port") { // the port in a connect line of the check overrides the server's port
+			words = slices.DeleteFunc(words, func(w string) bool { return strings.HasPrefix(w, "check_port=") })
+		}
+		if weighted {
+			words = append(words, "weight="+strconv.Itoa(s.weight))
+		}
+		if !s.checked {
+			words = append(words, "nocheck")
+		}
+		addr := s.addr
+		if host, port, _ := cutPort(addr); strings.Contains(host, ":") && !strings.HasPrefix(addr, unixPrefix) {
+			addr = "[" + host + "]:" + port
+		}
+		p.pool.append("backends", quote(strings.Join(append([]string{addr}, words...), " ")), s.from.position)
+	}
+	if backups > 1 && !p.enabled("allbackups") {
+		p.pool.set("one_backup", "true", p.from.position)
+	}
+	p.finishCheck(checked)
+}
+
+// note records a small difference to HAProxy.
+func (s *server) note(what string) {
+	if !slices.Contains(s.notes, what) {
+		s.notes = append(s.notes, what)
+	}
+}
+
+// word sets an option after the address, once.
+func (s *server) word(key, value string) {
+	s.words = slices.DeleteFunc(s.words, func(w string) bool { return strings.HasPrefix(w+"=", key+"=") })
+	s.words = append(s.words, strings.TrimSuffix(key+"="+value, "="))
+}
+
+// serverOption parses one option and returns its number of words. why is not empty if the server must be left out.
+func (b *builder) serverOption(s *server, word, next string) (n int, why string) {
+	if n = s.tls.option(word, next); n > 0 {
+		return n, ""
+	}
+	switch word {
+	case "send-proxy", "send-proxy-v2", "no-send-proxy", "no-send-proxy-v2":
+		s.proto = cmp.Or(map[string]string{"send-proxy": "v1", "send-proxy-v2": "v2"}[word], "none")
+		return 1, ""
+	case "send-proxy-v2-ssl", "send-proxy-v2-ssl-cn":
+		s.proto = "v2"
+		s.note("the PROXY header says nothing about TLS")
+		return 1, ""
+	case "backup":
+		s.word("backup", "")
+		return 1, ""
+	case "no-backup":
+		s.words = slices.DeleteFunc(s.words, func(w string) bool { return w == "backup" })
+		return 1, ""
+	case "disabled":
+		return 1, "disabled: Tandem has no equivalent, and without it the server would get what it should not"
+	case "check", "no-check":
+		s.checked = word == "check"
+		return 1, ""
+	case "check-ssl", "no-check-ssl", "no-ssl", "enabled", "check-send-proxy":
+		return 1, ""
+	case "inter", "fastinter", "downinter", "slowstart":
+		key := map[string]string{"inter": "check.interval", "fastinter": "check.fast_interval", "downinter": "check.down_interval", "slowstart": "slowstart"}[word]
+		if t, ok := parseDuration(next); ok {
+			s.shared[key] = quoteDuration(t)
+		}
+	case "rise", "fall":
+		if n, err := strconv.Atoi(next); err == nil {
+			s.shared["check."+word] = strconv.Itoa(n)
+		}
+	case "weight":
+		n, err := strconv.Atoi(next)
+		if err != nil || n < 0 || n > 256 {
+			return 2, "its weight is not a number from 0 to 256"
+		}
+		s.weight = n
+	case "maxconn":
+		s.word("maxconn", next)
+	case "port":
+		if s.port && next != "" && !strings.HasPrefix(s.addr, unixPrefix) {
+			s.word("check_port", next)
+		}
+	case "check-sni", "check-alpn", "check-proto":
+		if what := s.p.serverCheck(word, next, s.from, s.tls.on || s.tls.check); what != "" {
+			s.note(what)
+		}
+	case "on-marked-down":
+		if next == "shutdown-sessions" {
+			s.p.pool.set("close_on_down", "true", s.from.position)
+		}
+	case "cookie": // the balancer chooses the value itself
+	case "resolvers", "init-addr", "resolve-prefer", "resolve-opts", "resolve-net": // see server
+	case "socks4":
+		return 2, "Tandem does not connect through a SOCKS proxy"
+	case "observe", "error-limit", "on-error", "id", "minconn", "pool-max-conn", "pool-purge-delay", "pool-low-conn", "max-reuse", "on-marked-up", "track", "source", "agent-port",
+		"agent-inter", "agent-addr", "addr", "maxqueue", "log-proto", "tcp-ut", "namespace", "redir":
+		s.note(word + " is not there")
+	default:
+		s.note(word + " is not understood")
+		return 1, ""
+	}
+	return 2, ""
+}
+
+// share sets keys of the pool, since all of its backends are checked in the same way.
+func (s *server) share() {
+	for _, key := range []string{"check.interval", "check.fast_interval", "check.down_interval", "check.rise", "check.fall", "slowstart"} {
+		value, seen := s.shared[key]
+		switch is := s.p.pool.value(key); {
+		case !seen || is == value:
+		case is != "":
+			s.note("all backends of a pool have one " + key + ", which is " + is)
+		default:
+			s.p.pool.set(key, value, s.from.position)
+		}
+	}
+}
+
+// setProtocol sets the protocol settings that all servers of a pool share. why says why this server does not fit among them.
+func (b *builder) setProtocol(s *server) (why string) {
+	p := s.p
+	if p.proto != "" && p.proto != s.proto {
+		return "the servers of a pool are all sent a PROXY header, or none is"
+	}
+	keys, why := s.tls.keys(s)
+	if why != "" {
+		return why
+	}
+	if p.protocolSet != nil && *p.protocolSet != keys {
+		return "all servers of a pool are reached in the same way: over TLS with the same ca-file, name and certificate, or in plain text"
+	}
+	if p.proto == "" && s.proto != "none" {
+		p.pool.set("send_proxy", quote(s.proto), s.from.position)
+	}
+	if p.protocolSet == nil && keys.alpn != "" {
+		p.pool.set("protocol", quote(keys.alpn), s.from.position)
+	}
+	if p.protocolSet == nil && s.tls.on {
+		b.poolTLS(p, keys, s.from.position)
+	}
+	if s.tls.on && !s.tls.check && s.port {
+		p.serverCheck("plain", "", s.from, true)
+	}
+	p.proto, p.protocolSet = s.proto, &keys
+	s.checkTrust()
+	return ""
+}
+
+// addBackend adds a static backend with the options after its address.
+func addBackend(pool *block, addr netip.AddrPort, words string, from position) {
+	pool.append("backends", quote(addr.String()+words), from)
+}
+
+// serverTLS contains the TLS settings of a server line.
+type serverTLS struct {
+	on    bool // for connections to the server
+	check bool // check-ssl: for its check, in any case
+
+	verify, caFile, sni, host, cert string
+	h2                              bool // alpn contains only h2
+	other                           []string
+}
+
+// tlsKeys are the values for [pool.NAME.tls]. The zero value means no TLS.
+type tlsKeys struct {
+	on, verify           bool
+	ca, name, cert, alpn string
+}
+
+// option parses a TLS option and returns its number of words; 0: it is not a TLS option.
+func (t *serverTLS) option(word, next string) int {
+	switch word {
+	case "ssl":
+		return 1
+	case "verify":
+		t.verify = next
+	case "ca-file":
+		t.caFile = next
+	case "sni":
+		t.sni = next
+	case "verifyhost":
+		t.host = next
+	case "crt":
+		t.cert = next
+	case "alpn", "proto":
+		t.h2 = next == "h2"
+		if !t.h2 && next != "h1" && next != "http/1.1" {
+			t.other = append(t.other, word+" is not supported: Tandem uses HTTP/1.1, or HTTP/2 with protocol = \"h2\"")
+		}
+	case "ssl-min-ver", "ssl-max-ver", "ciphers", "ciphersuites", "crl-file":
+		t.other = append(t.other, word+" is not supported: Tandem uses TLS 1.2 and 1.3, and min_version can raise the minimum")
+	default:
+		return 0
+	}
+	return 2
+}
+
+// keys returns the pool's TLS settings. why names an option that a pool cannot have. Then the server must be left out,
+// since connections to it would work differently.
+func (t *serverTLS) keys(s *server) (k tlsKeys, why string) {
+	for _, o := range t.other {
+		s.note(o)
+	}
+	if t.h2 {
+		k.alpn = "h2"
+	}
+	if !t.on {
+		return k, ""
+	}
+	name, static := strings.CutPrefix(t.sni, "str(")
+	name, closed := strings.CutSuffix(name, ")")
+	k.on, k.cert, k.name, k.verify = true, t.cert, name, t.verify != "none"
+	switch {
+	case t.sni != "" && (!static || !closed):
+		return k, "sni " + t.sni + ": a pool asks for one name, server_name; write sni str(NAME)"
+	case t.verify == "" && t.caFile == "" || t.verify == "required" && t.caFile == "":
+		return k, "there is no ca-file to verify the server by: name it, or say verify none"
+	case !k.verify:
+		s.note("as in HAProxy, any certificate is accepted, so an attacker on the network could pose as this server; to prevent that, put ca_file in the place of verify = false")
+		return k, ""
+	case t.caFile != "@system-ca":
+		k.ca = t.caFile
+	}
+	switch {
+	case k.name == "" && t.host != "":
+		k.name = t.host
+		s.note("server_name is also sent as SNI")
+	case k.name == "":
+		s.note("its certificate must have the backend's address: if it has a name, give server_name in the pool's table tls")
+	}
+	return k, ""
+}
+
+// checkTrust takes over which certificates a check over TLS accepts, if the pool has no TLS.
+func (s *server) checkTrust() {
+	t := &s.tls
+	for _, o := range [][2]string{{"verify", t.verify}, {"ca-file", t.caFile}} {
+		if o[1] == "" || t.on || o[0] == "ca-file" && t.verify == "none" {
+			continue
+		}
+		if what := s.p.serverCheck(o[0], o[1], s.from, t.check); what != "" {
+			s.note(what)
+		}
+	}
+	if t.check && !t.on {
+		s.p.serverCheck("check-ssl", "", s.from, true)
+	}
+}
+
+// poolTLS writes the table.
+func (b *builder) poolTLS(p *proxy, k tlsKeys, from position) {
+	t := b.table(poolTLSHead(p.pool.head), from)
+	if k.ca != "" {
+		t.setRequired("ca_file", quote(k.ca), from)
+	}
+	if k.name != "" {
+		t.setRequired("server_name", quote(k.name), from)
+	}
+	if k.cert != "" {
+		t.setRequired("certificate", quote(k.cert), from)
+	}
+	if !k.verify {
+		t.setRequired("verify", "false", from)
+	}
+}
+
+// poolTLSHead returns the name of the table tls for the pool with that head.
+func poolTLSHead(pool string) string { return strings.TrimSuffix(pool, "]") + ".tls]" }
+
+// If a server has no port, HAProxy uses the port that the client used, plus or minus an offset. Until all frontends are
+// known, such a backend is written with its offset: "10.0.0.1:+0".
+
+// cutOffset splits the address of a server without a port of its own.
+func cutOffset(addr string) (host string, offset int, is bool) {
+	i := strings.LastIndexByte(addr, ':')
+	if i < 0 || strings.HasSuffix(addr, "]") {
+		return strings.Trim(addr, "[]"), 0, true
+	}
+	host, port := strings.Trim(addr[:i], "[]"), addr[i+1:]
+	if port == "" {
+		return host, 0, true
+	}
+	offset, err := strconv.Atoi(port)
+	return host, offset, err == nil && (port[0] == '+' || port[0] == '-')
+}
+
+var withOffset = lazyregexp.New(`^("[^" ]*:)([+-][0-9]+)([ "].*)$`)
+
+// clientPorts gives backends without a port the port of the frontends that lead to them. If these have several ports,
+// each port gets its own pool.
+func (b *builder) clientPorts() {
+	for _, p := range b.proxies {
+		if p.pool == nil || !slices.ContainsFunc(p.servers, func(s *server) bool { return s.relative }) {
+			continue
+		}
+		ports := b.portsTo(p.poolName)
+		if len(ports) < 2 {
+			b.atPort(p.pool, append(ports, "")[0])
+			continue
+		}
+		if became, _ := b.lastResult(p.from.position); became == Taken {
+			b.record(p.from.position, Taken, "a pool for each port that clients use, since a server has none of its own")
+		}
+		for _, port := range ports {
+			name := b.poolName(p.from.name + ":" + port)
+			b.copyPool(p, name, port)
+			b.eachFrontend(func(listens string, blk *block) {
+				if listens == port {
+					blk.replacePool(p.poolName, name)
+				}
+			})
+		}
+		b.blocks = slices.DeleteFunc(b.blocks, func(x *block) bool {
+			x.gone = x.head == p.pool.head || x.head == poolTLSHead(p.pool.head)
+			return x.gone
+		})
+	}
+}
+
+// eachFrontend calls do for each table of each frontend, with the frontend's port.
+func (b *builder) eachFrontend(do func(port string, blk *block)) {
+	port := ""
+	for _, blk := range b.blocks {
+		switch {
+		case blk.head == "[[frontend]]":
+			listen := strings.Trim(blk.value("listen"), `"`)
+			port = listen[strings.LastIndexByte(listen, ':')+1:]
+		case !strings.HasPrefix(strings.TrimLeft(blk.head, "["), "frontend."):
+			continue
+		}
+		do(port, blk)
+	}
+}
+
+// portsTo returns the ports at which clients reach a pool.
+func (b *builder) portsTo(pool string) (ports []string) {
+	b.eachFrontend(func(port string, blk *block) {
+		if blk.replacePool(pool, pool) && !slices.Contains(ports, port) {
+			ports = append(ports, port)
+		}
+	})
+	return ports
+}
+
+// replacePool replaces a pool's name in a table of a frontend. It returns whether the table contained the name.
+func (b *block) replacePool(from, to string) (is bool) {
+	for i := range b.lines {
+		l := &b.lines[i]
+		if (l.key == "pool" || l.key == "plain_pool") && l.value == quote(from) {
+			l.value, is = quote(to), true
+		}
+		for j := range l.items {
+			if name, found := strings.CutSuffix(l.items[j].value, "="+from+`"`); found && l.key == "sni_pools" {
+				l.items[j].value, is = name+"="+to+`"`, true
+			} else if l.key == "pools" && l.items[j].value == quote(from) {
+				l.items[j].value = quote(to)
+			}
+		}
+	}
+	return is
+}
+
+// copyPool adds the tables of a pool again, for the clients of one port.
+func (b *builder) copyPool(p *proxy, name, port string) {
+	for _, old := range [][2]string{{p.pool.head, poolHead(name)}, {poolTLSHead(p.pool.head), poolTLSHead(poolHead(name))}} {
+		i := slices.IndexFunc(b.blocks, func(x *block) bool { return x.head == old[0] })
+		if i < 0 {
+			continue
+		}
+		blk := &block{head: old[1], from: b.blocks[i].from, lines: slices.Clone(b.blocks[i].lines)}
+		for j := range blk.lines {
+			blk.lines[j].items = slices.Clone(blk.lines[j].items)
+		}
+		b.blocks = append(b.blocks, blk)
+		b.atPort(blk, port)
+	}
+}
+
+// atPort completes the backends of a pool whose clients use that port; "" if there are no clients.
+func (b *builder) atPort(pool *block, port string) {
+	client, _ := strconv.Atoi(port)
+	complete := func(x item) (value, why string) {
+		m := withOffset().FindStringSubmatch(x.value)
+		if m == nil {
+			return x.value, ""
+		}
+		offset, _ := strconv.Atoi(m[2]) // cannot fail: cutOffset has parsed it
+		switch to := client + offset; {
+		case port == "":
+			return "", "it has no port, and HAProxy takes the one that clients use: no frontend leads here"
+		case to < 1 || to > 65535:
+			return "", fmt.Sprintf("clients use port %d, and there is no port %d", client, to)
+		default:
+			return m[1] + strconv.Itoa(to) + m[3], ""
+		}
+	}
+	for i := range pool.lines {
+		l := &pool.lines[i]
+		if l.key != "backends" {
+			continue
+		}
+		var kept []item
+		for _, x := range l.items {
+			if value, why := complete(x); why == "" {
+				kept = append(kept, item{value, x.from})
+			} else {
+				b.record(x.from, Left, why)
+			}
+		}
+		l.items = kept
+	}
+	pool.lines = slices.DeleteFunc(pool.lines, func(l line) bool { return l.key == "backends" && len(l.items) == 0 })
+}

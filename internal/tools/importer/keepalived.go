@@ -1,0 +1,487 @@
+package importer
+
+import (
+	"bytes"
+	"cmp"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// skip reports a statement with everything in it as left out.
+func (b *builder) skip(s *statement, why string) {
+	b.record(s.position, Left, why)
+	for _, c := range s.body {
+		b.skip(c, why)
+	}
+}
+
+// keepalivedImport is the import of one keepalived.conf.
+type keepalivedImport struct {
+	*builder
+	*layout
+	watched    *watched
+	priorities nodePriorities
+	scriptUser string     // runs the notify programs
+	shared     []position // lines with several statements
+	moved      []movedRoute
+	gateways   []*block                // see gatewaysLast
+	forwarded  map[netip.AddrPort]bool // frontends that the kernel carries
+}
+
+// keepalived imports a keepalived.conf. Call the result when the configuration is complete: it finishes the report.
+func (b *builder) keepalived(src Source, node string) (finish func()) {
+	all := b.statements(src)
+	k := &keepalivedImport{
+		builder: b, layout: layoutOf(all), watched: watches(all), priorities: nodePriorities{node: label(node), groups: map[string]string{}},
+		scriptUser: "root", shared: sharedLines(all), forwarded: map[netip.AddrPort]bool{},
+	}
+	if is, _ := b.hasUser(defaultUser); is {
+		k.scriptUser = defaultUser
+	}
+	for _, s := range all {
+		if g := s.child("script_user"); s.words[0] == "global_defs" && g.arg(1) != "" {
+			k.scriptUser = g.arg(1)
+		}
+		if p := priorityOf(s); s.words[0] == "vrrp_instance" && k.priorities.usual == "" && p != nil {
+			k.priorities.usual = priorityValue(p)
+		}
+	}
+	for _, s := range all {
+		switch s.words[0] {
+		case "vrrp_sync_group":
+			k.syncGroup(s)
+		case "vrrp_instance":
+			k.instance(s)
+		case "virtual_server":
+			k.virtualServer(s, all)
+		case "vrrp_script", "vrrp_track_process":
+		case "global_defs":
+			k.globals(s)
+		case "static_ipaddress", "static_routes", "static_rules":
+			b.skip(s, "it does not move: write it into the host's network configuration")
+		default:
+			b.skip(s, "Tandem has no equivalent")
+		}
+	}
+	k.gatewaysLast()
+	k.unused()
+	k.unwritten()
+	return k.finish
+}
+
+// acceptsAll is the reason for leaving out what makes keepalived drop packets for the VIPs.
+const acceptsAll = letsIn + "keepalived drops packets that are addressed to the VIPs themselves, unless the instance has accept or priority 255; here only the host's firewall can"
+
+// syncsItself is the reason for leaving out the sync daemon of IPVS.
+const syncsItself = `with mode = "nat" or "forward", connections outlive their balancer without it; through the proxy they never do`
+
+func (k *keepalivedImport) globals(s *statement) {
+	const unrelated = "Tandem sends no mail: a [[hook]] can report a failover; the rest applies only to keepalived and VRRP"
+	k.record(s.position, Left, unrelated)
+	for _, c := range s.body {
+		switch word := c.words[0]; {
+		case word == "script_user":
+			k.record(c.position, Taken, "user of the hooks")
+		case word == "vrrp_strict" && len(k.vips) > 0:
+			k.skip(c, acceptsAll)
+		case word == "lvs_sync_daemon":
+			k.skip(c, syncsItself)
+		case strings.HasSuffix(word, "_script"):
+			k.skip(c, "a drop-in of the systemd unit can run it, or a [[hook]] if it is about events")
+		default:
+			k.skip(c, unrelated)
+		}
+	}
+}
+
+// unwritten handles what keepalived does, or does not do, without any line saying so.
+func (k *keepalivedImport) unwritten() {
+	notes := []string{"keepalived opens no port. Tandem needs 7946 and 7947, for TCP and UDP: let the firewall pass them between the balancers. " +
+		"If another program of the host has one of them (Docker Swarm and MetalLB use 7946), set cluster.gossip or cluster.advert_port"}
+	if !k.replaced { // otherwise the statistics of haproxy.cfg decide
+		k.table("[control]", position{}).set("status", quote("off"), position{})
+		notes[0] += `. The status page is off: status = ":1936" in [control] turns it on, if that port is free`
+	}
+	if len(k.groups) > 0 {
+		notes = append(notes, "Tandem does not speak VRRP, so all hosts of an instance must move to it, with one file for all that has the [node.NAME] of each. "+
+			"A backup takes over within a fraction of a second, not after three of keepalived's adverts, and preempts only after 10 s. "+
+			"A balancer that hears no other host on the segment also waits for 10 s before it takes a VIP")
+	}
+	for _, note := range notes {
+		if !slices.ContainsFunc(k.items, func(i Item) bool { return i.Note == note }) {
+			k.items = append(k.items, Item{Became: Changed, Note: note})
+		}
+	}
+}
+
+// finish reports what the repair of the configuration has taken along, and keeps one statement of a line from hiding
+// what became of another.
+func (k *keepalivedImport) finish() {
+	for _, r := range k.moved {
+		if !slices.Contains(k.blocks, r.vip) {
+			k.record(r.from, Left, "the VIP with which it would move is left out")
+		}
+	}
+	shared := map[position][]Item{}
+	for _, at := range k.shared {
+		shared[position{file: at.file, line: at.line}] = nil
+	}
+	for _, i := range k.items {
+		at := position{file: i.File, line: i.Line}
+		if all, is := shared[at]; is && i.Became != Taken {
+			shared[at] = append(all, i)
+		}
+	}
+	for _, at := range k.shared {
+		became, notes := Changed, []string(nil)
+		for _, i := range shared[position{file: at.file, line: at.line}] {
+			if i.Became == Left {
+				became = Left
+			}
+			notes = slices.DeleteFunc(notes, func(n string) bool { return strings.HasPrefix(i.Note, n) })
+			if i.LetsIn {
+				notes = slices.Insert(notes, 0, i.Note)
+			} else {
+				notes = append(notes, i.Note)
+			}
+		}
+		if len(notes) > 0 {
+			k.record(at, became, strings.Join(notes, "; "))
+		}
+	}
+}
+
+// defaultUser runs the programs of keepalived on machines that have this user.
+const defaultUser = "keepalived_script"
+
+// hasUser reports whether /etc/passwd has a user. known is false if it cannot be read.
+func (b *builder) hasUser(name string) (is, known bool) {
+	if b.ReadFile == nil {
+		return false, false
+	}
+	users, err := b.ReadFile("/etc/passwd")
+	return bytes.Contains(slices.Concat([]byte("\n"), users), []byte("\n"+name+":")), err == nil
+}
+
+// syncGroup turns instances that move together into one VIP group. If they have different interfaces, each gets its own
+// group. Then a track of each interface makes a node lose all of them when one interface fails.
+func (k *keepalivedImport) syncGroup(s *statement) {
+	members, in := k.members[s], k.scope(s, k.watched)
+	if len(members) == 0 {
+		k.skip(s, "its group { } names no instance, and keepalived ignores it")
+		return
+	}
+	k.record(s.position, Taken, "VIPs of one group move together")
+	if k.split(s) {
+		for _, m := range members {
+			k.carrier(homeOf(m), use{from: s.position}, in)
+		}
+		k.record(s.position, Changed, "a VIP group for each instance, since they have different interfaces"+separateElections)
+	}
+	for _, c := range s.body {
+		switch word := c.words[0]; {
+		case word == "notify" || notifyEvents[word] != "":
+			k.notify(c, "GROUP", s.arg(1), k.groups[members[0]], "100", in)
+		case word == "track_script" || word == "track_process":
+			k.track(c, in)
+		case word == "track_interface":
+			k.trackInterfaces(c, in)
+		case word == "sync_group_tracking_weight" || word == "global_tracking":
+			k.record(c.position, Taken, "tracks with a weight count")
+		case word == "group" && c == s.child(word):
+			k.record(c.position, Taken, "")
+			for _, line := range c.body {
+				k.member(line, members)
+			}
+		default:
+			k.skip(c, "Tandem has no equivalent")
+		}
+	}
+}
+
+// member reports a line that names instances of a sync group.
+func (k *keepalivedImport) member(line *statement, members []*statement) {
+	for _, name := range line.words {
+		i := slices.IndexFunc(members, func(m *statement) bool { return m.arg(1) == name })
+		if i < 0 {
+			k.record(line.position, Left, "there is no instance "+name+", or it is in another sync group")
+			return
+		}
+		k.record(line.position, Taken, "group "+k.groups[members[i]])
+	}
+}
+
+// separateElections is said of addresses that move together in keepalived, and are in several VIP groups.
+const separateElections = "; a track of each interface has all of them move when one fails, but each group has its own election: give them the same priorities, and hand them over together"
+
+// instanceSkipReasons contains the reasons why lines of an instance are left out.
+var instanceSkipReasons = map[string]string{
+	"virtual_rules":     "rules do not move with the VIP: set them on both hosts, and let the routes of their table move",
+	"authentication":    "make keys: tandem keygen balancer.key, and name it in cluster.balancer_key_file",
+	"state":             "the election decides the initial state",
+	"garp_master_delay": "announcements have a schedule of their own",
+	"notify_stop":       "a balancer that ends hands over first; no event is raised for that",
+	"preempt_delay":     "a balancer preempts only after it has been the better one for 10 s",
+	"use_vmac":          "there is no virtual MAC: the new active announces itself",
+	"no_accept":         acceptsAll,
+
+	"lvs_sync_daemon_interface": syncsItself,
+}
+
+// routerID is said of virtual_router_id, which keeps the clusters of a segment apart.
+const routerID = "keys take its place: balancers with the same keys find each other on the segment by multicast, and without keys every Tandem there counts as a peer. " +
+	"Make them with tandem keygen, and name them in cluster.gossip_key_file and cluster.balancer_key_file"
+
+// preempts reports whether an instance takes its addresses back.
+func preempts(instance *statement) bool {
+	for _, c := range slices.Backward(instance.body) {
+		if word := c.words[0]; word == "nopreempt" || word == "preempt" {
+			return word == "preempt" || preemptsAnyway(instance)
+		}
+	}
+	return true
+}
+
+// preemptsAnyway reports whether keepalived takes a VIP back in spite of nopreempt.
+func preemptsAnyway(instance *statement) bool {
+	return instance.child("state").arg(1) == "MASTER" || instance.child("priority").arg(1) == "255"
+}
+
+// instance imports a vrrp_instance. Its addresses become VIPs.
+func (k *keepalivedImport) instance(s *statement) {
+	in := k.scope(s, k.watched)
+	k.record(s.position, Taken, "")
+	if len(k.addresses[s]) == 0 {
+		k.record(s.position, Left, "it has no address, so that nothing becomes active and no hook runs: name what its programs move in a [[vip]] with claim = \"hook\"")
+	}
+	var vips []*block
+	var groups []string
+	for _, a := range k.addresses[s] {
+		if v := k.vip(a, s, in); v != nil {
+			vips, groups = append(vips, v), append(groups, cmp.Or(a.group, "default"))
+		}
+	}
+	for _, c := range s.body {
+		if word := c.words[0]; (word == "priority" || word == "interface") && c != s.child(word) {
+			k.record(c.position, Left, "a later line replaces it")
+			continue
+		}
+		switch c.words[0] {
+		case "virtual_ipaddress", "virtual_ipaddress_excluded": // all of them move, whether or not the adverts contain them
+			k.record(c.position, Taken, "")
+		case "virtual_routes":
+			k.routes(c, vips, in)
+		case "interface":
+			k.ownInterface(c, s, in)
+		case "nopreempt", "preempt":
+			k.preempt(c, s, in)
+		case "virtual_router_id":
+			k.record(c.position, Changed, routerID)
+		case "unicast_peer":
+			k.peers(c)
+		case "unicast_src_ip":
+			k.peer(c, c.arg(1))
+		case "priority":
+			k.priority(c, k.priorities)
+		case "track_script", "track_process":
+			k.track(c, in)
+		case "track_interface":
+			k.trackInterfaces(c, in)
+		case "notify", "notify_master", "notify_backup", "notify_fault":
+			k.notify(c, "INSTANCE", s.arg(1), k.groups[s], cmp.Or(priorityOf(s).arg(1), "100"), in)
+		case "advert_int":
+			k.record(c.position, Changed, "adverts go every 20 ms; cluster.advert_interval changes that, and with it how soon a backup takes over")
+		case "accept":
+			k.record(c.position, Taken, "this is always the case")
+		default:
+			k.skip(c, cmp.Or(instanceSkipReasons[c.words[0]], "Tandem has no equivalent"))
+		}
+	}
+	if p := priorityOf(s); p != nil && s.child("priority") == nil {
+		k.priority(p, k.priorities)
+	}
+	k.groupPriority(s, groups, k.priorities)
+}
+
+// ownInterface reports the interface of an instance, which keepalived watches even if no address is on it.
+func (k *keepalivedImport) ownInterface(s, instance *statement, in scope) {
+	name := s.arg(1)
+	holds := func(a address) bool { return a.device == name || strings.HasPrefix(a.device, name+".") } // also as a VLAN
+	if all := k.addresses[instance]; len(all) == 0 || slices.ContainsFunc(all, holds) {
+		k.record(s.position, Taken, "")
+		return
+	}
+	k.record(s.position, Changed, "no VIP is on it, and adverts use the VIP's interface")
+	if instance.child("dont_track_primary") != nil {
+		return
+	}
+	if track := k.carrier(name, use{from: s.position}, in); track != "" {
+		k.addDifference(s.position, "track."+track+" checks its carrier once a second"+failsEverywhere)
+	}
+}
+
+func (k *keepalivedImport) preempt(s, instance *statement, in scope) {
+	switch wanted := s.words[0] == "preempt"; {
+	case wanted != in.stays:
+		k.record(s.position, Taken, "preempt = "+strconv.FormatBool(wanted))
+	case !wanted && preemptsAnyway(instance):
+		k.record(s.position, Changed, "keepalived ignores it beside state MASTER, and takes the VIP back; so does preempt = true: remove that to leave the VIP where it is")
+	case wanted != preempts(instance):
+		k.record(s.position, Left, "a later line replaces it")
+	default:
+		k.record(s.position, Changed, "preempt = true, since another instance of the group takes the VIPs back, and they move together")
+	}
+}
+
+// vip imports an address of an instance. It returns nil if the line has none.
+func (k *keepalivedImport) vip(a address, instance *statement, in scope) *block {
+	s := a.statement
+	if !a.addr.IsValid() {
+		k.skip(s, "it is not an address")
+		return nil
+	}
+	if a.apart {
+		k.carrier(homeOf(instance), use{from: s.position}, in)
+		k.carrier(a.device, use{from: s.position}, in)
+	}
+	v := k.add("[[vip]]", s.position)
+	v.setRequired("address", quote(a.addr.String()), s.position)
+	if shown := s.after("label"); shown != "" {
+		v.set("label", quote(shown), s.position)
+	}
+	if n, err := strconv.Atoi(a.bits); err == nil && n > 0 && n < a.addr.BitLen() && !slices.Contains(s.words, "noprefixroute") {
+		v.set("prefix", a.bits, s.position)
+	}
+	if a.device != "" && !a.routed {
+		v.set("interface", quote(a.device), a.from)
+	}
+	if a.group != "" {
+		v.set("group", quote(a.group), s.position)
+	}
+	if !in.stays { // keepalived's default
+		v.set("preempt", "true", s.position)
+	}
+	switch {
+	case a.apart:
+		k.record(s.position, Changed, "VIP "+s.words[0]+" in the group "+a.group+", since it has another interface"+separateElections)
+	case a.gateway:
+		k.gateways = append(k.gateways, v)
+		k.record(s.position, Changed, "VIP "+a.addr.String()+" in the group "+a.group+", as the servers' gateway; to route their other traffic, the host still needs ip_forward")
+	case a.loopback: // a loopback address cannot be announced
+		k.record(s.position, Changed, "VIP "+a.addr.String()+", on the interface where it is announced and not on lo")
+	default:
+		k.record(s.position, Taken, "VIP "+a.addr.String())
+	}
+	if a.routed {
+		k.addDifference(s.position, "its subnet decides its interface, so each balancer needs an address of its own in that subnet on "+a.device)
+	} else if usual := instance.child("interface").arg(1); usual != "" && a.device != usual {
+		k.addDifference(s.position, "each balancer needs an address of its own on "+a.device)
+	}
+	for i, w := range s.words[1:] {
+		if addressOptions[w] && !(w == "scope" && s.arg(i+2) == "global") {
+			k.addDifference(s.position, "it has no "+w)
+		}
+	}
+	return v
+}
+
+// addressOptions are words behind an address that have no counterpart.
+var addressOptions = map[string]bool{"brd": true, "broadcast": true, "scope": true, "peer": true, "home": true, "mngtmpaddr": true, "autojoin": true, "preferred_lft": true, "metric": true, "no_track": true, "use_vmac": true}
+
+func (b *builder) peers(s *statement) {
+	b.record(s.position, Taken, "")
+	for _, p := range s.body {
+		b.peer(p, p.words[0])
+	}
+}
+
+// peer adds a seed. The list may include this balancer itself.
+func (b *builder) peer(s *statement, text string) {
+	text, _, _ = strings.Cut(text, "/") // a prefix length has no meaning, as in keepalived
+	addr, err := netip.ParseAddr(text)
+	if err != nil {
+		b.record(s.position, Left, "it is not an address")
+		return
+	}
+	c := b.table("[cluster]", s.position)
+	value := quote(addr.String())
+	for i := range c.lines {
+		if l := &c.lines[i]; l.key == "join" {
+			if !strings.Contains(l.value, value) {
+				l.value = strings.TrimSuffix(l.value, "]") + ", " + value + "]"
+			}
+			b.record(s.position, Taken, "cluster.join")
+			return
+		}
+	}
+	c.set("join", "["+value+"]", s.position)
+	b.record(s.position, Taken, "cluster.join")
+}
+
+// nodePriorities are the priorities of one node.
+type nodePriorities struct {
+	node   string            // its name; "": it is not known
+	usual  string            // the priority of most VIP groups; "": no line gives one
+	groups map[string]string // those of the groups
+}
+
+// priorityOf returns the line that gives an instance its priority; nil if none does. A MASTER without a priority has
+// the highest one.
+func priorityOf(instance *statement) *statement {
+	p, state := instance.child("priority"), instance.child("state")
+	if p == nil && state.arg(1) == "MASTER" {
+		return &statement{position: state.position, words: []string{"priority", "255"}}
+	}
+	return p
+}
+
+// priorityValue returns the priority that a line gives. keepalived takes 100 if there is none, or an invalid one.
+func priorityValue(p *statement) string {
+	n, err := strconv.Atoi(p.arg(1))
+	if err != nil || n < 1 || n > 255 {
+		return "100"
+	}
+	return strconv.Itoa(clampNumber("node.priority", n)) // 255 is for the owner of the address
+}
+
+func (b *builder) priority(s *statement, r nodePriorities) {
+	n := priorityValue(s)
+	switch {
+	case r.node == "":
+		b.record(s.position, Left, "it is this node's alone, and the file is the same on all: name the node (tandem import --node NAME), or start it with --priority "+n)
+		return
+	case n != r.usual:
+		b.record(s.position, Taken, "node."+r.node+".priorities")
+	default:
+		b.table("[node."+key(r.node)+"]", s.position).set("priority", n, s.position)
+		b.record(s.position, Taken, "node."+r.node+".priority")
+	}
+	if s.arg(1) == "255" {
+		b.addDifference(s.position, "254 is the highest: give the peers less")
+	}
+}
+
+// groupPriority gives the groups of an instance their priority, if it is not the node's usual one.
+func (b *builder) groupPriority(instance *statement, groups []string, r nodePriorities) {
+	if r.node == "" || r.usual == "" {
+		return
+	}
+	p, from := priorityOf(instance), instance.position
+	if p != nil {
+		from = p.position
+	}
+	n := priorityValue(p)
+	for _, group := range groups {
+		switch was := r.groups[group]; {
+		case was == "" && n != r.usual: // one address prefers this node, another one its peer
+			b.table("[node."+key(r.node)+"]", from).append("priorities", quote(group+"="+n), from)
+			fallthrough
+		case was == "":
+			r.groups[group] = n
+		case was != n:
+			b.record(from, Changed, "the VIPs of the group "+group+" have one priority, and another instance gives them "+was)
+		}
+	}
+}

@@ -1,0 +1,55 @@
+package importer
+
+import (
+	"net/netip"
+	"slices"
+)
+
+// With lb_kind NAT the servers answer through the balancer, by an address on their own network that moves with the VIP.
+// Its takeover must be that of the VIP, so both get one group, although they have different interfaces.
+
+// translatedVIPs returns the addresses of the virtual servers that get mode = "nat".
+func translatedVIPs(all []*statement) (translated []netip.Addr) {
+	var vips []netip.Addr
+	for _, s := range all {
+		if s.words[0] == "vrrp_instance" {
+			for _, a := range addressesOf(s, "") {
+				vips = append(vips, a.addr)
+			}
+		}
+	}
+	for _, s := range all {
+		if at, _, ok := service(s); ok && s.words[0] == "virtual_server" {
+			if mode, _ := frontendMode(s, all, vips); mode == "nat" {
+				translated = append(translated, at.Addr())
+			}
+		}
+	}
+	return translated
+}
+
+// frontOf returns the interface with the translated VIPs of an instance or a sync group, if what moves with them has
+// addresses on another interface, too. Otherwise it returns "".
+func (l *layout) frontOf(s *statement) string {
+	var fronts, devices []string
+	instances, _ := l.together(s)
+	for _, m := range instances {
+		for _, a := range addressesOf(m, "") {
+			if a.addr.IsValid() {
+				devices = append(devices, a.device)
+			}
+			if slices.Contains(l.translated, a.addr) {
+				fronts = append(fronts, a.device)
+			}
+		}
+	}
+	if len(slices.Compact(fronts)) != 1 || len(slices.Compact(devices)) == 1 {
+		return ""
+	}
+	return fronts[0]
+}
+
+// gatewaysLast puts the servers' gateways behind the other VIPs, since the first VIP of a group decides its interface.
+func (k *keepalivedImport) gatewaysLast() {
+	k.blocks = append(slices.DeleteFunc(k.blocks, func(b *block) bool { return slices.Contains(k.gateways, b) }), k.gateways...)
+}

@@ -1,0 +1,568 @@
+package importer
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+)
+
+// Track scripts, interfaces and processes of keepalived become tracks of the VIP groups that use them.
+// Notify programs become hooks.
+
+// Whole seconds and fractions of a second, in keepalived's form.
+var (
+	seconds       = lazyregexp.New(`^[0-9]{1,6}(\.[0-9]{1,6})?$`)
+	interfaceName = lazyregexp.New(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}$`)
+	processName   = lazyregexp.New(`^[A-Za-z0-9_.:/-]{1,64}$`)
+)
+
+// signalNothing matches a command that checks whether a process lives, as most scripts do.
+var signalNothing = lazyregexp.New(`^(?:(?:/\S*/)?sudo )?(?:/\S*/)?(killall|pkill) ((?:-[qxf] )*)-0 ((?:-[qxf] )*)([A-Za-z0-9_./-]+)$`)
+
+// Programs that fail in a track, since it has no rights.
+var (
+	signals = lazyregexp.New(`(?m)^[^#\n]*\b(?:kill|killall|pkill)\b[^\n|;&]* -0\b`)
+	sudo    = lazyregexp.New(`(?m)^[^#\n]*\bsudo\b`)
+	ping    = lazyregexp.New(`(?m)^[^#\n]*\bping6? `)
+)
+
+// checkedProcess returns a command that finds the same processes without a signal; nil if the command does something else.
+func checkedProcess(command string) []string {
+	m := signalNothing().FindStringSubmatch(command)
+	switch {
+	case m == nil:
+		return nil
+	case m[1] == "killall":
+		return []string{"/usr/bin/pgrep", "-x", processIn(m[4])}
+	}
+	found := []string{"/usr/bin/pgrep"}
+	for _, option := range []string{"-x", "-f"} {
+		if strings.Contains(m[2]+m[3], option) {
+			found = append(found, option)
+		}
+	}
+	return append(found, m[4])
+}
+
+// processIn returns the name under which the kernel knows a program's process: without directory, at most 15 bytes.
+func processIn(program string) string {
+	name := program[strings.LastIndex(program, "/")+1:]
+	return name[:min(len(name), 15)]
+}
+
+// lacks says why a program would fail in a track, although it works as root.
+func lacks(program string) (why string) {
+	if signals().MatchString(program) {
+		why += "; it may send no signal to other users' processes, not even 0, and pgrep needs none"
+	}
+	if sudo().MatchString(program) {
+		why += "; sudo does not work there"
+	}
+	if ping().MatchString(program) {
+		why += "; ping works there only if net.ipv4.ping_group_range allows it"
+	}
+	return why
+}
+
+// signalPID matches the same check with a file that contains the process's ID.
+var signalPID = lazyregexp.New("(?:/\\S*/)?kill -0 (`cat [^`]+`|\\$\\(cat [^)]+\\))")
+
+const (
+	ownProxy   = "the keeper watches the proxy itself, and hands over when it hangs or ends; there is no HAProxy any more"
+	asHook     = "as the user tandem-hook, without rights"
+	unfitTrack = "255" // like keepalived without a weight: the node must not have the VIP
+)
+
+// argv turns a command into a program and its arguments. It uses a shell if the command has no path or uses shell
+// syntax.
+func argv(words []string) []string {
+	text := strings.TrimSpace(strings.Join(words, " "))
+	words = strings.Fields(text)
+	shell, quoted := len(words) > 0 && !strings.HasPrefix(words[0], "/"), slices.Clone(words)
+	plain := !strings.ContainsAny(text, "$`\\\"'")
+	for i, word := range words {
+		switch {
+		case !strings.ContainsAny(word, shellSigns):
+		case strings.Contains(word, "://") && plain && !strings.ContainsAny(word, "|;<>"):
+			quoted[i] = "'" + word + "'" // it has the & and ? of a URL
+			text = strings.Join(quoted, " ")
+		default:
+			shell = true
+		}
+	}
+	if !shell {
+		return words
+	}
+	return []string{"/bin/sh", "-c", text}
+}
+
+// shellSigns mean something to a shell.
+const shellSigns = "|&;<>()$`\\\"'*?[~"
+
+// watched are the scripts and processes of a file, and the tracks that they have become.
+type watched struct {
+	definitions map[subject]*statement
+	programs    map[subject]*block // what all tracks of a subject have in common; nil: it is left out
+	tracks      map[variant]string // their names
+}
+
+// subject is what a track looks at.
+type subject struct {
+	list string // the word with which instances refer to it, such as track_script
+	name string
+}
+
+// variant is a subject as some instances use it. Each variant needs a track.
+type variant struct {
+	subject
+	weight  string
+	reverse bool
+}
+
+// use is what a line says about a subject.
+type use struct {
+	from    position
+	weight  int // 0: a failure is a fault
+	reverse bool
+}
+
+// watches collects everything that instances may refer to.
+func watches(all []*statement) *watched {
+	w := &watched{map[subject]*statement{}, map[subject]*block{}, map[variant]string{}}
+	lists := map[string]string{"vrrp_script": "track_script", "vrrp_track_process": "track_process"}
+	for _, s := range all {
+		if list := lists[s.words[0]]; list != "" && s.arg(1) != "" {
+			w.definitions[subject{list, s.arg(1)}] = s
+		}
+	}
+	return w
+}
+
+// strict reports whether an instance or a sync group has a track without a weight.
+func (w *watched) strict(s *statement) bool {
+	for _, list := range s.body {
+		for _, c := range list.body {
+			def := w.definitions[subject{list.words[0], c.words[0]}]
+			if (def != nil || list.words[0] == "track_interface") && useOf(c, def).weight == 0 {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// unused reports the scripts that have not become tracks.
+func (k *keepalivedImport) unused() {
+	for what, s := range k.watched.definitions {
+		if _, used := k.watched.programs[what]; !used {
+			k.skip(s, "it counts for no VIP")
+		}
+	}
+}
+
+// useOf reads a line that names a subject. It overrules the weight in the definition, which may be nil.
+func useOf(line, def *statement) use {
+	u, words := use{from: line.position}, line.words[1:]
+	if def != nil && def.child("weight") != nil {
+		words = slices.Concat(def.child("weight").words, words)
+	}
+	for i, word := range words {
+		switch word {
+		case "reverse":
+			u.reverse = true
+		case "noreverse", "no_reverse":
+			u.reverse = false
+		case "weight":
+			if i+1 < len(words) {
+				u.weight, _ = strconv.Atoi(words[i+1])
+			}
+		}
+	}
+	return u
+}
+
+// failsEverywhere is said of a track without a weight.
+const failsEverywhere = "; if it fails on all balancers, the active one keeps the VIP, which keepalived gives up"
+
+// differs says how a failure differs from keepalived's.
+func (u use) differs(in scope) string {
+	if u.weight == 0 {
+		return failsEverywhere
+	}
+	how := "; when it has failed for 10 s, the VIP goes to a peer on which fewer tracks fail, whatever the priorities and weights are"
+	if in.stays {
+		how += ", though keepalived with nopreempt leaves it where it is"
+	}
+	return how + "; if it fails on all balancers, one of them still has the VIP"
+}
+
+// track imports the contents of a track_script or track_process.
+func (k *keepalivedImport) track(s *statement, in scope) {
+	k.record(s.position, Taken, "")
+	seen := map[string]bool{}
+	for _, c := range s.body {
+		what := subject{s.words[0], c.words[0]}
+		def := k.watched.definitions[what]
+		u := useOf(c, def)
+		switch {
+		case def == nil:
+			k.skip(c, "there is no script or process of that name")
+		case seen[what.name]:
+			k.skip(c, "an earlier line names it, and keepalived ignores this one")
+		case u.weight != 0 && in.ignoresWeights != "":
+			k.skip(c, "keepalived ignores a track with a weight "+in.ignoresWeights)
+		case k.countsForNothing(in):
+			k.skip(c, noAddress)
+		case k.program(what, def) == nil:
+			_, why := k.lastResult(def.position)
+			k.skip(c, why)
+		default:
+			name := k.trackOf(what, k.program(what, def), u, in)
+			k.record(c.position, Changed, "track."+name+choose(u.reverse, " fails while the program succeeds", "")+u.differs(in))
+		}
+		seen[what.name] = true
+	}
+}
+
+const noAddress = "its instance has no address for which it could count"
+
+// countsForNothing reports whether a track would have no groups, and so count for those of other instances. In a file
+// without any address, such as a template, tracks are kept for the VIPs that are added later.
+func (k *keepalivedImport) countsForNothing(in scope) bool {
+	return len(in.groups) == 0 && len(k.vips) > 0
+}
+
+// program imports the definition of a script or process, once. It returns nil if that is left out.
+func (k *keepalivedImport) program(what subject, def *statement) *block {
+	t, known := k.watched.programs[what]
+	switch {
+	case known:
+	case what.list == "track_script":
+		t = k.script(def)
+	default:
+		t = k.process(def)
+	}
+	k.watched.programs[what] = t
+	return t
+}
+
+// trackOf makes a program count for the groups of a scope, and returns the name of its track.
+func (k *keepalivedImport) trackOf(what subject, program *block, u use, in scope) string {
+	v := variant{what, trackWeight(u.weight), u.reverse}
+	name := k.watched.tracks[v]
+	if name == "" {
+		first := cmp.Or(label(what.name), "track")
+		name = first
+		for n := 2; k.has(trackHead(name)); n++ {
+			name = first[:min(len(first), 56)] + "-" + strconv.Itoa(n)
+		}
+		k.watched.tracks[v] = name
+		t := k.add(trackHead(name), u.from)
+		t.lines = slices.Clone(program.lines)
+		t.set("weight", v.weight, u.from)
+		if u.reverse {
+			t.reverse()
+		}
+	}
+	t := k.table(trackHead(name), u.from)
+	for _, group := range in.groups {
+		t.append("groups", quote(group), u.from)
+		t.list("groups", u.from).required = true // without it the track would count for all groups
+	}
+	return name
+}
+
+// reverse makes a track fail while its program succeeds.
+func (t *block) reverse() {
+	for i := range t.lines {
+		switch l := &t.lines[i]; l.key {
+		case "command":
+			l.value = `["/bin/sh", "-c", "! \"$@\"", "sh", ` + strings.TrimPrefix(l.value, "[")
+		case "rise":
+			l.key = "fall"
+		case "fall":
+			l.key = "rise"
+		}
+	}
+}
+
+func trackHead(name string) string { return "[track." + key(name) + "]" }
+
+// movesTrack is the smallest weight with which a failure moves the VIP to a healthy peer: a quarter of the fitness.
+const movesTrack = 64
+
+// trackWeight returns how much a failure reduces the fitness, which is 255 at most. keepalived subtracts a weight from
+// a priority. People choose it so that the peer's priority is higher then, as 110 - 20 is below 100. The peer's
+// priority is in another file. So each weight becomes large enough to move the VIP. 0 means that the node must not be
+// master.
+func trackWeight(n int) string {
+	if n == 0 {
+		return unfitTrack
+	}
+	return strconv.Itoa(min(max(n, -n, movesTrack), 253))
+}
+
+// programOf reads the script that a command runs. Binary files, like most in /usr/bin, count as empty.
+func (b *builder) programOf(command []string) (file, text string, err error) {
+	words := strings.Fields(strings.TrimPrefix(strings.Join(command, " "), "/bin/sh -c "))
+	for _, word := range words[:min(2, len(words))] { // the first word may be a shell
+		word = strings.Trim(word, `"'`)
+		if !strings.HasPrefix(word, "/") {
+			continue
+		}
+		data, err := b.ReadFile(word)
+		if err != nil || !bytes.ContainsRune(data, 0) {
+			return word, string(data), err
+		}
+	}
+	return "", "", nil
+}
+
+// script returns the keys of a track that runs a vrrp_script; nil if it is left out.
+func (b *builder) script(s *statement) *block {
+	var command []string
+	loose := false // its arguments are not in quotes
+	if c := s.child("script"); c != nil {
+		words := c.words[1:]
+		if strings.Contains(c.arg(1), " ") { // the quotes end there, and the rest of the line means nothing
+			words = words[:1]
+		}
+		command, loose = argv(words), len(words) > 1
+	}
+	text := strings.Join(command, " ")
+	if len(command) == 0 {
+		b.skip(s, "it names no program")
+		return nil
+	}
+	if strings.ContainsAny(text, "“”„") {
+		b.skip(s, "keepalived does not treat these as quotes: it finds no such program, and ignores the script")
+		return nil
+	}
+	if b.replaced && strings.Contains(text, "haproxy") {
+		b.skip(s, ownProxy)
+		return nil
+	}
+	file, program, err := b.programOf(command)
+	if b.replaced && strings.Contains(program, "haproxy") {
+		b.skip(s, file+" looks for HAProxy, without which no host could have the VIP: "+ownProxy)
+		return nil
+	}
+	ran := asHook
+	if loose {
+		ran += "; keepalived runs it without its arguments, since quotes do not hold them together"
+	}
+	switch {
+	case b.replaced && err != nil:
+		ran += "; it cannot be read here: if it looks for HAProxy, which does not run any more, remove the track"
+	case strings.Contains(text+program, "haproxy"):
+		ran += "; it looks for HAProxy: remove the track when Tandem takes its place"
+	}
+	if found := checkedProcess(strings.TrimPrefix(text, "/bin/sh -c ")); found != nil {
+		command = found
+	} else if errors.Is(err, fs.ErrNotExist) {
+		ran += "; this machine does not have " + file + ": keepalived ignores such a script, and here it fails"
+	}
+	for i, word := range command {
+		command[i] = signalPID().ReplaceAllString(word, "test -d /proc/$1")
+	}
+	ran += lacks(strings.Join(command, " ") + "\n" + program)
+	t := newTrack(command, s.child("script").position)
+	if i := s.child("interval"); i != nil && seconds().MatchString(i.arg(1)) { // a run may take as long as the interval
+		t.set("timeout", quote(trackTime("timeout", i.arg(1))), i.position)
+	}
+	b.record(s.position, Taken, "track."+label(s.arg(1)))
+	for _, c := range s.body {
+		v := c.arg(1)
+		switch word := c.words[0]; {
+		case word == "script" && command[0] == "/bin/sh":
+			b.record(c.position, Changed, "command, by a shell; it runs "+ran)
+		case word == "script":
+			b.record(c.position, Changed, "command; it runs "+ran)
+		case (word == "interval" || word == "timeout") && seconds().MatchString(v):
+			takes := trackTime(word, v)
+			t.set(word, quote(takes), c.position)
+			switch longest := trackTime("timeout", v); {
+			case takes != v+"s":
+				b.record(c.position, Changed, word+" = "+takes)
+			case word == "interval" && s.child("timeout") == nil && longest != takes:
+				b.record(c.position, Changed, "interval; the program may take "+longest)
+			default:
+				b.record(c.position, Taken, word)
+			}
+		case (word == "rise" || word == "fall") && seconds().MatchString(v):
+			t.set(word, v, c.position)
+			b.record(c.position, Taken, "")
+		case word == "weight":
+			b.weight(c)
+		case word == "user":
+			b.record(c.position, Left, "tracks run "+asHook)
+		default:
+			b.skip(c, "Tandem has no equivalent")
+		}
+	}
+	return t
+}
+
+// newTrack returns the keys of a track whose every result counts at once, as in keepalived.
+func newTrack(command []string, from position) *block {
+	t := new(block)
+	t.setRequired("command", quoteList(command), from)
+	t.set("rise", "1", from)
+	t.set("fall", "1", from)
+	return t
+}
+
+// trackTime returns an interval or a timeout as a track can have it. keepalived takes 0 as one second.
+func trackTime(key, seconds string) string {
+	n, err := strconv.ParseFloat(seconds, 64)
+	if err != nil || n == 0 {
+		return "1s"
+	}
+	minimum, maximum := 0.1, 3600.0
+	if key == "timeout" {
+		minimum, maximum = 0.01, 60
+	}
+	if n < minimum || n > maximum {
+		return strconv.FormatFloat(min(max(n, minimum), maximum), 'f', -1, 64) + "s"
+	}
+	return seconds + "s"
+}
+
+func (b *builder) weight(s *statement) {
+	n, err := strconv.Atoi(s.arg(1))
+	if n == 0 && err == nil {
+		b.record(s.position, Taken, "")
+		return
+	}
+	if err != nil {
+		b.record(s.position, Left, "it is not a number")
+		return
+	}
+	here, there := "fails", "succeeds"
+	if slices.Contains(s.words, "reverse") {
+		here, there = there, here
+	}
+	b.record(s.position, Changed, fmt.Sprintf("weight: while it %s, the VIP goes to a peer on which it %s, whatever the priorities are", here, there))
+}
+
+// process returns the keys of a track that looks for the process of a vrrp_track_process; nil if it is left out.
+func (b *builder) process(s *statement) *block {
+	p := s.child("process")
+	switch {
+	case !processName().MatchString(p.arg(1)):
+		b.skip(s, "it names no process that pgrep could look for")
+		return nil
+	case b.replaced && strings.Contains(p.arg(1), "haproxy"):
+		b.skip(s, ownProxy)
+		return nil
+	}
+	b.record(s.position, Taken, "track."+label(s.arg(1)))
+	for _, c := range s.body {
+		switch c.words[0] {
+		case "process":
+			b.record(c.position, Changed, "pgrep checks for it once a second"+choose(len(c.words) > 2, ", whatever its arguments are", ""))
+		case "weight":
+			b.weight(c)
+		default:
+			b.skip(c, "Tandem has no equivalent")
+		}
+	}
+	return newTrack([]string{"/usr/bin/pgrep", "-x", processIn(p.arg(1))}, p.position)
+}
+
+// trackInterfaces imports track_interface: the carrier of each other interface becomes a track.
+func (k *keepalivedImport) trackInterfaces(s *statement, in scope) {
+	k.record(s.position, Taken, "")
+	for _, c := range s.body {
+		name, u := c.words[0], useOf(c, nil)
+		switch {
+		case slices.Contains(in.interfaces, name):
+			k.record(c.position, Taken, "the instance's own interface is always watched")
+		case !interfaceName().MatchString(name):
+			k.skip(c, "it is not an interface")
+		case k.countsForNothing(in):
+			k.skip(c, noAddress)
+		default:
+			k.record(c.position, Changed, "track."+k.carrier(name, u, in)+" checks once a second that it has "+choose(u.reverse, "no", "a")+" carrier"+u.differs(in))
+		}
+	}
+}
+
+// carrier makes the carrier of an interface count for a scope. It returns the name of the track; "" if there is none.
+func (k *keepalivedImport) carrier(name string, u use, in scope) string {
+	if !interfaceName().MatchString(name) || k.countsForNothing(in) {
+		return ""
+	}
+	return k.trackOf(subject{"track_interface", name}, newTrack([]string{"/bin/grep", "-q", "1", "/sys/class/net/" + name + "/carrier"}, u.from), u, in)
+}
+
+// notifyEvents maps the notify programs of an instance or a sync group to events.
+var notifyEvents = map[string]string{"notify_master": "active", "notify_backup": "backup", "notify_fault": "fault"}
+
+// runsHAProxy matches a line that starts or stops HAProxy, as in most notify programs.
+var runsHAProxy = lazyregexp.New(`(?m)^[^#\n]*(?:\b(?:re)?(?:start|load)\b|\bstop\b)[^\n]*\bhaproxy\b|^[^#\n]*\bhaproxy\b[^\n]*(?:\b(?:re)?(?:start|load)\b|\bstop\b)`)
+
+// notify imports notify programs as hooks. kind and name are the arguments that keepalived would pass to the program.
+func (k *keepalivedImport) notify(s *statement, kind, name, group, priority string, in scope) {
+	command, user := argv(s.words[1:min(2, len(s.words))]), k.scriptUser
+	if s.arg(2) != "" { // after the command comes its user; the command's arguments are in the same quotes as the command
+		user = s.arg(2)
+	}
+	word := s.words[0]
+	if len(command) == 0 {
+		k.record(s.position, Left, "it names no program")
+		return
+	}
+	if file, program, _ := k.programOf(command); k.replaced && runsHAProxy().MatchString(strings.Join(command, " ")+"\n"+program) {
+		k.record(s.position, Left, strings.TrimSpace(file+" starts or stops HAProxy, which Tandem replaces: write a [[hook]] for what else it does"))
+		return
+	}
+	states := map[string]string{"active": "MASTER", "backup": "BACKUP", "fault": "FAULT"}
+	events, prefix := []string{notifyEvents[word]}, ""
+	if word == "notify" {
+		events, prefix = []string{"active", "backup", "fault"}, "notify-" // it may be used in addition to the others
+	}
+	for _, event := range events {
+		args := command
+		if word == "notify" {
+			hookArgs := []string{kind, name, states[event], priority}
+			if args = append(slices.Clone(command), hookArgs...); len(command) == 3 && command[0] == "/bin/sh" && command[1] == "-c" {
+				args = []string{"/bin/sh", "-c", command[2] + ` "$@"`, "sh"}
+				args = append(args, hookArgs...)
+			}
+		}
+		if len(k.groups) > 1 || len(in.groups) > 1 { // a hook gets the events of every group
+			args = append([]string{"/bin/sh", "-c", `test "$TANDEM_GROUP" != "$0" || exec "$@"`, group}, args...)
+		}
+		h := k.add("[[hook]]", s.position)
+		h.set("name", quote(label(name+"-"+prefix+event)), s.position)
+		h.setRequired("events", quoteList([]string{event}), s.position)
+		h.setRequired("command", quoteList(args), s.position)
+		h.set("user", quote(user), s.position)
+		h.set("timeout", quote("1h"), s.position) // keepalived sets no limit
+	}
+	note := fmt.Sprintf("hook on %s: it runs as %s, for an hour at most, without capabilities, and writes only where the unit allows it (ReadWritePaths=)", strings.Join(events, ", "), user)
+	if is, known := k.hasUser(user); known && !is {
+		note += "; /etc/passwd has no such user: without one keepalived ignores the program, and Tandem does not start"
+	}
+	if slices.Contains(events, "backup") {
+		note += "; after a handover it comes when the drain has ended, at least 2 s after the peer has become active"
+	}
+	if slices.Contains(events, "fault") {
+		note += "; it is also a fault if no other host answers on the segment"
+	}
+	if word == "notify" {
+		note += "; it is not called with STOP when the balancer ends"
+	}
+	if in.strict && events[len(events)-1] != "active" {
+		note += "; while a track fails the state is backup, where keepalived's is FAULT"
+	}
+	k.record(s.position, Changed, note)
+}

@@ -1,0 +1,63 @@
+package check
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"io"
+	"net/http"
+	"net/netip"
+	"sync"
+)
+
+// MaxDirect bounds the request of a [Direct], in bytes. A new connection takes that much in one write.
+const MaxDirect = 2048
+
+// Direct is a question that the caller asks on a TCP socket of its own, without TLS. So one goroutine can ask thousands
+// of servers. The results have the same words as those of [Asker.Ask].
+type Direct struct {
+	Addr    netip.AddrPort // where to connect
+	Request []byte         // what to send then; nil: the connection is the answer
+
+	asker *Asker
+}
+
+// Direct returns the question for the server at addr. It returns false unless the question only connects, or is a short
+// request by HTTP/1.1 whose response is quick to judge.
+func (a *Asker) Direct(addr netip.AddrPort) (Direct, bool) {
+	if a.q.Port != 0 {
+		addr = netip.AddrPortFrom(addr.Addr(), a.q.Port)
+	}
+	d := Direct{Addr: addr, asker: a}
+	if a.q.Kind != HTTP || a.q.HTTP2 || a.q.Preface != "" || a.pattern != nil {
+		return d, a.onlyConnects()
+	}
+	var request bytes.Buffer
+	if err := a.httpRequest(context.Background(), nil, addr.String()).Write(&request); err != nil || request.Len() > MaxDirect {
+		return d, false
+	}
+	d.Request = request.Bytes()
+	return d, true
+}
+
+// NoConnection returns the result if no connection could be made.
+func (d *Direct) NoConnection(cause error) error {
+	return d.asker.dialError(context.Background(), cause)
+}
+
+// NoResponse returns the result if the request could not be sent, or no byte of a response came.
+func (d *Direct) NoResponse(cause error) error {
+	return d.asker.judgeHTTP(context.Background(), nil, cause)
+}
+
+var readers = sync.Pool{New: func() any { return bufio.NewReader(nil) }}
+
+// ReadResponse returns the result for the response in r. A read must end when ctx does.
+func (d *Direct) ReadResponse(ctx context.Context, r io.Reader) error {
+	buffered := readers.Get().(*bufio.Reader)
+	defer readers.Put(buffered)
+	defer buffered.Reset(nil)
+	buffered.Reset(d.asker.limited(r))
+	resp, err := readHead(buffered, &http.Request{Method: d.asker.q.Method})
+	return d.asker.judgeHTTP(ctx, resp, err)
+}

@@ -1,0 +1,99 @@
+package check
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+)
+
+// The start of a session in PostgreSQL's frontend/backend protocol, version 3.0.
+const (
+	postgresAuthentication, postgresError, postgresReady = 'R', 'E', 'Z' // types of a server's messages
+
+	postgresVersion    = "\x00\x03\x00\x00"
+	postgresTerminate  = "X\x00\x00\x00\x04"
+	maxStartupMessages = 64
+)
+
+var errNotPostgres = unhealthy("the response is not that of a PostgreSQL server")
+
+// probePostgres starts a session. The server must ask for a password, or let the user in.
+func (a *Asker) probePostgres(ctx context.Context, c net.Conn, _ string) error {
+	startup := postgresVersion + "user\x00" + cmp.Or(a.q.User, defaultUser) + "\x00\x00"
+	if _, err := c.Write(append(binary.BigEndian.AppendUint32(nil, uint32(4+len(startup))), startup...)); err != nil {
+		return fmt.Errorf("cannot send: %w", failureCause(ctx, err))
+	}
+	m, err := readPostgres(c)
+	switch {
+	case err != nil:
+		return readError(ctx, err)
+	case m.kind == postgresError:
+		return m.refusal()
+	case m.kind != postgresAuthentication:
+		return errNotPostgres
+	case m.wantsPassword:
+		return nil // psql also leaves here, to ask for the password, so the server logs nothing
+	}
+	for range maxStartupMessages {
+		switch m, err = readPostgres(c); {
+		case err != nil:
+			return readError(ctx, err)
+		case m.kind == postgresReady:
+			_, _ = io.WriteString(c, postgresTerminate) // without it the server may log a reset
+			return nil
+		case m.kind != postgresError:
+		case strings.HasPrefix(m.code, "28"), strings.HasPrefix(m.code, "3D"), strings.HasPrefix(m.code, "42"):
+			return nil // the role, its database or a privilege is missing, which says nothing about the server's health
+		default:
+			return m.refusal()
+		}
+	}
+	return errNotPostgres
+}
+
+// postgresMessage is what a check needs of a server's message.
+type postgresMessage struct {
+	kind          byte
+	wantsPassword bool   // or another proof of identity
+	code, text    string // of an error
+}
+
+func (m postgresMessage) refusal() error {
+	return unhealthy("the server refuses the connection with PostgreSQL error %s: %s", m.code, m.text)
+}
+
+func readPostgres(r io.Reader) (postgresMessage, error) {
+	var head [5]byte
+	if _, err := io.ReadFull(r, head[:]); err != nil {
+		return postgresMessage{}, err
+	}
+	n := binary.BigEndian.Uint32(head[1:])
+	if n < 4 || n > maxMessage {
+		return postgresMessage{}, errNotPostgres
+	}
+	b := make([]byte, n-4)
+	if _, err := io.ReadFull(r, b); err != nil {
+		return postgresMessage{}, err
+	}
+	m := postgresMessage{kind: head[0]}
+	switch m.kind {
+	case postgresAuthentication:
+		if len(b) < 4 {
+			return postgresMessage{}, errNotPostgres
+		}
+		m.wantsPassword = binary.BigEndian.Uint32(b) != 0
+	case postgresError:
+		for field := range strings.SplitSeq(string(b), "\x00") {
+			if code, ok := strings.CutPrefix(field, "C"); ok {
+				m.code = code
+			} else if text, ok := strings.CutPrefix(field, "M"); ok {
+				m.text = text
+			}
+		}
+	}
+	return m, nil
+}

@@ -1,0 +1,434 @@
+package lbcore
+
+import (
+	"container/heap"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+)
+
+const (
+	// maxNewChecks is how many checks may be under way that are not slow yet. Those that run in goroutines compete with
+	// the loops for Go's processors: without this bound, with 5,000 checks a second, a request took 0.7 s. Even if no
+	// backend answers, 720 are asked each second.
+	maxNewChecks = 36
+	// slowCheck is the time after which a check probably waits for its backend, and not for this machine. It
+	// goes on, but another one may begin.
+	slowCheck = 50 * time.Millisecond
+	// checkGrain is what the times of checks are rounded to if there are many. To wake up costs more than a check.
+	checkGrain = 10 * time.Millisecond
+)
+
+// checker is one goroutine that owns the health of all backends. It makes direct checks itself, on sockets that do not
+// block. Any other check has a goroutine for as long as it takes. The checker is not one of the loops, so that checks go
+// on while a loop is stuck, and no request waits for a lock or a line of the log.
+type checker struct {
+	ctx   context.Context // ends with Run
+	end   func()
+	group sync.WaitGroup
+	wake  chan struct{} // there is something in posted
+
+	mu     sync.Mutex // guards posted; taken after all others
+	posted []func()
+
+	// The rest belongs to the goroutine.
+	origin   time.Time     // of the clock
+	sockets  *checkSockets // nil: there are no direct checks
+	backends int
+	timers   checkTimers
+	waiting  []*Backend // for their turn, in order; those that wait no more are skipped
+	young    int        // checks that count towards maxNewChecks
+	random   *rand.Rand
+	shared   map[checkKey]*sharedCheck
+}
+
+// checkPhase says what the checker does with a backend.
+type checkPhase uint8
+
+const (
+	checkIdle      checkPhase = iota // the timer ends the pause; an unchecked backend may have none
+	checkWaiting                     // for its turn
+	checkYoung                       // a check is under way; the timer makes it slow
+	checkSlow                        // likewise; the timer ends a direct check
+	checkFollowing                   // it waits for the result of another backend's check
+	checkRetired
+)
+
+// checkState is the checker's own part of a backend.
+type checkState struct {
+	phase     checkPhase
+	ramping   bool // a step of the slow start is pending
+	void      bool // the result of the check under way does not count
+	timer     int  // its place in checker.timers, from 1; 0: none
+	health    health
+	schedule  checkSchedule
+	ejections ejectionHistory
+
+	cfg          *CheckConfig // of the check under way
+	dueAt, began time.Duration
+	cancel       func() // ends the check's goroutine; nil: it has none
+	direct       directCheck
+
+	shared    *sharedCheck // nil: its checks are its own
+	leader    *Backend     // whose result it waits for
+	followers []*Backend
+}
+
+func (s *checkState) underWay() bool {
+	return s.phase == checkYoung || s.phase == checkSlow || s.phase == checkFollowing
+}
+
+func newChecker() *checker {
+	c := &checker{wake: make(chan struct{}, 1), origin: time.Now(), shared: map[checkKey]*sharedCheck{}, random: rand.New(rand.NewPCG(rand.Uint64(), 0))}
+	c.ctx, c.end = context.WithCancel(context.Background())
+	return c
+}
+
+// begin starts the goroutine.
+func (c *checker) begin() {
+	c.sockets = openCheckSockets(c)
+	c.group.Go(c.run)
+}
+
+// stop returns when all checks have ended.
+func (c *checker) stop() {
+	c.end()
+	c.group.Wait()
+}
+
+// post makes the checker call f, soon or when it begins. Any goroutine may call it.
+func (c *checker) post(f func()) {
+	c.mu.Lock()
+	if c.ctx.Err() == nil {
+		c.posted = append(c.posted, f)
+	}
+	c.mu.Unlock()
+	select {
+	case c.wake <- struct{}{}:
+	default:
+	}
+}
+
+func (c *checker) now() time.Duration { return time.Since(c.origin) }
+
+func (c *checker) run() {
+	defer c.sockets.close()
+	sleep := time.NewTimer(0)
+	defer sleep.Stop()
+	for c.ctx.Err() == nil {
+		c.mu.Lock()
+		posted := c.posted
+		c.posted = nil
+		c.mu.Unlock()
+		for _, f := range posted {
+			f()
+		}
+		now := c.now()
+		c.sockets.poll() // before the timers, so that an answer that came in time is not late
+		for len(c.timers) > 0 && c.timers[0].at <= now {
+			t := c.timers[0]
+			c.timers.stop(t.b)
+			c.expired(t.b, now-t.at)
+		}
+		if c.startWaiting() {
+			continue
+		}
+		c.sockets.watch()
+		if len(c.timers) > 0 {
+			sleep.Reset(c.timers[0].at - c.now())
+		}
+		select {
+		case <-c.ctx.Done():
+		case <-c.wake:
+		case <-sleep.C:
+		}
+	}
+}
+
+// many reports whether there are so many backends that their checks are spread, batched, and kept cheap for the kernel.
+func (c *checker) many() bool { return c.backends > manyBackends }
+
+// add begins to check backends, at once.
+func (c *checker) add(backends []*Backend) {
+	c.backends += len(backends)
+	for _, b := range backends {
+		c.due(b)
+	}
+}
+
+// remove ends the checks of b.
+func (c *checker) remove(b *Backend) {
+	c.backends--
+	c.abort(b)
+	c.unshare(b)
+	c.timers.stop(b)
+	b.checking.phase = checkRetired
+}
+
+// expired handles the timer of b.
+func (c *checker) expired(b *Backend, late time.Duration) {
+	switch s := &b.checking; s.phase {
+	case checkIdle:
+		c.due(b)
+	case checkYoung:
+		c.young--
+		if s.phase = checkSlow; s.cancel == nil {
+			c.timers.set(b, s.began+s.cfg.Timeout+late) // the backend is not blamed if this process stood still
+		}
+	case checkSlow:
+		c.sockets.timeOut(b)
+	}
+}
+
+// pause makes the next check of b due after d.
+func (c *checker) pause(b *Backend, d time.Duration) {
+	b.checking.phase = checkIdle
+	c.timers.set(b, c.now()+d)
+}
+
+// plan sets the time of the next regular check, after one that has taken this long.
+func (c *checker) plan(b *Backend, cfg *CheckConfig, interval, took time.Duration) {
+	s, now := &b.checking, c.now()
+	at := now + s.schedule.next(c.random, interval, cfg.Jitter, c.many(), took)
+	if c.many() {
+		at = at.Round(checkGrain)
+	}
+	if s.shared != nil && interval == cfg.Interval {
+		at = s.shared.together(now, at)
+	}
+	c.timers.set(b, at)
+}
+
+// due lets b wait for its turn. No check of it may be under way.
+func (c *checker) due(b *Backend) {
+	c.timers.stop(b)
+	switch s := &b.checking; {
+	case b.unchecked.Load():
+		s.phase = checkIdle
+		s.health.resetFailures()
+		c.record(b, nil, 0)
+	case s.phase != checkWaiting:
+		s.phase = checkWaiting
+		c.waiting = append(c.waiting, b)
+	}
+	b.checking.dueAt = c.now()
+}
+
+// startWaiting starts a batch of checks, and reports whether there was one.
+func (c *checker) startWaiting() bool {
+	n := 0
+	for ; n < maxNewChecks && len(c.waiting) > 0 && c.young < maxNewChecks; n++ {
+		b := c.waiting[0]
+		c.waiting[0], c.waiting = nil, c.waiting[1:]
+		if b.checking.phase == checkWaiting {
+			c.start(b)
+		}
+	}
+	return n > 0
+}
+
+func (c *checker) start(b *Backend) {
+	s, view := &b.checking, b.pool.view.Load()
+	s.cfg, s.began = &view.cfg.Check, c.now()
+	if c.share(b, view); c.join(b) {
+		return
+	}
+	s.phase = checkYoung
+	c.young++
+	c.timers.set(b, s.began+min(slowCheck, s.cfg.Timeout/2))
+	if !c.sockets.start(b, view) {
+		c.inGoroutine(b, func(ctx context.Context) error { return view.checkOnce(ctx, b) })
+	}
+}
+
+// inGoroutine leaves the rest of the check under way to f.
+func (c *checker) inGoroutine(b *Backend, f func(context.Context) error) {
+	s := &b.checking
+	if s.phase == checkSlow {
+		c.timers.stop(b)
+	}
+	ctx, cancel := context.WithDeadlineCause(c.ctx, c.origin.Add(s.began+s.cfg.Timeout), s.cfg.errTimeout)
+	s.cancel = cancel
+	c.group.Go(func() {
+		err := f(ctx)
+		took := c.now() - s.began
+		cancel()
+		c.post(func() { c.finish(b, err, took) })
+	})
+}
+
+// abort makes the check under way void, if there is one. If it has a goroutine, it ends only when that does.
+func (c *checker) abort(b *Backend) {
+	s := &b.checking
+	switch s.phase {
+	case checkFollowing:
+		s.phase, s.leader = checkIdle, nil
+		return
+	case checkYoung:
+		c.young--
+		s.phase = checkSlow
+	case checkSlow:
+	default:
+		return
+	}
+	c.timers.stop(b)
+	c.passOn(b, nil)
+	if s.cancel != nil {
+		s.void = true
+		s.cancel()
+		return
+	}
+	c.sockets.release(b)
+	s.phase = checkIdle
+}
+
+// finish handles the result of the check under way.
+func (c *checker) finish(b *Backend, err error, took time.Duration) {
+	s := &b.checking
+	if s.phase == checkRetired {
+		return
+	}
+	if s.phase == checkYoung {
+		c.young--
+	}
+	cfg, void := s.cfg, s.void
+	s.phase, s.cfg, s.cancel, s.void, s.leader = checkIdle, nil, nil, false, nil
+	c.passOn(b, &checkResult{err, took})
+	switch {
+	case void:
+		c.due(b)
+	case errors.Is(err, ErrNotChecked) && !b.status.Load().checked.IsZero():
+		c.plan(b, cfg, cfg.Interval, took)
+	default:
+		b.checks.Add(1)
+		if err != nil {
+			b.failedChecks.Add(1)
+		}
+		c.record(b, err, took)
+		c.plan(b, cfg, s.health.interval(cfg), took)
+	}
+	c.handleFailure(b)
+}
+
+// record handles the result of a check, or of a request's connection attempt. For the latter, took is 0.
+func (c *checker) record(b *Backend, err error, took time.Duration) {
+	s, cfg := &b.checking, b.pool.view.Load().cfg
+	s.health.rise, s.health.fall = cfg.Check.Rise, cfg.Check.Fall
+	b.recordResult(&s.health, err, took)
+	if !s.ramping && (cfg.SlowStart > 0 || b.weight.Load() != b.configuredWeight.Load()) {
+		c.rampUp(b)
+	}
+}
+
+// rampUp takes the steps of a slow start.
+func (c *checker) rampUp(b *Backend) {
+	again := b.rampUp(time.Now())
+	if b.checking.ramping = again > 0 && b.checking.phase != checkRetired; b.checking.ramping {
+		time.AfterFunc(again, func() { c.post(func() { c.rampUp(b) }) })
+	}
+}
+
+// handleFailure handles what a loop has reported about b, if anything. A check under way ends first.
+func (c *checker) handleFailure(b *Backend) {
+	s := &b.checking
+	if b.failure.Load() == nil || s.underWay() || s.phase == checkRetired {
+		return
+	}
+	switch err := *b.failure.Swap(nil); {
+	case errors.Is(err, errUnacked) && b.unchecked.Load():
+		b.confirmSuspect()
+		c.pause(b, b.pool.view.Load().cfg.Check.Interval) // no event would tell that it is back, so try again
+	case errors.Is(err, errUnacked):
+		b.confirmSuspect()
+		c.due(b)
+	case !b.unchecked.Load():
+		c.record(b, fmt.Errorf("a request's connection failed: %w", err), 0)
+		if s.phase != checkWaiting {
+			c.pause(b, recheckGap)
+		}
+	}
+}
+
+// recheck checks b now, and forgets its failures. A check under way does not count, since packets that were sent while
+// the network was away are repeated only after a second or more.
+func (c *checker) recheck(b *Backend) {
+	s := &b.checking
+	if s.phase == checkRetired {
+		return
+	}
+	s.health.resetFailures()
+	b.uneject()
+	if c.abort(b); !s.underWay() {
+		c.due(b)
+		c.handleFailure(b)
+	}
+}
+
+// eject ejects b for a time, if its pool allows that.
+func (c *checker) eject(b *Backend, reason string) {
+	if b.checking.phase == checkRetired {
+		return
+	}
+	out := b.eject(&b.checking.ejections, reason, time.Now())
+	if out == nil {
+		return
+	}
+	time.AfterFunc(time.Until(out.until), func() {
+		c.post(func() {
+			if b.ejection.Load() == out && b.checking.phase != checkRetired {
+				b.uneject()
+			}
+		})
+	})
+}
+
+// checkTimers is a heap with at most one timer for each backend.
+type checkTimers []checkTimer
+
+type checkTimer struct {
+	at time.Duration
+	b  *Backend
+}
+
+func (t *checkTimers) set(b *Backend, at time.Duration) {
+	if b.checking.timer == 0 {
+		*t = append(*t, checkTimer{b: b})
+		b.checking.timer = len(*t)
+	}
+	i := b.checking.timer - 1
+	(*t)[i].at = at
+	heap.Fix(t, i)
+}
+
+func (t *checkTimers) stop(b *Backend) {
+	if b.checking.timer != 0 {
+		heap.Remove(t, b.checking.timer-1)
+	}
+}
+
+// Len implements heap.Interface.
+func (t *checkTimers) Len() int { return len(*t) }
+
+// Less implements heap.Interface.
+func (t *checkTimers) Less(i, j int) bool { return (*t)[i].at < (*t)[j].at }
+
+// Swap implements heap.Interface.
+func (t *checkTimers) Swap(i, j int) {
+	h := *t
+	h[i], h[j] = h[j], h[i]
+	h[i].b.checking.timer, h[j].b.checking.timer = i+1, j+1
+}
+
+// Push implements heap.Interface. set does without it, since it would allocate.
+func (t *checkTimers) Push(x any) { t.set(x.(checkTimer).b, x.(checkTimer).at) }
+
+// Pop implements heap.Interface.
+func (t *checkTimers) Pop() any {
+	last := &(*t)[len(*t)-1]
+	b := last.b
+	b.checking.timer, last.b, *t = 0, nil, (*t)[:len(*t)-1]
+	return b
+}

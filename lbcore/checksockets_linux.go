@@ -1,0 +1,311 @@
+package lbcore
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"os"
+	"slices"
+	"syscall"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/tandem-lb/tandem/lbcore/check"
+	"github.com/tandem-lb/tandem/lbcore/internal/loop"
+)
+
+// maxDirectResponse bounds what the checker itself reads of a response, in bytes.
+const maxDirectResponse = 8 << 10
+
+// directCheck is what the checker keeps of a backend for direct checks.
+type directCheck struct {
+	question *check.Direct // nil: the check is not direct
+	asker    *check.Asker  // what question was made from
+	port     uint16        // likewise
+
+	sent   bool // the request of the check under way
+	brief  bool // it ends with a reset instead of the last packet of the handshake
+	socket checkSocket
+}
+
+// checkSocket is a socket in epoll. Its events have its id, since a child process may keep a closed socket for a moment,
+// while its descriptor is used again.
+type checkSocket struct{ fd, id int32 }
+
+// checkSockets makes the direct checks: those that only connect, and most of those by plain HTTP. It belongs to the
+// checker's goroutine. The methods that the checker calls without a check under way allow a nil receiver.
+type checkSockets struct {
+	checker *checker
+	epoll   int
+	lastID  int32
+	pending map[int32]*Backend // by the id of the socket
+	spare   [2][]checkSocket   // for brief checks by IPv4 and IPv6; at most maxNewChecks of each
+	events  [64]unix.EpollEvent
+
+	// bell is an epoll descriptor that the runtime polls. It has only epoll in it, and only while the checker sleeps:
+	// otherwise each event would wake another thread.
+	bell     *os.File
+	bellFD   int
+	watching bool
+
+	response availableBytes
+}
+
+// openCheckSockets returns nil if the process has no descriptors left. All checks run in goroutines then.
+func openCheckSockets(c *checker) *checkSockets {
+	s := &checkSockets{checker: c, pending: map[int32]*Backend{}}
+	var err error
+	if s.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
+		return nil
+	}
+	if s.bellFD, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
+		loop.Close(s.epoll)
+		return nil
+	}
+	_ = unix.SetNonblock(s.bellFD, true) // otherwise NewFile would not let the runtime poll it
+	s.bell = os.NewFile(uintptr(s.bellFD), "checks")
+	// Only a file that the runtime polls can have a deadline.
+	if s.bell.SetDeadline(time.Time{}) != nil || epollControl(s.bellFD, unix.EPOLL_CTL_ADD, s.epoll, 0, unix.EPOLLONESHOT) != 0 {
+		s.close()
+		return nil
+	}
+	return s
+}
+
+func (s *checkSockets) close() {
+	if s == nil {
+		return
+	}
+	for _, b := range s.pending {
+		s.release(b)
+	}
+	for _, spare := range slices.Concat(s.spare[:]...) {
+		loop.Close(int(spare.fd))
+	}
+	s.bell.Close()
+	loop.Close(s.epoll)
+}
+
+// start begins a check of b, unless it is not direct. It may end at once.
+func (s *checkSockets) start(b *Backend, v *poolView) (direct bool) {
+	if s == nil {
+		return false
+	}
+	d := &b.checking.direct
+	if d.update(b, v); d.question == nil {
+		return false
+	}
+	// An orderly end would wake the app, and leave a socket in TIME_WAIT for a minute: 300,000 for 5,000 backends.
+	d.sent, d.brief = false, d.question.Request == nil && s.checker.many()
+	if errno := s.open(d); errno != 0 {
+		s.checker.finish(b, d.question.NoConnection(errno), s.checker.now()-b.checking.began)
+		return true
+	}
+	s.pending[d.socket.id] = b
+	if errno := loop.ConnectSocket(int(d.socket.fd), d.question.Addr); errno != 0 && errno != unix.EINPROGRESS {
+		s.finish(b, d.question.NoConnection(errno))
+	}
+	return true
+}
+
+// open gives d a socket.
+func (s *checkSockets) open(d *directCheck) syscall.Errno {
+	if spare := s.spareFor(d); d.brief && len(*spare) > 0 {
+		d.socket, *spare = (*spare)[len(*spare)-1], (*spare)[:len(*spare)-1]
+		return 0
+	}
+	fd, errno := loop.Socket(d.question.Addr)
+	if errno != 0 {
+		return errno
+	}
+	if d.brief || d.question.Request != nil {
+		loop.SetInt(fd, unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, 1) // in a client, this holds back the last packet of the handshake
+	}
+	s.lastID++
+	d.socket = checkSocket{int32(fd), s.lastID}
+	if errno = epollControl(s.epoll, unix.EPOLL_CTL_ADD, fd, s.lastID, uint32(loop.Edge)); errno != 0 {
+		loop.Close(fd)
+	}
+	return errno
+}
+
+func (s *checkSockets) spareFor(d *directCheck) *[]checkSocket {
+	if d.question.Addr.Addr().Is6() {
+		return &s.spare[1]
+	}
+	return &s.spare[0]
+}
+
+// update makes the question again if the configuration has changed.
+func (d *directCheck) update(b *Backend, v *poolView) {
+	cfg, port := &v.cfg.Check, uint16(b.checkPort.Load())
+	if d.asker == cfg.prober && d.port == port {
+		return
+	}
+	d.question, d.asker, d.port = nil, cfg.prober, port
+	if cfg.Checker != nil || v.checkTLS != nil || b.socket != "" {
+		return
+	}
+	asker := cfg.prober
+	if port != 0 {
+		asker = asker.At(port)
+	}
+	if q, ok := asker.Direct(b.addr); ok {
+		d.question = &q
+	}
+}
+
+// connected goes on when the handshake has ended, well or not.
+func (s *checkSockets) connected(b *Backend, ev loop.Events) {
+	d, h := &b.checking.direct, &b.checking.health
+	fd, q, errno := int(d.socket.fd), d.question, syscall.Errno(0)
+	if ev&loop.Broken != 0 {
+		errno = loop.SocketError(fd)
+	} else if (!h.up || h.streak > 0) && loop.LocalAddr(fd) == q.Addr {
+		// If no program listens at a port that the kernel gives to clients, a socket may connect to itself. That is too
+		// rare to spend a system call on a backend that has just been well.
+		errno = unix.ECONNREFUSED
+	}
+	switch {
+	case errno != 0 && errno != unix.ECONNRESET && errno != unix.EPIPE: // these two come only after a handshake
+		s.finish(b, q.NoConnection(errno))
+	case q.Request == nil:
+		s.finish(b, nil)
+	case errno != 0:
+		s.finish(b, q.NoResponse(errno))
+	default:
+		d.sent = true
+		if n, errno := loop.Write(fd, q.Request); errno != 0 {
+			s.finish(b, q.NoResponse(errno))
+		} else if n < len(q.Request) {
+			s.finish(b, q.NoResponse(io.ErrShortWrite))
+		}
+	}
+}
+
+// poll goes on with the checks whose sockets are ready.
+func (s *checkSockets) poll() {
+	if s == nil {
+		return
+	}
+	for n := len(s.events); n == len(s.events) && len(s.pending) > 0; {
+		n = epollReady(s.epoll, s.events[:])
+		for _, ev := range s.events[:n] {
+			switch b := s.pending[ev.Fd]; {
+			case b == nil:
+			case !b.checking.direct.sent:
+				s.connected(b, loop.Events(ev.Events))
+			case loop.Events(ev.Events) != loop.Writable:
+				s.read(b)
+			}
+		}
+	}
+}
+
+// read judges a response that has come whole. For one that is long, or comes in pieces, a goroutine begins again.
+func (s *checkSockets) read(b *Backend) {
+	d, r := &b.checking.direct, &s.response
+	fd, q := int(d.socket.fd), d.question
+	*r = availableBytes{fd: fd, got: r.got[:0]}
+	switch err := q.ReadResponse(context.Background(), r); {
+	case !r.short:
+		s.finish(b, err)
+	case len(r.got) > 0:
+		delete(s.pending, d.socket.id)
+		_ = epollControl(s.epoll, unix.EPOLL_CTL_DEL, fd, 0, 0) // if it stays, poll ignores it
+		got := bytes.Clone(r.got)
+		s.checker.inGoroutine(b, func(ctx context.Context) error {
+			f := os.NewFile(uintptr(fd), "check")
+			defer f.Close()
+			defer context.AfterFunc(ctx, func() { _ = f.SetDeadline(time.Unix(1, 0)) })()
+			return q.ReadResponse(ctx, io.MultiReader(bytes.NewReader(got), f))
+		})
+	}
+}
+
+// availableBytes reads what a socket has now, and keeps a copy.
+type availableBytes struct {
+	fd    int
+	got   []byte
+	short bool // more was wanted
+}
+
+// Read implements io.Reader.
+func (r *availableBytes) Read(p []byte) (int, error) {
+	n, errno := 0, unix.EAGAIN
+	if len(r.got) < maxDirectResponse {
+		n, errno = loop.Receive(r.fd, p)
+	}
+	switch {
+	case errno != 0:
+		r.short = r.short || errno == unix.EAGAIN
+		return 0, errno
+	case n == 0:
+		return 0, io.EOF
+	}
+	r.got = append(r.got, p[:n]...)
+	return n, nil
+}
+
+// timeOut ends the check of b, whose time is over.
+func (s *checkSockets) timeOut(b *Backend) {
+	if d, cause := &b.checking.direct, b.checking.cfg.errTimeout; d.sent {
+		s.finish(b, d.question.NoResponse(cause))
+	} else {
+		s.finish(b, d.question.NoConnection(cause))
+	}
+}
+
+func (s *checkSockets) finish(b *Backend, err error) {
+	took := s.checker.now() - b.checking.began
+	s.release(b)
+	s.checker.finish(b, err, took)
+}
+
+// release ends the connection of the check under way. The socket of a brief check is used again, since making and closing
+// one costs as much as the handshake.
+func (s *checkSockets) release(b *Backend) {
+	d := &b.checking.direct
+	delete(s.pending, d.socket.id)
+	if spare := s.spareFor(d); d.brief && loop.Disconnect(int(d.socket.fd)) == 0 && len(*spare) < maxNewChecks {
+		*spare = append(*spare, d.socket)
+		return
+	}
+	loop.Close(int(d.socket.fd))
+}
+
+// watch makes the next event of a socket wake the checker.
+func (s *checkSockets) watch() {
+	if s == nil || s.watching || len(s.pending) == 0 {
+		return
+	}
+	raw, err := s.bell.SyscallConn()
+	if err != nil || epollControl(s.bellFD, unix.EPOLL_CTL_MOD, s.epoll, 0, unix.EPOLLIN|unix.EPOLLONESHOT) != 0 {
+		return // each check has a timer, which wakes the checker too
+	}
+	s.watching = true
+	s.checker.group.Go(func() {
+		_ = raw.Read(func(fd uintptr) bool { // it fails when the checker has ended
+			var one [1]unix.EpollEvent
+			return epollReady(int(fd), one[:]) > 0
+		})
+		s.checker.post(func() { s.watching = false })
+	})
+}
+
+func epollControl(epoll, op, fd int, id int32, events uint32) syscall.Errno {
+	ev := unix.EpollEvent{Events: events, Fd: id}
+	_, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_CTL, uintptr(epoll), uintptr(op), uintptr(fd), uintptr(unsafe.Pointer(&ev)), 0, 0)
+	return errno
+}
+
+// epollReady takes the events that are there, without waiting.
+func epollReady(epoll int, events []unix.EpollEvent) int {
+	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(epoll), uintptr(unsafe.Pointer(&events[0])), uintptr(len(events)), 0, 0, 0)
+	if errno != 0 {
+		return 0
+	}
+	return int(n)
+}

@@ -1,0 +1,54 @@
+package lbcore
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/tandem-lb/tandem/lbcore/internal/http1"
+	"github.com/tandem-lb/tandem/lbcore/route"
+)
+
+// newAttachFilter adds the entries that a rule names (route.Rule.Filters) to those that fit.
+func newAttachFilter(v *frontendView, rule *ruleAction) filter {
+	if rule == nil || len(rule.Filters) == 0 {
+		return nil
+	}
+	var set uint64
+	for _, name := range rule.Filters {
+		i := slices.IndexFunc(v.cfg.Filters, func(f route.Filter) bool { return f.Name == name })
+		if i < 0 { // its protection is missing
+			return filterFunc(func(x *exchange) step { return x.reject(503, "no_filter") })
+		}
+		set |= 1 << i
+	}
+	return filterFunc(func(x *exchange) step {
+		x.fitting |= set
+		return proceed
+	})
+}
+
+// newURLRedirect applies route.Rule.URLRedirects. It comes before passwords, so that none is asked for in plain text.
+func newURLRedirect(_ *frontendView, rule *ruleAction) filter {
+	if rule == nil || len(rule.URLRedirects) == 0 {
+		return nil
+	}
+	redirector := route.NewRedirector(rule.URLRedirects)
+	return filterFunc(func(x *exchange) step {
+		r := x.routeRequest()
+		if len(r.Host) == 0 {
+			return x.badRequest("no_host")
+		}
+		url := x.w.target[:0]
+		if p := x.req.Get("x-forwarded-proto"); (string(p) == "http" || string(p) == "https") && x.view.forwarded.trusts(netip.AddrFrom16(x.c.peer).Unmap()) {
+			url = append(url, p...)
+		} else {
+			url = append(url, x.c.via.proto...)
+		}
+		x.w.target = append(append(append(append(url, "://"...), r.Host...), r.Path...), r.Query...)
+		status, location := redirector.Redirect(r.Method, x.w.target)
+		if status == 0 {
+			return proceed
+		}
+		return x.reply(http1.LocalReply{Status: status, Location: location})
+	})
+}

@@ -1,0 +1,72 @@
+package lbcore
+
+import (
+	"bytes"
+	"encoding/base64"
+	"net/netip"
+	"runtime"
+
+	"github.com/tandem-lb/tandem/lbcore/password"
+)
+
+// newPasswordChecker returns the checker that all loops share. It gets a quarter of the processors, and at most
+// four, since a comparison may need much memory.
+func newPasswordChecker() *password.Checker {
+	processors := min(runtime.GOMAXPROCS(0), runtime.NumCPU()+1) // GOMAXPROCS may be far more than there are
+	return password.NewChecker(min(float64(processors)/4, 4))
+}
+
+// credentials reads a field Authorization (RFC 7617, 2). The results are valid until the next call.
+func (w *worker) credentials(field []byte) (name, word []byte, ok bool) {
+	scheme, rest, _ := bytes.Cut(field, []byte(" "))
+	if !bytes.EqualFold(scheme, []byte("basic")) {
+		return nil, nil, false
+	}
+	var err error
+	w.decoded, err = base64.StdEncoding.AppendDecode(w.decoded[:0], bytes.TrimSpace(rest))
+	name, word, ok = bytes.Cut(w.decoded, []byte(":"))
+	return name, word, ok && err == nil
+}
+
+// authFilter requires the name and password of a user: see Auth. A comparison takes as long as thousands of
+// requests, so the filter suspends a request whose password is not remembered.
+type authFilter struct{ *userList }
+
+func newAuthFilter(_ *frontendView, rule *ruleAction) filter {
+	if rule == nil || rule.auth == nil {
+		return nil
+	}
+	return authFilter{rule.auth}
+}
+
+func (f authFilter) onRequest(x *exchange) step {
+	w := x.w
+	name, word, ok := w.credentials(x.req.Get("authorization"))
+	if !ok {
+		return f.unauthorized(x, "no_password")
+	}
+	if w.passwords.Remembered(f.users, name, word) {
+		return proceed
+	}
+	source, t := x.view.forwarded.source(netip.AddrFrom16(x.c.peer).Unmap(), &x.req), x.ticket()
+	w.passwords.Start(f.users, source, string(name), string(word), func(v password.Verdict) {
+		w.Post(func() { t.resume(func(x *exchange) step { return f.applyVerdict(x, v) }) })
+	})
+	return suspend
+}
+
+func (f authFilter) applyVerdict(x *exchange, v password.Verdict) step {
+	switch v {
+	case password.Right:
+		return proceed
+	case password.Busy:
+		x.reject(503, "many_passwords")
+		return x.retryAfter(1)
+	}
+	return f.unauthorized(x, "wrong_password")
+}
+
+func (f authFilter) unauthorized(x *exchange, reason string) step {
+	x.responseEdits = f.challenge
+	return x.reject(401, reason)
+}

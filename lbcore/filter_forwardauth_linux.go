@@ -1,0 +1,80 @@
+package lbcore
+
+import (
+	"math/bits"
+	"net/netip"
+	"net/textproto"
+)
+
+// newForwardAuthFilter asks the sign-in service of each entry that fits, one after the other.
+func newForwardAuthFilter(v *frontendView, _ *ruleAction) filter {
+	if v.table == nil || v.table.signIns == 0 {
+		return nil
+	}
+	return filterFunc((*exchange).askSignIn)
+}
+
+func (x *exchange) askSignIn() step {
+	open := x.fitting & x.view.table.signIns &^ x.signedIn
+	if open == 0 {
+		return proceed
+	}
+	i := bits.TrailingZeros64(open)
+	x.signedIn |= 1 << i
+	a := x.view.table.entries[i].signIn
+	if a.pool == nil {
+		return x.reject(503, "sign_in_failed")
+	}
+	if a.running.Add(1) > maxSignIns {
+		a.running.Add(-1)
+		x.reject(503, "many_sign_ins")
+		return x.retryAfter(1)
+	}
+	w, host, header, t := x.w, string(x.req.Host), x.signInHeader(a), x.ticket()
+	go func() {
+		result, err := a.ask(host, header)
+		a.running.Add(-1)
+		w.Post(func() { t.resume(func(x *exchange) step { return x.applySignIn(result, err) }) })
+	}()
+	return suspend
+}
+
+func (x *exchange) applySignIn(r signInResult, err error) step {
+	if err != nil {
+		return x.reject(503, "sign_in_failed")
+	}
+	x.signInResponse = mergedFields(false, x.signInResponse, r.response)
+	if r.refusal != nil {
+		x.rec.setTermination(byProxy, inRequest, "sign_in_refused")
+		return x.reply(*r.refusal)
+	}
+	x.signInRequest = mergedFields(true, x.signInRequest, r.request)
+	return x.repeatFilter()
+}
+
+// signInHeader returns the headers that describe the request to the service.
+func (x *exchange) signInHeader(a *forwardAuth) textproto.MIMEHeader {
+	r, h := &x.req, textproto.MIMEHeader{}
+	for i := range r.NumFields() {
+		if name, value := r.Field(i); !a.withholds(string(name)) {
+			h.Add(string(name), string(value))
+		}
+	}
+	dropHopByHop(h)
+	proto, target := string(x.c.via.proto), string(r.Target)
+	if p := string(r.Get("x-forwarded-proto")); (p == "http" || p == "https") && x.view.forwarded.trusts(netip.AddrFrom16(x.c.peer).Unmap()) {
+		proto = p
+	}
+	if target[0] == '?' {
+		target = "/" + target
+	}
+	h.Set("X-Forwarded-Method", string(r.Method))
+	h.Set("X-Forwarded-Proto", proto)
+	h.Set("X-Forwarded-Host", string(r.Host))
+	h.Set("X-Forwarded-Uri", target)
+	h.Set("X-Forwarded-For", x.source.String())
+	h.Set("X-Real-Ip", x.source.String())
+	h.Set("X-Original-Method", string(r.Method))
+	h.Set("X-Original-Url", proto+"://"+string(r.Host)+target)
+	return h
+}

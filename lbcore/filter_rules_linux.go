@@ -1,0 +1,134 @@
+package lbcore
+
+import (
+	"bytes"
+	"cmp"
+
+	"github.com/tandem-lb/tandem/lbcore/internal/http1"
+	"github.com/tandem-lb/tandem/lbcore/route"
+)
+
+// newRouter finds the first rule that matches. The request goes on with that rule's filters, pool and headers.
+func newRouter(v *frontendView) filter {
+	if v.rules == nil {
+		return nil
+	}
+	return filterFunc((*exchange).matchRule)
+}
+
+func (x *exchange) matchRule() step {
+	rules, r := x.view.rules, x.routeRequest()
+	i, ok := rules.table.Match(&r, &x.w.routing)
+	switch {
+	case !ok:
+		return x.badRequest("ambiguous_path")
+	case i < 0 && x.view.cfg.Pool == "":
+		return x.noRule()
+	case i < 0:
+		return proceed
+	}
+	rule := &rules.actions[i]
+	(*rule.count)[x.w.slot].requests.Add(1)
+	x.rule, x.responseEdits, x.filters = rule, rule.responseEdits, &rule.filters
+	if rule.Pool != "" {
+		x.targetPool = rule.pool
+	}
+	return proceed
+}
+
+// restoreMatch refills worker.routing, which redirects and rewrites read, after other requests have used it.
+func (x *exchange) restoreMatch() {
+	if x.rule != nil {
+		r := x.routeRequest()
+		x.view.rules.table.Match(&r, &x.w.routing)
+	}
+}
+
+func (x *exchange) routeRequest() route.Request {
+	r := route.Request{Method: x.req.Method, Host: x.req.Host, Path: x.req.Path(), Fields: &x.req, Source: x.source}
+	if i := bytes.IndexByte(x.req.Target, '?'); i >= 0 {
+		r.Query = x.req.Target[i:]
+	}
+	return r
+}
+
+func (x *exchange) badRequest(reason string) step {
+	x.c.count().badRequest.Add(1)
+	return x.reject(400, reason)
+}
+
+func (x *exchange) noRule() step {
+	x.c.count().noRule.Add(1)
+	x.rec.setTermination(byLocalReply, inRequest, "no_rule")
+	return x.reply(x.errorPage(404))
+}
+
+// newBodyLimitFilter narrows the limit of the body. The head was parsed with the widest limit of all rules.
+func newBodyLimitFilter(v *frontendView, rule *ruleAction) filter {
+	maximum := v.cfg.Limits.Body
+	if rule != nil {
+		maximum = cmp.Or(rule.BodyLimit, maximum)
+	}
+	if maximum == v.limits.Body {
+		return nil
+	}
+	return filterFunc(func(x *exchange) step {
+		x.toBackend.body.Reset(x.req.Body, maximum, false)
+		if x.req.Body.Kind != http1.Length || x.req.Body.Length <= maximum {
+			return proceed
+		}
+		x.c.count().refuse(413)
+		return x.reject(413, "body-too-large")
+	})
+}
+
+// newRuleReply responds for a rule that has a fixed response, or no pool to send the request to.
+func newRuleReply(v *frontendView, rule *ruleAction) filter {
+	switch {
+	case rule == nil || rule.Redirect != "":
+	case rule.Status != 0 && rule.Body == "":
+		return filterFunc(func(x *exchange) step { return x.reply(x.errorPage(rule.Status)) })
+	case rule.Status != 0:
+		a := http1.LocalReply{Status: rule.Status, Type: cmp.Or(rule.ContentType, "text/plain; charset=utf-8"), Body: []byte(rule.Body)}
+		return filterFunc(func(x *exchange) step { return x.reply(a) })
+	case rule.Pool == "" && len(rule.Split) == 0 && v.cfg.Pool == "":
+		return filterFunc((*exchange).noRule)
+	}
+	return nil
+}
+
+// newRewriteFilter rewrites the path.
+func newRewriteFilter(v *frontendView, rule *ruleAction) filter {
+	if rule == nil || !v.rules.table.Rewrites(rule.index) {
+		return nil
+	}
+	return filterFunc(func(x *exchange) step {
+		w, r := x.w, x.routeRequest()
+		if r.Path[0] != '/' {
+			return proceed
+		}
+		path, ok := v.rules.table.AppendPath(w.target[:0], rule.index, &r, &w.routing)
+		if !ok {
+			return x.badRequest("ambiguous_path")
+		}
+		w.target = append(path, r.Query...)
+		x.target = w.target
+		return proceed
+	})
+}
+
+// newMaxForwardsFilter responds if the proxy is the last recipient that the request may reach (RFC 9110, 7.6.2).
+func newMaxForwardsFilter(*frontendView, *ruleAction) filter { return maxForwardsFilter{} }
+
+type maxForwardsFilter struct{}
+
+func (maxForwardsFilter) onRequest(x *exchange) step {
+	if x.req.MaxForwards() != 0 {
+		return proceed
+	}
+	x.rec.setTermination(byLocalReply, inRequest, "max_forwards")
+	if string(x.req.Method) == "TRACE" {
+		return x.reply(x.errorPage(501))
+	}
+	return x.reply(http1.LocalReply{Status: 200})
+}

@@ -1,0 +1,121 @@
+package lbcore
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/internal/limit"
+)
+
+// checkSource checks the source of a connection before anything from the client itself is read. It returns false
+// if it has ended the connection. A plain HTTP connection is refused with a response to its first request.
+func (c *client) checkSource(v *frontendView) bool {
+	if v.limiter == nil {
+		return true
+	}
+	r := c.admit(v)
+	if r == notRefused {
+		return true
+	}
+	if v.cfg.Mode == ModeHTTP && v.tls == nil {
+		c.refused = r
+		return true
+	}
+	x := c.w.newExchange(c)
+	c.x = x
+	x.setView(v)
+	x.raw, x.rec.captured = true, true
+	x.refuseSource(r)
+	x.refuseRaw()
+	return false
+}
+
+// admit decides whether to accept a connection, and counts it.
+func (c *client) admit(v *frontendView) refusal {
+	g, a := v.limiter, netip.AddrFrom16(c.peer).Unmap()
+	switch tcp := v.cfg.Mode == ModeTCP; {
+	case !tcp && v.forwarded.trusts(a):
+		return notRefused // the source of each request is checked later
+	case !g.allows(a):
+		return sourceDenied
+	case g.maxConn > 0 && !c.f.conns.Enter(limit.KeyOf(c.peer, g.prefix6, uint32(g.prefix6)), g.maxConn):
+		return sourceConns
+	case g.maxConn > 0:
+		c.countedBits = uint8(g.prefix6)
+		fallthrough
+	default:
+		if tcp && g.rate.On() && g.take(a, g.rate, 0, c.w.clock()) > 0 {
+			return sourceRate
+		}
+	}
+	return notRefused
+}
+
+// take counts one request or connection of the source a. If that is too many, wait is the time until the next one is
+// allowed.
+func (g *sourceLimiter) take(a netip.Addr, r limit.Rate, of uint32, now time.Duration) (wait time.Duration) {
+	return g.buckets.Take(limit.KeyOf(a.As16(), g.prefix6, of), r, now)
+}
+
+// newSourceFilter finds the source of each request, and applies the frontend's SourceLimits to it.
+func newSourceFilter(v *frontendView) filter {
+	g := v.limiter
+	if g == nil {
+		return nil
+	}
+	return filterFunc(func(x *exchange) step {
+		c := x.c
+		if c.refused != notRefused {
+			x.wantsKeepAlive = false
+			return x.refuseSource(c.refused)
+		}
+		x.source = v.forwarded.source(netip.AddrFrom16(c.peer).Unmap(), &x.req)
+		switch {
+		case !g.allows(x.source):
+			return x.refuseSource(sourceDenied)
+		case g.rate.On():
+			return x.limitRate(g.rate, 0)
+		}
+		return proceed
+	})
+}
+
+// newRuleRateFilter limits how often each source may send requests that match the rule.
+func newRuleRateFilter(_ *frontendView, rule *ruleAction) filter {
+	if rule == nil || !rule.rate.On() {
+		return nil
+	}
+	return filterFunc(func(x *exchange) step {
+		s := x.limitRate(rule.rate, rule.rateID)
+		if s == respond {
+			(*rule.count)[x.w.slot].limited.Add(1)
+		}
+		return s
+	})
+}
+
+// limitRate counts the request of x.source, and refuses it if it exceeds the rate.
+func (x *exchange) limitRate(r limit.Rate, of uint32) step {
+	wait := x.view.limiter.take(x.source, r, of, x.w.clock())
+	if wait == 0 {
+		return proceed
+	}
+	x.refuseSource(sourceRate)
+	return x.retryAfter(int((wait + time.Second - 1) / time.Second))
+}
+
+func (x *exchange) refuseSource(r refusal) step {
+	x.c.count().refused[r].Add(1)
+	return x.reject(r.status(), r.reason())
+}
+
+// refuseWithoutRequest refuses a client without waiting for its request.
+func (c *client) refuseWithoutRequest() {
+	if c.x == nil {
+		c.x = c.w.newExchange(c)
+	}
+	c.x.setView(c.f.view.Load())
+	c.phase = phaseBusy
+	c.x.refuseSource(c.refused)
+	c.x.sendLocalReply()
+}

@@ -1,0 +1,60 @@
+package lbcore
+
+import "bytes"
+
+// stickyFilter prefers the backend that the request's cookie names, and sets the cookie: see StickyConfig. Pools are
+// reloaded apart from frontends, so it is in every chain and reads the pool's current settings.
+type stickyFilter struct{}
+
+func newStickyFilter(*frontendView, *ruleAction) filter { return stickyFilter{} }
+
+func (stickyFilter) onRequest(x *exchange) step {
+	if x.targetPool == nil {
+		return proceed
+	}
+	pool := x.targetPool.view.Load()
+	if pool.sticky == nil {
+		return proceed
+	}
+	n := &pool.slots[x.w.slot].sticky
+	counter := &n.absent
+	for i := range x.req.NumFields() {
+		name, value := x.req.Field(i)
+		if !bytes.EqualFold(name, []byte("cookie")) {
+			continue
+		}
+		b, present := pool.sticky.find(value)
+		if b != nil {
+			x.preferred, counter = b, &n.kept
+			break
+		}
+		if present {
+			counter = &n.lost
+		}
+	}
+	counter.Add(1)
+	return proceed
+}
+
+// onResponse adds Set-Cookie, unless the client has the right cookie already.
+func (stickyFilter) onResponse(x *exchange, lines []byte) []byte {
+	v, b := x.pool.sticky, x.up.b
+	if v == nil || b == x.preferred {
+		return lines
+	}
+	if x.preferred != nil && len(x.tried) == 0 && v.has(x.preferred) {
+		return lines // the client's own backend was only full
+	}
+	t := b.sticky.Load()
+	if t == nil || t.cfg != x.pool.cfg.Sticky {
+		return lines // the backend is leaving, or a reload is under way
+	}
+	line := t.plain
+	if &x.c.via.proto[0] == &protoHTTPS[0] {
+		line = t.secure
+	}
+	if x.resp.Private() {
+		line = line[:len(line)-len(privateLine)]
+	}
+	return append(lines, line...)
+}

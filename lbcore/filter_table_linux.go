@@ -1,0 +1,138 @@
+package lbcore
+
+import (
+	"math/bits"
+	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/internal/http1"
+)
+
+// This file applies the entries of FrontendConfig.Filters.
+
+// tableState is what a request remembers of them.
+type tableState struct {
+	fitting  uint64 // the entries that fit
+	verified uint64 // those whose password has been looked at
+	signedIn uint64 // those whose sign-in service has been asked
+
+	signInRequest, signInResponse *http1.Fields // from these services
+}
+
+// newTableMatcher finds the entries that fit. It runs before the router, which leaves its match in worker.routing.
+func newTableMatcher(v *frontendView) filter {
+	if v.table == nil {
+		return nil
+	}
+	return filterFunc(func(x *exchange) step {
+		r, ok := x.routeRequest(), false
+		if x.fitting, ok = v.table.conditions.Match(&r, &x.w.routing); !ok {
+			return x.badRequest("ambiguous_path")
+		}
+		return proceed
+	})
+}
+
+// newTableSourceFilter applies the networks of all entries, and then their rates.
+func newTableSourceFilter(v *frontendView, _ *ruleAction) filter {
+	if v.table == nil {
+		return nil
+	}
+	return filterFunc((*exchange).limitByTable)
+}
+
+func (x *exchange) limitByTable() step {
+	for e := range x.view.table.each(x.fitting) {
+		if e.deny.Contains(x.source) || !e.allow.Empty() && !e.allow.Contains(x.source) {
+			return x.refuseSource(sourceDenied)
+		}
+	}
+	for e := range x.view.table.each(x.fitting) {
+		if e.rate.On() && x.limitRate(e.rate, e.rateID) == respond {
+			return respond
+		}
+	}
+	return proceed
+}
+
+// newTableAuthFilter demands the password of each entry.
+func newTableAuthFilter(v *frontendView, _ *ruleAction) filter {
+	if v.table == nil || v.table.passwords == 0 {
+		return nil
+	}
+	return filterFunc((*exchange).verifyTablePassword)
+}
+
+func (x *exchange) verifyTablePassword() step {
+	open := x.fitting & x.view.table.passwords &^ x.verified
+	if open == 0 {
+		return proceed
+	}
+	i := bits.TrailingZeros64(open)
+	x.verified |= 1 << i
+	x.repeatFilter() // for the next entry, also after a suspension
+	return authFilter{x.view.table.entries[i].auth}.onRequest(x)
+}
+
+// serverTimeout returns how long the backend may be silent.
+func (x *exchange) serverTimeout() time.Duration {
+	d := x.pool.cfg.Timeouts.Server
+	if x.fitting == 0 {
+		return d
+	}
+	for e := range x.view.table.each(x.fitting) {
+		if e.ServerTimeout != 0 {
+			d = e.ServerTimeout
+		}
+	}
+	return d
+}
+
+// requestChanges returns the changes of the request's headers: those of its rule, of each entry, and of the
+// sign-in services. The result is valid until the loop calls this or responseChanges again.
+func (x *exchange) requestChanges() *http1.Fields {
+	var own *http1.Fields
+	if x.rule != nil {
+		own = x.rule.requestEdits
+	}
+	t := x.view.table
+	if t == nil {
+		return own
+	}
+	f, fwd := &x.w.changes, &x.view.forwarded
+	for _, name := range [...]string{fwd.addrField, fwd.idField, fwd.hostField} {
+		x.req.Drop(name) // so that no substitution brings the client's value back
+	}
+	f.Reset(true)
+	f.Merge(t.identity)
+	f.Merge(own)
+	for e := range t.each(x.fitting) {
+		f.Merge(e.request.fields)
+		x.setFormatted(f, e.request.formatted, true)
+		for i := range e.request.substitutions {
+			x.req.Substitute(f, &e.request.substitutions[i])
+		}
+	}
+	f.Merge(x.signInRequest)
+	return f
+}
+
+// responseChanges is requestChanges for the backend's response p, or for a local reply if p is nil.
+func (x *exchange) responseChanges(p *http1.Response) *http1.Fields {
+	if x.fitting == 0 {
+		return x.responseEdits
+	}
+	f := &x.w.changes
+	f.Reset(false)
+	f.Merge(x.responseEdits)
+	f.Merge(x.signInResponse)
+	for e := range x.view.table.each(x.fitting) {
+		f.Merge(e.response.fields)
+		if p != nil {
+			x.setFormatted(f, e.response.formatted, false)
+		}
+		for i := 0; p != nil && i < len(e.response.substitutions); i++ {
+			p.Substitute(f, &e.response.substitutions[i])
+		}
+	}
+	return f
+}

@@ -1,0 +1,151 @@
+package lbcore
+
+import (
+	"fmt"
+	"iter"
+	"math/bits"
+	"slices"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/logformat"
+	"github.com/tandem-lb/tandem/lbcore/internal/http1"
+	"github.com/tandem-lb/tandem/lbcore/internal/limit"
+	"github.com/tandem-lb/tandem/lbcore/route"
+)
+
+// filterTable has FrontendConfig.Filters in the form that requests need. It is immutable. A set of its entries is a
+// uint64, in which bit i stands for entry i.
+type filterTable struct {
+	conditions *route.Filters
+	entries    []filterEntry
+
+	passwords, signIns, uncompressed uint64        // the entries that demand these
+	byPool, requiring                uint64        // those with Pools, and with RequireBackends
+	identity                         *http1.Fields // removes the headers that only a sign-in service may set
+}
+
+type filterEntry struct {
+	*route.Filter
+	allow, deny       route.Networks
+	rate              limit.Rate
+	rateID            uint32
+	auth              *userList    // nil: no password
+	signIn            *forwardAuth // nil: no sign-in service
+	request, response headerChanges
+	requiredPools     []*Pool // one for each of RequireBackends; nil where there is no such pool
+}
+
+// headerChanges is what an entry does to one head.
+type headerChanges struct {
+	fields        *http1.Fields
+	formatted     []formattedHeader
+	substitutions []http1.Substitution
+}
+
+func newHeaderChanges(e http1.Edit, edits []route.HeaderEdit, requests bool) (c headerChanges, err error) {
+	for _, s := range edits {
+		c.substitutions = append(c.substitutions, http1.Substitution{Name: strings.ToLower(s.Name), Pattern: s.Regexp(), Replacement: []byte(s.Replacement)})
+	}
+	c.fields, err = http1.NewEdit(e, requests)
+	return c, err
+}
+
+// newFilterTable returns nil if there are no filters. The rates have no IDs yet.
+func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, error) {
+	if len(c.Filters) == 0 {
+		return nil, nil
+	}
+	conditions, err := route.CompileFilters(c.Filters)
+	if err != nil {
+		return nil, err
+	}
+	t := &filterTable{conditions: conditions, identity: new(http1.Fields)}
+	users := map[string]*userList{}
+	for i, f := range c.Filters {
+		e := filterEntry{Filter: &f, allow: route.NewNetworks(f.Allow), deny: route.NewNetworks(f.Deny), rate: limit.NewRate(f.Rate)}
+		if e.request, err = newHeaderChanges(http1.Edit{Set: f.SetRequest, Add: f.AddRequest, Remove: f.RemoveRequest}, f.EditRequest, true); err != nil {
+			return nil, fmt.Errorf("filter %q: %w", f.Name, err)
+		}
+		if e.response, err = newHeaderChanges(http1.Edit{Set: f.SetResponse, Add: f.AddResponse, Remove: f.RemoveResponse}, f.EditResponse, false); err != nil {
+			return nil, fmt.Errorf("filter %q: %w", f.Name, err)
+		}
+		e.request.formatted = newFormattedHeaders(f.FormatRequest, logformat.InRequest)
+		e.response.formatted = newFormattedHeaders(f.FormatResponse, logformat.InResponse)
+		if len(f.Pools) > 0 {
+			t.byPool |= 1 << i
+		}
+		for _, r := range f.RequireBackends {
+			e.requiredPools = append(e.requiredPools, pools[r.Pool])
+			t.requiring |= 1 << i
+		}
+		if f.Auth != "" {
+			k := slices.IndexFunc(c.Auth, func(a Auth) bool { return a.Name == f.Auth })
+			if k < 0 {
+				return nil, fmt.Errorf("filter %q: there is no user list %q", f.Name, f.Auth)
+			}
+			if users[f.Auth] == nil {
+				users[f.Auth], _ = newUserList(&c.Auth[k]) // checkAuth reports its errors
+			}
+			e.auth = users[f.Auth]
+			t.passwords |= 1 << i
+		}
+		if a := f.ForwardAuth; a != nil {
+			remove, err := http1.NewEdit(http1.Edit{Remove: slices.DeleteFunc(slices.Clone(a.Headers), isCredential)}, true)
+			if err != nil {
+				return nil, fmt.Errorf("filter %q: %w", f.Name, err)
+			}
+			if !f.Attached { // which must not touch the requests of other rules
+				t.identity.Merge(remove)
+			}
+			e.signIn = &forwardAuth{ForwardAuth: a, pool: pools[a.Pool]}
+			t.signIns |= 1 << i
+		}
+		if f.NoCompression {
+			t.uncompressed |= 1 << i
+		}
+		t.entries = append(t.entries, e)
+	}
+	return t, nil
+}
+
+// newFilters makes the filters of a view. An entry with the name of one in was goes on with its counts.
+func (f *frontend) newFilters(c *FrontendConfig, pools map[string]*Pool, was *filterTable) *filterTable {
+	t, err := newFilterTable(c, pools)
+	if err != nil {
+		panic(err) // it was checked
+	}
+	for e := range t.each(allFilters) {
+		for old := range was.each(allFilters) {
+			if old.Name == e.Name {
+				e.rateID = old.rateID
+			}
+		}
+		if e.rateID == 0 {
+			f.lastRateID++
+			e.rateID = f.lastRateID
+		}
+	}
+	return t
+}
+
+const allFilters = ^uint64(0)
+
+// each yields the entries of a set, in order. t may be nil.
+func (t *filterTable) each(set uint64) iter.Seq[*filterEntry] {
+	return func(yield func(*filterEntry) bool) {
+		for rest := set; t != nil && rest != 0; rest &= rest - 1 {
+			if i := bits.TrailingZeros64(rest); i >= len(t.entries) || !yield(&t.entries[i]) {
+				return
+			}
+		}
+	}
+}
+
+func (c *FrontendConfig) checkFilters(bad func(string, ...any)) {
+	if len(c.Filters) > 0 && (c.Mode == ModeTCP || c.RedirectHTTPS != 0) {
+		bad("filters cannot be used with mode \"tcp\" or with a redirect to HTTPS")
+	}
+	if _, err := newFilterTable(c, nil); err != nil {
+		bad("%v", err)
+	}
+}

@@ -1,0 +1,344 @@
+package lbcore
+
+import (
+	"errors"
+	"slices"
+	"syscall"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/sys/unix"
+
+	"github.com/tandem-lb/tandem/lbcore/internal/h2"
+)
+
+// Limits of a connection to a backend. Its window is as large as those of all its streams together. So a client
+// that does not take its response blocks no other response.
+const (
+	h2UpstreamStreams      = 100
+	h2UpstreamStreamWindow = 128 << 10 // bytes that a backend may send before the client has taken them
+	h2UpstreamWindow       = h2UpstreamStreams * h2UpstreamStreamWindow
+	h2UpstreamHeaderList   = 64 << 10
+)
+
+var errNoHTTP2 = errors.New("does not speak HTTP/2")
+
+// h2UpstreamConn is HTTP/2 on a connection to a backend. Each of its streams is an upstream of its own, whose bytes
+// are HTTP/1.1: see internal/h2.
+type h2UpstreamConn struct {
+	u                   *upstream // the connection
+	conn                *h2.Conn
+	in                  []byte // received but not yet used: part of a frame
+	streams             map[*upstream]struct{}
+	pumping             bool
+	queued              bool
+	retired             bool // takes no more streams
+	upstreamWriteClosed bool // the backend reads no more, but responses may still come
+	errno               syscall.Errno
+	dead                bool // the connection has ended with errno
+}
+
+// h2UpstreamStream carries the bytes of an upstream that is a stream of an HTTP/2 connection.
+type h2UpstreamStream struct {
+	conn *h2UpstreamConn
+	s    *h2.Stream
+}
+
+// startHTTP2 turns a new connection into one with streams. Its exchange gets the first stream.
+func (u *upstream) startHTTP2() {
+	x := u.x
+	t := &h2UpstreamConn{u: u, streams: make(map[*upstream]struct{})}
+	t.conn = h2.New(h2.Config{
+		TLS: u.tls != nil, StreamWindow: h2UpstreamStreamWindow, ConnWindow: h2UpstreamWindow, HeaderList: h2UpstreamHeaderList,
+	})
+	u.h2, u.x, x.up = t, nil, nil
+	u.unlink()
+	u.w.Wheel.Stop(&u.timer)
+	u.setUserTimeout(x.pool.cfg.Timeouts.Server)
+	conns := &u.slot().conns
+	conns.h2 = append(conns.h2, t)
+	v := t.open()
+	v.reserved, u.reserved = u.reserved, false
+	x.attach(v)
+	if x.connAuth {
+		v.makePrivate(x.c.conn())
+	}
+	t.wake()
+}
+
+// openStream returns a new stream on an existing connection to b, or nil.
+func (w *worker) openStream(b *Backend, secure bool) *upstream {
+	for _, t := range b.slots[w.slot].conns.h2 {
+		if (t.u.tls != nil) != secure { // made before a reload
+			continue
+		}
+		if v := t.open(); v != nil {
+			v.reused = true
+			return v
+		}
+	}
+	return nil
+}
+
+// open returns a new stream, or nil.
+func (t *h2UpstreamConn) open() *upstream {
+	if t.dead || t.retired || t.conn.Streams() >= h2UpstreamStreams {
+		return nil
+	}
+	s := t.conn.Open()
+	if s == nil {
+		return nil
+	}
+	v := &upstream{w: t.u.w, b: t.u.b, writable: true, stream: &h2UpstreamStream{t, s}}
+	s.Owner = v
+	t.streams[v] = struct{}{}
+	t.u.w.Wheel.Stop(&t.u.timer)
+	return v
+}
+
+// pump sends, reads and sends.
+func (t *h2UpstreamConn) pump() {
+	t.pumping, t.queued = true, false
+	t.flush()
+	more := t.read() // before the streams that wait fill Out again: while it is full, nothing is read
+	t.resume()
+	more = t.flush() || more
+	t.pumping = false
+	switch {
+	case t.u.token == 0: // the connection was closed meanwhile
+	case t.dead:
+		t.abort()
+	case len(t.streams) == 0 && (t.conn.Finished() || t.retired):
+		t.u.close()
+	case more:
+		t.wake()
+	}
+}
+
+// wake schedules pump for this round, if it is not running.
+func (t *h2UpstreamConn) wake() {
+	if t.pumping || t.queued || t.u.token == 0 {
+		return
+	}
+	t.queued = true
+	t.u.w.Again(t.u.token)
+}
+
+// read takes what the backend has sent, once. It reports whether there may be more.
+func (t *h2UpstreamConn) read() bool {
+	u := t.u
+	if t.dead || !u.readable || len(t.conn.Out) >= h2MaxOut {
+		return false
+	}
+	if cap(t.in)-len(t.in) < smallBuffer {
+		t.in = u.w.grow(t.in, readSize-len(t.in))
+	}
+	n, ok, errno := u.read(t.in[len(t.in):cap(t.in)])
+	if ok && n == 0 {
+		t.dead, t.errno = true, errno
+	}
+	t.in = t.in[:len(t.in)+n]
+	taken := 0
+	for n > 0 && !t.dead {
+		k, s, err := t.conn.Next(u.w.Now(), t.in[taken:])
+		taken += k
+		if s != nil {
+			t.onStreamEvent(s)
+		}
+		for s := t.conn.Lost(); s != nil; s = t.conn.Lost() {
+			t.onStreamEvent(s)
+		}
+		if err != nil {
+			t.dead, t.errno = true, unix.EPROTO
+		}
+		if k == 0 {
+			break
+		}
+	}
+	t.in = t.in[:copy(t.in, t.in[taken:])]
+	if len(t.in) == 0 {
+		u.w.put(t.in)
+		t.in = nil
+	}
+	return ok && u.readable
+}
+
+// onStreamEvent handles a stream that has received something.
+func (t *h2UpstreamConn) onStreamEvent(s *h2.Stream) {
+	if v, ok := s.Owner.(*upstream); ok {
+		v.readable = true
+		v.x.c.run()
+	}
+}
+
+// resume continues streams that waited for a window or for room, as long as there is room.
+func (t *h2UpstreamConn) resume() {
+	for s := t.conn.Writable(); s != nil; s = t.conn.Writable() {
+		if v, ok := s.Owner.(*upstream); ok {
+			v.writable = true
+			v.x.c.run()
+		}
+	}
+}
+
+// flush sends the bytes that wait for the backend, as far as it takes them. It reports whether there is more to do:
+// they were so many that streams had to wait, and these can go on, or the backend has stopped reading.
+func (t *h2UpstreamConn) flush() (more bool) {
+	u := t.u
+	full, wasWritable := len(t.conn.Out) >= h2MaxOut, !t.upstreamWriteClosed
+	for u.writable && !t.dead && !t.upstreamWriteClosed {
+		if u.tlsPending() {
+			done, ok := u.flushTLS()
+			if !ok {
+				t.stopWritingUpstream()
+			}
+			if !done {
+				break
+			}
+		}
+		out := t.conn.Out
+		if len(out) == 0 {
+			break
+		}
+		n, ok := u.write(out)
+		if !ok {
+			t.stopWritingUpstream()
+		}
+		t.conn.Out = out[:copy(out, out[n:])]
+	}
+	if t.upstreamWriteClosed {
+		t.conn.Out = t.conn.Out[:0]
+	}
+	more = full && len(t.conn.Out) < h2MaxOut || wasWritable && t.upstreamWriteClosed
+	if len(t.conn.Out) == 0 {
+		u.w.put(t.conn.Out)
+		t.conn.Out = nil
+	}
+	return more
+}
+
+// stopWritingUpstream is exchange.stopWritingUpstream for all streams: their responses may have come already, so go on reading.
+func (t *h2UpstreamConn) stopWritingUpstream() {
+	t.upstreamWriteClosed, t.retired = true, true
+	t.u.readable = true
+	if t.u.tls != nil {
+		t.u.tls.drop()
+	}
+}
+
+// abort ends the connection and its streams. Their requests may be repeated elsewhere.
+func (t *h2UpstreamConn) abort() {
+	t.remove()
+	for v := range t.streams {
+		v.readable = true
+		v.x.c.run()
+	}
+	if t.u.token != 0 {
+		t.u.noReuse = true
+		t.u.close()
+	}
+}
+
+// retire ends the connection after its last stream.
+func (t *h2UpstreamConn) retire() {
+	t.retired = true
+	if len(t.streams) == 0 {
+		t.u.close()
+	}
+}
+
+// remove takes the connection out of the list, so that it is given no more streams.
+func (t *h2UpstreamConn) remove() {
+	conns := &t.u.slot().conns
+	conns.h2 = slices.DeleteFunc(conns.h2, func(o *h2UpstreamConn) bool { return o == t })
+}
+
+// end is the part of close that is specific to HTTP/2.
+func (t *h2UpstreamConn) end() {
+	t.remove()
+	t.dead = true
+	t.u.w.put(t.in)
+	t.u.w.put(t.conn.Out)
+	t.in, t.conn.Out = nil, nil
+}
+
+// readStream is upstream.read for a stream.
+func (u *upstream) readStream(buf []byte) (n int, ok bool, errno syscall.Errno) {
+	c := u.stream
+	n = c.s.Read(buf)
+	reset, refused := c.s.Reset()
+	if n == 0 {
+		switch {
+		case refused:
+			u.x.requestSent = false // the backend has not processed the request (RFC 9113, 8.7)
+			return 0, true, unix.ECONNREFUSED
+		case reset:
+			return 0, true, unix.ECONNRESET
+		case c.conn.dead:
+			return 0, true, c.conn.errno
+		}
+		u.readable = false
+		return 0, false, 0
+	}
+	u.readable = c.s.Readable() || reset || c.conn.dead
+	u.lastActivity = u.w.Now()
+	c.conn.wake() // reading may have opened a window
+	return n, true, 0
+}
+
+// resetCode returns why the backend has reset its stream, or 0 if it has not.
+func (u *upstream) resetCode() http2.ErrCode {
+	if u.stream == nil {
+		return 0
+	}
+	return u.stream.s.Code()
+}
+
+// passReset passes on that the backend has reset a gRPC call. Each code has a meaning for the call's client,
+// such as CANCELLED for CANCEL (gRPC over HTTP2, "Errors"), and 502 has another one. passReset reports whether
+// there was such a code.
+func (x *exchange) passReset(code http2.ErrCode) bool {
+	if code == 0 || !x.grpc || x.c.via.stream == nil {
+		return false
+	}
+	x.c.count().cut.Add(1)
+	x.rec.setTermination(byServer, x.logPhase(), "reset")
+	x.c.via.stream.code = code
+	x.c.close()
+	return true
+}
+
+// writeStream is upstream.write for a stream.
+func (u *upstream) writeStream(buf []byte) (n int, ok bool) {
+	c := u.stream
+	if c.conn.dead || c.conn.upstreamWriteClosed {
+		return 0, false
+	}
+	c.conn.conn.Out = u.w.growOut(c.conn.conn.Out, len(buf))
+	n, ok = c.s.Write(buf)
+	if n < len(buf) {
+		u.writable = false
+	}
+	if n > 0 {
+		u.lastActivity = u.w.Now()
+	}
+	c.conn.wake()
+	return n, ok
+}
+
+// end is the part of close that is specific to a stream.
+func (c *h2UpstreamStream) end(u *upstream) {
+	t := c.conn
+	delete(t.streams, u)
+	if t.dead {
+		return
+	}
+	c.s.Close(http2.ErrCodeCancel)
+	c.s = h2.Gone
+	if len(t.streams) == 0 {
+		if !t.u.b.status.Load().up || t.u.b.retired.Load() {
+			t.retired = true
+		}
+		t.u.w.Wheel.Set(&t.u.timer, t.u, t.u.w.Now()+t.u.b.pool.view.Load().cfg.Timeouts.Idle)
+	}
+	t.wake()
+}

@@ -1,0 +1,114 @@
+package budget
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+)
+
+func randomConn(r *rand.Rand) Conn {
+	size := func() int64 { return r.Int64N(1 << r.IntN(25)) }
+	c := Conn{Backlog: size(), Moved: size(), Quiet: time.Duration(r.IntN(3)/2) * 2 * time.Second}
+	c.Held = c.Backlog + 1 + r.Int64N(64<<10)
+	return c
+}
+
+func TestAPlanShedsTheSlowestAndNoMoreThanNeeded(t *testing.T) {
+	var shedSlow, shedOthers, gaveUp int
+	for seed := range uint64(3000) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		b := Budget(64<<20 + r.Int64N(256<<20))
+		conns := make([]Conn, r.IntN(300))
+		base := r.Int64N(int64(b))
+		var held int64
+		fast := r.IntN(4) // quarters of the connections
+		for i := range conns {
+			if conns[i] = randomConn(r); r.IntN(4) <= fast {
+				conns[i].Quiet, conns[i].Moved = 0, conns[i].Moved+conns[i].Backlog
+			}
+			held += conns[i].Held
+		}
+		p := b.Plan(base+held, conns)
+		if !b.Full(base + held) {
+			if len(p.Shed) > 0 || p.Pause {
+				t.Fatalf("seed %d: %+v although there is room", seed, p)
+			}
+			continue
+		}
+		if p.Pause && held <= int64(b)/4 {
+			t.Fatalf("seed %d: a pause that cannot help", seed)
+		}
+		for _, i := range p.Shed {
+			if base+held <= b.low() || !conns[i].Slow() && held <= int64(b)/4 {
+				t.Fatalf("seed %d: %+v is shed without need", seed, conns[i])
+			}
+			held -= conns[i].Held
+		}
+		for k, kept := range conns {
+			if slices.Contains(p.Shed, k) {
+				continue
+			}
+			if base+held > b.low() && (kept.Slow() || held > int64(b)/4) {
+				t.Fatalf("seed %d: %+v is kept although memory is short", seed, kept)
+			}
+			for _, i := range p.Shed {
+				shed := conns[i]
+				worse := kept.Held > shed.Held && kept.Moved <= shed.Moved
+				if kept.Slow() && !shed.Slow() || kept.Slow() == shed.Slow() && worse {
+					t.Fatalf("seed %d: %+v is shed before %+v", seed, shed, kept)
+				}
+			}
+		}
+		switch {
+		case base+held > b.low():
+			gaveUp++
+		case conns[p.Shed[len(p.Shed)-1]].Slow():
+			shedSlow++
+		default:
+			shedOthers++
+		}
+	}
+	if min(shedSlow, shedOthers, gaveUp) < 20 {
+		t.Errorf("the seeds miss a case: %d, %d, %d", shedSlow, shedOthers, gaveUp)
+	}
+}
+
+// Two proxies share a limit with other processes, as during an upgrade. Each has half of it as its budget.
+func TestTwoProxiesStayWithinOneLimit(t *testing.T) {
+	const limit, others, reserve, base = 512 << 20, 130 << 20, 64 << 20, 20 << 20
+	for seed := range uint64(100) {
+		r := rand.New(rand.NewPCG(seed, 1))
+		var conns [2][]Conn
+		used := [2]int64{base, base}
+		for range 300 {
+			i := r.IntN(2)
+			for range r.IntN(8) {
+				c := Conn{Held: 4 << 20, Backlog: 4 << 20, Moved: r.Int64N(8 << 20)}
+				conns[i], used[i] = append(conns[i], c), used[i]+c.Held
+			}
+			free := limit - others - used[0] - used[1]
+			if free < 0 {
+				t.Fatalf("seed %d: the proxies use %v", seed, used)
+			}
+			shed := Of(limit/2, used[i], free-reserve).Plan(used[i], conns[i]).Shed
+			slices.Sort(shed)
+			for _, k := range slices.Backward(shed) {
+				used[i] -= conns[i][k].Held
+				conns[i] = slices.Delete(conns[i], k, k+1)
+			}
+		}
+	}
+}
+
+func TestBounds(t *testing.T) {
+	for _, c := range [][4]int64{{400, 100, math.MaxInt64, 400}, {400, 100, 150, 250}, {400, 100, -500, 100}} {
+		if got := Of(c[0], c[1], c[2]); int64(got) != c[3] {
+			t.Errorf("Of(%v) = %d, want %d", c[:3], got, c[3])
+		}
+	}
+	if far, over := Budget(1<<40).Interval(0), Budget(1<<26).Interval(1<<40); far != maxInterval || over != minInterval {
+		t.Errorf("intervals of %v and %v", far, over)
+	}
+}

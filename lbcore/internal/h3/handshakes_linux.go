@@ -1,0 +1,41 @@
+package h3
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync"
+
+	"github.com/quic-go/quic-go"
+)
+
+// Bounds for the handshakes under way at one socket. The address of a first packet may be forged, so from retryFrom on
+// a client must first prove that it receives there (Retry, RFC 9000, 8.1.2). That costs the server no memory.
+const (
+	retryFrom     = 64
+	maxHandshakes = 1000
+	lowHandshakes = 2 * retryFrom // while memory is low
+)
+
+var errManyHandshakes = errors.New("too many handshakes")
+
+// handshakeKey finds the function that stops counting a connection's handshake, in the connection's context.
+type handshakeKey struct{}
+
+func (s *Server) needsRetry(net.Addr) bool { return s.handshakes.Load() >= retryFrom }
+
+// beginHandshake counts a handshake until endHandshake, or until it fails.
+func (s *Server) beginHandshake(ctx context.Context, _ *quic.ClientInfo) (context.Context, error) {
+	if n := s.handshakes.Load(); n >= maxHandshakes || n >= lowHandshakes && s.cfg.MemoryLow() {
+		return nil, errManyHandshakes
+	}
+	s.handshakes.Add(1)
+	end := sync.OnceFunc(func() { s.handshakes.Add(-1) })
+	context.AfterFunc(ctx, end)
+	return context.WithValue(ctx, handshakeKey{}, end), nil
+}
+
+func endHandshake(conn *quic.Conn) { conn.Context().Value(handshakeKey{}).(func())() }
+
+// isInitial reports whether a packet is a client's Initial (RFC 9000, 17.2.2).
+func isInitial(packet []byte) bool { return len(packet) > 0 && packet[0]&0xb0 == 0x80 }

@@ -1,0 +1,81 @@
+package http1
+
+import (
+	"bytes"
+	"regexp"
+	"slices"
+)
+
+// This file combines several Fields into one, for a single message.
+
+// Reset empties f, and keeps its memory. requests is as for NewEdit.
+func (f *Fields) Reset(requests bool) {
+	f.names, f.lines, f.fold = f.names[:0], f.lines[:0], requests
+}
+
+// Merge adds the changes of o, which may be nil. What o sets or removes replaces the lines that f has so far.
+func (f *Fields) Merge(o *Fields) {
+	if o == nil {
+		return
+	}
+	kept := f.lines[:0]
+	for line := range bytes.Lines(f.lines) {
+		name, _, _ := bytes.Cut(line, []byte(":"))
+		if !f.listed(o.names, name) {
+			kept = append(kept, line...)
+		}
+	}
+	f.names, f.lines = append(f.names, o.names...), append(kept, o.lines...)
+}
+
+// Set makes f replace a field. lower is its name in lower case, and value must be valid.
+func (f *Fields) Set(name, lower string, value []byte) {
+	f.Merge(&Fields{names: []string{lower}})
+	f.lines = appendField(append(f.lines, name...), ": ", value)
+}
+
+func (f *Fields) listed(names []string, name []byte) bool {
+	return slices.ContainsFunc(names, func(lower string) bool { return f.isName(name, lower) })
+}
+
+func (f *Fields) isName(name []byte, lower string) bool {
+	return len(name) == len(lower) && (equalFold(name, lower) || f.fold && sameFold(name, lower))
+}
+
+// A Substitution replaces the first match of Pattern in each line of a field.
+type Substitution struct {
+	Name        string // in lower case
+	Pattern     *regexp.Regexp
+	Replacement []byte // a valid field value, with $1 for groups
+}
+
+// Substitute makes f apply s to the lines that the message would have after f's changes so far.
+func (h *head) Substitute(f *Fields, s *Substitution) {
+	if !slices.Contains(f.names, s.Name) {
+		for i := range h.fields {
+			if name, value := h.Field(i); !h.fields[i].named && f.isName(name, s.Name) && !f.listed(f.names, name) {
+				f.lines = appendField(append(f.lines, name...), ": ", value)
+			}
+		}
+		f.names = append(f.names, s.Name)
+	}
+	old := len(f.lines)
+	for line := range bytes.Lines(f.lines[:old]) {
+		name, value, _ := bytes.Cut(bytes.TrimSuffix(line, []byte("\r\n")), []byte(":"))
+		value = bytes.TrimLeft(value, " ")
+		var at []int
+		if f.isName(name, s.Name) {
+			at = s.Pattern.FindSubmatchIndex(value)
+		}
+		if at == nil {
+			f.lines = append(f.lines, line...)
+			continue
+		}
+		f.lines = append(append(append(f.lines, name...), ": "...), value[:at[0]]...)
+		f.lines = appendField(s.Pattern.Expand(f.lines, s.Replacement, value, at), "", value[at[1]:])
+	}
+	f.lines = f.lines[:copy(f.lines, f.lines[old:])]
+}
+
+// Drop keeps the client's fields of that name from being sent on.
+func (r *Request) Drop(name string) { r.remove(name) }

@@ -1,0 +1,22 @@
+package lbcore
+
+// MemoryLimits say how much memory the process may use, in bytes: see Config.Memory.
+type MemoryLimits struct {
+	// Budget covers the memory of the Go runtime, and the kernel's buffers of the Proxy's connections.
+	Budget int64
+	// Available is how much more the process can get now, given what other processes use. If that is less than the
+	// Budget has left, the Budget shrinks, at most to a quarter.
+	Available int64
+}
+
+// MemorySnapshot is the last measurement, in bytes. It is zero without Config.Memory.
+type MemorySnapshot struct {
+	Budget int64
+	// Used includes the kernel's buffers only while all sockets of the host together could make memory low.
+	Used int64
+	Low  bool   // the Proxy is near its budget, or was in the last minute
+	Shed uint64 // connections that were closed to stay within the budget
+}
+
+// MemoryLow reports whether the Proxy is near its memory budget now. Other parts of the process should then not grow.
+func (p *Proxy) MemoryLow() bool { return p.engine.memoryLow() }

@@ -1,0 +1,130 @@
+package lbcore_test
+
+import (
+	"crypto/tls"
+	"io"
+	"math"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/quicvarint"
+	"github.com/tandem-lb/tandem/lbcore"
+)
+
+// withRoom gives the proxy a budget of which that many bytes are left before it must shed. The clients and backends of
+// a test are in the same process, and count too.
+func withRoom(room int64) testbedOption {
+	budget := (lbcore.LiveMemory() + room) * 5 / 4
+	return func(c *lbcore.Config, _ *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+		c.Memory = func() lbcore.MemoryLimits { return lbcore.MemoryLimits{Budget: budget, Available: math.MaxInt64} }
+	}
+}
+
+func TestSlowClientsAreShedAndOthersServed(t *testing.T) {
+	for _, protocol := range []string{"HTTP/1.1", "TCP", "TLS", "HTTP/2", "HTTP/3"} {
+		t.Run(protocol, func(t *testing.T) {
+			var at string
+			var stalled atomic.Int64 // responses that the backend still writes
+			options := []testbedOption{withRoom(48 << 20)}
+			switch protocol {
+			case "HTTP/1.1":
+			case "TCP":
+				options = append(options, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.Mode = lbcore.ModeTCP })
+			default:
+				options = append(options, withHTTP3(t, &at))
+			}
+			l := newTestbed(t, []lbcore.BackendConfig{httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+				stalled.Add(1)
+				defer stalled.Add(-1)
+				endless(w, r)
+			})}, options...)
+			url := "http://" + l.addr
+			if at != "" {
+				url = "https://" + l.addr
+			}
+			if protocol == "HTTP/3" {
+				url = "https://" + at
+			}
+			newClient := func() *http.Client {
+				if protocol == "HTTP/3" {
+					return h3Client(t)
+				}
+				tr := &http.Transport{
+					TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: protocol == "HTTP/2",
+					HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: 64 << 10},
+				}
+				t.Cleanup(tr.CloseIdleConnections)
+				return &http.Client{Transport: tr}
+			}
+			var good sync.WaitGroup
+			var done atomic.Bool
+			defer good.Wait()
+			defer done.Store(true)
+			c := newClient()
+			good.Go(func() {
+				for !done.Load() {
+					resp, err := c.Get(url)
+					if err == nil {
+						_, err = io.Copy(io.Discard, resp.Body)
+					}
+					if err != nil || resp.StatusCode != 200 {
+						t.Errorf("the well-behaved client: %v, %v", resp, err)
+						return
+					}
+				}
+			})
+			opened := int64(0)
+			for ; l.Snapshot().Memory.Shed == 0; opened++ {
+				if opened == 1000 {
+					t.Fatalf("nothing is shed: %+v", l.Snapshot().Memory)
+				}
+				if resp, err := newClient().Get(url + "/endless"); err == nil {
+					defer resp.Body.Close()
+				}
+			}
+			eventually(t, "backends are released, and the proxy is within its budget", func() bool {
+				m := l.Snapshot().Memory
+				return stalled.Load() < opened && m.Low && m.Used < m.Budget
+			})
+			t.Logf("%d opened, %+v", opened, l.Snapshot().Memory)
+		})
+	}
+}
+
+func TestABudgetThatIsTooSmallStillServes(t *testing.T) {
+	l := newTestbed(t, []lbcore.BackendConfig{httpBackend(t, "b", endless)}, func(c *lbcore.Config, _ *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+		c.Memory = func() lbcore.MemoryLimits { return lbcore.MemoryLimits{Budget: 1 << 20, Available: 1 << 20} }
+	})
+	eventually(t, "memory is low", l.MemoryLow)
+	for range 100 {
+		c := l.dial()
+		c.send("GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+		if status, err := readResponse(c); status != 200 {
+			t.Fatalf("status %d (%v)", status, err)
+		}
+	}
+}
+
+// The core knows nothing of a request whose head is incomplete, so only quic-go holds its memory.
+func TestIncompleteHTTP3HeadsAreShed(t *testing.T) {
+	var at string
+	l := newTestbed(t, []lbcore.BackendConfig{httpBackend(t, "b", endless)}, withRoom(48<<20), withHTTP3(t, &at))
+	head := append(quicvarint.Append([]byte{1}, 100_000), make([]byte, 60_000)...) // a frame HEADERS, and a part of it
+	for opened := 0; l.Snapshot().Memory.Shed == 0; opened++ {
+		if opened == 100 {
+			t.Fatalf("nothing is shed: %+v", l.Snapshot().Memory)
+		}
+		c, err := quic.DialAddr(t.Context(), at, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h3"}}, nil)
+		must(t, err)
+		defer c.CloseWithError(0, "")
+		for range 50 {
+			if s, err := c.OpenStream(); err == nil {
+				_, _ = s.Write(head) // fails once the connection is shed
+			}
+		}
+	}
+	eventually(t, "the proxy is within its budget", func() bool { m := l.Snapshot().Memory; return m.Used < m.Budget })
+}

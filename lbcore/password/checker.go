@@ -1,0 +1,179 @@
+package password
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	"math"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// Verdict is the result of a check.
+type Verdict int
+
+// The verdicts.
+const (
+	Wrong Verdict = iota // the name is unknown, or the password is not the user's
+	Right
+	Busy // the password was not compared, because too many others wait
+)
+
+// maxRemembered bounds the hashes in each of a Checker's two generations of correct passwords.
+const maxRemembered = 100_000
+
+type digestKey = [sha256.Size]byte
+
+// Checker checks the passwords of clients that are not trusted. Any goroutine may use it.
+//
+//   - Comparisons take a bounded share of the processors. Those that wait are bounded in number and in time.
+//   - Sources that have made few attempts go first.
+//   - A correct password is remembered, so a user who has signed in never waits for others.
+//   - An unknown name takes as long as a known one.
+type Checker struct {
+	key     [32]byte // without it, the remembered digests say nothing about the passwords
+	workers int
+	rest    float64 // after a comparison, a worker rests for this multiple of its duration
+	fits    func(hash, password string) bool
+
+	cache             sync.RWMutex
+	current, previous map[string]digestKey // correct passwords, by hash
+
+	mu      sync.Mutex // protects what follows; taken before cache
+	queue   queue
+	running int // workers
+}
+
+// NewChecker returns a Checker whose comparisons use at most that many processors on average, such as 0.25. It has
+// goroutines only while it has work.
+func NewChecker(processors float64) *Checker {
+	processors = max(processors, 0.01)
+	workers := math.Ceil(processors)
+	c := &Checker{workers: int(workers), rest: workers/processors - 1, fits: Fits, current: map[string]digestKey{}}
+	rand.Read(c.key[:]) // never fails; see its documentation
+	return c
+}
+
+// Remembered reports whether the password has been found to be the user's before. It is fast, and does not allocate.
+func (c *Checker) Remembered(users *Users, name, password []byte) bool {
+	if len(password) > maxLength {
+		return false
+	}
+	sum := c.digest(password)
+	c.cache.RLock()
+	defer c.cache.RUnlock()
+	for _, hash := range users.hashes[string(name)] {
+		if c.current[hash] == sum || c.previous[hash] == sum {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *Checker) digest(b []byte) digestKey {
+	var room [128]byte
+	return sha256.Sum256(append(append(room[:0], c.key[:]...), b...))
+}
+
+// remember keeps one password for each hash, so no user can push another one out.
+func (c *Checker) remember(hash, password string) {
+	c.cache.Lock()
+	defer c.cache.Unlock()
+	if len(c.current) >= maxRemembered {
+		c.previous, c.current = c.current, map[string]digestKey{}
+	}
+	c.current[hash] = c.digest([]byte(password))
+}
+
+// Check waits for the verdict about a client's name and password. If ctx ends first, it is Busy.
+func (c *Checker) Check(ctx context.Context, users *Users, source netip.Addr, name, password string) Verdict {
+	verdict := make(chan Verdict, 1)
+	c.Start(users, source, name, password, func(v Verdict) { verdict <- v })
+	select {
+	case v := <-verdict:
+		return v
+	case <-ctx.Done():
+		return Busy
+	}
+}
+
+// Start is Check without the wait. It calls done once, on any goroutine and possibly before it returns. done must not
+// block.
+func (c *Checker) Start(users *Users, source netip.Addr, name, password string, done func(Verdict)) {
+	switch {
+	case len(password) > maxLength:
+		done(Wrong)
+		return
+	case c.Remembered(users, []byte(name), []byte(password)):
+		done(Right)
+		return
+	}
+	a := &attempt{word: strings.Clone(password), done: done, source: sourceOf(source)}
+	a.hashes, a.known = users.lookup(name)
+	nameSum := c.digest([]byte(name))
+	a.id = c.digest(slices.Concat(users.seed[:], nameSum[:], []byte(strings.Join(a.hashes, "\n")), []byte{0}, []byte(password)))
+	c.mu.Lock()
+	dropped := c.queue.push(time.Now(), a)
+	if c.running < c.workers {
+		c.running++
+		go c.work()
+	}
+	c.mu.Unlock()
+	if dropped != nil {
+		dropped.done(Busy)
+	}
+}
+
+// work compares passwords until none waits.
+func (c *Checker) work() {
+	for a := c.next(); a != nil; a = c.next() {
+		began := time.Now()
+		verdict := c.compare(a)
+		c.finish(a, verdict)
+		time.Sleep(time.Duration(c.rest * float64(time.Since(began))))
+	}
+}
+
+// next refuses the attempts that have waited too long, and returns the next one. After nil, the worker must end.
+func (c *Checker) next() *attempt {
+	now := time.Now()
+	c.mu.Lock()
+	late := c.queue.remove(func(a *attempt) bool { return now.Sub(a.since) > maxWait })
+	a := c.queue.pop()
+	if a == nil {
+		c.running--
+	}
+	c.mu.Unlock()
+	for _, l := range late {
+		l.done(Busy)
+	}
+	return a
+}
+
+func (c *Checker) compare(a *attempt) Verdict {
+	for _, hash := range a.hashes {
+		if c.fits(hash, a.word) && a.known {
+			c.remember(hash, a.word)
+			return Right
+		}
+	}
+	return Wrong
+}
+
+// finish gives the verdict to a, and to all equal attempts: a browser sends many requests at once.
+func (c *Checker) finish(a *attempt, verdict Verdict) {
+	c.mu.Lock()
+	equal := append(c.queue.remove(func(o *attempt) bool { return o.id == a.id }), a)
+	if verdict == Right {
+		for _, e := range equal {
+			c.queue.refund(e)
+		}
+	}
+	c.mu.Unlock()
+	for _, e := range equal {
+		e.done(verdict)
+	}
+}

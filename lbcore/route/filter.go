@@ -1,0 +1,244 @@
+package route
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/logformat"
+)
+
+// Filter applies to every request that fits its conditions, whichever rule routes the request.
+type Filter struct {
+	// Rule has the name, the conditions, Rate, Auth and the changes of headers. It must not route, respond,
+	// rewrite or limit the body.
+	Rule
+
+	// Attached says that the filter applies only to the requests of rules that name it. Its conditions do not count.
+	Attached bool `json:"attached,omitempty"`
+
+	Allow []netip.Prefix `json:"allow,omitempty"` // clients in none of them get a 403; empty: all are allowed
+	Deny  []netip.Prefix `json:"deny,omitempty"`  // clients that get a 403, even if Allow contains them
+
+	Pools []string `json:"pools,omitempty"` // it applies only to requests for one of these; empty: to all. See AppliesTo.
+
+	RequireBackends []Required `json:"require_backends,omitempty"` // requests get a 503 unless all of these are met
+
+	// These headers are set to values with placeholders, in the notation of HAProxy's log-format.
+	FormatRequest  [][2]string `json:"format_request_headers,omitempty"`
+	FormatResponse [][2]string `json:"format_response_headers,omitempty"`
+
+	ForwardAuth *ForwardAuth `json:"forward_auth,omitempty"`
+
+	EditRequest  []HeaderEdit `json:"edit_request_headers,omitempty"`
+	EditResponse []HeaderEdit `json:"edit_response_headers,omitempty"`
+
+	NoCompression bool          `json:"no_compression,omitempty"`
+	ServerTimeout time.Duration `json:"server_timeout,omitempty"` // replaces the pool's; 0: it does not
+}
+
+// Required is how many backends of a pool must be up.
+type Required struct {
+	Pool  string `json:"pool"`
+	Count int    `json:"count"`
+}
+
+// AppliesTo reports whether Pools admits the requests of a rule, or those without a rule if r is nil. pool is the
+// frontend's. A rule that splits is admitted if one of its pools is; one that responds or redirects has no pool.
+func (f *Filter) AppliesTo(r *Rule, pool string) bool {
+	switch {
+	case len(f.Pools) == 0:
+		return true
+	case r == nil:
+	case r.Status != 0 || r.Redirect != "":
+		return false
+	case len(r.Split) > 0:
+		return slices.ContainsFunc(r.Split, func(s Share) bool { return slices.Contains(f.Pools, s.Pool) })
+	case r.Pool != "":
+		pool = r.Pool
+	}
+	return slices.Contains(f.Pools, pool)
+}
+
+// ForwardAuth is a sign-in service that is asked about each request. A 2xx lets the request pass.
+type ForwardAuth struct {
+	Pool    string        `json:"pool"`              // it must speak HTTP/1.1, without the PROXY protocol
+	Path    string        `json:"path"`              // may have a query
+	Headers []string      `json:"headers,omitempty"` // copied from the service's response to the request
+	Timeout time.Duration `json:"timeout"`
+}
+
+// HeaderEdit replaces the first match of Pattern in each line of a header.
+type HeaderEdit struct {
+	Name        string `json:"name"`
+	Pattern     string `json:"pattern"`     // RE2
+	Replacement string `json:"replacement"` // with $1 or ${name} for groups
+}
+
+// MaxFilters bounds the filters of a frontend, so that a set of them fits into a uint64.
+const MaxFilters = 64
+
+// Problems returns everything that is wrong with f by itself.
+func (f *Filter) Problems() []Problem {
+	c := &checker{r: &f.Rule}
+	c.conditions()
+	c.fields()
+	if f.Pool+f.Redirect+f.Body+f.ReplacePrefix+f.Rewrite+f.RewriteRegex != "" || f.Status != 0 || f.BodyLimit != 0 || len(f.Split) > 0 {
+		c.add("pool", 0, "use a rule", "a filter cannot route, respond, rewrite or limit the body")
+	}
+	for i, h := range f.SetRequest {
+		if strings.EqualFold(h[0], "host") {
+			c.add("set_request_headers", i, "set it in a rule", "a filter cannot change Host")
+		}
+	}
+	c.networks("allow", f.Allow)
+	c.networks("deny", f.Deny)
+	reserved := append([]string{"host"}, reservedInRequests...)
+	c.edits("edit_request_headers", f.EditRequest, reserved)
+	c.edits("edit_response_headers", f.EditResponse, reservedInResponses)
+	for i, e := range f.EditRequest {
+		if strings.HasPrefix(strings.ReplaceAll(strings.ToLower(e.Name), "_", "-"), "x-forwarded-") {
+			c.add("edit_request_headers", i, "use set_request_headers", "%s cannot be edited: only trusted proxies may send it", e.Name)
+		}
+	}
+	c.formats("format_request_headers", f.FormatRequest, reserved, logformat.InRequest)
+	c.formats("format_response_headers", f.FormatResponse, reservedInResponses, logformat.InResponse)
+	for i, r := range f.RequireBackends {
+		if r.Count < 1 {
+			c.add("require_backends", i, `for example "web=2"`, "the count for %s must be 1 or more", r.Pool)
+		}
+	}
+	if f.ServerTimeout < 0 {
+		c.add("server_timeout", 0, "", "%v is negative", f.ServerTimeout)
+	}
+	if a := f.ForwardAuth; a != nil {
+		if a.Pool == "" || a.Timeout <= 0 {
+			c.add("forward_auth", 0, "", "a sign-in service needs a pool and a timeout")
+		}
+		if !strings.HasPrefix(a.Path, "/") || !visible([]byte(a.Path)) || strings.Contains(a.Path, "#") {
+			c.add("forward_auth_path", 0, `for example "/oauth2/auth"`, "%q is not a path", a.Path)
+		}
+		c.names("forward_auth_headers", a.Headers, reserved)
+	}
+	return c.found
+}
+
+func (c *checker) networks(key string, list []netip.Prefix) {
+	for i, p := range list {
+		if msg := BadNetwork(p); msg != "" {
+			c.add(key, i, `for example "10.0.0.0/8"`, "%s", msg)
+		}
+	}
+}
+
+func (c *checker) edits(key string, edits []HeaderEdit, forbidden []string) {
+	c.atMost(key, len(edits))
+	for i, e := range edits {
+		c.name(key, i, e.Name, forbidden)
+		c.regex(key, e.Pattern)
+		if e.Pattern == "" || !isValue(e.Replacement) || len(e.Replacement) > MaxText {
+			c.add(key, i, `write "Name: PATTERN REPLACEMENT", as in "Location: ^http:// https://"`, "the edit of %s needs a pattern and a valid replacement", e.Name)
+		}
+	}
+}
+
+func (c *checker) formats(key string, lines [][2]string, forbidden []string, use logformat.Use) {
+	c.lines(key, lines, forbidden)
+	for i, l := range lines {
+		if _, err := logformat.Parse(l[1], use); err != nil {
+			c.add(key, i, "logs.md lists the placeholders", "%v", err)
+		}
+	}
+}
+
+// Regexp compiles the pattern, which must be valid.
+func (e HeaderEdit) Regexp() *regexp.Regexp { return regexp.MustCompile(e.Pattern) }
+
+// protects reports whether the filter can refuse a request, or changes what the backend believes about it.
+func (f *Filter) protects() bool {
+	return f.Auth != "" || f.Rate != nil || f.ForwardAuth != nil ||
+		len(f.Allow)+len(f.Deny)+len(f.SetRequest)+len(f.AddRequest)+len(f.RemoveRequest)+len(f.EditRequest)+len(f.FormatRequest) > 0
+}
+
+// Filters is a list of filters, ready for use. It is immutable.
+type Filters struct {
+	rules      []rule
+	protective uint64
+	byPath     uint64
+	attached   uint64
+}
+
+// CompileFilters makes Filters. The error has all [Problem]s of all filters.
+func CompileFilters(filters []Filter) (*Filters, error) {
+	var errs []error
+	if len(filters) > MaxFilters {
+		return nil, fmt.Errorf("%d filters: want at most %d", len(filters), MaxFilters)
+	}
+	for i, f := range filters {
+		for _, p := range f.Problems() {
+			errs = append(errs, fmt.Errorf("filter %q: %s: %s", f.Name, p.Key, p.Msg))
+		}
+		if slices.ContainsFunc(filters[:i], func(o Filter) bool { return o.Name == f.Name }) {
+			errs = append(errs, fmt.Errorf("filter %q is given twice", f.Name))
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		return nil, err
+	}
+	t := new(Filters)
+	for i, f := range filters {
+		t.rules = append(t.rules, newRule(&f.Rule))
+		if f.Attached {
+			t.attached |= 1 << i
+		}
+		if f.protects() {
+			t.protective |= 1 << i
+		}
+		if t.rules[i].readsPath() {
+			t.byPath |= 1 << i
+		}
+	}
+	return t, nil
+}
+
+// Match returns the filters that apply to the request: bit i stands for filter i. ok is false if the request must
+// be refused, because some readings of its path fit a filter that protects and others do not. Any other filter
+// applies if one reading fits. Match allocates nothing.
+func (t *Filters) Match(r *Request, s *Scratch) (set uint64, ok bool) {
+	s.host = plainHost(s.host[:0], r.Host)
+	if t.byPath == 0 || len(r.Path) == 0 || r.Path[0] != '/' {
+		return t.all(r, s.host, nil), true
+	}
+	var odd ambiguity
+	var dots bool
+	s.literal, odd, dots = literal(s.literal[:0], r.Path)
+	if dots && s.hasDotSegment(s.literal, odd) {
+		return 0, false
+	}
+	set = t.all(r, s.host, s.literal)
+	for how := ambiguity(1); how <= odd; how++ {
+		if how&^odd != 0 {
+			continue
+		}
+		s.interpreted, s.tmp = interpret(s.interpreted[:0], s.tmp, s.literal, how)
+		other := t.all(r, s.host, s.interpreted)
+		if (other^set)&t.protective != 0 {
+			return 0, false
+		}
+		set |= other
+	}
+	return set, true
+}
+
+func (t *Filters) all(r *Request, host, path []byte) (set uint64) {
+	for i := range t.rules {
+		if t.attached&(1<<i) == 0 && t.rules[i].mismatch(r, host, path) == matches {
+			set |= 1 << i
+		}
+	}
+	return set
+}

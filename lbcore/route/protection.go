@@ -1,0 +1,209 @@
+package route
+
+import (
+	"bytes"
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// CompileFor is [Compile] for a frontend whose own pool is pool ("": it has none). The table refuses a path whose
+// readings match different rules only if these protect it differently. Otherwise the path counts as it is written.
+func CompileFor(rules []Rule, pool string) (*Table, error) {
+	return CompileFrontend(rules, pool, false)
+}
+
+// CompileFrontend is [CompileFor], unless raw is true. Then the table compares and rewrites paths byte for byte as they
+// are written, and refuses none. Such rules can choose a pool, but cannot protect a path: a server takes other
+// spellings for the same one.
+func CompileFrontend(rules []Rule, pool string, raw bool) (*Table, error) {
+	t, err := newTable(rules, raw)
+	if err == nil {
+		t.fallback = &rule{Rule: &Rule{Pool: pool}}
+	}
+	return t, err
+}
+
+// interchangeable reports whether a request may follow rule i although another reading of its path matches rule k.
+// -1 stands for no rule.
+func (t *Table) interchangeable(i, k int) bool {
+	if i == k || t.fallback == nil {
+		return i == k
+	}
+	a, b := t.fallback, t.fallback
+	if i >= 0 {
+		a = &t.rules[i]
+	}
+	if k >= 0 {
+		b = &t.rules[k]
+	}
+	poolA, poolB := cmp.Or(a.Pool, t.fallback.Pool), cmp.Or(b.Pool, t.fallback.Pool)
+	forwards := func(r *rule, pool string) bool {
+		return r.Status == 0 && r.Redirect == "" && (pool != "" || len(r.Split) > 0)
+	}
+	switch {
+	case !forwards(a, poolA) || !forwards(b, poolB), a.Rate != nil || b.Rate != nil, a.Auth != b.Auth, a.BodyLimit != b.BodyLimit,
+		!slices.Equal(a.Filters, b.Filters), !slices.Equal(a.URLRedirects, b.URLRedirects),
+		!slices.Equal(a.SetRequest, b.SetRequest), !slices.Equal(a.AddRequest, b.AddRequest), !slices.Equal(a.RemoveRequest, b.RemoveRequest):
+		return false
+	case len(a.Split)+len(b.Split) > 0 || poolA == poolB: // a rewrite may confine requests to a part of the pool's paths
+		if a.ReplacePrefix+a.Rewrite+b.ReplacePrefix+b.Rewrite != "" {
+			return false
+		}
+		if poolA == poolB && slices.Equal(a.Split, b.Split) {
+			return true
+		}
+	}
+	return !a.readsPath() // otherwise the rule may expose only some paths of its pool
+}
+
+// Hidden says that a rule takes requests from a later one, whose protection they then do not meet.
+type Hidden struct {
+	By, Rule int    // indexes of the earlier and the later rule
+	What     string // "password", "limit" or "refusal"
+}
+
+// lacks returns the protection of a later rule that r does not have, or "".
+func (r *Rule) lacks(later *Rule) string {
+	switch {
+	case r.Status != 0 || r.Redirect != "": // no backend gets the request
+		return ""
+	case later.Auth != "" && r.Auth == "":
+		return "password"
+	case later.Rate != nil && r.Rate == nil:
+		return "limit"
+	case later.Status >= 400:
+		return "refusal"
+	}
+	return ""
+}
+
+// maxHidden bounds the result of Table.Hidden.
+const maxHidden = 20
+
+// Hidden returns the rules whose protection an earlier rule may hide, each with the first such rule. A rule that
+// lies wholly within a later refusal is an exception to it, and is not reported. Two regular expressions are
+// taken to overlap.
+func (t *Table) Hidden() (all []Hidden) {
+	for k := range t.rules {
+		later := &t.rules[k]
+		if later.Auth == "" && later.Rate == nil && later.Status < 400 {
+			continue
+		}
+		for i := range k {
+			if what := t.rules[i].hides(later); what != "" && t.rules[i].overlaps(later) {
+				all = append(all, Hidden{i, k, what})
+				break
+			}
+		}
+		if len(all) == maxHidden {
+			break
+		}
+	}
+	return all
+}
+
+// HiddenFor returns the later rules that the request fits as well as its own rule i, and whose protection it does
+// not meet.
+func (t *Table) HiddenFor(r *Request, i int) (all []Hidden) {
+	var path []byte
+	if bytes.HasPrefix(r.Path, []byte("/")) {
+		path = compared(r.Path, t.raw)
+	}
+	host := plainHost(nil, r.Host)
+	for k := i + 1; i >= 0 && k < len(t.rules); k++ {
+		if what := t.rules[i].hides(&t.rules[k]); what != "" && t.rules[k].mismatch(r, host, path) == matches {
+			all = append(all, Hidden{i, k, what})
+		}
+	}
+	return all
+}
+
+func (c *rule) hides(later *rule) string {
+	what := c.lacks(later.Rule)
+	if what == "refusal" && later.covers(c) {
+		return ""
+	}
+	return what
+}
+
+// overlaps reports whether a request may fit both rules.
+func (c *rule) overlaps(o *rule) bool {
+	excludes := func(a, b *rule) bool {
+		return slices.ContainsFunc(a.except, func(e rule) bool { return e.covers(b) })
+	}
+	switch {
+	case c.byHost && o.byHost && !c.sharesHost(o) && !o.sharesHost(c),
+		c.byPath && o.byPath && !c.sharesPath(o) && !o.sharesPath(c),
+		len(c.Methods) > 0 && len(o.Methods) > 0 && !slices.ContainsFunc(c.Methods, func(m string) bool { return slices.Contains(o.Methods, m) }),
+		len(c.Sources) > 0 && len(o.Sources) > 0 && !slices.ContainsFunc(c.Sources, func(p netip.Prefix) bool { return slices.ContainsFunc(o.Sources, p.Overlaps) }):
+		return false
+	}
+	return !excludes(c, o) && !excludes(o, c)
+}
+
+// sharesHost reports whether one of c's hosts may fit o.
+func (c *rule) sharesHost(o *rule) bool {
+	return c.hostRegex != nil && o.hostRegex != nil || slices.ContainsFunc(c.hosts, func(h host) bool {
+		return o.coversHost(h) || h.wildcard && o.hostRegex != nil
+	})
+}
+
+func (c *rule) coversHost(h host) bool {
+	if !h.wildcard {
+		return c.matchesHost(h.name)
+	}
+	return slices.ContainsFunc(c.hosts, func(o host) bool { return o.wildcard && bytes.Equal(o.name, h.name) })
+}
+
+// sharesPath reports whether one of c's paths may fit o.
+func (c *rule) sharesPath(o *rule) bool {
+	below := func(p []byte) bool {
+		if o.regex == nil {
+			return o.matchesPath(p) || len(p) == 0
+		}
+		start := anchoredStart(o.Regex)
+		return o.matchesPath(p) || strings.HasPrefix(start, string(p)) || strings.HasPrefix(string(p), start)
+	}
+	return c.regex != nil && o.regex != nil || slices.ContainsFunc(c.paths, o.matchesPath) ||
+		slices.ContainsFunc(c.prefixes, below) || slices.ContainsFunc(c.begins, below)
+}
+
+// anchoredStart returns text with which every match of an expression such as "^/v[0-9]" begins; it may be empty.
+func anchoredStart(expr string) string {
+	rest, anchored := strings.CutPrefix(expr, "^")
+	if !anchored || strings.Contains(rest, "|") {
+		return ""
+	}
+	i := strings.IndexAny(rest, `\.+*?()[]{}^$`)
+	switch {
+	case i < 0:
+		return rest
+	case strings.Contains("*?{", rest[i:i+1]): // the character before it is optional
+		return rest[:max(0, i-1)]
+	}
+	return rest[:i]
+}
+
+// covers reports whether every request that fits o is known to fit c.
+func (c *rule) covers(o *rule) bool {
+	below := func(p []byte) bool { return c.prefix(p) >= 0 || c.begin(p) }
+	hosts := !c.byHost || o.byHost && (o.HostRegex == "" || o.HostRegex == c.HostRegex) && every(o.hosts, c.coversHost)
+	paths := !c.byPath || o.byPath && every(o.paths, c.matchesPath) && every(o.prefixes, below) &&
+		(o.Regex == c.Regex || o.regex == nil && every(o.begins, below))
+	sources := len(c.Sources) == 0 || len(o.Sources) > 0 && every(o.Sources, func(p netip.Prefix) bool {
+		return slices.ContainsFunc(c.Sources, func(q netip.Prefix) bool { return q.Bits() <= p.Bits() && q.Overlaps(p) })
+	})
+	return hosts && paths && sources && len(c.except) == 0 &&
+		(len(c.Methods) == 0 || len(o.Methods) > 0 && subset(o.Methods, c.Methods)) &&
+		subset(c.Headers, o.Headers) && subset(c.HeaderRegex, o.HeaderRegex) && subset(c.QueryRegex, o.QueryRegex)
+}
+
+func every[T any](list []T, is func(T) bool) bool {
+	return !slices.ContainsFunc(list, func(v T) bool { return !is(v) })
+}
+
+func subset[T comparable](a, b []T) bool {
+	return every(a, func(v T) bool { return slices.Contains(b, v) })
+}

@@ -1,0 +1,243 @@
+package lbcore
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/internal/budget"
+	"github.com/tandem-lb/tandem/lbcore/internal/loop"
+	"golang.org/x/sys/unix"
+)
+
+// Estimates of what a connection holds besides its buffers, in bytes. They only decide which connections are closed,
+// and how many at a time.
+const (
+	connCost      = 4 << 10
+	exchangeCost  = 8 << 10
+	tlsCost       = 40 << 10
+	sessionCost   = 24 << 10
+	encoderCost   = 3 << 19
+	h3ConnCost    = 128 << 10
+	h3RequestCost = 128 << 10
+)
+
+const (
+	// sweepBatch is how many descriptors a loop measures before it serves its clients again.
+	sweepBatch = 512
+	// minProgress is how many bytes a client must move to count as not quiet.
+	minProgress = 1 << 10
+	// lowUnsent is how many bytes the kernel takes beyond the client's window while memory is low. Otherwise it takes
+	// several megabytes.
+	lowUnsent = 64 << 10
+)
+
+// sweep is a measurement of all client connections.
+type sweep struct {
+	clients []*client // only their loops may use them
+	conns   []budget.Conn
+	kernel  int64 // the buffers of their sockets and pipes, in bytes
+}
+
+// progress is what a loop remembers about a connection from one sweep to the next.
+type progress struct {
+	moved  int64         // bytes to and from the client so far
+	mark   int64         // moved at markAt
+	markAt time.Duration // when the connection was last found not to be quiet
+}
+
+// call runs f on the loop and waits for it. It returns false if the loop has ended.
+func (w *worker) call(f func()) bool {
+	done := make(chan struct{})
+	if !w.Post(func() { f(); close(done) }) {
+		return false
+	}
+	<-done
+	return true
+}
+
+// sweep measures the connections of all loops.
+func (e *engine) sweep() sweep {
+	s := sweep{conns: []budget.Conn{}}
+	for _, w := range e.workers {
+		next := map[*client]progress{}
+		for from, more := 0, true; more; from += sweepBatch {
+			more = w.call(func() {
+				more = w.EachHandler(from, sweepBatch, func(h loop.Handler) {
+					if c, ok := h.(*client); ok {
+						next[c] = s.add(c)
+					}
+				})
+				if !more {
+					w.progress = next
+				}
+			}) && more
+		}
+	}
+	return s
+}
+
+// endSweeps lets the loops forget the connections of the last sweep.
+func (e *engine) endSweeps() {
+	for _, w := range e.workers {
+		w.Post(func() { w.progress = nil })
+	}
+}
+
+// add measures a connection.
+func (s *sweep) add(c *client) progress {
+	if c.w.engine.memoryLow() {
+		c.limitUnsent()
+	}
+	m := meter{heap: connCost}
+	m.socket(c.fd)
+	m.exchange(c.x)
+	if t := c.via.tls; t != nil {
+		m.heap += tlsCost
+		m.buffer(t.ciphertext)
+	}
+	var moved int64
+	if h := c.via.h2; h != nil {
+		m.session(h)
+	}
+	if in := c.via.h3; in != nil {
+		var unread int64
+		moved, unread = in.Progress()
+		m.heap += h3ConnCost + unread
+		m.backlog += unread
+	} else {
+		moved = loop.Moved(int(c.fd))
+	}
+	now := c.w.Now()
+	p, known := c.w.progress[c]
+	if !known || moved-p.mark >= minProgress || m.awaitsBackend && !m.awaitsClient {
+		p.mark, p.markAt = moved, now
+	}
+	s.clients, s.kernel = append(s.clients, c), s.kernel+m.kernel
+	s.conns = append(s.conns, budget.Conn{Held: m.heap + m.kernel, Backlog: m.backlog, Moved: moved - p.moved, Quiet: now - p.markAt})
+	p.moved = moved
+	return p
+}
+
+// meter adds up what one connection holds.
+type meter struct {
+	heap, kernel int64
+	backlog      int64 // the part of both that waits to be passed on
+
+	awaitsBackend, awaitsClient bool // one of its requests does
+}
+
+func (m *meter) socket(fd int32) {
+	n := loop.Buffered(int(fd))
+	m.kernel += n
+	m.backlog += n
+}
+
+func (m *meter) buffer(b []byte) {
+	m.heap += int64(cap(b))
+	m.backlog += int64(len(b))
+}
+
+func (m *meter) session(h *h2session) {
+	m.heap += sessionCost
+	m.buffer(h.in)
+	m.buffer(h.conn.Out)
+	for v := range h.streams {
+		m.buffer(v.via.stream.s.Buffer())
+		m.exchange(v.x)
+		if h.c.via.h3 != nil {
+			m.heap += h3RequestCost
+		}
+	}
+}
+
+func (m *meter) exchange(x *exchange) {
+	if x == nil {
+		return
+	}
+	m.heap += exchangeCost
+	m.buffer(x.in)
+	for _, r := range []*relay{&x.toClient, &x.toBackend} {
+		m.buffer(r.out)
+		if r.pipe != nil {
+			m.kernel += int64(r.pipe.Held())
+			m.backlog += int64(r.pipe.Held())
+		}
+	}
+	if x.toClient.filter != nil {
+		m.heap += encoderCost
+	}
+	switch u := x.up; {
+	case u == nil:
+	case u.stream != nil:
+		m.buffer(u.stream.s.Buffer())
+	default:
+		m.socket(u.fd)
+		if u.tls != nil {
+			m.heap += tlsCost
+			m.buffer(u.tls.ciphertext)
+		}
+	}
+	if x.c.phase == phaseBusy && !x.clientPending() && (x.toBackend.done || x.up == nil || x.up.connecting || x.upstreamPending()) {
+		m.awaitsBackend = true
+	} else {
+		m.awaitsClient = true
+	}
+}
+
+// limitUnsent makes the proxy stop reading from the backend soon after the client stops reading.
+func (c *client) limitUnsent() {
+	loop.SetInt(int(c.fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, lowUnsent)
+}
+
+// shed closes the connections with these indices, and returns how many of them were still open.
+func (s *sweep) shed(indices []int) (n uint64) {
+	byLoop := map[*worker][]*client{}
+	for _, i := range indices {
+		c := s.clients[i]
+		byLoop[c.w] = append(byLoop[c.w], c)
+	}
+	for w, all := range byLoop {
+		for batch := range slices.Chunk(all, sweepBatch) {
+			w.call(func() {
+				for _, c := range batch {
+					if c.phase != phaseClosed {
+						c.shed()
+						n++
+					}
+				}
+			})
+		}
+	}
+	return n
+}
+
+// shed ends a connection with a reset, so that the kernel drops its buffers too.
+func (c *client) shed() {
+	c.w.Reset(int(c.fd))
+	if s := c.via.tls; s != nil && s.handshake != nil {
+		s.handshake.abort() // its goroutine still uses the descriptor
+		return
+	}
+	c.x.markShed()
+	if h := c.via.h2; h != nil {
+		for v := range h.streams {
+			v.x.markShed()
+		}
+	}
+	if in := c.via.h3; in != nil {
+		in.Abort()
+	}
+	c.broken = true
+	c.close()
+}
+
+// markShed prepares an exchange, which may be nil, for being shed.
+func (x *exchange) markShed() {
+	if x == nil {
+		return
+	}
+	x.rec.setTermination(byProxy, x.logPhase(), "memory")
+	if u := x.up; u != nil && u.stream == nil && !u.connecting {
+		x.w.Reset(int(u.fd))
+	}
+}

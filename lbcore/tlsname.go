@@ -1,0 +1,85 @@
+package lbcore
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+
+	"github.com/tandem-lb/tandem/lbcore/check"
+)
+
+// usesHost reports whether b's certificate may have its host name instead of its address.
+func (t *tlsClient) usesHost(b *Backend) bool {
+	return t != nil && b.host != "" && b.socket == "" && t.cfg.ServerName == "" && !t.cfg.InsecureSkipVerify
+}
+
+// forHost returns a configuration that accepts a certificate for b's host name or for its address. crypto/tls knows
+// only one name, so its verification is replaced.
+func (t *tlsClient) forHost(b *Backend, withoutSNI bool) *tls.Config {
+	cfg, address := t.cfg.Clone(), b.addr.Addr().String()
+	if cfg.ServerName = b.host; withoutSNI {
+		cfg.ServerName = address // an address is not sent
+	}
+	cfg.ClientSessionCache = sessionsAt{cfg.ClientSessionCache, address}
+	cfg.InsecureSkipVerify = true
+	cfg.VerifyConnection = func(s tls.ConnectionState) error {
+		leaf := s.PeerCertificates[0] // crypto/tls refuses a server without one
+		opts := x509.VerifyOptions{DNSName: b.host, Roots: t.cfg.RootCAs, Intermediates: x509.NewCertPool()}
+		if leaf.VerifyHostname(address) == nil {
+			opts.DNSName = address
+		}
+		for _, c := range s.PeerCertificates[1:] {
+			opts.Intermediates.AddCert(c)
+		}
+		if _, err := leaf.Verify(opts); err != nil {
+			return &tls.CertificateVerificationError{UnverifiedCertificates: s.PeerCertificates, Err: err}
+		}
+		return nil
+	}
+	return cfg
+}
+
+// check asks b over TLS, or without it if t is nil. A server that knows only its address may refuse a client that sends
+// a host name. So a check that gets no good certificate tries the other way, and all connections use the way that works.
+func (t *tlsClient) check(ctx context.Context, asker *check.Asker, b *Backend) error {
+	if !t.usesHost(b) {
+		return asker.Ask(ctx, b.addr, t.base())
+	}
+	ask := func(withoutSNI bool) (verified bool, err error) {
+		cfg := t.forHost(b, withoutSNI)
+		verify := cfg.VerifyConnection
+		cfg.VerifyConnection = func(s tls.ConnectionState) error {
+			err := verify(s)
+			verified = err == nil
+			return err
+		}
+		err = asker.Ask(ctx, b.addr, cfg)
+		return verified, err
+	}
+	withoutSNI := b.withoutSNI.Load()
+	verified, err := ask(withoutSNI)
+	if verified || ctx.Err() != nil {
+		return err
+	}
+	if verified, second := ask(!withoutSNI); verified {
+		b.withoutSNI.Store(!withoutSNI)
+		return second
+	}
+	return err
+}
+
+// sessionsAt keeps the sessions of one address apart from those of other addresses with the same host name.
+type sessionsAt struct {
+	cache   tls.ClientSessionCache
+	address string
+}
+
+// Get implements tls.ClientSessionCache.
+func (s sessionsAt) Get(name string) (*tls.ClientSessionState, bool) {
+	return s.cache.Get(name + " " + s.address)
+}
+
+// Put implements tls.ClientSessionCache.
+func (s sessionsAt) Put(name string, session *tls.ClientSessionState) {
+	s.cache.Put(name+" "+s.address, session)
+}

@@ -1,0 +1,209 @@
+package membership
+
+import (
+	"context"
+	"math/rand/v2"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// Constants of a verification.
+const (
+	verifyAbove  = 8                      // members; among fewer, gossip comes to each one soon enough
+	verifyRound  = 100 * time.Millisecond // between two probes
+	verifyRounds = 6                      // with witnesses, after a first one without
+	minSilences  = 2                      // probes of witnesses that must have failed
+	knockEvery   = 10                     // rounds between two TCP connections
+	maxVerifying = 512                    // members at once; gossip finds the others
+)
+
+// A verification is what this node has heard about one run since Verify.
+type verification struct {
+	alive    chan struct{} // capacity 1: it has answered this node or a witness
+	silences atomic.Int32  // probes of witnesses that it has not answered
+	inTouch  atomic.Bool   // another agent has answered this node
+}
+
+// Verify finds out at once whether the agent called name still lives. It is for a balancer whose health check of that
+// agent's app has failed: in a large cluster gossip needs many seconds to come to each member. Verify does not block,
+// and costs one datagram and its answer if the agent lives.
+//
+// The agent counts as failed after 0.7 s, if all of this is true:
+//   - It has answered none of seven probes, and its host has accepted no TCP connection.
+//   - Other members have probed it, too. At least two of these probes have failed, and none was answered. Members of
+//     older versions do not take part.
+//   - Another agent has answered this node, which has not stood still.
+//
+// Only this node draws that conclusion. It goes on probing until gossip agrees, and the first answer brings the agent
+// back. In all other cases, and among up to eight members, gossip alone decides.
+func (c *Cluster) Verify(name string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.table.entries[name]
+	if c.closed || e == nil || !e.current.present() || e.shown.Meta.Role != RoleAgent || len(c.table.incarnations) <= verifyAbove {
+		return
+	}
+	node := e.current.node()
+	if c.verifying[node.Name] != nil || len(c.verifying) >= maxVerifying {
+		return
+	}
+	v := &verification{alive: make(chan struct{}, 1)}
+	c.verifying[node.Name] = v
+	c.workers.Go(func() {
+		c.verify(node, v)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.verifying, node.Name)
+	})
+}
+
+func (c *Cluster) verify(node *memberlist.Node, v *verification) {
+	began := time.Now()
+	c.ping(node, func() { wake(v.alive) })
+	if !c.staysSilent(v, verifyRound) {
+		return
+	}
+	balancers, agents := c.witnesses()
+	round := 0
+	for ; round < verifyRounds; round++ {
+		c.probeRound(round, node, v, balancers, agents)
+		if !c.staysSilent(v, verifyRound) {
+			return
+		}
+	}
+	stoodStill := time.Since(began) > (1+verifyRounds)*verifyRound+watchLate
+	name, _, _ := parseWireName(node.Name)
+	if stoodStill || !v.inTouch.Load() || v.silences.Load() < minSilences {
+		c.log.Debug("agent does not answer; gossip decides", "name", name, "stood_still", stoodStill, "in_touch", v.inTouch.Load(), "silences", v.silences.Load())
+		return
+	}
+	c.log.Info("agent answers neither this balancer nor other members", "name", name, "addr", node.Address())
+	c.updateTable(func(now time.Time) []Event { return c.table.markUnreachable(node.Name, true, now) })
+	for ; c.awaitsGossip(node.Name); round++ {
+		c.probeRound(round, node, v, balancers, agents)
+		select {
+		case <-v.alive:
+			c.updateTable(func(now time.Time) []Event { return c.table.markUnreachable(node.Name, false, now) })
+			return
+		case <-c.done:
+			return
+		case <-time.After(probeInterval):
+		}
+	}
+}
+
+// staysSilent waits for d, and reports whether no sign of life has come. It is false after Close.
+func (c *Cluster) staysSilent(v *verification, d time.Duration) bool {
+	select {
+	case <-v.alive:
+	case <-c.done:
+	case <-time.After(d):
+		return len(v.alive) == 0
+	}
+	return false
+}
+
+// probeRound probes node, and asks a balancer and two agents to do the same. Each round takes other ones, since they
+// may be dead as well.
+func (c *Cluster) probeRound(round int, node *memberlist.Node, v *verification, balancers, agents []*memberlist.Node) {
+	c.ping(node, func() { wake(v.alive) })
+	if round%knockEvery == 0 { // a kernel accepts connections for an agent that gets no processor
+		c.spawn(func() {
+			if c.ml.SendReliable(node, encodeFrame(framePush, c.wire, *c.metaBytes.Load())) == nil {
+				wake(v.alive)
+			}
+		})
+	}
+	request := encodeFrame(frameProbe, c.wire, []byte(node.Name))
+	if len(balancers) > 0 {
+		_ = c.ml.SendBestEffort(balancers[round%len(balancers)], request) // may be lost, as any datagram
+	}
+	for i := range min(2, len(agents)) {
+		agent := agents[(2*round+i)%len(agents)]
+		_ = c.ml.SendBestEffort(agent, request)
+		if !v.inTouch.Load() {
+			c.ping(agent, func() { v.inTouch.Store(true) })
+		}
+	}
+}
+
+// ping probes node once, and calls answered if it answers. It does not block.
+func (c *Cluster) ping(node *memberlist.Node, answered func()) {
+	go func() { // which ends by itself, as memberlist's own probes do
+		if _, err := c.ml.Ping(node.Name, &net.UDPAddr{IP: node.Addr, Port: int(node.Port)}); err == nil {
+			answered()
+		}
+	}()
+}
+
+// witnesses returns the other members that are not in doubt themselves. The agents are in random order.
+func (c *Cluster) witnesses() (balancers, agents []*memberlist.Node) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for wire, r := range c.table.incarnations {
+		switch {
+		case wire == c.wire || !r.present() || r.suspect || c.verifying[wire] != nil:
+		case r.announced.meta.Role == RoleBalancer:
+			balancers = append(balancers, r.node())
+		default:
+			agents = append(agents, r.node())
+		}
+	}
+	rand.Shuffle(len(agents), func(i, j int) { agents[i], agents[j] = agents[j], agents[i] })
+	return balancers, agents
+}
+
+// awaitsGossip reports whether this node has found the run called wire dead, and gossip has not yet.
+func (c *Cluster) awaitsGossip(wire string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r := c.table.incarnations[wire]
+	return r != nil && r.alive && r.unreachable
+}
+
+// handleProbe probes the run called target for the balancer called wire, and reports the result. It does not block.
+func (c *Cluster) handleProbe(wire, target string) {
+	back, role := c.commandSender(wire)
+	node := c.nodeByWire(target)
+	if role != RoleBalancer || node == nil || !c.probeServer.admit(wire, time.Now()) {
+		return
+	}
+	c.probeServer.relay(wire, func(ctx context.Context) {
+		began := time.Now()
+		waiting, answered := context.WithTimeout(ctx, probeTimeout)
+		defer answered()
+		var result atomic.Uint32
+		result.Store(frameSilent)
+		c.ping(node, func() { result.Store(frameAlive); answered() })
+		<-waiting.Done()
+		if kind := byte(result.Load()); kind == frameAlive || ctx.Err() == nil && time.Since(began) < probeTimeout+watchLate {
+			_ = c.ml.SendBestEffort(back, encodeFrame(kind, c.wire, []byte(target)))
+		}
+	})
+}
+
+// nodeByWire returns the run called wire, also one that was found dead; nil if it is unknown.
+func (c *Cluster) nodeByWire(wire string) *memberlist.Node {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r := c.table.incarnations[wire]; r != nil {
+		return r.node()
+	}
+	return nil
+}
+
+// handleWitness notes whether the run called target has answered a witness.
+func (c *Cluster) handleWitness(target string, answered bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch v := c.verifying[target]; {
+	case v == nil:
+	case answered:
+		wake(v.alive)
+	default:
+		v.silences.Add(1)
+	}
+}

@@ -1,0 +1,388 @@
+package vip
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// Run keeps the claimed addresses until ctx ends, and then returns nil. Call it once. It first
+// mutes the kernel (Config.Muter), and then removes what an earlier run left on the interface, or
+// adopts it (Config.Adopt). It does not release the addresses at its end: for an orderly end call
+// Release and Unmute; otherwise their lease ends.
+//
+// While the interface is missing, Run waits until one of that name is back. It returns [ErrRenamed]
+// if an interface of another name has replaced it, [ErrNotOurs] if another program has put an
+// address of the group on the interface and the kernel cannot be kept silent about it, and
+// [ErrClosed] if link or wire were closed.
+func (c *Claimer) Run(ctx context.Context) error {
+	if c.ran.Swap(true) {
+		return errors.New("vip: Run was called twice")
+	}
+	defer close(c.events)
+	err := c.cleanUpAtStart(ctx)
+	if err == nil {
+		err = c.maintain(ctx)
+	}
+	if err == nil || ctx.Err() != nil {
+		return nil
+	}
+	return fmt.Errorf("vip: run: %w", err)
+}
+
+// maintain runs the parts of Run until ctx ends or one of them fails.
+func (c *Claimer) maintain(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	changes, err := c.link.Watch(ctx)
+	if err != nil {
+		return err
+	}
+	g.Go(func() error { return c.wire.Run(ctx) })
+	if c.cfg.Muter != nil {
+		g.Go(func() error { return c.cfg.Muter.Run(ctx) })
+	}
+	l := &listener{Claimer: c, claims: make(chan Frame, claimsQueue)}
+	g.Go(func() error { return l.listen(ctx) })
+	k := &runner{Claimer: c, claims: l.claims, carrier: true, defended: make(map[netip.Addr]time.Time), nextDefence: make(map[netip.Addr]time.Time)}
+	g.Go(func() error { return k.loop(ctx, changes) })
+	err = g.Wait()
+	for range changes { // until the watch has ended as well
+	}
+	return err
+}
+
+// cleanUpAtStart handles the addresses of an earlier run that was killed.
+func (c *Claimer) cleanUpAtStart(ctx context.Context) error {
+	if err := c.begin(ctx); err != nil {
+		return err
+	}
+	defer c.end()
+	if _, held := c.heldSince(); held {
+		return nil // Claim came first
+	}
+	if err := c.muteKernel(ctx); err != nil {
+		return err
+	}
+	asked := time.Now()
+	st, err := c.link.State(ctx)
+	if errors.Is(err, ErrNoInterface) {
+		return nil // nothing can be left on it; keeping waits for it
+	}
+	if err != nil {
+		return err
+	}
+	if err := c.follow(st); err != nil {
+		return err
+	}
+	there := c.findAddrs(st)
+	stale := there.ours
+	if there.err != nil || len(stale) == 0 {
+		return there.err
+	}
+	if c.cfg.Adopt && len(stale) == len(c.cfg.Addrs) {
+		if err := errors.Join(c.removeOtherPrefixes(ctx, st), c.addAll(ctx)); err != nil {
+			return err
+		}
+		c.becomeAdopted(asked)
+		c.log.Info("adopted the addresses of an earlier run", "vip", stale)
+		return nil
+	}
+	c.log.Warn("removing the addresses of an earlier run", "vip", stale)
+	return c.del(ctx, stale)
+}
+
+// runner is the state of one Run; its goroutine owns it.
+type runner struct {
+	*Claimer
+	claims      <-chan Frame // of our addresses, by other stations
+	carrier     bool
+	at          Interface                // as the reader of Events knows it
+	reconcileAt time.Time                // when to compare next
+	restored    time.Time                // when a deleted address was last restored
+	defended    map[netip.Addr]time.Time // last defence; only addresses of the group
+	nextDefence map[netip.Addr]time.Time // next defence, if the stranger has spoken again since the last one
+	pending     eventQueue
+	allowed     permission
+	intro       introduction
+}
+
+// loop waits for what happens next and handles it, one thing at a time.
+func (k *runner) loop(ctx context.Context, changes <-chan LinkEvent) error {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		var out chan<- Event
+		var oldest Event
+		if len(k.pending) > 0 {
+			out, oldest = k.events, k.pending[0]
+		}
+		var err error
+		select {
+		case <-ctx.Done():
+			return nil
+		case out <- oldest:
+			k.pending.pop()
+		case change, ok := <-changes:
+			if !ok && ctx.Err() == nil {
+				return fmt.Errorf("watching the interface: %w", ErrClosed)
+			}
+			err = k.exclusive(ctx, func() error { return k.linkChanged(ctx, change) })
+		case f := <-k.claims:
+			k.handleClaim(ctx, f)
+		case <-k.wake:
+		case <-timer.C:
+			err = k.exclusive(ctx, func() error { return k.onTimer(ctx) })
+		}
+		if err != nil {
+			return err
+		}
+		if err := k.introduce(ctx); err != nil {
+			return err
+		}
+		timer.Reset(time.Until(k.nextDue(append(slices.Collect(maps.Values(k.nextDefence)), k.reconcileAt, k.intro.at)...)))
+	}
+}
+
+// exclusive runs f as the one operation on link and wire.
+func (k *runner) exclusive(ctx context.Context, f func() error) error {
+	if err := k.begin(ctx); err != nil {
+		return err
+	}
+	defer k.end()
+	return f()
+}
+
+// onTimer does what is due. It renews the lease first: if the process was paused for longer than the
+// lease, that is noticed there, before anything is announced.
+func (k *runner) onTimer(ctx context.Context) error {
+	if !time.Now().Before(k.reconcileAt) {
+		if err := k.reconcile(ctx); err != nil {
+			return err
+		}
+	}
+	if now := time.Now(); k.announceDue(now) && k.announces(now) {
+		k.announceNow(ctx)
+	}
+	for a, due := range k.nextDefence {
+		if now := time.Now(); !now.Before(due) {
+			delete(k.nextDefence, a)
+			if !k.announces(now) {
+				continue
+			}
+			err := k.defend(ctx, a, time.Time{})
+			if errors.Is(err, ErrGateShut) {
+				k.nextDefence[a] = now.Add(gateRetry)
+				continue
+			}
+			k.recordError(ctx, err)
+		}
+	}
+	return nil
+}
+
+// announceNow announces the addresses. If the gate is closed, it restarts the schedule a moment
+// later: by then the gate may be open, and the neighbours may have learned something else
+// meanwhile.
+func (k *runner) announceNow(ctx context.Context) {
+	err := k.announceAll(ctx)
+	if errors.Is(err, ErrGateShut) {
+		k.postponeAnnouncements(time.Now().Add(gateRetry))
+		return
+	}
+	k.recordError(ctx, err)
+}
+
+// linkChanged handles an event of netlink.
+func (k *runner) linkChanged(ctx context.Context, change LinkEvent) error {
+	k.allowed = permission{} // what the kernel said before may no longer hold
+	switch change.Change {
+	case CarrierLost:
+		k.setCarrier(ctx, false)
+		return nil
+	case EventsMissed:
+		k.log.Warn("netlink events were lost; the state of the interface is read again")
+		k.restartAnnouncements(ctx) // the carrier may have changed unnoticed
+	case AddrGone:
+		if earliest := k.restored.Add(restoreInterval); time.Now().Before(earliest) {
+			k.reconcileAt = earliest
+			return nil
+		}
+	}
+	return k.reconcile(ctx)
+}
+
+// reconcile compares the interface with its intended state: it extends the lease of addresses that
+// are there, and adds missing ones.
+func (k *runner) reconcile(ctx context.Context) error {
+	asked := time.Now()
+	k.reconcileAt = asked.Add(min(k.renewal(), reconcileInterval))
+	due := k.renewalDue(k.reconcileAt) // before the next comparison
+	if k.expired(asked) {
+		k.expire(ctx, asked)
+	}
+	st, stErr := k.link.State(ctx)
+	switch {
+	case stErr == nil:
+		stErr = k.updateInterface(ctx, st)
+	case errors.Is(stErr, ErrRenamed):
+		return stErr
+	case errors.Is(stErr, ErrNoInterface):
+		k.setCarrier(ctx, false)
+	}
+	k.updateBlocked(ctx, st, stErr)
+	if !k.holds(time.Now()) { // now, not at the time asked: reading may have taken long
+		return k.fatalError(ctx, stErr)
+	}
+	missing := k.missingIn(st)
+	if stErr != nil || len(missing) > 0 || due {
+		// The lease cannot wait until the state can be read again.
+		if err := errors.Join(k.removeOtherPrefixes(ctx, st), k.addAll(ctx)); err != nil {
+			return k.fatalError(ctx, errors.Join(stErr, err))
+		}
+		k.renewed(asked)
+	}
+	if stErr != nil {
+		return k.fatalError(ctx, stErr)
+	}
+	if len(missing) > 0 {
+		k.restored = asked
+		k.log.Warn("something else deleted addresses; they are back", "vip", missing)
+		for _, a := range missing {
+			k.pending.push(Event{Kind: Lost, At: asked, Addr: a})
+		}
+		k.restartAnnouncements(ctx)
+	}
+	return nil
+}
+
+func (k *runner) missingIn(st LinkState) []netip.Addr {
+	var missing []netip.Addr
+	for _, a := range k.cfg.Addrs {
+		same := func(on Address) bool { return on.Prefix == k.form(a) }
+		if !slices.ContainsFunc(st.Addrs, same) {
+			missing = append(missing, a)
+		}
+	}
+	return missing
+}
+
+// expire ends the claim because its lease has ended. Another node may hold the addresses by now, so
+// the election must decide again.
+func (k *runner) expire(ctx context.Context, now time.Time) {
+	k.becomeIdle()
+	k.pending.push(Event{Kind: Expired, At: now})
+	k.log.Error("the lease expired before it was renewed; released", "vip", k.cfg.Addrs, "err", k.delAll(ctx))
+}
+
+// updateInterface notes the carrier and other changes of the interface. If the interface was
+// deleted and created again between two readings, that counts as a loss of the carrier.
+func (k *runner) updateInterface(ctx context.Context, st LinkState) error {
+	if err := k.follow(st); err != nil {
+		return err
+	}
+	was, now := k.at, k.interfaceNow()
+	k.at = now
+	if was.Index != 0 && was.Index != now.Index {
+		k.allowed = permission{}
+		k.log.Warn("the interface was deleted and created again", "interface", now.Name, "index", now.Index, "mac", now.MAC.String())
+		k.setCarrier(ctx, false)
+	}
+	back := st.Carrier && !k.carrier
+	k.setCarrier(ctx, st.Carrier)
+	if was.Index != 0 && !back && !bytes.Equal(was.MAC, now.MAC) {
+		k.log.Warn("the interface has another MAC; announcing the addresses again", "interface", now.Name, "mac", now.MAC.String())
+		k.restartAnnouncements(ctx)
+	}
+	return nil
+}
+
+// setCarrier notes the carrier. When it is back, it announces the addresses, since the switch may
+// have forgotten them, or may be another one.
+func (k *runner) setCarrier(ctx context.Context, up bool) {
+	k.mu.Lock()
+	k.st.Carrier = up
+	k.mu.Unlock()
+	if up == k.carrier {
+		return
+	}
+	k.carrier = up
+	ev := Event{Kind: LinkDown, At: time.Now()}
+	if up {
+		ev.Kind = LinkUp
+	}
+	k.pending.push(ev)
+	k.log.Warn("carrier changed", "event", ev.Kind)
+	if up {
+		k.restartAnnouncements(ctx)
+	}
+}
+
+// restartAnnouncements announces now, if the group is held, and restarts the schedule.
+func (k *runner) restartAnnouncements(ctx context.Context) {
+	now := time.Now()
+	if !k.announces(now) {
+		return
+	}
+	k.restartSchedule(now)
+	k.announceNow(ctx)
+}
+
+// handleClaim checks whether another station claims an address that we hold. It reports that, and defends
+// the address at most once in DEFEND_INTERVAL: RFC 5227, 2.4 (c). If the stranger claims the address
+// again before that time has passed, the next defence follows at its end. Otherwise the neighbours
+// would keep the stranger's hardware address.
+func (k *runner) handleClaim(ctx context.Context, f Frame) {
+	since, ours := k.announcesSince()
+	if !ours || k.cfg.Mover != nil || f.At.Before(since) || !slices.Contains(k.cfg.Addrs, f.Owner) {
+		return
+	}
+	peer := k.isPeer(f.MAC)
+	k.pending.push(Event{Kind: Conflict, At: f.At, Addr: f.Owner, By: f.MAC, Peer: peer})
+	now := time.Now()
+	if peer {
+		return
+	}
+	if due := k.defended[f.Owner].Add(defendInterval); now.Before(due) {
+		k.nextDefence[f.Owner] = due
+		return
+	}
+	err := k.exclusive(ctx, func() error {
+		if !k.announces(now) {
+			return nil
+		}
+		return k.defend(ctx, f.Owner, f.At)
+	})
+	if errors.Is(err, ErrGateShut) {
+		return // it was no defence; the next claim may get one
+	}
+	k.log.Warn("another host claims an address held here; defended it", "vip", f.Owner, "by", f.MAC.String())
+	k.recordError(ctx, err)
+}
+
+// defend announces an address against a stranger, and then asks the segment for the address. A
+// stranger that still has it answers, and that counts as a new claim. So the address is defended
+// until the stranger is gone.
+func (k *runner) defend(ctx context.Context, addr netip.Addr, triggered time.Time) error {
+	err := k.announce(ctx, addr, triggered)
+	if errors.Is(err, ErrGateShut) {
+		return err
+	}
+	k.defended[addr] = time.Now()
+	return errors.Join(err, k.wire.Ask(ctx, addr))
+}
+
+// fatalError returns errors of the link after which Run must end, and nil for those that may pass.
+func (k *runner) fatalError(ctx context.Context, err error) error {
+	if errors.Is(err, ErrClosed) {
+		return err
+	}
+	k.recordError(ctx, err)
+	return nil
+}
