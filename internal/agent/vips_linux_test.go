@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // An app has closed a connection, and its slow client has yet to get the rest. The VIP must stay until then.
@@ -27,8 +28,7 @@ func TestAClosedConnectionCountsUntilItsDataIsSent(t *testing.T) {
 	defer client.Close()
 	server, err := l.Accept()
 	must(err)
-	must(server.SetWriteDeadline(time.Now().Add(200 * time.Millisecond)))
-	_, _ = server.Write(make([]byte, 32<<20)) // fills the buffers of both ends
+	testenv.SendUnread(t, server.(*net.TCPConn), client.(*net.TCPConn))
 	must(server.Close())
 	open := func() bool { return connected([]netip.Addr{at.Addr()}, []config.App{{Port: at.Port()}}) }
 	if !open() {

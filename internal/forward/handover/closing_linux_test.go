@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // A program closes a connection while the kernel still has data for a slow client. Until the client has it all, the
@@ -24,8 +25,7 @@ func TestAClosedConnectionLivesUntilItsDataIsAcknowledged(t *testing.T) {
 		if n := closing(); n != 0 {
 			t.Errorf("%v: %d closing connections before any was closed", web, n)
 		}
-		server.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
-		sent, _ := server.Write(make([]byte, 16<<20)) // fills the buffers of both ends
+		sent := testenv.SendUnread(t, server, k.TCPConn)
 		check(t, server.Close())
 		eventually(t, "the closed connection is counted", func() bool { return closing() == 1 })
 		check(t, bed.a.Do(func() error {

@@ -48,3 +48,18 @@ func ClosedWithin(conn net.Conn, d time.Duration) bool {
 	}
 	return !errors.Is(err, os.ErrDeadlineExceeded)
 }
+
+// SendUnread writes more at one end of a connection than the other end's buffer takes, and returns how much. The rest
+// waits in the sender's kernel until the receiver reads.
+func SendUnread(t testing.TB, from, to *net.TCPConn) (sent int) {
+	t.Helper()
+	// The kernel doubles both sizes.
+	err := errors.Join(to.SetReadBuffer(64<<10), from.SetWriteBuffer(200<<10), from.SetWriteDeadline(time.Now().Add(10*time.Second)))
+	if err == nil {
+		sent, err = from.Write(make([]byte, 256<<10))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return sent
+}
