@@ -221,7 +221,7 @@ func TestReleaseAllClearsWhatAGoneTandemLeft(t *testing.T) {
 				t.Errorf("%s is there", addr)
 			}
 			check(t, a.AddAddr(p))
-			if !viptest.PointsAt(t, client, addr, a) {
+			if !viptest.Finds(t, client, addr, a) {
 				t.Errorf("the kernel is mute about %s still", addr)
 			}
 		}
@@ -251,7 +251,7 @@ func TestWhereNftablesIsRefusedTheLeaseAloneHolds(t *testing.T) {
 		t.Errorf("lease %v, want %v: a part of the group has no other fence", got, vip.DefaultLease)
 	}
 	for _, addr := range bothVIPs {
-		if !viptest.PointsAt(t, client, addr, a) {
+		if !viptest.Finds(t, client, addr, a) {
 			t.Errorf("%s is not answered for", addr)
 		}
 	}
@@ -283,7 +283,7 @@ func TestMutingThatFailedIsTriedAgain(t *testing.T) {
 		}
 	}
 	for _, addr := range bothVIPs {
-		if !viptest.PointsAt(t, client, addr, a) {
+		if !viptest.Finds(t, client, addr, a) {
 			t.Errorf("%s is no longer answered for", addr)
 		}
 	}
@@ -441,6 +441,7 @@ func TestConnectionsOfAMutedVIPGoOn(t *testing.T) {
 				io.Copy(c, c)
 			}
 		}()
+		viptest.Eventually(t, "the client sends to the claimant", func() bool { return viptest.PointsAt(t, client, addr, a) })
 		conn, err := client.Dial(t.Context(), "tcp", at)
 		check(t, err)
 		t.Cleanup(func() { conn.Close() })
@@ -794,7 +795,7 @@ func TestAKilledProcessIsNeverSeenAgain(t *testing.T) {
 		viptest.Eventually(t, "the client sends to the heir", func() bool { return viptest.PointsAt(t, client, addr, b) })
 		for range 20 {
 			check(t, client.Forget(addr))
-			if !viptest.PointsAt(t, client, addr, b) {
+			if !viptest.Finds(t, client, addr, b) {
 				t.Fatal("the dead owner was found")
 			}
 		}

@@ -207,6 +207,20 @@ func PointsAt(t *testing.T, from Host, addr netip.Addr, to Host) bool {
 	return slices.Equal(mac, to.Interface().MAC)
 }
 
+// Finds waits until some station answers a host's request for addr, and reports whether the first to do so is the
+// other host.
+func Finds(t *testing.T, from Host, addr netip.Addr, to Host) bool {
+	t.Helper()
+	var mac net.HardwareAddr
+	Eventually(t, "a station answers for "+addr.String(), func() bool {
+		var err error
+		mac, err = from.Resolve(addr)
+		must(t, err)
+		return mac != nil
+	})
+	return slices.Equal(mac, to.Interface().MAC)
+}
+
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {

@@ -266,9 +266,12 @@ func probed(t *testing.T, n Net, addr netip.Addr) {
 		t.Errorf("the owner's own Probe: %v, %v; want nobody else", owner, err)
 	}
 	must(t, first.Release(t.Context()))
-	if owner, err := second.Probe(t.Context()); owner != nil || err != nil {
-		t.Errorf("Probe of what was released: %v, %v", owner, err)
-	}
+	// The owner's last announcement may still wait to be read.
+	Eventually(t, "Probe finds no owner of what was released", func() bool {
+		owner, err := second.Probe(t.Context())
+		must(t, err)
+		return owner == nil
+	})
 	must(t, second.Kill())
 	if _, err := second.Probe(t.Context()); !errors.Is(err, vip.ErrClosed) {
 		t.Errorf("Probe after Run has ended: %v; want ErrClosed, for silence means nothing", err)
@@ -427,7 +430,11 @@ var muteBehaviours = []behaviour{
 func isAnswered(t *testing.T, client Host, addr netip.Addr, by Host) bool {
 	t.Helper()
 	must(t, client.Forget(addr))
-	return slices.Equal(Answers(t, client, addr), by.Interface().MAC) && PointsAt(t, client, addr, by)
+	owner := Answers(t, client, addr)
+	if owner == nil { // a busy machine can stand still for as long as a probe waits
+		owner = Answers(t, client, addr)
+	}
+	return slices.Equal(owner, by.Interface().MAC) && Finds(t, client, addr, by)
 }
 
 // nobodyAnswers fails if any host answers for addr, to a probe or to a request.
@@ -505,7 +512,7 @@ func deadReleases(t *testing.T, n Net, addr netip.Addr) {
 	Eventually(t, "the client sends to b", func() bool { return PointsAt(t, client, addr, b) })
 	for range 20 {
 		must(t, client.Forget(addr))
-		if !PointsAt(t, client, addr, b) {
+		if !Finds(t, client, addr, b) {
 			t.Fatal("the client has found the dead owner")
 		}
 	}
@@ -596,7 +603,7 @@ func ownCache(t *testing.T, n Net, addr netip.Addr) {
 	first := Start(t, a, Muted(t, a, addr))
 	second := Start(t, b, Muted(t, b, addr))
 	must(t, first.Claim(t.Context()))
-	if !PointsAt(t, b, addr, a) {
+	if !Finds(t, b, addr, a) {
 		t.Fatal("b does not find a")
 	}
 	must(t, first.Release(t.Context()))

@@ -60,31 +60,39 @@ func dial(ctx context.Context, network string, to netip.AddrPort) (net.Conn, err
 	return new(net.Dialer).DialContext(ctx, network, to.String())
 }
 
-// crowdOf runs two clients of each kind for a while.
-func crowdOf(t *testing.T, to netip.AddrPort, d time.Duration) CrowdReport {
+// crowdOf runs two clients of each kind until its report shows enough, or for ten seconds.
+func crowdOf(t *testing.T, to netip.AddrPort, enough func(CrowdReport) bool) CrowdReport {
 	t.Helper()
 	c, err := NewCrowd(CrowdConfig{
 		Target: to, Dial: dial, Slow: 2, SlowTime: 10 * time.Millisecond, Keep: 2, KeepPause: time.Millisecond,
-		Streams: 2, StreamEvery: time.Millisecond, StreamLife: d / 4, Uploads: 2,
+		Streams: 2, StreamEvery: time.Millisecond, StreamLife: 100 * time.Millisecond, Uploads: 2,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), d)
-	defer cancel()
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	go func() {
+		defer cancel()
+		for ctx.Err() == nil && !enough(c.Report()) {
+			time.Sleep(time.Millisecond)
+		}
+	}()
 	c.Run(ctx)
 	return c.Report()
 }
 
+// renewedStreams reports whether both streams have ended and begun again, with work done meanwhile.
+func renewedStreams(r CrowdReport) bool { return r.Streams >= 4 && r.Messages >= 20 && r.Requests > 0 }
+
 func TestACrowdIsServed(t *testing.T) {
-	r := crowdOf(t, app(t, false), 400*time.Millisecond)
+	r := crowdOf(t, app(t, false), renewedStreams)
 	if r.Lost() != 0 || r.Requests == 0 || r.Streams < 4 || r.Messages == 0 || r.Uploads != 2 || r.Sent == 0 {
 		t.Errorf("%+v", r)
 	}
 }
 
 func TestACrowdSeesWrongBytes(t *testing.T) {
-	r := crowdOf(t, app(t, true), 200*time.Millisecond)
+	r := crowdOf(t, app(t, true), renewedStreams)
 	if r.Wrong != r.Messages+2 || r.Failed != 0 {
 		t.Errorf("%+v: want each message and both uploads wrong", r)
 	}
@@ -95,7 +103,9 @@ func TestACrowdSeesConnectionsBreak(t *testing.T) {
 		readHead(c)
 		c.Close()
 	})
-	r := crowdOf(t, at, 100*time.Millisecond)
+	r := crowdOf(t, at, func(r CrowdReport) bool {
+		return r.Requests > 0 && r.Broken > 0 && r.UploadsBad > 0 && len(r.Errors) >= errorsMax
+	})
 	if r.Failed != r.Requests || r.Failed == 0 || r.Broken != r.Streams || r.Broken == 0 || r.UploadsBad != r.Uploads || r.Uploads == 0 {
 		t.Errorf("%+v: want everything failed", r)
 	}

@@ -31,8 +31,12 @@ func TestGeneratorCountsAnswersAndProcessorTime(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
 			s.conns, s.tls, s.again, s.loads = 4, false, false, false // the backend speaks no TLS, and loads no file
-			load := &loadGenerator{scenario: s, addr: addr, pid: os.Getpid(), warm: 20 * time.Millisecond, time: 300 * time.Millisecond}
-			got, err := load.run()
+			var got ProxyTrial
+			var err error
+			// A busy machine needs longer for four requests, and for one tick of processor time.
+			for d := 300 * time.Millisecond; (got.Requests < 4 || got.Value == 0 && s.mode != loadIdle) && got.Failed == 0 && d < 10*time.Second; d *= 2 {
+				got, err = (&loadGenerator{scenario: s, addr: addr, pid: os.Getpid(), warm: 20 * time.Millisecond, time: d}).run()
+			}
 			if err != nil || got.Failed > 0 || got.Requests < 4 {
 				t.Errorf("%+v, %v", got, err)
 			}
