@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -49,23 +51,30 @@ func addressOf(host string, port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(place(host).Addrs[0].Addr(), port)
 }
 
-// admitted asks once, and returns the open connection unless the answer is a 429. It waits for a balancer that starts.
+// tryLimit asks once, and returns the open connection unless the answer is a 429.
+func (s *site) tryLimit(at netip.AddrPort, path string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
+	c, err := s.client.Dial(ctx, "tcp", at)
+	if err != nil {
+		return nil, err
+	}
+	c.SetDeadline(time.Now().Add(loadTimeout))
+	fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: www\r\n\r\n", path)
+	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+	if err != nil || resp.StatusCode == http.StatusTooManyRequests {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
+// admitted is tryLimit for a balancer that may still be starting.
 func (s *site) admitted(at netip.AddrPort, path string) (c net.Conn) {
 	s.t.Helper()
 	s.until(fmt.Sprint(at, " answers"), func() (bool, string) {
-		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-		defer cancel()
 		var err error
-		if c, err = s.client.Dial(ctx, "tcp", at); err != nil {
-			return false, err.Error()
-		}
-		c.SetDeadline(time.Now().Add(loadTimeout))
-		fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: www\r\n\r\n", path)
-		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-		if err != nil || resp.StatusCode == http.StatusTooManyRequests {
-			c.Close()
-			c = nil
-		}
+		c, err = s.tryLimit(at, path)
 		return err == nil, fmt.Sprint(err)
 	})
 	return c
@@ -153,15 +162,21 @@ func TestBalancersThatCarryTogetherKeepOneLimit(t *testing.T) {
 	s.startLB("lb1", "lb2")
 	s.untilMembers("lb1", map[string]string{"lb1": "alive", "lb2": "alive"})
 	s.until("both together allow what one would, within the stated error", func() (bool, string) {
-		began, allowed := time.Now(), 0
+		// No request waits for an earlier answer, so that a busy machine still asks more often than the limit allows.
+		var requests sync.WaitGroup
+		var admitted atomic.Int64
+		began := time.Now()
 		for i := range 600 {
-			if c := s.admitted(addressOf(balancers[i%2], 82), "/quick"); c != nil {
-				c.Close()
-				allowed++
-			}
-			time.Sleep(10 * time.Millisecond)
+			time.Sleep(time.Until(began.Add(time.Duration(i) * 10 * time.Millisecond)))
+			requests.Go(func() {
+				if c, _ := s.tryLimit(addressOf(balancers[i%2], 82), "/quick"); c != nil {
+					c.Close()
+					admitted.Add(1)
+				}
+			})
 		}
-		took := time.Since(began).Seconds()
+		requests.Wait()
+		allowed, took := admitted.Load(), time.Since(began).Seconds()
 		least, most := 20*(took-2), 20+20*(took+1)+20+20*0.5
 		t.Logf("%d requests allowed in %.1f s; one balancer would allow %.0f, and two that count alone twice that", allowed, took, 20+20*took)
 		return least <= float64(allowed) && float64(allowed) <= most, fmt.Sprintf("%d requests, want %.0f to %.0f", allowed, least, most)

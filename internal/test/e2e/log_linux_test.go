@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -72,6 +74,35 @@ func (s *site) stall(p *logPipe) {
 	})
 }
 
+// sendEvents sends user events to a control socket, and returns how many were taken. Each is a line of the log, and
+// some 1,500 fill its queue. They are sent side by side, since on a busy machine each waits for several processes.
+func sendEvents(socket string) int {
+	const senders, each = 16, 32
+	c := http.Client{Timeout: patience, Transport: &http.Transport{
+		MaxIdleConnsPerHost: senders,
+		DialContext:         func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", socket) },
+	}}
+	defer c.CloseIdleConnections()
+	var taken atomic.Int64
+	var wg sync.WaitGroup
+	for range senders {
+		wg.Go(func() {
+			for range each {
+				resp, err := c.Post("http://lb/v1/event", "", strings.NewReader(`{"name": "`+strings.Repeat("e", 64)+`"}`))
+				if err != nil {
+					return
+				}
+				io.Copy(io.Discard, resp.Body)
+				if resp.Body.Close(); resp.StatusCode == http.StatusOK {
+					taken.Add(1)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	return int(taken.Load())
+}
+
 func TestAFullLogPipeStopsNothing(t *testing.T) {
 	s := newSite(t)
 	path := filepath.Join(t.TempDir(), "tandem.toml")
@@ -126,20 +157,14 @@ func TestAFullLogPipeStopsNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", socket) }}}
-	defer c.CloseIdleConnections()
+	events := 0
 	s.until("the status counts dropped lines", func() (bool, string) {
-		for range 400 { // each event is a line of the log
-			if resp, err := c.Post("http://lb/v1/event", "", strings.NewReader(`{"name": "`+strings.Repeat("e", 64)+`"}`)); err == nil {
-				io.Copy(io.Discard, resp.Body)
-				resp.Body.Close()
-			}
-		}
+		events += sendEvents(socket)
 		err, dropped := s.getJSON(active, "/v1/status", &st), 0
 		for _, p := range st.Processes {
 			dropped += p.LogDropped
 		}
-		return dropped > 0, fmt.Sprint(err)
+		return dropped > 0, fmt.Sprintf("none after %d events, %v", events, err)
 	})
 	if out, err := s.tandem(active, "status"); !strings.Contains(out, active+" has dropped ") {
 		t.Errorf("status does not mention the dropped lines: %s%v", out, err)
