@@ -244,6 +244,11 @@ func (c *cell) configuration() string {
 	} else {
 		text += fmt.Sprintf("[proxy]\ntimeout = \"4s\"\n[[frontend]]\nlisten = \":80\"\nmode = %q\npool = \"web\"\n[pool.web]\nbackends = %s\n", c.frontend, c.backendList())
 	}
+	if c.firewall {
+		// The firewall forgets the connections of clients that were told to reconnect. So a balancer that returns gets no
+		// reset for them, and drains until this time is up.
+		text = strings.Replace(text, "[proxy]\n", "[proxy]\ndrain_time = \"30s\"\n", 1)
+	}
 	if c.announce != "" {
 		text += fmt.Sprintf("[bgp]\nannounce = %q\n[[bgp.neighbour]]\naddress = \"%v\"\nas = 65000\n", c.announce, c.onLAN("router"))
 	}
