@@ -46,10 +46,57 @@ func TestCIRepeatsOnlyListedTests(t *testing.T) {
 			cmd := exec.Command("bash", filepath.Join(root, ".ci/retry"), filepath.Join(dir, "go"), "test", "./...")
 			cmd.Env = append(os.Environ(), "TANDEM_RETRY_LIST="+filepath.Join(dir, "list"))
 			out, err := cmd.CombinedOutput()
-			if repeats := strings.Contains(string(out), "once more: p TestListed"); (err == nil) != c.passes || repeats != c.repeats {
+			if repeats := strings.Contains(string(out), "once more: p ^TestListed$"); (err == nil) != c.passes || repeats != c.repeats {
 				t.Errorf("%v, repeated: %v; want passing: %v, repeated: %v\n%s", err, repeats, c.passes, c.repeats, out)
 			}
 		})
+	}
+}
+
+// The matrix takes longer than all other tests together if its cells run one by one.
+func TestCIRepeatsOnlyTheSubtestsThatFailed(t *testing.T) {
+	if _, err := exec.LookPath("bash"); err != nil {
+		testenv.Missing(t, "bash: apt-get install bash")
+	}
+	dir := t.TempDir()
+	for file, text := range map[string]string{
+		"list": "TestTable\nTestWhole\n", "go.mod": "module p\n\ngo 1.26\n",
+		"p_test.go": `package p
+
+import ("os"; "strings"; "testing")
+
+func failOnce(t *testing.T) {
+	ran, _ := os.ReadFile("ran")
+	os.WriteFile("ran", append(ran, t.Name()+" "...), 0o600)
+	if !strings.Contains(string(ran), t.Name()+" ") && !strings.HasSuffix(t.Name(), "good") {
+		t.Fail()
+	}
+}
+
+func TestTable(t *testing.T) {
+	for _, name := range []string{"a,b-c", "a,b-c-good", "d(e)"} {
+		t.Run(name, failOnce)
+	}
+}
+
+func TestWhole(t *testing.T) { failOnce(t) }
+`,
+	} {
+		if err := os.WriteFile(filepath.Join(dir, file), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	script, err := filepath.Abs(filepath.Join(root, ".ci/retry"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("bash", script, "go", "test", ".")
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "TANDEM_RETRY_LIST=list")
+	out, err := cmd.CombinedOutput()
+	ran, _ := os.ReadFile(filepath.Join(dir, "ran"))
+	const first, second = "TestTable/a,b-c TestTable/a,b-c-good TestTable/d(e) TestWhole ", "TestTable/a,b-c TestTable/d(e) TestWhole "
+	if err != nil || string(ran) != first+second {
+		t.Errorf("%v, and these ran: %s\n%s", err, ran, out)
 	}
 }
 
