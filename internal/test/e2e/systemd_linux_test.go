@@ -332,13 +332,21 @@ func TestTheMigrationGuide(t *testing.T) {
 	s.untilServedBy("web1", "web2", "web3")
 	began := time.Now()
 
+	replaceBackup := func() {
+		m.follow("2. The backup becomes Tandem", 1, 2)
+		s.untilState("lb2", "fault")
+		s.until("lb2 has checked its backends", func() (bool, string) { // the guide's "few seconds"
+			st, err := s.status("lb2")
+			return err == nil && len(st.Pools) > 0 && len(st.Pools[0].Backends) > 0 && st.Pools[0].Backends[0].State == "up", fmt.Sprint(st.Pools, err)
+		})
+		m.follow("2. The backup becomes Tandem", 2, 3)
+	}
 	m.loses("preparing", 0, func() {
 		m.follow("1. Prepare both hosts", 0, 2)
-		m.follow("2. The backup becomes Tandem", 0, 3)
-		s.untilState("lb2", "fault")
+		m.follow("2. The backup becomes Tandem", 0, 1)
+		replaceBackup()
 		m.follow("The way back", 0, 1) // from here, once, and forward again
-		m.follow("2. The backup becomes Tandem", 1, 3)
-		s.untilState("lb2", "fault")
+		replaceBackup()
 		s.untilOwnedBy("lb1")
 	})
 	m.loses("the move", -1, func() {
