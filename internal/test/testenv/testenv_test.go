@@ -15,19 +15,27 @@ func (f *fake) Helper()           {}
 func (f *fake) Skip(args ...any)  { f.said += "skip " + fmt.Sprint(args...) }
 func (f *fake) Fatal(args ...any) { f.said += "fail " + fmt.Sprint(args...); panic(f) }
 
+// outcome returns how a test has ended.
+func outcome(test func(*fake)) (said string) {
+	f := new(fake)
+	defer func() {
+		if r := recover(); r != nil && r != f { // Fatal does not return
+			panic(r)
+		}
+		said = f.said
+	}()
+	test(f)
+	return
+}
+
 func TestWhatIsMissingSkipsAndWhereAllIsRequiredFails(t *testing.T) {
 	for require, want := range map[string]string{
 		"":    "skip missing: ruby: apt-get install ruby",
 		"all": "fail missing: ruby: apt-get install ruby",
 	} {
 		t.Setenv("TANDEM_TEST_REQUIRE", require)
-		f := new(fake)
-		func() {
-			defer func() { recover() }() // Fatal does not return
-			testenv.Missing(f, "%s: apt-get install %[1]s", "ruby")
-		}()
-		if f.said != want {
-			t.Errorf("TANDEM_TEST_REQUIRE=%q: %q, want %q", require, f.said, want)
+		if got := outcome(func(f *fake) { testenv.Missing(f, "%s: apt-get install %[1]s", "ruby") }); got != want {
+			t.Errorf("TANDEM_TEST_REQUIRE=%q: %q, want %q", require, got, want)
 		}
 	}
 }
