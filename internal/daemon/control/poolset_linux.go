@@ -43,6 +43,7 @@ type poolState struct {
 	outside  []status.Outside // apps that are in no pool
 	names    []string         // hosts in labels that need certificates
 	complete bool             // listed was computed after every seed had been tried
+	informed bool             // each seed has been tried, and the agents that they know have been asked for labels
 }
 
 // configure sets the pools of the start.
@@ -74,6 +75,7 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 			s.resolver.recall(s.configured, v.reported.Pools)
 		}
 	}
+	lookingUp := s.resolver.pending() // before the lists, which must have all answers if it is false
 	lists, refused := s.compute(s.configured, s.static, seen, now)
 	if s.prepare != nil {
 		coming, _ := s.compute(next, s.nextStatic, seen, now)
@@ -82,6 +84,7 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 	start := s.config()
 	labelled, serving := s.labels.update(start, seen.members, now)
 	s.current.names = labelNames(labelled)
+	s.current.informed = s.current.informed || seen.seedsTried && (s.labels.complete() || now.Sub(s.began) > labelRound)
 	if !s.relabelled && now.Sub(s.began) < inheritTime && awaitsLabelled(views, seen, s.labels.complete()) {
 		labelled = nil
 	} else {
@@ -92,7 +95,7 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 	s.current.known, s.current.outside = lists, s.labels.withoutUnwanted(outside(seen.members, refused, lists))
 	s.overrides.prune(now, lists, seen.seedsTried && now.Sub(s.began) > inheritTime)
 	lists = s.overrides.snapshot().apply(lists)
-	lists = &ipc.Pools{Pools: lists.Pools, Reload: lists.Reload, MaxConn: s.maxConns, Labelled: labelled}
+	lists = &ipc.Pools{Pools: lists.Pools, Reload: lists.Reload, MaxConn: s.maxConns, Labelled: labelled, Partial: lookingUp || !s.current.informed}
 	if s.prepare == nil {
 		s.current.listed, s.current.complete = lists, seen.seedsTried
 	}

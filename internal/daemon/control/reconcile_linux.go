@@ -110,8 +110,6 @@ type reconciler struct {
 	silence stallLog
 	sent    *ipc.Cluster // what was last sent to the keeper
 	sentAt  time.Time
-
-	informed bool // each seed has been tried, and the agents that they know have been asked for labels
 }
 
 // reconcile brings the keeper and the proxies up to date with the members, and logs what is wrong.
@@ -121,8 +119,8 @@ func (r *reconciler) reconcile(seedsTried bool, now time.Time) {
 	for _, one := range r.refused.toLog(r.pools.refresh(now), now) {
 		r.log.Warn("app not taken into a pool", "app", one.App, "pool", one.Pool, "reason", one.Reason)
 	}
-	r.informed = r.informed || seedsTried && (r.pools.labels.complete() || now.Sub(r.began) > labelRound) // no VIP before the routes
-	r.sendCluster(&ipc.Cluster{SeedsTried: r.informed, Balancers: balancers(members), LabelNames: r.pools.state().names}, now)
+	pools := r.pools.state()
+	r.sendCluster(&ipc.Cluster{SeedsTried: pools.informed, Balancers: balancers(members), LabelNames: pools.names}, now) // no VIP before the routes
 	if left := r.refused.leftOut; left > 0 {
 		r.log.Warn("more apps were not taken into pools; 'tandem members' shows who announces what", "apps", left)
 	}

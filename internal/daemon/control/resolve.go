@@ -15,9 +15,10 @@ import (
 
 // resolver replaces the names of backends by their addresses. The lock of its [poolSet] protects it.
 type resolver struct {
-	names *discovery.Watcher
-	inUse map[string][]netip.Addr // by pool and backend
-	stats func() netip.AddrPort   // where this process serves the statistics, from the first call on; invalid: it cannot
+	names   *discovery.Watcher
+	watched map[string]bool
+	inUse   map[string][]netip.Addr // by pool and backend
+	stats   func() netip.AddrPort   // where this process serves the statistics, from the first call on; invalid: it cannot
 }
 
 func newResolver(sources map[string]discovery.Source, changed func(), log *slog.Logger) *resolver {
@@ -36,7 +37,18 @@ func (r *resolver) watch(configurations ...[]settings.Members) {
 			}
 		}
 	}
+	r.watched = names
 	r.names.Set(names)
+}
+
+// pending reports whether the first lookup of a name is still under way.
+func (r *resolver) pending() bool {
+	for name := range r.watched {
+		if known := r.names.Name(name); known.Targets == nil && known.Err == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // namedID returns the ID of a backend that was found by name, without the address.

@@ -251,6 +251,8 @@ type Pools struct {
 	MaxConn map[string]int `json:"max_conn,omitempty"`
 	// Labelled has the routes from containers' labels, whose pools are in Pools. nil: the proxy keeps those that it has.
 	Labelled *settings.Labelled `json:"labelled,omitempty"`
+	// Partial says that more is about to come: control has just started, or a name has not been looked up yet.
+	Partial bool `json:"partial,omitempty"`
 }
 
 // PoolBackends is the whole list of one pool.
@@ -445,6 +447,7 @@ type ProxyState struct {
 	SharesCounts bool `json:"shares_counts,omitempty"` // it knows [Counts]
 
 	// For the keeper.
+	Warming   bool          `json:"warming,omitempty"` // the lists are partial, or a backend has not been checked yet
 	PoolCount int           `json:"pool_count,omitempty"`
 	LivePools int           `json:"live_pools,omitempty"` // pools with a backend that is up
 	Networks  []netip.Addr  `json:"networks,omitempty"`   // one such backend of each network

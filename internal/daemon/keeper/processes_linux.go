@@ -106,7 +106,7 @@ func (l *loop) proxyMessage(p *proxy, m ipc.Message) {
 		}
 	case *ipc.ProxyState:
 		p.up, p.total, p.livePools, p.pools, p.listed = m.Up, m.Total, m.LivePools, m.PoolCount, m.Listed
-		p.passedAt = now.Add(-m.PassedAgo)
+		p.passedAt, p.warming = now.Add(-m.PassedAgo), m.Warming
 		if p == l.proxies.current {
 			l.links.set(m.Networks)
 			for _, g := range l.groups {

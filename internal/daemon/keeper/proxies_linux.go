@@ -78,6 +78,7 @@ type proxy struct {
 	ready            bool      // it serves
 	died             bool      // its previous process has died
 	listed           bool      // it has the lists of backends
+	warming          bool      // see ipc.ProxyState
 	up, total        int       // backends
 	livePools, pools int
 	passedAt         time.Time // when a check last succeeded
@@ -125,6 +126,12 @@ func (d *proxies) begin() {
 // canServe says whether clients can be served: the proxy serves, or none is needed.
 func (d *proxies) canServe() bool { return d.current.ready || d.start.Empty() }
 
+// warm says whether the serving proxy has this keeper's configuration, and has checked all backends that can be known so
+// far; or none is needed.
+func (d *proxies) warm() bool {
+	return d.start.Empty() || d.current.listed && !d.current.warming && d.replacement.wanted == ""
+}
+
 // started sends a new process its configuration. It returns nil if the process is no longer wanted.
 func (d *proxies) started(ev children.Started, now time.Time) *proxy {
 	p := d.of(ev.Child)
@@ -135,7 +142,7 @@ func (d *proxies) started(ev children.Started, now time.Time) *proxy {
 	p.conn = ev.Conn
 	if p.adopted != nil {
 		p.serveSent, p.up, p.total, p.listed = true, p.adopted.State.Up, p.adopted.State.Total, p.adopted.State.Listed
-		p.clients = p.adopted.Clients
+		p.clients, p.warming = p.adopted.Clients, p.adopted.State.Warming
 		d.sendLog(p)
 		if d.becomeReady(p, now); p.clients.Draining && d.drainAt.IsZero() {
 			p.send(&ipc.Resume{})

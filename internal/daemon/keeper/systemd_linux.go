@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -48,8 +49,11 @@ func (l *loop) notifySystemd(now time.Time) {
 	if l.notifier.systemd == nil {
 		return
 	}
+	backends := l.proxies.backends()
 	lines := l.notifier.next(now, monotonic(), systemdFacts{
-		serving: l.proxies.canServe() && !l.anyInState(election.Init), alive: l.serving.answering(now) == "",
+		started: l.proxies.canServe() && !l.anyInState(election.Init), warm: l.proxies.warm(),
+		serving:   backends.LivePools >= backends.Pools && !slices.ContainsFunc(l.groups, (*group).vacant),
+		alive:     l.serving.answering(now) == "",
 		reloading: l.reloads.current != nil && !l.reloads.current.dry, status: l.summary(),
 		stopping: l.stopping && !l.applier.restarting, // the process goes on after a restart
 	})
@@ -59,6 +63,12 @@ func (l *loop) notifySystemd(now time.Time) {
 	if err := l.notifier.systemd.Notify(lines...); err != nil {
 		l.log.Debug("systemd was not told", "what", lines, "err", err)
 	}
+}
+
+// vacant says whether the group's VIPs still wait for an owner.
+func (g *group) vacant() bool {
+	st := g.machine.Status()
+	return st.State == election.Backup && st.Active == "" || st.State == election.Active && !g.claimer.Status().Held
 }
 
 // monotonic returns CLOCK_MONOTONIC in microseconds.
@@ -94,15 +104,22 @@ func (l *loop) summary() string {
 }
 
 // Notices to systemd (sd_notify(3)). After READY=1 it starts the units that are ordered after this one. The keeper
-// sends that when clients can be served: the proxy accepts connections, and the election has left its initial state.
+// sends that when clients are served. What it waits for may never come, so the waits are bounded.
 // WATCHDOG=1 comes only from the keeper's loop, never from a timer: a timer would hide a loop that hangs.
 
-// statusInterval is how often STATUS may change.
-const statusInterval = time.Second
+const (
+	// statusInterval is how often STATUS may change.
+	statusInterval = time.Second
+	// joinTime is how long READY waits for a pool without a backend that is up, or a VIP without an owner. Running
+	// agents join a restarted balancer within that time.
+	joinTime = 3 * time.Second
+)
 
 // systemdFacts are the input for the notices.
 type systemdFacts struct {
-	serving   bool // the proxy serves, and every group has a state
+	started   bool // the proxy accepts connections, and every group has a state
+	warm      bool // see proxies.warm
+	serving   bool // every pool has a backend that is up, and no group is vacant
 	alive     bool // everything that the loop watches has recently given a sign of life
 	reloading bool
 	stopping  bool
@@ -117,6 +134,21 @@ type systemdNotifier struct {
 	ready, reloading, stopping bool
 	status                     string
 	statusAt, pingAt           time.Time
+	startedAt, warmAt          time.Time // when those facts first held; zero: never
+}
+
+// readyDue says whether the first READY is due: clients are served, or a longer wait would not help.
+func (n *systemdNotifier) readyDue(now time.Time, f systemdFacts) bool {
+	if !f.started {
+		return false
+	}
+	if n.startedAt.IsZero() {
+		n.startedAt = now
+	}
+	if f.warm && n.warmAt.IsZero() {
+		n.warmAt = now
+	}
+	return f.warm && (f.serving || now.Sub(n.warmAt) >= joinTime) || now.Sub(n.startedAt) >= warmLimit
 }
 
 // next returns what to tell systemd now, as one message. Usually there is nothing. usec is the monotonic clock in
@@ -127,7 +159,7 @@ func (n *systemdNotifier) next(now time.Time, usec int64, f systemdFacts) (lines
 		n.stopping = true
 		lines = append(lines, "STOPPING=1")
 	case f.stopping:
-	case f.serving && !n.ready:
+	case !n.ready && n.readyDue(now, f):
 		n.ready = true
 		lines = append(lines, "READY=1")
 	case n.ready && f.reloading && !n.reloading:

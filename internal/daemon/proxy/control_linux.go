@@ -88,8 +88,9 @@ func (p *Process) setBackends(m *ipc.Pools) {
 	for name, maxConn := range m.MaxConn {
 		p.core.SetMaxConn(name, maxConn)
 	}
+	wasPartial := p.partial.Swap(m.Partial)
 	p.listedFor.Store(m.Reload)
-	if !p.listed.Swap(true) {
+	if !p.listed.Swap(true) || wasPartial != m.Partial {
 		p.sendState()
 	}
 }
@@ -193,15 +194,17 @@ func (p *Process) clients() ipc.Clients {
 func (p *Process) sendState() {
 	p.reporting.Lock()
 	defer p.reporting.Unlock()
+	listed, warming := p.listed.Load(), p.warming() // before the backends are counted
 	summary := p.core.Summary()
 	s := p.state(summary)
 	s.LogLost += p.collectors.dropped()
 	if e := p.exporter.Load(); e != nil {
 		s.Spans, s.SpansLost = e.Counts()
 	}
-	s.Listed, s.SharesCounts = p.listed.Load(), true
+	s.Listed, s.SharesCounts = listed, true
 	s.Frontends = append(s.Frontends, p.relays.states()...)
 	brief := keeperState(s)
+	brief.Warming = warming
 	forwarded := p.relays.forwarded()
 	brief.Forwards = forwards(forwarded, p.forwardedPools(forwarded, summary))
 	p.sendKeeper(brief)

@@ -43,6 +43,7 @@ type Process struct {
 	listeners  map[string][]int // lbcore's descriptors of the listening sockets, by Listen
 	listedFor  atomic.Uint64    // the reload that control's last lists are for
 	listed     atomic.Bool
+	partial    atomic.Bool // control's last lists were
 	draining   atomic.Bool
 	proofs     lbcore.Proofs
 	collectors collectors                    // of the access log
@@ -479,7 +480,7 @@ func (p *Process) adoptKeeper(ctx context.Context, c *net.UnixConn) bool {
 	s.LogLost += p.collectors.dropped()
 	hello := &ipc.Orphan{
 		Build: ipc.Build(), Start: *p.start, Since: p.startedAt,
-		State:   ipc.ProxyState{Up: s.Up, Total: s.Total, Listed: p.listed.Load()},
+		State:   ipc.ProxyState{Up: s.Up, Total: s.Total, Listed: p.listed.Load(), Warming: p.warming()},
 		Clients: p.clients(),
 	}
 	if err := conn.Send(hello, append(append([]*os.File{}, p.files...), file)...); err != nil {

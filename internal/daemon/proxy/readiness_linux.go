@@ -27,6 +27,9 @@ func (p *Process) recheck() {
 	})
 }
 
+// warming reports whether backends are about to be listed, or await their first check.
+func (p *Process) warming() bool { return p.partial.Load() || p.core.UncheckedBackend() != "" }
+
 // keeperState returns the part of a state by which the keeper judges whether this balancer can serve.
 func keeperState(s *ipc.ProxyState) *ipc.ProxyState {
 	out := &ipc.ProxyState{Up: s.Up, Total: s.Total, Listed: s.Listed, PoolCount: len(s.Pools), PassedAgo: math.MaxInt64 / 2}

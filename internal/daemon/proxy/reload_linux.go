@@ -11,8 +11,8 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
 
-// warmTime bounds the wait for the first check of each backend that a reload brings. A backend that does not
-// answer in time is found down later, like any other.
+// warmTime bounds the wait for the lookup and the first check of each backend that a reload brings. A backend that
+// does not answer in time is found down later, like any other.
 const warmTime = 3 * time.Second
 
 // pendingReload is a new configuration that this proxy is prepared for.
@@ -95,17 +95,17 @@ func (p *Process) tryPrepare(m *ipc.Prepare, files []*os.File) error {
 	return nil
 }
 
-// reportIfWarm tells the keeper, once, when every backend that control has named for the reload has been
+// reportIfWarm tells the keeper, once, when control has named all backends for the reload, and each has been
 // checked.
 func (p *Process) reportIfWarm() {
 	r := p.reload
 	if r == nil || r.warmSent || p.listedFor.Load() != r.id {
 		return
 	}
+	if p.warming() && time.Since(r.began) < warmTime {
+		return
+	}
 	if cold := p.core.UncheckedBackend(); cold != "" {
-		if time.Since(r.began) < warmTime {
-			return
-		}
 		p.log.Warn("a backend has not been checked in time; the reload goes on", "backend", cold)
 	}
 	r.warmSent = true

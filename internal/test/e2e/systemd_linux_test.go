@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -27,7 +28,8 @@ type manager struct {
 
 	mu    sync.Mutex // protects what follows
 	lines []string
-	pings []time.Time
+	pings int
+	marks int
 }
 
 func listenAsManager(t *testing.T) (m *manager, path string) {
@@ -48,9 +50,13 @@ func listenAsManager(t *testing.T) (m *manager, path string) {
 			}
 			m.mu.Lock()
 			for line := range strings.SplitSeq(string(b[:n]), "\n") {
-				if line == "WATCHDOG=1" {
-					m.pings = append(m.pings, time.Now())
-				} else if line != "" {
+				switch line {
+				case "":
+				case "WATCHDOG=1":
+					m.pings++
+				case mark:
+					m.marks++
+				default:
 					m.lines = append(m.lines, line)
 				}
 			}
@@ -73,7 +79,7 @@ func (m *manager) received() string {
 	return strings.Join(words, " ")
 }
 
-func (m *manager) status() string {
+func (m *manager) summary() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i := len(m.lines) - 1; i >= 0; i-- {
@@ -84,58 +90,57 @@ func (m *manager) status() string {
 	return ""
 }
 
-func (m *manager) pinged() int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return len(m.pings)
+// mark is a message of the test itself. When it has been read, so have all earlier ones.
+const mark = "MARK=1"
+
+// pinged counts the signs of life that were sent before this call.
+func (m *manager) pinged(t *testing.T) (pings int) {
+	t.Helper()
+	if _, err := m.conn.WriteTo([]byte(mark), m.conn.LocalAddr()); err != nil {
+		t.Fatal(err)
+	}
+	testenv.Until(t, "the manager has read all messages", func() bool {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		read := m.marks > 0
+		pings, m.marks = m.pings, 0
+		return read
+	})
+	return pings
 }
 
 func TestTheServiceManagerHearsHowTheBalancerFares(t *testing.T) {
-	s := newSite(t)
-	m, path := listenAsManager(t)
-	file := filepath.Join(t.TempDir(), "tandem.toml")
-	write(t, file, reloadConf(0))
-	log := new(testsite.Tail)
-	s.logs["lb1"] = log
-	p, err := s.hosts["lb1"].Start(lab.Command{
-		Path: os.Getenv(binaryVar), Args: []string{"lb", "--config", file}, Stdout: log, Stderr: log,
-		Env: append(os.Environ(), "NOTIFY_SOCKET="+path, "WATCHDOG_USEC=400000"),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.procs["lb1"] = p
-	said := func(want string) {
-		t.Helper()
-		s.until("the manager has heard "+want, func() (bool, string) { got := m.received(); return got == want, got })
-	}
-	said("READY")
+	m := newManaged(t)
+	s := m.site
+	m.start(reloadConf(0), "WATCHDOG_USEC=400000")
 	if st, err := s.status("lb1"); err != nil || len(st.Groups) != 1 || st.Groups[0].State == "init" || len(s.proxies("lb1")["serving"]) != 1 {
 		t.Errorf("ready, it is %+v, %v", st, err)
 	}
-	s.until("it tells that it is active", func() (bool, string) { got := m.status(); return strings.HasPrefix(got, "active, "), got })
-
-	write(t, file, reloadConf(1))
-	s.signal("lb1", syscall.SIGHUP)
-	said("READY RELOADING MONOTONIC_USEC READY")
+	s.until("it tells that it is active", func() (bool, string) { got := m.summary(); return strings.HasPrefix(got, "active, "), got })
+	m.reload(reloadConf(1))
 
 	// Signs of life come only from the keeper's loop, while it runs.
-	s.until("there are signs of life", func() (bool, string) { return m.pinged() > 3, "none" })
+	testenv.Until(t, "there are signs of life", func() bool { return m.pinged(t) > 3 })
 	keeper := s.process("lb1", "keeper")
 	s.signal("lb1", syscall.SIGSTOP)
-	frozen := m.pinged()
+	testenv.Until(t, "the keeper stands still", func() bool {
+		return !slices.ContainsFunc(s.threads(keeper), func(id string) bool {
+			return !strings.HasPrefix(testsite.Status(fmt.Sprintf("/proc/%d/task/%s", keeper, id), "State:"), "T")
+		})
+	})
+	frozen := m.pinged(t)
 	time.Sleep(time.Second) // how long the fault lasts, not a wait for a condition
-	if more := m.pinged() - frozen; more > 1 {
+	if more := m.pinged(t) - frozen; more > 0 {
 		t.Errorf("%d signs of life while keeper %d stood still", more, keeper)
 	}
 	s.signal("lb1", syscall.SIGCONT)
-	s.until("it gives signs of life again", func() (bool, string) { return m.pinged() > frozen+3, "none" })
+	testenv.Until(t, "it gives signs of life again", func() bool { return m.pinged(t) > frozen+3 })
 
 	s.signal("lb1", syscall.SIGTERM)
 	if err := s.ended("lb1"); err != nil {
 		t.Error(err)
 	}
-	said("READY RELOADING MONOTONIC_USEC READY STOPPING")
+	m.untilSaid("READY RELOADING MONOTONIC_USEC READY STOPPING")
 }
 
 // A host of the lab has no systemd. If a document says systemctl, this binary does its work, called
@@ -260,25 +265,43 @@ func startUnit(name string) error {
 func ready(name string, l *net.UnixConn, cmd *exec.Cmd, log string) error {
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	buf := make([]byte, 4096)
-	for end := time.Now().Add(patience); time.Now().Before(end); {
-		l.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
-		n, _ := l.Read(buf) // nothing yet, most of the time
-		if slices.Contains(strings.Split(string(buf[:n]), "\n"), "READY=1") {
-			return nil
+	notified := make(chan struct{})
+	go func() {
+		buf := make([]byte, 4096)
+		for {
+			n, err := l.Read(buf)
+			if err != nil {
+				return
+			}
+			if slices.Contains(strings.Split(string(buf[:n]), "\n"), "READY=1") {
+				close(notified)
+				return
+			}
 		}
+	}()
+	ctx, cancel := context.WithTimeout(context.Background(), testenv.Patience)
+	defer cancel()
+	failure := fmt.Errorf("not ready within %v", testenv.Patience)
+	testenv.Poll(ctx, func() bool {
 		if _, err := os.Stat("/run/keepalived.pid"); err == nil && name == "keepalived" {
-			return nil
+			failure = nil
+			return true
 		}
 		select {
+		case <-notified:
+			failure = nil
 		case err := <-ended:
-			said, _ := os.ReadFile(log) // as far as it was written
-			return fmt.Errorf("it ended: %v; its log: %s", err, said)
+			failure = fmt.Errorf("it ended: %v", err)
 		default:
+			return false
 		}
+		return true
+	})
+	if failure != nil {
+		said, _ := os.ReadFile(log) // as far as it was written
+		return fmt.Errorf("%w; its log: %s", failure, said)
 	}
-	said, _ := os.ReadFile(log)
-	return fmt.Errorf("not ready within %v; its log: %s", patience, said)
+	return nil
 }
 
 // stopUnit ends a unit with SIGTERM, and returns when it has ended.
@@ -297,10 +320,10 @@ func stopUnit(name string) error {
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
 		return err
 	}
-	for end := time.Now().Add(patience); !gone(pid); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			return fmt.Errorf("process %d did not end within %v", pid, patience)
-		}
+	ctx, cancel := context.WithTimeout(context.Background(), testenv.Patience)
+	defer cancel()
+	if !testenv.Poll(ctx, func() bool { return gone(pid) }) {
+		return fmt.Errorf("process %d did not end within %v", pid, testenv.Patience)
 	}
 	return os.Remove(pidFile(name))
 }
@@ -334,12 +357,8 @@ func TestTheMigrationGuide(t *testing.T) {
 
 	replaceBackup := func() {
 		m.follow("2. The backup becomes Tandem", 1, 2)
-		s.untilState("lb2", "fault")
-		s.until("lb2 has checked its backends", func() (bool, string) { // the guide's "few seconds"
-			st, err := s.status("lb2")
-			return err == nil && len(st.Pools) > 0 && len(st.Pools[0].Backends) > 0 && st.Pools[0].Backends[0].State == "up", fmt.Sprint(st.Pools, err)
-		})
 		m.follow("2. The backup becomes Tandem", 2, 3)
+		s.untilState("lb2", "fault")
 	}
 	m.loses("preparing", 0, func() {
 		m.follow("1. Prepare both hosts", 0, 2)
