@@ -62,6 +62,8 @@ type segment struct {
 	senders      []vip.Station                   // reused by listen
 	hearing      election.Hearing                // as last reported to the machine
 	reported     bool                            // the machine has a first report
+
+	listHosts func(vip.Interface) (vip.Hosts, error) // reads the kernel's list
 }
 
 // peerMAC is an event: a peer's hardware address.
@@ -332,7 +334,7 @@ func (s *segment) solicitHosts(which hostKind, most int) {
 	g.node.goWithTimeout(func(ctx context.Context) {
 		if !routine {
 			var err error
-			if hosts, err = vip.SegmentHosts(g.iface.current()); err != nil {
+			if hosts, err = s.listHosts(g.iface.current()); err != nil {
 				g.log.Debug("asking for signs of life", "err", err)
 				return
 			}

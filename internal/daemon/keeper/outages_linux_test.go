@@ -1,0 +1,309 @@
+package keeper
+
+import (
+	"cmp"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
+	"github.com/tandem-lb/tandem/internal/forward"
+	"github.com/tandem-lb/tandem/vip/viptest"
+)
+
+const (
+	ms = time.Millisecond
+
+	withWitness = `policy = "safety"
+voters = ["lb1=10.77.0.4", "lb2=10.77.0.5", "witness=10.77.0.6"]
+balancer_key_file = "balancer.key"`
+)
+
+// outage is a fault for which a document gives a time.
+type outage struct {
+	name     string
+	document string // in docs; default failures.md
+	after    string // the text that comes before the time
+	cluster  string // keys of [cluster]
+	hosts    int    // on the segment, besides the balancers; default 3
+
+	// takes is the longest time that the decisions take, in whole milliseconds. It must be more than half of the
+	// documented time, unless mostly names what else takes that time.
+	takes  time.Duration
+	mostly string
+	// cycle is the period of the slowest timer that matters. The fault is tried after each advert in that time.
+	cycle time.Duration
+	// fault happens to a pair whose active is lb1, and returns the outage.
+	fault func(s *site) time.Duration
+}
+
+// moves is a fault of lb1 that lasts until lb2 has the VIP.
+func moves(fault func(s *site, lb1 *balancer)) func(*site) time.Duration {
+	return func(s *site) time.Duration {
+		fault(s, s.lb1)
+		return s.takeover()
+	}
+}
+
+// unnoticed is a fault that no client should notice.
+func unnoticed(fault func(s *site)) func(*site) time.Duration {
+	return func(s *site) time.Duration {
+		fault(s)
+		return s.withoutVIP()
+	}
+}
+
+// report lets a balancer learn new facts.
+func (b *balancer) report(change func(*readiness.Facts)) {
+	b.after(0, func() { change(&b.facts); b.loop.dirty = true })
+}
+
+// checksKnow returns how long the health checks take at most to find that a backend answers nothing.
+func (s *site) checksKnow() time.Duration {
+	c := s.config.Pools[0].Check
+	pauses := c.Interval + time.Duration(c.Fall-1)*c.FastInterval
+	return pauses*time.Duration(100+c.Jitter)/100 + time.Duration(c.Fall)*c.Timeout
+}
+
+// restartSec returns how long systemd waits before it starts a keeper again.
+func (s *site) restartSec() time.Duration {
+	return findTime(s.t, "deploy/systemd/tandem.service", `RestartSec=(\d+)()`)
+}
+
+func (s *site) restartBoth() time.Duration {
+	s.lb1.losePower()
+	s.lb2.losePower()
+	s.run(time.Second)
+	s.lb1, s.lb2, s.owner = s.start("lb1", s.segment.Station()), s.start("lb2", s.segment.Station()), nil
+	return time.Second + s.until("a balancer has the VIP", func() bool { return s.owner != nil })
+}
+
+var outages = []outage{
+	{
+		name: "power loss", after: "it loses its power, hangs, or has a dead port or cable | up to", takes: 80 * ms,
+		fault: moves(func(_ *site, lb1 *balancer) { lb1.losePower() }),
+	},
+	{
+		name: "cable pulled", after: "or has a dead port or cable | up to", takes: 80 * ms,
+		fault: moves(func(_ *site, lb1 *balancer) { lb1.front = dead; lb1.setCarrier(false) }),
+	},
+	{
+		name: "cut off", after: "it is cut off, with the link up | up to", takes: 80 * ms,
+		fault: moves(func(_ *site, lb1 *balancer) { lb1.front = dead }),
+	},
+	{
+		name: "receives nothing", after: "it receives nothing, but sends | up to", takes: 380 * ms, cycle: 750 * ms,
+		fault: moves(func(_ *site, lb1 *balancer) { lb1.front.deaf = true }),
+	},
+	{
+		name: "receives nothing, beside one host", after: "with fewer than two other hosts on the segment, up to", takes: 1300 * ms, cycle: 750 * ms,
+		hosts: 1, fault: moves(func(_ *site, lb1 *balancer) { lb1.front.deaf = true }),
+	},
+	{
+		name: "stopped in order", after: "it is stopped in order: SIGTERM, upgrade, reboot |",
+		fault: unnoticed(func(s *site) { s.lb1.after(0, func() { s.lb1.step(election.Shutdown{}) }) }),
+	},
+	{
+		name: "fewer backends", after: "fails | nothing: it hands over, after", takes: 10 * time.Second,
+		fault: moves(func(_ *site, lb1 *balancer) { lb1.report(func(f *readiness.Facts) { f.Backends.Up = 1 }) }),
+	},
+	{
+		name: "a track fails", after: "fails | nothing: it hands over, after", takes: 10 * time.Second,
+		fault: moves(func(_ *site, lb1 *balancer) {
+			lb1.report(func(f *readiness.Facts) { f.FailingTracks = []readiness.Track{{Name: "disk", Weight: 100}} })
+		}),
+	},
+	{
+		name: "the backup receives nothing", after: "the backup receives nothing, or dies |",
+		fault: unnoticed(func(s *site) { s.lb2.front.deaf = true }),
+	},
+	{
+		name: "the backup dies", after: "the backup receives nothing, or dies |",
+		fault: unnoticed(func(s *site) { s.lb2.losePower() }),
+	},
+	{
+		name: "both restart", after: "both balancers lose power, and start a second later | up to", takes: 1380 * ms,
+		fault: (*site).restartBoth,
+	},
+	{
+		name: "both restart, and a seed is silent", after: "If an address in `join` is silent, a start takes up to", takes: 3 * time.Second,
+		fault: func(s *site) time.Duration {
+			usual := s.restartBoth()
+			s.silentSeed = true
+			return s.restartBoth() - usual
+		},
+	},
+	{
+		name: "clients are told to reconnect", after: "If lb2 stays silent for", takes: 600 * ms,
+		fault: func(s *site) time.Duration {
+			s.lb1.losePower()
+			s.takeover()
+			gone, emit := false, s.lb2.node.emit
+			s.lb2.node.emit = func(ev event) {
+				if _, ok := ev.(hostGone); ok {
+					s.after(0, func() { gone = true })
+				}
+				emit(ev)
+			}
+			s.lb2.watchHost(forward.Watch{Node: "lb1", Addr: s.lb1.addr})
+			return s.until("lb1's host counts as gone", func() bool { return gone })
+		},
+	},
+	{
+		name: "two networks, front link lost", after: "its front port loses the link | up to", takes: 420 * ms, cycle: 240 * ms,
+		fault: moves(func(s *site, lb1 *balancer) { s.twoNetworks, lb1.front = true, dead; lb1.setCarrier(false) }),
+	},
+	{
+		name: "two networks, front port dead", after: "its front port is dead, with the link up | up to", takes: 1300 * ms, cycle: 750 * ms,
+		fault: moves(func(s *site, lb1 *balancer) { s.twoNetworks, lb1.front = true, dead }),
+	},
+	{
+		name: "two networks, back link lost", after: "its back port loses the link | up to", mostly: "the kernel's news of the link",
+		fault: moves(func(_ *site, lb1 *balancer) { lb1.report(func(f *readiness.Facts) { f.LostLink = "eth1" }) }),
+	},
+	{
+		name: "no backend is reached", after: "until the checks know: up to", takes: 4400 * ms, cycle: 60 * ms,
+		fault: func(s *site) time.Duration {
+			s.lb1.report(func(f *readiness.Facts) { f.Backends.Up, f.Backends.LivePools = 0, 0 })
+			return s.checksKnow() + s.takeover()
+		},
+	},
+	{
+		name: "only some pools are reached", after: "it reaches the backends of only some pools | up to", takes: 10060 * ms, cycle: 60 * ms,
+		fault: moves(func(_ *site, lb1 *balancer) {
+			lb1.report(func(f *readiness.Facts) { f.Backends.Up, f.Backends.LivePools = 3, 1 })
+		}),
+	},
+	{
+		name: "two networks, the backup's front port dead", after: "the backup's front port is dead |",
+		fault: unnoticed(func(s *site) { s.twoNetworks, s.lb2.front = true, dead }),
+	},
+	{
+		name: "two networks, the backup's clients", after: `with ` + "`spread` or `announce = \"all\"`" + `, up to`, takes: 1520 * ms, cycle: 750 * ms,
+		fault: func(s *site) time.Duration {
+			s.twoNetworks, s.lb2.front = true, dead
+			return s.until("lb2 gives up its share", func() bool { return s.lb2.readiness.verdict.Excluded != "" })
+		},
+	},
+	{
+		name: "the BGP session ends", after: "and the VIP is in none of its subnets | up to", mostly: "the router",
+		fault: moves(func(_ *site, lb1 *balancer) { lb1.report(func(f *readiness.Facts) { f.Unrouted = viptest.VIP4 }) }),
+	},
+	{
+		name: "the proxy crashes", after: "the active's proxy crashes or is killed | up to", mostly: "the end of the process",
+		fault: moves(func(_ *site, lb1 *balancer) { lb1.report(func(*readiness.Facts) { lb1.proxies.current.ended() }) }),
+	},
+	{
+		name: "the proxy hangs", after: "| its proxy hangs | up to", takes: 1060 * ms, cycle: 240 * ms,
+		fault: moves(func(_ *site, lb1 *balancer) { lb1.proxyHangs = true }),
+	},
+	{
+		name: "the only keeper is killed", after: "the only balancer's keeper is killed | up to", takes: 1380 * ms,
+		mostly: "the start of the processes, and their attempt to join",
+		fault: func(s *site) time.Duration {
+			s.lb2.losePower()
+			s.lb1.kill()
+			s.run(s.restartSec())
+			s.lb1 = s.start("lb1", s.lb1.station)
+			return s.restartSec() + s.until("lb1 has the VIP", func() bool { return s.owner == s.lb1 })
+		},
+	},
+	{
+		name: "no direct path", after: "nothing passes between the balancers, but apps and clients reach both |",
+		fault: unnoticed(func(s *site) { s.noDirect = true }),
+	},
+	{
+		name: "a split heals", after: "with apps in both | up to", takes: 20 * ms, cycle: 60 * ms,
+		fault: func(s *site) time.Duration {
+			s.split = true
+			s.takeover()
+			s.run(time.Second)
+			s.split = false
+			return s.until("only lb2 answers for the VIP", func() bool { return s.lb1.machine.Fenced() && s.owner == s.lb2 })
+		},
+	},
+	{
+		name: "power loss with votes", document: "safety.md", after: "it also waits until the votes run out, up to", cluster: withWitness,
+		takes: 353 * ms, cycle: 240 * ms,
+		fault: moves(func(_ *site, lb1 *balancer) { lb1.losePower() }),
+	},
+}
+
+// With the default settings, the decisions after a fault take no longer than the documents say.
+func TestDocumentedOutages(t *testing.T) {
+	for _, o := range outages {
+		t.Run(o.name, func(t *testing.T) {
+			t.Parallel()
+			document := "docs/" + cmp.Or(o.document, "failures.md")
+			documented := findTime(t, document, regexp.QuoteMeta(o.after)+` (?:nothing|([\d.]+) (m?s)\b)`)
+			var worst time.Duration
+			for phase, interval := time.Duration(0), time.Duration(0); phase <= o.cycle; phase += interval {
+				synctest.Test(t, func(t *testing.T) {
+					s := newPair(t, o.cluster, cmp.Or(o.hosts, 3), phase)
+					interval = s.config.Cluster.AdvertInterval
+					worst = max(worst, o.fault(s).Truncate(ms))
+				})
+				if t.Failed() {
+					return
+				}
+			}
+			t.Logf("%v of the documented %v", worst, documented)
+			switch {
+			case worst > documented:
+				t.Errorf("it takes %v, but %s says %v", worst, document, documented)
+			case worst < documented/2 && o.mostly == "":
+				t.Errorf("it takes only %v, but %s says %v", worst, document, documented)
+			case worst != o.takes:
+				t.Errorf("it takes %v, want %v; see whether the %v of %s are still right", worst, o.takes, documented, document)
+			}
+		})
+	}
+}
+
+// The proxy of a killed keeper serves on, but nothing answers ARP until the backup has taken over. The broken state
+// channel shortens its wait to one round of questions.
+func TestAKilledKeeperIsReplacedAfterOneRoundOfQuestions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newPair(t, "", 3, 0)
+		s.lb1.kill()
+		s.lb2.after(0, func() { s.lb2.step(election.Gone{Node: "lb1", Boot: s.lb1.boot}) })
+		if got, want := s.takeover().Truncate(ms), 3*ms; got != want {
+			t.Errorf("it takes %v, want %v", got, want)
+		}
+	})
+}
+
+// newPair returns a site at which lb1 has been active for long enough to have a history, and for phase more. It has just
+// sent an advert, which is the worst moment to fail.
+func newPair(t *testing.T, cluster string, hosts int, phase time.Duration) *site {
+	s := newSite(t, cluster, hosts)
+	s.lb2, s.lb1 = s.start("lb2", s.segment.Station()), s.start("lb1", s.segment.Station()) // the higher address wins
+	s.until("lb1 has the VIP", func() bool { return s.owner == s.lb1 })
+	s.run(election.DefaultNewFor + phase)
+	heard := s.lb2.peers.HeardAt
+	s.until("lb1 sends an advert", func() bool { return s.lb2.peers.HeardAt != heard })
+	return s
+}
+
+// findTime returns the time that a pattern finds in a file of the repository, whatever its line breaks. The groups are
+// the number and the unit, which is seconds by default.
+func findTime(t *testing.T, file, pattern string) time.Duration {
+	t.Helper()
+	text, err := os.ReadFile("../../../" + file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	found := regexp.MustCompile(pattern).FindAllStringSubmatch(strings.Join(strings.Fields(string(text)), " "), -1)
+	if len(found) != 1 {
+		t.Fatalf("%s matches %d times in %s", pattern, len(found), file)
+	}
+	d, err := time.ParseDuration(cmp.Or(found[0][1], "0") + cmp.Or(found[0][2], "s"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return d
+}
