@@ -15,6 +15,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/vip"
 	"github.com/tandem-lb/tandem/vip/viptest"
 )
@@ -176,7 +177,7 @@ func TestTheNextKeeperOfABackupInheritsNothing(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- g.claimer.Run(ctx) }()
-	viptest.Eventually(t, "the backup knows that there is no VIP", func() bool {
+	testenv.Until(t, "the backup knows that there is no VIP", func() bool {
 		l.reconcileInherited(g, time.Now())
 		return g.inherited == nil
 	})

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/vip"
 )
 
@@ -66,7 +67,7 @@ func TestAHookIsToldWhatToDoAndHoldsNothing(t *testing.T) {
 	dir := open(t)
 	os.Setenv("TANDEM_SECRET", "must not be seen")
 	defer os.Unsetenv("TANDEM_SECRET")
-	m := shell(`cat > `+dir+`/order; env > `+dir+`/env; ls /proc/self/fd > `+dir+`/fd; cat /proc/$$/status > `+dir+`/status; pwd > `+dir+`/pwd`, 20*time.Second)
+	m := shell(`cat > `+dir+`/order; env > `+dir+`/env; ls /proc/self/fd > `+dir+`/fd; cat /proc/$$/status > `+dir+`/status; pwd > `+dir+`/pwd`, testenv.Patience)
 	m.iface.set(vip.Interface{Name: "eth0", Addr: netip.MustParsePrefix("10.0.0.12/24")}) // as after a new lease
 	began := time.Now()
 	if err := m.Claim(t.Context()); err != nil {
@@ -111,7 +112,7 @@ func TestAHookIsToldWhatToDoAndHoldsNothing(t *testing.T) {
 
 func TestAHookThatFailsIsRepeatedUntilItSucceeds(t *testing.T) {
 	dir := open(t)
-	m := shell(`echo $TANDEM_ACTION >> `+dir+`/calls; test $(wc -l < `+dir+`/calls) -ge 3`, 20*time.Second)
+	m := shell(`echo $TANDEM_ACTION >> `+dir+`/calls; test $(wc -l < `+dir+`/calls) -ge 3`, testenv.Patience)
 	if err := m.Release(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -121,15 +122,26 @@ func TestAHookThatFailsIsRepeatedUntilItSucceeds(t *testing.T) {
 }
 
 func TestAHookIsGivenUpAtItsDeadlineAndItsErrorIsTold(t *testing.T) {
-	began := time.Now()
-	err := shell(`echo the API says no; exit 7`, 500*time.Millisecond).Claim(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "the API says no") || !strings.Contains(err.Error(), "exit status 7") ||
-		!strings.Contains(err.Error(), "hook_timeout") {
-		t.Errorf("error %v; want what it said, how it ended, and the remedy", err)
+	err := failing(t, `echo the API says no; exit 7`, "exit status 7")
+	if !strings.Contains(err.Error(), "the API says no") || !strings.Contains(err.Error(), "hook_timeout") {
+		t.Errorf("error %v; want what it said, and the remedy", err)
 	}
-	if took := time.Since(began); took < 500*time.Millisecond {
-		t.Errorf("given up after %v, before the deadline", took)
-	}
+}
+
+// failing runs a hook that never succeeds, with more and more time until its error tells how the script has ended.
+func failing(t *testing.T, script, end string) (err error) {
+	t.Helper()
+	limit := 50 * time.Millisecond
+	testenv.Until(t, "the error has "+end, func() (bool, string) {
+		limit *= 2
+		began := time.Now()
+		err = shell(script, limit).Claim(t.Context())
+		if took := time.Since(began); err == nil || took < limit {
+			t.Fatalf("it ends with %v after %v, and may take %v", err, took, limit)
+		}
+		return strings.Contains(err.Error(), end), err.Error()
+	})
+	return err
 }
 
 func TestAHookThatHangsIsKilledWithItsChildren(t *testing.T) {
@@ -144,20 +156,15 @@ func TestAHookThatHangsIsKilledWithItsChildren(t *testing.T) {
 		}
 	}
 	child := strings.TrimSpace(read(t, dir+"/child"))
-	for end := time.Now().Add(10 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+	testenv.Until(t, "its child has ended", func() bool {
 		b, err := os.ReadFile(filepath.Join("/proc", child, "stat"))
-		if err != nil || strings.Contains(string(b), ") Z ") {
-			return // it has ended, or is dead and was not reaped yet
-		}
-		if time.Now().After(end) {
-			t.Fatalf("its child %s lives on", child)
-		}
-	}
+		return err != nil || strings.Contains(string(b), ") Z ") // dead, and not reaped yet
+	})
 }
 
 func TestAHookThatWritesWithoutEndIsBounded(t *testing.T) {
-	err := shell(`head -c 1000000 /dev/zero | tr '\0' x; exit 1`, 300*time.Millisecond).Claim(t.Context())
-	if err == nil || len(err.Error()) > 8<<10 {
+	err := failing(t, `head -c 1000000 /dev/zero | tr '\0' x; exit 1`, "exit status 1")
+	if len(err.Error()) > 8<<10 {
 		t.Errorf("an error of %d bytes", len(err.Error()))
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // readerDoes selects how this test binary misbehaves when the keeper's code starts it as the reader; empty: not at all.
@@ -153,12 +154,10 @@ func TestAReaderThatHangsIsKilledAndShowsNoSecret(t *testing.T) {
 		failed <- err
 	}()
 	var pids []int
-	for end := time.Now().Add(20 * time.Second); len(pids) == 0; pids = readers() {
-		if time.Now().After(end) {
-			t.Fatal("no process reads the configuration, or its arguments are others")
-		}
-		time.Sleep(time.Millisecond)
-	}
+	testenv.Until(t, "a process with the usual arguments reads the configuration", func() bool {
+		pids = readers()
+		return len(pids) > 0
+	})
 	environ, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pids[0]))
 	if err != nil {
 		t.Fatal(err)

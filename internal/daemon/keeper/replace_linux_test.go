@@ -11,6 +11,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/listen"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // fixture is a loop whose processes are simulated by the test.
@@ -61,7 +62,7 @@ func encoded(t *testing.T, m ipc.Message) *ipc.Encoded {
 // next returns the next message of this type, and skips others.
 func next[M ipc.Message](t *testing.T, from chan ipc.Message) M {
 	t.Helper()
-	limit := time.After(20 * time.Second)
+	limit := time.After(testenv.Patience)
 	for {
 		select {
 		case m, ok := <-from:

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/vip"
 )
 
@@ -37,7 +38,7 @@ func TestASelfTestTakesItsOwnAnswerOnly(t *testing.T) {
 		ts.handleProbe(lb2, peers.Probe{Nonce: q.Probe.Nonce, Reply: &handover.ProbeReply{Forwarded: 5}})
 		ts.handleProbe(lb2, peers.Probe{Nonce: q.Probe.Nonce, Failed: "twice"})
 	}()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), testenv.Patience)
 	defer cancel()
 	if reply, err := ts.request(ctx, ch, lb2, question); err != nil || reply.Forwarded != 5 {
 		t.Errorf("%+v, %v; want the answer to the question", reply, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // The programs are real: one fails while a file is missing, and one never ends. A track that is removed from the list
@@ -41,7 +42,7 @@ func TestTracksRunTheirProgramsUntilTheyAreTakenOut(t *testing.T) {
 	flag := filepath.Join(dir, "up")
 	file := config.Track{
 		Name: "file", Command: []string{"/bin/sh", "-c", `[ "$TANDEM_TRACK-$TANDEM_NODE" = file-lb1 ] && [ -e ` + flag + " ]"},
-		Interval: 10 * time.Millisecond, Timeout: 10 * time.Second, Rise: 2, Fall: 3, Weight: 64,
+		Interval: 10 * time.Millisecond, Timeout: testenv.Patience, Rise: 2, Fall: 3, Weight: 64,
 	}
 	hang := config.Track{
 		Name: "hang", Command: []string{"/bin/sleep", "1000"},
@@ -49,7 +50,7 @@ func TestTracksRunTheirProgramsUntilTheyAreTakenOut(t *testing.T) {
 	}
 	until := func(what string, ok func() bool) {
 		t.Helper()
-		deadline := time.After(30 * time.Second)
+		deadline := time.After(testenv.Patience)
 		for !ok() {
 			select {
 			case ev := <-events:

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/forward/dsr"
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/vishvananda/netlink"
 )
 
@@ -59,7 +60,7 @@ func TestDownloadsPassARouterWithASmallMTU(t *testing.T) {
 			check(t, b.open(1).Set(80, backends(1, 2, 3)))
 			var conns []net.Conn
 			for i := range 16 {
-				ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
+				ctx, cancel := context.WithTimeout(t.Context(), testenv.Patience)
 				c, err := far.Dial(ctx, "tcp", netip.AddrPortFrom(vips[i%2], 80))
 				cancel()
 				check(t, err)
@@ -76,7 +77,7 @@ func TestDownloadsPassARouterWithASmallMTU(t *testing.T) {
 				}
 				check(t, one.Set(80, drained))
 			}
-			end := time.Now().Add(waitLimit)
+			end := time.Now().Add(testenv.Patience)
 			for _, c := range conns {
 				c.SetDeadline(end)
 				_, err := c.Write([]byte{download})
@@ -95,7 +96,7 @@ func TestDownloadsPassARouterWithASmallMTU(t *testing.T) {
 func TestFragmentedDatagramsReachTheirBackend(t *testing.T) {
 	b := newTestbed(t)
 	check(t, b.open(0).Set(80, backends(1, 2, 3)))
-	end := time.Now().Add(waitLimit)
+	end := time.Now().Add(testenv.Patience)
 	for _, k := range b.dial(8) {
 		if k.RemoteAddr().Network() != "udp" {
 			continue
@@ -128,7 +129,7 @@ func TestFragmentsOfOtherPortsStay(t *testing.T) {
 			_, err = c.Write(make([]byte, 5000))
 			check(t, err)
 		}
-		in.SetDeadline(time.Now().Add(waitLimit))
+		in.SetDeadline(time.Now().Add(testenv.Patience))
 		if n, _, err := in.ReadFrom(make([]byte, 6000)); n != 5000 {
 			t.Errorf("%v: %d bytes, %v", v, n, err)
 		}

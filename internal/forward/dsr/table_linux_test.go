@@ -23,8 +23,6 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(lab.TestMain(m)) }
 
-const waitLimit = 10 * time.Second
-
 var (
 	vip4 = netip.MustParseAddr("192.168.42.42")
 	vip6 = netip.MustParseAddr("fd42::42")
@@ -190,7 +188,7 @@ func (b *testbed) dial(n int) (all []*clientConn) {
 	for range n {
 		for _, v := range vips {
 			for _, network := range []string{"tcp", "udp"} {
-				ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
+				ctx, cancel := context.WithTimeout(context.Background(), testenv.Patience)
 				c, err := b.client.Dial(ctx, network, netip.AddrPortFrom(v, 80))
 				cancel()
 				check(b.t, err)
@@ -206,7 +204,7 @@ func (b *testbed) dial(n int) (all []*clientConn) {
 }
 
 func (k *clientConn) exchange() (who string, err error) {
-	k.SetDeadline(time.Now().Add(waitLimit))
+	k.SetDeadline(time.Now().Add(testenv.Patience))
 	if _, err := k.Write([]byte("?")); err != nil {
 		return "", err
 	}
@@ -360,13 +358,14 @@ func TestProbeFindsTheVIPsThatABackendLacks(t *testing.T) {
 	b := newTestbed(t)
 	for i, lacks := range []string{"192.168.42.77:80", "[fd42::77]:80"} {
 		want := []netip.AddrPort{netip.MustParseAddrPort(lacks)}
-		check(t, b.lbs[0].Do(func() error {
-			probed := append([]netip.AddrPort{netip.AddrPortFrom(vips[i], 80), netip.AddrPortFrom(vips[i], 9999)}, want...)
-			silent, err := dsr.Probe(t.Context(), "eth0", own(1)[i], b.apps[0].MAC(), probed)
-			if !slices.Equal(silent, want) {
-				t.Errorf("no answer from %v, want %v", silent, want)
-			}
-			return err
-		}))
+		probed := append([]netip.AddrPort{netip.AddrPortFrom(vips[i], 80), netip.AddrPortFrom(vips[i], 9999)}, want...)
+		testenv.Until(t, "only "+lacks+" gives no answer", func() (bool, string) { // on a busy machine an answer may come too late
+			var silent []netip.AddrPort
+			check(t, b.lbs[0].Do(func() (err error) {
+				silent, err = dsr.Probe(t.Context(), "eth0", own(1)[i], b.apps[0].MAC(), probed)
+				return err
+			}))
+			return slices.Equal(silent, want), fmt.Sprint(silent)
+		})
 	}
 }

@@ -27,7 +27,7 @@ func TestAClosedConnectionLivesUntilItsDataIsAcknowledged(t *testing.T) {
 		}
 		sent := testenv.SendUnread(t, server, k.TCPConn)
 		check(t, server.Close())
-		eventually(t, "the closed connection is counted", func() bool { return closing() == 1 })
+		testenv.Until(t, "the closed connection is counted", func() bool { return closing() == 1 })
 		check(t, bed.a.Do(func() error {
 			c, err := handover.NewCollector(handover.CollectorConfig{VIPs: vips})
 			if err != nil {
@@ -41,11 +41,11 @@ func TestAClosedConnectionLivesUntilItsDataIsAcknowledged(t *testing.T) {
 			return err
 		}))
 		table := bed.forward(bed.a, bed.b)
-		k.SetDeadline(time.Now().Add(waitLimit))
+		k.SetDeadline(time.Now().Add(testenv.Patience))
 		if got, err := io.Copy(io.Discard, k); err != nil || got != int64(sent) {
 			t.Errorf("%v: got %d of %d bytes, %v", web, got, sent, err)
 		}
-		eventually(t, "the connection is no longer counted", func() bool { return closing() == 0 })
+		testenv.Until(t, "the connection is no longer counted", func() bool { return closing() == 0 })
 		check(t, table.Close())
 	}
 }

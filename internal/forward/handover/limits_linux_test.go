@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // A table with everything at its limit is far larger than one message to the kernel.
@@ -85,7 +86,7 @@ func TestTooBigReachesTheOwnerOfASpreadConnection(t *testing.T) {
 				const mtu = 1290
 				from := addrPort(k.LocalAddr())
 				bed.frame(a.MAC(), tooBig(web, from, nextSeq(t, k.TCPConn), mtu))
-				eventually(t, "c sends smaller segments to "+from.String(), func() bool { return pathMTU(t, bed.accepted(c, from)) == mtu })
+				testenv.Until(t, "c sends smaller segments to "+from.String(), func() bool { return pathMTU(t, bed.accepted(c, from)) == mtu })
 				check(t, table.Close())
 			}
 		})

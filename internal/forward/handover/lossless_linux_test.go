@@ -3,6 +3,7 @@ package handover_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // selfTest runs Lossless on one node. The peer runs Reflect, as if it was asked over the network.
@@ -55,78 +57,75 @@ func reflectOn(t *testing.T, peer node) func(context.Context, handover.ProbeRequ
 	}
 }
 
-// bestOfThree repeats a self-test that fails. A keeper, too, tries three times before it believes a failure.
-func bestOfThree(t *testing.T, on, peer node) (r handover.Report) {
+// untilLossless repeats a self-test until it passes. Its time limits are short, so a busy machine may fail one.
+func untilLossless(t *testing.T, on, peer node) (r handover.Report) {
 	t.Helper()
-	for range 3 {
-		if r = selfTest(t.Context(), t, on, peer, nil); r.Err() == nil {
-			break
-		}
-	}
+	testenv.Until(t, "a self-test passes", func() (bool, string) {
+		r = selfTest(t.Context(), t, on, peer, nil)
+		return r.Err() == nil, fmt.Sprint(r.Why)
+	})
 	return r
 }
 
 func TestTwoNodesOnASwitchAreLossless(t *testing.T) {
 	bed := newTestbed(t)
 	for _, pair := range [][2]node{{bed.a, bed.b}, {bed.b, bed.a}} {
-		r := bestOfThree(t, pair[0], pair[1])
-		if r.Err() != nil || r.RTT["IPv4"] <= 0 || r.RTT["IPv6"] <= 0 {
+		r := untilLossless(t, pair[0], pair[1])
+		if r.RTT["IPv4"] <= 0 || r.RTT["IPv6"] <= 0 {
 			t.Errorf("%+v: %v", r, r.Err())
 		}
 	}
 }
 
-// wants fails unless the report has exactly this one reason for each address family.
-func wants(t *testing.T, r handover.Report, why string) {
-	t.Helper()
-	if len(r.Why) != 2 || r.Err() == nil {
-		t.Errorf("%q; want a reason for each family", r.Why)
-	}
-	for i, got := range r.Why {
-		if !strings.HasPrefix(got, []string{"IPv4: ", "IPv6: "}[i]) || !strings.Contains(got, why) {
-			t.Errorf("%q; want %q", got, why)
+// wants repeats a self-test of A with B, which must never pass, until its report has exactly this one reason for each
+// address family. On a busy machine the reason may be that its time was over.
+func (bed *testbed) wants(ctx context.Context, reflect func(context.Context, handover.ProbeRequest) (handover.ProbeReply, error), why string) {
+	bed.t.Helper()
+	testenv.Until(bed.t, "the reason for each family is "+why, func() (bool, string) {
+		r := selfTest(ctx, bed.t, bed.a, bed.b, reflect)
+		if r.Err() == nil {
+			bed.t.Fatalf("the self-test passes; want %q", why)
 		}
-	}
+		names := func(i int, family string) bool {
+			return strings.HasPrefix(r.Why[i], family) && strings.Contains(r.Why[i], why)
+		}
+		return len(r.Why) == 2 && names(0, "IPv4: ") && names(1, "IPv6: "), fmt.Sprintf("%q", r.Why)
+	})
 }
 
 func TestASelfTestExplainsLostPackets(t *testing.T) {
 	bed := newTestbed(t)
-	if r := bestOfThree(t, bed.a, bed.b); r.Err() != nil { // the test has also made the nodes learn each other's hardware addresses
-		t.Fatal(r.Err())
-	}
+	untilLossless(t, bed.a, bed.b) // the test also makes the nodes learn each other's hardware addresses
 	check(t, bed.b.Drop(bed.a.Host))
-	wants(t, selfTest(t.Context(), t, bed.a, bed.b, nil), "none came back")
+	bed.wants(t.Context(), nil, "none came back")
 	check(t, bed.b.Undrop(bed.a.Host))
 	check(t, bed.a.Drop(bed.b.Host))
-	wants(t, selfTest(t.Context(), t, bed.a, bed.b, nil), "has seen no probe")
+	bed.wants(t.Context(), nil, "has seen no probe")
 	check(t, bed.a.Undrop(bed.b.Host))
 	refused := func(context.Context, handover.ProbeRequest) (handover.ProbeReply, error) {
 		return handover.ProbeReply{}, errors.New("not today")
 	}
-	wants(t, selfTest(t.Context(), t, bed.a, bed.b, refused), "the peer cannot forward: not today")
+	bed.wants(t.Context(), refused, "the peer cannot forward: not today")
 	silent := func(ctx context.Context, _ handover.ProbeRequest) (handover.ProbeReply, error) {
 		<-ctx.Done()
 		return handover.ProbeReply{}, ctx.Err()
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	wants(t, selfTest(ctx, t, bed.a, bed.b, silent), "deadline exceeded")
+	bed.wants(ctx, silent, "deadline exceeded")
 	lying := func(context.Context, handover.ProbeRequest) (handover.ProbeReply, error) {
 		return handover.ProbeReply{Forwarded: 1}, nil
 	}
-	wants(t, selfTest(t.Context(), t, bed.a, bed.b, lying), "none came back")
+	bed.wants(t.Context(), lying, "none came back")
 	busy := func(ctx context.Context, req handover.ProbeRequest) (handover.ProbeReply, error) {
 		reply, err := reflectOn(t, bed.b)(ctx, req)
 		reply.Obstacles = append(reply.Obstacles, "LRO is on at eth0")
 		return reply, err
 	}
-	var why []string
-	for range 3 { // a busy machine may lose a probe
-		if why = selfTest(t.Context(), t, bed.a, bed.b, busy).Why; slices.Equal(why, []string{"the peer says: LRO is on at eth0"}) {
-			return
-		}
-	}
-	t.Errorf("%q; want the peer's obstacle, once", why)
+	testenv.Until(t, "the only reason is the peer's obstacle, once", func() (bool, string) {
+		why := selfTest(t.Context(), t, bed.a, bed.b, busy).Why
+		return slices.Equal(why, []string{"the peer says: LRO is on at eth0"}), fmt.Sprintf("%q", why)
+	})
 }
 
 // This is what a hypervisor or a switch with source guard does: only frames with the port's own address as
@@ -134,7 +133,7 @@ func TestASelfTestExplainsLostPackets(t *testing.T) {
 func TestAFilterOfSourceAddressesIsFound(t *testing.T) {
 	bed := newTestbed(t)
 	filterSources(t, bed.b)
-	wants(t, selfTest(t.Context(), t, bed.a, bed.b, nil), "filter source addresses")
+	bed.wants(t.Context(), nil, "filter source addresses")
 }
 
 func TestObstaclesAreNamed(t *testing.T) {

@@ -87,7 +87,7 @@ func TestAPortIsUsedAgainForAConnectionToTheOtherNode(t *testing.T) {
 				k.wantServer(want)
 				check(t, k.SetLinger(0)) // no TIME_WAIT at either end
 				check(t, k.Close())
-				eventually(t, want.Name()+" has forgotten the connection", func() bool {
+				testenv.Until(t, want.Name()+" has forgotten the connection", func() bool {
 					left := 0
 					check(t, want.Do(func() error {
 						_, err := handover.ListFlows(vips, func(handover.Flow) { left++ })
@@ -172,7 +172,7 @@ func (bed *testbed) randomClient(r *rand.Rand, four bool) netip.Addr {
 // dialFrom is dial from a given address and port of the client.
 func (bed *testbed) dialFrom(from, to netip.AddrPort) *clientConn {
 	bed.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), testenv.Patience)
 	defer cancel()
 	var c net.Conn
 	check(bed.t, bed.client.Do(func() (err error) {

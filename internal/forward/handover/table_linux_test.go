@@ -17,6 +17,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/internal/forward/segment"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 var webs = []netip.AddrPort{web4, web6}
@@ -72,7 +73,7 @@ func TestAnUploadLosesNoByte(t *testing.T) {
 			sum <- fmt.Sprintf("%x of %d bytes (%v)", h.Sum(nil), n, err)
 		}()
 		k := bed.dial(netip.AddrPortFrom(web.Addr(), port))
-		check(t, k.SetDeadline(time.Now().Add(waitLimit)))
+		check(t, k.SetDeadline(time.Now().Add(testenv.Patience)))
 		_, err = k.Write(data[:len(data)/2])
 		check(t, err)
 		table := bed.forward(bed.b, bed.a)
@@ -128,7 +129,6 @@ func TestThreeMovesWithoutARing(t *testing.T) {
 			all, owners = append(all, k), append(owners, owner)
 		}
 	}
-	began := time.Now()
 	open(bed.a)
 	toA := bed.forward(bed.b, bed.a)
 	bed.point(bed.b)
@@ -143,16 +143,13 @@ func TestThreeMovesWithoutARing(t *testing.T) {
 	for i, k := range all {
 		k.wantServer(owners[i])
 	}
-	if d := time.Since(began); d > 4*time.Second {
-		t.Logf("three moves took %v, on a busy machine", d)
-	}
 	// This segment belongs to no connection. B forwards it to A, and A does not send it back.
 	for _, web := range webs {
 		stranger := netip.AddrPortFrom(bed.client.own[map[bool]int{true: 0, false: 1}[web.Addr().Is4()]], 5)
 		b, a := stats(t, next).Forwarded, stats(t, toB).Forwarded
 		resets := counter(t, bed.a, "snmp", "Tcp", "OutRsts")
 		bed.frame(bed.b.MAC(), segment.Build(stranger, web, segment.ACK, 1, 2))
-		eventually(t, "A resets it", func() bool { return counter(t, bed.a, "snmp", "Tcp", "OutRsts") > resets })
+		testenv.Until(t, "A resets it", func() bool { return counter(t, bed.a, "snmp", "Tcp", "OutRsts") > resets })
 		// If they forwarded in a ring, the segment would go round until its hop limit of 64 ends it. Late ACKs
 		// of the open connections may be among the packets that B has forwarded.
 		b, a = stats(t, next).Forwarded-b, stats(t, toB).Forwarded-a
@@ -168,7 +165,7 @@ func TestTwoVIPsAndOnePortOfAClient(t *testing.T) {
 		var c net.Conn
 		check(t, bed.client.Do(func() (err error) {
 			d := net.Dialer{
-				LocalAddr: &net.TCPAddr{Port: 4444}, Timeout: waitLimit,
+				LocalAddr: &net.TCPAddr{Port: 4444}, Timeout: testenv.Patience,
 				Control: func(_, _ string, raw syscall.RawConn) error {
 					return raw.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEADDR, 1) })
 				},
@@ -215,7 +212,7 @@ func TestFloodedFramesAreLeftAlone(t *testing.T) {
 	bed.frame(net.HardwareAddr{2, 0, 0, 0, 0, 9}, packet)
 	bed.frame(net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}, packet)
 	bed.frame(bed.b.MAC(), packet) // it arrives after the others, since they use the same wire
-	eventually(t, "the one for B is forwarded", func() bool { return stats(t, table).Forwarded > 0 })
+	testenv.Until(t, "the one for B is forwarded", func() bool { return stats(t, table).Forwarded > 0 })
 	if st := stats(t, table); st.Forwarded != 1 {
 		t.Errorf("%+v; want the one frame for B forwarded, and no other", st)
 	}
@@ -236,7 +233,7 @@ func TestLaterFragmentsStayAndAreCounted(t *testing.T) {
 	later6[6] = unix.IPPROTO_FRAGMENT
 	bed.frame(bed.b.MAC(), later4)
 	bed.frame(bed.b.MAC(), later6)
-	eventually(t, "both are counted", func() bool { return stats(t, table).Fragments == 2 })
+	testenv.Until(t, "both are counted", func() bool { return stats(t, table).Fragments == 2 })
 	if st := stats(t, table); st.Forwarded != 0 {
 		t.Errorf("%+v; want none forwarded", st)
 	}
@@ -263,7 +260,7 @@ func TestAMessageAboutASegmentReachesWhoSentIt(t *testing.T) {
 			from := addrPort(c.LocalAddr())
 			bed.frame(bed.b.MAC(), tooBig(web, from, nextSeq(t, c.TCPConn), mtu))
 			bed.frame(bed.b.MAC(), tooBig(web, from, nextSeq(t, c.TCPConn), mtu))
-			eventually(t, c.held.Name()+" sends smaller segments to "+from.String(), func() bool { return pathMTU(t, bed.accepted(c.held, from)) == mtu })
+			testenv.Until(t, c.held.Name()+" sends smaller segments to "+from.String(), func() bool { return pathMTU(t, bed.accepted(c.held, from)) == mtu })
 			c.wantServer(c.held)
 		}
 		if st := stats(t, table); st.Errors != 2 {
@@ -412,7 +409,7 @@ func TestThousandsOfConnectionsAreSeeded(t *testing.T) {
 	for _, w := range []handover.Flow{more[0], more[1], more[len(more)-2], more[len(more)-1]} {
 		bed.frame(bed.b.MAC(), segment.Build(w.Client, w.Server, segment.ACK, 1, 2))
 	}
-	eventually(t, "B keeps them, and resets what it does not have", func() bool {
+	testenv.Until(t, "B keeps them, and resets what it does not have", func() bool {
 		return counter(t, bed.b, "snmp", "Tcp", "OutRsts") == resets+4
 	})
 	if st := stats(t, table); st.Forwarded != 0 {
@@ -477,7 +474,7 @@ func TestHTTP3ReachesWhoHasTheConnection(t *testing.T) {
 			{"data of the new node", short(second), bed.b},
 		} {
 			buf := make([]byte, 100)
-			c.SetDeadline(time.Now().Add(waitLimit))
+			c.SetDeadline(time.Now().Add(testenv.Patience))
 			_, err := c.Write(p.packet)
 			check(t, err)
 			n, err := c.Read(buf)

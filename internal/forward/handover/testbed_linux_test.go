@@ -40,9 +40,6 @@ func TestMain(m *testing.M) {
 // roleVariable makes this test binary play a role instead of running tests.
 const roleVariable = "HANDOVER_TEST_ROLE"
 
-// waitLimit is how long a test waits for something that must happen. A good run never waits that long.
-const waitLimit = 10 * time.Second
-
 var (
 	vip4   = netip.MustParseAddr("192.168.42.42")
 	other4 = netip.MustParseAddr("192.168.42.43")
@@ -206,7 +203,7 @@ type clientConn struct {
 
 func (bed *testbed) dial(to netip.AddrPort) *clientConn {
 	bed.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), testenv.Patience)
 	defer cancel()
 	c, err := bed.client.Dial(ctx, "tcp", to)
 	check(bed.t, err)
@@ -227,7 +224,7 @@ func (k *clientConn) mustExchange(line string) (who string) {
 }
 
 func (k *clientConn) exchange(line string) (who string, err error) {
-	k.SetDeadline(time.Now().Add(waitLimit))
+	k.SetDeadline(time.Now().Add(testenv.Patience))
 	if _, err := fmt.Fprintf(k, "%s\n", line); err != nil {
 		return "", err
 	}
@@ -247,16 +244,6 @@ func (k *clientConn) wantServer(n node) {
 	k.t.Helper()
 	if who := k.mustExchange("hello"); who != n.Name() {
 		k.t.Fatalf("%s answered %v, want %s", who, k.RemoteAddr(), n.Name())
-	}
-}
-
-// eventually waits for something that must happen.
-func eventually(t *testing.T, what string, f func() bool) {
-	t.Helper()
-	for end := time.Now().Add(waitLimit); !f(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", waitLimit, what)
-		}
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func collector(t *testing.T, n node) (c *handover.Collector) {
@@ -90,13 +91,9 @@ func TestTheClientsOfADeadNodeAreToldAtOnce(t *testing.T) {
 	if done, err := k.Fire(context.Background(), flows, func() bool { return false }); done.Sent > 0 || !errors.Is(err, handover.ErrGateShut) {
 		t.Errorf("behind a shut gate: %+v, %v", done, err)
 	}
-	time.Sleep(50 * time.Millisecond)
-	for i, w := range waiting {
-		select {
-		case e := <-w:
-			t.Fatalf("client %d knows by itself (%v): this proves nothing", i, e.err)
-		default:
-		}
+	bed.dial(web4).wantServer(bed.b) // whatever B has sent before has arrived
+	if n := counter(t, bed.client, "snmp", "Tcp", "EstabResets"); n > 0 {
+		t.Fatalf("%d clients know without being told", n)
 	}
 	began := time.Now()
 	done, err := k.Fire(context.Background(), flows, open)
@@ -112,7 +109,7 @@ func TestTheClientsOfADeadNodeAreToldAtOnce(t *testing.T) {
 				t.Errorf("client %d: %v, want a reset", i, e.err)
 			}
 			slowest = max(slowest, e.at.Sub(began))
-		case <-time.After(waitLimit):
+		case <-time.After(testenv.Patience):
 			t.Fatalf("client %d hangs", i)
 		}
 	}
@@ -120,10 +117,8 @@ func TestTheClientsOfADeadNodeAreToldAtOnce(t *testing.T) {
 	for _, web := range webs {
 		bed.dial(web).wantServer(bed.b)
 	}
-	select {
-	case e := <-hangs:
-		t.Errorf("a client that was not told of knows all the same: %v", e.err)
-	default:
+	if n := counter(t, bed.client, "snmp", "Tcp", "EstabResets"); int(n) != len(waiting) || len(hangs) > 0 {
+		t.Errorf("%d clients were reset, want only the %d that were told of", n, len(waiting))
 	}
 }
 
@@ -190,7 +185,7 @@ func TestACollectorReportsChanges(t *testing.T) {
 		t.Errorf("%d messages, %d known; want 1 and 2", n, known())
 	}
 	check(t, second.Close())
-	eventually(t, "the peer knows that one has gone", func() bool { report(t, c, book); return known() == 1 })
+	testenv.Until(t, "the peer knows that one has gone", func() bool { report(t, c, book); return known() == 1 })
 	c.Unchanged(time.Now())
 	if !c.Unchanged(time.Now()) {
 		t.Error("a list is due though nobody has connected")
@@ -204,7 +199,7 @@ func TestACollectorReportsChanges(t *testing.T) {
 		t.Error("a list is due after a minute, and not before")
 	}
 	check(t, third.Close())
-	eventually(t, "a list is due since one has ended", func() bool { return !c.Unchanged(time.Now()) })
+	testenv.Until(t, "a list is due since one has ended", func() bool { return !c.Unchanged(time.Now()) })
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if all, err := c.Collect(ctx); !errors.Is(err, context.Canceled) || all != nil {

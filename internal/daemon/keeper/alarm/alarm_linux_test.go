@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
 )
 
@@ -32,7 +33,7 @@ func TestAnAlarmRingsOnceAtItsTimeAndEndsWhenClosed(t *testing.T) {
 		if err == nil {
 			t.Error("a closed alarm rang a second time")
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(testenv.Patience):
 		t.Error("a wait outlives its alarm")
 	}
 }
@@ -60,7 +61,7 @@ func TestAGuardWakesWhoOversleeps(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-		case <-time.After(10 * time.Second):
+		case <-time.After(testenv.Patience):
 			t.Fatal("no guard has woken the goroutine")
 		}
 	}
@@ -70,15 +71,15 @@ func TestAGuardWakesWhoOversleeps(t *testing.T) {
 	stop()
 	select {
 	case <-guarded:
-	case <-time.After(10 * time.Second):
+	case <-time.After(testenv.Patience):
 		t.Error("the guards do not end")
 	}
 }
 
 func TestAPauseIsADelayThatMatters(t *testing.T) {
-	p := Pauses{Limit: time.Second}
+	p := Pauses{Limit: testenv.Patience}
 	for _, c := range []struct{ until, want time.Duration }{
-		{time.Hour, 0}, {0, 0}, {-time.Minute, time.Minute},
+		{time.Hour, 0}, {0, 0}, {-time.Hour, time.Hour},
 	} {
 		p.Waiting(c.until)
 		if late := p.Overslept(); late < c.want || c.want == 0 && late != 0 {
@@ -111,13 +112,13 @@ func TestANudgeWakesTheGuards(t *testing.T) {
 	}
 	select {
 	case <-calls:
-	case <-time.After(10 * time.Second):
+	case <-time.After(testenv.Patience):
 		t.Error("no guard has noticed the nudge")
 	}
 	stop()
 	select {
 	case <-guarded:
-	case <-time.After(10 * time.Second):
+	case <-time.After(testenv.Patience):
 		t.Error("the guards do not end")
 	}
 }

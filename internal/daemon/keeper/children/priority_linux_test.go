@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
 )
 
@@ -143,9 +144,7 @@ func TestAProcessStartsWhileTheOutputOfAnEndedOneIsStillOpen(t *testing.T) {
 	}
 	pid, ended := script.Process.Pid, make(chan error, 1)
 	go func() { ended <- Wait(script) }()
-	for unix.Kill(pid, 0) == nil { // until Wait has removed it
-		time.Sleep(time.Millisecond)
-	}
+	testenv.Until(t, "Wait has removed the script", func() bool { return unix.Kill(pid, 0) != nil })
 
 	next := make(chan error, 1)
 	go func() {
@@ -158,7 +157,7 @@ func TestAProcessStartsWhileTheOutputOfAnEndedOneIsStillOpen(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(testenv.Patience):
 		t.Error("no process can start")
 	}
 
@@ -214,12 +213,11 @@ func TestGarbageIsCollectedAlone(t *testing.T) {
 		return stats.NumGC
 	}
 	var garbage []byte
-	for before, end := collections(), time.Now().Add(20*time.Second); collections() == before; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("no garbage was collected, the last of %d bytes", len(garbage))
-		}
+	before := collections()
+	testenv.Until(t, "garbage is collected", func() (bool, string) {
 		garbage = make([]byte, 1<<20)
-	}
+		return collections() != before, fmt.Sprintf("none, after %d more bytes", len(garbage))
+	})
 	stop()
 	<-done
 	if now := runtime.GOMAXPROCS(0); now != places {

@@ -12,6 +12,8 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/fault"
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/test/labtest"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+	"golang.org/x/sys/unix"
 )
 
 func TestMain(m *testing.M) {
@@ -35,22 +37,28 @@ func TestAFrozenProcessIsContinued(t *testing.T) {
 	}
 }
 
-func reaches(from *lab.Host, to string) bool {
-	return from.Do(func() error {
-		c, err := net.DialTimeout("tcp", to, 200*time.Millisecond)
-		if err == nil {
-			c.Close()
-		}
-		return err
-	}) == nil
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
 }
 
-func until(t *testing.T, what string, ok func() bool) {
+// knock sends the SYN of a connection, and returns a function that says whether it is established.
+func knock(t *testing.T, from *lab.Host, to netip.AddrPort) (established func() bool) {
 	t.Helper()
-	for end := time.Now().Add(20 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("in vain until %s", what)
-		}
+	var fd int
+	check(t, from.Do(func() (err error) {
+		fd, err = unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+		return err
+	}))
+	t.Cleanup(func() { unix.Close(fd) })
+	if err := unix.Connect(fd, &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())}); err != unix.EINPROGRESS {
+		check(t, err)
+	}
+	return func() bool {
+		_, err := unix.Getpeername(fd)
+		return err == nil
 	}
 }
 
@@ -82,30 +90,44 @@ func TestLinksAndBackendsComeBack(t *testing.T) {
 		}
 	}
 	var d fault.Injector
-	do := func(f func() error) error { return a.Do(f) }
-	until(t, "b is reached", func() bool { return reaches(a, "192.168.42.2:80") })
+	web, other := netip.MustParseAddrPort("192.168.42.2:80"), netip.MustParseAddrPort("192.168.42.2:81")
+	testenv.Until(t, "b is reached", knock(t, a, web))
 
-	if err := do(func() error { return d.CutLinks(time.Second) }); err != nil {
-		t.Fatal(err)
-	}
-	if err := do(func() error { return d.CutLinks(time.Second) }); err != fault.ErrBusy {
+	in, err := b.ListenPacket("udp", web)
+	check(t, err)
+	defer in.Close()
+	out, err := a.Dial(t.Context(), "udp", web)
+	check(t, err)
+	defer out.Close()
+	check(t, a.Do(func() error { return d.CutLinks(fault.Longest) }))
+	if err := a.Do(func() error { return d.CutLinks(time.Second) }); err != fault.ErrBusy {
 		t.Errorf("a second harm: %v", err)
 	}
-	if reaches(a, "192.168.42.2:80") {
+	out.Write([]byte("during")) // a drop on the way out is an error
+	check(t, d.End())
+	var first string
+	testenv.Until(t, "the links are back", func() bool {
+		out.Write([]byte("after"))
+		in.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
+		buf := make([]byte, 16)
+		n, _, err := in.ReadFrom(buf)
+		first = string(buf[:n])
+		return err == nil
+	})
+	if first != "after" {
 		t.Error("b is reached over cut links")
 	}
-	until(t, "the links are back by themselves", func() bool { return reaches(a, "192.168.42.2:80") })
 
-	to := netip.MustParseAddrPort("192.168.42.2:80")
-	until(t, "the desk is free", func() bool { return do(func() error { return d.Block(to, fault.Longest) }) == nil })
-	if reaches(a, "192.168.42.2:80") || !reaches(a, "192.168.42.2:81") {
-		t.Error("want port 80 blocked, and port 81 not")
+	check(t, a.Do(func() error { return d.CutLinks(50 * time.Millisecond) }))
+	testenv.Until(t, "the cut has ended by itself", func() bool { return a.Do(func() error { return d.Block(web, fault.Longest) }) == nil })
+	blocked := knock(t, a, web)
+	testenv.Until(t, "the other port is reached", knock(t, a, other))
+	if blocked() {
+		t.Error("the blocked port is reached")
 	}
-	if err := d.End(); err != nil {
-		t.Fatal(err)
-	}
-	until(t, "the backend is back", func() bool { return reaches(a, "192.168.42.2:80") })
-	if err := do(func() error { return d.CutLinks(time.Hour) }); err == nil {
+	check(t, d.End())
+	testenv.Until(t, "the backend is back", knock(t, a, web))
+	if err := a.Do(func() error { return d.CutLinks(time.Hour) }); err == nil {
 		t.Error("an hour was accepted")
 	}
 }

@@ -57,33 +57,47 @@ func newTestbed(t *testing.T, longest time.Duration) *testbed {
 	return b
 }
 
-// arrives says whether a datagram from one address arrives at another one in time.
-func (b *testbed) arrives(sender *lab.Host, from netip.Addr, receiver *lab.Host, to netip.Addr, within time.Duration) bool {
+// way leads from an address of one host to an address of another.
+type way struct{ from, to netip.Addr }
+
+// first sends a datagram on each way in turn, and returns the way of the first one that arrives.
+func (b *testbed) first(sender, receiver *lab.Host, ways ...way) way {
 	b.t.Helper()
-	in, err := receiver.ListenPacket("udp", netip.AddrPortFrom(to, 0))
+	in, err := receiver.ListenPacket("udp", netip.AddrPortFrom(netip.IPv6Unspecified(), 0))
 	check(b.t, err)
 	defer in.Close()
-	out, err := sender.ListenPacket("udp", netip.AddrPortFrom(from, 0))
-	check(b.t, err)
-	defer out.Close()
-	out.WriteTo([]byte("hello"), in.LocalAddr().(*net.UDPAddr)) // a drop on the way out is an error
-	in.SetReadDeadline(time.Now().Add(within))
-	_, _, err = in.ReadFrom(make([]byte, 16))
-	return err == nil
+	for i, w := range ways {
+		out, err := sender.ListenPacket("udp", netip.AddrPortFrom(w.from, 0))
+		check(b.t, err)
+		defer out.Close()
+		out.WriteTo([]byte{byte(i)}, &net.UDPAddr{IP: w.to.AsSlice(), Port: in.LocalAddr().(*net.UDPAddr).Port}) // a drop on the way out is an error
+	}
+	in.SetReadDeadline(time.Now().Add(testenv.Patience))
+	var index [1]byte
+	if _, _, err := in.ReadFrom(index[:]); err != nil {
+		b.t.Fatalf("no packet passes on %v: %v", ways, err)
+	}
+	return ways[index[0]]
 }
 
-// wantAll checks both VIPs in both directions, and from the balancer itself.
+// wantAll checks both VIPs in both directions, and from the balancer itself. A packet was dropped if a later one with the
+// balancer's own address comes first. That address is never fenced.
 func (b *testbed) wantAll(pass bool) {
 	b.t.Helper()
-	within := 50 * time.Millisecond
-	if pass {
-		within = 20 * time.Second
-	}
 	for _, f := range []struct{ own, vip, client netip.Addr }{{own, vip, client}, {own6, vip6, client6}} {
-		to, from := b.arrives(b.client, f.client, b.lb, f.vip, within), b.arrives(b.lb, f.vip, b.client, f.client, within)
-		local := b.arrives(b.lb, f.own, b.lb, f.vip, within)
-		if to != pass || from != pass || local != pass {
-			b.t.Fatalf("packets pass to %s: %v, from it: %v, to it on its host: %v; want %v", f.vip, to, from, local, pass)
+		for _, c := range []struct {
+			sender, receiver *lab.Host
+			fenced, free     way
+		}{
+			{b.client, b.lb, way{f.client, f.vip}, way{f.client, f.own}},
+			{b.lb, b.client, way{f.vip, f.client}, way{f.own, f.client}},
+			{b.lb, b.lb, way{f.own, f.vip}, way{f.own, f.own}},
+		} {
+			if pass {
+				b.first(c.sender, c.receiver, c.fenced)
+			} else if b.first(c.sender, c.receiver, c.fenced, c.free) == c.fenced {
+				b.t.Fatalf("packets pass from %v to %v", c.fenced.from, c.fenced.to)
+			}
 		}
 	}
 }
@@ -91,9 +105,6 @@ func (b *testbed) wantAll(pass bool) {
 func TestPacketsPassOnlyDuringALease(t *testing.T) {
 	b := newTestbed(t, time.Minute)
 	b.wantAll(false)
-	if !b.arrives(b.client, client, b.lb, own, 20*time.Second) || !b.arrives(b.lb, own, b.client, client, 20*time.Second) {
-		t.Error("the host's own address is fenced")
-	}
 	for range 2 {
 		check(t, b.OpenUntil(time.Now().Add(time.Hour)))
 		b.wantAll(true)

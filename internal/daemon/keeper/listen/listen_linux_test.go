@@ -1,6 +1,7 @@
 package listen
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -86,14 +88,10 @@ func TestAcceptedConnectionsAreAskedWhetherTheirClientIsThereStill(t *testing.T)
 		t.Fatal(err)
 	}
 	var fd int
-	for end := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
-		if fd, _, err = unix.Accept(int(files[0].Fd())); err == nil {
-			break
-		}
-		if time.Now().After(end) {
-			t.Fatal(err)
-		}
-	}
+	testenv.Until(t, "the connection is accepted", func() (bool, string) {
+		fd, _, err = unix.Accept(int(files[0].Fd()))
+		return err == nil, fmt.Sprint(err)
+	})
 	defer unix.Close(fd)
 	for option, want := range map[[2]int]int{
 		{unix.SOL_SOCKET, unix.SO_KEEPALIVE}:  1,
@@ -140,15 +138,17 @@ func TestTheStatusPageWaitsForALateProcessAndNamesAPortThatIsTaken(t *testing.T)
 		t.Fatal(err)
 	}
 	addr := netip.MustParseAddrPort(l.Addr().String())
-	if _, err := Status(addr); err == nil || !strings.Contains(err.Error(), addr.String()) || !strings.Contains(err.Error(), `"off"`) {
-		t.Errorf("a port that is taken for good: %v; want its name and the remedy", err)
-	}
-	time.AfterFunc(50*time.Millisecond, func() { l.Close() })
-	f, err := Status(addr)
-	if err != nil {
-		t.Fatalf("a port that is free soon: %v", err)
-	}
-	f.Close()
+	synctest.Test(t, func(t *testing.T) {
+		if _, err := Status(addr); err == nil || !strings.Contains(err.Error(), addr.String()) || !strings.Contains(err.Error(), `"off"`) {
+			t.Errorf("a port that is taken for good: %v; want its name and the remedy", err)
+		}
+		time.AfterFunc(statusWait/2, func() { l.Close() })
+		f, err := Status(addr)
+		if err != nil {
+			t.Fatalf("a port that is free soon: %v", err)
+		}
+		f.Close()
+	})
 }
 
 func TestAServiceThatMayTakeAnyGroupGivesItTheSocket(t *testing.T) {

@@ -81,6 +81,7 @@ type Channel struct {
 	limiter  *connlimit.Limiter
 	loop     Loop
 	log      *slog.Logger
+	timeouts timeouts
 
 	strangerTLS connlimit.Rate
 
@@ -92,6 +93,9 @@ type Channel struct {
 	advertised map[string]netip.Addr // by peer: the address in its adverts
 }
 
+// timeouts limit the steps of a connection.
+type timeouts struct{ dial, hello, refusal time.Duration }
+
 func openChannel(node string, boot uint64, port uint16, keys [][]byte, vips []netip.Addr, loop Loop, log *slog.Logger) (*Channel, error) {
 	l, err := net.Listen("tcp", fmt.Sprintf(":%d", port))
 	if err != nil {
@@ -100,6 +104,7 @@ func openChannel(node string, boot uint64, port uint16, keys [][]byte, vips []ne
 	c := &Channel{
 		node: node, boot: boot, port: port, loop: loop, log: log, strangerTLS: connlimit.Rate{PerSecond: strangerTLSPerSecond},
 		peers: make(map[netip.AddrPort]context.CancelFunc), up: make(map[netip.AddrPort]*peerConn), advertised: make(map[string]netip.Addr),
+		timeouts: timeouts{dial: channelDial, hello: channelHello, refusal: channelRefusal},
 	}
 	c.limiter = connlimit.New(connlimit.Config{
 		Name: "state channel", Conns: channelMax, Known: c.isPeer, Log: log,
@@ -149,7 +154,7 @@ func (c *Channel) serve(ctx context.Context, conn *connlimit.Conn) {
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	conn.SetDeadline(time.Now().Add(channelHello))
+	conn.SetDeadline(time.Now().Add(c.timeouts.hello))
 	if beginsTLS(conn.Conn) {
 		c.passOn(conn.Conn, func(f *os.File) any { return CertPeer{f} })
 		return
@@ -359,7 +364,7 @@ var errSelf = errors.New("the peer is this node itself")
 // connect stays connected to a peer. A nil error means that the peer proved its identity and that the connection has
 // ended since.
 func (c *Channel) connect(ctx context.Context, peer netip.AddrPort) (node string, boot uint64, err error) {
-	d := net.Dialer{Timeout: channelDial, KeepAlive: 15 * time.Second, Control: endIfUnanswered}
+	d := net.Dialer{Timeout: c.timeouts.dial, KeepAlive: 15 * time.Second, Control: endIfUnanswered}
 	conn, err := d.DialContext(ctx, "tcp", peer.String())
 	if err != nil {
 		return "", 0, err
@@ -367,7 +372,7 @@ func (c *Channel) connect(ctx context.Context, peer netip.AddrPort) (node string
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	conn.SetDeadline(time.Now().Add(channelHello))
+	conn.SetDeadline(time.Now().Add(c.timeouts.hello))
 	met, err := c.handshake(conn)
 	if err != nil {
 		c.log.Debug("state channel", "peer", peer, "err", err)
@@ -461,14 +466,14 @@ func (c *Channel) handshake(conn net.Conn) (handshakeResult, error) {
 // refuses says whether a peer's kernel refuses new connections. A dying process closes its sockets one after the other,
 // so an attempt may still succeed although no answer will come.
 func (c *Channel) refuses(ctx context.Context, peer netip.AddrPort) bool {
-	d := net.Dialer{Timeout: channelRefusal}
+	d := net.Dialer{Timeout: c.timeouts.refusal}
 	for range channelTries {
 		conn, err := d.DialContext(ctx, "tcp", peer.String())
 		if errors.Is(err, unix.ECONNREFUSED) {
 			return true
 		}
 		if err == nil {
-			conn.SetDeadline(time.Now().Add(channelRefusal))
+			conn.SetDeadline(time.Now().Add(c.timeouts.refusal))
 			_, _, err = c.identify(conn)
 			conn.Close()
 			if err == nil {
@@ -516,7 +521,7 @@ func (c *Channel) writeLoop(conn net.Conn, peer netip.AddrPort, met handshakeRes
 		if body == nil {
 			return
 		}
-		conn.SetWriteDeadline(time.Now().Add(channelHello))
+		conn.SetWriteDeadline(time.Now().Add(c.timeouts.hello))
 		if _, err := conn.Write(met.frames.seal(body)); err != nil {
 			conn.Close()
 			<-ended

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
@@ -23,6 +24,7 @@ func runChannel(t *testing.T, node string, boot uint64, keys [][]byte) (c *Chann
 	if err != nil {
 		t.Fatal(err)
 	}
+	c.timeouts = timeouts{dial: testenv.Patience, hello: testenv.Patience, refusal: testenv.Patience}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- c.run(ctx) }()
@@ -65,12 +67,7 @@ func following(t *testing.T, from *Channel, peer netip.AddrPort) <-chan any {
 // untilConnected waits until the channel to peer is established.
 func untilConnected(t *testing.T, from *Channel, peer netip.AddrPort) {
 	t.Helper()
-	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
-		if from.connectedAt(peer) {
-			return
-		}
-	}
-	t.Fatal("no state channel within 10 s")
+	testenv.Until(t, "there is a state channel", func() bool { return from.connectedAt(peer) })
 }
 
 var channelVIP = netip.MustParseAddr("127.0.0.42")
@@ -90,8 +87,8 @@ func TestE7AKeeperThatDiesIsReportedWithItsBoot(t *testing.T) {
 				if gone, ok := ev.(election.Gone); !ok || gone.Node != "lb2" || gone.Boot != lb2.boot {
 					t.Errorf("reported %#v, want lb2 with its boot", ev)
 				}
-			case <-time.After(10 * time.Second):
-				t.Error("nothing reported within 10 s")
+			case <-time.After(testenv.Patience):
+				t.Error("nothing was reported")
 			}
 		})
 	}
@@ -108,13 +105,15 @@ func TestE7APeerWithAnotherKeyIsNobody(t *testing.T) {
 	if _, _, err := lb1.identify(conn); err == nil {
 		t.Error("a peer with another key was believed")
 	}
-	news := following(t, lb1, addr)
-	die()
-	select {
-	case ev := <-news:
-		t.Errorf("reported %#v of a peer that proved nothing", ev)
-	case <-time.After(100 * time.Millisecond):
-	}
+	synctest.Test(t, func(t *testing.T) { // its time passes only between the attempts to connect
+		news := following(t, lb1, addr)
+		synctest.Wait()
+		die()
+		time.Sleep(3 * channelRedial)
+		if len(news) > 0 {
+			t.Errorf("reported %#v of a peer that proved nothing", <-news)
+		}
+	})
 }
 
 func TestE7ARotatedKeyIsAccepted(t *testing.T) {

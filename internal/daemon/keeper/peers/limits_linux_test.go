@@ -37,7 +37,7 @@ func TestAnEstablishedChannelOutlivesIdleConnectionsFromItsOwnHost(t *testing.T)
 		conn.Write(peer.frames.seal(appendMessage(nil, anElectionMessage())))
 		select {
 		case <-received:
-		case <-time.After(10 * time.Second):
+		case <-time.After(testenv.Patience):
 			t.Fatal("a message did not arrive")
 		}
 	}
@@ -68,7 +68,7 @@ func TestStrangersSendFewTLSConnectionsToTheLoop(t *testing.T) {
 	for range 100 {
 		conn := testenv.DialFrom(t, "127.0.0.3", addr.String())
 		conn.Write(tlsRecordStart[:])
-		if !testenv.ClosedWithin(conn, 10*time.Second) {
+		if !testenv.ClosedWithin(conn, testenv.Patience) {
 			t.Fatal("the connection stays open")
 		}
 	}

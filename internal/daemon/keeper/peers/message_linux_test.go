@@ -18,6 +18,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/dsr"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 var aMessage = election.Message{
@@ -141,8 +142,8 @@ func TestPeersAreTold(t *testing.T) {
 					if diff := cmp.Diff(want, said.Message, compareMessages); !ok || said.From != (ID{"lb1", 1}) || diff != "" {
 						t.Errorf("heard %#v\n%s", ev, diff)
 					}
-				case <-time.After(10 * time.Second):
-					t.Fatal("nothing was heard within 10 s")
+				case <-time.After(testenv.Patience):
+					t.Fatal("nothing was heard")
 				}
 			}
 		})
@@ -155,17 +156,21 @@ func TestE7AConnectionToAnEarlierLifeIsRenewed(t *testing.T) {
 	_, addr, _ := runChannel(t, "lb2", 2, nil)
 	following(t, lb1, addr)
 	untilConnected(t, lb1, addr)
+	connection := func() *peerConn {
+		lb1.mu.Lock()
+		defer lb1.mu.Unlock()
+		return lb1.up[addr]
+	}
+	first := connection()
 	lb1.renew("lb2", 2)
-	if !lb1.connectedAt(addr) {
+	if connection() != first {
 		t.Fatal("a connection to the life that is there was ended")
 	}
 	lb1.renew("lb2", 3)
-	for end := time.Now().Add(10 * time.Second); lb1.connectedAt(addr); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the connection to an earlier life still stands")
-		}
-	}
-	untilConnected(t, lb1, addr)
+	testenv.Until(t, "another connection has replaced the one to the earlier life", func() bool {
+		now := connection()
+		return now != nil && now != first
+	})
 }
 
 // Messages to a peer with a new address use the connection to that address. The previous connection still looks open

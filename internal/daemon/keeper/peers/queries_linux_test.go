@@ -1,12 +1,14 @@
 package peers
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 	"testing"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
 )
 
@@ -39,12 +41,13 @@ func TestAQuestionIsAnsweredByTheAddressThatWasAsked(t *testing.T) {
 		}
 		defer c.Close()
 		answer, n := make([]byte, 16), 0
-		for deadline := time.Now().Add(20 * time.Second); n == 0 && time.Now().Before(deadline); {
+		testenv.Until(t, asked+" answers", func() (bool, string) {
 			c.Write(question)
 			s.receive(func(arrival) {})
-			c.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
+			c.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
 			n, _ = c.Read(answer)
-		}
+			return n > 0, fmt.Sprint("refused: ", s.refused)
+		})
 		if string(answer[:n]) != "alive" {
 			t.Errorf("%s has answered %q (refused: %v)", asked, answer[:n], s.refused)
 		}
