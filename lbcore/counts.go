@@ -89,7 +89,7 @@ func (p *Proxy) indexLimits(frontends map[string]*frontend) {
 			s.byID[limitID(f.name, "connections", "", g.prefix6, nil)] = sharedLimit{f: f, limiter: g, of: uint32(g.prefix6)}
 		}
 	}
-	now := p.engine.clock()
+	now := p.engine.now()
 	for c, full := range early {
 		s.lower(c, full, now)
 	}
@@ -129,7 +129,7 @@ func (p *Proxy) CollectBuckets(most int) []SourceCount {
 	defer p.mu.Unlock()
 	top := topCounts{most: most}
 	for buckets, ids := range p.limits.rates {
-		buckets.CollectAll(p.engine.clock(), func(k limit.Key, fullIn time.Duration) {
+		buckets.CollectAll(p.engine.now(), func(k limit.Key, fullIn time.Duration) {
 			if id, ok := ids[k.Of]; ok {
 				top.add(SourceCount{id, k.Source(), int64(fullIn)})
 			}
@@ -143,7 +143,7 @@ func (p *Proxy) CollectBuckets(most int) []SourceCount {
 func (p *Proxy) LowerBuckets(counts []SourceCount) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s, now := &p.limits, p.engine.clock()
+	s, now := &p.limits, p.engine.now()
 	if s.byID == nil && s.early == nil {
 		s.early = map[SourceCount]time.Duration{}
 	}

@@ -28,16 +28,15 @@ type engine struct {
 	http3         http3Servers                       // guarded by Proxy.mu
 	memory        governor
 	piped         atomic.Int64 // bytes that the pipes of all loops can hold
-	start         time.Time    // of the workers' clock
+	clock         *loop.Clock  // of all loops
 }
 
-// clock is the workers' clock, for other goroutines.
-func (e *engine) clock() time.Duration { return time.Since(e.start) }
+// now is the workers' time, for other goroutines.
+func (e *engine) now() time.Duration { return e.clock.Now() }
 
-func newEngine(cfg Config, draining *atomic.Pointer[[]netip.Addr], sink *logSink) (*engine, error) {
+func newEngine(cfg Config, clock *loop.Clock, draining *atomic.Pointer[[]netip.Addr], sink *logSink) (*engine, error) {
 	host := logHost()
-	e, start := &engine{listeners: make(map[int]*listener), maxConns: cfg.TotalMaxConns}, time.Now()
-	e.start = start
+	e := &engine{listeners: make(map[int]*listener), maxConns: cfg.TotalMaxConns, clock: clock}
 	e.memory.e, e.memory.limits, e.memory.log = e, cfg.Memory, cfg.Log
 	passwords := newPasswordChecker()
 	for i := range cfg.Loops {
@@ -45,7 +44,7 @@ func newEngine(cfg Config, draining *atomic.Pointer[[]netip.Addr], sink *logSink
 		if cfg.Progress != nil {
 			progress = &cfg.Progress[i]
 		}
-		l, err := loop.New(progress)
+		l, err := loop.New(clock, progress)
 		if err != nil {
 			for _, w := range e.workers {
 				w.Discard()
@@ -56,7 +55,6 @@ func newEngine(cfg Config, draining *atomic.Pointer[[]netip.Addr], sink *logSink
 		w.passwords = passwords
 		w.engine = e
 		w.sink, w.host = sink, host
-		w.clockOffset = l.Origin().Sub(start)
 		e.workers = append(e.workers, w)
 	}
 	return e, nil
@@ -223,11 +221,10 @@ const (
 // worker is one loop with everything that belongs to it. Everything below runs on its thread.
 type worker struct {
 	*loop.Loop
-	slot        int
-	clockOffset time.Duration // added to the loop's Now to get clock
-	log         *slog.Logger
-	engine      *engine
-	maxConns    int
+	slot     int
+	log      *slog.Logger
+	engine   *engine
+	maxConns int
 
 	conns     int
 	full      bool // accepting is paused: maxconn is reached
@@ -299,9 +296,6 @@ func newWorker(l *loop.Loop, slot int, cfg Config, draining *atomic.Pointer[[]ne
 	w.serveQueues = w.serveWaiting
 	return w
 }
-
-// clock returns the time since a moment that is the same for all loops.
-func (w *worker) clock() time.Duration { return w.Now() + w.clockOffset }
 
 // get returns an empty buffer for at least n bytes, n ≤ bigBuffer.
 func (w *worker) get(n int) []byte {

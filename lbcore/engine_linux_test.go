@@ -12,7 +12,7 @@ import (
 // On a busy machine, loops often stand still for less than a second. That must not be logged.
 func TestALoopThatStandsStillForLongIsLoggedOnceAndSoIsItsReturn(t *testing.T) {
 	var log strings.Builder
-	other, err := loop.New(nil)
+	other, err := loop.New(loop.NewClock(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

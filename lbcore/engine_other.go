@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"sync/atomic"
 	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
 // upstreams exists only for Linux.
@@ -36,7 +38,7 @@ func (*frontendView) buildFilters() {}
 // engine exists only for Linux. Elsewhere New fails, so nothing below is ever called.
 type engine struct{}
 
-func newEngine(Config, *atomic.Pointer[[]netip.Addr], *logSink) (*engine, error) {
+func newEngine(Config, *loop.Clock, *atomic.Pointer[[]netip.Addr], *logSink) (*engine, error) {
 	return nil, errors.New("lbcore needs Linux (epoll); run it on a Linux host, in a VM or a container")
 }
 
@@ -58,6 +60,6 @@ func (*engine) resumeFrontend(*frontend)       {}
 func (*engine) setAccepting(bool)              {}
 func (*engine) memoryLow() bool                { return false }
 func (*engine) memorySnapshot() MemorySnapshot { return MemorySnapshot{} }
-func (*engine) clock() time.Duration           { return 0 }
+func (*engine) now() time.Duration             { return 0 }
 func (*engine) goAway()                        {}
 func (*engine) connections() ConnCounts        { return ConnCounts{} }

@@ -44,7 +44,7 @@ func (c *client) admit(v *frontendView) refusal {
 		c.countedBits = uint8(g.prefix6)
 		fallthrough
 	default:
-		if tcp && g.rate.On() && g.take(a, g.rate, 0, c.w.clock()) > 0 {
+		if tcp && g.rate.On() && g.take(a, g.rate, 0, c.w.Now()) > 0 {
 			return sourceRate
 		}
 	}
@@ -96,7 +96,7 @@ func newRuleRateFilter(_ *frontendView, rule *ruleAction) filter {
 
 // limitRate counts the request of x.source, and refuses it if it exceeds the rate.
 func (x *exchange) limitRate(r limit.Rate, of uint32) step {
-	wait := x.view.limiter.take(x.source, r, of, x.w.clock())
+	wait := x.view.limiter.take(x.source, r, of, x.w.Now())
 	if wait == 0 {
 		return proceed
 	}

@@ -69,7 +69,7 @@ func (e *engine) newListener(c listenerConfig) (*listener, error) {
 	return &listener{w: e.workers[c.loop], fd: c.fd, via: via}, nil
 }
 
-// deferSeconds is about how long the kernel holds a silent client back. Tests change it.
+// deferSeconds is about how long the kernel holds a silent client back.
 var deferSeconds = 5
 
 // deferAccept makes the kernel hold a connection back until its client has sent something, or for deferSeconds.
@@ -270,7 +270,7 @@ func (e *engine) startWatchdogs() {
 			}
 		}
 		if len(o.others) > 0 {
-			w.Wheel.Set(&o.timer, o, watchdogInterval)
+			w.Wheel.Set(&o.timer, o, w.Now()+watchdogInterval)
 		}
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
 // Proxy takes requests from its frontends' listeners and has them answered by
@@ -37,13 +39,15 @@ type Proxy struct {
 // New makes a Proxy without frontends and pools. The error names each value of
 // cfg that is out of bounds; elsewhere than on Linux it says that lbcore needs
 // Linux.
-func New(cfg Config) (*Proxy, error) {
+func New(cfg Config) (*Proxy, error) { return newWithClock(cfg, loop.NewClock()) }
+
+func newWithClock(cfg Config, clock *loop.Clock) (*Proxy, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, fmt.Errorf("lbcore: %w", err)
 	}
 	p := newProxy(cfg)
-	if p.engine, err = newEngine(cfg, &p.draining, p.sink); err != nil {
+	if p.engine, err = newEngine(cfg, clock, &p.draining, p.sink); err != nil {
 		return nil, fmt.Errorf("lbcore: %w", err)
 	}
 	return p, nil

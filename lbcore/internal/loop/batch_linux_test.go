@@ -11,17 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
 )
 
 // batching makes the loops of a test use batches in every round.
 func batching(t *testing.T) {
 	t.Helper()
-	r, err := newRing(batch)
-	if err != nil {
-		t.Skipf("without io_uring there are no batches: %v", err)
-	}
-	r.close()
+	needRing(t, batch).close()
 	was := FewEvents
 	FewEvents = 0
 	t.Cleanup(func() { FewEvents = was })
@@ -208,7 +205,7 @@ func TestWhatAFullSocketDidNotTakeIsSentAfterItWasClosed(t *testing.T) {
 			})
 			read := 0
 			buf := make([]byte, 10000)
-			wait(t, "the end of the stream", func() bool {
+			testenv.Until(t, "the end of the stream", func() bool {
 				for {
 					n, errno := Receive(b, buf)
 					if read += n; errno != 0 || n == 0 {
@@ -270,7 +267,7 @@ func TestAShortReadMeansThatTheSocketIsEmpty(t *testing.T) {
 			select {
 			case n := <-read:
 				size -= n
-			case <-time.After(10 * time.Second):
+			case <-time.After(testenv.Patience):
 				t.Fatalf("%d bytes stayed in the socket", size)
 			}
 		}

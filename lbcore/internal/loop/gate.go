@@ -18,12 +18,13 @@ type timerGate struct {
 	last      time.Duration // when the previous round began
 	heldUntil time.Duration // 0: no standstill since the timers ran
 	putOff    uint32        // full rounds since the timers ran
+	manual    bool          // the jumps of a manual clock are no standstill
 }
 
 // open reports whether the timers run in the round that began at now. They wait for at most maxPutOff full rounds, and
 // for one standstill, so they also run in a loop that is always behind.
 func (g *timerGate) open(now time.Duration, full bool, maxPutOff uint32) bool {
-	if now-g.last >= standstill && g.heldUntil == 0 {
+	if now-g.last >= standstill && g.heldUntil == 0 && !g.manual {
 		g.heldUntil = now + catchUp
 	}
 	g.last = now

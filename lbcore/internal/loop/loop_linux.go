@@ -89,7 +89,7 @@ type Loop struct {
 	rounds   atomic.Uint64
 	progress *uint64
 	reportAt time.Duration // when progress may be written again
-	origin   time.Time
+	clock    *Clock
 	now      time.Duration
 	entries  entries
 	free     []uint32 // indices of unused entries
@@ -98,6 +98,7 @@ type Loop struct {
 	events   []unix.EpollEvent
 	batches  batches
 	stopped  bool
+	ready    int         // events of this round
 	busy     bool        // there were events in the last round
 	sleeps   atomic.Bool // it waits in park
 	ticker   ticker
@@ -116,15 +117,18 @@ type Loop struct {
 	ended  bool
 }
 
-// New makes a loop that shows in progress, if not nil, that it makes rounds.
-func New(progress *uint64) (*Loop, error) {
+// New makes a loop that takes its time from clock. It shows in progress, if not nil, that it makes rounds.
+func New(clock *Clock, progress *uint64) (*Loop, error) {
 	if progress == nil {
 		progress = new(uint64)
 	}
+	now := clock.Now()
 	l := &Loop{
-		Wheel:    NewWheel(0),
+		Wheel:    NewWheel(now),
 		progress: progress,
-		origin:   time.Now(),
+		clock:    clock,
+		now:      now,
+		gate:     timerGate{last: now, manual: clock.manual},
 		events:   make([]unix.EpollEvent, batch),
 	}
 	l.entries.grow() // entry 0 is the eventfd's
@@ -168,10 +172,7 @@ func (l *Loop) Discard() {
 	Close(l.wake)
 }
 
-// Origin is when the loop was made.
-func (l *Loop) Origin() time.Time { return l.origin }
-
-// Now is the time since the loop was made, as of the current round.
+// Now is the time of the loop's clock, as of the current round.
 func (l *Loop) Now() time.Duration { return l.now }
 
 // Register makes h the handler for the events of fd. The loop owns fd from now on.
@@ -276,6 +277,19 @@ func (l *Loop) Post(f func()) bool {
 	return true
 }
 
+// Settle returns when the loop has run the timers that are due and has nothing left to do, or has ended. It is for tests
+// with a manual clock, and must be called from another goroutine than the loop's.
+func (l *Loop) Settle() {
+	idle := make(chan bool)
+	// The first idle round may have begun before the clock moved. The second runs the timers at its end, and the third
+	// shows that they have caused nothing more.
+	for inARow := 0; inARow < 3 && l.Post(func() { idle <- l.ready == 1 && len(l.again) == 0 }); {
+		if inARow++; !<-idle {
+			inARow = 0
+		}
+	}
+}
+
 // Run handles events until ctx ends or Stop is called, on a thread of its own,
 // then closes every registered descriptor.
 func (l *Loop) Run(ctx context.Context) error {
@@ -289,9 +303,9 @@ func (l *Loop) Run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		l.busy = n > 0
+		l.ready, l.busy = n, n > 0
 		l.ticker.events += n
-		l.now = time.Since(l.origin)
+		l.now = l.clock.Now()
 		l.readAhead(n)
 		for i := range l.events[:n] {
 			l.dispatch(&l.events[i])
@@ -366,7 +380,7 @@ func (l *Loop) wait() (int, error) {
 		n, _ := l.poll(0, unix.RawSyscall6)
 		return n, nil
 	}
-	now := time.Since(l.origin)
+	now := l.clock.Now()
 	sleep := max(l.Wheel.Next(now, MaxSleep), l.gate.heldUntil-now)
 	ms := int((sleep + time.Millisecond - 1) / time.Millisecond)
 	if l.busy || ms == 0 {

@@ -17,7 +17,12 @@ import (
 // running starts a loop and returns it with a way to call its methods.
 func running(t *testing.T, progress *uint64) (l *Loop, do func(func()), stop func()) {
 	t.Helper()
-	l, err := New(progress)
+	return runningOn(t, NewClock(), progress)
+}
+
+func runningOn(t *testing.T, clock *Clock, progress *uint64) (l *Loop, do func(func()), stop func()) {
+	t.Helper()
+	l, err := New(clock, progress)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,15 +59,6 @@ type handler func(Events)
 
 func (h handler) Ready(ev Events) { h(ev) }
 
-func wait(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("never: %s", what)
-		}
-	}
-}
-
 func TestEventsReachTheirHandler(t *testing.T) {
 	l, do, _ := running(t, nil)
 	a, b := pair(t)
@@ -89,10 +85,10 @@ func TestEventsReachTheirHandler(t *testing.T) {
 		if n, errno := Write(b, []byte("hello")); n != 5 || errno != 0 {
 			t.Fatal(n, errno)
 		}
-		wait(t, "bytes", func() bool { return got.Load() == int32(5*(i+1)) })
+		testenv.Until(t, "bytes", func() bool { return got.Load() == int32(5*(i+1)) })
 	}
 	Close(b)
-	wait(t, "end", func() bool { return hung.Load() == 1 })
+	testenv.Until(t, "end", func() bool { return hung.Load() == 1 })
 }
 
 // Two descriptors become ready in one batch; the first handler closes the
@@ -135,7 +131,7 @@ func TestEventOfAClosedDescriptorDoesNotReachItsSuccessor(t *testing.T) {
 		_, _ = Write(a1, []byte("x"))
 		_, _ = Write(b1, []byte("x"))
 	})
-	wait(t, "one handler closes the other", func() bool { return closed.Load() == 1 })
+	testenv.Until(t, "one handler closes the other", func() bool { return closed.Load() == 1 })
 	do(func() {})
 	do(func() {})
 	if wrong.Load() != 0 {
@@ -170,7 +166,7 @@ func TestAgainComesAfterOtherDescriptorsHadTheirTurn(t *testing.T) {
 		}), Edge)
 		_, _ = Write(g, []byte("x"))
 	})
-	wait(t, "the modest one is served", served.Load)
+	testenv.Until(t, "the modest one is served", served.Load)
 	Close(g)
 	Close(m)
 }
@@ -183,7 +179,8 @@ func (d deadline) Expired() { d() }
 // More events are ready than one round takes. Timers that have expired meanwhile must wait for all of them.
 func TestWhatIsReadyComesBeforeTimersThatHaveRunOut(t *testing.T) {
 	const n = 3*batch + 5
-	l, do, _ := running(t, nil)
+	clock := NewManualClock()
+	l, do, _ := runningOn(t, clock, nil)
 	var handled, early int
 	var fired atomic.Bool
 	var timer Timer
@@ -204,11 +201,28 @@ func TestWhatIsReadyComesBeforeTimersThatHaveRunOut(t *testing.T) {
 			_, _ = Write(peer, []byte("x"))
 		}
 		l.Wheel.Set(&timer, deadline(func() { early = n - handled; fired.Store(true) }), l.Now())
-		time.Sleep(3 * tick) // the loop stands still
+		clock.Advance(3 * tick) // the loop stands still
 	})
-	wait(t, "the timer", fired.Load)
+	testenv.Until(t, "the timer", fired.Load)
 	if early != 0 {
 		t.Errorf("the timer ran before %d of %d events", early, n)
+	}
+}
+
+func TestATimerFiresWhenAManualClockReachesIt(t *testing.T) {
+	clock := NewManualClock()
+	l, do, _ := runningOn(t, clock, nil)
+	for _, d := range []time.Duration{tick, standstill, wheelSize * tick, time.Hour} {
+		var fired atomic.Bool
+		do(func() { l.Wheel.Set(new(Timer), deadline(func() { fired.Store(true) }), l.Now()+d) })
+		clock.Advance(d - 1)
+		if l.Settle(); fired.Load() {
+			t.Errorf("a timer of %v has fired early", d)
+		}
+		clock.Advance(1)
+		if l.Settle(); !fired.Load() {
+			t.Errorf("a timer of %v has not fired", d)
+		}
 	}
 }
 
@@ -233,7 +247,7 @@ func TestTimersFireInALoopThatIsAlwaysBusy(t *testing.T) {
 		}
 		l.Wheel.Set(&timer, deadline(func() { fired.Store(true) }), l.Now())
 	})
-	wait(t, "the timer", fired.Load)
+	testenv.Until(t, "the timer", fired.Load)
 }
 
 func TestBusyLoopMovesItsProgressWordToo(t *testing.T) {
@@ -258,11 +272,11 @@ func TestBusyLoopMovesItsProgressWordToo(t *testing.T) {
 			}), Edge)
 		}
 	})
-	wait(t, "many calls", func() bool { return total.Load() > 20_000 })
+	testenv.Until(t, "many calls", func() bool { return total.Load() > 20_000 })
 	was := atomic.LoadUint64(&word)
-	wait(t, "progress", func() bool { return atomic.LoadUint64(&word) > was+2 })
+	testenv.Until(t, "progress", func() bool { return atomic.LoadUint64(&word) > was+2 })
 	do(func() {
-		if took := time.Since(l.Origin()); word > 1+uint64(took/progressInterval) {
+		if took := l.Now(); word > 1+uint64(took/progressInterval) {
 			t.Errorf("the word has moved %d times in %v", word, took)
 		}
 		if most > 2*batch {
@@ -303,7 +317,7 @@ func TestIdleLoopMovesItsProgressWord(t *testing.T) {
 	running(t, &word)
 	for range 3 {
 		was := atomic.LoadUint64(&word)
-		wait(t, "progress", func() bool { return atomic.LoadUint64(&word) > was })
+		testenv.Until(t, "progress", func() bool { return atomic.LoadUint64(&word) > was })
 	}
 }
 
@@ -332,27 +346,27 @@ func TestConnectAcceptAndQuiet(t *testing.T) {
 		}
 		var conn int
 		var from netip.AddrPort
-		wait(t, "connection", func() bool { conn, from, errno = Accept(ln); return errno == 0 })
+		testenv.Until(t, "connection", func() bool { conn, from, errno = Accept(ln); return errno == 0 })
 		if from != LocalAddr(fd) || from.Addr() != addr.Addr() {
 			t.Errorf("accepted from %v, want %v", from, LocalAddr(fd))
 		}
-		wait(t, "connected", func() bool { return SocketError(fd) == 0 && Quiet(fd) })
+		testenv.Until(t, "connected", func() bool { return SocketError(fd) == 0 && Quiet(fd) })
 		if on, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE); on != 1 || err != nil {
 			t.Errorf("SO_KEEPALIVE is %d, %v", on, err)
 		}
 		_, _ = Write(conn, []byte("x"))
-		wait(t, "a byte disturbs the quiet", func() bool { return !Quiet(fd) })
+		testenv.Until(t, "a byte disturbs the quiet", func() bool { return !Quiet(fd) })
 		_, _ = Read(fd, make([]byte, 8))
 		if !Quiet(fd) {
 			t.Error("not quiet after all was read")
 		}
 		Close(conn)
-		wait(t, "the end disturbs the quiet", func() bool { return !Quiet(fd) })
+		testenv.Until(t, "the end disturbs the quiet", func() bool { return !Quiet(fd) })
 		Close(fd)
 		Close(ln)
 		fd, errno = Connect(to, 1000)
 		if errno == unix.EINPROGRESS {
-			wait(t, "refused", func() bool { return SocketError(fd) == unix.ECONNREFUSED })
+			testenv.Until(t, "refused", func() bool { return SocketError(fd) == unix.ECONNREFUSED })
 			Close(fd)
 		} else if errno != unix.ECONNREFUSED {
 			t.Errorf("connecting to a closed port: %v", errno)

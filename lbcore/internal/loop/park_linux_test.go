@@ -1,45 +1,33 @@
 package loop
 
 import (
-	"context"
 	"testing"
-	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
 )
 
-type timed func()
-
-func (f timed) Expired() { f() }
-
 // If the runtime's poller watches a loop, each event wakes another thread. So it must not watch a busy loop.
 func TestOnlyAnIdleLoopIsInTheRuntimesPoller(t *testing.T) {
-	l, err := New(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	idle, busy := false, true
-	l.Wheel.Set(new(Timer), timed(func() { // nothing has happened for longer than a nap
-		idle = l.polled
-		l.Post(func() {
-			l.Post(func() { // the round before had an event, too
-				busy = l.polled
-				l.Stop()
-			})
-		})
-	}), 10*shortSleep*time.Millisecond)
-	if err := l.Run(context.Background()); err != nil {
-		t.Fatal(err)
-	}
-	if !idle || busy {
-		t.Errorf("the runtime watches the idle loop: %v, want true; the busy one: %v, want false", idle, busy)
+	l, do, _ := runningOn(t, NewManualClock(), nil)
+	testenv.Until(t, "the runtime watches the idle loop", func() (polled bool) {
+		testenv.Until(t, "the loop sleeps", l.Sleeps)
+		do(func() { polled = l.polled })
+		return polled
+	})
+	polled := make(chan bool)
+	l.Post(func() {
+		l.Post(func() { polled <- l.polled }) // the round before had an event, too
+	})
+	if <-polled {
+		t.Error("the runtime watches the busy loop")
 	}
 }
 
 // If the kernel does not let one poller watch another, a loop sleeps in a system call. Events must still wake
 // it.
 func TestALoopThatCannotBeWatchedSleepsAllTheSame(t *testing.T) {
-	l, err := New(nil)
+	l, err := New(NewClock(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,34 +43,30 @@ func TestALoopThatCannotBeWatchedSleepsAllTheSame(t *testing.T) {
 
 // The pulse beats while the loop is busy, wakes it from sleeps without a limit, and ends with the work.
 func TestThePulseBeatsWhileTheLoopIsBusy(t *testing.T) {
-	l, err := New(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	beaten, left := false, 4*fewSleeps
-	var work func()
-	work = func() { // one event a round, by another goroutine: each ends a sleep
-		beaten = beaten || l.ticker.running
-		if left--; left > 0 {
-			go l.Post(work)
+	l, do, _ := runningOn(t, NewManualClock(), nil)
+	beats := make(chan bool)
+	var work func(left int)
+	work = func(left int) { // one event in each round
+		if left == 0 {
+			beats <- l.ticker.running
+			return
 		}
+		l.Post(func() { work(left - 1) })
 	}
-	l.Post(work)
-	idle := true
-	l.Wheel.Set(new(Timer), timed(func() { // set for long after the work: without a beat nothing would end the last sleep
-		idle = !l.ticker.running
-		l.Stop()
-	}), 500*time.Millisecond)
-	if err := l.Run(context.Background()); err != nil {
-		t.Fatal(err)
+	l.Post(func() { work(4 * fewSleeps) })
+	if !<-beats {
+		t.Error("it does not beat during the work")
 	}
-	if !beaten || left != 0 || !idle {
-		t.Errorf("it beat during the work: %v, want true; %d events did not come; it rested when idle: %v, want true", beaten, left, idle)
-	}
+	testenv.Until(t, "a beat ends the last short sleep", l.Sleeps)
+	do(func() {
+		if l.ticker.running {
+			t.Error("it beats in an idle loop")
+		}
+	})
 }
 
 func TestALoopThatNeverRanLeavesNoDescriptorOpen(t *testing.T) {
-	l, err := New(nil)
+	l, err := New(NewClock(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,8 +3,18 @@ package loop
 import (
 	"testing"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
 )
+
+func needRing(t *testing.T, size uint32) *ring {
+	t.Helper()
+	r, err := newRing(size)
+	if err != nil {
+		testenv.Missing(t, "io_uring (%v); allow it with `sysctl kernel.io_uring_disabled=0`, and in a container's seccomp profile", err)
+	}
+	return r
+}
 
 // growStack needs so much stack that the runtime moves it.
 func growStack(depth int) byte {
@@ -16,10 +26,7 @@ func growStack(depth int) byte {
 }
 
 func TestABufferStaysWhereTheKernelExpectsIt(t *testing.T) {
-	r, err := newRing(2)
-	if err != nil {
-		t.Skip(err)
-	}
+	r := needRing(t, 2)
 	defer r.close()
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
