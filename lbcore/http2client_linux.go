@@ -336,12 +336,13 @@ func (h *h2session) arm() {
 // expired is called when the client took too long.
 func (h *h2session) expired() {
 	c, t, now := h.c, h.c.timeouts(), h.c.w.Now()
+	stalled := h.pending() && now >= h.lastWrite+t.Client // the resets below have not been offered to the client yet
 	if h.late > 0 && now >= h.lateAt {
 		h.conn.ResetLate(h.late)
 		h.late = 0
 	}
 	switch {
-	case h.pending() && now >= h.lastWrite+t.Client:
+	case stalled:
 		c.count().headerTime.Add(1)
 		c.w.Reset(int(c.fd))
 		c.close()
