@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
@@ -31,7 +32,10 @@ func logged(t *testing.T, l *testbed) (lines func(n int) []string) {
 	l.SetAccessLog(f)
 	return func(n int) (all []string) {
 		t.Helper()
-		eventually(t, fmt.Sprintf("%d lines", n), func() bool {
+		testenv.Until(t, fmt.Sprintf("%d lines", n), func() bool {
+			if lbcore.HoldsLogLines(l.Proxy) {
+				l.advance(lbcore.LogFlushDelay)
+			}
 			b, err := os.ReadFile(name)
 			must(t, err)
 			all = strings.Split(strings.TrimSuffix(string(b), "\n"), "\n")
@@ -63,15 +67,12 @@ func TestTheLogCountsRetries(t *testing.T) {
 // Each way in which a request can end has its flags, status and reason.
 func TestTheLogSaysHowARequestEnded(t *testing.T) {
 	t.Parallel()
-	slow := make(chan bool)
-	defer close(slow)
+	slow := make(chan bool, 2)
 	dead, stop := stoppable(t, "dead")
 	stop()
-	l := newTestbed(t, nil, longChecks, oneLoop, inLog(lbcore.LogJSON), func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		p.Timeouts.Server = time.Second
+	l := newTestbed(t, nil, longChecks, oneLoop, distinctTimeouts, inLog(lbcore.LogJSON), func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.Check.Checker = alwaysHealthy{}
 		p.Retries = new(int)
-		f.Timeouts.Header = time.Second
 		f.Rules = []route.Rule{
 			{Name: "dead", Paths: []string{"/dead"}, Pool: "dead"},
 			{Name: "none", Paths: []string{"/none"}, Pool: "none"},
@@ -90,7 +91,8 @@ func TestTheLogSaysHowARequestEnded(t *testing.T) {
 			}
 			switch r.URL.Path {
 			case "/slow":
-				<-slow
+				slow <- true
+				<-t.Context().Done()
 			case "/bad":
 				c.send("HTTP/9.9 huh\r\n\r\n")
 			case "/cut":
@@ -101,7 +103,7 @@ func TestTheLogSaysHowARequestEnded(t *testing.T) {
 			}
 		}
 	}))))
-	eventually(t, "up", func() bool { s := l.Snapshot(); return s.Pools[0].Up == 1 && s.Pools[2].Up == 1 })
+	testenv.Until(t, "up", func() bool { s := l.Snapshot(); return s.Pools[0].Up == 1 && s.Pools[2].Up == 1 })
 	lines := logged(t, l)
 	type line struct {
 		Method, Target, Host, Rule, Pool, Backend, Flags, Reason, Client, Frontend string
@@ -135,9 +137,15 @@ func TestTheLogSaysHowARequestEnded(t *testing.T) {
 	} {
 		c := l.dial()
 		c.send(tc.request)
+		switch tc.status {
+		case 504:
+			<-slow
+			l.after(serverTimeout, "the backend is given up", c.readable)
+		case 408:
+			l.after(headerTimeout, "the client is given up", c.readable)
+		}
 		if tc.leave {
-			eventually(t, "it is under way", func() bool { return l.Connections().InFlight == 1 })
-			time.Sleep(20 * time.Millisecond) // until the request has reached the backend
+			<-slow
 			c.reset()
 		} else {
 			if r, err := http.ReadResponse(c.r, nil); err == nil {
@@ -157,13 +165,13 @@ func TestTheLogSaysHowARequestEnded(t *testing.T) {
 			t.Error(text)
 		case n == 2 && (got.Rule != "moved" || got.Pool != ""):
 			t.Error(text)
-		case n == 7 && (got.Total < 290 || got.Response != 0):
+		case n == 7 && (got.Total != float64(serverTimeout.Milliseconds()) || got.Response != 0):
 			t.Error(text)
 		case n == 10 && got.Method != "":
 			t.Error(text)
 		}
 	}
-	eventually(t, "counted", func() bool { a := l.Snapshot().AccessLog; return a.Lines == uint64(n) && a.Lost == 0 })
+	testenv.Until(t, "counted", func() bool { a := l.Snapshot().AccessLog; return a.Lines == uint64(n) && a.Lost == 0 })
 }
 
 func TestTheLogInHAProxysForm(t *testing.T) {
@@ -243,7 +251,7 @@ func TestALogThatBlocksIsLost(t *testing.T) {
 	must(t, c.SetDeadline(time.Now().Add(5*time.Minute)))
 	long, buf := []byte("GET /"+strings.Repeat("x", 2000)+" HTTP/1.1\r\nHost: x\r\n\r\n"), make([]byte, 4096)
 	n := 0
-	eventually(t, "lines are lost", func() bool {
+	testenv.Until(t, "lines are lost", func() bool {
 		for range 100 {
 			roundTripOnce(t, c, long, buf, []byte("\r\n\r\nok"))
 			n++
@@ -252,7 +260,7 @@ func TestALogThatBlocksIsLost(t *testing.T) {
 	})
 	lines := logged(t, l)
 	must(t, unix.SetNonblock(fds[0], true))
-	eventually(t, "the new file is written", func() bool {
+	testenv.Until(t, "the new file is written", func() bool {
 		for b := make([]byte, 1<<16); ; {
 			if k, err := unix.Read(fds[0], b); k <= 0 || err != nil {
 				break
@@ -265,7 +273,7 @@ func TestALogThatBlocksIsLost(t *testing.T) {
 	if got := lines(1); !strings.Contains(got[0], `"status":200`) {
 		t.Errorf("%q", got[0])
 	}
-	eventually(t, "every line is accounted for", func() bool {
+	testenv.Until(t, "every line is accounted for", func() bool {
 		a := l.Snapshot().AccessLog
 		return a.Lines+a.Lost == uint64(n)
 	})

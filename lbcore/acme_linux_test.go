@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
@@ -86,7 +87,7 @@ func TestAProofIsNoWayAroundClientCertificates(t *testing.T) {
 		})
 		c, err := l.dialTLS(&tls.Config{ServerName: "www.example.com", NextProtos: []string{"acme-tls/1"}, InsecureSkipVerify: true})
 		must(t, err)
-		must(t, c.SetDeadline(time.Now().Add(20*time.Second)))
+		must(t, c.SetDeadline(time.Now().Add(testenv.Patience)))
 		_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: a\r\n\r\n") // fails if the proxy was quicker
 		if got, _ := io.ReadAll(c); len(got) > 0 {
 			t.Errorf("mode %v: it is answered %q", mode, got)

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	"github.com/tandem-lb/tandem/lbcore/route"
 	"golang.org/x/crypto/bcrypt"
@@ -149,6 +150,7 @@ func TestUsersThatCannotBeAskedForAreRefused(t *testing.T) {
 
 // Each request has a new connection, so that it may reach a loop that has not seen the user.
 func TestASignedInUserIsServedDuringAFloodOfWrongPasswords(t *testing.T) {
+	t.Parallel()
 	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), 10)
 	must(t, err)
 	l := withAuth(t)
@@ -166,7 +168,7 @@ func TestASignedInUserIsServedDuringAFloodOfWrongPasswords(t *testing.T) {
 	for i := range 300 {
 		l.dial().send("GET /admin HTTP/1.1\r\nHost: x\r\n" + basic("ann", fmt.Sprint("wrong", i)) + "\r\n")
 	}
-	eventually(t, "the flood has arrived", func() bool { return l.Snapshot().Frontends[0].Counters.Requests > 300 })
+	testenv.Until(t, "the flood has arrived", func() bool { return l.Snapshot().Frontends[0].Counters.Requests > 300 })
 	for range 20 {
 		signIn()
 	}

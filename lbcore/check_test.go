@@ -29,7 +29,7 @@ func (s *script) Check(context.Context, netip.AddrPort) error {
 func (s *script) fail(err error) { s.err.Store(&err) }
 
 // checkedBackend returns a backend whose checker runs in fake time.
-func checkedBackend(t *testing.T, s *script, cfg CheckConfig) (*Proxy, *Backend) {
+func checkedBackend(t *testing.T, s Checker, cfg CheckConfig) (*Proxy, *Backend) {
 	p := testProxy(t)
 	cfg.Checker = s
 	if err := p.SetPools([]PoolConfig{{Name: "web", Check: cfg}}); err != nil {
@@ -375,6 +375,35 @@ func TestTheFirstBadCheckIsTold(t *testing.T) {
 		time.Sleep(1500 * time.Millisecond)
 		if b.State() != StateUp || len(p.Changes()) != 1 {
 			t.Errorf("state %s, %d changes", b.State(), len(p.Changes()))
+		}
+	})
+}
+
+// silence is a check of a host that may stop answering.
+type silence struct{ begun atomic.Bool }
+
+func (s *silence) Check(ctx context.Context, _ netip.AddrPort) error {
+	if s.begun.Load() {
+		<-ctx.Done()
+	}
+	return ctx.Err()
+}
+
+// docs/failures.md says that with the defaults the checks know within 5 s. The worst moment is just after a good one.
+func TestTheDefaultChecksFindASilentBackendWithinFiveSeconds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &silence{}
+		_, b := checkedBackend(t, s, CheckConfig{})
+		synctest.Wait()
+		s.begun.Store(true)
+		const known = min(time.Second+3*time.Second+2*recheckGap, 5*time.Second) // an interval, and three timeouts
+		time.Sleep(known - 1)
+		if synctest.Wait(); b.State() != StateUp {
+			t.Fatalf("it is %s before %v", b.State(), known)
+		}
+		time.Sleep(1)
+		if synctest.Wait(); b.State() != StateDown {
+			t.Errorf("it is %s after %v", b.State(), known)
 		}
 	})
 }

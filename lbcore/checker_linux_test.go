@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
@@ -29,15 +30,6 @@ func checkingProxy(t *testing.T, pools ...PoolConfig) *Proxy {
 	return p
 }
 
-func waitUntil(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for end := time.Now().Add(30 * time.Second); !done(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("waited in vain until", what)
-		}
-	}
-}
-
 // onChecker returns when the checker has called f.
 func onChecker(p *Proxy, f func()) {
 	done := make(chan struct{})
@@ -49,7 +41,7 @@ func onChecker(p *Proxy, f func()) {
 func checkedServer(t *testing.T, host string, serve func(*net.TCPConn)) (netip.AddrPort, net.Listener) {
 	l, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
 	if err != nil {
-		t.Skipf("this host has no socket at %s: %v", host, err)
+		testenv.Missing(t, "a socket at %s (%v); sysctl -w net.ipv6.conf.lo.disable_ipv6=0", host, err)
 	}
 	t.Cleanup(func() { l.Close() })
 	go func() {
@@ -154,7 +146,7 @@ func TestDirectChecksFindWhatOtherChecksFind(t *testing.T) {
 			b, view := pool.backends[0], pool.view.Load()
 			var direct, other string
 			defer func() { t.Logf("direct: %q, other: %q", direct, other) }()
-			waitUntil(t, "both find "+tc.reason, func() bool { // a pause of the machine may end a check at another point
+			testenv.Until(t, "both find "+tc.reason, func() bool { // a pause of the machine may end a check at another point
 				ctx, cancel := context.WithTimeoutCause(t.Context(), cfg.Timeout, view.cfg.Check.errTimeout)
 				defer cancel()
 				if err := view.checkOnce(ctx, b); err != nil {
@@ -185,7 +177,7 @@ func TestManyChecksThatOnlyConnectWakeNoAppAndSeeItsEnd(t *testing.T) {
 			pool := p.Pool("web")
 			set(t, pool, list...)
 			up, down, silent := pool.backends[0], pool.backends[1], pool.backends[2]
-			waitUntil(t, "sockets were used again", func() bool { return up.checks.Load() > 50 && down.checks.Load() > 50 })
+			testenv.Until(t, "sockets were used again", func() bool { return up.checks.Load() > 50 && down.checks.Load() > 50 })
 			if s := up.snapshot(); s.BadChecks > 0 || uint64(accepted.Load()) > s.Checks/2 { // a pause lets a handshake end
 				t.Errorf("the app has seen %d connections: %+v", accepted.Load(), s)
 			}
@@ -193,7 +185,7 @@ func TestManyChecksThatOnlyConnectWakeNoAppAndSeeItsEnd(t *testing.T) {
 				t.Errorf("%d checks of the silent backend have ended; the one that refuses: %+v", silent.checks.Load(), s)
 			}
 			l.Close()
-			waitUntil(t, "it is down", func() bool { return up.State() == StateDown })
+			testenv.Until(t, "it is down", func() bool { return up.State() == StateDown })
 			set(t, pool)
 			onChecker(p, func() {
 				c := p.checks
@@ -231,7 +223,7 @@ func TestAnAddressInSeveralPoolsIsAskedOnce(t *testing.T) {
 	rounds := func(n uint64) {
 		for _, b := range all[1:3] {
 			want := b.checks.Load() + n/2
-			waitUntil(t, "more checks have ended", func() bool { return b.checks.Load() >= want })
+			testenv.Until(t, "more checks have ended", func() bool { return b.checks.Load() >= want })
 		}
 	}
 	rounds(6)
@@ -242,7 +234,7 @@ func TestAnAddressInSeveralPoolsIsAskedOnce(t *testing.T) {
 	}
 	status.Store(503)
 	for _, b := range all[1:] {
-		waitUntil(t, "each is down", func() bool { return b.State() == StateDown })
+		testenv.Until(t, "each is down", func() bool { return b.State() == StateDown })
 	}
 	if all[0].State() != StateUp {
 		t.Errorf("the pool with another check: %+v", all[0].snapshot())
@@ -261,11 +253,11 @@ func TestASharedCheckGoesOnWhenItsBackendLeavesOrIsRechecked(t *testing.T) {
 	pool := checkingProxy(t, PoolConfig{Name: "web", Check: CheckConfig{Question: check.Question{Kind: check.HTTP}, Interval: time.Hour, Timeout: time.Minute}}).Pool("web")
 	list := []BackendConfig{{ID: "a", Addr: addr}, {ID: "b", Addr: addr}, {ID: "c", Addr: addr}}
 	set(t, pool, list...)
-	waitUntil(t, "the first has asked", func() bool { return asked.Load() == 1 })
+	testenv.Until(t, "the first has asked", func() bool { return asked.Load() == 1 })
 	set(t, pool, list[1:]...)
-	waitUntil(t, "the second has asked", func() bool { return asked.Load() == 2 })
+	testenv.Until(t, "the second has asked", func() bool { return asked.Load() == 2 })
 	pool.recheck()
 	for _, b := range pool.backends {
-		waitUntil(t, "it is up", func() bool { return b.State() == StateUp })
+		testenv.Until(t, "it is up", func() bool { return b.State() == StateUp })
 	}
 }

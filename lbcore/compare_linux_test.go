@@ -123,7 +123,7 @@ func (r otherProxy) start(t *testing.T, backend string) (addr string) {
 	cmd.Stderr = os.Stderr
 	must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
-	eventually(t, r.name+" listens", func() bool {
+	testenv.Until(t, r.name+" listens", func() bool {
 		c, err := net.Dial("tcp", addr)
 		if err == nil {
 			c.Close()
@@ -139,12 +139,12 @@ func sendAttack(t *testing.T, addr, attack string, r *recorder, quiet func() boo
 	t.Helper()
 	c, err := net.Dial("tcp", addr)
 	must(t, err)
-	must(t, c.SetDeadline(time.Now().Add(10*time.Second)))
+	must(t, c.SetDeadline(time.Now().Add(testenv.Patience)))
 	_, _ = io.WriteString(c, attack)
 	_ = c.(*net.TCPConn).CloseWrite()
 	answer, _ := io.ReadAll(c)
 	c.Close()
-	eventually(t, fmt.Sprintf("%q ends", attack), quiet)
+	testenv.Until(t, fmt.Sprintf("%q ends", attack), quiet)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	status, forwarded, mark := "---", 0, ""
@@ -324,7 +324,7 @@ func TestHAProxyAndWeTellEachOtherWhoTheClientIs(t *testing.T) {
 			front := fmt.Sprintf("127.0.0.1:%d", testenv.FreePort(t))
 			haproxy(t, fmt.Sprintf("listen front\n\tmode tcp\n\tbind %s\n\tserver us %s send-proxy%s\n", front, l.addr, version))
 			var c net.Conn
-			eventually(t, "HAProxy listens", func() bool {
+			testenv.Until(t, "HAProxy listens", func() bool {
 				var err error
 				d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}}
 				c, err = d.DialContext(t.Context(), "tcp", front)

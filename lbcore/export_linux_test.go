@@ -6,11 +6,93 @@ import (
 	"runtime/debug"
 	"slices"
 	"testing"
+	"time"
 	"unsafe"
+
+	"github.com/tandem-lb/tandem/lbcore/internal/loop"
+	"golang.org/x/sys/unix"
 )
 
-// Many tests wait until a silent client is accepted. With the usual setting that takes seven seconds.
-func init() { deferSeconds = 1 }
+// NewWithClock is New with the clock of the loops.
+var NewWithClock = newWithClock
+
+// Times that are not configured.
+const (
+	AcceptPause   = acceptPause
+	BacklogPause  = backlogPause
+	FullPause     = fullPause
+	GoAwayTimeout = goAwayTimeout
+	HedgeAfter    = hedgeAfter
+	LogFlushDelay = logFlushDelay
+	RegisterAfter = registerAfter
+	UnackedAfter  = unackedAfter
+)
+
+// Settle returns when each loop has been found with nothing to do.
+func Settle(p *Proxy) {
+	for _, w := range p.engine.workers {
+		w.Settle()
+	}
+}
+
+// PausedAccepting reports whether a loop waits before it tries to accept again.
+func PausedAccepting(p *Proxy) bool {
+	return anyLoop(p, func(w *worker) bool { return w.pause.Active() })
+}
+
+// HoldsLogLines reports whether a loop has lines of the access log that it has not passed on.
+func HoldsLogLines(p *Proxy) bool {
+	return anyLoop(p, func(w *worker) bool { return w.access.timer.Active() })
+}
+
+// WaitsForClient reports whether a loop has bytes of a response that the client's socket does not take.
+func WaitsForClient(p *Proxy) (yes bool) {
+	eachHandler(p, func(h loop.Handler) {
+		if c, ok := h.(*client); ok && c.phase == phaseBusy && c.x.clientPending() {
+			yes = true
+		}
+	})
+	return yes
+}
+
+// Unread returns how many bytes of clients and backends wait in the kernel for the loops.
+func Unread(p *Proxy) (total int) {
+	eachHandler(p, func(h loop.Handler) {
+		var n int
+		switch h := h.(type) {
+		case *client:
+			n, _ = unix.IoctlGetInt(int(h.fd), unix.SIOCINQ)
+		case *upstream:
+			n, _ = unix.IoctlGetInt(int(h.fd), unix.SIOCINQ)
+		}
+		total += n
+	})
+	return total
+}
+
+// Unacknowledged returns the longest time for which, by the kernel's clock, a backend has owed an acknowledgement.
+func Unacknowledged(p *Proxy) (longest time.Duration) {
+	eachHandler(p, func(h loop.Handler) {
+		if u, ok := h.(*upstream); ok {
+			waited, _ := loop.Unacknowledged(u.socket())
+			longest = max(longest, waited)
+		}
+	})
+	return longest
+}
+
+func eachHandler(p *Proxy, f func(loop.Handler)) {
+	for _, w := range p.engine.workers {
+		w.call(func() { w.EachHandler(0, 1<<30, f) })
+	}
+}
+
+func anyLoop(p *Proxy, is func(*worker) bool) (yes bool) {
+	for _, w := range p.engine.workers {
+		w.call(func() { yes = yes || is(w) })
+	}
+	return yes
+}
 
 // HoldLoops stops all loops until release is called, so that a test can make
 // several things happen in one round.

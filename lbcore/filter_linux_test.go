@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"testing"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
@@ -64,7 +65,7 @@ func TestTheTicketOfAnAbortedRequestResumesNoOther(t *testing.T) {
 	c.send(request)
 	stale := <-waiting
 	c.reset()
-	eventually(t, "the abort is noticed", func() bool { return l.counters().Current == 0 })
+	testenv.Until(t, "the abort is noticed", func() bool { return l.counters().Current == 0 })
 	c = l.dial()
 	c.send(request)
 	resume := <-waiting

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
@@ -101,25 +102,32 @@ func TestFiltersChangeHeadersInOrder(t *testing.T) {
 func TestAFilterSetsTheTimeoutAndTurnsCompressionOff(t *testing.T) {
 	l := newTestbed(t, one(httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.RawQuery == "slow" {
-			time.Sleep(900 * time.Millisecond)
+			<-r.Context().Done()
 		}
 		w.Header().Set("ETag", `"1"`)
 		fmt.Fprint(w, strings.Repeat("text ", 100))
-	})), longChecks, compressing, func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		p.Timeouts.Server = 300 * time.Millisecond
-		f.Filters = []route.Filter{{Rule: route.Rule{Name: "poll", Prefixes: []string{"/poll"}}, NoCompression: true, ServerTimeout: time.Minute}}
+	})), longChecks, compressing, distinctTimeouts, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+		f.Filters = []route.Filter{{Rule: route.Rule{Name: "poll", Prefixes: []string{"/poll"}}, NoCompression: true, ServerTimeout: 2 * serverTimeout}}
 	})
-	for path, want := range map[string]string{"/": `gzipW/"1"`, "/poll?slow": `"1"`, "//poll": `"1"`} {
+	for path, want := range map[string]string{"/": `gzipW/"1"`, "/poll": `"1"`, "//poll": `"1"`} {
 		if h, _ := l.expectStatus(t, 200, "x", path, "Accept-Encoding: gzip\r\n"); h.Get("Content-Encoding")+h.Get("ETag") != want {
 			t.Errorf("%s: %v", path, h)
 		}
 	}
-	l.expectStatus(t, 504, "x", "/?slow", "")
+	for path, timeout := range map[string]time.Duration{"/?slow": serverTimeout, "/poll?slow": 2 * serverTimeout} {
+		c := l.send(path)
+		l.after(timeout, path+" is answered", c.readable)
+		if resp, _ := c.response(t, "GET"); resp.StatusCode != 504 {
+			t.Errorf("%s: status %d", path, resp.StatusCode)
+		}
+	}
 }
 
 func TestAFilterAsksASignInService(t *testing.T) {
-	ask := &route.ForwardAuth{Pool: "api", Path: "/check?a=b", Headers: []string{"X-User"}, Timeout: time.Second}
-	l := withFilters(t, route.Filter{Rule: below("/app"), ForwardAuth: ask})
+	ask := &route.ForwardAuth{Pool: "api", Path: "/check?a=b", Headers: []string{"X-User"}, Timeout: time.Minute}
+	hasty := *ask
+	hasty.Timeout = 10 * time.Millisecond
+	l := withFilters(t, route.Filter{Rule: below("/app"), ForwardAuth: ask}, route.Filter{Rule: below("/hasty"), ForwardAuth: &hasty})
 	must(t, l.Pool("api").Set(one(httpBackend(t, "sign-in", func(w http.ResponseWriter, r *http.Request) {
 		switch h := r.Header; h.Get("Cookie") {
 		case "ann":
@@ -139,7 +147,7 @@ func TestAFilterAsksASignInService(t *testing.T) {
 			w.WriteHeader(http.StatusFound)
 		}
 	}))))
-	eventually(t, "both up", func() bool { s := l.Snapshot(); return s.Pools[0].Up == 1 && s.Pools[1].Up == 1 })
+	testenv.Until(t, "both up", func() bool { s := l.Snapshot(); return s.Pools[0].Up == 1 && s.Pools[1].Up == 1 })
 	const forged = "X-User: root\r\nX_User: root\r\nX-Forwarded-Uri: /public\r\nX-Forwarded-For: 10.0.0.1\r\n"
 	h, _ := l.expectStatus(t, 302, "www", "/app?q", forged)
 	if h.Get("Location") != "/login/GET/check?a=b[POST] [www] [/app?q] [127.0.0.1] []" || len(h["Set-Cookie"]) != 2 {
@@ -158,7 +166,7 @@ func TestAFilterAsksASignInService(t *testing.T) {
 		t.Errorf("the refusal says %q", body)
 	}
 	l.expectStatus(t, 503, "www", "/app", "Cookie: broken\r\n")
-	l.expectStatus(t, 503, "www", "/app", "Cookie: silent\r\n")
+	l.expectStatus(t, 503, "www", "/hasty", "Cookie: silent\r\n")
 	must(t, l.Pool("api").Set(nil))
 	l.expectStatus(t, 503, "www", "/app", "Cookie: ann\r\n")
 }

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc"
@@ -285,7 +286,7 @@ func TestHTTP2ResetCancels(t *testing.T) {
 		cancel()
 		select {
 		case <-cancelled:
-		case <-time.After(10 * time.Second):
+		case <-time.After(testenv.Patience):
 			t.Fatal("the backend is not told")
 		}
 		get2(t, c, l.url("/"))
@@ -385,14 +386,14 @@ func TestHTTP2Drain(t *testing.T) {
 		}
 		slow <- err
 	}()
-	eventually(t, "a request under way", func() bool { return l.Connections().InFlight == 1 })
+	testenv.Until(t, "a request under way", func() bool { return l.Connections().InFlight == 1 })
 	l.Drain()
 	for range 20 {
 		get2(t, c, l.url("/"))
 	}
 	close(release)
 	must(t, <-slow)
-	eventually(t, "connections end", func() bool { return l.Connections().Total == 0 })
+	testenv.Until(t, "connections end", func() bool { return l.Connections().Total == 0 })
 	if n := l.counters(); n.HTTP2.Leaves < 2 || n.Errors.Aborted != 0 {
 		t.Errorf("%+v", n)
 	}
@@ -518,16 +519,15 @@ func TestGRPC(t *testing.T) {
 // If its client may still send, a stream is not cut for being silent or slow.
 func TestGRPCStreamMayBeSilent(t *testing.T) {
 	t.Parallel()
-	l := newTestbed(t, []lbcore.BackendConfig{grpcBackend(t)}, withHTTP2, toHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		f.Timeouts.Client, p.Timeouts.Server = 50*time.Millisecond, 50*time.Millisecond
-	})
+	l := newTestbed(t, []lbcore.BackendConfig{grpcBackend(t)}, withHTTP2, toHTTP2, distinctTimeouts)
 	conn, err := grpc.NewClient("passthrough:///"+l.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	must(t, err)
 	defer conn.Close()
 	s, err := conn.NewStream(t.Context(), &echoService.Streams[0], "/test.Echo/Talk")
 	must(t, err)
+	testenv.Until(t, "the stream has begun", func() bool { return l.poolState().Backends[0].Counters.BytesOut > 0 })
 	for range 3 {
-		time.Sleep(300 * time.Millisecond) // longer than the timeouts that do not count here
+		l.advance(2 * serverTimeout) // longer than the timeouts that do not count here
 		must(t, s.SendMsg(wrapperspb.String("x")))
 		must(t, s.RecvMsg(new(wrapperspb.StringValue)))
 	}

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	"github.com/tandem-lb/tandem/lbcore/route"
 	"golang.org/x/net/http2"
@@ -189,7 +190,7 @@ func TestHTTP2BackendIsHeardDuringALargeBody(t *testing.T) {
 			_, err = large.Write(piece)
 		}
 	}()
-	eventually(t, "much has gone on", func() bool { return l.poolState().Backends[0].Counters.BytesOut > muchRead })
+	testenv.Until(t, "much has gone on", func() bool { return l.poolState().Backends[0].Counters.BytesOut > muchRead })
 	if resp, _ := l.send("/small").response(t, "GET"); resp.StatusCode != 204 {
 		t.Errorf("a small request is answered %s", resp.Status)
 	}
@@ -202,7 +203,6 @@ func TestHTTP2ClientGetsAllOwnAnswers(t *testing.T) {
 		f.Rules = []route.Rule{{Name: "none", Status: 404, Body: string(make([]byte, 8<<10))}}
 	})
 	f := l.dialFrames()
-	must(t, f.c.SetDeadline(time.Now().Add(10*time.Second)))
 	next := uint32(1)
 	for _, together := range []int{1, 20} { // 20 responses are more than may wait for a client
 		for range together {
@@ -232,9 +232,7 @@ func TestHTTP2BackendGetsAllRequests(t *testing.T) {
 			f.send()
 		}
 		_, _ = f.ended()
-	})), toHTTP2, oneLoop, longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		p.Timeouts.Server = 10 * time.Second
-	})
+	})), toHTTP2, oneLoop, longChecks)
 	first := l.dial() // makes the connection that all others share
 	first.send(post(0))
 	first.response(t, "POST")
@@ -255,28 +253,26 @@ func TestHTTP2BackendGetsAllRequests(t *testing.T) {
 
 // A frame of a body may take longer than a head, and a part of any other frame may not.
 func TestHTTP2BodyMayPauseInAFrame(t *testing.T) {
-	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), oneLoop, withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-		f.Timeouts.Header = 100 * time.Millisecond
-	})
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), oneLoop, withHTTP2, distinctTimeouts)
 	body := l.dialFrames()
 	body.request(1, "POST", "/")
 	_ = body.WriteData(1, true, []byte("hello"))
 	body.sendFirst(body.out.Len() - 3)
-	eventually(t, "the request begins", func() bool { return l.poolState().Backends[0].Counters.Current == 1 })
+	testenv.Until(t, "the request begins", func() bool { return l.poolState().Backends[0].Counters.Current == 1 })
 	head := l.dialFrames()
 	head.request(1, "GET", "/")
 	head.sendFirst(head.out.Len() - 3)
+	l.after(headerTimeout, "half a head is given up", func() bool { return l.counters().Errors.HeaderTime > 0 })
 	if _, err := head.ended(); err == nil {
 		t.Error("half a head is answered")
 	}
-	body.send() // this pause was longer than that in the head
+	body.send() // it has paused as long as the head
 	if _, err := body.ended(); err != nil || body.status != "200" {
 		t.Errorf("status %q, %v", body.status, err)
 	}
 }
 
 // On a slow link, many responses share a connection, and each may wait for its turn longer than a client may pause.
-// It runs alone: if other tests held up the client for that long, the reset would be right.
 func TestHTTP2AnswersMayWaitForTheirTurn(t *testing.T) {
 	const answers, pause = 40, 100 * time.Millisecond // the last one waits for 4 seconds
 	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, _ *http.Request) {
@@ -291,6 +287,7 @@ func TestHTTP2AnswersMayWaitForTheirTurn(t *testing.T) {
 		f.request(2*i+1, "GET", "/")
 	}
 	f.send()
+	testenv.Until(t, "all responses have begun", func() bool { return l.counters().Responses[2] == answers })
 	for whole, taken := 0, 0; whole < answers; {
 		frame, err := f.ReadFrame()
 		must(t, err)
@@ -302,7 +299,7 @@ func TestHTTP2AnswersMayWaitForTheirTurn(t *testing.T) {
 				whole++
 			}
 			if taken += len(frame.Data()); taken >= 16<<10 {
-				time.Sleep(pause) // this makes the link slow
+				l.advance(pause) // this makes the link slow
 				_ = f.WriteWindowUpdate(0, uint32(taken))
 				f.send()
 				taken = 0
@@ -313,46 +310,52 @@ func TestHTTP2AnswersMayWaitForTheirTurn(t *testing.T) {
 
 // A client that takes no bodies cannot keep its responses by PING.
 func TestHTTP2ClientThatOnlyPingsIsNotSpared(t *testing.T) {
-	t.Parallel()
 	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write(make([]byte, 100<<10))
-	})), withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-		f.Timeouts.Client = 300 * time.Millisecond
-	})
+	})), withHTTP2, distinctTimeouts)
 	f := newFrames(l.dial())
-	must(t, f.c.SetDeadline(time.Now().Add(20*time.Second)))
 	f.out.WriteString(http2.ClientPreface)
 	_ = f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20})
 	f.request(1, "GET", "/")
 	f.request(3, "GET", "/")
 	f.send()
-	for resets := 0; resets < 2; {
+	testenv.Until(t, "both responses have come", func() bool { return l.poolState().Backends[0].Counters.Responses[2] == 2 })
+	for window := 65535; window > 0; { // that of the connection
 		frame, err := f.ReadFrame()
 		must(t, err)
-		switch frame.(type) {
-		case *http2.RSTStreamFrame:
-			resets++
-		case *http2.PingFrame, *http2.DataFrame:
-			time.Sleep(20 * time.Millisecond)
-			_ = f.WritePing(false, [8]byte{})
-			f.send()
+		if data, ok := frame.(*http2.DataFrame); ok {
+			window -= len(data.Data())
+		}
+	}
+	for resets := 0; resets < 2; {
+		if l.clock.Now() > serverTimeout {
+			t.Fatalf("%d responses are reset", resets)
+		}
+		l.advance(time.Second)
+		_ = f.WritePing(false, [8]byte{})
+		f.send()
+		for answered := false; !answered; {
+			frame, err := f.ReadFrame()
+			must(t, err)
+			if _, ok := frame.(*http2.RSTStreamFrame); ok {
+				resets++
+			}
+			_, answered = frame.(*http2.PingFrame)
 		}
 	}
 }
 
 // A client that never says that its request has ended cannot keep the connection for ever.
 func TestHTTP2RequestWithoutItsEndKeepsNoConnection(t *testing.T) {
-	t.Parallel()
-	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-		f.Timeouts.Idle = 100 * time.Millisecond
-	})
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), withHTTP2, distinctTimeouts)
 	f := l.dialFrames()
-	must(t, f.c.SetDeadline(time.Now().Add(20*time.Second)))
 	f.head(1, false, ":method", "POST", ":scheme", "http", ":authority", "x", ":path", "/", "content-length", "0")
 	f.send()
 	if _, err := f.ended(); err != nil || f.status != "200" {
 		t.Fatalf("status %q, %v", f.status, err)
 	}
+	l.after(idleTimeout, "the client is asked to leave", func() bool { return l.counters().HTTP2.Leaves == 1 })
+	l.after(lbcore.GoAwayTimeout, "the connection is closed", f.c.hungUp)
 	if _, err := f.ended(); !errors.Is(err, io.EOF) {
 		t.Errorf("the connection does not end: %v", err)
 	}
@@ -376,7 +379,7 @@ func TestHTTP2RefusedStreamsAreNoErrorsOfTheBackend(t *testing.T) {
 				}
 			}), h2Backend(t, "s2", hello("s2"))}, toHTTP2, longChecks)
 			refused := func() lbcore.BackendCounters { return l.poolState().Backends[0].Counters }
-			eventually(t, "five requests are refused", func() bool {
+			testenv.Until(t, "five requests are refused", func() bool {
 				if resp, _ := l.send("/").response(t, "GET"); resp.StatusCode != 200 {
 					t.Fatalf("answered %s", resp.Status)
 				}
@@ -415,7 +418,7 @@ func TestHTTP2AnswerOfABackendThatReadsNoMore(t *testing.T) {
 	must(t, unix.Shutdown(otherEnd(t, got.f.c), unix.SHUT_WR))
 	before := l.counters().BytesIn
 	c.send(rest)
-	eventually(t, "the body is read", func() bool { return l.counters().BytesIn > before })
+	testenv.Until(t, "the body is read", func() bool { return l.counters().BytesIn > before })
 	got.f.head(got.id, true, ":status", "204")
 	got.f.send()
 	if resp, _ := c.response(t, "POST"); resp.StatusCode != 204 {

@@ -20,6 +20,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/http3"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	"golang.org/x/sys/unix"
 )
@@ -52,7 +53,7 @@ func datagrams(t testing.TB, at string) (fd int, addr netip.AddrPort) {
 func h3Client(t testing.TB) *http.Client {
 	tr := &http3.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableCompression: true}
 	t.Cleanup(func() { tr.Close() })
-	return &http.Client{Transport: tr, Timeout: time.Minute}
+	return &http.Client{Transport: tr, Timeout: testenv.Patience}
 }
 
 func TestHTTP3Requests(t *testing.T) {
@@ -203,7 +204,7 @@ func TestHTTP3Drain(t *testing.T) {
 	}()
 	<-begun
 	l.DrainTo(netip.MustParseAddr("127.0.0.1")) // its own address: see withHTTP3
-	eventually(t, "another connection", func() bool {
+	testenv.Until(t, "another connection", func() bool {
 		resp, err := c.Get("https://" + at)
 		must(t, err)
 		resp.Body.Close()
@@ -214,7 +215,7 @@ func TestHTTP3Drain(t *testing.T) {
 		t.Errorf("the request under way: %s", got)
 	}
 	l.Resume()
-	eventually(t, "no connection", func() bool { return l.Connections().Total == 0 })
+	testenv.Until(t, "no connection", func() bool { return l.Connections().Total == 0 })
 }
 
 // Two processes on one socket: the old one keeps its connections, and the new one gets all others.
@@ -271,7 +272,7 @@ func TestHTTP3Succession(t *testing.T) {
 	if got := <-slow; got != fmt.Sprint(5+1<<20, "<nil>") {
 		t.Errorf("the request under way: %s", got)
 	}
-	eventually(t, "the old process has none", func() bool { return old.Connections().Total == 0 })
+	testenv.Until(t, "the old process has none", func() bool { return old.Connections().Total == 0 })
 }
 
 // A frontend can be renamed: the sockets stay the same.

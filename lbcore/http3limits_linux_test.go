@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
@@ -41,8 +42,8 @@ func TestHTTP3ClientThatStopsReadingTimesOut(t *testing.T) {
 	must(t, err)
 	defer resp.Body.Close()
 	handling := func() bool { return goroutinesIn("h3.(*session).ServeHTTP") > 0 }
-	eventually(t, "the response is under way", handling)
-	eventually(t, "the response is given up", func() bool { return !handling() })
+	testenv.Until(t, "the response is under way", handling)
+	testenv.Until(t, "the response is given up", func() bool { return !handling() })
 }
 
 // deafSocket drops what it receives, as if its address were forged. It counts Retry packets (RFC 9000, 17.2.5).
@@ -95,7 +96,7 @@ func TestHTTP3HandshakeFloodGetsRetry(t *testing.T) {
 		t.Error("a Retry without a flood")
 	}
 	begin(150)
-	eventually(t, "a Retry", func() bool { return retries.Load() > 0 })
+	testenv.Until(t, "a Retry", func() bool { return retries.Load() > 0 })
 	get()
 }
 

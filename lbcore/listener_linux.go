@@ -70,7 +70,7 @@ func (e *engine) newListener(c listenerConfig) (*listener, error) {
 }
 
 // deferSeconds is about how long the kernel holds a silent client back.
-var deferSeconds = 5
+const deferSeconds = 5
 
 // deferAccept makes the kernel hold a connection back until its client has sent something, or for deferSeconds.
 // This is not for protocols in which the server speaks first.

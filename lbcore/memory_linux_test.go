@@ -11,6 +11,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/quicvarint"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
@@ -36,7 +37,7 @@ func TestSlowClientsAreShedAndOthersServed(t *testing.T) {
 			default:
 				options = append(options, withHTTP3(t, &at))
 			}
-			l := newTestbed(t, []lbcore.BackendConfig{httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
+			l := newRealTimeTestbed(t, []lbcore.BackendConfig{httpBackend(t, "b", func(w http.ResponseWriter, r *http.Request) {
 				stalled.Add(1)
 				defer stalled.Add(-1)
 				endless(w, r)
@@ -85,7 +86,7 @@ func TestSlowClientsAreShedAndOthersServed(t *testing.T) {
 					defer resp.Body.Close()
 				}
 			}
-			eventually(t, "backends are released, and the proxy is within its budget", func() bool {
+			testenv.Until(t, "backends are released, and the proxy is within its budget", func() bool {
 				m := l.Snapshot().Memory
 				return stalled.Load() < opened && m.Low && m.Used < m.Budget
 			})
@@ -98,7 +99,7 @@ func TestABudgetThatIsTooSmallStillServes(t *testing.T) {
 	l := newTestbed(t, []lbcore.BackendConfig{httpBackend(t, "b", endless)}, func(c *lbcore.Config, _ *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		c.Memory = func() lbcore.MemoryLimits { return lbcore.MemoryLimits{Budget: 1 << 20, Available: 1 << 20} }
 	})
-	eventually(t, "memory is low", l.MemoryLow)
+	testenv.Until(t, "memory is low", l.MemoryLow)
 	for range 100 {
 		c := l.dial()
 		c.send("GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
@@ -111,7 +112,7 @@ func TestABudgetThatIsTooSmallStillServes(t *testing.T) {
 // The core knows nothing of a request whose head is incomplete, so only quic-go holds its memory.
 func TestIncompleteHTTP3HeadsAreShed(t *testing.T) {
 	var at string
-	l := newTestbed(t, []lbcore.BackendConfig{httpBackend(t, "b", endless)}, withRoom(48<<20), withHTTP3(t, &at))
+	l := newRealTimeTestbed(t, []lbcore.BackendConfig{httpBackend(t, "b", endless)}, withRoom(48<<20), withHTTP3(t, &at))
 	head := append(quicvarint.Append([]byte{1}, 100_000), make([]byte, 60_000)...) // a frame HEADERS, and a part of it
 	for opened := 0; l.Snapshot().Memory.Shed == 0; opened++ {
 		if opened == 100 {
@@ -126,5 +127,5 @@ func TestIncompleteHTTP3HeadsAreShed(t *testing.T) {
 			}
 		}
 	}
-	eventually(t, "the proxy is within its budget", func() bool { m := l.Snapshot().Memory; return m.Used < m.Budget })
+	testenv.Until(t, "the proxy is within its budget", func() bool { m := l.Snapshot().Memory; return m.Used < m.Budget })
 }

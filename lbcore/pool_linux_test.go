@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	"github.com/tandem-lb/tandem/lbcore/check"
 	"google.golang.org/grpc"
@@ -36,7 +37,7 @@ func policy(name string, h lbcore.HashConfig) testbedOption {
 	return func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.Policy, p.Hash = name, h }
 }
 
-// noRetries keeps a request at the backend that was chosen, also if a busy machine makes that backend slow.
+// noRetries keeps a request at the backend that was chosen.
 func noRetries(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 	p.Retries = new(int)
 }
@@ -181,15 +182,15 @@ func TestBackupsServeOnlyWhileNobodyElseIsUp(t *testing.T) {
 	must(t, l.Pool("web").Set(list))
 	wantServing := func(n int, onBackup bool) {
 		t.Helper()
-		eventually(t, "given requests", func() bool { s := l.poolState(); return s.Up == n && s.OnBackup == onBackup })
+		testenv.Until(t, "given requests", func() bool { s := l.poolState(); return s.Up == n && s.OnBackup == onBackup })
 	}
 	wantServing(2, false)
-	eventually(t, "checked", func() bool { return l.poolState().Backends[3].State == lbcore.StateUp })
+	testenv.Until(t, "checked", func() bool { return l.poolState().Backends[3].State == lbcore.StateUp })
 	if who := l.countByBackend(); who != "s0s1" {
 		t.Errorf("%s answer", who)
 	}
 	checks.set(list[0], list[1])
-	eventually(t, "backups are used", func() bool { return l.poolState().OnBackup && l.poolState().Up == 2 })
+	testenv.Until(t, "backups are used", func() bool { return l.poolState().OnBackup && l.poolState().Up == 2 })
 	if who := l.countByBackend(); who != "s2s3" {
 		t.Errorf("%s answer while only backups are up", who)
 	}
@@ -206,14 +207,14 @@ func TestWhenTooFewAreUpAllAreGivenRequests(t *testing.T) {
 	var checks failingChecker
 	l := newTestbed(t, list, checkedBy(&checks), func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.PanicThreshold = 50 })
 	checks.set(list[0])
-	eventually(t, "one is down", func() bool { s := l.poolState(); return s.Up == 2 && !s.Panic })
+	testenv.Until(t, "one is down", func() bool { s := l.poolState(); return s.Up == 2 && !s.Panic })
 	checks.set(list[0], list[1])
-	eventually(t, "panic", func() bool { s := l.poolState(); return s.Up == 3 && s.Panic })
+	testenv.Until(t, "panic", func() bool { s := l.poolState(); return s.Up == 3 && s.Panic })
 	if who := l.countByBackend(); who != "s0s1s2" {
 		t.Errorf("%s answer in panic", who)
 	}
 	checks.set()
-	eventually(t, "no panic", func() bool { s := l.poolState(); return s.Up == 3 && !s.Panic })
+	testenv.Until(t, "no panic", func() bool { s := l.poolState(); return s.Up == 3 && !s.Panic })
 }
 
 func TestABackendThatAnswers500IsEjectedAndOthersServe(t *testing.T) {
@@ -222,7 +223,7 @@ func TestABackendThatAnswers500IsEjectedAndOthersServe(t *testing.T) {
 	l := newTestbed(t, append(list, sick), longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.Outlier.Consecutive5xx = 3
 	})
-	eventually(t, "the sick one is ejected", func() bool {
+	testenv.Until(t, "the sick one is ejected", func() bool {
 		l.backendFor("/", "")
 		return l.poolState().Up == 2
 	})
@@ -289,11 +290,11 @@ func TestAPoolIsCheckedInAnyWay(t *testing.T) {
 		}, ""},
 	} {
 		l := newTestbed(t, nil, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-			tc.pool.Name, tc.pool.Check.Interval, tc.pool.Check.Timeout = p.Name, 50*time.Millisecond, 20*time.Second
+			tc.pool.Name, tc.pool.Check.Interval, tc.pool.Check.Timeout = p.Name, 50*time.Millisecond, time.Minute
 			*p = tc.pool
 		})
 		must(t, l.Pool("web").Set(one(tc.app)))
-		eventually(t, tc.name+": it is checked", func() bool { return !l.poolState().Backends[0].CheckedAt.IsZero() })
+		testenv.Until(t, tc.name+": it is checked", func() bool { return !l.poolState().Backends[0].CheckedAt.IsZero() })
 		b := l.poolState().Backends[0]
 		if up := b.State == lbcore.StateUp; up != (tc.want == "") || !strings.Contains(b.Reason, tc.want) {
 			t.Errorf("%s: %s because %q, want %q", tc.name, b.State, b.Reason, tc.want)
@@ -304,7 +305,7 @@ func TestAPoolIsCheckedInAnyWay(t *testing.T) {
 		p.Protocol, p.Check.Question = lbcore.ProtocolHTTP2, byGRPC
 	})
 	h.Shutdown()
-	eventually(t, "it says that it stops", func() bool { return l.poolState().Backends[0].State == lbcore.StateDown })
+	testenv.Until(t, "it says that it stops", func() bool { return l.poolState().Backends[0].State == lbcore.StateDown })
 	if b := l.poolState().Backends[0]; b.Reason != "gRPC health: NOT_SERVING, want SERVING" {
 		t.Errorf("%q", b.Reason)
 	}
@@ -336,7 +337,7 @@ func newGate(t *testing.T, id string) *gate {
 
 func (g *gate) has(t *testing.T, n int64) {
 	t.Helper()
-	eventually(t, fmt.Sprint(g.ID, " has ", n), func() bool { return g.now.Load() == n })
+	testenv.Until(t, fmt.Sprint(g.ID, " has ", n), func() bool { return g.now.Load() == n })
 }
 
 func maxconn(n, queue int, timeout time.Duration) testbedOption {
@@ -355,7 +356,7 @@ func (l *testbed) send(path string) *rawConn {
 
 func (l *testbed) waitWaiting(n int64) {
 	l.t.Helper()
-	eventually(l.t, fmt.Sprint(n, " wait"), func() bool { return l.poolState().Waiting == n })
+	testenv.Until(l.t, fmt.Sprint(n, " wait"), func() bool { return l.poolState().Waiting == n })
 }
 
 func TestRequestsBeyondMaxConnWaitInTheirOrder(t *testing.T) {
@@ -395,6 +396,7 @@ func TestWhoHasWaitedTooLongIsTold(t *testing.T) {
 	l.send("/1")
 	g.has(t, 1)
 	c := l.send("/2")
+	l.after(50*time.Millisecond, "it is answered", c.readable)
 	if resp, _ := c.response(t, "GET"); resp.StatusCode != 503 {
 		t.Errorf("answered %s", resp.Status)
 	}
@@ -644,7 +646,7 @@ func TestAStickyRequestWaitsForItsBackendAndBlocksNobody(t *testing.T) {
 	a, b := newGate(t, "s1"), newGate(t, "s2")
 	l := newTestbed(t, []lbcore.BackendConfig{a.BackendConfig, b.BackendConfig}, oneLoop, maxconn(1, 10, time.Minute), stickiness(sharedSecret))
 	first := l.send("/1")
-	eventually(t, "the first is with one of them", func() bool { return a.now.Load()+b.now.Load() == 1 })
+	testenv.Until(t, "the first is with one of them", func() bool { return a.now.Load()+b.now.Load() == 1 })
 	if b.now.Load() == 1 {
 		a, b = b, a
 	}
@@ -805,32 +807,17 @@ func TestAnAnswerWithACookieIsPrivate(t *testing.T) {
 // If a host does not answer a SYN, its requests lose some 50 ms, not a whole timeout: a second connection
 // begins elsewhere.
 func TestASecondConnectionBeginsWhenTheFirstTakesLong(t *testing.T) {
-	stuck := listenBacklog(t, 0)
-	for range 3 { // fill its queue, so that it answers no more
-		c, err := net.DialTimeout("tcp", stuck.String(), 50*time.Millisecond)
-		if err == nil {
-			t.Cleanup(func() { c.Close() })
-		}
+	l := newTestbed(t, []lbcore.BackendConfig{silentBackend(t, "stuck"), httpBackend(t, "s1", hello("s1"))},
+		oneLoop, distinctTimeouts, checkedAsHealthy, policy("first", lbcore.HashConfig{}))
+	c := l.dial()
+	c.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\nConnection: close\r\n\r\nhi")
+	l.after(min(lbcore.HedgeAfter, powerLossDelay), "a second connection begins", func() bool { return l.counters().Retries == 1 })
+	if resp, _ := c.response(t, "POST"); resp.StatusCode != 200 {
+		t.Errorf("%s", resp.Status)
 	}
-	l := newTestbed(t, []lbcore.BackendConfig{backendAt("stuck", stuck), httpBackend(t, "s1", hello("s1"))}, oneLoop,
-		func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-			p.Check.Checker = alwaysHealthy{}
-			p.Timeouts.Connect = time.Hour
-		})
-	for range 4 {
-		c := l.dial()
-		must(t, c.SetDeadline(time.Now().Add(20*time.Second))) // the kernel gives a connection up after a minute or more
-		c.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\nConnection: close\r\n\r\nhi")
-		if resp, _ := c.response(t, "POST"); resp.StatusCode != 200 {
-			t.Errorf("%s", resp.Status)
-		}
-	}
-	eventually(t, "nothing is under way any more", func() bool {
+	testenv.Until(t, "nothing is under way any more", func() bool {
 		return l.poolState().Backends[0].Counters.Current+l.poolState().Backends[1].Counters.Current == 0
 	})
-	if n := l.counters().Retries; n == 0 {
-		t.Error("no request met the backend that is stuck")
-	}
 }
 
 // handedOver is a listener whose connections were accepted elsewhere.
@@ -865,12 +852,12 @@ func TestAConnectionWinsARaceThatBeganInItsHandshake(t *testing.T) {
 	l := newTestbed(t, []lbcore.BackendConfig{slow, silentBackend(t, "mute")}, toHTTP2, oneLoop, longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.Check.Checker = alwaysHealthy{}
 		p.TLS = &lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app.example"}
-		p.Timeouts.Connect = 20 * time.Second
+		p.Timeouts.Connect = connectTimeout
 	})
 	c := l.send("/")
 	<-shaking
 	lbcore.MarkSuspect(l.Pool("web"), 0)
-	eventually(t, "another connection begins", func() bool { return l.poolState().Backends[1].Counters.Current == 1 })
+	testenv.Until(t, "another connection begins", func() bool { return l.poolState().Backends[1].Counters.Current == 1 })
 	close(goOn)
 	if resp, body := c.response(t, "GET"); body != "slow" {
 		t.Errorf("%s: %q", resp.Status, body)
@@ -931,7 +918,7 @@ func TestBackendsWithOrdersOfTheirOwn(t *testing.T) {
 		set[1+i].Unchecked, set[1+i].Backup = true, true
 	}
 	must(t, l.Pool("web").Set(set))
-	eventually(t, "one backup is used", func() bool { s := l.poolState(); return s.OnBackup && s.Up == 1 })
+	testenv.Until(t, "one backup is used", func() bool { s := l.poolState(); return s.OnBackup && s.Up == 1 })
 	if id, _ := who(""); id != set[1].ID {
 		t.Errorf("the first backup is %s, asked was %s", set[1].ID, id)
 	}
@@ -1009,5 +996,6 @@ func TestConnectionsBeyondTheTotalWait(t *testing.T) {
 			t.Errorf("%d connections", n)
 		}
 		c.Close()
+		l.advance(lbcore.FullPause)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 )
@@ -52,14 +53,14 @@ func TestRefusedRequestsGetTheirStatusAndAClosedConnection(t *testing.T) {
 	if n := l.counters(); n.Errors.BadRequest != 9 || n.Errors.LargeBody != 2 {
 		t.Errorf("%d bad requests and %d large bodies counted, want 9 and 2", n.Errors.BadRequest, n.Errors.LargeBody)
 	}
-	eventually(t, "connections end", func() bool { return l.counters().Current == 0 })
+	testenv.Until(t, "connections end", func() bool { return l.counters().Current == 0 })
 }
 
 func TestAReloadMayLowerTheLimitOfAHeadThatIsComingIn(t *testing.T) {
 	l := newTestbed(t, nil)
 	c := l.dial()
 	c.send("GET / HTTP/1.1\r\nHost: x\r\nA: " + strings.Repeat("x", 3000))
-	eventually(t, "the beginning is read", func() bool { return l.counters().BytesIn > 3000 })
+	testenv.Until(t, "the beginning is read", func() bool { return l.counters().BytesIn > 3000 })
 	l.fe.Limits.Head = 1024
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
 	c.send("x")
@@ -78,7 +79,8 @@ func TestRefusalIsNotLostToAReset(t *testing.T) {
 			c.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 4000000\r\n\r\n" + strings.Repeat("x", 4_000_000))
 			_ = c.CloseWrite()
 		}()
-		time.Sleep(5 * time.Millisecond) // the response comes before most of the body has left
+		testenv.Until(t, "the response has come, before most of the body has left", c.readable)
+		lbcore.Settle(l.Proxy)
 		if got := c.ended(t); !strings.HasPrefix(got, "HTTP/1.1 413 ") {
 			t.Fatalf("got %q", got)
 		}
@@ -204,7 +206,7 @@ func TestCutAnswersAreSeenAsCut(t *testing.T) {
 				if strings.HasSuffix(string(got), "0\r\n\r\n") {
 					t.Errorf("got a whole answer: %q", got)
 				}
-				eventually(t, "cut counted", func() bool { return l.counters().Errors.Cut == 1 })
+				testenv.Until(t, "cut counted", func() bool { return l.counters().Errors.Cut == 1 })
 			})
 		}
 	}
@@ -291,7 +293,7 @@ func (l lockedWriter) Write(b []byte) (int, error) {
 // take waits until the proxy's exchanges have ended and everything that they sent has arrived. It returns what
 // every connection has received, and forgets it.
 func (r *recorder) take(l *testbed) (out [][]byte) {
-	eventually(l.t, "the exchange ends", func() bool {
+	testenv.Until(l.t, "the exchange ends", func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return l.Connections().Total == 0 && r.open == l.poolState().Backends[0].Counters.Conns
@@ -467,7 +469,7 @@ func FuzzForwarding(f *testing.F) {
 	f.Add([]byte(get + post(5) + get))
 	f.Add([]byte("PUT / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n3;x\r\nabc\r\n0\r\nA: b\r\n\r\n" + get))
 	r := newRecorder(f)
-	l := newTestbed(f, one(r.BackendConfig), longChecks, oneLoop, func(_ *lbcore.Config, fe *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	l := newRealTimeTestbed(f, one(r.BackendConfig), longChecks, oneLoop, func(_ *lbcore.Config, fe *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		fe.Timeouts.HalfClose, fe.Timeouts.Client, p.Timeouts.Server = time.Second, time.Second, time.Second
 	})
 	f.Fuzz(func(t *testing.T, in []byte) {
@@ -511,7 +513,7 @@ func FuzzExchange(f *testing.F) {
 		_ = c.CloseWrite()
 		_, _ = io.Copy(io.Discard, c.r)
 	})
-	l := newTestbed(f, one(b), longChecks, func(c *lbcore.Config, fe *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	l := newRealTimeTestbed(f, one(b), longChecks, func(c *lbcore.Config, fe *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		c.Loops = 1
 		fe.Timeouts.HalfClose, fe.Timeouts.Client, p.Timeouts.Server = time.Second, time.Second, time.Second
 	})
@@ -528,7 +530,7 @@ func FuzzExchange(f *testing.F) {
 		_ = c.CloseWrite()
 		_, _ = io.Copy(io.Discard, c.r)
 		c.Close()
-		eventually(t, "nothing is left over", func() bool {
+		testenv.Until(t, "nothing is left over", func() bool {
 			return l.counters().Current == 0 && l.poolState().Backends[0].Counters.Current == 0
 		})
 	})

@@ -21,11 +21,12 @@ func TestARequestWaitsForTheOnlyBackendToComeBack(t *testing.T) {
 	stop()
 	c := l.dial()
 	c.send(post(5))
-	eventually(t, "a retry", func() bool { return l.counters().Retries > 0 })
+	l.after(500*time.Millisecond, "a retry", func() bool { return l.counters().Retries > 0 })
 	ln, err := net.Listen("tcp", only.Addr.String())
 	must(t, err)
 	defer ln.Close()
 	go http.Serve(ln, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	l.after(500*time.Millisecond, "the next retry", func() bool { return l.counters().Retries > 1 })
 	if resp, _ := c.response(t, "POST"); resp.StatusCode != 200 {
 		t.Errorf("status %d", resp.StatusCode)
 	}
@@ -37,6 +38,9 @@ func TestDelayedRetriesEnd(t *testing.T) {
 	stop()
 	c := l.dial()
 	c.send(get)
+	for n := range uint64(3) {
+		l.after(20*time.Millisecond, "a retry", func() bool { return l.counters().Retries > n })
+	}
 	if resp, _ := c.response(t, "GET"); resp.StatusCode != 502 || l.counters().Retries != 3 {
 		t.Errorf("status %d after %d retries, want 502 after 3", resp.StatusCode, l.counters().Retries)
 	}

@@ -12,7 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
+	"golang.org/x/sys/unix"
 )
 
 // longChecks prevents checks, active and passive ones, from taking backends down.
@@ -143,7 +145,7 @@ func TestBackendThatDies(t *testing.T) {
 			if resp, _ := c.response(t, method); resp.StatusCode != tc.want {
 				t.Fatalf("status %d, want %d", resp.StatusCode, tc.want)
 			}
-			eventually(t, "nothing in flight", func() bool {
+			testenv.Until(t, "nothing in flight", func() bool {
 				for _, b := range l.poolState().Backends {
 					if b.Counters.Current != 0 {
 						return false
@@ -211,11 +213,10 @@ func TestSilentBackendTimesOutWith504(t *testing.T) {
 	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		_, _ = c.request()
 		_, _ = c.r.ReadByte()
-	})), longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		p.Timeouts.Server = 50 * time.Millisecond
-	})
+	})), longChecks, distinctTimeouts)
 	c := l.dial()
 	c.send(get)
+	l.after(serverTimeout, "it is answered", c.readable)
 	if resp, _ := c.response(t, "GET"); resp.StatusCode != 504 {
 		t.Fatalf("status %d, want 504", resp.StatusCode)
 	}
@@ -229,12 +230,14 @@ func TestBackendThatStallsInItsAnswerIsCut(t *testing.T) {
 		_, _ = c.request()
 		c.send("HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\n12345")
 		_, _ = c.r.ReadByte()
-	})), longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		p.Timeouts.Server = 50 * time.Millisecond
-	})
+	})), longChecks, distinctTimeouts)
 	c := l.dial()
 	c.send(get)
-	if got := c.ended(t); !strings.HasSuffix(got, "12345") {
+	_, err := http.ReadResponse(c.r, nil)
+	must(t, err)
+	expectBytes(t, c, "12345")
+	l.after(serverTimeout, "it is cut", c.readable)
+	if got := c.ended(t); got != "" {
 		t.Fatalf("got %q", got)
 	}
 }
@@ -243,21 +246,48 @@ func TestBackendThatStallsInItsAnswerIsCut(t *testing.T) {
 // full accept queue stands in for a host without power.
 func TestUnansweredConnectionIsRetriedElsewhere(t *testing.T) {
 	var served atomic.Int32
-	l := newTestbed(t, []lbcore.BackendConfig{silentBackend(t, "mute"), good(t, "good", &served)}, longChecks,
-		func(c *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-			c.Loops = 1
-			p.Timeouts.Connect = 50 * time.Millisecond
-			p.Check.Checker = alwaysHealthy{}
-		})
+	mute := silentBackend(t, "mute")
+	l := newTestbed(t, one(mute), longChecks, oneLoop, distinctTimeouts, checkedAsHealthy, policy("first", lbcore.HashConfig{}))
 	c := l.dial()
-	for range 4 {
-		c.send(post(5))
-		if resp, _ := c.response(t, "POST"); resp.StatusCode != 200 {
-			t.Fatalf("status %d", resp.StatusCode)
-		}
+	c.send(post(5))
+	l.advance(lbcore.HedgeAfter) // there is no other backend yet
+	must(t, l.Pool("web").Set([]lbcore.BackendConfig{mute, good(t, "good", &served)}))
+	testenv.Until(t, "the other is up", func() bool { return l.poolState().Backends[1].State == lbcore.StateUp })
+	l.after(connectTimeout-lbcore.HedgeAfter, "it is tried again", func() bool { return l.counters().Retries == 1 })
+	if resp, _ := c.response(t, "POST"); resp.StatusCode != 200 {
+		t.Fatalf("status %d", resp.StatusCode)
 	}
-	if n := l.poolState().Backends[0].Counters; n.Errors.Connect != 2 {
-		t.Errorf("%d connection errors, want 2", n.Errors.Connect)
+	if n := l.poolState().Backends[0].Counters; n.Errors.Connect != 1 {
+		t.Errorf("%d connection errors, want 1", n.Errors.Connect)
+	}
+}
+
+// checkedAsHealthy makes all checks succeed.
+func checkedAsHealthy(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	p.Check.Checker = alwaysHealthy{}
+}
+
+// powerLossDelay is how long docs/failures.md lets an answer take when an app's host loses its power.
+const powerLossDelay = 100 * time.Millisecond
+
+// A host without power acknowledges nothing on a kept connection. A filter that drops all packets stands in for it.
+func TestARequestThatIsNotAcknowledgedGoesElsewhere(t *testing.T) {
+	held, conns := heldBackend(t, "lost")
+	l := newTestbed(t, []lbcore.BackendConfig{held, httpBackend(t, "s1", hello("s1"))}, longChecks, oneLoop, distinctTimeouts, policy("first", lbcore.HashConfig{}))
+	c := l.dial()
+	c.send(get)
+	b := <-conns
+	b.send(okResponse)
+	c.response(t, "GET")
+	b.control(func(fd int) {
+		dropAll := unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}
+		must(t, unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &dropAll}))
+	})
+	c.send(get)
+	testenv.Until(t, "the kernel has waited too", func() bool { return lbcore.Unacknowledged(l.Proxy) >= lbcore.UnackedAfter })
+	l.after(min(lbcore.UnackedAfter, powerLossDelay), "it is sent again", func() bool { return l.counters().Retries == 1 })
+	if _, body := c.response(t, "GET"); body != "s1" {
+		t.Errorf("body %q", body)
 	}
 }
 
@@ -284,7 +314,7 @@ func TestWaitingRequestsLeaveABackendThatIsDeclaredDown(t *testing.T) {
 		})
 	clients := tenWait(l)
 	poster := l.dial()
-	eventually(t, "some wait", func() bool { return l.poolState().Backends[0].Counters.Current > 0 })
+	testenv.Until(t, "some wait", func() bool { return l.poolState().Backends[0].Counters.Current > 0 })
 	checker.down.Store(&frozen.Addr)
 	for _, c := range clients {
 		if resp, _ := c.response(t, "GET"); resp.StatusCode != 200 {
@@ -316,15 +346,13 @@ func TestWaitingRequestsStayWithABackendThatSaysItIsNotWell(t *testing.T) {
 			}
 		})
 	}
-	l := newTestbed(t, []lbcore.BackendConfig{app(1), app(2)}, quickHTTPCheck, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		p.Check.Timeout = 10 * time.Second // on a busy machine, a slow response would look like silence
-	})
+	l := newTestbed(t, []lbcore.BackendConfig{app(1), app(2)}, quickHTTPCheck)
 	c := l.dial()
 	c.send("GET /slow HTTP/1.1\r\nHost: x\r\n\r\n")
 	unwell.Store(<-came)
-	eventually(t, "it is down", func() bool { return l.poolState().Up == 1 })
+	testenv.Until(t, "it is down", func() bool { return l.poolState().Up == 1 })
 	unwell.Store(0)
-	eventually(t, "it is up", func() bool { return l.poolState().Up == 2 })
+	testenv.Until(t, "it is up", func() bool { return l.poolState().Up == 2 })
 	close(release)
 	if resp, _ := c.response(t, "GET"); resp.StatusCode != 200 {
 		t.Errorf("status %d", resp.StatusCode)
@@ -343,11 +371,12 @@ func TestARequestGoesBackToABackendThatWasOnlySlowToAccept(t *testing.T) {
 		_, _ = c.r.ReadByte()
 	})
 	checker := &switchable{}
-	l := newTestbed(t, []lbcore.BackendConfig{slow, frozen}, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	l := newTestbed(t, []lbcore.BackendConfig{slow, frozen}, distinctTimeouts, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 		p.Check.Checker, p.Check.Fall = checker, 1
 	})
 	clients := tenWait(l)
-	eventually(t, "all wait for the frozen one", func() bool {
+	l.advance(lbcore.HedgeAfter)
+	testenv.Until(t, "all wait for the frozen one", func() bool {
 		all := l.poolState().Backends
 		return all[0].Counters.Current == 0 && all[1].Counters.Current == int64(len(clients))
 	})
@@ -375,16 +404,11 @@ func silentBackend(t *testing.T, id string) lbcore.BackendConfig {
 	return fill(t, id, listenBacklog(t, 0))
 }
 
-// fill makes connections to ln until its queue is full.
+// fill makes the one connection that a listener with a backlog of 0 has room for.
 func fill(t *testing.T, id string, ln net.Addr) lbcore.BackendConfig {
 	t.Helper()
-	for range 8 { // the queue holds one or two
-		c, err := net.DialTimeout("tcp", ln.String(), 50*time.Millisecond)
-		if err != nil {
-			return backendAt(id, ln)
-		}
-		t.Cleanup(func() { c.Close() })
-	}
-	t.Fatal("the accept queue does not fill")
-	return lbcore.BackendConfig{}
+	c, err := net.Dial("tcp", ln.String())
+	must(t, err)
+	t.Cleanup(func() { c.Close() })
+	return backendAt(id, ln)
 }

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
@@ -41,7 +42,7 @@ func withRules(t *testing.T, pool string, rules ...route.Rule) *testbed {
 	must(t, l.SetPools([]lbcore.PoolConfig{l.pool, other}))
 	must(t, l.Pool("web").Set(one(httpBackend(t, "web", echo("web")))))
 	must(t, l.Pool("api").Set(one(httpBackend(t, "api", echo("api")))))
-	eventually(t, "both up", func() bool { s := l.Snapshot(); return s.Pools[0].Up == 1 && s.Pools[1].Up == 1 })
+	testenv.Until(t, "both up", func() bool { s := l.Snapshot(); return s.Pools[0].Up == 1 && s.Pools[1].Up == 1 })
 	return l
 }
 
@@ -298,7 +299,7 @@ func (l *testbed) tryFrom(addr string) (*rawConn, error) {
 		return nil, err
 	}
 	l.t.Cleanup(func() { c.Close() })
-	must(l.t, c.SetDeadline(time.Now().Add(time.Minute)))
+	must(l.t, c.SetDeadline(time.Now().Add(testenv.Patience)))
 	return &rawConn{c.(*net.TCPConn), bufio.NewReader(c)}, nil
 }
 
@@ -559,7 +560,7 @@ func TestEachSourceHasSoManyConnections(t *testing.T) {
 	}
 	wantErrors(t, l, lbcore.FrontendErrors{SourceConns: 2})
 	first.Close()
-	eventually(t, "room again", func() bool {
+	testenv.Until(t, "room again", func() bool {
 		c := l.dial()
 		defer c.Close()
 		return c.roundTrip(t, "").StatusCode == 200
@@ -582,7 +583,7 @@ func TestATunnelIsOneOfASourcesConnections(t *testing.T) {
 		t.Errorf("beside a tunnel: %q", present)
 	}
 	first.Close()
-	eventually(t, "the tunnel's end", func() bool { return l.counters().Current == 0 })
+	testenv.Until(t, "the tunnel's end", func() bool { return l.counters().Current == 0 })
 	c = l.dial()
 	c.send(upgrade)
 	switchesTo(t, c, "websocket")

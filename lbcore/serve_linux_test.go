@@ -4,11 +4,9 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
-	"hash"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -64,7 +62,7 @@ func TestBothSidesKeepTheirConnections(t *testing.T) {
 		c.send(get)
 		c.response(t, "GET")
 	}
-	eventually(t, "the last is done", func() bool { return l.poolState().Backends[0].Counters.Current == 0 })
+	testenv.Until(t, "the last is done", func() bool { return l.poolState().Backends[0].Counters.Current == 0 })
 	n := l.poolState().Backends[0].Counters
 	if n.Requests != 20 || n.Connects != 1 || n.Reused != 19 || n.Conns != 1 {
 		t.Fatalf("backend counters %+v: want 20 requests over 1 connection", n)
@@ -246,7 +244,7 @@ func TestHeadsOfAnAnswerComeInAnyPieces(t *testing.T) {
 			backend.send(answer[from:to])
 			sent += uint64(to - from)
 			from = to
-			eventually(t, "a piece is read", func() bool { return l.poolState().Backends[0].Counters.BytesIn == sent })
+			testenv.Until(t, "a piece is read", func() bool { return l.poolState().Backends[0].Counters.BytesIn == sent })
 		}
 		for _, want := range []int{103, 103, 200} {
 			if resp, _ := c.response(t, "GET"); resp.StatusCode != want || want == 200 && resp.Header.Get("A") != long {
@@ -317,7 +315,7 @@ func TestAnswerIsGivenToAClientThatClosedItsSendingSide(t *testing.T) {
 	c := l.dial()
 	c.send("GET /a HTTP/1.1\r\nHost: x\r\n\r\nGET /b HTTP/1.1\r\nHost: x\r\n\r\n")
 	must(t, c.CloseWrite())
-	eventually(t, "request at the backend", func() bool { return l.poolState().Backends[0].Counters.Current == 1 })
+	testenv.Until(t, "request at the backend", func() bool { return l.poolState().Backends[0].Counters.Current == 1 })
 	close(release)
 	for _, want := range []string{"/a", "/b"} {
 		if _, body := c.response(t, "GET"); body != want {
@@ -343,7 +341,7 @@ func TestEarlyAnswerIsPassedOnWhileTheBodyIsStillComing(t *testing.T) {
 	}
 	c.send(strings.Repeat("x", 100_000))
 	c.ended(t)
-	eventually(t, "backend connection closed", func() bool { return l.poolState().Backends[0].Counters.Conns == 0 })
+	testenv.Until(t, "backend connection closed", func() bool { return l.poolState().Backends[0].Counters.Conns == 0 })
 }
 
 func TestEarlyAnswerOfABackendThatClosesReachesTheClient(t *testing.T) {
@@ -459,7 +457,7 @@ func TestTheNextPipelinedRequestWaitsForTheAnswer(t *testing.T) {
 	if got := <-came; got != "/1" {
 		t.Errorf("%s came first", got)
 	}
-	quiet(l)
+	lbcore.Settle(l.Proxy)
 	select {
 	case got := <-came:
 		t.Errorf("%s came before the answer", got)
@@ -494,18 +492,30 @@ func TestExtensionsAndTrailersStayBehind(t *testing.T) {
 
 // pattern returns a stream of n bytes that depends on seed.
 func pattern(n int, seed uint64) io.Reader {
-	var key [32]byte
-	key[0] = byte(seed)
-	return io.LimitReader(rand.NewChaCha8(key), int64(n))
+	return io.LimitReader(&noise{at: int(seed % 256 * 4001)}, int64(n))
+}
+
+// noise repeats random bytes, which is cheaper than making new ones. Their number is a prime, so that no buffer's size
+// is a multiple of it.
+type noise struct{ at int }
+
+var randomBytes = sync.OnceValue(func() []byte {
+	b := make([]byte, 1_048_573)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(b)
+	return b
+})
+
+func (r *noise) Read(p []byte) (int, error) {
+	b := randomBytes()
+	n := copy(p, b[r.at:])
+	r.at = (r.at + n) % len(b)
+	return n, nil
 }
 
 func sum(r io.Reader) string {
-	h := sha256.New()
-	_, _ = io.Copy(h, r)
-	return hexSum(h)
+	s, _ := hashOf(r) // a stream that fails has another length
+	return s
 }
-
-func hexSum(h hash.Hash) string { return fmt.Sprintf("%x", h.Sum(nil)[:8]) }
 
 // mirror reads the request's body, and answers with its hash and a pattern. The request says in which size and
 // framing.
@@ -585,15 +595,15 @@ func exchange(t *testing.T, client *http.Client, url string, size int, framing s
 		t.Fatalf("%s of %d: %v", framing, size, err)
 	}
 	defer resp.Body.Close()
-	got, n := sha256.New(), int64(0)
-	if n, err = io.Copy(got, resp.Body); err != nil {
-		t.Fatalf("%s: body: %v after %d bytes", url, err, n)
+	got, err := hashOf(resp.Body)
+	if err != nil {
+		t.Fatalf("%s: body: %v after %s", url, err, got)
 	}
 	if up := resp.Header.Get("X-Received"); up != sum(pattern(size, 1)) {
 		t.Fatalf("%s (%s): the backend received something else", url, framing)
 	}
-	if hexSum(got) != sum(pattern(size, 2)) {
-		t.Fatalf("%s (%s): the client received something else (%d bytes)", url, framing, n)
+	if got != sum(pattern(size, 2)) {
+		t.Fatalf("%s (%s): the client received something else (%s)", url, framing, got)
 	}
 }
 
@@ -637,20 +647,12 @@ func TestSlowReaderStopsTheBackend(t *testing.T) {
 	l := newTestbed(t, one(httpBackend(t, "s1", mirror)))
 	c := l.dial()
 	c.send(fmt.Sprintf("GET /?size=%d&framing=length HTTP/1.1\r\nHost: x\r\n\r\n", size))
-	last, same := uint64(0), 0
-	eventually(t, "the flow stops", func() bool {
-		n := l.poolState().Backends[0].Counters.BytesIn
-		if n == last && n > 0 {
-			same++
-		} else {
-			last, same = n, 0
-		}
-		return same > 50
-	})
-	if last > size/2 {
+	l.waitStalled()
+	if last := l.poolState().Backends[0].Counters.BytesIn; last > size/2 {
 		t.Errorf("%d bytes were taken from the backend for a client that reads none", last)
 	}
-	if _, body := c.response(t, "GET"); sum(strings.NewReader(body)) != sum(pattern(size, 2)) {
+	resp, err := http.ReadResponse(c.r, nil)
+	if must(t, err); sum(resp.Body) != sum(pattern(size, 2)) {
 		t.Errorf("the client received something else")
 	}
 }
@@ -668,17 +670,8 @@ func TestSlowBackendStopsTheUploader(t *testing.T) {
 		c.send(fmt.Sprintf("POST /?size=1&framing=length HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", size))
 		_, _ = io.Copy(struct{ io.Writer }{c}, pattern(size, 1))
 	}()
-	last, same := uint64(0), 0
-	eventually(t, "the flow stops", func() bool {
-		n := l.counters().BytesIn
-		if n == last && n > 0 {
-			same++
-		} else {
-			last, same = n, 0
-		}
-		return same > 50
-	})
-	if last > size/2 {
+	l.waitStalled()
+	if last := l.counters().BytesIn; last > size/2 {
 		t.Errorf("%d bytes were taken from the client for a backend that reads none", last)
 	}
 	close(release)
@@ -897,9 +890,10 @@ func TestWhoIsBelievedAndWhatIsTold(t *testing.T) {
 func TestLatenciesAreCountedWhereTheyArise(t *testing.T) {
 	const wait = 30 * time.Millisecond
 	dead, stop := stoppable(t, "dead")
-	goOn := make(chan bool)
+	came, goOn := make(chan bool), make(chan bool)
 	slow := httpBackend(t, "slow", func(w http.ResponseWriter, _ *http.Request) {
-		time.Sleep(wait)
+		came <- true
+		<-goOn
 		w.(http.Flusher).Flush()
 		<-goOn
 	})
@@ -908,19 +902,22 @@ func TestLatenciesAreCountedWhereTheyArise(t *testing.T) {
 	for range 4 { // every second one tries the dead backend first
 		c := l.dial()
 		c.send(get)
+		<-came
+		l.advance(wait)
+		goOn <- true
 		_, err := c.r.Peek(1)
 		must(t, err)
-		time.Sleep(wait) // the client has the head by now
+		l.advance(wait)
 		goOn <- true
 		c.response(t, "GET")
 		c.send("nonsense\r\n\r\n") // this is no request
 		c.response(t, "GET")
 	}
 	var frontend lbcore.Histogram
-	eventually(t, "all is counted", func() bool { frontend = l.counters().Latency; return frontend.Count() == 4 })
+	testenv.Until(t, "all is counted", func() bool { frontend = l.counters().Latency; return frontend.Count() == 4 })
 	pool, backends := l.poolState().Counters, l.poolState().Backends
 	for what, h := range map[string]lbcore.Histogram{"backend": backends[0].Counters.Latency, "pool": pool.Latency} {
-		if h.Count() != 4 || h.Sum < 4*wait || h.Sum+4*wait > frontend.Sum {
+		if h.Count() != 4 || h.Sum != 4*wait || frontend.Sum != 8*wait {
 			t.Errorf("%s: %d in %v; the clients waited %v", what, h.Count(), h.Sum, frontend.Sum)
 		}
 	}
@@ -945,7 +942,7 @@ func TestAPoolGoesOnCountingWhenItsBackendsLeave(t *testing.T) {
 	if resp, _ := c.response(t, "GET"); resp.StatusCode != 503 {
 		t.Fatal(resp.Status)
 	}
-	eventually(t, "both are counted", func() bool { n := l.counters(); return n.Latency.Count() == 2 })
+	testenv.Until(t, "both are counted", func() bool { n := l.counters(); return n.Latency.Count() == 2 })
 	n := l.poolState().Counters
 	if n.Requests != 2 || n.NoBackend != 1 || n.Latency.Count() != 1 {
 		t.Errorf("%+v", n)
@@ -1022,7 +1019,7 @@ func TestAConnectionThatWasSignedInServesItsClientOnly(t *testing.T) {
 				untrusted.CloseIdleConnections()
 			}
 			alice.CloseIdleConnections()
-			eventually(t, "the connection ends with its client", func() bool {
+			testenv.Until(t, "the connection ends with its client", func() bool {
 				n := int64(0)
 				for _, b := range l.poolState().Backends {
 					n += b.Counters.Conns

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
@@ -72,7 +71,7 @@ func TestChangesAreToldAndReasonsGiven(t *testing.T) {
 	}
 	stop()
 	<-l.Changes()
-	eventually(t, "down with a reason", func() bool {
+	testenv.Until(t, "down with a reason", func() bool {
 		s := l.poolState().Backends[0]
 		return s.State == lbcore.StateDown && s.Reason != "" && !s.Since.IsZero() && !s.CheckedAt.IsZero()
 	})
@@ -177,7 +176,7 @@ func TestThePolicyOfAPoolMayChange(t *testing.T) {
 		if _, body := c.response(t, "GET"); body == busy {
 			t.Errorf("%s was picked, which is busy", body)
 		}
-		eventually(t, "the last is done", func() bool { return l.Connections().InFlight == 1 })
+		testenv.Until(t, "the last is done", func() bool { return l.Connections().InFlight == 1 })
 	}
 	close(release)
 	waiting.response(t, "GET")
@@ -230,7 +229,7 @@ func TestDrainingClosesEachConnectionBehindItsNextAnswer(t *testing.T) {
 		c.ended(t)
 		c.Close()
 	}
-	eventually(t, "no connection left", func() bool { return l.Connections() == lbcore.ConnCounts{} })
+	testenv.Until(t, "no connection left", func() bool { return l.Connections() == lbcore.ConnCounts{} })
 	l.Resume()
 	c := l.dial()
 	for range 2 {
@@ -256,8 +255,8 @@ func TestOurOwnAnswersCloseWhileDraining(t *testing.T) {
 // During a drain, an idle connection outlives its idle timeout, since closing it could meet its next request. A
 // connection that never sent a request does not.
 func TestDrainingNeverClosesAnIdleConnection(t *testing.T) {
-	t.Parallel()
-	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), shortTimeouts)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), distinctTimeouts)
+	l.acceptSilentClients()
 	l.Drain()
 	l.Resume()
 	kept := l.dial()
@@ -265,8 +264,11 @@ func TestDrainingNeverClosesAnIdleConnection(t *testing.T) {
 	kept.response(t, "GET")
 	l.Drain()
 	mute := l.dial()
+	l.after(headerTimeout, "the mute one is closed", mute.readable)
 	mute.ended(t)
-	time.Sleep(200 * time.Millisecond) // four idle timeouts; fewer prove less but pass
+	for range 4 {
+		l.advance(idleTimeout)
+	}
 	kept.send(get)
 	if resp, body := kept.response(t, "GET"); !resp.Close || body != "s1" {
 		t.Errorf("close %v, body %q", resp.Close, body)
@@ -277,7 +279,8 @@ func TestDrainingNeverClosesAnIdleConnection(t *testing.T) {
 	l.Resume()
 	other.send(get)
 	other.response(t, "GET")
-	other.ended(t) // by the idle timeout, which counts again
+	l.after(idleTimeout, "the idle timeout counts again", other.readable)
+	other.ended(t)
 }
 
 func TestRequestsSentAheadAreAllAnsweredWhileDraining(t *testing.T) {
@@ -319,16 +322,17 @@ func TestRequestsInFlightRunOnWhileDraining(t *testing.T) {
 		<-release
 		_, _ = io.WriteString(w, "ended")
 	})))
+	l.acceptSilentClients()
 	c, idle := l.dial(), l.dial()
 	c.send(get)
 	<-came
-	eventually(t, "both are counted", func() bool { return l.Connections() == lbcore.ConnCounts{Total: 2, InFlight: 1} })
+	testenv.Until(t, "both are counted", func() bool { return l.Connections() == lbcore.ConnCounts{Total: 2, InFlight: 1} })
 	l.Drain()
 	close(release)
 	if _, body := c.response(t, "GET"); body != "begun ended" {
 		t.Errorf("body %q", body)
 	}
-	eventually(t, "none is in flight", func() bool { return l.Connections().InFlight == 0 })
+	testenv.Until(t, "none is in flight", func() bool { return l.Connections().InFlight == 0 })
 	idle.Close()
 }
 
@@ -336,9 +340,9 @@ func TestHalfAHeadCountsAsInFlight(t *testing.T) {
 	l := newTestbed(t, nil)
 	c := l.dial()
 	c.send("GET / HT")
-	eventually(t, "in flight", func() bool { return l.Connections() == lbcore.ConnCounts{Total: 1, InFlight: 1} })
+	testenv.Until(t, "in flight", func() bool { return l.Connections() == lbcore.ConnCounts{Total: 1, InFlight: 1} })
 	c.Close()
-	eventually(t, "gone", func() bool { return l.Connections() == lbcore.ConnCounts{} })
+	testenv.Until(t, "gone", func() bool { return l.Connections() == lbcore.ConnCounts{} })
 }
 
 // Two proxies have the same sockets. The one that stopped accepting takes no
@@ -356,7 +360,7 @@ func TestStopAcceptingLeavesTheQueueToAnother(t *testing.T) {
 	kept.send(get)
 	kept.response(t, "GET")
 	old.StopAccepting()
-	quiet(old)
+	lbcore.Settle(old.Proxy)
 	var waiting []*rawConn
 	for range 20 {
 		c := old.dial()
@@ -366,7 +370,7 @@ func TestStopAcceptingLeavesTheQueueToAnother(t *testing.T) {
 	kept.send(get)
 	kept.response(t, "GET")
 	must(t, old.SetFrontends(nil))
-	quiet(old)
+	lbcore.Settle(old.Proxy)
 	if n := old.Connections().Total; n != 1 {
 		t.Errorf("%d connections, want the old one alone", n)
 	}
@@ -381,7 +385,7 @@ func TestStopAcceptingLeavesTheQueueToAnother(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error)
 	go func() { ended <- next.Run(ctx) }()
-	eventually(t, "backend up", func() bool { return next.Snapshot().Pools[0].Up == 1 })
+	testenv.Until(t, "backend up", func() bool { return next.Snapshot().Pools[0].Up == 1 })
 	for _, c := range waiting {
 		if resp, body := c.response(t, "GET"); resp.StatusCode != 200 && resp.StatusCode != 503 || resp.StatusCode == 200 && body != "new" {
 			t.Errorf("status %d, body %q", resp.StatusCode, body)
@@ -394,10 +398,10 @@ func TestStopAcceptingLeavesTheQueueToAnother(t *testing.T) {
 func TestStartAcceptingTakesWhatHasWaited(t *testing.T) {
 	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))))
 	l.StopAccepting()
-	quiet(l)
+	lbcore.Settle(l.Proxy)
 	c := l.dial()
 	c.send(get)
-	quiet(l)
+	lbcore.Settle(l.Proxy)
 	if n := l.Connections().Total; n != 0 {
 		t.Errorf("%d connections accepted", n)
 	}
@@ -407,17 +411,9 @@ func TestStartAcceptingTakesWhatHasWaited(t *testing.T) {
 	}
 }
 
-// quiet waits until all loops have done what they were told, and then looked at
-// their listeners once more.
-func quiet(l *testbed) {
-	for range 3 {
-		lbcore.HoldLoops(l.Proxy)()
-	}
-}
-
 // E3 bounds how long a loop may be stuck. This bounds the cost of it: no new connection waits for the loop.
 func TestNewConnectionsOfAStuckLoopAreServedByAnother(t *testing.T) {
-	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks)
+	l := newRealTimeTestbed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks)
 	release := lbcore.HoldLoop(l.Proxy, 0)
 	for range 40 { // the kernel gives half of them to each loop
 		c := l.dial()
@@ -429,7 +425,7 @@ func TestNewConnectionsOfAStuckLoopAreServedByAnother(t *testing.T) {
 		t.Errorf("the other loop has %d listeners, want its own and that of the stuck one", n)
 	}
 	release()
-	eventually(t, "the loop has its listener back", func() bool { return lbcore.Listening(l.Proxy, 1) == 1 })
+	testenv.Until(t, "the loop has its listener back", func() bool { return lbcore.Listening(l.Proxy, 1) == 1 })
 	for range 20 {
 		c := l.dial()
 		c.send(get)
@@ -440,10 +436,10 @@ func TestNewConnectionsOfAStuckLoopAreServedByAnother(t *testing.T) {
 
 // The second time, the copy gets the same number as the first time.
 func TestALoopMayBeStuckTwice(t *testing.T) {
-	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks)
+	l := newRealTimeTestbed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks)
 	for range 3 {
 		release := lbcore.HoldLoop(l.Proxy, 1)
-		eventually(t, "stood in for", func() bool { return lbcore.Listening(l.Proxy, 0) == 2 })
+		testenv.Until(t, "stood in for", func() bool { return lbcore.Listening(l.Proxy, 0) == 2 })
 		for range 10 {
 			c := l.dial()
 			c.send(get)
@@ -451,12 +447,12 @@ func TestALoopMayBeStuckTwice(t *testing.T) {
 			c.Close()
 		}
 		release()
-		eventually(t, "over", func() bool { return lbcore.Listening(l.Proxy, 0) == 1 })
+		testenv.Until(t, "over", func() bool { return lbcore.Listening(l.Proxy, 0) == 1 })
 	}
 }
 
 func TestFrontendsChangeWhileALoopIsStuck(t *testing.T) {
-	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks)
+	l := newRealTimeTestbed(t, one(httpBackend(t, "s1", hello("s1"))), longChecks)
 	defer lbcore.HoldLoop(l.Proxy, 0)()
 	fds, addr := listenAt(t, "127.0.0.1:0", 2)
 	second := lbcore.FrontendConfig{Name: "second", Pool: "web", Listeners: fds}
@@ -469,7 +465,7 @@ func TestFrontendsChangeWhileALoopIsStuck(t *testing.T) {
 		c.Close()
 	}
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
-	eventually(t, "the other loop has given up what is gone", func() bool { return lbcore.Listening(l.Proxy, 1) == 2 })
+	testenv.Until(t, "the other loop has given up what is gone", func() bool { return lbcore.Listening(l.Proxy, 1) == 2 })
 }
 
 // The keeper has the same sockets, and may pass one on again after a reload.
@@ -479,7 +475,7 @@ func TestASocketComesBackUnderItsNumber(t *testing.T) {
 	must(t, err)
 	defer syscall.Close(kept)
 	must(t, l.SetFrontends(nil))
-	eventually(t, "closed", func() bool { return lbcore.Listening(l.Proxy, 0) == 0 })
+	testenv.Until(t, "closed", func() bool { return lbcore.Listening(l.Proxy, 0) == 0 })
 	must(t, syscall.Dup3(kept, l.fds[0], syscall.O_CLOEXEC))
 	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
 	c := l.dial()
@@ -525,13 +521,13 @@ func TestConnectionsBeyondMaxConnWait(t *testing.T) {
 		for _, c := range full {
 			c.send(get)
 		}
-		eventually(t, "full", func() bool { return l.counters().Current >= 2 })
+		testenv.Until(t, "full", func() bool { return l.counters().Current >= 2 })
 		more()
 		for _, c := range full {
 			c.response(t, "GET")
 			c.Close()
 		}
-		eventually(t, "they have left", func() bool { return l.counters().Current == 0 })
+		testenv.Until(t, "they have left", func() bool { return l.counters().Current == 0 })
 		l.SetMaxConn("http", 2)
 	}
 }
@@ -560,7 +556,8 @@ func TestADrainOfOtherAddressesLeavesAConnection(t *testing.T) {
 		t.Error("the connection may stay open")
 	}
 	old.ended(t)
-	eventually(t, "the HTTP/2 client has left", func() bool { return l.Connections().Total == 0 })
+	old.Close()
+	testenv.Until(t, "the HTTP/2 client has left", func() bool { return l.Connections().Total == 0 })
 	if n := l.counters().HTTP2; n.Leaves != 1 {
 		t.Errorf("%+v", n)
 	}

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	"golang.org/x/sys/unix"
 )
@@ -116,7 +116,7 @@ func TestAUnixSocketWithAFullQueueIsWaitedFor(t *testing.T) {
 	defer unix.Close(fd)
 	must(t, unix.Bind(fd, &unix.SockaddrUnix{Name: path}))
 	must(t, unix.Listen(fd, 0))
-	l := newTestbed(t, nil)
+	l := newTestbed(t, nil, distinctTimeouts)
 	must(t, l.Pool("web").Set([]lbcore.BackendConfig{{ID: "app", Socket: path, Unchecked: true}}))
 	l.waitUp(1)
 	const many = 8
@@ -133,7 +133,7 @@ func TestAUnixSocketWithAFullQueueIsWaitedFor(t *testing.T) {
 			answers <- err
 		}()
 	}
-	eventually(t, "the requests are there", func() bool {
+	testenv.Until(t, "the requests are there", func() bool {
 		return l.counters().Requests >= many || l.poolState().Backends[0].Counters.Current >= many
 	})
 	for range many {
@@ -145,6 +145,7 @@ func TestAUnixSocketWithAFullQueueIsWaitedFor(t *testing.T) {
 		_, err = unix.Write(c, []byte("HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n"))
 		must(t, err)
 		must(t, unix.Close(c))
+		l.advance(2 * lbcore.BacklogPause) // a tick of the timers
 	}
 	for range many {
 		if err := <-answers; err != nil {
@@ -156,14 +157,13 @@ func TestAUnixSocketWithAFullQueueIsWaitedFor(t *testing.T) {
 func TestAUnixSocketThatCannotBeReachedSaysWhy(t *testing.T) {
 	l := newTestbed(t, nil)
 	must(t, l.Pool("web").Set([]lbcore.BackendConfig{{ID: "app", Socket: filepath.Join(t.TempDir(), "none.sock")}}))
-	eventually(t, "the reason", func() bool {
+	testenv.Until(t, "the reason", func() bool {
 		return strings.Contains(l.poolState().Backends[0].Reason, "no such file or directory: is the app running")
 	})
-	began := time.Now()
 	resp, err := http.Get(l.url("/"))
 	must(t, err)
 	resp.Body.Close()
 	if resp.StatusCode != 503 {
-		t.Errorf("answered %s after %v", resp.Status, time.Since(began))
+		t.Errorf("answered %s", resp.Status)
 	}
 }

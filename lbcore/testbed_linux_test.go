@@ -13,7 +13,6 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
-	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -22,6 +21,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
@@ -105,28 +105,44 @@ func (p *process) kill() {
 // testbed is a running proxy with one frontend, "http", and one pool, "web".
 type testbed struct {
 	*lbcore.Proxy
-	t    testing.TB
-	addr string
-	pool lbcore.PoolConfig
-	fe   lbcore.FrontendConfig
-	fds  []int
-	stop func()
+	t     testing.TB
+	clock *loop.Clock
+	addr  string
+	pool  lbcore.PoolConfig
+	fe    lbcore.FrontendConfig
+	fds   []int
+	stop  func()
 }
 
 type testbedOption func(*lbcore.Config, *lbcore.FrontendConfig, *lbcore.PoolConfig)
 
-// newTestbed starts a proxy in front of the given backends. Its pool checks by TCP every 50 ms.
+// newTestbed starts a proxy in front of the given backends. The clock of its loops moves only when the
+// test advances it, so no timeout depends on the machine's speed. Its pool checks by TCP every 50 ms of real time.
 func newTestbed(t testing.TB, backends []lbcore.BackendConfig, options ...testbedOption) *testbed {
 	t.Helper()
-	l := &testbed{t: t}
+	return newTestbedOn(t, loop.NewManualClock(), backends, options...)
+}
+
+// newRealTimeTestbed is for tests in which the loops' timers must run by themselves.
+func newRealTimeTestbed(t testing.TB, backends []lbcore.BackendConfig, options ...testbedOption) *testbed {
+	t.Helper()
+	return newTestbedOn(t, loop.NewClock(), backends, options...)
+}
+
+func newTestbedOn(t testing.TB, clock *loop.Clock, backends []lbcore.BackendConfig, options ...testbedOption) *testbed {
+	t.Helper()
+	l := &testbed{t: t, clock: clock}
 	cfg := lbcore.Config{Loops: 2, Log: slog.New(slog.NewTextHandler(io.Discard, nil))}
 	l.pool = lbcore.PoolConfig{Name: "web", Check: lbcore.CheckConfig{Interval: 50 * time.Millisecond}}
 	l.fe = lbcore.FrontendConfig{Name: "http", Pool: "web"}
 	for _, o := range options {
 		o(&cfg, &l.fe, &l.pool)
 	}
+	if l.pool.Check.Timeout == 0 {
+		l.pool.Check.Timeout = time.Minute // a slow machine must take no backend down
+	}
 	var err error
-	if l.Proxy, err = lbcore.New(cfg); err != nil {
+	if l.Proxy, err = lbcore.NewWithClock(cfg, clock); err != nil {
 		t.Fatal(err)
 	}
 	l.fds, l.addr = listenAt(t, "127.0.0.1:0", cfg.Loops)
@@ -145,7 +161,7 @@ func newTestbed(t testing.TB, backends []lbcore.BackendConfig, options ...testbe
 			if err != nil {
 				t.Errorf("Run: %v", err)
 			}
-		case <-time.After(10 * time.Second):
+		case <-time.After(testenv.Patience):
 			t.Errorf("Run does not end")
 		}
 	}
@@ -188,24 +204,11 @@ func listenAt(t testing.TB, at string, n int) (fds []int, addr string) {
 	return fds, addr
 }
 
-// eventually waits until ok.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(10 * time.Second)
-	for !ok() {
-		if time.Now().After(deadline) {
-			buf := make([]byte, 1<<16)
-			t.Fatalf("never: %s\n%s", what, buf[:runtime.Stack(buf, false)])
-		}
-		time.Sleep(2 * time.Millisecond)
-	}
-}
-
 func (l *testbed) poolState() lbcore.PoolSnapshot { return l.Snapshot().Pools[0] }
 
 func (l *testbed) waitUp(n int) {
 	l.t.Helper()
-	eventually(l.t, "backends up", func() bool { return l.poolState().Up == n })
+	testenv.Until(l.t, "backends up", func() bool { return l.poolState().Up == n })
 }
 
 func (l *testbed) counters() lbcore.FrontendCounters { return l.Snapshot().Frontends[0].Counters }
@@ -255,6 +258,18 @@ func rawBackend(t testing.TB, id string, serve func(n int, c *rawConn)) lbcore.B
 	return backendAt(id, ln.Addr())
 }
 
+// heldBackend reads the head of a request, and leaves the connection to the test.
+func heldBackend(t *testing.T, id string) (lbcore.BackendConfig, <-chan *rawConn) {
+	t.Helper()
+	conns := make(chan *rawConn, 16)
+	return rawBackend(t, id, func(_ int, c *rawConn) {
+		if _, err := c.request(); err == nil {
+			conns <- c
+			<-t.Context().Done()
+		}
+	}), conns
+}
+
 // rawConn is a connection with a reader that remembers.
 type rawConn struct {
 	*net.TCPConn
@@ -278,7 +293,7 @@ func (l *testbed) dial() *rawConn {
 	c, err := net.Dial("tcp", l.addr)
 	must(l.t, err)
 	l.t.Cleanup(func() { c.Close() })
-	must(l.t, c.SetDeadline(time.Now().Add(time.Minute)))
+	must(l.t, c.SetDeadline(time.Now().Add(testenv.Patience)))
 	return &rawConn{c.(*net.TCPConn), bufio.NewReader(c)}
 }
 

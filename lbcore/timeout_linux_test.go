@@ -7,23 +7,21 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
 func TestIdleBackendConnectionsAreClosedInTime(t *testing.T) {
-	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		p.Timeouts.Idle = 50 * time.Millisecond
-	})
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), distinctTimeouts)
 	c := l.dial()
 	c.send(get)
 	c.response(t, "GET")
-	eventually(t, "closed", func() bool { return l.poolState().Backends[0].Counters.Conns == 0 })
+	l.after(backendIdleTimeout, "it is closed", func() bool { return l.poolState().Backends[0].Counters.Conns == 0 })
 	c.send(get)
 	c.response(t, "GET")
 }
@@ -31,10 +29,10 @@ func TestIdleBackendConnectionsAreClosedInTime(t *testing.T) {
 func TestProgressIsToldIdleOrNot(t *testing.T) {
 	t.Parallel()
 	words := make([]uint64, 2)
-	newTestbed(t, nil, func(c *lbcore.Config, _ *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { c.Progress = words })
+	newRealTimeTestbed(t, nil, func(c *lbcore.Config, _ *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { c.Progress = words })
 	for range 5 {
 		a, b := atomic.LoadUint64(&words[0]), atomic.LoadUint64(&words[1])
-		eventually(t, "both loops move", func() bool {
+		testenv.Until(t, "both loops move", func() bool {
 			return atomic.LoadUint64(&words[0]) > a && atomic.LoadUint64(&words[1]) > b
 		})
 	}
@@ -50,6 +48,7 @@ func TestConnectionsBeyondTheBoundWait(t *testing.T) {
 		c.response(t, "GET")
 	}
 	waiting.send(get)
+	lbcore.Settle(l.Proxy)
 	if n := l.counters(); n.Current != 2 {
 		t.Fatalf("%d connections accepted, want 2", n.Current)
 	}
@@ -65,7 +64,7 @@ func TestRemovedFrontendServesWhatItHasAndAcceptsNoMore(t *testing.T) {
 	kept.send(get)
 	kept.response(t, "GET")
 	must(t, l.SetFrontends(nil))
-	eventually(t, "port closed", func() bool {
+	testenv.Until(t, "port closed", func() bool {
 		resp, err := http.Get(l.url("/"))
 		if err == nil {
 			resp.Body.Close()
@@ -97,7 +96,7 @@ func TestRunEndsWithEverythingClosed(t *testing.T) {
 			t.Error("Run works twice")
 		}
 	})
-	eventually(t, "descriptors given back", func() bool { return descriptors(t) <= before })
+	testenv.Until(t, "descriptors given back", func() bool { return descriptors(t) <= before })
 }
 
 // A connection whose only request waits for a backend is not registered with epoll yet.
@@ -132,12 +131,13 @@ func TestConnectionsWaitWhileThereAreNoDescriptors(t *testing.T) {
 	}
 	giveBack := takeAllDescriptors(t)
 	release()
-	before := l.counters().Accepted
-	time.Sleep(50 * time.Millisecond) // the loops fail to accept meanwhile; too short a time proves nothing but passes
-	if n := l.counters().Accepted; n != before {
-		t.Errorf("%d connections were accepted without descriptors", n-before)
+	testenv.Until(t, "a loop has failed to accept", func() bool { return lbcore.PausedAccepting(l.Proxy) })
+	l.advance(lbcore.AcceptPause) // it fails again
+	if n := l.counters().Accepted; n != 0 {
+		t.Errorf("%d connections were accepted without descriptors", n)
 	}
 	giveBack()
+	l.after(lbcore.AcceptPause, "connections are accepted", func() bool { return l.counters().Accepted > 0 })
 	for _, c := range waiting {
 		if resp, body := c.response(t, "GET"); resp.StatusCode != 200 || body != "s1" {
 			t.Errorf("status %d, body %q", resp.StatusCode, body)
@@ -150,25 +150,8 @@ func takeAllDescriptors(t *testing.T) (giveBack func()) {
 	t.Helper()
 	var old syscall.Rlimit
 	must(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &old))
-	low := syscall.Rlimit{Cur: uint64(descriptors(t) + 20), Max: old.Max}
-	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &low))
-	var taken []int
-	for more := true; more; time.Sleep(10 * time.Millisecond) { // the connections of earlier tests may still be closing
-		more = false
-		for {
-			fd, err := syscall.Open("/dev/null", syscall.O_CLOEXEC, 0)
-			if err != nil {
-				break
-			}
-			taken, more = append(taken, fd), true
-		}
-	}
-	giveBack = sync.OnceFunc(func() {
-		for _, fd := range taken {
-			syscall.Close(fd)
-		}
-		must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &old))
-	})
+	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Max: old.Max}))
+	giveBack = func() { must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &old)) }
 	t.Cleanup(giveBack)
 	return giveBack
 }
@@ -189,72 +172,89 @@ func TestRefusedClientThatSendsForEverIsCutOff(t *testing.T) {
 			t.Fatal("a refused client may send all it likes")
 		}
 	}
-	eventually(t, "gone", func() bool { return l.Connections() == lbcore.ConnCounts{} })
+	testenv.Until(t, "gone", func() bool { return l.Connections() == lbcore.ConnCounts{} })
 }
 
 // If a client sends requests ahead but reads no response, the proxy does not read them without bound, and cuts
 // the client off.
 func TestPipeliningWithoutReadingIsBounded(t *testing.T) {
 	t.Parallel()
-	l := newTestbed(t, one(httpBackend(t, "s1", mirror)), longChecks, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-		f.Timeouts.Client = 500 * time.Millisecond
-	})
+	l := newTestbed(t, one(httpBackend(t, "s1", mirror)), longChecks, distinctTimeouts)
 	c := l.dial()
 	must(t, c.SetReadBuffer(4096))
 	block := strings.Repeat("GET /?size=100000&framing=length HTTP/1.1\r\nHost: x\r\n\r\n", 1000)
-	for { // until the proxy cuts it off
-		if _, err := io.WriteString(c, block); err != nil {
-			break
+	go func() {
+		for err := error(nil); err == nil; { // until the proxy cuts it off
+			_, err = io.WriteString(c, block)
 		}
-	}
+	}()
+	l.cutsOffItsReader()
 	n := l.counters()
 	if n.BytesIn > 1<<20 || n.Errors.Aborted != 1 {
 		t.Errorf("%d bytes were read, %d aborted", n.BytesIn, n.Errors.Aborted)
 	}
-	eventually(t, "gone", func() bool { return l.Connections() == lbcore.ConnCounts{} })
+	testenv.Until(t, "gone", func() bool { return l.Connections() == lbcore.ConnCounts{} })
 }
 
-func shortTimeouts(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-	const d = 50 * time.Millisecond
-	f.Timeouts = lbcore.FrontendTimeouts{Header: d, Idle: d, Client: d, HalfClose: d}
+// cutsOffItsReader checks that a client that takes nothing is cut off after clientTimeout. The kernel may find room for
+// more bytes at any moment, which gives the client more time.
+func (l *testbed) cutsOffItsReader() {
+	l.t.Helper()
+	cut := func() bool { return l.counters().Errors.Aborted == 1 }
+	for first := true; !cut(); first = false {
+		sent := l.counters().BytesOut
+		testenv.Until(l.t, "the client's socket is full", func() bool { return lbcore.WaitsForClient(l.Proxy) })
+		if l.advance(clientTimeout - 1); first && cut() {
+			l.t.Fatalf("the client is cut off before %v", clientTimeout)
+		}
+		if l.advance(1); !cut() && l.counters().BytesOut == sent {
+			l.t.Fatalf("the client has taken nothing for %v, and is not cut off", clientTimeout)
+		}
+	}
 }
 
 func TestSlowHeadIs408AndSilenceIsSilentlyClosed(t *testing.T) {
-	t.Parallel()
-	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), shortTimeouts)
-	for _, tc := range []struct{ name, say, want string }{
-		{"nothing", "", ""},
-		{"half a head", "GET / HTTP/1.1\r\nHo", "HTTP/1.1 408 "},
-		{"idle after an answer", get, "HTTP/1.1 200 "},
-		{"half a head after an answer", get + "GET /", "HTTP/1.1 408 "},
+	for _, tc := range []struct {
+		name, say string
+		timeout   time.Duration
+		want      string
+	}{
+		{"nothing", "", headerTimeout, ""},
+		{"half a head", "GET / HTTP/1.1\r\nHo", headerTimeout, "HTTP/1.1 408 "},
+		{"idle after an answer", get, idleTimeout, ""},
+		{"half a head after an answer", get + "GET /", headerTimeout, "HTTP/1.1 408 "},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
+			l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), distinctTimeouts)
+			l.acceptSilentClients()
 			c := l.dial()
-			c.send(tc.say)
-			got := c.ended(t)
-			if last := got[max(strings.LastIndex(got, "HTTP/1.1 "), 0):]; !strings.HasPrefix(last, tc.want) || tc.want == "" && got != "" {
-				t.Fatalf("got %q, want the last answer to begin with %q", got, tc.want)
+			if c.send(tc.say); strings.HasPrefix(tc.say, get) {
+				if resp, _ := c.response(t, "GET"); resp.StatusCode != 200 {
+					t.Fatalf("status %d", resp.StatusCode)
+				}
+			}
+			l.after(tc.timeout, "the proxy gives up", c.readable)
+			if got := c.ended(t); !strings.HasPrefix(got, tc.want) || tc.want == "" && got != "" {
+				t.Fatalf("got %q, want it to begin with %q", got, tc.want)
 			}
 		})
 	}
 }
 
+// dribble sends a piece each second, for d.
+func (l *testbed) dribble(c *rawConn, piece string, d time.Duration) {
+	for range d / time.Second {
+		l.advance(time.Second)
+		c.send(piece)
+	}
+}
+
 func TestAByteNowAndThenDoesNotStretchTheHeadersTime(t *testing.T) {
-	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), shortTimeouts)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), distinctTimeouts)
 	c := l.dial()
-	stop := make(chan bool)
-	defer close(stop)
-	go func() {
-		c.send("GET / HTTP/1.1\r\nHost: x\r\nA: ")
-		for {
-			select {
-			case <-stop:
-				return
-			case <-time.After(5 * time.Millisecond):
-				c.send("x")
-			}
-		}
-	}()
+	c.send("GET / HTTP/1.1\r\nHost: x\r\nA: ")
+	l.dribble(c, "x", headerTimeout-time.Second)
+	l.after(time.Second, "it is answered", c.readable)
 	resp, err := http.ReadResponse(c.r, nil)
 	must(t, err)
 	if resp.StatusCode != 408 {
@@ -264,30 +264,22 @@ func TestAByteNowAndThenDoesNotStretchTheHeadersTime(t *testing.T) {
 
 // A byte now and then does not extend the timeout. That would be slowloris with a body.
 func TestDribbledBodyIs408(t *testing.T) {
-	t.Parallel()
 	for _, tc := range []struct{ name, fields, piece string }{
 		{"with a length", "Content-Length: 100000", "x"},
 		{"chunked", "Transfer-Encoding: chunked", "1\r\nx\r\n"},
 		{"large enough to splice", "Content-Length: 100000000", "x"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			l := newTestbed(t, one(httpBackend(t, "s1", mirror)), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-				f.Limits.MinRate, f.Timeouts.Client = 10_000, 100*time.Millisecond
+			l := newTestbed(t, one(httpBackend(t, "s1", mirror)), distinctTimeouts, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+				f.Limits.MinRate = 10_000
 			})
 			c := l.dial()
 			c.send("POST / HTTP/1.1\r\nHost: x\r\n" + tc.fields + "\r\n\r\n")
-			stop := make(chan bool)
-			defer close(stop)
-			go func() {
-				for {
-					select {
-					case <-stop:
-						return
-					case <-time.After(5 * time.Millisecond):
-						c.send(tc.piece)
-					}
-				}
-			}()
+			l.dribble(c, tc.piece, clientTimeout-time.Second)
+			if l.advance(time.Second - 1); c.readable() {
+				t.Fatalf("it is answered before %v", clientTimeout)
+			}
+			l.advance(20*time.Millisecond + 1) // its bytes have earned it no more at this rate
 			resp, err := http.ReadResponse(c.r, nil)
 			must(t, err)
 			if resp.StatusCode != 408 {
@@ -301,91 +293,85 @@ func TestDribbledBodyIs408(t *testing.T) {
 func TestABodyThatTheBackendTakesSlowlyGoesThrough(t *testing.T) {
 	t.Parallel()
 	const size = 64 << 20 // more than the kernel's buffers take
+	release := make(chan bool)
 	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
-		time.Sleep(3 * time.Second)
+		<-release
 		if n, err := io.Copy(io.Discard, r.Body); n == size && err == nil {
 			_, _ = io.WriteString(w, "all")
 		}
-	})), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-		f.Limits.MinRate, f.Timeouts.Client = 1<<10, time.Second
+	})), distinctTimeouts, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+		f.Limits.MinRate = 1 << 10
 	})
-	c, body := l.dial(), make([]byte, size, size+7) // made before the proxy waits for it
+	c, body := l.dial(), make([]byte, size, size+7)
 	c.send("POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n" + strconv.FormatInt(size, 16) + "\r\n")
 	go func() { _, _ = c.Write(append(body, "\r\n0\r\n\r\n"...)) }()
+	l.waitStalled()
+	l.advance(3 * clientTimeout)
+	close(release)
 	if resp, body := c.response(t, "POST"); resp.StatusCode != 200 || body != "all" {
 		t.Fatalf("%s: %q", resp.Status, body)
 	}
 }
 
 func TestStalledBodyIs408(t *testing.T) {
-	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), shortTimeouts)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), distinctTimeouts)
 	c := l.dial()
 	c.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\nabc")
+	l.after(clientTimeout, "it is answered", c.readable)
 	if got := c.ended(t); !strings.HasPrefix(got, "HTTP/1.1 408 ") {
 		t.Fatalf("got %q", got)
 	}
-	eventually(t, "no request at the backend", func() bool { return l.poolState().Backends[0].Counters.Current == 0 })
+	testenv.Until(t, "no request at the backend", func() bool { return l.poolState().Backends[0].Counters.Current == 0 })
 }
 
 func TestClientThatReadsNothingIsCutOff(t *testing.T) {
-	l := newTestbed(t, one(httpBackend(t, "s1", mirror)), shortTimeouts)
+	l := newTestbed(t, one(httpBackend(t, "s1", mirror)), distinctTimeouts)
 	c := l.dial()
 	c.send("GET /?size=100000000&framing=length HTTP/1.1\r\nHost: x\r\n\r\n")
-	eventually(t, "cut off", func() bool { n := l.counters(); return n.Errors.Aborted == 1 && n.Current == 0 })
+	l.cutsOffItsReader()
+	l.allGone()
 }
 
 // Each wait is short, and all together are longer than any timeout.
 func TestSlowButSteadyTransfersAreNotCut(t *testing.T) {
-	const timeout, pieces, size = 300 * time.Millisecond, 40, 100
-	body := strings.Repeat("x", size)
-	var worst atomic.Int64
-	steadily := func(send func()) {
-		last := time.Now()
-		for range pieces {
-			send()
-			time.Sleep(10 * time.Millisecond)
-			worst.Store(max(worst.Load(), int64(time.Since(last))))
-			last = time.Now()
-		}
-	}
-	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body)
-		steadily(func() { _, _ = io.WriteString(w, body); w.(http.Flusher).Flush() })
-	})), longChecks, func(c *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		f.Timeouts.Client, p.Timeouts.Server = timeout, timeout
+	const pieces, rate, moment = 5, 100, 10 * time.Millisecond
+	piece := strings.Repeat("x", rate*int(clientTimeout/time.Second))
+	length := "Content-Length: " + strconv.Itoa(pieces*len(piece)) + "\r\n\r\n"
+	held, conns := heldBackend(t, "s1")
+	l := newTestbed(t, one(held), longChecks, distinctTimeouts, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+		f.Limits.MinRate = rate
 	})
-	for range 20 {
-		worst.Store(0)
-		c := l.dial()
-		c.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: " + strconv.Itoa(pieces*size) + "\r\n\r\n")
-		steadily(func() { c.send(body) })
-		resp, err := http.ReadResponse(c.r, nil)
-		must(t, err)
-		got, err := io.ReadAll(resp.Body)
-		switch {
-		case err == nil && resp.StatusCode == 200 && len(got) == pieces*size:
-			return
-		case time.Duration(worst.Load()) > timeout/2:
-			t.Logf("the test itself paused for %v: once more", time.Duration(worst.Load()))
-		default:
-			t.Fatalf("%s, %d bytes, %v", resp.Status, len(got), err)
+	steadily := func(from, to *rawConn, pause time.Duration) {
+		for range pieces {
+			l.advance(pause)
+			from.send(piece)
+			expectBytes(t, to, piece)
 		}
 	}
-	t.Fatal("the machine is too busy to tell")
+	c := l.dial()
+	c.send("POST / HTTP/1.1\r\nHost: x\r\n" + length)
+	b := <-conns
+	steadily(c, b, clientTimeout-moment)
+	b.send("HTTP/1.1 200 OK\r\n" + length)
+	if resp, err := http.ReadResponse(c.r, nil); err != nil || resp.StatusCode != 200 {
+		t.Fatalf("%v, %v", resp, err)
+	}
+	steadily(b, c, serverTimeout-moment)
 }
 
 // This is slowloris by reading: the client takes a little now and then.
 func TestAnAnswerThatIsTakenDropByDropIsCutOff(t *testing.T) {
-	l := newTestbed(t, one(httpBackend(t, "s1", mirror)), longChecks, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-		f.Limits.MinRate, f.Timeouts.Client = 1<<20, 200*time.Millisecond
+	l := newTestbed(t, one(httpBackend(t, "s1", mirror)), longChecks, distinctTimeouts, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+		f.Limits.MinRate = 1 << 20
 	})
 	c := l.dial()
 	must(t, c.SetReadBuffer(4096))
 	c.send("GET /?size=100000000&framing=length HTTP/1.1\r\nHost: x\r\n\r\n")
+	l.waitStalled()
 	buf, cut := make([]byte, 1000), error(nil)
 	for cut == nil {
 		_, cut = c.Read(buf)
-		time.Sleep(2 * time.Millisecond)
+		l.advance(time.Second)
 	}
 	if !errors.Is(cut, syscall.ECONNRESET) {
 		t.Errorf("%v, want a reset: what the kernel has is not for a client that does not take it", cut)
@@ -397,44 +383,45 @@ func TestAnAnswerThatIsTakenDropByDropIsCutOff(t *testing.T) {
 
 // This is slowloris by a backend: here, too, a byte now and then does not extend the timeout.
 func TestAHeadThatTheBackendSendsByteByByteIs504(t *testing.T) {
-	var pieces atomic.Int32
-	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
-		_, _ = c.request()
-		c.send("HTTP/1.1 200 OK\r\nA: ")
-		for {
-			if _, err := io.WriteString(c, "x"); err != nil {
-				return
-			}
-			pieces.Add(1)
-			time.Sleep(5 * time.Millisecond)
-		}
-	})), longChecks, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		p.Timeouts.Server = 100 * time.Millisecond
-	})
+	held, conns := heldBackend(t, "s1")
+	l := newTestbed(t, one(held), longChecks, distinctTimeouts)
+	c := l.send("/")
+	b := <-conns
+	b.send("HTTP/1.1 200 OK\r\nA: ")
+	l.dribble(b, "x", serverTimeout-time.Second)
+	l.after(time.Second, "it is answered", c.readable)
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 504 {
+		t.Errorf("status %d", resp.StatusCode)
+	}
+}
+
+func TestAClientThatHasEndedItsStreamIsWaitedForBriefly(t *testing.T) {
+	held, conns := heldBackend(t, "s1")
+	l := newTestbed(t, one(held), longChecks, distinctTimeouts)
 	c := l.dial()
 	c.send(get)
-	if resp, _ := c.response(t, "GET"); resp.StatusCode != 504 || pieces.Load() > 200 {
-		t.Errorf("status %d after %d bytes", resp.StatusCode, pieces.Load())
-	}
+	b := <-conns
+	must(t, c.CloseWrite())
+	l.after(halfCloseTimeout, "the request is given up", b.readable)
 }
 
 // A client can be slow in each of these phases. If a phase has one deadline for everything, a byte now and then
 // is not enough. In other phases, one byte must come in time.
 func TestSlowlorisInTheFramingOfABody(t *testing.T) {
-	t.Parallel()
 	const start = "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
 	for name, present := range map[string]string{
 		"chunk size": start + "5", "extension": start + "5;a=", "chunk": start + "5\r\nhel", "its end": start + "5\r\nhello",
 		"next size": start + "5\r\nhello\r\n", "last chunk": start + "0\r\n", "trailer": start + "0\r\nA: ", "last line": start + "0\r\nA: b\r\n\r",
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), shortTimeouts)
+			l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), distinctTimeouts)
 			c := l.dial()
 			c.send(present)
+			l.after(clientTimeout, "it is answered", c.readable)
 			if got := c.ended(t); !strings.HasPrefix(got, "HTTP/1.1 408 ") {
 				t.Errorf("got %q", got)
 			}
-			eventually(t, "the backend is free", func() bool { return l.poolState().Backends[0].Counters.Current == 0 })
+			testenv.Until(t, "the backend is free", func() bool { return l.poolState().Backends[0].Counters.Current == 0 })
 		})
 	}
 }

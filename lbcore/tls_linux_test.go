@@ -106,7 +106,7 @@ func TestAKeptTLSConnectionIsServedLikeAnother(t *testing.T) {
 			t.Errorf("counters %+v", n)
 		}
 		must(t, c.Close())
-		eventually(t, "the connection's end", func() bool { return l.counters().Current == 0 })
+		testenv.Until(t, "the connection's end", func() bool { return l.counters().Current == 0 })
 	}
 }
 
@@ -137,7 +137,7 @@ func TestBodiesPassTLSUnchangedAndASlowClientStopsTheBackend(t *testing.T) {
 	c := l.mustTLS(trusting(a, "x"))
 	c.send(fmt.Sprintf("GET /?size=%d&framing=length HTTP/1.1\r\nHost: x\r\n\r\n", size))
 	taken, still := uint64(0), 0
-	eventually(t, "the backend is read no further", func() bool {
+	testenv.Until(t, "the backend is read no further", func() bool {
 		n := l.poolState().Backends[0].Counters.BytesIn - before
 		if n != taken {
 			taken, still = n, 0
@@ -190,9 +190,8 @@ func TestHandshakesThatFailAreCountedByReason(t *testing.T) {
 	l := newTestbed(t, nil, withTLS(&lbcore.TLSConfig{
 		Certificates: []tls.Certificate{a.sign("x")}, MinVersion: tls.VersionTLS13,
 		ClientCerts: lbcore.ClientCertsRequired, ClientCAs: a.pool(),
-	}), func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-		fe.Timeouts.Handshake = 2 * time.Second // the others are done by then, on a busy machine too
-	})
+	}), distinctTimeouts)
+	l.acceptSilentClients()
 	try := func(cfg *tls.Config) {
 		raw := l.dial()
 		defer raw.Close()
@@ -224,7 +223,9 @@ func TestHandshakesThatFailAreCountedByReason(t *testing.T) {
 	half.send("\x16\x03\x01\x02\x00\x01")
 	quiet := l.dial()
 	want := lbcore.TLSFailures{Timeout: 2, Gone: 1, NotTLS: 1, NoCommon: 2, Certificate: 2, Refused: 1}
-	eventually(t, "all are counted", func() bool { return l.counters().TLS.Failed.Total() == want.Total() })
+	testenv.Until(t, "the others are counted", func() bool { return l.counters().TLS.Failed.Total() == want.Total()-want.Timeout })
+	l.after(handshakeTimeout, "a handshake is given up", func() bool { return l.counters().TLS.Failed.Timeout > 0 })
+	testenv.Until(t, "all are counted", func() bool { return l.counters().TLS.Failed.Total() == want.Total() })
 	if got := l.counters().TLS; got.Failed != want || got.Handshakes != 0 {
 		t.Errorf("counted %+v, want %+v", got, want)
 	}
@@ -233,7 +234,7 @@ func TestHandshakesThatFailAreCountedByReason(t *testing.T) {
 	plain.Close()
 	half.Close()
 	quiet.Close()
-	eventually(t, "nothing is left", func() bool { return l.counters().Current == 0 })
+	testenv.Until(t, "nothing is left", func() bool { return l.counters().Current == 0 })
 }
 
 func TestAClientCertificateLetsIn(t *testing.T) {
@@ -309,7 +310,7 @@ func TestAReloadThatRequiresClientCertificatesAsksEveryClient(t *testing.T) {
 			}
 			asksOn := func(connections uint64) {
 				t.Helper()
-				eventually(t, fmt.Sprintf("the client is on connection %d", connections), func() bool {
+				testenv.Until(t, fmt.Sprintf("the client is on connection %d", connections), func() bool {
 					must(t, roundTrip())
 					return l.counters().TLS.Handshakes == connections
 				})
@@ -323,7 +324,7 @@ func TestAReloadThatRequiresClientCertificatesAsksEveryClient(t *testing.T) {
 				asksOn(2)
 			}
 			reload(lbcore.ClientCertsRequired, newAuthority(t))
-			eventually(t, "a certificate that others have signed is refused", func() bool { return roundTrip() != nil })
+			testenv.Until(t, "a certificate that others have signed is refused", func() bool { return roundTrip() != nil })
 		})
 	}
 }
@@ -332,10 +333,7 @@ func TestAReloadThatRequiresClientCertificatesAsksEveryClient(t *testing.T) {
 // whole response from one that was cut off.
 func TestTheEndOfTheStreamIsTold(t *testing.T) {
 	a := newAuthority(t)
-	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}),
-		func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-			fe.Timeouts.Idle = 100 * time.Millisecond
-		})
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}), distinctTimeouts)
 	for name, request := range map[string]string{
 		"after the last answer": "GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n",
 		"after a refusal":       "GET / HTTP/3.1\r\n\r\n",
@@ -347,7 +345,11 @@ func TestTheEndOfTheStreamIsTold(t *testing.T) {
 			conn := tls.Client(spy, trusting(a, "x"))
 			_, err := io.WriteString(conn, request)
 			must(t, err)
-			got, err := io.ReadAll(conn)
+			r := bufio.NewReader(conn)
+			if _, err := r.Peek(1); err == nil && request == get {
+				l.advance(idleTimeout)
+			}
+			got, err := io.ReadAll(r)
 			if err != nil || !bytes.HasPrefix(got, []byte("HTTP/1.1 ")) {
 				t.Fatalf("%q, %v", got, err)
 			}
@@ -437,7 +439,7 @@ func TestRunEndsAHandshakeUnderWay(t *testing.T) {
 	l := newTestbed(t, nil, withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
 	c := l.dial()
 	c.send("\x16\x03\x01\x02\x00\x01") // the beginning of a greeting; a goroutine waits for the rest
-	eventually(t, "the handshake is under way", func() bool { return lbcore.HandshakesUnderWay(l.Proxy) == 1 })
+	testenv.Until(t, "the handshake is under way", func() bool { return lbcore.HandshakesUnderWay(l.Proxy) == 1 })
 	l.stop()
 }
 
@@ -458,7 +460,7 @@ func TestHandshakesBeyondTheBoundWait(t *testing.T) {
 	for _, c := range stalled {
 		c.send("\x16\x03\x01\x02\x00\x01")
 	}
-	eventually(t, "two are under way", func() bool { return lbcore.HandshakesUnderWay(l.Proxy) == 2 })
+	testenv.Until(t, "two are under way", func() bool { return lbcore.HandshakesUnderWay(l.Proxy) == 2 })
 	done := make(chan error, 3)
 	for range 3 {
 		go func() {
@@ -466,7 +468,7 @@ func TestHandshakesBeyondTheBoundWait(t *testing.T) {
 			done <- err
 		}()
 	}
-	eventually(t, "three wait", func() bool { return lbcore.HandshakesWaiting(l.Proxy) == 3 })
+	testenv.Until(t, "three wait", func() bool { return lbcore.HandshakesWaiting(l.Proxy) == 3 })
 	stalled[0].Close()
 	for range 3 {
 		if err := <-done; err != nil {
@@ -486,13 +488,13 @@ func TestAWaitingHandshakeBeginsAfterClientsThatNeedNone(t *testing.T) {
 		return c
 	}
 	stalled := dial("\x16\x03\x01\x02\x00\x01")
-	eventually(t, "one is under way", func() bool { return lbcore.HandshakesUnderWay(l.Proxy) == 1 })
+	testenv.Until(t, "one is under way", func() bool { return lbcore.HandshakesUnderWay(l.Proxy) == 1 })
 	dial("")
 	gone := dial("")
-	eventually(t, "two wait", func() bool { return lbcore.HandshakesWaiting(l.Proxy) == 2 })
+	testenv.Until(t, "two wait", func() bool { return lbcore.HandshakesWaiting(l.Proxy) == 2 })
 	gone.Close()
 	last := dial("")
-	eventually(t, "three wait", func() bool { return lbcore.HandshakesWaiting(l.Proxy) == 3 })
+	testenv.Until(t, "three wait", func() bool { return lbcore.HandshakesWaiting(l.Proxy) == 3 })
 	done := make(chan error, 1)
 	go func() { done <- tls.Client(last.TCPConn, trusting(a, "x")).Handshake() }()
 	stalled.Close()
@@ -540,7 +542,7 @@ func (l *testbed) openssl(t *testing.T, args ...string) *openssl {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 	})
-	time.AfterFunc(20*time.Second, func() { _ = cmd.Process.Kill() })
+	time.AfterFunc(testenv.Patience, func() { _ = cmd.Process.Kill() })
 	return &openssl{t, in, bufio.NewReader(out), cmd}
 }
 
@@ -581,7 +583,7 @@ func TestOpenSSLMayNotRenegotiate(t *testing.T) {
 	fmt.Fprintln(o.in, "R")
 	o.until("RENEGOTIATING")
 	o.until("alert unexpected message")
-	eventually(t, "the connection's end", func() bool { return l.counters().Current == 0 })
+	testenv.Until(t, "the connection's end", func() bool { return l.counters().Current == 0 })
 }
 
 // A session that begins at one balancer can be resumed at the other one, which has the same secret. This also
@@ -753,7 +755,7 @@ func TestStrictSNIShakesHandsForItsNamesOnly(t *testing.T) {
 			t.Errorf("%q: %v", name, err)
 		}
 	}
-	eventually(t, "all are counted", func() bool { return l.counters().TLS.Failed.UnknownName == 4 })
+	testenv.Until(t, "all are counted", func() bool { return l.counters().TLS.Failed.UnknownName == 4 })
 	if n := l.counters().TLS; n.Handshakes != 2 || n.Failed.Total() != 4 {
 		t.Errorf("counted %+v", n)
 	}
@@ -792,7 +794,7 @@ func TestBackendsAreSpokenToOverTLSOnKeptConnections(t *testing.T) {
 				t.Errorf("%s, %s: one side received something else (%s)", tls.VersionName(version), framing, resp.Status)
 			}
 		}
-		time.Sleep(50 * time.Millisecond) // a kept connection receives tickets meanwhile, which must not end it
+		lbcore.Settle(l.Proxy) // the tickets came before the responses, and must not end it
 		c.send(get)
 		c.response(t, "GET")
 		if n := l.poolState().Backends[0].Counters; n.Connects != 1 || n.Reused != 3 || n.Errors != (lbcore.BackendErrors{}) {
@@ -818,7 +820,7 @@ func TestABackendThatCannotProveWhoItIsIsDownAndGetsNothing(t *testing.T) {
 	} {
 		l := newTestbed(t, nil, backendTLS(&lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app.example", MinVersion: tls.VersionTLS13}))
 		must(t, l.Pool("web").Set(one(tlsBackend(t, "s1", c.cfg, serve))))
-		eventually(t, name+" is checked", func() bool { return !l.poolState().Backends[0].CheckedAt.IsZero() })
+		testenv.Until(t, name+" is checked", func() bool { return !l.poolState().Backends[0].CheckedAt.IsZero() })
 		if b := l.poolState().Backends[0]; b.State != lbcore.StateDown || !strings.Contains(b.Reason, c.wantText) {
 			t.Errorf("%s: %s because %q, want %q", name, b.State, b.Reason, c.wantText)
 		}
@@ -854,11 +856,13 @@ func TestABackendThatStallsInItsHandshakeIsGivenUp(t *testing.T) {
 	l := newTestbed(t, []lbcore.BackendConfig{stalls, good}, oneLoop, backendTLS(&lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app"}),
 		func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 			p.Check.Checker = alwaysHealthy{}
-			p.Timeouts.Connect = 200 * time.Millisecond
+			p.Timeouts.Connect = connectTimeout
 		})
-	for range 2 {
+	for i := range 2 {
 		c := l.dial()
-		c.send(get)
+		if c.send(get); i == 0 {
+			l.after(connectTimeout, "it is tried again", func() bool { return l.counters().Retries > 0 })
+		}
 		if resp, body := c.response(t, "GET"); resp.StatusCode != 200 || body != "good" {
 			t.Errorf("%s %q", resp.Status, body)
 		}
@@ -867,9 +871,9 @@ func TestABackendThatStallsInItsHandshakeIsGivenUp(t *testing.T) {
 	if n := l.counters(); n.Retries != 1 {
 		t.Errorf("counted %+v", n)
 	}
-	eventually(t, "the stalled one is closed", func() bool { return l.poolState().Backends[0].Counters.Conns == 0 })
+	testenv.Until(t, "the stalled one is closed", func() bool { return l.poolState().Backends[0].Counters.Conns == 0 })
 	l.stop()
-	eventually(t, "no descriptor is left", func() bool { return descriptors(t) <= before+1 })
+	testenv.Until(t, "no descriptor is left", func() bool { return descriptors(t) <= before+1 })
 }
 
 func TestAKeptConnectionFromBeforeAReloadIsNotUsedWithoutTLS(t *testing.T) {

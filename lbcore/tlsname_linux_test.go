@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
@@ -58,7 +59,7 @@ func TestABackendGivenByNameIsVerifiedByItsNameOrItsAddress(t *testing.T) {
 			backend.Host, tc.pool.RootCAs = "app.example", a.pool()
 			l := newTestbed(t, nil, backendTLS(&tc.pool))
 			must(t, l.Pool("web").Set(one(backend)))
-			eventually(t, "it is checked", func() bool { return !l.poolState().Backends[0].CheckedAt.IsZero() })
+			testenv.Until(t, "it is checked", func() bool { return !l.poolState().Backends[0].CheckedAt.IsZero() })
 			if b := l.poolState().Backends[0]; (b.State == lbcore.StateDown) != (tc.down != "") || !strings.Contains(b.Reason, tc.down) {
 				t.Fatalf("%s because %q, want %q", b.State, b.Reason, tc.down)
 			}

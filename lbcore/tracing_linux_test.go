@@ -1,17 +1,16 @@
 package lbcore_test
 
 import (
-	"bufio"
 	"encoding/hex"
 	"fmt"
 	"io"
 	"net/http"
 	"net/netip"
-	"os"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
@@ -27,7 +26,7 @@ func nextSpan(t *testing.T, s *lbcore.Spans) lbcore.Span {
 	select {
 	case span := <-s.Queue():
 		return span
-	case <-time.After(10 * time.Second):
+	case <-time.After(testenv.Patience):
 		t.Fatal("no span has come")
 		return lbcore.Span{}
 	}
@@ -55,6 +54,7 @@ func TestARequestIsASpanOfItsTrace(t *testing.T) {
 				if parent != "" {
 					lines = append(lines, "Traceparent: "+parent)
 				}
+				began := time.Now()
 				resp := fetch(t, client, "GET", l.url("/path?secret=1"), lines...)
 				body, err := io.ReadAll(resp.Body)
 				must(t, err)
@@ -70,7 +70,7 @@ func TestARequestIsASpanOfItsTrace(t *testing.T) {
 				if s.Method != "GET" || s.Path != "/path" || s.Host != l.addr || s.Status != 200 || s.Backend != "b" || s.Pool != "web" || s.Frontend != "http" || s.Tried != nil {
 					t.Errorf("%+v", s)
 				}
-				if s.Asked < 0 || s.Connected < s.Asked || s.Answered < s.Connected || s.Total < s.Answered || time.Since(s.Start) > time.Minute {
+				if s.Asked < 0 || s.Connected < s.Asked || s.Answered < s.Connected || s.Total < s.Answered || s.Start.Before(began) || s.Start.After(time.Now()) {
 					t.Errorf("times %+v", s)
 				}
 			}
@@ -122,19 +122,16 @@ func TestTracesAreSampled(t *testing.T) {
 		f.Trusted = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	})
 	get(trusted, 5)
-	eventually(t, "two spans too many are lost", func() bool { return spans.Lost() == 2 && len(spans.Queue()) == 3 })
+	testenv.Until(t, "two spans too many are lost", func() bool { return spans.Lost() == 2 && len(spans.Queue()) == 3 })
 }
 
 func TestTheAccessLogNamesTheTrace(t *testing.T) {
-	r, w, err := os.Pipe()
-	must(t, err)
 	l := newTestbed(t, one(httpBackend(t, "b", traceparentSeen)), record(lbcore.NewSpans(1), 1000), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.AccessLog.Format = lbcore.LogJSON
 	})
-	l.SetAccessLog(w)
+	lines := logged(t, l)
 	fetch(t, h1Client(t), "GET", l.url("/"), "Traceparent: "+senderTrace)
-	line, err := bufio.NewReader(r).ReadString('\n')
-	if must(t, err); !strings.Contains(line, `"trace":"`+senderTrace[3:35]+`"`) {
+	if line := lines(1)[0]; !strings.Contains(line, `"trace":"`+senderTrace[3:35]+`"`) {
 		t.Errorf("the line is %s", line)
 	}
 }

@@ -13,10 +13,12 @@ import (
 	"net/netip"
 	"os"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
@@ -72,7 +74,7 @@ func expectBytes(t *testing.T, c *rawConn, want string) {
 
 func (l *testbed) allGone() {
 	l.t.Helper()
-	eventually(l.t, "nothing is left", func() bool {
+	testenv.Until(l.t, "nothing is left", func() bool {
 		b := l.poolState().Backends[0].Counters
 		return l.Connections() == lbcore.ConnCounts{} && l.counters().Tunnels == 0 && b.Current == 0 && b.Conns == 0
 	})
@@ -80,7 +82,7 @@ func (l *testbed) allGone() {
 
 func TestUpgradeMakesATunnel(t *testing.T) {
 	l, c, b := tunnelled(t)
-	eventually(t, "counted", func() bool {
+	testenv.Until(t, "counted", func() bool {
 		return l.Connections() == lbcore.ConnCounts{Total: 1, Tunnels: 1} && l.counters().Tunnels == 1
 	})
 	for range 3 {
@@ -119,7 +121,7 @@ func TestBackendMayEndItsHalfOfATunnelFirst(t *testing.T) {
 
 // Bytes directly after the request, or after the 101, belong to the tunnel.
 func TestBytesThatCameEarlyAreForwarded(t *testing.T) {
-	release := make(chan bool)
+	came, release := make(chan bool), make(chan bool)
 	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) {
 		r, err := c.request()
 		if err != nil {
@@ -128,17 +130,18 @@ func TestBytesThatCameEarlyAreForwarded(t *testing.T) {
 		if r.Header.Get("Upgrade") != "websocket" || r.Header.Get("Connection") != "upgrade" || r.Header.Get("Sec-WebSocket-Key") != "k" {
 			t.Errorf("the backend was asked %v", r.Header)
 		}
-		_ = c.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
-		if b, err := c.r.ReadByte(); err == nil {
-			t.Errorf("%q came before the 101", b)
-		}
-		_ = c.SetReadDeadline(time.Time{})
+		came <- true
 		<-release
+		if c.readable() {
+			t.Error("bytes came before the 101")
+		}
 		c.send("HTTP/1.1 103 Early Hints\r\n\r\n" + switched + "from the backend")
 		_, _ = io.CopyN(c, c.r, int64(len("from the client, later")))
 	})), longChecks)
 	c := l.dial()
 	c.send(upgrade + "from the client")
+	<-came
+	lbcore.Settle(l.Proxy)
 	close(release)
 	if resp, _ := c.response(t, "GET"); resp.StatusCode != 103 {
 		t.Errorf("status %d", resp.StatusCode)
@@ -199,12 +202,12 @@ func TestAResetOnOneSideOfATunnelResetsTheOther(t *testing.T) {
 					dies, other = b, c
 				}
 				tc.halves(dies, other)
-				quiet(l)
+				lbcore.Settle(l.Proxy)
 				dies.reset()
 				_, err := io.ReadAll(other.r)
 				if tc.name == "after its end of stream" {
-					eventually(t, "seen without the other's help", func() bool { return l.counters().Tunnels == 0 })
-					eventually(t, "the other's sending fails", func() bool { _, err = other.Write([]byte("x")); return err != nil })
+					testenv.Until(t, "seen without the other's help", func() bool { return l.counters().Tunnels == 0 })
+					testenv.Until(t, "the other's sending fails", func() bool { _, err = other.Write([]byte("x")); return err != nil })
 				}
 				if !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
 					t.Errorf("the other side sees %v, want a reset", err)
@@ -305,24 +308,15 @@ func TestUpgradeBehindABody(t *testing.T) {
 }
 
 func TestTunnelsOutliveEveryTimeoutButTheirOwn(t *testing.T) {
-	t.Parallel()
-	const others = time.Second
-	l, c, b := tunnelled(t, func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-		f.Timeouts = lbcore.FrontendTimeouts{Header: others, Idle: others, Client: others, HalfClose: others, Tunnel: 5 * others}
-		p.Timeouts.Server, p.Timeouts.Idle = others, others
-	})
+	l, c, b := tunnelled(t, distinctTimeouts)
 	l.Drain()
-	time.Sleep(others * 3 / 2)
-	began := time.Now()
+	l.advance(tunnelTimeout / 2)
 	c.send("ping")
 	expectBytes(t, b, "ping")
 	must(t, c.CloseWrite())
-	must(t, b.SetReadDeadline(time.Now().Add(20*time.Second)))
 	b.ended(t)
+	l.after(tunnelTimeout, "it is closed", c.readable)
 	c.ended(t)
-	if took := time.Since(began); took < 4*others { // the loop's clock may be behind
-		t.Errorf("closed after %v without a byte, want %v", took, 5*others)
-	}
 	l.allGone()
 }
 
@@ -335,24 +329,24 @@ func TestTunnelHoldsLittleOfWhatIsNotTaken(t *testing.T) {
 				writer, reader = reader, writer
 			}
 			must(t, writer.SetWriteBuffer(64<<10))
-			var sent int
-			block := bytes.Repeat([]byte("x"), 64<<10)
-			for {
-				must(t, writer.SetWriteDeadline(time.Now().Add(300*time.Millisecond)))
-				n, err := writer.Write(block)
-				if sent += n; err != nil {
-					if nerr := net.Error(nil); !errors.As(err, &nerr) || !nerr.Timeout() {
-						t.Fatal(err)
+			var sent atomic.Int64
+			var enough atomic.Bool
+			go func() {
+				defer writer.CloseWrite()
+				for block := make([]byte, 64<<10); !enough.Load() && sent.Load() <= 100<<20; {
+					n, err := writer.Write(block)
+					if sent.Add(int64(n)); err != nil {
+						t.Error(err)
+						return
 					}
-					break
 				}
-				if sent > 100<<20 {
-					t.Fatal("a tunnel takes all that its reader does not")
-				}
+			}()
+			l.waitStalled()
+			if enough.Store(true); sent.Load() > 100<<20 {
+				t.Fatal("a tunnel takes all that its reader does not")
 			}
-			_ = writer.CloseWrite()
-			if n, err := io.Copy(io.Discard, reader.r); n != int64(sent) || err != nil {
-				t.Errorf("%d of %d bytes arrived, %v", n, sent, err)
+			if n, err := io.Copy(io.Discard, reader.r); n != sent.Load() || err != nil {
+				t.Errorf("%d of %d bytes arrived, %v", n, sent.Load(), err)
 			}
 			_ = reader.CloseWrite()
 			l.allGone()
@@ -401,7 +395,7 @@ func TestLargeBodiesAreSplicedAndSmallOnesAreNot(t *testing.T) {
 					t.Error("one side received something else")
 				}
 			}
-			eventually(t, "done", func() bool { return l.Connections().InFlight == 0 })
+			testenv.Until(t, "done", func() bool { return l.Connections().InFlight == 0 })
 			if all, free := lbcore.Pipes(l.Proxy); all != tc.pipes && tc.pipes >= 0 || free != all {
 				t.Errorf("%d pipes, %d of them free: want %d", all, free, tc.pipes)
 			}
@@ -424,8 +418,8 @@ func TestStalledConnectionsHoldABoundedNumberOfPipes(t *testing.T) {
 		c.send(fmt.Sprintf("GET /?size=%d&framing=length HTTP/1.1\r\nHost: x\r\n\r\n", size))
 		all = append(all, c)
 	}
-	eventually(t, "all have begun", func() bool { return l.counters().Responses[2] == uint64(len(all)) })
-	eventually(t, "pipes are used up", func() bool {
+	testenv.Until(t, "all have begun", func() bool { return l.counters().Responses[2] == uint64(len(all)) })
+	testenv.Until(t, "pipes are used up", func() bool {
 		n, free := lbcore.Pipes(l.Proxy)
 		return n == lbcore.MaxPipes && free == 0
 	})
@@ -433,18 +427,19 @@ func TestStalledConnectionsHoldABoundedNumberOfPipes(t *testing.T) {
 		c.reset()
 	}
 	for _, c := range all[:8] {
-		if _, body := c.response(t, "GET"); sum(strings.NewReader(body)) != sum(pattern(size, 2)) {
+		resp, err := http.ReadResponse(c.r, nil)
+		if must(t, err); sum(resp.Body) != sum(pattern(size, 2)) {
 			t.Error("a client received something else")
 		}
 		c.Close()
 	}
-	eventually(t, "nothing is left", func() bool { return l.Connections() == lbcore.ConnCounts{} })
+	testenv.Until(t, "nothing is left", func() bool { return l.Connections() == lbcore.ConnCounts{} })
 	n, free := lbcore.Pipes(l.Proxy)
 	if n != free {
 		t.Errorf("%d of %d pipes are free", free, n)
 	}
 	const idle = 2 * 8 // both ends of the backend's connections, which are kept for a while
-	eventually(t, "descriptors are back", func() bool { return descriptors(t) <= before+2*n+idle+4 })
+	testenv.Until(t, "descriptors are back", func() bool { return descriptors(t) <= before+2*n+idle+4 })
 }
 
 func TestSplicedBodiesThatAreCutOff(t *testing.T) {
@@ -467,7 +462,7 @@ func TestSplicedBodiesThatAreCutOff(t *testing.T) {
 	if n := len(got); n < 1<<20 || n > len(head)+200+1<<20 {
 		t.Errorf("%d bytes of an answer that was cut after 1 MiB", n)
 	}
-	eventually(t, "cut", func() bool { return l.counters().Errors.Cut == 1 })
+	testenv.Until(t, "cut", func() bool { return l.counters().Errors.Cut == 1 })
 
 	up := l.dial()
 	go up.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 8000000\r\n\r\n" + strings.Repeat("x", 8_000_000))
@@ -476,11 +471,11 @@ func TestSplicedBodiesThatAreCutOff(t *testing.T) {
 	}
 	gone := l.dial()
 	gone.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 8000000\r\n\r\n" + strings.Repeat("x", 100_000))
-	eventually(t, "aborted", func() bool {
+	testenv.Until(t, "aborted", func() bool {
 		gone.Close()
 		return l.counters().Errors.Aborted == 1
 	})
-	eventually(t, "pipes are free", func() bool { n, free := lbcore.Pipes(l.Proxy); return n == free })
+	testenv.Until(t, "pipes are free", func() bool { n, free := lbcore.Pipes(l.Proxy); return n == free })
 }
 
 func tcpMode(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
@@ -526,7 +521,7 @@ func TestAServerMayHaveTheFirstWord(t *testing.T) {
 	}
 	must(t, c.CloseWrite())
 	c.ended(t)
-	eventually(t, "the connection's end", func() bool { return l.counters().Current == 0 && l.poolState().Backends[0].Counters.Current == 0 })
+	testenv.Until(t, "the connection's end", func() bool { return l.counters().Current == 0 && l.poolState().Backends[0].Counters.Current == 0 })
 }
 
 // Each side may end its own direction, and still receive on the other. All data arrives whole, in both
@@ -560,7 +555,7 @@ func TestEachDirectionOfATCPConnectionEndsByItself(t *testing.T) {
 	if up := <-done; up != fmt.Sprintf("%d %x <nil>", size, h.Sum(nil)) {
 		t.Errorf("the server received something else: %s", up)
 	}
-	eventually(t, "all is closed", func() bool { return l.counters().Current == 0 })
+	testenv.Until(t, "all is closed", func() bool { return l.counters().Current == 0 })
 	if all, free := lbcore.Pipes(l.Proxy); all == 0 || all != free {
 		t.Errorf("%d pipes, %d of them free: want some, and all of them", all, free)
 	}
@@ -601,13 +596,13 @@ func TestATCPConnectionWithoutABackendIsResetAndOneThatFailsIsMoved(t *testing.T
 	c, err := net.Dial("tcp", l.addr) // it may be reset before this returns
 	if err == nil {
 		defer c.Close()
-		must(t, c.SetDeadline(time.Now().Add(time.Minute)))
+		must(t, c.SetDeadline(time.Now().Add(testenv.Patience)))
 		_, err = c.Read(make([]byte, 1))
 	}
 	if !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("without a backend: %v", err)
 	}
-	eventually(t, "it is counted", func() bool { n := l.counters(); return n.Errors.NoBackend == 1 && n.Current == 0 })
+	testenv.Until(t, "it is counted", func() bool { n := l.counters(); return n.Errors.NoBackend == 1 && n.Current == 0 })
 	dead, stop := stoppable(t, "dead")
 	good := tcpBackend(t, "good", func(c *net.TCPConn) { _, _ = io.WriteString(c, "good") })
 	l = newTestbed(t, []lbcore.BackendConfig{dead, good}, tcpMode, longChecks)
@@ -623,35 +618,17 @@ func TestATCPConnectionWithoutABackendIsResetAndOneThatFailsIsMoved(t *testing.T
 }
 
 func TestATCPConnectionInWhichNothingMovesIsClosed(t *testing.T) {
-	t.Parallel()
-	const timeout = 2 * time.Second
-	l := newTestbed(t, one(tcpBackend(t, "s1", func(c *net.TCPConn) { _, _ = io.Copy(c, c) })), tcpMode, longChecks,
-		func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { fe.Timeouts.Tunnel = timeout })
-	busy := func(c *rawConn) bool { // for longer than the timeout
-		previous := time.Now()
-		for range 6 {
-			sent := time.Now()
-			c.send("x")
-			if _, err := c.r.ReadByte(); err != nil {
-				if still := time.Since(previous); still < timeout*3/4 {
-					t.Fatalf("closed %v after its last byte: %v", still, err)
-				}
-				return false // the machine stood still, and so did the connection
-			}
-			previous = sent
-			time.Sleep(timeout / 4)
-		}
-		return true
+	l := newTestbed(t, one(tcpBackend(t, "s1", func(c *net.TCPConn) { _, _ = io.Copy(c, c) })), tcpMode, longChecks, distinctTimeouts)
+	c := l.dial()
+	for range 6 { // for longer than the timeout
+		l.advance(tunnelTimeout / 4)
+		c.send("x")
+		expectBytes(t, c, "x")
 	}
-	for range 5 {
-		if c := l.dial(); busy(c) {
-			if rest := c.ended(t); rest != "" {
-				t.Errorf("%q", rest)
-			}
-			return
-		}
+	l.after(tunnelTimeout, "it is closed", c.readable)
+	if rest := c.ended(t); rest != "" {
+		t.Errorf("%q", rest)
 	}
-	t.Fatal("the machine is too busy to tell")
 }
 
 func TestConnectionsAreRoutedByServerNameAndNotTerminated(t *testing.T) {
@@ -669,16 +646,17 @@ func TestConnectionsAreRoutedByServerNameAndNotTerminated(t *testing.T) {
 		fe.SNI = []lbcore.SNIRoute{
 			{Names: []string{"a.example", "*.a.example"}, Pool: "a"}, {Names: []string{"B.example"}, Pool: "b"}, {Names: []string{"nowhere.example"}, Pool: "none"},
 		}
-		fe.Timeouts.Header = 2 * time.Second
+		fe.Timeouts.Header = headerTimeout
 	})
+	l.acceptSilentClients()
 	must(t, l.SetPools([]lbcore.PoolConfig{l.pool, {Name: "a", Check: l.pool.Check}, {Name: "b", Check: l.pool.Check}}))
 	must(t, l.Pool("a").Set(one(server("a.example"))))
 	must(t, l.Pool("b").Set(one(server("b.example"))))
-	eventually(t, "all are up", func() bool {
+	testenv.Until(t, "all are up", func() bool {
 		s := l.Snapshot().Pools
 		return s[0].Up+s[1].Up+s[2].Up == 3
 	})
-	// Three clients send no header, and are cut off while the others talk.
+	// Three clients send no header, and are cut off after the others have talked.
 	mute := map[string]*rawConn{}
 	for name, send := range map[string]string{"HTTP": get, "half": "\x16\x03\x01\x02\x00\x01\x00", "nothing": ""} {
 		mute[name] = l.dial()
@@ -699,6 +677,7 @@ func TestConnectionsAreRoutedByServerNameAndNotTerminated(t *testing.T) {
 	if got, err := io.ReadAll(slow); err != nil || string(got) != "a.example" {
 		t.Errorf("in pieces: %q, %v", got, err)
 	}
+	l.after(headerTimeout, "they are cut off", func() bool { return l.counters().Errors.HeaderTime > 0 })
 	for name, c := range mute {
 		if b, err := io.ReadAll(c.r); len(b) > 0 || err != nil && !errors.Is(err, syscall.ECONNRESET) {
 			t.Errorf("%s: %q, %v", name, b, err)
@@ -727,7 +706,7 @@ func (s *slowly) Write(p []byte) (n int, err error) {
 
 func acceptProxy(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 	fe.AcceptProxy = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
-	fe.Timeouts.Header = 2 * time.Second
+	fe.Timeouts.Header = headerTimeout
 }
 
 func TestAProxyIsBelievedWhoTheClientIs(t *testing.T) {
@@ -763,7 +742,9 @@ func TestAProxyIsBelievedWhoTheClientIs(t *testing.T) {
 	}
 	for name, send := range map[string]string{"no header": get, "a bad one": "PROXY TCP4 1.2.3.4\r\n" + get, "half of one": "PROXY TC"} {
 		conn := l.dial()
-		conn.send(send)
+		if conn.send(send); name == "half of one" {
+			l.after(headerTimeout, "it is cut off", conn.readable)
+		}
 		if b, err := io.ReadAll(conn.r); len(b) > 0 || err != nil && !errors.Is(err, syscall.ECONNRESET) {
 			t.Errorf("%s: %q, %v", name, b, err)
 		}
@@ -854,9 +835,7 @@ func TestATunnelPassesThroughTLSOnBothSides(t *testing.T) {
 		_ = s.CloseWrite()
 	})
 	l := newTestbed(t, one(backend), withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}), backendTLS(&lbcore.BackendTLS{RootCAs: a.pool(), ServerName: "app"}),
-		longChecks, func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
-			fe.Timeouts.Tunnel = 5 * time.Second
-		})
+		longChecks, distinctTimeouts)
 	open := func() *rawTLS {
 		c := l.mustTLS(trusting(a, "x"))
 		c.send("GET / HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
@@ -879,16 +858,12 @@ func TestATunnelPassesThroughTLSOnBothSides(t *testing.T) {
 	if got := sum(c.r); got != sum(pattern(size, 1)) {
 		t.Error("something else came back")
 	}
-	eventually(t, "the tunnel's end", func() bool { return l.counters().Tunnels == 0 && l.counters().Current == 0 })
+	testenv.Until(t, "the tunnel's end", func() bool { return l.counters().Tunnels == 0 && l.counters().Current == 0 })
 	c = open()
-	var last time.Time
-	eventually(t, "the tunnel is counted", func() bool {
-		last = time.Now()
-		c.send("x")
-		return l.counters().Tunnels == 1
-	})
-	if _, err := io.Copy(io.Discard, c.r); errors.Is(err, os.ErrDeadlineExceeded) || time.Since(last) < 4*time.Second {
-		t.Errorf("an idle tunnel: %v after %v", err, time.Since(last))
+	testenv.Until(t, "the tunnel is counted", func() bool { return l.counters().Tunnels == 1 })
+	l.after(tunnelTimeout, "an idle tunnel is closed", func() bool { return l.counters().Tunnels == 0 })
+	if _, err := io.Copy(io.Discard, c.r); errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("an idle tunnel: %v", err)
 	}
 }
 
@@ -939,15 +914,10 @@ func TestATCPFrontendTakesClientsThatOfferTheirOwnProtocol(t *testing.T) {
 
 // A connection of ModeTCP without traffic lasts for Timeouts.Tunnel, whatever the other timeouts are.
 func TestAnIdleTCPConnectionOutlivesTheOtherTimeouts(t *testing.T) {
-	t.Parallel()
-	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) { _, _ = io.Copy(c, c.r) })), tcpMode, oneLoop,
-		func(_ *lbcore.Config, f *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
-			f.Timeouts = lbcore.FrontendTimeouts{Header: 50 * time.Millisecond, Idle: 50 * time.Millisecond, Client: 50 * time.Millisecond, HalfClose: 50 * time.Millisecond, Tunnel: time.Minute}
-			p.Timeouts = lbcore.PoolTimeouts{Connect: 50 * time.Millisecond, Server: 50 * time.Millisecond, Idle: 50 * time.Millisecond}
-		})
+	l := newTestbed(t, one(rawBackend(t, "s1", func(_ int, c *rawConn) { _, _ = io.Copy(c, c.r) })), tcpMode, oneLoop, distinctTimeouts)
 	c := l.dial()
 	for range 3 {
-		time.Sleep(200 * time.Millisecond) // longer than all the others
+		l.advance(tunnelTimeout / 2) // longer than all the others
 		c.send("x")
 		if b, err := c.r.ReadByte(); b != 'x' || err != nil {
 			t.Fatalf("%q, %v", b, err)

@@ -234,7 +234,7 @@ func TestChromiumSeesThatAnHTTP3UploadWasRefused(t *testing.T) {
 		if got != "413,413" {
 			t.Errorf("the page saw %s", got)
 		}
-	case <-time.After(time.Minute):
+	case <-time.After(testenv.Patience):
 		t.Errorf("the page still waits, after %d requests", l.counters().HTTP3.Streams)
 	}
 }

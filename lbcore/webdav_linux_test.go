@@ -74,7 +74,7 @@ func startApache(t *testing.T) string {
 		_ = server.Process.Signal(syscall.SIGTERM)
 		_ = server.Wait()
 	})
-	eventually(t, "Apache listens", func() bool {
+	testenv.Until(t, "Apache listens", func() bool {
 		c, err := net.Dial("tcp", addr)
 		if err == nil {
 			c.Close()

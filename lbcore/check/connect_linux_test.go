@@ -44,12 +44,11 @@ func TestATouchEndsWithItsContext(t *testing.T) {
 		t.Fatal(err)
 	}
 	addr := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), uint16(own.(*unix.SockaddrInet4).Port))
-	for range 2 { // one more than the queue holds
-		c, err := net.DialTimeout("tcp", addr.String(), 100*time.Millisecond)
-		if err == nil {
-			defer c.Close()
-		}
+	c, err := net.Dial("tcp", addr.String()) // the queue holds one
+	if err != nil {
+		t.Fatal(err)
 	}
+	defer c.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	if err := connectOnly(ctx, addr); err == nil || ctx.Err() == nil {

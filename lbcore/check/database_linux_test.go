@@ -11,7 +11,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
@@ -75,18 +74,13 @@ func (d *database) log() string {
 	return string(b)
 }
 
-// await asks until the reason has these words; "" stands for a good response.
-func (d *database) await(q Question, addr netip.AddrPort, want string) {
+// expectReason asks until the reason has these words; "" stands for a good response.
+func (d *database) expectReason(q Question, addr netip.AddrPort, want string) {
 	d.t.Helper()
-	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+	testenv.Until(d.t, fmt.Sprintf("the reason has %q", want), func() (bool, string) {
 		err := probe(d.t, q, addr, nil)
-		if err == nil && want == "" || err != nil && want != "" && strings.Contains(err.Error(), want) {
-			return
-		}
-		if time.Now().After(end) {
-			d.t.Fatalf("%v, want %q\n%s", err, want, d.log())
-		}
-	}
+		return err == nil && want == "" || err != nil && want != "" && strings.Contains(err.Error(), want), fmt.Sprintf("%v\n%s", err, d.log())
+	})
 }
 
 // relayFrom returns an address whose connections reach the server from another source.
@@ -130,7 +124,7 @@ func TestMariaDB(t *testing.T) {
 	sql := func(s string) string {
 		return d.run("mariadb", "--no-defaults", "-uroot", "-NB", "--socket="+d.dir+"/socket", "-e", s)
 	}
-	d.await(Question{Kind: MySQL, User: "root"}, d.addr, "")
+	d.expectReason(Question{Kind: MySQL, User: "root"}, d.addr, "")
 	sql(`CREATE USER lb; CREATE USER locked ACCOUNT LOCK; CREATE USER app IDENTIFIED BY 'x';
 		CREATE USER signs IDENTIFIED VIA ed25519 USING PASSWORD('x'); CREATE USER local IDENTIFIED VIA unix_socket`)
 	addr := d.relayFrom("127.0.0.2")
@@ -152,16 +146,16 @@ func TestMariaDB(t *testing.T) {
 	for range 120 {
 		wantReason(t, "only connects", probe(t, Question{}, addr, nil), "")
 	}
-	d.await(Question{Kind: MySQL}, addr, "MySQL error 1129")
+	d.expectReason(Question{Kind: MySQL}, addr, "MySQL error 1129")
 	wantReason(t, "blocked", probe(t, Question{Kind: MySQL, User: "lb"}, addr, nil), "MySQL error 1129")
 	sql("FLUSH HOSTS")
-	d.await(Question{Kind: MySQL, User: "lb"}, addr, "")
+	d.expectReason(Question{Kind: MySQL, User: "lb"}, addr, "")
 
 	sql("SET GLOBAL max_connections = 10")
 	for range 11 {
 		testenv.DialFrom(t, "127.0.0.1", d.addr.String())
 	}
-	d.await(Question{Kind: MySQL}, addr, "MySQL error 1040")
+	d.expectReason(Question{Kind: MySQL}, addr, "MySQL error 1040")
 }
 
 func TestPostgreSQL(t *testing.T) {
@@ -173,7 +167,7 @@ func TestPostgreSQL(t *testing.T) {
 	d.write("data/pg_hba.conf", "host all app 127.0.0.1/32 scram-sha-256\nhost all banned 127.0.0.1/32 reject\nhost all all 127.0.0.1/32 trust\n")
 	server := d.start(syscall.SIGQUIT, notRoot(bin+"/postgres", "-D", d.dir+"/data", "-h", "127.0.0.1", "-p", fmt.Sprint(d.addr.Port()), "-k", "")...)
 	as := func(user string) Question { return Question{Kind: Postgres, User: user} }
-	d.await(as("postgres"), d.addr, "")
+	d.expectReason(as("postgres"), d.addr, "")
 
 	before := d.log()
 	for range 20 {
@@ -196,5 +190,5 @@ func TestPostgreSQL(t *testing.T) {
 		}
 	}
 	_ = server.Signal(syscall.SIGTERM)
-	d.await(as("postgres"), d.addr, "PostgreSQL error 57P03")
+	d.expectReason(as("postgres"), d.addr, "PostgreSQL error 57P03")
 }

@@ -119,7 +119,7 @@ func FuzzHealthAnswer(f *testing.F) {
 		}
 		var m grpc_health_v1.HealthCheckResponse
 		if err := proto.Unmarshal(b[framePart:], &m); err != nil {
-			t.Skip("it is malformed in what is passed over")
+			return // it is malformed in what is passed over
 		}
 		if (state == serving) != (m.Status == grpc_health_v1.HealthCheckResponse_SERVING) && state < 1<<31 {
 			t.Errorf("% x: %d, want %d", b, state, m.Status)

@@ -15,16 +15,18 @@ import (
 	"time"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
-// probe asks a question, with a time limit that is long enough on a busy machine.
+// probe asks a question.
 func probe(t *testing.T, q Question, addr netip.AddrPort, cfg *tls.Config) error {
 	t.Helper()
 	a, err := New(q)
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), testenv.Patience)
 	defer cancel()
 	return a.Ask(ctx, addr, cfg)
 }
@@ -171,13 +173,19 @@ func TestWhatIsNotWellIsSaidInWords(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		limit := 20 * time.Second
+		limit := testenv.Patience
 		if strings.Contains(tc.want, "too late") || tc.name == "TCP, and the wrong one" {
-			limit = 100 * time.Millisecond
+			limit = 10 * time.Millisecond
 		}
-		ctx, cancel := context.WithTimeoutCause(t.Context(), limit, errors.New("too late"))
-		err = a.Ask(ctx, tc.addr, nil)
-		cancel()
+		// A check that runs into its limit may not have got as far as it should. Then it gets more time.
+		for {
+			ctx, cancel := context.WithTimeoutCause(t.Context(), limit, errors.New("too late"))
+			err = a.Ask(ctx, tc.addr, nil)
+			cancel()
+			if limit *= 2; limit > testenv.Patience || err == nil || strings.Contains(err.Error(), tc.want) {
+				break
+			}
+		}
 		wantReason(t, tc.name, err, tc.want)
 		if own := (*Unwell)(nil); errors.As(err, &own) != tc.unhealthy {
 			t.Errorf("%s: said by itself: %v", tc.name, !tc.unhealthy)

@@ -1,12 +1,14 @@
 package password
 
 import (
+	"fmt"
 	"runtime"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/go-crypt/x/yescrypt"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // Made by crypt(3) of Debian 12 and by openssl passwd.
@@ -62,13 +64,15 @@ func TestWhatIsNoHashHasAProblem(t *testing.T) {
 
 // A configuration may have 10,000 users, and several processes validate it at each reload.
 func TestValidationComputesNoHash(t *testing.T) {
-	for _, h := range hashes {
+	// To compute the costly ones 10,000 times would take an hour.
+	costly := []string{strings.Replace(hashes[0], "$05$", fmt.Sprintf("$%d$", maxBcrypt), 1), strings.Replace(hashes[2], "=10000", fmt.Sprint("=", maxSHA), 1)}
+	for _, h := range append(costly, hashes...) {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		began := time.Now()
 		for i := range 10_000 {
-			if Problem(h) != "" || time.Since(began) > 5*time.Second {
-				t.Fatalf("%s: refused, or only %d validated in 5 s", h, i)
+			if Problem(h) != "" || time.Since(began) > testenv.Patience {
+				t.Fatalf("%s: refused, or only %d validated", h, i)
 			}
 		}
 		runtime.ReadMemStats(&after)
