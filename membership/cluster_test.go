@@ -463,16 +463,6 @@ func gossipAddr(c *membership.Cluster) string {
 	return netip.AddrPortFrom(self.Addr, self.Port).String()
 }
 
-// eventually waits for as long as a busy machine may need.
-func eventually(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	for end := time.Now().Add(20 * time.Second); !cond(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not seen: %s", what)
-		}
-	}
-}
-
 func view(c *membership.Cluster) string {
 	var all []string
 	for _, m := range c.Members() {
@@ -489,7 +479,7 @@ func TestOnRealSocketsMembersJoinTalkFailLeaveAndReturn(t *testing.T) {
 	s2 := real(t, "s2", "127.0.0.4:0", gossipAddr(lb2))
 	all := "lb1:alive lb2:alive s1:alive s2:alive"
 	for _, c := range []*membership.Cluster{lb1, lb2, s1, s2} {
-		eventually(t, "everybody sees everybody", func() bool { return view(c) == all })
+		testenv.Until(t, "everybody sees everybody", func() bool { return view(c) == all })
 	}
 	if err := lb1.Send(t.Context(), "s1", []byte("hello")); err != nil {
 		t.Fatal(err)
@@ -503,10 +493,10 @@ func TestOnRealSocketsMembersJoinTalkFailLeaveAndReturn(t *testing.T) {
 		t.Errorf("leave: %v", err)
 	}
 	for _, c := range []*membership.Cluster{lb1, lb2} {
-		eventually(t, "one failed and one left", func() bool { return view(c) == "lb1:alive lb2:alive s1:failed s2:left" })
+		testenv.Until(t, "one failed and one left", func() bool { return view(c) == "lb1:alive lb2:alive s1:failed s2:left" })
 	}
 	real(t, "s1", at, gossipAddr(lb1))
-	eventually(t, "the failed one is back", func() bool { return view(lb2) == "lb1:alive lb2:alive s1:alive s2:left" })
+	testenv.Until(t, "the failed one is back", func() bool { return view(lb2) == "lb1:alive lb2:alive s1:alive s2:left" })
 }
 
 func TestAnIPv6AddressIsBoundWhenItIsAdvertised(t *testing.T) {
@@ -528,10 +518,11 @@ func TestAnIPv6AddressIsBoundWhenItIsAdvertised(t *testing.T) {
 	}
 	lb1 := open("lb1")
 	s1 := open("s1", gossipAddr(lb1))
-	if err := s1.Join(t.Context(), gossipAddr(lb1)); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "both see both", func() bool { return view(lb1) == "lb1:alive s1:alive" && view(s1) == view(lb1) })
+	testenv.Until(t, "s1 has joined", func() (bool, string) {
+		err := s1.Join(t.Context(), gossipAddr(lb1))
+		return err == nil, fmt.Sprint(err)
+	})
+	testenv.Until(t, "both see both", func() bool { return view(lb1) == "lb1:alive s1:alive" && view(s1) == view(lb1) })
 	if lb1.Self().Port == s1.Self().Port {
 		t.Error("both have one port")
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // udp listens on loopback.
@@ -86,7 +87,7 @@ func TestOnASocketTheWaitEndsWithItsContext(t *testing.T) {
 		if !errors.Is(err, net.ErrClosed) && !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("ended with %v", err)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(testenv.Patience):
 		t.Fatal("still waiting")
 	}
 }

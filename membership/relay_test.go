@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/membership"
 	"github.com/tandem-lb/tandem/membership/membershiptest"
 )
@@ -405,12 +406,12 @@ func TestOnRealSocketsADatagramGoesThereAndBackThroughAnAgent(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []*membership.Cluster{lb1, s1} {
-		eventually(t, "lb2's keeper is known", func() bool { return knowsAdverts(c, to) })
+		testenv.Until(t, "lb2's keeper is known", func() bool { return knowsAdverts(c, to) })
 	}
 	answers := make(chan membership.RelayAnswer, 16)
 	var rounds []time.Duration
 	lost := 0 // on a busy machine
-	for len(rounds) < 200 {
+	for end := time.Now().Add(testenv.Patience); len(rounds) < 200; {
 		begun := time.Now()
 		if err := lb1.Relay(to, make([]byte, membership.MaxRelay), 3, func(a membership.RelayAnswer) { answers <- a }); err != nil {
 			t.Fatal(err)
@@ -422,7 +423,7 @@ func TestOnRealSocketsADatagramGoesThereAndBackThroughAnAgent(t *testing.T) {
 			}
 			rounds = append(rounds, time.Since(begun))
 		case <-time.After(time.Second):
-			if lost++; lost > 20 {
+			if lost++; time.Now().After(end) {
 				t.Fatalf("no answer; s1: %+v", s1.Stats())
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -201,11 +202,11 @@ func TestOnRealSocketsASnapshotAloneLeadsBack(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "members")
 	lb1 := real(t, "lb1", "127.0.0.1:0")
 	s1 := realWith(t, "s1", "127.0.0.3:0", keeping(path), gossipAddr(lb1))
-	eventually(t, "both see both", func() bool { return view(lb1) == "lb1:alive s1:alive" && view(s1) == view(lb1) })
+	testenv.Until(t, "both see both", func() bool { return view(lb1) == "lb1:alive s1:alive" && view(s1) == view(lb1) })
 	s1.Close()
-	eventually(t, "the snapshot is written", func() bool { _, err := os.Stat(path); return err == nil })
+	testenv.Until(t, "the snapshot is written", func() bool { _, err := os.Stat(path); return err == nil })
 	s2 := realWith(t, "s2", "127.0.0.4:0", keeping(path)) // another name, so that no member looks for it
-	eventually(t, "it is back", func() bool {
+	testenv.Until(t, "it is back", func() bool {
 		return strings.Contains(view(s2), "lb1:alive") && strings.Contains(view(lb1), "s2:alive")
 	})
 }

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // A socket of both families names IPv4 senders by their IPv4 addresses.
@@ -46,10 +48,10 @@ func opened(t *testing.T, at string) (d datagrams, port uint16) {
 	t.Helper()
 	conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort(at)))
 	if err != nil {
-		t.Skipf("this host has no socket at %s: %v", at, err)
+		testenv.Missing(t, "a socket at %s (%v); sysctl -w net.ipv6.conf.lo.disable_ipv6=0", at, err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	if err := conn.SetDeadline(time.Now().Add(10 * time.Second)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(testenv.Patience)); err != nil {
 		t.Fatal(err)
 	}
 	if d, err = newDatagrams(conn); err != nil {

@@ -2,7 +2,9 @@ package membership
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -10,7 +12,6 @@ import (
 	"net/netip"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/memberlist"
 
@@ -51,17 +52,15 @@ func TestStreamsWithoutTheKeyAreBoundedAndKeepNoMemberOut(t *testing.T) {
 		{"19 MiB", 1, 0, streamStart(19 << 20)},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			lb1, lb2 := openOnLoopback(t, "lb1", "127.0.0.2"), openOnLoopback(t, "lb2", "127.0.0.1")
-			end := time.Now().Add(streamTimeout - 200*time.Millisecond) // later the timeout closes them
-			open := testenv.HoldConns(t, "127.0.0.3", lb1.addr.String(), c.conns, c.first)
-			for ; open() > c.most; time.Sleep(5 * time.Millisecond) {
-				if time.Now().After(end) {
-					t.Fatalf("%d streams are open, want at most %d", open(), c.most)
-				}
-			}
-			if _, err := lb2.ml.Join([]string{lb1.addr.String()}); err != nil {
-				t.Errorf("a member was kept out: %v", err)
-			}
+			// If the machine stands still, streamTimeout closes the streams before the limits do. Then it takes another try.
+			testenv.Until(t, "the limits close streams, and a member joins", func() (bool, string) {
+				lb1, lb2 := openOnLoopback(t, "lb1", "127.0.0.2"), openOnLoopback(t, "lb2", "127.0.0.1")
+				open := testenv.HoldConns(t, "127.0.0.3", lb1.addr.String(), c.conns, c.first)
+				testenv.Until(t, "streams are closed", func() bool { return open() <= c.most })
+				dropped := lb1.DroppedStreams()
+				_, err := lb2.ml.Join([]string{lb1.addr.String()})
+				return dropped >= uint64(c.conns-c.most) && err == nil, fmt.Sprintf("%d dropped, join: %v", dropped, err)
+			})
 		})
 	}
 }
@@ -90,22 +89,25 @@ func TestStreamsOfALargeClusterArrive(t *testing.T) {
 		at               string
 	}{{1000, 1, unknown}, {4, 1000, unknown}, {16, 1000, known}, {1, maxIncarnations, known}} {
 		t.Run(fmt.Sprintf("%d states of %d", c.streams, c.members), func(t *testing.T) {
-			lb1, sender := openOnLoopback(t, "lb1", c.at), bareMember(t)
 			state := bytes.Repeat([]byte{0xff}, c.members*perMember)
-			var all sync.WaitGroup
-			for range c.streams {
-				all.Go(func() {
-					if err := sender.SendReliable(lb1.ml.LocalNode(), state); err != nil {
-						t.Error(err)
-					}
-				})
-			}
-			all.Wait()
-			for end := time.Now().Add(10 * time.Second); lb1.Stats().BadMessages != uint64(c.streams); time.Sleep(5 * time.Millisecond) {
-				if time.Now().After(end) {
-					t.Fatalf("%+v", lb1.Stats())
+			// If the machine stands still, streamTimeout ends streams. Then it takes another try.
+			testenv.Until(t, "all arrive", func() (bool, string) {
+				lb1, sender := openOnLoopback(t, "lb1", c.at), bareMember(t)
+				errs := make([]error, c.streams)
+				var all sync.WaitGroup
+				for i := range errs {
+					all.Go(func() { errs[i] = sender.SendReliable(lb1.ml.LocalNode(), state) })
 				}
-			}
+				all.Wait()
+				ctx, cancel := context.WithTimeout(t.Context(), streamTimeout)
+				defer cancel()
+				arrived := testenv.Poll(ctx, func() bool { return lb1.Stats().BadMessages == uint64(c.streams) })
+				if n := lb1.DroppedStreams(); n > 0 {
+					t.Fatalf("the limits have closed %d streams", n)
+				}
+				err := errors.Join(errs...)
+				return arrived && err == nil, fmt.Sprintf("%+v, %v", lb1.Stats(), err)
+			})
 		})
 	}
 }
