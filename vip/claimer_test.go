@@ -688,3 +688,18 @@ func TestWithoutAMuterAllIsLeaseOnly(t *testing.T) {
 		check(t, node.Unmute(t.Context()))
 	})
 }
+
+func TestADeletedAddressIsBackAtOnce(t *testing.T) {
+	for _, addr := range []netip.Addr{viptest.VIP4, viptest.VIP6} {
+		synctest.Test(t, func(t *testing.T) {
+			a := viptest.NewSegment().Host()
+			node := viptest.Start(t, a, vip.Config{Addrs: []netip.Addr{addr}})
+			check(t, node.Claim(t.Context()))
+			synctest.Wait()
+			check(t, a.DelAddr(netip.PrefixFrom(addr, addr.BitLen())))
+			if synctest.Wait(); !viptest.Has(t, a, addr) {
+				t.Errorf("%s is not back before time passes", addr)
+			}
+		})
+	}
+}

@@ -13,12 +13,12 @@ import (
 // PlainTables makes a Muter behave as on a kernel before Linux 6.9.
 func PlainTables(m Muter) { m.(*kernelMuter).kinds = []nft.TableFlags{0} }
 
-// SkipWhereAskedAsIs skips a test if the kernel's requests keep a muted VIP as their sender.
-func SkipWhereAskedAsIs(t *testing.T, m Muter) {
-	t.Helper()
-	if k := m.(*kernelMuter); k.four.noRewrite || k.six.noRewrite {
-		t.Skip("this kernel lets no user namespace change packets (Linux 6.18.44)")
-	}
+// RewritesRequests reports whether the kernel lets the Muter replace a VIP as the sender of its requests.
+func RewritesRequests(m Muter) bool {
+	k := m.(*kernelMuter)
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return !k.four.noRewrite && !k.six.noRewrite
 }
 
 // RefuseTables makes the Muter's commits fail for one family.

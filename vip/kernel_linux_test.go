@@ -16,6 +16,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/test/labtest"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/vip"
 	"github.com/tandem-lb/tandem/vip/viptest"
 	"github.com/vishvananda/netlink"
@@ -121,21 +122,17 @@ func (h *kernelHost) Resolve(addr netip.Addr) (mac net.HardwareAddr, err error) 
 		if _, err := conn.Write([]byte("hello")); err != nil {
 			return err
 		}
-		for range 100 { // an answer takes microseconds; two seconds are for a busy machine
-			n, err := h.neighbour(addr)
-			if err != nil {
-				return err
+		testenv.Poll(context.Background(), func() bool { // the kernel gives up after three requests
+			var n *netlink.Neigh
+			if n, err = h.neighbour(addr); err != nil || n == nil || n.State == unix.NUD_FAILED {
+				return true
 			}
-			switch {
-			case n == nil || n.State == unix.NUD_FAILED:
-				return nil
-			case n.State != unix.NUD_INCOMPLETE:
+			if n.State != unix.NUD_INCOMPLETE {
 				mac = n.HardwareAddr
-				return nil
 			}
-			time.Sleep(20 * time.Millisecond)
-		}
-		return nil
+			return n.State != unix.NUD_INCOMPLETE
+		})
+		return err
 	})
 	return mac, err
 }
@@ -193,7 +190,7 @@ func TestAnOverflowOfTheNetlinkSocketIsReported(t *testing.T) {
 	check(t, err)
 	defer link.Close()
 	for range 2000 { // the socket's buffer holds a few hundred notifications
-		check(t, link.Add(t.Context(), onIface, time.Second))
+		check(t, link.Add(t.Context(), onIface, time.Minute))
 		check(t, link.Del(t.Context(), onIface))
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -209,7 +206,7 @@ func TestAnOverflowOfTheNetlinkSocketIsReported(t *testing.T) {
 		t.Fatalf("the watch ended without change %d", change)
 	}
 	await(vip.EventsMissed)
-	check(t, link.Add(ctx, onIface, time.Second)) // it goes on after that
+	check(t, link.Add(ctx, onIface, time.Minute)) // it goes on after that
 	check(t, link.Del(ctx, onIface))
 	await(vip.AddrGone)
 	cancel()
@@ -290,7 +287,7 @@ func TestAnInterfaceTakenDownAndUpHoldsItsAddressesAgain(t *testing.T) {
 	check(t, a.Do(func() error { return netlink.LinkSetUp(a.device()) }))
 	node.Await(t, vip.LinkUp)
 	for _, addr := range all {
-		viptest.Eventually(t, addr.String()+" is there and found", func() bool {
+		testenv.Until(t, addr.String()+" is there and found", func() bool {
 			return viptest.Has(t, a, addr) && viptest.PointsAt(t, client, addr, a)
 		})
 	}
@@ -302,7 +299,7 @@ func TestIPv6SwitchedOffIsAnErrorThatNamesTheSysctl(t *testing.T) {
 	check(t, a.Do(func() error {
 		return os.WriteFile("/proc/sys/net/ipv6/conf/eth0/disable_ipv6", []byte("1"), 0)
 	}))
-	node := viptest.Start(t, a, vip.Config{Addrs: []netip.Addr{theVIP, viptest.VIP6}})
+	node := viptest.Start(t, a, vip.Config{Addrs: []netip.Addr{theVIP, viptest.VIP6}, Lease: time.Minute})
 	err := node.Claim(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "net.ipv6.conf.eth0.disable_ipv6") {
 		t.Errorf("Claim: %v; want one that names the sysctl", err)
@@ -323,7 +320,7 @@ func TestAFrameTellsWhenItArrivedHoweverLongItWaited(t *testing.T) {
 	defer cancel()
 	early := running(t, ctx, a)
 	// The kernel begins to stamp frames a moment after the first socket has asked for it.
-	viptest.Eventually(t, "a frame says when it arrived, though it was read later", func() bool {
+	testenv.Until(t, "a frame says when it arrived, though it was read later", func() bool {
 		late, err := a.OpenWire()
 		check(t, err)
 		defer late.Close()
@@ -399,28 +396,28 @@ func BenchmarkClaimAndRelease(b *testing.B) {
 	b.ReportMetric(float64(claims.Nanoseconds())/float64(b.N), "ns/claim")
 }
 
-// A notification of the kernel must bring a deleted address back. The look every half second would
-// take nearly as long here, since the test deletes the address just after a look. One quick try
-// is enough, since a busy machine is late with everything.
-func TestADeletedAddressIsBackWithinMilliseconds(t *testing.T) {
+// That a Claimer then puts it back at once is tested in fake time.
+func TestTheKernelReportsADeletedAddress(t *testing.T) {
 	t.Parallel()
+	a := kernelHosts(t, 1)[0]
+	link, err := a.OpenLink()
+	check(t, err)
+	defer link.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), testenv.Patience)
+	defer cancel()
+	changes, err := link.Watch(ctx)
+	check(t, err)
 	for _, addr := range bothVIPs {
-		a := kernelHosts(t, 1)[0]
-		node := viptest.Start(t, a, vip.Config{Addrs: []netip.Addr{addr}}) // renewed at each look
-		check(t, node.Claim(t.Context()))
-		const soon = 100 * time.Millisecond
-		best := time.Hour
-		for try := 0; try < 40 && best > soon; try++ {
-			before := node.Status().Renewed
-			viptest.Eventually(t, "a look", func() bool { return node.Status().Renewed.After(before) })
-			deleted := time.Now()
-			check(t, a.DelAddr(netip.PrefixFrom(addr, addr.BitLen())))
-			viptest.Eventually(t, "the address is back", func() bool { return viptest.Has(t, a, addr) })
-			best = min(best, time.Since(deleted))
+		p := netip.PrefixFrom(addr, addr.BitLen())
+		check(t, link.Add(ctx, p, time.Hour))
+		check(t, a.DelAddr(p))
+		for ev := range changes {
+			if ev.Change == vip.AddrGone {
+				break
+			}
 		}
-		t.Logf("%s was back after %v at best", addr, best)
-		if best > soon {
-			t.Errorf("%s was back only after %v", addr, best)
+		if ctx.Err() != nil {
+			t.Fatalf("the loss of %s is not reported", addr)
 		}
 	}
 }
@@ -438,7 +435,7 @@ func TestTheKernelsHostsOfASegment(t *testing.T) {
 		check(t, a.Do(func() error {
 			return netlink.RouteAdd(&netlink.Route{LinkIndex: a.ifi.Index, Gw: answers.AsSlice()})
 		}))
-		viptest.Eventually(t, "one has answered, one is asked in vain, and the first is the gateway", func() bool {
+		testenv.Until(t, "one has answered, one is asked in vain, and the first is the gateway", func() bool {
 			got := a.segmentHosts(t)
 			return slices.Contains(got.Answered, answers) && slices.Contains(got.Unanswered, silent) &&
 				!slices.Contains(got.Answered, silent) && !slices.Contains(got.Unanswered, answers) &&
@@ -562,7 +559,7 @@ func TestAMoverTakesThePlaceOfARPAndNDP(t *testing.T) {
 	defer wire.Close()
 	for _, addr := range bothVIPs {
 		check(t, wire.Ask(t.Context(), a.ownAddr(t, addr))) // the answer comes after all earlier frames
-		viptest.Eventually(t, "a answers for itself", func() bool {
+		testenv.Until(t, "a answers for itself", func() bool {
 			return len(e.heard(func(f vip.Frame) bool { return f.Owner == a.ownAddr(t, addr) })) > 0
 		})
 	}
@@ -640,12 +637,11 @@ func TestANudgeIsHeardAndAnotherARPRequestIsNot(t *testing.T) {
 	check(t, wire.Ask(t.Context(), peer.ifi.Addr.Addr()))
 	check(t, from.Send(asker.ifi, peer.ifi.Addr.Addr()))
 	fd := int(to.File().Fd())
-	if n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 10_000); n != 1 {
-		t.Fatalf("no nudge arrives: %v", err)
-	}
 	frame := make([]byte, 64)
-	_, _, err = unix.Recvfrom(fd, frame, unix.MSG_DONTWAIT)
-	check(t, err)
+	testenv.Until(t, "a nudge arrives", func() bool {
+		_, _, err := unix.Recvfrom(fd, frame, unix.MSG_DONTWAIT)
+		return err == nil
+	})
 	if !bytes.Contains(frame, []byte("tandem")) {
 		t.Errorf("the first frame that was heard is %x, want a nudge", frame)
 	}

@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -51,7 +52,7 @@ func kinds(t *testing.T, f func(t *testing.T, a, client *kernelHost, node *vipte
 			check(t, node.Claim(t.Context()))
 			check(t, node.Mute(t.Context()))
 			if st := node.Status(); !plain && !st.IPv4.Owned {
-				t.Skip("this kernel has no owned and persistent tables (Linux 6.9): plain ones are tested")
+				testenv.Missing(t, "owned and persistent nftables tables; use Linux 6.9 or later")
 			}
 			f(t, h[0], h[1], node, cfg)
 		})
@@ -79,7 +80,7 @@ func TestFlushingTheRulesetDoesNotUnmute(t *testing.T) {
 		for range 3 {
 			check(t, a.Do(func() error { return exec.Command(flush, "flush", "ruleset").Run() }))
 			if !before.IPv4.Owned {
-				viptest.Eventually(t, "both tables are put back", func() bool {
+				testenv.Until(t, "both tables are put back", func() bool {
 					now := node.Status()
 					return now.IPv4.InForce && now.IPv6.InForce && now.IPv4.Restored > before.IPv4.Restored && now.IPv6.Restored > before.IPv6.Restored
 				})
@@ -113,11 +114,11 @@ func TestARemovedRuleIsPutBackAndAnOwnedOneCannotBeRemoved(t *testing.T) {
 				rules = max(rules, n)
 				return n > 0 && n == rules
 			}
-			viptest.Eventually(t, "the table is back", back)
+			testenv.Until(t, "the table is back", back)
 			b := new(nft.Batch)
 			b.Flush(family, vip.TableOf(cfg.Muter))
 			check(t, other.Commit(b))
-			viptest.Eventually(t, "the rules are back", back)
+			testenv.Until(t, "the rules are back", back)
 		}
 		kernelSilent(t, client)
 	})
@@ -130,31 +131,34 @@ func TestThereIsNoUnmutedMomentWhenTheTableIsReplaced(t *testing.T) {
 		asker, err := client.OpenWire()
 		check(t, err)
 		defer asker.Close()
-		stop, asked := make(chan struct{}), make(chan int)
-		go func() {
-			n := 0
-			defer func() { asked <- n }()
-			for {
-				select {
-				case <-stop:
-					return
-				default:
-				}
+		var stop atomic.Bool
+		var asked atomic.Int64
+		var asking sync.WaitGroup
+		defer asking.Wait()
+		defer stop.Store(true)
+		asking.Go(func() {
+			for !stop.Load() {
 				for _, addr := range bothVIPs {
 					if asker.Ask(context.Background(), addr) == nil {
-						n++
+						asked.Add(1)
 					}
 				}
 			}
-		}()
-		for range 300 {
-			check(t, cfg.Muter.Mute(t.Context()))
-		}
-		close(stop)
-		if n := <-asked; n < 100 {
-			t.Errorf("only %d questions: this proves little", n)
-		}
+		})
+		testenv.Until(t, "100 questions have met a table that is being replaced", func() bool {
+			for range 300 {
+				check(t, cfg.Muter.Mute(t.Context()))
+			}
+			return asked.Load() >= 100
+		})
+		stop.Store(true)
 		own := []netip.Addr{a.ownAddr(t, viptest.VIP4), a.ownAddr(t, viptest.VIP6)}
+		for _, addr := range own {
+			testenv.Until(t, "a answers for itself, after all earlier questions", func() bool {
+				check(t, asker.Ask(t.Context(), addr))
+				return len(e.heard(func(f vip.Frame) bool { return f.Owner == addr })) > 0
+			})
+		}
 		if said := e.heard(func(f vip.Frame) bool { return slices.Contains(bothVIPs, f.Owner) }); len(said) > 0 {
 			t.Errorf("the kernel has answered %d times (own addresses %v), e.g. %+v", len(said), own, said[0])
 		}
@@ -170,7 +174,7 @@ func TestACrashedRunsTableIsTakenOverWithoutAnUnmutedMoment(t *testing.T) {
 			next := viptest.Muted(t, a, bothVIPs...)
 			next.Adopt = true
 			heir := viptest.Start(t, a, next)
-			viptest.Eventually(t, "the addresses are adopted", func() bool { return heir.Status().Held })
+			testenv.Until(t, "the addresses are adopted", func() bool { return heir.Status().Held })
 			if st := heir.Status(); !st.Quiet || !st.IPv4.InForce || !st.IPv6.InForce {
 				t.Errorf("adopted: %+v", st)
 			}
@@ -202,7 +206,7 @@ func TestReleaseAllClearsWhatAGoneTandemLeft(t *testing.T) {
 		}
 		node.Crash(t)
 		var did []string
-		viptest.Eventually(t, "a dead process owns nothing", func() bool { // another test may just have forked
+		testenv.Until(t, "a dead process owns nothing", func() bool { // another test may just have forked
 			more, err := release()
 			did = append(did, more...)
 			return err == nil
@@ -268,6 +272,7 @@ func TestMutingThatFailedIsTriedAgain(t *testing.T) {
 	h := kernelHosts(t, 2)
 	a, client := h[0], h[1]
 	cfg := viptest.Muted(t, a, bothVIPs...)
+	cfg.Lease = time.Minute
 	for _, family := range []nft.Family{nft.ARP, nft.IPv6} {
 		vip.RefuseTables(cfg.Muter, family, nft.ErrNotFound)
 	}
@@ -277,11 +282,10 @@ func TestMutingThatFailedIsTriedAgain(t *testing.T) {
 		t.Fatalf("%+v; want lease only at first", st)
 	}
 	vip.AcceptTables(cfg.Muter)
-	for end := time.Now().Add(10 * time.Second); !cfg.Muter.State().IPv4.InForce || !cfg.Muter.State().IPv6.InForce; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("the kernel is still not muted: %+v", cfg.Muter.State())
-		}
-	}
+	testenv.Until(t, "the kernel is muted", func() (bool, string) {
+		st := cfg.Muter.State()
+		return st.IPv4.InForce && st.IPv6.InForce, fmt.Sprintf("%+v", st)
+	})
 	for _, addr := range bothVIPs {
 		if !viptest.Finds(t, client, addr, a) {
 			t.Errorf("%s is no longer answered for", addr)
@@ -372,13 +376,15 @@ func (h *kernelHost) sendAs(t *testing.T, from, to netip.Addr) {
 	}))
 }
 
+// Where the kernel lets no user namespace change packets, as since Linux 6.18.44, the node asks in the VIP's name, and
+// must still find its neighbour.
 func TestAMutedNodeAsksInItsOwnNameForConnectionsOfTheVIP(t *testing.T) {
 	t.Parallel()
 	for _, muted := range []bool{false, true} { // false shows the problem without a Muter
 		for _, addr := range bothVIPs {
 			h := kernelHosts(t, 2)
 			a, b := h[0], h[1]
-			cfg := vip.Config{Addrs: []netip.Addr{addr}}
+			cfg := vip.Config{Addrs: []netip.Addr{addr}, Lease: time.Minute}
 			if muted {
 				cfg = viptest.Muted(t, a, addr)
 			}
@@ -386,26 +392,26 @@ func TestAMutedNodeAsksInItsOwnNameForConnectionsOfTheVIP(t *testing.T) {
 			check(t, node.Claim(t.Context()))
 			if muted {
 				check(t, node.Mute(t.Context())) // no more announcements
-				vip.SkipWhereAskedAsIs(t, cfg.Muter)
 			}
+			rewritten := muted && vip.RewritesRequests(cfg.Muter)
 			own, err := a.Addrs()
 			check(t, err)
 			to := b.ownAddr(t, addr)
 			e := listenFor(t, b, a)
 			a.sendAs(t, addr, to)
 			var questions []vip.Frame
-			viptest.Eventually(t, "b is asked", func() bool {
+			testenv.Until(t, "b is asked", func() bool {
 				questions = e.heard(func(f vip.Frame) bool { return f.Target == to })
 				return len(questions) > 0
 			})
 			for _, q := range questions { // their checksums were right, or they would not have been decoded
 				isOwn := slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr() == q.Owner && !p.IsSingleIP() }) ||
 					q.Owner.IsLinkLocalUnicast()
-				if isOwn != muted || !muted && q.Owner != addr {
+				if isOwn != rewritten || !rewritten && q.Owner != addr {
 					t.Errorf("muted %v: the question for %s names %s as its sender (own are %v)", muted, to, q.Owner, own)
 				}
 			}
-			viptest.Eventually(t, "the question is answered", func() bool {
+			testenv.Until(t, "the question is answered", func() bool {
 				var mac net.HardwareAddr
 				check(t, a.Do(func() error {
 					n, err := a.neighbour(to)
@@ -416,7 +422,7 @@ func TestAMutedNodeAsksInItsOwnNameForConnectionsOfTheVIP(t *testing.T) {
 				}))
 				return slices.Equal(mac, b.ifi.MAC)
 			})
-			if said := e.heard(func(f vip.Frame) bool { return f.Owner == addr && f.Target != addr && f.Kind != vip.Advertisement }); muted && len(said) > 0 {
+			if said := e.heard(func(f vip.Frame) bool { return f.Owner == addr && f.Target != addr && f.Kind != vip.Advertisement }); rewritten && len(said) > 0 {
 				t.Errorf("a question in the VIP's name went out: %+v", said)
 			}
 		}
@@ -441,13 +447,13 @@ func TestConnectionsOfAMutedVIPGoOn(t *testing.T) {
 				io.Copy(c, c)
 			}
 		}()
-		viptest.Eventually(t, "the client sends to the claimant", func() bool { return viptest.PointsAt(t, client, addr, a) })
+		testenv.Until(t, "the client sends to the claimant", func() bool { return viptest.PointsAt(t, client, addr, a) })
 		conn, err := client.Dial(t.Context(), "tcp", at)
 		check(t, err)
 		t.Cleanup(func() { conn.Close() })
 		echo := func(when string) {
 			t.Helper()
-			check(t, conn.SetDeadline(time.Now().Add(20*time.Second)))
+			check(t, conn.SetDeadline(time.Now().Add(testenv.Patience)))
 			if _, err := io.WriteString(conn, "hello"); err != nil {
 				t.Fatalf("%s: %v", when, err)
 			}
@@ -460,7 +466,6 @@ func TestConnectionsOfAMutedVIPGoOn(t *testing.T) {
 		echo("after both have forgotten the other's hardware address")
 		check(t, node.Mute(t.Context()))
 		echo("quiet")
-		vip.SkipWhereAskedAsIs(t, cfg.Muter)
 		check(t, a.Forget(client.ownAddr(t, addr)))
 		echo("quiet, after the node has forgotten the client's hardware address")
 	}
@@ -482,7 +487,7 @@ func TestAMutedKernelDoesNotAnswerAnAnnouncement(t *testing.T) {
 	for _, addr := range bothVIPs {
 		check(t, wire.Announce(t.Context(), addr))
 		check(t, wire.Ask(t.Context(), a.ownAddr(t, addr))) // the answer comes after any answer to the announcement
-		viptest.Eventually(t, "a answers for itself", func() bool {
+		testenv.Until(t, "a answers for itself", func() bool {
 			return len(e.heard(func(f vip.Frame) bool { return f.Owner == a.ownAddr(t, addr) })) > 0
 		})
 	}
@@ -508,7 +513,7 @@ func TestAKernelThatAdvertisesWhenItComesUpDoesNotNameAMutedVIP(t *testing.T) {
 	check(t, a.Do(func() error { return netlink.LinkSetHardwareAddr(a.device(), mac) }))
 	for _, addr := range bothVIPs {
 		own := a.ownAddr(t, addr)
-		viptest.Eventually(t, "a has told its own address "+own.String(), func() bool {
+		testenv.Until(t, "a has told its own address "+own.String(), func() bool {
 			return len(e.heard(func(f vip.Frame) bool { return f.Owner == own })) > 0
 		})
 	}
@@ -527,7 +532,7 @@ func TestAMutedKernelLearnsFromRequests(t *testing.T) {
 		asker := client.ownAddr(t, addr)
 		// The kernel joins the multicast group for requests about an IPv6 address a moment after it
 		// has the address, so it may miss the first request.
-		viptest.Eventually(t, "the node has learnt "+asker.String()+", who asked for "+addr.String(), func() bool {
+		testenv.Until(t, "the node has learnt "+asker.String()+", who asked for "+addr.String(), func() bool {
 			check(t, errors.Join(a.Forget(asker), client.Forget(addr)))
 			if !viptest.PointsAt(t, client, addr, a) {
 				return false
@@ -566,7 +571,7 @@ func TestAStrayRequestIsNotAnswered(t *testing.T) {
 	}
 	copy(request, a.ifi.MAC) // now to the node alone, as a host asks to refresh its cache
 	send()
-	viptest.Eventually(t, "a question to the node alone is answered", func() bool { return node.Status().Answered > before })
+	testenv.Until(t, "a question to the node alone is answered", func() bool { return node.Status().Answered > before })
 	if got := node.Status().Answered - before; got != 1 {
 		t.Errorf("%d answers, want 1: the others were for another station", got)
 	}
@@ -645,8 +650,8 @@ const (
 func init() { play = holder }
 
 // holder runs in the stopped process. It holds both VIPs behind a vip.Gate. On SIGUSR1 its loop waits to be stopped, so
-// that this does not happen in the middle of a round. After SIGCONT it takes some time before the first stamp, and
-// prints when that comes.
+// that this does not happen in the middle of a round. After SIGCONT it waits until the gate has refused something, takes
+// some more time before the first stamp, and prints when that comes.
 func holder(role string) error {
 	pause, resume := make(chan os.Signal, 1), make(chan os.Signal, 1)
 	signal.Notify(pause, syscall.SIGUSR1)
@@ -687,9 +692,9 @@ func holder(role string) error {
 		case <-pause:
 			fmt.Println("waiting")
 			<-resume
+			testenv.Poll(context.Background(), func() bool { r := gate.Refused(); return r.Stale+r.Late > 0 })
 			time.Sleep(stampPause)
-			r := gate.Refused()
-			fmt.Println("stamping", time.Now().UnixNano(), r.Stale+r.Late)
+			fmt.Println("stamping", time.Now().UnixNano())
 		}
 		gate.Stamp()
 	}
@@ -711,10 +716,10 @@ func lines(t *testing.T, h *kernelHost, role string) (*lab.Process, <-chan []str
 	return p, said
 }
 
-// await returns the next line that begins with word.
-func await(t *testing.T, said <-chan []string, word string) []string {
+// nextLine returns the next line that begins with word.
+func nextLine(t *testing.T, said <-chan []string, word string) []string {
 	t.Helper()
-	timeout := time.After(20 * time.Second)
+	timeout := time.After(testenv.Patience)
 	for {
 		select {
 		case line := <-said:
@@ -722,7 +727,7 @@ func await(t *testing.T, said <-chan []string, word string) []string {
 				return line
 			}
 		case <-timeout:
-			t.Fatalf("no %q within 20 s", word)
+			t.Fatalf("no %q within %v", word, testenv.Patience)
 		}
 	}
 }
@@ -732,9 +737,9 @@ func TestAThawedProcessSendsNothingBeforeItsLoopHasStamped(t *testing.T) {
 	h := kernelHosts(t, 2)
 	a, client := h[0], h[1]
 	p, said := lines(t, a, "frozen")
-	await(t, said, "claimed")
+	nextLine(t, said, "claimed")
 	for _, addr := range bothVIPs {
-		viptest.Eventually(t, "the holder answers", func() bool { return viptest.PointsAt(t, client, addr, a) })
+		testenv.Until(t, "the holder answers", func() bool { return viptest.PointsAt(t, client, addr, a) })
 	}
 	e := listenFor(t, client, a)
 	asker, err := client.OpenWire()
@@ -747,28 +752,25 @@ func TestAThawedProcessSendsNothingBeforeItsLoopHasStamped(t *testing.T) {
 	}
 
 	check(t, p.Signal(syscall.SIGUSR1))
-	await(t, said, "waiting")
+	nextLine(t, said, "waiting")
 	check(t, p.Signal(syscall.SIGSTOP))
-	time.Sleep(2 * stampLimit) // until the process has stopped and its last frames have arrived
+	time.Sleep(2 * stampLimit) // the pause, which shuts the gate
 	frozen := time.Now()
 	for range 50 {
 		ask()
 	}
 	time.Sleep(stampLimit)
 	check(t, p.Signal(syscall.SIGCONT))
-	line := await(t, said, "stamping")
+	line := nextLine(t, said, "stamping")
 	nanos, err := strconv.ParseInt(line[1], 10, 64)
 	check(t, err)
 	stamped := time.Unix(0, nanos)
-	if line[2] == "0" {
-		t.Error("the gate has refused nothing: this test proves nothing")
-	}
 	about := func(from, to time.Time) []vip.Frame {
 		return e.heard(func(f vip.Frame) bool {
 			return (f.Owner == bothVIPs[0] || f.Owner == bothVIPs[1]) && f.At.After(from) && f.At.Before(to)
 		})
 	}
-	viptest.Eventually(t, "it answers again", func() bool {
+	testenv.Until(t, "it answers again", func() bool {
 		ask()
 		return len(about(stamped, time.Now())) > 0
 	})
@@ -782,17 +784,17 @@ func TestAKilledProcessIsNeverSeenAgain(t *testing.T) {
 	h := kernelHosts(t, 3)
 	a, b, client := h[0], h[1], h[2]
 	p, said := lines(t, a, "table")
-	await(t, said, "claimed")
+	nextLine(t, said, "claimed")
 	heir := viptest.Start(t, b, viptest.Muted(t, b, bothVIPs...))
 	for _, addr := range bothVIPs {
-		viptest.Eventually(t, "the holder answers", func() bool { return viptest.PointsAt(t, client, addr, a) })
+		testenv.Until(t, "the holder answers", func() bool { return viptest.PointsAt(t, client, addr, a) })
 	}
 	check(t, p.Signal(syscall.SIGKILL))
 	<-p.Done()
 	kernelSilent(t, client)
 	check(t, heir.Claim(t.Context()))
 	for _, addr := range bothVIPs {
-		viptest.Eventually(t, "the client sends to the heir", func() bool { return viptest.PointsAt(t, client, addr, b) })
+		testenv.Until(t, "the client sends to the heir", func() bool { return viptest.PointsAt(t, client, addr, b) })
 		for range 20 {
 			check(t, client.Forget(addr))
 			if !viptest.Finds(t, client, addr, b) {
@@ -805,7 +807,7 @@ func TestAKilledProcessIsNeverSeenAgain(t *testing.T) {
 	}
 	next := viptest.Muted(t, a, bothVIPs...) // the table is free for the next run
 	viptest.Start(t, a, next)
-	viptest.Eventually(t, "the stale addresses are gone", func() bool {
+	testenv.Until(t, "the stale addresses are gone", func() bool {
 		return !viptest.Has(t, a, bothVIPs[0]) && !viptest.Has(t, a, bothVIPs[1])
 	})
 	if st := next.Muter.State(); !st.IPv4.InForce || !st.IPv6.InForce {

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/sys/nft"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/vip"
 	"github.com/tandem-lb/tandem/vip/viptest"
 	"github.com/vishvananda/netlink"
@@ -54,28 +55,28 @@ func TestAnInterfaceThatIsDeletedAndMadeAgainHoldsItsAddressesAgain(t *testing.T
 	node := viptest.Start(t, a, viptest.Muted(t, a, bothVIPs...))
 	check(t, node.Claim(t.Context()))
 	for _, addr := range bothVIPs {
-		viptest.Eventually(t, "the client sends to the claimant", func() bool { return viptest.PointsAt(t, client, addr, a) })
+		testenv.Until(t, "the client sends to the claimant", func() bool { return viptest.PointsAt(t, client, addr, a) })
 	}
 	check(t, a.Do(func() error { return netlink.LinkDel(a.device()) }))
 	node.Await(t, vip.LinkDown)
 	if err := node.Claim(t.Context()); !errors.Is(err, vip.ErrNoInterface) || !strings.Contains(err.Error(), "br0") {
 		t.Errorf("Claim: %v; want ErrNoInterface and the name", err)
 	}
-	viptest.Eventually(t, "status says what is in the way", func() bool { return errors.Is(node.Status().Blocked, vip.ErrNoInterface) })
+	testenv.Until(t, "status says what is in the way", func() bool { return errors.Is(node.Status().Blocked, vip.ErrNoInterface) })
 
 	a.bridged(t, net.HardwareAddr{2, 'b', 'r', 0, 0, 2})
 	node.Await(t, vip.LinkUp)
-	viptest.Eventually(t, "nothing is in the way", func() bool { return node.Status().Blocked == nil })
+	testenv.Until(t, "nothing is in the way", func() bool { return node.Status().Blocked == nil })
 	check(t, node.Claim(t.Context()))
 	for _, addr := range bothVIPs {
-		viptest.Eventually(t, "the client sends to the new MAC for "+addr.String(), func() bool { return viptest.PointsAt(t, client, addr, a) })
+		testenv.Until(t, "the client sends to the new MAC for "+addr.String(), func() bool { return viptest.PointsAt(t, client, addr, a) })
 	}
 
 	// The same again, but while the addresses are held.
 	check(t, a.Do(func() error { return netlink.LinkDel(a.device()) }))
 	a.bridged(t, net.HardwareAddr{2, 'b', 'r', 0, 0, 3})
 	for _, addr := range bothVIPs {
-		viptest.Eventually(t, addr.String()+" is back", func() bool { return viptest.Has(t, a, addr) && viptest.PointsAt(t, client, addr, a) })
+		testenv.Until(t, addr.String()+" is back", func() bool { return viptest.Has(t, a, addr) && viptest.PointsAt(t, client, addr, a) })
 	}
 	if st := node.Status(); !st.Held || st.Interface.Index != a.ifi.Index || st.Interface.MAC.String() != a.ifi.MAC.String() {
 		t.Errorf("status: %+v; want held on %+v", st, a.ifi)
@@ -127,13 +128,13 @@ func TestAnAddressStandsOnTheInterfaceInItsForm(t *testing.T) {
 		if addr.Is4() && on.Label != forms[addr].Label {
 			t.Errorf("%s has label %q, want %q", addr, on.Label, forms[addr].Label)
 		}
-		viptest.Eventually(t, "the client sends to the claimant", func() bool { return viptest.PointsAt(t, client, addr, a) })
+		testenv.Until(t, "the client sends to the claimant", func() bool { return viptest.PointsAt(t, client, addr, a) })
 	}
 	node.Crash(t)
 	next := viptest.Muted(t, a, bothVIPs...)
 	next.Forms, next.Adopt = forms, true
 	node = viptest.Start(t, a, next)
-	viptest.Eventually(t, "the next run has adopted them", func() bool { return node.Status().Held })
+	testenv.Until(t, "the next run has adopted them", func() bool { return node.Status().Held })
 	check(t, node.Release(t.Context()))
 	for _, addr := range bothVIPs {
 		if has, err := a.Addrs(); err != nil || slices.Contains(has, netip.PrefixFrom(addr, forms[addr].Bits)) {
@@ -149,12 +150,12 @@ func TestAnotherMACIsAnnounced(t *testing.T) {
 	node := viptest.Start(t, a, viptest.Muted(t, a, bothVIPs...))
 	check(t, node.Claim(t.Context()))
 	for _, addr := range bothVIPs {
-		viptest.Eventually(t, "the client sends to the claimant", func() bool { return viptest.PointsAt(t, client, addr, a) })
+		testenv.Until(t, "the client sends to the claimant", func() bool { return viptest.PointsAt(t, client, addr, a) })
 	}
 	a.ifi.MAC = net.HardwareAddr{2, 'n', 'e', 'w', 0, 1}
 	check(t, a.Do(func() error { return netlink.LinkSetHardwareAddr(a.device(), a.ifi.MAC) }))
 	for _, addr := range bothVIPs {
-		viptest.Eventually(t, "the client sends to the new MAC for "+addr.String(), func() bool { return viptest.PointsAt(t, client, addr, a) })
+		testenv.Until(t, "the client sends to the new MAC for "+addr.String(), func() bool { return viptest.PointsAt(t, client, addr, a) })
 	}
 }
 
@@ -162,7 +163,7 @@ func TestStatusSaysBeforeAClaimWhatTheKernelWouldRefuse(t *testing.T) {
 	t.Parallel()
 	a := kernelHosts(t, 1)[0]
 	node := viptest.Start(t, a, viptest.Muted(t, a, bothVIPs...))
-	viptest.Eventually(t, "Run has looked", func() bool { return node.Status().Carrier })
+	testenv.Until(t, "Run has looked", func() bool { return node.Status().Carrier })
 	if err := node.Status().Blocked; err != nil {
 		t.Errorf("blocked: %v", err)
 	}
@@ -170,12 +171,12 @@ func TestStatusSaysBeforeAClaimWhatTheKernelWouldRefuse(t *testing.T) {
 		check(t, a.Do(func() error { return os.WriteFile("/proc/sys/net/ipv6/conf/eth0/disable_ipv6", []byte(value), 0) }))
 	}
 	set("1")
-	viptest.Eventually(t, "it names the sysctl", func() bool {
+	testenv.Until(t, "it names the sysctl", func() bool {
 		err := node.Status().Blocked
 		return err != nil && strings.Contains(err.Error(), "net.ipv6.conf.eth0.disable_ipv6")
 	})
 	set("0")
-	viptest.Eventually(t, "it is well again", func() bool { return node.Status().Blocked == nil })
+	testenv.Until(t, "it is well again", func() bool { return node.Status().Blocked == nil })
 }
 
 // Rights belong to a thread. The test takes one away, so its thread must not be used again.

@@ -21,6 +21,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/vip"
 )
 
@@ -54,19 +55,11 @@ type Host interface {
 	Forget(addr netip.Addr) error
 }
 
-// waitLimit bounds every wait for a condition. It is a watchdog for the busiest
-// machine, not a promise.
-const waitLimit = 20 * time.Second
-
-// Eventually waits for the condition, which is tried every millisecond, and fails
-// the test when it does not come.
+// Eventually waits for the condition, and fails the test when it does not come in a time that is long enough for the
+// busiest machine.
 func Eventually(t *testing.T, what string, cond func() bool) {
 	t.Helper()
-	for end := time.Now().Add(waitLimit); !cond(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", waitLimit, what)
-		}
-	}
+	testenv.Until(t, what, cond)
 }
 
 // Node is a Claimer at work on a Host.
@@ -153,8 +146,8 @@ func (n *Node) Ended(t *testing.T) error {
 	t.Helper()
 	select {
 	case <-n.ended:
-	case <-time.After(waitLimit):
-		t.Fatalf("Run did not end within %v", waitLimit)
+	case <-time.After(testenv.Patience):
+		t.Fatalf("Run did not end within %v", testenv.Patience)
 	}
 	return n.err
 }

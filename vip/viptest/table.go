@@ -235,12 +235,21 @@ func deleted(t *testing.T, n Net, addr netip.Addr) {
 	a, client := n.Host(), n.Host()
 	node := Start(t, a, holding(addr))
 	must(t, node.Claim(t.Context()))
-	claimed := node.Status().Renewed
-	// An address that is deleted between a look and its renewal is restored without an event. So
-	// wait until the next renewal is some time away.
-	Eventually(t, "the next renewal is some time away", func() bool { return node.Status().Renewed.After(claimed) })
-	before := node.Status().Announced
-	must(t, a.DelAddr(netip.PrefixFrom(addr, addr.BitLen())))
+	var before uint64
+	// An address that is deleted between a look and its renewal is restored without an event. So it is deleted just after a
+	// renewal, and again if the machine was too slow for that.
+	Eventually(t, "the loss is reported", func() bool {
+		renewed := node.Status().Renewed
+		Eventually(t, "the lease is renewed", func() bool { return node.Status().Renewed.After(renewed) })
+		if len(node.Events(vip.Lost)) > 0 {
+			return true
+		}
+		if Has(t, a, addr) {
+			before = node.Status().Announced
+			must(t, a.DelAddr(netip.PrefixFrom(addr, addr.BitLen())))
+		}
+		return false
+	})
 	if ev := node.Await(t, vip.Lost); ev.Addr != addr || ev.Count < 1 {
 		t.Errorf("event %+v; want one about %s", ev, addr)
 	}
@@ -259,8 +268,8 @@ func probed(t *testing.T, n Net, addr netip.Addr) {
 		t.Errorf("Probe of what nobody has: %v, %v", owner, err)
 	}
 	must(t, first.Claim(t.Context()))
-	if owner, err := second.Probe(t.Context()); err != nil || !slices.Equal(owner, a.Interface().MAC) {
-		t.Errorf("Probe: %v, %v; want %v", owner, err, a.Interface().MAC)
+	if owner := answerTo(t, b, func() (net.HardwareAddr, error) { return second.Probe(t.Context()) }); !slices.Equal(owner, a.Interface().MAC) {
+		t.Errorf("Probe: %v; want %v", owner, a.Interface().MAC)
 	}
 	if owner, err := first.Probe(t.Context()); owner != nil || err != nil {
 		t.Errorf("the owner's own Probe: %v, %v; want nobody else", owner, err)
@@ -426,14 +435,25 @@ var muteBehaviours = []behaviour{
 	{"Solicit makes others speak, and that is remembered by station", solicits},
 }
 
+// answerTo returns the answer to a question that waits only for vip.ProbeTime. A real host may stand still for as long,
+// so there the question is repeated.
+func answerTo(t *testing.T, from Host, ask func() (net.HardwareAddr, error)) (mac net.HardwareAddr) {
+	t.Helper()
+	_, simulated := from.(*Station)
+	Eventually(t, "a station answers", func() bool {
+		var err error
+		mac, err = ask()
+		must(t, err)
+		return mac != nil || simulated
+	})
+	return mac
+}
+
 // isAnswered reports whether the host answers for addr, both to a probe and to a request.
 func isAnswered(t *testing.T, client Host, addr netip.Addr, by Host) bool {
 	t.Helper()
 	must(t, client.Forget(addr))
-	owner := Answers(t, client, addr)
-	if owner == nil { // a busy machine can stand still for as long as a probe waits
-		owner = Answers(t, client, addr)
-	}
+	owner := answerTo(t, client, func() (net.HardwareAddr, error) { return Answers(t, client, addr), nil })
 	return slices.Equal(owner, by.Interface().MAC) && Finds(t, client, addr, by)
 }
 
@@ -549,7 +569,8 @@ func gateShut(t *testing.T, n Net, addr netip.Addr) {
 	if err := node.Announce(t.Context()); !errors.Is(err, vip.ErrGateShut) {
 		t.Errorf("Announce: %v; want ErrGateShut", err)
 	}
-	if now := node.Status(); now.Announced != before.Announced || now.Answered != before.Answered || now.Refused == 0 {
+	Eventually(t, "a refusal is counted", func() bool { return node.Status().Refused > 0 })
+	if now := node.Status(); now.Announced != before.Announced || now.Answered != before.Answered {
 		t.Errorf("behind a shut gate: %+v", now)
 	}
 	g.shut.Store(false)
@@ -576,7 +597,9 @@ func gateGetsTrigger(t *testing.T, n Net, addr netip.Addr) {
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		triggers = append(triggers, triggered)
+		if !triggered.IsZero() { // otherwise it is an announcement
+			triggers = append(triggers, triggered)
+		}
 		return false
 	}
 	node := Start(t, a, cfg)
@@ -584,17 +607,18 @@ func gateGetsTrigger(t *testing.T, n Net, addr netip.Addr) {
 	claimed.Store(true)
 	before := time.Now()
 	nobodyAnswers(t, client, addr)
+	Eventually(t, "the gate was asked about three questions", func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return len(triggers) >= 3
+	})
 	after := time.Now()
 	mu.Lock()
 	defer mu.Unlock()
-	triggers = slices.DeleteFunc(triggers, time.Time.IsZero) // announcements
 	for _, at := range triggers {
 		if at.Before(before) || at.After(after) {
 			t.Errorf("a question came at %v, not between %v and %v", at, before, after)
 		}
-	}
-	if len(triggers) < 3 {
-		t.Errorf("the gate was asked about %d questions, want at least 3", len(triggers))
 	}
 }
 
@@ -757,7 +781,8 @@ func introduced(t *testing.T, n Net, addr netip.Addr) {
 	a, b, client := n.Host(), n.Host(), n.Host()
 	host, ok := client.(announcementIgnorer)
 	if !ok {
-		t.Skip("these hosts heed all announcements")
+		t.Log("this does not apply: these hosts heed all announcements")
+		return
 	}
 	must(t, host.IgnoreAnnouncements())
 	first := Start(t, a, Muted(t, a, addr))
@@ -779,8 +804,8 @@ func resolves(t *testing.T, n Net, addr netip.Addr) {
 	a, b := n.Host(), n.Host()
 	node := Start(t, a, holding(addr))
 	for _, own := range ownAddrs(t, b, addr) {
-		if mac, err := node.Resolve(t.Context(), own); err != nil || !slices.Equal(mac, b.Interface().MAC) {
-			t.Errorf("Resolve %s: %v, %v; want %v", own, mac, err, b.Interface().MAC)
+		if mac := answerTo(t, a, func() (net.HardwareAddr, error) { return node.Resolve(t.Context(), own) }); !slices.Equal(mac, b.Interface().MAC) {
+			t.Errorf("Resolve %s: %v; want %v", own, mac, b.Interface().MAC)
 		}
 	}
 	if mac, err := node.Resolve(t.Context(), addr.Next()); mac != nil || err != nil {

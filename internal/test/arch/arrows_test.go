@@ -39,6 +39,7 @@ var parts = []part{
 	{"lbcore/check", nil, "a health check is the same for a pool's backends and an agent's app"},
 	{"lbcore/password", nil, "password hashes are the same when a file is checked and when a client signs in"},
 	{"vip", imports("sys/nft"), "holds addresses; there is one encoder of nftables batches"},
+	{"vip/viptest", imports("vip test/testenv"), "tests holders of addresses, and waits as all tests do"},
 
 	{
 		"internal/daemon/keeper", imports(`sys/iproute daemon/keeper/alarm daemon/keeper/children daemon/keeper/listen daemon/keeper/peers daemon/keeper/fault daemon/keeper/fence
@@ -202,7 +203,7 @@ func allowed(f *file, from *part, dir string) bool {
 	if to == from || slices.Contains(forAll, to.name) && from.name != "election" || slices.Contains(from.may, to.name) {
 		return true
 	}
-	forTests := []string{"internal/test/testenv", "internal/test/labtest", "internal/test/doctest", "internal/test/acmetest", "internal/test/pinned"}
+	forTests := []string{"internal/test/testenv", "internal/test/labtest", "internal/test/doctest", "internal/test/acmetest", "internal/test/pinned", "vip/viptest"}
 	return f.test && slices.Contains(forTests, to.name) || f.external() && to.name == "internal/lab"
 }
 
