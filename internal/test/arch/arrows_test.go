@@ -131,7 +131,7 @@ var parts = []part{
 	{"internal/test/labtest", imports("lab test/testenv"), "ends a test that cannot have a lab"},
 	{"internal/test/pinned", nil, "compares with what a release has promised"},
 	{"internal/test/sessions", imports("lab"), "runs real clients and servers, and knows nothing of the product"},
-	{"internal/test/simulation", imports("election daemon/keeper/readiness forward forward/handover forward/dsr forward/slots"), "runs the pure parts together"},
+	{"internal/test/simulation", imports("election daemon/keeper/readiness forward forward/handover forward/dsr forward/slots forward/nat forward/ctsync forward/conntrack"), "runs the pure parts together"},
 	{"internal/test/testenv", nil, "ends a test that lacks something"},
 }
 

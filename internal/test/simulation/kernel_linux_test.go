@@ -19,6 +19,7 @@ type kernel struct {
 	failing bool
 	table   *peerTable
 	direct  *directTable
+	tracker tracker
 	leased  time.Time // the VIP is on the loopback interface until then
 }
 

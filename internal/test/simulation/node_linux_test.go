@@ -10,8 +10,11 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/election/quorum"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
 	"github.com/tandem-lb/tandem/internal/forward"
+	"github.com/tandem-lb/tandem/internal/forward/conntrack"
+	"github.com/tandem-lb/tandem/internal/forward/ctsync"
 	"github.com/tandem-lb/tandem/internal/forward/dsr"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/internal/forward/slots"
@@ -22,10 +25,12 @@ type node struct {
 	w    *world
 	name string
 	addr netip.Addr
+	mac  net.HardwareAddr
 	boot uint64
 
 	off       bool // no keeper runs
 	powerless bool
+	cut       bool // from the other voters
 	stopping  bool
 	ended     bool // the machine has
 	hasVIP    bool
@@ -41,9 +46,19 @@ type node struct {
 	actions   []election.Action
 	out       forward.Output
 
-	reconcileAt, applyAt time.Time
-	stoppedAt            time.Time
+	voter *quorum.Voter
+	hold  election.Hold
+
+	replica     *ctsync.Replica // nil: nothing is translated
+	copying     bool            // it waits for the active's entries
+	losesCopies bool
+
+	tickAt, reconcileAt, applyAt, copyAt time.Time
+	stoppedAt, lostAt                    time.Time
 }
+
+// A balancer plans after each event, and without one after these times.
+const drainRound, idleRound = 50 * time.Millisecond, 250 * time.Millisecond
 
 var healthy = readiness.Backends{Up: 2, Total: 2, LivePools: 1, Pools: 1}
 
@@ -52,27 +67,44 @@ func (w *world) start(i int) {
 		w: w, name: "lb" + string(rune('1'+i)), addr: netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}), boot: w.rng.Uint64() | 1,
 		facts: readiness.Facts{Backends: healthy}, livePools: map[string]int{},
 	}
-	n.kernel.n, w.nodes[i] = n, n
+	n.mac, n.reconcileAt = append(net.HardwareAddr{2, 0}, n.addr.AsSlice()...), w.now
+	n.kernel, w.nodes[i] = kernel{n: n, tracker: tracker{k: &n.kernel, entries: map[uint16]conntrack.Entry{}}}, n
+	n.voter = quorum.NewVoter(n.name, n.boot, w.now)
+	cfg := election.Config{
+		Group: "vip", Node: n.name, Boot: n.boot, Addr: n.addr, LastResort: readiness.LastResort, DrainDeadline: drainTime, Majority: w.majority(),
+	}
+	if !w.shares() {
+		cfg.RestInterval = 4 * election.DefaultAdvertInterval
+	}
 	var err error
-	n.machine, err = election.New(election.Config{
-		Group: "vip", Node: n.name, Boot: n.boot, Addr: n.addr, LastResort: readiness.LastResort, DrainDeadline: drainTime,
-	}, w.now)
-	if err != nil {
+	if n.machine, err = election.New(cfg, w.now); err != nil {
 		w.t.Fatal(err)
 	}
-	n.applier = forward.NewApplier(forward.ApplierConfig{Kernel: &n.kernel, Pins: n.pins, SendFlows: func([]dsr.Exception) {}, Log: slog.New(slog.DiscardHandler)})
+	n.applier = forward.NewApplier(forward.ApplierConfig{
+		Kernel: &n.kernel, NAT: &n.kernel.tracker, Pins: n.pins, SendFlows: func([]dsr.Exception) {}, Log: slog.New(slog.DiscardHandler),
+	})
+	if w.translates {
+		n.startCopying()
+	}
 	n.step(election.SeedsTried{})
 	n.step(election.Lossless{OK: true})
-	for _, other := range w.running() {
+	n.link(true)
+}
+
+// link opens or breaks the state channels to the peers.
+func (n *node) link(up bool) {
+	for _, other := range n.w.running() {
 		if other != n {
-			n.step(election.Linked{Node: other.name, Boot: other.boot, Up: true})
-			other.step(election.Linked{Node: n.name, Boot: n.boot, Up: true})
+			n.step(election.Linked{Node: other.name, Boot: other.boot, Up: up})
+			other.step(election.Linked{Node: n.name, Boot: n.boot, Up: up})
 		}
 	}
 }
 
-func (n *node) mac() net.HardwareAddr          { return append(net.HardwareAddr{2, 0}, n.addr.AsSlice()...) }
-func (n *node) hasMAC(m net.HardwareAddr) bool { return slices.Equal(m, n.mac()) }
+func (n *node) hasMAC(m net.HardwareAddr) bool { return slices.Equal(m, n.mac) }
+
+// lost reports whether the connections of this balancer's proxy cannot be saved.
+func (n *node) lost() bool { return n.powerless || n.cut }
 
 // pins is handover.FlowTable.Pins. Peers report their connections a little late.
 func (n *node) pins(members []string, table slots.Table) (pins []handover.Pin) {
@@ -88,23 +120,16 @@ func (n *node) step(ev election.Event) { n.do(n.machine.Step(n.w.now, ev)) }
 
 // toPeers delivers a message to each running peer.
 func (n *node) toPeers(deliver func(*node)) {
-	for _, other := range n.w.running() {
-		if other != n {
+	for _, other := range n.w.nodes {
+		if other != nil && other != n && !other.off && !other.cut && !n.cut {
 			other.soon(func() { deliver(other) })
 		}
 	}
 }
 
-func (n *node) soon(f func()) {
-	n.w.queue = append(n.w.queue, func() {
-		if !n.off {
-			f()
-		}
-	})
-}
-
 func (n *node) do(actions []election.Action) {
 	w := n.w
+	n.tickAt = n.machine.Deadline()
 	for _, a := range actions {
 		switch a := a.(type) {
 		case election.Send:
@@ -112,6 +137,13 @@ func (n *node) do(actions []election.Action) {
 			n.toPeers(func(other *node) { other.step(heard) })
 			continue
 		case election.Query:
+			continue
+		case election.Canvass:
+			n.canvass(a.Request)
+			continue
+		case election.Hold:
+			w.changed = w.changed || n.fenced() || a.Until.Before(n.hold.Until)
+			n.hold = a
 			continue
 		case election.Tell:
 			n.toPeers(func(other *node) {
@@ -122,11 +154,11 @@ func (n *node) do(actions []election.Action) {
 		case election.Probe:
 			n.soon(func() { n.step(election.Probed{Token: a.Token}) })
 		case election.Claim:
-			n.soon(func() { n.hasVIP = true; n.step(election.Claimed{Token: a.Token}) })
+			n.soon(func() { n.hasVIP, w.changed = true, true; n.step(election.Claimed{Token: a.Token}) })
 		case election.Release:
-			n.soon(func() { n.hasVIP = false; n.step(election.Released{Token: a.Token}) })
+			n.soon(func() { n.hasVIP, w.changed = false, true; n.step(election.Released{Token: a.Token}) })
 		case election.Announce:
-			w.arp = n.addr
+			w.arp, w.changed = n.addr, true
 		case election.HandedOver:
 			w.handedOver = &a
 		case election.Changed:
@@ -137,33 +169,48 @@ func (n *node) do(actions []election.Action) {
 	}
 }
 
-// tick lets one step of time pass.
+// deadline returns when tick has something to do.
+func (n *node) deadline() time.Time {
+	return earlier(earlier(n.tickAt, n.reconcileAt), earlier(n.applyAt, n.copyAt))
+}
+
+// tick does what is due.
 func (n *node) tick() {
-	now := n.w.now
-	if d := n.machine.Deadline(); !d.IsZero() && !d.After(now) {
+	w, now := n.w, n.w.now
+	if w.due(n.tickAt) {
 		n.do(n.machine.Tick(now))
 	}
-	if !n.reconcileAt.After(now) {
-		n.reconcileAt = now.Add(50 * time.Millisecond)
+	if w.due(n.copyAt) {
+		n.copy()
+	}
+	if w.due(n.reconcileAt) {
+		n.reconcileAt = now.Add(idleRound)
+		if n.replica != nil {
+			n.reconcileCopies(n.machine.Status())
+		}
 		n.reconcileReadiness()
 		n.reconcileForwarding()
 	}
-	if !n.applyAt.IsZero() && !n.applyAt.After(now) {
+	if w.due(n.applyAt) {
+		w.changed = true
 		result, next := n.applier.Apply(context.Background(), now)
 		if n.applyAt = (time.Time{}); next > 0 {
 			n.applyAt = now.Add(next)
 		}
-		n.soon(func() { n.planner.Applied(result); n.reconcileAt = now })
+		if result != n.planner.Result() {
+			n.soon(func() { n.planner.Applied(result); n.reconcileAt = now })
+		}
 	}
 	if n.ended && (!n.out.Carries || n.connections() == 0) && (!n.out.Routes.All || n.out.Routes.State == forward.Withdrawn) {
 		n.w.log("%s has ended", n.name)
 		n.off, n.hasVIP, n.kernel, n.stoppedAt = true, false, kernel{}, now
+		w.changed = true
 	}
 }
 
 func (n *node) reconcileReadiness() {
 	st, f := n.machine.Status(), n.facts
-	f.Active, f.Backends.PassedAt = st.State == election.Active, n.w.now
+	f.Active, f.Copying, f.Backends.PassedAt = st.State == election.Active, n.copying, n.w.now
 	for _, p := range st.Peers {
 		if !p.Silent {
 			f.Peers = append(f.Peers, readiness.Peer{Name: p.Node, Fitness: p.Fitness, LivePools: n.livePools[p.Node]})
@@ -174,7 +221,11 @@ func (n *node) reconcileReadiness() {
 		n.step(election.Serving{OK: !v.Down, Reason: v.Reason, Alive: true})
 		n.step(election.Fitness{Value: v.Fitness})
 	}
-	n.toPeers(func(other *node) { other.livePools[n.name] = n.verdict.LivePools })
+	n.toPeers(func(other *node) {
+		if pools := n.verdict.LivePools; other.livePools[n.name] != pools {
+			other.livePools[n.name], other.reconcileAt = pools, n.w.now
+		}
+	})
 }
 
 func (n *node) reconcileForwarding() {
@@ -186,13 +237,14 @@ func (n *node) reconcileForwarding() {
 	in.Node = n.name
 	for _, other := range w.nodes {
 		if other != n {
-			member := forward.Member{Node: other.name, Boot: other.boot, Addrs: []netip.Addr{other.addr}, MACs: []net.HardwareAddr{other.mac()}}
+			member := forward.Member{Node: other.name, Boot: other.boot, Addrs: []netip.Addr{other.addr}, MACs: []net.HardwareAddr{other.mac}}
 			in.Paths[other.name] = forward.Path{Member: member, Tested: true}
 		}
 	}
 	n.planner.SetDirect(w.direct)
+	n.planner.SetNAT(w.nat)
 	before, out := n.out, n.planner.Plan(w.now, in)
-	n.actions, n.out = nil, out
+	n.actions, n.out, w.changed = nil, out, w.changed || out.Routes != before.Routes
 	if n.applier.Submit(out.Plan); out.Plan.Seq != before.Plan.Seq {
 		w.log("%s plans %+v; %+v", n.name, out.Plan.Table, out.Routes)
 		if at := w.now.Add(time.Duration(w.rng.IntN(15)) * time.Millisecond); n.applyAt.IsZero() || at.Before(n.applyAt) {
@@ -200,18 +252,23 @@ func (n *node) reconcileForwarding() {
 		}
 	}
 	if out.Report != nil {
-		n.toPeers(func(other *node) { other.planner.Reported(w.now, n.name, *out.Report) })
+		n.toPeers(func(other *node) {
+			if other.planner.Reported(w.now, n.name, *out.Report) {
+				other.reconcileAt = w.now
+			}
+		})
 	}
-	if watch := out.Watch; watch.Node != "" && w.nodeAt(watch.Addr).powerless && w.now.Sub(watch.Since) > 600*time.Millisecond {
+	if watch := out.Watch; watch.Node != "" && (w.safety || w.nodeAt(watch.Addr).powerless && w.now.Sub(watch.Since) > 600*time.Millisecond) {
 		n.planner.HostGone(watch)
 	}
 	for _, lost := range out.Lost {
 		w.log("%s resets the clients of %s", n.name, lost.Node)
 		w.endConnections(func(c *connection) bool {
-			return c.at.powerless && c.at.name == lost.Node && c.at.boot != lost.ExceptBoot
+			return c.at.lost() && c.at.name == lost.Node && c.at.boot != lost.ExceptBoot
 		})
 	}
 	if out.Drain {
+		n.reconcileAt = earlier(n.reconcileAt, w.now.Add(drainRound))
 		w.endConnections(func(c *connection) bool { return c.at == n && w.rng.IntN(8) == 0 })
 		n.step(election.Connections{Left: n.connections()})
 	}

@@ -6,21 +6,23 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"testing"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/election/quorum"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/dsr"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/forward/nat"
 	"github.com/tandem-lb/tandem/internal/forward/slots"
 )
 
 const (
-	stepTime  = 5 * time.Millisecond
 	drainTime = time.Minute
 	holdTime  = 3 * time.Second  // of the router
 	calmTime  = 12 * time.Second // after an event, by when all must be well
@@ -32,17 +34,26 @@ type world struct {
 	rng     *rand.Rand
 	verbose bool
 	now     time.Time
-	queue   []func() // happens at the next step
+	queue   []pending // by time
+	changed bool      // the way of a packet may have
 
 	config forward.Config
 	direct *forward.Direct
+	nat    *nat.Plan
 	nodes  []*node
 
-	arp         netip.Addr // where clients on the segment send to
-	connections []*connection
-	ports       uint16
-	mayBreak    bool // connections may be lost now, besides those of a balancer without power
-	handedOver  *election.HandedOver
+	translates bool          // a frontend has mode = "nat"
+	safety     bool          // the policy
+	witness    *quorum.Voter // nil: it is down
+
+	arp          netip.Addr // where clients on the segment send to
+	connections  []*connection
+	sessions     []session
+	ports        uint16
+	clientsAt    time.Time // when the next one comes
+	noNewClients bool
+	mayBreak     bool // connections may be lost now, besides those of a lost balancer
+	handedOver   *election.HandedOver
 }
 
 type connection struct {
@@ -52,9 +63,20 @@ type connection struct {
 	since time.Time
 }
 
+// epoch has a monotonic reading, like a keeper's clock. Such times are quicker to compare.
+var epoch = time.Now()
+
+func (w *world) fail(format string, args ...any) {
+	w.t.Helper()
+	w.t.Fatalf("%v: %s", w.now.Sub(epoch), fmt.Sprintf(format, args...))
+}
+
+// shares reports whether all balancers carry connections.
+func (w *world) shares() bool { return w.config.Spread || w.config.ECMP }
+
 func (w *world) log(format string, args ...any) {
 	if w.verbose {
-		w.t.Logf("%v %s", w.now.Sub(time.Unix(0, 0)), fmt.Sprintf(format, args...))
+		w.t.Logf("%v %s", w.now.Sub(epoch), fmt.Sprintf(format, args...))
 	}
 }
 
@@ -73,7 +95,7 @@ func (w *world) firstHop(c *connection) *node {
 	if !w.config.ECMP {
 		return w.nodeAt(w.arp)
 	}
-	var best []*node
+	best := make([]*node, 0, 3)
 	var bestMetric uint64
 	for _, n := range w.nodes {
 		r := n.out.Routes
@@ -85,7 +107,7 @@ func (w *world) firstHop(c *connection) *node {
 			metric = 0
 		}
 		if metric > bestMetric {
-			best, bestMetric = nil, metric
+			best, bestMetric = best[:0], metric
 		}
 		if metric == bestMetric {
 			best = append(best, n)
@@ -102,13 +124,13 @@ func (w *world) deliver(c *connection, syn bool) *node {
 	var from *node
 	for n, hops := w.firstHop(c), 0; n != nil && !n.off; hops++ {
 		if hops > len(w.nodes) {
-			w.t.Fatalf("a packet goes round for ever, now at %s", n.name)
+			w.fail("a packet goes round for ever, now at %s", n.name)
 		}
 		var next *node
 		if t := n.kernel.table; t != nil {
 			next = t.next(c, syn, from)
 		}
-		if next == nil && (n.hasVIP || n.kernel.leased.After(w.now)) {
+		if next == nil && !n.fenced() && (n.hasVIP || n.kernel.leased.After(w.now)) {
 			return n
 		}
 		from, n = n, next
@@ -126,31 +148,30 @@ func (w *world) connect() *node {
 	return c.at
 }
 
-// run lets time pass. Every connection sends all the time, and none may meet a kernel that would reset it.
-func (w *world) run(d time.Duration) {
-	for end := w.now.Add(d); w.now.Before(end); {
-		w.now = w.now.Add(stepTime)
-		due := w.queue
-		w.queue = nil
-		for _, f := range due {
-			f()
+// sendOnConnections sends a packet of each connection. None may meet a kernel that would reset it, or its own fence.
+func (w *world) sendOnConnections() {
+	w.endConnections(func(c *connection) bool {
+		to := w.deliver(c, false)
+		if c.at.lost() {
+			return false
 		}
-		for _, n := range w.running() {
-			n.tick()
+		ends := to != nil && to != c.at || c.at.off || c.at.fenced()
+		if ends && !w.mayBreak {
+			w.fail("a connection at %s is lost", c.at.name)
 		}
-		w.endConnections(func(c *connection) bool {
-			to := w.deliver(c, false)
-			reset := to != nil && to != c.at
-			if (reset || c.at.off) && !c.at.powerless && !w.mayBreak {
-				w.t.Fatalf("%v: a connection at %s is lost", w.now.Sub(time.Unix(0, 0)), c.at.name)
-			}
-			return reset && !c.at.powerless || c.at.off && !c.at.powerless
-		})
-		// With more than two, the documents allow the loss of connections that are younger than two seconds.
-		if w.arp.IsValid() && len(w.nodes) == 2 && w.rng.IntN(40) == 0 {
-			w.connect()
-		}
+		return ends
+	})
+}
+
+func (w *world) clientsArrive() {
+	if !w.arp.IsValid() || w.noNewClients {
+		return
 	}
+	// With more than two, the documents allow the loss of connections that are younger than two seconds.
+	if len(w.nodes) == 2 {
+		w.connect()
+	}
+	w.openSession()
 }
 
 // happen makes one random thing happen to a cluster in which all is well, and returns what undoes it.
@@ -158,7 +179,14 @@ func (w *world) happen() (undo func()) {
 	i := w.rng.IntN(len(w.nodes))
 	n := w.nodes[i]
 	restart := func() { w.start(i) }
-	event := []string{"handover", "stop", "power loss", "maintenance", "backends lost", "tracks fail", "kernel fails", "reload"}[w.rng.IntN(8)]
+	events := []string{"handover", "stop", "power loss", "maintenance", "backends lost", "tracks fail", "kernel fails", "reload"}
+	if w.safety {
+		events = append(events, "cut off", "cut off", "witness down")
+	}
+	if w.translates {
+		events = append(events, "slow copies")
+	}
+	event := events[w.rng.IntN(len(events))]
 	w.log("%s: %s", n.name, event)
 	switch event {
 	case "handover":
@@ -166,15 +194,34 @@ func (w *world) happen() (undo func()) {
 		n.step(election.Handover{ID: 1})
 		w.run(time.Second)
 		if h := w.handedOver; h == nil || h.Err != "" || h.Lossy {
-			w.t.Fatalf("the handover ends with %+v", h)
+			w.fail("the handover ends with %+v", h)
 		}
 	case "stop":
-		n.stopping = true
+		n.stopping, n.reconcileAt = true, w.now
 		n.step(election.Shutdown{})
 		return restart
 	case "power loss":
-		n.off, n.powerless, n.stoppedAt = true, true, w.now
+		n.off, n.powerless, n.stoppedAt, n.lostAt = true, true, w.now, w.now
 		return restart
+	case "cut off":
+		n.lostAt = w.now
+		n.setCut(true)
+		return func() { n.setCut(false) }
+	case "witness down":
+		w.witness = nil
+		return func() { w.witness = quorum.NewVoter("witness", w.rng.Uint64(), w.now) }
+	case "slow copies": // a backup returns, and must not get the VIP before it has the copies
+		active := w.nodeAt(w.arp)
+		if n == active {
+			break
+		}
+		n.off, n.powerless = true, true
+		restart()
+		w.nodes[i].losesCopies = true
+		w.run(2500 * time.Millisecond) // it has a vote by then
+		active.step(election.Handover{ID: 1, To: n.name})
+		w.run(200 * time.Millisecond)
+		w.nodes[i].losesCopies = false
 	case "maintenance":
 		if n.machine.State() == election.Active {
 			n.step(election.Handover{ID: 1})
@@ -198,6 +245,7 @@ func (w *world) happen() (undo func()) {
 	case "reload":
 		w.reload()
 	}
+	n.reconcileAt = w.now
 	return func() { n.facts = readiness.Facts{Backends: healthy} }
 }
 
@@ -209,6 +257,12 @@ func (w *world) reload() {
 		Services: []dsr.Service{{Port: port}},
 		Backends: map[uint16][]dsr.Backend{port: {{Addr: netip.IPv4Unspecified(), Weight: 1 + w.rng.IntN(100)}}},
 	}
+	if w.translates {
+		w.nat = w.natPlan()
+	}
+	for _, n := range w.running() {
+		n.reconcileAt = w.now
+	}
 }
 
 // check fails unless the cluster has come to rest.
@@ -216,42 +270,47 @@ func (w *world) check() {
 	able := map[*node]bool{}
 	for _, n := range w.running() {
 		if n.stopping {
-			w.t.Fatalf("%s has not ended; it has %d connections", n.name, n.connections())
+			w.fail("%s has not ended; it has %d connections", n.name, n.connections())
 		}
-		if n.facts.Backends.Up > 0 && !n.facts.Maintenance && n.facts.FailingTracks == nil {
+		if n.facts.Backends.Up > 0 && !n.facts.Maintenance && n.facts.FailingTracks == nil && !n.cut {
 			able[n] = true
 		}
-		if (n.verdict.Reason == "") != able[n] {
-			w.t.Fatalf("%s says %q", n.name, n.verdict.Reason)
+		if (n.verdict.Reason == "") != able[n] && !n.cut {
+			w.fail("%s says %q", n.name, n.verdict.Reason)
 		}
-		if r := n.planner.Result(); r.Seq != n.out.Plan.Seq || r.TableErr != nil || r.DirectErr != nil || (n.kernel.table == nil) != (n.out.Plan.Table == nil) {
-			w.t.Fatalf("%s has %+v for the plan %+v", n.name, r, n.out.Plan)
+		if r := n.planner.Result(); r.Seq != n.out.Plan.Seq || r.TableErr != nil || r.DirectErr != nil || r.NATErr != nil || (n.kernel.table == nil) != (n.out.Plan.Table == nil) {
+			w.fail("%s has %+v for the plan %+v", n.name, r, n.out.Plan)
 		}
 		if !maps.EqualFunc(n.kernel.direct.backends, w.direct.Backends, slices.Equal) {
-			w.t.Fatalf("%s forwards to %v, want %v", n.name, n.kernel.direct.backends, w.direct.Backends)
+			w.fail("%s forwards to %v, want %v", n.name, n.kernel.direct.backends, w.direct.Backends)
 		}
 	}
 	for _, c := range w.connections {
 		if to := w.deliver(c, false); to != c.at || !able[c.at] {
-			w.t.Fatalf("a client still waits at %s", c.at.name)
+			w.fail("a client still waits at %s", c.at.name)
 		}
 	}
 	used := map[*node]bool{}
 	for range 60 {
 		n := w.connect()
 		if !able[n] {
-			w.t.Fatalf("a new client is not served: it reaches %+v", n)
+			w.fail("a new client is not served: it reaches %+v", n)
 		}
 		used[n] = true
 	}
-	if shares := w.config.Spread || w.config.ECMP; shares && len(used) != len(able) || !shares && len(used) != 1 {
-		w.t.Fatalf("%d of %d balancers get clients", len(used), len(able))
+	if shares := w.shares(); shares && len(used) != len(able) || !shares && len(used) != 1 {
+		w.fail("%d of %d balancers get clients", len(used), len(able))
+	}
+	if w.translates {
+		w.checkSessions()
 	}
 	w.run(2 * time.Second)
 }
 
 func TestClustersServeAndKeepTheirConnections(t *testing.T) {
-	first, count := 1, 60
+	percent := debug.SetGCPercent(2000) // the small heap gets much garbage
+	t.Cleanup(func() { debug.SetGCPercent(percent) })
+	first, count := 1, 80
 	if n, err := strconv.Atoi(os.Getenv("TANDEM_SCHEDULES")); err == nil {
 		count = n
 	}
@@ -259,12 +318,17 @@ func TestClustersServeAndKeepTheirConnections(t *testing.T) {
 		first, count = seed, 1
 	}
 	for seed := first; seed < first+count; seed++ {
-		mode, nodes := []string{"active", "spread", "ecmp"}[seed%3], 2+seed/3%2
-		t.Run(fmt.Sprintf("%s-%d-seed-%d", mode, nodes, seed), func(t *testing.T) {
+		mode, nodes := []string{"active", "spread", "ecmp", "safety"}[seed%4], 2+seed/4%2
+		name, translates := mode, seed/8%2 == 1 && (mode == "active" || mode == "safety")
+		if translates {
+			name += "-nat"
+		}
+		t.Run(fmt.Sprintf("%s-%d-seed-%d", name, nodes, seed), func(t *testing.T) {
 			t.Parallel()
 			w := &world{
-				t: t, rng: rand.New(rand.NewPCG(uint64(seed), 0)), verbose: count == 1, now: time.Unix(0, 0), nodes: make([]*node, nodes),
+				t: t, rng: rand.New(rand.NewPCG(uint64(seed), 0)), verbose: count == 1, now: epoch, clientsAt: epoch, nodes: make([]*node, nodes),
 				config: forward.Config{Spread: mode == "spread", ECMP: mode == "ecmp", Weight: 100, DrainTime: drainTime}, mayBreak: true,
+				translates: translates, safety: mode == "safety", witness: quorum.NewVoter("witness", 1, epoch),
 			}
 			w.reload()
 			for i := range nodes {
