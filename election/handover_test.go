@@ -365,19 +365,20 @@ func newPair(t *testing.T, seed uint64, nodes int) (w *world, active, backup *si
 func (w *world) watchHandover(first *simGroup, d time.Duration) (silent time.Duration, broken bool) {
 	answered := w.now
 	for end := w.now.Add(d); w.now.Before(end) && w.err == nil; {
-		w.run(w.now.Add(100 * time.Microsecond))
 		owners := 0
 		for _, n := range w.nodes {
 			if n.groups[0].answersARP() {
 				owners++
-				answered = w.now
 			}
 		}
 		if owners > 1 {
 			w.fail("both answer for the VIP")
 		}
-		silent = max(silent, w.now.Sub(answered))
 		broken = broken || (first.ho.draining || first.state == Active) && !w.connectionServed(w.stations[0].cache[0], first)
+		if w.advance(end); owners > 0 {
+			answered = w.now
+		}
+		silent = max(silent, w.now.Sub(answered))
 	}
 	return silent, broken
 }
@@ -528,7 +529,7 @@ func TestE8AHealedPartitionBreaksNoConnection(t *testing.T) {
 		}
 		w.heal()
 		drained := false
-		for end := w.now.Add(4 * time.Second); w.now.Before(end) && w.err == nil; w.run(w.now.Add(100 * time.Microsecond)) {
+		for end := w.now.Add(4 * time.Second); w.now.Before(end) && w.err == nil; w.advance(end) {
 			drained = drained || a.ho.draining
 			if (a.ho.draining || a.state == Active) && !w.connectionServed(w.stations[0].cache[0], a) {
 				t.Fatalf("seed %d: %s %v, table of %s towards %q: the client sends to %v", seed, a, a.state, b, b.ho.table, w.stations[0].cache[0].name)

@@ -485,7 +485,7 @@ func (w *world) outage(do func(*simNode)) (time.Duration, error) {
 		case now != nil && now != old:
 			return w.now.Sub(gone), w.err
 		}
-		w.run(w.now.Add(10 * time.Microsecond))
+		w.advance(end)
 	}
 	return 0, fmt.Errorf("nobody took over: %v", w.err)
 }
@@ -609,14 +609,14 @@ func (w *world) claims() (epoch uint64) {
 func (w *world) watch(first *simNode, d time.Duration) (longest time.Duration, moves int) {
 	served, owner := w.now, first
 	for end := w.now.Add(d); w.now.Before(end) && w.err == nil; {
-		w.run(w.now.Add(100 * time.Microsecond))
-		if c := w.stations[0].cache[0]; c != owner {
-			owner, moves = c, moves+1
-		}
-		if owner.groups[0].answersARP() && w.exchanges(owner, &w.stations[0].place) {
+		serves := owner.groups[0].answersARP() && w.exchanges(owner, &w.stations[0].place)
+		if w.advance(end); serves {
 			served = w.now
 		}
 		longest = max(longest, w.now.Sub(served))
+		if c := w.stations[0].cache[0]; c != owner {
+			owner, moves = c, moves+1
+		}
 		if w.nodes[0].groups[0].answersARP() && w.nodes[1].groups[0].answersARP() {
 			w.fail("both answer for the VIP")
 		}

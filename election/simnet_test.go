@@ -11,6 +11,7 @@ import (
 type world struct {
 	rng    *rand.Rand
 	now    time.Time
+	age    time.Duration // now, since epochStart
 	queue  eventQueue
 	serial int // orders events of one instant
 
@@ -140,7 +141,7 @@ func (w *world) after(d time.Duration, f func()) {
 
 func (w *world) push(e event, d time.Duration) {
 	w.serial++
-	e.at, e.serial = w.now.Sub(epochStart)+d, w.serial
+	e.at, e.serial = w.age+d, w.serial
 	w.queue.push(e)
 }
 
@@ -148,13 +149,24 @@ func (w *world) push(e event, d time.Duration) {
 func (w *world) run(end time.Time) {
 	for last := end.Sub(epochStart); w.err == nil && len(w.queue) > 0 && w.queue[0].at <= last; {
 		e := w.queue.pop()
-		w.now = epochStart.Add(e.at)
+		w.now, w.age = epochStart.Add(e.at), e.at
 		if e.node == nil || e.node.life == e.life && e.node.up {
 			e.do()
 		}
 		w.inv.check(w)
 	}
-	w.now = end
+	w.now, w.age = end, end.Sub(epochStart)
+}
+
+// advance lets the time pass up to the next event, or to end, and returns how long that was. Between two calls a test
+// sees every state of the world.
+func (w *world) advance(end time.Time) time.Duration {
+	from := w.now
+	if len(w.queue) > 0 {
+		end = earliest(end, epochStart.Add(w.queue[0].at))
+	}
+	w.run(end)
+	return w.now.Sub(from)
 }
 
 func (w *world) fail(format string, args ...any) {

@@ -124,7 +124,7 @@ func (n *simNode) clock() time.Time {
 	if n.rate == 1 {
 		return n.w.now.Add(-n.stopped)
 	}
-	return epochStart.Add(time.Duration(float64(n.w.now.Sub(epochStart))*n.rate) - n.stopped)
+	return epochStart.Add(time.Duration(float64(n.w.age)*n.rate) - n.stopped)
 }
 
 // pause stops the node, and perhaps its clock. Datagrams wait until the pause ends.
@@ -304,7 +304,7 @@ func (n *simNode) adverts() []GroupAdvert {
 // advert makes one datagram, or returns nil after a failure.
 func (n *simNode) advert(groups []GroupAdvert, echo uint64, interval time.Duration) []byte {
 	n.seq++
-	b, err := Seal(make([]byte, 0, 192), &Advert{
+	b, err := Seal(make([]byte, 0, 128), &Advert{
 		Node: n.name, Boot: n.boot, Seq: n.seq, Echo: echo, Addr: n.addr, Interval: interval,
 		Late: max(n.w.upTo(2*n.w.maxTick), n.worst.longest(n.w.now)), Groups: groups,
 	}, nil)
@@ -326,9 +326,9 @@ type simGroup struct {
 	index int // a group has the same index on every node
 
 	cfg     Config
-	machine *Machine  // nil while the node is down
-	wakes   int       // how many wake-ups were scheduled: only the last one is valid
-	wakesAt time.Time // when the last one comes; zero: none is scheduled
+	machine *Machine      // nil while the node is down
+	wakes   int           // how many wake-ups were scheduled: only the last one is valid
+	wakesAt time.Duration // the world's age when the last one comes; 0: none is scheduled
 
 	fenced  bool // as the machine told
 	held    bool // the kernel has the VIP
@@ -362,7 +362,7 @@ func (g *simGroup) start() {
 		g.w.fail("%v", err)
 		return
 	}
-	g.machine, g.state, g.ended, g.wakesAt = m, Init, false, time.Time{}
+	g.machine, g.state, g.ended, g.wakesAt = m, Init, false, 0
 	g.held, g.stuck, g.jobs, g.working, g.fenced, g.foreign = false, false, nil, false, false, ""
 	g.w.inv.started(g)
 	g.beginHandover()
@@ -376,17 +376,17 @@ func (g *simGroup) wake() {
 		return
 	}
 	d := g.real(at.Sub(g.clock())) + g.w.upTo(g.w.maxTick)
-	if !g.wakesAt.IsZero() && !g.w.now.Add(d).Before(g.wakesAt) {
+	if g.wakesAt != 0 && g.w.age+d >= g.wakesAt {
 		return // the earlier wake-up will see the new deadline
 	}
 	g.wakes++
 	wakes := g.wakes
-	g.wakesAt = g.w.now.Add(d)
+	g.wakesAt = g.w.age + d
 	g.later(d, func() {
 		if wakes != g.wakes {
 			return
 		}
-		g.wakesAt = time.Time{}
+		g.wakesAt = 0
 		switch {
 		case g.paused:
 		case g.machine.Deadline().After(g.clock()):
@@ -417,7 +417,9 @@ func (g *simGroup) step(ev Event) {
 	if g.machine == nil || g.paused {
 		return
 	}
-	g.w.log("%s ← %T%+v", g, ev, ev)
+	if g.w.trace != nil {
+		g.w.log("%s ← %T%+v", g, ev, ev)
+	}
 	g.w.inv.stepped(g, ev)
 	g.act(g.machine.Step(g.clock(), ev))
 	if g.machine != nil {
