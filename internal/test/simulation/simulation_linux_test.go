@@ -184,7 +184,7 @@ func (w *world) happen() (undo func()) {
 		events = append(events, "cut off", "cut off", "witness down")
 	}
 	if w.translates {
-		events = append(events, "slow copies")
+		events = append(events, "slow copies", "slow copies", "other nat backends")
 	}
 	event := events[w.rng.IntN(len(events))]
 	w.log("%s: %s", n.name, event)
@@ -210,6 +210,8 @@ func (w *world) happen() (undo func()) {
 	case "witness down":
 		w.witness = nil
 		return func() { w.witness = quorum.NewVoter("witness", w.rng.Uint64(), w.now) }
+	case "other nat backends":
+		w.nat = w.natPlan()
 	case "slow copies": // a backup returns, and must not get the VIP before it has the copies
 		active := w.nodeAt(w.arp)
 		if n == active {
