@@ -264,6 +264,13 @@ func TestDocumentedOutages(t *testing.T) {
 	}
 }
 
+// Votes are scaled by the election's default, and its own tests rely on it.
+func TestTheDefaultAdvertIntervalIsTheElections(t *testing.T) {
+	if got := newSite(t, "", 1).config.Cluster.AdvertInterval; got != election.DefaultAdvertInterval {
+		t.Errorf("a file without advert_interval gives %v, and the election's default is %v", got, election.DefaultAdvertInterval)
+	}
+}
+
 // The proxy of a killed keeper serves on, but nothing answers ARP until the backup has taken over. The broken state
 // channel shortens its wait to one round of questions.
 func TestAKilledKeeperIsReplacedAfterOneRoundOfQuestions(t *testing.T) {

@@ -141,6 +141,7 @@ func TestEachKeyIsBroughtIntoEffectByAReloadOrRefusedByName(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	sent, control, proxy := sentToProcesses(t, old), controlStart(old, "v", 0), proxyStart(old, 1, 0)
 	lines, section, tried := strings.Split(base, "\n"), "", 0
 	for i, line := range lines {
 		if strings.HasPrefix(line, "[") {
@@ -184,11 +185,11 @@ func TestEachKeyIsBroughtIntoEffectByAReloadOrRefusedByName(t *testing.T) {
 				t.Fatalf("a reload does not see that %s changed from %s to %s", m[1], m[2], value)
 			}
 			live := !slices.ContainsFunc(changes, func(c config.Change) bool { return !c.Live })
-			if live && sentToProcesses(t, old) == sentToProcesses(t, c) {
+			if live && sent == sentToProcesses(t, c) {
 				t.Errorf("%s is tagged as live in internal/config, but nobody is told of it: %v", m[1], changes)
 			}
 			if live {
-				mustNotBeFixed(t, old, c)
+				mustNotBeFixed(t, &control, &proxy, c)
 			}
 			t.Log(changes, "live:", live)
 		})
@@ -200,14 +201,14 @@ func TestEachKeyIsBroughtIntoEffectByAReloadOrRefusedByName(t *testing.T) {
 }
 
 // mustNotBeFixed fails if the keeper allows a reload that control or the proxy would refuse.
-func mustNotBeFixed(t *testing.T, old, new *config.Config) {
+func mustNotBeFixed(t *testing.T, oldControl *ipc.ControlStart, oldProxy *ipc.ProxyStart, new *config.Config) {
 	t.Helper()
 	control, proxy := controlStart(new, "v", 0), proxyStart(new, 1, 0)
-	if was := controlStart(old, "v", 0); was.Fixed(&control) != "" {
-		t.Errorf("control refuses to change its %s while it runs", was.Fixed(&control))
+	if fixed := oldControl.Fixed(&control); fixed != "" {
+		t.Errorf("control refuses to change its %s while it runs", fixed)
 	}
-	if was := proxyStart(old, 1, 0); was.Fixed(&proxy) != "" {
-		t.Errorf("the proxy refuses to change its %s while it runs", was.Fixed(&proxy))
+	if fixed := oldProxy.Fixed(&proxy); fixed != "" {
+		t.Errorf("the proxy refuses to change its %s while it runs", fixed)
 	}
 }
 
@@ -412,5 +413,6 @@ func TestARenewedCertificateIsAChange(t *testing.T) {
 	if len(changes) != 1 || changes[0].Key != "frontend.:80.tls.certificates" || !changes[0].Live || strings.Contains(changes[0].String(), "KEY") {
 		t.Errorf("a renewed certificate: %v", changes)
 	}
-	mustNotBeFixed(t, before, after)
+	control, proxy := controlStart(before, "v", 0), proxyStart(before, 1, 0)
+	mustNotBeFixed(t, &control, &proxy, after)
 }
