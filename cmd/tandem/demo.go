@@ -24,7 +24,10 @@ apps, a client. Then cut the active balancer's power under load, bring it back,
 stop and start an app, shut a balancer down, and print what the client saw.
 
 It needs no root, no Docker and no other program, changes nothing outside its own
-namespaces, and cleans up after itself.`,
+namespaces, and cleans up after itself.
+
+On a busy machine it takes longer. If the machine's own delays explain a bad result,
+it says that the machine is too busy, and exits with 1.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := lab.Preflight(); err != nil {
 				return err

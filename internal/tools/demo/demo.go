@@ -1,6 +1,7 @@
 package demo
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/lab/client"
 	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
@@ -34,7 +36,7 @@ const (
 	// has heard an active for so long fails over as quickly as it always will
 	// (election.DefaultNewFor).
 	warmUp    = 5 * time.Second
-	settleMax = 3 * time.Second // until the last window's requests have ended
+	settleMax = 3 * time.Second // until a window's requests have ended
 )
 
 // Run builds the network, starts everything, injects the faults and prints the
@@ -42,9 +44,9 @@ const (
 //
 // ok means that everything was as promised. An error means that the demo could not
 // be carried out. Run has then written what failed, and the daemons' last lines, to
-// errOut. With Options.JSON it always prints the object, unless ctx has ended.
-// Everything that Run started has ended when it returns: within 40 s, or with Keep
-// after ctx has ended or "quit".
+// errOut, unless the machine was too busy. With Options.JSON it always prints the
+// object, unless ctx has ended. Everything that Run started has ended when it returns:
+// within 40 s on a quiet machine, or with Keep after ctx has ended or "quit".
 func Run(ctx context.Context, opt Options, out, errOut io.Writer) (ok bool, err error) {
 	human := out
 	if opt.JSON {
@@ -56,11 +58,14 @@ func Run(ctx context.Context, opt Options, out, errOut io.Writer) (ok bool, err 
 	if ctx.Err() != nil {
 		err = errors.New("interrupted; all that was started has ended")
 	}
-	bad := r.report.Verdict()
-	if r.site != nil && ctx.Err() == nil && (err != nil || len(bad) > 0) {
+	busy := r.report.onlyBusy(err)
+	if busy && err != nil {
+		err, _ = errors.AsType[tooBusy](err) // which fault it has hit does not matter
+	}
+	r.report.OK = err == nil && len(r.report.Verdict()) == 0
+	if r.site != nil && ctx.Err() == nil && !r.report.OK && !busy {
 		r.explain(errOut)
 	}
-	r.report.OK = err == nil && len(bad) == 0
 	if err == nil {
 		r.view.table(r.report)
 	}
@@ -110,7 +115,6 @@ func (r *runner) run(ctx context.Context) (err error) {
 	if _, err := s.wait(ctx, nil, warmUp, warmUp, r.tick); err != nil {
 		return err
 	}
-	defer r.summarize()
 	faults := r.opt.faults
 	if faults == nil {
 		faults = Faults
@@ -120,46 +124,24 @@ func (r *runner) run(ctx context.Context) (err error) {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 	}
-	return r.awaitRequests(ctx)
+	return nil
 }
 
-// awaitRequests waits until the requests that were due in the last window have ended.
-func (r *runner) awaitRequests(ctx context.Context) error {
-	last := &r.windows[len(r.windows)-1]
-	settled := expectation{"the last requests to end", func() bool {
-		return r.site.Log.Settled() >= last.until
-	}}
-	missing, err := r.site.wait(ctx, []expectation{settled}, 0, settleMax, r.tick)
-	last.until = r.site.Log.Now()
-	if last.waited == "" {
-		last.waited = missing
-	}
-	return err
-}
-
-// summarize adds the results of the windows to the report.
-func (r *runner) summarize() {
-	for _, w := range r.windows {
-		r.report.Faults = append(r.report.Faults, r.site.measure(w))
-	}
-}
-
-// untilServed waits until every host listens, one balancer is active, and all apps
-// answer.
+// untilServed waits until every app listens, both balancers serve, one of them is active, and
+// all apps answer.
 func (r *runner) untilServed(ctx context.Context) error {
 	s := r.site
 	var list []expectation
-	for _, m := range s.machines {
-		port := uint16(appPort)
-		if m.args[0] == "lb" {
-			port = sitePort
-		}
+	for _, m := range s.machines[len(balancers):] {
 		list = append(list, expectation{
-			fmt.Sprintf("%s to listen on port %d", m.name, port),
-			func() bool { return m.listens(port) },
+			fmt.Sprintf("%s to listen on port %d", m.name, appPort),
+			func() bool { return m.listens(appPort) },
 		})
 	}
 	list = append(list, s.served(appsWithout())...)
+	for _, lb := range s.machines[:len(balancers)] {
+		list = append(list, s.serves(lb))
+	}
 	ctx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
 	missing, err := s.wait(ctx, list, 0, startMax, func() {
@@ -175,12 +157,16 @@ func (r *runner) untilServed(ctx context.Context) error {
 	if missing != "" {
 		return fmt.Errorf("the site did not come up: waited %v in vain for %s", startMax, missing)
 	}
-	r.progress("the site serves from %d apps, %s is active", len(apps), s.Owner())
+	active, err := r.untilOneIsActive(ctx)
+	if err != nil {
+		return err
+	}
+	r.progress("the site serves from %d apps, %s is active", len(apps), active)
 	r.printedAt = s.Log.Now() // earlier answers are not news
 	return nil
 }
 
-// inject carries out one fault, and adds its window.
+// inject carries out one fault, and adds its results to the report.
 func (r *runner) inject(ctx context.Context, name string) error {
 	s := r.site
 	active, err := r.untilOneIsActive(ctx)
@@ -195,7 +181,7 @@ func (r *runner) inject(ctx context.Context, name string) error {
 		r.live() // so that no line covers the time both before and after the fault
 	}
 	r.view.fault(s.Log.Now(), name, step.does)
-	w := window{name: name, from: s.Log.Now()}
+	w := window{name: name, from: s.Log.Now(), before: active}
 	if err := step.hit(); err != nil {
 		return err
 	}
@@ -207,18 +193,23 @@ func (r *runner) inject(ctx context.Context, name string) error {
 			return err
 		}
 	}
-	if w.waited, err = s.wait(ctx, step.over, windowMin, windowMax, r.tick); err != nil {
+	enough := expectation{fmt.Sprint(requestsMin, " requests"), func() bool {
+		return client.Count(s.Log.Since(w.from), client.Window{From: w.from, To: s.Log.Now()}).Requests >= requestsMin
+	}}
+	if w.waited, err = s.wait(ctx, append(step.over, enough), windowMin, windowMax, r.tick); err != nil {
 		return err
 	}
 	w.calm = s.Log.Now()
-	if _, err := s.wait(ctx, nil, faultGap, faultGap, r.tick); err != nil {
+	settled := []expectation{{"the last requests to end", func() bool { return s.Log.Settled() >= w.calm }}}
+	missing, err := s.wait(ctx, settled, faultGap, settleMax, r.tick)
+	if err != nil {
 		return err
 	}
-	if _, err := r.untilOneIsActive(ctx); err != nil {
+	if w.after, err = r.untilOneIsActive(ctx); err != nil {
 		return err
 	}
-	w.until = s.Log.Now()
-	r.windows = append(r.windows, w)
+	w.until, w.waited = s.Log.Now(), cmp.Or(w.waited, missing)
+	r.windows, r.report.Faults = append(r.windows, w), append(r.report.Faults, s.measure(w))
 	if w.waited != "" {
 		r.progress("%s", r.view.ink.Red("waited in vain for "+w.waited))
 	}
@@ -227,13 +218,13 @@ func (r *runner) inject(ctx context.Context, name string) error {
 
 // untilOneIsActive waits a little for an owner, whose last answer may be late on a busy machine. It returns "" if
 // none comes.
-func (r *runner) untilOneIsActive(ctx context.Context) (string, error) {
-	s := r.site
-	known := []expectation{{"one host to be active", func() bool { return s.Owner() != "" }}}
-	if _, err := s.wait(ctx, known, 0, settleMax, r.tick); err != nil {
-		return "", err
-	}
-	return s.Owner(), nil
+func (r *runner) untilOneIsActive(ctx context.Context) (active string, err error) {
+	known := []expectation{{"one host to be active", func() bool {
+		active = r.site.Owner()
+		return active != ""
+	}}}
+	_, err = r.site.wait(ctx, known, 0, settleMax, r.tick)
+	return active, err
 }
 
 // tick prints a live line once a second.

@@ -2,6 +2,7 @@ package demo
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,7 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/vishvananda/netlink"
 
@@ -53,11 +53,10 @@ func rogue(s *demoSite, fault string) error {
 	if err := change(netlink.AddrAdd); err != nil {
 		return err
 	}
-	for s.Owners.Report(owners.Window{From: from, To: s.Log.Now()}).Max < 2 {
-		if s.Log.Now()-from > 4*time.Second {
-			return errors.New("two owners were not seen")
-		}
-		time.Sleep(5 * time.Millisecond)
+	ctx, cancel := context.WithTimeout(s.Watching, testenv.Patience)
+	defer cancel()
+	if !testenv.Poll(ctx, func() bool { return s.Owners.Report(owners.Window{From: from, To: s.Log.Now()}).Max >= 2 }) {
+		return errors.New("two owners were not seen")
 	}
 	return change(netlink.AddrDel)
 }

@@ -10,7 +10,7 @@
 // one:
 //
 //	power-loss      the active balancer's host loses power
-//	power-back      it returns, with its daemons
+//	power-back      it returns with its daemons, and is awaited until it serves
 //	app-stop        SIGTERM to one app's agent: it leaves in order
 //	app-start       the agent is started again
 //	clean-shutdown  SIGTERM to the active balancer: it hands the VIP over, drains and ends
@@ -21,6 +21,9 @@
 // last fault before its end. The outage is the longest gap between two good answers
 // that overlaps the time from the fault until calm. [Report.Verdict] says which of
 // these results are not good enough.
+//
+// On a busy machine the waits grow. If the machine's own delays explain all that is not good
+// enough, the run fails with one sentence that says so.
 //
 // [Run] must be called inside a lab (lab.Enter). It owns every goroutine and
 // process that it starts, and has ended them when it returns.

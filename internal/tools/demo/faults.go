@@ -12,6 +12,7 @@ import (
 const (
 	windowMin = 1200 * time.Millisecond // 600 requests
 	windowMax = 5 * time.Second         // after this time the fault counts as not overcome
+	busyMax   = time.Minute             // how long any wait may take on a busy machine
 	faultGap  = 20 * time.Millisecond   // between a window's calm end and the next fault
 )
 
@@ -62,10 +63,7 @@ func powerBack(s *demoSite, _, lost string) (step, error) {
 	return step{
 		does: lost + " has power again and starts its daemons",
 		hit:  m.powerOn,
-		over: append(s.served(appsWithout()), expectation{
-			fmt.Sprintf("%s to listen on port %d", lost, sitePort),
-			func() bool { return m.running() && m.listens(sitePort) },
-		}),
+		over: append(s.served(appsWithout()), s.serves(m)),
 	}, nil
 }
 
@@ -113,11 +111,12 @@ func cleanShutdown(s *demoSite, active, _ string) (step, error) {
 	}, nil
 }
 
-// served expects exactly one active balancer and good answers from these apps.
+// served expects exactly one active balancer and good answers from these apps, from now on.
 func (s *demoSite) served(names []string) []expectation {
+	since := s.Log.Now()
 	return []expectation{
 		{"exactly one active balancer", func() bool { return s.Owner() != "" }},
-		{fmt.Sprintf("good answers only, from %v", names), func() bool { return s.calm(names) }},
+		{fmt.Sprintf("good answers only, from %v", names), func() bool { return s.calm(since, names) }},
 	}
 }
 
@@ -138,6 +137,8 @@ type window struct {
 	calm   time.Duration // when all expectations held
 	until  time.Duration // when the next fault was injected
 	waited string        // the expectation that did not come true, if any
+
+	before, after string // the active balancer
 }
 
 // measure returns the results of a fault.
@@ -151,11 +152,13 @@ func (s *demoSite) measure(w window) Fault {
 		OutageMS:     millis(gap.Length()),
 		Requests:     count.Requests,
 		Failed:       count.Failed,
-		ActiveBefore: s.OwnerAt(w.from),
-		ActiveAfter:  s.OwnerAt(w.until),
+		ActiveBefore: w.before,
+		ActiveAfter:  w.after,
 		MaxOwners:    own.Max,
 		waited:       w.waited,
 		tally:        count,
+		inWindow:     punctualityOf(reqs, client.Window{From: w.from, To: w.until}),
+		inOutage:     punctualityOf(reqs, client.Window(gap)),
 	}
 }
 
@@ -163,18 +166,25 @@ func (s *demoSite) count(w window) client.Tally {
 	return client.Count(s.Log.Requests(), client.Window{From: w.from, To: w.until})
 }
 
-// wait polls until all expectations hold and atLeast has passed, and calls tick in between. After
-// atMost it gives up, and returns the expectation that was still missing.
+// wait polls until all expectations hold and atLeast has passed, and calls tick in between. When the machine has kept up
+// for atMost, it gives up, and returns the expectation that was still missing. If that takes longer than busyMax, the
+// error is tooBusy.
 func (s *demoSite) wait(ctx context.Context, list []expectation, atLeast, atMost time.Duration, tick func()) (missing string, err error) {
-	poll := time.NewTicker(10 * time.Millisecond)
-	defer poll.Stop()
 	begun := s.Log.Now()
 	for {
 		passed := s.Log.Now() - begun
 		if passed >= atLeast {
-			missing = unmet(list)
-			if missing == "" || passed >= atMost {
+			if missing = unmet(list); missing == "" {
+				return "", nil
+			}
+		}
+		if passed >= atMost {
+			p := punctualityOf(s.Log.Since(begun), client.Window{From: begun, To: begun + passed})
+			if p.keptUp(passed) >= atMost {
 				return missing, nil
+			}
+			if passed >= busyMax {
+				return "", tooBusy{p}
 			}
 		}
 		select {
@@ -182,7 +192,7 @@ func (s *demoSite) wait(ctx context.Context, list []expectation, atLeast, atMost
 			return "", context.Cause(ctx)
 		case <-s.Watching.Done():
 			return "", fmt.Errorf("the observers ended: %w", context.Cause(s.Watching))
-		case <-poll.C:
+		case <-time.After(max(10*time.Millisecond, passed/100)):
 			tick()
 		}
 	}

@@ -2,6 +2,7 @@ package demo
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -31,6 +32,8 @@ type Fault struct {
 
 	waited string       // what did not come within its deadline; empty if everything did
 	tally  client.Tally // the requests in detail
+
+	inWindow, inOutage punctuality
 }
 
 // The names of the faults.
@@ -54,14 +57,12 @@ const (
 	outageBusyMax = 3000 // ms
 )
 
-// busy reports whether the machine could not keep up with the client: more than 5 % of the sent
-// requests started too late.
-func (r Report) busy() (behind, sent int, is bool) {
+// punctuality returns that of all windows.
+func (r Report) punctuality() (p punctuality) {
 	for _, f := range r.Faults {
-		sent += f.Requests
-		behind += f.tally.Late + f.tally.Skipped
+		p = p.plus(f.inWindow)
 	}
-	return behind, sent, behind*20 > sent
+	return p
 }
 
 // costsNothing reports whether no request may fail because of a fault. When the active loses power,
@@ -73,15 +74,30 @@ func costsNothing(fault string) bool {
 
 // Verdict returns a sentence for each result that is not as promised. If there is none, all is well.
 func (r Report) Verdict() []string {
-	var bad []string
-	say := func(format string, args ...any) { bad = append(bad, fmt.Sprintf(format, args...)) }
-	allowed := int64(outageMax)
-	if _, _, busy := r.busy(); busy {
-		allowed = outageBusyMax
-	}
+	bad, doubtful := r.judge()
 	if len(r.Faults) != len(Faults) {
-		say("%d of %d faults were injected", len(r.Faults), len(Faults))
+		bad = slices.Insert(bad, 0, fmt.Sprintf("%d of %d faults were injected", len(r.Faults), len(Faults)))
 	}
+	return append(bad, doubtful...)
+}
+
+// onlyBusy reports whether a run that ended with err has failed, and the busy machine explains all of it.
+func (r Report) onlyBusy(err error) bool {
+	bad, doubtful := r.judge()
+	return len(bad) == 0 && (err == nil && len(doubtful) > 0 || errors.As(err, new(tooBusy)))
+}
+
+// judge returns a sentence for each result of a fault that is not as promised. It is doubtful if the machine was busy enough
+// at that time to cause it: that makes answers late, but gives the VIP no second owner.
+func (r Report) judge() (bad, doubtful []string) {
+	sayIf := func(busy bool, format string, args ...any) {
+		if busy {
+			doubtful = append(doubtful, fmt.Sprintf(format, args...))
+		} else {
+			bad = append(bad, fmt.Sprintf(format, args...))
+		}
+	}
+	say := func(format string, args ...any) { sayIf(false, format, args...) }
 	for i, f := range r.Faults {
 		if i < len(Faults) && f.Name != Faults[i] {
 			say("%s came where %s belongs", f.Name, Faults[i])
@@ -95,17 +111,23 @@ func (r Report) Verdict() []string {
 		if !isBalancer(f.ActiveAfter) {
 			say("%s: not exactly one balancer was active at the end", f.Name)
 		}
+		allowed := int64(outageMax)
+		if f.inWindow.busy() {
+			allowed = outageBusyMax
+		}
 		if f.OutageMS > allowed {
-			say("%s: an outage of %d ms, %d are allowed", f.Name, f.OutageMS, allowed)
+			keptUp := millis(f.inOutage.keptUp(time.Duration(f.OutageMS) * time.Millisecond))
+			sayIf(f.inWindow.busy() && keptUp <= allowed, "%s: an outage of %d ms, %d are allowed", f.Name, f.OutageMS, allowed)
 		}
 		if f.Failed > 0 && costsNothing(f.Name) {
-			say("%s: %d requests failed, none may", f.Name, f.Failed)
+			slow := f.tally.Kinds[client.Timeout] + f.tally.Kinds[client.Overrun]
+			sayIf(f.inWindow.busy() && slow == f.Failed, "%s: %d requests failed, none may", f.Name, f.Failed)
 		}
 		if f.waited != "" {
 			say("%s: waited in vain for %s", f.Name, f.waited)
 		}
 	}
-	return bad
+	return bad, doubtful
 }
 
 func isBalancer(name string) bool {

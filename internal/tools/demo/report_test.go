@@ -14,6 +14,7 @@ func fine() Report {
 	r := Report{Balancers: 2, Backends: 3}
 	for _, name := range Faults {
 		f := Fault{Name: name, OutageMS: 9, Requests: 610, ActiveBefore: "lb2", ActiveAfter: "lb2", MaxOwners: 1}
+		f.inWindow, f.inOutage = punctuality{due: 610}, punctuality{due: 4}
 		switch name {
 		case PowerLoss:
 			f.ActiveBefore, f.OutageMS, f.Failed = "lb1", 93, 45
@@ -38,8 +39,8 @@ func TestVerdictNamesEachConditionThatIsBroken(t *testing.T) {
 		{"a second of outage is allowed", func(r *Report) { r.Faults[0].OutageMS = 1000 }, ""},
 		{"200 requests are enough", func(r *Report) { r.Faults[3].Requests = 200 }, ""},
 		{"a longer outage", func(r *Report) { r.Faults[0].OutageMS = 1001 }, "power-loss: an outage of 1001 ms"},
-		{"three seconds on a busy machine are allowed", func(r *Report) { r.Faults[0].OutageMS = 3000; r.Faults[1].tally.Skipped = 200 }, ""},
-		{"a longer outage on a busy machine", func(r *Report) { r.Faults[0].OutageMS = 3001; r.Faults[1].tally.Skipped = 200 }, "power-loss: an outage of 3001 ms, 3000"},
+		{"three seconds on a busy machine are allowed", func(r *Report) { r.Faults[0].OutageMS = 3000; r.Faults[0].inWindow.late = 200 }, ""},
+		{"a longer outage on a busy machine", func(r *Report) { r.Faults[0].OutageMS = 3001; r.Faults[0].inWindow.late = 200 }, "power-loss: an outage of 3001 ms, 3000"},
 		{"too few requests", func(r *Report) { r.Faults[3].Requests = 199 }, "app-start: 199 requests"},
 		{"two owners", func(r *Report) { r.Faults[4].MaxOwners = 2 }, "clean-shutdown: the VIP had 2 owners"},
 		{"no owner", func(r *Report) { r.Faults[4].MaxOwners = 0 }, "clean-shutdown: the VIP had 0 owners"},
@@ -124,7 +125,7 @@ ok: the site survived all of it
 	}
 	b.Reset()
 	r.OK = false
-	r.Faults[1].tally.Late = 200
+	r.Faults[1].inWindow.late = 200
 	r.Faults[2].Failed, r.Faults[2].ActiveAfter = 3, ""
 	view{w: &b, ink: true}.table(r)
 	for _, part := range []string{"\x1b[31m      3\x1b[0m", "lb2 -> ?", "app-stop: 3 requests failed", "app-stop: not exactly one", "200 of 3050 requests were sent late"} {

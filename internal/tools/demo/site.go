@@ -6,6 +6,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"net"
+	"net/http"
 	"net/netip"
 	"os"
 	"slices"
@@ -36,13 +39,13 @@ func build(ctx context.Context, exe string) (*demoSite, error) {
 	for _, r := range roles {
 		cfg.Machines = append(cfg.Machines, site.HostSpec{Name: r.name, Addrs: []netip.Prefix{r.addr}})
 	}
-	net, err := site.New(ctx, cfg)
+	network, err := site.New(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
-	s := &demoSite{Site: net, exe: exe}
+	s := &demoSite{Site: network, exe: exe}
 	for i, r := range roles {
-		s.machines = append(s.machines, &machine{role: r, Machine: net.Machines[i], exe: exe})
+		s.machines = append(s.machines, &machine{role: r, Machine: network.Machines[i], exe: exe})
 	}
 	return s, nil
 }
@@ -57,19 +60,41 @@ func (s *demoSite) start() error {
 	return nil
 }
 
-const (
-	calmFor = 300 * time.Millisecond // a site is calm only if nothing has failed for this time
-	openMax = 100 * time.Millisecond // and no request has waited longer than this for its answer
-)
+// calmRequests is how many requests in a row must be good in a calm site: those of 300 ms, unless the machine is busy.
+const calmRequests = 150
 
-// calm reports whether all requests that ended lately were good, at no less than half the normal
-// rate, and were answered by exactly these apps, and no request hangs.
-func (s *demoSite) calm(names []string) bool {
-	if s.Log.Settled() < s.Log.Now()-openMax {
+// calm reports whether the last requests that ended since then were good and were answered by exactly these apps, and no
+// earlier request hangs.
+func (s *demoSite) calm(since time.Duration, names []string) bool {
+	settled := s.Log.Settled()
+	sent := slices.DeleteFunc(s.Log.Since(since), func(r client.Request) bool { return r.Fail == client.Skipped })
+	if len(sent) < calmRequests {
 		return false
 	}
-	from := s.Log.Calm(calmFor)
-	return len(from) == len(names) && !slices.ContainsFunc(names, func(n string) bool { return !from[n] })
+	last := sent[len(sent)-calmRequests:]
+	tally := client.Count(last, client.Window{From: since, To: s.Log.Now()})
+	return tally.Failed == 0 && settled >= last[0].Due && slices.Equal(slices.Sorted(maps.Keys(tally.From)), names)
+}
+
+// serves expects that a balancer gives the client a good answer at its own address, as it must before it can take over.
+func (s *demoSite) serves(lb *machine) expectation {
+	c := http.Client{Timeout: time.Second, Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return s.Client.Dial(ctx, network, netip.AddrPortFrom(lb.addr.Addr(), sitePort))
+		},
+	}}
+	served := false
+	return expectation{lb.name + " to serve at its own address", func() bool {
+		if served {
+			return true
+		}
+		if resp, err := c.Get("http://" + vip.String()); err == nil {
+			served = resp.StatusCode == http.StatusOK
+			resp.Body.Close()
+		}
+		return served
+	}}
 }
 
 // machine is a host with its daemon. One goroutine uses it; only the log may be used by others.

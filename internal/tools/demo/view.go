@@ -96,6 +96,11 @@ func (v view) table(r Report) {
 		row := fmt.Sprintf("%-15s %s %9d %s   %-16s %s   %s", f.Name, outage, f.Requests, failed, move(f), owners, kinds(f.tally))
 		v.line("%s", strings.TrimRight(row, " "))
 	}
+	if r.onlyBusy(nil) {
+		v.line("")
+		v.line("%s %v", v.ink.Red("no result:"), tooBusy{r.punctuality()})
+		return
+	}
 	v.busy(r)
 	v.line("")
 	if r.OK {
@@ -110,9 +115,9 @@ func (v view) table(r Report) {
 
 // busy prints a note if the machine could not keep up with the client.
 func (v view) busy(r Report) {
-	if behind, sent, is := r.busy(); is {
+	if p := r.punctuality(); p.busy() {
 		v.line("")
-		v.line("This machine was busy: %d of %d requests were sent late or not at all.", behind, sent)
+		v.line("This machine was busy: %d of %d requests were sent late or not at all.", p.late, p.due)
 		v.line("The times above include this machine's own delays.")
 	}
 }
