@@ -2,6 +2,7 @@ package owners
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"sync"
 	"time"
@@ -174,6 +175,42 @@ func (b *History) Sole(w Window) (host string, ok bool) {
 		host, ok = h, 2*n >= len(probes)
 	}
 	return host, ok
+}
+
+// ownerProbes is how many of the latest requests [History.Owner] judges. They are counted and not timed, since a busy
+// machine sends them less often.
+const ownerProbes = 20
+
+// Owner returns the host that is the [History.Sole] owner in the latest requests, or "" if there is none. It waits until
+// that host has also answered a request that was sent at now or later, so a name is never out of date. It returns "" when
+// ctx ends.
+func (b *History) Owner(ctx context.Context, now time.Duration) string {
+	for {
+		w := b.latest(ownerProbes)
+		host, ok := b.Sole(w)
+		if !ok {
+			return ""
+		}
+		if still, _ := b.Owned(host, Window{now, w.To}); still {
+			return host
+		}
+		select {
+		case <-ctx.Done():
+			return ""
+		case <-time.After(time.Millisecond):
+		}
+	}
+}
+
+// latest returns the window of the last n requests.
+func (b *History) latest(n int) Window {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	last := b.probes[max(0, len(b.probes)-n):]
+	if len(last) == 0 {
+		return Window{}
+	}
+	return Window{last[0].sent, last[len(last)-1].sent + 1}
 }
 
 // Owned reports whether a host answered any request sent in w while it owned the address. asked tells

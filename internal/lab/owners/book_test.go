@@ -1,7 +1,9 @@
 package owners
 
 import (
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -162,6 +164,38 @@ func TestSoleIsTheOnlyOwnerThatAnsweredHalf(t *testing.T) {
 			host, ok := tc.book.Sole(Window{0, 20 * ms})
 			if ok != tc.ok || ok && host != tc.host {
 				t.Errorf("got %q %v, want %q %v", host, ok, tc.host, tc.ok)
+			}
+		})
+	}
+}
+
+// The requests of the story are 5 ms apart. Then the watcher gets no processor for a minute.
+func TestTheOwnerIsKnownAfterAStallAsSoonAsItAnswersAgain(t *testing.T) {
+	for _, tc := range []struct{ name, before, after, want string }{
+		{"it answers at once", "aaaaaaaaaaaaaaaaaaaa", "a", "a"},
+		{"it answers later", "aaaaaaaaaaaaaaaaaaaa", "...a", "a"},
+		{"it is gone", "aaaaaaaaaaaaaaaaaaaa", "...........", ""},
+		{"another host answers", "aaaaaaaaaaaaaaaaaaaa", "b", ""},
+		{"a move is long enough ago", "baaaaaaaaaaaaaaaaaaaa", "a", "a"},
+		{"a move is too recent", "baaaaaaaaaaaaaaaaaaa", "", ""},
+		{"nothing was sent", "", "", ""},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := everywhere(story(strings.Split(tc.before, "")...))
+			owner := make(chan string, 1)
+			go func() { owner <- b.Owner(t.Context(), time.Minute) }()
+			for i, host := range strings.Split(tc.after, "") {
+				time.Sleep(time.Second)
+				if len(owner) > 0 {
+					t.Errorf("%s: the result came before request %d", tc.name, i)
+				}
+				at := time.Minute + time.Duration(i)*time.Second
+				if n := b.Sent(at); host != "." {
+					b.Answer(n, host, at+ms)
+				}
+			}
+			if got := <-owner; got != tc.want {
+				t.Errorf("%s: got %q, want %q", tc.name, got, tc.want)
 			}
 		})
 	}

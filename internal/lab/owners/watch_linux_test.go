@@ -16,6 +16,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/owners"
 	"github.com/tandem-lb/tandem/internal/test/labtest"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func TestMain(m *testing.M) { os.Exit(lab.TestMain(m)) }
@@ -107,45 +108,35 @@ func change(do func(netlink.Link, *netlink.Addr) error) error {
 func (s *scene) until(what string, cond func(owners.Window) bool) {
 	s.Helper()
 	from := s.now()
-	for {
+	testenv.Until(s, what, func() (bool, string) {
 		w := owners.Window{From: from, To: s.now()}
-		if cond(w) {
-			return
-		}
-		if w.To-w.From > 15*time.Second {
-			s.Fatalf("waited in vain for %s: %+v", what, s.watch.Report(w))
-		}
-		time.Sleep(5 * ms)
-	}
+		return cond(w), fmt.Sprintf("%+v", s.watch.Report(w))
+	})
 }
+
+func (s *scene) owner() string { return s.watch.Owner(s.Context(), s.now()) }
 
 func (s *scene) untilSole(want string) {
 	s.Helper()
-	s.until(want+" to be the one owner", func(w owners.Window) bool {
-		host, ok := s.watch.Sole(owners.Window{From: w.To - 50*ms, To: w.To})
-		return ok && host == want
-	})
+	s.until(want+" is the one owner", func(owners.Window) bool { return s.owner() == want })
 }
 
 func TestAMoveByHandIsSeenAsOneOwnerAfterTheOther(t *testing.T) {
 	s := stage(t)
-	s.until("requests", func(w owners.Window) bool { return s.watch.Report(w).Probes > 20 })
+	s.until("requests were sent", func(w owners.Window) bool { return s.watch.Report(w).Probes > 20 })
 	if r := s.watch.Report(owners.Window{From: 0, To: s.now()}); r.Max != 0 {
 		t.Errorf("nobody has the address yet: %+v", r)
 	}
 	s.addAddress(s.a)
 	s.untilSole("a")
-	from := s.now()
 	s.take(s.a)
 	s.addAddress(s.b)
 	s.untilSole("b")
-	r := s.watch.Report(owners.Window{From: from - 100*ms, To: s.now()})
+	r := s.watch.Report(owners.Window{From: 0, To: s.now()})
 	if r.Max != 1 || !slices.Equal(r.Hosts, []string{"a", "b"}) {
 		t.Errorf("got %+v, want one owner at a time, a and then b", r)
 	}
-	if s.watch.Has("a") || !s.watch.Has("b") {
-		t.Error("the kernels' news have not arrived")
-	}
+	testenv.Until(t, "the kernels' news have arrived", func() bool { return !s.watch.Has("a") && s.watch.Has("b") })
 }
 
 func TestTwoHostsThatBothHoldTheAddressAreTwoOwners(t *testing.T) {
@@ -153,8 +144,8 @@ func TestTwoHostsThatBothHoldTheAddressAreTwoOwners(t *testing.T) {
 	s.addAddress(s.a)
 	s.untilSole("a")
 	s.addAddress(s.b)
-	s.until("two owners", func(w owners.Window) bool { return s.watch.Report(w).Max == 2 })
-	if _, ok := s.watch.Sole(owners.Window{From: s.now() - 20*ms, To: s.now()}); ok {
+	s.until("there are two owners", func(w owners.Window) bool { return s.watch.Report(w).Max == 2 })
+	if s.owner() != "" {
 		t.Error("one of two passes for the only one")
 	}
 	s.take(s.a)
@@ -168,8 +159,8 @@ func TestAHostThatHasTheAddressButIsSilentIsNoOwner(t *testing.T) {
 		return os.WriteFile("/proc/sys/net/ipv4/conf/eth0/arp_ignore", []byte("8"), 0)
 	})
 	s.addAddress(s.b)
-	s.until("b to have it", func(owners.Window) bool { return s.watch.Has("b") })
-	s.until("thirty requests", func(w owners.Window) bool { return s.watch.Report(w).Probes >= 30 })
+	s.until("b has it", func(owners.Window) bool { return s.watch.Has("b") })
+	s.until("thirty requests were sent", func(w owners.Window) bool { return s.watch.Report(w).Probes >= 30 })
 	s.untilSole("a")
 	if r := s.watch.Report(owners.Window{From: 0, To: s.now()}); r.Max != 1 || !slices.Equal(r.Hosts, []string{"a"}) {
 		t.Errorf("got %+v, want a alone", r)
@@ -183,7 +174,7 @@ func TestAHostWithoutPowerOwnsNothing(t *testing.T) {
 	if err := s.a.PowerOff(); err != nil {
 		t.Fatal(err)
 	}
-	s.until("nobody to own it", func(w owners.Window) bool {
+	s.until("nobody owns it", func(w owners.Window) bool {
 		r := s.watch.Report(w)
 		return r.Max == 0 && r.Probes >= 30
 	})

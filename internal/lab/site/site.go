@@ -140,21 +140,8 @@ func (s *Site) Close() error {
 	return err
 }
 
-// minOwnership is how long a machine must have owned the VIP, alone, to count as its owner.
-const minOwnership = 100 * time.Millisecond
-
-// Owner returns the one machine that owned the VIP during the last minOwnership, or "" if there was not exactly one.
-// It also returns "" if the observer got no processor in that time, so only a name proves something.
-func (s *Site) Owner() string { return s.OwnerAt(s.Log.Now()) }
-
-// OwnerAt returns the same for another time.
-func (s *Site) OwnerAt(t time.Duration) string {
-	name, ok := s.Owners.Sole(owners.Window{From: t - minOwnership, To: t})
-	if !ok {
-		return ""
-	}
-	return name
-}
+// Owner returns the one machine that owns the VIP, or "" if there is not exactly one: see [owners.History.Owner].
+func (s *Site) Owner() string { return s.Owners.Owner(s.Watching, s.Log.Now()) }
 
 // Machine is a host that can be switched off. One goroutine at a time may switch it.
 type Machine struct {
