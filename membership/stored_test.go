@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/pinned"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -41,41 +42,45 @@ func storeFiles(t *testing.T, dir string) {
 	})
 }
 
-// releasedFiles has what storeFiles leaves with release 5ffb9af.
-const releasedFiles = "testdata/5ffb9af"
+// releasedFiles has what storeFiles leaves with a release.
+func releasedFiles(release string) string { return filepath.Join("testdata", release) }
 
 // Without seeds, lb1 finds lb2 only by its stored members. And lb2 has only the key of lb1's stored ring.
 func TestFilesOfTheReleaseAreRead(t *testing.T) {
-	dir := t.TempDir()
-	if err := os.CopyFS(dir, os.DirFS(releasedFiles)); err != nil {
-		t.Fatal(err)
-	}
-	inWorld(t, func(t *testing.T, w *world) {
-		lb2 := w.start("lb2", 12, nil, keyed(t, filepath.Join(t.TempDir(), "keys"), newKey))
-		lb1 := w.start("lb1", 11, nil, storing(t, dir))
-		w.agree(2*time.Second, "lb1:alive lb2:alive", lb1, lb2)
-		if damaged := lb1.DamagedFiles(); len(damaged) > 0 {
-			t.Error(damaged)
+	for _, release := range pinned.Since("5ffb9af") {
+		dir := t.TempDir()
+		if err := os.CopyFS(dir, os.DirFS(releasedFiles(release))); err != nil {
+			t.Fatal(err)
 		}
-	})
+		inWorld(t, func(t *testing.T, w *world) {
+			lb2 := w.start("lb2", 12, nil, keyed(t, filepath.Join(t.TempDir(), "keys"), newKey))
+			lb1 := w.start("lb1", 11, nil, storing(t, dir))
+			w.agree(2*time.Second, "lb1:alive lb2:alive", lb1, lb2)
+			if damaged := lb1.DamagedFiles(); len(damaged) > 0 {
+				t.Error(release, damaged)
+			}
+		})
+	}
 }
 
 // After a rollback, the release must read what this version has stored.
 func TestFilesAreWrittenAsByTheRelease(t *testing.T) {
 	dir := t.TempDir()
 	storeFiles(t, dir)
-	for _, name := range []string{"gossip-keys", "members"} {
-		got, err := os.ReadFile(filepath.Join(dir, name))
-		want, err2 := os.ReadFile(filepath.Join(releasedFiles, name))
-		if err != nil || err2 != nil || !bytes.Equal(got, want) {
-			t.Errorf("%s: %q, %v; want %q, %v", name, got, err, want, err2)
+	for _, release := range pinned.Since("5ffb9af") {
+		for _, name := range []string{"gossip-keys", "members"} {
+			got, err := os.ReadFile(filepath.Join(dir, name))
+			want, err2 := os.ReadFile(filepath.Join(releasedFiles(release), name))
+			if err != nil || err2 != nil || !bytes.Equal(got, want) {
+				t.Errorf("%s: %q, %v; %s has %q, %v", name, got, err, release, want, err2)
+			}
 		}
 	}
 }
 
 func TestCutFilesAreReported(t *testing.T) {
 	dir := t.TempDir()
-	if err := os.CopyFS(dir, os.DirFS(releasedFiles)); err != nil {
+	if err := os.CopyFS(dir, os.DirFS(releasedFiles("5ffb9af"))); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"gossip-keys", "members"} {

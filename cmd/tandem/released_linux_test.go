@@ -2,9 +2,7 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
@@ -33,18 +31,8 @@ func commandLines() (lines []string) {
 
 func TestReleasedCommandsAndFlagsAreStillThere(t *testing.T) {
 	t.Setenv("TANDEM_SOCKET", "")
-	released, err := os.ReadFile("testdata/5ffb9af-commands.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	now := commandLines()
-	for line := range strings.Lines(string(released)) {
-		// That release showed no default here, and refused to run without a value.
-		line = strings.Replace(line, `tandem leave --socket "" string ""`, `tandem leave --socket "" string "/run/tandem/control.sock"`, 1)
-		if !slices.Contains(now, strings.TrimSpace(line)) {
-			t.Errorf("gone or different: %s", line)
-		}
-	}
+	// The second release showed no default here, and refused to run without a value.
+	pinned.Lines(t, "5ffb9af", "testdata/%s-commands.txt", commandLines(), `tandem leave --socket "" string "" ""`)
 	if got := []int{exitDone, exitFailed, exitUsage, exitUnreachable}; !slices.Equal(got, []int{0, 1, 2, 3}) {
 		t.Errorf("the exit codes are %v", got)
 	}
@@ -52,10 +40,10 @@ func TestReleasedCommandsAndFlagsAreStillThere(t *testing.T) {
 
 // The types of the control socket are pinned in package control.
 func TestReleasedJSONOfCommandsIsWrittenAsBefore(t *testing.T) {
-	pinned.Check(t, "testdata/5ffb9af.json", map[string]any{
+	pinned.JSON(t, "5ffb9af", "testdata/%s.json", map[string]any{
 		"backends": backendList{}, "doctor": doctor.Finding{}, "import": importer.Result{}, "logs": nodeLine{},
 		"members --watch": memberChange{}, "rehearse": rehearse.Report{}, "reload --node all": nodeReload{}, "route": trace.Result{},
-		"version":       build{},
+		"version": build{}, "apply": applyOutput{}, "history": historyOutput{},
 		"page: trouble": trouble.Trouble{}, "page: command": web.Command{}, "certificates": acme.CertStore{},
 	})
 }

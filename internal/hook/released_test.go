@@ -3,11 +3,10 @@ package hook
 import (
 	"fmt"
 	"net/netip"
-	"os"
-	"slices"
-	"strings"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/pinned"
 )
 
 // variables returns all that a program gets for some events, in both formats.
@@ -37,14 +36,5 @@ func variables() (lines []string) {
 }
 
 func TestReleasedEventsAndVariablesAreStillThere(t *testing.T) {
-	released, err := os.ReadFile("testdata/5ffb9af-variables.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	now := variables()
-	for line := range strings.Lines(string(released)) {
-		if !slices.Contains(now, strings.TrimSpace(line)) {
-			t.Errorf("gone or different: %s", line)
-		}
-	}
+	pinned.Lines(t, "5ffb9af", "testdata/%s-variables.txt", variables())
 }

@@ -14,7 +14,7 @@ func TestReleasedRoutesAreStillThere(t *testing.T) {
 		"GET /v1/status", "GET /v1/template-data", "GET /v1/timeline", "GET /v1/why", "POST /v1/app/restart",
 		"POST /v1/backend", "POST /v1/event", "POST /v1/handover", "POST /v1/harm", "POST /v1/join",
 		"POST /v1/keys", "POST /v1/leave", "POST /v1/maint/off", "POST /v1/maint/on", "POST /v1/proxy/replace",
-		"POST /v1/rehearsal", "POST /v1/reload", "POST /v1/visit",
+		"POST /v1/rehearsal", "POST /v1/reload", "POST /v1/visit", "POST /v1/certificates/retry",
 	} {
 		method, path, _ := strings.Cut(route, " ")
 		if _, pattern := mux.Handler(httptest.NewRequest(method, path, nil)); pattern != route {

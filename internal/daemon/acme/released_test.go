@@ -7,11 +7,18 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/test/pinned"
 )
 
-// A balancer of release 5ffb9af has stored the file, with keys and a certificate from the authority of these tests.
 func TestReleasedCertificatesOpenWhole(t *testing.T) {
-	data, err := os.ReadFile("testdata/5ffb9af-certificates")
+	for _, release := range pinned.Since("5ffb9af") {
+		t.Run(release, func(t *testing.T) { openReleased(t, release) })
+	}
+}
+
+// A balancer of the release has stored the file, with keys and a certificate from the authority of these tests.
+func openReleased(t *testing.T, release string) {
+	data, err := os.ReadFile("testdata/" + release + "-certificates")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,15 +4,23 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
+	"github.com/tandem-lb/tandem/internal/test/pinned"
 )
 
-// releasedFile opens a copy of a file that a balancer of release 5ffb9af has left in its state directory.
-func releasedFile(t *testing.T, name string) (*os.File, []byte) {
+func TestReleasedMessagesBetweenBalancersAreReadAndWrittenAsBefore(t *testing.T) {
+	pinned.JSON(t, "140785cc", "testdata/%s/messages.json", map[string]any{
+		"counts request": countsRequest{}, "counts response": countsResponse{}, "sync request": syncRequest{}, "sync response": syncResponse{},
+	})
+}
+
+// releasedFile opens a copy of a file that a balancer of a release has left in its state directory.
+func releasedFile(t *testing.T, release, name string) (*os.File, []byte) {
 	t.Helper()
-	content, err := os.ReadFile(filepath.Join("testdata", "5ffb9af", name))
+	content, err := os.ReadFile(filepath.Join("testdata", release, name))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,31 +32,38 @@ func releasedFile(t *testing.T, name string) (*os.File, []byte) {
 }
 
 func TestReleasedOverridesOpenWholeAndSurviveARollback(t *testing.T) {
-	f, content := releasedFile(t, "backends")
-	s := quietProcess().overrides
-	s.open(f)
-	if got := s.snapshot().list(); len(got) != 2 || got[0].State != stateDrain || got[1].Weight != 7 || s.damage != "" {
-		t.Errorf("%+v %s", got, s.damage)
-	}
-	s.save()
-	if again, err := os.ReadFile(f.Name()); !bytes.Equal(again, content) {
-		t.Errorf("the release wrote\n%s\nand this version writes\n%s%v", content, again, err)
+	for _, release := range pinned.Since("5ffb9af") {
+		f, content := releasedFile(t, release, "backends")
+		s := quietProcess().overrides
+		s.open(f)
+		got := s.snapshot().list()
+		if len(got) != bytes.Count(content, []byte(`"pool"`)) || s.damage != "" ||
+			!slices.ContainsFunc(got, func(o override) bool { return o.State == stateDrain }) ||
+			!slices.ContainsFunc(got, func(o override) bool { return o.Weight == 7 }) {
+			t.Errorf("%s: %+v %s", release, got, s.damage)
+		}
+		s.save()
+		if again, err := os.ReadFile(f.Name()); !bytes.Equal(again, content) {
+			t.Errorf("%s wrote\n%s\nand this version writes\n%s%v", release, content, again, err)
+		}
 	}
 }
 
 func TestAReleasedTimelineOpensWhole(t *testing.T) {
-	first, content := releasedFile(t, "timeline.0")
-	_, second := disks(t)
-	log, err := timeline.Open(first, second)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var again []byte
-	for _, e := range log.Query(timeline.Filter{}) {
-		line, _ := timeline.Encode(e)
-		again = append(again, line...)
-	}
-	if !bytes.Equal(again, content) {
-		t.Errorf("the release wrote\n%s\nand this version reads\n%s", content, again)
+	for _, release := range pinned.Since("5ffb9af") {
+		first, content := releasedFile(t, release, "timeline.0")
+		_, second := disks(t)
+		log, err := timeline.Open(first, second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var again []byte
+		for _, e := range log.Query(timeline.Filter{}) {
+			line, _ := timeline.Encode(e)
+			again = append(again, line...)
+		}
+		if !bytes.Equal(again, content) {
+			t.Errorf("%s wrote\n%s\nand this version reads\n%s", release, content, again)
+		}
 	}
 }

@@ -1,7 +1,6 @@
 package control
 
 import (
-	"path/filepath"
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
@@ -38,16 +37,20 @@ var releasedTypes = map[string]any{
 	"hook.Event":    hook.Event{},
 	"template.Data": template.Data{},
 	// Files of the state directory, and messages between balancers and agents of two versions.
-	"timeline.Entry":           status.Entry{},
-	"control.hand":             override{},
-	"control.report":           report{},
-	"control.timelineQuestion": timelineRequest{},
-	"control.timelineAnswer":   timelineResponse{},
-	"control.errand":           remoteCommand{},
-	"control.errandDone":       commandResult{},
-	"protocol.Question":        protocol.Question{},
-	"protocol.InFlight":        protocol.InFlight{},
-	"protocol.Log":             protocol.Log{},
+	"timeline.Entry":            status.Entry{},
+	"control.hand":              override{},
+	"control.report":            report{},
+	"control.timelineQuestion":  timelineRequest{},
+	"control.timelineAnswer":    timelineResponse{},
+	"control.errand":            remoteCommand{},
+	"control.errandDone":        commandResult{},
+	"protocol.Question":         protocol.Question{},
+	"protocol.InFlight":         protocol.InFlight{},
+	"protocol.Log":              protocol.Log{},
+	"protocol.LabelsQuestion":   protocol.LabelsQuestion{},
+	"protocol.Labels":           protocol.Labels{},
+	"control.inventoryRequest":  inventoryRequest{},
+	"control.inventoryResponse": inventoryResponse{},
 	// Messages of a rehearsal, between the same.
 	"api.Harm":                 api.Fault{},
 	"api.AppRestart":           api.AppRestart{},
@@ -70,13 +73,14 @@ var releasedTypes = map[string]any{
 	"ipc.FirstServed":     ipc.FirstServed{},
 	"ipc.Issue":           ipc.Issue{},
 	"ipc.Took":            ipc.IssueAck{},
+	"ipc.RunCheck":        ipc.RunCheck{},
+	"ipc.CheckEnded":      ipc.CheckEnded{},
+	"ipc.Counts":          ipc.Counts{},
 	"ipc.Stored":          ipc.Stored{},
 	"status.Rehearsal":    status.Rehearsal{},
 	"control.historyLine": historyLine{},
 }
 
 func TestWhatWasReleasedIsReadAndWrittenAsBefore(t *testing.T) {
-	for _, release := range []string{"fe7f843", "5ffb9af"} {
-		pinned.Check(t, filepath.Join("testdata", release+".json"), releasedTypes)
-	}
+	pinned.JSON(t, "fe7f843", "testdata/%s.json", releasedTypes)
 }

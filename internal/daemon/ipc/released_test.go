@@ -7,7 +7,7 @@ func TestMessagesToAndFromAProxyKeepTheirNumbers(t *testing.T) {
 	for number, m := range map[Kind]Message{
 		100: &Stop{}, 101: &Ready{}, 102: &Link{}, 103: &Pools{}, 104: &ProxyState{}, 105: &Serve{}, 106: &Drain{}, 107: &Resume{},
 		108: &Retire{}, 109: &Clients{}, 110: &Orphan{}, 111: &Recheck{}, 112: &AccessLog{}, 113: &AwaitFirst{}, 114: &FirstServed{},
-		115: &Issue{}, 116: &IssueAck{}, 117: &moreFiles{}, 118: &RunCheck{}, 119: &CheckEnded{},
+		115: &Issue{}, 116: &IssueAck{}, 117: &moreFiles{}, 118: &RunCheck{}, 119: &CheckEnded{}, 120: &Counts{},
 	} {
 		if got := m.kind(); got != number {
 			t.Errorf("%T has number %d, want %d", m, got, number)

@@ -8,8 +8,12 @@ import (
 	"net"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/pinned"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 const twoStatic = `backends = ["192.168.42.21:3000", "192.168.42.22:3000"]` + "\n"
@@ -105,9 +109,10 @@ func TestTheGossipKeyChangesNoBalancerAndNoAgent(t *testing.T) {
 	}
 }
 
-// Released versions do not sign overrides. Theirs count because their adverts are signed, not because of their version.
+// The first releases do not sign overrides. Theirs count because their adverts are signed, not because of their version.
 func TestThisVersionAndTheReleasedOneAreAPairForOverrides(t *testing.T) {
-	for _, released := range releases {
+	t.Parallel()
+	for _, released := range pinned.Releases {
 		t.Run(released, func(t *testing.T) {
 			s := newSite(t)
 			old := s.needReleased(released)
@@ -132,6 +137,9 @@ func TestThisVersionAndTheReleasedOneAreAPairForOverrides(t *testing.T) {
 			}
 			s.run("lb2", "event", "deploy")
 			s.run("lb2", "keys", "add", s.keyFile("new.key", key('n')))
+			if !slices.Contains(releases, released) {
+				return // it sends nothing unsigned
+			}
 
 			s.exes = map[string]string{"web3": old}
 			s.restart("lb1")
@@ -165,7 +173,7 @@ func TestHundredsOfBackendsAreDrainedOnBothBalancers(t *testing.T) {
 	}
 	socket, err := s.hosts["lb1"].File("/run/tandem/control.sock")
 	s.must(err)
-	c := http.Client{Timeout: patience, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+	c := http.Client{Timeout: testenv.Patience, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
 	}}}
 	defer c.CloseIdleConnections()
@@ -184,13 +192,4 @@ func TestHundredsOfBackendsAreDrainedOnBothBalancers(t *testing.T) {
 		n := strings.Count(string(st), `"by_hand"`)
 		return n == len(addrs), fmt.Sprint(n, err)
 	})
-}
-
-func (s *site) needReleased(released string) string {
-	s.t.Helper()
-	old := releasedBinary(released)
-	if old == "" {
-		s.t.Skip("the released versions are built only together with TestThisVersionAndTheReleasedOneAreAPair")
-	}
-	return old
 }

@@ -1,23 +1,29 @@
 package e2e
 
 import (
+	"cmp"
+	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/pinned"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
-// releases are the commits of the releases. A pair is upgraded one node after the other, so every later version must
-// work together with each of them.
-var releases = []string{"fe7f843", "5ffb9af"}
+// A pair is upgraded one node after the other, so this version must work together with each of pinned.Releases.
+
+// releases are those before version 1.0. They lack signed commands, apply, routes from labels and pools in maintenance.
+var releases = pinned.Releases[:2]
 
 // The outer process builds the released versions, since modules may have to be fetched. It tells the process inside
 // the lab in which folder the binaries are, or why they are missing.
@@ -26,17 +32,20 @@ const (
 	releasedMissingVar = "TANDEM_E2E_RELEASED_MISSING"
 )
 
-// wantsReleased reports whether this is the outer process, and the test of the released version will run.
+// wantsReleased reports whether this is the outer process, and a test of a released version may run.
 func wantsReleased() bool {
-	run, err := regexp.Compile(strings.Split(flag.Lookup("test.run").Value.String(), "/")[0])
-	told := os.Getenv(releasedVar) + os.Getenv(releasedMissingVar)
-	return !testenv.Quick() && told == "" && err == nil && run.MatchString("TestThisVersionAndTheReleasedOneAreAPair") && flag.Lookup("test.list").Value.String() == ""
+	if testenv.Quick() || os.Getenv(releasedVar)+os.Getenv(releasedMissingVar) != "" || flag.Lookup("test.list").Value.String() != "" {
+		return false
+	}
+	pattern := strings.Split(flag.Lookup("test.run").Value.String(), "/")[0]
+	matches, _ := regexp.MatchString(pattern, "TestThisVersionAndTheReleasedOneAreAPair")
+	return testenv.All() || matches || strings.Contains(pattern, "Released")
 }
 
 // buildReleased takes the released versions out of the git history and compiles them. The binaries are kept for later
 // runs.
 func buildReleased(dir string) {
-	for _, released := range releases {
+	for _, released := range pinned.Releases {
 		binary, err := cachedReleased(dir, released)
 		if err != nil {
 			os.Setenv(releasedMissingVar, err.Error())
@@ -54,6 +63,16 @@ func releasedBinary(released string) string {
 	return filepath.Join(os.Getenv(releasedVar), "tandem-"+released)
 }
 
+// needReleased returns the path of a released version, or ends the test.
+func (s *site) needReleased(released string) string {
+	s.t.Helper()
+	testenv.ForCI(s.t)
+	if why := os.Getenv(releasedMissingVar); why != "" || releasedBinary(released) == "" {
+		testenv.Missing(s.t, "release %s: %s", released, cmp.Or(why, "it is built if -run has the word Released"))
+	}
+	return releasedBinary(released)
+}
+
 func cachedReleased(dir, released string) (binary string, err error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -68,36 +87,43 @@ func cachedReleased(dir, released string) (binary string, err error) {
 	if out, err := take.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("commit %s, which a shallow clone lacks (git fetch --unshallow): %w: %s", released, err, out)
 	}
-	build := exec.Command("go", "build", "-o", binary+".new", "./cmd/tandem")
+	draft := fmt.Sprint(binary, ".", os.Getpid())
+	build := exec.Command("go", "build", "-o", draft, "./cmd/tandem")
 	build.Dir = source
 	if out, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build commit %s: %w\n%s", released, err, out)
 	}
-	return binary, os.Rename(binary+".new", binary)
+	return binary, os.Rename(draft, binary)
 }
 
 // One node and one app run a released version, the others this one.
 func TestThisVersionAndTheReleasedOneAreAPair(t *testing.T) {
 	testenv.ForCI(t)
-	if why := os.Getenv(releasedMissingVar); why != "" {
-		testenv.Missing(t, "the released version: %s", why)
-	}
 	t.Parallel()
-	run := func(name, released string, test func(*site, string)) {
-		t.Run(released+" "+name, func(t *testing.T) {
-			s := newSite(t)
-			old := releasedBinary(released)
-			s.exes = map[string]string{"lb1": old, "web1": old}
-			test(s, old)
-		})
+	for _, c := range []struct {
+		name, since string // the first release that has the feature
+		test        func(s *site, old string)
+	}{
+		{"proxy", "fe7f843", mixedProxies},
+		{"spread", "5ffb9af", mixedSpread},
+		{"forward", "5ffb9af", mixedForwarding},
+		{"apply", "140785cc", mixedApply},
+	} {
+		for _, released := range pinned.Since(c.since) {
+			t.Run(released+" "+c.name, func(t *testing.T) {
+				s := newSite(t)
+				c.test(s, s.mix(released))
+			})
+		}
 	}
-	for _, released := range releases {
-		run("proxy", released, mixedProxies)
-	}
-	for _, released := range releases[1:] { // the first has neither of these
-		run("spread", released, mixedSpread)
-		run("forward", released, mixedForwarding)
-	}
+}
+
+// mix lets lb1 and web1 run a released version, and returns its path.
+func (s *site) mix(released string) (old string) {
+	s.t.Helper()
+	old = s.needReleased(released)
+	s.exes = map[string]string{"lb1": old, "web1": old}
+	return old
 }
 
 // The nodes find each other, and hand over both ways without a loss. Each takes over when the other's keeper dies,
@@ -194,6 +220,102 @@ func mixedForwarding(s *site, old string) {
 	for range 2 {
 		s.untilFlowsKnown(other(active), all)
 		active = s.losePower(active, goOn)
+	}
+}
+
+// Each version leads a rollout, and rolls back what the other one has applied. The history survives an upgrade and the way
+// back.
+func mixedApply(s *site, old string) {
+	p := newApplyPair(s)
+	p.ready()
+	p.noneFailed(p.load(func() {
+		for i, lb := range balancers {
+			p.put(p.file(lb), p.conf+plainWeb(81+i))
+			p.run(lb, "is in effect on lb1, lb2", "apply")
+			p.bothHave(p.conf + plainWeb(81+i))
+			p.run(other(lb), "is in effect on lb1, lb2", "rollback")
+			p.bothHave(p.conf)
+		}
+		p.put(p.file("lb1"), p.conf+secondVIP)
+		p.run("lb1", "(needs a restart)", "apply", "--confirm", "1h")
+		p.run("lb2", "version 6 is in effect on lb1, lb2", "confirm")
+		p.bothHave(p.conf + secondVIP)
+		p.run("lb2", "version 7 is in effect on lb1, lb2", "rollback")
+		p.bothHave(p.conf)
+	}))
+	history := p.run("lb1", "rollback to 1", "history", "--json")
+	for _, exe := range []string{"", old} {
+		p.signal("lb1", syscall.SIGTERM)
+		p.must(p.ended("lb1"))
+		p.exes["lb1"] = exe
+		p.boot("lb1")
+		p.bothHave(p.conf)
+		var before, now struct{ Versions []struct{ ID, Sum string } }
+		p.must(errors.Join(json.Unmarshal([]byte(history), &before), json.Unmarshal([]byte(p.run("lb1", "", "history", "--json")), &now)))
+		if len(now.Versions) != 7 || !slices.Equal(before.Versions, now.Versions) {
+			p.t.Errorf("the history was %v, and is %v", before, now)
+		}
+	}
+}
+
+// Each version takes over the connections that it has copied from the other: those that came with the whole table, and
+// those that came one by one.
+func TestThisVersionAndTheReleasedOneAreAPairForCopies(t *testing.T) {
+	t.Parallel()
+	for _, released := range pinned.Since("140785cc") {
+		t.Run(released, func(t *testing.T) {
+			s := newPushSite(t)
+			s.mix(released)
+			s.boot("lb1")
+			s.untilOwnedBy("lb1")
+			s.connect(1)
+			for _, active := range balancers {
+				s.boot(other(active))
+				s.untilCopied()
+				s.connect(1)
+				if now, _ := s.untilCopied(); now != active {
+					t.Fatalf("%s is active, want %s", now, active)
+				}
+				s.power(active, false)
+				s.push("after the power loss of " + active)
+				s.power(active, true)
+			}
+		})
+	}
+}
+
+// A balancer of each version gets its majority from a balancer of the other, and then from a witness of the other.
+func TestThisVersionAndTheReleasedOneAreAPairForVotes(t *testing.T) {
+	t.Parallel()
+	for _, released := range pinned.Since("140785cc") {
+		t.Run(released, func(t *testing.T) {
+			s := newSafeSite(t)
+			s.mix(released)
+			s.makeWitnessKey("judge") // by the release
+			began, active := time.Now(), s.pair()
+			for range 2 {
+				s.untilSpareVoters(0, balancers...)
+				s.untilLinked(active)
+				s.until("the VIP is handed over", func() (bool, string) {
+					out, err := s.tandem(active, "handover", "--to", other(active))
+					return err == nil || s.net.Owner() == other(active), fmt.Sprint(out, err)
+				})
+				active = s.untilOwnedBy(other(active))
+				s.untilServedBy("web1", "web2")
+			}
+			for range 2 {
+				s.exes["web2"] = s.exes[active]
+				s.startWitness()
+				s.untilSpareVoters(1, balancers...)
+				active = s.losePower(active, func() { s.untilServedBy("web1", "web2") })
+				s.untilSpareVoters(1, balancers...)
+				s.stopWitness()
+				s.untilSpareVoters(0, balancers...)
+			}
+			if most := s.mostOwners(began); most > 1 {
+				t.Errorf("the VIP had %d owners at once", most)
+			}
+		})
 	}
 }
 

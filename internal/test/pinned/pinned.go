@@ -1,5 +1,5 @@
-// Package pinned holds types to the JSON that a released version wrote. The present types must read it, and write all
-// of its fields again. New fields are allowed.
+// Package pinned lists the releases, and holds this version to what they wrote. The present types must read their JSON,
+// and write all of its fields again. New fields are allowed, and so are new lines in a list.
 package pinned
 
 import (

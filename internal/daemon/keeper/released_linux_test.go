@@ -1,0 +1,11 @@
+package keeper
+
+import (
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/pinned"
+)
+
+func TestAProgramThatMovesTheVIPGetsTheReleasedJSON(t *testing.T) {
+	pinned.JSON(t, "140785cc", "testdata/%s.json", map[string]any{"request": moverRequest{}})
+}

@@ -1,0 +1,56 @@
+package pinned
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// Releases are the commits of the releases, the oldest first. The tests of each guard go through this list, so after a new
+// row they name the files that are missing. Those of [JSON] and [Lines] are written in the tree of the release, by
+//
+//	TANDEM_PIN=COMMIT go test -run Released ./...
+var Releases = []string{"fe7f843", "5ffb9af", "140785cc"}
+
+// Since returns a release and all later ones.
+func Since(first string) []string { return Releases[slices.Index(Releases, first):] }
+
+// pinning returns the release whose files are to be written; usually none.
+func pinning() string { return os.Getenv("TANDEM_PIN") }
+
+// JSON calls [Check] for each release from first on. The %s in path stands for the release.
+func JSON(t *testing.T, first, path string, types map[string]any) {
+	t.Helper()
+	if release := pinning(); release != "" {
+		if err := Write(fmt.Sprintf(path, release), types); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, release := range Since(first) {
+		Check(t, fmt.Sprintf(path, release), types)
+	}
+}
+
+// Lines checks that each line of each release from first on is still one of now. The %s in path stands for the release.
+// excused are lines that were changed on purpose.
+func Lines(t *testing.T, first, path string, now []string, excused ...string) {
+	t.Helper()
+	if release := pinning(); release != "" {
+		if err := os.WriteFile(fmt.Sprintf(path, release), []byte(strings.Join(now, "\n")+"\n"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, release := range Since(first) {
+		text, err := os.ReadFile(fmt.Sprintf(path, release))
+		if err != nil || len(text) == 0 {
+			t.Fatalf("release %s has no lines: %v", release, err)
+		}
+		for line := range strings.Lines(string(text)) {
+			if line = strings.TrimSpace(line); !slices.Contains(now, line) && !slices.Contains(excused, line) {
+				t.Errorf("gone or different since %s: %s", release, line)
+			}
+		}
+	}
+}
