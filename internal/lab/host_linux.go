@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -177,11 +178,41 @@ func (h *Host) Do(f func() error) error {
 
 // Dial connects from the host; network is tcp or udp.
 func (h *Host) Dial(ctx context.Context, network string, to netip.AddrPort) (c net.Conn, err error) {
-	err = h.Do(func() error {
-		c, err = new(net.Dialer).DialContext(ctx, network, to.String())
+	return h.DialWith(ctx, net.Dialer{}, network, to)
+}
+
+// DialWith is Dial with the options of a dialer. Only the socket is made in the host, and takes the place of the dialer's
+// own. To wait there for the connection would take a thread for each, which a busy machine cannot afford.
+func (h *Host) DialWith(ctx context.Context, d net.Dialer, network string, to netip.AddrPort) (net.Conn, error) {
+	control := d.Control
+	d.Control = func(network, address string, raw syscall.RawConn) (err error) {
+		failed := raw.Control(func(fd uintptr) { err = h.Do(func() error { return replaceSocket(int(fd)) }) })
+		if err := errors.Join(failed, err); err != nil || control == nil {
+			return err
+		}
+		return control(network, address, raw)
+	}
+	return d.DialContext(ctx, network, to.String())
+}
+
+// replaceSocket puts a new socket of the same kind, in the network of the calling thread, in the place of fd.
+func replaceSocket(fd int) error {
+	family, err1 := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
+	kind, err2 := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_TYPE)
+	if err := errors.Join(err1, err2); err != nil {
 		return err
-	})
-	return c, err
+	}
+	inside, err := unix.Socket(family, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(inside)
+	if kind == unix.SOCK_DGRAM { // as package net does
+		if err := unix.SetsockoptInt(inside, unix.SOL_SOCKET, unix.SO_BROADCAST, 1); err != nil {
+			return err
+		}
+	}
+	return unix.Dup3(inside, fd, unix.O_CLOEXEC)
 }
 
 // Listen accepts connections in the host; network is tcp.
