@@ -12,7 +12,7 @@ import (
 // DialFrom connects from one loopback address to another. The connection ends with the test.
 func DialFrom(t testing.TB, from, to string) net.Conn {
 	t.Helper()
-	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}, Timeout: 10 * time.Second}
+	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}, Timeout: Patience}
 	conn, err := d.Dial("tcp", to)
 	if err != nil {
 		t.Fatal(err)
@@ -54,7 +54,7 @@ func ClosedWithin(conn net.Conn, d time.Duration) bool {
 func SendUnread(t testing.TB, from, to *net.TCPConn) (sent int) {
 	t.Helper()
 	// The kernel doubles both sizes.
-	err := errors.Join(to.SetReadBuffer(64<<10), from.SetWriteBuffer(200<<10), from.SetWriteDeadline(time.Now().Add(10*time.Second)))
+	err := errors.Join(to.SetReadBuffer(64<<10), from.SetWriteBuffer(200<<10), from.SetWriteDeadline(time.Now().Add(Patience)))
 	if err == nil {
 		sent, err = from.Write(make([]byte, 256<<10))
 	}

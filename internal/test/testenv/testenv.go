@@ -1,5 +1,8 @@
-// Package testenv ends a test on a machine that lacks something, and a slow test where not all must run. The test skips,
-// and says what to do. Where everything must be present, as in CI, the test runs, or fails.
+// Package testenv has what tests of all packages need: the one way to wait for a condition, and the only ways to skip.
+//
+// A test skips on a machine that lacks something, and a slow test skips in a quick run. Both say what to do. With
+// TANDEM_TEST_REQUIRE=all in the environment, as in CI, they run, or fail. TANDEM_TEST_REQUIRE=user is the same for an
+// ordinary user: only the tests that need root may skip.
 package testenv
 
 import (
@@ -36,6 +39,26 @@ func Missing(t T, format string, args ...any) {
 	t.Skip(message)
 }
 
+// NeedRoot ends a test that is not run by root, as [Missing] does.
+func NeedRoot(t T, what string) {
+	t.Helper()
+	switch {
+	case os.Geteuid() == 0:
+	case os.Getenv(requireVar) == "user":
+		t.Skip("only root can " + what)
+	default:
+		Missing(t, "root, to %s", what)
+	}
+}
+
+// OnRequest ends a test that has a switch of its own, unless that is on. how names the switch.
+func OnRequest(t T, requested bool, how string) {
+	t.Helper()
+	if !requested {
+		t.Skip("not requested: " + how)
+	}
+}
+
 // ForCI ends a test that a quick run can do without: it is slow, or a smaller test proves nearly the same.
 func ForCI(t T) {
 	t.Helper()
@@ -51,7 +74,9 @@ func Quick() bool {
 }
 
 // All reports whether every test must run.
-func All() bool { return os.Getenv("TANDEM_TEST_REQUIRE") == "all" }
+func All() bool { return os.Getenv(requireVar) == "all" || os.Getenv(requireVar) == "user" }
+
+const requireVar = "TANDEM_TEST_REQUIRE"
 
 // FreePort chooses from these ports. They lie below the range from which the kernel picks ports by itself
 // (net.ipv4.ip_local_port_range). So neither a connection nor a listener on port 0 can take the port before the test

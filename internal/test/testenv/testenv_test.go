@@ -3,6 +3,7 @@ package testenv_test
 import (
 	"flag"
 	"fmt"
+	"os"
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/test/testenv"
@@ -30,8 +31,9 @@ func outcome(test func(*fake)) (said string) {
 
 func TestWhatIsMissingSkipsAndWhereAllIsRequiredFails(t *testing.T) {
 	for require, want := range map[string]string{
-		"":    "skip missing: ruby: apt-get install ruby",
-		"all": "fail missing: ruby: apt-get install ruby",
+		"":     "skip missing: ruby: apt-get install ruby",
+		"all":  "fail missing: ruby: apt-get install ruby",
+		"user": "fail missing: ruby: apt-get install ruby",
 	} {
 		t.Setenv("TANDEM_TEST_REQUIRE", require)
 		if got := outcome(func(f *fake) { testenv.Missing(f, "%s: apt-get install %[1]s", "ruby") }); got != want {
@@ -52,6 +54,20 @@ func TestWhatIsLeftToCIRunsByNameAndWhereAllIsRequired(t *testing.T) {
 		f := new(fake)
 		if testenv.ForCI(f); f.said != c.want {
 			t.Errorf("%+v: %q", c, f.said)
+		}
+	}
+}
+
+func TestWhatNeedsRootSkipsOnlyWhereNotAllIsRequired(t *testing.T) {
+	for require, want := range map[string]string{
+		"": "skip missing: root, to mount", "user": "skip only root can mount", "all": "fail missing: root, to mount",
+	} {
+		t.Setenv("TANDEM_TEST_REQUIRE", require)
+		if os.Geteuid() == 0 {
+			want = ""
+		}
+		if got := outcome(func(f *fake) { testenv.NeedRoot(f, "mount") }); got != want {
+			t.Errorf("TANDEM_TEST_REQUIRE=%q: %q, want %q", require, got, want)
 		}
 	}
 }
