@@ -202,14 +202,10 @@ func (f *fixture) answer(_ membership.Member, question []byte) ([]byte, error) {
 	return protocol.Encode(protocol.InFlight{Requests: int(f.requests.Load())})
 }
 
-// await waits for cond, as long as a busy machine may need.
+// await is testenv.Until, with the agent's output in the message.
 func (f *fixture) await(what string, cond func() bool) {
 	f.t.Helper()
-	for end := time.Now().Add(15 * time.Second); !cond(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(end) {
-			f.t.Fatalf("not seen: %s\n%s", what, f.out)
-		}
-	}
+	testenv.Until(f.t, what, func() (bool, string) { return cond(), f.out.String() })
 }
 
 // agentSeen returns the agent's member as the balancer sees it.
@@ -265,7 +261,7 @@ func (f *fixture) exit(want int) {
 		if code != want {
 			f.t.Errorf("exit code %d, want %d", code, want)
 		}
-	case <-time.After(15 * time.Second):
+	case <-time.After(testenv.Patience):
 		f.t.Fatal("the agent does not end")
 	}
 }

@@ -61,8 +61,9 @@ func agentMain(how string) int {
 
 // awaitReaped waits until process 1 has received orphans and reaped all of them.
 func awaitReaped() string {
-	deadline := time.Now().Add(15 * time.Second)
-	for ; time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+	ctx, cancel := context.WithTimeout(context.Background(), testenv.Patience)
+	defer cancel()
+	reaped := testenv.Poll(ctx, func() bool {
 		b, _ := os.ReadFile("/tmp/tandem-agent-orphans-" + os.Getenv("PORT"))
 		orphans := strings.Fields(string(b))
 		gone := 0
@@ -71,9 +72,10 @@ func awaitReaped() string {
 				gone++
 			}
 		}
-		if len(orphans) == 5 && gone == 5 {
-			return "all orphans are reaped"
-		}
+		return len(orphans) == 5 && gone == 5
+	})
+	if reaped {
+		return "all orphans are reaped"
 	}
 	return "orphans are left"
 }

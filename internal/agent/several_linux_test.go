@@ -358,7 +358,7 @@ func TestLinesReachTheCollectorToTheLastOne(t *testing.T) {
 			return
 		}
 		defer conn.Close()
-		conn.SetReadDeadline(time.Now().Add(30 * time.Second))
+		conn.SetReadDeadline(time.Now().Add(testenv.Patience))
 		b, _ := io.ReadAll(bufio.NewReader(conn))
 		got <- string(b)
 	}()

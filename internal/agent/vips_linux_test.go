@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/netip"
 	"testing"
-	"time"
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
@@ -36,9 +35,5 @@ func TestAClosedConnectionCountsUntilItsDataIsSent(t *testing.T) {
 	}
 	_, err = io.Copy(io.Discard, client)
 	must(err)
-	for end := time.Now().Add(10 * time.Second); open(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the connection still counts, although the client has it all")
-		}
-	}
+	testenv.Until(t, "the connection no longer counts", func() bool { return !open() })
 }

@@ -29,6 +29,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore/check"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
@@ -213,7 +214,7 @@ func TestWithoutANameTheHostNameIsTaken(t *testing.T) {
 	cfg := parse(t, small)
 	want, err := os.Hostname()
 	if err != nil || !label().MatchString(want) {
-		t.Skipf("this machine's host name cannot name a node: %q, %v; set one: hostname lb1", want, err)
+		testenv.Missing(t, "a host name that can name a node, not %q (%v): hostname lb1", want, err)
 	}
 	if err := cfg.Apply(Overrides{}); err != nil || cfg.Node.Name != want {
 		t.Errorf("named %q, want %q: %v", cfg.Node.Name, want, err)

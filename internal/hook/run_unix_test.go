@@ -13,10 +13,11 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/hook"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func shell(script string) hook.Program {
-	return hook.Program{Argv: []string{"/bin/sh", "-c", script}, Env: []string{hook.Path, "SAID=yes"}, Stdin: []byte("in"), Timeout: 20 * time.Second}
+	return hook.Program{Argv: []string{"/bin/sh", "-c", script}, Env: []string{hook.Path, "SAID=yes"}, Stdin: []byte("in"), Timeout: testenv.Patience}
 }
 
 func TestAProgramGetsItsInputAndNothingElse(t *testing.T) {
@@ -53,20 +54,16 @@ func TestAProgramWhoseTimeIsOverIsKilledWithItsChildren(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(10 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+	testenv.Until(t, "its child has ended", func() bool {
 		b, err := os.ReadFile(filepath.Join("/proc", strings.TrimSpace(string(child)), "stat"))
-		if err != nil || strings.Contains(string(b), ") Z ") {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatalf("its child %s lives on", child)
-		}
-	}
+		return err != nil || strings.Contains(string(b), ") Z ")
+	})
 }
 
 func TestAProgramThatLeavesSomethingRunningHasSucceeded(t *testing.T) {
-	r := hook.Run(t.Context(), shell(`sleep 3 & echo done`))
-	if r.Error() != nil || r.Took > 2*time.Second || r.Output != "done" {
+	dir := t.TempDir() // what is left runs until the folder is removed, so the run cannot have waited for it
+	r := hook.Run(t.Context(), shell(`while test -d `+dir+`; do sleep 0.1; done & echo done`))
+	if r.Error() != nil || r.Output != "done" {
 		t.Errorf("%+v", r)
 	}
 }

@@ -62,7 +62,7 @@ func TestCloseLeavesNothing(t *testing.T) {
 	round() // the runtime keeps some files open for good
 	before := count()
 	round()
-	await(t, "no more processes, descriptors, links and goroutines than before", func() bool {
+	testenv.Until(t, "no more processes, descriptors, links and goroutines than before", func() bool {
 		for i, n := range count() {
 			if n > before[i] {
 				return false
@@ -82,7 +82,7 @@ func TestASIGKILLOfTheOuterProcessLeavesNothing(t *testing.T) {
 	}
 	cmd.Process.Kill()
 	cmd.Wait()
-	await(t, "all of them have ended", func() bool { return !slices.ContainsFunc(family, alive) })
+	testenv.Until(t, "all of them have ended", func() bool { return !slices.ContainsFunc(family, alive) })
 }
 
 func TestAPanicInsideEndsEverything(t *testing.T) {
@@ -100,7 +100,7 @@ func TestAPanicInsideEndsEverything(t *testing.T) {
 	isNew := func(p process) bool {
 		return !slices.ContainsFunc(before, func(o process) bool { return o.pid == p.pid && o.born == p.born })
 	}
-	await(t, "it leaves no process", func() bool { return !slices.ContainsFunc(processes(t), isNew) })
+	testenv.Until(t, "it leaves no process", func() bool { return !slices.ContainsFunc(processes(t), isNew) })
 }
 
 func TestASignalIsPassedOnOnceAndTheExitCodeComesBack(t *testing.T) {
@@ -170,7 +170,7 @@ func TestAllOfThisWorksForAnOrdinaryUser(t *testing.T) {
 		t.Fatalf("as uid 65534: %v\n%s", err, out)
 	}
 	if _, after, skipped := strings.Cut(string(out), "--- SKIP"); skipped {
-		t.Skipf("root has a lab here, an ordinary user has none: %s", after)
+		testenv.Missing(t, "a lab for an ordinary user: %s", after)
 	}
 	if !bytes.Contains(out, []byte("--- PASS: TestCloseLeavesNothing")) {
 		t.Errorf("as uid 65534 nothing was tested:\n%s", out)

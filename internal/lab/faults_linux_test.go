@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func TestAPortThatIsDownPassesNothingAndComesBack(t *testing.T) {
@@ -25,7 +26,7 @@ func TestAPortThatIsDownPassesNothingAndComesBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustNotReach(t, a, "10.0.0.2:80")
-	await(t, "b sees no carrier", func() bool { return eth0(t, b).Flags&net.FlagRunning == 0 })
+	testenv.Until(t, "b sees no carrier", func() bool { return eth0(t, b).Flags&net.FlagRunning == 0 })
 	begin := time.Now()
 	if err := b.PortUp(); err != nil {
 		t.Fatal(err)
@@ -159,8 +160,8 @@ func TestPowerLossEndsEverythingInTheHostAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := startRole(t, a, "stamp", file, "10.0.0.2:9") // which starts a child and a grandchild
-	await(t, "three generations run", func() bool { return len(processesLike(t, p.Pid())) == 4 })
-	await(t, "they write", func() bool { return stamp(t, file) > 0 })
+	testenv.Until(t, "three generations run", func() bool { return len(processesLike(t, p.Pid())) == 4 })
+	testenv.Until(t, "they write", func() bool { return stamp(t, file) > 0 })
 	space := processesLike(t, p.Pid())
 
 	begin := time.Now()
@@ -253,7 +254,7 @@ func mustAsk(t *testing.T, h *lab.Host, at string) {
 // awaitReach asks again and again: a neighbour that was away is looked for once a second only.
 func awaitReach(t *testing.T, h *lab.Host, at string) {
 	t.Helper()
-	await(t, h.Name()+" reaches "+at, func() bool { return ask(h, at, time.Second) == nil })
+	testenv.Until(t, h.Name()+" reaches "+at, func() bool { return ask(h, at, time.Second) == nil })
 }
 
 // mustNotReach gives frames a moment to arrive that should not. A refusal is an arrival too.

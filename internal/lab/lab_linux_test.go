@@ -16,6 +16,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/test/labtest"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -27,7 +28,7 @@ func TestMain(m *testing.M) {
 	os.Exit(lab.TestMain(m))
 }
 
-const patience = 20 * time.Second // for conditions that must come true; a test that passes never waits so long
+const patience = testenv.Patience
 
 func TestTwoHostsTalkOverTCPAndUDP(t *testing.T) {
 	t.Parallel()
@@ -275,14 +276,4 @@ func run(t *testing.T, h *lab.Host, role string, args ...string) string {
 		t.Errorf("%s: %v", role, err)
 	}
 	return out.String()
-}
-
-// await waits until a condition holds.
-func await(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patience); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("%v passed, and still not: %s", patience, what)
-		}
-	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func TestAllThatAProcessWroteIsThereWhenItHasEnded(t *testing.T) {
@@ -69,8 +70,8 @@ func TestWaitDoesNotWaitForADaemonThatWasLeftBehind(t *testing.T) {
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the daemon's word arrives", func() bool { return out.String() == "bye\nlater\n" })
-	await(t, "no zombie is left", func() bool { return strings.Contains(run(t, h, "describe"), "others=[1]") })
+	testenv.Until(t, "the daemon's word arrives", func() bool { return out.String() == "bye\nlater\n" })
+	testenv.Until(t, "no zombie is left", func() bool { return strings.Contains(run(t, h, "describe"), "others=[1]") })
 }
 
 func TestWaitDoesNotWaitForADaemonThatNeverStopsTalking(t *testing.T) {

@@ -24,6 +24,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func example() status.Status {
@@ -344,7 +345,7 @@ func TestTheSocketOutlivesAShortageOfDescriptorsAndEndsWithAllPlacesTaken(t *tes
 			t.Fatal(err)
 		}
 		defer c.Close()
-		if err := c.SetDeadline(time.Now().Add(20 * time.Second)); err != nil {
+		if err := c.SetDeadline(time.Now().Add(testenv.Patience)); err != nil {
 			t.Fatal(err)
 		}
 		answer := make([]byte, 3)
@@ -361,7 +362,7 @@ func TestTheSocketOutlivesAShortageOfDescriptorsAndEndsWithAllPlacesTaken(t *tes
 		if err != nil {
 			t.Error(err)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(testenv.Patience):
 		t.Error("it does not end while clients stay")
 	}
 }

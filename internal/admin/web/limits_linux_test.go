@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/netip"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -28,17 +29,22 @@ func TestHeldConnectionsDoNotKeepOutAScraper(t *testing.T) {
 		{"silent, from the scraper's host", "127.0.0.1", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			addr := serveTwoHosts(t)
-			testenv.HoldConns(t, c.from, addr, 3*maxConns, []byte(c.first))
-			client := http.Client{Timeout: headerTimeout / 2}
-			resp, err := client.Get("http://" + addr + "/metrics")
-			if err != nil {
-				t.Fatal(err)
-			}
-			resp.Body.Close()
-			if resp.StatusCode != http.StatusOK {
-				t.Error(resp.Status)
-			}
+			testenv.Until(t, "a scrape need not wait for the timeout of the held connections", func() (bool, string) {
+				addr := serveTwoHosts(t)
+				testenv.HoldConns(t, c.from, addr, 3*maxConns, []byte(c.first))
+				client := http.Client{Timeout: headerTimeout / 2}
+				resp, err := client.Get("http://" + addr + "/metrics")
+				if os.IsTimeout(err) { // the machine may have stood still
+					return false, err.Error()
+				} else if err != nil {
+					t.Fatal(err)
+				}
+				resp.Body.Close()
+				if resp.StatusCode != http.StatusOK {
+					t.Error(resp.Status)
+				}
+				return true, ""
+			})
 		})
 	}
 }

@@ -130,7 +130,7 @@ func newBrowser(t *testing.T, url string) *browser {
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewContext(ctx)
 	t.Cleanup(cancel)
-	ctx, cancel = context.WithTimeout(ctx, 3*time.Minute)
+	ctx, cancel = context.WithTimeout(ctx, 3*testenv.Patience)
 	t.Cleanup(cancel)
 	b := &browser{t: t, ctx: ctx}
 	if err := chromedp.Listen(ctx, b.onEvent); err != nil {
@@ -188,13 +188,10 @@ func (b *browser) text(script string) string {
 // until waits until the result of a script contains want.
 func (b *browser) until(script, want string) {
 	b.t.Helper()
-	got := ""
-	for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-		if got = b.text(script); strings.Contains(got, want) {
-			return
-		}
-	}
-	b.t.Errorf("%s: want %q in %q; the browser said: %q", script, want, got, b.complaints())
+	testenv.Until(b.t, fmt.Sprintf("%s has %q", script, want), func() (bool, string) {
+		got := b.text(script)
+		return strings.Contains(got, want), fmt.Sprintf("%q; the browser said: %q", got, b.complaints())
+	})
 }
 
 // screen sets the size of the screen, and its colour scheme.

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func TestASnapshotIsMadeEachSecondForAllAndNoneForNobody(t *testing.T) {
@@ -160,14 +162,10 @@ func TestOnlySoManyMayFollowAndAPlaceIsFreeAgain(t *testing.T) {
 		t.Errorf("one too many: %s", resp.Status)
 	}
 	last.Body.Close()
-	for end := time.Now().Add(20 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		if resp, _ := follow(t, url); resp.StatusCode == http.StatusOK {
-			break
-		}
-		if time.Now().After(end) {
-			t.Fatal("the place of who has left is not free within 20 s")
-		}
-	}
+	testenv.Until(t, "the place of the client that left is free", func() bool {
+		resp, _ := follow(t, url)
+		return resp.StatusCode == http.StatusOK
+	})
 }
 
 func TestThePageLoadsFromHereAndNowhereElse(t *testing.T) {

@@ -6,12 +6,13 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/tandem-lb/tandem/internal/sys/reqlog"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func TestAVisitorTellsGoodAnswersFromBadOnes(t *testing.T) {
@@ -35,19 +36,14 @@ func TestAVisitorTellsGoodAnswersFromBadOnes(t *testing.T) {
 	next := 0
 	until := func(what string, want reqlog.Kind) {
 		t.Helper()
-		for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(Every) {
+		testenv.Until(t, what, func() bool {
 			n := v.Since(next, 2)
 			if len(n.Requests) > 2 || n.Next != next+len(n.Requests) {
 				t.Fatalf("%d requests from %d, the next is %d", len(n.Requests), next, n.Next)
 			}
 			next = n.Next
-			for _, r := range n.Requests {
-				if r.Fail == want {
-					return
-				}
-			}
-		}
-		t.Errorf("no request was %s", what)
+			return slices.ContainsFunc(n.Requests, func(r reqlog.Request) bool { return r.Fail == want })
+		})
 	}
 	until("answered", "")
 	broken.Store(true)
@@ -75,14 +71,13 @@ func TestARequestThatThisHostCutOffByTakingTheAddressDoesNotCount(t *testing.T) 
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() { defer close(done); v.Run(ctx) }()
-	for end := time.Now().Add(20 * time.Second); served.Load() < 5 && time.Now().Before(end); {
-		time.Sleep(Every)
-	}
+	testenv.Until(t, "five requests are served", func() bool { return served.Load() >= 5 })
 	v.Pause(true)
 	n := v.Since(0, 1000)
-	for end := time.Now().Add(20 * time.Second); n.Settled < n.Now && time.Now().Before(end); n = v.Since(0, 1000) {
-		time.Sleep(Every)
-	}
+	testenv.Until(t, "all requests have ended", func() bool {
+		n = v.Since(0, 1000)
+		return n.Settled >= n.Now
+	})
 	stop()
 	<-done
 	if got, want := len(n.Requests), int(served.Load())-1; got != want || want < 4 {

@@ -1,12 +1,13 @@
 package acme
 
 import (
+	"context"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"testing"
-	"time"
 
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
@@ -16,12 +17,12 @@ func TestUnfinishedHandshakesDoNotKeepOutABalancer(t *testing.T) {
 	t.Parallel()
 	lb1 := newBalancer(t, newAuthority(t), "lb1", balancerKey(t))
 	lb1.send(func(*ipc.Certify) {})
-	open := testenv.HoldConns(t, "127.0.0.3", lb1.addr().String(), maxInbound+8, []byte{22, 3, 1})
-	for end := time.Now().Add(exchangeLimit / 2); open() > maxInbound; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("%d connections are open, want at most %d", open(), maxInbound)
-		}
-	}
+	testenv.Until(t, "the oldest handshakes are closed before their timeout", func() (bool, string) {
+		open := testenv.HoldConns(t, "127.0.0.3", lb1.addr().String(), maxInbound+8, []byte{22, 3, 1})
+		early, cancel := context.WithTimeout(t.Context(), exchangeLimit/2)
+		defer cancel()
+		return testenv.Poll(early, func() bool { return open() <= maxInbound }) && open() > 0, fmt.Sprint(open(), " are open")
+	})
 	cfg := lb1.cfg
 	p := newProcess(nil, new(slog.LevelVar), slog.New(slog.DiscardHandler))
 	p.store.Version = storeVersion

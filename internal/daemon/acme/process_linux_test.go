@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func TestMain(m *testing.M) {
@@ -146,7 +147,7 @@ func (b *balancer) keep() ipc.StoreCerts {
 func (b *balancer) certificate(name string) *x509.Certificate {
 	b.t.Helper()
 	var leaf *x509.Certificate
-	eventually(b.t, b.node+" has a certificate for "+name, func() bool {
+	testenv.Until(b.t, b.node+" has a certificate for "+name, func() bool {
 		c, ok := b.keep().Issued.Certificates[name]
 		if !ok {
 			return false
@@ -157,15 +158,6 @@ func (b *balancer) certificate(name string) *x509.Certificate {
 		return err == nil
 	})
 	return leaf
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(30 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("never: %s", what)
-		}
-	}
 }
 
 func balancerKey(t *testing.T) ed25519.PrivateKey {
@@ -192,7 +184,7 @@ func TestOneOrdersAndBothHaveIt(t *testing.T) {
 	if !first.Equal(second) || first.VerifyHostname("www.example.com") != nil {
 		t.Errorf("lb1 has %v, lb2 %v", first.SerialNumber, second.SerialNumber)
 	}
-	eventually(t, "the authority says when to renew, and lb2 knows", func() bool {
+	testenv.Until(t, "the authority says when to renew, and lb2 knows", func() bool {
 		s := lb2.keep().States
 		return len(s) == 1 && s[0].Ordered.Next.After(time.Now()) && s[0].NotAfter.Equal(first.NotAfter)
 	})
@@ -260,7 +252,7 @@ func TestACertificateIsRenewedWhenTheAuthoritySaysSo(t *testing.T) {
 	b := newBalancer(t, a, "lb1", balancerKey(t))
 	b.send(func(c *ipc.Certify) { c.Orders = true })
 	first := b.certificate("www.example.com")
-	eventually(t, "another certificate, which is good for a while", func() bool {
+	testenv.Until(t, "another certificate, which is good for a while", func() bool {
 		return !b.certificate("www.example.com").Equal(first) && b.keep().States[0].Ordered.Next.After(time.Now())
 	})
 	if a.Orders.Load() != 2 || a.Finalized.Load() != 2 {
@@ -280,7 +272,7 @@ func TestAnAuthorityThatIsDownOrRefuses(t *testing.T) {
 	b.send(func(c *ipc.Certify) { c.Orders = true })
 	says := func(what string) {
 		t.Helper()
-		eventually(t, "the status says "+what, func() bool {
+		testenv.Until(t, "the status says "+what, func() bool {
 			s := b.keep().States
 			return len(s) == 1 && strings.Contains(s[0].Ordered.Error, what) && s[0].Ordered.Failures > 0 && !s[0].Ordered.Next.IsZero()
 		})
@@ -337,7 +329,7 @@ func TestNamesAreProvenByDNS(t *testing.T) {
 	b.send(func(c *ipc.Certify) {
 		c.Orders, c.Names, c.DNS = true, []string{"*.example.com"}, []string{script, "zone"}
 	})
-	eventually(t, "the program is called", func() bool { return len(calls()[0]) > 0 })
+	testenv.Until(t, "the program is called", func() bool { return len(calls()[0]) > 0 })
 	words := strings.Fields(calls()[0])
 	if len(words) != 4 || words[0] != "zone" || words[1] != "present" || words[2] != "_acme-challenge.example.com." {
 		t.Fatalf("called with %q", words)
@@ -359,7 +351,7 @@ func TestCertificatesOfALaterVersionStayAsTheyAre(t *testing.T) {
 	a := newAuthority(t)
 	b := newBalancer(t, a, "lb1", balancerKey(t))
 	b.send(func(c *ipc.Certify) { c.Orders, c.Store = true, []byte(`{"version":2}`) })
-	eventually(t, "the status says why nothing is ordered", func() bool {
+	testenv.Until(t, "the status says why nothing is ordered", func() bool {
 		s := b.keep().States
 		return len(s) == 1 && s[0].Ordered.Failures > 0 && strings.Contains(s[0].Ordered.Error, "version 2")
 	})

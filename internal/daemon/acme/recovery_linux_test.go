@@ -19,6 +19,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/test/acmetest"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 const www = "www.example.com"
@@ -72,7 +73,7 @@ func TestTheCertificateOfANewAuthorityWinsThoughItBeginsEarlier(t *testing.T) {
 	lb1, lb2 := pair(t, a)
 	old := storeWith(Entry{Certificate: certificateFrom(t, "https://former.test", time.Now().Add(time.Hour))})
 	lb1.send(func(c *ipc.Certify) { c.Peers, c.Orders, c.Store = []netip.AddrPort{lb2.addr()}, true, old })
-	eventually(t, "the order has ended, or is repeated", func() bool {
+	testenv.Until(t, "the order has ended, or is repeated", func() bool {
 		return a.Orders.Load() > 1 || !lb2.stored().Names[www].Plan.Renew.IsZero()
 	})
 	for _, b := range []*balancer{lb1, lb2} {
@@ -106,7 +107,7 @@ func TestOrdersInALoopAreStopped(t *testing.T) {
 			lb1, lb2 := pair(t, a)
 			stopped := func(b *balancer, failures int) int {
 				t.Helper()
-				eventually(t, "the limit is reached", func() bool {
+				testenv.Until(t, "the limit is reached", func() bool {
 					p := b.stored().Names[www].Plan
 					return a.Orders.Load() > tc.want || strings.Contains(p.Error, "limit") && p.Failures > failures && time.Until(p.Retry) > 50*time.Minute
 				})
@@ -136,7 +137,7 @@ func TestAFailedOrderIsRepeatedOnCommandToEitherBalancer(t *testing.T) {
 	lb1, lb2 := pair(t, a)
 	failed := storeWith(Entry{Plan: Plan{Number: 1, Authority: a.url, Failures: 5, Retry: time.Now().Add(2 * time.Hour)}})
 	lb1.send(func(c *ipc.Certify) { c.Peers, c.Orders, c.Store = []netip.AddrPort{lb2.addr()}, true, failed })
-	eventually(t, "lb2 knows of the failure", func() bool { return lb2.stored().Names[www].Plan.Failures == 5 })
+	testenv.Until(t, "lb2 knows of the failure", func() bool { return lb2.stored().Names[www].Plan.Failures == 5 })
 	_ = lb2.conn.Send(new(ipc.RetryCerts))
 	lb2.certificate(www)
 }
@@ -149,7 +150,7 @@ func TestAFailedPollKeepsTheTimeOfRenewal(t *testing.T) {
 	b.send(func(c *ipc.Certify) {
 		c.Orders, c.Store = true, storeWith(Entry{Certificate: certificateFrom(t, a.url, time.Now()), Plan: Plan{Number: 1, Authority: a.url, Renew: renew}})
 	})
-	eventually(t, "the authority was asked", func() bool { return !b.stored().Names[www].Plan.Ask.IsZero() })
+	testenv.Until(t, "the authority was asked", func() bool { return !b.stored().Names[www].Plan.Ask.IsZero() })
 	if got := b.stored().Names[www].Plan.Renew; !got.Equal(renew) {
 		t.Errorf("renewal at %v, want %v", got, renew)
 	}
@@ -166,7 +167,7 @@ func TestAnAuthorityWithoutRenewalInfoIsNotPolledInALoop(t *testing.T) {
 	b.send(func(c *ipc.Certify) { // the renewal is overdue, and has failed
 		c.Orders, c.Store = true, storeWith(Entry{Certificate: certificateFrom(t, a.url, now.AddDate(0, 0, -70)), Plan: Plan{Number: 1, Authority: a.url, Retry: now.Add(time.Hour)}})
 	})
-	eventually(t, "the authority was asked", func() bool { return !b.stored().Names[www].Plan.Ask.IsZero() })
+	testenv.Until(t, "the authority was asked", func() bool { return !b.stored().Names[www].Plan.Ask.IsZero() })
 	e := b.stored().Names[www]
 	if _, at := e.next(a.url, now); !at.After(time.Now()) {
 		t.Errorf("the next step is due since %v", at)
@@ -223,7 +224,7 @@ func TestExternalAccountBinding(t *testing.T) {
 	io.ReadFull(rand.Reader, binding.Key)
 	b := newBalancer(t, newAuthority(t, binding), "lb1", balancerKey(t))
 	b.send(func(c *ipc.Certify) { c.Orders = true })
-	eventually(t, "the status names the keys to set", func() bool { return strings.Contains(b.stored().Names[www].Plan.Error, "eab_key_file") })
+	testenv.Until(t, "the status names the keys to set", func() bool { return strings.Contains(b.stored().Names[www].Plan.Error, "eab_key_file") })
 	b.send(func(c *ipc.Certify) { c.EABKeyID, c.EABKey = binding.ID, binding.Key })
 	b.certificate(www)
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // place is a directory with a configuration, and one that must not be written.
@@ -114,7 +115,7 @@ func TestNothingIsWrittenOutsideTheDirectory(t *testing.T) {
 	p.write(filepath.Join(p.outside, "linked.html"), "theirs")
 	for name, to := range map[string]string{"dir": p.outside, "file.html": filepath.Join(p.outside, "linked.html")} {
 		if err := os.Symlink(to, p.in(name)); err != nil {
-			t.Skip(err)
+			testenv.Missing(t, "symbolic links: %v", err)
 		}
 	}
 	up := "../" + filepath.Base(p.outside) + "/up.html"

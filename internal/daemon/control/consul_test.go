@@ -10,6 +10,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/discovery/consul"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // Consul holds a query that has the present index until something changes. A name that comes back must not wait for that.
@@ -32,8 +33,8 @@ func TestAConsulServiceThatComesBackAfterAReloadHasItsBackendsAtOnce(t *testing.
 		r.watch(pools)
 		select {
 		case <-changed:
-		case <-time.After(10 * time.Second):
-			t.Fatalf("step %d: %s has no backends after 10 s", i+1, service)
+		case <-time.After(testenv.Patience):
+			t.Fatalf("step %d: %s has no backends", i+1, service)
 		}
 		if got, missing := r.resolve(pools); len(got[0].Backends) != 1 {
 			t.Errorf("step %d: %+v, missing %v", i+1, got, missing)

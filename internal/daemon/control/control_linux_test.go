@@ -29,6 +29,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/membership"
 	"github.com/tandem-lb/tandem/membership/membershiptest"
 )
@@ -156,11 +157,7 @@ func TestAKeepersQueryGoesThroughThreeMembersAndTheAnswersComeBack(t *testing.T)
 		all = append(all, join(t, network, addr, membership.Meta{Role: membership.RoleAgent, Apps: []membership.App{{Pool: "web"}}}, name))
 	}
 	for _, one := range all {
-		for end := time.Now().Add(20 * time.Second); len(one.Members()) < len(all); time.Sleep(5 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatal("the members did not find each other within 20 s")
-			}
-		}
+		testenv.Until(t, "the members have found each other", func() bool { return len(one.Members()) >= len(all) })
 	}
 	network.Partition([]string{"10.0.0.11"}, []string{"10.0.0.12"})
 	network.Answer(target.String(), func(_ netip.Addr, datagram []byte) []byte {
@@ -187,8 +184,8 @@ func TestAKeepersQueryGoesThroughThreeMembersAndTheAnswersComeBack(t *testing.T)
 				t.Fatalf("the keeper was sent %#v", m)
 			}
 			from = append(from, a.From)
-		case <-time.After(20 * time.Second):
-			t.Fatalf("within 20 s only %q have answered", from)
+		case <-time.After(testenv.Patience):
+			t.Fatalf("only %q have answered", from)
 		}
 	}
 	slices.Sort(from)

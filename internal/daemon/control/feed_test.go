@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net"
 	"path/filepath"
 	"strings"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/hook"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // watcher is a client that watches a feed over the API.
@@ -48,8 +50,8 @@ func (w *watcher) next(want string) {
 		if got != want {
 			w.t.Errorf("told %q, want %q", got, want)
 		}
-	case <-time.After(20 * time.Second):
-		w.t.Fatalf("not told %q within 20 s", want)
+	case <-time.After(testenv.Patience):
+		w.t.Fatalf("not told %q", want)
 	}
 }
 
@@ -82,17 +84,11 @@ func (n *number) add(e hook.Event) {
 
 func untilWatched(t *testing.T, f *feed, by int) {
 	t.Helper()
-	for end := time.Now().Add(20 * time.Second); ; time.Sleep(2 * time.Millisecond) {
+	testenv.Until(t, fmt.Sprint(by, " watch"), func() (bool, string) {
 		f.mu.Lock()
-		n := f.watchers
-		f.mu.Unlock()
-		if n == by {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatalf("%d watch, want %d", n, by)
-		}
-	}
+		defer f.mu.Unlock()
+		return f.watchers == by, fmt.Sprint(f.watchers)
+	})
 }
 
 func TestAWatcherGetsWhatHappensAndAcrossARestartWhatHappenedMeanwhile(t *testing.T) {

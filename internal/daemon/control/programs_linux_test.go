@@ -3,6 +3,7 @@ package control
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/hook"
 	"github.com/tandem-lb/tandem/internal/hook/template"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -59,8 +61,8 @@ func (e *runnerEnd) nextRun(t *testing.T) *ipc.RunHook {
 	select {
 	case o := <-e.runs:
 		return o
-	case <-time.After(20 * time.Second):
-		t.Fatal("no hook was ordered within 20 s")
+	case <-time.After(testenv.Patience):
+		t.Fatal("no hook was ordered")
 		return nil
 	}
 }
@@ -125,15 +127,10 @@ func TestAnEventReachesTheRunnerOfItsHookAndTheOutcomeIsCounted(t *testing.T) {
 	if o = end.nextRun(t); !strings.Contains(string(o.Stdin), `"reason":"third"`) {
 		t.Errorf("ordered %s", o.Stdin)
 	}
-	for send := time.Now().Add(20 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+	testenv.Until(t, "the runs are counted", func() (bool, string) {
 		h := p.hooks()[0]
-		if h.Runs == 2 && h.Failed == 2 && h.Running == 1 && h.LastErr != "exit status 1" {
-			return
-		}
-		if time.Now().After(send) {
-			t.Fatalf("the counts are %+v", h)
-		}
-	}
+		return h.Runs == 2 && h.Failed == 2 && h.Running == 1 && h.LastErr != "exit status 1", fmt.Sprintf("%+v", h)
+	})
 }
 
 func TestAShortageIsRaisedOnceTheProxyAndTheSeedsAreKnown(t *testing.T) {
@@ -160,8 +157,8 @@ func await[T any](t *testing.T, what string, c <-chan T) (v T) {
 	t.Helper()
 	select {
 	case v = <-c:
-	case <-time.After(20 * time.Second):
-		t.Fatalf("no %s within 20 s", what)
+	case <-time.After(testenv.Patience):
+		t.Fatalf("no %s", what)
 	}
 	return v
 }
@@ -341,11 +338,10 @@ func TestABurstOfEventsCollectsTheDataOfTemplatesOnce(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	go p.run(ctx)
 	t.Cleanup(func() { cancel(); <-p.done })
-	for end := time.Now().Add(20 * time.Second); (*p.counts.Load())[0].Waiting < maxRaised; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("after 20 s %+v", *p.counts.Load())
-		}
-	}
+	testenv.Until(t, "the events wait", func() (bool, string) {
+		c := (*p.counts.Load())[0]
+		return c.Waiting >= maxRaised, fmt.Sprintf("%+v", c)
+	})
 	if n := collected.Load(); n > 10 {
 		t.Errorf("for %d events the data was collected %d times", maxRaised, n)
 	}
@@ -391,20 +387,16 @@ func TestATemplateIsRenderedWhenItsDataChangesAndAgainWhenThatFailed(t *testing.
 			if err := ours.Send(&ipc.Rendered{Target: o.Target, Changed: true, Error: failed}); err != nil {
 				t.Fatal(err)
 			}
-		case <-time.After(20 * time.Second):
-			t.Fatalf("not rendered for %s within 20 s", name)
+		case <-time.After(testenv.Patience):
+			t.Fatalf("not rendered for %s", name)
 		}
 	}
 	want("one", "")
 	node <- "two"
 	want("two", "the check refuses it")
 	want("two", "")
-	for end := time.Now().Add(20 * time.Second); ; time.Sleep(5 * time.Millisecond) {
-		if f := (*p.files.Load())[0]; f.Changed == 3 && f.Failed == 1 && f.LastErr == "" {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatalf("the counts are %+v", *p.files.Load())
-		}
-	}
+	testenv.Until(t, "the changes are counted", func() (bool, string) {
+		f := (*p.files.Load())[0]
+		return f.Changed == 3 && f.Failed == 1 && f.LastErr == "", fmt.Sprintf("%+v", f)
+	})
 }

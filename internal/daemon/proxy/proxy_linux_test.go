@@ -3,6 +3,7 @@ package proxy
 import (
 	"context"
 	"flag"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -22,7 +23,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
-const testTimeout = 20 * time.Second
+const testTimeout = testenv.Patience
 
 func TestMain(m *testing.M) {
 	flag.Set("test.parallel", "8") // the tests mostly wait for reports, which come once a second
@@ -264,13 +265,10 @@ func TestANewControlProcessTakesOver(t *testing.T) {
 	b.control(app(t, "old"))
 	b.until("the keeper hears of one backend up", isUp)
 	b.control(app(t, "new"))
-	for end := time.Now().Add(testTimeout); ; time.Sleep(5 * time.Millisecond) {
-		if code, body := b.get(); code == http.StatusOK && body == "new" {
-			break
-		} else if time.Now().After(end) {
-			t.Fatalf("the second control's app never answers; instead %d %q", code, body)
-		}
-	}
+	testenv.Until(t, "the second control's app answers", func() (bool, string) {
+		code, body := b.get()
+		return code == http.StatusOK && body == "new", fmt.Sprint(code, body)
+	})
 }
 
 func TestAConnectionToControlThatEndsIsMadeAgain(t *testing.T) {

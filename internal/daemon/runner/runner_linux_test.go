@@ -101,9 +101,9 @@ func await[T any](t *testing.T, c <-chan T) T {
 	select {
 	case v := <-c:
 		return v
-	case <-time.After(20 * time.Second):
+	case <-time.After(testenv.Patience):
 		var none T
-		t.Fatalf("no %T within 20 s", none)
+		t.Fatalf("no %T", none)
 		return none
 	}
 }
@@ -116,8 +116,8 @@ func (b *fixture) stopped() {
 		if err != nil {
 			b.t.Error(err)
 		}
-	case <-time.After(20 * time.Second):
-		b.t.Fatal("the runner did not end within 20 s")
+	case <-time.After(testenv.Patience):
+		b.t.Fatal("the runner did not end")
 	}
 }
 
@@ -163,11 +163,7 @@ func TestARunnerThatIsToldToStopLetsWhatRunsEndAndNotForLong(t *testing.T) {
 	b := newFixture(t, script("short", `touch `+dir+`/began; sleep 0.3; touch `+dir+`/short`), script("long", `sleep 1000`))
 	b.send(b.control, &ipc.RunHook{ID: 1, Hook: "short"})
 	b.send(b.control, &ipc.RunHook{ID: 2, Hook: "long"})
-	for end := time.Now().Add(20 * time.Second); !exists(dir + "/began"); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the program did not begin within 20 s")
-		}
-	}
+	testenv.Until(t, "the program has begun", func() bool { return exists(dir + "/began") })
 	b.send(b.keeper, &ipc.Stop{Grace: 6 * time.Second})
 	b.stopped()
 	if !exists(dir + "/short") {
@@ -180,13 +176,11 @@ func TestWhatRunsIsKilledWhenTheKeeperIsGone(t *testing.T) {
 	b := newFixture(t, script("long", `echo $$ > `+file+`; sleep 1000`))
 	b.send(b.control, &ipc.RunHook{ID: 1, Hook: "long"})
 	var pid string
-	for end := time.Now().Add(20 * time.Second); pid == ""; time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the program did not begin within 20 s")
-		}
+	testenv.Until(t, "the program has begun", func() bool {
 		text, _ := os.ReadFile(file)
 		pid = strings.TrimSpace(string(text))
-	}
+		return pid != ""
+	})
 	b.keeper.Close()
 	b.stopped()
 	if exists("/proc/" + pid) {

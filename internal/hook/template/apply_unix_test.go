@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // fixture is a template in a folder that writes the backends' names.
@@ -109,10 +111,11 @@ func TestModeAndLinkOfTheTargetStay(t *testing.T) {
 }
 
 func TestTheOwnerOfTheTargetStays(t *testing.T) {
+	testenv.NeedRoot(t, "give a file another owner")
 	b := newFixture(t)
 	b.write("a.cfg", "old")
 	if err := os.Chown(b.job.Target, 61949, 61949); err != nil {
-		t.Skip("another owner needs root: ", err)
+		testenv.Missing(t, "a second user: %v", err)
 	}
 	b.apply(true, "x")
 	info, err := os.Stat(b.job.Target)

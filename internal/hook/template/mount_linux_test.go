@@ -6,15 +6,18 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func TestATargetThatIsMountedByItselfIsRefusedWithTheRemedy(t *testing.T) {
+	testenv.NeedRoot(t, "mount")
 	runtime.LockOSThread() // never unlocked, so the thread and its mounts end with the test
 	if err := syscall.Unshare(syscall.CLONE_NEWNS); err != nil {
-		t.Skip("a mount needs root: ", err)
+		testenv.Missing(t, "a mount namespace: %v", err)
 	}
 	if err := syscall.Mount("", "/", "", syscall.MS_REC|syscall.MS_PRIVATE, ""); err != nil {
-		t.Skip("mounts cannot be kept private here: ", err)
+		testenv.Missing(t, "private mounts: %v", err)
 	}
 	b := newFixture(t)
 	b.write("a.cfg", "")

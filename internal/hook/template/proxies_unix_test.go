@@ -86,28 +86,21 @@ func start(t *testing.T, argv ...string) *exec.Cmd {
 // untilServed waits until several requests in a row get the wanted answer.
 func untilServed(t *testing.T, addr, want string) {
 	t.Helper()
-	client := http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
-	instead := ""
-	for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		good := 0
+	client := http.Client{Timeout: testenv.Patience, Transport: &http.Transport{DisableKeepAlives: true}}
+	testenv.Until(t, fmt.Sprintf("%s answers %q", addr, want), func() (bool, string) {
 		for range 4 {
 			resp, err := client.Get("http://" + addr)
 			if err != nil {
-				instead = err.Error()
-				break
+				return false, err.Error()
 			}
 			body, _ := io.ReadAll(resp.Body)
 			resp.Body.Close()
-			if instead = string(body); instead != want {
-				break
+			if string(body) != want {
+				return false, string(body)
 			}
-			good++
 		}
-		if good == 4 {
-			return
-		}
-	}
-	t.Fatalf("not served by %s within 30 s; instead: %s", want, instead)
+		return true, ""
+	})
 }
 
 func pool(backends ...Backend) Data {

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // app answers like internal/tools/webapp. With wrong set, it lies about what it has received.
@@ -60,7 +62,7 @@ func dial(ctx context.Context, network string, to netip.AddrPort) (net.Conn, err
 	return new(net.Dialer).DialContext(ctx, network, to.String())
 }
 
-// crowdOf runs two clients of each kind until its report shows enough, or for ten seconds.
+// crowdOf runs two clients of each kind until its report shows enough.
 func crowdOf(t *testing.T, to netip.AddrPort, enough func(CrowdReport) bool) CrowdReport {
 	t.Helper()
 	c, err := NewCrowd(CrowdConfig{
@@ -70,12 +72,10 @@ func crowdOf(t *testing.T, to netip.AddrPort, enough func(CrowdReport) bool) Cro
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), testenv.Patience)
 	go func() {
 		defer cancel()
-		for ctx.Err() == nil && !enough(c.Report()) {
-			time.Sleep(time.Millisecond)
-		}
+		testenv.Poll(ctx, func() bool { return enough(c.Report()) })
 	}()
 	c.Run(ctx)
 	return c.Report()

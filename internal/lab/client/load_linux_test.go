@@ -2,12 +2,15 @@ package client
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"net/netip"
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // serve calls fn for every connection, and returns the address.
@@ -30,8 +33,8 @@ func serve(t *testing.T, fn func(net.Conn)) netip.AddrPort {
 	return netip.MustParseAddrPort(ln.Addr().String())
 }
 
-// until runs a load until the log satisfies cond.
-func until(t *testing.T, cfg Config, cond func(*Log) bool) *Log {
+// loadUntil runs a load until the log satisfies cond.
+func loadUntil(t *testing.T, cfg Config, cond func(*Log) bool) *Log {
 	t.Helper()
 	log := NewLog(time.Now())
 	load, err := New(cfg, log)
@@ -41,14 +44,10 @@ func until(t *testing.T, cfg Config, cond func(*Log) bool) *Log {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- load.Run(ctx) }()
-	deadline := time.Now().Add(20 * time.Second)
-	for !cond(log) {
-		if time.Now().After(deadline) {
-			t.Errorf("condition not met; %d requests: %+v", len(log.Requests()), Count(log.Requests(), Window{From: 0, To: log.Now()}))
-			break
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
+	defer cancel()
+	testenv.Until(t, "the log is as wanted", func() (bool, string) {
+		return cond(log), fmt.Sprintf("%+v", Count(log.Requests(), Window{From: 0, To: log.Now()}))
+	})
 	cancel()
 	if err := <-ended; err != nil {
 		t.Fatal(err)
@@ -83,7 +82,7 @@ func TestEachRequestIsRecordedWithItsFate(t *testing.T) {
 				return r.Fail == tc.want && r.Code == tc.code && (tc.want != "" || r.From == tc.from)
 			}
 			// On a busy machine, many requests time out before they are served.
-			log := until(t, cfg, func(l *Log) bool { return slices.ContainsFunc(l.Requests(), ended) })
+			log := loadUntil(t, cfg, func(l *Log) bool { return slices.ContainsFunc(l.Requests(), ended) })
 			for _, r := range log.Requests() {
 				if r.Start < r.Due || r.End < r.Start {
 					t.Errorf("times out of order: %+v", r)
@@ -100,7 +99,7 @@ func TestARefusedConnectionIsAFailureAtOnce(t *testing.T) {
 	}
 	target := netip.MustParseAddrPort(ln.Addr().String())
 	ln.Close()
-	log := until(t, Config{Target: target}, func(l *Log) bool { return len(l.Requests()) >= 20 })
+	log := loadUntil(t, Config{Target: target}, func(l *Log) bool { return len(l.Requests()) >= 20 })
 	if r := log.Requests()[0]; r.Fail != Refused {
 		t.Errorf("got %+v, want refused", r)
 	}
@@ -112,7 +111,7 @@ func TestTheScheduleDoesNotWaitForAnswers(t *testing.T) {
 		c.Close()
 	}
 	cfg := Config{Target: serve(t, silent), Timeout: time.Hour, MaxOpen: 10}
-	log := until(t, cfg, func(l *Log) bool { return len(l.Requests()) >= 50 })
+	log := loadUntil(t, cfg, func(l *Log) bool { return len(l.Requests()) >= 50 })
 	overrun := 0
 	for _, r := range log.Requests() {
 		switch r.Fail {
@@ -143,7 +142,7 @@ func TestTheScheduleDoesNotWaitForAnswers(t *testing.T) {
 
 func TestEveryDueTimeAppearsOnce(t *testing.T) {
 	cfg := Config{Target: serve(t, func(c net.Conn) { c.Close() })}
-	log := until(t, cfg, func(l *Log) bool { return len(l.Requests()) >= 300 })
+	log := loadUntil(t, cfg, func(l *Log) bool { return len(l.Requests()) >= 300 })
 	seen := map[time.Duration]bool{}
 	first := time.Duration(1 << 62)
 	for _, r := range log.Requests() {

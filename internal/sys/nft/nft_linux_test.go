@@ -14,6 +14,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"github.com/tandem-lb/tandem/internal/test/labtest"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
 )
 
@@ -73,8 +74,13 @@ func passes(t *testing.T) bool {
 		t.Fatal(err)
 	}
 	// Loopback delivers within the sender's own call. A datagram that is not here now was dropped.
-	in.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
-	_, _, err = in.ReadFrom(make([]byte, 1))
+	raw, err := in.(*net.UDPConn).SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if failed := raw.Control(func(fd uintptr) { _, _, err = unix.Recvfrom(int(fd), make([]byte, 1), unix.MSG_DONTWAIT) }); failed != nil {
+		t.Fatal(failed)
+	}
 	return err == nil
 }
 
@@ -143,7 +149,7 @@ func TestAnOwnedTableGoesWithItsOwner(t *testing.T) {
 	inHost(t, func() {
 		owner, other := open(t), open(t)
 		if err := owner.Commit(dropDiscard(nft.Owned)); errors.Is(err, nft.ErrUnsupported) {
-			t.Skip("this kernel has no owned tables (Linux 5.12)")
+			testenv.Missing(t, "owned tables: Linux 5.12")
 		} else if err != nil {
 			t.Fatal(err)
 		}
@@ -164,7 +170,7 @@ func TestAPersistentTableWaitsForANewOwner(t *testing.T) {
 	inHost(t, func() {
 		first := open(t)
 		if err := first.Commit(dropDiscard(nft.Owned | nft.Persistent)); errors.Is(err, nft.ErrUnsupported) {
-			t.Skip("this kernel has no persistent tables (Linux 6.9)")
+			testenv.Missing(t, "persistent tables: Linux 6.9")
 		} else if err != nil {
 			t.Fatal(err)
 		}
@@ -205,8 +211,8 @@ func TestTheEndOfATableIsNews(t *testing.T) {
 			if name != "tandem_test" {
 				t.Errorf("news of table %q", name)
 			}
-		case <-time.After(10 * time.Second):
-			t.Error("no news of a removed table within 10 s")
+		case <-time.After(testenv.Patience):
+			t.Error("no news of a removed table")
 		}
 		stop()
 		if err := <-done; err != nil {
@@ -239,8 +245,8 @@ func TestARuleThatHasGoneIsNewsToo(t *testing.T) {
 			if name != "netdev tandem_test" {
 				t.Errorf("news of table %q", name)
 			}
-		case <-time.After(10 * time.Second):
-			t.Error("no news of a removed rule within 10 s")
+		case <-time.After(testenv.Patience):
+			t.Error("no news of a removed rule")
 		}
 		w.Close()
 		if err := <-done; err == nil {
@@ -276,7 +282,7 @@ func TestTablesAndRulesAreListedWithTheirOwners(t *testing.T) {
 		}
 		rules(0)
 		if err := owner.Commit(dropDiscard(nft.Owned)); errors.Is(err, nft.ErrUnsupported) {
-			t.Skip("this kernel has no owned tables (Linux 5.12)")
+			testenv.Missing(t, "owned tables: Linux 5.12")
 		} else if err != nil {
 			t.Fatal(err)
 		}
@@ -383,11 +389,7 @@ func TestAKeyGoesWhenItsTimeIsUp(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, want := range []bool{false, true} { // first the set has the key, later the key has expired
-			for end := time.Now().Add(10 * time.Second); passes(t) != want; {
-				if time.Now().After(end) {
-					t.Fatalf("a datagram passes: %v, and so for 10 s", !want)
-				}
-			}
+			testenv.Until(t, fmt.Sprint("a datagram passes: ", want), func() bool { return passes(t) == want })
 		}
 	})
 }

@@ -4,9 +4,9 @@ import (
 	"net"
 	"net/netip"
 	"testing"
-	"time"
 
 	"github.com/tandem-lb/tandem/internal/sys/rawudp"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
 )
 
@@ -28,9 +28,10 @@ func TestADatagramArrivesWithItsSender(t *testing.T) {
 				n     int
 				errno = unix.EAGAIN
 			)
-			for end := time.Now().Add(10 * time.Second); errno == unix.EAGAIN && time.Now().Before(end); {
+			testenv.Until(t, "the datagram arrives", func() bool {
 				n, errno = rawudp.Receive(b.fd, buf[:], &from)
-			}
+				return errno != unix.EAGAIN
+			})
 			if want := netip.AddrPortFrom(to.Addr(), a.port); errno != 0 || string(buf[:n]) != "hello" || netip.AddrPortFrom(from.AddrPort().Addr().Unmap(), from.AddrPort().Port()) != want {
 				t.Errorf("%q from %v, %v; want it from %v", buf[:max(n, 0)], from.AddrPort(), errno, want)
 			}
@@ -53,7 +54,7 @@ type socket struct {
 func listen(t *testing.T, network, addr string) socket {
 	conn, err := net.ListenUDP(network, net.UDPAddrFromAddrPort(netip.MustParseAddrPort(addr)))
 	if err != nil {
-		t.Skip(err) // this machine has no IPv6
+		testenv.Missing(t, "a socket at %s: %v", addr, err)
 	}
 	t.Cleanup(func() { conn.Close() })
 	raw, err := conn.SyscallConn()

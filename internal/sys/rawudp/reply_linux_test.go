@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
 )
 
@@ -19,7 +20,7 @@ func TestAReplyComesFromTheAddressThatWasAsked(t *testing.T) {
 			bound := server.LocalAddr().(*net.UDPAddr)
 			client, err := net.DialUDP("udp", nil, &net.UDPAddr{IP: net.ParseIP(tc.asked), Port: bound.Port}) // hears only that address
 			if err != nil {
-				t.Skip("this host lacks the address: ", err)
+				testenv.Missing(t, "the address %s: %v", tc.asked, err)
 			}
 			defer client.Close()
 			server.SetDeadline(time.Now().Add(time.Minute))

@@ -124,15 +124,15 @@ var parts = []part{
 
 	{"internal/test/acmetest", nil, "a certificate authority for tests"},
 	{"internal/test/arch", nil, "reads the others as text"},
-	{"internal/test/bench", imports("lab test/sessions"), "measures processes, so it needs none of their packages"},
+	{"internal/test/bench", imports("lab test/sessions test/testenv"), "measures processes, so it needs none of their packages"},
 	{"internal/test/delivery", nil, "tests files, packages and the systems made of them"},
 	{"internal/test/doctest", nil, "reads the documents for tests that hold them to what they say"},
 	{"internal/test/e2e", imports("lab test/sessions forward/conntrack forward/handover config"), "tests processes; of their packages it needs only the lists of a host's sockets and tracked connections, and what a start would read"},
 	{"internal/test/labtest", imports("lab test/testenv"), "ends a test that cannot have a lab"},
 	{"internal/test/pinned", nil, "compares with what a release has promised"},
-	{"internal/test/sessions", imports("lab"), "runs real clients and servers, and knows nothing of the product"},
+	{"internal/test/sessions", imports("lab test/testenv"), "runs real clients and servers, and knows nothing of the product"},
 	{"internal/test/simulation", imports("election daemon/keeper/readiness forward forward/handover forward/dsr forward/slots forward/nat forward/ctsync forward/conntrack"), "runs the pure parts together"},
-	{"internal/test/testenv", nil, "ends a test that lacks something"},
+	{"internal/test/testenv", nil, "waits for a condition, and ends a test that lacks something"},
 }
 
 // partOf returns the innermost part that a folder belongs to, or nil.

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab/client"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // dockerRun builds the image and the site, does every step, and prints the report.
@@ -218,17 +219,11 @@ func (d *dockerSite) untilServed(ctx context.Context, n int) error {
 func (d *dockerSite) until(ctx context.Context, what string, cond func() (bool, string)) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	for {
-		ok, now := cond()
-		if ok {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("waited in vain until %s: %s", what, now)
-		case <-time.After(100 * time.Millisecond):
-		}
+	var instead string
+	if !testenv.Poll(ctx, func() (ok bool) { ok, instead = cond(); return ok }) {
+		return fmt.Errorf("waited in vain until %s: %s", what, instead)
 	}
+	return nil
 }
 
 // dockerStatus is the part of `tandem status --json` that is needed here.

@@ -99,9 +99,5 @@ func TestAFrozenHostStandsStillAndItsNeighbourDoesNot(t *testing.T) {
 	if err := thaw(s.Machines[0].Processes); err != nil {
 		t.Fatal(err)
 	}
-	for end := time.Now().Add(10 * time.Second); still(s.Machines[0]) > 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("a still stands 10 s after it was thawed")
-		}
-	}
+	testenv.Until(t, "the thawed machine runs", func() bool { return still(s.Machines[0]) == 0 })
 }

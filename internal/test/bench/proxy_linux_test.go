@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // The generator sends requests to the backend itself, without a proxy. It must count the responses, and the
@@ -76,9 +78,12 @@ func TestSpendingOfAProcessAndItsChildren(t *testing.T) {
 		t.Fatalf("%v", before)
 	}
 	one, all := time.Duration(0), time.Duration(0)
-	for end := time.Now().Add(10 * time.Second); one < 2*tick && time.Now().Before(end); { // other tests use the processors, too
-		one, all = before.cpuTo(usageOfTree(os.Getpid()))
-	}
+	testenv.Until(t, "the test has used the processor", func() bool {
+		for range 100 { // this is the work
+			one, all = before.cpuTo(usageOfTree(os.Getpid()))
+		}
+		return one >= 2*tick
+	})
 	if one < 2*tick || all < one || one > 10*time.Second {
 		t.Errorf("one %v, all %v", one, all)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/lab/client"
 	"github.com/tandem-lb/tandem/internal/lab/owners"
 	"github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func TestAGapThatWasThereBeforeTheUndoingIsNotItsCost(t *testing.T) {
@@ -155,11 +156,7 @@ func TestAThreadStandsStillUntilItIsReleased(t *testing.T) {
 		t.Error("it moves while it is held")
 	}
 	g.release()
-	for end := time.Now().Add(10 * time.Second); stopped(pid); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("it still stands 10 s after it was let go")
-		}
-	}
+	testenv.Until(t, "it runs again", func() bool { return !stopped(pid) })
 
 	// If it is killed while it is held, it must still end for its parent.
 	if g, err = stopThreads([]int{pid}); err != nil {
@@ -172,8 +169,8 @@ func TestAThreadStandsStillUntilItIsReleased(t *testing.T) {
 	go func() { ended <- c.Wait() }()
 	select {
 	case <-ended:
-	case <-time.After(10 * time.Second):
-		t.Error("its parent has not heard of its death for 10 s")
+	case <-time.After(testenv.Patience):
+		t.Error("its parent has not heard of its death")
 	}
 	g.release()
 	if _, err := stopThreads([]int{pid}); err == nil {

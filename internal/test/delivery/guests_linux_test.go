@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // labMachines are as few of the Vagrantfile's machines as make a site.
@@ -151,9 +153,7 @@ func (s *guestSite) moveVIP(vip string) {
 // Virtual machines have what namespaces lack: a kernel of their own, as the distribution builds it, firmware, a disk
 // that loses what was not written, and network cards. Each part leaves the site as it was, so -run can choose.
 func TestOnVirtualMachines(t *testing.T) {
-	if os.Getenv(machinesVar) != "1" {
-		t.Skip("not asked for: it boots virtual machines; as root, " + machinesVar + "=1 go test -timeout 90m -v -run VirtualMachines ./internal/test/delivery")
-	}
+	testenv.OnRequest(t, os.Getenv(machinesVar) == "1", "it boots virtual machines; as root, "+machinesVar+"=1 go test -timeout 90m -v -run VirtualMachines ./internal/test/delivery")
 	h := newHypervisor(t)
 	h.up(t, labMachines...)
 	for _, part := range []struct {

@@ -3,6 +3,7 @@ package delivery
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"fmt"
 	"os"
@@ -172,13 +173,10 @@ func (g guest) journal() string {
 // until repeats a script until it succeeds.
 func (g guest) until(script string) {
 	g.t.Helper()
-	for deadline := time.Now().Add(2 * patience); ; time.Sleep(time.Second) {
-		_, err := g.try(script)
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			g.t.Fatalf("%s: waited in vain: %v\n%s", g.name, err, g.journal())
-		}
+	ctx, cancel := context.WithTimeout(g.t.Context(), 3*testenv.Patience) // the machines may be emulated
+	defer cancel()
+	var err error
+	if !testenv.Poll(ctx, func() bool { _, err = g.try(script); return err == nil }) {
+		g.t.Fatalf("%s: waited in vain: %v\n%s", g.name, err, g.journal())
 	}
 }

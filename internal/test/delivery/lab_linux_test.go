@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -91,14 +92,13 @@ func TestTheDockerLabIsWordForWord(t *testing.T) {
 		if strings.HasPrefix(line, "tandem watch ") { // this command does nothing while enough apps run
 			line = "timeout 3 " + line + " || test $? = 124"
 		}
-		deadline := time.Now().Add(patience)
-		out, err := do(line)
-		for err != nil && strings.HasPrefix(line, "curl ") && time.Now().Before(deadline) { // a person would type more slowly: retry for a while
-			out, err = do(line)
-		}
-		if err != nil {
-			t.Fatalf("%s: %v\n%s", labPage, err, out)
-		}
+		testenv.Until(t, line+" succeeds", func() (bool, string) {
+			out, err := do(line)
+			if err != nil && !strings.HasPrefix(line, "curl ") { // a person would type more slowly, so curl is repeated
+				t.Fatalf("%s: %v\n%s", labPage, err, out)
+			}
+			return err == nil, fmt.Sprint(err, "\n", out)
+		})
 	}
 	t.Logf("%6v  in all", d.took.Round(10*time.Millisecond))
 

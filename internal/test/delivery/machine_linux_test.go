@@ -13,8 +13,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
 )
 
@@ -162,24 +162,17 @@ func (m *machine) journal() string {
 	return out
 }
 
-// patience is how long until waits for a condition. It is so long that even a slow machine reaches it only after a
-// failure.
-const patience = 3 * time.Minute
-
-// until waits for a condition, and fails the test if the condition does not come true.
+// until is testenv.Until. If the test fails, it shows the machine's journal.
 func (m *machine) until(what string, cond func() (bool, string)) {
 	m.t.Helper()
-	deadline := time.Now().Add(patience)
-	for {
-		ok, now := cond()
-		if ok {
-			return
+	met := false
+	defer func() {
+		if !met {
+			m.t.Log(m.journal())
 		}
-		if time.Now().After(deadline) {
-			m.t.Fatalf("%s: waited in vain until %s: %s\n%s", m.name, what, now, m.journal())
-		}
-		time.Sleep(100 * time.Millisecond) // a pause, since cond usually starts a program
-	}
+	}()
+	testenv.Until(m.t, "on "+m.name+" "+what, cond)
+	met = true
 }
 
 // A segment is a switch for machines, in a network namespace of its own.

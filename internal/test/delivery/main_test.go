@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // systemsVar requests the tests that build a release and boot systems. They keep both processors busy for minutes.
@@ -17,9 +19,7 @@ func isAsked() bool { return os.Getenv(systemsVar) == "1" }
 // asked skips a test that was not requested. It does so even with TANDEM_TEST_REQUIRE, since nothing is missing.
 func asked(t *testing.T) {
 	t.Helper()
-	if !isAsked() {
-		t.Skip("not asked for: it builds a release or boots systems; as root, " + systemsVar + "=1 go test -timeout 25m ./internal/test/delivery")
-	}
+	testenv.OnRequest(t, isAsked(), "it builds a release or boots systems; as root, "+systemsVar+"=1 go test -timeout 25m ./internal/test/delivery")
 }
 
 func TestMain(m *testing.M) { os.Exit(testMain(m)) }

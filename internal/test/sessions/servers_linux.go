@@ -16,6 +16,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 const (
@@ -97,7 +98,7 @@ func Serve(ctx context.Context, host *lab.Host, dir string) (*Servers, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, startMax)
 	defer cancel()
-	if !poll(ctx, func() bool { return s.notify(ctx, "nobody") == nil && s.sshdListens(ctx) }) {
+	if !testenv.Poll(ctx, func() bool { return s.notify(ctx, "nobody") == nil && s.sshdListens(ctx) }) {
 		return nil, fmt.Errorf("PostgreSQL and sshd have not started: %w\n%s", context.Cause(ctx), &s.log)
 	}
 	l, err := host.Listen("tcp", netip.AddrPortFrom(netip.IPv6Unspecified(), webSocketPort))
@@ -126,16 +127,4 @@ func (s *Servers) notify(ctx context.Context, channel string) error {
 		return err
 	}
 	return errors.Join(c.query("NOTIFY "+channel), c.Close())
-}
-
-// poll reports whether a condition has come true before ctx ended.
-func poll(ctx context.Context, condition func() bool) bool {
-	for !condition() {
-		select {
-		case <-ctx.Done():
-			return false
-		case <-time.After(20 * time.Millisecond):
-		}
-	}
-	return true
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // The channels of LISTEN.
@@ -119,7 +120,7 @@ func (c *Clients) check(ctx context.Context, patience time.Duration, channels ..
 	}
 	limited, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	alive = poll(limited, func() bool {
+	alive = testenv.Poll(limited, func() bool {
 		maps.DeleteFunc(waiting, func(_ *session, met func() bool) bool { return met() })
 		return len(waiting) == 0
 	})

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/internal/tools/importer"
 )
 
@@ -27,9 +28,7 @@ var folder = flag.String("folder", "", "import and compare each *.cfg in this fo
 // stand-ins, and HAProxy gets old keywords in their present form. Tandem imports the old keywords. A file without
 // defaults is read after the files without frontends whose names begin as its own does, up to "--".
 func TestFolder(t *testing.T) {
-	if *folder == "" {
-		t.Skip("-folder names the files")
-	}
+	testenv.OnRequest(t, *folder != "", "-folder names the files")
 	needBoth(t)
 	names, _ := filepath.Glob(filepath.Join(*folder, "*.cfg"))
 	if len(names) == 0 {

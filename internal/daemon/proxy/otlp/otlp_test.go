@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	common "go.opentelemetry.io/proto/slim/otlp/common/v1"
 	trace "go.opentelemetry.io/proto/slim/otlp/trace/v1"
@@ -69,9 +70,7 @@ func TestASilentCollectorHoldsNothingUp(t *testing.T) {
 	defer server.Close()
 	e := Start(server.URL+"/v1/traces", "lb1", "", slog.New(slog.DiscardHandler))
 	feed(t, e, 3)
-	for _, lost := e.Counts(); lost != 3; _, lost = e.Counts() {
-		time.Sleep(time.Millisecond)
-	}
+	testenv.Until(t, "three spans are lost", func() bool { _, lost := e.Counts(); return lost == 3 })
 	feed(t, e, 2)
 	e.Stop() // it still sends the waiting spans
 	if n := <-got; n != 2 {

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // partialSuccess is an ExportTraceServiceResponse with rejected_spans = 2 and error_message = "a:secret".
@@ -62,11 +64,7 @@ func TestResponsesOfTheCollector(t *testing.T) {
 			var log bytes.Buffer
 			e := Start(server.URL, "lb1", "Authorization: Bearer a:secret\nX-Tenant: 1\n", slog.New(slog.NewTextHandler(&log, nil)))
 			feed(t, e, 3)
-			for end := time.Now().Add(20 * time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
-				if sent, lost := e.Counts(); sent+lost >= 3 {
-					break
-				}
-			}
+			testenv.Until(t, "three spans are sent or lost", func() bool { sent, lost := e.Counts(); return sent+lost >= 3 })
 			sent, lost := e.Counts()
 			if e.Stop(); int(sent) != tc.sent || sent+lost != 3 || int(requests.Load()) != tc.requests {
 				t.Errorf("%d sent and %d lost in %d requests, want %d sent in %d", sent, lost, requests.Load(), tc.sent, tc.requests)

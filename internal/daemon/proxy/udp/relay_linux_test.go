@@ -13,10 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
 )
-
-const testTimeout = 10 * time.Second
 
 // backend answers each datagram with its name and the datagram.
 type backend struct {
@@ -145,17 +144,15 @@ func dialClient(t *testing.T, host string, port uint16) testClient {
 func (a testClient) roundTrip(text string) (who string) {
 	a.t.Helper()
 	buf := make([]byte, maxDatagram)
-	for end := time.Now().Add(testTimeout); time.Now().Before(end); {
+	testenv.Until(a.t, fmt.Sprintf("%.20q is answered", text), func() bool {
 		a.Write([]byte(text))
 		a.SetReadDeadline(time.Now().Add(time.Second))
 		n, err := a.Read(buf)
-		who, echo, _ := strings.Cut(string(buf[:n]), ": ")
-		if err == nil && echo == text {
-			return who
-		}
-	}
-	a.t.Fatalf("no answer to %.20q", text)
-	return ""
+		var echo string
+		who, echo, _ = strings.Cut(string(buf[:n]), ": ")
+		return err == nil && echo == text
+	})
+	return who
 }
 
 func TestAFlowStaysWithItsBackendAndIsAnsweredFromWhereItAsked(t *testing.T) {
@@ -175,15 +172,10 @@ func TestAFlowStaysWithItsBackendAndIsAnsweredFromWhereItAsked(t *testing.T) {
 	if !slices.Equal(seen, []string{"b1", "b2", "b1", "b2"}) {
 		t.Errorf("the flows went to %v", seen)
 	}
-	for end := time.Now().Add(testTimeout); ; time.Sleep(time.Millisecond) { // it is counted after it is sent
+	testenv.Until(t, "all is counted", func() (bool, string) {
 		c := r.Counters()
-		if c.Flows == 4 && c.Datagrams >= 16 && c.BytesIn >= 36000 && c.BytesOut >= 36000 {
-			break
-		}
-		if time.Now().After(end) {
-			t.Fatalf("%+v", c)
-		}
-	}
+		return c.Flows == 4 && c.Datagrams >= 16 && c.BytesIn >= 36000 && c.BytesOut >= 36000, fmt.Sprintf("%+v", c)
+	})
 }
 
 func TestAFlowLeavesABackendThatIsGoneOrIll(t *testing.T) {
@@ -203,12 +195,10 @@ func TestAFlowLeavesABackendThatIsGoneOrIll(t *testing.T) {
 		t.Errorf("%s has answered for b2", who)
 	}
 	b3.unhealthy.Store(true)
-	for end := time.Now().Add(testTimeout); r.Counters().NoBackend == 0; time.Sleep(time.Millisecond) {
+	testenv.Until(t, "a datagram that nobody can take is counted", func() bool {
 		a.Write([]byte("anybody?"))
-		if time.Now().After(end) {
-			t.Fatal("a datagram that nobody can take is not counted")
-		}
-	}
+		return r.Counters().NoBackend > 0
+	})
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.ended) != 3 || p.ended[0] == nil || p.ended[1] != nil {
@@ -230,11 +220,7 @@ func TestSilentFlowsEndAndMakeRoom(t *testing.T) {
 
 	r, port = start(t, p, Config{Idle: 20 * time.Millisecond})
 	dialClient(t, "127.0.0.1", port).roundTrip("hello")
-	for end := time.Now().Add(testTimeout); r.Counters().Current > 0; time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("a silent flow does not end")
-		}
-	}
+	testenv.Until(t, "a silent flow has ended", func() bool { return r.Counters().Current == 0 })
 }
 
 func TestWhoMayNotComeIsNotHeard(t *testing.T) {
@@ -242,12 +228,10 @@ func TestWhoMayNotComeIsNotHeard(t *testing.T) {
 	r, port := start(t, p, Config{Allow: func(a netip.Addr) bool { return a.Is6() }})
 	dialClient(t, "::1", port).roundTrip("hello")
 	a := dialClient(t, "127.0.0.1", port)
-	for end := time.Now().Add(testTimeout); r.Counters().Denied == 0; time.Sleep(time.Millisecond) {
+	testenv.Until(t, "a denied datagram is counted", func() bool {
 		a.Write([]byte("hello"))
-		if time.Now().After(end) {
-			t.Fatal("it is not counted")
-		}
-	}
+		return r.Counters().Denied > 0
+	})
 	if r.Counters().Flows != 1 {
 		t.Errorf("%+v", r.Counters())
 	}
