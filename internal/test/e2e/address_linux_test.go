@@ -27,7 +27,7 @@ func (s *site) ip(host, args string) {
 }
 
 // requireProgram returns the path of a system program.
-func requireProgram(t *testing.T, name, in string) string {
+func requireProgram(t testing.TB, name, in string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
@@ -51,7 +51,6 @@ func TestABackupThatHasTheVIPAlreadyTakesOver(t *testing.T) {
 // The VIP's interface is a bridge that is deleted and created again, as when the network is restarted. The kernel's
 // tables that forward packets at the interface are gone with it, and are made again, on the active and on the backup.
 func TestABalancerWaitsForItsInterface(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.conf = pairConf("") + layer4Conf
 	bridge := func() {
@@ -107,7 +106,6 @@ func (s *site) untilForwardTable(lb, old string) (name string) {
 // When Docker connects a container to its network again, the new interface has another name. The balancer then ends
 // with an error, so that its supervisor starts it again.
 func TestABalancerWhoseInterfaceHasAnotherNameStartsAnew(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	own := fmt.Sprintf(subnet, numbers["lb1"])
 	s.ip("lb1", "address flush dev eth0")
@@ -166,7 +164,6 @@ func TestABalancerWithoutNetAdminDoesNotCountAsFit(t *testing.T) {
 // If the VIP is for a service of the host itself, a proxy has nothing to do, and that is no fault. A proxy runs from
 // the reload that adds the first frontend until the reload that removes the last one, and ends after its connections.
 func TestAProxyRunsOnlyWhereThereIsAFrontend(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	all := pairConf("")
 	address := all[:strings.Index(all, "[[frontend]]")]
@@ -237,7 +234,6 @@ func TestAProxyRunsOnlyWhereThereIsAFrontend(t *testing.T) {
 // An IPv6 VIP is added to a group by restarting one balancer after the other, while clients download from the IPv4
 // VIP. The balancers have only link-local IPv6 addresses.
 func TestAnIPv6VIPIsAddedByARollingRestart(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	for _, lb := range balancers {
 		s.ip(lb, "-6 address flush dev eth0 scope global")
@@ -265,7 +261,6 @@ func TestAnIPv6VIPIsAddedByARollingRestart(t *testing.T) {
 // An operator has forgotten a keepalived that has the VIP. Tandem waits for it to end, and says so. If the keepalived
 // starts later, Tandem brings back the clients that have learned from it.
 func TestAKeepalivedWithTheSameVIPIsNamedAndClientsComeBack(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	path, dir := requireProgram(t, "keepalived", "keepalived"), t.TempDir()
 	keepalived := func(router int) *lab.Process {

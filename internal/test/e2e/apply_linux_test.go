@@ -192,6 +192,7 @@ func (p *applyPair) bothShow(serial int64) {
 }
 
 func TestApplyBringsACertificateThatOnlyOneBalancerHas(t *testing.T) {
+	smoke(t)
 	p := newApplyPair(newSite(t))
 	p.ready()
 	p.noneFailed(p.load(func() {
@@ -234,7 +235,6 @@ func fileExists(path string) bool {
 }
 
 func TestApplyRestartsBothForANewVIPAndWhenItIsNotConfirmed(t *testing.T) {
-	testenv.ForCI(t)
 	p := newApplyPair(newSite(t))
 	p.ready()
 	p.noneFailed(p.load(func() {
@@ -263,7 +263,6 @@ func TestApplyRestartsBothForANewVIPAndWhenItIsNotConfirmed(t *testing.T) {
 
 // The balancer that restarts last holds a group that the other one no longer has.
 func TestApplyAddsAndRemovesAGroup(t *testing.T) {
-	testenv.ForCI(t)
 	p := newApplyPair(newSite(t))
 	p.ready()
 	p.noneFailed(p.load(func() {
@@ -275,7 +274,6 @@ func TestApplyAddsAndRemovesAGroup(t *testing.T) {
 }
 
 func TestApplyOfAFileThatOneBalancerCannotUseChangesNothing(t *testing.T) {
-	testenv.ForCI(t)
 	p := newApplyPair(newSite(t))
 	p.ready()
 	taken, err := p.hosts["lb2"].Listen("tcp", netip.MustParseAddrPort("0.0.0.0:81"))
@@ -304,7 +302,6 @@ func TestApplyOfAFileThatOneBalancerCannotUseChangesNothing(t *testing.T) {
 }
 
 func TestApplyReachesABalancerThatWasAwayAndOverwritesNoSideOfASplit(t *testing.T) {
-	testenv.ForCI(t)
 	p := newApplyPair(newSite(t))
 	p.conf = strings.Replace(p.conf, "[[vip]]\n", "[node.lb2]\npriority = 200\n[[vip]]\npreempt = true\n", 1)
 	for _, lb := range balancers {
@@ -357,7 +354,6 @@ func TestApplyReachesABalancerThatWasAwayAndOverwritesNoSideOfASplit(t *testing.
 
 // A step is a change to what the balancers have stored. Only some are tried, unless TANDEM_APPLY_STEPS=all.
 func TestApplyLeavesOneVersionAfterAPowerCut(t *testing.T) {
-	testenv.ForCI(t)
 	t.Parallel()
 	for change, more := range map[string]string{"reload": plainWeb(81), "restart": secondVIP} {
 		for _, victim := range balancers {
@@ -430,7 +426,6 @@ func TestApplyIsRefusedUnlessEachBalancerAllowsIt(t *testing.T) {
 }
 
 func TestThisVersionAndTheReleasedOneAreAPairThatRefusesApply(t *testing.T) {
-	testenv.ForCI(t)
 	if releasedBinary("5ffb9af") == "" {
 		testenv.Missing(t, "the released version, which -run TestThisVersionAndTheReleasedOneAreAPair builds: %s", os.Getenv(releasedMissingVar))
 	}

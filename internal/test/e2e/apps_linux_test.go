@@ -17,7 +17,6 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // TestAnAppThatEndsUnderLoadCostsNoGET ends one of two apps in each way that leaves its kernel alive to answer for
@@ -209,7 +208,6 @@ func appendTo(path, text string) error {
 }
 
 func TestBackendsSetByHandAreSoOnBothBalancersAndAfterAFailover(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	backup := other(active)
 	order := func(lb string, args ...string) string {
@@ -370,7 +368,6 @@ func TestBalancerFirst(t *testing.T) {
 }
 
 func TestBalancerLeavesWhileAnAppJoins(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.startLB("lb1", "lb2")
 	active := s.untilOwnedBy("")
@@ -386,7 +383,6 @@ func TestBalancerLeavesWhileAnAppJoins(t *testing.T) {
 }
 
 func TestBalancerDownWhileAnAppJoins(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.startLB("lb1")
 	s.startApp("web1")
@@ -469,7 +465,6 @@ interval = "100ms"
 // A check of something that a balancer needs fails only at the active. The active hands over without a loss, and the
 // peer stays active when the check passes again.
 func TestE10AFailingTrackHandsTheVIPToAFitterPeer(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	dir := t.TempDir()
 	for _, d := range []string{dir, filepath.Dir(dir)} { // the programs may run as another user

@@ -19,7 +19,6 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // neighbour is what a balancer reports about a router.
@@ -57,7 +56,7 @@ func routedSite(t *testing.T, conf string) *site {
 }
 
 // documentedRouter returns the block of docs/bgp.md that begins with these words.
-func documentedRouter(t *testing.T, begins string) string {
+func documentedRouter(t testing.TB, begins string) string {
 	t.Helper()
 	page, err := os.ReadFile("../../../docs/bgp.md")
 	_, rest, ok := strings.Cut(string(page), "\n    "+begins)
@@ -159,7 +158,12 @@ func TestARouterLearnsWhereTheVIPIs(t *testing.T) {
 	s.untilRouted(other(active))
 	s.until("the far client is served again", func() (bool, string) { app, err := s.get(); return app != "", fmt.Sprint(err) })
 	active = other(active)
-	s.noneFailed(s.load(func() { time.Sleep(4 * time.Second) })) // the route of the lost balancer ends meanwhile
+	s.noneFailed(s.load(func() {
+		s.until("the router has given the lost balancer up", func() (bool, string) {
+			log := s.logs["router"].String()
+			return strings.Contains(log, "Hold timer expired"), log
+		})
+	}))
 	s.signal(active, syscall.SIGTERM)
 	s.untilRouted()
 }
@@ -168,7 +172,6 @@ func TestARouterLearnsWhereTheVIPIs(t *testing.T) {
 // connection, although the router then sends some packets to the balancer that does not have their connection. After
 // a power loss, the router uses the balancer's route until the hold time is over.
 func TestARouterSharesClientsOut(t *testing.T) {
-	testenv.ForCI(t)
 	s := routedSite(t, "announce = \"all\"\n"+routerConf)
 	s.bird("")
 	active := s.pair()
@@ -197,11 +200,8 @@ func TestARouterSharesClientsOut(t *testing.T) {
 	}
 
 	s.load(func() {
-		began := time.Now()
 		s.power(active, false)
 		s.untilRouted(other(active))
-		t.Logf("the router uses the other balancer alone after %v", time.Since(began))
-		time.Sleep(1500 * time.Millisecond) // TCP repeats after a second what was sent to the dead balancer
 	})
 	s.checkConnections(all, active)
 	for _, v := range s.openClients(vip, far) {
@@ -214,7 +214,6 @@ func TestARouterSharesClientsOut(t *testing.T) {
 // One of three balancers leaves and comes back, and then the active one loses its power. Each time the router hashes its
 // clients again. Packets then reach balancers that do not have the connection, and these must know which one has it.
 func TestARouterSharesClientsOutAmongThree(t *testing.T) {
-	testenv.ForCI(t)
 	s := routedSite(t, "announce = \"all\"\n"+routerConf)
 	s.bird("")
 	active := s.pair()
@@ -244,9 +243,7 @@ func TestARouterSharesClientsOutAmongThree(t *testing.T) {
 	s.checkConnections(all, "")
 	s.power(active, false)
 	s.untilRouted(without(active)...)
-	began := time.Now()
 	s.checkConnections(all, active)
-	t.Logf("all clients of the lost balancer know after %v", time.Since(began))
 }
 
 // comeAndGo runs clients for as long as f runs. Each opens a connection, sends three requests in 0.3 s, and leaves.
@@ -331,16 +328,19 @@ func TestABalancerSaysWhyARouterDoesNotListen(t *testing.T) {
 	}
 }
 
-// The documented router takes a balancer back within seconds after a power loss. After an orderly stop, even a router
-// with BIRD's default wait of a minute does.
+// The documented router takes a balancer back after a power loss. After an orderly stop, even a router does that waits
+// long after an error. BIRD heeds the later of two lines, and the long wait outlasts the test.
 func TestARouterTakesABalancerBackSoon(t *testing.T) {
-	testenv.ForCI(t)
 	t.Parallel()
-	for name, wait := range map[string]string{"power loss": "", "orderly stop": "error wait time 60, 300;"} {
+	for name, before := range map[string]string{"power loss": "  passive;", "orderly stop": "  ipv4 { import all;"} {
 		t.Run(name, func(t *testing.T) {
 			s := routedSite(t, routerConf)
 			conf := strings.Replace(documentedRouter(t, "router id"), `password "a secret";`, "", 1)
-			s.birdWith(strings.Replace(conf, "  ipv4 { import all;", wait+" ipv4 { import all;", 1))
+			head, tail, found := strings.Cut(conf, before)
+			if !found {
+				t.Fatalf("the documented configuration has no line %q", before)
+			}
+			s.birdWith(head + "error wait time 3600, 3600;" + before + tail)
 			s.startLB("lb1")
 			s.untilRouted("lb1")
 			if name == "power loss" {
@@ -352,13 +352,8 @@ func TestARouterTakesABalancerBackSoon(t *testing.T) {
 				s.must(s.ended("lb1"))
 				s.untilRouted()
 			}
-			began := time.Now()
 			s.startLB("lb1")
 			s.untilRouted("lb1")
-			t.Logf("the route is back after %v", time.Since(began))
-			if took := time.Since(began); took > 30*time.Second {
-				t.Errorf("the route came back after %v", took)
-			}
 		})
 	}
 }
@@ -366,7 +361,6 @@ func TestARouterTakesABalancerBackSoon(t *testing.T) {
 // FRR accepts the VIP's route with the documented configuration. Without the route map it discards the route, although
 // the session is up.
 func TestFRRAcceptsTheRouteWithTheDocumentedPolicy(t *testing.T) {
-	testenv.ForCI(t)
 	t.Parallel()
 	for name, want := range map[string]string{"documented": "1 accepted prefixes", "no policy": "Inbound updates discarded due to missing policy"} {
 		t.Run(name, func(t *testing.T) {
@@ -402,7 +396,6 @@ func TestFRRAcceptsTheRouteWithTheDocumentedPolicy(t *testing.T) {
 
 // A router whose IPv6 session has only an IPv4 channel can learn nothing from it.
 func TestAnIPv6SessionWithoutIPv6RoutesIsDown(t *testing.T) {
-	testenv.ForCI(t)
 	s := routedSite(t, strings.Replace(routerConf, "192.168.42.1", "fd42::1", 1))
 	s.ip("router", "address add fd42::1/64 dev eth0 nodad")
 	s.birdWith("router id 192.168.42.1; protocol device { }\n" +

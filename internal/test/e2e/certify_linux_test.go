@@ -23,7 +23,6 @@ import (
 	"github.com/tandem-lb/tandem/internal/lab"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 	"github.com/tandem-lb/tandem/internal/test/acmetest"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // authorityVar makes the test binary a certificate authority. Its value is the directory with these files:
@@ -116,7 +115,6 @@ func trusting(t *testing.T, dir, name string) *tls.Config {
 
 // If nothing listens on port 80, the proof is a TLS certificate. A single balancer needs no key for that.
 func TestACertificateIsOrderedThroughPort443Alone(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	dir := s.authority()
 	s.configured("lb1", fmt.Sprintf(`
@@ -144,7 +142,6 @@ tls = { names = ["www.example.com"] }
 // knows of the order, takes the VIP and fetches the certificate. When the former active is back, it gets it from its
 // peer.
 func TestACertificateIsOrderedOnceThoughTheActiveLosesItsPower(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	dir := s.authority()
 	write(t, filepath.Join(dir, "hold"), "")

@@ -7,12 +7,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 func TestACommandChecksBackends(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	dir := openDir(t)
 	in := func(name string) string { return filepath.Join(dir, name) }

@@ -94,7 +94,6 @@ func newCloudSite(t *testing.T, kind cloudKind) (*site, *cloudAPI) {
 }
 
 func TestTheHookOfEachCloudMovesItsFloatingAddress(t *testing.T) {
-	testenv.ForCI(t)
 	t.Parallel()
 	script, err := os.ReadFile("../../../deploy/cloud/floating-ip")
 	if err != nil {

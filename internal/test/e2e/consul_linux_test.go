@@ -7,8 +7,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // catalog answers like the documented API of Consul, for one service.
@@ -53,7 +51,6 @@ func (c *catalog) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // Instances come and go as Consul reports, and stay while Consul does not answer.
 func TestAPoolFollowsAConsulCatalog(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	one, two := "192.168.42.21", "192.168.42.22"
 	c := &catalog{index: 1, states: map[string]string{one: "passing", two: "critical"}, changed: make(chan struct{})}

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/forward/conntrack"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // copiesConf translates port 3000 of both VIPs to port 4000 of web1.
@@ -47,7 +46,6 @@ type pushSite struct {
 }
 
 func newPushSite(t *testing.T) *pushSite {
-	testenv.ForCI(t)
 	s := &pushSite{site: newSite(t), tcp: map[netip.Addr]net.Listener{}, udp: map[netip.Addr]net.PacketConn{}}
 	s.conf = pairConf("") + copiesConf
 	for i, v := range []netip.Addr{vip, vip6} {
@@ -164,6 +162,7 @@ func (s *pushSite) untilCopied() (active, standby string) {
 }
 
 func TestCopiedConnectionsSurviveFailoversThereAndBack(t *testing.T) {
+	smoke(t)
 	s := newPushSite(t)
 	s.boot("lb1")
 	s.untilOwnedBy("lb1")

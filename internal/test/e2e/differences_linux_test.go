@@ -15,8 +15,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // halves is a pair in which each balancer has a folder of its own, with its configuration and certificate.
@@ -99,9 +97,7 @@ func (s *site) refusesFor(why, at string, args ...string) {
 }
 
 func (s *site) accepts(port uint16) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-	defer cancel()
-	c, err := s.client.Dial(ctx, "tcp", netip.AddrPortFrom(vip, port))
+	c, err := connect(s.t.Context(), s.client, netip.Addr{}, netip.AddrPortFrom(vip, port))
 	if err == nil {
 		c.Close()
 	}
@@ -109,7 +105,6 @@ func (s *site) accepts(port uint16) bool {
 }
 
 func TestAFrontendOnOneBalancerAloneIsNamedAndKeepsTheVIPThere(t *testing.T) {
-	testenv.ForCI(t)
 	h := newHalves(newSite(t))
 	h.begin("lb1", h.base)
 	h.begin("lb2", h.base)
@@ -147,7 +142,6 @@ func TestAFrontendOnOneBalancerAloneIsNamedAndKeepsTheVIPThere(t *testing.T) {
 }
 
 func TestPreemptWaitsForABalancerThatLacksAFrontend(t *testing.T) {
-	testenv.ForCI(t)
 	h := newHalves(newSite(t))
 	base := strings.Replace(h.base, "[[vip]]\n", "[[vip]]\npreempt = true\n", 1) + "[node.lb2]\npriority = 200\n"
 	const more = "[[frontend]]\nlisten = \":81\"\npool = \"web\"\n"
@@ -155,7 +149,7 @@ func TestPreemptWaitsForABalancerThatLacksAFrontend(t *testing.T) {
 	h.untilOwnedBy("lb1")
 	h.begin("lb2", base)
 	h.untilTold("lb1", "status", "lb2 has no frontend :81")
-	time.Sleep(12 * time.Second) // longer than the hold-down
+	h.stays("lb1", 12*time.Second) // longer than the hold-down
 	if out := h.run("lb1", "timeline", "--json"); strings.Contains(out, "preempted") {
 		t.Fatalf("lb1 has yielded: %s", out)
 	}
@@ -166,7 +160,6 @@ func TestPreemptWaitsForABalancerThatLacksAFrontend(t *testing.T) {
 }
 
 func TestCertificatesOfAllBalancersAreWatchedAndCompared(t *testing.T) {
-	testenv.ForCI(t)
 	h := newHalves(newSite(t))
 	h.certify("lb1", 60*time.Hour)
 	h.certify("lb2", 1000*time.Hour)
@@ -192,7 +185,6 @@ func TestCertificatesOfAllBalancersAreWatchedAndCompared(t *testing.T) {
 }
 
 func TestABalancerThatWouldNotStartAgainIsNotSafeToReboot(t *testing.T) {
-	testenv.ForCI(t)
 	h := newHalves(newSite(t))
 	good := h.base + httpsFrontend
 	for _, lb := range balancers {
@@ -241,7 +233,6 @@ func TestABalancerThatWouldNotStartAgainIsNotSafeToReboot(t *testing.T) {
 }
 
 func TestATypoInOneBalancersVIPIsTrouble(t *testing.T) {
-	testenv.ForCI(t)
 	for _, keyed := range []bool{true, false} {
 		t.Run(fmt.Sprint("keyed=", keyed), func(t *testing.T) {
 			h := newHalves(newSite(t))
@@ -263,7 +254,6 @@ func TestATypoInOneBalancersVIPIsTrouble(t *testing.T) {
 }
 
 func TestThisVersionAndTheReleasedOneAreAPairThatIsNotCompared(t *testing.T) {
-	testenv.ForCI(t)
 	h := newHalves(newSite(t))
 	h.exes = map[string]string{"lb2": h.needReleased(releases[1])}
 	h.begin("lb1", h.base)

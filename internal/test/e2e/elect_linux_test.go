@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
 )
 
@@ -72,7 +71,6 @@ func TestE5ABalancerAloneComesUpWhileAClientAsks(t *testing.T) {
 // does not take the VIP. The two balancers hear each other under the new address, and the backup takes over when it
 // must.
 func TestE12ABackupThatLosesItsAddressTakesNothing(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	backup := other(active)
 	for range 3 {
@@ -105,7 +103,6 @@ func TestE12ABackupThatLosesItsAddressTakesNothing(t *testing.T) {
 
 // A node without an address of its own takes nothing, though it has the VIP of another group (E12). It gives that VIP up.
 func TestE12AVIPIsNoAddressOfItsOwn(t *testing.T) {
-	testenv.ForCI(t)
 	s := newTwoGroupSite(t)
 	if out, err := s.tandem("lb1", "handover", "--group", "b", "--to", "lb2"); err != nil {
 		t.Fatal(out, err)
@@ -119,7 +116,6 @@ func TestE12AVIPIsNoAddressOfItsOwn(t *testing.T) {
 // A DHCP client gives a backup another address, and its interface gets another name. A planned move there and back
 // still loses nothing.
 func TestABackupWithAnotherAddressAndInterfaceTakesOverWithoutLoss(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	backup := other(active)
 	s.setAddress(backup, fmt.Sprint("192.168.42.", numbers[backup]+40))
@@ -146,7 +142,6 @@ func TestABackupWithAnotherAddressAndInterfaceTakesOverWithoutLoss(t *testing.T)
 // A DHCP server gives both balancers other addresses than those in the configuration. Their adverts tell gossip the
 // new ones.
 func TestBalancersMeetAgainWhenBothHaveOtherAddresses(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.startLB("lb1") // without an app, through which the balancers would meet
 	s.untilOwnedBy("lb1")
@@ -170,7 +165,6 @@ func TestBalancersMeetAgainWhenBothHaveOtherAddresses(t *testing.T) {
 
 // An active that hears nothing, but whose adverts still arrive, gives the VIP up (E12).
 func TestE12ADeafActiveGivesTheVIPUpSoon(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	cut := time.Now()
 	if err := s.hosts[active].Deafen(); err != nil {

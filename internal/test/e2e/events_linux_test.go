@@ -6,8 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // eventful is the configuration of a balancer with hooks, whose programs write into a folder.
@@ -37,7 +35,7 @@ reload = ["/bin/sh", "-c", "echo again >> %[1]s/reloads"]
 quiescence = "100ms"
 `
 
-func openDir(t *testing.T) string {
+func openDir(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "tandem-events-") // t.TempDir is closed to other users
 	if err != nil {
@@ -177,7 +175,6 @@ quiescence = "50ms"
 )
 
 func TestAReloadChangesHooksAndTemplatesAllOrNothing(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	dir := openDir(t)
 	in := func(name string) string { return filepath.Join(dir, name) }

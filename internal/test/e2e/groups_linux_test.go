@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/lab"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // ipSays returns what the ip command prints in a host.
@@ -54,7 +53,6 @@ func preferringLB1(cluster, vip string) string {
 const joinBoth = `join = ["192.168.42.11", "192.168.42.12"]`
 
 func TestRoutesMoveWithTheVIP(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	routes := []string{
 		"10.8.0.0/16 via 192.168.42.21 dev eth0", "default via 192.168.42.22 dev eth0", "10.9.0.0/24 dev eth0 table 100",
@@ -130,7 +128,6 @@ func TestRoutesMoveWithTheVIP(t *testing.T) {
 
 // The clients of the group that stays keep their connections, and do not prolong the drain of the other.
 func TestATrackMovesOnlyItsOwnGroup(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	dir := openDir(t)
 	conf := func(groups string) string {
@@ -179,7 +176,6 @@ backends = ["192.168.42.21:3000 nocheck"]
 
 // A third balancer on the segment has other keys, and a group of the same name.
 func TestBalancersWithTheSameKeysFindEachOtherWithoutJoin(t *testing.T) {
-	testenv.ForCI(t)
 	for family, addresses := range map[string][2]string{"IPv4": {"192.168.42.42", "192.168.42.43"}, "IPv6": {"fd42::42", "fd42::43"}} {
 		t.Run(family, func(t *testing.T) {
 			s := newSite(t)

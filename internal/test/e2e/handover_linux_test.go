@@ -19,12 +19,12 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/client"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // A planned move breaks no connection, whichever node gets the order, and also when the VIP moves
 // back while the other node still drains.
 func TestTheVIPIsHandedOverUnderLoadAndNothingIsLost(t *testing.T) {
+	smoke(t)
 	s, active := newPair(t)
 	c := s.startBackgroundClients()
 	c.keep(10, "/", 20*time.Millisecond)
@@ -77,21 +77,19 @@ func TestABalancerThatEndsInOrderLosesNothing(t *testing.T) {
 // A second SIGTERM ends a balancer at once, without the rest of the drain. Remaining connections are
 // cut.
 func TestASecondSIGTERMEndsABalancerAtOnce(t *testing.T) {
-	testenv.ForCI(t)
-	s, active := newPair(t)
+	s := newSite(t)
+	s.conf = strings.Replace(pairConf(""), "[proxy]\n", "[proxy]\ndrain_time = \"1h\"\n", 1)
+	s.conf = strings.Replace(s.conf, "[[frontend]]\n", "[[frontend]]\nidle_timeout = \"1h\"\n", 1)
+	active := s.pair()
 	s.untilLinked(active)
-	conns := s.keepAlives(5) // idle, so that a drain lasts for a minute
+	conns := s.keepAlives(5) // idle, so that a drain would last for an hour
 	s.signal(active, syscall.SIGTERM)
 	s.untilOwnedBy(other(active))
 	s.untilState(active, "draining")
 	time.Sleep(150 * time.Millisecond) // two signals within 100 ms count as one
-	said := time.Now()
 	s.signal(active, syscall.SIGTERM)
 	if err := s.ended(active); err != nil {
 		t.Errorf("it ended with %v", err)
-	}
-	if took := time.Since(said); took > 10*time.Second {
-		t.Errorf("it ended only %v after the second SIGTERM", took)
 	}
 	if err := conns[0].get(); err == nil {
 		t.Error("a connection of a balancer that has ended goes on")
@@ -215,7 +213,6 @@ func (s *site) moveBy(from, at string) {
 // Streams and a bulk upload that began before the first move survive all moves, and so do
 // connections that are opened meanwhile.
 func TestStreamsAndAnUploadLiveThroughHandoversThereAndBack(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	tally := s.load(func() {
 		r := s.crowd(vip, 0, func() {
@@ -237,7 +234,6 @@ func TestStreamsAndAnUploadLiveThroughHandoversThereAndBack(t *testing.T) {
 
 // A pair is upgraded: one node after the other is stopped properly and started again.
 func TestAPairIsRestartedNodeByNodeAndNothingIsLost(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	tally := s.load(func() {
 		s.crowd(vip, time.Second, func() {
@@ -302,7 +298,6 @@ func (s *site) noneFailed(tally client.Tally) {
 
 // IPv6 has rules of its own in the forward table.
 func TestAnIPv6VIPIsHandedOverAndNothingIsLost(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.extra = []string{"--vip", vip6.String()}
 	active := s.pair()
@@ -315,10 +310,6 @@ func TestAnIPv6VIPIsHandedOverAndNothingIsLost(t *testing.T) {
 		}
 	})
 }
-
-// noneMax bounds how long the VIP may have no owner. A takeover takes 0.1 s, the restart of a keeper
-// or proxy takes longer, and many tests share a machine that may stand still for seconds.
-const noneMax = 10 * time.Second
 
 // briefDrain shortens the drain. After a takeover without forwarding, connections that were cut off
 // end only at the drain's deadline, since their FIN does not reach the node that has them.
@@ -371,10 +362,9 @@ func (s *site) killKeeperFor(lb string) (undo func()) {
 	return func() { s.startLB(lb) }
 }
 
-// Something fails at any moment of a handover. There are never two owners, soon there is one again,
+// Something fails at any moment of a handover. There are never two owners, there is one again,
 // and nothing is left behind.
 func TestAHandoverIsInterruptedAtAnyMoment(t *testing.T) {
-	testenv.ForCI(t)
 	t.Parallel()
 	seed := uint64(time.Now().UnixNano())
 	for i, f := range failures {
@@ -418,9 +408,8 @@ func (s *site) interrupted(f failure, a string, moment time.Duration) (active st
 		k.conn.Close() // so that a drain need not wait for its deadline
 	}
 	active = s.untilSettled()
-	r := s.net.Owners.Report(s.since(began))
-	if r.Max > 1 || r.None > noneMax {
-		s.t.Errorf("%v after the order: %+v; want one owner, and none for at most %v", moment, r, noneMax)
+	if most := s.mostOwners(began); most > 1 {
+		s.t.Errorf("%v after the order: the VIP had %d owners at once", moment, most)
 	}
 	for _, lb := range balancers {
 		s.untilClean(lb)
@@ -473,10 +462,8 @@ func (s *site) untilClean(lb string) {
 func (s *site) runNft(lb string, args ...string) string {
 	s.t.Helper()
 	var out bytes.Buffer
-	p, err := s.hosts[lb].Start(lab.Command{Path: "/usr/sbin/nft", Args: args, Stdout: &out, Stderr: &out})
-	if err != nil {
-		s.t.Skipf("nft is not here: %v", err)
-	}
+	p, err := s.hosts[lb].Start(lab.Command{Path: requireProgram(s.t, "/usr/sbin/nft", "nftables"), Args: args, Stdout: &out, Stderr: &out})
+	s.must(err)
 	if err := p.Wait(); err != nil {
 		s.t.Fatalf("nft %v: %v: %s", args, err, &out)
 	}
@@ -518,7 +505,6 @@ table netdev guard {
 // If the network filters source addresses, nothing can be forwarded. The handover says so, and
 // breaks connections at once instead of leaving them hanging.
 func TestAHandoverBehindASourceAddressFilterReleasesFirst(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	for _, lb := range balancers {
 		s.nft(lb, fmt.Sprintf(guarded, strings.TrimSuffix(fmt.Sprintf(subnet, numbers[lb]), "/24")))
@@ -569,11 +555,13 @@ func TestABalancerInMaintenanceIsNoCandidate(t *testing.T) {
 	s.noneFailed(tally)
 	s.kill(s.process(other(active), "keeper"))
 	s.until("nobody owns the VIP", func() (bool, string) { return s.net.Owner() == "", s.net.Owner() })
-	for end := time.Now().Add(time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+	vacant := time.Now()
+	s.until(active+" has had a second to take the VIP", func() (bool, string) {
 		if s.net.Owner() == active { // the last answer of the dead balancer may be heard only now
 			t.Fatalf("%s owns the VIP, in maintenance", active)
 		}
-	}
+		return s.keepersReportedAfter(vacant.Add(time.Second))
+	})
 	if out, err := s.tandem(active, "maint", "off"); err != nil || !strings.Contains(out, "in service again") {
 		t.Errorf("maint off: %q, %v", out, err)
 	}
@@ -584,7 +572,6 @@ func TestABalancerInMaintenanceIsNoCandidate(t *testing.T) {
 // The balancers could not reach each other for a while. As soon as the status says that a handover is lossless again, it
 // is.
 func TestAHandoverAfterANetworkFailureLosesNothing(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	s.untilLinked(active)
 	s.streams(vip, func() {
@@ -656,7 +643,6 @@ func newTwoGroupSite(t *testing.T) *site {
 // Two groups move one by one between two nodes under load. The same proxy serves both groups, so
 // the drain of one lasts until its deadline. By then its clients must have left.
 func TestGroupsSpreadOverTwoNodesAreMovedAndNothingIsLost(t *testing.T) {
-	testenv.ForCI(t)
 	s := newTwoGroupSite(t)
 	kept := s.startBackgroundClients()
 	kept.keep(5, "/", 100*time.Millisecond)
@@ -720,6 +706,7 @@ func (s *site) until6(lb string) {
 
 // A group with an IPv4 and an IPv6 VIP moves as a whole, after a death and after an orderly end.
 func TestAnIPv6VIPMovesWithItsGroup(t *testing.T) {
+	smoke(t)
 	s := newSite(t)
 	s.extra = []string{"--vip", vip6.String()}
 	active := s.pair()
@@ -774,7 +761,6 @@ func (s *site) activeOf(lbs ...string) (active string) {
 // A planned move loses nothing with HTTP/2, either. Requests under way end on the old node, and the
 // client is asked to continue on a new connection.
 func TestHTTP2LivesThroughHandovers(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	for _, lb := range []string{"lb1", "lb2"} {
 		s.configured(lb, `

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"bytes"
-	"context"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/binary"
@@ -99,7 +98,6 @@ func hostileKinds(tp *tap, active, backup netip.Addr, before []datagram, restart
 // A third host sends hostile datagrams, in its own name and in others'. They are counted by reason,
 // the VIP does not move, and the balancers still hear each other (E2).
 func TestE2HostileDatagramsAreCountedAndHarmless(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newKeyedPair(t)
 	backup := other(active)
 	addr := func(lb string) netip.Addr { return netip.AddrFrom4([4]byte{192, 168, 42, byte(numbers[lb])}) }
@@ -187,7 +185,6 @@ func (s *site) replayAnswer(a *attacker, tp *tap, from, to netip.Addr, lb string
 func (s *site) flood(a *attacker, lb string, question func() []byte, hello []byte) {
 	s.t.Helper()
 	before := s.untilHeard(lb, "active")
-	began := time.Now()
 	burst := 20
 	send := func(span time.Duration, what ...[]byte) {
 		for end := time.Now().Add(span); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
@@ -198,29 +195,20 @@ func (s *site) flood(a *attacker, lb string, question func() []byte, hello []byt
 			}
 		}
 	}
-	send(time.Second, question())
-	send(time.Second, hello) // this makes new sessions, in which the question no longer counts
 	var after status
-	s.until("the flood is counted", func() (bool, string) {
+	var heard uint64
+	s.until("the flood is counted, and the backup is heard through it", func() (bool, string) {
+		send(time.Second, question())
+		send(time.Second, hello)  // this makes new sessions, in which the question no longer counts
+		burst = min(2*burst, 320) // a busy machine may have sent too few in a second
 		var err error
 		if after, err = s.status(lb); err != nil {
 			return false, err.Error()
 		}
 		r := after.Adverts.Refused
-		// A busy machine has sent too few datagrams in a second, or datagrams of a session that did
-		// not last.
-		if burst = min(2*burst, 320); r[tooManyAsked] == 0 {
-			send(time.Second, question())
-		}
-		if r[tooManyHello] == 0 {
-			send(time.Second, hello)
-		}
-		return r[tooManyHello] > 0 && r[tooManyAsked] > 0, fmt.Sprint(r)
+		heard = after.Adverts.Heard - before.Adverts.Heard
+		return r[tooManyHello] > 0 && r[tooManyAsked] > 0 && heard >= 6, fmt.Sprintf("%d adverts were heard, and %v refused", heard, r)
 	})
-	heard := after.Adverts.Heard - before.Adverts.Heard
-	if least := uint64(time.Since(began) / (80 * time.Millisecond) / 4); heard < least {
-		s.t.Errorf("%d adverts of the backup were heard during the flood, want at least %d", heard, least)
-	}
 	rss := func(st status) int64 {
 		for _, p := range st.Processes {
 			if p.Name == "keeper" {
@@ -258,7 +246,7 @@ func (d datagram) kind() byte { return d.b[3] }
 
 // A tap records what a host sends and receives on the advert port, like an attacker on the wire.
 type tap struct {
-	t   *testing.T
+	t   testing.TB
 	mu  sync.Mutex // protects got
 	got []datagram // the latest, at most tapMax
 }
@@ -340,24 +328,25 @@ func parseUDP(b []byte) (datagram, bool) {
 // last returns the latest datagram of that kind since then, and waits for one if there is none.
 func (tp *tap) last(kind byte, from, to netip.Addr, since time.Time) []byte {
 	tp.t.Helper()
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+	var found []byte
+	testenv.Until(tp.t, fmt.Sprintf("a datagram of kind %d goes from %s to %s", kind, from, to), func() bool {
 		tp.mu.Lock()
+		defer tp.mu.Unlock()
 		for _, d := range slices.Backward(tp.got) {
 			if d.kind() == kind && d.from == from && d.to == to && d.at.After(since) {
-				tp.mu.Unlock()
-				return slices.Clone(d.b)
+				found = slices.Clone(d.b)
+				return true
 			}
 		}
-		tp.mu.Unlock()
-	}
-	tp.t.Fatalf("no datagram of kind %d from %s to %s within %v", kind, from, to, patience)
-	return nil
+		return false
+	})
+	return found
 }
 
 // An attacker is a third host that sends datagrams to a balancer's advert port, from its own address
 // or with a forged one.
 type attacker struct {
-	t  *testing.T
+	t  testing.TB
 	to netip.Addr
 	fd int // raw
 	as []netip.Addr
@@ -467,9 +456,7 @@ func (s *site) sendGarbage(to netip.AddrPort) {
 		if i%10 == 0 {
 			network = "tcp"
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-		c, err := s.hosts["web3"].Dial(ctx, network, to)
-		cancel()
+		c, err := s.hosts["web3"].Dial(s.t.Context(), network, to)
 		if err != nil {
 			s.t.Fatal(err)
 		}
@@ -531,6 +518,7 @@ func (s *site) restart(lb string) {
 // A pair with keys works like one without: the two agree on a session at once, whichever of them
 // starts or restarts.
 func TestE2APairWithKeysTakesOver(t *testing.T) {
+	smoke(t)
 	s, active := newKeyedPair(t)
 	if st := s.untilHeard(active, "active"); !st.Authenticated {
 		t.Error("adverts are unauthenticated in spite of a key")
@@ -557,7 +545,6 @@ func TestE2APairWithKeysTakesOver(t *testing.T) {
 // Keys rotate without a gap: a node that restarts with the next list still hears the one with the
 // old list (E2).
 func TestE2KeysRotateOneNodeAtATime(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newKeyedPair(t)
 	began := time.Now()
 	for _, keys := range [][]string{{key('a'), key('b')}, {key('b'), key('a')}, {key('b')}} {
@@ -582,7 +569,6 @@ func TestE2KeysRotateOneNodeAtATime(t *testing.T) {
 // A backup that starts while it and the active cannot reach each other agrees on a session with it
 // through members of the cluster, and so learns that there is an active (E2, E4).
 func TestE2ASessionIsAgreedThroughMembersToo(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	// web1's agent passes on what the balancers ask each other. On a busy machine it needs more time than their keepers do.
 	s.extra = []string{"--balancer-key-file", s.keyFile("key", key('a')), "--join", "192.168.42.21", "--advert-interval", "200ms"}
@@ -617,7 +603,6 @@ func TestE2ASessionIsAgreedThroughMembersToo(t *testing.T) {
 // The gossip key is rotated while all members serve, and the new one outlives a restart with the old
 // key file.
 func TestGossipKeysAreRotatedUnderWay(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	dir := t.TempDir()
 	key := func(name string) string { return filepath.Join(dir, name) }
@@ -777,6 +762,7 @@ state_dir = %q
 // The control and proxy processes parse bytes from any host, so they must have no rights. The test
 // reads their rights from the kernel, not from their own reports.
 func TestControlAndProxyHoldNoRights(t *testing.T) {
+	smoke(t)
 	s := newSite(t)
 	s.startLB("lb1")
 	s.untilOwnedBy("lb1")
@@ -832,7 +818,7 @@ func TestControlAndProxyHoldNoRights(t *testing.T) {
 }
 
 // secondUser reports whether this user namespace has more than one user.
-func secondUser(t *testing.T) bool {
+func secondUser(t testing.TB) bool {
 	t.Helper()
 	text, err := os.ReadFile("/proc/self/uid_map")
 	if err != nil {
@@ -842,7 +828,7 @@ func secondUser(t *testing.T) bool {
 	return len(f) > 3 || f[2] != "1"
 }
 
-func procStatus(t *testing.T, path string) map[string]string {
+func procStatus(t testing.TB, path string) map[string]string {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {

@@ -152,11 +152,11 @@ func echo(rw http.ResponseWriter, r *http.Request) {
 }
 
 func (w *twins) dial(from string, lb netip.Addr, port uint16) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	c, err := w.hosts[from].Dial(ctx, "tcp", netip.AddrPortFrom(lb, port))
 	if err == nil {
-		_ = c.SetDeadline(time.Now().Add(10 * time.Second)) // cannot fail: the connection is open
+		_ = c.SetDeadline(time.Now().Add(patience)) // cannot fail: the connection is open
 	}
 	return c, err
 }

@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/lab"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // startImported starts both balancers with what 'tandem import' makes of a keepalived.conf. lb1 has the higher priority.
@@ -31,7 +30,6 @@ func (s *site) startImported(dir, old string) {
 
 // keepalived has no proxy, opens no TCP port, and leaves the VIP somewhere whatever scripts with a weight say.
 func TestAnImportedAddressBehavesAsUnderKeepalived(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	dir := openDir(t)
 	for _, lb := range balancers {
@@ -82,7 +80,6 @@ vrrp_instance db {
 
 // With lb_kind DR the servers have the VIP themselves, and see the client's address.
 func TestAnImportedVirtualServerKeepsTheClientsAddress(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	var listener net.Listener
 	s.must(s.hosts["web1"].Do(func() (err error) {
@@ -122,7 +119,6 @@ virtual_server 192.168.42.42 3000 {
 
 // With lb_kind NAT the server is on a network of its own, whose gateway moves with the VIP. It sees the client's address.
 func TestAnImportedNATDirectorKeepsTheClientsAddressAndItsConnections(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSiteOn(t, lab.Config{Segments: []string{"lan", "back"}})
 	for _, host := range []string{"lb1", "lb2", "web1"} {
 		s.must(s.hosts[host].Attach("back", netip.MustParsePrefix(fmt.Sprintf("10.1.0.%d/24", numbers[host]))))

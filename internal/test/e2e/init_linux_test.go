@@ -11,7 +11,6 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // Two machines that have only the program become a pair. The first one finds a free address and makes the keys. The
@@ -90,7 +89,6 @@ func TestTwoCommandsMakeAPair(t *testing.T) {
 // Things that a new user may meet: several networks, an impossible address, and an expired token. Each time nothing
 // is written, and the message says what to do.
 func TestInitSaysWhatToDoWhenItCannot(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSiteOn(t, lab.Config{Segments: []string{"lan", "office"}})
 	if err := s.hosts["lb1"].Attach("office", netip.MustParsePrefix("10.1.2.3/24")); err != nil {
 		t.Fatal(err)

@@ -17,7 +17,6 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/test/acmetest"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // dockerHost stands for the Docker engine of a host, whose containers use the host's network.
@@ -170,7 +169,6 @@ const (
 )
 
 func TestTraefiksLabelsAreEnoughOnBothBalancers(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	dir := s.authority()
 	gossip := s.keyed("", "")

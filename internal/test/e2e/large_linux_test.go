@@ -8,13 +8,10 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // The reference allows 10,000 pools, and 10,000 users in a list. Each reload replaces all of them.
 func TestTheLargestConfigurationsStartAndReload(t *testing.T) {
-	testenv.ForCI(t)
 	for name, c := range map[string]struct {
 		n                 int
 		before, each, end string

@@ -13,8 +13,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // layer4Conf forwards port 3000 of the VIP to the apps, which listen on the VIP themselves. More of [pool.whole] may
@@ -40,6 +38,7 @@ func (s *site) startDirect(hosts ...string) {
 // Connections go to the apps without a proxy. They survive the power loss of the active balancer, and also when apps
 // come and go.
 func TestForwardedConnectionsSurviveTheLossOfTheActive(t *testing.T) {
+	smoke(t)
 	s := newSite(t)
 	s.conf = pairConf("") + layer4Conf + `backends = ["192.168.42.23:3000 backup"] # it does not have the VIP` + "\n"
 	s.startLB("lb1", "lb2")
@@ -90,7 +89,6 @@ func TestForwardedConnectionsSurviveTheLossOfTheActive(t *testing.T) {
 
 // All 64 frontends that a configuration may have forward.
 func TestSixtyFourFrontendsForward(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.conf = strings.Replace(pairConf(""), "[[frontend]]\nlisten = \":80\"\npool = \"web\"\n[pool.web]\n", "", 1)
 	s.command("web1", requireProgram(t, "sysctl", "procps"), "net.ipv4.conf.all.arp_ignore=1", "net.ipv4.conf.all.arp_announce=2")
@@ -120,7 +118,6 @@ func TestSixtyFourFrontendsForward(t *testing.T) {
 // The backend passes its health check, but forwarded clients do not get through. The status says so, and stops saying
 // so when the fault is gone.
 func TestABrokenForwardingPathIsReported(t *testing.T) {
-	testenv.ForCI(t)
 	t.Parallel()
 	for _, tc := range []struct{ name, host, drop, want string }{
 		{"filter at the backend's port", "web1", "ip saddr 192.168.42.42", "does not answer from 192.168.42.42"},

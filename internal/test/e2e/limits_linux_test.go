@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"bufio"
-	"context"
 	"fmt"
 	"net"
 	"net/http"
@@ -12,8 +11,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // limitedFrontend has limits of each kind that hardly refill during a test. /probe has a large one, with which a test can
@@ -53,13 +50,11 @@ func addressOf(host string, port uint16) netip.AddrPort {
 
 // tryLimit asks once, and returns the open connection unless the answer is a 429.
 func (s *site) tryLimit(at netip.AddrPort, path string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-	defer cancel()
-	c, err := s.client.Dial(ctx, "tcp", at)
+	c, err := connect(s.t.Context(), s.client, netip.Addr{}, at)
 	if err != nil {
 		return nil, err
 	}
-	c.SetDeadline(time.Now().Add(loadTimeout))
+	c.SetDeadline(time.Now().Add(patience))
 	fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: www\r\n\r\n", path)
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 	if err != nil || resp.StatusCode == http.StatusTooManyRequests {
@@ -116,7 +111,6 @@ func (s *site) useUpLimits(host string) {
 }
 
 func TestLimitsBySourceSurviveAFailoverAndNewProcesses(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.conf = s.keyedConf(key('a')) + limitedFrontend
 	s.startLB("lb1", "lb2")
@@ -156,7 +150,6 @@ func withoutVIP(s *site, balancerKey string) string {
 }
 
 func TestBalancersThatCarryTogetherKeepOneLimit(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.conf = withoutVIP(s, key('a'))
 	s.startLB("lb1", "lb2")
@@ -210,7 +203,6 @@ func TestBalancersThatCarryTogetherKeepOneLimit(t *testing.T) {
 }
 
 func TestAMemberWithoutTheBalancerKeyUsesUpNobodysLimit(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.configured("lb1", withoutVIP(s, key('a')))
 	s.configured("lb2", withoutVIP(s, key('b'))+"[log]\nlevel = \"debug\"\n")

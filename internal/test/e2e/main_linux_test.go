@@ -7,9 +7,11 @@ import (
 	"path/filepath"
 	"runtime"
 	"strconv"
+	"sync"
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/test/labtest"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -27,6 +29,28 @@ func times(few, many int) int {
 	return few
 }
 
+// labsPerProcessor is how many tests run at once.
+const labsPerProcessor = 5
+
+// smokeTests holds the tests that have called smoke.
+var smokeTests sync.Map
+
+// smoke makes a test part of a quick run. Such a run has one test of each way in which the VIP moves or is served.
+func smoke(t *testing.T) { smokeTests.Store(t, true) }
+
+// needLab begins a test or a benchmark with real processes. Tests run side by side, and benchmarks alone.
+func needLab(t testing.TB) {
+	t.Helper()
+	if _, quick := smokeTests.Load(t); !quick {
+		testenv.ForCI(t)
+	}
+	labtest.Need(t)
+	testenv.StartsTandem(t)
+	if t, ok := t.(*testing.T); ok {
+		t.Parallel()
+	}
+}
+
 func TestMain(m *testing.M) { os.Exit(testMain(m)) }
 
 func testMain(m *testing.M) int {
@@ -37,11 +61,14 @@ func testMain(m *testing.M) int {
 	if dir := os.Getenv(authorityVar); dir != "" {
 		return runAuthority(dir)
 	}
-	if testenv.All() {
-		// Many slow tests keep a load running. With more of them at once, their processes wait seconds for a processor.
-		flag.Set("test.parallel", strconv.Itoa(max(2, 3*runtime.GOMAXPROCS(0)/2))) // the command line may say otherwise
-	}
+	// A lab waits most of the time. The command line may say otherwise.
+	flag.Set("test.parallel", strconv.Itoa(labsPerProcessor*runtime.GOMAXPROCS(0)))
+	// This process is the clients and observers of all labs. A thread that waits for a processor must not hold up the others.
+	runtime.GOMAXPROCS(4 * runtime.GOMAXPROCS(0))
 	flag.Parse()
+	if os.Getenv(binaryVar) == "" && testenv.Quick() {
+		testenv.Announce("e2e: a quick run has only the smoke tests of the lab. This runs all tests: TANDEM_TEST_REQUIRE=all go test -timeout 30m ./...")
+	}
 	if os.Getenv(binaryVar) == "" || wantsReleased() {
 		dir, err := os.MkdirTemp("", "tandem-e2e-")
 		if err != nil {

@@ -11,20 +11,18 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // untilPage waits until the VIP responds with this status and body.
 func (s *site) untilPage(want string) {
 	s.t.Helper()
 	s.until("the VIP responds with "+want, func() (bool, string) {
-		c, err := s.client.Dial(s.t.Context(), "tcp", netip.AddrPortFrom(vip, 80))
+		c, err := connect(s.t.Context(), s.client, netip.Addr{}, netip.AddrPortFrom(vip, 80))
 		if err != nil {
 			return false, err.Error()
 		}
 		defer c.Close()
-		c.SetDeadline(time.Now().Add(2 * time.Second))
+		c.SetDeadline(time.Now().Add(patience))
 		fmt.Fprint(c, "GET / HTTP/1.1\r\nHost: site\r\n\r\n")
 		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 		if err != nil {
@@ -37,7 +35,6 @@ func (s *site) untilPage(want string) {
 }
 
 func TestAPoolInMaintenanceShowsItsPageAfterAFailoverToo(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	page := filepath.Join(openDir(t), "sorry.html")
 	write(t, page, "<p>Back soon</p>")

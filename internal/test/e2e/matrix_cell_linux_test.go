@@ -13,8 +13,6 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
-	"github.com/tandem-lb/tandem/internal/test/labtest"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // cell is the site of one mode in one of the surroundings:
@@ -28,6 +26,7 @@ type cell struct {
 	vip       netip.Addr
 	sources   []netip.Addr // of the clients; with spread they belong to different balancers
 	dir, file string       // file has the configuration
+	timed     bool         // it belongs to the benchmark, and has the default settings
 }
 
 var (
@@ -61,15 +60,14 @@ func subnetOf(a netip.Addr) netip.Prefix {
 	return netip.PrefixFrom(a, 64)
 }
 
-func newCell(t *testing.T, m mode, s surroundings) *cell {
+func newCell(t testing.TB, m mode, s surroundings) *cell {
 	t.Helper()
-	labtest.Need(t)
-	testenv.StartsTandem(t)
-	t.Parallel()
+	needLab(t)
 	c := &cell{
 		site: &site{t: t, hosts: map[string]*lab.Host{}, procs: map[string]*lab.Process{}, logs: map[string]*testsite.Tail{}},
 		mode: m, surroundings: s, balancers: []string{"lb1", "lb2"}, dir: t.TempDir(),
 	}
+	_, c.timed = t.(*testing.B)
 	c.must(errors.Join(os.Chmod(c.dir, 0o755), os.Chmod(filepath.Dir(c.dir), 0o755))) // tracks run as another user
 	if c.three = s.three || m.safety; c.three {
 		c.balancers = append(c.balancers, "lb3")
@@ -255,6 +253,9 @@ func (c *cell) configuration() string {
 	if c.safety {
 		voters := quoted(c.balancers, func(h string) string { return h + "=" + c.onLAN(h).String() })
 		text = strings.Replace(text, "[cluster]\n", fmt.Sprintf("[cluster]\npolicy = \"safety\"\nvoters = %s\nbalancer_key_file = %q\n", voters, c.keyFile("balancer.key", key('a'))), 1)
+	}
+	if c.timed {
+		return strings.Replace(text, "timeout = \"4s\"\n", "", 1)
 	}
 	return slowAdverts(text)
 }

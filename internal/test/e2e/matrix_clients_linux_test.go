@@ -3,13 +3,16 @@ package e2e
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -34,12 +37,18 @@ func (c *cell) serve(host string) {
 	c.t.Cleanup(func() { server.Close() })
 }
 
-const (
-	requestInterval = 100 * time.Millisecond // of each client
-	requestTimeout  = 4 * time.Second
-	// steadyTime is how long every request must succeed for a site to count as serving.
-	steadyTime = time.Second
-)
+// pace is how a client asks. It leaves a request out while maxOpen are under way, so a starved machine gets fewer.
+type pace struct {
+	interval time.Duration
+	maxOpen  int
+}
+
+func (c *cell) pace() pace {
+	if c.timed {
+		return pace{10 * time.Millisecond, 1000}
+	}
+	return pace{100 * time.Millisecond, 10}
+}
 
 // cellClients are one client for each source address. Each asks for the page on a new connection again and again, and
 // reads a stream.
@@ -50,7 +59,12 @@ type cellClients struct {
 
 	mu       sync.Mutex
 	requests [][]cellRequest // by client, in the order of their starts
-	lineAt   []time.Time     // by client: when its stream last brought a line
+	streams  []cellStream    // by client
+}
+
+type cellStream struct {
+	lines int
+	err   error // why it has ended
 }
 
 type cellRequest struct {
@@ -62,8 +76,8 @@ type cellRequest struct {
 func (c *cell) startClients() *cellClients {
 	c.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
-	cs := &cellClients{c: c, cancel: cancel, requests: make([][]cellRequest, len(c.sources)), lineAt: make([]time.Time, len(c.sources))}
-	c.t.Cleanup(func() { cancel(); cs.tasks.Wait() })
+	cs := &cellClients{c: c, cancel: cancel, requests: make([][]cellRequest, len(c.sources)), streams: make([]cellStream, len(c.sources))}
+	c.t.Cleanup(cs.stop)
 	for i := range c.sources {
 		c.until("a client is served", func() (bool, string) { err := cs.page(ctx, i); return err == nil, fmt.Sprint(err) })
 	}
@@ -71,20 +85,27 @@ func (c *cell) startClients() *cellClients {
 		body, err := cs.open(ctx, i, "/stream")
 		c.must(err)
 		cs.tasks.Go(func() {
-			for lines := bufio.NewScanner(body); lines.Scan(); {
+			for lines, err := bufio.NewReader(body), error(nil); err == nil; {
+				_, err = lines.ReadString('\n')
 				cs.mu.Lock()
-				cs.lineAt[i] = time.Now()
+				cs.streams[i] = cellStream{cs.streams[i].lines + 1, err}
 				cs.mu.Unlock()
 			}
 		})
 		cs.tasks.Go(func() {
-			for tick := time.Tick(requestInterval); ctx.Err() == nil; <-tick {
+			var open atomic.Int64
+			for tick := time.Tick(c.pace().interval); ctx.Err() == nil; <-tick {
+				if open.Load() >= int64(c.pace().maxOpen) {
+					continue
+				}
+				open.Add(1)
 				cs.mu.Lock()
 				n := len(cs.requests[i])
 				cs.requests[i] = append(cs.requests[i], cellRequest{start: time.Now()})
 				cs.mu.Unlock()
 				cs.tasks.Go(func() {
 					err := cs.page(ctx, i)
+					open.Add(-1)
 					cs.mu.Lock()
 					defer cs.mu.Unlock()
 					cs.requests[i][n].end, cs.requests[i][n].err = time.Now(), err
@@ -97,16 +118,16 @@ func (c *cell) startClients() *cellClients {
 
 // open sends a request. The connection ends with ctx.
 func (cs *cellClients) open(ctx context.Context, client int, path string) (io.Reader, error) {
-	var conn net.Conn
-	err := cs.c.client.Do(func() (err error) {
-		d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(cs.c.sources[client], 0))}
-		conn, err = d.DialContext(ctx, "tcp", netip.AddrPortFrom(cs.c.vip, 80).String())
-		return err
-	})
+	conn, err := connect(ctx, cs.c.client, cs.c.sources[client], netip.AddrPortFrom(cs.c.vip, 80))
 	if err != nil {
 		return nil, err
 	}
 	context.AfterFunc(ctx, func() { conn.Close() })
+	if path == "/stream" { // only its server speaks, and it may stall for long
+		if err := conn.(*net.TCPConn).SetKeepAlive(false); err != nil {
+			return nil, err
+		}
+	}
 	fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: site\r\n\r\n", path)
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
@@ -119,7 +140,7 @@ func (cs *cellClients) open(ctx context.Context, client int, path string) (io.Re
 }
 
 func (cs *cellClients) page(ctx context.Context, client int) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	body, err := cs.open(ctx, client, "/")
 	if err != nil {
@@ -131,60 +152,92 @@ func (cs *cellClients) page(ctx context.Context, client int) error {
 	return nil
 }
 
-// untilServed waits until every request of steadyTime has succeeded, and returns the outage since then: until the
-// last request that failed, or the longest time in which some client got no page beyond the interval of its requests.
-func (cs *cellClients) untilServed(since time.Time) (outage time.Duration) {
+// untilServed waits until each client has had a second's worth of new requests in a row succeed.
+func (cs *cellClients) untilServed() {
 	cs.c.t.Helper()
-	from := time.Now()
+	from, want := time.Now(), int(time.Second/cs.c.pace().interval)
 	cs.c.until("all clients are served again", func() (bool, string) {
 		cs.mu.Lock()
 		defer cs.mu.Unlock()
-		outage = 0
 		for i, requests := range cs.requests {
-			last, steady, failure := since, from, error(nil)
+			inARow, failure := 0, error(nil)
 			for _, r := range requests {
 				switch {
-				case r.start.Before(since), last.Sub(steady) >= steadyTime:
-				case r.end.IsZero():
-					return false, fmt.Sprintf("a request of %v is under way", cs.c.sources[i])
-				case r.err != nil:
-					if failure, outage = r.err, max(outage, r.start.Sub(since)); r.start.After(steady) {
-						steady = r.start
-					}
-				case r.end.Sub(r.start) < time.Second: // otherwise its first packet was lost
-					outage, last = max(outage, r.start.Sub(last)-requestInterval), r.start
+				case r.start.Before(from), inARow == want:
+				case r.end.IsZero() || r.err != nil:
+					inARow, failure = 0, cmp.Or(r.err, failure)
+				default:
+					inARow++
 				}
 			}
-			if last.Sub(steady) < steadyTime {
-				return false, fmt.Sprintf("%v was last served %v ago: %v", cs.c.sources[i], time.Since(last), failure)
+			if inARow < want {
+				return false, fmt.Sprintf("%v has had %d in a row; its last failure: %v", cs.c.sources[i], inARow, failure)
 			}
 		}
 		return true, ""
 	})
+}
+
+// outage returns how long after a moment the last request began that was not served at once.
+func (cs *cellClients) outage(since time.Time) (outage time.Duration) {
+	const stalled = 200 * time.Millisecond // TCP has had to repeat a segment
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	now := time.Now()
+	for _, r := range slices.Concat(cs.requests...) {
+		if r.err != nil || cmp.Or(r.end, now).Sub(r.start) >= stalled {
+			outage = max(outage, r.start.Sub(since))
+		}
+	}
 	return outage
 }
 
-// stop ends the clients, and returns how many requests have failed and how many streams bring no more lines. One that
-// lives gets requestTimeout for its next line, since TCP waits longer after each lost packet.
-func (cs *cellClients) stop() (failed, broken int) {
-	for asked := time.Now(); ; time.Sleep(requestInterval) {
+// checkRequests fails the test unless all requests that have begun so far succeed.
+func (cs *cellClients) checkRequests() {
+	cs.c.t.Helper()
+	asked := time.Now()
+	var failures []error
+	cs.c.until("the requests have ended", func() (bool, string) {
 		cs.mu.Lock()
-		failed, broken = 0, 0
-		for i, requests := range cs.requests {
-			for _, r := range requests {
-				if r.err != nil {
-					failed++
-				}
+		defer cs.mu.Unlock()
+		failures = nil
+		for _, r := range slices.Concat(cs.requests...) {
+			if r.end.IsZero() && r.start.Before(asked) {
+				return false, "one is under way"
 			}
-			if cs.lineAt[i].Before(asked) {
-				broken++
+			if r.err != nil {
+				failures = append(failures, r.err)
 			}
 		}
-		cs.mu.Unlock()
-		if broken == 0 || time.Since(asked) > requestTimeout {
-			cs.cancel()
-			cs.tasks.Wait()
-			return failed, broken
-		}
+		return true, ""
+	})
+	if len(failures) > 0 {
+		cs.c.t.Errorf("%d requests failed, though Tandem said that nothing would be lost; the first: %v", len(failures), failures[0])
 	}
+}
+
+// checkStreams fails the test unless each stream brings further lines.
+func (cs *cellClients) checkStreams() {
+	cs.c.t.Helper()
+	cs.mu.Lock()
+	before := slices.Clone(cs.streams)
+	cs.mu.Unlock()
+	cs.c.until("all streams go on", func() (bool, string) {
+		cs.mu.Lock()
+		defer cs.mu.Unlock()
+		for i, s := range cs.streams {
+			if s.err != nil {
+				cs.c.t.Fatalf("the stream of %v broke: %v", cs.c.sources[i], s.err)
+			}
+			if s.lines == before[i].lines {
+				return false, fmt.Sprintf("that of %v hangs", cs.c.sources[i])
+			}
+		}
+		return true, ""
+	})
+}
+
+func (cs *cellClients) stop() {
+	cs.cancel()
+	cs.tasks.Wait()
 }

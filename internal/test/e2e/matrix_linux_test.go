@@ -8,8 +8,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // The matrix crosses how a VIP is served (mode) with the network around it (surroundings) and with what happens (event).
@@ -210,67 +208,91 @@ func TestEveryPairOfValuesMeetsInTheMatrix(t *testing.T) {
 	}
 }
 
-// slack is added to each documented time. Several cells run at once, with slow adverts, on a machine that may stand
-// still; 'bench failover' measures the times themselves.
-const slack = 2500 * time.Millisecond
-
-// cellVote is how long a vote lasts with slowAdverts.
-const cellVote = 875 * time.Millisecond
-
-// In every cell: if some balancer could serve, the clients are served within the documented time, and what Tandem says
-// agrees with what they saw.
+// In every cell: if some balancer can serve, the clients are served again, and what Tandem says agrees with what they saw.
 func TestMatrix(t *testing.T) {
-	testenv.ForCI(t)
 	t.Parallel()
 	for _, combined := range combinations() {
-		t.Run(combined.String(), func(t *testing.T) {
-			c, e := newCell(t, combined.mode, combined.surroundings), combined.event
-			c.startBalancers()
-			c.untilSteady()
-			lb := c.untilHealthy()
-			if e.backup {
-				lb = c.besides(lb)[0]
-			}
-			promised := c.promisesNoLoss()
-			clients := c.startClients()
-			if c.frontend == "nat" && !e.backup {
-				c.untilCopiedFrom(lb, c.besides(lb)...)
-			}
-			began := time.Now()
-			printed, undo := e.do(c, lb)
-			documented := e.outage(c)
-			if c.safety && documented > 0 {
-				documented += cellVote
-			}
-			unable := e.unable && (!strings.HasPrefix(e.name, "back-") || !c.back || c.usesBack())
-			if unable {
-				c.untilUnable(lb)
-			}
-			outage := clients.untilServed(began)
-			failed, broken := clients.stop()
-			t.Logf("outage %v (documented: %v), %d requests failed, %d of %d streams broke", outage.Round(time.Millisecond), documented, failed, broken, len(c.sources))
+		t.Run(combined.String(), func(t *testing.T) { newCell(t, combined.mode, combined.surroundings).undergo(combined.event) })
+	}
+}
 
-			if e.name == "handover" {
-				promised = strings.Contains(printed, "no connection was lost")
+// defaultVote is how long a vote lasts with the default settings (docs/safety.md).
+const defaultVote = 350 * time.Millisecond
+
+// BenchmarkMatrix runs each cell alone, with the default settings, and holds its outage to the time of docs/failures.md.
+// It needs a quiet machine.
+func BenchmarkMatrix(b *testing.B) {
+	for _, combined := range combinations() {
+		b.Run(combined.String(), func(b *testing.B) {
+			if b.N > 1 {
+				b.Fatal("a cell runs once; repeat it with -count")
 			}
-			switch {
-			case outage > documented+slack:
-				t.Errorf("a client was not served for %v, and %v are documented", outage, documented)
-			case documented == 0 && promised && failed+broken > 0:
-				t.Errorf("%d requests failed and %d streams broke, though Tandem said that nothing would be lost: %s", failed, broken, printed)
-			case documented == 0 && !promised && c.frontend != "":
-				t.Errorf("Tandem does not promise to lose nothing here: %s", printed)
-			case (c.frontend == "forward" || c.frontend == "nat") && broken > 0:
-				t.Errorf("%d streams broke, though layer 4 keeps them", broken)
+			c := newCell(b, combined.mode, combined.surroundings)
+			outage, documented := c.undergo(combined.event), combined.event.outage(c)
+			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(float64(outage.Milliseconds()), "outage-ms")
+			if documented == 0 {
+				return // undergo has checked that nothing was lost
 			}
-			if unable {
-				c.checkSaysUnable(lb)
+			if c.safety {
+				documented += defaultVote
 			}
-			undo()
-			c.untilHealthy()
-			c.startClients().untilServed(time.Now())
+			b.ReportMetric(float64(documented.Milliseconds()), "documented-ms")
+			if outage > documented {
+				b.Errorf("a client was not served for %v, and %v are documented", outage.Round(time.Millisecond), documented)
+			}
 		})
 	}
+}
+
+// undergo lets an event happen to a healthy site, checks what was lost, and undoes the event. It returns the outage.
+func (c *cell) undergo(e incident) (outage time.Duration) {
+	c.startBalancers()
+	c.untilSteady()
+	lb := c.untilHealthy()
+	if e.backup {
+		lb = c.besides(lb)[0]
+	}
+	promised := c.promisesNoLoss()
+	clients := c.startClients()
+	if c.frontend == "nat" && !e.backup {
+		c.untilCopiedFrom(lb, c.besides(lb)...)
+	}
+	began := time.Now()
+	printed, undo := e.do(c, lb)
+	unable := e.unable && (!strings.HasPrefix(e.name, "back-") || !c.back || c.usesBack())
+	if unable {
+		c.untilUnable(lb)
+	}
+	if e.name == "back-link-down" && c.usesBack() { // the health checks would find out, too, but later
+		c.until(lb+" has noticed the link", func() (bool, string) {
+			why := c.group(lb).CannotServe
+			return strings.Contains(why, "eth1, is down"), why
+		})
+	}
+	clients.untilServed()
+	outage = clients.outage(began)
+
+	if e.name == "handover" {
+		promised = strings.Contains(printed, "no connection was lost")
+	}
+	switch planned := e.outage(c) == 0; {
+	case planned && promised:
+		clients.checkStreams()
+		clients.checkRequests()
+	case planned && c.frontend != "":
+		c.t.Errorf("Tandem does not promise to lose nothing here: %s", printed)
+	case c.frontend == "forward" || c.frontend == "nat":
+		clients.checkStreams()
+	}
+	clients.stop()
+	if unable {
+		c.checkSaysUnable(lb)
+	}
+	undo()
+	c.untilHealthy()
+	c.startClients().untilServed()
+	return outage
 }
 
 // untilUnable waits until a balancer says that it cannot serve, and another one is active.
@@ -309,13 +331,14 @@ func TestABackupWithADeadPortDoesNotTakeTheVIPFromAnActiveThatPauses(t *testing.
 	c.untilUnable("lb2")
 	c.untilSteady()
 	clients := c.startClients()
-	began := time.Now()
 	c.signal("lb1", syscall.SIGSTOP)
 	time.Sleep(400 * time.Millisecond) // the length of the fault
 	c.signal("lb1", syscall.SIGCONT)
-	clients.untilServed(began)
-	if failed, broken := clients.stop(); failed+broken > 0 || c.group("lb1").Epoch != 1 {
-		t.Errorf("%d requests failed and %d streams broke; lb1: %+v", failed, broken, c.group("lb1"))
+	clients.untilServed()
+	clients.checkStreams()
+	clients.checkRequests()
+	if g := c.group("lb1"); g.Epoch != 1 {
+		t.Errorf("the VIP has moved: %+v", g)
 	}
 	c.checkSaysUnable("lb2")
 }
@@ -325,7 +348,7 @@ func TestAVIPStaysUpWhenLightTracksFailEverywhere(t *testing.T) {
 	c := newCell(t, modes[4], allSurroundings[0])
 	write(t, c.file, c.conf+"[track.a]\ncommand = [\"/bin/false\"]\nweight = 64\n[track.b]\ncommand = [\"/bin/false\"]\nweight = 64\n")
 	c.startBalancers()
-	c.startClients().untilServed(time.Now())
+	c.startClients().untilServed()
 	if g := c.group("lb1"); !strings.Contains(g.CannotServe, "tracks a, b fail") {
 		t.Errorf("lb1 does not name the tracks: %+v", g)
 	}

@@ -22,7 +22,6 @@ import (
 	"github.com/quic-go/quic-go/http3"
 	"github.com/tandem-lb/tandem/internal/lab"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 const (
@@ -37,7 +36,6 @@ const (
 // Slow and never-reading clients of all protocols and idle connections at all other ports come together, while the
 // active balancer has 512 MB. Without a budget they would take more.
 func TestMemoryLimit(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	dir := t.TempDir()
 	tlsFile(t, filepath.Join(dir, "www.pem"), 1)

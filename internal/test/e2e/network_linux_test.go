@@ -22,25 +22,10 @@ import (
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
-// stays checks that a node is the only owner of the VIP for all of d.
-func (s *site) stays(owner string, d time.Duration) {
-	s.t.Helper()
-	began := time.Now()
-	for time.Since(began) < d {
-		time.Sleep(20 * time.Millisecond)
-		if o := s.net.Owner(); o != "" && o != owner {
-			s.t.Fatalf("%v after the cut %s owns the VIP, want %s", time.Since(began), o, owner)
-		}
-	}
-	if most := s.mostOwners(began); most > 1 {
-		s.t.Errorf("the VIP had %d owners at once", most)
-	}
-	s.untilOwnedBy(owner)
-}
-
 // The balancers cannot hear each other, but apps and clients reach both. Through the apps, the
 // backup learns that the active lives (E4).
 func TestE4ACutBetweenTheBalancersMovesNothing(t *testing.T) {
+	smoke(t)
 	s, active := newPair(t)
 	tally := s.load(func() {
 		if err := s.hosts["lb1"].CutLink(s.hosts["lb2"]); err != nil {
@@ -59,7 +44,6 @@ func TestE4ACutBetweenTheBalancersMovesNothing(t *testing.T) {
 
 // A backup that receives nothing must not take the VIP from a healthy active (E5).
 func TestE5ADeafBackupTakesNothing(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	backup := s.hosts[other(active)]
 	tally := s.load(func() {
@@ -80,7 +64,6 @@ func TestE5ADeafBackupTakesNothing(t *testing.T) {
 // An active whose port goes down is replaced, and is backup when the port is back. There are never
 // two owners, and the returning node hears the winner (E8).
 func TestE8AnActiveThatWasCutOffIsBackupAfterwards(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	cut := time.Now()
 	if err := s.hosts[active].PortDown(); err != nil {
@@ -133,7 +116,6 @@ func noFailures(t *testing.T, s *site, f func()) {
 
 // Frames pass in one direction between the balancers and not in the other.
 func TestE4ACutInOneDirectionMovesNothing(t *testing.T) {
-	testenv.ForCI(t)
 	t.Parallel()
 	for _, tc := range []struct {
 		name string
@@ -161,7 +143,6 @@ func TestE4ACutInOneDirectionMovesNothing(t *testing.T) {
 
 // A firewall drops adverts and the state channel. The wire and the apps still work.
 func TestE4AFirewallOnTheAdvertPathMovesNothing(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	noFailures(t, s, func() {
 		for _, lb := range balancers {
@@ -184,7 +165,6 @@ func TestE4AFirewallOnTheAdvertPathMovesNothing(t *testing.T) {
 // A firewall rejects the state port. The existing connection ends, and a new one is refused, as if
 // the keeper were dead. But the keeper still answers questions.
 func TestE7AFirewallThatRejectsTheStatePortMovesNothing(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	for _, lb := range balancers {
 		s.nft(lb, `table inet wall {
@@ -225,7 +205,6 @@ func TestAFlushedRulesetChangesNothing(t *testing.T) {
 // The active hears no other host, or no other host hears it, though its port is up. The peer hears
 // more, so it takes over. It keeps the VIP when all is well again.
 func TestE6AnActiveThatIsHalfDeadOnTheSegmentIsReplaced(t *testing.T) {
-	testenv.ForCI(t)
 	t.Parallel()
 	for _, tc := range []struct {
 		name      string
@@ -306,7 +285,6 @@ func TestE8AHealedPartitionLeavesOneActiveAndBreaksNoConnection(t *testing.T) {
 // The two halves of a partition heal, but the balancers still cannot hear each other. They learn of
 // each other through members, and one of them yields.
 func TestE8ActivesMeetThroughMembers(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	active := s.pair()
 	here, there := []string{active, "web1", "client"}, []string{other(active), "web2", "web3"}
@@ -412,7 +390,7 @@ func (s *site) configured(host, text string) {
 }
 
 // blip takes the port of a host down for a while, as when a switch computes its spanning tree.
-func (s *site) blip(host string, d time.Duration) (up time.Time) {
+func (s *site) blip(host string, d time.Duration) {
 	s.t.Helper()
 	if err := s.hosts[host].PortDown(); err != nil {
 		s.t.Fatal(err)
@@ -421,11 +399,10 @@ func (s *site) blip(host string, d time.Duration) (up time.Time) {
 	if err := s.hosts[host].PortUp(); err != nil {
 		s.t.Fatal(err)
 	}
-	return time.Now()
 }
 
-// nervous makes all backends go down with the port. Their checks would need 100 good results, 10 s,
-// to bring them back.
+// nervous has backends that go down with the port. Their checks would need 100 good results, and so 200 s, to bring them
+// back.
 const nervous = `
 [[vip]]
 address = "192.168.42.42"
@@ -433,30 +410,23 @@ address = "192.168.42.42"
 listen = ":80"
 pool = "web"
 [pool.web]
-check = { tcp = true, interval = "100ms", timeout = "100ms", fall = 1, rise = 100 }
+backends = ["192.168.42.21:3000"]
+check = { tcp = true, interval = "2s", timeout = "1s", fall = 1, rise = 100 }
 `
 
 func TestABlipOfTheOnlyBalancersPortLosesNoConnection(t *testing.T) {
 	s := newSite(t)
+	s.serveEndless("web1")
 	s.configured("lb1", nervous)
-	s.startApp("web1", "web2")
-	s.untilServedBy("web1", "web2")
+	s.untilServedBy("web1")
 	conns := s.keepAlives(20)
-	for try := 1; ; try++ { // on a busy machine a check may fail by chance, which costs the same 10 s
-		up := s.blip("lb1", 500*time.Millisecond)
-		s.until("a request is answered", func() (bool, string) {
-			app, err := s.get()
-			return err == nil, fmt.Sprint(app, err)
-		})
-		took := time.Since(up)
-		t.Logf("a request was answered %v after the link was up", took)
-		if took < 5*time.Second {
-			break
-		}
-		if try == 3 {
-			t.Fatalf("a request was answered only %v after the link was up, %d times: the checks did not start anew", took, try)
-		}
-	}
+	s.must(s.hosts["lb1"].PortDown())
+	s.until("the backend is down", func() (bool, string) {
+		st, err := s.status("lb1")
+		return err == nil && st.Pools[0].Backends[0].State == "down", fmt.Sprint(st.Pools, err)
+	})
+	s.must(s.hosts["lb1"].PortUp())
+	s.untilServedBy("web1") // in time only if the checks start anew
 	for i, k := range conns {
 		if err := k.get(); err != nil {
 			t.Errorf("connection %d after the blip: %v", i, err)
@@ -468,7 +438,6 @@ func TestABlipOfTheOnlyBalancersPortLosesNoConnection(t *testing.T) {
 // up. When the network heals, all members find each other again by themselves, and both apps are
 // served.
 func TestMembersOfAHealedPartitionFindEachOtherAgain(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.pair()
 	here, there := []string{"lb1", "web1"}, []string{"lb2", "web2"}
@@ -530,7 +499,6 @@ func newTwoSegmentPair(t *testing.T) (s *site, active string) {
 // hear each other, they agree on one of them for each VIP (E8), although on the second segment each
 // has a higher address than the one in the other's adverts (E9).
 func TestE8TwoActivesAgreeOnEachSegment(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSiteOn(t, lab.Config{Segments: []string{"front", "back"}})
 	for _, lb := range balancers {
 		s.must(s.hosts[lb].Attach("back", netip.MustParsePrefix(fmt.Sprintf("198.18.0.%d/24", numbers[lb]))))
@@ -553,14 +521,13 @@ func TestE8TwoActivesAgreeOnEachSegment(t *testing.T) {
 // The adverts of an active arrive, but its frames on the VIP's segment do not. It yields properly,
 // and says why (E6). It still hears the others' broadcasts there, so it is not isolated (E12).
 func TestE6AnActiveThatIsOfNoUseYields(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newTwoSegmentPair(t)
 	cut := time.Now()
 	if err := s.hosts[active].SilenceOn("front"); err != nil {
 		t.Fatal(err)
 	}
 	s.untilOwnedBy(other(active))
-	t.Logf("the VIP moved %v after the cut", time.Since(cut)) // 1.5 s on an idle machine
+	t.Logf("the VIP moved %v after the cut", time.Since(cut))
 	s.untilServedBy("web1", "web2")
 	st := s.untilHeard(other(active), "active")
 	if reason := st.Groups[0].Reason; !strings.Contains(reason, "yield") {
@@ -580,7 +547,6 @@ func TestE6AnActiveThatIsOfNoUseYields(t *testing.T) {
 
 // A backup that is itself cut off does not complain (E6).
 func TestE6ABackupThatIsOfNoUseAsksForNothing(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newTwoSegmentPair(t)
 	tally := s.load(func() {
 		if err := s.hosts[other(active)].CutOff("front"); err != nil {

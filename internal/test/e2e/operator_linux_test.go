@@ -16,7 +16,6 @@ import (
 	"github.com/tandem-lb/tandem/internal/lab"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 	"github.com/tandem-lb/tandem/internal/test/doctest"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // entry is a line of 'tandem timeline --json', with the fields that the tests need.
@@ -87,6 +86,7 @@ func tookOver(t *testing.T, e entry, from string) {
 }
 
 func TestTheTimelineExplainsAPowerLoss(t *testing.T) {
+	smoke(t)
 	s, active := newPair(t)
 	backup := other(active)
 	s.until("the active has told the backup its part", func() (bool, string) {
@@ -125,7 +125,6 @@ func TestTheTimelineExplainsAPowerLoss(t *testing.T) {
 }
 
 func TestTheTimelineExplainsADeadKeeperAndSurvivesIt(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	state := map[string]string{"lb1": t.TempDir(), "lb2": t.TempDir()}
 	start := func(lb string) {
@@ -151,7 +150,6 @@ func TestTheTimelineExplainsADeadKeeperAndSurvivesIt(t *testing.T) {
 }
 
 func TestTheTimelineExplainsAHandoverAndNamesWhoAskedForIt(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	if out, err := s.tandem(active, "handover"); err != nil {
 		t.Fatal(out, err)
@@ -342,7 +340,6 @@ func (s *site) untilPrints(host, what, text string, args ...string) {
 }
 
 func TestTheWalkThroughAnswersItsQuestions(t *testing.T) {
-	testenv.ForCI(t)
 	text, err := os.ReadFile(walkthrough)
 	if err != nil {
 		t.Fatal(err)
@@ -354,16 +351,17 @@ func TestTheWalkThroughAnswersItsQuestions(t *testing.T) {
 	s := newSite(t)
 	s.prepareWalkthrough()
 	for _, st := range all {
-		out, err := s.tandem(st.host, st.args...)
-		ok, missing := shows(out, st.want)
-		// The effect of a command may take a moment to show.
-		for end := time.Now().Add(patience); !st.order() && !ok && time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+		var out string
+		s.until("the output is as documented", func() (bool, string) { // the effect of a command may take a moment to show
+			var err error
 			out, err = s.tandem(st.host, st.args...)
-			ok, missing = shows(out, st.want)
-		}
-		if err != nil || !ok {
-			t.Fatalf("%s:%d: %s$ tandem %s: %v; it does not show %q:\n%s", walkthrough, st.line, st.host, strings.Join(st.args, " "), err, missing, out)
-		}
+			ok, missing := shows(out, st.want)
+			instead := fmt.Sprintf("%s:%d: %s$ tandem %s: %v; it does not show %q:\n%s", walkthrough, st.line, st.host, strings.Join(st.args, " "), err, missing, out)
+			if ok && err != nil || !ok && st.order() {
+				t.Fatal(instead)
+			}
+			return ok, instead
+		})
 		t.Logf("%s$ tandem %s\n%s", st.host, strings.Join(st.args, " "), out)
 	}
 }
@@ -528,7 +526,6 @@ func forBalancer(t *testing.T) (all [][]string) {
 // The test runs all commands that the documents tell an operator to type, in their command, on one
 // balancer of a pair. Each must end with exit code 0.
 func TestTheCommandsOfTheDocumentsAreDone(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	dir := t.TempDir()
 	gossip, balancer := filepath.Join(dir, "gossip.key"), filepath.Join(dir, "balancer.key")

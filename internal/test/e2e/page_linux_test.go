@@ -59,7 +59,7 @@ func (s *site) fetch(url string) string {
 // browser is a page in a browser, and the errors in it.
 type browser struct {
 	ctx context.Context
-	t   *testing.T
+	t   testing.TB
 
 	mu       sync.Mutex // protects what follows
 	wrong    []string
@@ -204,7 +204,6 @@ func (b *browser) size() (width, height int64) {
 // The page of the backup, open in a browser, shows how the active dies and the other node takes
 // over, without a reload. Metrics and 'tandem status' of the same node show the same.
 func TestTheStatusPageOfABackupShowsAFailoverAsItHappens(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	if *shots != "" { // the pictures show how long the takeover took
 		s.conf = pairConf(`advert_interval = "20ms"`)
@@ -317,7 +316,6 @@ admin_token_file = %q
 // Without a token, the page has nothing to click. With the token, the user drains a backend on both
 // balancers, after a confirmation, and the timeline tells where the command came from.
 func TestTheStatusPageRunsCommandsWithTheToken(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	dir := t.TempDir()
 	file, key := filepath.Join(dir, "admin.token"), filepath.Join(dir, "balancer.key")

@@ -178,9 +178,9 @@ func TestTheTestsThatTheListOfSocketsNamesExist(t *testing.T) {
 }
 
 // occupy keeps n connections from a host open, each of which sends first and then nothing. One that is closed is made
-// again after a pause. It ends with stop, or after a minute.
+// again after a pause. It ends with stop.
 func (s *site) occupy(host string, to netip.AddrPort, n int, first []byte) (stop func()) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
 	for range n {
 		all.Go(func() {
@@ -233,7 +233,7 @@ func TestAStrangerAtEveryPortKeepsNobodyOut(t *testing.T) {
 	})
 	s.restart(other(active))
 	s.untilHeard(other(active), "backup")
-	scraper := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+	scraper := http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return s.client.Dial(ctx, "tcp", netip.AddrPortFrom(addr, 1936))
 	}}}
 	tally := s.load(func() {

@@ -26,7 +26,6 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // conn is a client's connection to the VIP for many requests.
@@ -38,7 +37,7 @@ type conn struct {
 func (s *site) dial() (*conn, error) { return s.dialFrom(s.client) }
 
 func (s *site) dialFrom(h *lab.Host) (*conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	c, err := h.Dial(ctx, "tcp", netip.AddrPortFrom(vip, 80))
 	if err != nil {
@@ -176,6 +175,7 @@ func (s *site) epoch(lb string) uint64 {
 }
 
 func TestTheProxyIsReplacedUnderLoadAndNothingIsLost(t *testing.T) {
+	smoke(t)
 	s, active := newPair(t)
 	epoch := s.epoch(active)
 	c := s.startBackgroundClients()
@@ -254,7 +254,6 @@ func TestAReplacementThatDiesChangesNothing(t *testing.T) {
 
 // A process dies at any moment of a replacement. Soon one proxy serves, and no other is left.
 func TestADeathAtAnyMomentOfAReplacementLeavesOneProxy(t *testing.T) {
-	testenv.ForCI(t)
 	t.Parallel()
 	for _, victim := range []string{"old", "new", "keeper"} {
 		t.Run(victim, func(t *testing.T) {
@@ -321,7 +320,6 @@ func (s *site) onlyProxy(lb string) (pid int) {
 
 // The serving proxy dies while its successor warms up. The successor then serves.
 func TestAProxyThatDiesWhileItIsReplacedIsSucceeded(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.extra = slowCheck
 	s.startLB("lb1")
@@ -380,7 +378,7 @@ priority = %d
 func logTo(file string) string { return fmt.Sprintf("[access_log]\nfile = %q\n", file) }
 
 // write puts a configuration into a balancer's file.
-func write(t *testing.T, file, text string) {
+func write(t testing.TB, file, text string) {
 	t.Helper()
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -388,7 +386,6 @@ func write(t *testing.T, file, text string) {
 }
 
 func TestReloadsUnderLoadCostNoRequestAndWhatCannotBeIsRefusedByName(t *testing.T) {
-	testenv.ForCI(t)
 	reloads := times(12, 50)
 	s := newSite(t)
 	dir := t.TempDir()
@@ -515,7 +512,7 @@ func (s *site) rotate(lb, log string) {
 }
 
 // tlsFile writes a self-signed certificate for www.example, and its key.
-func tlsFile(t *testing.T, file string, serial int64) *x509.CertPool {
+func tlsFile(t testing.TB, file string, serial int64) *x509.CertPool {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -544,9 +541,7 @@ func tlsFile(t *testing.T, file string, serial int64) *x509.CertPool {
 
 // dialVIP connects the client to a port of the VIP.
 func (s *site) dialVIP(port uint16) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-	defer cancel()
-	c, err := s.client.Dial(ctx, "tcp", netip.AddrPortFrom(vip, port))
+	c, err := connect(s.t.Context(), s.client, netip.Addr{}, netip.AddrPortFrom(vip, port))
 	if err == nil {
 		err = c.SetDeadline(time.Now().Add(patience))
 	}
@@ -593,7 +588,6 @@ func (s *site) tlsVIP(cfg *tls.Config) (*tlsClient, tls.ConnectionState, error) 
 // peer resumes the sessions of the lost node. HTTP/3 survives a new proxy and a handover. There are
 // also a frontend that redirects, and one that forwards TCP.
 func TestTLSAtTheVIPRenewsItsCertificateAndItsSessionsSurviveATakeover(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	dir := t.TempDir()
 	file, cert := filepath.Join(dir, "tandem.toml"), filepath.Join(dir, "www.pem")

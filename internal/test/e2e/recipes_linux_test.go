@@ -97,7 +97,6 @@ var recipes = map[string]recipe{
 // Each recipe is followed from its page on a fresh pair: its file is applied, and its line must print what
 // the page shows.
 func TestTheRecipes(t *testing.T) {
-	testenv.ForCI(t)
 	t.Parallel()
 	pages, err := filepath.Glob("../../../docs/recipes/*.md")
 	if err != nil || len(pages) != len(recipes) {
@@ -275,7 +274,7 @@ func (r *reader) webSocketThrough(event func()) error {
 	}
 	echo := func(sent string) error {
 		var got string
-		c.SetDeadline(time.Now().Add(10 * time.Second))
+		c.SetDeadline(time.Now().Add(patience))
 		if err := websocket.Message.Send(ws, sent); err != nil {
 			return err
 		}

@@ -10,8 +10,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // rehearsal is what 'tandem rehearse --json' prints.
@@ -147,7 +145,6 @@ func staticPair(t *testing.T, words string) *site {
 const allSteps = "switch,drain,stop,death,proxy,keeper,power"
 
 func TestARehearsalGoesThroughAllFaultsOfAHealthyPair(t *testing.T) {
-	testenv.ForCI(t)
 	s := keyedPair(t, "", "", "web1", "web2", "web3")
 	active := s.untilOwnedBy("")
 	out, err := s.tandem("lb1", "rehearse", "--dry-run")
@@ -188,7 +185,6 @@ func TestARehearsalNamesAMissingSpare(t *testing.T) {
 }
 
 func TestARehearsalNamesADeafBackup(t *testing.T) {
-	testenv.ForCI(t)
 	s := keyedPair(t, "", "", "web1", "web2")
 	active := s.untilOwnedBy("")
 	deaf := other(active)
@@ -206,7 +202,6 @@ func TestARehearsalNamesAWrongPrefixOfTheVIP(t *testing.T) {
 }
 
 func TestARehearsalNamesACheckThatNeverFails(t *testing.T) {
-	testenv.ForCI(t)
 	s := staticPair(t, " nocheck")
 	r, good := s.rehearse("lb1", "death")
 	r.found(t, good, "The check of web/192.168.42.2", "never fails")
@@ -214,7 +209,6 @@ func TestARehearsalNamesACheckThatNeverFails(t *testing.T) {
 }
 
 func TestARehearsalNamesAnAppThatIgnoresSIGTERM(t *testing.T) {
-	testenv.ForCI(t)
 	s := keyedPair(t, "", `trap "" TERM; %s & while :; do sleep 1; done`, "web1", "web2")
 	r, good := s.rehearse("lb1", "stop")
 	r.found(t, good, "web/web", "ignores SIGTERM")
@@ -224,7 +218,6 @@ func TestARehearsalNamesAnAppThatIgnoresSIGTERM(t *testing.T) {
 // The backup's firewall lets the balancers talk, but drops the clients' packets. Only a switch to the backup shows
 // that.
 func TestARehearsalStopsAndSwitchesBackWhenTheBackupServesNobody(t *testing.T) {
-	testenv.ForCI(t)
 	s := keyedPair(t, "", "", "web1", "web2")
 	s.must(s.handOver("lb1"))
 	s.nft("lb2", "table inet firewall {\n chain in {\n type filter hook input priority 0\n tcp dport 80 drop\n }\n}\n")
@@ -251,7 +244,6 @@ func (s *site) handOver(lb string) error {
 
 // No process is left that could undo the step: the command is killed, and on one balancer the keeper, too.
 func TestWhatARehearsalDisturbsIsPutBackWithoutIt(t *testing.T) {
-	testenv.ForCI(t)
 	s := staticPair(t, " nocheck")
 	s.untilOwnedBy("")
 	keeper := s.procs["lb1"]
@@ -298,7 +290,6 @@ func TestAnInterruptedRehearsalPutsEverythingBack(t *testing.T) {
 // Without an agent, the rehearsal's client runs on the balancer itself. That balancer must be without the VIP to see
 // anything.
 func TestARehearsalWithoutAgentsSeesTheOtherBalancerFail(t *testing.T) {
-	testenv.ForCI(t)
 	s := staticPair(t, "")
 	s.must(s.handOver("lb1"))
 	r, good := s.rehearse("lb1", "stop,keeper,power")

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // safetyLines are the lines of [cluster] for policy "safety", with a witness on the host web2. With this interval a vote
@@ -34,7 +33,6 @@ type safeSite struct {
 }
 
 func newSafeSite(t *testing.T) *safeSite {
-	testenv.ForCI(t)
 	s := &safeSite{site: newSite(t), witnessKey: filepath.Join(t.TempDir(), "witness.key")}
 	s.balancerKey = s.keyFile("balancer.key", key('a'))
 	s.conf = pairConf(fmt.Sprintf("balancer_key_file = %q", s.balancerKey) + safetyLines)
@@ -142,7 +140,7 @@ func TestWithSafetyTheMinorityOfASplitServesNobody(t *testing.T) {
 	minority, majority := []string{active, "web1", "web3"}, []string{other(active), "web2", "client"}
 	s.between(minority, majority, (*lab.Host).CutLink)
 	s.takesOverAlone(other(active), stale)
-	if c, err := s.dialFrom(s.hosts["web3"]); err == nil {
+	if c, err := connect(t.Context(), s.hosts["web3"], netip.Addr{}, netip.AddrPortFrom(vip, 80)); err == nil {
 		c.Close()
 		t.Error("a new client of the minority gets a connection")
 	}
@@ -333,7 +331,6 @@ func TestWithSafetyTheBalancerKeyIsReplacedWithoutAMove(t *testing.T) {
 
 // The witness is behind a router. One group has an IPv6 VIP, and a hook moves the other one.
 func TestWithSafetyEachGroupHasItsOwnVotes(t *testing.T) {
-	testenv.ForCI(t)
 	s := &safeSite{site: routedSite(t, ""), witnessKey: filepath.Join(t.TempDir(), "witness.key")}
 	s.balancerKey = s.keyFile("balancer.key", key('a'))
 	s.conf = pairConf(fmt.Sprintf("balancer_key_file = %q", s.balancerKey)+strings.Replace(safetyLines, "192.168.42.22", "10.7.0.2:9000", 1)) + `

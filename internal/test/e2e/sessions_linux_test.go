@@ -11,7 +11,6 @@ import (
 // pgbench, an idle LISTEN, ssh and a WebSocket keep their connections while the VIP goes there and back. The balancer
 // that takes it the second time has started after they began. 'bench nat' measures how long they wait.
 func TestRealSessionsSurvivePowerLossesWithNAT(t *testing.T) {
-	testenv.ForCI(t)
 	if err := sessions.Missing(); err != nil {
 		testenv.Missing(t, "%v", err)
 	}

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -21,8 +22,8 @@ import (
 	"github.com/tandem-lb/tandem/internal/lab/client"
 	"github.com/tandem-lb/tandem/internal/lab/owners"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
-	"github.com/tandem-lb/tandem/internal/test/labtest"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
+	"golang.org/x/sys/unix"
 )
 
 var (
@@ -45,13 +46,11 @@ pool = "web"
 [pool.web]
 `
 
-// patience bounds every wait. It is long because the machine may be busy, and because a test that
-// waits in vain has failed anyway.
-const patience = time.Minute
+const patience = testenv.Patience
 
 // site is a network of balancers, apps and a client. All are switched on, and nothing runs on them.
 type site struct {
-	t      *testing.T
+	t      testing.TB
 	net    *testsite.Site
 	hosts  map[string]*lab.Host
 	procs  map[string]*lab.Process
@@ -70,9 +69,7 @@ func newSite(t *testing.T) *site {
 
 func newSiteOn(t *testing.T, cfg lab.Config) *site {
 	t.Helper()
-	labtest.Need(t)
-	testenv.StartsTandem(t)
-	t.Parallel()
+	needLab(t)
 	t.TempDir() // registers the removal of all temporary folders, which then comes after the end of the site's processes
 	places := testsite.Config{Lab: cfg, VIP: vip, Prober: netip.MustParseAddr("192.168.42.250"), Client: place("client")}
 	for _, name := range []string{"lb1", "lb2", "web1", "web2", "web3"} {
@@ -204,34 +201,44 @@ func (s *site) ended(host string) error {
 	}
 }
 
-// until waits for a condition, which also returns what is there instead. The more a condition costs, the less often
-// it is checked, so that eight waiting tests take less than one processor from the processes that they wait for.
+// until is testenv.Until for the site's test.
 func (s *site) until(what string, condition func() (ok bool, instead string)) {
 	s.t.Helper()
-	var instead string
-	for end := time.Now().Add(patience); time.Now().Before(end); {
-		began := time.Now()
-		var ok bool
-		if ok, instead = condition(); ok {
-			return
-		}
-		time.Sleep(min(max(5*time.Millisecond, 10*time.Since(began)), 100*time.Millisecond))
+	testenv.Until(s.t, what, condition)
+}
+
+// unacknowledged is how long a client's kernel repeats a segment before it gives up.
+const unacknowledged = 3 * time.Second
+
+// connect opens a TCP connection from a host, and from a source address if that is valid. It needs no short deadline: the
+// kernel ends it when the other kernel falls silent, and kernels answer on a starved machine, too.
+func connect(ctx context.Context, host *lab.Host, source netip.Addr, to netip.AddrPort) (net.Conn, error) {
+	d := net.Dialer{
+		// Linux may reject the request that follows a probe while the listener still defers its accept.
+		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 10 * time.Second, Interval: time.Second},
+		Control: func(_, _ string, raw syscall.RawConn) (err error) {
+			failed := raw.Control(func(fd uintptr) {
+				err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(unacknowledged.Milliseconds()))
+			})
+			return errors.Join(failed, err)
+		},
 	}
-	s.t.Fatalf("waited %v in vain until %s; instead: %s", patience, what, instead)
+	if source.IsValid() {
+		d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0))
+	}
+	return host.DialWith(ctx, d, "tcp", to)
 }
 
 // get asks the VIP for "/" on a new connection and returns which app answered.
 func (s *site) get() (app string, err error) { return s.getFrom(vip) }
 
 func (s *site) getFrom(vip netip.Addr) (app string, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-	defer cancel()
-	c, err := s.client.Dial(ctx, "tcp", netip.AddrPortFrom(vip, 80))
+	c, err := connect(s.t.Context(), s.client, netip.Addr{}, netip.AddrPortFrom(vip, 80))
 	if err != nil {
 		return "", err
 	}
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(2 * time.Second))
+	c.SetDeadline(time.Now().Add(patience))
 	if _, err := fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", netip.AddrPortFrom(vip, 80)); err != nil {
 		return "", err
 	}
@@ -387,7 +394,7 @@ func (s *site) tandem(host string, args ...string) (string, error) {
 // be open at once, so no request fails if the machine stands still for a few seconds.
 const (
 	loadInterval = 4 * time.Millisecond
-	loadTimeout  = 10 * time.Second
+	loadTimeout  = 30 * time.Second
 	loadOpen     = int(loadTimeout/loadInterval) + 1
 )
 
@@ -463,6 +470,36 @@ func (s *site) untilOwnedBy(host string) string {
 		return owner != "" && (host == "" || owner == host), fmt.Sprintf("%q", owner)
 	})
 	return owner
+}
+
+// stays checks that a balancer is the only owner of the VIP for all of d. The time counts as over when each keeper that
+// runs has reported after it: one that had no processor may act late.
+func (s *site) stays(owner string, d time.Duration) {
+	s.t.Helper()
+	began := time.Now()
+	s.until(fmt.Sprintf("the keepers have run for %v", d), func() (bool, string) {
+		if o := s.net.Owner(); o != "" && o != owner {
+			s.t.Fatalf("after %v %s owns the VIP, want %s", time.Since(began), o, owner)
+		}
+		return s.keepersReportedAfter(began.Add(d))
+	})
+	if most := s.mostOwners(began); most > 1 {
+		s.t.Errorf("the VIP had %d owners at once", most)
+	}
+	s.untilOwnedBy(owner)
+}
+
+// keepersReportedAfter is a condition: the keeper of each balancer that answers has made a report after that moment.
+func (s *site) keepersReportedAfter(moment time.Time) (ok bool, instead string) {
+	if time.Now().Before(moment) {
+		return false, "it is too early"
+	}
+	for _, lb := range balancers {
+		if st, err := s.status(lb); err == nil && st.At.Add(-st.KeeperAge).Before(moment) {
+			return false, fmt.Sprintf("the keeper of %s has been silent for %v", lb, st.KeeperAge)
+		}
+	}
+	return true, ""
 }
 
 // mostOwners returns the greatest number of owners at once since then.

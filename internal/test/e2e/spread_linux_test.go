@@ -13,8 +13,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // spreadConf returns the configuration of a pair that shares the VIP's connections.
@@ -199,7 +197,6 @@ func (s *site) untilEnded(all []*clientConn, ending string) {
 
 // A balancer in maintenance ends the connections that it carries, and carries new ones afterwards.
 func TestMaintenanceEndsConnectionsInOrder(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := spreadPair(t)
 	from := s.addresses("192.168.42.%d", 24)
 	all := s.openClients(vip, from)
@@ -228,7 +225,6 @@ func TestMaintenanceEndsConnectionsInOrder(t *testing.T) {
 // A balancer that carries connections but is not active is stopped. It ends each connection after an answer,
 // and new ones go to the other balancer.
 func TestABalancerThatEndsLosesNoConnectionThatItCarried(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := spreadPair(t)
 	from := s.addresses("192.168.42.%d", 24)
 	all := s.openClients(vip, from)
@@ -256,7 +252,6 @@ func TestABalancerThatEndsLosesNoConnectionThatItCarried(t *testing.T) {
 }
 
 func TestBothBalancersCarryAnIPv6VIP(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.conf = spreadConf() + "[[vip]]\naddress = \"fd42::42\"\nspread = true\n"
 	active := s.pair()
@@ -277,7 +272,6 @@ func TestBothBalancersCarryAnIPv6VIP(t *testing.T) {
 // A balancer that is older, or not configured to share, gets no connections. All else works as without spread.
 // lb2 runs the released version, if the test of that version has built it.
 func TestAPairSharesOnlyIfBothWantTo(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.exes = map[string]string{"lb2": releasedBinary(releases[0])}
 	s.conf = spreadConf()
@@ -366,7 +360,6 @@ func (s *site) untilShared(among ...string) {
 }
 
 func TestThreeBalancersCarryAndEachLossEndsOnlyItsOwnConnections(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.conf = spreadConf()
 	active := s.pair()

@@ -6,8 +6,6 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // answered fails the test for each client that got no answer.
@@ -15,9 +13,9 @@ func (w *waiters) answered() {
 	w.s.t.Helper()
 	lost := 0
 	for range w.n {
-		if e := <-w.ends; e.err != nil {
+		if err := <-w.ends; err != nil {
 			lost++
-			w.s.t.Logf("a client that waited: %v", e.err)
+			w.s.t.Logf("a client that waited: %v", err)
 		}
 	}
 	if lost > 0 {
@@ -35,13 +33,14 @@ func (s *site) untilLossless(lb string) {
 		}
 		return st.Groups[0].SelfTests[0].Lossless, fmt.Sprintf("%+v", st.Groups[0].SelfTests)
 	})
-	time.Sleep(3 * 100 * time.Millisecond) // the loop makes the forward table at its next look
+	if s.states(lb) == "backup" { // an active needs none
+		s.untilForwardTable(lb, "")
+	}
 }
 
 // A killed keeper loses the VIP, but its host and its proxy live on. No client that waits for an
 // answer loses it.
 func TestRequestsInFlightSurviveAKilledKeeper(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newKeyedPair(t)
 	s.untilLossless(other(active))
 	w := s.wait(20, 15*time.Second)
@@ -56,7 +55,6 @@ func TestRequestsInFlightSurviveAKilledKeeper(t *testing.T) {
 
 // A link that is down for half a second makes the peer take over, but breaks no connection.
 func TestRequestsInFlightSurviveABlinkOfTheActivesLink(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newKeyedPair(t)
 	s.untilLossless(other(active))
 	w := s.wait(20, 15*time.Second)
@@ -67,7 +65,6 @@ func TestRequestsInFlightSurviveABlinkOfTheActivesLink(t *testing.T) {
 
 // A node that stands still for some seconds loses the VIP, but not its connections.
 func TestRequestsInFlightSurviveAFrozenNode(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newKeyedPair(t)
 	s.untilLossless(other(active))
 	w := s.wait(20, 15*time.Second)
@@ -83,7 +80,6 @@ func TestRequestsInFlightSurviveAFrozenNode(t *testing.T) {
 // Just after a handover, while the old active still drains, the keeper of the new one is killed. The old active takes
 // over again, and no client that waits for an answer of either node loses it.
 func TestRequestsInFlightSurviveAKilledKeeperDuringADrain(t *testing.T) {
-	testenv.ForCI(t)
 	s, a := newKeyedPair(t)
 	b := other(a)
 	s.untilLossless(a)

@@ -32,7 +32,7 @@ type manager struct {
 	marks int
 }
 
-func listenAsManager(t *testing.T) (m *manager, path string) {
+func listenAsManager(t testing.TB) (m *manager, path string) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "notify")
 	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})

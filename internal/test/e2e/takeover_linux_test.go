@@ -1,7 +1,9 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -11,7 +13,6 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab/client"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // process returns the pid of one of a balancer's three processes, as the test sees it.
@@ -122,6 +123,7 @@ func TestADeadControlProcessMovesNothing(t *testing.T) {
 // A balancer whose proxy has died asks its peer to take over. On a busy machine the peer may not
 // claim within 0.1 s, and the balancer then claims again. So the test tries more than once.
 func TestADeadProxyHandsTheVIPToAFitPeer(t *testing.T) {
+	smoke(t)
 	s, active := newPair(t)
 	s.untilLinked(active)
 	for try := 1; ; try++ {
@@ -170,6 +172,7 @@ pool = "web"
 `
 
 func TestADeadKeeperIsReplacedByThePeer(t *testing.T) {
+	smoke(t)
 	s := newSite(t)
 	s.conf = briefOrphan
 	active := s.pair()
@@ -218,7 +221,6 @@ func TestADeadKeeperWithoutAPeerServesAgainWhenItIsStarted(t *testing.T) {
 
 // Both balancers lose their power and get it back. The apps run all the time.
 func TestBothBalancersRestartAtOnce(t *testing.T) {
-	testenv.ForCI(t)
 	s, _ := newPair(t)
 	for _, lb := range balancers {
 		s.power(lb, false)
@@ -339,7 +341,6 @@ func TestANewKeeperAdoptsTheProxyAndItsConnections(t *testing.T) {
 }
 
 func TestAProxyIsAdoptedAgainAndAgainAndThenReplaced(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.startLB("lb1")
 	s.startApp("web1")
@@ -368,7 +369,6 @@ func TestAProxyIsAdoptedAgainAndAgainAndThenReplaced(t *testing.T) {
 // The new keeper has a configuration that the old proxy cannot take over. It keeps the sockets and
 // the connections, and replaces the process.
 func TestAnAdoptedProxyOfAnotherConfigurationIsReplaced(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.startLB("lb1")
 	s.startApp("web1", "web2")
@@ -445,7 +445,6 @@ func TestAnAdoptedVIPIsReleasedWhenThePeerIsActive(t *testing.T) {
 // tell the client of this test that the active has died. Other clients learn it
 // (TestClientsOfALostBalancerDoNotHang).
 func TestAnAdoptedProxyDrainsMuteWhileThePeerIsActive(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	if err := s.hosts[other(active)].Drop(s.hosts["web3"]); err != nil {
 		t.Fatal(err)
@@ -550,7 +549,6 @@ func (s *site) signalAll(lb string, sig syscall.Signal) {
 }
 
 func TestE14AFrozenNodeIsBackupOnThaw(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	frozen := time.Now()
 	s.signalAll(active, syscall.SIGSTOP)
@@ -570,7 +568,6 @@ func TestE14AFrozenNodeIsBackupOnThaw(t *testing.T) {
 }
 
 func TestE3AFrozenProxyHandsTheVIPToAFitPeer(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	frozen := time.Now()
 	proxy := s.process(active, "proxy")
@@ -589,7 +586,6 @@ func TestE3AFrozenProxyHandsTheVIPToAFitPeer(t *testing.T) {
 // A proxy that stands still for a while, as on a busy machine, still has its connections. The VIP is
 // handed over, and the peer forwards the packets of these connections.
 func TestE3AProxyThatStoodStillLosesNoConnection(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.conf = patient
 	active := s.pair()
@@ -614,7 +610,6 @@ func TestE3AProxyThatStoodStillLosesNoConnection(t *testing.T) {
 }
 
 func TestE3AFrozenProxyWithoutAPeerIsReplaced(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.startLB("lb1")
 	s.startApp("web1")
@@ -630,51 +625,37 @@ func TestE3AFrozenProxyWithoutAPeerIsReplaced(t *testing.T) {
 // waiters are clients that wait for a slow answer.
 type waiters struct {
 	s    *site
-	ends chan ending
+	ends chan error // how each wait has ended
 	n    int
 }
-
-// ending says how and when a client's wait ended.
-type ending struct {
-	err error
-	at  time.Time
-}
-
-// maxResetDelay is how long a client may wait for the news that its connection is gone. The news takes
-// milliseconds, and more on a busy machine. Without it, a client would wait for patience.
-const maxResetDelay = 10 * time.Second
 
 // wait starts n clients that ask for a slow answer.
 func (s *site) wait(n int, takes time.Duration) *waiters {
 	s.t.Helper()
-	w := &waiters{s: s, ends: make(chan ending, n), n: n}
+	w := &waiters{s: s, ends: make(chan error, n), n: n}
 	for range n {
 		c, err := s.dial()
 		if err != nil {
 			s.t.Fatal(err)
 		}
 		s.t.Cleanup(func() { c.Close() })
+		s.must(c.Conn.(*net.TCPConn).SetKeepAlive(false)) // a probe would find out by itself that the connection is gone
 		go func() {
 			_, err := c.get(fmt.Sprintf("/slow?ms=%d", takes.Milliseconds()))
-			w.ends <- ending{err, time.Now()}
+			w.ends <- err
 		}()
 	}
 	return w
 }
 
-// reset returns when the last client learnt that its connection was gone.
-func (w *waiters) reset() (last time.Time) {
+// reset fails the test unless each client learns that its connection is gone.
+func (w *waiters) reset() {
 	w.s.t.Helper()
 	for range w.n {
-		e := <-w.ends
-		if e.err == nil {
-			w.s.t.Error("an answer came from a balancer that had no power")
-		}
-		if e.at.After(last) {
-			last = e.at
+		if err := <-w.ends; !errors.Is(err, syscall.ECONNRESET) {
+			w.s.t.Errorf("a client of a balancer without power got %v, want a reset", err)
 		}
 	}
-	return last
 }
 
 // untilKnown waits until a balancer knows n connections of its peer.
@@ -702,15 +683,7 @@ func TestClientsOfALostBalancerDoNotHang(t *testing.T) {
 			s.untilKnown(other(active), 20)
 			crash(s, active)
 			s.untilOwnedBy(other(active))
-			st, err := s.status(other(active))
-			if err != nil {
-				t.Fatal(err)
-			}
-			took := w.reset().Sub(st.Groups[0].Since)
-			t.Logf("the last of 20 clients learnt it %v after the takeover", took)
-			if took > maxResetDelay {
-				t.Errorf("the last client learnt it %v after the takeover", took)
-			}
+			w.reset()
 			if err := s.keepAlives(1)[0].get(); err != nil {
 				t.Errorf("a client that comes again: %v", err)
 			}
@@ -724,17 +697,12 @@ func TestClientsOfALostBalancerDoNotHang(t *testing.T) {
 
 // After an orderly move no client is told that its connection is gone: the connections go on.
 func TestAHandoverTicklesNobody(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newPair(t)
 	w := s.wait(5, 10*time.Second)
 	s.untilKnown(other(active), 5)
 	s.signal(active, syscall.SIGTERM)
 	s.untilOwnedBy(other(active))
-	for range w.n {
-		if e := <-w.ends; e.err != nil {
-			t.Errorf("a client that waited: %v", e.err)
-		}
-	}
+	w.answered()
 	if err := s.ended(active); err != nil {
 		t.Errorf("%s ended with %v", active, err)
 	}
@@ -746,7 +714,6 @@ func TestAHandoverTicklesNobody(t *testing.T) {
 
 // A balancer has handed over, and loses its power while it drains. Its clients learn that, too.
 func TestClientsOfALostDrainDoNotHang(t *testing.T) {
-	testenv.ForCI(t)
 	s, active := newKeyedPair(t)
 	w := s.wait(20, time.Minute)
 	s.untilKnown(other(active), 20)
@@ -754,11 +721,6 @@ func TestClientsOfALostDrainDoNotHang(t *testing.T) {
 		t.Fatalf("handover: %q, %v", out, err)
 	}
 	s.untilOwnedBy(other(active))
-	lost := time.Now()
 	s.power(active, false)
-	took := w.reset().Sub(lost)
-	t.Logf("the last of 20 clients learnt it %v after the power was lost", took)
-	if took > maxResetDelay {
-		t.Errorf("the last client learnt it after %v", took)
-	}
+	w.reset()
 }

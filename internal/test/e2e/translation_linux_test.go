@@ -18,7 +18,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tandem-lb/tandem/internal/lab"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // translationConf translates port 7 of the VIPs to port 7000 of the backends. It takes more VIPs, more keys of the
@@ -234,7 +233,6 @@ func (s *site) wantNoTranslation(lb string) {
 }
 
 func TestTranslatedConnectionsOutliveASwitchAndTheirKeeper(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.conf = translationConf("[[vip]]\naddress = \"fd42::42\"", "", `backends = ["192.168.42.21:7000", "192.168.42.22:7000", "[fd42::15]:7000", "[fd42::16]:7000"]`)
 	s.serveWho("web1")
@@ -280,7 +278,6 @@ func TestTranslatedConnectionsOutliveASwitchAndTheirKeeper(t *testing.T) {
 }
 
 func TestTranslationFollowsThePoolAndCounts(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	const pool = `backends = ["192.168.42.21:7000", "192.168.42.22:7000", "192.168.42.23:7000 backup"]` + "\nclose_on_down = true"
 	file := filepath.Join(t.TempDir(), "tandem.toml")
@@ -350,7 +347,6 @@ func TestTranslationFollowsThePoolAndCounts(t *testing.T) {
 
 // The backends are on a network of their own, where the group has a second VIP.
 func TestTranslationToABackNetwork(t *testing.T) {
-	testenv.ForCI(t)
 	t.Parallel()
 	for source, want := range map[string]string{"vip": "10.1.0.1", "10.1.0.1": "10.1.0.1", "client": "192.168.42.100"} {
 		t.Run(source, func(t *testing.T) {
@@ -397,7 +393,6 @@ func TestTranslationToABackNetwork(t *testing.T) {
 // The backend passes its health check, but translated clients do not get through. The status says so, and stops saying so
 // when the fault is gone.
 func TestABrokenTranslationIsReported(t *testing.T) {
-	testenv.ForCI(t)
 	t.Parallel()
 	for _, tc := range []struct{ name, host, rule, remedy, want string }{
 		{"the balancer's firewall", "lb1", "type filter hook forward priority 0; policy drop;", "ct status dnat accept", "do not leave this host"},
@@ -433,7 +428,6 @@ func TestABrokenTranslationIsReported(t *testing.T) {
 // All frontends that a configuration may have translate, one of them with the longest lists of clients. With spread, the
 // tables towards the other balancer leave their packets alone.
 func TestAllFrontendsTranslateBesideSpread(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	allow, deny := []string{`"192.168.42.100/32"`}, []string{`"192.168.42.101/32"`}
 	for i := range 999 {
@@ -484,7 +478,6 @@ func flushConntrack() error {
 // The balancer forgets a connection, as if its copy had not come yet. The backend speaks first, and gets no reset. The
 // client's next segment restores the connection.
 func TestAForgottenTranslationIsRestoredWithoutAReset(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	s.conf = translationConf("", "", `backends = ["192.168.42.21:7000"]`)
 	l, err := s.hosts["web1"].Listen("tcp", netip.MustParseAddrPort("192.168.42.21:7000"))

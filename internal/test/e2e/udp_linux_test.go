@@ -14,7 +14,6 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // dnsConf has a pool of DNS servers on the apps' hosts, which are reached by UDP.
@@ -27,10 +26,9 @@ pool = "dns"
 backends = ["192.168.42.21:53", "192.168.42.22:53"]
 `
 
-// A DNS server from Debian answers behind the VIP while the active loses its power. Each client loses at
-// most one question, and asks again.
+// A DNS server from Debian answers behind the VIP while the active loses its power. A client asks again
+// until the VIP has moved. Before and afterwards, no question is lost.
 func TestDNSBehindTheVIPSurvivesALostBalancer(t *testing.T) {
-	testenv.ForCI(t)
 	s := newSite(t)
 	dnsmasq := requireProgram(t, "dnsmasq", "dnsmasq-base")
 	for _, h := range []string{"web1", "web2"} {
@@ -48,36 +46,44 @@ func TestDNSBehindTheVIPSurvivesALostBalancer(t *testing.T) {
 	s.until("the VIP answers questions", func() (bool, string) {
 		c := s.resolver()
 		defer c.Close()
-		err := ask(c, 1)
+		err := ask(c, 1, retryTime)
 		return err == nil, strings.TrimSpace(errText(err))
 	})
 	const clients = 20
-	each := times(500, 5000)
-	var answered, lost atomic.Int64
-	var all sync.WaitGroup
-	for range clients {
-		c := s.resolver()
-		all.Go(func() {
-			defer c.Close()
-			for id := range each {
-				for ask(c, uint16(id)) != nil {
-					lost.Add(1)
+	resolvers := make([]net.Conn, clients)
+	for i := range resolvers {
+		resolvers[i] = s.resolver()
+		defer resolvers[i].Close()
+	}
+	var asking sync.WaitGroup
+	loseNone := func(when string) {
+		for _, c := range resolvers {
+			asking.Go(func() {
+				for id := range times(250, 2500) {
+					if err := ask(c, uint16(id), patience); err != nil {
+						t.Errorf("%s, a question is lost: %v", when, err)
+						return
+					}
 				}
-				answered.Add(1)
+			})
+		}
+		asking.Wait()
+	}
+	loseNone("before the power loss")
+	var moved atomic.Bool
+	for _, c := range resolvers {
+		asking.Go(func() {
+			for id, served := uint16(1<<15), false; !served && t.Context().Err() == nil; id = (id + 1) | 1<<15 {
+				served = moved.Load()
+				served = ask(c, id, retryTime) == nil && served
 			}
 		})
 	}
-	s.until("half of the questions are answered", func() (bool, string) {
-		n := answered.Load()
-		return n > int64(clients*each/2), time.Duration(n).String()
-	})
 	s.power(active, false)
-	all.Wait()
-	t.Logf("%d questions were answered, %d had to be asked again", answered.Load(), lost.Load())
-	if n := lost.Load(); n > 2*clients { // one timeout for each client, and another one if the machine stands still
-		t.Errorf("%d questions of %d clients were lost, want one of each at most", n, clients)
-	}
 	s.untilOwnedBy(other(active))
+	moved.Store(true)
+	asking.Wait()
+	loseNone("after the takeover")
 	s.until("the status tells of the clients", func() (bool, string) {
 		st, err := s.status(other(active))
 		for _, f := range st.Frontends {
@@ -99,11 +105,11 @@ func (s *site) resolver() net.Conn {
 	return c
 }
 
-// questionTime is how long a client waits before it asks again, as resolvers do.
-const questionTime = time.Second
+// retryTime is how long a client waits before it asks again, as resolvers do.
+const retryTime = time.Second
 
 // ask sends a question, and returns nil when the right answer has come.
-func ask(c net.Conn, id uint16) error {
+func ask(c net.Conn, id uint16, timeout time.Duration) error {
 	q := dnsmessage.Message{
 		Header:    dnsmessage.Header{ID: id, RecursionDesired: true},
 		Questions: []dnsmessage.Question{{Name: dnsmessage.MustNewName("www.example.test."), Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}},
@@ -115,7 +121,7 @@ func ask(c net.Conn, id uint16) error {
 	if err != nil {
 		return err
 	}
-	c.SetReadDeadline(time.Now().Add(questionTime))
+	c.SetReadDeadline(time.Now().Add(timeout))
 	buf := make([]byte, 512)
 	for {
 		n, err := c.Read(buf)
