@@ -9,8 +9,20 @@ permissions:
 
 jobs:
   test:
+    name: ${{ matrix.steps }}
+    strategy:
+      fail-fast: false
+      matrix:
+        steps:
+          - format vet staticcheck darwin
+          - demo faults docker
+          - tests
+          - delivery
+          - race
+          - fuzz schedules
+          - user
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 45
     # .ci/run wants a bare Debian, and makes namespaces and containers of its own.
     container:
       image: golang:1.26-trixie
@@ -24,7 +36,7 @@ jobs:
       - run: |
           dockerd > /tmp/dockerd.log 2>&1 &
           timeout 60 sh -c 'until docker version; do sleep 1; done'
-      - run: .ci/run
+      - run: .ci/run install ${{ matrix.steps }}
 
   vulnerabilities:
     runs-on: ubuntu-latest

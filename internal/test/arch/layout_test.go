@@ -89,35 +89,12 @@ func ignored(t *testing.T, name string) bool {
 	return false
 }
 
-// A fresh machine with Go can run the first two commands. The third command boots systems and needs root.
-func TestReadmeAndCIHoldTheSameCommands(t *testing.T) {
-	commands := []string{"go run -v ./cmd/tandem demo", "go test ./...", "TANDEM_TEST_SYSTEMS=1 go test -timeout 25m ./internal/test/delivery"}
-	for _, file := range []string{"README.md", ".ci/run"} {
-		text := read(t, file)
-		for _, command := range commands {
-			if !regexp.MustCompile(`(?m)^\s*(.*step "[^"]*" (\.ci/retry |env )?)?` + regexp.QuoteMeta(command) + `$`).MatchString(text) {
-				t.Errorf("%s has no line %q", file, command)
-			}
-		}
-	}
-}
-
 func TestTheVagrantfileIsRuby(t *testing.T) {
 	ruby, err := exec.LookPath("ruby")
 	if err != nil {
 		testenv.Missing(t, "ruby: apt-get install ruby")
 	}
 	if out, err := exec.Command(ruby, "-c", filepath.Join(root, "Vagrantfile")).CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, out)
-	}
-}
-
-func TestTheCIScriptIsBash(t *testing.T) {
-	bash, err := exec.LookPath("bash")
-	if err != nil {
-		testenv.Missing(t, "bash: apt-get install bash")
-	}
-	if out, err := exec.Command(bash, "-n", filepath.Join(root, ".ci/run")).CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
 }

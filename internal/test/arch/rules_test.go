@@ -141,6 +141,23 @@ func TestAClockIsFoundUnderAnyName(t *testing.T) {
 	}
 }
 
+// A direct skip would escape TANDEM_TEST_REQUIRE, and so CI would leave the test out without a word.
+func TestOnlyTestenvSkips(t *testing.T) {
+	for _, f := range tree(t) {
+		if _, tests := f.imports["testing"]; !tests && !f.test || f.dir == "internal/test/testenv" {
+			continue
+		}
+		ast.Inspect(f.syntax, func(n ast.Node) bool {
+			if call, ok := n.(*ast.CallExpr); ok {
+				if s, ok := call.Fun.(*ast.SelectorExpr); ok && slices.Contains([]string{"Skip", "Skipf", "SkipNow"}, s.Sel.Name) {
+					t.Errorf("%s: use Missing, NeedRoot, OnRequest or ForCI of testenv", f.at(n))
+				}
+			}
+			return true
+		})
+	}
+}
+
 // The rule does not cover health checks: they are few, and their answers are not forwarded. It does not cover HTTP/3
 // either: quic-go needs net/http, and only balancers with HTTP/3 switched on pay for it.
 func TestNoNetHTTPOnTheDataPath(t *testing.T) {
