@@ -165,7 +165,7 @@ func TestHundredsOfBackendsAreDrainedOnBothBalancers(t *testing.T) {
 	for i := range 600 {
 		addrs = append(addrs, fmt.Sprintf("192.168.42.21:%d", 4000+i))
 	}
-	s.keyed("", `backends = ["`+strings.Join(addrs, `", "`)+`"]`+"\n")
+	s.keyed("", `backends = ["`+strings.Join(addrs, `", "`)+`"]`+"\ncheck.interval = \"1h\"\n")
 	s.startLB("lb1", "lb2")
 	for _, lb := range []string{"lb1", "lb2"} {
 		s.untilMembers(lb, map[string]string{"lb1": "alive", "lb2": "alive"})

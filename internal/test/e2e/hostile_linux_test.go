@@ -198,8 +198,11 @@ func (s *site) flood(a *attacker, lb string, question func() []byte, hello []byt
 	var after status
 	var heard uint64
 	s.until("the flood is counted, and the backup is heard through it", func() (bool, string) {
-		send(time.Second, question())
-		send(time.Second, hello)  // this makes new sessions, in which the question no longer counts
+		if after.Adverts.Refused[tooManyAsked] == 0 {
+			send(time.Second, question())
+		} else {
+			send(time.Second, hello) // this makes new sessions, in which the question no longer counts
+		}
 		burst = min(2*burst, 320) // a busy machine may have sent too few in a second
 		var err error
 		if after, err = s.status(lb); err != nil {

@@ -257,8 +257,10 @@ func (s *site) untilBackup(lb string) {
 // connections.
 func TestE8AHealedPartitionLeavesOneActiveAndBreaksNoConnection(t *testing.T) {
 	s := newSite(t)
+	// With checks, a partition that lasts would leave the other half without a backend, and the VIP would return.
+	s.conf = pairConf("") + `backends = ["192.168.42.21:3000 nocheck"]`
 	s.startLB("lb1", "lb2")
-	s.startApp("web1")
+	s.start("web1", "webapp", "--listen", ":3000", "--name", "web1")
 	s.startFor("other", vip.String(), "web2") // an app on the other side, so that the backup can hear a host
 	s.untilServedBy("web1")
 	active := s.untilOwnedBy("")
