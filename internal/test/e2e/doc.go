@@ -2,5 +2,7 @@
 // and the kernels judge them from outside.
 //
 // Each test builds its own network, so tests do not share anything. They wait for conditions, with generous bounds.
-// They measure nothing: figures come from the benchmarks.
+// They assert no duration: BenchmarkMatrix and internal/test/bench measure the times.
+//
+// A quick run has only the tests that call smoke. The others run by name, and with TANDEM_TEST_REQUIRE=all.
 package e2e
