@@ -201,9 +201,10 @@ const (
 	// readErrorPause is the wait after a read from the wire failed.
 	readErrorPause = 10 * time.Millisecond
 
-	// netlinkTimeout limits one request. The kernel answers in 50 µs, unless something else holds its lock
-	// (rtnl): that takes tens of milliseconds when a host with many interfaces changes them.
-	netlinkTimeout = time.Second
+	// netlinkTimeout only guards against an answer that is lost. The kernel answers inside the call that sends the
+	// request, which no deadline ends, even if it waits for the kernel's lock (rtnl). So a short timeout would pass
+	// only while this process stands still, and would fail a request that has succeeded.
+	netlinkTimeout = time.Minute
 
 	// restoreInterval is the shortest time between two restorations of a deleted address. It limits the cost
 	// if another program keeps deleting it.

@@ -79,8 +79,8 @@ type LinkEvent struct {
 	Change LinkChange
 }
 
-// Link changes the addresses of one interface. All methods are safe for concurrent use and take at
-// most about a second.
+// Link changes the addresses of one interface. All methods are safe for concurrent use, and wait only
+// for the kernel.
 type Link interface {
 	// State reads the carrier and all addresses. If there is no such interface, it returns
 	// [ErrNoInterface].
