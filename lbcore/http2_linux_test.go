@@ -537,7 +537,7 @@ func talkGRPC(t *testing.T, l *testbed, creds credentials.TransportCredentials) 
 	conn, err := grpc.NewClient("passthrough:///"+l.addr, grpc.WithTransportCredentials(creds))
 	must(t, err)
 	defer conn.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testenv.Patience)
 	defer cancel()
 	send := func(ctx context.Context, text string, options ...grpc.CallOption) (string, error) {
 		out := new(wrapperspb.StringValue)

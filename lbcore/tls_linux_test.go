@@ -136,16 +136,9 @@ func TestBodiesPassTLSUnchangedAndASlowClientStopsTheBackend(t *testing.T) {
 	before := l.poolState().Backends[0].Counters.BytesIn
 	c := l.mustTLS(trusting(a, "x"))
 	c.send(fmt.Sprintf("GET /?size=%d&framing=length HTTP/1.1\r\nHost: x\r\n\r\n", size))
-	taken, still := uint64(0), 0
-	testenv.Until(t, "the backend is read no further", func() bool {
-		n := l.poolState().Backends[0].Counters.BytesIn - before
-		if n != taken {
-			taken, still = n, 0
-		}
-		still++
-		return taken > 0 && still > 50
-	})
-	if taken > size*3/4 {
+	testenv.Until(t, "the client's socket is full", func() bool { return lbcore.WaitsForClient(l.Proxy) })
+	l.waitStalled()
+	if taken := l.poolState().Backends[0].Counters.BytesIn - before; taken > size*3/4 {
 		t.Errorf("%d bytes were taken from the backend for a client that reads nothing", taken)
 	}
 	if _, body := c.response(t); sum(strings.NewReader(body)) != sum(pattern(size, 2)) {
@@ -375,13 +368,16 @@ func (a *alerts) Read(p []byte) (int, error) {
 // A client that has sent close_notify still gets its response, since it has ended only its own side.
 func TestAClientMayCloseItsSideOfTLSAndIsAnswered(t *testing.T) {
 	a := newAuthority(t)
+	release := make(chan bool)
 	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, _ *http.Request) {
-		time.Sleep(50 * time.Millisecond)
+		<-release
 		_, _ = io.WriteString(w, "late")
 	})), withTLS(&lbcore.TLSConfig{Certificates: []tls.Certificate{a.sign("x")}}))
 	c := l.mustTLS(trusting(a, "x"))
 	c.send(get)
 	must(t, c.CloseWrite())
+	lbcore.Settle(l.Proxy)
+	close(release)
 	if _, body := c.response(t); body != "late" {
 		t.Errorf("answer %q", body)
 	}
