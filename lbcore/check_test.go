@@ -397,11 +397,11 @@ func TestTheDefaultChecksFindASilentBackendWithinFiveSeconds(t *testing.T) {
 		synctest.Wait()
 		s.begun.Store(true)
 		const known = min(time.Second+3*time.Second+2*recheckGap, 5*time.Second) // an interval, and three timeouts
-		time.Sleep(known - 1)
+		time.Sleep(known - time.Nanosecond)
 		if synctest.Wait(); b.State() != StateUp {
 			t.Fatalf("it is %s before %v", b.State(), known)
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		if synctest.Wait(); b.State() != StateDown {
 			t.Errorf("it is %s after %v", b.State(), known)
 		}

@@ -72,7 +72,7 @@ func eachClient(t *testing.T, f func(t *testing.T, c *http.Client, options ...te
 }
 
 func TestAnswersAreCompressed(t *testing.T) {
-	text := []byte(strings.Repeat("All happy families are alike; each unhappy one has its own load balancer.\n", 20000)) // 1.5 MB
+	text := []byte(strings.Repeat("All happy families are alike; each unhappy one has its own load balancer.\n", 5000)) // 370 kB
 	changed := time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
 	eachClient(t, func(t *testing.T, c *http.Client, options ...testbedOption) {
 		l := newTestbed(t, []lbcore.BackendConfig{h2Backend(t, "b", func(w http.ResponseWriter, r *http.Request) {
