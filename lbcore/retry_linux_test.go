@@ -267,8 +267,9 @@ func checkedAsHealthy(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.Pool
 	p.Check.Checker = alwaysHealthy{}
 }
 
-// powerLossDelay is how long docs/failures.md lets an answer take when an app's host loses its power.
-const powerLossDelay = 100 * time.Millisecond
+// powerLossDelay is the latest time to go elsewhere when an app's host loses its power. docs/failures.md allows 100 ms,
+// and a timer is rounded up by as much as 10 ms.
+const powerLossDelay = 90 * time.Millisecond
 
 // A host without power acknowledges nothing on a kept connection. A filter that drops all packets stands in for it.
 func TestARequestThatIsNotAcknowledgedGoesElsewhere(t *testing.T) {
