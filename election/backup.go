@@ -13,7 +13,7 @@ type backupState struct {
 	settleBy    time.Time // it begins then at the latest
 	floor       time.Time // no claim before this time
 	lost        Reason    // why a claim would be made
-	discardedAt time.Time // when it first discarded a silence because it had slept itself (E13, patience)
+	discardedAt time.Time // when it first discarded a silence because it had slept itself (E13, patience; E14, pauses)
 	yieldedAt   time.Time // when an active that works asked to be relieved; zero: none did
 	useless     bool      // that active yielded because it did not answer on the segment (E6, usefulness)
 }

@@ -118,7 +118,8 @@
 //     early as any other, and E7 (signals) is as quick. Each takeover of an active that was only late doubles this
 //     time for a while.
 //   - E14, pauses: an active that stood still fences itself and asks. It goes on when all nodes that were there before
-//     have answered, or after an active-down interval. A pause voids a claim under way and a proof of reception. A new
+//     have answered, or after an active-down interval. A pause voids a claim under way and a proof of reception. A
+//     backup then listens for an active-down interval, or for i once short pauses have kept it waiting for a second. A new
 //     active tells the former one twice with Announce: when it hears it, and when the former one has let go.
 //   - E15, last resort: a fitness from 1 to Config.LastResort means that clients would hardly be served, as far as the
 //     node can tell. It may be wrong, and all nodes may be so; therefore it still claims a VIP that no other node takes.
