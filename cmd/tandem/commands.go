@@ -21,7 +21,7 @@ import (
 )
 
 // completeTime limits how long a shell waits for names from the cluster.
-const completeTime = 2 * time.Second
+var completeTime = 2 * time.Second
 
 const backendHelp = `
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
 	"net"
 	"net/netip"
 	"path/filepath"
@@ -11,10 +12,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // lines is written by one goroutine and read by another.
@@ -64,11 +65,9 @@ func TestMembersAreWatched(t *testing.T) {
 	go func() { results <- watchMembers(watching, &objects, api.NewClient(path), "", true) }()
 	until := func(n int) {
 		t.Helper()
-		for end := time.Now().Add(20 * time.Second); len(text.all()) < n || len(objects.all()) < n; time.Sleep(10 * time.Millisecond) {
-			if time.Now().After(end) {
-				t.Fatalf("no %d lines within 20 s: %q", n, text.all())
-			}
-		}
+		testenv.Until(t, fmt.Sprintf("there are %d lines", n), func() (bool, string) {
+			return len(text.all()) >= n && len(objects.all()) >= n, fmt.Sprintf("%q", text.all())
+		})
 	}
 	set := func(change func([]status.Member) []status.Member) {
 		mu.Lock()

@@ -10,14 +10,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // A balancer started by root gives up the right to read other users' files, so 'check' must not use that right either.
 func TestCheckReadsKeysWithTheRightsOfABalancer(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("only root can have a file of another user")
-	}
 	dir := t.TempDir()
 	file, key := filepath.Join(dir, "tandem.toml"), filepath.Join(dir, "balancer.key")
 	text := fmt.Sprintf("[cluster]\nbalancer_key_file = %q\n[[vip]]\naddress = \"192.168.42.42\"\n[[frontend]]\nlisten = \":80\"\npool = \"web\"\n[pool.web]\n", key)
@@ -29,6 +27,9 @@ func TestCheckReadsKeysWithTheRightsOfABalancer(t *testing.T) {
 	}
 	if code, shown := ran("check", file); code != exitDone {
 		t.Fatalf("of root's own key it says %s", shown)
+	}
+	if os.Geteuid() != 0 {
+		return // other users have no such right
 	}
 	if err := os.Chown(key, 1, 1); err != nil {
 		t.Fatal(err)
@@ -118,23 +119,19 @@ func TestAnAgentOutlivesTheReaderOfItsOutputAndItsTerminal(t *testing.T) {
 		b, _ := os.ReadFile(file)
 		return strings.Fields(string(b))
 	}
-	await := func(n int) {
-		for end := time.Now().Add(30 * time.Second); len(pids()) < n; time.Sleep(5 * time.Millisecond) {
-			select {
-			case err := <-ended:
-				t.Fatalf("the agent has ended: %v", err)
-			default:
+	untilWritten := func(n int) {
+		testenv.Until(t, fmt.Sprintf("the app has written %d lines", n), func() bool {
+			if len(ended) > 0 {
+				t.Fatalf("the agent has ended: %v", <-ended)
 			}
-			if time.Now().After(end) {
-				t.Fatalf("the app has written %d lines, want %d", len(pids()), n)
-			}
-		}
+			return len(pids()) >= n
+		})
 	}
-	await(1)
+	untilWritten(1)
 	r.Close()
-	await(len(pids()) + 50)
+	untilWritten(len(pids()) + 50)
 	cmd.Process.Signal(syscall.SIGHUP)
-	await(len(pids()) + 50)
+	untilWritten(len(pids()) + 50)
 	if all := pids(); all[0] != all[len(all)-1] {
 		t.Error("the app was started again")
 	}

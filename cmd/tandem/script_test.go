@@ -24,6 +24,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/hook/template"
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
@@ -33,6 +34,8 @@ func TestMain(m *testing.M) {
 	lab.Init() // a script may run a command that the lab starts again
 	// The parallel tests wait most of the time.
 	flag.Set("test.parallel", "8")
+	// A starved machine must not cut the completions short.
+	completeTime = testenv.Patience
 	testscript.Main(m, map[string]func(){"tandem": main})
 }
 

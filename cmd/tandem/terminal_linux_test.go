@@ -14,10 +14,10 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/internal/tools/color"
 	"github.com/tandem-lb/tandem/internal/tools/doctor"
 	"golang.org/x/sys/unix"
@@ -88,6 +88,7 @@ func inTerminal(t *testing.T, env []string, args ...string) *terminal {
 	if err := e.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(func() { e.cmd.Process.Kill() })
 	go func() { e.ended <- e.cmd.Wait() }()
 	go e.read()
 	return e
@@ -128,27 +129,28 @@ var colour = regexp.MustCompile("\x1b\\[[0-9;]*m")
 // the program, and checks that the exit code is code.
 func (e *terminal) all(code int) string {
 	e.t.Helper()
-	select {
-	case <-e.ended:
-	case <-time.After(20 * time.Second):
-		e.cmd.Process.Kill()
-		e.t.Fatal("it has not ended after 20 s")
-	}
+	_ = e.exit() // the code tells more
 	if got := e.cmd.ProcessState.ExitCode(); got != code {
 		e.t.Errorf("exit code %d, want %d", got, code)
 	}
 	const end = "(the end)" // the terminal's contents are read in order
 	e.slave.WriteString(end)
-	for until := time.Now().Add(20 * time.Second); time.Now().Before(until); time.Sleep(5 * time.Millisecond) {
-		e.mu.Lock()
-		text, ended := strings.CutSuffix(e.text.String(), end)
-		e.mu.Unlock()
-		if ended {
-			return strings.ReplaceAll(text, "\r\n", "\n")
-		}
-	}
-	e.t.Fatal("the terminal does not give what was written")
-	return ""
+	testenv.Until(e.t, "the terminal gives what was written", func() bool { return strings.HasSuffix(e.written(), end) })
+	return strings.ReplaceAll(strings.TrimSuffix(e.written(), end), "\r\n", "\n")
+}
+
+// written returns what has been read from the terminal so far.
+func (e *terminal) written() string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.text.String()
+}
+
+// exit waits for the end of the program.
+func (e *terminal) exit() error {
+	e.t.Helper()
+	testenv.Until(e.t, "tandem has ended", func() bool { return len(e.ended) > 0 })
+	return <-e.ended
 }
 
 // piped returns the same for a program that writes to a pipe.
@@ -246,18 +248,11 @@ func TestScreensArePaintedToo(t *testing.T) {
 	} {
 		t.Run(tc.args+" "+tc.env, func(t *testing.T) {
 			e := inTerminal(t, []string{"TERM=xterm", tc.env}, append(strings.Fields(tc.args), "--socket", socket)...)
-			text := func() string {
-				e.mu.Lock()
-				defer e.mu.Unlock()
-				return e.text.String()
-			}
-			for end := time.Now().Add(20 * time.Second); !strings.Contains(colour.ReplaceAllString(text(), ""), "web2"); time.Sleep(5 * time.Millisecond) {
-				if time.Now().After(end) {
-					t.Fatalf("after 20 s there is %q", text())
-				}
-			}
-			if got := colour.MatchString(text()); got != tc.painted {
-				t.Errorf("colours: %v, in %q", got, text())
+			testenv.Until(t, "the backends are shown", func() (bool, string) {
+				return strings.Contains(colour.ReplaceAllString(e.written(), ""), "web2"), e.written()
+			})
+			if got := colour.MatchString(e.written()); got != tc.painted {
+				t.Errorf("colours: %v, in %q", got, e.written())
 			}
 			if err := e.cmd.Process.Signal(syscall.SIGINT); err != nil {
 				t.Fatal(err)
@@ -267,14 +262,13 @@ func TestScreensArePaintedToo(t *testing.T) {
 	}
 }
 
-// topIn runs 'tandem top' with a balancer that answers. If hangs is not nil, the balancer stops answering when it is
-// set.
-func topIn(t *testing.T, interval string, hangs *atomic.Bool) *terminal {
+// topIn runs 'tandem top' with a balancer that calls before, unless that is nil, and then answers.
+func topIn(t *testing.T, interval string, before func(context.Context)) *terminal {
 	t.Helper()
 	var asked atomic.Int64
 	socket := serving(t, &api.Server{Status: example, Cluster: func(ctx context.Context) status.Cluster {
-		if hangs != nil && hangs.Load() {
-			<-ctx.Done()
+		if before != nil {
+			before(ctx)
 		}
 		c := busy()
 		c.Node = fmt.Sprintf("answer%d", asked.Add(1))
@@ -292,24 +286,17 @@ func (e *terminal) press(keys string) {
 
 // screen returns everything written since the last time that the screen was redrawn from the top.
 func (e *terminal) screen() string {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	all := e.text.String()
+	all := e.written()
 	return all[strings.LastIndex(all, home)+1:]
 }
 
 // until waits until a whole screen meets the condition.
 func (e *terminal) until(what string, is func(screen string) bool) {
 	e.t.Helper()
-	for end := time.Now().Add(20 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+	testenv.Until(e.t, "the screen shows "+what, func() (bool, string) {
 		s := e.screen()
-		if strings.HasSuffix(s, clearBelow) && is(s) {
-			return
-		}
-		if time.Now().After(end) {
-			e.t.Fatalf("%s: not so after 20 s; on the screen is %q", what, s)
-		}
-	}
+		return strings.HasSuffix(s, clearBelow) && is(s), fmt.Sprintf("%q", s)
+	})
 }
 
 func shows(word string) func(string) bool {
@@ -319,23 +306,15 @@ func shows(word string) func(string) bool {
 // endsWell waits for the end, and checks what is left of the terminal.
 func (e *terminal) endsWell() {
 	e.t.Helper()
-	select {
-	case err := <-e.ended:
-		if err != nil {
-			e.t.Errorf("tandem top ended with %v", err)
-		}
-	case <-time.After(20 * time.Second):
-		e.cmd.Process.Kill()
-		e.t.Fatal("tandem top has not ended after 20 s")
+	if err := e.exit(); err != nil {
+		e.t.Errorf("tandem top ended with %v", err)
 	}
 	if now := e.modes(); now != e.before {
 		e.t.Errorf("the terminal is left with the modes %+v, and had %+v", now, e.before)
 	}
-	for end := time.Now().Add(20 * time.Second); !strings.HasSuffix(e.screen(), leaveScreen); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			e.t.Fatalf("the screen is not given back: %q", e.screen())
-		}
-	}
+	testenv.Until(e.t, "the screen is given back", func() (bool, string) {
+		return strings.HasSuffix(e.screen(), leaveScreen), fmt.Sprintf("%q", e.screen())
+	})
 }
 
 func TestTopPrintsInATerminalAsOftenAsItIsTold(t *testing.T) {
@@ -350,10 +329,8 @@ func TestTopInATerminal(t *testing.T) {
 	t.Run("it draws, and again with what is new", func(t *testing.T) {
 		e := topIn(t, "100ms", nil)
 		e.until("the first answer", shows("answers for"))
-		e.until("another answer", shows("answer3 answers for"))
-		e.mu.Lock()
-		all := e.text.String()
-		e.mu.Unlock()
+		e.until("a third or later answer", regexp.MustCompile(`answer([3-9]|\d\d+) answers for`).MatchString)
+		all := e.written()
 		if !strings.HasPrefix(all, enterScreen) || !colour.MatchString(all) {
 			t.Errorf("it begins without a screen of its own, or has no colours: %q", all[:min(len(all), 100)])
 		}
@@ -385,12 +362,21 @@ func TestTopInATerminal(t *testing.T) {
 		})
 	}
 	t.Run("a balancer that does not answer any more keeps no key waiting", func(t *testing.T) {
-		var hangs atomic.Bool
-		e := topIn(t, "100ms", &hangs)
+		var asked atomic.Int32
+		hanging := make(chan context.Context, 1)
+		e := topIn(t, "100ms", func(ctx context.Context) {
+			if asked.Add(1) == 2 {
+				hanging <- ctx
+				<-ctx.Done()
+			}
+		})
 		e.until("the first answer", shows("answers for"))
-		hangs.Store(true)
+		testenv.Until(t, "a request hangs", func() bool { return len(hanging) > 0 })
 		e.press("s")
 		e.until("sorted", shows("s sorts by errors"))
+		if err := (<-hanging).Err(); err != nil {
+			t.Errorf("the key has waited until the request was given up: %v", err)
+		}
 		e.press("q")
 		e.endsWell()
 	})

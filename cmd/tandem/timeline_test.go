@@ -13,6 +13,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // lb1 has all of the newest entries. lb2 has only older ones, and tells its present time with each answer.
@@ -52,12 +53,11 @@ func TestAWatchedTimelineGoesOnAfterTheNewestEntries(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	for end := time.Now().Add(20 * time.Second); !strings.Contains(strings.Join(out.all(), "\n"), "latest"); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("the latest entry is not shown within 20 s:\n%s", strings.Join(out.all(), "\n"))
-		}
-	}
-	text := strings.Join(out.all(), "\n")
+	var text string
+	testenv.Until(t, "the latest entry is shown", func() (bool, string) {
+		text = strings.Join(out.all(), "\n")
+		return strings.Contains(text, "latest"), text
+	})
 	for what, times := range map[string]int{"old1": 0, "old2": 0, "new1": 1, "new2": 1, "latest": 1, "lb1 answers": 1, "lb3 does not answer": 1} {
 		if got := strings.Count(text, what); got != times {
 			t.Errorf("%q is there %d times, want %d, in\n%s", what, got, times, text)
