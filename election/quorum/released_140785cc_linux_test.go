@@ -9,7 +9,7 @@ import (
 // Everything that release 140785cc exports, with its type. Programs depend on it, so no line may change.
 // A constant with another value makes a duplicate key, which does not compile.
 var _ = func() {
-	_ = (*(uint8))(new(quorum.Answer))
+	_ = (*uint8)(new(quorum.Answer))
 	_ = map[bool]int{false: 0, quorum.Ask == 2: 1}
 	_ = quorum.Candidate{}
 	var _ func(*quorum.Candidate, quorum.Vote) = (*quorum.Candidate).Count
@@ -50,6 +50,6 @@ var _ = func() {
 	var _ func(*quorum.Voter, time.Time, quorum.Request) (quorum.Vote, bool) = (*quorum.Voter).Answer
 	var _ func(*quorum.Voter, time.Time, string) string = (*quorum.Voter).Holder
 	_ = quorum.VoterStatus{Name: *new(string), Heard: *new(bool), HeardAt: *new(time.Time), Starting: *new(bool), Holder: *new(string)}
-	_ = (*(uint8))(new(quorum.Wish))
+	_ = (*uint8)(new(quorum.Wish))
 	_ = map[bool]int{false: 0, quorum.Withheld == 1: 1}
 }

@@ -19,7 +19,7 @@ var _ = func() {
 	_ = map[bool]int{false: 0, check.MaxDirect == 2048: 1}
 	_ = map[bool]int{false: 0, check.MaxUser == 128: 1}
 	_ = map[bool]int{false: 0, check.MySQL == "mysql": 1}
-	_ = (*(uint16))(new(check.MySQLError))
+	_ = (*uint16)(new(check.MySQLError))
 	var _ func(check.MySQLError) string = check.MySQLError.Error
 	_ = map[bool]int{false: 0, check.MySQLHostBlocked == 1129: 1}
 	_ = map[bool]int{false: 0, check.Postgres == "postgres": 1}

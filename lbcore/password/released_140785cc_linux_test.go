@@ -20,6 +20,6 @@ var _ = func() {
 	var _ func(iter.Seq2[string, string]) *password.Users = password.NewUsers
 	_ = map[bool]int{false: 0, password.Right == 1: 1}
 	_ = password.Users{}
-	_ = (*(int))(new(password.Verdict))
+	_ = (*int)(new(password.Verdict))
 	_ = map[bool]int{false: 0, password.Wrong == 0: 1}
 }

@@ -21,8 +21,6 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(lab.TestMain(m)) }
 
-const ms = time.Millisecond
-
 var vip = netip.MustParsePrefix("192.168.42.42/32")
 
 // scene is a client and the hosts a and b, watched.
