@@ -11,8 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// commitTimeout bounds the wait for the kernel's answers once a request was sent.
-const commitTimeout = 2 * time.Second
+// commitTimeout bounds the wait for the kernel's answers once a request was sent. They are there by then, so a short
+// one would pass only while this process stands still.
+const commitTimeout = time.Minute
 
 // Errors to branch on.
 var (
@@ -209,13 +210,17 @@ func (c *Conn) dump(kind int, f Family, fill func(*netlink.AttributeEncoder)) ([
 	if err := c.nl.SetReadDeadline(time.Now().Add(commitTimeout)); err != nil {
 		return nil, err
 	}
-	return c.nl.Execute(netlink.Message{
+	msgs, err := c.nl.Execute(netlink.Message{
 		Header: netlink.Header{
 			Type:  netlink.HeaderType(unix.NFNL_SUBSYS_NFTABLES<<8 | kind),
 			Flags: netlink.Request | netlink.Dump,
 		},
 		Data: append(genmsg(uint8(f), 0), attrs...),
 	})
+	if err != nil {
+		c.discard() // otherwise each later request would read the answer to the one before
+	}
+	return msgs, err
 }
 
 // decodeTable reads the description of a table.

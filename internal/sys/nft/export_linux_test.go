@@ -1,6 +1,7 @@
 package nft
 
 import (
+	"errors"
 	"time"
 
 	"github.com/mdlayher/netlink"
@@ -24,4 +25,19 @@ func (s stalled) SendMessages(msgs []netlink.Message) error {
 func (s stalled) SetReadDeadline(t time.Time) error {
 	defer time.Sleep(s.pause)
 	return s.Conn.SetReadDeadline(t)
+}
+
+// TablesTooLate is Tables in a process that stands still until its deadline has passed.
+func (c *Conn) TablesTooLate() error {
+	nl := c.nl
+	defer func() { c.nl = nl }()
+	c.nl = netlink.NewConn(late{stalled{Conn: nl}}, c.port)
+	_, err := c.Tables()
+	return err
+}
+
+type late struct{ stalled }
+
+func (l late) Send(m netlink.Message) error {
+	return errors.Join(l.stalled.Send(m), l.SetReadDeadline(time.Unix(1, 0)))
 }

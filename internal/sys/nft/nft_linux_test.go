@@ -494,3 +494,18 @@ func TestErrorsOfARefusedBatchDoNotReachTheNextOne(t *testing.T) {
 		}
 	})
 }
+
+func TestAnAnswerThatWasNotReadInTimeDoesNotReachTheNextRequest(t *testing.T) {
+	inHost(t, func() {
+		c := open(t)
+		if err := c.Commit(dropDiscard(0)); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.TablesTooLate(); !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("the request that is late: %v", err)
+		}
+		if tables, err := c.Tables(); err != nil || len(tables) != 1 {
+			t.Errorf("the next request: %v, %v", tables, err)
+		}
+	})
+}
