@@ -182,8 +182,7 @@ func TestSeveralAgentsFitOnOneHost(t *testing.T) {
 			code <- c
 		}()
 	}
-	f := &fixture{t: t}
-	f.await("both listen", func() bool { return strings.Count(out.String(), "gossip listens") == 2 })
+	testenv.Until(t, "both listen", func() (bool, string) { return strings.Count(out.String(), "gossip listens") == 2, out.String() })
 	for i := range signals {
 		signals[i] <- syscall.SIGTERM
 		<-code
