@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // applyPair is a pair whose balancers have a directory each, which lasts through a power cut.
@@ -426,11 +425,8 @@ func TestApplyIsRefusedUnlessEachBalancerAllowsIt(t *testing.T) {
 }
 
 func TestThisVersionAndTheReleasedOneAreAPairThatRefusesApply(t *testing.T) {
-	if releasedBinary("5ffb9af") == "" {
-		testenv.Missing(t, "the released version, which -run TestThisVersionAndTheReleasedOneAreAPair builds: %s", os.Getenv(releasedMissingVar))
-	}
 	p := newApplyPair(newSite(t))
-	p.exes = map[string]string{"lb2": releasedBinary("5ffb9af")}
+	p.exes = map[string]string{"lb2": p.needReleased("5ffb9af")}
 	p.put(p.file("lb2"), strings.Replace(p.conf, "apply = true", "", 1))
 	p.ready()
 	p.put(p.file("lb1"), p.conf+plainWeb(81))

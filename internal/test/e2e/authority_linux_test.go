@@ -137,7 +137,7 @@ func TestThisVersionAndTheReleasedOneAreAPairForOverrides(t *testing.T) {
 			}
 			s.run("lb2", "event", "deploy")
 			s.run("lb2", "keys", "add", s.keyFile("new.key", key('n')))
-			if !slices.Contains(releases, released) {
+			if slices.Contains(pinned.Since("140785cc"), released) {
 				return // it sends nothing unsigned
 			}
 

@@ -255,7 +255,7 @@ func TestATypoInOneBalancersVIPIsTrouble(t *testing.T) {
 
 func TestThisVersionAndTheReleasedOneAreAPairThatIsNotCompared(t *testing.T) {
 	h := newHalves(newSite(t))
-	h.exes = map[string]string{"lb2": h.needReleased(releases[1])}
+	h.exes = map[string]string{"lb2": h.needReleased("5ffb9af")}
 	h.begin("lb1", h.base)
 	h.untilOwnedBy("lb1")
 	h.begin("lb2", h.base)

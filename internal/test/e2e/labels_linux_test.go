@@ -264,7 +264,7 @@ ca_file = %q
 // A released balancer routes by its file, and finds the services of the labels in its pools.
 func TestThisVersionAndTheReleasedOneAreAPairForLabels(t *testing.T) {
 	s := newSite(t)
-	s.exes = map[string]string{"lb1": s.needReleased(releases[len(releases)-1])}
+	s.exes = map[string]string{"lb1": s.needReleased("5ffb9af")}
 	gossip := s.keyed("", "")
 	s.conf = strings.ReplaceAll(s.conf, "web", "s3")
 	s.startLB("lb1")

@@ -74,7 +74,7 @@ func TestAPoolInMaintenanceShowsItsPageAfterAFailoverToo(t *testing.T) {
 
 func TestThisVersionAndTheReleasedOneAreAPairForAPoolInMaintenance(t *testing.T) {
 	s := newSite(t)
-	s.exes = map[string]string{"lb1": s.needReleased(releases[len(releases)-1])}
+	s.exes = map[string]string{"lb1": s.needReleased("5ffb9af")}
 	s.keyed("", twoStatic)
 	s.startLB("lb1", "lb2")
 	for _, lb := range []string{"lb1", "lb2"} {

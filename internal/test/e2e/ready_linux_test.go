@@ -117,7 +117,6 @@ func TestReadyWaitsForTheFirstCheck(t *testing.T) {
 }
 
 func TestReadyWaitsForTheFirstLookup(t *testing.T) {
-	testenv.ForCI(t)
 	m := newManaged(t)
 	m.startSlowApp("web1")
 	m.startSlowCatalog()
@@ -126,7 +125,6 @@ func TestReadyWaitsForTheFirstLookup(t *testing.T) {
 }
 
 func TestReadyAfterAReloadWaitsForTheFirstLookup(t *testing.T) {
-	testenv.ForCI(t)
 	m := newManaged(t)
 	m.startSlowApp("web1")
 	m.startSlowCatalog()
@@ -136,7 +134,6 @@ func TestReadyAfterAReloadWaitsForTheFirstLookup(t *testing.T) {
 }
 
 func TestReadyWaitsForTheAgentsAfterARestart(t *testing.T) {
-	testenv.ForCI(t)
 	m := newManaged(t)
 	conf := alone + patientCheck + fmt.Sprintf("[control]\nstate_dir = %q\n", t.TempDir())
 	m.site.start("web1", "agent", "--pool", "web", "--port", "3000", "--join", vip.String(),
@@ -151,7 +148,6 @@ func TestReadyWaitsForTheAgentsAfterARestart(t *testing.T) {
 
 // The proxy outlives its keeper. The next keeper has another configuration, so it replaces the proxy that it adopts.
 func TestReadyWaitsUntilAnAdoptedProxyIsReplaced(t *testing.T) {
-	testenv.ForCI(t)
 	m := newManaged(t)
 	m.startSlowApp("web1")
 	m.startSlowApp("web2")
@@ -163,7 +159,6 @@ func TestReadyWaitsUntilAnAdoptedProxyIsReplaced(t *testing.T) {
 }
 
 func TestReadyComesAlsoIfNothingCanBeServed(t *testing.T) {
-	testenv.ForCI(t)
 	t.Parallel()
 	for name, conf := range map[string]string{
 		"all backends are down":  alone + oneStatic,
@@ -179,7 +174,6 @@ func TestReadyComesAlsoIfNothingCanBeServed(t *testing.T) {
 }
 
 func TestReadyWithoutAFrontendWaitsForTheVIP(t *testing.T) {
-	testenv.ForCI(t)
 	m := newManaged(t)
 	m.start("[[vip]]\naddress = \"192.168.42.42\"\n")
 	m.must(m.hosts["lb1"].Do(func() error {

@@ -22,9 +22,6 @@ import (
 
 // A pair is upgraded one node after the other, so this version must work together with each of pinned.Releases.
 
-// releases are those before version 1.0. They lack signed commands, apply, routes from labels and pools in maintenance.
-var releases = pinned.Releases[:2]
-
 // The outer process builds the released versions, since modules may have to be fetched. It tells the process inside
 // the lab in which folder the binaries are, or why they are missing.
 const (
@@ -55,22 +52,13 @@ func buildReleased(dir string) {
 	}
 }
 
-// releasedBinary returns the path of a released version, or "" if it has not been built.
-func releasedBinary(released string) string {
-	if os.Getenv(releasedVar) == "" {
-		return ""
-	}
-	return filepath.Join(os.Getenv(releasedVar), "tandem-"+released)
-}
-
 // needReleased returns the path of a released version, or ends the test.
 func (s *site) needReleased(released string) string {
 	s.t.Helper()
-	testenv.ForCI(s.t)
-	if why := os.Getenv(releasedMissingVar); why != "" || releasedBinary(released) == "" {
+	if why := os.Getenv(releasedMissingVar); why != "" || os.Getenv(releasedVar) == "" {
 		testenv.Missing(s.t, "release %s: %s", released, cmp.Or(why, "it is built if -run has the word Released"))
 	}
-	return releasedBinary(released)
+	return filepath.Join(os.Getenv(releasedVar), "tandem-"+released)
 }
 
 func cachedReleased(dir, released string) (binary string, err error) {
@@ -98,7 +86,6 @@ func cachedReleased(dir, released string) (binary string, err error) {
 
 // One node and one app run a released version, the others this one.
 func TestThisVersionAndTheReleasedOneAreAPair(t *testing.T) {
-	testenv.ForCI(t)
 	t.Parallel()
 	for _, c := range []struct {
 		name, since string // the first release that has the feature

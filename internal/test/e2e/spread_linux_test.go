@@ -269,11 +269,17 @@ func TestBothBalancersCarryAnIPv6VIP(t *testing.T) {
 	s.checkConnections(all, "")
 }
 
-// A balancer that is older, or not configured to share, gets no connections. All else works as without spread.
-// lb2 runs the released version, if the test of that version has built it.
-func TestAPairSharesOnlyIfBothWantTo(t *testing.T) {
+// A balancer that is not configured to share gets no connections. All else works as without spread.
+func TestAPairSharesOnlyIfBothWantTo(t *testing.T) { newSite(t).sharesNothing() }
+
+// The same holds for one that is too old to share.
+func TestThisVersionAndTheReleasedOneAreAPairThatSharesNothing(t *testing.T) {
 	s := newSite(t)
-	s.exes = map[string]string{"lb2": releasedBinary(releases[0])}
+	s.exes = map[string]string{"lb2": s.needReleased("fe7f843")}
+	s.sharesNothing()
+}
+
+func (s *site) sharesNothing() {
 	s.conf = spreadConf()
 	s.startLB("lb1")
 	s.conf = pairConf("")
@@ -292,7 +298,7 @@ func TestAPairSharesOnlyIfBothWantTo(t *testing.T) {
 		all := s.openClients(vip, from)
 		for _, v := range all {
 			if v.carrier != active {
-				t.Errorf("%v is carried by %s, and %s is active", v.from, v.carrier, active)
+				s.t.Errorf("%v is carried by %s, and %s is active", v.from, v.carrier, active)
 			}
 		}
 		s.move(active)

@@ -338,7 +338,6 @@ func gone(pid int) bool {
 // TestTheMigrationGuide runs the commands of docs/migrate.md, there and back, with Debian's
 // keepalived and HAProxy.
 func TestTheMigrationGuide(t *testing.T) {
-	testenv.ForCI(t)
 	for _, program := range []string{"/usr/sbin/keepalived", "/usr/sbin/haproxy", "/usr/bin/killall", "/usr/bin/curl"} {
 		if _, err := os.Stat(program); err != nil {
 			testenv.Missing(t, "%s: apt-get install keepalived haproxy psmisc curl", program)
