@@ -2,6 +2,7 @@ package lbcore
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
@@ -91,19 +92,39 @@ func (x *exchange) pickForRetry(b *Backend, v retryDecision) pickResult {
 	if !v.retry || !v.free && !x.mayRetry() {
 		return pickResult{}
 	}
-	pick := func(without []*Backend) pickResult {
-		return x.pool.pool.view.Load().pick(pickRequest{slot: x.w.slot, key: x.key, tried: without, scratch: &x.w.scratch})
-	}
-	got := pick(append(x.tried, b))
+	got := x.pickWithout(append(x.tried, b))
 	if got.b == nil && !got.full && v.wait && x.hedgedConn == nil && !x.resent {
 		// The others were only slow to accept the request or to acknowledge it. That may be over, and b is probably lost.
-		got = pick([]*Backend{b})
+		got = x.pickWithout([]*Backend{b})
 	}
 	if got.b == nil && v.same && b.available() {
 		got = pickResult{b: b, reserved: x.up.reserved} // the new attempt keeps the place
 		x.up.reserved = false
 	}
+	if got.b == nil && !got.full && !v.wait && x.hedgedConn == nil {
+		got = x.pickSlow(b)
+	}
 	return got
+}
+
+// pickWithout picks from the pool as it is now.
+func (x *exchange) pickWithout(backends []*Backend) pickResult {
+	return x.pool.pool.view.Load().pick(pickRequest{slot: x.w.slot, key: x.key, tried: backends, scratch: &x.w.scratch})
+}
+
+// pickSlow is the last resort after a backend has failed: another one that is up, and was only too slow for this request or
+// for others.
+func (x *exchange) pickSlow(failed *Backend) pickResult {
+	v := x.pool.pool.view.Load()
+	for _, b := range slices.Concat(v.avail, v.silent) {
+		if b == failed || b != x.slow && contains(x.tried, b) {
+			continue
+		}
+		if ok, held := b.reserve(); ok {
+			return pickResult{b: b, reserved: held}
+		}
+	}
+	return pickResult{}
 }
 
 // startAttempt sends the request to a backend. Only a first attempt may use a kept connection.
@@ -227,6 +248,11 @@ func (x *exchange) failed(kind failureKind, err error) {
 	x.recordFailure(b, kind, err)
 	x.dropUpstream()
 	x.tried = append(x.tried, b)
+	if kind == unacked {
+		x.slow = b
+	} else if x.slow == b {
+		x.slow = nil
+	}
 	x.resent = x.resent || f.mayHaveActed()
 	if next.b != nil || next.full {
 		x.pool = x.pool.pool.view.Load()
@@ -306,14 +332,14 @@ const (
 // one counts as a retry.
 func (x *exchange) hedge() {
 	u := x.up
-	if x.hedgedConn != nil || len(x.tried) >= *x.pool.cfg.Retries {
+	if x.hedgedConn != nil || len(x.tried) >= *x.pool.cfg.Retries || !x.mayRetry() {
 		return
 	}
-	next := x.pickForRetry(u.b, retryDecision{retry: true})
+	next := x.pickWithout(append(x.tried, u.b))
 	if next.b == nil {
 		return
 	}
-	x.tried = append(x.tried, u.b)
+	x.tried, x.slow = append(x.tried, u.b), u.b
 	x.hedgedConn, x.up = u, nil
 	x.pool = x.pool.pool.view.Load()
 	x.dispatchTo(next)

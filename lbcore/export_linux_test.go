@@ -224,3 +224,6 @@ func LiveMemory() int64 {
 	debug.FreeOSMemory()
 	return runtimeMemory()
 }
+
+// Suspects returns how many backends of a pool are suspected.
+func Suspects(p *Pool) int { return len(p.view.Load().silent) }

@@ -363,12 +363,13 @@ type tiers struct {
 	unchecked bool // the first check of a backend has not ended yet
 
 	stickOnly []*Backend // get requests that stick to them, and no others
+	silent    []*Backend // up, but suspected: they get the requests that no other is left for
 }
 
 // tiersOf returns the tiers. threshold is in percent; 0 means never. Draining backends do not count. Silent
 // ones get requests only if all that are up are silent: then this node is probably the one that is cut off.
 func tiersOf(backends []*Backend, threshold int) (t tiers) {
-	var backups, known, silent []*Backend
+	var backups, known []*Backend
 	for _, b := range backends {
 		st, healthy := b.status.Load(), b.healthy()
 		t.unchecked = t.unchecked || st.checked.IsZero() && !b.drain.Load()
@@ -385,7 +386,7 @@ func tiersOf(backends []*Backend, threshold int) (t tiers) {
 		default:
 			switch {
 			case healthy && b.suspect.Load():
-				silent = append(silent, b)
+				t.silent = append(t.silent, b)
 			case healthy:
 				t.avail = append(t.avail, b)
 			}
@@ -394,14 +395,14 @@ func tiersOf(backends []*Backend, threshold int) (t tiers) {
 			}
 		}
 	}
-	up := len(t.avail) + len(silent)
+	up := len(t.avail) + len(t.silent)
 	switch {
 	case up == 0 && len(backups) > 0:
 		t.avail, t.onBackups = backups, true
 	case up*100 < threshold*len(known):
 		t.avail, t.panicMode = known, true
 	case len(t.avail) == 0:
-		t.avail = silent
+		t.avail = t.silent
 	}
 	return t
 }

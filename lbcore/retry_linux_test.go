@@ -1,9 +1,11 @@
 package lbcore_test
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"strings"
 	"sync"
@@ -271,7 +273,7 @@ func checkedAsHealthy(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.Pool
 // and a timer is rounded up by as much as 10 ms.
 const powerLossDelay = 90 * time.Millisecond
 
-// A host without power acknowledges nothing on a kept connection. A filter that drops all packets stands in for it.
+// A host without power acknowledges nothing on a kept connection.
 func TestARequestThatIsNotAcknowledgedGoesElsewhere(t *testing.T) {
 	held, conns := heldBackend(t, "lost")
 	l := newTestbed(t, []lbcore.BackendConfig{held, httpBackend(t, "s1", hello("s1"))}, longChecks, oneLoop, distinctTimeouts, policy("first", lbcore.HashConfig{}))
@@ -280,10 +282,7 @@ func TestARequestThatIsNotAcknowledgedGoesElsewhere(t *testing.T) {
 	b := <-conns
 	b.send(okResponse)
 	c.response(t, "GET")
-	b.control(func(fd int) {
-		dropAll := unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}
-		must(t, unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &dropAll}))
-	})
+	b.dropAll(t)
 	c.send(get)
 	testenv.Until(t, "the kernel has waited too", func() bool { return lbcore.Unacknowledged(l.Proxy) >= lbcore.UnackedAfter })
 	l.after(min(lbcore.UnackedAfter, powerLossDelay), "it is sent again", func() bool { return l.counters().Retries == 1 })
@@ -397,6 +396,60 @@ func TestARequestGoesBackToABackendThatWasOnlySlowToAccept(t *testing.T) {
 			t.Fatalf("status %d, %q", resp.StatusCode, body)
 		}
 	}
+}
+
+// A request leaves a backend that is slow to acknowledge it, and then the other one dies. So does a second request, which
+// never came to the slow backend because that is suspected by then.
+func TestARequestWhoseBackendDiesGoesToOneThatWasOnlySlow(t *testing.T) {
+	slow, slowConns := heldBackend(t, "slow")
+	dying, dyingConns := heldBackend(t, "dying")
+	checker := &pausable{}
+	l := newTestbed(t, []lbcore.BackendConfig{slow, dying}, longChecks, oneLoop, distinctTimeouts, policy("first", lbcore.HashConfig{}),
+		func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+			p.Check.Checker, p.Check.Timeout = checker, time.Minute
+		})
+	first, second := l.dial(), l.dial()
+	first.send(get)
+	kept := <-slowConns
+	kept.send(okResponse)
+	first.response(t, "GET")
+	kept.dropAll(t)
+	l.advance(10 * time.Millisecond) // so that its last response is older than the next request
+	checker.paused.Store(true)       // so that the suspicion lasts
+	first.send(get)
+	testenv.Until(t, "the kernel has waited too", func() bool { return lbcore.Unacknowledged(l.Proxy) >= lbcore.UnackedAfter })
+	l.advance(powerLossDelay)
+	ofFirst := <-dyingConns
+	testenv.Until(t, "the slow backend is suspected", func() bool { return lbcore.Suspects(l.Pool("web")) == 1 })
+	second.send(get)
+	for c, upstream := range map[*rawConn]*rawConn{first: ofFirst, second: <-dyingConns} {
+		must(t, upstream.Close())
+		testenv.Until(t, "the request goes on or fails", func() bool { return len(slowConns) > 0 || c.readable() })
+		if len(slowConns) > 0 {
+			(<-slowConns).send(okResponse)
+		}
+		if resp, _ := c.response(t, "GET"); resp.StatusCode != 200 {
+			t.Errorf("status %d", resp.StatusCode)
+		}
+	}
+}
+
+// pausable is a check that succeeds, or does not end while it is paused.
+type pausable struct{ paused atomic.Bool }
+
+func (p *pausable) Check(ctx context.Context, _ netip.AddrPort) error {
+	if p.paused.Load() {
+		<-ctx.Done()
+	}
+	return ctx.Err()
+}
+
+// dropAll makes the socket drop every packet, as a host without power does.
+func (c *rawConn) dropAll(t *testing.T) {
+	c.control(func(fd int) {
+		drop := unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}
+		must(t, unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &drop}))
+	})
 }
 
 // silentBackend accepts no connection: its queue is full.
