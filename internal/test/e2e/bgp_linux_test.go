@@ -199,7 +199,7 @@ func TestARouterSharesClientsOut(t *testing.T) {
 		s.carriers(all)
 	}
 
-	s.load(func() {
+	s.loadWithin(time.Second, func() {
 		s.power(active, false)
 		s.untilRouted(other(active))
 	})

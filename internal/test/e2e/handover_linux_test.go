@@ -373,6 +373,9 @@ func TestAHandoverIsInterruptedAtAnyMoment(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, uint64(i)))
 			s := newSite(t)
 			s.conf = briefDrain
+			if f.name == "path between them" {
+				s.conf = strings.Replace(s.conf, "[cluster]\n", "[cluster]\n"+relayedAdverts+"\n", 1)
+			}
 			active := s.pair()
 			for range times(2, 8) {
 				active = s.interrupted(f, active, time.Duration(random.Int64N(int64(120*time.Millisecond))))
@@ -572,16 +575,14 @@ func TestABalancerInMaintenanceIsNoCandidate(t *testing.T) {
 // The balancers could not reach each other for a while. As soon as the status says that a handover is lossless again, it
 // is.
 func TestAHandoverAfterANetworkFailureLosesNothing(t *testing.T) {
-	s, active := newPair(t)
+	s, active := newRelayedPair(t)
 	s.untilLinked(active)
 	s.streams(vip, func() {
 		s.must(s.hosts[active].CutLink(s.hosts[other(active)]))
 		time.Sleep(14 * time.Second) // TCP would try again only 10 seconds later
 		s.must(s.hosts[active].HealLink(s.hosts[other(active)]))
 		s.untilLinked(active)
-		if out, err := s.tandem(active, "handover"); err != nil || !strings.Contains(out, "no connection was lost") {
-			t.Errorf("%q, %v", out, err)
-		}
+		s.move(active)
 	})
 }
 

@@ -573,8 +573,9 @@ func TestE2KeysRotateOneNodeAtATime(t *testing.T) {
 // through members of the cluster, and so learns that there is an active (E2, E4).
 func TestE2ASessionIsAgreedThroughMembersToo(t *testing.T) {
 	s := newSite(t)
-	// web1's agent passes on what the balancers ask each other. On a busy machine it needs more time than their keepers do.
-	s.extra = []string{"--balancer-key-file", s.keyFile("key", key('a')), "--join", "192.168.42.21", "--advert-interval", "200ms"}
+	// web1's agent passes on what the balancers ask each other.
+	s.conf = pairConf(relayedAdverts + fmt.Sprintf("\nbalancer_key_file = %q", s.keyFile("key", key('a'))))
+	s.conf = strings.Replace(s.conf, `"192.168.42.12"]`, `"192.168.42.12", "192.168.42.21"]`, 1)
 	active := s.pair()
 	backup := other(active)
 	s.signal(backup, syscall.SIGTERM)
@@ -589,7 +590,7 @@ func TestE2ASessionIsAgreedThroughMembersToo(t *testing.T) {
 	if st := s.untilHeard(backup, "backup"); st.Groups[0].Active != active {
 		t.Errorf("%s takes %q for active, want %s", backup, st.Groups[0].Active, active)
 	}
-	s.stays(active, 2*time.Second)
+	s.stays(active, relayedTakeover)
 	if err := s.hosts[active].HealLink(s.hosts[backup]); err != nil {
 		t.Fatal(err)
 	}

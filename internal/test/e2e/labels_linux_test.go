@@ -120,7 +120,7 @@ func (s *site) visit(at netip.Addr, trust *tls.Config, request string) string {
 		r.Header.Set(name, value)
 	}
 	c := http.Client{
-		Timeout: loadTimeout, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		Timeout: patience, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: trust, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return s.client.Dial(ctx, "tcp", netip.AddrPortFrom(at, map[string]uint16{"http": 80, "https": 443}[r.URL.Scheme]))
 		}},

@@ -30,7 +30,7 @@ func times(few, many int) int {
 }
 
 // labsPerProcessor is how many tests run at once.
-const labsPerProcessor = 5
+const labsPerProcessor = 4
 
 // smokeTests holds the tests that have called smoke.
 var smokeTests sync.Map

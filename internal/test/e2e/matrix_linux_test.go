@@ -266,8 +266,7 @@ func (c *cell) undergo(e incident) (outage time.Duration) {
 	}
 	if e.name == "back-link-down" && c.usesBack() { // the health checks would find out, too, but later
 		c.until(lb+" has noticed the link", func() (bool, string) {
-			why := c.group(lb).CannotServe
-			return strings.Contains(why, "eth1, is down"), why
+			return strings.Contains(c.logs[lb].String(), "eth1, is down"), c.group(lb).CannotServe
 		})
 	}
 	clients.untilServed()

@@ -96,7 +96,9 @@ timeout = "4s"
 		}
 		tick := time.NewTicker(slowInterval)
 		defer tick.Stop()
-		for i := 0; time.Since(began) < slowTime && !t.Failed(); i++ {
+		// On a busy machine the clients need longer to use the memory up.
+		shedding := func() bool { return last["low"] == 1 && last["shed_connections_total"] > 0 }
+		for i := 0; (time.Since(began) < slowTime || !shedding()) && time.Since(began) < patience && !t.Failed(); i++ {
 			for _, protocol := range []int{1, 2, 3} {
 				clients.Go(func() { s.readSlowly(ctx, protocol, i%2 == 0) })
 			}
@@ -225,7 +227,7 @@ func (s *site) clientOf(protocol int) (c *http.Client, url string, end func()) {
 		tr := &quic.Transport{Conn: socket}
 		h := &http3.Transport{
 			TLSClientConfig: insecure,
-			QUICConfig:      &quic.Config{InitialStreamReceiveWindow: 32 << 10, KeepAlivePeriod: time.Second, HandshakeIdleTimeout: loadTimeout},
+			QUICConfig:      &quic.Config{InitialStreamReceiveWindow: 32 << 10, KeepAlivePeriod: time.Second, HandshakeIdleTimeout: patience},
 			Dial: func(ctx context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
 				return tr.Dial(ctx, net.UDPAddrFromAddrPort(netip.AddrPortFrom(vip, 443)), t, q)
 			},
@@ -249,7 +251,7 @@ func (s *site) clientOf(protocol int) (c *http.Client, url string, end func()) {
 func (s *site) behave(ctx context.Context, protocol int) {
 	c, url, end := s.clientOf(protocol)
 	defer end()
-	c.Timeout = loadTimeout
+	c.Timeout = patience
 	for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
 		resp, err := c.Post(url, "", nil) // the client would repeat a GET by itself
 		if err == nil {
@@ -305,17 +307,18 @@ func (s *site) holdIdle(ctx context.Context, port uint16) {
 
 // scrapeMemory scrapes lb1 from a host of its own, as Prometheus does, and returns the metrics about the proxy's memory.
 func (s *site) scrapeMemory() map[string]float64 {
-	c := &http.Client{Timeout: loadTimeout, Transport: &http.Transport{
+	c := &http.Client{Timeout: patience, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, to string) (net.Conn, error) {
 			return s.hosts["web2"].Dial(ctx, "tcp", netip.MustParseAddrPort(to))
 		},
 	}}
-	resp, err := c.Get("http://192.168.42.11:1936/metrics")
-	if err != nil {
-		s.t.Errorf("scrape: %v", err)
-		return nil
-	}
+	var resp *http.Response
+	s.until("a scrape gets through", func() (bool, string) { // one that is slow to send its request counts as an idle connection
+		var err error
+		resp, err = c.Get("http://192.168.42.11:1936/metrics")
+		return err == nil, fmt.Sprint(err)
+	})
 	defer resp.Body.Close()
 	values, lines := map[string]float64{}, bufio.NewScanner(resp.Body)
 	for lines.Scan() {

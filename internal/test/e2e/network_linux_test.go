@@ -22,16 +22,29 @@ import (
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
+// relayedAdverts is for tests in which only the agents' relays keep the backup from a takeover. An agent has no real-time
+// priority, and may wait a second for a processor. A backup that got no answer would take over within relayedTakeover.
+const (
+	relayedAdverts  = `advert_interval = "500ms"`
+	relayedTakeover = 4 * time.Second
+)
+
+func newRelayedPair(t *testing.T) (s *site, active string) {
+	s = newSite(t)
+	s.conf = pairConf(relayedAdverts)
+	return s, s.pair()
+}
+
 // The balancers cannot hear each other, but apps and clients reach both. Through the apps, the
 // backup learns that the active lives (E4).
 func TestE4ACutBetweenTheBalancersMovesNothing(t *testing.T) {
 	smoke(t)
-	s, active := newPair(t)
+	s, active := newRelayedPair(t)
 	tally := s.load(func() {
 		if err := s.hosts["lb1"].CutLink(s.hosts["lb2"]); err != nil {
 			t.Fatal(err)
 		}
-		s.stays(active, 2*time.Second)
+		s.stays(active, relayedTakeover)
 		if err := s.hosts["lb1"].HealLink(s.hosts["lb2"]); err != nil {
 			t.Fatal(err)
 		}
@@ -125,13 +138,13 @@ func TestE4ACutInOneDirectionMovesNothing(t *testing.T) {
 		{"the active does not hear the backup", other},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			s, active := newPair(t)
+			s, active := newRelayedPair(t)
 			from := tc.from(active)
 			noFailures(t, s, func() {
 				if err := s.hosts[from].Drop(s.hosts[other(from)]); err != nil {
 					t.Fatal(err)
 				}
-				s.stays(active, 2*time.Second)
+				s.stays(active, relayedTakeover)
 				if err := s.hosts[from].Undrop(s.hosts[other(from)]); err != nil {
 					t.Fatal(err)
 				}
@@ -143,7 +156,7 @@ func TestE4ACutInOneDirectionMovesNothing(t *testing.T) {
 
 // A firewall drops adverts and the state channel. The wire and the apps still work.
 func TestE4AFirewallOnTheAdvertPathMovesNothing(t *testing.T) {
-	s, active := newPair(t)
+	s, active := newRelayedPair(t)
 	noFailures(t, s, func() {
 		for _, lb := range balancers {
 			s.nft(lb, `table inet wall {
@@ -154,7 +167,7 @@ func TestE4AFirewallOnTheAdvertPathMovesNothing(t *testing.T) {
 				}
 			}`)
 		}
-		s.stays(active, 2*time.Second)
+		s.stays(active, relayedTakeover)
 		for _, lb := range balancers {
 			s.nft(lb, `delete table inet wall`)
 		}
@@ -287,15 +300,14 @@ func TestE8AHealedPartitionLeavesOneActiveAndBreaksNoConnection(t *testing.T) {
 // The two halves of a partition heal, but the balancers still cannot hear each other. They learn of
 // each other through members, and one of them yields.
 func TestE8ActivesMeetThroughMembers(t *testing.T) {
-	s := newSite(t)
-	active := s.pair()
+	s, active := newRelayedPair(t)
 	here, there := []string{active, "web1", "client"}, []string{other(active), "web2", "web3"}
 	s.between(here, there, (*lab.Host).CutLink)
 	s.untilState(other(active), "active")
 	s.untilState(active, "active")
 	s.between(here, there[1:], (*lab.Host).HealLink)
 	s.between(here[1:], there[:1], (*lab.Host).HealLink)
-	s.stays(s.activeOf("lb1", "lb2"), time.Second)
+	s.stays(s.activeOf("lb1", "lb2"), relayedTakeover)
 	s.untilServedBy("web1", "web2")
 }
 

@@ -395,17 +395,22 @@ func (s *site) tandem(host string, args ...string) (string, error) {
 const (
 	loadInterval = 4 * time.Millisecond
 	loadTimeout  = 30 * time.Second
-	loadOpen     = int(loadTimeout/loadInterval) + 1
 )
 
 // load sends a request on a new connection every loadInterval while f runs. It waits until all of
 // them have ended, and returns the results of those that were due while f ran.
 func (s *site) load(f func()) client.Tally {
 	s.t.Helper()
+	return s.loadWithin(loadTimeout, f)
+}
+
+// loadWithin is load with another timeout, for a fault that leaves requests without an answer.
+func (s *site) loadWithin(timeout time.Duration, f func()) client.Tally {
+	s.t.Helper()
 	log := client.NewLog(time.Now())
 	load, err := client.New(client.Config{
 		Target: netip.AddrPortFrom(vip, 80), Enter: s.client.Do,
-		Interval: loadInterval, Timeout: loadTimeout, MaxOpen: loadOpen,
+		Interval: loadInterval, Timeout: timeout, MaxOpen: int(patience / loadInterval),
 	}, log)
 	if err != nil {
 		s.t.Fatal(err)
