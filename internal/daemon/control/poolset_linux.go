@@ -75,7 +75,8 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 			s.resolver.recall(s.configured, v.reported.Pools)
 		}
 	}
-	lookingUp := s.resolver.pending() // before the lists, which must have all answers if it is false
+	// Before the lists, which must have all answers if these are false.
+	lookingUp, lookingUpNext := s.resolver.pending(s.configured, nil), s.prepare != nil && s.resolver.pending(next, s.configured)
 	lists, refused := s.compute(s.configured, s.static, seen, now)
 	if s.prepare != nil {
 		coming, _ := s.compute(next, s.nextStatic, seen, now)
@@ -95,7 +96,10 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 	s.current.known, s.current.outside = lists, s.labels.withoutUnwanted(outside(seen.members, refused, lists))
 	s.overrides.prune(now, lists, seen.seedsTried && now.Sub(s.began) > inheritTime)
 	lists = s.overrides.snapshot().apply(lists)
-	lists = &ipc.Pools{Pools: lists.Pools, Reload: lists.Reload, MaxConn: s.maxConns, Labelled: labelled, Partial: lookingUp || !s.current.informed}
+	lists = &ipc.Pools{
+		Pools: lists.Pools, Reload: lists.Reload, MaxConn: s.maxConns, Labelled: labelled,
+		Partial: lookingUp || !s.current.informed, ReloadPartial: lookingUpNext || !s.current.informed,
+	}
 	if s.prepare == nil {
 		s.current.listed, s.current.complete = lists, seen.seedsTried
 	}

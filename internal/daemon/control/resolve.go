@@ -15,10 +15,9 @@ import (
 
 // resolver replaces the names of backends by their addresses. The lock of its [poolSet] protects it.
 type resolver struct {
-	names   *discovery.Watcher
-	watched map[string]bool
-	inUse   map[string][]netip.Addr // by pool and backend
-	stats   func() netip.AddrPort   // where this process serves the statistics, from the first call on; invalid: it cannot
+	names *discovery.Watcher
+	inUse map[string][]netip.Addr // by pool and backend
+	stats func() netip.AddrPort   // where this process serves the statistics, from the first call on; invalid: it cannot
 }
 
 func newResolver(sources map[string]discovery.Source, changed func(), log *slog.Logger) *resolver {
@@ -37,15 +36,26 @@ func (r *resolver) watch(configurations ...[]settings.Members) {
 			}
 		}
 	}
-	r.watched = names
 	r.names.Set(names)
 }
 
-// pending reports whether the first lookup of a name is still under way.
-func (r *resolver) pending() bool {
-	for name := range r.watched {
-		if known := r.names.Name(name); known.Targets == nil && known.Err == nil {
-			return true
+// pending reports whether the first lookup of a name in pools is still under way. Names that the same pool has in old
+// do not count.
+func (r *resolver) pending(pools, old []settings.Members) bool {
+	had := make(map[string][]settings.StaticBackend, len(old))
+	for _, m := range old {
+		had[m.Name] = m.Backends
+	}
+	for _, m := range pools {
+		for i := range m.Backends {
+			if m.Backends[i].Host == "" {
+				continue
+			}
+			name := m.Backends[i].Lookup()
+			same := func(b settings.StaticBackend) bool { return b.Host != "" && b.Lookup() == name }
+			if known := r.names.Name(name); known.Targets == nil && known.Err == nil && !slices.ContainsFunc(had[m.Name], same) {
+				return true
+			}
 		}
 	}
 	return false

@@ -123,3 +123,31 @@ type polled func(name string) (discovery.Answer, error)
 func (p polled) Watch(ctx context.Context, name string, report func(discovery.Answer, error)) {
 	discovery.Poll(ctx, func() (discovery.Answer, error) { return p(name) }, report)
 }
+
+func TestAReloadAwaitsOnlyTheNamesThatItBrings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		answer := make(chan struct{})
+		var source polled = func(string) (discovery.Answer, error) {
+			<-answer
+			return discovery.Answer{}, errors.New("timeout")
+		}
+		r := newResolver(map[string]discovery.Source{"": source}, func() {}, slog.New(slog.DiscardHandler))
+		defer r.names.Close()
+		defer close(answer)
+		pool := func(name, host string) settings.Members {
+			return settings.Members{Name: name, Backends: []settings.StaticBackend{{Host: host, Port: 80}}}
+		}
+		old := []settings.Members{pool("web", "old.test")}
+		for host, want := range map[string]bool{"": false, "new.test": true, "old.test": true} {
+			next := []settings.Members{old[0], pool("api", host)}
+			r.watch(old, next)
+			synctest.Wait()
+			if !r.pending(old, nil) {
+				t.Error("a start does not wait for its name")
+			}
+			if got := r.pending(next, old); got != want {
+				t.Errorf("a new pool with the name %q: the reload waits: %v, want %v", host, got, want)
+			}
+		}
+	})
+}

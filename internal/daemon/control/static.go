@@ -66,7 +66,8 @@ func hasNames(p settings.Members) bool {
 
 // sameLists reports whether a proxy that has a needs no b.
 func sameLists(a, b *ipc.Pools) bool {
-	return a != nil && a.Reload == b.Reload && a.Partial == b.Partial && maps.Equal(a.MaxConn, b.MaxConn) && reflect.DeepEqual(a.Labelled, b.Labelled) &&
+	return a != nil && a.Reload == b.Reload && a.Partial == b.Partial && a.ReloadPartial == b.ReloadPartial &&
+		maps.Equal(a.MaxConn, b.MaxConn) && reflect.DeepEqual(a.Labelled, b.Labelled) &&
 		slices.EqualFunc(a.Pools, b.Pools, func(a, b ipc.PoolBackends) bool { return a.Name == b.Name && sameBackends(a.Backends, b.Backends) })
 }
 

@@ -253,6 +253,8 @@ type Pools struct {
 	Labelled *settings.Labelled `json:"labelled,omitempty"`
 	// Partial says that more is about to come: control has just started, or a name has not been looked up yet.
 	Partial bool `json:"partial,omitempty"`
+	// ReloadPartial is like Partial, but only for the names that the reload brings.
+	ReloadPartial bool `json:"reload_partial,omitempty"`
 }
 
 // PoolBackends is the whole list of one pool.

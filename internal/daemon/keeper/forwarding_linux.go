@@ -138,6 +138,9 @@ func (g *group) paths() map[string]forward.Path {
 	return paths
 }
 
+// applied says whether the kernel has been given the newest plan, with or without success.
+func (f *forwarding) applied() bool { return f.planner.Result().Seq >= f.out.Plan.Seq }
+
 // forwardError says why the kernel does not forward as planned; "" if it does.
 func (f *forwarding) forwardError() string {
 	r := f.planner.Result()

@@ -94,6 +94,14 @@ func (l *loop) childMessage(ev children.Message) {
 	}
 }
 
+// followProxy plans layer 4 by the last report of the serving proxy.
+func (l *loop) followProxy() {
+	for _, g := range l.groups {
+		g.layer4.reported = l.proxies.current.forwards
+		g.planLayer4()
+	}
+}
+
 func (l *loop) proxyMessage(p *proxy, m ipc.Message) {
 	now := time.Now()
 	switch m := m.(type) {
@@ -101,18 +109,16 @@ func (l *loop) proxyMessage(p *proxy, m ipc.Message) {
 		l.changed = true
 		if p == l.proxies.next {
 			l.proxies.promote(now)
+			l.followProxy()
 		} else {
 			l.proxies.becomeReady(p, now)
 		}
 	case *ipc.ProxyState:
 		p.up, p.total, p.livePools, p.pools, p.listed = m.Up, m.Total, m.LivePools, m.PoolCount, m.Listed
-		p.passedAt, p.warming = now.Add(-m.PassedAgo), m.Warming
+		p.passedAt, p.warming, p.forwards = now.Add(-m.PassedAgo), m.Warming, m.Forwards
 		if p == l.proxies.current {
 			l.links.set(m.Networks)
-			for _, g := range l.groups {
-				g.layer4.reported = m.Forwards
-				g.planLayer4()
-			}
+			l.followProxy()
 		}
 	case *ipc.Clients:
 		l.proxies.count(p, *m, now)

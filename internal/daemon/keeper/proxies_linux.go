@@ -81,6 +81,7 @@ type proxy struct {
 	warming          bool      // see ipc.ProxyState
 	up, total        int       // backends
 	livePools, pools int
+	forwards         []ipc.Forward
 	passedAt         time.Time // when a check last succeeded
 	clients          ipc.Clients
 	endBy            time.Time // for a retired proxy: it is killed if it lives longer

@@ -25,7 +25,7 @@ import (
 const (
 	// warmLimit limits the wait until a new proxy sees as many backends up as the old one. Its health checks take one
 	// round trip, or at worst their timeout. After this time the replacement is given up. But if the old proxy must be
-	// replaced, the new one serves anyway: the old one may count backends that the configuration no longer has.
+	// replaced, the new one serves anyway if it has a backend.
 	warmLimit = 15 * time.Second
 	// retireExtra is how much longer than its deadline a retired proxy may take.
 	retireExtra = 3 * time.Second
@@ -84,7 +84,7 @@ func (d *proxies) reconcileReplacement(reloading bool, now time.Time) {
 		case n.abandoned:
 		case waited > limit:
 			d.giveUpNext(fmt.Sprintf("the new proxy saw %d backends up after %v, the old one sees %d", n.up, limit, d.current.up))
-		case n.conn != nil && !n.serveSent && n.listed && (n.up >= d.current.up || !d.current.ready || waited > warmLimit && (n.up > 0 || n.total == 0)):
+		case n.conn != nil && !n.serveSent && n.listed && (d.asWarm(n) || !d.current.ready || waited > warmLimit && (n.up > 0 || n.total == 0)):
 			d.sendServe(n)
 		}
 	} else if d.replacement.wanted != "" && d.current.ready && d.control.conn != nil && !now.Before(d.replacement.tryAt) {
@@ -98,6 +98,13 @@ func (d *proxies) reconcileReplacement(reloading bool, now time.Time) {
 			p.conn.Close()
 		}
 	}
+}
+
+// asWarm says whether a new proxy can take the place of the serving one. One that must be replaced may count backends
+// that the configuration no longer has. Then it is enough that all are checked, and that no more pools lack one.
+func (d *proxies) asWarm(n *proxy) bool {
+	old := d.current
+	return n.up >= old.up || d.replacement.wanted != "" && !n.warming && n.pools-n.livePools <= old.pools-old.livePools
 }
 
 // promote makes next the serving proxy.

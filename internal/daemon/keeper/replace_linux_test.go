@@ -12,6 +12,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/listen"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
+	"github.com/tandem-lb/tandem/vip"
 )
 
 // fixture is a loop whose processes are simulated by the test.
@@ -320,11 +321,11 @@ func TestAProxyThatMustBeReplacedIsReplacedWithFewerBackends(t *testing.T) {
 		t.Fatal("no other proxy was started")
 	}
 	second, heard := d.next, c.start(d.next)
-	c.receives(second, &ipc.ProxyState{Up: 0, Total: 1, Listed: true})
+	c.receives(second, &ipc.ProxyState{Up: 0, Total: 1, PoolCount: 1, Listed: true})
 	if d.reconcileReplacement(false, c.now.Add(warmLimit+time.Second)); second.serveSent {
 		t.Fatal("it serves without any backend, in place of one that has some")
 	}
-	c.receives(second, &ipc.ProxyState{Up: 1, Total: 1, Listed: true})
+	c.receives(second, &ipc.ProxyState{Up: 1, Total: 1, PoolCount: 1, LivePools: 1, Listed: true, Warming: true})
 	if d.reconcileReplacement(false, c.now.Add(warmLimit)); second.serveSent {
 		t.Fatal("it did not get the time to find its backends")
 	}
@@ -337,6 +338,48 @@ func TestAProxyThatMustBeReplacedIsReplacedWithFewerBackends(t *testing.T) {
 	next[*ipc.Retire](t, old)
 	if d.current != second || d.busy() {
 		t.Error("it does not serve, or reloads are still refused")
+	}
+}
+
+func TestAReplacementDoesNotWaitForAPoolThatWasRemoved(t *testing.T) {
+	for name, tc := range map[string]struct {
+		old, next ipc.ProxyState
+		serves    bool
+	}{
+		"the other pool is up":   {ipc.ProxyState{Up: 2, LivePools: 2}, ipc.ProxyState{Up: 1, LivePools: 1}, true},
+		"it is down for both":    {ipc.ProxyState{Up: 1, LivePools: 1}, ipc.ProxyState{}, true},
+		"it is down for the new": {ipc.ProxyState{Up: 2, LivePools: 2}, ipc.ProxyState{}, false},
+		"checks are under way":   {ipc.ProxyState{Up: 3, LivePools: 2}, ipc.ProxyState{Up: 1, LivePools: 1, Warming: true}, false},
+	} {
+		c, _ := newFixture(t)
+		d := c.l.proxies
+		d.replacement.wanted = "it has another configuration"
+		d.reconcileReplacement(false, c.now)
+		c.start(d.next)
+		tc.old.PoolCount, tc.next.PoolCount, tc.next.Listed = 2, 1, true
+		c.receives(d.current, &tc.old)
+		c.receives(d.next, &tc.next)
+		if d.reconcileReplacement(false, c.now); d.next.serveSent != tc.serves {
+			t.Errorf("%s: told to serve: %v, want %v", name, d.next.serveSent, tc.serves)
+		}
+	}
+}
+
+func TestLayer4FollowsANewProxyAsSoonAsItServes(t *testing.T) {
+	c, _ := newFixture(t)
+	d := c.l.proxies
+	d.replace(7, false, c.now)
+	c.start(d.next)
+	g := &group{layer4: layer4{probe: newBackendProbe(nil, c.l.log, nil)}}
+	g.iface.set(vip.Interface{})
+	c.l.groups = []*group{g}
+	c.receives(d.next, &ipc.ProxyState{Listed: true, Forwards: []ipc.Forward{{Listen: ":80"}}})
+	if len(g.layer4.reported) != 0 {
+		t.Error("it follows a proxy that does not serve")
+	}
+	c.receives(d.next, &ipc.Ready{})
+	if len(g.layer4.reported) != 1 {
+		t.Error("it waits for the next report")
 	}
 }
 

@@ -50,9 +50,15 @@ func (l *loop) notifySystemd(now time.Time) {
 		return
 	}
 	backends := l.proxies.backends()
+	owned, warm, ownerWait := true, l.proxies.warm(), time.Duration(0)
+	for _, g := range l.groups {
+		owned = owned && hasOwner(g.machine.Status(), g.claimer.Status().Held)
+		warm = warm && g.forwarding.applied()
+		ownerWait = max(ownerWait, electionTime(l.interval, g.bound))
+	}
 	lines := l.notifier.next(now, monotonic(), systemdFacts{
-		started: l.proxies.canServe() && !l.anyInState(election.Init), warm: l.proxies.warm(),
-		serving:   backends.LivePools >= backends.Pools && !slices.ContainsFunc(l.groups, (*group).vacant),
+		started: l.proxies.canServe() && !l.anyInState(election.Init), owned: owned, ownerWait: ownerWait,
+		warm: warm, serving: backends.LivePools >= backends.Pools,
 		alive:     l.serving.answering(now) == "",
 		reloading: l.reloads.current != nil && !l.reloads.current.dry, status: l.summary(),
 		stopping: l.stopping && !l.applier.restarting, // the process goes on after a restart
@@ -65,10 +71,18 @@ func (l *loop) notifySystemd(now time.Time) {
 	}
 }
 
-// vacant says whether the group's VIPs still wait for an owner.
-func (g *group) vacant() bool {
-	st := g.machine.Status()
-	return st.State == election.Backup && st.Active == "" || st.State == election.Active && !g.claimer.Status().Held
+// hasOwner says whether a host is known to have a group's VIPs. held says whether this one has them.
+func hasOwner(st election.Status, held bool) bool {
+	if st.State == election.Active {
+		return held
+	}
+	return st.Active != "" || st.State == election.Fault && st.Reason.Why == election.WhyForeignOwner
+}
+
+// electionTime returns how long READY waits for an owner. A lone balancer looks for its peers, listens for about five
+// advert intervals, and then claims, which may take claimTime.
+func electionTime(interval, claimTime time.Duration) time.Duration {
+	return min(election.DefaultSettleTimeout+6*interval+claimTime, maxElectionTime)
 }
 
 // monotonic returns CLOCK_MONOTONIC in microseconds.
@@ -108,22 +122,26 @@ func (l *loop) summary() string {
 // WATCHDOG=1 comes only from the keeper's loop, never from a timer: a timer would hide a loop that hangs.
 
 const (
-	// statusInterval is how often STATUS may change.
+	// statusInterval is how often STATUS may change, except with READY.
 	statusInterval = time.Second
-	// joinTime is how long READY waits for a pool without a backend that is up, or a VIP without an owner. Running
-	// agents join a restarted balancer within that time.
+	// joinTime is how long READY waits for a pool without a backend that is up. Running agents join a restarted
+	// balancer within that time.
 	joinTime = 3 * time.Second
+	// maxElectionTime and warmLimit together stay well below the 90 s that systemd gives a start.
+	maxElectionTime = 45 * time.Second
 )
 
 // systemdFacts are the input for the notices.
 type systemdFacts struct {
 	started   bool // the proxy accepts connections, and every group has a state
-	warm      bool // see proxies.warm
-	serving   bool // every pool has a backend that is up, and no group is vacant
+	owned     bool // the VIPs of every group have an owner
+	warm      bool // see proxies.warm; and the kernel's tables follow the proxy
+	serving   bool // every pool has a backend that is up
 	alive     bool // everything that the loop watches has recently given a sign of life
 	reloading bool
 	stopping  bool
 	status    string
+	ownerWait time.Duration // see electionTime
 }
 
 // systemdNotifier decides what to tell systemd, and when. Only one goroutine may use it.
@@ -131,13 +149,14 @@ type systemdNotifier struct {
 	systemd  *sdnotify.Notifier // nil: not started by systemd
 	watchdog time.Duration      // between two signs of life; 0: systemd does not expect any
 
-	ready, reloading, stopping bool
-	status                     string
-	statusAt, pingAt           time.Time
-	startedAt, warmAt          time.Time // when those facts first held; zero: never
+	ready, reloading, stopping   bool
+	status                       string
+	statusAt, pingAt             time.Time
+	startedAt, electedAt, warmAt time.Time // when each wait of readyDue first ended; zero: it has not
 }
 
-// readyDue says whether the first READY is due: clients are served, or a longer wait would not help.
+// readyDue says whether the first READY is due: clients are served, or a longer wait would not help. The
+// owner comes first, since agents may join at a VIP.
 func (n *systemdNotifier) readyDue(now time.Time, f systemdFacts) bool {
 	if !f.started {
 		return false
@@ -145,10 +164,16 @@ func (n *systemdNotifier) readyDue(now time.Time, f systemdFacts) bool {
 	if n.startedAt.IsZero() {
 		n.startedAt = now
 	}
+	if !f.owned && now.Sub(n.startedAt) < f.ownerWait {
+		return false
+	}
+	if n.electedAt.IsZero() {
+		n.electedAt = now
+	}
 	if f.warm && n.warmAt.IsZero() {
 		n.warmAt = now
 	}
-	return f.warm && (f.serving || now.Sub(n.warmAt) >= joinTime) || now.Sub(n.startedAt) >= warmLimit
+	return f.warm && (f.serving || now.Sub(n.warmAt) >= joinTime) || now.Sub(n.electedAt) >= warmLimit
 }
 
 // next returns what to tell systemd now, as one message. Usually there is nothing. usec is the monotonic clock in
@@ -169,7 +194,7 @@ func (n *systemdNotifier) next(now time.Time, usec int64, f systemdFacts) (lines
 		n.reloading = false
 		lines = append(lines, "READY=1")
 	}
-	if f.status != n.status && now.Sub(n.statusAt) >= statusInterval {
+	if f.status != n.status && (now.Sub(n.statusAt) >= statusInterval || slices.Contains(lines, "READY=1")) {
 		n.status, n.statusAt = f.status, now
 		lines = append(lines, "STATUS="+strings.ReplaceAll(f.status, "\n", " "))
 	}

@@ -89,6 +89,7 @@ func (p *Process) setBackends(m *ipc.Pools) {
 		p.core.SetMaxConn(name, maxConn)
 	}
 	wasPartial := p.partial.Swap(m.Partial)
+	p.reloadPartial.Store(m.ReloadPartial)
 	p.listedFor.Store(m.Reload)
 	if !p.listed.Swap(true) || wasPartial != m.Partial {
 		p.sendState()
@@ -209,6 +210,13 @@ func (p *Process) sendState() {
 	brief.Forwards = forwards(forwarded, p.forwardedPools(forwarded, summary))
 	p.sendKeeper(brief)
 	p.sendControl(s)
+}
+
+// reportForwards tells the keeper at once of frontends that the kernel serves: it makes their tables from the report.
+func (p *Process) reportForwards() {
+	if len(p.relays.forwarded()) > 0 {
+		p.sendState()
+	}
 }
 
 // stuckAfter is how long control may leave reports unread before the log says so.

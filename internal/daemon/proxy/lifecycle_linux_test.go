@@ -199,6 +199,9 @@ func TestAnOrphanIsAdoptedWithItsConnections(t *testing.T) {
 	if hello.Clients.Total != 1 || hello.State.Up != 1 || !hello.State.Listed || hello.Start.OrphanTime != time.Minute || hello.Build == "" {
 		t.Errorf("it says %+v", hello)
 	}
+	if !hello.State.Warming {
+		t.Error("it passes the lists of the old control process off as complete")
+	}
 	b.keeper = conn
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)

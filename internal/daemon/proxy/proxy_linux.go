@@ -32,28 +32,28 @@ type Process struct {
 	keeperUID  uint32       // the keeper's uid
 	startedAt  time.Time
 
-	core       *lbcore.Proxy
-	checks     *commandChecks
-	sharing    sharing
-	relays     *udpFrontends
-	start      *ipc.ProxyStart
-	files      []*os.File       // those of start, kept for a new keeper; nil once the sockets are left to others
-	serving    bool             // the keeper has sent Serve
-	reload     *pendingReload   // nil: no reload is prepared
-	listeners  map[string][]int // lbcore's descriptors of the listening sockets, by Listen
-	listedFor  atomic.Uint64    // the reload that control's last lists are for
-	listed     atomic.Bool
-	partial    atomic.Bool // control's last lists were
-	draining   atomic.Bool
-	proofs     lbcore.Proofs
-	collectors collectors                    // of the access log
-	tracing    settings.Tracing              // the settings of exporter
-	exporter   atomic.Pointer[otlp.Exporter] // nil: no request is recorded
-	countNow   chan struct{}                 // makes report count the connections now; one place
-	stateNow   chan struct{}                 // asks for a report of the state
-	drain      *time.Timer                   // nil: no drain is ordered
-	rendezvous *net.UnixListener             // nil before serve, and if there is none
-	newKeepers chan *net.UnixConn
+	core                   *lbcore.Proxy
+	checks                 *commandChecks
+	sharing                sharing
+	relays                 *udpFrontends
+	start                  *ipc.ProxyStart
+	files                  []*os.File       // those of start, kept for a new keeper; nil once the sockets are left to others
+	serving                bool             // the keeper has sent Serve
+	reload                 *pendingReload   // nil: no reload is prepared
+	listeners              map[string][]int // lbcore's descriptors of the listening sockets, by Listen
+	listedFor              atomic.Uint64    // the reload that control's last lists are for
+	listed                 atomic.Bool
+	partial, reloadPartial atomic.Bool // as in control's last lists
+	draining               atomic.Bool
+	proofs                 lbcore.Proofs
+	collectors             collectors                    // of the access log
+	tracing                settings.Tracing              // the settings of exporter
+	exporter               atomic.Pointer[otlp.Exporter] // nil: no request is recorded
+	countNow               chan struct{}                 // makes report count the connections now; one place
+	stateNow               chan struct{}                 // asks for a report of the state
+	drain                  *time.Timer                   // nil: no drain is ordered
+	rendezvous             *net.UnixListener             // nil before serve, and if there is none
+	newKeepers             chan *net.UnixConn
 
 	backendCount atomic.Int64 // in the last report
 
@@ -209,6 +209,7 @@ func (p *Process) serve(files []*os.File) error {
 		}
 		p.rendezvous = rendezvous
 	}
+	p.reportForwards()
 	return p.sendKeeper(&ipc.Ready{})
 }
 
@@ -478,6 +479,7 @@ func (p *Process) adoptKeeper(ctx context.Context, c *net.UnixConn) bool {
 	defer file.Close()
 	s := p.state(p.core.Summary())
 	s.LogLost += p.collectors.dropped()
+	p.partial.Store(true) // the new keeper's control process may have other lists
 	hello := &ipc.Orphan{
 		Build: ipc.Build(), Start: *p.start, Since: p.startedAt,
 		State:   ipc.ProxyState{Up: s.Up, Total: s.Total, Listed: p.listed.Load(), Warming: p.warming()},

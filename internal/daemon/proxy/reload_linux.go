@@ -102,10 +102,11 @@ func (p *Process) reportIfWarm() {
 	if r == nil || r.warmSent || p.listedFor.Load() != r.id {
 		return
 	}
-	if p.warming() && time.Since(r.began) < warmTime {
+	partial, cold := p.reloadPartial.Load(), p.core.UncheckedBackend()
+	if (partial || cold != "") && time.Since(r.began) < warmTime {
 		return
 	}
-	if cold := p.core.UncheckedBackend(); cold != "" {
+	if cold != "" {
 		p.log.Warn("a backend has not been checked in time; the reload goes on", "backend", cold)
 	}
 	r.warmSent = true
@@ -164,6 +165,7 @@ func (p *Process) commit(m *ipc.Commit) error {
 		return err
 	}
 	p.level.Set(slog.Level(p.start.LogLevel))
+	p.reportForwards()
 	return p.sendKeeper(&ipc.Committed{ID: m.ID})
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // harnessStart is what newHeldHarness starts a proxy with.
@@ -94,6 +95,26 @@ func TestAReloadTakesEffectWhenItsBackendsAreCheckedAndNotBefore(t *testing.T) {
 	if code, body := b.get(); code != http.StatusOK || body != "fresh" {
 		t.Errorf("committed, a request is answered %d %q", code, body)
 	}
+}
+
+func TestAReloadWaitsOnlyForItsOwnLookups(t *testing.T) {
+	b := newHarness(t, time.Minute)
+	var id uint64
+	waitsToTheEnd := func(lists ipc.Pools) bool {
+		id++
+		began := time.Now()
+		if refusal := b.prepare(id, harnessStart(func(*ipc.ProxyStart) {})); refusal != "" {
+			t.Fatal(refusal)
+		}
+		lists.Reload = id
+		b.control(&lists)
+		b.until("the proxy is warm", func(m ipc.Message) bool { w, ok := m.(*ipc.Warm); return ok && w.ID == id })
+		return time.Since(began) >= warmTime
+	}
+	if !waitsToTheEnd(ipc.Pools{ReloadPartial: true}) {
+		t.Error("it does not wait for a name that it brings")
+	}
+	testenv.Until(t, "a reload does not wait for an old name", func() bool { return !waitsToTheEnd(ipc.Pools{Partial: true}) })
 }
 
 func TestAReloadKeepsIssuedCertificates(t *testing.T) {

@@ -33,7 +33,8 @@ const (
 type managed struct {
 	*site
 	*manager
-	file string
+	file   string
+	waited time.Duration // for the last READY
 }
 
 func newManaged(t *testing.T) *managed {
@@ -51,6 +52,7 @@ func (m *managed) start(conf string, env ...string) {
 	var socket string
 	m.manager, socket = listenAsManager(m.t)
 	write(m.t, m.file, slowAdverts(conf))
+	began := time.Now()
 	p, err := m.hosts["lb1"].Start(lab.Command{
 		Path: m.exe("lb1"), Args: []string{"lb", "--config", m.file}, Stdout: m.logs["lb1"], Stderr: m.logs["lb1"],
 		Env: append(append(os.Environ(), env...), "NOTIFY_SOCKET="+socket),
@@ -58,14 +60,41 @@ func (m *managed) start(conf string, env ...string) {
 	m.must(err)
 	m.procs["lb1"] = p
 	m.untilSaid("READY")
+	m.waited = time.Since(began)
 }
 
 // reload returns when the balancer has said READY for the second time.
 func (m *managed) reload(conf string) {
 	m.t.Helper()
 	write(m.t, m.file, slowAdverts(conf))
+	began := time.Now()
 	m.signal("lb1", syscall.SIGHUP)
 	m.untilSaid("READY RELOADING MONOTONIC_USEC READY")
+	m.waited = time.Since(began)
+}
+
+func (m *managed) stop() {
+	m.t.Helper()
+	m.signal("lb1", syscall.SIGTERM)
+	m.must(m.ended("lb1"))
+}
+
+// shortestWait is the least time after which a balancer says READY although it does not serve.
+const shortestWait = 3 * time.Second
+
+// conclusively runs an attempt that starts the balancer and checks it at READY. A failure proves nothing if the balancer
+// may have given up waiting, so that attempt is made again.
+func (m *managed) conclusively(attempt func() error) {
+	m.t.Helper()
+	m.until("the balancer serves at READY", func() (bool, string) {
+		err := attempt()
+		if err == nil || m.waited < shortestWait {
+			m.must(err)
+			return true, ""
+		}
+		m.stop()
+		return false, fmt.Sprintf("READY came after %v: %v", m.waited, err)
+	})
 }
 
 func (m *managed) untilSaid(want string) {
@@ -93,20 +122,32 @@ func (m *managed) startSlowCatalog() {
 	m.t.Cleanup(func() { server.Close() })
 }
 
-// answers sends one request to lb1, and expects a status, or the name of the app that has served it.
+// answers expects the answer to one request to lb1's own address.
 func (m *managed) answers(want string) {
 	m.t.Helper()
-	c, err := m.client.Dial(m.t.Context(), "tcp", netip.MustParseAddrPort("192.168.42.11:80"))
-	m.must(err)
+	m.must(m.request(ownAddress, want))
+}
+
+var ownAddress = netip.MustParseAddr("192.168.42.11")
+
+// request sends one request, and expects a status, or the name of the app that has served it.
+func (m *managed) request(to netip.Addr, want string) error {
+	c, err := m.client.Dial(m.t.Context(), "tcp", netip.AddrPortFrom(to, 80))
+	if err != nil {
+		return err
+	}
 	defer c.Close()
 	c.SetDeadline(time.Now().Add(testenv.Patience))
 	fmt.Fprint(c, "GET / HTTP/1.1\r\nHost: example.com\r\n\r\n")
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-	m.must(err)
+	if err != nil {
+		return err
+	}
 	resp.Body.Close()
 	if got := cmp.Or(resp.Header.Get("X-Served-By"), resp.Status); got != want {
-		m.t.Errorf("the first request after READY was answered by %q, want %q", got, want)
+		return fmt.Errorf("the first request after READY was answered by %q, want %q", got, want)
 	}
+	return nil
 }
 
 func TestReadyWaitsForTheFirstCheck(t *testing.T) {
@@ -128,9 +169,11 @@ func TestReadyAfterAReloadWaitsForTheFirstLookup(t *testing.T) {
 	m := newManaged(t)
 	m.startSlowApp("web1")
 	m.startSlowCatalog()
-	m.start(alone + oneStatic + consulTable)
-	m.reload(alone + fromConsul)
-	m.answers("web1")
+	m.conclusively(func() error {
+		m.start(alone + oneStatic + consulTable)
+		m.reload(alone + fromConsul)
+		return m.request(ownAddress, "web1")
+	})
 }
 
 func TestReadyWaitsForTheAgentsAfterARestart(t *testing.T) {
@@ -138,12 +181,13 @@ func TestReadyWaitsForTheAgentsAfterARestart(t *testing.T) {
 	conf := alone + patientCheck + fmt.Sprintf("[control]\nstate_dir = %q\n", t.TempDir())
 	m.site.start("web1", "agent", "--pool", "web", "--port", "3000", "--join", vip.String(),
 		"--", m.exe("web1"), "webapp", "--listen", ":3000", "--name", "web1", "--delay", slowAnswer.String())
-	m.start(conf)
-	m.untilServedBy("web1")
-	m.signal("lb1", syscall.SIGTERM)
-	m.must(m.ended("lb1"))
-	m.start(conf)
-	m.answers("web1")
+	m.conclusively(func() error {
+		m.start(conf)
+		m.untilServedBy("web1")
+		m.stop()
+		m.start(conf)
+		return m.request(ownAddress, "web1")
+	})
 }
 
 // The proxy outlives its keeper. The next keeper has another configuration, so it replaces the proxy that it adopts.
@@ -156,6 +200,20 @@ func TestReadyWaitsUntilAnAdoptedProxyIsReplaced(t *testing.T) {
 	_ = m.ended("lb1") // by SIGKILL
 	m.start(strings.ReplaceAll(alone, "web", "other") + patientCheck + "backends = [\"192.168.42.22:3000\"]\n")
 	m.answers("web2")
+}
+
+func TestReadyWaitsForTheTablesOfNAT(t *testing.T) {
+	testenv.ForCI(t)
+	m := newManaged(t)
+	m.startSlowApp("web1")
+	conf := alone + patientCheck + oneStatic
+	m.conclusively(func() error {
+		m.start(conf)
+		m.signal("lb1", syscall.SIGKILL)
+		_ = m.ended("lb1") // by SIGKILL
+		m.start(strings.Replace(conf, "[[frontend]]\n", "[[frontend]]\nmode = \"nat\"\n", 1))
+		return m.request(vip, "web1")
+	})
 }
 
 func TestReadyComesAlsoIfNothingCanBeServed(t *testing.T) {
@@ -175,12 +233,14 @@ func TestReadyComesAlsoIfNothingCanBeServed(t *testing.T) {
 
 func TestReadyWithoutAFrontendWaitsForTheVIP(t *testing.T) {
 	m := newManaged(t)
-	m.start("[[vip]]\naddress = \"192.168.42.42\"\n")
-	m.must(m.hosts["lb1"].Do(func() error {
-		c, err := net.ListenUDP("udp", &net.UDPAddr{IP: vip.AsSlice()}) // fails unless the host has the address
-		if err != nil {
-			return err
-		}
-		return c.Close()
-	}))
+	m.conclusively(func() error {
+		m.start("[[vip]]\naddress = \"192.168.42.42\"\n")
+		return m.hosts["lb1"].Do(func() error {
+			c, err := net.ListenUDP("udp", &net.UDPAddr{IP: vip.AsSlice()}) // fails unless the host has the address
+			if err != nil {
+				return err
+			}
+			return c.Close()
+		})
+	})
 }
