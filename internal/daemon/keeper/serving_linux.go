@@ -70,7 +70,8 @@ func (s *servingState) answering(now time.Time) string {
 	if last := s.asked.Load(); (last == 0 || at-last >= int64(beatInterval) || s.quiet.Load()) && s.asked.CompareAndSwap(last, at) {
 		quiet := false
 		for _, beat := range s.beats {
-			if at := beat(); !at.IsZero() && now.Sub(at) > s.limit {
+			// A sign is overdue only if it was asked for last time. After a pause of the whole process it is merely old.
+			if sign := beat(); !sign.IsZero() && now.Sub(sign) > s.limit && s.start.Add(time.Duration(last)).Sub(sign) >= beatAfter {
 				quiet = true
 			}
 		}
