@@ -27,6 +27,9 @@ const (
 	testEvery = 3 * time.Minute
 	testPoll  = 250 * time.Millisecond // between two searches for a peer that is due
 	testAgain = time.Second            // after a failure
+	// testLossy is the pause while the result is bad. Its cause may pass without a sign, and until then handovers lose
+	// connections.
+	testLossy = 15 * time.Second
 	// testTries is how many tests in a row must fail. On a busy machine a single test may fail by chance.
 	testTries = 3
 	// testQueue limits the peers' questions that wait. Each takes a second at most.
@@ -39,6 +42,24 @@ type testTarget struct {
 	due    time.Time
 	fails  int
 	result *status.SelfTest // nil: there is none yet
+}
+
+// record takes the outcome of a test, sets the time of the next one, and reports whether the outcome counts as the result.
+func (t *testTarget) record(outcome status.SelfTest) (certain bool) {
+	if t.fails++; outcome.Lossless {
+		t.fails = 0
+	}
+	switch {
+	case outcome.Lossless:
+		t.due = outcome.At.Add(testEvery)
+	case t.fails >= testTries:
+		t.due = outcome.At.Add(testLossy)
+	default:
+		t.due = outcome.At.Add(testAgain)
+		return false
+	}
+	t.result = &outcome
+	return true
 }
 
 // peerChannel connects a self-test with the peers.
@@ -203,16 +224,7 @@ func (t *selfTester) test(ctx context.Context, ch peerChannel, peer peers.ID, ta
 	now, why := time.Now(), strings.Join(report.Why, "; ")
 	t.mu.Lock()
 	was := target.result
-	target.fails++
-	if why == "" {
-		target.fails = 0
-	}
-	certain := target.fails == 0 || target.fails >= testTries
-	target.due = now.Add(testAgain)
-	if certain {
-		target.due = now.Add(testEvery)
-		target.result = &status.SelfTest{Peer: peer.Node, Lossless: why == "", Why: why, At: now}
-	}
+	certain := target.record(status.SelfTest{Peer: peer.Node, Lossless: why == "", Why: why, At: now})
 	t.mu.Unlock()
 	switch {
 	case !certain:

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
@@ -89,5 +90,24 @@ func TestEachPeerIsTestedInItsTurn(t *testing.T) {
 	}
 	if len(ts.targets) > peers.Max {
 		t.Errorf("%d peers, want %d at most", len(ts.targets), peers.Max)
+	}
+}
+
+func TestABadResultTakesThreeFailuresAndIsSoonTestedAgain(t *testing.T) {
+	var target testTarget
+	now := time.Unix(0, 0)
+	for i, step := range []struct {
+		lossless, certain bool
+		pause             time.Duration
+	}{
+		{false, false, time.Second}, {true, true, 3 * time.Minute},
+		{false, false, time.Second}, {false, false, time.Second}, {false, true, 15 * time.Second}, {false, true, 15 * time.Second},
+		{true, true, 3 * time.Minute},
+	} {
+		certain := target.record(status.SelfTest{Lossless: step.lossless, At: now})
+		if certain != step.certain || target.due.Sub(now) != step.pause || certain != (target.result != nil && target.result.At.Equal(now)) {
+			t.Errorf("test %d: certain: %v, the next one in %v, result %+v; want %+v", i+1, certain, target.due.Sub(now), target.result, step)
+		}
+		now = target.due
 	}
 }
