@@ -233,3 +233,17 @@ func TestEachChangeIsToldOnceWhateverHappens(t *testing.T) {
 		t.Errorf("only %v happened", seen)
 	}
 }
+
+func TestAReportWaitsForTheAnnouncementAndTimesIt(t *testing.T) {
+	g, reports, began := someGroup(), &transitionRecorder{control: new(control)}, time.Unix(1, 0)
+	report := &ipc.Transition{At: began, Phases: new(status.Phases)}
+	g.trace.waiting = report
+	g.trace.recordAction(election.Announce{}, nil, began)
+	if reports.flushOverdue(&g.trace, began.Add(announceWait)); len(reports.recent) > 0 {
+		t.Fatal("the report has not waited")
+	}
+	reports.announced(announced{g, began.Add(announceWait)})
+	if len(reports.recent) != 1 || report.Phases.Announce != announceWait {
+		t.Errorf("%d reports, with the phases %+v", len(reports.recent), report.Phases)
+	}
+}

@@ -280,7 +280,8 @@ func TestE8AHealedPartitionLeavesOneActiveAndBreaksNoConnection(t *testing.T) {
 	s.untilLinked(active)
 	here, there := []string{active, "web1", "client"}, []string{other(active), "web2", "web3"}
 	r := s.work(client.CrowdConfig{Target: netip.AddrPortFrom(vip, 80), Streams: 20, Uploads: 1}, func() {
-		s.between(here, there, (*lab.Host).CutLink)
+		// Links are cut one by one. A client that could still hear the new active would be told to reconnect.
+		s.between([]string{"client", "web1", active}, there, (*lab.Host).CutLink)
 		s.untilState(other(active), "active")
 		s.untilState(active, "active")
 		s.untilServedBy("web1")

@@ -80,7 +80,8 @@ func tookOver(t *testing.T, e entry, from string) {
 	if e.Evidence.Rounds == 0 || e.Evidence.Silence == 0 || len(e.Evidence.Answers) != 0 {
 		t.Errorf("evidence %+v; want a silence, queries, and no answer", e.Evidence)
 	}
-	if p := e.Phases; p == nil || p.Detect <= 0 || p.Decide <= 0 || p.Claim <= 0 || p.Announce <= 0 {
+	// The entry does not wait for an announcement that is late. The keeper's tests cover that phase.
+	if p := e.Phases; p == nil || p.Detect <= 0 || p.Decide <= 0 || p.Claim <= 0 {
 		t.Errorf("phases %+v; want all of them measured", p)
 	}
 }

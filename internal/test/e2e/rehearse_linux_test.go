@@ -152,8 +152,10 @@ func TestARehearsalGoesThroughAllFaultsOfAHealthyPair(t *testing.T) {
 		t.Errorf("a dry run: %v\n%s", err, out)
 	}
 	r, good := s.rehearse("lb1", allSteps)
-	for range 2 { // other tests on a busy machine make outages longer, and the rehearsal then stops
-		if r.Stopped == "" || !slices.ContainsFunc(r.Findings, func(f rehearsalFinding) bool { return strings.Contains(f.What, "no answer for") }) {
+	for range 2 { // a rehearsal judges real times: on a busy machine its requests time out, or it stops at a long outage
+		if !slices.ContainsFunc(r.Findings, func(f rehearsalFinding) bool {
+			return strings.Contains(f.What, "requests failed") || r.Stopped != "" && strings.Contains(f.What, "no answer for")
+		}) {
 			break
 		}
 		r, good = s.rehearse("lb1", allSteps)
