@@ -100,8 +100,12 @@ func TestABadResultTakesThreeFailuresAndIsSoonTestedAgain(t *testing.T) {
 		lossless, certain bool
 		pause             time.Duration
 	}{
-		{false, false, time.Second}, {true, true, 3 * time.Minute},
-		{false, false, time.Second}, {false, false, time.Second}, {false, true, 15 * time.Second}, {false, true, 15 * time.Second},
+		{false, false, time.Second},
+		{true, true, 3 * time.Minute},
+		{false, false, time.Second},
+		{false, false, time.Second},
+		{false, true, 15 * time.Second},
+		{false, true, 15 * time.Second},
 		{true, true, 3 * time.Minute},
 	} {
 		certain := target.record(status.SelfTest{Lossless: step.lossless, At: now})

@@ -56,6 +56,7 @@ const head = `defaults
 // needBoth begins a test that runs both programs. Such tests wait most of the time, so they run beside each other.
 func needBoth(t *testing.T) {
 	t.Helper()
+	testenv.ForCI(t)
 	testenv.StartsTandem(t)
 	if _, err := exec.LookPath("haproxy"); err != nil {
 		testenv.Missing(t, "haproxy is not installed")
