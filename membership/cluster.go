@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -150,6 +151,7 @@ func Open(cfg Config) (*Cluster, error) {
 func (c *Cluster) start() error {
 	logger := newLogger(c.log, c.markSuspect, &c.strangers, c.done)
 	conf := profile(c.wire, c.cfg.Meta.Role, c.ring.keys)
+	conf.TCPTimeout = cmp.Or(c.cfg.tcpTimeout, conf.TCPTimeout)
 	conf.Logger = logger
 	d := delegate{c}
 	conf.Delegate, conf.Events, conf.Alive, conf.Ping = d, d, d, d

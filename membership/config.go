@@ -110,6 +110,8 @@ type Config struct {
 
 	// Log receives all log lines, also those of memberlist. Default slog.Default().
 	Log *slog.Logger
+
+	tcpTimeout time.Duration // replaces streamTimeout for memberlist, in tests
 }
 
 // complete fills in the defaults and returns the parsed seeds, or all errors in the Config.

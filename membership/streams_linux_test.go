@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 
@@ -25,6 +26,7 @@ func openOnLoopback(t *testing.T, name, addr string) *Cluster {
 	c, err := Open(Config{
 		Name: name, Bind: netip.MustParseAddrPort(addr + ":0"), Keys: [][]byte{streamKey},
 		Meta: Meta{Role: RoleBalancer}, Log: slog.New(slog.DiscardHandler),
+		tcpTimeout: time.Hour, // so that only the limits close streams
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -52,14 +54,14 @@ func TestStreamsWithoutTheKeyAreBoundedAndKeepNoMemberOut(t *testing.T) {
 		{"19 MiB", 1, 0, streamStart(19 << 20)},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			// If the machine stands still, streamTimeout closes the streams before the limits do. Then it takes another try.
-			testenv.Until(t, "the limits close streams, and a member joins", func() (bool, string) {
-				lb1, lb2 := openOnLoopback(t, "lb1", "127.0.0.2"), openOnLoopback(t, "lb2", "127.0.0.1")
-				open := testenv.HoldConns(t, "127.0.0.3", lb1.addr.String(), c.conns, c.first)
-				testenv.Until(t, "streams are closed", func() bool { return open() <= c.most })
-				dropped := lb1.DroppedStreams()
+			lb1, lb2 := openOnLoopback(t, "lb1", "127.0.0.2"), openOnLoopback(t, "lb2", "127.0.0.1")
+			open := testenv.HoldConns(t, "127.0.0.3", lb1.addr.String(), c.conns, c.first)
+			testenv.Until(t, "the limits have closed streams", func() bool {
+				return open() <= c.most && lb1.DroppedStreams() >= uint64(c.conns-c.most)
+			})
+			testenv.Until(t, "a member joins", func() (bool, string) {
 				_, err := lb2.ml.Join([]string{lb1.addr.String()})
-				return dropped >= uint64(c.conns-c.most) && err == nil, fmt.Sprintf("%d dropped, join: %v", dropped, err)
+				return err == nil, fmt.Sprint(err)
 			})
 		})
 	}
