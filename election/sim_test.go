@@ -528,17 +528,7 @@ func TestOneFault(t *testing.T) {
 		t.Run(tc.fault, func(t *testing.T) {
 			var worst time.Duration
 			for seed := range uint64(20) {
-				w := newWorld(seed, interval)
-				w.maxDelay, w.maxTick, w.maxWork, w.relay = time.Millisecond, time.Millisecond, time.Millisecond, true
-				w.newStation(false)
-				for range 2 {
-					w.addNode(Config{NewFor: -1}).start()
-				}
-				w.run(w.now.Add(6*time.Second + w.upTo(interval)))
-				active, backup := w.nodes[0], w.nodes[1]
-				if backup.groups[0].answersARP() {
-					active, backup = backup, active
-				}
+				w, active, backup := settledPair(seed, interval)
 				tc.do(w, active, backup)
 				outage, moves := w.watch(active, 7*time.Second)
 				worst = max(worst, outage)
@@ -552,6 +542,21 @@ func TestOneFault(t *testing.T) {
 			}
 		})
 	}
+}
+
+// settledPair returns a world with a client and two nodes that have chosen their active, at any moment between two adverts.
+func settledPair(seed uint64, interval time.Duration) (w *world, active, backup *simNode) {
+	w = newWorld(seed, interval)
+	w.maxDelay, w.maxTick, w.maxWork, w.relay = time.Millisecond, time.Millisecond, time.Millisecond, true
+	w.newStation(false)
+	for range 2 {
+		w.addNode(Config{NewFor: -1}).start()
+	}
+	w.run(w.now.Add(6*time.Second + w.upTo(interval)))
+	if w.nodes[1].groups[0].answersARP() {
+		return w, w.nodes[1], w.nodes[0]
+	}
+	return w, w.nodes[0], w.nodes[1]
 }
 
 // For ten minutes, two machines short of processor time stand still now and then, each time for less than a second.

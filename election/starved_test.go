@@ -14,17 +14,7 @@ func TestE14ABackupThatIsPausedAgainAndAgainStillTakesOver(t *testing.T) {
 		"its keeper is killed":   (*simNode).kill,
 	} {
 		for seed := range uint64(10) {
-			w := newWorld(seed, interval)
-			w.maxDelay, w.maxTick, w.maxWork, w.relay = time.Millisecond, time.Millisecond, time.Millisecond, true
-			w.newStation(false)
-			for range 2 {
-				w.addNode(Config{NewFor: -1}).start()
-			}
-			w.run(w.now.Add(6 * time.Second))
-			active, backup := w.nodes[0], w.nodes[1]
-			if backup.groups[0].held {
-				active, backup = backup, active
-			}
+			w, active, backup := settledPair(seed, interval)
 			var stall func()
 			stall = func() {
 				backup.pause(paused, false)
