@@ -7,10 +7,10 @@
 //   - Open loop. The schedule does not wait for answers: a request is due every
 //     Interval, however badly the earlier ones fare. A request that starts late keeps
 //     the time at which it was due. One that cannot start because MaxOpen are open is
-//     not left out, but counts as failed ([Overrun]). If the client's own thread is
-//     late, it sends at most [catchUp] overdue requests and skips the others, marked as
-//     [Skipped]: hundreds of requests at once would be a fault of its own, which no
-//     crowd of users causes.
+//     not left out, but counts as failed ([Overrun]), unless the load is Paced. If the
+//     client's own thread is late, it sends at most [catchUp] overdue requests and skips
+//     the others, marked as [Skipped]: hundreds of requests at once would be a fault of
+//     its own, which no crowd of users causes.
 //   - New connections. Each request resolves the site's address through the
 //     client's own ARP cache and makes its own connection, so the longest gap
 //     between two good answers is the true outage. A SYN that was lost costs

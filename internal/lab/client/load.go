@@ -56,6 +56,10 @@ type Config struct {
 	Timeout  time.Duration // of one request, from its Start; default 1 s
 	MaxOpen  int           // connections open at once; default 1024
 
+	// Paced skips a request that is due while MaxOpen are open, where an open loop counts it as failed. A site that is slow
+	// then gets fewer requests, and no queue grows. A paced load finds failures, but does not measure an outage.
+	Paced bool
+
 	// Enter runs fn on a thread inside the client's network namespace and
 	// returns its error (lab's Host.Do). Default: run it here.
 	Enter func(fn func() error) error

@@ -7,6 +7,8 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -137,6 +139,39 @@ func TestTheScheduleDoesNotWaitForAnswers(t *testing.T) {
 	}
 	if recorded[settled] || open != cfg.MaxOpen {
 		t.Errorf("settled up to %v, and %d without an answer from there on; want the first of the %d that are open", settled, open, cfg.MaxOpen)
+	}
+}
+
+func TestAPacedLoadWaitsForAnswers(t *testing.T) {
+	var received atomic.Int64
+	answer := make(chan struct{})
+	target := serve(t, func(c net.Conn) {
+		defer c.Close()
+		readHead(c)
+		received.Add(1)
+		select {
+		case <-answer:
+			_, _ = io.WriteString(c, "HTTP/1.1 204 No Content\r\n\r\n")
+		case <-t.Context().Done():
+		}
+	})
+	const open = 10
+	release := sync.OnceFunc(func() {
+		if n := received.Load(); n != open {
+			t.Errorf("%d requests were sent before the first answer, want %d", n, open)
+		}
+		close(answer)
+	})
+	var sum Tally
+	loadUntil(t, Config{Target: target, Timeout: time.Hour, MaxOpen: open, Paced: true}, func(l *Log) bool {
+		sum = Count(l.Requests(), Window{To: time.Hour})
+		if received.Load() >= open && sum.Skipped+sum.Failed > 5*open {
+			release()
+		}
+		return sum.Requests > 3*open
+	})
+	if sum.Failed != 0 {
+		t.Errorf("got %+v, want no failure", sum)
 	}
 }
 

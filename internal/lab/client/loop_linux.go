@@ -120,7 +120,11 @@ func (lp *loop) startDue(now time.Duration) {
 func (lp *loop) start(due time.Duration) {
 	req := Request{Due: due, Start: lp.log.Now()}
 	if len(lp.conns) >= lp.cfg.MaxOpen {
-		lp.refuse(req, Overrun)
+		why := Overrun
+		if lp.cfg.Paced {
+			why = Skipped
+		}
+		lp.refuse(req, why)
 		return
 	}
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)

@@ -24,8 +24,8 @@ const (
 	Local       Kind = "local"       // the client itself could not: no port, no descriptor
 
 	// Skipped was not sent either, because the client's own thread was late on a
-	// busy machine. It says nothing about the site, and [Count] counts it
-	// separately.
+	// busy machine, or because the client waits for earlier answers. It says
+	// nothing about the site, and [Count] counts it separately.
 	Skipped Kind = "skipped"
 )
 
