@@ -366,7 +366,7 @@ idle_timeout = "%ds"
 [pool.web]
 policy = %q
 server_timeout = "%ds"
-check = { http = "/whoami", interval = "%dms", jitter = 20, host = "check.example", headers = ["X-Forwarded-For: check"], status = "200-299,304", expect = '"host":"check.example"', expect_regex = '"forwarded_for":"[a-z]+"' }
+check = { http = "/whoami", interval = "%dms", timeout = "30s", jitter = 20, host = "check.example", headers = ["X-Forwarded-For: check"], status = "200-299,304", expect = '"host":"check.example"', expect_regex = '"forwarded_for":"[a-z]+"' }
 [pool.static]
 backends = ["192.168.42.2%d:3000"]
 [node.lb1]

@@ -390,15 +390,16 @@ func (s *site) tandem(host string, args ...string) (string, error) {
 	return out.String(), nil
 }
 
-// The interval of a load, and how long each of its requests may take. All requests of that time may
-// be open at once, so no request fails if the machine stands still for a few seconds.
+// The interval of a load, how many of its requests may be under way, and how long each may take. Without the bound, a
+// starved machine gets more requests than it can answer, and they queue for seconds.
 const (
 	loadInterval = 4 * time.Millisecond
+	loadMaxOpen  = 32
 	loadTimeout  = 30 * time.Second
 )
 
 // load sends a request on a new connection every loadInterval while f runs. It waits until all of
-// them have ended, and returns the results of those that were due while f ran.
+// them have ended, and returns the results of those that were under way while f ran.
 func (s *site) load(f func()) client.Tally {
 	s.t.Helper()
 	return s.loadWithin(loadTimeout, f)
@@ -407,10 +408,11 @@ func (s *site) load(f func()) client.Tally {
 // loadWithin is load with another timeout, for a fault that leaves requests without an answer.
 func (s *site) loadWithin(timeout time.Duration, f func()) client.Tally {
 	s.t.Helper()
-	log := client.NewLog(time.Now())
+	began := time.Now()
+	log := client.NewLog(began)
 	load, err := client.New(client.Config{
 		Target: netip.AddrPortFrom(vip, 80), Enter: s.client.Do,
-		Interval: loadInterval, Timeout: timeout, MaxOpen: int(patience / loadInterval),
+		Interval: loadInterval, Timeout: timeout, MaxOpen: loadMaxOpen, Paced: true,
 	}, log)
 	if err != nil {
 		s.t.Fatal(err)
@@ -424,13 +426,21 @@ func (s *site) loadWithin(timeout time.Duration, f func()) client.Tally {
 			s.t.Error(err)
 		}
 	}()
-	s.until("the load runs", func() (bool, string) { n := len(log.Requests()); return n > 50, fmt.Sprint(n, " requests") })
-	w := client.Window{From: log.Now()}
+	s.until("the load runs", func() (bool, string) {
+		n := client.Count(log.Requests(), client.Window{To: log.Now()}).Requests
+		return n > 50, fmt.Sprint(n, " requests")
+	})
+	from := log.Now()
 	f()
-	w.To = log.Now()
-	s.until("the load has settled", func() (bool, string) { return log.Settled() >= w.To, log.Settled().String() })
-	tally := client.Count(log.Requests(), w)
+	to := log.Now()
+	s.until("the load has settled", func() (bool, string) { return log.Settled() >= to, log.Settled().String() })
+	requests := slices.DeleteFunc(log.Since(from), func(r client.Request) bool { return r.Due >= to })
+	tally := client.Count(requests, client.Window{To: log.Now()})
 	s.t.Logf("%d requests, %d failed %v, from %v, slowest %v", tally.Requests, tally.Failed, tally.Kinds, tally.From, tally.Slowest)
+	failed := slices.DeleteFunc(requests, func(r client.Request) bool { return r.Good() || r.Fail == client.Skipped })
+	for _, r := range failed[:min(len(failed), 5)] {
+		s.t.Logf("a request of %s failed after %v: %s, status %d", began.Add(r.Start).Format("15:04:05.000"), r.End-r.Start, r.Fail, r.Code)
+	}
 	return tally
 }
 
