@@ -29,8 +29,8 @@ func times(few, many int) int {
 	return few
 }
 
-// labsPerProcessor is how many tests run at once.
-const labsPerProcessor = 4
+// labsPerProcessor is how many tests run at once. More would saturate the processors, and labs would starve each other.
+const labsPerProcessor = 2
 
 // smokeTests holds the tests that have called smoke.
 var smokeTests sync.Map
