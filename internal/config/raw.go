@@ -255,6 +255,7 @@ type rawPool struct {
 	PanicThreshold number       `toml:"panic_threshold" default:"0" min:"0" max:"100"`
 	OneBackup      boolean      `toml:"one_backup" default:"false"`
 	CloseOnDown    boolean      `toml:"close_on_down" default:"false"`
+	Expected       number       `toml:"expected_backends" default:"0" min:"0" max:"10000"`
 	MinBackends    number       `toml:"min_backends" default:"0" min:"0" max:"1000"`
 	MinAfter       duration     `toml:"min_backends_after" default:"5s" min:"1s" max:"10m"`
 	Check          rawPoolCheck `toml:"check"`

@@ -48,6 +48,8 @@ type Members struct {
 	BackupTags [][2]string    `json:"backup_tags,omitempty"` // apps of agents with all of these are backups; none: no app is
 	SpeakFor   []netip.Prefix `json:"speak_for,omitempty"`   // networks in which an agent may announce an address other than its own
 
+	Expected int `json:"expected,omitempty"` // how many are up when all is well; 0: all of them
+
 	MinBackends int           `json:"min_backends,omitempty"` // how many should be up; 0: no event is raised
 	MinAfter    time.Duration `json:"min_after,omitempty"`    // how long there must be fewer before an event is raised
 }
