@@ -12,6 +12,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
 )
 
 // maxSettle limits the wait for changed health checks and tracks.
@@ -116,6 +117,21 @@ func (o *outline) compatible(next *outline) error {
 	return nil
 }
 
+// openConnections describes the connections that a restart would wait for.
+func openConnections(st *status.Status) (open []string) {
+	for _, f := range st.Frontends {
+		if f.Current > 0 {
+			open = append(open, plural.Count(f.Current, "connection")+" at the frontend "+f.Name)
+		}
+	}
+	for _, g := range st.Groups { // those of an earlier proxy, or those that only the kernel still has
+		if g.Left > 0 && open == nil {
+			open = append(open, plural.Count(g.Left, "connection"))
+		}
+	}
+	return open
+}
+
 // healthOf judges a balancer's status. The configuration o has been in effect for so long, and next is what a start
 // would read.
 func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.Health {
@@ -145,6 +161,7 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 			h.Faults = append(h.Faults, "it cannot forward packets for "+g.Name)
 		}
 	}
+	h.Open, h.Drain = openConnections(st), o.drain
 	for _, t := range st.Tracks {
 		if t.State != "up" {
 			h.Faults = append(h.Faults, "the track "+t.Name+" fails")

@@ -433,3 +433,14 @@ func TestThisVersionAndTheReleasedOneAreAPairThatRefusesApply(t *testing.T) {
 	p.refused("lb1", "lb2 does not take part: it runs an older version of Tandem", "apply")
 	p.run("lb1", "+ frontend.", "reload", "--dry-run")
 }
+
+func TestApplyUndoesANewVIPOneBalancerAtATimeAndSaysWhatItWaitsFor(t *testing.T) {
+	p := newApplyPair(newSite(t))
+	p.ready()
+	p.noneFailed(p.load(func() {
+		p.put(p.file("lb1"), p.conf+secondVIP)
+		p.run("lb1", "unless you run 'tandem confirm'", "apply", "--confirm", "1h")
+		p.run("lb1", "version 2 is undone", "rollback")
+		p.bothHave(p.conf)
+	}))
+}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -23,6 +22,9 @@ const (
 	// again.
 	reloadWarmup  = 8 * time.Second
 	restartWarmup = 30 * time.Second
+	// A wait is shown when it has lasted for sayWaitAfter, and again after each sayWaitEvery.
+	sayWaitAfter = 2 * time.Second
+	sayWaitEvery = 10 * time.Second
 )
 
 // Cluster is the way to the balancers.
@@ -161,7 +163,7 @@ func (c *Coordinator) Apply(o Order) (Result, error) {
 		r.Message = fmt.Sprintf("this would be version %d, and passes the check on %s; nothing has changed", r.Version, c.names())
 		return r, nil
 	}
-	t := &attempt{Coordinator: c, id: o.ID, force: o.Force, before: before, checked: checked, heard: map[string]time.Time{}}
+	t := c.newAttempt(o.ID, o.Force, before, checked)
 	if err := t.run(o, line); err != nil {
 		return r, fmt.Errorf("%w\n%s", err, t.undo(FirstLine(err.Error())))
 	}
@@ -302,7 +304,7 @@ func (c *Coordinator) commit(v Version) (message string, err error) {
 
 // waiting returns the trial that waits for a confirmation, or nil.
 func (c *Coordinator) waiting() (*Trial, answers, error) {
-	all, err := c.callAll(Request{Op: OpInfo})
+	all, err := c.callAll(Request{Op: OpInfo, Health: true})
 	for _, node := range c.Nodes {
 		if t := all[node].Trial; t != nil && !t.ConfirmBy.IsZero() {
 			return t, all, nil
@@ -325,201 +327,4 @@ func (c *Coordinator) Confirm() (Result, error) {
 	r := Result{Version: t.Line.Head().Number}
 	r.Message, err = c.commit(t.Line.Head())
 	return r, err
-}
-
-// Rollback applies an earlier version again, as a new one. Number 0 undoes the version that waits for a confirmation, or
-// else means the one before the newest. o has no files.
-func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
-	t, all, err := c.waiting()
-	if err != nil {
-		return Result{}, err
-	}
-	if t != nil && number == 0 {
-		return c.giveUp(t, all, o)
-	}
-	versions := all[c.Self].Line.Versions
-	i := slices.IndexFunc(versions, func(v Version) bool { return v.Number == number })
-	switch {
-	case number == 0 && len(versions) < 2:
-		return Result{}, errors.New("there is no earlier version")
-	case number == 0:
-		i = len(versions) - 2
-	case i < 0:
-		return Result{}, fmt.Errorf("there is no version %d; 'tandem history' lists those that are kept", number)
-	}
-	for _, node := range c.Nodes {
-		if a, err := c.call(node, Request{Op: OpFetch, Sum: versions[i].Sum}); err == nil {
-			o.Bundle, o.Sum, o.Note = a.Bundle, versions[i].Sum, fmt.Sprintf("rollback to %d", versions[i].Number)
-			return c.Apply(o)
-		}
-	}
-	return Result{}, fmt.Errorf("the files of version %d are not on %s", versions[i].Number, c.names())
-}
-
-// giveUp undoes a version that waits for its confirmation.
-func (c *Coordinator) giveUp(t *Trial, all answers, o Order) (Result, error) {
-	number := t.Line.Head().Number
-	r := Result{Changed: true, Version: all[c.Self].Line.Head().Number}
-	if o.DryRun {
-		r.Message = fmt.Sprintf("this would undo version %d, which is not confirmed; nothing has changed", number)
-		return r, nil
-	}
-	back := &attempt{Coordinator: c, id: t.ID(), before: answers{}, checked: answers{}}
-	for node, a := range all {
-		if a.Trial.ID() == t.ID() {
-			files, _ := c.call(node, Request{Op: OpFetch, Sum: a.Trial.Before})
-			back.before[node] = Response{InEffect: a.Trial.Before}
-			back.checked[node], _ = c.call(node, Request{Op: OpCheck, Bundle: files.Bundle}) // only for the time that it may take
-		}
-	}
-	if outcome := back.undo("it was rolled back by " + o.User); outcome != allBack {
-		return r, errors.New(outcome)
-	}
-	r.Message = fmt.Sprintf("version %d is undone: %s", number, allBack)
-	return r, nil
-}
-
-// attempt is one version on its way.
-type attempt struct {
-	*Coordinator
-	id      string
-	force   bool
-	before  answers
-	checked answers
-	heard   map[string]time.Time // when each balancer last answered
-}
-
-// run does everything before the commit.
-func (t *attempt) run(o Order, line Line) error {
-	for _, node := range t.Nodes { // always in the same order, so that one of two commands wins
-		was := t.before[node]
-		if _, err := t.call(node, Request{Op: OpBegin, ID: was.Line.Head().ID, Sum: was.InEffect, Bundle: o.Bundle, Line: line, Force: o.Force}); err != nil {
-			return err
-		}
-		t.heard[node] = t.Now()
-	}
-	for left := slices.Clone(t.Nodes); len(left) > 0; {
-		i := max(0, slices.IndexFunc(left, func(node string) bool { // a VIP may have moved since the last step
-			a, err := t.Call(node, Request{Op: OpInfo, ID: t.id, Health: true})
-			return err == nil && !a.Health.Active
-		}))
-		if err := t.activate(left[i], o.Sum); err != nil {
-			return err
-		}
-		left = slices.Delete(left, i, i+1)
-	}
-	if o.Confirm > 0 {
-		_, err := t.callAll(Request{Op: OpHold, ID: t.id, For: o.Confirm})
-		return err
-	}
-	return nil
-}
-
-// activate puts the version into effect on one balancer, and waits until it serves with it.
-func (t *attempt) activate(node, sum string) error {
-	report, was := t.checked[node].Report, t.before[node]
-	limit, warmup := stepLimit, reloadWarmup
-	if report.Restart {
-		limit, warmup = limit+report.Drain, restartWarmup
-		t.Say(node + ": restarts, after it has handed over its clients")
-	}
-	if _, err := t.call(node, Request{Op: OpActivate, ID: t.id}); err != nil {
-		return err
-	}
-	var loaded, since time.Time // in effect; and ready, too
-	for end := t.Now().Add(limit); ; {
-		a, err := t.poll(node, report.Restart)
-		if err != nil {
-			return err
-		}
-		now := t.Now()
-		inEffect := a.InEffect == sum && a.Want == nil
-		if inEffect && loaded.IsZero() { // its connections no longer hold it up
-			loaded, end = now, now.Add(report.Settle+2*restartWarmup)
-		}
-		if inEffect && a.Health.Ready {
-			since = cmp.Or(since, now)
-			faults := a.Health.faultsSince(was.Health)
-			switch late := now.Sub(since) > report.Settle+warmup; {
-			case len(faults) == 0 && now.Sub(since) >= report.Settle:
-				t.Say(node + ": in effect")
-				return nil
-			case late && t.force:
-				t.Say(node + ": in effect, although " + strings.Join(faults, "; "))
-				return nil
-			case late:
-				return fmt.Errorf("%s: %s\n--force applies it all the same", node, strings.Join(faults, "; "))
-			}
-		} else if now.After(end) {
-			return fmt.Errorf("%s does not come to serve with the new version; its log may say why", node)
-		}
-		if err := t.Sleep(pollInterval); err != nil {
-			return err
-		}
-	}
-}
-
-// poll tells all balancers that the coordinator is still there, and returns the answer of one. The error says that one of
-// them has given up, or is gone.
-func (t *attempt) poll(of string, restarts bool) (wanted Response, _ error) {
-	for _, node := range t.Nodes {
-		limit := silenceLimit
-		if node == of && restarts {
-			limit = restartSilence
-		}
-		switch a, err := t.call(node, Request{Op: OpInfo, ID: t.id, Health: node == of}); {
-		case err != nil && t.Now().Sub(t.heard[node]) > limit:
-			return wanted, err
-		case err != nil:
-		case a.Dropped.ID == t.id:
-			return wanted, errors.New(a.Dropped.Why)
-		case a.Trial.ID() != t.id:
-			return wanted, fmt.Errorf("%s has forgotten the new version", node)
-		default:
-			if t.heard[node] = t.Now(); node == of {
-				wanted = a
-			}
-		}
-	}
-	return wanted, nil
-}
-
-const allBack = "all balancers have the configuration that they had before"
-
-// undo drops the trial everywhere, waits until the balancers have gone back, and says how that has ended.
-func (t *attempt) undo(why string) string {
-	left, heard, end := map[string]bool{}, map[string]time.Time{}, t.Now().Add(stepLimit)
-	for node := range t.before {
-		left[node], heard[node], end = true, t.Now(), end.Add(t.checked[node].Report.Drain)
-	}
-	var notes []string
-	restarts := map[string]bool{}
-	for len(left) > 0 {
-		for _, node := range slices.Sorted(maps.Keys(left)) {
-			a, err := t.Call(node, Request{Op: OpAbort, ID: t.id, Why: why, Health: true})
-			switch silent := t.Now().Sub(heard[node]); {
-			case err != nil && silent > restartSilence, err != nil && silent > silenceLimit && !restarts[node]:
-				notes = append(notes, node+" goes back by itself when it returns")
-			case err != nil:
-				continue
-			case a.Error != "":
-				notes = append(notes, node+": "+a.Error)
-			case a.Dropped.ID != t.id: // it has never begun
-			case a.Want != nil || !a.Health.Ready && t.checked[node].Report.Restart:
-				heard[node], restarts[node] = t.Now(), t.checked[node].Report.Restart
-				continue
-			case a.InEffect != t.before[node].InEffect:
-				notes = append(notes, node+" could not go back; 'tandem status' says why")
-			}
-			delete(left, node)
-		}
-		if len(left) > 0 && (t.Now().After(end) || t.Sleep(pollInterval) != nil) {
-			notes = append(notes, "going back is still under way on "+strings.Join(slices.Sorted(maps.Keys(left)), ", "))
-			break
-		}
-	}
-	if len(notes) == 0 {
-		return allBack
-	}
-	return "the new version is undone; " + strings.Join(notes, "; ")
 }

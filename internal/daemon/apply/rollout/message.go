@@ -44,6 +44,7 @@ type Response struct {
 	InEffect string          `json:"in_effect"`         // the sum of the files
 	OnDisk   string          `json:"on_disk,omitempty"` // the sum of what a start would read
 	Restart  Turn            `json:"restart,omitempty"`
+	Wait     Wait            `json:"wait,omitzero"` // comes with Health
 	Health   Health          `json:"health,omitzero"`
 	Report   Report          `json:"report,omitzero"`
 	Bundle   json.RawMessage `json:"bundle,omitempty"`
@@ -59,6 +60,12 @@ const (
 	Goes  Turn = "goes"
 )
 
+// Wait is what holds up a restart.
+type Wait struct {
+	For   string        `json:"for,omitempty"`    // as a noun phrase
+	CutIn time.Duration `json:"cut_in,omitempty"` // if that is connections: how long they may still last
+}
+
 // Health is how a balancer serves.
 type Health struct {
 	Ready       bool     `json:"ready,omitempty"`  // its frontends listen, and all else here is about the files in effect
@@ -70,6 +77,9 @@ type Health struct {
 	Faults      []string `json:"faults,omitempty"`   // such as pools without a backend; the same fault always has the same text
 	Serving     []string `json:"serving,omitempty"`  // frontends
 	Unserved    []string `json:"unserved,omitempty"` // frontends whose own pool has no backend
+
+	Open  []string      `json:"open,omitempty"`  // its connections, such as "2 connections at :5432"
+	Drain time.Duration `json:"drain,omitempty"` // how long a restart waits for them
 }
 
 // faultsSince returns what is worse than before.

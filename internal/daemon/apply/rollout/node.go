@@ -14,8 +14,6 @@ const (
 	RestPause = 5 * time.Second
 	// lease is how long a trial lasts without a word from its coordinator.
 	lease = 20 * time.Second
-	// spareWait is how long an active balancer waits for one that can take over without loss, before it restarts.
-	spareWait = 30 * time.Second
 	// recheckAfter and retryAfter are the pauses before a balancer tries a peer's version again: after its check has
 	// failed, and after it could not be put into effect, which may have cost a restart.
 	recheckAfter = 15 * time.Second
@@ -84,19 +82,22 @@ type Node struct {
 	ledger  Ledger
 	heard   time.Time // when the trial's coordinator last spoke
 	turn    Turn
-	leaving bool // a restart has been ordered
+	leaving bool      // a restart has been ordered
+	leftAt  time.Time // when that was
+	waits   string    // what it waits for before it may restart
 
 	// These belong to Step.
-	installed *Want     // what was last put on the disk
-	restarts  bool      // that needs a restart
-	waitsFrom time.Time // since when it waits for another balancer to take over
-	refused   Dropped   // the last version of a peer that has failed the check here
-	stuck     string    // why the last Want outside of a trial was given up
+	installed *Want                // what was last put on the disk
+	restarts  bool                 // that needs a restart
+	waitsFrom time.Time            // since when it waits for another balancer to take over
+	changing  map[string]time.Time // when each peer that was changing its configuration last answered
+	refused   Dropped              // the last version of a peer that has failed the check here
+	stuck     string               // why the last Want outside of a trial was given up
 }
 
 // NewNode returns the balancer with a ledger as it was stored.
 func NewNode(name string, host Host, stored Ledger) *Node {
-	return &Node{name: name, host: host, ledger: stored, heard: host.Now()}
+	return &Node{name: name, host: host, ledger: stored, heard: host.Now(), changing: map[string]time.Time{}}
 }
 
 // Handle answers a request.
@@ -133,6 +134,7 @@ func (n *Node) Handle(q Request) Response {
 	n.mu.Unlock()
 	if q.Health { // after the rest, so that it is not older than InEffect
 		a.Health = n.host.Health()
+		a.Wait = n.wait(a.Health)
 	}
 	if q.Disk {
 		a.OnDisk = n.host.OnDisk()
@@ -236,7 +238,7 @@ func (n *Node) current() Ledger {
 // Step compares this balancer with its peers, and does what follows from that. It returns whether something is under way;
 // then the next step should come within a second, and else after [RestPause].
 func (n *Node) Step() (busy bool, err error) {
-	peers := n.host.Ask(Request{Op: OpInfo})
+	peers := n.askPeers(Request{Op: OpInfo})
 	err = n.update(func(l *Ledger) error { n.reconcile(l, peers); return nil })
 	state, lead := n.judge(peers)
 	n.host.Publish(state)
@@ -373,7 +375,7 @@ func (n *Node) converge() error {
 	}
 	return n.update(func(l *Ledger) error {
 		if !n.leaving {
-			n.turn = ""
+			n.turn, n.waits = "", ""
 		}
 		switch {
 		case l.Want != w: // an order has come meanwhile
@@ -425,49 +427,4 @@ func (n *Node) bring(w *Want, t *Trial) (done bool, err error) {
 		return false, errors.New("its files were changed meanwhile")
 	}
 	return true, nil
-}
-
-// restartInTurn restarts this balancer if no other one does, and if its clients are served meanwhile. Backups go first.
-// A balancer says that it goes before it looks at the others for the last time, so two never go together.
-func (n *Node) restartInTurn(t *Trial) error {
-	n.setTurn(Waits)
-	own, peers := n.host.Health(), n.host.Ask(Request{Op: OpInfo, Health: true})
-	for _, p := range peers {
-		first := own.Active && !p.Health.Active || own.Active == p.Health.Active && p.Node < n.name
-		if p.Restart == Goes || p.Restart == Waits && first {
-			n.waitsFrom = time.Time{}
-			return nil
-		}
-	}
-	if n.waitsFrom.IsZero() {
-		n.waitsFrom = n.host.Now()
-	}
-	switch forced := t != nil && t.Force; {
-	case own.Ready && !own.Needed && (!own.Active || own.Spare && own.Lossless), forced && len(peers) == 0:
-	case n.host.Now().Sub(n.waitsFrom) < spareWait:
-		return nil
-	case t != nil && !forced && own.Active && !own.Spare: // going back is not refused
-		return errors.New("it must restart, and no other balancer can take over")
-	case t != nil && !forced && own.Needed:
-		return errors.New("it must restart, and without its vote no balancer has a majority; bring the other voters back")
-	}
-	n.setTurn(Goes)
-	others := n.host.Ask(Request{Op: OpInfo})
-	if len(others) < len(peers) || slices.ContainsFunc(others, func(p Response) bool { return p.Restart == Goes }) {
-		n.setTurn(Waits)
-		return nil
-	}
-	n.mu.Lock()
-	n.leaving = n.ledger.Want == n.installed
-	n.mu.Unlock()
-	if n.leaving {
-		n.host.Restart()
-	}
-	return nil
-}
-
-func (n *Node) setTurn(t Turn) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.turn = t
 }

@@ -41,7 +41,9 @@ type machine struct {
 	node   *Node // nil: it is off
 	starts int
 	active bool
-	backAt time.Time // when a restart is over; zero: none is under way
+	backAt time.Time     // when a restart is over; zero: none is under way
+	warmAt time.Time     // when it has found its backends after a restart
+	drain  time.Duration // how long its connections hold up a restart
 
 	// On the disk.
 	ledger []byte
@@ -87,7 +89,13 @@ func (m *machine) cut() {
 	m.backAt = time.Time{}
 }
 
-func (m *machine) serves() bool { return m.node != nil && m.backAt.IsZero() }
+func (m *machine) runs() bool   { return m.node != nil && m.backAt.IsZero() }
+func (m *machine) serves() bool { return m.runs() && !m.w.now.Before(m.warmAt) }
+
+// looksFit is what its peers make of its adverts, which lag behind a restart and say nothing of its backends.
+func (m *machine) looksFit() bool {
+	return m.runs() && m.state.Outdated == "" || m.backAt.Sub(m.w.now) >= goneFor-time.Second
+}
 
 func (w *world) elect() {
 	if i := slices.IndexFunc(w.machines, (*machine).serves); i >= 0 && !slices.ContainsFunc(w.machines, func(m *machine) bool { return m.active }) {
@@ -172,7 +180,9 @@ func (m *machine) Compare(sum string, bundle []byte) (r Report, _ error) {
 	if sum != string(bundle) {
 		r.Changes = []string{sum + " → " + string(bundle)}
 	}
-	r.Restart = strings.Contains(sum, "vip") != strings.Contains(string(bundle), "vip")
+	if r.Restart = strings.Contains(sum, "vip") != strings.Contains(string(bundle), "vip"); r.Restart {
+		r.Drain = 5 * time.Minute
+	}
 	return r, nil
 }
 
@@ -184,19 +194,25 @@ func (m *machine) Reload() error {
 	return nil
 }
 
-// Restart drains for a second, and is then gone for another.
+// In a restart a machine drains for a second or more, is gone, and then has to find its backends again.
+const goneFor, warmsFor = 3 * time.Second, 2 * time.Second
+
 func (m *machine) Restart() {
-	m.backAt, m.active, m.w.order = m.w.now.Add(2*time.Second), false, append(m.w.order, m.name+" "+m.disk)
+	m.backAt, m.active, m.w.order = m.w.now.Add(time.Second+m.drain+goneFor), false, append(m.w.order, m.name+" "+m.disk)
+	m.warmAt = m.backAt.Add(warmsFor)
 	if m.w.elect(); !slices.ContainsFunc(m.w.machines, (*machine).serves) {
 		m.w.outages++
 	}
 }
 
 func (m *machine) Health() Health {
-	h := Health{Ready: m.serves(), Active: m.active, Lossless: true}
-	h.Spare = slices.ContainsFunc(m.w.machines, func(o *machine) bool { return o != m && o.serves() && o.state.Outdated == "" })
-	if strings.Contains(m.inEffect, "empty") {
+	h := Health{Ready: m.runs(), Active: m.active, Lossless: true}
+	h.Spare = slices.ContainsFunc(m.w.machines, func(o *machine) bool { return o != m && o.looksFit() })
+	if strings.Contains(m.inEffect, "empty") || m.w.now.Before(m.warmAt) {
 		h.Faults = []string{"the pool web has no backend that is up"}
+	}
+	if m.drain > 0 {
+		h.Open, h.Drain = []string{"1 connection at the frontend db"}, 5*time.Minute
 	}
 	return h
 }
@@ -235,13 +251,13 @@ func (w *world) pass(d time.Duration) {
 		w.now = w.now.Add(min(time.Second, end.Sub(w.now)))
 		for _, m := range w.machines {
 			switch left := m.backAt.Sub(w.now); {
-			case m.backAt.IsZero() || left > time.Second:
+			case m.backAt.IsZero() || left > goneFor:
 			case left > 0:
 				m.stop()
 			default:
 				m.start()
 			}
-			if m.node != nil {
+			if w.elect(); m.node != nil {
 				m.do(func() { m.node.Step() })
 			}
 		}
@@ -314,6 +330,14 @@ func (w *world) refused(on int, bundle, reason string) {
 	if _, err := w.apply(on, bundle); err == nil || !strings.Contains(err.Error(), reason) {
 		w.t.Fatalf("apply %q: %v; want %q", bundle, err, reason)
 	}
+}
+
+func (w *world) rollback(on, number int, change ...func(*Order)) (Result, error) {
+	o := w.newOrder("")
+	for _, f := range change {
+		f(&o)
+	}
+	return w.command(on, func(c *Coordinator) (Result, error) { return c.Rollback(number, o) })
 }
 
 func force(o *Order)   { o.Force = true }

@@ -1,0 +1,186 @@
+package rollout
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// attempt is one version on its way.
+type attempt struct {
+	*Coordinator
+	id      string
+	force   bool
+	before  answers
+	checked answers
+	heard   map[string]time.Time // when each balancer last answered
+	sayAt   map[string]time.Time // when to show next what each balancer waits for
+}
+
+func (c *Coordinator) newAttempt(id string, force bool, before, checked answers) *attempt {
+	return &attempt{Coordinator: c, id: id, force: force, before: before, checked: checked, heard: map[string]time.Time{}, sayAt: map[string]time.Time{}}
+}
+
+// sayWait tells the operator from time to time what holds up the restart of a balancer.
+func (t *attempt) sayWait(node string, w Wait) {
+	switch now := t.Now(); {
+	case w.For == "":
+		delete(t.sayAt, node)
+	case t.sayAt[node].IsZero():
+		t.sayAt[node] = now.Add(sayWaitAfter)
+	case !now.Before(t.sayAt[node]):
+		t.sayAt[node] = now.Add(sayWaitEvery)
+		line := node + ": waits for " + w.For
+		if w.CutIn > 0 {
+			line += fmt.Sprintf(", for %v more at most (proxy.drain_time)", w.CutIn.Round(time.Second))
+		}
+		t.Say(line)
+	}
+}
+
+// run does everything before the commit.
+func (t *attempt) run(o Order, line Line) error {
+	for _, node := range t.Nodes { // always in the same order, so that one of two commands wins
+		was := t.before[node]
+		if _, err := t.call(node, Request{Op: OpBegin, ID: was.Line.Head().ID, Sum: was.InEffect, Bundle: o.Bundle, Line: line, Force: o.Force}); err != nil {
+			return err
+		}
+		t.heard[node] = t.Now()
+	}
+	for left := slices.Clone(t.Nodes); len(left) > 0; {
+		i := max(0, slices.IndexFunc(left, func(node string) bool { // a VIP may have moved since the last step
+			a, err := t.Call(node, Request{Op: OpInfo, ID: t.id, Health: true})
+			return err == nil && !a.Health.Active
+		}))
+		if err := t.activate(left[i], o.Sum); err != nil {
+			return err
+		}
+		left = slices.Delete(left, i, i+1)
+	}
+	if o.Confirm > 0 {
+		_, err := t.callAll(Request{Op: OpHold, ID: t.id, For: o.Confirm})
+		return err
+	}
+	return nil
+}
+
+// activate puts the version into effect on one balancer, and waits until it serves with it.
+func (t *attempt) activate(node, sum string) error {
+	report, was := t.checked[node].Report, t.before[node]
+	limit, warmup := stepLimit, reloadWarmup
+	if report.Restart {
+		limit, warmup = limit+report.Drain, restartWarmup
+		t.Say(node + ": restarts, after it has handed over its clients")
+	}
+	if _, err := t.call(node, Request{Op: OpActivate, ID: t.id}); err != nil {
+		return err
+	}
+	var loaded, since time.Time // in effect; and ready, too
+	for end := t.Now().Add(limit); ; {
+		a, err := t.poll(node, report.Restart)
+		if err != nil {
+			return err
+		}
+		t.sayWait(node, a.Wait)
+		now := t.Now()
+		inEffect := a.InEffect == sum && a.Want == nil
+		if inEffect && loaded.IsZero() { // its connections no longer hold it up
+			loaded, end = now, now.Add(report.Settle+2*restartWarmup)
+		}
+		if inEffect && a.Health.Ready {
+			since = cmp.Or(since, now)
+			faults := a.Health.faultsSince(was.Health)
+			switch late := now.Sub(since) > report.Settle+warmup; {
+			case len(faults) == 0 && now.Sub(since) >= report.Settle:
+				t.Say(node + ": in effect")
+				return nil
+			case late && t.force:
+				t.Say(node + ": in effect, although " + strings.Join(faults, "; "))
+				return nil
+			case late:
+				return fmt.Errorf("%s: %s\n--force applies it all the same", node, strings.Join(faults, "; "))
+			}
+		} else if now.After(end) {
+			return fmt.Errorf("%s does not come to serve with the new version; its log may say why", node)
+		}
+		if err := t.Sleep(pollInterval); err != nil {
+			return err
+		}
+	}
+}
+
+// poll tells all balancers that the coordinator is still there, and returns the answer of one. The error says that one of
+// them has given up, or is gone.
+func (t *attempt) poll(of string, restarts bool) (wanted Response, _ error) {
+	for _, node := range t.Nodes {
+		limit := silenceLimit
+		if node == of && restarts {
+			limit = restartSilence
+		}
+		switch a, err := t.call(node, Request{Op: OpInfo, ID: t.id, Health: node == of}); {
+		case err != nil && t.Now().Sub(t.heard[node]) > limit:
+			return wanted, err
+		case err != nil:
+		case a.Dropped.ID == t.id:
+			return wanted, errors.New(a.Dropped.Why)
+		case a.Trial.ID() != t.id:
+			return wanted, fmt.Errorf("%s has forgotten the new version", node)
+		default:
+			if t.heard[node] = t.Now(); node == of {
+				wanted = a
+			}
+		}
+	}
+	return wanted, nil
+}
+
+const allBack = "all balancers have the configuration that they had before"
+
+// undo drops the trial everywhere, waits until the balancers have gone back, and says how that has ended.
+func (t *attempt) undo(why string) string {
+	left, heard, end := map[string]bool{}, map[string]time.Time{}, t.Now()
+	for node := range t.before {
+		left[node], heard[node], end = true, t.Now(), end.Add(stepLimit+t.checked[node].Report.Drain)
+	}
+	var notes []string
+	restarts, readyAt := map[string]bool{}, map[string]time.Time{}
+	for len(left) > 0 {
+		for _, node := range slices.Sorted(maps.Keys(left)) {
+			a, err := t.Call(node, Request{Op: OpAbort, ID: t.id, Why: why, Health: true})
+			switch silent := t.Now().Sub(heard[node]); {
+			case err != nil && silent > restartSilence, err != nil && silent > silenceLimit && !restarts[node]:
+				notes = append(notes, node+" goes back by itself when it returns")
+			case err != nil:
+				continue
+			case a.Error != "":
+				notes = append(notes, node+": "+a.Error)
+			case a.Dropped.ID != t.id: // it has never begun
+			case a.Want != nil || !a.Health.Ready && t.checked[node].Report.Restart:
+				heard[node], restarts[node] = t.Now(), t.checked[node].Report.Restart
+				t.sayWait(node, a.Wait)
+				continue
+			case a.InEffect != t.before[node].InEffect:
+				notes = append(notes, node+" could not go back; 'tandem status' says why")
+			case restarts[node] && len(a.Health.faultsSince(t.before[node].Health)) > 0:
+				heard[node], readyAt[node] = t.Now(), cmp.Or(readyAt[node], t.Now())
+				if t.Now().Sub(readyAt[node]) <= restartWarmup {
+					continue
+				}
+				t.Say(node + ": has gone back, but " + strings.Join(a.Health.faultsSince(t.before[node].Health), "; "))
+			}
+			delete(left, node)
+		}
+		if len(left) > 0 && (t.Now().After(end) || t.Sleep(pollInterval) != nil) {
+			notes = append(notes, "going back is still under way on "+strings.Join(slices.Sorted(maps.Keys(left)), ", "))
+			break
+		}
+	}
+	if len(notes) == 0 {
+		return allBack
+	}
+	return "the new version is undone; " + strings.Join(notes, "; ")
+}

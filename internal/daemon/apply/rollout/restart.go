@@ -1,0 +1,122 @@
+package rollout
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// The balancers themselves see to it that they restart one at a time, since no coordinator is there when a confirmation
+// lapses or when they follow a peer.
+
+// spareWait is how long a balancer waits for another one that can take over without loss, before it restarts.
+const spareWait = 30 * time.Second
+
+// askPeers asks all peers, and remembers which of them are changing their configuration.
+func (n *Node) askPeers(q Request) []Response {
+	peers, now := n.host.Ask(q), n.host.Now()
+	for _, p := range peers {
+		if delete(n.changing, p.Node); p.Trial != nil || p.Want != nil {
+			n.changing[p.Node] = now
+		}
+	}
+	maps.DeleteFunc(n.changing, func(_ string, heard time.Time) bool { return now.Sub(heard) > restartSilence })
+	return peers
+}
+
+// before returns a peer that restarts before this balancer, or "". One that has fallen silent in the middle of a change
+// counts as restarting, although its last adverts may still make it look fit.
+func (n *Node) before(own Health, peers []Response) string {
+	for _, p := range peers {
+		first := own.Active && !p.Health.Active || own.Active == p.Health.Active && p.Node < n.name
+		if p.Restart == Goes || p.Restart == Waits && first {
+			return p.Node
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(n.changing)) {
+		if !slices.ContainsFunc(peers, func(p Response) bool { return p.Node == name }) {
+			return name
+		}
+	}
+	return ""
+}
+
+// obstacle says what this balancer should wait for before it restarts with the files of this sum, or "".
+func obstacle(own Health, peers []Response, sum string) string {
+	for _, p := range peers {
+		if p.InEffect == sum && (!p.Health.Ready || len(p.Health.faultsSince(own)) > 0) {
+			return p.Node + " to serve with the configuration that it has now"
+		}
+	}
+	switch {
+	case !own.Ready:
+		return "its own processes"
+	case own.Needed:
+		return "a majority that does not need its vote"
+	case own.Active && !(own.Spare && own.Lossless):
+		return "a balancer that can take over without loss"
+	}
+	return ""
+}
+
+// restartInTurn restarts this balancer if no other one does, and if its clients are served meanwhile. Backups go first.
+// A balancer says that it goes before it looks at the others for the last time, so two never go together.
+func (n *Node) restartInTurn(t *Trial) error {
+	n.setTurn(Waits)
+	own, peers := n.host.Health(), n.askPeers(Request{Op: OpInfo, Health: true})
+	if first := n.before(own, peers); first != "" {
+		n.waitsFrom = time.Time{}
+		n.waitFor("the restart of " + first)
+		return nil
+	}
+	if n.waitsFrom.IsZero() {
+		n.waitsFrom = n.host.Now()
+	}
+	switch forced, what := t != nil && t.Force, obstacle(own, peers, n.installed.Sum); {
+	case what == "", forced && len(peers) == 0:
+	case n.host.Now().Sub(n.waitsFrom) < spareWait:
+		n.waitFor(what)
+		return nil
+	case t != nil && !forced && own.Active && !own.Spare: // going back is not refused
+		return errors.New("it must restart, and no other balancer can take over")
+	case t != nil && !forced && own.Needed:
+		return errors.New("it must restart, and without its vote no balancer has a majority; bring the other voters back")
+	}
+	n.setTurn(Goes)
+	others := n.askPeers(Request{Op: OpInfo})
+	if len(others) < len(peers) || slices.ContainsFunc(others, func(p Response) bool { return p.Restart == Goes }) {
+		n.setTurn(Waits)
+		return nil
+	}
+	n.mu.Lock()
+	n.leaving, n.leftAt, n.waits = n.ledger.Want == n.installed, n.host.Now(), ""
+	n.mu.Unlock()
+	if n.leaving {
+		n.host.Restart()
+	}
+	return nil
+}
+
+func (n *Node) setTurn(t Turn) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.turn = t
+}
+
+func (n *Node) waitFor(what string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.waits = what
+}
+
+// wait says what holds up the restart of this balancer.
+func (n *Node) wait(h Health) Wait {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if !n.leaving || len(h.Open) == 0 {
+		return Wait{For: n.waits}
+	}
+	return Wait{For: strings.Join(h.Open, " and "), CutIn: max(time.Second, h.Drain-n.host.Now().Sub(n.leftAt))}
+}

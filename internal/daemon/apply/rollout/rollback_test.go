@@ -1,0 +1,47 @@
+package rollout
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestUndoingAnUnconfirmedVersionHasTheGuardsOfAnApply(t *testing.T) {
+	w := newWorld(t, 1)
+	w.mustApply(0, "vip", confirm, force)
+	w.outages, w.said = 0, nil
+	if _, err := w.rollback(0, 0); err == nil || !strings.Contains(err.Error(), "no other balancer to serve meanwhile") || w.outages > 0 {
+		t.Fatalf("%v, %d outages", err, w.outages)
+	}
+	if !slices.Contains(w.said, "vip → first") {
+		t.Errorf("the difference is not shown: %q", w.said)
+	}
+	if _, err := w.rollback(0, 0, force); err != nil || !w.machines[0].serves() {
+		t.Fatalf("%v; it serves again: %v", err, w.machines[0].serves())
+	}
+	w.outages = 0
+	w.allHave("first")
+}
+
+func TestARestartSaysWhatItWaitsForInBothDirections(t *testing.T) {
+	w := newWorld(t, 2)
+	w.machines[0].drain = 3 * time.Minute
+	saidIt := func() {
+		t.Helper()
+		lines := slices.DeleteFunc(w.said, func(line string) bool {
+			return !strings.HasPrefix(line, "lb1: waits for 1 connection at the frontend db")
+		})
+		if len(lines) != 18 || !strings.Contains(lines[0], "for 4m58s more at most") || !strings.Contains(lines[17], "for 2m8s more at most") {
+			t.Errorf("it has said:\n%s", strings.Join(lines, "\n"))
+		}
+		w.said = nil
+	}
+	w.mustApply(0, "vip", confirm)
+	saidIt()
+	if _, err := w.rollback(1, 0); err != nil {
+		t.Fatal(err)
+	}
+	saidIt()
+	w.allHave("first")
+}
