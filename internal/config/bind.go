@@ -86,7 +86,8 @@ type tableKeys struct {
 type keyField struct {
 	key string
 	reflect.StructField
-	missing any // points to the leaf that stands for a missing key; nil: it is a table, or must be given
+	missing  any // points to the leaf that stands for a missing key; nil: it is a table, or must be given
+	isSwitch bool
 }
 
 // keysOfTypes caches the results of keysOf, since listing the fields of a type takes longer than reading a rule.
@@ -99,7 +100,7 @@ func keysOf(t reflect.Type) *tableKeys {
 	keys := &tableKeys{known: make(map[string]bool)}
 	for _, f := range reflect.VisibleFields(t) {
 		if key := f.Tag.Get("toml"); key != "" {
-			keys.fields = append(keys.fields, keyField{key, f, missingLeaf(f)})
+			keys.fields = append(keys.fields, keyField{key, f, missingLeaf(f), f.Tag.Get("switch") != ""})
 			keys.known[key] = true
 		}
 	}

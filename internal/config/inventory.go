@@ -42,6 +42,10 @@ func (c *Config) Inventory() settings.Inventory {
 	entries := make([]settings.Entry, 0, len(c.settings)+len(contents))
 	for _, s := range c.settings {
 		e := settings.Entry{Name: s.Name, Table: s.Table, Default: s.Default}
+		if s.Switch {
+			entries = append(entries, settings.Entry{Name: s.Name, Value: s.Value, Switch: true, Contents: true})
+			continue
+		}
 		if !s.Table {
 			e.Value = hideValue(s.Name[strings.LastIndexByte(s.Name, '.')+1:], s.Value)
 			if e.Secret = e.Value != s.Value; e.Secret || len(e.Value) > maxListedValue {

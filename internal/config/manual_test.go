@@ -20,6 +20,7 @@ import (
 const (
 	regenerate = "go test ./internal/config -run TestTheManualIsUpToDate -update"
 	manPath    = "../../docs/tandem.toml.5"
+	reloadPath = "../../docs/reload.md"
 	schemaPath = "../../docs/tandem.schema.json"
 )
 
@@ -32,6 +33,7 @@ func TestTheManualIsUpToDate(t *testing.T) {
 	for path, want := range map[string]string{
 		"../../docs/reference.md":       balancer.markdown("Configuration reference", balancerIntro, true),
 		"../../docs/reference-agent.md": agent.markdown("Configuration reference of the agent", agentIntro, false),
+		reloadPath:                      withRestartTable(t, balancer),
 		manPath:                         balancer.roff(),
 		schemaPath:                      string(jsonSchema) + "\n",
 	} {
@@ -44,6 +46,30 @@ func TestTheManualIsUpToDate(t *testing.T) {
 			t.Errorf("docs/%s is out of date; run: %s", filepath.Base(path), regenerate)
 		}
 	}
+}
+
+// withRestartTable returns the page about reloads with the present list of the keys that need a restart.
+func withRestartTable(t *testing.T, file *entry) string {
+	page, err := os.ReadFile(reloadPath)
+	const head = "| table | keys |\n|---|---|\n"
+	above, rest, found := strings.Cut(string(page), head)
+	if err != nil || !found {
+		t.Fatalf("%s has no table of keys: %v", reloadPath, err)
+	}
+	rows := ""
+	for _, table := range file.tables() {
+		var names []string
+		for _, key := range table.keys() {
+			if !key.live {
+				names = append(names, "`"+key.name+"`")
+			}
+		}
+		if names != nil {
+			rows += "| `" + table.header + "` | " + strings.Join(names, ", ") + " |\n"
+		}
+	}
+	_, below, _ := strings.Cut(rest, "\n\n")
+	return above + head + rows + "\n" + below
 }
 
 // An entry is a table or a key of the manual. The whole file is a table without a name.

@@ -13,6 +13,8 @@ import (
 //
 // A key that a reload can change has the tag reload:"live", or its table has it. The code must then apply the change. A
 // reload refuses changes of all other keys by name. A table with the tag may also be added and removed.
+//
+// A table or key with the tag switch:"true" has an effect by being there, even if it is empty or false.
 
 type rawConfig struct {
 	Node     map[string]*rawNode  `toml:"node" max:"32"`
@@ -119,10 +121,10 @@ type rawFrontend struct {
 	AccessLog       boolean        `toml:"access_log" default:"true"`
 	LogFormat       text           `toml:"log_format"`
 	ErrorPages      list           `toml:"error_pages" max:"64"`
-	TLS             rawFrontendTLS `toml:"tls"`
+	TLS             rawFrontendTLS `toml:"tls" switch:"true"`
 	HTTP3           boolean        `toml:"http3" default:"false"`
 	HTTP2           rawHTTP2       `toml:"http2"`
-	Compression     rawCompression `toml:"compression"`
+	Compression     rawCompression `toml:"compression" switch:"true"`
 	Rule            []*rawRule     `toml:"rule" max:"10000"`
 	Filter          []*rawFilter   `toml:"filter" max:"64"`
 }
@@ -265,7 +267,7 @@ type rawPool struct {
 	Nameservers list `toml:"nameservers" max:"8"`
 	ErrorPages  list `toml:"error_pages" max:"64"`
 
-	TLS    rawPoolTLS `toml:"tls"`
+	TLS    rawPoolTLS `toml:"tls" switch:"true"`
 	Sticky rawSticky  `toml:"sticky"`
 
 	RetryBudget      number     `toml:"retry_budget" default:"20" min:"0" max:"100"`
@@ -335,7 +337,7 @@ type rawPoolCheck struct {
 	rawCheck
 	Port       number  `toml:"port" default:"0" min:"0" max:"65535"`
 	Protocol   text    `toml:"protocol" oneof:"http1,h2"`
-	TLS        boolean `toml:"tls"`
+	TLS        boolean `toml:"tls" switch:"true"`
 	ServerName text    `toml:"server_name"`
 	CAFile     text    `toml:"ca_file"`
 	Verify     boolean `toml:"verify" default:"true"`

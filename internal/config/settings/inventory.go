@@ -23,6 +23,9 @@ type Entry struct {
 	Default  string `json:"default,omitempty"` // of a key
 	Sum      string `json:"sum,omitempty"`     // of what Value does not show
 	Secret   bool   `json:"secret,omitempty"`  // Sum depends on Inventory.Key
+	// Switch is a table or key that has an effect by being there. It also has Contents set, since versions that know no
+	// switches ignore contents that only one balancer has.
+	Switch bool `json:"switch,omitempty"`
 }
 
 // PackEntries returns Inventory.Packed.

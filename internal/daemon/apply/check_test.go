@@ -50,6 +50,9 @@ func TestAChangedCheckGetsTheTimeToFail(t *testing.T) {
 	if r := was.compare(outlineWith(t, balancerKey, "[pool.web]", "[pool.web]\ncheck = { http = '/typo' }")); r.Settle != 4*time.Second || r.Restart {
 		t.Errorf("%+v", r)
 	}
+	if r := was.compare(outlineWith(t, balancerKey, "[pool.web]", "[pool.web]\ntls = {}")); r.Settle != 4*time.Second || len(r.Changes) != 1 {
+		t.Errorf("an empty table: %+v", r)
+	}
 	if r := was.compare(outlineWith(t, balancerKey, "[pool.web]", "[pool.web]\nretries = 1")); r.Settle != 0 || len(r.Changes) != 1 {
 		t.Errorf("%+v", r)
 	}

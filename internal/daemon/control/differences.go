@@ -35,6 +35,8 @@ type inventoryResponse struct {
 	Key    string                   `json:"key"`
 	Parts  map[int][]settings.Entry `json:"parts"`
 	More   bool                     `json:"more,omitempty"` // further parts differ, but did not fit
+
+	Switches bool `json:"switches,omitempty"` // its version lists them: see settings.Entry
 }
 
 // inventory is a settings.Inventory in parts.
@@ -78,7 +80,7 @@ func (v *inventory) answer(q inventoryRequest, limit int) ([]byte, error) {
 		}
 	}
 	for n := len(differ); ; n /= 2 {
-		r := inventoryResponse{Digest: v.digest, Key: v.key, Parts: map[int][]settings.Entry{}, More: n < len(differ)}
+		r := inventoryResponse{Digest: v.digest, Key: v.key, Parts: map[int][]settings.Entry{}, More: n < len(differ), Switches: true}
 		for _, i := range differ[:n] {
 			r.Parts[i] = v.parts[i]
 		}
@@ -120,7 +122,7 @@ func (v *inventory) differences(self, peer string, r inventoryResponse) (status.
 		p := pairs[k]
 		text := describeDifference(self, peer, p.own, p.other, v.key == r.Key)
 		switch {
-		case text == "":
+		case text == "", cmp.Or(p.own, p.other).Switch && !r.Switches:
 			continue
 		case len(d.What) == maxDifferences:
 			d.More = true
@@ -153,9 +155,11 @@ func describeDifference(self, peer string, own, other *settings.Entry, sameKey b
 		return self + " has no " + table
 	case e.Table && other == nil:
 		return peer + " has no " + table
+	case e.Switch && !both && e.Value == "":
+		return map[bool]string{true: self, false: peer}[own == nil] + " has no " + table
 	case e.Contents && otherSum:
 		return fmt.Sprintf("the files of %s differ between %s and %s", e.Name, self, peer)
-	case e.Contents:
+	case e.Contents && !e.Switch:
 	case value(own) != value(other):
 		return fmt.Sprintf("%s is %s on %s, and %s on %s", e.Name, value(own), self, value(other), peer)
 	case otherSum:

@@ -125,6 +125,7 @@ var parts = []part{
 	{"internal/test/acmetest", nil, "a certificate authority for tests"},
 	{"internal/test/arch", nil, "reads the others as text"},
 	{"internal/test/bench", imports("lab test/sessions test/testenv"), "measures processes, so it needs none of their packages"},
+	{"internal/test/configtest", imports("config"), "draws configurations from the schema"},
 	{"internal/test/delivery", nil, "tests files, packages and the systems made of them"},
 	{"internal/test/doctest", nil, "reads the documents for tests that hold them to what they say"},
 	{"internal/test/e2e", imports("lab test/sessions forward/conntrack forward/handover config"), "tests processes; of their packages it needs only the lists of a host's sockets and tracked connections, and what a start would read"},
@@ -203,7 +204,7 @@ func allowed(f *file, from *part, dir string) bool {
 	if to == from || slices.Contains(forAll, to.name) && from.name != "election" || slices.Contains(from.may, to.name) {
 		return true
 	}
-	forTests := []string{"internal/test/testenv", "internal/test/labtest", "internal/test/doctest", "internal/test/acmetest", "internal/test/pinned", "vip/viptest"}
+	forTests := []string{"internal/test/testenv", "internal/test/labtest", "internal/test/doctest", "internal/test/acmetest", "internal/test/configtest", "internal/test/pinned", "vip/viptest"}
 	return f.test && slices.Contains(forTests, to.name) || f.external() && to.name == "internal/lab"
 }
 

@@ -120,26 +120,6 @@ func (c *Coordinator) survey() (answers, error) {
 	}
 }
 
-// objection says why a version from this balancer would overwrite what its operator may not know.
-func (c *Coordinator) objection(all answers, sum string) error {
-	own := all[c.Self]
-	for _, node := range c.Nodes {
-		switch a := all[node]; {
-		case node == c.Self:
-		case own.Line.Parted(a.Line):
-			v := a.Line.Head()
-			return fmt.Errorf("%s and %s were changed apart from each other: %s has version %d, applied by %s on %s\n"+
-				"'tandem history' on each shows how; run 'tandem apply --force' on the one whose files shall count", c.Self, node, node, v.Number, v.User, v.Node)
-		case a.InEffect == sum || a.InEffect == own.InEffect:
-		case own.Line.Behind(a.Line):
-			return fmt.Errorf("%s lacks version %d, which %s has; run the command there, or overrule that version with --force", c.Self, a.Line.Head().Number, node)
-		case a.Line.Head().ID != "" && !a.Line.Holds(a.InEffect) && !own.Line.Holds(a.InEffect):
-			return fmt.Errorf("the configuration of %s was changed by hand; run 'tandem apply' there to keep that, or overwrite it with --force", node)
-		}
-	}
-	return nil
-}
-
 // Apply makes a version that of all balancers, or of none.
 func (c *Coordinator) Apply(o Order) (Result, error) {
 	before, err := c.survey()
@@ -155,7 +135,7 @@ func (c *Coordinator) Apply(o Order) (Result, error) {
 		return Result{}, fmt.Errorf("%w\nnothing has changed", err)
 	}
 	r := c.show(before, checked, o.Sum)
-	if err := cmp.Or(c.objection(before, o.Sum), c.mayRestart(before, r)); err != nil && !o.Force {
+	if err := cmp.Or(c.objection(before, o.Sum), c.harm(before, checked, r)); err != nil && !o.Force {
 		return r, fmt.Errorf("%w\nnothing has changed", err)
 	}
 	line := c.nextLine(before, r, o)
@@ -214,20 +194,6 @@ func (c *Coordinator) show(before, checked answers, sum string) (r Result) {
 		}
 	}
 	return r
-}
-
-// mayRestart says why a restart would interrupt the service.
-func (c *Coordinator) mayRestart(all answers, r Result) error {
-	for _, p := range r.Balancers {
-		switch h := all[p.Node].Health; {
-		case !p.Restart:
-		case h.Maintenance:
-			return fmt.Errorf("%s must restart, which would end its maintenance; run 'tandem maint off' first, or use --force", p.Node)
-		case len(c.Nodes) == 1:
-			return fmt.Errorf("%s must restart, and there is no other balancer to serve meanwhile; --force accepts the interruption", p.Node)
-		}
-	}
-	return nil
 }
 
 // nextLine returns the line that all balancers have after the commit. If the files in effect here are not the newest

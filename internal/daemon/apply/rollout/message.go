@@ -102,4 +102,5 @@ type Report struct {
 	Restart bool          `json:"restart,omitempty"`
 	Drain   time.Duration `json:"drain,omitempty"`  // how long a restart may wait for connections
 	Settle  time.Duration `json:"settle,omitempty"` // how long changed health checks need to find a backend down
+	Cuts    bool          `json:"cuts,omitempty"`   // a change breaks open connections
 }

@@ -56,7 +56,7 @@ func (c *Coordinator) giveUp(t *Trial, all answers, o Order) (Result, error) {
 	if failed != nil {
 		failed = fmt.Errorf("%w\n--force goes back all the same", failed)
 	}
-	if err := cmp.Or(failed, c.mayRestart(all, r)); err != nil && !o.Force {
+	if err := cmp.Or(failed, c.harm(all, checked, r)); err != nil && !o.Force {
 		return r, fmt.Errorf("%w\nnothing has changed, and version %d is still undone when its time to confirm is over", err, number)
 	}
 	if o.DryRun {

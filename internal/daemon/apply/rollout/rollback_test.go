@@ -45,3 +45,21 @@ func TestARestartSaysWhatItWaitsForInBothDirections(t *testing.T) {
 	saidIt()
 	w.allHave("first")
 }
+
+func TestOpenConnectionsAreBrokenOnlyByForce(t *testing.T) {
+	for _, trial := range []func(*Order){confirm, force} {
+		w := newWorld(t, 2)
+		if _, err := w.apply(0, "nat", func(o *Order) { o.DryRun = true }); err == nil || !strings.Contains(err.Error(), "--force accepts") {
+			t.Errorf("the dry run: %v", err)
+		}
+		w.refused(0, "nat", "would be reset")
+		w.mustApply(0, "nat", force, trial)
+		if _, err := w.rollback(1, 0); err == nil || !strings.Contains(err.Error(), "would be reset") {
+			t.Errorf("the way back: %v", err)
+		}
+		if _, err := w.rollback(1, 0, force); err != nil {
+			t.Fatal(err)
+		}
+		w.allHave("first")
+	}
+}

@@ -18,6 +18,7 @@ import (
 //	vip      needs a restart to come or go
 //	bad-lb2  fails the check on lb2
 //	busy-lb1 passes the check, and cannot be put into effect on lb1
+//	nat      breaks open connections when it comes or goes
 //	empty    leaves a pool without backends
 
 // world is some balancers in fake time. Every change to a disk and every message is a tick, at which a fault may strike.
@@ -180,6 +181,7 @@ func (m *machine) Compare(sum string, bundle []byte) (r Report, _ error) {
 	if sum != string(bundle) {
 		r.Changes = []string{sum + " → " + string(bundle)}
 	}
+	r.Cuts = strings.Contains(sum, "nat") != strings.Contains(string(bundle), "nat")
 	if r.Restart = strings.Contains(sum, "vip") != strings.Contains(string(bundle), "vip"); r.Restart {
 		r.Drain = 5 * time.Minute
 	}

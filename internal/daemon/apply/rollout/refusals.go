@@ -1,0 +1,57 @@
+package rollout
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+)
+
+// These are the reasons for which a command changes nothing, unless it is forced.
+
+// objection says why a version from this balancer would overwrite what its operator may not know.
+func (c *Coordinator) objection(all answers, sum string) error {
+	own := all[c.Self]
+	for _, node := range c.Nodes {
+		switch a := all[node]; {
+		case node == c.Self:
+		case own.Line.Parted(a.Line):
+			v := a.Line.Head()
+			return fmt.Errorf("%s and %s were changed apart from each other: %s has version %d, applied by %s on %s\n"+
+				"'tandem history' on each shows how; run 'tandem apply --force' on the one whose files shall count", c.Self, node, node, v.Number, v.User, v.Node)
+		case a.InEffect == sum || a.InEffect == own.InEffect:
+		case own.Line.Behind(a.Line):
+			return fmt.Errorf("%s lacks version %d, which %s has; run the command there, or overrule that version with --force", c.Self, a.Line.Head().Number, node)
+		case a.Line.Head().ID != "" && !a.Line.Holds(a.InEffect) && !own.Line.Holds(a.InEffect):
+			return fmt.Errorf("the configuration of %s was changed by hand; run 'tandem apply' there to keep that, or overwrite it with --force", node)
+		}
+	}
+	return nil
+}
+
+// harm says what a version would do to clients.
+func (c *Coordinator) harm(all, checked answers, r Result) error {
+	return cmp.Or(c.mayRestart(all, r), cuts(checked))
+}
+
+func cuts(checked answers) error {
+	for _, a := range checked {
+		if a.Report.Cuts {
+			return errors.New("the open connections of a frontend that changes its mode would be reset, or hang; --force accepts that")
+		}
+	}
+	return nil
+}
+
+// mayRestart says why a restart would interrupt the service.
+func (c *Coordinator) mayRestart(all answers, r Result) error {
+	for _, p := range r.Balancers {
+		switch h := all[p.Node].Health; {
+		case !p.Restart:
+		case h.Maintenance:
+			return fmt.Errorf("%s must restart, which would end its maintenance; run 'tandem maint off' first, or use --force", p.Node)
+		case len(c.Nodes) == 1:
+			return fmt.Errorf("%s must restart, and there is no other balancer to serve meanwhile; --force accepts the interruption", p.Node)
+		}
+	}
+	return nil
+}
