@@ -33,6 +33,7 @@ const (
 	natLowestPort, natHighestPort               = 1, 2
 	infoTCP                                     = 1
 	tcpState, tcpOriginalFlags, tcpReplyFlags   = 1, 4, 5
+	tcpOriginalScale, tcpReplyScale             = 2, 3
 	countBytes                                  = 2
 
 	statusSeenReply = 1 << 1
@@ -40,8 +41,10 @@ const (
 	statusConfirmed = 1 << 3
 	statusDestNAT   = 1 << 5
 
+	tcpScaled  = 0x01
 	tcpSACK    = 0x02
 	tcpLiberal = 0x08
+	maxScale   = 14 // RFC 7323
 
 	familyHeader = 4 // struct nfgenmsg, between a message's header and its attributes
 )
@@ -218,17 +221,20 @@ func (r *request) progress(e Entry) {
 	r.tcp(e)
 }
 
-// tcp adds the state, if there is one, and turns the check of windows off.
+// tcp adds the state, if there is one, and turns the check of windows off. The kernel still follows the windows, to know
+// whether data is unacknowledged, and then forgets the entry within minutes. With the largest scale it does not lose track.
 func (r *request) tcp(e Entry) {
 	if e.UDP {
 		return
 	}
-	const flags = tcpSACK | tcpLiberal
+	const flags = tcpScaled | tcpSACK | tcpLiberal
 	r.nested(attrProtoInfo, func() {
 		r.nested(infoTCP, func() {
 			if e.State != None {
 				r.bytes(tcpState, byte(e.State))
 			}
+			r.bytes(tcpOriginalScale, maxScale)
+			r.bytes(tcpReplyScale, maxScale)
 			r.bytes(tcpOriginalFlags, flags, flags)
 			r.bytes(tcpReplyFlags, flags, flags)
 		})

@@ -140,6 +140,13 @@ func (t *Table) SetLiberal(f Flow) error {
 	return t.do()
 }
 
+// SetTimeout gives an entry a timeout and changes nothing else, or returns ErrNotFound.
+func (t *Table) SetTimeout(f Flow, timeout time.Duration) error {
+	t.about(f, msgNew, unix.NLM_F_ACK)
+	t.request.uint32(attrTimeout, uint32(timeout/time.Second))
+	return t.do()
+}
+
 // Delete removes the entry that a flow's packets would find. It is no error if there is none.
 func (t *Table) Delete(f Flow) error {
 	t.about(f, msgDelete, unix.NLM_F_ACK)

@@ -7,8 +7,12 @@
 // their tracked connections to each other (package conntrack).
 //
 // A packet without a tracked connection is never answered by a reset, since its copy may be on the way. A client's
-// packet is translated as if it were the first, which gives the same backend and, unless it is taken, the same port. A
-// backend's packet is dropped.
+// packet is translated as if it were the first, which gives the same backend and, unless it is taken, the same port. If
+// the backends have changed, the wrong one answers with a reset, which is dropped for [CopyWait]. A backend's packet is
+// dropped.
+//
+// The active balancer times the silence of each connection itself ([Timers]), since a copy has none of its service's
+// timeouts in the kernel.
 //
 // The table outlives a killed process, so its connections go on. It also guards the interfaces on which this package has
 // turned forwarding on: only translated connections pass. [Translator.Close] and [Clean] undo both.

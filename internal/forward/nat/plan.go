@@ -35,6 +35,7 @@ type Network struct {
 // Service is one port of some VIPs, for TCP and UDP.
 type Service struct {
 	Name string
+	Pool string // only for the status
 	VIPs []netip.Addr
 	Port uint16
 

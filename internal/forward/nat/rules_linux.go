@@ -16,10 +16,10 @@ import (
 //	chain prerouting { ip daddr . th dport @services4 goto choose4 }
 //	chain choose4 { ip daddr VIP th dport PORT goto admitN_4 }
 //	chain admitN_4 {
-//		FLOW @closed4 accept                                      (with CloseOnDown)
+//		FLOW @closed4 accept
 //		ip saddr DENIED goto denied4;  ip saddr ALLOWED goto pickN_4
 //	}
-//	chain pickN_4 { ct timeout set …;  dnat to jhash CLIENT mod 997 map @slotsN_4 }
+//	chain pickN_4 { ct timeout set …;  ct event set …;  dnat to jhash CLIENT mod 997 map @slotsN_4 }
 //	chain postrouting { SERVICE @services4 goto source4 }
 //	chain source4 {
 //		SERVICE with a source of its own: snat to it, or accept
@@ -28,6 +28,8 @@ import (
 //	}
 //	chain input { STRAYS }
 //	chain forward { SERVICE @services4 goto count4;  ct status dnat accept;  STRAYS;  iif @opened4 drop }
+//	chain count4 { a backend's first answer is a bare reset: goto misdirected4 }
+//	chain misdirected4 { FLOW @waiting4 drop;  FLOW @waited4 accept;  add FLOW to both, and drop }
 //	chain before_handover { hook ingress priority -5;  packets of services and backends: set a bit of the mark }
 //	chain after_handover  { hook ingress priority 5;   clear it }
 //
@@ -48,6 +50,11 @@ const (
 	// closedTime is how long the packets of a connection that was closed here get a reset.
 	closedTime = 2 * time.Minute
 	maxClosed  = 1 << 20
+	// CopyWait is how long a client does not get the resets of a backend that does not know its connection. Its copy, with
+	// the right backend, may be on the way. waitedTime is longer than TCP's longest pause between two attempts.
+	CopyWait   = 10 * time.Second
+	waitedTime = 3 * time.Minute
+	maxWaiting = 1 << 16
 
 	// Tandem's chains come before those of a firewall, which may reject strays or translate other addresses.
 	filterPriority, dnatPriority, snatPriority = -150, -101, 99
@@ -60,6 +67,8 @@ const (
 	setBackends = "backends"
 	setVIPs     = "vips"
 	setClosed   = "closed"
+	setWaiting  = "waiting"
+	setWaited   = "waited"
 	setOpened   = "opened"
 	setOwnUDP   = "own_udp"
 )
@@ -119,10 +128,12 @@ func (b builder) body(k kind) {
 		b.rule("denied"+f.Name, f.Packets(), count(countDenied, f))
 		b.chain("choose" + f.Name)
 		for i := range b.cfg.Services {
-			b.serviceRules(f, i, k.timeouts)
+			b.serviceRules(f, i, k.extras)
 		}
 		b.sourceRules(f)
+		b.misdirectedRules(f)
 		b.chain("count" + f.Name)
+		b.rule("count"+f.Name, nft.Reply, nft.Dying, f.Packets(), tcp, nft.BareReset, nft.Goto("misdirected"+f.Name))
 		b.rule("count"+f.Name, nft.Reply, f.Packets(), count(countOut, f), nft.Accept)
 		b.rule("count"+f.Name, f.Packets(), count(countIn, f))
 	}
@@ -134,6 +145,8 @@ func (b builder) sets(f *nft.IP) {
 	b.set(nft.KeySet{Name: setBackends + f.Name, Key: addrPort})
 	b.set(nft.KeySet{Name: setVIPs + f.Name, Key: []nft.Field{f.Addr}})
 	b.set(nft.KeySet{Name: setClosed + f.Name, Key: slices.Concat(addrPort, addrPort), Timeout: closedTime, Size: maxClosed})
+	b.set(nft.KeySet{Name: setWaiting + f.Name, Key: slices.Concat(addrPort, addrPort), Timeout: CopyWait, Size: maxWaiting})
+	b.set(nft.KeySet{Name: setWaited + f.Name, Key: slices.Concat(addrPort, addrPort), Timeout: waitedTime, Size: maxWaiting})
 	b.set(nft.KeySet{Name: setOpened + f.Name, Key: []nft.Field{nft.InterfaceIndex}})
 	for _, name := range counterSets {
 		b.set(nft.KeySet{Name: name + f.Name, Key: addrPort})
@@ -156,7 +169,7 @@ func vipsOf(s *Service, f *nft.IP) []netip.Addr {
 }
 
 // serviceRules admit the clients of a service, and choose their backends.
-func (b builder) serviceRules(f *nft.IP, i int, timeouts bool) {
+func (b builder) serviceRules(f *nft.IP, i int, extras bool) {
 	s, t := &b.cfg.Services[i], f.Tuple()
 	if len(vipsOf(s, f)) == 0 {
 		return
@@ -164,8 +177,9 @@ func (b builder) serviceRules(f *nft.IP, i int, timeouts bool) {
 	admit, pick, denied := fmt.Sprintf("admit%d_%s", i, f.Name), fmt.Sprintf("pick%d_%s", i, f.Name), "denied"+f.Name
 	b.set(nft.KeySet{Name: slotsOf(i, f), Key: []nft.Field{nft.Number}, Value: f.AddrPort(), Size: 2 * slots.Slots})
 	b.chain(pick)
-	if timeouts {
-		for _, t := range []nft.Timeouts{{Protocol: unix.IPPROTO_TCP, Idle: s.TCP, TimeWait: timeWait}, {Protocol: unix.IPPROTO_UDP, Idle: s.UDP}} {
+	if extras {
+		b.rule(pick, nft.ReportEvents)
+		for _, t := range []nft.Timeouts{{Protocol: unix.IPPROTO_TCP, Idle: s.TCP + IdleMargin, TimeWait: timeWait}, {Protocol: unix.IPPROTO_UDP, Idle: s.UDP}} {
 			t.Name = fmt.Sprintf("idle%d_%d", t.Protocol, t.Idle.Milliseconds())
 			b.Timeouts(nft.Inet, b.table, t)
 			b.rule(pick, nft.UseTimeouts(t.Name))
@@ -182,9 +196,7 @@ func (b builder) serviceRules(f *nft.IP, i int, timeouts bool) {
 	b.rule(pick, f.Packets(), count(countUnserved, f))
 
 	b.chain(admit)
-	if s.CloseOnDown {
-		b.rule(admit, closed(f), nft.Accept)
-	}
+	b.rule(admit, closed(f), nft.Accept)
 	from := func(networks []netip.Prefix, chain string) {
 		for _, p := range networks {
 			if nft.IPOf(p.Addr()) == f {
@@ -209,6 +221,17 @@ func (b builder) serviceRules(f *nft.IP, i int, timeouts bool) {
 func closed(f *nft.IP) nft.Part {
 	t := f.Tuple()
 	return slices.Concat(f.Packets(), tcp, nft.NotSYN, nft.In(setClosed+f.Name, t.Client, t.ClientPort, t.Server, t.ServerPort))
+}
+
+// misdirectedRules hold back the resets of a backend that was given a segment from the middle of another backend's
+// connection. The kernel has removed the wrong entry already, so the client's next attempt finds the copy if it has come.
+func (b builder) misdirectedRules(f *nft.IP) {
+	chain, t := "misdirected"+f.Name, f.Tuple()
+	flow := []nft.Load{t.Client, t.ClientPort, t.Server, t.ServerPort}
+	b.chain(chain)
+	b.rule(chain, f.Packets(), tcp, nft.In(setWaiting+f.Name, flow...), nft.Drop)
+	b.rule(chain, f.Packets(), tcp, nft.In(setWaited+f.Name, flow...), nft.Accept)
+	b.rule(chain, f.Packets(), tcp, nft.AddTo(setWaited+f.Name, flow...), nft.AddTo(setWaiting+f.Name, flow...), nft.Drop)
 }
 
 // sourceRules choose the source that a backend sees.
@@ -281,10 +304,8 @@ func fromBackend(f *nft.IP, t nft.Tuple) nft.Part {
 // strayRules deal with the packets of clients and backends that were not translated. With toClients, the backends'
 // packets are addressed to their clients, and not to a VIP.
 func (b builder) strayRules(chain string, toClients bool) {
-	if slices.ContainsFunc(b.cfg.Services, func(s Service) bool { return s.CloseOnDown }) {
-		for _, f := range families {
-			b.rule(chain, closed(f), nft.Reset)
-		}
+	for _, f := range families {
+		b.rule(chain, closed(f), nft.Reset)
 	}
 	b.rule(chain, nft.Established, nft.Accept)
 	for _, f := range families {

@@ -2,8 +2,10 @@ package nat
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/forward/conntrack"
 )
@@ -15,6 +17,9 @@ const (
 	warnAt = 80
 	// minAttempts is how many connections must fail, with none that succeeds, until that is reported.
 	minAttempts = 3
+	// The table recognises the packets of a former backend for knownTime, unless there are too many.
+	knownTime        = 24 * time.Hour
+	maxKnownBackends = 1 << 14
 )
 
 // Usage is what was seen at the last survey.
@@ -34,19 +39,21 @@ type ServiceUsage struct {
 
 // BackendUsage counts a backend's tracked connections. On a standby these are copies.
 type BackendUsage struct {
-	Open   int
-	Ports  int        // the most that are in use at one source address, also by connections that have just closed
-	Silent netip.Addr // a source to which it has answered no attempt at a connection; invalid: there is none
+	Open      int
+	TCP       int        // of those
+	Accepting bool       // the kernel gave it new connections while they were counted
+	Ports     int        // the most that are in use at one source address, also by connections that have just closed
+	Silent    netip.Addr // a source to which it has answered no attempt at a connection; invalid: there is none
 }
 
 // survey counts the tracked connections once, and finds those that must end. It is pure.
 type survey struct {
-	plan     *Plan
-	backends map[string]map[netip.AddrPort]Backend // of the plan
-	open     map[backendOf]int
-	ports    map[portRange]int
-	attempts map[netip.AddrPort]attempts
-	ending   []conntrack.Entry
+	plan      *Plan
+	backends  map[string]map[netip.AddrPort]Backend // of the plan
+	open, tcp map[backendOf]int
+	ports     map[portRange]int
+	attempts  map[netip.AddrPort]attempts
+	ending    []conntrack.Entry
 }
 
 type backendOf struct {
@@ -72,7 +79,7 @@ func (a attempts) silent() bool { return a.waiting >= minAttempts && a.answered 
 func newSurvey(p *Plan) *survey {
 	s := &survey{
 		plan: p, backends: make(map[string]map[netip.AddrPort]Backend),
-		open: make(map[backendOf]int), ports: make(map[portRange]int), attempts: make(map[netip.AddrPort]attempts),
+		open: make(map[backendOf]int), tcp: make(map[backendOf]int), ports: make(map[portRange]int), attempts: make(map[netip.AddrPort]attempts),
 	}
 	for name, all := range p.Backends {
 		s.backends[name] = make(map[netip.AddrPort]Backend, len(all))
@@ -104,6 +111,9 @@ func (s *survey) add(e conntrack.Entry) {
 		return
 	}
 	s.open[backendOf{service.Name, e.Backend}]++
+	if !e.UDP {
+		s.tcp[backendOf{service.Name, e.Backend}]++
+	}
 	if s.ends(e) {
 		s.ending = append(s.ending, e)
 	}
@@ -121,10 +131,26 @@ func (s *survey) ends(e conntrack.Entry) bool {
 	return b.Failed && (e.UDP || service.CloseOnDown) || e.UDP && known && !listed
 }
 
-// inUse returns the backends that have tracked connections.
-func (s *survey) inUse() map[netip.AddrPort]bool {
-	all := make(map[netip.AddrPort]bool, len(s.attempts))
+// knownBackends has the time until which each backend may have connections. One that has left the pool may only be cut off
+// with another balancer, and its packets must get no reset when it returns.
+type knownBackends map[netip.AddrPort]time.Time
+
+// update adds the backends of a survey's plan and of its connections, and returns all.
+func (k knownBackends) update(now time.Time, s *survey) map[netip.AddrPort]bool {
+	maps.DeleteFunc(k, func(_ netip.AddrPort, until time.Time) bool { return now.After(until) })
+	if len(k) > maxKnownBackends {
+		clear(k)
+	}
 	for addr := range s.attempts {
+		k[addr] = now.Add(knownTime)
+	}
+	for _, backends := range s.backends {
+		for addr := range backends {
+			k[addr] = now.Add(knownTime)
+		}
+	}
+	all := make(map[netip.AddrPort]bool, len(k))
+	for addr := range k {
 		all[addr] = true
 	}
 	return all
@@ -143,12 +169,12 @@ func (s *survey) backendUsage(before *survey) (all map[string]map[netip.AddrPort
 	all = make(map[string]map[netip.AddrPort]BackendUsage)
 	for name, backends := range s.backends {
 		all[name] = make(map[netip.AddrPort]BackendUsage)
-		for addr := range backends {
-			all[name][addr] = BackendUsage{Ports: ports[addr]}
+		for addr, b := range backends {
+			all[name][addr] = BackendUsage{Accepting: b.Weight > 0, Ports: ports[addr]}
 		}
 	}
 	for b, n := range s.open {
-		u := BackendUsage{Open: n, Ports: ports[b.addr]}
+		u := BackendUsage{Open: n, TCP: s.tcp[b], Accepting: s.backends[b.service][b.addr].Weight > 0, Ports: ports[b.addr]}
 		if a := s.attempts[b.addr]; a.silent() && before != nil && before.attempts[b.addr].silent() {
 			u.Silent = a.source
 		}

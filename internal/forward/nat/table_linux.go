@@ -25,12 +25,12 @@ func groupPrefix(group string) string {
 
 // kind is a sort of table. None goes with its process.
 type kind struct {
-	flags    nft.TableFlags
-	timeouts bool // false: the kernel's own timeouts apply
+	flags  nft.TableFlags
+	extras bool // the rules set the timeouts and the events of a new connection
 }
 
 // kinds are tried in this order. Before Linux 6.9 a table that outlives its process has no owner, so other programs can
-// remove it. A kernel may be built without timeouts for single connections.
+// remove it. A kernel may be built without timeouts or events for single connections.
 var kinds = []kind{{nft.Owned | nft.Persistent, true}, {0, true}, {nft.Owned | nft.Persistent, false}, {0, false}}
 
 // table is one table in the kernel.

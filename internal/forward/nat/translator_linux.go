@@ -39,7 +39,7 @@ type Translator struct {
 	plan    *Plan
 	active  bool
 	opened  []opening
-	inUse   map[netip.AddrPort]bool // backends with connections
+	inUse   map[netip.AddrPort]bool // backends that may have connections
 	earlier map[string]counters     // of tables that were replaced
 	retired []Service               // no longer planned; their connections must end
 	alone   bool                    // the group has no other table
@@ -52,7 +52,8 @@ func New(group string, prompt func(context.Context, []conntrack.Entry), log *slo
 }
 
 // Apply puts a plan in force, and repairs what other programs have changed. nil removes the table, and ends its
-// connections. Only the balancer that is active closes the connections of failed backends.
+// connections. Only the balancer that is active closes the connections of failed backends, and those that are
+// silent for too long.
 func (t *Translator) Apply(p *Plan, active bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -155,7 +156,7 @@ func (t *Translator) Usage() Usage {
 
 // Run surveys the tracked connections until ctx ends.
 func (t *Translator) Run(ctx context.Context) {
-	s := surveyor{Translator: t, blockages: make(map[string]blockage)}
+	s := surveyor{Translator: t, blockages: make(map[string]blockage), known: make(knownBackends)}
 	var due <-chan time.Time
 	for failing := false; ; {
 		select {
@@ -180,12 +181,14 @@ type surveyor struct {
 	*Translator
 	last      *survey
 	blockages map[string]blockage
+	known     knownBackends
+	timers    Timers // while this balancer is active
 }
 
 // survey goes through the tracked connections once. again is false if there is no plan.
 func (s *surveyor) survey(ctx context.Context) (again bool, _ error) {
 	s.mu.Lock()
-	plan, retired := s.plan, Config{Services: s.retired}
+	plan, active, retired := s.plan, s.active, Config{Services: s.retired}
 	s.retired = nil
 	s.mu.Unlock()
 	if again = plan != nil; !again {
@@ -199,10 +202,26 @@ func (s *surveyor) survey(ctx context.Context) (again bool, _ error) {
 	}
 	defer tracked.Close()
 	now := newSurvey(plan)
-	var unserved error
+	if !active {
+		s.timers = Timers{}
+	}
+	s.timers.Begin(time.Now(), timeoutAfterReset())
+	var refused error
+	var expired []conntrack.Entry
 	err = tracked.List(func(e conntrack.Entry) {
-		if now.add(e); unserved == nil && retired.serviceAt(e.Service) != nil && plan.serviceAt(e.Service) == nil {
-			unserved = tracked.Delete(e.Flow)
+		now.add(e)
+		var err error
+		if service := plan.serviceAt(e.Service); service == nil && retired.serviceAt(e.Service) != nil {
+			err = tracked.Delete(e.Flow)
+		} else if service != nil && active {
+			if over, renew := s.timers.Observe(time.Now(), e, service); over {
+				expired = append(expired, e)
+			} else if renew > 0 {
+				err = tracked.SetTimeout(e.Flow, renew)
+			}
+		}
+		if refused == nil && !errors.Is(err, conntrack.ErrNotFound) {
+			refused = err
 		}
 	})
 	if err != nil {
@@ -210,13 +229,23 @@ func (s *surveyor) survey(ctx context.Context) (again bool, _ error) {
 	}
 	err = s.publish(now)
 	s.last = now
-	return again, errors.Join(unserved, err, s.end(ctx, tracked, now.ending))
+	return again, errors.Join(refused, err, s.end(ctx, tracked, now.ending, expired))
+}
+
+// timeoutAfterReset returns the timeout by which an entry that has seen a reset is recognised, or 0 if the host gives live
+// connections one that is as short.
+func timeoutAfterReset() time.Duration {
+	const prefix = "netfilter/nf_conntrack_tcp_timeout_"
+	if after := sysctl(prefix + "close"); 2*after < min(sysctl(prefix+"unacknowledged"), sysctl(prefix+"max_retrans"), sysctl(prefix+"established")) {
+		return time.Duration(after) * time.Second
+	}
+	return 0
 }
 
 // publish makes the result of a survey the usage.
 func (s *surveyor) publish(now *survey) (err error) {
 	s.mu.Lock()
-	s.inUse = now.inUse()
+	s.inUse = s.known.update(time.Now(), now)
 	counts := maps.Clone(s.earlier)
 	if s.table != nil {
 		err = s.table.addCounters(counts)
@@ -243,16 +272,21 @@ func (s *surveyor) publish(now *survey) (err error) {
 	return nil
 }
 
-// end ends the connections that a survey has found to be with lost backends. The next datagram of a flow then goes to
-// another backend. The next segment of a TCP connection gets a reset.
-func (s *surveyor) end(ctx context.Context, tracked *conntrack.Table, found []conntrack.Entry) error {
+// end ends the connections that a survey has found to be with lost backends, and those that have expired. The next
+// datagram of a flow then gets a backend anew. Both ends of a TCP connection get a reset.
+func (s *surveyor) end(ctx context.Context, tracked *conntrack.Table, found, expired []conntrack.Entry) error {
 	s.mu.Lock()
-	if len(found) == 0 || !s.active || s.plan == nil || s.table == nil {
+	if len(found)+len(expired) == 0 || !s.active || s.plan == nil || s.table == nil {
 		s.mu.Unlock()
 		return nil
 	}
 	now := newSurvey(s.plan) // a backend may have come back during the survey
 	found = slices.DeleteFunc(found, func(e conntrack.Entry) bool { return !now.ends(e) })
+	if len(found) > 0 {
+		udp := len(slices.DeleteFunc(slices.Clone(found), func(e conntrack.Entry) bool { return !e.UDP }))
+		defer s.log.Info("ended the translated connections of lost backends", "tcp", len(found)-udp, "udp", udp)
+	}
+	found = append(found, expired...)
 	connections := slices.DeleteFunc(slices.Clone(found), func(e conntrack.Entry) bool { return e.UDP })
 	err := s.table.markClosed(connections)
 	s.mu.Unlock()
@@ -261,7 +295,6 @@ func (s *surveyor) end(ctx context.Context, tracked *conntrack.Table, found []co
 			return err
 		}
 	}
-	s.log.Info("ended the translated connections of lost backends", "tcp", len(connections), "udp", len(found)-len(connections))
 	if len(connections) > 0 {
 		s.prompt(ctx, connections)
 	}

@@ -23,6 +23,8 @@ const (
 	ctDestIP4, ctDestIP6 = 20, 22 // NFT_CT_DST_IP, NFT_CT_DST_IP6
 
 	statusDNAT                     = 1 << 5 // IPS_DST_NAT
+	statusDying                    = 1 << 9 // IPS_DYING
+	allEvents                      = 1<<12 - 1
 	stateEstablished, stateRelated = 1 << 1, 1 << 2
 
 	timeoutObject                            = 7 // NFT_OBJECT_CT_TIMEOUT
@@ -90,6 +92,12 @@ var (
 	Established = anyBit(&expr.Ct{Key: expr.CtKeySTATE, Register: reg}, stateEstablished|stateRelated)
 	// Reply matches the packets that go to the side which has opened the connection.
 	Reply = Known(&expr.Ct{Key: expr.CtKeyDIRECTION, Register: reg}, &expr.Cmp{Op: expr.CmpOpEq, Register: reg, Data: []byte{1}})
+	// Dying matches a packet for which the kernel has removed the connection, as when a reset is its first answer.
+	Dying = anyBit(&expr.Ct{Key: expr.CtKeySTATUS, Register: reg}, statusDying)
+	// ReportEvents makes the kernel report the changes of a new connection, whatever nf_conntrack_events says.
+	ReportEvents = Known(&expr.Immediate{Register: reg, Data: NumberKey(allEvents)}, &expr.Ct{Key: expr.CtKeyEVENTMASK, Register: reg, SourceRegister: true})
+	// BareReset matches a reset without an acknowledgement: the answer to a segment of a connection that a host does not have.
+	BareReset = Masked(TransportHeader, 13, []byte{0x14}, []byte{0x04})
 	// Reset answers a TCP segment with a reset, and drops it.
 	Reset = Known(&expr.Reject{Type: unix.NFT_REJECT_TCP_RST})
 )
