@@ -31,10 +31,6 @@ type fakeEntry struct {
 	deleted bool
 }
 
-func reply(e conntrack.Entry) conntrack.Flow {
-	return conntrack.Flow{UDP: e.UDP, Client: e.Backend, Service: e.Source}
-}
-
 func (k *fakeKernel) view(e *fakeEntry) conntrack.Entry {
 	v := e.Entry
 	v.Timeout = e.expires.Sub(*k.now)
@@ -49,7 +45,7 @@ func (k *fakeKernel) Get(f conntrack.Flow) (conntrack.Entry, error) {
 }
 
 func (k *fakeKernel) Create(e conntrack.Entry) error {
-	if k.entries[e.Flow] != nil || k.entries[reply(e)] != nil {
+	if k.entries[e.Flow] != nil || k.entries[answers(e)] != nil {
 		return conntrack.ErrExists
 	}
 	if k.limit > 0 && len(k.entries) >= 2*k.limit {
@@ -57,7 +53,7 @@ func (k *fakeKernel) Create(e conntrack.Entry) error {
 	}
 	e.Liberal = !e.UDP
 	made := &fakeEntry{Entry: e, expires: k.now.Add(e.Timeout)}
-	k.entries[e.Flow], k.entries[reply(e)], k.order = made, made, append(k.order, made)
+	k.entries[e.Flow], k.entries[answers(e)], k.order = made, made, append(k.order, made)
 	return nil
 }
 
@@ -85,7 +81,7 @@ func (k *fakeKernel) Delete(f conntrack.Flow) error {
 	if e := k.entries[f]; e != nil {
 		e.deleted = true
 		delete(k.entries, e.Flow)
-		delete(k.entries, reply(e.Entry))
+		delete(k.entries, answers(e.Entry))
 	}
 	return nil
 }

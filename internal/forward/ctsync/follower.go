@@ -2,7 +2,7 @@ package ctsync
 
 import (
 	"errors"
-	"io"
+	"maps"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/forward/conntrack"
@@ -21,12 +21,13 @@ type follower struct {
 	number  uint64    // of the active's last message
 	heard   time.Time // when it came, or when this node began to wait for the first
 	whole   bool      // it has had the whole table, and every message since
-	loading bool      // it has had a begin, and every message since; the sweep is not done
+	loading bool      // it has had a begin, and every message since; the audit is not done
 
 	known        flowSet // the copies that are up to date, since the last begin
+	earlier      flowSet // those that this stream has brought before it, until the audit after the end
 	before       int     // how many there were then
 	failedBefore uint64
-	sweep        Dump // after an end: looks for the other entries
+	audit        audit
 }
 
 func (f *follower) entries() int { return max(len(f.known.hashes), f.before) }
@@ -34,8 +35,20 @@ func (f *follower) entries() int { return max(len(f.known.hashes), f.before) }
 // fallBehind makes the follower ask for the whole table.
 func (f *follower) fallBehind() {
 	f.whole, f.loading = false, false
-	closeDump(&f.sweep)
+	closeDump(&f.audit.dump)
 }
+
+// record notes whether the kernel has a copy of a flow.
+func (f *follower) record(flow conntrack.Flow, has bool) {
+	f.known.set(flow, has)
+	f.earlier.set(flow, false)
+	if f.audit.dump != nil {
+		f.audit.found.set(flow, has)
+	}
+}
+
+// given says whether an entry is a copy from the present stream. Only then has the active the last word on it.
+func (f *follower) given(flow conntrack.Flow) bool { return f.known.has(flow) || f.earlier.has(flow) }
 
 func (r *Replica) inStep() bool { return r.follower.whole && r.now.Sub(r.follower.heard) < silence }
 
@@ -46,36 +59,56 @@ func (r *Replica) follow(m *message) {
 		return
 	}
 	gap := m.number != f.number+1
+	if m.number-f.number >= reach { // another keeper has that name now, and may know nothing
+		f.known, f.earlier = f.known.fresh(), f.known.fresh()
+	}
 	f.number, f.heard = m.number, r.now
 	if gap {
 		f.fallBehind()
 	}
 	switch m.kind {
 	case kindBegin:
-		closeDump(&f.sweep)
-		f.loading, f.before, f.known, f.failedBefore = true, f.entries(), newFlowSet(), r.counts.Failed
+		closeDump(&f.audit.dump)
+		f.loading, f.before, f.failedBefore = true, f.entries(), r.counts.Failed
+		maps.Copy(f.known.hashes, f.earlier.hashes)
+		f.known, f.earlier = f.known.fresh(), f.known
 	case kindEnd:
-		if f.loading && f.sweep == nil {
-			dump, err := r.kernel.Dump()
-			if f.loading = r.check(err); f.loading {
-				f.sweep = dump
-			}
+		if f.loading && f.audit.dump == nil {
+			r.beginAudit()
 		}
 	}
 	for _, c := range m.changes {
 		switch {
 		case !r.mine(c.Entry):
+		case !f.given(c.Flow) && r.disputes(c):
 		case ends(c):
 			r.check(r.kernel.Delete(c.Flow))
-			f.known.set(c.Flow, false)
+			f.record(c.Flow, false)
 		default:
-			f.known.set(c.Flow, r.check(r.put(c.Entry)))
+			f.record(c.Flow, r.check(r.put(c.Entry)))
 		}
 	}
 	if gap || len(m.changes) == 0 || m.number%ackInterval == 0 {
 		r.acknowledge()
 	}
 }
+
+// disputes offers this node's entry of a live connection whose backend the active has only guessed, since a packet has
+// reached it before the entry. It says whether there is one.
+func (r *Replica) disputes(c conntrack.Event) bool {
+	if c.Assured || c.UDP || c.State == conntrack.SynReceived {
+		return false
+	}
+	have, err := r.kernel.Get(c.Flow)
+	if err != nil || have.Flow != c.Flow || !proven(have) || have.SameTranslation(c.Entry) {
+		return false
+	}
+	r.note(conntrack.Event{Entry: have})
+	return true
+}
+
+// proven says whether both ends of a TCP connection have spoken through an entry, and neither has closed.
+func proven(e conntrack.Entry) bool { return e.Assured && e.State == conntrack.Established }
 
 func (r *Replica) acknowledge() {
 	f := &r.follower
@@ -116,29 +149,13 @@ func (r *Replica) put(e conntrack.Entry) error {
 		return err
 	}
 	// An earlier connection had the same source port.
-	if err := r.kernel.Delete(conntrack.Flow{UDP: e.UDP, Client: e.Backend, Service: e.Source}); err != nil {
+	if err := r.kernel.Delete(answers(e)); err != nil {
 		return err
 	}
 	return r.kernel.Create(e)
 }
 
-// sweep deletes those entries of the next piece that the active does not have, and says whether more pieces are left.
-func (r *Replica) sweep() bool {
-	f := &r.follower
-	if f.sweep == nil {
-		return false
-	}
-	err := f.sweep.Next(func(e conntrack.Entry) {
-		if r.mine(e) && !f.known.has(e.Flow) {
-			r.check(r.kernel.Delete(e.Flow))
-		}
-	})
-	if err == nil {
-		return true
-	}
-	closeDump(&f.sweep)
-	f.loading, f.before, f.whole = false, 0, err == io.EOF || r.check(err)
-	r.tableDone(f.failedBefore)
-	r.acknowledge()
-	return false
+// answers returns the flow of the backend's packets.
+func answers(e conntrack.Entry) conntrack.Flow {
+	return conntrack.Flow{UDP: e.UDP, Client: e.Backend, Service: e.Source}
 }

@@ -15,7 +15,8 @@ func (r *Replica) takeHints(from string, changes []conntrack.Event) {
 	r.follower.fallBehind()
 	for _, c := range changes {
 		switch s := &r.sender; {
-		case !r.takeHint(c) || !r.active():
+		case !r.mine(c.Entry) || c.Gone:
+		case !r.takeHint(from, c) || !r.active():
 		case len(s.hinted) < stepEvents:
 			s.hinted = append(s.hinted, c.Entry)
 		default:
@@ -25,19 +26,26 @@ func (r *Replica) takeHints(from string, changes []conntrack.Event) {
 	}
 }
 
-// takeHint applies a change as far as this node knows no better, and says whether it has.
-func (r *Replica) takeHint(c conntrack.Event) bool {
-	if !r.mine(c.Entry) || c.Gone {
-		return false
-	}
+// takeHint applies a change as far as this node knows no better. It says whether the peers must be told what this node
+// has now: the sender keeps its entry until then.
+func (r *Replica) takeHint(from string, c conntrack.Event) bool {
 	e := r.copyOf(c.Entry)
 	have, err := r.kernel.Get(c.Flow)
 	switch {
-	case errors.Is(err, conntrack.ErrNotFound) && !ends(c):
-		err = r.kernel.Create(e)
-	case err != nil:
-	case have.Flow != c.Flow || !have.SameTranslation(e) || have.State >= c.State:
+	case errors.Is(err, conntrack.ErrNotFound) && ends(c):
 		return false
+	case errors.Is(err, conntrack.ErrNotFound) && r.ended.missedBy(from, c.Flow):
+		return true
+	case errors.Is(err, conntrack.ErrNotFound):
+		if err = r.kernel.Create(e); errors.Is(err, conntrack.ErrExists) {
+			if have, err = r.kernel.Get(answers(e)); err == nil && proven(c.Entry) && (!have.Assured || have.State.Closed()) {
+				err = r.put(c.Entry)
+			}
+		}
+	case err != nil:
+	case proven(c.Entry) && !have.Assured && !have.SameTranslation(e): // this node has guessed the backend
+		err = r.put(c.Entry)
+	case have.Flow != c.Flow || !have.SameTranslation(e) || have.State >= c.State:
 	case ends(c):
 		err = r.kernel.Delete(c.Flow)
 	default:
@@ -47,13 +55,13 @@ func (r *Replica) takeHint(c conntrack.Event) bool {
 	return !errors.Is(err, conntrack.ErrNotFound) && !errors.Is(err, conntrack.ErrExists) && r.check(err)
 }
 
-// passOnHints tells the followers what has become of the entries that hints have changed, for which the kernel has no
+// passOnHints tells the followers what has become of the entries that hints have named, for which the kernel has no
 // events. Call it when no older event waits.
 func (r *Replica) passOnHints() {
 	for _, e := range r.sender.hinted {
 		if have, err := r.kernel.Get(e.Flow); errors.Is(err, conntrack.ErrNotFound) {
 			r.note(conntrack.Event{Entry: e, Gone: true})
-		} else if r.check(err) && r.mine(have) {
+		} else if r.check(err) && r.mine(have) && have.State != conntrack.SynSent {
 			r.note(conntrack.Event{Entry: have})
 		}
 	}

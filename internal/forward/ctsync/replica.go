@@ -64,6 +64,7 @@ type Replica struct {
 	now      time.Time
 
 	sender   sender   // while this node is active
+	ended    ended    // while this node is active
 	follower follower // while it is not
 	number   uint64   // of the last message of this node's stream
 	hadTable time.Time
@@ -105,10 +106,18 @@ func (r *Replica) Configure(now time.Time, s Settings) {
 	}
 	r.now = now
 	r.Close()
+	former := r.settings.Active
+	if r.active() {
+		former = ""
+	}
+	if s.Active != r.settings.Active || r.ended.flows == nil {
+		r.ended = newEnded(former, r.number)
+	}
 	r.settings = s
 	r.number++ // a gap
 	r.sender = sender{first: r.number, gap: r.number, begun: r.number, refreshAt: now, peers: make(map[string]*peer)}
-	r.follower = follower{heard: now, known: newFlowSet()}
+	known := newFlowSet()
+	r.follower = follower{heard: now, known: known, earlier: known.fresh()}
 	if !r.active() && s.Active != "" {
 		r.acknowledge() // the active answers with a beat
 	}
@@ -117,7 +126,7 @@ func (r *Replica) Configure(now time.Time, s Settings) {
 // Close ends the dumps that are open. The entries stay in the kernel.
 func (r *Replica) Close() {
 	closeDump(&r.sender.dump)
-	closeDump(&r.follower.sweep)
+	closeDump(&r.follower.audit.dump)
 }
 
 func closeDump(d *Dump) {
@@ -158,7 +167,7 @@ func (r *Replica) Step(now time.Time) (more bool) {
 	} else {
 		more = r.readEvents()
 		r.flush()
-		more = r.sweep() || more
+		more = r.auditPiece() || more
 	}
 	if r.active() || r.inStep() {
 		r.hadTable = now
@@ -174,7 +183,9 @@ func (r *Replica) readEvents() bool {
 	more, err := r.kernel.Events(stepEvents, func(ev conntrack.Event) {
 		switch {
 		case !r.mine(ev.Entry), ev.State == conntrack.SynSent: // the client repeats its SYN
-		case ev.Gone && (ev.State.Closed() || !r.active()): // the copy went at the close; or this was a copy
+		case ev.Gone && !r.active():
+			r.follower.audit.hurried = r.follower.audit.hurried || r.follower.known.has(ev.Flow)
+		case ev.Gone && ev.State.Closed(): // the copy went at the close
 		case !ev.Gone && !ev.UDP && ev.State == conntrack.None:
 		default:
 			r.note(ev)
@@ -182,6 +193,7 @@ func (r *Replica) readEvents() bool {
 	})
 	if errors.Is(err, conntrack.ErrOverrun) {
 		r.counts.Overruns++
+		r.follower.audit.hurried = true
 	} else {
 		r.check(err)
 	}
@@ -195,6 +207,9 @@ func (r *Replica) readEvents() bool {
 func (r *Replica) note(c conntrack.Event) {
 	if r.sender.dump != nil {
 		r.sender.changed.set(c.Flow, true)
+	}
+	if r.active() {
+		r.ended.note(c, r.number)
 	}
 	if i, waits := r.index[c.Flow]; waits {
 		r.changes[i].Flow = conntrack.Flow{} // the order counts, since another flow may have had the same source port meanwhile
@@ -270,14 +285,17 @@ func (r *Replica) Status() status.Copies {
 	return s
 }
 
-// flowSet is a set of flows by their hashes, in which the garbage collector has nothing to look for. Each set has another
-// seed, so even the rarest collision does not last.
+// flowSet is a set of flows by their hashes, in which the garbage collector has nothing to look for. Each active gives
+// them another seed, so even the rarest collision does not last.
 type flowSet struct {
 	seed   maphash.Seed
 	hashes map[uint64]struct{}
 }
 
 func newFlowSet() flowSet { return flowSet{maphash.MakeSeed(), make(map[uint64]struct{})} }
+
+// fresh returns an empty set whose hashes can be mixed with those of s.
+func (s flowSet) fresh() flowSet { return flowSet{s.seed, make(map[uint64]struct{})} }
 
 func (s flowSet) set(f conntrack.Flow, in bool) {
 	if h := maphash.Comparable(s.seed, f); in {

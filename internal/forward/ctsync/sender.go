@@ -29,7 +29,7 @@ type sender struct {
 	gap    uint64 // the number that was last left out
 	beatAt time.Time
 	peers  map[string]*peer
-	hinted []conntrack.Entry // changed by hints, and not passed on yet
+	hinted []conntrack.Entry // named by hints, and not answered yet
 
 	dump         Dump    // nil: no whole table is being sent
 	changed      flowSet // since the dump began; it may have older news of them
@@ -67,6 +67,9 @@ func (r *Replica) acknowledged(from string, number uint64, a ack) {
 		p.advanced = r.now
 	}
 	p.ack, p.number, p.heard = a, number, r.now
+	if a.whole {
+		r.ended.acknowledged(from, number)
+	}
 }
 
 func (r *Replica) windowOpen() bool {
@@ -102,6 +105,7 @@ func (r *Replica) lead() (more bool) {
 	if !r.now.Before(s.beatAt) {
 		s.beatAt = r.now.Add(beatInterval)
 		r.broadcast(message{kind: kindBeat})
+		r.ended.prune()
 		maps.DeleteFunc(s.peers, func(_ string, p *peer) bool { return r.now.Sub(p.heard) > silence })
 	}
 	if !open {
