@@ -14,6 +14,12 @@ type NAT struct {
 	Open      int            `json:"open"`
 	ByBackend map[string]int `json:"by_backend,omitempty"`
 	PortsUsed float64        `json:"ports_used"` // the largest part of the source ports towards one backend, 0 to 1
+
+	// A drain waits for the TCP connections among them. Accepting names the backends to which the kernel still gave new ones
+	// while they were counted.
+	Pool         string         `json:"pool,omitempty"`
+	TCPByBackend map[string]int `json:"tcp_by_backend,omitempty"`
+	Accepting    []string       `json:"accepting,omitempty"`
 }
 
 // Tracking describes the kernel's connection tracking, for a group with frontends that have mode = "nat".

@@ -61,6 +61,7 @@ func (p snapshot) status(start *ipc.ControlStart, now time.Time) status.Status {
 	case p.proxy != nil:
 		s.ProxyAge = now.Sub(p.proxyAt)
 		addProxy(&s, p.proxy, p.live)
+		countTranslated(&s)
 	}
 	if s.ProxyAge > status.StaleAfter {
 		for i := range s.Processes {

@@ -28,7 +28,7 @@ func (p *Process) handleAgent(from membership.Member, question []byte) ([]byte, 
 	if len(proxies) == 0 && p.observed.snapshot().needsNoProxy() {
 		return protocol.Encode(protocol.InFlight{}) // and no requests will come
 	}
-	return protocol.Encode(inFlight(from.Name, proxies))
+	return protocol.Encode(withTranslated(inFlight(from.Name, proxies), from.Name, p.observed.snapshot().keeper))
 }
 
 // clusterView returns what this node knows of all balancers now.

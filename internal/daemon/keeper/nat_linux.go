@@ -30,7 +30,7 @@ func natServicesOf(c *config.Config, vips []netip.Addr) (all []nat.Service) {
 			continue
 		}
 		s := nat.Service{
-			Name: f.Listen, VIPs: served, Port: f.Addr().Port(), KeepClient: f.NATSource == settings.NATFromClient,
+			Name: f.Listen, Pool: f.Pool, VIPs: served, Port: f.Addr().Port(), KeepClient: f.NATSource == settings.NATFromClient,
 			Allow: f.Sources.Allow, Deny: f.Sources.Deny, TCP: f.TunnelTimeout, UDP: f.IdleTimeout, ByAddress: f.NATByAddress, CloseOnDown: f.NATCloseOnDown,
 		}
 		s.Source, _ = netip.ParseAddr(f.NATSource) // invalid for the two words
@@ -125,6 +125,7 @@ func (g *group) natState() (all []status.Forward, _ *status.Tracking) {
 		u := usage.Services[f.Listen]
 		state.NAT = &status.NAT{
 			Connections: u.Connections, Denied: u.Denied, NoBackend: u.NoBackend, BytesIn: u.BytesIn, BytesOut: u.BytesOut, ByBackend: make(map[string]int),
+			Pool: g.layer4.natService(f).Pool, TCPByBackend: make(map[string]int),
 		}
 		for _, b := range u.Backends {
 			state.NAT.Open += b.Open
@@ -132,7 +133,10 @@ func (g *group) natState() (all []status.Forward, _ *status.Tracking) {
 		}
 		for _, b := range f.Backends {
 			used := u.Backends[unmapped(b.Addr)]
-			state.NAT.ByBackend[b.ID] = used.Open
+			state.NAT.ByBackend[b.ID], state.NAT.TCPByBackend[b.ID] = used.Open, used.TCP
+			if used.Accepting {
+				state.NAT.Accepting = append(state.NAT.Accepting, b.ID)
+			}
 			if _, up := state.Backends[b.ID]; up && used.Silent.IsValid() {
 				state.Problems[b.ID] = fmt.Sprintf("no answer to connections from %v comes back through this balancer", used.Silent)
 			}
@@ -156,7 +160,7 @@ func (g *group) promptEnds(ctx context.Context, closed []conntrack.Entry) {
 		err = errors.Join(err, t.Close())
 	}
 	if err != nil {
-		g.log.Warn("some clients of a backend that is down learn of it only when they send", "err", err)
+		g.log.Warn("some clients learn only when they send that their translated connection has ended", "err", err)
 	}
 }
 

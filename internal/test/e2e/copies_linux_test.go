@@ -188,6 +188,14 @@ func TestCopiedConnectionsSurviveFailoversThereAndBack(t *testing.T) {
 		s.untilOwnedBy(standby)
 		s.push("after a planned switch")
 	}
+	s.until("the kernel keeps the silent connections for as long as the frontend says", func() (bool, string) {
+		for _, e := range s.entries(s.untilOwnedBy("")) {
+			if want := map[bool]time.Duration{false: time.Hour, true: 10 * time.Minute}[e.UDP]; e.Timeout < want-patience {
+				return false, fmt.Sprintf("%+v", e)
+			}
+		}
+		return true, ""
+	})
 	s.until("the active says that its peer is in step", func() (bool, string) {
 		active, standby := s.untilCopied()
 		out, err := s.tandem(active, "status")
@@ -211,18 +219,27 @@ func (s *pushSite) closeOne() {
 	}
 }
 
-// translated returns the states of the translated entries in a balancer's kernel.
-func (s *site) translated(lb string) map[conntrack.Flow]conntrack.State {
+// entries returns the translated entries in a balancer's kernel.
+func (s *site) entries(lb string) (all []conntrack.Entry) {
 	s.t.Helper()
-	states := map[conntrack.Flow]conntrack.State{}
 	s.must(s.hosts[lb].Do(func() error {
 		table, err := conntrack.Open()
 		if err != nil {
 			return err
 		}
 		defer table.Close()
-		return table.List(func(e conntrack.Entry) { states[e.Flow] = e.State })
+		return table.List(func(e conntrack.Entry) { all = append(all, e) })
 	}))
+	return all
+}
+
+// translated returns their states.
+func (s *site) translated(lb string) map[conntrack.Flow]conntrack.State {
+	s.t.Helper()
+	states := map[conntrack.Flow]conntrack.State{}
+	for _, e := range s.entries(lb) {
+		states[e.Flow] = e.State
+	}
 	return states
 }
 
@@ -246,8 +263,10 @@ func (s *site) untilCopiedFrom(active string, standbys ...string) {
 
 func TestAStandbyThatWasAwayCatchesUpWithTheConnections(t *testing.T) {
 	s := newPushSite(t)
-	s.boot("lb1")
-	s.boot("lb2")
+	for _, lb := range balancers {
+		s.netSysctl(lb, "netfilter/nf_conntrack_events", "0") // the kernel then reports nothing about copies
+		s.boot(lb)
+	}
 	var active, standby string
 	untilInKernel := func() {
 		t.Helper()
@@ -261,6 +280,8 @@ func TestAStandbyThatWasAwayCatchesUpWithTheConnections(t *testing.T) {
 	s.connect(3)
 	untilInKernel()
 	s.closeOne()
+	untilInKernel()
+	s.must(s.hosts[standby].Do(flushConntrack))
 	untilInKernel()
 
 	s.signal(standby, syscall.SIGKILL) // its kernel keeps the copies

@@ -164,6 +164,7 @@ type translation struct {
 		NoBackend                 int `json:"no_backend"`
 		BytesIn                   int `json:"bytes_in"`
 		BytesOut                  int `json:"bytes_out"`
+		Accepting                 []string
 	}
 	Warnings string `json:"-"`
 }
