@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/test/sessions"
 )
 
 // A subcommand is one benchmark.
@@ -65,6 +66,7 @@ var subcommands = []subcommand{
 		name: "nat", flags: "json n losses part peer tandem",
 		defaults: options{n: 3, parts: []string{"sessions", "speed"}}, peers: keepalivedPeers, needs: natMissing, run: measureNAT,
 	},
+	{name: "rest", flags: "minutes tandem", defaults: options{minutes: 10}, needs: func(options) error { return sessions.Missing() }, run: measureRest},
 	{name: "copies", flags: "json n tandem", defaults: options{n: 1}, run: measureCopies},
 	{name: "soak", flags: "json minutes seed logs tandem", defaults: options{minutes: 30}, run: soak},
 	{

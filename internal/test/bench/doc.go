@@ -18,6 +18,7 @@
 //	go run ./internal/test/bench spread --peer keepalived-0.1s  # both balancers carry: what it costs, and what is lost with one
 //	go run ./internal/test/bench forward --peer keepalived-0.1s # packets past the proxy: throughput, and what is lost with the active
 //	go run ./internal/test/bench nat --peer keepalived-0.1s     # pgbench, LISTEN, ssh and a WebSocket through power losses; and speed
+//	go run ./internal/test/bench rest                           # LISTEN and ssh behind nat: a megabyte, a power loss, ten silent minutes
 //	go run ./internal/test/bench copies                         # 100,000 translated connections are copied: how long it takes, and how late adverts get
 //	go run ./internal/test/bench soak --minutes 30              # apps come and go, the VIP moves, the file changes; nothing may be lost or grow
 //

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/netip"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -67,16 +68,19 @@ func (c *Clients) pgbench(ctx context.Context) error {
 }
 
 func (c *Clients) ssh(ctx context.Context) error {
-	s := c.add("ssh", "")
+	return c.runSSH(ctx, c.add("ssh", ""), fmt.Sprintf(`perl -e '$| = 1; select undef, undef, undef, %g while print "alive\n"'`, Pause.Seconds()))
+}
+
+// runSSH runs a command on the server. Each line "alive" is an answer.
+func (c *Clients) runSSH(ctx context.Context, s *session, command string) error {
 	return c.run(ctx, func(line string) {
 		if line == "alive" {
 			s.answered()
-		} else {
+		} else if strings.Trim(line, "x") != "" {
 			fmt.Fprintln(&c.log, line)
 		}
 	}, sshPath, "-F", "/dev/null", "-i", "guest_key", "-o", "IdentitiesOnly=yes", "-o", "IdentityAgent=none", "-o", "BatchMode=yes",
-		"-o", "UserKnownHostsFile=known_hosts", "-o", "UpdateHostKeys=no", "-p", strconv.Itoa(sshPort), "guest@"+c.vip.String(),
-		fmt.Sprintf(`perl -e '$| = 1; select undef, undef, undef, %g while print "alive\n"'`, Pause.Seconds()))
+		"-o", "UserKnownHostsFile=known_hosts", "-o", "UpdateHostKeys=no", "-o", "TCPKeepAlive=no", "-p", strconv.Itoa(sshPort), "guest@"+c.vip.String(), command)
 }
 
 func (c *Clients) listen(ctx context.Context, kind, channel string) error {

@@ -7,5 +7,7 @@
 //	ssh              a command that prints lines: only the server speaks
 //	WebSocket        messages that come back, and are compared
 //
+// [Resting] connections are of LISTEN and ssh, and carry a megabyte at each check and nothing in between.
+//
 // No client connects again by itself, so an answer proves that its connection has lived.
 package sessions

@@ -32,6 +32,9 @@ func dialPostgres(ctx context.Context, from *lab.Host, to netip.Addr) (postgresC
 	}
 	context.AfterFunc(ctx, func() { conn.Close() })
 	c := postgresConn{conn}
+	if err := conn.(*net.TCPConn).SetKeepAlive(false); err != nil { // Go's probes would keep it from ever being silent
+		return c, errors.Join(err, c.Close())
+	}
 	const version3 = "\x00\x03\x00\x00"
 	if err := c.request(nil, version3+"user\x00postgres\x00\x00"); err != nil {
 		return c, errors.Join(err, c.Close())

@@ -120,11 +120,15 @@ func (s *Servers) sshdListens(ctx context.Context) bool {
 // Close ends the server for WebSockets.
 func (s *Servers) Close() error { return s.web.Close() }
 
-// notify sends a NOTIFY from the servers' own host.
 func (s *Servers) notify(ctx context.Context, channel string) error {
+	return s.query(ctx, "NOTIFY "+channel)
+}
+
+// query runs a statement from the servers' own host.
+func (s *Servers) query(ctx context.Context, sql string) error {
 	c, err := dialPostgres(ctx, s.host, loopback)
 	if err != nil {
 		return err
 	}
-	return errors.Join(c.query("NOTIFY "+channel), c.Close())
+	return errors.Join(c.query(sql), c.Close())
 }

@@ -45,11 +45,18 @@ func (s *session) answered() {
 // expect returns a function that reports whether the connection has carried something since now. An answer may be on
 // its way through a pipe already, so a connection that is not idle must bring several.
 func (s *session) expect() (met func() bool) {
+	if s.channel != "" {
+		return s.expectAnswers(1)
+	}
+	return s.expectAnswers(10)
+}
+
+func (s *session) expectAnswers(n int) (met func() bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	enough := s.answers + 10
+	enough := s.answers + n
 	if s.channel != "" {
-		enough, s.since = s.answers+1, time.Now()
+		s.since = time.Now()
 	}
 	return func() bool {
 		s.mu.Lock()
@@ -118,6 +125,11 @@ func (c *Clients) check(ctx context.Context, patience time.Duration, channels ..
 			}
 		}
 	}
+	return c.await(ctx, patience, waiting), context.Cause(ctx)
+}
+
+// await reports whether all expectations are met within patience. The other sessions count as lost.
+func (c *Clients) await(ctx context.Context, patience time.Duration, waiting map[*session]func() bool) (alive bool) {
 	limited, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	alive = testenv.Poll(limited, func() bool {
@@ -127,7 +139,7 @@ func (c *Clients) check(ctx context.Context, patience time.Duration, channels ..
 	for s := range waiting {
 		s.lost = true
 	}
-	return alive, context.Cause(ctx)
+	return alive
 }
 
 // A Tally says what became of the connections of one kind.
@@ -142,6 +154,11 @@ func (c *Clients) Close(ctx context.Context, patience time.Duration, sum []Tally
 	_, err := c.check(ctx, patience, "", atEachCheck, atEnd)
 	c.stop()
 	c.tasks.Wait()
+	return c.tally(sum), err
+}
+
+// tally adds what has become of the connections to sum.
+func (c *Clients) tally(sum []Tally) []Tally {
 	for _, s := range c.sessions {
 		i := slices.IndexFunc(sum, func(t Tally) bool { return t.Kind == s.kind })
 		if i < 0 {
@@ -150,8 +167,10 @@ func (c *Clients) Close(ctx context.Context, patience time.Duration, sum []Tally
 		if sum[i].Opened++; s.lost {
 			sum[i].Lost++
 		} else {
+			s.mu.Lock()
 			sum[i].Stall = max(sum[i].Stall, s.stall)
+			s.mu.Unlock()
 		}
 	}
-	return sum, err
+	return sum
 }
