@@ -130,14 +130,18 @@ func (c *Channel) isPeer(addr netip.Addr) bool {
 
 // run accepts the peers' connections until ctx ends.
 func (c *Channel) run(ctx context.Context) error {
+	// The listener closes before the connections, so that a peer that connects again is refused.
+	serving, endConns := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { c.listener.Close() })
 	defer stop()
 	var open sync.WaitGroup
 	defer open.Wait()
+	defer endConns()
+	defer c.listener.Close()
 	for {
 		conn, err := c.listener.Accept()
 		switch {
-		case ctx.Err() != nil:
+		case ctx.Err() != nil && err != nil:
 			return nil
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("state channel: %w", err)
@@ -145,7 +149,7 @@ func (c *Channel) run(ctx context.Context) error {
 			time.Sleep(10 * time.Millisecond) // out of descriptors, or the connection has already ended
 			continue
 		}
-		open.Go(func() { c.serve(ctx, conn.(*connlimit.Conn)) })
+		open.Go(func() { c.serve(serving, conn.(*connlimit.Conn)) })
 	}
 }
 
