@@ -163,6 +163,9 @@ func (m *Machine) contest(p *peer) {
 // With voters they do not: only a node that has handed its lease over may drain (E17, majority).
 func (m *Machine) lose(p *peer) {
 	why := Reason{Why: WhyConflictLost, Node: p.Node}
+	if m.kept == WhyAdopted {
+		why.Why = WhyAdopted
+	}
 	if m.forwarding.lossy(p.Node) != "" || m.hasVoters() || m.incoming.phase != inIdle && m.incoming.node != p.Node {
 		m.becomeDraining(why, Backup)
 		return
@@ -173,10 +176,10 @@ func (m *Machine) lose(p *peer) {
 	}
 	m.endOutgoing(false)
 	m.fence()
-	m.kept = false
+	m.kept = 0
 	m.become(Draining, why)
 	m.outgoing = outgoingHandover{
-		phase: outDraining, handoverPlan: handoverPlan{why: WhyConflictLost, then: then}, node: p.Node, boot: p.Boot, nonce: m.cfg.Boot,
+		phase: outDraining, handoverPlan: handoverPlan{why: why.Why, then: then}, node: p.Node, boot: p.Boot, nonce: m.cfg.Boot,
 		epoch: m.claim, since: m.now, by: m.now.Add(m.cfg.DrainDeadline), left: -1,
 	}
 	m.backup.lost = Reason{Why: WhyActiveSilent, Node: p.Node}

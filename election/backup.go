@@ -66,9 +66,19 @@ func (m *Machine) advertInBackup(p *peer, was peer) {
 	if m.pending != noRequest && (p.active() && !m.isPredecessor(p) || p.claiming() && p.claimRank().compare(m.claimRank()) > 0) {
 		m.withdraw(Reason{Why: WhyWithdrawn, Node: p.Node})
 	}
-	if m.kept && m.state == Backup && p.active() {
-		m.lose(p) // E12, isolation: another node has taken the VIP over
+	if m.kept != 0 && m.state == Backup && p.active() {
+		m.lose(p) // another node has taken the VIP over (E11, cold start; E12, isolation)
 	}
+}
+
+// adopt keeps the VIP of an earlier process as an isolated active keeps its own: in silence, until this node claims it
+// or hears of another active. A claim or release that has begun deals with the VIP already.
+func (m *Machine) adopt() {
+	if m.state == Active || m.state == Draining || m.pending == claiming {
+		return
+	}
+	m.fence()
+	m.kept = WhyAdopted
 }
 
 // askFirst waits for the rest of an active-down interval and asks meanwhile. The node that gave its claim up may have

@@ -107,7 +107,8 @@
 //   - E11, cold start: a node starts in Backup. Silence counts only when the seeds have been tried and each balancer that
 //     members know of has been heard, or after SettleTimeout. Until then the node asks everybody, as an active does (E8,
 //     epochs). Before a first claim it asks the wire; a foreign owner means Fault, tried again later. If an active of
-//     this cluster was ever heard, the VIP is known to be ours, and the question is not needed.
+//     this cluster was ever heard, the VIP is known to be ours, and the question is not needed. A node that has Adopted
+//     the VIP of an earlier process keeps it fenced. If another node is active, it drains to that one (E8, epochs).
 //   - E12, isolation: a node that hears no host on a segment where it once did, or that has no address of its own, goes
 //     into Fault. An active keeps the address there, fenced. Later it claims by the ordinary rule if no other node did.
 //   - E13, patience: a node's silence is tolerated for i + 3 × the worst lateness: what it reports of itself, how late

@@ -22,7 +22,9 @@ func (m *Machine) released(ev Released) {
 	if !m.endRequest(releasing, ev.Token) {
 		return
 	}
-	m.kept = m.kept && ev.Err != nil
+	if ev.Err == nil {
+		m.kept = 0
+	}
 	m.majority.exposed = m.majority.exposed && ev.Err != nil
 	switch {
 	case m.state == Draining && m.draining.next == Init:
@@ -228,7 +230,7 @@ func (m *Machine) isolate() {
 			return
 		}
 		m.fence()
-		m.kept = true
+		m.kept = WhyIsolated
 		m.becomeFault(why)
 	case yes && m.state == Backup:
 		claiming := m.pending == claiming

@@ -88,6 +88,10 @@ type Released struct {
 	Err   error
 }
 
+// Adopted says that an earlier process of this node has left the VIP here, muted, with connections that live on (E11,
+// cold start). The shell sends it at most once, soon after the start.
+type Adopted struct{}
+
 // Conflict says that a host that is no balancer claims the VIP (RFC 5227, 2.4).
 type Conflict struct{ MAC string }
 
@@ -131,6 +135,7 @@ func (Probed) event()         {}
 func (Claimed) event()        {}
 func (Released) event()       {}
 func (Conflict) event()       {}
+func (Adopted) event()        {}
 func (PeerGone) event()       {}
 func (Fitness) event()        {}
 func (FitnessUnknown) event() {}

@@ -92,6 +92,26 @@ func newForwarder(t *testing.T) *Machine {
 	return m
 }
 
+// The active takes such a node's adverts as those of one that has lost a conflict, and forwards to it.
+func TestE11AnAdoptedVIPDrainsAsAfterAHandover(t *testing.T) {
+	m := newMachine(t, testConfig())
+	m.Step(m.now, Lossless{OK: true})
+	if acts := m.Step(m.now, Adopted{}); index[Fence](acts) < 0 || !m.Fenced() {
+		t.Fatalf("it may speak for the VIP: %+v", acts)
+	}
+	acts := m.Step(m.now, from("b", 2, activeAdvert(1)))
+	if index[Release](acts) >= 0 || index[Drain](acts) < 0 || index[DrainProxy](acts) < 0 || m.reason.Why != WhyAdopted {
+		t.Fatalf("%v after it heard the active: %+v", m.reason, acts)
+	}
+	active := newOutgoing(t)
+	if acts := active.Step(active.now, from("b", 2, m.Advert())); index[Prepare](acts) < 0 {
+		t.Errorf("the active makes no table: %+v", acts)
+	}
+	if acts := m.Step(m.now, Shutdown{}); index[Release](acts) >= 0 || m.state != Draining {
+		t.Errorf("an orderly end does not wait for the connections: %+v", acts)
+	}
+}
+
 func TestHandoverTheTableGoesWithTheDrain(t *testing.T) {
 	for name, ev := range map[string]Event{
 		"the drained one says so":           said(MsgDrained, 7),

@@ -36,7 +36,7 @@ type Machine struct {
 	mustProbe bool      // no active was ever heard: ask the wire before a claim (E11, cold start)
 
 	fenced    bool // the shell has been told to say nothing about the VIP
-	kept      bool // the VIP is still here, fenced, since an isolation
+	kept      Why  // why the VIP is still here, fenced: WhyIsolated or WhyAdopted; 0: it is not
 	voluntary bool // the last active did not have to yield, or this node got the VIP by such a move (E9, rank)
 	leaving   bool // it was asked to end
 
@@ -104,6 +104,8 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 		m.claimed(ev)
 	case Released:
 		m.released(ev)
+	case Adopted:
+		m.adopt()
 	case Conflict:
 		m.conflict(ev.MAC)
 	case PeerGone:
@@ -380,7 +382,7 @@ func (m *Machine) shutdown() {
 		m.becomeDraining(Reason{Why: WhyShutdown}, Init)
 	case m.state == Draining && m.outgoing.phase == outIdle && m.draining.next != Init:
 		m.draining.next = Init
-	case m.state == Backup && m.pending == claiming, m.state == Fault && m.fault.held, m.kept && m.state != Draining:
+	case m.state == Backup && m.pending == claiming, m.state == Fault && m.fault.held, m.kept != 0 && m.state != Draining:
 		m.becomeDraining(Reason{Why: WhyShutdown}, Init)
 	default:
 		m.becomeInit()

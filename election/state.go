@@ -79,13 +79,14 @@ const (
 	WhyResumed                  // Draining → Active: Node did not take over
 	WhyFitter                   // → Draining, Backup: a peer that could serve clearly better was heard for Config.HoldDown
 	WhyNoMajority               // Backup, Active → Fault: its lease has ended, or it hears no majority of the voters
+	WhyAdopted                  // Backup → Draining: an earlier process has left the VIP here, and Node is active
 	numWhys
 )
 
 var whyNames = [numWhys]string{
 	"none", "started", "no-active", "active-silent", "yielded", "conflict-lost", "withdrawn", "not-serving",
 	"preempted", "foreign-owner", "claim-failed", "probe-failed", "release-failed", "retry", "shutdown",
-	"paused", "deaf", "isolated", "not-useful", "handover", "resumed", "fitter", "no-majority",
+	"paused", "deaf", "isolated", "not-useful", "handover", "resumed", "fitter", "no-majority", "adopted",
 }
 
 // String returns the reason's word.
@@ -147,7 +148,7 @@ func (m *Machine) become(to State, why Reason) {
 // interval begins when the seeds have been tried (E11, cold start).
 func (m *Machine) becomeBackup(why Reason) {
 	switch {
-	case m.leaving && m.kept:
+	case m.leaving && m.kept != 0:
 		m.becomeDraining(Reason{Why: WhyShutdown}, Init)
 		return
 	case m.leaving: // another event has overtaken the handover that the shutdown began with
@@ -166,7 +167,7 @@ func (m *Machine) becomeBackup(why Reason) {
 
 // becomeActive follows a successful Claim. Clients come first: announce, then tell the peers.
 func (m *Machine) becomeActive() {
-	m.kept = false
+	m.kept = 0
 	ending, failed := m.ending(), m.outgoing
 	if failed.phase == outTransferring {
 		m.outgoing.asker = requester{} // answered when there are no more attempts

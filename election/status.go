@@ -85,7 +85,7 @@ func (m *Machine) State() State { return m.state }
 
 // Fenced returns Status().Fenced without allocating.
 func (m *Machine) Fenced() bool {
-	return m.fenced && m.pending != claiming && (m.state == Active || m.state == Draining || m.fault.held || m.kept)
+	return m.fenced && m.pending != claiming && (m.state == Active || m.state == Draining || m.fault.held || m.kept != 0)
 }
 
 // Advert returns what this machine says about its group now.

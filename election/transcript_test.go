@@ -32,7 +32,7 @@ import (
 //	nap FOR                time passes without a Tick
 //	seeds [known=b+c] | probed [owner= err=] | claimed [err=] | released [err=] | fitness N | serving yes|no
 //	handover [force] | unsuited [NODE…] | conflict MAC | gone NODE (PeerGone) | ended NODE [boot=] (Gone) | shutdown
-//	answered NODE STATE … [path= nonce= older] | received | stations yes|no | isolated yes|no | paused FOR
+//	answered NODE STATE … [path= nonce= older] | received | stations yes|no | isolated yes|no | paused FOR | adopted
 //	hearing [gateway] [stations=] | complained NODE [seq= for= boot= gateway stations=]
 //	votes [VOTER=granted|NODE|starting…] (from now on these voters, and no others, answer at once: they grant what is
 //	                       asked, are promised to NODE, or have just started) | voters (what is known of them)
@@ -204,6 +204,8 @@ func (tr *transcript) event(t *testing.T, d *datadriven.TestData) Event {
 		return Received{At: tr.now}
 	case "stations":
 		return Stations{Third: d.CmdArgs[0].Key == "yes"}
+	case "adopted":
+		return Adopted{}
 	case "isolated":
 		return Isolated{Yes: d.CmdArgs[0].Key == "yes"}
 	case "hearing":

@@ -392,6 +392,10 @@ var reasons = map[string]reason{
 		because: "PEER was active, too, and had the better claim. So NODE gave the VIP up at once, and finishes its connections.",
 		next:    []string{"the balancers did not hear each other: look at the network between them", "'tandem status' shows whether a path is degraded"},
 	},
+	"adopted": {
+		because: "The keeper of NODE had ended and left connections behind. PEER is active, so the new keeper lets these connections finish.",
+		next:    []string{"look at the log of NODE for why its keeper ended"},
+	},
 	"withdrawn": {because: "NODE began to take the VIP, but PEER had a better claim."},
 	"not-serving": {
 		because: "NODE could not serve, and another one could.",
