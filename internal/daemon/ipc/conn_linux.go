@@ -504,7 +504,7 @@ func Build() string {
 }
 
 // At the meeting socket, a keeper finds the living proxy of an earlier keeper (E11). A keeper creates the socket. The
-// serving proxy holds it, and accepts connections there only while it has no keeper.
+// serving proxy holds it, and accepts connections there only while it has no keeper. Each retired proxy has one of its own.
 
 // adoptionBacklog limits the keepers that wait. The keeper's lock allows only one at a time.
 const adoptionBacklog = 4

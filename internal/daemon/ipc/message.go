@@ -346,7 +346,8 @@ type Resume struct{}
 type Serve struct{}
 
 // Retire tells a proxy that its successor serves. The proxy stops accepting connections and makes its clients
-// disconnect as with [Drain]. It ends when the last connection is closed, or after Grace.
+// disconnect as with [Drain]. It ends when the last connection is closed, or after Grace. The message may bring one
+// descriptor, a meeting socket of the proxy's own.
 type Retire struct {
 	Grace time.Duration `json:"grace"`
 }
@@ -383,6 +384,9 @@ type Orphan struct {
 	Since   time.Time  `json:"since"` // when it was started
 	State   ProxyState `json:"state"` // without the lists
 	Clients Clients    `json:"clients"`
+	// RetiredUntil is when a retired proxy ends at the latest. Such a proxy has no Start, and no descriptor but its meeting
+	// socket.
+	RetiredUntil time.Time `json:"retired_until,omitzero"`
 }
 
 // ReplaceProxy is an operator's command to replace the serving proxy process by a new one. The old one drains. The keeper

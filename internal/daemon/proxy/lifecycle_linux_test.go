@@ -217,6 +217,38 @@ func TestAnOrphanIsAdoptedWithItsConnections(t *testing.T) {
 	}
 }
 
+func TestARetiredProxyIsAdoptedAtItsOwnSocket(t *testing.T) {
+	b := newHarness(t, time.Minute)
+	b.control(app(t, "hello"))
+	b.until("its backend is up", isUp)
+	k := b.dial()
+	k.get()
+	path := b.rendezvous + ".1"
+	socket, err := ipc.NewAdoptionSocket(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	b.send(&ipc.Retire{Grace: time.Hour}, socket)
+	socket.Close()
+	b.clients(1, true)
+	b.dropped()
+
+	conn, _, err := ipc.DialOrphan(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	m, files, err := conn.First(testTimeout)
+	closeAll(files)
+	if hello, ok := m.(*ipc.Orphan); !ok || len(files) != 1 || hello.Clients.Total != 1 || hello.RetiredUntil.IsZero() {
+		t.Errorf("it says %+v with %d descriptors, %v", m, len(files), err)
+	}
+	k.get()
+	if err := b.end(); err != nil {
+		t.Errorf("without connections it ended with %v", err)
+	}
+}
+
 func TestAnOrphanWhoseNewKeeperDiesIsAdoptedAgain(t *testing.T) {
 	b := newHarness(t, time.Minute)
 	b.dropped()

@@ -54,6 +54,7 @@ type Process struct {
 	drain                  *time.Timer                   // nil: no drain is ordered
 	rendezvous             *net.UnixListener             // nil before serve, and if there is none
 	newKeepers             chan *net.UnixConn
+	retiredUntil           time.Time // when it ends at the latest, after a replacement
 
 	backendCount atomic.Int64 // in the last report
 
@@ -202,13 +203,7 @@ func (p *Process) serve(files []*os.File) error {
 		return err
 	}
 	p.serving = true
-	if len(files) > 0 {
-		rendezvous, err := ipc.ListenForAdoption(files[0])
-		if err != nil {
-			p.log.Warn("a restarted keeper will not be able to adopt this proxy", "err", err)
-		}
-		p.rendezvous = rendezvous
-	}
+	p.listenForAdoption(files)
 	p.reportForwards()
 	return p.sendKeeper(&ipc.Ready{})
 }
@@ -344,7 +339,10 @@ func (p *Process) handleCommands(ctx context.Context, g *errgroup.Group) error {
 			case *ipc.Resume:
 				p.resume()
 			case *ipc.Retire:
-				end = p.retire(m.Grace, true)
+				end, p.retiredUntil = p.retire(m.Grace, true), time.Now().Add(m.Grace)
+				if p.listenForAdoption(o.files); orphaned != nil { // the keeper's end has overtaken its last command
+					p.awaitKeeper(ctx)
+				}
 			case *ipc.Stop:
 				p.releaseSockets(false)
 				end = p.endAt(m.Grace, p.inFlight)
@@ -439,60 +437,6 @@ func (p *Process) inFlight() int64 { return p.core.Connections().InFlight }
 
 func (p *Process) endAt(grace time.Duration, left func() int64) shutdown {
 	return shutdown{remaining: left, deadline: time.After(grace), poll: time.Tick(pollInterval)}
-}
-
-// awaitKeeper waits for one connection at the rendezvous socket.
-func (p *Process) awaitKeeper(ctx context.Context) {
-	rendezvous := p.rendezvous
-	if rendezvous == nil {
-		return
-	}
-	go func() {
-		c, err := rendezvous.AcceptUnix()
-		if err != nil {
-			return // closed: this proxy ends
-		}
-		select {
-		case p.newKeepers <- c:
-		case <-ctx.Done():
-			c.Close()
-		}
-	}()
-}
-
-// adoptKeeper accepts a caller as the new keeper if it runs as the same user as the first one. Such a process could
-// end this one anyway. The new keeper gets everything that the first one gave.
-func (p *Process) adoptKeeper(ctx context.Context, c *net.UnixConn) bool {
-	conn := ipc.FromUnix(c)
-	peer, err := conn.Peer()
-	if err != nil || peer.UID != p.keeperUID {
-		p.log.Warn("refused a program that is not this balancer's keeper", "pid", peer.PID, "uid", peer.UID, "err", err)
-		conn.Close()
-		return false
-	}
-	file, err := p.rendezvous.File()
-	if err != nil {
-		p.log.Error("cannot pass on the rendezvous socket", "err", err)
-		conn.Close()
-		return false
-	}
-	defer file.Close()
-	s := p.state(p.core.Summary())
-	s.LogLost += p.collectors.dropped()
-	p.partial.Store(true) // the new keeper's control process may have other lists
-	hello := &ipc.Orphan{
-		Build: ipc.Build(), Start: *p.start, Since: p.startedAt,
-		State:   ipc.ProxyState{Up: s.Up, Total: s.Total, Listed: p.listed.Load(), Warming: p.warming()},
-		Clients: p.clients(),
-	}
-	if err := conn.Send(hello, append(append([]*os.File{}, p.files...), file)...); err != nil {
-		p.log.Error("this proxy could not connect to a new keeper", "err", err)
-		conn.Close()
-		return false
-	}
-	p.log.Info("a new keeper has connected", "pid", peer.PID)
-	p.readCommands(ctx, conn)
-	return true
 }
 
 func closeAll(files []*os.File) {
