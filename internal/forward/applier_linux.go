@@ -26,8 +26,8 @@ const (
 	refreshInterval = time.Second
 	// vipLease is how long the VIPs stay on the loopback interface if this process dies while its proxy serves on.
 	vipLease = time.Minute
-	// maxPendingFlows bounds the flows of the active that wait for the kernel. It sends them again each second.
-	maxPendingFlows = 16 * dsr.MaxExceptions
+	// maxPendingFlows bounds the flows of peers that wait for the kernel. The active sends them again.
+	maxPendingFlows = 2 * dsr.MaxOpen
 	// The pauses after a failure.
 	minRetry, maxRetry = 100 * time.Millisecond, 30 * time.Second
 )
@@ -50,8 +50,12 @@ type PeerTable interface {
 // DirectTable is a [dsr.Table].
 type DirectTable interface {
 	Set(port uint16, backends []dsr.Backend) error
-	Exceptions() ([]dsr.Exception, error)
-	Import([]dsr.Exception) error
+	TakeOver() error
+	Connections() ([]dsr.Flow, error)
+	Exceptions() ([]dsr.Flow, error)
+	Import([]dsr.Flow) error
+	Merge([]dsr.Flow) error
+	Forget([]dsr.Flow) error
 	Close() error
 }
 
@@ -67,7 +71,7 @@ type ApplierConfig struct {
 	Kernel    Kernel
 	NAT       Translator                                               // needed only if a plan translates
 	Pins      func(members []string, table slots.Table) []handover.Pin // the peers' connections that are not where their slot is
-	SendFlows func([]dsr.Exception)                                    // to all peers
+	SendFlows func([]dsr.Flow)                                         // to all peers
 	Log       *slog.Logger
 }
 
@@ -78,7 +82,7 @@ type Applier struct {
 
 	mu     sync.Mutex // protects what follows
 	newest Plan
-	flows  []dsr.Exception
+	flows  []dsr.Flow
 
 	result      Result
 	refreshedAt time.Time
@@ -92,17 +96,20 @@ type Applier struct {
 	leasedAt time.Time // of the VIPs on the loopback interface
 	vipRetry retrier
 
-	direct        DirectTable // nil: there is none
-	directIs      Direct
-	hasExceptions bool // some flows may have another backend than the table would choose
-	directRetry   retrier
+	direct      DirectTable // nil: there is none
+	directIs    Direct
+	copies      flowCopies
+	copiesFail  bool // the log has said so
+	directRetry retrier
 
 	translates bool // the Translator may have a table
 	natRetry   retrier
 }
 
 // NewApplier returns an applier for a kernel that forwards nothing.
-func NewApplier(cfg ApplierConfig) *Applier { return &Applier{cfg: cfg, wake: make(chan struct{}, 1)} }
+func NewApplier(cfg ApplierConfig) *Applier {
+	return &Applier{cfg: cfg, wake: make(chan struct{}, 1), copies: flowCopies{send: cfg.SendFlows}}
+}
 
 // Submit replaces the plan. It never blocks.
 func (a *Applier) Submit(p Plan) {
@@ -114,8 +121,8 @@ func (a *Applier) Submit(p Plan) {
 	}
 }
 
-// KeepFlows stores layer 4 flows that the active has reported. It never blocks.
-func (a *Applier) KeepFlows(flows []dsr.Exception) {
+// KeepFlows stores layer 4 flows that a peer has sent. It never blocks.
+func (a *Applier) KeepFlows(flows []dsr.Flow) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(a.flows)+len(flows) <= maxPendingFlows {
@@ -168,12 +175,12 @@ func (a *Applier) Apply(ctx context.Context, now time.Time) (_ Result, next time
 	a.vipRetry.try(now, changed, a.cfg.Log, "this balancer cannot carry connections while another one is active", func() error { return a.holdVIPs(ctx, now, p) })
 	a.directRetry.try(now, changed, a.cfg.Log, "packets cannot be forwarded to backends", func() error { return a.applyDirect(p.Direct) })
 	a.natRetry.try(now, changed, a.cfg.Log, "addresses cannot be translated", func() error { return a.applyNAT(p) })
-	a.syncFlows(flows, p.Active && refresh)
+	a.copyFlows(p, flows, refresh)
 	a.result = Result{
 		Seq: p.Seq, Target: a.tableIs.target(), TableErr: a.tableRetry.err,
 		HasVIPs: p.Table.shared() && now.Sub(a.leasedAt) < vipLease, VIPErr: a.vipRetry.err, DirectErr: a.directRetry.err, NATErr: a.natRetry.err,
 	}
-	if p.Table.shared() || p.NAT != nil || a.hasExceptions && p.Active {
+	if p.Table.shared() || p.NAT != nil || a.direct != nil {
 		next = a.refreshedAt.Add(refreshInterval).Sub(now)
 	}
 	for _, r := range []*retrier{&a.tableRetry, &a.vipRetry, &a.directRetry, &a.natRetry} {
@@ -306,17 +313,17 @@ func (a *Applier) applyDirect(d *Direct) error {
 	}
 	old := a.direct
 	a.direct, a.directIs = table, Direct{d.Device, d.Services, make(map[uint16][]dsr.Backend)}
-	err = a.setBackends(d)
+	a.copies.use(table)
+	a.copies.hasExceptions = true // it may have inherited some
 	if old != nil {
-		flows, lost := old.Exceptions()
-		if lost == nil {
-			lost = table.Import(flows)
-		}
-		if lost = errors.Join(lost, old.Close()); lost != nil {
+		open, openErr := old.Connections()
+		exceptions, lost := old.Exceptions()
+		if lost = errors.Join(openErr, lost, table.Import(append(open, exceptions...))); lost != nil {
 			a.cfg.Log.Error("live connections could not be kept after a change of the forwarded frontends", "err", lost)
 		}
+		return errors.Join(a.setBackends(d), old.Close())
 	}
-	return err
+	return a.setBackends(d)
 }
 
 func (a *Applier) setBackends(d *Direct) error {
@@ -326,7 +333,7 @@ func (a *Applier) setBackends(d *Direct) error {
 		if known && slices.Equal(old, d.Backends[port]) {
 			continue
 		}
-		a.hasExceptions = a.hasExceptions || len(old) > 0
+		a.copies.hasExceptions = a.copies.hasExceptions || len(old) > 0
 		if err := a.direct.Set(port, d.Backends[port]); err != nil {
 			delete(a.directIs.Backends, port) // a part may be in force
 			errs = append(errs, fmt.Errorf("port %d: %w", port, err))
@@ -347,27 +354,20 @@ func (a *Applier) applyNAT(p Plan) error {
 	return err
 }
 
-// syncFlows stores the flows that the active has reported, and with send reports this node's own.
-func (a *Applier) syncFlows(received []dsr.Exception, send bool) {
-	if a.direct == nil {
-		return
+// copyFlows stores the flows that peers have sent, and sends this node's own when that is due.
+func (a *Applier) copyFlows(p Plan, received []dsr.Flow, due bool) {
+	err := a.copies.receive(received, a.directIs.Backends)
+	roleChanged := a.copies.setActive(p.Active)
+	if roleChanged && p.TookOver && a.direct != nil {
+		err = errors.Join(err, a.direct.TakeOver())
 	}
-	if len(received) > 0 {
-		a.hasExceptions = true
-		if err := a.direct.Import(received); err != nil {
-			a.cfg.Log.Warn("a takeover would break connections: the backends of the active balancer's connections could not be stored", "err", err)
-		}
+	if due || roleChanged {
+		err = errors.Join(err, a.copies.round())
 	}
-	if !send || !a.hasExceptions {
-		return
+	if err != nil && !a.copiesFail {
+		a.cfg.Log.Warn("a takeover may break forwarded connections: they could not be copied between the balancers", "err", err)
 	}
-	flows, err := a.direct.Exceptions()
-	if err != nil {
-		a.cfg.Log.Warn("other balancers could not be told which backends live connections have", "err", err)
-		return
-	}
-	a.hasExceptions = len(flows) > 0
-	a.cfg.SendFlows(flows)
+	a.copiesFail = err != nil || a.copiesFail && !due
 }
 
 func (a *Applier) closeDirect() error {
@@ -375,6 +375,7 @@ func (a *Applier) closeDirect() error {
 	if table == nil {
 		return nil
 	}
-	a.direct, a.hasExceptions = nil, false
+	a.direct = nil
+	a.copies.use(nil)
 	return table.Close()
 }

@@ -4,6 +4,9 @@
 // a [Plan]: the whole of what the kernel should forward now. An [Applier] makes the kernel follow the newest plan, tries
 // again after a failure, and returns a [Result]. Nothing else changes these tables, so no change is queued or lost.
 //
+// One rule holds throughout: what is known of a connection is kept until its holder is known to be gone, and what another
+// balancer knows is merged with it. So the tables outlive a killed keeper, too (see [Leftovers]).
+//
 // # The peer table
 //
 // A balancer has at most one table (package handover) that forwards packets of connections that it does not have. It
@@ -13,8 +16,9 @@
 //     the VIPs on its loopback interface, where no ARP or NDP request finds them. A takeover or a handover then moves no
 //     connection.
 //   - Handover. The election has asked for a table towards the balancer that drains.
-//   - Watch. The balancer has taken over from a silent one, whose keeper may have been killed while its proxy serves on.
-//     The table stays while that host answers. Then its clients are told to reconnect.
+//   - Watch. The keeper of the former active, or of the balancer that drains, has fallen silent or was restarted, while
+//     its proxy may serve on. The table stays until that host stops answering or says that it has no connections. Then its
+//     clients are told to reconnect. If the keeper comes back with connections, it drains them as after a handover.
 //   - Standby. A backup keeps a table towards the active, so that it is in force at the moment of a takeover.
 //
 // In a pair, a connection that is not here is at the other balancer. With more, the table finds the owner by the
@@ -30,8 +34,8 @@
 // # Layer 4
 //
 // For frontends with mode = "forward" the kernel sends packets straight to the backends (package dsr). Every balancer
-// has the same rules, so a takeover needs no action. The active only tells the others, once a second, of the flows that
-// have stayed with a backend when the backends changed.
+// has the same rules, so a takeover needs no action. But when the backends change, only a balancer that knows a
+// connection can keep it with its backend. So the balancers copy their connections to each other, once a second.
 //
 // For frontends with mode = "nat" it translates their addresses (package nat). Here, too, every balancer has the same
 // rules, and the peer table leaves these packets alone.

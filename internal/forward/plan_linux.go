@@ -36,7 +36,6 @@ type Input struct {
 	Stopping      bool
 	Maintenance   bool // it is in maintenance, or hands over in order to go there
 	HasVIPs       bool // the election's claim has put them on the interface
-	Inherited     bool // an earlier keeper has left them there
 
 	BackendsUp  int
 	Connections int
@@ -53,6 +52,7 @@ type Path struct {
 	Member
 	Tested bool   // a self-test has ended
 	Broken string // why packets that the peer forwards do not arrive here
+	Empty  bool   // the peer has said that its host has no connection to the VIPs
 }
 
 // Member is a peer that a table forwards to.
@@ -65,12 +65,13 @@ type Member struct {
 
 // Plan is what the kernel should forward. Nothing that it refers to changes afterwards.
 type Plan struct {
-	Seq    uint64      // grows with each change
-	Table  *Table      // nil: no packet goes to a peer
-	Slots  slots.Table // the owners of new connections, for a shared table; nil: this balancer takes them all
-	Direct *Direct     // nil: no packet goes straight to a backend
-	NAT    *nat.Plan   // nil: no address is translated
-	Active bool        // this balancer tells the others of its layer 4 flows, and closes those of failed backends
+	Seq      uint64      // grows with each change
+	Table    *Table      // nil: no packet goes to a peer
+	Slots    slots.Table // the owners of new connections, for a shared table; nil: this balancer takes them all
+	Direct   *Direct     // nil: no packet goes straight to a backend
+	NAT      *nat.Plan   // nil: no address is translated
+	Active   bool        // this balancer tells the others of its layer 4 flows, and closes those of failed backends
+	TookOver bool        // it is active in place of another balancer
 }
 
 // Table describes the table that forwards to peers.

@@ -15,6 +15,10 @@ import (
 // drops the VIPs soon after (vip.MutedLease).
 const orphanTime = 45 * time.Second
 
+// pathWait is how long a table for the election waits until its peer has said where to forward to. The adverts of a
+// keeper that has just started arrive before that message.
+const pathWait = time.Second
+
 // Planner decides what one VIP group forwards. One goroutine owns it. Its zero value is ready.
 type Planner struct {
 	now time.Time
@@ -30,7 +34,9 @@ type Planner struct {
 	opened time.Time // when it was planned
 
 	prepare    *election.Prepare // the election's wish for a table; nil: it has none
-	prepareSeq uint64            // the plan whose result answers it; 0: it is answered
+	prepareSeq uint64            // the plan whose result answers it; 0: it is answered, or waits for the path
+	prepareBy  time.Time         // it waits for the path until then; zero: it does not wait
+	activeBoot uint64            // of the peer that was last heard as the active
 	watch      Watch
 	losses     []pendingLoss // at most one for each peer
 
@@ -81,6 +87,10 @@ func (p *Planner) Plan(now time.Time, in Input) Output {
 	for _, a := range in.Actions {
 		p.handle(a)
 	}
+	if active := p.peer(in.Election.Active); !active.Silent {
+		p.activeBoot = active.Boot
+	}
+	p.beginHandover()
 	p.endWatch()
 	p.chooseTable()
 	p.beginWatch()
@@ -89,11 +99,14 @@ func (p *Planner) Plan(now time.Time, in Input) Output {
 	p.report()
 	p.finishPlan()
 	p.answerApplied()
+	if p.draining && p.keepsConnections() {
+		p.draining, p.stays = false, true
+	}
 	if p.stays && in.Election.State == election.Draining {
 		p.emit(election.Connections{Left: 0}) // none has to end
 	}
 	p.out.Watch, p.out.Carries = p.watch, p.table.shared()
-	p.out.Drain = p.draining || p.leaves()
+	p.out.Drain = p.draining && !p.mayKeepConnections() || p.leaves()
 	return p.out
 }
 
@@ -120,12 +133,11 @@ func (p *Planner) present(node string) bool {
 func (p *Planner) handle(a election.Action) {
 	switch a := a.(type) {
 	case election.Prepare:
-		p.beginHandover(a)
+		p.prepare, p.prepareSeq, p.prepareBy = &a, 0, p.now.Add(pathWait)
 	case election.Forget:
 		p.endHandover()
 	case election.DrainProxy:
-		p.stays = p.KeepsConnections()
-		p.draining = !p.stays
+		p.draining, p.stays = true, false
 	case election.ResumeProxy:
 		p.draining, p.stays = false, false
 	case election.Changed:
@@ -137,12 +149,19 @@ func (p *Planner) handle(a election.Action) {
 
 // beginHandover plans a new table towards the node that hands over, even if there is one: only a new one knows exactly
 // which connections are here.
-func (p *Planner) beginHandover(a election.Prepare) {
-	if path, known := p.in.Paths[a.Node]; !known || path.Boot != a.Boot {
-		p.emit(election.Prepared{Token: a.Token, Err: errors.New(a.Node + " has not said where to forward to")})
+func (p *Planner) beginHandover() {
+	if p.prepareBy.IsZero() {
 		return
 	}
-	p.prepare, p.prepareSeq, p.watch = &a, p.plan.Seq+1, Watch{}
+	a := p.prepare
+	if p.in.Paths[a.Node].Boot != a.Boot {
+		if p.now.After(p.prepareBy) {
+			p.emit(election.Prepared{Token: a.Token, Err: errors.New(a.Node + " has not said where to forward to")})
+			p.prepare, p.prepareBy = nil, time.Time{}
+		}
+		return
+	}
+	p.prepareSeq, p.prepareBy, p.watch = p.plan.Seq+1, time.Time{}, Watch{}
 	if p.table.shared() && slices.Contains(p.table.names(), a.Node) {
 		p.spread.main = a.Node
 		p.open(p.sharedTable(p.members()))
@@ -151,39 +170,43 @@ func (p *Planner) beginHandover(a election.Prepare) {
 	p.open(p.tableTo(a.Node, a.For))
 }
 
-// endHandover removes that table, unless the other node goes on carrying connections. A node that has finished its
-// drain has lost nothing; one that fell silent or was restarted has.
+// prepared reports whether the present table is one that the election has asked for.
+func (p *Planner) prepared() bool { return p.prepare != nil && p.prepareBy.IsZero() }
+
+// endHandover decides what becomes of that table. The election knows only the other node's keeper, and the connections
+// may outlive it. So the table goes only if the keeper that began the drain is still heard, and has thus ended it.
 func (p *Planner) endHandover() {
-	if p.prepare == nil {
+	ended, prepared := p.prepare, p.prepared()
+	p.prepare, p.prepareSeq, p.prepareBy = nil, 0, time.Time{}
+	if !prepared || p.table.shared() || !p.active() { // a backup keeps it as its standby table
 		return
 	}
-	node := p.prepare.Node
-	p.prepare, p.prepareSeq = nil, 0
-	if p.table.shared() {
-		return
-	}
-	p.table = nil
-	switch peer := p.peer(node); {
-	case !p.active():
-	case !p.present(node):
-		p.addLoss(Loss{Node: node})
+	switch peer := p.peer(ended.Node); {
+	case !peer.Silent && peer.Boot == ended.Boot:
+		p.table = nil
+		if !p.present(ended.Node) {
+			p.addLoss(Loss{Node: ended.Node})
+		}
+	case p.watchTarget():
+		p.open(p.tableTo(ended.Node, p.in.DrainTime)) // the old one would forget this node's connections during the watch
 	default:
-		p.addLoss(Loss{Node: node, ExceptBoot: peer.Boot})
+		p.lose(ended.Node)
 	}
 }
 
-// tookOver decides what becomes of the connections of the former active.
+// tookOver decides what becomes of the connections of the former active. They are gone only if it has released the VIPs.
 func (p *Planner) tookOver(why election.Reason) {
+	former := p.peer(why.Node)
 	switch {
-	case p.prepare != nil: // the end of that handover decides
+	case p.prepared(): // the end of that handover decides
 		return
-	case why.Why == election.WhyActiveSilent, why.Why == election.WhyYielded && !p.present(why.Node):
+	case why.Why == election.WhyYielded && p.present(why.Node) && former.Boot == p.activeBoot:
+		p.addLoss(Loss{Node: why.Node, ExceptBoot: former.Boot})
+	case why.Why == election.WhyActiveSilent, why.Why == election.WhyYielded:
 		if p.table.target() == why.Node && p.watchTarget() {
 			return
 		}
 		p.addLoss(Loss{Node: why.Node})
-	case why.Why == election.WhyYielded: // it has asked for this and lives, or it has come back without its connections
-		p.addLoss(Loss{Node: why.Node, ExceptBoot: p.peer(why.Node).Boot})
 	}
 	if !p.table.shared() {
 		p.table = nil
@@ -195,7 +218,7 @@ func (p *Planner) chooseTable() {
 	st := &p.in.Election
 	p.chooseMain()
 	switch members := p.members(); {
-	case p.prepare != nil && !p.table.shared():
+	case p.prepared() && !p.table.shared():
 		p.keep(p.tableTo(p.prepare.Node, p.prepare.For))
 	case p.spreadsWith(members):
 		if p.table.shared() && p.now.Sub(p.opened) >= sharedLifetime/2 {
@@ -204,7 +227,7 @@ func (p *Planner) chooseTable() {
 		p.keep(p.sharedTable(members))
 	case st.State != election.Backup && st.State != election.Draining:
 	case p.table.shared() && p.table.target() == st.Active: // it has stopped sharing, and this node's connections go on
-	case p.in.CannotForward == "" && !p.in.Inherited && p.in.Paths[st.Active].Tested && p.in.Paths[st.Active].Broken == "":
+	case p.in.CannotForward == "" && p.in.Paths[st.Active].Tested && p.in.Paths[st.Active].Broken == "":
 		// It may have to know this node's connections for two drains: while they end here, and after a takeover
 		// meanwhile, for as long as those of the other node last.
 		p.keep(p.tableTo(st.Active, min(2*p.in.DrainTime, handover.MaxDrain)))
@@ -266,14 +289,16 @@ func (p *Planner) endWatch() {
 	if w.Node == "" {
 		return
 	}
+	peer, path := p.peer(w.Node), p.in.Paths[w.Node]
+	back := !peer.Silent && peer.Heard.After(w.Since)
 	limit := min(orphanTime, p.in.DrainTime)
-	if peer := p.peer(w.Node); !peer.Silent && peer.Heard.After(w.Since) { // its keeper is back, and keeps the VIPs for a drain
+	if back { // a keeper of an older version drains without telling the election
 		limit = p.in.DrainTime
 	}
 	switch {
 	case !p.active(), p.table.shared() && p.takesPart(w.Node) && p.spread.peers[w.Node].at.After(w.Since):
 		p.watch = Watch{}
-	case p.now.Sub(w.Since) > limit:
+	case back && path.Empty && path.Boot == peer.Boot, p.now.Sub(w.Since) > limit:
 		p.lose(w.Node)
 	}
 }
@@ -300,6 +325,7 @@ func (p *Planner) addLoss(l Loss) {
 func (p *Planner) finishPlan() {
 	old := p.plan
 	p.plan.Table, p.plan.Slots, p.plan.Direct, p.plan.NAT, p.plan.Active = p.table, p.spread.slots, p.direct, p.nat, p.active()
+	p.plan.TookOver = p.active() && p.in.Election.Reason.Node != ""
 	awaited := slices.ContainsFunc(p.losses, func(l pendingLoss) bool { return l.seq > old.Seq })
 	if awaited || old.Table != p.plan.Table || old.Direct != p.plan.Direct || old.NAT != p.plan.NAT || old.Active != p.plan.Active || !slices.Equal(old.Slots, p.plan.Slots) {
 		p.plan.Seq++

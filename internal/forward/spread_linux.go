@@ -177,7 +177,7 @@ func (p *Planner) members() []string {
 // lost members left.
 func (p *Planner) spreadsWith(members []string) bool {
 	if len(members) == 0 {
-		if p.table.shared() && p.prepare == nil {
+		if p.table.shared() && !p.prepared() {
 			p.table = nil
 		}
 		return false
@@ -353,15 +353,15 @@ func (p *Planner) report() {
 	}
 }
 
-// KeepsConnections reports whether this node's connections can go on while another one is active, which then forwards
+// keepsConnections reports whether this node's connections can go on while another one is active, which then forwards
 // their packets.
-func (p *Planner) KeepsConnections() bool {
+func (p *Planner) keepsConnections() bool {
 	return p.table.shared() && p.spread.peers[p.spread.main].Spreads && p.cannotCarry() == "" && !p.in.Maintenance
 }
 
-// MayKeepConnections reports whether a balancer that has just started may soon do so.
-func (p *Planner) MayKeepConnections() bool {
-	return p.spreads() && !p.KeepsConnections() && p.now.Sub(p.spread.since) < reportLifetime
+// mayKeepConnections reports whether a balancer that has just adopted its connections may soon do so.
+func (p *Planner) mayKeepConnections() bool {
+	return p.spreads() && p.in.Election.Reason.Why == election.WhyAdopted && !p.in.Stopping && p.now.Sub(p.spread.since) < reportLifetime
 }
 
 // leaves reports whether this node, which is not active, should end the connections that it carries.

@@ -3,7 +3,6 @@ package keeper
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,18 +14,17 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/listen"
-	"github.com/tandem-lb/tandem/vip"
 	"golang.org/x/sys/unix"
 )
 
 // A keeper that was killed, or restarted alone, leaves a proxy that still serves. It waits for another keeper at the
 // meeting socket (E11, cold start). The new keeper holds the lock, so there is only one. It gets all descriptors back
-// and continues with that process: no listening socket is ever closed, and no connection is disturbed.
+// and continues with that process: no listening socket is ever closed, and no connection is disturbed. A retired
+// proxy that still drains waits at a socket of its own, whose name ends with its process id.
 
 const (
 	// orphanHelloTimeout is how long a living proxy may take to introduce itself. A slower one is frozen and would swallow
@@ -52,25 +50,54 @@ type orphanProxy struct {
 
 func (k *Keeper) adoptionSocketPath() string { return k.cfg.Control.Socket + ".proxy" }
 
-// findProxy looks for a proxy to adopt. Usually there is none. One that cannot be adopted is ended, since nothing
+// retiredSocketPath returns the meeting socket of a retired proxy.
+func retiredSocketPath(adoptionSocket string, pid int64) string {
+	return fmt.Sprintf("%s.%d", adoptionSocket, pid)
+}
+
+// retiredSockets returns those that exist.
+func (k *Keeper) retiredSockets() (paths []string) {
+	dir, name := filepath.Split(k.adoptionSocketPath())
+	entries, _ := os.ReadDir(cmp.Or(dir, ".")) // the lock is in there, so it can be read
+	for _, e := range entries {
+		if e.Type() == fs.ModeSocket && strings.HasPrefix(e.Name(), name+".") {
+			paths = append(paths, dir+e.Name())
+		}
+	}
+	return paths
+}
+
+// findProxies looks for proxies to adopt. Usually there is none.
+func (k *Keeper) findProxies() {
+	k.orphan = k.findProxy(k.adoptionSocketPath())
+	for _, path := range k.retiredSockets() {
+		if f := k.findProxy(path); f != nil {
+			k.retired = append(k.retired, f)
+		} else {
+			removeSocket(path, k.log)
+		}
+	}
+}
+
+// findProxy returns the proxy that waits at a meeting socket, or nil. One that cannot be adopted is ended, since nothing
 // else would end it.
-func (k *Keeper) findProxy() {
-	conn, who, err := ipc.DialOrphan(k.adoptionSocketPath())
+func (k *Keeper) findProxy(path string) *orphanProxy {
+	conn, who, err := ipc.DialOrphan(path)
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ECONNREFUSED) {
 			k.log.Warn("cannot check for a proxy of an earlier keeper", "err", err)
 		}
-		return
+		return nil
 	}
 	f, err := readOrphanHello(conn, who, children.IdentityFor(proxyName, proxyUID))
 	if err != nil {
 		conn.Close()
 		k.log.Warn("an earlier keeper's proxy cannot be adopted", "pid", who.PID, "err", err, "killed", killProxy(who.PID))
-		return
+		return nil
 	}
-	k.orphan = f
 	k.closers = append(k.closers, func() error { f.close(); return nil })
-	k.log.Info("adopting the proxy of an earlier keeper", "pid", who.PID, "since", f.hello.Since, "connections", f.hello.Clients.Total)
+	k.log.Info("adopting the proxy of an earlier keeper", "pid", who.PID, "since", f.hello.Since, "connections", f.hello.Clients.Total, "retired", f.retired())
+	return f
 }
 
 // readOrphanHello reads which process the proxy is, and which sockets and files it has.
@@ -95,18 +122,32 @@ func readOrphanHello(conn *ipc.Conn, who ipc.Credentials, expected children.Iden
 	if !ok {
 		return nil, fmt.Errorf("it introduces itself with %T", m)
 	}
+	f := &orphanProxy{conn: conn, hello: hello}
+	if f.process, err = os.FindProcess(who.PID); err != nil { // uses a pidfd, which always means the same process
+		return nil, err
+	}
+	if f.retired() && len(files) == 1 {
+		files[0].Close() // the proxy keeps its meeting socket, and no other one will get it
+		return f, nil
+	}
 	loops := hello.Start.Loops
 	if loops < 1 || loops > maxLoops || len(files) != 1+loops*len(hello.Start.Frontends)+1 {
 		return nil, fmt.Errorf("it has %d loops, %d frontends and %d descriptors", loops, len(hello.Start.Frontends), len(files))
 	}
-	f := &orphanProxy{conn: conn, hello: hello, listeners: files[1 : len(files)-1], adoptionSocket: files[len(files)-1]}
-	if f.process, err = os.FindProcess(who.PID); err != nil { // uses a pidfd, which always means the same process
-		return nil, err
-	}
+	f.listeners, f.adoptionSocket = files[1:len(files)-1], files[len(files)-1]
 	if f.progress, err = mapProgress(files[0], loops); err != nil {
 		return nil, err
 	}
 	return f, nil
+}
+
+func (f *orphanProxy) retired() bool { return !f.hello.RetiredUntil.IsZero() }
+
+// adopt returns the proxy for the loop. like is a child that would start a proxy.
+func (f *orphanProxy) adopt(like *children.Child) *proxy {
+	c := children.New(like.Name, like.Identity, like.Log)
+	c.Adopted = &children.AdoptedProcess{Conn: f.conn, Process: f.process, Since: f.hello.Since}
+	return &proxy{process: process{child: c}, progress: f.progress, adopted: f.hello}
 }
 
 // close closes what the new keeper has not taken over. The proxy then waits for another keeper.
@@ -194,7 +235,7 @@ func (k *Keeper) loopCount() int {
 func (k *Keeper) buildProxy(level slog.Level) error {
 	f, loops := k.orphan, k.loopCount()
 	d := &proxies{
-		node:  &k.loop.node,
+		node: &k.loop.node, adoptionPath: k.adoptionSocketPath(),
 		start: proxyStart(k.cfg, loops, int(level)), encodedConfig: k.plan.Proxy, timeout: k.cfg.Proxy.Timeout, drainTime: k.cfg.Proxy.DrainTime,
 		lastReason: proxyStarting, kill: func(p *proxy) { p.disconnect() }, cpuShortage: cpuShortage{threads: threadSchedStats, log: k.log},
 	}
@@ -230,8 +271,12 @@ func (k *Keeper) buildProxy(level slog.Level) error {
 		if d.replacement.wanted = f.whyReplace(d.encodedConfig, level); d.replacement.wanted != "" {
 			k.log.Info("the adopted proxy serves until a new one is ready", "reason", d.replacement.wanted)
 		}
-		c.Adopted = &children.AdoptedProcess{Conn: f.conn, Process: f.process, Since: f.hello.Since}
-		d.current, d.adoptionSocket = &proxy{process: process{child: c}, progress: f.progress, adopted: f.hello}, f.adoptionSocket
+		d.current, d.adoptionSocket = f.adopt(c), f.adoptionSocket
+	}
+	for _, f := range k.retired {
+		p := f.adopt(c)
+		p.runs, p.endBy, p.socketPath = true, f.hello.RetiredUntil.Add(retireExtra), retiredSocketPath(d.adoptionPath, int64(f.process.Pid))
+		d.old = append(d.old, p)
 	}
 	return k.listenFrontends(d, loops)
 }
@@ -260,62 +305,15 @@ func (k *Keeper) listenFrontends(d *proxies, loops int) error {
 	return nil
 }
 
-// removeAdoptionSocket removes the meeting socket. After an orderly end there is no proxy to find.
-func (k *Keeper) removeAdoptionSocket() {
-	if err := os.Remove(k.adoptionSocketPath()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		k.log.Warn("the socket for later keepers could not be removed", "err", err)
+// removeAdoptionSockets removes the meeting sockets. After an orderly end there is no proxy to find.
+func (k *Keeper) removeAdoptionSockets() {
+	for _, path := range append(k.retiredSockets(), k.adoptionSocketPath()) {
+		removeSocket(path, k.log)
 	}
 }
 
-// An earlier keeper may leave VIPs on the interface. They stay there for the connections of the adopted proxy, but the
-// kernel does not answer for them (E11, cold start). The election starts as if they were not there. If this node claims
-// them, they are announced again and the connections go on. If another node is active, the connections are lost. This
-// node then drains what still arrives and removes the addresses.
-
-// drainDelay is when a draining proxy begins to end connections. By then new ones reach the node that took the VIP.
-const drainDelay = time.Second
-
-// inherited is what a group knows about VIPs that an earlier keeper left.
-type inherited struct {
-	until time.Time // another node is active: release the addresses by this time; zero: not known yet
-}
-
-// reconcileInherited keeps or releases these VIPs once the election has chosen an active node.
-func (l *loop) reconcileInherited(g *group, now time.Time) {
-	if g.inherited == nil {
-		return
-	}
-	st, held := g.machine.Status(), g.claimer.Status()
-	switch {
-	case !held.Held && g.inherited.until.IsZero():
-		if held.Carrier { // the claimer looks for VIPs first, and then at the carrier
-			g.inherited = nil
-		}
-	case st.State == election.Active:
-		g.log.Info("the VIPs of an earlier keeper are held again", "vip", held.Addrs, "connections", l.proxies.connections().Total)
-		g.inherited = nil
-		l.proxies.resume()
-	case st.Active == "":
-	case g.inherited.until.IsZero() && g.forwarding.planner.MayKeepConnections():
-	case g.inherited.until.IsZero() && g.forwarding.planner.KeepsConnections():
-		g.inherited.until = now
-	case g.inherited.until.IsZero():
-		g.log.Info("another node is active; draining what an earlier keeper left", "active", st.Active, "connections", l.proxies.connections().Total)
-		if l.anyInState(election.Active) { // the proxy has connections of other VIPs, which must go on
-			g.inherited.until = now.Add(drainDelay)
-			return
-		}
-		g.inherited.until = now.Add(l.proxies.drainTime)
-		l.proxies.drain(now, drainDelay)
-	case l.proxies.connections().Total == 0 && g.closing.count(now, g.vips) == 0 || now.After(g.inherited.until):
-		g.log.Info("releasing the VIPs of an earlier keeper", "vip", held.Addrs, "connections_left", l.proxies.connections().Total)
-		g.inherited = nil
-		l.proxies.resume()
-		g.enqueue(func(ctx context.Context) event {
-			if err := g.claimer.Release(ctx); err != nil && !errors.Is(err, vip.ErrNotClaimed) {
-				g.log.Error("releasing", "err", err)
-			}
-			return nil
-		}, "release")
+func removeSocket(path string, log *slog.Logger) {
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		log.Warn("a socket for later keepers could not be removed", "err", err)
 	}
 }

@@ -162,7 +162,7 @@ func TestAProxyThatDoesNotAddUpIsNotAdopted(t *testing.T) {
 func TestTheNextKeeperOfABackupInheritsNothing(t *testing.T) {
 	station, vips := viptest.NewSegment().Station(), addrs("10.77.0.100")
 	g := someGroup()
-	g.inherited = new(inherited)
+	g.adopting = true
 	var err error
 	if g.machine, err = election.New(election.Config{Group: "vip", Node: "lb1", Boot: 1, Addr: station.Interface().Addr.Addr()}, time.Now()); err != nil {
 		t.Fatal(err)
@@ -170,16 +170,15 @@ func TestTheNextKeeperOfABackupInheritsNothing(t *testing.T) {
 	if g.claimer, err = vip.NewClaimer(vip.Config{Addrs: vips, Adopt: true}, station.Link(), station.Wire(), nil); err != nil {
 		t.Fatal(err)
 	}
-	l := &loop{groups: []*group{g}}
-	if l.reconcileInherited(g, time.Now()); g.inherited == nil {
+	if g.reportAdopted(); !g.adopting {
 		t.Error("it does not look for VIPs")
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- g.claimer.Run(ctx) }()
 	testenv.Until(t, "the backup knows that there is no VIP", func() bool {
-		l.reconcileInherited(g, time.Now())
-		return g.inherited == nil
+		g.reportAdopted()
+		return !g.adopting
 	})
 	stop()
 	if err := <-ended; err != nil {

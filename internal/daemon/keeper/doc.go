@@ -18,7 +18,7 @@
 //	package alarm       wakes the loop
 //	package fence       makes the kernel drop a VIP's packets when the votes for this node run out
 //
-//	proxies             watches and replaces proxy processes; Keeper.findProxy adopts the one of an earlier keeper
+//	proxies             watches and replaces proxy processes; Keeper.findProxies adopts those of an earlier keeper
 //	control, runners    the processes for operators and the cluster, and for hooks
 //	certifier           the process that orders certificates
 //	speaker             the process that announces the VIPs to routers
@@ -69,5 +69,6 @@
 //	              no longer answers for it, and a peer takes it. A keeper that starts within
 //	              that time adopts the proxy with its sockets and connections. The kernel
 //	              stays silent about the VIP until the election has decided. Then this node
-//	              holds the VIP again, or drains and releases it (E11, cold start)
+//	              holds the VIP again, or drains as after a handover (E11, cold start). The tables
+//	              that forward packets stay in force until then, too
 package keeper

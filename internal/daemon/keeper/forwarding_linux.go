@@ -57,7 +57,7 @@ func (g *group) openForwarding() {
 	g.layer4.translator = nat.New(g.name, g.promptEnds, g.log)
 	g.forwarding.applier = forward.NewApplier(forward.ApplierConfig{
 		Group: g.name, VIPs: g.vips, Kernel: &g.forwarding.kernel, NAT: g.layer4.translator, Pins: g.clients.flows.Pins, Log: g.log,
-		SendFlows: func(flows []dsr.Exception) {
+		SendFlows: func(flows []dsr.Flow) {
 			for chunk := range slices.Chunk(flows, peers.MaxFlows) {
 				g.peers.Broadcast(peers.Message{Group: g.name, Flows: chunk})
 			}
@@ -71,10 +71,11 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 	g.reportLossless()
 	in := forward.Input{
 		Config: f.cfg, Election: g.machine.Status(), Actions: f.actions, Device: g.device(), Paths: g.paths(),
-		Excluded: g.readiness.verdict.Excluded, CannotForward: g.lossy(), HasVIPs: g.claimer.Status().Held, Inherited: g.inherited != nil,
+		Excluded: g.readiness.verdict.Excluded, CannotForward: g.lossy(), HasVIPs: g.claimer.Status().Held,
 		Stopping: l.stopping, Maintenance: !l.maintSince.IsZero() || l.commands.enteringMaintenance(),
 		BackendsUp: l.proxies.current.up, Connections: int(l.proxies.connections().Total),
 	}
+	g.selfTester.observe(in.Election)
 	before, out := f.out, f.planner.Plan(now, in)
 	f.actions, f.out = nil, out
 	f.applier.Submit(out.Plan)
@@ -86,6 +87,7 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 	}
 	if out.Watch != before.Watch {
 		g.watchHost(out.Watch)
+		l.reportUnsuited(g)
 	}
 	for _, lost := range out.Lost {
 		// In this queue it comes after the announcement of a takeover, which brings the clients' answers here.
@@ -130,6 +132,7 @@ func (g *group) paths() map[string]forward.Path {
 	paths := make(map[string]forward.Path, len(g.peerAddrs))
 	for key, w := range g.peerAddrs {
 		path := forward.Path{Member: forward.Member{Node: key.Node, Boot: key.Boot, Addrs: g.iface.near(w.Addrs), MACs: w.MACs}}
+		path.Empty = g.readiness.peers[key].Empty
 		if test := g.selfTester.result(key.Node); test != nil {
 			path.Tested, path.Broken = true, test.Why
 		}
@@ -189,20 +192,6 @@ func (g *group) watchHost(w forward.Watch) {
 		g.log.Info("the host of the silent balancer does not answer", "node", w.Node, "after", time.Since(w.Since))
 		g.node.emit(hostGone{g, w})
 	})
-}
-
-// cleanTables removes the tables of an earlier run, before anything is forwarded.
-func (g *group) cleanTables() {
-	if err := dsr.Clean(); err != nil {
-		g.log.Debug("layer 4 tables of an earlier run were not removed", "err", err)
-	}
-	removed, err := handover.Clean(g.name)
-	if err != nil {
-		g.log.Debug("forward tables of an earlier run were not removed", "err", err)
-	}
-	if len(removed) > 0 {
-		g.log.Warn("removed forward tables of an earlier run", "tables", removed)
-	}
 }
 
 // kernel is the real [forward.Kernel].

@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -40,20 +41,23 @@ func (l *loop) handleOffer(from peers.ID, b []byte) {
 	remember(l.offers.peers, from, offer)
 }
 
-// reportGaps tells a group's machine which peers would not serve its clients, if that differs from the last verdict.
-func (l *loop) reportGaps(g *group, gaps []readiness.Gap) {
-	same := func(a, b readiness.Gap) bool {
-		return a.Peer == b.Peer && a.More == b.More && slices.Equal(a.Lacks, b.Lacks)
+// reportUnsuited tells a group's machine which peers would not serve its clients, if that has changed.
+func (l *loop) reportUnsuited(g *group) {
+	why := make(map[string]string)
+	if out := g.forwarding.out; out.Watch.Node != "" && !out.Carries {
+		for _, p := range g.machine.Status().Peers {
+			if p.Node != out.Watch.Node {
+				why[p.Node] = p.Node + " would not forward the connections that " + out.Watch.Node + " may still have"
+			}
+		}
 	}
-	if slices.EqualFunc(gaps, g.readiness.verdict.Gaps, same) {
-		return
-	}
-	l.changed = true
-	why := make(map[string]string, len(gaps))
-	for _, gap := range gaps {
+	for _, gap := range g.readiness.verdict.Gaps {
 		why[gap.Peer] = gapState(g, gap).String()
 	}
-	l.step(g, election.Unsuited{Why: why})
+	if !maps.Equal(why, g.readiness.unsuited) {
+		g.readiness.unsuited, l.changed = why, true
+		l.step(g, election.Unsuited{Why: why})
+	}
 }
 
 func gapState(g *group, gap readiness.Gap) status.Gap {

@@ -73,7 +73,7 @@ type group struct {
 	foreignAt  time.Time                        // when it did
 	downAt     time.Time                        // since when the interface has had no carrier; zero: it has one
 	reclaimAt  time.Time                        // when to claim VIPs again that were lost while active; zero: no need
-	inherited  *inherited                       // VIPs that an earlier keeper left; nil: there are none
+	adopting   bool                             // an earlier keeper may have left the VIPs here, and the claimer has not looked yet
 
 	readiness      groupReadiness
 	routes         vipRoutes

@@ -15,6 +15,9 @@ import (
 // The machines decide on a planned move of VIPs (election/handover.go). This file applies it with the state
 // channel, the claimer and the proxies; package forward plans the table.
 
+// drainDelay is when a draining proxy begins to end connections. By then new ones reach the node that took the VIP.
+const drainDelay = time.Second
+
 // applyHandoverAction starts an action that belongs to a handover. It returns false for other actions.
 func (l *loop) applyHandoverAction(g *group, a election.Action) bool {
 	switch a := a.(type) {

@@ -45,7 +45,8 @@ type Keeper struct {
 	log     *slog.Logger
 	admin   *net.UnixListener
 	loop    *loop
-	orphan  *orphanProxy // a living proxy of an earlier keeper; nil: there is none
+	orphan  *orphanProxy   // a living proxy of an earlier keeper; nil: there is none
+	retired []*orphanProxy // its retired proxies that still drain
 	closers []func() error
 
 	reloadSignals <-chan os.Signal
@@ -65,7 +66,7 @@ func New(cfg *config.Config, version string, level *slog.LevelVar, log *slog.Log
 	if err := k.takeLock(); err != nil {
 		return nil, err
 	}
-	k.findProxy()
+	k.findProxies()
 	if err := k.listenAdmin(); err != nil {
 		return nil, err
 	}
@@ -99,14 +100,14 @@ func (k *Keeper) build(version string, level *slog.LevelVar) error {
 	}
 	k.closers = append(k.closers, l.voting.close) // runs after those of the groups
 	for _, gc := range groupConfigs(cfg) {
-		gc.vip.Adopt = k.orphan != nil // the proxy's connections need the address
+		gc.vip.Adopt = k.orphan != nil || len(k.retired) > 0 // their connections need the address
 		g, err := openGroup(gc, boot, now, k.log)
 		if err != nil {
 			return err
 		}
 		k.closers = append(k.closers, g.close)
-		if k.orphan != nil {
-			g.inherited = new(inherited)
+		if gc.vip.Adopt {
+			g.adopting = true
 			g.trace.startNote = "the keeper before this one has ended and left its proxy, which serves on"
 		}
 		l.groups = append(l.groups, g)
@@ -312,9 +313,7 @@ func (k *Keeper) Run(ctx context.Context, force <-chan struct{}) error {
 		g.Go(func() error { return c.Run(work, force, l.emit, grace) })
 	}
 	l.tracks.set(k.cfg.Tracks)
-	for _, gr := range l.groups {
-		gr.cleanTables()
-	}
+	k.findLeftovers()
 	l.cleanNATTables()
 	l.begin()
 
@@ -340,6 +339,9 @@ func (k *Keeper) Run(ctx context.Context, force <-chan struct{}) error {
 	if !l.proxies.start.Empty() || l.proxies.current.adopted != nil {
 		l.proxies.begin()
 	}
+	for _, p := range l.proxies.old {
+		l.keepAlive(p.child, proxyGrace)
+	}
 	l.certifier.configure(l.certifier.cfg)
 	g.Go(func() error {
 		defer stop()
@@ -352,7 +354,7 @@ func (k *Keeper) Run(ctx context.Context, force <-chan struct{}) error {
 		k.log.Warn("adverts are not authenticated: anybody who reaches their port can move the VIP; set balancer_key_file", "port", k.cfg.Cluster.AdvertPort)
 	}
 	err := g.Wait()
-	k.removeAdoptionSocket()
+	k.removeAdoptionSockets()
 	k.log.Info("balancer ended", "node", l.node.name)
 	if err == nil && l.applier.restarting && ctx.Err() == nil {
 		return ErrRestart
@@ -429,9 +431,10 @@ func ReleaseAll(ctx context.Context, socket string, vips ...netip.Addr) (did []s
 	}
 	defer unlock(f)
 	routes, routesErr := removeLeftRoutes()
-	tables, tablesErr := removeLeftNATTables()
+	translating, natErr := removeLeftNATTables()
+	forwarding, tablesErr := removeLeftTables()
 	did, err = vip.ReleaseAll(ctx, vips...)
-	return slices.Concat(routes, tables, did), errors.Join(routesErr, tablesErr, err)
+	return slices.Concat(routes, translating, forwarding, did), errors.Join(routesErr, natErr, tablesErr, err)
 }
 
 // listenAdmin makes the admin socket for the control process, which lacks the rights to do so.

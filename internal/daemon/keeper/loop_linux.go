@@ -82,6 +82,7 @@ type loop struct {
 	offers      offers
 	diskFile    diskFile
 	voting      voting
+	leftovers   leftovers
 
 	pauses alarm.Pauses
 
@@ -113,7 +114,6 @@ func (l *loop) run(ctx context.Context, force <-chan struct{}, broken <-chan str
 	ctx, l.applier.stop = context.WithCancel(ctx)
 	defer l.applier.stop()
 	defer context.AfterFunc(ctx, l.alarm.Ring)()
-	asked := ctx.Done()
 	var bound <-chan time.Time
 	for {
 		now := time.Now()
@@ -129,10 +129,6 @@ func (l *loop) run(ctx context.Context, force <-chan struct{}, broken <-chan str
 		select { // returns after reconcileInterval at the latest
 		case <-broken: // another part of the keeper has failed
 			return nil
-		case <-asked:
-			l.stopping = true
-			asked, bound = nil, time.After(l.endBound())
-			l.stepAll(election.Shutdown{})
 		case <-force:
 			l.stepAll(election.Shutdown{})
 			return nil
@@ -141,8 +137,12 @@ func (l *loop) run(ctx context.Context, force <-chan struct{}, broken <-chan str
 			return nil
 		default:
 		}
+		if ctx.Err() != nil && !l.stopping && !l.adopts(time.Now()) {
+			l.stopping, bound = true, time.After(l.endBound())
+			l.stepAll(election.Shutdown{})
+		}
 		l.finishIteration(time.Now())
-		if asked == nil && l.allEnded(time.Now()) {
+		if l.stopping && l.allEnded(time.Now()) {
 			return nil
 		}
 	}
@@ -444,7 +444,7 @@ func (l *loop) finishIteration(now time.Time) {
 func (l *loop) reconcile(now time.Time) {
 	for _, g := range l.groups {
 		g.keepHeld(now)
-		l.reconcileInherited(g, now)
+		g.reportAdopted()
 		g.reconcileCopies()
 		g.segment.observe(now)
 	}
@@ -454,6 +454,7 @@ func (l *loop) reconcile(now time.Time) {
 	l.proxies.reconcileReplacement(l.reloads.current != nil, now)
 	l.reloads.checkDeadline(now)
 	l.reconcileApplier()
+	l.reconcileLeftovers(now)
 	l.reconcileFences()
 	l.serving.setLease(l.leaseEnd())
 	l.reconcileReadiness(now)
@@ -535,9 +536,7 @@ func (l *loop) handleMessage(ev peers.Received) {
 			l.changed = l.changed || g.readiness.peers[ev.From] != *t.Readiness
 			remember(g.readiness.peers, ev.From, *t.Readiness)
 		case t.Flows != nil:
-			if g.machine.State() != election.Active {
-				g.forwarding.applier.KeepFlows(t.Flows)
-			}
+			g.forwarding.applier.KeepFlows(t.Flows)
 		case remember(g.peerAddrs, ev.From, t.Addrs):
 			g.selfTester.addPeer(ev.From, t.Addrs)
 		}

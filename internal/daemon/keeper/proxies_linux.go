@@ -50,6 +50,7 @@ type proxies struct {
 	listeners      []*os.File
 	accessLog      *os.File      // nil: none
 	adoptionSocket *os.File      // where a later keeper finds the serving proxy; nil: there is no such socket
+	adoptionPath   string        // of that socket
 	timeout        time.Duration // for a loop's progress
 	drainTime      time.Duration
 	newProxy       func() (*proxy, error) // creates one more proxy
@@ -68,7 +69,7 @@ type proxies struct {
 // process.
 type proxy struct {
 	process
-	progress *progress
+	progress *progress   // nil for an adopted proxy that had retired
 	adopted  *ipc.Orphan // set for a proxy that an earlier keeper started, until it dies
 
 	runs             bool      // its process is kept alive
@@ -85,6 +86,7 @@ type proxy struct {
 	passedAt         time.Time // when a check last succeeded
 	clients          ipc.Clients
 	endBy            time.Time // for a retired proxy: it is killed if it lives longer
+	socketPath       string    // for a retired proxy: where a later keeper finds it
 	abandoned        bool      // it was started as a replacement, which failed
 }
 
@@ -136,7 +138,7 @@ func (d *proxies) warm() bool {
 // started sends a new process its configuration. It returns nil if the process is no longer wanted.
 func (d *proxies) started(ev children.Started, now time.Time) *proxy {
 	p := d.of(ev.Child)
-	if p == nil || p.abandoned || slices.Contains(d.old, p) { // the decision came while the process was starting
+	if p == nil || p.abandoned || slices.Contains(d.old, p) && p.adopted == nil { // the decision came while the process was starting
 		ev.Conn.Close()
 		return nil
 	}
@@ -145,7 +147,13 @@ func (d *proxies) started(ev children.Started, now time.Time) *proxy {
 		p.serveSent, p.up, p.total, p.listed = true, p.adopted.State.Up, p.adopted.State.Total, p.adopted.State.Listed
 		p.clients, p.warming = p.adopted.Clients, p.adopted.State.Warming
 		d.sendLog(p)
-		if d.becomeReady(p, now); p.clients.Draining && d.drainAt.IsZero() {
+		if p != d.current {
+			return p
+		}
+		switch d.becomeReady(p, now); {
+		case !d.drainAt.IsZero():
+			d.sendDrain(p, now)
+		case p.clients.Draining:
 			p.send(&ipc.Resume{})
 		}
 		return p
@@ -162,9 +170,13 @@ func (d *proxies) started(ev children.Started, now time.Time) *proxy {
 		d.sendServe(p)
 	}
 	if !d.drainAt.IsZero() {
-		p.send(&ipc.Drain{After: max(0, d.drainAt.Sub(now)), VIPs: d.drainVIPs})
+		d.sendDrain(p, now)
 	}
 	return p
+}
+
+func (d *proxies) sendDrain(p *proxy, now time.Time) {
+	p.send(&ipc.Drain{After: max(0, d.drainAt.Sub(now)), VIPs: d.drainVIPs})
 }
 
 // serveAgain lets a restarted proxy serve once it sees as many backends up as before, or after serveWithin. Clients
@@ -188,6 +200,7 @@ func (d *proxies) sendServe(p *proxy) {
 func (d *proxies) becomeReady(p *proxy, now time.Time) {
 	p.ready = true
 	p.progress.restart(now)
+	d.stallBackoff.stalled = false // a proxy that stood still has been replaced, and has not recovered
 }
 
 // busy says whether no proxy is ready, or one is being replaced.
@@ -221,7 +234,7 @@ func (d *proxies) awaitFirst(group string, epoch uint64) {
 func (d *proxies) drain(now time.Time, after time.Duration, vips ...netip.Addr) {
 	d.drainAt, d.drainVIPs = now.Add(after), vips
 	for _, p := range d.all() {
-		p.send(&ipc.Drain{After: after, VIPs: vips})
+		d.sendDrain(p, now)
 	}
 }
 

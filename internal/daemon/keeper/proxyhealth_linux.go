@@ -55,6 +55,9 @@ func mapProgress(f *os.File, loops int) (*progress, error) {
 }
 
 func (p *progress) close() error {
+	if p == nil {
+		return nil
+	}
 	p.words = nil
 	return errors.Join(unix.Munmap(p.memory), p.file.Close())
 }

@@ -19,7 +19,8 @@ const readinessInterval = time.Second
 type groupReadiness struct {
 	evaluator readiness.Evaluator
 	verdict   readiness.Verdict
-	measured  bool // the machine has a fitness
+	measured  bool              // the machine has a fitness
+	unsuited  map[string]string // as the machine was last told
 
 	peers  map[peers.ID]peers.Readiness // what they last said; at most peers.Max
 	sent   peers.Readiness
@@ -46,11 +47,12 @@ func (l *loop) reconcileReadiness(now time.Time) {
 		if v.Recheck && g == l.groups[0] { // all groups have the same backends
 			l.proxies.send(&ipc.Recheck{})
 		}
-		l.reportGaps(g, v.Gaps)
-		for _, ev := range r.update(v, known && l.compared(now), l.proxies.canServe()) {
+		events := r.update(v, known && l.compared(now), l.proxies.canServe())
+		l.reportUnsuited(g)
+		for _, ev := range events {
 			l.step(g, ev)
 		}
-		if own := (peers.Readiness{LivePools: v.LivePools, Reason: v.Reason}); own != r.sent || now.Sub(r.sentAt) >= readinessInterval {
+		if own := (peers.Readiness{LivePools: v.LivePools, Reason: v.Reason, Empty: g.empty()}); own != r.sent || now.Sub(r.sentAt) >= readinessInterval {
 			r.sent, r.sentAt = own, now
 			l.peers.Broadcast(peers.Message{Group: g.name, Readiness: &own})
 		}
@@ -118,6 +120,12 @@ func (g *group) blocked() string {
 		return st.Blocked.Error()
 	}
 	return ""
+}
+
+// empty reports whether this host can have no connection to the group's VIPs.
+func (g *group) empty() bool {
+	f := &g.forwarding
+	return !g.adopting && !g.claimer.Status().Held && !f.cfg.Spread && !f.cfg.ECMP && !f.out.Carries
 }
 
 // peerReason returns why a peer cannot serve, in its own words; "" if it can, or has not said why not.

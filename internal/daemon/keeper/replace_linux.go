@@ -2,6 +2,7 @@ package keeper
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
@@ -20,7 +21,7 @@ import (
 //
 // If next dies meanwhile, nothing has changed. If now dies, next is told to serve as soon as it can; now is restarted
 // as well, and retires unless next dies, too. If an old one dies, its remaining connections are lost. If the keeper
-// dies, a proxy that never served ends, a draining one continues to drain, and the serving one may be adopted. (In the
+// dies, a proxy that never served ends, and the next keeper adopts the serving one and those that drain. (In the
 // millisecond in which both serve, either may be adopted. The other one ends by itself, since no keeper adopts it.)
 const (
 	// warmLimit limits the wait until a new proxy sees as many backends up as the old one. Its health checks take one
@@ -127,7 +128,17 @@ func (d *proxies) retire(next *proxy, now time.Time) {
 	d.current = next
 	old.endBy = now.Add(d.drainTime + retireExtra)
 	d.old = append(d.old, old)
-	old.send(&ipc.Retire{Grace: d.drainTime})
+	var files []*os.File
+	if d.adoptionSocket != nil && old.conn != nil {
+		old.socketPath = retiredSocketPath(d.adoptionPath, old.child.PID.Load())
+		if socket, err := ipc.NewAdoptionSocket(old.socketPath); err != nil {
+			d.log.Warn("if this keeper dies, no other one can adopt its retired proxy", "err", err)
+		} else {
+			defer socket.Close()
+			files = append(files, socket)
+		}
+	}
+	old.send(&ipc.Retire{Grace: d.drainTime}, files...)
 }
 
 // dismiss ends a proxy that has nothing to do any more, unless a reload is about to need it.
@@ -179,6 +190,7 @@ func (d *proxies) ended(ev children.Ended) (served bool) {
 		}
 	default:
 		d.old = slices.DeleteFunc(d.old, func(o *proxy) bool { return o == p })
+		removeSocket(p.socketPath, d.log)
 		d.log.Info("the retired proxy has ended", "connections_left", left.Total)
 	}
 	p.setRestart(false)

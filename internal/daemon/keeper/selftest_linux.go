@@ -19,7 +19,8 @@ import (
 
 // Whether a peer can forward packets to this node depends on the network between them, so it is tested. This node sends
 // a probe to the peer, and the peer sends it back like a client's packet. The test runs when a peer introduces itself,
-// which it does on each new state channel, when the interface has its carrier back, and every few minutes. Until the
+// which it does on each new state channel, when the interface has its carrier back, when one of the two is back from a
+// fault, and every few minutes. Until the
 // first result, forwarding is assumed to work. Otherwise a handover right after a start would break connections for
 // lack of a test. If a test fails, a handover releases the VIPs first.
 
@@ -75,6 +76,7 @@ type selfTester struct {
 
 	requests chan reflectRequest // questions of peers
 	wake     chan struct{}       // signals that another peer may be due
+	present  []string            // the nodes that were on the segment at the last look, this one included; the loop owns it
 
 	mu      sync.Mutex // protects what follows
 	targets map[peers.ID]*testTarget
@@ -153,6 +155,20 @@ func (t *selfTester) retest() {
 		target.due = time.Time{}
 	}
 	t.wakeUp()
+}
+
+// observe tests again when a node is back on the segment. A test that failed meanwhile says nothing about the present.
+func (t *selfTester) observe(st election.Status) {
+	var present []string
+	for _, p := range append(st.Peers, election.Peer{Node: st.Node, State: st.State, Wire: st.Wire}) {
+		if !p.Silent && p.State != election.Fault && p.Wire != election.WireSilent {
+			present = append(present, p.Node)
+		}
+	}
+	back := slices.ContainsFunc(present, func(node string) bool { return !slices.Contains(t.present, node) })
+	if t.present = present; back && slices.ContainsFunc(t.results(), func(r status.SelfTest) bool { return !r.Lossless }) {
+		t.retest()
+	}
 }
 
 // results returns the latest results, by node.

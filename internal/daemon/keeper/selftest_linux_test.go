@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
@@ -113,5 +114,27 @@ func TestABadResultTakesThreeFailuresAndIsSoonTestedAgain(t *testing.T) {
 			t.Errorf("test %d: certain: %v, the next one in %v, result %+v; want %+v", i+1, certain, target.due.Sub(now), target.result, step)
 		}
 		now = target.due
+	}
+}
+
+func TestABadResultIsTestedAgainAsSoonAsADeadPortWorks(t *testing.T) {
+	for name, away := range map[string]election.Status{
+		"this node's": {Node: "lb1", State: election.Fault, Peers: []election.Peer{{Node: "lb2"}}},
+		"the peer's":  {Node: "lb1", Peers: []election.Peer{{Node: "lb2", State: election.Fault}}},
+	} {
+		ts, ch := someTester(), make(toLB2)
+		ts.addPeer(lb2, new(peers.PeerAddrs))
+		ts.observe(away)
+		for range testTries {
+			ts.targets[lb2].record(status.SelfTest{Peer: "lb2", At: time.Now()})
+		}
+		ts.observe(away)
+		if _, target, _ := ts.next(time.Now(), ch); target != nil {
+			t.Errorf("%s port: it is tested again although nothing has changed", name)
+		}
+		ts.observe(election.Status{Node: "lb1", Peers: []election.Peer{{Node: "lb2"}}})
+		if _, target, _ := ts.next(time.Now(), ch); target == nil {
+			t.Errorf("%s port works again, and it is not tested", name)
+		}
 	}
 }

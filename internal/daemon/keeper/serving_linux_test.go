@@ -235,6 +235,25 @@ func TestE3AProxyThatWaitsForAProcessorIsNotKilled(t *testing.T) {
 	}
 }
 
+// Only a proxy that goes on by itself was slow. One that was killed says nothing about the next.
+func TestE3EachHungProxyIsNoticedAsSoonAsTheFirst(t *testing.T) {
+	d, now, _ := servingProxy(t)
+	d.kill = func(p *proxy) { p.ended() }
+	for i := range 4 {
+		began := now
+		for reason := ""; reason == ""; reason, _ = d.checkHealth(now) {
+			now = now.Add(50 * time.Millisecond)
+		}
+		if took := now.Sub(began); took != 1050*time.Millisecond {
+			t.Errorf("proxy %d was noticed after %v", i+1, took)
+		}
+		for ; d.current.ready; now = now.Add(50 * time.Millisecond) {
+			d.checkHealth(now)
+		}
+		d.becomeReady(d.current, now)
+	}
+}
+
 // After a stall that the proxy survived, the next one may last longer before the VIP moves. The proxy must not be
 // killed before that.
 func TestE3AProxyIsNotKilledBeforeItsGrownLimit(t *testing.T) {

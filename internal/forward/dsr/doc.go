@@ -7,8 +7,8 @@
 // previous one.
 //
 // When the backends change, live flows stay where they are, because the table remembers each flow that passes.
-// [Table.Exceptions] returns the flows whose backend is not the one that the hash gives now. Only these must be
-// told to the other balancers, which take them in with [Table.Import].
+// A balancer that has taken over has not seen the silent ones, though. So the balancers copy [Table.Connections] to each
+// other, and also [Table.Exceptions], which includes datagrams. They take them in with [Table.Import] and [Table.Merge].
 //
 //	t, err := dsr.Open(dsr.Config{Group: "web", Device: "eth0", VIPs: vips, Services: services})
 //	err = t.Set(443, backends)

@@ -15,6 +15,8 @@ import (
 //	map backends_4 { type mark : ipv4_addr }
 //	map slotsPORT_4 { type mark : mark }
 //	map tcpPORT_4 { type ipv4_addr . inet_service . ipv4_addr : mark; flags dynamic,timeout }
+//	map openPORT_4 { like tcpPORT_4; it has the connections that the client has not closed; only for TCP }
+//	map formerPORT_4 { like slotsPORT_4, with the timeout of tcpPORT_4; only for TCP }
 //	map fragments_4 { type ipv4_addr . ipv4_addr . ID : mark; flags dynamic,timeout }
 //	chain ingress {
 //		type filter hook ingress device DEVICE priority -10
@@ -28,12 +30,19 @@ import (
 //		TOO BIG about tcp sport PORT goto errors_tcpPORT_4
 //	}
 //	chain tcpPORT_4 {
-//		SYN delete FLOW from @tcpPORT_4
-//		meta mark set FLOW map @tcpPORT_4                     update its timeout      goto send_4
-//		meta mark set jhash CLIENT mod 997 map @slotsPORT_4   add FLOW to @tcpPORT_4  goto send_4
-//		meta mark set jhash CLIENT mod 997 map @slotsPORT_4   goto send_4             (if the map is full)
+//		SYN delete FLOW from @openPORT_4 and @tcpPORT_4
+//		FIN or RST: move FLOW from @openPORT_4 to @tcpPORT_4
+//		meta mark set FLOW map @openPORT_4                      update its timeout  goto send_4
+//		meta mark set FLOW map @tcpPORT_4                       update its timeout  goto send_4
+//		not SYN  meta mark set jhash CLIENT mod 997 map @formerPORT_4               goto new_tcpPORT_4
+//		meta mark set jhash CLIENT mod 997 map @slotsPORT_4                         goto new_tcpPORT_4
 //	}
-//	chain errors_tcpPORT_4 { the same two lookups, for the flow that the error quotes }
+//	chain new_tcpPORT_4 {
+//		neither FIN nor RST  add FLOW to @openPORT_4  goto send_4
+//		add FLOW to @tcpPORT_4  goto send_4
+//		goto send_4                                           (if the maps are full)
+//	}
+//	chain errors_tcpPORT_4 { the same lookups, for the flow that the error quotes }
 //	chain send_4 {
 //		FIRST FRAGMENT add DATAGRAM to @fragments_4
 //		count TCP in @syns or @others
@@ -41,7 +50,7 @@ import (
 //	}
 //	chain fragments_4 { meta mark set DATAGRAM map @fragments_4  counter fwd … }
 //
-// The two deletions are there because a client uses its ports and fragment ids again. The new connection or datagram
+// The deletions at a SYN and at a first fragment are there because a client uses its ports and fragment ids again. The new connection or datagram
 // must not get the backend of the old one.
 
 const (
@@ -60,11 +69,13 @@ var protocols = []struct {
 }{{"tcp", unix.IPPROTO_TCP}, {"udp", unix.IPPROTO_UDP}}
 
 // Names of maps and chains.
-func slotsOf(port uint16, f *nft.IP) string { return fmt.Sprintf("slots%d_%s", port, f.Name) }
-func backendsOf(f *nft.IP) string           { return "backends_" + f.Name }
-func fragmentsOf(f *nft.IP) string          { return "fragments_" + f.Name }
-func sendOf(f *nft.IP) string               { return "send_" + f.Name }
-func errorsOf(flows string) string          { return "errors_" + flows }
+func slotsOf(port uint16, f *nft.IP) string  { return fmt.Sprintf("slots%d_%s", port, f.Name) }
+func formerOf(port uint16, f *nft.IP) string { return fmt.Sprintf("former%d_%s", port, f.Name) }
+func openOf(port uint16, f *nft.IP) string   { return flowsOf("open", port, f) }
+func backendsOf(f *nft.IP) string            { return "backends_" + f.Name }
+func fragmentsOf(f *nft.IP) string           { return "fragments_" + f.Name }
+func sendOf(f *nft.IP) string                { return "send_" + f.Name }
+func errorsOf(flows string) string           { return "errors_" + flows }
 
 func flowsOf(proto string, port uint16, f *nft.IP) string {
 	return fmt.Sprintf("%s%d_%s", proto, port, f.Name)
@@ -137,26 +148,40 @@ func (b builder) dispatchRules(f *nft.IP, chain string, ports []uint16) {
 
 // serviceRules make the maps and chains that find the backend for a packet of a service.
 func (b builder) serviceRules(f *nft.IP, s Service) {
-	slotMap, send := slotsOf(s.Port, f), nft.Goto(sendOf(f))
-	bySlot := func(t nft.Tuple) nft.Part { return nft.BySlot(slotMap, slots.Slots, seed, t.Client, t.ClientPort) }
+	slotMap, former, open := slotsOf(s.Port, f), formerOf(s.Port, f), openOf(s.Port, f)
+	send, flow := nft.Goto(sendOf(f)), flowKey(f.Tuple())
+	bySlot := func(set string, t nft.Tuple) nft.Part {
+		return nft.BySlot(set, slots.Slots, seed, t.Client, t.ClientPort)
+	}
+	flowMap := func(name string, timeout time.Duration, size uint32) {
+		b.set(nft.KeySet{Name: name, Key: []nft.Field{f.Addr, nft.Service, f.Addr}, Value: &nft.Number, Timeout: timeout, Size: size})
+	}
 	b.set(nft.KeySet{Name: slotMap, Key: []nft.Field{nft.Number}, Value: &nft.Number, Size: 2 * slots.Slots})
+	b.set(nft.KeySet{Name: former, Key: []nft.Field{nft.Number}, Value: &nft.Number, Size: 2 * slots.Slots, Timeout: s.TCP})
+	flowMap(open, s.TCP, MaxOpen)
 	for i, p := range protocols {
-		name, flow := flowsOf(p.name, s.Port, f), flowKey(f.Tuple())
-		b.set(nft.KeySet{
-			Name: name, Key: []nft.Field{f.Addr, nft.Service, f.Addr}, Value: &nft.Number,
-			Timeout: []time.Duration{s.TCP, s.UDP}[i], Size: maxFlows,
-		})
+		name, tcp := flowsOf(p.name, s.Port, f), p.number == unix.IPPROTO_TCP
+		fresh, errs := "new_"+name, errorsOf(name)
+		flowMap(name, []time.Duration{s.TCP, s.UDP}[i], maxFlows)
 		b.chain(name)
-		if p.number == unix.IPPROTO_TCP {
-			b.rule(name, nft.SYN, nft.ForgetFlow(name, flow...))
+		b.chain(fresh)
+		b.chain(errs)
+		if tcp {
+			b.rule(name, nft.SYN, nft.ForgetFlow(open, flow...), nft.ForgetFlow(name, flow...))
+			b.rule(name, nft.Closing, nft.Found(open, flow...), nft.ForgetFlow(open, flow...), nft.Goto(fresh))
+			b.rule(name, nft.Found(open, flow...), nft.Remember(open, flow...), send)
+			b.rule(fresh, nft.NotClosing, nft.Remember(open, flow...), send)
+			b.rule(errs, nft.Found(open, flowKey(f.QuotedTuple())...), send)
 		}
 		b.rule(name, nft.Found(name, flow...), nft.Remember(name, flow...), send)
-		b.rule(name, bySlot(f.Tuple()), nft.Remember(name, flow...), send)
-		b.rule(name, bySlot(f.Tuple()), send)
-
-		b.chain(errorsOf(name))
-		b.rule(errorsOf(name), nft.Found(name, flowKey(f.QuotedTuple())...), send)
-		b.rule(errorsOf(name), bySlot(f.QuotedTuple()), send)
+		b.rule(errs, nft.Found(name, flowKey(f.QuotedTuple())...), send)
+		if tcp {
+			b.rule(name, nft.NotSYN, bySlot(former, f.Tuple()), nft.Goto(fresh))
+		}
+		b.rule(name, bySlot(slotMap, f.Tuple()), nft.Goto(fresh))
+		b.rule(errs, bySlot(slotMap, f.QuotedTuple()), send)
+		b.rule(fresh, nft.Remember(name, flow...), send)
+		b.rule(fresh, send)
 	}
 }
 

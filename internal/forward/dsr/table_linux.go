@@ -1,7 +1,6 @@
 package dsr
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"hash/fnv"
@@ -10,13 +9,11 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/forward/slots"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
-	"golang.org/x/sys/unix"
 )
 
 // Bounds.
@@ -25,17 +22,22 @@ const (
 	maxVIPs     = 64
 	maxBackends = 64 << 10 // all that a table has ever had
 	maxFlows    = 1 << 20  // that a service remembers, for each protocol and address family
-	// MaxExceptions is how many flows the other balancers can be told of, for each service, protocol and
-	// address family.
+	// MaxOpen is how many open connections a table lists, for each service and address family. Further ones are among
+	// its other flows.
+	MaxOpen = 128 << 10
+	// MaxExceptions is how many exceptions it lists, for each service, protocol and address family.
 	MaxExceptions = 16 << 10
 
-	prefix = "tandem_l4_"
+	// TablePrefix begins the name of every table of this package.
+	TablePrefix = "tandem_l4_"
 	// hookPriority is a priority ahead of the forward tables of package handover. Those would send packets of
 	// connections that this host does not know to the other balancer.
 	hookPriority = -10
 	// seed is the same on all balancers, so that they find the same slot for a client.
 	seed = 0x7a4de4
 )
+
+var errClosed = errors.New("forwarding: closed")
 
 // Config says what a Table forwards.
 type Config struct {
@@ -59,7 +61,7 @@ type Backend struct {
 	Weight int // 0: it keeps its flows but gets no new ones
 }
 
-// Table is in force until it is closed, or its process ends. Its methods may be called from any goroutine.
+// Table is in force until it is closed. It outlives its process, except on Linux 5.12 to 6.8. Its methods may be called from any goroutine.
 type Table struct {
 	name string
 	cfg  Config
@@ -71,8 +73,8 @@ type Table struct {
 }
 
 // Open puts a table without backends in force, in the calling thread's network namespace. Until Set adds
-// backends, packets for its services stay on this host, or an older table handles them. Open needs
-// CAP_NET_ADMIN.
+// backends, packets for its services stay on this host, or an older table handles them. It begins with the
+// flows of the group's tables that a killed process has left. Open needs CAP_NET_ADMIN.
 func Open(cfg Config) (*Table, error) {
 	if len(cfg.VIPs) == 0 || len(cfg.VIPs) > maxVIPs || len(cfg.Services) == 0 || len(cfg.Services) > maxServices {
 		return nil, fmt.Errorf("forwarding: %d VIPs and %d services; 1 to %d are allowed", len(cfg.VIPs), len(cfg.Services), maxServices)
@@ -87,33 +89,18 @@ func Open(cfg Config) (*Table, error) {
 	}
 	h := fnv.New32a()
 	h.Write([]byte(cfg.Group))
-	ofGroup := fmt.Sprintf("%s%08x_", prefix, h.Sum32())
+	ofGroup := fmt.Sprintf("%s%08x_", TablePrefix, h.Sum32())
 	t := &Table{name: fmt.Sprintf("%s%08x", ofGroup, rand.Uint32()), cfg: cfg, conn: conn, slots: make(map[string]slots.Table), ids: make(map[netip.Addr]uint32)}
-	for _, flags := range []nft.TableFlags{nft.Owned, 0} { // before Linux 5.12, tables have no owner
+	for _, flags := range []nft.TableFlags{nft.Owned | nft.Persistent, nft.Owned, 0} { // from Linux 6.9, from 5.12, and before
 		var b nft.Batch
 		t.rules(&b, ifi.Index, flags)
 		if err = conn.CommitInParts(&b); err == nil {
+			t.inherit(ofGroup)
 			return t, nil
 		}
 		_ = conn.Remove(nft.Netdev, t.name) // the parts before the error; if this fails, err has the cause
 	}
 	return nil, fmt.Errorf("forwarding: table on %s: %w", cfg.Device, errors.Join(err, conn.Close()))
-}
-
-// Clean removes the tables of killed processes where the kernel does not do so. Call it at start.
-func Clean() error {
-	conn, err := nft.Open()
-	if err != nil {
-		return fmt.Errorf("forwarding: %w", err)
-	}
-	defer conn.Close()
-	tables, err := conn.Tables()
-	for _, t := range tables {
-		if t.Family == nft.Netdev && t.Owner == 0 && strings.HasPrefix(t.Name, prefix) {
-			err = errors.Join(err, conn.Remove(t.Family, t.Name))
-		}
-	}
-	return err
 }
 
 // register gives backends their numbers, and adds them to the map of their address family. It adds known ones again, in
@@ -136,16 +123,6 @@ func (t *Table) register(f *nft.IP, backends ...netip.Addr) error {
 	return nil
 }
 
-// backendByID returns the backend that has a number, or an invalid address if there is none.
-func (t *Table) backendByID(number []byte) netip.Addr {
-	for a, id := range t.ids {
-		if bytes.Equal(nft.NumberKey(id), number) {
-			return a
-		}
-	}
-	return netip.Addr{}
-}
-
 // Set replaces the backends of a service. Existing flows stay with their backends, as long as these are in the
 // new list; the other flows move. After an error, new flows may already follow the new list while some of the other
 // flows have not moved. Then call Set again.
@@ -153,7 +130,7 @@ func (t *Table) Set(port uint16, backends []Backend) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.conn == nil {
-		return errors.New("forwarding: closed")
+		return errClosed
 	}
 	if err := t.setSlots(port, backends); err != nil {
 		return fmt.Errorf("forwarding: backends of port %d: %w", port, err)
@@ -162,8 +139,13 @@ func (t *Table) Set(port uint16, backends []Backend) error {
 	for _, be := range backends {
 		present[string(nft.NumberKey(t.ids[be.Addr.Unmap()]))] = true
 	}
-	if err := retryOnNotFound(func() error { return t.deleteFlows(port, present) }); err != nil {
-		return fmt.Errorf("forwarding: flows of port %d: %w", port, err)
+	gone := func(e nft.Entry) bool { return !present[string(e.Value)] }
+	for _, f := range families {
+		for _, name := range []string{formerOf(port, f), openOf(port, f), flowsOf("tcp", port, f), flowsOf("udp", port, f)} {
+			if err := retryOnNotFound(func() error { return t.deleteEntries(name, gone) }); err != nil {
+				return fmt.Errorf("forwarding: flows of port %d: %w", port, err)
+			}
+		}
 	}
 	return nil
 }
@@ -198,11 +180,7 @@ func (t *Table) setSlots(port uint16, backends []Backend) error {
 		table := slots.New(members)
 		next[name] = table
 		b.Empty(nft.Netdev, t.name, name)
-		var entries []nft.Entry
-		for slot, owner := range table {
-			entries = append(entries, nft.Entry{Key: nft.NumberKey(uint32(slot)), Value: nft.NumberKey(t.ids[netip.MustParseAddr(owner)])})
-		}
-		b.Entries(nft.Netdev, t.name, name, entries)
+		b.Entries(nft.Netdev, t.name, name, t.slotEntries(table))
 	}
 	if err := t.conn.Commit(&b); err != nil {
 		return err
@@ -211,152 +189,57 @@ func (t *Table) setSlots(port uint16, backends []Backend) error {
 	return nil
 }
 
-// deleteFlows removes the remembered flows whose backend is not present, so that their next packets go to another one. There
-// can be a million, too many for one batch. A batch with a flow that has just ended fails as a whole; the others still
-// count, and forget returns ErrNotFound in the end.
-func (t *Table) deleteFlows(port uint16, present map[string]bool) (ended error) {
-	for _, f := range families {
-		for _, p := range protocols {
-			flows := flowsOf(p.name, port, f)
-			all, err := t.conn.ReadEntries(nft.Netdev, t.name, flows)
-			if err != nil {
-				return err
-			}
-			var gone [][]byte
-			for _, e := range all {
-				if !present[string(e.Value)] {
-					gone = append(gone, e.Key)
-				}
-			}
-			for chunk := range slices.Chunk(gone, nft.MaxElements) {
-				var b nft.Batch
-				b.Forget(nft.Netdev, t.name, flows, chunk)
-				if err := t.conn.Commit(&b); errors.Is(err, nft.ErrNotFound) {
-					ended = err
-				} else if err != nil {
-					return err
-				}
-			}
-		}
+func (t *Table) slotEntries(table slots.Table) (entries []nft.Entry) {
+	for slot, owner := range table {
+		entries = append(entries, nft.Entry{Key: nft.NumberKey(uint32(slot)), Value: nft.NumberKey(t.ids[netip.MustParseAddr(owner)])})
 	}
-	return ended
+	return entries
 }
 
-// Exception is a flow whose backend is not the one that the table would give it now.
-type Exception struct {
-	UDP     bool
-	Port    uint16 // of the service
-	Client  netip.AddrPort
-	VIP     netip.Addr
-	Backend netip.Addr
-}
-
-// Exceptions returns at most MaxExceptions flows for each service, protocol and address family.
-func (t *Table) Exceptions() (all []Exception, err error) {
+// TakeOver notes the present backends as those of all connections that the table does not know. These began at the former
+// active, too shortly before its end to be copied. The note lasts as long as a silent connection is remembered.
+func (t *Table) TakeOver() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.conn == nil {
-		return nil, errors.New("forwarding: closed")
+		return errClosed
 	}
 	for _, s := range t.cfg.Services {
-		for _, f := range families {
-			table := t.slots[slotsOf(s.Port, f)]
-			for _, p := range protocols {
-				entries, err := t.conn.ReadEntries(nft.Netdev, t.name, flowsOf(p.name, s.Port, f))
-				if err != nil {
-					return nil, fmt.Errorf("forwarding: %w", err)
-				}
-				n := 0
-				for _, e := range entries {
-					x, ok := t.exception(f, e)
-					if !ok || n == MaxExceptions || len(table) > 0 && table[slots.SlotOf(e.Key[:f.Source.Len+4], seed)] == x.Backend.String() {
-						continue
-					}
-					x.Port, x.UDP = s.Port, p.number == unix.IPPROTO_UDP
-					all, n = append(all, x), n+1
-				}
-			}
-		}
-	}
-	return all, nil
-}
-
-// exception reads an entry of a map of flows.
-func (t *Table) exception(f *nft.IP, e nft.Entry) (x Exception, ok bool) {
-	n := int(f.Source.Len)
-	if x.Backend = t.backendByID(e.Value); len(e.Key) < 2*n+4 || !x.Backend.IsValid() {
-		return x, false
-	}
-	client, _ := netip.AddrFromSlice(e.Key[:n])
-	x.Client = netip.AddrPortFrom(client, uint16(e.Key[n])<<8|uint16(e.Key[n+1]))
-	x.VIP, _ = netip.AddrFromSlice(e.Key[n+4 : 2*n+4])
-	return x, true
-}
-
-// Import remembers flows of another balancer. It ignores flows of services that this table does not have.
-func (t *Table) Import(flows []Exception) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.conn == nil {
-		return errors.New("forwarding: closed")
-	}
-	by := make(map[string][]nft.Entry)
-	for _, x := range flows {
-		i := 0
-		if x.Client.Addr().Is6() {
-			i = 1
-		}
-		if x.VIP.Is6() != x.Client.Addr().Is6() || x.Backend.Is6() != x.VIP.Is6() ||
-			!slices.ContainsFunc(t.cfg.Services, func(s Service) bool { return s.Port == x.Port }) {
-			continue
-		}
-		if t.ids[x.Backend] == 0 {
-			if err := t.register(families[i], x.Backend); err != nil {
-				return fmt.Errorf("forwarding: backends of another balancer: %w", err)
-			}
-		}
-		proto := protocols[0].name
-		if x.UDP {
-			proto = protocols[1].name
-		}
-		name := flowsOf(proto, x.Port, families[i])
-		by[name] = append(by[name], nft.Entry{
-			Key:   nft.Key(x.Client.Addr().AsSlice(), nft.Port(x.Client.Port()), x.VIP.AsSlice()),
-			Value: nft.NumberKey(t.ids[x.Backend]),
-		})
-	}
-	var errs []error
-	for name, entries := range by {
-		errs = append(errs, retryOnNotFound(func() error { return t.importEntries(name, entries) }))
-	}
-	return errors.Join(errs...)
-}
-
-// importEntries puts entries into a map of flows.
-func (t *Table) importEntries(name string, entries []nft.Entry) error {
-	known, err := t.conn.ReadEntries(nft.Netdev, t.name, name)
-	if err != nil {
-		return fmt.Errorf("forwarding: %w", err)
-	}
-	old := make(map[string]bool, len(known))
-	for _, e := range known {
-		old[string(e.Key)] = true
-	}
-	for chunk := range slices.Chunk(entries, nft.MaxElements/2) {
-		var present [][]byte // remove known flows first: adding them again restarts their timeout
-		for _, e := range chunk {
-			if old[string(e.Key)] {
-				present = append(present, e.Key)
-			}
-		}
 		var b nft.Batch
-		b.Forget(nft.Netdev, t.name, name, present)
-		b.Entries(nft.Netdev, t.name, name, chunk)
+		for _, f := range families {
+			b.Empty(nft.Netdev, t.name, formerOf(s.Port, f))
+			b.Entries(nft.Netdev, t.name, formerOf(s.Port, f), t.slotEntries(t.slots[slotsOf(s.Port, f)]))
+		}
 		if err := t.conn.Commit(&b); err != nil {
-			return fmt.Errorf("forwarding: flows of another balancer: %w", err)
+			return fmt.Errorf("forwarding: backends of port %d at the takeover: %w", s.Port, err)
 		}
 	}
 	return nil
+}
+
+// deleteEntries removes the entries of a map for which gone is true. There can be a million, too many for one batch. A
+// batch with a flow that has just ended fails as a whole; the others still count, and the result is ErrNotFound.
+func (t *Table) deleteEntries(name string, gone func(nft.Entry) bool) (ended error) {
+	all, err := t.conn.ReadEntries(nft.Netdev, t.name, name)
+	if err != nil {
+		return err
+	}
+	var keys [][]byte
+	for _, e := range all {
+		if gone(e) {
+			keys = append(keys, e.Key)
+		}
+	}
+	for chunk := range slices.Chunk(keys, nft.MaxElements) {
+		var b nft.Batch
+		b.Forget(nft.Netdev, t.name, name, chunk)
+		if err := t.conn.Commit(&b); errors.Is(err, nft.ErrNotFound) {
+			ended = err
+		} else if err != nil {
+			return err
+		}
+	}
+	return ended
 }
 
 // Traffic counts the TCP segments that were sent to a backend. A client sends others only after it has got the
@@ -368,7 +251,7 @@ func (t *Table) Traffic() (map[netip.Addr]Traffic, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.conn == nil {
-		return nil, errors.New("forwarding: closed")
+		return nil, errClosed
 	}
 	syns, err := t.conn.MarkCounts(nft.Netdev, t.name, setSYNs)
 	others, err2 := t.conn.MarkCounts(nft.Netdev, t.name, setOthers)
@@ -387,7 +270,7 @@ func (t *Table) Forwarded() (packets uint64, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.conn == nil {
-		return 0, errors.New("forwarding: closed")
+		return 0, errClosed
 	}
 	by, err := t.conn.Counters(nft.Netdev, t.name)
 	for _, c := range by {

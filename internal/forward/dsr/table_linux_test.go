@@ -3,6 +3,7 @@ package dsr_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/forward/dsr"
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"github.com/tandem-lb/tandem/internal/test/labtest"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/vishvananda/netlink"
@@ -88,6 +90,14 @@ func addVIPs(t *testing.T, h *lab.Host) {
 		}
 		return err
 	}))
+	testenv.Until(t, "the kernel takes packets for the IPv6 VIP", func() (ok bool) { // it adds that route in the background
+		h.Do(func() error {
+			routes, err := netlink.RouteGet(vip6.AsSlice())
+			ok = err == nil && routes[0].Type == unix.RTN_LOCAL
+			return nil
+		})
+		return ok
+	})
 }
 
 // A backend answers the byte download with downloadSize bytes, before its name.
@@ -296,19 +306,134 @@ func TestFlowsSurviveBackendChangesAndATakeover(t *testing.T) {
 	}
 }
 
+// tcpOnly leaves out the flows of datagrams.
+func tcpOnly(all []*clientConn) []*clientConn {
+	return slices.DeleteFunc(all, func(k *clientConn) bool { return k.RemoteAddr().Network() != "tcp" })
+}
+
+// withoutApp1 returns two backends, of which the first drains.
+func withoutApp1() []dsr.Backend {
+	all := backends(1, 2)
+	all[0].Weight, all[1].Weight = 0, 0
+	return all
+}
+
+func TestSilentConnectionsKeepTheirBackendAfterATakeover(t *testing.T) {
+	for name, learn := range map[string]func(one, two *dsr.Table) error{
+		"by their copies": func(one, two *dsr.Table) error {
+			open, err := one.Connections()
+			return errors.Join(err, two.Merge(open))
+		},
+		"without a copy": func(_, two *dsr.Table) error { return two.TakeOver() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newTestbed(t)
+			one, two := b.open(0), b.open(1)
+			check(t, errors.Join(one.Set(80, backends(1, 2)), two.Set(80, backends(1, 2))))
+			silent := tcpOnly(b.dial(15))
+			check(t, learn(one, two))
+			b.point(1)
+			check(t, two.Set(80, withoutApp1()))
+			wantSameBackends(t, silent)
+			if got := served(b.dial(10)); !slices.Equal(got, []string{"app2"}) {
+				t.Errorf("new ones are answered by %v, want app2", got)
+			}
+		})
+	}
+}
+
+func TestAClosedConnectionIsNotListedButKeepsItsBackend(t *testing.T) {
+	b := newTestbed(t)
+	table := b.open(0)
+	check(t, table.Set(80, backends(1)))
+	all := tcpOnly(b.dial(5))
+	check(t, table.Set(80, withoutApp1()))
+	for _, k := range all[:4] {
+		k.Close()
+	}
+	testenv.Until(t, "only the open connections are listed", func() (bool, string) {
+		open, err := table.Connections()
+		return len(open) == len(all)-4, fmt.Sprint(open, err)
+	})
+	testenv.Until(t, "all connections have app1", func() (bool, string) {
+		x, err := table.Exceptions()
+		x = slices.DeleteFunc(x, func(x dsr.Flow) bool { return x.UDP })
+		return len(x) == len(all), fmt.Sprint(x, err)
+	})
+}
+
+func TestOnlyAnImportReplacesWhatIsKnown(t *testing.T) {
+	table := newTestbed(t).open(0)
+	first := dsr.Flow{Port: 80, Client: netip.MustParseAddrPort("10.9.0.1:4000"), VIP: vips[0], Backend: own(3)[0]}
+	second := first
+	second.Backend = own(4)[0]
+	for i, step := range []struct {
+		do         func([]dsr.Flow) error
+		with, want []dsr.Flow
+	}{
+		{table.Merge, []dsr.Flow{first}, []dsr.Flow{first}},
+		{table.Merge, []dsr.Flow{second}, []dsr.Flow{first}},
+		{table.Import, []dsr.Flow{first, second}, []dsr.Flow{second}},
+		{table.Forget, []dsr.Flow{first}, []dsr.Flow{second}},
+		{table.Forget, []dsr.Flow{second}, nil},
+	} {
+		check(t, step.do(step.with))
+		if got, err := table.Connections(); err != nil || !slices.Equal(got, step.want) {
+			t.Errorf("after step %d it has %v, %v; want %v", i+1, got, err, step.want)
+		}
+	}
+}
+
+func TestATableBeginsWithTheFlowsOfAKilledProcess(t *testing.T) {
+	b := newTestbed(t)
+	old := b.open(0)
+	check(t, old.Set(80, backends(1)))
+	all := b.dial(5)
+	check(t, old.Set(80, withoutApp1()))
+	check(t, dsr.Abandon(old))
+	var left []string
+	check(t, b.lbs[0].Do(func() error {
+		c, err := nft.Open()
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		var tables []nft.Table
+		// A process that another test is just starting may have the socket for a moment.
+		testenv.Poll(t.Context(), func() bool {
+			tables, err = c.Tables()
+			return !slices.ContainsFunc(tables, func(x nft.Table) bool { return x.Owner != 0 })
+		})
+		if err == nil {
+			left, err = c.Unowned(nft.Netdev, dsr.TablePrefix)
+		}
+		return err
+	}))
+	if len(left) == 0 {
+		testenv.Missing(t, "tables that outlive their owner; they need Linux 6.9")
+	}
+	wantSameBackends(t, all)
+	table := b.open(0)
+	check(t, table.Set(80, withoutApp1()))
+	wantSameBackends(t, all)
+	if n, err := table.Forwarded(); err != nil || n < uint64(len(all)) {
+		t.Errorf("the new table has forwarded %d packets, %v", n, err)
+	}
+}
+
 // A busy backend has more flows than fit into one batch for the kernel.
 func TestABackendWithManyFlowsCanGo(t *testing.T) {
 	b := newTestbed(t)
 	table := b.open(0)
 	check(t, table.Set(80, backends(1, 2)))
-	var flows []dsr.Exception
+	var flows []dsr.Flow
 	for i := range 3000 {
 		for n, v := range vips {
 			client := netip.AddrFrom4([4]byte{10, 9, byte(i >> 8), byte(i)})
 			if v.Is6() {
 				client = netip.AddrFrom16([16]byte{0: 0xfd, 14: byte(i >> 8), 15: byte(i)})
 			}
-			flows = append(flows, dsr.Exception{UDP: v.Is6(), Port: 80, Client: netip.AddrPortFrom(client, 4000), VIP: v, Backend: own(3)[n]})
+			flows = append(flows, dsr.Flow{UDP: v.Is6(), Port: 80, Client: netip.AddrPortFrom(client, 4000), VIP: v, Backend: own(3)[n]})
 		}
 	}
 	check(t, table.Import(flows))

@@ -33,8 +33,7 @@ var (
 
 // Config says what a Table forwards, and to which node.
 type Config struct {
-	// Group names the VIPs' group in the table's name, so that Clean finds the tables of an earlier run. Any
-	// text is allowed, even none.
+	// Group names the VIPs' group in the table's name. Any text is allowed, even none.
 	Group string
 	// Device is the interface by which packets for the VIPs come in and leave.
 	Device string
@@ -179,7 +178,7 @@ type Flow struct {
 
 // Stats is what a Table has done.
 type Stats struct {
-	Owned     bool   // the kernel removes the table if this process dies
+	Owned     bool   // no other process can change or remove the table while this one lives
 	Seeded    int    // this node's own connections when the table was opened
 	Forwarded uint64 // packets forwarded to the peer; segments that were merged on arrival count once
 	Assigned  uint64 // new connections of clients that belong to the peer

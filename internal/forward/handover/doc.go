@@ -15,8 +15,8 @@
 //	err = t.Close()           // A has no connections left, or its time is up, or it died
 //
 // The table is at the interface's ingress hook. It needs no connection tracking, forwarding sysctl, route or
-// BPF. Its rules are shown in table_linux.go. It belongs to the process: the kernel removes it when the process
-// dies ([Stats].Owned). Before Linux 5.12 it is left behind, so call [Clean] at start.
+// BPF. Its rules are shown in table_linux.go. It belongs to the process ([Stats].Owned), but stays in force when
+// the process dies, and the next one has to remove it. Only Linux 5.12 to 6.8 removes it with the process.
 //
 // The old owner must be mute about the VIPs, as package vip makes it. Otherwise its kernel asks for the
 // clients' hardware addresses in the VIP's name, and the clients' caches point to the old owner again. Over
@@ -62,7 +62,7 @@
 //
 // # Goroutines, locks and namespaces
 //
-// No goroutine outlives a call. All sockets are opened by [Open], [Clean], [NewCollector], [NewTickler],
+// No goroutine outlives a call. All sockets are opened by [Open], [NewCollector], [NewTickler],
 // [Reflect] and [Lossless], in the network namespace of the calling thread, and keep it. A Table, a Book and a
 // Tickler may be used by any goroutine, a Collector by one at a time.
 package handover

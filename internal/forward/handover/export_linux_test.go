@@ -9,9 +9,6 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 )
 
-// TablePrefix begins the names of all tables.
-const TablePrefix = tablePrefix
-
 // Step holds what a test changes or does while Open runs.
 type Step struct {
 	AfterWatch, AfterList func()

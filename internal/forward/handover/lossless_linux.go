@@ -290,7 +290,7 @@ func tryReflect(device string, req ProbeRequest) error {
 }
 
 // reflectPrefix begins the names of the tables of self-tests.
-const reflectPrefix = tablePrefix + "probe_"
+const reflectPrefix = TablePrefix + "probe_"
 
 // openReflect makes a table for the probe alone:
 //
@@ -305,7 +305,7 @@ func openReflect(device string, req ProbeRequest) (*Table, error) {
 		return nil, fmt.Errorf("handover: %w", err)
 	}
 	f := familyOf(req.To)
-	t, err := commitTable(conn, reflectPrefix, tableKinds, func(b *nft.Batch, name string, flags nft.TableFlags) {
+	t, err := commitTable(conn, reflectPrefix, []nft.TableFlags{nft.Owned, 0}, func(b *nft.Batch, name string, flags nft.TableFlags) {
 		b.Table(nft.Netdev, name, flags)
 		b.SubChain(nft.Netdev, name, chainTCP+f.Name)
 		b.Rule(nft.Netdev, name, chainTCP+f.Name, nft.Count, nft.ForwardTo(ifi.Index, req.From))

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -17,8 +16,8 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 )
 
-// tablePrefix begins the name of every table of this package.
-const tablePrefix = "tandem_fwd_"
+// TablePrefix begins the name of every table of this package.
+const TablePrefix = "tandem_fwd_"
 
 // Table forwards the packets of a peer's connections. Its methods may be called from any goroutine.
 type Table struct {
@@ -84,7 +83,7 @@ func open(ctx context.Context, cfg Config, k steps) (*Table, error) {
 type kernel struct{ kinds []nft.TableFlags }
 
 // tableKinds are the kinds of tables, in the order in which they are tried.
-var tableKinds = []nft.TableFlags{nft.Owned, 0}
+var tableKinds = []nft.TableFlags{nft.Owned | nft.Persistent, nft.Owned, 0}
 
 // watch makes a table with the rules of watchRules. It is of the strongest kind that this kernel has.
 func (k kernel) watch(ctx context.Context, cfg Config) (*Table, error) {
@@ -225,41 +224,12 @@ func (t *Table) Stats() (Stats, error) {
 	}, nil
 }
 
-// Clean removes tables that an earlier run has left in the calling thread's network namespace: those of the
-// group, and those of self-tests. Tables that a living process owns stay. It returns the names of the removed
-// tables. It needs CAP_NET_ADMIN. Call it at start only: on a kernel without owned tables (before Linux 5.12)
-// it would also remove tables in use.
-func Clean(group string) (removed []string, err error) {
-	conn, err := nft.Open()
-	if err != nil {
-		return nil, fmt.Errorf("handover: clean: %w", err)
-	}
-	defer conn.Close()
-	tables, err := conn.Tables()
-	if err != nil {
-		return nil, fmt.Errorf("handover: clean: %w", err)
-	}
-	var errs []error
-	for _, t := range tables {
-		ours := strings.HasPrefix(t.Name, groupPrefix(group)) || strings.HasPrefix(t.Name, reflectPrefix)
-		if t.Family != nft.Netdev || t.Owner != 0 || !ours {
-			continue
-		}
-		if err := conn.Remove(t.Family, t.Name); err != nil {
-			errs = append(errs, fmt.Errorf("handover: remove table %s: %w", t.Name, err))
-			continue
-		}
-		removed = append(removed, t.Name)
-	}
-	return removed, errors.Join(errs...)
-}
-
 // groupPrefix begins the names of a group's tables. It has a hash in place of the group, which may be any text
 // of any length.
 func groupPrefix(group string) string {
 	h := fnv.New32a()
 	h.Write([]byte(group))
-	return fmt.Sprintf("%s%08x_", tablePrefix, h.Sum32())
+	return fmt.Sprintf("%s%08x_", TablePrefix, h.Sum32())
 }
 
 // family builds the rules of one IP version.

@@ -393,13 +393,24 @@ func tables(t *testing.T, on node) (names []string) {
 	return names
 }
 
-func clean(t *testing.T, on node, group string) (removed []string) {
+// clean removes the tables of dead processes from a node.
+func clean(t *testing.T, on node) (removed []string) {
 	t.Helper()
-	check(t, on.Do(func() (err error) { removed, err = handover.Clean(group); return err }))
+	check(t, on.Do(func() error {
+		c, err := nft.Open()
+		if err != nil {
+			return err
+		}
+		removed, err = c.Unowned(nft.Netdev, handover.TablePrefix)
+		for _, name := range removed {
+			err = errors.Join(err, c.Remove(nft.Netdev, name))
+		}
+		return errors.Join(err, c.Close())
+	}))
 	return removed
 }
 
-func TestTheTableGoesWithItsProcess(t *testing.T) {
+func TestTheTableOutlivesItsProcessUntilTheNextOneRemovesIt(t *testing.T) {
 	bed := newTestbed(t)
 	old := bed.dial(web4)
 	p, owned := keepTable(t, bed.b, bed.a, "owned")
@@ -409,16 +420,17 @@ func TestTheTableGoesWithItsProcess(t *testing.T) {
 	}
 	bed.point(bed.b)
 	old.wantServer(bed.a)
-	if got := tables(t, bed.b); len(got) != 1 {
-		t.Errorf("tables %q, want one", got)
-	}
-	if removed := clean(t, bed.b, "web"); len(removed) > 0 {
-		t.Errorf("Clean has removed %q, which a living process owns", removed)
+	if removed := clean(t, bed.b); len(removed) > 0 {
+		t.Errorf("%q were removed, which a living process owns", removed)
 	}
 	old.wantServer(bed.a)
 	kill(t, p)
-	if got := tables(t, bed.b); len(got) > 0 {
-		t.Errorf("tables %q have outlived their process", got)
+	if len(tables(t, bed.b)) == 0 {
+		testenv.Missing(t, "tables that outlive their owner; they need Linux 6.9")
+	}
+	old.wantServer(bed.a)
+	if removed := clean(t, bed.b); len(removed) != 1 || len(tables(t, bed.b)) > 0 {
+		t.Errorf("%q were removed, and %q are left", removed, tables(t, bed.b))
 	}
 	bed.dial(web4).wantServer(bed.b)
 }
@@ -433,14 +445,8 @@ func TestAPlainTableIsCleanedAway(t *testing.T) {
 	kill(t, p)
 	bed.point(bed.b)
 	old.wantServer(bed.a)
-	if removed := clean(t, bed.b, "another"); len(removed) > 0 {
-		t.Errorf("Clean of another group has removed %q", removed)
-	}
-	if removed := clean(t, bed.b, "web"); len(removed) != 1 {
-		t.Errorf("Clean has removed %q, want one table", removed)
-	}
-	if got := tables(t, bed.b); len(got) > 0 {
-		t.Errorf("tables %q are left", got)
+	if removed := clean(t, bed.b); len(removed) != 1 || len(tables(t, bed.b)) > 0 {
+		t.Errorf("%q were removed, and %q are left", removed, tables(t, bed.b))
 	}
 	check(t, bed.b.Do(func() error {
 		table, err := handover.OpenWith(context.Background(), bed.config(bed.a), handover.Step{Plain: true})

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/mdlayher/netlink"
@@ -193,6 +195,17 @@ func (c *Conn) Rules(f Family, table string) (int, error) {
 		return 0, fmt.Errorf("nft: list rules: %w", explain(err))
 	}
 	return len(msgs), nil
+}
+
+// Unowned returns the names of the tables that no living process owns, and that begin with one of the prefixes.
+func (c *Conn) Unowned(f Family, prefixes ...string) (names []string, err error) {
+	tables, err := c.Tables()
+	for _, t := range tables {
+		if t.Family == f && t.Owner == 0 && slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(t.Name, p) }) {
+			names = append(names, t.Name)
+		}
+	}
+	return names, err
 }
 
 // Owns reports whether the table belongs to this Conn.

@@ -91,4 +91,7 @@ func Port(p uint16) []byte { return binary.BigEndian.AppendUint16(nil, p) }
 var (
 	SYN    = Masked(TransportHeader, 13, []byte{0x12}, []byte{0x02})
 	NotSYN = NotMasked(TransportHeader, 13, []byte{0x12}, []byte{0x02})
+	// Closing matches a segment with FIN or RST.
+	Closing    = NotMasked(TransportHeader, 13, []byte{0x05}, []byte{0})
+	NotClosing = Masked(TransportHeader, 13, []byte{0x05}, []byte{0})
 )

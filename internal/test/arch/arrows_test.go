@@ -70,7 +70,7 @@ var parts = []part{
 	{"internal/agent/witness", imports("election"), "only votes: it has no way to command a balancer"},
 	{"internal/agent/protocol", nil, "agents and balancers both import it, and neither the other"},
 
-	{"internal/forward", imports("election admin/status forward/handover forward/dsr forward/nat forward/slots"), "plans from the election's status, and applies the plan to the three kinds of table"},
+	{"internal/forward", imports("election admin/status forward/handover forward/dsr forward/nat forward/slots sys/nft"), "plans from the election's status, and applies the plan to the three kinds of table"},
 	{"internal/forward/handover", imports("sys/nft forward/slots forward/segment"), "tables towards peers; who gets a client is decided elsewhere"},
 	{"internal/forward/dsr", imports("sys/nft forward/slots forward/segment"), "tables towards backends; who gets a client is decided elsewhere"},
 	{"internal/forward/conntrack", nil, "reads and changes the kernel's connection tracking entries"},
@@ -128,7 +128,7 @@ var parts = []part{
 	{"internal/test/configtest", imports("config"), "draws configurations from the schema"},
 	{"internal/test/delivery", nil, "tests files, packages and the systems made of them"},
 	{"internal/test/doctest", nil, "reads the documents for tests that hold them to what they say"},
-	{"internal/test/e2e", imports("lab test/sessions forward/conntrack forward/handover config"), "tests processes; of their packages it needs only the lists of a host's sockets and tracked connections, and what a start would read"},
+	{"internal/test/e2e", imports("lab test/sessions forward/conntrack forward/handover forward/dsr sys/nft config"), "tests processes; of their packages it needs only the lists of a host's sockets, tables and tracked connections, and what a start would read"},
 	{"internal/test/labtest", imports("lab test/testenv"), "ends a test that cannot have a lab"},
 	{"internal/test/pinned", nil, "compares with what a release has promised"},
 	{"internal/test/sessions", imports("lab test/testenv"), "runs real clients and servers, and knows nothing of the product"},

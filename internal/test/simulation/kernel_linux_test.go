@@ -142,8 +142,12 @@ func (t *directTable) Set(port uint16, backends []dsr.Backend) error {
 	return err
 }
 
-func (t *directTable) Exceptions() ([]dsr.Exception, error) { return nil, nil }
-func (t *directTable) Import([]dsr.Exception) error         { return nil }
+func (t *directTable) Exceptions() ([]dsr.Flow, error)  { return nil, nil }
+func (t *directTable) Import([]dsr.Flow) error          { return nil }
+func (t *directTable) Connections() ([]dsr.Flow, error) { return nil, nil }
+func (t *directTable) Merge([]dsr.Flow) error           { return nil }
+func (t *directTable) Forget([]dsr.Flow) error          { return nil }
+func (t *directTable) TakeOver() error                  { return nil }
 
 func (t *directTable) Close() error {
 	if t.k.direct == t {

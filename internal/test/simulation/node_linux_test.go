@@ -81,7 +81,7 @@ func (w *world) start(i int) {
 		w.t.Fatal(err)
 	}
 	n.applier = forward.NewApplier(forward.ApplierConfig{
-		Kernel: &n.kernel, NAT: &n.kernel.tracker, Pins: n.pins, SendFlows: func([]dsr.Exception) {}, Log: slog.New(slog.DiscardHandler),
+		Kernel: &n.kernel, NAT: &n.kernel.tracker, Pins: n.pins, SendFlows: func([]dsr.Flow) {}, Log: slog.New(slog.DiscardHandler),
 	})
 	if w.translates {
 		n.startCopying()

@@ -67,9 +67,9 @@ type Message struct {
 	Clients   []byte // changes among the clients: a batch of package handover
 	Spread    *forward.Report
 	Readiness *Readiness
-	Offer     []byte          // what the sender serves, in all groups: see package readiness
-	Flows     []dsr.Exception // forwarded flows whose backend the peer's table would not choose; at most MaxFlows
-	Copies    []byte          // connection tracking entries: a message of package ctsync
+	Offer     []byte     // what the sender serves, in all groups: see package readiness
+	Flows     []dsr.Flow // forwarded flows and their backends; at most MaxFlows
+	Copies    []byte     // connection tracking entries: a message of package ctsync
 }
 
 // Probe is a question of a self-test, or its answer.
@@ -343,19 +343,25 @@ const (
 type Readiness struct {
 	LivePools int
 	Reason    string // why it cannot serve; "": it can
+	Empty     bool   // its host has no connection to the VIPs; false if it may have some, or is too old to say
 }
 
-// appendReadiness appends the encoded form: version 1 · group (length 1) · live pools 4 · reason (length 1). Later
-// versions may add fields at the end.
+// appendReadiness appends the encoded form: version 1 · group (length 1) · live pools 4 · reason (length 1) · empty 1. Later
+// versions may add fields at the end. The first version ended before empty.
 func appendReadiness(b []byte, group string, r *Readiness) []byte {
 	b = binary.BigEndian.AppendUint32(appendText(append(b, readinessVersion), group), uint32(r.LivePools))
-	return appendText(b, r.Reason[:min(len(r.Reason), election.MaxText)])
+	b = appendText(b, r.Reason[:min(len(r.Reason), election.MaxText)])
+	if r.Empty {
+		b = append(b, 1)
+	}
+	return b
 }
 
 func parseReadiness(b []byte) (Message, error) {
 	r := messageReader{b: b}
 	version, group := r.byte(), r.text(election.MaxNameLen)
 	ready := &Readiness{LivePools: int(r.uint32()), Reason: strings.ToValidUTF8(r.text(election.MaxText), "?")}
+	ready.Empty = len(r.b) > 0 && r.byte() == 1
 	if r.failed || version != readinessVersion {
 		return Message{}, fmt.Errorf("%w: of readiness", ErrMalformed)
 	}
@@ -408,7 +414,7 @@ const MaxFlows = 300
 
 // appendFlows appends the encoded form: version 1 · group (length 1) · and for each flow UDP 1 · port 2 · the client's
 // address 16 and port 2 · VIP 16 · backend 16.
-func appendFlows(b []byte, group string, flows []dsr.Exception) []byte {
+func appendFlows(b []byte, group string, flows []dsr.Flow) []byte {
 	b = appendText(append(b, layer4Version), group)
 	for _, x := range flows {
 		kind := byte(0)
@@ -424,12 +430,12 @@ func appendFlows(b []byte, group string, flows []dsr.Exception) []byte {
 }
 
 func parseFlows(b []byte) (Message, error) {
-	r, flows := messageReader{b: b}, []dsr.Exception{}
+	r, flows := messageReader{b: b}, []dsr.Flow{}
 	version := r.byte()
 	group := r.text(election.MaxNameLen)
 	addr := func() netip.Addr { return netip.AddrFrom16([16]byte(r.bytes(16))).Unmap() }
 	for !r.failed && len(r.b) > 0 {
-		var x dsr.Exception
+		var x dsr.Flow
 		x.UDP, x.Port = r.byte() == 1, binary.BigEndian.Uint16(r.bytes(2))
 		client := addr()
 		x.Client = netip.AddrPortFrom(client, binary.BigEndian.Uint16(r.bytes(2)))

@@ -53,7 +53,7 @@ func aProbe(kind int) Message {
 var compareMessages = cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{})
 
 func TestTalkRoundTrip(t *testing.T) {
-	for _, want := range []Message{anElectionMessage(), somePeerAddrs(), someClients(), aProbe(1), aProbe(2), aProbe(3), aSpread(), aReadiness(), someFlows(), someCopies()} {
+	for _, want := range []Message{anElectionMessage(), somePeerAddrs(), someClients(), aProbe(1), aProbe(2), aProbe(3), aSpread(), aReadiness(), {Group: "web", Readiness: &Readiness{Empty: true}}, someFlows(), someCopies()} {
 		got, err := parseMessage(appendMessage(nil, want))
 		if diff := cmp.Diff(want, got, compareMessages); err != nil || diff != "" {
 			t.Errorf("%v\n%s", err, diff)
@@ -106,7 +106,7 @@ func FuzzParseTalk(f *testing.F) {
 	f.Add(appendMessage(nil, aReadiness()))
 	f.Add(appendMessage(nil, someFlows()))
 	f.Add(appendMessage(nil, someCopies()))
-	f.Add(appendMessage(nil, Message{Group: "g", Flows: []dsr.Exception{}}))
+	f.Add(appendMessage(nil, Message{Group: "g", Flows: []dsr.Flow{}}))
 	for i := range 3 {
 		f.Add(appendMessage(nil, aProbe(i+1)))
 	}
@@ -241,7 +241,7 @@ func aSpread() Message {
 func someCopies() Message { return Message{Group: "web", Copies: []byte{1, 2, 3}} }
 
 func someFlows() Message {
-	return Message{Group: "web", Flows: []dsr.Exception{
+	return Message{Group: "web", Flows: []dsr.Flow{
 		{Port: 443, Client: netip.MustParseAddrPort("192.0.2.7:1000"), VIP: netip.MustParseAddr("192.0.2.80"), Backend: netip.MustParseAddr("192.0.2.21")},
 		{UDP: true, Port: 53, Client: netip.MustParseAddrPort("[2001:db8::7]:1000"), VIP: netip.MustParseAddr("2001:db8::80"), Backend: netip.MustParseAddr("2001:db8::21")},
 	}}
@@ -293,7 +293,7 @@ func TestWhatOlderVersionsSayOfSpreadingArrives(t *testing.T) {
 }
 
 func FuzzParseLater(f *testing.F) {
-	for _, t := range []Message{aSpread(), aReadiness(), someFlows(), {Group: "g", Flows: []dsr.Exception{}}} {
+	for _, t := range []Message{aSpread(), aReadiness(), someFlows(), {Group: "g", Flows: []dsr.Flow{}}} {
 		f.Add(appendMessage(nil, t)[2:])
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -1,0 +1,193 @@
+package dsr
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/tandem-lb/tandem/internal/forward/slots"
+	"github.com/tandem-lb/tandem/internal/sys/nft"
+)
+
+// Flow is a TCP connection or a flow of datagrams, with its backend.
+type Flow struct {
+	UDP     bool
+	Port    uint16 // of the service
+	Client  netip.AddrPort
+	VIP     netip.Addr
+	Backend netip.Addr
+}
+
+// key returns the flow's key in the kernel's maps.
+func (x Flow) key() []byte {
+	return nft.Key(x.Client.Addr().AsSlice(), nft.Port(x.Client.Port()), x.VIP.AsSlice())
+}
+
+// home returns the map that a copy of the flow belongs in.
+func (x Flow) home() string {
+	if x.UDP {
+		return flowsOf("udp", x.Port, nft.IPOf(x.VIP))
+	}
+	return openOf(x.Port, nft.IPOf(x.VIP))
+}
+
+// Connections returns the TCP connections that their clients have not closed.
+func (t *Table) Connections() ([]Flow, error) {
+	return t.list([]string{"open"}, MaxOpen, everyFlow)
+}
+
+func everyFlow(slots.Table, nft.Entry, Flow) bool { return true }
+
+// Exceptions returns the flows whose backend is not the one that the table would give them now.
+func (t *Table) Exceptions() ([]Flow, error) {
+	return t.list([]string{"open", "tcp", "udp"}, MaxExceptions, func(table slots.Table, e nft.Entry, x Flow) bool {
+		client := e.Key[:x.VIP.BitLen()/8+4]
+		return len(table) == 0 || table[slots.SlotOf(client, seed)] != x.Backend.String()
+	})
+}
+
+// list returns the wanted flows of the maps of these kinds, at most limit of each map.
+func (t *Table) list(kinds []string, limit int, wanted func(slots.Table, nft.Entry, Flow) bool) (all []Flow, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.conn == nil {
+		return nil, errClosed
+	}
+	backends := make(map[string]netip.Addr, len(t.ids)) // by number, as in the kernel's maps
+	for addr, id := range t.ids {
+		backends[string(nft.NumberKey(id))] = addr
+	}
+	for _, s := range t.cfg.Services {
+		for _, f := range families {
+			table, n := t.slots[slotsOf(s.Port, f)], int(f.Source.Len)
+			for _, kind := range kinds {
+				entries, err := t.conn.ReadEntries(nft.Netdev, t.name, flowsOf(kind, s.Port, f))
+				if err != nil {
+					return nil, fmt.Errorf("forwarding: %w", err)
+				}
+				end := len(all) + limit
+				for _, e := range entries {
+					x := Flow{UDP: kind == "udp", Port: s.Port, Backend: backends[string(e.Value)]}
+					if len(e.Key) < 2*n+4 || !x.Backend.IsValid() || len(all) == end {
+						continue
+					}
+					client, _ := netip.AddrFromSlice(e.Key[:n])
+					x.Client = netip.AddrPortFrom(client, uint16(e.Key[n])<<8|uint16(e.Key[n+1]))
+					if x.VIP, _ = netip.AddrFromSlice(e.Key[n+4 : 2*n+4]); wanted(table, e, x) {
+						all = append(all, x)
+					}
+				}
+			}
+		}
+	}
+	return all, nil
+}
+
+// Import remembers flows of another balancer, in place of what the table knows of them.
+func (t *Table) Import(flows []Flow) error {
+	return t.change(flows, func(name string, flows []Flow) error { return t.store(name, flows, true) })
+}
+
+// Merge remembers those flows of another balancer that the table does not know.
+func (t *Table) Merge(flows []Flow) error {
+	return t.change(flows, func(name string, flows []Flow) error { return t.store(name, flows, false) })
+}
+
+// Forget forgets copies of flows that have ended.
+func (t *Table) Forget(flows []Flow) error {
+	return t.change(flows, func(name string, flows []Flow) error {
+		ended := make(map[[2]string]bool, len(flows))
+		for _, x := range flows {
+			ended[[2]string{string(x.key()), string(nft.NumberKey(t.ids[x.Backend]))}] = true
+		}
+		return t.deleteEntries(name, func(e nft.Entry) bool { return ended[[2]string{string(e.Key), string(e.Value)}] })
+	})
+}
+
+// change calls do with the flows of each map. It ignores flows of services that this table does not have.
+func (t *Table) change(flows []Flow, do func(name string, flows []Flow) error) (err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.conn == nil {
+		return errClosed
+	}
+	by := make(map[string][]Flow)
+	for _, x := range flows {
+		if x.VIP.Is6() == x.Client.Addr().Is6() && x.Backend.Is6() == x.VIP.Is6() &&
+			slices.ContainsFunc(t.cfg.Services, func(s Service) bool { return s.Port == x.Port }) {
+			by[x.home()] = append(by[x.home()], x)
+		}
+	}
+	for name, flows := range by {
+		if failed := retryOnNotFound(func() error { return do(name, flows) }); failed != nil {
+			err = errors.Join(err, fmt.Errorf("forwarding: flows of another balancer: %w", failed))
+		}
+	}
+	return err
+}
+
+// store puts flows into a map. If a flow comes twice, the last one counts. With replace it removes known flows first,
+// which also restarts their timeout.
+func (t *Table) store(name string, flows []Flow, replace bool) error {
+	entries, err := t.conn.ReadEntries(nft.Netdev, t.name, name)
+	if err != nil {
+		return err
+	}
+	known := make(map[string]bool, len(entries))
+	for _, e := range entries {
+		known[string(e.Key)] = true
+	}
+	var fresh []nft.Entry
+	done := make(map[string]bool, len(flows))
+	for _, x := range slices.Backward(flows) {
+		key := x.key()
+		if done[string(key)] || known[string(key)] && !replace {
+			continue
+		}
+		if t.ids[x.Backend] == 0 {
+			if err := t.register(nft.IPOf(x.Backend), x.Backend); err != nil {
+				return err
+			}
+		}
+		done[string(key)], fresh = true, append(fresh, nft.Entry{Key: key, Value: nft.NumberKey(t.ids[x.Backend])})
+	}
+	for chunk := range slices.Chunk(fresh, nft.MaxElements/2) {
+		var present [][]byte
+		for _, e := range chunk {
+			if known[string(e.Key)] {
+				present = append(present, e.Key)
+			}
+		}
+		var b nft.Batch
+		b.Forget(nft.Netdev, t.name, name, present)
+		b.Entries(nft.Netdev, t.name, name, chunk)
+		if err := t.conn.Commit(&b); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// inherit takes the flows of the tables with this prefix that a killed process has left. It reads what it can: such a
+// table may be of another version or configuration, and without its flows the hash still finds most backends.
+func (t *Table) inherit(prefix string) {
+	names, _ := t.conn.Unowned(nft.Netdev, prefix)
+	for _, name := range slices.DeleteFunc(names, func(name string) bool { return name == t.name }) {
+		old := &Table{name: name, conn: t.conn, ids: make(map[netip.Addr]uint32)}
+		for _, f := range families {
+			backends, _ := t.conn.ReadEntries(nft.Netdev, name, backendsOf(f))
+			for _, e := range backends {
+				if addr, ok := netip.AddrFromSlice(e.Value); ok && len(e.Key) == 4 {
+					old.ids[addr] = binary.NativeEndian.Uint32(e.Key)
+				}
+			}
+		}
+		for _, s := range t.cfg.Services {
+			old.cfg.Services = []Service{s}
+			flows, _ := old.list([]string{"open", "udp"}, MaxOpen, everyFlow)
+			_ = t.Merge(flows)
+		}
+	}
+}
