@@ -22,6 +22,7 @@ type cell struct {
 	*site
 	mode
 	surroundings
+	network   *lab.Lab
 	balancers []string
 	vip       netip.Addr
 	sources   []netip.Addr // of the clients; with spread they belong to different balancers
@@ -63,6 +64,12 @@ func subnetOf(a netip.Addr) netip.Prefix {
 func newCell(t testing.TB, m mode, s surroundings) *cell {
 	t.Helper()
 	needLab(t)
+	return buildCell(t, m, s)
+}
+
+// buildCell is newCell for a test that has called needLab.
+func buildCell(t testing.TB, m mode, s surroundings) *cell {
+	t.Helper()
 	c := &cell{
 		site: &site{t: t, hosts: map[string]*lab.Host{}, procs: map[string]*lab.Process{}, logs: map[string]*testsite.Tail{}},
 		mode: m, surroundings: s, balancers: []string{"lb1", "lb2"}, dir: t.TempDir(),
@@ -77,6 +84,7 @@ func newCell(t testing.TB, m mode, s surroundings) *cell {
 	}[[2]bool{s.ipv6, m.announce != ""}]
 	network, err := lab.New(lab.Config{Segments: []string{"lan", "back", "world"}})
 	c.must(err)
+	c.network = network
 	t.Cleanup(func() {
 		if err := network.Close(); err != nil {
 			t.Error(err)
@@ -235,7 +243,7 @@ func (c *cell) configuration() string {
 	text := fmt.Sprintf("[cluster]\njoin = %s\n[[vip]]\naddress = \"%v\"\ninterface = \"eth0\"\nspread = %v\n",
 		quoted(c.balancers, func(h string) string { return c.onBack(h).String() }), c.vip, c.spread)
 	if c.frontend == "nat" && c.back { // the source of what the backends get
-		text = strings.Replace(text, "interface = \"eth0\"\n", "", 1) + "[[vip]]\naddress = \"10.1.0.42\"\n"
+		text = strings.Replace(text, "interface = \"eth0\"\n", "", 1) + fmt.Sprintf("[[vip]]\naddress = \"10.1.0.42\"\nspread = %v\n", c.spread)
 	}
 	if c.frontend == "" {
 		text += fmt.Sprintf("[track.service]\ncommand = [\"/bin/sh\", \"-c\", 'test ! -e \"%s/$TANDEM_NODE.fails\"']\nweight = 255\n", c.dir)

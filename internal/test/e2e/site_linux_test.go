@@ -594,7 +594,7 @@ func (s *site) kindsOf(lb string) (kinds []string) {
 // each calls f with every process in the host of a balancer that has arguments.
 func (s *site) each(lb string, f func(pid int, args []string)) {
 	s.t.Helper()
-	all, err := s.machine(lb).Processes()
+	all, err := (&testsite.Machine{Host: s.hosts[lb]}).Processes()
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -1,0 +1,132 @@
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+)
+
+// serveEcho sends back what it gets, on a backend's layer4Port.
+func (c *cluster) serveEcho(host string) {
+	listener, err := c.hosts[host].Listen("tcp", netip.AddrPortFrom(netip.IPv6Unspecified(), layer4Port))
+	c.must(err)
+	c.t.Cleanup(func() { listener.Close() })
+	go func() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			conn.(*net.TCPConn).SetKeepAlive(false)
+			stop := context.AfterFunc(c.t.Context(), func() { conn.Close() })
+			go func() {
+				defer stop()
+				defer conn.Close()
+				io.Copy(struct{ io.Writer }{conn}, conn)
+			}()
+		}
+	}()
+}
+
+// heldConnections stay open through a sequence. Every second one is busy, and the others are silent.
+type heldConnections struct {
+	conns   []net.Conn
+	errs    []error // of the busy ones, once they have stopped
+	stop    context.CancelFunc
+	talkers sync.WaitGroup
+}
+
+// roundTrip sends n bytes, and waits until they are back.
+func roundTrip(conn net.Conn, n int) error {
+	sent, got := bytes.Repeat([]byte{'x'}, n), make([]byte, n)
+	conn.SetDeadline(time.Now().Add(patience))
+	if _, err := conn.Write(sent); err != nil {
+		return err
+	}
+	_, err := io.ReadFull(conn, got)
+	return err
+}
+
+// hold opens the connections that must outlive something of that cost: one from each client to each of their ports. Each
+// first moves more than an unscaled TCP window.
+func (c *cluster) hold(through cost) *heldConnections {
+	c.t.Helper()
+	var ports []netip.AddrPort
+	for _, vip := range c.vips {
+		if through == free {
+			ports = append(ports, netip.AddrPortFrom(vip, proxiedPort))
+		}
+	}
+	if c.layer4 != "" && through <= proxied {
+		ports = append(ports, netip.AddrPortFrom(c.vip, layer4Port))
+	}
+	ctx, stop := context.WithCancel(c.t.Context())
+	h := &heldConnections{errs: make([]error, len(ports)*len(c.sources)), stop: stop}
+	for _, to := range ports {
+		for _, source := range c.sources {
+			c.until(fmt.Sprintf("%v is served at %v", source, to), func() (bool, string) {
+				dialer := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0)), KeepAlive: -1, Timeout: unacknowledged}
+				conn, err := c.client.DialWith(ctx, dialer, "tcp", to)
+				if err != nil {
+					return false, err.Error()
+				}
+				for i := 0; i < 8 && err == nil; i++ {
+					err = roundTrip(conn, 16<<10)
+				}
+				if err != nil {
+					conn.Close()
+					return false, err.Error()
+				}
+				h.conns = append(h.conns, conn)
+				return true, ""
+			})
+		}
+	}
+	if len(c.faults) == 0 {
+		c.untilCopied(h.conns)
+	}
+	for i := 0; i < len(h.conns); i += 2 {
+		h.talkers.Go(func() {
+			for tick := time.Tick(20 * time.Millisecond); ctx.Err() == nil && h.errs[i] == nil; <-tick {
+				h.errs[i] = roundTrip(h.conns[i], 100)
+			}
+		})
+	}
+	return h
+}
+
+// check returns an error unless all connections still work.
+func (h *heldConnections) check() error {
+	h.stop()
+	h.talkers.Wait()
+	for i, conn := range h.conns {
+		if h.errs[i] == nil {
+			h.talkers.Go(func() { h.errs[i] = roundTrip(conn, 100) })
+		}
+	}
+	h.talkers.Wait()
+	var lost []error
+	for i, err := range h.errs {
+		if err != nil {
+			lost = append(lost, fmt.Errorf("%s: %w", []string{"busy", "silent"}[i%2], err))
+		}
+	}
+	if len(lost) > 0 {
+		return fmt.Errorf("%d of %d connections are lost:\n%w", len(lost), len(h.conns), errors.Join(lost...))
+	}
+	return nil
+}
+
+func (h *heldConnections) close() {
+	h.stop()
+	for _, conn := range h.conns {
+		conn.Close()
+	}
+	h.talkers.Wait()
+}
