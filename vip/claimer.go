@@ -49,8 +49,9 @@ type Claimer struct {
 	// mustIntroduce asks Run to introduce the addresses to the stations that are known.
 	mustIntroduce bool
 	peers         []net.HardwareAddr
-	muted         bool      // Muter was asked, and st.IPv4.Mode and st.IPv6.Mode are valid
-	lastPong      time.Time // when the listener was last alive
+	strangers     map[netip.Addr]net.HardwareAddr // hosts that have answered for addresses of the group, and are no peers
+	muted         bool                            // Muter was asked, and st.IPv4.Mode and st.IPv6.Mode are valid
+	lastPong      time.Time                       // when the listener was last alive
 	// drainUntil is when the kernel removes the addresses of a draining node. Zero: it does not
 	// drain.
 	drainUntil time.Time
@@ -81,6 +82,7 @@ func NewClaimer(cfg Config, link Link, wire Wire, log *slog.Logger) (*Claimer, e
 		listening: make(chan struct{}),
 		events:    make(chan Event),
 		resolving: make(map[*pendingResolve]bool),
+		strangers: make(map[netip.Addr]net.HardwareAddr),
 		sending:   make(chan struct{}, 1),
 		st:        Status{Addrs: cfg.Addrs},
 	}, nil
@@ -97,6 +99,7 @@ func (c *Claimer) SetPeers(macs []net.HardwareAddr) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.peers = slices.Clone(macs)
+	c.forgetPeersLocked()
 }
 
 // Claim adds every address of the group to the interface, announces each once, and returns; Run
@@ -125,6 +128,7 @@ func (c *Claimer) claim(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	c.settleTaken()
 	if err := c.removeOtherPrefixes(ctx, st); err != nil {
 		return err
 	}
@@ -214,10 +218,14 @@ func (c *Claimer) Announce(ctx context.Context) error {
 
 // Probe asks the segment whether another host has an address of the group, for all addresses at the
 // same time. It returns the hardware address of one owner, or nil if no host answers within
-// [ProbeTime]. It waits until Run runs. With a Mover it sends nothing.
+// [ProbeTime]. It waits until Run runs. With a Mover it sends nothing. With Config.SkipTaken
+// it returns an owner only if that is a peer, or if no address is free.
 func (c *Claimer) Probe(ctx context.Context) (owner net.HardwareAddr, err error) {
 	if c.cfg.Mover != nil {
 		return nil, nil
+	}
+	if c.skipsTaken() {
+		return c.probeEach(ctx)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -274,7 +282,7 @@ func (c *Claimer) end() { <-c.op }
 // The following methods may be called only after begin.
 
 func (c *Claimer) addAll(ctx context.Context) error {
-	for _, a := range c.cfg.Addrs {
+	for _, a := range c.free() {
 		if err := c.link.Add(ctx, c.form(a), c.lease()); err != nil {
 			return err
 		}
@@ -306,7 +314,7 @@ func (c *Claimer) announceAll(ctx context.Context) error {
 		return nil
 	}
 	var errs []error
-	for _, a := range c.cfg.Addrs {
+	for _, a := range c.free() {
 		errs = append(errs, c.announce(ctx, a, time.Time{}))
 	}
 	return errors.Join(errs...)

@@ -56,6 +56,12 @@ type Config struct {
 	// is there. They then count as claimed, and are renewed. They are announced, and answered for if the
 	// kernel is mute, only after a Claim. Without Adopt, Run removes them.
 	Adopt bool
+
+	// SkipTaken keeps one address that another host has from costing the whole group. Run asks for all addresses
+	// once, and so does Probe. Those for which a host answers that is no peer are left to it: they are not added,
+	// announced or answered for. Run asks for them again every second, and takes them when they are free. If other
+	// hosts have all addresses, nothing is skipped.
+	SkipTaken bool
 }
 
 // Form is the subnet and the label that an address has on the interface.

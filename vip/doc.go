@@ -29,7 +29,8 @@
 //     is frozen owns nothing, although the addresses are still on its interface. When it wakes
 //     up it stays silent until its loop has run once ([Gate]).
 //   - Claim is all or nothing: either every address is on the interface and announced, or it
-//     returns an error and none is there. It takes well under a millisecond.
+//     returns an error and none is there. It takes well under a millisecond. With Config.SkipTaken,
+//     addresses that other hosts have do not count.
 //   - After Release or Mute has returned, this node sends no answer, announcement or defence.
 //     After Release, no address is left.
 //   - If something else deletes an address, it is restored and announced within milliseconds of

@@ -101,14 +101,14 @@ func (k *runner) introRequests(ctx context.Context, since time.Time) (all []intr
 		stations = append(stations, more[:min(len(more), maxStations)]...)
 	}
 	answered := k.stations.direct(nil, since)
-	asked := make(map[netip.Addr]bool)
+	asked, free := make(map[netip.Addr]bool), k.free()
 	for _, s := range stations {
 		has := func(a Station) bool { return a.MAC == s.MAC }
 		if !s.Addr.IsValid() || asked[s.Addr] || slices.Contains(k.cfg.Addrs, s.Addr) || slices.ContainsFunc(answered, has) {
 			continue
 		}
 		asked[s.Addr] = true
-		for _, vip := range k.cfg.Addrs {
+		for _, vip := range free {
 			if vip.Is4() == s.Addr.Is4() {
 				all = append(all, introRequest{vip, s})
 			}

@@ -112,7 +112,7 @@ func (l *listener) scheduleReannounce(now time.Time) {
 func (c *Claimer) answersFor(addr netip.Addr, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.modeLocked(addr) == ModeKeeper && c.announcesLocked(now)
+	return c.modeLocked(addr) == ModeKeeper && c.announcesLocked(now) && c.takenLocked()[addr] == nil
 }
 
 // Beat asks the answering goroutine to show that it is alive, and returns when it last did; zero

@@ -48,6 +48,9 @@ func (c *Claimer) maintain(ctx context.Context) error {
 	if c.cfg.Muter != nil {
 		g.Go(func() error { return c.cfg.Muter.Run(ctx) })
 	}
+	if c.skipsTaken() {
+		g.Go(func() error { return c.watchTaken(ctx) })
+	}
 	l := &listener{Claimer: c, claims: make(chan Frame, claimsQueue)}
 	g.Go(func() error { return l.listen(ctx) })
 	k := &runner{Claimer: c, claims: l.claims, carrier: true, defended: make(map[netip.Addr]time.Time), nextDefence: make(map[netip.Addr]time.Time)}
@@ -264,7 +267,7 @@ func (k *runner) reconcile(ctx context.Context) error {
 
 func (k *runner) missingIn(st LinkState) []netip.Addr {
 	var missing []netip.Addr
-	for _, a := range k.cfg.Addrs {
+	for _, a := range k.free() {
 		same := func(on Address) bool { return on.Prefix == k.form(a) }
 		if !slices.ContainsFunc(st.Addrs, same) {
 			missing = append(missing, a)
@@ -340,7 +343,7 @@ func (k *runner) restartAnnouncements(ctx context.Context) {
 // would keep the stranger's hardware address.
 func (k *runner) handleClaim(ctx context.Context, f Frame) {
 	since, ours := k.announcesSince()
-	if !ours || k.cfg.Mover != nil || f.At.Before(since) || !slices.Contains(k.cfg.Addrs, f.Owner) {
+	if !ours || k.cfg.Mover != nil || f.At.Before(since) || !slices.Contains(k.free(), f.Owner) {
 		return
 	}
 	peer := k.isPeer(f.MAC)

@@ -2,6 +2,7 @@ package vip
 
 import (
 	"context"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -33,6 +34,8 @@ type Status struct {
 	// Foreign lists addresses of the group that another program has put on this node. The kernel is
 	// kept silent about them, and a Claim takes them over.
 	Foreign []netip.Prefix
+	// Taken has the addresses that are left to other hosts, with their hardware addresses: see Config.SkipTaken.
+	Taken map[netip.Addr]net.HardwareAddr
 	// Interface is the present interface, with this node's own addresses.
 	Interface Interface
 }
@@ -53,6 +56,9 @@ func (c *Claimer) Status() Status {
 	c.followMuter()
 	st := c.st
 	st.Addrs, st.Foreign = slices.Clone(st.Addrs), slices.Clone(st.Foreign)
+	if taken := c.takenLocked(); len(taken) > 0 {
+		st.Taken = maps.Clone(taken)
+	}
 	if st.IPv4.Mode != ModeNone {
 		st.IPv4.Muting = muting.IPv4
 	}

@@ -8,6 +8,12 @@ import (
 	"time"
 )
 
+// TakenVIP is a VIP that is left to a host that is no balancer.
+type TakenVIP struct {
+	Addr netip.Addr `json:"addr"`
+	By   string     `json:"by"` // the MAC of that host
+}
+
 // Group is one VIP group: addresses that one balancer holds together.
 type Group struct {
 	Name       string       `json:"name"`
@@ -44,6 +50,9 @@ type Group struct {
 
 	Tracking *Tracking `json:"tracking,omitempty"` // if frontends have mode = "nat"
 	Copies   *Copies   `json:"copies,omitempty"`   // the same
+
+	// Taken are the VIPs without which this node holds the group, since other hosts have them.
+	Taken []TakenVIP `json:"taken,omitempty"`
 
 	// MissingRoutes are routes that should have moved here with the VIPs, each with the kernel's reason for refusing it.
 	MissingRoutes []string `json:"missing_routes,omitempty"`

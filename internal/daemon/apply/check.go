@@ -154,7 +154,8 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 		if g.Blocked != "" {
 			h.Faults = append(h.Faults, "it cannot hold the VIPs of "+g.Name)
 		}
-		if g.Foreign != "" {
+		h.VIPs = append(h.VIPs, g.VIPs...)
+		if g.Foreign != "" || len(g.Taken) > 0 {
 			h.Faults = append(h.Faults, "another host answers for a VIP of "+g.Name)
 		}
 		if g.ForwardError != "" {

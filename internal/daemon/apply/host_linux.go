@@ -51,13 +51,16 @@ func (p *process) Check(bundle []byte) (rollout.Report, error) {
 	if err == nil {
 		err = cmp.Or(now.compatible(next), p.writable())
 	}
-	if err == nil {
-		err = p.order(func(id uint64) ipc.Message { return &ipc.TryVersion{ID: id, Bundle: bundle} })
-	}
 	if err != nil {
 		return rollout.Report{}, err
 	}
-	return now.compare(next), nil
+	tried, err := p.order(func(id uint64) ipc.Message { return &ipc.TryVersion{ID: id, Bundle: bundle} })
+	if err != nil {
+		return rollout.Report{}, err
+	}
+	r := now.compare(next)
+	r.Taken = tried.Taken
+	return r, nil
 }
 
 func (p *process) Compare(sum string, bundle []byte) (rollout.Report, error) {
@@ -88,7 +91,8 @@ func (p *process) Install(w rollout.Want) error {
 }
 
 func (p *process) Reload() error {
-	return p.order(func(id uint64) ipc.Message { return &ipc.Reload{ID: id} })
+	_, err := p.order(func(id uint64) ipc.Message { return &ipc.Reload{ID: id} })
+	return err
 }
 
 func (p *process) Restart() { p.keeper.Send(&ipc.Restart{}) }

@@ -259,7 +259,7 @@ func (p *process) isPeer(addr netip.Addr) bool {
 }
 
 // order sends the keeper a message with a new number, and waits for the outcome.
-func (p *process) order(message func(id uint64) ipc.Message) error {
+func (p *process) order(message func(id uint64) ipc.Message) (*ipc.Outcome, error) {
 	answer := make(chan *ipc.Outcome, 1)
 	p.mu.Lock()
 	p.lastOrder++
@@ -268,18 +268,18 @@ func (p *process) order(message func(id uint64) ipc.Message) error {
 	p.mu.Unlock()
 	defer p.answered(&ipc.Outcome{ID: id})
 	if err := p.keeper.Send(message(id)); err != nil {
-		return rollout.ErrEnding
+		return nil, rollout.ErrEnding
 	}
 	select {
 	case o := <-answer:
 		if o.Error != "" {
-			return errors.New(o.Error)
+			return nil, errors.New(o.Error)
 		}
-		return nil
+		return o, nil
 	case <-p.ctx.Done():
-		return rollout.ErrEnding
+		return nil, rollout.ErrEnding
 	case <-time.After(2 * longCall):
-		return errors.New("the keeper does not answer")
+		return nil, errors.New("the keeper does not answer")
 	}
 }
 

@@ -420,6 +420,8 @@ type Outcome struct {
 	Remedy  string `json:"remedy,omitempty"` // how to fix that
 
 	Changes []status.Change `json:"changes,omitempty"` // of a reload
+
+	Taken map[netip.Addr]string `json:"taken,omitempty"` // of a [TryVersion]: the MACs of hosts that have its new VIPs
 }
 
 func (*Serve) kind() Kind        { return kindServe }

@@ -142,6 +142,9 @@ func (l *loop) applierMessage(m ipc.Message) {
 				err = wouldStart(p.Config, running)
 			}
 			answer := &ipc.Outcome{ID: m.ID}
+			if err == nil {
+				answer.Taken, err = takenVIPs(ctx, p.Config, running)
+			}
 			if err != nil {
 				answer.Error = err.Error()
 			}

@@ -132,6 +132,7 @@ func openGroup(cfg groupConfig, boot uint64, now time.Time, log *slog.Logger) (*
 		g.bound += cfg.hookTimeout
 		cfg.vip.Mover = newMover(cfg, &g.iface, g.log)
 	}
+	cfg.vip.SkipTaken = true
 	if err := g.openClaimer(cfg); err != nil {
 		return nil, errors.Join(err, g.close())
 	}

@@ -82,7 +82,7 @@ func (s *side) open(group string, cfg vip.Config, log *slog.Logger) (err error) 
 		return err
 	}
 	cfg = withAddrs(cfg, s.vips)
-	cfg.Muter = s.muter
+	cfg.Muter, cfg.SkipTaken = s.muter, false // it could not tell a peer from another host
 	s.claimer, err = vip.NewClaimer(cfg, s.link, s.wire, log)
 	return err
 }

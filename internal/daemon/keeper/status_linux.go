@@ -125,7 +125,14 @@ func (g *group) state(now time.Time) status.Group {
 		out.Blocked = held.Blocked.Error()
 	}
 	if held.Held {
-		out.Holding, out.LeaseUntil = held.Addrs, held.LeaseUntil
+		out.LeaseUntil = held.LeaseUntil
+		for _, a := range held.Addrs {
+			if mac := held.Taken[a]; mac != nil {
+				out.Taken = append(out.Taken, status.TakenVIP{Addr: a, By: mac.String()})
+			} else {
+				out.Holding = append(out.Holding, a)
+			}
+		}
 	}
 	for _, p := range st.Peers {
 		_, signs := g.readiness.peers[peers.ID{Node: p.Node, Boot: p.Boot}] // every version that sends its readiness does

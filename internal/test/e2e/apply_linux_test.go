@@ -444,3 +444,34 @@ func TestApplyUndoesANewVIPOneBalancerAtATimeAndSaysWhatItWaitsFor(t *testing.T)
 		p.bothHave(p.conf)
 	}))
 }
+
+func TestApplyRefusesTheAddressOfALiveHostAndABalancerLeavesItToThatHost(t *testing.T) {
+	p := newApplyPair(newSite(t))
+	p.ready()
+	backend := place("web1").Addrs[0].Addr()
+	for _, addr := range []netip.Addr{place("lb1").Addrs[0].Addr(), backend} {
+		p.put(p.file("lb1"), fmt.Sprintf("%s[[vip]]\naddress = \"%v\"\n", p.conf, addr))
+		p.refused("lb1", fmt.Sprint(addr, " belongs to another host"), "apply", "--dry-run")
+	}
+	p.refused("lb1", "belongs to another host", "apply")
+
+	mistyped, _ := os.ReadFile(p.file("lb1"))
+	for _, lb := range balancers {
+		p.power(lb, false)
+		p.put(p.file(lb), string(mistyped))
+	}
+	for _, lb := range balancers {
+		p.power(lb, true)
+	}
+	active := p.ready() // which it is only if it still reaches the backend
+	p.untilLossless(active)
+	p.move(active)
+	p.untilServedBy("web1")
+	var st struct {
+		Groups []struct{ Taken []struct{ Addr netip.Addr } }
+	}
+	p.until("the new active leaves it, too", func() (bool, string) {
+		err := p.getJSON(other(active), "/v1/status", &st)
+		return err == nil && len(st.Groups[0].Taken) == 1 && st.Groups[0].Taken[0].Addr == backend, fmt.Sprint(st, err)
+	})
+}

@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -135,7 +134,7 @@ func (c *Coordinator) Apply(o Order) (Result, error) {
 		return Result{}, fmt.Errorf("%w\nnothing has changed", err)
 	}
 	r := c.show(before, checked, o.Sum)
-	if err := cmp.Or(c.objection(before, o.Sum), c.harm(before, checked, r)); err != nil && !o.Force {
+	if err := errors.Join(c.objection(before, o.Sum), c.harm(before, checked, r)); err != nil && !o.Force {
 		return r, fmt.Errorf("%w\nnothing has changed", err)
 	}
 	line := c.nextLine(before, r, o)

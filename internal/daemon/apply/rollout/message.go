@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"encoding/json"
+	"net/netip"
 	"slices"
 	"time"
 )
@@ -78,6 +79,7 @@ type Health struct {
 	Serving     []string `json:"serving,omitempty"`  // frontends
 	Unserved    []string `json:"unserved,omitempty"` // frontends whose own pool has no backend
 
+	VIPs  []netip.Addr  `json:"vips,omitempty"`  // of its configuration
 	Open  []string      `json:"open,omitempty"`  // its connections, such as "2 connections at :5432"
 	Drain time.Duration `json:"drain,omitempty"` // how long a restart waits for them
 }
@@ -103,4 +105,6 @@ type Report struct {
 	Drain   time.Duration `json:"drain,omitempty"`  // how long a restart may wait for connections
 	Settle  time.Duration `json:"settle,omitempty"` // how long changed health checks need to find a backend down
 	Cuts    bool          `json:"cuts,omitempty"`   // a change breaks open connections
+
+	Taken map[netip.Addr]string `json:"taken,omitempty"` // the MACs of hosts that answer for its new VIPs
 }

@@ -1,9 +1,11 @@
 package rollout
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
 )
 
 // These are the reasons for which a command changes nothing, unless it is forced.
@@ -30,7 +32,24 @@ func (c *Coordinator) objection(all answers, sum string) error {
 
 // harm says what a version would do to clients.
 func (c *Coordinator) harm(all, checked answers, r Result) error {
-	return cmp.Or(c.mayRestart(all, r), cuts(checked))
+	return errors.Join(taken(all, checked), c.mayRestart(all, r), cuts(checked))
+}
+
+// taken names the new VIPs that other hosts have. An address that is a VIP on one of the balancers already does not count.
+func taken(all, checked answers) (err error) {
+	owners := map[netip.Addr]string{}
+	for _, a := range checked {
+		maps.Copy(owners, a.Report.Taken)
+	}
+	for _, a := range all {
+		for _, addr := range a.Health.VIPs {
+			delete(owners, addr)
+		}
+	}
+	for _, addr := range slices.SortedFunc(maps.Keys(owners), netip.Addr.Compare) {
+		err = errors.Join(err, fmt.Errorf("the new VIP %v belongs to another host (%s); choose a free address, or use --force if that host is about to give it up", addr, owners[addr]))
+	}
+	return err
 }
 
 func cuts(checked answers) error {

@@ -1,0 +1,69 @@
+package keeper
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/vip"
+)
+
+// takenVIPs asks on the wire for the VIPs that next has and running lacks. It returns the hardware address of each host that
+// has one of them, which may be this one.
+func takenVIPs(ctx context.Context, next, running *config.Config) (map[netip.Addr]string, error) {
+	interfaces, asked := map[int]vip.Interface{}, map[int][]netip.Addr{}
+	taken := map[netip.Addr]string{}
+	for _, g := range groupConfigs(next) {
+		home, err := vip.Find(g.vip.Addrs[0], g.iface)
+		if err != nil {
+			return nil, err
+		}
+		for _, a := range g.vip.Addrs {
+			if g.hook != nil || slices.ContainsFunc(running.VIPs, func(v config.VIP) bool { return v.Address == a }) {
+				continue
+			}
+			ifi := home
+			if _, sides := splitSides(home, []netip.Addr{g.vip.Addrs[0], a}, vip.Find); !g.oneIface && sides != nil {
+				ifi = sides[0].found
+			}
+			interfaces[ifi.Index], asked[ifi.Index] = ifi, append(asked[ifi.Index], a)
+			if slices.ContainsFunc(ifi.Own, func(p netip.Prefix) bool { return p.Addr() == a }) {
+				taken[a] = ifi.MAC.String()
+			}
+		}
+	}
+	for index, ifi := range interfaces {
+		owners, err := ownersOn(ctx, ifi, asked[index])
+		if err != nil {
+			return nil, fmt.Errorf("asking whether another host has %v: %w", asked[index], err)
+		}
+		for a, mac := range owners {
+			taken[a] = cmp.Or(taken[a], mac.String())
+		}
+	}
+	return taken, nil
+}
+
+// probeRounds is how often a new VIP is asked for. A host that is slow to answer gets more time than at a claim, since
+// nobody waits for the VIP yet.
+const probeRounds = 4
+
+func ownersOn(ctx context.Context, ifi vip.Interface, addrs []netip.Addr) (owners map[netip.Addr]net.HardwareAddr, err error) {
+	wire, err := vip.OpenWire(ifi)
+	if err != nil {
+		return nil, err
+	}
+	var reading sync.WaitGroup
+	defer reading.Wait()
+	defer wire.Close()
+	reading.Go(func() { _ = wire.Run(ctx) }) // a probe fails if that ends early
+	for round := 0; round < probeRounds && err == nil && len(owners) == 0; round++ {
+		owners, err = vip.Owners(ctx, wire, addrs...)
+	}
+	return owners, err
+}

@@ -1,0 +1,146 @@
+package vip
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+)
+
+// takenInterval is the pause between two questions about an address that another host has.
+const takenInterval = time.Second
+
+// Owners asks the segment for all addresses at the same time, and returns the hardware address of each host that answers
+// within [ProbeTime]. The wire must run.
+func Owners(ctx context.Context, wire Wire, addrs ...netip.Addr) (map[netip.Addr]net.HardwareAddr, error) {
+	macs, errs := make([]net.HardwareAddr, len(addrs)), make([]error, len(addrs))
+	var all sync.WaitGroup
+	for i, a := range addrs {
+		all.Go(func() { macs[i], errs[i] = wire.Probe(ctx, a) })
+	}
+	all.Wait()
+	owners := make(map[netip.Addr]net.HardwareAddr)
+	for i, mac := range macs {
+		if mac != nil {
+			owners[addrs[i]] = mac
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		return owners, fmt.Errorf("vip: probe: %w", err)
+	}
+	return owners, nil
+}
+
+// skipsTaken says whether the group can do without some of its addresses.
+func (c *Claimer) skipsTaken() bool {
+	return c.cfg.SkipTaken && c.cfg.Mover == nil && len(c.cfg.Addrs) > 1
+}
+
+// takenLocked returns the addresses that are left to other hosts. There are none if that would be the whole group: then it
+// is up to the caller whether to claim it. The caller holds mu.
+func (c *Claimer) takenLocked() map[netip.Addr]net.HardwareAddr {
+	if len(c.strangers) == len(c.cfg.Addrs) {
+		return nil
+	}
+	return c.strangers
+}
+
+// free returns the addresses of the group that are not left to other hosts.
+func (c *Claimer) free() []netip.Addr {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	taken := c.takenLocked()
+	return slices.DeleteFunc(slices.Clone(c.cfg.Addrs), func(a netip.Addr) bool { return taken[a] != nil })
+}
+
+// probeEach is Probe for a group that skips taken addresses.
+func (c *Claimer) probeEach(ctx context.Context) (net.HardwareAddr, error) {
+	owners, err := Owners(ctx, c.wire, c.cfg.Addrs...)
+	for _, a := range c.cfg.Addrs {
+		if mac := owners[a]; mac != nil && (len(owners) == len(c.cfg.Addrs) || c.isPeer(mac)) {
+			return mac, nil
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return nil, c.noteOwners(ctx, c.cfg.Addrs, owners)
+}
+
+// watchTaken asks once for all addresses, since a backup may later claim them without a Probe. Then it asks for the taken
+// ones, until ctx ends.
+func (c *Claimer) watchTaken(ctx context.Context) error {
+	for asked := c.cfg.Addrs; ; {
+		owners, err := Owners(ctx, c.wire, asked...)
+		if err == nil {
+			c.recordError(ctx, c.noteOwners(ctx, asked, owners))
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(takenInterval):
+		}
+		if err == nil {
+			c.mu.Lock()
+			asked = slices.Collect(maps.Keys(c.strangers))
+			c.mu.Unlock()
+		}
+	}
+}
+
+// noteOwners records who has answered for the addresses that were asked for. A group that is held gives no address up, and
+// takes those that have become free.
+func (c *Claimer) noteOwners(ctx context.Context, asked []netip.Addr, owners map[netip.Addr]net.HardwareAddr) error {
+	if len(asked) == 0 {
+		return nil
+	}
+	if err := c.begin(ctx); err != nil {
+		return err
+	}
+	defer c.end()
+	had, held := c.free(), c.holds(time.Now())
+	for _, a := range asked {
+		mac := owners[a]
+		stranger := mac != nil && !c.isPeer(mac) && !(held && slices.Contains(had, a))
+		c.mu.Lock()
+		if delete(c.strangers, a); stranger {
+			c.strangers[a] = mac
+		}
+		c.mu.Unlock()
+	}
+	if !held || len(c.free()) == len(had) {
+		return nil
+	}
+	c.log.Info("an address that another host had is free, and is held now", "vip", c.free())
+	if now := time.Now(); c.announces(now) {
+		c.restartSchedule(now)
+		return errors.Join(c.addAll(ctx), c.announceAll(ctx))
+	}
+	return c.addAll(ctx)
+}
+
+// forgetPeersLocked takes back what was noted of peers before they were known as such. A group that is held is left to the next
+// question, which also adds the address. The caller holds mu.
+func (c *Claimer) forgetPeersLocked() {
+	maps.DeleteFunc(c.strangers, func(_ netip.Addr, mac net.HardwareAddr) bool {
+		return !c.st.Held && slices.ContainsFunc(c.peers, func(p net.HardwareAddr) bool { return slices.Equal(p, mac) })
+	})
+}
+
+// settleTaken fixes which addresses a Claim leaves out.
+func (c *Claimer) settleTaken() {
+	c.mu.Lock()
+	if c.takenLocked() == nil {
+		clear(c.strangers)
+	}
+	taken := maps.Clone(c.strangers)
+	c.mu.Unlock()
+	for a, mac := range taken {
+		c.log.Warn("another host has this address, so the group is held without it", "vip", a, "by", mac.String())
+	}
+}
