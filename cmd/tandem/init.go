@@ -45,6 +45,9 @@ const (
 // wireTime is how long hosts may take to answer for an address that should be free.
 const wireTime = 1200 * time.Millisecond
 
+// sparePort is for an invitation beside a running balancer. The firewall rules of docs/install.md open it.
+const sparePort = 7948
+
 func newInit() *cobra.Command {
 	var (
 		s              setup
@@ -92,7 +95,7 @@ has. Nothing is started.`,
 	f.BoolVar(&join, "join", false, "get the files from the first machine; the token is read from standard input")
 	f.BoolVar(&inviting, "invite", false, "write nothing, and wait for a further machine")
 	f.DurationVar(&s.wait, "wait", 15*time.Minute, "how long to wait for the second machine; 0: not at all")
-	f.Uint16Var(&s.port, "port", 7946, "TCP port on which to wait; a free one if that is taken")
+	f.Uint16Var(&s.port, "port", 7946, "TCP port on which to wait; 7948 if that is taken, or else a free one")
 	cmd.MarkFlagsMutuallyExclusive("join", "invite")
 	return cmd
 }
@@ -282,10 +285,7 @@ func (s *setup) invite(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	i, err := enroll.Open(netip.AddrPortFrom(subnet.Addr(), s.port))
-	if errors.Is(err, syscall.EADDRINUSE) {
-		i, err = enroll.Open(netip.AddrPortFrom(subnet.Addr(), 0))
-	}
+	i, err := s.listen(subnet.Addr())
 	if err != nil {
 		return err
 	}
@@ -306,6 +306,19 @@ func (s *setup) invite(ctx context.Context) error {
 	}
 	s.next(cfg)
 	return nil
+}
+
+// listen opens the invitation. If its port is taken, as it is where a balancer runs, it says which one it uses instead.
+func (s *setup) listen(addr netip.Addr) (i *enroll.Invitation, err error) {
+	for _, port := range []uint16{s.port, sparePort, 0} {
+		if i, err = enroll.Open(netip.AddrPortFrom(addr, port)); !errors.Is(err, syscall.EADDRINUSE) {
+			break
+		}
+	}
+	if err == nil && s.port != 0 && i.Port() != s.port {
+		s.printf("TCP port %d is in use, so this waits at port %d. A firewall must let the other machine reach it.", s.port, i.Port())
+	}
+	return i, err
 }
 
 // announce tells the balancers that already run of the new one. was is the configuration without it.

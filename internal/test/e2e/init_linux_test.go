@@ -78,7 +78,7 @@ func TestTwoCommandsMakeAPair(t *testing.T) {
 	})
 
 	// A further machine is made known to those that run.
-	if said := invite("web2", t.TempDir(), "--invite"); !strings.Contains(said, "is in effect on lb1, lb2") {
+	if said := invite("web2", t.TempDir(), "--invite"); !strings.Contains(said, "is in effect on lb1, lb2") || !strings.Contains(said, "waits at port 7948") {
 		t.Errorf("while the pair runs it says %s", said)
 	}
 	if text, err := os.ReadFile(filepath.Join(second, "tandem.toml")); err != nil || !strings.Contains(string(text), `"192.168.42.22"]`) {

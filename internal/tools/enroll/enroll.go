@@ -80,12 +80,15 @@ func Open(at netip.AddrPort) (*Invitation, error) {
 	}
 	i := &Invitation{listener: connlimit.New(connlimit.Config{Conns: maxJoiners}).Listener(l), cert: tls.Certificate{Certificate: [][]byte{cert}, PrivateKey: key}}
 	addr, print := at.Addr().As16(), sha256.Sum256(cert)
-	i.token = append(binary.BigEndian.AppendUint16(addr[:], l.Addr().(*net.TCPAddr).AddrPort().Port()), print[:]...)
+	i.token = append(binary.BigEndian.AppendUint16(addr[:], i.Port()), print[:]...)
 	secret := make([]byte, secretLen)
 	rand.Read(secret) // never fails
 	i.token = append(i.token, secret...)
 	return i, nil
 }
+
+// Port returns the TCP port at which it waits.
+func (i *Invitation) Port() uint16 { return i.listener.Addr().(*net.TCPAddr).AddrPort().Port() }
 
 // Token returns the token for the guest. It is a secret until the guest has used it.
 func (i *Invitation) Token() string { return tokenMark + base64.RawURLEncoding.EncodeToString(i.token) }
