@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/signal"
 	"os/user"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -52,7 +53,7 @@ func (a *applying) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.DurationVar(&a.order.Confirm, "confirm", 0, "go back after this time, 1s to 24h, unless 'tandem confirm' follows")
 	f.BoolVar(&a.order.DryRun, "dry-run", false, "only show what would change, and have each balancer check it")
-	f.BoolVar(&a.order.Force, "force", false, "overwrite changes of other balancers, accept pools without backends, and restart without a spare")
+	f.BoolVar(&a.order.Force, "force", false, "overwrite the work of others, accept pools without backends, taken VIPs and broken connections, and restart without a spare")
 }
 
 func newApply() *cobra.Command {
@@ -68,7 +69,8 @@ balancers. Without FILE it is the file of the balancer on this host, as it is on
 Each balancer checks it first. Then it takes effect on the backups, and on the active one
 when those serve with it. If a change needs a restart, they restart one after the other and
 lose no request. If any step fails, all go back. A balancer that is away gets the version
-when it returns.
+when it returns. A file that lacks a colleague's newer changes is refused, with the command
+that merges them.
 
 Each balancer's own file must say apply = true in [cluster], as 'tandem init' writes it.`,
 		Example: `  sudo tandem apply
@@ -97,7 +99,8 @@ func (a *applying) file(c *rollout.Coordinator, file, home string) (rollout.Resu
 	if a.order.Bundle, err = json.Marshal(b); err != nil {
 		return rollout.Result{}, err
 	}
-	a.order.Sum = b.Sum()
+	a.order.Sum, a.order.File = b.Sum(), config.Resolve(file, filepath.Base(file))
+	a.order.Review = a.review(c, home).Stale(a.order.File, a.order.Force)
 	if os.Getenv("RENEWED_LINEAGE") != "" { // certbot sets it for its deploy hook
 		a.order.Note = "certbot"
 	}
@@ -109,16 +112,24 @@ func (a *applying) file(c *rollout.Coordinator, file, home string) (rollout.Resu
 	return r, err
 }
 
+func (a *applying) review(c *rollout.Coordinator, home string) apply.Review {
+	return apply.Review{Home: home, Node: c.Self, User: a.order.User, Files: c.Files, Note: a.note}
+}
+
 func newRollback() *cobra.Command {
-	var a applying
+	var (
+		a   applying
+		old bool
+	)
 	cmd := &cobra.Command{
 		Use:     "rollback [N]",
 		Short:   "apply an earlier version of the configuration",
 		GroupID: groupControl,
 		Args:    cobra.MaximumNArgs(1),
-		Long: `Apply version N of 'tandem history' again, with the certificates and other files that it had.
-It becomes a new version, by the steps of 'tandem apply'. Without N it is the version before
-the newest. While a version waits for 'tandem confirm', that one is undone.`,
+		Long: `Apply version N of 'tandem history' again, with the files that it had. Certificates that have
+been renewed since then stay. It becomes a new version, by the steps and with the checks of
+'tandem apply'. Without N, the newest version that did more than renew certificates is undone.
+While a version waits for 'tandem confirm', that one is undone.`,
 		Example: "  sudo tandem rollback\n  sudo tandem rollback 7",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			number := 0
@@ -128,12 +139,17 @@ the newest. While a version waits for 'tandem confirm', that one is undone.`,
 					return usage("%q is not the number of a version; 'tandem history' lists them", arg)
 				}
 			}
-			return a.run(cmd, true, func(_ *apply.Client, c *rollout.Coordinator) (rollout.Result, error) {
+			return a.run(cmd, true, func(client *apply.Client, c *rollout.Coordinator) (rollout.Result, error) {
+				review := a.review(c, client.File)
+				if a.order.Review = review.Warn; !old {
+					a.order.Renew = review.Renew
+				}
 				return c.Rollback(number, a.order)
 			})
 		},
 	}
 	a.addFlags(cmd)
+	cmd.Flags().BoolVar(&old, "old-certificates", false, "also go back to certificates that have been renewed since")
 	return cmd
 }
 
@@ -173,7 +189,7 @@ func (a *applying) run(cmd *cobra.Command, needsAll bool, do coordination) error
 func (a *applying) coordinate(ctx context.Context, needsAll bool, do coordination) error {
 	a.order.ID, a.order.User = rand.Text(), operator()
 	out := applyOutput{Away: []string{}}
-	client, err := apply.Connect(ctx, a.socket, a.printLine)
+	client, err := apply.Connect(ctx, a.socket, a.say)
 	if err != nil {
 		return err
 	}
@@ -205,10 +221,15 @@ func (a *applying) printLine(line string) {
 	}
 }
 
-func (a *applying) note(text string) {
-	a.notes = append(a.notes, text)
-	a.printLine("note: " + text)
+// say prints a line, and keeps the notes for --json.
+func (a *applying) say(line string) {
+	if text, ok := strings.CutPrefix(line, rollout.NotePrefix); ok {
+		a.notes = append(a.notes, text)
+	}
+	a.printLine(line)
 }
+
+func (a *applying) note(text string) { a.say(rollout.NotePrefix + text) }
 
 // printable keeps what a file or another machine says from controlling the terminal.
 func printable(text string) string {

@@ -42,20 +42,22 @@ func (b *Bundle) Sum() string {
 // Parse checks the configuration of a bundle as [Load] would after the bundle was put at path. A bundle with a file that
 // its configuration does not name is refused.
 func (b *Bundle) Parse(path string) (*Config, error) {
-	cfg, named, err := parseBundle(path, b.Text, func(name string) ([]byte, error) {
-		f, found := b.Files[name]
-		switch {
-		case !found:
-			return nil, fs.ErrNotExist
-		case f.Public:
-			return f.Data, errTooOpen
-		}
-		return f.Data, nil
-	})
+	cfg, named, err := parseBundle(path, b.Text, b.read)
 	if err == nil && len(named.Files) != len(b.Files) {
 		return nil, Errors{{File: path, Msg: "it comes with files that it does not name", Remedy: "run the same version of Tandem on all balancers"}}
 	}
 	return cfg, err
+}
+
+func (b *Bundle) read(name string) ([]byte, error) {
+	f, found := b.Files[name]
+	switch {
+	case !found:
+		return nil, fs.ErrNotExist
+	case f.Public:
+		return f.Data, errTooOpen
+	}
+	return f.Data, nil
 }
 
 // Bundle returns the files that the configuration was read from, or nil unless it says apply = true.

@@ -73,6 +73,24 @@ func (s *Summary) rename(frontend int, table string) {
 	s.Listeners[frontend].Table = table
 }
 
+// Facts lists what the file says for all nodes, in parts that people change one by one: tables, keys, and the items of lists.
+// No value is empty.
+func (c *Config) Facts() map[string]string {
+	facts := make(map[string]string, len(c.settings))
+	for _, s := range c.settings {
+		items, isList := strings.CutPrefix(s.Value, "[")
+		item, err := strconv.QuotedPrefix(items)
+		if !isList || err != nil {
+			facts[s.Name] = "=" + s.Value
+			continue
+		}
+		for ; err == nil; item, err = strconv.QuotedPrefix(items) {
+			facts[s.Name+" "+item], items = "listed", strings.TrimPrefix(items[len(item):], ", ")
+		}
+	}
+	return facts
+}
+
 // tablesOf returns digests of the checked settings.
 func tablesOf(c *Config) []content {
 	return []content{

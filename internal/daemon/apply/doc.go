@@ -13,4 +13,5 @@
 //	tandem.toml.applied/versions/      the files of each version, by their sum
 //	tandem.toml.applied/copies.json    which files are covered by copies (config.Copies)
 //	tandem.toml.applied/copies/        those copies
+//	tandem.toml.applied/merge/         the texts of two versions, for an operator whose file was refused as stale
 package apply

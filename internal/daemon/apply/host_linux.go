@@ -59,7 +59,10 @@ func (p *process) Check(bundle []byte) (rollout.Report, error) {
 		return rollout.Report{}, err
 	}
 	r := now.compare(next)
-	r.Taken = tried.Taken
+	in := Installation{Path: p.path}
+	in.Bundle, _ = decodeBundle(bundle) // both have been decoded before
+	in.Over, _ = decodeBundle(now.bundle)
+	r.Taken, r.Edits = tried.Taken, in.Edits()
 	return r, nil
 }
 
@@ -87,7 +90,10 @@ func (p *process) Install(w rollout.Want) error {
 		next, _ := outlineOf(bundle, p.path, p.overrides) // without it, all groups count as staying
 		p.installed.Store(next)
 	}
-	return p.store.Install(w)
+	return p.install(w, func(path, as string) { // no command may be there to say it
+		p.log.Warn("a file with contents that were never applied is replaced", "file", path, "kept_as", as)
+		p.keeper.Send(&ipc.VersionEvent{Entry: &status.Entry{Kind: timeline.KindReload, Subject: path, To: "replaced", Detail: "its contents were never applied, and are kept as " + as}})
+	})
 }
 
 func (p *process) Reload() error {

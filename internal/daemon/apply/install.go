@@ -3,6 +3,7 @@ package apply
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
 )
 
@@ -30,6 +32,8 @@ type Installation struct {
 	Bundle   *config.Bundle
 	Over     *config.Bundle // files that may be overwritten without a trace; may be nil
 	Rejected bool           // Over was proposed on this machine, and is kept aside
+
+	Kept func(path, as string) // if set, it is told of each file that is kept aside since no version has it
 
 	wrote func() // called after each change to the disk, for tests
 }
@@ -119,7 +123,7 @@ func (in Installation) replace(path string, f config.File, over map[string]confi
 		err = makeDir(filepath.Dir(path), 0o755)
 	case err != nil, bytes.Equal(old, f.Data):
 	case !replaced || !bytes.Equal(old, known.Data):
-		err = in.write(path+keptSuffix, config.File{Data: old})
+		err = in.keep(path, old)
 	case in.Rejected:
 		err = in.write(path+RejectedSuffix, config.File{Data: old})
 	}
@@ -130,6 +134,48 @@ func (in Installation) replace(path string, f config.File, over map[string]confi
 		f.Public = info.Mode()&0o004 != 0 // the configuration keeps its mode
 	}
 	return in.write(path, f)
+}
+
+// keep writes the contents of a file beside it. What was kept there before gets a number.
+func (in Installation) keep(path string, data []byte) error {
+	as := path + keptSuffix
+	if earlier, err := os.ReadFile(as); err == nil && !bytes.Equal(earlier, data) {
+		n := 1
+		for config.Stamp(fmt.Sprint(as, ".", n)) != "" {
+			n++
+		}
+		if err := os.Rename(as, fmt.Sprint(as, ".", n)); err != nil {
+			return err
+		}
+	}
+	err := in.write(as, config.File{Data: data})
+	if err == nil && in.Kept != nil {
+		in.Kept(path, as)
+	}
+	return err
+}
+
+// Edits returns the files whose contents would no longer count afterwards, and are not those of Over.
+func (in Installation) Edits() (all []rollout.Edit) {
+	files, over := byPath(in.Path, in.Bundle), byPath(in.Path, in.Over)
+	copies, _ := config.ReadCopies(in.Path) // a damaged list covers nothing
+	for _, path := range slices.Sorted(maps.Keys(files)) {
+		stamp := config.Stamp(path)
+		has := func(f config.File) bool { return config.Copy{Digest: config.Digest(f.Data)}.Same(stamp) }
+		was, used := over[path]
+		c, copied := copies[path]
+		if stamp == "" || has(files[path]) || used && has(was) || copied && c.Covers(stamp) {
+			continue
+		}
+		e := rollout.Edit{Path: path, Main: path == config.Resolve(in.Path, filepath.Base(in.Path))}
+		if in.inside(path) {
+			e.KeptAs = path + keptSuffix
+		}
+		if used || e.KeptAs != "" {
+			all = append(all, e)
+		}
+	}
+	return all
 }
 
 // write gives a file this content, unless it has it. A file that was private is never made public. The group keeps its

@@ -113,13 +113,16 @@ func (s store) files(sum string) ([]byte, *config.Bundle, error) {
 }
 
 // Install puts a stored version where a start reads it.
-func (s store) Install(w rollout.Want) error {
+func (s store) Install(w rollout.Want) error { return s.install(w, nil) }
+
+// install is Install with an Installation.Kept.
+func (s store) install(w rollout.Want, kept func(path, as string)) error {
 	_, b, err := s.files(w.Sum)
 	if err != nil {
 		return err
 	}
 	_, over, _ := s.files(w.Over) // without it, more is kept aside
-	return Installation{Path: s.path, Bundle: b, Over: over, Rejected: w.Rejected}.Run()
+	return Installation{Path: s.path, Bundle: b, Over: over, Rejected: w.Rejected, Kept: kept}.Run()
 }
 
 func decodeBundle(data []byte) (*config.Bundle, error) {

@@ -61,7 +61,7 @@ func with(tree any, path []any, value any) any {
 	}
 	if i, ok := path[0].(int); ok {
 		list, _ := tree.([]any)
-		list = append(slices.Clone(list), nil)
+		list = append(slices.Clone(list), make([]any, max(0, i+1-len(list)))...)
 		list[i] = with(list[i], path[1:], value)
 		return slices.DeleteFunc(list, func(item any) bool { return item == nil })
 	}
@@ -215,9 +215,9 @@ func Draw(r *rand.Rand, f File, n int, allow func(Edit) bool) (_ File, made []Ed
 			}
 		}
 		tables := slices.Sorted(maps.Keys(byTable))
-		for {
-			edits := byTable[tables[r.IntN(len(tables))]]
-			e := edits[r.IntN(len(edits))]
+		edits := byTable[tables[r.IntN(len(tables))]]
+		for _, i := range r.Perm(len(edits)) {
+			e := edits[i]
 			if _, err := Load(Text(e.Apply(f))); err == nil {
 				f, made = e.Apply(f), append(made, e)
 				break

@@ -155,7 +155,7 @@ func (p *applyPair) bothHave(want string) {
 func (p *applyPair) renew(lb string, serial int64) {
 	p.t.Helper()
 	public, private, _ := ed25519.GenerateKey(nil)
-	template := &x509.Certificate{SerialNumber: big.NewInt(serial), DNSNames: []string{"www.example.com"}, NotAfter: time.Now().AddDate(1, 0, 0)}
+	template := &x509.Certificate{SerialNumber: big.NewInt(serial), DNSNames: []string{"www.example.com"}, NotAfter: time.Now().AddDate(1, 0, int(serial))}
 	cert, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
 	if err != nil {
 		p.t.Fatal(err)
@@ -212,7 +212,9 @@ func TestApplyBringsACertificateThatOnlyOneBalancerHas(t *testing.T) {
 		p.renew("lb1", 2)
 		p.run("lb1", "tls.certificates: the file holds something else", "apply")
 		p.bothShow(2)
-		p.run("lb2", "version 4 is in effect", "rollback")
+		p.run("lb2", "version 3 has only renewed certificates", "rollback", "--dry-run")
+		p.run("lb2", "nothing changes", "rollback", "2")
+		p.run("lb2", "version 4 is in effect", "rollback", "--old-certificates")
 		p.bothShow(1)
 		p.run("lb1", "the file says what is in effect already", "reload") // a start would read the same
 		p.run("lb2", "- frontend.", "rollback", "1")
@@ -432,17 +434,6 @@ func TestThisVersionAndTheReleasedOneAreAPairThatRefusesApply(t *testing.T) {
 	p.put(p.file("lb1"), p.conf+plainWeb(81))
 	p.refused("lb1", "lb2 does not take part: it runs an older version of Tandem", "apply")
 	p.run("lb1", "+ frontend.", "reload", "--dry-run")
-}
-
-func TestApplyUndoesANewVIPOneBalancerAtATimeAndSaysWhatItWaitsFor(t *testing.T) {
-	p := newApplyPair(newSite(t))
-	p.ready()
-	p.noneFailed(p.load(func() {
-		p.put(p.file("lb1"), p.conf+secondVIP)
-		p.run("lb1", "unless you run 'tandem confirm'", "apply", "--confirm", "1h")
-		p.run("lb1", "version 2 is undone", "rollback")
-		p.bothHave(p.conf)
-	}))
 }
 
 func TestApplyRefusesTheAddressOfALiveHostAndABalancerLeavesItToThatHost(t *testing.T) {

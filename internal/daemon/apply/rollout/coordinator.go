@@ -26,6 +26,9 @@ const (
 	sayWaitEvery = 10 * time.Second
 )
 
+// NotePrefix begins the lines for the operator that are remarks, and not progress.
+const NotePrefix = "note: "
+
 // Cluster is the way to the balancers.
 type Cluster interface {
 	Now() time.Time
@@ -53,6 +56,19 @@ type Order struct {
 	Confirm    time.Duration // 0: it needs no confirmation
 	DryRun     bool
 	Force      bool
+	File       string // the path of the configuration, if the bundle was read from one
+
+	// Review, if it is set, looks at the files before they are applied. Its error refuses them, unless they are forced.
+	Review func(bundle []byte, history Line) error
+	// Renew, if it is set, gives the files of a rollback the certificates that have been renewed since. It names these.
+	Renew func(old, current []byte) (bundle []byte, sum string, renewed []string, err error)
+}
+
+func (o Order) review(bundle []byte, history Line) error {
+	if o.Review == nil {
+		return nil
+	}
+	return o.Review(bundle, history)
 }
 
 // Result is what a command has done.
@@ -95,6 +111,17 @@ func (c *Coordinator) callAll(q Request) (answers, error) {
 	return all, errors.Join(errs...)
 }
 
+// Files returns the bundle with a sum, from any balancer that has it.
+func (c *Coordinator) Files(sum string) (_ []byte, err error) {
+	for _, node := range append([]string{c.Self}, c.Nodes...) {
+		var a Response
+		if a, err = c.call(node, Request{Op: OpFetch, Sum: sum}); err == nil {
+			return a.Bundle, nil
+		}
+	}
+	return nil, err
+}
+
 // survey returns how the balancers stand, once none of them is changing its configuration.
 func (c *Coordinator) survey() (answers, error) {
 	for end := c.Now().Add(busyWait); ; {
@@ -134,9 +161,11 @@ func (c *Coordinator) Apply(o Order) (Result, error) {
 		return Result{}, fmt.Errorf("%w\nnothing has changed", err)
 	}
 	r := c.show(before, checked, o.Sum)
-	if err := errors.Join(c.objection(before, o.Sum), c.harm(before, checked, r)); err != nil && !o.Force {
+	err = errors.Join(c.objection(before, o.Sum), o.review(o.Bundle, before[c.Self].Line), c.unapplied(checked, o), c.harm(before, checked, r))
+	if err != nil && !o.Force {
 		return r, fmt.Errorf("%w\nnothing has changed", err)
 	}
+	c.sayEdits(checked)
 	line := c.nextLine(before, r, o)
 	if r.Version = line.Head().Number; o.DryRun {
 		r.Message = fmt.Sprintf("this would be version %d, and passes the check on %s; nothing has changed", r.Version, c.names())
@@ -242,7 +271,7 @@ func (c *Coordinator) nextLine(all answers, r Result, o Order) Line {
 		seen[change] = true
 		return again
 	})
-	add(Version{ID: o.ID, Sum: o.Sum, User: o.User, Note: o.Note}, changes)
+	add(Version{ID: o.ID, Sum: o.Sum, User: o.User, Note: o.Note, File: o.File}, changes)
 	return line
 }
 

@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -24,7 +25,13 @@ type Version struct {
 	Node    string    `json:"node"`           // where it was applied
 	Note    string    `json:"note,omitempty"` // how it came about, unless by an ordinary apply
 	Changes []string  `json:"changes,omitempty"`
+	File    string    `json:"file,omitempty"` // the path that was applied there
 }
+
+const rollbackNote = "rollback to "
+
+// IsRollback says whether the version has brought back an earlier one.
+func (v Version) IsRollback() bool { return strings.HasPrefix(v.Note, rollbackNote) }
 
 // Line is the history of a balancer. Its methods never change it.
 type Line struct {

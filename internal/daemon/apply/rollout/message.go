@@ -107,4 +107,12 @@ type Report struct {
 	Cuts    bool          `json:"cuts,omitempty"`   // a change breaks open connections
 
 	Taken map[netip.Addr]string `json:"taken,omitempty"` // the MACs of hosts that answer for its new VIPs
+	Edits []Edit                `json:"edits,omitempty"`
+}
+
+// Edit is a file that somebody has saved and not applied, and that a version would replace.
+type Edit struct {
+	Path   string `json:"path"`
+	Main   bool   `json:"main,omitempty"`    // it is the configuration, and not a file that this names
+	KeptAs string `json:"kept_as,omitempty"` // empty: it stays where it is, and a copy is used in its place
 }

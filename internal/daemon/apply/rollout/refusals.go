@@ -30,6 +30,36 @@ func (c *Coordinator) objection(all answers, sum string) error {
 	return nil
 }
 
+// unapplied refuses to replace a configuration that somebody is working on at another balancer. Only an ordinary apply is
+// refused: a rollback or a renewed certificate cannot wait for a colleague.
+func (c *Coordinator) unapplied(checked answers, o Order) (err error) {
+	for _, node := range c.Nodes {
+		for _, e := range checked[node].Report.Edits {
+			if e.Main && node != c.Self && o.Note == "" {
+				err = errors.Join(err, fmt.Errorf("%s on %s has an edit that is not applied; 'tandem apply --dry-run' there shows it\n"+
+					"apply it there first, or use --force, after which %s", e.Path, node, e.fate()))
+			}
+		}
+	}
+	return err
+}
+
+// sayEdits says what becomes of the files that were saved and not applied.
+func (c *Coordinator) sayEdits(checked answers) {
+	for _, node := range c.Nodes {
+		for _, e := range checked[node].Report.Edits {
+			c.Say(fmt.Sprintf("%s%s on %s has contents that were never applied; %s", NotePrefix, e.Path, node, e.fate()))
+		}
+	}
+}
+
+func (e Edit) fate() string {
+	if e.KeptAs == "" {
+		return "it stays as it is, and the balancer reads a copy of the new version instead"
+	}
+	return "it is kept as " + e.KeptAs
+}
+
 // harm says what a version would do to clients.
 func (c *Coordinator) harm(all, checked answers, r Result) error {
 	return errors.Join(taken(all, checked), c.mayRestart(all, r), cuts(checked))

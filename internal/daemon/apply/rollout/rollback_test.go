@@ -63,3 +63,47 @@ func TestOpenConnectionsAreBrokenOnlyByForce(t *testing.T) {
 		w.allHave("first")
 	}
 }
+
+// renew takes the part of a bundle after "+" for its certificate. A later letter is a renewal.
+func renew(o *Order) {
+	o.Renew = func(old, current []byte) ([]byte, string, []string, error) {
+		text, was, _ := strings.Cut(string(old), "+")
+		if _, is, _ := strings.Cut(string(current), "+"); was != "" && is > was {
+			return []byte(text + "+" + is), text + "+" + is, []string{"www.pem"}, nil
+		}
+		return old, string(old), nil, nil
+	}
+}
+
+func TestARollbackUndoesTheOperatorsChangeAndNotTheRenewals(t *testing.T) {
+	w := newWorld(t, 2)
+	back := func(want string, number int, change ...func(*Order)) {
+		t.Helper()
+		if _, err := w.rollback(1, number, change...); err != nil {
+			t.Fatal(err)
+		}
+		w.allHave(want)
+	}
+	for _, bundle := range []string{"good+a", "wrong+a", "wrong+b", "wrong+c"} {
+		w.mustApply(0, bundle)
+	}
+	back("good+c", 0, renew)
+	back("wrong+c", 3, renew)
+	back("good+a", 2)
+	w.mustApply(0, "wrong+d", confirm)
+	back("good+d", 0, renew)
+	w.mustApply(0, "good+e", confirm)
+	back("good+d", 0, renew)
+}
+
+func TestAnEditOnAnotherBalancerStopsAnApplyButNoRollback(t *testing.T) {
+	w := newWorld(t, 2)
+	w.mustApply(0, "second")
+	w.machines[1].disk = "only saved"
+	w.refused(0, "third", "tandem.toml on lb2 has an edit that is not applied")
+	w.said = nil
+	if _, err := w.rollback(0, 0); err != nil || !strings.Contains(strings.Join(w.said, "\n"), "it is kept as tandem.toml.before-apply") {
+		t.Errorf("%v; it has said %q", err, w.said)
+	}
+	w.allHave("first")
+}

@@ -34,6 +34,8 @@ type world struct {
 	said     []string
 	order    []string // who has put what into effect
 	outages  int      // restarts that left nobody to serve
+
+	reports map[string]Report // if set, what it takes to get to each bundle from the other one
 }
 
 type machine struct {
@@ -174,10 +176,18 @@ func (m *machine) Check(bundle []byte) (Report, error) {
 	if strings.Contains(string(bundle), "bad-"+m.name) {
 		return Report{}, errors.New("no such interface")
 	}
-	return m.Compare(m.inEffect, bundle)
+	r, err := m.Compare(m.inEffect, bundle)
+	if m.disk != m.inEffect && m.disk != string(bundle) {
+		r.Edits = []Edit{{Path: "tandem.toml", Main: true, KeptAs: "tandem.toml.before-apply"}}
+	}
+	return r, err
 }
 
 func (m *machine) Compare(sum string, bundle []byte) (r Report, _ error) {
+	if r, ok := m.w.reports[string(bundle)]; ok && sum != string(bundle) {
+		r.Drain = 5 * time.Minute
+		return r, nil
+	}
 	if sum != string(bundle) {
 		r.Changes = []string{sum + " → " + string(bundle)}
 	}

@@ -1,0 +1,164 @@
+package apply
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
+	"github.com/tandem-lb/tandem/internal/sys/statefile"
+)
+
+// Review makes the decisions of a command for which the contents of files count, since package rollout cannot read them.
+type Review struct {
+	Home       string // the configuration of the balancer on this host
+	Node, User string
+	Files      func(sum string) ([]byte, error) // returns the bundle of a version
+	Note       func(string)                     // tells the operator
+}
+
+// Renew is rollout.Order.Renew.
+func (r Review) Renew(old, current []byte) (bundle []byte, sum string, renewed []string, err error) {
+	was, err := decodeBundle(old)
+	if err != nil {
+		return nil, "", nil, err
+	}
+	is, err := decodeBundle(current)
+	if err != nil {
+		return nil, "", nil, err
+	}
+	if was, renewed, err = was.Renewed(is, r.Home); err != nil {
+		return nil, "", nil, err
+	}
+	bundle, err = json.Marshal(was)
+	return bundle, was.Sum(), renewed, err
+}
+
+// Warn is the rollout.Order.Review of a rollback. It shows the warnings that an apply of these files would show today.
+func (r Review) Warn(bundle []byte, _ rollout.Line) error {
+	if cfg := r.parse(bundle); cfg != nil {
+		for _, w := range cfg.Warnings {
+			r.Note(w.Error())
+		}
+	}
+	return nil
+}
+
+// parse returns nil for files that are not valid. The balancers say why when they check them.
+func (r Review) parse(bundle []byte) *config.Config {
+	b, err := decodeBundle(bundle)
+	if err != nil {
+		return nil
+	}
+	cfg, _ := b.Parse(r.Home)
+	return cfg
+}
+
+// Stale returns the rollout.Order.Review of an apply of a file. It refuses a file that would undo the work of somebody else.
+// Where that is more likely meant than overlooked, it only says so.
+func (r Review) Stale(file string, force bool) func([]byte, rollout.Line) error {
+	return func(bundle []byte, line rollout.Line) error {
+		cfg := r.parse(bundle)
+		if cfg == nil {
+			return nil
+		}
+		had := r.lastHad(file, line)
+		a := findBase(cfg.Facts(), line.Versions, r.facts, had)
+		var refused []string
+		for _, v := range a.lacks {
+			what := fmt.Sprintf("version %d, by %s", v.Number, strings.TrimSpace(v.User+" on "+v.Node))
+			if v.User == "" {
+				what = fmt.Sprintf("version %d, which was made by hand on %s", v.Number, v.Node)
+			}
+			switch {
+			case r.made(v, file):
+			case force, v.IsRollback(), !a.edited && had == "", r.mayKnow(v, file, line):
+				r.Note("this undoes " + what)
+			default:
+				refused = append(refused, what)
+			}
+		}
+		if refused == nil {
+			return nil
+		}
+		return fmt.Errorf("%s is based on version %d, and would undo %s\n%s\nif that is what you want, use --force",
+			file, a.base.Number, strings.Join(refused, ", and "), r.howToMerge(file, a.base, line.Head()))
+	}
+}
+
+// made says whether this operator has made a version from this very file.
+func (r Review) made(v rollout.Version, file string) bool {
+	return v.Node == r.Node && !v.IsRollback() && (v.User == r.User || v.User == "") && (v.File == file || v.File == "" && file == r.Home)
+}
+
+// mayKnow says whether a file was written for the occasion, by a program or by the operator who has made a version.
+func (r Review) mayKnow(v rollout.Version, file string, line rollout.Line) bool {
+	info, err := os.Stat(file)
+	if err != nil || !info.Mode().IsRegular() {
+		return err == nil // a pipe
+	}
+	used := slices.ContainsFunc(line.Versions, func(old rollout.Version) bool { return old.Node == r.Node && old.File == file })
+	return v.User == r.User && file != r.Home && !used && !info.ModTime().Before(v.Time)
+}
+
+// lastHad returns the ID of the version that the balancer's own file had when later ones could not be written into it, as
+// with a link. It is "" for any other file.
+func (r Review) lastHad(file string, line rollout.Line) string {
+	copies, _ := config.ReadCopies(r.Home) // the file could not have been read without them
+	c, covered := copies[file]
+	if file != r.Home || !covered || c.Same(c.Over) {
+		return ""
+	}
+	for _, v := range slices.Backward(line.Versions) {
+		if text := r.text(v); text != nil && (config.Copy{Digest: config.Digest(text)}).Same(c.Over) {
+			return v.ID
+		}
+	}
+	return ""
+}
+
+// text returns the configuration of a version, or nil if no balancer has it.
+func (r Review) text(v rollout.Version) []byte {
+	bundle, _ := r.Files(v.Sum)
+	b, _ := decodeBundle(bundle)
+	return b.Text
+}
+
+// facts returns the settings of a version, or nil if they cannot be read.
+func (r Review) facts(v rollout.Version) facts {
+	bundle, _ := r.Files(v.Sum)
+	if cfg := r.parse(bundle); cfg != nil {
+		return cfg.Facts()
+	}
+	return nil
+}
+
+// howToMerge writes the texts of two versions, and returns the command that merges what lies between them into a file.
+func (r Review) howToMerge(file string, base, head rollout.Version) string {
+	dir := filepath.Join(config.AppliedDir(r.Home), "merge")
+	err := errors.Join(makeDir(config.AppliedDir(r.Home), 0o711), makeDir(dir, 0o700))
+	words, names := []string{shellWord(file)}, []string{}
+	for _, v := range []rollout.Version{base, head} {
+		name := fmt.Sprintf("%d.toml", v.Number)
+		err = errors.Join(err, statefile.Replace(filepath.Join(dir, name), r.text(v), 0o600))
+		words, names = append(words, shellWord(filepath.Join(dir, name))), append(names, name)
+	}
+	if err := errors.Join(err, removeOthers(dir, names)); err != nil {
+		return "add what 'tandem history' shows for those versions to the file; their texts could not be written: " + err.Error()
+	}
+	return "merge the newer changes into the file, and apply it again ('diff3 -m' takes the same files, and prints the result):\n" +
+		"    git merge-file " + strings.Join(words, " ")
+}
+
+// shellWord quotes a path for a shell, if that is needed.
+func shellWord(path string) string {
+	if strings.Trim(strings.ToLower(path), "abcdefghijklmnopqrstuvwxyz0123456789/._-") == "" {
+		return path
+	}
+	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+}
