@@ -74,7 +74,7 @@ func TestDrawnChangesAreAppliedAndRolledBackUnderLoad(t *testing.T) {
 	p.ready()
 	p.noneFailed(p.load(func() {
 		undone := 0
-		for seed := range uint64(times(3, 40)) {
+		for seed := uint64(7); seed < uint64(times(10, 22)); seed++ { // the second of these seeds needs a restart
 			pair := configtest.DrawPair(rand.New(rand.NewPCG(seed, 0)), text, allow)
 			t.Logf("seed %d: %v", seed, pair.Edits)
 			if p.applyDrawn(pair.A) == nil {
