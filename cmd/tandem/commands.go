@@ -45,6 +45,50 @@ func newReady() *cobra.Command {
 		"Give a backend requests again as soon as it is up. A weight set by hand stays.")
 }
 
+func newDismiss() *cobra.Command {
+	cmd := doneCommand(&cobra.Command{
+		Use:     "dismiss APP…",
+		Short:   "stop reporting an app that has failed and will not return",
+		GroupID: groupControl,
+		Args:    cobra.MinimumNArgs(1),
+		Long: `An app whose agent has vanished without leaving is trouble until it returns. Dismiss it if it
+is gone for good. This applies on all balancers. If the app does return, it serves as before.
+
+APP is a name or an address as in 'tandem backends', or a host (web1 for web1-3000). Write
+POOL/APP for the app in one pool, and 'POOL/*' for all failed apps of a pool.`,
+		Example: "  tandem dismiss web1-3000\n  tandem dismiss 'web/*'",
+	}, func(ctx context.Context, c *api.Client, args []string) (api.Done, error) {
+		return eachBackend(args, func(name string) (api.Done, error) {
+			return c.SetBackend(ctx, api.BackendCommand{Backend: name, Dismiss: true})
+		})
+	})
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
+		return namesFromCluster(cmd, func(s status.Status) (names []string) {
+			for _, a := range s.Failed {
+				names = append(names, cobra.CompletionWithDesc(a.App, "failed, pool "+a.Pool))
+			}
+			return names
+		})
+	}
+	return cmd
+}
+
+// eachBackend runs a command for each name, until one fails.
+func eachBackend(names []string, run func(name string) (api.Done, error)) (api.Done, error) {
+	var did []string
+	for _, name := range names {
+		done, err := run(name)
+		if err != nil {
+			if len(did) > 0 {
+				err = fmt.Errorf("%w (before that: %s)", err, strings.Join(did, "; "))
+			}
+			return api.Done{}, err
+		}
+		did = append(did, done.Message)
+	}
+	return api.Done{Message: strings.Join(did, "\n")}, nil
+}
+
 // stateCommand creates a command that sets a state of the named backends.
 func stateCommand(state, short, long string) *cobra.Command {
 	return backendCommand(&cobra.Command{
@@ -54,22 +98,13 @@ func stateCommand(state, short, long string) *cobra.Command {
 		Long:    long + backendHelp,
 		Example: fmt.Sprintf("  tandem %s web1\n  tandem %s web/10.0.0.21:3000", state, state),
 	}, func(ctx context.Context, c *api.Client, args []string) (api.Done, error) {
-		var did []string
-		for _, typed := range args {
-			var done api.Done
+		return eachBackend(args, func(typed string) (api.Done, error) {
 			name, err := resolveBackend(ctx, c, typed)
-			if err == nil {
-				done, err = c.SetBackend(ctx, api.BackendCommand{Backend: name, State: state})
-			}
 			if err != nil {
-				if len(did) > 0 {
-					err = fmt.Errorf("%w (before that: %s)", err, strings.Join(did, "; "))
-				}
 				return api.Done{}, err
 			}
-			did = append(did, done.Message)
-		}
-		return api.Done{Message: strings.Join(did, "\n")}, nil
+			return c.SetBackend(ctx, api.BackendCommand{Backend: name, State: state})
+		})
 	})
 }
 

@@ -6,19 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net"
 	"net/netip"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
-	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/internal/tools/color"
@@ -50,6 +47,7 @@ says what is there, why it matters and what to do. It checks:
   - other VRRP routers on the network
   - whether the other balancers answer, hear this one, and get large packets
   - keys and configurations that differ
+  - what 'tandem status' reports as trouble, such as voters and backends that are missing
   - MySQL servers whose check only connects
 
 Nothing is changed. It sends an ARP probe for each VIP, and connects to the other balancers
@@ -80,14 +78,7 @@ leave other containers out.`,
 			}
 			want := doctorInput(cmd.Context(), cfg)
 			if running != nil && len(want.VIPs) == 0 { // the balancer was started with flags only
-				want.VIPs, want.Interface = running.VIPs, running.Interface
-				want.Following = want.VIPs[min(1, len(want.VIPs)):]
-				want.Peers = slices.SortedFunc(maps.Keys(running.At), netip.Addr.Compare)
-				for addr, node := range running.HeardAt {
-					if !slices.Contains(running.Balancers, node) { // gossip does not reach the node
-						want.Peers = append(want.Peers, addr)
-					}
-				}
+				running.Complete(&want)
 			}
 			want.BareChecks = bareChecks(cfg, running)
 			found := doctor.Check(doctor.Collect(cmd.Context(), want, running, listen))
@@ -206,116 +197,12 @@ func runningBalancer(ctx context.Context, socket string) (*doctor.Running, error
 	case err != nil:
 		return nil, err
 	}
-	s := *v.Status
-	r := &doctor.Running{Node: s.Node, At: map[netip.Addr]string{}, HeardAt: map[netip.Addr]string{}, OtherKey: s.Adverts.OtherKey, Authenticated: s.Authenticated, Encrypted: s.Encrypted, OtherConfigs: s.Config.Others, Routers: map[netip.Addr]string{}}
-	addTroubles(r, c)
-	for _, c := range s.Certificates {
-		if c.Ordered != nil && c.Ordered.Failures > 0 {
-			r.NotIssued = append(r.NotIssued, strings.Join(c.Names, ", ")+": "+c.Ordered.Error)
-		}
-	}
-	r.Backends = map[string][]netip.AddrPort{}
-	for _, p := range s.Pools {
-		for _, b := range p.Backends {
-			r.Backends[p.Name] = append(r.Backends[p.Name], b.Addr)
-		}
-	}
-	if s.Consul != nil {
-		r.Consul = s.Consul.Error
-	}
-	for _, n := range s.Neighbours {
-		r.Routers[n.Addr] = n.Error
-	}
-	for _, g := range s.Groups {
-		if g.Routes != nil && g.Routes.All {
-			r.Unrouted = cmp.Or(r.Unrouted, g.Routes.Why)
-		}
-	}
-	for _, p := range s.Processes {
-		switch {
-		case p.Name == "keeper":
-			r.PID = p.PID
-		case p.Name == "proxy" && p.Doing == "serving":
-			r.ProxyPID = p.PID
-		}
-	}
-	for _, m := range s.Members {
-		if m.Role == "balancer" && m.State == "alive" && m.Name != s.Node {
-			r.Balancers = append(r.Balancers, m.Name)
-			r.At[m.Addr.Addr().Unmap()] = m.Name
-		}
-		if m.Role == "balancer" && m.State == "failed" {
-			r.Gone = append(r.Gone, m.Name)
-		}
-	}
-	for _, g := range s.Groups {
-		for _, p := range g.Peers {
-			r.HeardAt[p.Addr.Unmap()] = p.Node
-		}
-		r.VIPs, r.Interface = append(r.VIPs, g.VIPs...), g.Interface
-		one := doctorGroup(g, s.AdvertInterval)
-		one.DeafTo = deafTo(c, g.Name)
-		r.Groups = append(r.Groups, one)
-	}
+	r, s := &doctor.Running{Cluster: c}, v.Status
 	if s.Encrypted {
 		r.KeysDiffer = keysDiffer(ctx, client, s.Node)
 	}
 	return r, nil
 }
-
-func doctorGroup(g status.Group, interval time.Duration) doctor.Group {
-	out := doctor.Group{
-		Name: g.Name, State: g.State, Reason: g.Reason, Active: g.Active, Foreign: g.Foreign, Answers: g.Answers.IPv4, Note: g.Answers.Note, Lossy: g.Lossy,
-		SelfTests: map[string]string{}, NoVIP: map[string]string{}, Problems: map[string]string{}, CannotServe: g.CannotServe, ForwardError: g.ForwardError,
-		NATProblems: map[string]string{},
-	}
-	for _, f := range g.Forwards {
-		maps.Copy(out.NoVIP, f.NoVIP)
-		if f.NAT != nil {
-			maps.Copy(out.NATProblems, f.Problems)
-			continue
-		}
-		maps.Copy(out.Problems, f.Problems)
-	}
-	if g.Tracking != nil {
-		out.NATWarnings = g.Tracking.Warnings
-	}
-	if out.Answers == "none" {
-		out.Answers = g.Answers.IPv6
-	}
-	for _, p := range g.Peers {
-		if p.HeardAgo < advertMaxAge(interval) {
-			out.Heard = append(out.Heard, p.Node)
-		}
-	}
-	for _, t := range g.SelfTests {
-		if out.SelfTests[t.Peer] = ""; !t.Lossless {
-			out.SelfTests[t.Peer] = cmp.Or(t.Why, "the test failed")
-		}
-	}
-	return out
-}
-
-// deafTo returns the balancers that report that they do not hear the answering one.
-func deafTo(c status.Cluster, group string) (names []string) {
-	for _, v := range c.Nodes {
-		if v.Node == c.Node || !v.Fresh() {
-			continue
-		}
-		for _, g := range v.Status.Groups {
-			hears := slices.ContainsFunc(g.Peers, func(p status.Peer) bool {
-				return p.Node == c.Node && p.HeardAgo < advertMaxAge(v.Status.AdvertInterval)
-			})
-			if g.Name == group && !hears {
-				names = append(names, v.Node)
-			}
-		}
-	}
-	return names
-}
-
-// advertMaxAge is how long an advert counts as recent.
-func advertMaxAge(interval time.Duration) time.Duration { return max(time.Second, 10*interval) }
 
 // keysDiffer returns the members with other gossip keys than this node.
 func keysDiffer(ctx context.Context, client *api.Client, own string) (names []string) {

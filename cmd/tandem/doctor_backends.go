@@ -45,7 +45,7 @@ func bareChecks(c *config.Config, running *doctor.Running) []doctor.BareCheck {
 		if running == nil {
 			continue
 		}
-		for _, addr := range running.Backends[p.Name] {
+		for _, addr := range running.Backends(p.Name) {
 			if addr.IsValid() && !static[addr.String()] {
 				add(addr.Addr().String(), cmp.Or(p.Check.Port, addr.Port()))
 			}

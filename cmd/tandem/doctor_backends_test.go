@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"testing"
 
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/tools/doctor"
@@ -23,7 +25,9 @@ func TestDoctorTriesOnlyBareChecksOfTCPServices(t *testing.T) {
 	add("port", "forward", check.Question{Kind: check.TCP, Port: 9}, one)
 	add("web", "http", bare, one)
 	add("good", "tcp", check.Question{Kind: check.MySQL}, one)
-	running := &doctor.Running{Backends: map[string][]netip.AddrPort{"db": {one.Addr, at("127.0.0.1:3"), at("127.0.0.2:2"), {}}}}
+	running := &doctor.Running{Cluster: diagnose.Alone(&status.Status{Pools: []status.Pool{
+		{Name: "db", Backends: []status.Backend{{Addr: one.Addr}, {Addr: at("127.0.0.1:3")}, {Addr: at("127.0.0.2:2")}, {}}},
+	}})}
 	for r, want := range map[*doctor.Running]string{
 		nil:     "[{db 127.0.0.1 1} {port 127.0.0.1 9} {db db.test 2}]",
 		running: "[{db 127.0.0.1 1} {port 127.0.0.1 9} {db 127.0.0.2 2}]",

@@ -158,7 +158,7 @@ themselves. Try it on this machine, without root:
 	root.SetHelpCommandGroupID(groupSetup)
 	root.SetCompletionCommandGroupID(groupSetup)
 	root.AddCommand(
-		newDemo(), newLB(), newAgent(), newWitness(), newApply(), newConfirm(), newRollback(), newHistory(), newReload(), newRenew(), newHandover(), newDrain(), newReady(), newMaint(), newWeight(), newRehearse(), newJoin(), newLeave(), newEvent(),
+		newDemo(), newLB(), newAgent(), newWitness(), newApply(), newConfirm(), newRollback(), newHistory(), newReload(), newRenew(), newHandover(), newDrain(), newReady(), newDismiss(), newMaint(), newWeight(), newRehearse(), newJoin(), newLeave(), newEvent(),
 		newStatus(), newTop(), newMembers(), newBackends(), newTimeline(), newWhy(), newLogs(), newWatch(), newTemplate(), newRoute(),
 		newInit(), newCheck(), newDoctor(), newImport(), newKeygen(), newKeys(), newRelease(), newVersion(),
 		newWebapp(), newMan(),

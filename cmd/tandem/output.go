@@ -78,7 +78,7 @@ const (
 
 var alarms = map[string]alarm{
 	"active": good, "up": good, "alive": good, "ready": good,
-	"init": warn, "draining": warn, "drain": warn, "maint": warn, "suspect": warn, "unknown": warn,
+	"init": warn, "draining": warn, "drain": warn, "maint": warn, "suspect": warn, "unknown": warn, "stopped": warn,
 	"fault": broken, "down": broken, "failed": broken, "conflict": broken, "refused": broken,
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/tandem-lb/tandem/internal/admin/api/trace"
-	"github.com/tandem-lb/tandem/internal/admin/api/trouble"
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/web"
 	"github.com/tandem-lb/tandem/internal/daemon/acme"
 	"github.com/tandem-lb/tandem/internal/test/pinned"
@@ -44,6 +44,6 @@ func TestReleasedJSONOfCommandsIsWrittenAsBefore(t *testing.T) {
 		"backends": backendList{}, "doctor": doctor.Finding{}, "import": importer.Result{}, "logs": nodeLine{},
 		"members --watch": memberChange{}, "rehearse": rehearse.Report{}, "reload --node all": nodeReload{}, "route": trace.Result{},
 		"version": build{}, "apply": applyOutput{}, "history": historyOutput{},
-		"page: trouble": trouble.Trouble{}, "page: command": web.Command{}, "certificates": acme.CertStore{},
+		"page: trouble": diagnose.Trouble{}, "page: command": web.Command{}, "certificates": acme.CertStore{},
 	})
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
-	"github.com/tandem-lb/tandem/internal/admin/api/trouble"
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
@@ -122,7 +122,7 @@ func (r reloading) all(ctx context.Context) error {
 	if refusals(answers) > 0 && err == nil {
 		err = &exitError{code: exitFailed}
 	}
-	var differences []trouble.Trouble
+	var differences []diagnose.Trouble
 	if err == nil && !r.dry && !r.proxy {
 		differences, err = r.differences(ctx)
 	}
@@ -152,7 +152,7 @@ const (
 )
 
 // differences compares the balancers after their reloads. Those for which clients would fail are the error.
-func (r reloading) differences(ctx context.Context) (others []trouble.Trouble, err error) {
+func (r reloading) differences(ctx context.Context) (others []diagnose.Trouble, err error) {
 	for range settleSteps {
 		time.Sleep(settleStep)
 		c, failed := r.client.Cluster(ctx)
@@ -160,7 +160,7 @@ func (r reloading) differences(ctx context.Context) (others []trouble.Trouble, e
 			return nil, failed
 		}
 		others, err = nil, nil
-		for _, t := range trouble.Differences(c) {
+		for _, t := range diagnose.Differences(c) {
 			if t.Bad {
 				err = errors.Join(err, errors.New(t.What))
 			} else {

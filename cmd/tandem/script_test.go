@@ -257,7 +257,7 @@ func exampleWhy(ctx context.Context, of, node string) (status.Story, error) {
 	}
 	t, err := exampleTimeline(ctx, api.TimelineQuery{Kinds: []string{"state", "member"}, Node: node})
 	return status.Story{
-		Headline: "lb1 became active for group default at 2026-11-22 12:00:00.000 UTC (epoch 7)",
+		Headline: "lb1 became active at 2026-11-22 12:00:00.000 UTC (epoch 7)",
 		Events:   t.Entries, Nodes: t.Nodes,
 		Why: "lb2 was active and fell silent.", Sure: []string{"4 adverts were missed"}, Took: []string{"20ms until it was noticed"}, Next: []string{"is lb2 up?"},
 	}, err

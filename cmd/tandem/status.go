@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
-	"github.com/tandem-lb/tandem/internal/admin/api/trouble"
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/internal/tools/color"
@@ -103,7 +103,7 @@ func showStatus(ctx context.Context, w io.Writer, client *api.Client, node strin
 	}
 	printReboots(w, c)
 	fmt.Fprintln(w)
-	return printStatus(w, *v.Status)
+	return printStatus(w, c, v)
 }
 
 func printJSON(w io.Writer, v any) error {
@@ -112,21 +112,25 @@ func printJSON(w io.Writer, v any) error {
 	return enc.Encode(v)
 }
 
-func printStatus(w io.Writer, s status.Status) error {
-	ink := color.To(w)
+// printStatus prints the details of one balancer.
+func printStatus(w io.Writer, c status.Cluster, v status.NodeView) error {
+	ink, s := color.To(w), *v.Status
+	if !v.Fresh() {
+		fmt.Fprintf(w, "%s What follows was true %v ago.\n", ink.Yellow(v.Node+" does not report."), (v.Age + s.KeeperAge).Round(time.Second))
+	}
 	fmt.Fprintf(w, "%s  tandem %s, up %s, adverts every %v %s, gossip %s\n", ink.Bold(s.Node), s.Version, ago(s.At, s.Since), s.AdvertInterval,
 		either(s.Authenticated, "authenticated", "unauthenticated"), either(s.Encrypted, "encrypted", "unencrypted"))
 	if len(s.Config.Others) > 0 {
-		fmt.Fprintf(w, ink.Yellow("configuration %s differs from that of %s: put the same file on all balancers, then tandem reload --node all")+"\n", s.Config.Hash, strings.Join(s.Config.Others, ", "))
+		fmt.Fprintf(w, ink.Yellow("configuration %s differs from that of %s")+"\n", s.Config.Hash, strings.Join(s.Config.Others, ", "))
 	}
 	if !s.Maint.IsZero() {
 		fmt.Fprintf(w, ink.Yellow("in maintenance")+" for %s: it takes no VIP until 'tandem maint off'\n", ago(s.At, s.Maint))
 	}
 	if at := s.ShortOfCPU; !at.IsZero() && s.At.Sub(at) < status.ShortOfCPUFor {
-		fmt.Fprintf(w, ink.Yellow("this host is short of processor time")+": the proxy waited for a processor until %s ago; see what takes it (top)\n", ago(s.At, at))
+		fmt.Fprintf(w, ink.Yellow("this host was short of processor time")+": the proxy waited for a processor until %s ago; see what takes it (top)\n", ago(s.At, at))
 	}
 	for _, g := range s.Groups {
-		printGroup(w, g, s.At)
+		printGroup(w, &s, g, diagnose.Handovers(c, v, g))
 		printCopies(w, s.Node, g)
 	}
 	for _, t := range s.Tracks {
@@ -180,6 +184,7 @@ func printStatus(w io.Writer, s status.Status) error {
 		if r := refusedBy(f.Errors); r != "" {
 			fmt.Fprintf(w, "  %s %s\n", ink.Yellow("refused:"), r)
 		}
+		printCertificates(w, s.Certificates, f.Name, s.At)
 		if t := f.TLS; t != nil {
 			fmt.Fprintf(w, "  TLS: %s, %d of them resumed; failed:%s\n", plural.Count(t.Handshakes, "handshake"), t.Resumed, reasons(t.Failed))
 		}
@@ -193,7 +198,7 @@ func printStatus(w io.Writer, s status.Status) error {
 		}
 	}
 	for _, p := range s.Pools {
-		if err := printPool(w, p, s.At); err != nil {
+		if err := printPool(w, p, s.Failed, s.At); err != nil {
 			return err
 		}
 	}
@@ -238,8 +243,8 @@ func printHooks(w io.Writer, hooks []status.Hook, now time.Time) error {
 	return t.flush()
 }
 
-func printGroup(w io.Writer, g status.Group, now time.Time) {
-	ink := color.To(w)
+func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []status.SelfTest) {
+	ink, now := color.To(w), s.At
 	active := g.Active
 	if active == "" {
 		active = ink.Red("none")
@@ -281,7 +286,7 @@ func printGroup(w io.Writer, g status.Group, now time.Time) {
 	case g.State == "draining":
 		fmt.Fprintf(w, "  handover: draining, %s left\n", plural.Count(g.Left, "connection"))
 	}
-	for _, t := range g.CurrentSelfTests() {
+	for _, t := range handovers {
 		if t.Lossless {
 			fmt.Fprintf(w, "  handover to %s: %s\n", t.Peer, ink.Green("lossless"))
 		} else {
@@ -307,6 +312,10 @@ func printGroup(w io.Writer, g status.Group, now time.Time) {
 		fmt.Fprintf(w, "  %s the active's adverts do not arrive; it answers by %s\n", ink.Yellow("path degraded:"), g.Degraded)
 	}
 	for _, p := range g.Peers {
+		if !s.Hears(p) {
+			fmt.Fprintf(w, "  peer %s (%s): %s for %v\n", p.Node, p.Addr, ink.Yellow("silent"), p.HeardAgo.Round(100*time.Millisecond))
+			continue
+		}
 		fmt.Fprintf(w, "  peer %s (%s): %s, heard %v ago, priority %d, fitness %d\n",
 			p.Node, p.Addr, state(ink, p.State), p.HeardAgo.Round(time.Millisecond), p.Priority, p.Fitness)
 	}
@@ -394,12 +403,21 @@ func refusedBy(errors map[string]uint64) string {
 	return strings.Join(shown, ", ")
 }
 
-func printPool(w io.Writer, p status.Pool, now time.Time) error {
-	fmt.Fprintf(w, "\npool %s (%s)%s\n", color.To(w).Bold(p.Name), p.Policy, color.To(w).Yellow(exceptional(p)))
+func printPool(w io.Writer, p status.Pool, failed []status.FailedApp, now time.Time) error {
+	about := p.Policy
+	if p.Expected > 0 {
+		about += fmt.Sprintf(", %d up, %d expected", p.Up(), p.Expected)
+	}
+	fmt.Fprintf(w, "\npool %s (%s)%s\n", color.To(w).Bold(p.Name), about, color.To(w).Yellow(exceptional(p)))
 	t := newTable(w, "BACKEND", "ADDRESS", "STATE", "SINCE", "WEIGHT", "REQUESTS", "NOW", "ERRORS", "LAST CHECK")
 	for _, b := range p.Backends {
 		t.row(b.ID, b.Endpoint(), state(t.ink, b.State)+either(b.Backup, ", backup", ""), ago(now, b.Since), weight(b), fmt.Sprint(b.Requests),
 			inFlight(b), counted(t.ink, b.Errors, fmt.Sprint(b.Errors)), b.Reason)
+	}
+	for _, a := range failed {
+		if b := failedRow(a); a.Pool == p.Name {
+			t.row(b.ID, either(b.Addr.IsValid(), b.Endpoint(), ""), state(t.ink, b.State), ago(now, b.Since), "", "", "", "", "")
+		}
 	}
 	if err := t.flush(); err != nil {
 		return err
@@ -410,6 +428,11 @@ func printPool(w io.Writer, p status.Pool, now time.Time) error {
 		}
 	}
 	return nil
+}
+
+// failedRow returns an app that has failed as a row of its pool.
+func failedRow(a status.FailedApp) status.Backend {
+	return status.Backend{ID: a.App, Addr: a.Addr, State: "failed", Since: a.Since, Why: "Its agent vanished without leaving."}
 }
 
 // exceptional returns what is unusual about a pool.
@@ -525,15 +548,19 @@ func ago(now, then time.Time) string {
 // printCluster prints which balancer is active and why, and a line for each balancer and group.
 func printCluster(w io.Writer, c status.Cluster) error {
 	fmt.Fprintf(w, "%s answers for %s\n\n", c.Node, plural.Count(len(c.Nodes), "balancer"))
-	printTrouble(w, append(trouble.Exposure(c), trouble.Of(c)...))
+	printTrouble(w, append(diagnose.Exposure(c), diagnose.Of(c)...))
 	printActive(w, c)
 	t := newTable(w, "BALANCER", "VIP", "STATE", "SINCE", "EPOCH", "FITNESS", "SAFE TO REBOOT", "REPORT")
 	for _, v := range c.Nodes {
 		if v.Status == nil {
-			t.row(v.Node, "", state(t.ink, "unknown"), "", "", "", safe(t.ink, v.Reboot), noReport(v))
+			t.row(v.Node, "", state(t.ink, either(v.Member == "left", "stopped", "unknown")), "", "", "", safe(t.ink, v.Reboot), noReport(v))
 			continue
 		}
 		for _, g := range v.Status.Groups {
+			if v.Member == "left" { // the figures of its last moment say nothing
+				t.row(v.Node, addrs(g.VIPs), state(t.ink, stateIn(c, v, g)), "", "", "", safe(t.ink, v.Reboot), reportAge(c, v))
+				continue
+			}
 			t.row(v.Node, addrs(g.VIPs), state(t.ink, stateIn(c, v, g)), ago(v.Status.At, g.Since), fmt.Sprint(g.Epoch), fmt.Sprint(g.Fitness), safe(t.ink, v.Reboot), reportAge(c, v))
 		}
 		if len(v.Status.Groups) == 0 {
@@ -544,7 +571,7 @@ func printCluster(w io.Writer, c status.Cluster) error {
 }
 
 // printTrouble prints the problems, and what to do about them.
-func printTrouble(w io.Writer, all []trouble.Trouble) {
+func printTrouble(w io.Writer, all []diagnose.Trouble) {
 	ink := color.To(w)
 	for _, t := range all {
 		word := ink.Yellow("note:")
@@ -650,6 +677,12 @@ func activeIn(c status.Cluster, group string) (all []string) {
 func stateIn(c status.Cluster, v status.NodeView, g status.Group) string {
 	if state := c.StateOf(v, g); state != "unknown" {
 		return state
+	}
+	switch {
+	case v.Member == "left":
+		return "stopped"
+	case g.State == "init": // it was just starting or stopping
+		return "unknown"
 	}
 	return "unknown (was " + g.State + ")"
 }

@@ -14,8 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
-	"github.com/tandem-lb/tandem/internal/admin/timeline"
 	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
@@ -190,6 +190,9 @@ func clockOf(offset, exact time.Duration) string {
 	return fmt.Sprintf("its clock is %v %s (±%v)", short(offset.Abs()), either(offset > 0, "ahead", "behind"), short(exact))
 }
 
+// forGroup names a group, unless the configuration has given it no name.
+func forGroup(name string) string { return either(name == status.DefaultGroup, "", " for "+name) }
+
 // entryLine returns one entry as a line for people.
 func entryLine(ink color.Ink, e status.Entry) string {
 	b := new(strings.Builder)
@@ -197,15 +200,15 @@ func entryLine(ink color.Ink, e status.Entry) string {
 	switch e.Kind {
 	case "state":
 		// Entries from an older balancer, and the events of a story, contain only the word for the reason.
-		why := strings.TrimSuffix(cmp.Or(e.Why, timeline.Because(e)), ".")
-		fmt.Fprintf(b, "%s for %s: %s (%s → %s, epoch %d", became(e.To), e.Group, why, state(ink, e.From), state(ink, e.To), e.Epoch)
+		why := strings.TrimSuffix(cmp.Or(e.Why, diagnose.Because(e)), ".")
+		fmt.Fprintf(b, "%s%s: %s (%s → %s, epoch %d", became(e.To), forGroup(e.Group), why, state(ink, e.From), state(ink, e.To), e.Epoch)
 		if p := e.Phases; p != nil {
 			b.WriteString(phases(p))
 		}
 		b.WriteString(")")
 		return b.String()
 	case "served":
-		fmt.Fprintf(b, "%s: the first request was served%s", e.Group, served(e))
+		fmt.Fprintf(b, "the first request%s was served%s", forGroup(e.Group), served(e))
 		return b.String()
 	case "order":
 		fmt.Fprintf(b, "%s by %s: %s", e.Subject, e.Who, state(ink, e.To))
@@ -338,7 +341,7 @@ func printStory(w io.Writer, s status.Story) {
 		}
 	}
 	section("What happened", events)
-	section("How sure that is", s.Sure)
+	section("Evidence", s.Sure)
 	section("How long it took", s.Took)
 	section("What to look at next", s.Next)
 	if !s.Complete {

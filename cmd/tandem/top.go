@@ -311,6 +311,14 @@ func topRows(c status.Cluster) (frontends, pools []*topRow) {
 			}
 		}
 	}
+	for _, v := range c.Nodes {
+		if !v.Fresh() {
+			continue
+		}
+		for _, a := range v.Status.Failed {
+			get(ps, a.Pool).backend(v.Node, failedRow(a))
+		}
+	}
 	return inOrder(fs), inOrder(ps)
 }
 

@@ -165,7 +165,7 @@ tests:
         alertname: TandemConfigurationsDiffer
         exp_alerts:
           - exp_labels: {severity: warning, job: tandem}
-            exp_annotations: {summary: "tandem: the balancers have different configurations", action: "What works now may not after a failover. Put the same file on all, and tandem reload on each; tandem status says who differs."}
+            exp_annotations: {summary: "tandem: the balancers have different configurations", action: "What works now may not after a failover. tandem status names the differences, and says what to do."}
       - {eval_time: 14m, alertname: TandemReloadRefused, exp_alerts: []}
       - eval_time: 17m
         alertname: TandemReloadRefused
@@ -240,7 +240,7 @@ tests:
         alertname: TandemCertificateEnds
         exp_alerts:
           - exp_labels: {severity: critical, job: tandem, frontend: https}
-            exp_annotations: {summary: "tandem: a certificate of frontend https expires in 1d 23h 30m 0s", action: "tandem status names it, and says why it was not renewed. One from a file: renew it, then tandem reload."}
+            exp_annotations: {summary: "tandem: a certificate of frontend https expires in 1d 23h 30m 0s", action: "tandem status names it, and says why it was not renewed. It also says how to bring a renewed file into effect."}
 
   # A rehearsal that systemd repeats found something, and a balancer on which none was ever ordered says nothing.
   - name: rehearsal
@@ -275,3 +275,72 @@ tests:
             exp_annotations:
               summary: "tandem: group default has no balancer that could take over"
               action: "The next fault is an outage. tandem status says which balancer is missing, or why it cannot serve."
+
+  # Both balancers are ready, but without the witness neither would have a majority alone.
+  - name: a dead witness
+    interval: 1m
+    input_series:
+      - {series: 'up{job="tandem",instance="lb1"}', values: "1x10"}
+      - {series: 'up{job="tandem",instance="lb2"}', values: "1x10"}
+      - {series: 'tandem_vip_voter_up{job="tandem",instance="lb1",group="default",voter="judge"}', values: "1x5 0x5"}
+      - {series: 'tandem_vip_spare_balancers{job="tandem",instance="lb1",group="default"}', values: "1x5 0x5"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: TandemVoterSilent, exp_alerts: []}
+      - eval_time: 9m
+        alertname: TandemVoterSilent
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tandem, voter: judge}
+            exp_annotations: {summary: "tandem: the voter judge does not answer", action: "Without a majority no balancer holds the VIP. tandem status says how many more voters may fail."}
+      - {eval_time: 4m, alertname: TandemNoBackup, exp_alerts: []}
+      - eval_time: 9m
+        alertname: TandemNoBackup
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tandem, group: default}
+            exp_annotations: {summary: "tandem: group default has no balancer that could take over", action: "The next fault is an outage. tandem status says which balancer is missing, or why it cannot serve."}
+
+  # The standby of a database is always down in the pool of the primary. Later the primary is missing, and two apps fail.
+  - name: expected and failed backends
+    interval: 1m
+    input_series:
+      - {series: 'tandem_pool_backends{job="tandem",instance="lb1",pool="primary",state="down"}', values: "1x5 2x5"}
+      - {series: 'tandem_pool_backends_missing{job="tandem",instance="lb1",pool="primary"}', values: "0x5 1x5"}
+      - {series: 'tandem_pool_failed_apps{job="tandem",instance="lb1",pool="web"}', values: "0x5 2x5"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: TandemBackendDown, exp_alerts: []}
+      - eval_time: 9m
+        alertname: TandemBackendDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tandem, instance: lb1, pool: primary, state: down}
+            exp_annotations: {summary: "lb1: 1 backends of pool primary are down", action: "tandem status shows why."}
+      - {eval_time: 4m, alertname: TandemAppFailed, exp_alerts: []}
+      - eval_time: 9m
+        alertname: TandemAppFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tandem, pool: web}
+            exp_annotations: {summary: "tandem: 2 apps of pool web have failed", action: "tandem backends names them. Bring their hosts back; for one that is gone for good: tandem dismiss APP."}
+
+  - name: address translation
+    interval: 1m
+    input_series:
+      - {series: 'tandem_nat_copies_in_step{job="tandem",instance="lb1",group="default",peer="lb2"}', values: "1x5 0x5"}
+      - {series: 'tandem_nat_ports_used_ratio{job="tandem",instance="lb1",group="default",frontend=":5432"}', values: "0.1x5 0.9x5"}
+      - {series: 'tandem_nat_table_used_ratio{job="tandem",instance="lb1",group="default"}', values: "0.1x5 0.9x5"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: TandemNatCopiesBehind, exp_alerts: []}
+      - eval_time: 9m
+        alertname: TandemNatCopiesBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tandem, group: default, peer: lb2}
+            exp_annotations: {summary: "tandem: lb2 lacks copies of the translated connections", action: "They would not survive a failover. tandem status says whether copying fails; the standby needs as much room for connection tracking as the active."}
+      - {eval_time: 4m, alertname: TandemNatPortsRunOut, exp_alerts: []}
+      - eval_time: 9m
+        alertname: TandemNatPortsRunOut
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tandem, instance: lb1, group: default, frontend: ":5432"}
+            exp_annotations: {summary: "lb1: frontend :5432 uses 90% of the source ports towards one backend", action: "New connections fail when none is left. Add backends, or set nat_source to client."}
+      - {eval_time: 4m, alertname: TandemNatTableFull, exp_alerts: []}
+      - eval_time: 9m
+        alertname: TandemNatTableFull
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tandem, instance: lb1}
+            exp_annotations: {summary: "lb1: 90% of the connection tracking table is in use", action: "The kernel drops new connections when it is full. Raise the sysctl net.netfilter.nf_conntrack_max."}

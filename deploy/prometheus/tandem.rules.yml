@@ -23,17 +23,29 @@ groups:
           action: "They cannot hear each other in any way. Look at the network between them, then at tandem status on both."
 
       - alert: TandemNoBackup
+        # The count of states is for balancers of older versions, which do not say how many spares they have.
         expr: |
-          count by (job, group) (
-              tandem_vip_state{state="active"} == 1
-            or tandem_vip_state{state="backup"} == 1 unless on (job, instance, group) tandem_vip_ready == 0
-          ) == 1
+          (
+            max by (job, group) (tandem_vip_spare_balancers) == 0
+            or count by (job, group) (
+                tandem_vip_state{state="active"} == 1
+              or tandem_vip_state{state="backup"} == 1 unless on (job, instance, group) tandem_vip_ready == 0
+            ) == 1 unless on (job, group) tandem_vip_spare_balancers
+          )
             and on (job) count by (job) (up{job=~".*tandem.*"}) > 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: group {{ $labels.group }} has no balancer that could take over"
           action: "The next fault is an outage. tandem status says which balancer is missing, or why it cannot serve."
+
+      - alert: TandemVoterSilent
+        expr: max by (job, voter) (tandem_vip_voter_up) == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the voter {{ $labels.voter }} does not answer"
+          action: "Without a majority no balancer holds the VIP. tandem status says how many more voters may fail."
 
       - alert: TandemFault
         expr: tandem_vip_state{state="fault"} == 1
@@ -133,7 +145,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: the balancers have different configurations"
-          action: "What works now may not after a failover. Put the same file on all, and tandem reload on each; tandem status says who differs."
+          action: "What works now may not after a failover. tandem status names the differences, and says what to do."
 
       - alert: TandemReloadRefused
         expr: increase(tandem_config_reloads_total{result="refused"}[15m]) > 0
@@ -172,7 +184,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: a certificate of frontend {{ $labels.frontend }} expires in {{ $value | humanizeDuration }}"
-          action: "tandem status names it, and says why it was not renewed. One from a file: renew it, then tandem reload."
+          action: "tandem status names it, and says why it was not renewed. It also says how to bring a renewed file into effect."
 
       - alert: TandemCertificateNotIssued
         expr: max by (job, frontend) (tandem_certificate_failures) > 0
@@ -183,12 +195,47 @@ groups:
           action: "tandem status shows what the authority says. It is tried again by itself."
 
       - alert: TandemBackendDown
-        expr: tandem_pool_backends{state="down"} > 0
+        # The second half is for balancers of older versions, which do not say how many backends are missing.
+        expr: |
+          label_replace(tandem_pool_backends_missing > 0, "state", "down", "", "")
+            or tandem_pool_backends{state="down"} > 0 unless on (job, instance, pool) tandem_pool_backends_missing
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: {{ $value }} backends of pool {{ $labels.pool }} are down"
           action: "tandem status shows why."
+
+      - alert: TandemAppFailed
+        expr: max by (job, pool) (tandem_pool_failed_apps) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $value }} apps of pool {{ $labels.pool }} have failed"
+          action: "tandem backends names them. Bring their hosts back; for one that is gone for good: tandem dismiss APP."
+
+      - alert: TandemNatCopiesBehind
+        expr: min by (job, group, peer) (tandem_nat_copies_in_step) == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.peer }} lacks copies of the translated connections"
+          action: "They would not survive a failover. tandem status says whether copying fails; the standby needs as much room for connection tracking as the active."
+
+      - alert: TandemNatPortsRunOut
+        expr: tandem_nat_ports_used_ratio > 0.8
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: frontend {{ $labels.frontend }} uses {{ $value | humanizePercentage }} of the source ports towards one backend"
+          action: "New connections fail when none is left. Add backends, or set nat_source to client."
+
+      - alert: TandemNatTableFull
+        expr: max by (job, instance) (tandem_nat_table_used_ratio) > 0.8
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the connection tracking table is in use"
+          action: "The kernel drops new connections when it is full. Raise the sysctl net.netfilter.nf_conntrack_max."
 
       - alert: TandemErrors
         expr: |

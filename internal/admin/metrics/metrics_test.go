@@ -43,7 +43,7 @@ func full() status.Status {
 		Groups: []status.Group{{
 			Name: "default", VIPs: []netip.Addr{netip.MustParseAddr("192.168.42.42")}, State: "active", Since: noon.Add(-time.Minute),
 			Epoch: 7, LeaseUntil: noon.Add(time.Minute), Answers: status.Answers{IPv4: "keeper", IPv6: "none"},
-			Peers:       []status.Peer{{Node: "lb2", State: "backup", HeardAgo: 10 * time.Millisecond}},
+			Peers:       []status.Peer{{Node: "lb2", State: "backup", Priority: 100, Fitness: 255, HeardAgo: 10 * time.Millisecond}},
 			SelfTests:   []status.SelfTest{{Peer: "lb2", Lossless: true}},
 			Routes:      &status.Routes{State: "announced"},
 			Active:      "lb1",

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
@@ -278,6 +279,25 @@ var poolFamilies = []family{
 				for _, state := range backendStates {
 					add(float64(n[state]), p.Name, state)
 				}
+			}
+		},
+	},
+	{
+		"tandem_pool_backends_missing", gauge, "How many more backends of a pool should be up: those that are down, or with expected_backends the shortfall.", labels("pool"),
+		eachPool(func(p status.Pool) float64 { return float64(diagnose.Missing(p)) }),
+	},
+	{
+		"tandem_pool_failed_apps", gauge, "Apps whose agents have vanished without leaving, until they return or are dismissed.", labels("pool"),
+		func(s *status.Status, add func(float64, ...string)) {
+			failed := make(map[string]int, len(s.Pools))
+			for _, p := range s.Pools {
+				failed[p.Name] = 0
+			}
+			for _, a := range s.Failed {
+				failed[a.Pool]++
+			}
+			for pool, n := range failed {
+				add(float64(n), pool)
 			}
 		},
 	},

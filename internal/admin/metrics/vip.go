@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
@@ -102,10 +103,21 @@ var vipFamilies = []family{
 		eachGroup(func(g status.Group) float64 { return truth(g.Unfit() == "") }),
 	},
 	{
-		"tandem_vip_lossless", gauge, "Result of the last self-test with a peer: 1 if the VIPs can move there without a loss.", labels("group", "peer"),
+		"tandem_vip_spare_balancers", gauge, "On the active node: how many balancers would take over if its host failed.", labels("group"),
 		func(s *status.Status, add func(float64, ...string)) {
 			for _, g := range s.Groups {
-				for _, t := range g.SelfTests {
+				if stateOf(s, g) == "active" {
+					add(float64(len(diagnose.Spares(diagnose.Alone(s), g.Name, s.Node))), g.Name)
+				}
+			}
+		},
+	},
+	{
+		"tandem_vip_lossless", gauge, "Result of the last self-test with a peer: 1 if the VIPs can move there without a loss. A peer that is gone or cannot serve has no value.", labels("group", "peer"),
+		func(s *status.Status, add func(float64, ...string)) {
+			c := diagnose.Alone(s)
+			for _, g := range s.Groups {
+				for _, t := range diagnose.Handovers(c, c.Nodes[0], g) {
 					add(truth(t.Lossless), g.Name, t.Peer)
 				}
 			}

@@ -109,6 +109,8 @@ type Reboot struct {
 	Safe  string `json:"safe"`            // RebootYes, RebootHandover or RebootNo
 	Why   string `json:"why"`             // as a sentence
 	First string `json:"first,omitempty"` // what to do before the reboot
+	// AppsOnly says that only the apps on its host speak against a reboot, so Tandem itself can be restarted.
+	AppsOnly bool `json:"apps_only,omitempty"`
 }
 
 // StaleAfter is how long the last reported state of a node counts.
@@ -138,7 +140,7 @@ func (c Cluster) Advert(group, node string) (p Peer, fresh bool) {
 	for _, v := range c.Nodes {
 		if g := v.Group(group); g != nil && v.Fresh() {
 			for _, p := range g.Peers {
-				if p.Node == node && p.HeardAgo < time.Second {
+				if p.Node == node && v.Status.Hears(p) {
 					return p, true
 				}
 			}

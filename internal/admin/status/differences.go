@@ -25,7 +25,7 @@ func (g Gap) String() string {
 
 // NoVIP says that a balancer lacks a VIP, in the form of Gap.Lacks.
 func NoVIP(vip netip.Addr, group string) string {
-	if group == "default" {
+	if group == DefaultGroup {
 		return fmt.Sprint("has no VIP ", vip)
 	}
 	return fmt.Sprint("has no VIP ", vip, " in group ", group)

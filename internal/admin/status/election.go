@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"net/netip"
-	"slices"
 	"time"
 )
 
@@ -13,6 +12,9 @@ type TakenVIP struct {
 	Addr netip.Addr `json:"addr"`
 	By   string     `json:"by"` // the MAC of that host
 }
+
+// DefaultGroup is the name of the group of VIPs for which the configuration names none.
+const DefaultGroup = "default"
 
 // Group is one VIP group: addresses that one balancer holds together.
 type Group struct {
@@ -75,14 +77,9 @@ func (g Group) Unfit() string {
 	return cmp.Or(g.CannotServe, g.Blocked)
 }
 
-// CurrentSelfTests returns the self-tests that say something about a handover now. It leaves out peers that have
-// stopped, are silent or in maintenance, and all tests while a handover would break connections anyway.
-func (g Group) CurrentSelfTests() []SelfTest {
-	return slices.DeleteFunc(slices.Clone(g.SelfTests), func(t SelfTest) bool {
-		return g.Lossy != "" || slices.ContainsFunc(g.Peers, func(p Peer) bool {
-			return p.Node == t.Peer && (p.Priority == 0 || p.HeardAgo > StaleAfter)
-		})
-	})
+// Routed reports whether this node attracts clients by BGP even while it is not active. g may be nil.
+func (g *Group) Routed() bool {
+	return g != nil && g.Routes != nil && g.Routes.All && g.Routes.State == "announced"
 }
 
 // Tickle counts connections that a node reports to its peers, and that its peers have reported. After a crash of the
@@ -185,10 +182,8 @@ type Peer struct {
 	SignsCommands bool   `json:"signs_commands,omitempty"` // its keeper has shown over the signed channel that its version does
 }
 
-// CanTakeOver reports whether the peer's adverts describe a backup that can serve.
-func (p Peer) CanTakeOver() bool {
-	return p.State == "backup" && p.Priority > 0 && p.Fitness > 0 && p.CannotServe == ""
-}
+// Hears reports whether the adverts of a peer arrived when this status was made. A peer at rest sends fewer of them.
+func (s *Status) Hears(p Peer) bool { return p.HeardAgo < time.Second+4*s.AdvertInterval }
 
 // Adverts counts the election's datagrams since the keeper started.
 type Adverts struct {

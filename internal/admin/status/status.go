@@ -21,8 +21,9 @@ type Status struct {
 	KeeperAge      time.Duration     `json:"keeper_age"` // age of the keeper's report, which comes every second
 	ProxyAge       time.Duration     `json:"proxy_age"`
 	Since          time.Time         `json:"since"`
-	Authenticated  bool              `json:"authenticated"` // adverts are protected by the balancer key
-	Encrypted      bool              `json:"encrypted"`     // gossip is protected by the gossip key
+	Authenticated  bool              `json:"authenticated"`     // adverts are protected by the balancer key
+	Encrypted      bool              `json:"encrypted"`         // gossip is protected by the gossip key
+	Systemd        bool              `json:"systemd,omitempty"` // systemd has started this balancer
 	AdvertInterval time.Duration     `json:"advert_interval"`
 	Config         Config            `json:"config"`
 	Adverts        Adverts           `json:"adverts"`
@@ -39,6 +40,7 @@ type Status struct {
 	Pools          []Pool            `json:"pools"`
 	Members        []Member          `json:"members"`
 	Outside        []Outside         `json:"outside,omitempty"` // apps that are in no pool; only the first 64
+	Failed         []FailedApp       `json:"failed,omitempty"`  // by pool and name; at most 1000
 	Labels         []Label           `json:"labels,omitempty"`  // what is not followed of containers' labels; only the first 200
 	Hooks          []Hook            `json:"hooks,omitempty"`
 	Templates      []Template        `json:"templates,omitempty"`
@@ -188,6 +190,17 @@ type Outside struct {
 	Addr   netip.AddrPort `json:"addr,omitzero"`
 	Why    string         `json:"why"` // as a sentence
 }
+
+// FailedApp is an app whose agent has vanished without leaving. It is listed until it returns or an operator dismisses it.
+type FailedApp struct {
+	Pool  string         `json:"pool"`
+	App   string         `json:"app"` // the ID that it had in the pool
+	Addr  netip.AddrPort `json:"addr,omitzero"`
+	Since time.Time      `json:"since"`
+}
+
+// RefusedByPool begins the reason why a healthy app is in no pool.
+const RefusedByPool = "The pool does not take it: "
 
 // AnnouncedNow is the reason for an app that will be in a pool in a moment, but is not yet.
 const AnnouncedNow = "It was announced just now."

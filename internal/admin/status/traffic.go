@@ -81,6 +81,9 @@ type Pool struct {
 	Backends []Backend `json:"backends"`
 	MoreUp   int       `json:"more_up,omitempty"` // backends that are up, but missing above: another balancer's report had no room for them
 
+	Expected      int  `json:"expected,omitempty"`       // how many backends are up when all is well; 0: all of them
+	InMaintenance bool `json:"in_maintenance,omitempty"` // an operator has put the whole pool into maintenance
+
 	// The following counters include backends that are gone.
 	Requests         uint64            `json:"requests"`                    // requests for the pool; each may need several attempts
 	Status           map[string]uint64 `json:"status,omitempty"`            // of the backends' answers: 1xx … 5xx
@@ -97,6 +100,20 @@ type Pool struct {
 
 	Override *Override `json:"by_hand,omitempty"` // nil: there are no overrides
 }
+
+// Up returns the number of backends that are up.
+func (p Pool) Up() int {
+	n := p.MoreUp
+	for _, b := range p.Backends {
+		if b.State == "up" {
+			n++
+		}
+	}
+	return n
+}
+
+// StaticPrefix begins the ID of a backend that no agent announces. A member's name cannot contain a space.
+const StaticPrefix = "static "
 
 // Backend is one running app. State is up, down, drain or maint.
 type Backend struct {

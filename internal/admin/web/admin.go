@@ -31,10 +31,11 @@ const (
 // Commands from the page.
 const (
 	DoNothing  = "nothing" // only checks the token
-	DoDrain    = "drain"   // this and the next three: for a backend
+	DoDrain    = "drain"   // this and the next four: for a backend
 	DoMaint    = "maint"
 	DoReady    = "ready"
 	DoWeight   = "weight"
+	DoDismiss  = "dismiss"
 	DoHandover = "handover"
 	DoMaintOn  = "maint on" // this and the next one: for a balancer
 	DoMaintOff = "maint off"
@@ -154,7 +155,7 @@ func readCommand(r io.Reader) (o Command, err error) {
 		if o.Backend != "" {
 			return o, errCommand
 		}
-	case DoDrain, DoMaint, DoReady, DoWeight:
+	case DoDrain, DoMaint, DoReady, DoWeight, DoDismiss:
 		if o.Backend == "" {
 			return o, errCommand
 		}

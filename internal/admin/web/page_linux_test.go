@@ -309,7 +309,7 @@ func TestABrowserTooManyFollowsAsSoonAsThereIsRoom(t *testing.T) {
 	b.until("document.querySelector('#link').textContent", "refused, trying again")
 	others[0].Body.Close()
 	b.until("document.querySelector('#link').textContent", "live")
-	b.until("document.querySelector('#well').textContent", "no backend is down") // one is drained
+	b.until("document.querySelector('#well').textContent", "no backend is missing") // one is drained
 }
 
 // quietDay is a pair with one busy frontend and eight idle ones, on which a reload of both has replaced the proxies.
@@ -360,9 +360,6 @@ func TestOnAQuietDayThePageIsShortAndOffersWhatMakesSense(t *testing.T) {
 	s.Cluster, s.History = func() []byte { return cluster }, func() []byte { return history }
 	b := newBrowser(t, serve(t, s))
 	b.screen(390, 844, "light")
-	texts := func(selector string) string {
-		return fmt.Sprintf("`[${[...document.querySelectorAll(%q)].map((e) => e.textContent).join('|')}]`", selector)
-	}
 	b.until(texts("#timeline .what"), "[proxy: serving → ended |The configuration was reloaded frontend.:443 · uid 0]")
 	b.until(texts("#timeline .node-name"), "[lb2|lb1, lb2]")
 
@@ -386,4 +383,52 @@ func TestOnAQuietDayThePageIsShortAndOffersWhatMakesSense(t *testing.T) {
 	if wrong := b.complaints(); len(wrong) > 0 {
 		t.Errorf("the browser complains: %q", wrong)
 	}
+}
+
+func TestTheFirstScreenHasTheBackendsAndAStartIsOneEvent(t *testing.T) {
+	now := time.Date(2026, 11, 22, 15, 0, 0, 0, time.UTC)
+	started := now.Add(-time.Hour)
+	node := func(name, state, peer string) object {
+		newest := []object{
+			{"kind": "state", "group": "default", "from": "init", "to": "backup", "reason": "started"},
+			{"kind": "process", "subject": "keeper", "to": "serving"},
+			{"kind": "process", "subject": "proxy", "to": "serving"},
+			{"kind": "member", "subject": peer, "to": "alive"},
+			{"kind": "member", "subject": "web1", "to": "alive", "group": "web"},
+			{"kind": "backend", "subject": "web1", "group": "web", "to": "down"},
+			{"kind": "backend", "subject": "web1", "group": "web", "from": "down", "to": "up"},
+			{"kind": "member", "subject": "web2", "to": "failed", "group": "web"},
+		}
+		for i, e := range newest {
+			e["seq"], e["node"], e["time"] = i+1, name, started.Add(time.Duration(i)*time.Second)
+		}
+		return object{"node": name, "member": "alive", "age": 0, "newest": newest, "status": object{
+			"at": now, "since": started, "keeper_age": 0, "failed": []object{{"pool": "web", "app": "web2", "since": started}},
+			"groups": []object{{"name": "default", "vips": []string{"192.168.42.42"}, "state": state, "since": now, "reason": "no-active", "answers": object{}}},
+			"pools": []object{
+				{"name": "primary", "expected": 1, "backends": []object{{"id": "db1", "state": "down"}, {"id": "db2", "state": "up"}}},
+				{"name": "web", "backends": []object{{"id": "web1", "state": "up"}}},
+			},
+		}}
+	}
+	cluster, err := json.Marshal(object{"node": "lb1", "at": now, "nodes": []object{node("lb1", "active", "lb2"), node("lb2", "backup", "lb1")}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := pageServer()
+	s.Cluster, s.History = func() []byte { return cluster }, func() []byte { return []byte("[]") }
+	b := newBrowser(t, serve(t, s))
+	b.screen(1280, 720, "light")
+	b.until(texts("#timeline .what"), "[web2 has failed |lb1 was started 1 backend came up|lb2 was started 1 backend came up]")
+	b.until(texts("#timeline .node-name"), "[lb1, lb2|lb1|lb2]")
+	b.until(texts("#pools .badge"), "[failed|up|up|down, as expected]")
+	b.until("String(document.querySelector('#pools tr.failed').getBoundingClientRect().bottom < innerHeight)", "true")
+	if wrong := b.complaints(); len(wrong) > 0 {
+		t.Errorf("the browser complains: %q", wrong)
+	}
+}
+
+// texts returns a script whose result lists the texts of the elements that a selector finds.
+func texts(selector string) string {
+	return fmt.Sprintf("`[${[...document.querySelectorAll(%q)].map((e) => e.textContent).join('|')}]`", selector)
 }

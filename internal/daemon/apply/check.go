@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
@@ -144,12 +145,11 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 		stays := slices.ContainsFunc(next.vips, func(v config.VIP) bool { return v.Group == g.Name })
 		if g.State == "active" && stays { // nobody needs to take over a group that is removed
 			h.Active, h.Lossless = true, h.Lossless && g.Lossy == ""
-			h.Spare = h.Spare && slices.ContainsFunc(g.Peers, func(p status.Peer) bool { return p.CanTakeOver() && heard(st, p) })
+			h.Spare = h.Spare && diagnose.HasSuccessor(diagnose.Alone(st), g.Name)
 		}
 		if v := g.Votes; v != nil && len(next.cluster.Voters) > 0 {
-			others := slices.DeleteFunc(v.Ready(), func(name string) bool { return name == st.Node })
-			h.Ready = h.Ready && len(others) < len(v.Ready()) // its own voter has started
-			h.Needed = h.Needed || len(others) < v.Majority
+			h.Ready = h.Ready && slices.Contains(v.Ready(), st.Node) // its own voter has started
+			h.Needed = h.Needed || !diagnose.KeepsMajority(v, st.Node)
 		}
 		if g.Blocked != "" {
 			h.Faults = append(h.Faults, "it cannot hold the VIPs of "+g.Name)

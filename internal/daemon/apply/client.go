@@ -19,8 +19,6 @@ import (
 )
 
 const (
-	// heardWithin is how old a peer's last advert may be, beyond its pauses at rest, for the peer to count as running.
-	heardWithin = time.Second
 	// startWait is how long a command waits for an applier that is starting, here or on a peer that is heard.
 	startWait = 5 * time.Second
 )
@@ -154,14 +152,10 @@ func balancersOf(st *status.Status) (names map[netip.Addr]string, running map[st
 	}
 	for _, g := range st.Groups {
 		for _, p := range g.Peers {
-			names[p.Addr], running[p.Node] = p.Node, running[p.Node] || heard(st, p) && p.State != "init"
+			names[p.Addr], running[p.Node] = p.Node, running[p.Node] || st.Hears(p) && p.State != "init"
 		}
 	}
 	return names, running
-}
-
-func heard(st *status.Status, p status.Peer) bool {
-	return p.HeardAgo < heardWithin+4*st.AdvertInterval
 }
 
 // Call sends a request to one balancer.

@@ -54,7 +54,7 @@ func (s store) writable() error {
 	d, err := statefile.NewDraft(s.path, nil, func(*os.File) error { return nil })
 	switch {
 	case errors.Is(err, syscall.EROFS):
-		return fmt.Errorf("%s is read-only for the balancer; under systemd, its unit needs ReadWritePaths=%[1]s", dir)
+		return fmt.Errorf("%s is read-only for the balancer; in a container, mount that directory writable; under systemd, give the unit ReadWritePaths=%[1]s", dir)
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("the balancer may not write in %s; give that directory to the user that it runs as", dir)
 	case err == nil:

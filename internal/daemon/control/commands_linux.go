@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
@@ -92,10 +94,21 @@ func (p *Process) handOver(ctx context.Context, group, to string, force bool) (a
 	return p.audited(ctx, what, group, func() (api.Done, error) {
 		o, err := p.commands.run(ctx, func(id uint64) ipc.Message { return &ipc.HandOver{ID: id, Group: group, To: to, Force: force} })
 		if err != nil {
-			return api.Done{}, err
+			return api.Done{}, p.withRemedy(ctx, err, group, to)
 		}
 		return api.Done{Message: o.Message}, nil
 	})
+}
+
+// withRemedy adds to a refused handover what the diagnosis advises. The refusal itself is the keeper's, since no decision
+// may depend on the reports of other balancers.
+func (p *Process) withRemedy(ctx context.Context, err error, group, to string) error {
+	refusal, ok := err.(*api.Error)
+	if !ok {
+		return err
+	}
+	p.views.refreshNow(ctx)
+	return &api.Error{Message: refusal.Message, Remedy: cmp.Or(diagnose.HandoverRemedy(p.clusterView(), group, to), refusal.Remedy)}
 }
 
 // forwardDone does the same as forward, for commands without a result. If err is set, it only returns that.
@@ -118,7 +131,7 @@ func (p *Process) maintain(ctx context.Context, node string, on, force bool) (ap
 	return p.audited(ctx, what, "", func() (api.Done, error) {
 		o, err := p.commands.run(ctx, func(id uint64) ipc.Message { return &ipc.Maintain{ID: id, On: on, Force: force} })
 		if err != nil {
-			return api.Done{}, err
+			return api.Done{}, p.withRemedy(ctx, err, "", "")
 		}
 		return api.Done{Message: o.Message}, nil
 	})

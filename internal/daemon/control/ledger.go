@@ -118,7 +118,7 @@ func carriesBeside(groups []status.Group, peer string) bool {
 			return false
 		}
 		activeHere, activeThere = activeHere || g.State == "active", activeThere || p.State == "active" && g.State != "active"
-		shared = shared || routed(&g) || g.Spread != nil && g.Spread.On &&
+		shared = shared || g.Routed() || g.Spread != nil && g.Spread.On &&
 			slices.ContainsFunc(g.Spread.Carriers, func(c status.Carrier) bool { return c.Node == peer && c.Percent > 0 })
 	}
 	return shared || activeHere && activeThere

@@ -60,8 +60,9 @@ type override struct {
 	Who     string         `json:"who,omitempty"`
 	Node    string         `json:"node"` // the balancer that got the command
 	At      time.Time      `json:"at"`
-	Until   time.Time      `json:"until,omitzero"`  // when State ends by itself
-	Proof   []byte         `json:"proof,omitempty"` // a balancer's signature of Addr, only in messages of released versions
+	Until   time.Time      `json:"until,omitzero"`   // when State ends by itself
+	Failed  *failure       `json:"failed,omitempty"` // only in the mark of an app that has failed; see failed.go
+	Proof   []byte         `json:"proof,omitempty"`  // a balancer's signature of Addr, only in messages of released versions
 }
 
 // signed returns the text of Proof.
@@ -96,7 +97,7 @@ type overrideKey struct{ pool, backend string }
 func (h override) key() overrideKey { return overrideKey{h.Pool, h.Backend} }
 
 func (h override) undone() bool {
-	return h.State == "" && h.Weight == 0 && h.MaxConn == 0 && !h.Addr.IsValid()
+	return h.State == "" && h.Weight == 0 && h.MaxConn == 0 && !h.Addr.IsValid() && h.Failed == nil
 }
 
 func (h override) valid() bool {
@@ -175,15 +176,19 @@ func (e *evictor) makeRoom(next override) bool {
 	return true
 }
 
-// byImportance sorts settings in force before undone ones, and among them the newest first.
+// byImportance sorts settings in force before the marks of failed apps, and those before undone settings. Within each kind
+// the newest comes first.
 func byImportance(a, b override) int {
-	switch {
-	case a.undone() == b.undone():
-		return b.compareAge(a)
-	case a.undone():
-		return 1
+	rank := func(h override) int {
+		switch {
+		case h.undone():
+			return 2
+		case h.Failed != nil:
+			return 1
+		}
+		return 0
 	}
-	return -1
+	return cmp.Or(cmp.Compare(rank(a), rank(b)), b.compareAge(a))
 }
 
 // maxAhead is how far in the future the time of a setting may be. A host without a battery for its clock starts in
@@ -271,13 +276,7 @@ func (hs overrides) retire(lists *ipc.Pools) {
 	if over <= 0 {
 		return
 	}
-	there := make(map[overrideKey]bool)
-	for _, p := range lists.Pools {
-		there[overrideKey{p.Name, wholePool}] = true
-		for _, b := range p.Backends {
-			there[overrideKey{p.Name, b.ID}] = true
-		}
-	}
+	there := keysOf(lists)
 	away = slices.DeleteFunc(away, func(h override) bool { return there[h.key()] })
 	slices.SortFunc(away, override.compareAge)
 	for _, h := range away[:min(len(away), over)] {

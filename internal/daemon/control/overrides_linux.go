@@ -16,6 +16,9 @@ import (
 // setBackend runs an operator's command about one backend.
 func (p *Process) setBackend(ctx context.Context, o api.BackendCommand) (api.Done, error) {
 	return p.audited(ctx, describeCommand(o)+" "+o.Backend, "", func() (api.Done, error) {
+		if o.Dismiss {
+			return p.dismiss(ctx, o.Backend)
+		}
 		done, changed, err := p.changeBackend(o, api.Caller(ctx))
 		if err != nil {
 			return api.Done{}, err
@@ -26,6 +29,9 @@ func (p *Process) setBackend(ctx context.Context, o api.BackendCommand) (api.Don
 
 // describeCommand names a command for the timeline.
 func describeCommand(o api.BackendCommand) string {
+	if o.Dismiss {
+		return "dismiss"
+	}
 	var words []string
 	if o.Weight != nil {
 		words = append(words, fmt.Sprintf("weight %d", *o.Weight))

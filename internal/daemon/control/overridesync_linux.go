@@ -157,11 +157,11 @@ func (p *Process) eachBalancer(ctx context.Context, send func(membership.Member)
 	return results
 }
 
-// pushOverride sends one override to every other balancer.
-func (p *Process) pushOverride(ctx context.Context, h override) syncResults {
+// pushOverride sends some overrides to every other balancer.
+func (p *Process) pushOverride(ctx context.Context, list ...override) syncResults {
 	return p.eachBalancer(ctx, func(m membership.Member) error {
-		_, err := p.sendSync(ctx, m, syncRequest{Overrides: []override{h}})
-		if errors.Is(err, errLegacy) && h.Backend == wholePool && !h.undone() {
+		_, err := p.sendSync(ctx, m, syncRequest{Overrides: list})
+		if errors.Is(err, errLegacy) && slices.ContainsFunc(list, func(h override) bool { return h.Backend == wholePool && !h.undone() }) {
 			return errLegacyPool
 		}
 		return err
@@ -241,7 +241,7 @@ func legacyLists(all []override) (lists [][]override, complete bool) {
 		return [][]override{all}, true
 	}
 	slices.SortStableFunc(all, byImportance)
-	n := slices.IndexFunc(all, override.undone)
+	n := slices.IndexFunc(all, func(h override) bool { return h.undone() || h.Failed != nil }) // they know no marks
 	if n < 0 {
 		n = len(all)
 	}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/api/trace"
-	"github.com/tandem-lb/tandem/internal/admin/api/trouble"
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/haproxyapi"
 	"github.com/tandem-lb/tandem/internal/admin/metrics"
 	"github.com/tandem-lb/tandem/internal/admin/status"
@@ -46,7 +46,10 @@ func (p *Process) servePage(ctx context.Context, l net.Listener) error {
 // status returns the present Status of the API.
 func (p *Process) status() status.Status {
 	s, pools := p.observed.snapshot().status(p.config.Load(), time.Now()), p.pools.state()
-	addOverrides(&s, p.overrides.snapshot(), pools.known)
+	overrides := p.overrides.snapshot()
+	addOverrides(&s, overrides, pools.known)
+	addExpected(&s, p.config.Load().Pools)
+	s.Failed = overrides.failedApps(p.observed.snapshot().members, pools.known)
 	writeErr, damage := p.overrides.problems()
 	s.Outside, s.StateError, s.DamagedFiles = pools.outside, cmp.Or(s.StateError, writeErr), slices.Clone(p.damaged)
 	if damage != "" {
@@ -81,18 +84,29 @@ func (p *Process) stateReason(group, state string) string {
 	if len(last) == 0 || last[0].To != state {
 		return ""
 	}
-	return timeline.Because(last[0])
+	return diagnose.Because(last[0])
 }
 
 // pageData returns the contents of the page. It also records that somebody is looking at the page.
 func (p *Process) pageData() []byte {
 	p.views.markViewed(time.Now())
 	c := p.clusterView()
+	handovers := map[string]map[string][]status.SelfTest{}
+	for _, v := range c.Nodes {
+		if !v.Fresh() {
+			continue
+		}
+		handovers[v.Node] = map[string][]status.SelfTest{}
+		for _, g := range v.Status.Groups {
+			handovers[v.Node][g.Name] = diagnose.Handovers(c, v, g)
+		}
+	}
 	b, err := json.Marshal(struct {
 		status.Cluster
-		Trouble  []trouble.Trouble `json:"trouble"`
-		Exposure []trouble.Trouble `json:"exposure,omitempty"`
-	}{c, trouble.Of(c), trouble.Exposure(c)})
+		Trouble   []diagnose.Trouble                      `json:"trouble"`
+		Exposure  []diagnose.Trouble                      `json:"exposure,omitempty"`
+		Handovers map[string]map[string][]status.SelfTest `json:"handovers"` // by balancer and group
+	}{c, diagnose.Of(c), diagnose.Exposure(c), handovers})
 	if err != nil {
 		p.log.Error("the status page cannot be shown", "err", err)
 	}
@@ -124,6 +138,8 @@ func (p *Process) runPageCommand(ctx context.Context, who string, o web.Command)
 	switch o.Do {
 	case web.DoDrain, web.DoMaint, web.DoReady:
 		done, err = p.setBackend(ctx, api.BackendCommand{Backend: o.Backend, State: o.Do})
+	case web.DoDismiss:
+		done, err = p.setBackend(ctx, api.BackendCommand{Backend: o.Backend, Dismiss: true})
 	case web.DoWeight:
 		done, err = p.setBackend(ctx, api.BackendCommand{Backend: o.Backend, Weight: &o.Weight})
 	case web.DoHandover:

@@ -14,8 +14,7 @@ import (
 	"github.com/tandem-lb/tandem/membership"
 )
 
-// staticPrefix begins the ID of a static backend. A member's name cannot contain a space.
-const staticPrefix = "static "
+const staticPrefix = status.StaticPrefix
 
 // refusal is an app that may not serve the pool it asks for.
 type refusal struct {
@@ -227,9 +226,6 @@ func balancers(members []membership.Member) []ipc.Balancer {
 	return out
 }
 
-// refusedBy begins the reason why a healthy app is in no pool.
-const refusedBy = "The pool does not take it: "
-
 // maxOutside limits the reported apps that are in no pool.
 const maxOutside = 64
 
@@ -251,7 +247,7 @@ func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) (
 			case len(out) == maxOutside:
 				return out
 			case at >= 0:
-				one.Why = refusedBy + refused[at].Reason + "."
+				one.Why = status.RefusedByPool + refused[at].Reason + "."
 			case in[one.App]:
 				continue
 			case !m.State.Present():
@@ -270,6 +266,19 @@ func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) (
 		}
 	}
 	return out
+}
+
+// addExpected adds to each pool how many backends it expects.
+func addExpected(s *status.Status, configured []settings.Members) {
+	expected := map[string]int{}
+	for i := range configured {
+		if n := configured[i].Expected; n > 0 {
+			expected[configured[i].Name] = n
+		}
+	}
+	for i := range s.Pools {
+		s.Pools[i].Expected = expected[s.Pools[i].Name]
+	}
 }
 
 // addIdleReasons adds the reason to each backend that gets no new requests.

@@ -115,6 +115,7 @@ type reconciler struct {
 // reconcile brings the keeper and the proxies up to date with the members, and logs what is wrong.
 func (r *reconciler) reconcile(seedsTried bool, now time.Time) {
 	members := r.cluster.Members()
+	r.markFailures(r.observed.snapshot().members, members, now)
 	r.observed.setMembers(members, seedsTried)
 	for _, one := range r.refused.toLog(r.pools.refresh(now), now) {
 		r.log.Warn("app not taken into a pool", "app", one.App, "pool", one.Pool, "reason", one.Reason)
@@ -156,5 +157,5 @@ func (r *reconciler) logConfigDrift(members []membership.Member, now time.Time) 
 		r.log.Info("no balancer reports another configuration any more")
 		return
 	}
-	r.log.Warn("other balancers have another configuration; put the same file on all, and 'tandem reload' on each", "balancers", others, "since", r.drift.since)
+	r.log.Warn("other balancers have another configuration; 'tandem status' names the differences, and says what to do", "balancers", others, "since", r.drift.since)
 }

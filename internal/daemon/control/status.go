@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
@@ -83,7 +84,7 @@ func (p snapshot) needsNoProxy() bool {
 func addKeeper(s *status.Status, k *ipc.KeeperState) {
 	s.Since, s.Authenticated, s.AdvertInterval = k.Since, k.Secured, k.Interval
 	s.Adverts, s.Sessions, s.Channels, s.Maint = k.Adverts, k.Sessions, k.Channels, k.Maint
-	s.ShortOfCPU, s.StateError = k.ShortOfCPU, k.StateError
+	s.ShortOfCPU, s.StateError, s.Systemd = k.ShortOfCPU, k.StateError, k.Systemd
 	s.Groups, s.Processes, s.Tracks = slices.Clone(k.Groups), slices.Clone(k.Processes), k.Tracks
 	s.Neighbours, s.Config.Gaps, s.Config.File = k.Neighbours, k.Gaps, k.File
 	s.Config.Applied = k.Applied
@@ -123,6 +124,7 @@ func addOverrides(s *status.Status, hs overrides, known *ipc.Pools) {
 	}
 	for i := range s.Pools {
 		pool := &s.Pools[i]
+		pool.InMaintenance = hs[overrideKey{pool.Name, wholePool}].State == stateMaint
 		index := make(map[string]int, len(pool.Backends))
 		for at, b := range pool.Backends {
 			index[b.ID] = at
@@ -206,7 +208,7 @@ func entries(in []status.Entry) []status.Entry {
 	for i := range out {
 		out[i].Boot, out[i].ID = 0, 0
 		if out[i].Kind == timeline.KindState {
-			out[i].Why = timeline.Because(out[i])
+			out[i].Why = diagnose.Because(out[i])
 		}
 	}
 	return out

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
@@ -30,13 +31,14 @@ func (p *Process) transition(t *ipc.Transition) {
 func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 	type key struct{ pool, id string }
 	type state struct {
-		State string
-		Since time.Time
+		State   string
+		Since   time.Time
+		Checked bool
 	}
 	before := make(map[key]state)
 	for _, pool := range was.Pools {
 		for _, b := range pool.Backends {
-			before[key{pool.Name, b.ID}] = state{b.State, b.Since}
+			before[key{pool.Name, b.ID}] = state{b.State, b.Since, !b.CheckedAt.IsZero()}
 		}
 	}
 	for _, pool := range is.Pools {
@@ -45,7 +47,7 @@ func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 			if from.State == b.State {
 				continue
 			}
-			if from.State == "down" {
+			if from.State == "down" && (from.Checked || b.BadChecks > 0) { // waiting for the first check is no outage
 				p.down.ended(pool.Name, b.ID, b.Since.Sub(from.Since), time.Since(p.began))
 			}
 			e := status.Entry{Kind: timeline.KindBackend, Group: pool.Name, Subject: b.ID, From: from.State, To: b.State, Detail: b.Reason}
@@ -158,13 +160,12 @@ func (p *Process) why(ctx context.Context, of, node string) (status.Story, error
 	}
 	var story status.Story
 	if all := timeline.Merge(parts...); isGroup {
-		s, ok := timeline.Why(all, group, node)
+		s, ok := diagnose.WhyVIP(all, group, node)
 		if !ok {
 			return status.Story{}, &api.Error{Message: "nothing has changed since the timeline begins", Remedy: "'tandem status' shows who is active now"}
 		}
 		story = s
-		story.Events = entries(s.Events)
-	} else if s, ok := backendStory(<-cluster, of, all); ok {
+	} else if s, ok := diagnose.WhyBackend(<-cluster, of, all); ok {
 		story = s
 	} else {
 		return status.Story{}, &api.Error{
@@ -172,7 +173,7 @@ func (p *Process) why(ctx context.Context, of, node string) (status.Story, error
 			Remedy:  "'tandem status' and 'tandem members' name them; an app that never joined is known to its own host alone: look at the log of its agent there",
 		}
 	}
-	story.Nodes = nodes
+	story.Events, story.Nodes = entries(story.Events), nodes
 	return story, nil
 }
 

@@ -302,7 +302,7 @@ func withoutCounters(pools []status.Pool) []status.Pool {
 func withoutBackends(pools []status.Pool) []status.Pool {
 	out := make([]status.Pool, len(pools))
 	for i, p := range pools {
-		p.MoreUp += countUp(p)
+		p.MoreUp = p.Up()
 		p.Backends = []status.Backend{}
 		out[i] = p
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/membership"
@@ -44,7 +45,7 @@ func (p *Process) clusterView() status.Cluster {
 	slices.SortFunc(nodes, func(a, b status.NodeView) int { return strings.Compare(a.Node, b.Node) })
 	c := status.Cluster{Node: p.initial.Node, At: now, Nodes: nodes}
 	for i := range c.Nodes {
-		c.Nodes[i].Reboot = rebootOf(c, c.Nodes[i])
+		c.Nodes[i].Reboot = diagnose.Reboot(c, c.Nodes[i])
 	}
 	return c
 }

@@ -197,7 +197,7 @@ func TestAReportFitsIntoAnAnswerWhateverItsSize(t *testing.T) {
 		if backends <= 3000 && got != backends {
 			t.Errorf("of %d backends %d are told", backends, got)
 		}
-		if up := upIn(r.Status, "web"); up != backends {
+		if up := r.Status.Pools[0].Up(); up != backends {
 			t.Errorf("%d backends are up, and the report says %d", backends, up)
 		}
 		if backends <= 300 && (len(r.Newest) != maxNewest || backends > 0 && r.Status.Pools[0].Backends[0].LastError == "") {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
@@ -77,7 +78,7 @@ func TestWhyABackendGetsNoRequests(t *testing.T) {
 		{"others are preferred", []status.NodeView{sees("lb1", up, 0, 9)}, []string{"the 9.0 requests a second of its pool go to others"}},
 	} {
 		for _, name := range []string{"web1-3000", "web/web1-3000", "10.0.0.21:3000", "10.0.0.21", "web1", "web"} {
-			s, ok := backendStory(status.Cluster{Node: "lb1", Nodes: c.nodes}, name, nil)
+			s, ok := diagnose.WhyBackend(status.Cluster{Node: "lb1", Nodes: c.nodes}, name, nil)
 			text := strings.Join(append([]string{s.Headline, s.Why}, append(s.Sure, s.Next...)...), "\n")
 			for _, want := range c.want {
 				if !ok || !strings.Contains(text, want) {
@@ -87,17 +88,17 @@ func TestWhyABackendGetsNoRequests(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"web2", "we", "web1-", "other/web1-3000"} {
-		if _, ok := backendStory(status.Cluster{Node: "lb1", Nodes: []status.NodeView{sees("lb1", up, 0, 0)}}, name, nil); ok {
+		if _, ok := diagnose.WhyBackend(status.Cluster{Node: "lb1", Nodes: []status.NodeView{sees("lb1", up, 0, 0)}}, name, nil); ok {
 			t.Errorf("%q is known", name)
 		}
 	}
 	named := with(func(b *status.Backend) { b.ID = staticPrefix + "app.example.com:3000/10.0.0.21:3000" })
-	if _, ok := backendStory(status.Cluster{Node: "lb1", Nodes: []status.NodeView{sees("lb1", named, 0, 0)}}, "app.example.com", nil); !ok {
+	if _, ok := diagnose.WhyBackend(status.Cluster{Node: "lb1", Nodes: []status.NodeView{sees("lb1", named, 0, 0)}}, "app.example.com", nil); !ok {
 		t.Error("the host name of a backend is not known")
 	}
 	dead := sees("lb1", up, 4, 9)
 	dead.Age = time.Minute
-	if _, ok := backendStory(status.Cluster{Node: "lb1", Nodes: []status.NodeView{dead}}, "web1-3000", nil); ok {
+	if _, ok := diagnose.WhyBackend(status.Cluster{Node: "lb1", Nodes: []status.NodeView{dead}}, "web1-3000", nil); ok {
 		t.Error("the word of a dead balancer counts")
 	}
 }
@@ -115,7 +116,7 @@ func TestTheStoryOfABackendHasWhatHappenedToItAndItsMember(t *testing.T) {
 		{Kind: timeline.KindCommand, Subject: "reload"},
 		{Kind: timeline.KindState},
 	}
-	if s, _ := backendStory(c, "web1", all); len(s.Events) != 4 {
+	if s, _ := diagnose.WhyBackend(c, "web1", all); len(s.Events) != 4 {
 		t.Errorf("%d events are told, want 4: %+v", len(s.Events), s.Events)
 	}
 }
@@ -149,7 +150,7 @@ func TestAppsThatAreInNoPoolAreListed(t *testing.T) {
 			t.Errorf("of %s: %q", o.Member, o.Why)
 		}
 		c := status.Cluster{Node: "lb1", Nodes: []status.NodeView{{Node: "lb1", Status: &status.Status{Outside: got}}}}
-		if s, ok := backendStory(c, o.Member, nil); !ok || s.Why != o.Why || !strings.Contains(s.Headline, "not in pool "+o.Pool) {
+		if s, ok := diagnose.WhyBackend(c, o.Member, nil); !ok || s.Why != o.Why || !strings.Contains(s.Headline, "not in pool "+o.Pool) {
 			t.Errorf("the story of %s: %+v", o.Member, s)
 		}
 	}

@@ -220,6 +220,7 @@ type KeeperState struct {
 
 	ShortOfCPU time.Time `json:"short_of_cpu,omitzero"` // when this host was last short of processor time
 	StateError string    `json:"state_error,omitempty"` // why state_dir is not used
+	Systemd    bool      `json:"systemd,omitempty"`     // systemd has started the keeper
 
 	Applied *status.Applied `json:"applied,omitempty"` // nil: it does not take part in 'tandem apply'
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
 
@@ -19,6 +20,7 @@ type command struct {
 	result        string
 	failed        string
 	forced        bool
+	amongOthers   bool                                  // there are several groups, so even the unnamed one must be named
 	remedy        string                                // for failed; "": the usual one
 	end           func(did, failed string) *ipc.Outcome // for maintenance; nil: the order is only a handover
 }
@@ -31,13 +33,17 @@ func (os commands) done(g *group, a election.HandedOver, compared func(g *group,
 		return nil
 	}
 	o.pendingGroups--
+	prefix := g.name + ": "
+	if g.name == status.DefaultGroup && !o.amongOthers {
+		prefix = ""
+	}
 	if a.Err != "" {
-		o.failed = join(o.failed, g.name+": "+g.explainRefusal(strings.ToValidUTF8(a.Err, "")))
+		o.failed = join(o.failed, prefix+g.explainRefusal(strings.ToValidUTF8(a.Err, "")))
 		if a.NeedsForce() {
 			o.remedy = "give all balancers the same configuration ('tandem status' names the differences), or move the clients anyway with --force"
 		}
 	} else {
-		o.result = join(o.result, g.name+": "+a.To+" is active"+g.fateOfConnections(a)+g.fateOfClients(a, o.forced, compared))
+		o.result = join(o.result, prefix+a.To+" is active"+g.fateOfConnections(a)+g.fateOfClients(a, o.forced, compared))
 	}
 	if o.pendingGroups > 0 {
 		return nil
@@ -133,7 +139,7 @@ func (l *loop) handOver(m *ipc.HandOver) {
 		l.control.send(&ipc.Outcome{ID: m.ID, Error: "there is no VIP group " + m.Group, Remedy: "'tandem status' names them"})
 		return
 	}
-	l.commands[m.ID] = &command{pendingGroups: len(groups), forced: m.Force}
+	l.commands[m.ID] = &command{pendingGroups: len(groups), forced: m.Force, amongOthers: len(l.groups) > 1}
 	for _, g := range groups {
 		l.step(g, election.Handover{ID: m.ID, To: m.To, Force: m.Force})
 	}
@@ -158,7 +164,7 @@ func (l *loop) maintain(m *ipc.Maintain) {
 }
 
 func (l *loop) beginMaintenance(id uint64, force bool) {
-	o := &command{forced: force}
+	o := &command{forced: force, amongOthers: len(l.groups) > 1}
 	o.end = func(did, failed string) *ipc.Outcome {
 		if failed != "" {
 			return &ipc.Outcome{ID: id, Message: did, Error: failed + "; " + l.node.name + " is not in maintenance", Remedy: cmp.Or(o.remedy, "'tandem status' shows who is there and fit to take over")}

@@ -83,6 +83,9 @@ func (l *loop) factsOf(g *group, f readiness.Facts) readiness.Facts {
 	f.Active, f.ClaimFault = st.State == election.Active, cmp.Or(g.blocked(), l.voting.fenceFault(g))
 	f.Outdated, f.Copying = l.applier.outdated(), g.copies.joining
 	f.Group, f.Needs = g.name, l.reloads.plan.Service.Needs
+	if !g.downAt.IsZero() {
+		f.DownInterface = ifi.Name
+	}
 	if g.segment.unanswered() {
 		f.SilentInterface = ifi.Name
 	}

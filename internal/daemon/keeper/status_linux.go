@@ -41,6 +41,7 @@ func (l *loop) state(now time.Time) *ipc.KeeperState {
 		Interval: l.node.interval,
 		Sessions: l.peers.Sessions(),
 		Maint:    l.maintSince,
+		Systemd:  os.Getenv("INVOCATION_ID") != "",
 		Adverts:  l.peers.Counts(now),
 		Processes: []status.Process{
 			children.WithRights(status.Process{

@@ -28,7 +28,7 @@ func imports(list string) (all []string) {
 var parts = []part{
 	{"cmd/tandem", imports(`daemon/keeper daemon/keeper/children daemon/control daemon/proxy daemon/runner daemon/acme daemon/bgp daemon/ipc
 		daemon/apply daemon/apply/rollout sys/textfile
-		agent agent/witness discovery/traefik admin/api admin/timeline admin/status admin/web config config/settings hook hook/template lab lbcore/route lbcore/check tools/demo tools/doctor
+		agent agent/witness discovery/traefik admin/api admin/diagnose admin/timeline admin/status admin/web config config/settings hook hook/template lab lbcore/route lbcore/check tools/demo tools/doctor
 		tools/enroll tools/rehearse tools/importer tools/compare tools/webapp tools/color`), "flags and exit codes only: it starts what internal packages do"},
 	{"cmd/webapp", imports("tools/webapp"), "three lines around the app"},
 
@@ -53,12 +53,12 @@ var parts = []part{
 	{"internal/daemon/keeper/listen", imports("daemon/ipc daemon/proxy/udp config/settings"), "opens sockets, and does not know who reads them"},
 	{"internal/daemon/keeper/peers", imports("election sys/rawudp daemon/ipc forward forward/handover forward/dsr daemon/keeper/alarm admin/status"), "carries messages between keepers, and does not act on them"},
 	{"internal/daemon/keeper/readiness", nil, "pure: the verdict depends only on the facts"},
-	{"internal/daemon/control", imports(`membership config/settings daemon/ipc admin/status admin/api admin/web admin/metrics admin/timeline admin/haproxyapi
+	{"internal/daemon/control", imports(`membership config/settings daemon/ipc admin/status admin/api admin/diagnose admin/web admin/metrics admin/timeline admin/haproxyapi
 		hook hook/template agent/protocol discovery discovery/dns discovery/consul discovery/traefik`), "the operator's side: it can ask the keeper, but has none of its rights"},
 	{"internal/daemon/proxy", imports("daemon/proxy/udp agent/syslog lbcore lbcore/route config/settings admin/status daemon/ipc"), "the process that clients talk to knows nothing else"},
 	{"internal/daemon/proxy/udp", nil, "relays datagrams; its caller picks the backends"},
 	{"internal/daemon/apply/rollout", nil, "decides; files, sockets and the clock are passed in"},
-	{"internal/daemon/apply", imports("daemon/apply/rollout daemon/ipc config admin/api admin/status admin/timeline sys/keytls"), "writes the configuration, and asks the keeper for all that needs rights"},
+	{"internal/daemon/apply", imports("daemon/apply/rollout daemon/ipc config admin/api admin/diagnose admin/status admin/timeline sys/keytls"), "writes the configuration, and asks the keeper for all that needs rights"},
 	{"internal/daemon/acme", imports("config/settings admin/status daemon/ipc sys/keytls"), "holds the keys of certificates and talks to strangers, so it knows only what to order"},
 	{"internal/daemon/runner", imports("daemon/ipc hook hook/template config/settings"), "runs hooks and templates as their own user, and knows only what to run"},
 	{"internal/daemon/bgp", imports("daemon/ipc config/settings admin/status"), "talks to routers without any right, and knows only which VIPs to announce"},
@@ -90,8 +90,9 @@ var parts = []part{
 	{"internal/admin/status", nil, "the same between processes, on the control socket and in the metrics"},
 	{"internal/admin/api", imports("config/settings admin/status lbcore/route"), "the control socket; rules are passed as they are"},
 	{"internal/admin/web", nil, "the status page is handed what it shows"},
-	{"internal/admin/metrics", imports("admin/status"), "shows to Prometheus what the status shows to people"},
-	{"internal/admin/timeline", imports("admin/status"), "stores and explains what happened"},
+	{"internal/admin/diagnose", imports("admin/status admin/timeline config membership"), "pure: interprets the status; it asks the schema which keys need a restart, and membership how apps are named"},
+	{"internal/admin/metrics", imports("admin/diagnose admin/status"), "shows to Prometheus what the status shows to people"},
+	{"internal/admin/timeline", imports("admin/status"), "stores what happened"},
 	{"internal/admin/haproxyapi", imports("config/settings admin/status admin/api lbcore/password"), "the status and the commands, in HAProxy's words"},
 
 	{"internal/hook", nil, "runs a program within bounds"},
@@ -100,10 +101,10 @@ var parts = []part{
 	{"internal/tools/color", nil, "colours in a terminal"},
 	{"internal/tools/compare", imports("tools/importer lab sys/lazyregexp sys/plural"), "runs the old program and the new one side by side, from outside"},
 	{"internal/tools/demo", imports("lab tools/color"), "what it prints is observed from outside, never asked of the daemons"},
-	{"internal/tools/doctor", imports("lbcore/check"), "examines the machine and its backends, not our code"},
+	{"internal/tools/doctor", imports("lbcore/check admin/diagnose admin/status"), "examines the machine and its backends; what a balancer reports is left to the diagnosis"},
 	{"internal/tools/enroll", nil, "hands files to a machine that shows a token, and does not know what they are"},
 	{"internal/tools/importer", imports("election sys/textfile sys/lazyregexp config config/settings lbcore/check lbcore/password lbcore/route sys/iproute"), "writes what config reads, within the same limits"},
-	{"internal/tools/rehearse", imports("admin/api admin/status agent/httpprobe tools/color config/settings"), "gives commands as an operator does"},
+	{"internal/tools/rehearse", imports("admin/api admin/diagnose admin/status agent/httpprobe tools/color config/settings"), "gives commands as an operator does"},
 	{"internal/tools/webapp", nil, "an app as others write them"},
 
 	{"internal/sys/backoff", nil, "a leaf"},
@@ -131,6 +132,7 @@ var parts = []part{
 	{"internal/test/e2e", imports("lab test/sessions forward/conntrack forward/handover forward/dsr sys/nft config"), "tests processes; of their packages it needs only the lists of a host's sockets, tables and tracked connections, and what a start would read"},
 	{"internal/test/labtest", imports("lab test/testenv"), "ends a test that cannot have a lab"},
 	{"internal/test/pinned", nil, "compares with what a release has promised"},
+	{"internal/test/predictions", imports("admin/diagnose admin/status election daemon/keeper/readiness"), "holds the diagnosis to the rules whose results it predicts"},
 	{"internal/test/sessions", imports("lab test/testenv"), "runs real clients and servers, and knows nothing of the product"},
 	{"internal/test/simulation", imports("election daemon/keeper/readiness forward forward/handover forward/dsr forward/slots forward/nat forward/ctsync forward/conntrack"), "runs the pure parts together"},
 	{"internal/test/testenv", nil, "waits for a condition, and ends a test that lacks something"},

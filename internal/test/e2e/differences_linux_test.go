@@ -181,7 +181,7 @@ func TestCertificatesOfAllBalancersAreWatchedAndCompared(t *testing.T) {
 	h.must(err)
 	write(t, filepath.Join(h.dirs["lb2"], "site.pem"), string(renewed))
 	h.untilTold("lb1", "reload --node all", "<nil>", "!differ")
-	h.untilTold("lb2", "status", "reboot lb1?", "!certificate for", "!differ")
+	h.untilTold("lb2", "status", "certificate for www.example.com: valid until", "!The certificate for", "!expired", "!differ")
 }
 
 func TestABalancerThatWouldNotStartAgainIsNotSafeToReboot(t *testing.T) {

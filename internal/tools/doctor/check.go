@@ -13,7 +13,7 @@ import (
 
 // checks lists all checks by subject.
 var checks = []func(Facts) []Finding{
-	capabilities, interfaces, owners, clonedHosts, vrrp, ports, peers, paths, advertPaths, routers, catalog, keys, configurations, certificates, clock, kernel, losslessness, forwarding, bareChecks, limits, managers,
+	capabilities, interfaces, owners, clonedHosts, vrrp, ports, peers, paths, running, configurations, clock, kernel, bareChecks, limits, managers,
 }
 
 // The capabilities that a keeper needs, by number (capabilities(7)).
@@ -257,15 +257,7 @@ func clock(f Facts) (all []Finding) {
 // kernel checks what the kernel can do. If a balancer runs, its own tests say more.
 func kernel(f Facts) (all []Finding) {
 	if f.Running != nil {
-		for _, g := range f.Running.Groups {
-			if g.Answers == "lease-only" {
-				all = append(all, Finding{
-					ID: "lease-only", Level: Warning, What: fmt.Sprintf("the kernel answers ARP for group %s: %s", g.Name, g.Note),
-					Why: "a keeper that is killed lets go of the VIP after 2 s, not at once, and a handover breaks connections", Fix: "a kernel with nftables and its arp family (CONFIG_NF_TABLES_ARP); in a container: NET_ADMIN",
-				})
-			}
-		}
-		return all
+		return nil
 	}
 	if !f.NFTables {
 		all = append(all, Finding{
@@ -278,89 +270,6 @@ func kernel(f Facts) (all []Finding) {
 			ID: "old-kernel", Level: Note, What: fmt.Sprintf("the kernel is %d.%d", f.Kernel[0], f.Kernel[1]),
 			Why: "before 5.12 tables are not removed by the kernel when their owner dies; the next start cleans them up",
 		})
-	}
-	return all
-}
-
-// losslessness reports the self-tests of the running balancer.
-func losslessness(f Facts) (all []Finding) {
-	if f.Running == nil {
-		return nil
-	}
-	for _, g := range f.Running.Groups {
-		if g.Lossy != "" {
-			all = append(all, Finding{
-				ID: "handover-lossy", Level: Warning, What: fmt.Sprintf("a handover of group %s breaks connections: %s", g.Name, g.Lossy),
-				Why: "a planned switch ends the open connections, as a crash does", Fix: "open TCP of the advert port (7947) between the balancers, both ways, and see what 'tandem status' says of who answers for the VIP",
-			})
-			continue
-		}
-		for _, peer := range slices.Sorted(maps.Keys(g.SelfTests)) {
-			why := g.SelfTests[peer]
-			if !slices.Contains(g.Heard, peer) {
-				continue // the peer is silent now, so an old test says nothing
-			}
-			if why == "" {
-				all = append(all, Finding{ID: "handover", Level: Good, What: fmt.Sprintf("group %s can be handed over to %s without loss", g.Name, peer)})
-				continue
-			}
-			all = append(all, Finding{
-				ID: "self-test", Level: Warning, What: fmt.Sprintf("group %s cannot be handed over to %s without loss: %s", g.Name, peer, why),
-				Why: "packets that the new active balancer forwards do not reach the old one", Fix: "allow forged source addresses between them (hypervisors: MAC spoofing, forged transmits), turn LRO off, and put both on one segment",
-			})
-		}
-	}
-	return all
-}
-
-// forwarding reports backends that drop forwarded packets.
-func forwarding(f Facts) (all []Finding) {
-	if f.Running == nil {
-		return nil
-	}
-	for _, g := range f.Running.Groups {
-		if g.CannotServe != "" {
-			all = append(all, Finding{
-				ID: "cannot-serve", Level: Warning, What: fmt.Sprintf("this balancer cannot serve group %s: %s", g.Name, g.CannotServe),
-				Why: "it cannot stand in for another one, and clients that reach it get no answer", Fix: "remove that cause; 'tandem status' shows when it is gone",
-			})
-		}
-		if g.ForwardError != "" {
-			all = append(all, Finding{
-				ID: "forwarding-fails", Level: Error, What: fmt.Sprintf("the kernel does not forward for group %s as planned: %s", g.Name, g.ForwardError),
-				Why: "connections may break or go to the wrong host", Fix: "look at the balancer's log; it keeps trying",
-			})
-		}
-		for _, warning := range g.NATWarnings {
-			what, fix, _ := strings.Cut(warning, "; ")
-			all = append(all, Finding{ID: "nat-at-risk", Level: Warning, What: what, Why: `connections to frontends with mode = "nat" may fail`, Fix: fix})
-		}
-		for _, id := range slices.Sorted(maps.Keys(g.NATProblems)) {
-			all = append(all, Finding{
-				ID: "nat-backend-unreachable", Level: Error, What: fmt.Sprintf("translated clients do not reach the backend %s: %s", id, g.NATProblems[id]),
-				Why: "they get no answer", Fix: "let its firewall accept that source, and route its answers to a VIP of the group; or run it on another host",
-			})
-		}
-		for _, id := range slices.Sorted(maps.Keys(g.Problems)) {
-			if g.NoVIP[id] == "" {
-				all = append(all, Finding{
-					ID: "backend-unreachable", Level: Error, What: fmt.Sprintf("forwarded clients do not reach the backend %s: %s", id, g.Problems[id]),
-					Why: "they get no answer", Fix: "put the backend on the VIP's segment, and let it send packets with the VIP as their source",
-				})
-			}
-		}
-		for _, id := range slices.Sorted(maps.Keys(g.NoVIP)) {
-			vip := g.NoVIP[id]
-			add := "sysctl -w net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2 && ip address add " + vip + "/32 dev lo"
-			if strings.Contains(vip, ":") {
-				add = "ip address add " + vip + "/128 dev lo"
-			}
-			all = append(all, Finding{
-				ID: "backend-without-vip", Level: Error, What: fmt.Sprintf("the backend %s does not answer from %s, although packets for that address are forwarded to it", id, vip),
-				Why: "it does not have the VIP, or a source filter at its switch port drops packets from the VIP, so its clients get no answer",
-				Fix: fmt.Sprintf("there, set vips = [%q] in [agent], or as root: %s; or let its firewall answer unknown TCP packets with a reset", vip, add),
-			})
-		}
 	}
 	return all
 }
@@ -460,13 +369,7 @@ func (w Wanted) purpose(l Listener) string {
 func clonedHosts(f Facts) (all []Finding) {
 	peers := slices.Clone(f.Wanted.Peers)
 	if f.Running != nil {
-		peers = append(peers, slices.Collect(maps.Keys(f.Running.HeardAt))...)
-		if slices.ContainsFunc(f.Running.Groups, func(g Group) bool { return slices.Contains(g.Heard, f.Running.Node) }) {
-			all = append(all, Finding{
-				ID: "same-name", Level: Error, What: "another balancer is called " + f.Running.Node + ", too",
-				Why: "gossip, commands and the status know only one of them", Fix: "give each host a name of its own, or each balancer by --name, and restart it",
-			})
-		}
+		peers = append(peers, slices.Collect(maps.Keys(f.Running.advertisers()))...)
 	}
 	slices.SortFunc(peers, netip.Addr.Compare)
 	for _, peer := range slices.Compact(peers) {
@@ -535,12 +438,12 @@ func (f Facts) peerPorts(peer netip.Addr, ports []PeerPort) Finding {
 			Why: "the start order does not matter: this balancer keeps trying",
 		}
 	}
-	if f.Running != nil && f.Running.At[peer] != "" {
-		return Finding{ID: "peer", Level: Good, What: fmt.Sprintf("the balancer %s answers at %s", f.Running.At[peer], peer)}
+	if f.Running != nil && f.Running.balancers()[peer] != "" {
+		return Finding{ID: "peer", Level: Good, What: fmt.Sprintf("the balancer %s answers at %s", f.Running.balancers()[peer], peer)}
 	}
 	page := slices.ContainsFunc(ports, func(p PeerPort) bool { return p.Page })
 	switch {
-	case f.Running != nil && len(f.Running.At) < len(f.Wanted.Peers): // otherwise all are there, under other addresses
+	case f.Running != nil && len(f.Running.balancers()) < len(f.Wanted.Peers): // otherwise all are there, under other addresses
 		return Finding{
 			ID: "peer-stranger", Level: Error, What: fmt.Sprintf("%s listens at %s, and is no balancer of this cluster", map[bool]string{true: "a balancer", false: "something"}[page], peer),
 			Why: "it has other keys, or another program has these ports: neither side takes over from the other", Fix: "compare the key files ('sha256sum'), and check there what listens: ss -lntp",
@@ -579,154 +482,11 @@ func paths(f Facts) (all []Finding) {
 // echoBytes is the length of a ping's headers, which its size does not include.
 const echoBytes = 28
 
-// advertPaths checks whether the running balancer hears all balancers that gossip knows.
-func advertPaths(f Facts) (all []Finding) {
-	if f.Running == nil {
-		return nil
-	}
-	for _, b := range f.Running.Gone {
-		all = append(all, Finding{
-			ID: "balancer-gone", Level: Error, What: "the balancer " + b + " is not there: gossip has lost it",
-			Why: "without another balancer there is no takeover", Fix: "look at its power, its network and its log; 'tandem why' shows what happened to it",
-		})
-	}
-	strangers := len(f.Running.otherKeys()) > 0
-	for _, g := range f.Running.Groups {
-		for _, b := range f.Running.Balancers {
-			if !slices.Contains(g.Heard, b) && !strangers { // the other key is reported below, as the cause
-				all = append(all, Finding{
-					ID: "peer-unheard", Level: Error, What: fmt.Sprintf("gossip knows the balancer %s, but its adverts do not arrive (group %s)", b, g.Name),
-					Why: "before a takeover the balancers can ask each other only through others, which is slower", Fix: "open UDP and TCP of advert_port (7947) between them, both ways; 'tandem status' says what else answers",
-				})
-			}
-		}
-		for _, b := range g.DeafTo {
-			if strangers {
-				break
-			}
-			all = append(all, Finding{
-				ID: "not-heard", Level: Error, What: fmt.Sprintf("the balancer %s does not hear the adverts of this one (group %s)", b, g.Name),
-				Why: "UDP does not reach it: before a takeover it can ask only through others, which is slower", Fix: "open UDP and TCP of advert_port (7947) on " + b + ", for this host",
-			})
-		}
-		if g.Foreign != "" && g.Active == "" {
-			all = append(all, Finding{
-				ID: "vip-taken", Level: Error, What: fmt.Sprintf("%s has the VIPs of group %s, and is no balancer of this cluster", g.Foreign, g.Name),
-				Why: "clients reach that host; this balancer takes the VIPs as soon as it gives them up", Fix: "find that host in the switch's table, and stop what has them there: keepalived, or a fixed address",
-			})
-			continue
-		}
-		if g.Active == "" && (g.State == "backup" || g.State == "fault") {
-			all = append(all, Finding{
-				ID: "nobody-active", Level: Error, What: fmt.Sprintf("no balancer holds the VIPs of group %s, as far as this one knows", g.Name),
-				Why: "clients get no answer", Fix: "'tandem why' shows what happened; 'tandem status' shows what keeps each balancer from it",
-			})
-		}
-		if g.State == "fault" {
-			all = append(all, Finding{
-				ID: "fault", Level: Error, What: fmt.Sprintf("group %s is in fault here: %s", g.Name, g.Reason),
-				Why: "this balancer cannot take the VIP", Fix: "'tandem why' shows what happened",
-			})
-		}
-	}
-	return all
-}
-
-// otherKeys returns hosts with another balancer key. It returns none if all known balancers are heard, because such
-// hosts then belong to another cluster nearby.
-func (r *Running) otherKeys() []netip.Addr {
-	heard := len(r.Balancers) > 0
-	for _, b := range r.Balancers {
-		heard = heard && !slices.ContainsFunc(r.Groups, func(g Group) bool { return !slices.Contains(g.Heard, b) })
-	}
-	if heard {
-		return nil
-	}
-	return r.OtherKey
-}
-
-func keys(f Facts) (all []Finding) {
-	r := f.Running
-	if r == nil {
-		return nil
-	}
-	add := func(id, level, what, why, fix string) {
-		all = append(all, Finding{ID: id, Level: level, What: what, Why: why, Fix: fix})
-	}
-	if !r.Authenticated {
-		add("unauthenticated", Warning, "adverts are not authenticated", "every host that reaches their port can move the VIP", "tandem keygen balancer.key, and name it as balancer_key_file on all balancers")
-	}
-	if !r.Encrypted {
-		add("unencrypted", Note, "gossip is not encrypted", "every host that reaches its port can announce apps", "tandem keygen gossip.key, and name it as gossip_key_file everywhere")
-	}
-	for _, host := range r.otherKeys() {
-		add("balancer-keys-differ", Error, fmt.Sprintf("%v uses another balancer key, or none: its adverts are refused", host), "a balancer with another balancer key takes no part here, and both would hold the VIP", "put the same balancer_key_file on all balancers; sha256sum tells whether they are the same")
-	}
-	if len(r.KeysDiffer) > 0 {
-		add("gossip-keys-differ", Warning, "these members hold other gossip keys than this one: "+strings.Join(r.KeysDiffer, ", "), "a rotation is not finished", "'tandem keys list' shows who holds which; finish it with 'tandem keys'")
-	}
-	slices.SortStableFunc(all, func(a, b Finding) int { return strings.Compare(a.ID+a.What, b.ID+b.What) })
-	return all
-}
-
-func routers(f Facts) (all []Finding) {
-	if f.Running == nil {
-		return nil
-	}
-	for _, r := range slices.SortedFunc(maps.Keys(f.Running.Routers), netip.Addr.Compare) {
-		if why := f.Running.Routers[r]; why != "" {
-			all = append(all, Finding{
-				ID: "router-untold", Level: Error, What: fmt.Sprintf("there is no BGP session with the router %v: %s", r, why),
-				Why: "clients behind it find the VIP only while another balancer announces it", Fix: "see [bgp] in the configuration, and the router's own; TCP port 179 must be open",
-			})
-		} else {
-			all = append(all, Finding{ID: "router", Level: Good, What: fmt.Sprintf("the router %v knows the VIPs by BGP", r)})
-		}
-	}
-	if why := f.Running.Unrouted; why != "" {
-		all = append(all, Finding{
-			ID: "router-elsewhere", Level: Warning, What: "routers send no clients to this balancer: " + why,
-			Why: "the other balancers get all of them", Fix: "'tandem status' says more",
-		})
-	}
-	return all
-}
-
-func catalog(f Facts) []Finding {
-	if f.Running == nil || f.Running.Consul == "" {
-		return nil
-	}
-	return []Finding{{
-		ID: "consul-unread", Level: Warning, What: "the Consul catalog was not read: " + f.Running.Consul,
-		Why: "instances that start or stop are not noticed", Fix: "see [consul] in the configuration",
-	}}
-}
-
 func configurations(f Facts) (all []Finding) {
 	if table := f.Wanted.Misnamed; table != "" {
 		all = append(all, Finding{
 			ID: "node-not-used", Level: Warning, What: fmt.Sprintf("[node.%q] is not used here: this balancer is called %q", table, f.Wanted.Node),
 			Why: "its interface, priority and address do not apply", Fix: fmt.Sprintf("write [node.%q]", f.Wanted.Node),
-		})
-	}
-	if f.Running != nil && len(f.Running.OtherConfigs) > 0 {
-		all = append(all, Finding{
-			ID: "configurations-differ", Level: Warning, What: "another configuration is in effect on " + strings.Join(f.Running.OtherConfigs, ", "),
-			Why: "what works now may not after a failover", Fix: "put the same file on all balancers, and run 'tandem reload' on each",
-		})
-	}
-	return all
-}
-
-func certificates(f Facts) (all []Finding) {
-	if f.Running == nil {
-		return nil
-	}
-	all = append(all, f.Running.Troubles...)
-	for _, name := range f.Running.NotIssued {
-		all = append(all, Finding{
-			ID: "certificate-not-issued", Level: Error, What: "there is no new certificate for " + name,
-			Why: "clients refuse to connect without one, or will when the last one expires", Fix: "the name must lead to the VIP, and the authority reach it on port 80 or 443",
 		})
 	}
 	return all

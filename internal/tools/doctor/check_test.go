@@ -5,6 +5,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"net"
 	"net/netip"
 	"path/filepath"
@@ -14,6 +15,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
 var (
@@ -45,12 +48,24 @@ func healthy() Facts {
 func served() Facts {
 	f := healthy()
 	f.Caps = 0
-	f.Running = &Running{
-		Node: "lb1", Authenticated: true, Encrypted: true, Balancers: []string{"lb2"}, At: map[netip.Addr]string{other: "lb2"},
-		Groups: []Group{{Name: "default", State: "active", Active: "lb1", Answers: "keeper", Heard: []string{"lb2"}, SelfTests: map[string]string{"lb2": ""}}},
+	node := func(name, state, peer, peerState string) status.NodeView {
+		return status.NodeView{Node: name, Member: "alive", Addr: netip.AddrPortFrom(other, 7946), Status: &status.Status{
+			Node: name, At: time.Unix(1000, 0), Authenticated: true, Encrypted: true,
+			Groups: []status.Group{{
+				Name: "default", VIPs: []netip.Addr{vip}, State: state, Active: "lb1", Fitness: 255, Answers: status.Answers{IPv4: "keeper"},
+				Peers:     []status.Peer{{Node: peer, Addr: other, State: peerState, Priority: 100, Fitness: 255}},
+				SelfTests: []status.SelfTest{{Peer: peer, Lossless: true}},
+			}},
+		}}
 	}
+	f.Running = &Running{Cluster: status.Cluster{Node: "lb1", Nodes: []status.NodeView{node("lb1", "active", "lb2", "backup"), node("lb2", "backup", "lb1", "active")}}}
 	return f
 }
+
+// group returns the group of the running balancer.
+func (f *Facts) group() *status.Group { return &f.Running.own().Groups[0] }
+
+func (f *Facts) peer() *status.NodeView { return &f.Running.Cluster.Nodes[1] }
 
 func listener(network, addr string) []Listener {
 	return []Listener{{network, netip.MustParseAddrPort(addr), "dockerd (process 7)"}}
@@ -70,8 +85,8 @@ var faults = []struct {
 	{"vip-reserved", Error, healthy, func(f *Facts) { f.Wanted.VIPs[0] = netip.MustParseAddr("192.168.42.255") }, "the broadcast address of 192.168.42.0/24"},
 	{"vip-reserved", Error, healthy, func(f *Facts) { f.Wanted.VIPs[0] = netip.MustParseAddr("192.168.42.0") }, "the network address"},
 	{"peer-unproven", Note, healthy, func(f *Facts) { f.Peers[0].Page = false }, "192.168.42.12"},
-	{"peer-stranger", Error, served, func(f *Facts) { f.Running.At = nil }, "no balancer of this cluster"},
-	{"nobody-active", Error, served, func(f *Facts) { f.Running.Groups[0].State, f.Running.Groups[0].Active = "backup", "" }, "group default"},
+	{"peer-stranger", Error, served, func(f *Facts) { f.peer().Member = "left" }, "no balancer of this cluster"},
+	{"nobody-active", Error, served, func(f *Facts) { f.group().State, f.group().Active = "backup", "" }, "192.168.42.42"},
 	{"interface-down", Error, healthy, func(f *Facts) { f.Interfaces[1].Up = false }, "eth1"},
 	{"no-carrier", Error, healthy, func(f *Facts) { f.Interfaces[1].Carrier = false }, "eth1"},
 	{"small-mtu", Warning, healthy, func(f *Facts) { f.Interfaces[1].MTU = 1000 }, "1000"},
@@ -81,7 +96,7 @@ var faults = []struct {
 	{"two-owners", Error, served, func(f *Facts) { f.ARP[vip] = []string{"02::1", "02::2"} }, "02::1 and 02::2"},
 	{"vip-here", Error, healthy, func(f *Facts) { f.Interfaces[1].Addrs = append(f.Interfaces[1].Addrs, netip.PrefixFrom(vip, 32)) }, "tandem release"},
 	{"address-taken", Error, served, func(f *Facts) { f.ARP[netip.MustParseAddr("192.168.42.11")] = []string{"02::7"} }, "02::7"},
-	{"same-name", Error, served, func(f *Facts) { f.Running.Groups[0].Heard = []string{"lb1", "lb2"} }, "called lb1"},
+	{"same-name", Error, served, func(f *Facts) { f.group().Peers[0].Node = "lb1" }, "called lb1"},
 	{"same-mac", Error, healthy, func(f *Facts) {
 		f.Interfaces[1].MAC, f.Neighbours = "02:00:00:00:00:07", parseNeighbours("IP address HW type Flags HW address Mask Device\n192.168.42.12 0x1 0x2 02:00:00:00:00:07 * eth1\n")
 	}, "192.168.42.12 has the MAC address of eth1"},
@@ -100,44 +115,57 @@ var faults = []struct {
 	{"udp-filtered", Warning, healthy, func(f *Facts) {
 		f.Peers[1].State, f.Paths = PortRefused, []PeerPath{{other, 1500, 1500, PortSilent}}
 	}, "UDP 7947"},
-	{"not-heard", Error, served, func(f *Facts) { f.Running.Groups[0].DeafTo = []string{"lb2"} }, "lb2"},
-	{"peer-unheard", Error, served, func(f *Facts) { f.Running.Groups[0].Heard = nil }, "lb2"},
+	{"not-heard", Error, served, func(f *Facts) { f.peer().Status.Groups[0].Peers = nil }, "lb2"},
+	{"peer-unheard", Error, served, func(f *Facts) { f.group().Peers = nil }, "lb2"},
 	{"balancer-gone", Error, served, func(f *Facts) {
-		f.Running.Balancers, f.Running.Gone, f.Running.Groups[0].Heard = nil, []string{"lb2"}, nil
+		f.peer().Member, f.group().Peers = "failed", nil
 	}, "lb2"},
 	{"vip-taken", Error, served, func(f *Facts) {
-		f.Running.Groups[0].State, f.Running.Groups[0].Active, f.Running.Groups[0].Foreign = "fault", "", "02::7"
-	}, "02::7 has the VIPs of group default"},
-	{"fault", Error, served, func(f *Facts) { f.Running.Groups[0].State, f.Running.Groups[0].Reason = "fault", "conflict" }, "conflict"},
-	{"unauthenticated", Warning, served, func(f *Facts) { f.Running.Authenticated = false }, "balancer_key_file"},
-	{"unencrypted", Note, served, func(f *Facts) { f.Running.Encrypted = false }, "gossip_key_file"},
+		f.group().State, f.group().Active, f.group().Foreign = "fault", "", "02::7"
+	}, "(02::7) has 192.168.42.42"},
+	{"fault", Error, served, func(f *Facts) { f.group().State, f.group().Reason = "fault", "conflict" }, "conflict"},
+	{"unauthenticated", Warning, served, func(f *Facts) { f.Running.own().Authenticated = false }, "balancer_key_file"},
+	{"unencrypted", Note, served, func(f *Facts) { f.Running.own().Encrypted = false }, "gossip_key_file"},
 	{"balancer-keys-differ", Error, served, func(f *Facts) {
-		f.Running.Groups[0].Heard, f.Running.OtherKey = nil, []netip.Addr{other}
+		f.group().Peers, f.Running.own().Adverts.OtherKey = nil, []netip.Addr{other}
 	}, "192.168.42.12 uses another balancer key"},
 	{"gossip-keys-differ", Warning, served, func(f *Facts) { f.Running.KeysDiffer = []string{"web1"} }, "web1"},
-	{"consul-unread", Warning, served, func(f *Facts) { f.Running.Consul = "it does not answer" }, "it does not answer"},
+	{"consul-unread", Warning, served, func(f *Facts) { f.Running.own().Consul = &status.Consul{Error: "it does not answer"} }, "it does not answer"},
 	{"router-untold", Error, served, func(f *Facts) {
-		f.Running.Routers = map[netip.Addr]string{netip.MustParseAddr("192.168.42.1"): "it does not answer"}
+		f.Running.own().Neighbours = []status.Neighbour{{Addr: netip.MustParseAddr("192.168.42.1"), Error: "it does not answer"}}
 	}, "192.168.42.1"},
-	{"router-elsewhere", Warning, served, func(f *Facts) { f.Running.Unrouted = "it does not have the address" }, "it does not have the address"},
+	{"router-elsewhere", Warning, served, func(f *Facts) { f.group().Routes = &status.Routes{All: true, Why: "it does not have the address"} }, "it does not have the address"},
 	{"node-not-used", Warning, healthy, func(f *Facts) { f.Wanted.Node, f.Wanted.Misnamed = "lb1.example.com", "lb1" }, "is not used here"},
-	{"configurations-differ", Warning, served, func(f *Facts) { f.Running.OtherConfigs = []string{"lb2"} }, "lb2"},
-	{"certificate-not-issued", Error, served, func(f *Facts) { f.Running.NotIssued = []string{"a.example.com: Timeout"} }, "a.example.com: Timeout"},
+	{"configurations-differ", Warning, served, func(f *Facts) { f.Running.own().Config.Others = []string{"lb2"} }, "different configurations"},
+	{"certificate-not-issued", Error, served, func(f *Facts) {
+		f.Running.own().Certificates = []status.Certificate{{Names: []string{"a.example.com"}, Ordered: &status.Ordered{Failures: 1, Error: "Timeout"}}}
+	}, "a.example.com: Timeout"},
 	{"clock-unsynced", Warning, healthy, func(f *Facts) { *f.Synced = false }, "chrony"},
 	{"clock-offset", Warning, healthy, func(f *Facts) { f.Peers[0].Offset = new(-90 * time.Second) }, "-1m30s"},
-	{"lease-only", Warning, served, func(f *Facts) { f.Running.Groups[0].Answers, f.Running.Groups[0].Note = "lease-only", "no arp family" }, "no arp family"},
+	{"lease-only", Warning, served, func(f *Facts) { f.group().Answers = status.Answers{IPv4: "lease-only", Note: "no arp family"} }, "no arp family"},
 	{"no-nftables", Warning, healthy, func(f *Facts) { f.NFTables = false }, "nf_tables"},
 	{"old-kernel", Note, healthy, func(f *Facts) { f.Kernel = [2]int{5, 10} }, "5.10"},
-	{"handover-lossy", Warning, served, func(f *Facts) { f.Running.Groups[0].Lossy = "a program moves the VIPs" }, "a program"},
-	{"self-test", Warning, served, func(f *Facts) { f.Running.Groups[0].SelfTests["lb2"] = "nothing came back" }, "nothing came back"},
-	{"backend-without-vip", Error, served, func(f *Facts) { f.Running.Groups[0].NoVIP = map[string]string{"db1-5432": "192.168.42.42"} }, "db1-5432"},
+	{"handover-lossy", Warning, served, func(f *Facts) { f.group().Lossy = "a program moves the VIPs" }, "a program"},
+	{"self-test", Warning, served, func(f *Facts) { f.group().SelfTests[0] = status.SelfTest{Peer: "lb2", Why: "nothing came back"} }, "nothing came back"},
+	{"backend-without-vip", Error, served, func(f *Facts) {
+		f.group().Forwards = []status.Forward{{NoVIP: map[string]string{"db1-5432": "192.168.42.42"}}}
+	}, "db1-5432"},
 	{"backend-unreachable", Error, served, func(f *Facts) {
-		f.Running.Groups[0].Problems = map[string]string{"db1-5432": "it is on another segment"}
+		f.group().Forwards = []status.Forward{{Problems: map[string]string{"db1-5432": "it is on another segment"}}}
 	}, "another segment"},
-	{"nat-backend-unreachable", Error, served, func(f *Facts) { f.Running.Groups[0].NATProblems = map[string]string{"db1-5432": "no answer"} }, "no answer"},
-	{"nat-at-risk", Warning, served, func(f *Facts) { f.Running.Groups[0].NATWarnings = []string{"the table is full; raise it"} }, "the table is full"},
-	{"forwarding-fails", Error, served, func(f *Facts) { f.Running.Groups[0].ForwardError = "no such table" }, "no such table"},
-	{"cannot-serve", Warning, served, func(f *Facts) { f.Running.Groups[0].CannotServe = "it has no BGP session" }, "no BGP session"},
+	{"nat-backend-unreachable", Error, served, func(f *Facts) {
+		f.group().Forwards = []status.Forward{{NAT: &status.NAT{}, Problems: map[string]string{"db1-5432": "no answer"}}}
+	}, "no answer"},
+	{"nat-at-risk", Warning, served, func(f *Facts) {
+		f.group().Tracking = &status.Tracking{Warnings: []string{"the table is full; raise it"}}
+	}, "the table is full"},
+	{"forwarding-fails", Error, served, func(f *Facts) { f.group().ForwardError = "no such table" }, "no such table"},
+	{"cannot-serve", Warning, served, func(f *Facts) { f.group().CannotServe = "it has no BGP session" }, "no BGP session"},
+	{"voter-silent", Warning, served, func(f *Facts) { f.group().Votes = &status.Votes{Voters: []status.Voter{{Name: "judge"}}} }, "the voter judge"},
+	{"certificate-expires", Error, served, func(f *Facts) {
+		f.Running.own().Certificates = []status.Certificate{{Names: []string{"a.example.com"}, NotAfter: time.Unix(1, 0)}}
+	}, "has expired"},
+	{"would-not-start", Error, served, func(f *Facts) { f.peer().Status.Config.File = &status.File{State: status.FileBroken} }, "lb2 would not start"},
 	{"no-io-uring", Note, healthy, func(f *Facts) { f.NoRing = "a seccomp profile" }, "a seccomp profile refuses"},
 	{"few-files", Warning, healthy, func(f *Facts) { f.OpenFiles = 1024 }, "1024"},
 	{"cpu-quota", Warning, served, func(f *Facts) { f.CPUs, f.Throttled = 0.5, 12 }, "12 periods"},
@@ -190,6 +218,7 @@ func TestNoFindingIsWithoutATest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	files = append(files, "running.go", "../../admin/diagnose/doctor.go")
 	good := []string{"capabilities", "interface", "peer", "handover", "router"}
 	for _, file := range files {
 		tree, err := parser.ParseFile(token.NewFileSet(), file, nil, 0)
@@ -204,7 +233,7 @@ func TestNoFindingIsWithoutATest(t *testing.T) {
 					value = n.Value
 				}
 			case *ast.CallExpr:
-				if f, ok := n.Fun.(*ast.Ident); ok && f.Name == "add" {
+				if name := types.ExprString(n.Fun); name == "add" || name == "d.add" {
 					value = n.Args[0]
 				}
 			}

@@ -42,7 +42,7 @@ func Collect(ctx context.Context, w Wanted, r *Running, listen time.Duration) Fa
 	f.NFTables, f.Kernel, f.Synced = speaksNFTables(), kernelHere(), clockSynced()
 	pid, proxy := "self", "self"
 	if r != nil {
-		pid, proxy = strconv.Itoa(r.PID), strconv.Itoa(r.ProxyPID)
+		pid, proxy = strconv.Itoa(r.pid("keeper")), strconv.Itoa(r.pid("proxy"))
 	}
 	f.NoRing, f.OpenFiles = noRing(), openFiles(proxy)
 	f.CPUs, f.Throttled = cpuQuota(pid)

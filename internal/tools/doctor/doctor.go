@@ -3,7 +3,7 @@
 //
 // [Collect] gathers facts and decides nothing. It reads /proc and /sys, asks the network which host has the VIP,
 // listens there for a moment, and tries the peers' ports. [Check] decides, and is pure, so tests can try every finding
-// with made-up facts. The caller adds what a running balancer reports itself.
+// with made-up facts. What a running balancer reports is judged by package diagnose.
 //
 // Nothing on the machine or the network is changed. The only packets sent are ARP probes (RFC 5227, 2.1.1), which claim
 // nothing, pings, attempts to reach the peers' ports, and connections to backends that may be MySQL servers.
@@ -14,6 +14,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 )
 
 // Facts describes a machine, its network, and a balancer that may run on it. If a fact could not be found out, its
@@ -113,68 +115,16 @@ type PeerPath struct {
 	UDP  string // result for the advert port: PortRefused if no program listens; PortSilent says little
 }
 
-// Running is what a running balancer on this host reports.
-type Running struct {
-	Node          string
-	VIPs          []netip.Addr // of all groups
-	Interface     string       // of the last VIP
-	Groups        []Group
-	Balancers     []string              // other balancers that are alive according to gossip
-	At            map[netip.Addr]string // and their addresses
-	HeardAt       map[netip.Addr]string // source addresses of adverts, with the balancer's name
-	Gone          []string              // balancers that gossip has lost
-	OtherKey      []netip.Addr          // hosts whose adverts were refused because of their balancer key
-	Authenticated bool
-	Encrypted     bool
-	OtherConfigs  []string              // balancers with another configuration
-	Troubles      []Finding             // of all balancers: differences, certificates, and files on disk
-	NotIssued     []string              // names without a new certificate, each followed by the reason
-	Consul        string                // why the catalog could not be read; "" if it could, or if there is none
-	KeysDiffer    []string              // members with other gossip keys than this one
-	PID           int                   // of the keeper
-	Routers       map[netip.Addr]string // BGP neighbours, with the reason why there is no session; "" if there is one
-	Unrouted      string                // why routers send no clients here although all balancers should get some; "" if they do
-	ProxyPID      int
-	Backends      map[string][]netip.AddrPort // by pool
-}
-
-// Group is one VIP group as the running balancer sees it.
-type Group struct {
-	Name         string
-	State        string
-	Reason       string
-	Active       string
-	Foreign      string // MAC of another host that has the VIPs
-	Answers      string // "keeper" or "lease-only" or "hook"
-	Note         string // why it is not "keeper"
-	Heard        []string
-	DeafTo       []string          // balancers that report that they do not hear this one
-	CannotServe  string            // why this balancer would not serve clients now
-	ForwardError string            // why the kernel does not forward as planned
-	Problems     map[string]string // by backend: why forwarded clients do not get through to it
-	NATProblems  map[string]string // the same for translated clients
-	NATWarnings  []string          // what makes translated connections fail, or soon will; the remedy follows a semicolon
-	SelfTests    map[string]string // by peer: why the VIPs cannot move there without loss; "" if they can
-	Lossy        string
-	NoVIP        map[string]string // backends of forwarded pools that lack a VIP, and which one
-}
+// Finding is one result.
+type Finding = diagnose.Finding
 
 // Severity of a finding.
 const (
-	Good    = "good"    // checked, and in order
-	Note    = "note"    // good to know
-	Warning = "warning" // works, but with less than promised
-	Error   = "error"   // does not work, or not safely
+	Good    = diagnose.Good
+	Note    = diagnose.Note
+	Warning = diagnose.Warning
+	Error   = diagnose.Error
 )
-
-// Finding is one result.
-type Finding struct {
-	ID    string `json:"id"` // a fixed word, such as "port-taken"
-	Level string `json:"level"`
-	What  string `json:"what"`
-	Why   string `json:"why,omitempty"` // why it matters
-	Fix   string `json:"fix,omitempty"`
-}
 
 // levels, the worst first.
 var levels = []string{Error, Warning, Note, Good}

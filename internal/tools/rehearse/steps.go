@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
-	"github.com/tandem-lb/tandem/internal/admin/api/trouble"
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
@@ -104,7 +104,7 @@ func finding(do, what string, args ...any) *Finding {
 // problems returns what is wrong with the pair now. The rehearsal disturbs nothing while there is a problem. A host that is
 // short of processor time may be rehearsed, but its figures are worse.
 func problems(c status.Cluster) (bad, slow []Finding) {
-	for _, t := range trouble.Of(c) {
+	for _, t := range diagnose.Of(c) {
 		f := Finding{What: t.What, Do: t.Do}
 		switch {
 		case t.Slow:

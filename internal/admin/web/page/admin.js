@@ -92,6 +92,12 @@ export async function steerBackend(name, weight) {
   if (await ask(title, meaning[choice], [["yes", "Yes, do it"]])) await send(command);
 }
 
+// dismissApp asks whether to stop reporting an app that has failed.
+export async function dismissApp(name) {
+  const meaning = "It is no longer reported as failed. If it returns, it serves as before. This applies on all balancers.";
+  if (await ask(`Dismiss ${name}?`, meaning, [["yes", "Yes, do it"]])) await send({ do: "dismiss", backend: name });
+}
+
 // steerNode asks what to do with a balancer.
 export async function steerNode(node, group, state, inMaint) {
   const choices = [inMaint ? ["maint off", "End its maintenance"] : ["maint on", "Take it out of service"]];

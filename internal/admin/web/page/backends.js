@@ -4,7 +4,7 @@ import { el, svgEl, text, cls, sync, badge, table, row } from "./dom.js";
 import { heard } from "./cluster.js";
 import { duration, since, rate, count, counted, tone } from "./words.js";
 import { spark } from "./charts.js";
-import { steerBackend, steerButton } from "./admin.js";
+import { dismissApp, steerBackend, steerButton } from "./admin.js";
 
 const $ = (id) => document.getElementById(id);
 const few = matchMedia("(max-width: 44rem)").matches ? 5 : 20; // rows of a pool that are shown at first
@@ -13,26 +13,35 @@ const open = new Set(); // pools of which all rows are shown
 let last = null;
 
 const columns = [["backend", ""], ["state", ""], ["for", ""], ["last check", "wide"], ["requests/s", "r"], ["", "minor"], ["errors/s", "r"], ["p50", "r minor"], ["p99", "r minor"], ["under way", "r minor"],
-  ["weight", "r minor"], ["requests so far", "r minor"], ["errors", "r minor"], ["down", "r minor"], ["", "steer"]];
-const caption = "Rates and counts are of all balancers together, latencies of the one with most requests. So far, errors and down: since they were started.";
+  ["weight", "r minor"], ["requests", "r minor"], ["errors", "r minor"], ["downtime", "r minor"], ["", "steer"]];
+const caption = "Requests, errors and downtime are totals since the balancers were started. Latencies are those of the busiest balancer.";
 
 // worst ranks states: what needs somebody comes first.
-const ranks = { down: 0, mixed: 1, maint: 2, drain: 3, up: 4 };
+const ranks = { failed: 0, down: 0, mixed: 1, maint: 2, drain: 3, up: 4, standby: 5 };
 
 // backendsOf puts together what all balancers that are heard say of each backend.
 function backendsOf(c) {
   const pools = new Map();
   for (const v of c.nodes) for (const p of heard(v) ? v.status.pools ?? [] : []) {
-    const pool = pools.get(p.name) ?? { name: p.name, policy: p.policy, backends: new Map() };
+    const pool = pools.get(p.name) ?? { name: p.name, policy: p.policy, expected: p.expected, backends: new Map() };
     pools.set(p.name, pool);
     for (const b of p.backends ?? []) {
       if (!pool.backends.has(b.id)) pool.backends.set(b.id, { pool: p.name, id: b.id, at: v.status.at, seen: [] });
       pool.backends.get(b.id).seen.push({ node: v.node, b });
     }
   }
+  const own = c.nodes.find((v) => v.node === c.node).status;
+  for (const a of own.failed ?? []) {
+    if (!pools.has(a.pool)) pools.set(a.pool, { name: a.pool, backends: new Map() });
+    const { backends } = pools.get(a.pool), b = { id: a.app, addr: a.addr, state: "failed", since: a.since, why: "Its agent vanished without leaving." };
+    if (!backends.has(a.app)) backends.set(a.app, { pool: a.pool, id: a.app, at: own.at, seen: [] });
+    backends.get(a.app).seen.push({ node: c.node, b });
+  }
   for (const pool of pools.values()) {
+    const content = pool.expected > 0 && !(c.trouble ?? []).some((t) => t.pool === pool.name);
     pool.all = [...pool.backends.values()];
     for (const one of pool.all) one.state = one.seen.every((s) => s.b.state === one.seen[0].b.state) ? one.seen[0].b.state : "mixed";
+    for (const one of pool.all) if (content && one.state === "down") one.state = "standby";
     pool.all.sort((a, b) => (ranks[a.state] ?? 0) - (ranks[b.state] ?? 0) || a.id.localeCompare(b.id, undefined, { numeric: true }));
   }
   return [...pools.values()].sort((a, b) => (ranks[a.all[0]?.state] ?? 9) - (ranks[b.all[0]?.state] ?? 9));
@@ -102,7 +111,7 @@ function makePool(p) {
 
 function showPool(e, p) {
   const up = p.all.filter((b) => b.seen.some((s) => s.b.state === "up")).length;
-  text(e.about, `${up} of ${p.all.length} up · ${p.policy}`);
+  text(e.about, [`${up} of ${p.all.length} up`, p.expected && `${p.expected} expected`, p.policy].filter(Boolean).join(" · "));
   const rows = open.has(p.name) ? p.fit : p.fit.slice(0, few);
   e.more.hidden = p.fit.length <= few;
   e.more.setAttribute("aria-expanded", open.has(p.name));
@@ -111,7 +120,8 @@ function showPool(e, p) {
     const tr = row(columns);
     tr.name = el("span"); tr.addr = el("small", "mono"); tr.badge = el("span"); tr.spark = svgEl("spark");
     tr.cells[0].append(tr.name, tr.addr); tr.cells[1].append(tr.badge); tr.cells[5].append(tr.spark);
-    tr.cells[14].append(steerButton(`Steer ${b.id}`, () => steerBackend(`${b.pool}/${b.id.replace(/^static /, "")}`, tr.weight)));
+    const name = `${b.pool}/${b.id.replace(/^static /, "")}`;
+    tr.cells[14].append(steerButton(`Steer ${b.id}`, () => (tr.className === "failed" ? dismissApp(name) : steerBackend(name, tr.weight))));
     return tr;
   }, showBackend);
 }
@@ -120,7 +130,10 @@ function showBackend(tr, { pool, id, at, state, seen }) {
   const b = seen.reduce((most, s) => ((s.b.live?.requests_per_s ?? 0) > (most.live?.requests_per_s ?? 0) ? s.b : most), seen[0].b);
   const sum = (of) => seen.reduce((n, s) => n + (of(s.b) ?? 0), 0);
   const requests = sum((b) => b.live?.requests_per_s), errors = sum((b) => b.live?.errors_per_s);
-  badge(tr.badge, state === "mixed" ? "warn" : tone(state), state === "mixed" ? seen.map((s) => `${s.b.state} on ${s.node}`).join(", ") : state);
+  cls(tr, state === "failed" ? "failed" : "");
+  if (state === "mixed") badge(tr.badge, "warn", seen.map((s) => `${s.b.state} on ${s.node}`).join(", "));
+  else if (state === "standby") badge(tr.badge, "calm", "down, as expected");
+  else badge(tr.badge, tone(state), state);
   const key = `${pool} ${id}`, past = sparks.get(key) ?? [];
   past.push(requests);
   if (past.length > 60) past.shift();
@@ -131,7 +144,7 @@ function showBackend(tr, { pool, id, at, state, seen }) {
   text(tr.name, id.replace(/^static /, ""));
   text(tr.addr, tr.name.textContent === b.addr ? "" : b.addr);
   [null, null, since(at, b.since), check, rate(requests), null, rate(errors), duration(b.live?.p50), duration(b.live?.p99), count(sum((b) => b.current)), b.weight, count(sum((b) => b.requests)), count(sum((b) => b.errors)), duration(down)]
-    .forEach((v, i) => { if (v !== null) text(tr.cells[i], v); });
+    .forEach((v, i) => { if (v !== null) text(tr.cells[i], state === "failed" && i > 3 ? "–" : v); });
   tr.weight = b.weight;
   cls(tr.cells[6], errors > 0 ? "r bad" : "r");
 }
@@ -140,7 +153,8 @@ const outsideColumns = [["app", ""], ["pool", ""], ["address", "mono"], ["why", 
 
 // showOutside lists the apps of members that no pool has.
 function showOutside(c) {
-  const s = c.nodes.find((v) => v.node === c.node).status, e = $("outside"), all = s.outside ?? [];
+  const s = c.nodes.find((v) => v.node === c.node).status, e = $("outside");
+  const all = (s.outside ?? []).filter((o) => !(s.failed ?? []).some((a) => a.pool === o.pool && a.app === o.app)); // those are in their pools
   e.hidden = all.length === 0;
   if (!e.table) {
     e.table = table(outsideColumns, `Apps of members that get no requests, since no pool has them, as ${s.node} sees it.`);

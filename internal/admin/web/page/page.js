@@ -47,7 +47,7 @@ function link() {
 
 function show(c) {
   link();
-  text($("source"), `${c.node} answers`);
+  text($("source"), `served by ${c.node}`);
   const own = c.nodes.find((v) => v.node === c.node);
   text($("version"), `tandem ${own.status.version}`);
   showTrouble(c);
@@ -78,7 +78,7 @@ function showTrouble(c) {
     return e;
   }, (e, t) => { cls(e, t.bad ? "bad" : "warn"); text(e.what, t.what); text(e.next, t.do ? `Next: ${t.do}` : ""); });
   $("well").hidden = all.length > 0;
-  if (all.length === 0) text($("well"), `${c.exposure ? "Apart from that, all" : "All"} is well: the VIP is held, another balancer can take over, and no backend is down. ${rehearsed(c)}`);
+  if (all.length === 0) text($("well"), `${c.exposure ? "Apart from that, all" : "All"} is well: the VIP is held, another balancer can take over, and no backend is missing. ${rehearsed(c)}`);
   alarm = bad ? `(${bad}) ` : "";
 }
 
@@ -115,7 +115,7 @@ function showGroup(e, group) {
   cls(e.who, names.length === 1 ? "who" : "who nobody");
   text(e.address, group.vips.join(", ") + (group.name === "default" ? "" : ` · group ${group.name}`));
   const a = active[0];
-  text(e.why, a ? `For ${since(a.v.status.at, a.g.since)}. ${a.g.why || `The reason was ${a.g.reason}.`}` : advertised ? advertSource(advertised) : "No balancer that answers holds the VIP.");
+  text(e.why, a ? `It has been active for ${since(a.v.status.at, a.g.since)}. ${a.g.why || `The reason was ${a.g.reason}.`}` : advertised ? advertSource(advertised) : "No balancer that answers holds the VIP.");
   sync(e.nodes, group.nodes, ({ v }) => v.node, ({ v }) => {
     const n = el("div", "node");
     n.badge = el("span"); n.facts = el("dl", "facts"); n.rest = el("dl", "facts");
@@ -131,32 +131,32 @@ function advertSource(advertised) {
     : `${advertised.by} knows this from its adverts; ${last.node} has no report from it.`;
 }
 
+const rebootAnswer = ({ reboot }) => (reboot?.safe ? `${reboot.safe[0].toUpperCase()}${reboot.safe.slice(1)}. ${reboot.why}` : "");
+
 function showNode(n, { v, g }) {
   n.details.hidden = !g || !heard(v);
   n.state = g ? stateOf(last, v, g) : "unknown";
   if (!g) {
     cls(n, "node unknown");
-    badge(n.badge, "bad", "unknown");
+    badge(n.badge, "bad", v.member === "left" ? "stopped" : "unknown");
     facts(n.facts, [["member", v.member], ["nothing heard", v.error || "yet"]]);
     return;
   }
-  const state = n.state, gone = (p) => p.priority === 0 || p.heard_ago > stale;
-  // A self-test says nothing about a peer that is gone, nor in an old report. A failed one comes first.
-  const tests = state === "unknown" || g.lossy ? [] : (g.self_tests ?? []).filter((t) => !(g.peers ?? []).some((p) => p.node === t.peer && gone(p)));
+  const state = n.state, tests = last.handovers?.[v.node]?.[g.name] ?? [];
   const test = tests.find((t) => !t.lossless) ?? tests[0];
   cls(n, `node ${state}`);
   n.maint = v.status.maint;
   if (!heard(v)) { // what it knew when it died says nothing of now
-    badge(n.badge, "bad", `unknown, was ${g.state}`);
-    facts(n.facts, [["last heard", `${duration(Math.max(v.age, v.status.keeper_age, 1e6))} ago; its older report is not shown`], ["gossip", v.member], ["no answer", v.member === "failed" ? "" : v.error],
-      ["safe to reboot", v.reboot?.safe ? `${v.reboot.safe}. ${v.reboot.why}` : ""]]);
+    badge(n.badge, "bad", v.member === "left" ? "stopped" : g.state === "init" ? "unknown" : `unknown, was ${g.state}`);
+    facts(n.facts, [["last heard", `${duration(Math.max(v.age, v.status.keeper_age, 1e6))} ago; its older report is not shown`], ["gossip", v.member], ["no answer", v.member === "failed" || v.member === "left" ? "" : v.error],
+      ["safe to reboot", rebootAnswer(v)]]);
     return;
   }
   if (v.status.maint) badge(n.badge, "warn", `${state}, in maintenance`);
   else badge(n.badge, tone(state), state === "unknown" ? `unknown, was ${g.state}` : state);
   // What somebody has to know now, and behind a click the rest.
   facts(n.facts, [
-    ["safe to reboot", v.reboot?.safe ? `${v.reboot.safe}. ${v.reboot.why}` : ""],
+    ["safe to reboot", rebootAnswer(v)],
     ["maintenance", v.status.maint ? `for ${since(v.status.at, v.status.maint)}` : ""],
     ["reason", state === "fault" ? g.why || g.reason : ""],
     ["cannot serve", g.cannot_serve],
@@ -166,6 +166,7 @@ function showNode(n, { v, g }) {
     ["no answer", v.error],
     ["handover", g.lossy ? `would break connections: ${g.lossy}` : g.state === "draining" ? `${counted(g.left ?? 0, "connection")} left` : test && !test.lossless ? `to ${test.peer} would break connections: ${test.why}` : ""],
     ["spread", g.spread && !g.spread.on ? `off: ${g.spread.why}` : ""],
+    ["voters", (g.votes?.voters ?? []).filter((one) => !one.answers).map((one) => `${one.name} does not answer`).join("; ")],
     ["routers", (v.status.neighbours ?? []).filter((n) => !n.up).map((n) => `${n.addr} down: ${n.error}`).join("; ")],
     ["routes", g.routes?.all && g.routes.why ? `not announced: ${g.routes.why}` : ""],
     ["fenced", g.fenced ? "it was paused, or hears no other host; it does not answer for the VIP now" : ""],

@@ -77,15 +77,17 @@ const tones = {
 export function tone(state) { return tones[state] ?? ""; }
 
 const became = { active: "took the VIP", backup: "is a backup", draining: "gives up the VIP", fault: "cannot hold the VIP", init: "leaves the election" };
-const joined = { alive: "is there", join: "has come", leave: "has left", left: "has left", failed: "has failed" };
+const backendIs = { drain: "is draining", maint: "is in maintenance" };
+const joined = { alive: "has joined", join: "has come", leave: "has left", left: "has left", failed: "has failed" };
 
 // what tells an entry of the timeline in a sentence, and its detail apart.
 export function what(e) {
   switch (e.kind) {
     case "state": return [`${e.node} ${became[e.to] ?? `became ${e.to}`}`, [e.why?.replace(/\.$/, "") || reason(e), `${e.group === "default" ? "" : `group ${e.group}, `}${e.from} → ${e.to}`, took(e.phases)].filter(Boolean).join(" · ")];
+    case "start": return [`${e.node} was started`, e.detail];
     case "served": return [`${e.node} served its first request`, e.phases ? `${duration(e.phases.serve)} after the VIP was on the interface` : ""];
     case "member": return [`${e.subject} ${joined[e.to] ?? e.to}`, e.detail];
-    case "backend": return [`${e.subject} of ${e.group}: ${e.from ? e.from + " → " : ""}${e.to || "gone"}`, e.detail];
+    case "backend": return [`${e.subject.replace(/^static /, "")} of pool ${e.group} ${backendIs[e.to] ?? `is ${e.to || "gone"}`}`, e.detail];
     case "order": return [`${e.subject}: ${e.to}`, [e.who, e.detail].filter(Boolean).join(" · ")];
     case "reload": return [`The configuration was ${e.to === "loaded" ? "reloaded" : e.to}`, [e.detail, e.who].filter(Boolean).join(" · ")];
     case "process": return [`${e.subject}: ${e.from ? e.from + " → " : ""}${e.to}`, e.detail];

@@ -58,6 +58,7 @@ type Facts struct {
 	Outdated    string // why its configuration is not the one that the balancers have agreed on
 	Copying     bool   // it does not have a copy of the active's translated connections yet
 
+	DownInterface   string     // the VIPs' interface, if it has no carrier; the election acts on that, and here it only explains
 	SilentInterface string     // the VIPs' interface, if hosts that should answer there do not
 	Unrouted        netip.Addr // a VIP that only BGP makes reachable, if there is no session for it
 
@@ -162,6 +163,9 @@ func (e *Evaluator) Evaluate(now time.Time, f Facts) Verdict {
 		v = Verdict{Fitness: TracksFail, Reason: tracks}
 	default:
 		v = Verdict{Fitness: fitness}
+	}
+	if f.DownInterface != "" && (f.ClaimFault != "" || f.SilentInterface != "" || lag != "") && !f.Maintenance && f.ProxyFault == "" {
+		v.Reason = fmt.Sprintf("its link to the clients, %s, is down", f.DownInterface) // those faults follow from it
 	}
 	if v.Down || v.Fitness == Unable && !f.Active || f.bestFitness() > v.Fitness {
 		v.Excluded = v.Reason

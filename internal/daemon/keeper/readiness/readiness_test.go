@@ -124,3 +124,13 @@ func TestBackendsCountForPeersOnlyAfterACheckWhenAPeerHasLostThem(t *testing.T) 
 		}
 	}
 }
+
+func TestALinkThatIsDownIsNamedAsTheCause(t *testing.T) {
+	for _, f := range []Facts{{SilentInterface: "eth0"}, {Backends: Backends{Pools: 1}, Peers: []Peer{{Name: "lb1", LivePools: 1}}}} {
+		before := new(Evaluator).Evaluate(time.Unix(1, 0), f)
+		f.DownInterface = "eth0"
+		if v := new(Evaluator).Evaluate(time.Unix(1, 0), f); v.Reason != "its link to the clients, eth0, is down" || v.Fitness != before.Fitness {
+			t.Errorf("%+v, and with the link %+v", v, before)
+		}
+	}
+}

@@ -4,9 +4,12 @@
   register: tandem_cluster
   changed_when: false
   until: >-
-    tandem_cluster.rc == 0 and (tandem_cluster.stdout | from_json).nodes
-    | selectattr('node', 'equalto', (tandem_cluster.stdout | from_json).node)
-    | rejectattr('reboot.safe', 'equalto', 'no') | list | length > 0
+    tandem_cluster.rc == 0 and (tandem_own.reboot.safe != 'no' or tandem_own.reboot.apps_only | default(false))
+  vars:
+    # The apps on this host go on running, since only Tandem is restarted.
+    tandem_own: >-
+      {{ (tandem_cluster.stdout | from_json).nodes
+      | selectattr('node', 'equalto', (tandem_cluster.stdout | from_json).node) | first }}
   retries: 30
   delay: 1
 

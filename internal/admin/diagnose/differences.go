@@ -1,4 +1,4 @@
-package trouble
+package diagnose
 
 import (
 	"slices"
@@ -8,32 +8,11 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
-const sameFile = "put the same files on all balancers: tandem apply, on the one that has the right ones; or copy them, then: tandem reload --node all"
-
 // Differences returns the problems that come from differences between the balancers, the worst first.
 func Differences(c status.Cluster) []Trouble {
 	f := &finder{c: c}
 	f.differences()
 	return f.all
-}
-
-// Certificates returns the problems with the certificates that the balancers have from files.
-func Certificates(c status.Cluster) []Trouble {
-	f := &finder{c: c}
-	f.expiring()
-	return f.all
-}
-
-// Files returns the problems with the balancers' configurations on disk.
-func Files(c status.Cluster) []Trouble {
-	f := &finder{c: c}
-	f.files()
-	return f.all
-}
-
-// fresh returns the balancers whose reports are recent.
-func (f *finder) fresh() []status.NodeView {
-	return slices.DeleteFunc(slices.Clone(f.c.Nodes), func(v status.NodeView) bool { return !v.Fresh() })
 }
 
 // differences looks for what one balancer serves and another would not, and for other settings that differ.
@@ -74,15 +53,15 @@ func (f *finder) differences() {
 	}
 	switch {
 	case len(named) > 0:
-		f.add(false, sameFile, "The balancers have different configurations: %s.", strings.Join(named, "; "))
+		f.add("configurations-differ", false, sameFiles(f.c), "The balancers have different configurations: %s.", strings.Join(named, "; "))
 	case differ && !compared && len(versions) == 1:
-		f.add(false, sameFile, "The balancers have different configurations.")
+		f.add("configurations-differ", false, sameFiles(f.c), "The balancers have different configurations.")
 	}
 	switch {
 	case len(versions) > 1 && (len(notCompared) > 0 || differ && !compared): // one new key is enough to make the hashes differ
-		f.add(false, "finish the upgrade", "The balancers run different versions (%s), so their configurations are not compared.", strings.Join(versions, ", "))
+		f.add("configurations-differ", false, "finish the upgrade", "The balancers run different versions (%s), so their configurations are not compared.", strings.Join(versions, ", "))
 	case len(notCompared) > 0: // builds without the repository have the same name
-		f.add(false, "finish the upgrade; if there is none, compare the balancer keys: tandem doctor", "The balancers run different versions or have different keys, so the configuration of %s is not compared.", names(notCompared))
+		f.add("configurations-differ", false, "finish the upgrade; if there is none, compare the balancer keys: tandem doctor", "The balancers run different versions or have different keys, so the configuration of %s is not compared.", names(notCompared))
 	}
 }
 
@@ -96,7 +75,7 @@ func (f *finder) gaps() (said map[string]bool) {
 				said[gap.Node+" "+lack] = true
 			}
 			if len(gap.Lacks) > 0 {
-				f.add(true, sameFile, "%v: while it is active, it fails clients that %s would serve.", gap, v.Node)
+				f.add("configurations-differ", true, sameFiles(f.c), "%v: while it is active, it fails clients that %s would serve.", gap, v.Node)
 			}
 		}
 	}
@@ -127,17 +106,31 @@ func (f *finder) missingVIPs(v status.NodeView) (all []status.Gap) {
 func (f *finder) files() {
 	for _, v := range f.fresh() {
 		if file := v.Status.Config.File; file != nil && file.State == status.FileBroken {
-			f.add(true, "correct it; on "+v.Node+": tandem check "+file.Path, "%s would not start again with its configuration on disk: %s.", v.Node, strings.TrimSuffix(file.Error, "."))
+			f.add("would-not-start", true, "correct it; on "+v.Node+": tandem check "+file.Path, "%s would not start again with its configuration on disk: %s.", v.Node, strings.TrimSuffix(file.Error, "."))
 		}
 		said := func(what string) bool {
 			return slices.ContainsFunc(f.all, func(t Trouble) bool { return t.What == what })
 		}
-		switch a := v.Status.Config.Applied; {
-		case a == nil:
+		a := v.Status.Config.Applied
+		if a == nil {
+			continue
+		}
+		switch left := a.ConfirmBy.Sub(v.Status.At); {
 		case a.Trouble != "" && !said(a.Trouble+"."):
-			f.add(true, "compare 'tandem history' on the balancers; on the one whose files shall count: tandem apply --force", "%s.", a.Trouble)
-		case !a.ConfirmBy.IsZero() && v.Node == f.c.Node:
-			f.add(false, "to keep it: tandem confirm", "The configuration in effect is not confirmed, and is undone in %v.", max(0, a.ConfirmBy.Sub(v.Status.At).Round(time.Second)))
+			do := "compare 'tandem history' on the balancers; on the one whose files shall count: tandem apply --force"
+			if a.Busy {
+				do = "remove that cause; " + v.Node + " keeps trying"
+			}
+			f.add("would-not-start", true, do, "%s.", a.Trouble)
+		case a.ConfirmBy.IsZero():
+		case left < -status.StaleAfter:
+			f.add("would-not-start", true, "make sure that its disk has room and can be written; for the reason, see "+logOf(v),
+				"The configuration on %s was not confirmed and should have been undone %v ago, but it is still in effect.", v.Node, left.Abs().Round(time.Second))
+		case v.Node != f.c.Node:
+		case left < time.Second:
+			f.add("would-not-start", false, "look again in a moment", "The configuration in effect was not confirmed, and is due to be undone now.")
+		default:
+			f.add("would-not-start", false, "to keep it: tandem confirm", "The configuration in effect is not confirmed, and is undone in %v.", left.Round(time.Second))
 		}
 	}
 }

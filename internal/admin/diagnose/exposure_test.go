@@ -1,11 +1,11 @@
-package trouble_test
+package diagnose_test
 
 import (
 	"net/netip"
 	"strings"
 	"testing"
 
-	"github.com/tandem-lb/tandem/internal/admin/api/trouble"
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
@@ -33,7 +33,7 @@ func TestMissingKeysAndMembersFromOutsideAreNamed(t *testing.T) {
 				member("web1", "alive", "192.168.42.21:7946", status.App{}), member("web2", "alive", "10.0.0.22:7946"),
 			},
 		}
-		got := trouble.Exposure(status.Cluster{Node: "lb1", Nodes: []status.NodeView{{Node: "lb1", Member: "alive", Status: s}}})
+		got := diagnose.Exposure(status.Cluster{Node: "lb1", Nodes: []status.NodeView{{Node: "lb1", Member: "alive", Status: s}}})
 		if len(got) != len(c.want) {
 			t.Fatalf("%+v: %+v", c, got)
 		}

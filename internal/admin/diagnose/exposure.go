@@ -1,4 +1,4 @@
-package trouble
+package diagnose
 
 import (
 	"fmt"
@@ -30,17 +30,17 @@ func Exposure(c status.Cluster) []Trouble {
 	)
 	f := &finder{c: c}
 	if len(noGossipKey) > 0 && slices.Equal(noGossipKey, noBalancerKey) {
-		f.add(false, addKeys, "No keys on %s: any host that reaches them can %s, %s.", names(noGossipKey), canJoin, canRule)
+		f.add(detailed, false, addKeys, "No keys on %s: any host that reaches them can %s, %s.", names(noGossipKey), canJoin, canRule)
 	} else {
 		if len(noBalancerKey) > 0 {
-			f.add(false, addKeys, "No balancer key on %s: any app can %s.", names(noBalancerKey), canRule)
+			f.add(detailed, false, addKeys, "No balancer key on %s: any app can %s.", names(noBalancerKey), canRule)
 		}
 		if len(noGossipKey) > 0 {
-			f.add(false, addKeys, "No gossip key on %s: any host that reaches them can %s.", names(noGossipKey), canJoin)
+			f.add(detailed, false, addKeys, "No gossip key on %s: any host that reaches them can %s.", names(noGossipKey), canJoin)
 		}
 	}
 	if outside := outsiders(c); len(noGossipKey) > 0 && len(outside) > 0 {
-		f.add(false, "make sure that each is yours; 'tandem members' lists all", "Joined without a key from outside the balancers' subnets: %s.", names(outside))
+		f.add(detailed, false, "make sure that each is yours; 'tandem members' lists all", "Joined without a key from outside the balancers' subnets: %s.", names(outside))
 	}
 	return f.all
 }

@@ -1,9 +1,10 @@
-package timeline
+package diagnose
 
 import (
 	"slices"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/admin/timeline"
 )
 
 // countsAnew says whether epochs began again with the claim at an index. They do when all balancers were down at once,
@@ -13,7 +14,7 @@ func countsAnew(entries []status.Entry, at int) bool {
 	claim, started := entries[at], false
 	for _, e := range slices.Backward(entries[:at]) {
 		switch {
-		case e.Kind != KindState || e.Node != claim.Node || e.Group != claim.Group:
+		case e.Kind != timeline.KindState || e.Node != claim.Node || e.Group != claim.Group:
 		case e.Epoch > 0:
 			return started && claim.Epoch <= e.Epoch
 		case e.From == "init":

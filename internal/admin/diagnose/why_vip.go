@@ -1,4 +1,4 @@
-package timeline
+package diagnose
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/admin/timeline"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 )
 
@@ -16,10 +17,10 @@ const (
 	most   = 12               // events in a story
 )
 
-// Why explains the last change of a group ("" for any group) from the merged entries of all nodes: the last time that a
+// WhyVIP explains the last change of a group ("" for any group) from the merged entries of all nodes: the last time that a
 // node became active or gave that up. With a node, it explains that node's own last claim, loss or fault. It explains
 // the return to backup after a drain only if there is nothing else. ok is false if there is no change at all.
-func Why(entries []status.Entry, group, node string) (s status.Story, ok bool) {
+func WhyVIP(entries []status.Entry, group, node string) (s status.Story, ok bool) {
 	at := lastChange(entries, group, node)
 	if at < 0 {
 		return status.Story{}, false
@@ -47,7 +48,7 @@ func Why(entries []status.Entry, group, node string) (s status.Story, ok bool) {
 	}
 	s.Sure = evidence(e, s.Events)
 	if origin.Reason == "handover" && slices.ContainsFunc(s.Events, func(o status.Entry) bool {
-		return o.Kind == KindMember && o.Node == e.Node && o.Subject == e.Peer && e.Peer != "" && o.To == "left"
+		return o.Kind == timeline.KindMember && o.Node == e.Node && o.Subject == e.Peer && e.Peer != "" && o.To == "left"
 	}) {
 		s.Why += " Then it was shut down."
 	}
@@ -74,7 +75,7 @@ func cause(entries []status.Entry, at int) (c status.Entry, ok bool) {
 	}
 	for _, o := range entries {
 		apart := o.Time.Sub(e.Time).Abs()
-		if o.Kind != KindState || o.Group != e.Group || o.Node != e.Peer || o.From != "active" || apart > maxEntrySkew {
+		if o.Kind != timeline.KindState || o.Group != e.Group || o.Node != e.Peer || o.From != "active" || apart > maxEntrySkew {
 			continue
 		}
 		if !ok || apart < c.Time.Sub(e.Time).Abs() {
@@ -95,7 +96,7 @@ func rehearsal(entries []status.Entry, e status.Entry) (command status.Entry, ok
 	}
 	for _, o := range entries {
 		age := e.Time.Sub(o.Time)
-		if o.Kind != KindCommand || o.Node != victim || !slices.Contains(rehearsedFaults, o.Subject) || age < -time.Second || age > rehearsalAge {
+		if o.Kind != timeline.KindCommand || o.Node != victim || !slices.Contains(rehearsedFaults, o.Subject) || age < -time.Second || age > rehearsalAge {
 			continue
 		}
 		if o.To != "done" {
@@ -112,13 +113,13 @@ var rehearsedFaults = []string{"rehearse proxy", "rehearse keeper", "rehearse po
 // one node saw fewer of them than another.
 func concerns(o, e status.Entry) bool {
 	switch o.Kind {
-	case KindState, KindServed:
+	case timeline.KindState, timeline.KindServed:
 		return o.Group == e.Group
-	case KindBackend:
+	case timeline.KindBackend:
 		return e.Reason == "fitter"
-	case KindMember:
+	case timeline.KindMember:
 		return e.Reason == "fitter" || !strings.HasPrefix(o.Detail, "agent ")
-	case KindCommand:
+	case timeline.KindCommand:
 		return movesVIP(o.Subject)
 	}
 	return true
@@ -135,7 +136,7 @@ func movesVIP(command string) bool {
 func lastChange(entries []status.Entry, group, node string) int {
 	claim, fault, any := -1, -1, -1
 	concerned := func(e status.Entry) bool {
-		return e.Kind == KindState && (group == "" || e.Group == group) && (node == "" || e.Node == node)
+		return e.Kind == timeline.KindState && (group == "" || e.Group == group) && (node == "" || e.Node == node)
 	}
 	for i, e := range entries {
 		if concerned(e) && e.To == "active" && (claim < 0 || e.Group != entries[claim].Group || e.Epoch >= entries[claim].Epoch || countsAnew(entries, i)) {
@@ -178,7 +179,10 @@ func headline(e status.Entry) string {
 	case e.From == "draining" && e.To == "active":
 		became = "became active again"
 	}
-	return fmt.Sprintf("%s %s for group %s at %s (epoch %d)", e.Node, became, e.Group, e.Time.Format("2006-01-02 15:04:05.000 MST"), e.Epoch)
+	if e.Group != status.DefaultGroup {
+		became += " for group " + e.Group
+	}
+	return fmt.Sprintf("%s %s at %s (epoch %d)", e.Node, became, e.Time.Format("2006-01-02 15:04:05.000 MST"), e.Epoch)
 }
 
 // signalled says whether the evidence contains a signal with these words.
@@ -231,7 +235,7 @@ func peerOf(e status.Entry) string {
 func next(e status.Entry) []string {
 	lines := reasons[e.Reason].next
 	if keeperEnded(e) {
-		lines = []string{"PEER itself may be well: look at the log of its tandem at that time ('journalctl -u tandem' there)", "is it started again? 'tandem status --node PEER'"}
+		lines = []string{"PEER itself may be well: look at the log of its tandem at that time", "is it started again? 'tandem status --node PEER'"}
 	}
 	var out []string
 	for _, line := range lines {
@@ -247,7 +251,7 @@ func next(e status.Entry) []string {
 func firstServed(entries []status.Entry, e status.Entry) time.Duration {
 	for _, o := range entries {
 		since := o.Time.Sub(e.Time) // much earlier, it is of an earlier start with the same epoch
-		if o.Kind == KindServed && o.Node == e.Node && o.Group == e.Group && o.Epoch == e.Epoch && o.Phases != nil && since > -100*time.Millisecond && since < before {
+		if o.Kind == timeline.KindServed && o.Node == e.Node && o.Group == e.Group && o.Epoch == e.Epoch && o.Phases != nil && since > -100*time.Millisecond && since < before {
 			return o.Phases.Serve
 		}
 	}
@@ -319,18 +323,21 @@ func evidence(e status.Entry, around []status.Entry) []string {
 	default:
 		out = append(out, "nothing proved that the network of "+nodeOf(e)+" itself worked")
 	}
+	planned := e.Reason == "handover" || e.Reason == "shutdown"
 	for _, s := range ev.Signals {
-		out = append(out, strings.ReplaceAll(s, "this node", nodeOf(e)))
+		if !planned || !strings.Contains(s, "stood still") { // a pause at about that time has not caused a planned change
+			out = append(out, strings.ReplaceAll(s, "this node", nodeOf(e)))
+		}
 	}
 	for _, o := range around {
-		if o.Kind == KindMember && o.Node == e.Node && o.Subject == e.Peer && (o.To == "failed" || o.To == "left") && e.Peer != "" {
+		if o.Kind == timeline.KindMember && o.Node == e.Node && o.Subject == e.Peer && (o.To == "failed" || o.To == "left") && e.Peer != "" {
 			out = append(out, fmt.Sprintf("gossip reported %s as %s %v %s", o.Subject, o.To, round(max(o.Time.Sub(e.Time), e.Time.Sub(o.Time))), either(o.Time.After(e.Time), "later", "before")))
 		}
-		if o.Kind == KindCommand && movesVIP(o.Subject) && o.To == "asked" && !o.Time.After(e.Time.Add(time.Second)) {
+		if o.Kind == timeline.KindCommand && movesVIP(o.Subject) && o.To == "asked" && !o.Time.After(e.Time.Add(time.Second)) {
 			out = append(out, fmt.Sprintf("%s asked on %s for: %s", o.Who, o.Node, o.Subject))
 		}
 	}
-	if ev.PeerFitness >= 0 {
+	if ev.PeerFitness >= 0 && (!planned || len(out) == 0) {
 		out = append(out, fmt.Sprintf("%s had fitness %d; %s last reported %d and the state %s", nodeOf(e), ev.Fitness, peerOf(e), ev.PeerFitness, ev.PeerState))
 	}
 	return out

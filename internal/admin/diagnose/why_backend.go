@@ -1,4 +1,4 @@
-package control
+package diagnose
 
 import (
 	"fmt"
@@ -26,7 +26,7 @@ func (s backendView) id() string { return s.pool + "/" + s.b.ID }
 
 // names returns all names that an operator may use for a backend.
 func (s backendView) names() []string {
-	short := strings.TrimPrefix(s.b.ID, staticPrefix)
+	short := strings.TrimPrefix(s.b.ID, status.StaticPrefix)
 	names := []string{s.b.ID, short, s.b.Endpoint(), s.pool + "/" + short, s.pool + "/" + s.b.Endpoint()}
 	if s.b.Name != "" {
 		names = append(names, s.b.Name, s.pool+"/"+s.b.Name)
@@ -46,7 +46,7 @@ func (s backendView) names() []string {
 
 // member returns the member that has the app, or "" for a static backend.
 func (s backendView) member() string {
-	if strings.HasPrefix(s.b.ID, staticPrefix) {
+	if strings.HasPrefix(s.b.ID, status.StaticPrefix) {
 		return ""
 	}
 	return membership.AppMember(s.b.ID)
@@ -63,15 +63,16 @@ func matches(name string, names []string, host bool) bool {
 	return slices.ContainsFunc(names, func(n string) bool { return n == name || host && strings.HasPrefix(n, name+"-") })
 }
 
-// backendStory explains why a backend gets no requests, or says that it gets some. If a name matches several backends,
+// WhyBackend explains why a backend gets no requests, or says that it gets some. If a name matches several backends,
 // the story is about the first one without requests. ok is false if no balancer knows the name.
-func backendStory(c status.Cluster, name string, all []status.Entry) (story status.Story, ok bool) {
+func WhyBackend(c status.Cluster, name string, all []status.Entry) (story status.Story, ok bool) {
 	for _, host := range []bool{false, true} {
 		seen := backendViews(c, func(s backendView) bool { return s.pool == name || matches(name, s.names(), host) })
-		for _, o := range outsideOf(c) {
+		own, _ := c.Find(c.Node)
+		for _, o := range outsideOf(own) {
 			of := slices.ContainsFunc(seen, func(s backendView) bool { return s.id() == o.Pool+"/"+o.App })
 			if matches(name, outsideNames(o), host) && !of {
-				return outsideStory(o, all), true
+				return outsideStory(own, o, all), true
 			}
 		}
 		if len(seen) > 0 {
@@ -128,7 +129,7 @@ func storyOf(c status.Cluster, name string, seen []backendView, all []status.Ent
 
 // verdict sums up the story in two sentences.
 func verdict(c status.Cluster, first backendView, same []backendView, rate status.Live) (headline, why string) {
-	who := fmt.Sprintf("%s in pool %s", strings.TrimPrefix(first.b.ID, staticPrefix), first.pool)
+	who := fmt.Sprintf("%s in pool %s", strings.TrimPrefix(first.b.ID, status.StaticPrefix), first.pool)
 	without, current := 0, int64(0)
 	for _, s := range same {
 		current += s.b.Current
@@ -228,11 +229,11 @@ func eventsOf(names []string, all []status.Entry) []status.Entry {
 		}
 		return true
 	})
-	return entries(out[max(0, len(out)-maxStoryEvents):])
+	return out[max(0, len(out)-maxStoryEvents):]
 }
 
 func nextFor(s backendView) []string {
-	name := strings.TrimPrefix(s.b.ID, staticPrefix)
+	name := strings.TrimPrefix(s.b.ID, status.StaticPrefix)
 	member := s.member()
 	switch s.b.State {
 	case "maint", "drain":
@@ -259,19 +260,28 @@ func nextFor(s backendView) []string {
 	return []string{"'tandem top' shows who gets how many"}
 }
 
-func outsideOf(c status.Cluster) []status.Outside {
-	for _, v := range c.Nodes {
-		if v.Node == c.Node && v.Status != nil {
-			return v.Status.Outside
-		}
+// outsideOf returns the apps that a balancer has in no pool. Those that have failed come first.
+func outsideOf(v status.NodeView) (all []status.Outside) {
+	if v.Status == nil {
+		return nil
 	}
-	return nil
+	for _, a := range v.Status.Failed {
+		all = append(all, status.Outside{Member: membership.AppMember(a.App), App: a.App, Pool: a.Pool, Addr: a.Addr, Why: failedReason(a, v.Status.At)})
+	}
+	return append(all, v.Status.Outside...)
 }
 
-func outsideStory(o status.Outside, all []status.Entry) status.Story {
+func failedReason(a status.FailedApp, now time.Time) string {
+	return fmt.Sprintf("Its agent vanished %v ago without leaving: its host may be off, or cut off.", max(0, now.Sub(a.Since)).Round(time.Second))
+}
+
+func outsideStory(v status.NodeView, o status.Outside, all []status.Entry) status.Story {
 	next := []string{fmt.Sprintf("is the host of %s up, and its agent? 'tandem members' shows what is known of it", o.Member), fmt.Sprintf("'tandem logs %s' shows what it prints", o.Member)}
-	if strings.HasPrefix(o.Why, refusedBy) {
+	if strings.HasPrefix(o.Why, status.RefusedByPool) {
 		next = []string{fmt.Sprintf("compare --pool, --tag and --addr of its agent with [pool.%s] of the balancers", o.Pool)}
+	}
+	if slices.ContainsFunc(v.Status.Failed, func(a status.FailedApp) bool { return a.Pool == o.Pool && a.App == o.App }) {
+		next[1] = "if it is gone for good: tandem dismiss " + quote(o.Pool+"/"+o.App)
 	}
 	return status.Story{
 		Headline: fmt.Sprintf("%s gets no requests: it is not in pool %s", o.App, o.Pool), Why: o.Why, Complete: true,

@@ -1,4 +1,4 @@
-package trouble
+package diagnose
 
 import (
 	"fmt"
@@ -31,6 +31,12 @@ func down(c status.Cluster, n int) {
 		for i := range n {
 			v.Status.Pools[0].Backends[i].State = "down"
 		}
+	}
+}
+
+func expect(c status.Cluster, n int) {
+	for _, v := range c.Nodes {
+		v.Status.Pools[0].Expected = n
 	}
 }
 
@@ -96,7 +102,7 @@ func TestWhatIsWrongComesWithTheWorstFirst(t *testing.T) {
 		{"the spare is in maintenance", func(c *status.Cluster) { c.Nodes[1].Status.Maint = time.Unix(1, 0) }, []string{"!No spare for 192.168.42.42: the next failure is an outage (lb2 is in maintenance)"}},
 		{"a firewall lets adverts through, and no gossip", func(c *status.Cluster) {
 			c.Nodes = c.Nodes[:1]
-			c.Nodes[0].Status.Groups[0].Peers = []status.Peer{{Node: "lb2", State: "backup"}}
+			c.Nodes[0].Status.Groups[0].Peers = []status.Peer{{Node: "lb2", State: "backup", Priority: 100, Fitness: 255}}
 		}, []string{"!lb2 runs, but gossip does not reach it"}},
 		{"two balancers of one name", func(c *status.Cluster) {
 			c.Nodes = c.Nodes[:1]
@@ -136,6 +142,9 @@ func TestWhatIsWrongComesWithTheWorstFirst(t *testing.T) {
 			}
 		}, []string{"!Another host (02:00:00:00:00:07) has 192.168.42.42"}},
 		{"another host claims the VIP of the active", func(c *status.Cluster) { c.Nodes[0].Status.Groups[0].Foreign = "02:00:00:00:00:07" }, []string{"!Another host (02:00:00:00:00:07) answers for 192.168.42.42, too"}},
+		{"one of the VIPs is left to another host", func(c *status.Cluster) {
+			c.Nodes[0].Status.Groups[0].Taken = []status.TakenVIP{{Addr: netip.MustParseAddr("192.168.42.21"), By: "02:00:00:00:00:07"}}
+		}, []string{"!Another host (02:00:00:00:00:07) has 192.168.42.21, so lb1 holds"}},
 		{"both are active", func(c *status.Cluster) { c.Nodes[1].Status.Groups[0].State = "active" }, []string{"!lb1 and lb2 hold 192.168.42.42"}},
 		{
 			"Consul is silent", func(c *status.Cluster) { c.Nodes[0].Status.Consul = &status.Consul{Error: "consul does not answer"} },
@@ -200,12 +209,35 @@ func TestWhatIsWrongComesWithTheWorstFirst(t *testing.T) {
 			for _, v := range c.Nodes {
 				v.Status.Gossip.Strangers = []netip.Addr{netip.MustParseAddr("192.168.42.21")}
 			}
-		}, []string{"192.168.42.21 cannot join: it uses another gossip key, or none."}},
+		}, []string{"Within the last minute 192.168.42.21 tried to join with another gossip key"}},
+		{"an agent that has got the gossip key since", func(c *status.Cluster) {
+			s := c.Nodes[0].Status
+			s.Gossip.Strangers = []netip.Addr{netip.MustParseAddr("192.168.42.21")}
+			s.Members = []status.Member{{Name: "web1", State: "alive", Addr: netip.MustParseAddrPort("192.168.42.21:7946"), Since: s.At.Add(-5 * time.Second)}}
+		}, nil},
+		{"two apps have lost their power", func(c *status.Cluster) {
+			c.Nodes[0].Status.Failed = []status.FailedApp{{Pool: "web", App: "web6"}, {Pool: "web", App: "web7"}}
+		}, []string{"!web6 and web7 of pool web have failed"}},
+		{"the standbys of a database", func(c *status.Cluster) { down(*c, 4); expect(*c, 1) }, nil},
+		{"a database without a primary", func(c *status.Cluster) { down(*c, 5); expect(*c, 1) }, []string{"!No backend of pool web is up"}},
+		{"fewer are up than expected", func(c *status.Cluster) { down(*c, 3); expect(*c, 3) }, []string{"!Pool web has only 2 of the 3 backends that it expects. web1, web2 and web3 are down."}},
+		{"an expected app has never come", func(c *status.Cluster) { expect(*c, 6) }, []string{"!Pool web has only 5 of the 6 backends that it expects."}},
+		{"the witness is dead", func(c *status.Cluster) { vote(false, "10.0.0.3", &c.Nodes[0], &c.Nodes[1]) }, []string{"!No spare vote for 192.168.42.42", "The voter w does not answer lb1 and lb2."}},
+		{"the witness would die with the active", func(c *status.Cluster) { vote(true, "10.0.0.1", &c.Nodes[0], &c.Nodes[1]) }, []string{"!No spare for 192.168.42.42: the next failure is an outage (lb2 would have no majority"}},
+		{"the spare is stopping", func(c *status.Cluster) {
+			c.Nodes[1].Status.Groups[0].State, c.Nodes[0].Status.Groups[0].Peers = "draining", []status.Peer{{Node: "lb2", State: "draining", Fitness: 200}}
+		}, []string{"!No spare for 192.168.42.42: the next failure is an outage (lb2 is stopping"}},
+		{"a change waits for its confirmation", func(c *status.Cluster) {
+			c.Nodes[0].Status.Config.Applied = &status.Applied{Busy: true, ConfirmBy: time.Unix(1030, 0)}
+		}, []string{"The configuration in effect is not confirmed, and is undone in 30s."}},
+		{"a full disk keeps it from being undone", func(c *status.Cluster) {
+			c.Nodes[1].Status.Config.Applied = &status.Applied{Busy: true, ConfirmBy: time.Unix(940, 0)}
+		}, []string{"!The configuration on lb2 was not confirmed and should have been undone 1m0s ago"}},
 		{"a busy host", func(c *status.Cluster) { c.Nodes[0].Status.Adverts.WorstLate = 180 * time.Millisecond }, []string{"!lb1 is short of processor time: its adverts were up to 180ms late"}},
 		{"a proxy that waits for a processor", func(c *status.Cluster) {
 			c.Nodes[0].Status.At, c.Nodes[0].Status.ShortOfCPU = time.Unix(1000, 0), time.Unix(990, 0)
 			c.Nodes[1].Status.At, c.Nodes[1].Status.ShortOfCPU = time.Unix(9000, 0), time.Unix(990, 0)
-		}, []string{"lb1 is short of processor time: its proxy waits"}},
+		}, []string{"lb1 was short of processor time 10s ago"}},
 		{"different files, and a backend down", func(c *status.Cluster) {
 			c.Nodes[0].Status.Config.Others = []string{"lb2"}
 			down(*c, 1)

@@ -1,8 +1,10 @@
-package trouble
+package diagnose
 
 import (
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
@@ -56,7 +58,7 @@ func (f *finder) expiring() {
 		if len(nodes[one]) < len(f.c.Nodes) {
 			where = " on " + names(nodes[one])
 		}
-		f.add(one.bad, "renew it, then: tandem apply; or renew it on each balancer, then: tandem reload --node all", "The certificate for %s%s %s.", one.names, where, one.when)
+		f.add("certificate-expires", one.bad, change(f.c, "renew it", "frontend.tls.certificates"), "The certificate for %s%s %s.", one.names, where, one.when)
 	}
 }
 
@@ -72,5 +74,20 @@ func expiry(c status.Certificate, s *status.Status) (when string, expired bool) 
 		return "expires within a day", false
 	default:
 		return fmt.Sprint("expires in ", plural.Count(days, "day")), false
+	}
+}
+
+// ordered checks a certificate that a balancer orders itself. It is renewed in time unless the orders fail. good says
+// that the present certificate is still valid.
+func (f *finder) ordered(c status.Certificate, good bool, now time.Time) {
+	switch o := c.Ordered; {
+	case o.Failures > 0:
+		again := "soon"
+		if wait := o.Next.Sub(now).Round(time.Minute); wait > 0 {
+			again = "in " + strings.TrimSuffix(wait.String(), "0s")
+		}
+		f.add("certificate-not-issued", !good, "the name must lead to the VIP, and the authority must reach it on port 80 or 443; it is tried again "+again, "There is no new certificate for %s: %s.", names(c.Names), strings.TrimSuffix(o.Error, "."))
+	case !good:
+		f.add("certificate-ordered", false, "wait: this takes a few seconds", "The certificate for %s is being ordered.", names(c.Names))
 	}
 }

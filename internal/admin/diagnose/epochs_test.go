@@ -1,4 +1,4 @@
-package timeline
+package diagnose
 
 import (
 	"strings"
@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/admin/timeline"
 )
 
 func TestWhyExplainsTheLastClaimAfterAllBalancersWereDown(t *testing.T) {
@@ -26,9 +27,9 @@ func TestWhyExplainsTheLastClaimAfterAllBalancersWereDown(t *testing.T) {
 		{"lb2", "active", "backup", 1, "lb1 became active"},
 	} {
 		entries = append(entries, status.Entry{
-			Time: time.Unix(int64(100*i), 0), Kind: KindState, Group: "default", Node: step.node, From: step.from, To: step.to, Epoch: step.epoch,
+			Time: time.Unix(int64(100*i), 0), Kind: timeline.KindState, Group: "default", Node: step.node, From: step.from, To: step.to, Epoch: step.epoch,
 		})
-		if story, _ := Why(entries, "", ""); !strings.HasPrefix(story.Headline, step.explained) {
+		if story, _ := WhyVIP(entries, "", ""); !strings.HasPrefix(story.Headline, step.explained) {
 			t.Errorf("after entry %d: %q, want %q", i, story.Headline, step.explained)
 		}
 	}

@@ -1,0 +1,174 @@
+package diagnose
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
+// group looks for the active balancer of a VIP group, and for one that could take over.
+func (f *finder) group(name string) {
+	var (
+		vips    string
+		foreign string   // MAC of a host that has the VIPs and is not a balancer
+		unknown []string // balancers that gossip does not know, but whose adverts arrive
+	)
+	active := activeIn(f.c, name)
+	for _, v := range f.c.Nodes {
+		g := v.Group(name)
+		if g == nil {
+			continue
+		}
+		vips = vipsOf(*g)
+		holds := slices.Contains(active, v.Node)
+		if v.Fresh() && (holds || len(active) == 0) {
+			foreign = cmp.Or(foreign, g.Foreign)
+		}
+		if !v.Fresh() || !holds {
+			continue
+		}
+		for _, taken := range g.Taken {
+			f.add("vip-taken", true, "free that address on the other host; or "+change(f.c, "correct the VIP", "vip.address"),
+				"Another host (%s) has %v, so %s holds the other VIPs without it.", taken.By, taken.Addr, v.Node)
+		}
+		if g.CannotServe != "" {
+			f.addOn(v.Node, detailed, true, "tandem doctor, on "+v.Node, "%s holds %s, but cannot serve: %s.", v.Node, vips, g.CannotServe)
+		}
+	}
+	for _, node := range othersIn(f.c, name, "") {
+		if _, known := f.c.Find(node); !known {
+			unknown = append(unknown, node)
+		}
+	}
+	const find = "stop what has it there (keepalived, or a fixed address); the switch's table helps to find the host"
+	switch {
+	case len(active) == 0 && foreign != "":
+		f.add("vip-taken", true, find, "Another host (%s) has %s: clients reach that one, and no balancer.", foreign, vips)
+	case len(active) == 0 && f.justStarted():
+		f.add("nobody-active", false, "look again in a moment", "No balancer holds %s yet: one has only just started.", vips)
+	case len(active) == 0:
+		f.add("nobody-active", true, "tandem why", "No balancer holds %s: clients get no answer.", vips)
+	case len(active) > 1:
+		f.add("two-active", true, "look at the network between them; 'tandem doctor' on each tries the ports", "%s hold %s at the same time: some clients reach one, some the other.", names(active), vips)
+	default:
+		if foreign != "" {
+			f.add("vip-shared", true, find, "Another host (%s) answers for %s, too: some clients reach that one, and not %s.", foreign, vips, active[0])
+		}
+		f.spares(name, vips, active[0])
+	}
+	if len(unknown) > 0 && !f.justStarted() {
+		f.add("gossip-closed", true, "open TCP and UDP of the gossip port (7946) between the balancers; tandem doctor looks for other causes", "%s runs, but gossip does not reach it: each balancer knows only its own apps.", names(unknown))
+	}
+	if advertised, ok := f.c.AdvertisedActive(name); ok && len(unknown) == 0 {
+		if v, _ := f.c.Find(advertised.Active); v.Status != nil {
+			f.add("status-late", false, "tandem doctor, on both", "%s is active, as its adverts say, but answers no questions of %s: a firewall may be between them.", advertised.Active, f.c.Node)
+		}
+	}
+}
+
+// spares looks for the balancers that would take over if the host of the active one failed.
+func (f *finder) spares(group, vips, active string) {
+	var (
+		spares    []string
+		obstacles []obstacle
+	)
+	for _, node := range othersIn(f.c, group, active) {
+		o := obstacleWithout(f.c, group, node, active)
+		if o.why != "" {
+			obstacles = append(obstacles, o)
+			continue
+		}
+		spares = append(spares, node)
+		if v, known := f.c.Find(node); known && !v.Fresh() {
+			f.add("status-late", false, "if it lasts, look for packet loss or a firewall on the gossip port (7946)", "%s has sent no status lately, but its adverts say that it can take over %s.", node, vips)
+		}
+	}
+	switch {
+	case len(spares) > 0 && len(obstacles) > 0:
+		f.add("spare-missing", false, obstacles[0].do, "%s; %s can still take over.", clauses(obstacles), names(spares))
+	case len(spares) > 0:
+	case len(obstacles) == 0:
+		f.add("no-spare", true, "start 'tandem lb' on a second machine", "No spare for %s: the next failure is an outage (there is no other balancer).", vips)
+	case f.lacksSpareVote(group) && !slices.ContainsFunc(obstacles, func(o obstacle) bool { return !o.votes }): // that is reported, and says more
+	default:
+		f.add("no-spare", true, obstacles[0].do, "No spare for %s: the next failure is an outage (%s).", vips, clauses(obstacles))
+	}
+}
+
+// duplicateNames looks for two balancers with the same name. The cluster's view contains only one of them, so further findings
+// would be unreliable.
+func (f *finder) duplicateNames(name string) bool {
+	for _, v := range f.c.Nodes {
+		g := v.Group(name)
+		if g == nil || !v.Fresh() {
+			continue
+		}
+		for _, p := range g.Peers {
+			if p.Node == v.Node && p.HeardAgo < time.Second {
+				f.add("same-name", true, "give each host a name of its own, or each balancer by --name, and restart it",
+					"Two balancers are called %s, one of them at %v: gossip, commands and this status know only one.", v.Node, p.Addr)
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// subnets looks for a balancer that sends some answers the wrong way, because its address or the VIP has another prefix
+// length than the network. The fault shows only while that balancer is active, and only to clients behind a router.
+func (f *finder) subnets(name string) {
+	type view struct {
+		node   string
+		subnet netip.Prefix
+	}
+	var all []view
+	for _, v := range f.c.Nodes {
+		g := v.Group(name)
+		if g == nil || !v.Fresh() || !g.Subnet.IsValid() {
+			continue
+		}
+		for _, vip := range g.VIPs {
+			if bits := g.Prefixes[vip]; bits != 0 && bits != vip.BitLen() && g.Subnet.Contains(vip) && bits != g.Subnet.Bits() {
+				f.addOn(v.Node, "wrong-prefix", true, change(f.c, "correct or remove 'prefix' of [[vip]]", "vip.prefix"),
+					"%s has the prefix /%d on %s, where the network is %s: some clients behind a router get no answer from it.", vip, bits, v.Node, g.Subnet)
+			}
+		}
+		all = append(all, view{v.Node, g.Subnet})
+	}
+	for _, o := range all {
+		if first := all[0]; o.subnet.Bits() != first.subnet.Bits() && o.subnet.Overlaps(first.subnet) {
+			f.add("subnets-differ", true, "give both the prefix length that the network has: ip address",
+				"%s and %s do not agree on the network of the VIP (%s, %s): one of them sends some answers the wrong way.", first.node, o.node, first.subnet, o.subnet)
+		}
+	}
+}
+
+// paths looks for balancers that answer, but do not hear each other's adverts.
+func (f *finder) paths() {
+	var deaf, apart []string
+	for _, v := range f.c.Nodes {
+		if !v.Fresh() || len(v.Status.Groups) == 0 {
+			continue
+		}
+		if g := v.Status.Groups[0]; g.Degraded != "" && g.State != "active" {
+			deaf = append(deaf, v.Node)
+		}
+		for _, o := range f.c.Nodes {
+			hears := slices.ContainsFunc(v.Status.Groups[0].Peers, func(p status.Peer) bool { return p.Node == o.Node && p.HeardAgo < status.StaleAfter })
+			if o.Node != v.Node && o.Fresh() && !hears && len(v.Status.Adverts.OtherKey) > 0 && !f.justStarted() {
+				apart = append(apart, v.Node, o.Node)
+			}
+		}
+	}
+	slices.Sort(apart)
+	if apart = slices.Compact(apart); len(apart) > 0 {
+		f.add(detailed, true, "put the same balancer.key on all balancers (sha256sum compares them), and restart those that got another one",
+			"%s have different balancer keys, and ignore each other.", names(apart))
+	}
+	if len(deaf) > 0 {
+		f.add(detailed, false, "open UDP and TCP of advert_port (7947) between the balancers", "The adverts of the active balancer do not reach %s: a takeover is slower, and a handover may lose connections.", names(deaf))
+	}
+}

@@ -1,0 +1,212 @@
+package diagnose
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
+// Missing returns how many more backends of a pool should be up, as one balancer sees it. Backends that were taken out
+// on purpose, or that have not been checked yet, are not missing.
+func Missing(p status.Pool) int {
+	down := 0
+	for _, b := range p.Backends {
+		if isDown(b) {
+			down++
+		}
+	}
+	if p.Expected == 0 {
+		return down
+	}
+	return max(0, p.Expected-(len(p.Backends)+p.MoreUp-down))
+}
+
+func isDown(b status.Backend) bool { return b.State == "down" && !b.CheckedAt.IsZero() }
+
+// pool is what all balancers say of one pool. A backend is down if any of them finds it so, since the clients of that
+// balancer notice it.
+type pool struct {
+	name              string
+	up, down, drained []string
+	reasons           []string // why backends are down, without repetitions
+	expected, missing int
+	refused           bool   // there were requests, but no backend for them
+	moreUp            bool   // a report had no room for its backends
+	undo              string // what 'tandem ready' must name to give it a backend again
+}
+
+// poolsOf merges the reports. Pools without a backend that is up come first.
+func (f *finder) poolsOf() (all []*pool) {
+	byName := map[string]*pool{}
+	states := map[[2]string]string{}
+	var ids [][2]string
+	for _, v := range f.fresh() {
+		if v.Status.ProxyAge > status.StaleAfter {
+			continue
+		}
+		for _, reported := range v.Status.Pools {
+			p := byName[reported.Name]
+			if p == nil {
+				p = &pool{name: reported.Name}
+				byName[p.name], all = p, append(all, p)
+			}
+			p.refused, p.moreUp = p.refused || reported.NoBackend > 0, p.moreUp || reported.MoreUp > 0
+			p.expected, p.missing = max(p.expected, reported.Expected), max(p.missing, Missing(reported))
+			if reported.InMaintenance {
+				p.undo = quote(p.name + "/*")
+			}
+			for _, b := range reported.Backends {
+				if b.State == "down" && !isDown(b) {
+					continue
+				}
+				key := [2]string{p.name, strings.TrimPrefix(b.ID, status.StaticPrefix)}
+				if b.State == "down" && !slices.Contains(p.reasons, b.Reason) {
+					p.reasons = append(p.reasons, b.Reason)
+				}
+				if b.Override != nil && b.Override.State != "" && p.undo == "" {
+					p.undo = quote(p.name + "/" + key[1])
+				}
+				was, known := states[key]
+				if !known {
+					ids = append(ids, key)
+				}
+				if was != "down" {
+					states[key] = b.State
+				}
+			}
+		}
+	}
+	for _, key := range ids {
+		switch p := byName[key[0]]; states[key] {
+		case "up":
+			p.up = append(p.up, key[1])
+		case "down":
+			p.down = append(p.down, key[1])
+		default:
+			p.drained = append(p.drained, key[1])
+		}
+	}
+	slices.SortStableFunc(all, func(a, b *pool) int { return cmp.Compare(min(1, len(a.up)), min(1, len(b.up))) })
+	return all
+}
+
+// backends looks for pools that lack backends, for apps that have failed, and for apps that are in no pool.
+func (f *finder) backends() {
+	outside, failed := f.outside(), f.failed()
+	reported := 0
+	for _, p := range f.poolsOf() {
+		if t, found := f.pool(p, len(failed[p.name]), len(outside[p.name])); found && reported < maxPools {
+			t.ID, t.Pool = "backends-missing", p.name
+			f.all, reported = append(f.all, t), reported+1
+		}
+	}
+	f.failedApps(failed)
+	f.apps(outside)
+}
+
+// pool judges one pool, of which so many apps have failed or are outside. Those are reported by themselves.
+func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
+	all := len(p.up) + len(p.drained) + len(p.down)
+	start := fmt.Sprintf("start 'tandem agent --pool %s' beside an app, or list its address in [pool.%[1]s]", p.name)
+	t = Trouble{Bad: true, Do: start}
+	if len(p.down) > 0 {
+		t.Do = "tandem why " + quote(p.down[0])
+	}
+	switch {
+	case all == 0 && (f.justStarted() || p.moreUp || outside > 0):
+		return t, false
+	case all == 0:
+		t.Bad, t.What = p.refused || failed > 0 || p.expected > 0, fmt.Sprintf("Pool %s has no backends: requests for it fail.", p.name)
+	case len(p.up) == 0 && len(p.down) == 0:
+		t.Bad, t.What, t.Do = p.refused, fmt.Sprintf("All backends of pool %s are drained: requests for it fail.", p.name), "tandem backends "+p.name
+		if p.undo != "" {
+			t.Do = "tandem ready " + p.undo
+		}
+	case len(p.up) == 0:
+		t.What = fmt.Sprintf("No backend of pool %s is up (%s): its requests fail.", p.name, names(p.down))
+	case p.missing == 0, len(p.down) == 0 && (p.missing <= failed+outside || f.justStarted()):
+		return t, false
+	case p.expected > 0:
+		t.What = fmt.Sprintf("Pool %s has only %d of the %d backends that it expects.", p.name, p.expected-p.missing, p.expected)
+		if len(p.down) > 0 {
+			t.What += fmt.Sprintf(" %s %s down.", names(p.down), either(len(p.down) == 1, "is", "are"))
+		}
+	default:
+		t.What = fmt.Sprintf("%d of %d backends of pool %s %s down: %s.", len(p.down), all, p.name, either(len(p.down) == 1, "is", "are"), names(p.down))
+	}
+	if len(p.reasons) == 1 && p.reasons[0] != "" {
+		t.What += " The checks say: " + strings.TrimSuffix(p.reasons[0], ".") + "."
+	}
+	return t, true
+}
+
+// failed returns the apps that have failed by pool, as the answering balancer knows them. All balancers share that list.
+func (f *finder) failed() map[string][]status.FailedApp {
+	by := map[string][]status.FailedApp{}
+	if v, _ := f.c.Find(f.c.Node); v.Status != nil {
+		for _, a := range v.Status.Failed {
+			by[a.Pool] = append(by[a.Pool], a)
+		}
+	}
+	return by
+}
+
+func (f *finder) failedApps(by map[string][]status.FailedApp) {
+	pools := slices.Sorted(maps.Keys(by))
+	for _, pool := range pools[:min(len(pools), maxPools)] {
+		var apps, arguments []string
+		for _, a := range by[pool] {
+			apps, arguments = append(apps, a.App), append(arguments, quote(pool+"/"+a.App))
+		}
+		if len(apps) > maxNames {
+			arguments = []string{quote(pool + "/*")}
+		}
+		what := fmt.Sprintf("%s of pool %s have failed: their agents vanished without leaving.", names(apps), pool)
+		do := "bring their hosts and agents back; if they are gone for good: "
+		if len(apps) == 1 {
+			what = fmt.Sprintf("%s of pool %s has failed: its agent vanished without leaving.", apps[0], pool)
+			do = "bring its host and agent back; if it is gone for good: "
+		}
+		f.all = append(f.all, Trouble{ID: "app-failed", Bad: true, Pool: pool, What: what, Do: do + "tandem dismiss " + strings.Join(arguments, " ")})
+	}
+}
+
+// outside returns, by pool, the apps that are in no pool although their agent is there.
+func (f *finder) outside() map[string][]status.Outside {
+	v, _ := f.c.Find(f.c.Node)
+	if v.Status == nil {
+		return nil
+	}
+	there := map[string]bool{}
+	for _, m := range v.Status.Members {
+		there[m.Name] = m.State == "alive" || m.State == "suspect"
+	}
+	by := map[string][]status.Outside{}
+	for _, o := range v.Status.Outside {
+		if (there[o.Member] || o.Member == "" && !f.justStarted()) && o.Why != status.AnnouncedNow {
+			by[o.Pool] = append(by[o.Pool], o)
+		}
+	}
+	return by
+}
+
+// apps reports apps that are in no pool. Apps with the same reason share a sentence.
+func (f *finder) apps(by map[string][]status.Outside) {
+	for _, pool := range slices.Sorted(maps.Keys(by)) {
+		apps, reasons := map[string][]string{}, []string{}
+		for _, o := range by[pool] {
+			if apps[o.Why] == nil {
+				reasons = append(reasons, o.Why)
+			}
+			apps[o.Why] = append(apps[o.Why], o.App)
+		}
+		for _, why := range reasons[:min(len(reasons), maxNames)] {
+			what := fmt.Sprintf("%s of pool %s %s no requests. %s", names(apps[why]), pool, either(len(apps[why]) == 1, "gets", "get"), why)
+			f.all = append(f.all, Trouble{ID: "app-in-no-pool", Bad: true, Pool: pool, Do: "tandem why " + quote(apps[why][0]), What: strings.TrimSpace(what)})
+		}
+	}
+}

@@ -1,0 +1,226 @@
+package diagnose
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
+)
+
+const lookAgain = "'tandem status' again in a moment"
+
+var rebootOrder = []string{status.RebootYes, status.RebootHandover, status.RebootNo}
+
+// Reboot says whether the host of a balancer can be rebooted now. Each VIP group is judged, and the worst answer counts.
+func Reboot(c status.Cluster, v status.NodeView) status.Reboot {
+	worst := no(lookAgain, "No balancer has reported its VIPs yet.")
+	for i, group := range groupsOf(c) {
+		if r := rebootIn(c, group, v); i == 0 || slices.Index(rebootOrder, r.Safe) > slices.Index(rebootOrder, worst.Safe) {
+			worst = r
+		}
+	}
+	return withApps(withFile(worst, v), c, v)
+}
+
+func no(first, why string, args ...any) status.Reboot {
+	return status.Reboot{Safe: status.RebootNo, Why: fmt.Sprintf(why, args...), First: first}
+}
+
+// withFile adds to the answer for a reboot whether the balancer would start again.
+func withFile(r status.Reboot, v status.NodeView) status.Reboot {
+	if !v.Fresh() {
+		return r
+	}
+	switch file := v.Status.Config.File; {
+	case file == nil:
+		if v.Status.Config.Digest == "" && r.Safe != status.RebootNo {
+			r.Why += " Its version does not tell whether it would start with its file."
+		}
+	case file.State == status.FileBroken:
+		return no("correct that; on "+v.Node+": tandem check "+file.Path, "It would not start again: %s.", strings.TrimSuffix(file.Error, "."))
+	case r.Safe == status.RebootNo:
+	case file.State != status.FileGood:
+		return no(lookAgain, "Its configuration on disk has just changed, and is being checked.")
+	case len(file.Changed) > 0:
+		r.Why += " It would start with changes that are not in effect yet: " + strings.Join(file.Changed, ", ") + "."
+	}
+	return r
+}
+
+// withApps refuses a reboot that would take the last backends of a pool along.
+func withApps(r status.Reboot, c status.Cluster, v status.NodeView) status.Reboot {
+	if r.Safe == status.RebootNo || !v.Addr.IsValid() || v.Addr.Addr().IsLoopback() {
+		return r
+	}
+	elsewhere := func(b status.Backend) bool { return b.State == "up" && b.Addr.Addr() != v.Addr.Addr() }
+	for _, o := range c.Nodes {
+		if o.Node == v.Node || !o.Fresh() {
+			continue
+		}
+		for _, p := range o.Status.Pools {
+			if p.Up() > 0 && p.MoreUp == 0 && !slices.ContainsFunc(p.Backends, elsewhere) {
+				r = no("bring up a backend of that pool on another host", "Every backend of pool %s that is up runs on this host. Tandem alone can be restarted there.", p.Name)
+				r.AppsOnly = true
+				return r
+			}
+		}
+	}
+	return r
+}
+
+// rebootIn says whether the balancer can be rebooted as far as one group is concerned.
+func rebootIn(c status.Cluster, group string, v status.NodeView) status.Reboot {
+	g, others := v.Group(group), othersIn(c, group, v.Node)
+	active := slices.DeleteFunc(activeIn(c, group), func(node string) bool { return node == v.Node })
+	advertised, byAdvert := c.AdvertisedActive(group)
+	askThere := "ask on " + v.Node + " itself: tandem status"
+	switch foreign := foreignOwner(c, group); {
+	case len(c.Nodes) == 1 && len(others) > 0:
+		return no("open the gossip port (7946, TCP and UDP) between the balancers; 'tandem doctor' shows what is closed",
+			"%s sends adverts, but gossip does not reach it, so it is unknown whether it could take over.", others[0])
+	case len(active) > 0:
+		return rebootBeside(c, group, v, active[0])
+	case foreign != "" && !byAdvert:
+		return no("'tandem doctor' helps to find that host", "Another host (%s) has the VIP, and %s may be needed when that one gives it up.", foreign, v.Node)
+	case len(others) == 0:
+		return no("start a second balancer", "There is no other balancer: during the reboot its VIPs do not answer.")
+	case byAdvert:
+		return no(askThere, "%v; %s has no status from it, and does not know who could take over.", advertised, c.Node)
+	case g == nil || !answers(c, group, v):
+		return no(askThere, "%s does not answer, and no other balancer is known to be active.", v.Node)
+	case c.StateOf(v, *g) != "active":
+		return no("tandem why", "No balancer is active: %s is %s.", v.Node, g.State)
+	}
+	var obstacles []obstacle
+	for _, node := range others {
+		o := successorObstacle(c, group, v, node)
+		if o.why == "" {
+			return rebootActive(c, v, *g, node)
+		}
+		obstacles = append(obstacles, o)
+	}
+	if len(v.Status.Config.Gaps) > 0 {
+		return no(sameFiles(c), "It is active, and no other balancer would serve all its clients: %s.", clauses(obstacles))
+	}
+	return no(obstacles[0].do, "It is active, and no other balancer could take over: %s.", clauses(obstacles))
+}
+
+// successorObstacle says why a balancer is not sure to serve all clients of another one whose host is rebooted. That asks
+// for more than a takeover after a failure, where most service beats none.
+func successorObstacle(c status.Cluster, group string, from status.NodeView, node string) obstacle {
+	if o := cmp.Or(obstacleWithout(c, group, node, from.Node), lacks(c, group, from, node)); o.why != "" {
+		return o
+	}
+	switch to, _ := c.Find(node); {
+	case !answers(c, group, to):
+		return obstacle{why: node + " has sent no status lately", do: lookAgain}
+	case draining(c, group, node):
+		return obstacle{why: node + " is still finishing its connections", do: "wait until 'tandem status' says backup"}
+	}
+	return obstacle{}
+}
+
+// rebootActive judges the active balancer, from which another one can take over.
+func rebootActive(c status.Cluster, v status.NodeView, g status.Group, to string) status.Reboot {
+	r := status.Reboot{Safe: status.RebootHandover, Why: fmt.Sprintf("It is active, and %s can take over%s.", to, lossOf(c, v, g, to)), First: "tandem handover"}
+	if len(c.Nodes) > 2 { // the election might choose another one, which has not been judged here
+		r.First += " --to " + to
+	}
+	successor, _ := c.Find(to)
+	if slices.Contains(v.Status.Config.Others, to) && v.Status.Version == successor.Status.Version { // another version may read the same file differently
+		r.Why = strings.TrimSuffix(r.Why, ".") + ", with another configuration."
+		r.First = sameFiles(c) + "; after that: " + r.First
+	}
+	return r
+}
+
+// lossOf says what a handover to a node would cost.
+func lossOf(c status.Cluster, v status.NodeView, g status.Group, to string) string {
+	if g.Lossy != "" {
+		return ", but not without breaking connections: " + g.Lossy
+	}
+	for _, t := range Handovers(c, v, g) {
+		switch {
+		case t.Peer != to:
+		case t.Lossless:
+			return " without loss"
+		default:
+			return ", but not without breaking connections: " + t.Why
+		}
+	}
+	return "; whether that loses connections has not been tried yet"
+}
+
+// foreignOwner returns the MAC of a host that has a group's VIPs but is not a balancer; "" if one of the balancers is
+// active, or no balancer knows of such a host.
+func foreignOwner(c status.Cluster, group string) (mac string) {
+	for _, v := range c.Nodes {
+		g := v.Group(group)
+		switch {
+		case g == nil || !v.Fresh():
+		case c.StateOf(v, *g) == "active":
+			return ""
+		default:
+			mac = cmp.Or(mac, g.Foreign)
+		}
+	}
+	return mac
+}
+
+// rebootBeside judges a node while another one is active.
+func rebootBeside(c status.Cluster, group string, v status.NodeView, active string) status.Reboot {
+	const (
+		wait  = "wait until 'tandem status' says backup; a graceful stop waits as well"
+		maint = "tandem maint on, and wait until it has no connections; a graceful stop waits as well"
+	)
+	a, _ := c.Find(active)
+	g, ag, votes := v.Group(group), a.Group(group), votesOf(c, group, active)
+	silent := g == nil || !v.Fresh()
+	switch {
+	case silent && mayCarry(c, group, v, ag):
+		return no("ask on "+v.Node+" itself: tandem status", "%s is active, but %s has sent no status lately, and may still have connections.", active, v.Node)
+	case ag != nil && a.Fresh() && ag.CannotServe != "":
+		return no("tandem doctor, on "+active, "%s is active, but cannot serve: %s.", active, ag.CannotServe)
+	case votes != nil && !KeepsMajority(votes, v.Node):
+		return no(restoreVoters(c, votes), "Without the vote of %s, %s would have no majority and would give the VIP up.", v.Node, active)
+	case silent:
+		return status.Reboot{Safe: status.RebootYes, Why: fmt.Sprintf("It does not answer, and %s serves without it.", active)}
+	case g.State == "draining" && g.Left == 0:
+		return no(wait, "%s is active, but %s has not finished the handover yet.", active, v.Node)
+	case g.State == "draining":
+		return no(wait, "%s is active, but %s still has %s from before the handover.", active, v.Node, plural.Count(g.Left, "connection"))
+	case g.State == "active":
+		return no("look again in a moment; if both stay active: tandem why", "It and %s are both active, or %[1]s has just taken over.", active)
+	case g.Spread != nil && len(g.Spread.Carriers) > 0 && g.Spread.Carriers[0].Connections > 0:
+		return no(maint, "%s is active, but %s carries %s itself.", active, v.Node, plural.Count(g.Spread.Carriers[0].Connections, "connection"))
+	case g.Routed():
+		return no(maint, "%s is active, but routers send clients to %s, too.", active, v.Node)
+	}
+	meanwhile := "During the reboot there is no spare balancer."
+	for _, node := range othersIn(c, group, active) {
+		if node != v.Node && obstacleOf(c, group, node).why == "" && (votes == nil || KeepsMajority(withoutVoter(votes, v.Node), active)) {
+			meanwhile = "During the reboot " + node + " is the spare."
+			break
+		}
+	}
+	return status.Reboot{Safe: status.RebootYes, Why: fmt.Sprintf("%s serves all clients without it. %s", active, meanwhile)}
+}
+
+// withoutVoter returns the votes as they would be while one voter is silent.
+func withoutVoter(votes *status.Votes, name string) *status.Votes {
+	return &status.Votes{Majority: votes.Majority, Voters: slices.DeleteFunc(slices.Clone(votes.Voters), func(v status.Voter) bool { return v.Name == name })}
+}
+
+// mayCarry reports whether there are signs that a balancer without a recent report has clients. active is the group as
+// the active balancer reports it, or nil.
+func mayCarry(c status.Cluster, group string, v status.NodeView, active *status.Group) bool {
+	if advert, fresh := c.Advert(group, v.Node); fresh && (advert.State == "draining" || v.Group(group).Routed()) {
+		return true
+	}
+	return active != nil && active.Spread != nil && slices.ContainsFunc(active.Spread.Carriers, func(o status.Carrier) bool {
+		return o.Node == v.Node && (o.Percent > 0 || o.Connections > 0)
+	})
+}

@@ -1,0 +1,123 @@
+package diagnose
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/config"
+)
+
+// setup is how the balancers that answer are run. It decides which commands a remedy may name.
+type setup struct {
+	apply       bool // all take part in 'tandem apply'
+	applying    bool // a version is on its way, so another 'tandem apply' would be refused
+	unconfirmed bool // that version waits for 'tandem confirm'
+	remote      bool // all have a balancer key, without which they accept no commands from each other
+	files       bool // all have a configuration file, and not only flags
+}
+
+func setupOf(c status.Cluster) setup {
+	s := setup{apply: true, remote: true, files: true}
+	for _, v := range c.Nodes {
+		if !v.Fresh() {
+			continue
+		}
+		conf := v.Status.Config
+		s.apply, s.remote = s.apply && conf.Applied != nil, s.remote && v.Status.Authenticated
+		s.files = s.files && (conf.File != nil || conf.Digest == "") // versions without a digest do not name their file
+		if a := conf.Applied; a != nil {
+			s.applying, s.unconfirmed = s.applying || a.Busy, s.unconfirmed || a.ConfirmBy.After(v.Status.At)
+		}
+	}
+	return s
+}
+
+// wait returns what must happen before the configuration can be changed again; "" if nothing.
+func (s setup) wait() string {
+	switch {
+	case s.unconfirmed:
+		return "keep the present change with 'tandem confirm', or wait until it is undone"
+	case s.applying:
+		return "wait until the change that is being applied is done"
+	}
+	return ""
+}
+
+const restartEach = "restart the balancers one after the other"
+
+func (s setup) reload() string {
+	switch {
+	case !s.files:
+		return restartEach
+	case s.remote:
+		return "tandem reload --node all"
+	}
+	return "tandem reload, on each balancer"
+}
+
+// change completes an edit of the configuration with the step that brings that key into effect.
+func change(c status.Cluster, edit, key string) string {
+	switch s := setupOf(c); {
+	case s.wait() != "":
+		return s.wait() + "; then " + edit
+	case s.apply:
+		return edit + ", then: tandem apply"
+	case config.NeedsRestart(key):
+		return edit + " on each balancer, then " + restartEach
+	default:
+		return edit + " on each balancer, then: " + s.reload()
+	}
+}
+
+// sameFiles is the remedy for balancers with different configurations. Which keys differ is not known here.
+func sameFiles(c status.Cluster) string {
+	switch s := setupOf(c); {
+	case s.wait() != "":
+		return s.wait()
+	case s.apply:
+		return "tandem apply, on the balancer that has the right files"
+	case !s.files:
+		return "give all balancers the same flags, and " + restartEach
+	default:
+		return "put the same files on all balancers, then: " + s.reload() + "; restart one that refuses the reload"
+	}
+}
+
+// logOf says where the log of a balancer is.
+func logOf(v status.NodeView) string {
+	if v.Status.Systemd {
+		return "journalctl -u tandem, on " + v.Node
+	}
+	return "the log of " + v.Node
+}
+
+// restoreVoters says how the voters that are not ready come back.
+func restoreVoters(c status.Cluster, votes *status.Votes) string {
+	var steps []string
+	for _, v := range votes.Voters {
+		if step := restoreVoter(c, v); step != "" {
+			steps = append(steps, step)
+		}
+	}
+	if len(steps) == 0 {
+		return "run the witness on a host without a balancer"
+	}
+	return strings.Join(steps[:min(len(steps), maxNames)], "; ")
+}
+
+func restoreVoter(c status.Cluster, voter status.Voter) string {
+	v, balancer := c.Find(voter.Name)
+	switch {
+	case voter.Starting:
+		return fmt.Sprintf("wait some seconds until %s, which has just started, votes", voter.Name)
+	case voter.Answers:
+		return ""
+	case balancer && slices.Contains([]string{"left", "failed"}, v.Member):
+		return "bring " + voter.Name + " back"
+	case balancer:
+		return fmt.Sprintf("see whether %s runs, and open UDP port %d there", voter.Name, voter.Addr.Port())
+	}
+	return fmt.Sprintf("start the voter %s on %v with the key for that name, and open UDP port %d there", voter.Name, voter.Addr.Addr(), voter.Addr.Port())
+}

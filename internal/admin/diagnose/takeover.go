@@ -1,0 +1,284 @@
+package diagnose
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
+// Alone returns the cluster as far as the status of one balancer shows it. The others are known by their adverts.
+func Alone(s *status.Status) status.Cluster {
+	return status.Cluster{Node: s.Node, At: s.At, Nodes: []status.NodeView{{Node: s.Node, Member: "alive", Status: s}}}
+}
+
+// obstacle is what keeps a balancer from holding the VIPs of a group. Its zero value means that nothing does.
+type obstacle struct {
+	why   string // a clause that begins with the name of the balancer
+	do    string
+	votes bool // it lacks only votes
+}
+
+// obstacleOf says why a balancer could not take the VIPs of a group now. Without a recent report its adverts count.
+func obstacleOf(c status.Cluster, group, node string) obstacle {
+	v, known := c.Find(node)
+	g := v.Group(group)
+	advert, heard := c.Advert(group, node)
+	switch {
+	case g == nil || !answers(c, group, v):
+		if heard && advertisesReadiness(advert) && (!known || v.Member == "alive" || v.Member == "suspect") {
+			return obstacle{}
+		}
+		return absence(c, group, node)
+	case g.State == "active" && c.StateOf(v, *g) != "active": // another balancer has claimed the VIPs since this report
+		o := absence(c, group, node)
+		o.why = node + " was active and" + strings.TrimPrefix(o.why, node)
+		return o
+	case !v.Status.Maint.IsZero():
+		return obstacle{why: node + " is in maintenance", do: "tandem maint off, on " + node}
+	case g.State != "backup" && g.State != "draining":
+		why := strings.TrimSuffix(cmp.Or(g.Why, g.Reason), ".")
+		return obstacle{why: fmt.Sprintf("%s is in state %s (%s)", node, g.State, why), do: "tandem why --node " + node}
+	case g.Unfit() != "":
+		return obstacle{why: node + " cannot serve: " + g.Unfit(), do: "remove that cause; 'tandem doctor' on " + node + " helps to find it"}
+	case g.Votes != nil && len(g.Votes.Ready()) < g.Votes.Majority:
+		return obstacle{why: node + " reaches no majority of the voters", do: restoreVoters(c, g.Votes), votes: true}
+	case heard && advert.Priority == 0 && advert.State == g.State:
+		return obstacle{why: node + " is stopping, or is cut off from the network of the VIP", do: "tandem why --node " + node}
+	}
+	return obstacle{}
+}
+
+// advertisesReadiness reports whether a peer's adverts describe a balancer that would take the VIPs and can serve.
+func advertisesReadiness(p status.Peer) bool {
+	return (p.State == "backup" || p.State == "draining") && p.Priority > 0 && p.Fitness > 0 && p.CannotServe == ""
+}
+
+// lateReport is the age beyond which a report no longer proves that its balancer runs: while somebody looks, one is
+// fetched every second.
+const lateReport = 1250 * time.Millisecond
+
+// answers reports whether a balancer's last report describes the present. A report counts for some seconds, but the
+// adverts show sooner that a balancer has died.
+func answers(c status.Cluster, group string, v status.NodeView) bool {
+	if !v.Fresh() {
+		return false
+	}
+	if _, heard := c.Advert(group, v.Node); heard || v.Age <= lateReport {
+		return true
+	}
+	return !slices.ContainsFunc(c.Nodes, func(o status.NodeView) bool {
+		g := o.Group(group)
+		return g != nil && o.Fresh() && slices.ContainsFunc(g.Peers, func(p status.Peer) bool { return p.Node == v.Node })
+	})
+}
+
+// absence says what is known of a balancer that does not answer.
+func absence(c status.Cluster, group, node string) obstacle {
+	v, _ := c.Find(node)
+	back := "bring " + node + " back; 'tandem why' shows what happened to it"
+	switch advert, heard := c.Advert(group, node); {
+	case v.Member == "left":
+		return obstacle{why: node + " has been stopped", do: "start Tandem on " + node}
+	case heard && advert.CannotServe != "":
+		return obstacle{why: node + " cannot serve: " + advert.CannotServe, do: "remove that cause; 'tandem doctor' on " + node + " helps to find it"}
+	case heard && (advert.State == "fault" || v.Member == "failed"):
+		return obstacle{why: node + " is deaf: its adverts arrive, but it answers nothing", do: "look at the port, the cable and the firewall of " + node}
+	case v.Member == "failed":
+		return obstacle{why: node + " has failed", do: back}
+	}
+	return obstacle{why: node + " does not answer", do: back}
+}
+
+// obstacleWithout says why a balancer could not hold the VIPs of a group if the host of another one were gone.
+func obstacleWithout(c status.Cluster, group, node, gone string) obstacle {
+	if o := obstacleOf(c, group, node); o.why != "" {
+		return o
+	}
+	if votes := votesOf(c, group, node); votes != nil && !KeepsMajority(votes, gone) {
+		return obstacle{why: fmt.Sprintf("%s would have no majority of the voters without %s", node, gone), do: restoreVoters(c, votes), votes: true}
+	}
+	return obstacle{}
+}
+
+// Spares returns the balancers that would take a group over if the host of the active one failed.
+func Spares(c status.Cluster, group, active string) []string {
+	return slices.DeleteFunc(othersIn(c, group, active), func(node string) bool { return obstacleWithout(c, group, node, active).why != "" })
+}
+
+// votesOf returns the voters as a balancer sees them, or as another one does if it has not reported lately. It returns
+// nil with policy "availability".
+func votesOf(c status.Cluster, group, node string) (votes *status.Votes) {
+	for _, v := range c.Nodes {
+		if g := v.Group(group); g != nil && v.Fresh() && (votes == nil || v.Node == node) {
+			votes = g.Votes
+		}
+	}
+	if votes == nil {
+		return nil
+	}
+	present := &status.Votes{Majority: votes.Majority, Voters: slices.Clone(votes.Voters)}
+	for i, voter := range present.Voters { // the last answer of one that has just stopped would count for a moment longer
+		if v, _ := c.Find(voter.Name); v.Member == "left" {
+			present.Voters[i].Answers = false
+		}
+	}
+	return present
+}
+
+// KeepsMajority reports whether enough voters would be ready without the host of a balancer. A witness on that host is
+// lost with it.
+func KeepsMajority(votes *status.Votes, without string) bool {
+	host := slices.IndexFunc(votes.Voters, func(v status.Voter) bool { return v.Name == without })
+	left := 0
+	for i, v := range votes.Voters {
+		lost := i == host || host >= 0 && v.Addr.IsValid() && v.Addr.Addr() == votes.Voters[host].Addr.Addr()
+		if v.Answers && !v.Starting && !lost {
+			left++
+		}
+	}
+	return left >= votes.Majority
+}
+
+// othersIn returns the names of the balancers beside one: those that gossip knows, and those whose adverts are heard.
+func othersIn(c status.Cluster, group, node string) (all []string) {
+	for _, v := range c.Nodes {
+		all = append(all, v.Node)
+		if g := v.Group(group); g != nil && v.Fresh() {
+			for _, p := range g.Peers {
+				if p.HeardAgo < status.StaleAfter {
+					all = append(all, p.Node)
+				}
+			}
+		}
+	}
+	slices.Sort(all)
+	return slices.DeleteFunc(slices.Compact(all), func(name string) bool { return name == node })
+}
+
+// draining reports whether a balancer is still finishing the connections from before a handover.
+func draining(c status.Cluster, group, node string) bool {
+	if v, _ := c.Find(node); v.Fresh() && v.Group(group) != nil {
+		return v.Group(group).State == "draining"
+	}
+	advert, _ := c.Advert(group, node)
+	return advert.State == "draining"
+}
+
+// HasSuccessor reports whether the answering balancer could hand a group over to one that has finished its own drain.
+func HasSuccessor(c status.Cluster, group string) bool {
+	return slices.ContainsFunc(othersIn(c, group, c.Node), func(node string) bool {
+		return obstacleOf(c, group, node).why == "" && !draining(c, group, node)
+	})
+}
+
+// lacks says what a balancer that could take over would not serve of another one's clients.
+func lacks(c status.Cluster, group string, from status.NodeView, node string) obstacle {
+	if !from.Fresh() {
+		return obstacle{}
+	}
+	if gap, found := from.Status.Config.GapOf(node, group); found {
+		return obstacle{why: gap.String(), do: sameFiles(c)}
+	}
+	to, _ := c.Find(node)
+	if !to.Fresh() {
+		return obstacle{}
+	}
+	up := map[string]int{}
+	for _, p := range to.Status.Pools {
+		up[p.Name] = p.Up()
+	}
+	for _, p := range from.Status.Pools {
+		if p.Up() > 0 && up[p.Name] == 0 {
+			return obstacle{why: fmt.Sprintf("%s sees no backend of pool %s up", node, p.Name), do: "tandem why " + p.Name}
+		}
+	}
+	return obstacle{}
+}
+
+// Handovers says for each peer that could get the VIPs from a balancer, or give them to it, whether that would be
+// lossless. A self-test counts only while both balancers are heard and can serve.
+func Handovers(c status.Cluster, v status.NodeView, g status.Group) (all []status.SelfTest) {
+	if g.Lossy != "" || !answers(c, g.Name, v) {
+		return nil
+	}
+	for _, t := range g.SelfTests {
+		advert, heard := c.Advert(g.Name, t.Peer)
+		peer, _ := c.Find(t.Peer)
+		serves := heard && advert.State == "active" && advert.CannotServe == ""
+		if slices.ContainsFunc(g.Peers, func(p status.Peer) bool { return p.Node != t.Peer && p.State == "draining" && v.Status.Hears(p) }) {
+			continue // until that one has finished its connections, the VIPs can only go back to it
+		}
+		if !serves && (!heard && !answers(c, g.Name, peer) || obstacleOf(c, g.Name, t.Peer).why != "") {
+			continue
+		}
+		if o := lacks(c, g.Name, v, t.Peer); t.Lossless && !serves && o.why != "" {
+			t.Lossless, t.Why = false, o.why
+		}
+		all = append(all, t)
+	}
+	return all
+}
+
+// HandoverRemedy says what to do about a handover that was refused; "" if the reports show no cause. An empty group means
+// all groups, and an empty target any balancer.
+func HandoverRemedy(c status.Cluster, group, to string) string {
+	for _, name := range groupsOf(c) {
+		active := activeIn(c, name)
+		if group != "" && group != name || len(active) != 1 {
+			continue
+		}
+		from, _ := c.Find(active[0])
+		var remedies []string
+		for _, node := range othersIn(c, name, from.Node) {
+			if to == "" || to == node {
+				remedies = append(remedies, obstacleOf(c, name, node).do)
+			}
+		}
+		if len(remedies) > 0 && !slices.Contains(remedies, "") {
+			return remedies[0]
+		}
+	}
+	return ""
+}
+
+// activeIn returns the balancers that hold the VIPs of a group, by their own reports or by their adverts.
+func activeIn(c status.Cluster, group string) (active []string) {
+	for _, v := range c.Nodes {
+		if g := v.Group(group); g != nil && c.StateOf(v, *g) == "active" && answers(c, group, v) {
+			active = append(active, v.Node)
+		}
+	}
+	if advertised, ok := c.AdvertisedActive(group); ok {
+		active = append(active, advertised.Active)
+	}
+	slices.Sort(active)
+	return active
+}
+
+// groupsOf returns the names of the VIP groups that any balancer has reported.
+func groupsOf(c status.Cluster) (names []string) {
+	for _, v := range c.Nodes {
+		if v.Status == nil {
+			continue
+		}
+		for _, g := range v.Status.Groups {
+			if !slices.Contains(names, g.Name) {
+				names = append(names, g.Name)
+			}
+		}
+	}
+	return names
+}
+
+// clauses joins the reasons of several obstacles.
+func clauses(all []obstacle) string {
+	var why []string
+	for _, o := range all {
+		why = append(why, o.why)
+	}
+	return strings.Join(why, "; ")
+}

@@ -1,0 +1,129 @@
+package diagnose
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
+// Trouble is one problem.
+type Trouble struct {
+	ID   string `json:"id,omitempty"`   // its kind, as a fixed word
+	Bad  bool   `json:"bad"`            // users notice it, or will at the next failure; otherwise it can wait
+	What string `json:"what"`           // what happened, as a sentence
+	Do   string `json:"do,omitempty"`   // what to do next
+	Node string `json:"node,omitempty"` // the balancer, if it concerns only one
+	Pool string `json:"pool,omitempty"` // the pool concerned
+	Slow bool   `json:"slow,omitempty"` // a host is short of processor time
+}
+
+// detailed stands for the ID of a trouble about which the doctor has more exact findings of its own.
+const detailed = ""
+
+const (
+	// late is how late adverts may be before the node is reported. Peers begin to doubt a node that is silent for
+	// several intervals.
+	late, lateIntervals = 100 * time.Millisecond, 3
+	soon                = 14 * 24 * time.Hour // a certificate should be renewed this long before its end
+	maxOffset           = 5 * time.Second     // between the clocks of two balancers
+	maxNames            = 4                   // in one sentence
+	maxPools            = 10                  // with a sentence of their own
+)
+
+// Of returns all problems, the worst first. If there is none, all is well.
+func Of(c status.Cluster) []Trouble {
+	f := &finder{c: c, all: []Trouble{}}
+	for _, name := range groupsOf(c) {
+		if !f.duplicateNames(name) {
+			f.group(name)
+		}
+		f.votes(name)
+		f.subnets(name)
+	}
+	f.nodes()
+	f.differences()
+	f.files()
+	f.paths()
+	f.dependencies()
+	f.hooks()
+	f.clocks()
+	f.certificates()
+	f.backends()
+	f.wrongGossipKeys()
+	slices.SortStableFunc(f.all, func(a, b Trouble) int { return cmp.Compare(rank(b), rank(a)) })
+	return f.all
+}
+
+func rank(t Trouble) int {
+	if t.Bad {
+		return 1
+	}
+	return 0
+}
+
+type finder struct {
+	c   status.Cluster
+	all []Trouble
+}
+
+// add reports a trouble of the cluster.
+func (f *finder) add(id string, bad bool, do, what string, args ...any) {
+	f.addOn("", id, bad, do, what, args...)
+}
+
+// addOn reports a trouble of one balancer.
+func (f *finder) addOn(node, id string, bad bool, do, what string, args ...any) {
+	f.all = append(f.all, Trouble{ID: id, Bad: bad, What: fmt.Sprintf(what, args...), Do: do, Node: node})
+}
+
+// fresh returns the balancers whose reports are recent.
+func (f *finder) fresh() []status.NodeView {
+	return slices.DeleteFunc(slices.Clone(f.c.Nodes), func(v status.NodeView) bool { return !v.Fresh() })
+}
+
+// justStarted reports whether a balancer has just started, and may not know all apps yet.
+func (f *finder) justStarted() bool {
+	return slices.ContainsFunc(f.c.Nodes, func(v status.NodeView) bool {
+		if !v.Fresh() {
+			return false
+		}
+		age := v.Status.At.Sub(v.Status.Since)
+		return age >= 0 && age < status.StaleAfter // a negative age means that the clock was set back
+	})
+}
+
+// names joins the first names, and says how many more there are.
+func names(all []string) string {
+	if more := len(all) - maxNames; more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(all[:maxNames], ", "), more)
+	}
+	if n := len(all); n > 1 {
+		return strings.Join(all[:n-1], ", ") + " and " + all[n-1]
+	}
+	return strings.Join(all, "")
+}
+
+func join(vips []netip.Addr) string {
+	words := make([]string, len(vips))
+	for i, a := range vips {
+		words[i] = a.String()
+	}
+	return strings.Join(words, ", ")
+}
+
+// vipsOf names a group by its addresses, since most groups have no name that their operator has chosen.
+func vipsOf(g status.Group) string { return cmp.Or(join(g.VIPs), "group "+g.Name) }
+
+// quote makes a name one word of a command, whatever a shell would otherwise do with it.
+func quote(name string) string {
+	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-:/@"
+	if strings.Trim(name, plain) == "" {
+		return name
+	}
+	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
+}

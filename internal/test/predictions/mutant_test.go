@@ -1,0 +1,50 @@
+package predictions
+
+import (
+	"encoding/json"
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+var runMutants = flag.Bool("mutants", false, "break each kind of claim in turn, and expect its prediction to fail")
+
+var mutants = []struct{ name, kind, file, old, new string }{
+	{"a reboot ignores the votes", "reboot", "reboot.go", "case votes != nil && !KeepsMajority(votes, v.Node):", "case false:"},
+	{"a reboot ignores the apps", "reboot", "reboot.go", "if p.Up() > 0 && p.MoreUp == 0", "if p.Up() < 0 && p.MoreUp == 0"},
+	{"a self-test outlives its peer", "lossless", "takeover.go", "if !serves && (", "if false && ("},
+	{"a spare need not be ready", "takeover", "groups.go", "\t\tif o.why != \"\" {", "\t\tif o.votes {"},
+	{"a failed app is no trouble", "well", "pools.go", "\tf.failedApps(failed)\n", ""},
+	{"a remedy names the wrong balancer", "remedy", "takeover.go", `"tandem maint off, on " + node`, `"tandem maint off, on " + c.Node`},
+}
+
+// Without -mutants this only checks that the list fits the source.
+func TestMutants(t *testing.T) {
+	for _, m := range mutants {
+		t.Run(m.name, func(t *testing.T) {
+			file := "../../admin/diagnose/" + m.file
+			source, err := os.ReadFile(file)
+			if n := strings.Count(string(source), m.old); err != nil || n != 1 {
+				t.Fatalf("%q stands in %s %d times, want once: adapt the list (%v)", m.old, m.file, n, err)
+			}
+			if !*runMutants {
+				return
+			}
+			dir := t.TempDir()
+			changed, overlay := filepath.Join(dir, m.file), filepath.Join(dir, "overlay.json")
+			replace, _ := json.Marshal(map[string]map[string]string{"Replace": {file: changed}})
+			for name, content := range map[string]string{changed: strings.Replace(string(source), m.old, m.new, 1), overlay: string(replace)} {
+				if err := os.WriteFile(name, []byte(content), 0o600); err != nil {
+					t.Fatal(err)
+				}
+			}
+			out, _ := exec.Command("go", "test", "-vet=off", "-overlay", overlay, "-run", "TestEveryClaim", ".").CombinedOutput()
+			if !strings.Contains(string(out), "a claim of the kind "+m.kind+" is false") {
+				t.Errorf("no prediction of the kind %s fails:\n%s", m.kind, out)
+			}
+		})
+	}
+}
