@@ -2,6 +2,7 @@ package ipc
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -10,6 +11,8 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -503,8 +506,10 @@ func Build() string {
 	return fmt.Sprintf("%x:%x:%x:%x.%x", st.Dev, st.Ino, st.Size, st.Mtim.Sec, st.Mtim.Nsec)
 }
 
-// At the meeting socket, a keeper finds the living proxy of an earlier keeper (E11). A keeper creates the socket. The
-// serving proxy holds it, and accepts connections there only while it has no keeper. Each retired proxy has one of its own.
+// At a meeting socket, a keeper finds a living proxy of an earlier keeper (E11). A keeper creates the sockets, and a
+// proxy answers there only while it has no keeper. The serving proxy holds the shared socket, which is a file that all
+// versions know. Each proxy also has an abstract socket of its own. That one stays when the proxy retires, and when a
+// service manager removes the directory of the file.
 
 // adoptionBacklog limits the keepers that wait. The keeper's lock allows only one at a time.
 const adoptionBacklog = 4
@@ -535,10 +540,39 @@ func (c *Conn) Peer() (Credentials, error) {
 	return Credentials{PID: int(cred.Pid), UID: cred.Uid}, nil
 }
 
-// NewAdoptionSocket creates the meeting socket at path, and replaces an existing file.
+// ownSocketPrefix begins the names of the proxies' own sockets. Containers may have the same network and the same path of
+// the shared socket, so its hash includes the namespace of process ids.
+func ownSocketPrefix(shared string) string {
+	namespace, _ := os.Readlink("/proc/self/ns/pid")
+	return fmt.Sprintf("@tandem-proxy-%.8x-", sha256.Sum256([]byte(namespace+shared)))
+}
+
+// OwnAdoptionSocket returns the name of the socket of the proxy with that process id.
+func OwnAdoptionSocket(shared string, pid int) string {
+	return ownSocketPrefix(shared) + strconv.Itoa(pid)
+}
+
+// OwnAdoptionSockets returns the names of those that exist in this network namespace. Any program may have made one.
+func OwnAdoptionSockets(shared string) (names []string, err error) {
+	list, err := os.ReadFile("/proc/net/unix")
+	prefix := ownSocketPrefix(shared)
+	for word := range strings.FieldsSeq(string(list)) {
+		if strings.HasPrefix(word, prefix) {
+			names = append(names, word)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), err
+}
+
+// NewAdoptionSocket creates the meeting socket at path, and replaces an existing file. A path that begins with "@" is
+// the name of an abstract socket.
 func NewAdoptionSocket(path string) (*os.File, error) {
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("meeting socket: %w", err)
+	isFile := !strings.HasPrefix(path, "@")
+	if isFile {
+		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, fmt.Errorf("meeting socket: %w", err)
+		}
 	}
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
 	if err != nil {
@@ -546,8 +580,10 @@ func NewAdoptionSocket(path string) (*os.File, error) {
 	}
 	defer l.Close()
 	l.SetUnlinkOnClose(false)
-	if err := os.Chmod(path, 0o600); err != nil {
-		return nil, fmt.Errorf("meeting socket: %w", err)
+	if isFile {
+		if err := os.Chmod(path, 0o600); err != nil {
+			return nil, fmt.Errorf("meeting socket: %w", err)
+		}
 	}
 	f, err := l.File()
 	if err != nil {

@@ -8,8 +8,8 @@
 //	control ── when to run, with input ──► runner     control ◄── results ─────────── runner
 //
 // The keeper makes every pair and passes the ends on. Control and proxy never look for each other. There is one
-// exception: if a proxy's keeper has died, the next keeper finds the proxy at the meeting socket, which lies beside the
-// admin socket. Only such a proxy accepts connections there ([ListenForAdoption], [DialOrphan], [Orphan]). Both sides ask the kernel for
+// exception: if a proxy's keeper has died, the next keeper finds the proxy at a meeting socket. Only such a proxy
+// answers there ([ListenForAdoption], [DialOrphan], [Orphan]). Both sides ask the kernel for
 // the other's process and user. The proxy may have another version than the keeper, so messages between them must stay
 // compatible; see the kinds.
 //

@@ -341,14 +341,13 @@ type Drain struct {
 // Resume undoes [Drain].
 type Resume struct{}
 
-// Serve tells a proxy to accept connections; it answers with [Ready]. The message brings one descriptor, the meeting
-// socket, where a later keeper can find the proxy (see [Orphan]). It follows [ProxyStart] at once. If the proxy
+// Serve tells a proxy to accept connections; it answers with [Ready]. The message brings the meeting sockets, where a
+// later keeper can find the proxy (see [Orphan]): the shared one, and then its own. It follows [ProxyStart] at once. If the proxy
 // replaces another one, it follows when the old proxy no longer has more backends up.
 type Serve struct{}
 
 // Retire tells a proxy that its successor serves. The proxy stops accepting connections and makes its clients
-// disconnect as with [Drain]. It ends when the last connection is closed, or after Grace. The message may bring one
-// descriptor, a meeting socket of the proxy's own.
+// disconnect as with [Drain]. It ends when the last connection is closed, or after Grace. A second Retire restarts that time.
 type Retire struct {
 	Grace time.Duration `json:"grace"`
 }
@@ -378,16 +377,14 @@ type FirstServed struct {
 
 // Orphan is the first message from a proxy without a keeper to the keeper that connects to the meeting socket. It
 // describes the proxy and how it was started. The descriptors are those of [ProxyStart], in the same order, and then
-// the meeting socket.
+// the shared meeting socket.
 type Orphan struct {
 	Build   string     `json:"build"` // of its binary: see [Build]
 	Start   ProxyStart `json:"start"`
 	Since   time.Time  `json:"since"` // when it was started
 	State   ProxyState `json:"state"` // without the lists
 	Clients Clients    `json:"clients"`
-	// RetiredUntil is when a retired proxy ends at the latest. Such a proxy has no Start, and no descriptor but its meeting
-	// socket.
-	RetiredUntil time.Time `json:"retired_until,omitzero"`
+	Retired bool       `json:"retired,omitempty"` // it only drains, and has neither Start nor descriptors
 }
 
 // ReplaceProxy is an operator's command to replace the serving proxy process by a new one. The old one drains. The keeper

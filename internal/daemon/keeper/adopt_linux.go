@@ -23,8 +23,8 @@ import (
 
 // A keeper that was killed, or restarted alone, leaves a proxy that still serves. It waits for another keeper at the
 // meeting socket (E11, cold start). The new keeper holds the lock, so there is only one. It gets all descriptors back
-// and continues with that process: no listening socket is ever closed, and no connection is disturbed. A retired
-// proxy that still drains waits at a socket of its own, whose name ends with its process id.
+// and continues with that process: no listening socket is ever closed, and no connection is disturbed. It also
+// adopts the retired proxies that still drain.
 
 const (
 	// orphanHelloTimeout is how long a living proxy may take to introduce itself. A slower one is frozen and would swallow
@@ -50,54 +50,54 @@ type orphanProxy struct {
 
 func (k *Keeper) adoptionSocketPath() string { return k.cfg.Control.Socket + ".proxy" }
 
-// retiredSocketPath returns the meeting socket of a retired proxy.
-func retiredSocketPath(adoptionSocket string, pid int64) string {
-	return fmt.Sprintf("%s.%d", adoptionSocket, pid)
-}
-
-// retiredSockets returns those that exist.
-func (k *Keeper) retiredSockets() (paths []string) {
-	dir, name := filepath.Split(k.adoptionSocketPath())
-	entries, _ := os.ReadDir(cmp.Or(dir, ".")) // the lock is in there, so it can be read
-	for _, e := range entries {
-		if e.Type() == fs.ModeSocket && strings.HasPrefix(e.Name(), name+".") {
-			paths = append(paths, dir+e.Name())
-		}
-	}
-	return paths
-}
-
-// findProxies looks for proxies to adopt. Usually there is none.
+// findProxies looks for proxies to adopt. Usually there is none. One at the shared socket that cannot be adopted is ended,
+// since it would swallow connections. The other sockets are not behind the lock, so their proxies are only asked.
 func (k *Keeper) findProxies() {
-	k.orphan = k.findProxy(k.adoptionSocketPath())
-	for _, path := range k.retiredSockets() {
-		if f := k.findProxy(path); f != nil {
+	shared := k.adoptionSocketPath()
+	f, first, err := k.findProxy(shared)
+	switch {
+	case err != nil:
+		k.log.Warn("an earlier keeper's proxy cannot be adopted", "pid", first, "err", err, "killed", killProxy(first))
+	case f != nil && f.hello.Retired: // it has retired while this keeper waited
+		k.retired = append(k.retired, f)
+	default:
+		k.orphan = f
+	}
+	own, err := ipc.OwnAdoptionSockets(shared)
+	if err != nil {
+		k.log.Warn("cannot check for retired proxies of an earlier keeper", "err", err)
+	}
+	for _, name := range slices.DeleteFunc(own, func(name string) bool { return name == ipc.OwnAdoptionSocket(shared, first) }) {
+		switch f, pid, err := k.findProxy(name); {
+		case err != nil:
+			k.log.Warn("an earlier keeper's proxy cannot be adopted", "pid", pid, "err", err)
+		case f == nil:
+		case k.orphan == nil && !f.hello.Retired: // the file of the shared socket is gone
+			f.adoptionSocket.Close()
+			k.orphan, f.adoptionSocket = f, nil
+		default:
+			f.closeUntaken()
 			k.retired = append(k.retired, f)
-		} else {
-			removeSocket(path, k.log)
 		}
 	}
 }
 
-// findProxy returns the proxy that waits at a meeting socket, or nil. One that cannot be adopted is ended, since nothing
-// else would end it.
-func (k *Keeper) findProxy(path string) *orphanProxy {
+// findProxy returns the proxy that waits at a meeting socket, or nil, and its process id.
+func (k *Keeper) findProxy(path string) (f *orphanProxy, pid int, err error) {
 	conn, who, err := ipc.DialOrphan(path)
-	if err != nil {
-		if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ECONNREFUSED) {
-			k.log.Warn("cannot check for a proxy of an earlier keeper", "err", err)
-		}
-		return nil
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ECONNREFUSED) {
+		return nil, 0, nil
 	}
-	f, err := readOrphanHello(conn, who, children.IdentityFor(proxyName, proxyUID))
 	if err != nil {
+		return nil, 0, err
+	}
+	if f, err = readOrphanHello(conn, who, children.IdentityFor(proxyName, proxyUID)); err != nil {
 		conn.Close()
-		k.log.Warn("an earlier keeper's proxy cannot be adopted", "pid", who.PID, "err", err, "killed", killProxy(who.PID))
-		return nil
+		return nil, who.PID, err
 	}
 	k.closers = append(k.closers, func() error { f.close(); return nil })
-	k.log.Info("adopting the proxy of an earlier keeper", "pid", who.PID, "since", f.hello.Since, "connections", f.hello.Clients.Total, "retired", f.retired())
-	return f
+	k.log.Info("adopting the proxy of an earlier keeper", "pid", who.PID, "since", f.hello.Since, "connections", f.hello.Clients.Total, "retired", f.hello.Retired)
+	return f, who.PID, nil
 }
 
 // readOrphanHello reads which process the proxy is, and which sockets and files it has.
@@ -126,8 +126,7 @@ func readOrphanHello(conn *ipc.Conn, who ipc.Credentials, expected children.Iden
 	if f.process, err = os.FindProcess(who.PID); err != nil { // uses a pidfd, which always means the same process
 		return nil, err
 	}
-	if f.retired() && len(files) == 1 {
-		files[0].Close() // the proxy keeps its meeting socket, and no other one will get it
+	if hello.Retired && len(files) == 0 {
 		return f, nil
 	}
 	loops := hello.Start.Loops
@@ -140,8 +139,6 @@ func readOrphanHello(conn *ipc.Conn, who ipc.Credentials, expected children.Iden
 	}
 	return f, nil
 }
-
-func (f *orphanProxy) retired() bool { return !f.hello.RetiredUntil.IsZero() }
 
 // adopt returns the proxy for the loop. like is a child that would start a proxy.
 func (f *orphanProxy) adopt(like *children.Child) *proxy {
@@ -262,20 +259,22 @@ func (k *Keeper) buildProxy(level slog.Level) error {
 		if d.current, err = d.newProxy(); err != nil {
 			return err
 		}
-		if d.adoptionSocket, err = ipc.NewAdoptionSocket(k.adoptionSocketPath()); err != nil {
-			k.log.Warn("if this keeper dies, no other one can adopt its proxy", "err", err)
-		} else {
-			k.closers = append(k.closers, d.adoptionSocket.Close)
-		}
 	} else {
 		if d.replacement.wanted = f.whyReplace(d.encodedConfig, level); d.replacement.wanted != "" {
 			k.log.Info("the adopted proxy serves until a new one is ready", "reason", d.replacement.wanted)
 		}
 		d.current, d.adoptionSocket = f.adopt(c), f.adoptionSocket
 	}
+	if d.adoptionSocket == nil {
+		if d.adoptionSocket, err = ipc.NewAdoptionSocket(d.adoptionPath); err != nil {
+			k.log.Warn("if this keeper dies, no other one can adopt its proxy", "err", err)
+		} else {
+			k.closers = append(k.closers, d.adoptionSocket.Close)
+		}
+	}
 	for _, f := range k.retired {
 		p := f.adopt(c)
-		p.runs, p.endBy, p.socketPath = true, f.hello.RetiredUntil.Add(retireExtra), retiredSocketPath(d.adoptionPath, int64(f.process.Pid))
+		p.runs = true
 		d.old = append(d.old, p)
 	}
 	return k.listenFrontends(d, loops)
@@ -305,15 +304,9 @@ func (k *Keeper) listenFrontends(d *proxies, loops int) error {
 	return nil
 }
 
-// removeAdoptionSockets removes the meeting sockets. After an orderly end there is no proxy to find.
-func (k *Keeper) removeAdoptionSockets() {
-	for _, path := range append(k.retiredSockets(), k.adoptionSocketPath()) {
-		removeSocket(path, k.log)
-	}
-}
-
-func removeSocket(path string, log *slog.Logger) {
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		log.Warn("a socket for later keepers could not be removed", "err", err)
+// removeAdoptionSocket removes the meeting socket. After an orderly end there is no proxy to find.
+func (k *Keeper) removeAdoptionSocket() {
+	if err := os.Remove(k.adoptionSocketPath()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		k.log.Warn("the socket for later keepers could not be removed", "err", err)
 	}
 }

@@ -354,7 +354,7 @@ func (k *Keeper) Run(ctx context.Context, force <-chan struct{}) error {
 		k.log.Warn("adverts are not authenticated: anybody who reaches their port can move the VIP; set balancer_key_file", "port", k.cfg.Cluster.AdvertPort)
 	}
 	err := g.Wait()
-	k.removeAdoptionSockets()
+	k.removeAdoptionSocket()
 	k.log.Info("balancer ended", "node", l.node.name)
 	if err == nil && l.applier.restarting && ctx.Err() == nil {
 		return ErrRestart

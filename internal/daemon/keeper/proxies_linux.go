@@ -86,7 +86,6 @@ type proxy struct {
 	passedAt         time.Time // when a check last succeeded
 	clients          ipc.Clients
 	endBy            time.Time // for a retired proxy: it is killed if it lives longer
-	socketPath       string    // for a retired proxy: where a later keeper finds it
 	abandoned        bool      // it was started as a replacement, which failed
 }
 
@@ -147,7 +146,8 @@ func (d *proxies) started(ev children.Started, now time.Time) *proxy {
 		p.serveSent, p.up, p.total, p.listed = true, p.adopted.State.Up, p.adopted.State.Total, p.adopted.State.Listed
 		p.clients, p.warming = p.adopted.Clients, p.adopted.State.Warming
 		d.sendLog(p)
-		if p != d.current {
+		if p != d.current { // its time to drain begins again, since it may have retired for lack of a keeper
+			d.sendRetire(p, now)
 			return p
 		}
 		switch d.becomeReady(p, now); {
@@ -194,7 +194,14 @@ func (d *proxies) sendServe(p *proxy) {
 		p.send(&ipc.Serve{})
 		return
 	}
-	p.send(&ipc.Serve{}, d.adoptionSocket)
+	own, err := ipc.NewAdoptionSocket(ipc.OwnAdoptionSocket(d.adoptionPath, int(p.child.PID.Load())))
+	if err != nil {
+		d.log.Warn("if this keeper dies, no other one can adopt this proxy once it has retired", "err", err)
+		p.send(&ipc.Serve{}, d.adoptionSocket)
+		return
+	}
+	defer own.Close()
+	p.send(&ipc.Serve{}, d.adoptionSocket, own)
 }
 
 func (d *proxies) becomeReady(p *proxy, now time.Time) {

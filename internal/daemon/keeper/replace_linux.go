@@ -2,7 +2,6 @@ package keeper
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
@@ -126,19 +125,13 @@ func (d *proxies) promote(now time.Time) {
 func (d *proxies) retire(next *proxy, now time.Time) {
 	old := d.current
 	d.current = next
-	old.endBy = now.Add(d.drainTime + retireExtra)
 	d.old = append(d.old, old)
-	var files []*os.File
-	if d.adoptionSocket != nil && old.conn != nil {
-		old.socketPath = retiredSocketPath(d.adoptionPath, old.child.PID.Load())
-		if socket, err := ipc.NewAdoptionSocket(old.socketPath); err != nil {
-			d.log.Warn("if this keeper dies, no other one can adopt its retired proxy", "err", err)
-		} else {
-			defer socket.Close()
-			files = append(files, socket)
-		}
-	}
-	old.send(&ipc.Retire{Grace: d.drainTime}, files...)
+	d.sendRetire(old, now)
+}
+
+func (d *proxies) sendRetire(p *proxy, now time.Time) {
+	p.endBy = now.Add(d.drainTime + retireExtra)
+	p.send(&ipc.Retire{Grace: d.drainTime})
 }
 
 // dismiss ends a proxy that has nothing to do any more, unless a reload is about to need it.
@@ -190,7 +183,6 @@ func (d *proxies) ended(ev children.Ended) (served bool) {
 		}
 	default:
 		d.old = slices.DeleteFunc(d.old, func(o *proxy) bool { return o == p })
-		removeSocket(p.socketPath, d.log)
 		d.log.Info("the retired proxy has ended", "connections_left", left.Total)
 	}
 	p.setRestart(false)

@@ -2,40 +2,48 @@ package proxy
 
 import (
 	"context"
+	"errors"
 	"net"
 	"os"
+	"slices"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
 
-// listenForAdoption takes the rendezvous socket that a command has brought, if any.
-func (p *Process) listenForAdoption(files []*os.File) {
-	if len(files) == 0 {
-		return
-	}
-	var err error
-	if p.rendezvous, err = ipc.ListenForAdoption(files[0]); err != nil {
-		p.log.Warn("a restarted keeper will not be able to adopt this proxy", "err", err)
+// listenForAdoption takes the rendezvous sockets that ipc.Serve has brought.
+func (p *Process) listenForAdoption(ctx context.Context, files []*os.File) {
+	for i, f := range files {
+		l, err := ipc.ListenForAdoption(f)
+		if err != nil {
+			p.log.Warn("a restarted keeper may not be able to adopt this proxy", "err", err)
+			continue
+		}
+		if i == 0 {
+			p.rendezvous = l
+		}
+		context.AfterFunc(ctx, func() { l.Close() })
+		go p.acceptKeepers(ctx, l)
 	}
 }
 
-// awaitKeeper waits for one connection at the rendezvous socket.
-func (p *Process) awaitKeeper(ctx context.Context) {
-	rendezvous := p.rendezvous
-	if rendezvous == nil {
-		return
-	}
-	go func() {
-		c, err := rendezvous.AcceptUnix()
-		if err != nil {
-			return // closed: this proxy ends
+// acceptKeepers passes on the callers at a rendezvous socket until that is closed. A caller waits while there is a keeper.
+func (p *Process) acceptKeepers(ctx context.Context, l *net.UnixListener) {
+	for {
+		c, err := l.AcceptUnix()
+		if errors.Is(err, net.ErrClosed) {
+			return
+		}
+		if err != nil { // out of descriptors
+			time.Sleep(pollInterval)
+			continue
 		}
 		select {
 		case p.newKeepers <- c:
 		case <-ctx.Done():
 			c.Close()
 		}
-	}()
+	}
 }
 
 // adoptKeeper accepts a caller as the new keeper if it runs as the same user as the first one. Such a process could
@@ -48,13 +56,17 @@ func (p *Process) adoptKeeper(ctx context.Context, c *net.UnixConn) bool {
 		conn.Close()
 		return false
 	}
-	file, err := p.rendezvous.File()
-	if err != nil {
-		p.log.Error("cannot pass on the rendezvous socket", "err", err)
-		conn.Close()
-		return false
+	var files []*os.File
+	if p.rendezvous != nil {
+		file, err := p.rendezvous.File()
+		if err != nil {
+			p.log.Error("cannot pass on the rendezvous socket", "err", err)
+			conn.Close()
+			return false
+		}
+		defer file.Close()
+		files = append(slices.Clone(p.files), file)
 	}
-	defer file.Close()
 	s := p.state(p.core.Summary())
 	s.LogLost += p.collectors.dropped()
 	p.partial.Store(true) // the new keeper's control process may have other lists
@@ -63,10 +75,10 @@ func (p *Process) adoptKeeper(ctx context.Context, c *net.UnixConn) bool {
 		State:   ipc.ProxyState{Up: s.Up, Total: s.Total, Listed: p.listed.Load(), Warming: p.warming()},
 		Clients: p.clients(),
 	}
-	if !p.retiredUntil.IsZero() {
-		hello.Start, hello.RetiredUntil = ipc.ProxyStart{}, p.retiredUntil
+	if p.files == nil {
+		hello.Start, hello.Retired = ipc.ProxyStart{}, true
 	}
-	if err := conn.Send(hello, append(append([]*os.File{}, p.files...), file)...); err != nil {
+	if err := conn.Send(hello, files...); err != nil {
 		p.log.Error("this proxy could not connect to a new keeper", "err", err)
 		conn.Close()
 		return false

@@ -223,24 +223,22 @@ func TestARetiredProxyIsAdoptedAtItsOwnSocket(t *testing.T) {
 	b.until("its backend is up", isUp)
 	k := b.dial()
 	k.get()
-	path := b.rendezvous + ".1"
-	socket, err := ipc.NewAdoptionSocket(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	b.send(&ipc.Retire{Grace: time.Hour}, socket)
-	socket.Close()
+	b.send(&ipc.Retire{Grace: time.Hour})
 	b.clients(1, true)
 	b.dropped()
 
-	conn, _, err := ipc.DialOrphan(path)
+	names, err := ipc.OwnAdoptionSockets(b.rendezvous)
+	if err != nil || len(names) != 1 {
+		t.Fatalf("its sockets are %q, %v", names, err)
+	}
+	conn, _, err := ipc.DialOrphan(names[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
 	m, files, err := conn.First(testTimeout)
 	closeAll(files)
-	if hello, ok := m.(*ipc.Orphan); !ok || len(files) != 1 || hello.Clients.Total != 1 || hello.RetiredUntil.IsZero() {
+	if hello, ok := m.(*ipc.Orphan); !ok || len(files) != 0 || hello.Clients.Total != 1 || !hello.Retired {
 		t.Errorf("it says %+v with %d descriptors, %v", m, len(files), err)
 	}
 	k.get()

@@ -52,9 +52,8 @@ type Process struct {
 	countNow               chan struct{}                 // makes report count the connections now; one place
 	stateNow               chan struct{}                 // asks for a report of the state
 	drain                  *time.Timer                   // nil: no drain is ordered
-	rendezvous             *net.UnixListener             // nil before serve, and if there is none
+	rendezvous             *net.UnixListener             // the shared one; nil unless this proxy serves
 	newKeepers             chan *net.UnixConn
-	retiredUntil           time.Time // when it ends at the latest, after a replacement
 
 	backendCount atomic.Int64 // in the last report
 
@@ -91,7 +90,7 @@ func Run(f *os.File, level *slog.LevelVar, log *slog.Logger) error {
 	}
 	p := &Process{
 		log: log, level: level, keeperUID: keeper.UID, startedAt: time.Now(), checks: newCommandChecks(), labelUpdates: make(chan labelUpdate),
-		commands: make(chan command, 16), keeperGone: make(chan error, 1), newKeepers: make(chan *net.UnixConn, 1), countNow: make(chan struct{}, 1), stateNow: make(chan struct{}, 1),
+		commands: make(chan command, 16), keeperGone: make(chan error, 1), newKeepers: make(chan *net.UnixConn), countNow: make(chan struct{}, 1), stateNow: make(chan struct{}, 1),
 	}
 	p.sharing.due = make(chan struct{}, 1)
 	ctx, stop := context.WithCancel(context.Background())
@@ -179,7 +178,7 @@ func progressWords(f *os.File, loops int) ([]uint64, error) {
 }
 
 // serve starts to read the listening sockets, and tells the keeper.
-func (p *Process) serve(files []*os.File) error {
+func (p *Process) serve(ctx context.Context, files []*os.File) error {
 	listeners := make([]int, 0, len(p.files)-1)
 	p.listeners = make(map[string][]int, len(p.start.Frontends))
 	for i, f := range p.files[1:] {
@@ -203,7 +202,7 @@ func (p *Process) serve(files []*os.File) error {
 		return err
 	}
 	p.serving = true
-	p.listenForAdoption(files)
+	p.listenForAdoption(ctx, files)
 	p.reportForwards()
 	return p.sendKeeper(&ipc.Ready{})
 }
@@ -296,9 +295,10 @@ type shutdown struct {
 // handleCommands runs the keeper's commands until it says stop, or has been gone for the orphan time.
 func (p *Process) handleCommands(ctx context.Context, g *errgroup.Group) error {
 	var (
-		end      shutdown
-		orphaned <-chan time.Time
-		warming  <-chan time.Time
+		end        shutdown
+		orphaned   <-chan time.Time
+		warming    <-chan time.Time
+		newKeepers <-chan *net.UnixConn // nil while there is a keeper
 	)
 	for {
 		select {
@@ -323,7 +323,7 @@ func (p *Process) handleCommands(ctx context.Context, g *errgroup.Group) error {
 			case *ipc.Abort:
 				p.abort()
 			case *ipc.Serve:
-				if err := p.serve(o.files); err != nil {
+				if err := p.serve(ctx, o.files); err != nil {
 					return err
 				}
 			case *ipc.Recheck:
@@ -339,10 +339,7 @@ func (p *Process) handleCommands(ctx context.Context, g *errgroup.Group) error {
 			case *ipc.Resume:
 				p.resume()
 			case *ipc.Retire:
-				end, p.retiredUntil = p.retire(m.Grace, true), time.Now().Add(m.Grace)
-				if p.listenForAdoption(o.files); orphaned != nil { // the keeper's end has overtaken its last command
-					p.awaitKeeper(ctx)
-				}
+				end = p.retire(m.Grace, true)
 			case *ipc.Stop:
 				p.releaseSockets(false)
 				end = p.endAt(m.Grace, p.inFlight)
@@ -362,13 +359,10 @@ func (p *Process) handleCommands(ctx context.Context, g *errgroup.Group) error {
 				return fmt.Errorf("the keeper exited before this proxy began to serve: %w", err)
 			}
 			p.log.Warn("the keeper is gone; serving on", "orphan_time", p.start.OrphanTime, "err", err)
-			orphaned = time.After(p.start.OrphanTime)
-			p.awaitKeeper(ctx)
-		case c := <-p.newKeepers:
+			orphaned, newKeepers = time.After(p.start.OrphanTime), p.newKeepers
+		case c := <-newKeepers:
 			if p.adoptKeeper(ctx, c) {
-				orphaned = nil
-			} else {
-				p.awaitKeeper(ctx)
+				orphaned, newKeepers = nil, nil
 			}
 		case <-orphaned:
 			orphaned = nil

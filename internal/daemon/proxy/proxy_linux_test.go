@@ -106,7 +106,12 @@ func newHeldHarness(t *testing.T, orphan time.Duration) *harness {
 // serve makes the proxy read its sockets.
 func (b *harness) serve() {
 	b.t.Helper()
-	if err := b.keeper.Send(&ipc.Serve{}, b.socket); err != nil {
+	own, err := ipc.NewAdoptionSocket(ipc.OwnAdoptionSocket(b.rendezvous, 1))
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	defer own.Close()
+	if err := b.keeper.Send(&ipc.Serve{}, b.socket, own); err != nil {
 		b.t.Fatal(err)
 	}
 	b.until("the proxy is ready", func(m ipc.Message) bool { _, ok := m.(*ipc.Ready); return ok })

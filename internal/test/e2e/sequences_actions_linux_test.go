@@ -1,6 +1,8 @@
 package e2e
 
 import (
+	"errors"
+	"os"
 	"slices"
 	"syscall"
 	"time"
@@ -55,6 +57,7 @@ var actions = []action{
 	{name: "flush-ruleset", do: func(c *cluster, lb string) func() { c.nft(lb, "flush ruleset"); return nil }},
 	{name: "kill-control", do: signalTo(syscall.SIGKILL, "control")},
 	{name: "kill-keeper", withVotes: proxied, part: "host", do: signalTo(syscall.SIGKILL, "lb")},
+	{name: "kill-keeper-and-clear-run", withVotes: proxied, part: "host", do: killAndClearRun},
 	{name: "freeze-keeper", withVotes: proxied, part: "host", do: signalTo(syscall.SIGSTOP, "lb")},
 
 	{name: "kill-proxy", cost: proxied, do: signalTo(syscall.SIGKILL, "proxy")},
@@ -101,6 +104,15 @@ func signalTo(sig syscall.Signal, kinds ...string) func(*cluster, string) func()
 			}
 		}
 	}
+}
+
+// killAndClearRun kills a keeper that systemd is stopping, which then removes the service's runtime directory.
+func killAndClearRun(c *cluster, lb string) func() {
+	undo := signalTo(syscall.SIGKILL, "lb")(c, lb)
+	c.ended(lb)
+	dir, err := c.hosts[lb].File("/run/tandem")
+	c.must(errors.Join(err, os.RemoveAll(dir)))
+	return undo
 }
 
 func powerOff(c *cluster, lb string) func() {
