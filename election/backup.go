@@ -66,9 +66,15 @@ func (m *Machine) advertInBackup(p *peer, was peer) {
 	if m.pending != noRequest && (p.active() && !m.isPredecessor(p) || p.claiming() && p.claimRank().compare(m.claimRank()) > 0) {
 		m.withdraw(Reason{Why: WhyWithdrawn, Node: p.Node})
 	}
-	if m.kept != 0 && m.state == Backup && p.active() {
+	if m.kept != 0 && m.state == Backup && p.active() && !m.awaitsChannel(p) {
 		m.lose(p) // another node has taken the VIP over (E11, cold start; E12, isolation)
 	}
+}
+
+// awaitsChannel reports whether a drain of adopted connections must wait for the state channel to the active. By that
+// channel the active learns where to forward to, and one of an older version would otherwise end the drain at once.
+func (m *Machine) awaitsChannel(active *peer) bool {
+	return m.kept == WhyAdopted && m.forwarding.unable == "" && !m.forwarding.links(active) && m.now.Sub(m.since) < m.cfg.AnswerTimeout
 }
 
 // adopt keeps the VIP of an earlier process as an isolated active keeps its own: in silence, until this node claims it

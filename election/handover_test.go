@@ -99,6 +99,10 @@ func TestE11AnAdoptedVIPDrainsAsAfterAHandover(t *testing.T) {
 	if acts := m.Step(m.now, Adopted{}); index[Fence](acts) < 0 || !m.Fenced() {
 		t.Fatalf("it may speak for the VIP: %+v", acts)
 	}
+	if m.Step(m.now, from("b", 2, activeAdvert(1))); m.state != Backup {
+		t.Fatalf("it is %v before the active can know where to forward to", m.state)
+	}
+	m.Step(m.now, Linked{Node: "b", Boot: 1, Up: true})
 	acts := m.Step(m.now, from("b", 2, activeAdvert(1)))
 	if index[Release](acts) >= 0 || index[Drain](acts) < 0 || index[DrainProxy](acts) < 0 || m.reason.Why != WhyAdopted {
 		t.Fatalf("%v after it heard the active: %+v", m.reason, acts)

@@ -127,7 +127,7 @@ var mutants = []mutant{
 	{"handover: a node that ends takes the VIP over", "handover_incoming.go", "\tcase m.leaving:\n\t\treturn MsgRefuse,", "\tcase false:\n\t\treturn MsgRefuse,"},
 	{"handover: a third node is taken in", "handover_outgoing.go", "	case drained != \"\" && to != drained:\n", "	case false:\n"},
 	{"handover: who cannot forward promises to", "handover_incoming.go", "	case m.forwarding.unable != \"\":\n		return MsgUnable, m.forwarding.unable\n", ""},
-	{"E12: a taken address is kept", "backup.go", "if m.kept != 0 && m.state == Backup && p.active() {", "if false {"},
+	{"E12: a taken address is kept", "backup.go", "if m.kept != 0 && m.state == Backup && p.active() && !m.awaitsChannel(p) {", "if false {"},
 	{"E12: an isolated node claims", "backup.go", " || m.segment.isolated ||", " ||"},
 	{"E12: who got rid of the VIP while isolated stays in Fault", "draining.go", "(m.reason.Why.isolates() || m.fault.retryAt.IsZero())", "m.reason.Why.isolates()"},
 	{"E12: it claims before it has listened", "draining.go", "m.backup.floor = later(m.backup.floor, m.now.Add(activeDown(m.cfg.AdvertInterval))) // it could", "// it could"},
