@@ -138,6 +138,18 @@ func (c *cluster) pause(d time.Duration) {
 
 // undergo starts the cluster and runs a sequence. It returns what was lost, or has not healed.
 func (c *cluster) undergo(q sequence) error {
+	if err := c.keepConnections(q); err != nil {
+		return err
+	}
+	active, err := c.heal()
+	if err != nil {
+		return err
+	}
+	return c.proveSpare(active)
+}
+
+// keepConnections is the first part of undergo. It returns what was lost.
+func (c *cluster) keepConnections(q sequence) error {
 	c.startBalancers()
 	c.untilSteady()
 	victim, err := c.heal()
@@ -163,15 +175,7 @@ func (c *cluster) undergo(q sequence) error {
 		c.pause(m.pause)
 	}
 	c.endFaults(func(fault) bool { return true })
-	if err := held.check(); err != nil {
-		return err
-	}
-	held.close()
-	active, err := c.heal()
-	if err != nil {
-		return err
-	}
-	return c.proveSpare(active)
+	return held.check()
 }
 
 // heal takes back the operator's commands, waits until the cluster is sound, and returns the first group's active.

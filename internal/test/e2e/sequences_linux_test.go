@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/pinned"
 )
 
 // A sequence is what happens to a sound cluster until it is sound again: faults and commands that overlap. Connections
@@ -183,6 +185,22 @@ func TestSequences(t *testing.T) {
 				defer func() { clear(c.logs); c.must(c.network.Close()) }()
 				return c.undergo(q) != nil
 			}))
+		})
+	}
+}
+
+// One of the two keepers is of the last release: the one that is killed, or the one that takes over.
+func TestThisVersionAndTheReleasedOneAreAPairForAKilledKeeper(t *testing.T) {
+	t.Parallel()
+	for _, old := range balancers {
+		t.Run(old, func(t *testing.T) {
+			needLab(t)
+			q := parseSequence(t, "| active | kill-keeper/1s +5s")
+			c := newCluster(t, q)
+			c.exes = map[string]string{old: c.needReleased(pinned.Releases[len(pinned.Releases)-1])}
+			if err := c.keepConnections(q); err != nil {
+				t.Error(err)
+			}
 		})
 	}
 }
