@@ -362,6 +362,30 @@ func TestAClosedConnectionIsNotListedButKeepsItsBackend(t *testing.T) {
 	})
 }
 
+func TestConnectionsBeyondTheListKeepTheirBackend(t *testing.T) {
+	testenv.ForCI(t)
+	b := newTestbed(t)
+	table := b.open(0)
+	check(t, table.Set(80, backends(1)))
+	flows := make([]dsr.Flow, dsr.MaxOpen)
+	for i := range flows {
+		client := netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})
+		flows[i] = dsr.Flow{Port: 80, Client: netip.AddrPortFrom(client, 4000), VIP: vip4, Backend: own(3)[0]}
+	}
+	check(t, table.Import(flows))
+	// While the kernel enlarges its hash table, a list may have an entry twice and lack another.
+	testenv.Until(t, "all connections are listed", func() (bool, string) {
+		began := time.Now()
+		open, err := table.Connections()
+		t.Logf("%d connections are listed in %v", len(open), time.Since(began))
+		slices.SortFunc(open, func(a, b dsr.Flow) int { return a.Client.Compare(b.Client) })
+		return slices.Equal(open, flows), fmt.Sprint(len(open), err)
+	})
+	beyond := b.dial(5)
+	check(t, table.Set(80, withoutApp1()))
+	wantSameBackends(t, beyond)
+}
+
 func TestOnlyAnImportReplacesWhatIsKnown(t *testing.T) {
 	table := newTestbed(t).open(0)
 	first := dsr.Flow{Port: 80, Client: netip.MustParseAddrPort("10.9.0.1:4000"), VIP: vips[0], Backend: own(3)[0]}
