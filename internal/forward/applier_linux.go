@@ -27,7 +27,7 @@ const (
 	// vipLease is how long the VIPs stay on the loopback interface if this process dies while its proxy serves on.
 	vipLease = time.Minute
 	// maxPendingFlows bounds the flows of peers that wait for the kernel. The active sends them again.
-	maxPendingFlows = 2 * dsr.MaxOpen
+	maxPendingFlows = 16 * dsr.MaxExceptions
 	// The pauses after a failure.
 	minRetry, maxRetry = 100 * time.Millisecond, 30 * time.Second
 )
@@ -164,10 +164,13 @@ func (a *Applier) Run(ctx context.Context, report func(Result)) error {
 // Apply is one pass of Run. next is when the next one is due if nothing changes; 0: never.
 func (a *Applier) Apply(ctx context.Context, now time.Time) (_ Result, next time.Duration) {
 	a.mu.Lock()
-	p, flows := a.newest, a.flows
-	a.flows = nil
-	a.mu.Unlock()
+	p := a.newest
 	changed, refresh := p.Seq != a.result.Seq, now.Sub(a.refreshedAt) >= refreshInterval
+	var flows []dsr.Flow
+	if changed || refresh || p.Active { // storing them reads the table, and a backup needs them only when it takes over
+		flows, a.flows = a.flows, nil
+	}
+	a.mu.Unlock()
 	if refresh {
 		a.refreshedAt = now
 	}

@@ -15,7 +15,7 @@ const (
 	// forgetAfter is in how many rounds others must have sent flows, but not a certain one, until that counts as ended.
 	forgetAfter = 3 * listEvery
 	// flowsPerRound paces the work. No more are sent in a round, since the queue to a peer takes little more. A table with
-	// more connections is read only in some of the rounds, and these alone count.
+	// half as many connections is read only in some of the rounds, and these alone count.
 	flowsPerRound = 16 << 10
 )
 
@@ -110,7 +110,7 @@ func (c *flowCopies) read() error {
 	if c.receiving {
 		c.heard, c.receiving = c.heard+1, false
 	}
-	c.pause = len(open) / flowsPerRound
+	c.pause = 2 * len(open) / flowsPerRound
 	if c.active && c.hasExceptions { // those of datagrams are soon forgotten, so they go out in each round
 		var exceptions []dsr.Flow
 		exceptions, err = c.table.Exceptions()

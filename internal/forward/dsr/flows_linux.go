@@ -1,6 +1,7 @@
 package dsr
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -129,7 +130,7 @@ func (t *Table) change(flows []Flow, do func(name string, flows []Flow) error) (
 }
 
 // store puts flows into a map. If a flow comes twice, the last one counts. With replace it removes known flows first,
-// which also restarts their timeout.
+// which also restarts their timeout. Connections for which the list has no room go among the other flows.
 func (t *Table) store(name string, flows []Flow, replace bool) error {
 	entries, err := t.conn.ReadEntries(nft.Netdev, t.name, name)
 	if err != nil {
@@ -139,7 +140,8 @@ func (t *Table) store(name string, flows []Flow, replace bool) error {
 	for _, e := range entries {
 		known[string(e.Key)] = true
 	}
-	var fresh []nft.Entry
+	var fresh, beyond []nft.Entry
+	room := MaxOpen - len(known)
 	done := make(map[string]bool, len(flows))
 	for _, x := range slices.Backward(flows) {
 		key := x.key()
@@ -151,7 +153,22 @@ func (t *Table) store(name string, flows []Flow, replace bool) error {
 				return err
 			}
 		}
-		done[string(key)], fresh = true, append(fresh, nft.Entry{Key: key, Value: nft.NumberKey(t.ids[x.Backend])})
+		done[string(key)] = true
+		switch e := (nft.Entry{Key: key, Value: nft.NumberKey(t.ids[x.Backend])}); {
+		case x.UDP || known[string(key)]:
+			fresh = append(fresh, e)
+		case room > 0:
+			fresh, room = append(fresh, e), room-1
+		default:
+			beyond = append(beyond, e)
+		}
+	}
+	// That map may be too large to read. The kernel refuses a batch with a flow that it knows with another backend.
+	var refused error
+	for chunk := range slices.Chunk(beyond, nft.MaxElements/2) {
+		var b nft.Batch
+		b.Entries(nft.Netdev, t.name, flowsOf("tcp", flows[0].Port, nft.IPOf(flows[0].VIP)), chunk)
+		refused = cmp.Or(refused, t.conn.Commit(&b))
 	}
 	for chunk := range slices.Chunk(fresh, nft.MaxElements/2) {
 		var present [][]byte
@@ -167,7 +184,7 @@ func (t *Table) store(name string, flows []Flow, replace bool) error {
 			return err
 		}
 	}
-	return nil
+	return refused
 }
 
 // inherit takes the flows of the tables with this prefix that a killed process has left. It reads what it can: such a

@@ -23,8 +23,8 @@ const (
 	maxBackends = 64 << 10 // all that a table has ever had
 	maxFlows    = 1 << 20  // that a service remembers, for each protocol and address family
 	// MaxOpen is how many open connections a table lists, for each service and address family. Further ones are among
-	// its other flows.
-	MaxOpen = 128 << 10
+	// its other flows. The kernel's work for a list grows with the square of its length.
+	MaxOpen = 32 << 10
 	// MaxExceptions is how many exceptions it lists, for each service, protocol and address family.
 	MaxExceptions = 16 << 10
 

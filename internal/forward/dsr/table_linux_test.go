@@ -365,14 +365,14 @@ func TestAClosedConnectionIsNotListedButKeepsItsBackend(t *testing.T) {
 func TestConnectionsBeyondTheListKeepTheirBackend(t *testing.T) {
 	testenv.ForCI(t)
 	b := newTestbed(t)
-	table := b.open(0)
+	table, other := b.open(0), b.open(1)
 	check(t, table.Set(80, backends(1)))
 	flows := make([]dsr.Flow, dsr.MaxOpen)
 	for i := range flows {
 		client := netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})
 		flows[i] = dsr.Flow{Port: 80, Client: netip.AddrPortFrom(client, 4000), VIP: vip4, Backend: own(3)[0]}
 	}
-	check(t, table.Import(flows))
+	check(t, errors.Join(table.Import(flows), other.Import(flows)))
 	// While the kernel enlarges its hash table, a list may have an entry twice and lack another.
 	testenv.Until(t, "all connections are listed", func() (bool, string) {
 		began := time.Now()
@@ -381,8 +381,20 @@ func TestConnectionsBeyondTheListKeepTheirBackend(t *testing.T) {
 		slices.SortFunc(open, func(a, b dsr.Flow) int { return a.Client.Compare(b.Client) })
 		return slices.Equal(open, flows), fmt.Sprint(len(open), err)
 	})
-	beyond := b.dial(5)
+	beyond := tcpOnly(b.dial(5))
 	check(t, table.Set(80, withoutApp1()))
+	wantSameBackends(t, beyond)
+
+	var exceptions []dsr.Flow
+	for _, k := range beyond {
+		if client := k.LocalAddr().(*net.TCPAddr).AddrPort(); client.Addr().Unmap().Is4() {
+			exceptions = append(exceptions, dsr.Flow{Port: 80, Client: netip.AddrPortFrom(client.Addr().Unmap(), client.Port()), VIP: vip4, Backend: own(3)[0]})
+		} else {
+			exceptions = append(exceptions, dsr.Flow{Port: 80, Client: client, VIP: vip6, Backend: own(3)[1]})
+		}
+	}
+	check(t, errors.Join(other.Set(80, withoutApp1()), other.Import(exceptions), other.Import(exceptions)))
+	b.point(1)
 	wantSameBackends(t, beyond)
 }
 
