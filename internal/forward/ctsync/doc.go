@@ -24,7 +24,7 @@
 // conntrack -F, it asks for the table again. An entry that the active has not sent is deleted only if this same active
 // has sent it earlier, and so knows that it has ended. The follower offers any other entry as a hint, until the active
 // answers with its own entry or with the connection's end. So tables are merged when a split heals, or when a balancer
-// becomes active without one. The active remembers the ends that a peer has missed, and refuses those offers.
+// becomes active without one. All nodes remember the ends that a peer has missed, and the active refuses those offers.
 //
 // # Hints
 //

@@ -78,7 +78,7 @@ func (r *Replica) follow(m *message) {
 		}
 	}
 	for _, c := range m.changes {
-		switch {
+		switch r.ended.note(r.now, c); {
 		case !r.mine(c.Entry):
 		case !f.given(c.Flow) && r.disputes(c):
 		case ends(c):

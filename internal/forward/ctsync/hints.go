@@ -47,6 +47,7 @@ func (r *Replica) takeHint(from string, c conntrack.Event) bool {
 		err = r.put(c.Entry)
 	case have.Flow != c.Flow || !have.SameTranslation(e) || have.State >= c.State:
 	case ends(c):
+		r.ended.note(r.now, c)
 		err = r.kernel.Delete(c.Flow)
 	default:
 		e.Assured = e.Assured || have.Assured

@@ -123,3 +123,26 @@ func TestAFlushedFollowerNoticesItAndGetsTheTableAgain(t *testing.T) {
 		c.wantCopies(lb1)
 	}
 }
+
+// The third node learns late of the new active, or is away meanwhile.
+func TestAConnectionThatHasEndedAroundAHandoverDoesNotReturn(t *testing.T) {
+	for _, away := range []time.Duration{600 * time.Millisecond, time.Minute} {
+		c, lb1, lb2, lb3 := serving(t, 0)
+		lb1.table.open(answered(0, 0))
+		lb1.table.open(answered(1, 0))
+		c.run(time.Second)
+		lb3.frozen = true
+		end := func(n *node, e conntrack.Entry) {
+			n.table.change(e.Flow, conntrack.TimeWait)
+			n.table.destroy(e.Flow)
+			c.run(away / 2)
+		}
+		end(lb1, answered(0, 0))
+		c.elect(lb2)
+		c.run(10 * time.Millisecond)
+		end(lb2, answered(1, 0))
+		lb3.frozen, lb3.inbox = false, nil
+		c.run(time.Second)
+		c.wantAll(lb2)
+	}
+}

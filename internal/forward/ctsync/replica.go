@@ -64,9 +64,9 @@ type Replica struct {
 	now      time.Time
 
 	sender   sender   // while this node is active
-	ended    ended    // while this node is active
 	follower follower // while it is not
 	number   uint64   // of the last message of this node's stream
+	ended    ended
 	hadTable time.Time
 	counts   status.Copies
 
@@ -79,7 +79,7 @@ type Replica struct {
 // New returns a replica that copies nothing yet. send broadcasts a message to the peers, which may miss it, and must not
 // keep the bytes. first is a random number: the peers tell by it that the stream has begun again.
 func New(k Kernel, send func([]byte), first uint64) *Replica {
-	return &Replica{kernel: k, send: send, number: first, index: make(map[conntrack.Flow]int)}
+	return &Replica{kernel: k, send: send, number: first, ended: newEnded(), index: make(map[conntrack.Flow]int)}
 }
 
 func (r *Replica) active() bool { return r.settings.Active == r.settings.Node }
@@ -106,13 +106,6 @@ func (r *Replica) Configure(now time.Time, s Settings) {
 	}
 	r.now = now
 	r.Close()
-	former := r.settings.Active
-	if r.active() {
-		former = ""
-	}
-	if s.Active != r.settings.Active || r.ended.flows == nil {
-		r.ended = newEnded(former, r.number)
-	}
 	r.settings = s
 	r.number++ // a gap
 	r.sender = sender{first: r.number, gap: r.number, begun: r.number, refreshAt: now, peers: make(map[string]*peer)}
@@ -147,10 +140,14 @@ func (r *Replica) Receive(now time.Time, from string, b []byte) (changes int) {
 	r.counts.Received += uint64(len(m.changes))
 	switch {
 	case m.kind == kindAck:
+		if m.ack.whole && m.ack.to == r.settings.Active {
+			r.ended.inStep(now, from)
+		}
 		if r.active() && m.ack.to == r.settings.Node {
 			r.acknowledged(from, m.number, m.ack)
 		}
 	case from == r.settings.Active && !r.active() && m.kind != kindHints:
+		r.ended.inStep(now, from)
 		r.follow(m)
 	case m.kind == kindHints, m.kind == kindChanges:
 		r.takeHints(from, m.changes)
@@ -169,6 +166,7 @@ func (r *Replica) Step(now time.Time) (more bool) {
 		r.flush()
 		more = r.auditPiece() || more
 	}
+	r.ended.prune(now, r.settings.Services)
 	if r.active() || r.inStep() {
 		r.hadTable = now
 	}
@@ -208,9 +206,7 @@ func (r *Replica) note(c conntrack.Event) {
 	if r.sender.dump != nil {
 		r.sender.changed.set(c.Flow, true)
 	}
-	if r.active() {
-		r.ended.note(c, r.number)
-	}
+	r.ended.note(r.now, c)
 	if i, waits := r.index[c.Flow]; waits {
 		r.changes[i].Flow = conntrack.Flow{} // the order counts, since another flow may have had the same source port meanwhile
 	}

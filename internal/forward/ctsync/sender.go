@@ -67,9 +67,6 @@ func (r *Replica) acknowledged(from string, number uint64, a ack) {
 		p.advanced = r.now
 	}
 	p.ack, p.number, p.heard = a, number, r.now
-	if a.whole {
-		r.ended.acknowledged(from, number)
-	}
 }
 
 func (r *Replica) windowOpen() bool {
@@ -105,7 +102,6 @@ func (r *Replica) lead() (more bool) {
 	if !r.now.Before(s.beatAt) {
 		s.beatAt = r.now.Add(beatInterval)
 		r.broadcast(message{kind: kindBeat})
-		r.ended.prune()
 		maps.DeleteFunc(s.peers, func(_ string, p *peer) bool { return r.now.Sub(p.heard) > silence })
 	}
 	if !open {
