@@ -292,7 +292,8 @@ func (p *Planner) endWatch() {
 	peer, path := p.peer(w.Node), p.in.Paths[w.Node]
 	back := !peer.Silent && peer.Heard.After(w.Since)
 	limit := min(orphanTime, p.in.DrainTime)
-	if back { // a keeper of an older version drains without telling the election
+	// A keeper of an older version drains without telling the election. So does a backup that shares, when it is stopped.
+	if back || p.reports(w.Node) && p.spread.peers[w.Node].at.After(w.Since) {
 		limit = p.in.DrainTime
 	}
 	switch {
