@@ -99,6 +99,7 @@ type Applier struct {
 	direct      DirectTable // nil: there is none
 	directIs    Direct
 	copies      flowCopies
+	formerStale bool // the backends have changed since the table noted them
 	copiesFail  bool // the log has said so
 	directRetry retrier
 
@@ -336,7 +337,7 @@ func (a *Applier) setBackends(d *Direct) error {
 		if known && slices.Equal(old, d.Backends[port]) {
 			continue
 		}
-		a.copies.hasExceptions = a.copies.hasExceptions || len(old) > 0
+		a.copies.hasExceptions, a.formerStale = a.copies.hasExceptions || len(old) > 0, a.formerStale || len(old) > 0
 		if err := a.direct.Set(port, d.Backends[port]); err != nil {
 			delete(a.directIs.Backends, port) // a part may be in force
 			errs = append(errs, fmt.Errorf("port %d: %w", port, err))
@@ -361,8 +362,10 @@ func (a *Applier) applyNAT(p Plan) error {
 func (a *Applier) copyFlows(p Plan, received []dsr.Flow, due bool) {
 	err := a.copies.receive(received, a.directIs.Backends)
 	roleChanged := a.copies.setActive(p.Active)
-	if roleChanged && p.TookOver && a.direct != nil {
-		err = errors.Join(err, a.direct.TakeOver())
+	// Packets arrive before the plan of a takeover does, so a backup must not keep the backends of an earlier one.
+	if a.direct != nil && (roleChanged && p.TookOver || !p.Active && a.formerStale) {
+		noted := a.direct.TakeOver()
+		err, a.formerStale = errors.Join(err, noted), noted != nil
 	}
 	if due || roleChanged {
 		err = errors.Join(err, a.copies.round())
