@@ -7,14 +7,15 @@ const latency = 5 * time.Millisecond
 
 // pending is something on its way.
 type pending struct {
-	at time.Time
-	to *node
-	do func()
+	at   time.Time
+	to   *node
+	boot uint64 // of the keeper that it is for
+	do   func()
 }
 
 // soon lets f happen after the latency, if n still runs then.
 func (n *node) soon(f func()) {
-	n.w.queue = append(n.w.queue, pending{n.w.now.Add(latency), n, f})
+	n.w.queue = append(n.w.queue, pending{n.w.now.Add(latency), n, n.boot, f})
 }
 
 // earlier returns the earlier time. The zero time means never.
@@ -34,9 +35,12 @@ func (w *world) deadline() time.Time {
 		next = earlier(next, w.queue[0].at)
 	}
 	for _, n := range w.nodes {
-		if !n.off {
+		if n.awake() {
 			next = earlier(next, n.deadline())
 		}
+	}
+	for _, u := range w.round.undos {
+		next = earlier(next, u.at)
 	}
 	return next
 }
@@ -50,12 +54,13 @@ func (w *world) run(d time.Duration) {
 		}
 		for len(w.queue) > 0 && w.due(w.queue[0].at) {
 			p := w.queue[0]
-			if w.queue = w.queue[1:]; !p.to.off {
-				p.do()
+			if w.queue = w.queue[1:]; p.to.runs() && p.to.boot == p.boot {
+				p.to.handle(p.do)
 			}
 		}
+		w.undoSteps(false)
 		for _, n := range w.nodes {
-			if !n.off {
+			if n.awake() {
 				n.tick()
 			}
 		}
@@ -67,7 +72,25 @@ func (w *world) run(d time.Duration) {
 		if w.changed {
 			w.changed = false
 			w.sendOnConnections()
+			w.sendOnFlows(false)
 			w.sendOnSessions()
+		}
+	}
+}
+
+// electionTime is the clock of the machines and the voters.
+func (w *world) electionTime() time.Time { return w.now.Add(-w.skipped) }
+
+// rest lets a long time pass in a cluster that has settled. Adverts would take nearly all the work, so the election's clock
+// stands still for most of it. Everything else takes strides that are shorter than its patience with a peer.
+func (w *world) rest(d time.Duration) {
+	const stride = 1500 * time.Millisecond
+	for end := w.now.Add(d); w.now.Before(end); w.run(2*latency + time.Millisecond) {
+		w.now, w.skipped = w.now.Add(stride), w.skipped+stride
+		for _, n := range w.nodes {
+			if !n.tickAt.IsZero() {
+				n.tickAt = n.tickAt.Add(stride)
+			}
 		}
 	}
 }

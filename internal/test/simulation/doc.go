@@ -1,6 +1,13 @@
 // Package simulation runs whole clusters in fake time: the election with its votes, the verdict on who can serve, the
-// plan of forwarding with its applier, and the copying of translated connections, over a model of the kernel's tables, a
-// router and clients. It has only tests.
+// plan of forwarding with its applier, and the copying of connections at layer 4, over a model of the kernel's tables and
+// their timeouts, a router and clients. It has only tests.
 //
-// A failed schedule prints its seed. TANDEM_SEED=N repeats it with a log, and TANDEM_SCHEDULES=N tries more.
+// A seed gives a cluster and a sequence of steps that overlap: faults, commands of an operator, and quiet times of up to
+// two hours. Busy and silent connections are open throughout. While only one balancer is harmed, none may be lost unless
+// docs/failures.md says so. At each check all faults end. Then there must be one owner, a real spare, and nothing left over.
+//
+// A failure prints its seed and the shortest sequence that still fails. TANDEM_SEED=N repeats that with a log, and
+// TANDEM_SCHEDULES=N tries more seeds.
+//
+// The model has one VIP group on one network. What a keeper does for several of them is left to the lab.
 package simulation

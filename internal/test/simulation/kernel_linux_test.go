@@ -8,19 +8,22 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/forward"
-	"github.com/tandem-lb/tandem/internal/forward/dsr"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/internal/forward/slots"
 )
 
+// localMargin is how much longer than its lifetime a peer table knows a connection.
+const localMargin = time.Minute
+
 // kernel is a balancer's forward.Kernel.
 type kernel struct {
-	n       *node
-	failing bool
-	table   *peerTable
-	direct  *directTable
-	tracker tracker
-	leased  time.Time // the VIP is on the loopback interface until then
+	n         *node
+	failing   bool
+	table     *peerTable
+	leftovers []*peerTable // of killed keepers
+	direct    *directTable
+	tracker   tracker
+	leased    time.Time // the VIP is on the loopback interface until then
 }
 
 func (k *kernel) err() error {
@@ -42,9 +45,11 @@ func (k *kernel) OpenTable(_ context.Context, cfg handover.Config) (forward.Peer
 	if err := k.err(); err != nil {
 		return nil, err
 	}
-	t := &peerTable{k: k, cfg: cfg, local: map[*connection]bool{}, given: map[*connection]*node{}}
+	t := &peerTable{k: k, cfg: cfg, local: map[*connection]time.Time{}, given: map[*connection]*node{}}
 	for _, c := range k.n.w.connections {
-		t.local[c] = c.at == k.n
+		if c.at == k.n {
+			t.note(c)
+		}
 	}
 	if s := cfg.Spread; s != nil && s.Peers != nil {
 		t.share(s.Peers, s.Pins)
@@ -59,7 +64,7 @@ func (k *kernel) OpenTable(_ context.Context, cfg handover.Config) (forward.Peer
 type peerTable struct {
 	k      *kernel
 	cfg    handover.Config
-	local  map[*connection]bool
+	local  map[*connection]time.Time // until when
 	given  map[*connection]*node
 	owners [slots.Slots]netip.Addr
 	pins   map[handover.Flow]netip.Addr
@@ -96,62 +101,44 @@ func (t *peerTable) Close() error {
 	return nil
 }
 
-// next returns the balancer that a packet is forwarded to, or nil if it stays.
+// note remembers a connection of this host. Its packets do not renew that.
+func (t *peerTable) note(c *connection) { t.local[c] = t.k.n.w.now.Add(t.cfg.Drain + localMargin) }
+
+// next returns the balancer that one of the tables forwards a packet to, or nil if it stays.
+func (k *kernel) next(c *connection, syn bool, from *node) *node {
+	for _, t := range k.leftovers {
+		if to := t.next(c, syn, from); to != nil {
+			return to
+		}
+	}
+	if k.table == nil {
+		return nil
+	}
+	return k.table.next(c, syn, from)
+}
+
 func (t *peerTable) next(c *connection, syn bool, from *node) *node {
 	w := t.k.n.w
 	several := t.cfg.Spread != nil && t.cfg.Spread.Peers != nil
 	switch owner := t.owners[c.slot]; {
 	case from != nil && slices.ContainsFunc(t.cfg.PeerMACs, from.hasMAC):
-		t.local[c] = t.local[c] || syn && t.cfg.Spread != nil
+		if syn && t.cfg.Spread != nil {
+			t.note(c)
+		}
 	case syn && owner.IsValid():
 		t.given[c] = w.nodeAt(owner)
 		return t.given[c]
 	case syn:
-		t.local[c] = true
-	case t.local[c]:
+		t.note(c)
+	case t.local[c].After(w.now):
 	case several && t.given[c] != nil:
 		return t.given[c]
-	case several && t.pins[c.flow].IsValid():
-		return w.nodeAt(t.pins[c.flow])
+	case several && t.pins[c.flow()].IsValid():
+		return w.nodeAt(t.pins[c.flow()])
 	case several && owner.IsValid():
 		return w.nodeAt(owner)
 	default:
 		return w.nodeAt(t.cfg.Peers[0])
-	}
-	return nil
-}
-
-func (k *kernel) OpenDirect(dsr.Config) (forward.DirectTable, error) {
-	if err := k.err(); err != nil {
-		return nil, err
-	}
-	k.direct = &directTable{k: k, backends: map[uint16][]dsr.Backend{}}
-	return k.direct, nil
-}
-
-type directTable struct {
-	k        *kernel
-	backends map[uint16][]dsr.Backend
-}
-
-func (t *directTable) Set(port uint16, backends []dsr.Backend) error {
-	err := t.k.err()
-	if err == nil {
-		t.backends[port] = backends
-	}
-	return err
-}
-
-func (t *directTable) Exceptions() ([]dsr.Flow, error)  { return nil, nil }
-func (t *directTable) Import([]dsr.Flow) error          { return nil }
-func (t *directTable) Connections() ([]dsr.Flow, error) { return nil, nil }
-func (t *directTable) Merge([]dsr.Flow) error           { return nil }
-func (t *directTable) Forget([]dsr.Flow) error          { return nil }
-func (t *directTable) TakeOver() error                  { return nil }
-
-func (t *directTable) Close() error {
-	if t.k.direct == t {
-		t.k.direct = nil
 	}
 	return nil
 }

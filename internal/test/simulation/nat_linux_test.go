@@ -1,8 +1,6 @@
 package simulation
 
 import (
-	"io"
-	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -15,175 +13,135 @@ import (
 )
 
 // With mode = "nat" a frontend beside those of the proxy is translated, and the balancers copy their tracked connections.
-// The model's entries do not expire.
 
 const (
 	// copyTime is how long a session may be known to only one balancer.
 	copyTime = 50 * time.Millisecond
 	// copyPause is a replica's pause after an event of the kernel, and copyIdle that without one (ctsync.Runner).
 	copyPause, copyIdle = 10 * time.Millisecond, 125 * time.Millisecond
+	// surveyPause is the time between two surveys (nat.Translator), and resetTime how late the reset of a silent session may be.
+	surveyPause, resetTime = time.Second, 10 * time.Second
 )
 
-var service = ctsync.Service{Addr: netip.MustParseAddrPort("10.0.0.42:5432"), TCP: time.Hour}
+var service = ctsync.Service{Addr: netip.MustParseAddrPort("10.0.0.42:5432"), TCP: tunnelTimeout}
 
 // session is a translated connection, as its client and its backend know it.
 type session struct {
-	conntrack.Entry
-	at    *node // where it began
-	since time.Time
+	client
+	backend       netip.AddrPort
+	misdirectedAt time.Time // since when its packets go to another backend; zero: they do not
 }
 
-// natPlan returns a plan with another backend for new sessions.
-func (w *world) natPlan() *nat.Plan {
-	backend := nat.Backend{Addr: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 1, byte(w.rng.Uint32())}), 5432), Weight: 1}
-	return &nat.Plan{Backends: map[string][]nat.Backend{"db": {backend}}}
+// ending is the end of a session.
+type ending struct {
+	at     time.Time
+	seenBy string // the balancer that has seen it; "": none has, or it may have kept that to itself
 }
 
-// tracker is a balancer's forward.Translator and its ctsync.Kernel.
-type tracker struct {
-	k       *kernel
-	plan    *nat.Plan
-	active  bool
-	entries map[uint16]conntrack.Entry // by the client's port
-	events  []conntrack.Event
+// natPlan returns a plan that gives new sessions to one backend.
+func natPlan(backend byte) *nat.Plan {
+	addr := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 1, backend}), 5432)
+	return &nat.Plan{Backends: map[string][]nat.Backend{"db": {{Addr: addr, Weight: 1}}}}
 }
 
-func (t *tracker) Apply(p *nat.Plan, active bool) error {
-	err := t.k.err()
-	if err == nil {
-		t.plan, t.active = p, active
+var planInASplit = natPlan(255)
+
+func (n *node) natPlan() *nat.Plan {
+	if n.w.nat != nil && n.cut {
+		return planInASplit
 	}
-	return err
+	return n.w.nat
 }
 
-func (t *tracker) Get(f conntrack.Flow) (conntrack.Entry, error) {
-	if e, ok := t.entries[f.Client.Port()]; ok {
-		return e, nil
-	}
-	return conntrack.Entry{}, conntrack.ErrNotFound
-}
-
-func (t *tracker) Create(e conntrack.Entry) error {
-	if _, err := t.Get(e.Flow); err == nil {
-		return conntrack.ErrExists
-	}
-	e.Liberal = true
-	t.entries[e.Client.Port()], t.k.n.w.changed = e, true
-	return nil
-}
-
-func (t *tracker) Update(e conntrack.Entry) error {
-	have, err := t.Get(e.Flow)
-	if err == nil {
-		have.State, have.Liberal = e.State, true
-		t.entries[e.Client.Port()] = have
-	}
-	return err
-}
-
-func (t *tracker) SetLiberal(f conntrack.Flow) error {
-	e, err := t.Get(f)
-	if err != nil {
-		return err
-	}
-	return t.Update(e)
-}
-
-func (t *tracker) Delete(f conntrack.Flow) error {
-	delete(t.entries, f.Client.Port())
-	t.k.n.w.changed = true
-	return nil
-}
-
-func (t *tracker) Events(limit int, f func(conntrack.Event)) (more bool, _ error) {
-	n := min(limit, len(t.events))
-	for _, ev := range t.events[:n] {
-		f(ev)
-	}
-	t.events = t.events[n:]
-	return len(t.events) > 0, nil
-}
-
-func (t *tracker) Dump() (ctsync.Dump, error) {
-	return dump(slices.SortedFunc(maps.Values(t.entries), func(a, b conntrack.Entry) int { return a.Client.Compare(b.Client) })), nil
-}
-
-// dump is a table in one piece.
-type dump []conntrack.Entry
-
-func (d dump) Next(f func(conntrack.Entry)) error {
-	for _, e := range d {
-		f(e)
-	}
-	return io.EOF
-}
-
-func (dump) Close() error { return nil }
-
-// report tells the replica what a packet has changed.
-func (t *tracker) report(e conntrack.Entry) {
-	n := t.k.n
-	t.events, n.copyAt = append(t.events, conntrack.Event{Entry: e}), earlier(n.copyAt, n.w.now.Add(copyPause))
-}
-
-// translate returns the entry for a client's packet. One without an entry is translated as if it were the first.
-func (t *tracker) translate(f conntrack.Flow) conntrack.Entry {
-	e, err := t.Get(f)
-	if err != nil {
-		e = conntrack.Entry{
-			Flow: f, Backend: t.plan.Backends["db"][0].Addr, Source: netip.AddrPortFrom(service.Addr.Addr(), f.Client.Port()),
-			State: conntrack.Established, Timeout: service.TCP,
-		}
-		t.entries[f.Client.Port()] = e
-		t.report(e)
-	}
-	return e
-}
-
-// translator returns the kernel that translates the clients' packets, or nil if they are dropped. No peer table forwards
-// them.
-func (w *world) translator() *tracker {
-	if !w.arp.IsValid() {
-		return nil
-	}
-	if n := w.nodeAt(w.arp); !n.off && n.hasVIP && !n.fenced() && n.kernel.tracker.plan != nil {
+// translator returns the kernel that translates a client's packets, or nil if they are dropped. No peer table forwards them.
+func (w *world) translator(c *client) *tracker {
+	if n := w.firstHop(c); n != nil && !n.off && !n.fenced() && n.kernel.tracker.plan != nil {
 		return &n.kernel.tracker
 	}
 	return nil
 }
 
-// openSession opens a session, closes the oldest of too many, and reports whether the packets have passed.
+// openSession opens a session, closes the oldest busy one of too many, and reports whether the packets have passed.
 func (w *world) openSession() bool {
-	t := w.translator()
+	s := &session{client: w.newClient(silentOnes(w.sessions))}
+	t := w.translator(&s.client)
 	if t == nil {
 		return false
 	}
-	w.ports++
-	w.sessions = append(w.sessions, session{t.translate(conntrack.Flow{Client: netip.AddrPortFrom(netip.IPv4Unspecified(), w.ports), Service: service.Addr}), t.k.n, w.now})
-	if oldest := w.sessions[0].Entry; len(w.sessions) > 20 {
-		w.sessions, oldest.State = w.sessions[1:], conntrack.TimeWait
-		delete(t.entries, oldest.Client.Port())
-		t.report(oldest)
+	s.backend = t.translate(s.addr, true).Backend
+	w.sessions = append(w.sessions, s)
+	if i := surplus(w.sessions); i >= 0 {
+		s, end := w.sessions[i], ending{at: w.now}
+		if t := w.translator(&s.client); t != nil && t.has(s) {
+			e := t.entries[s.addr].Entry
+			e.State, end.seenBy = conntrack.TimeWait, t.k.n.name
+			delete(t.entries, s.addr)
+			t.report(conntrack.Event{Entry: e})
+		}
+		if end.seenBy != "" || w.round.victim != "" {
+			w.sessions, w.ended[s.addr] = slices.Delete(w.sessions, i, i+1), end
+		}
 	}
 	return true
 }
 
-// sendOnSessions sends a packet of each session. Whatever happens to one balancer, those that were copied go on.
-func (w *world) sendOnSessions() {
-	t := w.translator()
-	if t == nil {
-		return
+// lose gives a session up, and fails unless that is allowed.
+func (w *world) lose(s *session, format string, args ...any) bool {
+	if !s.excused && !w.round.wild {
+		w.fail(format, args...)
 	}
-	w.sessions = slices.DeleteFunc(w.sessions, func(s session) bool {
-		if e, err := t.Get(s.Flow); err == nil && e.SameTranslation(s.Entry) {
+	w.ended[s.addr] = ending{at: w.now}
+	return true
+}
+
+// sendOnSessions sends a packet of each busy session. Whatever happens to one balancer, those that were copied go on.
+func (w *world) sendOnSessions() {
+	w.sessions = slices.DeleteFunc(w.sessions, func(s *session) bool {
+		t := w.translator(&s.client)
+		if t == nil || s.silent {
 			return false
 		}
-		copiedBy := s.since.Add(copyTime)
-		if copiedBy.Before(w.now) && !(s.at.lost() && copiedBy.After(s.at.lostAt)) {
-			w.fail("%s does not know a session that is %v old", t.k.n.name, w.now.Sub(s.since))
+		if age := w.now.Sub(s.since); !t.has(s) && age > copyTime && w.round.lagSince.IsZero() && !s.excused && !w.round.wild {
+			w.fail("%s does not know a session that is %v old", t.k.n.name, age)
 		}
-		return !t.translate(s.Flow).SameTranslation(s.Entry)
+		e := t.translate(s.addr, false)
+		if e.Backend == s.backend {
+			e.Assured, s.spoke, s.misdirectedAt = true, w.now, time.Time{}
+			return false
+		}
+		t.remove(e) // at the backend's reset
+		if s.misdirectedAt.IsZero() {
+			s.misdirectedAt = w.now
+		}
+		return w.now.Sub(s.misdirectedAt) > nat.CopyWait && !t.k.n.cut && w.lose(s, "%s sends a session to another backend", t.k.n.name)
 	})
+}
+
+// survey holds the sessions to their timeout, as a nat.Translator does.
+func (n *node) survey() {
+	w, t := n.w, &n.kernel.tracker
+	if n.surveyAt = w.now.Add(surveyPause); !t.active {
+		n.timers = nat.Timers{}
+		return
+	}
+	n.timers.Begin(w.now, 0)
+	for _, e := range t.list() {
+		expired, renew := n.timers.Observe(w.now, e, &nat.Service{TCP: service.TCP})
+		if renew > 0 {
+			t.entries[e.Client].expires = w.now.Add(renew)
+		}
+		if !expired {
+			continue
+		}
+		t.remove(t.entries[e.Client])
+		w.sessions = slices.DeleteFunc(w.sessions, func(s *session) bool {
+			silence := w.now.Sub(s.spoke)
+			return s.addr == e.Client && (silence >= tunnelTimeout || w.lose(s, "%s resets a session after a silence of %v", n.name, silence))
+		})
+		if w.ended[e.Client] = (ending{w.now, n.name}); w.round.victim != "" { // a peer that has missed this offers it again
+			w.ended[e.Client] = ending{at: w.now}
+		}
+	}
 }
 
 // startCopying gives a balancer its replica.
@@ -197,6 +155,7 @@ func (n *node) startCopying() {
 			}
 		})
 	}, n.w.rng.Uint64())
+	n.kernel.tracker.events, n.surveyAt = nil, n.w.now
 	n.reconcileCopies(election.Status{})
 }
 
@@ -213,24 +172,57 @@ func (n *node) copy() {
 	}
 }
 
-// checkSessions fails unless all balancers translate as planned, and have exactly the entries of the active.
+// overdue reports whether something that has been silent since then must have been reset. A takeover starts that time again.
+func (w *world) overdue(since time.Time) bool {
+	return min(w.now.Sub(since), w.now.Sub(w.movedAt)) > tunnelTimeout+resetTime
+}
+
+// checkSessions fails unless all balancers translate as planned, and have the entries of the open sessions and no others.
+// Then the servers of some silent sessions speak.
 func (w *world) checkSessions() {
+	if w.nat == nil {
+		return
+	}
 	if !w.openSession() {
 		w.fail("a new session is not translated")
 	}
 	w.noNewClients = true
 	w.run(copyTime)
 	w.noNewClients = false
-	active := w.translator()
-	for _, n := range w.running() {
+	active := &w.nodeAt(w.arp[0]).kernel.tracker
+	w.sessions = slices.DeleteFunc(w.sessions, func(s *session) bool {
+		if active.has(s) && w.overdue(s.spoke) {
+			w.fail("a session has been silent for %v, and has had no reset", w.now.Sub(s.spoke))
+		}
+		return !active.has(s) && w.lose(s, "the active has forgotten a session after a silence of %v", w.now.Sub(s.spoke))
+	})
+	kept := map[netip.AddrPort]ending{}
+	for _, e := range active.list() {
+		end, ended := w.ended[e.Client]
+		if !ended {
+			continue
+		}
+		if unseen := end.seenBy == "" || end.seenBy == w.round.victim || w.round.wild || w.round.split; !unseen || w.overdue(end.at) {
+			w.fail("the active has the entry of a session that has ended %v ago at %q", w.now.Sub(end.at), end.seenBy)
+		}
+		kept[e.Client] = ending{at: end.at}
+	}
+	w.ended = kept
+	same := func(a, b conntrack.Entry) bool { return a.Flow == b.Flow && a.SameTranslation(b) }
+	for _, n := range w.nodes {
 		switch t := &n.kernel.tracker; {
 		case !reflect.DeepEqual(t.plan, w.nat) || t.active != (t == active):
 			w.fail("%s translates to %v as the active: %v; want %v", n.name, t.plan, t.active, w.nat)
-		case n.cut:
-		case !maps.EqualFunc(t.entries, active.entries, conntrack.Entry.SameTranslation):
+		case !slices.EqualFunc(t.list(), active.list(), same):
 			w.fail("%s has %d entries, and the active has %d or others", n.name, len(t.entries), len(active.entries))
-		case t != active && !n.replica.Status().InStep:
-			w.fail("%s says that it is not in step: %+v", n.name, n.replica.Status())
+		case t != active && (!n.replica.Status().InStep || n.replica.Status().Entries != len(t.entries)):
+			w.fail("%s has %d entries, and says %+v", n.name, len(t.entries), n.replica.Status())
+		}
+	}
+	for _, s := range w.sessions {
+		if s.excused = false; s.silent && w.rng.IntN(2) == 0 {
+			s.spoke = w.now
+			active.translate(s.addr, false)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func (n *node) canvass(r quorum.Request) {
 	for _, other := range n.w.nodes {
 		if other != nil && other.name == r.Voter {
 			voter = other.voter
-			if other.off || other != n && other.cut {
+			if !other.awake() || other != n && other.cut {
 				return
 			}
 		}
@@ -33,13 +33,13 @@ func (n *node) canvass(r quorum.Request) {
 	if voter == nil || n.cut && voter != n.voter {
 		return
 	}
-	if vote, ok := voter.Answer(n.w.now, r); ok {
+	if vote, ok := voter.Answer(n.w.electionTime(), r); ok {
 		n.soon(func() { n.step(election.Voted{Vote: vote}) })
 	}
 }
 
 // fenced reports whether the kernel drops the VIP's packets.
-func (n *node) fenced() bool { return n.w.safety && !n.hold.Until.After(n.w.now) }
+func (n *node) fenced() bool { return n.w.safety && !n.hold.Until.After(n.w.electionTime()) }
 
 // neverTwoOwners fails if two kernels take the VIP's packets, unless one of them drains after a handover.
 func (w *world) neverTwoOwners() {
@@ -56,10 +56,4 @@ func (w *world) neverTwoOwners() {
 		}
 		owner = n
 	}
-}
-
-// setCut cuts a balancer off from all other voters, or ends that. Clients reach it all the time.
-func (n *node) setCut(cut bool) {
-	n.cut = cut
-	n.link(!cut)
 }
