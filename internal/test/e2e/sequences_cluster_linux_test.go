@@ -141,6 +141,9 @@ func (c *cluster) undergo(q sequence) error {
 	if err := c.keepConnections(q); err != nil {
 		return err
 	}
+	if err := c.tryClaims(q); err != nil {
+		return err
+	}
 	active, err := c.heal()
 	if err != nil {
 		return err

@@ -103,6 +103,7 @@ func drawSequence(seed uint64) (q sequence) {
 			q.features = append(q.features, feature)
 		}
 	}
+	q.features = append(q.features, drawExperiment(seed)...)
 	q.onActive = r.IntN(3) > 0
 	limit := []cost{free, free, proxied, everything}[r.IntN(4)]
 	durations := []time.Duration{100 * time.Millisecond, 700 * time.Millisecond, 1500 * time.Millisecond, 3 * time.Second, 6 * time.Second}
@@ -152,6 +153,9 @@ func TestSequences(t *testing.T) {
 	t.Parallel()
 	all := map[string]sequence{}
 	for name, text := range seenToFail {
+		all[name] = parseSequence(t, text)
+	}
+	for name, text := range claimsToTry {
 		all[name] = parseSequence(t, text)
 	}
 	seeds := []uint64{1, 2, 3, 4, 5, 6}
