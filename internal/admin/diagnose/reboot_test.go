@@ -81,8 +81,12 @@ func TestWhetherABalancerCanBeRebooted(t *testing.T) {
 		{"its report is late, and it carries a share", []string{"active", "backup"}, func(a, b *status.NodeView) {
 			b.Age, a.Status.Groups[0].Spread = time.Minute, &status.Spread{Carriers: []status.Carrier{{Node: "lb1"}, {Node: "lb2", Percent: 50}}}
 		}, "no: ", "no: may still have connections"},
-		{"the witness is dead", []string{"active", "backup"}, func(a, b *status.NodeView) { vote(false, "10.0.0.3", a, b) },
-			"no: lb2 would have no majority of the voters without lb1|start the voter w on 10.0.0.3", "no: Without the vote of lb2, lb1 would have no majority|start the voter w on 10.0.0.3"},
+		{
+			"the witness is dead",
+			[]string{"active", "backup"},
+			func(a, b *status.NodeView) { vote(false, "10.0.0.3", a, b) },
+			"no: lb2 would have no majority of the voters without lb1|start the voter w on 10.0.0.3", "no: Without the vote of lb2, lb1 would have no majority|start the voter w on 10.0.0.3",
+		},
 		{"the witness votes", []string{"active", "backup"}, func(a, b *status.NodeView) { vote(true, "10.0.0.3", a, b) }, "after a handover: ", "yes: "},
 		{"the witness runs on the backup's host", []string{"active", "backup"}, func(a, b *status.NodeView) { vote(true, "10.0.0.2", a, b) }, "after a handover: ", "no: Without the vote|on a host without a balancer"},
 		{"the only app runs on the backup's host", []string{"active", "backup"}, func(a, b *status.NodeView) {

@@ -110,3 +110,9 @@ func TestTheStandbyOfADatabaseIsNoTrouble(t *testing.T) {
 	s.must(primary.Close())
 	s.untilSays(active, "status", "No backend of pool primary is up")
 }
+
+func TestABalancerWhoseLinkIsDownNamesIt(t *testing.T) {
+	s, active := newPair(t)
+	s.must(s.hosts[other(active)].PortDown())
+	s.untilSays(other(active), "status", "cannot serve: its link to the clients, eth0, is down")
+}
