@@ -70,7 +70,7 @@ func (w *world) openSession() bool {
 	}
 	s.backend = t.translate(s.addr, true).Backend
 	w.sessions = append(w.sessions, s)
-	if i := surplus(w.sessions); i >= 0 {
+	if i := surplus(w.sessions); i >= 0 && w.sessions[i].misdirectedAt.IsZero() {
 		s, end := w.sessions[i], ending{at: w.now}
 		if t := w.translator(&s.client); t != nil && t.has(s) {
 			e := t.entries[s.addr].Entry
@@ -223,6 +223,7 @@ func (w *world) checkSessions() {
 		if s.excused = false; s.silent && w.rng.IntN(2) == 0 {
 			s.spoke = w.now
 			active.translate(s.addr, false)
+			s.silent = w.rng.IntN(2) == 0 // or it makes room for one that begins during a fault
 		}
 	}
 }

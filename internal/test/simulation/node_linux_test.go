@@ -250,6 +250,9 @@ func (n *node) do(actions []election.Action) {
 		case election.Changed:
 			w.log("%s: %v → %v: %v", n.name, a.From, a.To, a.Reason)
 			n.ended, w.movedAt = a.To == election.Init, w.now
+			// A keeper that has just been killed still counts as heard, and a handover to it says that it is not lossless.
+			killed := func(other *node) bool { return other.name == a.Reason.Node && other.killed }
+			w.round.costly = w.round.costly || a.To == election.Draining && slices.ContainsFunc(w.nodes, killed)
 			if a.To == election.Active {
 				w.excuseOvertaken()
 				// The balancer that drains comes first, but it may wait longer for an active that has been late before.

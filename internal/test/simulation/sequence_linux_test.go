@@ -226,12 +226,12 @@ func TestClustersServeAndKeepTheirConnections(t *testing.T) {
 func TestKnownSequences(t *testing.T) {
 	for _, text := range []string{
 		"1 pair,standby,nat power:A:3s+15s check quiet:11m check handover:A check quiet:2h",
-		"1 pair,standby,nat split:B:6s",
-		"1 pair,standby,nat flush:B+200ms power:A",
+		"1 pair,standby,nat split:A:6s+6s",
+		"1 pair,standby,nat flush:B+200ms power:A+3s",
 		"1 pair,standby,nat slowcopies:B+4s",
 		"1 pair,standby,forward handover:A+4s drain",
-		"1 pair,standby handover:A+500ms kill:B:3s",
-		"1 pair,standby handover:A+500ms freeze:B:3s",
+		"1 pair,standby handover:A+500ms kill:B:3s+3s",
+		"1 pair,standby handover:A+500ms freeze:B:3s+3s",
 		"1 pair,spread,streams stop:B",
 		"222 pair,standby,forward,preempt freeze:A:12s tracks:V:3s+500ms check drain:B+2s handover:A+4s",
 	} {

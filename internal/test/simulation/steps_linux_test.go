@@ -192,6 +192,9 @@ func (w *world) cutPower(n *node) func() {
 	return func() {
 		if w.now.Sub(n.stoppedAt) < bootTime { // it may be active again before the others have noticed
 			w.round.lagSince = earlier(w.round.lagSince, n.stoppedAt)
+			for _, f := range w.flows {
+				f.excused = f.excused || n.hasVIP
+			}
 		}
 		w.restart(n)
 	}
