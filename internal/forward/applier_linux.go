@@ -100,6 +100,7 @@ type Applier struct {
 	directIs    Direct
 	copies      flowCopies
 	formerStale bool // the backends have changed since the table noted them
+	copiesDue   bool // they have just changed, so the peers' hash no longer finds the youngest connections
 	copiesFail  bool // the log has said so
 	directRetry retrier
 
@@ -337,7 +338,9 @@ func (a *Applier) setBackends(d *Direct) error {
 		if known && slices.Equal(old, d.Backends[port]) {
 			continue
 		}
-		a.copies.hasExceptions, a.formerStale = a.copies.hasExceptions || len(old) > 0, a.formerStale || len(old) > 0
+		if len(old) > 0 {
+			a.copies.hasExceptions, a.formerStale, a.copiesDue = true, true, true
+		}
 		if err := a.direct.Set(port, d.Backends[port]); err != nil {
 			delete(a.directIs.Backends, port) // a part may be in force
 			errs = append(errs, fmt.Errorf("port %d: %w", port, err))
@@ -367,7 +370,8 @@ func (a *Applier) copyFlows(p Plan, received []dsr.Flow, due bool) {
 		noted := a.direct.TakeOver()
 		err, a.formerStale = errors.Join(err, noted), noted != nil
 	}
-	if due || roleChanged {
+	if due || roleChanged || a.copiesDue {
+		a.copiesDue = false
 		err = errors.Join(err, a.copies.round())
 	}
 	if err != nil && !a.copiesFail {

@@ -31,7 +31,7 @@ type flowCopies struct {
 	known     map[dsr.Flow]int // the table's connections, each with the round in which a peer last sent it; 0: it is an own one
 	heard     int              // counts the rounds in which peers have sent flows, from 1
 	receiving bool             // they have in this round
-	untilList int              // rounds until all connections are sent
+	untilList int              // rounds until the active sends all connections, or until a backup stops offering its own
 	unsent    []dsr.Flow       // what is left for the next rounds
 	pause     int              // rounds to leave out
 }
@@ -45,7 +45,7 @@ func (c *flowCopies) use(table DirectTable) {
 // node's own; those of a node that has handed over may be unknown to the new active.
 func (c *flowCopies) setActive(active bool) (changed bool) {
 	if changed = active != c.active; changed {
-		c.active, c.pause, c.unsent = active, 0, nil
+		c.active, c.pause, c.unsent, c.untilList = active, 0, nil, listEvery
 		clear(c.known)
 	}
 	return changed
@@ -100,7 +100,7 @@ func (c *flowCopies) read() error {
 	for _, x := range open {
 		heard, known := before[x]
 		switch {
-		case !known:
+		case !known, !c.active && heard == 0 && c.untilList > 0: // after a split, the channel to the active may not be up yet
 			news = append(news, x)
 		case heard > 0 && c.heard-heard > forgetAfter:
 			ended = append(ended, x)

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/forward/dsr"
 )
@@ -102,7 +103,7 @@ func TestACopyLivesUntilTheActiveListsItsConnectionsWithoutIt(t *testing.T) {
 	stays, ends := p.open(0, 1, web1), p.open(0, 2, web2)
 	p.rounds(1)
 	p.want(1, "after a round", stays, ends)
-	if p.rounds(listEvery - 2); !slices.Equal(p.sent, []int{2}) {
+	if p.rounds(listEvery - 3); !slices.Equal(p.sent, []int{2}) {
 		t.Errorf("the messages had %v flows, want each flow once", p.sent)
 	}
 	delete(p.tables[0].flows, ends.Client)
@@ -125,8 +126,9 @@ func TestWhatTwoActivesHaveSeenIsMerged(t *testing.T) {
 	p.open(1, 3, web2)
 	p.rounds(3)
 	dead := p.open(1, 4, goneWeb)
-	p.cut = false
 	p.copies[1].setActive(false)
+	p.rounds(1) // the channel comes up later than the adverts
+	p.cut = false
 	p.rounds(1)
 	p.want(0, "when the split has healed", winners, losers, disputed)
 	p.rounds(listEvery)
@@ -141,5 +143,32 @@ func TestTheLargestTableIsCopiedInParts(t *testing.T) {
 	p.rounds(dsr.MaxOpen / flowsPerRound)
 	if got := len(p.tables[1].flows); got != dsr.MaxOpen || slices.Max(p.sent) > flowsPerRound {
 		t.Errorf("%d of %d flows have come, in parts of %v", got, dsr.MaxOpen, p.sent)
+	}
+}
+
+// oneTable is a Kernel that has only a table for backends.
+type oneTable struct {
+	Kernel
+	flowTable
+}
+
+func (k *oneTable) OpenDirect(dsr.Config) (DirectTable, error) { return k, nil }
+func (k *oneTable) Set(uint16, []dsr.Backend) error            { return nil }
+
+// An operator may hand over right after draining a backend.
+func TestTheYoungestConnectionsAreSentAsSoonAsTheBackendsChange(t *testing.T) {
+	var sent []dsr.Flow
+	kernel := &oneTable{flowTable: flowTable{flows: map[netip.AddrPort]dsr.Flow{}}}
+	a := NewApplier(ApplierConfig{Kernel: kernel, SendFlows: func(flows []dsr.Flow) { sent = append(sent, flows...) }})
+	now := time.Now()
+	apply := func(seq uint64, backends ...dsr.Backend) {
+		a.Submit(Plan{Seq: seq, Active: true, Direct: &Direct{Backends: map[uint16][]dsr.Backend{80: backends}}})
+		a.Apply(t.Context(), now)
+	}
+	apply(1, dsr.Backend{Addr: web1, Weight: 1})
+	young := dsr.Flow{Port: 80, Backend: web1}
+	kernel.flows[young.Client] = young
+	if apply(2, dsr.Backend{Addr: web1}, dsr.Backend{Addr: web2, Weight: 1}); !slices.Equal(sent, []dsr.Flow{young}) {
+		t.Errorf("%v were sent, want %v", sent, young)
 	}
 }
