@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 	"unsafe"
@@ -66,36 +67,36 @@ func isDefault(r netlink.Route) bool {
 
 // ReleaseAll removes what a Tandem that no longer runs left in the network namespace of the calling
 // thread: its nftables tables, so that the kernel answers for the addresses again, and those of the
-// given addresses that a Claimer has added, which have a lease. It continues after an error,
+// given addresses that a Claimer has added, which have a lease. If there are such tables, it also
+// removes a Claimer's other addresses, which would otherwise have two owners. It continues after an error,
 // returns a line for each thing that it did, and can be repeated. A table that belongs to a running
 // process stays, and is an error.
 func ReleaseAll(ctx context.Context, vips ...netip.Addr) (did []string, err error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	did, tablesErr := removeTables()
-	removed, addrsErr := removeLeased(vips)
-	if err := errors.Join(tablesErr, addrsErr); err != nil {
+	conn, tablesErr := nft.Open()
+	var tables []nft.Table
+	if tablesErr == nil {
+		defer conn.Close()
+		tables, tablesErr = conn.Tables()
+	}
+	tables = slices.DeleteFunc(tables, func(t nft.Table) bool { return !strings.HasPrefix(t.Name, tablePrefix) })
+	running := slices.ContainsFunc(tables, func(t nft.Table) bool { return t.Owner != 0 })
+	if running && len(vips) == 0 { // its other tables would go, and its addresses could not be found later
+		return nil, fmt.Errorf("vip: release: nftables: %w; stop tandem first", nft.ErrOwned)
+	}
+	did, addrsErr := removeLeased(vips, len(tables) > 0 && !running) // while the kernel is still silent about them
+	removed, removeErr := removeTables(conn, tables)
+	if err := errors.Join(tablesErr, addrsErr, removeErr); err != nil {
 		return append(did, removed...), fmt.Errorf("vip: release: %w", err)
 	}
 	return append(did, removed...), nil
 }
 
-func removeTables() (did []string, err error) {
-	conn, err := nft.Open()
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
-	tables, err := conn.Tables()
-	if err != nil {
-		return nil, err
-	}
+func removeTables(conn *nft.Conn, tables []nft.Table) (did []string, err error) {
 	var errs []error
 	for _, t := range tables {
-		if !strings.HasPrefix(t.Name, tablePrefix) {
-			continue
-		}
 		switch err := conn.Remove(t.Family, t.Name); {
 		case errors.Is(err, nft.ErrOwned):
 			errs = append(errs, fmt.Errorf("nftables table %s %s: %w; stop tandem first", t.Family, t.Name, err))

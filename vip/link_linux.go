@@ -435,10 +435,11 @@ func kernelAddr(p netip.Prefix) *netlink.Addr {
 	}}
 }
 
-// removeLeased removes those of the addresses that have a full-length prefix and a lease from every
-// interface in the namespace of the calling thread.
-func removeLeased(vips []netip.Addr) (did []string, err error) {
-	if len(vips) == 0 {
+// removeLeased removes those of the addresses that a Claimer has added from every interface in the
+// namespace of the calling thread. With all, it removes the others too that look like a Claimer's:
+// these have a lease and are deprecated. So are old addresses from IPv6 routers, but with a prefix.
+func removeLeased(vips []netip.Addr, all bool) (did []string, err error) {
+	if len(vips) == 0 && !all {
 		return nil, nil
 	}
 	links, err := netlink.LinkList()
@@ -455,7 +456,9 @@ func removeLeased(vips []netip.Addr) (did []string, err error) {
 			ip, _ := netip.AddrFromSlice(a.IP)
 			ip = ip.Unmap()
 			bits, _ := a.Mask.Size()
-			if !slices.Contains(vips, ip) || bits != ip.BitLen() || leaseOf(a.ValidLft) == 0 {
+			single, deprecated := bits == ip.BitLen(), a.PreferedLft == 0
+			named, alike := slices.Contains(vips, ip) && (single || deprecated), all && deprecated && (single || ip.Is4())
+			if !named && !alike || leaseOf(a.ValidLft) == 0 {
 				continue
 			}
 			if err := netlink.AddrDel(dev, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {

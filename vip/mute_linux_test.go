@@ -235,6 +235,25 @@ func TestReleaseAllClearsWhatAGoneTandemLeft(t *testing.T) {
 	})
 }
 
+// Without its tables the kernel would answer for them, beside the balancer that has taken over.
+func TestReleaseAllRemovesAddressesThatItWasNotToldOf(t *testing.T) {
+	t.Parallel()
+	kinds(t, func(t *testing.T, a, client *kernelHost, node *viptest.Node, _ vip.Config) {
+		node.Crash(t)
+		testenv.Until(t, "a dead process owns nothing", func() bool { // another test may just have forked
+			return a.Do(func() error { _, err := vip.ReleaseAll(t.Context()); return err }) == nil
+		})
+		for _, addr := range bothVIPs {
+			if viptest.Has(t, a, addr) {
+				t.Errorf("%s is there", addr)
+			}
+		}
+		if own := node.Status().Interface.Addr.Addr(); !viptest.Finds(t, client, own, a) {
+			t.Errorf("the host's own address %v has gone", own)
+		}
+	})
+}
+
 func TestWhereNftablesIsRefusedTheLeaseAloneHolds(t *testing.T) {
 	t.Parallel()
 	h := kernelHosts(t, 2)

@@ -410,8 +410,9 @@ func newRelease() *cobra.Command {
 		Use:     "release [VIP…]",
 		Short:   "remove what a killed balancer left on this host",
 		GroupID: groupSetup,
-		Long: `Remove what a killed balancer left on this host: the VIPs that you name, the routes of all
-VIPs, and the nftables tables that keep the kernel from answering for VIPs.
+		Long: `Remove what a killed balancer left on this host: its VIPs, their routes, and its nftables
+tables, which keep the kernel from answering for the VIPs. Name the VIPs if the balancer ran
+without nftables, or if one is an IPv6 address with a prefix.
 
 You need this only if no balancer will run here any more, and another program on this host
 is to use the VIP. Otherwise the next 'tandem lb' cleans up. A balancer that was stopped
