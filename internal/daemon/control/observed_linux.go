@@ -16,7 +16,7 @@ type observed struct {
 
 	mu      sync.Mutex // protects what follows
 	latest  snapshot
-	proxies []*proxyLink // in the order of their first reports; the last one serves, or will soon
+	proxies []*proxyLink // the retired ones, then the others in the order of their first reports; the last one serves, or will soon
 }
 
 // proxyLink is one proxy process. There is more than one while the keeper replaces it.
@@ -30,7 +30,13 @@ type proxyLink struct {
 func (o *observed) snapshot() snapshot {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.latest
+	s := o.latest
+	for _, l := range o.proxies {
+		if l.reported != s.proxy {
+			s.otherProxies = append(s.otherProxies, l.reported)
+		}
+	}
+	return s
 }
 
 func (o *observed) setKeeper(k *ipc.KeeperState) {
@@ -54,7 +60,10 @@ func (o *observed) setProxy(conn *ipc.Conn, s *ipc.ProxyState) (was *ipc.ProxySt
 	defer o.mu.Unlock()
 	i := slices.IndexFunc(o.proxies, func(l *proxyLink) bool { return l.conn == conn })
 	if i < 0 {
-		i, o.proxies = len(o.proxies), append(o.proxies, &proxyLink{conn: conn})
+		if i = len(o.proxies); s.Retired { // it is older than this process, and may report after its successor
+			i = 0
+		}
+		o.proxies = slices.Insert(o.proxies, i, &proxyLink{conn: conn})
 	}
 	l, now := o.proxies[i], time.Now()
 	l.reported = s

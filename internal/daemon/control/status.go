@@ -18,14 +18,15 @@ import (
 
 // snapshot has the latest report of each process.
 type snapshot struct {
-	began      time.Time // no process can have reported before
-	keeper     *ipc.KeeperState
-	keeperAt   time.Time
-	proxy      *ipc.ProxyState
-	proxyAt    time.Time
-	live       *liveRates // of the proxy
-	members    []membership.Member
-	seedsTried bool
+	began        time.Time // no process can have reported before
+	keeper       *ipc.KeeperState
+	keeperAt     time.Time
+	proxy        *ipc.ProxyState
+	proxyAt      time.Time
+	live         *liveRates        // of the proxy
+	otherProxies []*ipc.ProxyState // those that still drain
+	members      []membership.Member
+	seedsTried   bool
 }
 
 // healthy returns a function that says whether the newest proxy sees a backend as anything but down.
@@ -62,6 +63,7 @@ func (p snapshot) status(start *ipc.ControlStart, now time.Time) status.Status {
 	case p.proxy != nil:
 		s.ProxyAge = now.Sub(p.proxyAt)
 		addProxy(&s, p.proxy, p.live)
+		countDraining(&s, p.otherProxies)
 		countTranslated(&s)
 	}
 	if s.ProxyAge > status.StaleAfter {
@@ -108,6 +110,26 @@ func addProxy(s *status.Status, p *ipc.ProxyState, live *liveRates) {
 		pool.Live, pool.Backends = live.of(liveKey{pool: pool.Name}, poolCounters(pool)), append([]status.Backend{}, pool.Backends...)
 		for j := range pool.Backends {
 			pool.Backends[j].Live = live.of(liveKey{pool.Name, pool.Backends[j].ID, ""}, backendCounters(&pool.Backends[j]))
+		}
+	}
+}
+
+// countDraining adds what is under way in replaced proxies to the backends of a status.
+func countDraining(s *status.Status, proxies []*ipc.ProxyState) {
+	if len(proxies) == 0 {
+		return
+	}
+	current := make(map[overrideKey]int64)
+	for _, p := range proxies {
+		for _, pool := range p.Pools {
+			for _, b := range pool.Backends {
+				current[overrideKey{pool.Name, b.ID}] += b.Current
+			}
+		}
+	}
+	for _, pool := range s.Pools {
+		for i := range pool.Backends {
+			pool.Backends[i].Current += current[overrideKey{pool.Name, pool.Backends[i].ID}]
 		}
 	}
 }

@@ -451,6 +451,7 @@ type ProxyState struct {
 	Memory    *status.Memory    `json:"memory,omitempty"` // nil: an older proxy
 
 	SharesCounts bool `json:"shares_counts,omitempty"` // it knows [Counts]
+	Retired      bool `json:"retired,omitempty"`       // it only drains
 
 	// For the keeper.
 	Warming   bool          `json:"warming,omitempty"` // the lists are partial, or a backend has not been checked yet

@@ -44,7 +44,7 @@ type Process struct {
 	listedFor              atomic.Uint64    // the reload that control's last lists are for
 	listed                 atomic.Bool
 	partial, reloadPartial atomic.Bool // as in control's last lists
-	draining               atomic.Bool
+	draining, retired      atomic.Bool
 	proofs                 lbcore.Proofs
 	collectors             collectors                    // of the access log
 	tracing                settings.Tracing              // the settings of exporter
@@ -422,6 +422,7 @@ func (p *Process) resume() {
 
 // retire drains for the last time. succeeded says that another process has the sockets.
 func (p *Process) retire(grace time.Duration, succeeded bool) shutdown {
+	p.retired.Store(true)
 	p.releaseSockets(succeeded)
 	p.drainAfter(0)
 	return p.endAt(grace, func() int64 { return p.core.Connections().Total })
