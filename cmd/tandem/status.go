@@ -305,7 +305,7 @@ func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []statu
 	if t := g.Tickle; t.Told+t.Known > 0 || t.Sent+t.Unsent > 0 {
 		fmt.Fprintf(w, "  reconnecting clients after a crash: the others know %s of this balancer; it knows %d of theirs, and has prompted %s to reconnect\n", plural.Count(t.Told, "connection"), t.Known, plural.Count(t.Sent, "client"))
 	}
-	if g.Fenced {
+	if g.Fenced && g.State != "draining" { // a balancer that drains never answers for the VIP
 		fmt.Fprintln(w, ink.Yellow("  fenced:")+" this balancer stood still, hears no other host, or lacks votes; it does not answer for the VIP until it knows more")
 	}
 	if g.Degraded != "" {

@@ -105,8 +105,13 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) status.Reboot {
 	if len(v.Status.Config.Gaps) > 0 {
 		return no(sameFiles(c), "It is active, and no other balancer would serve all its clients: %s.", clauses(obstacles))
 	}
+	if obstacles[0].do == awaitDrain {
+		return no(awaitDrain, "It is active, and %s, whose packets pass through this balancer.", obstacles[0].why)
+	}
 	return no(obstacles[0].do, "It is active, and no other balancer could take over: %s.", clauses(obstacles))
 }
+
+const awaitDrain = "wait until 'tandem status' says backup"
 
 // successorObstacle says why a balancer is not sure to serve all clients of another one whose host is rebooted. That asks
 // for more than a takeover after a failure, where most service beats none.
@@ -118,7 +123,7 @@ func successorObstacle(c status.Cluster, group string, from status.NodeView, nod
 	case !answers(c, group, to):
 		return obstacle{why: node + " has sent no status lately", do: lookAgain}
 	case draining(c, group, node):
-		return obstacle{why: node + " is still finishing its connections", do: "wait until 'tandem status' says backup"}
+		return obstacle{why: node + " is still finishing its connections", do: awaitDrain}
 	}
 	return obstacle{}
 }

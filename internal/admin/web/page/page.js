@@ -169,7 +169,7 @@ function showNode(n, { v, g }) {
     ["voters", (g.votes?.voters ?? []).filter((one) => !one.answers).map((one) => `${one.name} does not answer`).join("; ")],
     ["routers", (v.status.neighbours ?? []).filter((n) => !n.up).map((n) => `${n.addr} down: ${n.error}`).join("; ")],
     ["routes", g.routes?.all && g.routes.why ? `not announced: ${g.routes.why}` : ""],
-    ["fenced", g.fenced ? "it was paused, or hears no other host; it does not answer for the VIP now" : ""],
+    ["fenced", g.fenced && g.state !== "draining" ? "it was paused, or hears no other host; it does not answer for the VIP now" : ""],
     ["path", g.path_degraded ? `degraded: the adverts of the active do not arrive; it answers only by ${g.path_degraded}` : ""],
   ]);
   facts(n.rest, [
