@@ -256,7 +256,9 @@ type historyOutput struct {
 	Versions  []rollout.Version `json:"versions"` // the newest first
 	Trial     *rollout.Version  `json:"trial,omitempty"`
 	ConfirmBy time.Time         `json:"confirm_by,omitzero"`
-	ByHand    bool              `json:"changed_by_hand"` // what is in effect is not the newest version
+	ByHand    bool              `json:"changed_by_hand"`    // what is in effect is not the newest version
+	Changing  bool              `json:"changing,omitempty"` // the newest version is not in effect yet, or not again
+	GivenUp   *rollout.Dropped  `json:"given_up,omitempty"` // a version that was tried after the newest one
 }
 
 func newHistory() *cobra.Command {
@@ -284,6 +286,10 @@ what changed. 'tandem rollback' takes their numbers.`, rollout.MaxVersions),
 				h.Trial, h.ConfirmBy = new(l.Trial.Line.Head()), l.Trial.ConfirmBy
 			}
 			h.ByHand = len(h.Versions) > 0 && l.Trial == nil && l.Want == nil && l.InEffect != l.Line.Head().Sum
+			h.Changing = l.Trial == nil && l.Want != nil
+			if v := l.Dropped.Version; v != nil && l.Trial == nil && !l.Line.Has(v.ID) && v.Number > l.Line.Head().Number {
+				h.GivenUp = &l.Dropped
+			}
 			if opts.json {
 				return printJSON(cmd.OutOrStdout(), h)
 			}
@@ -304,6 +310,9 @@ func (h *historyOutput) text(now time.Time) string {
 			fmt.Fprintf(&b, "      %s\n", change)
 		}
 	}
+	if d := h.GivenUp; d != nil {
+		write(*d.Version, "(given up: "+d.Why+")")
+	}
 	newest := "(in effect)"
 	switch {
 	case h.Trial != nil && h.ConfirmBy.IsZero():
@@ -314,7 +323,9 @@ func (h *historyOutput) text(now time.Time) string {
 		write(*h.Trial, fmt.Sprintf("(in effect, and undone in %v without 'tandem confirm')", max(0, h.ConfirmBy.Sub(now).Round(time.Second))))
 	case h.ByHand:
 		newest = "(changed by hand on " + h.Node + " since then)"
-	case len(h.Versions) == 0:
+	case h.Changing:
+		newest = "(being brought into effect)"
+	case len(h.Versions) == 0 && h.GivenUp == nil:
 		return "there is no version yet; 'tandem apply' makes the first\n"
 	}
 	for _, v := range h.Versions {

@@ -101,6 +101,11 @@ func (p *process) Reload() error {
 	return err
 }
 
+func (p *process) ReloadLive() error {
+	_, err := p.order(func(id uint64) ipc.Message { return &ipc.Reload{ID: id, Running: p.effect.Load().bundle} })
+	return err
+}
+
 func (p *process) Restart() { p.keeper.Send(&ipc.Restart{}) }
 
 func (p *process) Health() rollout.Health {

@@ -26,6 +26,10 @@ import (
 type Reload struct {
 	ID     uint64 `json:"id"`
 	DryRun bool   `json:"dry_run,omitempty"` // only report what would change
+
+	// Running is the config.Bundle in effect. With it, only the tables that never need a restart are reloaded. Only the
+	// applier may set it.
+	Running []byte `json:"running,omitempty"`
 }
 
 // Prepare tells a child its next configuration: the message that it would be started with. For a proxy, the descriptors

@@ -37,7 +37,7 @@ type applier struct {
 	links    int
 	sent     ipc.ApplierStart
 	inEffect *ipc.Encoded // what it was last told
-	reload   uint64       // its order that waits until a reload can begin; 0: none
+	reload   *ipc.Reload  // its order that waits until a reload can begin
 	state    *ipc.Applied // nil: it has not compared the versions yet
 
 	stop       func() // ends the keeper in order
@@ -92,21 +92,21 @@ func (l *loop) updateApplier() {
 		a.sent = m
 		a.send(&m)
 	}
-	if id := a.reload; id != 0 && r.current == nil && !l.proxies.busy() && l.control.child.Ready.Load() {
-		a.reload = 0
+	if order := a.reload; order != nil && r.current == nil && !l.proxies.busy() && l.control.child.Ready.Load() {
+		a.reload = nil
 		conn := a.conn
-		r.request(0, false)
+		r.begin(0, false, order.Running)
 		r.current.report = func(failed string) {
 			if a.conn == conn && r.plan.InEffect != nil {
 				l.updateApplier()
-				a.send(&ipc.Outcome{ID: id, Error: failed})
+				a.send(&ipc.Outcome{ID: order.ID, Error: failed})
 			}
 		}
 	}
 }
 
 func (a *applier) started(conn *ipc.Conn) {
-	a.conn, a.sent, a.inEffect, a.reload = conn, ipc.ApplierStart{}, nil, 0
+	a.conn, a.sent, a.inEffect, a.reload = conn, ipc.ApplierStart{}, nil, nil
 }
 
 func (l *loop) applierEnded() {
@@ -126,7 +126,7 @@ func (l *loop) applierMessage(m ipc.Message) {
 	case *ipc.VersionEvent:
 		l.control.send(m)
 	case *ipc.Reload:
-		a.reload = m.ID
+		a.reload = m
 	case *ipc.Restart:
 		if !l.stopping {
 			l.log.Info("restarting, since a reload cannot bring the applied configuration into effect")
@@ -156,6 +156,9 @@ func (l *loop) applierMessage(m ipc.Message) {
 // load reads the configuration that a reader is asked for. Files that are not on the disk yet are checked against this host
 // as well, since nobody has tried them here.
 func (q *readRequest) load() (*config.Config, error) {
+	if q.Running != nil {
+		return q.Source.loadLivePart(q.Running)
+	}
 	if q.Bundle == nil {
 		return q.Source.load()
 	}
@@ -177,6 +180,22 @@ func (q *readRequest) load() (*config.Config, error) {
 		}
 	}
 	return cfg, errors.Join(errs...)
+}
+
+// loadLivePart reads what a reload can change of the configuration, and takes the rest from the bundle that is in effect.
+func (s *Source) loadLivePart(running []byte) (*config.Config, error) {
+	var b config.Bundle
+	if err := json.Unmarshal(running, &b); err != nil {
+		return nil, err
+	}
+	cfg, err := config.Load(s.File)
+	if err == nil {
+		cfg, err = cfg.LivePart(&b)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return cfg, cfg.Apply(s.Overrides)
 }
 
 // unseen says whether only another user can tell if a program can be run.

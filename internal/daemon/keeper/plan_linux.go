@@ -154,6 +154,8 @@ type readRequest struct {
 	Source Source
 	For    planInput
 	Bundle []byte // a config.Bundle to read in place of the file; nil: none
+
+	Running []byte // see ipc.Reload
 }
 
 // readResponse is the output of the reader.

@@ -119,15 +119,20 @@ func (r *reloader) request(order uint64, dry bool) {
 		r.refuse(order, "the configuration was given by flags, so there is nothing to load again", "write it into a file and name it with --config; then it can be reloaded")
 		return
 	}
+	r.begin(order, dry, nil)
+}
+
+// begin has the configuration read. With running, that is only a part of it: see ipc.Reload.
+func (r *reloader) begin(order uint64, dry bool, running []byte) {
 	r.last++
 	id := r.last
 	r.current = &reload{id: id, command: order, dry: dry, by: time.Now().Add(readLimit + prepareLimit)}
-	q := &readRequest{Source: *r.source, For: planInput{r.version, r.proxies.start.Loops, id, r.plan.Summary}}
+	q := &readRequest{Source: *r.source, For: planInput{r.version, r.proxies.start.Loops, id, r.plan.Summary}, Running: running}
 	paths := append([]string{r.source.File}, r.plan.Config.Files...)
 	r.goBackground(func(ctx context.Context) {
 		stamps := stampsOf(paths) // before the files are read, as in a check
 		p, err := r.read(ctx, q)
-		if err == nil {
+		if err == nil && running == nil {
 			p.stamps = keepStamps(stamps, append([]string{q.Source.File}, p.Config.Files...))
 		}
 		r.emit(configLoaded{id, p, err})

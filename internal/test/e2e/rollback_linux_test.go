@@ -2,10 +2,13 @@ package e2e
 
 import (
 	"encoding/json"
+	"errors"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/test/configtest"
@@ -35,6 +38,38 @@ func TestRollbackOfANewVIPLosesNothingAndSaysWhatItWaitsFor(t *testing.T) {
 		p.must(p.ended("lb1"))
 		p.bothHave(p.conf)
 	}))
+}
+
+func TestAVersionThatIsGivenUpStopsServingWhileAPeerStillDrains(t *testing.T) {
+	p := newApplyPair(newSite(t))
+	p.conf += "[[frontend]]\nlisten = \":5432\"\nmode = \"tcp\"\npool = \"web\"\n"
+	p.conf = strings.Replace(p.conf, "[proxy]\n", "[proxy]\ndrain_time = \"10m\"\n", 1)
+	for _, lb := range balancers {
+		p.put(p.file(lb), p.conf)
+	}
+	p.ready()
+	p.run("lb1", "version 1", "apply")
+	p.put(p.file("lb1"), strings.Replace(p.conf, "[proxy]\n", "[proxy]\nmaxconn = 5001\n", 1)+plainWeb(81))
+	p.run("lb1", "unless you run 'tandem confirm'", "apply", "--confirm", "1h")
+	draining := p.untilOwnedBy("")
+	p.untilLossless(draining)
+	session, err := p.dialVIP(5432)
+	p.must(err)
+	defer session.Close()
+	p.move(draining)
+	p.start("lb1", "rollback")
+	p.until("the active balancer has lost the version's frontend", func() (bool, string) {
+		conn, err := p.dialVIP(81)
+		if err == nil {
+			conn.Close()
+		}
+		return errors.Is(err, syscall.ECONNREFUSED), fmt.Sprint(err)
+	})
+	p.untilServedBy("web1")
+	session.Close()
+	p.must(p.ended("lb1"))
+	p.bothHave(p.conf)
+	p.run("lb2", "(given up: it was rolled back", "history")
 }
 
 func TestApplyOfAStaleFileIsRefused(t *testing.T) {

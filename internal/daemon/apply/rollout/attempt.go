@@ -147,10 +147,14 @@ func (t *attempt) undo(why string) string {
 		left[node], heard[node], end = true, t.Now(), end.Add(stepLimit+t.checked[node].Report.Drain)
 	}
 	var notes []string
+	inEffect := map[string]string{}
 	restarts, readyAt := map[string]bool{}, map[string]time.Time{}
 	for len(left) > 0 {
 		for _, node := range slices.Sorted(maps.Keys(left)) {
 			a, err := t.Call(node, Request{Op: OpAbort, ID: t.id, Why: why, Health: true})
+			if err == nil {
+				inEffect[node] = a.InEffect
+			}
 			switch silent := t.Now().Sub(heard[node]); {
 			case err != nil && silent > restartSilence, err != nil && silent > silenceLimit && !restarts[node]:
 				notes = append(notes, node+" goes back by itself when it returns")
@@ -175,12 +179,16 @@ func (t *attempt) undo(why string) string {
 			delete(left, node)
 		}
 		if len(left) > 0 && (t.Now().After(end) || t.Sleep(pollInterval) != nil) {
-			notes = append(notes, "going back is still under way on "+strings.Join(slices.Sorted(maps.Keys(left)), ", "))
+			nodes := slices.Sorted(maps.Keys(left))
+			notes = append(notes, "going back is still under way on "+strings.Join(nodes, ", "))
+			if nodes = slices.DeleteFunc(nodes, func(node string) bool { return inEffect[node] == t.before[node].InEffect }); len(nodes) > 0 {
+				notes = append(notes, "all or part of it is still in effect on "+strings.Join(nodes, ", ")+", and 'tandem status' names the differences")
+			}
 			break
 		}
 	}
 	if len(notes) == 0 {
 		return allBack
 	}
-	return "the new version is undone; " + strings.Join(notes, "; ")
+	return "the new version is given up; " + strings.Join(notes, "; ")
 }

@@ -124,7 +124,8 @@ func (c *Coordinator) Files(sum string) (_ []byte, err error) {
 
 // survey returns how the balancers stand, once none of them is changing its configuration.
 func (c *Coordinator) survey() (answers, error) {
-	for end := c.Now().Add(busyWait); ; {
+	start, said, waits := c.Now(), false, c.newAttempt("", false, nil, nil)
+	for {
 		all, err := c.callAll(Request{Op: OpInfo, Health: true, Disk: true})
 		if err != nil {
 			return nil, err
@@ -135,9 +136,14 @@ func (c *Coordinator) survey() (answers, error) {
 				return nil, fmt.Errorf("version %d waits for its confirmation; first run 'tandem confirm' or 'tandem rollback'", a.Trial.Line.Head().Number)
 			case a.Trial != nil || a.Want != nil:
 				err = fmt.Errorf("%s is changing its configuration; try again when that is done", node)
+				if !said && c.Now().Sub(start) >= sayWaitAfter {
+					said = true
+					c.Say(fmt.Sprintf("%s is still changing its configuration; this waits up to %v for that", node, busyWait))
+				}
+				waits.sayWait(node, a.Wait)
 			}
 		}
-		if err == nil || c.Now().After(end) {
+		if err == nil || c.Now().Sub(start) > busyWait {
 			return all, err
 		}
 		if err := c.Sleep(pollInterval); err != nil {
@@ -314,7 +320,7 @@ func (c *Coordinator) Confirm() (Result, error) {
 	case err != nil:
 		return Result{}, err
 	case t == nil && dropped.ID != "" && dropped.At.After(all[c.Self].Line.Head().Time) && !all[c.Self].Line.Has(dropped.ID):
-		return Result{}, fmt.Errorf("no version waits for a confirmation; the last one was undone: %s", dropped.Why)
+		return Result{}, fmt.Errorf("no version waits for a confirmation; the last one was given up: %s", dropped.Why)
 	case t == nil:
 		return Result{}, errors.New("no version waits for a confirmation")
 	}

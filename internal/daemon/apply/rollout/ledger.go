@@ -124,6 +124,13 @@ type Dropped struct {
 	Why    string    `json:"why"`
 	At     time.Time `json:"at"`
 	Failed bool      `json:"failed,omitempty"` // this balancer could not put it into effect
+
+	Version *Version `json:"version,omitempty"` // nil if an older Tandem has dropped it
+}
+
+// GoesBack says whether the balancer is on its way back from the version that it has dropped.
+func (l *Ledger) GoesBack() bool {
+	return l.Trial == nil && l.Want != nil && l.Dropped.Version != nil && l.Want.Over == l.Dropped.Version.Sum
 }
 
 // Sums returns the sums of all files that the ledger refers to.
@@ -162,7 +169,7 @@ func (l *Ledger) commit() {
 func (l *Ledger) Drop(self, why string, failed bool, now time.Time) {
 	t := l.Trial
 	v := t.Line.Head()
-	l.Trial, l.Dropped = nil, Dropped{v.ID, why, now, failed}
+	l.Trial, l.Dropped = nil, Dropped{v.ID, why, now, failed, &v}
 	if t.OnDisk() {
 		l.Want = &Want{Sum: t.Before, Over: v.Sum, Rejected: v.Node == self && !t.Follows}
 	}

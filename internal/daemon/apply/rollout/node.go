@@ -45,6 +45,8 @@ type Host interface {
 	Compare(sum string, bundle []byte) (Report, error)
 	// Reload puts the installed files into effect.
 	Reload() error
+	// ReloadLive puts those tables of the installed files into effect that never need a restart, such as frontends and pools.
+	ReloadLive() error
 	// Restart makes the balancer hand over, end and start again. It may return before that.
 	Restart()
 	Health() Health
@@ -67,9 +69,9 @@ type State struct {
 
 // Event is something for the timeline.
 type Event struct {
-	What    string // applied, undone or fetched
+	What    string // applied, fetched, given up (this balancer must still go back) or undone
 	Version Version
-	Why     string // why it was undone
+	Why     string // why it was given up
 	Echo    bool   // the balancer on which the version was applied has the same event
 }
 
@@ -89,6 +91,8 @@ type Node struct {
 	// These belong to Step.
 	installed *Want                // what was last put on the disk
 	restarts  bool                 // that needs a restart
+	inPartAt  time.Time            // when ReloadLive was last tried for it
+	inPart    bool                 // ReloadLive has succeeded for it
 	waitsFrom time.Time            // since when it waits for another balancer to take over
 	changing  map[string]time.Time // when each peer that was changing its configuration last answered
 	refused   Dropped              // the last version of a peer that has failed the check here
@@ -161,11 +165,16 @@ func (n *Node) update(change func(*Ledger) error) error {
 		v := t.Line.Head()
 		e := Event{What: "applied", Version: v, Echo: v.Node != n.name && !t.Follows}
 		if !next.Line.Has(v.ID) {
-			e.What, e.Why = "undone", next.Dropped.Why
+			if e.What, e.Why = "undone", next.Dropped.Why; next.Want != nil {
+				e.What = "given up"
+			}
 		} else if t.Follows {
 			e.What = "fetched"
 		}
 		n.host.Record(e)
+	}
+	if v := next.Dropped.Version; was.GoesBack() && next.Want == nil && n.host.InEffect() == was.Want.Sum {
+		n.host.Record(Event{What: "undone", Version: *v, Why: next.Dropped.Why, Echo: v.Node != n.name})
 	}
 	return nil
 }
@@ -358,7 +367,7 @@ func (n *Node) follow(lead *Response) {
 		err = n.begin(q, true)
 	}
 	if err != nil {
-		n.refused = Dropped{v.ID, err.Error(), n.host.Now(), true}
+		n.refused = Dropped{ID: v.ID, Why: err.Error(), At: n.host.Now(), Failed: true}
 	}
 }
 
@@ -395,7 +404,7 @@ func (n *Node) converge() error {
 // bring takes the next step towards w.
 func (n *Node) bring(w *Want, t *Trial) (done bool, err error) {
 	if n.installed != w {
-		n.restarts, n.waitsFrom = false, time.Time{}
+		n.restarts, n.inPart, n.inPartAt, n.waitsFrom = false, false, time.Time{}, time.Time{}
 		if n.host.InEffect() != w.Sum {
 			files, err := n.host.Bundle(w.Sum)
 			if err != nil {
@@ -418,6 +427,11 @@ func (n *Node) bring(w *Want, t *Trial) (done bool, err error) {
 	case n.host.InEffect() == w.Sum:
 		return true, nil
 	case n.restarts:
+		// The restart may have to wait for minutes. Without a trial nothing is left to try out, so clients need not wait for it.
+		if now := n.host.Now(); t == nil && !n.inPart && now.Sub(n.inPartAt) >= RestPause {
+			n.setTurn(Waits) // so that a backup keeps its place before the active balancer
+			n.inPart, n.inPartAt = n.host.ReloadLive() == nil, now
+		}
 		return false, n.restartInTurn(t)
 	}
 	if err := n.host.Reload(); err != nil {

@@ -107,3 +107,50 @@ func TestAnEditOnAnotherBalancerStopsAnApplyButNoRollback(t *testing.T) {
 	}
 	w.allHave("first")
 }
+
+// The second balancer waits for a connection, so the active one may not restart for minutes.
+func TestGoingBackDoesNotLeaveClientsWithTheVersionWhileAPeerDrains(t *testing.T) {
+	for _, lapses := range []bool{false, true} {
+		w := newWorld(t, 2)
+		lb1, lb2 := w.machines[0], w.machines[1]
+		lb1.active, lb2.active = false, true
+		if lapses {
+			w.mustApply(0, "vip wrong", confirm)
+			lb1.drain, lb2.drain = 2*time.Minute, 2*time.Minute
+			w.pass(time.Minute)
+		} else {
+			lb2.drain = 4 * time.Minute
+			w.interrupted = func() bool { return !lb2.backAt.IsZero() }
+			_, err := w.apply(0, "vip wrong")
+			if err == nil || strings.Contains(err.Error(), "undone") || !strings.Contains(err.Error(), "still in effect on lb1") {
+				t.Errorf("the command says: %v", err)
+			}
+		}
+		undone := func() bool { return slices.ContainsFunc(lb1.events, func(e Event) bool { return e.What == "undone" }) }
+		if w.pass(2 * time.Second); strings.Contains(lb1.inEffect+lb2.inEffect, "wrong") || undone() {
+			t.Errorf("lapses %v: they have %q and %q, and lb1 has recorded %+v", lapses, lb1.inEffect, lb2.inEffect, lb1.events)
+		}
+		w.pass(5 * time.Minute)
+		if w.allHave("first"); !undone() {
+			t.Errorf("lapses %v: lb1 has recorded %+v", lapses, lb1.events)
+		}
+	}
+}
+
+func TestAVersionThatCannotBeLeftInPartIsLeftByTheRestart(t *testing.T) {
+	w := newWorld(t, 2)
+	w.mustApply(0, "vip tangled", confirm)
+	w.pass(3 * time.Minute)
+	w.allHave("first")
+}
+
+func TestACommandSaysThatItWaitsForAnotherChange(t *testing.T) {
+	w := newWorld(t, 2)
+	w.mustApply(0, "vip", confirm)
+	w.machines[0].drain, w.machines[1].drain, w.said = 4*time.Minute, 4*time.Minute, nil
+	w.pass(70 * time.Second)
+	w.refused(0, "other", "is changing its configuration")
+	if said := strings.Join(w.said, "\n"); !strings.Contains(said, "waits up to 30s") || !strings.Contains(said, "waits for 1 connection") {
+		t.Errorf("it has said %q", said)
+	}
+}

@@ -20,6 +20,7 @@ import (
 //	busy-lb1 passes the check, and cannot be put into effect on lb1
 //	nat      breaks open connections when it comes or goes
 //	empty    leaves a pool without backends
+//	tangled  cannot be left in part, without a restart
 
 // world is some balancers in fake time. Every change to a disk and every message is a tick, at which a fault may strike.
 type world struct {
@@ -34,6 +35,8 @@ type world struct {
 	said     []string
 	order    []string // who has put what into effect
 	outages  int      // restarts that left nobody to serve
+
+	interrupted func() bool // if set, it says whether the operator has pressed Ctrl-C
 
 	reports map[string]Report // if set, what it takes to get to each bundle from the other one
 }
@@ -206,6 +209,18 @@ func (m *machine) Reload() error {
 	return nil
 }
 
+func (m *machine) ReloadLive() error {
+	if strings.Contains(m.inEffect, "tangled") {
+		return errors.New("the frontend listens on no VIP")
+	}
+	mixed := strings.ReplaceAll(m.disk, "vip", "") + " in part"
+	if strings.Contains(m.inEffect, "vip") {
+		mixed += " vip"
+	}
+	m.write(func() { m.inEffect = mixed })
+	return nil
+}
+
 // In a restart a machine drains for a second or more, is gone, and then has to find its backends again.
 const goneFor, warmsFor = 3 * time.Second, 2 * time.Second
 
@@ -290,6 +305,9 @@ func (w *world) alive() {
 func (w *world) Sleep(d time.Duration) error {
 	w.pass(2 * d)
 	w.alive()
+	if w.interrupted != nil && w.interrupted() {
+		return errors.New("the command was interrupted")
+	}
 	return nil
 }
 
