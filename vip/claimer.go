@@ -50,6 +50,7 @@ type Claimer struct {
 	mustIntroduce bool
 	peers         []net.HardwareAddr
 	strangers     map[netip.Addr]net.HardwareAddr // hosts that have answered for addresses of the group, and are no peers
+	peerHeld      bool                            // a peer has claimed an address of the group
 	muted         bool                            // Muter was asked, and st.IPv4.Mode and st.IPv6.Mode are valid
 	lastPong      time.Time                       // when the listener was last alive
 	// drainUntil is when the kernel removes the addresses of a draining node. Zero: it does not
@@ -107,6 +108,9 @@ func (c *Claimer) SetPeers(macs []net.HardwareAddr) {
 // before. If the group is already held, Claim extends the lease and announces again. Errors to
 // branch on: [ErrNoCarrier], [ErrNotOurs], [ErrNoInterface], [ErrClosed], [ErrGateShut].
 func (c *Claimer) Claim(ctx context.Context) error {
+	if err := c.refuseTaken(ctx); err != nil {
+		return fmt.Errorf("vip: claim: %w", err)
+	}
 	if err := c.begin(ctx); err != nil {
 		return fmt.Errorf("vip: claim: %w", err)
 	}

@@ -60,7 +60,8 @@ type Config struct {
 	// SkipTaken keeps one address that another host has from costing the whole group. Run asks for all addresses
 	// once, and so does Probe. Those for which a host answers that is no peer are left to it: they are not added,
 	// announced or answered for. Run asks for them again every second, and takes them when they are free. If other
-	// hosts have all addresses, nothing is skipped.
+	// hosts have all addresses, nothing is skipped. Claim then asks again and fails, if SetPeers has named
+	// peers and none of them was seen to hold the group.
 	SkipTaken bool
 }
 

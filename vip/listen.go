@@ -56,6 +56,7 @@ func (l *listener) handleFrame(ctx context.Context, f Frame) {
 	if !claims {
 		return
 	}
+	l.notePeersClaim(f.MAC)
 	select {
 	case l.claims <- f:
 	default:

@@ -48,7 +48,7 @@ func (c *Claimer) maintain(ctx context.Context) error {
 	if c.cfg.Muter != nil {
 		g.Go(func() error { return c.cfg.Muter.Run(ctx) })
 	}
-	if c.skipsTaken() {
+	if c.watchesTaken() {
 		g.Go(func() error { return c.watchTaken(ctx) })
 	}
 	l := &listener{Claimer: c, claims: make(chan Frame, claimsQueue)}

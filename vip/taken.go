@@ -36,13 +36,43 @@ func Owners(ctx context.Context, wire Wire, addrs ...netip.Addr) (map[netip.Addr
 	return owners, nil
 }
 
+// watchesTaken says whether Run asks who has the addresses.
+func (c *Claimer) watchesTaken() bool { return c.cfg.SkipTaken && c.cfg.Mover == nil }
+
 // skipsTaken says whether the group can do without some of its addresses.
-func (c *Claimer) skipsTaken() bool {
-	return c.cfg.SkipTaken && c.cfg.Mover == nil && len(c.cfg.Addrs) > 1
+func (c *Claimer) skipsTaken() bool { return c.watchesTaken() && len(c.cfg.Addrs) > 1 }
+
+// refuseTaken returns an error if other hosts have all addresses of a group that no peer was seen to hold. The peer from
+// which this node takes over may have had other addresses. It asks only if such hosts have answered before, so that an
+// ordinary takeover does not wait. While no peer is known, they cannot be told from peers.
+func (c *Claimer) refuseTaken(ctx context.Context) error {
+	c.mu.Lock()
+	doubt := len(c.strangers) == len(c.cfg.Addrs) && len(c.peers) > 0 && !c.peerHeld && !c.st.Held
+	c.mu.Unlock()
+	if !doubt {
+		return nil
+	}
+	owners, err := Owners(ctx, c.wire, c.cfg.Addrs...)
+	if err != nil {
+		return err
+	}
+	if first := c.cfg.Addrs[0]; len(owners) == len(c.cfg.Addrs) && !c.isPeer(owners[first]) {
+		return fmt.Errorf("%v belongs to another host (%v)", first, owners[first])
+	}
+	return c.noteOwners(ctx, c.cfg.Addrs, owners)
 }
 
-// takenLocked returns the addresses that are left to other hosts. There are none if that would be the whole group: then it
-// is up to the caller whether to claim it. The caller holds mu.
+// notePeersClaim records that a peer has an address of the group, if that is who has claimed one.
+func (c *Claimer) notePeersClaim(mac net.HardwareAddr) {
+	if c.isPeer(mac) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.peerHeld = true
+	}
+}
+
+// takenLocked returns the addresses that are left to other hosts. There are none if that would be the whole group: see
+// refuseTaken. The caller holds mu.
 func (c *Claimer) takenLocked() map[netip.Addr]net.HardwareAddr {
 	if len(c.strangers) == len(c.cfg.Addrs) {
 		return nil

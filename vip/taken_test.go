@@ -4,6 +4,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -81,4 +82,50 @@ func TestAGroupThatOthersHaveAsAWholeIsProbedAndClaimedAsAWhole(t *testing.T) {
 		wantOwner(t, seg, theVIP, b)
 		wantOwner(t, seg, mistyped, b)
 	})
+}
+
+func startWithOne(t *testing.T, s, peer *viptest.Station, addr netip.Addr) *viptest.Node {
+	cfg := viptest.Muted(t, s, addr)
+	cfg.SkipTaken = true
+	n := viptest.Start(t, s, cfg)
+	n.SetPeers([]net.HardwareAddr{peer.Interface().MAC})
+	return n
+}
+
+// The active balancer has another VIP, so that this one takes over from it proves nothing about its own.
+func TestATakeoverDoesNotTakeTheOnlyAddressFromItsHost(t *testing.T) {
+	inBubble(t, func(t *testing.T, seg *viptest.Segment) {
+		a, b, host := seg.Station(), seg.Station(), seg.Station()
+		check(t, host.AddAddr(netip.PrefixFrom(mistyped, 24)))
+		check(t, startWithOne(t, a, b, theVIP).Claim(t.Context()))
+		second := startWithOne(t, b, a, mistyped)
+		wait(time.Minute)
+		if err := second.Claim(t.Context()); err == nil || !strings.Contains(err.Error(), host.Interface().MAC.String()) {
+			t.Errorf("the claim does not name the host: %v", err)
+		}
+		wantOwner(t, seg, mistyped, host, b)
+		check(t, host.DelAddr(netip.PrefixFrom(mistyped, 24)))
+		check(t, second.Claim(t.Context()))
+		wantOwner(t, seg, mistyped, b)
+	})
+}
+
+func TestAnAddressThatAPeerHasHeldIsTakenOverAtOnce(t *testing.T) {
+	for _, intruder := range []bool{false, true} {
+		inBubble(t, func(t *testing.T, seg *viptest.Segment) {
+			host, a, b := seg.Station(), seg.Station(), seg.Station()
+			first := startWithOne(t, a, b, theVIP)
+			check(t, first.Claim(t.Context()))
+			if wait(time.Minute); intruder {
+				check(t, host.AddAddr(netip.PrefixFrom(theVIP, 24)))
+			}
+			second := startWithOne(t, b, a, theVIP)
+			wait(time.Minute)
+			check(t, first.Release(t.Context()))
+			began := time.Now()
+			if err := second.Claim(t.Context()); err != nil || time.Since(began) > 0 {
+				t.Errorf("with an intruder %v: %v after %v", intruder, err, time.Since(began))
+			}
+		})
+	}
 }

@@ -636,12 +636,22 @@ func printActive(w io.Writer, c status.Cluster) {
 				continue
 			}
 			known[g.Name] = true
-			fmt.Fprintf(w, "%s: %s\n", color.To(w).Bold(addrs(g.VIPs)), strings.Join(activeIn(c, g.Name), "; "))
+			fmt.Fprintf(w, "%s: %s\n", color.To(w).Bold(addrs(heldVIPs(c, g))), strings.Join(activeIn(c, g.Name), "; "))
 		}
 	}
 	if len(known) > 0 {
 		fmt.Fprintln(w)
 	}
+}
+
+// heldVIPs returns the VIPs that a group has on its active balancer, whose file may differ. Without one, they are those of g.
+func heldVIPs(c status.Cluster, g status.Group) []netip.Addr {
+	for _, v := range c.Nodes {
+		if there := v.Group(g.Name); there != nil && v.Fresh() && c.StateOf(v, *there) == "active" {
+			return there.VIPs
+		}
+	}
+	return g.VIPs
 }
 
 // activeIn returns, for each active node of a group, since when it is active, and why.

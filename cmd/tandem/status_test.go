@@ -70,3 +70,13 @@ func TestEachOverrideIsShown(t *testing.T) {
 		}
 	}
 }
+
+func TestAGroupIsNamedByTheVIPsOfItsActiveBalancer(t *testing.T) {
+	c := exampleCluster(context.Background())
+	c.Nodes[0], c.Nodes[1] = c.Nodes[1], c.Nodes[0]
+	c.Nodes[0].Status.Groups[0].VIPs = []netip.Addr{netip.MustParseAddr("192.168.42.22")}
+	var out strings.Builder
+	if printActive(&out, c); !strings.HasPrefix(out.String(), addrs(c.Nodes[1].Status.Groups[0].VIPs)+": lb1 is active") {
+		t.Error(out.String())
+	}
+}

@@ -163,6 +163,9 @@ func (r *reloader) loaded(ev configLoaded) {
 		r.fail("the old and the new voters could each elect a balancer", "nothing has changed; add or remove one voter at a time, and restart all balancers after each step")
 	case now.dry:
 		r.succeed(dryMessage(now.plan.Changed, fixed))
+	case len(fixed) > 0 && r.plan.InEffect != nil:
+		r.fail("this cannot change while the balancer runs: "+strings.Join(fixed, ", "),
+			"nothing has changed; take it back, or run 'tandem apply', which checks it and restarts the balancers one after the other")
 	case len(fixed) > 0:
 		r.fail("this cannot change while the balancer runs: "+strings.Join(fixed, ", "),
 			"nothing has changed; take it back, or restart the balancers one after the other, which loses no connection")
