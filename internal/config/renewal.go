@@ -3,6 +3,7 @@ package config
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"maps"
 	"path"
 	"slices"
@@ -12,31 +13,38 @@ import (
 )
 
 // Renewed returns the bundle with the renewals that later has, and the names of those certificates. A renewal is a certificate
-// in the same file that lasts longer, and is for all hosts of the old one. Both bundles belong at home.
+// in the same file that lasts longer, and is for all hosts of the old one. A file that later lacks is read from the disk. Both
+// bundles belong at home.
 func (b *Bundle) Renewed(later *Bundle, home string) (_ *Bundle, renewed []string, err error) {
 	was, err := b.Parse(home)
 	if err != nil {
 		return nil, nil, err
 	}
-	is, err := later.Parse(home)
-	if err != nil {
-		return nil, nil, err
-	}
-	files, newer := maps.Clone(b.Files), is.certificates()
+	files := maps.Clone(b.Files)
 	for name, old := range was.certificates() {
-		if !renews(newer[name], old) {
-			continue
-		}
-		renewed = append(renewed, name)
 		key := strings.TrimSuffix(name, path.Ext(name)) + ".key"
 		if dir, ok := strings.CutSuffix(name, "/fullchain.pem"); ok {
 			key = dir + "/privkey.pem"
 		}
+		newer := map[string]File{}
+		_, inLater := later.Files[name]
 		for _, part := range []string{name, key} {
-			if f, found := later.Files[part]; found {
-				files[part] = f
+			if inLater {
+				if f, found := later.Files[part]; found {
+					newer[part] = f
+				}
+			} else if data, err := readKeyFile(Resolve(home, part)); err == nil || errors.Is(err, errTooOpen) {
+				newer[part] = File{Data: data, Public: err != nil}
 			}
 		}
+		pair, err := tls.X509KeyPair(newer[name].Data, slices.Concat(newer[name].Data, []byte("\n"), newer[key].Data))
+		if err == nil && renews(pair.Leaf, old) {
+			renewed = append(renewed, name)
+			maps.Copy(files, newer)
+		}
+	}
+	if renewed == nil {
+		return b, nil, nil
 	}
 	slices.Sort(renewed)
 	_, b, err = parseBundle(home, b.Text, (&Bundle{Files: files}).read)
@@ -69,7 +77,7 @@ func (c *Config) certificates() map[string]*x509.Certificate {
 }
 
 func renews(newer, old *x509.Certificate) bool {
-	if newer == nil || !newer.NotAfter.After(old.NotAfter) {
+	if !newer.NotAfter.After(old.NotAfter) {
 		return false
 	}
 	hosts := hostsOf(newer)

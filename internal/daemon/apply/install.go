@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
@@ -58,12 +59,16 @@ func (in Installation) Run() error {
 	if err := errors.Join(makeDir(config.AppliedDir(in.Path), 0o711), makeDir(config.CopiesDir(in.Path), 0o711)); err != nil {
 		return err
 	}
-	copies := config.Copies{}
+	copies, renewed := config.Copies{}, sync.OnceValues(in.renewedOnDisk)
 	for path, f := range files {
 		c := config.Copy{Digest: config.Digest(f.Data), Over: config.Stamp(path)}
 		if was, known := before[path]; c.Over != "" && !c.Same(c.Over) {
 			proposed := config.Copy{Digest: config.Digest(over[path].Data)}
 			c.Waits = in.Rejected && proposed.Same(c.Over) || known && (was.Waits || !was.Covers(c.Over))
+			if !known && !in.inside(path) {
+				_, renewals := renewed()
+				c.Waits = c.Waits || slices.Contains(renewals, path)
+			}
 		}
 		copies[path] = c
 		if err := in.write(c.Path(in.Path), f); err != nil {
@@ -92,6 +97,24 @@ func (in Installation) Run() error {
 		used = append(used, c.Digest)
 	}
 	return removeOthers(config.CopiesDir(in.Path), used)
+}
+
+// renewedOnDisk returns the paths of the bundle's certificates that have been renewed on this machine, and those of all files
+// that belong to the renewals.
+func (in Installation) renewedOnDisk() (certificates, files []string) {
+	newer, names, err := in.Bundle.Renewed(new(config.Bundle), in.Path)
+	if err != nil {
+		return nil, nil // then nothing is known to be a certificate
+	}
+	for name, f := range newer.Files {
+		if slices.Contains(names, name) {
+			certificates = append(certificates, config.Resolve(in.Path, name))
+		}
+		if !bytes.Equal(f.Data, in.Bundle.Files[name].Data) {
+			files = append(files, config.Resolve(in.Path, name))
+		}
+	}
+	return certificates, files
 }
 
 func (in Installation) changed() {
@@ -159,6 +182,7 @@ func (in Installation) keep(path string, data []byte) error {
 func (in Installation) Edits() (all []rollout.Edit) {
 	files, over := byPath(in.Path, in.Bundle), byPath(in.Path, in.Over)
 	copies, _ := config.ReadCopies(in.Path) // a damaged list covers nothing
+	renewed := sync.OnceValues(in.renewedOnDisk)
 	for _, path := range slices.Sorted(maps.Keys(files)) {
 		stamp := config.Stamp(path)
 		has := func(f config.File) bool { return config.Copy{Digest: config.Digest(f.Data)}.Same(stamp) }
@@ -170,8 +194,11 @@ func (in Installation) Edits() (all []rollout.Edit) {
 		e := rollout.Edit{Path: path, Main: path == config.Resolve(in.Path, filepath.Base(in.Path))}
 		if in.inside(path) {
 			e.KeptAs = path + keptSuffix
+		} else if !used {
+			certificates, _ := renewed()
+			e.Renewed = slices.Contains(certificates, path)
 		}
-		if used || e.KeptAs != "" {
+		if used || e.KeptAs != "" || e.Renewed {
 			all = append(all, e)
 		}
 	}

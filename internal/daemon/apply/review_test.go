@@ -209,3 +209,38 @@ func TestEditsThatWereOnlySavedAreNamedAndNoneIsOverwritten(t *testing.T) {
 	p.has(p.path+keptSuffix, "edit 2")
 	p.has(p.path+keptSuffix+".1", "edit 1")
 }
+
+// certbot has renewed a certificate while no version named it.
+func TestARollbackDoesNotHideARenewalThatOnlyTheDiskHas(t *testing.T) {
+	h := newHistory(t)
+	chain, key := filepath.Join(h.outside, "fullchain.pem"), filepath.Join(h.outside, "privkey.pem")
+	with := func(days int) *config.Bundle {
+		b := version("with")
+		b.Text = fmt.Appendf(b.Text, "[[frontend]]\nlisten = ':443'\npool = 'web'\ntls = { certificates = ['%s/'] }\n", h.outside)
+		certPEM, keyPEM := configtest.Certificate(int64(days), time.Now().AddDate(0, 0, days), "a.example.com")
+		b.Files[chain], b.Files[key] = config.File{Data: certPEM}, config.File{Data: keyPEM}
+		return b
+	}
+	old, renewed, without := with(30), with(90), version("without")
+	h.install(Installation{Bundle: without})
+	h.write(chain, string(renewed.Files[chain].Data))
+	h.write(key, string(renewed.Files[key].Data))
+
+	was, _ := json.Marshal(old)
+	is, _ := json.Marshal(without)
+	if _, sum, names, err := h.review().Renew(was, is); err != nil || sum != renewed.Sum() {
+		t.Errorf("a rollback on this balancer keeps %q: %v", names, err)
+	}
+	if _, sum, names, err := h.review().Renew(was, was); err != nil || sum != old.Sum() {
+		t.Errorf("a rollback replaces the certificate in effect by %q: %v", names, err)
+	}
+
+	in := Installation{Path: h.path, Bundle: old, Over: without} // a rollback on a balancer that lacks the renewal
+	if edits := in.Edits(); len(edits) != 1 || edits[0].Path != chain {
+		t.Errorf("it is told of %+v", edits)
+	}
+	h.install(in)
+	if b, notes, err := config.Collect(h.path, h.path); err != nil || b.Sum() != renewed.Sum() {
+		t.Errorf("the next apply does not bring the renewal: %q, %v", notes, err)
+	}
+}

@@ -115,4 +115,6 @@ type Edit struct {
 	Path   string `json:"path"`
 	Main   bool   `json:"main,omitempty"`    // it is the configuration, and not a file that this names
 	KeptAs string `json:"kept_as,omitempty"` // empty: it stays where it is, and a copy is used in its place
+
+	Renewed bool `json:"renewed,omitempty"` // it is a renewal of the version's certificate, and the next apply there takes it
 }

@@ -48,6 +48,10 @@ func (c *Coordinator) unapplied(checked answers, o Order) (err error) {
 func (c *Coordinator) sayEdits(checked answers) {
 	for _, node := range c.Nodes {
 		for _, e := range checked[node].Report.Edits {
+			if e.Renewed {
+				c.Say(fmt.Sprintf("%s%s on %s has a newer certificate than this version; run 'tandem apply' there afterwards", NotePrefix, e.Path, node))
+				continue
+			}
 			c.Say(fmt.Sprintf("%s%s on %s has contents that were never applied; %s", NotePrefix, e.Path, node, e.fate()))
 		}
 	}
