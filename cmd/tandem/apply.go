@@ -100,7 +100,8 @@ func (a *applying) file(c *rollout.Coordinator, file, home string) (rollout.Resu
 		return rollout.Result{}, err
 	}
 	a.order.Sum, a.order.File = b.Sum(), config.Resolve(file, filepath.Base(file))
-	a.order.Review = a.review(c, home).Stale(a.order.File, a.order.Force)
+	review := a.review(c, home)
+	a.order.Review, a.order.Merge = review.Stale(a.order.File, a.order.Force), review.Merge(a.order.File)
 	if os.Getenv("RENEWED_LINEAGE") != "" { // certbot sets it for its deploy hook
 		a.order.Note = "certbot"
 	}

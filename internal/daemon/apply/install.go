@@ -192,6 +192,9 @@ func (in Installation) Edits() (all []rollout.Edit) {
 			continue
 		}
 		e := rollout.Edit{Path: path, Main: path == config.Resolve(in.Path, filepath.Base(in.Path))}
+		if e.Main {
+			e.Text = textOf(path)
+		}
 		if in.inside(path) {
 			e.KeptAs = path + keptSuffix
 		} else if !used {
@@ -203,6 +206,16 @@ func (in Installation) Edits() (all []rollout.Edit) {
 		}
 	}
 	return all
+}
+
+// textOf returns the text of a file, or "" if it cannot be read or is too large to be sent along with a report.
+func textOf(path string) string {
+	const limit = 1 << 20
+	if info, err := os.Stat(path); err != nil || info.Size() > limit {
+		return ""
+	}
+	data, _ := os.ReadFile(path)
+	return string(data)
 }
 
 // write gives a file this content, unless it has it. A file that was private is never made public. The group keeps its

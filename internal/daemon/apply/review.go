@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -138,21 +139,64 @@ func (r Review) facts(v rollout.Version) facts {
 	return nil
 }
 
-// howToMerge writes the texts of two versions, and returns the command that merges what lies between them into a file.
-func (r Review) howToMerge(file string, base, head rollout.Version) string {
-	dir := filepath.Join(config.AppliedDir(r.Home), "merge")
-	err := errors.Join(makeDir(config.AppliedDir(r.Home), 0o711), makeDir(dir, 0o700))
-	words, names := []string{shellWord(file)}, []string{}
-	for _, v := range []rollout.Version{base, head} {
-		name := fmt.Sprintf("%d.toml", v.Number)
-		err = errors.Join(err, statefile.Replace(filepath.Join(dir, name), r.text(v), 0o600))
-		words, names = append(words, shellWord(filepath.Join(dir, name))), append(names, name)
+// Merge returns the rollout.Order.Merge of an apply of a file.
+func (r Review) Merge(file string) func(bundle []byte, node, base, edit string) (bool, string) {
+	return func(bundle []byte, node, base, edit string) (bool, string) {
+		old, _ := r.Files(base)
+		was, is := r.parse(old), r.parse(bundle)
+		if was == nil || is == nil || was.Bundle() == nil || is.Bundle() == nil {
+			return false, ""
+		}
+		edited, err := config.Parse(r.Home, []byte(edit), func(name string) ([]byte, error) {
+			for _, b := range []*config.Bundle{is.Bundle(), was.Bundle()} {
+				if f, found := b.Files[name]; found {
+					return f.Data, nil
+				}
+			}
+			return nil, os.ErrNotExist
+		})
+		if err == nil {
+			theirs, ours := edited.Facts(), is.Facts()
+			changed := differing(was.Facts(), theirs)
+			if changed != nil && !slices.ContainsFunc(changed, func(fact string) bool { return ours[fact] != theirs[fact] }) {
+				return true, ""
+			}
+		}
+		command, err := r.mergeCommand(file, "merge-"+url.PathEscape(node), mergeText{"base.toml", was.Bundle().Text}, mergeText{"edit.toml", []byte(edit)})
+		if err != nil {
+			return false, ""
+		}
+		return false, "merge that edit into your file, and apply it again:\n    " + command
 	}
-	if err := errors.Join(err, removeOthers(dir, names)); err != nil {
+}
+
+// howToMerge returns the advice for merging what lies between two versions into a file.
+func (r Review) howToMerge(file string, base, head rollout.Version) string {
+	text := func(v rollout.Version) mergeText { return mergeText{fmt.Sprintf("%d.toml", v.Number), r.text(v)} }
+	command, err := r.mergeCommand(file, "merge", text(base), text(head))
+	if err != nil {
 		return "add what 'tandem history' shows for those versions to the file; their texts could not be written: " + err.Error()
 	}
-	return "merge the newer changes into the file, and apply it again ('diff3 -m' takes the same files, and prints the result):\n" +
-		"    git merge-file " + strings.Join(words, " ")
+	return "merge the newer changes into the file, and apply it again ('diff3 -m' takes the same files, and prints the result):\n    " + command
+}
+
+// mergeText is a file for a merge.
+type mergeText struct {
+	name string
+	text []byte
+}
+
+// mergeCommand writes two texts into a directory beside the history, and returns the command that merges what lies between them
+// into a file. Texts that an earlier command has left there are removed.
+func (r Review) mergeCommand(file, dir string, base, other mergeText) (string, error) {
+	dir = filepath.Join(config.AppliedDir(r.Home), dir)
+	err := errors.Join(makeDir(config.AppliedDir(r.Home), 0o711), makeDir(dir, 0o700))
+	command := "git merge-file " + shellWord(file)
+	for _, t := range []mergeText{base, other} {
+		err = errors.Join(err, statefile.Replace(filepath.Join(dir, t.name), t.text, 0o600))
+		command += " " + shellWord(filepath.Join(dir, t.name))
+	}
+	return command, errors.Join(err, removeOthers(dir, []string{base.name, other.name}))
 }
 
 // shellWord quotes a path for a shell, if that is needed.

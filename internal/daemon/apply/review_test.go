@@ -153,6 +153,30 @@ func TestTheCommandOfARefusalMergesBothEdits(t *testing.T) {
 	}
 }
 
+func TestTwoSavedEditsAreMergedByTheCommandOfTheRefusal(t *testing.T) {
+	if _, err := exec.LookPath("git"); err != nil {
+		testenv.Missing(t, "git: apt-get install git")
+	}
+	h := newHistory(t)
+	h.add("bob", edited(""))
+	merge := func(own, theirs string) (bool, string) {
+		bundle, _ := json.Marshal(edited(own))
+		return h.review().Merge(h.path)(bundle, "lb1", edited("").Sum(), string(edited(theirs).Text))
+	}
+	h.write(h.path, string(edited("log=warn").Text))
+	_, how := merge("log=warn", "port=81")
+	_, command, _ := strings.Cut(how, "\n    ")
+	if out, err := exec.Command("sh", "-c", command).CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", command, err, out)
+	}
+	h.has(h.path, string(edited("port=81 log=warn").Text))
+	for theirs, want := range map[string]bool{"port=81": true, "port=81 retries=5": false, "log=debug": false, "": false, "log=nonsense": false} {
+		if merged, _ := merge("port=81 log=warn", theirs); merged != want {
+			t.Errorf("the edit %q counts as merged: %v", theirs, merged)
+		}
+	}
+}
+
 func TestARollbackKeepsOnlyRenewalsAndWarnsOfWhatHasExpired(t *testing.T) {
 	with := func(text string, days int, names ...string) []byte {
 		b := version(text)
@@ -200,7 +224,7 @@ func TestEditsThatWereOnlySavedAreNamedAndNoneIsOverwritten(t *testing.T) {
 			t.Errorf("before any edit: %v", edits)
 		}
 		p.write(p.path, "edit "+text)
-		if edits := in.Edits(); len(edits) != 1 || edits[0] != (rollout.Edit{Path: p.path, Main: true, KeptAs: p.path + keptSuffix}) {
+		if edits := in.Edits(); len(edits) != 1 || edits[0] != (rollout.Edit{Path: p.path, Main: true, KeptAs: p.path + keptSuffix, Text: "edit " + text}) {
 			t.Errorf("%+v", edits)
 		}
 		p.install(in)

@@ -60,6 +60,9 @@ type Order struct {
 
 	// Review, if it is set, looks at the files before they are applied. Its error refuses them, unless they are forced.
 	Review func(bundle []byte, history Line) error
+	// Merge, if it is set, compares the files with a configuration that was edited on a node, from the files with the sum base.
+	// It says whether they have all of that edit, and if not, how to merge it.
+	Merge func(bundle []byte, node, base, edit string) (merged bool, how string)
 	// Renew, if it is set, gives the files of a rollback the certificates that have been renewed since. It names these.
 	Renew func(old, current []byte) (bundle []byte, sum string, renewed []string, err error)
 }
@@ -167,7 +170,7 @@ func (c *Coordinator) Apply(o Order) (Result, error) {
 		return Result{}, fmt.Errorf("%w\nnothing has changed", err)
 	}
 	r := c.show(before, checked, o.Sum)
-	err = errors.Join(c.objection(before, o.Sum), o.review(o.Bundle, before[c.Self].Line), c.unapplied(checked, o), c.harm(before, checked, r))
+	err = errors.Join(c.objection(before, o.Sum), o.review(o.Bundle, before[c.Self].Line), c.unapplied(before, checked, o), c.harm(before, checked, r))
 	if err != nil && !o.Force {
 		return r, fmt.Errorf("%w\nnothing has changed", err)
 	}

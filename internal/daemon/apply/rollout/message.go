@@ -116,5 +116,6 @@ type Edit struct {
 	Main   bool   `json:"main,omitempty"`    // it is the configuration, and not a file that this names
 	KeptAs string `json:"kept_as,omitempty"` // empty: it stays where it is, and a copy is used in its place
 
-	Renewed bool `json:"renewed,omitempty"` // it is a renewal of the version's certificate, and the next apply there takes it
+	Text    string `json:"text,omitempty"`    // of the configuration
+	Renewed bool   `json:"renewed,omitempty"` // it is a renewal of the version's certificate, and the next apply there takes it
 }

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -31,13 +32,20 @@ func (c *Coordinator) objection(all answers, sum string) error {
 }
 
 // unapplied refuses to replace a configuration that somebody is working on at another balancer. Only an ordinary apply is
-// refused: a rollback or a renewed certificate cannot wait for a colleague.
-func (c *Coordinator) unapplied(checked answers, o Order) (err error) {
+// refused: a rollback or a renewed certificate cannot wait for a colleague. An edit that the new version includes is not lost.
+func (c *Coordinator) unapplied(all, checked answers, o Order) (err error) {
 	for _, node := range c.Nodes {
 		for _, e := range checked[node].Report.Edits {
-			if e.Main && node != c.Self && o.Note == "" {
-				err = errors.Join(err, fmt.Errorf("%s on %s has an edit that is not applied; 'tandem apply --dry-run' there shows it\n"+
-					"apply it there first, or use --force, after which %s", e.Path, node, e.fate()))
+			if !e.Main || node == c.Self || o.Note != "" {
+				continue
+			}
+			merged, how := false, ""
+			if o.Merge != nil && e.Text != "" {
+				merged, how = o.Merge(o.Bundle, node, all[node].InEffect, e.Text)
+			}
+			if !merged {
+				err = errors.Join(err, fmt.Errorf("%s on %s has an edit that is not applied; 'tandem apply --dry-run' there shows it\n%s\nor use --force, after which %s",
+					e.Path, node, cmp.Or(how, "put both edits into one of the files, take the other edit back, and apply that file"), e.fate()))
 			}
 		}
 	}

@@ -154,3 +154,19 @@ func TestACommandSaysThatItWaitsForAnotherChange(t *testing.T) {
 		t.Errorf("it has said %q", said)
 	}
 }
+
+func TestOfTwoSavedEditsTheOneThatIncludesTheOtherIsApplied(t *testing.T) {
+	w := newWorld(t, 2)
+	merge := func(o *Order) {
+		o.Merge = func(bundle []byte, node, base, edit string) (bool, string) {
+			return strings.Contains(string(bundle), edit), "merge " + edit + " of " + node + " since " + base
+		}
+	}
+	w.machines[0].disk, w.machines[1].disk = "ann's", "bob's"
+	if _, err := w.apply(0, "ann's", merge); err == nil || !strings.Contains(err.Error(), "merge bob's of lb2 since first") {
+		t.Errorf("the refusal: %v", err)
+	}
+	w.machines[0].disk = "ann's and bob's"
+	w.mustApply(0, "ann's and bob's", merge)
+	w.allHave("ann's and bob's")
+}

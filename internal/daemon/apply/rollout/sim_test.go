@@ -181,7 +181,7 @@ func (m *machine) Check(bundle []byte) (Report, error) {
 	}
 	r, err := m.Compare(m.inEffect, bundle)
 	if m.disk != m.inEffect && m.disk != string(bundle) {
-		r.Edits = []Edit{{Path: "tandem.toml", Main: true, KeptAs: "tandem.toml.before-apply"}}
+		r.Edits = []Edit{{Path: "tandem.toml", Main: true, KeptAs: "tandem.toml.before-apply", Text: m.disk}}
 	}
 	return r, err
 }
