@@ -121,7 +121,10 @@ func Collect(file, home string) (b *Bundle, notes []string, err error) {
 		switch stamp := Stamp(path); {
 		case !copied || !c.Covers(stamp) || c.Waits && stamp != "":
 			return path
-		case stamp != "" && !c.Same(stamp):
+		case stamp == "" || c.Same(stamp):
+		case path == Resolve(home, filepath.Base(home)): // once it is touched, a reload or a start would undo the versions since
+			note("%s is older than the applied copy of it, so the copy is taken; before you edit the file, bring it up to date from %s", path, c.Path(home))
+		default:
 			note("%s is older than the applied copy of it, so the copy is taken; to apply the file, touch it", path)
 		}
 		return c.Path(home)

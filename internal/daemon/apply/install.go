@@ -146,9 +146,11 @@ func (in Installation) replace(path string, f config.File, over map[string]confi
 		err = makeDir(filepath.Dir(path), 0o755)
 	case err != nil, bytes.Equal(old, f.Data):
 	case !replaced || !bytes.Equal(old, known.Data):
-		err = in.keep(path, old)
+		if err = in.keep(path+keptSuffix, old); err == nil && in.Kept != nil {
+			in.Kept(path, path+keptSuffix)
+		}
 	case in.Rejected:
-		err = in.write(path+RejectedSuffix, config.File{Data: old})
+		err = in.keep(path+RejectedSuffix, old)
 	}
 	if err != nil {
 		return err
@@ -159,9 +161,8 @@ func (in Installation) replace(path string, f config.File, over map[string]confi
 	return in.write(path, f)
 }
 
-// keep writes the contents of a file beside it. What was kept there before gets a number.
-func (in Installation) keep(path string, data []byte) error {
-	as := path + keptSuffix
+// keep writes the contents of a file under another name. What was kept there before gets a number.
+func (in Installation) keep(as string, data []byte) error {
 	if earlier, err := os.ReadFile(as); err == nil && !bytes.Equal(earlier, data) {
 		n := 1
 		for config.Stamp(fmt.Sprint(as, ".", n)) != "" {
@@ -171,11 +172,7 @@ func (in Installation) keep(path string, data []byte) error {
 			return err
 		}
 	}
-	err := in.write(as, config.File{Data: data})
-	if err == nil && in.Kept != nil {
-		in.Kept(path, as)
-	}
-	return err
+	return in.write(as, config.File{Data: data})
 }
 
 // Edits returns the files whose contents would no longer count afterwards, and are not those of Over.

@@ -144,6 +144,27 @@ func TestWhatAnOperatorWroteIsKept(t *testing.T) {
 	p.install(Installation{Bundle: old, Over: next, Rejected: true})
 	p.has(p.path+RejectedSuffix, "# new")
 	p.has(p.path, "# old")
+
+	again := version("again", "a.html")
+	p.install(Installation{Bundle: again, Over: old})
+	p.install(Installation{Bundle: old, Over: again, Rejected: true})
+	p.has(p.path+RejectedSuffix, "# again")
+	p.has(p.path+RejectedSuffix+".1", "# new")
+}
+
+func TestALinkThatIsBehindIsNotToBeTouched(t *testing.T) {
+	p := newPlace(t)
+	p.write(filepath.Join(p.outside, "git.toml"), string(version("old").Text))
+	if err := os.Symlink(filepath.Join(p.outside, "git.toml"), p.path); err != nil {
+		t.Fatal(err)
+	}
+	p.install(Installation{Bundle: version("new")})
+	_, notes, err := config.Collect(p.path, p.path)
+	_, from, found := strings.Cut(strings.Join(notes, ""), "bring it up to date from ")
+	if err != nil || !found || strings.Contains(notes[0], "touch") {
+		t.Fatalf("%q, %v", notes, err)
+	}
+	p.has(from, "# new")
 }
 
 func TestACopyCountsUntilItsFileChanges(t *testing.T) {
