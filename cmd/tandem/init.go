@@ -281,6 +281,9 @@ func (s *setup) invite(ctx context.Context) error {
 		s.next(cfg)
 		return nil
 	}
+	if err := atRest(ctx, cfg); err != nil {
+		return err
+	}
 	_, subnet, err := doctor.Home(s.iface)
 	if err != nil {
 		return err
@@ -305,6 +308,17 @@ func (s *setup) invite(ctx context.Context) error {
 		}
 	}
 	s.next(cfg)
+	return nil
+}
+
+// atRest returns an error while the balancer on this host changes its configuration. That change would replace the file in
+// which the new balancer is entered.
+func atRest(ctx context.Context, cfg *config.Config) error {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	if st, err := api.NewClient(cfg.Control.Socket).Status(ctx); err == nil && st.Config.Applied != nil && st.Config.Applied.Busy {
+		return fmt.Errorf("%s is changing its configuration, or waits for 'tandem confirm'; try again when that is done", st.Node)
+	}
 	return nil
 }
 
@@ -381,6 +395,9 @@ func (s *setup) filesFor(g enroll.Joiner) (enroll.Files, error) {
 	path := s.path(configName)
 	cfg, err := config.Load(path)
 	if err != nil {
+		return nil, err
+	}
+	if err := atRest(context.Background(), cfg); err != nil {
 		return nil, err
 	}
 	b, _, err := config.Collect(path, path)

@@ -1,13 +1,18 @@
 package main
 
 import (
+	"encoding/json"
 	"io"
+	"net"
+	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/tools/enroll"
 )
@@ -59,6 +64,35 @@ func TestAnInvitedBalancerIsAddedThoughACommentNamesIt(t *testing.T) {
 	}
 	if info, err := os.Stat(first.path(configName)); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the file has the mode %v now (%v), want 600 as before", info.Mode(), err)
+	}
+}
+
+func TestNoBalancerIsInvitedWhileTheConfigurationChanges(t *testing.T) {
+	dir, err := os.MkdirTemp("", "s") // the path of a socket must be short
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	l, err := net.Listen("unix", filepath.Join(dir, "s"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var busy atomic.Bool
+	balancer := http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		st := example()
+		st.Config.Applied = &status.Applied{Busy: busy.Load()}
+		_ = json.NewEncoder(w).Encode(st)
+	})}
+	go balancer.Serve(l)
+	defer balancer.Close()
+	first, _ := pairOf(t, invitedTo+"[control]\nsocket = \""+l.Addr().String()+"\"\n")
+	for _, changes := range []bool{true, false} {
+		busy.Store(changes)
+		_, err := first.filesFor(enroll.Joiner{Addr: netip.MustParseAddr("192.168.42.13")})
+		written, _ := os.ReadFile(first.path(configName))
+		if (err != nil) != changes || strings.Contains(string(written), "42.13") == changes {
+			t.Errorf("while it changes %v: %v\n%s", changes, err, written)
+		}
 	}
 }
 
