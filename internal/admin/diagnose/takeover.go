@@ -81,6 +81,8 @@ func absence(c status.Cluster, group, node string) obstacle {
 	v, _ := c.Find(node)
 	back := "bring " + node + " back; 'tandem why' shows what happened to it"
 	switch advert, heard := c.Advert(group, node); {
+	case v.Member == "left" && setupOf(c).applying && !setupOf(c).unconfirmed:
+		return obstacle{why: node + " has been stopped, perhaps to restart with another configuration", do: "wait until the change that is being applied is done; if it is not back then, start Tandem on " + node}
 	case v.Member == "left":
 		return obstacle{why: node + " has been stopped", do: "start Tandem on " + node}
 	case heard && advert.CannotServe != "":
