@@ -94,7 +94,7 @@ func (s *site) openSockets(host string) (names []string) {
 	}
 	for _, f := range s.procNet(host, "unix") {
 		if len(f) > 7 {
-			names = append(names, regexp.MustCompile(`-[0-9a-f]+$`).ReplaceAllString(filepath.Base(f[7]), "-*"))
+			names = append(names, regexp.MustCompile(`(-[0-9a-f]+)+$`).ReplaceAllString(filepath.Base(f[7]), "-*"))
 		}
 	}
 	for _, f := range s.procNet(host, "packet") {
