@@ -159,7 +159,7 @@ func (l *loop) maintain(m *ipc.Maintain) {
 	default:
 		l.maintSince = time.Time{}
 		l.log.Info("maintenance has ended")
-		l.control.send(&ipc.Outcome{ID: m.ID, Message: l.node.name + " is in service again; VIPs move to it when they are handed over, or their node fails"})
+		l.control.send(&ipc.Outcome{ID: m.ID, Message: l.node.name + " is in service again; it can take over if the active balancer fails, or after 'tandem handover'"})
 	}
 }
 

@@ -158,9 +158,9 @@ func (r *reloader) loaded(ev configLoaded) {
 	tooMany := checkListenerCount(r.proxies.start.Loops, len(cfg.Frontends))
 	switch {
 	case tooMany != nil && len(fixed) == 0:
-		r.fail(tooMany.Error(), "nothing has changed; restart the balancers one after the other, which loses no connection: their proxies then have fewer loops")
+		r.fail(tooMany.Error(), "nothing has changed; "+restartEach+": their proxies then have fewer loops")
 	case !r.plan.Config.Cluster.Voters.Overlaps(cfg.Cluster.Voters):
-		r.fail("the old and the new voters could each elect a balancer", "nothing has changed; add or remove one voter at a time, and restart all balancers after each step")
+		r.fail("the old and the new voters could each elect a balancer", "nothing has changed; add or remove one voter at a time, and after each step "+restartEach)
 	case now.dry:
 		r.succeed(dryMessage(now.plan.Changed, fixed))
 	case len(fixed) > 0 && r.plan.InEffect != nil:
@@ -168,7 +168,7 @@ func (r *reloader) loaded(ev configLoaded) {
 			"nothing has changed; take it back, or run 'tandem apply', which checks it and restarts the balancers one after the other")
 	case len(fixed) > 0:
 		r.fail("this cannot change while the balancer runs: "+strings.Join(fixed, ", "),
-			"nothing has changed; take it back, or restart the balancers one after the other, which loses no connection")
+			"nothing has changed; take it back, or "+restartEach)
 	case len(now.plan.Changed) == 0 && now.report == nil: // the applier's files may differ in what only other balancers use
 		r.plan.InEffect = now.plan.InEffect
 		r.succeed("the file says what is in effect already")
@@ -479,3 +479,6 @@ func (l *loop) commit(r *reload, level *slog.LevelVar) error {
 	l.certifier.configure(certifyConfig(cfg))
 	return nil
 }
+
+// restartEach promises nothing, since only the status knows whether the others would serve meanwhile.
+const restartEach = "restart the balancers one after the other, each once 'tandem status' says that it is safe to reboot"

@@ -171,6 +171,9 @@ func (c *Coordinator) Apply(o Order) (Result, error) {
 	}
 	r := c.show(before, checked, o.Sum)
 	err = errors.Join(c.objection(before, o.Sum), o.review(o.Bundle, before[c.Self].Line), c.unapplied(before, checked, o), c.harm(before, checked, r))
+	if !o.Force && (err != nil || o.DryRun) { // whoever considers --force must know this, too
+		err = errors.Join(err, c.foresee(before, r))
+	}
 	if err != nil && !o.Force {
 		return r, fmt.Errorf("%w\nnothing has changed", err)
 	}

@@ -116,3 +116,18 @@ func (c *Coordinator) mayRestart(all answers, r Result) error {
 	}
 	return nil
 }
+
+// foresee says what a restart would wait for in vain, if the balancers stay as they are. An apply itself does wait, since
+// a voter may be just starting. A missing spare is only a note: the backups change first, which may make them fit.
+func (c *Coordinator) foresee(all answers, r Result) error {
+	for _, p := range r.Balancers {
+		switch h := all[p.Node].Health; {
+		case !p.Restart:
+		case h.Needed:
+			return fmt.Errorf("%s must restart, and without its vote no balancer has a majority; bring the other voters back", p.Node)
+		case h.Active && !h.Spare && len(c.Nodes) > 1:
+			c.Say(fmt.Sprintf("%s%s must restart, and at present no other balancer can take over; if none can after %v, the version is undone", NotePrefix, p.Node, spareWait))
+		}
+	}
+	return nil
+}

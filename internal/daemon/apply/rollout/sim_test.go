@@ -39,6 +39,8 @@ type world struct {
 	interrupted func() bool // if set, it says whether the operator has pressed Ctrl-C
 
 	reports map[string]Report // if set, what it takes to get to each bundle from the other one
+
+	everyVoteNeeded bool // as when the witness is dead
 }
 
 type machine struct {
@@ -233,7 +235,7 @@ func (m *machine) Restart() {
 }
 
 func (m *machine) Health() Health {
-	h := Health{Ready: m.runs(), Active: m.active, Lossless: true}
+	h := Health{Ready: m.runs(), Active: m.active, Lossless: true, Needed: m.w.everyVoteNeeded}
 	h.Spare = slices.ContainsFunc(m.w.machines, func(o *machine) bool { return o != m && o.looksFit() })
 	if strings.Contains(m.inEffect, "empty") || m.w.now.Before(m.warmAt) {
 		h.Faults = []string{"the pool web has no backend that is up"}
