@@ -204,6 +204,7 @@ func (l *backendList) keep(pools []string) error {
 			return fmt.Errorf("there is no pool %q; there are: %s ('tandem why %s' looks for a backend of that name)", name, strings.Join(l.pools, ", "), name)
 		}
 	}
+	l.pools = pools
 	l.Backends = slices.DeleteFunc(l.Backends, func(b backendRow) bool { return !slices.Contains(pools, b.Pool) })
 	l.Pools = slices.DeleteFunc(l.Pools, func(p poolRow) bool { return !slices.Contains(pools, p.Pool) })
 	l.Outside = slices.DeleteFunc(l.Outside, func(o status.Outside) bool { return !slices.Contains(pools, o.Pool) })

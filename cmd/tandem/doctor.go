@@ -122,6 +122,7 @@ func doctorInput(ctx context.Context, c *config.Config) doctor.Wanted {
 	w := doctor.Wanted{
 		Node: c.Node.Name, Misnamed: c.Misnamed(), Interface: c.Node.Interface, GossipPort: c.Cluster.Gossip.Port(), AdvertPort: c.Cluster.AdvertPort, StatusPort: c.Control.Status.Port(),
 	}
+	w.Voters = len(c.Cluster.Voters) > 0
 	for i, v := range c.VIPs {
 		w.VIPs = append(w.VIPs, v.Address)
 		if v.Interface == "" && v.Hook == nil && slices.ContainsFunc(c.VIPs[:i], func(first config.VIP) bool { return first.Group == v.Group }) {

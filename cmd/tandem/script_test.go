@@ -245,7 +245,7 @@ func exampleTimeline(_ context.Context, q api.TimelineQuery) (status.Timeline, e
 	})
 	return status.Timeline{Node: "lb1", At: at, Entries: all[max(0, len(all)-cmp.Or(q.Limit, len(all))):], Nodes: []status.NodeTimeline{
 		{Node: "lb1", Entries: 5},
-		{Node: "lb2", Age: 12 * time.Second, Error: "it is not there: gossip says failed"},
+		{Node: "lb2", Age: 12 * time.Second, Error: "it has failed, or is cut off"},
 		{Node: "lb3", ClockOffset: 1234567890, ClockExact: 345678},
 		{Node: "lb4", ClockOffset: 200000, ClockExact: 345678, Cut: true},
 	}}, nil

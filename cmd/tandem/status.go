@@ -557,7 +557,7 @@ func printCluster(w io.Writer, c status.Cluster) error {
 			continue
 		}
 		for _, g := range v.Status.Groups {
-			if v.Member == "left" { // the figures of its last moment say nothing
+			if !v.Fresh() { // the figures of its last moment say nothing of the present
 				t.row(v.Node, addrs(g.VIPs), state(t.ink, stateIn(c, v, g)), "", "", "", safe(t.ink, v.Reboot), reportAge(c, v))
 				continue
 			}
@@ -688,7 +688,9 @@ func stateIn(c status.Cluster, v status.NodeView, g status.Group) string {
 	if state := c.StateOf(v, g); state != "unknown" {
 		return state
 	}
-	switch {
+	switch advert, apart := diagnose.RunsApart(c, g.Name, v); {
+	case apart:
+		return advert.State + " (by its adverts)"
 	case v.Member == "left":
 		return "stopped"
 	case g.State == "init": // it was just starting or stopping

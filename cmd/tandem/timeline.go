@@ -285,13 +285,14 @@ func newWhy() *cobra.Command {
 		node string
 	)
 	cmd := &cobra.Command{
-		Use:     "why [VIP|GROUP|BACKEND|POOL]",
+		Use:     "why [VIP|GROUP|BALANCER|BACKEND|POOL]",
 		Short:   "explain why a balancer is active, or why a backend gets no requests",
 		GroupID: groupShow,
 		Args:    cobra.MaximumNArgs(1),
 		Long: `Explain the last change of a VIP: what happened, why, how sure that is, how long each phase
 took, and what to look at next. You can ask any balancer; it knows the whole cluster. --node
-asks for the last change of one balancer.
+asks for the last change of one balancer or, if it is gone, what is known of that. Its name
+alone does the same, unless apps are named after its host.
 
 With the name or address of a backend, its host or its pool, explain why it gets no requests:
 how each balancer sees it, and what happened to it.`,

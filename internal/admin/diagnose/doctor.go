@@ -129,8 +129,8 @@ func (d *doctor) otherKeys() []netip.Addr {
 // adverts checks whether this balancer and those that gossip knows hear each other.
 func (d *doctor) adverts() {
 	for _, node := range d.balancers("failed") {
-		d.add("balancer-gone", Error, "the balancer "+node+" is not there: gossip has lost it",
-			"without another balancer there is no takeover", "look at its power, its network and its log; 'tandem why' shows what happened to it")
+		d.add("balancer-gone", Error, "the balancer "+node+" has failed, or is cut off",
+			"without another balancer there is no takeover", "look at its power, its network and its log; 'tandem why --node "+node+"' shows what happened to it")
 	}
 	if len(d.otherKeys()) > 0 { // the key is reported as the cause
 		return

@@ -60,7 +60,10 @@ func (f *finder) group(name string) {
 		f.spares(name, vips, active[0])
 	}
 	if len(unknown) > 0 && !f.justStarted() {
-		f.add("gossip-closed", true, "open TCP and UDP of the gossip port (7946) between the balancers; tandem doctor looks for other causes", "%s runs, but gossip does not reach it: each balancer knows only its own apps.", names(unknown))
+		for _, node := range unknown[:min(len(unknown), maxNames)] {
+			o := outsideGossip(f.c, name, node)
+			f.add("gossip-closed", true, o.do, "%s: each balancer knows only its own apps.", o.why)
+		}
 	}
 	if advertised, ok := f.c.AdvertisedActive(name); ok && len(unknown) == 0 {
 		if v, _ := f.c.Find(advertised.Active); v.Status != nil {

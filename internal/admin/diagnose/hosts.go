@@ -48,7 +48,11 @@ func (f *finder) nodes() {
 			f.addOn(v.Node, "state-damaged", false, "nothing, if it lost power; otherwise check the disk of state_dir", "%s found %s of its stored timeline cut or damaged.", v.Node, plural.Count(n, "line"))
 		}
 		if s.StateError != "" {
-			f.addOn(v.Node, "state-not-stored", false, "see to the disk and to state_dir, then restart this balancer", "%s forgets manual settings, keys and its timeline when it ends: %s.", v.Node, s.StateError)
+			do := "see to the disk and to state_dir, then restart " + v.Node + " " + onceSafe
+			if strings.HasPrefix(s.StateError, status.NotStored) {
+				do = "make sure that the disk of state_dir has room and can be written; " + v.Node + " keeps trying"
+			}
+			f.addOn(v.Node, "state-not-stored", false, do, "%s forgets manual settings, keys and its timeline when it ends: %s.", v.Node, s.StateError)
 		}
 	}
 }
@@ -169,7 +173,15 @@ func (f *finder) wrongGossipKeys() {
 			}
 		}
 	}
+	do := "give it the balancers' gossip.key (gossip_key_file), or stop its agent"
+	for _, group := range groupsOf(f.c) {
+		for _, node := range othersIn(f.c, group, f.c.Node) {
+			if v, _ := f.c.Find(node); !v.Fresh() && hasOtherGossipKey(f.c, group, node) { // then the wrong key may be this balancer's own
+				do = sameGossipKey
+			}
+		}
+	}
 	if len(hosts) > 0 {
-		f.add("gossip-stranger", false, "give it the balancers' gossip.key (gossip_key_file), or stop its agent", "Within the last minute %s tried to join with another gossip key, or without one.", names(hosts))
+		f.add("gossip-stranger", false, do, "Within the last minute %s tried to join with another gossip key, or without one.", names(hosts))
 	}
 }

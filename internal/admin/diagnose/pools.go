@@ -67,7 +67,7 @@ func (f *finder) poolsOf() (all []*pool) {
 				if b.State == "down" && !slices.Contains(p.reasons, b.Reason) {
 					p.reasons = append(p.reasons, b.Reason)
 				}
-				if b.Override != nil && b.Override.State != "" && p.undo == "" {
+				if b.State != "down" && b.Override != nil && b.Override.State != "" && p.undo == "" {
 					p.undo = quote(p.name + "/" + key[1])
 				}
 				was, known := states[key]
@@ -126,6 +126,16 @@ func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
 		if p.undo != "" {
 			t.Do = "tandem ready " + p.undo
 		}
+	case len(p.up) == 0 && len(p.drained) > 0:
+		t.What = fmt.Sprintf("No backend of pool %s is up: its requests fail. %s %s drained.", p.name, names(p.drained), either(len(p.drained) == 1, "is", "are"))
+		if p.undo != "" {
+			t.Do = "tandem ready " + p.undo
+		}
+		if p.missing == 0 { // the others are expected to be down, as the standbys of a database are
+			t.Do = either(p.undo != "", t.Do, "tandem why "+quote(p.drained[0]))
+			return t, true
+		}
+		t.What += fmt.Sprintf(" %s %s down.", names(p.down), either(len(p.down) == 1, "is", "are"))
 	case len(p.up) == 0:
 		t.What = fmt.Sprintf("No backend of pool %s is up (%s): its requests fail.", p.name, names(p.down))
 	case p.missing == 0, len(p.down) == 0 && (p.missing <= failed+outside || f.justStarted()):

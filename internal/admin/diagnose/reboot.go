@@ -78,6 +78,9 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) status.Reboot {
 	advertised, byAdvert := c.AdvertisedActive(group)
 	askThere := "ask on " + v.Node + " itself: tandem status"
 	switch foreign := foreignOwner(c, group); {
+	case len(c.Nodes) == 1 && len(others) > 0 && hasOtherGossipKey(c, group, others[0]):
+		o := outsideGossip(c, group, others[0])
+		return no(o.do, "%s, so it is unknown whether it could take over.", o.why)
 	case len(c.Nodes) == 1 && len(others) > 0:
 		return no("open the gossip port (7946, TCP and UDP) between the balancers; 'tandem doctor' shows what is closed",
 			"%s sends adverts, but gossip does not reach it, so it is unknown whether it could take over.", others[0])
@@ -92,7 +95,7 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) status.Reboot {
 	case g == nil || !answers(c, group, v):
 		return no(askThere, "%s does not answer, and no other balancer is known to be active.", v.Node)
 	case c.StateOf(v, *g) != "active":
-		return no("tandem why", "No balancer is active: %s is %s.", v.Node, g.State)
+		return no("tandem why", "No balancer is active: %s is in state %s.", v.Node, g.State)
 	}
 	var obstacles []obstacle
 	for _, node := range others {

@@ -16,6 +16,7 @@ type setup struct {
 	unconfirmed bool // that version waits for 'tandem confirm'
 	remote      bool // all have a balancer key, without which they accept no commands from each other
 	files       bool // all have a configuration file, and not only flags
+	differ      bool // their configurations differ
 }
 
 func setupOf(c status.Cluster) setup {
@@ -27,6 +28,7 @@ func setupOf(c status.Cluster) setup {
 		conf := v.Status.Config
 		s.apply, s.remote = s.apply && conf.Applied != nil, s.remote && v.Status.Authenticated
 		s.files = s.files && (conf.File != nil || conf.Digest == "") // versions without a digest do not name their file
+		s.differ = s.differ || len(conf.Others) > 0
 		if a := conf.Applied; a != nil {
 			s.applying, s.unconfirmed = s.applying || a.Busy, s.unconfirmed || a.ConfirmBy.After(v.Status.At)
 		}
@@ -45,7 +47,16 @@ func (s setup) wait() string {
 	return ""
 }
 
-const restartEach = "restart the balancers one after the other"
+const (
+	// onceSafe goes with advice to restart a balancer that serves or votes. Whether that is safe is for [Reboot] to say.
+	onceSafe    = "once 'tandem status' says that it is safe to reboot"
+	restartEach = "restart the balancers one after the other, each " + onceSafe
+	// overwrite goes with advice to apply while the configurations differ. It is a condition, since --force overrules the
+	// other refusals as well.
+	overwrite = " (add --force if its only objection is that another balancer was changed by hand)"
+	// sameGossipKey is the remedy for balancers with different gossip keys. A reload does not replace the keys in use.
+	sameGossipKey = "put the same gossip.key on all balancers (sha256sum compares them), and restart the one that had the wrong key"
+)
 
 func (s setup) reload() string {
 	switch {
@@ -62,6 +73,8 @@ func change(c status.Cluster, edit, key string) string {
 	switch s := setupOf(c); {
 	case s.wait() != "":
 		return s.wait() + "; then " + edit
+	case s.apply && s.differ:
+		return edit + ", then: tandem apply" + overwrite
 	case s.apply:
 		return edit + ", then: tandem apply"
 	case config.NeedsRestart(key):
@@ -77,11 +90,11 @@ func sameFiles(c status.Cluster) string {
 	case s.wait() != "":
 		return s.wait()
 	case s.apply:
-		return "tandem apply, on the balancer that has the right files"
+		return "tandem apply, on the balancer that has the right files" + overwrite
 	case !s.files:
 		return "give all balancers the same flags, and " + restartEach
 	default:
-		return "put the same files on all balancers, then: " + s.reload() + "; restart one that refuses the reload"
+		return "put the same files on all balancers, then: " + s.reload() + "; restart one that refuses the reload, " + onceSafe
 	}
 }
 
@@ -119,5 +132,5 @@ func restoreVoter(c status.Cluster, voter status.Voter) string {
 	case balancer:
 		return fmt.Sprintf("see whether %s runs, and open UDP port %d there", voter.Name, voter.Addr.Port())
 	}
-	return fmt.Sprintf("start the voter %s on %v with the key for that name, and open UDP port %d there", voter.Name, voter.Addr.Addr(), voter.Addr.Port())
+	return fmt.Sprintf("start the voter %s on %v or, if it runs, open UDP port %d there and check that its key file was made for the name %[1]s", voter.Name, voter.Addr.Addr(), voter.Addr.Port())
 }

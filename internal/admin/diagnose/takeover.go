@@ -79,10 +79,13 @@ func answers(c status.Cluster, group string, v status.NodeView) bool {
 // absence says what is known of a balancer that does not answer.
 func absence(c status.Cluster, group, node string) obstacle {
 	v, _ := c.Find(node)
-	back := "bring " + node + " back; 'tandem why' shows what happened to it"
+	back := "bring " + node + " back; 'tandem why --node " + node + "' shows what happened to it"
+	_, apart := RunsApart(c, group, v)
 	switch advert, heard := c.Advert(group, node); {
 	case v.Member == "left" && setupOf(c).applying && !setupOf(c).unconfirmed:
 		return obstacle{why: node + " has been stopped, perhaps to restart with another configuration", do: "wait until the change that is being applied is done; if it is not back then, start Tandem on " + node}
+	case apart, v.Member == "failed" && hasOtherGossipKey(c, group, node):
+		return outsideGossip(c, group, node)
 	case v.Member == "left":
 		return obstacle{why: node + " has been stopped", do: "start Tandem on " + node}
 	case heard && advert.CannotServe != "":
@@ -93,6 +96,30 @@ func absence(c status.Cluster, group, node string) obstacle {
 		return obstacle{why: node + " has failed", do: back}
 	}
 	return obstacle{why: node + " does not answer", do: back}
+}
+
+// RunsApart returns the advert of a balancer that has left the cluster, and has been started again without rejoining it.
+func RunsApart(c status.Cluster, group string, v status.NodeView) (status.Peer, bool) {
+	advert, heard := c.Advert(group, v.Node)
+	stopping := v.Age <= status.StaleAfter || advert.Priority == 0 || advert.State == "draining" || advert.State == "init"
+	return advert, heard && v.Member == "left" && !stopping
+}
+
+// outsideGossip says why gossip does not know a balancer whose adverts arrive.
+func outsideGossip(c status.Cluster, group, node string) obstacle {
+	if hasOtherGossipKey(c, group, node) {
+		return obstacle{why: node + " runs, but has another gossip key than " + c.Node, do: sameGossipKey}
+	}
+	return obstacle{why: node + " runs, but gossip does not reach it", do: openGossip}
+}
+
+const openGossip = "open TCP and UDP of the gossip port (7946) between the balancers; tandem doctor looks for other causes"
+
+// hasOtherGossipKey reports whether the adverts of a balancer come from a host that has tried to join with another key.
+func hasOtherGossipKey(c status.Cluster, group, node string) bool {
+	advert, heard := c.Advert(group, node)
+	own, _ := c.Find(c.Node)
+	return heard && own.Status != nil && slices.Contains(own.Status.Gossip.Strangers, advert.Addr.Unmap())
 }
 
 // obstacleWithout says why a balancer could not hold the VIPs of a group if the host of another one were gone.

@@ -117,12 +117,12 @@ func storyOf(c status.Cluster, name string, seen []backendView, all []status.Ent
 	story.Headline, story.Why = verdict(c, first, same, rate)
 	var others []string
 	for _, s := range seen {
-		if s.id() != first.id() && !slices.Contains(others, s.id()) {
-			others = append(others, s.id())
+		if id := quote(s.pool + "/" + strings.TrimPrefix(s.b.ID, status.StaticPrefix)); s.id() != first.id() && !slices.Contains(others, id) {
+			others = append(others, id)
 		}
 	}
 	if len(others) > 0 {
-		story.Next = append(story.Next, fmt.Sprintf("%s also means %s", name, strings.Join(others[:min(len(others), 8)], ", ")))
+		story.Next = append(story.Next, fmt.Sprintf("%s matches other backends, too; 'tandem why' explains each of them by its name: %s", name, strings.Join(others[:min(len(others), 8)], ", ")))
 	}
 	return story
 }

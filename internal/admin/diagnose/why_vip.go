@@ -175,7 +175,7 @@ func headline(e status.Entry) string {
 	became := "became " + e.To
 	switch {
 	case e.From == "active":
-		became = fmt.Sprintf("gave up being active and is now in state %s", e.To)
+		became = fmt.Sprintf("gave up being active and went into state %s", e.To)
 	case e.From == "draining" && e.To == "active":
 		became = "became active again"
 	}
@@ -242,7 +242,7 @@ func next(e status.Entry) []string {
 		out = append(out, strings.NewReplacer("PEER", peerOf(e), "NODE", nodeOf(e)).Replace(line))
 	}
 	if len(out) == 0 {
-		out = append(out, "nothing needs to be done; 'tandem timeline' shows what came before")
+		out = append(out, "this change needs no action; 'tandem status' shows whether anything is wrong now, and 'tandem timeline' what came before")
 	}
 	return out
 }

@@ -59,6 +59,9 @@ type Status struct {
 	LatencyBounds []time.Duration `json:"-"` // for every Histogram
 }
 
+// NotStored begins a StateError that ends by itself once the disk can be written again.
+const NotStored = "manual settings cannot be stored: "
+
 // Rehearsal is the result of a rehearsal that was ordered on this balancer (tandem rehearse).
 type Rehearsal struct {
 	At   time.Time `json:"at"`

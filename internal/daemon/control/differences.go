@@ -145,10 +145,13 @@ func describeDifference(self, peer string, own, other *settings.Entry, sameKey b
 	both := own != nil && other != nil
 	otherSum := both && own.Sum != other.Sum && (sameKey || !own.Secret && !other.Secret)
 	value := func(one *settings.Entry) string {
-		if one == nil {
-			return cmp.Or(e.Default, "not set")
+		switch {
+		case one != nil:
+			return one.Value
+		case e.Default == "" || e.Default == "0":
+			return "not set"
 		}
-		return one.Value
+		return e.Default
 	}
 	switch {
 	case e.Table && own == nil:

@@ -101,3 +101,10 @@ func TestAnEmptyTableIsADifferenceUnlessThePeerCannotListIt(t *testing.T) {
 		t.Errorf("beside an older version: %q, %v", d.What, err)
 	}
 }
+
+func TestAKeyThatIsNotSetIsNotCalledZero(t *testing.T) {
+	got := describeDifference("lb1", "lb2", nil, &settings.Entry{Name: "vip.192.0.2.7.prefix", Value: "25", Default: "0"}, true)
+	if want := "vip.192.0.2.7.prefix is not set on lb1, and 25 on lb2"; got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}

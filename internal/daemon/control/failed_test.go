@@ -58,3 +58,24 @@ func TestAFailedAppIsRememberedUntilItIsAccountedFor(t *testing.T) {
 	hs.set(override{Pool: "web", Backend: "web2-80", Node: "lb1", State: stateMaint}, now)
 	look("the other one is put into maintenance", nil, 0)
 }
+
+// Released versions do not know the field Failed. Without it, a mark must be a valid setting that has no effect.
+func TestOlderVersionsReadAMarkAsNothing(t *testing.T) {
+	now, hs := time.Unix(1e9, 0), overrides{}
+	if err := hs.set(override{Pool: "web", Backend: "web2", Weight: 7, Node: "lb1"}, now); err != nil {
+		t.Fatal(err)
+	}
+	hs.markFailures([]override{{Pool: "web", Backend: failedPrefix + "web2", Failed: &failure{}}}, nil, "lb1", now)
+	list, err := decodeOverrides(encodeOverrides(hs.list()))
+	if err != nil || len(list) != 2 {
+		t.Fatalf("%+v, %v", list, err)
+	}
+	for i := range list {
+		list[i].Failed = nil
+	}
+	old := overrides{}
+	old.merge(list, now)
+	if mark, ok := old[overrideKey{"web", failedPrefix + "web2"}]; !ok || !mark.undone() || old.of("web", "web2").Weight != 7 {
+		t.Errorf("%+v", old)
+	}
+}

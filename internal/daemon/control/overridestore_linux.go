@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
 )
@@ -148,7 +149,7 @@ func (s *overrideStore) save() bool {
 	defer s.mu.Unlock()
 	was := s.writeErr
 	if err != nil {
-		s.writeErr = "manual settings cannot be stored: " + errnoOf(err).Error()
+		s.writeErr = status.NotStored + errnoOf(err).Error()
 	} else {
 		s.writeErr, s.damage = "", ""
 	}

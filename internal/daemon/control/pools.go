@@ -250,6 +250,8 @@ func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) (
 				one.Why = status.RefusedByPool + refused[at].Reason + "."
 			case in[one.App]:
 				continue
+			case m.State == membership.StateFailed:
+				one.Why = fmt.Sprintf("Its agent %s vanished without leaving.", m.Name)
 			case !m.State.Present():
 				one.Why = fmt.Sprintf("Its agent %s is gone: gossip says %s.", m.Name, m.State)
 			case !app.Addr.IsValid():

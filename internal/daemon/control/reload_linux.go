@@ -44,7 +44,7 @@ func (p *Process) mayReload(next *ipc.ControlStart) error {
 		return fmt.Errorf("control is still starting")
 	}
 	if !p.cluster.Holds(next.GossipKeys) {
-		return fmt.Errorf("cluster.gossip_key_file: it holds other gossip keys than those in use; put them into use in the whole cluster with 'tandem keys', or restart one node after the other with a file that holds both")
+		return fmt.Errorf("cluster.gossip_key_file: it holds other gossip keys than those in use; if those in use are wrong, restart this balancer; to change the keys of the whole cluster, use 'tandem keys', or restart one node after the other with a file that holds both (before each restart, see whether 'tandem status' says that it is safe to reboot)")
 	}
 	return p.cluster.CheckSeeds(next.Join)
 }

@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -129,8 +130,11 @@ func (p *Process) gather(ctx context.Context, q api.TimelineQuery) ([]status.Nod
 
 // fetchTimeline asks one other balancer.
 func (p *Process) fetchTimeline(ctx context.Context, v status.NodeView, q timelineRequest) (peerTimeline, status.NodeTimeline) {
-	t, err := peerTimeline{}, fmt.Errorf("it is not there: gossip says %s", v.Member)
-	if v.Member == "alive" || v.Member == "suspect" {
+	t, err := peerTimeline{}, errors.New("it has failed, or is cut off")
+	switch v.Member {
+	case "left":
+		err = errors.New("it has left the cluster")
+	case "alive", "suspect":
 		t, err = queryTimeline(ctx, p.cluster, v.Node, q)
 	}
 	if err == nil {
@@ -143,37 +147,56 @@ func (p *Process) fetchTimeline(ctx context.Context, v status.NodeView, q timeli
 	return t, about
 }
 
-// why explains the last change of a VIP or group, or why a backend gets no requests. It always asks all balancers,
-// since others may know what led to it.
+// why explains the last change of a VIP, group or balancer, or why a backend gets no requests. It always asks all
+// balancers, since others may know what led to it.
 func (p *Process) why(ctx context.Context, of, node string) (status.Story, error) {
 	if _, err := p.isRemote(node); err != nil {
 		return status.Story{}, err
 	}
 	group, isGroup := p.groupOf(of)
-	cluster := make(chan status.Cluster, 1)
-	if !isGroup {
-		go func() { cluster <- p.freshClusterView(ctx) }()
+	cluster := sync.OnceValue(func() status.Cluster { return p.freshClusterView(ctx) })
+	if !isGroup || node != "" {
+		go cluster()
 	}
 	nodes, parts, err := p.gather(ctx, api.TimelineQuery{})
 	if err != nil {
 		return status.Story{}, err
 	}
 	var story status.Story
-	if all := timeline.Merge(parts...); isGroup {
-		s, ok := diagnose.WhyVIP(all, group, node)
-		if !ok {
-			return status.Story{}, &api.Error{Message: "nothing has changed since the timeline begins", Remedy: "'tandem status' shows who is active now"}
-		}
-		story = s
-	} else if s, ok := diagnose.WhyBackend(<-cluster, of, all); ok {
-		story = s
-	} else {
-		return status.Story{}, &api.Error{
-			Message: fmt.Sprintf("there is no VIP, group, backend, pool or member %q here", of),
-			Remedy:  "'tandem status' and 'tandem members' name them; an app that never joined is known to its own host alone: look at the log of its agent there",
-		}
+	switch all := timeline.Merge(parts...); {
+	case !isGroup:
+		story, err = storyOfName(cluster(), of, all)
+	case node != "":
+		story, err = changed(diagnose.WhyBalancer(cluster(), group, node, all))
+	default:
+		story, err = changed(diagnose.WhyVIP(all, group, ""))
+	}
+	if err != nil {
+		return status.Story{}, err
 	}
 	story.Events, story.Nodes = entries(story.Events), nodes
+	return story, nil
+}
+
+// storyOfName explains a backend, its host or its pool, or else a balancer.
+func storyOfName(c status.Cluster, name string, all []status.Entry) (status.Story, error) {
+	if story, ok := diagnose.WhyBackend(c, name, all); ok {
+		return story, nil
+	}
+	if _, ok := c.Find(name); ok {
+		return changed(diagnose.WhyBalancer(c, "", name, all))
+	}
+	return status.Story{}, &api.Error{
+		Message: fmt.Sprintf("there is no VIP, group, backend, pool or member %q here", name),
+		Remedy:  "'tandem status' and 'tandem members' name them; an app that never joined is known to its own host alone: look at the log of its agent there",
+	}
+}
+
+// changed returns the story of a change, or an error if there was none.
+func changed(story status.Story, ok bool) (status.Story, error) {
+	if !ok {
+		return status.Story{}, &api.Error{Message: "nothing has changed since the timeline begins", Remedy: "'tandem status' shows who is active now"}
+	}
 	return story, nil
 }
 

@@ -141,7 +141,7 @@ func TestAppsThatAreInNoPoolAreListed(t *testing.T) {
 	}
 	lists := &ipc.Pools{Pools: []ipc.PoolBackends{{Name: "web", Backends: []ipc.Backend{{ID: "well"}}}}}
 	got := outside(members, []refusal{{"stray", "none", "no such pool is configured"}}, lists)
-	want := map[string]string{"gone": "gossip says failed", "ill": "does not announce it", "stray": "no such pool"}
+	want := map[string]string{"gone": "vanished without leaving", "ill": "does not announce it", "stray": "no such pool"}
 	if len(got) != len(want) {
 		t.Errorf("%d are told, want %d: %+v", len(got), len(want), got)
 	}

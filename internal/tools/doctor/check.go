@@ -423,9 +423,13 @@ func (f Facts) peerPorts(peer netip.Addr, ports []PeerPort) Finding {
 	}
 	switch {
 	case len(silent) == len(ports):
+		then := "both balancers could hold the VIP"
+		if f.Wanted.Voters {
+			then = "a balancer that reaches no majority of the voters cannot hold the VIP"
+		}
 		return Finding{
 			ID: "peer-silent", Level: Warning, What: fmt.Sprintf("%s does not answer on TCP %s", peer, strings.Join(silent, ", ")),
-			Why: "it is off, or a firewall is between: then both balancers could hold the VIP", Fix: "open TCP and UDP of these ports between the balancers, both ways; 'ping' tells whether the host is there",
+			Why: "it is off, or a firewall is between: then " + then, Fix: "open TCP and UDP of these ports between the balancers, both ways; 'ping' tells whether the host is there",
 		}
 	case len(silent) > 0:
 		return Finding{

@@ -310,3 +310,12 @@ func FuzzFrames(f *testing.F) {
 		}
 	})
 }
+
+func TestVotersRuleOutTwoOwnersBehindAFirewall(t *testing.T) {
+	for _, voters := range []bool{false, true} {
+		f := Facts{Wanted: Wanted{Voters: voters}}
+		if why := f.peerPorts(other, []PeerPort{{Port: 7946, State: PortSilent}}).Why; strings.Contains(why, "both balancers could hold") == voters {
+			t.Errorf("voters %v: %s", voters, why)
+		}
+	}
+}

@@ -59,6 +59,7 @@ type Wanted struct {
 	Frontends  []netip.AddrPort // an invalid address means all addresses
 	BareChecks []BareCheck
 	Hook       bool // a program moves the VIPs
+	Voters     bool // the policy is "safety"
 }
 
 // Interface is one network interface of the machine.

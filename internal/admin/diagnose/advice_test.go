@@ -1,0 +1,113 @@
+package diagnose
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/admin/timeline"
+)
+
+// says checks a text for words that it must contain. Those that begin with "!" it must not contain.
+func says(t *testing.T, text string, words ...string) {
+	t.Helper()
+	for _, word := range words {
+		if word, not := strings.CutPrefix(word, "!"); strings.Contains(text, word) == not {
+			t.Errorf("%q: contained is %v, want %v:\n%s", word, not, !not, text)
+		}
+	}
+}
+
+// advice returns all troubles, and the answer for a reboot of the answering balancer.
+func advice(c status.Cluster) string {
+	own, _ := c.Find(c.Node)
+	return fmt.Sprintf("%+v\n%+v", Of(c), Reboot(c, own))
+}
+
+func TestAdviceToRestartPointsToTheAnswerForAReboot(t *testing.T) {
+	says(t, change(pair(), "edit it", "vip.prefix"), "restart the balancers", "safe to reboot")
+	c := pair()
+	c.Nodes[0].Status.Config.Others = []string{"lb2"}
+	says(t, sameFiles(c), "restart one that refuses the reload", "safe to reboot")
+}
+
+func TestAdviceToApplyAllowsForAChangeByHand(t *testing.T) {
+	c := pair()
+	for _, v := range c.Nodes {
+		v.Status.Config.Applied = &status.Applied{}
+	}
+	says(t, change(c, "edit it", "vip.prefix"), "tandem apply", "!--force")
+	c.Nodes[0].Status.Config.Others = []string{"lb2"}
+	says(t, change(c, "edit it", "vip.prefix"), "tandem apply", "--force")
+	says(t, sameFiles(c), "tandem apply", "--force")
+}
+
+func TestABalancerWithAnotherGossipKeyIsNeitherStoppedNorBehindAFirewall(t *testing.T) {
+	addr := netip.MustParseAddr("192.168.42.12")
+	heard := func() status.Cluster {
+		c := pair()
+		c.Nodes[1].Member, c.Nodes[1].Age = "left", 12*time.Second
+		c.Nodes[0].Status.Groups[0].Peers = []status.Peer{{Node: "lb2", Addr: addr, State: "backup", Priority: 100, Fitness: 2}}
+		return c
+	}
+	c := heard()
+	says(t, advice(c), "lb2 runs, but gossip does not reach it", "!has been stopped")
+	c.Nodes[0].Status.Gossip.Strangers = []netip.Addr{addr}
+	says(t, advice(c), "lb2 runs, but has another gossip key", "restart", "!has been stopped", "!7946", "!its agent")
+	c.Nodes = c.Nodes[:1] // as the one with the wrong key sees it, which knows no other member
+	says(t, advice(c), "lb2 runs, but has another gossip key", "restart", "!7946", "!its agent")
+
+	c = heard()
+	c.Nodes[1].Age = time.Second // its last adverts are still recent
+	says(t, advice(c), "lb2 has been stopped")
+	c = heard()
+	c.Nodes[0].Status.Groups[0].Peers[0].HeardAgo = 12 * time.Second
+	says(t, advice(c), "lb2 has been stopped")
+}
+
+func TestADrainedPrimaryIsNotBlamedOnItsStandby(t *testing.T) {
+	c := pair()
+	for _, v := range c.Nodes {
+		v.Status.Pools[0].Backends = []status.Backend{
+			{ID: "standby", State: "down", Reason: "status 503", CheckedAt: time.Unix(1, 0)},
+			{ID: "primary", State: "drain", Override: &status.Override{State: "drain"}},
+		}
+	}
+	says(t, advice(c), "Bad:true", "primary is drained", "standby is down", "Do:tandem ready web/primary")
+	expect(c, 1)
+	says(t, advice(c), "Bad:true", "primary is drained", "Do:tandem ready web/primary", "!standby", "!503")
+}
+
+func TestAFullDiskNeedsNoRestart(t *testing.T) {
+	c := pair()
+	c.Nodes[0].Status.StateError = "manual settings cannot be stored: no space left on device"
+	says(t, advice(c), "keeps trying", "!restart")
+	c.Nodes[0].Status.StateError = "the files in state_dir were deleted"
+	says(t, advice(c), "restart")
+}
+
+func TestWhyExplainsABalancerThatIsGone(t *testing.T) {
+	c := pair()
+	all := []status.Entry{
+		{Seq: 1, Time: noon, Node: "lb2", Kind: timeline.KindState, Group: "default", From: "active", To: "draining", Reason: "shutdown"},
+		{Seq: 1, Time: noon.Add(time.Second), Node: "lb1", Kind: timeline.KindState, Group: "default", From: "backup", To: "active", Reason: "handover"},
+		{Seq: 2, Time: noon.Add(time.Minute), Node: "lb1", Kind: timeline.KindMember, Subject: "lb2", To: "failed"},
+		{Seq: 3, Time: noon.Add(time.Minute), Node: "lb1", Kind: timeline.KindMember, Subject: "web1", To: "failed"},
+	}
+	story := func(node string) string {
+		s, ok := WhyBalancer(c, "", node, all)
+		return fmt.Sprint(ok, " ", s.Headline, "\n", s.Why, "\n", s.Sure, "\n", s.Next, "\n", len(s.Events), " events")
+	}
+	says(t, story("lb2"), "true lb2 gave up being active", "!is now")
+	says(t, story("lb3"), "false")
+	c.Nodes[1].Member, c.Nodes[1].Age = "failed", 80*time.Second
+	says(t, advice(c), "'tandem why --node lb2'")
+	says(t, story("lb2"), "true lb2 has failed", "1m20s old", "power", "lb2 was shut down", "2 events", "!needs no action", "!tandem why")
+	c.Nodes[1].Member = "left"
+	says(t, story("lb2"), "true lb2 has been stopped", "start Tandem on lb2", "!power")
+	c.Nodes[1].Status, all = nil, nil
+	says(t, story("lb2"), "true lb2 has been stopped", "no report")
+}
