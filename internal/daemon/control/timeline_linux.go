@@ -18,6 +18,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/membership"
 )
 
 // transition records a change of state that the keeper reports. A new control process gets the latest ones again.
@@ -48,6 +49,9 @@ func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 			if from.State == b.State {
 				continue
 			}
+			if !known && b.State == "down" && b.CheckedAt.IsZero() && p.agentFailed(b.ID) { // gossip's news is the event
+				continue
+			}
 			if from.State == "down" && (from.Checked || b.BadChecks > 0) { // waiting for the first check is no outage
 				p.down.ended(pool.Name, b.ID, b.Since.Sub(from.Since), time.Since(p.began))
 			}
@@ -58,6 +62,12 @@ func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 			p.timeline.record(e)
 		}
 	}
+}
+
+// agentFailed reports whether gossip has lost the agent of an app.
+func (p *Process) agentFailed(app string) bool {
+	state, known := stateOf(p.observed.snapshot().members, membership.AppMember(app))
+	return known && state == membership.StateFailed
 }
 
 // audited runs a command. It records the command and its author first, and the outcome afterwards, so that the

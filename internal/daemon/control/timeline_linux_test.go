@@ -48,7 +48,7 @@ func TestWaitingForTheFirstCheckIsNoDowntime(t *testing.T) {
 
 // When most agents of a pool fail, an app that was dropped a moment earlier returns to the pool until it is checked.
 func TestAFailedAppThatWaitsForACheckIsNoEvent(t *testing.T) {
-	p := &Process{}
+	p := &Process{observed: &observed{}}
 	p.timeline.open("lb1", nil)
 	p.observed.setMembers([]membership.Member{{Name: "web1", State: membership.StateAlive}, {Name: "web2", State: membership.StateFailed}}, true)
 	p.recordBackends(&ipc.ProxyState{}, &ipc.ProxyState{Pools: []status.Pool{{Name: "web", Backends: []status.Backend{{ID: "web1", State: "down"}, {ID: "web2", State: "down"}}}}})
