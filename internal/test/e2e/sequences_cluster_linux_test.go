@@ -187,6 +187,11 @@ func (c *cluster) heal() (active string, wrong error) {
 	defer cancel()
 	testenv.Poll(ctx, func() bool {
 		c.pause(0)
+		for _, lb := range c.balancers {
+			if st, err := c.status(lb); err == nil && !st.Maint.IsZero() {
+				c.typeIn(lb, "maint", "off")
+			}
+		}
 		active, wrong = c.sound()
 		return wrong == nil
 	})
@@ -196,19 +201,13 @@ func (c *cluster) heal() (active string, wrong error) {
 	return active, wrong
 }
 
-// sound says what is wrong with a cluster that has no fault. It ends any maintenance.
+// sound says what is wrong with a cluster that has no fault.
 func (c *cluster) sound() (active string, wrong error) {
 	var actives []string // by group
 	for _, lb := range c.balancers {
-		var st struct {
-			Maint  time.Time
-			Groups []groupState
-		}
+		var st struct{ Groups []groupState }
 		if err := c.getJSON(lb, "/v1/status", &st); err != nil || len(st.Groups) != len(c.vips) {
 			return "", fmt.Errorf("%s has no status: %v", lb, err)
-		}
-		if !st.Maint.IsZero() {
-			c.typeIn(lb, "maint", "off")
 		}
 		addrs, err := c.hosts[lb].Addrs()
 		c.must(err)

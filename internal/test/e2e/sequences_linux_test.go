@@ -185,6 +185,9 @@ func TestSequences(t *testing.T) {
 			}
 			c.must(c.network.Close())
 			t.Errorf("the shortest sequence that fails: -sequence '%v'", q.shortest(func(q sequence) bool {
+				if end, limited := t.Deadline(); limited && time.Until(end) < 3*patience { // a timeout would lose the report
+					return false
+				}
 				c := newCluster(t, q)
 				defer func() { clear(c.logs); c.must(c.network.Close()) }()
 				return c.undergo(q) != nil
