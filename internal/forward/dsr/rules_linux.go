@@ -35,6 +35,7 @@ import (
 //		meta mark set FLOW map @openPORT_4                      update its timeout  goto send_4
 //		meta mark set FLOW map @tcpPORT_4                       update its timeout  goto send_4
 //		not SYN  meta mark set jhash CLIENT mod 997 map @formerPORT_4               goto new_tcpPORT_4
+//		not SYN  meta mark set jhash CLIENT mod 997 map @slotsPORT_4   add FLOW to @tcpPORT_4  goto send_4
 //		meta mark set jhash CLIENT mod 997 map @slotsPORT_4                         goto new_tcpPORT_4
 //	}
 //	chain new_tcpPORT_4 {
@@ -177,6 +178,8 @@ func (b builder) serviceRules(f *nft.IP, s Service) {
 		b.rule(errs, nft.Found(name, flowKey(f.QuotedTuple())...), send)
 		if tcp {
 			b.rule(name, nft.NotSYN, bySlot(former, f.Tuple()), nft.Goto(fresh))
+			// This is a guess, as after the loss of a backend. It is not listed, so it cannot replace another balancer's copy.
+			b.rule(name, nft.NotSYN, bySlot(slotMap, f.Tuple()), nft.Remember(name, flow...), send)
 		}
 		b.rule(name, bySlot(slotMap, f.Tuple()), nft.Goto(fresh))
 		b.rule(errs, bySlot(slotMap, f.QuotedTuple()), send)

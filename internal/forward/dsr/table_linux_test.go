@@ -398,6 +398,29 @@ func TestConnectionsBeyondTheListKeepTheirBackend(t *testing.T) {
 	wantSameBackends(t, beyond)
 }
 
+// A balancer that is cut off from its backends takes one after the other for down. The other balancer knows better.
+func TestAGuessedBackendIsNotCopied(t *testing.T) {
+	b := newTestbed(t)
+	table := b.open(0)
+	check(t, table.Set(80, backends(1)))
+	all := tcpOnly(b.dial(3))
+	check(t, b.apps[1].Isolate())
+	check(t, table.Set(80, backends(2)))
+	for _, k := range all {
+		_, err := k.Write([]byte("?"))
+		check(t, err)
+	}
+	testenv.Until(t, "the segments have gone to app2", func() (bool, string) {
+		traffic, err := table.Traffic()
+		return traffic[own(4)[0]].Others > 0 && traffic[own(4)[1]].Others > 0, fmt.Sprint(traffic, err)
+	})
+	open, err := table.Connections()
+	exceptions, err2 := table.Exceptions()
+	if check(t, errors.Join(err, err2)); len(open)+len(exceptions) > 0 {
+		t.Errorf("the other balancers are told of %v and %v", open, exceptions)
+	}
+}
+
 func TestOnlyAnImportReplacesWhatIsKnown(t *testing.T) {
 	table := newTestbed(t).open(0)
 	first := dsr.Flow{Port: 80, Client: netip.MustParseAddrPort("10.9.0.1:4000"), VIP: vips[0], Backend: own(3)[0]}
