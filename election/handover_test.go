@@ -116,6 +116,21 @@ func TestE11AnAdoptedVIPDrainsAsAfterAHandover(t *testing.T) {
 	}
 }
 
+func TestE6ANodeThatDrainsMovesTheVIPOnlyFromAnActiveThatHearsNoStation(t *testing.T) {
+	for stations, want := range []State{Draining, Active} {
+		m := newOutgoing(t)
+		m.Step(m.now, Hearing{Stations: uint8(stations)})
+		drains := from("b", 2, GroupAdvert{State: Draining, Standby: true, Priority: 100, Fitness: 255, Epoch: 1})
+		for seq := range uint64(10) {
+			m.Step(m.now.Add(50*time.Millisecond), drains)
+			m.Step(m.now, Complained{Node: "b", Boot: 1, Complaint: Complaint{Group: "vip", Seq: seq + 1, For: time.Second, Hearing: Hearing{Stations: 9}}})
+		}
+		if m.state != want {
+			t.Errorf("it hears %d stations, and is %v", stations, m.state)
+		}
+	}
+}
+
 func TestHandoverTheTableGoesWithTheDrain(t *testing.T) {
 	for name, ev := range map[string]Event{
 		"the drained one says so":           said(MsgDrained, 7),

@@ -214,7 +214,7 @@ func (m *Machine) handleComplaint(ev Complained) {
 	switch again := m.now.Sub(v.last) <= after/complaintGap; {
 	case ev.Seq <= v.seq:
 		return // repeated, or overtaken
-	case !p.candidate() || !ev.Hearing.beats(m.segment.hearing):
+	case !p.candidate() || !ev.Hearing.beats(m.segment.hearing), m.refutesDrainer(p, ev.Hearing):
 		*v = complaintRecord{seq: ev.Seq}
 		return
 	case v.since.IsZero() || !again:
@@ -227,6 +227,13 @@ func (m *Machine) handleComplaint(ev Complained) {
 	case !held.After(m.now):
 		m.becomeDraining(Reason{Why: WhyNotUseful, Node: p.Node, Detail: "silent on the wire for " + ev.For.String()}, Backup)
 	}
+}
+
+// refutesDrainer reports whether the complaint of a node that drains is unfounded. Such a node still has the VIP, so it
+// cannot ask on the segment, and it hears its clients. It counts only if this node misses the gateway, or every station.
+func (m *Machine) refutesDrainer(p *peer, hears Hearing) bool {
+	own := m.segment.hearing
+	return p.Group.State == Draining && own.Stations > 0 && own.Gateway == hears.Gateway
 }
 
 // askWhoComplains asks all balancers for their state, since the adverts of the complaining node do not arrive.
