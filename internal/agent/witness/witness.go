@@ -21,6 +21,9 @@ import (
 // warnInterval limits how often refused datagrams are logged.
 const warnInterval = time.Minute
 
+// maxControl is room for the control message with a datagram's destination.
+const maxControl = 64
+
 // Witness answers the requests of balancers on one UDP socket.
 type Witness struct {
 	conn   *net.UDPConn
@@ -37,6 +40,9 @@ func Open(listen netip.AddrPort, keys [][]byte, log *slog.Logger) (*Witness, err
 	if err != nil {
 		return nil, fmt.Errorf("witness: %w; a host has only one voter, so does a balancer or another witness run here?", err)
 	}
+	if err := reportDestinations(conn); err != nil {
+		return nil, errors.Join(fmt.Errorf("witness: %w", err), conn.Close())
+	}
 	var boot [8]byte
 	rand.Read(boot[:]) // never fails
 	voter := quorum.NewVoter("", binary.BigEndian.Uint64(boot[:]), time.Now())
@@ -47,9 +53,9 @@ func Open(listen netip.AddrPort, keys [][]byte, log *slog.Logger) (*Witness, err
 func (w *Witness) Run(ctx context.Context) {
 	defer context.AfterFunc(ctx, func() { w.conn.Close() })()
 	w.log.Info("witness started", "listen", w.conn.LocalAddr().String())
-	buf := make([]byte, quorum.MaxDatagram+1)
+	buf, control := make([]byte, quorum.MaxDatagram+1), make([]byte, maxControl)
 	for {
-		n, from, err := w.conn.ReadFromUDPAddrPort(buf)
+		n, controlLen, _, from, err := w.conn.ReadMsgUDPAddrPort(buf, control)
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return
@@ -57,7 +63,8 @@ func (w *Witness) Run(ctx context.Context) {
 			continue
 		}
 		if vote := w.answer(time.Now(), buf[:n], from); vote != nil {
-			w.conn.WriteToUDPAddrPort(vote, from) // if it is lost, the balancer asks again
+			// A stateful firewall passes only an answer from the address that was asked. If it is lost, the balancer asks again.
+			w.conn.WriteMsgUDPAddrPort(vote, replySource(control[:controlLen]), from)
 		}
 	}
 }

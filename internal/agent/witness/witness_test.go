@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"runtime"
 	"testing"
 	"time"
 
@@ -44,5 +45,37 @@ func TestOnlyRequestsWithTheWitnessKeyAreAnswered(t *testing.T) {
 	}
 	if vote, err := quorum.OpenVote(buf[:n], map[string][][]byte{"judge": {own}}); err != nil || vote.Sent != 3 || vote.Answer != quorum.NotYet {
 		t.Errorf("the first answer is %+v, %v; want one to the last request, without a promise", vote, err)
+	}
+}
+
+// A connected socket, like a stateful firewall, takes only answers from the address that it has asked.
+func TestAnAnswerComesFromTheAddressThatWasAsked(t *testing.T) {
+	key := quorum.Key([]byte("0123456789abcdef"), "judge")
+	asked := []string{"127.0.0.1"}
+	if runtime.GOOS == "linux" {
+		asked = append(asked, "127.0.0.2") // by its routes the kernel would answer from 127.0.0.1
+	}
+	w, err := Open(netip.AddrPort{}, [][]byte{key}, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	ended := make(chan struct{})
+	go func() { defer close(ended); w.Run(ctx) }()
+	defer func() { stop(); <-ended }()
+	for i, addr := range asked {
+		c, err := net.DialUDP("udp", nil, &net.UDPAddr{IP: net.ParseIP(addr), Port: w.conn.LocalAddr().(*net.UDPAddr).Port})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		round := quorum.Round{Voter: "judge", Group: "default", Node: "lb1", Boot: 1, Sent: time.Duration(i + 1)}
+		c.SetDeadline(time.Now().Add(20 * time.Second))
+		if _, err = c.Write(quorum.Request{Round: round, Wish: quorum.Ask, Lease: time.Second}.Seal(key)); err == nil {
+			_, err = c.Read(make([]byte, quorum.MaxDatagram))
+		}
+		if err != nil {
+			t.Errorf("asked at %s: %v", addr, err)
+		}
 	}
 }
