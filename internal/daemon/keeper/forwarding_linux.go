@@ -56,7 +56,7 @@ func (g *group) openForwarding() {
 	g.forwarding.kernel = kernel{vips: g.vips, probe: g.layer4.probe, log: g.log}
 	g.layer4.translator = nat.New(g.name, g.promptEnds, g.log)
 	g.forwarding.applier = forward.NewApplier(forward.ApplierConfig{
-		Group: g.name, VIPs: g.vips, Kernel: &g.forwarding.kernel, NAT: g.layer4.translator, Pins: g.clients.flows.Pins, Log: g.log,
+		Group: g.name, VIPs: g.vips, Kernel: &g.forwarding.kernel, NAT: &withoutLRO{Translator: g.layer4.translator, log: g.log}, Pins: g.clients.flows.Pins, Log: g.log,
 		SendFlows: func(flows []dsr.Flow) {
 			for chunk := range slices.Chunk(flows, peers.MaxFlows) {
 				g.peers.Broadcast(peers.Message{Group: g.name, Flows: chunk})

@@ -2,8 +2,11 @@ package keeper
 
 import (
 	"log/slog"
+	"slices"
 
+	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/forward/nat"
 )
 
 // disableLRO prepares a device for forwarding. A card that refuses also shows in the result of the self-test.
@@ -15,4 +18,24 @@ func disableLRO(device string, log *slog.Logger) {
 	if err != nil {
 		log.Warn("LRO could not be turned off; forwarded packets may be lost", "err", err)
 	}
+}
+
+// withoutLRO turns LRO off on each interface of a plan before it is translated. The kernel does that itself only if
+// forwarding is turned on through /proc/sys.
+type withoutLRO struct {
+	forward.Translator
+	log  *slog.Logger
+	done []nat.Interface
+}
+
+func (t *withoutLRO) Apply(p *nat.Plan, active bool) error {
+	if p != nil {
+		for _, ifi := range p.Interfaces {
+			if !slices.Contains(t.done, ifi) {
+				disableLRO(ifi.Name, t.log)
+			}
+		}
+		t.done = p.Interfaces
+	}
+	return t.Translator.Apply(p, active)
 }

@@ -93,9 +93,14 @@ func (g *group) natBackendsOf(f ipc.Forward) (backends []nat.Backend, state stat
 		own = slices.Concat(own, s.iface().Own)
 	}
 	state = forwardState(f, func(b ipc.ForwardBackend) string {
-		switch addr := b.Addr.Addr().Unmap(); {
-		case addr.IsLoopback() || g.iface.isVIP(addr) || slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr() == addr }):
-			return "it runs on this balancer"
+		addr := b.Addr.Addr().Unmap()
+		switch here := slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr() == addr }); {
+		case addr.IsLoopback() || g.iface.isVIP(addr):
+			return "it runs on this balancer, at an address that is not this host's alone; list it by the host's own address"
+		case here && g.layer4.natService(f).KeepClient:
+			return `it runs on this balancer, which does not work with nat_source = "client"`
+		case here && g.forwarding.cfg.Spread:
+			return "it runs on this balancer, which does not work with spread = true"
 		case !slices.ContainsFunc(vips, func(v netip.Addr) bool { return v.Is4() == addr.Is4() }):
 			return fmt.Sprintf("the frontend has no VIP of the family of %v", addr)
 		}

@@ -71,3 +71,8 @@ func (c *Config) serviceAt(at netip.AddrPort) *Service {
 	}
 	return nil
 }
+
+// oneSubnet reports whether two addresses are in the subnet of one VIP.
+func (c *Config) oneSubnet(a, b netip.Addr) bool {
+	return slices.ContainsFunc(c.Networks, func(n Network) bool { return n.Subnet.Contains(a) && n.Subnet.Contains(b) })
+}

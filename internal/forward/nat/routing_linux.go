@@ -168,7 +168,11 @@ func (t *table) open(o opening, ifi Interface) error {
 		err = setForwarding(o.family, ifi, 1)
 	}
 	if err != nil {
-		return fmt.Errorf("IPv%s forwarding is off on %s and cannot be turned on (%w); set the sysctl net.ipv%[1]s.conf.all.forwarding=1", o.family.Name, ifi.Name, err)
+		remedy := "set the sysctl net.ipv4.conf.all.forwarding=1"
+		if o.family == nft.IP6 { // a host that forwards ignores router advertisements by default
+			remedy = "set the sysctl net.ipv6.conf.all.forwarding=1, but first accept_ra=2 on each interface that gets its routes from router advertisements"
+		}
+		return fmt.Errorf("IPv%s forwarding is off on %s and cannot be turned on (%w); %s", o.family.Name, ifi.Name, err, remedy)
 	}
 	return nil
 }

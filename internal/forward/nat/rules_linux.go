@@ -26,7 +26,7 @@ import (
 //		ip daddr SUBNET, and the VIP is not in it: snat to that subnet's VIP
 //		snat to ct original ip daddr
 //	}
-//	chain input { STRAYS }
+//	chain input { SERVICE @services4 goto count4;  STRAYS }
 //	chain forward { SERVICE @services4 goto count4;  ct status dnat accept;  STRAYS;  iif @opened4 drop }
 //	chain count4 { a backend's first answer is a bare reset: goto misdirected4 }
 //	chain misdirected4 { FLOW @waiting4 drop;  FLOW @waited4 accept;  add FLOW to both, and drop }
@@ -272,13 +272,14 @@ func (b builder) hooks() {
 	b.hook(nft.Chain{Name: "after_handover", Hook: nft.HookInetIngress, Priority: unmarkPriority, Device: device})
 	for _, f := range families {
 		t := f.Tuple()
-		addr, port := f.Original()
-		ours := slices.Concat(f.Packets(), nft.Translated, nft.In(setServices+f.Name, addr, port))
+		ours := translated(f)
 		for _, protocol := range []nft.Part{tcp, udp} {
 			b.rule("prerouting", f.Packets(), protocol, toService(f, t), nft.Goto("choose"+f.Name))
 		}
 		b.rule("postrouting", ours, nft.Goto("source"+f.Name))
 		b.rule("forward", ours, nft.Goto("count"+f.Name))
+		b.rule("input", ours, nft.FromLoopback, nft.Accept) // it was counted on its way out
+		b.rule("input", ours, nft.Goto("count"+f.Name))
 		b.rule("before_handover", f.Packets(), tcp, toService(f, t), nft.MarkToStay, nft.Accept)
 		b.rule("before_handover", f.Packets(), tcp, fromBackend(f, t), nft.MarkToStay, nft.Accept)
 		b.rule("before_handover", f.Packets(), f.TooBig(unix.IPPROTO_TCP), toService(f, f.QuotedTuple()), nft.MarkToStay)
@@ -318,7 +319,7 @@ func (b builder) strayRules(chain string, toClients bool) {
 			answer = append(answer, nft.In(setVIPs+f.Name, f.Dest)...)
 		}
 		b.rule(chain, f.Packets(), tcp, nft.NotSYN, answer, nft.Drop)
-		if chain == "input" {
+		if chain != "forward" {
 			b.rule(chain, f.Packets(), udp, nft.In(setOwnUDP, t.ServerPort), nft.Accept)
 		}
 		b.rule(chain, f.Packets(), udp, answer, nft.Drop)

@@ -20,6 +20,8 @@ const (
 	// The table recognises the packets of a former backend for knownTime, unless there are too many.
 	knownTime        = 24 * time.Hour
 	maxKnownBackends = 1 << 14
+	// maxBypassed limits the attempts that a survey remembers of clients in their backend's subnet.
+	maxBypassed = 256
 )
 
 // Usage is what was seen at the last survey.
@@ -54,6 +56,7 @@ type survey struct {
 	ports     map[portRange]int
 	attempts  map[netip.AddrPort]attempts
 	ending    []conntrack.Entry
+	bypassed  map[conntrack.Flow]netip.AddrPort // unanswered attempts of clients in their backend's subnet, with that backend
 }
 
 type backendOf struct {
@@ -78,7 +81,7 @@ func (a attempts) silent() bool { return a.waiting >= minAttempts && a.answered 
 
 func newSurvey(p *Plan) *survey {
 	s := &survey{
-		plan: p, backends: make(map[string]map[netip.AddrPort]Backend),
+		plan: p, bypassed: make(map[conntrack.Flow]netip.AddrPort), backends: make(map[string]map[netip.AddrPort]Backend),
 		open: make(map[backendOf]int), tcp: make(map[backendOf]int), ports: make(map[portRange]int), attempts: make(map[netip.AddrPort]attempts),
 	}
 	for name, all := range p.Backends {
@@ -103,6 +106,9 @@ func (s *survey) add(e conntrack.Entry) {
 	switch {
 	case e.State == conntrack.SynSent:
 		a.waiting, a.source = a.waiting+1, e.Source.Addr()
+		if service.KeepClient && len(s.bypassed) < maxBypassed && s.plan.oneSubnet(e.Client.Addr(), e.Backend.Addr()) {
+			s.bypassed[e.Flow] = e.Backend
+		}
 	case !e.UDP && e.State != conntrack.Close: // a client that gives up may send a reset
 		a.answered++
 	}
@@ -183,8 +189,14 @@ func (s *survey) backendUsage(before *survey) (all map[string]map[netip.AddrPort
 		}
 		all[b.service][b.addr] = u
 	}
+	for flow, backend := range s.bypassed {
+		if before != nil && before.bypassed[flow] == backend {
+			warnings = append(warnings, fmt.Sprintf("clients in the subnet of the backend %v cannot connect: with nat_source = \"client\" "+
+				"it answers them directly; give them a frontend with nat_source = \"vip\"", backend))
+		}
+	}
 	slices.Sort(warnings)
-	return all, warnings
+	return all, slices.Compact(warnings)
 }
 
 // hostWarnings judges the host's connection tracking.

@@ -95,3 +95,21 @@ func TestABlockageLastsUntilAConnectionLeaves(t *testing.T) {
 		}
 	}
 }
+
+func TestAClientInItsBackendsSubnetIsNamed(t *testing.T) {
+	service, backend := netip.MustParseAddrPort("10.1.0.1:7"), netip.MustParseAddrPort("10.1.0.21:7000")
+	plan := &Plan{Config: Config{
+		Networks: []Network{{VIP: service.Addr(), Subnet: netip.MustParsePrefix("10.1.0.0/24")}},
+		Services: []Service{{Name: "db", VIPs: []netip.Addr{service.Addr()}, Port: service.Port(), KeepClient: true}},
+	}}
+	for client, want := range map[string]int{"10.1.0.9:4000": 1, "10.2.0.9:4000": 0} {
+		from, s := netip.MustParseAddrPort(client), newSurvey(plan)
+		s.add(conntrack.Entry{Flow: conntrack.Flow{Client: from, Service: service}, Backend: backend, Source: from, State: conntrack.SynSent})
+		if _, warnings := s.backendUsage(nil); len(warnings) > 0 {
+			t.Errorf("%s: the answer may be on its way, but: %v", client, warnings)
+		}
+		if _, warnings := s.backendUsage(s); len(warnings) != want {
+			t.Errorf("%s: %q, want %d warnings", client, warnings, want)
+		}
+	}
+}

@@ -42,6 +42,7 @@ type table struct {
 	backends map[string][]Backend    // as in the maps of slots
 	known    map[netip.AddrPort]bool // as in setBackends
 	routed   bool                    // setOpened is filled
+	hostErr  error                   // why the kernel has refused the chains for clients and backends on this host
 }
 
 // openTable puts a table in force, with its backends. known are those that have connections.
@@ -58,6 +59,9 @@ func openTable(conn *nft.Conn, group string, p *Plan, known map[netip.AddrPort]b
 			err = conn.Commit(hooks.Batch)
 		}
 		if err == nil {
+			host := t.builder()
+			host.hostHooks()
+			t.hostErr = conn.Commit(host.Batch)
 			return t, nil
 		}
 		_ = conn.Remove(nft.Inet, t.name) // the parts before the error; if this fails, err has the cause

@@ -247,7 +247,9 @@ func (s *surveyor) publish(now *survey) (err error) {
 	s.mu.Lock()
 	s.inUse = s.known.update(time.Now(), now)
 	counts := maps.Clone(s.earlier)
+	var hostErr error
 	if s.table != nil {
+		hostErr = s.table.hostErr
 		err = s.table.addCounters(counts)
 	}
 	s.mu.Unlock()
@@ -257,6 +259,10 @@ func (s *surveyor) publish(now *survey) (err error) {
 	u := &Usage{Services: make(map[string]ServiceUsage), Entries: sysctl("netfilter/nf_conntrack_count"), Limit: sysctl("netfilter/nf_conntrack_max")}
 	backends, warnings := now.backendUsage(s.last)
 	u.Warnings = append(hostWarnings(u.Entries, u.Limit, sysctl("netfilter/nf_conntrack_tcp_loose") != 0), warnings...)
+	if hostErr != nil {
+		u.Warnings = append(u.Warnings, fmt.Sprintf("clients and backends on this host cannot use address translation (%v); "+
+			"they need a kernel with CONFIG_NF_CONNTRACK_ZONES and CONFIG_NFT_FIB_INET", hostErr))
+	}
 	for _, service := range now.plan.Services {
 		n, b := counts[service.Name], s.blockages[service.Name]
 		u.Services[service.Name] = ServiceUsage{

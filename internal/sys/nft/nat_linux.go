@@ -215,3 +215,24 @@ func (c *Conn) KeyCounts(f Family, table, set string) (map[string]Counter, error
 		counts[string(key)] = n
 	})
 }
+
+// SetZone makes the kernel track the packet in a zone. It belongs in a chain before connection tracking.
+func SetZone(zone uint16) Part {
+	return Known(&expr.Immediate{Register: reg, Data: binary.NativeEndian.AppendUint16(nil, zone)}, &expr.Ct{Key: expr.CtKeyZONE, Register: reg, SourceRegister: true})
+}
+
+var (
+	// FromLocal matches if the packet's source is an address of this host. ToLocal and NotToLocal ask about its destination.
+	FromLocal  = local(true, expr.CmpOpEq)
+	ToLocal    = local(false, expr.CmpOpEq)
+	NotToLocal = local(false, expr.CmpOpNeq)
+	// FromLoopback matches a packet that this host has sent to itself.
+	FromLoopback = Known(&expr.Meta{Key: expr.MetaKeyIIF, Register: reg}, &expr.Cmp{Op: expr.CmpOpEq, Register: reg, Data: NumberKey(1)})
+)
+
+func local(source bool, op expr.CmpOp) Part {
+	return Known(
+		&expr.Fib{Register: reg, ResultADDRTYPE: true, FlagSADDR: source, FlagDADDR: !source},
+		&expr.Cmp{Op: op, Register: reg, Data: NumberKey(unix.RTN_LOCAL)},
+	)
+}

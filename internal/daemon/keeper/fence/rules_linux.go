@@ -34,6 +34,7 @@ const (
 //		chain ingress     { daddr VIP  0 != @lease  drop }   before the tables that forward to peers and backends
 //		chain prerouting  { daddr VIP  fib daddr type local  0 != @lease  drop }
 //		chain output      { saddr VIP  0 != @lease  drop }
+//		chain own_clients { daddr VIP  fib daddr type local  0 != @lease  drop }   before their destination is translated
 //		chain postrouting { saddr VIP  fib saddr type local  0 != @lease  drop }   replies whose address was translated
 //	}
 //
@@ -52,6 +53,7 @@ func (f *Fence) rules(cfg Config, mark uint32, flags nft.TableFlags) *nft.Batch 
 		{Chain: nft.Chain{Name: "ingress", Hook: nft.HookInetIngress, Priority: first, Device: cfg.Device}},
 		{Chain: nft.Chain{Name: "prerouting", Hook: nft.HookPrerouting, Priority: first}, onlyLocal: true},
 		{Chain: nft.Chain{Name: "output", Hook: nft.HookOut, Priority: first}, source: true},
+		{Chain: nft.Chain{Name: "own_clients", Hook: nft.HookOut, Priority: first}, onlyLocal: true},
 		{Chain: nft.Chain{Name: "postrouting", Hook: nft.HookPostrouting, Priority: last}, source: true, onlyLocal: true},
 	} {
 		b.Chain(nft.Inet, f.table, c.Chain)

@@ -1,0 +1,81 @@
+package e2e
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"testing"
+)
+
+// openWhoFrom opens connections from a host's own address, with which they outlive a move of the VIP.
+func (s *site) openWhoFrom(host string, n int) (all []*whoClient) {
+	s.t.Helper()
+	for i, to := range []netip.Addr{vip, vip6} {
+		dialer := net.Dialer{Timeout: patience, LocalAddr: &net.TCPAddr{IP: place(host).Addrs[i].Addr().AsSlice()}}
+		for range n {
+			c := new(whoClient)
+			err := s.hosts[host].Do(func() (err error) {
+				c.Conn, err = dialer.Dial("tcp", netip.AddrPortFrom(to, 7).String())
+				return err
+			})
+			if err == nil {
+				s.t.Cleanup(func() { c.Close() })
+				c.backend, c.source, err = c.ask(patience)
+			}
+			if err != nil || c.source != to.String() {
+				s.t.Fatalf("a client on %s reaches %q as %q through %v: %v", host, c.backend, c.source, to, err)
+			}
+			all = append(all, c)
+		}
+	}
+	return all
+}
+
+func TestTranslationForClientsAndServersOnTheBalancersHosts(t *testing.T) {
+	t.Parallel()
+	for _, server := range []string{"lb1", "web1"} {
+		t.Run("the server is on "+server, func(t *testing.T) {
+			s := newSite(t)
+			at := place(server).Addrs
+			s.conf = translationConf("[[vip]]\naddress = \"fd42::42\"", "", fmt.Sprintf(`backends = ["%v:7000", "[%v]:7000"]`, at[0].Addr(), at[1].Addr()))
+			s.serveWho(server)
+			if _, err := os.Stat("/proc/sys/net/ipv6/conf/all/force_forwarding"); err != nil { // before Linux 6.17
+				for _, lb := range balancers {
+					s.netSysctl(lb, "ipv6/conf/all/forwarding", "1")
+				}
+			}
+			s.startLB(balancers...)
+			s.untilTranslates(2, balancers...)
+			s.untilBothServe()
+			active := s.untilOwnedBy("")
+			var surviving, onLB2 []*whoClient
+			check := func(when string) {
+				t.Helper()
+				surviving = append(append(surviving, s.openWhoFrom("client", 2)...), s.openWhoFrom("lb1", 2)...)
+				onLB2 = append(onLB2, s.openWhoFrom("lb2", 2)...)
+				s.untilCopiedFrom(active, other(active))
+				s.checkWho(when, surviving)
+				s.checkWho(when, onLB2)
+			}
+			check("at the start")
+			for moves := 0; moves < 2 || active != "lb2"; moves++ {
+				s.untilLinked(active)
+				active = s.move(active)
+				s.untilOwnedBy(active)
+				s.untilDrained(other(active))
+				check("after a handover to " + active)
+			}
+			s.power("lb2", false)
+			s.untilState("lb1", "active")
+			s.checkWho("after a power loss", surviving)
+			s.client = s.hosts["lb1"] // the kernel makes the VIP the source of these
+			for _, to := range []netip.Addr{vip, vip6} {
+				s.wantWho(s.openWho("tcp", to, 2), to.String(), server)
+				if server != "lb1" { // there it would have to listen on one address, or it answers from the VIP
+					s.wantWho(s.openWho("udp", to, 2), to.String(), server)
+				}
+			}
+		})
+	}
+}
