@@ -52,6 +52,9 @@ type Scheduler struct {
 	running map[uint64]*queue // by program; includes programs of removed rules
 	id      uint64
 	first   int // the rule that is checked first, so that none starves
+
+	holds  map[string]int    // by group
+	states map[string]string // by group: the newest of States
 }
 
 // queue is one rule with its waiting events.
@@ -63,7 +66,7 @@ type queue struct {
 
 // NewScheduler returns a Scheduler for these hooks.
 func NewScheduler(rules []Rule) *Scheduler {
-	s := &Scheduler{running: make(map[uint64]*queue)}
+	s := &Scheduler{running: make(map[uint64]*queue), holds: make(map[string]int), states: make(map[string]string)}
 	s.Set(rules)
 	return s
 }
@@ -107,6 +110,9 @@ func (d *queue) drop(n int) {
 // Add queues an event for each hook that wants it. If a queue is full, its oldest event is dropped, since newer ones
 // say more about the present state. Add returns the hooks that lost an event.
 func (s *Scheduler) Add(e Event) (dropped []string) {
+	if slices.Contains(States, e.Name) {
+		s.states[e.Group] = e.Name
+	}
 	for _, d := range s.queues {
 		if !d.rule.wants(e) {
 			continue
@@ -136,7 +142,7 @@ func (s *Scheduler) Start(ready func(rule int) bool) []Started {
 			continue
 		}
 		d := s.queues[i]
-		for len(d.waiting) > 0 && d.stats.Running < d.rule.Concurrency && len(s.running) < MaxRunning {
+		for len(d.waiting) > 0 && !s.held(d.waiting[0]) && d.stats.Running < d.rule.Concurrency && len(s.running) < MaxRunning {
 			s.id++
 			out = append(out, Started{ID: s.id, Rule: i, Event: d.waiting[0]})
 			d.waiting = slices.Delete(d.waiting, 0, 1)

@@ -19,9 +19,18 @@ var (
 		membership.EventJoin: hook.MemberJoin, membership.EventUpdate: hook.MemberUpdate, membership.EventLeave: hook.MemberLeave,
 		membership.EventFail: hook.MemberFailed, membership.EventConflict: hook.Conflict,
 	}
-	stateEvents     = []string{hook.Active, hook.Backup, hook.Draining, hook.Fault}
 	conflictReasons = []string{"conflict-lost", "foreign-owner"} // reasons used by the election
 )
+
+// cleanups has the groups that drain as backups. Such a group only removes a VIP that it has kept through a fault.
+type cleanups map[string]bool
+
+// includes reports whether a transition begins or ends such a cleanup. It must see each transition.
+func (c cleanups) includes(t *ipc.Transition) bool {
+	ends := c[t.Group] && t.To == hook.Backup
+	c[t.Group] = t.From == hook.Backup && t.To == hook.Draining
+	return ends || c[t.Group]
+}
 
 func hookRules(hooks []settings.Hook) []hook.Rule {
 	var out []hook.Rule

@@ -38,6 +38,8 @@ type programs struct {
 	counts atomic.Pointer[[]hook.Stats]
 	feed   *feed // for watchers
 
+	cleanups cleanups // belongs to the goroutine that takes the keeper's transitions
+
 	sched    *hook.Scheduler
 	minimums []*hook.Minimum
 
@@ -71,7 +73,7 @@ func newPrograms(
 ) *programs {
 	p := &programs{
 		log: log, start: start, upNow: upNow, in: make(chan any, maxRaised), done: make(chan struct{}),
-		feed: newFeed(), sched: hook.NewScheduler(hookRules(start.Hooks)), minimums: minimums(start.Pools, nil), runners: make(map[string]*ipc.Conn), ran: make(map[uint64]*ipc.Conn), templates: templates(start.Templates, nil), dataNow: dataNow,
+		feed: newFeed(), cleanups: make(cleanups), sched: hook.NewScheduler(hookRules(start.Hooks)), minimums: minimums(start.Pools, nil), runners: make(map[string]*ipc.Conn), ran: make(map[uint64]*ipc.Conn), templates: templates(start.Templates, nil), dataNow: dataNow,
 	}
 	p.publish()
 	return p
@@ -116,6 +118,12 @@ func (p *programs) handle(in any) {
 	switch in := in.(type) {
 	case hook.Event:
 		p.dispatch(in)
+	case holdActive:
+		p.sched.Hold(string(in))
+	case releaseActive:
+		p.sched.Release(string(in))
+	case steppedDown:
+		in.answer <- p.sched.SteppedDown(in.group)
 	case *trial:
 		in.begin(p.start)
 		p.trial, p.prepared = in, in.next
@@ -277,7 +285,11 @@ func (p *Process) raiseState(t *ipc.Transition) {
 		Name: t.To, Time: t.At, Group: t.Group, VIPs: vips, From: t.From, Reason: t.Reason, Peer: t.Peer, Epoch: t.Epoch, Detail: t.Detail,
 		Active: t.To == hook.Active, // the keeper reports its state only after its transitions
 	}
-	if slices.Contains(stateEvents, t.To) {
+	safety := hasVoters(p.observed.snapshot().keeper)
+	if safety && t.To == hook.Active {
+		p.holdActiveHooks(t)
+	}
+	if cleanup := p.programs.cleanups.includes(t); slices.Contains(hook.States, t.To) && !(safety && cleanup) {
 		p.raise(e)
 	}
 	if slices.Contains(conflictReasons, t.Reason) {

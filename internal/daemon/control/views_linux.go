@@ -71,7 +71,10 @@ func (p *Process) requestHandler(opened <-chan struct{}) func(membership.Member,
 		case <-opened:
 			of, isTimeline := bytes.CutPrefix(question, []byte(timelinePrefix))
 			what, isCommand := bytes.CutPrefix(question, []byte(commandPrefix))
+			group, isSteppedDown := bytes.CutPrefix(question, []byte(steppedDownPrefix))
 			switch {
+			case isSteppedDown && from.Meta.Role == membership.RoleBalancer:
+				return p.answerSteppedDown(string(group)), nil
 			case isOverrideSync(question): // membership has checked the signature
 				return p.handleSync(from.Name, question[len(syncPrefix):])
 			case isInventoryRequest(question) && from.Meta.Role == membership.RoleBalancer: // likewise

@@ -1,0 +1,87 @@
+package control
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/hook"
+)
+
+// With policy "safety" the hooks for the event active wait until the other balancers have begun their hooks for giving the
+// group up. A balancer that does not say so may be dead, so the wait has a bound.
+
+const (
+	// steppedDownPrefix begins the question whether a balancer has begun those hooks. The group's name follows.
+	steppedDownPrefix = "stepped-down "
+	steppedDownYes    = "yes"
+
+	stepDownWait = 2 * time.Second
+	// stepDownPause is the time between two questions. It also follows the last answer, since a runner starts a program a
+	// moment after it was told to.
+	stepDownPause = 50 * time.Millisecond
+)
+
+// Messages for the programs' goroutine.
+type (
+	holdActive    string // the group whose hooks for active must wait
+	releaseActive string
+	steppedDown   struct {
+		group  string
+		answer chan<- bool // has room
+	}
+)
+
+// hasVoters reports whether the policy is "safety".
+func hasVoters(k *ipc.KeeperState) bool {
+	return k != nil && slices.ContainsFunc(k.Groups, func(g status.Group) bool { return g.Votes != nil })
+}
+
+// holdActiveHooks makes the hooks for a takeover wait for the other balancers. Call it before the event is raised.
+func (p *Process) holdActiveHooks(t *ipc.Transition) {
+	if !slices.ContainsFunc(p.config.Load().Hooks, func(h settings.Hook) bool { return slices.Contains(h.Events, hook.Active) }) {
+		return
+	}
+	p.programs.post(holdActive(t.Group))
+	go func() { // it ends within stepDownWait
+		defer p.programs.post(releaseActive(t.Group))
+		ctx, cancel := context.WithTimeout(context.Background(), stepDownWait)
+		defer cancel()
+		var questions sync.WaitGroup
+		for _, m := range p.otherBalancers() {
+			if m.State.Present() || m.Name == t.Peer {
+				questions.Go(func() { p.awaitStepDown(ctx, m.Name, t.Group) })
+			}
+		}
+		questions.Wait()
+	}()
+}
+
+func (p *Process) awaitStepDown(ctx context.Context, node, group string) {
+	for ctx.Err() == nil {
+		answer, err := p.cluster.Ask(ctx, node, []byte(steppedDownPrefix+group))
+		time.Sleep(stepDownPause)
+		if err == nil && string(answer) == steppedDownYes {
+			return
+		}
+	}
+	p.programs.log.Warn("the hooks for active begin, although a balancer has not confirmed that its own hooks have begun", "node", node, "group", group)
+}
+
+// answerSteppedDown answers the question of a new active.
+func (p *Process) answerSteppedDown(group string) []byte {
+	answer := make(chan bool, 1)
+	p.programs.post(steppedDown{group, answer})
+	select {
+	case yes := <-answer:
+		if yes {
+			return []byte(steppedDownYes)
+		}
+	case <-p.programs.done:
+	}
+	return []byte("no")
+}
