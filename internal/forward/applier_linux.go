@@ -50,7 +50,7 @@ type PeerTable interface {
 // DirectTable is a [dsr.Table].
 type DirectTable interface {
 	Set(port uint16, backends []dsr.Backend) error
-	TakeOver() error
+	SnapshotBackends() error
 	Connections() ([]dsr.Flow, error)
 	Exceptions() ([]dsr.Flow, error)
 	Import([]dsr.Flow) error
@@ -99,8 +99,6 @@ type Applier struct {
 	direct      DirectTable // nil: there is none
 	directIs    Direct
 	copies      flowCopies
-	formerStale bool // the backends have changed since the table noted them
-	copiesDue   bool // they have just changed, so the peers' hash no longer finds the youngest connections
 	copiesFail  bool // the log has said so
 	directRetry retrier
 
@@ -339,7 +337,7 @@ func (a *Applier) setBackends(d *Direct) error {
 			continue
 		}
 		if len(old) > 0 {
-			a.copies.hasExceptions, a.formerStale, a.copiesDue = true, true, true
+			a.copies.backendsChanged()
 		}
 		if err := a.direct.Set(port, d.Backends[port]); err != nil {
 			delete(a.directIs.Backends, port) // a part may be in force
@@ -365,13 +363,8 @@ func (a *Applier) applyNAT(p Plan) error {
 func (a *Applier) copyFlows(p Plan, received []dsr.Flow, due bool) {
 	err := a.copies.receive(received, a.directIs.Backends)
 	roleChanged := a.copies.setActive(p.Active)
-	// Packets arrive before the plan of a takeover does, so a backup must not keep the backends of an earlier one.
-	if a.direct != nil && (roleChanged && p.TookOver || !p.Active && a.formerStale) {
-		noted := a.direct.TakeOver()
-		err, a.formerStale = errors.Join(err, noted), noted != nil
-	}
-	if due || roleChanged || a.copiesDue {
-		a.copiesDue = false
+	err = errors.Join(err, a.copies.snapshotBackends(roleChanged && p.TookOver))
+	if due || roleChanged || a.copies.roundDue {
 		err = errors.Join(err, a.copies.round())
 	}
 	if err != nil && !a.copiesFail {

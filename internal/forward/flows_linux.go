@@ -27,6 +27,8 @@ type flowCopies struct {
 
 	active        bool
 	hasExceptions bool // some flows may have another backend than the table would choose
+	snapshotStale bool // the backends have changed since the table's snapshot of them
+	roundDue      bool // they have just changed, so the peers' hash no longer finds the youngest connections
 
 	known     map[dsr.Flow]int // the table's connections, each with the round in which a peer last sent it; 0: it is an own one
 	heard     int              // counts the rounds in which peers have sent flows, from 1
@@ -49,6 +51,21 @@ func (c *flowCopies) setActive(active bool) (changed bool) {
 		clear(c.known)
 	}
 	return changed
+}
+
+// backendsChanged records that the hash gives some flows another backend than before.
+func (c *flowCopies) backendsChanged() {
+	c.hasExceptions, c.snapshotStale, c.roundDue = true, true, true
+}
+
+// snapshotBackends renews the table's snapshot at a takeover. A backup renews it after each change, since packets arrive
+// before the plan of a takeover does.
+func (c *flowCopies) snapshotBackends(tookOver bool) (err error) {
+	if c.table != nil && (tookOver || !c.active && c.snapshotStale) {
+		err = c.table.SnapshotBackends()
+		c.snapshotStale = err != nil
+	}
+	return err
 }
 
 // receive stores the flows that peers have sent. backends are those of each port.
@@ -74,6 +91,7 @@ func (c *flowCopies) receive(flows []dsr.Flow, backends map[uint16][]dsr.Backend
 
 // round sends what the peers do not know yet.
 func (c *flowCopies) round() (err error) {
+	c.roundDue = false
 	if c.pause--; c.table != nil && c.pause < 0 && len(c.unsent) == 0 {
 		err = c.read()
 	}

@@ -196,9 +196,9 @@ func (t *Table) slotEntries(table slots.Table) (entries []nft.Entry) {
 	return entries
 }
 
-// TakeOver notes the present backends as those of all connections that the table does not know. These began at the former
+// SnapshotBackends notes the present backends as those of all connections that the table does not know. These began at the former
 // active, too shortly before its end to be copied. The note lasts as long as a silent connection is remembered.
-func (t *Table) TakeOver() error {
+func (t *Table) SnapshotBackends() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.conn == nil {

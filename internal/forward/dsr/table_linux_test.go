@@ -324,7 +324,7 @@ func TestSilentConnectionsKeepTheirBackendAfterATakeover(t *testing.T) {
 			open, err := one.Connections()
 			return errors.Join(err, two.Merge(open))
 		},
-		"without a copy": func(_, two *dsr.Table) error { return two.TakeOver() },
+		"without a copy": func(_, two *dsr.Table) error { return two.SnapshotBackends() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newTestbed(t)

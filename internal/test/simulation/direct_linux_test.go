@@ -61,7 +61,7 @@ func (t *directTable) Set(port uint16, backends []dsr.Backend) error {
 	return err
 }
 
-func (t *directTable) TakeOver() error {
+func (t *directTable) SnapshotBackends() error {
 	t.former, t.formerUntil = t.backends[directPort], t.k.n.w.now.Add(tunnelTimeout)
 	return nil
 }
