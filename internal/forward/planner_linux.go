@@ -325,13 +325,26 @@ func (p *Planner) addLoss(l Loss) {
 // finishPlan gives the plan a new number if it has changed, or if a loss waits for it.
 func (p *Planner) finishPlan() {
 	old := p.plan
-	p.plan.Table, p.plan.Slots, p.plan.Direct, p.plan.NAT, p.plan.Active = p.table, p.spread.slots, p.direct, p.nat, p.active()
+	p.plan.Table, p.plan.Slots, p.plan.Direct, p.plan.NAT, p.plan.Active = p.table, p.spread.slots, p.direct, p.natPlan(), p.active()
 	p.plan.TookOver = p.active() && p.in.Election.Reason.Node != ""
 	awaited := slices.ContainsFunc(p.losses, func(l pendingLoss) bool { return l.seq > old.Seq })
 	if awaited || old.Table != p.plan.Table || old.Direct != p.plan.Direct || old.NAT != p.plan.NAT || old.Active != p.plan.Active || !slices.Equal(old.Slots, p.plan.Slots) {
 		p.plan.Seq++
 	}
 	p.out.Plan = p.plan
+}
+
+// natPlan returns what is translated. A balancer that drains relays to the active, until the VIPs have left it.
+func (p *Planner) natPlan() *nat.Plan {
+	st := &p.in.Election
+	if p.nat == nil || st.State != election.Draining || !p.in.HasVIPs || len(p.in.Paths[st.Active].Addrs) == 0 {
+		return p.nat
+	}
+	relaying := *p.nat
+	if relaying.Relay = p.in.Paths[st.Active].Addrs; reflect.DeepEqual(&relaying, p.plan.NAT) {
+		return p.plan.NAT
+	}
+	return &relaying
 }
 
 // answerApplied passes on what has waited for a plan to be in force.

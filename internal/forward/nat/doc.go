@@ -14,7 +14,7 @@
 // The active balancer times the silence of each connection itself ([Timers]), since a copy has none of its service's
 // timeouts in the kernel.
 //
-// Clients and backends may run on a balancer's own host, except while it has the VIP without being active.
+// Clients and backends may run on a balancer's own host, also while it drains ([Plan.Relay]).
 //
 // The table outlives a killed process, so its connections go on. It also guards the interfaces on which this package has
 // turned forwarding on: only translated connections pass. [Translator.Close] and [Clean] undo both.

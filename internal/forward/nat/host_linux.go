@@ -35,6 +35,18 @@ func (b builder) hostHooks() {
 	b.hook(nft.Chain{Name: "output", Hook: nft.HookOut, Priority: outputPriority})
 	b.chain(chainOwnStrays)
 	b.strayRules(chainOwnStrays, false)
+	b.set(nft.KeySet{Name: setAcceptLocal, Key: []nft.Field{nft.InterfaceIndex}})
+	b.hook(nft.Chain{Name: "forged", Hook: nft.HookPrerouting, Priority: filterPriority})
+	b.rule("forged", nft.NotForUs(), nft.Accept)
+	b.rule("forged", nft.FromInterfaceIn(setAcceptLocal), nft.IP4.Packets(), nft.FromLocal, nft.OutsideZone(hostZone), nft.Drop)
+	for _, f := range families {
+		b.set(nft.KeySet{Name: setRelayed + f.Name, Key: []nft.Field{f.Addr}})
+		toRelayed := slices.Concat(f.Packets(), nft.In(setRelayed+f.Name, f.Dest), nft.MarkedToStay)
+		b.rule("zone_in", nft.FromLoopback, toRelayed, nft.Drop) // the relay has gone with a killed keeper
+		b.rule("dnat_out", toRelayed, nft.Accept)
+		b.rule("output", toRelayed, tcp, nft.In(setVIPs+f.Name, f.Source), nft.Reset) // its source is about to go
+		b.rule("output", toRelayed, nft.Accept)
+	}
 	b.rule("zone_in", nft.FromLoopback, nft.Accept)
 	for _, f := range families {
 		t := f.Tuple()
@@ -43,7 +55,9 @@ func (b builder) hostHooks() {
 		for _, protocol := range []nft.Part{tcp, udp} {
 			for _, ours := range []func(*nft.IP, nft.Tuple) nft.Part{toService, fromBackend} {
 				b.rule("zone_out", f.Packets(), protocol, toVIP, ours(f, t), nft.NotToLocal, nft.SetZone(hostZone))
-				// A balancer that drains still has the VIP. A packet would meet no socket here, and get a reset.
+				b.rule("zone_out", f.Packets(), protocol, nft.In(setRelayed+f.Name, f.Dest), ours(f, t), nft.SetZone(hostZone), nft.MarkToStay)
+				b.rule("zone_in", f.Packets(), protocol, nft.In(setRelayed+f.Name, f.Source), ours(f, back), nft.ToLocal, nft.SetZone(hostZone), nft.Accept)
+				// The VIP is here, and there is no relay. A packet would meet no socket, and get a reset.
 				b.rule("zone_in", f.Packets(), protocol, fromVIP, ours(f, back), nft.FromLocal, nft.Drop)
 				b.rule("zone_in", f.Packets(), protocol, fromVIP, ours(f, back), nft.ToLocal, nft.SetZone(hostZone))
 			}

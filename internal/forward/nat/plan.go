@@ -10,6 +10,7 @@ import (
 type Plan struct {
 	Config
 	Backends map[string][]Backend // by the service's name; a service is missing until its backends are known
+	Relay    []netip.Addr         // of the active, while this balancer drains: what its host's programs send to the VIPs goes there
 }
 
 // Config is the part of a plan that the rules are made of. A change replaces the table.

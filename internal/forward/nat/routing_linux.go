@@ -51,16 +51,21 @@ func setForwarding(f *nft.IP, ifi Interface, value uint32) error {
 	if f == nft.IP6 {
 		return os.WriteFile("/proc/sys/net/"+forwardingPath(f, ifi.Name), fmt.Append(nil, value), 0)
 	}
+	const devconfForwarding = 1 // IPV4_DEVCONF_FORWARDING, linux/ip.h
+	return setDevconf(ifi.Index, devconfForwarding, value)
+}
+
+// setDevconf changes a setting of IPv4 on an interface.
+func setDevconf(index int, setting uint16, value uint32) error {
 	conn, err := netlink.Dial(unix.NETLINK_ROUTE, nil)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	const devconfForwarding = 1 // IPV4_DEVCONF_FORWARDING, linux/ip.h
 	ae := netlink.NewAttributeEncoder()
 	ae.Nested(unix.IFLA_AF_SPEC, func(ae *netlink.AttributeEncoder) error {
 		ae.Nested(unix.AF_INET, func(ae *netlink.AttributeEncoder) error {
-			ae.Nested(unix.IFLA_INET_CONF, func(ae *netlink.AttributeEncoder) error { ae.Uint32(devconfForwarding, value); return nil })
+			ae.Nested(unix.IFLA_INET_CONF, func(ae *netlink.AttributeEncoder) error { ae.Uint32(setting, value); return nil })
 			return nil
 		})
 		return nil
@@ -70,7 +75,7 @@ func setForwarding(f *nft.IP, ifi Interface, value uint32) error {
 		return err
 	}
 	link := make([]byte, unix.SizeofIfInfomsg)
-	binary.NativeEndian.PutUint32(link[4:], uint32(ifi.Index))
+	binary.NativeEndian.PutUint32(link[4:], uint32(index))
 	_, err = conn.Execute(netlink.Message{
 		Header: netlink.Header{Type: unix.RTM_SETLINK, Flags: netlink.Request | netlink.Acknowledge}, Data: append(link, attrs...),
 	})
@@ -203,7 +208,7 @@ func removeTables(conn *nft.Conn, unwanted func(name string) bool) (removed []st
 		}
 	}
 	for _, name := range going {
-		if err := conn.Remove(nft.Inet, name); err != nil {
+		if err := errors.Join(restoreAcceptLocal(conn, name), conn.Remove(nft.Netdev, relayTable(name)), conn.Remove(nft.Inet, name)); err != nil {
 			return removed, fmt.Errorf("nftables table %s: %w", name, err)
 		}
 		removed = append(removed, name)

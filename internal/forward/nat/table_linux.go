@@ -35,9 +35,11 @@ var kinds = []kind{{nft.Owned | nft.Persistent, true}, {0, true}, {nft.Owned | n
 
 // table is one table in the kernel.
 type table struct {
-	conn *nft.Conn
-	name string
-	cfg  Config
+	conn  *nft.Conn
+	name  string
+	cfg   Config
+	flags nft.TableFlags
+	relay []netip.Addr // as in force
 
 	backends map[string][]Backend    // as in the maps of slots
 	known    map[netip.AddrPort]bool // as in setBackends
@@ -48,7 +50,7 @@ type table struct {
 // openTable puts a table in force, with its backends. known are those that have connections.
 func openTable(conn *nft.Conn, group string, p *Plan, known map[netip.AddrPort]bool) (t *table, err error) {
 	for _, k := range kinds {
-		t = &table{conn: conn, name: fmt.Sprintf("%s%08x", groupPrefix(group), rand.Uint32()), cfg: p.Config, backends: make(map[string][]Backend)}
+		t = &table{conn: conn, name: fmt.Sprintf("%s%08x", groupPrefix(group), rand.Uint32()), cfg: p.Config, flags: k.flags, backends: make(map[string][]Backend)}
 		body, hooks := t.builder(), t.builder()
 		body.body(k)
 		hooks.hooks()

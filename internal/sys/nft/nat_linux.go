@@ -236,3 +236,8 @@ func local(source bool, op expr.CmpOp) Part {
 		&expr.Cmp{Op: op, Register: reg, Data: NumberKey(unix.RTN_LOCAL)},
 	)
 }
+
+// OutsideZone matches a packet that is tracked in another zone.
+func OutsideZone(zone uint16) Part {
+	return Known(&expr.Ct{Key: expr.CtKeyZONE, Register: reg}, &expr.Cmp{Op: expr.CmpOpNeq, Register: reg, Data: binary.NativeEndian.AppendUint16(nil, zone)})
+}

@@ -5,6 +5,8 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
+	"strings"
 	"testing"
 )
 
@@ -78,4 +80,43 @@ func TestTranslationForClientsAndServersOnTheBalancersHosts(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A connection of the proxy keeps the former active draining, so it still has the VIP's address.
+func TestTranslationOnAHostThatDrains(t *testing.T) {
+	s := newSite(t)
+	s.conf = translationConf("[[vip]]\naddress = \"fd42::42\"", "", `backends = ["192.168.42.11:7000", "[fd42::b]:7000"]`) +
+		"[[frontend]]\nlisten = \":80\"\nmode = \"tcp\"\npool = \"echo\"\n"
+	s.serveWho("lb1")
+	for _, lb := range balancers {
+		s.netSysctl(lb, "ipv6/conf/all/forwarding", "1")
+	}
+	s.startLB("lb1")
+	s.untilOwnedBy("lb1")
+	s.startLB("lb2")
+	s.untilTranslates(2, balancers...)
+	s.untilBothServe()
+	proxied, err := s.client.Dial(t.Context(), "tcp", netip.AddrPortFrom(vip, 80))
+	s.must(err)
+	defer proxied.Close()
+	_, _, err = (&whoClient{Conn: proxied}).ask(patience)
+	s.must(err)
+	open := func() []*whoClient {
+		return slices.Concat(s.openWhoFrom("client", 2), s.openWhoFrom("lb1", 2), s.openWhoFrom("lb2", 2))
+	}
+	all := open()
+	s.untilCopiedFrom("lb1", "lb2")
+	s.untilLinked("lb1")
+	s.untilOwnedBy(s.move("lb1"))
+	s.checkWho("during the drain", all)
+	all = append(all, open()...)
+	s.untilState("lb1", "draining")
+
+	s.must(proxied.Close())
+	s.untilDrained("lb1")
+	s.checkWho("after the drain", all)
+	s.until("the relay is gone", func() (bool, string) {
+		tables, accepts := s.runNft("lb1", "list", "tables"), s.netSysctl("lb1", "ipv4/conf/eth0/accept_local")
+		return !strings.Contains(tables, "_relay") && accepts == "0", tables + "accept_local: " + accepts
+	})
 }
