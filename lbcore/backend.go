@@ -51,6 +51,9 @@ type Backend struct {
 
 	checking checkState
 
+	spared atomic.Bool // see BackendSnapshot.Spared
+	lost   bool        // its connections were closed; guarded by Pool.mu
+
 	// reservations are the requests that count against its maxconn. All loops write it, so it lies far from what each
 	// request reads.
 	reservations atomic.Int64
@@ -68,6 +71,7 @@ type requestError struct {
 type healthStatus struct {
 	up      bool
 	since   time.Time // when up last changed
+	refused bool      // the last check got an answer, and that was bad
 	reason  string
 	checked time.Time
 	took    time.Duration
@@ -200,7 +204,7 @@ func (b *Backend) snapshot() BackendSnapshot {
 		ID: b.id, Addr: b.addr, Socket: b.socket, Weight: b.Weight(), Share: int(b.weight.Load()), Backup: b.backup.Load(), MaxConn: int(b.maxConn()), State: b.State(),
 		Since: st.since, Reason: st.reason, CheckedAt: st.checked, CheckTook: st.took,
 	}
-	s.Ejections = b.ejections.Load()
+	s.Ejections, s.Spared = b.ejections.Load(), b.spared.Load()
 	s.Checks, s.BadChecks = b.checks.Load(), b.failedChecks.Load()
 	if e := b.ejection.Load(); e != nil {
 		s.EjectedUntil = e.until

@@ -155,6 +155,10 @@ func (v *poolView) checkOnce(ctx context.Context, b *Backend) error {
 
 // recordResult handles the result of a check, or of a request's connection attempt. For the latter, took is 0.
 func (b *Backend) recordResult(h *health, err error, took time.Duration) {
+	// A full server keeps its connections and its role, but does not get back a role that it has refused.
+	if errors.Is(err, check.ErrFull) && b.pool.view.Load().cfg.CloseOnDown && (h.up || !b.status.Load().refused) {
+		err = nil
+	}
 	var changed bool
 	if err == nil {
 		changed = h.pass()
@@ -164,6 +168,7 @@ func (b *Backend) recordResult(h *health, err error, took time.Duration) {
 	old := b.status.Load()
 	st := *old
 	st.up, st.reason, st.checked = h.up, "", time.Now()
+	st.refused = errors.As(err, new(*check.Unwell)) || err == nil && !h.up && old.refused
 	if err != nil {
 		st.reason = check.Reason(err)
 	}
@@ -175,7 +180,7 @@ func (b *Backend) recordResult(h *health, err error, took time.Duration) {
 	}
 	b.status.Store(&st)
 	cleared := (err == nil || changed) && b.suspect.Swap(false)
-	if !changed && (cleared || old.checked.IsZero()) {
+	if !changed && (cleared || old.checked.IsZero() || !st.up && st.refused != old.refused) {
 		b.pool.refresh()
 	}
 	if st.up && err != nil && old.reason == "" {

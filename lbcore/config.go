@@ -395,7 +395,10 @@ type PoolConfig struct {
 	OneBackup bool
 	// CloseOnDown closes the connections to a backend that goes down, together with the requests on them. It is
 	// for databases whose clients must not stay with a server that is no longer the leader.
+	// That includes one that leaves the pool, but not one that is full, or silent only here: see PeerView.
 	CloseOnDown bool
+	// Failback is FailbackNew if it is empty.
+	Failback Failback
 	// ErrorPages go before those of the frontend, once a request has been given to this pool.
 	ErrorPages map[int]ErrorPage
 	// SendProxy makes each connection to a backend begin with a header of the PROXY protocol of this version, 1
@@ -437,6 +440,11 @@ func (c PoolConfig) withDefaults() (PoolConfig, error) {
 		bad("has no name")
 	}
 	checkPages(c.ErrorPages, bad)
+	if c.Failback.single() {
+		c.CloseOnDown = true
+	} else if c.Failback != "" && c.Failback != FailbackNew {
+		bad("failback %q: want %q, %q or %q", c.Failback, FailbackNew, FailbackAll, FailbackNever)
+	}
 	if c.Policy == "" {
 		c.Policy = "roundrobin"
 	}

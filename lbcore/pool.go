@@ -34,6 +34,8 @@ type Pool struct {
 	checkTLS     *tlsClient
 	backends     []*Backend
 	closed       bool
+	peers        PeerView
+	present      string      // ID of the backend that has all connections; "": see Failback
 	publishTimer *time.Timer // publishes waiting changes; nil: none wait
 }
 
@@ -104,7 +106,8 @@ func (p *Pool) configureTLS() {
 func (p *Pool) Name() string { return p.name }
 
 // Set replaces the backends. New ones are checked at once and used after one good check. Those with the same ID and
-// address keep health and counters. Those left out get no new requests and finish those in flight. If IDs are
+// address keep health and counters. Those left out get no new requests and finish those in flight, unless the pool has
+// CloseOnDown. If IDs are
 // duplicate or backends invalid, all errors are reported and nothing changes.
 func (p *Pool) Set(backends []BackendConfig) error {
 	set := make([]BackendConfig, len(backends))
@@ -157,6 +160,11 @@ func (p *Pool) replace(set []BackendConfig) {
 	}
 	p.backends = next
 	p.publish()
+	if p.cfg.CloseOnDown && !p.closed {
+		for _, b := range old {
+			p.proxy.engine.closeBackend(b)
+		}
+	}
 	if c := p.proxy.checks; len(added)+len(old) > 0 {
 		c.post(func() {
 			for _, b := range old {
@@ -175,6 +183,11 @@ func (p *Pool) publish() {
 	if v.onBackups && p.cfg.OneBackup {
 		v.avail = v.avail[:1]
 	}
+	if p.cfg.Failback.single() {
+		v.tiers = p.presentTiers(v.tiers)
+	} else {
+		p.present = ""
+	}
 	if old := p.view.Load(); old != nil {
 		p.logTierChange(old.tiers, v.tiers)
 	}
@@ -183,6 +196,7 @@ func (p *Pool) publish() {
 		v.policies = withTable(v.policies, newMaglev(v.avail))
 	}
 	p.view.Store(v)
+	p.closeLost()
 	p.wakeQueues()
 }
 
@@ -223,8 +237,8 @@ func (p *Pool) reconfigure(cfg PoolConfig) {
 func (p *Pool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.replace(nil)
 	p.closed = true
+	p.replace(nil)
 }
 
 // Lease is the right to send one request to one backend.
@@ -314,6 +328,7 @@ func (p *Pool) summary() PoolSnapshot {
 func (p *Pool) totals() PoolSnapshot {
 	v := p.view.Load()
 	s := PoolSnapshot{Name: p.name, Policy: p.cfg.Policy, Check: v.checkKind(), Up: len(v.avail), Waiting: max(0, p.waiting.Load()), OnBackup: v.onBackups, Panic: v.panicMode}
+	s.CloseOnDown, s.Present = p.cfg.CloseOnDown, p.present
 	for i := range p.slots {
 		s.Counters.add(&p.slots[i])
 	}
@@ -348,7 +363,7 @@ func (p *Pool) healthChanged(b *Backend, st *healthStatus, since time.Time, err 
 		return
 	}
 	p.proxy.log.Warn("backend down", append(attrs, "reason", st.reason)...)
-	if unhealthy := (*check.Unwell)(nil); !errors.As(err, &unhealthy) || p.view.Load().cfg.CloseOnDown {
+	if unhealthy := (*check.Unwell)(nil); !errors.As(err, &unhealthy) {
 		p.proxy.engine.backendDown(b)
 	}
 }

@@ -44,6 +44,9 @@ type PoolSnapshot struct {
 	Panic    bool              // all backends get requests, since fewer than PanicThreshold are up
 	Backends []BackendSnapshot // in the order of Pool.Set
 	Counters PoolCounters
+
+	CloseOnDown bool
+	Present     string // ID of the backend that has all connections; "": see Failback
 }
 
 // BackendSnapshot is one backend.
@@ -74,6 +77,8 @@ type BackendSnapshot struct {
 	Ejections    uint64
 	LastErrorAt  time.Time
 	Counters     BackendCounters
+
+	Spared bool // it is down, but keeps its connections: see PeerView.Up
 }
 
 // FrontendCounters only grow, except those named current.

@@ -440,9 +440,6 @@ func (w *worker) backendDown(b *Backend) {
 		}
 		u = next
 	}
-	if b.pool.view.Load().cfg.CloseOnDown {
-		w.closeBackend(b)
-	}
 }
 
 // closeIdle closes the idle connections to b.

@@ -23,6 +23,9 @@ func (c *checker) pool(name string, raw *rawPool) Pool {
 	p.ConnectTimeout, p.ServerTimeout, p.IdleTimeout = raw.ConnectTimeout.V, raw.ServerTimeout.V, raw.IdleTimeout.V
 	p.MaxIdle, p.Retries = raw.MaxIdle.V, raw.Retries.V
 	p.OneBackup, p.CloseOnDown = raw.OneBackup.V, raw.CloseOnDown.V
+	if f := raw.Failback.V; f == "all" || f == "never" {
+		p.Failback, p.CloseOnDown = f, true
+	}
 	p.Hash, p.ErrorPages = c.hash(raw), c.errorPages(raw.ErrorPages)
 	p.SendProxy = map[string]int{"v1": 1, "v2": 2}[raw.SendProxy.V]
 	p.TLS = c.poolTLS(name, &raw.TLS)

@@ -256,6 +256,7 @@ type rawPool struct {
 	QueueTimeout   duration     `toml:"queue_timeout" default:"5s" min:"10ms" max:"10m"`
 	PanicThreshold number       `toml:"panic_threshold" default:"0" min:"0" max:"100"`
 	OneBackup      boolean      `toml:"one_backup" default:"false"`
+	Failback       text         `toml:"failback" default:"new" oneof:"new,all,never"`
 	CloseOnDown    boolean      `toml:"close_on_down" default:"false"`
 	Expected       number       `toml:"expected_backends" default:"0" min:"0" max:"10000"`
 	MinBackends    number       `toml:"min_backends" default:"0" min:"0" max:"1000"`

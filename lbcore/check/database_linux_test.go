@@ -158,6 +158,18 @@ func TestMariaDB(t *testing.T) {
 	d.expectReason(Question{Kind: MySQL}, addr, "MySQL error 1040")
 }
 
+func TestPostgreSQLWithTLS(t *testing.T) {
+	d, bin := newDatabase(t, "/usr/lib/postgresql/*/bin/postgres", "postgresql")
+	notRoot := []string{"unshare", "--map-user=65534", "--map-group=65534"}
+	d.run(append(notRoot, bin+"/initdb", "--no-sync", "--no-locale", "-U", "postgres", d.dir+"/data")...)
+	d.run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=db", "-keyout", d.dir+"/data/server.key", "-out", d.dir+"/data/server.crt")
+	d.write("data/pg_hba.conf", "hostssl all app 127.0.0.1/32 scram-sha-256\nhostnossl all plain 127.0.0.1/32 scram-sha-256\n")
+	d.start(syscall.SIGQUIT, append(notRoot, bin+"/postgres", "-D", d.dir+"/data", "-h", "127.0.0.1", "-p", fmt.Sprint(d.addr.Port()), "-k", "", "-l")...)
+	d.expectReason(Question{Kind: Postgres, User: "app"}, d.addr, "")
+	d.expectReason(Question{Kind: Postgres, User: "plain"}, d.addr, "")
+	d.expectReason(Question{Kind: Postgres, User: "other"}, d.addr, "PostgreSQL error 28000")
+}
+
 func TestPostgreSQL(t *testing.T) {
 	d, bin := newDatabase(t, "/usr/lib/postgresql/*/bin/postgres", "postgresql")
 	notRoot := func(argv ...string) []string {

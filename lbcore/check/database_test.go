@@ -39,6 +39,7 @@ func TestDatabaseResponses(t *testing.T) {
 		answer, want string
 	}{
 		{"logged in", mysql, mysqlBytes(greeting, loggedIn), ""},
+		{"unknown user of MySQL 8.4", anyUser, mysqlBytes(greeting, "\xff\xf4\x05#HY000Plugin is not loaded"), ""},
 		{"another plugin", mysql, mysqlBytes(greeting, switchToSHA2, loggedIn), ""},
 		{"endless plugins", mysql, mysqlBytes(greeting) + strings.Repeat(mysqlBytes(switchToSHA2), 9), `the login of "lb" does not end`},
 		{"denied", mysql, mysqlBytes(greeting, denied), `the login of "lb" failed with MySQL error 1045: Access denied`},

@@ -22,6 +22,10 @@ const (
 	maxAuthSwitches   = 4
 
 	mysqlAccessDenied, mysqlAccessDeniedNoPassword, mysqlInsecureTransport = 1045, 1698, 3159
+	// MySQL 8.4 gives an unknown user a plugin at random, which may be one that is not loaded.
+	mysqlPluginNotLoaded = 1524
+
+	mysqlTooManyConnections, mysqlTooManyOfUser = 1040, 1203
 )
 
 // MySQLError is the number of an error that a MySQL server has sent. The error of a check wraps it.
@@ -64,7 +68,7 @@ func (a *Asker) probeMySQL(ctx context.Context, c net.Conn, _ string) error {
 			_ = writeMySQL(c, 0, mysqlQuit) // without it the server logs an aborted connection
 			return nil
 		case mysqlError:
-			if a.q.User == "" && (p.code == mysqlAccessDenied || p.code == mysqlAccessDeniedNoPassword || p.code == mysqlInsecureTransport) {
+			if a.q.User == "" && (p.code == mysqlAccessDenied || p.code == mysqlAccessDeniedNoPassword || p.code == mysqlInsecureTransport || p.code == mysqlPluginNotLoaded) {
 				return nil
 			}
 			return p.refusal(fmt.Sprintf("the login of %q failed", user))
@@ -99,7 +103,11 @@ type mysqlPacket struct {
 }
 
 func (p mysqlPacket) refusal(what string) error {
-	return fmt.Errorf("%w with %w: %s", &Unwell{what}, p.code, p.text)
+	err := fmt.Errorf("%w with %w: %s", &Unwell{what}, p.code, p.text)
+	if p.code == mysqlTooManyConnections || p.code == mysqlTooManyOfUser {
+		return fullError{err}
+	}
+	return err
 }
 
 func readMySQL(r io.Reader) (mysqlPacket, error) {

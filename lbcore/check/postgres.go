@@ -3,7 +3,9 @@ package check
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -16,13 +18,53 @@ const (
 
 	postgresVersion    = "\x00\x03\x00\x00"
 	postgresTerminate  = "X\x00\x00\x00\x04"
+	postgresSSLRequest = "\x00\x00\x00\x08\x04\xd2\x16\x2f"
 	maxStartupMessages = 64
+
+	postgresTooManyConnections, postgresNotAuthorized = "53300", "28000"
 )
 
 var errNotPostgres = unhealthy("the response is not that of a PostgreSQL server")
 
-// probePostgres starts a session. The server must ask for a password, or let the user in.
+// errTryPlain says that a server which offers TLS has not accepted the check with it. It may accept one without.
+var errTryPlain = errors.New("not accepted with TLS")
+
+// probePostgres asks for TLS, and starts a session with or without it, like libpq's sslmode=prefer. It sends no secret,
+// so the certificate is not verified.
 func (a *Asker) probePostgres(ctx context.Context, c net.Conn, _ string) error {
+	if _, secured := c.(*tls.Conn); secured {
+		return a.startPostgres(ctx, c, "")
+	}
+	if _, err := io.WriteString(c, postgresSSLRequest); err != nil {
+		return fmt.Errorf("cannot send: %w", failureCause(ctx, err))
+	}
+	var answer [1]byte
+	if _, err := io.ReadFull(c, answer[:]); err != nil {
+		return readError(ctx, err)
+	}
+	switch answer[0] {
+	case 'N':
+		return a.startPostgres(ctx, c, "")
+	case 'S':
+		secured := tls.Client(c, &tls.Config{InsecureSkipVerify: true})
+		if secured.HandshakeContext(ctx) != nil {
+			break
+		}
+		defer secured.Close()
+		if err := a.startPostgres(ctx, secured, ""); !errors.As(err, new(postgresRejection)) {
+			return err
+		}
+	}
+	return errTryPlain
+}
+
+// postgresRejection is a refusal by pg_hba.conf.
+type postgresRejection struct{ error }
+
+func (e postgresRejection) Unwrap() error { return e.error }
+
+// startPostgres starts a session. The server must ask for a password, or let the user in.
+func (a *Asker) startPostgres(ctx context.Context, c net.Conn, _ string) error {
 	startup := postgresVersion + "user\x00" + cmp.Or(a.q.User, defaultUser) + "\x00\x00"
 	if _, err := c.Write(append(binary.BigEndian.AppendUint32(nil, uint32(4+len(startup))), startup...)); err != nil {
 		return fmt.Errorf("cannot send: %w", failureCause(ctx, err))
@@ -63,7 +105,14 @@ type postgresMessage struct {
 }
 
 func (m postgresMessage) refusal() error {
-	return unhealthy("the server refuses the connection with PostgreSQL error %s: %s", m.code, m.text)
+	err := unhealthy("the server refuses the connection with PostgreSQL error %s: %s", m.code, m.text)
+	switch m.code {
+	case postgresTooManyConnections:
+		return fullError{err}
+	case postgresNotAuthorized:
+		return postgresRejection{err}
+	}
+	return err
 }
 
 func readPostgres(r io.Reader) (postgresMessage, error) {

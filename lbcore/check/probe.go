@@ -46,6 +46,14 @@ func (a *Asker) AskSocket(ctx context.Context, path string, cfg *tls.Config) err
 type endpoint struct{ network, address, host, tls string }
 
 func (a *Asker) probe(ctx context.Context, at endpoint, cfg *tls.Config) error {
+	err := a.probeWith(ctx, at, cfg, probes[a.q.Kind])
+	if errors.Is(err, errTryPlain) {
+		return a.probeWith(ctx, at, cfg, (*Asker).startPostgres)
+	}
+	return err
+}
+
+func (a *Asker) probeWith(ctx context.Context, at endpoint, cfg *tls.Config, probe func(*Asker, context.Context, net.Conn, string) error) error {
 	c, err := a.dial(ctx, at, cfg)
 	if err != nil {
 		return err
@@ -53,7 +61,7 @@ func (a *Asker) probe(ctx context.Context, at endpoint, cfg *tls.Config) error {
 	defer c.Close()
 	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
-	return probes[a.q.Kind](a, ctx, c, at.host)
+	return probe(a, ctx, c, at.host)
 }
 
 // probes registers the kinds of checks. A probe gets an open connection, whose deadline follows ctx.

@@ -249,6 +249,17 @@ const (
 // about to stop, and still finish its requests.
 type Unwell struct{ reason string }
 
+// NewUnwell returns an Unwell, for a check of the caller's own.
+func NewUnwell(reason string) *Unwell { return &Unwell{reason} }
+
+// ErrFull matches the error of a check that the server has refused only because it has too many connections.
+var ErrFull = errors.New("the server is full")
+
+// fullError marks an error as [ErrFull], and keeps its words.
+type fullError struct{ error }
+
+func (e fullError) Unwrap() []error { return []error{e.error, ErrFull} }
+
 func unhealthy(format string, args ...any) error { return &Unwell{fmt.Sprintf(format, args...)} }
 
 // Error implements error.

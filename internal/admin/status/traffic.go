@@ -81,6 +81,8 @@ type Pool struct {
 	Backends []Backend `json:"backends"`
 	MoreUp   int       `json:"more_up,omitempty"` // backends that are up, but missing above: another balancer's report had no room for them
 
+	Present string `json:"present,omitempty"` // with failback "all" or "never": the ID of the backend that has all connections
+
 	Expected      int  `json:"expected,omitempty"`       // how many backends are up when all is well; 0: all of them
 	InMaintenance bool `json:"in_maintenance,omitempty"` // an operator has put the whole pool into maintenance
 

@@ -31,6 +31,8 @@ type Pool struct {
 	OneBackup   bool `json:"one_backup,omitempty"`    // while no other backend is up, only the first backup gets requests
 	CloseOnDown bool `json:"close_on_down,omitempty"` // close the connections to a backend that goes down
 
+	Failback string `json:"failback,omitempty"` // all or never; empty: new
+
 	ErrorPages []ErrorPage `json:"error_pages,omitempty"` // they go before the frontend's
 
 	SendProxy int      `json:"send_proxy,omitempty"` // version of the PROXY header at the start of each connection; 0: none

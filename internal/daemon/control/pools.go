@@ -288,7 +288,14 @@ func addIdleReasons(s *status.Status) {
 	for i := range s.Pools {
 		for j := range s.Pools[i].Backends {
 			b := &s.Pools[i].Backends[j]
-			if b.Why = idleReason(*b); b.Why == "" && b.Backup && !s.Pools[i].OnBackup {
+			switch present := s.Pools[i].Present; {
+			case idleReason(*b) != "" || b.ID == present:
+				b.Why = idleReason(*b)
+			case present != "":
+				b.Why = "Its pool uses one server at a time, and the present one is " + strings.TrimPrefix(present, staticPrefix) + "."
+			case !b.Backup || s.Pools[i].OnBackup:
+				b.Why = ""
+			default:
 				b.Why = "It is a backup: it gets requests only while no other backend of its pool is up."
 			}
 		}

@@ -54,6 +54,7 @@ const (
 	kindNeighbours
 	kindLogDropped
 	kindPackedState
+	kindPeerViews
 )
 
 // A new keeper may find a living proxy of an earlier version (E11), and both must understand each other. So these
@@ -102,7 +103,7 @@ var messages = []Message{
 	new(Certify), new(CertPeer), new(StoreCerts), new(CertsStored), new(RetryCerts), new(Issue), new(IssueAck),
 	new(SpeakerStart), new(Routes), new(Neighbours), new(LogDropped),
 	new(ApplierStart), new(InEffect), new(ApplyPeer), new(TryVersion), new(Restart), new(Applied), new(VersionEvent), new(CheckFile), new(Counts),
-	new(PackedState),
+	new(PackedState), new(PeerViews),
 }
 
 // newMessage returns an empty message of that kind, or nil if there is no such kind.
@@ -460,6 +461,8 @@ type ProxyState struct {
 	Networks  []netip.Addr  `json:"networks,omitempty"`   // one such backend of each network
 	PassedAgo time.Duration `json:"passed_ago,omitempty"` // since a check of one of them last succeeded
 
+	Views map[string]PoolView `json:"views,omitempty"` // for the keeper, by pool
+
 	LatencyBounds []time.Duration `json:"latency_bounds,omitempty"` // upper limit of each bucket of every Histogram, except the last one, which has none
 }
 
@@ -467,6 +470,7 @@ type ProxyState struct {
 type Forward struct {
 	Listen   string           `json:"listen"`
 	Backends []ForwardBackend `json:"backends"`
+	Complete bool             `json:"complete,omitempty"` // a backend that is missing has left the pool
 }
 
 // ForwardBackend is a backend of a Forward.
@@ -476,6 +480,9 @@ type ForwardBackend struct {
 	Weight int            `json:"weight"`           // 0: it drains, and keeps its present clients
 	State  string         `json:"state"`            // only "up" and "drain" get packets
 	Failed bool           `json:"failed,omitempty"` // it is down after a check; a new proxy has not checked its backends yet
+
+	Spared   bool `json:"spared,omitempty"`   // it has failed, but keeps its TCP connections
+	Replaced bool `json:"replaced,omitempty"` // another backend has all connections
 }
 
 func (*ProxyState) kind() Kind { return kindProxyState }

@@ -75,6 +75,7 @@ func (c *coder) pool(p, before *status.Pool) {
 	c.text(&p.Name, before.Name)
 	c.text(&p.Policy, before.Policy)
 	c.text(&p.Check, before.Check)
+	c.text(&p.Present, before.Present)
 	c.flag(&p.OnBackup)
 	c.flag(&p.Panic)
 	numbers(c, &p.Requests, &p.NoBackend, &p.Retries, &p.Queued, &p.RetriesRefused, &p.EjectionsRefused)

@@ -80,6 +80,7 @@ type loop struct {
 	speaker     *speaker // nil: no routers are informed
 	rehearsals  rehearsals
 	offers      offers
+	poolViews   poolViews
 	diskFile    diskFile
 	voting      voting
 	leftovers   leftovers
@@ -459,6 +460,7 @@ func (l *loop) reconcile(now time.Time) {
 	l.serving.setLease(l.leaseEnd())
 	l.reconcileReadiness(now)
 	l.sendOffer(now)
+	l.reconcilePoolViews(now)
 	for _, g := range l.groups {
 		l.reconcileForwarding(g, now)
 	}
@@ -512,7 +514,7 @@ func (l *loop) handleAdvert(n peers.Datagram) {
 // handleLinked tells the machines which peers have a channel to this node.
 func (l *loop) handleLinked(ev election.Linked) {
 	l.applier.links++
-	l.offers.sentAt = time.Time{}
+	l.offers.sentAt, l.poolViews.sentAt = time.Time{}, time.Time{}
 	if ev.Up || !l.peers.Connected(peers.ID{Node: ev.Node, Boot: ev.Boot}) { // otherwise there is another connection
 		l.stepAll(ev)
 	}
@@ -520,6 +522,10 @@ func (l *loop) handleLinked(ev election.Linked) {
 
 // handleMessage passes a peer's message to the group concerned.
 func (l *loop) handleMessage(ev peers.Received) {
+	if ev.Message.Pools != nil {
+		l.handlePoolViews(ev.From, ev.Message.Pools)
+		return
+	}
 	if ev.Message.Offer != nil {
 		l.handleOffer(ev.From, ev.Message.Offer)
 		return

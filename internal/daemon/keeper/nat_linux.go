@@ -67,6 +67,7 @@ func (g *group) natPlan() *nat.Plan {
 		add(s.iface(), s.vips)
 	}
 	for _, f := range g.layer4.natFrontends() {
+		p.Complete = f.Complete // the same for all
 		p.Backends[f.Listen], _ = g.natBackendsOf(f)
 	}
 	return p
@@ -107,7 +108,7 @@ func (g *group) natBackendsOf(f ipc.Forward) (backends []nat.Backend, state stat
 		return ""
 	})
 	for _, b := range f.Backends {
-		be := nat.Backend{Addr: unmapped(b.Addr), Failed: b.Failed}
+		be := nat.Backend{Addr: unmapped(b.Addr), Failed: b.Failed, Spared: b.Spared, Replaced: b.Replaced}
 		if _, used := state.Backends[b.ID]; used {
 			be.Weight = b.Weight
 		}

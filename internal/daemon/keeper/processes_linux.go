@@ -16,6 +16,8 @@ func (l *loop) childStarted(ev children.Started) {
 	switch ev.Child.Name {
 	case proxyName:
 		if p := l.proxies.started(ev, time.Now()); p != nil {
+			p.peerViews = nil
+			l.reconcilePoolViews(time.Now()) // before it gets backends to choose from
 			l.control.link(&p.process, "")
 		}
 	case controlName:
@@ -118,6 +120,7 @@ func (l *loop) proxyMessage(p *proxy, m ipc.Message) {
 		p.passedAt, p.warming, p.forwards = now.Add(-m.PassedAgo), m.Warming, m.Forwards
 		if p == l.proxies.current {
 			l.links.set(m.Networks)
+			l.poolViews.setOwn(m.Views)
 			l.followProxy()
 		}
 	case *ipc.Clients:

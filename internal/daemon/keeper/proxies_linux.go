@@ -83,7 +83,8 @@ type proxy struct {
 	up, total        int       // backends
 	livePools, pools int
 	forwards         []ipc.Forward
-	passedAt         time.Time // when a check last succeeded
+	peerViews        map[string]ipc.PoolView // as it was last told
+	passedAt         time.Time               // when a check last succeeded
 	clients          ipc.Clients
 	endBy            time.Time // for a retired proxy: it is killed if it lives longer
 	abandoned        bool      // it was started as a replacement, which failed

@@ -43,6 +43,7 @@ func poolConfigs(pools []settings.Pool) ([]lbcore.PoolConfig, error) {
 			Policy:      p.Policy,
 			OneBackup:   p.OneBackup,
 			CloseOnDown: p.CloseOnDown,
+			Failback:    lbcore.Failback(p.Failback),
 			ErrorPages:  errorPages(p.ErrorPages),
 			Hash:        lbcore.HashConfig{On: lbcore.HashOn(p.Hash.On), Header: p.Hash.Header, BalanceFactor: p.Hash.BalanceFactor},
 			RetryBudget: (*lbcore.RetryBudget)(p.RetryBudget), Outlier: lbcore.OutlierConfig(p.Outlier), RetryDelay: p.RetryDelay,

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/lbcore"
+	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
 const (
@@ -86,10 +88,20 @@ func (c commandChecker) Check(ctx context.Context, addr netip.AddrPort) error {
 	if checks.failing.Swap(false) {
 		c.p.log.Info("check commands run again")
 	}
-	if r.Error != "" {
-		return fmt.Errorf("command: %s", r.Error)
+	return commandError(r.Error)
+}
+
+// commandError interprets how a check command has ended. Only two exit codes say that the server has answered.
+func commandError(failure string) error {
+	switch code, _, _ := strings.Cut(failure, ":"); code {
+	case "":
+		return nil
+	case "exit status 100":
+		return check.NewUnwell("command: " + failure)
+	case "exit status 101":
+		return fmt.Errorf("%w: %w", check.ErrFull, check.NewUnwell("command: "+failure))
 	}
-	return nil
+	return fmt.Errorf("command: %s", failure)
 }
 
 func (c commandChecker) run(ctx context.Context, addr netip.AddrPort) *ipc.CheckEnded {

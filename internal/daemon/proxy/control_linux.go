@@ -196,6 +196,7 @@ func (p *Process) sendState() {
 	p.reporting.Lock()
 	defer p.reporting.Unlock()
 	listed, warming := p.listed.Load(), p.warming() // before the backends are counted
+	complete := listed && !p.partial.Load()
 	summary := p.core.Summary()
 	s := p.state(summary)
 	s.LogLost += p.collectors.dropped()
@@ -208,6 +209,10 @@ func (p *Process) sendState() {
 	brief.Warming = warming
 	forwarded := p.relays.forwarded()
 	brief.Forwards = forwards(forwarded, p.forwardedPools(forwarded, summary))
+	for i := range brief.Forwards {
+		brief.Forwards[i].Complete = complete
+	}
+	brief.Views = p.poolViews(summary)
 	p.sendKeeper(brief)
 	p.sendControl(s)
 }

@@ -326,6 +326,9 @@ func (p *Process) handleCommands(ctx context.Context, g *errgroup.Group) error {
 				if err := p.serve(ctx, o.files); err != nil {
 					return err
 				}
+			case *ipc.PeerViews:
+				p.setPeerViews(m.Pools)
+				continue
 			case *ipc.Recheck:
 				p.recheck()
 			case *ipc.Issue:
@@ -359,6 +362,7 @@ func (p *Process) handleCommands(ctx context.Context, g *errgroup.Group) error {
 				return fmt.Errorf("the keeper exited before this proxy began to serve: %w", err)
 			}
 			p.log.Warn("the keeper is gone; serving on", "orphan_time", p.start.OrphanTime, "err", err)
+			p.setPeerViews(nil)
 			orphaned, newKeepers = time.After(p.start.OrphanTime), p.newKeepers
 		case c := <-newKeepers:
 			if p.adoptKeeper(ctx, c) {

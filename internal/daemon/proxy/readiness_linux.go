@@ -36,7 +36,7 @@ func keeperState(s *ipc.ProxyState) *ipc.ProxyState {
 	for _, pool := range s.Pools {
 		live := false
 		for _, b := range pool.Backends {
-			if b.State != string(lbcore.StateUp) {
+			if b.State != string(lbcore.StateUp) || pool.Present != "" && b.ID != pool.Present {
 				continue
 			}
 			if live = true; b.Reason == "" {

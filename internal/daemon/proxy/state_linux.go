@@ -72,7 +72,7 @@ func poolState(p *lbcore.PoolSnapshot, backends []status.Backend) status.Pool {
 		refusals = map[string]uint64{"full": c.QueueFull, "timeout": c.QueueTimeout}
 	}
 	return status.Pool{
-		Name: p.Name, Policy: p.Policy, Check: p.Check, OnBackup: p.OnBackup, Panic: p.Panic, Backends: backends,
+		Name: p.Name, Policy: p.Policy, Check: p.Check, OnBackup: p.OnBackup, Panic: p.Panic, Present: p.Present, Backends: backends,
 		Waiting: p.Waiting, Queued: c.Queued, Queue: refusals, Sticky: stickyCounts(c.Sticky),
 		RetriesRefused: c.RetriesRefused, EjectionsRefused: c.EjectionsRefused,
 		Requests: c.Requests, Status: classes(c.Responses),

@@ -11,6 +11,7 @@ type Plan struct {
 	Config
 	Backends map[string][]Backend // by the service's name; a service is missing until its backends are known
 	Relay    []netip.Addr         // of the active, while this balancer drains: what its host's programs send to the VIPs goes there
+	Complete bool                 // a backend that is not in Backends has left its pool
 }
 
 // Config is the part of a plan that the rules are made of. A change replaces the table.
@@ -61,6 +62,9 @@ type Backend struct {
 	Addr   netip.AddrPort
 	Weight int  // 0: it keeps its connections but gets no new ones
 	Failed bool // its checks have failed
+
+	Spared   bool // it keeps its TCP connections though it has failed, since another balancer sees it up
+	Replaced bool // its connections end, since another backend is to have all
 }
 
 // serviceAt returns the service of an address and port; nil if there is none.

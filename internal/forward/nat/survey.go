@@ -134,7 +134,10 @@ func (s *survey) ends(e conntrack.Entry) bool {
 	}
 	backends, known := s.backends[service.Name]
 	b, listed := backends[e.Backend]
-	return b.Failed && (e.UDP || service.CloseOnDown) || e.UDP && known && !listed
+	if e.UDP {
+		return b.Failed || b.Replaced || known && !listed
+	}
+	return b.Replaced || service.CloseOnDown && (b.Failed && !b.Spared || s.plan.Complete && known && !listed)
 }
 
 // knownBackends has the time until which each backend may have connections. One that has left the pool may only be cut off

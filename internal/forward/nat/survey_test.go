@@ -32,6 +32,8 @@ func surveyOf(p *Plan, state conntrack.State, n int) *survey {
 
 func TestOnlyTheConnectionsOfLostBackendsEnd(t *testing.T) {
 	closing, failed := Service{CloseOnDown: true}, Backend{Addr: backend, Failed: true}
+	left := planWith(closing)
+	left.Complete = true
 	unreported := planWith(closing)
 	unreported.Backends = nil
 	for name, tc := range map[string]struct {
@@ -43,6 +45,9 @@ func TestOnlyTheConnectionsOfLostBackendsEnd(t *testing.T) {
 		"failed":                    {planWith(Service{}, failed), 0, 1},
 		"failed with close_on_down": {planWith(closing, failed), 1, 1},
 		"removed":                   {planWith(closing), 0, 1},
+		"up at another balancer":    {planWith(closing, Backend{Addr: backend, Failed: true, Spared: true}), 0, 1},
+		"replaced":                  {planWith(closing, Backend{Addr: backend, Replaced: true}), 1, 1},
+		"left the complete list":    {left, 1, 1},
 		"not reported yet":          {unreported, 0, 0},
 	} {
 		if tcp, udp := len(surveyOf(tc.plan, conntrack.Established, 1).ending), len(surveyOf(tc.plan, conntrack.None, 1).ending); tcp != tc.tcp || udp != tc.udp {

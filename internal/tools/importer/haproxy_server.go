@@ -16,6 +16,8 @@ import (
 
 // server is a server line during parsing.
 type server struct {
+	failsBack bool // on-marked-up shutdown-backup-sessions
+
 	p       *proxy
 	from    directive
 	addr    string
@@ -201,6 +203,12 @@ func (p *proxy) finish() {
 	if backups > 1 && !p.enabled("allbackups") {
 		p.pool.set("one_backup", "true", p.from.position)
 	}
+	if i := slices.IndexFunc(p.servers, func(s *server) bool { return s.failsBack }); i >= 0 && backups > 0 {
+		from := p.servers[i].from
+		if len(p.servers)-backups == 1 && (backups == 1 || !p.enabled("allbackups")) {
+			p.pool.set("failback", quote("all"), from.position)
+		}
+	}
 	p.finishCheck(checked)
 }
 
@@ -272,11 +280,14 @@ func (b *builder) serverOption(s *server, word, next string) (n int, why string)
 		if next == "shutdown-sessions" {
 			s.p.pool.set("close_on_down", "true", s.from.position)
 		}
+	case "on-marked-up":
+		s.failsBack = next == "shutdown-backup-sessions"
+		s.note(`on-marked-up becomes failback = "all" only where one server at a time is in use: one that is no backup, and no option allbackups`)
 	case "cookie": // the balancer chooses the value itself
 	case "resolvers", "init-addr", "resolve-prefer", "resolve-opts", "resolve-net": // see server
 	case "socks4":
 		return 2, "Tandem does not connect through a SOCKS proxy"
-	case "observe", "error-limit", "on-error", "id", "minconn", "pool-max-conn", "pool-purge-delay", "pool-low-conn", "max-reuse", "on-marked-up", "track", "source", "agent-port",
+	case "observe", "error-limit", "on-error", "id", "minconn", "pool-max-conn", "pool-purge-delay", "pool-low-conn", "max-reuse", "track", "source", "agent-port",
 		"agent-inter", "agent-addr", "addr", "maxqueue", "log-proto", "tcp-ut", "namespace", "redir":
 		s.note(word + " is not there")
 	default:

@@ -68,6 +68,7 @@ type Message struct {
 	Spread    *forward.Report
 	Readiness *Readiness
 	Offer     []byte     // what the sender serves, in all groups: see package readiness
+	Pools     []byte     // the sender's ipc.PoolView by pool, as JSON; at most MaxPools bytes
 	Flows     []dsr.Flow // forwarded flows and their backends; at most MaxFlows
 	Copies    []byte     // connection tracking entries: a message of package ctsync
 }
@@ -112,6 +113,8 @@ func appendMessage(b []byte, t Message) []byte {
 		return appendReadiness(appendText(append(b, kindClients), readinessGroup), t.Group, t.Readiness)
 	case t.Offer != nil:
 		return append(appendText(append(b, kindClients), offerGroup), t.Offer...)
+	case t.Pools != nil:
+		return append(appendText(append(b, kindClients), poolsGroup), t.Pools...)
 	case t.Flows != nil:
 		return appendFlows(appendText(append(b, kindClients), layer4Group), t.Group, t.Flows)
 	case t.Copies != nil:
@@ -171,6 +174,8 @@ func parseMessage(b []byte) (Message, error) {
 		return parseFlows(t.Clients)
 	case what == kindClients && t.Group == copiesGroup:
 		return parseCopies(t.Clients)
+	case what == kindClients && t.Group == poolsGroup:
+		return Message{Pools: t.Clients}, nil
 	case what == kindClients && t.Group == offerGroup:
 		return Message{Offer: t.Clients}, nil
 	case what == kindClients && t.Group == readinessGroup:
@@ -337,7 +342,11 @@ const (
 	layer4Group      = "*layer4"
 	layer4Version    = 1
 	copiesGroup      = "*copies"
+	poolsGroup       = "*pools"
 )
+
+// MaxPools bounds Message.Pools.
+const MaxPools = handover.MaxBatch
 
 // Readiness is what a balancer says of its own verdict (package readiness), beyond the fitness in its adverts.
 type Readiness struct {

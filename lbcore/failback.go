@@ -1,0 +1,110 @@
+package lbcore
+
+import "slices"
+
+// Failback says what happens when a backend returns that comes before the one in use.
+type Failback string
+
+// With FailbackAll and FailbackNever one backend at a time has all connections: the present one. It is chosen in the
+// order of Pool.Set, backups last. Both imply PoolConfig.CloseOnDown.
+const (
+	FailbackNew   Failback = "new"   // it gets the new connections (the default)
+	FailbackAll   Failback = "all"   // it becomes the present one
+	FailbackNever Failback = "never" // the present one stays until it fails
+)
+
+func (f Failback) single() bool { return f == FailbackAll || f == FailbackNever }
+
+// PeerView is what other proxies know of a pool with CloseOnDown.
+type PeerView struct {
+	// Up has the IDs of the backends that pass the checks of a balancer that could take over. If one of them is silent
+	// here, the fault may be this host's. So it keeps its connections, and stays the present one.
+	Up []string
+	// Present is the ID of the present backend. Without Follow it counts only for a pool that has none yet.
+	Present string
+	Follow  bool // another proxy chooses the present backend
+}
+
+// SetPeerView replaces what the pool knows from other proxies.
+func (p *Pool) SetPeerView(v PeerView) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if old := p.peers; old.Present == v.Present && old.Follow == v.Follow && slices.Equal(old.Up, v.Up) {
+		return
+	}
+	p.peers = v
+	p.publish()
+	p.proxy.notifyChange()
+}
+
+// candidate is a backend as choosePresent sees it.
+type candidate struct {
+	id        string
+	usable    bool // up, and not draining
+	undecided bool // not checked yet, or silent only here
+}
+
+// choosePresent returns the ID of the backend that is to have all connections. all is in the order of preference. It is
+// pure. While no backend is usable, the choice stays as it is.
+func choosePresent(f Failback, present string, peers PeerView, all []candidate) string {
+	if peers.Follow && peers.Present != "" {
+		return peers.Present
+	}
+	if present == "" {
+		present = peers.Present
+	}
+	if f == FailbackNever && slices.ContainsFunc(all, func(c candidate) bool { return c.id == present && (c.usable || c.undecided) }) {
+		return present
+	}
+	for _, c := range all {
+		switch {
+		case c.usable:
+			return c.id
+		case c.undecided && (present == "" || c.id == present):
+			return c.id
+		}
+	}
+	return present
+}
+
+// spared reports whether b is down, but without a refusal of its own, and up at another balancer. p.mu is held.
+func (p *Pool) spared(b *Backend) bool {
+	st := b.status.Load()
+	return !st.up && !st.refused && slices.Contains(p.peers.Up, b.id)
+}
+
+// presentTiers updates the present backend, and returns tiers in which no other gets requests. p.mu is held.
+func (p *Pool) presentTiers(t tiers) tiers {
+	var all []candidate
+	for _, backups := range []bool{false, true} {
+		for _, b := range p.backends {
+			if b.backup.Load() == backups && !b.drain.Load() && !b.stickOnly.Load() {
+				all = append(all, candidate{b.id, b.healthy(), b.status.Load().checked.IsZero() || p.spared(b)})
+			}
+		}
+	}
+	was := p.present
+	if p.present = choosePresent(p.cfg.Failback, was, p.peers, all); was != "" && was != p.present {
+		p.proxy.log.Warn("another backend gets all connections", "pool", p.name, "backend", p.present, "before", was)
+	}
+	t = tiers{unchecked: t.unchecked}
+	for _, b := range p.backends {
+		if b.id == p.present && b.available() {
+			t.avail, t.onBackups = []*Backend{b}, b.backup.Load()
+		}
+	}
+	return t
+}
+
+// closeLost closes the connections of backends that have just ceased to be the right ones. p.mu is held.
+func (p *Pool) closeLost() {
+	for _, b := range p.backends {
+		st, spared := b.status.Load(), p.cfg.CloseOnDown && p.spared(b)
+		b.spared.Store(spared)
+		lost := p.cfg.CloseOnDown && !st.up && !spared || p.present != "" && b.id != p.present
+		if lost && !b.lost {
+			p.proxy.engine.closeBackend(b)
+		}
+		b.lost = lost
+	}
+}

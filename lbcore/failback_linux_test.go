@@ -1,0 +1,69 @@
+package lbcore_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"sync/atomic"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+	"github.com/tandem-lb/tandem/lbcore"
+	"github.com/tandem-lb/tandem/lbcore/check"
+)
+
+// fixedResult is a Checker whose result the test sets.
+type fixedResult struct{ err atomic.Pointer[error] }
+
+func (f *fixedResult) Check(context.Context, netip.AddrPort) error {
+	if err := f.err.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+func TestWhatCloseOnDownCloses(t *testing.T) {
+	silence, refusal := errors.New("timeout"), check.NewUnwell("not the primary")
+	for name, tc := range map[string]struct {
+		result          error
+		upElsewhere, ok bool
+	}{
+		"silent for all":   {silence, false, false},
+		"silent only here": {silence, true, true},
+		"refuses":          {refusal, true, false},
+		"full":             {fmt.Errorf("%w: %w", check.ErrFull, refusal), false, true},
+		"leaves":           {nil, true, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			checker, b := new(fixedResult), tcpBackend(t, "s1", func(c *net.TCPConn) { _, _ = io.Copy(c, c) })
+			l := newTestbed(t, one(b), tcpMode, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+				p.Check.Checker, p.CloseOnDown = checker, true
+			})
+			pool, c := l.Pool("web"), l.dial()
+			echo := func() error {
+				c.send("x")
+				_, err := c.r.ReadByte()
+				return err
+			}
+			must(t, echo())
+			if tc.upElsewhere {
+				pool.SetPeerView(lbcore.PeerView{Up: []string{"s1"}})
+			}
+			if checker.err.Store(&tc.result); tc.result == nil {
+				must(t, pool.Set(nil))
+			}
+			if tc.ok {
+				testenv.Until(t, "five checks have failed", func() (bool, string) {
+					return l.Snapshot().Pools[0].Backends[0].BadChecks >= 5, "fewer"
+				})
+				must(t, echo())
+			} else if _, err := c.r.ReadByte(); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Errorf("the connection goes on: %v", err)
+			}
+		})
+	}
+}
