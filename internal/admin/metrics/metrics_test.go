@@ -256,10 +256,8 @@ func Document() string {
 	b.WriteString(`# Metrics
 
 Each balancer serves these at ` + "`/metrics`" + ` beside its status page (port 1936, or ` + "`[control] status`" + `), for
-Prometheus. Scrape every balancer, not the VIP. Counters start with their process, unless a row says
-otherwise. [Alert rules](../deploy/prometheus) and a [board](../deploy/grafana) use them.
-
-` + "`go test ./internal/admin/metrics -update`" + ` writes this list.
+Prometheus. Scrape every balancer, not the VIP. A counter starts again at 0 when its process restarts, unless
+its row says otherwise. The [alert rules](../deploy/prometheus) and the [Grafana dashboard](../deploy/grafana) use these metrics.
 
 | metric | kind | labels | what it says |
 |---|---|---|---|

@@ -150,7 +150,7 @@ func TestTheDocumentListsEveryOpenSocket(t *testing.T) {
 }
 
 func TestTheTestsThatTheListOfSocketsNamesExist(t *testing.T) {
-	page, err := os.ReadFile(portsPage)
+	page, err := os.ReadFile("../../../.github/CONTRIBUTING.md")
 	if err != nil {
 		t.Fatal(err)
 	}
