@@ -55,7 +55,7 @@ var parts = []part{
 	{"internal/daemon/keeper/readiness", nil, "pure: the verdict depends only on the facts"},
 	{"internal/daemon/control", imports(`membership config/settings daemon/ipc admin/status admin/api admin/diagnose admin/web admin/metrics admin/timeline admin/haproxyapi
 		hook hook/template agent/protocol discovery discovery/dns discovery/consul discovery/traefik`), "the operator's side: it can ask the keeper, but has none of its rights"},
-	{"internal/daemon/proxy", imports("daemon/proxy/udp agent/syslog lbcore lbcore/route config/settings admin/status daemon/ipc"), "the process that clients talk to knows nothing else"},
+	{"internal/daemon/proxy", imports("daemon/proxy/udp agent/syslog lbcore lbcore/check lbcore/route config/settings admin/status daemon/ipc"), "the process that clients talk to knows nothing else"},
 	{"internal/daemon/proxy/udp", nil, "relays datagrams; its caller picks the backends"},
 	{"internal/daemon/apply/rollout", nil, "decides; files, sockets and the clock are passed in"},
 	{"internal/daemon/apply", imports("daemon/apply/rollout daemon/ipc config admin/api admin/diagnose admin/status admin/timeline sys/keytls"), "writes the configuration, and asks the keeper for all that needs rights"},

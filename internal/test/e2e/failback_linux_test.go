@@ -6,8 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	adminstatus "github.com/tandem-lb/tandem/internal/admin/status"
 )
 
 // Both balancers stay with one backup after the first server has returned, until failback = "all" ends its sessions.
@@ -23,13 +21,23 @@ func TestFailback(t *testing.T) {
 			untilPresent := func(lb, addr string, up int) {
 				t.Helper()
 				s.until(fmt.Sprintf("%s uses %s, with %d up", lb, addr, up), func() (bool, string) {
-					var st adminstatus.Status
+					var st struct {
+						Pools []struct {
+							Present  string
+							Backends []struct{ State string }
+						}
+					}
 					out, _ := s.tandem(lb, "status", "--json")
 					if err := json.NewDecoder(strings.NewReader(out)).Decode(&st); err != nil || len(st.Pools) == 0 {
 						return false, fmt.Sprint(err)
 					}
-					p := st.Pools[0]
-					return p.Present == "static "+addr+":7000" && p.Up() == up, fmt.Sprint(p.Present, p.Up())
+					p, n := st.Pools[0], 0
+					for _, b := range p.Backends {
+						if b.State == "up" {
+							n++
+						}
+					}
+					return p.Present == "static "+addr+":7000" && n == up, fmt.Sprint(p)
 				})
 			}
 			untilAnswers := func(backend string) {
