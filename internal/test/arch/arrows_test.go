@@ -125,8 +125,9 @@ var parts = []part{
 
 	{"internal/test/acmetest", nil, "a certificate authority for tests"},
 	{"internal/test/arch", nil, "reads the others as text"},
-	{"internal/test/bench", imports("lab test/sessions test/testenv"), "measures processes, so it needs none of their packages"},
+	{"internal/test/bench", imports("lab test/databases test/sessions test/testenv"), "measures processes, so it needs none of their packages"},
 	{"internal/test/configtest", imports("config"), "draws configurations from the schema"},
+	{"internal/test/databases", imports("lab test/doctest test/testenv"), "runs real clusters behind the processes, as the recipes say"},
 	{"internal/test/delivery", nil, "tests files, packages and the systems made of them"},
 	{"internal/test/doctest", nil, "reads the documents for tests that hold them to what they say"},
 	{"internal/test/e2e", imports("lab test/sessions forward/conntrack forward/handover forward/dsr sys/nft config"), "tests processes; of their packages it needs only the lists of a host's sockets, tables and tracked connections, and what a start would read"},

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/test/databases"
 	"github.com/tandem-lb/tandem/internal/test/sessions"
 )
 
@@ -67,6 +68,11 @@ var subcommands = []subcommand{
 		defaults: options{n: 3, parts: []string{"sessions", "speed"}}, peers: keepalivedPeers, needs: natMissing, run: measureNAT,
 	},
 	{name: "rest", flags: "minutes tandem", defaults: options{minutes: 10}, needs: func(options) error { return sessions.Missing() }, run: measureRest},
+	{
+		name: "databases", flags: "n seed scenario fault recipes logs tandem",
+		defaults: options{n: 1, scenarios: databaseScenarios(), faults: databases.Faults()},
+		needs:    func(o options) error { return errors.Join(databases.Missing(), needLogDirAndPeers(o)) }, run: judgeDatabases,
+	},
 	{name: "copies", flags: "json n tandem", defaults: options{n: 1}, run: measureCopies},
 	{name: "soak", flags: "json minutes seed logs tandem", defaults: options{minutes: 30}, run: soak},
 	{
@@ -99,7 +105,7 @@ type options struct {
 	minutes, quota, share                           float64
 	duration, warm, watch, within                   time.Duration
 	seed                                            uint64
-	logs, tandem, before                            string
+	logs, tandem, before, recipes                   string
 	faults, scenarios, parts, peers                 []string
 	adverts                                         []time.Duration // Tandem is run once with each; 0: its default
 	named                                           bool            // the command line names faults
@@ -118,6 +124,7 @@ func (o *options) flagSet(c *subcommand) *flag.FlagSet {
 	all.StringVar(&o.logs, "logs", "", "`path` for the daemons' logs: a file for soak and docker, otherwise a folder")
 	all.StringVar(&o.tandem, "tandem", "", "`binary` to measure (default: built from this source tree)")
 	all.StringVar(&o.before, "before", "", "another Tandem `binary` to compare with")
+	all.StringVar(&o.recipes, "recipes", "docs/recipes", "`folder` of the recipes that configure the balancers")
 	all.BoolVar(&o.check, "check", false, "fail if Tandem breaks a promise that does not depend on the machine's speed")
 	all.IntVar(&o.sites, "sites", 1, "with --check, the number of sites to run in parallel")
 	all.BoolVar(&o.safety, "safety", false, `also run Tandem with policy = "safety" and a witness`)

@@ -19,6 +19,7 @@
 //	go run ./internal/test/bench forward --peer keepalived-0.1s # packets past the proxy: throughput, and what is lost with the active
 //	go run ./internal/test/bench nat --peer keepalived-0.1s     # pgbench, LISTEN, ssh and a WebSocket through power losses; and speed
 //	go run ./internal/test/bench rest                           # LISTEN and ssh behind nat: a megabyte, a power loss, ten silent minutes
+//	go run ./internal/test/bench databases                      # Patroni and Galera by the recipes, through faults: no lost row, one writer
 //	go run ./internal/test/bench copies                         # 100,000 translated connections are copied: how long it takes, and how late adverts get
 //	go run ./internal/test/bench soak --minutes 30              # apps come and go, the VIP moves, the file changes; nothing may be lost or grow
 //
