@@ -15,7 +15,7 @@ jobs:
       matrix:
         steps:
           - format vet staticcheck darwin
-          - demo faults docker
+          - demo faults databases docker
           - tests
           - delivery
           - race
