@@ -48,11 +48,14 @@ var actions = []action{
 	{name: "handover-one-group", anywhere: true, do: byOperator("handover", "--group", "default")},
 	{name: "drain-backend", anywhere: true, do: func(c *cluster, _ string) func() { c.typeIn(c.operator(), "drain", c.firstBackend()); return nil }},
 	{name: "ready-backend", anywhere: true, do: func(c *cluster, _ string) func() { c.typeIn(c.operator(), "ready", c.firstBackend()); return nil }},
+	{name: "apply", anywhere: true, do: func(c *cluster, _ string) func() { c.edit(c.operator()); c.typeIn(c.operator(), "apply"); return nil }},
+	{name: "rollback", anywhere: true, do: byOperator("rollback")},
+	{name: "edit-and-reload", do: func(c *cluster, lb string) func() { c.edit(lb); c.typeIn(lb, "reload"); return nil }},
 	{name: "reload", do: onVictim("reload")},
 	{name: "replace-proxy", do: onVictim("reload", "--proxy")},
 	{name: "maint-on", do: onVictim("maint", "on")},
 	{name: "maint-off", do: onVictim("maint", "off")},
-	{name: "stop", do: signalTo(syscall.SIGTERM, "lb")},
+	{name: "stop", do: stopOnce},
 	{name: "quiet", anywhere: true, do: func(c *cluster, _ string) func() { c.pause(quietTime); return nil }},
 	{name: "flush-ruleset", do: func(c *cluster, lb string) func() { c.nft(lb, "flush ruleset"); return nil }},
 	{name: "kill-control", do: signalTo(syscall.SIGKILL, "control")},
@@ -104,6 +107,15 @@ func signalTo(sig syscall.Signal, kinds ...string) func(*cluster, string) func()
 			}
 		}
 	}
+}
+
+// stopOnce sends a keeper one SIGTERM at most, as systemd does. A second one would cut the connections that drain.
+func stopOnce(c *cluster, lb string) func() {
+	if c.stopping == c.procs[lb] {
+		return nil
+	}
+	c.stopping = c.procs[lb]
+	return signalTo(syscall.SIGTERM, "lb")(c, lb)
 }
 
 // killAndClearRun kills a keeper that systemd is stopping, which then removes the service's runtime directory.

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/netip"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -54,6 +55,7 @@ var claimsToTry = map[string]string{
 	"lossless":                       "try-lossless | active |",
 	"a spare takes over":             "try-takeover | active |",
 	"all is well":                    "try-well | active |",
+	"a remedy makes the files equal": "try-remedy | backup | apply rollback edit-and-reload",
 	"a remedy ends a maintenance":    "try-remedy | backup | maint-on",
 }
 
@@ -266,7 +268,29 @@ func (c *cluster) claimsRemedy(status string) []string {
 	if m := regexp.MustCompile(`(?m)^(?:trouble|note): (.*) Next: tandem ((?:maint|ready|confirm|reload) ?[^,\n]*?)(?:, on (\w+))?\.$`).FindStringSubmatch(status); m != nil {
 		return m[1:]
 	}
+	if m := regexp.MustCompile(`(?m)^(?:trouble|note): (.*) Next: (tandem apply, on the balancer|put the same files on all balancers, then: tandem reload)`).FindStringSubmatch(status); m != nil {
+		return []string{m[1], m[2], ""}
+	}
 	return nil
+}
+
+// equalFiles follows a remedy for different configurations. The active has the right files.
+func (c *cluster) equalFiles(remedy string) error {
+	active := c.active()
+	if strings.HasPrefix(remedy, "tandem apply") {
+		_, err := c.tandem(active, "apply")
+		if err != nil { // the remedy allows this for a balancer that was changed by hand
+			_, err = c.tandem(active, "apply", "--force")
+		}
+		return err
+	}
+	right, err := os.ReadFile(c.fileOf(active))
+	for _, lb := range c.balancers {
+		if write(c.t, c.fileOf(lb), string(right)); err == nil && !c.harmed(lb, "host") {
+			_, err = c.tandem(lb, "reload")
+		}
+	}
+	return err
 }
 
 func (c *cluster) tryRemedy(words []string, _ *heldConnections) error {
@@ -274,7 +298,13 @@ func (c *cluster) tryRemedy(words []string, _ *heldConnections) error {
 	if lb == "" {
 		lb = c.active()
 	}
-	if _, err := c.tandem(lb, strings.Fields(strings.ReplaceAll(command, "'", ""))...); err != nil {
+	var err error
+	if strings.Contains(command, "tandem ") {
+		err = c.equalFiles(command)
+	} else {
+		_, err = c.tandem(lb, strings.Fields(strings.ReplaceAll(command, "'", ""))...)
+	}
+	if err != nil {
 		return err
 	}
 	return c.eventually(func() error {

@@ -8,6 +8,9 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -15,6 +18,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/forward/dsr"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
@@ -23,9 +27,11 @@ import (
 // proxy. The first VIP may also serve the echo at layer 4.
 type cluster struct {
 	*cell
-	vips   []netip.Addr // one for each group
-	layer4 string       // "nat", "forward" or ""
-	faults []fault      // in force
+	vips     []netip.Addr // one for each group
+	layer4   string       // "nat", "forward" or ""
+	faults   []fault      // in force
+	stopping *lab.Process // the keeper that was last told to stop
+	edits    int          // of files, so far
 }
 
 type fault struct {
@@ -38,14 +44,15 @@ const proxiedPort, layer4Port = 5432, 7000
 
 func newCluster(t *testing.T, q sequence) *cluster {
 	t.Helper()
-	c := &cluster{vips: []netip.Addr{vip}}
+	c := &cluster{}
 	for _, mode := range []string{"nat", "forward"} {
 		if q.has(mode) {
 			c.layer4 = mode
 		}
 	}
-	c.cell = buildCell(t, mode{frontend: cmp.Or(c.layer4, "http"), spread: q.has("spread"), safety: q.has("safety")},
-		surroundings{back: q.has("two-networks"), three: q.has("three")})
+	m := mode{frontend: cmp.Or(c.layer4, "http"), spread: q.has("spread"), safety: q.has("safety")}
+	c.cell = buildCell(t, m, surroundings{back: q.has("two-networks"), three: q.has("three")})
+	c.vips = []netip.Addr{c.vip}
 	more := "[[frontend]]\nlisten = \":80\"\npool = \"web\"\n[pool.web]\nbackends = " + c.backendList() + "\n" +
 		fmt.Sprintf("[[frontend]]\nlisten = \":%d\"\nmode = \"tcp\"\npool = \"echo\"\n", proxiedPort) +
 		"[pool.echo]\nbackends = " + strings.ReplaceAll(c.backendList(), ":80", fmt.Sprint(":", layer4Port)) + "\n"
@@ -53,22 +60,43 @@ func newCluster(t *testing.T, q sequence) *cluster {
 		more += fmt.Sprintf("[[frontend]]\nlisten = \"%v:%d\"\nmode = %q\npool = \"echo\"\n", vip, layer4Port, c.layer4)
 	}
 	if q.has("groups") {
-		c.vips = append(c.vips, vip.Next())
-		more += fmt.Sprintf("[[vip]]\naddress = \"%v\"\ngroup = \"second\"\nspread = %v\n", vip.Next(), c.spread)
+		c.vips = append(c.vips, c.vip.Next())
+		more += fmt.Sprintf("[[vip]]\naddress = \"%v\"\ngroup = \"second\"\ninterface = \"eth0\"\nspread = %v\n", c.vip.Next(), c.spread)
 	}
 	conf, _, _ := strings.Cut(c.conf, "[[frontend]]")
 	conf = strings.Replace(conf, "[proxy]\n", "[proxy]\norphan_time = \"10m\"\n", 1) // a starved machine may take long to start a keeper
+	if q.applies() {
+		more += "[control]\nstate_dir = \"/run/state\"\n" // for the history; each host has its own /run
+		if conf = strings.Replace(conf, "[cluster]\n", "[cluster]\napply = true\n", 1); !c.safety {
+			conf = strings.Replace(conf, "[cluster]\n", fmt.Sprintf("[cluster]\nbalancer_key_file = %q\n", c.keyFile("balancer.key", key('a'))), 1)
+		}
+	}
 	if c.conf = conf + more; q.has("preempt") {
 		c.conf = strings.ReplaceAll(c.conf, "[[vip]]\n", "[[vip]]\npreempt = true\n") + "[node.lb1]\npriority = 150\n"
 	}
-	write(t, c.file, c.conf)
 	for _, name := range cellBackends {
 		c.serveEcho(name)
 	}
 	for _, lb := range c.balancers {
+		c.must(os.Mkdir(filepath.Join(c.dir, lb), 0o755))
+		write(t, c.fileOf(lb), c.conf)
 		c.shortenTimeouts(lb)
 	}
 	return c
+}
+
+// fileOf returns a balancer's own file, which 'tandem apply' replaces.
+func (c *cluster) fileOf(lb string) string { return filepath.Join(c.dir, lb, "tandem.toml") }
+
+func (c *cluster) startBalancer(lb string) { c.start(lb, "lb", "--config", c.fileOf(lb)) }
+
+// edit gives a setting in a balancer's file a value that it has not had. A reload can change it.
+func (c *cluster) edit(lb string) {
+	text, err := os.ReadFile(c.fileOf(lb))
+	c.must(err)
+	c.edits++
+	pool := regexp.MustCompile(`\[pool\.web\]\n(server_timeout.*\n)?`)
+	write(c.t, c.fileOf(lb), pool.ReplaceAllString(string(text), fmt.Sprintf("[pool.web]\nserver_timeout = \"%ds\"\n", 30+c.edits)))
 }
 
 // boot does what a balancer's operating system does before it starts Tandem.
@@ -153,7 +181,9 @@ func (c *cluster) undergo(q sequence) error {
 
 // keepConnections is the first part of undergo. It returns what was lost.
 func (c *cluster) keepConnections(q sequence) error {
-	c.startBalancers()
+	for _, lb := range c.balancers {
+		c.startBalancer(lb)
+	}
 	c.untilSteady()
 	victim, err := c.heal()
 	if err != nil {

@@ -41,6 +41,11 @@ type move struct {
 
 func (q sequence) has(feature string) bool { return slices.Contains(q.features, feature) }
 
+// applies reports whether the balancers must take part in 'tandem apply'.
+func (q sequence) applies() bool {
+	return slices.ContainsFunc(q.moves, func(m move) bool { return m.name == "apply" || m.name == "rollback" })
+}
+
 // cost returns what the sequence may lose.
 func (q sequence) cost() (most cost) {
 	for _, m := range q.moves {
