@@ -457,7 +457,7 @@ func parseRights(oob []byte) ([]*os.File, error) {
 		}
 		for _, fd := range fds {
 			unix.CloseOnExec(fd)
-			f, err := Hold(fd, "ipc")
+			f, err := Hold(fd, nameOf(fd))
 			if err != nil {
 				failed = err
 				continue // go on, since each descriptor has to be closed
@@ -470,6 +470,15 @@ func parseRights(oob []byte) ([]*os.File, error) {
 		return nil, failed
 	}
 	return files, nil
+}
+
+// nameOf returns the path of a descriptor, so that an error names the file that could not be written.
+func nameOf(fd int) string {
+	name, err := os.Readlink(fmt.Sprint("/proc/self/fd/", fd))
+	if err != nil {
+		return fmt.Sprint("descriptor ", fd)
+	}
+	return name
 }
 
 func closeAll(files []*os.File) {

@@ -132,6 +132,25 @@ func TestDescriptorsArriveWithTheirMessage(t *testing.T) {
 
 // Blocking mode belongs to the socket, not to the descriptor. If sending the descriptor made the socket blocking, the
 // event loop of the serving process would hang in accept.
+func TestAReceivedFileKeepsItsName(t *testing.T) {
+	a, b := pair(t)
+	run(t, a)
+	got, _ := run(t, b)
+	f, err := os.Create(t.TempDir() + "/timeline")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if err := a.Send(&Link{}, f); err != nil {
+		t.Fatal(err)
+	}
+	files := next(t, got).files
+	defer closeAll(files)
+	if name := files[0].Name(); !strings.HasSuffix(name, "/timeline") {
+		t.Errorf("errors would call it %q, want %q", name, f.Name())
+	}
+}
+
 func TestADescriptorStaysNonBlockingOnItsWay(t *testing.T) {
 	a, b := pair(t)
 	run(t, a)
