@@ -558,10 +558,10 @@ func printCluster(w io.Writer, c status.Cluster) error {
 		}
 		for _, g := range v.Status.Groups {
 			if !v.Fresh() { // the figures of its last moment say nothing of the present
-				t.row(v.Node, addrs(g.VIPs), state(t.ink, stateIn(c, v, g)), "", "", "", safe(t.ink, v.Reboot), reportAge(c, v))
+				t.row(v.Node, addrs(g.VIPs), state(t.ink, diagnose.State(c, v, g)), "", "", "", safe(t.ink, v.Reboot), reportAge(c, v))
 				continue
 			}
-			t.row(v.Node, addrs(g.VIPs), state(t.ink, stateIn(c, v, g)), ago(v.Status.At, g.Since), fmt.Sprint(g.Epoch), fmt.Sprint(g.Fitness), safe(t.ink, v.Reboot), reportAge(c, v))
+			t.row(v.Node, addrs(g.VIPs), state(t.ink, diagnose.State(c, v, g)), ago(v.Status.At, g.Since), fmt.Sprint(g.Epoch), fmt.Sprint(g.Fitness), safe(t.ink, v.Reboot), reportAge(c, v))
 		}
 		if len(v.Status.Groups) == 0 {
 			t.row(v.Node, "", "", "", "", "", safe(t.ink, v.Reboot), reportAge(c, v))
@@ -681,22 +681,6 @@ func activeIn(c status.Cluster, group string) (all []string) {
 		return []string{"no balancer is known to be active; 'tandem why' shows what happened"}
 	}
 	return all
-}
-
-// stateIn returns the state of a node's group, as long as the node is heard.
-func stateIn(c status.Cluster, v status.NodeView, g status.Group) string {
-	if state := c.StateOf(v, g); state != "unknown" {
-		return state
-	}
-	switch advert, apart := diagnose.RunsApart(c, g.Name, v); {
-	case apart:
-		return advert.State + " (by its adverts)"
-	case v.Member == "left":
-		return "stopped"
-	case g.State == "init": // it was just starting or stopping
-		return "unknown"
-	}
-	return "unknown (was " + g.State + ")"
 }
 
 // reportAge returns the age of a node's report.

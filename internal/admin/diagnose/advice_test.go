@@ -57,6 +57,7 @@ func TestABalancerWithAnotherGossipKeyIsNeitherStoppedNorBehindAFirewall(t *test
 	says(t, advice(c), "lb2 runs, but gossip does not reach it", "!has been stopped")
 	c.Nodes[0].Status.Gossip.Strangers = []netip.Addr{addr}
 	says(t, advice(c), "lb2 runs, but has another gossip key", "restart", "!has been stopped", "!7946", "!its agent")
+	says(t, State(c, c.Nodes[1], c.Nodes[1].Status.Groups[0]), "backup (by its adverts)")
 	c.Nodes = c.Nodes[:1] // as the one with the wrong key sees it, which knows no other member
 	says(t, advice(c), "lb2 runs, but has another gossip key", "restart", "!7946", "!its agent")
 

@@ -80,7 +80,7 @@ func answers(c status.Cluster, group string, v status.NodeView) bool {
 func absence(c status.Cluster, group, node string) obstacle {
 	v, _ := c.Find(node)
 	back := "bring " + node + " back; 'tandem why --node " + node + "' shows what happened to it"
-	_, apart := RunsApart(c, group, v)
+	_, apart := runsApart(c, group, v)
 	switch advert, heard := c.Advert(group, node); {
 	case v.Member == "left" && setupOf(c).applying && !setupOf(c).unconfirmed:
 		return obstacle{why: node + " has been stopped, perhaps to restart with another configuration", do: "wait until the change that is being applied is done; if it is not back then, start Tandem on " + node}
@@ -98,8 +98,24 @@ func absence(c status.Cluster, group, node string) obstacle {
 	return obstacle{why: node + " does not answer", do: back}
 }
 
-// RunsApart returns the advert of a balancer that has left the cluster, and has been started again without rejoining it.
-func RunsApart(c status.Cluster, group string, v status.NodeView) (status.Peer, bool) {
+// State names the state of a balancer in a group. If its report is old, the words say what is still known.
+func State(c status.Cluster, v status.NodeView, g status.Group) string {
+	if state := c.StateOf(v, g); state != "unknown" {
+		return state
+	}
+	switch advert, apart := runsApart(c, g.Name, v); {
+	case apart:
+		return advert.State + " (by its adverts)"
+	case v.Member == "left":
+		return "stopped"
+	case g.State == "init": // it was just starting or stopping
+		return "unknown"
+	}
+	return "unknown (was " + g.State + ")"
+}
+
+// runsApart returns the advert of a balancer that has left the cluster, and has been started again without rejoining it.
+func runsApart(c status.Cluster, group string, v status.NodeView) (status.Peer, bool) {
 	advert, heard := c.Advert(group, v.Node)
 	stopping := v.Age <= status.StaleAfter || advert.Priority == 0 || advert.State == "draining" || advert.State == "init"
 	return advert, heard && v.Member == "left" && !stopping

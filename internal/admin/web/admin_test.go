@@ -20,14 +20,9 @@ var secret = base64.StdEncoding.EncodeToString([]byte("0123456789abcdef012345678
 func withAdmin(t *testing.T) (url string, commands *[]Command, who *string, logged *bytes.Buffer) {
 	t.Helper()
 	commands, who, logged = new([]Command), new(string), new(bytes.Buffer)
-	key, err := base64.StdEncoding.DecodeString(secret)
-	if err != nil {
-		t.Fatal(err)
-	}
-	sum := sha256.Sum256(key)
 	s := pageServer()
 	s.Admin = Admin{
-		Tokens: func() [][]byte { return [][]byte{make([]byte, 32), sum[:]} },
+		Tokens: tokens(t),
 		Run: func(_ context.Context, from string, o Command) (string, error) {
 			*commands, *who = append(*commands, o), from
 			if o.Backend == "web/none" {
@@ -38,6 +33,17 @@ func withAdmin(t *testing.T) (url string, commands *[]Command, who *string, logg
 		Log: slog.New(slog.NewTextHandler(logged, nil)),
 	}
 	return serve(t, s), commands, who, logged
+}
+
+// tokens returns an Admin.Tokens that accepts secret and one other token.
+func tokens(t *testing.T) func() [][]byte {
+	t.Helper()
+	key, err := base64.StdEncoding.DecodeString(secret)
+	if err != nil {
+		t.Fatal(err)
+	}
+	sum := sha256.Sum256(key)
+	return func() [][]byte { return [][]byte{make([]byte, 32), sum[:]} }
 }
 
 // send posts to url with these headers. The value "" removes a default header.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"os"
 	"os/exec"
@@ -96,7 +97,7 @@ func badNight() []byte {
 		{"seq": 7, "time": now.Add(-2 * time.Minute).In(time.FixedZone("", 5*3600)).Format(time.RFC3339Nano), "node": "lb3", "kind": "order", "subject": "drain web1", "to": "done", "who": "uid 0 (process 300)"},
 	}
 	b, err := json.Marshal(object{
-		"node": "lb2", "at": now, "nodes": []object{lb1, lb2, lb3},
+		"node": "lb2", "at": now, "nodes": []object{lb1, lb2, lb3}, "states": object{"lb1": object{"default": "unknown (was active)"}},
 		"trouble": []object{
 			{"bad": true, "what": "No spare for 192.168.42.42: the next failure is an outage (lb1 has failed; lb3 is in maintenance).", "do": "bring it back; 'tandem why' shows what happened to it"},
 			{"bad": true, "what": "lb2 is short of processor time: its adverts were up to 180ms late. The other balancers may take it for dead.", "do": "see what takes the processor (top), and give the unit no CPUQuota"},
@@ -234,6 +235,7 @@ func TestThePageShowsTroubleFirstAndFindsOneOfFiveHundredBackends(t *testing.T) 
 		t.Errorf("the page begins with %.80q", got)
 	}
 	b.until("document.querySelector('.node.unknown').textContent", "its older report is not shown")
+	b.until("document.querySelector('.node.unknown .badge').textContent", "unknown (was active)")
 	if got := b.text("document.querySelector('.node.unknown').textContent"); strings.Contains(got, "fitness") {
 		t.Errorf("of a dead node it says %q", got)
 	}
@@ -417,12 +419,21 @@ func TestTheFirstScreenHasTheBackendsAndAStartIsOneEvent(t *testing.T) {
 	}
 	s := pageServer()
 	s.Cluster, s.History = func() []byte { return cluster }, func() []byte { return []byte("[]") }
+	s.Admin = Admin{
+		Tokens: tokens(t), Log: slog.New(slog.DiscardHandler),
+		Run: func(_ context.Context, _ string, c Command) (string, error) { return c.Do + " " + c.Backend, nil },
+	}
 	b := newBrowser(t, serve(t, s))
 	b.screen(1280, 720, "light")
 	b.until(texts("#timeline .what"), "[web2 has failed |lb1 was started 1 backend came up|lb2 was started 1 backend came up]")
 	b.until(texts("#timeline .node-name"), "[lb1, lb2|lb1|lb2]")
 	b.until(texts("#pools .badge"), "[failed|up|up|down, as expected]")
 	b.until("String(document.querySelector('#pools tr.failed').getBoundingClientRect().bottom < innerHeight)", "true")
+
+	b.text("document.querySelector('#sign-in').click(), document.querySelector('#ask input').value = '" + secret + "', document.querySelector('#ask button').click(), ''")
+	b.until("document.querySelector('#sign-in').textContent", "Sign out")
+	b.text("document.querySelector('#pools tr.failed button').click(), document.querySelector('#ask button').click(), ''")
+	b.until("document.querySelector('#done').textContent", "dismiss web/web2")
 	if wrong := b.complaints(); len(wrong) > 0 {
 		t.Errorf("the browser complains: %q", wrong)
 	}

@@ -91,8 +91,15 @@ func (p *Process) stateReason(group, state string) string {
 func (p *Process) pageData() []byte {
 	p.views.markViewed(time.Now())
 	c := p.clusterView()
-	handovers := map[string]map[string][]status.SelfTest{}
+	states, handovers := map[string]map[string]string{}, map[string]map[string][]status.SelfTest{}
 	for _, v := range c.Nodes {
+		if v.Status == nil {
+			continue
+		}
+		states[v.Node] = map[string]string{}
+		for _, g := range v.Status.Groups {
+			states[v.Node][g.Name] = diagnose.State(c, v, g)
+		}
 		if !v.Fresh() {
 			continue
 		}
@@ -105,8 +112,9 @@ func (p *Process) pageData() []byte {
 		status.Cluster
 		Trouble   []diagnose.Trouble                      `json:"trouble"`
 		Exposure  []diagnose.Trouble                      `json:"exposure,omitempty"`
-		Handovers map[string]map[string][]status.SelfTest `json:"handovers"` // by balancer and group
-	}{c, diagnose.Of(c), diagnose.Exposure(c), handovers})
+		States    map[string]map[string]string            `json:"states"`    // by balancer and group
+		Handovers map[string]map[string][]status.SelfTest `json:"handovers"` // likewise
+	}{c, diagnose.Of(c), diagnose.Exposure(c), states, handovers})
 	if err != nil {
 		p.log.Error("the status page cannot be shown", "err", err)
 	}

@@ -230,7 +230,7 @@ func TestTheStatusPageOfABackupShowsAFailoverAsItHappens(t *testing.T) {
 		s.power(active, false)
 		b.until(s, "#vips .who", backup+" is active")
 		b.until(s, "#vips .why", active+" was active and fell silent")
-		b.until(s, "#vips .node.unknown", "unknown, was active")
+		b.until(s, "#vips .node.unknown", "unknown (was active)")
 		if b.hasText("String(window.mark)") != "kept" {
 			t.Error("the page was loaded again")
 		}

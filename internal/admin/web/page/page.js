@@ -142,18 +142,18 @@ function showNode(n, { v, g }) {
     facts(n.facts, [["member", v.member], ["nothing heard", v.error || "yet"]]);
     return;
   }
-  const state = n.state, tests = last.handovers?.[v.node]?.[g.name] ?? [];
+  const state = n.state, words = last.states?.[v.node]?.[g.name] ?? state, tests = last.handovers?.[v.node]?.[g.name] ?? [];
   const test = tests.find((t) => !t.lossless) ?? tests[0];
   cls(n, `node ${state}`);
   n.maint = v.status.maint;
   if (!heard(v)) { // what it knew when it died says nothing of now
-    badge(n.badge, "bad", v.member === "left" ? "stopped" : g.state === "init" ? "unknown" : `unknown, was ${g.state}`);
+    badge(n.badge, "bad", words);
     facts(n.facts, [["last heard", `${duration(Math.max(v.age, v.status.keeper_age, 1e6))} ago; its older report is not shown`], ["gossip", v.member], ["no answer", v.member === "failed" || v.member === "left" ? "" : v.error],
       ["safe to reboot", rebootAnswer(v)]]);
     return;
   }
   if (v.status.maint) badge(n.badge, "warn", `${state}, in maintenance`);
-  else badge(n.badge, tone(state), state === "unknown" ? `unknown, was ${g.state}` : state);
+  else badge(n.badge, tone(state), words);
   // What somebody has to know now, and behind a click the rest.
   facts(n.facts, [
     ["safe to reboot", rebootAnswer(v)],
