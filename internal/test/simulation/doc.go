@@ -9,5 +9,6 @@
 // A failure prints its seed and the shortest sequence that still fails. TANDEM_SEED=N repeats that with a log, and
 // TANDEM_SCHEDULES=N tries more seeds.
 //
-// The model has one VIP group on one network. What a keeper does for several of them is left to the lab.
+// The model has one or two networks, and one VIP group. Groups share only the keeper's shell, which the model replaces, so
+// several of them are left to the lab.
 package simulation

@@ -31,6 +31,8 @@ type node struct {
 	off       bool // no process runs
 	powerless bool
 	cut       bool // from the other balancers
+	portDead  bool // the one on the VIP's segment
+	proxyDead bool
 	restarts  bool // as soon as it has ended
 	hasVIP    bool
 	facts     readiness.Facts
@@ -56,6 +58,8 @@ type keeper struct {
 	ended                 bool // the machine has
 	entersMaintenance     bool
 	adopted               bool           // its proxy had connections when it started
+	portDeadAt            time.Time      // since when it hears no host; zero: it hears some
+	isolated              bool           // it has concluded that from the silence
 	livePools             map[string]int // of the peers
 
 	machine   *election.Machine
@@ -86,6 +90,9 @@ const leftoverTime, adoptionTime = 2 * time.Second, 5 * time.Second
 // watchTime is how long a silent balancer's host must not answer until it counts as gone.
 const watchTime = 600 * time.Millisecond
 
+// isolationTime is how long no host must answer until a keeper takes itself for cut off.
+const isolationTime = 1200 * time.Millisecond
+
 var healthy = readiness.Backends{Up: 2, Total: 2, LivePools: 1, Pools: 1}
 
 func (w *world) start(i int) {
@@ -93,7 +100,7 @@ func (w *world) start(i int) {
 	n.mac = append(net.HardwareAddr{2, 0}, n.addr.AsSlice()...)
 	n.kernel = kernel{n: n, tracker: tracker{k: &n.kernel, entries: map[netip.AddrPort]*tracked{}}}
 	if old := w.nodes[i]; old != nil {
-		if n.cut = old.cut; !old.powerless {
+		if n.cut, n.portDead = old.cut, old.portDead; !old.powerless {
 			n.kernel.tracker.entries = old.kernel.tracker.entries
 		}
 	}
@@ -286,6 +293,7 @@ func (n *node) tick() {
 	if w.due(n.reconcileAt) {
 		n.reconcileAt = now.Add(idleRound)
 		n.reconcileAdoption()
+		n.reconcileSegment()
 		if n.replica != nil {
 			n.reconcileCopies(n.machine.Status())
 		}
@@ -329,8 +337,24 @@ func (n *node) reconcileAdoption() {
 	}
 }
 
+// reconcileSegment notices that no host answers on the VIP's segment, and that one does again.
+func (n *node) reconcileSegment() {
+	if !n.portDead {
+		n.portDeadAt = time.Time{}
+	} else if n.portDeadAt.IsZero() {
+		n.portDeadAt = n.w.now
+	}
+	if isolated := n.portDead && n.w.now.Sub(n.portDeadAt) > isolationTime; isolated != n.isolated {
+		n.isolated = isolated
+		n.step(election.Isolated{Yes: isolated})
+	}
+}
+
 func (n *node) reconcileReadiness() {
 	st, f := n.machine.Status(), n.facts
+	if n.isolated {
+		f.SilentInterface = "eth0"
+	}
 	f.Active, f.Copying, f.Backends.PassedAt = st.State == election.Active, n.copying, n.w.now
 	for _, p := range st.Peers {
 		if !p.Silent {
@@ -339,7 +363,7 @@ func (n *node) reconcileReadiness() {
 	}
 	if v := n.evaluator.Evaluate(n.w.now, f); !reflect.DeepEqual(v, n.verdict) {
 		n.verdict = v
-		n.step(election.Serving{OK: !v.Down, Reason: v.Reason, Alive: true})
+		n.step(election.Serving{OK: !v.Down, Reason: v.Reason, Alive: !n.proxyDead})
 		n.step(election.Fitness{Value: v.Fitness})
 	}
 	n.toPeers(func(other *node) {
@@ -359,7 +383,7 @@ func (n *node) reconcileForwarding() {
 	for _, other := range w.nodes {
 		if other != n {
 			member := forward.Member{Node: other.name, Boot: other.boot, Addrs: []netip.Addr{other.addr}, MACs: []net.HardwareAddr{other.mac}}
-			in.Paths[other.name] = forward.Path{Member: member, Tested: true, Empty: other.awake() && !other.hasVIP && !w.shares()}
+			in.Paths[other.name] = forward.Path{Member: member, Tested: !n.portDead && !other.portDead, Empty: other.awake() && !other.hasVIP && !w.shares()}
 		}
 	}
 	n.planner.SetDirect(w.direct)
@@ -384,7 +408,7 @@ func (n *node) reconcileForwarding() {
 	}
 	if watch := out.Watch; watch.Node != "" {
 		host := w.nodeAt(watch.Addr)
-		if silent := host.powerless && w.now.Sub(host.stoppedAt) > watchTime || host.cut || n.cut; w.safety || silent && w.now.Sub(watch.Since) > watchTime {
+		if silent := host.powerless && w.now.Sub(host.stoppedAt) > watchTime || host.cut || n.cut || host.portDead || n.portDead; w.safety || silent && w.now.Sub(watch.Since) > watchTime {
 			n.planner.HostGone(watch)
 		}
 	}

@@ -87,17 +87,20 @@ func drawSequence(seed uint64) sequence {
 	const ms, s, minute = time.Millisecond, time.Second, time.Minute
 	rng := rand.New(rand.NewPCG(seed, 1))
 	q := sequence{seed: seed, features: []string{oneOf(rng, "pair", "pair", "trio"), oneOf(rng, "standby", "standby", "spread", "ecmp", "safety")}}
-	for _, feature := range []string{"nat", "forward", "preempt", "streams"} {
+	for _, feature := range []string{"nat", "forward", "preempt", "streams", "twonets"} {
 		if rng.IntN(2) == 0 && !(q.has("ecmp") && feature == "nat") {
 			q.features = append(q.features, feature)
 		}
 	}
 	menu := []string{
 		"handover", "handover", "handover", "reload", "drain", "stop", "stop", "power", "power", "kill", "kill", "freeze", "maintenance",
-		"nobackends", "tracks",
+		"nobackends", "tracks", "outdated", "hungproxy", "killproxy", "apply",
 	}
 	if !q.has("ecmp") {
-		menu = append(menu, "split", "split")
+		menu = append(menu, "split", "split", "deadport", "deadport")
+	}
+	if q.has("twonets") {
+		menu = append(menu, "backlink")
 	}
 	if q.has("nat") {
 		menu = append(menu, "flush", "slowcopies")

@@ -39,6 +39,7 @@ type stepKind struct {
 var stepKinds = map[string]stepKind{
 	"handover": {do: (*world).handOver},
 	"reload":   {do: func(w *world, _ *node) func() { w.reload(); return nil }},
+	"apply":    {do: (*world).applyWithRestarts},
 	"drain":    {do: func(w *world, _ *node) func() { w.drainBackend(); return nil }},
 
 	"stop":   {true, true, (*world).stop},
@@ -69,6 +70,17 @@ var stepKinds = map[string]stepKind{
 			}
 		})
 	}},
+	"backlink": {true, true, func(_ *world, n *node) func() {
+		return n.change(func(f *readiness.Facts, on bool) { f.LostLink = textIf(on, "eth1") })
+	}},
+	"outdated": {true, true, func(_ *world, n *node) func() {
+		return n.change(func(f *readiness.Facts, on bool) { f.Outdated = textIf(on, "it has missed an apply") })
+	}},
+	"hungproxy": {true, false, func(_ *world, n *node) func() {
+		return n.change(func(f *readiness.Facts, on bool) { f.ProxyFault = textIf(on, "its proxy does not answer") })
+	}},
+	"killproxy":  {true, false, (*world).killProxy},
+	"deadport":   {true, false, (*world).killPort},
 	"flush":      {true, false, (*world).flush},
 	"slowcopies": {true, false, (*world).slowCopies},
 	"refusals":   {true, false, (*world).refuseTables},
@@ -145,6 +157,13 @@ func (n *node) change(set func(f *readiness.Facts, on bool)) (undo func()) {
 	}
 	turn(true)
 	return func() { turn(false) }
+}
+
+func textIf(on bool, text string) string {
+	if on {
+		return text
+	}
+	return ""
 }
 
 // handOver gives the command. In a cluster in which all is well it must succeed.
@@ -226,6 +245,47 @@ func (w *world) freezeKeeper(n *node) func() {
 			n.thaw()
 		}
 	}
+}
+
+// killProxy ends a balancer's proxy with its connections. No other one starts until the step is over.
+func (w *world) killProxy(n *node) func() {
+	return n.change(func(f *readiness.Facts, on bool) {
+		n.proxyDead, f.ProxyFault = on, textIf(on, "its proxy has ended")
+		w.endConnections(func(c *connection) bool { return c.at == n })
+	})
+}
+
+// killPort lets nothing pass a balancer's port on the VIP's segment. With one network that cuts it off from the others, too.
+func (w *world) killPort(n *node) func() {
+	if n.portDead || n.cut {
+		return nil
+	}
+	heal := func() {}
+	if !w.twoNets {
+		if heal = w.split(n); heal == nil {
+			return nil
+		}
+	}
+	n.portDead, w.round.costly = true, true
+	return func() {
+		w.nodes[n.index].portDead = false
+		heal()
+	}
+}
+
+// applyWithRestarts is 'tandem apply' with a key that needs a restart. Like that command, it begins only in a sound
+// cluster, and restarts one balancer after the other, the active one last.
+func (w *world) applyWithRestarts(*node) func() {
+	if w.round.victim != "" {
+		return nil
+	}
+	w.settle()
+	active := w.nodeAt(w.arp[0]).index
+	for i := range w.nodes {
+		w.stop(w.nodes[(active+1+i)%len(w.nodes)])()
+		w.settle()
+	}
+	return nil
 }
 
 // split cuts a balancer off from the others, with some clients and a backend of its own. With votes it is cut off from the

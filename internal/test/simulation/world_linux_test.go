@@ -37,6 +37,7 @@ type world struct {
 	nat     *nat.Plan       // nil: none has mode = "nat"
 	nodes   []*node
 	preempt bool
+	twoNets bool          // the balancers reach each other and the backends by a second network
 	streams bool          // silent connections outlast a drain
 	safety  bool          // the policy
 	witness *quorum.Voter // nil: it is down
@@ -71,7 +72,7 @@ func newWorld(q sequence, log func(string, ...any)) *world {
 	w := &world{
 		rng: rand.New(rand.NewPCG(q.seed, 0)), logf: log, now: epoch, clientsAt: epoch.Add(calmTime / 2), nodes: make([]*node, 2), ended: map[netip.AddrPort]ending{},
 		config:  forward.Config{Spread: q.has("spread"), ECMP: q.has("ecmp"), Weight: 100, DrainTime: drainTime},
-		preempt: q.has("preempt"), streams: q.has("streams"), safety: q.has("safety"), witness: quorum.NewVoter("witness", 1, epoch),
+		preempt: q.has("preempt"), twoNets: q.has("twonets"), streams: q.has("streams"), safety: q.has("safety"), witness: quorum.NewVoter("witness", 1, epoch),
 	}
 	if q.has("trio") {
 		w.nodes = append(w.nodes, nil)
@@ -119,7 +120,10 @@ func (w *world) endConnections(ends func(*connection) bool) {
 
 // reaches reports whether the clients of one side reach a balancer.
 func (w *world) reaches(side int, n *node) bool {
-	return w.safety || n.cut == (side == 1) || !slices.ContainsFunc(w.nodes, func(n *node) bool { return n.cut })
+	if n.portDead {
+		return false
+	}
+	return w.safety || n.cut == (side == 1) || !slices.ContainsFunc(w.nodes, func(n *node) bool { return n.cut && !n.portDead })
 }
 
 // firstHop returns where a client's packets arrive. With ECMP the router hashes over the best routes that it has.
