@@ -76,7 +76,7 @@ func (c *checker) loop(ctx context.Context, out chan<- checkResult) {
 // next returns the pause after a check. took is the duration of the check, and unwell is how long the app has been
 // failing.
 func (c *checker) next(err error, took, unwell time.Duration) time.Duration {
-	if err == nil || took >= c.probe.timeout || unwell >= eagerTime {
+	if err == nil || errors.Is(err, check.ErrFull) || took >= c.probe.timeout || unwell >= eagerTime {
 		return c.every
 	}
 	return min(c.every, eagerInterval)
@@ -159,6 +159,12 @@ type health struct {
 
 // begin resets the state, since the app is new or gone.
 func (h *health) begin() { h.healthy, h.fresh, h.streak = false, true, 0 }
+
+// passes reports whether a result counts as a success. A database that is only full stays as it is: if it left its pool,
+// its sessions might end, and another server would take its writes.
+func (h *health) passes(err error) bool {
+	return err == nil || h.healthy && errors.Is(err, check.ErrFull)
+}
 
 // observe records the result of a check and reports whether the app is well.
 func (h *health) observe(passed bool) bool {

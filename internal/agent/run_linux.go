@@ -521,7 +521,7 @@ func (a *agent) checked(res checkResult) {
 		return
 	}
 	was := app.health.healthy
-	well := app.health.observe(res.err == nil)
+	well := app.health.observe(app.health.passes(res.err))
 	switch now := time.Now(); {
 	case well && !was:
 		a.cfg.Log.Info("app is well", "pool", app.Pool, "addr", app.announcedAt())
