@@ -67,6 +67,35 @@ type Backend struct {
 	Replaced bool // its connections end, since another backend is to have all
 }
 
+// lost reports whether the backend's TCP connections must end.
+func (b Backend) lost(s *Service) bool { return b.Replaced || s.CloseOnDown && b.Failed && !b.Spared }
+
+// endsUnlisted reports whether a service's TCP connections must end if the plan does not have their backend.
+func (p *Plan) endsUnlisted(s *Service) bool {
+	_, known := p.Backends[s.Name]
+	return s.CloseOnDown && p.Complete && known
+}
+
+// lost returns the sorted backends whose TCP connections must end. former are those that the service had before.
+func (p *Plan) lost(s *Service, former []netip.AddrPort) (all []netip.AddrPort) {
+	lost := make(map[netip.AddrPort]bool)
+	if p.endsUnlisted(s) {
+		for _, addr := range former {
+			lost[addr] = true
+		}
+	}
+	for _, b := range p.Backends[s.Name] {
+		lost[b.Addr] = b.lost(s)
+	}
+	for addr, is := range lost {
+		if is {
+			all = append(all, addr)
+		}
+	}
+	slices.SortFunc(all, netip.AddrPort.Compare)
+	return all
+}
+
 // serviceAt returns the service of an address and port; nil if there is none.
 func (c *Config) serviceAt(at netip.AddrPort) *Service {
 	for i := range c.Services {

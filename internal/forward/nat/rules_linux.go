@@ -28,7 +28,7 @@ import (
 //	}
 //	chain input { SERVICE @services4 goto count4;  STRAYS }
 //	chain forward { SERVICE @services4 goto count4;  ct status dnat accept;  STRAYS;  iif @opened4 drop }
-//	chain count4 { a backend's first answer is a bare reset: goto misdirected4 }
+//	chain count4 { a backend's first answer is a bare reset: goto misdirected4;  SERVICE . BACKEND @fenced4 drop }
 //	chain misdirected4 { FLOW @waiting4 drop;  FLOW @waited4 accept;  add FLOW to both, and drop }
 //	chain before_handover { hook ingress priority -5;  packets of services and backends: set a bit of the mark }
 //	chain after_handover  { hook ingress priority 5;   clear it }
@@ -67,6 +67,7 @@ const (
 	setBackends = "backends"
 	setVIPs     = "vips"
 	setClosed   = "closed"
+	setFenced   = "fenced"
 	setWaiting  = "waiting"
 	setWaited   = "waited"
 	setOpened   = "opened"
@@ -135,6 +136,7 @@ func (b builder) body(k kind) {
 		b.chain("count" + f.Name)
 		b.rule("count"+f.Name, nft.Reply, nft.Dying, f.Packets(), tcp, nft.BareReset, nft.Goto("misdirected"+f.Name))
 		b.rule("count"+f.Name, nft.Reply, f.Packets(), count(countOut, f), nft.Accept)
+		b.rule("count"+f.Name, fenced(f), nft.Drop)
 		b.rule("count"+f.Name, f.Packets(), count(countIn, f))
 	}
 }
@@ -145,6 +147,7 @@ func (b builder) sets(f *nft.IP) {
 	b.set(nft.KeySet{Name: setBackends + f.Name, Key: addrPort})
 	b.set(nft.KeySet{Name: setVIPs + f.Name, Key: []nft.Field{f.Addr}})
 	b.set(nft.KeySet{Name: setClosed + f.Name, Key: slices.Concat(addrPort, addrPort), Timeout: closedTime, Size: maxClosed})
+	b.set(nft.KeySet{Name: setFenced + f.Name, Key: slices.Concat(addrPort, addrPort)})
 	b.set(nft.KeySet{Name: setWaiting + f.Name, Key: slices.Concat(addrPort, addrPort), Timeout: CopyWait, Size: maxWaiting})
 	b.set(nft.KeySet{Name: setWaited + f.Name, Key: slices.Concat(addrPort, addrPort), Timeout: waitedTime, Size: maxWaiting})
 	b.set(nft.KeySet{Name: setOpened + f.Name, Key: []nft.Field{nft.InterfaceIndex}})
@@ -221,6 +224,29 @@ func (b builder) serviceRules(f *nft.IP, i int, extras bool) {
 func closed(f *nft.IP) nft.Part {
 	t := f.Tuple()
 	return slices.Concat(f.Packets(), tcp, nft.NotSYN, nft.In(setClosed+f.Name, t.Client, t.ClientPort, t.Server, t.ServerPort))
+}
+
+// fenced matches the segments that go to a backend whose connections are about to be ended.
+func fenced(f *nft.IP) nft.Part {
+	t := f.Tuple()
+	addr, port := f.Original()
+	return slices.Concat(f.Packets(), tcp, nft.In(setFenced+f.Name, addr, port, t.Server, t.ServerPort))
+}
+
+// fence puts a service's backends into setFenced, or takes them out.
+func (b builder) fence(s *Service, was, now []netip.AddrPort) {
+	change := func(do func(nft.Family, string, string, [][]byte), these, except []netip.AddrPort) {
+		for _, backend := range these {
+			f := nft.IPOf(backend.Addr())
+			for _, vip := range vipsOf(s, f) {
+				if !slices.Contains(except, backend) {
+					do(nft.Inet, b.table, setFenced+f.Name, [][]byte{flowKey(netip.AddrPortFrom(vip, s.Port), backend)})
+				}
+			}
+		}
+	}
+	change(b.Forget, was, now)
+	change(b.Elements, now, was)
 }
 
 // misdirectedRules hold back the resets of a backend that was given a segment from the middle of another backend's

@@ -137,7 +137,7 @@ func (s *survey) ends(e conntrack.Entry) bool {
 	if e.UDP {
 		return b.Failed || b.Replaced || known && !listed
 	}
-	return b.Replaced || service.CloseOnDown && (b.Failed && !b.Spared || s.plan.Complete && known && !listed)
+	return b.lost(service) || s.plan.endsUnlisted(service) && !listed
 }
 
 // knownBackends has the time until which each backend may have connections. One that has left the pool may only be cut off

@@ -50,6 +50,9 @@ func TestOnlyTheConnectionsOfLostBackendsEnd(t *testing.T) {
 		"left the complete list":    {left, 1, 1},
 		"not reported yet":          {unreported, 0, 0},
 	} {
+		if fenced := tc.plan.lost(&tc.plan.Services[0], []netip.AddrPort{backend}); len(fenced) != tc.tcp {
+			t.Errorf("%s: %v are fenced", name, fenced)
+		}
 		if tcp, udp := len(surveyOf(tc.plan, conntrack.Established, 1).ending), len(surveyOf(tc.plan, conntrack.None, 1).ending); tcp != tc.tcp || udp != tc.udp {
 			t.Errorf("%s: %d connections and %d flows end, want %d and %d", name, tcp, udp, tc.tcp, tc.udp)
 		}

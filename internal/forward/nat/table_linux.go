@@ -41,21 +41,23 @@ type table struct {
 	flags nft.TableFlags
 	relay []netip.Addr // as in force
 
-	backends map[string][]Backend    // as in the maps of slots
-	known    map[netip.AddrPort]bool // as in setBackends
-	routed   bool                    // setOpened is filled
-	hostErr  error                   // why the kernel has refused the chains for clients and backends on this host
+	backends map[string][]Backend        // as in the maps of slots
+	fenced   map[string][]netip.AddrPort // as in setFenced
+	known    map[netip.AddrPort]bool     // as in setBackends
+	routed   bool                        // setOpened is filled
+	hostErr  error                       // why the kernel has refused the chains for clients and backends on this host
 }
 
 // openTable puts a table in force, with its backends. known are those that have connections.
 func openTable(conn *nft.Conn, group string, p *Plan, known map[netip.AddrPort]bool) (t *table, err error) {
 	for _, k := range kinds {
-		t = &table{conn: conn, name: fmt.Sprintf("%s%08x", groupPrefix(group), rand.Uint32()), cfg: p.Config, flags: k.flags, backends: make(map[string][]Backend)}
+		t = &table{conn: conn, name: fmt.Sprintf("%s%08x", groupPrefix(group), rand.Uint32()), cfg: p.Config, flags: k.flags}
+		t.backends, t.fenced = make(map[string][]Backend), make(map[string][]netip.AddrPort)
 		body, hooks := t.builder(), t.builder()
 		body.body(k)
 		hooks.hooks()
 		if err = conn.CommitInParts(body.Batch); err == nil {
-			err = t.setBackends(p.Backends, known)
+			err = t.setBackends(p, known, false)
 		}
 		if err == nil {
 			err = conn.Commit(hooks.Batch)
@@ -79,8 +81,10 @@ func (t *table) exists() bool {
 	return !errors.Is(err, nft.ErrNotFound)
 }
 
-// setBackends makes new connections go to these backends. The table also recognises the packets of those in others.
-func (t *table) setBackends(backends map[string][]Backend, others map[netip.AddrPort]bool) error {
+// setBackends makes new connections go to the plan's backends. The table also recognises the packets of those in others.
+// On the active balancer, lost backends are fenced in the same transaction, so two servers never get writes at once.
+func (t *table) setBackends(p *Plan, others map[netip.AddrPort]bool, active bool) error {
+	backends := p.Backends
 	known := make(map[netip.AddrPort]bool, len(t.known))
 	maps.Copy(known, others)
 	for _, all := range backends {
@@ -93,16 +97,25 @@ func (t *table) setBackends(backends map[string][]Backend, others map[netip.Addr
 	}
 	var errs []error
 	for i, s := range t.cfg.Services {
-		if slices.Equal(t.backends[s.Name], backends[s.Name]) {
+		var fenced []netip.AddrPort
+		if active {
+			former := slices.DeleteFunc(slices.Clone(t.fenced[s.Name]), func(a netip.AddrPort) bool { return !known[a] })
+			for _, b := range t.backends[s.Name] {
+				former = append(former, b.Addr)
+			}
+			fenced = p.lost(&s, former)
+		}
+		if slices.Equal(t.backends[s.Name], backends[s.Name]) && slices.Equal(t.fenced[s.Name], fenced) {
 			continue
 		}
 		b := t.builder()
+		b.fence(&s, t.fenced[s.Name], fenced)
 		b.fillSlots(i, backends[s.Name])
 		if err := t.conn.Commit(b.Batch); err != nil {
 			errs = append(errs, fmt.Errorf("the backends of %s: %w", s.Name, err))
 			continue
 		}
-		t.backends[s.Name] = backends[s.Name]
+		t.backends[s.Name], t.fenced[s.Name] = backends[s.Name], fenced
 	}
 	return errors.Join(errs...)
 }

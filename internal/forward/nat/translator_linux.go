@@ -81,7 +81,7 @@ func (t *Translator) Apply(p *Plan, active bool) error {
 	if t.table == nil {
 		return errors.Join(errs...)
 	}
-	errs = append(errs, t.table.setBackends(p.Backends, t.inUse), t.table.setRelay(p.Relay))
+	errs = append(errs, t.table.setBackends(p, t.inUse, active), t.table.setRelay(p.Relay))
 	opened, err := t.table.route(t.opened)
 	t.opened = opened
 	// An earlier table goes on choosing backends until this one knows them.
