@@ -51,8 +51,9 @@ type Backend struct {
 
 	checking checkState
 
-	spared atomic.Bool // see BackendSnapshot.Spared
-	lost   bool        // its connections were closed; guarded by Pool.mu
+	unreachable atomic.Bool // BackendConfig.Unreachable
+	upElsewhere atomic.Bool // it is in PeerView.Up of a pool with CloseOnDown
+	lost        bool        // its connections were closed; guarded by Pool.mu
 
 	// reservations are the requests that count against its maxconn. All loops write it, so it lies far from what each
 	// request reads.
@@ -110,6 +111,7 @@ func newBackend(p *Pool, c BackendConfig, slots int, now time.Time) *Backend {
 	b.status.Store(&healthStatus{since: now, reason: "not checked yet"})
 	b.closed.Store(c.Closed)
 	b.unchecked.Store(c.Unchecked)
+	b.unreachable.Store(c.Unreachable)
 	b.configure(c)
 	return b
 }
@@ -128,7 +130,8 @@ func (b *Backend) configure(c BackendConfig) {
 	if b.closed.Swap(c.Closed) < c.Closed {
 		b.pool.proxy.engine.closeBackend(b)
 	}
-	if b.unchecked.Swap(c.Unchecked) != c.Unchecked {
+	wasUnreachable := b.unreachable.Swap(c.Unreachable)
+	if b.unchecked.Swap(c.Unchecked) != c.Unchecked || wasUnreachable != c.Unreachable {
 		b.recheck()
 	}
 }
@@ -204,7 +207,7 @@ func (b *Backend) snapshot() BackendSnapshot {
 		ID: b.id, Addr: b.addr, Socket: b.socket, Weight: b.Weight(), Share: int(b.weight.Load()), Backup: b.backup.Load(), MaxConn: int(b.maxConn()), State: b.State(),
 		Since: st.since, Reason: st.reason, CheckedAt: st.checked, CheckTook: st.took,
 	}
-	s.Ejections, s.Spared = b.ejections.Load(), b.spared.Load()
+	s.Ejections, s.Spared = b.ejections.Load(), b.spared(st)
 	s.Checks, s.BadChecks = b.checks.Load(), b.failedChecks.Load()
 	if e := b.ejection.Load(); e != nil {
 		s.EjectedUntil = e.until

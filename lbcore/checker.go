@@ -206,6 +206,12 @@ func (c *checker) plan(b *Backend, cfg *CheckConfig, interval, took time.Duratio
 func (c *checker) due(b *Backend) {
 	c.timers.stop(b)
 	switch s := &b.checking; {
+	case b.unreachable.Load():
+		s.phase = checkIdle
+		s.health.streak = s.health.fall // this failure is enough
+		b.checks.Add(1)
+		b.failedChecks.Add(1)
+		c.record(b, errUnreachable, 0)
 	case b.unchecked.Load():
 		s.phase = checkIdle
 		s.health.resetFailures()

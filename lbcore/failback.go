@@ -67,10 +67,17 @@ func choosePresent(f Failback, present string, peers PeerView, all []candidate) 
 	return present
 }
 
-// spared reports whether b is down, but without a refusal of its own, and up at another balancer. p.mu is held.
-func (p *Pool) spared(b *Backend) bool {
-	st := b.status.Load()
-	return !st.up && !st.refused && slices.Contains(p.peers.Up, b.id)
+// spared reports whether b is down, but without a refusal of its own, and up at another balancer. It is derived from
+// st, so that no snapshot has a backend that is down and not yet spared.
+func (b *Backend) spared(st *healthStatus) bool {
+	return !st.up && !st.refused && b.upElsewhere.Load()
+}
+
+// markUpElsewhere passes the peers' view on to the backends. p.mu is held.
+func (p *Pool) markUpElsewhere() {
+	for _, b := range p.backends {
+		b.upElsewhere.Store(p.cfg.CloseOnDown && slices.Contains(p.peers.Up, b.id))
+	}
 }
 
 // presentTiers updates the present backend, and returns tiers in which no other gets requests. p.mu is held.
@@ -79,7 +86,8 @@ func (p *Pool) presentTiers(t tiers) tiers {
 	for _, backups := range []bool{false, true} {
 		for _, b := range p.backends {
 			if b.backup.Load() == backups && !b.drain.Load() && !b.stickOnly.Load() {
-				all = append(all, candidate{b.id, b.healthy(), b.status.Load().checked.IsZero() || p.spared(b)})
+				st := b.status.Load()
+				all = append(all, candidate{b.id, st.up && b.ejection.Load() == nil, st.checked.IsZero() || b.spared(st)})
 			}
 		}
 	}
@@ -99,9 +107,8 @@ func (p *Pool) presentTiers(t tiers) tiers {
 // closeLost closes the connections of backends that have just ceased to be the right ones. p.mu is held.
 func (p *Pool) closeLost() {
 	for _, b := range p.backends {
-		st, spared := b.status.Load(), p.cfg.CloseOnDown && p.spared(b)
-		b.spared.Store(spared)
-		lost := p.cfg.CloseOnDown && !st.up && !spared || p.present != "" && b.id != p.present
+		st := b.status.Load()
+		lost := p.cfg.CloseOnDown && !st.up && !b.spared(st) || p.present != "" && b.id != p.present
 		if lost && !b.lost {
 			p.proxy.engine.closeBackend(b)
 		}

@@ -67,3 +67,32 @@ func TestWhatCloseOnDownCloses(t *testing.T) {
 		})
 	}
 }
+
+func TestAnUnreachableBackendKeepsItsConnectionsWhileAPeerSeesItUp(t *testing.T) {
+	b := tcpBackend(t, "s1", func(c *net.TCPConn) { _, _ = io.Copy(c, c) })
+	l := newTestbed(t, one(b), tcpMode, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.CloseOnDown = true })
+	pool, c := l.Pool("web"), l.dial()
+	echo := func() {
+		c.send("x")
+		_, err := c.r.ReadByte()
+		must(t, err)
+	}
+	addr := l.Snapshot().Pools[0].Backends[0].Addr
+	set := func(unreachable bool, want lbcore.State) {
+		must(t, pool.Set([]lbcore.BackendConfig{{ID: "s1", Addr: addr, Unreachable: unreachable}}))
+		testenv.Until(t, "it is "+string(want), func() (bool, string) {
+			s := l.Snapshot().Pools[0].Backends[0]
+			return s.State == want && s.Spared == unreachable, fmt.Sprint(s)
+		})
+		echo()
+	}
+	echo()
+	pool.SetPeerView(lbcore.PeerView{Up: []string{"s1"}})
+	set(true, lbcore.StateDown)
+	set(false, lbcore.StateUp)
+	set(true, lbcore.StateDown)
+	pool.SetPeerView(lbcore.PeerView{})
+	if _, err := c.r.ReadByte(); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("the connection goes on: %v", err)
+	}
+}

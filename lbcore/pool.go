@@ -107,8 +107,7 @@ func (p *Pool) Name() string { return p.name }
 
 // Set replaces the backends. New ones are checked at once and used after one good check. Those with the same ID and
 // address keep health and counters. Those left out get no new requests and finish those in flight, unless the pool has
-// CloseOnDown. If IDs are
-// duplicate or backends invalid, all errors are reported and nothing changes.
+// CloseOnDown. If IDs are duplicate or backends invalid, all errors are reported and nothing changes.
 func (p *Pool) Set(backends []BackendConfig) error {
 	set := make([]BackendConfig, len(backends))
 	seen := make(map[string]bool, len(backends))
@@ -183,6 +182,7 @@ func (p *Pool) publish() {
 	if v.onBackups && p.cfg.OneBackup {
 		v.avail = v.avail[:1]
 	}
+	p.markUpElsewhere()
 	if p.cfg.Failback.single() {
 		v.tiers = p.presentTiers(v.tiers)
 	} else {

@@ -54,7 +54,7 @@ func (c *checker) pool(name string, raw *rawPool) Pool {
 	p.Sticky = c.sticky(name, &raw.Sticky)
 	p.MaxConn, p.Queue, p.QueueTimeout = raw.MaxConn.V, raw.Queue.V, raw.QueueTimeout.V
 	c.nameservers(raw.Nameservers, p.Members.Backends)
-	p.Members.Expected = raw.Expected.V
+	p.Members.Expected, p.Members.CloseOnDown = raw.Expected.V, p.CloseOnDown
 	p.Members.MinBackends, p.Members.MinAfter = raw.MinBackends.V, raw.MinAfter.V
 	p.Members.Allow, p.Members.SpeakFor = c.networks(raw.Allow), c.networks(raw.SpeakFor)
 	p.Members.AllowTags = c.tags(raw.AllowTags)

@@ -44,8 +44,7 @@ func poolLists(static []settings.Members, kept staticLists, members []membership
 		out.Pools = append(out.Pools, ipc.PoolBackends{Name: static[i].Name, Backends: kept.of(static[i].Backends)})
 	}
 	all, refused := candidates(static, members)
-	all = slices.DeleteFunc(all, func(c candidate) bool { return c.failed && (now.Sub(c.since) > failedGrace || !up(c.backend.ID)) })
-	all = dropFailed(all, len(static))
+	all = dropFailed(all, static, up, now)
 	if len(all) > maxBackends {
 		byAge := slices.SortedStableFunc(slices.Values(all), func(a, b candidate) int { return a.since.Compare(b.since) })
 		last := byAge[maxBackends].since
@@ -122,16 +121,31 @@ func noPool(static []settings.Members) string {
 // dropFailed drops the apps of failed members, even if the proxy sees them up. So a death takes effect before a health
 // check notices it. But if more than half of a pool would go at once, gossip itself is probably broken, by a firewall
 // or a dishonest member. Then only the health checks count for [failedGrace].
-func dropFailed(all []candidate, pools int) []candidate {
-	failed, present := make([]int, pools), make([]int, pools)
+//
+// In a pool with close_on_down, dropping an app would end its sessions, though only this balancer may have lost it. There
+// it stays as unreachable: for failedGrace, and then for as long as another balancer sees it up.
+func dropFailed(all []candidate, pools []settings.Members, up func(id string) bool, now time.Time) []candidate {
+	recent := func(c candidate) bool { return now.Sub(c.since) <= failedGrace }
+	failed, present := make([]int, len(pools)), make([]int, len(pools))
 	for _, c := range all {
-		if c.failed {
-			failed[c.pool]++
-		} else {
+		if !c.failed {
 			present[c.pool]++
+		} else if recent(c) && up(c.backend.ID) {
+			failed[c.pool]++
 		}
 	}
-	return slices.DeleteFunc(all, func(c candidate) bool { return c.failed && failed[c.pool] <= present[c.pool] })
+	kept := all[:0]
+	for _, c := range all {
+		switch {
+		case !c.failed, recent(c) && up(c.backend.ID) && failed[c.pool] > present[c.pool]:
+		case pools[c.pool].CloseOnDown && (recent(c) || up(c.backend.ID)):
+			c.backend.Unreachable = true
+		default:
+			continue
+		}
+		kept = append(kept, c)
+	}
+	return kept
 }
 
 // inherit adds the backends that the proxy got from an earlier control process and reports as up, if gossip has not
@@ -320,7 +334,11 @@ func idleReason(b status.Backend) string {
 	case b.CheckedAt.IsZero():
 		return "It has not been checked yet."
 	}
-	return "Its check fails: " + strings.TrimSuffix(cmp.Or(b.Reason, "no reason is known"), ".") + "."
+	why := "Its check fails: " + strings.TrimSuffix(cmp.Or(b.Reason, "no reason is known"), ".") + "."
+	if b.Spared {
+		why += " It keeps its connections, since another balancer sees it up."
+	}
+	return why
 }
 
 // Limits for log messages about apps that no pool accepts. Otherwise any member that can announce apps could fill the

@@ -369,3 +369,23 @@ func TestWhatIsRefusedIsLoggedOnceAndNotWithoutEnd(t *testing.T) {
 		t.Errorf("a minute later %d are said, and that %d were left out", len(got), c.leftOut)
 	}
 }
+
+func TestALostAgentsAppStaysInAPoolThatWouldEndItsSessions(t *testing.T) {
+	members := []membership.Member{agent("a1", "db", "10.0.0.1:5432", in(membership.StateFailed), since(1000)), agent("a2", "db", "10.0.0.2:5432")}
+	for name, tc := range map[string]struct {
+		closes, up bool
+		after      time.Duration
+		stays      bool
+	}{
+		"an ordinary pool":            {false, true, 0, false},
+		"just lost":                   {true, true, 0, true},
+		"its check has failed, too":   {true, false, 0, true},
+		"another balancer sees it up": {true, true, time.Hour, true},
+		"no balancer sees it up":      {true, false, time.Hour, false},
+	} {
+		lists, _ := poolLists([]settings.Members{{Name: "db", CloseOnDown: tc.closes}}, nil, members, func(string) bool { return tc.up }, time.Unix(1000, 0).Add(tc.after))
+		if got := lists.Pools[0].Backends; (len(got) == 2) != tc.stays || got[0].Unreachable != tc.stays {
+			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}

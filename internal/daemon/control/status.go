@@ -29,13 +29,14 @@ type snapshot struct {
 	seedsTried   bool
 }
 
-// healthy returns a function that says whether the newest proxy sees a backend as anything but down.
+// healthy returns a function that says whether the newest proxy sees a backend as anything but down, or knows that
+// another balancer sees it up.
 func (p snapshot) healthy() func(id string) bool {
 	up := sync.OnceValue(func() map[string]bool {
 		up := make(map[string]bool)
 		for _, pool := range p.proxy.Pools {
 			for _, b := range pool.Backends {
-				up[b.ID] = up[b.ID] || b.State != "down"
+				up[b.ID] = up[b.ID] || b.State != "down" || b.Spared
 			}
 		}
 		return up

@@ -281,6 +281,8 @@ type Backend struct {
 	Unchecked  bool   `json:"unchecked,omitempty"`
 	CheckPort  uint16 `json:"check_port,omitempty"`
 	Closed     uint64 `json:"closed,omitempty"` // see lbcore.BackendConfig
+
+	Unreachable bool `json:"unreachable,omitempty"` // gossip has lost its agent: see lbcore.BackendConfig
 }
 
 // Recheck tells the proxy that this node was cut off and is connected again. Health checks in the meantime say nothing
