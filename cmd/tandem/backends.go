@@ -123,6 +123,8 @@ type poolRow struct {
 	RetriesRefused   uint64 `json:"retries_refused"`   // because the retry budget was spent
 	Ejections        uint64 `json:"ejections"`         // of outliers
 	EjectionsRefused uint64 `json:"ejections_refused"` // because too many were already ejected
+
+	Present []string `json:"present,omitempty"` // the server that has all connections; several if the balancers disagree
 }
 
 // String returns the row for people; "" if there is nothing to report.
@@ -154,6 +156,9 @@ func poolRows(c status.Cluster) []poolRow {
 			i := slices.IndexFunc(out, func(r poolRow) bool { return r.Pool == p.Name })
 			if i < 0 {
 				i, out = len(out), append(out, poolRow{Pool: p.Name})
+			}
+			if present := strings.TrimPrefix(p.Present, status.StaticPrefix); present != "" && !slices.Contains(out[i].Present, present) {
+				out[i].Present = append(out[i].Present, present)
 			}
 			out[i].RetriesRefused += p.RetriesRefused
 			out[i].EjectionsRefused += p.EjectionsRefused
@@ -223,6 +228,11 @@ func (l *backendList) print(w io.Writer, c status.Cluster) error {
 		t.row(b.Pool, b.Backend, b.Addr, state(t.ink, b.State), fmt.Sprint(b.Weight), perSecond(b.Requests), errorRate(t.ink, b.Errors), fmt.Sprint(b.Current), b.Why)
 	}
 	err := t.flush()
+	for _, p := range l.Pools {
+		if len(p.Present) > 0 {
+			fmt.Fprintf(w, "\npool %s: the present server is %s\n", p.Pool, strings.Join(p.Present, ", but on another balancer "))
+		}
+	}
 	printRefused(w, l.Pools)
 	return errors.Join(err, printOutside(w, l.Outside))
 }

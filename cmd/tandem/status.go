@@ -408,6 +408,9 @@ func printPool(w io.Writer, p status.Pool, failed []status.FailedApp, now time.T
 	if p.Expected > 0 {
 		about += fmt.Sprintf(", %d up, %d expected", p.Up(), p.Expected)
 	}
+	if p.Present != "" {
+		about += ", present server " + strings.TrimPrefix(p.Present, status.StaticPrefix)
+	}
 	fmt.Fprintf(w, "\npool %s (%s)%s\n", color.To(w).Bold(p.Name), about, color.To(w).Yellow(exceptional(p)))
 	t := newTable(w, "BACKEND", "ADDRESS", "STATE", "SINCE", "WEIGHT", "REQUESTS", "NOW", "ERRORS", "LAST CHECK")
 	for _, b := range p.Backends {
@@ -441,6 +444,8 @@ func exceptional(p status.Pool) string {
 	switch {
 	case p.Panic:
 		what = append(what, "too few are up, so all get requests")
+	case p.OnBackup && p.Present != "":
+		what = append(what, "it is a backup")
 	case p.OnBackup:
 		what = append(what, "only backups are up")
 	}

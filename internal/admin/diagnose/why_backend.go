@@ -20,6 +20,8 @@ type backendView struct {
 	at   time.Time // time of that balancer's report
 	pool string
 	b    status.Backend
+
+	present bool // it has all connections of its pool
 }
 
 func (s backendView) id() string { return s.pool + "/" + s.b.ID }
@@ -90,7 +92,7 @@ func backendViews(c status.Cluster, which func(backendView) bool) (seen []backen
 		}
 		for _, p := range v.Status.Pools {
 			for _, b := range p.Backends {
-				if s := (backendView{v.Node, v.Status.At, p.Name, b}); which(s) {
+				if s := (backendView{v.Node, v.Status.At, p.Name, b, p.Present == b.ID}); which(s) {
 					seen = append(seen, s)
 				}
 			}
@@ -210,6 +212,9 @@ func seenBy(s backendView) string {
 	out := fmt.Sprintf("%s sees it %s since %s", s.node, b.State, b.Since.Format("2006-01-02 15:04:05 MST"))
 	if b.Reason != "" {
 		out += ": " + b.Reason
+	}
+	if s.present {
+		out += "; it is the present server of its pool"
 	}
 	if !b.CheckedAt.IsZero() {
 		out += fmt.Sprintf("; last checked %v earlier", max(0, s.at.Sub(b.CheckedAt)).Round(time.Millisecond))
