@@ -1,6 +1,7 @@
 package check
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -156,6 +157,17 @@ func TestMariaDB(t *testing.T) {
 		testenv.DialFrom(t, "127.0.0.1", d.addr.String())
 	}
 	d.expectReason(Question{Kind: MySQL}, addr, "MySQL error 1040")
+	d.expectFull(Question{Kind: MySQL}, addr)
+	d.expectFull(Question{Kind: MySQL, User: "lb"}, addr)
+}
+
+// expectFull asks until the server says that it has too many connections.
+func (d *database) expectFull(q Question, addr netip.AddrPort) {
+	d.t.Helper()
+	testenv.Until(d.t, "the server is full", func() (bool, string) {
+		err := probe(d.t, q, addr, nil)
+		return errors.Is(err, ErrFull), fmt.Sprintf("%v\n%s", err, d.log())
+	})
 }
 
 func TestPostgreSQLWithTLS(t *testing.T) {
@@ -164,10 +176,17 @@ func TestPostgreSQLWithTLS(t *testing.T) {
 	d.run(append(notRoot, bin+"/initdb", "--no-sync", "--no-locale", "-U", "postgres", d.dir+"/data")...)
 	d.run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=db", "-keyout", d.dir+"/data/server.key", "-out", d.dir+"/data/server.crt")
 	d.write("data/pg_hba.conf", "hostssl all app 127.0.0.1/32 scram-sha-256\nhostnossl all plain 127.0.0.1/32 scram-sha-256\n")
-	d.start(syscall.SIGQUIT, append(notRoot, bin+"/postgres", "-D", d.dir+"/data", "-h", "127.0.0.1", "-p", fmt.Sprint(d.addr.Port()), "-k", "", "-l")...)
+	d.start(syscall.SIGQUIT, append(notRoot, bin+"/postgres", "-D", d.dir+"/data", "-h", "127.0.0.1", "-p", fmt.Sprint(d.addr.Port()), "-k", "", "-l", "-N", "5")...)
 	d.expectReason(Question{Kind: Postgres, User: "app"}, d.addr, "")
 	d.expectReason(Question{Kind: Postgres, User: "plain"}, d.addr, "")
 	d.expectReason(Question{Kind: Postgres, User: "other"}, d.addr, "PostgreSQL error 28000")
+
+	// A session that is asked for its password has taken a place.
+	for range 5 {
+		_, _ = io.WriteString(testenv.DialFrom(t, "127.0.0.1", d.addr.String()), "\x00\x00\x00\x14"+postgresVersion+"user\x00plain\x00\x00")
+	}
+	d.expectFull(Question{Kind: Postgres, User: "app"}, d.addr)
+	d.expectFull(Question{Kind: Postgres, User: "plain"}, d.addr)
 }
 
 func TestPostgreSQL(t *testing.T) {

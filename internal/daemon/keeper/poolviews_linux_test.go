@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"log/slog"
 	"reflect"
 	"testing"
 	"time"
@@ -33,4 +34,20 @@ func TestWhatAProxyLearnsOfThePeersPools(t *testing.T) {
 			t.Errorf("%s: %+v, want %+v", name, got, tc.want)
 		}
 	}
+}
+
+// Whatever a peer sends, it changes only the pools that this balancer has, and cannot make the active one follow.
+func FuzzPeerPools(f *testing.F) {
+	for _, seed := range []string{`{"db":{"up":["b","a"],"present":"b","follow":true},"other":{}}`, `{"db":null}`, `{"db":{"up":7}}`, "null", ""} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		l := &loop{node: node{log: slog.New(slog.DiscardHandler)}}
+		l.poolViews.setOwn(map[string]ipc.PoolView{"db": {Present: "a"}})
+		l.handlePoolViews(peers.ID{Node: "lb2"}, b)
+		got := l.poolViews.merged(time.Now(), []election.Peer{{Node: "lb2", Fitness: 255, State: election.Active}}, true, true)
+		if len(got) != 1 || got["db"].Present != "a" || got["db"].Follow {
+			t.Errorf("the proxy is told %+v", got)
+		}
+	})
 }

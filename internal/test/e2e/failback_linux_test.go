@@ -3,10 +3,37 @@ package e2e
 import (
 	"encoding/json"
 	"fmt"
+	"net/netip"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/lab"
 )
+
+// untilPresent waits until lb sends all connections to the backend at addr, and sees so many up. "": to no single one.
+func (s *site) untilPresent(lb, addr string, up int) {
+	s.t.Helper()
+	s.until(fmt.Sprintf("%s uses %s, with %d up", lb, addr, up), func() (bool, string) {
+		var st struct {
+			Pools []struct {
+				Present  string
+				Backends []struct{ State string }
+			}
+		}
+		out, _ := s.tandem(lb, "status", "--json")
+		if err := json.NewDecoder(strings.NewReader(out)).Decode(&st); err != nil || len(st.Pools) == 0 {
+			return false, fmt.Sprint(err)
+		}
+		p, n := st.Pools[0], 0
+		for _, b := range p.Backends {
+			if b.State == "up" {
+				n++
+			}
+		}
+		return strings.TrimSuffix(strings.TrimPrefix(p.Present, "static "), ":7000") == addr && n == up, fmt.Sprint(p)
+	})
+}
 
 // Both balancers stay with one backup after the first server has returned, until failback = "all" ends its sessions.
 func TestFailback(t *testing.T) {
@@ -18,28 +45,6 @@ func TestFailback(t *testing.T) {
 				pool := `backends = ["192.168.42.21:7000", "192.168.42.22:7000 backup", "192.168.42.23:7000 backup"]` + "\nfailback = '" + failback + "'"
 				write(t, file, strings.Replace(translationConf("", "", pool), `"nat"`, `"`+mode+`"`, 1))
 			}
-			untilPresent := func(lb, addr string, up int) {
-				t.Helper()
-				s.until(fmt.Sprintf("%s uses %s, with %d up", lb, addr, up), func() (bool, string) {
-					var st struct {
-						Pools []struct {
-							Present  string
-							Backends []struct{ State string }
-						}
-					}
-					out, _ := s.tandem(lb, "status", "--json")
-					if err := json.NewDecoder(strings.NewReader(out)).Decode(&st); err != nil || len(st.Pools) == 0 {
-						return false, fmt.Sprint(err)
-					}
-					p, n := st.Pools[0], 0
-					for _, b := range p.Backends {
-						if b.State == "up" {
-							n++
-						}
-					}
-					return p.Present == "static "+addr+":7000" && n == up, fmt.Sprint(p)
-				})
-			}
 			untilAnswers := func(backend string) {
 				t.Helper()
 				s.until(backend+" answers", func() (bool, string) { by, err := s.askWho(7); return by == backend, fmt.Sprint(by, err) })
@@ -50,14 +55,14 @@ func TestFailback(t *testing.T) {
 			s.start("lb1", "lb", "--config", file)
 			s.untilOwnedBy("lb1")
 			const present = "192.168.42.22"
-			untilPresent("lb1", present, 2)
+			s.untilPresent("lb1", present, 2)
 			untilAnswers("web2")
 			sessions := s.openWho("tcp", vip, 8)
 
 			s.serveWho("web1")
-			untilPresent("lb1", present, 3)
+			s.untilPresent("lb1", present, 3)
 			s.start("lb2", "lb", "--config", file)
-			untilPresent("lb2", present, 3)
+			s.untilPresent("lb2", present, 3)
 			s.until("lb1 hands over", func() (bool, string) {
 				out, err := s.tandem("lb1", "handover", "--to", "lb2")
 				return err == nil, out
@@ -73,11 +78,112 @@ func TestFailback(t *testing.T) {
 
 			configure("all")
 			s.run("lb2", "reload") // lb1, which drains, must follow
-			untilPresent("lb1", "192.168.42.21", 3)
+			s.untilPresent("lb1", "192.168.42.21", 3)
 			untilAnswers("web1")
 			for _, c := range sessions {
+				if mode == "nat" {
+					if by, _, err := c.ask(patience); err == nil {
+						t.Fatalf("%s still takes writes beside web1", by)
+					}
+				}
 				s.until("a session with the backup ends", func() (bool, string) { by, _, err := c.ask(patience); return err != nil, by })
 			}
 		})
 	}
+}
+
+// The active balancer's port to the servers is dead, with its link up. The other balancer sees them, so no session ends.
+func TestSessionsOutliveADeadBackPort(t *testing.T) {
+	for _, mode := range []string{"tcp", "nat"} {
+		t.Run(mode, func(t *testing.T) {
+			s := newSiteOn(t, lab.Config{Segments: []string{"lan", "back"}})
+			for _, h := range []string{"lb1", "lb2", "web1"} {
+				s.must(s.hosts[h].Attach("back", netip.MustParsePrefix(fmt.Sprintf("10.1.0.%d/24", numbers[h]))))
+			}
+			s.ip("web1", "link set eth0 down")
+			s.serveWho("web1")
+			conf := translationConf("[[vip]]\naddress = \"10.1.0.1\"", "", "backends = ['10.1.0.21:7000']\nclose_on_down = true")
+			s.conf = strings.NewReplacer(`"nat"`, `"`+mode+`"`, `timeout = "3s"`, "timeout = '2s'\nfall = 2").Replace(conf)
+			s.startLB(balancers...)
+			active := s.untilOwnedBy("")
+			for _, lb := range balancers {
+				s.untilPresent(lb, "", 1)
+			}
+			s.untilLinked(active)
+			s.until("web1 answers", func() (bool, string) { _, err := s.askWho(7); return err == nil, fmt.Sprint(err) })
+			sessions := s.openWho("tcp", vip, 16)
+			if mode == "nat" {
+				s.untilCopiedFrom(active, other(active))
+			}
+
+			s.must(s.hosts[active].CutOff("back"))
+			s.untilPresent(active, "", 0)
+			s.untilOwnedBy(other(active))
+			if mode == "nat" { // in tcp mode they go through the former active's proxy, and wait for its port
+				s.checkWho("while the port is dead", sessions)
+			}
+			s.must(s.hosts[active].Reattach("back"))
+			s.checkWho("after the port's return", sessions)
+		})
+	}
+}
+
+// With failback = "never", the choice of the backup outlives each process that has made it, and a split.
+func TestThePresentServerStays(t *testing.T) {
+	s := newSite(t)
+	conf := translationConf("", "", "backends = ['192.168.42.21:7000', '192.168.42.22:7000 backup']\nfailback = 'never'")
+	s.conf = strings.Replace(conf, `"nat"`, `"tcp"`, 1)
+	s.serveWho("web2")
+	s.startLB(balancers...)
+	active := s.untilOwnedBy("")
+	const present = "192.168.42.22"
+	s.untilPresent(active, present, 1)
+	s.serveWho("web1")
+	stays := func(when string) {
+		t.Helper()
+		t.Log(when)
+		for _, lb := range balancers {
+			s.untilPresent(lb, present, 2)
+		}
+		s.until("a server answers", func() (bool, string) {
+			by, err := s.askWho(7)
+			if err == nil && by != "web2" {
+				t.Fatalf("%s: %s answers", when, by)
+			}
+			return err == nil, fmt.Sprint(err)
+		})
+	}
+	stays("after the first server's return")
+	s.untilSays(active, "status", "present server "+present)
+	s.untilSays(active, "backends", "the present server is "+present)
+	s.untilSays(active, "why "+present+":7000", "it is the present server")
+	s.untilSays(active, "why 192.168.42.21:7000", "the present one is "+present)
+
+	sessions := s.openWho("tcp", vip, 4)
+	s.run(active, "reload", "--proxy")
+	stays("after a new proxy")
+	s.checkWho("after a new proxy", sessions)
+	for _, c := range sessions {
+		c.Close()
+	}
+
+	for _, lb := range balancers {
+		s.onlyProxy(lb)
+	}
+	for _, lb := range balancers {
+		s.kill(s.process(lb, "proxy"))
+	}
+	for _, lb := range balancers {
+		s.untilRestarted(lb, "proxy", 1)
+	}
+	stays("after the death of both proxies")
+
+	s.must(s.hosts["lb1"].CutLink(s.hosts["lb2"]))
+	for _, lb := range balancers {
+		s.untilState(lb, "active")
+	}
+	stays("in a split")
+	s.must(s.hosts["lb1"].HealLink(s.hosts["lb2"]))
+	s.untilOwnedBy("")
+	stays("after the split")
 }

@@ -293,7 +293,7 @@ func TestWhatOlderVersionsSayOfSpreadingArrives(t *testing.T) {
 }
 
 func FuzzParseLater(f *testing.F) {
-	for _, t := range []Message{aSpread(), aReadiness(), someFlows(), {Group: "g", Flows: []dsr.Flow{}}} {
+	for _, t := range []Message{aSpread(), aReadiness(), someFlows(), {Group: "g", Flows: []dsr.Flow{}}, {Pools: []byte("{}")}} {
 		f.Add(appendMessage(nil, t)[2:])
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
