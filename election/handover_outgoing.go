@@ -120,7 +120,7 @@ func (m *Machine) handOver(w handoverPlan) {
 		m.answer(w.asker, HandedOver{Err: "a handover to " + m.outgoing.node + " is under way"})
 	case m.retries():
 		m.answer(w.asker, HandedOver{Err: "a handover is under way"})
-	case p == nil && w.failed > 0 && m.scheduleRetry(w):
+	case p == nil && (w.failed > 0 || w.must && m.predecessorWillStandBy()) && m.scheduleRetry(w):
 	case p == nil && w.must:
 		m.answer(w.asker, HandedOver{Err: why}) // an operator asked for a move, and there was none
 		m.becomeDraining(Reason{Why: w.why, Detail: why}, w.then)
@@ -168,6 +168,13 @@ func (m *Machine) target(to string) (*peer, string) {
 		return nil, fmt.Sprintf("%s cannot take over: it is %v, priority %d, fitness %d", to, g.State, g.Priority, g.Fitness)
 	}
 	return p, ""
+}
+
+// predecessorWillStandBy reports whether the node that has just handed over has yet to learn that this one is active. In a
+// moment it will be able to take the VIP back.
+func (m *Machine) predecessorWillStandBy() bool {
+	p := m.peers.find(m.drained())
+	return p != nil && p.until.After(m.now) && p.Group.Priority > 0 && p.Group.State == Draining && !p.Group.Standby
 }
 
 // drained returns the node that drains to this one, or "".

@@ -79,6 +79,9 @@ func (w *world) openSession() bool {
 			t.report(conntrack.Event{Entry: e})
 		}
 		if end.seenBy != "" || w.round.victim != "" {
+			if len(w.nodes) > 2 && w.now.Sub(w.movedAt) < copyTime { // the third balancer still follows the former active
+				end.seenBy = ""
+			}
 			w.sessions, w.ended[s.addr] = slices.Delete(w.sessions, i, i+1), end
 		}
 	}
