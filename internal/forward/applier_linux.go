@@ -167,7 +167,7 @@ func (a *Applier) Apply(ctx context.Context, now time.Time) (_ Result, next time
 	p := a.newest
 	changed, refresh := p.Seq != a.result.Seq, now.Sub(a.refreshedAt) >= refreshInterval
 	var flows []dsr.Flow
-	if changed || refresh || p.Active { // storing them reads the table, and a backup needs them only when it takes over
+	if changed || refresh || p.Active || p.Table.shared() { // storing them reads the table, so a backup that gets no packets puts that off
 		flows, a.flows = a.flows, nil
 	}
 	a.mu.Unlock()

@@ -237,6 +237,7 @@ func TestKnownSequences(t *testing.T) {
 		"1 pair,standby handover:A+500ms freeze:B:3s+3s",
 		"1 pair,spread,streams stop:B",
 		"222 pair,standby,forward,preempt freeze:A:12s tracks:V:3s+500ms check drain:B+2s handover:A+4s",
+		"275 trio,ecmp,forward drain:A+500ms tracks:C:3s+2s",
 		"400 trio,safety killproxy:C:100ms+4s split:V:300ms+4s handover:C deadport:V:100ms+15s kill:V:12s handover:A check " +
 			"tracks:A:12s+50ms quiet:2h0m0s handover:A reload:A+50ms stop:V:1.5s+50ms",
 	} {
