@@ -167,7 +167,7 @@ func (a *Applier) Apply(ctx context.Context, now time.Time) (_ Result, next time
 	p := a.newest
 	changed, refresh := p.Seq != a.result.Seq, now.Sub(a.refreshedAt) >= refreshInterval
 	var flows []dsr.Flow
-	if changed || refresh || p.Active || p.Table.shared() { // storing them reads the table, so a backup that gets no packets puts that off
+	if changed || refresh || p.Active || p.ECMP { // storing them reads the table, so a backup that gets no packets puts that off
 		flows, a.flows = a.flows, nil
 	}
 	a.mu.Unlock()
@@ -363,7 +363,7 @@ func (a *Applier) applyNAT(p Plan) error {
 func (a *Applier) copyFlows(p Plan, received []dsr.Flow, due bool) {
 	err := a.copies.receive(received, a.directIs.Backends)
 	roleChanged := a.copies.setActive(p.Active)
-	err = errors.Join(err, a.copies.snapshotBackends(roleChanged && p.TookOver))
+	err = errors.Join(err, a.copies.snapshotBackends(roleChanged && p.TookOver, p.ECMP))
 	if due || roleChanged || a.copies.roundDue {
 		err = errors.Join(err, a.copies.round())
 	}

@@ -59,9 +59,9 @@ func (c *flowCopies) backendsChanged() {
 }
 
 // snapshotBackends renews the table's snapshot at a takeover. A backup renews it after each change, since packets arrive
-// before the plan of a takeover does.
-func (c *flowCopies) snapshotBackends(tookOver bool) (err error) {
-	if c.table != nil && (tookOver || !c.active && c.snapshotStale) {
+// before the plan of a takeover does. With ECMP so does the active, which gets the youngest connections of a peer that leaves.
+func (c *flowCopies) snapshotBackends(tookOver, ecmp bool) (err error) {
+	if c.table != nil && (tookOver || (!c.active || ecmp) && c.snapshotStale) {
 		err = c.table.SnapshotBackends()
 		c.snapshotStale = err != nil
 	}

@@ -275,6 +275,9 @@ func (p *Planner) beginWatch() {
 
 // watchTarget begins to watch the table's first member. It returns false if no packet would get there.
 func (p *Planner) watchTarget() bool {
+	if p.table == nil { // the host has just been given up
+		return false
+	}
 	m := p.table.Members[0]
 	if len(m.Addrs) == 0 || p.result.Target != m.Node && (!p.table.several() || p.result.Target == "") {
 		return false
@@ -326,7 +329,7 @@ func (p *Planner) addLoss(l Loss) {
 func (p *Planner) finishPlan() {
 	old := p.plan
 	p.plan.Table, p.plan.Slots, p.plan.Direct, p.plan.NAT, p.plan.Active = p.table, p.spread.slots, p.direct, p.natPlan(), p.active()
-	p.plan.TookOver = p.active() && p.in.Election.Reason.Node != ""
+	p.plan.TookOver, p.plan.ECMP = p.active() && p.in.Election.Reason.Node != "", p.in.ECMP
 	awaited := slices.ContainsFunc(p.losses, func(l pendingLoss) bool { return l.seq > old.Seq })
 	if awaited || old.Table != p.plan.Table || old.Direct != p.plan.Direct || old.NAT != p.plan.NAT || old.Active != p.plan.Active || !slices.Equal(old.Slots, p.plan.Slots) {
 		p.plan.Seq++
