@@ -53,6 +53,7 @@ type Members struct {
 	Expected int `json:"expected,omitempty"` // how many are up when all is well; 0: all of them
 
 	CloseOnDown bool `json:"close_on_down,omitempty"` // as in Pool
+	Forwarded   bool `json:"forwarded,omitempty"`     // a frontend with mode = "forward" uses it
 
 	MinBackends int           `json:"min_backends,omitempty"` // how many should be up; 0: no event is raised
 	MinAfter    time.Duration `json:"min_after,omitempty"`    // how long there must be fewer before an event is raised

@@ -28,6 +28,10 @@ const maxBackends = 16384
 // failedGrace is how long an app may still serve after gossip has reported its agent as dead; see [dropFailed].
 const failedGrace = time.Minute
 
+// refuteTime is how long a living agent may need to refute a report of its death. A balancer that was cut off spreads such
+// reports when it returns.
+const refuteTime = 3 * time.Second
+
 // candidate is an app that may belong in a pool, with its place in the lists.
 type candidate struct {
 	pool    int
@@ -123,7 +127,8 @@ func noPool(static []settings.Members) string {
 // or a dishonest member. Then only the health checks count for [failedGrace].
 //
 // In a pool with close_on_down, dropping an app would end its sessions, though only this balancer may have lost it. There
-// it stays as unreachable: for failedGrace, and then for as long as another balancer sees it up.
+// it stays as unreachable: for failedGrace, and then for as long as another balancer sees it up. Dropping an app
+// also resets its forwarded connections, so in such a pool it first drains for [refuteTime].
 func dropFailed(all []candidate, pools []settings.Members, up func(id string) bool, now time.Time) []candidate {
 	recent := func(c candidate) bool { return now.Sub(c.since) <= failedGrace }
 	failed, present := make([]int, len(pools)), make([]int, len(pools))
@@ -140,6 +145,8 @@ func dropFailed(all []candidate, pools []settings.Members, up func(id string) bo
 		case !c.failed, recent(c) && up(c.backend.ID) && failed[c.pool] > present[c.pool]:
 		case pools[c.pool].CloseOnDown && (recent(c) || up(c.backend.ID)):
 			c.backend.Unreachable = true
+		case pools[c.pool].Forwarded && now.Sub(c.since) <= refuteTime && up(c.backend.ID):
+			c.backend.Drain = true
 		default:
 			continue
 		}

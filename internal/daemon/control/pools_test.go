@@ -389,3 +389,21 @@ func TestALostAgentsAppStaysInAPoolThatWouldEndItsSessions(t *testing.T) {
 		}
 	}
 }
+
+func TestAFalseReportOfAnAgentsDeathResetsNoForwardedConnection(t *testing.T) {
+	members := []membership.Member{agent("a1", "ssh", "10.0.0.1:22", in(membership.StateFailed), since(1000)), agent("a2", "ssh", "10.0.0.2:22")}
+	for name, tc := range map[string]struct {
+		up     bool
+		after  time.Duration
+		drains bool
+	}{
+		"just reported":        {true, refuteTime, true},
+		"not refuted":          {true, refuteTime + time.Second, false},
+		"its check has failed": {false, 0, false},
+	} {
+		lists, _ := poolLists([]settings.Members{{Name: "ssh", Forwarded: true}}, nil, members, func(string) bool { return tc.up }, time.Unix(1000, 0).Add(tc.after))
+		if got := lists.Pools[0].Backends; (len(got) == 2) != tc.drains || got[0].Drain != tc.drains {
+			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}

@@ -118,13 +118,18 @@ func controlStart(c *config.Config, version string, level int) ipc.ControlStart 
 		m.ProvenBy = append(m.ProvenBy, config.ProofKey(key).Public().(ed25519.PublicKey))
 	}
 	m.Pools = slices.Grow(m.Pools, len(c.Pools))
-	for _, p := range c.Pools {
-		m.Pools = append(m.Pools, p.Members)
-	}
+	forwarded := map[string]bool{}
 	for _, f := range c.Frontends {
 		if f.Mode == "http" {
 			m.Routes = append(m.Routes, f.Routes())
 		}
+		if f.Forwards() && !f.NAT() {
+			forwarded[f.Pool] = true
+		}
+	}
+	for _, p := range c.Pools {
+		p.Members.Forwarded = forwarded[p.Members.Name]
+		m.Pools = append(m.Pools, p.Members)
 	}
 	m.Templates, m.Hooks, m.Certificates = c.Templates, c.Hooks, certificatesOf(c.Frontends)
 	m.Checks, m.Labels = c.CheckCommands, c.Labels
