@@ -131,7 +131,9 @@ func (f *finder) forwarding(node string, g status.Group) {
 		problems := fw.AllProblems()
 		for _, id := range slices.Sorted(maps.Keys(problems)) {
 			kind, do := "backend-unreachable", "put the backend on the VIP's segment, and let it send packets with the VIP as their source"
-			switch {
+			switch why, remedy, has := strings.Cut(problems[id], "; "); {
+			case fw.NAT != nil && has:
+				kind, do, problems[id] = "nat-backend-unreachable", remedy, why
 			case fw.NAT != nil:
 				kind, do = "nat-backend-unreachable", "let its firewall accept that source, and route its answers to a VIP of the group; or run it on another host"
 			case fw.NoVIP[id] != "":

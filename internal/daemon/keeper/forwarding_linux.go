@@ -69,6 +69,7 @@ func (g *group) openForwarding() {
 func (l *loop) reconcileForwarding(g *group, now time.Time) {
 	f := &g.forwarding
 	g.reportLossless()
+	g.followSurvey()
 	in := forward.Input{
 		Config: f.cfg, Election: g.machine.Status(), Actions: f.actions, Device: g.device(), Paths: g.paths(),
 		Excluded: g.readiness.verdict.Excluded, CannotForward: g.lossy(), HasVIPs: g.claimer.Status().Held,

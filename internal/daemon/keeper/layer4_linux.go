@@ -21,9 +21,10 @@ type layer4 struct {
 	reported []ipc.Forward // by the proxy
 	probe    *backendProbe
 
-	nat        []nat.Service // from the configuration
-	ownUDP     []uint16
-	translator *nat.Translator
+	nat           []nat.Service // from the configuration
+	ownUDP        []uint16
+	translator    *nat.Translator
+	onlyPublished []netip.AddrPort // as in the translator's last survey
 }
 
 // planLayer4 tells the planner which backends the packets of each frontend go to. Call it when the configuration, the

@@ -73,6 +73,14 @@ func (g *group) natPlan() *nat.Plan {
 	return p
 }
 
+// followSurvey plans again if the translator has found that other backends are out of its reach.
+func (g *group) followSurvey() {
+	if found := g.layer4.translator.Usage().OnlyPublished; !slices.Equal(found, g.layer4.onlyPublished) {
+		g.layer4.onlyPublished = found
+		g.planLayer4()
+	}
+}
+
 // natFrontends returns the proxy's reports on the frontends that are configured.
 func (d *layer4) natFrontends() []ipc.Forward {
 	return slices.DeleteFunc(slices.Clone(d.reported), func(f ipc.Forward) bool { return d.natService(f) == nil })
@@ -102,6 +110,9 @@ func (g *group) natBackendsOf(f ipc.Forward) (backends []nat.Backend, state stat
 			return `it runs on this balancer, which does not work with nat_source = "client"`
 		case here && g.forwarding.cfg.Spread:
 			return "it runs on this balancer, which does not work with spread = true"
+		case here && slices.Contains(g.layer4.onlyPublished, unmapped(b.Addr)):
+			return "a DNAT rule of this host passes its port on, which does not apply while this balancer is active; " +
+				"give the container the host's network, or turn on Docker's userland-proxy"
 		case !slices.ContainsFunc(vips, func(v netip.Addr) bool { return v.Is4() == addr.Is4() }):
 			return fmt.Sprintf("the frontend has no VIP of the family of %v", addr)
 		}

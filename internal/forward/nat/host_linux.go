@@ -33,6 +33,7 @@ func (b builder) hostHooks() {
 	b.hook(nft.Chain{Name: "dnat_out", Hook: nft.HookOut, Priority: dnatPriority, NAT: true})
 	b.hook(nft.Chain{Name: "snat_in", Hook: nft.HookIn, Priority: snatPriority, NAT: true})
 	b.hook(nft.Chain{Name: "output", Hook: nft.HookOut, Priority: outputPriority})
+	b.publishedRules()
 	b.chain(chainOwnStrays)
 	b.strayRules(chainOwnStrays, false)
 	b.set(nft.KeySet{Name: setAcceptLocal, Key: []nft.Field{nft.InterfaceIndex}})
@@ -53,6 +54,7 @@ func (b builder) hostHooks() {
 		toVIP, fromVIP := nft.In(setVIPs+f.Name, f.Dest), nft.In(setVIPs+f.Name, f.Source)
 		back := nft.Tuple{Client: t.Server, ClientPort: t.ServerPort, Server: t.Client, ServerPort: t.ClientPort}
 		for _, protocol := range []nft.Part{tcp, udp} {
+			b.rule("zone_in", f.Packets(), protocol, fromVIP, toPublished(f), nft.NotFromLocal, nft.Accept)
 			for _, ours := range []func(*nft.IP, nft.Tuple) nft.Part{toService, fromBackend} {
 				b.rule("zone_out", f.Packets(), protocol, toVIP, ours(f, t), nft.NotToLocal, nft.SetZone(hostZone))
 				b.rule("zone_out", f.Packets(), protocol, nft.In(setRelayed+f.Name, f.Dest), ours(f, t), nft.SetZone(hostZone), nft.MarkToStay)

@@ -29,6 +29,10 @@ type Usage struct {
 	Services       map[string]ServiceUsage // by name
 	Entries, Limit int                     // of the host's table of tracked connections
 	Warnings       []string                // what makes connections fail, or soon will, each with its remedy
+
+	// OnlyPublished are backends that a DNAT rule of this host passes on, with no program that listens in their place. If the
+	// address is this host's, its own translation does not reach them: the kernel translates a destination only once.
+	OnlyPublished []netip.AddrPort
 }
 
 // ServiceUsage is the part of one service. The totals count since the process has started.

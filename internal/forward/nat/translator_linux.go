@@ -227,7 +227,7 @@ func (s *surveyor) survey(ctx context.Context) (again bool, _ error) {
 	if err != nil {
 		return again, err
 	}
-	err = s.publish(now)
+	err = s.publish(ctx, now)
 	s.last = now
 	return again, errors.Join(refused, err, s.end(ctx, tracked, now.ending, expired))
 }
@@ -243,20 +243,23 @@ func timeoutAfterReset() time.Duration {
 }
 
 // publish makes the result of a survey the usage.
-func (s *surveyor) publish(now *survey) (err error) {
+func (s *surveyor) publish(ctx context.Context, now *survey) (err error) {
 	s.mu.Lock()
 	s.inUse = s.known.update(time.Now(), now)
 	counts := maps.Clone(s.earlier)
 	var hostErr error
+	var published []netip.AddrPort
 	if s.table != nil {
 		hostErr = s.table.hostErr
-		err = s.table.addCounters(counts)
+		published, err = s.table.published()
+		err = errors.Join(err, s.table.addCounters(counts))
 	}
 	s.mu.Unlock()
 	if err != nil {
 		return err
 	}
 	u := &Usage{Services: make(map[string]ServiceUsage), Entries: sysctl("netfilter/nf_conntrack_count"), Limit: sysctl("netfilter/nf_conntrack_max")}
+	u.OnlyPublished = withoutListener(ctx, published)
 	backends, warnings := now.backendUsage(s.last)
 	u.Warnings = append(hostWarnings(u.Entries, u.Limit, sysctl("netfilter/nf_conntrack_tcp_loose") != 0), warnings...)
 	if hostErr != nil {

@@ -26,6 +26,7 @@ const (
 	statusDying                    = 1 << 9 // IPS_DYING
 	allEvents                      = 1<<12 - 1
 	stateEstablished, stateRelated = 1 << 1, 1 << 2
+	stateNew                       = 1 << 3
 
 	timeoutObject                            = 7 // NFT_OBJECT_CT_TIMEOUT
 	timeoutProtocol, timeoutData             = 2, 3
@@ -90,6 +91,8 @@ var (
 	Translated = anyBit(&expr.Ct{Key: expr.CtKeySTATUS, Register: reg}, statusDNAT)
 	// Established matches the packets of a connection that has had an answer, and ICMP errors about a connection.
 	Established = anyBit(&expr.Ct{Key: expr.CtKeySTATE, Register: reg}, stateEstablished|stateRelated)
+	// New matches the packets of a connection that has had no answer yet.
+	New = anyBit(&expr.Ct{Key: expr.CtKeySTATE, Register: reg}, stateNew)
 	// Reply matches the packets that go to the side which has opened the connection.
 	Reply = Known(&expr.Ct{Key: expr.CtKeyDIRECTION, Register: reg}, &expr.Cmp{Op: expr.CmpOpEq, Register: reg, Data: []byte{1}})
 	// Dying matches a packet for which the kernel has removed the connection, as when a reset is its first answer.
@@ -222,10 +225,11 @@ func SetZone(zone uint16) Part {
 }
 
 var (
-	// FromLocal matches if the packet's source is an address of this host. ToLocal and NotToLocal ask about its destination.
-	FromLocal  = local(true, expr.CmpOpEq)
-	ToLocal    = local(false, expr.CmpOpEq)
-	NotToLocal = local(false, expr.CmpOpNeq)
+	// FromLocal and NotFromLocal ask whether the packet's source is an address of this host. ToLocal and NotToLocal ask about its destination.
+	FromLocal    = local(true, expr.CmpOpEq)
+	NotFromLocal = local(true, expr.CmpOpNeq)
+	ToLocal      = local(false, expr.CmpOpEq)
+	NotToLocal   = local(false, expr.CmpOpNeq)
 	// FromLoopback matches a packet that this host has sent to itself.
 	FromLoopback = Known(&expr.Meta{Key: expr.MetaKeyIIF, Register: reg}, &expr.Cmp{Op: expr.CmpOpEq, Register: reg, Data: NumberKey(1)})
 )

@@ -74,7 +74,7 @@ var parts = []part{
 	{"internal/forward/handover", imports("sys/nft forward/slots forward/segment"), "tables towards peers; who gets a client is decided elsewhere"},
 	{"internal/forward/dsr", imports("sys/nft forward/slots forward/segment"), "tables towards backends; who gets a client is decided elsewhere"},
 	{"internal/forward/conntrack", nil, "reads and changes the kernel's connection tracking entries"},
-	{"internal/forward/nat", imports("sys/nft forward/slots forward/conntrack"), "tables that translate addresses; which backends are up is decided elsewhere"},
+	{"internal/forward/nat", imports("sys/nft forward/slots forward/conntrack forward/handover"), "tables that translate addresses; which backends are up is decided elsewhere"},
 	{"internal/forward/ctsync", imports("forward/conntrack admin/status"), "copies those entries between balancers, by messages that others carry"},
 	{"internal/forward/segment", nil, "builds and reads TCP segments"},
 	{"internal/forward/slots", nil, "pure: which balancer a client belongs to depends on names and weights alone"},

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/lab"
 )
 
 // openWhoFrom opens connections from a host's own address, with which they outlive a move of the VIP.
@@ -119,4 +121,62 @@ func TestTranslationOnAHostThatDrains(t *testing.T) {
 		tables, accepts := s.runNft("lb1", "list", "tables"), s.netSysctl("lb1", "ipv4/conf/eth0/accept_local")
 		return !strings.Contains(tables, "_relay") && accepts == "0", tables + "accept_local: " + accepts
 	})
+}
+
+// publishedSite has a server on web1 as a container of lb1, which publishes its port as Docker does. lb2 is active.
+func publishedSite(t *testing.T) *site {
+	s := newSiteOn(t, lab.Config{Segments: []string{"lan", "bridge"}})
+	s.must(s.hosts["lb1"].Attach("bridge", netip.MustParsePrefix("172.17.0.1/16")))
+	s.must(s.hosts["web1"].Attach("bridge", netip.MustParsePrefix("172.17.0.2/16")))
+	s.ip("web1", "link set eth0 down")
+	s.ip("web1", "route add default via 172.17.0.1")
+	s.netSysctl("lb1", "ipv4/ip_forward", "1")
+	s.runNft("lb1", `table ip docker {
+		chain publish { meta l4proto { tcp, udp } th dport 7000 dnat to 172.17.0.2; }
+		chain pre { type nat hook prerouting priority -100; fib daddr type local jump publish; }
+		chain out { type nat hook output priority -100; fib daddr type local jump publish; }
+		chain post { type nat hook postrouting priority 100; ip saddr 172.17.0.0/16 oifname eth0 masquerade; }
+	}`)
+	s.serveWho("web1")
+	s.conf = translationConf("", "", `backends = ["192.168.42.11:7000", "192.168.42.22:7000 backup"]`)
+	if old := os.Getenv("OLD"); old != "" { s.exes = map[string]string{"lb1": old, "lb2": old} } //TMP
+	s.startLB("lb2")
+	s.untilOwnedBy("lb2")
+	s.startLB("lb1")
+	s.untilBothServe()
+	return s
+}
+
+func TestTranslationToAPublishedPortOfABalancersHost(t *testing.T) {
+	s := publishedSite(t)
+	s.serveWho("web2")
+	s.untilTranslation("lb2", "the container is up", func(f translation) bool { return f.Backends["192.168.42.11:7000"] == 100 })
+	s.untilTranslates(1, "lb2")
+	s.untilTranslation("lb1", "it translates", func(translation) bool { return true })
+	all := s.openWho("tcp", vip, 8)
+	s.untilCopiedFrom("lb2", "lb1")
+	all = append(all, s.openWho("udp", vip, 4)...)
+	s.wantWho(all, vip.String(), "web1")
+	s.checkWho("on the backup's host", all)
+	t.Log("works on the backup") //TMP
+
+	// The kernel translates a destination only once, so on the active's host it takes a program such as docker-proxy.
+	s.untilTranslation("lb1", "it names the backend", func(f translation) bool {
+		return strings.Contains(f.Problems["192.168.42.11:7000"], "DNAT")
+	})
+	s.serveWho("lb1")
+	s.untilTranslation("lb1", "a program listens", func(f translation) bool { return len(f.Problems) == 0 })
+	s.untilLinked("lb2")
+	s.untilOwnedBy(s.move("lb2"))
+	s.wantWho(s.openWho("tcp", vip, 4), vip.String(), "lb1")
+
+	s.untilLinked("lb1")
+	s.untilOwnedBy(s.move("lb1"))
+	s.untilDrained("lb1")
+	s.wantWho(s.openWho("tcp", vip, 4), vip.String(), "web1")
+	s.runNft("lb1", "delete table ip docker")
+	all = s.openWho("tcp", vip, 4)
+	s.wantWho(all, vip.String(), "lb1")
+	s.untilCopiedFrom("lb2", "lb1")
+	s.checkWho("when the server runs on the host itself", all)
 }
