@@ -77,6 +77,7 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 		BackendsUp: l.proxies.current.up, Connections: int(l.proxies.connections().Total),
 	}
 	g.selfTester.observe(in.Election)
+	g.abortClientsFromVIPs(in)
 	before, out := f.out, f.planner.Plan(now, in)
 	f.actions, f.out = nil, out
 	f.applier.Submit(out.Plan)

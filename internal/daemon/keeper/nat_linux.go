@@ -7,10 +7,12 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/conntrack"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/internal/forward/nat"
@@ -179,6 +181,34 @@ func (g *group) promptEnds(ctx context.Context, closed []conntrack.Entry) {
 	if err != nil {
 		g.log.Warn("some clients learn only when they send that their translated connection has ended", "err", err)
 	}
+}
+
+// abortClientsFromVIPs ends the translated connections that programs of this host have opened from a VIP, once another
+// balancer is active. No packet reaches them any more, so they would hang.
+func (g *group) abortClientsFromVIPs(in forward.Input) {
+	if in.Election.State == election.Active {
+		g.layer4.aborted = false
+		return
+	}
+	if _, toPeer := in.Paths[in.Election.Active]; !toPeer || g.layer4.aborted || len(g.layer4.nat) == 0 {
+		return
+	}
+	g.layer4.aborted = true
+	services, vips := g.layer4.nat, slices.Clone(g.vips)
+	for _, s := range g.sides {
+		vips = append(vips, s.vips...)
+	}
+	g.node.goBackground(func(ctx context.Context) {
+		n, err := handover.Abort(context.WithoutCancel(ctx), vips, func(f handover.Flow) bool { // also if the keeper stops
+			return slices.ContainsFunc(services, func(s nat.Service) bool { return s.Serves(f.Client) })
+		})
+		if n > 0 {
+			g.log.Warn("ended the connections of this host's clients that had a VIP as their source; make them bind the host's own address", "connections", n)
+		}
+		if err != nil {
+			g.log.Warn("clients on this host that have a VIP as their source may hang; ending them needs CONFIG_INET_DIAG_DESTROY", "err", err)
+		}
+	})
 }
 
 // cleanNATTables removes the tables of an earlier run for groups that translate nothing now. The others replace theirs.

@@ -110,3 +110,14 @@ func (c *Config) serviceAt(at netip.AddrPort) *Service {
 func (c *Config) oneSubnet(a, b netip.Addr) bool {
 	return slices.ContainsFunc(c.Networks, func(n Network) bool { return n.Subnet.Contains(a) && n.Subnet.Contains(b) })
 }
+
+func (c *Config) isVIP(a netip.Addr) bool {
+	return slices.ContainsFunc(c.Networks, func(n Network) bool { return n.VIP == a })
+}
+
+func (c *Config) vips() (all []netip.Addr) {
+	for _, n := range c.Networks {
+		all = append(all, n.VIP)
+	}
+	return all
+}

@@ -22,6 +22,8 @@ const (
 	maxKnownBackends = 1 << 14
 	// maxBypassed limits the attempts that a survey remembers of clients in their backend's subnet.
 	maxBypassed = 256
+	// maxFromVIP limits the connections that it remembers of clients with a VIP as their source.
+	maxFromVIP = 1 << 14
 )
 
 // Usage is what was seen at the last survey.
@@ -60,7 +62,8 @@ type survey struct {
 	ports     map[portRange]int
 	attempts  map[netip.AddrPort]attempts
 	ending    []conntrack.Entry
-	bypassed  map[conntrack.Flow]netip.AddrPort // unanswered attempts of clients in their backend's subnet, with that backend
+	fromVIP   map[conntrack.Flow]conntrack.Entry // TCP connections of clients on a balancer's host that have a VIP as their source
+	bypassed  map[conntrack.Flow]netip.AddrPort  // unanswered attempts of clients in their backend's subnet, with that backend
 }
 
 type backendOf struct {
@@ -85,7 +88,7 @@ func (a attempts) silent() bool { return a.waiting >= minAttempts && a.answered 
 
 func newSurvey(p *Plan) *survey {
 	s := &survey{
-		plan: p, bypassed: make(map[conntrack.Flow]netip.AddrPort), backends: make(map[string]map[netip.AddrPort]Backend),
+		plan: p, fromVIP: make(map[conntrack.Flow]conntrack.Entry), bypassed: make(map[conntrack.Flow]netip.AddrPort), backends: make(map[string]map[netip.AddrPort]Backend),
 		open: make(map[backendOf]int), tcp: make(map[backendOf]int), ports: make(map[portRange]int), attempts: make(map[netip.AddrPort]attempts),
 	}
 	for name, all := range p.Backends {
@@ -123,6 +126,9 @@ func (s *survey) add(e conntrack.Entry) {
 	s.open[backendOf{service.Name, e.Backend}]++
 	if !e.UDP {
 		s.tcp[backendOf{service.Name, e.Backend}]++
+	}
+	if e.State == conntrack.Established && len(s.fromVIP) < maxFromVIP && s.plan.isVIP(e.Client.Addr()) {
+		s.fromVIP[e.Flow] = e
 	}
 	if s.ends(e) {
 		s.ending = append(s.ending, e)
@@ -204,6 +210,24 @@ func (s *survey) backendUsage(before *survey) (all map[string]map[netip.AddrPort
 	}
 	slices.Sort(warnings)
 	return all, slices.Compact(warnings)
+}
+
+// sourceWarnings names the services to which a client has had a connection from a VIP since the survey before.
+func (s *survey) sourceWarnings(before *survey) (all []string) {
+	if before == nil {
+		return nil
+	}
+	services := make(map[netip.AddrPort]bool)
+	for flow := range s.fromVIP {
+		if _, lasts := before.fromVIP[flow]; lasts {
+			services[flow.Service] = true
+		}
+	}
+	for _, at := range slices.SortedFunc(maps.Keys(services), netip.AddrPort.Compare) {
+		all = append(all, fmt.Sprintf("a client on this host has a VIP as its source, so its connections to %v end when the VIP moves; "+
+			"make it bind the host's own address", at))
+	}
+	return all
 }
 
 // hostWarnings judges the host's connection tracking.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/forward/conntrack"
+	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 )
 
@@ -183,6 +184,7 @@ type surveyor struct {
 	blockages map[string]blockage
 	known     knownBackends
 	timers    Timers // while this balancer is active
+	swept     bool   // since it became active, it has ended the connections of orphans
 }
 
 // survey goes through the tracked connections once. again is false if there is no plan.
@@ -203,7 +205,7 @@ func (s *surveyor) survey(ctx context.Context) (again bool, _ error) {
 	defer tracked.Close()
 	now := newSurvey(plan)
 	if !active {
-		s.timers = Timers{}
+		s.timers, s.swept = Timers{}, false
 	}
 	s.timers.Begin(time.Now(), timeoutAfterReset())
 	var refused error
@@ -227,9 +229,33 @@ func (s *surveyor) survey(ctx context.Context) (again bool, _ error) {
 	if err != nil {
 		return again, err
 	}
+	if !active {
+		clear(now.fromVIP) // they are copies
+	} else if !s.swept {
+		orphans, err := orphans(ctx, now)
+		expired, s.swept, refused = append(expired, orphans...), true, errors.Join(refused, err)
+	}
 	err = s.publish(ctx, now)
 	s.last = now
 	return again, errors.Join(refused, err, s.end(ctx, tracked, now.ending, expired))
+}
+
+// orphans returns the connections from a VIP for which this host has no socket. Their client is on the former active's
+// host and can never send again, but their backend would keep the session, and its locks.
+func orphans(ctx context.Context, s *survey) (all []conntrack.Entry, _ error) {
+	if len(s.fromVIP) == 0 {
+		return nil, nil
+	}
+	own, err := handover.Connections(ctx, s.plan.vips())
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range s.fromVIP {
+		if !own[handover.Flow{Server: e.Client, Client: e.Service}] {
+			all = append(all, e)
+		}
+	}
+	return all, nil
 }
 
 // timeoutAfterReset returns the timeout by which an entry that has seen a reset is recognised, or 0 if the host gives live
@@ -262,6 +288,7 @@ func (s *surveyor) publish(ctx context.Context, now *survey) (err error) {
 	u.OnlyPublished = withoutListener(ctx, published)
 	backends, warnings := now.backendUsage(s.last)
 	u.Warnings = append(hostWarnings(u.Entries, u.Limit, sysctl("netfilter/nf_conntrack_tcp_loose") != 0), warnings...)
+	u.Warnings = append(u.Warnings, now.sourceWarnings(s.last)...)
 	if hostErr != nil {
 		u.Warnings = append(u.Warnings, fmt.Sprintf("clients and backends on this host cannot use address translation (%v); "+
 			"they need a kernel with CONFIG_NF_CONNTRACK_ZONES and CONFIG_NFT_FIB_INET", hostErr))

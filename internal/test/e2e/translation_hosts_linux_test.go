@@ -1,13 +1,16 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
 )
@@ -139,7 +142,9 @@ func publishedSite(t *testing.T) *site {
 	}`)
 	s.serveWho("web1")
 	s.conf = translationConf("", "", `backends = ["192.168.42.11:7000", "192.168.42.22:7000 backup"]`)
-	if old := os.Getenv("OLD"); old != "" { s.exes = map[string]string{"lb1": old, "lb2": old} } //TMP
+	if old := os.Getenv("OLD"); old != "" {
+		s.exes = map[string]string{"lb1": old, "lb2": old}
+	} //TMP
 	s.startLB("lb2")
 	s.untilOwnedBy("lb2")
 	s.startLB("lb1")
@@ -179,4 +184,33 @@ func TestTranslationToAPublishedPortOfABalancersHost(t *testing.T) {
 	s.wantWho(all, vip.String(), "lb1")
 	s.untilCopiedFrom("lb2", "lb1")
 	s.checkWho("when the server runs on the host itself", all)
+}
+
+func TestTranslationEndsAClientWhoseSourceIsTheVIPWhenItMoves(t *testing.T) {
+	s := newSite(t)
+	s.conf = translationConf("[[vip]]\naddress = \"fd42::42\"", "", `backends = ["192.168.42.21:7000", "[fd42::15]:7000"]`)
+	server := s.serveWho("web1")
+	for _, lb := range balancers {
+		s.netSysctl(lb, "ipv6/conf/all/forwarding", "1")
+	}
+	s.startLB(balancers...)
+	s.untilTranslates(2, balancers...)
+	s.untilBothServe()
+	active := s.untilOwnedBy("")
+	bound := s.openWhoFrom(active, 1)
+	s.client = s.hosts[active]
+	unbound := append(s.openWho("tcp", vip, 1), s.openWho("tcp", vip6, 1)...)
+	s.client = s.hosts["client"]
+	s.untilTranslation(active, "it warns", func(f translation) bool { return strings.Count(f.Warnings, "a VIP as its source") == 2 })
+	s.untilCopiedFrom(active, other(active))
+	s.untilLinked(active)
+	s.untilOwnedBy(s.move(active))
+	for _, c := range unbound {
+		c.SetDeadline(time.Now().Add(patience))
+		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNABORTED) && !errors.Is(err, syscall.ECONNRESET) {
+			t.Errorf("the idle client %v gets %v", c.LocalAddr(), err)
+		}
+	}
+	s.until("the server gets its resets", func() (bool, string) { return len(server.resets) == len(unbound), fmt.Sprint(len(server.resets)) })
+	s.checkWho("after the handover", bound)
 }
