@@ -21,6 +21,7 @@ func (c *frontendChecker) nat(f *settings.Frontend) {
 	if i := slices.IndexFunc(c.cfg.Pools, func(p Pool) bool { return p.Name == f.Pool }); i >= 0 {
 		p := &c.cfg.Pools[i]
 		f.NATByAddress, f.NATCloseOnDown = p.Policy == "hash" && p.Hash.On == "source", p.CloseOnDown
+		c.warnBackendsOnBalancers(f, p)
 	}
 	vips := slices.DeleteFunc(slices.Clone(c.cfg.VIPs), func(v VIP) bool { return !covers(f.Addr().Addr(), v.Address) })
 	switch {
@@ -33,6 +34,27 @@ func (c *frontendChecker) nat(f *settings.Frontend) {
 	}
 	if !t.Bad && t.V != settings.NATFromVIP && t.V != settings.NATFromClient {
 		f.NATSource = c.natAddress(t, vips)
+	}
+}
+
+// warnBackendsOnBalancers names a backend at an address of cluster.join, if the frontend cannot reach one on a balancer's host.
+// It is no error, since an agent may be a seed, too.
+func (c *frontendChecker) warnBackendsOnBalancers(f *settings.Frontend, p *Pool) {
+	setting, remedy := `nat_source = "client"`, `set nat_source = "vip"`
+	if slices.ContainsFunc(c.cfg.VIPs, func(v VIP) bool { return v.Spread && covers(f.Addr().Addr(), v.Address) }) {
+		setting, remedy = "spread = true", "leave spread out"
+	} else if f.NATSource != settings.NATFromClient {
+		return
+	}
+	for _, b := range p.Members.Backends {
+		if b.Addr.IsValid() && slices.ContainsFunc(c.cfg.Cluster.Join, func(seed string) bool {
+			withPort, _ := netip.ParseAddrPort(seed)
+			alone, _ := netip.ParseAddr(seed)
+			return withPort.Addr() == b.Addr.Addr() || alone == b.Addr.Addr()
+		}) {
+			c.warn(c.raw.Pool.At, fmt.Sprintf("the backend %v has an address of cluster.join, and a backend on a balancer's host does not work with %s", b.Addr, setting),
+				remedy+", or run it on another host")
+		}
 	}
 }
 

@@ -545,6 +545,7 @@ func (l *loop) handleMessage(ev peers.Received) {
 			g.forwarding.applier.KeepFlows(t.Flows)
 		case remember(g.peerAddrs, ev.From, t.Addrs):
 			g.selfTester.addPeer(ev.From, t.Addrs)
+			g.planLayer4()
 		}
 	}
 }

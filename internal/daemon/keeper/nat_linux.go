@@ -97,6 +97,22 @@ func (d *layer4) natService(f ipc.Forward) *nat.Service {
 
 func unmapped(a netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(a.Addr().Unmap(), a.Port()) }
 
+// Problems of a backend on a balancer's host, each with its remedy.
+const (
+	hostWithClientSource = `it runs on a balancer's host, which does not work with nat_source = "client"; set nat_source = "vip", or run it on another host`
+	hostWithSpread       = "it runs on a balancer's host, which does not work with spread = true; leave spread out, or run it on another host"
+)
+
+// isPeerAddr reports whether another balancer has this address on the group's interface.
+func (g *group) isPeerAddr(addr netip.Addr) bool {
+	for _, peer := range g.peerAddrs {
+		if slices.Contains(peer.Addrs, addr) {
+			return true
+		}
+	}
+	return false
+}
+
 // natBackendsOf returns the backends of a frontend that packets can reach, and their state for the status.
 func (g *group) natBackendsOf(f ipc.Forward) (backends []nat.Backend, state status.Forward) {
 	vips, own := g.layer4.natService(f).VIPs, g.iface.current().Own
@@ -109,9 +125,9 @@ func (g *group) natBackendsOf(f ipc.Forward) (backends []nat.Backend, state stat
 		case addr.IsLoopback() || g.iface.isVIP(addr):
 			return "it runs on this balancer, at an address that is not this host's alone; list it by the host's own address"
 		case here && g.layer4.natService(f).KeepClient:
-			return `it runs on this balancer, which does not work with nat_source = "client"`
-		case here && g.forwarding.cfg.Spread:
-			return "it runs on this balancer, which does not work with spread = true"
+			return hostWithClientSource
+		case (here || g.isPeerAddr(addr)) && g.forwarding.cfg.Spread:
+			return hostWithSpread
 		case here && slices.Contains(g.layer4.onlyPublished, unmapped(b.Addr)):
 			return "a DNAT rule of this host passes its port on, which does not apply while this balancer is active; " +
 				"give the container the host's network, or turn on Docker's userland-proxy"
@@ -158,6 +174,10 @@ func (g *group) natState() (all []status.Forward, _ *status.Tracking) {
 			}
 			if _, up := state.Backends[b.ID]; up && used.Silent.IsValid() {
 				state.Problems[b.ID] = fmt.Sprintf("no answer to connections from %v comes back through this balancer", used.Silent)
+			}
+			// It keeps its clients: a container there works until the VIP comes, if its answers are routed through the VIP.
+			if _, up := state.Backends[b.ID]; up && g.layer4.natService(f).KeepClient && g.isPeerAddr(b.Addr.Addr().Unmap()) {
+				state.Problems[b.ID] = hostWithClientSource
 			}
 		}
 		all = append(all, state)

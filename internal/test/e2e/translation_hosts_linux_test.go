@@ -214,3 +214,23 @@ func TestTranslationEndsAClientWhoseSourceIsTheVIPWhenItMoves(t *testing.T) {
 	s.until("the server gets its resets", func() (bool, string) { return len(server.resets) == len(unbound), fmt.Sprint(len(server.resets)) })
 	s.checkWho("after the handover", bound)
 }
+
+func TestEachBalancerNamesABackendThatCannotWorkOnABalancersHost(t *testing.T) {
+	t.Parallel()
+	for setting, conf := range map[string]string{
+		"spread":     translationConf("spread = true", "", `backends = ["192.168.42.11:7000"]`),
+		"nat_source": translationConf("", `nat_source = "client"`, `backends = ["192.168.42.11:7000"]`),
+	} {
+		t.Run(setting, func(t *testing.T) {
+			s := newSite(t)
+			s.conf = conf
+			s.serveWho("lb1")
+			s.startLB(balancers...)
+			for _, lb := range balancers {
+				s.untilTranslation(lb, "it names the backend", func(f translation) bool {
+					return strings.Contains(f.Problems["192.168.42.11:7000"], "does not work with "+setting)
+				})
+			}
+		})
+	}
+}
