@@ -3,6 +3,7 @@ package control
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -19,6 +20,8 @@ const (
 	// steppedDownPrefix begins the question whether a balancer has begun those hooks. The group's name follows.
 	steppedDownPrefix = "stepped-down "
 	steppedDownYes    = "yes"
+	// unknownQuestion is in the error of an older version, which takes the question for one of an agent. It never confirms.
+	unknownQuestion = "agent protocol: malformed message"
 
 	stepDownWait = 2 * time.Second
 	// stepDownPause is the time between two questions. It also follows the last answer, since a runner starts a program a
@@ -66,6 +69,10 @@ func (p *Process) awaitStepDown(ctx context.Context, node, group string) {
 		answer, err := p.cluster.Ask(ctx, node, []byte(steppedDownPrefix+group))
 		time.Sleep(stepDownPause)
 		if err == nil && string(answer) == steppedDownYes {
+			return
+		}
+		if err != nil && strings.Contains(err.Error(), unknownQuestion) {
+			p.programs.log.Info("the hooks for active do not wait for a balancer of an older version", "node", node, "group", group)
 			return
 		}
 	}
