@@ -194,6 +194,14 @@ func OpenDump() (*Dump, error) {
 
 // Next calls f for the entries of the next piece. It returns io.EOF with the last one.
 func (d *Dump) Next(f func(Entry)) error {
+	return d.nextMessages(func(body []byte) {
+		if e, ok := parseEntry(body); ok && e.Backend != e.Service {
+			f(e)
+		}
+	})
+}
+
+func (d *Dump) nextMessages(f func(body []byte)) error {
 	b, err := d.read()
 	if err != nil {
 		return fmt.Errorf("conntrack: dump: %w", err)
@@ -206,9 +214,7 @@ func (d *Dump) Next(f func(Entry)) error {
 			}
 			return io.EOF
 		}
-		if e, ok := parseEntry(body); ok && e.Backend != e.Service {
-			f(e)
-		}
+		f(body)
 		b = rest
 	}
 	return nil

@@ -184,7 +184,7 @@ type surveyor struct {
 	blockages map[string]blockage
 	known     knownBackends
 	timers    Timers // while this balancer is active
-	swept     bool   // since it became active, it has ended the connections of orphans
+	swept     bool   // since it became active, it has dealt with the connections of the balancers' own hosts
 }
 
 // survey goes through the tracked connections once. again is false if there is no plan.
@@ -233,7 +233,9 @@ func (s *surveyor) survey(ctx context.Context) (again bool, _ error) {
 		clear(now.fromVIP) // they are copies
 	} else if !s.swept {
 		orphans, err := orphans(ctx, now)
-		expired, s.swept, refused = append(expired, orphans...), true, errors.Join(refused, err)
+		expired, s.swept = append(expired, orphans...), true
+		// The entries of hostZone miss all packets while the VIP is here. Afterwards their windows would call them invalid.
+		refused = errors.Join(refused, err, tracked.SetZoneLiberal(hostZone))
 	}
 	err = s.publish(ctx, now)
 	s.last = now

@@ -39,6 +39,24 @@ func (s *site) openWhoFrom(host string, n int) (all []*whoClient) {
 	return all
 }
 
+// statefulFirewalls let the balancers' hosts accept only their servers' ports, and what belongs to a tracked connection.
+func (s *site) statefulFirewalls() {
+	for _, lb := range balancers {
+		s.runNft(lb, `table inet firewall {
+			chain input {
+				type filter hook input priority 0; policy drop
+				ct state established,related accept
+				meta l4proto { icmp, icmpv6 } accept
+				ct state invalid drop
+				iif lo accept
+				meta l4proto { tcp, udp } th dport { 80, 7000, 7946, 7947 } accept
+			}
+			chain forward { type filter hook forward priority 0; policy drop; ct state invalid drop; ct status dnat accept; }
+			chain output { type filter hook output priority 0; meta l4proto tcp ct state invalid drop; }
+		}`)
+	}
+}
+
 func TestTranslationForClientsAndServersOnTheBalancersHosts(t *testing.T) {
 	t.Parallel()
 	for _, server := range []string{"lb1", "web1"} {
@@ -52,6 +70,7 @@ func TestTranslationForClientsAndServersOnTheBalancersHosts(t *testing.T) {
 					s.netSysctl(lb, "ipv6/conf/all/forwarding", "1")
 				}
 			}
+			s.statefulFirewalls()
 			s.startLB(balancers...)
 			s.untilTranslates(2, balancers...)
 			s.untilBothServe()
@@ -96,6 +115,7 @@ func TestTranslationOnAHostThatDrains(t *testing.T) {
 	for _, lb := range balancers {
 		s.netSysctl(lb, "ipv6/conf/all/forwarding", "1")
 	}
+	s.statefulFirewalls()
 	s.startLB("lb1")
 	s.untilOwnedBy("lb1")
 	s.startLB("lb2")
@@ -141,10 +161,8 @@ func publishedSite(t *testing.T) *site {
 		chain post { type nat hook postrouting priority 100; ip saddr 172.17.0.0/16 oifname eth0 masquerade; }
 	}`)
 	s.serveWho("web1")
+	s.serveWho("web2")
 	s.conf = translationConf("", "", `backends = ["192.168.42.11:7000", "192.168.42.22:7000 backup"]`)
-	if old := os.Getenv("OLD"); old != "" {
-		s.exes = map[string]string{"lb1": old, "lb2": old}
-	} //TMP
 	s.startLB("lb2")
 	s.untilOwnedBy("lb2")
 	s.startLB("lb1")
@@ -154,8 +172,7 @@ func publishedSite(t *testing.T) *site {
 
 func TestTranslationToAPublishedPortOfABalancersHost(t *testing.T) {
 	s := publishedSite(t)
-	s.serveWho("web2")
-	s.untilTranslation("lb2", "the container is up", func(f translation) bool { return f.Backends["192.168.42.11:7000"] == 100 })
+	s.untilTranslation("lb2", "the container is up", func(f translation) bool { return f.Backends["static 192.168.42.11:7000"] == 100 })
 	s.untilTranslates(1, "lb2")
 	s.untilTranslation("lb1", "it translates", func(translation) bool { return true })
 	all := s.openWho("tcp", vip, 8)
@@ -163,11 +180,10 @@ func TestTranslationToAPublishedPortOfABalancersHost(t *testing.T) {
 	all = append(all, s.openWho("udp", vip, 4)...)
 	s.wantWho(all, vip.String(), "web1")
 	s.checkWho("on the backup's host", all)
-	t.Log("works on the backup") //TMP
 
 	// The kernel translates a destination only once, so on the active's host it takes a program such as docker-proxy.
 	s.untilTranslation("lb1", "it names the backend", func(f translation) bool {
-		return strings.Contains(f.Problems["192.168.42.11:7000"], "DNAT")
+		return strings.Contains(f.Problems["static 192.168.42.11:7000"], "DNAT")
 	})
 	s.serveWho("lb1")
 	s.untilTranslation("lb1", "a program listens", func(f translation) bool { return len(f.Problems) == 0 })
@@ -228,7 +244,7 @@ func TestEachBalancerNamesABackendThatCannotWorkOnABalancersHost(t *testing.T) {
 			s.startLB(balancers...)
 			for _, lb := range balancers {
 				s.untilTranslation(lb, "it names the backend", func(f translation) bool {
-					return strings.Contains(f.Problems["192.168.42.11:7000"], "does not work with "+setting)
+					return strings.Contains(f.Problems["static 192.168.42.11:7000"], "does not work with "+setting)
 				})
 			}
 		})
