@@ -20,7 +20,7 @@ func (w *world) settle() {
 			r.TableErr != nil || r.VIPErr != nil || r.DirectErr != nil || r.NATErr != nil
 	}
 	began := w.now
-	for w.run(calmTime); w.now.Sub(w.movedAt) < calmTime || slices.ContainsFunc(w.running(), busy); w.run(time.Second) {
+	for w.run(calmTime); min(w.now.Sub(w.movedAt), w.now.Sub(w.undoneAt)) < calmTime || slices.ContainsFunc(w.running(), busy); w.run(time.Second) {
 		if w.now.Sub(began) > settleMax {
 			w.fail("the cluster does not come to rest")
 		}

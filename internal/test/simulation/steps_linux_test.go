@@ -142,7 +142,7 @@ func (w *world) harm(name string) {
 func (w *world) undoSteps(all bool) {
 	for i := 0; i < len(w.round.undos); i++ {
 		if u := w.round.undos[i]; all || w.due(u.at) {
-			w.round.undos, w.changed = slices.Delete(w.round.undos, i, i+1), true
+			w.round.undos, w.changed, w.undoneAt = slices.Delete(w.round.undos, i, i+1), true, w.now
 			i--
 			u.do()
 		}

@@ -54,6 +54,7 @@ type world struct {
 	round      round
 	settling   bool      // a check is ending the steps
 	movedAt    time.Time // when a balancer last changed its state
+	undoneAt   time.Time // when a step last ended
 	drainedAt  time.Time // when a backend last began to drain
 	handedOver *election.HandedOver
 }
