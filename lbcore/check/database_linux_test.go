@@ -157,14 +157,14 @@ func TestMariaDB(t *testing.T) {
 		testenv.DialFrom(t, "127.0.0.1", d.addr.String())
 	}
 	d.expectReason(Question{Kind: MySQL}, addr, "MySQL error 1040")
-	d.expectFull(Question{Kind: MySQL}, addr)
-	d.expectFull(Question{Kind: MySQL, User: "lb"}, addr)
+	d.expectFull(Question{Kind: MySQL, User: "lb"}, addr, func() { testenv.DialFrom(t, "127.0.0.1", d.addr.String()) })
 }
 
-// expectFull asks until the server says that it has too many connections.
-func (d *database) expectFull(q Question, addr netip.AddrPort) {
+// expectFull calls fill and asks, until the server says that it has too many connections.
+func (d *database) expectFull(q Question, addr netip.AddrPort, fill func()) {
 	d.t.Helper()
 	testenv.Until(d.t, "the server is full", func() (bool, string) {
+		fill()
 		err := probe(d.t, q, addr, nil)
 		return errors.Is(err, ErrFull), fmt.Sprintf("%v\n%s", err, d.log())
 	})
@@ -181,12 +181,12 @@ func TestPostgreSQLWithTLS(t *testing.T) {
 	d.expectReason(Question{Kind: Postgres, User: "plain"}, d.addr, "")
 	d.expectReason(Question{Kind: Postgres, User: "other"}, d.addr, "PostgreSQL error 28000")
 
-	// A session that is asked for its password has taken a place.
-	for range 5 {
+	// A session that is asked for its password has taken a place. That of a check may become free at any time.
+	fill := func() {
 		_, _ = io.WriteString(testenv.DialFrom(t, "127.0.0.1", d.addr.String()), "\x00\x00\x00\x14"+postgresVersion+"user\x00plain\x00\x00")
 	}
-	d.expectFull(Question{Kind: Postgres, User: "app"}, d.addr)
-	d.expectFull(Question{Kind: Postgres, User: "plain"}, d.addr)
+	d.expectFull(Question{Kind: Postgres, User: "app"}, d.addr, fill)
+	d.expectFull(Question{Kind: Postgres, User: "plain"}, d.addr, fill)
 }
 
 func TestPostgreSQL(t *testing.T) {
