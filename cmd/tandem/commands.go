@@ -32,12 +32,14 @@ a restart. 'tandem status' shows who did it and when.`
 
 func newDrain() *cobra.Command {
 	return stateCommand("drain", "give a backend no new requests",
-		"Give a backend no new requests, and let those under way finish. It is still checked.\n'tandem ready' undoes it.")
+		"Give a backend no new requests, and let those under way finish. It is still checked.\n'tandem ready' undoes it."+presentNote)
 }
+
+const presentNote = "\nIn a pool with failback \"all\" or \"never\", the present server's sessions end when another one takes over."
 
 func backendMaint() *cobra.Command {
 	return stateCommand("maint", "take a backend, a pool, or this balancer (on, off) out of service",
-		"Give a backend no new requests, let those under way finish, and stop checking it.\n'tandem ready' undoes it; the backend is checked before it gets requests again.\nWith a pool's name, all its clients get the page for 503. Write 'POOL/*' if a backend has that name too.\n'tandem maint on' and 'off' are about this balancer itself.")
+		"Give a backend no new requests, let those under way finish, and stop checking it.\n'tandem ready' undoes it; the backend is checked before it gets requests again.\nWith a pool's name, all its clients get the page for 503. Write 'POOL/*' if a backend has that name too.\n'tandem maint on' and 'off' are about this balancer itself."+presentNote)
 }
 
 func newReady() *cobra.Command {

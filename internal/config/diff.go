@@ -25,6 +25,8 @@ type Change struct {
 	Live bool `json:"live"`
 	// Cuts says that the open connections of a frontend do not survive the change.
 	Cuts bool `json:"cuts,omitempty"`
+	// MayCut says that sessions end if the change removes their server, or makes another one the present server.
+	MayCut bool `json:"may_cut,omitempty"`
 }
 
 // String returns the change as one line of a diff.
@@ -45,6 +47,9 @@ func (c Change) String() string {
 	}
 	if c.Cuts {
 		line += "  (breaks its open connections)"
+	}
+	if c.MayCut {
+		line += "  (ends the sessions of a server that it removes or replaces)"
 	}
 	return line
 }
@@ -104,6 +109,7 @@ func (s *Summary) Diff(new *Summary) []Change {
 		}
 	}
 	s.markCuts(new, changes)
+	markMayCut(after, changes)
 	if len(changes) > 0 {
 		return changes
 	}
@@ -125,6 +131,19 @@ func (s *Summary) markCuts(new *Summary, changes []Change) {
 		for i, c := range changes {
 			changes[i].Cuts = c.Cuts || c.Key == is.Table || c.Key == is.Table+".mode" || c.Key == is.Table+".listen"
 		}
+	}
+}
+
+// markMayCut marks the changes of the servers, and of the choice among them, in pools that end sessions.
+func markMayCut(settings map[string]*setting, changes []Change) {
+	for i, c := range changes {
+		pool, key := c.Key[:strings.LastIndexByte(c.Key, '.')+1], c.Key[strings.LastIndexByte(c.Key, '.')+1:]
+		has := func(key string, values ...string) bool {
+			s := settings[pool+key]
+			return s != nil && slices.Contains(values, s.Value)
+		}
+		single := has("failback", `"all"`, `"never"`)
+		changes[i].MayCut = key == "backends" && (single || has("close_on_down", "true")) || key == "failback" && single
 	}
 }
 

@@ -21,7 +21,7 @@ type backendView struct {
 	pool string
 	b    status.Backend
 
-	present bool // it has all connections of its pool
+	present string // ID of the backend that has all connections of the pool
 }
 
 func (s backendView) id() string { return s.pool + "/" + s.b.ID }
@@ -37,7 +37,7 @@ func (s backendView) names() []string {
 		names = append(names, membership.AppMember(s.b.ID))
 	}
 	if s.b.Socket == "" {
-		names = append(names, s.b.Addr.Addr().String())
+		names = append(names, s.b.Addr.Addr().String(), s.pool+"/"+s.b.Addr.Addr().String())
 		if host, _, named := strings.Cut(short, "/"); named {
 			host, _, _ = strings.Cut(host, ":")
 			names = append(names, host)
@@ -92,7 +92,7 @@ func backendViews(c status.Cluster, which func(backendView) bool) (seen []backen
 		}
 		for _, p := range v.Status.Pools {
 			for _, b := range p.Backends {
-				if s := (backendView{v.Node, v.Status.At, p.Name, b, p.Present == b.ID}); which(s) {
+				if s := (backendView{v.Node, v.Status.At, p.Name, b, p.Present}); which(s) {
 					seen = append(seen, s)
 				}
 			}
@@ -107,7 +107,14 @@ func storyOf(c status.Cluster, name string, seen []backendView, all []status.Ent
 		first = seen[i]
 	}
 	same := slices.DeleteFunc(slices.Clone(seen), func(s backendView) bool { return s.id() != first.id() })
-	story := status.Story{Complete: true, Events: eventsOf(first.names(), all), Next: nextFor(first)}
+	ofPool := slices.DeleteFunc(slices.Clone(all), func(e status.Entry) bool {
+		return e.Kind == timeline.KindBackend && e.Group != "" && e.Group != first.pool
+	})
+	names := first.names()
+	if first.present != "" {
+		names = append(names, first.present)
+	}
+	story := status.Story{Complete: true, Events: eventsOf(names, ofPool), Next: nextFor(first)}
 	var rate status.Live
 	for _, s := range same {
 		story.Sure = append(story.Sure, seenBy(s))
@@ -213,7 +220,7 @@ func seenBy(s backendView) string {
 	if b.Reason != "" {
 		out += ": " + b.Reason
 	}
-	if s.present {
+	if s.present == b.ID {
 		out += "; it is the present server of its pool"
 	}
 	if !b.CheckedAt.IsZero() {
@@ -261,6 +268,10 @@ func nextFor(s backendView) []string {
 			next = append(next, fmt.Sprintf("'tandem logs %s' shows what it prints", member))
 		}
 		return next
+	}
+	if s.present != "" && s.present != s.b.ID {
+		present := quote(s.pool + "/" + strings.TrimPrefix(s.present, status.StaticPrefix))
+		return []string{fmt.Sprintf("'tandem drain %s' ends the present server's sessions, and the first server that is up takes over; 'tandem ready %[1]s' undoes the drain", present)}
 	}
 	return []string{"'tandem top' shows who gets how many"}
 }

@@ -71,12 +71,16 @@ func (p *Process) changeBackend(o api.BackendCommand, who string) (did string, c
 	if err != nil {
 		return "", override{}, err
 	}
+	wasPresent := p.observed.snapshot().isPresent(pool, b.ID)
 	wake(p.listsStale)
 	switch {
 	case b.ID == wholePool:
 		return did, changed, nil
 	case p.overrides.inMaintenance(pool):
 		return fmt.Sprintf("%s; the whole pool is in maintenance until 'tandem ready %s'", did, pool), changed, nil
+	}
+	if o.State != "" && changed.State != "" && wasPresent {
+		did += "; it was the present server, so its sessions end as soon as another server is up to take over"
 	}
 	for _, l := range known.Pools {
 		if changed.State != "" && l.Name == pool && !p.overrides.anyServes(l) {

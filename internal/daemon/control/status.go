@@ -29,6 +29,11 @@ type snapshot struct {
 	seedsTried   bool
 }
 
+// isPresent reports whether a backend has all connections of its pool.
+func (p snapshot) isPresent(pool, id string) bool {
+	return p.proxy != nil && slices.ContainsFunc(p.proxy.Pools, func(s status.Pool) bool { return s.Name == pool && s.Present == id })
+}
+
 // healthy returns a function that says whether the newest proxy sees a backend as anything but down, or knows that
 // another balancer sees it up.
 func (p snapshot) healthy() func(id string) bool {

@@ -157,7 +157,7 @@ func TestThePresentServerStays(t *testing.T) {
 	s.untilSays(active, "status", "present server "+present)
 	s.untilSays(active, "backends", "the present server is "+present)
 	s.untilSays(active, "why "+present+":7000", "it is the present server")
-	s.untilSays(active, "why 192.168.42.21:7000", "the present one is "+present)
+	s.untilSays(active, "why echo/192.168.42.21", "the present one is "+present, "tandem drain")
 
 	sessions := s.openWho("tcp", vip, 4)
 	s.run(active, "reload", "--proxy")
@@ -186,4 +186,14 @@ func TestThePresentServerStays(t *testing.T) {
 	s.must(s.hosts["lb1"].HealLink(s.hosts["lb2"]))
 	s.untilOwnedBy("")
 	stays("after the split")
+
+	if out := s.run("lb1", "drain", "echo/"+present+":7000"); !strings.Contains(out, "its sessions end") {
+		t.Errorf("the drain of the present server says: %s", out)
+	}
+	s.untilPresent("lb1", "192.168.42.21", 1)
+	s.untilSays("lb1", "why echo", "those with "+present+":7000 end")
+	s.run("lb1", "ready", "echo/"+present+":7000")
+	for _, lb := range balancers {
+		s.untilPresent(lb, "192.168.42.21", 2)
+	}
 }
