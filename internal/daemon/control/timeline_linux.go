@@ -38,11 +38,7 @@ func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 		Checked bool
 	}
 	before := make(map[key]state)
-	present := make(map[string]string)
 	for _, pool := range was.Pools {
-		if pool.Present != "" {
-			present[pool.Name] = pool.Present
-		}
 		for _, b := range pool.Backends {
 			before[key{pool.Name, b.ID}] = state{b.State, b.Since, !b.CheckedAt.IsZero()}
 		}
@@ -64,12 +60,6 @@ func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 				e.Time = b.Since
 			}
 			p.timeline.record(e)
-		}
-		if former := present[pool.Name]; former != "" && pool.Present != "" && former != pool.Present {
-			p.timeline.record(status.Entry{
-				Kind: timeline.KindBackend, Group: pool.Name, Subject: pool.Present, To: "present",
-				Detail: "it gets all connections, and those with " + strings.TrimPrefix(former, staticPrefix) + " end",
-			})
 		}
 	}
 }

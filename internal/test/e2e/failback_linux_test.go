@@ -191,7 +191,6 @@ func TestThePresentServerStays(t *testing.T) {
 		t.Errorf("the drain of the present server says: %s", out)
 	}
 	s.untilPresent("lb1", "192.168.42.21", 1)
-	s.untilSays("lb1", "why echo", "those with "+present+":7000 end")
 	s.run("lb1", "ready", "echo/"+present+":7000")
 	for _, lb := range balancers {
 		s.untilPresent(lb, "192.168.42.21", 2)
