@@ -72,7 +72,7 @@ type requestError struct {
 type healthStatus struct {
 	up      bool
 	since   time.Time // when up last changed
-	refused bool      // the last check got an answer, and that was bad
+	refused bool      // the last check got a bad answer, which every balancer would get
 	reason  string
 	checked time.Time
 	took    time.Duration

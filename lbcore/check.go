@@ -171,7 +171,7 @@ func (b *Backend) recordResult(h *health, err error, took time.Duration) {
 	old := b.status.Load()
 	st := *old
 	st.up, st.reason, st.checked = h.up, "", time.Now()
-	st.refused = errors.As(err, new(*check.Unwell)) || err == nil && !h.up && old.refused
+	st.refused = errors.As(err, new(*check.Unwell)) && !errors.Is(err, check.ErrDenied) || err == nil && !h.up && old.refused
 	if err != nil {
 		st.reason = check.Reason(err)
 	}

@@ -36,6 +36,8 @@ func TestWhatCloseOnDownCloses(t *testing.T) {
 		"silent only here": {silence, true, true},
 		"refuses":          {refusal, true, false},
 		"full":             {fmt.Errorf("%w: %w", check.ErrFull, refusal), false, true},
+		"denied only here": {fmt.Errorf("%w: %w", check.ErrDenied, refusal), true, true},
+		"denied for all":   {fmt.Errorf("%w: %w", check.ErrDenied, refusal), false, false},
 		"leaves":           {nil, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -3,6 +3,7 @@ package check
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"strings"
 	"testing"
 )
@@ -53,6 +54,19 @@ func TestDatabaseResponses(t *testing.T) {
 		{"only begins with R", postgres, "RFB 003.008\n", "the response is not that of a PostgreSQL server"},
 	} {
 		wantReason(t, tc.name, probe(t, tc.q, raw(t, tc.answer, true), nil), tc.want)
+	}
+}
+
+func TestADeniedLoginDiffersFromAServerThatIsUnwell(t *testing.T) {
+	for want, errs := range map[bool][]error{
+		true:  {mysqlPacket{code: 1045}.refusal(""), mysqlPacket{code: 1130}.refusal(""), mysqlPacket{code: 4151}.refusal(""), postgresMessage{code: "28000"}.refusal()},
+		false: {mysqlPacket{code: 1040}.refusal(""), mysqlPacket{code: 1047}.refusal(""), postgresMessage{code: "57P03"}.refusal()},
+	} {
+		for _, err := range errs {
+			if errors.Is(err, ErrDenied) != want {
+				t.Errorf("%v: denied is %v, want %v", err, !want, want)
+			}
+		}
 	}
 }
 

@@ -26,6 +26,8 @@ const (
 	mysqlPluginNotLoaded = 1524
 
 	mysqlTooManyConnections, mysqlTooManyOfUser = 1040, 1203
+
+	mysqlHostNotAllowed, mysqlAccountLocked, mariadbAccountLocked = 1130, 3118, 4151
 )
 
 // MySQLError is the number of an error that a MySQL server has sent. The error of a check wraps it.
@@ -104,8 +106,12 @@ type mysqlPacket struct {
 
 func (p mysqlPacket) refusal(what string) error {
 	err := fmt.Errorf("%w with %w: %s", &Unwell{what}, p.code, p.text)
-	if p.code == mysqlTooManyConnections || p.code == mysqlTooManyOfUser {
-		return fullError{err}
+	switch p.code {
+	case mysqlTooManyConnections, mysqlTooManyOfUser:
+		return kindError{err, ErrFull}
+	case mysqlAccessDenied, mysqlAccessDeniedNoPassword, mysqlInsecureTransport, mysqlPluginNotLoaded, MySQLHostBlocked, mysqlHostNotAllowed,
+		mysqlAccountLocked, mariadbAccountLocked:
+		return kindError{err, ErrDenied}
 	}
 	return err
 }

@@ -51,17 +51,12 @@ func (a *Asker) probePostgres(ctx context.Context, c net.Conn, _ string) error {
 			break
 		}
 		defer secured.Close()
-		if err := a.startPostgres(ctx, secured, ""); !errors.As(err, new(postgresRejection)) {
+		if err := a.startPostgres(ctx, secured, ""); !errors.Is(err, ErrDenied) {
 			return err
 		}
 	}
 	return errTryPlain
 }
-
-// postgresRejection is a refusal by pg_hba.conf.
-type postgresRejection struct{ error }
-
-func (e postgresRejection) Unwrap() error { return e.error }
 
 // startPostgres starts a session. The server must ask for a password, or let the user in.
 func (a *Asker) startPostgres(ctx context.Context, c net.Conn, _ string) error {
@@ -108,9 +103,9 @@ func (m postgresMessage) refusal() error {
 	err := unhealthy("the server refuses the connection with PostgreSQL error %s: %s", m.code, m.text)
 	switch m.code {
 	case postgresTooManyConnections:
-		return fullError{err}
+		return kindError{err, ErrFull}
 	case postgresNotAuthorized:
-		return postgresRejection{err}
+		return kindError{err, ErrDenied}
 	}
 	return err
 }

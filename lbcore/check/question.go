@@ -255,10 +255,17 @@ func NewUnwell(reason string) *Unwell { return &Unwell{reason} }
 // ErrFull matches the error of a check that the server has refused only because it has too many connections.
 var ErrFull = errors.New("the server is full")
 
-// fullError marks an error as [ErrFull], and keeps its words.
-type fullError struct{ error }
+// ErrDenied matches the error of a check whose host or user the server does not let in. That says nothing of the server's
+// health or role: another balancer's check may pass.
+var ErrDenied = errors.New("the server denies access")
 
-func (e fullError) Unwrap() []error { return []error{e.error, ErrFull} }
+// kindError marks an error as [ErrFull] or [ErrDenied], and keeps its words.
+type kindError struct {
+	error
+	kind error
+}
+
+func (e kindError) Unwrap() []error { return []error{e.error, e.kind} }
 
 func unhealthy(format string, args ...any) error { return &Unwell{fmt.Sprintf(format, args...)} }
 
