@@ -180,7 +180,7 @@ func (w *world) deliver(c *connection, syn bool) *node {
 // connect opens a connection, and returns the balancer that has it, or nil.
 func (w *world) connect() *node {
 	c := &connection{client: w.newClient(silentOnes(w.connections)), slot: w.rng.IntN(slots.Slots)}
-	if c.at = w.deliver(c, true); c.at != nil {
+	if c.at = w.deliver(c, true); c.at != nil && !c.at.proxyDead {
 		w.connections = append(w.connections, c)
 	}
 	if i := surplus(w.connections); i >= 0 {
