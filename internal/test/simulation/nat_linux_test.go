@@ -113,10 +113,10 @@ func (w *world) sendOnSessions() {
 			return false
 		}
 		t.remove(e) // at the backend's reset
-		if s.misdirectedAt.IsZero() {
+		if s.misdirectedAt.IsZero() || t.k.n.cut { // no copy can arrive during a split
 			s.misdirectedAt = w.now
 		}
-		return w.now.Sub(s.misdirectedAt) > nat.CopyWait && !t.k.n.cut && w.lose(s, "%s sends a session to another backend", t.k.n.name)
+		return w.now.Sub(s.misdirectedAt) > nat.CopyWait && w.lose(s, "%s sends a session to another backend", t.k.n.name)
 	})
 }
 
