@@ -70,6 +70,27 @@ func TestWhatCloseOnDownCloses(t *testing.T) {
 	}
 }
 
+func TestMaintenanceLetsConnectionsFinishInSpiteOfCloseOnDown(t *testing.T) {
+	b := tcpBackend(t, "s1", func(c *net.TCPConn) { _, _ = io.Copy(c, c) })
+	l := newTestbed(t, one(b), tcpMode, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.CloseOnDown = true })
+	pool, c := l.Pool("web"), l.dial()
+	echo := func() {
+		c.send("x")
+		_, err := c.r.ReadByte()
+		must(t, err)
+	}
+	echo()
+	pool.SetMaintenance(one(b))
+	must(t, pool.Set(nil))
+	if _, err := l.dial().r.ReadByte(); err == nil { // by then the loops have done what Set has posted
+		t.Error("a new connection is served")
+	}
+	echo()
+	if got := l.Snapshot().Pools[0].InMaintenance; len(got) != 1 || got[0].ID != "s1" {
+		t.Errorf("in maintenance: %+v", got)
+	}
+}
+
 func TestAnUnreachableBackendKeepsItsConnectionsWhileAPeerSeesItUp(t *testing.T) {
 	b := tcpBackend(t, "s1", func(c *net.TCPConn) { _, _ = io.Copy(c, c) })
 	l := newTestbed(t, one(b), tcpMode, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.CloseOnDown = true })

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -35,8 +36,9 @@ type Pool struct {
 	backends     []*Backend
 	closed       bool
 	peers        PeerView
-	present      string      // ID of the backend that has all connections; "": see Failback
-	publishTimer *time.Timer // publishes waiting changes; nil: none wait
+	maintenance  []BackendConfig // see SetMaintenance
+	present      string          // ID of the backend that has all connections; "": see Failback
+	publishTimer *time.Timer     // publishes waiting changes; nil: none wait
 }
 
 // Publishing a change scans all backends, or rebuilds the hash table. After a start every backend changes at about the
@@ -134,6 +136,22 @@ func (p *Pool) Set(backends []BackendConfig) error {
 	return nil
 }
 
+// SetMaintenance names the backends that Set leaves out only for a time. With CloseOnDown their connections finish all the
+// same, unless one backend at a time has all of them. Call it before Set.
+func (p *Pool) SetMaintenance(backends []BackendConfig) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.maintenance = slices.Clone(backends)
+}
+
+// inMaintenance returns the backends whose connections CloseOnDown spares although they are left out. p.mu is held.
+func (p *Pool) inMaintenance() []BackendConfig {
+	if !p.cfg.CloseOnDown || p.cfg.Failback.single() {
+		return nil
+	}
+	return p.maintenance
+}
+
 // replace is called with p.mu held.
 func (p *Pool) replace(set []BackendConfig) {
 	old := make(map[string]*Backend, len(p.backends))
@@ -160,7 +178,11 @@ func (p *Pool) replace(set []BackendConfig) {
 	p.backends = next
 	p.publish()
 	if p.cfg.CloseOnDown && !p.closed {
-		for _, b := range old {
+		left := maps.Clone(old)
+		for _, b := range p.inMaintenance() {
+			delete(left, b.ID)
+		}
+		for _, b := range left {
 			p.proxy.engine.closeBackend(b)
 		}
 	}
@@ -328,7 +350,7 @@ func (p *Pool) summary() PoolSnapshot {
 func (p *Pool) totals() PoolSnapshot {
 	v := p.view.Load()
 	s := PoolSnapshot{Name: p.name, Policy: p.cfg.Policy, Check: v.checkKind(), Up: len(v.avail), Waiting: max(0, p.waiting.Load()), OnBackup: v.onBackups, Panic: v.panicMode}
-	s.CloseOnDown, s.Present = p.cfg.CloseOnDown, p.present
+	s.CloseOnDown, s.Present, s.InMaintenance = p.cfg.CloseOnDown, p.present, slices.Clone(p.inMaintenance())
 	for i := range p.slots {
 		s.Counters.add(&p.slots[i])
 	}

@@ -47,6 +47,8 @@ type PoolSnapshot struct {
 
 	CloseOnDown bool
 	Present     string // ID of the backend that has all connections; "": see Failback
+
+	InMaintenance []BackendConfig // not in Backends, but CloseOnDown spares their connections: see Pool.SetMaintenance
 }
 
 // BackendSnapshot is one backend.

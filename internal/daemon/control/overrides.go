@@ -291,8 +291,8 @@ func (hs overrides) list() []override {
 	})
 }
 
-// apply returns the lists with the operators' settings. Backends that drain are marked, those in maintenance are left
-// out, and weights are changed.
+// apply returns the lists with the operators' settings. Backends that drain are marked, those in maintenance are listed
+// apart, and weights are changed.
 func (hs overrides) apply(lists *ipc.Pools) *ipc.Pools {
 	if len(hs) == 0 {
 		return lists
@@ -302,14 +302,15 @@ func (hs overrides) apply(lists *ipc.Pools) *ipc.Pools {
 		backends := make([]ipc.Backend, 0, len(pool.Backends))
 		for _, b := range pool.Backends {
 			h := hs.of(pool.Name, b.ID)
+			if h.Addr.IsValid() {
+				b.Addr = h.Addr
+			}
 			if h.State == stateMaint {
+				pool.Maint = append(pool.Maint, b)
 				continue
 			}
 			b.Drain = b.Drain || h.State == stateDrain
 			b.Weight, b.MaxConn, b.Closed = cmp.Or(h.Weight, b.Weight), cmp.Or(h.MaxConn, b.MaxConn), h.Closed
-			if h.Addr.IsValid() {
-				b.Addr = h.Addr
-			}
 			backends = append(backends, b)
 		}
 		pool.Backends = backends

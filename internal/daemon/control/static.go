@@ -68,7 +68,9 @@ func hasNames(p settings.Members) bool {
 func sameLists(a, b *ipc.Pools) bool {
 	return a != nil && a.Reload == b.Reload && a.Partial == b.Partial && a.ReloadPartial == b.ReloadPartial &&
 		maps.Equal(a.MaxConn, b.MaxConn) && reflect.DeepEqual(a.Labelled, b.Labelled) &&
-		slices.EqualFunc(a.Pools, b.Pools, func(a, b ipc.PoolBackends) bool { return a.Name == b.Name && sameBackends(a.Backends, b.Backends) })
+		slices.EqualFunc(a.Pools, b.Pools, func(a, b ipc.PoolBackends) bool {
+			return a.Name == b.Name && sameBackends(a.Backends, b.Backends) && sameBackends(a.Maint, b.Maint)
+		})
 }
 
 func sameBackends(a, b []ipc.Backend) bool {

@@ -263,6 +263,7 @@ type Pools struct {
 type PoolBackends struct {
 	Name     string    `json:"name"`
 	Backends []Backend `json:"backends"`
+	Maint    []Backend `json:"maint,omitempty"` // those in maintenance; they have not left the pool
 }
 
 // Backend is one running app.

@@ -194,6 +194,9 @@ func forwards(frontends []settings.Frontend, snapshot lbcore.Snapshot) (all []ip
 				}
 				out.Backends = append(out.Backends, be)
 			}
+			for _, b := range pool.InMaintenance {
+				out.Backends = append(out.Backends, ipc.ForwardBackend{ID: b.ID, Addr: b.Addr, State: "in maintenance"})
+			}
 		}
 		all = append(all, out)
 	}

@@ -92,6 +92,32 @@ func TestFailback(t *testing.T) {
 	}
 }
 
+// A backend in maintenance has not left its pool, so close_on_down lets its sessions finish.
+func TestMaintenanceEndsNoSession(t *testing.T) {
+	for _, mode := range []string{"tcp", "nat"} {
+		t.Run(mode, func(t *testing.T) {
+			s := newSite(t)
+			s.serveWho("web1")
+			const backend = "192.168.42.21:7000"
+			s.conf = strings.ReplaceAll(translationConf("", "", "backends = ['"+backend+"']\nclose_on_down = true"), `"nat"`, `"`+mode+`"`)
+			s.startLB("lb1")
+			s.untilOwnedBy("lb1")
+			answers := func(want bool) {
+				s.until(fmt.Sprint("new clients are served: ", want), func() (bool, string) { _, err := s.askWho(7); return (err == nil) == want, fmt.Sprint(err) })
+			}
+			answers(true)
+			sessions := s.openWho("tcp", vip, 4)
+			for _, command := range []string{"maint", "ready"} {
+				if out, err := s.tandem("lb1", command, backend); err != nil {
+					t.Fatalf("%s: %v\n%s", command, err, out)
+				}
+				answers(command == "ready")
+				s.checkWho("after "+command, sessions)
+			}
+		})
+	}
+}
+
 // The active balancer's port to the servers is dead, with its link up. The other balancer sees them, so no session ends.
 func TestSessionsOutliveADeadBackPort(t *testing.T) {
 	for _, mode := range []string{"tcp", "nat"} {
