@@ -185,7 +185,7 @@ func TestOverridesDrainTakeOutAndWeighBackends(t *testing.T) {
 	weighed := backend("c", true)
 	weighed.Weight, weighed.MaxConn, weighed.Closed, weighed.Addr = 7, 5, 2, netip.MustParseAddrPort("10.0.0.9:81")
 	want := &ipc.Pools{Reload: 3, Pools: []ipc.PoolBackends{
-		{Name: "web", Backends: []ipc.Backend{backend("a", true), weighed}},
+		{Name: "web", Backends: []ipc.Backend{backend("a", true), weighed}, Maint: []ipc.Backend{backend("b", false)}},
 		{Name: "api", Backends: []ipc.Backend{backend("a", false)}},
 	}}
 	same := cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b })

@@ -112,7 +112,7 @@ func (w *world) sendOnSessions() {
 			e.Assured, s.spoke, s.misdirectedAt = true, w.now, time.Time{}
 			return false
 		}
-		t.remove(e) // at the backend's reset
+		t.remove(e)                                // at the backend's reset
 		if s.misdirectedAt.IsZero() || t.k.n.cut { // no copy can arrive during a split
 			s.misdirectedAt = w.now
 		}
