@@ -73,6 +73,7 @@ type healthStatus struct {
 	up      bool
 	since   time.Time // when up last changed
 	refused bool      // the last check got a bad answer, which every balancer would get
+	full    bool      // the last check found too many connections
 	reason  string
 	checked time.Time
 	took    time.Duration
@@ -207,7 +208,7 @@ func (b *Backend) snapshot() BackendSnapshot {
 		ID: b.id, Addr: b.addr, Socket: b.socket, Weight: b.Weight(), Share: int(b.weight.Load()), Backup: b.backup.Load(), MaxConn: int(b.maxConn()), State: b.State(),
 		Since: st.since, Reason: st.reason, CheckedAt: st.checked, CheckTook: st.took,
 	}
-	s.Ejections, s.Spared = b.ejections.Load(), b.spared(st)
+	s.Ejections, s.Spared, s.Full = b.ejections.Load(), b.spared(st), st.full
 	s.Checks, s.BadChecks = b.checks.Load(), b.failedChecks.Load()
 	if e := b.ejection.Load(); e != nil {
 		s.EjectedUntil = e.until

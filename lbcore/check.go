@@ -159,7 +159,8 @@ func (v *poolView) checkOnce(ctx context.Context, b *Backend) error {
 // recordResult handles the result of a check, or of a request's connection attempt. For the latter, took is 0.
 func (b *Backend) recordResult(h *health, err error, took time.Duration) {
 	// A full server keeps its connections and its role, but does not get back a role that it has refused.
-	if errors.Is(err, check.ErrFull) && b.pool.view.Load().cfg.CloseOnDown && (h.up || !b.status.Load().refused) {
+	full := errors.Is(err, check.ErrFull)
+	if full && b.pool.view.Load().cfg.CloseOnDown && (h.up || !b.status.Load().refused) {
 		err = nil
 	}
 	var changed bool
@@ -170,7 +171,7 @@ func (b *Backend) recordResult(h *health, err error, took time.Duration) {
 	}
 	old := b.status.Load()
 	st := *old
-	st.up, st.reason, st.checked = h.up, "", time.Now()
+	st.up, st.full, st.reason, st.checked = h.up, full, "", time.Now()
 	st.refused = errors.As(err, new(*check.Unwell)) && !errors.Is(err, check.ErrDenied) || err == nil && !h.up && old.refused
 	if err != nil {
 		st.reason = check.Reason(err)

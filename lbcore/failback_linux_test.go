@@ -63,6 +63,9 @@ func TestWhatCloseOnDownCloses(t *testing.T) {
 					return l.Snapshot().Pools[0].Backends[0].BadChecks >= 5, "fewer"
 				})
 				must(t, echo())
+				if full := l.Snapshot().Pools[0].Backends[0].Full; full != errors.Is(tc.result, check.ErrFull) {
+					t.Errorf("it is reported as full: %v", full)
+				}
 			} else if _, err := c.r.ReadByte(); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Errorf("the connection goes on: %v", err)
 			}

@@ -81,6 +81,7 @@ type BackendSnapshot struct {
 	Counters     BackendCounters
 
 	Spared bool // it is down, but keeps its connections: see PeerView.Up
+	Full   bool // its last check found too many connections; with CloseOnDown it stays up
 }
 
 // FrontendCounters only grow, except those named current.

@@ -82,6 +82,14 @@ func TestADrainedPrimaryIsNotBlamedOnItsStandby(t *testing.T) {
 	says(t, advice(c), "Bad:true", "primary is drained", "Do:tandem ready web/primary", "!standby", "!503")
 }
 
+func TestAFullServerIsTroubleAlthoughItIsUp(t *testing.T) {
+	c := pair()
+	c.Nodes[0].Status.Pools[0].Backends = []status.Backend{{ID: "db1", State: "up", Full: true}}
+	says(t, advice(c), "Bad:true", "db1 of pool web has too many connections", "max_connections")
+	story, _ := WhyBackend(c, "db1", nil)
+	says(t, fmt.Sprint(story), "turns new clients away", "!Nothing is wrong")
+}
+
 func TestAFullDiskNeedsNoRestart(t *testing.T) {
 	c := pair()
 	c.Nodes[0].Status.StateError = "manual settings cannot be stored: no space left on device"

@@ -32,6 +32,7 @@ func isDown(b status.Backend) bool { return b.State == "down" && !b.CheckedAt.Is
 type pool struct {
 	name              string
 	up, down, drained []string
+	full              []string // up, but with too many connections
 	reasons           []string // why backends are down, without repetitions
 	expected, missing int
 	refused           bool   // there were requests, but no backend for them
@@ -67,6 +68,9 @@ func (f *finder) poolsOf() (all []*pool) {
 				if b.State == "down" && !slices.Contains(p.reasons, b.Reason) {
 					p.reasons = append(p.reasons, b.Reason)
 				}
+				if b.State == "up" && b.Full && !slices.Contains(p.full, key[1]) {
+					p.full = append(p.full, key[1])
+				}
 				if b.State != "down" && b.Override != nil && b.Override.State != "" && p.undo == "" {
 					p.undo = quote(p.name + "/" + key[1])
 				}
@@ -101,6 +105,11 @@ func (f *finder) backends() {
 	for _, p := range f.poolsOf() {
 		if t, found := f.pool(p, len(failed[p.name]), len(outside[p.name])); found && reported < maxPools {
 			t.ID, t.Pool = "backends-missing", p.name
+			f.all, reported = append(f.all, t), reported+1
+		}
+		if len(p.full) > 0 && reported < maxPools {
+			what := fmt.Sprintf("%s of pool %s has too many connections: it keeps its sessions, but turns new clients away.", p.full[0], p.name)
+			t := Trouble{ID: "backend-full", Bad: true, Pool: p.name, What: what, Do: "end idle sessions on that server, or raise its max_connections"}
 			f.all, reported = append(f.all, t), reported+1
 		}
 	}

@@ -151,6 +151,8 @@ func verdict(c status.Cluster, first backendView, same []backendView, rate statu
 		return who + " gets no requests", first.b.Why
 	case without > 0:
 		return fmt.Sprintf("%s gets no requests from %s", who, first.node), first.b.Why + " The other balancers see it up."
+	case first.b.Full:
+		return who + " turns new clients away", "It has too many connections. It counts as up, so that it keeps its sessions and its role."
 	case rate.Errors > 0:
 		return fmt.Sprintf("%s gets requests, but %.1f a second fail there", who, rate.Errors), "It is up" + lastFailure(same)
 	case rate.Requests > 0:

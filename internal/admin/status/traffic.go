@@ -134,6 +134,7 @@ type Backend struct {
 	Ejections    uint64         `json:"ejections,omitempty"`    // so far
 	Backup       bool           `json:"backup,omitempty"`       // gets requests only while no other backend is up
 	Spared       bool           `json:"spared,omitempty"`       // it is down, but keeps its connections, since another balancer sees it up
+	Full         bool           `json:"full,omitempty"`         // its last check found too many connections
 	Current      int64          `json:"current"`                // running requests
 	Requests     uint64         `json:"requests"`
 	Errors       uint64         `json:"errors"`

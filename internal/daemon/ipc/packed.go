@@ -95,6 +95,7 @@ func (c *coder) backend(b, before *status.Backend) {
 	c.text(&b.LastError, before.LastError)
 	c.flag(&b.Backup)
 	c.flag(&b.Spared)
+	c.flag(&b.Full)
 	c.times(&b.Since, &b.EjectedUntil, &b.CheckedAt, &b.LastAt)
 	numbers(c, &b.Weight, &b.Share, &b.MaxConn)
 	numbers(c, &b.Current, &b.Conns)
