@@ -51,9 +51,11 @@ func (a *Asker) probePostgres(ctx context.Context, c net.Conn, _ string) error {
 			break
 		}
 		defer secured.Close()
-		if err := a.startPostgres(ctx, secured, ""); !errors.Is(err, ErrDenied) {
-			return err
+		err := a.startPostgres(ctx, secured, "")
+		if errors.Is(err, ErrDenied) {
+			return kindError{err, errTryPlain}
 		}
+		return err
 	}
 	return errTryPlain
 }

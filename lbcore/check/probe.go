@@ -47,10 +47,14 @@ type endpoint struct{ network, address, host, tls string }
 
 func (a *Asker) probe(ctx context.Context, at endpoint, cfg *tls.Config) error {
 	err := a.probeWith(ctx, at, cfg, probes[a.q.Kind])
-	if errors.Is(err, errTryPlain) {
-		return a.probeWith(ctx, at, cfg, (*Asker).startPostgres)
+	if !errors.Is(err, errTryPlain) {
+		return err
 	}
-	return err
+	plain := a.probeWith(ctx, at, cfg, (*Asker).startPostgres)
+	if errors.Is(err, ErrDenied) && errors.Is(plain, ErrDenied) { // the second denial may say only that TLS is required
+		return err
+	}
+	return plain
 }
 
 func (a *Asker) probeWith(ctx context.Context, at endpoint, cfg *tls.Config, probe func(*Asker, context.Context, net.Conn, string) error) error {

@@ -259,7 +259,7 @@ var ErrFull = errors.New("the server is full")
 // health or role: another balancer's check may pass.
 var ErrDenied = errors.New("the server denies access")
 
-// kindError marks an error as [ErrFull] or [ErrDenied], and keeps its words.
+// kindError marks an error as one of a kind, such as [ErrFull], and keeps its words.
 type kindError struct {
 	error
 	kind error
