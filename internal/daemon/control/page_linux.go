@@ -48,6 +48,7 @@ func (p *Process) status() status.Status {
 	s, pools := p.observed.snapshot().status(p.config.Load(), time.Now()), p.pools.state()
 	overrides := p.overrides.snapshot()
 	addOverrides(&s, overrides, pools.known)
+	countTranslated(&s) // after the backends in maintenance were added
 	addExpected(&s, p.config.Load().Pools)
 	s.Failed = overrides.failedApps(p.observed.snapshot().members, pools.known)
 	writeErr, damage := p.overrides.problems()

@@ -70,7 +70,6 @@ func (p snapshot) status(start *ipc.ControlStart, now time.Time) status.Status {
 		s.ProxyAge = now.Sub(p.proxyAt)
 		addProxy(&s, p.proxy, p.live)
 		countDraining(&s, p.otherProxies)
-		countTranslated(&s)
 	}
 	if s.ProxyAge > status.StaleAfter {
 		for i := range s.Processes {
