@@ -90,6 +90,14 @@ func TestAFullServerIsTroubleAlthoughItIsUp(t *testing.T) {
 	says(t, fmt.Sprint(story), "turns new clients away", "!Nothing is wrong")
 }
 
+func TestABackupThatCannotCheckTheWriterIsNoSpare(t *testing.T) {
+	c := pair()
+	says(t, advice(c), "!No spare")
+	pool := &c.Nodes[1].Status.Pools[0]
+	pool.Present, pool.Backends = "db1", []status.Backend{{ID: "db1", State: "down", Spared: true}, {ID: "db2", State: "up"}}
+	says(t, advice(c), "No spare", "lb2 cannot check the present server web/db1", "Safe:no", "!without loss")
+}
+
 func TestAFullDiskNeedsNoRestart(t *testing.T) {
 	c := pair()
 	c.Nodes[0].Status.StateError = "manual settings cannot be stored: no space left on device"

@@ -44,12 +44,26 @@ func obstacleOf(c status.Cluster, group, node string) obstacle {
 		return obstacle{why: fmt.Sprintf("%s is in state %s (%s)", node, g.State, why), do: "tandem why --node " + node}
 	case g.Unfit() != "":
 		return obstacle{why: node + " cannot serve: " + g.Unfit(), do: "remove that cause; 'tandem doctor' on " + node + " helps to find it"}
+	case uncheckedWriter(v.Status) != "":
+		writer := uncheckedWriter(v.Status)
+		return obstacle{why: fmt.Sprintf("%s cannot check the present server %s, which another balancer sees up", node, writer), do: "tandem why " + quote(writer)}
 	case g.Votes != nil && len(g.Votes.Ready()) < g.Votes.Majority:
 		return obstacle{why: node + " reaches no majority of the voters", do: restoreVoters(c, g.Votes), votes: true}
 	case heard && advert.Priority == 0 && advert.State == g.State:
 		return obstacle{why: node + " is stopping, or is cut off from the network of the VIP", do: "tandem why --node " + node}
 	}
 	return obstacle{}
+}
+
+// uncheckedWriter returns POOL/BACKEND of a present server that is down only for this balancer; "" if there is none. Alone,
+// this balancer would end that server's sessions and choose another one.
+func uncheckedWriter(s *status.Status) string {
+	for _, p := range s.Pools {
+		if slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.Spared && b.ID == p.Present }) {
+			return p.Name + "/" + strings.TrimPrefix(p.Present, status.StaticPrefix)
+		}
+	}
+	return ""
 }
 
 // advertisesReadiness reports whether a peer's adverts describe a balancer that would take the VIPs and can serve.

@@ -320,10 +320,11 @@ func (d *proxies) checkHealth(now time.Time) (reason string, changed bool) {
 // backends returns what the serving proxy's checks have found. A proxy of an older version does not count its pools.
 func (d *proxies) backends() readiness.Backends {
 	p := d.current
-	return readiness.Backends{
-		Up: p.up, Total: p.total, PassedAt: p.passedAt,
-		LivePools: max(p.livePools, min(p.up, 1)), Pools: max(p.pools, min(len(d.start.Pools), 1)),
+	b := readiness.Backends{Up: p.up, Total: p.total, PassedAt: p.passedAt, LivePools: p.livePools, Pools: p.pools}
+	if p.pools == 0 {
+		b.LivePools, b.Pools = min(p.up, 1), min(len(d.start.Pools), 1)
 	}
+	return b
 }
 
 // states returns the processes for the status.

@@ -113,9 +113,33 @@ func TestMaintenanceEndsNoSession(t *testing.T) {
 				}
 				answers(command == "ready")
 				s.checkWho("after "+command, sessions)
+				if mode == "nat" && command == "maint" {
+					s.untilSays("lb1", "backends --json", `"current": 4`)
+				}
 			}
 		})
 	}
+}
+
+// It would take no new session, and once alone it would end the open ones.
+func TestABackupThatDoesNotReachThePresentServerIsNoSpare(t *testing.T) {
+	s := newSite(t)
+	const present = "192.168.42.21"
+	conf := translationConf("", "", "backends = ['192.168.42.21:7000', '192.168.42.22:7000 backup']\nfailback = 'never'")
+	s.conf = strings.Replace(conf, `timeout = "3s"`, "timeout = '2s'\nfall = 2", 1)
+	s.serveWho("web1")
+	s.startLB(balancers...)
+	active := s.untilOwnedBy("")
+	s.untilPresent(active, present, 1)
+	s.serveWho("web2")
+	s.untilPresent(other(active), present, 2)
+
+	s.must(s.hosts[other(active)].CutLink(s.hosts["web1"]))
+	s.untilSays(active, "status", "No spare", other(active)+" cannot serve")
+	s.until("a handover is refused", func() (bool, string) {
+		_, err := s.tandem(active, "handover")
+		return err != nil && strings.Contains(err.Error(), "cannot serve"), fmt.Sprint(err)
+	})
 }
 
 // The active balancer's port to the servers is dead, with its link up. The other balancer sees them, so no session ends.
