@@ -98,6 +98,16 @@ func TestABackupThatCannotCheckTheWriterIsNoSpare(t *testing.T) {
 	says(t, advice(c), "No spare", "lb2 cannot check the present server web/db1", "Safe:no", "!without loss")
 }
 
+func TestABalancerThatIsCutOffClaimsNoOutage(t *testing.T) {
+	c := pair()
+	g := &c.Nodes[0].Status.Groups[0]
+	g.State, g.Reason, g.Active, g.Peers = "fault", "no-majority", "", nil
+	c.Nodes[1].Member, c.Nodes[1].Age = "failed", time.Minute
+	says(t, advice(c), "as far as lb1 can see", "!clients get no answer")
+	c.Nodes[1].Member = "left"
+	says(t, advice(c), "clients get no answer")
+}
+
 func TestAFullDiskNeedsNoRestart(t *testing.T) {
 	c := pair()
 	c.Nodes[0].Status.StateError = "manual settings cannot be stored: no space left on device"

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
@@ -49,6 +50,9 @@ func (f *finder) group(name string) {
 		f.add("vip-taken", true, find, "Another host (%s) has %s: clients reach that one, and no balancer.", foreign, vips)
 	case len(active) == 0 && f.justStarted():
 		f.add("nobody-active", false, "look again in a moment", "No balancer holds %s yet: one has only just started.", vips)
+	case len(active) == 0 && isCutOff(f.c, name):
+		f.add("nobody-active", true, "tandem status, on another balancer; then look at the network of "+f.c.Node,
+			"No balancer holds %s as far as %s can see. It may be cut off itself, while another balancer serves.", vips, f.c.Node)
 	case len(active) == 0:
 		f.add("nobody-active", true, "tandem why", "No balancer holds %s: clients get no answer.", vips)
 	case len(active) > 1:
@@ -174,4 +178,13 @@ func (f *finder) paths() {
 	if len(deaf) > 0 {
 		f.add(detailed, false, "open UDP and TCP of advert_port (7947) between the balancers", "The adverts of the active balancer do not reach %s: a takeover is slower, and a handover may lose connections.", names(deaf))
 	}
+}
+
+// isCutOff reports whether the answering balancer has given a group up for lack of contact, and another one does not answer it.
+func isCutOff(c status.Cluster, group string) bool {
+	own, _ := c.Find(c.Node)
+	g := own.Group(group)
+	unheard := func(v status.NodeView) bool { return !v.Fresh() && v.Member != "left" }
+	return g != nil && g.State == "fault" && (strings.HasPrefix(g.Reason, "isolated") || strings.HasPrefix(g.Reason, "no-majority")) &&
+		slices.ContainsFunc(c.Nodes, unheard)
 }
