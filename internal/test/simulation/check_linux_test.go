@@ -12,6 +12,9 @@ import (
 // settleMax is how long a cluster may take to come to rest: some drains, one after the other.
 const settleMax = 4 * drainTime
 
+// preemptTime is how long a balancer that returns may take to get the VIP back by preempt.
+const preemptTime = 15 * time.Second
+
 // settle lets time pass until nothing has changed for calmTime, and nothing is under way.
 func (w *world) settle() {
 	busy := func(n *node) bool {
@@ -20,7 +23,7 @@ func (w *world) settle() {
 			r.TableErr != nil || r.VIPErr != nil || r.DirectErr != nil || r.NATErr != nil
 	}
 	began := w.now
-	for w.run(calmTime); min(w.now.Sub(w.movedAt), w.now.Sub(w.undoneAt)) < calmTime || slices.ContainsFunc(w.running(), busy); w.run(time.Second) {
+	for w.run(calmTime); w.now.Sub(w.movedAt) < calmTime || w.now.Sub(w.undoneAt) < preemptTime || slices.ContainsFunc(w.running(), busy); w.run(time.Second) {
 		if w.now.Sub(began) > settleMax {
 			w.fail("the cluster does not come to rest")
 		}

@@ -62,7 +62,7 @@ func (w *world) clientsArrive() {
 	}
 }
 
-// excuseUncopied is called when a kernel loses its tables. It excuses the connections at layer 4 that no other kernel has,
+// excuseUncopied is called when a kernel loses its tables, or the VIP while it is cut off. It excuses the connections at layer 4 that no other kernel has,
 // if they are too young for that, or if that balancer could not reach the others a moment ago.
 func (w *world) excuseUncopied(lost *node) {
 	troubled := !lost.awake() || lost.cut || w.now.Sub(lost.troubledAt) < 3*time.Second

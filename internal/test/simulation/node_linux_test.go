@@ -185,7 +185,11 @@ func (n *node) link(up bool) {
 	for _, other := range n.w.running() {
 		if own, theirs := n.boot, other.boot; other != n && !n.cut && !other.cut && n.runs() {
 			n.handle(func() { n.step(election.Linked{Node: other.name, Boot: theirs, Up: up}) })
-			other.handle(func() { other.step(election.Linked{Node: n.name, Boot: own, Up: up}) })
+			deliver := other.handle
+			if n.ended { // its last advert goes first
+				deliver = other.soon
+			}
+			deliver(func() { other.step(election.Linked{Node: n.name, Boot: own, Up: up}) })
 		}
 	}
 }
@@ -260,6 +264,9 @@ func (n *node) do(actions []election.Action) {
 			// A keeper that has just been killed still counts as heard, and a handover to it says that it is not lossless.
 			killed := func(other *node) bool { return other.name == a.Reason.Node && other.killed }
 			w.round.costly = w.round.costly || a.To == election.Draining && slices.ContainsFunc(w.nodes, killed)
+			if a.From == election.Active && a.To == election.Fault && n.cut {
+				w.excuseUncopied(n)
+			}
 			if a.To == election.Active {
 				w.excuseOvertaken()
 				// The balancer that drains comes first, but it may wait longer for an active that has been late before.
