@@ -177,6 +177,26 @@ func TestHandoverWhileOneDrainsNobodyElseIsTakenIn(t *testing.T) {
 	}
 }
 
+// The former active stands by only once it has heard the new claim. Without it, nobody could take the connections.
+func TestHandoverAStopWaitsUntilTheFormerActiveStandsBy(t *testing.T) {
+	m := newForwarder(t)
+	m.Step(m.now, Linked{Node: "b", Boot: 1, Up: true})
+	advert := GroupAdvert{State: Draining, Priority: 100, Fitness: 255, Epoch: 2}
+	m.Step(m.now, from("b", 2, advert))
+	if m.Step(m.now, Shutdown{}); m.state != Active {
+		t.Fatalf("it gives the VIP up at once: %+v", m.Status())
+	}
+	advert.Standby = true
+	var acts []Action
+	for m.retries() {
+		m.Step(m.now, from("b", 2, advert))
+		acts = m.Tick(m.Deadline())
+	}
+	if !messagesSent(acts, MsgOffer) || m.outgoing.node != "b" {
+		t.Errorf("the VIP is not offered to the former active: %+v", acts)
+	}
+}
+
 // A node that was asked to end refuses every offer, so the other node stays active.
 func TestHandoverANodeThatEndsTakesNothingOver(t *testing.T) {
 	m := newOutgoing(t)

@@ -27,6 +27,7 @@ var mutants = []mutant{
 	{"E15: a last resort waits for the hold-down", "active.go", " || m.outrankedBy(p) && !p.useless", ""},
 	{"E15: a last resort is as quick as any backup", "peers.go", "if m.outrankedBy(p) {", "if false {"},
 	{"E15: a last resort is handed the VIP", "handover_outgoing.go", "case !w.must && m.isLastResort", "case false && m.isLastResort"},
+	{"E3: a stop does not wait for the former active", "handover_outgoing.go", " || w.must && m.predecessorWillStandBy()", ""},
 	{"E15: priority outweighs a last resort", "peers.go", "return cmp.Or(cmp.Compare(a.grade, b.grade), ", "return cmp.Or("},
 	{"E3: connections that may live on are cut", "active.go", "case !m.serving && !m.alive:", "case true:"},
 	{"E3: a dead proxy's connections are waited for", "active.go", "case !m.serving && !m.alive:", "case false:"},

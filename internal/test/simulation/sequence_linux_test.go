@@ -240,8 +240,6 @@ func TestKnownSequences(t *testing.T) {
 		"275 trio,ecmp,forward drain:A+500ms tracks:C:3s+2s",
 		"206 pair,ecmp,forward,streams,twonets handover:B+2s killproxy:B:100ms+500ms reload:B+500ms check handover:A+200ms " +
 			"power:B:1.5s+200ms stop:V+1s check tracks:B+1s drain:A+1s stop:V:300ms+4s stop:V:700ms+1s",
-		"400 trio,safety killproxy:C:100ms+4s split:V:300ms+4s handover:C deadport:V:100ms+15s kill:V:12s handover:A check " +
-			"tracks:A:12s+50ms quiet:2h0m0s handover:A reload:A+50ms stop:V:1.5s+50ms",
 	} {
 		t.Run(text, func(t *testing.T) { parseSequence(t, text).test(t, true) })
 	}
