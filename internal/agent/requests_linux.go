@@ -33,45 +33,10 @@ func (a *agent) drainedSoFar(update drainStatus) {
 	a.cfg.Log.Debug("draining", "requests", update.requests, "balancers", update.waiting, "forwarded", update.forwarded)
 }
 
-// handleRequest answers questions of other members; see membership.Config.
-func (a *agent) handleRequest(from membership.Member, question []byte) ([]byte, error) {
-	if from.Meta.Role != membership.RoleBalancer {
-		return nil, errors.New("only a balancer may query an agent")
-	}
-	<-a.opened
-	q, err := protocol.ParseQuestion(question)
-	if err != nil {
-		return nil, err
-	}
-	if q.Visit != nil {
-		return a.handleVisit(from, *q.Visit)
-	}
-	if q.Restart != nil {
-		return a.handleRestart(from, *q.Restart)
-	}
-	if q.Labels != nil {
-		return a.handleLabels(from, *q.Labels)
-	}
-	if q.Log == nil {
-		return nil, errors.New("that request is for a balancer, and this is an agent")
-	}
-	switch {
-	case a.cfg.Agent.Log.ReadByAnyone:
-	case !a.cluster.Encrypted():
-		return nil, errors.New("it does not share its log, since gossip is not encrypted; give all members keys (tandem keygen), or set read_by_anyone")
-	case len(a.cfg.Balancers) == 0:
-		return nil, errors.New("its gossip key file lacks the balancers' public key: add what tandem keygen --public balancer.key prints, or set read_by_anyone")
-	case !a.challenges.Good(q.Log.Challenge, from.Name, time.Now()) || !q.Log.Proven(a.cfg.Balancers, from.Name, a.cfg.Name):
-		return protocol.Encode(protocol.Log{Challenge: a.challenges.For(from.Name, time.Now())})
-	}
-	return a.logPage(*q.Log).Fit()
-}
+func (a *agent) handleLog(q protocol.Question) ([]byte, error) { return a.logPage(*q.Log).Fit() }
 
-// handleLabels sends the labels of this agent's container. If the agent knows the balancers' key, only they get them.
-func (a *agent) handleLabels(from membership.Member, q protocol.LabelsQuestion) ([]byte, error) {
-	if len(a.cfg.Balancers) > 0 && (!a.challenges.Good(q.Challenge, from.Name, time.Now()) || !q.Proven(a.cfg.Balancers, from.Name, a.cfg.Name)) {
-		return protocol.Encode(protocol.Labels{Challenge: a.challenges.For(from.Name, time.Now())})
-	}
+// handleLabels sends the labels of this agent's container.
+func (a *agent) handleLabels(protocol.Question) ([]byte, error) {
 	return protocol.Encode(protocol.Labels{Document: a.cfg.labels})
 }
 
@@ -218,13 +183,8 @@ type pageProbe struct {
 }
 
 // handleVisit reports the results of the requests. The first question starts them.
-func (a *agent) handleVisit(from membership.Member, q protocol.VisitQuestion) ([]byte, error) {
-	if err := a.acceptsCommands(); err != nil {
-		return nil, err
-	}
-	if !a.challenges.Good(q.Challenge, from.Name, time.Now()) || !q.Proven(a.cfg.Balancers, from.Name, a.cfg.Name) {
-		return protocol.Encode(protocol.Visit{Challenge: a.challenges.For(from.Name, time.Now())})
-	}
+func (a *agent) handleVisit(request protocol.Question) ([]byte, error) {
+	q := request.Visit
 	v := &a.pageProbe
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -259,14 +219,6 @@ func (a *agent) handleVisit(from membership.Member, q protocol.VisitQuestion) ([
 	return protocol.Encode(answer)
 }
 
-// acceptsCommands returns an error if this agent accepts no commands from balancers.
-func (a *agent) acceptsCommands() error {
-	if !a.cluster.Encrypted() || len(a.cfg.Balancers) == 0 {
-		return errors.New("it accepts commands only from known balancers, and its gossip key file lacks their public key; add what tandem keygen --public balancer.key prints")
-	}
-	return nil
-}
-
 // restartDrain is how long requests may take to end before an app is stopped for a rehearsal.
 const restartDrain = 5 * time.Second
 
@@ -278,14 +230,9 @@ type restartCommand struct {
 	over bool
 }
 
-// handleRestart runs a balancer's command, if the balancer proves its identity, or reports the progress.
-func (a *agent) handleRestart(from membership.Member, q protocol.RestartQuestion) ([]byte, error) {
-	if err := a.acceptsCommands(); err != nil {
-		return nil, err
-	}
-	if !a.challenges.Good(q.Challenge, from.Name, time.Now()) || !q.Proven(a.cfg.Balancers, from.Name, a.cfg.Name) {
-		return protocol.Encode(protocol.Restart{Challenge: a.challenges.For(from.Name, time.Now())})
-	}
+// handleRestart runs a balancer's command, or reports the progress.
+func (a *agent) handleRestart(request protocol.Question) ([]byte, error) {
+	q := request.Restart
 	ctx, cancel := context.WithTimeout(a.background, time.Second)
 	defer cancel()
 	var (

@@ -205,9 +205,7 @@ func ask(t *testing.T, from *membership.Cluster, q protocol.Question, into any) 
 			t.Errorf("without a proof it says %+v", first)
 		}
 		q.Log.Challenge = first.Challenge
-		if err := q.Log.Sign(proofKey, "lb1", "s1"); err != nil {
-			t.Fatal(err)
-		}
+		q.Log.Sign(proofKey, "lb1", "s1")
 	}
 	return askUnproven(t, from, q, into)
 }
@@ -286,9 +284,7 @@ func TestTheLogIsRefusedToAnUnprovenBalancer(t *testing.T) {
 	}
 	stranger := config.ProofKey(gossipKey)
 	q.Challenge = page.Challenge
-	if err := q.Sign(stranger, "lb1", "s1"); err != nil {
-		t.Fatal(err)
-	}
+	q.Sign(stranger, "lb1", "s1")
 	page = protocol.Log{}
 	if err := askUnproven(t, f.balancer, protocol.Question{Log: &q}, &page); err != nil || len(page.Challenge) == 0 || len(page.Lines) > 0 {
 		t.Errorf("with the gossip key's proof it says %+v, %v", page, err)

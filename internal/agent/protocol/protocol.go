@@ -40,6 +40,48 @@ type Question struct {
 	Labels   *LabelsQuestion   `json:"labels,omitempty"`
 }
 
+// Kind names the field of a Question that is set.
+type Kind string
+
+// The kinds of Question.
+const (
+	KindInFlight Kind = "in_flight"
+	KindLog      Kind = "log"
+	KindRestart  Kind = "restart"
+	KindVisit    Kind = "visit"
+	KindLabels   Kind = "labels"
+)
+
+// Kind returns the kind of q, or "" unless exactly one field is set.
+func (q Question) Kind() (kind Kind) {
+	for k, set := range map[Kind]bool{
+		KindInFlight: q.InFlight != nil, KindLog: q.Log != nil, KindRestart: q.Restart != nil, KindVisit: q.Visit != nil, KindLabels: q.Labels != nil,
+	} {
+		switch {
+		case set && kind != "":
+			return ""
+		case set:
+			kind = k
+		}
+	}
+	return kind
+}
+
+// Demand returns the answer that makes the sender of q sign a challenge, or nil if that kind has no signature.
+func (q Question) Demand(challenge []byte) any {
+	switch q.Kind() {
+	case KindLog:
+		return Log{Challenge: challenge}
+	case KindRestart:
+		return Restart{Challenge: challenge}
+	case KindVisit:
+		return Visit{Challenge: challenge}
+	case KindLabels:
+		return Labels{Challenge: challenge}
+	}
+	return nil
+}
+
 // InFlightQuestion asks a balancer about requests to all apps of the asking agent.
 type InFlightQuestion struct{}
 
@@ -99,13 +141,7 @@ func ParseQuestion(b []byte) (Question, error) {
 	if err := decode(b, &q); err != nil {
 		return q, err
 	}
-	kinds := 0
-	for _, there := range []bool{q.InFlight != nil, q.Log != nil, q.Restart != nil, q.Visit != nil, q.Labels != nil} {
-		if there {
-			kinds++
-		}
-	}
-	if kinds != 1 {
+	if q.Kind() == "" {
 		return q, errors.New("agent protocol: unknown kind of request; does one side run an older version?")
 	}
 	return q, nil
@@ -152,18 +188,18 @@ func (l Log) Fit() ([]byte, error) {
 const ChallengeTime = time.Minute
 
 // Sign proves to agent that the balancer asker asks q. q.Challenge must come from that agent.
-func (q *LogQuestion) Sign(key ed25519.PrivateKey, asker, agent string) error {
-	text, err := q.signed(asker, agent)
-	if err == nil {
-		q.Proof = ed25519.Sign(key, text)
-	}
-	return err
+func (q *LogQuestion) Sign(key ed25519.PrivateKey, asker, agent string) {
+	q.Proof = ed25519.Sign(key, q.signed(asker, agent))
 }
 
 // Proven reports whether asker, a balancer that holds one of the private keys, asks agent this question.
 func (q LogQuestion) Proven(keys []ed25519.PublicKey, asker, agent string) bool {
-	text, err := q.signed(asker, agent)
-	return err == nil && Proves(keys, text, q.Proof)
+	return Proves(keys, q.signed(asker, agent), q.Proof)
+}
+
+func (q LogQuestion) signed(asker, agent string) []byte {
+	q.Proof = nil
+	return signedText("tandem log question", asker, agent, q)
 }
 
 // Proves reports whether proof is the signature of text by one of the keys.
@@ -171,20 +207,6 @@ func Proves[Key ~[]byte](keys []Key, text, proof []byte) bool {
 	return slices.ContainsFunc(keys, func(key Key) bool {
 		return len(key) == ed25519.PublicKeySize && ed25519.Verify(ed25519.PublicKey(key), text, proof)
 	})
-}
-
-// signed returns the signed text: q without the proof, and the names of both ends.
-func (q LogQuestion) signed(asker, agent string) ([]byte, error) {
-	q.Proof = nil
-	b, err := json.Marshal(struct {
-		What         string
-		Asker, Agent string
-		Question     LogQuestion
-	}{"tandem log question", asker, agent, q})
-	if err != nil {
-		return nil, fmt.Errorf("agent protocol: sign: %w", err)
-	}
-	return b, nil
 }
 
 // Challenges makes an agent's challenges from the time and a secret of this run, so that the agent need not store them.
@@ -199,6 +221,21 @@ func (c Challenges) For(asker string, now time.Time) []byte {
 func (c Challenges) Good(challenge []byte, asker string, now time.Time) bool {
 	window := now.Unix() / int64(ChallengeTime/time.Second)
 	return hmac.Equal(challenge, c.of(asker, window)) || hmac.Equal(challenge, c.of(asker, window-1))
+}
+
+// Signed reports whether asker has signed q for agent, with one of the keys and a challenge that is still good.
+func (c Challenges) Signed(q Question, keys []ed25519.PublicKey, asker, agent string, now time.Time) bool {
+	switch q.Kind() {
+	case KindLog:
+		return c.Good(q.Log.Challenge, asker, now) && q.Log.Proven(keys, asker, agent)
+	case KindRestart:
+		return c.Good(q.Restart.Challenge, asker, now) && q.Restart.Proven(keys, asker, agent)
+	case KindVisit:
+		return c.Good(q.Visit.Challenge, asker, now) && q.Visit.Proven(keys, asker, agent)
+	case KindLabels:
+		return c.Good(q.Labels.Challenge, asker, now) && q.Labels.Proven(keys, asker, agent)
+	}
+	return false
 }
 
 func (c Challenges) of(asker string, window int64) []byte {

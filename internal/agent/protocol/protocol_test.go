@@ -108,8 +108,12 @@ func TestAProofHoldsForOneSenderOneAgentAndALimitedTime(t *testing.T) {
 	if q.Proven(keys, "lb1", "web1") {
 		t.Error("proven without a proof")
 	}
-	if err := q.Sign(private, "lb1", "web1"); err != nil || !q.Proven(keys, "lb1", "web1") {
-		t.Fatalf("not proven: %v", err)
+	if q.Sign(private, "lb1", "web1"); !q.Proven(keys, "lb1", "web1") {
+		t.Fatal("not proven")
+	}
+	const released = `{"What":"tandem log question","Asker":"lb1","Agent":"web1","Question":{"last":5}}`
+	if got := (LogQuestion{Last: 5, Proof: q.Proof}).signed("lb1", "web1"); string(got) != released {
+		t.Errorf("the signature covers %s, and that of the releases %s", got, released)
 	}
 	altered := q
 	altered.Process = ""

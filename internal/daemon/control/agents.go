@@ -97,9 +97,7 @@ func fetchLog(ctx context.Context, members querier, by identity, q api.LogQuery)
 		return api.LogPage{}, errNoLogKey
 	}
 	question.Log.Challenge = l.Challenge
-	if err := question.Log.Sign(by.key, by.node, q.Node); err != nil {
-		return api.LogPage{}, err
-	}
+	question.Log.Sign(by.key, by.node, q.Node)
 	if l, err = queryLog(ctx, members, q.Node, question); err == nil && len(l.Challenge) > 0 {
 		err = errUnknownBalancer
 	}
