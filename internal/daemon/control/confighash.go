@@ -13,10 +13,6 @@ import (
 // The hash of a configuration covers every key that its version knows. So hashes of two versions may differ for one and
 // the same file, and only equal ones prove something.
 
-// hashMark begins an announced hash. The first releases announce theirs without it, and report every hash that is not
-// their own as another configuration.
-const hashMark = "2:"
-
 // presentBalancers returns the other balancers that are alive or suspect.
 func presentBalancers(members []membership.Member) []membership.Member {
 	return slices.DeleteFunc(slices.Clone(members), func(m membership.Member) bool {
@@ -24,13 +20,11 @@ func presentBalancers(members []membership.Member) []membership.Member {
 	})
 }
 
-// announcedHash returns what this balancer announces of its configuration: nothing, while one of the first releases
-// would misread it.
+// announcedHash returns what this balancer announces of its configuration: nothing, while another one would
+// misread it.
 func announcedHash(hash string, members []membership.Member) string {
-	for _, m := range presentBalancers(members) {
-		if m.Meta.Config != "" && !strings.HasPrefix(m.Meta.Config, hashMark) {
-			return ""
-		}
+	if slices.ContainsFunc(presentBalancers(members), misreadsHashes) {
+		return ""
 	}
 	return hashMark + hash
 }

@@ -195,8 +195,9 @@ func (p *Process) run(ctx context.Context, o startMessage) error {
 		p.subnets = hostSubnets()
 	}
 	cfg := clusterConfig(p.initial)
-	cfg.Log, cfg.SnapshotFile, cfg.RingFile, cfg.Answer = p.log, has.members, has.keys, p.requestHandler(opened)
-	cfg.TrustedKeys, cfg.SigningKey, cfg.NeedsSignature = p.trustedKeys, p.signingKey, needsSignature
+	cfg.Log, cfg.SnapshotFile, cfg.RingFile, cfg.SigningKey = p.log, has.members, has.keys, p.signingKey
+	p.remote = newCommandServer(ctx, p.initial.Node, func() [][]byte { return p.config.Load().ProvenBy }, p.runRemoteCommand)
+	p.newDispatcher(opened).install(&cfg)
 	p.timeline.open(p.initial.Node, has.timeline)
 	p.findRehearsal()
 	p.overrides.open(has.overrides)
@@ -209,7 +210,6 @@ func (p *Process) run(ctx context.Context, o startMessage) error {
 	}
 	p.views = newViews(p.otherBalancers, p.queryStatus)
 	p.views.reported, p.views.watched = p.compareWith, func(ctx context.Context) { p.checkFile(ctx, fileWaitPeer) }
-	p.remote = newCommandServer(ctx, p.initial.Node, func() [][]byte { return p.config.Load().ProvenBy }, p.runRemoteCommand)
 	close(opened)
 	defer p.cluster.Close()
 

@@ -1,7 +1,6 @@
 package control
 
 import (
-	"bytes"
 	"context"
 	"sync/atomic"
 	"time"
@@ -11,19 +10,10 @@ import (
 	"github.com/tandem-lb/tandem/membership"
 )
 
-func isInventoryRequest(question []byte) bool {
-	return bytes.HasPrefix(question, []byte(inventoryPrefix))
-}
-
-// needsSignature says which questions only holders of the balancer key may ask.
-func needsSignature(question []byte) bool {
-	return isOverrideSync(question) || isInventoryRequest(question) || isCounts(question)
-}
-
 // handleInventory answers an inventoryRequest.
-func (p *Process) handleInventory(question []byte) ([]byte, error) {
+func (p *Process) handleInventory(_ membership.Member, body []byte) ([]byte, error) {
 	var q inventoryRequest
-	if err := decompressJSON(question[len(inventoryPrefix):], &q); err != nil {
+	if err := decompressJSON(body, &q); err != nil {
 		return nil, err
 	}
 	v, err := openInventory(&p.config.Load().Inventory)

@@ -3,7 +3,6 @@ package control
 import (
 	"context"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/hook"
+	"github.com/tandem-lb/tandem/membership"
 )
 
 // With policy "safety" the hooks for the event active wait until the other balancers have begun their hooks for giving the
@@ -20,8 +20,6 @@ const (
 	// steppedDownPrefix begins the question whether a balancer has begun those hooks. The group's name follows.
 	steppedDownPrefix = "stepped-down "
 	steppedDownYes    = "yes"
-	// unknownQuestion is in the error of an older version, which takes the question for one of an agent. It never confirms.
-	unknownQuestion = "agent protocol: malformed message"
 
 	stepDownWait = 2 * time.Second
 	// stepDownPause is the time between two questions. It also follows the last answer, since a runner starts a program a
@@ -71,7 +69,7 @@ func (p *Process) awaitStepDown(ctx context.Context, node, group string) {
 		if err == nil && string(answer) == steppedDownYes {
 			return
 		}
-		if err != nil && strings.Contains(err.Error(), unknownQuestion) {
+		if knowsNoSteppedDown(err) {
 			p.programs.log.Info("the hooks for active do not wait for a balancer of an older version", "node", node, "group", group)
 			return
 		}
@@ -79,16 +77,16 @@ func (p *Process) awaitStepDown(ctx context.Context, node, group string) {
 	p.programs.log.Warn("the hooks for active begin, although a balancer has not confirmed that its own hooks have begun", "node", node, "group", group)
 }
 
-// answerSteppedDown answers the question of a new active.
-func (p *Process) answerSteppedDown(group string) []byte {
+// handleSteppedDown answers the question of a new active.
+func (p *Process) handleSteppedDown(_ membership.Member, group []byte) ([]byte, error) {
 	answer := make(chan bool, 1)
-	p.programs.post(steppedDown{group, answer})
+	p.programs.post(steppedDown{string(group), answer})
 	select {
 	case yes := <-answer:
 		if yes {
-			return []byte(steppedDownYes)
+			return []byte(steppedDownYes), nil
 		}
 	case <-p.programs.done:
 	}
-	return []byte("no")
+	return []byte("no"), nil
 }

@@ -1,10 +1,8 @@
 package control
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -13,6 +11,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/membership"
 )
 
 // Limits by source hold for all proxies of all balancers. Each proxy reports what it has allowed. Control adds that to
@@ -42,8 +41,6 @@ type countsRequest struct {
 type countsResponse struct {
 	Run uint64 `json:"run"`
 }
-
-func isCounts(question []byte) bool { return bytes.HasPrefix(question, []byte(countsPrefix)) }
 
 // sharedLimits connects the ledger with proxies and peers. It is safe for concurrent use.
 type sharedLimits struct {
@@ -256,24 +253,21 @@ func (p *Process) askAll(node string, requests []countsRequest) (run uint64, err
 	return run, nil
 }
 
-// handlePeerCounts handles a countsRequest. Membership has checked its signature, if this balancer has a key.
-func (s *sharedLimits) handlePeerCounts(from string, question []byte, keyed bool) ([]byte, error) {
-	if !keyed {
-		return nil, errors.New("this balancer has no balancer key, so it takes no counts from others")
-	}
+// handlePeerCounts handles a countsRequest.
+func (s *sharedLimits) handlePeerCounts(from membership.Member, body []byte) ([]byte, error) {
 	var r countsRequest
-	if err := json.Unmarshal(question[len(countsPrefix):], &r); err != nil {
+	if err := json.Unmarshal(body, &r); err != nil {
 		return nil, fmt.Errorf("counts of limits: %w", err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	h := s.from[from]
+	h := s.from[from.Name]
 	if h == nil || h.run != r.Run {
 		if len(s.from) >= 2*maxViews {
 			clear(s.from)
 		}
 		h = &countsHeard{run: r.Run}
-		s.from[from] = h
+		s.from[from.Name] = h
 	}
 	if r.Number > h.number {
 		h.number = r.Number

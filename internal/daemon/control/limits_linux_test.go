@@ -9,20 +9,17 @@ import (
 	"github.com/tandem-lb/tandem/membership"
 )
 
-func TestCountsOfAPeerAreTakenOnceAndOnlyWithAKey(t *testing.T) {
+func TestCountsOfAPeerAreTakenOnce(t *testing.T) {
 	spent := make(ipc.SourceCounts, countsPerRequest)
 	spent[0] = ipc.SourceCount{Limit: 1, Value: int64(time.Hour)}
 	b, err := json.Marshal(countsRequest{Run: 1<<64 - 1, Number: 1<<64 - 1, Spent: spent, HasOpen: true})
 	question := append([]byte(countsPrefix), b...)
-	if err != nil || len(question) > membership.MaxQuestion || !needsSignature(question) {
-		t.Fatalf("want a question that fits and must be signed: %d bytes, %v", len(question), err)
+	if err != nil || len(question) > membership.MaxQuestion {
+		t.Fatalf("want a question that fits: %d bytes, %v", len(question), err)
 	}
 	s := newSharedLimits()
-	if _, err := s.handlePeerCounts("lb2", question, false); err == nil || len(s.ledger.full) > 0 {
-		t.Error("counts were taken although no signature could be checked")
-	}
 	for range 2 {
-		if _, err := s.handlePeerCounts("lb2", question, true); err != nil {
+		if _, err := s.handlePeerCounts(membership.Member{Name: "lb2"}, b); err != nil {
 			t.Fatal(err)
 		}
 	}

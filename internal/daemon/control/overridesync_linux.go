@@ -1,7 +1,6 @@
 package control
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -37,15 +36,13 @@ type syncResponse struct {
 	Digest uint64 `json:"digest,omitempty"`
 }
 
-func isOverrideSync(question []byte) bool { return bytes.HasPrefix(question, []byte(syncPrefix)) }
-
 // handleSync answers a syncRequest.
-func (p *Process) handleSync(from string, question []byte) ([]byte, error) {
+func (p *Process) handleSync(from membership.Member, body []byte) ([]byte, error) {
 	var q syncRequest
-	if err := json.Unmarshal(question, &q); err != nil {
+	if err := json.Unmarshal(body, &q); err != nil {
 		return nil, fmt.Errorf("manual settings of backends: %w", err)
 	}
-	p.mergeOverrides(from, q.Overrides)
+	p.mergeOverrides(from.Name, q.Overrides)
 	if q.Started {
 		wake(p.syncDue)
 	}

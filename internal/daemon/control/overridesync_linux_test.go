@@ -40,7 +40,7 @@ func TestOverridesAtTheLimitAreSentAndStored(t *testing.T) {
 	peer := quietProcess()
 	for _, part := range batches(hs.list()) {
 		q, _ := json.Marshal(syncRequest{Overrides: part})
-		if _, err := peer.handleSync("lb1", q); err != nil || len(syncPrefix)+len(q) > membership.MaxQuestion {
+		if _, err := peer.handleSync(membership.Member{Name: "lb1"}, q); err != nil || len(syncPrefix)+len(q) > membership.MaxQuestion {
 			t.Fatalf("a question of %d bytes: %v", len(q), err)
 		}
 	}
@@ -73,7 +73,7 @@ func FuzzHandleSync(f *testing.F) {
 	f.Add([]byte(`{"overrides":[{"pool":"web","backend":"a","state":"drain","node":"lb1"}],"compare":true}`))
 	f.Fuzz(func(t *testing.T, question []byte) {
 		p := quietProcess()
-		_, _ = p.handleSync("lb1", question)
+		_, _ = p.handleSync(membership.Member{Name: "lb1"}, question)
 		for _, h := range p.overrides.all {
 			if !h.valid() {
 				t.Errorf("taken over: %+v", h)

@@ -101,11 +101,19 @@ func newCommandServer(ctx context.Context, node string, keys func() [][]byte, do
 	return e
 }
 
-// handle answers another balancer.
-func (e *commandServer) handle(asker string, question []byte, now time.Time) ([]byte, error) {
-	var q remoteCommand
-	if err := json.Unmarshal(question, &q); err != nil {
-		return nil, fmt.Errorf("remote command: %w", err)
+func parseCommand(body []byte) (q remoteCommand, err error) {
+	if err := json.Unmarshal(body, &q); err != nil {
+		return q, fmt.Errorf("remote command: %w", err)
+	}
+	return q, nil
+}
+
+// challenge returns nothing if asker has signed the command. Otherwise it returns an error, or a response with a
+// challenge to sign.
+func (e *commandServer) challenge(asker string, body []byte, now time.Time) ([]byte, error) {
+	q, err := parseCommand(body)
+	if err != nil {
+		return nil, err
 	}
 	keys := e.keys()
 	switch {
@@ -113,10 +121,20 @@ func (e *commandServer) handle(asker string, question []byte, now time.Time) ([]
 		return nil, errors.New("this balancer has no balancer key, so it cannot authenticate commands from other balancers")
 	case !e.challenges.Good(q.Challenge, asker, now) || !q.verify(keys, asker, e.node):
 		return json.Marshal(commandResult{Challenge: e.challenges.For(asker, now)})
-	case len(q.ID) != 16 || len(q.Who) > maxWho:
+	}
+	return nil, nil
+}
+
+// handle runs a command whose signature the dispatcher has checked.
+func (e *commandServer) handle(from membership.Member, body []byte) ([]byte, error) {
+	q, err := parseCommand(body)
+	if err != nil {
+		return nil, err
+	}
+	if len(q.ID) != 16 || len(q.Who) > maxWho {
 		return nil, errors.New("remote command: malformed")
 	}
-	u, err := e.begin(asker, q, now)
+	u, err := e.begin(from.Name, q, time.Now())
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/agent/protocol"
+	"github.com/tandem-lb/tandem/membership"
 )
 
 // commandPeer is a balancer that others send commands to. Each question reaches it several times, which can happen over TCP.
@@ -43,6 +44,14 @@ func newCommandPeer(t *testing.T, keys ...[]byte) *commandPeer {
 	return d
 }
 
+// dispatch passes a command to the server as the control process does.
+func (e *commandServer) dispatch(asker string, body []byte) ([]byte, error) {
+	ready := make(chan struct{})
+	close(ready)
+	d := dispatcher{handlers: []handler{{caller: commandSigner, serve: e.handle}}, ready: ready, challenge: e.challenge}
+	return d.dispatch(membership.Member{Name: asker}, body)
+}
+
 func (d *commandPeer) Ask(ctx context.Context, name string, question []byte) ([]byte, error) {
 	if name != d.node || ctx.Err() != nil {
 		return nil, errors.Join(errors.New("not reached"), ctx.Err())
@@ -52,10 +61,10 @@ func (d *commandPeer) Ask(ctx context.Context, name string, question []byte) ([]
 		return nil, errors.New("something else was asked")
 	}
 	d.recorded = append(d.recorded, []byte(q))
-	if _, err := d.handle(d.asker, []byte(q), time.Now()); err != nil {
+	if _, err := d.dispatch(d.asker, []byte(q)); err != nil {
 		return nil, err
 	}
-	return d.handle(d.asker, []byte(q), time.Now())
+	return d.dispatch(d.asker, []byte(q))
 }
 
 func keyPair(t *testing.T) (public []byte, by identity) {
@@ -82,13 +91,13 @@ func TestACommandForAnotherBalancerIsDoneOnceHoweverOftenItIsSent(t *testing.T) 
 		}
 		last := d.recorded[len(d.recorded)-1]
 		var a commandResult
-		b, err := d.handle("lb1", last, time.Now())
+		b, err := d.dispatch("lb1", last)
 		if err != nil || json.Unmarshal(b, &a) != nil || a.Done == nil || len(d.did) != 1 {
 			t.Errorf("put again: %s, %v, %d times done", b, err, len(d.did))
 		}
 		// When the remote command is forgotten, its signature is no longer valid.
 		time.Sleep(commandRetention + time.Second)
-		b, err = d.handle("lb1", last, time.Now())
+		b, err = d.dispatch("lb1", last)
 		a = commandResult{}
 		if err != nil || json.Unmarshal(b, &a) != nil || len(a.Challenge) == 0 || len(d.did) != 1 {
 			t.Errorf("put again much later: %s, %v, %d times done", b, err, len(d.did))
@@ -127,7 +136,7 @@ func TestACommandNeedsTheBalancerKey(t *testing.T) {
 			d.node = "lb2"
 			change(&e, &asker, &d.node)
 			b, _ := json.Marshal(e)
-			a, err := d.handle(asker, b, time.Now())
+			a, err := d.dispatch(asker, b)
 			if err != nil || !strings.Contains(string(a), "challenge") || len(d.did) > 0 {
 				t.Errorf("%s altered: %s, %v, done %q", name, a, err, d.did)
 			}
@@ -168,7 +177,7 @@ func FuzzRemoteCommand(f *testing.F) {
 			t.Fatal("done without a proof")
 			return api.Reload{}, nil
 		})
-		if b, err := e.handle("lb1", question, time.Now()); err == nil && !strings.Contains(string(b), "challenge") {
+		if b, err := e.dispatch("lb1", question); err == nil && !strings.Contains(string(b), "challenge") {
 			t.Fatalf("answered %s", b)
 		}
 	})
