@@ -85,9 +85,7 @@ func TestMaintenanceLetsConnectionsFinishInSpiteOfCloseOnDown(t *testing.T) {
 	echo()
 	pool.SetMaintenance(one(b))
 	must(t, pool.Set(nil))
-	if _, err := l.dial().r.ReadByte(); err == nil { // by then the loops have done what Set has posted
-		t.Error("a new connection is served")
-	}
+	l.wantReset() // by then the loops have done what Set has posted
 	echo()
 	if got := l.Snapshot().Pools[0].InMaintenance; len(got) != 1 || got[0].ID != "s1" {
 		t.Errorf("in maintenance: %+v", got)

@@ -297,6 +297,20 @@ func (l *testbed) dial() *rawConn {
 	return &rawConn{c.(*net.TCPConn), bufio.NewReader(c)}
 }
 
+// wantReset makes a new connection, and fails unless the proxy resets it.
+func (l *testbed) wantReset() {
+	l.t.Helper()
+	c, err := net.Dial("tcp", l.addr) // it may be reset before this returns
+	if err == nil {
+		defer c.Close()
+		must(l.t, c.SetDeadline(time.Now().Add(testenv.Patience)))
+		_, err = c.Read(make([]byte, 1))
+	}
+	if !errors.Is(err, syscall.ECONNRESET) {
+		l.t.Errorf("a new connection gets %v, want a reset", err)
+	}
+}
+
 // response reads one response with its body.
 func (c *rawConn) response(t *testing.T, method string) (*http.Response, string) {
 	t.Helper()

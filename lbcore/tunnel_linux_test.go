@@ -593,15 +593,7 @@ func TestAResetPassesThroughATCPConnection(t *testing.T) {
 
 func TestATCPConnectionWithoutABackendIsResetAndOneThatFailsIsMoved(t *testing.T) {
 	l := newTestbed(t, nil, tcpMode)
-	c, err := net.Dial("tcp", l.addr) // it may be reset before this returns
-	if err == nil {
-		defer c.Close()
-		must(t, c.SetDeadline(time.Now().Add(testenv.Patience)))
-		_, err = c.Read(make([]byte, 1))
-	}
-	if !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("without a backend: %v", err)
-	}
+	l.wantReset()
 	testenv.Until(t, "it is counted", func() bool { n := l.counters(); return n.Errors.NoBackend == 1 && n.Current == 0 })
 	dead, stop := stoppable(t, "dead")
 	good := tcpBackend(t, "good", func(c *net.TCPConn) { _, _ = io.WriteString(c, "good") })
