@@ -53,7 +53,7 @@ type DirectTable interface {
 	SnapshotBackends() error
 	Connections() ([]dsr.Flow, error)
 	Exceptions() ([]dsr.Flow, error)
-	Import([]dsr.Flow) error
+	Import([]dsr.Flow) (carried []dsr.Flow, err error)
 	Merge([]dsr.Flow) error
 	Forget([]dsr.Flow) error
 	Close() error
@@ -321,7 +321,7 @@ func (a *Applier) applyDirect(d *Direct) error {
 	if old != nil {
 		open, openErr := old.Connections()
 		exceptions, lost := old.Exceptions()
-		if lost = errors.Join(openErr, lost, table.Import(append(open, exceptions...))); lost != nil {
+		if lost = errors.Join(openErr, lost, table.Merge(append(open, exceptions...))); lost != nil {
 			a.cfg.Log.Error("live connections could not be kept after a change of the forwarded frontends", "err", lost)
 		}
 		return errors.Join(a.setBackends(d), old.Close())

@@ -20,7 +20,8 @@ const (
 )
 
 // flowCopies keeps the balancers' knowledge of forwarded flows together. Each balancer sends the connections that it has
-// seen first. The active's word replaces what a backup knows. What a backup sends only adds to what the active knows.
+// seen first. The active's word replaces what a backup knows. What a backup sends only adds to what the active knows, or
+// renews it.
 type flowCopies struct {
 	table DirectTable // nil: there is none
 	send  func([]dsr.Flow)
@@ -86,7 +87,12 @@ func (c *flowCopies) receive(flows []dsr.Flow, backends map[uint16][]dsr.Backend
 			c.known[x] = c.heard
 		}
 	}
-	return c.table.Import(flows)
+	// With ECMP a backup carries connections that the active never sees. It sends them again, or the active's copies would expire.
+	carried, err := c.table.Import(flows)
+	for _, x := range carried {
+		delete(c.known, x)
+	}
+	return err
 }
 
 // round sends what the peers do not know yet.

@@ -21,15 +21,16 @@ func (t *flowTable) Connections() ([]dsr.Flow, error) {
 }
 func (t *flowTable) Exceptions() ([]dsr.Flow, error) { return nil, nil }
 
-func (t *flowTable) Import(flows []dsr.Flow) error {
+func (t *flowTable) Import(flows []dsr.Flow) (carried []dsr.Flow, _ error) {
 	for _, x := range flows {
 		t.flows[x.Client] = x
 	}
-	return nil
+	return nil, nil
 }
 
 func (t *flowTable) Merge(flows []dsr.Flow) error {
-	return t.Import(slices.DeleteFunc(flows, func(x dsr.Flow) bool { _, known := t.flows[x.Client]; return known }))
+	_, err := t.Import(slices.DeleteFunc(flows, func(x dsr.Flow) bool { _, known := t.flows[x.Client]; return known }))
+	return err
 }
 
 func (t *flowTable) Forget(flows []dsr.Flow) error {

@@ -1,12 +1,14 @@
 package dsr
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/forward/slots"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
@@ -86,14 +88,62 @@ func (t *Table) list(kinds []string, limit int, wanted func(slots.Table, nft.Ent
 	return all, nil
 }
 
-// Import remembers flows of another balancer, in place of what the table knows of them.
-func (t *Table) Import(flows []Flow) error {
-	return t.change(flows, func(name string, flows []Flow) error { return t.store(name, flows, true) })
+// Import remembers flows of another balancer, in place of what the table knows of them. It returns the connections among
+// them of which this table has forwarded a packet since they were last imported, if that was within [CopyMargin].
+func (t *Table) Import(flows []Flow) (carried []Flow, err error) {
+	err = t.change(flows, func(name string, flows []Flow) error {
+		known, err := t.entries(name)
+		if err != nil {
+			return err
+		}
+		if flows[0].UDP {
+			return t.store(name, flows, known, 0)
+		}
+		timeout := t.service(flows[0].Port).TCP
+		for _, x := range flows {
+			if e := known[string(x.key())]; t.leadsTo(e, x.Backend) && e.Expires <= timeout {
+				carried = append(carried, x)
+			}
+		}
+		return t.store(name, flows, known, timeout+CopyMargin)
+	})
+	return carried, err
 }
 
-// Merge remembers those flows of another balancer that the table does not know.
+// Merge remembers flows of another balancer, except those that the table knows with another backend.
 func (t *Table) Merge(flows []Flow) error {
-	return t.change(flows, func(name string, flows []Flow) error { return t.store(name, flows, false) })
+	return t.change(flows, func(name string, flows []Flow) error {
+		known, err := t.entries(name)
+		if err != nil {
+			return err
+		}
+		return t.store(name, slices.DeleteFunc(slices.Clone(flows), func(x Flow) bool {
+			e, ok := known[string(x.key())]
+			return ok && !t.leadsTo(e, x.Backend)
+		}), known, 0)
+	})
+}
+
+// entries returns the entries of a map, by their keys.
+func (t *Table) entries(name string) (map[string]nft.Entry, error) {
+	list, err := t.conn.ReadEntries(nft.Netdev, t.name, name)
+	byKey := make(map[string]nft.Entry, len(list))
+	for _, e := range list {
+		byKey[string(e.Key)] = e
+	}
+	return byKey, err
+}
+
+func (t *Table) leadsTo(e nft.Entry, backend netip.Addr) bool {
+	return bytes.Equal(e.Value, nft.NumberKey(t.ids[backend]))
+}
+
+// service returns the service of a port, or nil.
+func (t *Table) service(port uint16) *Service {
+	if i := slices.IndexFunc(t.cfg.Services, func(s Service) bool { return s.Port == port }); i >= 0 {
+		return &t.cfg.Services[i]
+	}
+	return nil
 }
 
 // Forget forgets copies of flows that have ended.
@@ -116,8 +166,7 @@ func (t *Table) change(flows []Flow, do func(name string, flows []Flow) error) (
 	}
 	by := make(map[string][]Flow)
 	for _, x := range flows {
-		if x.VIP.Is6() == x.Client.Addr().Is6() && x.Backend.Is6() == x.VIP.Is6() &&
-			slices.ContainsFunc(t.cfg.Services, func(s Service) bool { return s.Port == x.Port }) {
+		if x.VIP.Is6() == x.Client.Addr().Is6() && x.Backend.Is6() == x.VIP.Is6() && t.service(x.Port) != nil {
 			by[x.home()] = append(by[x.home()], x)
 		}
 	}
@@ -129,23 +178,16 @@ func (t *Table) change(flows []Flow, do func(name string, flows []Flow) error) (
 	return err
 }
 
-// store puts flows into a map. If a flow comes twice, the last one counts. With replace it removes known flows first,
-// which also restarts their timeout. Connections for which the list has no room go among the other flows.
-func (t *Table) store(name string, flows []Flow, replace bool) error {
-	entries, err := t.conn.ReadEntries(nft.Netdev, t.name, name)
-	if err != nil {
-		return err
-	}
-	known := make(map[string]bool, len(entries))
-	for _, e := range entries {
-		known[string(e.Key)] = true
-	}
+// store puts flows into a map that has the known entries, for the time given, or with 0 for the map's timeout. If a flow comes
+// twice, the last one counts. Connections for which the list has no room go among the other flows.
+func (t *Table) store(name string, flows []Flow, known map[string]nft.Entry, expires time.Duration) error {
+	isKnown := func(key []byte) bool { return known[string(key)].Key != nil }
 	var fresh, beyond []nft.Entry
 	room := MaxOpen - len(known)
 	done := make(map[string]bool, len(flows))
 	for _, x := range slices.Backward(flows) {
 		key := x.key()
-		if done[string(key)] || known[string(key)] && !replace {
+		if done[string(key)] {
 			continue
 		}
 		if t.ids[x.Backend] == 0 {
@@ -154,8 +196,8 @@ func (t *Table) store(name string, flows []Flow, replace bool) error {
 			}
 		}
 		done[string(key)] = true
-		switch e := (nft.Entry{Key: key, Value: nft.NumberKey(t.ids[x.Backend])}); {
-		case x.UDP || known[string(key)]:
+		switch e := (nft.Entry{Key: key, Value: nft.NumberKey(t.ids[x.Backend]), Expires: expires}); {
+		case x.UDP || isKnown(key):
 			fresh = append(fresh, e)
 		case room > 0:
 			fresh, room = append(fresh, e), room-1
@@ -173,7 +215,7 @@ func (t *Table) store(name string, flows []Flow, replace bool) error {
 	for chunk := range slices.Chunk(fresh, nft.MaxElements/2) {
 		var present [][]byte
 		for _, e := range chunk {
-			if known[string(e.Key)] {
+			if isKnown(e.Key) {
 				present = append(present, e.Key)
 			}
 		}

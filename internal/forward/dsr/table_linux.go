@@ -28,6 +28,10 @@ const (
 	// MaxExceptions is how many exceptions it lists, for each service, protocol and address family.
 	MaxExceptions = 16 << 10
 
+	// CopyMargin is how much longer than its service's timeout an imported connection is remembered. A packet sets the time
+	// back to the timeout, so the time that is left shows whether one has passed.
+	CopyMargin = 10 * time.Minute
+
 	// TablePrefix begins the name of every table of this package.
 	TablePrefix = "tandem_l4_"
 	// hookPriority is a priority ahead of the forward tables of package handover. Those would send packets of

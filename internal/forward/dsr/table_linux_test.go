@@ -291,8 +291,8 @@ func TestFlowsSurviveBackendChangesAndATakeover(t *testing.T) {
 		t.Errorf("%d exceptions of 40 flows of before", len(x))
 	}
 	check(t, two.Set(80, drained))
-	check(t, two.Import(x))
-	check(t, two.Import(x)) // balancers repeat this for as long as the flows last
+	check(t, imports(two, x))
+	check(t, imports(two, x)) // balancers repeat this for as long as the flows last
 	b.point(1)
 	wantSameBackends(t, before)
 	wantSameBackends(t, after)
@@ -304,6 +304,38 @@ func TestFlowsSurviveBackendChangesAndATakeover(t *testing.T) {
 			t.Errorf("%s answers for app1, which has gone", who)
 		}
 	}
+}
+
+func imports(table *dsr.Table, flows []dsr.Flow) error {
+	_, err := table.Import(flows)
+	return err
+}
+
+func TestAnImportNamesTheConnectionsThatHaveHadAPacketSinceTheLast(t *testing.T) {
+	b := newTestbed(t)
+	table := b.open(0)
+	check(t, table.Set(80, backends(1, 2)))
+	all := tcpOnly(b.dial(5))
+	open, err := table.Connections()
+	check(t, err)
+	want := func(when string, conns []*clientConn) {
+		t.Helper()
+		carried, err := table.Import(open)
+		check(t, err)
+		for _, k := range conns {
+			port := k.LocalAddr().(*net.TCPAddr).AddrPort().Port()
+			if !slices.ContainsFunc(carried, func(x dsr.Flow) bool { return x.Client.Port() == port }) {
+				t.Errorf("%s, %v is not among %v", when, k.LocalAddr(), carried)
+			}
+		}
+	}
+	want("at first", all)
+	testenv.Until(t, "the silent connections are not named", func() (bool, string) { // a delayed ACK may still pass
+		carried, err := table.Import(open)
+		return err == nil && len(carried) == 0, fmt.Sprint(carried, err)
+	})
+	wantSameBackends(t, all[:3])
+	want("after their packets", all[:3])
 }
 
 // tcpOnly leaves out the flows of datagrams.
@@ -372,7 +404,7 @@ func TestConnectionsBeyondTheListKeepTheirBackend(t *testing.T) {
 		client := netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})
 		flows[i] = dsr.Flow{Port: 80, Client: netip.AddrPortFrom(client, 4000), VIP: vip4, Backend: own(3)[0]}
 	}
-	check(t, errors.Join(table.Import(flows), other.Import(flows)))
+	check(t, errors.Join(imports(table, flows), imports(other, flows)))
 	// While the kernel enlarges its hash table, a list may have an entry twice and lack another.
 	testenv.Until(t, "all connections are listed", func() (bool, string) {
 		began := time.Now()
@@ -393,7 +425,7 @@ func TestConnectionsBeyondTheListKeepTheirBackend(t *testing.T) {
 			exceptions = append(exceptions, dsr.Flow{Port: 80, Client: client, VIP: vip6, Backend: own(3)[1]})
 		}
 	}
-	check(t, errors.Join(other.Set(80, withoutApp1()), other.Import(exceptions), other.Import(exceptions)))
+	check(t, errors.Join(other.Set(80, withoutApp1()), imports(other, exceptions), imports(other, exceptions)))
 	b.point(1)
 	wantSameBackends(t, beyond)
 }
@@ -432,7 +464,7 @@ func TestOnlyAnImportReplacesWhatIsKnown(t *testing.T) {
 	}{
 		{table.Merge, []dsr.Flow{first}, []dsr.Flow{first}},
 		{table.Merge, []dsr.Flow{second}, []dsr.Flow{first}},
-		{table.Import, []dsr.Flow{first, second}, []dsr.Flow{second}},
+		{func(flows []dsr.Flow) error { return imports(table, flows) }, []dsr.Flow{first, second}, []dsr.Flow{second}},
 		{table.Forget, []dsr.Flow{first}, []dsr.Flow{second}},
 		{table.Forget, []dsr.Flow{second}, nil},
 	} {
@@ -495,8 +527,8 @@ func TestABackendWithManyFlowsCanGo(t *testing.T) {
 			flows = append(flows, dsr.Flow{UDP: v.Is6(), Port: 80, Client: netip.AddrPortFrom(client, 4000), VIP: v, Backend: own(3)[n]})
 		}
 	}
-	check(t, table.Import(flows))
-	check(t, table.Import(flows)) // balancers repeat this for as long as the flows last
+	check(t, imports(table, flows))
+	check(t, imports(table, flows)) // balancers repeat this for as long as the flows last
 	ofApp1 := func() (n int) {
 		all, err := table.Exceptions()
 		check(t, err)

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/google/nftables/expr"
 	"github.com/mdlayher/netlink"
@@ -11,7 +12,11 @@ import (
 )
 
 // Entry is a key with its value, in a map.
-type Entry struct{ Key, Value []byte }
+type Entry struct {
+	Key, Value []byte
+	// Expires is the time until the kernel removes the entry. For a new entry, 0 means the map's timeout.
+	Expires time.Duration
+}
 
 // Entries adds keys with their values to a map. It is an error if a key is there already with another value.
 func (b *Batch) Entries(f Family, table, set string, entries []Entry) {
@@ -34,6 +39,9 @@ func (b *Batch) Entries(f Family, table, set string, entries []Entry) {
 							return nil
 						})
 					}
+					if e.Expires > 0 {
+						ae.Bytes(unix.NFTA_SET_ELEM_TIMEOUT, binary.BigEndian.AppendUint64(nil, uint64(e.Expires.Milliseconds())))
+					}
 					return nil
 				})
 			}
@@ -46,7 +54,7 @@ func (b *Batch) Entries(f Family, table, set string, entries []Entry) {
 func (c *Conn) ReadEntries(f Family, table, set string) (entries []Entry, err error) {
 	err = c.eachElement(f, table, set, func(key, element []byte) {
 		if value, err := valueIn(element, unix.NFTA_SET_ELEM_DATA); err == nil {
-			entries = append(entries, Entry{key, value})
+			entries = append(entries, Entry{key, value, expiresIn(element)})
 		}
 	})
 	return entries, err
@@ -126,6 +134,15 @@ func valueIn(element []byte, kind uint16) ([]byte, error) {
 		return nil, fmt.Errorf("nft: an entry without a value: %w", err)
 	}
 	return inner[0], nil
+}
+
+// expiresIn returns the time that an element has left, or 0 if it has no timeout.
+func expiresIn(element []byte) time.Duration {
+	ms, _ := attributes(element, unix.NFTA_SET_ELEM_EXPIRATION)
+	if len(ms) != 1 || len(ms[0]) != 8 {
+		return 0
+	}
+	return time.Duration(binary.BigEndian.Uint64(ms[0])) * time.Millisecond
 }
 
 // value is the register for the value that belongs to a key. No key reaches it.

@@ -112,15 +112,24 @@ func (t *directTable) Exceptions() ([]dsr.Flow, error) {
 	return slices.DeleteFunc(all, func(x dsr.Flow) bool { return x.Backend == hashed(t.backends[directPort], x.Client) }), err
 }
 
-func (t *directTable) Import(flows []dsr.Flow) error {
+func (t *directTable) Import(flows []dsr.Flow) (carried []dsr.Flow, _ error) {
+	timeout := t.k.n.w.now.Add(tunnelTimeout)
 	for _, x := range flows {
-		t.flows[x.Client] = directEntry{x.Backend, t.k.n.w.now.Add(tunnelTimeout)}
+		if e := t.flows[x.Client]; t.knows(x.Client) && e.backend == x.Backend && !e.expires.After(timeout) {
+			carried = append(carried, x)
+		}
+		t.flows[x.Client] = directEntry{x.Backend, timeout.Add(dsr.CopyMargin)}
 	}
-	return nil
+	return carried, nil
 }
 
 func (t *directTable) Merge(flows []dsr.Flow) error {
-	return t.Import(slices.DeleteFunc(flows, func(x dsr.Flow) bool { return t.knows(x.Client) }))
+	for _, x := range flows {
+		if !t.knows(x.Client) || t.flows[x.Client].backend == x.Backend {
+			t.flows[x.Client] = directEntry{x.Backend, t.k.n.w.now.Add(tunnelTimeout)}
+		}
+	}
+	return nil
 }
 
 func (t *directTable) Forget(flows []dsr.Flow) error {

@@ -237,6 +237,7 @@ func TestKnownSequences(t *testing.T) {
 		"1 pair,standby handover:A+500ms freeze:B:3s+3s",
 		"1 pair,spread,streams stop:B",
 		"222 pair,standby,forward,preempt freeze:A:12s tracks:V:3s+500ms check drain:B+2s handover:A+4s",
+		"1 pair,ecmp,forward quiet:50m check quiet:11m check",
 		"275 trio,ecmp,forward drain:A+500ms tracks:C:3s+2s",
 		"206 pair,ecmp,forward,streams,twonets handover:B+2s killproxy:B:100ms+500ms reload:B+500ms check handover:A+200ms " +
 			"power:B:1.5s+200ms stop:V+1s check tracks:B+1s drain:A+1s stop:V:300ms+4s stop:V:700ms+1s",
