@@ -19,6 +19,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/web"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/discovery/consul"
 	"github.com/tandem-lb/tandem/membership"
@@ -42,7 +43,6 @@ type Process struct {
 	queries        chan *ipc.RelayQuery
 	keeperReported chan struct{} // signals a new report of the keeper
 	listsStale     chan struct{} // the lists must be computed again
-	syncDue        chan struct{} // another balancer needs the overrides
 	announceDue    chan struct{} // signals that this balancer's own announcement has changed
 
 	commands  keeperCommands
@@ -55,7 +55,8 @@ type Process struct {
 	down      downtime
 	reloads   reloads
 	pools     *poolSet
-	overrides *overrideStore
+	syncer    *overrides.Syncer
+	overrides *overrides.Store
 	observed  *observed
 	catalog   *consul.Catalog
 
@@ -117,10 +118,10 @@ func newProcess(keeper *ipc.Conn, level *slog.LevelVar, log *slog.Logger) *Proce
 	p := &Process{
 		log: log, level: level, keeper: keeper, began: time.Now(), limits: newSharedLimits(),
 		started: make(chan startMessage, 1), stopped: make(chan *ipc.Stop, 1), links: make(chan linkEnd, 16), queries: make(chan *ipc.RelayQuery, maxQueries),
-		listsStale: signal(), keeperReported: signal(), announceDue: signal(), syncDue: signal(),
+		listsStale: signal(), keeperReported: signal(), announceDue: signal(),
 		commands:  keeperCommands{keeper: keeper, waiting: make(map[uint64]chan *ipc.Outcome)},
 		timeline:  eventRecorder{log: log, queue: make(chan func(), maxQueuedEvents), dirty: signal()},
-		overrides: &overrideStore{log: log, all: overrides{}, dirty: signal()},
+		overrides: overrides.NewStore(log),
 		observed:  &observed{latest: snapshot{began: time.Now()}, keeperKnown: make(chan struct{})},
 	}
 	p.catalog = consul.New(func() settings.Consul { return p.config.Load().Consul })
@@ -200,7 +201,7 @@ func (p *Process) run(ctx context.Context, o startMessage) error {
 	p.newDispatcher(opened).install(&cfg)
 	p.timeline.open(p.initial.Node, has.timeline)
 	p.findRehearsal()
-	p.overrides.open(has.overrides)
+	p.overrides.Open(p.initial.Node, has.overrides)
 	p.programs = newPrograms(p.initial, p.log, p.upNow, p.templateData)
 	if p.cluster, err = membership.Open(cfg); err != nil {
 		return err
@@ -210,6 +211,7 @@ func (p *Process) run(ctx context.Context, o startMessage) error {
 	}
 	p.views = newViews(p.otherBalancers, p.queryStatus)
 	p.views.reported, p.views.watched = p.compareWith, func(ctx context.Context) { p.checkFile(ctx, fileWaitPeer) }
+	p.syncer = p.newSyncer()
 	close(opened)
 	defer p.cluster.Close()
 
@@ -235,9 +237,8 @@ func (p *Process) run(ctx context.Context, o startMessage) error {
 	g.Go(func() error { return p.fetchLabels(ctx) })
 	g.Go(func() error { return p.announceChanges(ctx) })
 	g.Go(func() error { return p.joinPeers(ctx) })
-	g.Go(func() error { return p.syncOverrides(ctx) })
-	g.Go(func() error { return p.receiveUnsigned(ctx) })
-	g.Go(func() error { return p.overrides.run(ctx) })
+	g.Go(func() error { return p.syncer.Run(ctx) })
+	g.Go(func() error { return p.overrides.Run(ctx) })
 	g.Go(func() error { return p.views.run(ctx) })
 	g.Go(func() error { return p.timeline.run(ctx) })
 	g.Go(func() error { return p.timeline.save(ctx) })

@@ -309,3 +309,7 @@ func TestGossipTriesThePeersThatItDoesNotKnow(t *testing.T) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }
+
+func quietProcess() *Process {
+	return newProcess(nil, new(slog.LevelVar), slog.New(slog.DiscardHandler))
+}

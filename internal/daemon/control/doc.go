@@ -11,7 +11,7 @@
 //
 // What operators set by hand for a backend (drain, maint, a weight) overrides these lists. Each balancer keeps all of
 // these settings. The latest one counts, and each balancer tells the others at once and again every 30 s
-// (overrides_linux.go). In a reload control first sends the proxy the coming lists to check. It changes its own
+// (package overrides). In a reload control first sends the proxy the coming lists to check. It changes its own
 // configuration when all processes have agreed (ipc/reload.go).
 //
 // It keeps the timeline (eventRecorder): what the keeper reports of each change of state, and what control sees itself, which

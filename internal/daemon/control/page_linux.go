@@ -46,12 +46,10 @@ func (p *Process) servePage(ctx context.Context, l net.Listener) error {
 // status returns the present Status of the API.
 func (p *Process) status() status.Status {
 	s, pools := p.observed.snapshot().status(p.config.Load(), time.Now()), p.pools.state()
-	overrides := p.overrides.snapshot()
-	addOverrides(&s, overrides, pools.known)
+	p.overrides.AddTo(&s, p.observed.snapshot().members, pools.known)
 	countTranslated(&s) // after the backends in maintenance were added
 	addExpected(&s, p.config.Load().Pools)
-	s.Failed = overrides.failedApps(p.observed.snapshot().members, pools.known)
-	writeErr, damage := p.overrides.problems()
+	writeErr, damage := p.overrides.Problems()
 	s.Outside, s.StateError, s.DamagedFiles = pools.outside, cmp.Or(s.StateError, writeErr), slices.Clone(p.damaged)
 	if damage != "" {
 		s.DamagedFiles = append(s.DamagedFiles, damage)

@@ -9,6 +9,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/membership"
 )
@@ -21,7 +22,7 @@ const inheritTime = 30 * time.Second
 // never changed once it is stored.
 type poolSet struct {
 	began     time.Time
-	overrides *overrideStore
+	overrides *overrides.Store
 	observed  *observed
 	labels    *labelSet
 	config    func() *ipc.ControlStart
@@ -94,8 +95,8 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 	}
 	s.inherit(lists, views, seen.members)
 	s.current.known, s.current.outside = lists, s.labels.withoutUnwanted(outside(seen.members, refused, lists))
-	s.overrides.prune(now, lists, seen.seedsTried && now.Sub(s.began) > inheritTime)
-	lists = s.overrides.snapshot().apply(lists)
+	s.overrides.Prune(now, lists, seen.seedsTried && now.Sub(s.began) > inheritTime)
+	lists = s.overrides.Apply(lists)
 	lists = &ipc.Pools{
 		Pools: lists.Pools, Reload: lists.Reload, MaxConn: s.maxConns, Labelled: labelled,
 		Partial: lookingUp || !s.current.informed, ReloadPartial: lookingUpNext || !s.current.informed,
@@ -138,7 +139,7 @@ func (s *poolSet) previewLocked() *ipc.Pools {
 	views, _ := s.observed.proxyViews()
 	lists, _ := s.compute(s.prepare.Control.Pools, s.nextStatic, seen, time.Now())
 	s.inherit(lists, views, seen.members)
-	return s.overrides.snapshot().apply(lists)
+	return s.overrides.Apply(lists)
 }
 
 // setReload begins a reload; nil aborts it.

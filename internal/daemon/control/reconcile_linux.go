@@ -55,7 +55,7 @@ func (p *Process) watchCluster(ctx context.Context) error {
 				wake(p.announceDue)
 			}
 			if ev.Kind == membership.EventJoin && ev.Member.Meta.Role == membership.RoleBalancer {
-				wake(p.syncDue)
+				p.syncer.SyncSoon()
 			}
 		case ev, ok := <-p.cluster.UserEvents():
 			if ok {
@@ -115,7 +115,9 @@ type reconciler struct {
 // reconcile brings the keeper and the proxies up to date with the members, and logs what is wrong.
 func (r *reconciler) reconcile(seedsTried bool, now time.Time) {
 	members := r.cluster.Members()
-	r.markFailures(r.observed.snapshot().members, members, now)
+	if r.overrides.MarkFailures(r.observed.snapshot().members, members, r.pools.state().known, now) {
+		r.syncer.SyncSoon()
+	}
 	r.observed.setMembers(members, seedsTried)
 	for _, one := range r.refused.toLog(r.pools.refresh(now), now) {
 		r.log.Warn("app not taken into a pool", "app", one.App, "pool", one.Pool, "reason", one.Reason)

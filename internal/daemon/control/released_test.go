@@ -7,6 +7,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/hook"
 	"github.com/tandem-lb/tandem/internal/hook/template"
@@ -38,7 +39,7 @@ var releasedTypes = map[string]any{
 	"template.Data": template.Data{},
 	// Files of the state directory, and messages between balancers and agents of two versions.
 	"timeline.Entry":            status.Entry{},
-	"control.hand":              override{},
+	"control.hand":              overrides.Override{},
 	"control.report":            report{},
 	"control.timelineQuestion":  timelineRequest{},
 	"control.timelineAnswer":    timelineResponse{},

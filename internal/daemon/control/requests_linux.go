@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/tandem-lb/tandem/internal/agent/protocol"
+	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -16,7 +17,7 @@ func (p *Process) handlers() []handler {
 		{prefix: timelinePrefix, caller: anyBalancer, serve: p.handleTimeline},
 		{prefix: steppedDownPrefix, caller: anyBalancer, hidden: true, serve: p.handleSteppedDown},
 		{prefix: inventoryPrefix, caller: keyHoldingBalancer, hidden: true, serve: p.handleInventory},
-		{prefix: syncPrefix, caller: keyHolder, serve: p.handleSync},
+		{prefix: overrides.SyncPrefix, caller: keyHolder, serve: p.handleOverrides},
 		{prefix: countsPrefix, caller: keyHolder, withoutKey: errCountsNeedKey, serve: p.limits.handlePeerCounts},
 		{prefix: commandPrefix, caller: commandSigner, serve: p.remote.handle},
 		{prefix: "", caller: anyMember, serve: p.handleInFlight}, // an agent's request is plain JSON, so this row is the last
@@ -41,6 +42,10 @@ func (p *Process) handleMembers(membership.Member, []byte) ([]byte, error) {
 
 func (p *Process) handleTimeline(_ membership.Member, body []byte) ([]byte, error) {
 	return serveTimeline(p.timeline.Log, p.initial.Node, body, membership.MaxQuestion)
+}
+
+func (p *Process) handleOverrides(from membership.Member, body []byte) ([]byte, error) {
+	return p.syncer.Handle(from.Name, body)
 }
 
 // handleInFlight counts the running requests to the apps of an agent that drains.

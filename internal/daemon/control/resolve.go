@@ -10,6 +10,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/discovery"
 )
 
@@ -71,11 +72,6 @@ func namedID(b settings.StaticBackend) string {
 
 // noAddress begins the reason why a backend with a host name is missing.
 const noAddress = "it has no address: "
-
-// usable says whether a backend can be at an address. A proxy refuses the whole list of a pool for one that cannot.
-func usable(a netip.AddrPort) bool {
-	return a.Port() != 0 && a.Addr().IsValid() && !a.Addr().Unmap().IsUnspecified() && a.Addr().Zone() == ""
-}
 
 // recall takes over the addresses that a proxy got from an earlier control process, for names that were not looked up
 // yet. So a restart of control takes no backend away while the name servers are silent.
@@ -146,7 +142,7 @@ func (r *resolver) resolve(static []settings.Members) (out []settings.Members, m
 			}
 			good := slices.DeleteFunc(slices.Clone(known.Targets), func(t discovery.Target) bool {
 				at := netip.AddrPortFrom(t.Addr, cmp.Or(t.Port, b.Port))
-				if usable(at) {
+				if ipc.UsableAddr(at) {
 					return false
 				}
 				missing = append(missing, refusal{name + at.String(), m.Name, noAddress + "no backend can be at " + at.String()})

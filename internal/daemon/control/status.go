@@ -1,7 +1,6 @@
 package control
 
 import (
-	"cmp"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -124,58 +123,18 @@ func countDraining(s *status.Status, proxies []*ipc.ProxyState) {
 	if len(proxies) == 0 {
 		return
 	}
-	current := make(map[overrideKey]int64)
+	type key struct{ pool, id string }
+	current := make(map[key]int64)
 	for _, p := range proxies {
 		for _, pool := range p.Pools {
 			for _, b := range pool.Backends {
-				current[overrideKey{pool.Name, b.ID}] += b.Current
+				current[key{pool.Name, b.ID}] += b.Current
 			}
 		}
 	}
 	for _, pool := range s.Pools {
 		for i := range pool.Backends {
-			pool.Backends[i].Current += current[overrideKey{pool.Name, pool.Backends[i].ID}]
-		}
-	}
-}
-
-// addOverrides adds the overrides of backends. It also adds backends that no proxy knows because they are in
-// maintenance.
-func addOverrides(s *status.Status, hs overrides, known *ipc.Pools) {
-	if known == nil {
-		return
-	}
-	lists := make(map[string][]ipc.Backend, len(known.Pools))
-	for _, l := range known.Pools {
-		lists[l.Name] = l.Backends
-	}
-	for i := range s.Pools {
-		pool := &s.Pools[i]
-		pool.InMaintenance = hs[overrideKey{pool.Name, wholePool}].State == stateMaint
-		index := make(map[string]int, len(pool.Backends))
-		for at, b := range pool.Backends {
-			index[b.ID] = at
-		}
-		for _, b := range lists[pool.Name] {
-			at, there := index[b.ID]
-			if there {
-				pool.Backends[at].Name = b.Name
-			}
-			h := hs.of(pool.Name, b.ID)
-			if h.undone() {
-				continue
-			}
-			if !there {
-				pool.Backends = append(pool.Backends, status.Backend{ID: b.ID, Name: b.Name, Addr: b.Addr, Socket: b.Socket, Since: h.At, Weight: cmp.Or(h.Weight, b.Weight)})
-				at = len(pool.Backends) - 1
-			}
-			switch h.State {
-			case stateMaint:
-				pool.Backends[at].State, pool.Backends[at].Reason = stateMaint, ""
-			case stateDrain:
-				pool.Backends[at].Since = h.At
-			}
-			pool.Backends[at].Override = &status.Override{State: h.State, Weight: h.Weight, MaxConn: h.MaxConn, Addr: h.Addr, OwnWeight: b.Weight, Who: h.Who, Node: h.Node, At: h.At}
+			pool.Backends[i].Current += current[key{pool.Name, pool.Backends[i].ID}]
 		}
 	}
 }

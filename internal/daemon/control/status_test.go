@@ -175,19 +175,6 @@ func TestADifferenceOfConfigurationsIsLoggedOnceAndThatItIsOver(t *testing.T) {
 	}
 }
 
-func TestTheStatusHasEveryOverride(t *testing.T) {
-	there := netip.MustParseAddrPort("10.0.0.9:81")
-	hs := overrides{
-		{"web", "a"}: {Pool: "web", Backend: "a", MaxConn: 5, Who: "somebody", Node: "lb1"},
-		{"web", "b"}: {Pool: "web", Backend: "b", Addr: there, Who: "somebody", Node: "lb1"},
-	}
-	s := status.Status{Pools: []status.Pool{{Name: "web", Backends: []status.Backend{{ID: "a"}, {ID: "b"}}}}}
-	addOverrides(&s, hs, &ipc.Pools{Pools: []ipc.PoolBackends{{Name: "web", Backends: []ipc.Backend{backend("a", false), backend("b", false)}}}})
-	if a, b := s.Pools[0].Backends[0].Override, s.Pools[0].Backends[1].Override; a == nil || a.MaxConn != 5 || b == nil || b.Addr != there {
-		t.Errorf("a: %+v, b: %+v", a, b)
-	}
-}
-
 func TestOutagesOfABackendAddUp(t *testing.T) {
 	var d downtime
 	now := time.Unix(1000, 0)

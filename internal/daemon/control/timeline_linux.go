@@ -66,8 +66,9 @@ func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 
 // agentFailed reports whether gossip has lost the agent of an app.
 func (p *Process) agentFailed(app string) bool {
-	state, known := stateOf(p.observed.snapshot().members, membership.AppMember(app))
-	return known && state == membership.StateFailed
+	members := p.observed.snapshot().members
+	i, known := slices.BinarySearchFunc(members, membership.AppMember(app), func(m membership.Member, name string) int { return strings.Compare(m.Name, name) })
+	return known && members[i].State == membership.StateFailed
 }
 
 // audited runs a command. It records the command and its author first, and the outcome afterwards, so that the

@@ -266,6 +266,11 @@ type PoolBackends struct {
 	Maint    []Backend `json:"maint,omitempty"` // those in maintenance; they have not left the pool
 }
 
+// UsableAddr reports whether a backend can be at an address.
+func UsableAddr(a netip.AddrPort) bool {
+	return a.Port() != 0 && a.Addr().IsValid() && !a.Addr().Unmap().IsUnspecified() && a.Addr().Zone() == ""
+}
+
 // Backend is one running app.
 type Backend struct {
 	ID      string         `json:"id"`

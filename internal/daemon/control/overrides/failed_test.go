@@ -1,4 +1,4 @@
-package control
+package overrides
 
 import (
 	"fmt"
@@ -21,7 +21,7 @@ func TestAFailedAppIsRememberedUntilItIsAccountedFor(t *testing.T) {
 	const alive, failed, left = membership.StateAlive, membership.StateFailed, membership.StateLeft
 	before := &ipc.Pools{Pools: []ipc.PoolBackends{{Name: "web", Backends: []ipc.Backend{{ID: "web1-80"}, {ID: "web2-80"}, {ID: "web3-80"}}}}} // it refuses the fourth
 	empty := &ipc.Pools{Pools: []ipc.PoolBackends{{Name: "web"}}}
-	hs, now, members := overrides{}, time.Unix(1000, 0), agents(alive, alive, alive, alive)
+	hs, now, members := table{}, time.Unix(1000, 0), agents(alive, alive, alive, alive)
 	look := func(what string, is []membership.Member, after time.Duration, want ...string) {
 		t.Helper()
 		now = now.Add(after)
@@ -48,34 +48,13 @@ func TestAFailedAppIsRememberedUntilItIsAccountedFor(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	hs = overrides{}
+	hs = table{}
 	hs.merge(stored, now)
 	look("a restart, after which gossip knows no dead", nil, 0, "web1-80", "web2-80")
 	look("another balancer has not heard of it yet", agents(alive, alive), time.Second)
 	look("it still does not know them", nil, 40*24*time.Hour, "web1-80", "web2-80")
 	look("one returns", agents(alive), time.Second, "web2-80")
 	look("gossip forgets that one", nil, time.Hour, "web2-80")
-	hs.set(override{Pool: "web", Backend: "web2-80", Node: "lb1", State: stateMaint}, now)
+	hs.set(Override{Pool: "web", Backend: "web2-80", Node: "lb1", State: stateMaint}, now)
 	look("the other one is put into maintenance", nil, 0)
-}
-
-// Released versions do not know the field Failed. Without it, a mark must be a valid setting that has no effect.
-func TestOlderVersionsReadAMarkAsNothing(t *testing.T) {
-	now, hs := time.Unix(1e9, 0), overrides{}
-	if err := hs.set(override{Pool: "web", Backend: "web2", Weight: 7, Node: "lb1"}, now); err != nil {
-		t.Fatal(err)
-	}
-	hs.markFailures([]override{{Pool: "web", Backend: failedPrefix + "web2", Failed: &failure{}}}, nil, "lb1", now)
-	list, err := decodeOverrides(encodeOverrides(hs.list()))
-	if err != nil || len(list) != 2 {
-		t.Fatalf("%+v, %v", list, err)
-	}
-	for i := range list {
-		list[i].Failed = nil
-	}
-	old := overrides{}
-	old.merge(list, now)
-	if mark, ok := old[overrideKey{"web", failedPrefix + "web2"}]; !ok || !mark.undone() || old.of("web", "web2").Weight != 7 {
-		t.Errorf("%+v", old)
-	}
 }

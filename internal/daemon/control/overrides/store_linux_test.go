@@ -1,4 +1,4 @@
-package control
+package overrides
 
 import (
 	"bytes"
@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -30,33 +31,45 @@ func disks(t *testing.T) (full, good *os.File) {
 	return full, good
 }
 
+// quietStore returns an open store of lb1 without a file.
+func quietStore() *Store {
+	s := NewStore(slog.New(slog.DiscardHandler))
+	s.Open("lb1", nil)
+	return s
+}
+
+// backendA is the only backend of pool web.
+var backendA = Target{
+	Lists: &ipc.Pools{Pools: []ipc.PoolBackends{{Name: "web", Backends: []ipc.Backend{backend("a", false)}}}}, Pool: "web", Backend: backend("a", false),
+}
+
 func TestAFullDiskIsReported(t *testing.T) {
 	full, good := disks(t)
-	p := withOneBackend()
-	p.overrides.file = full
-	if p.overrides.save(); p.overrides.writeErr != "manual settings cannot be stored: no space left on device" {
-		t.Errorf("the status says %q", p.overrides.writeErr)
+	s := quietStore()
+	s.file = full
+	if s.save(); s.writeErr != "manual settings cannot be stored: no space left on device" {
+		t.Errorf("the status says %q", s.writeErr)
 	}
-	p.overrides.file = good
-	if p.overrides.save(); p.overrides.writeErr != "" {
-		t.Errorf("it could be stored, and the status says %q", p.overrides.writeErr)
+	s.file = good
+	if s.save(); s.writeErr != "" {
+		t.Errorf("it could be stored, and the status says %q", s.writeErr)
 	}
 }
 
 func TestSettingsAreStoredWhenAFullDiskHasRoomAgain(t *testing.T) {
 	full, good := disks(t)
 	synctest.Test(t, func(t *testing.T) {
-		p := withOneBackend()
-		p.overrides.file = full
+		s := quietStore()
+		s.file = full
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
-		go func() { ended <- p.overrides.run(ctx) }()
-		if _, _, err := p.changeBackend(api.BackendCommand{Backend: "a", State: stateDrain}, "somebody"); err != nil {
+		go func() { ended <- s.Run(ctx) }()
+		if _, err := s.Change(api.BackendCommand{Backend: "a", State: stateDrain}, "somebody", backendA); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
 		writeErr := func() string {
-			why, _ := p.overrides.problems()
+			why, _ := s.Problems()
 			return why
 		}
 		if writeErr() == "" {
@@ -77,20 +90,8 @@ func TestSettingsAreStoredWhenAFullDiskHasRoomAgain(t *testing.T) {
 	})
 }
 
-func quietProcess() *Process {
-	return newProcess(nil, new(slog.LevelVar), slog.New(slog.DiscardHandler))
-}
-
-// withOneBackend returns a process that takes commands about backend a of pool web.
-func withOneBackend() *Process {
-	p := quietProcess()
-	p.initial = &ipc.ControlStart{Node: "lb1"}
-	p.pools.current.known = &ipc.Pools{Pools: []ipc.PoolBackends{{Name: "web", Backends: []ipc.Backend{backend("a", false)}}}}
-	return p
-}
-
 func TestAFileOfOverridesThatIsEmptyOrCutShowsInTheStatus(t *testing.T) {
-	whole := encodeOverrides([]override{{Pool: "web", Backend: "a", State: stateDrain, Node: "lb1", At: time.Now()}})
+	whole := encodeOverrides([]Override{{Pool: "web", Backend: "a", State: stateDrain, Node: "lb1", At: time.Now()}})
 	for name, c := range map[string]struct {
 		content []byte // nil: the file is new
 		damaged bool
@@ -100,13 +101,13 @@ func TestAFileOfOverridesThatIsEmptyOrCutShowsInTheStatus(t *testing.T) {
 			f.Write(c.content)
 			os.Chtimes(f.Name(), time.Time{}, time.Now().Add(time.Minute)) // as if it was written a while after its creation
 		}
-		s := quietProcess().overrides
-		s.open(f)
-		if _, damage := s.problems(); (damage != "") != c.damaged {
+		s := quietStore()
+		s.Open("lb1", f)
+		if _, damage := s.Problems(); (damage != "") != c.damaged {
 			t.Errorf("%s: the status says %q", name, damage)
 		}
 		s.save()
-		if _, damage := s.problems(); damage != "" {
+		if _, damage := s.Problems(); damage != "" {
 			t.Errorf("%s: after a write the status says %q", name, damage)
 		}
 	}
@@ -114,7 +115,7 @@ func TestAFileOfOverridesThatIsEmptyOrCutShowsInTheStatus(t *testing.T) {
 
 // HAProxy's socket relies on it: the next weight ends a drain by weight 0, also if connections were closed in between.
 func TestItStaysKnownWhoHasTakenABackendOut(t *testing.T) {
-	p, n := withOneBackend(), 7
+	s, n := quietStore(), 7
 	for _, o := range []struct {
 		by, want string
 		order    api.BackendCommand
@@ -129,46 +130,46 @@ func TestItStaysKnownWhoHasTakenABackendOut(t *testing.T) {
 		{"anna", "anna", api.BackendCommand{Close: true}},
 	} {
 		o.order.Backend = "a"
-		if _, _, err := p.changeBackend(o.order, o.by); err != nil {
+		if _, err := s.Change(o.order, o.by, backendA); err != nil {
 			t.Fatal(err)
 		}
-		if got := p.overrides.all[overrideKey{"web", "a"}]; got.Who != o.want || got.Node != "lb1" {
+		if got := s.all[overrideKey{"web", "a"}]; got.Who != o.want || got.Node != "lb1" {
 			t.Errorf("after the order %+v of %s: by %s on %s, want %s on lb1", o.order, o.by, got.Who, got.Node, o.want)
 		}
 	}
 }
 
 func TestACommandWithAStateAndAWeightSetsBoth(t *testing.T) {
-	p, n := withOneBackend(), 7
+	s, n := quietStore(), 7
 	for _, state := range []string{stateDrain, stateReady} {
-		did, _, err := p.changeBackend(api.BackendCommand{Backend: "a", State: state, Weight: &n, For: time.Hour}, "somebody")
+		c, err := s.Change(api.BackendCommand{Backend: "a", State: state, Weight: &n, For: time.Hour}, "somebody", backendA)
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Log(did)
-		h := p.overrides.all[overrideKey{"web", "a"}]
+		t.Log(c.did)
+		h := s.all[overrideKey{"web", "a"}]
 		if drains := state == stateDrain; h.Weight != n || (h.State == stateDrain) != drains || h.Until.IsZero() == drains {
 			t.Errorf("ordered to be %s with weight %d: %+v", state, n, h)
 		}
 		n++
 	}
-	if _, _, err := p.changeBackend(api.BackendCommand{Backend: "a", State: "gone", Weight: &n}, "somebody"); err == nil || p.overrides.all[overrideKey{"web", "a"}].Weight == n {
-		t.Errorf("an unknown state beside a weight: %v, %+v", err, p.overrides.all)
+	if _, err := s.Change(api.BackendCommand{Backend: "a", State: "gone", Weight: &n}, "somebody", backendA); err == nil || s.all[overrideKey{"web", "a"}].Weight == n {
+		t.Errorf("an unknown state beside a weight: %v, %+v", err, s.all)
 	}
-	if _, _, err := p.changeBackend(api.BackendCommand{Backend: "a"}, "somebody"); err == nil {
+	if _, err := s.Change(api.BackendCommand{Backend: "a"}, "somebody", backendA); err == nil {
 		t.Error("an order for nothing is done")
 	}
 }
 
 func TestAnotherCommandLeavesTheTimeOfADrain(t *testing.T) {
-	p := withOneBackend()
+	s := quietStore()
 	until := func(o api.BackendCommand) time.Time {
 		t.Helper()
 		o.Backend = "a"
-		if _, _, err := p.changeBackend(o, "somebody"); err != nil {
+		if _, err := s.Change(o, "somebody", backendA); err != nil {
 			t.Fatal(err)
 		}
-		return p.overrides.all[overrideKey{"web", "a"}].Until
+		return s.all[overrideKey{"web", "a"}].Until
 	}
 	weight := 7
 	first := until(api.BackendCommand{State: stateDrain, For: time.Hour})
@@ -177,5 +178,25 @@ func TestAnotherCommandLeavesTheTimeOfADrain(t *testing.T) {
 	}
 	if got := until(api.BackendCommand{State: stateDrain}); !got.IsZero() {
 		t.Errorf("drained without a time, it still ends at %v", got)
+	}
+}
+
+func TestACommandNamesItsConsequences(t *testing.T) {
+	s, present, pool := quietStore(), backendA, backendA
+	present.Present, pool.Backend = true, ipc.Backend{ID: WholePool}
+	for _, c := range []struct {
+		state  string
+		target Target
+		want   string
+	}{
+		{stateDrain, present, "new requests; it was the present server, so its sessions end as soon as another server is up to take over; no backend of this pool is left that gets requests"},
+		{stateReady, present, "a in web gets requests again when it is up"},
+		{stateMaint, pool, "new TCP connections are closed"},
+		{stateReady, backendA, "when it is up; the whole pool is in maintenance until 'tandem ready web'"},
+	} {
+		got, err := s.Change(api.BackendCommand{Backend: "a", State: c.state}, "somebody", c.target)
+		if err != nil || !strings.HasSuffix(got.did, c.want) || len(got.changed) != 1 {
+			t.Errorf("%s: %+v, %v; want %q", c.state, got, err, c.want)
+		}
 	}
 }

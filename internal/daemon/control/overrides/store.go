@@ -1,4 +1,4 @@
-package control
+package overrides
 
 import (
 	"cmp"
@@ -24,26 +24,33 @@ const storeRetry = 10 * time.Second
 // overridesFileLimit leaves room for maxOverrides entries of 500 bytes. Usual ones have 150.
 const overridesFileLimit = statefile.Limit(64 << 20)
 
-// overrideStore has this balancer's copy of the overrides, and keeps it in a file. It is safe for concurrent use.
-type overrideStore struct {
+// Store has this balancer's copy of the overrides, and keeps it in a file. It is safe for concurrent use.
+type Store struct {
 	log   *slog.Logger
+	node  string        // this balancer
 	file  *os.File      // nil: they are not stored
 	dirty chan struct{} // signals that they must be stored
 
 	mu       sync.Mutex // protects what follows
-	all      overrides
+	all      table
 	writeErr string // why the file lacks the latest ones; "" if it has them
 	damage   string // what was wrong with the file at the start, until it is written again
 }
 
-// open reads what an earlier run has stored. With nil, nothing is stored.
-func (s *overrideStore) open(f *os.File) {
-	if s.file = f; f == nil {
+// NewStore returns an empty store.
+func NewStore(log *slog.Logger) *Store {
+	return &Store{log: log, all: table{}, dirty: make(chan struct{}, 1)}
+}
+
+// Open names this balancer, and reads what an earlier run has stored in f. With nil, nothing is stored. Call it once,
+// before the other methods.
+func (s *Store) Open(node string, f *os.File) {
+	if s.node, s.file = node, f; f == nil {
 		return
 	}
 	b, err := overridesFileLimit.Read(f)
 	if err == nil {
-		var list []override
+		var list []Override
 		list, err = decodeOverrides(b)
 		s.all.merge(list, time.Now())
 	}
@@ -54,50 +61,53 @@ func (s *overrideStore) open(f *os.File) {
 }
 
 // snapshot returns a copy of the overrides.
-func (s *overrideStore) snapshot() overrides {
+func (s *Store) snapshot() table {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return maps.Clone(s.all)
 }
 
-// problems returns why the overrides are not stored, and what was wrong with their file.
-func (s *overrideStore) problems() (writeErr, damage string) {
+// Apply returns the lists with the operators' settings. It does not change lists.
+func (s *Store) Apply(lists *ipc.Pools) *ipc.Pools { return s.snapshot().apply(lists) }
+
+// Problems returns why the overrides are not stored, and what was wrong with their file.
+func (s *Store) Problems() (writeErr, damage string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.writeErr, s.damage
 }
 
 // update changes the override of one backend, unless change fails.
-func (s *overrideStore) update(pool, backend string, change func(*override) error) (override, error) {
+func (s *Store) update(pool, backend string, change func(*Override) error) (Override, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	o := s.all[overrideKey{pool, backend}]
 	o.Pool, o.Backend = pool, backend
 	if err := change(&o); err != nil {
-		return override{}, err
+		return Override{}, err
 	}
 	if err := s.all.set(o, time.Now()); err != nil {
-		return override{}, &api.Error{Message: err.Error()}
+		return Override{}, &api.Error{Message: err.Error()}
 	}
 	wake(s.dirty)
 	return s.all[o.key()], nil
 }
 
 // anyServes reports whether a backend of the pool still gets requests.
-func (s *overrideStore) anyServes(pool ipc.PoolBackends) bool {
+func (s *Store) anyServes(pool ipc.PoolBackends) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.ContainsFunc(pool.Backends, func(b ipc.Backend) bool { return !b.Drain && s.all.of(pool.Name, b.ID).State == "" })
 }
 
-func (s *overrideStore) inMaintenance(pool string) bool {
+func (s *Store) inMaintenance(pool string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.all[overrideKey{pool, wholePool}].State == stateMaint
+	return s.all[overrideKey{pool, WholePool}].State == stateMaint
 }
 
 // merge adds another balancer's overrides. It reports whether any was new.
-func (s *overrideStore) merge(list []override) (changed bool) {
+func (s *Store) merge(list []Override) (changed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if changed = s.all.merge(list, time.Now()); changed {
@@ -106,8 +116,8 @@ func (s *overrideStore) merge(list []override) (changed bool) {
 	return changed
 }
 
-// prune ends overrides whose time is over. If the lists are complete, it also makes room at the cost of absent backends.
-func (s *overrideStore) prune(now time.Time, lists *ipc.Pools, complete bool) {
+// Prune ends overrides whose time is over. If the lists are complete, it also makes room at the cost of absent backends.
+func (s *Store) Prune(now time.Time, lists *ipc.Pools, complete bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.all.expire(now); complete {
@@ -115,8 +125,8 @@ func (s *overrideStore) prune(now time.Time, lists *ipc.Pools, complete bool) {
 	}
 }
 
-// run stores the overrides whenever they have changed, until ctx ends. The disk may hang, so nothing else waits for it.
-func (s *overrideStore) run(ctx context.Context) error {
+// Run stores the overrides whenever they have changed, until ctx ends. The disk may hang, so nothing else waits for it.
+func (s *Store) Run(ctx context.Context) error {
 	var retry <-chan time.Time // nil: they are stored
 	for {
 		select {
@@ -140,7 +150,7 @@ func (s *overrideStore) run(ctx context.Context) error {
 }
 
 // save writes the file, and reports whether that worked.
-func (s *overrideStore) save() bool {
+func (s *Store) save() bool {
 	if s.file == nil {
 		return true
 	}
@@ -170,4 +180,12 @@ func errnoOf(err error) error {
 		return known
 	}
 	return err
+}
+
+// wake signals a channel of capacity 1 without blocking.
+func wake(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
 }

@@ -1,8 +1,7 @@
-package control
+package overrides
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -13,85 +12,64 @@ import (
 	"github.com/tandem-lb/tandem/membership"
 )
 
-// setBackend runs an operator's command about one backend.
-func (p *Process) setBackend(ctx context.Context, o api.BackendCommand) (api.Done, error) {
-	return p.audited(ctx, describeCommand(o)+" "+o.Backend, "", func() (api.Done, error) {
-		if o.Dismiss {
-			return p.dismiss(ctx, o.Backend)
-		}
-		done, changed, err := p.changeBackend(o, api.Caller(ctx))
-		if err != nil {
-			return api.Done{}, err
-		}
-		return api.Done{Message: done + p.pushOverride(ctx, changed).String()}, nil
-	})
+// Change is the result of an operator's command on this balancer. [Syncer.Push] takes it to the others.
+type Change struct {
+	did     string
+	changed []Override
 }
 
-// describeCommand names a command for the timeline.
-func describeCommand(o api.BackendCommand) string {
-	if o.Dismiss {
-		return "dismiss"
-	}
-	var words []string
-	if o.Weight != nil {
-		words = append(words, fmt.Sprintf("weight %d", *o.Weight))
-	}
-	if o.MaxConn != nil {
-		words = append(words, fmt.Sprintf("maxconn %d", *o.MaxConn))
-	}
-	if o.Addr != nil {
-		words = append(words, "move to "+o.Addr.String())
-	}
-	if o.State != "" {
-		words = append(words, o.State)
-	}
-	if o.Close {
-		words = append(words, "close the connections to")
-	}
-	return cmp.Or(strings.Join(words, ", "), "weight")
+// Target is the backend that a command names.
+type Target struct {
+	Lists   *ipc.Pools // all pools, before the overrides
+	Pool    string
+	Backend ipc.Backend // its ID may be WholePool
+	Present bool        // it is the present server of its pool
 }
 
-func (p *Process) changeBackend(o api.BackendCommand, who string) (did string, changed override, err error) {
-	known, pool, b, err := p.pools.find(o.Backend)
-	if err != nil {
-		return "", override{}, err
-	}
-	changed, err = p.overrides.update(pool, b.ID, func(h *override) error {
+// Change runs a command of the operator who.
+func (s *Store) Change(o api.BackendCommand, who string, t Target) (Change, error) {
+	var did string
+	changed, err := s.update(t.Pool, t.Backend.ID, func(h *Override) (err error) {
 		if h.State == "" || o.State != "" { // otherwise it stays known who has taken the backend out
-			h.Who, h.Node = who, p.initial.Node
+			h.Who, h.Node = who, s.node
 		}
-		if b.ID == wholePool {
+		if t.Backend.ID == WholePool {
 			did, err = h.changePool(o)
 			return err
 		}
-		changes, err := h.change(o, b)
-		did = fmt.Sprintf("%s in %s %s", o.Backend, pool, strings.Join(changes, ", and "))
+		changes, err := h.change(o, t.Backend)
+		did = fmt.Sprintf("%s in %s %s", o.Backend, t.Pool, strings.Join(changes, ", and "))
 		return err
 	})
 	if err != nil {
-		return "", override{}, err
+		return Change{}, err
 	}
-	wasPresent := p.observed.snapshot().isPresent(pool, b.ID)
-	wake(p.listsStale)
+	return Change{did + s.consequences(o, changed, t), []Override{changed}}, nil
+}
+
+// consequences returns the end of the sentence about a command: what the operator may not expect.
+func (s *Store) consequences(o api.BackendCommand, changed Override, t Target) (text string) {
 	switch {
-	case b.ID == wholePool:
-		return did, changed, nil
-	case p.overrides.inMaintenance(pool):
-		return fmt.Sprintf("%s; the whole pool is in maintenance until 'tandem ready %s'", did, pool), changed, nil
+	case t.Backend.ID == WholePool:
+		return ""
+	case s.inMaintenance(t.Pool):
+		return fmt.Sprintf("; the whole pool is in maintenance until 'tandem ready %s'", t.Pool)
+	case changed.State == "":
+		return ""
 	}
-	if o.State != "" && changed.State != "" && wasPresent {
-		did += "; it was the present server, so its sessions end as soon as another server is up to take over"
+	if o.State != "" && t.Present {
+		text = "; it was the present server, so its sessions end as soon as another server is up to take over"
 	}
-	for _, l := range known.Pools {
-		if changed.State != "" && l.Name == pool && !p.overrides.anyServes(l) {
-			did += "; no backend of this pool is left that gets requests"
+	for _, l := range t.Lists.Pools {
+		if l.Name == t.Pool && !s.anyServes(l) {
+			text += "; no backend of this pool is left that gets requests"
 		}
 	}
-	return did, changed, nil
+	return text
 }
 
 // changePool runs a command about a whole pool.
-func (h *override) changePool(o api.BackendCommand) (did string, err error) {
+func (h *Override) changePool(o api.BackendCommand) (did string, err error) {
 	if o == (api.BackendCommand{Backend: o.Backend, State: o.State}) {
 		switch o.State {
 		case stateMaint:
@@ -106,7 +84,7 @@ func (h *override) changePool(o api.BackendCommand) (did string, err error) {
 }
 
 // change runs a command about the backend b, and says what is new about b.
-func (h *override) change(o api.BackendCommand, b ipc.Backend) (changes []string, err error) {
+func (h *Override) change(o api.BackendCommand, b ipc.Backend) (changes []string, err error) {
 	add := func(format string, args ...any) { changes = append(changes, fmt.Sprintf(format, args...)) }
 	if w := o.Weight; w != nil {
 		if *w < 0 || *w > membership.MaxWeight {
@@ -126,7 +104,7 @@ func (h *override) change(o api.BackendCommand, b ipc.Backend) (changes []string
 		switch {
 		case b.Socket != "":
 			return nil, &api.Error{Message: fmt.Sprintf("%s is at a Unix socket", o.Backend), Remedy: "change the configuration, and reload it"}
-		case at.IsValid() && !usable(*at):
+		case at.IsValid() && !ipc.UsableAddr(*at):
 			return nil, &api.Error{Message: fmt.Sprintf("no backend can be at %v: want an address and a port", *at)}
 		case *at == b.Addr: // this is the configured address anyway
 			h.Addr = netip.AddrPort{}

@@ -1,4 +1,4 @@
-package control
+package overrides
 
 import (
 	"cmp"
@@ -8,14 +8,16 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/membership"
 )
 
 // An app whose agent vanishes without leaving has failed. That is trouble until it returns or an operator dismisses it,
 // but gossip forgets the dead after a day and in every restart. So each such app gets a mark among the overrides, which
-// all balancers share and store. Older versions take a mark for a setting that was undone.
+// all balancers share and store. Releases before 1.0 take a mark for a setting that was undone.
 
 const (
 	// failedPrefix comes before the ID of an app in its mark, which thus never replaces what an operator has set.
@@ -32,8 +34,43 @@ type failure struct {
 	Addr netip.AddrPort `json:"addr,omitzero"`
 }
 
+// MarkFailures brings the marks up to date after the members have changed from was to is, and reports whether a mark has
+// changed. lists must still be the pools that follow from was.
+func (s *Store) MarkFailures(was, is []membership.Member, lists *ipc.Pools, now time.Time) (changed bool) {
+	marks := newFailures(was, is, lists)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if changed = s.all.markFailures(marks, is, s.node, now); changed {
+		wake(s.dirty)
+	}
+	return changed
+}
+
+// Dismiss forgets that the apps with a name have failed, as a command of the operator who.
+func (s *Store) Dismiss(name, who string, members []membership.Member, lists *ipc.Pools) (Change, error) {
+	found, err := findFailed(s.snapshot().failedApps(members, lists), name)
+	if err != nil {
+		return Change{}, &api.Error{Message: err.Error(), Remedy: "'tandem backends' shows the apps that have failed"}
+	}
+	c := Change{did: fmt.Sprintf("%s in %s is dismissed", found[0].App, found[0].Pool)}
+	if len(found) > 1 {
+		c.did = plural.Count(len(found), "app") + " are dismissed"
+	}
+	for _, a := range found {
+		h, err := s.update(a.Pool, failedPrefix+a.App, func(h *Override) error {
+			h.Failed, h.Who, h.Node = nil, who, s.node
+			return nil
+		})
+		if err != nil {
+			return Change{}, err
+		}
+		c.changed = append(c.changed, h)
+	}
+	return c, nil
+}
+
 // app returns the ID of the app that a mark stands for.
-func (h override) app() string { return strings.TrimPrefix(h.Backend, failedPrefix) }
+func (h Override) app() string { return strings.TrimPrefix(h.Backend, failedPrefix) }
 
 // stateOf returns what gossip says of a member. members is sorted by name.
 func stateOf(members []membership.Member, name string) (state membership.State, known bool) {
@@ -52,7 +89,7 @@ func accountedFor(members []membership.Member, app string) bool {
 
 // newFailures returns a mark for each app whose agent has failed between two looks at the members. lists are the pools at
 // the first look: an app that they refused is missed by nobody.
-func newFailures(was, is []membership.Member, lists *ipc.Pools) (marks []override) {
+func newFailures(was, is []membership.Member, lists *ipc.Pools) (marks []Override) {
 	var listed map[overrideKey]bool
 	for _, m := range is {
 		if m.State != membership.StateFailed || m.Meta.Role != membership.RoleAgent || lists == nil {
@@ -65,8 +102,8 @@ func newFailures(was, is []membership.Member, lists *ipc.Pools) (marks []overrid
 			listed = keysOf(lists)
 		}
 		for i, app := range m.Meta.Apps {
-			if id := m.AppID(i); listed[overrideKey{app.Pool, id}] || !app.Addr.IsValid() && listed[overrideKey{app.Pool, wholePool}] {
-				marks = append(marks, override{Pool: app.Pool, Backend: failedPrefix + id, Failed: &failure{app.Addr}})
+			if id := m.AppID(i); listed[overrideKey{app.Pool, id}] || !app.Addr.IsValid() && listed[overrideKey{app.Pool, WholePool}] {
+				marks = append(marks, Override{Pool: app.Pool, Backend: failedPrefix + id, Failed: &failure{app.Addr}})
 			}
 		}
 	}
@@ -77,7 +114,7 @@ func newFailures(was, is []membership.Member, lists *ipc.Pools) (marks []overrid
 func keysOf(lists *ipc.Pools) map[overrideKey]bool {
 	keys := make(map[overrideKey]bool)
 	for _, p := range lists.Pools {
-		keys[overrideKey{p.Name, wholePool}] = true
+		keys[overrideKey{p.Name, WholePool}] = true
 		for _, b := range p.Backends {
 			keys[overrideKey{p.Name, b.ID}] = true
 		}
@@ -86,8 +123,8 @@ func keysOf(lists *ipc.Pools) map[overrideKey]bool {
 }
 
 // markFailures adds new marks, and removes those of apps that are accounted for. It reports whether anything changed.
-func (hs overrides) markFailures(marks []override, members []membership.Member, node string, now time.Time) (changed bool) {
-	write := func(h override) {
+func (hs table) markFailures(marks []Override, members []membership.Member, node string, now time.Time) (changed bool) {
+	write := func(h Override) {
 		h.Node = node
 		changed = hs.set(h, now) == nil || changed
 	}
@@ -96,7 +133,7 @@ func (hs overrides) markFailures(marks []override, members []membership.Member, 
 		switch {
 		case h.Failed == nil:
 		case accountedFor(members, h.app()) && now.Sub(h.At).Abs() > gossipLag:
-			write(override{Pool: h.Pool, Backend: h.Backend})
+			write(Override{Pool: h.Pool, Backend: h.Backend})
 		default:
 			room--
 		}
@@ -109,7 +146,7 @@ func (hs overrides) markFailures(marks []override, members []membership.Member, 
 
 // failedApps returns the apps that have failed. It leaves out those that an operator has taken out of service, and
 // those that still serve while only gossip misses their agent.
-func (hs overrides) failedApps(members []membership.Member, lists *ipc.Pools) (all []status.FailedApp) {
+func (hs table) failedApps(members []membership.Member, lists *ipc.Pools) (all []status.FailedApp) {
 	var listed map[overrideKey]bool
 	for _, h := range hs {
 		if h.Failed == nil || accountedFor(members, h.app()) || hs.of(h.Pool, h.app()).State != "" {
@@ -137,7 +174,7 @@ func findFailed(all []status.FailedApp, name string) ([]status.FailedApp, error)
 			if byHost {
 				return membership.AppMember(a.App) != short && !strings.HasPrefix(a.App, short+"-")
 			}
-			return short != a.App && short != a.Addr.String() && !(inPool && short == wholePool)
+			return short != a.App && short != a.Addr.String() && !(inPool && short == WholePool)
 		})
 		if len(found) > 0 {
 			return found, nil

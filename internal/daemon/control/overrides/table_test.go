@@ -1,20 +1,19 @@
-package control
+package overrides
 
 import (
 	"bytes"
-	"crypto/ed25519"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net/netip"
 	"reflect"
-	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
 
@@ -23,17 +22,17 @@ var overrideTime = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 func TestBalancersAgreeOnOverridesInWhateverOrderTheyArrive(t *testing.T) {
 	seed := rand.Uint64()
 	rnd := rand.New(rand.NewPCG(seed, 0))
-	var words []override
+	var words []Override
 	for i := range 60 {
-		words = append(words, override{
+		words = append(words, Override{
 			Pool: "web", Backend: "web" + strconv.Itoa(rnd.IntN(5)), State: []string{"", stateDrain, stateMaint}[rnd.IntN(3)], Weight: rnd.IntN(3),
 			Node: []string{"lb1", "lb2"}[i%2], At: overrideTime.Add(time.Duration(i/2) * time.Second),
 		})
 	}
-	var first overrides
+	var first table
 	for range 20 {
 		rnd.Shuffle(len(words), func(i, j int) { words[i], words[j] = words[j], words[i] })
-		hs := overrides{}
+		hs := table{}
 		n := rnd.IntN(len(words))
 		hs.merge(words[:n], overrideTime.Add(time.Hour))
 		hs.merge(words[n:], overrideTime.Add(time.Hour))
@@ -50,49 +49,49 @@ func TestBalancersAgreeOnOverridesInWhateverOrderTheyArrive(t *testing.T) {
 }
 
 func TestTheLatestOverrideCountsThoughTheClockOfItsBalancerIsBehind(t *testing.T) {
-	hs := overrides{}
-	hs.merge([]override{{Pool: "web", Backend: "a", State: stateDrain, Node: "lb2", At: overrideTime.Add(time.Hour)}}, overrideTime)
-	if err := hs.set(override{Pool: "web", Backend: "a", Node: "lb1"}, overrideTime); err != nil {
+	hs := table{}
+	hs.merge([]Override{{Pool: "web", Backend: "a", State: stateDrain, Node: "lb2", At: overrideTime.Add(time.Hour)}}, overrideTime)
+	if err := hs.set(Override{Pool: "web", Backend: "a", Node: "lb1"}, overrideTime); err != nil {
 		t.Fatal(err)
 	}
-	other := overrides{}
-	other.merge([]override{{Pool: "web", Backend: "a", State: stateDrain, Node: "lb2", At: overrideTime.Add(time.Hour)}}, overrideTime)
+	other := table{}
+	other.merge([]Override{{Pool: "web", Backend: "a", State: stateDrain, Node: "lb2", At: overrideTime.Add(time.Hour)}}, overrideTime)
 	if !other.merge(hs.list(), overrideTime) || !other[overrideKey{"web", "a"}].undone() {
 		t.Errorf("lb2 still has %v", other)
 	}
 }
 
 func TestABackendStaysDrainedWhereTheClockStartsIn1970(t *testing.T) {
-	stored := overrides{}
-	if err := stored.set(override{Pool: "web", Backend: "a", State: stateDrain, Node: "lb1"}, overrideTime); err != nil {
+	stored := table{}
+	if err := stored.set(Override{Pool: "web", Backend: "a", State: stateDrain, Node: "lb1"}, overrideTime); err != nil {
 		t.Fatal(err)
 	}
 	began := time.Unix(0, 0)
-	hs := overrides{}
+	hs := table{}
 	if !hs.merge(stored.list(), began) {
 		t.Fatal("what was stored is not believed")
 	}
-	if err := hs.set(override{Pool: "web", Backend: "a", Node: "lb1"}, began); err != nil || !stored.merge(hs.list(), overrideTime) || !stored[overrideKey{"web", "a"}].undone() {
+	if err := hs.set(Override{Pool: "web", Backend: "a", Node: "lb1"}, began); err != nil || !stored.merge(hs.list(), overrideTime) || !stored[overrideKey{"web", "a"}].undone() {
 		t.Errorf("the latest word does not count: %v, %v", stored, err)
 	}
 }
 
 func TestWhatWasUndoneMakesRoomAndWhatIsInForceDoesNot(t *testing.T) {
 	limitOverrides(t, legacyMaxOverrides)
-	hs := overrides{}
+	hs := table{}
 	for i := range maxOverrides {
 		state := stateDrain
 		if i == 7 {
 			state = ""
 		}
-		if err := hs.set(override{Pool: "web", Backend: strconv.Itoa(i), State: state, Node: "lb1"}, overrideTime.Add(time.Duration(i))); err != nil {
+		if err := hs.set(Override{Pool: "web", Backend: strconv.Itoa(i), State: state, Node: "lb1"}, overrideTime.Add(time.Duration(i))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := hs.set(override{Pool: "web", Backend: "one more", State: stateDrain, Node: "lb1"}, overrideTime); err != nil {
+	if err := hs.set(Override{Pool: "web", Backend: "one more", State: stateDrain, Node: "lb1"}, overrideTime); err != nil {
 		t.Errorf("backend 7 was undone, and made no room: %v", err)
 	}
-	if err := hs.set(override{Pool: "web", Backend: "another", State: stateDrain, Node: "lb1"}, overrideTime); err == nil || len(hs) != maxOverrides {
+	if err := hs.set(Override{Pool: "web", Backend: "another", State: stateDrain, Node: "lb1"}, overrideTime); err == nil || len(hs) != maxOverrides {
 		t.Errorf("%d entries, and one more was taken", len(hs))
 	}
 	if b := encodeOverrides(hs.list()); len(b) > 60<<10 {
@@ -103,7 +102,7 @@ func TestWhatWasUndoneMakesRoomAndWhatIsInForceDoesNot(t *testing.T) {
 // Each deployment drains hosts whose names never come again.
 func TestBackendsThatNeverComeBackDoNotUseUpTheSettings(t *testing.T) {
 	limitOverrides(t, legacyMaxOverrides)
-	one, two := overrides{}, overrides{}
+	one, two := table{}, table{}
 	there := &ipc.Pools{Pools: []ipc.PoolBackends{{Name: "web", Backends: []ipc.Backend{backend("stays", true)}}}}
 	for i := range 5 * maxOverrides {
 		name := strconv.Itoa(i)
@@ -111,7 +110,7 @@ func TestBackendsThatNeverComeBackDoNotUseUpTheSettings(t *testing.T) {
 			name = "stays"
 		}
 		now := overrideTime.Add(time.Duration(i) * time.Minute)
-		if err := one.set(override{Pool: "web", Backend: name, State: stateDrain, Node: "lb1"}, now); err != nil {
+		if err := one.set(Override{Pool: "web", Backend: name, State: stateDrain, Node: "lb1"}, now); err != nil {
 			t.Fatalf("order %d: %v", i, err)
 		}
 		two.merge(one.list(), now)
@@ -120,7 +119,7 @@ func TestBackendsThatNeverComeBackDoNotUseUpTheSettings(t *testing.T) {
 		}
 		one.retire(there)
 		two.retire(there)
-		for which, hs := range []overrides{one, two} {
+		for which, hs := range []table{one, two} {
 			if hs[overrideKey{"web", "stays"}].State != stateDrain || hs[overrideKey{"web", name}].State != stateDrain {
 				t.Fatalf("after order %d, balancer %d has undone a backend that is there, or the last one", i, which+1)
 			}
@@ -132,12 +131,12 @@ func TestBackendsThatNeverComeBackDoNotUseUpTheSettings(t *testing.T) {
 }
 
 func TestWhatWasUndoneLongAgoIsNoNews(t *testing.T) {
-	var theirs []override
+	var theirs []Override
 	for _, name := range []string{"a", "b", "c"} {
-		theirs = append(theirs, override{Pool: "web", Backend: name, Node: "lb2", At: overrideTime})
+		theirs = append(theirs, Override{Pool: "web", Backend: name, Node: "lb2", At: overrideTime})
 	}
 	now := overrideTime.Add(undoneRetention + time.Second)
-	hs := overrides{{"web", "c"}: {Pool: "web", Backend: "c", State: stateDrain, Node: "lb1", At: overrideTime.Add(-time.Hour)}}
+	hs := table{{"web", "c"}: {Pool: "web", Backend: "c", State: stateDrain, Node: "lb1", At: overrideTime.Add(-time.Hour)}}
 	if !hs.merge(theirs, now) || !hs[overrideKey{"web", "c"}].undone() {
 		t.Error("c is still drained")
 	}
@@ -150,9 +149,9 @@ func TestWhatWasUndoneLongAgoIsNoNews(t *testing.T) {
 // Two balancers that were apart may each have as many settings as fit.
 func TestFullListsBecomeTheSame(t *testing.T) {
 	limitOverrides(t, 1000)
-	one, two := overrides{}, overrides{}
+	one, two := table{}, table{}
 	for i := range maxOverrides + 10 {
-		h := override{Pool: "web", Backend: strconv.Itoa(i), Node: "lb1", At: overrideTime.Add(time.Duration(i) * time.Second)}
+		h := Override{Pool: "web", Backend: strconv.Itoa(i), Node: "lb1", At: overrideTime.Add(time.Duration(i) * time.Second)}
 		if i < maxOverrides {
 			one[h.key()] = h
 		}
@@ -176,7 +175,7 @@ func TestOverridesDrainTakeOutAndWeighBackends(t *testing.T) {
 		{Name: "web", Backends: []ipc.Backend{backend("a", false), backend("b", false), backend("c", true)}},
 		{Name: "api", Backends: []ipc.Backend{backend("a", false)}},
 	}}
-	hs := overrides{
+	hs := table{
 		{"web", "a"}:     {State: stateDrain},
 		{"web", "b"}:     {State: stateMaint},
 		{"web", "c"}:     {Weight: 7, MaxConn: 5, Closed: 2, Addr: netip.MustParseAddrPort("10.0.0.9:81")},
@@ -197,30 +196,8 @@ func TestOverridesDrainTakeOutAndWeighBackends(t *testing.T) {
 	}
 }
 
-func TestABackendIsFoundByNameOrAddressAndNotByGuess(t *testing.T) {
-	at := func(id, addr string) ipc.Backend { return ipc.Backend{ID: id, Addr: netip.MustParseAddrPort(addr)} }
-	lists := &ipc.Pools{Pools: []ipc.PoolBackends{
-		{Name: "web", Backends: []ipc.Backend{at("web1", "10.0.0.1:80"), at(staticPrefix+"10.0.0.9:80", "10.0.0.9:80"), at(staticPrefix+"app.example.com:80/10.0.0.8:80", "10.0.0.8:80")}},
-		{Name: "api", Backends: []ipc.Backend{at("web1", "10.0.0.1:81")}},
-	}}
-	for name, want := range map[string]string{
-		"web/web1": "web 10.0.0.1:80", "10.0.0.1:81": "api 10.0.0.1:81", "10.0.0.9:80": "web 10.0.0.9:80", "web/10.0.0.9:80": "web 10.0.0.9:80",
-		"app.example.com:80/10.0.0.8:80": "web 10.0.0.8:80", "web/app.example.com:80/10.0.0.8:80": "web 10.0.0.8:80",
-		"web1": "is web/web1 and api/web1", "web": "no backend", "": "no backend",
-	} {
-		pool, b, err := find(lists, name)
-		got := pool + " " + b.Addr.String()
-		if err != nil {
-			got = err.Error()
-		}
-		if !strings.Contains(got, want) {
-			t.Errorf("%q: %q, want %q", name, got, want)
-		}
-	}
-}
-
 func FuzzOverrides(f *testing.F) {
-	f.Add(encodeOverrides([]override{{Pool: "web", Backend: "a", State: stateDrain, Weight: 7, Who: "uid 0", Node: "lb1", At: overrideTime}}))
+	f.Add(encodeOverrides([]Override{{Pool: "web", Backend: "a", State: stateDrain, Weight: 7, Who: "uid 0", Node: "lb1", At: overrideTime}}))
 	f.Add([]byte(overridesHeader + "00000000\n[]"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		list, err := decodeOverrides(b)
@@ -230,7 +207,7 @@ func FuzzOverrides(f *testing.F) {
 			}
 			return
 		}
-		hs := overrides{}
+		hs := table{}
 		hs.merge(list, overrideTime)
 		for _, h := range hs {
 			if !h.valid() {
@@ -244,22 +221,18 @@ func FuzzOverrides(f *testing.F) {
 	})
 }
 
-func backend(id string, drain bool) ipc.Backend {
-	return ipc.Backend{ID: id, Addr: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 100, Drain: drain}
-}
-
 // A state that was set for a limited time ends on every balancer by itself, even after a restart.
 func TestAStateSetForATimeEnds(t *testing.T) {
 	now := time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC)
-	hs := overrides{}
-	if err := hs.set(override{Pool: "web", Backend: "web1", State: stateDrain, Node: "lb1", Until: now.Add(time.Minute)}, now); err != nil {
+	hs := table{}
+	if err := hs.set(Override{Pool: "web", Backend: "web1", State: stateDrain, Node: "lb1", Until: now.Add(time.Minute)}, now); err != nil {
 		t.Fatal(err)
 	}
 	kept, err := decodeOverrides(encodeOverrides(hs.list()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	later := overrides{}
+	later := table{}
 	later.merge(kept, now)
 	if later.expire(now.Add(59 * time.Second)); later[overrideKey{"web", "web1"}].State != stateDrain {
 		t.Error("it ended too early")
@@ -269,34 +242,42 @@ func TestAStateSetForATimeEnds(t *testing.T) {
 	}
 }
 
-// An app has the gossip key, and could send a list as if it were a balancer.
-func TestOnlyBalancersCanMoveABackend(t *testing.T) {
-	public, key, err := ed25519.GenerateKey(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	there := netip.MustParseAddrPort("192.0.2.66:80")
-	ours := []override{{Pool: "web", Backend: "a", Addr: there, At: overrideTime}, {Pool: "web", Backend: "b", Weight: 7, At: overrideTime}}
-	signAddrs(ours, key)
-	got, dropped := verifyAddrs(ours, [][]byte{public})
-	if dropped != 0 || got[0].Addr != there || got[0].Proof != nil || got[1].Weight != 7 {
-		t.Errorf("of a balancer's list: %+v", got)
-	}
-	forged := slices.Clone(ours)
-	forged[0].Addr = netip.MustParseAddrPort("192.0.2.67:80")
-	for what, list := range map[string][]override{"a changed address": forged, "no proof": {{Pool: "web", Backend: "a", Addr: there, Weight: 7, At: overrideTime}}} {
-		if got, dropped := verifyAddrs(list, [][]byte{public}); dropped != 1 || got[0].Addr.IsValid() || got[0].Weight != list[0].Weight {
-			t.Errorf("%s: %+v", what, got)
-		}
-	}
-	if got, dropped := verifyAddrs(forged, nil); dropped != 0 || !got[0].Addr.IsValid() {
-		t.Errorf("without balancer keys: %+v", got)
-	}
-}
-
 // limitOverrides lowers maxOverrides for a test that exchanges the whole list after every command.
 func limitOverrides(t *testing.T, n int) {
 	was := maxOverrides
 	maxOverrides = n
 	t.Cleanup(func() { maxOverrides = was })
+}
+
+func backend(id string, drain bool) ipc.Backend {
+	return ipc.Backend{ID: id, Addr: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 100, Drain: drain}
+}
+
+func TestTheStatusHasEveryOverride(t *testing.T) {
+	there := netip.MustParseAddrPort("10.0.0.9:81")
+	hs := table{
+		{"web", "a"}: {Pool: "web", Backend: "a", MaxConn: 5, Who: "somebody", Node: "lb1"},
+		{"web", "b"}: {Pool: "web", Backend: "b", Addr: there, Who: "somebody", Node: "lb1"},
+	}
+	s := status.Status{Pools: []status.Pool{{Name: "web", Backends: []status.Backend{{ID: "a"}, {ID: "b"}}}}}
+	addOverrides(&s, hs, &ipc.Pools{Pools: []ipc.PoolBackends{{Name: "web", Backends: []ipc.Backend{backend("a", false), backend("b", false)}}}})
+	if a, b := s.Pools[0].Backends[0].Override, s.Pools[0].Backends[1].Override; a == nil || a.MaxConn != 5 || b == nil || b.Addr != there {
+		t.Errorf("a: %+v, b: %+v", a, b)
+	}
+}
+
+// drained returns overrides for n backends. The first undone ones of them are ready again, and are the newest.
+func drained(t *testing.T, n, undone int) table {
+	t.Helper()
+	hs, now := table{}, time.Now()
+	for i := range n {
+		h := Override{Pool: "web", Backend: fmt.Sprintf("static 10.%d.%d.%d:8080", i>>16, i>>8&255, i&255), State: stateDrain, Who: "root", Node: "lb1"}
+		if i < undone {
+			h.State = ""
+		}
+		if err := hs.set(h, now.Add(-time.Duration(i))); err != nil {
+			t.Fatalf("backend %d: %v", i+1, err)
+		}
+	}
+	return hs
 }

@@ -1,0 +1,245 @@
+package overrides
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/backoff"
+	"github.com/tandem-lb/tandem/membership"
+)
+
+// Balancers send each other overrides as signed requests. A command sends the one override that it has changed. From time
+// to time they also compare digests, and send everything if these differ.
+
+const (
+	// SyncPrefix is followed by a SyncRequest in JSON. The response is a SyncResponse.
+	SyncPrefix = "overrides v2 "
+	// syncInterval is how often the digests are compared, in case a balancer has missed something.
+	syncInterval  = 30 * time.Second
+	syncTimeout   = 3 * time.Second // for one request
+	maxConcurrent = 32              // balancers that are sent a request at once
+)
+
+// SyncRequest passes overrides to another balancer.
+type SyncRequest struct {
+	Overrides []Override `json:"overrides,omitempty"`
+	Compare   bool       `json:"compare,omitempty"` // asks for the digest
+	Started   bool       `json:"started,omitempty"` // the sender has just started, and may lack overrides
+}
+
+// SyncResponse is the response to a SyncRequest.
+type SyncResponse struct {
+	Digest uint64 `json:"digest,omitempty"`
+}
+
+// SyncConfig is what a Syncer needs of its balancer.
+type SyncConfig struct {
+	Cluster   *membership.Cluster
+	Balancers func() []membership.Member // the other ones, including dead ones
+	Changed   func()                     // is called when another balancer has changed the store
+
+	// Only the exchange with releases before 1.0 needs these.
+	SigningKey  func() ed25519.PrivateKey
+	TrustedKeys func() []ed25519.PublicKey
+	Groups      func() []status.Group // as the keeper has last reported them
+}
+
+// Syncer keeps a Store the same as those of the other balancers. It is safe for concurrent use.
+type Syncer struct {
+	cfg   SyncConfig
+	store *Store
+	log   *slog.Logger
+	began time.Time
+	due   chan struct{} // another balancer needs the overrides
+}
+
+// NewSyncer returns a Syncer, which must be run.
+func NewSyncer(store *Store, cfg SyncConfig) *Syncer {
+	return &Syncer{cfg: cfg, store: store, log: store.log, began: time.Now(), due: make(chan struct{}, 1)}
+}
+
+// Run exchanges overrides until ctx has ended and the cluster has stopped.
+func (s *Syncer) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { s.receiveUnsigned(ctx) })
+	return s.compareAtIntervals(ctx)
+}
+
+// SyncSoon makes Run bring the other balancers up to date now. It does not block.
+func (s *Syncer) SyncSoon() { wake(s.due) }
+
+// Handle serves the body of a SyncRequest. The caller must have checked its signature.
+func (s *Syncer) Handle(from string, body []byte) ([]byte, error) {
+	var q SyncRequest
+	if err := json.Unmarshal(body, &q); err != nil {
+		return nil, fmt.Errorf("manual settings of backends: %w", err)
+	}
+	s.mergeOverrides(from, q.Overrides)
+	if q.Started {
+		s.SyncSoon()
+	}
+	var r SyncResponse
+	if q.Compare {
+		r.Digest = s.store.snapshot().digest()
+	}
+	return json.Marshal(r)
+}
+
+func (s *Syncer) mergeOverrides(from string, list []Override) {
+	if s.store.merge(list) {
+		s.log.Info("got manual settings of backends from another balancer", "balancer", from, "backends", len(list))
+		s.cfg.Changed()
+	}
+}
+
+// sendSync sends q to the balancer m.
+func (s *Syncer) sendSync(ctx context.Context, m membership.Member, q SyncRequest) (r SyncResponse, err error) {
+	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
+	defer cancel()
+	b, err := json.Marshal(q)
+	if err == nil {
+		b, err = s.cfg.Cluster.AskAt(ctx, m.Name, netip.AddrPortFrom(m.Addr, m.Port), append([]byte(SyncPrefix), b...))
+	}
+	switch {
+	case err == nil:
+		err = json.Unmarshal(b, &r)
+	case isLegacyResponse(err):
+		err = errLegacy
+	}
+	return r, err
+}
+
+// batches splits a list into parts that each fit into a request.
+func batches(list []Override) (all [][]Override) {
+	const room = membership.MaxQuestion - 100 // for the rest of the request
+	start, size := 0, 0
+	for i, h := range list {
+		b, _ := json.Marshal(h) // cannot fail: there are only texts, numbers and times
+		if size += len(b) + 1; size > room {
+			all, start, size = append(all, list[start:i]), i, len(b)+1
+		}
+	}
+	return append(all, list[start:])
+}
+
+// syncResults says for each other balancer why it lacks overrides; nil: it has them.
+type syncResults map[string]error
+
+// String returns the end of a sentence about a command.
+func (r syncResults) String() string {
+	var synced, missed, refused []string
+	for name, err := range r {
+		switch {
+		case err == nil:
+			synced = append(synced, name)
+		case errors.Is(err, membership.ErrNotSigned), isLegacyRefusal(err):
+			refused = append(refused, fmt.Sprintf("; %s refuses it: %s", name, strings.TrimPrefix(err.Error(), "membership: asked "+name+": ")))
+		default:
+			missed = append(missed, name)
+		}
+	}
+	slices.Sort(synced)
+	slices.Sort(missed)
+	slices.Sort(refused)
+	text := strings.Join(refused, "")
+	switch {
+	case len(missed) > 0:
+		return "; not reached yet, and updated as soon as possible: " + strings.Join(missed, ", ") + text
+	case len(synced) > 0:
+		return "; " + strings.Join(synced, " and ") + " did the same" + text
+	}
+	return text
+}
+
+// eachBalancer calls send for the other balancers that are present, for up to maxConcurrent at once. One that turns out to run a
+// release before 1.0 gets its own kind of message.
+func (s *Syncer) eachBalancer(ctx context.Context, send func(membership.Member) error) syncResults {
+	var (
+		wg      sync.WaitGroup
+		mu      sync.Mutex // protects results
+		results = syncResults{}
+		slots   = make(chan struct{}, maxConcurrent)
+	)
+	for _, m := range s.cfg.Balancers() {
+		if !m.State.Present() {
+			continue
+		}
+		slots <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-slots }()
+			err := send(m)
+			if errors.Is(err, errLegacy) {
+				err = s.sendUnsigned(ctx, m)
+			}
+			if err != nil && ctx.Err() == nil {
+				s.log.Warn("a balancer has not got the manual settings of backends yet; trying again", "balancer", m.Name, "err", err)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			results[m.Name] = err
+		})
+	}
+	wg.Wait()
+	return results
+}
+
+// Push sends a change to every other balancer. It returns a sentence for the operator: what was done, and where.
+func (s *Syncer) Push(ctx context.Context, c Change) string {
+	list := c.changed
+	return c.did + s.eachBalancer(ctx, func(m membership.Member) error {
+		_, err := s.sendSync(ctx, m, SyncRequest{Overrides: list})
+		if errors.Is(err, errLegacy) && legacyIgnores(list) {
+			return errLegacyPool
+		}
+		return err
+	}).String()
+}
+
+// compareAtIntervals brings the other balancers up to date at intervals, and when one joins, until ctx ends.
+func (s *Syncer) compareAtIntervals(ctx context.Context) error {
+	greeted := false // a balancer has learned that this one has started
+	timer := time.NewTimer(syncInterval)
+	defer timer.Stop()
+	for retries := 0; ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.due:
+			retries = 0
+		case <-timer.C:
+		}
+		all := s.store.snapshot()
+		digest, parts := all.digest(), sync.OnceValue(func() [][]Override { return batches(all.list()) })
+		results := s.eachBalancer(ctx, func(m membership.Member) error {
+			r, err := s.sendSync(ctx, m, SyncRequest{Compare: true, Started: !greeted})
+			if err != nil || r.Digest == digest || len(all) == 0 {
+				return err
+			}
+			for _, part := range parts() {
+				if _, err := s.sendSync(ctx, m, SyncRequest{Overrides: part}); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		pause := syncInterval
+		for _, err := range results {
+			if greeted = greeted || err == nil; err != nil || time.Since(s.began) < legacyStartTime {
+				pause = backoff.Delay(time.Second, syncInterval, retries)
+			}
+		}
+		retries++
+		timer.Reset(pause)
+	}
+}
