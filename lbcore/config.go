@@ -14,6 +14,7 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/check"
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 	"github.com/tandem-lb/tandem/lbcore/internal/proxyproto"
+	"github.com/tandem-lb/tandem/lbcore/option"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
@@ -22,7 +23,7 @@ const (
 	MaxLoops       = 64
 	MaxWeight      = 256
 	DefaultWeight  = 100
-	DefaultRetries = 3
+	DefaultRetries = 3   // for programs that leave PoolConfig.Retries nil; Tandem always sets it
 	DefaultMinRate = 128 // bytes per second
 )
 
@@ -132,48 +133,15 @@ type FrontendConfig struct {
 	// ResponseHeaders are set on every final response, and replace the backend's fields of the same name. At most
 	// 64. Fields that frame a message or belong to a connection are not allowed.
 	ResponseHeaders [][2]string
+	// Options are further plain values.
+	Options option.Frontend
 }
 
 // Limits bound one request. The zero value means the defaults.
-type Limits struct {
-	// Head bounds request line and header fields together, in bytes. A request with more is answered with 431,
-	// or with 414 if the request line alone is longer. Head bounds the heads of responses as well (502). 1024 to
-	// 65535, default 16384.
-	Head int
-	// Body bounds a request body, in bytes. A larger one is answered with 413. 0 means no limit.
-	Body int64
-	// MinRate is the lowest rate, in bytes per second, at which a client may send a body or take a response. It
-	// is an average over the time in which the proxy waits for the client. Without it, a client could keep a
-	// connection for ever with a byte now and then. A client may lag behind by Timeouts.Client. 0 means
-	// DefaultMinRate, -1 none; at most 1 MiB.
-	MinRate int
-	// Fields bounds the number of header fields of a request (431) and of a response (502). At most 1000; 0 means 100.
-	Fields int
-}
+type Limits = option.Limits
 
-// FrontendTimeouts bound the phases of a client connection. Zero means the
-// default. All are exact to about 100 ms.
-type FrontendTimeouts struct {
-	// Handshake runs from accept to the end of the TLS handshake (default 10 s).
-	Handshake time.Duration
-	// Header bounds the time until the head of a request is complete (default 10 s). It runs from the request's
-	// first byte, or from accept or the end of the TLS handshake. Then the client gets 408, or no response if it
-	// has sent nothing.
-	Header time.Duration
-	// Idle bounds how long a kept connection waits for its next request (default 60 s). Then the connection is
-	// closed.
-	Idle time.Duration
-	// Client bounds each wait for the client to send more of a body or to take
-	// more of a response (default 30 s).
-	Client time.Duration
-	// HalfClose is how long a client that closed its sending side may still
-	// wait for its response to begin (default 2 s).
-	HalfClose time.Duration
-	// Tunnel bounds the time without traffic in either direction (default 1 h); then the connection is closed.
-	// It is for connections of ModeTCP or upgraded to another protocol, and for gRPC calls whose client may
-	// still send.
-	Tunnel time.Duration
-}
+// FrontendTimeouts bound the phases of a client connection. Zero means the default.
+type FrontendTimeouts = option.FrontendTimeouts
 
 // BackendConfig is one running app.
 type BackendConfig struct {
@@ -246,9 +214,8 @@ func (c FrontendConfig) withDefaults() (FrontendConfig, error) {
 	if len(c.Listeners) == 0 {
 		bad("has no listener")
 	}
-	if c.Limits.Head == 0 {
-		c.Limits.Head = 16 << 10
-	}
+	option.SetDefaults(&c.Options)
+	option.SetDefaults(&c.Limits)
 	if c.Limits.Head < 1<<10 || c.Limits.Head > 1<<16-1 {
 		bad("head limit %d: want 1024 to 65535 bytes", c.Limits.Head)
 	}
@@ -267,11 +234,7 @@ func (c FrontendConfig) withDefaults() (FrontendConfig, error) {
 	c.checkForwarded(bad)
 	t := &c.Timeouts
 	orDefault(&t.Handshake, 10*time.Second)
-	orDefault(&t.Header, 10*time.Second)
-	orDefault(&t.Idle, 60*time.Second)
-	orDefault(&t.Client, 30*time.Second)
-	orDefault(&t.HalfClose, 2*time.Second)
-	orDefault(&t.Tunnel, time.Hour)
+	option.SetDefaults(t)
 	if min(t.Handshake, t.Header, t.Idle, t.Client, t.HalfClose, t.Tunnel) < 0 {
 		bad("a timeout is negative: %+v", *t)
 	}
@@ -415,23 +378,14 @@ type PoolConfig struct {
 	// MaxIdle bounds the idle connections kept per loop and backend, 1 to
 	// 10,000. 0 means 1000.
 	MaxIdle int
+	// Options are further plain values.
+	Options option.Pool
 
 	hashHeader string // Hash.Header in lower case
 }
 
 // PoolTimeouts bound the phases of a backend connection. Zero means the default.
-type PoolTimeouts struct {
-	// Connect bounds the TCP handshake (default 1 s). It also bounds how long a request's bytes may stay
-	// unacknowledged, as on a host without power. After that, a request that may be repeated is moved to
-	// another backend.
-	Connect time.Duration
-	// Server bounds the wait for the head of the response, and each later wait for more of its body (default 30
-	// s). Then the client gets 504, or a cut response.
-	Server time.Duration
-	// Idle is how long an unused connection is kept (default 4 s). Node's HTTP server closes connections after
-	// 5 s, so the default makes sure that we close first.
-	Idle time.Duration
-}
+type PoolTimeouts = option.PoolTimeouts
 
 func (c PoolConfig) withDefaults() (PoolConfig, error) {
 	var errs []error
@@ -441,6 +395,7 @@ func (c PoolConfig) withDefaults() (PoolConfig, error) {
 	if c.Name == "" {
 		bad("has no name")
 	}
+	option.SetDefaults(&c.Options)
 	checkPages(c.ErrorPages, bad)
 	if c.Failback.single() {
 		c.CloseOnDown = true
@@ -493,9 +448,7 @@ func (c PoolConfig) withDefaults() (PoolConfig, error) {
 	}
 	c.checkProtocol(bad)
 	t := &c.Timeouts
-	orDefault(&t.Connect, time.Second)
-	orDefault(&t.Server, 30*time.Second)
-	orDefault(&t.Idle, 4*time.Second)
+	option.SetDefaults(t)
 	if min(t.Connect, t.Server, t.Idle) < 0 {
 		bad("a timeout is negative: %+v", *t)
 	}

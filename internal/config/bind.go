@@ -56,7 +56,8 @@ type (
 
 // table is embedded in the raw type of each table.
 type table struct {
-	Key position // the header or key of the table
+	Key    position      // the header or key of the table
+	leaves map[any]value // of the plain keys that were given, by the addresses of their fields
 }
 
 // problem says what is wrong with a value whose place is known.
@@ -84,10 +85,13 @@ type tableKeys struct {
 }
 
 type keyField struct {
-	key string
-	reflect.StructField
-	missing  any // points to the leaf that stands for a missing key; nil: it is a table, or must be given
-	isSwitch bool
+	key                 string
+	reflect.StructField     // for a plain key, Type is that of its leaf
+	missing             any // points to the leaf that stands for a missing key; nil: it is a table, or must be given
+	isSwitch            bool
+
+	plain       *plainType // nil: the field is a leaf, or has tables
+	zeroDefault bool       // a plain key's field needs no value if the key is missing
 }
 
 // keysOfTypes caches the results of keysOf, since listing the fields of a type takes longer than reading a rule.
@@ -100,7 +104,11 @@ func keysOf(t reflect.Type) *tableKeys {
 	keys := &tableKeys{known: make(map[string]bool)}
 	for _, f := range reflect.VisibleFields(t) {
 		if key := f.Tag.Get("toml"); key != "" {
-			keys.fields = append(keys.fields, keyField{key, f, missingLeaf(f), f.Tag.Get("switch") != ""})
+			plain := plainTypes[f.Type]
+			if plain != nil {
+				f.Type = plain.leaf
+			}
+			keys.fields = append(keys.fields, keyField{key, f, missingLeaf(f), f.Tag.Get("switch") != "", plain, f.Tag.Get("default") == ""})
 			keys.known[key] = true
 		}
 	}
@@ -133,11 +141,13 @@ func (b binder) table(n *node, v reflect.Value, path string) {
 	}
 	for i := range keys.fields {
 		f := &keys.fields[i]
-		given, field := n.fields[f.key], v.FieldByIndex(f.Index)
-		if given == nil && f.missing != nil {
-			field.Addr().Interface().(defaulted).setDefault(f.missing, n.key)
-		} else {
-			b.field(given, field, f.Tag, n.key, join(path, f.key))
+		switch given := n.fields[f.key]; {
+		case f.plain != nil:
+			b.plain(given, v, f, n.key, path)
+		case given == nil && f.missing != nil:
+			f.in(v).Addr().Interface().(defaulted).setDefault(f.missing, n.key)
+		default:
+			b.field(given, f.in(v), f.Tag, n.key, join(path, f.key))
 		}
 	}
 	for _, name := range n.order {

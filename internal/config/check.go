@@ -621,7 +621,7 @@ func (c *Config) routesTo(pool string) bool {
 func statsPool() Pool {
 	var p Pool
 	p.Name, p.Members.Name, p.Policy = settings.StatsPool, settings.StatsPool, "roundrobin"
-	p.ConnectTimeout, p.ServerTimeout, p.IdleTimeout, p.QueueTimeout = time.Second, 10*time.Second, 10*time.Second, time.Second
+	p.Connect, p.Server, p.Idle, p.QueueTimeout = time.Second, 10*time.Second, 10*time.Second, time.Second
 	p.MaxConn, p.Queue, p.MaxIdle, p.Retries = 10, 100, 1, 1
 	p.Check.Interval, p.Check.Timeout, p.Check.Rise, p.Check.Fall = time.Second, time.Second, 1, 1
 	return p

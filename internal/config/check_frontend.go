@@ -55,21 +55,16 @@ type frontendChecker struct {
 
 func (c *frontendChecker) frontend() settings.Frontend {
 	raw, log := c.raw, &c.cfg.AccessLog
-	f := settings.Frontend{
-		Name: raw.Name.V, Pool: raw.Pool.V, Mode: raw.Mode.V,
-		HeaderTimeout: raw.HeaderTimeout.V, IdleTimeout: raw.IdleTimeout.V, ClientTimeout: raw.ClientTimeout.V,
-		HalfClose: raw.HalfClose.V, TunnelTimeout: raw.TunnelTimeout.V,
-		MaxHead: raw.MaxHeaderBytes.V, MaxFields: raw.MaxHeaderFields.V, MaxBody: int64(raw.MaxBodyBytes.V), MinRate: raw.MinRate.V, MaxConn: raw.MaxConn.V,
-		Forwarded: raw.Forwarded.V, Trusted: c.networks(raw.Trusted), Via: c.viaName(raw.Via),
-		ClientHeader: c.addedHeader(raw.ClientHeader, "X-Real-IP"),
-		RequestID:    c.addedHeader(raw.RequestID, "X-Request-ID"),
-		RawPaths:     raw.RawPaths.V,
-		HostHeader:   c.addedHeader(raw.HostHeader, "X-Forwarded-Host"),
-		AcceptProxy:  c.networks(raw.AcceptProxy), SNI: c.sniPools(), Sources: c.sources(),
-		HTTP2: c.http2(), TLS: c.tls(&raw.TLS, len(raw.LabelHosts.V) > 0), Compression: c.compression(),
-		Rules: c.rules(), Filters: c.filters(), Auth: c.auth(), ErrorPages: c.errorPages(raw.ErrorPages), ResponseHeaders: c.responseHeaders(raw.ResponseHeaders),
-		LogSample: log.Sample,
-	}
+	f := raw.Frontend
+	f.Name, f.Pool, f.Mode, f.LogSample = raw.Name.V, raw.Pool.V, raw.Mode.V, log.Sample
+	f.Via = c.viaName(raw.Via)
+	f.ClientHeader = c.addedHeader(raw.ClientHeader, "X-Real-IP")
+	f.RequestID = c.addedHeader(raw.RequestID, "X-Request-ID")
+	f.HostHeader = c.addedHeader(raw.HostHeader, "X-Forwarded-Host")
+	f.SNI, f.Sources, f.HTTP2 = c.sniPools(), c.sources(), c.http2()
+	f.TLS, f.Compression = c.tls(&raw.TLS, len(raw.LabelHosts.V) > 0), c.compression()
+	f.Rules, f.Filters, f.Auth = c.rules(), c.filters(), c.auth()
+	f.ErrorPages, f.ResponseHeaders = c.errorPages(raw.ErrorPages), c.responseHeaders(raw.ResponseHeaders)
 	f.HTTP3 = c.http3(f.TLS)
 	if listen, ok := c.listen(raw.Listen); ok {
 		f.Listen = settings.ListenText(listen) + settings.Suffix(raw.Mode.V)
@@ -239,15 +234,19 @@ func (c *frontendChecker) mode(f *settings.Frontend) {
 	why := fmt.Sprintf("applies only to HTTP, but the mode is %q", f.Mode)
 	remedy := "leave it out; tunnel_timeout closes idle connections"
 	if f.Mode == "tcp" {
-		c.noEffect(why, remedy, raw.IdleTimeout)
+		c.noEffect(why, remedy, raw.leafOf(&raw.Idle))
 	} else {
 		remedy = "leave it out; idle_timeout ends idle UDP flows"
 	}
 	if raw.Redirect.V != "none" {
 		c.noEffect(why, remedy, raw.Redirect)
 	}
-	c.noEffect(why, remedy, raw.ResponseHeaders, raw.MaxHeaderBytes, raw.MaxHeaderFields, raw.MaxBodyBytes, raw.MinRate, raw.ClientTimeout,
-		raw.HalfClose, raw.Forwarded, raw.Trusted, raw.TrustedHeader, raw.Via, raw.ClientHeader, raw.RequestID, raw.HostHeader, raw.RawPaths, raw.ErrorPages)
+	keys := keysOf(reflect.TypeOf(raw).Elem()).fields
+	for i := range keys {
+		if keys[i].Tag.Get("only") == "http" {
+			c.noEffect(why, remedy, keys[i].in(reflect.ValueOf(raw).Elem()).Interface().(value))
+		}
+	}
 	if f.Connects() {
 		return
 	}
@@ -258,11 +257,11 @@ func (c *frontendChecker) mode(f *settings.Frontend) {
 		if !f.NAT() {
 			c.noEffect(why, remedy, raw.Allow, raw.Deny)
 		}
-		c.noEffect(why, remedy, raw.MaxConn)
+		c.noEffect(why, remedy, raw.leafOf(&raw.MaxConn))
 	} else {
-		c.noEffect(why, remedy, raw.TunnelTimeout)
+		c.noEffect(why, remedy, raw.leafOf(&raw.Tunnel))
 	}
-	c.noEffect(why, remedy, raw.AcceptProxy, raw.HeaderTimeout, raw.SourceMaxConn, raw.SourceRate)
+	c.noEffect(why, remedy, raw.leafOf(&raw.AcceptProxy), raw.leafOf(&raw.Header), raw.SourceMaxConn, raw.SourceRate)
 	if raw.TLS.Key != (position{}) {
 		c.add(raw.TLS.Key, "[frontend.tls] "+why, remedy)
 	}
@@ -309,7 +308,7 @@ func (c *frontendChecker) trustedHeader() string {
 	case !t.Set || t.Bad:
 	case len((&route.Rule{Headers: [][2]string{{t.V}}}).Problems()) > 0 || strings.EqualFold(t.V, "forwarded"):
 		c.add(t.At, fmt.Sprintf("%q is not the name of a header with an address", t.V), `for example "CF-Connecting-IP"`)
-	case len(c.raw.Trusted.V) == 0 && !c.partial:
+	case len(c.raw.listOf(&c.raw.Trusted).V) == 0 && !c.partial:
 		c.warn(t.At, "trusted_header has no effect without trusted", "list the networks of the proxies that send it in trusted")
 	}
 	return t.V

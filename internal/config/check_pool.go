@@ -18,18 +18,17 @@ import (
 
 func (c *checker) pool(name string, raw *rawPool) Pool {
 	c.name(text{V: name, Set: true, At: raw.Key}, "the pool's name")
-	var p Pool
-	p.Name, p.Members.Name, p.Policy = name, name, raw.Policy.V
-	p.ConnectTimeout, p.ServerTimeout, p.IdleTimeout = raw.ConnectTimeout.V, raw.ServerTimeout.V, raw.IdleTimeout.V
-	p.MaxIdle, p.Retries = raw.MaxIdle.V, raw.Retries.V
-	p.OneBackup, p.CloseOnDown = raw.OneBackup.V, raw.CloseOnDown.V
+	p := Pool{raw.Pool, raw.Members}
+	p.Name, p.Members.Name, p.CloseOnDown = name, name, raw.CloseOnDown.V
 	if f := raw.Failback.V; f == "all" || f == "never" {
 		p.Failback, p.CloseOnDown = f, true
 	}
 	p.Hash, p.ErrorPages = c.hash(raw), c.errorPages(raw.ErrorPages)
 	p.SendProxy = map[string]int{"v1": 1, "v2": 2}[raw.SendProxy.V]
 	p.TLS = c.poolTLS(name, &raw.TLS)
-	c.protocol(raw, &p)
+	if p.Protocol == "h2" && p.SendProxy != 0 {
+		c.add(raw.SendProxy.At, `send_proxy cannot be used with protocol "h2": its connections are shared between clients`, "leave one of the two out")
+	}
 	p.Check = c.poolCheck(&raw.Check, &p)
 	seen := make(map[string]position, len(raw.Backends.V))
 	p.Members.Backends = slices.Grow(p.Members.Backends, len(raw.Backends.V))
@@ -47,17 +46,13 @@ func (c *checker) pool(name string, raw *rawPool) Pool {
 			p.Members.Backends = append(p.Members.Backends, b)
 		}
 	}
-	p.Members.BackupTags, p.SlowStart, p.PanicThreshold = c.tags(raw.BackupTags), raw.SlowStart.V, raw.PanicThreshold.V
 	p.RetryBudget = &settings.RetryBudget{Percent: raw.RetryBudget.V, PerSecond: raw.RetryBudgetFloor.V}
-	p.RetryDelay = raw.RetryDelay.V
-	p.Outlier = outlier(&raw.Outlier)
+	p.Outlier = raw.Outlier.Outlier
+	p.Outlier.MaxEjectionTime = max(p.Outlier.MaxEjectionTime, p.Outlier.EjectionTime)
 	p.Sticky = c.sticky(name, &raw.Sticky)
-	p.MaxConn, p.Queue, p.QueueTimeout = raw.MaxConn.V, raw.Queue.V, raw.QueueTimeout.V
 	c.nameservers(raw.Nameservers, p.Members.Backends)
-	p.Members.Expected, p.Members.CloseOnDown = raw.Expected.V, p.CloseOnDown
-	p.Members.MinBackends, p.Members.MinAfter = raw.MinBackends.V, raw.MinAfter.V
-	p.Members.Allow, p.Members.SpeakFor = c.networks(raw.Allow), c.networks(raw.SpeakFor)
-	p.Members.AllowTags = c.tags(raw.AllowTags)
+	p.Members.CloseOnDown = p.CloseOnDown
+	p.Members.AllowTags, p.Members.BackupTags = c.tags(raw.AllowTags), c.tags(raw.BackupTags)
 	return p
 }
 
@@ -83,17 +78,6 @@ func (c *checker) poolTLS(name string, raw *rawPoolTLS) *settings.PoolTLS {
 		c.warn(raw.Verify.At, fmt.Sprintf("the certificates of the backends of pool %s are not verified: a host that answers in place of a backend can read and change all requests", name), "give ca_file, and leave verify out")
 	}
 	return t
-}
-
-// protocol checks which protocol the backends of a pool use.
-func (c *checker) protocol(raw *rawPool, p *Pool) {
-	p.Protocol = raw.Protocol.V
-	if p.Protocol != "h2" || raw.Protocol.Bad {
-		return
-	}
-	if p.SendProxy != 0 {
-		c.add(raw.SendProxy.At, `send_proxy cannot be used with protocol "h2": its connections are shared between clients`, "leave one of the two out")
-	}
 }
 
 // backendRemedy explains the form of a static backend. Host names are refused here: the file must mean the same on both
@@ -232,7 +216,7 @@ func firstWord(s string) string {
 }
 
 func (c *checker) hash(raw *rawPool) (h settings.Hash) {
-	if raw.Policy.V != "hash" {
+	if raw.Policy != "hash" {
 		c.noEffect(`is for the policy "hash"`, `add policy = "hash", or leave it out`, &raw.HashOn, &raw.HashFactor)
 		return h
 	}
@@ -246,13 +230,6 @@ func (c *checker) hash(raw *rawPool) (h settings.Hash) {
 		c.add(raw.HashFactor.At, fmt.Sprintf("hash_balance_factor = %d is too low to place every request", f), "give 101 or more, such as 125, or 0 for no bound")
 	}
 	return h
-}
-
-func outlier(raw *rawOutlier) settings.Outlier {
-	return settings.Outlier{
-		Consecutive5xx: raw.Consecutive5xx.V, ConsecutiveErrors: raw.ConsecutiveErrors.V,
-		EjectionTime: raw.EjectionTime.V, MaxEjectionTime: max(raw.MaxEjectionTime.V, raw.EjectionTime.V), MaxEjected: raw.MaxEjected.V,
-	}
 }
 
 func (c *checker) sticky(pool string, raw *rawSticky) *settings.Sticky {

@@ -69,7 +69,7 @@ func (c *checker) frontendLabels(raw *rawFrontend, f *settings.Frontend) *settin
 		}
 		return nil
 	}
-	l := &settings.FrontendLabels{Entrypoints: words(raw.Entrypoints), MaxBody: f.MaxBody, FreeHeaders: maxHeaders - len(f.ResponseHeaders) - 1} // one is for Alt-Svc
+	l := &settings.FrontendLabels{Entrypoints: words(raw.Entrypoints), MaxBody: f.Limits.Body, FreeHeaders: maxHeaders - len(f.ResponseHeaders) - 1} // one is for Alt-Svc
 	for _, t := range raw.LabelHosts.V {
 		host := strings.ToLower(strings.TrimSuffix(t.V, "."))
 		if host != "*" && !isHost(strings.TrimPrefix(host, "*.")) {

@@ -5,16 +5,22 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/config/settings"
 )
 
 // The raw types contain what a file says, before any check that needs more than one value. Their tags are the schema:
 // the key, its default, its limits (inclusive), and an example for a required value. reference.toml explains the same
 // keys to users, and a test compares the two.
 //
+// The raw types of pools, frontends, rules and filters embed the types that are made from them, which declare the plain
+// keys: see plain.go. Only keys that the checker must translate or examine are declared here.
+//
 // A key that a reload can change has the tag reload:"live", or its table has it. The code must then apply the change. A
 // reload refuses changes of all other keys by name. A table with the tag may also be added and removed.
 //
-// A table or key with the tag switch:"true" has an effect by being there, even if it is empty or false.
+// A table or key with the tag switch:"true" has an effect by being there, even if it is empty or false. A frontend's key
+// with the tag only:"http" is refused in other modes.
 
 type rawConfig struct {
 	Node     map[string]*rawNode  `toml:"node" max:"32"`
@@ -81,26 +87,16 @@ type rawVIP struct {
 
 type rawFrontend struct {
 	table
-	Name            text     `toml:"name"`
-	Listen          text     `toml:"listen" need:":80"`
-	Pool            text     `toml:"pool"`
-	HeaderTimeout   duration `toml:"header_timeout" default:"10s" min:"100ms" max:"10m"`
-	IdleTimeout     duration `toml:"idle_timeout" default:"60s" min:"100ms" max:"24h"`
-	ClientTimeout   duration `toml:"client_timeout" default:"30s" min:"100ms" max:"24h"`
-	HalfClose       duration `toml:"half_close_timeout" default:"2s" min:"10ms" max:"24h"`
-	TunnelTimeout   duration `toml:"tunnel_timeout" default:"1h" min:"100ms" max:"168h"`
-	MaxHeaderBytes  number   `toml:"max_header_bytes" default:"16384" min:"1024" max:"65535"`
-	MaxHeaderFields number   `toml:"max_header_fields" default:"100" min:"16" max:"1000"`
-	MaxBodyBytes    number   `toml:"max_body_bytes" default:"0" min:"0" max:"1099511627776"`
-	MinRate         number   `toml:"min_rate" default:"128" min:"0" max:"1048576"`
-	Forwarded       text     `toml:"forwarded" default:"x-forwarded" oneof:"x-forwarded,forwarded,both,none"`
-	Trusted         list     `toml:"trusted" max:"100"`
-	TrustedHeader   text     `toml:"trusted_header"`
-	Via             text     `toml:"via"`
-	ClientHeader    text     `toml:"client_address_header"`
-	RequestID       text     `toml:"request_id_header"`
-	HostHeader      text     `toml:"host_header"`
-	RawPaths        boolean  `toml:"raw_paths" default:"false"`
+	settings.Frontend
+
+	Name          text `toml:"name"`
+	Listen        text `toml:"listen" need:":80"`
+	Pool          text `toml:"pool"`
+	TrustedHeader text `toml:"trusted_header" only:"http"`
+	Via           text `toml:"via" only:"http"`
+	ClientHeader  text `toml:"client_address_header" only:"http"`
+	RequestID     text `toml:"request_id_header" only:"http"`
+	HostHeader    text `toml:"host_header" only:"http"`
 
 	Mode            text           `toml:"mode" default:"http" oneof:"http,tcp,udp,forward,nat"`
 	NATSource       text           `toml:"nat_source" default:"vip"`
@@ -108,19 +104,17 @@ type rawFrontend struct {
 	PlainPool       text           `toml:"plain_pool"`
 	LabelHosts      list           `toml:"label_hosts" max:"100"`
 	Entrypoints     list           `toml:"entrypoints" max:"16"`
-	AcceptProxy     list           `toml:"accept_proxy" max:"100"`
 	Redirect        text           `toml:"redirect" default:"none" oneof:"none,https"`
-	ResponseHeaders list           `toml:"response_headers" max:"64"`
+	ResponseHeaders list           `toml:"response_headers" max:"64" only:"http"`
 	Allow           list           `toml:"allow" max:"1000"`
 	Deny            list           `toml:"deny" max:"1000"`
-	MaxConn         number         `toml:"maxconn" default:"0" min:"0" max:"1000000"`
 	SourceMaxConn   number         `toml:"source_maxconn" default:"0" min:"0" max:"1000000"`
 	SourceRate      text           `toml:"source_rate"`
 	SourcePrefix6   number         `toml:"source_prefix6" default:"64" min:"32" max:"128"`
 	SourceTable     number         `toml:"source_table" default:"65536" min:"1024" max:"4194304"`
 	AccessLog       boolean        `toml:"access_log" default:"true"`
 	LogFormat       text           `toml:"log_format"`
-	ErrorPages      list           `toml:"error_pages" max:"64"`
+	ErrorPages      list           `toml:"error_pages" max:"64" only:"http"`
 	TLS             rawFrontendTLS `toml:"tls" switch:"true"`
 	HTTP3           boolean        `toml:"http3" default:"false"`
 	HTTP2           rawHTTP2       `toml:"http2"`
@@ -237,33 +231,18 @@ type rawFrontendTLS struct {
 
 type rawPool struct {
 	table
-	Policy         text         `toml:"policy" default:"roundrobin" oneof:"roundrobin,leastconn,random,hash,first"`
-	HashOn         text         `toml:"hash_on" default:"source"`
-	HashFactor     number       `toml:"hash_balance_factor" default:"0" min:"0" max:"65535"`
-	Backends       list         `toml:"backends" max:"10000"`
-	ConnectTimeout duration     `toml:"connect_timeout" default:"1s" min:"10ms" max:"1m"`
-	ServerTimeout  duration     `toml:"server_timeout" default:"30s" min:"100ms" max:"24h"`
-	IdleTimeout    duration     `toml:"idle_timeout" default:"4s" min:"10ms" max:"24h"`
-	MaxIdle        number       `toml:"max_idle" default:"1000" min:"1" max:"10000"`
-	Retries        number       `toml:"retries" default:"2" min:"0" max:"10"`
-	Allow          list         `toml:"allow" max:"100"`
-	AllowTags      list         `toml:"allow_tags" max:"16"`
-	SpeakFor       list         `toml:"speak_for" max:"100"`
-	BackupTags     list         `toml:"backup_tags" max:"16"`
-	SlowStart      duration     `toml:"slowstart" default:"0s" min:"0s" max:"1h"`
-	MaxConn        number       `toml:"maxconn" default:"0" min:"0" max:"1000000"`
-	Queue          number       `toml:"queue" default:"1000" min:"0" max:"100000"`
-	QueueTimeout   duration     `toml:"queue_timeout" default:"5s" min:"10ms" max:"10m"`
-	PanicThreshold number       `toml:"panic_threshold" default:"0" min:"0" max:"100"`
-	OneBackup      boolean      `toml:"one_backup" default:"false"`
-	Failback       text         `toml:"failback" default:"new" oneof:"new,all,never"`
-	CloseOnDown    boolean      `toml:"close_on_down" default:"false"`
-	Expected       number       `toml:"expected_backends" default:"0" min:"0" max:"10000"`
-	MinBackends    number       `toml:"min_backends" default:"0" min:"0" max:"1000"`
-	MinAfter       duration     `toml:"min_backends_after" default:"5s" min:"1s" max:"10m"`
-	Check          rawPoolCheck `toml:"check"`
-	SendProxy      text         `toml:"send_proxy" default:"none" oneof:"none,v1,v2"`
-	Protocol       text         `toml:"protocol" default:"http1" oneof:"http1,h2"`
+	settings.Pool
+	settings.Members `json:"-"` // for go vet: its JSON has names that Pool has, too
+
+	HashOn      text         `toml:"hash_on" default:"source"`
+	HashFactor  number       `toml:"hash_balance_factor" default:"0" min:"0" max:"65535"`
+	Backends    list         `toml:"backends" max:"10000"`
+	AllowTags   list         `toml:"allow_tags" max:"16"`
+	BackupTags  list         `toml:"backup_tags" max:"16"`
+	Failback    text         `toml:"failback" default:"new" oneof:"new,all,never"`
+	CloseOnDown boolean      `toml:"close_on_down" default:"false"`
+	Check       rawPoolCheck `toml:"check"`
+	SendProxy   text         `toml:"send_proxy" default:"none" oneof:"none,v1,v2"`
 
 	Nameservers list `toml:"nameservers" max:"8"`
 	ErrorPages  list `toml:"error_pages" max:"64"`
@@ -272,18 +251,13 @@ type rawPool struct {
 	Sticky rawSticky  `toml:"sticky"`
 
 	RetryBudget      number     `toml:"retry_budget" default:"20" min:"0" max:"100"`
-	RetryDelay       duration   `toml:"retry_delay" default:"0s" min:"0s" max:"10s"`
 	RetryBudgetFloor number     `toml:"retry_budget_floor" default:"10" min:"0" max:"10000"`
 	Outlier          rawOutlier `toml:"outlier"`
 }
 
 type rawOutlier struct {
 	table
-	Consecutive5xx    number   `toml:"consecutive_5xx" default:"0" min:"0" max:"10000"`
-	ConsecutiveErrors number   `toml:"consecutive_errors" default:"0" min:"0" max:"10000"`
-	EjectionTime      duration `toml:"ejection_time" default:"30s" min:"100ms" max:"24h"`
-	MaxEjectionTime   duration `toml:"max_ejection_time" default:"5m" min:"100ms" max:"24h"`
-	MaxEjected        number   `toml:"max_ejected" default:"10" min:"1" max:"100"`
+	settings.Outlier
 }
 
 type rawSticky struct {

@@ -205,7 +205,7 @@ func settingsIn(all []setting, v reflect.Value, path string, inLive bool) []sett
 	fields := keysOf(v.Type()).fields
 	for i := range fields {
 		field := &fields[i]
-		f := v.FieldByIndex(field.Index)
+		f := field.in(v)
 		if field.isSwitch {
 			if s, ok := switchOf(f); ok {
 				s.Name, s.Live = join(path, field.key), inLive
@@ -272,7 +272,7 @@ func defaultsOf(t reflect.Type) []string {
 	new(report).fill(empty.Interface(), nil, "") // it reports the keys that have no default
 	texts := make([]string, len(fields))
 	for i, field := range fields {
-		if l, ok := empty.Elem().FieldByIndex(field.Index).Interface().(value); ok {
+		if l, ok := field.in(empty.Elem()).Interface().(value); ok {
 			texts[i] = valueText(l)
 		}
 	}

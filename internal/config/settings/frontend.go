@@ -8,38 +8,34 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tandem-lb/tandem/lbcore/option"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
 // Frontend accepts clients on one address and port, and sends their requests to pools.
 type Frontend struct {
-	Name          string        `json:"name"`   // default: Listen as written in the file
-	Listen        string        `json:"listen"` // ":80" for all addresses; see [Frontend.Addr]
-	Pool          string        `json:"pool"`   // empty: all requests are redirected, or those without a matching rule are refused
-	HeaderTimeout time.Duration `json:"header_timeout"`
-	IdleTimeout   time.Duration `json:"idle_timeout"`
-	TunnelTimeout time.Duration `json:"tunnel_timeout"`
-	ClientTimeout time.Duration `json:"client_timeout"`
-	HalfClose     time.Duration `json:"half_close_timeout"`
-	MaxHead       int           `json:"max_head"`             // bytes of a request's head
-	MaxFields     int           `json:"max_fields,omitempty"` // header fields of a message
-	MaxBody       int64         `json:"max_body"`             // bytes of a request's body; 0: no limit
-	MinRate       int           `json:"min_rate"`             // bytes per second of bodies; 0: no limit
+	option.Frontend
+	option.FrontendTimeouts
+	option.Limits
 
-	Forwarded     string         `json:"forwarded"`                       // x-forwarded, forwarded, both or none
-	Trusted       []netip.Prefix `json:"trusted,omitempty"`               // proxies whose headers about their clients are passed on
-	TrustedHeader string         `json:"trusted_header,omitempty"`        // in which they name their client; empty: X-Forwarded-For
-	Via           string         `json:"via,omitempty"`                   // this balancer's name in the header Via; empty: none
-	ClientHeader  string         `json:"client_address_header,omitempty"` // header that tells backends the client's address; empty: none
-	RequestID     string         `json:"request_id_header,omitempty"`     // header that tells backends a random ID for each request; empty: none
-	RawPaths      bool           `json:"raw_paths,omitempty"`             // rules compare paths as they are written
-	HostHeader    string         `json:"host_header,omitempty"`           // header that tells backends the host that the client asked for; empty: none
-	Mode          string         `json:"mode,omitempty"`                  // http, tcp, udp, forward or nat
-	NATSource     string         `json:"nat_source,omitempty"`            // in mode nat: NATFromVIP, NATFromClient or an address
-	SNI           [][2]string    `json:"sni,omitempty"`                   // server name and pool, for TLS that is passed on in mode tcp
-	PlainPool     string         `json:"plain_pool,omitempty"`            // for connections without TLS in mode tcp
-	AcceptProxy   []netip.Prefix `json:"accept_proxy,omitempty"`          // proxies whose connections begin with a PROXY header
-	TLS           *TLS           `json:"tls,omitempty"`                   // nil: plain text
+	Name   string `json:"name"`   // default: Listen as written in the file
+	Listen string `json:"listen"` // ":80" for all addresses; see [Frontend.Addr]
+	Pool   string `json:"pool"`   // empty: all requests are redirected, or those without a matching rule are refused
+
+	Forwarded     string         `json:"forwarded" toml:"forwarded" default:"x-forwarded" oneof:"x-forwarded,forwarded,both,none" only:"http"` // x-forwarded, forwarded, both or none
+	Trusted       []netip.Prefix `json:"trusted,omitempty" toml:"trusted" max:"100" only:"http"`                                               // proxies whose headers about their clients are passed on
+	TrustedHeader string         `json:"trusted_header,omitempty"`                                                                             // in which they name their client; empty: X-Forwarded-For
+	Via           string         `json:"via,omitempty"`                                                                                        // this balancer's name in the header Via; empty: none
+	ClientHeader  string         `json:"client_address_header,omitempty"`                                                                      // header that tells backends the client's address; empty: none
+	RequestID     string         `json:"request_id_header,omitempty"`                                                                          // header that tells backends a random ID for each request; empty: none
+	RawPaths      bool           `json:"raw_paths,omitempty" toml:"raw_paths" default:"false" only:"http"`                                     // rules compare paths as they are written
+	HostHeader    string         `json:"host_header,omitempty"`                                                                                // header that tells backends the host that the client asked for; empty: none
+	Mode          string         `json:"mode,omitempty"`                                                                                       // http, tcp, udp, forward or nat
+	NATSource     string         `json:"nat_source,omitempty"`                                                                                 // in mode nat: NATFromVIP, NATFromClient or an address
+	SNI           [][2]string    `json:"sni,omitempty"`                                                                                        // server name and pool, for TLS that is passed on in mode tcp
+	PlainPool     string         `json:"plain_pool,omitempty"`                                                                                 // for connections without TLS in mode tcp
+	AcceptProxy   []netip.Prefix `json:"accept_proxy,omitempty" toml:"accept_proxy" max:"100"`                                                 // proxies whose connections begin with a PROXY header
+	TLS           *TLS           `json:"tls,omitempty"`                                                                                        // nil: plain text
 	HTTP2         HTTP2          `json:"http2"`
 	HTTP3         *HTTP3         `json:"http3,omitempty"`       // nil: no HTTP/3
 	Compression   *Compression   `json:"compression,omitempty"` // nil: answers stay unchanged
@@ -53,7 +49,7 @@ type Frontend struct {
 	LogLine         string         `json:"log_line,omitempty"`   // with placeholders; it replaces LogFormat
 	LogSample       int            `json:"log_sample,omitempty"` // one of this many successful requests is logged
 	ErrorPages      []ErrorPage    `json:"error_pages,omitempty"`
-	MaxConn         int            `json:"maxconn,omitempty"` // open connections; 0: no limit
+	MaxConn         int            `json:"maxconn,omitempty" toml:"maxconn" default:"0" min:"0" max:"1000000"` // open connections; 0: no limit
 	Sources         Sources        `json:"sources"`
 
 	// In mode nat, these repeat two settings of the pool for the keeper, which knows no pools.

@@ -5,58 +5,59 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/lbcore/check"
+	"github.com/tandem-lb/tandem/lbcore/option"
 )
 
 // Pool says how the proxy uses the backends of a pool. The backends are in [Members].
 type Pool struct {
-	Name           string        `json:"name"`
-	Policy         string        `json:"policy"` // roundrobin, leastconn, random, hash or first
-	Hash           Hash          `json:"hash,omitzero"`
-	RetryBudget    *RetryBudget  `json:"retry_budget,omitempty"` // nil: none
-	RetryDelay     time.Duration `json:"retry_delay,omitempty"`  // 0: a request that no backend accepts fails at once
-	Outlier        Outlier       `json:"outlier,omitzero"`
-	Sticky         *Sticky       `json:"sticky,omitempty"`    // nil: clients get any backend
-	SlowStart      time.Duration `json:"slowstart,omitempty"` // how long the weight of a backend grows after it came up; 0: it does not
-	MaxConn        int           `json:"maxconn,omitempty"`   // running requests on each backend; 0: no limit
-	Queue          int           `json:"queue"`               // requests that may wait while all backends have reached MaxConn
-	QueueTimeout   time.Duration `json:"queue_timeout,omitempty"`
-	PanicThreshold int           `json:"panic_threshold,omitempty"` // if fewer percent of the backends are up, all backends get requests; 0: never
-	Check          Check         `json:"check"`
-	ConnectTimeout time.Duration `json:"connect_timeout"`
-	ServerTimeout  time.Duration `json:"server_timeout"` // how long a backend may be silent before and during its answer
-	IdleTimeout    time.Duration `json:"idle_timeout"`   // how long an unused connection is kept
-	MaxIdle        int           `json:"max_idle"`       // unused connections, for each event loop and backend
-	Retries        int           `json:"retries"`        // on other backends, for requests that a backend certainly has not received
+	option.Pool
+	option.PoolTimeouts
 
-	OneBackup   bool `json:"one_backup,omitempty"`    // while no other backend is up, only the first backup gets requests
-	CloseOnDown bool `json:"close_on_down,omitempty"` // close the connections to a backend that goes down
+	Name           string        `json:"name"`
+	Policy         string        `json:"policy" toml:"policy" default:"roundrobin" oneof:"roundrobin,leastconn,random,hash,first"` // roundrobin, leastconn, random, hash or first
+	Hash           Hash          `json:"hash,omitzero"`
+	RetryBudget    *RetryBudget  `json:"retry_budget,omitempty"`                                                   // nil: none
+	RetryDelay     time.Duration `json:"retry_delay,omitempty" toml:"retry_delay" default:"0s" min:"0s" max:"10s"` // 0: a request that no backend accepts fails at once
+	Outlier        Outlier       `json:"outlier,omitzero"`
+	Sticky         *Sticky       `json:"sticky,omitempty"`                                                    // nil: clients get any backend
+	SlowStart      time.Duration `json:"slowstart,omitempty" toml:"slowstart" default:"0s" min:"0s" max:"1h"` // how long the weight of a backend grows after it came up; 0: it does not
+	MaxConn        int           `json:"maxconn,omitempty" toml:"maxconn" default:"0" min:"0" max:"1000000"`  // running requests on each backend; 0: no limit
+	Queue          int           `json:"queue" toml:"queue" default:"1000" min:"0" max:"100000"`              // requests that may wait while all backends have reached MaxConn
+	QueueTimeout   time.Duration `json:"queue_timeout,omitempty" toml:"queue_timeout" default:"5s" min:"10ms" max:"10m"`
+	PanicThreshold int           `json:"panic_threshold,omitempty" toml:"panic_threshold" default:"0" min:"0" max:"100"` // if fewer percent of the backends are up, all backends get requests; 0: never
+	Check          Check         `json:"check"`
+	MaxIdle        int           `json:"max_idle" toml:"max_idle" default:"1000" min:"1" max:"10000"` // unused connections, for each event loop and backend
+	Retries        int           `json:"retries" toml:"retries" default:"2" min:"0" max:"10"`         // on other backends, for requests that a backend certainly has not received
+
+	OneBackup   bool `json:"one_backup,omitempty" toml:"one_backup" default:"false"` // while no other backend is up, only the first backup gets requests
+	CloseOnDown bool `json:"close_on_down,omitempty"`                                // close the connections to a backend that goes down
 
 	Failback string `json:"failback,omitempty"` // all or never; empty: new
 
 	ErrorPages []ErrorPage `json:"error_pages,omitempty"` // they go before the frontend's
 
-	SendProxy int      `json:"send_proxy,omitempty"` // version of the PROXY header at the start of each connection; 0: none
-	Protocol  string   `json:"protocol,omitempty"`   // http1 or h2
-	TLS       *PoolTLS `json:"tls,omitempty"`        // nil: plain text
+	SendProxy int      `json:"send_proxy,omitempty"`                                                // version of the PROXY header at the start of each connection; 0: none
+	Protocol  string   `json:"protocol,omitempty" toml:"protocol" default:"http1" oneof:"http1,h2"` // http1 or h2
+	TLS       *PoolTLS `json:"tls,omitempty"`                                                       // nil: plain text
 }
 
 // Members contains the backends of a pool, and says which agents may join it. Only control needs it, not the proxy.
 type Members struct {
 	Name     string          `json:"name"` // of the pool
 	Backends []StaticBackend `json:"backends,omitempty"`
-	Allow    []netip.Prefix  `json:"allow,omitempty"` // networks from which agents may join; none: any
+	Allow    []netip.Prefix  `json:"allow,omitempty" toml:"allow" max:"100"` // networks from which agents may join; none: any
 
-	AllowTags  [][2]string    `json:"allow_tags,omitempty"`  // keys and values; an agent must have all
-	BackupTags [][2]string    `json:"backup_tags,omitempty"` // apps of agents with all of these are backups; none: no app is
-	SpeakFor   []netip.Prefix `json:"speak_for,omitempty"`   // networks in which an agent may announce an address other than its own
+	AllowTags  [][2]string    `json:"allow_tags,omitempty"`                           // keys and values; an agent must have all
+	BackupTags [][2]string    `json:"backup_tags,omitempty"`                          // apps of agents with all of these are backups; none: no app is
+	SpeakFor   []netip.Prefix `json:"speak_for,omitempty" toml:"speak_for" max:"100"` // networks in which an agent may announce an address other than its own
 
-	Expected int `json:"expected,omitempty"` // how many are up when all is well; 0: all of them
+	Expected int `json:"expected,omitempty" toml:"expected_backends" default:"0" min:"0" max:"10000"` // how many are up when all is well; 0: all of them
 
 	CloseOnDown bool `json:"close_on_down,omitempty"` // as in Pool
 	Forwarded   bool `json:"forwarded,omitempty"`     // a frontend with mode = "forward" uses it
 
-	MinBackends int           `json:"min_backends,omitempty"` // how many should be up; 0: no event is raised
-	MinAfter    time.Duration `json:"min_after,omitempty"`    // how long there must be fewer before an event is raised
+	MinBackends int           `json:"min_backends,omitempty" toml:"min_backends" default:"0" min:"0" max:"1000"`     // how many should be up; 0: no event is raised
+	MinAfter    time.Duration `json:"min_after,omitempty" toml:"min_backends_after" default:"5s" min:"1s" max:"10m"` // how long there must be fewer before an event is raised
 }
 
 // StaticBackend is a backend in the configuration, with an address or a host name.
@@ -113,11 +114,11 @@ type RetryBudget struct {
 
 // Outlier says when backends that fail requests are ejected, and for how long.
 type Outlier struct {
-	Consecutive5xx    int           `json:"consecutive_5xx,omitempty"`    // answers in a row; 0: they do not cause an ejection
-	ConsecutiveErrors int           `json:"consecutive_errors,omitempty"` // errors in a row; 0: they do not cause an ejection
-	EjectionTime      time.Duration `json:"ejection_time"`                // for the first ejection; the second in a row lasts twice as long, and so on
-	MaxEjectionTime   time.Duration `json:"max_ejection_time"`
-	MaxEjected        int           `json:"max_ejected"` // percent of the pool
+	Consecutive5xx    int           `json:"consecutive_5xx,omitempty" toml:"consecutive_5xx" default:"0" min:"0" max:"10000"`       // answers in a row; 0: they do not cause an ejection
+	ConsecutiveErrors int           `json:"consecutive_errors,omitempty" toml:"consecutive_errors" default:"0" min:"0" max:"10000"` // errors in a row; 0: they do not cause an ejection
+	EjectionTime      time.Duration `json:"ejection_time" toml:"ejection_time" default:"30s" min:"100ms" max:"24h"`                 // for the first ejection; the second in a row lasts twice as long, and so on
+	MaxEjectionTime   time.Duration `json:"max_ejection_time" toml:"max_ejection_time" default:"5m" min:"100ms" max:"24h"`
+	MaxEjected        int           `json:"max_ejected" toml:"max_ejected" default:"10" min:"1" max:"100"` // percent of the pool
 }
 
 // Check has the settings for health checks of a backend, or of an agent's app.

@@ -162,7 +162,7 @@ func servicesOf(frontends []settings.Frontend) (all []dsr.Service) {
 		if !f.Forwards() || f.NAT() {
 			continue
 		}
-		s := dsr.Service{Port: f.Addr().Port(), TCP: f.TunnelTimeout, UDP: f.IdleTimeout}
+		s := dsr.Service{Port: f.Addr().Port(), TCP: f.Tunnel, UDP: f.Idle}
 		if a := f.Addr().Addr(); a.IsValid() && !a.IsUnspecified() {
 			s.VIPs = []netip.Addr{a}
 		}

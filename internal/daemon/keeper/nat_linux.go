@@ -33,7 +33,7 @@ func natServicesOf(c *config.Config, vips []netip.Addr) (all []nat.Service) {
 		}
 		s := nat.Service{
 			Name: f.Listen, Pool: f.Pool, VIPs: served, Port: f.Addr().Port(), KeepClient: f.NATSource == settings.NATFromClient,
-			Allow: f.Sources.Allow, Deny: f.Sources.Deny, TCP: f.TunnelTimeout, UDP: f.IdleTimeout, ByAddress: f.NATByAddress, CloseOnDown: f.NATCloseOnDown,
+			Allow: f.Sources.Allow, Deny: f.Sources.Deny, TCP: f.Tunnel, UDP: f.Idle, ByAddress: f.NATByAddress, CloseOnDown: f.NATCloseOnDown,
 		}
 		s.Source, _ = netip.ParseAddr(f.NATSource) // invalid for the two words
 		all = append(all, s)

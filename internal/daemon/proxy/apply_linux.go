@@ -49,7 +49,8 @@ func poolConfigs(pools []settings.Pool) ([]lbcore.PoolConfig, error) {
 			RetryBudget: (*lbcore.RetryBudget)(p.RetryBudget), Outlier: lbcore.OutlierConfig(p.Outlier), RetryDelay: p.RetryDelay,
 			Sticky: stickyConfig(p.Sticky), SlowStart: p.SlowStart, PanicThreshold: p.PanicThreshold,
 			MaxConn: p.MaxConn, Queue: new(p.Queue), QueueTimeout: p.QueueTimeout,
-			Timeouts: lbcore.PoolTimeouts{Connect: p.ConnectTimeout, Server: p.ServerTimeout, Idle: p.IdleTimeout},
+			Timeouts: p.PoolTimeouts,
+			Options:  p.Pool,
 			Retries:  new(p.Retries),
 			MaxIdle:  p.MaxIdle,
 			Check: lbcore.CheckConfig{
@@ -73,14 +74,19 @@ func frontendConfigs(frontends []settings.Frontend, listeners []int, loops int) 
 		if err != nil {
 			return nil, fmt.Errorf("frontend %s: %w", f.Name, err)
 		}
+		if f.TLS != nil {
+			f.Handshake = f.TLS.HandshakeTimeout
+		}
+		if f.MinRate == 0 {
+			f.MinRate = -1 // there is no limit, whereas lbcore's 0 means its default
+		}
 		out = append(out, lbcore.FrontendConfig{
-			Name:      f.Name,
-			Pool:      f.Pool,
-			Listeners: listeners[i*loops : (i+1)*loops],
-			Limits:    lbcore.Limits{Head: f.MaxHead, Fields: f.MaxFields, Body: f.MaxBody, MinRate: minRate(f.MinRate)},
-			Timeouts: lbcore.FrontendTimeouts{
-				Handshake: handshakeTimeout(f.TLS), Header: f.HeaderTimeout, Idle: f.IdleTimeout, Client: f.ClientTimeout, HalfClose: f.HalfClose, Tunnel: f.TunnelTimeout,
-			},
+			Name:                f.Name,
+			Pool:                f.Pool,
+			Listeners:           listeners[i*loops : (i+1)*loops],
+			Limits:              f.Limits,
+			Timeouts:            f.FrontendTimeouts,
+			Options:             f.Frontend,
 			Forwarded:           f.Forwarded,
 			Trusted:             f.Trusted,
 			TrustedHeader:       f.TrustedHeader,
@@ -125,14 +131,6 @@ func errorPages(pages []settings.ErrorPage) map[int]lbcore.ErrorPage {
 		out[p.Status] = lbcore.ErrorPage{Type: p.Type, Body: p.Body}
 	}
 	return out
-}
-
-// minRate turns 0 into -1: there is no limit then, but lbcore's 0 means its default.
-func minRate(n int) int {
-	if n == 0 {
-		return -1
-	}
-	return n
 }
 
 func backendConfigs(backends []ipc.Backend) []lbcore.BackendConfig {
@@ -211,13 +209,6 @@ func sniRoutes(routes [][2]string) (out []lbcore.SNIRoute) {
 		out = append(out, lbcore.SNIRoute{Names: []string{r[0]}, Pool: r[1]})
 	}
 	return out
-}
-
-func handshakeTimeout(t *settings.TLS) time.Duration {
-	if t == nil {
-		return 0 // lbcore's default, which has no effect without TLS
-	}
-	return t.HandshakeTimeout
 }
 
 // tlsState is nil for a frontend without TLS.

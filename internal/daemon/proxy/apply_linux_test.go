@@ -13,9 +13,9 @@ import (
 
 func TestWhatAFrontendIsToldReachesTheCore(t *testing.T) {
 	in := settings.Frontend{
-		Name: "http", Pool: "web", HeaderTimeout: time.Second, IdleTimeout: 2 * time.Second,
-		TunnelTimeout: 3 * time.Second, ClientTimeout: 4 * time.Second, HalfClose: 5 * time.Second, MaxHead: 5000, MaxBody: 6000, MinRate: 7,
-		Forwarded: "both", Trusted: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, Via: "tandem",
+		Name: "http", Pool: "web", Limits: lbcore.Limits{Head: 5000, Body: 6000, MinRate: 7},
+		FrontendTimeouts: lbcore.FrontendTimeouts{Header: time.Second, Idle: 2 * time.Second, Tunnel: 3 * time.Second, Client: 4 * time.Second, HalfClose: 5 * time.Second},
+		Forwarded:        "both", Trusted: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, Via: "tandem",
 	}
 	got := frontendOf(t, in)
 	wantLimits := lbcore.Limits{Head: 5000, Body: 6000, MinRate: 7}

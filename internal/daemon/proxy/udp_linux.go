@@ -80,7 +80,7 @@ func (r *udpFrontends) start(f settings.Frontend, files []*os.File) (*udpFronten
 			return nil, err
 		}
 		part, err := udp.New(udp.Config{
-			Socket: fd, Idle: f.IdleTimeout, Linger: linger, Flows: (f.MaxConn + len(files) - 1) / len(files), Allow: allowed(f.Sources),
+			Socket: fd, Idle: f.Idle, Linger: linger, Flows: (f.MaxConn + len(files) - 1) / len(files), Allow: allowed(f.Sources),
 			MemoryLow: r.core.MemoryLow,
 			Pick:      func(client netip.Addr) (udp.Lease, error) { return r.pick(f.Pool, client) },
 		})

@@ -34,9 +34,10 @@ var parts = []part{
 
 	{"election", nil, "pure: who is active depends only on its input"},
 	{"membership", imports("sys/rawudp"), "memberlist, wrapped once"},
-	{"lbcore", imports("lbcore/route lbcore/check lbcore/password"), "what clients send must reach no other code of ours"},
+	{"lbcore", imports("lbcore/route lbcore/check lbcore/option lbcore/password"), "what clients send must reach no other code of ours"},
 	{"lbcore/route", nil, "rules mean the same when a file is checked, explained and served"},
 	{"lbcore/check", nil, "a health check is the same for a pool's backends and an agent's app"},
+	{"lbcore/option", nil, "a plain value is declared once, for the file, the processes and lbcore"},
 	{"lbcore/password", nil, "password hashes are the same when a file is checked and when a client signs in"},
 	{"vip", imports("sys/nft"), "holds addresses; there is one encoder of nftables batches"},
 	{"vip/viptest", imports("vip test/testenv"), "tests holders of addresses, and waits as all tests do"},
@@ -86,8 +87,8 @@ var parts = []part{
 	{"internal/discovery/traefik", imports("config/settings lbcore/route lbcore/password"), "pure: labels mean the same to agents and to all balancers"},
 	{"internal/discovery/consul", imports("discovery config/settings admin/status"), "a source"},
 
-	{"internal/config", imports("election sys/iproute sys/textfile sys/lazyregexp config/settings lbcore/route lbcore/check lbcore/password"), "values are checked by the code that will use them"},
-	{"internal/config/settings", imports("lbcore/route lbcore/check"), "what the processes are told; rules and checks are passed as they are"},
+	{"internal/config", imports("election sys/iproute sys/textfile sys/lazyregexp config/settings lbcore/route lbcore/check lbcore/option lbcore/password"), "values are checked by the code that will use them"},
+	{"internal/config/settings", imports("lbcore/route lbcore/check lbcore/option"), "what the processes are told; rules, checks and options are passed as they are"},
 
 	{"internal/admin/status", nil, "the same between processes, on the control socket and in the metrics"},
 	{"internal/admin/api", imports("config/settings admin/status lbcore/route"), "the control socket; rules are passed as they are"},

@@ -1,0 +1,65 @@
+// Package option declares plain values of pools and frontends, in types that go unchanged from Tandem's configuration
+// file to lbcore. The tags of a field give its key in the file, its default and bounds there, and its name in the JSON
+// between processes. A frontend's key with the tag only:"http" is refused in other modes.
+//
+// A program that does not know a field leaves it zero. So zero must either mean what lbcore did without the field, or lie
+// below the field's bounds: see [SetDefaults].
+package option
+
+import "time"
+
+// Pool is the place for new plain values of a pool. Those of release 1.0 are fields of lbcore.PoolConfig.
+type Pool struct{}
+
+// Frontend is the place for new plain values of a frontend. Those of release 1.0 are fields of lbcore.FrontendConfig.
+type Frontend struct{}
+
+// PoolTimeouts bound the phases of a backend connection. Zero means the default.
+type PoolTimeouts struct {
+	// Connect bounds the TCP handshake. It also bounds how long a request's bytes may stay unacknowledged, as on a
+	// host without power. After that, a request that may be repeated is moved to another backend.
+	Connect time.Duration `json:"connect_timeout" toml:"connect_timeout" default:"1s" min:"10ms" max:"1m"`
+	// Server bounds the wait for the head of the response, and each later wait for more of its body. Then the client
+	// gets 504, or a cut response.
+	Server time.Duration `json:"server_timeout" toml:"server_timeout" default:"30s" min:"100ms" max:"24h"`
+	// Idle is how long an unused connection is kept. Node's HTTP server closes connections after
+	// 5 s, so the default makes sure that we close first.
+	Idle time.Duration `json:"idle_timeout" toml:"idle_timeout" default:"4s" min:"10ms" max:"24h"`
+}
+
+// Limits bound one request. The zero value means the defaults.
+type Limits struct {
+	// Head bounds request line and header fields together, in bytes. A request with more is answered with 431,
+	// or with 414 if the request line alone is longer. Head bounds the heads of responses as well (502). 1024 to 65535.
+	Head int `json:"max_head" toml:"max_header_bytes" default:"16384" min:"1024" max:"65535" only:"http"`
+	// Body bounds a request body, in bytes. A larger one is answered with 413. 0 means no limit.
+	Body int64 `json:"max_body" toml:"max_body_bytes" default:"0" min:"0" max:"1099511627776" only:"http"`
+	// MinRate is the lowest rate, in bytes per second, at which a client may send a body or take a response. It
+	// is an average over the time in which the proxy waits for the client. Without it, a client could keep a
+	// connection for ever with a byte now and then. A client may lag behind by FrontendTimeouts.Client. At most 1 MiB.
+	// For lbcore, 0 means lbcore.DefaultMinRate and -1 none. In the file and in JSON, 0 means none.
+	MinRate int `json:"min_rate" toml:"min_rate" default:"128" min:"0" max:"1048576" only:"http"`
+	// Fields bounds the number of header fields of a request (431) and of a response (502). At most 1000.
+	Fields int `json:"max_fields,omitempty" toml:"max_header_fields" default:"100" min:"16" max:"1000" only:"http"`
+}
+
+// FrontendTimeouts bound the phases of a client connection. Zero means the
+// default. All are exact to about 100 ms.
+type FrontendTimeouts struct {
+	// Handshake runs from accept to the end of the TLS handshake (default 10 s). The file has it among the keys of TLS.
+	Handshake time.Duration `json:"-"`
+	// Header bounds the time until the head of a request is complete. It runs from the request's
+	// first byte, or from accept or the end of the TLS handshake. Then the client gets 408, or no response if it
+	// has sent nothing.
+	Header time.Duration `json:"header_timeout" toml:"header_timeout" default:"10s" min:"100ms" max:"10m"`
+	// Idle bounds how long a kept connection waits for its next request. Then the connection is closed.
+	Idle time.Duration `json:"idle_timeout" toml:"idle_timeout" default:"60s" min:"100ms" max:"24h"`
+	// Client bounds each wait for the client to send more of a body or to take more of a response.
+	Client time.Duration `json:"client_timeout" toml:"client_timeout" default:"30s" min:"100ms" max:"24h" only:"http"`
+	// HalfClose is how long a client that closed its sending side may still wait for its response to begin.
+	HalfClose time.Duration `json:"half_close_timeout" toml:"half_close_timeout" default:"2s" min:"10ms" max:"24h" only:"http"`
+	// Tunnel bounds the time without traffic in either direction; then the connection is closed.
+	// It is for connections of lbcore.ModeTCP or upgraded to another protocol, and for gRPC calls whose client may
+	// still send.
+	Tunnel time.Duration `json:"tunnel_timeout" toml:"tunnel_timeout" default:"1h" min:"100ms" max:"168h"`
+}
