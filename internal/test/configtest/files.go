@@ -16,7 +16,10 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 )
 
-// Sparse has most kinds of table with as few keys as they need, whereas config.Reference has every key.
+// Reference has every key.
+var Reference = config.Reference
+
+// Sparse has most kinds of table with as few keys as they need.
 const Sparse = `
 [cluster]
 balancer_key_file = "balancer.key"
