@@ -24,6 +24,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/apply"
 	"github.com/tandem-lb/tandem/internal/daemon/apply/rollout"
+	"github.com/tandem-lb/tandem/internal/tools/display"
 )
 
 // The bounds of --confirm.
@@ -204,7 +205,7 @@ func (a *applying) coordinate(ctx context.Context, needsAll bool, do coordinatio
 		if err != nil {
 			out.Error = err.Error()
 		}
-		return cmp.Or(printJSON(a.out, out), err)
+		return cmp.Or(display.JSON(a.out, out), err)
 	}
 	if err != nil {
 		return err
@@ -292,7 +293,7 @@ what changed. 'tandem rollback' takes their numbers.`, rollout.MaxVersions),
 				h.GivenUp = &l.Dropped
 			}
 			if opts.json {
-				return printJSON(cmd.OutOrStdout(), h)
+				return display.JSON(cmd.OutOrStdout(), h)
 			}
 			_, err = io.WriteString(cmd.OutOrStdout(), printable(h.text(time.Now())))
 			return err

@@ -18,6 +18,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/tools/shortname"
 )
 
 // completeTime limits how long a shell waits for names from the cluster.
@@ -101,7 +102,7 @@ func stateCommand(state, short, long string) *cobra.Command {
 		Example: fmt.Sprintf("  tandem %s web1\n  tandem %s web/10.0.0.21:3000", state, state),
 	}, func(ctx context.Context, c *api.Client, args []string) (api.Done, error) {
 		return eachBackend(args, func(typed string) (api.Done, error) {
-			name, err := resolveBackend(ctx, c, typed)
+			name, err := shortname.ResolveBackend(ctx, c, typed)
 			if err != nil {
 				return api.Done{}, err
 			}
@@ -128,7 +129,7 @@ func newWeight() *cobra.Command {
 		if err != nil {
 			return api.Done{}, err
 		}
-		name, err := resolveBackend(ctx, c, args[0])
+		name, err := shortname.ResolveBackend(ctx, c, args[0])
 		if err != nil {
 			return api.Done{}, err
 		}

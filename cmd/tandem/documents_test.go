@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/tandem-lb/tandem/internal/test/doctest"
+	"github.com/tandem-lb/tandem/internal/tools/setup"
 )
 
 const repository = "../.."
@@ -231,7 +232,7 @@ func TestTheHarmlessCommandsInTheDocumentsRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	key := filepath.Join(t.TempDir(), "balancer.key")
-	if _, err := makeKeys([]string{key}); err != nil {
+	if _, err := setup.MakeKeys([]string{key}); err != nil {
 		t.Fatal(err)
 	}
 	root, err := filepath.Abs(repository)

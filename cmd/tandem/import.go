@@ -14,6 +14,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/internal/tools/compare"
+	"github.com/tandem-lb/tandem/internal/tools/display"
 	"github.com/tandem-lb/tandem/internal/tools/importer"
 )
 
@@ -80,7 +81,7 @@ line, accept it by --accept FILE:LINE. Then make the key files: tandem keygen.`,
 				return err
 			}
 			if asJSON {
-				err = printJSON(cmd.OutOrStdout(), r)
+				err = display.JSON(cmd.OutOrStdout(), r)
 			} else if _, err = io.WriteString(cmd.OutOrStdout(), r.TOML); err == nil {
 				err = printImport(cmd.ErrOrStderr(), r.Report, all)
 			}

@@ -1,18 +1,17 @@
 package main
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/tools/display"
+	"github.com/tandem-lb/tandem/internal/tools/setup"
 )
 
 func newKeys() *cobra.Command {
@@ -87,9 +86,9 @@ func keysCommand(use, short string, args cobra.PositionalArgs, commands func([]s
 				}
 			}
 			if opts.json {
-				err = printJSON(cmd.OutOrStdout(), k)
+				err = display.JSON(cmd.OutOrStdout(), k)
 			} else {
-				err = printKeys(cmd.OutOrStdout(), k, added)
+				err = display.Keys(cmd.OutOrStdout(), k, added)
 			}
 			if err == nil && k.Error != "" {
 				err = errors.New(k.Error)
@@ -99,28 +98,6 @@ func keysCommand(use, short string, args cobra.PositionalArgs, commands func([]s
 	}
 	opts.add(cmd)
 	return cmd
-}
-
-func printKeys(w io.Writer, k api.Keys, added []string) error {
-	for _, f := range added {
-		fmt.Fprintf(w, "added %s\n", f)
-	}
-	t := newTable(w, "MEMBER", "ADDRESS", "ENCRYPTS WITH", "ACCEPTS TOO", "KEPT", "NOTE")
-	for _, h := range k.Holders {
-		using, others := "", ""
-		if len(h.Keys) > 0 {
-			using, others = h.Keys[0], strings.Join(h.Keys[1:], " ")
-		}
-		kept := either(h.Kept, "yes", "no")
-		if len(h.Keys) == 0 {
-			kept = ""
-		}
-		t.row(h.Name, h.Addr.String(), using, others, kept, h.Error)
-	}
-	for _, name := range k.Failed {
-		t.row(name, "", "", "", "", "failed; not asked")
-	}
-	return t.flush()
 }
 
 func newKeygen() *cobra.Command {
@@ -166,7 +143,7 @@ witness.key. Copy it only to that witness.`,
 				}
 				return printPublic(w, public, asJSON)
 			}
-			notes, err := makeKeys(args)
+			notes, err := setup.MakeKeys(args)
 			for _, n := range notes {
 				fmt.Fprintln(cmd.ErrOrStderr(), n)
 			}
@@ -177,7 +154,7 @@ witness.key. Copy it only to that witness.`,
 				args = []string{"gossip.key", "balancer.key"}
 			}
 			if asJSON {
-				return printJSON(w, map[string][]string{"files": args})
+				return display.JSON(w, map[string][]string{"files": args})
 			}
 			for _, path := range args {
 				fmt.Fprintln(w, path)
@@ -193,88 +170,17 @@ witness.key. Copy it only to that witness.`,
 	return cmd
 }
 
-// makeKeys creates the named keys, or both keys that a cluster needs. notes says what else it did.
-func makeKeys(paths []string) (notes []string, err error) {
-	if len(paths) == 0 {
-		return nil, config.WriteKeys("gossip.key", "balancer.key")
-	}
-	for i, path := range paths {
-		if err := config.WriteKey(path); err != nil {
-			if i > 0 {
-				err = fmt.Errorf("%w (made so far: %v)", err, paths[:i])
-			}
-			return notes, err
-		}
-		note, err := addPublicLine(path)
-		if err != nil {
-			return notes, fmt.Errorf("%w (%s was made)", err, path)
-		}
-		if note != "" {
-			notes = append(notes, note)
-		}
-	}
-	return notes, nil
-}
-
-// addPublicLine adds the public line of the balancer key to the gossip key file next to it, once both files exist. A user
-// creates them one after the other, as 'tandem check' says. path is the newer one.
-func addPublicLine(path string) (note string, err error) {
-	dir, name := filepath.Split(path)
-	gossip, balancer := path, path
-	switch {
-	case isGossipName(name):
-		balancer = filepath.Join(dir, strings.Replace(name, "gossip", "balancer", 1))
-	case strings.Contains(name, "balancer"):
-		gossip = filepath.Join(dir, strings.Replace(name, "balancer", "gossip", 1))
-	default:
-		return "", nil
-	}
-	text, err := os.ReadFile(gossip)
-	if errors.Is(err, fs.ErrNotExist) || holdsPublic(text) {
-		return "", nil
-	} else if err != nil {
-		return "", err
-	}
-	if _, err := os.Stat(balancer); errors.Is(err, fs.ErrNotExist) {
-		return "", nil
-	}
-	keys, err := config.ReadKeys("FILE", balancer)
-	if err != nil {
-		return "", err
-	}
-	f, err := os.OpenFile(gossip, os.O_WRONLY|os.O_APPEND, 0)
-	if err != nil {
-		return "", err
-	}
-	line := config.PublicLine(keys[0]) + "\n"
-	if !bytes.HasSuffix(text, []byte("\n")) {
-		line = "\n" + line
-	}
-	_, err = f.WriteString(line)
-	return fmt.Sprintf("%s now has the public line of %s: agents recognize the balancers by it", gossip, balancer), errors.Join(err, f.Close())
-}
-
-// isGossipName says whether a file is a gossip key, judged by its name.
-func isGossipName(name string) bool {
-	return strings.Contains(name, "gossip") && !strings.Contains(name, "balancer")
-}
-
-// holdsPublic says whether a key file contains the public line of a balancer key. Only gossip key files do.
-func holdsPublic(text []byte) bool {
-	return bytes.HasPrefix(text, []byte("balancer ")) || bytes.Contains(text, []byte("\nbalancer "))
-}
-
 func printPublic(w io.Writer, path string, asJSON bool) error {
 	keys, err := config.ReadKeys("--public", path)
 	if err != nil {
 		return err
 	}
-	if text, err := os.ReadFile(path); err == nil && (isGossipName(filepath.Base(path)) || holdsPublic(text)) {
+	if text, err := os.ReadFile(path); err == nil && setup.IsGossipKey(path, text) {
 		return fmt.Errorf("%s is a gossip key, which has no public line; name the balancer key: tandem keygen --public balancer.key", path)
 	}
 	line := config.PublicLine(keys[0])
 	if asJSON {
-		return printJSON(w, map[string]string{"line": line})
+		return display.JSON(w, map[string]string{"line": line})
 	}
 	_, err = fmt.Fprintln(w, line)
 	return err

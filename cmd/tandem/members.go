@@ -1,27 +1,14 @@
 package main
 
 import (
-	"context"
-	"encoding/json"
-	"fmt"
-	"io"
-	"maps"
 	"os/signal"
-	"reflect"
-	"slices"
-	"strings"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
-	"github.com/tandem-lb/tandem/internal/admin/status"
-	"github.com/tandem-lb/tandem/internal/tools/color"
+	"github.com/tandem-lb/tandem/internal/tools/display"
 )
-
-// watchInterval is how often a balancer is asked for changes.
-const watchInterval = 250 * time.Millisecond
 
 func newMembers() *cobra.Command {
 	var (
@@ -43,29 +30,9 @@ member, and then one for each change, until Ctrl-C; with --json each line is an 
 			if watch {
 				ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 				defer stop()
-				return watchMembers(ctx, cmd.OutOrStdout(), client, node, opts.json)
+				return display.WatchMembers(ctx, cmd.OutOrStdout(), client, node, opts.json)
 			}
-			m, err := client.Members(cmd.Context(), node)
-			if err != nil {
-				return err
-			}
-			if opts.json {
-				return printJSON(cmd.OutOrStdout(), m)
-			}
-			if node != "" {
-				fmt.Fprintf(cmd.OutOrStdout(), "As %s sees them, asked just now:\n\n", node)
-			}
-			c, err := client.Cluster(cmd.Context())
-			if err != nil {
-				return err
-			}
-			if err := printMembers(cmd.OutOrStdout(), m, time.Now()); err != nil {
-				return err
-			}
-			if v, err := pick(c, node); err == nil { // otherwise its pools are not known
-				return printOutside(cmd.OutOrStdout(), v.Status.Outside)
-			}
-			return nil
+			return display.Members(cmd.Context(), cmd.OutOrStdout(), client, node, opts.json)
 		},
 	}
 	opts.add(cmd)
@@ -73,110 +40,4 @@ member, and then one for each change, until Ctrl-C; with --json each line is an 
 	cmd.Flags().StringVar(&node, "node", "", "as this balancer sees them (default the one that answers)")
 	completeFlag(cmd, "node", peerNames)
 	return cmd
-}
-
-// watchMembers prints changes until ctx ends, which is not an error. It is an error if the balancer no longer answers.
-func watchMembers(ctx context.Context, w io.Writer, client *api.Client, node string, asJSON bool) error {
-	var before []status.Member
-	tick := time.NewTicker(watchInterval)
-	defer tick.Stop()
-	for {
-		now, err := client.Members(ctx, node)
-		if ctx.Err() != nil {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		for _, c := range changes(before, now) {
-			if err := c.print(w, asJSON); err != nil {
-				return err
-			}
-		}
-		before = now
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil
-		}
-	}
-}
-
-// memberChange is one line of members --watch.
-type memberChange struct {
-	At     time.Time     `json:"at"`
-	Change string        `json:"change"` // alive, suspect, failed or left; update; or forgotten
-	Member status.Member `json:"member"`
-}
-
-// changes compares two lists that are sorted by name. For a new member it reports a change to its state.
-func changes(before, now []status.Member) []memberChange {
-	old := make(map[string]status.Member, len(before))
-	for _, m := range before {
-		old[m.Name] = m
-	}
-	var all []memberChange
-	at := time.Now()
-	for _, m := range now {
-		was, known := old[m.Name]
-		delete(old, m.Name)
-		switch {
-		case !known || was.State != m.State:
-			all = append(all, memberChange{at, m.State, m})
-		case !reflect.DeepEqual(was, m):
-			all = append(all, memberChange{at, "update", m})
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(old)) {
-		all = append(all, memberChange{at, "forgotten", old[name]})
-	}
-	return all
-}
-
-func (c memberChange) print(w io.Writer, asJSON bool) error {
-	if asJSON {
-		return json.NewEncoder(w).Encode(c)
-	}
-	m := c.Member
-	words := []string{c.At.Format("15:04:05.000"), state(color.To(w), c.Change), m.Name, m.Role, m.Addr.String()}
-	for _, a := range m.Apps {
-		words = append(words, "pool", a.Pool, "app", appOf(a))
-	}
-	if t := tagsOf(m); t != "" {
-		words = append(words, t)
-	}
-	_, err := fmt.Fprintln(w, strings.Join(words, " "))
-	return err
-}
-
-func printMembers(w io.Writer, members []status.Member, now time.Time) error {
-	t := newTable(w, "MEMBER", "ROLE", "STATE", "ADDRESS", "POOL", "APP", "SINCE", "TAGS")
-	for _, m := range members {
-		var pools, apps []string
-		for _, a := range m.Apps {
-			pools, apps = append(pools, a.Pool), append(apps, appOf(a))
-		}
-		t.row(m.Name, m.Role, state(t.ink, m.State), m.Addr.String(), strings.Join(pools, ","), strings.Join(apps, ","), ago(now, m.Since), tagsOf(m))
-	}
-	return t.flush()
-}
-
-// appOf says where an app listens, and whether it drains.
-func appOf(a status.App) string {
-	switch {
-	case !a.Addr.IsValid():
-		return "none"
-	case a.Drain:
-		return a.Addr.String() + " (drain)"
-	}
-	return a.Addr.String()
-}
-
-// tagsOf writes a member's tags in the form that the agent's flag has.
-func tagsOf(m status.Member) string {
-	var all []string
-	for _, k := range slices.Sorted(maps.Keys(m.Tags)) {
-		all = append(all, k+"="+m.Tags[k])
-	}
-	return strings.Join(all, ",")
 }

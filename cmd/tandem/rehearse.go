@@ -21,6 +21,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
+	"github.com/tandem-lb/tandem/internal/tools/display"
 	"github.com/tandem-lb/tandem/internal/tools/rehearse"
 )
 
@@ -92,7 +93,7 @@ it, in working hours.`,
 			}
 			switch planned := dry && report.Stopped == ""; {
 			case opts.json:
-				err = printJSON(cmd.OutOrStdout(), report)
+				err = display.JSON(cmd.OutOrStdout(), report)
 			case !planned: // the plan has already been printed
 				report.Print(people)
 			}

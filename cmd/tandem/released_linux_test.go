@@ -13,6 +13,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/web"
 	"github.com/tandem-lb/tandem/internal/daemon/acme"
 	"github.com/tandem-lb/tandem/internal/test/pinned"
+	"github.com/tandem-lb/tandem/internal/tools/display"
 	"github.com/tandem-lb/tandem/internal/tools/doctor"
 	"github.com/tandem-lb/tandem/internal/tools/importer"
 	"github.com/tandem-lb/tandem/internal/tools/rehearse"
@@ -41,8 +42,8 @@ func TestReleasedCommandsAndFlagsAreStillThere(t *testing.T) {
 // The types of the control socket are pinned in package control.
 func TestReleasedJSONOfCommandsIsWrittenAsBefore(t *testing.T) {
 	pinned.JSON(t, "5ffb9af", "testdata/%s.json", map[string]any{
-		"backends": backendList{}, "doctor": doctor.Finding{}, "import": importer.Result{}, "logs": nodeLine{},
-		"members --watch": memberChange{}, "rehearse": rehearse.Report{}, "reload --node all": nodeReload{}, "route": trace.Result{},
+		"backends": display.BackendList{}, "doctor": doctor.Finding{}, "import": importer.Result{}, "logs": display.LogLine{},
+		"members --watch": display.MemberChange{}, "rehearse": rehearse.Report{}, "reload --node all": nodeReload{}, "route": trace.Result{},
 		"version": build{}, "apply": applyOutput{}, "history": historyOutput{},
 		"page: trouble": diagnose.Trouble{}, "page: command": web.Command{}, "certificates": acme.CertStore{},
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/tools/display"
 )
 
 // allNodes stands for every balancer.
@@ -86,9 +87,9 @@ func (r reloading) request(ctx context.Context, node string, dry bool) (api.Relo
 func (r reloading) print(a api.Reload) error {
 	switch {
 	case r.json && r.proxy:
-		return printJSON(r.out, api.Done{Message: a.Message})
+		return display.JSON(r.out, api.Done{Message: a.Message})
 	case r.json:
-		return printJSON(r.out, a)
+		return display.JSON(r.out, a)
 	}
 	for _, c := range a.Changes {
 		fmt.Fprintln(r.out, c.Text)
@@ -127,7 +128,7 @@ func (r reloading) all(ctx context.Context) error {
 		differences, err = r.differences(ctx)
 	}
 	if r.json {
-		return errors.Join(printJSON(r.out, answers), err)
+		return errors.Join(display.JSON(r.out, answers), err)
 	}
 	for _, a := range answers {
 		lines := []string{a.Error}
@@ -209,7 +210,7 @@ func refusals(answers []nodeReload) (n int) {
 // printDone prints the result of a command.
 func printDone(w io.Writer, done api.Done, asJSON bool) error {
 	if asJSON {
-		return printJSON(w, done)
+		return display.JSON(w, done)
 	}
 	_, err := fmt.Fprintln(w, done.Message)
 	return err

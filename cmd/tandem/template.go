@@ -8,6 +8,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/hook/template"
+	"github.com/tandem-lb/tandem/internal/tools/display"
 )
 
 func newTemplate() *cobra.Command {
@@ -71,7 +72,7 @@ of the cluster, and the pools with their backends. Always JSON, with or without 
 			if err != nil {
 				return err
 			}
-			return printJSON(cmd.OutOrStdout(), b)
+			return display.JSON(cmd.OutOrStdout(), b)
 		},
 	}
 	opts.add(cmd)

@@ -17,10 +17,20 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/test/statustest"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/internal/tools/color"
+	"github.com/tandem-lb/tandem/internal/tools/display"
 	"github.com/tandem-lb/tandem/internal/tools/doctor"
 	"golang.org/x/sys/unix"
+)
+
+// The sequences that 'tandem top' sends to a terminal.
+const (
+	enterScreen = "\x1b[?1049h\x1b[?25l"
+	leaveScreen = "\x1b[?25h\x1b[?1049l"
+	home        = "\x1b[H"
+	clearBelow  = "\x1b[J"
 )
 
 // serving runs s until the test ends.
@@ -169,7 +179,7 @@ func piped(t *testing.T, args ...string) string {
 
 func TestColoursAreForATerminalThatShowsThem(t *testing.T) {
 	socket := serving(t, &api.Server{
-		Status: example, Cluster: func(context.Context) status.Cluster { return busy() }, MembersOf: exampleMembers,
+		Status: statustest.Status, Cluster: func(context.Context) status.Cluster { return statustest.Busy() }, MembersOf: exampleMembers,
 		Timeline: exampleTimeline, Why: exampleWhy, Routes: exampleRoutes,
 	})
 	bad := filepath.Join(t.TempDir(), "bad.toml")
@@ -226,7 +236,7 @@ func TestColoursAreForATerminalThatShowsThem(t *testing.T) {
 func TestDoctorsFindingsArePainted(t *testing.T) {
 	var b bytes.Buffer
 	found := []doctor.Finding{{ID: "a", Level: doctor.Error, What: "x"}, {ID: "b", Level: doctor.Warning, What: "y"}, {ID: "c", Level: doctor.Good, What: "z"}}
-	if err := printFindings(color.With(&b, true), found, false); err != nil {
+	if err := display.HostFindings(color.With(&b, true), found, false); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"\x1b[31merror  \x1b[0m  x", "\x1b[33mwarning\x1b[0m  y", "\x1b[32mgood   \x1b[0m  z"} {
@@ -237,7 +247,7 @@ func TestDoctorsFindingsArePainted(t *testing.T) {
 }
 
 func TestScreensArePaintedToo(t *testing.T) {
-	socket := serving(t, &api.Server{Status: example, Cluster: func(context.Context) status.Cluster { return busy() }})
+	socket := serving(t, &api.Server{Status: statustest.Status, Cluster: func(context.Context) status.Cluster { return statustest.Busy() }})
 	for _, tc := range []struct {
 		args, env string
 		painted   bool
@@ -266,11 +276,11 @@ func TestScreensArePaintedToo(t *testing.T) {
 func topIn(t *testing.T, interval string, before func(context.Context)) *terminal {
 	t.Helper()
 	var asked atomic.Int64
-	socket := serving(t, &api.Server{Status: example, Cluster: func(ctx context.Context) status.Cluster {
+	socket := serving(t, &api.Server{Status: statustest.Status, Cluster: func(ctx context.Context) status.Cluster {
 		if before != nil {
 			before(ctx)
 		}
-		c := busy()
+		c := statustest.Busy()
 		c.Node = fmt.Sprintf("answer%d", asked.Add(1))
 		return c
 	}})
@@ -318,7 +328,7 @@ func (e *terminal) endsWell() {
 }
 
 func TestTopPrintsInATerminalAsOftenAsItIsTold(t *testing.T) {
-	socket := serving(t, &api.Server{Status: example, Cluster: func(context.Context) status.Cluster { return busy() }})
+	socket := serving(t, &api.Server{Status: statustest.Status, Cluster: func(context.Context) status.Cluster { return statustest.Busy() }})
 	got := inTerminal(t, []string{"TERM=xterm", "NO_COLOR="}, "top", "-n", "2", "--interval", "100ms", "--socket", socket).all(exitDone)
 	if strings.Contains(got, enterScreen) || strings.Count(got, "answers for") != 2 {
 		t.Errorf("it does not print twice: %q", got)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
+	"github.com/tandem-lb/tandem/internal/tools/display"
 )
 
 // release is the version of this source. A clone without tags knows no other. Raise it in the commit that gets the tag.
@@ -101,7 +102,7 @@ stamped; a binary that was built without the repository knows no commit.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			b := readBuild()
 			if asJSON {
-				return printJSON(cmd.OutOrStdout(), b)
+				return display.JSON(cmd.OutOrStdout(), b)
 			}
 			return b.write(cmd.OutOrStdout())
 		},

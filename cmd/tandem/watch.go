@@ -17,6 +17,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/hook"
+	"github.com/tandem-lb/tandem/internal/tools/display"
 )
 
 // watching is one run of tandem watch.
@@ -217,5 +218,5 @@ func eventLine(e hook.Event) string {
 	if len(e.Payload) > 0 {
 		fmt.Fprintf(b, " %q", e.Payload)
 	}
-	return plainText(b.String())
+	return display.PlainText(b.String())
 }

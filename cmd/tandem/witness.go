@@ -14,6 +14,8 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/agent/witness"
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/tools/display"
+	"github.com/tandem-lb/tandem/internal/tools/setup"
 )
 
 func newWitness() *cobra.Command {
@@ -82,7 +84,7 @@ func makeWitnessKey(w io.Writer, name, balancerKeyFile string, args []string, as
 	}
 	if text, err := os.ReadFile(balancerKeyFile); err != nil {
 		return fmt.Errorf("a witness's key is made from the balancer key: %w; name that file with --balancer-key-file", err)
-	} else if holdsPublic(text) {
+	} else if setup.HoldsPublic(text) {
 		return fmt.Errorf("%s is a gossip key; name the balancer key with --balancer-key-file", balancerKeyFile)
 	}
 	keys, err := config.ReadKeys("--balancer-key-file", balancerKeyFile)
@@ -93,7 +95,7 @@ func makeWitnessKey(w io.Writer, name, balancerKeyFile string, args []string, as
 		return err
 	}
 	if asJSON {
-		return printJSON(w, map[string][]string{"files": {path}})
+		return display.JSON(w, map[string][]string{"files": {path}})
 	}
 	_, err = fmt.Fprintln(w, path)
 	return err

@@ -27,9 +27,9 @@ func imports(list string) (all []string) {
 
 var parts = []part{
 	{"cmd/tandem", imports(`daemon/keeper daemon/keeper/children daemon/control daemon/proxy daemon/runner daemon/acme daemon/bgp daemon/ipc
-		daemon/apply daemon/apply/rollout sys/textfile
-		agent agent/witness discovery/traefik admin/api admin/diagnose admin/timeline admin/status admin/web config config/settings hook hook/template lab lbcore/route lbcore/check tools/demo tools/doctor
-		tools/enroll tools/rehearse tools/importer tools/compare tools/webapp tools/color`), "flags and exit codes only: it starts what internal packages do"},
+		daemon/apply daemon/apply/rollout
+		agent agent/witness admin/api admin/diagnose admin/status admin/web config config/settings hook hook/template lab lbcore/route tools/demo tools/doctor
+		tools/display tools/doctor/collect tools/setup tools/shortname tools/rehearse tools/importer tools/compare tools/webapp tools/color`), "flags and exit codes only: it starts what internal packages do"},
 	{"cmd/webapp", imports("tools/webapp"), "three lines around the app"},
 
 	{"election", nil, "pure: who is active depends only on its input"},
@@ -104,10 +104,14 @@ var parts = []part{
 	{"internal/tools/color", nil, "colours in a terminal"},
 	{"internal/tools/compare", imports("tools/importer lab sys/lazyregexp sys/plural"), "runs the old program and the new one side by side, from outside"},
 	{"internal/tools/demo", imports("lab tools/color"), "what it prints is observed from outside, never asked of the daemons"},
+	{"internal/tools/display", imports("admin/api admin/timeline admin/diagnose admin/status sys/plural tools/color tools/doctor tools/shortname"), "prints what balancers report, and decides nothing"},
 	{"internal/tools/doctor", imports("lbcore/check admin/diagnose admin/status"), "examines the machine and its backends; what a balancer reports is left to the diagnosis"},
+	{"internal/tools/doctor/collect", imports("admin/api admin/diagnose admin/status agent config config/settings discovery/traefik tools/doctor lbcore/check"), "keeps the configuration and the agent out of the doctor"},
 	{"internal/tools/enroll", nil, "hands files to a machine that shows a token, and does not know what they are"},
 	{"internal/tools/importer", imports("election sys/textfile sys/lazyregexp config config/settings lbcore/check lbcore/password lbcore/route sys/iproute"), "writes what config reads, within the same limits"},
 	{"internal/tools/rehearse", imports("admin/api admin/diagnose admin/status agent/httpprobe tools/color config/settings"), "gives commands as an operator does"},
+	{"internal/tools/setup", imports("admin/api admin/status config daemon/apply sys/statefile sys/textfile tools/color tools/display tools/doctor tools/enroll"), "writes files as apply does, and starts nothing"},
+	{"internal/tools/shortname", imports("admin/api admin/status config"), "only reads what a balancer reports"},
 	{"internal/tools/webapp", nil, "an app as others write them"},
 
 	{"internal/sys/backoff", nil, "a leaf"},
@@ -135,6 +139,7 @@ var parts = []part{
 	{"internal/test/doctest", nil, "reads the documents for tests that hold them to what they say"},
 	{"internal/test/e2e", imports("lab test/sessions forward/conntrack forward/handover forward/dsr sys/nft config"), "tests processes; of their packages it needs only the lists of a host's sockets, tables and tracked connections, and what a start would read"},
 	{"internal/test/labtest", imports("lab test/testenv"), "ends a test that cannot have a lab"},
+	{"internal/test/statustest", imports("admin/status"), "example reports"},
 	{"internal/test/pinned", nil, "compares with what a release has promised"},
 	{"internal/test/predictions", imports("admin/diagnose admin/status election daemon/keeper/readiness"), "holds the diagnosis to the rules whose results it predicts"},
 	{"internal/test/sessions", imports("lab test/testenv"), "runs real clients and servers, and knows nothing of the product"},
@@ -210,7 +215,7 @@ func allowed(f *file, from *part, dir string) bool {
 	if to == from || slices.Contains(forAll, to.name) && from.name != "election" || slices.Contains(from.may, to.name) {
 		return true
 	}
-	forTests := []string{"internal/test/testenv", "internal/test/labtest", "internal/test/doctest", "internal/test/acmetest", "internal/test/configtest", "internal/test/pinned", "vip/viptest"}
+	forTests := []string{"internal/test/testenv", "internal/test/labtest", "internal/test/doctest", "internal/test/acmetest", "internal/test/configtest", "internal/test/pinned", "internal/test/statustest", "vip/viptest"}
 	return f.test && slices.Contains(forTests, to.name) || f.external() && to.name == "internal/lab"
 }
 

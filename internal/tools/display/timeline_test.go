@@ -1,4 +1,4 @@
-package main
+package display
 
 import (
 	"context"
@@ -49,7 +49,7 @@ func TestAWatchedTimelineGoesOnAfterTheNewestEntries(t *testing.T) {
 	running.Go(func() { _ = s.Serve(ctx, l) })
 	var out lines
 	running.Go(func() {
-		if err := showTimeline(ctx, &out, api.NewClient(path), api.TimelineQuery{Limit: 2}, false, true); err != nil {
+		if err := Timeline(ctx, &out, api.NewClient(path), api.TimelineQuery{Limit: 2}, false, true); err != nil {
 			t.Error(err)
 		}
 	})

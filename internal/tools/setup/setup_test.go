@@ -1,4 +1,4 @@
-package main
+package setup
 
 import (
 	"encoding/json"
@@ -14,18 +14,19 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/test/statustest"
 	"github.com/tandem-lb/tandem/internal/tools/enroll"
 )
 
 // pairOf returns the setups of a machine with this configuration, and of one that has nothing. The text may name the
 // first one's directory as DIR.
-func pairOf(t *testing.T, text string) (first, second setup) {
+func pairOf(t *testing.T, text string) (first, second Setup) {
 	t.Helper()
-	first, second = setup{dir: t.TempDir(), out: io.Discard}, setup{dir: t.TempDir(), out: io.Discard}
-	if _, err := makeKeys([]string{first.path(gossipName), first.path(balancerName)}); err != nil {
+	first, second = Setup{Dir: t.TempDir(), Out: io.Discard}, Setup{Dir: t.TempDir(), Out: io.Discard}
+	if _, err := MakeKeys([]string{first.path(gossipName), first.path(balancerName)}); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(first.path(configName), []byte(strings.ReplaceAll(text, "DIR", first.dir)), 0o644); err != nil {
+	if err := os.WriteFile(first.path(configName), []byte(strings.ReplaceAll(text, "DIR", first.Dir)), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	return first, second
@@ -79,7 +80,7 @@ func TestNoBalancerIsInvitedWhileTheConfigurationChanges(t *testing.T) {
 	}
 	var busy atomic.Bool
 	balancer := http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		st := example()
+		st := statustest.Status()
 		st.Config.Applied = &status.Applied{Busy: busy.Load()}
 		_ = json.NewEncoder(w).Encode(st)
 	})}
@@ -97,7 +98,7 @@ func TestNoBalancerIsInvitedWhileTheConfigurationChanges(t *testing.T) {
 }
 
 // pass lets the second machine join, with the files that give returns.
-func pass(t *testing.T, second setup, give func(enroll.Joiner) (enroll.Files, error)) error {
+func pass(t *testing.T, second Setup, give func(enroll.Joiner) (enroll.Files, error)) error {
 	t.Helper()
 	i, err := enroll.Open(netip.MustParseAddrPort("127.0.0.1:0"))
 	if err != nil {
@@ -108,7 +109,7 @@ func pass(t *testing.T, second setup, give func(enroll.Joiner) (enroll.Files, er
 		_, err := i.Wait(t.Context(), give)
 		gave <- err
 	}()
-	err = second.join(t.Context(), strings.NewReader(i.Token()+"\n"))
+	err = second.Join(t.Context(), strings.NewReader(i.Token()+"\n"))
 	if err := <-gave; err != nil {
 		t.Error(err)
 	}
@@ -169,7 +170,7 @@ func TestAMachineThatLacksFilesCanTryAgain(t *testing.T) {
 			t.Errorf("it says nothing of %q: %v", want, err)
 		}
 	}
-	if left, _ := os.ReadDir(second.dir); len(left) > 0 {
+	if left, _ := os.ReadDir(second.Dir); len(left) > 0 {
 		t.Errorf("it leaves %v", left)
 	}
 	if err := os.WriteFile(second.path("admin.token"), []byte(token), 0o600); err != nil {
@@ -178,7 +179,7 @@ func TestAMachineThatLacksFilesCanTryAgain(t *testing.T) {
 	if err := join(); err != nil {
 		t.Errorf("with the file: %v", err)
 	}
-	if all, _ := filepath.Glob(filepath.Join(second.dir, "*.key")); len(all) != 2 {
+	if all, _ := filepath.Glob(filepath.Join(second.Dir, "*.key")); len(all) != 2 {
 		t.Errorf("it has the keys %v", all)
 	}
 }
@@ -201,7 +202,7 @@ func TestAnInvitedBalancerIsAddedToTheListAsPeopleWriteIt(t *testing.T) {
 func TestTheAddressOfTheStatusPageCanBeOpened(t *testing.T) {
 	for vip, want := range map[string]string{"192.168.42.42": "http://192.168.42.42:1936/", "2001:db8::42": "http://[2001:db8::42]:1936/"} {
 		var out strings.Builder
-		s := setup{dir: t.TempDir(), out: &out, pool: "web"}
+		s := Setup{Dir: t.TempDir(), Out: &out, Pool: "web"}
 		s.next(&config.Config{VIPs: []config.VIP{{Address: netip.MustParseAddr(vip)}}})
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("want %s in %s", want, out.String())

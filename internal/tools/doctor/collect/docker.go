@@ -1,4 +1,4 @@
-package main
+package collect
 
 import (
 	"context"
@@ -13,8 +13,8 @@ import (
 	"github.com/tandem-lb/tandem/internal/tools/doctor"
 )
 
-// dockerFindings describe how 'tandem agent --docker' would announce this host's containers.
-func dockerFindings(ctx context.Context, socket, advertise string) []doctor.Finding {
+// DockerFindings describe how 'tandem agent --docker' would announce this host's containers.
+func DockerFindings(ctx context.Context, socket, advertise string) []doctor.Finding {
 	self, err := netip.ParseAddr(advertise)
 	for _, a := range ownAddrs() {
 		if err != nil && !a.IsLoopback() && !a.IsLinkLocalUnicast() {

@@ -1,8 +1,7 @@
-package main
+package display
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"slices"
 	"strings"
@@ -11,26 +10,11 @@ import (
 	"unicode/utf8"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/test/statustest"
 )
 
-// busy is the example's cluster under load. Most requests go through lb1, a few through lb2. lb2 sees a backend down
-// that lb1 sees up.
-func busy() status.Cluster {
-	c := exampleCluster(context.Background())
-	live := func(n float64, p99 time.Duration) *status.Live {
-		return &status.Live{Requests: n, Errors: n / 100, Refused: n / 10, BytesIn: 1 << 10, BytesOut: 3 << 20, P50: p99 / 10, P95: p99 / 2, P99: p99}
-	}
-	for i, n := range []float64{500, 1} {
-		s := c.Nodes[i].Status
-		s.Frontends[0].Live, s.Pools[0].Live = live(n, 40*time.Millisecond), live(n, 30*time.Millisecond)
-		s.Pools[0].Backends[0].Live, s.Pools[0].Backends[1].Live = live(n*0.9, 5*time.Millisecond), live(n*0.1, 1234*time.Millisecond)
-	}
-	c.Nodes[1].Status.Pools[0].Backends[0].State = "down"
-	return c
-}
-
 func TestTopAddsUpWhatAllBalancersThatAreHeardSay(t *testing.T) {
-	frontends, pools := topRows(busy())
+	frontends, pools := topRows(statustest.Busy())
 	if len(frontends) != 1 || len(pools) != 1 || len(pools[0].children) != 2 {
 		t.Fatalf("%d frontends, %d pools", len(frontends), len(pools))
 	}
@@ -47,7 +31,7 @@ func TestTopAddsUpWhatAllBalancersThatAreHeardSay(t *testing.T) {
 }
 
 func TestTopSortsItsBackends(t *testing.T) {
-	_, pools := topRows(busy())
+	_, pools := topRows(statustest.Busy())
 	for by, want := range map[string]string{"name": "web1 web2", "requests": "web1 web2", "errors": "web1 web2", "p99": "web2 web1"} {
 		var got []string
 		for _, b := range sortRows(pools[0].children, by) {
@@ -61,7 +45,7 @@ func TestTopSortsItsBackends(t *testing.T) {
 
 func TestTopsScreenHasNoMoreThanFits(t *testing.T) {
 	var m topModel
-	m.update(busy(), nil)
+	m.update(statustest.Busy(), nil)
 	for _, size := range [][2]int{{80, 24}, {20, 5}, {200, 100}, {1, 1}, {80, 0}} {
 		lines := m.screen(size[0], size[1])
 		if len(lines) > size[1] {
@@ -83,7 +67,7 @@ func TestTopsScreenHasNoMoreThanFits(t *testing.T) {
 
 func TestTopsKeysDoWhatTheySay(t *testing.T) {
 	var m topModel
-	m.update(busy(), nil)
+	m.update(statustest.Busy(), nil)
 	m.pressed("s")
 	if !strings.Contains(m.title(), "s sorts by errors") || topOrders[m.order] != "requests" {
 		t.Errorf("after s: %q", m.title())
@@ -136,7 +120,7 @@ func TestKeysThatCameAtOnceAreTakenApart(t *testing.T) {
 func TestTopPrintsAsOftenAsIsAsked(t *testing.T) {
 	var out bytes.Buffer
 	var m topModel
-	m.update(busy(), nil)
+	m.update(statustest.Busy(), nil)
 	if err := m.print(&out); err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package main
+package collect
 
 import (
 	"cmp"
@@ -11,9 +11,9 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
-// bareChecks returns the backends of TCP services whose check sends nothing: those of the configuration, and those that
+// BareChecks returns the backends of TCP services whose check sends nothing: those of the configuration, and those that
 // a running balancer has from agents and by discovery. The pools take turns, since doctor tries only the first ones.
-func bareChecks(c *config.Config, running *doctor.Running) []doctor.BareCheck {
+func BareChecks(c *config.Config, running *doctor.Running) []doctor.BareCheck {
 	tcp := map[string]bool{}
 	for _, f := range c.Frontends {
 		tcp[f.Pool] = tcp[f.Pool] || f.Mode == "tcp" || f.Forwards()

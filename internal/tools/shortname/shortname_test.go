@@ -1,4 +1,4 @@
-package main
+package shortname
 
 import (
 	"net"
@@ -55,7 +55,7 @@ func TestABackendIsMeantByTheNameThatTheStatusShows(t *testing.T) {
 		"web/web-1":                          "web/web-1-3000",
 		"api/web-1":                          "",
 	} {
-		if got, err := resolveBackend(t.Context(), api.NewClient(path), typed); got != want || (err == nil) != (want != "") {
+		if got, err := ResolveBackend(t.Context(), api.NewClient(path), typed); got != want || (err == nil) != (want != "") {
 			t.Errorf("%s: %q, %v; want %q", typed, got, err, want)
 		}
 	}

@@ -1,4 +1,4 @@
-package main
+package display
 
 import (
 	"bytes"
@@ -15,6 +15,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/test/statustest"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -39,7 +40,7 @@ func (l *lines) all() []string {
 func TestMembersAreWatched(t *testing.T) {
 	t.Parallel()
 	var mu sync.Mutex
-	members := example().Members
+	members := statustest.Status().Members
 	path := filepath.Join(t.TempDir(), "control.sock")
 	l, err := net.Listen("unix", path)
 	if err != nil {
@@ -61,8 +62,8 @@ func TestMembersAreWatched(t *testing.T) {
 	var text, objects lines
 	watching, stop := context.WithCancel(ctx)
 	results := make(chan error, 2)
-	go func() { results <- watchMembers(watching, &text, api.NewClient(path), "", false) }()
-	go func() { results <- watchMembers(watching, &objects, api.NewClient(path), "", true) }()
+	go func() { results <- WatchMembers(watching, &text, api.NewClient(path), "", false) }()
+	go func() { results <- WatchMembers(watching, &objects, api.NewClient(path), "", true) }()
 	until := func(n int) {
 		t.Helper()
 		testenv.Until(t, fmt.Sprintf("there are %d lines", n), func() (bool, string) {
@@ -105,7 +106,7 @@ func TestMembersAreWatched(t *testing.T) {
 		if _, what, _ := strings.Cut(line, " "); i >= len(want) || what != want[i] {
 			t.Errorf("line %d is %q", i+1, line)
 		}
-		var c memberChange
+		var c MemberChange
 		if err := json.Unmarshal([]byte(objects.all()[i]), &c); err != nil || !strings.HasPrefix(want[i], c.Change+" "+c.Member.Name) {
 			t.Errorf("object %d is %+v, %v", i+1, c, err)
 		}

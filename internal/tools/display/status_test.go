@@ -1,31 +1,57 @@
-package main
+package display
 
 import (
 	"context"
 	"net/netip"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/test/statustest"
 )
 
-// exampleCluster contains the example's node, its peer, a node that has died, and one that never reported.
-func exampleCluster(context.Context) status.Cluster {
-	own, peer, dead := example(), example(), example()
-	peer.Node, peer.Groups[0].State, peer.Groups[0].Reason, peer.Groups[0].Peers = "lb2", "backup", "started", nil
-	dead.Node = "lb3"
-	yes, no := status.Reboot{Safe: status.RebootYes, Why: "It is backup."}, status.Reboot{Safe: status.RebootHandover, Why: "It is active.", First: "tandem handover"}
-	return status.Cluster{Node: "lb1", At: own.At, Nodes: []status.NodeView{
-		{Node: "lb1", Member: "alive", Status: &own, Reboot: no},
-		{Node: "lb2", Member: "alive", Age: 300 * time.Millisecond, Status: &peer, Reboot: yes},
-		{Node: "lb3", Member: "failed", Age: 12 * time.Second, Status: &dead, Error: "not reached", Reboot: yes},
-		{Node: "lb4", Member: "alive", Error: "this member answers no questions", Reboot: yes},
-	}}
+func TestAnEmptyPoolGetsAdviceForItself(t *testing.T) {
+	l := BackendList{pools: []string{"primary", "web"}, Backends: []backendRow{{Pool: "primary"}}}
+	var out strings.Builder
+	if err := l.keep([]string{"web"}); err != nil {
+		t.Fatal(err)
+	}
+	if err := l.print(&out, status.Cluster{}); err != nil || !strings.Contains(out.String(), "tandem agent --pool web") {
+		t.Errorf("%v: %s", err, &out)
+	}
+}
+
+func TestOnlyAValidCertificateIsCalledValid(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	for want, end := range map[string]time.Time{"not issued yet": {}, "expired at 2001-09": now, "valid until 2001-09": now.Add(time.Second)} {
+		var out strings.Builder
+		printCertificates(&out, []status.Certificate{{Frontend: ":443", Names: []string{"a"}, NotAfter: end}, {Frontend: ":8443"}}, ":443", now)
+		if got := out.String(); !strings.HasPrefix(got, "  certificate for a: "+want) || strings.Count(got, "\n") != 1 {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
+
+func TestTheRowOfABalancerThatIsGoneHasNoOldFigures(t *testing.T) {
+	c := statustest.Cluster(context.Background())
+	has := func(row string) {
+		t.Helper()
+		var out strings.Builder
+		if err := printCluster(&out, c); err != nil || !regexp.MustCompile(row).MatchString(out.String()) {
+			t.Errorf("%v; no row %q:\n%s", err, row, &out)
+		}
+	}
+	has(`\nlb3 .* unknown \(was active\) +- +- +- `)
+	c.Nodes[2].Member, c.Nodes[2].Age = "left", time.Minute
+	has(`\nlb3 .* stopped +- +- +- `)
+	c.Nodes[0].Status.Groups[0].Peers = []status.Peer{{Node: "lb3", State: "backup", Priority: 100}}
+	has(`\nlb3 .* backup \(by its adverts\) +- +- +- `)
 }
 
 func TestWhoIsActiveIsReportedByOthersToo(t *testing.T) {
-	c := exampleCluster(context.Background())
+	c := statustest.Cluster(context.Background())
 	c.Nodes[0].Age = time.Minute // the active sends no reports
 	c.Node = "lb2"
 	peer := &c.Nodes[1].Status.Groups[0]
@@ -72,7 +98,7 @@ func TestEachOverrideIsShown(t *testing.T) {
 }
 
 func TestAGroupIsNamedByTheVIPsOfItsActiveBalancer(t *testing.T) {
-	c := exampleCluster(context.Background())
+	c := statustest.Cluster(context.Background())
 	c.Nodes[0], c.Nodes[1] = c.Nodes[1], c.Nodes[0]
 	c.Nodes[0].Status.Groups[0].VIPs = []netip.Addr{netip.MustParseAddr("192.168.42.22")}
 	var out strings.Builder

@@ -1,0 +1,175 @@
+package setup
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/tools/color"
+
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/tools/display"
+	"github.com/tandem-lb/tandem/internal/tools/doctor"
+	"github.com/tandem-lb/tandem/internal/tools/enroll"
+)
+
+// sparePort is for an invitation beside a running balancer. The firewall rules of docs/install.md open it.
+const sparePort = 7948
+
+// Invite waits for the second machine. It says what to do there, and what to do next.
+func (s *Setup) Invite(ctx context.Context) error {
+	cfg, err := config.Load(s.path(configName))
+	if err != nil {
+		return err
+	}
+	if s.Wait <= 0 {
+		s.next(cfg)
+		return nil
+	}
+	if err := atRest(ctx, cfg); err != nil {
+		return err
+	}
+	_, subnet, err := doctor.Home(s.Interface)
+	if err != nil {
+		return err
+	}
+	i, err := s.listen(subnet.Addr())
+	if err != nil {
+		return err
+	}
+	s.printf("Now run this on the second machine, within %v:\n\n  %s\n\nWaiting for it here. Ctrl-C goes on without it.", s.Wait, color.To(s.Out).Bold("echo "+i.Token()+" | sudo tandem init --join"))
+	waiting, cancel := context.WithTimeout(ctx, s.Wait)
+	defer cancel()
+	joiner, err := i.Wait(waiting, s.filesFor)
+	switch {
+	case waiting.Err() != nil:
+		s.printf("\nNo machine has asked for the files. 'tandem init --invite' waits again, with another token.")
+	case err != nil:
+		return err
+	default:
+		s.printf("\n%s (%s) has got the files.", color.To(s.Out).Green(display.PlainText(joiner.Name)), joiner.Addr)
+		if err := s.announce(ctx, cfg); err != nil {
+			return err
+		}
+	}
+	s.next(cfg)
+	return nil
+}
+
+// atRest returns an error while the balancer on this host changes its configuration. That change would replace the file in
+// which the new balancer is entered.
+func atRest(ctx context.Context, cfg *config.Config) error {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	if st, err := api.NewClient(cfg.Control.Socket).Status(ctx); err == nil && st.Config.Applied != nil && st.Config.Applied.Busy {
+		return fmt.Errorf("%s is changing its configuration, or waits for 'tandem confirm'; try again when that is done", st.Node)
+	}
+	return nil
+}
+
+// listen opens the invitation. If its port is taken, as it is where a balancer runs, it says which one it uses instead.
+func (s *Setup) listen(addr netip.Addr) (i *enroll.Invitation, err error) {
+	for _, port := range []uint16{s.Port, sparePort, 0} {
+		if i, err = enroll.Open(netip.AddrPortFrom(addr, port)); !errors.Is(err, syscall.EADDRINUSE) {
+			break
+		}
+	}
+	if err == nil && s.Port != 0 && i.Port() != s.Port {
+		s.printf("TCP port %d is in use, so this waits at port %d. A firewall must let the other machine reach it.", s.Port, i.Port())
+	}
+	return i, err
+}
+
+// announce tells the balancers that already run of the new one. was is the configuration without it.
+func (s *Setup) announce(ctx context.Context, was *config.Config) error {
+	cfg, err := config.Load(s.path(configName))
+	if err != nil || len(cfg.Cluster.Join) == len(was.Cluster.Join) {
+		return err
+	}
+	_, down := api.NewClient(cfg.Control.Socket).Status(ctx)
+	switch {
+	case cfg.Cluster.Apply && down == nil:
+		if err := s.Apply(ctx, cfg.Control.Socket, s.path(configName)); err != nil {
+			s.printf("%v\nThe balancers that run do not know the new one yet: run 'sudo tandem apply'.", err)
+		}
+		return nil
+	case down == nil:
+		s.printf("The balancer on this host already runs: run 'tandem reload', so that it knows the new one.")
+	}
+	switch {
+	case len(was.Cluster.Join) < 2: // there is only this host
+	case cfg.Cluster.Apply:
+		s.printf("Run 'sudo tandem apply' here when the balancers run, so that all of them know the new one.")
+	default:
+		s.printf("Copy %s to the other balancers, too, and run 'tandem reload' there.", s.path(configName))
+	}
+	return nil
+}
+
+// seeds matches the list of balancers in the configuration, as written by init.
+var seeds = regexp.MustCompile(`(?m)^(\s*join\s*=\s*\[[^\]\n]*)\]`)
+
+// withSeed adds an address to that list. It returns false if the list is not on one line.
+func withSeed(text []byte, addr string) ([]byte, bool) {
+	at := seeds.FindSubmatchIndex(text)
+	if at == nil {
+		return text, false
+	}
+	list := bytes.TrimRight(text[at[2]:at[3]], " \t,") // there may be a comma after the last item
+	if !bytes.HasSuffix(list, []byte("[")) {
+		list = append(bytes.Clone(list), ", "...)
+	}
+	return slices.Concat(text[:at[2]], list, []byte(addr), text[at[3]:]), true
+}
+
+// What an invitation passes on besides the three files, which are all that older versions know.
+const (
+	dirEntry     = "dir"     // the directory of the files
+	bundleEntry  = "bundle"  // a config.Bundle
+	privateEntry = "private" // present if other users may not read the configuration
+)
+
+// filesFor adds a machine to the list of balancers, and returns the files for it.
+func (s *Setup) filesFor(g enroll.Joiner) (enroll.Files, error) {
+	path := s.path(configName)
+	cfg, err := config.Load(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := atRest(context.Background(), cfg); err != nil {
+		return nil, err
+	}
+	b, _, err := config.Collect(path, path)
+	if err != nil {
+		return nil, err
+	}
+	if addr := g.Addr.String(); !slices.Contains(cfg.Cluster.Join, addr) {
+		var found bool
+		if b.Text, found = withSeed(b.Text, strconv.Quote(addr)); !found {
+			s.printf("\nAdd %q to 'join' of [cluster] on all balancers: it is not in one line there.", addr)
+		} else if err := s.put(configName, b.Text); err != nil {
+			return nil, err
+		}
+	}
+	files := enroll.Files{dirEntry: []byte(s.Dir), configName: b.Text}
+	for _, name := range []string{gossipName, balancerName} {
+		if files[name], err = os.ReadFile(s.path(name)); err != nil {
+			return nil, err
+		}
+	}
+	if info, err := os.Stat(path); err == nil && info.Mode()&0o004 == 0 {
+		files[privateEntry] = []byte{}
+	}
+	files[bundleEntry], err = json.Marshal(b)
+	return files, err
+}

@@ -1,0 +1,94 @@
+package setup
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/daemon/apply"
+	"github.com/tandem-lb/tandem/internal/tools/enroll"
+)
+
+// Join gets the files from the first machine.
+func (s *Setup) Join(ctx context.Context, in io.Reader) error {
+	if err := s.checkNoConfig(); err != nil {
+		return err
+	}
+	for _, name := range []string{gossipName, balancerName} {
+		if _, err := os.Stat(s.path(name)); err == nil {
+			return fmt.Errorf("%s already exists, and stays as it is; remove it if it is not used", s.path(name))
+		}
+	}
+	token, err := bufio.NewReader(io.LimitReader(in, 4<<10)).ReadString('\n')
+	if err != nil && token == "" {
+		return usage("the token is read from standard input: echo TOKEN | sudo tandem init --join")
+	}
+	host, _ := os.Hostname() // only shown to people
+	files, first, err := enroll.Accept(ctx, token, host)
+	if err != nil {
+		return err
+	}
+	if err := s.install(files); err != nil {
+		for _, key := range []string{gossipName, balancerName} { // they would keep the next try from the files
+			_ = os.Remove(s.path(key))
+		}
+		return fmt.Errorf("%w\nnothing is kept here: copy the files that are missing from %s, run 'tandem init --invite' there, and use the new token", err, first)
+	}
+	cfg, err := config.Load(s.path(configName))
+	if err != nil {
+		return err
+	}
+	s.printf("%s, %s and %s in %s are the same as on %s.", configName, gossipName, balancerName, s.Dir, first)
+	s.next(cfg)
+	return nil
+}
+
+// install writes what the first machine has sent, as 'tandem apply' does.
+func (s *Setup) install(files enroll.Files) error {
+	if err := os.MkdirAll(s.Dir, 0o755); err != nil {
+		return err
+	}
+	for _, key := range []string{gossipName, balancerName} {
+		if err := s.put(key, files[key]); err != nil {
+			return err
+		}
+	}
+	if err := s.keepComments(); err != nil {
+		return err
+	}
+	from, to := string(files[dirEntry])+"/", s.Dir+"/"
+	text := bytes.ReplaceAll(files[configName], []byte(`"`+from), []byte(`"`+to))
+	if files[bundleEntry] == nil { // an older version sends no other files
+		return s.put(configName, text)
+	}
+	var sent config.Bundle
+	if err := json.Unmarshal(files[bundleEntry], &sent); err != nil {
+		return err
+	}
+	b := &config.Bundle{Text: text, Files: map[string]config.File{}}
+	for name, f := range sent.Files {
+		if rest, moved := strings.CutPrefix(name, from); moved {
+			name = to + rest
+		}
+		b.Files[name] = f
+	}
+	if _, err := b.Parse(s.path(configName)); err != nil {
+		return err
+	}
+	comments, _ := os.ReadFile(s.path(configName))
+	if err := (apply.Installation{Path: s.path(configName), Bundle: b, Over: &config.Bundle{Text: comments}}).Run(); err != nil {
+		return err
+	}
+	mode := fs.FileMode(0o644)
+	if _, private := files[privateEntry]; private {
+		mode = 0o600
+	}
+	return os.Chmod(s.path(configName), mode)
+}

@@ -1,0 +1,123 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/tools/color"
+
+	"github.com/tandem-lb/tandem/internal/tools/doctor"
+)
+
+// wireTime is how long hosts may take to answer for an address that should be free.
+const wireTime = 1200 * time.Millisecond
+
+// Write creates the configuration and the keys.
+func (s *Setup) Write(ctx context.Context) error {
+	if err := s.checkNoConfig(); err != nil {
+		return err
+	}
+	s.Interface = cmp.Or(s.Interface, interfaceOf(s.VIP))
+	home, subnet, err := doctor.Home(s.Interface)
+	if err != nil {
+		return err
+	}
+	vip, note, err := s.address(ctx, home, subnet)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(s.Dir, 0o755); err != nil {
+		return err
+	}
+	for _, name := range []string{gossipName, balancerName} { // when the second key is written, its public line is added to the first file
+		if _, err := os.Stat(s.path(name)); err == nil {
+			continue
+		}
+		if _, err := MakeKeys([]string{s.path(name)}); err != nil {
+			return err
+		}
+	}
+	text := fmt.Sprintf(`# Change this file on any balancer. 'sudo tandem apply' then makes it the configuration of all of them.
+
+[cluster]
+join              = [%q]
+gossip_key_file   = %q
+balancer_key_file = %q
+apply             = true # whoever has the balancer key may replace this file
+
+[[vip]]
+address = %q
+
+[[frontend]]
+listen = ":80"
+pool   = %q
+
+[pool.%s]
+`, subnet.Addr(), s.path(gossipName), s.path(balancerName), vip, s.Pool, s.Pool)
+	if err := s.keepComments(); err != nil {
+		return err
+	}
+	if err := s.put(configName, []byte(text)); err != nil {
+		return err
+	}
+	s.printf("%s is written: VIP %s on %s (%s), port 80 to pool %s.\n%s and %s hold the keys.\n", s.path(configName), color.To(s.Out).Bold(vip.String()), home.Name, note, s.Pool, gossipName, balancerName)
+	return nil
+}
+
+// interfaceOf returns the interface whose subnet contains the address vip; "" unless there is exactly one.
+func interfaceOf(vip string) string {
+	addr, err := netip.ParseAddr(vip)
+	if err != nil {
+		return ""
+	}
+	var found []string
+	all, _ := net.Interfaces() // doctor.Home reports if there are none
+	for _, i := range all {
+		if _, subnet, err := doctor.Home(i.Name); err == nil && subnet.Contains(addr) {
+			found = append(found, i.Name)
+		}
+	}
+	if len(found) != 1 {
+		return ""
+	}
+	return found[0]
+}
+
+// address returns the VIP, and what is known about it.
+func (s *Setup) address(ctx context.Context, home doctor.Interface, subnet netip.Prefix) (vip netip.Addr, note string, err error) {
+	if s.VIP == "" {
+		s.printf("looking for a free address of %s on %s", subnet.Masked(), home.Name)
+		vip, err = doctor.Free(ctx, home, subnet, wireTime)
+		if errors.Is(err, fs.ErrPermission) {
+			err = errors.New("only root can look for a free address; run it with sudo, or name one with --vip")
+		}
+		return vip, "no host answers for it", err
+	}
+	if p, err := netip.ParsePrefix(s.VIP); err == nil {
+		return vip, "", usage("--vip %s: write %s alone; the prefix is found from the subnet", s.VIP, p.Addr())
+	}
+	if vip, err = netip.ParseAddr(s.VIP); err != nil {
+		return vip, "", usage("--vip %q is not an IP address", s.VIP)
+	}
+	if !subnet.Contains(vip) {
+		return vip, "", fmt.Errorf("%s is not in %s, the subnet of %s; choose an address of it, or name another interface", vip, subnet.Masked(), home.Name)
+	}
+	if why := doctor.Unfit(home, subnet, vip); why != "" {
+		return vip, "", fmt.Errorf("%s %s; choose a free address, or leave --vip out", vip, why)
+	}
+	taken, err := doctor.Taken(ctx, home.Name, []netip.Addr{vip}, wireTime)
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		return vip, "not checked on the wire, which needs root", nil
+	case err == nil && len(taken) > 0:
+		return vip, "", fmt.Errorf("another host answers for %s; choose a free address, or leave --vip out", vip)
+	}
+	return vip, "no host answers for it", err
+}
