@@ -179,7 +179,7 @@ func (p *Process) server() *api.Server {
 		Keys: p.keys, Join: p.join, SetBackend: p.setBackend, Event: p.event,
 		Timeline: p.mergedTimeline, Why: p.why, Logs: p.logs, Who: caller,
 		TemplateData: p.serveTemplateData, Routes: p.routes, RetryCertificates: p.retryCertificates,
-		Watch:       p.programs.feed.watch,
+		Watch:       p.programs.Watch,
 		InjectFault: p.injectFault, RestartApp: p.restartApp, Probe: p.probe, Rehearsed: p.rehearsed,
 	}
 }

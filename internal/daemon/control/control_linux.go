@@ -20,6 +20,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/web"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
+	"github.com/tandem-lb/tandem/internal/daemon/control/programs"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/discovery/consul"
 	"github.com/tandem-lb/tandem/membership"
@@ -47,7 +48,7 @@ type Process struct {
 
 	commands  keeperCommands
 	remote    *commandServer
-	programs  *programs
+	programs  *programs.Manager
 	cluster   *membership.Cluster
 	views     *views
 	timeline  eventRecorder
@@ -63,6 +64,7 @@ type Process struct {
 	limits      *sharedLimits
 	comparisons comparisons
 	fileChecks  fileChecks
+	cleanups    cleanups // belongs to the goroutine that takes the keeper's transitions
 
 	subnets       []netip.Prefix                   // of this host, if gossip has no key
 	page          atomic.Pointer[web.Server]       // nil: there is no status page
@@ -116,7 +118,7 @@ func Run(f *os.File, level *slog.LevelVar, log *slog.Logger) error {
 func newProcess(keeper *ipc.Conn, level *slog.LevelVar, log *slog.Logger) *Process {
 	signal := func() chan struct{} { return make(chan struct{}, 1) }
 	p := &Process{
-		log: log, level: level, keeper: keeper, began: time.Now(), limits: newSharedLimits(),
+		log: log, level: level, keeper: keeper, began: time.Now(), cleanups: cleanups{}, limits: newSharedLimits(),
 		started: make(chan startMessage, 1), stopped: make(chan *ipc.Stop, 1), links: make(chan linkEnd, 16), queries: make(chan *ipc.RelayQuery, maxQueries),
 		listsStale: signal(), keeperReported: signal(), announceDue: signal(),
 		commands:  keeperCommands{keeper: keeper, waiting: make(map[uint64]chan *ipc.Outcome)},
@@ -202,7 +204,7 @@ func (p *Process) run(ctx context.Context, o startMessage) error {
 	p.timeline.open(p.initial.Node, has.timeline)
 	p.findRehearsal()
 	p.overrides.Open(p.initial.Node, has.overrides)
-	p.programs = newPrograms(p.initial, p.log, p.upNow, p.templateData)
+	p.programs = programs.New(p.initial, p.log, p.upNow, p.templateData)
 	if p.cluster, err = membership.Open(cfg); err != nil {
 		return err
 	}
@@ -242,7 +244,7 @@ func (p *Process) run(ctx context.Context, o startMessage) error {
 	g.Go(func() error { return p.views.run(ctx) })
 	g.Go(func() error { return p.timeline.run(ctx) })
 	g.Go(func() error { return p.timeline.save(ctx) })
-	g.Go(func() error { return p.programs.run(ctx) })
+	g.Go(func() error { return p.programs.Run(ctx) })
 	g.Go(func() error {
 		defer stop()
 		return p.untilStopped(ctx)
@@ -276,7 +278,7 @@ func (p *Process) serveLinks(ctx context.Context) error {
 				g.Go(func() error {
 					// The connection ends with the other process. The keeper starts a new one.
 					if l.runner != "" {
-						p.programs.link(ctx, l.runner, conn)
+						p.programs.Link(ctx, l.runner, conn)
 						return nil
 					}
 					conn.Run(ctx, func(m ipc.Message, files []*os.File) { p.handleProxy(conn, m, files) })
@@ -295,7 +297,7 @@ func (p *Process) serveLinks(ctx context.Context) error {
 func (p *Process) handleProxy(conn *ipc.Conn, m ipc.Message, files []*os.File) {
 	closeAll(files)
 	if m, ok := m.(*ipc.RunCheck); ok {
-		p.programs.post(checkRequest{RunCheck: *m, proxy: conn})
+		p.programs.RunCheck(m, conn)
 		return
 	}
 	if m, ok := m.(*ipc.Counts); ok {

@@ -18,8 +18,8 @@
 // is members, backends, processes and commands. The keeper opens the files. Without a state directory the timeline is in
 // memory, and a new control process has only the keeper's latest reports.
 //
-// It raises events for hooks (package hook). Control decides which program runs when; other processes run them (package
-// runner), under names that the keeper gave them. An event can be raised twice: a new control process meets every
+// It raises events for hooks (package hook). Package programs decides which program runs when; other processes run them
+// (package runner), under names that the keeper gave them. An event can be raised twice: a new control process meets every
 // member for the first time, and without a state directory it hears the keeper's latest transitions again.
 //
 // The same processes render templates (package template), when their data has changed and then been the same for a while.

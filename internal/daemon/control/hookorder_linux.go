@@ -27,16 +27,6 @@ const (
 	stepDownPause = 50 * time.Millisecond
 )
 
-// Messages for the programs' goroutine.
-type (
-	holdActive    string // the group whose hooks for active must wait
-	releaseActive string
-	steppedDown   struct {
-		group  string
-		answer chan<- bool // has room
-	}
-)
-
 // hasVoters reports whether the policy is "safety".
 func hasVoters(k *ipc.KeeperState) bool {
 	return k != nil && slices.ContainsFunc(k.Groups, func(g status.Group) bool { return g.Votes != nil })
@@ -47,9 +37,9 @@ func (p *Process) holdActiveHooks(t *ipc.Transition) {
 	if !slices.ContainsFunc(p.config.Load().Hooks, func(h settings.Hook) bool { return slices.Contains(h.Events, hook.Active) }) {
 		return
 	}
-	p.programs.post(holdActive(t.Group))
+	release := p.programs.HoldActive(t.Group)
 	go func() { // it ends within stepDownWait
-		defer p.programs.post(releaseActive(t.Group))
+		defer release()
 		ctx, cancel := context.WithTimeout(context.Background(), stepDownWait)
 		defer cancel()
 		var questions sync.WaitGroup
@@ -70,23 +60,17 @@ func (p *Process) awaitStepDown(ctx context.Context, node, group string) {
 			return
 		}
 		if knowsNoSteppedDown(err) {
-			p.programs.log.Info("the hooks for active do not wait for a balancer of an older version", "node", node, "group", group)
+			p.log.Info("the hooks for active do not wait for a balancer of an older version", "node", node, "group", group)
 			return
 		}
 	}
-	p.programs.log.Warn("the hooks for active begin, although a balancer has not confirmed that its own hooks have begun", "node", node, "group", group)
+	p.log.Warn("the hooks for active begin, although a balancer has not confirmed that its own hooks have begun", "node", node, "group", group)
 }
 
-// handleSteppedDown answers the question of a new active.
+// handleSteppedDown answers the request of a new active.
 func (p *Process) handleSteppedDown(_ membership.Member, group []byte) ([]byte, error) {
-	answer := make(chan bool, 1)
-	p.programs.post(steppedDown{string(group), answer})
-	select {
-	case yes := <-answer:
-		if yes {
-			return []byte(steppedDownYes), nil
-		}
-	case <-p.programs.done:
+	if p.programs.SteppedDown(string(group)) {
+		return []byte(steppedDownYes), nil
 	}
 	return []byte("no"), nil
 }

@@ -60,7 +60,7 @@ func (p *Process) status() status.Status {
 	s.Labels = p.pools.labels.status()
 	addIdleReasons(&s)
 	p.down.addTo(&s, time.Since(p.began))
-	s.Hooks, s.Templates = p.programs.hooks(), *p.programs.files.Load()
+	p.programs.AddTo(&s)
 	s.Gossip = gossip(p.cluster.Stats())
 	s.Gossip.Strangers, s.Gossip.Subnets = p.cluster.Strangers(), p.subnets
 	s.DroppedConns = map[string]uint64{"gossip": p.cluster.DroppedStreams()}

@@ -26,11 +26,11 @@ func (p *Process) prepareReload(m *ipc.Prepare) {
 	}
 	p.pools.setReload(m)
 	wake(p.listsStale)
-	t := &trial{next: m.Control, answer: answer}
+	var data []byte
 	if len(m.Control.Templates) > 0 {
-		t.data = p.dataAfter()
+		data = p.dataAfter()
 	}
-	p.programs.post(t)
+	p.programs.Prepare(m.Control, data, answer)
 }
 
 func (p *Process) mayReload(next *ipc.ControlStart) error {
@@ -67,7 +67,7 @@ func (p *Process) commitReload(m *ipc.Commit) {
 	if err := p.cluster.Rebase(next.GossipKeys); err != nil {
 		p.log.Error("after a restart, this process may use old gossip keys", "err", err)
 	}
-	p.programs.post(next)
+	p.programs.Commit(next)
 	wake(p.listsStale)
 	wake(p.announceDue)
 	p.keeper.Send(answer)
@@ -77,7 +77,7 @@ func (p *Process) abortReload() {
 	p.pools.setReload(nil)
 	wake(p.listsStale)
 	if p.running.Load() {
-		p.programs.post(trialOver{})
+		p.programs.Abort()
 	}
 }
 

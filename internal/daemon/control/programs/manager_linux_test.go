@@ -1,52 +1,22 @@
-package control
+package programs
 
 import (
 	"context"
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"net/netip"
 	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/hook"
 	"github.com/tandem-lb/tandem/internal/hook/template"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
-	"github.com/tandem-lb/tandem/membership"
 )
-
-func proxyWith(backends ...status.Backend) *ipc.ProxyState {
-	return &ipc.ProxyState{Listed: true, Pools: []status.Pool{{Name: "web", Backends: backends}}}
-}
-
-func backendIn(id, state string) status.Backend {
-	return status.Backend{ID: id, State: state, Addr: netip.MustParseAddrPort("10.0.0.1:80")}
-}
-
-func TestABackendIsUpOrDownWhenThatIsNews(t *testing.T) {
-	was := proxyWith(backendIn("stays", "up"), backendIn("falls", "up"), backendIn("rises", "down"), backendIn("drains", "up"),
-		backendIn("drained", "drain"), backendIn("left", "up"), backendIn("left-down", "down"))
-	is := proxyWith(backendIn("stays", "up"), backendIn("falls", "down"), backendIn("rises", "up"), backendIn("drains", "drain"),
-		backendIn("drained", "down"), backendIn("fresh", "down"), backendIn("fresh-up", "up"))
-	var got []string
-	for _, e := range backendEvents(was, is, time.Now()) {
-		got = append(got, e.Name+" "+e.Backend)
-	}
-	want := []string{"backend-down falls", "backend-up rises", "backend-down drained", "backend-up fresh-up", "backend-down left"}
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("events (-want +got):\n%s", diff)
-	}
-	if got := backendEvents(is, is, time.Now()); len(got) != 0 {
-		t.Errorf("nothing has changed, and %v is raised", got)
-	}
-}
 
 // runnerEnd is the runner's end of a link.
 type runnerEnd struct {
@@ -67,11 +37,11 @@ func (e *runnerEnd) nextRun(t *testing.T) *ipc.RunHook {
 	}
 }
 
-func startPrograms(t *testing.T, start *ipc.ControlStart) (*programs, func() *runnerEnd) {
+func startPrograms(t *testing.T, start *ipc.ControlStart) (*Manager, func() *runnerEnd) {
 	t.Helper()
-	p := newPrograms(start, slog.New(slog.DiscardHandler), func() (map[string]int, bool, bool) { return nil, true, true }, func() (template.Data, bool) { return template.Data{}, false })
+	p := New(start, slog.New(slog.DiscardHandler), func() (map[string]int, bool, bool) { return nil, true, true }, func() (template.Data, bool) { return template.Data{}, false })
 	ctx, cancel := context.WithCancel(context.Background())
-	go p.run(ctx)
+	go p.Run(ctx)
 	t.Cleanup(func() { cancel(); <-p.done })
 	return p, func() *runnerEnd {
 		a, b, err := ipc.Pair()
@@ -98,7 +68,7 @@ func startPrograms(t *testing.T, start *ipc.ControlStart) (*programs, func() *ru
 				}
 			})
 		}()
-		go p.link(ctx, "u", theirs)
+		go p.Link(ctx, "u", theirs)
 		return end
 	}
 }
@@ -131,26 +101,6 @@ func TestAnEventReachesTheRunnerOfItsHookAndTheOutcomeIsCounted(t *testing.T) {
 		h := p.hooks()[0]
 		return h.Runs == 2 && h.Failed == 2 && h.Running == 1 && h.LastErr != "exit status 1", fmt.Sprintf("%+v", h)
 	})
-}
-
-func TestAShortageIsRaisedOnceTheProxyAndTheSeedsAreKnown(t *testing.T) {
-	p := quietProcess()
-	p.observed.latest.keeper = &ipc.KeeperState{Groups: []status.Group{{Name: "a", State: "active"}, {Name: "b", State: "backup"}}}
-	if _, _, known := p.upNow(); known {
-		t.Error("nothing has been heard of the proxy, and the pools' backends are known")
-	}
-	p.observed.latest.proxy, p.observed.latest.seedsTried = proxyWith(backendIn("a", "up"), backendIn("b", "down"), backendIn("c", "drain")), true
-	if up, active, known := p.upNow(); !known || !active || up["web"] != 1 {
-		t.Errorf("up %v, active %v, known %v", up, active, known)
-	}
-	p.observed.latest.proxy.Listed = false
-	if _, _, known := p.upNow(); known {
-		t.Error("the proxy has no lists yet, and the pools' backends are known")
-	}
-	p.observed.latest.keeper.Groups[0].State = "backup"
-	if _, active, _ := p.upNow(); active {
-		t.Error("the active one of another group raises")
-	}
 }
 
 func await[T any](t *testing.T, what string, c <-chan T) (v T) {
@@ -286,46 +236,10 @@ func TestATemplateGoesOnUnderAnotherDefinition(t *testing.T) {
 	}
 }
 
-func TestATemplateSeesWhoIsInThePoolsAndNoCounters(t *testing.T) {
-	web := membership.Member{
-		Name: "web1", State: membership.StateAlive, Addr: netip.MustParseAddr("10.0.0.1"),
-		Meta: membership.Meta{
-			Role: membership.RoleAgent, Tags: map[string]string{"zone": "a"},
-			Apps: []membership.App{{Pool: "web", Addr: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 7}},
-		},
-	}
-	gone := web
-	gone.Name, gone.State = "web2", membership.StateFailed
-	up := backendIn(web.AppID(0), "up")
-	up.Requests = 99
-	seen := snapshot{
-		members: []membership.Member{web, gone}, proxy: proxyWith(up),
-		keeper: &ipc.KeeperState{Groups: []status.Group{{State: "active", VIPs: []netip.Addr{netip.MustParseAddr("10.0.0.42")}}}},
-	}
-	stats := settings.Members{Name: settings.StatsPool, Backends: []settings.StaticBackend{{Addr: netip.MustParseAddrPort("127.0.0.1:40001"), Weight: 100}}}
-	lists, _ := poolLists([]settings.Members{stats, {Name: "web", Backends: []settings.StaticBackend{{Addr: netip.MustParseAddrPort("10.0.0.9:80"), Weight: 100}}}}, nil, seen.members, func(string) bool { return true }, time.Now())
-	got := templateData("lb1", seen, lists)
-	want := template.Data{
-		Node: "lb1", Active: true, VIPs: []netip.Addr{netip.MustParseAddr("10.0.0.42")},
-		Members: []template.Member{{Name: "web1", Role: "agent", Host: "10.0.0.1", Tags: web.Meta.Tags}},
-		Pools: []template.Pool{{Name: "web", Backends: []template.Backend{
-			{Name: "10.0.0.9:80", Host: "10.0.0.9", Port: 80, Weight: 100, State: "down"},
-			{Name: web.AppID(0), Host: "10.0.0.1", Port: 80, Weight: 7, State: "up", Tags: web.Meta.Tags},
-		}}},
-	}
-	if diff := cmp.Diff(want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
-		t.Errorf("data (-want +got):\n%s", diff)
-	}
-	seen.proxy.Pools[0].Backends[0].Requests = 100
-	if diff := cmp.Diff(got, templateData("lb1", seen, lists), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
-		t.Errorf("a request is news to a template:\n%s", diff)
-	}
-}
-
 // With thousands of backends the data takes milliseconds, and when a rack fails there are as many events.
 func TestABurstOfEventsCollectsTheDataOfTemplatesOnce(t *testing.T) {
 	var collected atomic.Int64
-	p := newPrograms(&ipc.ControlStart{
+	p := New(&ipc.ControlStart{
 		Templates: []settings.Template{{Target: "/a.cfg", User: "u"}},
 		Hooks:     []settings.Hook{{Name: "h", User: "u", Concurrency: 1, Queue: maxRaised}},
 	}, slog.New(slog.DiscardHandler), func() (map[string]int, bool, bool) { return nil, false, false }, func() (template.Data, bool) {
@@ -336,7 +250,7 @@ func TestABurstOfEventsCollectsTheDataOfTemplatesOnce(t *testing.T) {
 		p.post(hook.Event{Name: hook.BackendDown})
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	go p.run(ctx)
+	go p.Run(ctx)
 	t.Cleanup(func() { cancel(); <-p.done })
 	testenv.Until(t, "the events wait", func() (bool, string) {
 		c := (*p.counts.Load())[0]
@@ -350,7 +264,7 @@ func TestABurstOfEventsCollectsTheDataOfTemplatesOnce(t *testing.T) {
 func TestATemplateIsRenderedWhenItsDataChangesAndAgainWhenThatFailed(t *testing.T) {
 	node := make(chan string, 1)
 	now := "one"
-	p := newPrograms(&ipc.ControlStart{Templates: []settings.Template{{Target: "/a.cfg", User: "u", Quiescence: 10 * time.Millisecond}}},
+	p := New(&ipc.ControlStart{Templates: []settings.Template{{Target: "/a.cfg", User: "u", Quiescence: 10 * time.Millisecond}}},
 		slog.New(slog.DiscardHandler), func() (map[string]int, bool, bool) { return nil, false, false }, func() (template.Data, bool) {
 			select {
 			case now = <-node:
@@ -359,7 +273,7 @@ func TestATemplateIsRenderedWhenItsDataChangesAndAgainWhenThatFailed(t *testing.
 			return template.Data{Node: now}, true
 		})
 	ctx, cancel := context.WithCancel(context.Background())
-	go p.run(ctx)
+	go p.Run(ctx)
 	t.Cleanup(func() { cancel(); <-p.done })
 	a, b, err := ipc.Pair()
 	if err != nil {
@@ -375,7 +289,7 @@ func TestATemplateIsRenderedWhenItsDataChangesAndAgainWhenThatFailed(t *testing.
 	}
 	orders := make(chan *ipc.Render, 16)
 	go ours.Run(ctx, func(m ipc.Message, _ []*os.File) { orders <- m.(*ipc.Render) })
-	go p.link(ctx, "u", theirs)
+	go p.Link(ctx, "u", theirs)
 	want := func(name, failed string) {
 		t.Helper()
 		select {

@@ -32,39 +32,6 @@ func (c cleanups) includes(t *ipc.Transition) bool {
 	return ends || c[t.Group]
 }
 
-func hookRules(hooks []settings.Hook) []hook.Rule {
-	var out []hook.Rule
-	for _, h := range hooks {
-		out = append(out, hook.Rule{Name: h.Name, Events: h.Events, ActiveOnly: h.ActiveOnly, Concurrency: h.Concurrency, Queue: h.Queue})
-	}
-	return out
-}
-
-// minimums returns the pools' minimums. A pool that had one before keeps its state.
-func minimums(pools []settings.Members, before []*hook.Minimum) []*hook.Minimum {
-	var out []*hook.Minimum
-	old := make(map[string]*hook.Minimum, len(before))
-	for _, m := range before {
-		old[m.Pool] = m
-	}
-	for _, p := range pools {
-		if p.MinBackends == 0 {
-			continue
-		}
-		m := old[p.Name]
-		if m == nil {
-			m = &hook.Minimum{Pool: p.Name}
-		}
-		m.Wanted, m.After = p.MinBackends, p.MinAfter
-		out = append(out, m)
-	}
-	return out
-}
-
-func hookResult(m *ipc.HookEnded) hook.Result {
-	return hook.Result{Err: m.Error, TimedOut: m.TimedOut, Output: m.Output, Took: m.Took, At: m.At}
-}
-
 func hookMember(m membership.Member) hook.Member {
 	out := hook.Member{Name: m.Name, Role: m.Meta.Role.String(), Addr: netip.AddrPortFrom(m.Addr, m.Port), Tags: m.Meta.Tags}
 	for _, a := range m.Meta.Apps {

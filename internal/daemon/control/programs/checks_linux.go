@@ -1,4 +1,4 @@
-package control
+package programs
 
 import (
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
@@ -10,8 +10,13 @@ type checkRequest struct {
 	proxy, runner *ipc.Conn
 }
 
+// RunCheck has a check command run for a proxy, and sends that proxy the result.
+func (p *Manager) RunCheck(m *ipc.RunCheck, proxy *ipc.Conn) {
+	p.post(checkRequest{RunCheck: *m, proxy: proxy})
+}
+
 // runCheck passes a request to the runner. A pool that a reload adds is checked before that reload takes effect.
-func (p *programs) runCheck(r checkRequest) {
+func (p *Manager) runCheck(r checkRequest) {
 	start := p.start
 	if _, ok := start.Checks[r.Pool]; !ok && p.prepared != nil {
 		start = p.prepared
@@ -28,7 +33,7 @@ func (p *programs) runCheck(r checkRequest) {
 	p.checks[r.ID] = r
 }
 
-func (p *programs) checkEnded(m *ipc.CheckEnded) {
+func (p *Manager) checkEnded(m *ipc.CheckEnded) {
 	if r, ok := p.checks[m.ID]; ok {
 		delete(p.checks, m.ID)
 		_ = r.proxy.Send(m) // the proxy may be gone
@@ -36,7 +41,7 @@ func (p *programs) checkEnded(m *ipc.CheckEnded) {
 }
 
 // lostChecks ends the checks of a runner that is gone.
-func (p *programs) lostChecks(runner *ipc.Conn) {
+func (p *Manager) lostChecks(runner *ipc.Conn) {
 	for id, r := range p.checks {
 		if r.runner == runner {
 			delete(p.checks, id)

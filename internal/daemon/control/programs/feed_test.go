@@ -1,4 +1,4 @@
-package control
+package programs
 
 import (
 	"context"
@@ -70,7 +70,7 @@ func serveFeed(t *testing.T, f *feed, socket string) (end func()) {
 	return end
 }
 
-// number fills a feed and numbers the events, as programs does.
+// number fills a feed and numbers the events, as the Manager does.
 type number struct {
 	f   *feed
 	seq uint64
