@@ -19,6 +19,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/web"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/control/limits"
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 	"github.com/tandem-lb/tandem/internal/daemon/control/programs"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
@@ -61,7 +62,7 @@ type Process struct {
 	observed  *observed
 	catalog   *consul.Catalog
 
-	limits      *sharedLimits
+	limits      *limits.Shared
 	comparisons comparisons
 	fileChecks  fileChecks
 	cleanups    cleanups // belongs to the goroutine that takes the keeper's transitions
@@ -118,7 +119,7 @@ func Run(f *os.File, level *slog.LevelVar, log *slog.Logger) error {
 func newProcess(keeper *ipc.Conn, level *slog.LevelVar, log *slog.Logger) *Process {
 	signal := func() chan struct{} { return make(chan struct{}, 1) }
 	p := &Process{
-		log: log, level: level, keeper: keeper, began: time.Now(), cleanups: cleanups{}, limits: newSharedLimits(),
+		log: log, level: level, keeper: keeper, began: time.Now(), cleanups: cleanups{},
 		started: make(chan startMessage, 1), stopped: make(chan *ipc.Stop, 1), links: make(chan linkEnd, 16), queries: make(chan *ipc.RelayQuery, maxQueries),
 		listsStale: signal(), keeperReported: signal(), announceDue: signal(),
 		commands:  keeperCommands{keeper: keeper, waiting: make(map[uint64]chan *ipc.Outcome)},
@@ -126,6 +127,9 @@ func newProcess(keeper *ipc.Conn, level *slog.LevelVar, log *slog.Logger) *Proce
 		overrides: overrides.NewStore(log),
 		observed:  &observed{latest: snapshot{began: time.Now()}, keeperKnown: make(chan struct{})},
 	}
+	p.limits = limits.New(log, func(ctx context.Context, node string, request []byte) ([]byte, error) {
+		return p.cluster.Ask(ctx, node, request)
+	})
 	p.catalog = consul.New(func() settings.Consul { return p.config.Load().Consul })
 	p.pools = &poolSet{
 		began: p.began, overrides: p.overrides, observed: p.observed, labels: newLabelSet(log), config: p.config.Load,
@@ -283,7 +287,7 @@ func (p *Process) serveLinks(ctx context.Context) error {
 					}
 					conn.Run(ctx, func(m ipc.Message, files []*os.File) { p.handleProxy(conn, m, files) })
 					p.observed.removeProxy(conn)
-					p.limits.removeProxy(conn)
+					p.limits.RemoveProxy(conn)
 					return nil
 				})
 			}
@@ -301,7 +305,7 @@ func (p *Process) handleProxy(conn *ipc.Conn, m ipc.Message, files []*os.File) {
 		return
 	}
 	if m, ok := m.(*ipc.Counts); ok {
-		p.handleProxyCounts(conn, m)
+		p.limits.HandleProxy(conn, m, p.observed.isNewest(conn), p.countingPeers())
 		return
 	}
 	s, ok := m.(*ipc.ProxyState)
@@ -310,7 +314,7 @@ func (p *Process) handleProxy(conn *ipc.Conn, m ipc.Message, files []*os.File) {
 		return
 	}
 	if s.SharesCounts { // before the lists, for which it waits before it serves
-		p.limits.addProxy(conn)
+		p.limits.AddProxy(conn)
 	}
 	was, needsLists := p.observed.setProxy(conn, s)
 	if was != nil {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/daemon/control/limits"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -75,4 +76,13 @@ func unknownPeers(groups []status.Group, members []membership.Member) (all []net
 		}
 	}
 	return all
+}
+
+// countingPeers returns the balancers that share limits by source with this one. That needs a balancer key.
+func (p *Process) countingPeers() limits.Peers {
+	seen := p.observed.snapshot()
+	if seen.keeper == nil || len(p.config.Load().ProvenBy) == 0 {
+		return limits.Peers{}
+	}
+	return limits.ChoosePeers(seen.keeper.Groups, presentBalancers(seen.members))
 }

@@ -7,13 +7,14 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
+	"github.com/tandem-lb/tandem/internal/daemon/control/limits"
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 	"github.com/tandem-lb/tandem/internal/test/pinned"
 )
 
 func TestReleasedMessagesBetweenBalancersAreReadAndWrittenAsBefore(t *testing.T) {
 	pinned.JSON(t, "140785cc", "testdata/%s/messages.json", map[string]any{
-		"counts request": countsRequest{}, "counts response": countsResponse{}, "sync request": overrides.SyncRequest{}, "sync response": overrides.SyncResponse{},
+		"counts request": limits.Request{}, "counts response": limits.Response{}, "sync request": overrides.SyncRequest{}, "sync response": overrides.SyncResponse{},
 	})
 }
 

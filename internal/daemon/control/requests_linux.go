@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/tandem-lb/tandem/internal/agent/protocol"
+	"github.com/tandem-lb/tandem/internal/daemon/control/limits"
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 	"github.com/tandem-lb/tandem/membership"
 )
@@ -18,7 +19,7 @@ func (p *Process) handlers() []handler {
 		{prefix: steppedDownPrefix, caller: anyBalancer, hidden: true, serve: p.handleSteppedDown},
 		{prefix: inventoryPrefix, caller: keyHoldingBalancer, hidden: true, serve: p.handleInventory},
 		{prefix: overrides.SyncPrefix, caller: keyHolder, serve: p.handleOverrides},
-		{prefix: countsPrefix, caller: keyHolder, withoutKey: errCountsNeedKey, serve: p.limits.handlePeerCounts},
+		{prefix: limits.Prefix, caller: keyHolder, withoutKey: errCountsNeedKey, serve: p.limits.HandlePeer},
 		{prefix: commandPrefix, caller: commandSigner, serve: p.remote.handle},
 		{prefix: "", caller: anyMember, serve: p.handleInFlight}, // an agent's request is plain JSON, so this row is the last
 	}

@@ -1,27 +1,23 @@
-package control
+package limits
 
 import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/membership"
 )
 
-// Limits by source hold for all proxies of all balancers. Each proxy reports what it has allowed. Control adds that to
-// its ledger, lowers the buckets of its other proxies, and passes the report on to the other balancers, which do the same.
-// A proxy or balancer that is new, or has missed something, gets all buckets. Everything is sent as a signed question;
-// nothing is taken from an answer but the number of the run.
-
 const (
-	countsPrefix = "limits v1 " // followed by a countsRequest in JSON; the answer is a countsResponse
-	// countsPerRequest is how many counts fit into a question.
+	// Prefix is followed by a Request in JSON.
+	Prefix = "limits v1 "
+	// countsPerRequest is how many counts fit into a request.
 	countsPerRequest = 1300
 	// countsHeartbeat is how often a balancer is asked while there is no news, to find out whether it has been restarted.
 	countsHeartbeat = time.Second
@@ -29,21 +25,25 @@ const (
 	openFor = 2 * time.Second
 )
 
-type countsRequest struct {
+// Request passes counts to another balancer.
+type Request struct {
 	Run     uint64           `json:"run"`    // of the sender's control process
-	Number  uint64           `json:"number"` // grows with each request, since a question may arrive twice
+	Number  uint64           `json:"number"` // grows with each request, since a request may arrive twice
 	Spent   ipc.SourceCounts `json:"spent,omitempty"`
 	Buckets ipc.SourceCounts `json:"buckets,omitempty"`
 	Open    ipc.SourceCounts `json:"open,omitempty"` // the whole list, if HasOpen
 	HasOpen bool             `json:"has_open,omitempty"`
 }
 
-type countsResponse struct {
+// Response is the response to a Request.
+type Response struct {
 	Run uint64 `json:"run"`
 }
 
-// sharedLimits connects the ledger with proxies and peers. It is safe for concurrent use.
-type sharedLimits struct {
+// Shared connects the ledger with proxies and peers. It is safe for concurrent use.
+type Shared struct {
+	log   *slog.Logger
+	send  func(ctx context.Context, node string, request []byte) ([]byte, error)
 	began time.Time
 	run   uint64
 
@@ -73,15 +73,16 @@ type countsHeard struct {
 	openAt      time.Time
 }
 
-func newSharedLimits() *sharedLimits {
-	return &sharedLimits{
-		began: time.Now(), run: rand.Uint64() | 1,
+// New returns an empty Shared, which sends its requests to other balancers with send.
+func New(log *slog.Logger, send func(ctx context.Context, node string, request []byte) ([]byte, error)) *Shared {
+	return &Shared{
+		log: log, send: send, began: time.Now(), run: rand.Uint64() | 1,
 		proxies: map[*ipc.Conn]bool{}, to: map[string]*countsQueue{}, from: map[string]*countsHeard{},
 	}
 }
 
-// addProxy sends a new proxy all buckets.
-func (s *sharedLimits) addProxy(conn *ipc.Conn) {
+// AddProxy sends a new proxy all buckets.
+func (s *Shared) AddProxy(conn *ipc.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, known := s.proxies[conn]; !known && conn.Send(&ipc.Counts{Buckets: s.ledger.buckets(time.Since(s.began)), HasOpen: true}) == nil {
@@ -89,14 +90,15 @@ func (s *sharedLimits) addProxy(conn *ipc.Conn) {
 	}
 }
 
-func (s *sharedLimits) removeProxy(conn *ipc.Conn) {
+// RemoveProxy forgets a proxy that has ended.
+func (s *Shared) RemoveProxy(conn *ipc.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.proxies, conn)
 }
 
 // record adds to the ledger, and tells the proxies but the one that has reported. The caller holds s.mu.
-func (s *sharedLimits) record(spent, buckets ipc.SourceCounts, reporter *ipc.Conn) {
+func (s *Shared) record(spent, buckets ipc.SourceCounts, reporter *ipc.Conn) {
 	now := time.Since(s.began)
 	for _, lowered := range []ipc.SourceCounts{s.ledger.merge(buckets, now), s.ledger.spend(spent, now)} {
 		for conn := range s.proxies {
@@ -107,40 +109,17 @@ func (s *sharedLimits) record(spent, buckets ipc.SourceCounts, reporter *ipc.Con
 	}
 }
 
-// countingPeers returns the balancers that get this one's counts, and those of them whose connections count here. The
-// counts name clients, so a member must also be known to the keeper if there are VIPs.
-func (p *Process) countingPeers() (all, beside []string) {
-	seen := p.observed.snapshot()
-	if seen.keeper == nil || len(p.config.Load().ProvenBy) == 0 {
-		return nil, nil
-	}
-	groups := seen.keeper.Groups
-	for _, m := range presentBalancers(seen.members) {
-		heard := slices.ContainsFunc(groups, func(g status.Group) bool {
-			return slices.ContainsFunc(g.Peers, func(p status.Peer) bool { return p.Node == m.Name })
-		})
-		if len(all) == maxViews || !heard && len(groups) > 0 {
-			continue
-		}
-		if all = append(all, m.Name); carriesBeside(groups, m.Name) {
-			beside = append(beside, m.Name)
-		}
-	}
-	return all, beside
-}
-
-// handleProxyCounts handles a proxy's report. One with limits sends one at least every second, which drives all sending.
-func (p *Process) handleProxyCounts(conn *ipc.Conn, m *ipc.Counts) {
-	peers, beside := p.countingPeers()
-	s := p.limits
+// HandleProxy handles a proxy's report. One with limits sends one at least every second, which drives all sending.
+// newest says that no other proxy has replaced this one.
+func (s *Shared) HandleProxy(conn *ipc.Conn, m *ipc.Counts, newest bool, peers Peers) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.record(m.Spent, m.Buckets, conn)
-	answer := &ipc.Counts{HasOpen: true, Together: len(beside) > 0}
+	answer := &ipc.Counts{HasOpen: true, Together: len(peers.beside) > 0}
 	if m.WantsAll {
 		answer.Buckets = s.ledger.buckets(time.Since(s.began))
 	}
-	for _, node := range beside {
+	for _, node := range peers.beside {
 		if h := s.from[node]; h != nil && time.Since(h.openAt) < openFor {
 			answer.Open = append(answer.Open, h.open...)
 		}
@@ -150,21 +129,21 @@ func (p *Process) handleProxyCounts(conn *ipc.Conn, m *ipc.Counts) {
 		conn.Send(answer)
 	}
 	for node := range s.to {
-		if !slices.Contains(peers, node) {
+		if !slices.Contains(peers.all, node) {
 			delete(s.to, node)
 		}
 	}
-	for _, node := range peers {
+	for _, node := range peers.all {
 		q := s.to[node]
 		if q == nil {
 			q = new(countsQueue)
 			s.to[node] = q
 		}
-		q.add(m, p.observed.isNewest(conn))
+		q.add(m, newest)
 		news := q.run != 0 && (len(q.spent) > 0 || q.hasOpen)
 		if !q.sending && (news || time.Since(q.sentAt) >= countsHeartbeat*3/4 && (len(s.ledger.full) > 0 || q.hasOpen)) {
 			q.sending = true
-			go p.sendCounts(node, q)
+			go s.sendCounts(node, q)
 		}
 	}
 }
@@ -182,27 +161,26 @@ func (q *countsQueue) add(m *ipc.Counts, newest bool) {
 	}
 }
 
-// sendCounts sends a balancer what is queued for it, and all buckets if it needs them. Each question is limited in time,
+// sendCounts sends a balancer what is queued for it, and all buckets if it needs them. Each request is limited in time,
 // and fails at once when the cluster is closed.
-func (p *Process) sendCounts(node string, q *countsQueue) {
-	s := p.limits
+func (s *Shared) sendCounts(node string, q *countsQueue) {
 	s.mu.Lock()
-	requests, had := []countsRequest{{}}, q.run
+	requests, had := []Request{{}}, q.run
 	if q.hasOpen {
 		open := slices.SortedFunc(slices.Values(q.open), func(a, b ipc.SourceCount) int { return int(b.Value - a.Value) })
-		requests[0] = countsRequest{Open: open[:min(len(open), countsPerRequest)], HasOpen: true}
+		requests[0] = Request{Open: open[:min(len(open), countsPerRequest)], HasOpen: true}
 	}
 	for spent := range slices.Chunk(q.spent, countsPerRequest) {
 		if last := &requests[len(requests)-1]; last.Spent == nil && len(last.Open)+len(spent) <= countsPerRequest {
 			last.Spent = spent
 		} else {
-			requests = append(requests, countsRequest{Spent: spent})
+			requests = append(requests, Request{Spent: spent})
 		}
 	}
 	q.spent, q.open, q.hasOpen, q.sentAt = nil, nil, false, time.Now()
 	s.mu.Unlock()
 
-	run, err := p.askAll(node, requests)
+	run, err := s.sendAll(node, requests)
 	if err == nil && run != had {
 		s.mu.Lock()
 		buckets, at := s.ledger.buckets(time.Since(s.began)), time.Now()
@@ -212,7 +190,7 @@ func (p *Process) sendCounts(node string, q *countsQueue) {
 			for i := range part {
 				part[i].Value -= int64(time.Since(at))
 			}
-			if _, err = p.askAll(node, []countsRequest{{Buckets: part}}); err != nil {
+			if _, err = s.sendAll(node, []Request{{Buckets: part}}); err != nil {
 				break
 			}
 		}
@@ -220,28 +198,28 @@ func (p *Process) sendCounts(node string, q *countsQueue) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil {
-		p.log.Debug("counts of limits by source not sent", "balancer", node, "err", err)
+		s.log.Debug("counts of limits by source not sent", "balancer", node, "err", err)
 		q.run, q.spent = 0, nil
 	}
 	if q.sending = len(q.spent) > 0; q.sending {
-		go p.sendCounts(node, q)
+		go s.sendCounts(node, q)
 	}
 }
 
-// askAll sends requests in order, and returns the run that has answered the last one.
-func (p *Process) askAll(node string, requests []countsRequest) (run uint64, err error) {
+// sendAll sends requests in order, and returns the run that has answered the last one.
+func (s *Shared) sendAll(node string, requests []Request) (run uint64, err error) {
 	for _, r := range requests {
-		p.limits.mu.Lock()
-		p.limits.number++
-		r.Run, r.Number = p.limits.run, p.limits.number
-		p.limits.mu.Unlock()
+		s.mu.Lock()
+		s.number++
+		r.Run, r.Number = s.run, s.number
+		s.mu.Unlock()
 		b, err := json.Marshal(r)
 		if err == nil {
 			ctx, cancel := context.WithTimeout(context.Background(), countsDelay)
-			b, err = p.cluster.Ask(ctx, node, append([]byte(countsPrefix), b...))
+			b, err = s.send(ctx, node, append([]byte(Prefix), b...))
 			cancel()
 		}
-		var answer countsResponse
+		var answer Response
 		if err == nil {
 			err = json.Unmarshal(b, &answer)
 		}
@@ -253,9 +231,9 @@ func (p *Process) askAll(node string, requests []countsRequest) (run uint64, err
 	return run, nil
 }
 
-// handlePeerCounts handles a countsRequest.
-func (s *sharedLimits) handlePeerCounts(from membership.Member, body []byte) ([]byte, error) {
-	var r countsRequest
+// HandlePeer serves the body of a Request. The caller must have checked its signature.
+func (s *Shared) HandlePeer(from membership.Member, body []byte) ([]byte, error) {
+	var r Request
 	if err := json.Unmarshal(body, &r); err != nil {
 		return nil, fmt.Errorf("counts of limits: %w", err)
 	}
@@ -263,7 +241,7 @@ func (s *sharedLimits) handlePeerCounts(from membership.Member, body []byte) ([]
 	defer s.mu.Unlock()
 	h := s.from[from.Name]
 	if h == nil || h.run != r.Run {
-		if len(s.from) >= 2*maxViews {
+		if len(s.from) >= 2*maxPeers {
 			clear(s.from)
 		}
 		h = &countsHeard{run: r.Run}
@@ -276,5 +254,5 @@ func (s *sharedLimits) handlePeerCounts(from membership.Member, body []byte) ([]
 			h.open, h.openAt = r.Open, time.Now()
 		}
 	}
-	return json.Marshal(countsResponse{Run: s.run})
+	return json.Marshal(Response{Run: s.run})
 }

@@ -1,4 +1,4 @@
-package control
+package limits
 
 import (
 	"encoding/json"
@@ -12,14 +12,14 @@ import (
 func TestCountsOfAPeerAreTakenOnce(t *testing.T) {
 	spent := make(ipc.SourceCounts, countsPerRequest)
 	spent[0] = ipc.SourceCount{Limit: 1, Value: int64(time.Hour)}
-	b, err := json.Marshal(countsRequest{Run: 1<<64 - 1, Number: 1<<64 - 1, Spent: spent, HasOpen: true})
-	question := append([]byte(countsPrefix), b...)
-	if err != nil || len(question) > membership.MaxQuestion {
-		t.Fatalf("want a question that fits: %d bytes, %v", len(question), err)
+	b, err := json.Marshal(Request{Run: 1<<64 - 1, Number: 1<<64 - 1, Spent: spent, HasOpen: true})
+	request := append([]byte(Prefix), b...)
+	if err != nil || len(request) > membership.MaxQuestion {
+		t.Fatalf("want a request that fits: %d bytes, %v", len(request), err)
 	}
-	s := newSharedLimits()
+	s := New(nil, nil)
 	for range 2 {
-		if _, err := s.handlePeerCounts(membership.Member{Name: "lb2"}, b); err != nil {
+		if _, err := s.HandlePeer(membership.Member{Name: "lb2"}, b); err != nil {
 			t.Fatal(err)
 		}
 	}

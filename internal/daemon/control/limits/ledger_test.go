@@ -1,4 +1,4 @@
-package control
+package limits
 
 import (
 	"encoding/json"

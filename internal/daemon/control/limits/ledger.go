@@ -1,4 +1,4 @@
-package control
+package limits
 
 import (
 	"cmp"
@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
 
@@ -99,27 +98,4 @@ func (l *ledger) buckets(now time.Duration) (all ipc.SourceCounts) {
 	}
 	slices.SortFunc(all, func(a, b ipc.SourceCount) int { return cmp.Compare(b.Value, a.Value) })
 	return all[:min(len(all), ipc.MaxBuckets)]
-}
-
-// carriesBeside reports whether a peer gets new clients while this balancer does, and goes on doing so. Only then do its
-// connections count here. Those of a balancer that fails or drains do not: its clients are about to replace them.
-func carriesBeside(groups []status.Group, peer string) bool {
-	if len(groups) == 0 { // something else shares the clients out
-		return true
-	}
-	var activeHere, activeThere, shared bool
-	for _, g := range groups {
-		i := slices.IndexFunc(g.Peers, func(p status.Peer) bool { return p.Node == peer })
-		if i < 0 {
-			continue
-		}
-		p := g.Peers[i]
-		if p.HeardAgo > time.Second || p.Priority == 0 || p.State == "draining" || p.CannotServe != "" {
-			return false
-		}
-		activeHere, activeThere = activeHere || g.State == "active", activeThere || p.State == "active" && g.State != "active"
-		shared = shared || g.Routed() || g.Spread != nil && g.Spread.On &&
-			slices.ContainsFunc(g.Spread.Carriers, func(c status.Carrier) bool { return c.Node == peer && c.Percent > 0 })
-	}
-	return shared || activeHere && activeThere
 }
