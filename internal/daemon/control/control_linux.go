@@ -22,6 +22,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/control/limits"
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 	"github.com/tandem-lb/tandem/internal/daemon/control/programs"
+	"github.com/tandem-lb/tandem/internal/daemon/control/recorder"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/discovery/consul"
 	"github.com/tandem-lb/tandem/membership"
@@ -52,7 +53,7 @@ type Process struct {
 	programs  *programs.Manager
 	cluster   *membership.Cluster
 	views     *views
-	timeline  eventRecorder
+	timeline  *recorder.Recorder
 	history   history
 	down      downtime
 	reloads   reloads
@@ -123,7 +124,7 @@ func newProcess(keeper *ipc.Conn, level *slog.LevelVar, log *slog.Logger) *Proce
 		started: make(chan startMessage, 1), stopped: make(chan *ipc.Stop, 1), links: make(chan linkEnd, 16), queries: make(chan *ipc.RelayQuery, maxQueries),
 		listsStale: signal(), keeperReported: signal(), announceDue: signal(),
 		commands:  keeperCommands{keeper: keeper, waiting: make(map[uint64]chan *ipc.Outcome)},
-		timeline:  eventRecorder{log: log, queue: make(chan func(), maxQueuedEvents), dirty: signal()},
+		timeline:  recorder.New(log),
 		overrides: overrides.NewStore(log),
 		observed:  &observed{latest: snapshot{began: time.Now()}, keeperKnown: make(chan struct{})},
 	}
@@ -168,17 +169,17 @@ func (p *Process) handleKeeper(m ipc.Message, files []*os.File) {
 	case *ipc.Abort:
 		p.abortReload()
 	case *ipc.VersionEvent:
-		p.timeline.enqueue(func() { p.recordVersion(m) })
+		p.timeline.Enqueue(func() { p.recordVersion(m) })
 	case *ipc.Reloaded:
-		p.timeline.enqueue(func() { p.recordReload(m) })
+		p.timeline.Enqueue(func() { p.recordReload(m) })
 	case *ipc.Transition:
-		p.timeline.enqueue(func() { p.transition(m) })
+		p.timeline.Enqueue(func() { p.transition(m) })
 	case *ipc.Served:
-		p.timeline.enqueue(func() { p.timeline.record(served(m)) })
+		p.timeline.Enqueue(func() { p.timeline.Record(served(m)) })
 	case *ipc.KeeperState:
 		p.observed.setKeeper(m)
 		wake(p.keeperReported)
-		p.timeline.enqueue(func() { p.timeline.recordProcesses(m) })
+		p.timeline.Enqueue(func() { p.timeline.RecordProcesses(m) })
 	}
 	for _, f := range files {
 		f.Close()
@@ -205,7 +206,7 @@ func (p *Process) run(ctx context.Context, o startMessage) error {
 	cfg.Log, cfg.SnapshotFile, cfg.RingFile, cfg.SigningKey = p.log, has.members, has.keys, p.signingKey
 	p.remote = newCommandServer(ctx, p.initial.Node, func() [][]byte { return p.config.Load().ProvenBy }, p.runRemoteCommand)
 	p.newDispatcher(opened).install(&cfg)
-	p.timeline.open(p.initial.Node, has.timeline)
+	p.timeline.Open(p.initial.Node, has.timeline)
 	p.findRehearsal()
 	p.overrides.Open(p.initial.Node, has.overrides)
 	p.programs = programs.New(p.initial, p.log, p.upNow, p.templateData)
@@ -246,8 +247,7 @@ func (p *Process) run(ctx context.Context, o startMessage) error {
 	g.Go(func() error { return p.syncer.Run(ctx) })
 	g.Go(func() error { return p.overrides.Run(ctx) })
 	g.Go(func() error { return p.views.run(ctx) })
-	g.Go(func() error { return p.timeline.run(ctx) })
-	g.Go(func() error { return p.timeline.save(ctx) })
+	g.Go(func() error { return p.timeline.Run(ctx) })
 	g.Go(func() error { return p.programs.Run(ctx) })
 	g.Go(func() error {
 		defer stop()
@@ -319,7 +319,7 @@ func (p *Process) handleProxy(conn *ipc.Conn, m ipc.Message, files []*os.File) {
 	was, needsLists := p.observed.setProxy(conn, s)
 	if was != nil {
 		before, after := changedBackends(was, s)
-		p.timeline.enqueue(func() { p.recordBackends(before, after); p.raiseBackends(before, after) })
+		p.timeline.Enqueue(func() { p.recordBackends(before, after); p.raiseBackends(before, after) })
 	}
 	for _, name := range failingMembers(s.Pools, time.Now()) {
 		p.cluster.Verify(name)

@@ -14,7 +14,7 @@
 // (package overrides). In a reload control first sends the proxy the coming lists to check. It changes its own
 // configuration when all processes have agreed (ipc/reload.go).
 //
-// It keeps the timeline (eventRecorder): what the keeper reports of each change of state, and what control sees itself, which
+// It keeps the timeline (package recorder): what the keeper reports of each change of state, and what control sees itself, which
 // is members, backends, processes and commands. The keeper opens the files. Without a state directory the timeline is in
 // memory, and a new control process has only the keeper's latest reports.
 //

@@ -67,10 +67,7 @@ func (p *Process) status() status.Status {
 	if page := p.page.Load(); page != nil {
 		s.DroppedConns["status"] = page.DroppedConns()
 	}
-	if p.timeline.deleted() {
-		s.StateError = "the files in state_dir were deleted"
-	}
-	s.Timeline = status.TimelineFile{Entries: p.timeline.Count(), Damaged: p.timeline.Damaged(), Lost: p.timeline.missed.Load() + p.timeline.Lost()}
+	p.timeline.AddTo(&s)
 	for i, g := range s.Groups {
 		s.Groups[i].Why = p.stateReason(g.Name, g.State)
 	}

@@ -2,31 +2,12 @@ package control
 
 import (
 	"encoding/json"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
-
-func TestDeletedFilesAreNoticed(t *testing.T) {
-	f, err := os.Create(filepath.Join(t.TempDir(), "timeline.0"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	if (&eventRecorder{files: []*os.File{f}}).deleted() {
-		t.Error("a file that is there counts as deleted")
-	}
-	if err := os.Remove(f.Name()); err != nil {
-		t.Fatal(err)
-	}
-	if !(&eventRecorder{files: []*os.File{f}}).deleted() || new(eventRecorder).deleted() {
-		t.Error("a deleted file is not noticed, or one where there are none")
-	}
-}
 
 // People who may see the page may not know the header values that rules require.
 func TestThePageExplainsARouteWithoutTheValuesOfHeaders(t *testing.T) {

@@ -49,7 +49,7 @@ func (p *Process) watchCluster(ctx context.Context) error {
 			if !ok {
 				return nil
 			}
-			p.timeline.recordMember(ev)
+			p.timeline.RecordMember(ev)
 			p.raiseMember(ev)
 			if ev.Member.Meta.Role == membership.RoleBalancer && p.cluster.Self().Meta.Config != announcedHash(p.config.Load().ConfigHash, p.cluster.Members()) {
 				wake(p.announceDue)

@@ -189,7 +189,7 @@ func (p *Process) rehearsed(ctx context.Context, r status.Rehearsal) (api.Done, 
 	if !r.OK {
 		e.To = rehearsalFailed
 	}
-	p.timeline.record(e)
+	p.timeline.Record(e)
 	p.lastRehearsal.Store(&status.Rehearsal{At: time.Now(), OK: r.OK, Text: r.Text})
 	return api.Done{Message: "noted"}, nil
 }

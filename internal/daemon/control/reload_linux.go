@@ -117,7 +117,7 @@ func (p *Process) recordReload(m *ipc.Reloaded) {
 		}
 		e.Detail = strings.Join(keys, ", ")
 	}
-	p.timeline.record(e)
+	p.timeline.Record(e)
 }
 
 // reload makes the keeper load its configuration again, or sends the command to another balancer.

@@ -42,7 +42,7 @@ func (p *Process) handleMembers(membership.Member, []byte) ([]byte, error) {
 }
 
 func (p *Process) handleTimeline(_ membership.Member, body []byte) ([]byte, error) {
-	return serveTimeline(p.timeline.Log, p.initial.Node, body, membership.MaxQuestion)
+	return serveTimeline(p.timeline.Query, p.initial.Node, body, membership.MaxQuestion)
 }
 
 func (p *Process) handleOverrides(from membership.Member, body []byte) ([]byte, error) {

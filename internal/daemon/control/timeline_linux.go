@@ -23,8 +23,8 @@ import (
 
 // transition records a change of state that the keeper reports. A new control process gets the latest ones again.
 func (p *Process) transition(t *ipc.Transition) {
-	if t.ID > p.timeline.Newest(t.Boot) {
-		p.timeline.record(transition(t))
+	if !p.timeline.Has(t) {
+		p.timeline.Record(transition(t))
 		p.raiseState(t)
 	}
 }
@@ -59,7 +59,7 @@ func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 			if !known || b.Since.After(from.Since) { // otherwise the backend was up all along, and has just begun to drain
 				e.Time = b.Since
 			}
-			p.timeline.record(e)
+			p.timeline.Record(e)
 		}
 	}
 }
@@ -74,13 +74,13 @@ func (p *Process) agentFailed(app string) bool {
 // audited runs a command. It records the command and its author first, and the outcome afterwards, so that the
 // timeline shows them around the effects.
 func (p *Process) audited(ctx context.Context, what, group string, cmd func() (api.Done, error)) (api.Done, error) {
-	p.timeline.record(status.Entry{Kind: timeline.KindCommand, Subject: what, Group: group, To: "asked", Who: api.Caller(ctx)})
+	p.timeline.Record(status.Entry{Kind: timeline.KindCommand, Subject: what, Group: group, To: "asked", Who: api.Caller(ctx)})
 	done, err := cmd()
 	e := status.Entry{Kind: timeline.KindCommand, Subject: what, Group: group, To: "done", Who: api.Caller(ctx), Detail: done.Message}
 	if err != nil {
 		e.To, e.Detail = "refused", err.Error()
 	}
-	p.timeline.record(e)
+	p.timeline.Record(e)
 	return done, err
 }
 

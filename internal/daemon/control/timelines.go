@@ -52,12 +52,12 @@ type timelineResponse struct {
 }
 
 // serveTimeline answers a question with at most limit bytes.
-func serveTimeline(log *timeline.Log, node string, question []byte, limit int) ([]byte, error) {
+func serveTimeline(query func(timeline.Filter) []status.Entry, node string, question []byte, limit int) ([]byte, error) {
 	var q timelineRequest
 	if err := json.Unmarshal(question, &q); err != nil {
 		return nil, fmt.Errorf("question about the timeline: %w", err)
 	}
-	found := log.Query(q.filter())
+	found := query(q.filter())
 	for n := min(len(found), pageEntries); ; n /= 2 {
 		b, err := compressJSON(timelineResponse{Node: node, At: time.Now(), Entries: found[len(found)-n:], More: n < len(found)})
 		if err != nil || len(b) <= limit || n == 0 {

@@ -33,7 +33,7 @@ func (p *timelinePeer) Ask(ctx context.Context, name string, question []byte) ([
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	b, err := serveTimeline(p.log, p.says, []byte(of), membership.MaxQuestion)
+	b, err := serveTimeline(p.log.Query, p.says, []byte(of), membership.MaxQuestion)
 	select {
 	case <-time.After(p.takes):
 	case <-ctx.Done():
@@ -162,7 +162,7 @@ func FuzzTimelineRequest(f *testing.F) {
 	f.Add([]byte(`{"limit":-1}`))
 	f.Add([]byte(`null`))
 	f.Fuzz(func(t *testing.T, question []byte) {
-		b, err := serveTimeline(log, "lb1", question, membership.MaxQuestion)
+		b, err := serveTimeline(log.Query, "lb1", question, membership.MaxQuestion)
 		if err != nil {
 			return
 		}

@@ -9,5 +9,5 @@ func (p *Process) recordVersion(m *ipc.VersionEvent) {
 		p.reloads.count(true)
 		return
 	}
-	p.timeline.record(*m.Entry)
+	p.timeline.Record(*m.Entry)
 }

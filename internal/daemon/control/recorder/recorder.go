@@ -1,4 +1,5 @@
-package control
+// Package recorder writes a balancer's timeline in order, and lets nobody wait for the disk.
+package recorder
 
 import (
 	"context"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -22,24 +24,29 @@ import (
 // maxQueuedEvents limits the events that wait to be noted in the timeline.
 const maxQueuedEvents = 256
 
-// eventRecorder writes this node's timeline, from the keeper's reports and from events that control sees itself.
-type eventRecorder struct {
-	*timeline.Log
-	node   string
-	log    *slog.Logger
-	files  []*os.File       // in state_dir
-	queue  chan func()      // queued work, in order
-	missed atomic.Uint64    // events that found no room in happened
-	dirty  chan struct{}    // signals that there are entries to write
-	seen   *ipc.KeeperState // the last state that was recorded
+// Recorder writes this node's timeline, from the keeper's reports and from events that control sees itself.
+type Recorder struct {
+	entries *timeline.Log
+	node    string
+	log     *slog.Logger
+	files   []*os.File       // in state_dir
+	queue   chan func()      // queued work, in order
+	missed  atomic.Uint64    // events that found no room in queue
+	dirty   chan struct{}    // signals that there are entries to write
+	seen    *ipc.KeeperState // the last state that was recorded
 }
 
 // fsyncInterval is how long an entry may wait to be synced to the disk. A power failure destroys no more.
 const fsyncInterval = 900 * time.Millisecond
 
-// open continues the timeline of earlier processes of this node. If a file cannot be read, a new timeline begins in
+// New returns a Recorder that must be opened and run. Until it is open, only Enqueue may be called.
+func New(log *slog.Logger) *Recorder {
+	return &Recorder{log: log, queue: make(chan func(), maxQueuedEvents), dirty: make(chan struct{}, 1)}
+}
+
+// Open continues the timeline of earlier processes of this node. If a file cannot be read, a new timeline begins in
 // memory, since the API must work anyway.
-func (d *eventRecorder) open(node string, files []*os.File) {
+func (d *Recorder) Open(node string, files []*os.File) {
 	d.node, d.files = node, files
 	var in []timeline.File
 	for _, f := range files {
@@ -53,11 +60,25 @@ func (d *eventRecorder) open(node string, files []*os.File) {
 	if n := log.Damaged(); n > 0 {
 		d.log.Warn("lines of the timeline were torn or damaged; they are left out", "lines", n)
 	}
-	d.Log = log
+	d.entries = log
+}
+
+// Query returns the entries that match a filter.
+func (d *Recorder) Query(f timeline.Filter) []status.Entry { return d.entries.Query(f) }
+
+// Has reports whether a transition of the keeper is recorded already.
+func (d *Recorder) Has(t *ipc.Transition) bool { return t.ID <= d.entries.Newest(t.Boot) }
+
+// AddTo adds the state of the timeline's files to a status.
+func (d *Recorder) AddTo(s *status.Status) {
+	if d.deleted() {
+		s.StateError = "the files in state_dir were deleted"
+	}
+	s.Timeline = status.TimelineFile{Entries: d.entries.Count(), Damaged: d.entries.Damaged(), Lost: d.missed.Load() + d.entries.Lost()}
 }
 
 // deleted says whether one of the files has been deleted. What is written to it is lost when this balancer ends.
-func (d *eventRecorder) deleted() bool {
+func (d *Recorder) deleted() bool {
 	return slices.ContainsFunc(d.files, func(f *os.File) bool {
 		info, err := f.Stat()
 		if err != nil {
@@ -68,19 +89,23 @@ func (d *eventRecorder) deleted() bool {
 	})
 }
 
-func (d *eventRecorder) record(e status.Entry) {
+// Record adds an entry of this node. Its time is now, unless it has one.
+func (d *Recorder) Record(e status.Entry) {
 	e.Node = d.node
 	e.Detail, _, _ = strings.Cut(e.Detail, "\n") // further lines quote the configuration, which may have secrets
 	if e.Time.IsZero() {
 		e.Time = time.Now()
 	}
-	d.Append(e)
-	wake(d.dirty)
+	d.entries.Append(e)
+	select {
+	case d.dirty <- struct{}{}:
+	default:
+	}
 }
 
-// enqueue queues work on the timeline for run, in order. The goroutine that reads the keeper's messages must not wait
+// Enqueue queues work on the timeline for Run, in order. The goroutine that reads the keeper's messages must not wait
 // for it, and the timeline is not open from the start.
-func (d *eventRecorder) enqueue(take func()) {
+func (d *Recorder) Enqueue(take func()) {
 	select {
 	case d.queue <- take:
 	default:
@@ -89,15 +114,18 @@ func (d *eventRecorder) enqueue(take func()) {
 	}
 }
 
-// run runs the queued work until ctx ends. Then it saves the last entries.
-func (d *eventRecorder) run(ctx context.Context) error {
+// Run runs the queued work and writes the files until ctx ends. Then it saves the last entries.
+func (d *Recorder) Run(ctx context.Context) error {
+	var saving sync.WaitGroup
+	defer saving.Wait()
+	saving.Go(func() { d.save(ctx) })
 	for {
 		select {
 		case <-ctx.Done():
 			for len(d.queue) > 0 {
 				(<-d.queue)()
 			}
-			if err := d.Sync(); err != nil {
+			if err := d.entries.Sync(); err != nil {
 				d.log.Error("the timeline was not written", "err", err)
 			}
 			return nil
@@ -109,19 +137,19 @@ func (d *eventRecorder) run(ctx context.Context) error {
 
 // save writes new entries to the files at once, and syncs them to the disk a little later, until ctx ends. The disk may
 // hang, so nothing else waits for it.
-func (d *eventRecorder) save(ctx context.Context) error {
+func (d *Recorder) save(ctx context.Context) {
 	var unsynced <-chan time.Time // nil: everything is on the disk
 	for {
 		var err error
 		select {
 		case <-ctx.Done():
-			return nil
+			return
 		case <-d.dirty:
-			if err = d.Write(); unsynced == nil {
+			if err = d.entries.Write(); unsynced == nil {
 				unsynced = time.After(fsyncInterval)
 			}
 		case <-unsynced:
-			unsynced, err = nil, d.Sync()
+			unsynced, err = nil, d.entries.Sync()
 		}
 		if err != nil {
 			d.log.Error("the timeline was not written", "err", err)
@@ -129,8 +157,8 @@ func (d *eventRecorder) save(ctx context.Context) error {
 	}
 }
 
-// recordProcesses records how the processes have changed between two reports of the keeper.
-func (d *eventRecorder) recordProcesses(is *ipc.KeeperState) {
+// RecordProcesses records how the processes have changed between two reports of the keeper.
+func (d *Recorder) RecordProcesses(is *ipc.KeeperState) {
 	before, now := make(map[int]status.Process), make(map[int]status.Process)
 	if d.seen != nil {
 		for _, pr := range d.seen.Processes {
@@ -146,11 +174,11 @@ func (d *eventRecorder) recordProcesses(is *ipc.KeeperState) {
 		if pid == 0 || activity(pr) == activity(known) || activity(pr) == "" {
 			continue
 		}
-		d.record(status.Entry{Kind: timeline.KindProcess, Subject: pr.Name, From: activity(known), To: activity(pr), Detail: fmt.Sprintf("process %d, restarts so far %d", pid, pr.Restarts)})
+		d.Record(status.Entry{Kind: timeline.KindProcess, Subject: pr.Name, From: activity(known), To: activity(pr), Detail: fmt.Sprintf("process %d, restarts so far %d", pid, pr.Restarts)})
 	}
 	for _, pid := range slices.Sorted(maps.Keys(before)) {
 		if _, there := now[pid]; !there && pid != 0 {
-			d.record(status.Entry{Kind: timeline.KindProcess, Subject: before[pid].Name, From: activity(before[pid]), To: "ended", Detail: fmt.Sprintf("process %d, %s at the last count", pid, plural.Count(before[pid].Clients, "connection"))})
+			d.Record(status.Entry{Kind: timeline.KindProcess, Subject: before[pid].Name, From: activity(before[pid]), To: "ended", Detail: fmt.Sprintf("process %d, %s at the last count", pid, plural.Count(before[pid].Clients, "connection"))})
 		}
 	}
 }
@@ -166,7 +194,8 @@ func activity(p status.Process) string {
 	return ""
 }
 
-func (d *eventRecorder) recordMember(ev membership.Event) {
+// RecordMember records that a member has come or gone.
+func (d *Recorder) RecordMember(ev membership.Event) {
 	if ev.Kind == membership.EventUpdate {
 		return // for weights and checks, the backend's own entries show the effect
 	}
@@ -175,7 +204,7 @@ func (d *eventRecorder) recordMember(ev membership.Event) {
 		detail += ", and one of the same name at " + ev.Other.String()
 	}
 	words := map[membership.EventKind]string{membership.EventJoin: "alive", membership.EventLeave: "left", membership.EventFail: "failed", membership.EventConflict: "conflict"}
-	d.record(status.Entry{Time: ev.At, Kind: timeline.KindMember, Subject: ev.Member.Name, To: words[ev.Kind], Group: poolsOf(ev.Member), Detail: detail})
+	d.Record(status.Entry{Time: ev.At, Kind: timeline.KindMember, Subject: ev.Member.Name, To: words[ev.Kind], Group: poolsOf(ev.Member), Detail: detail})
 }
 
 // poolsOf names the pools that a member's apps serve.

@@ -1,4 +1,4 @@
-package control
+package recorder
 
 import (
 	"context"
@@ -45,19 +45,18 @@ func TestADiskThatHangsStopsNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := eventRecorder{Log: log, node: "lb1", log: slog.New(slog.DiscardHandler), queue: make(chan func(), maxQueuedEvents), dirty: make(chan struct{}, 1)}
+	d := Recorder{entries: log, node: "lb1", log: slog.New(slog.DiscardHandler), queue: make(chan func(), maxQueuedEvents), dirty: make(chan struct{}, 1)}
 	ctx, stop := context.WithCancel(t.Context())
-	var both sync.WaitGroup
-	both.Go(func() { _ = d.run(ctx) })
-	both.Go(func() { _ = d.save(ctx) })
-	d.record(status.Entry{Kind: timeline.KindCommand})
+	var running sync.WaitGroup
+	running.Go(func() { _ = d.Run(ctx) })
+	d.Record(status.Entry{Kind: timeline.KindCommand})
 	<-asked
 
 	ev := membership.Event{Kind: membership.EventJoin, At: time.Now(), Member: membership.Member{Name: "web1"}}
 	for range 2 * maxQueuedEvents {
-		d.recordMember(ev)
+		d.RecordMember(ev)
 		done := make(chan struct{})
-		d.enqueue(func() { d.record(status.Entry{Kind: timeline.KindBackend}); close(done) })
+		d.Enqueue(func() { d.Record(status.Entry{Kind: timeline.KindBackend}); close(done) })
 		<-done
 	}
 	const all = 1 + 4*maxQueuedEvents
@@ -67,8 +66,25 @@ func TestADiskThatHangsStopsNothing(t *testing.T) {
 
 	close(answers)
 	stop()
-	both.Wait()
+	running.Wait()
 	if log, err = timeline.Open(files...); err != nil || log.Count() != all {
 		t.Errorf("the files have %d entries (%v), want %d", log.Count(), err, all)
+	}
+}
+
+func TestDeletedFilesAreNoticed(t *testing.T) {
+	f, err := os.Create(filepath.Join(t.TempDir(), "timeline.0"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	if (&Recorder{files: []*os.File{f}}).deleted() {
+		t.Error("a file that is there counts as deleted")
+	}
+	if err := os.Remove(f.Name()); err != nil {
+		t.Fatal(err)
+	}
+	if !(&Recorder{files: []*os.File{f}}).deleted() || new(Recorder).deleted() {
+		t.Error("a deleted file is not noticed, or one where there are none")
 	}
 }
