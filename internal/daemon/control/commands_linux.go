@@ -242,5 +242,5 @@ func (p *Process) logs(ctx context.Context, q api.LogQuery) (api.LogPage, error)
 
 // routes returns the rules in effect, for questions about where a request goes.
 func (p *Process) routes() []settings.Routes {
-	return p.pools.labels.withRoutes(p.config.Load().Routes)
+	return p.pools.labels.WithRoutes(p.config.Load().Routes)
 }

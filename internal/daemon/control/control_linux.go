@@ -19,6 +19,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/web"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/control/labels"
 	"github.com/tandem-lb/tandem/internal/daemon/control/limits"
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 	"github.com/tandem-lb/tandem/internal/daemon/control/programs"
@@ -133,7 +134,7 @@ func newProcess(keeper *ipc.Conn, level *slog.LevelVar, log *slog.Logger) *Proce
 	})
 	p.catalog = consul.New(func() settings.Consul { return p.config.Load().Consul })
 	p.pools = &poolSet{
-		began: p.began, overrides: p.overrides, observed: p.observed, labels: newLabelSet(log), config: p.config.Load,
+		began: p.began, overrides: p.overrides, observed: p.observed, labels: labels.New(log, failedGrace), config: p.config.Load,
 		resolver: newResolver(sources(p.catalog), func() { wake(p.listsStale) }, log),
 	}
 	return p

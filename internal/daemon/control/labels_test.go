@@ -12,6 +12,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/control/labels"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/discovery/traefik"
 	"github.com/tandem-lb/tandem/membership"
@@ -58,19 +59,21 @@ func TestLabelsGiveAnAgentNoMoreThanTheConfigurationAllows(t *testing.T) {
 			Name: "m", Addr: netip.MustParseAddr("10.0.0.1"), State: membership.StateAlive,
 			Meta: membership.Meta{Role: membership.RoleAgent, Labels: tc.sum, Apps: []membership.App{{Pool: "r", Addr: netip.MustParseAddrPort(tc.app)}}},
 		}}
-		l := newLabelSet(slog.New(slog.DiscardHandler))
-		if l.update(start, members, time.Now()); !l.complete() {
+		l := labels.New(slog.New(slog.DiscardHandler), failedGrace)
+		if l.Update(start, members, time.Now()); !l.Complete() {
 			ctx, done := context.WithCancel(t.Context())
-			l.run(ctx, labelAgent{document, public}, func() identity { return identity{"lb1", tc.key} }, done)
+			l.Run(ctx, func(ctx context.Context, agent string) ([]byte, error) {
+				return fetchLabels(ctx, labelAgent{document, public}, identity{"lb1", tc.key}, agent)
+			}, done)
 		}
-		labelled, serving := l.update(start, members, time.Now())
+		labelled, serving := l.Update(start, members, time.Now())
 		lists, refused := poolLists(nil, nil, members, nil, time.Now())
 		refused = addLabelled(lists, refused, tc.cfg, labelled.Pools, serving, nil, time.Now())
-		got := fmt.Sprint(l.status())
+		got := fmt.Sprint(l.Status())
 		if len(lists.Pools) > 0 {
 			got = fmt.Sprint(len(lists.Pools[0].Backends), " backends ", refused)
 		}
-		if !strings.Contains(got, tc.want) || !l.complete() {
+		if !strings.Contains(got, tc.want) || !l.Complete() {
 			t.Errorf("%s, want %s", got, tc.want)
 		}
 	}

@@ -57,7 +57,7 @@ func (p *Process) status() status.Status {
 	p.reloads.addTo(&s.Config, p.began)
 	p.comparisons.addTo(&s.Config, p.observed.snapshot().members)
 	s.Rehearsal, s.Consul = p.lastRehearsal.Load(), p.catalog.Status()
-	s.Labels = p.pools.labels.status()
+	s.Labels = p.pools.labels.Status()
 	addIdleReasons(&s)
 	p.down.addTo(&s, time.Since(p.began))
 	p.programs.AddTo(&s)

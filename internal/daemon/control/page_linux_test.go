@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/control/labels"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
 
@@ -18,7 +19,7 @@ func TestThePageExplainsARouteWithoutTheValuesOfHeaders(t *testing.T) {
 		{"name": "any", "header": [["X-Debug", ""]], "pool": "admin"}]}`), &routes); err != nil {
 		t.Fatal(err)
 	}
-	p := &Process{pools: &poolSet{labels: newLabelSet(nil)}}
+	p := &Process{pools: &poolSet{labels: labels.New(nil, failedGrace)}}
 	p.config.Store(&ipc.ControlStart{Routes: []settings.Routes{routes}})
 	b, err := p.trace("http://example.com/", "GET")
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/control/labels"
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/membership"
@@ -24,7 +25,7 @@ type poolSet struct {
 	began     time.Time
 	overrides *overrides.Store
 	observed  *observed
-	labels    *labelSet
+	labels    *labels.Set
 	config    func() *ipc.ControlStart
 
 	mu                 sync.Mutex // protects what follows
@@ -84,17 +85,17 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 		lists = reloadLists(lists, coming, s.prepare.ID)
 	}
 	start := s.config()
-	labelled, serving := s.labels.update(start, seen.members, now)
+	labelled, serving := s.labels.Update(start, seen.members, now)
 	s.current.names = labelNames(labelled)
-	s.current.informed = s.current.informed || seen.seedsTried && (s.labels.complete() || now.Sub(s.began) > labelRound)
-	if !s.relabelled && now.Sub(s.began) < inheritTime && awaitsLabelled(views, seen, s.labels.complete()) {
+	s.current.informed = s.current.informed || seen.seedsTried && (s.labels.Complete() || now.Sub(s.began) > labels.Round)
+	if !s.relabelled && now.Sub(s.began) < inheritTime && awaitsLabelled(views, seen, s.labels.Complete()) {
 		labelled = nil
 	} else {
 		refused = addLabelled(lists, refused, start.Labels, labelled.Pools, serving, seen.healthy(), now)
 		s.relabelled = s.relabelled || len(views) > 0
 	}
 	s.inherit(lists, views, seen.members)
-	s.current.known, s.current.outside = lists, s.labels.withoutUnwanted(outside(seen.members, refused, lists))
+	s.current.known, s.current.outside = lists, withoutUnwanted(outside(seen.members, refused, lists), s.labels)
 	s.overrides.Prune(now, lists, seen.seedsTried && now.Sub(s.began) > inheritTime)
 	lists = s.overrides.Apply(lists)
 	lists = &ipc.Pools{

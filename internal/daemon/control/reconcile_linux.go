@@ -68,8 +68,10 @@ func (p *Process) watchCluster(ctx context.Context) error {
 
 // fetchLabels asks agents for the labels of their containers, until ctx ends.
 func (p *Process) fetchLabels(ctx context.Context) error {
-	self := func() identity { return identity{p.initial.Node, p.signingKey()} }
-	return p.pools.labels.run(ctx, p.cluster, self, func() { wake(p.listsStale) })
+	fetch := func(ctx context.Context, agent string) ([]byte, error) {
+		return fetchLabels(ctx, p.cluster, identity{p.initial.Node, p.signingKey()}, agent)
+	}
+	return p.pools.labels.Run(ctx, fetch, func() { wake(p.listsStale) })
 }
 
 // announceSelf announces the address of this balancer's adverts to the cluster, once it is known.

@@ -55,12 +55,13 @@ var parts = []part{
 	{"internal/daemon/keeper/peers", imports("election sys/rawudp daemon/ipc forward forward/handover forward/dsr daemon/keeper/alarm admin/status"), "carries messages between keepers, and does not act on them"},
 	{"internal/daemon/keeper/readiness", nil, "pure: the verdict depends only on the facts"},
 	{"internal/daemon/control", imports(`membership config/settings daemon/ipc admin/status admin/api admin/diagnose admin/web admin/metrics admin/timeline admin/haproxyapi
-		daemon/control/overrides daemon/control/programs daemon/control/limits daemon/control/recorder
+		daemon/control/overrides daemon/control/programs daemon/control/limits daemon/control/recorder daemon/control/labels
 		hook hook/template agent/protocol discovery discovery/dns discovery/consul discovery/traefik`), "the operator's side: it can ask the keeper, but has none of its rights"},
 	{"internal/daemon/control/overrides", imports("membership daemon/ipc admin/api admin/status agent/protocol"), "keeps and exchanges what operators have set, and does not know how lists are made"},
 	{"internal/daemon/control/programs", imports("config/settings daemon/ipc admin/api admin/status hook hook/template"), "decides when programs run, and does not know where events come from"},
 	{"internal/daemon/control/limits", imports("membership daemon/ipc admin/status"), "adds up counts; its caller carries the requests"},
 	{"internal/daemon/control/recorder", imports("membership daemon/ipc admin/status admin/timeline"), "writes what it is given, and asks nobody"},
+	{"internal/daemon/control/labels", imports("membership config/settings daemon/ipc admin/status discovery/traefik"), "keeps what agents say of their containers; its caller carries the requests"},
 	{"internal/daemon/proxy", imports("daemon/proxy/udp agent/syslog lbcore lbcore/check lbcore/route config/settings admin/status daemon/ipc"), "the process that clients talk to knows nothing else"},
 	{"internal/daemon/proxy/udp", nil, "relays datagrams; its caller picks the backends"},
 	{"internal/daemon/apply/rollout", nil, "decides; files, sockets and the clock are passed in"},
