@@ -212,8 +212,7 @@ func (l *loop) moveTo(addr netip.Addr) {
 	l.log.Warn("this node's own address has changed", "from", l.peers.Addr(), "to", addr)
 	l.peers.MoveTo(addr, time.Now())
 	l.advertsDue = true
-	l.control.child.Renewing.Store(true)
-	l.control.disconnect()
+	l.supervisor.Control.Renew()
 }
 
 // near returns the addresses of a peer that are on the interface's segment. Link-local ones come last: they are for

@@ -32,7 +32,7 @@ var ErrRestart = errors.New("the configuration has changed, and needs a restart"
 
 // applier is what the loop knows of that process.
 type applier struct {
-	process
+	children.Process
 	running  bool // the process is kept alive
 	links    int
 	sent     ipc.ApplierStart
@@ -66,12 +66,12 @@ func (l *loop) reconcileApplier() {
 	l.peers.SetApplies(wanted)
 	switch {
 	case wanted && !a.running:
-		a.running, a.child = true, children.New(applierName, children.KeepersUser(), l.log)
-		l.keepAlive(a.child, runnerGrace)
-	case a.conn == nil:
+		a.running, a.Child = true, children.New(applierName, children.KeepersUser(), l.log)
+		l.keepAlive(a.Child, helperGrace)
+	case a.Conn == nil:
 	case !wanted:
-		a.send(&ipc.Stop{})
-		a.conn = nil
+		a.Send(&ipc.Stop{})
+		a.Conn = nil
 	default:
 		l.updateApplier()
 	}
@@ -81,7 +81,7 @@ func (l *loop) updateApplier() {
 	a, r := &l.applier, l.reloads
 	if a.inEffect != r.plan.InEffect {
 		a.inEffect = r.plan.InEffect
-		a.send(a.inEffect)
+		a.Send(a.inEffect)
 	}
 	m := ipc.ApplierStart{Node: l.name, File: r.source.File, Overrides: a.sent.Overrides, Peers: l.peers.Addrs(), Links: a.links}
 	if m.Overrides == nil {
@@ -90,32 +90,32 @@ func (l *loop) updateApplier() {
 	slices.SortFunc(m.Peers, netip.AddrPort.Compare)
 	if !reflect.DeepEqual(m, a.sent) {
 		a.sent = m
-		a.send(&m)
+		a.Send(&m)
 	}
-	if order := a.reload; order != nil && r.current == nil && !l.proxies.busy() && l.control.child.Ready.Load() {
+	if order := a.reload; order != nil && r.current == nil && !l.supervisor.Proxies.Status().Busy && l.supervisor.Control.Ready() {
 		a.reload = nil
-		conn := a.conn
+		conn := a.Conn
 		r.begin(0, false, order.Running)
 		r.current.report = func(failed string) {
-			if a.conn == conn && r.plan.InEffect != nil {
+			if a.Conn == conn && r.plan.InEffect != nil {
 				l.updateApplier()
-				a.send(&ipc.Outcome{ID: order.ID, Error: failed})
+				a.Send(&ipc.Outcome{ID: order.ID, Error: failed})
 			}
 		}
 	}
 }
 
 func (a *applier) started(conn *ipc.Conn) {
-	a.conn, a.sent, a.inEffect, a.reload = conn, ipc.ApplierStart{}, nil, nil
+	a.Conn, a.sent, a.inEffect, a.reload = conn, ipc.ApplierStart{}, nil, nil
 }
 
 func (l *loop) applierEnded() {
 	a := &l.applier
-	a.ended()
+	a.Conn = nil
 	if a.running = l.reloads.plan.InEffect != nil; !a.running {
 		a.state = nil
 	}
-	a.setRestart(a.running)
+	a.Child.SetRestart(a.running)
 }
 
 func (l *loop) applierMessage(m ipc.Message) {
@@ -124,7 +124,7 @@ func (l *loop) applierMessage(m ipc.Message) {
 	case *ipc.Applied:
 		a.state, l.changed = m, true
 	case *ipc.VersionEvent:
-		l.control.send(m)
+		l.supervisor.Control.Send(m)
 	case *ipc.Reload:
 		a.reload = m
 	case *ipc.Restart:
@@ -135,7 +135,7 @@ func (l *loop) applierMessage(m ipc.Message) {
 		}
 	case *ipc.TryVersion:
 		running := r.plan.Config
-		q := &readRequest{Source: *r.source, Bundle: m.Bundle, For: planInput{Version: r.version, Loops: l.proxies.start.Loops}}
+		q := &readRequest{Source: *r.source, Bundle: m.Bundle, For: planInput{Version: r.version, Loops: l.supervisor.Proxies.Settings().Loops}}
 		l.goBackground(func(ctx context.Context) {
 			p, err := r.read(ctx, q)
 			if err == nil {
@@ -221,7 +221,7 @@ func (a *applier) addTo(s *ipc.KeeperState) {
 	if !a.running {
 		return
 	}
-	s.Processes, s.Applied = append(s.Processes, a.child.State()), new(status.Applied)
+	s.Processes, s.Applied = append(s.Processes, a.Child.State()), new(status.Applied)
 	if a.state != nil {
 		*s.Applied = a.state.Status
 	}

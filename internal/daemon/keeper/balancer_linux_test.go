@@ -2,18 +2,27 @@ package keeper
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/election/quorum"
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/listen"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
+	"github.com/tandem-lb/tandem/internal/test/ipctest"
 	"github.com/tandem-lb/tandem/vip"
 	"github.com/tandem-lb/tandem/vip/viptest"
 )
@@ -34,6 +43,9 @@ type balancer struct {
 	proxyHangs bool
 	facts      readiness.Facts // what other processes report
 
+	proxy    *children.Child
+	progress []byte // the memory in which the proxy shows that its loop runs
+
 	fenced atomic.Bool // for the claimer
 	linked bool
 	alarms int // only the last one rings
@@ -52,19 +64,12 @@ func (s *site) start(name string, station *viptest.Station) *balancer {
 	l.emit = func(ev event) { b.after(0, func() { b.handle(ev) }) }
 	l.goBackground = func(f func(context.Context)) { go f(ctx) }
 	l.goWithTimeout = l.goBackground
-	l.proxies = &proxies{
-		node: &l.node, start: proxyStart(&cfg, 1, 0), timeout: cfg.Proxy.Timeout, kill: (*proxy).ended,
-		cpuShortage: cpuShortage{threads: func(int) (map[string]schedStat, error) { return nil, nil }},
-		current: &proxy{
-			process: process{child: new(children.Child)}, ready: true,
-			progress: &progress{words: make([]uint64, 1), last: make([]uint64, 1), movedAt: make([]time.Time, 1)},
-		},
-	}
+	l.supervisor = b.startProxy(&cfg)
 
 	gc := groupConfigs(&cfg)[0]
 	g := &group{
 		name: gc.name, vips: gc.vip.Addrs, addr: station.Interface().Addr.Addr(), log: log, bound: actionTimeout,
-		node: &l.node, peers: idlePeers(s.t), proxies: l.proxies, step: b.step, work: make(chan func(context.Context) event, workQueue),
+		node: &l.node, peers: idlePeers(s.t), proxies: l.supervisor.Proxies, step: b.step, work: make(chan func(context.Context) event, workQueue),
 	}
 	g.iface.set(station.Interface())
 	g.readiness.peers = make(map[peers.ID]peers.Readiness)
@@ -102,6 +107,32 @@ func (s *site) start(name string, station *viptest.Station) *balancer {
 		}
 	})
 	return b
+}
+
+// startProxy returns a supervisor whose proxy serves. It takes the proxy's memory from the first message, as a proxy does.
+func (b *balancer) startProxy(cfg *config.Config) *supervise.Supervisor {
+	t := b.site.t
+	s, started := supervised(t, cfg, proxyStart(cfg, 1, 0))
+	b.proxy = started[supervise.ProxyName]
+	keeper, proxy := ipctest.Ends(t)
+	s.Started(children.Started{Child: b.proxy, Conn: keeper}, time.Now())
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop() // fake time stands still while a goroutine waits for a socket
+	go keeper.Run(ctx, func(ipc.Message, []*os.File) {})
+	var err error
+	proxy.Run(ctx, func(m ipc.Message, files []*os.File) {
+		if _, ok := m.(*ipc.ProxyStart); ok {
+			b.progress, err = unix.Mmap(int(files[0].Fd()), 0, 8, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+			stop()
+		}
+		listen.Close(files)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { unix.Munmap(b.progress) })
+	s.Proxies.Message(children.Message{Child: b.proxy, Message: &ipc.Ready{}}, time.Now())
+	return s
 }
 
 // kill ends the keeper at once. Its host goes on.
@@ -189,12 +220,12 @@ func (b *balancer) handle(ev event) {
 func (b *balancer) reconcileReadiness(now time.Time) {
 	facts, r := b.facts, &b.readiness
 	if !b.proxyHangs {
-		b.proxies.current.progress.words[0]++
+		binary.NativeEndian.PutUint64(b.progress, binary.NativeEndian.Uint64(b.progress)+1)
 	}
-	facts.ProxyFault, _ = b.proxies.checkHealth(now)
+	facts.ProxyFault = b.proxies.CheckHealth(now)
 	facts.Backends.PassedAt = now
 	v := r.evaluator.Evaluate(now, b.loop.factsOf(b.group, facts))
-	for _, ev := range r.update(v, true, b.proxies.canServe()) {
+	for _, ev := range r.update(v, true, b.proxies.Status().CanServe()) {
 		b.step(ev)
 	}
 	if own := (peers.Readiness{LivePools: v.LivePools, Reason: v.Reason}); own != r.sent || now.Sub(r.sentAt) >= readinessInterval {

@@ -22,6 +22,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
 )
 
@@ -29,7 +30,6 @@ import (
 // the one that orders, stores its data, passes certificates to the proxies, and hands it the connections from the
 // same process on other balancers.
 const (
-	certifierName = "acme"
 	// certFile is the file in the state directory with account, keys and certificates.
 	certFile        = "certificates"
 	certFileVersion = 1
@@ -38,13 +38,13 @@ const (
 // certifier is what the loop knows of that process.
 type certifier struct {
 	*node
-	process
-	proxies  *proxies    // that use the certificates
-	dir      string      // the state directory; empty: there is none
-	cfg      ipc.Certify // from the configuration
-	sentRole ipc.Certify // the configuration sent last
-	labelled []string    // hosts that containers' labels name, according to control
-	running  bool        // the process is kept alive
+	children.Process
+	proxies  *supervise.Proxies // that use the certificates
+	dir      string             // the state directory; empty: there is none
+	cfg      ipc.Certify        // from the configuration
+	sentRole ipc.Certify        // the configuration sent last
+	labelled []string           // hosts that containers' labels name, according to control
+	running  bool               // the process is kept alive
 
 	store   json.RawMessage
 	states  []status.Certificate
@@ -65,8 +65,7 @@ type certsStored struct {
 // buildCertifier reads the stored certificates, so that the proxy has them from the start.
 func (k *Keeper) buildCertifier(dir string) (ipc.Stored, error) {
 	c := &certifier{
-		node: &k.loop.node, process: process{child: newChild(certifierName, certifierUID, k.log)}, proxies: k.loop.proxies,
-		dir: dir, cfg: certifyConfig(k.cfg),
+		node: &k.loop.node, Process: newProcess(supervise.CertifierName, k.log), dir: dir, cfg: certifyConfig(k.cfg),
 	}
 	k.loop.certifier = c
 	ordered := c.wanted()
@@ -136,11 +135,12 @@ func (c *certifier) configure(cfg ipc.Certify) {
 	switch wanted := c.wanted(); {
 	case wanted && !c.running:
 		c.running = true
-		c.child = children.New(c.child.Name, c.child.Identity, c.child.Log)
-		c.keepAlive(c.child, runnerGrace)
+		c.Child = children.New(c.Child.Name, c.Child.Identity, c.Child.Log)
+		c.keepAlive(c.Child, helperGrace)
 	case !wanted && c.running:
-		c.states, c.proxies.start.Issued = nil, settings.Issued{}
-		c.send(&ipc.Stop{})
+		c.states = nil
+		c.proxies.ForgetIssued()
+		c.Send(&ipc.Stop{})
 	}
 }
 
@@ -153,7 +153,7 @@ func (c *certifier) names() []string {
 	if !c.cfg.ForLabels {
 		return c.cfg.Names
 	}
-	names, issued, free := slices.Clone(c.cfg.Names), c.proxies.start.Issued.Certificates, settings.MaxLabelNames
+	names, issued, free := slices.Clone(c.cfg.Names), c.proxies.Settings().Issued.Certificates, settings.MaxLabelNames
 	for name := range issued {
 		if _, configured := slices.BinarySearch(c.cfg.Names, name); !configured {
 			free--
@@ -161,7 +161,7 @@ func (c *certifier) names() []string {
 	}
 	for _, name := range c.labelled {
 		switch _, has := issued[name]; {
-		case !slices.ContainsFunc(c.proxies.start.Frontends, func(f settings.Frontend) bool { return f.Labels.MayOrder(name) }):
+		case !slices.ContainsFunc(c.proxies.Settings().Frontends, func(f settings.Frontend) bool { return f.Labels.MayOrder(name) }):
 		case has:
 			names = append(names, name)
 		case free > 0:
@@ -183,19 +183,19 @@ func (c *certifier) sendRole(orders bool, peers []netip.AddrPort) {
 	}
 	c.sentRole = m
 	m.Store = c.store
-	c.send(&m)
+	c.Send(&m)
 }
 
 // started handles a new process, which knows nothing yet.
 func (c *certifier) started(conn *ipc.Conn) {
-	c.conn, c.sentRole = conn, ipc.Certify{}
+	c.Conn, c.sentRole = conn, ipc.Certify{}
 	c.stored, c.taken, c.kept = 0, 0, 0
 }
 
 func (c *certifier) ended() {
-	c.process.ended()
+	c.Conn = nil
 	c.running = c.wanted()
-	c.setRestart(c.running)
+	c.Child.SetRestart(c.running)
 }
 
 // handleStore stores the process's data, and passes the certificates to the proxies.
@@ -205,7 +205,7 @@ func (c *certifier) handleStore(m *ipc.StoreCerts) {
 		return
 	}
 	c.store, c.next = m.Store, m
-	if !c.proxies.issue(m.ID, m.Issued) {
+	if !c.proxies.Issue(m.ID, m.Issued) {
 		c.taken = m.ID // a proxy that starts later gets the certificates at its start
 	}
 	c.writeStore()
@@ -240,7 +240,7 @@ func (c *certifier) handleIssueAck(id uint64) {
 func (c *certifier) confirmStored() {
 	if done := min(c.stored, c.taken); done > c.kept {
 		c.kept = done
-		c.send(&ipc.CertsStored{ID: done, Error: c.failed})
+		c.Send(&ipc.CertsStored{ID: done, Error: c.failed})
 	}
 }
 
@@ -255,19 +255,19 @@ func (c *certifier) retry(m *ipc.RetryCerts) *ipc.Outcome {
 	switch {
 	case !c.wanted():
 		return &ipc.Outcome{ID: m.ID, Error: "this balancer orders no certificates", Remedy: "set names in [frontend.tls]; 'tandem reload' loads certificates from files"}
-	case c.conn == nil:
+	case c.Conn == nil:
 		return &ipc.Outcome{ID: m.ID, Error: "the process that orders certificates is not running", Remedy: "look at 'tandem status' and the balancer's log"}
 	case len(failed) == 0:
 		return &ipc.Outcome{ID: m.ID, Message: "no order has failed, so none is repeated"}
 	}
-	c.send(m)
+	c.Send(m)
 	return &ipc.Outcome{ID: m.ID, Message: "asked for a new attempt for " + strings.Join(failed, ", ") + "; 'tandem status' shows the result"}
 }
 
 // orderedStates returns the status of ordered certificates, for each frontend that uses them.
 func (c *certifier) orderedStates() (all []status.Certificate) {
 	for _, s := range c.states {
-		for _, f := range c.proxies.start.Frontends {
+		for _, f := range c.proxies.Settings().Frontends {
 			if f.TLS != nil && (slices.Contains(f.TLS.Names, s.Names[0]) || f.Labels.MayOrder(s.Names[0])) {
 				s.Frontend = f.Name
 				all = append(all, s)

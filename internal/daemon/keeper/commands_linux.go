@@ -82,7 +82,7 @@ func (g *group) fateOfConnections(a election.HandedOver) string {
 	switch test := g.selfTester.result(other); {
 	case a.Lossy:
 		return "; connections were not kept"
-	case g.proxies.start.Empty():
+	case !g.proxies.Status().Needed:
 		return fmt.Sprintf("; there is no frontend, so connections to the former active's services end in %v", election.DefaultDrainLinger)
 	case test == nil || !test.Lossless:
 		return "; old connections are forwarded, but no self-test has shown that they arrive"
@@ -136,7 +136,7 @@ func (l *loop) handOver(m *ipc.HandOver) {
 		}
 	}
 	if len(groups) == 0 {
-		l.control.send(&ipc.Outcome{ID: m.ID, Error: "there is no VIP group " + m.Group, Remedy: "'tandem status' names them"})
+		l.supervisor.Control.Send(&ipc.Outcome{ID: m.ID, Error: "there is no VIP group " + m.Group, Remedy: "'tandem status' names them"})
 		return
 	}
 	l.commands[m.ID] = &command{pendingGroups: len(groups), forced: m.Force, amongOthers: len(l.groups) > 1}
@@ -151,7 +151,7 @@ func (l *loop) maintain(m *ipc.Maintain) {
 	l.changed = true
 	switch {
 	case m.On == !l.maintSince.IsZero():
-		l.control.send(&ipc.Outcome{ID: m.ID, Message: map[bool]string{
+		l.supervisor.Control.Send(&ipc.Outcome{ID: m.ID, Message: map[bool]string{
 			true: l.node.name + " is in maintenance already", false: l.node.name + " is not in maintenance",
 		}[m.On]})
 	case m.On:
@@ -159,7 +159,7 @@ func (l *loop) maintain(m *ipc.Maintain) {
 	default:
 		l.maintSince = time.Time{}
 		l.log.Info("maintenance has ended")
-		l.control.send(&ipc.Outcome{ID: m.ID, Message: l.node.name + " is in service again; it can take over if the active balancer fails, or after 'tandem handover'"})
+		l.supervisor.Control.Send(&ipc.Outcome{ID: m.ID, Message: l.node.name + " is in service again; it can take over if the active balancer fails, or after 'tandem handover'"})
 	}
 }
 
@@ -181,7 +181,7 @@ func (l *loop) beginMaintenance(id uint64, force bool) {
 	}
 	o.pendingGroups = len(active)
 	if o.pendingGroups == 0 {
-		l.control.send(o.end("", ""))
+		l.supervisor.Control.Send(o.end("", ""))
 		return
 	}
 	l.commands[id] = o

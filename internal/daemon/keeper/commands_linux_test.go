@@ -8,6 +8,7 @@ import (
 
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/test/ipctest"
 )
 
 // One proxy serves the VIPs of all groups.
@@ -40,15 +41,15 @@ func TestADrainOfOneGroupLeavesTheConnectionsOfOthers(t *testing.T) {
 	}
 	a.forwarding.out.Drain = true
 	c.l.reconcileProxyDrain(c.now)
-	if m := next[*ipc.Drain](t, heard); !slices.Equal(m.VIPs, a.vips) {
+	if m := ipctest.Next[*ipc.Drain](t, heard); !slices.Equal(m.VIPs, a.vips) {
 		t.Errorf("while b is active, connections to %v end; want %v", m.VIPs, a.vips)
 	}
 	c.l.groups = c.l.groups[:1]
 	c.l.reconcileProxyDrain(c.now)
-	if m := next[*ipc.Drain](t, heard); len(m.VIPs) > 0 {
+	if m := ipctest.Next[*ipc.Drain](t, heard); len(m.VIPs) > 0 {
 		t.Errorf("no group is active, and only connections to %v end", m.VIPs)
 	}
 	a.forwarding.out.Drain = false
 	c.l.reconcileProxyDrain(c.now)
-	next[*ipc.Resume](t, heard)
+	ipctest.Next[*ipc.Resume](t, heard)
 }

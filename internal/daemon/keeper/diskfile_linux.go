@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/listen"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/vip"
 )
 
@@ -97,7 +97,7 @@ func (l *loop) checkFile(id uint64) {
 	d := &l.diskFile
 	switch {
 	case d.result == nil:
-		l.control.send(&ipc.Outcome{ID: id})
+		l.supervisor.Control.Send(&ipc.Outcome{ID: id})
 	case d.busy:
 		d.next = append(d.next[max(0, len(d.next)-maxFileQuestions):], id)
 	default:
@@ -113,7 +113,7 @@ func (l *loop) beginFileCheck() {
 	d, r := &l.diskFile, l.reloads
 	d.busy = true
 	stamps, running, due := d.stamps, r.plan, d.plan != r.plan || time.Now().After(d.until)
-	q := &readRequest{Source: *r.source, For: planInput{Version: r.version, Loops: l.proxies.start.Loops, Before: running.Summary}}
+	q := &readRequest{Source: *r.source, For: planInput{Version: r.version, Loops: l.supervisor.Proxies.Settings().Loops, Before: running.Summary}}
 	l.goBackground(func(ctx context.Context) {
 		switch changed := slices.ContainsFunc(stamps, fileStamp.outdated); {
 		case changed:
@@ -170,10 +170,10 @@ func (l *loop) fileChecked(ev fileChecked) {
 		if ev.result.State == status.FileBroken {
 			d.until = now.Add(brokenFileFor)
 		}
-		l.control.send(l.state(now))
+		l.supervisor.Control.Send(l.state(now))
 	}
 	for _, id := range d.answering {
-		l.control.send(&ipc.Outcome{ID: id})
+		l.supervisor.Control.Send(&ipc.Outcome{ID: id})
 	}
 	if d.busy, d.answering, d.next = false, d.next, nil; len(d.answering) > 0 {
 		l.beginFileCheck()
@@ -191,7 +191,7 @@ func wouldStart(next, running *config.Config) error {
 	if len(next.ACME.Names) > 0 && stateDir(next.Control.StateDir) == "" {
 		return errNoStateForCertificates
 	}
-	if _, err := newRunners(runnerStarts(next, 0), next, slog.New(slog.DiscardHandler)); err != nil {
+	if err := supervise.CheckUsers(next); err != nil {
 		return err
 	}
 	type port struct {

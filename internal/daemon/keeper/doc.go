@@ -13,13 +13,12 @@
 //
 //	package peers       adverts, sessions and state channels with other keepers
 //	package readiness   decides whether this balancer can serve
+//	package supervise   owns the proxies, control and the runners of hooks
 //	package children    starts and ends processes, takes their rights away
 //	package listen      opens sockets
 //	package alarm       wakes the loop
 //	package fence       makes the kernel drop a VIP's packets when the votes for this node run out
 //
-//	proxies             watches and replaces proxy processes; Keeper.findProxies adopts those of an earlier keeper
-//	control, runners    the processes for operators and the cluster, and for hooks
 //	certifier           the process that orders certificates
 //	speaker             the process that announces the VIPs to routers
 //	reloader            makes all processes use a new configuration

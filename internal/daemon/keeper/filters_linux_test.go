@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 )
 
 func TestAReloadIsRefusedIfTheProxyWouldIgnoreItsFilters(t *testing.T) {
@@ -11,9 +12,8 @@ func TestAReloadIsRefusedIfTheProxyWouldIgnoreItsFilters(t *testing.T) {
 		"[[frontend.filter]]\ndeny = [\"10.0.0.0/8\"]\n", "[[frontend.rule]]\nnot_host = [\"a\"]\n", "[[frontend.rule]]\nsplit = [\"web=1\"]\n",
 	} {
 		for _, knows := range []bool{false, true} {
-			c, _ := newFixture(t)
-			c.reloading(reloadBase, reloadBase+entry)
-			c.receives(c.l.proxies.current, &ipc.Prepared{ID: 1, KnowsFilters: knows})
+			c, _ := reloading(t, reloadBase, reloadBase+entry)
+			c.receives(supervise.ProxyName, &ipc.Prepared{ID: 1, KnowsFilters: knows})
 			if goesOn := c.l.reloads.current != nil; goesOn != knows {
 				t.Errorf("%q with a proxy that knows filters (%v): the reload goes on: %v", entry, knows, goesOn)
 			}

@@ -67,6 +67,7 @@ func (g *group) openForwarding() {
 
 // reconcileForwarding makes a group's next plan, and starts what it asks for.
 func (l *loop) reconcileForwarding(g *group, now time.Time) {
+	proxy := l.supervisor.Proxies.Status()
 	f := &g.forwarding
 	g.reportLossless()
 	g.followSurvey()
@@ -74,7 +75,7 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 		Config: f.cfg, Election: g.machine.Status(), Actions: f.actions, Device: g.device(), Paths: g.paths(),
 		Excluded: g.readiness.verdict.Excluded, CannotForward: g.lossy(), HasVIPs: g.claimer.Status().Held,
 		Stopping: l.stopping, Maintenance: !l.maintSince.IsZero() || l.commands.enteringMaintenance(),
-		BackendsUp: l.proxies.current.up, Connections: int(l.proxies.connections().Total),
+		BackendsUp: proxy.Backends.Up, Connections: proxy.Connections,
 	}
 	g.selfTester.observe(in.Election)
 	g.abortClientsFromVIPs(in)

@@ -54,7 +54,9 @@ func TestABalancerThatSharesIsSilentAboutTheVIPUntilItHasGone(t *testing.T) {
 }
 
 func TestGroupsEndSideBySide(t *testing.T) {
-	l := &loop{proxies: new(proxies), groups: []*group{{bound: actionTimeout}}}
+	c, _ := newFixture(t)
+	l := c.l
+	l.groups = []*group{{bound: actionTimeout}}
 	plain := l.endBound()
 	l.groups = []*group{{bound: actionTimeout + time.Minute}, {bound: actionTimeout + time.Hour}, {bound: actionTimeout}}
 	if got := l.endBound() - plain; got != time.Hour {

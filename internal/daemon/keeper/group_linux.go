@@ -9,13 +9,15 @@ import (
 	"net/netip"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/ctsync"
 	"github.com/tandem-lb/tandem/vip"
-	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 )
 
 const (
@@ -53,7 +55,7 @@ type group struct {
 
 	node    *node
 	peers   *peers.Peers
-	proxies *proxies
+	proxies *supervise.Proxies
 	step    func(election.Event) // passes an event to the machine, and starts the actions that it returns
 
 	gate             *vip.Gate    // checked before each frame that speaks for the VIPs

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
@@ -33,10 +32,10 @@ func (l *loop) applyHandoverAction(g *group, a election.Action) bool {
 			return nil
 		}, "drain")
 	case election.ResumeProxy:
-		g.log.Info("the drain has ended", "connections_left", l.proxies.connections().Total)
+		g.log.Info("the drain has ended", "connections_left", l.supervisor.Proxies.Status().Connections)
 	case election.HandedOver:
 		if out := l.commands.done(g, a, l.comparedWith); out != nil {
-			l.control.send(out)
+			l.supervisor.Control.Send(out)
 		}
 	default:
 		return false
@@ -53,16 +52,14 @@ func (l *loop) reconcileProxyDrain(now time.Time) {
 			vips = append(vips, g.vips...)
 		}
 	}
-	drains, ordered := len(vips) > 0, !l.proxies.drainAt.IsZero()
+	if len(vips) == 0 {
+		l.supervisor.Proxies.Resume()
+		return
+	}
 	if !l.anyInState(election.Active) {
 		vips = nil // all connections end
 	}
-	switch {
-	case drains && !(ordered && slices.Equal(vips, l.proxies.drainVIPs)):
-		l.proxies.drain(now, drainDelay, vips...)
-	case !drains && ordered:
-		l.proxies.resume()
-	}
+	l.supervisor.Proxies.Drain(now, drainDelay, vips...)
 }
 
 // reportConnectionsLeft tells the draining groups how many connections are left.
@@ -80,14 +77,14 @@ func (l *loop) reportConnectionsLeft(now time.Time) {
 // connectionsLeft returns how many connections a drain still waits for. A proxy's count from before its drain is too
 // old, and without a proxy there is nothing to wait for.
 func (l *loop) connectionsLeft(g *group, now time.Time) (left int, known bool) {
-	switch p, open := l.proxies.current, int(l.proxies.connections().Total); {
-	case p.ready && !p.clients.Draining:
+	switch p := l.supervisor.Proxies.Status(); {
+	case p.Ready && !p.Draining:
 		return 0, false
-	case open > 0 && len(l.proxies.drainVIPs) > 0 && g.noneOfItsOwn(l.proxies.drainAt, now):
+	case p.Connections > 0 && len(p.DrainVIPs) > 0 && g.noneOfItsOwn(p.DrainAt, now):
 		return 0, true
-	case open > 0 || !p.runs:
+	case p.Connections > 0 || !p.Runs:
 		g.closing = closingSockets{}
-		return open, true
+		return p.Connections, true
 	}
 	return g.closing.count(now, g.vips), true
 }

@@ -25,14 +25,8 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/listen"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/vip"
-)
-
-const (
-	// proxyGrace is how long the proxy may finish requests after the VIP has gone.
-	proxyGrace = 5 * time.Second
-	// controlGrace limits the time for leaving the cluster.
-	controlGrace = 3 * time.Second
 )
 
 // ErrRunning says that another tandem lb of the same cluster runs on this host.
@@ -45,8 +39,7 @@ type Keeper struct {
 	log     *slog.Logger
 	admin   *net.UnixListener
 	loop    *loop
-	orphan  *orphanProxy   // a living proxy of an earlier keeper; nil: there is none
-	retired []*orphanProxy // its retired proxies that still drain
+	orphans *supervise.Orphans
 	closers []func() error
 
 	reloadSignals <-chan os.Signal
@@ -66,20 +59,22 @@ func New(cfg *config.Config, version string, level *slog.LevelVar, log *slog.Log
 	if err := k.takeLock(); err != nil {
 		return nil, err
 	}
-	k.findProxies()
+	k.orphans = supervise.FindOrphans(cfg.Control.Socket+".proxy", log)
+	k.closers = append(k.closers, k.orphans.Close)
 	if err := k.listenAdmin(); err != nil {
 		return nil, err
 	}
 	logWarnings(k.log, cfg)
-	if k.plan, err = firstPlan(cfg, &planInput{Version: version, Loops: k.loopCount()}); err != nil {
+	loops := k.orphans.Loops(cfg.Proxy.Loops, len(cfg.Frontends))
+	if k.plan, err = firstPlan(cfg, &planInput{Version: version, Loops: loops}); err != nil {
 		return nil, err
 	}
 	k.cfg = k.plan.Config
-	return k, k.build(version, level)
+	return k, k.build(version, loops, level)
 }
 
 // build creates the loop and everything that it works with.
-func (k *Keeper) build(version string, level *slog.LevelVar) error {
+func (k *Keeper) build(version string, loops int, level *slog.LevelVar) error {
 	cfg, now := k.cfg, time.Now()
 	level.Set(cfg.Log.Level)
 	l := &loop{
@@ -100,7 +95,7 @@ func (k *Keeper) build(version string, level *slog.LevelVar) error {
 	}
 	k.closers = append(k.closers, l.voting.close) // runs after those of the groups
 	for _, gc := range groupConfigs(cfg) {
-		gc.vip.Adopt = k.orphan != nil || len(k.retired) > 0 // their connections need the address
+		gc.vip.Adopt = k.orphans.Any() // their connections need the address
 		g, err := openGroup(gc, boot, now, k.log)
 		if err != nil {
 			return err
@@ -141,10 +136,7 @@ func (k *Keeper) build(version string, level *slog.LevelVar) error {
 	}
 	l.pauses.Limit = election.PauseAfter(l.node.interval)
 	k.openSystemd()
-	if err := k.buildProxy(cfg.Log.Level); err != nil {
-		return err
-	}
-	if err := k.buildControl(); err != nil {
+	if err := k.buildProcesses(loops); err != nil {
 		return err
 	}
 	l.connect(k.plan, level)
@@ -165,8 +157,10 @@ func openPeers(l *loop, boot uint64, cfg *config.Config) (*peers.Peers, error) {
 		set.VIPs = g.iface.vips
 	}
 	return peers.Open(set, peers.Loop{
-		Advert:        l.handleAdvert,
-		Relay:         func(to netip.AddrPort, datagram []byte) { l.control.send(&ipc.RelayQuery{To: to, Datagram: datagram}) },
+		Advert: l.handleAdvert,
+		Relay: func(to netip.AddrPort, datagram []byte) {
+			l.supervisor.Control.Send(&ipc.RelayQuery{To: to, Datagram: datagram})
+		},
 		Emit:          func(ev any) { l.emit(ev) },
 		Go:            func(f func(context.Context)) { l.goBackground(f) },
 		FirstMessages: l.firstMessages,
@@ -174,10 +168,37 @@ func openPeers(l *loop, boot uint64, cfg *config.Config) (*peers.Peers, error) {
 	}, l.log)
 }
 
-func (k *Keeper) buildControl() error {
+// buildProcesses opens the files and sockets that the other processes need. It starts none of them.
+func (k *Keeper) buildProcesses(loops int) error {
+	l := k.loop
+	stored, err := k.buildCertifier(stateDir(k.cfg.Control.StateDir))
+	if err != nil {
+		return err
+	}
+	cfg := k.plan.proxyConfig(loops)
+	cfg.Start.Issued = stored.Issued
+	proxies, err := supervise.NewProxies(cfg, k.orphans, supervise.Host{
+		Log: k.log, Listen: listen.Frontend, KeepAlive: func(c *children.Child, grace time.Duration) { l.keepAlive(c, grace) },
+	})
+	if err != nil {
+		return err
+	}
+	k.closers = append(k.closers, proxies.Close)
+	files, err := k.openControlFiles()
+	if err != nil {
+		return err
+	}
+	l.speaker = k.newSpeaker()
+	l.supervisor, err = supervise.New(proxies, k.cfg, k.plan.Control, files)
+	return err
+}
+
+// openControlFiles returns control's files: the listening admin socket, the files of openState, and the sockets of the
+// status page and of the statistics.
+func (k *Keeper) openControlFiles() ([]*os.File, error) {
 	admin, err := k.admin.File()
 	if err != nil {
-		return fmt.Errorf("admin socket: %w", err)
+		return nil, fmt.Errorf("admin socket: %w", err)
 	}
 	k.closers = append(k.closers, admin.Close)
 	files := []*os.File{admin}
@@ -188,7 +209,7 @@ func (k *Keeper) buildControl() error {
 	if addr := k.cfg.Control.Status; addr.Port() != 0 {
 		f, err := listen.Status(addr)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		k.closers = append(k.closers, f.Close)
 		files = append(files, f)
@@ -196,22 +217,11 @@ func (k *Keeper) buildControl() error {
 	if k.cfg.Stats.Socket != "" {
 		f, err := k.statsSocket()
 		if err != nil {
-			return err
+			return nil, err
 		}
 		files = append(files, f)
 	}
-	all, err := newRunners(runnerStarts(k.cfg, 0), k.cfg, k.log)
-	if err != nil {
-		return err
-	}
-	k.loop.runners = &runners{all: all}
-	k.loop.speaker = k.newSpeaker()
-	k.loop.control = &control{
-		process: process{child: newChild(controlName, controlUID, k.log)},
-		start:   k.plan.Control,
-		files:   files,
-	}
-	return nil
+	return files, nil
 }
 
 // openStateFiles opens the files of state_dir. If they cannot be written, as on a read-only disk, clients are served all
@@ -241,16 +251,6 @@ func (k *Keeper) statsSocket() (*os.File, error) {
 	return f, err
 }
 
-// Users of the children, if the system has no user of their name. The numbers lie in the range that systemd gives to
-// dynamic users, and no distribution assigns them.
-const (
-	controlUID   = 61947
-	proxyUID     = 61948
-	moverUID     = 61949
-	certifierUID = 61950
-	speakerUID   = 61951
-)
-
 const (
 	// sparePs is how many threads, beyond the number of cores, may run Go code at once.
 	sparePs = 6
@@ -273,8 +273,12 @@ func tuneRuntime() {
 	}
 }
 
-func newChild(name string, uid uint32, log *slog.Logger) *children.Child {
-	return children.New(name, children.IdentityFor(name, uid), log)
+// helperGrace limits the end of the certifier and of the applier.
+const helperGrace = 3 * time.Second
+
+// newProcess returns a process that runs as a user of its own.
+func newProcess(name string, log *slog.Logger) children.Process {
+	return children.Process{Child: children.New(name, supervise.Identity(name), log)}
 }
 
 // Run runs the balancer until ctx ends. Then the VIPs are released, the peers are told, and the children stop in
@@ -329,18 +333,9 @@ func (k *Keeper) Run(ctx context.Context, force <-chan struct{}) error {
 	for _, gr := range l.groups {
 		g.Go(func() error { return gr.run(work, l.peers, l.emit) })
 	}
-	l.keepAlive(l.control.child, controlGrace)
-	for _, r := range l.runners.all {
-		l.keepAlive(r.child, runnerGrace)
-	}
+	l.supervisor.Start()
 	if l.speaker != nil {
-		l.keepAlive(l.speaker.child, speakerGrace)
-	}
-	if !l.proxies.start.Empty() || l.proxies.current.adopted != nil {
-		l.proxies.begin()
-	}
-	for _, p := range l.proxies.old {
-		l.keepAlive(p.child, proxyGrace)
+		l.keepAlive(l.speaker.Child, speakerGrace)
 	}
 	l.certifier.configure(l.certifier.cfg)
 	g.Go(func() error {
@@ -354,7 +349,7 @@ func (k *Keeper) Run(ctx context.Context, force <-chan struct{}) error {
 		k.log.Warn("adverts are not authenticated: anybody who reaches their port can move the VIP; set balancer_key_file", "port", k.cfg.Cluster.AdvertPort)
 	}
 	err := g.Wait()
-	k.removeAdoptionSocket()
+	k.orphans.RemoveSocket()
 	k.log.Info("balancer ended", "node", l.node.name)
 	if err == nil && l.applier.restarting && ctx.Err() == nil {
 		return ErrRestart

@@ -8,15 +8,19 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	"golang.org/x/sys/unix"
+
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/config"
-	"golang.org/x/sys/unix"
+	"github.com/tandem-lb/tandem/internal/hook"
 )
 
 func TestToolsFindTheirSocketBesideTheAdminSocket(t *testing.T) {
@@ -116,14 +120,13 @@ func TestALockIsForOneKeeperAndLeavesNoFile(t *testing.T) {
 	}
 }
 
-func TestEachProcessHasAUserOfItsOwn(t *testing.T) {
-	names := make(map[int]string)
-	for name, uid := range map[string]int{
-		controlName: controlUID, proxyName: proxyUID, moverName: moverUID, certifierName: certifierUID, speakerName: speakerUID,
-	} {
-		if other := names[uid]; other != "" {
-			t.Errorf("%s and %s run as user %d", name, other, uid)
-		}
-		names[uid] = name
+// The configuration must not import package hook, so it has its own list of events.
+func TestTheConfigurationKnowsEveryEvent(t *testing.T) {
+	known, all := slices.Sorted(slices.Values(config.HookEvents)), slices.Sorted(slices.Values(hook.Names))
+	if diff := cmp.Diff(all, known); diff != "" {
+		t.Errorf("events (-hook +config):\n%s", diff)
+	}
+	if diff := cmp.Diff(hook.SerfNames, config.SerfEvents); diff != "" {
+		t.Errorf("Serf's events (-hook +config):\n%s", diff)
 	}
 }

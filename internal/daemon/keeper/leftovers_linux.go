@@ -90,8 +90,9 @@ func (g *group) reportAdopted() {
 // adopts reports whether it is still open what becomes of connections that an earlier keeper may have left: the election
 // has not decided on its VIPs, or the table for shared connections is not there yet.
 func (l *loop) adopts(now time.Time) bool {
+	proxy := l.supervisor.Proxies.Status()
 	return now.Sub(l.since) < adoptionTime && slices.ContainsFunc(l.groups, func(g *group) bool {
-		carried := l.proxies.current.adopted != nil && l.proxies.connections().Total > 0 && !g.empty() && !g.forwarding.out.Carries
+		carried := proxy.Adopted && proxy.Connections > 0 && !g.empty() && !g.forwarding.out.Carries
 		return g.adopting || g.machine.State() == election.Backup && (g.claimer.Status().Held || carried)
 	})
 }

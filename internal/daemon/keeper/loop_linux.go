@@ -14,6 +14,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/vip"
 )
 
@@ -63,15 +64,13 @@ type loop struct {
 	groups      []*group
 	peers       *peers.Peers
 	serving     *servingState
-	proxies     *proxies
+	supervisor  *supervise.Supervisor
 	tracks      *tracks
 	links       *backendLinks
 	lostLinks   linksLost
 	stateError  string // why state_dir is not used
-	control     *control
 	certifier   *certifier
 	applier     applier
-	runners     *runners
 	reloads     *reloader
 	notifier    systemdNotifier
 	events      chan event
@@ -97,14 +96,14 @@ type loop struct {
 
 // connect connects the parts that work together.
 func (l *loop) connect(p *plan, level *slog.LevelVar) {
-	l.transitions.control, l.proxies.control, l.runners.node, l.runners.control = l.control, l.control, &l.node, l.control
-	l.rehearsals = rehearsals{node: &l.node, proxies: l.proxies, control: l.control}
+	l.transitions.control, l.certifier.proxies = l.supervisor.Control, l.supervisor.Proxies
+	l.rehearsals = rehearsals{node: &l.node, proxies: l.supervisor.Proxies, control: l.supervisor.Control}
 	for _, g := range l.groups {
-		g.node, g.peers, g.proxies = &l.node, l.peers, l.proxies
+		g.node, g.peers, g.proxies = &l.node, l.peers, l.supervisor.Proxies
 		g.step = func(ev election.Event) { l.step(g, ev) }
 	}
 	l.reloads = &reloader{
-		node: &l.node, proxies: l.proxies, control: l.control, runners: l.runners, certifier: l.certifier, plan: p, read: readInChild,
+		node: &l.node, supervisor: l.supervisor, certifier: l.certifier, plan: p, read: readInChild,
 		commit: func(r *reload) error { return l.commit(r, level) },
 	}
 }
@@ -154,9 +153,9 @@ func (l *loop) run(ctx context.Context, force <-chan struct{}, broken <-chan str
 func (l *loop) begin() {
 	l.reportAddresses()
 	l.stepAll(election.FitnessUnknown{})
-	l.stepAll(election.Serving{Reason: proxyStarting})
+	l.stepAll(election.Serving{Reason: supervise.ProxyStarting})
 	for _, g := range l.groups {
-		g.readiness.verdict = readiness.Verdict{Reason: proxyStarting, Excluded: proxyStarting, Down: true}
+		g.readiness.verdict = readiness.Verdict{Reason: supervise.ProxyStarting, Excluded: supervise.ProxyStarting, Down: true}
 	}
 	l.handleCluster(&ipc.Cluster{})
 }
@@ -234,7 +233,7 @@ func (l *loop) handle(ev event) {
 	case children.Ended:
 		l.childEnded(ev)
 	case faultInjected:
-		l.control.send(ev.outcome)
+		l.supervisor.Control.Send(ev.outcome)
 	case trackRan:
 		l.changed = l.tracks.ran(time.Now(), ev) || l.changed
 	case addressesChanged:
@@ -264,9 +263,9 @@ func (l *loop) handle(ev event) {
 	case reloadRequested:
 		l.reloads.request(0, false)
 	case logReopenRequested:
-		l.proxies.reopenLog()
+		l.reopenLog()
 	case logOpened:
-		l.proxies.logOpened(ev)
+		l.logOpened(ev)
 	case configLoaded:
 		l.reloads.loaded(ev)
 	case fileChanged:
@@ -276,13 +275,13 @@ func (l *loop) handle(ev event) {
 	case socketsOpened:
 		l.reloads.opened(ev)
 	case peers.CertPeer:
-		l.certifier.send(new(ipc.CertPeer), ev.File)
+		l.certifier.Send(new(ipc.CertPeer), ev.File)
 		ev.File.Close()
 	case peers.ApplyPeer:
-		l.applier.send(new(ipc.ApplyPeer), ev.File)
+		l.applier.Send(new(ipc.ApplyPeer), ev.File)
 		ev.File.Close()
 	case versionTried:
-		l.applier.send(ev.Outcome)
+		l.applier.Send(ev.Outcome)
 	case certsStored:
 		l.certifier.handleStored(ev)
 	case election.Gone:
@@ -384,7 +383,7 @@ func (l *loop) applyActions(g *group, actions []election.Action) {
 		case election.Changed:
 			l.changed = true
 			if a.To == election.Active {
-				l.proxies.awaitFirst(g.name, a.Epoch)
+				l.supervisor.Proxies.AwaitFirst(g.name, a.Epoch)
 				l.reconcileProxyDrain(time.Now()) // a drain of all connections would include those to this group
 			}
 			g.ended = a.To == election.Init
@@ -432,7 +431,7 @@ func (l *loop) finishIteration(now time.Time) {
 	l.sendAdverts()
 	if l.changed || now.Sub(l.reported) >= stateInterval {
 		l.changed, l.reported = false, now
-		l.control.send(l.state(now))
+		l.supervisor.Control.Send(l.state(now))
 		l.updateCertifier()
 	}
 	l.serving.markAlive(now)
@@ -452,7 +451,7 @@ func (l *loop) reconcile(now time.Time) {
 	for _, g := range l.groups {
 		l.transitions.flushOverdue(&g.trace, now)
 	}
-	l.proxies.reconcileReplacement(l.reloads.current != nil, now)
+	l.supervisor.Proxies.Reconcile(l.reloads.current != nil, now)
 	l.reloads.checkDeadline(now)
 	l.reconcileApplier()
 	l.reconcileLeftovers(now)
@@ -488,7 +487,7 @@ func (l *loop) endBound() time.Duration {
 	for _, g := range l.groups { // the groups end side by side
 		longest = max(longest, g.bound)
 	}
-	return endTimeout + election.DefaultAnswerTimeout + l.proxies.drainTime + longest - actionTimeout
+	return endTimeout + election.DefaultAnswerTimeout + l.supervisor.Proxies.Status().DrainTime + longest - actionTimeout
 }
 
 // allEnded says whether this process may end: no machine runs, and no peer or router sends packets here any more.

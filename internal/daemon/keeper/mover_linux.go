@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/internal/hook"
 	"github.com/tandem-lb/tandem/internal/sys/backoff"
 )
 
 const (
-	moverName = "hook"
 	// moverPause is the wait before a failed program runs again. It doubles up to moverLongest. APIs fail for a moment,
 	// and limit how often they are called.
 	moverPause   = 200 * time.Millisecond
@@ -49,7 +49,7 @@ type moverRequest struct {
 
 func newMover(cfg groupConfig, place *iface, log *slog.Logger) *mover {
 	return &mover{
-		argv: cfg.hook, timeout: cfg.hookTimeout, identity: children.IdentityFor(moverName, moverUID), iface: place, log: log,
+		argv: cfg.hook, timeout: cfg.hookTimeout, identity: supervise.Identity(supervise.HookName), iface: place, log: log,
 		request: moverRequest{Group: cfg.name, VIPs: cfg.vip.Addrs, Node: cfg.election.Node},
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/vip"
 )
@@ -24,7 +24,7 @@ func shell(script string, timeout time.Duration) *mover {
 	at.set(vip.Interface{Name: "eth0", Addr: netip.MustParsePrefix("10.0.0.11/24")})
 	return &mover{
 		iface: at,
-		argv:  []string{"/bin/sh", "-c", script}, timeout: timeout, identity: children.IdentityFor(moverName, moverUID),
+		argv:  []string{"/bin/sh", "-c", script}, timeout: timeout, identity: supervise.Identity(supervise.HookName),
 		log: slog.New(slog.DiscardHandler),
 		request: moverRequest{
 			Group: "web", VIPs: []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")},

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/vip/viptest"
@@ -195,7 +196,9 @@ var outages = []outage{
 	},
 	{
 		name: "the proxy crashes", after: "the active's proxy crashes or is killed | up to", mostly: "the end of the process",
-		fault: moves(func(_ *site, lb1 *balancer) { lb1.report(func(*readiness.Facts) { lb1.proxies.current.ended() }) }),
+		fault: moves(func(_ *site, lb1 *balancer) {
+			lb1.report(func(*readiness.Facts) { lb1.loop.supervisor.Ended(children.Ended{Child: lb1.proxy}) })
+		}),
 	},
 	{
 		name: "the proxy hangs", after: "| its proxy hangs | up to", takes: 1060 * ms, cycle: 240 * ms,

@@ -19,6 +19,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 )
 
 // A plan is a configuration in the keeper's form. The keeper itself needs only a small part of a large configuration.
@@ -239,4 +240,10 @@ func pack(s *config.Summary) ([]byte, error) {
 
 func unpack(b []byte, s *config.Summary) error {
 	return gob.NewDecoder(flate.NewReader(bytes.NewReader(b))).Decode(s)
+}
+
+// proxyConfig returns the configuration of proxies with this number of loops.
+func (p *plan) proxyConfig(loops int) supervise.ProxyConfig {
+	c := p.Config
+	return supervise.ProxyConfig{Start: proxyStart(c, loops, int(c.Log.Level)), Encoded: p.Proxy, Timeout: c.Proxy.Timeout, DrainTime: c.Proxy.DrainTime}
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/test/ipctest"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -82,7 +83,7 @@ func TestAProcessReadsALargeFile(t *testing.T) {
 	}
 	control, proxy := controlStart(cfg, "v", int(slog.LevelWarn)), proxyStart(cfg, 2, int(slog.LevelWarn))
 	control.Programs = 7
-	for _, told := range []struct{ got, want *ipc.Encoded }{{first.Control, encoded(t, &control)}, {first.Proxy, encoded(t, &proxy)}} {
+	for _, told := range []struct{ got, want *ipc.Encoded }{{first.Control, ipctest.Encode(t, &control)}, {first.Proxy, ipctest.Encode(t, &proxy)}} {
 		if !reflect.DeepEqual(told.got, told.want) {
 			t.Errorf("a process is told\n%.2000s\nwant\n%.2000s", told.got.Body, told.want.Body)
 		}
@@ -192,7 +193,7 @@ func TestAPlanHasAllThatTheKeeperUses(t *testing.T) {
 		for _, f := range start.Frontends {
 			sockets = append(sockets, fmt.Sprint(f.Name, f.Listen, f.Mode, f.TLS != nil && len(f.TLS.Names) > 0))
 		}
-		b, err := json.Marshal([]any{runnerStarts(c, 0), certifyConfig(c), c.Tracks, c.Cluster.Join, c.Cluster.BalancerKeys, c.Warnings, start.LogFile, start.Empty(), c.BGP})
+		b, err := json.Marshal([]any{c.Hooks, c.Templates, c.CheckCommands, certifyConfig(c), c.Tracks, c.Cluster.Join, c.Cluster.BalancerKeys, c.Warnings, start.LogFile, start.Empty(), c.BGP})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -211,7 +212,7 @@ func TestWhatTheReaderEncodedIsCompletedWithoutBeingRead(t *testing.T) {
 	issued := settings.Issued{Certificates: map[string]settings.Certificate{"a.example": {Chain: []byte("chain")}}}
 	start := ipc.ProxyStart{Loops: 2, Frontends: []settings.Frontend{{Name: "http", Listen: ":80"}}}
 	var got ipc.ProxyStart
-	if err := json.Unmarshal(encoded(t, &start).WithIssued(issued).Body, &got); err != nil {
+	if err := json.Unmarshal(ipctest.Encode(t, &start).WithIssued(issued).Body, &got); err != nil {
 		t.Fatal(err)
 	}
 	if start.Issued = issued; !reflect.DeepEqual(got, start) {
@@ -219,11 +220,11 @@ func TestWhatTheReaderEncodedIsCompletedWithoutBeingRead(t *testing.T) {
 	}
 	control := ipc.ControlStart{Node: "lb1"}
 	for _, m := range []ipc.Prepare{{ID: 3, Proxy: &start}, {ID: 4, Control: &control}} {
-		e := encoded(t, &control)
+		e := ipctest.Encode(t, &control)
 		if m.Proxy != nil {
-			e = encoded(t, &start)
+			e = ipctest.Encode(t, &start)
 		}
-		if got, want := e.Preparing(m.ID), encoded(t, &m); !reflect.DeepEqual(got, want) {
+		if got, want := e.Preparing(m.ID), ipctest.Encode(t, &m); !reflect.DeepEqual(got, want) {
 			t.Errorf("got %s, want %s", got.Body, want.Body)
 		}
 	}

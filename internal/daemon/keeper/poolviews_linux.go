@@ -94,13 +94,7 @@ func (l *loop) reconcilePoolViews(now time.Time) {
 	if len(l.groups) > 0 {
 		st = l.groups[0].machine.Status()
 	}
-	for _, p := range l.proxies.all() {
-		if p.conn == nil || p.adopted != nil && p.adopted.Build != ipc.Build() { // another build might not know the message
-			continue
-		}
-		if views := v.merged(now, st.Peers, st.State == election.Active, p == l.proxies.current); !reflect.DeepEqual(views, p.peerViews) {
-			p.peerViews = views
-			p.send(&ipc.PeerViews{Pools: views})
-		}
-	}
+	l.supervisor.Proxies.SetPeerViews(func(serving bool) map[string]ipc.PoolView {
+		return v.merged(now, st.Peers, st.State == election.Active, serving)
+	})
 }

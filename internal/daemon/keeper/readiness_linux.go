@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
-	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
 )
@@ -30,10 +29,11 @@ type groupReadiness struct {
 // reconcileReadiness collects the facts, and passes each group's verdict to its machine and to the peers (E3, serving;
 // E10, fitness; E15, last resort).
 func (l *loop) reconcileReadiness(now time.Time) {
-	proxyFault, _ := l.proxies.checkHealth(now)
+	proxyFault := l.supervisor.Proxies.CheckHealth(now)
+	proxy := l.supervisor.Proxies.Status()
 	facts := readiness.Facts{
 		Maintenance: !l.maintSince.IsZero(), ProxyFault: cmp.Or(proxyFault, l.serving.answering(now)),
-		Backends: l.proxies.backends(),
+		Backends: proxy.Backends,
 	}
 	for _, g := range l.groups {
 		r := &g.readiness
@@ -45,9 +45,9 @@ func (l *loop) reconcileReadiness(now time.Time) {
 			g.log.Info("serving changed", "serving", v.Reason == "", "reason", v.Reason)
 		}
 		if v.Recheck && g == l.groups[0] { // all groups have the same backends
-			l.proxies.send(&ipc.Recheck{})
+			l.supervisor.Proxies.Recheck()
 		}
-		events := r.update(v, known && l.compared(now), l.proxies.canServe())
+		events := r.update(v, known && l.compared(now), proxy.CanServe())
 		l.reportUnsuited(g)
 		for _, ev := range events {
 			l.step(g, ev)

@@ -12,6 +12,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/fault"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 )
 
 // faultDelay is the time between answering a rehearsal's order and carrying it out, so that the answer can leave this
@@ -27,8 +28,8 @@ type faultInjected struct{ outcome *ipc.Outcome }
 // rehearsals disturb this host on purpose.
 type rehearsals struct {
 	*node
-	proxies  *proxies
-	control  *control
+	proxies  *supervise.Proxies
+	control  *supervise.Control
 	injector fault.Injector
 }
 
@@ -49,10 +50,10 @@ func (r *rehearsals) inject(m *ipc.Fault, needed string) {
 			return r.injector.Block(netip.AddrPortFrom(m.Backend.Addr().Unmap(), m.Backend.Port()), m.For)
 		}
 	case ipc.FaultProxy:
-		pid := int(r.proxies.current.child.PID.Load())
+		pid := r.proxies.Status().PID
 		did, later = "its proxy is killed", true
 		do = func() error {
-			if !killProxy(pid) {
+			if !supervise.KillProxy(pid) {
 				return errors.New("it has no proxy")
 			}
 			return nil
@@ -62,19 +63,19 @@ func (r *rehearsals) inject(m *ipc.Fault, needed string) {
 	case ipc.FaultPower:
 		did, later, do = fmt.Sprintf("its links are cut for %v", m.For), true, func() error { return r.injector.CutLinks(m.For) }
 	default:
-		r.control.send(&ipc.Outcome{ID: m.ID, Error: fmt.Sprintf("a rehearsal cannot do %q here", m.What), Remedy: "are all balancers of one version?"})
+		r.control.Send(&ipc.Outcome{ID: m.ID, Error: fmt.Sprintf("a rehearsal cannot do %q here", m.What), Remedy: "are all balancers of one version?"})
 		return
 	}
-	if m.What == ipc.FaultProxy && r.proxies.start.Empty() {
-		r.control.send(&ipc.Outcome{ID: m.ID, Error: r.name + " has no proxy, since its configuration has no frontend"})
+	if m.What == ipc.FaultProxy && !r.proxies.Status().Needed {
+		r.control.Send(&ipc.Outcome{ID: m.ID, Error: r.name + " has no proxy, since its configuration has no frontend"})
 		return
 	}
 	if m.What == ipc.FaultKeeper && os.Getpid() == 1 {
-		r.control.send(&ipc.Outcome{ID: m.ID, Error: r.name + ": its keeper is process 1 of a container, which cannot be frozen"})
+		r.control.Send(&ipc.Outcome{ID: m.ID, Error: r.name + ": its keeper is process 1 of a container, which cannot be frozen"})
 		return
 	}
 	if later && needed != "" {
-		r.control.send(&ipc.Outcome{
+		r.control.Send(&ipc.Outcome{
 			ID: m.ID, Error: fmt.Sprintf("no other balancer could take over group %s from %s", needed, r.name),
 			Remedy: "'tandem status' shows who is there and fit",
 		})
@@ -83,7 +84,7 @@ func (r *rehearsals) inject(m *ipc.Fault, needed string) {
 	r.log.Warn("a rehearsal", "what", did)
 	done := &ipc.Outcome{ID: m.ID, Message: r.name + ": " + did}
 	if later {
-		r.control.send(done)
+		r.control.Send(done)
 		time.AfterFunc(faultDelay, func() {
 			if err := do(); err != nil {
 				r.log.Error("a disturbance of the rehearsal failed", "what", did, "err", err)

@@ -11,8 +11,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
-	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
-	"github.com/tandem-lb/tandem/internal/daemon/keeper/listen"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 )
 
 // A reload (ipc/reload.go describes the messages between the processes):
@@ -41,11 +40,9 @@ func (p *plan) extraTime() time.Duration {
 // reloader makes all processes prepare a new configuration, and then use it.
 type reloader struct {
 	*node
-	proxies   *proxies
-	control   *control
-	runners   *runners
-	certifier *certifier
-	commit    func(*reload) error // puts a configuration into effect in this process, and orders the others to use it
+	supervisor *supervise.Supervisor
+	certifier  *certifier
+	commit     func(*reload) error // puts a configuration into effect in this process, and orders the others to use it
 
 	source  *Source // of the configuration; nil: there is no file
 	version string  // of this program
@@ -61,9 +58,8 @@ type reload struct {
 	command uint64 // number of the operator's order; 0: it came by a signal
 	dry     bool
 	plan    *plan
-	fresh   map[string][]*os.File // new listening sockets, by Listen
-	proxy   ipc.ProxyStart        // the part of the plan's that the keeper uses
-	log     *os.File              // the new access log, if it changes; nil: it is turned off
+	proxy   supervise.ProxyConfig
+	change  *supervise.Change // nil until its sockets are open
 	by      time.Time
 	waits   map[string]bool // processes that have not answered the commit yet; nil: before the commit
 	starts  bool            // the reload starts a proxy, since there was none
@@ -82,11 +78,9 @@ type (
 		err  error
 	}
 	socketsOpened struct {
-		id      uint64
-		files   map[string][]*os.File
-		log     *os.File
-		runners []*runner
-		err     error
+		id     uint64
+		change *supervise.Change
+		err    error
 	}
 )
 
@@ -127,7 +121,7 @@ func (r *reloader) begin(order uint64, dry bool, running []byte) {
 	r.last++
 	id := r.last
 	r.current = &reload{id: id, command: order, dry: dry, by: time.Now().Add(readLimit + prepareLimit)}
-	q := &readRequest{Source: *r.source, For: planInput{r.version, r.proxies.start.Loops, id, r.plan.Summary}, Running: running}
+	q := &readRequest{Source: *r.source, For: planInput{r.version, r.supervisor.Proxies.Settings().Loops, id, r.plan.Summary}, Running: running}
 	paths := append([]string{r.source.File}, r.plan.Config.Files...)
 	r.goBackground(func(ctx context.Context) {
 		stamps := stampsOf(paths) // before the files are read, as in a check
@@ -155,7 +149,7 @@ func (r *reloader) loaded(ev configLoaded) {
 	}
 	now.plan, now.by = ev.plan, time.Now().Add(prepareLimit+ev.plan.extraTime())
 	cfg, fixed := now.plan.Config, now.plan.Fixed
-	tooMany := checkListenerCount(r.proxies.start.Loops, len(cfg.Frontends))
+	tooMany := supervise.CheckListenerCount(r.supervisor.Proxies.Settings().Loops, len(cfg.Frontends))
 	switch {
 	case tooMany != nil && len(fixed) == 0:
 		r.fail(tooMany.Error(), "nothing has changed; "+restartEach+": their proxies then have fewer loops")
@@ -174,18 +168,16 @@ func (r *reloader) loaded(ev configLoaded) {
 		r.succeed("the file says what is in effect already")
 	case (len(cfg.ACME.Names) > 0 || cfg.ACME.ForLabels) && r.certifier.dir == "":
 		r.fail(errNoStateForCertificates.Error(), "nothing has changed")
-	case r.proxies.busy():
+	case r.supervisor.Proxies.Status().Busy:
 		r.fail("the proxy is being started or replaced", "try again when 'tandem status' shows one that is ready")
-	case r.control.conn == nil || !r.control.child.Ready.Load():
+	case !r.supervisor.Control.Connected() || !r.supervisor.Control.Ready():
 		r.fail("the control process is starting", "try again in a moment")
 	default:
 		logWarnings(r.log, cfg)
-		now.proxy = proxyStart(cfg, r.proxies.start.Loops, int(cfg.Log.Level))
-		if now.starts = !now.proxy.Empty() && !r.proxies.current.ready; now.starts {
-			r.proxies.begin() // checkDeadline continues when the proxy is ready
-			return
+		now.proxy = now.plan.proxyConfig(r.supervisor.Proxies.Settings().Loops)
+		if now.starts = r.supervisor.StartProxy(now.proxy); !now.starts { // otherwise checkDeadline continues when the proxy is ready
+			r.openSockets()
 		}
-		r.openSockets()
 	}
 }
 
@@ -208,57 +200,24 @@ func count(n int, what string) string {
 
 // openSockets opens the sockets of new frontends, outside of the loop.
 func (r *reloader) openSockets() {
-	now, loops := r.current, r.proxies.start.Loops
-	have := r.proxies.sockets()
-	id, cfg, frontends, logFile := now.id, now.plan.Config, now.proxy.Frontends, now.proxy.LogFile
-	starts := r.runners.newUsers(cfg, id)
-	otherLog := logFile != r.proxies.start.LogFile
-	r.goWithTimeout(func(context.Context) {
-		ev := socketsOpened{id: id, files: make(map[string][]*os.File)}
-		for _, f := range frontends {
-			if have[f.Listen] != nil || ev.files[f.Listen] != nil {
-				continue
-			}
-			files, err := listen.Frontend(&f, loops)
-			if err != nil {
-				ev.err = errors.Join(ev.err, fmt.Errorf("frontend %s: %w", f.Name, err))
-				continue
-			}
-			ev.files[f.Listen] = files
-		}
-		if otherLog {
-			var err error
-			ev.log, err = openAccessLog(logFile)
-			ev.err = errors.Join(ev.err, err)
-		}
-		var err error
-		ev.runners, err = newRunners(starts, cfg, r.log)
-		ev.err = errors.Join(ev.err, err)
-		r.emit(ev)
-	})
+	now := r.current
+	id, change := now.id, r.supervisor.NewChange(now.id, now.plan.Config, now.proxy, now.plan.Control)
+	r.goBackground(func(context.Context) { r.emit(socketsOpened{id, change, change.Open()}) })
 }
 
 // opened tells the proxy to prepare once the sockets are open.
 func (r *reloader) opened(ev socketsOpened) {
 	now := r.current
 	if now == nil || now.id != ev.id {
-		closeSockets(ev.files)
-		ev.log.Close() // may be nil
+		ev.change.Close()
 		return
 	}
-	now.fresh, now.log, r.runners.added = ev.files, ev.log, ev.runners
-	var files []*os.File
-	for _, f := range now.proxy.Frontends {
-		files = append(files, now.fresh[f.Listen]...)
-	}
-	switch {
-	case ev.err != nil:
+	now.change = ev.change
+	if ev.err != nil {
 		r.fail(ev.err.Error(), "nothing has changed")
-	case r.proxies.current.conn == nil: // no proxy is needed, neither before nor after
+	} else if !now.change.PrepareProxy() { // no proxy is needed, neither before nor after
 		now.warm = true
-		r.prepareRunners()
-	default:
-		r.proxies.send(now.plan.Proxy.Preparing(now.id), files...)
+		now.change.PrepareOthers()
 	}
 }
 
@@ -269,48 +228,16 @@ func (r *reloader) prepared(who string, m *ipc.Prepared) {
 	case now == nil || now.id != m.ID || now.waits != nil:
 	case m.Error != "":
 		r.fail(m.Error, "nothing has changed")
-	case who == proxyName && now.plan.UsesFilters && !m.KnowsFilters:
+	case who == supervise.ProxyName && now.plan.UsesFilters && !m.KnowsFilters:
 		r.fail("the proxy is of an older version, and would ignore filters, negated conditions and split", "nothing has changed; replace it with 'tandem reload --proxy', and try again")
-	case who == proxyName && now.plan.UsesFormats && !m.KnowsFormats:
+	case who == supervise.ProxyName && now.plan.UsesFormats && !m.KnowsFormats:
 		r.fail("the proxy is of an older version, and would ignore some keys of this file", "nothing has changed; replace it with 'tandem reload --proxy', and try again")
-	case who == proxyName:
-		r.prepareRunners()
+	case who == supervise.ProxyName:
+		now.change.PrepareOthers()
 	default:
 		now.ready = true
 		r.commitWhenReady()
 	}
-}
-
-func (r *reloader) prepareRunners() {
-	r.runners.prepare(r.current.plan.Config, r.current.id)
-	r.prepareControl()
-}
-
-// prepareControl asks control last, since control needs the runners to try templates.
-func (r *reloader) prepareControl() {
-	if r.runners.prepared() {
-		r.control.send(r.current.plan.Control.Preparing(r.current.id))
-	}
-}
-
-// runnerMessage handles a runner's message that it is ready.
-func (r *reloader) runnerMessage(ev children.Message) {
-	if r.runners.message(ev) {
-		r.prepareControl()
-	}
-}
-
-// runnerEnded restarts a runner that is still wanted. If it took part in a reload, the reload has failed.
-func (r *reloader) runnerEnded(ev children.Ended) {
-	d := r.runners.of(ev.Child)
-	if d == nil { // the runner is no longer needed
-		(&process{child: ev.Child}).setRestart(false)
-		return
-	}
-	if r.runners.ended(d) {
-		r.fail("the runner of "+d.user+" ended meanwhile", "nothing has changed; look at the balancer's log, and try again")
-	}
-	d.setRestart(r.runners.of(ev.Child) != nil)
 }
 
 // warm records that the proxy has checked the backends of the new configuration.
@@ -331,10 +258,10 @@ func (r *reloader) commitWhenReady() {
 		r.fail(err.Error(), "nothing has changed")
 		return
 	}
-	r.plan, now.fresh, now.log = now.plan, nil, nil
-	now.waits, now.by = map[string]bool{controlName: true}, time.Now().Add(commitLimit+r.plan.extraTime())
-	if r.proxies.current.conn != nil {
-		now.waits[proxyName] = true
+	r.plan = now.plan
+	now.waits, now.by = map[string]bool{supervise.ControlName: true}, time.Now().Add(commitLimit+r.plan.extraTime())
+	if r.supervisor.Proxies.Status().Connected {
+		now.waits[supervise.ProxyName] = true
 	}
 }
 
@@ -345,7 +272,7 @@ func (r *reloader) committed(who string, m *ipc.Committed) {
 	}
 	if m.Error != "" {
 		r.log.Error("a process could not take over the new configuration; it is restarted", "process", who, "err", m.Error)
-		r.restart(who)
+		r.supervisor.Restart(who)
 	}
 	r.uses(who)
 }
@@ -363,22 +290,17 @@ func (r *reloader) uses(who string) {
 	r.succeed(count(len(changed), "change") + " in effect")
 }
 
-func (r *reloader) restart(who string) {
-	if who == proxyName {
-		r.proxies.current.disconnect()
-	} else {
-		r.control.disconnect()
-	}
-}
-
-// lost handles the death of a process during a reload.
-func (r *reloader) lost(who string) {
+// lost handles the end of a process.
+func (r *reloader) lost(loss supervise.Loss) {
+	const remedy = "nothing has changed; look at the balancer's log, and try again"
 	switch now := r.current; {
-	case now == nil:
+	case now == nil || loss.Name == "":
+	case loss.Name == supervise.RunnerName:
+		r.fail("the runner of "+loss.User+" ended meanwhile", remedy)
 	case now.waits != nil:
-		r.uses(who)
+		r.uses(loss.Name)
 	default:
-		r.fail("the "+who+" process ended meanwhile", "nothing has changed; look at the balancer's log, and try again")
+		r.fail("the "+loss.Name+" process ended meanwhile", remedy)
 	}
 }
 
@@ -386,7 +308,7 @@ func (r *reloader) lost(who string) {
 func (r *reloader) checkDeadline(at time.Time) {
 	now := r.current
 	switch {
-	case now != nil && now.starts && r.proxies.current.ready:
+	case now != nil && now.starts && r.supervisor.Proxies.Status().Ready:
 		now.starts = false
 		r.openSockets()
 	case now == nil || at.Before(now.by):
@@ -395,7 +317,7 @@ func (r *reloader) checkDeadline(at time.Time) {
 	default:
 		for who := range now.waits {
 			r.log.Error("a process did not take over the new configuration in time; it is restarted", "process", who)
-			r.restart(who)
+			r.supervisor.Restart(who)
 			r.uses(who)
 		}
 	}
@@ -406,15 +328,15 @@ func (r *reloader) succeed(message string) {
 	now := r.current
 	r.current = nil
 	if now.report != nil {
-		r.control.send(&ipc.VersionEvent{})
+		r.supervisor.Control.Send(&ipc.VersionEvent{})
 		now.report("")
 		return
 	}
 	if now.waits != nil {
-		r.control.send(now.plan.Changes)
+		r.supervisor.Control.Send(now.plan.Changes)
 	}
 	if now.command != 0 {
-		r.control.send(now.plan.Changes.Done(now.command, withWarnings(message, now.plan.Config.Warnings)))
+		r.supervisor.Control.Send(now.plan.Changes.Done(now.command, withWarnings(message, now.plan.Config.Warnings)))
 	} else if now.waits == nil {
 		r.log.Info("nothing to reload: " + message)
 	}
@@ -424,15 +346,12 @@ func (r *reloader) succeed(message string) {
 func (r *reloader) fail(why, remedy string) {
 	now := r.current
 	r.current = nil
-	closeSockets(now.fresh)
-	now.log.Close() // may be nil
-	r.runners.abort(now.id)
-	r.proxies.send(&ipc.Abort{ID: now.id})
-	r.control.send(&ipc.Abort{ID: now.id})
+	now.change.Close()
+	r.supervisor.Abort(now.id)
 	if now.report != nil {
 		now.report(why)
 	} else if !now.dry {
-		r.control.send(&ipc.Reloaded{Error: why})
+		r.supervisor.Control.Send(&ipc.Reloaded{Error: why})
 	}
 	r.refuse(now.command, why, remedy)
 }
@@ -440,7 +359,7 @@ func (r *reloader) fail(why, remedy string) {
 func (r *reloader) refuse(order uint64, why, remedy string) {
 	reason, _, _ := strings.Cut(why, "\n") // further lines quote the file, which may have secrets
 	r.log.Error("configuration not reloaded", "reason", reason)
-	r.control.refuse(order, why, remedy)
+	r.supervisor.Control.Refuse(order, why, remedy)
 }
 
 // logWarnings logs the warnings about a configuration that is about to take effect.
@@ -459,23 +378,14 @@ func (l *loop) commit(r *reload, level *slog.LevelVar) error {
 	if err := l.peers.SetKeys(cfg.Cluster.BalancerKeys); err != nil {
 		return err
 	}
-	r.proxy.Issued = l.proxies.start.Issued
-	otherLog := r.proxy.LogFile != l.proxies.start.LogFile
-	l.proxies.configure(r.proxy, r.plan.Proxy, r.fresh)
-	if otherLog {
-		l.proxies.setLog(r.log)
-	}
-	l.proxies.timeout, l.proxies.drainTime = cfg.Proxy.Timeout, cfg.Proxy.DrainTime
-	l.control.start = r.plan.Control
-	l.runners.commit(r.id)
+	r.change.Apply()
 	l.peers.SetJoin(cfg.Cluster.Join, time.Now())
 	l.configureGroups(cfg)
 	l.tracks.set(cfg.Tracks)
 	l.diskFile.reloaded(r.plan)
 	level.Set(cfg.Log.Level)
-	l.proxies.send(&ipc.Commit{ID: r.id})
-	l.control.send(&ipc.Commit{ID: r.id})
-	l.proxies.issue(l.certifier.kept, l.proxies.start.Issued)
+	r.change.Commit()
+	l.supervisor.Proxies.Issue(l.certifier.kept, l.supervisor.Proxies.Settings().Issued)
 	l.certifier.configure(certifyConfig(cfg))
 	return nil
 }

@@ -12,8 +12,7 @@ import (
 	"fmt"
 	"math/big"
 	"net/netip"
-	"os"
-	"path/filepath"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
@@ -24,8 +23,10 @@ import (
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
+	"github.com/tandem-lb/tandem/internal/test/ipctest"
 	"github.com/tandem-lb/tandem/vip"
-	"golang.org/x/sys/unix"
 )
 
 // sentToProcesses returns everything that a configuration makes the keeper and its children do, in the form of their messages.
@@ -34,7 +35,7 @@ func sentToProcesses(t *testing.T, c *config.Config) string {
 	control := controlStart(c, "v", int(c.Log.Level))
 	control.ConfigHash = "" // it changes with every key
 	b, err := json.Marshal([]any{
-		control, proxyStart(c, 1, int(c.Log.Level)), c.Proxy, c.Log, c.Cluster.BalancerKeys, c.Tracks, runnerStarts(c, 0), certifyConfig(c),
+		control, proxyStart(c, 1, int(c.Log.Level)), c.Proxy, c.Log, c.Cluster.BalancerKeys, c.Tracks, c.Hooks, c.Templates, c.CheckCommands, certifyConfig(c),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -214,45 +215,46 @@ func mustNotBeFixed(t *testing.T, oldControl *ipc.ControlStart, oldProxy *ipc.Pr
 
 // reloading starts a reload from one text to another, as order 9, and loads the new one. It returns the plan of the
 // first text.
-func (c *fixture) reloading(from, to string) (before *plan) {
-	c.t.Helper()
-	old, err := loadReference(c.t, from)
+func reloading(t *testing.T, from, to string) (c *fixture, before *plan) {
+	t.Helper()
+	old, err := loadReference(t, from)
 	if err != nil {
-		c.t.Fatal(err)
+		t.Fatal(err)
 	}
 	const loops = 17 // with as many frontends as a configuration may have, these are too many sockets
+	if before, err = firstPlan(old, &planInput{Loops: loops}); err != nil {
+		t.Fatal(err)
+	}
+	c, _ = fixtureOf(t, before.Config, before.proxyConfig(loops).Start)
 	events := make(chan event, 8)
 	c.l.emit = func(ev event) { events <- ev }
-	c.l.goWithTimeout = func(f func(context.Context)) { f(c.t.Context()) }
-	c.l.control.child.Ready.Store(true)
-	c.l.goBackground = c.l.goWithTimeout
+	c.l.goBackground = func(f func(context.Context)) { f(t.Context()) }
 	r := c.l.reloads
-	if before, err = firstPlan(old, &planInput{Loops: loops}); err != nil {
-		c.t.Fatal(err)
-	}
 	r.plan = before
 	r.source, r.read = new(Source), func(_ context.Context, q *readRequest) (*plan, error) {
-		cfg, err := loadReference(c.t, to)
+		cfg, err := loadReference(t, to)
 		if err != nil {
 			return nil, badConfig(err.Error())
 		}
 		return q.For.plan(cfg)
 	}
-	c.l.proxies.start, c.l.proxies.encodedConfig = proxyStart(r.plan.Config, loops, 0), r.plan.Proxy
-	c.l.proxies.listeners = make([]*os.File, loops*len(old.Frontends))
-	c.l.reloads.request(9, false)
+	r.request(9, false)
 	for len(events) > 0 {
 		c.l.handle(<-events)
 	}
-	return before
+	return c, before
 }
+
+func (c *fixture) dies(name string) { c.l.childEnded(children.Ended{Child: c.started[name]}) }
 
 func (c *fixture) outcome() *ipc.Outcome {
 	c.t.Helper()
-	return next[*ipc.Outcome](c.t, c.control)
+	return ipctest.Next[*ipc.Outcome](c.t, c.control)
 }
 
 const reloadBase = "[[vip]]\naddress = \"192.168.42.42\"\n[[frontend]]\nlisten = \":80\"\npool = \"web\"\n[pool.web]\n"
+
+const oneHook = "[[hook]]\nname = \"h\"\nevents = [\"fault\"]\ncommand = [\"/bin/true\"]\n"
 
 // manyFrontends returns the text of n frontends.
 func manyFrontends(n int) string {
@@ -270,22 +272,25 @@ func TestAReloadEndsWithoutEffectWhoeverCannotDoIt(t *testing.T) {
 		then func(c *fixture)
 		want string
 	}{
-		"a mistake in the file":  {reloadBase + "retires = 1\n", func(*fixture) {}, `did you mean "retries"`},
-		"what cannot change":     {reloadBase + "[proxy]\nloops = 3\n", func(*fixture) {}, "proxy.loops"},
-		"too many frontends":     {reloadBase + manyFrontends(255), func(*fixture) {}, "more than the"},
-		"the proxy refuses":      {retries, func(c *fixture) { c.receives(c.l.proxies.current, &ipc.Prepared{ID: 1, Error: "not so"}) }, "not so"},
-		"control refuses":        {retries, func(c *fixture) { c.l.reloads.prepared(controlName, &ipc.Prepared{ID: 1, Error: "nor I"}) }, "nor I"},
-		"the proxy dies":         {retries, func(c *fixture) { c.dies(c.l.proxies.current) }, "proxy process ended"},
+		"a mistake in the file": {reloadBase + "retires = 1\n", func(*fixture) {}, `did you mean "retries"`},
+		"what cannot change":    {reloadBase + "[proxy]\nloops = 3\n", func(*fixture) {}, "proxy.loops"},
+		"too many frontends":    {reloadBase + manyFrontends(255), func(*fixture) {}, "more than the"},
+		"the proxy refuses":     {retries, func(c *fixture) { c.receives(supervise.ProxyName, &ipc.Prepared{ID: 1, Error: "not so"}) }, "not so"},
+		"control refuses":       {retries, func(c *fixture) { c.receives(supervise.ControlName, &ipc.Prepared{ID: 1, Error: "nor I"}) }, "nor I"},
+		"the proxy dies":        {retries, func(c *fixture) { c.dies(supervise.ProxyName) }, "proxy process ended"},
+		"a new runner dies": {reloadBase + oneHook, func(c *fixture) {
+			c.receives(supervise.ProxyName, &ipc.Prepared{ID: 1})
+			c.dies(supervise.RunnerName)
+		}, "the runner of tandem-hook ended"},
 		"nobody answers in time": {retries, func(c *fixture) { c.l.reloads.checkDeadline(time.Now().Add(time.Hour)) }, "not ready for it"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c, _ := newFixture(t)
-			before := c.reloading(reloadBase, tc.to)
+			c, before := reloading(t, reloadBase, tc.to)
 			tc.then(c)
 			if o := c.outcome(); !strings.Contains(o.Error, tc.want) || o.Remedy == "" {
 				t.Errorf("told %+v, want %q and a remedy", o, tc.want)
 			}
-			if c.l.reloads.current != nil || c.l.reloads.plan != before || c.l.proxies.encodedConfig != before.Proxy {
+			if c.l.reloads.current != nil || c.l.reloads.plan != before || !reflect.DeepEqual(c.l.supervisor.Proxies.Settings(), before.proxyConfig(17).Start) {
 				t.Error("something has changed")
 			}
 		})
@@ -327,41 +332,9 @@ func TestAReloadedPriorityIsWhatTheNextAdvertSays(t *testing.T) {
 }
 
 func TestAReloadOfTheSameFileDoesNothing(t *testing.T) {
-	c, _ := newFixture(t)
-	c.reloading(reloadBase, "# a comment\n"+reloadBase)
+	c, _ := reloading(t, reloadBase, "# a comment\n"+reloadBase)
 	if o := c.outcome(); o.Error != "" || !strings.Contains(o.Message, "already") {
 		t.Errorf("told %+v", o)
-	}
-}
-
-func TestTheAccessLogIsOpenedForMoreLines(t *testing.T) {
-	if f, err := openAccessLog(""); f != nil || err != nil {
-		t.Errorf("none: %v, %v", f, err)
-	}
-	name := filepath.Join(t.TempDir(), "access.log")
-	for _, line := range []string{"a\n", "b\n"} {
-		f, err := openAccessLog(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		f.WriteString(line)
-		f.Close()
-	}
-	if b, _ := os.ReadFile(name); string(b) != "a\nb\n" {
-		t.Errorf("%q", b)
-	}
-	if st, err := os.Stat(name); err != nil || st.Mode().Perm()&0o027 != 0 {
-		t.Errorf("%v, %v: others can read who asks for what", st.Mode(), err)
-	}
-	if _, err := openAccessLog(filepath.Join(name, "below")); err == nil {
-		t.Error("a directory that is none")
-	}
-	fifo := filepath.Join(t.TempDir(), "fifo")
-	if err := unix.Mkfifo(fifo, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := openAccessLog(fifo); err == nil {
-		t.Error("a FIFO that nobody reads is no error; it might as well have been waited for")
 	}
 }
 

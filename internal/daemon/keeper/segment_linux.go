@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
-	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/vip"
 )
@@ -251,7 +250,7 @@ func (s *segment) peersHere() (addrs []netip.Addr) {
 func (s *segment) reconnected() {
 	g := s.g
 	g.log.Info("back on the segment; all backends are checked again")
-	g.proxies.send(&ipc.Recheck{})
+	g.proxies.Recheck()
 	s.solicitHosts(unanswered, reconnectHosts)
 }
 

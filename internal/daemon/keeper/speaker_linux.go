@@ -7,17 +7,16 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/internal/forward"
 )
 
-const (
-	speakerName  = "speaker"
-	speakerGrace = 3 * time.Second
-)
+const speakerGrace = 3 * time.Second
 
 // speaker tells the process that speaks BGP which VIPs are here.
 type speaker struct {
-	process
+	children.Process
 	start      ipc.SpeakerStart
 	sent       []ipc.Route
 	neighbours []status.Neighbour
@@ -30,14 +29,14 @@ func (k *Keeper) newSpeaker() *speaker {
 	}
 	start := ipc.SpeakerStart{BGP: k.cfg.BGP, LogLevel: int(k.cfg.Log.Level)}
 	start.Node = k.cfg.Node.Name
-	return &speaker{process: process{child: newChild(speakerName, speakerUID, k.log)}, start: start}
+	return &speaker{Process: newProcess(supervise.SpeakerName, k.log), start: start}
 }
 
 // started sends a new process everything it needs.
 func (d *speaker) started(conn *ipc.Conn) {
-	d.conn = conn
-	d.send(&d.start)
-	d.send(&ipc.Routes{Routes: d.sent})
+	d.Conn = conn
+	d.Send(&d.start)
+	d.Send(&ipc.Routes{Routes: d.sent})
 }
 
 // up says whether there is a session with a router.
@@ -51,7 +50,7 @@ func (d *speaker) announces(vip netip.Addr) bool {
 }
 
 func (d *speaker) ended() {
-	d.process.ended()
+	d.Conn = nil
 	d.neighbours = nil
 }
 
@@ -72,7 +71,7 @@ func (d *speaker) reconcile(groups []*group) {
 	}
 	if !slices.Equal(routes, d.sent) {
 		d.sent = routes
-		d.send(&ipc.Routes{Routes: routes})
+		d.Send(&ipc.Routes{Routes: routes})
 	}
 }
 

@@ -33,7 +33,7 @@ func shiftedByClockStep(then, now time.Time, passed time.Duration) time.Time {
 
 // state returns everything that the keeper knows, for the status.
 func (l *loop) state(now time.Time) *ipc.KeeperState {
-	since := onWallClock(l.node.since, now)
+	since, proxy := onWallClock(l.node.since, now), l.supervisor.Proxies.Status()
 	s := &ipc.KeeperState{
 		Node:     l.node.name,
 		Since:    since,
@@ -46,25 +46,21 @@ func (l *loop) state(now time.Time) *ipc.KeeperState {
 		Processes: []status.Process{
 			children.WithRights(status.Process{
 				Name: "keeper", PID: os.Getpid(), Since: since, Ready: true, LogDropped: logqueue.Dropped(),
-				OwnUser: l.control.child.Identity.Cred != nil && l.proxies.current.child.Identity.Cred != nil,
+				OwnUser: l.supervisor.OwnUsers(),
 			}),
-			l.control.child.State(),
 		},
 	}
-	s.Tracks, s.ShortOfCPU, s.StateError = l.tracks.states(), l.proxies.cpuShortage.seen, l.stateError
+	s.Tracks, s.ShortOfCPU, s.StateError = l.tracks.states(), proxy.ShortOfCPU, l.stateError
 	s.Gaps, s.File = l.gaps(), l.diskFile.result
 	s.Channels, _ = l.peers.Listeners()
-	s.Processes = append(s.Processes, l.proxies.states()...)
-	for _, r := range l.runners.all {
-		s.Processes = append(s.Processes, r.child.State())
-	}
+	s.Processes = append(s.Processes, l.supervisor.Processes()...)
 	if l.certifier.running {
-		s.Processes = append(s.Processes, l.certifier.child.State())
+		s.Processes = append(s.Processes, l.certifier.Child.State())
 	}
 	s.Certificates = l.certifier.orderedStates()
 	l.applier.addTo(s)
 	if l.speaker != nil {
-		s.Processes = append(s.Processes, l.speaker.child.State())
+		s.Processes = append(s.Processes, l.speaker.Child.State())
 		s.Neighbours = l.speaker.neighbours
 	}
 	for _, g := range l.groups {
@@ -82,7 +78,7 @@ func (l *loop) state(now time.Time) *ipc.KeeperState {
 			gs.Routes = &routes
 		}
 		if g.forwarding.out.Drain {
-			gs.Left = l.proxies.connections().Total
+			gs.Left = int64(proxy.Connections)
 		}
 		s.Groups = append(s.Groups, gs)
 	}

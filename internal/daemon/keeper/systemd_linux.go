@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/mdlayher/sdnotify"
-	"github.com/tandem-lb/tandem/election"
 	"golang.org/x/sys/unix"
+
+	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 )
 
 // openSystemd connects to systemd, or to a similar program, if it started this balancer. The children must not find
@@ -49,16 +51,16 @@ func (l *loop) notifySystemd(now time.Time) {
 	if l.notifier.systemd == nil {
 		return
 	}
-	backends := l.proxies.backends()
-	owned, warm, ownerWait := true, l.proxies.warm(), time.Duration(0)
+	proxy := l.supervisor.Proxies.Status()
+	owned, warm, ownerWait := true, proxy.Warm, time.Duration(0)
 	for _, g := range l.groups {
 		owned = owned && hasOwner(g.machine.Status(), g.claimer.Status().Held)
 		warm = warm && g.forwarding.applied()
 		ownerWait = max(ownerWait, electionTime(l.interval, g.bound))
 	}
 	lines := l.notifier.next(now, monotonic(), systemdFacts{
-		started: l.proxies.canServe() && !l.anyInState(election.Init), owned: owned, ownerWait: ownerWait,
-		warm: warm, serving: backends.LivePools >= backends.Pools,
+		started: proxy.CanServe() && !l.anyInState(election.Init), owned: owned, ownerWait: ownerWait,
+		warm: warm, serving: proxy.Backends.LivePools >= proxy.Backends.Pools,
 		alive:     l.serving.answering(now) == "",
 		reloading: l.reloads.current != nil && !l.reloads.current.dry, status: l.summary(),
 		stopping: l.stopping && !l.applier.restarting, // the process goes on after a restart
@@ -108,8 +110,8 @@ func (l *loop) summary() string {
 		}
 		words = append(words, word)
 	}
-	if !l.proxies.start.Empty() {
-		words = append(words, fmt.Sprintf("%d of %d backends up", l.proxies.current.up, l.proxies.current.total))
+	if proxy := l.supervisor.Proxies.Status(); proxy.Needed {
+		words = append(words, fmt.Sprintf("%d of %d backends up", proxy.Backends.Up, proxy.Backends.Total))
 	}
 	if l.notServing != "" {
 		words = append(words, l.notServing)
@@ -127,7 +129,7 @@ const (
 	// joinTime is how long READY waits for a pool without a backend that is up. Running agents join a restarted
 	// balancer within that time.
 	joinTime = 3 * time.Second
-	// maxElectionTime and warmLimit together stay well below the 90 s that systemd gives a start.
+	// maxElectionTime and supervise.WarmLimit together stay well below the 90 s that systemd gives a start.
 	maxElectionTime = 45 * time.Second
 )
 
@@ -135,7 +137,7 @@ const (
 type systemdFacts struct {
 	started   bool // the proxy accepts connections, and every group has a state
 	owned     bool // the VIPs of every group have an owner
-	warm      bool // see proxies.warm; and the kernel's tables follow the proxy
+	warm      bool // see supervise.ProxyStatus; and the kernel's tables follow the proxy
 	serving   bool // every pool has a backend that is up
 	alive     bool // everything that the loop watches has recently given a sign of life
 	reloading bool
@@ -173,7 +175,7 @@ func (n *systemdNotifier) readyDue(now time.Time, f systemdFacts) bool {
 	if f.warm && n.warmAt.IsZero() {
 		n.warmAt = now
 	}
-	return f.warm && (f.serving || now.Sub(n.warmAt) >= joinTime) || now.Sub(n.electedAt) >= warmLimit
+	return f.warm && (f.serving || now.Sub(n.warmAt) >= joinTime) || now.Sub(n.electedAt) >= supervise.WarmLimit
 }
 
 // next returns what to tell systemd now, as one message. Usually there is nothing. usec is the monotonic clock in

@@ -9,9 +9,11 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 )
 
 func TestATraceTellsWhatLedToATakeover(t *testing.T) {
@@ -202,7 +204,7 @@ func TestEachChangeIsToldOnceWhateverHappens(t *testing.T) {
 			t.Fatal(err)
 		}
 		g := &group{name: "default", machine: m}
-		c := &recordedMachine{t: t, g: g, now: began, reports: transitionRecorder{boot: 7, control: new(control)}}
+		c := &recordedMachine{t: t, g: g, now: began, reports: transitionRecorder{boot: 7, control: new(supervise.Control)}}
 		peers := []election.Heard{
 			{Node: "lb1", Boot: 1, Interval: 20 * time.Millisecond, Group: election.GroupAdvert{Name: "default", State: election.Backup, Priority: 90}},
 			{Node: "lb3", Boot: 3, Interval: 50 * time.Millisecond, Group: election.GroupAdvert{Name: "default", State: election.Backup, Priority: 120}},
@@ -235,7 +237,7 @@ func TestEachChangeIsToldOnceWhateverHappens(t *testing.T) {
 }
 
 func TestAReportWaitsForTheAnnouncementAndTimesIt(t *testing.T) {
-	g, reports, began := someGroup(), &transitionRecorder{control: new(control)}, time.Unix(1, 0)
+	g, reports, began := someGroup(), &transitionRecorder{control: new(supervise.Control)}, time.Unix(1, 0)
 	report := &ipc.Transition{At: began, Phases: new(status.Phases)}
 	g.trace.waiting = report
 	g.trace.recordAction(election.Announce{}, nil, began)

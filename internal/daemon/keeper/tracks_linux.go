@@ -11,6 +11,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/internal/hook"
 )
 
@@ -30,7 +31,7 @@ type trackRan struct {
 }
 
 func newTracks(n *node) *tracks {
-	return &tracks{node: n, identity: children.IdentityFor(moverName, moverUID), stop: make(map[*trackState]context.CancelFunc)}
+	return &tracks{node: n, identity: supervise.Identity(supervise.HookName), stop: make(map[*trackState]context.CancelFunc)}
 }
 
 // set applies a new list. Tracks that run as before continue, with their state.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 )
 
 // transitionCounts counts how often each state was entered, by reason.
@@ -39,7 +40,7 @@ func (e transitionCounts) byState() map[string]map[string]uint64 {
 // transitionRecorder sends each change to control once. It keeps the latest changes for a restarted control process, since the
 // previous one may not have written them yet.
 type transitionRecorder struct {
-	control *control
+	control *supervise.Control
 	boot    uint64
 	last    uint64
 	recent  []*ipc.Transition // at most maxRecentTransitions, oldest first
@@ -116,7 +117,7 @@ func (c *transitionRecorder) report(t *trace) {
 		return
 	}
 	c.add(t.waiting)
-	c.control.send(t.waiting)
+	c.control.Send(t.waiting)
 	t.waiting = nil
 }
 
@@ -130,6 +131,6 @@ func (c *transitionRecorder) flushOverdue(t *trace, now time.Time) {
 // resend sends the latest changes to a control process that was just started.
 func (c *transitionRecorder) resend() {
 	for _, t := range c.recent {
-		c.control.send(t)
+		c.control.Send(t)
 	}
 }

@@ -1,4 +1,4 @@
-package keeper
+package supervise
 
 import (
 	"bytes"
@@ -48,42 +48,63 @@ type orphanProxy struct {
 	adoptionSocket *os.File
 }
 
-func (k *Keeper) adoptionSocketPath() string { return k.cfg.Control.Socket + ".proxy" }
+// Orphans are the living proxies of an earlier keeper. The zero value has none, and lets no later keeper adopt a proxy.
+type Orphans struct {
+	path    string // of the meeting socket
+	log     *slog.Logger
+	serving *orphanProxy   // nil: there is none
+	retired []*orphanProxy // they still drain
+}
 
-// findProxies looks for proxies to adopt. Usually there is none. One at the shared socket that cannot be adopted is ended,
+// FindOrphans looks for proxies to adopt. Usually there is none. One at the shared socket that cannot be adopted is ended,
 // since it would swallow connections. The other sockets are not behind the lock, so their proxies are only asked.
-func (k *Keeper) findProxies() {
-	shared := k.adoptionSocketPath()
-	f, first, err := k.findProxy(shared)
+func FindOrphans(shared string, log *slog.Logger) *Orphans {
+	o := &Orphans{path: shared, log: log}
+	f, first, err := o.find(shared)
 	switch {
 	case err != nil:
-		k.log.Warn("an earlier keeper's proxy cannot be adopted", "pid", first, "err", err, "killed", killProxy(first))
+		o.log.Warn("an earlier keeper's proxy cannot be adopted", "pid", first, "err", err, "killed", KillProxy(first))
 	case f != nil && f.hello.Retired: // it has retired while this keeper waited
-		k.retired = append(k.retired, f)
+		o.retired = append(o.retired, f)
 	default:
-		k.orphan = f
+		o.serving = f
 	}
 	own, err := ipc.OwnAdoptionSockets(shared)
 	if err != nil {
-		k.log.Warn("cannot check for retired proxies of an earlier keeper", "err", err)
+		o.log.Warn("cannot check for retired proxies of an earlier keeper", "err", err)
 	}
 	for _, name := range slices.DeleteFunc(own, func(name string) bool { return name == ipc.OwnAdoptionSocket(shared, first) }) {
-		switch f, pid, err := k.findProxy(name); {
+		switch f, pid, err := o.find(name); {
 		case err != nil:
-			k.log.Warn("an earlier keeper's proxy cannot be adopted", "pid", pid, "err", err)
+			o.log.Warn("an earlier keeper's proxy cannot be adopted", "pid", pid, "err", err)
 		case f == nil:
-		case k.orphan == nil && !f.hello.Retired: // the file of the shared socket is gone
+		case o.serving == nil && !f.hello.Retired: // the file of the shared socket is gone
 			f.adoptionSocket.Close()
-			k.orphan, f.adoptionSocket = f, nil
+			o.serving, f.adoptionSocket = f, nil
 		default:
 			f.closeUntaken()
-			k.retired = append(k.retired, f)
+			o.retired = append(o.retired, f)
 		}
 	}
+	return o
 }
 
-// findProxy returns the proxy that waits at a meeting socket, or nil, and its process id.
-func (k *Keeper) findProxy(path string) (f *orphanProxy, pid int, err error) {
+// Any says whether a proxy was found.
+func (o *Orphans) Any() bool { return o.serving != nil || len(o.retired) > 0 }
+
+// Close closes what the new keeper has not taken over. The proxies then wait for another keeper.
+func (o *Orphans) Close() error {
+	for _, f := range o.retired {
+		f.close()
+	}
+	if o.serving != nil {
+		o.serving.close()
+	}
+	return nil
+}
+
+// find returns the proxy that waits at a meeting socket, or nil, and its process id.
+func (o *Orphans) find(path string) (f *orphanProxy, pid int, err error) {
 	conn, who, err := ipc.DialOrphan(path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ECONNREFUSED) {
 		return nil, 0, nil
@@ -91,12 +112,11 @@ func (k *Keeper) findProxy(path string) (f *orphanProxy, pid int, err error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	if f, err = readOrphanHello(conn, who, children.IdentityFor(proxyName, proxyUID)); err != nil {
+	if f, err = readOrphanHello(conn, who, Identity(ProxyName)); err != nil {
 		conn.Close()
 		return nil, who.PID, err
 	}
-	k.closers = append(k.closers, func() error { f.close(); return nil })
-	k.log.Info("adopting the proxy of an earlier keeper", "pid", who.PID, "since", f.hello.Since, "connections", f.hello.Clients.Total, "retired", f.hello.Retired)
+	o.log.Info("adopting the proxy of an earlier keeper", "pid", who.PID, "since", f.hello.Since, "connections", f.hello.Clients.Total, "retired", f.hello.Retired)
 	return f, who.PID, nil
 }
 
@@ -140,14 +160,32 @@ func readOrphanHello(conn *ipc.Conn, who ipc.Credentials, expected children.Iden
 	return f, nil
 }
 
-// adopt returns the proxy for the loop. like is a child that would start a proxy.
-func (f *orphanProxy) adopt(like *children.Child) *proxy {
-	c := children.New(like.Name, like.Identity, like.Log)
-	c.Adopted = &children.AdoptedProcess{Conn: f.conn, Process: f.process, Since: f.hello.Since}
-	return &proxy{process: process{child: c}, progress: f.progress, adopted: f.hello}
+// adopt takes the orphans over, and makes sure that a later keeper can do the same.
+func (d *Proxies) adopt(o *Orphans) {
+	adopted := func(f *orphanProxy) *proxy {
+		p := &proxy{Process: d.newProcess(), progress: f.progress, adopted: f.hello}
+		p.Child.Adopted = &children.AdoptedProcess{Conn: f.conn, Process: f.process, Since: f.hello.Since}
+		return p
+	}
+	if f := o.serving; f != nil {
+		if d.replacement.wanted = f.whyReplace(d.encodedConfig, slog.Level(d.start.LogLevel)); d.replacement.wanted != "" {
+			d.host.Log.Info("the adopted proxy serves until a new one is ready", "reason", d.replacement.wanted)
+		}
+		d.current, d.adoptionSocket = adopted(f), f.adoptionSocket
+	}
+	if d.adoptionSocket == nil && d.adoptionPath != "" {
+		var err error
+		if d.adoptionSocket, err = ipc.NewAdoptionSocket(d.adoptionPath); err != nil {
+			d.host.Log.Warn("if this keeper dies, no other one can adopt its proxy", "err", err)
+		}
+	}
+	for _, f := range o.retired {
+		p := adopted(f)
+		p.runs = true
+		d.old = append(d.old, p)
+	}
 }
 
-// close closes what the new keeper has not taken over. The proxy then waits for another keeper.
 func (f *orphanProxy) close() {
 	f.conn.Close()
 	f.adoptionSocket.Close()
@@ -188,8 +226,8 @@ func (f *orphanProxy) whyReplace(orders *ipc.Encoded, level slog.Level) string {
 	return ""
 }
 
-// killProxy kills a process, but only if it is a proxy of this program.
-func killProxy(pid int) bool {
+// KillProxy kills a process, but only if it is a proxy of this program.
+func KillProxy(pid int) bool {
 	p, err := os.FindProcess(pid)
 	if err != nil {
 		return false
@@ -197,7 +235,7 @@ func killProxy(pid int) bool {
 	defer p.Release()
 	// Read this only after the process handle is open: the number could belong to another process by then.
 	line, err := os.ReadFile(filepath.Join("/proc", fmt.Sprint(pid), "cmdline"))
-	if args := strings.Split(string(line), "\x00"); err != nil || len(args) < 2 || args[0] != "tandem" || args[1] != proxyName {
+	if args := strings.Split(string(line), "\x00"); err != nil || len(args) < 2 || args[0] != "tandem" || args[1] != ProxyName {
 		return false
 	}
 	return p.Kill() == nil
@@ -209,104 +247,31 @@ func loopsFor(wanted, frontends int) int {
 	return max(1, min(wanted, maxLoops, maxListeners/max(1, frontends)))
 }
 
-// checkListenerCount says why a proxy with that many loops cannot have that many frontends; nil if it can.
-func checkListenerCount(loops, frontends int) error {
+// CheckListenerCount says why a proxy with that many loops cannot have that many frontends; nil if it can.
+func CheckListenerCount(loops, frontends int) error {
 	if loops*frontends <= maxListeners {
 		return nil
 	}
 	return fmt.Errorf("%d frontends with a socket for each of the proxy's %d loops are more than the %d sockets that it can have", frontends, loops, maxListeners)
 }
 
-// loopCount returns the number of the proxy's loops: as configured, or one for each CPU. An adopted proxy keeps its
+// Loops returns the number of the proxy's loops: as configured, or one for each CPU. An adopted proxy keeps its
 // number, since each loop has a socket whose queue must not be lost.
-func (k *Keeper) loopCount() int {
-	loops := loopsFor(cmp.Or(k.cfg.Proxy.Loops, runtime.NumCPU()), len(k.cfg.Frontends))
-	if k.orphan == nil || k.orphan.hello.Start.Loops == loops {
-		return loops
+func (o *Orphans) Loops(configured, frontends int) int {
+	loops := loopsFor(cmp.Or(configured, runtime.NumCPU()), frontends)
+	switch {
+	case o.serving != nil && o.serving.hello.Start.Loops != loops:
+		o.log.Warn("the number of the proxy's loops changes when the balancer is restarted", "loops", o.serving.hello.Start.Loops, "configured", loops)
+		return o.serving.hello.Start.Loops
+	case o.serving == nil && loops < configured:
+		o.log.Warn("the proxy has fewer loops than configured, so that it can have a socket for each loop and frontend", "loops", loops, "configured", configured)
 	}
-	k.log.Warn("the number of the proxy's loops changes when the balancer is restarted", "loops", k.orphan.hello.Start.Loops, "configured", loops)
-	return k.orphan.hello.Start.Loops
+	return loops
 }
 
-// buildProxy makes the first proxy, or takes the adopted one.
-func (k *Keeper) buildProxy(level slog.Level) error {
-	f, loops := k.orphan, k.loopCount()
-	d := &proxies{
-		node: &k.loop.node, adoptionPath: k.adoptionSocketPath(),
-		start: proxyStart(k.cfg, loops, int(level)), encodedConfig: k.plan.Proxy, timeout: k.cfg.Proxy.Timeout, drainTime: k.cfg.Proxy.DrainTime,
-		lastReason: proxyStarting, kill: func(p *proxy) { p.disconnect() }, cpuShortage: cpuShortage{threads: threadSchedStats, log: k.log},
-	}
-	k.loop.proxies = d
-	stored, err := k.buildCertifier(stateDir(k.cfg.Control.StateDir))
-	if err != nil {
-		return err
-	}
-	d.start.Issued = stored.Issued
-	if d.accessLog, err = openAccessLog(d.start.LogFile); err != nil {
-		return err
-	}
-	k.closers = append(k.closers, d.close)
-	c := newChild(proxyName, proxyUID, k.log) // done here since looking up its user is too slow for the loop
-	d.newProxy = func() (*proxy, error) {
-		prog, err := newProgress(loops)
-		if err != nil {
-			return nil, err
-		}
-		again := children.New(c.Name, c.Identity, c.Log)
-		return &proxy{process: process{child: again}, progress: prog}, nil
-	}
-	if f == nil {
-		if d.current, err = d.newProxy(); err != nil {
-			return err
-		}
-	} else {
-		if d.replacement.wanted = f.whyReplace(d.encodedConfig, level); d.replacement.wanted != "" {
-			k.log.Info("the adopted proxy serves until a new one is ready", "reason", d.replacement.wanted)
-		}
-		d.current, d.adoptionSocket = f.adopt(c), f.adoptionSocket
-	}
-	if d.adoptionSocket == nil {
-		if d.adoptionSocket, err = ipc.NewAdoptionSocket(d.adoptionPath); err != nil {
-			k.log.Warn("if this keeper dies, no other one can adopt its proxy", "err", err)
-		} else {
-			k.closers = append(k.closers, d.adoptionSocket.Close)
-		}
-	}
-	for _, f := range k.retired {
-		p := f.adopt(c)
-		p.runs = true
-		d.old = append(d.old, p)
-	}
-	return k.listenFrontends(d, loops)
-}
-
-// listenFrontends opens the listening sockets, except those that an adopted proxy already has.
-func (k *Keeper) listenFrontends(d *proxies, loops int) error {
-	if wanted := k.cfg.Proxy.Loops; loops < wanted && k.orphan == nil {
-		k.log.Warn("the proxy has fewer loops than configured, so that it can have a socket for each loop and frontend", "loops", loops, "configured", wanted)
-	}
-	for _, f := range d.start.Frontends {
-		var files []*os.File
-		if k.orphan != nil {
-			files = k.orphan.take(f.Listen)
-		}
-		if files == nil {
-			var err error
-			if files, err = listen.Frontend(&f, loops); err != nil {
-				return fmt.Errorf("frontend %s: %w", f.Name, err)
-			}
-		}
-		d.listeners = append(d.listeners, files...)
-	}
-	if k.orphan != nil {
-		k.orphan.closeUntaken()
-	}
-	return nil
-}
-
-// removeAdoptionSocket removes the meeting socket. After an orderly end there is no proxy to find.
-func (k *Keeper) removeAdoptionSocket() {
-	if err := os.Remove(k.adoptionSocketPath()); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		k.log.Warn("the socket for later keepers could not be removed", "err", err)
+// RemoveSocket removes the meeting socket. After an orderly end there is no proxy to find.
+func (o *Orphans) RemoveSocket() {
+	if err := os.Remove(o.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		o.log.Warn("the socket for later keepers could not be removed", "err", err)
 	}
 }

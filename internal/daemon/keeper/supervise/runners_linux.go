@@ -1,10 +1,9 @@
-package keeper
+package supervise
 
 import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"os/user"
 	"slices"
 	"time"
 
@@ -14,15 +13,12 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 )
 
-const (
-	runnerName = "runner"
-	// runnerGrace limits the end of a runner. Its programs may continue for half of that time.
-	runnerGrace = 3 * time.Second
-)
+// runnerGrace limits the end of a runner. Its programs may continue for half of that time.
+const runnerGrace = 3 * time.Second
 
 // runner is the process that runs hooks and templates as one user.
 type runner struct {
-	process
+	children.Process
 	user  string
 	start ipc.RunnerStart
 	next  ipc.RunnerStart // of the reload that it was prepared for
@@ -65,9 +61,7 @@ func newRunners(starts map[string]ipc.RunnerStart, c *config.Config, log *slog.L
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", firstOf(c, name), err)
 		}
-		child := newChild(runnerName, moverUID, log)
-		child.Identity = who
-		made = append(made, &runner{process: process{child: child}, user: name, start: starts[name]})
+		made = append(made, &runner{Process: children.Process{Child: children.New(RunnerName, who, log)}, user: name, start: starts[name]})
 	}
 	return made, nil
 }
@@ -87,22 +81,10 @@ func firstOf(c *config.Config, user string) string {
 	return "user " + user
 }
 
-// identityOf looks up a user by name, with its groups. The default user need not exist.
-func identityOf(name string) (children.Identity, error) {
-	u, err := user.Lookup(name)
-	switch {
-	case err != nil && name == config.DefaultUser:
-		return children.IdentityFor(moverName, moverUID), nil
-	case err != nil:
-		return children.Identity{}, fmt.Errorf("%w; create it: useradd --system %s", err, name)
-	}
-	return children.IdentityOf(u, moverUID)
-}
-
 func (d *runner) started(conn *ipc.Conn) {
-	d.conn = conn
+	d.Conn = conn
 	start := d.start // a copy, since messages are encoded later
-	d.send(&start)
+	d.Send(&start)
 }
 
 // runners are the processes that run hooks, tracks and templates for control, one for each user.
@@ -110,18 +92,19 @@ func (d *runner) started(conn *ipc.Conn) {
 // During a reload, existing runners learn which programs they may run after it, and a user without a runner gets one. A
 // runner with nothing left to run ends by itself when its programs have ended.
 type runners struct {
-	*node
-	control *control
-	all     []*runner
-	added   []*runner                // started for the present reload, and not in effect yet
-	awaited map[*children.Child]bool // runners that are not ready for the reload; nil: none were asked
-	reload  uint64                   // number of the reload
+	host        Host
+	control     *Control
+	all         []*runner
+	added       []*runner                // started for the present reload, and not in effect yet
+	awaited     map[*children.Child]bool // runners that are not ready for the reload; nil: none were asked
+	reload      uint64                   // number of the reload
+	controlNext *ipc.Encoded             // what control must prepare when the runners are ready
 }
 
 // of returns the runner of a child, or nil if it is no longer wanted.
 func (rs *runners) of(c *children.Child) *runner {
 	for _, d := range slices.Concat(rs.all, rs.added) {
-		if d.child == c {
+		if d.Child == c {
 			return d
 		}
 	}
@@ -137,83 +120,92 @@ func (rs *runners) newUsers(cfg *config.Config, reload uint64) map[string]ipc.Ru
 	return starts
 }
 
-// prepare tells all runners to prepare for a reload.
-func (rs *runners) prepare(cfg *config.Config, reload uint64) {
-	rs.awaited, rs.reload = make(map[*children.Child]bool), reload
+// prepare starts the added runners, and tells all others to prepare for a reload.
+func (rs *runners) prepare(cfg *config.Config, reload uint64, added []*runner, controlNext *ipc.Encoded) {
+	rs.awaited, rs.reload, rs.added, rs.controlNext = make(map[*children.Child]bool), reload, added, controlNext
 	starts := runnerStarts(cfg, reload)
 	for _, d := range rs.all {
 		d.next = starts[d.user]
 		d.next.Programs, d.next.LogLevel = reload, int(cfg.Log.Level) // the runner may have nothing to run
 		d.prepare(reload)
-		if d.conn != nil { // otherwise it is told when it starts
-			rs.awaited[d.child] = true
+		if d.Conn != nil { // otherwise it is told when it starts
+			rs.awaited[d.Child] = true
 		}
 	}
 	for _, d := range rs.added {
-		rs.awaited[d.child] = true
-		rs.keepAlive(d.child, runnerGrace)
+		rs.awaited[d.Child] = true
+		rs.host.KeepAlive(d.Child, runnerGrace)
+	}
+	rs.prepareControl()
+}
+
+// prepareControl asks control last, since control needs the runners to try templates.
+func (rs *runners) prepareControl() {
+	if len(rs.awaited) == 0 {
+		rs.control.Send(rs.controlNext.Preparing(rs.reload))
 	}
 }
 
 func (d *runner) prepare(reload uint64) {
 	next := d.next // a copy, since messages are encoded later
-	d.send(&ipc.Prepare{ID: reload, Runner: &next})
+	d.Send(&ipc.Prepare{ID: reload, Runner: &next})
 }
 
-// prepared says whether all runners are ready.
-func (rs *runners) prepared() bool { return len(rs.awaited) == 0 }
-
 // started tells a new runner which programs it may run, including those of the present reload.
-func (rs *runners) started(ev children.Started) {
+func (rs *runners) started(ev children.Started) (wanted bool) {
 	d := rs.of(ev.Child)
 	if d == nil { // it was started for a reload that has ended since
 		ev.Conn.Close()
-		return
+		return false
 	}
 	d.started(ev.Conn)
 	if rs.awaited != nil && slices.Contains(rs.all, d) {
 		d.prepare(rs.reload)
 	}
-	rs.control.link(&d.process, d.user)
-}
-
-// message records that a runner is ready for a reload. It returns false for other messages.
-func (rs *runners) message(ev children.Message) bool {
-	if !rs.awaited[ev.Child] {
-		return false
-	}
-	if m, ok := ev.Message.(*ipc.Prepared); ok && m.ID != rs.reload {
-		return false
-	}
-	delete(rs.awaited, ev.Child)
 	return true
 }
 
-// ended records the end of a runner, and says whether it took part in a reload that is not in effect yet.
-func (rs *runners) ended(d *runner) bool {
-	took := d.conn != nil || !slices.Contains(rs.all, d)
-	d.ended()
-	return rs.awaited != nil && took
+// message records that a runner is ready for a reload.
+func (rs *runners) message(ev children.Message) {
+	if m, ok := ev.Message.(*ipc.Prepared); !rs.awaited[ev.Child] || ok && m.ID != rs.reload {
+		return
+	}
+	delete(rs.awaited, ev.Child)
+	rs.prepareControl()
+}
+
+// ended restarts a runner that is in effect. It returns a loss if the runner took part in a reload, which then fails.
+func (rs *runners) ended(ev children.Ended) (loss Loss) {
+	d := rs.of(ev.Child)
+	inEffect := slices.Contains(rs.all, d)
+	if d != nil {
+		if rs.awaited != nil && (d.Conn != nil || !inEffect) {
+			loss = Loss{Name: RunnerName, User: d.user}
+		}
+		d.Conn = nil
+	}
+	ev.Child.SetRestart(inEffect)
+	return loss
 }
 
 // commit puts the new configuration of the runners into effect.
 func (rs *runners) commit(reload uint64) {
 	for _, d := range rs.all {
 		d.start = d.next
-		d.send(&ipc.Commit{ID: reload})
+		d.Send(&ipc.Commit{ID: reload})
 	}
 	gone := func(d *runner) bool { return d.start.Empty() }
 	rs.all = append(slices.DeleteFunc(rs.all, gone), rs.added...)
-	rs.added, rs.awaited = nil, nil
+	rs.added, rs.awaited, rs.controlNext = nil, nil, nil
 }
 
 // abort stops the runners that were started for a reload.
 func (rs *runners) abort(reload uint64) {
 	for _, d := range rs.all {
-		d.send(&ipc.Abort{ID: reload})
+		d.Send(&ipc.Abort{ID: reload})
 	}
 	for _, d := range rs.added {
-		d.disconnect()
+		d.Disconnect()
 	}
-	rs.added, rs.awaited = nil, nil
+	rs.added, rs.awaited, rs.controlNext = nil, nil, nil
 }

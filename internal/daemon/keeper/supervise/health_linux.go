@@ -1,4 +1,4 @@
-package keeper
+package supervise
 
 import (
 	"bytes"
@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strconv"
 	"sync/atomic"
 	"time"
 	"unsafe"
@@ -250,4 +251,33 @@ func threadSchedStats(pid int) (map[string]schedStat, error) {
 		all[dir] = t
 	}
 	return all, nil
+}
+
+// CheckHealth returns why the proxy does not serve, or "" if it does. It kills a proxy that hangs.
+func (d *Proxies) CheckHealth(now time.Time) (reason string) {
+	switch {
+	case d.start.Empty():
+	case !d.current.ready && d.current.died:
+		reason = "the proxy has ended, and another one is starting"
+	case !d.current.ready:
+		reason = ProxyStarting
+	default:
+		limit := d.stallBackoff.limit(now, d.timeout)
+		part := d.timeout / shortageParts
+		_, _, slow := d.current.progress.stuck(now, 2*part) // an idle loop moves five times a second, and its progress is noticed a little later
+		short := d.cpuShortage.observe(now, int(d.current.Child.PID.Load()), slow, part)
+		if short {
+			limit = max(limit, shortageTimeouts*d.timeout)
+		}
+		loop, _, stuck := d.current.progress.stuck(now, limit)
+		d.stallBackoff.observe(now, stuck)
+		if stuck {
+			reason = "loop " + strconv.Itoa(loop) + " of the proxy stands still"
+		}
+		if d.stuck.shouldKill(now, stuck && !short, limit) {
+			d.host.Log.Error("the proxy does not recover; killing it", "pid", d.current.Child.PID.Load(), "reason", reason)
+			d.kill(d.current)
+		}
+	}
+	return reason
 }

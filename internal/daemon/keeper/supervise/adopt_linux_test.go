@@ -1,4 +1,4 @@
-package keeper
+package supervise
 
 import (
 	"context"
@@ -11,13 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
-	"github.com/tandem-lb/tandem/vip"
-	"github.com/tandem-lb/tandem/vip/viptest"
+	"github.com/tandem-lb/tandem/internal/test/ipctest"
 )
 
 // listenForAdoption answers one client of a new meeting socket with a message and descriptors, as a proxy would. It returns the
@@ -108,12 +105,12 @@ func TestAProxyIsAdoptedWithAllItHas(t *testing.T) {
 	} {
 		start := orphan(2, ":80", ":81").Start
 		tc.change(&start)
-		if got := f.whyReplace(encoded(t, &start), slog.Level(start.LogLevel)); got != tc.want {
+		if got := f.whyReplace(ipctest.Encode(t, &start), slog.Level(start.LogLevel)); got != tc.want {
 			t.Errorf("misfit: %q, want %q", got, tc.want)
 		}
 	}
 	f.hello.Build = "another"
-	if got := f.whyReplace(encoded(t, &hello.Start), 0); got != "it is of another build" {
+	if got := f.whyReplace(ipctest.Encode(t, &hello.Start), 0); got != "it is of another build" {
 		t.Errorf("misfit of another build: %q", got)
 	}
 	same := func(a, b *os.File) bool {
@@ -157,35 +154,6 @@ func TestAProxyThatDoesNotAddUpIsNotAdopted(t *testing.T) {
 	}
 }
 
-// A backup that was killed had no VIP. Its next keeper finds that out, and protects the active's connections like any
-// other backup.
-func TestTheNextKeeperOfABackupInheritsNothing(t *testing.T) {
-	station, vips := viptest.NewSegment().Station(), addrs("10.77.0.100")
-	g := someGroup()
-	g.adopting = true
-	var err error
-	if g.machine, err = election.New(election.Config{Group: "vip", Node: "lb1", Boot: 1, Addr: station.Interface().Addr.Addr()}, time.Now()); err != nil {
-		t.Fatal(err)
-	}
-	if g.claimer, err = vip.NewClaimer(vip.Config{Addrs: vips, Adopt: true}, station.Link(), station.Wire(), nil); err != nil {
-		t.Fatal(err)
-	}
-	if g.reportAdopted(); !g.adopting {
-		t.Error("it does not look for VIPs")
-	}
-	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() { ended <- g.claimer.Run(ctx) }()
-	testenv.Until(t, "the backup knows that there is no VIP", func() bool {
-		g.reportAdopted()
-		return !g.adopting
-	})
-	stop()
-	if err := <-ended; err != nil {
-		t.Error(err)
-	}
-}
-
 // A process ID alone proves nothing. Only a proxy of this program may be killed.
 func TestOnlyAProxyIsKilled(t *testing.T) {
 	dir := t.TempDir()
@@ -212,8 +180,8 @@ func TestOnlyAProxyIsKilled(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := killProxy(cmd.Process.Pid); got != want {
-			t.Errorf("killProxy of %q: %v, want %v", args, got, want)
+		if got := KillProxy(cmd.Process.Pid); got != want {
+			t.Errorf("KillProxy of %q: %v, want %v", args, got, want)
 		}
 		in.Close() // ends the shell, if it still runs
 		err = cmd.Wait()
@@ -221,7 +189,7 @@ func TestOnlyAProxyIsKilled(t *testing.T) {
 			t.Errorf("%q ended by a signal: %v (%v), want %v", args, killed, err, want)
 		}
 	}
-	if killProxy(1 << 30) {
+	if KillProxy(1 << 30) {
 		t.Error("a process that does not exist was killed")
 	}
 }
@@ -234,7 +202,7 @@ func TestAProxyHasNoMoreLoopsThanFit(t *testing.T) {
 		if got != tc.want {
 			t.Errorf("%d loops for %d CPUs and %d frontends, want %d", got, tc.wanted, tc.frontends, tc.want)
 		}
-		if err := checkListenerCount(got, tc.frontends); (err == nil) != (tc.frontends <= maxListeners) {
+		if err := CheckListenerCount(got, tc.frontends); (err == nil) != (tc.frontends <= maxListeners) {
 			t.Errorf("%d loops and %d frontends: %v", got, tc.frontends, err)
 		}
 	}

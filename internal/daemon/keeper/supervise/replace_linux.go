@@ -1,4 +1,4 @@
-package keeper
+package supervise
 
 import (
 	"fmt"
@@ -23,10 +23,10 @@ import (
 // dies, a proxy that never served ends, and the next keeper adopts the serving one and those that drain. (In the
 // millisecond in which both serve, either may be adopted. The other one ends by itself, since no keeper adopts it.)
 const (
-	// warmLimit limits the wait until a new proxy sees as many backends up as the old one. Its health checks take one
+	// WarmLimit limits the wait until a new proxy sees as many backends up as the old one. Its health checks take one
 	// round trip, or at worst their timeout. After this time the replacement is given up. But if the old proxy must be
 	// replaced, the new one serves anyway if it has a backend.
-	warmLimit = 15 * time.Second
+	WarmLimit = 15 * time.Second
 	// retireExtra is how much longer than its deadline a retired proxy may take.
 	retireExtra = 3 * time.Second
 	// replaceRetry is the pause before the keeper tries a replacement of its own again.
@@ -42,8 +42,8 @@ type replacement struct {
 	tryAt  time.Time
 }
 
-// replace starts a replacement.
-func (d *proxies) replace(id uint64, reloading bool, now time.Time) {
+// Replace starts a replacement for the order with this number. Control gets the result.
+func (d *Proxies) Replace(id uint64, reloading bool, now time.Time) {
 	switch {
 	case d.start.Empty():
 		d.outcome(id, "there is no proxy, since the configuration has neither frontends nor pools", "")
@@ -65,108 +65,108 @@ func (d *proxies) replace(id uint64, reloading bool, now time.Time) {
 	}
 	next.runs = true
 	d.next, d.replacement.id, d.replacement.began = next, id, now
-	d.log.Info("replacing the proxy", "old", d.current.child.PID.Load())
-	d.keepAlive(next.child, proxyGrace)
+	d.host.Log.Info("replacing the proxy", "old", d.current.Child.PID.Load())
+	d.host.KeepAlive(next.Child, proxyGrace)
 }
 
-// reconcileReplacement lets a new proxy serve when it is ready, and gives it up if it takes too long. It also ends old proxies
+// Reconcile lets a new proxy serve when it is ready, and gives it up if it takes too long. It also ends old proxies
 // that take too long to drain.
-func (d *proxies) reconcileReplacement(reloading bool, now time.Time) {
+func (d *Proxies) Reconcile(reloading bool, now time.Time) {
 	d.serveAgain(now)
 	if d.start.Empty() {
 		d.dismiss(reloading, now)
 	} else if n := d.next; n != nil {
-		waited, limit := now.Sub(d.replacement.began), warmLimit
+		waited, limit := now.Sub(d.replacement.began), WarmLimit
 		if d.replacement.wanted != "" {
-			limit = 2 * warmLimit
+			limit = 2 * WarmLimit
 		}
 		switch {
 		case n.abandoned:
 		case waited > limit:
 			d.giveUpNext(fmt.Sprintf("the new proxy saw %d backends up after %v, the old one sees %d", n.up, limit, d.current.up))
-		case n.conn != nil && !n.serveSent && n.listed && (d.asWarm(n) || !d.current.ready || waited > warmLimit && (n.up > 0 || n.total == 0)):
+		case n.Conn != nil && !n.serveSent && n.listed && (d.asWarm(n) || !d.current.ready || waited > WarmLimit && (n.up > 0 || n.total == 0)):
 			d.sendServe(n)
 		}
-	} else if d.replacement.wanted != "" && d.current.ready && d.control.conn != nil && !now.Before(d.replacement.tryAt) {
+	} else if d.replacement.wanted != "" && d.current.ready && d.control.Connected() && !now.Before(d.replacement.tryAt) {
 		d.replacement.tryAt = now.Add(replaceRetry)
-		d.log.Info("the proxy must be replaced", "reason", d.replacement.wanted)
-		d.replace(0, reloading, now)
+		d.host.Log.Info("the proxy must be replaced", "reason", d.replacement.wanted)
+		d.Replace(0, reloading, now)
 	}
 	for _, p := range d.old {
-		if p.conn != nil && now.After(p.endBy) {
-			d.log.Warn("a retired proxy did not end in time; killing it", "pid", p.child.PID.Load(), "connections_left", p.clients.Total)
-			p.conn.Close()
+		if p.Conn != nil && now.After(p.endBy) {
+			d.host.Log.Warn("a retired proxy did not end in time; killing it", "pid", p.Child.PID.Load(), "connections_left", p.clients.Total)
+			p.Conn.Close()
 		}
 	}
 }
 
 // asWarm says whether a new proxy can take the place of the serving one. One that must be replaced may count backends
 // that the configuration no longer has. Then it is enough that all are checked, and that no more pools lack one.
-func (d *proxies) asWarm(n *proxy) bool {
+func (d *Proxies) asWarm(n *proxy) bool {
 	old := d.current
 	return n.up >= old.up || d.replacement.wanted != "" && !n.warming && n.pools-n.livePools <= old.pools-old.livePools
 }
 
 // promote makes next the serving proxy.
-func (d *proxies) promote(now time.Time) {
+func (d *Proxies) promote(now time.Time) {
 	old, next := d.current, d.next
 	d.next = nil
 	d.retire(next, now)
 	d.becomeReady(next, now)
 	d.replacement.wanted = ""
-	took, pid := now.Sub(d.replacement.began).Round(time.Millisecond), old.child.PID.Load()
-	d.log.Info("the proxy was replaced", "old", pid, "new", d.current.child.PID.Load(), "took", took)
-	d.control.send(&ipc.Outcome{ID: d.replacement.id, Message: fmt.Sprintf(
+	took, pid := now.Sub(d.replacement.began).Round(time.Millisecond), old.Child.PID.Load()
+	d.host.Log.Info("the proxy was replaced", "old", pid, "new", d.current.Child.PID.Load(), "took", took)
+	d.control.Send(&ipc.Outcome{ID: d.replacement.id, Message: fmt.Sprintf(
 		"the proxy (process %d) was replaced by process %d in %v; it ends with the last of its connections, or in %v",
-		pid, d.current.child.PID.Load(), took, d.drainTime)})
+		pid, d.current.Child.PID.Load(), took, d.drainTime)})
 }
 
 // retire replaces the serving proxy by next. The old one ends after its connections.
-func (d *proxies) retire(next *proxy, now time.Time) {
+func (d *Proxies) retire(next *proxy, now time.Time) {
 	old := d.current
 	d.current = next
 	d.old = append(d.old, old)
 	d.sendRetire(old, now)
 }
 
-func (d *proxies) sendRetire(p *proxy, now time.Time) {
+func (d *Proxies) sendRetire(p *proxy, now time.Time) {
 	p.endBy = now.Add(d.drainTime + retireExtra)
-	p.send(&ipc.Retire{Grace: d.drainTime})
+	p.Send(&ipc.Retire{Grace: d.drainTime})
 }
 
 // dismiss ends a proxy that has nothing to do any more, unless a reload is about to need it.
-func (d *proxies) dismiss(reloading bool, now time.Time) {
+func (d *Proxies) dismiss(reloading bool, now time.Time) {
 	if !d.current.ready || reloading || now.Before(d.replacement.tryAt) {
 		return
 	}
 	later, err := d.newProxy() // it starts when a reload gives it work
 	if err != nil {
 		d.replacement.tryAt = now.Add(replaceRetry)
-		d.log.Error("the proxy, which nothing needs any more, cannot be ended yet", "err", err)
+		d.host.Log.Error("the proxy, which nothing needs any more, cannot be ended yet", "err", err)
 		return
 	}
-	d.log.Info("the proxy ends: the configuration has neither frontends nor pools", "pid", d.current.child.PID.Load())
+	d.host.Log.Info("the proxy ends: the configuration has neither frontends nor pools", "pid", d.current.Child.PID.Load())
 	d.retire(later, now)
 	d.replacement.wanted = ""
 }
 
 // giveUpNext ends a replacement without effect.
-func (d *proxies) giveUpNext(why string) {
+func (d *Proxies) giveUpNext(why string) {
 	n := d.next
 	n.abandoned = true
-	n.disconnect()
+	n.Disconnect()
 	d.outcome(d.replacement.id, why+"; the old one serves on", "look at the balancer's log")
 }
 
 // outcome tells control why a proxy was not replaced.
-func (d *proxies) outcome(id uint64, why, remedy string) {
-	d.log.Warn("the proxy was not replaced", "reason", why)
-	d.control.refuse(id, why, remedy)
+func (d *Proxies) outcome(id uint64, why, remedy string) {
+	d.host.Log.Warn("the proxy was not replaced", "reason", why)
+	d.control.Refuse(id, why, remedy)
 }
 
 // ended handles the end of any proxy. If it was the serving one, ended returns true, and the caller decides whether to
 // restart it.
-func (d *proxies) ended(ev children.Ended) (served bool) {
+func (d *Proxies) ended(ev children.Ended) (served bool) {
 	p := d.of(ev.Child)
 	if p == nil {
 		return false
@@ -183,11 +183,11 @@ func (d *proxies) ended(ev children.Ended) (served bool) {
 		}
 	default:
 		d.old = slices.DeleteFunc(d.old, func(o *proxy) bool { return o == p })
-		d.log.Info("the retired proxy has ended", "connections_left", left.Total)
+		d.host.Log.Info("the retired proxy has ended", "connections_left", left.Total)
 	}
-	p.setRestart(false)
+	p.Child.SetRestart(false)
 	if err := p.progress.close(); err != nil {
-		d.log.Warn("the memory shared with the old proxy could not be closed", "err", err)
+		d.host.Log.Warn("the memory shared with the old proxy could not be closed", "err", err)
 	}
 	return false
 }

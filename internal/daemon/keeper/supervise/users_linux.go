@@ -1,0 +1,51 @@
+package supervise
+
+import (
+	"fmt"
+	"log/slog"
+	"os/user"
+
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+)
+
+// Names of the keeper's children. Each is the hidden subcommand of a process, or the name of its user, or both.
+const (
+	ProxyName     = "proxy"
+	ControlName   = "control"
+	RunnerName    = "runner"
+	HookName      = "hook"
+	CertifierName = "acme"
+	SpeakerName   = "speaker"
+)
+
+// fallbackUIDs are the users of the children, if the system has no user of their name. The numbers lie in the range that
+// systemd gives to dynamic users, and no distribution assigns them.
+var fallbackUIDs = map[string]uint32{
+	ControlName:   61947,
+	ProxyName:     61948,
+	HookName:      61949,
+	CertifierName: 61950,
+	SpeakerName:   61951,
+}
+
+// Identity looks up the user of a child. That is too slow for the loop.
+func Identity(name string) children.Identity { return children.IdentityFor(name, fallbackUIDs[name]) }
+
+// identityOf looks up a user by name, with its groups. The default user need not exist.
+func identityOf(name string) (children.Identity, error) {
+	u, err := user.Lookup(name)
+	switch {
+	case err != nil && name == config.DefaultUser:
+		return Identity(HookName), nil
+	case err != nil:
+		return children.Identity{}, fmt.Errorf("%w; create it: useradd --system %s", err, name)
+	}
+	return children.IdentityOf(u, fallbackUIDs[HookName])
+}
+
+// CheckUsers returns an error if a hook, template or check command of a configuration names a user that does not exist.
+func CheckUsers(c *config.Config) error {
+	_, err := newRunners(runnerStarts(c, 0), c, slog.New(slog.DiscardHandler))
+	return err
+}
