@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/internal/daemon/keeper"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/reload"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/internal/tools/color"
 )
@@ -138,7 +138,7 @@ certificates.`,
 			if err != nil {
 				return err
 			}
-			if err := keeper.CheckSegments(args[0], cfg); err != nil {
+			if err := reload.CheckSegments(args[0], cfg); err != nil {
 				return err
 			}
 			for _, w := range cfg.Warnings {

@@ -22,6 +22,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/reload"
 	"github.com/tandem-lb/tandem/internal/daemon/proxy"
 	"github.com/tandem-lb/tandem/internal/daemon/runner"
 )
@@ -59,9 +60,9 @@ func runLB(cfg *config.Config, file string, beside config.Overrides) error {
 		log.Error("the applied configuration does not start, so the one before it is used", "err", err)
 		return again()
 	}
-	var source *keeper.Source
+	var source *reload.Source
 	if file != "" {
-		source = &keeper.Source{File: file, Overrides: beside}
+		source = &reload.Source{File: file, Overrides: beside}
 	}
 	k.Reload(source, hangups)
 	k.ReopenLogs(rotated)
@@ -165,5 +166,5 @@ func childCommands() []*cobra.Command {
 			},
 		}
 	}
-	return []*cobra.Command{child("control", control.Run), child("proxy", proxy.Run), child("reader", keeper.Read), child("runner", runner.Run), child("acme", acme.Run), child("applier", apply.Run), child("speaker", bgp.Run)}
+	return []*cobra.Command{child("control", control.Run), child("proxy", proxy.Run), child("reader", reload.Read), child("runner", runner.Run), child("acme", acme.Run), child("applier", apply.Run), child("speaker", bgp.Run)}
 }

@@ -4,10 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"net/netip"
-	"os"
-	"os/exec"
 	"reflect"
 	"slices"
 	"time"
@@ -47,22 +44,10 @@ type applier struct {
 // versionTried is an event: the answer to an ipc.TryVersion.
 type versionTried struct{ *ipc.Outcome }
 
-// inEffectOf returns the ipc.InEffect of a configuration, or nil if it does not take part.
-func inEffectOf(cfg *config.Config) (*ipc.Encoded, error) {
-	if cfg.Bundle() == nil {
-		return nil, nil
-	}
-	files, err := json.Marshal(cfg.Bundle())
-	if err != nil {
-		return nil, err
-	}
-	return ipc.Encode(&ipc.InEffect{Bundle: files})
-}
-
 // reconcileApplier starts or stops the process as needed, and sends it what has changed.
 func (l *loop) reconcileApplier() {
 	a, r := &l.applier, l.reloads
-	wanted := r.plan.InEffect != nil && r.source != nil
+	wanted := r.InEffect().Bundle != nil && r.Source() != nil
 	l.peers.SetApplies(wanted)
 	switch {
 	case wanted && !a.running:
@@ -79,28 +64,29 @@ func (l *loop) reconcileApplier() {
 
 func (l *loop) updateApplier() {
 	a, r := &l.applier, l.reloads
-	if a.inEffect != r.plan.InEffect {
-		a.inEffect = r.plan.InEffect
+	if a.inEffect != r.InEffect().Bundle {
+		a.inEffect = r.InEffect().Bundle
 		a.Send(a.inEffect)
 	}
-	m := ipc.ApplierStart{Node: l.name, File: r.source.File, Overrides: a.sent.Overrides, Peers: l.peers.Addrs(), Links: a.links}
+	m := ipc.ApplierStart{Node: l.name, File: r.Source().File, Overrides: a.sent.Overrides, Peers: l.peers.Addrs(), Links: a.links}
 	if m.Overrides == nil {
-		m.Overrides, _ = json.Marshal(r.source.Overrides) // only texts
+		m.Overrides, _ = json.Marshal(r.Source().Overrides) // only texts
 	}
 	slices.SortFunc(m.Peers, netip.AddrPort.Compare)
 	if !reflect.DeepEqual(m, a.sent) {
 		a.sent = m
 		a.Send(&m)
 	}
-	if order := a.reload; order != nil && r.current == nil && !l.supervisor.Proxies.Status().Busy && l.supervisor.Control.Ready() {
-		a.reload = nil
+	if order := a.reload; order != nil {
 		conn := a.Conn
-		r.begin(0, false, order.Running)
-		r.current.report = func(failed string) {
-			if a.Conn == conn && r.plan.InEffect != nil {
+		report := func(failed string) {
+			if a.Conn == conn && r.InEffect().Bundle != nil {
 				l.updateApplier()
 				a.Send(&ipc.Outcome{ID: order.ID, Error: failed})
 			}
+		}
+		if r.RequestApplied(order.Running, report) {
+			a.reload = nil
 		}
 	}
 }
@@ -112,7 +98,7 @@ func (a *applier) started(conn *ipc.Conn) {
 func (l *loop) applierEnded() {
 	a := &l.applier
 	a.Conn = nil
-	if a.running = l.reloads.plan.InEffect != nil; !a.running {
+	if a.running = l.reloads.InEffect().Bundle != nil; !a.running {
 		a.state = nil
 	}
 	a.Child.SetRestart(a.running)
@@ -134,16 +120,11 @@ func (l *loop) applierMessage(m ipc.Message) {
 			a.stop()
 		}
 	case *ipc.TryVersion:
-		running := r.plan.Config
-		q := &readRequest{Source: *r.source, Bundle: m.Bundle, For: planInput{Version: r.version, Loops: l.supervisor.Proxies.Settings().Loops}}
-		l.goBackground(func(ctx context.Context) {
-			p, err := r.read(ctx, q)
-			if err == nil {
-				err = wouldStart(p.Config, running)
-			}
+		running := r.InEffect().Config
+		r.Try(m.Bundle, func(ctx context.Context, next *config.Config, err error) {
 			answer := &ipc.Outcome{ID: m.ID}
 			if err == nil {
-				answer.Taken, err = takenVIPs(ctx, p.Config, running)
+				answer.Taken, err = takenVIPs(ctx, next, running)
 			}
 			if err != nil {
 				answer.Error = err.Error()
@@ -151,57 +132,6 @@ func (l *loop) applierMessage(m ipc.Message) {
 			l.emit(versionTried{answer})
 		})
 	}
-}
-
-// load reads the configuration that a reader is asked for. Files that are not on the disk yet are checked against this host
-// as well, since nobody has tried them here.
-func (q *readRequest) load() (*config.Config, error) {
-	if q.Running != nil {
-		return q.Source.loadLivePart(q.Running)
-	}
-	if q.Bundle == nil {
-		return q.Source.load()
-	}
-	var b config.Bundle
-	if err := json.Unmarshal(q.Bundle, &b); err != nil {
-		return nil, err
-	}
-	cfg, err := b.Parse(q.Source.File)
-	if err == nil {
-		err = cfg.Apply(q.Source.Overrides)
-	}
-	if err != nil {
-		return nil, err
-	}
-	errs := []error{CheckSegments(q.Source.File, cfg)}
-	for _, program := range cfg.Programs() {
-		if _, err := exec.LookPath(program); err != nil && !unseen(program) {
-			errs = append(errs, fmt.Errorf("the program %s cannot be run here: %w; programs do not travel, so install it first", program, errors.Unwrap(err)))
-		}
-	}
-	return cfg, errors.Join(errs...)
-}
-
-// loadLivePart reads what a reload can change of the configuration, and takes the rest from the bundle that is in effect.
-func (s *Source) loadLivePart(running []byte) (*config.Config, error) {
-	var b config.Bundle
-	if err := json.Unmarshal(running, &b); err != nil {
-		return nil, err
-	}
-	cfg, err := config.Load(s.File)
-	if err == nil {
-		cfg, err = cfg.LivePart(&b)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return cfg, cfg.Apply(s.Overrides)
-}
-
-// unseen says whether only another user can tell if a program can be run.
-func unseen(program string) bool {
-	info, err := os.Stat(program)
-	return errors.Is(err, os.ErrPermission) || err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0
 }
 
 // compared says whether the election may begin. It waits until the balancer knows whether its version is outdated.

@@ -21,6 +21,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/listen"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/reload"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/internal/test/ipctest"
 	"github.com/tandem-lb/tandem/vip"
@@ -60,7 +61,7 @@ func (s *site) start(name string, station *viptest.Station) *balancer {
 	b.voter = quorum.NewVoter(name, b.boot, time.Now())
 	b.facts.Backends = readiness.Backends{Up: 4, Total: 4, LivePools: 2, Pools: 2}
 
-	l := &loop{node: node{name: name, interval: cfg.Cluster.AdvertInterval, since: time.Now(), log: log}, reloads: &reloader{plan: new(plan)}}
+	l := &loop{node: node{name: name, interval: cfg.Cluster.AdvertInterval, since: time.Now(), log: log}, reloads: reload.New(new(reload.Loaded), nil, reload.Host{})}
 	l.emit = func(ev event) { b.after(0, func() { b.handle(ev) }) }
 	l.goBackground = func(f func(context.Context)) { go f(ctx) }
 	l.goWithTimeout = l.goBackground
@@ -112,7 +113,7 @@ func (s *site) start(name string, station *viptest.Station) *balancer {
 // startProxy returns a supervisor whose proxy serves. It takes the proxy's memory from the first message, as a proxy does.
 func (b *balancer) startProxy(cfg *config.Config) *supervise.Supervisor {
 	t := b.site.t
-	s, started := supervised(t, cfg, proxyStart(cfg, 1, 0))
+	s, started := supervised(t, cfg, proxyStart(cfg))
 	b.proxy = started[supervise.ProxyName]
 	keeper, proxy := ipctest.Ends(t)
 	s.Started(children.Started{Child: b.proxy, Conn: keeper}, time.Now())

@@ -3,9 +3,7 @@ package keeper
 import (
 	"context"
 	"crypto/ed25519"
-	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -22,6 +20,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/reload"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
 )
@@ -71,7 +70,7 @@ func (k *Keeper) buildCertifier(dir string) (ipc.Stored, error) {
 	ordered := c.wanted()
 	if dir == "" {
 		if ordered {
-			return ipc.Stored{}, errNoStateForCertificates
+			return ipc.Stored{}, reload.ErrNoStateDir
 		}
 		return ipc.Stored{}, nil
 	}
@@ -85,8 +84,6 @@ func (k *Keeper) buildCertifier(dir string) (ipc.Stored, error) {
 	}
 	return s, nil
 }
-
-var errNoStateForCertificates = errors.New("certificates are ordered (frontend.tls.names, or label_hosts), and there is nowhere to keep them: set state_dir in [control]")
 
 func readStored(file string) (s ipc.Stored, err error) {
 	data, err := os.ReadFile(file)
@@ -272,31 +269,6 @@ func (c *certifier) orderedStates() (all []status.Certificate) {
 				s.Frontend = f.Name
 				all = append(all, s)
 			}
-		}
-	}
-	return all
-}
-
-// certificatesOf returns the certificates for the status: names and end, but no keys. Control needs no more.
-func certificatesOf(frontends []settings.Frontend) (all []status.Certificate) {
-	for _, f := range frontends {
-		if f.TLS == nil {
-			continue
-		}
-		for _, c := range f.TLS.Certificates {
-			block, _ := pem.Decode(c.Chain)
-			if block == nil {
-				continue
-			}
-			leaf, err := x509.ParseCertificate(block.Bytes)
-			if err != nil {
-				continue // the check of the configuration has reported it
-			}
-			names := leaf.DNSNames
-			for _, ip := range leaf.IPAddresses {
-				names = append(names, ip.String())
-			}
-			all = append(all, status.Certificate{Frontend: f.Name, File: c.File, Names: names, NotAfter: leaf.NotAfter})
 		}
 	}
 	return all

@@ -1,16 +1,7 @@
 package keeper
 
 import (
-	"bytes"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
-	"encoding/json"
-	"encoding/pem"
-	"math/big"
 	"testing"
-	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
@@ -25,27 +16,5 @@ func TestABookThatCannotBeReadStaysAsItIs(t *testing.T) {
 	c.handleStore(&ipc.StoreCerts{States: []status.Certificate{{Names: []string{"www.example.com"}}}})
 	if string(c.store) != "a later version" || c.writing || len(c.proxies.Settings().Issued.Certificates) != 1 || len(c.states) != 1 || !c.changed {
 		t.Errorf("book %s, being written: %v, in use %v, states %v", c.store, c.writing, c.proxies.Settings().Issued, c.states)
-	}
-}
-
-func TestTheStatusLearnsNamesAndEndOfACertificateAndNoKey(t *testing.T) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	end := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: []string{"www.example.com"}, NotAfter: end}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	chain := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
-	tls := &settings.TLS{Certificates: []settings.Certificate{{File: "www.pem", Chain: chain, Key: []byte("top secret")}, {File: "broken.pem", Chain: []byte("no PEM")}}}
-	got := certificatesOf([]settings.Frontend{{Name: ":443", TLS: tls}, {Name: ":80"}})
-	if len(got) != 1 || got[0].Frontend != ":443" || got[0].File != "www.pem" || len(got[0].Names) != 1 || got[0].Names[0] != "www.example.com" || !got[0].NotAfter.Equal(end) {
-		t.Errorf("%+v", got)
-	}
-	if b, err := json.Marshal(got); err != nil || bytes.Contains(b, []byte("secret")) {
-		t.Errorf("%s, %v", b, err)
 	}
 }

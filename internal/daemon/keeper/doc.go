@@ -14,6 +14,7 @@
 //	package peers       adverts, sessions and state channels with other keepers
 //	package readiness   decides whether this balancer can serve
 //	package supervise   owns the proxies, control and the runners of hooks
+//	package reload      reads the configuration, and makes all processes use a new one
 //	package children    starts and ends processes, takes their rights away
 //	package listen      opens sockets
 //	package alarm       wakes the loop
@@ -21,9 +22,6 @@
 //
 //	certifier           the process that orders certificates
 //	speaker             the process that announces the VIPs to routers
-//	reloader            makes all processes use a new configuration
-//	plan                a configuration in the keeper's form: the few settings that it uses itself,
-//	                    and the rest encoded for others
 //	tracks              runs the operator's checks of this host
 //	backendLinks        watches the interfaces that lead to backends
 //	voting              asks for votes and casts this node's own, with policy "safety"
@@ -55,7 +53,7 @@
 // as a user of their own if the keeper may change users. The keeper creates every socket that needs rights, keeps it,
 // and passes it on. So when a process dies, its successor serves the same queue of connections.
 //
-// The reader lives only while it reads the file of a reload ([Read]). It runs as the keeper's user, since it reads the
+// The reader lives only while it reads the file of a reload ([reload.Read]). It runs as the keeper's user, since it reads the
 // same files.
 //
 //	child dies    control: started again; the election does not notice

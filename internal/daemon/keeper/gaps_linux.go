@@ -22,7 +22,7 @@ type offers struct {
 // sendOffer tells the peers what this balancer serves: at once after a change or a new channel, and again in case it was lost.
 func (l *loop) sendOffer(now time.Time) {
 	o := &l.offers
-	if own := l.reloads.plan.Service.Offer; len(l.groups) > 0 && (own != o.sent || now.Sub(o.sentAt) >= readinessInterval) {
+	if own := l.reloads.InEffect().Service.Offer; len(l.groups) > 0 && (own != o.sent || now.Sub(o.sentAt) >= readinessInterval) {
 		o.sent, o.sentAt = own, now
 		l.peers.Broadcast(peers.Message{Offer: []byte(own)})
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/listen"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/reload"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/vip"
 )
@@ -34,8 +35,8 @@ var ErrRunning = errors.New("another tandem lb runs here")
 
 // Keeper is the parent process of a balancer.
 type Keeper struct {
-	cfg     *config.Config // in the form of a plan
-	plan    *plan          // from the start
+	cfg     *config.Config // from New on, that of first
+	first   *reload.Loaded // the configuration of the start
 	log     *slog.Logger
 	admin   *net.UnixListener
 	loop    *loop
@@ -64,12 +65,12 @@ func New(cfg *config.Config, version string, level *slog.LevelVar, log *slog.Log
 	if err := k.listenAdmin(); err != nil {
 		return nil, err
 	}
-	logWarnings(k.log, cfg)
+	reload.LogWarnings(k.log, cfg)
 	loops := k.orphans.Loops(cfg.Proxy.Loops, len(cfg.Frontends))
-	if k.plan, err = firstPlan(cfg, &planInput{Version: version, Loops: loops}); err != nil {
+	if k.first, err = reload.First(cfg, version, loops); err != nil {
 		return nil, err
 	}
-	k.cfg = k.plan.Config
+	k.cfg = k.first.Config
 	return k, k.build(version, loops, level)
 }
 
@@ -139,8 +140,8 @@ func (k *Keeper) build(version string, loops int, level *slog.LevelVar) error {
 	if err := k.buildProcesses(loops); err != nil {
 		return err
 	}
-	l.connect(k.plan, level)
-	l.reloads.version = version
+	l.connect()
+	l.reloads = l.newReloader(k.first, version, level)
 	return nil
 }
 
@@ -175,7 +176,7 @@ func (k *Keeper) buildProcesses(loops int) error {
 	if err != nil {
 		return err
 	}
-	cfg := k.plan.proxyConfig(loops)
+	cfg := k.first.ProxyConfig(loops)
 	cfg.Start.Issued = stored.Issued
 	proxies, err := supervise.NewProxies(cfg, k.orphans, supervise.Host{
 		Log: k.log, Listen: listen.Frontend, KeepAlive: func(c *children.Child, grace time.Duration) { l.keepAlive(c, grace) },
@@ -189,7 +190,7 @@ func (k *Keeper) buildProcesses(loops int) error {
 		return err
 	}
 	l.speaker = k.newSpeaker()
-	l.supervisor, err = supervise.New(proxies, k.cfg, k.plan.Control, files)
+	l.supervisor, err = supervise.New(proxies, k.cfg, k.first.Control, files)
 	return err
 }
 

@@ -2,23 +2,12 @@ package keeper
 
 import (
 	"fmt"
-	"net/netip"
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
-
-func TestABalancerOffersItsLabelHosts(t *testing.T) {
-	var b serviceBuilder
-	at := netip.MustParseAddrPort("192.0.2.1:80")
-	b.labels(&settings.Frontend{}, "g", at)
-	b.labels(&settings.Frontend{Labels: &settings.FrontendLabels{Hosts: []string{"a.example"}}}, "g", at)
-	if len(b.offered) != 1 || fmt.Sprint(b.needs[0].AnyOf) != "[labels 80 a.example labels 80 *.example labels 80 *]" {
-		t.Errorf("%+v", b)
-	}
-}
 
 func TestLabelsOrderOnlyAllowedNamesAndNotWithoutEnd(t *testing.T) {
 	start := ipc.ProxyStart{Loops: 1}

@@ -14,6 +14,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/reload"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/vip"
 )
@@ -71,7 +72,7 @@ type loop struct {
 	stateError  string // why state_dir is not used
 	certifier   *certifier
 	applier     applier
-	reloads     *reloader
+	reloads     *reload.Reloader
 	notifier    systemdNotifier
 	events      chan event
 	alarm       *alarm.Alarm // rings for each event, and when adverts arrive
@@ -80,7 +81,6 @@ type loop struct {
 	rehearsals  rehearsals
 	offers      offers
 	poolViews   poolViews
-	diskFile    diskFile
 	voting      voting
 	leftovers   leftovers
 
@@ -95,16 +95,12 @@ type loop struct {
 }
 
 // connect connects the parts that work together.
-func (l *loop) connect(p *plan, level *slog.LevelVar) {
+func (l *loop) connect() {
 	l.transitions.control, l.certifier.proxies = l.supervisor.Control, l.supervisor.Proxies
 	l.rehearsals = rehearsals{node: &l.node, proxies: l.supervisor.Proxies, control: l.supervisor.Control}
 	for _, g := range l.groups {
 		g.node, g.peers, g.proxies = &l.node, l.peers, l.supervisor.Proxies
 		g.step = func(ev election.Event) { l.step(g, ev) }
-	}
-	l.reloads = &reloader{
-		node: &l.node, supervisor: l.supervisor, certifier: l.certifier, plan: p, read: readInChild,
-		commit: func(r *reload) error { return l.commit(r, level) },
 	}
 }
 
@@ -261,19 +257,13 @@ func (l *loop) handle(ev event) {
 	case announced:
 		l.transitions.announced(ev)
 	case reloadRequested:
-		l.reloads.request(0, false)
+		l.reloads.Request(0, false)
 	case logReopenRequested:
 		l.reopenLog()
 	case logOpened:
 		l.logOpened(ev)
-	case configLoaded:
-		l.reloads.loaded(ev)
-	case fileChanged:
-		l.fileChanged()
-	case fileChecked:
-		l.fileChecked(ev)
-	case socketsOpened:
-		l.reloads.opened(ev)
+	case reload.Event:
+		l.reloads.Handle(ev)
 	case peers.CertPeer:
 		l.certifier.Send(new(ipc.CertPeer), ev.File)
 		ev.File.Close()
@@ -451,8 +441,8 @@ func (l *loop) reconcile(now time.Time) {
 	for _, g := range l.groups {
 		l.transitions.flushOverdue(&g.trace, now)
 	}
-	l.supervisor.Proxies.Reconcile(l.reloads.current != nil, now)
-	l.reloads.checkDeadline(now)
+	l.supervisor.Proxies.Reconcile(l.reloads.Busy(), now)
+	l.reloads.Reconcile(now)
 	l.reconcileApplier()
 	l.reconcileLeftovers(now)
 	l.reconcileFences()

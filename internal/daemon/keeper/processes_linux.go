@@ -72,19 +72,17 @@ func (l *loop) childMessage(ev children.Message) {
 	case *ipc.Fault:
 		l.rehearsals.inject(m, l.withoutSpare(time.Now()))
 	case *ipc.ReplaceProxy:
-		l.supervisor.Proxies.Replace(m.ID, l.reloads.current != nil, time.Now())
+		l.supervisor.Proxies.Replace(m.ID, l.reloads.Busy(), time.Now())
 	case *ipc.RetryCerts:
 		l.supervisor.Control.Send(l.certifier.retry(m))
 	case *ipc.RelayAnswer:
 		l.peers.Relayed(m.Datagram, m.To)
 	case *ipc.CheckFile:
-		l.checkFile(m.ID)
+		l.reloads.CheckFile(m.ID)
 	case *ipc.Reload:
-		l.reloads.request(m.ID, m.DryRun)
-	case *ipc.Prepared:
-		l.reloads.prepared(supervise.ControlName, m)
-	case *ipc.Committed:
-		l.reloads.committed(supervise.ControlName, m)
+		l.reloads.Request(m.ID, m.DryRun)
+	default:
+		l.reloads.Message(supervise.ControlName, m)
 	}
 }
 
@@ -117,12 +115,8 @@ func (l *loop) proxyMessage(ev children.Message) {
 		if from == supervise.Serving {
 			l.certifier.handleIssueAck(m.ID)
 		}
-	case *ipc.Prepared:
-		l.reloads.prepared(supervise.ProxyName, m)
-	case *ipc.Warm:
-		l.reloads.warm(m)
-	case *ipc.Committed:
-		l.reloads.committed(supervise.ProxyName, m)
+	default:
+		l.reloads.Message(supervise.ProxyName, m)
 	}
 }
 
@@ -153,7 +147,7 @@ func (l *loop) childEnded(ev children.Ended) {
 		l.speaker.ended()
 		l.speaker.Child.SetRestart(true)
 	default:
-		l.reloads.lost(l.supervisor.Ended(ev))
+		l.reloads.Lost(l.supervisor.Ended(ev))
 	}
 }
 

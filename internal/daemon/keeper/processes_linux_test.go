@@ -19,7 +19,6 @@ type fixture struct {
 	t       *testing.T
 	l       *loop
 	now     time.Time
-	control chan ipc.Message           // messages to control
 	started map[string]*children.Child // the newest child of each name
 }
 
@@ -45,16 +44,10 @@ func supervised(t *testing.T, cfg *config.Config, start ipc.ProxyStart) (*superv
 // newFixture returns a loop with a proxy that serves, and the messages to that proxy.
 func newFixture(t *testing.T) (*fixture, chan ipc.Message) {
 	t.Helper()
-	return fixtureOf(t, new(config.Config), ipc.ProxyStart{Loops: 1, Pools: []settings.Pool{{Name: "web"}}})
-}
-
-func fixtureOf(t *testing.T, cfg *config.Config, start ipc.ProxyStart) (*fixture, chan ipc.Message) {
-	t.Helper()
 	c := &fixture{t: t, now: time.Unix(1000, 0)}
 	c.l = &loop{links: newBackendLinks(), node: node{log: slog.New(slog.DiscardHandler)}, certifier: new(certifier)}
-	c.l.supervisor, c.started = supervised(t, cfg, start)
-	c.l.connect(nil, new(slog.LevelVar))
-	c.control = c.start(supervise.ControlName)
+	c.l.supervisor, c.started = supervised(t, new(config.Config), ipc.ProxyStart{Loops: 1, Pools: []settings.Pool{{Name: "web"}}})
+	c.l.connect()
 	proxy := c.start(supervise.ProxyName)
 	c.receives(supervise.ProxyName, &ipc.Ready{})
 	return c, proxy
@@ -64,7 +57,6 @@ func fixtureOf(t *testing.T, cfg *config.Config, start ipc.ProxyStart) (*fixture
 func (c *fixture) start(name string) chan ipc.Message {
 	c.t.Helper()
 	conn, heard := ipctest.Pair(c.t)
-	c.started[name].Ready.Store(true)
 	c.l.childStarted(children.Started{Child: c.started[name], Conn: conn})
 	return heard
 }

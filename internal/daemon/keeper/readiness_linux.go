@@ -82,7 +82,7 @@ func (l *loop) factsOf(g *group, f readiness.Facts) readiness.Facts {
 	st, ifi := g.machine.Status(), g.iface.current()
 	f.Active, f.ClaimFault = st.State == election.Active, cmp.Or(g.blocked(), l.voting.fenceFault(g))
 	f.Outdated, f.Copying = l.applier.outdated(), g.copies.joining
-	f.Group, f.Needs = g.name, l.reloads.plan.Service.Needs
+	f.Group, f.Needs = g.name, l.reloads.InEffect().Service.Needs
 	if !g.downAt.IsZero() {
 		f.DownInterface = ifi.Name
 	}

@@ -1,7 +1,6 @@
 package keeper
 
 import (
-	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -9,6 +8,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"math/big"
 	"net/netip"
@@ -23,19 +23,35 @@ import (
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
-	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
-	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
-	"github.com/tandem-lb/tandem/internal/test/ipctest"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/reload"
 	"github.com/tandem-lb/tandem/vip"
 )
+
+// startMessages returns what control and the proxy are started with.
+func startMessages(t *testing.T, c *config.Config) (control ipc.ControlStart, proxy ipc.ProxyStart) {
+	t.Helper()
+	loaded, err := reload.First(c, "v", 1)
+	if err == nil {
+		err = errors.Join(json.Unmarshal(loaded.Control.Body, &control), json.Unmarshal(loaded.Proxy.Body, &proxy))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return control, proxy
+}
+
+// proxyStart returns the keeper's view of what a proxy with one loop is started with.
+func proxyStart(c *config.Config) ipc.ProxyStart {
+	return (&reload.Loaded{Config: c}).ProxyConfig(1).Start
+}
 
 // sentToProcesses returns everything that a configuration makes the keeper and its children do, in the form of their messages.
 func sentToProcesses(t *testing.T, c *config.Config) string {
 	t.Helper()
-	control := controlStart(c, "v", int(c.Log.Level))
+	control, proxy := startMessages(t, c)
 	control.ConfigHash = "" // it changes with every key
 	b, err := json.Marshal([]any{
-		control, proxyStart(c, 1, int(c.Log.Level)), c.Proxy, c.Log, c.Cluster.BalancerKeys, c.Tracks, c.Hooks, c.Templates, c.CheckCommands, certifyConfig(c),
+		control, proxy, c.Proxy, c.Log, c.Cluster.BalancerKeys, c.Tracks, c.Hooks, c.Templates, c.CheckCommands, certifyConfig(c),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -142,7 +158,8 @@ func TestEachKeyIsBroughtIntoEffectByAReloadOrRefusedByName(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sent, control, proxy := sentToProcesses(t, old), controlStart(old, "v", 0), proxyStart(old, 1, 0)
+	sent := sentToProcesses(t, old)
+	control, proxy := startMessages(t, old)
 	lines, section, tried := strings.Split(base, "\n"), "", 0
 	for i, line := range lines {
 		if strings.HasPrefix(line, "[") {
@@ -204,7 +221,7 @@ func TestEachKeyIsBroughtIntoEffectByAReloadOrRefusedByName(t *testing.T) {
 // mustNotBeFixed fails if the keeper allows a reload that control or the proxy would refuse.
 func mustNotBeFixed(t *testing.T, oldControl *ipc.ControlStart, oldProxy *ipc.ProxyStart, new *config.Config) {
 	t.Helper()
-	control, proxy := controlStart(new, "v", 0), proxyStart(new, 1, 0)
+	control, proxy := startMessages(t, new)
 	if fixed := oldControl.Fixed(&control); fixed != "" {
 		t.Errorf("control refuses to change its %s while it runs", fixed)
 	}
@@ -213,89 +230,7 @@ func mustNotBeFixed(t *testing.T, oldControl *ipc.ControlStart, oldProxy *ipc.Pr
 	}
 }
 
-// reloading starts a reload from one text to another, as order 9, and loads the new one. It returns the plan of the
-// first text.
-func reloading(t *testing.T, from, to string) (c *fixture, before *plan) {
-	t.Helper()
-	old, err := loadReference(t, from)
-	if err != nil {
-		t.Fatal(err)
-	}
-	const loops = 17 // with as many frontends as a configuration may have, these are too many sockets
-	if before, err = firstPlan(old, &planInput{Loops: loops}); err != nil {
-		t.Fatal(err)
-	}
-	c, _ = fixtureOf(t, before.Config, before.proxyConfig(loops).Start)
-	events := make(chan event, 8)
-	c.l.emit = func(ev event) { events <- ev }
-	c.l.goBackground = func(f func(context.Context)) { f(t.Context()) }
-	r := c.l.reloads
-	r.plan = before
-	r.source, r.read = new(Source), func(_ context.Context, q *readRequest) (*plan, error) {
-		cfg, err := loadReference(t, to)
-		if err != nil {
-			return nil, badConfig(err.Error())
-		}
-		return q.For.plan(cfg)
-	}
-	r.request(9, false)
-	for len(events) > 0 {
-		c.l.handle(<-events)
-	}
-	return c, before
-}
-
-func (c *fixture) dies(name string) { c.l.childEnded(children.Ended{Child: c.started[name]}) }
-
-func (c *fixture) outcome() *ipc.Outcome {
-	c.t.Helper()
-	return ipctest.Next[*ipc.Outcome](c.t, c.control)
-}
-
 const reloadBase = "[[vip]]\naddress = \"192.168.42.42\"\n[[frontend]]\nlisten = \":80\"\npool = \"web\"\n[pool.web]\n"
-
-const oneHook = "[[hook]]\nname = \"h\"\nevents = [\"fault\"]\ncommand = [\"/bin/true\"]\n"
-
-// manyFrontends returns the text of n frontends.
-func manyFrontends(n int) string {
-	var b strings.Builder
-	for i := range n {
-		fmt.Fprintf(&b, "[[frontend]]\nlisten = \":%d\"\npool = \"web\"\n", 1000+i)
-	}
-	return b.String()
-}
-
-func TestAReloadEndsWithoutEffectWhoeverCannotDoIt(t *testing.T) {
-	retries := reloadBase + "retries = 1\n"
-	for name, tc := range map[string]struct {
-		to   string
-		then func(c *fixture)
-		want string
-	}{
-		"a mistake in the file": {reloadBase + "retires = 1\n", func(*fixture) {}, `did you mean "retries"`},
-		"what cannot change":    {reloadBase + "[proxy]\nloops = 3\n", func(*fixture) {}, "proxy.loops"},
-		"too many frontends":    {reloadBase + manyFrontends(255), func(*fixture) {}, "more than the"},
-		"the proxy refuses":     {retries, func(c *fixture) { c.receives(supervise.ProxyName, &ipc.Prepared{ID: 1, Error: "not so"}) }, "not so"},
-		"control refuses":       {retries, func(c *fixture) { c.receives(supervise.ControlName, &ipc.Prepared{ID: 1, Error: "nor I"}) }, "nor I"},
-		"the proxy dies":        {retries, func(c *fixture) { c.dies(supervise.ProxyName) }, "proxy process ended"},
-		"a new runner dies": {reloadBase + oneHook, func(c *fixture) {
-			c.receives(supervise.ProxyName, &ipc.Prepared{ID: 1})
-			c.dies(supervise.RunnerName)
-		}, "the runner of tandem-hook ended"},
-		"nobody answers in time": {retries, func(c *fixture) { c.l.reloads.checkDeadline(time.Now().Add(time.Hour)) }, "not ready for it"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			c, before := reloading(t, reloadBase, tc.to)
-			tc.then(c)
-			if o := c.outcome(); !strings.Contains(o.Error, tc.want) || o.Remedy == "" {
-				t.Errorf("told %+v, want %q and a remedy", o, tc.want)
-			}
-			if c.l.reloads.current != nil || c.l.reloads.plan != before || !reflect.DeepEqual(c.l.supervisor.Proxies.Settings(), before.proxyConfig(17).Start) {
-				t.Error("something has changed")
-			}
-		})
-	}
-}
 
 // A node's own priority applies to groups without one.
 func TestAReloadedPriorityIsWhatTheNextAdvertSays(t *testing.T) {
@@ -328,13 +263,6 @@ func TestAReloadedPriorityIsWhatTheNextAdvertSays(t *testing.T) {
 				t.Errorf("with %q the advert of %s says priority %d, want %d", tc.node, g.name, got, tc.want[i])
 			}
 		}
-	}
-}
-
-func TestAReloadOfTheSameFileDoesNothing(t *testing.T) {
-	c, _ := reloading(t, reloadBase, "# a comment\n"+reloadBase)
-	if o := c.outcome(); o.Error != "" || !strings.Contains(o.Message, "already") {
-		t.Errorf("told %+v", o)
 	}
 }
 
@@ -386,6 +314,36 @@ func TestARenewedCertificateIsAChange(t *testing.T) {
 	if len(changes) != 1 || changes[0].Key != "frontend.:80.tls.certificates" || !changes[0].Live || strings.Contains(changes[0].String(), "KEY") {
 		t.Errorf("a renewed certificate: %v", changes)
 	}
-	control, proxy := controlStart(before, "v", 0), proxyStart(before, 1, 0)
+	control, proxy := startMessages(t, before)
 	mustNotBeFixed(t, &control, &proxy, after)
+}
+
+// A loaded configuration must contain everything that the keeper itself uses.
+func TestALoadedConfigurationHasAllThatTheKeeperUses(t *testing.T) {
+	cfg, err := loadReference(t, config.Reference)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := reload.First(cfg, "v", 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	used := func(c *config.Config) string {
+		var sockets []string
+		start := proxyStart(c)
+		for _, f := range start.Frontends {
+			sockets = append(sockets, fmt.Sprint(f.Name, f.Listen, f.Mode, f.TLS != nil && len(f.TLS.Names) > 0))
+		}
+		b, err := json.Marshal([]any{c.Hooks, c.Templates, c.CheckCommands, certifyConfig(c), c.Tracks, c.Cluster.Join, c.Cluster.BalancerKeys, c.Warnings, start.LogFile, start.Empty(), c.BGP})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return fmt.Sprintf("%s\n%v\n%+v\n%+v\n%+v %+v %+v\n%v", b, sockets, c.Node, c.Proxy, c.Log, c.VIPs, c.Control.Status, c.Stats.Socket)
+	}
+	if got, want := used(p.Config), used(cfg); got != want {
+		t.Errorf("in the loaded configuration is\n%s\nwant\n%s", got, want)
+	}
+	if got, want := groupConfigs(p.Config), groupConfigs(cfg); len(got) == 0 || !reflect.DeepEqual(got, want) {
+		t.Errorf("groups in the loaded configuration\n%+v\nwant\n%+v", got, want)
+	}
 }

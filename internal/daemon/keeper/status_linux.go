@@ -51,7 +51,7 @@ func (l *loop) state(now time.Time) *ipc.KeeperState {
 		},
 	}
 	s.Tracks, s.ShortOfCPU, s.StateError = l.tracks.states(), proxy.ShortOfCPU, l.stateError
-	s.Gaps, s.File = l.gaps(), l.diskFile.result
+	s.Gaps, s.File = l.gaps(), l.reloads.File()
 	s.Channels, _ = l.peers.Listeners()
 	s.Processes = append(s.Processes, l.supervisor.Processes()...)
 	if l.certifier.running {
@@ -65,7 +65,7 @@ func (l *loop) state(now time.Time) *ipc.KeeperState {
 	}
 	for _, g := range l.groups {
 		gs := g.state(now)
-		gs.Subnet, gs.Prefixes = g.iface.current().Addr.Masked(), prefixes(l.reloads.plan.Config.VIPs, g.name)
+		gs.Subnet, gs.Prefixes = g.iface.current().Addr.Masked(), prefixes(l.reloads.InEffect().Config.VIPs, g.name)
 		gs.Spread, gs.Forwards = g.forwarding.planner.Status(), g.layer4State()
 		translated, tracking := g.natState()
 		gs.Forwards, gs.Tracking = append(gs.Forwards, translated...), tracking

@@ -62,7 +62,7 @@ func (l *loop) notifySystemd(now time.Time) {
 		started: proxy.CanServe() && !l.anyInState(election.Init), owned: owned, ownerWait: ownerWait,
 		warm: warm, serving: proxy.Backends.LivePools >= proxy.Backends.Pools,
 		alive:     l.serving.answering(now) == "",
-		reloading: l.reloads.current != nil && !l.reloads.current.dry, status: l.summary(),
+		reloading: l.reloads.Reloading(), status: l.summary(),
 		stopping: l.stopping && !l.applier.restarting, // the process goes on after a restart
 	})
 	if len(lines) == 0 {

@@ -1,11 +1,11 @@
-package keeper
+package reload
 
 import (
 	"strings"
 	"testing"
 )
 
-func TestTheResultOfAReloadHasTheWarningsOfItsPlan(t *testing.T) {
+func TestTheResultOfAReloadHasTheWarningsOfItsFile(t *testing.T) {
 	const rules = "[[frontend.rule]]\nhost = [\"api\"]\n[[frontend.rule]]\npath = [\"/login\"]\nsource_rate = \"5/m\"\n"
 	p, err := readInChild(t.Context(), readRequestFor(t, "[pool.web]\n[[frontend]]\nlisten = \":80\"\npool = \"web\"\n"+rules))
 	if err != nil {

@@ -1,7 +1,8 @@
-package keeper
+package reload
 
 import (
 	"fmt"
+	"log/slog"
 
 	"github.com/tandem-lb/tandem/internal/config"
 )
@@ -19,4 +20,14 @@ func withWarnings(message string, warnings config.Errors) string {
 		message += fmt.Sprintf("\nwarning: %s:%d: %s", w.File, w.Line, w.Msg)
 	}
 	return message
+}
+
+// LogWarnings logs the warnings about a configuration that is about to take effect.
+func LogWarnings(log *slog.Logger, c *config.Config) {
+	for _, w := range c.Warnings {
+		log.Warn(w.Msg, "file", w.File, "line", w.Line, "remedy", w.Remedy)
+	}
+	if table := c.Misnamed(); table != "" {
+		log.Warn("a [node] table is not used, since this balancer has another name", "table", table, "node", c.Node.Name)
+	}
 }

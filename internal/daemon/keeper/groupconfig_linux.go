@@ -2,9 +2,7 @@ package keeper
 
 import (
 	"cmp"
-	"crypto/ed25519"
 	"crypto/rand"
-	"crypto/sha256"
 	"encoding/binary"
 	"net/netip"
 	"slices"
@@ -13,7 +11,6 @@ import (
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/settings"
-	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/dsr"
@@ -95,58 +92,6 @@ func groupConfigs(c *config.Config) []groupConfig {
 		out[i].vips, out[i].nat, out[i].ownUDP = vips, natServicesOf(c, out[i].vip.Addrs), datagramPortsOf(c)
 	}
 	return out
-}
-
-func controlStart(c *config.Config, version string, level int) ipc.ControlStart {
-	m := ipc.ControlStart{
-		Node: c.Node.Name, Version: version, GossipAddr: c.Cluster.Gossip.Addr(), GossipPort: c.Cluster.Gossip.Port(),
-		Advertise: c.Node.Advertise, AdvertPort: c.Cluster.AdvertPort, Join: c.Cluster.Join, GossipKeys: c.Cluster.GossipKeys,
-		StatusPage: c.Control.Status.Port() != 0, StatusAllow: c.Control.StatusAllow, StatusHosts: c.Control.StatusHosts, StatusCert: c.Control.StatusCert,
-		LogLevel: level, ConfigHash: c.Hash(), Inventory: c.Inventory(), Consul: c.Consul,
-	}
-	for _, t := range c.Control.AdminTokens {
-		sum := sha256.Sum256(t)
-		m.AdminTokens = append(m.AdminTokens, sum[:])
-	}
-	for _, v := range c.VIPs {
-		m.Near = append(m.Near, v.Address)
-	}
-	if keys := c.Cluster.BalancerKeys; len(keys) > 0 {
-		m.ProofKey = config.ProofKey(keys[0])
-	}
-	for _, key := range c.Cluster.BalancerKeys {
-		m.ProvenBy = append(m.ProvenBy, config.ProofKey(key).Public().(ed25519.PublicKey))
-	}
-	m.Pools = slices.Grow(m.Pools, len(c.Pools))
-	forwarded := map[string]bool{}
-	for _, f := range c.Frontends {
-		if f.Mode == "http" {
-			m.Routes = append(m.Routes, f.Routes())
-		}
-		if f.Forwards() && !f.NAT() {
-			forwarded[f.Pool] = true
-		}
-	}
-	for _, p := range c.Pools {
-		p.Members.Forwarded = forwarded[p.Members.Name]
-		m.Pools = append(m.Pools, p.Members)
-	}
-	m.Templates, m.Hooks, m.Certificates = c.Templates, c.Hooks, certificatesOf(c.Frontends)
-	m.Checks, m.Labels = c.CheckCommands, c.Labels
-	m.Statistics, m.StatsSocket = c.Stats.Statistics, c.Stats.Socket != ""
-	return m
-}
-
-func proxyStart(c *config.Config, loops, level int) ipc.ProxyStart {
-	m := ipc.ProxyStart{Loops: loops, MaxConn: c.Proxy.MaxConn, MaxMemory: c.Proxy.MaxMemory, TotalConn: c.Proxy.TotalConn, OrphanTime: c.Proxy.OrphanTime, Frontends: c.Served(), LogLevel: level, LogFile: c.AccessLog.File, Syslog: c.Syslog}
-	m.Pools = slices.Grow(m.Pools, len(c.Pools))
-	for _, p := range c.Pools {
-		m.Pools = append(m.Pools, p.Pool)
-	}
-	if m.Tracing = c.Tracing; m.Tracing.Endpoint != "" {
-		m.Tracing.Node = c.Node.Name
-	}
-	return m
 }
 
 // newBoot makes a boot id: random and never 0.

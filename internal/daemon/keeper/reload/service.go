@@ -1,4 +1,4 @@
-package keeper
+package reload
 
 import (
 	"fmt"
@@ -12,9 +12,9 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
 )
 
-// service is what the clients of the VIPs get from a configuration. Balancers of different versions compare its keys,
+// Service is what the clients of the VIPs get from a configuration. Balancers of different versions compare its keys,
 // so these never change.
-type service struct {
+type Service struct {
 	Needs []readiness.Need
 	Offer readiness.Offer
 }
@@ -26,7 +26,7 @@ type serviceBuilder struct {
 }
 
 // serviceOf describes a configuration. certificates are those from its files.
-func serviceOf(c *config.Config, certificates []status.Certificate) service {
+func serviceOf(c *config.Config, certificates []status.Certificate) Service {
 	var b serviceBuilder
 	for _, v := range c.VIPs {
 		b.add(readiness.Need{Level: readiness.LevelVIP, Group: v.Group, AnyOf: []string{vipKey(v)}, Missing: status.NoVIP(v.Address, v.Group)})
@@ -54,7 +54,7 @@ func serviceOf(c *config.Config, certificates []status.Certificate) service {
 	for _, p := range c.Pools {
 		b.offer(readiness.LevelPool, "pool "+p.Name, time.Time{})
 	}
-	s := service{Offer: readiness.NewOffer(b.offered)}
+	s := Service{Offer: readiness.NewOffer(b.offered)}
 	for _, n := range b.needs {
 		if n.Level < s.Offer.Levels() { // the keeper must not search through more than it could send
 			s.Needs = append(s.Needs, n)

@@ -1,4 +1,4 @@
-package keeper
+package reload
 
 import (
 	"testing"
@@ -13,8 +13,8 @@ func TestAReloadIsRefusedIfTheProxyWouldIgnoreItsFilters(t *testing.T) {
 	} {
 		for _, knows := range []bool{false, true} {
 			c, _ := reloading(t, reloadBase, reloadBase+entry)
-			c.receives(supervise.ProxyName, &ipc.Prepared{ID: 1, KnowsFilters: knows})
-			if goesOn := c.l.reloads.current != nil; goesOn != knows {
+			c.r.Message(supervise.ProxyName, &ipc.Prepared{ID: 1, KnowsFilters: knows})
+			if goesOn := c.r.current != nil; goesOn != knows {
 				t.Errorf("%q with a proxy that knows filters (%v): the reload goes on: %v", entry, knows, goesOn)
 			}
 		}

@@ -1,6 +1,7 @@
-package keeper
+package reload
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 	"testing"
@@ -15,7 +16,7 @@ import (
 func TestWhatOneConfigurationLacksToServeTheClientsOfAnother(t *testing.T) {
 	now := time.Unix(2e9, 0)
 	type change func(*config.Config, *status.Certificate)
-	describe := func(change change) service {
+	describe := func(change change) Service {
 		c := &config.Config{
 			VIPs: []config.VIP{{Address: netip.MustParseAddr("192.0.2.1"), Group: "default"}, {Address: netip.MustParseAddr("2001:db8::1"), Group: "default"}},
 			Frontends: []settings.Frontend{
@@ -69,5 +70,15 @@ func TestWhatOneConfigurationLacksToServeTheClientsOfAnother(t *testing.T) {
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: %q, want %q", what, got, c.want)
 		}
+	}
+}
+
+func TestABalancerOffersItsLabelHosts(t *testing.T) {
+	var b serviceBuilder
+	at := netip.MustParseAddrPort("192.0.2.1:80")
+	b.labels(&settings.Frontend{}, "g", at)
+	b.labels(&settings.Frontend{Labels: &settings.FrontendLabels{Hosts: []string{"a.example"}}}, "g", at)
+	if len(b.offered) != 1 || fmt.Sprint(b.needs[0].AnyOf) != "[labels 80 a.example labels 80 *.example labels 80 *]" {
+		t.Errorf("%+v", b)
 	}
 }

@@ -1,4 +1,4 @@
-package keeper
+package reload
 
 import (
 	"context"
@@ -54,7 +54,7 @@ func readRequestFor(t *testing.T, text string) *readRequest {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return &readRequest{Source: Source{file, config.Overrides{Name: "lb1", LogLevel: "warn"}}, For: planInput{Version: "v", Loops: 2, Reload: 7}}
+	return &readRequest{Source: Source{file, config.Overrides{Name: "lb1", LogLevel: "warn"}}, For: conversion{Version: "v", Loops: 2, Reload: 7}}
 }
 
 // largeText returns a configuration with 2,000 backends and 500 rules.
@@ -174,36 +174,6 @@ func TestAReaderThatHangsIsKilledAndShowsNoSecret(t *testing.T) {
 	}
 	if left := readers(); len(left) > 0 {
 		t.Errorf("%v is left", left)
-	}
-}
-
-// A plan must contain everything that the keeper itself uses.
-func TestAPlanHasAllThatTheKeeperUses(t *testing.T) {
-	cfg, err := loadReference(t, config.Reference)
-	if err != nil {
-		t.Fatal(err)
-	}
-	p, err := firstPlan(cfg, &planInput{Loops: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	used := func(c *config.Config) string {
-		var sockets []string
-		start := proxyStart(c, 1, 0)
-		for _, f := range start.Frontends {
-			sockets = append(sockets, fmt.Sprint(f.Name, f.Listen, f.Mode, f.TLS != nil && len(f.TLS.Names) > 0))
-		}
-		b, err := json.Marshal([]any{c.Hooks, c.Templates, c.CheckCommands, certifyConfig(c), c.Tracks, c.Cluster.Join, c.Cluster.BalancerKeys, c.Warnings, start.LogFile, start.Empty(), c.BGP})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return fmt.Sprintf("%s\n%v\n%+v\n%+v\n%+v %+v %+v\n%v", b, sockets, c.Node, c.Proxy, c.Log, c.VIPs, c.Control.Status, c.Stats.Socket)
-	}
-	if got, want := used(p.Config), used(cfg); got != want {
-		t.Errorf("in the plan is\n%s\nwant\n%s", got, want)
-	}
-	if got, want := groupConfigs(p.Config), groupConfigs(cfg); len(got) == 0 || !reflect.DeepEqual(got, want) {
-		t.Errorf("groups in the plan\n%+v\nwant\n%+v", got, want)
 	}
 }
 

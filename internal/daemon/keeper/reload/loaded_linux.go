@@ -1,0 +1,144 @@
+package reload
+
+import (
+	"bytes"
+	"compress/flate"
+	"encoding/gob"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
+)
+
+// Loaded is a configuration in the keeper's form. The keeper itself needs only a small part of a large configuration.
+// The rest is for other processes, and stays in the encoded form that they are sent.
+type Loaded struct {
+	Config  *config.Config // the part that the keeper uses: see keeperPart
+	Control *ipc.Encoded   // an ipc.ControlStart
+	Proxy   *ipc.Encoded   // an ipc.ProxyStart, without issued certificates
+	Hash    string
+	Summary []byte // for comparison with the next configuration
+	Service Service
+
+	Bundle *ipc.Encoded // an ipc.InEffect; nil: the balancer does not take part in 'tandem apply'
+
+	UsesFilters bool // see settings.Frontend.UsesFilters
+	UsesFormats bool // see config.Config.UsesFormats
+
+	// Differences to the configuration in effect; all empty at the start.
+	Changed []string     // keys
+	Fixed   []string     // those keys that cannot change while the balancer runs
+	Changes *ipc.Encoded // an ipc.Reloaded
+
+	stamps []fileStamp // of the files that a reload has read; nil at the start
+}
+
+// conversion is the input for a [Loaded] besides the configuration.
+type conversion struct {
+	Version string
+	Loops   int    // of the proxy
+	Reload  uint64 // number of the reload; 0: the start
+	Before  []byte // summary of the configuration in effect; nil: there is none
+}
+
+// convert puts a configuration into the keeper's form.
+func (p *conversion) convert(cfg *config.Config) (made *Loaded, err error) {
+	control, proxy := controlStart(cfg, p.Version, int(cfg.Log.Level)), proxyStart(cfg, p.Loops, int(cfg.Log.Level))
+	control.Programs = p.Reload
+	made = &Loaded{Config: keeperPart(cfg), Hash: control.ConfigHash, Service: serviceOf(cfg, control.Certificates)}
+	made.UsesFormats = cfg.UsesFormats()
+	made.UsesFilters = slices.ContainsFunc(cfg.Frontends, func(f settings.Frontend) bool { return f.UsesFilters() })
+	now := cfg.Summary()
+	if p.Before != nil {
+		var before config.Summary
+		if err := unpack(p.Before, &before); err != nil {
+			return nil, err
+		}
+		if err := made.compare(before.Diff(now)); err != nil {
+			return nil, err
+		}
+	}
+	var errs [4]error
+	made.Control, errs[0] = ipc.Encode(&control)
+	made.Proxy, errs[1] = ipc.Encode(&proxy)
+	made.Summary, errs[2] = pack(now)
+	made.Bundle, errs[3] = inEffectOf(cfg)
+	return made, errors.Join(errs[:]...)
+}
+
+// compare records the differences to the configuration in effect.
+func (l *Loaded) compare(changes []config.Change) (err error) {
+	told := ipc.Reloaded{Changes: make([]status.Change, len(changes))}
+	for i, c := range changes {
+		told.Changes[i] = status.Change{Key: c.Key, From: c.From, To: c.To, What: c.What, Live: c.Live, Text: c.String()}
+		if l.Changed = append(l.Changed, c.Key); !c.Live {
+			l.Fixed = append(l.Fixed, c.Key)
+		}
+	}
+	l.Changes, err = ipc.Encode(&told)
+	return err
+}
+
+// First converts the configuration of the start, for a proxy with this number of loops. It encodes and decodes the
+// result as for a reload, so that no part of cfg stays in memory.
+func First(cfg *config.Config, version string, loops int) (made *Loaded, err error) {
+	input := conversion{Version: version, Loops: loops}
+	if made, err = input.convert(cfg); err != nil {
+		return nil, err
+	}
+	b, err := toBytes(made)
+	if err != nil {
+		return nil, err
+	}
+	made = new(Loaded)
+	return made, fromBytes(b, made)
+}
+
+// keeperPart returns a configuration without the parts that only other processes use.
+func keeperPart(c *config.Config) *config.Config {
+	o := *c
+	o.Nodes, o.Pools = nil, make([]config.Pool, min(1, len(c.Pools))) // the keeper only needs to know whether there are any
+	o.Frontends = slices.Clone(c.Frontends)
+	for i := range o.Frontends {
+		f := &o.Frontends[i]
+		f.Rules, f.Filters, f.Auth, f.ErrorPages, f.SNI = nil, nil, nil, nil, nil
+		if f.TLS != nil {
+			f.TLS = &settings.TLS{Names: f.TLS.Names}
+		}
+	}
+	return &o
+}
+
+// ProxyConfig returns the configuration of proxies with this number of loops.
+func (l *Loaded) ProxyConfig(loops int) supervise.ProxyConfig {
+	c := l.Config
+	return supervise.ProxyConfig{Start: proxyStart(c, loops, int(c.Log.Level)), Encoded: l.Proxy, Timeout: c.Proxy.Timeout, DrainTime: c.Proxy.DrainTime}
+}
+
+// pack compresses a summary to about a tenth, since it contains the same keys many times.
+func pack(s *config.Summary) ([]byte, error) {
+	var b bytes.Buffer
+	w, err := flate.NewWriter(&b, flate.BestSpeed)
+	if err == nil {
+		err = errors.Join(gob.NewEncoder(w).Encode(s), w.Close())
+	}
+	return b.Bytes(), err
+}
+
+func unpack(b []byte, s *config.Summary) error {
+	return gob.NewDecoder(flate.NewReader(bytes.NewReader(b))).Decode(s)
+}
+
+// extraTime is added to both limits of a reload: eight seconds for each megabyte that the processes must read, which is enough on a
+// busy host. 10,000 pools have several.
+func (l *Loaded) extraTime() time.Duration {
+	if l == nil || l.Proxy == nil {
+		return 0
+	}
+	return time.Duration(len(l.Proxy.Body)>>20) * 8 * time.Second
+}
