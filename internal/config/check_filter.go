@@ -14,21 +14,17 @@ import (
 func (c *frontendChecker) filters() (all []route.Filter) {
 	names := map[string]position{}
 	for i, raw := range c.raw.Filter {
-		f := route.Filter{
-			Rule: c.entry(&raw.rawEntry), Allow: c.networks(raw.Allow), Deny: c.networks(raw.Deny), ForwardAuth: c.forwardAuth(raw),
-			EditRequest: headerEdits(raw.EditRequest), EditResponse: headerEdits(raw.EditResponse),
-			NoCompression: !raw.Compression.V, ServerTimeout: raw.ServerTimeout.V,
-			Pools: words(raw.Pools), RequireBackends: c.required(raw.RequireBackends),
-			FormatRequest: headerLines(raw.FormatRequest), FormatResponse: headerLines(raw.FormatResponse),
-		}
-		for _, t := range raw.Pools.V {
+		f := raw.Filter
+		f.Rule = c.entry(&raw.rawEntry, &raw.Rule)
+		f.ForwardAuth, f.RequireBackends, f.NoCompression = c.forwardAuth(raw), c.required(raw.RequireBackends), !raw.Compression.V
+		for _, t := range raw.listOf(&raw.Pools).V {
 			c.ownPool(t)
 		}
 		f.Name = raw.name(i)
 		at := raw.Key
-		if raw.Name.Set {
-			at = raw.Name.At
-			c.name(raw.Name, "the filter's name")
+		if raw.OwnName.Set {
+			at = raw.OwnName.At
+			c.name(raw.OwnName, "the filter's name")
 		}
 		reportDuplicate(&c.report, names, f.Name, at, fmt.Sprintf("the filter %q", f.Name))
 		for _, p := range f.Problems() {
@@ -37,8 +33,8 @@ func (c *frontendChecker) filters() (all []route.Filter) {
 		if max(len(f.SetRequest)+len(f.AddRequest)+len(f.RemoveRequest), len(f.SetResponse)+len(f.AddResponse)+len(f.RemoveResponse)) > maxHeaders {
 			c.add(raw.Key, fmt.Sprintf("filter %s changes more than %d headers of a message", f.Name, maxHeaders), "make two filters of it")
 		}
-		if raw.Allow.Set && !raw.Allow.Bad && len(raw.Allow.V) == 0 {
-			c.warn(raw.Allow.At, "an empty allow lets every client in", `to refuse all, write deny = ["0.0.0.0/0", "::/0"]`)
+		if allow := raw.listOf(&raw.Allow); allow.Set && !allow.Bad && len(allow.V) == 0 {
+			c.warn(allow.At, "an empty allow lets every client in", `to refuse all, write deny = ["0.0.0.0/0", "::/0"]`)
 		}
 		all = append(all, f)
 	}

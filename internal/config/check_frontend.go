@@ -473,8 +473,8 @@ func (f *files) errorPages(l list) (all []settings.ErrorPage) {
 
 // name returns the name of a rule or filter, or its number in the list.
 func (raw *rawEntry) name(i int) string {
-	if raw.Name.V != "" {
-		return raw.Name.V
+	if raw.OwnName.V != "" {
+		return raw.OwnName.V
 	}
 	return strconv.Itoa(i + 1)
 }
@@ -486,9 +486,9 @@ func (c *frontendChecker) rules() (all []route.Rule) {
 		r := c.rule(rr)
 		r.Name = rr.name(i)
 		at := rr.Key
-		if rr.Name.Set {
-			at = rr.Name.At
-			c.name(rr.Name, "the rule's name")
+		if rr.OwnName.Set {
+			at = rr.OwnName.At
+			c.name(rr.OwnName, "the rule's name")
 		}
 		reportDuplicate(&c.report, names, r.Name, at, fmt.Sprintf("the rule %q", r.Name))
 		if r.Pool != "" && !c.pools[r.Pool] && !c.partial {
@@ -516,22 +516,16 @@ func matchesAll(r *route.Rule) bool {
 	return len(r.Hosts)+len(r.Methods)+len(r.Paths)+len(r.Prefixes)+len(r.Headers)+len(r.HeaderRegex)+len(r.QueryRegex)+len(r.Sources) == 0 && r.Regex+r.HostRegex == "" && !r.Negates()
 }
 
-// entry returns the part that rules and filters share.
-func (r *report) entry(raw *rawEntry) route.Rule {
-	r.warnAsterisks(raw)
-	return route.Rule{
-		Hosts: words(raw.Host), Methods: words(raw.Method), Paths: words(raw.Path), Prefixes: words(raw.PathPrefix),
-		HostRegex: raw.HostRegex.V, Regex: raw.PathRegex.V, Headers: headerLines(raw.Header), HeaderRegex: headerLines(raw.HeaderExpr),
-		QueryRegex: words(raw.QueryRegex), Sources: r.networks(raw.Source), Rate: r.rate(raw.SourceRate), Auth: raw.Auth.V,
-		NotHosts: words(raw.NotHost), NotMethods: words(raw.NotMethod), NotPaths: words(raw.NotPath), NotPrefixes: words(raw.NotPathPrefix),
-		NotRegex: raw.NotPathRegex.V, NotHeaders: headerLines(raw.NotHeader), NotSources: r.networks(raw.NotSource),
-		SetRequest: headerLines(raw.SetRequest), AddRequest: headerLines(raw.AddRequest), RemoveRequest: words(raw.RemoveRequest),
-		SetResponse: headerLines(raw.SetResponse), AddResponse: headerLines(raw.AddResponse), RemoveResponse: words(raw.RemoveResponse),
-	}
+// entry completes the part that rules and filters share. plain is the rule within raw's table.
+func (r *report) entry(raw *rawEntry, plain *route.Rule) route.Rule {
+	r.warnAsterisks(slices.Concat(raw.listOf(&plain.Paths).V, raw.listOf(&plain.Prefixes).V))
+	rule := *plain
+	rule.Rate, rule.Auth = r.rate(raw.SourceRate), raw.UserList.V
+	return rule
 }
 
 func (c *frontendChecker) rule(raw *rawRule) route.Rule {
-	rule := c.entry(&raw.rawEntry)
+	rule := c.entry(&raw.rawEntry, &raw.Rule)
 	rule.BodyLimit, rule.Split = int64(raw.MaxBodyBytes.V), c.split(raw.Split)
 	rule.Pool, rule.Redirect, rule.Status, rule.Body = raw.Pool.V, raw.Redirect.V, raw.Status.V, raw.Body.V
 	rule.ReplacePrefix, rule.Rewrite, rule.RewriteRegex = raw.ReplacePrefix.V, raw.Rewrite.V, raw.RewriteRegex.V
@@ -551,19 +545,20 @@ func positionOf(raw any, header position, p route.Problem) position {
 		if f.key != key {
 			continue
 		}
-		l := v.FieldByIndex(f.Index).Interface()
+		l := f.in(v).Interface()
 		if items, ok := l.(list); ok && item < len(items.V) {
 			return items.V[item].At
 		}
-		_, at, _ := l.(value).isSet()
-		return at
+		if _, at, set := l.(value).isSet(); set {
+			return at
+		}
 	}
 	return header
 }
 
 // warnAsterisks warns about paths that no request has.
-func (r *report) warnAsterisks(raw *rawEntry) {
-	for _, t := range slices.Concat(raw.Path.V, raw.PathPrefix.V) {
+func (r *report) warnAsterisks(paths []text) {
+	for _, t := range paths {
 		if strings.HasSuffix(t.V, "*") {
 			r.warn(t.At, fmt.Sprintf("%q matches only paths with a literal asterisk", t.V),
 				fmt.Sprintf("path_prefix = [%q] matches all paths with that prefix; use path_regex for other patterns", cmp.Or(strings.TrimRight(t.V, "/*"), "/")))
@@ -654,12 +649,12 @@ func (c *frontendChecker) auth() (used []settings.Auth) {
 		entries = append(entries, &f.rawEntry)
 	}
 	for _, r := range entries {
-		name := r.Auth.V
+		name := r.UserList.V
 		a, known := c.auths[name]
 		switch {
-		case !r.Auth.Set || r.Auth.Bad || slices.ContainsFunc(used, func(u settings.Auth) bool { return u.Name == name }):
+		case !r.UserList.Set || r.UserList.Bad || slices.ContainsFunc(used, func(u settings.Auth) bool { return u.Name == name }):
 		case !known && !c.partial:
-			c.add(r.Auth.At, fmt.Sprintf("there is no user list %q", name), fmt.Sprintf("add [auth.%s]", name))
+			c.add(r.UserList.At, fmt.Sprintf("there is no user list %q", name), fmt.Sprintf("add [auth.%s]", name))
 		case known:
 			used = append(used, a)
 		}

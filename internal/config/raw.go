@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
 // The raw types contain what a file says, before any check that needs more than one value. Their tags are the schema:
@@ -130,41 +131,19 @@ type rawCompression struct {
 	MinBytes   number `toml:"min_bytes" default:"1024" min:"0" max:"1073741824"`
 }
 
-// rawEntry has the keys that rules and filters share.
+// rawEntry has the keys that rules and filters share, beside the plain ones in route.Rule.
+// Its fields must not have the names of that type's, which would hide both.
 type rawEntry struct {
-	Name       text `toml:"name"`
-	Host       list `toml:"host" max:"100"`
-	HostRegex  text `toml:"host_regex"`
-	Method     list `toml:"method" max:"100"`
-	Path       list `toml:"path" max:"100"`
-	PathPrefix list `toml:"path_prefix" max:"100"`
-	PathRegex  text `toml:"path_regex"`
-	Header     list `toml:"header" max:"100"`
-	HeaderExpr list `toml:"header_regex" max:"100"`
-	QueryRegex list `toml:"query_regex" max:"100"`
-	Source     list `toml:"source" max:"100"`
+	table
+	OwnName    text `toml:"name"`
 	SourceRate text `toml:"source_rate"`
-	Auth       text `toml:"auth"`
-
-	NotHost       list `toml:"not_host" max:"100"`
-	NotMethod     list `toml:"not_method" max:"100"`
-	NotPath       list `toml:"not_path" max:"100"`
-	NotPathPrefix list `toml:"not_path_prefix" max:"100"`
-	NotPathRegex  text `toml:"not_path_regex"`
-	NotHeader     list `toml:"not_header" max:"100"`
-	NotSource     list `toml:"not_source" max:"100"`
-
-	SetRequest     list `toml:"set_request_headers" max:"64"`
-	AddRequest     list `toml:"add_request_headers" max:"64"`
-	RemoveRequest  list `toml:"remove_request_headers" max:"64"`
-	SetResponse    list `toml:"set_response_headers" max:"64"`
-	AddResponse    list `toml:"add_response_headers" max:"64"`
-	RemoveResponse list `toml:"remove_response_headers" max:"64"`
+	UserList   text `toml:"auth"`
 }
 
 type rawRule struct {
-	table
 	rawEntry
+	route.Rule
+
 	MaxBodyBytes number `toml:"max_body_bytes" default:"0" min:"0" max:"1099511627776"`
 
 	Split         list   `toml:"split" max:"100"`
@@ -179,25 +158,17 @@ type rawRule struct {
 }
 
 type rawFilter struct {
-	table
 	rawEntry
-	Allow list `toml:"allow" max:"1000"`
-	Deny  list `toml:"deny" max:"1000"`
+	route.Filter
 
 	ForwardAuth        text     `toml:"forward_auth"`
 	ForwardAuthPath    text     `toml:"forward_auth_path" default:"/"`
 	ForwardAuthHeaders list     `toml:"forward_auth_headers" max:"32"`
 	ForwardAuthTimeout duration `toml:"forward_auth_timeout" default:"5s" min:"100ms" max:"1m"`
 
-	Pools           list `toml:"pools" max:"10000"`
 	RequireBackends list `toml:"require_backends" max:"100"`
-	FormatRequest   list `toml:"format_request_headers" max:"64"`
-	FormatResponse  list `toml:"format_response_headers" max:"64"`
 
-	EditRequest   list     `toml:"edit_request_headers" max:"64"`
-	EditResponse  list     `toml:"edit_response_headers" max:"64"`
-	Compression   boolean  `toml:"compression" default:"true"`
-	ServerTimeout duration `toml:"server_timeout" min:"100ms" max:"24h"`
+	Compression boolean `toml:"compression" default:"true"`
 }
 
 type rawAuth struct {

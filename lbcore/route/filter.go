@@ -13,6 +13,8 @@ import (
 )
 
 // Filter applies to every request that fits its conditions, whichever rule routes the request.
+//
+// A tag "toml" declares a key of [[frontend.filter]] in Tandem's configuration file.
 type Filter struct {
 	// Rule has the name, the conditions, Rate, Auth and the changes of headers. It must not route, respond,
 	// rewrite or limit the body.
@@ -21,24 +23,24 @@ type Filter struct {
 	// Attached says that the filter applies only to the requests of rules that name it. Its conditions do not count.
 	Attached bool `json:"attached,omitempty"`
 
-	Allow []netip.Prefix `json:"allow,omitempty"` // clients in none of them get a 403; empty: all are allowed
-	Deny  []netip.Prefix `json:"deny,omitempty"`  // clients that get a 403, even if Allow contains them
+	Allow []netip.Prefix `json:"allow,omitempty" toml:"allow" max:"1000"` // clients in none of them get a 403; empty: all are allowed
+	Deny  []netip.Prefix `json:"deny,omitempty" toml:"deny" max:"1000"`   // clients that get a 403, even if Allow contains them
 
-	Pools []string `json:"pools,omitempty"` // it applies only to requests for one of these; empty: to all. See AppliesTo.
+	Pools []string `json:"pools,omitempty" toml:"pools" max:"10000"` // it applies only to requests for one of these; empty: to all. See AppliesTo.
 
 	RequireBackends []Required `json:"require_backends,omitempty"` // requests get a 503 unless all of these are met
 
 	// These headers are set to values with placeholders, in the notation of HAProxy's log-format.
-	FormatRequest  [][2]string `json:"format_request_headers,omitempty"`
-	FormatResponse [][2]string `json:"format_response_headers,omitempty"`
+	FormatRequest  [][2]string `json:"format_request_headers,omitempty" toml:"format_request_headers" max:"64"`
+	FormatResponse [][2]string `json:"format_response_headers,omitempty" toml:"format_response_headers" max:"64"`
 
 	ForwardAuth *ForwardAuth `json:"forward_auth,omitempty"`
 
-	EditRequest  []HeaderEdit `json:"edit_request_headers,omitempty"`
-	EditResponse []HeaderEdit `json:"edit_response_headers,omitempty"`
+	EditRequest  []HeaderEdit `json:"edit_request_headers,omitempty" toml:"edit_request_headers" max:"64"`
+	EditResponse []HeaderEdit `json:"edit_response_headers,omitempty" toml:"edit_response_headers" max:"64"`
 
 	NoCompression bool          `json:"no_compression,omitempty"`
-	ServerTimeout time.Duration `json:"server_timeout,omitempty"` // replaces the pool's; 0: it does not
+	ServerTimeout time.Duration `json:"server_timeout,omitempty" toml:"server_timeout" min:"100ms" max:"24h"` // replaces the pool's; 0: it does not
 }
 
 // Required is how many backends of a pool must be up.
@@ -162,6 +164,57 @@ func (e HeaderEdit) Regexp() *regexp.Regexp { return regexp.MustCompile(e.Patter
 func (f *Filter) protects() bool {
 	return f.Auth != "" || f.Rate != nil || f.ForwardAuth != nil ||
 		len(f.Allow)+len(f.Deny)+len(f.SetRequest)+len(f.AddRequest)+len(f.RemoveRequest)+len(f.EditRequest)+len(f.FormatRequest) > 0
+}
+
+// Effects says in a few words each what the filter does. It leaves out the values of headers, which may be secrets.
+func (f *Filter) Effects() []string {
+	all := []string{}
+	add := func(on bool, format string, args ...any) {
+		if on {
+			all = append(all, fmt.Sprintf(format, args...))
+		}
+	}
+	add(len(f.Deny) > 0, "denies %s", joinNetworks(f.Deny))
+	add(len(f.Allow) > 0, "allows only %s", joinNetworks(f.Allow))
+	if r := f.Rate; r != nil {
+		add(true, "limits each source to %d in %v", r.Count, r.Per)
+	}
+	add(f.Auth != "", "demands a password of %s", f.Auth)
+	if s := f.ForwardAuth; s != nil {
+		add(true, "asks the sign-in service in pool %s", s.Pool)
+	}
+	headers := func(of string, set, added [][2]string, removed []string, edits []HeaderEdit) {
+		for _, h := range set {
+			add(true, "sets %s header %s", of, h[0])
+		}
+		for _, h := range added {
+			add(true, "adds %s header %s", of, h[0])
+		}
+		for _, name := range removed {
+			add(true, "removes %s header %s", of, name)
+		}
+		for _, e := range edits {
+			add(true, "edits %s header %s", of, e.Name)
+		}
+	}
+	headers("request", f.SetRequest, f.AddRequest, f.RemoveRequest, f.EditRequest)
+	headers("response", f.SetResponse, f.AddResponse, f.RemoveResponse, f.EditResponse)
+	headers("request", f.FormatRequest, nil, nil, nil)
+	headers("response", f.FormatResponse, nil, nil, nil)
+	for _, r := range f.RequireBackends {
+		add(true, "responds with 503 while pool %s has fewer than %d up", r.Pool, r.Count)
+	}
+	add(f.NoCompression, "turns compression off")
+	add(f.ServerTimeout != 0, "sets server_timeout to %v", f.ServerTimeout)
+	return all
+}
+
+func joinNetworks(list []netip.Prefix) string {
+	words := make([]string, len(list))
+	for i, p := range list {
+		words[i] = p.String()
+	}
+	return strings.Join(words, " and ")
 }
 
 // Filters is a list of filters, ready for use. It is immutable.

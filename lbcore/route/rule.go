@@ -14,30 +14,32 @@ import (
 // Rule says which requests it fits, and what happens to them: they go to Pool, are redirected (Redirect), or
 // are answered (Status). With none of the three, they go where the frontend sends requests that fit no rule.
 // All slices may be empty.
+//
+// A tag "toml" declares a key that both rules and filters have in Tandem's configuration file.
 type Rule struct {
 	Name string `json:"name"`
 
-	Hosts     []string    `json:"host,omitempty"`        // exact, or "*.example.com", which stands for one label
-	HostRegex string      `json:"host_regex,omitempty"`  // RE2, as Regex, for the host in lower case and without port; Hosts or this must fit
-	Methods   []string    `json:"method,omitempty"`      // as they are sent: upper case
-	Paths     []string    `json:"path,omitempty"`        // whole paths
-	Prefixes  []string    `json:"path_prefix,omitempty"` // "/api" fits "/api" and all below "/api/", but not "/apix"
-	Regex     string      `json:"path_regex,omitempty"`  // RE2, at most MaxRegex bytes; "" is none; "." stands for any byte
-	Headers   [][2]string `json:"header,omitempty"`      // name and whole value of one of its lines; "" fits any value
+	Hosts     []string    `json:"host,omitempty" toml:"host" max:"100"`               // exact, or "*.example.com", which stands for one label
+	HostRegex string      `json:"host_regex,omitempty" toml:"host_regex"`             // RE2, as Regex, for the host in lower case and without port; Hosts or this must fit
+	Methods   []string    `json:"method,omitempty" toml:"method" max:"100"`           // as they are sent: upper case
+	Paths     []string    `json:"path,omitempty" toml:"path" max:"100"`               // whole paths
+	Prefixes  []string    `json:"path_prefix,omitempty" toml:"path_prefix" max:"100"` // "/api" fits "/api" and all below "/api/", but not "/apix"
+	Regex     string      `json:"path_regex,omitempty" toml:"path_regex"`             // RE2, at most MaxRegex bytes; "" is none; "." stands for any byte
+	Headers   [][2]string `json:"header,omitempty" toml:"header" max:"100"`           // name and whole value of one of its lines; "" fits any value
 
-	HeaderRegex [][2]string `json:"header_regex,omitempty"` // name of a header, and an expression as Regex that must match in one of its lines
-	QueryRegex  []string    `json:"query_regex,omitempty"`  // expressions as Regex, which must all match in Request.Query
+	HeaderRegex [][2]string `json:"header_regex,omitempty" toml:"header_regex" max:"100"` // name of a header, and an expression as Regex that must match in one of its lines
+	QueryRegex  []string    `json:"query_regex,omitempty" toml:"query_regex" max:"100"`   // expressions as Regex, which must all match in Request.Query
 
-	Sources []netip.Prefix `json:"source,omitempty"` // networks of clients
+	Sources []netip.Prefix `json:"source,omitempty" toml:"source" max:"100"` // networks of clients
 
 	// Negated conditions, written as those above. A request that fits any item of them does not fit the rule.
-	NotHosts    []string       `json:"not_host,omitempty"`
-	NotMethods  []string       `json:"not_method,omitempty"`
-	NotPaths    []string       `json:"not_path,omitempty"`
-	NotPrefixes []string       `json:"not_path_prefix,omitempty"`
-	NotRegex    string         `json:"not_path_regex,omitempty"`
-	NotHeaders  [][2]string    `json:"not_header,omitempty"`
-	NotSources  []netip.Prefix `json:"not_source,omitempty"`
+	NotHosts    []string       `json:"not_host,omitempty" toml:"not_host" max:"100"`
+	NotMethods  []string       `json:"not_method,omitempty" toml:"not_method" max:"100"`
+	NotPaths    []string       `json:"not_path,omitempty" toml:"not_path" max:"100"`
+	NotPrefixes []string       `json:"not_path_prefix,omitempty" toml:"not_path_prefix" max:"100"`
+	NotRegex    string         `json:"not_path_regex,omitempty" toml:"not_path_regex"`
+	NotHeaders  [][2]string    `json:"not_header,omitempty" toml:"not_header" max:"100"`
+	NotSources  []netip.Prefix `json:"not_source,omitempty" toml:"not_source" max:"100"`
 
 	Split []Share `json:"split,omitempty"` // pools that share the requests, instead of Pool
 
@@ -61,12 +63,12 @@ type Rule struct {
 	RewriteRegex  string `json:"rewrite_regex,omitempty"`  // RE2, whose groups Rewrite uses instead of Regex's; a path that it does not match stays
 
 	// Name and value of header lines. Set replaces what client or backend sent.
-	SetRequest     [][2]string `json:"set_request_headers,omitempty"`
-	AddRequest     [][2]string `json:"add_request_headers,omitempty"`
-	RemoveRequest  []string    `json:"remove_request_headers,omitempty"`
-	SetResponse    [][2]string `json:"set_response_headers,omitempty"`
-	AddResponse    [][2]string `json:"add_response_headers,omitempty"`
-	RemoveResponse []string    `json:"remove_response_headers,omitempty"`
+	SetRequest     [][2]string `json:"set_request_headers,omitempty" toml:"set_request_headers" max:"64"`
+	AddRequest     [][2]string `json:"add_request_headers,omitempty" toml:"add_request_headers" max:"64"`
+	RemoveRequest  []string    `json:"remove_request_headers,omitempty" toml:"remove_request_headers" max:"64"`
+	SetResponse    [][2]string `json:"set_response_headers,omitempty" toml:"set_response_headers" max:"64"`
+	AddResponse    [][2]string `json:"add_response_headers,omitempty" toml:"add_response_headers" max:"64"`
+	RemoveResponse []string    `json:"remove_response_headers,omitempty" toml:"remove_response_headers" max:"64"`
 }
 
 // Share is a pool's part of the requests of a rule.

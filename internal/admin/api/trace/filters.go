@@ -2,8 +2,6 @@ package trace
 
 import (
 	"fmt"
-	"net/netip"
-	"strings"
 
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
@@ -30,7 +28,7 @@ func (q *request) applyFilters(a *Result, filters []route.Filter, rule *route.Ru
 		if set&(1<<i) == 0 || !f.AppliesTo(rule, pool) {
 			continue
 		}
-		a.Filters = append(a.Filters, Filter{f.Name, effects(&f)})
+		a.Filters = append(a.Filters, Filter{f.Name, f.Effects()})
 		if why := q.deniedBy(&f); why != "" && !refused {
 			a.Outcome, a.Status, a.Why, refused = "refused", 403, why, true
 		}
@@ -48,54 +46,4 @@ func (q *request) deniedBy(f *route.Filter) string {
 		return fmt.Sprintf("%s is in no network that filter %s allows", a, f.Name)
 	}
 	return ""
-}
-
-func effects(f *route.Filter) []string {
-	all := []string{}
-	add := func(on bool, format string, args ...any) {
-		if on {
-			all = append(all, fmt.Sprintf(format, args...))
-		}
-	}
-	add(len(f.Deny) > 0, "denies %s", networks(f.Deny))
-	add(len(f.Allow) > 0, "allows only %s", networks(f.Allow))
-	if r := f.Rate; r != nil {
-		add(true, "limits each source to %d in %v", r.Count, r.Per)
-	}
-	add(f.Auth != "", "demands a password of %s", f.Auth)
-	if s := f.ForwardAuth; s != nil {
-		add(true, "asks the sign-in service in pool %s", s.Pool)
-	}
-	headers := func(of string, set, added [][2]string, removed []string, edits []route.HeaderEdit) {
-		for _, h := range set {
-			add(true, "sets %s header %s", of, h[0])
-		}
-		for _, h := range added {
-			add(true, "adds %s header %s", of, h[0])
-		}
-		for _, name := range removed {
-			add(true, "removes %s header %s", of, name)
-		}
-		for _, e := range edits {
-			add(true, "edits %s header %s", of, e.Name)
-		}
-	}
-	headers("request", f.SetRequest, f.AddRequest, f.RemoveRequest, f.EditRequest)
-	headers("response", f.SetResponse, f.AddResponse, f.RemoveResponse, f.EditResponse)
-	headers("request", f.FormatRequest, nil, nil, nil)
-	headers("response", f.FormatResponse, nil, nil, nil)
-	for _, r := range f.RequireBackends {
-		add(true, "responds with 503 while pool %s has fewer than %d up", r.Pool, r.Count)
-	}
-	add(f.NoCompression, "turns compression off")
-	add(f.ServerTimeout != 0, "sets server_timeout to %v", f.ServerTimeout)
-	return all
-}
-
-func networks(list []netip.Prefix) string {
-	words := make([]string, len(list))
-	for i, p := range list {
-		words[i] = p.String()
-	}
-	return strings.Join(words, " and ")
 }

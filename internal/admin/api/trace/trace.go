@@ -266,7 +266,7 @@ func (q *request) explain(f settings.Routes) (*Result, error) {
 	denied := ""
 	for _, filter := range f.Filters {
 		if slices.Contains(rule.Filters, filter.Name) {
-			a.Filters, denied = append(a.Filters, Filter{filter.Name, effects(&filter)}), cmp.Or(denied, q.deniedBy(&filter))
+			a.Filters, denied = append(a.Filters, Filter{filter.Name, filter.Effects()}), cmp.Or(denied, q.deniedBy(&filter))
 		}
 	}
 	scheme := map[bool]string{false: "http", true: "https"}[f.TLS]
