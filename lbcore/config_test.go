@@ -18,7 +18,8 @@ func TestDefaultsAreFilledIn(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 	f, err := FrontendConfig{Name: "http", Listeners: []int{3}}.withDefaults()
-	if err != nil || f.Timeouts != (FrontendTimeouts{10 * time.Second, 10 * time.Second, time.Minute, 30 * time.Second, 2 * time.Second, time.Hour}) || f.Limits.Head != 16384 {
+	timeouts := FrontendTimeouts{Handshake: 10 * time.Second, Header: 10 * time.Second, Idle: time.Minute, Client: 30 * time.Second, HalfClose: 2 * time.Second, Tunnel: time.Hour}
+	if err != nil || f.Timeouts != timeouts || f.Limits.Head != 16384 {
 		t.Errorf("%+v, %v", f, err)
 	}
 }

@@ -18,9 +18,9 @@ import (
 type filterTable struct {
 	conditions *route.Filters
 	entries    []filterEntry
+	pools      map[string]*Pool // Proxy.pools, which is replaced and never changed
 
 	passwords, signIns, uncompressed uint64        // the entries that demand these
-	byPool, requiring                uint64        // those with Pools, and with RequireBackends
 	identity                         *http1.Fields // removes the headers that only a sign-in service may set
 }
 
@@ -32,7 +32,6 @@ type filterEntry struct {
 	auth              *userList    // nil: no password
 	signIn            *forwardAuth // nil: no sign-in service
 	request, response headerChanges
-	requiredPools     []*Pool // one for each of RequireBackends; nil where there is no such pool
 }
 
 // headerChanges is what an entry does to one head.
@@ -59,7 +58,7 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 	if err != nil {
 		return nil, err
 	}
-	t := &filterTable{conditions: conditions, identity: new(http1.Fields)}
+	t := &filterTable{conditions: conditions, pools: pools, identity: new(http1.Fields)}
 	users := map[string]*userList{}
 	for i, f := range c.Filters {
 		e := filterEntry{Filter: &f, allow: route.NewNetworks(f.Allow), deny: route.NewNetworks(f.Deny), rate: limit.NewRate(f.Rate)}
@@ -71,13 +70,6 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 		}
 		e.request.formatted = newFormattedHeaders(f.FormatRequest, logformat.InRequest)
 		e.response.formatted = newFormattedHeaders(f.FormatResponse, logformat.InResponse)
-		if len(f.Pools) > 0 {
-			t.byPool |= 1 << i
-		}
-		for _, r := range f.RequireBackends {
-			e.requiredPools = append(e.requiredPools, pools[r.Pool])
-			t.requiring |= 1 << i
-		}
 		if f.Auth != "" {
 			k := slices.IndexFunc(c.Auth, func(a Auth) bool { return a.Name == f.Auth })
 			if k < 0 {
@@ -129,6 +121,17 @@ func (f *frontend) newFilters(c *FrontendConfig, pools map[string]*Pool, was *fi
 }
 
 const allFilters = ^uint64(0)
+
+// where returns the set of the entries for which is returns true. t may be nil. With it the constructor of a filter finds
+// its own entries, so that this file need not know the filter.
+func (t *filterTable) where(is func(*route.Filter) bool) (set uint64) {
+	for i := 0; t != nil && i < len(t.entries); i++ {
+		if is(t.entries[i].Filter) {
+			set |= 1 << i
+		}
+	}
+	return set
+}
 
 // each yields the entries of a set, in order. t may be nil.
 func (t *filterTable) each(set uint64) iter.Seq[*filterEntry] {

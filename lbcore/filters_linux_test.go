@@ -171,6 +171,20 @@ func TestAFilterAsksASignInService(t *testing.T) {
 	l.expectStatus(t, 503, "www", "/app", "Cookie: ann\r\n")
 }
 
+func TestAFilterRequiresBackendsOnlyForItsPools(t *testing.T) {
+	require := func(pool string, count int) []route.Required { return []route.Required{{Pool: pool, Count: count}} }
+	l := withFilters(t,
+		route.Filter{Rule: below("/one"), RequireBackends: require("api", 1)},
+		route.Filter{Rule: below("/two"), RequireBackends: require("api", 2)},
+		route.Filter{Rule: below("/none"), RequireBackends: require("missing", 1), Pools: []string{"api"}},
+	)
+	testenv.Until(t, "both up", func() bool { s := l.Snapshot(); return s.Pools[0].Up == 1 && s.Pools[1].Up == 1 })
+	l.expectStatus(t, 200, "www", "/one", "")
+	l.expectStatus(t, 503, "www", "/two", "")
+	l.expectStatus(t, 200, "www", "/none", "")
+	l.expectStatus(t, 503, "api", "/none", "")
+}
+
 func TestARuleSplitsByWeightAndKeepsStickyClients(t *testing.T) {
 	l := withRules(t, "", route.Rule{Name: "canary", Split: []route.Share{{Pool: "web", Weight: 3}, {Pool: "api", Weight: 1}}})
 	web := l.pool
