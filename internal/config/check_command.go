@@ -18,7 +18,7 @@ func (c *checker) checkCommand(raw *rawPoolCheck, ch *settings.Check) {
 	}
 	c.noEffect("has no effect in a check that runs a command", "leave it out", raw.Send, raw.Expect, raw.ExpectRegex, raw.TLS, raw.ServerName, raw.CAFile, raw.Verify)
 	if ch.Timeout > maxCommandTimeout {
-		c.add(raw.Timeout.At, fmt.Sprintf("a check's command may run for at most %v", maxCommandTimeout), "")
+		c.add(raw.leafOf(&raw.Timeout).At, fmt.Sprintf("a check's command may run for at most %v", maxCommandTimeout), "")
 	}
 }
 

@@ -61,7 +61,8 @@ func (c *frontendChecker) frontend() settings.Frontend {
 	f.ClientHeader = c.addedHeader(raw.ClientHeader, "X-Real-IP")
 	f.RequestID = c.addedHeader(raw.RequestID, "X-Request-ID")
 	f.HostHeader = c.addedHeader(raw.HostHeader, "X-Forwarded-Host")
-	f.SNI, f.Sources, f.HTTP2 = c.sniPools(), c.sources(), c.http2()
+	f.SNI, f.Sources, f.HTTP2 = c.sniPools(), raw.Sources, c.http2()
+	f.Sources.Rate = c.rate(raw.SourceRate)
 	f.TLS, f.Compression = c.tls(&raw.TLS, len(raw.LabelHosts.V) > 0), c.compression()
 	f.Rules, f.Filters, f.Auth = c.rules(), c.filters(), c.auth()
 	f.ErrorPages, f.ResponseHeaders = c.errorPages(raw.ErrorPages), c.responseHeaders(raw.ResponseHeaders)
@@ -255,13 +256,13 @@ func (c *frontendChecker) mode(f *settings.Frontend) {
 	if f.Forwards() {
 		remedy = "leave it out: forwarded packets do not pass through the proxy"
 		if !f.NAT() {
-			c.noEffect(why, remedy, raw.Allow, raw.Deny)
+			c.noEffect(why, remedy, raw.leafOf(&raw.Allow), raw.leafOf(&raw.Deny))
 		}
 		c.noEffect(why, remedy, raw.leafOf(&raw.MaxConn))
 	} else {
 		c.noEffect(why, remedy, raw.leafOf(&raw.Tunnel))
 	}
-	c.noEffect(why, remedy, raw.leafOf(&raw.AcceptProxy), raw.leafOf(&raw.Header), raw.SourceMaxConn, raw.SourceRate)
+	c.noEffect(why, remedy, raw.leafOf(&raw.AcceptProxy), raw.leafOf(&raw.Header), raw.leafOf(&raw.Conns), raw.SourceRate)
 	if raw.TLS.Key != (position{}) {
 		c.add(raw.TLS.Key, "[frontend.tls] "+why, remedy)
 	}
@@ -314,13 +315,6 @@ func (c *frontendChecker) trustedHeader() string {
 	return t.V
 }
 
-func (c *frontendChecker) sources() settings.Sources {
-	return settings.Sources{
-		Allow: c.networks(c.raw.Allow), Deny: c.networks(c.raw.Deny), MaxConn: c.raw.SourceMaxConn.V, Rate: c.rate(c.raw.SourceRate),
-		Prefix6: c.raw.SourcePrefix6.V, Table: c.raw.SourceTable.V,
-	}
-}
-
 // rateText is COUNT/TIME, optionally followed by "burst COUNT". TIME may be a unit alone, which means one of it.
 var rateText = lazyregexp.New(`^([0-9]{1,9})/([0-9]{0,9}(?:ms|s|m|h))(?: burst ([0-9]{1,9}))?$`)
 
@@ -353,20 +347,19 @@ func (r *report) rate(t text) *route.Rate {
 // http2 checks [frontend.http2].
 func (c *frontendChecker) http2() settings.HTTP2 {
 	h := &c.raw.HTTP2
-	out := settings.HTTP2{Enabled: h.Enabled.V, H2C: h.H2C.V, MaxStreams: h.MaxStreams.V, StreamWindow: h.StreamWindow.V, Window: h.Window.V}
 	secure := c.raw.TLS.Key != (position{})
 	switch {
 	case h.Key == (position{}):
 	case c.raw.Mode.V != "http":
 		c.add(h.Key, fmt.Sprintf("HTTP/2 cannot be used with mode %q", c.raw.Mode.V), "leave [frontend.http2] out: bytes are passed on as they are")
-	case h.H2C.V && secure:
-		c.add(h.H2C.At, "h2c is HTTP/2 without TLS, but this frontend uses TLS", "leave h2c out: over TLS, HTTP/2 is on unless enabled = false")
-	case h.Enabled.Set && h.Enabled.V && !secure:
-		c.add(h.Enabled.At, "browsers speak HTTP/2 over TLS only, and this frontend has no [frontend.tls]", "h2c = true serves clients that begin with HTTP/2 on plain connections, as gRPC's do")
-	case !h.Enabled.V && !h.H2C.V && (h.MaxStreams.Set || h.StreamWindow.Set || h.Window.Set):
+	case h.H2C && secure:
+		c.add(h.leafOf(&h.H2C).At, "h2c is HTTP/2 without TLS, but this frontend uses TLS", "leave h2c out: over TLS, HTTP/2 is on unless enabled = false")
+	case h.leafOf(&h.Enabled).Set && h.Enabled && !secure:
+		c.add(h.leafOf(&h.Enabled).At, "browsers speak HTTP/2 over TLS only, and this frontend has no [frontend.tls]", "h2c = true serves clients that begin with HTTP/2 on plain connections, as gRPC's do")
+	case !h.Enabled && !h.H2C && (h.leafOf(&h.MaxStreams).Set || h.leafOf(&h.StreamWindow).Set || h.leafOf(&h.Window).Set):
 		c.warn(h.Key, "HTTP/2 is off here, so its limits have no effect", "leave them out")
 	}
-	return out
+	return h.HTTP2
 }
 
 // maxHeaders limits the headers that are added to answers.

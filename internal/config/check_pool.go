@@ -337,10 +337,8 @@ func (c *checker) checkTLS(raw *rawPoolCheck, p *Pool, ch *settings.Check) {
 
 // healthCheck checks the settings that pools and agents have in common.
 func (r *report) healthCheck(raw *rawCheck) settings.Check {
-	ch := settings.Check{
-		Question: check.Question{Kind: check.TCP},
-		Interval: raw.Interval.V, Timeout: raw.Timeout.V, Rise: raw.Rise.V, Fall: raw.Fall.V,
-	}
+	ch := raw.Check
+	ch.Kind = check.TCP
 	r.checkKind(raw, &ch)
 	r.strayKeys(raw, ch.Kind)
 	q := &ch.Question

@@ -29,10 +29,8 @@ func (c *checker) tls(raw *rawFrontendTLS, labelled bool) *settings.TLS {
 	if raw.Key == (position{}) {
 		return nil
 	}
-	t := &settings.TLS{
-		MinVersion: tlsVersions[raw.MinVersion.V], HandshakeTimeout: raw.HandshakeTimeout.V,
-		SessionTickets: raw.SessionTickets.V, StrictSNI: raw.StrictSNI.V, CipherSuites: c.suites(raw),
-	}
+	t := new(raw.TLS)
+	t.MinVersion, t.CipherSuites = tlsVersions[raw.MinVersion.V], c.suites(raw)
 	if t.SessionTickets {
 		t.TicketSecrets = secretsFor("tandem session tickets", c.cfg.Cluster.BalancerKeys)
 	}

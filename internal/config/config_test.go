@@ -469,7 +469,7 @@ func TestRatesAreRead(t *testing.T) {
 			t.Errorf("%q is %+v, want %+v", text, got, want)
 		}
 	}
-	if s := parse(t, sourcesConfig("")).Frontends[0].Sources; s.Rate != nil || s.MaxConn != 0 || len(s.Allow)+len(s.Deny) != 0 || s.Prefix6 != 64 {
+	if s := parse(t, sourcesConfig("")).Frontends[0].Sources; s.Rate != nil || s.Conns != 0 || len(s.Allow)+len(s.Deny) != 0 || s.Prefix6 != 64 {
 		t.Errorf("by default %+v", s)
 	}
 }

@@ -123,8 +123,8 @@ func split(value string) []string {
 // kindsBelow returns the kind of value for each key of a raw type, with prefix in front of the key.
 func kindsBelow(t reflect.Type, prefix string) map[string]kind {
 	all := map[string]kind{}
-	for _, f := range reflect.VisibleFields(t) {
-		name := f.Tag.Get("toml")
+	for _, f := range keysOf(t).fields {
+		name := f.key
 		switch f.Type {
 		case reflect.TypeFor[text](), reflect.TypeFor[duration]():
 			all[prefix+name] = kindText
@@ -135,9 +135,7 @@ func kindsBelow(t reflect.Type, prefix string) map[string]kind {
 		case reflect.TypeFor[list]():
 			all[prefix+name] = kindList
 		default:
-			if name != "" {
-				maps.Copy(all, kindsBelow(f.Type, prefix+name+"."))
-			}
+			maps.Copy(all, kindsBelow(f.Type, prefix+name+"."))
 		}
 	}
 	delete(all, labelPrefix+"process") // the agent does not run processes in containers

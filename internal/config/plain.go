@@ -59,15 +59,16 @@ func tableOf(raw reflect.Value) *table {
 	return raw.Addr().Interface().(interface{ self() *table }).self()
 }
 
-// leafOf returns the leaf of a plain key, given the address of its field in this table.
-func (t *table) leafOf(field any) value {
+// leafOf says whether and where a plain key was given. field is the address of its field in this table.
+func (t *table) leafOf(field any) leaf[struct{}] {
+	found := leaf[struct{}]{At: t.Key}
 	if l, ok := t.leaves[field]; ok {
-		return l
+		found.key, found.At, found.Set = l.isSet()
 	}
-	return text{}
+	return found
 }
 
-// listOf is leafOf for a list.
+// listOf is leafOf for a list, whose items have places of their own.
 func (t *table) listOf(field any) list {
 	if l, ok := t.leaves[field]; ok {
 		return *l.(*list)

@@ -14,8 +14,8 @@ import (
 // the key, its default, its limits (inclusive), and an example for a required value. reference.toml explains the same
 // keys to users, and a test compares the two.
 //
-// The raw types of pools, frontends, rules and filters embed the types that are made from them, which declare the plain
-// keys: see plain.go. Only keys that the checker must translate or examine are declared here.
+// The raw types of pools, frontends and their tables embed the types that are made from them, which declare the plain
+// keys: see plain.go. Keys that the checker must translate or examine are declared here.
 //
 // A key that a reload can change has the tag reload:"live", or its table has it. The code must then apply the change. A
 // reload refuses changes of all other keys by name. A table with the tag may also be added and removed.
@@ -89,6 +89,7 @@ type rawVIP struct {
 type rawFrontend struct {
 	table
 	settings.Frontend
+	settings.Sources `json:"-"` // for go vet: its JSON has a name that Frontend has, too
 
 	Name          text `toml:"name"`
 	Listen        text `toml:"listen" need:":80"`
@@ -107,12 +108,7 @@ type rawFrontend struct {
 	Entrypoints     list           `toml:"entrypoints" max:"16"`
 	Redirect        text           `toml:"redirect" default:"none" oneof:"none,https"`
 	ResponseHeaders list           `toml:"response_headers" max:"64" only:"http"`
-	Allow           list           `toml:"allow" max:"1000"`
-	Deny            list           `toml:"deny" max:"1000"`
-	SourceMaxConn   number         `toml:"source_maxconn" default:"0" min:"0" max:"1000000"`
 	SourceRate      text           `toml:"source_rate"`
-	SourcePrefix6   number         `toml:"source_prefix6" default:"64" min:"32" max:"128"`
-	SourceTable     number         `toml:"source_table" default:"65536" min:"1024" max:"4194304"`
 	AccessLog       boolean        `toml:"access_log" default:"true"`
 	LogFormat       text           `toml:"log_format"`
 	ErrorPages      list           `toml:"error_pages" max:"64" only:"http"`
@@ -179,25 +175,20 @@ type rawAuth struct {
 
 type rawHTTP2 struct {
 	table
-	Enabled      boolean `toml:"enabled" default:"true"`
-	H2C          boolean `toml:"h2c" default:"false"`
-	MaxStreams   number  `toml:"max_concurrent_streams" default:"100" min:"1" max:"1000"`
-	StreamWindow number  `toml:"stream_window_bytes" default:"262144" min:"65535" max:"16777216"`
-	Window       number  `toml:"window_bytes" default:"8388608" min:"65535" max:"16777216"`
+	settings.HTTP2
 }
 
 type rawFrontendTLS struct {
 	table
-	Certificates      list     `toml:"certificates" max:"1000"`
-	Names             list     `toml:"names" max:"1000"`
-	Email             text     `toml:"email"`
-	MinVersion        text     `toml:"min_version" default:"1.2" oneof:"1.2,1.3"`
-	Ciphers           list     `toml:"ciphers" max:"32"`
-	ClientCAFile      text     `toml:"client_ca_file"`
-	ClientCertificate text     `toml:"client_certificate" default:"required" oneof:"required,optional"`
-	StrictSNI         boolean  `toml:"strict_sni" default:"false"`
-	SessionTickets    boolean  `toml:"session_tickets" default:"true"`
-	HandshakeTimeout  duration `toml:"handshake_timeout" default:"10s" min:"100ms" max:"10m"`
+	settings.TLS
+
+	Certificates      list `toml:"certificates" max:"1000"`
+	Names             list `toml:"names" max:"1000"`
+	Email             text `toml:"email"`
+	MinVersion        text `toml:"min_version" default:"1.2" oneof:"1.2,1.3"`
+	Ciphers           list `toml:"ciphers" max:"32"`
+	ClientCAFile      text `toml:"client_ca_file"`
+	ClientCertificate text `toml:"client_certificate" default:"required" oneof:"required,optional"`
 }
 
 type rawPool struct {
@@ -253,6 +244,8 @@ type rawPoolTLS struct {
 // rawCheck contains the keys that the checks of pools and agents have in common.
 type rawCheck struct {
 	table
+	settings.Check
+
 	HTTP    text    `toml:"http"`
 	TCP     boolean `toml:"tcp"`
 	GRPC    boolean `toml:"grpc" default:"false"`
@@ -271,11 +264,6 @@ type rawCheck struct {
 	Expect      text   `toml:"expect"`
 	ExpectRegex text   `toml:"expect_regex"`
 	ExpectBytes number `toml:"expect_bytes" default:"16384" min:"1" max:"1048576"`
-
-	Interval duration `toml:"interval" default:"1s" min:"50ms" max:"1h"`
-	Timeout  duration `toml:"timeout" default:"1s" min:"10ms" max:"1m"`
-	Rise     number   `toml:"rise" default:"2" min:"1" max:"100"`
-	Fall     number   `toml:"fall" default:"3" min:"1" max:"100"`
 }
 
 // rawPoolCheck is the check of a pool.

@@ -121,21 +121,21 @@ func ListenText(a netip.AddrPort) string {
 
 // Sources says which clients may connect, and limits each source of requests.
 type Sources struct {
-	Allow   []netip.Prefix `json:"allow,omitempty"`   // empty: all clients
-	Deny    []netip.Prefix `json:"deny,omitempty"`    // refused, even if Allow contains them
-	MaxConn int            `json:"maxconn,omitempty"` // open connections of one source; 0: no limit
-	Rate    *route.Rate    `json:"rate,omitempty"`    // requests of one source, or connections in mode tcp; nil: no limit
-	Prefix6 int            `json:"prefix6"`           // how many bits of an IPv6 address identify a source
-	Table   int            `json:"table"`             // how many sources are remembered
+	Allow   []netip.Prefix `json:"allow,omitempty" toml:"allow" max:"1000"`                                   // empty: all clients
+	Deny    []netip.Prefix `json:"deny,omitempty" toml:"deny" max:"1000"`                                     // refused, even if Allow contains them
+	Conns   int            `json:"maxconn,omitempty" toml:"source_maxconn" default:"0" min:"0" max:"1000000"` // open connections of one source; 0: no limit
+	Rate    *route.Rate    `json:"rate,omitempty"`                                                            // requests of one source, or connections in mode tcp; nil: no limit
+	Prefix6 int            `json:"prefix6" toml:"source_prefix6" default:"64" min:"32" max:"128"`             // how many bits of an IPv6 address identify a source
+	Table   int            `json:"table" toml:"source_table" default:"65536" min:"1024" max:"4194304"`        // how many sources are remembered
 }
 
 // HTTP2 has the settings for HTTP/2 with clients.
 type HTTP2 struct {
-	Enabled      bool `json:"enabled"`                // over TLS
-	H2C          bool `json:"h2c"`                    // over plain connections that begin with HTTP/2
-	MaxStreams   int  `json:"max_concurrent_streams"` // running requests on one connection; more are refused
-	StreamWindow int  `json:"stream_window"`          // bytes of one request's body that may be sent ahead
-	Window       int  `json:"window"`                 // the same for all requests of a connection together
+	Enabled      bool `json:"enabled" toml:"enabled" default:"true"`                                                 // over TLS
+	H2C          bool `json:"h2c" toml:"h2c" default:"false"`                                                        // over plain connections that begin with HTTP/2
+	MaxStreams   int  `json:"max_concurrent_streams" toml:"max_concurrent_streams" default:"100" min:"1" max:"1000"` // running requests on one connection; more are refused
+	StreamWindow int  `json:"stream_window" toml:"stream_window_bytes" default:"262144" min:"65535" max:"16777216"`  // bytes of one request's body that may be sent ahead
+	Window       int  `json:"window" toml:"window_bytes" default:"8388608" min:"65535" max:"16777216"`               // the same for all requests of a connection together
 }
 
 // HTTP3 has the settings for HTTP/3 that HTTP/2 does not have.
@@ -178,13 +178,13 @@ type TLS struct {
 	Certificates     []Certificate `json:"certificates"` // the first one is for clients that send no name, or one that no certificate has
 	MinVersion       uint16        `json:"min_version"`  // as in crypto/tls
 	CipherSuites     []uint16      `json:"cipher_suites,omitempty"`
-	ClientCerts      string        `json:"client_certs,omitempty"` // required or optional; empty: clients are not asked for one
-	ClientCAs        []byte        `json:"client_cas,omitempty"`   // PEM; the authorities for client certificates
-	StrictSNI        bool          `json:"strict_sni,omitempty"`   // refuse names that no certificate has
-	Names            []string      `json:"names,omitempty"`        // names whose certificates are ordered: see [Issued]
-	SessionTickets   bool          `json:"session_tickets"`
+	ClientCerts      string        `json:"client_certs,omitempty"`                                 // required or optional; empty: clients are not asked for one
+	ClientCAs        []byte        `json:"client_cas,omitempty"`                                   // PEM; the authorities for client certificates
+	StrictSNI        bool          `json:"strict_sni,omitempty" toml:"strict_sni" default:"false"` // refuse names that no certificate has
+	Names            []string      `json:"names,omitempty"`                                        // names whose certificates are ordered: see [Issued]
+	SessionTickets   bool          `json:"session_tickets" toml:"session_tickets" default:"true"`
 	TicketSecrets    [][]byte      `json:"ticket_secrets,omitempty"` // the first one seals; none: the proxy makes one
-	HandshakeTimeout time.Duration `json:"handshake_timeout"`
+	HandshakeTimeout time.Duration `json:"handshake_timeout" toml:"handshake_timeout" default:"10s" min:"100ms" max:"10m"`
 }
 
 // Certificate is a chain and its key, both PEM.

@@ -127,11 +127,11 @@ type Check struct {
 	Command  []string      `json:"command,omitempty"` // a program that replaces Question; only for pools
 	TLS      *PoolTLS      `json:"tls,omitempty"`     // nil: the pool's settings
 	Plain    bool          `json:"plain,omitempty"`   // no TLS, even if the pool uses it
-	Interval time.Duration `json:"interval"`
+	Interval time.Duration `json:"interval" toml:"interval" default:"1s" min:"50ms" max:"1h"`
 	Jitter   int           `json:"jitter,omitempty"` // percent of Interval by which each pause varies at random
-	Timeout  time.Duration `json:"timeout"`
-	Rise     int           `json:"rise"` // successes in a row until a backend that is down counts as up
-	Fall     int           `json:"fall"` // failures in a row until a backend that is up counts as down
+	Timeout  time.Duration `json:"timeout" toml:"timeout" default:"1s" min:"10ms" max:"1m"`
+	Rise     int           `json:"rise" toml:"rise" default:"2" min:"1" max:"100"` // successes in a row until a backend that is down counts as up
+	Fall     int           `json:"fall" toml:"fall" default:"3" min:"1" max:"100"` // failures in a row until a backend that is up counts as down
 
 	FastInterval time.Duration `json:"fast_interval,omitempty"` // while a backend is on its way up or down; 0: Interval
 	DownInterval time.Duration `json:"down_interval,omitempty"` // while it is down; 0: Interval

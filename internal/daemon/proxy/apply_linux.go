@@ -103,7 +103,7 @@ func frontendConfigs(frontends []settings.Frontend, listeners []int, loops int) 
 			AccessLog: lbcore.AccessLog{Format: lbcore.LogFormat(f.LogFormat), Line: f.LogLine, Sample: f.LogSample}, ErrorPages: errorPages(f.ErrorPages),
 			MaxConn: f.MaxConn,
 			Sources: lbcore.SourceLimits{
-				Allow: f.Sources.Allow, Deny: f.Sources.Deny, Rate: f.Sources.Rate, MaxConn: f.Sources.MaxConn,
+				Allow: f.Sources.Allow, Deny: f.Sources.Deny, Rate: f.Sources.Rate, MaxConn: f.Sources.Conns,
 				Prefix6: f.Sources.Prefix6, Remembered: f.Sources.Table,
 			},
 		})

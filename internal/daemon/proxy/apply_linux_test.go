@@ -46,7 +46,7 @@ func TestModeRoutesAndTLSReachTheCore(t *testing.T) {
 		Name: "tcp", Pool: "web", Mode: "tcp", HTTP2: settings.HTTP2{Enabled: true, H2C: true, MaxStreams: 3, StreamWindow: 4, Window: 5}, SNI: [][2]string{{"a.example", "a"}}, AcceptProxy: networks,
 		RedirectHTTPS: 443, ResponseHeaders: [][2]string{{"X-A", "b"}}, Rules: []route.Rule{{Name: "r"}},
 		Compression: &settings.Compression{Algorithms: []string{"br"}, Types: []string{"text/*"}, MinBytes: 11},
-		MaxConn:     6, Sources: settings.Sources{Allow: networks, Deny: networks, MaxConn: 7, Rate: &route.Rate{Count: 8}, Prefix6: 9, Table: 10},
+		MaxConn:     6, Sources: settings.Sources{Allow: networks, Deny: networks, Conns: 7, Rate: &route.Rate{Count: 8}, Prefix6: 9, Table: 10},
 	})
 	if s := got.Sources; got.MaxConn != 6 || !slices.Equal(s.Allow, networks) || !slices.Equal(s.Deny, networks) || s.MaxConn != 7 || s.Rate.Count != 8 || s.Prefix6 != 9 || s.Remembered != 10 {
 		t.Errorf("limits %d, %+v", got.MaxConn, s)
