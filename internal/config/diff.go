@@ -109,7 +109,9 @@ func (s *Summary) Diff(new *Summary) []Change {
 		}
 	}
 	s.markCuts(new, changes)
-	markMayCut(after, changes)
+	for i, c := range changes {
+		_, changes[i].MayCut = slices.BinarySearch(new.Cutting, c.Key)
+	}
 	if len(changes) > 0 {
 		return changes
 	}
@@ -131,19 +133,6 @@ func (s *Summary) markCuts(new *Summary, changes []Change) {
 		for i, c := range changes {
 			changes[i].Cuts = c.Cuts || c.Key == is.Table || c.Key == is.Table+".mode" || c.Key == is.Table+".listen"
 		}
-	}
-}
-
-// markMayCut marks the changes of the servers, and of the choice among them, in pools that end sessions.
-func markMayCut(settings map[string]*setting, changes []Change) {
-	for i, c := range changes {
-		pool, key := c.Key[:strings.LastIndexByte(c.Key, '.')+1], c.Key[strings.LastIndexByte(c.Key, '.')+1:]
-		has := func(key string, values ...string) bool {
-			s := settings[pool+key]
-			return s != nil && slices.Contains(values, s.Value)
-		}
-		single := has("failback", `"all"`, `"never"`)
-		changes[i].MayCut = key == "backends" && (single || has("close_on_down", "true")) || key == "failback" && single
 	}
 }
 

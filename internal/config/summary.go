@@ -24,6 +24,7 @@ type Summary struct {
 	Contents  []content
 	Tables    []content // of what the processes get from each table of the top level
 	Listeners []listener
+	Cutting   []string // the keys whose changes may end sessions, sorted
 }
 
 // content is a digest of a file's contents, which may change while the file's name stays the same.
@@ -42,6 +43,15 @@ type listener struct {
 // Summary returns the summary of a configuration. Call [Config.Apply] first.
 func (c *Config) Summary() *Summary {
 	s := &Summary{Node: c.Node, Settings: c.settings, Contents: contentsOf(c), Tables: tablesOf(c)}
+	for _, p := range c.Pools {
+		if p.CloseOnDown {
+			s.Cutting = append(s.Cutting, "pool."+p.Name+".backends")
+		}
+		if p.Failback != "" {
+			s.Cutting = append(s.Cutting, "pool."+p.Name+".failback")
+		}
+	}
+	slices.Sort(s.Cutting)
 	for _, f := range c.Frontends {
 		l := listener{"frontend." + strings.TrimSuffix(f.Name, settings.Suffix(f.Mode)), f.Addr(), "proxy"}
 		if f.Forwards() {
