@@ -317,11 +317,11 @@ func (p *Pool) Acquire(key uint64, tried ...*Backend) (*Lease, error) {
 func (p *Pool) Backends() iter.Seq[*BackendSnapshot] {
 	return func(yield func(*BackendSnapshot) bool) {
 		p.mu.Lock()
-		backends := p.backends // replaced, never changed
+		backends, v := p.backends, p.view.Load() // replaced, never changed
 		p.mu.Unlock()
 		var s BackendSnapshot
 		for _, b := range backends {
-			if s = b.snapshot(); !yield(&s) {
+			if s = v.snapshotOf(b); !yield(&s) {
 				return
 			}
 		}
@@ -334,8 +334,15 @@ func (p *Pool) snapshot() PoolSnapshot {
 	s := p.totals()
 	s.Backends = slices.Grow(s.Backends, len(p.backends))
 	for _, b := range p.backends {
-		s.Backends = append(s.Backends, b.snapshot())
+		s.Backends = append(s.Backends, p.view.Load().snapshotOf(b))
 	}
+	return s
+}
+
+// snapshotOf adds to the snapshot of a backend what only its pool knows.
+func (v *poolView) snapshotOf(b *Backend) BackendSnapshot {
+	s := b.snapshot()
+	s.InReserve = s.Backup && (!v.onBackups || v.cfg.OneBackup && v.avail[0] != b)
 	return s
 }
 

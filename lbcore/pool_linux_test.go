@@ -872,6 +872,28 @@ type peeked struct{ *rawConn }
 
 func (c peeked) Read(b []byte) (int, error) { return c.r.Read(b) }
 
+func TestTheSnapshotSaysWhichBackupsAreInReserve(t *testing.T) {
+	for _, one := range []bool{false, true} {
+		set := namedBackends(t, 3)
+		l := newTestbed(t, nil, oneLoop, func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.OneBackup = one })
+		expect := func(set []lbcore.BackendConfig, want ...bool) {
+			must(t, l.Pool("web").Set(set))
+			testenv.Until(t, fmt.Sprint("in reserve are ", want), func() bool {
+				var got []bool
+				for b := range l.Pool("web").Backends() {
+					got = append(got, b.InReserve)
+				}
+				return slices.Equal(got, want)
+			})
+		}
+		for i := range set {
+			set[i].Unchecked, set[i].Backup = true, i > 0
+		}
+		expect(set, false, true, true)
+		expect(set[1:], false, one)
+	}
+}
+
 // These are settings of single backends from the files of older balancers.
 func TestBackendsWithOrdersOfTheirOwn(t *testing.T) {
 	never := checkFunc(func(context.Context) error { return errors.New("never well") })

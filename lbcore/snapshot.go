@@ -80,8 +80,9 @@ type BackendSnapshot struct {
 	LastErrorAt  time.Time
 	Counters     BackendCounters
 
-	Spared bool // it is down, but keeps its connections: see PeerView.Up
-	Full   bool // its last check found too many connections; with CloseOnDown it stays up
+	Spared    bool // it is down, but keeps its connections: see PeerView.Up
+	InReserve bool // it is a backup that the pool does not need now, so it gets no requests even if it is up
+	Full      bool // its last check found too many connections; with CloseOnDown it stays up
 }
 
 // FrontendCounters only grow, except those named current.

@@ -10,22 +10,21 @@ import (
 
 func TestForwardedBackendsStartSlowlyInSteps(t *testing.T) {
 	for name, tc := range map[string]struct {
-		backend  lbcore.BackendSnapshot
-		onBackup bool
-		want     int
+		backend lbcore.BackendSnapshot
+		want    int
 	}{
-		"whole":               {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 100}, false, 100},
-		"just up":             {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 1}, false, 12},
-		"a moment later":      {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 12}, false, 12},
-		"half way":            {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 50}, false, 50},
-		"of little weight":    {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 1, Share: 1}, false, 1},
-		"of no weight":        {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 0, Share: 1}, false, 0},
-		"drains":              {lbcore.BackendSnapshot{State: lbcore.StateDrain, Weight: 100, Share: 100}, false, 0},
-		"a backup that rests": {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 100, Backup: true}, false, 0},
-		"a backup that works": {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 100, Backup: true}, true, 100},
+		"whole":               {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 100}, 100},
+		"just up":             {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 1}, 12},
+		"a moment later":      {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 12}, 12},
+		"half way":            {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 50}, 50},
+		"of little weight":    {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 1, Share: 1}, 1},
+		"of no weight":        {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 0, Share: 1}, 0},
+		"drains":              {lbcore.BackendSnapshot{State: lbcore.StateDrain, Weight: 100, Share: 100}, 0},
+		"a backup that rests": {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 100, Backup: true, InReserve: true}, 0},
+		"a backup that works": {lbcore.BackendSnapshot{State: lbcore.StateUp, Weight: 100, Share: 100, Backup: true}, 100},
 	} {
 		tc.backend.Addr = netip.MustParseAddrPort("192.0.2.1:80")
-		snapshot := lbcore.Snapshot{Pools: []lbcore.PoolSnapshot{{Name: "db", OnBackup: tc.onBackup, Backends: []lbcore.BackendSnapshot{tc.backend}}}}
+		snapshot := lbcore.Snapshot{Pools: []lbcore.PoolSnapshot{{Name: "db", Backends: []lbcore.BackendSnapshot{tc.backend}}}}
 		all := forwards([]settings.Frontend{{Listen: ":80", Pool: "db"}}, snapshot)
 		if len(all) != 1 || len(all[0].Backends) != 1 || all[0].Backends[0].Weight != tc.want {
 			t.Errorf("%s: %+v, want the weight %d", name, all, tc.want)

@@ -183,13 +183,11 @@ func forwards(frontends []settings.Frontend, snapshot lbcore.Snapshot) (all []ip
 		out := ipc.Forward{Listen: f.Listen}
 		i := slices.IndexFunc(snapshot.Pools, func(p lbcore.PoolSnapshot) bool { return p.Name == f.Pool })
 		if i >= 0 {
-			pool, used := &snapshot.Pools[i], 0
+			pool := &snapshot.Pools[i]
 			for _, b := range pool.Backends {
 				be := ipc.ForwardBackend{ID: b.ID, Addr: b.Addr, State: string(b.State), Failed: b.State == lbcore.StateDown && b.BadChecks > 0}
 				be.Spared, be.Replaced = b.Spared, pool.Present != "" && b.ID != pool.Present
-				beyondOneBackup := pool.OnBackup && pool.Up == 1 && used == 1
-				if b.State == lbcore.StateUp && (!b.Backup || pool.OnBackup) && !be.Replaced && !beyondOneBackup {
-					used++
+				if b.State == lbcore.StateUp && !b.InReserve && !be.Replaced {
 					be.Weight = forwardWeight(b.Weight, b.Share)
 				}
 				out.Backends = append(out.Backends, be)
