@@ -113,6 +113,13 @@ type Reboot struct {
 	AppsOnly bool `json:"apps_only,omitempty"`
 }
 
+// ViewInterval is how often a balancer asks the others for their status while somebody looks at the cluster; otherwise it
+// is IdleInterval. That is often enough to show the last state of a node that has just died.
+const (
+	ViewInterval = time.Second
+	IdleInterval = 5 * time.Second
+)
+
 // StaleAfter is how long the last reported state of a node counts.
 const StaleAfter = 3 * time.Second
 

@@ -19,6 +19,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/web"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/control/history"
 	"github.com/tandem-lb/tandem/internal/daemon/control/labels"
 	"github.com/tandem-lb/tandem/internal/daemon/control/limits"
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
@@ -55,7 +56,7 @@ type Process struct {
 	cluster   *membership.Cluster
 	views     *views
 	timeline  *recorder.Recorder
-	history   history
+	history   history.History
 	down      downtime
 	reloads   reloads
 	pools     *poolSet

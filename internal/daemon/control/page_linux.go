@@ -35,7 +35,7 @@ func (p *Process) servePage(ctx context.Context, l net.Listener) error {
 		return err
 	}
 	s := &web.Server{
-		Allow: p.initial.StatusAllow, Metrics: m, Cluster: p.pageData, History: p.history.json, Changed: p.keeperReported, Route: p.trace,
+		Allow: p.initial.StatusAllow, Metrics: m, Cluster: p.pageData, History: p.history.JSON, Changed: p.keeperReported, Route: p.trace,
 		Hosts: func() []string { return append([]string{p.initial.Node}, p.config.Load().StatusHosts...) },
 		Admin: web.Admin{Tokens: func() [][]byte { return p.config.Load().AdminTokens }, Run: p.runPageCommand, Log: p.log},
 	}

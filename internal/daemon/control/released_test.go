@@ -7,6 +7,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/control/history"
 	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/hook"
@@ -79,7 +80,7 @@ var releasedTypes = map[string]any{
 	"ipc.Counts":          ipc.Counts{},
 	"ipc.Stored":          ipc.Stored{},
 	"status.Rehearsal":    status.Rehearsal{},
-	"control.historyLine": historyLine{},
+	"control.historyLine": history.Line{},
 }
 
 func TestWhatWasReleasedIsReadAndWrittenAsBefore(t *testing.T) {

@@ -240,9 +240,9 @@ func (p *Process) recordHistory(now time.Time) {
 	}
 	age := now.Sub(seen.proxyAt)
 	nodes := append(p.views.list(now), status.NodeView{Node: p.initial.Node, Age: age, Status: &own})
-	p.history.add(status.Cluster{At: now, Nodes: nodes})
+	p.history.Add(status.Cluster{At: now, Nodes: nodes})
 	// While clients move, the others are asked each second. Their requests are then counted at the right time.
-	if k := seen.keeper; k != nil && slices.ContainsFunc(k.Groups, func(g status.Group) bool { return now.Sub(g.Since) < idleInterval }) {
+	if k := seen.keeper; k != nil && slices.ContainsFunc(k.Groups, func(g status.Group) bool { return now.Sub(g.Since) < status.IdleInterval }) {
 		p.views.markViewed(now)
 	}
 }

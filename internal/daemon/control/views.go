@@ -20,10 +20,6 @@ import (
 )
 
 const (
-	// viewInterval is how often the other balancers are asked while somebody looks at the cluster; otherwise it is
-	// idleInterval. That is often enough to show the last state of a node that has just died.
-	viewInterval = time.Second
-	idleInterval = 5 * time.Second
 	// viewedFor is how long somebody counts as looking after a request.
 	viewedFor = 10 * time.Second
 	// viewTimeout limits one question, and viewWait the wait for answers during a look.
@@ -67,10 +63,10 @@ func (v *views) run(ctx context.Context) error {
 
 // tick asks the balancers that are due. It must be called once a second.
 func (v *views) tick(now time.Time) {
-	v.refresh(now, v.every(now)-viewInterval/10)
+	v.refresh(now, v.every(now)-status.ViewInterval/10)
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if ctx := v.serving; ctx != nil && v.watched != nil && v.interval(now) == viewInterval {
+	if ctx := v.serving; ctx != nil && v.watched != nil && v.interval(now) == status.ViewInterval {
 		v.running.Go(func() { v.watched(ctx) })
 	}
 }
@@ -147,9 +143,9 @@ func (v *views) every(now time.Time) time.Duration {
 
 func (v *views) interval(now time.Time) time.Duration {
 	if now.Sub(v.viewed) < viewedFor {
-		return viewInterval
+		return status.ViewInterval
 	}
-	return idleInterval
+	return status.IdleInterval
 }
 
 // fetch asks one node, within viewTimeout.
@@ -164,7 +160,7 @@ func (v *views) fetch(ctx context.Context, name string, n *view) {
 		r, err = unpack(name, b)
 	}
 	if err == nil && v.reported != nil {
-		comparing, cancel := context.WithTimeout(ctx, viewInterval) // the report must not grow old meanwhile
+		comparing, cancel := context.WithTimeout(ctx, status.ViewInterval) // the report must not grow old meanwhile
 		v.reported(comparing, &r.Status)
 		cancel()
 	}

@@ -71,7 +71,7 @@ func watched(t *testing.T, p *peer, with func(t *testing.T, v *views)) {
 		done := make(chan error, 1)
 		go func() { done <- v.run(ctx) }()
 		go func() {
-			tick := time.NewTicker(viewInterval)
+			tick := time.NewTicker(status.ViewInterval)
 			defer tick.Stop()
 			for {
 				select {

@@ -1,4 +1,5 @@
-package control
+// Package history keeps the figures behind the charts of the status page.
+package history
 
 import (
 	"cmp"
@@ -16,7 +17,7 @@ const (
 	// reportDelay is how long the report of a balancer that lives may take to arrive, while somebody looks.
 	reportDelay = 3 * time.Second
 	// maxReportGap is the longest time between two reports over which their difference is spread.
-	maxReportGap = 3 * idleInterval
+	maxReportGap = 3 * status.IdleInterval
 )
 
 // resolutions are the ranges of the page's charts, and the time that one value stands for in each.
@@ -24,14 +25,16 @@ var resolutions = [...]struct{ span, step time.Duration }{
 	{5 * time.Minute, 5 * time.Second}, {time.Hour, 30 * time.Second}, {24 * time.Hour, 10 * time.Minute},
 }
 
-// history keeps the figures of all balancers' frontends for a day, in memory. So the page shows how a failover affected
+// History keeps the figures of all balancers' frontends for a day, in memory. So the page shows how a failover affected
 // clients, even if it is opened afterwards.
 //
 // It adds up the differences of counters, and not the rates that balancers report. Those are means over the last
 // seconds, and the means of an old and a new active balancer would count the same clients twice.
-type history struct {
+//
+// The zero value is ready, and it is safe for concurrent use.
+type History struct {
 	mu    sync.Mutex // protects what follows
-	now   time.Time  // of the last add
+	now   time.Time  // of the last Add
 	lines map[historyKey]*record
 }
 
@@ -58,8 +61,8 @@ type bucket struct {
 	incomplete       bool          // the balancer may have served more than it reported
 }
 
-// add records the reports known at c.At. A report that was recorded before adds nothing.
-func (h *history) add(c status.Cluster) {
+// Add records the reports known at c.At. A report that was recorded before adds nothing.
+func (h *History) Add(c status.Cluster) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.lines == nil || c.At.Unix() < h.now.Unix() { // if the clock was set back, the times after it come again
@@ -92,7 +95,7 @@ func (h *history) add(c status.Cluster) {
 }
 
 // makeRoom reports whether one more line can be kept. A line that has been idle for the shortest range gives way.
-func (h *history) makeRoom(now time.Time) bool {
+func (h *History) makeRoom(now time.Time) bool {
 	if len(h.lines) < maxHistory {
 		return true
 	}
@@ -109,7 +112,7 @@ func (h *history) makeRoom(now time.Time) bool {
 func begin(first reading, live *status.Live) *record {
 	r := &record{last: first, busy: first.at}
 	window := live.Window.Seconds()
-	r.spread(first.at.Add(-min(live.Window, viewInterval)), first.at, live.Requests*window, live.Errors*window, live)
+	r.spread(first.at.Add(-min(live.Window, status.ViewInterval)), first.at, live.Requests*window, live.Errors*window, live)
 	return r
 }
 
@@ -120,7 +123,7 @@ func (r *record) add(now reading, live *status.Live) {
 		return
 	case gap > maxReportGap || now.requests < r.last.requests || now.errors < r.last.errors: // it was away, or counts from 0
 		if r.unreported() {
-			r.each(r.last.at, r.last.at.Add(min(gap, idleInterval)), func(b *bucket, _ float64) { b.incomplete = true })
+			r.each(r.last.at, r.last.at.Add(min(gap, status.IdleInterval)), func(b *bucket, _ float64) { b.incomplete = true })
 		}
 	case now.requests > r.last.requests || now.errors > r.last.errors:
 		r.spread(r.last.at, now.at, float64(now.requests-r.last.requests), float64(now.errors-r.last.errors), live)
@@ -159,8 +162,8 @@ func (r *record) each(from, to time.Time, f func(b *bucket, share float64)) {
 
 func compareStart(b bucket, start int64) int { return cmp.Compare(b.start, start) }
 
-// historyLine contains the figures of one frontend for the page: of five minutes, an hour and a day.
-type historyLine struct {
+// Line contains the figures of one frontend for the page: of five minutes, an hour and a day.
+type Line struct {
 	Node     string `json:"node"`
 	Frontend string `json:"frontend"`
 	series
@@ -198,22 +201,22 @@ func (r *record) series(i int, now time.Time) series {
 		}
 	}
 	if r.unreported() && r.last.at.Before(end) { // it has fallen silent
-		for start := r.last.at.Truncate(step); start.Before(end) && start.Before(r.last.at.Add(idleInterval)); start = start.Add(step) {
+		for start := r.last.at.Truncate(step); start.Before(end) && start.Before(r.last.at.Add(status.IdleInterval)); start = start.Add(step) {
 			s.Incomplete = append(s.Incomplete, start.Unix())
 		}
 	}
 	return s
 }
 
-// json returns the whole history in a stable order.
-func (h *history) json() []byte {
+// JSON returns the whole history in a stable order.
+func (h *History) JSON() []byte {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	all := make([]historyLine, 0, len(h.lines))
+	all := make([]Line, 0, len(h.lines))
 	for key, r := range h.lines {
-		all = append(all, historyLine{key.node, key.frontend, r.series(0, h.now), r.series(1, h.now), r.series(2, h.now)})
+		all = append(all, Line{key.node, key.frontend, r.series(0, h.now), r.series(1, h.now), r.series(2, h.now)})
 	}
-	slices.SortFunc(all, func(a, b historyLine) int {
+	slices.SortFunc(all, func(a, b Line) int {
 		return cmp.Or(cmp.Compare(a.Frontend, b.Frontend), cmp.Compare(a.Node, b.Node))
 	})
 	b, err := json.Marshal(all)

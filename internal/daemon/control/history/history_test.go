@@ -1,4 +1,4 @@
-package control
+package history
 
 import (
 	"encoding/json"
@@ -24,21 +24,21 @@ func reporting(node string, age time.Duration, requests, rate float64, frontends
 	return status.NodeView{Node: node, Age: age, Status: s}
 }
 
-func (h *history) at(since time.Duration, nodes ...status.NodeView) {
-	h.add(status.Cluster{At: noon.Add(since), Nodes: append(nodes, status.NodeView{Node: "silent"})})
+func (h *History) at(since time.Duration, nodes ...status.NodeView) {
+	h.Add(status.Cluster{At: noon.Add(since), Nodes: append(nodes, status.NodeView{Node: "silent"})})
 }
 
-func linesOf(t *testing.T, h *history) []historyLine {
+func linesOf(t *testing.T, h *History) []Line {
 	t.Helper()
-	var out []historyLine
-	if err := json.Unmarshal(h.json(), &out); err != nil {
+	var out []Line
+	if err := json.Unmarshal(h.JSON(), &out); err != nil {
 		t.Fatal(err)
 	}
 	return out
 }
 
 func TestTheHistoryIsOfFiveMinutesAnHourAndADay(t *testing.T) {
-	var h history
+	var h History
 	for i := 0; i < 26*3600; i += 5 {
 		h.at(time.Duration(i)*time.Second, reporting("lb1", 0, float64(50*i), 50, 1))
 	}
@@ -63,7 +63,7 @@ func TestASteadyRateStaysSteadyWhenTheVIPMoves(t *testing.T) {
 			age := time.Duration((now - measured) * float64(time.Second))
 			return reporting(node, age, count(measured), (count(measured)-count(measured-5))/5, 1)
 		}
-		var h history
+		var h History
 		fetched := 0.0
 		for now := 10.0; now < 120; now++ {
 			if (int(now)%5 == 0 || now > moved && now < moved+10) && !(dies && now > moved) {
@@ -92,7 +92,7 @@ func TestASteadyRateStaysSteadyWhenTheVIPMoves(t *testing.T) {
 }
 
 func TestCountersThatBeginAgainMakeAGapAndNoSpike(t *testing.T) {
-	var h history
+	var h History
 	for i := range 60 {
 		h.at(time.Duration(i)*time.Second, reporting("lb1", 0, float64(1000*(1-i/32)+50*(i%32)), 50, 1))
 	}
@@ -102,7 +102,7 @@ func TestCountersThatBeginAgainMakeAGapAndNoSpike(t *testing.T) {
 }
 
 func TestTheHistoryGoesOnWhenTheClockIsSetBack(t *testing.T) {
-	var h history
+	var h History
 	h.at(time.Hour, reporting("lb1", 0, 0, 2, 1))
 	for i := range 20 {
 		h.at(time.Duration(i)*time.Second, reporting("lb1", 0, float64(2*i), 2, 1))
@@ -113,7 +113,7 @@ func TestTheHistoryGoesOnWhenTheClockIsSetBack(t *testing.T) {
 }
 
 func TestADeadNodesHistoryIsForgottenAfterADay(t *testing.T) {
-	var h history
+	var h History
 	for _, since := range []time.Duration{0, time.Hour, 25 * time.Hour} {
 		h.at(since, reporting("lb1", since, 5, 1, 1))
 		if n := len(linesOf(t, &h)); (n == 1) != (since < 24*time.Hour) {
@@ -125,7 +125,7 @@ func TestADeadNodesHistoryIsForgottenAfterADay(t *testing.T) {
 // With these frontends, two balancers have more lines than are kept.
 func TestTheHistoryIsBoundedAndGoesToTheActive(t *testing.T) {
 	const frontends = maxHistory*2/3 - 1
-	var h history
+	var h History
 	nodes := func() (n [2]int) {
 		for _, l := range linesOf(t, &h) {
 			n[map[string]int{"lb1": 0, "lb2": 1}[l.Node]]++
