@@ -3,13 +3,14 @@ package control
 import (
 	"strings"
 
+	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/membership"
 )
 
 // This file has what exists only for older releases. Each piece names the releases that need it.
 
 // knowsNoSteppedDown reports whether err is the response of version 1.0 to the request stepped-down. That version takes
-// the request for one of an agent, and never confirms.
+// the request for one of an agent, and never confirms. Earlier releases have no votes, so they are never asked.
 func knowsNoSteppedDown(err error) bool {
 	return err != nil && strings.Contains(err.Error(), "agent protocol: malformed message")
 }
@@ -22,3 +23,7 @@ const hashMark = "2:"
 func misreadsHashes(m membership.Member) bool {
 	return m.Meta.Config != "" && !strings.HasPrefix(m.Meta.Config, hashMark)
 }
+
+// cannotList reports whether an entry is one that the sender of r leaves out of its inventory, so that its absence is no
+// difference. Version 1.0 lists no switches.
+func cannotList(r inventoryResponse, e *settings.Entry) bool { return e.Switch && !r.Switches }

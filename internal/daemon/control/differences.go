@@ -122,7 +122,7 @@ func (v *inventory) differences(self, peer string, r inventoryResponse) (status.
 		p := pairs[k]
 		text := describeDifference(self, peer, p.own, p.other, v.key == r.Key)
 		switch {
-		case text == "", cmp.Or(p.own, p.other).Switch && !r.Switches:
+		case text == "", cannotList(r, cmp.Or(p.own, p.other)):
 			continue
 		case len(d.What) == maxDifferences:
 			d.More = true

@@ -25,6 +25,8 @@
 // The same processes render templates (package template), when their data has changed and then been the same for a while.
 // Nothing is rendered before the seeds have been tried, since a file without backends would be worse than an old one.
 //
+// All requests that other machines may send, and who may send each, are in one table (requests_linux.go).
+//
 // Balancers ask each other for their status by gossip's own connections: every second while somebody looks at it, else
 // every 5 s. So each can show the whole cluster, and the last status of a dead node with its age. Anybody with the
 // gossip key could send a false status, so nothing is decided by it.
