@@ -13,7 +13,7 @@ import (
 type callerKind int
 
 const (
-	nobody callerKind = iota // for a handler that names no caller
+	_ callerKind = iota // a handler that names no caller admits nobody
 
 	// keyHolder must sign. An agent without the balancers' public key, or without a gossip key, admits nobody.
 	keyHolder

@@ -14,7 +14,7 @@ import (
 type callerKind int
 
 const (
-	nobody callerKind = iota // for a handler that names no caller
+	_ callerKind = iota // a handler that names no caller admits nobody
 
 	anyMember
 	// anyBalancer is a member that claims to be a balancer. That is enough only for requests that change nothing.
