@@ -93,7 +93,7 @@ func classifyNetlink(b []byte, vips []netip.Addr) (addrs, links bool) {
 // reconcileAddresses finds out what this node's addresses on the segment of each VIP are now.
 func (l *loop) reconcileAddresses() {
 	for _, g := range l.groups {
-		g.findLateSides()
+		g.findLateSecondaries()
 		had, was := g.iface.current().Own, g.addr
 		if now := g.addressNow(); now != was {
 			l.addressChanged(g, now)

@@ -36,7 +36,7 @@
 //	forwarding          the same for package forward, which plans and applies what the kernel forwards
 //	selfTester          tests whether forwarded packets arrive
 //	backendProbe        the same for the backends of layer 4
-//	copies              copies translated connections between the balancers
+//	conntrackSync       copies translated connections between the balancers
 //	clients             tells the clients of a lost balancer to reconnect
 //
 // What these parts need to know about this balancer as a whole is in node.

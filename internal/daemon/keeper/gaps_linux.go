@@ -11,9 +11,9 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
 )
 
-// offers are what this balancer and its peers would serve (package readiness). They travel on the state channel, so
+// peerServices are what this balancer and its peers would serve (package readiness). They travel on the state channel, so
 // with a balancer key nobody else can hold a handover back.
-type offers struct {
+type peerServices struct {
 	peers  map[peers.ID]readiness.Offer // at most peers.Max
 	sent   readiness.Offer
 	sentAt time.Time
@@ -21,7 +21,7 @@ type offers struct {
 
 // sendOffer tells the peers what this balancer serves: at once after a change or a new channel, and again in case it was lost.
 func (l *loop) sendOffer(now time.Time) {
-	o := &l.offers
+	o := &l.peerServices
 	if own := l.reloads.InEffect().Service.Offer; len(l.groups) > 0 && (own != o.sent || now.Sub(o.sentAt) >= readinessInterval) {
 		o.sent, o.sentAt = own, now
 		l.peers.Broadcast(peers.Message{Offer: []byte(own)})
@@ -35,10 +35,10 @@ func (l *loop) handleOffer(from peers.ID, b []byte) {
 		l.log.Debug("a peer's list of what it serves cannot be read", "peer", from.Node, "err", err)
 		return
 	}
-	if l.offers.peers == nil {
-		l.offers.peers = make(map[peers.ID]readiness.Offer)
+	if l.peerServices.peers == nil {
+		l.peerServices.peers = make(map[peers.ID]readiness.Offer)
 	}
-	remember(l.offers.peers, from, offer)
+	remember(l.peerServices.peers, from, offer)
 }
 
 // reportUnsuited tells a group's machine which peers would not serve its clients, if that has changed.
@@ -77,6 +77,6 @@ func (l *loop) gaps() (all []status.Gap) {
 // comparedWith reports whether it is known what a peer of a group serves.
 func (l *loop) comparedWith(g *group, node string) bool {
 	return slices.ContainsFunc(g.machine.Status().Peers, func(p election.Peer) bool {
-		return p.Node == node && l.offers.peers[peers.ID{Node: p.Node, Boot: p.Boot}] != ""
+		return p.Node == node && l.peerServices.peers[peers.ID{Node: p.Node, Boot: p.Boot}] != ""
 	})
 }

@@ -49,9 +49,9 @@ type group struct {
 	wire    vip.Wire
 	muter   vip.Muter
 
-	sides    []*side // VIPs on other interfaces, which are not in vips
-	oneIface bool    // the configuration allows no sides
-	lateSide string  // names VIPs that should have been a side; empty: there are none
+	secondaries   []*secondaryInterface // VIPs on other interfaces, which are not in vips
+	oneIface      bool                  // the configuration allows no secondary interfaces
+	lateSecondary string                // names VIPs that should be on a secondary interface; empty: there are none
 
 	node    *node
 	peers   *peers.Peers
@@ -81,7 +81,7 @@ type group struct {
 	routes         vipRoutes
 	forwarding     forwarding
 	layer4         layer4
-	copies         copies
+	conntrackSync  conntrackSync
 	closing        closingSockets
 	ownConnections ownConnections
 	selfTester     *selfTester
@@ -115,7 +115,7 @@ func openGroup(cfg groupConfig, boot uint64, now time.Time, log *slog.Logger) (*
 		return nil, err
 	}
 	if g.oneIface = cfg.oneIface; !g.oneIface {
-		g.vips, g.sides = splitSides(ifi, g.vips, vip.Find)
+		g.vips, g.secondaries = splitByInterface(ifi, g.vips, vip.Find)
 	}
 	g.iface.vips = cfg.vips
 	g.routes.log, g.routes.due = g.log, make(chan struct{}, 1)
@@ -140,7 +140,7 @@ func openGroup(cfg groupConfig, boot uint64, now time.Time, log *slog.Logger) (*
 	}
 	g.clients, g.selfTester = newClients(g, g.vips), newSelfTester(g, g.vips)
 	g.layer4.probe = newBackendProbe(g.vips, g.log, g.claimer.Resolve)
-	g.copies.runner = ctsync.NewRunner(g.log)
+	g.conntrackSync.runner = ctsync.NewRunner(g.log)
 	g.openForwarding()
 	g.configure(cfg)
 	g.addr = ifi.Addr.Addr()
@@ -174,7 +174,7 @@ func (g *group) openClaimer(cfg groupConfig) error {
 	interval := cfg.election.AdvertInterval
 	g.gate = vip.NewGate(max(2*interval, gateLimit), max(interval, gateLimit))
 	cfg.vip.Muter, cfg.vip.Gate = g.muter, g.gate.Allow
-	for _, s := range g.sides {
+	for _, s := range g.secondaries {
 		if err := s.open(g.name, cfg.vip, g.log); err != nil {
 			return err
 		}
@@ -199,7 +199,7 @@ func (g *group) run(ctx context.Context, p *peers.Peers, emit func(event)) error
 		}
 		return nil
 	})
-	for _, s := range g.sides {
+	for _, s := range g.secondaries {
 		eg.Go(func() error { return s.claimer.Run(ctx) })
 		eg.Go(func() error { s.logEvents(g.log); return nil })
 	}
@@ -210,7 +210,7 @@ func (g *group) run(ctx context.Context, p *peers.Peers, emit func(event)) error
 	eg.Go(func() error { return g.clients.publish(ctx, p.Channel) })
 	eg.Go(func() error { return g.clients.runResets(ctx) })
 	eg.Go(func() error { g.layer4.probe.run(ctx); return nil })
-	eg.Go(func() error { g.copies.run(ctx, g.name, p.Channel); return nil })
+	eg.Go(func() error { g.conntrackSync.run(ctx, g.name, p.Channel); return nil })
 	eg.Go(func() error { g.layer4.translator.Run(ctx); return nil })
 	if !g.movedByHook { // otherwise nothing is ever forwarded
 		eg.Go(func() error { return g.selfTester.run(ctx, p, emit) })
@@ -220,8 +220,8 @@ func (g *group) run(ctx context.Context, p *peers.Peers, emit func(event)) error
 	return eg.Wait()
 }
 
-// runActions runs the slow actions one after the other. The sides and the routes follow each before the machine learns
-// its result, so the hooks of the new state find them.
+// runActions runs the slow actions one after the other. The secondary interfaces and the routes follow each before the
+// machine learns its result, so the hooks of the new state find them.
 func (g *group) runActions(ctx context.Context, emit func(event)) error {
 	var repair, followAgain <-chan time.Time
 	for {
@@ -238,7 +238,7 @@ func (g *group) runActions(ctx context.Context, emit func(event)) error {
 		case <-followAgain:
 		}
 		_, again := ev.(announced)
-		followAgain = g.followSides(ctx, again)
+		followAgain = g.followSecondaries(ctx, again)
 		repair = g.routes.follow(g.claimer.Status().Held)
 		if ev != nil {
 			emit(ev)
@@ -376,7 +376,7 @@ func (g *group) close() error {
 		errs = append(errs, g.claimer.Release(bound), g.claimer.Unmute(bound))
 		g.routes.follow(false)
 	}
-	for _, s := range g.sides {
+	for _, s := range g.secondaries {
 		errs = append(errs, s.close())
 	}
 	if g.layer4.translator != nil {

@@ -62,27 +62,27 @@ type node struct {
 // loop owns the election's machines, and determines the order of events. It never blocks and never makes a slow call.
 type loop struct {
 	node
-	groups      []*group
-	peers       *peers.Peers
-	serving     *servingState
-	supervisor  *supervise.Supervisor
-	tracks      *tracks
-	links       *backendLinks
-	lostLinks   linksLost
-	stateError  string // why state_dir is not used
-	certifier   *certifier
-	applier     applier
-	reloads     *reload.Reloader
-	notifier    systemdNotifier
-	events      chan event
-	alarm       *alarm.Alarm // rings for each event, and when adverts arrive
-	transitions transitionRecorder
-	speaker     *speaker // nil: no routers are informed
-	rehearsals  rehearsals
-	offers      offers
-	poolViews   poolViews
-	voting      voting
-	leftovers   leftovers
+	groups       []*group
+	peers        *peers.Peers
+	serving      *servingState
+	supervisor   *supervise.Supervisor
+	tracks       *tracks
+	links        *backendLinks
+	lostLinks    linksLost
+	stateError   string // why state_dir is not used
+	certifier    *certifier
+	applier      applier
+	reloads      *reload.Reloader
+	notifier     systemdNotifier
+	events       chan event
+	alarm        *alarm.Alarm // rings for each event, and when adverts arrive
+	transitions  transitionRecorder
+	speaker      *speaker // nil: no routers are informed
+	rehearsals   rehearsals
+	peerServices peerServices
+	poolViews    poolViews
+	voting       voting
+	leftovers    leftovers
 
 	pauses alarm.Pauses
 
@@ -435,7 +435,7 @@ func (l *loop) reconcile(now time.Time) {
 	for _, g := range l.groups {
 		g.keepHeld(now)
 		g.reportAdopted()
-		g.reconcileCopies()
+		g.reconcileConntrackSync()
 		g.segment.observe(now)
 	}
 	for _, g := range l.groups {
@@ -503,7 +503,7 @@ func (l *loop) handleAdvert(n peers.Datagram) {
 // handleLinked tells the machines which peers have a channel to this node.
 func (l *loop) handleLinked(ev election.Linked) {
 	l.applier.links++
-	l.offers.sentAt, l.poolViews.sentAt = time.Time{}, time.Time{}
+	l.peerServices.sentAt, l.poolViews.sentAt = time.Time{}, time.Time{}
 	if ev.Up || !l.peers.Connected(peers.ID{Node: ev.Node, Boot: ev.Boot}) { // otherwise there is another connection
 		l.stepAll(ev)
 	}
@@ -560,7 +560,7 @@ func (l *loop) handleBulk(from peers.ID, t peers.Message) error {
 		case t.Probe != nil:
 			g.selfTester.handleProbe(from, *t.Probe)
 		case t.Copies != nil:
-			g.copies.runner.Receive(from.Node, t.Copies)
+			g.conntrackSync.runner.Receive(from.Node, t.Copies)
 		default:
 			return g.clients.handleBatch(from, t.Clients)
 		}

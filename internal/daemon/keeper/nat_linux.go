@@ -65,7 +65,7 @@ func (g *group) natPlan() *nat.Plan {
 		}
 	}
 	add(g.iface.current(), g.vips)
-	for _, s := range g.sides {
+	for _, s := range g.secondaries {
 		add(s.iface(), s.vips)
 	}
 	for _, f := range g.layer4.natFrontends() {
@@ -116,7 +116,7 @@ func (g *group) isPeerAddr(addr netip.Addr) bool {
 // natBackendsOf returns the backends of a frontend that packets can reach, and their state for the status.
 func (g *group) natBackendsOf(f ipc.Forward) (backends []nat.Backend, state status.Forward) {
 	vips, own := g.layer4.natService(f).VIPs, g.iface.current().Own
-	for _, s := range g.sides {
+	for _, s := range g.secondaries {
 		own = slices.Concat(own, s.iface().Own)
 	}
 	state = forwardState(f, func(b ipc.ForwardBackend) string {
@@ -215,7 +215,7 @@ func (g *group) abortClientsFromVIPs(in forward.Input) {
 	}
 	g.layer4.aborted = true
 	services, vips := g.layer4.nat, slices.Clone(g.vips)
-	for _, s := range g.sides {
+	for _, s := range g.secondaries {
 		vips = append(vips, s.vips...)
 	}
 	g.node.goBackground(func(ctx context.Context) {

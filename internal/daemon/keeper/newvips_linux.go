@@ -28,8 +28,8 @@ func takenVIPs(ctx context.Context, next, running *config.Config) (map[netip.Add
 				continue
 			}
 			ifi := home
-			if _, sides := splitSides(home, []netip.Addr{g.vip.Addrs[0], a}, vip.Find); !g.oneIface && sides != nil {
-				ifi = sides[0].found
+			if _, secondaries := splitByInterface(home, []netip.Addr{g.vip.Addrs[0], a}, vip.Find); !g.oneIface && secondaries != nil {
+				ifi = secondaries[0].found
 			}
 			interfaces[ifi.Index], asked[ifi.Index] = ifi, append(asked[ifi.Index], a)
 			if slices.ContainsFunc(ifi.Own, func(p netip.Prefix) bool { return p.Addr() == a }) {

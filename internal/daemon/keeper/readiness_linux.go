@@ -81,7 +81,7 @@ func (r *groupReadiness) update(v readiness.Verdict, tracksKnown, proxyAlive boo
 func (l *loop) factsOf(g *group, f readiness.Facts) readiness.Facts {
 	st, ifi := g.machine.Status(), g.iface.current()
 	f.Active, f.ClaimFault = st.State == election.Active, cmp.Or(g.blocked(), l.voting.fenceFault(g))
-	f.Outdated, f.Copying = l.applier.outdated(), g.copies.joining
+	f.Outdated, f.Copying = l.applier.outdated(), g.conntrackSync.joining
 	f.Group, f.Needs = g.name, l.reloads.InEffect().Service.Needs
 	if !g.downAt.IsZero() {
 		f.DownInterface = ifi.Name
@@ -111,7 +111,7 @@ func (l *loop) factsOf(g *group, f readiness.Facts) readiness.Facts {
 		if reported, ok := g.readiness.peers[peers.ID{Node: p.Node, Boot: p.Boot}]; ok {
 			peer.LivePools = reported.LivePools
 		}
-		peer.Offer = l.offers.peers[peers.ID{Node: p.Node, Boot: p.Boot}]
+		peer.Offer = l.peerServices.peers[peers.ID{Node: p.Node, Boot: p.Boot}]
 		f.Peers = append(f.Peers, peer)
 	}
 	return f

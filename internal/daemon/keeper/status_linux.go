@@ -69,10 +69,10 @@ func (l *loop) state(now time.Time) *ipc.KeeperState {
 		gs.Spread, gs.Forwards = g.forwarding.planner.Status(), g.layer4State()
 		translated, tracking := g.natState()
 		gs.Forwards, gs.Tracking = append(gs.Forwards, translated...), tracking
-		sides, held := g.sideVIPs()
-		gs.VIPs, gs.Holding = slices.Concat(gs.VIPs, sides), slices.Concat(gs.Holding, held)
-		gs.CannotServe, gs.ForwardError = g.readiness.verdict.Reason, cmp.Or(g.forwarding.forwardError(), g.sideError())
-		gs.MissingRoutes, gs.Copies = g.routes.missing(), g.copies.state()
+		secondaries, held := g.secondaryVIPs()
+		gs.VIPs, gs.Holding = slices.Concat(gs.VIPs, secondaries), slices.Concat(gs.Holding, held)
+		gs.CannotServe, gs.ForwardError = g.readiness.verdict.Reason, cmp.Or(g.forwarding.forwardError(), g.secondaryError())
+		gs.MissingRoutes, gs.Copies = g.routes.missing(), g.conntrackSync.state()
 		gs.Votes = l.voting.state(g, now)
 		if routes := g.forwarding.out.Routes.Routes; l.speaker != nil {
 			gs.Routes = &routes

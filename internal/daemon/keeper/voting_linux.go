@@ -111,8 +111,8 @@ func (l *loop) answerPeer(r quorum.Request) (quorum.Vote, bool) {
 }
 
 func (l *loop) fenceConfig(g *group) fence.Config {
-	sides, _ := g.sideVIPs()
-	return fence.Config{VIPs: append(sides, g.vips...), Device: g.iface.current().Name, Longest: leaseFor(l.interval)}
+	secondaries, _ := g.secondaryVIPs()
+	return fence.Config{VIPs: append(secondaries, g.vips...), Device: g.iface.current().Name, Longest: leaseFor(l.interval)}
 }
 
 // close removes the fences. The VIPs must be gone by then.

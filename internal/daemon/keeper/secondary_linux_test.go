@@ -30,11 +30,11 @@ func TestOnlyAVIPInTheSubnetOfAnotherInterfaceIsHeldThere(t *testing.T) {
 	for _, a := range []string{"10.1.0.3", "192.0.2.1", "10.1.0.1", "203.0.113.7", "10.2.0.1", "10.1.0.2"} {
 		vips = append(vips, netip.MustParseAddr(a))
 	}
-	here, sides := splitSides(front, vips, find)
+	here, secondaries := splitByInterface(front, vips, find)
 	if got, want := fmt.Sprint(here), "[10.1.0.3 192.0.2.1 203.0.113.7 10.2.0.1]"; got != want {
 		t.Errorf("on the group's interface: %s, want %s", got, want)
 	}
-	if len(sides) != 1 || fmt.Sprint(sides[0].found.Name, sides[0].vips) != "eth2[10.1.0.1 10.1.0.2]" {
-		t.Errorf("sides: %+v", sides)
+	if len(secondaries) != 1 || fmt.Sprint(secondaries[0].found.Name, secondaries[0].vips) != "eth2[10.1.0.1 10.1.0.2]" {
+		t.Errorf("secondaries: %+v", secondaries)
 	}
 }

@@ -16,11 +16,11 @@ import (
 // A group is elected on the segment of its first VIP. It may have more VIPs on other interfaces, such as the address on a
 // back network to which backends send their answers. These follow the first ones.
 
-// sideRetry is the pause after a side's VIPs could not follow.
-const sideRetry = time.Second
+// secondaryRetry is the pause after the VIPs of a secondary interface could not follow.
+const secondaryRetry = time.Second
 
-// side is the part of a group's VIPs on one other interface. The group's runActions calls follow.
-type side struct {
+// secondaryInterface is the part of a group's VIPs on one other interface. The group's runActions calls follow.
+type secondaryInterface struct {
 	vips    []netip.Addr
 	found   vip.Interface // at the start
 	link    vip.Link
@@ -40,22 +40,22 @@ func subnetOf(ifi vip.Interface, a netip.Addr) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// splitSides returns the VIPs that belong on a group's own interface, and the others by interface: those that lie only in
+// splitByInterface returns the VIPs that belong on a group's own interface, and the others by interface: those that lie only in
 // a subnet of another one.
-func splitSides(own vip.Interface, vips []netip.Addr, find func(netip.Addr, string) (vip.Interface, error)) (here []netip.Addr, sides []*side) {
+func splitByInterface(own vip.Interface, vips []netip.Addr, find func(netip.Addr, string) (vip.Interface, error)) (here []netip.Addr, secondaries []*secondaryInterface) {
 	for i, a := range vips {
 		ifi, err := find(a, "")
 		if i == 0 || err != nil || ifi.Index == own.Index || subnetOf(own, a).IsValid() {
 			here = append(here, a)
 			continue
 		}
-		at := slices.IndexFunc(sides, func(s *side) bool { return s.found.Index == ifi.Index })
+		at := slices.IndexFunc(secondaries, func(s *secondaryInterface) bool { return s.found.Index == ifi.Index })
 		if at < 0 {
-			at, sides = len(sides), append(sides, &side{found: ifi})
+			at, secondaries = len(secondaries), append(secondaries, &secondaryInterface{found: ifi})
 		}
-		sides[at].vips = append(sides[at].vips, a)
+		secondaries[at].vips = append(secondaries[at].vips, a)
 	}
-	return here, sides
+	return here, secondaries
 }
 
 // withAddrs returns the configuration for some of its addresses.
@@ -71,7 +71,7 @@ func withAddrs(cfg vip.Config, addrs []netip.Addr) vip.Config {
 }
 
 // open creates the claimer. cfg is that of the group, with its gate.
-func (s *side) open(group string, cfg vip.Config, log *slog.Logger) (err error) {
+func (s *secondaryInterface) open(group string, cfg vip.Config, log *slog.Logger) (err error) {
 	if s.link, err = vip.OpenLink(s.found); err != nil {
 		return err
 	}
@@ -88,15 +88,15 @@ func (s *side) open(group string, cfg vip.Config, log *slog.Logger) (err error) 
 }
 
 // logEvents logs what happens to the VIPs, until the claimer has ended.
-func (s *side) logEvents(log *slog.Logger) {
+func (s *secondaryInterface) logEvents(log *slog.Logger) {
 	for ev := range s.claimer.Events() {
 		log.Warn("vip "+ev.Kind.String(), "vip", ev.Addr, "interface", s.found.Name, "by", ev.By.String(), "count", ev.Count)
 	}
 }
 
-// sideVIPs returns the VIPs of all sides, and those that this node has.
-func (g *group) sideVIPs() (all, held []netip.Addr) {
-	for _, s := range g.sides {
+// secondaryVIPs returns the VIPs of all secondary interfaces, and those that this node has.
+func (g *group) secondaryVIPs() (all, held []netip.Addr) {
+	for _, s := range g.secondaries {
 		if all = append(all, s.vips...); s.claimer.Status().Held {
 			held = append(held, s.vips...)
 		}
@@ -105,7 +105,7 @@ func (g *group) sideVIPs() (all, held []netip.Addr) {
 }
 
 // iface returns the present interface.
-func (s *side) iface() vip.Interface {
+func (s *secondaryInterface) iface() vip.Interface {
 	if ifi := s.claimer.Status().Interface; ifi.Index != 0 {
 		return ifi
 	}
@@ -114,7 +114,7 @@ func (s *side) iface() vip.Interface {
 
 // follow holds, mutes or releases the VIPs as the group does with its first ones. It announces them when the group has
 // announced those since the last call.
-func (s *side) follow(ctx context.Context, group vip.Status, announced bool) (err error) {
+func (s *secondaryInterface) follow(ctx context.Context, group vip.Status, announced bool) (err error) {
 	switch st := s.claimer.Status(); {
 	case !group.Held && st.Held:
 		err = s.claimer.Release(ctx)
@@ -137,44 +137,45 @@ func (s *side) follow(ctx context.Context, group vip.Status, announced bool) (er
 	return err
 }
 
-// followSides makes all sides follow. It returns a channel that says when to call it again; nil: the group has none.
-func (g *group) followSides(ctx context.Context, announced bool) <-chan time.Time {
-	if len(g.sides) == 0 {
+// followSecondaries makes all secondary interfaces follow. It returns a channel that says when to call it again; nil:
+// the group has none.
+func (g *group) followSecondaries(ctx context.Context, announced bool) <-chan time.Time {
+	if len(g.secondaries) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, actionTimeout)
 	defer cancel()
-	for _, s := range g.sides {
+	for _, s := range g.secondaries {
 		failed := s.failure.Load() != nil
 		if err := s.follow(ctx, g.claimer.Status(), announced); err != nil && !failed {
 			g.log.Error("VIPs on another interface cannot follow the group; trying again", "vip", s.vips, "err", err)
 		}
 	}
-	return time.After(sideRetry)
+	return time.After(secondaryRetry)
 }
 
-// findLateSides notices VIPs that belong on an interface which was not set up yet at the start.
-func (g *group) findLateSides() {
-	if g.lateSide = ""; g.oneIface || len(g.vips) == 1 {
+// findLateSecondaries notices VIPs that belong on an interface which was not set up yet at the start.
+func (g *group) findLateSecondaries() {
+	if g.lateSecondary = ""; g.oneIface || len(g.vips) == 1 {
 		return
 	}
-	if _, late := splitSides(g.iface.current(), g.vips, vip.Find); len(late) > 0 {
-		g.lateSide = fmt.Sprintf("%v should be on %s, which was not set up when this balancer started; restart it", late[0].vips, late[0].found.Name)
+	if _, late := splitByInterface(g.iface.current(), g.vips, vip.Find); len(late) > 0 {
+		g.lateSecondary = fmt.Sprintf("%v should be on %s, which was not set up when this balancer started; restart it", late[0].vips, late[0].found.Name)
 	}
 }
 
-// sideError says why some VIPs do not follow the group; "" if all do.
-func (g *group) sideError() string {
-	for _, s := range g.sides {
+// secondaryError says why some VIPs do not follow the group; "" if all do.
+func (g *group) secondaryError() string {
+	for _, s := range g.secondaries {
 		if why := s.failure.Load(); why != nil {
 			return *why
 		}
 	}
-	return g.lateSide
+	return g.lateSecondary
 }
 
 // close releases the VIPs, and closes what open has opened.
-func (s *side) close() error {
+func (s *secondaryInterface) close() error {
 	var errs []error
 	if s.claimer != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), actionTimeout)

@@ -9,21 +9,21 @@ import (
 	"github.com/tandem-lb/tandem/internal/forward/ctsync"
 )
 
-// copies connects a group with package ctsync, which copies the connections of its frontends with mode = "nat" between
+// conntrackSync connects a group with package ctsync, which copies the connections of its frontends with mode = "nat" between
 // the balancers.
-type copies struct {
+type conntrackSync struct {
 	runner  *ctsync.Runner
 	joining bool // this node waits for the active's connections
 }
 
 // run copies over the state channel until ctx ends.
-func (c *copies) run(ctx context.Context, group string, ch *peers.Channel) {
+func (c *conntrackSync) run(ctx context.Context, group string, ch *peers.Channel) {
 	c.runner.Run(ctx, func(message []byte) { ch.Broadcast(peers.Message{Group: group, Copies: message}) })
 }
 
-// reconcileCopies tells the runner what to copy, and from whom.
-func (g *group) reconcileCopies() {
-	c, s := &g.copies, ctsync.Settings{Node: g.node.name}
+// reconcileConntrackSync tells the runner what to copy, and from whom.
+func (g *group) reconcileConntrackSync() {
+	c, s := &g.conntrackSync, ctsync.Settings{Node: g.node.name}
 	for _, service := range g.layer4.nat {
 		for _, vip := range service.VIPs {
 			s.Services = append(s.Services, ctsync.Service{Addr: netip.AddrPortFrom(vip, service.Port), TCP: service.TCP, UDP: service.UDP})
@@ -40,7 +40,7 @@ func (g *group) reconcileCopies() {
 }
 
 // state returns nil if nothing is to be copied.
-func (c *copies) state() *status.Copies {
+func (c *conntrackSync) state() *status.Copies {
 	if state, _, ok := c.runner.Status(); ok {
 		return &state
 	}
