@@ -15,7 +15,6 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
-	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/sys/logqueue"
 	"github.com/tandem-lb/tandem/vip"
 )
@@ -132,10 +131,9 @@ func (g *group) state(now time.Time) status.Group {
 		}
 	}
 	for _, p := range st.Peers {
-		_, signs := g.readiness.peers[peers.ID{Node: p.Node, Boot: p.Boot}] // every version that sends its readiness does
 		out.Peers = append(out.Peers, status.Peer{
 			Node: p.Node, Addr: p.Addr, State: p.State.String(), Priority: p.Priority,
-			Epoch: p.Epoch, Fitness: p.Fitness, HeardAgo: now.Sub(p.Heard), CannotServe: g.peerReason(p), SignsCommands: signs,
+			Epoch: p.Epoch, Fitness: p.Fitness, HeardAgo: now.Sub(p.Heard), CannotServe: g.peerReason(p), SignsCommands: g.signsCommands(p),
 		})
 	}
 	return out

@@ -106,20 +106,10 @@ func appendMessage(b []byte, t Message) []byte {
 		}
 		return b
 	}
-	switch {
-	case t.Spread != nil:
-		return appendSpread(appendText(append(b, kindClients), spreadGroup), t.Group, t.Spread)
-	case t.Readiness != nil:
-		return appendReadiness(appendText(append(b, kindClients), readinessGroup), t.Group, t.Readiness)
-	case t.Offer != nil:
-		return append(appendText(append(b, kindClients), offerGroup), t.Offer...)
-	case t.Pools != nil:
-		return append(appendText(append(b, kindClients), poolsGroup), t.Pools...)
-	case t.Flows != nil:
-		return appendFlows(appendText(append(b, kindClients), layer4Group), t.Group, t.Flows)
-	case t.Copies != nil:
-		return append(appendText(appendText(append(b, kindClients), copiesGroup), t.Group), t.Copies...)
-	case t.Clients != nil:
+	if wrapped, ok := appendWrapped(b, t); ok {
+		return wrapped
+	}
+	if t.Clients != nil {
 		return append(appendText(append(b, kindClients), t.Group), t.Clients...)
 	}
 	if t.Probe != nil {
@@ -167,19 +157,8 @@ func parseMessage(b []byte) (Message, error) {
 	if r.failed || len(r.b) > 0 || t.Group == "" {
 		return Message{}, ErrMalformed
 	}
-	switch {
-	case what == kindClients && t.Group == spreadGroup:
-		return parseSpread(t.Clients)
-	case what == kindClients && t.Group == layer4Group:
-		return parseFlows(t.Clients)
-	case what == kindClients && t.Group == copiesGroup:
-		return parseCopies(t.Clients)
-	case what == kindClients && t.Group == poolsGroup:
-		return Message{Pools: t.Clients}, nil
-	case what == kindClients && t.Group == offerGroup:
-		return Message{Offer: t.Clients}, nil
-	case what == kindClients && t.Group == readinessGroup:
-		return parseReadiness(t.Clients)
+	if what == kindClients {
+		return unwrap(t)
 	}
 	return t, nil
 }
@@ -331,18 +310,11 @@ func (f *frames) read(r io.Reader) ([]byte, error) {
 	return b[:n], nil
 }
 
-// Some released versions close the channel over a kind of message that they do not know. So these messages are sent as
-// the clients of a group with an impossible name, which every version ignores if it does not know it.
+// Versions of the encoded forms below.
 const (
-	readinessGroup   = "*ready"
 	readinessVersion = 1
-	offerGroup       = "*offer"
-	spreadGroup      = "*spread"
 	spreadVersion    = 1
-	layer4Group      = "*layer4"
 	layer4Version    = 1
-	copiesGroup      = "*copies"
-	poolsGroup       = "*pools"
 )
 
 // MaxPools bounds Message.Pools.
