@@ -105,18 +105,6 @@ func (c *frontendChecker) required(l list) (all []route.Required) {
 	return all
 }
 
-// UsesFormats reports whether the configuration has keys that came with formats, and that an older proxy would ignore.
-func (c *Config) UsesFormats() bool {
-	filter := func(f route.Filter) bool {
-		return len(f.Pools)+len(f.RequireBackends)+len(f.FormatRequest)+len(f.FormatResponse) > 0
-	}
-	frontend := func(f settings.Frontend) bool {
-		return f.LogLine+f.TrustedHeader+f.PlainPool != "" || slices.ContainsFunc(f.Filters, filter)
-	}
-	pool := func(p Pool) bool { return len(p.ErrorPages) > 0 || p.Check.FastInterval+p.Check.DownInterval > 0 }
-	return len(c.Syslog) > 0 || slices.ContainsFunc(c.Frontends, frontend) || slices.ContainsFunc(c.Pools, pool)
-}
-
 // headerEdits splits "Name: PATTERN REPLACEMENT" lines. Invalid lines fail their check later.
 func headerEdits(l list) (all []route.HeaderEdit) {
 	for _, line := range headerLines(l) {

@@ -23,7 +23,7 @@ func TestCollectorsHaveDefaultsAndOptions(t *testing.T) {
 		{Network: "unixgram", Address: "/dev/log", Facility: 16, Tag: "tandem"},
 		{Network: "tcp", Address: "logs.example.com:514", Facility: 3, Tag: "lb", RFC5424: true},
 	}
-	if !slices.Equal(cfg.Syslog, want) || cfg.Frontends[0].LogFormat != "json" || !cfg.UsesFormats() {
+	if !slices.Equal(cfg.Syslog, want) || cfg.Frontends[0].LogFormat != "json" {
 		t.Errorf("%+v, format %q", cfg.Syslog, cfg.Frontends[0].LogFormat)
 	}
 }

@@ -3,7 +3,6 @@ package settings
 import (
 	"crypto/sha256"
 	"net/netip"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -234,11 +233,6 @@ type Routes struct {
 
 	Allow []netip.Prefix `json:"allow,omitempty"` // allowed clients; none: all are allowed
 	Deny  []netip.Prefix `json:"deny,omitempty"`  // refused clients, even if Allow contains them
-}
-
-// UsesFilters reports whether the frontend has filters, or rules that negate or split.
-func (f *Frontend) UsesFilters() bool {
-	return len(f.Filters) > 0 || slices.ContainsFunc(f.Rules, func(r route.Rule) bool { return r.Negates() || len(r.Split) > 0 })
 }
 
 // Routes returns the frontend's rules for the API.

@@ -47,8 +47,10 @@ type Prepared struct {
 	ID    uint64 `json:"id"`
 	Error string `json:"error,omitempty"` // why the child refuses; nothing has changed then
 
-	KnowsFilters bool `json:"knows_filters,omitempty"` // older proxies ignore what settings.Frontend.UsesFilters names
-	KnowsFormats bool `json:"knows_formats,omitempty"` // and what config.Config.UsesFormats names
+	Features []Feature `json:"features,omitempty"` // of a proxy; see [Prepared.Supports]
+
+	KnowsFilters bool `json:"knows_filters,omitempty"` // for release 1.0: see compat.go
+	KnowsFormats bool `json:"knows_formats,omitempty"`
 }
 
 // Warm says that a proxy has checked each backend of the reload once, or has waited long enough for that.

@@ -28,7 +28,7 @@ type pendingReload struct {
 // Nothing else changes.
 func (p *Process) prepare(m *ipc.Prepare, files []*os.File) {
 	err := p.tryPrepare(m, files)
-	reply := &ipc.Prepared{ID: m.ID, KnowsFilters: true, KnowsFormats: true}
+	reply := ipc.ProxyPrepared(m.ID)
 	if err != nil {
 		closeAll(files)
 		reply.Error = err.Error()

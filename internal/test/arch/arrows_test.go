@@ -54,7 +54,7 @@ var parts = []part{
 	{"internal/daemon/keeper/listen", imports("daemon/ipc daemon/proxy/udp config/settings"), "opens sockets, and does not know who reads them"},
 	{"internal/daemon/keeper/peers", imports("election sys/rawudp daemon/ipc forward forward/handover forward/dsr daemon/keeper/alarm admin/status"), "carries messages between keepers, and does not act on them"},
 	{"internal/daemon/keeper/readiness", nil, "pure: the verdict depends only on the facts"},
-	{"internal/daemon/keeper/reload", imports("daemon/keeper/children daemon/keeper/readiness daemon/keeper/supervise daemon/ipc vip config config/settings admin/status"), "reads the file and changes the processes; the keeper changes itself"},
+	{"internal/daemon/keeper/reload", imports("daemon/keeper/children daemon/keeper/readiness daemon/keeper/supervise daemon/ipc vip lbcore/route config config/settings admin/status"), "reads the file and changes the processes; the keeper changes itself"},
 	{"internal/daemon/keeper/supervise", imports("daemon/keeper/children daemon/keeper/listen daemon/keeper/readiness daemon/ipc config config/settings admin/status"), "owns the proxies, control and the runners, and knows nothing of the election"},
 	{"internal/daemon/control", imports(`membership config/settings daemon/ipc admin/status admin/api admin/diagnose admin/web admin/metrics admin/timeline admin/haproxyapi
 		daemon/control/overrides daemon/control/programs daemon/control/limits daemon/control/recorder daemon/control/labels daemon/control/history

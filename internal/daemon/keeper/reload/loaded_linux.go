@@ -27,8 +27,7 @@ type Loaded struct {
 
 	Bundle *ipc.Encoded // an ipc.InEffect; nil: the balancer does not take part in 'tandem apply'
 
-	UsesFilters bool // see settings.Frontend.UsesFilters
-	UsesFormats bool // see config.Config.UsesFormats
+	Features []ipc.Feature // that a proxy needs for it
 
 	// Differences to the configuration in effect; all empty at the start.
 	Changed []string     // keys
@@ -51,8 +50,7 @@ func (p *conversion) convert(cfg *config.Config) (made *Loaded, err error) {
 	control, proxy := controlStart(cfg, p.Version, int(cfg.Log.Level)), proxyStart(cfg, p.Loops, int(cfg.Log.Level))
 	control.Programs = p.Reload
 	made = &Loaded{Config: keeperPart(cfg), Hash: control.ConfigHash, Service: serviceOf(cfg, control.Certificates)}
-	made.UsesFormats = cfg.UsesFormats()
-	made.UsesFilters = slices.ContainsFunc(cfg.Frontends, func(f settings.Frontend) bool { return f.UsesFilters() })
+	made.Features = featuresOf(cfg)
 	now := cfg.Summary()
 	if p.Before != nil {
 		var before config.Summary

@@ -300,10 +300,8 @@ func (r *Reloader) prepared(who string, m *ipc.Prepared) {
 	case now == nil || now.id != m.ID || now.waits != nil:
 	case m.Error != "":
 		r.fail(m.Error, "nothing has changed")
-	case who == supervise.ProxyName && now.loaded.UsesFilters && !m.KnowsFilters:
-		r.fail("the proxy is of an older version, and would ignore filters, negated conditions and split", "nothing has changed; replace it with 'tandem reload --proxy', and try again")
-	case who == supervise.ProxyName && now.loaded.UsesFormats && !m.KnowsFormats:
-		r.fail("the proxy is of an older version, and would ignore some keys of this file", "nothing has changed; replace it with 'tandem reload --proxy', and try again")
+	case who == supervise.ProxyName && now.loaded.ignoredBy(m) != "":
+		r.fail("the proxy is of an older version, and would ignore "+now.loaded.ignoredBy(m), "nothing has changed; replace it with 'tandem reload --proxy', and try again")
 	case who == supervise.ProxyName:
 		now.change.PrepareOthers()
 	default:

@@ -1,0 +1,60 @@
+package reload
+
+import (
+	"slices"
+
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/lbcore/route"
+)
+
+// features lists the keys that an adopted proxy of an older release would ignore. The releases before 1.0 lack both.
+var features = []struct {
+	name ipc.Feature
+	keys string // for the operator
+	used func(*config.Config) bool
+}{
+	{ipc.FeatureFilters, "filters, negated conditions and split", usesFilters},
+	{ipc.FeatureFormats, "some keys of this file", usesFormats},
+}
+
+// featuresOf returns the features that a configuration uses.
+func featuresOf(c *config.Config) (used []ipc.Feature) {
+	for _, f := range features {
+		if f.used(c) {
+			used = append(used, f.name)
+		}
+	}
+	return used
+}
+
+// ignoredBy names the keys that the proxy which sent m would ignore; "": there are none.
+func (l *Loaded) ignoredBy(m *ipc.Prepared) string {
+	for _, f := range features {
+		if slices.Contains(l.Features, f.name) && !m.Supports(f.name) {
+			return f.keys
+		}
+	}
+	return ""
+}
+
+// usesFilters reports whether a frontend has filters, or rules that negate or split.
+func usesFilters(c *config.Config) bool {
+	rule := func(r route.Rule) bool { return r.Negates() || len(r.Split) > 0 }
+	return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool { return len(f.Filters) > 0 || slices.ContainsFunc(f.Rules, rule) })
+}
+
+// usesFormats reports whether the configuration has keys that came with formats.
+func usesFormats(c *config.Config) bool {
+	filter := func(f route.Filter) bool {
+		return len(f.Pools)+len(f.RequireBackends)+len(f.FormatRequest)+len(f.FormatResponse) > 0
+	}
+	frontend := func(f settings.Frontend) bool {
+		return f.LogLine+f.TrustedHeader+f.PlainPool != "" || slices.ContainsFunc(f.Filters, filter)
+	}
+	pool := func(p config.Pool) bool {
+		return len(p.ErrorPages) > 0 || p.Check.FastInterval+p.Check.DownInterval > 0
+	}
+	return len(c.Syslog) > 0 || slices.ContainsFunc(c.Frontends, frontend) || slices.ContainsFunc(c.Pools, pool)
+}

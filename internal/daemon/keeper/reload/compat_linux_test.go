@@ -1,0 +1,44 @@
+package reload
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
+)
+
+func TestAReloadIsRefusedIfTheProxyWouldIgnoreItsKeys(t *testing.T) {
+	const filters, formats = "would ignore filters", "would ignore some keys"
+	for entry, refusal := range map[string]string{
+		"[[frontend.filter]]\ndeny = [\"10.0.0.0/8\"]\n": filters,
+		"[[frontend.rule]]\nnot_host = [\"a\"]\n":        filters,
+		"[[frontend.rule]]\nsplit = [\"web=1\"]\n":       filters,
+		"[access_log]\nsyslog = [\"udp://127.0.0.1\"]\n": formats,
+	} {
+		for proxy, m := range map[string]*ipc.Prepared{
+			"this release": ipc.ProxyPrepared(1),
+			"a list alone": {ID: 1, Features: ipc.ProxyPrepared(1).Features},
+			"release 1.0":  {ID: 1, KnowsFilters: true, KnowsFormats: true},
+		} {
+			c, _ := reloading(t, reloadBase, reloadBase+entry)
+			if c.r.Message(supervise.ProxyName, m); !c.r.Busy() {
+				t.Errorf("%q is refused for a proxy with the features of %s: %s", entry, proxy, c.outcome().Error)
+			}
+		}
+		c, _ := reloading(t, reloadBase, reloadBase+entry)
+		c.r.Message(supervise.ProxyName, &ipc.Prepared{ID: 1})
+		if o := c.outcome(); !strings.Contains(o.Error, refusal) {
+			t.Errorf("%q with a proxy that reports nothing: %+v", entry, o)
+		}
+	}
+}
+
+func TestTheProxyReportsEachFeature(t *testing.T) {
+	for _, f := range features {
+		if !slices.Contains(ipc.ProxyPrepared(1).Features, f.name) {
+			t.Errorf("every reload that uses %s would be refused", f.name)
+		}
+	}
+}
