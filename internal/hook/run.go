@@ -37,6 +37,7 @@ type Program struct {
 // Result is the result of a program.
 type Result struct {
 	Err      string        `json:"error,omitempty"` // empty: it has succeeded
+	ExitCode int           `json:"-"`               // of a program that has failed by itself; otherwise 0
 	TimedOut bool          `json:"timed_out,omitempty"`
 	Output   string        `json:"output,omitempty"`
 	Took     time.Duration `json:"took"`
@@ -97,6 +98,9 @@ func Run(ctx context.Context, p Program) Result {
 		r.Err = "killed, since the process that ran it ended"
 	default:
 		r.Err = err.Error()
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
+			r.ExitCode = exit.ExitCode()
+		}
 	}
 	return r
 }

@@ -33,7 +33,7 @@ func TestAProgramGetsItsInputAndNothingElse(t *testing.T) {
 
 func TestAProgramThatFailsSaysHowAndWhy(t *testing.T) {
 	r := hook.Run(t.Context(), shell(`echo no such zone >&2; exit 7`))
-	if r.Err != "exit status 7" || r.Output != "no such zone" || r.TimedOut || !strings.Contains(r.Error().Error(), "no such zone") {
+	if r.Err != "exit status 7" || r.ExitCode != 7 || r.Output != "no such zone" || r.TimedOut || !strings.Contains(r.Error().Error(), "no such zone") {
 		t.Errorf("%+v", r)
 	}
 	missing := hook.Run(t.Context(), hook.Program{Argv: []string{"/no/such/program"}})

@@ -16,6 +16,8 @@ type CheckEnded struct {
 	ID     uint64 `json:"id"`
 	Error  string `json:"error,omitempty"`   // empty: the backend is healthy
 	NotRun bool   `json:"not_run,omitempty"` // Error is about the balancer, and says nothing about the backend
+
+	ExitCode int `json:"exit_code,omitempty"` // of a command that has failed by itself; otherwise 0
 }
 
 func (*RunCheck) kind() Kind { return kindRunCheck }

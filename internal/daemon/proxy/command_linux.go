@@ -1,12 +1,12 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -88,20 +88,27 @@ func (c commandChecker) Check(ctx context.Context, addr netip.AddrPort) error {
 	if checks.failing.Swap(false) {
 		c.p.log.Info("check commands run again")
 	}
-	return commandError(r.Error)
+	return commandError(r)
 }
 
-// commandError interprets how a check command has ended. Only two exit codes say that the server has answered.
-func commandError(failure string) error {
-	switch code, _, _ := strings.Cut(failure, ":"); code {
-	case "":
+// The exit codes by which a check command says that the server has answered.
+const (
+	exitUnwell = 100
+	exitFull   = 101
+)
+
+// commandError interprets how a check command has ended.
+func commandError(r *ipc.CheckEnded) error {
+	if r.Error == "" {
 		return nil
-	case "exit status 100":
-		return check.NewUnwell("command: " + failure)
-	case "exit status 101":
-		return fmt.Errorf("%w: %w", check.ErrFull, check.NewUnwell("command: "+failure))
 	}
-	return fmt.Errorf("command: %s", failure)
+	switch cmp.Or(r.ExitCode, exitCodeInText(r.Error)) {
+	case exitUnwell:
+		return check.NewUnwell("command: " + r.Error)
+	case exitFull:
+		return fmt.Errorf("%w: %w", check.ErrFull, check.NewUnwell("command: "+r.Error))
+	}
+	return fmt.Errorf("command: %s", r.Error)
 }
 
 func (c commandChecker) run(ctx context.Context, addr netip.AddrPort) *ipc.CheckEnded {

@@ -35,7 +35,7 @@ func (p *Process) beginCheck(ctx context.Context, conn *ipc.Conn, cmd *ipc.RunCh
 		if output := strings.TrimSpace(strings.ToValidUTF8(r.Output, "?")); r.Err != "" && output != "" {
 			r.Err += ": " + output
 		}
-		_ = conn.Send(&ipc.CheckEnded{ID: cmd.ID, Error: r.Err, NotRun: ctx.Err() != nil}) // the proxy does not wait for ever
+		_ = conn.Send(&ipc.CheckEnded{ID: cmd.ID, Error: r.Err, ExitCode: r.ExitCode, NotRun: ctx.Err() != nil}) // the proxy does not wait for ever
 	})
 }
 

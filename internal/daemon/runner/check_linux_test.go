@@ -13,6 +13,7 @@ func TestCheckCommandsAreBoundedInTimeAndNumber(t *testing.T) {
 	b := newFixture(t)
 	b.send(b.keeper, &ipc.Prepare{Runner: &ipc.RunnerStart{Programs: 1, Checks: map[string]settings.CheckCommand{
 		"slow":  {Argv: []string{"/bin/sleep", "60"}, Timeout: 50 * time.Millisecond},
+		"full":  {Argv: []string{"/bin/sh", "-c", "exit 101"}, Timeout: time.Minute},
 		"stuck": {Argv: []string{"/bin/sleep", "60"}, Timeout: time.Minute},
 	}}})
 	await(t, b.ready)
@@ -23,8 +24,12 @@ func TestCheckCommandsAreBoundedInTimeAndNumber(t *testing.T) {
 	its.Close()
 
 	b.send(control, &ipc.RunCheck{Programs: 1, Pool: "slow"})
-	if e := await(t, ended); e.Error == "" || e.NotRun {
+	if e := await(t, ended); e.Error == "" || e.NotRun || e.ExitCode != 0 {
 		t.Errorf("too slow: %+v", e)
+	}
+	b.send(control, &ipc.RunCheck{Programs: 1, Pool: "full"})
+	if e := await(t, ended); e.ExitCode != 101 {
+		t.Errorf("exit code 101: %+v", e)
 	}
 	b.send(control, &ipc.RunCheck{Programs: 1, Pool: "other"})
 	if e := await(t, ended); !e.NotRun {
