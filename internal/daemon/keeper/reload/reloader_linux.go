@@ -297,7 +297,7 @@ func (r *Reloader) opened(ev socketsOpened) {
 func (r *Reloader) prepared(who string, m *ipc.Prepared) {
 	now := r.current
 	switch {
-	case now == nil || now.id != m.ID || now.waits != nil:
+	case now == nil || now.id != m.ID || now.change == nil || now.waits != nil:
 	case m.Error != "":
 		r.fail(m.Error, "nothing has changed")
 	case who == supervise.ProxyName && now.loaded.ignoredBy(m) != "":
