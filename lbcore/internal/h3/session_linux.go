@@ -184,9 +184,14 @@ var pieces = sync.Pool{New: func() any { return new([maxPiece]byte) }}
 // copyBody sends the body to the client as it comes. The client has Settings.Client for each piece. So a slow client
 // gets pieces that it can accept in that time at the lowest rate, and a fast one gets larger ones, which cost less.
 func (s *session) copyBody(w http.ResponseWriter, resp *http.Response) error {
+	to := http.NewResponseController(w)
+	if s := resp.StatusCode; s == http.StatusNoContent || s == http.StatusNotModified || resp.Request.Method == http.MethodHead {
+		// Content-Length describes a body that is not sent, and net/http would miss that body. Without the flush,
+		// quic-go would add a length of 0.
+		return to.Flush()
+	}
 	buf := pieces.Get().(*[maxPiece]byte)
 	defer pieces.Put(buf)
-	to := http.NewResponseController(w)
 	if resp.ContentLength < 0 { // the first byte of a stream may be far off
 		if err := to.Flush(); err != nil {
 			return err
