@@ -23,7 +23,7 @@ const MaxUsers = 10_000
 // userList is an Auth in the form that requests need. It is immutable.
 type userList struct {
 	users     *password.Users
-	challenge *http1.Fields // of a response 401
+	challenge string // of a response 401
 }
 
 func newUserList(a *Auth) (*userList, error) {
@@ -32,8 +32,8 @@ func newUserList(a *Auth) (*userList, error) {
 	if realm == "" {
 		realm = a.Name
 	}
-	var err error
-	k.challenge, err = http1.NewFields([][2]string{{"WWW-Authenticate", `Basic realm="` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(realm) + `", charset="UTF-8"`}})
+	k.challenge = `Basic realm="` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(realm) + `", charset="UTF-8"`
+	_, err := http1.NewFields([][2]string{{"WWW-Authenticate", k.challenge}})
 	return k, err
 }
 

@@ -67,6 +67,7 @@ func (f authFilter) applyVerdict(x *exchange, v password.Verdict) step {
 }
 
 func (f authFilter) unauthorized(x *exchange, reason string) step {
-	x.responseEdits = f.challenge
-	return x.reject(401, reason)
+	x.reject(401, reason)
+	x.w.localReply.Challenge = f.challenge
+	return respond
 }

@@ -87,7 +87,11 @@ func newRuleReply(v *frontendView, rule *ruleAction) filter {
 	switch {
 	case rule == nil || rule.Redirect != "":
 	case rule.Status != 0 && rule.Body == "":
-		return filterFunc(func(x *exchange) step { return x.reply(x.errorPage(rule.Status)) })
+		return filterFunc(func(x *exchange) step {
+			a := x.errorPage(rule.Status)
+			a.MayCache = true // it is no failure
+			return x.reply(a)
+		})
 	case rule.Status != 0:
 		a := http1.LocalReply{Status: rule.Status, Type: cmp.Or(rule.ContentType, "text/plain; charset=utf-8"), Body: []byte(rule.Body)}
 		return filterFunc(func(x *exchange) step { return x.reply(a) })

@@ -123,8 +123,13 @@ func (x *exchange) responseChanges(p *http1.Response) *http1.Fields {
 	}
 	f := &x.w.changes
 	f.Reset(false)
+	if p == nil { // the refusal of a sign-in service is changed like a backend's response
+		f.Merge(x.signInResponse)
+	}
 	f.Merge(x.responseEdits)
-	f.Merge(x.signInResponse)
+	if p != nil {
+		f.Merge(x.signInResponse)
+	}
 	for e := range x.view.table.each(x.fitting) {
 		f.Merge(e.response.fields)
 		if p != nil {

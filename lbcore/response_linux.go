@@ -51,7 +51,7 @@ func (x *exchange) sendLocalReply() {
 	x.rec.setTermination(byLocalReply, inRequest, "") // unless another reason was recorded before
 	x.c.count().responses[a.Status/100].Add(1)
 	a.CloseConn, a.HeadOnly, a.Set = !x.keepAlive, x.headOnly, x.responseChanges(nil)
-	out := append(x.w.get(len(a.Location)+len(a.Body)+a.Set.Len()+smallBuffer), x.toClient.unwritten()...)
+	out := append(x.w.get(len(a.Location)+len(a.Challenge)+len(a.Body)+a.Set.Len()+smallBuffer), x.toClient.unwritten()...)
 	if a.NoStore && a.Body == nil {
 		out = http1.AppendError(out, a)
 	} else {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"regexp"
 	"slices"
+	"strings"
 )
 
 // This file combines several Fields into one, for a single message.
@@ -32,6 +33,26 @@ func (f *Fields) Merge(o *Fields) {
 func (f *Fields) Set(name, lower string, value []byte) {
 	f.Merge(&Fields{names: []string{lower}})
 	f.lines = appendField(append(f.lines, name...), ": ", value)
+}
+
+// Replaces reports whether f, which may be nil, sets or removes the field of that name.
+func (f *Fields) Replaces(name string) bool {
+	return f != nil && slices.ContainsFunc(f.names, func(own string) bool {
+		return len(own) == len(name) && (strings.EqualFold(own, name) || f.fold && sameFold([]byte(own), name))
+	})
+}
+
+// appendWithout is Append without the lines of one field.
+func (f *Fields) appendWithout(dst []byte, lower string) []byte {
+	if f == nil {
+		return dst
+	}
+	for line := range bytes.Lines(f.lines) {
+		if name, _, _ := bytes.Cut(line, []byte(":")); !f.isName(name, lower) {
+			dst = append(dst, line...)
+		}
+	}
+	return dst
 }
 
 func (f *Fields) listed(names []string, name []byte) bool {

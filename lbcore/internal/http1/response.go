@@ -215,16 +215,18 @@ func reasonOf(status int) string {
 
 // An LocalReply is a whole response that a balancer gives itself.
 type LocalReply struct {
-	Status    int    // 200 to 599
-	Location  []byte // of a redirect; empty: none
-	Type      string // Content-Type of Body
-	Body      []byte // left out for HEAD, 204 and 304
-	NoStore   bool   // adds Cache-Control: no-store
-	CloseConn bool   // adds Connection: close; without it the connection of a HTTP/1.0 client must be closed all the same
-	HeadOnly  bool   // the request was HEAD
-	Set       *Fields
+	Status    int     // 200 to 599
+	Location  []byte  // of a redirect; empty: none
+	Type      string  // Content-Type of Body
+	Body      []byte  // left out for HEAD, 204 and 304
+	NoStore   bool    // adds Cache-Control: no-store
+	CloseConn bool    // adds Connection: close; without it the connection of a HTTP/1.0 client must be closed all the same
+	HeadOnly  bool    // the request was HEAD
+	Set       *Fields // what it sets or removes replaces the reply's own fields, except for that of NoStore
 
-	RetryAfter int // seconds; 0: the field is left out
+	RetryAfter int    // seconds; 0: the field is left out
+	Challenge  string // WWW-Authenticate; empty: none
+	MayCache   bool   // Set may replace the field of NoStore, too
 }
 
 // AppendLocalReply appends a whole response.
@@ -232,26 +234,34 @@ func AppendLocalReply(dst []byte, a *LocalReply) []byte {
 	dst = append(dst, "HTTP/1.1 "...)
 	dst = appendStatus(dst, a.Status, reasonOf(a.Status))
 	dst = append(dst, "\r\n"...)
-	if len(a.Location) > 0 {
+	if len(a.Location) > 0 && !a.Set.Replaces("location") {
 		dst = appendField(dst, "Location: ", a.Location)
 	}
 	empty := a.Status == 204 || a.Status == 304
-	if len(a.Body) > 0 && !empty {
+	if len(a.Body) > 0 && !empty && !a.Set.Replaces("content-type") {
 		dst = append(dst, "Content-Type: "...)
 		dst = append(append(dst, a.Type...), "\r\n"...)
 	}
-	if a.RetryAfter > 0 {
+	if a.RetryAfter > 0 && !a.Set.Replaces("retry-after") {
 		dst = append(dst, "Retry-After: "...)
 		dst = append(strconv.AppendInt(dst, int64(a.RetryAfter), 10), "\r\n"...)
 	}
-	if a.NoStore {
+	if a.Challenge != "" && !a.Set.Replaces("www-authenticate") {
+		dst = append(append(append(dst, "WWW-Authenticate: "...), a.Challenge...), "\r\n"...)
+	}
+	noStore := a.NoStore && !(a.MayCache && a.Set.Replaces("cache-control"))
+	if noStore {
 		dst = append(dst, "Cache-Control: no-store\r\n"...)
 	}
 	if !empty {
 		dst = append(dst, "Content-Length: "...)
 		dst = append(strconv.AppendInt(dst, int64(len(a.Body)), 10), "\r\n"...)
 	}
-	dst = a.Set.Append(dst)
+	if noStore { // a lifetime that is meant for the backend's responses must not make a failure last
+		dst = a.Set.appendWithout(dst, "cache-control")
+	} else {
+		dst = a.Set.Append(dst)
+	}
 	if a.CloseConn {
 		dst = append(dst, "Connection: close\r\n"...)
 	}
