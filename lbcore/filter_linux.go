@@ -23,6 +23,7 @@ var (
 	// ruleFilters are built for each rule, and once with a nil rule for the requests that match none.
 	ruleFilters = []func(*frontendView, *ruleAction) filter{
 		newAttachFilter,
+		newSplitFilter,
 		newTablePoolFilter,
 		newTableSourceFilter,
 		newRuleRateFilter,
@@ -36,7 +37,6 @@ var (
 		newRuleReply,
 		newRewriteFilter,
 		newMaxForwardsFilter,
-		newSplitFilter,
 		newStickyFilter,
 		newCompressFilter,
 	}

@@ -1,19 +1,30 @@
 package lbcore
 
-import "github.com/tandem-lb/tandem/lbcore/route"
+import (
+	"slices"
 
-// newTablePoolFilter takes the entries out that are only for other pools than the rule's.
+	"github.com/tandem-lb/tandem/lbcore/route"
+)
+
+// newTablePoolFilter takes the entries out that are only for other pools than the request's.
 func newTablePoolFilter(v *frontendView, rule *ruleAction) filter {
 	var r *route.Rule
 	if rule != nil {
 		r = rule.Rule
 	}
 	others := v.table.where(func(f *route.Filter) bool { return !f.AppliesTo(r, v.cfg.Pool) })
-	if others == 0 {
+	var byShare map[*Pool]uint64 // further ones, for each pool of a split
+	if v.table.where(func(f *route.Filter) bool { return len(f.SkippedShares(r)) > 0 }) != 0 {
+		byShare = map[*Pool]uint64{}
+		for i, s := range r.Split {
+			byShare[rule.splitPools[i]] = v.table.where(func(f *route.Filter) bool { return slices.Contains(f.SkippedShares(r), s.Pool) })
+		}
+	}
+	if others == 0 && byShare == nil {
 		return nil
 	}
 	return filterFunc(func(x *exchange) step {
-		x.fitting &^= others
+		x.fitting &^= others | byShare[x.targetPool]
 		return proceed
 	})
 }

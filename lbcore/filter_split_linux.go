@@ -5,44 +5,68 @@ import (
 	"math/rand/v2"
 )
 
-// newSplitFilter picks one of the rule's pools by weight. A request whose sticky cookie names a backend of one of
-// them stays with that pool.
+// splitFilter picks one of a rule's pools. The choice is final: no retry leaves the pool, so the filters after this one
+// can rely on it.
+type splitFilter struct{ *ruleAction }
+
 func newSplitFilter(_ *frontendView, rule *ruleAction) filter {
 	if rule == nil || len(rule.Split) == 0 {
 		return nil
 	}
-	total := 0
-	for _, s := range rule.Split {
-		total += s.Weight
-	}
-	return filterFunc(func(x *exchange) step {
-		n := rand.IntN(total)
-		for i, s := range rule.Split {
-			if s.Weight > 0 && x.sticksTo(rule.splitPools[i]) {
-				x.targetPool = rule.splitPools[i]
-				break
-			}
-			if 0 <= n && n < s.Weight {
-				x.targetPool = rule.splitPools[i]
-			}
-			n -= s.Weight
-		}
-		return proceed
-	})
+	return splitFilter{rule}
 }
 
-// sticksTo reports whether a cookie of the request names a backend of p, which may be nil.
-func (x *exchange) sticksTo(p *Pool) bool {
-	if p == nil {
-		return false
-	}
-	sticky := p.view.Load().sticky
-	for i := 0; sticky != nil && i < x.req.NumFields(); i++ {
-		if name, value := x.req.Field(i); bytes.EqualFold(name, []byte("cookie")) {
-			if b, _ := sticky.find(value); b != nil {
-				return true
-			}
+// splitRank says how well a pool suits a request.
+type splitRank uint8
+
+const (
+	noBackend  splitRank = iota // the pool cannot serve the request
+	anyBackend                  // it can
+	ownPool                     // it can, and the request's cookie names one of its backends that is down or gone
+	ownBackend                  // the cookie names one that gets requests
+)
+
+// onRequest draws by weight among the pools of the best rank. Among several that have given the client a cookie, the
+// first one wins, so that the client does not alternate.
+func (f splitFilter) onRequest(x *exchange) step {
+	best, total := noBackend, 0
+	for i, s := range f.Split {
+		if s.Weight == 0 {
+			continue
+		}
+		rank := x.rankPool(f.splitPools[i])
+		if rank > best {
+			best, total = rank, 0
+		} else if rank < best || rank >= ownPool {
+			continue
+		}
+		if total += s.Weight; rand.IntN(total) < s.Weight {
+			x.targetPool = f.splitPools[i]
 		}
 	}
-	return false
+	return proceed
+}
+
+// rankPool ranks p, which may be nil.
+func (x *exchange) rankPool(p *Pool) splitRank {
+	if p == nil {
+		return noBackend
+	}
+	v, rank := p.view.Load(), anyBackend
+	for i := 0; v.sticky != nil && i < x.req.NumFields(); i++ {
+		name, value := x.req.Field(i)
+		if !bytes.EqualFold(name, []byte("cookie")) {
+			continue
+		}
+		if b, _ := v.sticky.find(value); b != nil {
+			return ownBackend
+		}
+		if v.sticky.issued(value) {
+			rank = ownPool
+		}
+	}
+	if len(v.avail) == 0 {
+		return noBackend
+	}
+	return rank
 }

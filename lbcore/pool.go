@@ -34,6 +34,7 @@ type Pool struct {
 	tls          *tlsClient
 	checkTLS     *tlsClient
 	backends     []*Backend
+	former       []formerBackend // the newest last
 	closed       bool
 	peers        PeerView
 	maintenance  []BackendConfig // see SetMaintenance
@@ -174,6 +175,7 @@ func (p *Pool) replace(set []BackendConfig) {
 	}
 	for _, b := range old {
 		b.retired.Store(true)
+		p.rememberFormer(b)
 	}
 	p.backends = next
 	p.publish()
@@ -214,6 +216,7 @@ func (p *Pool) publish() {
 		p.logTierChange(old.tiers, v.tiers)
 	}
 	v.sticky = newSticky(p.cfg, append(v.avail[:len(v.avail):len(v.avail)], v.stickOnly...))
+	v.sticky.addAbsent(p)
 	if p.cfg.Policy == "hash" {
 		v.policies = withTable(v.policies, newMaglev(v.avail))
 	}

@@ -6,6 +6,8 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
+	"iter"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -120,7 +122,7 @@ func (c *StickyConfig) tokensOf(pool, id string) *stickyTokens {
 // stickyView is the immutable part of a pool's view.
 type stickyView struct {
 	name    []byte
-	byToken map[string]*Backend // backends that get requests
+	byToken map[string]*Backend // backends that get requests; nil for the pool's others: see addAbsent
 }
 
 // newSticky is called with the pool's mu held.
@@ -130,16 +132,64 @@ func newSticky(cfg *PoolConfig, avail []*Backend) *stickyView {
 	}
 	v := &stickyView{name: []byte(cfg.Sticky.Cookie), byToken: make(map[string]*Backend, len(avail)*len(cfg.Sticky.Secrets))}
 	for _, b := range avail {
-		t := b.sticky.Load()
-		if t == nil || t.cfg != cfg.Sticky {
-			t = cfg.Sticky.tokensOf(cfg.Name, b.id)
-			b.sticky.Store(t)
-		}
-		for _, token := range t.tokens {
+		for _, token := range b.stickyTokens(cfg).tokens {
 			v.byToken[token] = b
 		}
 	}
 	return v
+}
+
+// stickyTokens is called with the pool's mu held.
+func (b *Backend) stickyTokens(cfg *PoolConfig) *stickyTokens {
+	t := b.sticky.Load()
+	if t == nil || t.cfg != cfg.Sticky {
+		t = cfg.Sticky.tokensOf(cfg.Name, b.id)
+		b.sticky.Store(t)
+	}
+	return t
+}
+
+// maxFormer bounds the backends that a pool remembers after they have left.
+const maxFormer = 256
+
+// formerBackend has left its pool, but clients may still have its cookie.
+type formerBackend struct {
+	id     string
+	tokens *stickyTokens // nil: not made yet
+}
+
+// rememberFormer is called with p.mu held.
+func (p *Pool) rememberFormer(b *Backend) {
+	if b.sticky.Load() == nil {
+		return
+	}
+	p.former = slices.DeleteFunc(p.former, func(f formerBackend) bool { return f.id == b.id })
+	p.former = append(p.former[max(0, len(p.former)+1-maxFormer):], formerBackend{id: b.id})
+}
+
+// addAbsent adds the tokens of p's backends that get no requests or have left, so that a split can tell the pool of
+// their clients. It is called with p.mu held, before v is shared. v may be nil.
+func (v *stickyView) addAbsent(p *Pool) {
+	if v == nil {
+		return
+	}
+	add := func(t *stickyTokens) {
+		for _, token := range t.tokens {
+			if v.byToken[token] == nil {
+				v.byToken[token] = nil
+			}
+		}
+	}
+	for _, b := range p.backends {
+		add(b.stickyTokens(p.cfg))
+	}
+	for i := range p.former {
+		f := &p.former[i]
+		if f.tokens == nil || f.tokens.cfg != p.cfg.Sticky {
+			f.tokens = p.cfg.Sticky.tokensOf(p.name, f.id)
+		}
+		add(f.tokens)
+	}
 }
 
 // has reports whether b gets requests.
@@ -151,19 +201,37 @@ func (v *stickyView) has(b *Backend) bool {
 // find looks for the backend in the value of a Cookie field. present reports whether the field has our cookie at
 // all.
 func (v *stickyView) find(value []byte) (b *Backend, present bool) {
-	for len(value) > 0 {
-		var one []byte
-		one, value, _ = bytes.Cut(value, []byte{';'})
-		name, token, _ := bytes.Cut(bytes.TrimLeft(one, " \t"), []byte{'='})
-		if !bytes.Equal(name, v.name) {
-			continue
-		}
+	for token := range v.tokensIn(value) {
 		present = true
-		if b := v.byToken[string(bytes.Trim(token, " \t\""))]; b != nil {
+		if b := v.byToken[string(token)]; b != nil {
 			return b, true
 		}
 	}
 	return nil, present
+}
+
+// issued reports whether the value of a Cookie field has a cookie of this pool, whatever has become of its backend.
+func (v *stickyView) issued(value []byte) bool {
+	for token := range v.tokensIn(value) {
+		if _, known := v.byToken[string(token)]; known {
+			return true
+		}
+	}
+	return false
+}
+
+// tokensIn yields the values of our cookie in the value of a Cookie field.
+func (v *stickyView) tokensIn(value []byte) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		for rest := value; len(rest) > 0; {
+			var one []byte
+			one, rest, _ = bytes.Cut(rest, []byte{';'})
+			name, token, _ := bytes.Cut(bytes.TrimLeft(one, " \t"), []byte{'='})
+			if bytes.Equal(name, v.name) && !yield(bytes.Trim(token, " \t\"")) {
+				return
+			}
+		}
+	}
 }
 
 // stickyCounts are written by one loop.

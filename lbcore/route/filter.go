@@ -50,7 +50,7 @@ type Required struct {
 }
 
 // AppliesTo reports whether Pools admits the requests of a rule, or those without a rule if r is nil. pool is the
-// frontend's. A rule that splits is admitted if one of its pools is; one that responds or redirects has no pool.
+// frontend's. A rule that splits is admitted if one of its pools is (but see [Filter.SkippedShares]); one that responds or redirects has no pool.
 func (f *Filter) AppliesTo(r *Rule, pool string) bool {
 	switch {
 	case len(f.Pools) == 0:

@@ -2,6 +2,7 @@ package trace
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
@@ -28,7 +29,11 @@ func (q *request) applyFilters(a *Result, filters []route.Filter, rule *route.Ru
 		if set&(1<<i) == 0 || !f.AppliesTo(rule, pool) {
 			continue
 		}
-		a.Filters = append(a.Filters, Filter{f.Name, f.Effects()})
+		effects := f.Effects()
+		if skipped := f.SkippedShares(rule); len(skipped) > 0 {
+			effects = append(effects, "but not if the split chooses "+strings.Join(skipped, " or "))
+		}
+		a.Filters = append(a.Filters, Filter{f.Name, effects})
 		if why := q.deniedBy(&f); why != "" && !refused {
 			a.Outcome, a.Status, a.Why, refused = "refused", 403, why, true
 		}
