@@ -25,6 +25,7 @@ var (
 		newAttachFilter,
 		newSplitFilter,
 		newTablePoolFilter,
+		newResponseMatcher,
 		newTableSourceFilter,
 		newRuleRateFilter,
 		newBodyLimitFilter,

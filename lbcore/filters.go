@@ -21,6 +21,7 @@ type filterTable struct {
 	pools      map[string]*Pool // Proxy.pools, which is replaced and never changed
 
 	passwords, signIns, uncompressed uint64        // the entries that demand these
+	conditional                      uint64        // those with conditions on the response
 	identity                         *http1.Fields // removes the headers that only a sign-in service may set
 }
 
@@ -32,6 +33,7 @@ type filterEntry struct {
 	auth              *userList    // nil: no password
 	signIn            *forwardAuth // nil: no sign-in service
 	request, response headerChanges
+	responseCondition route.ResponseCondition
 }
 
 // headerChanges is what an entry does to one head.
@@ -91,6 +93,10 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 			}
 			e.signIn = &forwardAuth{ForwardAuth: a, pool: pools[a.Pool]}
 			t.signIns |= 1 << i
+		}
+		if f.ReadsResponse() {
+			e.responseCondition = f.ResponseCondition()
+			t.conditional |= 1 << i
 		}
 		if f.NoCompression {
 			t.uncompressed |= 1 << i

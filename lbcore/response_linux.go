@@ -50,6 +50,7 @@ func (x *exchange) sendLocalReply() {
 	x.rec.status = a.Status
 	x.rec.setTermination(byLocalReply, inRequest, "") // unless another reason was recorded before
 	x.c.count().responses[a.Status/100].Add(1)
+	x.matchLocalReply(a)
 	a.CloseConn, a.HeadOnly, a.Set = !x.keepAlive, x.headOnly, x.responseChanges(nil)
 	out := append(x.w.get(len(a.Location)+len(a.Challenge)+len(a.Body)+a.Set.Len()+smallBuffer), x.toClient.unwritten()...)
 	if a.NoStore && a.Body == nil {

@@ -28,6 +28,9 @@ type Filter struct {
 
 	Pools []string `json:"pools,omitempty" toml:"pools" max:"10000"` // it applies only to requests for one of these; empty: to all. See AppliesTo.
 
+	// Conditions on the response. A filter that has one may change nothing but the response.
+	ResponseStatus []string `json:"response_status,omitempty" toml:"response_status" max:"100"` // such as "404" or "2xx"; one must fit
+
 	RequireBackends []Required `json:"require_backends,omitempty"` // requests get a 503 unless all of these are met
 
 	// These headers are set to values with placeholders, in the notation of HAProxy's log-format.
@@ -97,6 +100,7 @@ func (f *Filter) Problems() []Problem {
 			c.add("set_request_headers", i, "set it in a rule", "a filter cannot change Host")
 		}
 	}
+	c.responseConditions(f)
 	c.networks("allow", f.Allow)
 	c.networks("deny", f.Deny)
 	reserved := append([]string{"host"}, reservedInRequests...)
@@ -166,8 +170,8 @@ func (f *Filter) protects() bool {
 		len(f.Allow)+len(f.Deny)+len(f.SetRequest)+len(f.AddRequest)+len(f.RemoveRequest)+len(f.EditRequest)+len(f.FormatRequest) > 0
 }
 
-// Effects says in a few words each what the filter does. It leaves out the values of headers, which may be secrets.
-func (f *Filter) Effects() []string {
+// effects is [Filter.Effects] without the conditions on the response.
+func (f *Filter) effects() []string {
 	all := []string{}
 	add := func(on bool, format string, args ...any) {
 		if on {

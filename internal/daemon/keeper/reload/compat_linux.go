@@ -17,6 +17,7 @@ var features = []struct {
 }{
 	{ipc.FeatureFilters, "filters, negated conditions and split", usesFilters},
 	{ipc.FeatureFormats, "some keys of this file", usesFormats},
+	{ipc.FeatureResponseConditions, "conditions on the response", anyFilter((*route.Filter).ReadsResponse)},
 }
 
 // featuresOf returns the features that a configuration uses.
@@ -37,6 +38,15 @@ func (l *Loaded) ignoredBy(m *ipc.Prepared) string {
 		}
 	}
 	return ""
+}
+
+// anyFilter returns a function that reports whether uses is true of a filter of any frontend.
+func anyFilter(uses func(*route.Filter) bool) func(*config.Config) bool {
+	return func(c *config.Config) bool {
+		return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool {
+			return slices.ContainsFunc(f.Filters, func(f route.Filter) bool { return uses(&f) })
+		})
+	}
 }
 
 // usesFilters reports whether a frontend has filters, or rules that negate or split.

@@ -35,6 +35,18 @@ func TestAReloadIsRefusedIfTheProxyWouldIgnoreItsKeys(t *testing.T) {
 	}
 }
 
+func TestAProxyOfRelease1GetsNoNewerKeysOfFilters(t *testing.T) {
+	for key, refusal := range map[string]string{
+		`response_status = ["2xx"]`: "would ignore conditions on the response",
+	} {
+		c, _ := reloading(t, reloadBase, reloadBase+"[[frontend.filter]]\n"+key+"\n")
+		c.r.Message(supervise.ProxyName, &ipc.Prepared{ID: 1, KnowsFilters: true, KnowsFormats: true})
+		if o := c.outcome(); !strings.Contains(o.Error, refusal) {
+			t.Errorf("%s: %+v", key, o)
+		}
+	}
+}
+
 func TestTheProxyReportsEachFeature(t *testing.T) {
 	for _, f := range features {
 		if !slices.Contains(ipc.ProxyPrepared(1).Features, f.name) {

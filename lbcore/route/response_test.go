@@ -1,0 +1,41 @@
+package route_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/route"
+)
+
+// wantProblems checks that each filter has a problem with that text.
+func wantProblems(t *testing.T, cases map[string]route.Filter) {
+	t.Helper()
+	for want, f := range cases {
+		if got := fmt.Sprint(f.Problems()); !strings.Contains(got, want) {
+			t.Errorf("%s, want %q", got, want)
+		}
+	}
+}
+
+func TestNonsenseAboutResponsesIsRefused(t *testing.T) {
+	ok := []string{"2xx"}
+	wantProblems(t, map[string]route.Filter{
+		`"20x" is neither`:                {ResponseStatus: []string{"20x"}},
+		`"600" is neither`:                {ResponseStatus: []string{"600"}},
+		`"" is neither`:                   {ResponseStatus: []string{""}},
+		"interim":                         {ResponseStatus: []string{"103"}},
+		"a password of staff, which":      {ResponseStatus: ok, Rule: route.Rule{Auth: "staff"}},
+		"removes request header A, which": {ResponseStatus: ok, Rule: route.Rule{RemoveRequest: []string{"A"}}},
+		"server_timeout to 1s, which":     {ResponseStatus: ok, ServerTimeout: time.Second},
+	})
+}
+
+func TestEffectsNameTheConditionsOnTheResponse(t *testing.T) {
+	f := route.Filter{Rule: route.Rule{RemoveResponse: []string{"A"}}, ResponseStatus: []string{"2xx", "304"}}
+	const want = "[removes response header A if the response has status 2xx or 304]"
+	if got := fmt.Sprint(f.Effects()); got != want || len(f.Problems()) > 0 {
+		t.Errorf("%s, with problems %v", got, f.Problems())
+	}
+}
