@@ -24,18 +24,27 @@ func (responseMatcher) onResponse(x *exchange, lines []byte) []byte {
 	return lines
 }
 
+// matchResponse looks at the headers in x.resp.
 func (x *exchange) matchResponse(status int) {
 	t := x.view.table
 	for rest := x.fitting & t.conditional; rest != 0; rest &= rest - 1 {
-		if i := bits.TrailingZeros64(rest); !t.entries[i].responseCondition.Match(status) {
+		if i := bits.TrailingZeros64(rest); !t.entries[i].responseCondition.Match(status, &x.resp) {
 			x.fitting &^= 1 << i
 		}
 	}
 }
 
-// matchLocalReply does for a local reply what responseMatcher does for a backend's response.
+// matchLocalReply does for a local reply what responseMatcher does for a backend's response. It writes the head without
+// the configured changes and parses it, so that conditions see each header that the reply has by itself.
 func (x *exchange) matchLocalReply(a *http1.LocalReply) {
-	if x.fitting != 0 && x.fitting&x.view.table.conditional != 0 {
-		x.matchResponse(a.Status)
+	if x.fitting == 0 || x.fitting&x.view.table.conditional == 0 {
+		return
 	}
+	head := *a
+	head.HeadOnly, head.CloseConn, head.Set = true, false, x.signInResponse
+	x.w.lines = appendLocalReply(x.w.lines[:0], &head)
+	x.resp.Reset()
+	_, _ = x.resp.Parse(x.w.lines, &x.view.limits, http1.RequestInfo{Head: true}) // beyond a limit, the first headers count
+	x.matchResponse(a.Status)
+	x.resp.Reset()
 }

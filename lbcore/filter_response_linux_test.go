@@ -69,3 +69,31 @@ func TestAFilterDependsOnTheStatus(t *testing.T) {
 		}
 	})
 }
+
+func TestAFilterDependsOnHeadersAndTheirAbsence(t *testing.T) {
+	var at string
+	anonymous := marks("anonymous")
+	anonymous.NotHeaders = [][2]string{{"X-Key", ""}}
+	l := newTestbed(t, one(httpBackend(t, "b", asAsked)), withHTTP3(t, &at), filtering(
+		route.Filter{Rule: route.Rule{RemoveResponse: []string{"X-Kind"}}}, // conditions still see it
+		route.Filter{Rule: marks("a"), ResponseHeaders: [][2]string{{"X-Kind", "a"}}},
+		route.Filter{Rule: marks("text"), ResponseHeaderRegex: [][2]string{{"Content-Type", "^text/"}}, ResponseStatus: []string{"4xx"}},
+		route.Filter{Rule: marks("default"), NotResponseHeaders: [][2]string{{"Cache-Control", ""}}},
+		route.Filter{Rule: anonymous},
+		route.Filter{Rule: route.Rule{Prefixes: []string{"/closed"}, Auth: "staff"}},
+		route.Filter{Rule: below("/app"), ForwardAuth: &route.ForwardAuth{Pool: "web", Path: "/?status=302&X-Kind=a", Timeout: time.Minute}},
+	))
+	eachVersion(t, l, at, func(t *testing.T, c *http.Client, url string) {
+		for path, want := range map[string]string{
+			"/": "default", "/?Cache-Control=": "", "/?X-Kind=b&X-Kind=a": "a default", "/?X-Kind=ab&Content-Type=text/css": "default",
+			"/?status=404&Content-Type=text/css&Cache-Control=private": "text", "/closed": "text", "/app": "a default",
+		} {
+			if got := headOf(t, c, "GET", url+path, "X-Key", "").Header["X-Mark"]; strings.Join(got, " ") != want {
+				t.Errorf("%s: %q, want %q", path, got, want)
+			}
+		}
+		if got := headOf(t, c, "GET", url).Header["X-Mark"]; strings.Join(got, " ") != "default anonymous" {
+			t.Errorf("without a header: %q", got)
+		}
+	})
+}

@@ -53,13 +53,16 @@ func (x *exchange) sendLocalReply() {
 	x.matchLocalReply(a)
 	a.CloseConn, a.HeadOnly, a.Set = !x.keepAlive, x.headOnly, x.responseChanges(nil)
 	out := append(x.w.get(len(a.Location)+len(a.Challenge)+len(a.Body)+a.Set.Len()+smallBuffer), x.toClient.unwritten()...)
-	if a.NoStore && a.Body == nil {
-		out = http1.AppendError(out, a)
-	} else {
-		out = http1.AppendLocalReply(out, a)
-	}
 	x.toClient.free(x.w)
-	x.toClient.out = out
+	x.toClient.out = appendLocalReply(out, a)
+}
+
+// appendLocalReply gives an error without a page its line of text.
+func appendLocalReply(dst []byte, a *http1.LocalReply) []byte {
+	if a.NoStore && a.Body == nil {
+		return http1.AppendError(dst, a)
+	}
+	return http1.AppendLocalReply(dst, a)
 }
 
 // maxInterim is the greatest number of 1xx responses to one request. Each of them gives the backend more time, so

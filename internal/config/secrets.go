@@ -20,6 +20,7 @@ var namedKeys = []string{
 	"headers", "header", "header_regex", "query_regex", "response_headers", "users", "admins", "env",
 	"set_request_headers", "add_request_headers", "set_response_headers", "add_response_headers",
 	"not_header", "edit_request_headers", "edit_response_headers",
+	"response_header", "response_header_regex", "not_response_header",
 }
 
 var (

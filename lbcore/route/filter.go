@@ -29,7 +29,10 @@ type Filter struct {
 	Pools []string `json:"pools,omitempty" toml:"pools" max:"10000"` // it applies only to requests for one of these; empty: to all. See AppliesTo.
 
 	// Conditions on the response. A filter that has one may change nothing but the response.
-	ResponseStatus []string `json:"response_status,omitempty" toml:"response_status" max:"100"` // such as "404" or "2xx"; one must fit
+	ResponseStatus      []string    `json:"response_status,omitempty" toml:"response_status" max:"100"`             // such as "404" or "2xx"; one must fit
+	ResponseHeaders     [][2]string `json:"response_header,omitempty" toml:"response_header" max:"100"`             // as Rule.Headers
+	ResponseHeaderRegex [][2]string `json:"response_header_regex,omitempty" toml:"response_header_regex" max:"100"` // as Rule.HeaderRegex
+	NotResponseHeaders  [][2]string `json:"not_response_header,omitempty" toml:"not_response_header" max:"100"`     // as Rule.NotHeaders
 
 	RequireBackends []Required `json:"require_backends,omitempty"` // requests get a 503 unless all of these are met
 

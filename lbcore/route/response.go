@@ -7,21 +7,32 @@ import (
 
 // ReadsResponse reports whether f has a condition on the response.
 func (f *Filter) ReadsResponse() bool {
-	return len(f.ResponseStatus) > 0
+	return len(f.ResponseStatus)+len(f.ResponseHeaders)+len(f.ResponseHeaderRegex)+len(f.NotResponseHeaders) > 0
 }
 
 // ResponseCondition is a filter's conditions on the response, ready for use. It is immutable.
 type ResponseCondition struct {
-	statuses []string
+	statuses           []string
+	required, excluded []header
 }
 
 // ResponseCondition compiles the conditions of f, which must be valid.
 func (f *Filter) ResponseCondition() ResponseCondition {
-	return ResponseCondition{statuses: f.ResponseStatus}
+	return ResponseCondition{f.ResponseStatus, newRule(f.responseRule()).headers, newRule(&Rule{Headers: f.NotResponseHeaders}).headers}
+}
+
+// responseRule returns the conditions on the response's headers as a rule would have them for a request.
+func (f *Filter) responseRule() *Rule {
+	return &Rule{Headers: f.ResponseHeaders, HeaderRegex: f.ResponseHeaderRegex, NotHeaders: f.NotResponseHeaders}
 }
 
 // Match reports whether a response meets all conditions. It allocates nothing.
-func (c *ResponseCondition) Match(status int) bool {
+func (c *ResponseCondition) Match(status int, fields Fields) bool {
+	has := func(h header) bool { return h.matches(fields) }
+	return c.matchesStatus(status) && every(c.required, has) && !slices.ContainsFunc(c.excluded, has)
+}
+
+func (c *ResponseCondition) matchesStatus(status int) bool {
 	return len(c.statuses) == 0 || slices.ContainsFunc(c.statuses, func(s string) bool {
 		return int(s[0]-'0') == status/100 && (s[1] == 'x' || int(s[1]-'0')*10+int(s[2]-'0') == status%100)
 	})
@@ -45,6 +56,10 @@ func (c *checker) responseConditions(f *Filter) {
 	if !f.ReadsResponse() {
 		return
 	}
+	for _, p := range f.responseRule().Problems() {
+		p.Key = strings.Replace(p.Key, "header", "response_header", 1)
+		c.found = append(c.found, p)
+	}
 	request := *f
 	request.SetResponse, request.AddResponse, request.RemoveResponse, request.FormatResponse, request.EditResponse = nil, nil, nil, nil, nil
 	request.NoCompression = false
@@ -60,6 +75,18 @@ func (f *Filter) responseConditions() (all []describedCondition) {
 	if len(f.ResponseStatus) > 0 {
 		all = append(all, describedCondition{"response_status", "has status " + strings.Join(f.ResponseStatus, " or ")})
 	}
+	headers := func(key, verb string, list [][2]string) {
+		for _, h := range list {
+			text := verb + " header " + h[0]
+			if h[1] != "" {
+				text += " with a certain value"
+			}
+			all = append(all, describedCondition{key, text})
+		}
+	}
+	headers("response_header", "has", f.ResponseHeaders)
+	headers("response_header_regex", "has", f.ResponseHeaderRegex)
+	headers("not_response_header", "lacks", f.NotResponseHeaders)
 	return all
 }
 

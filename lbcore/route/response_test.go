@@ -22,9 +22,13 @@ func wantProblems(t *testing.T, cases map[string]route.Filter) {
 func TestNonsenseAboutResponsesIsRefused(t *testing.T) {
 	ok := []string{"2xx"}
 	wantProblems(t, map[string]route.Filter{
-		`"20x" is neither`:                {ResponseStatus: []string{"20x"}},
-		`"600" is neither`:                {ResponseStatus: []string{"600"}},
-		`"" is neither`:                   {ResponseStatus: []string{""}},
+		`"20x" is neither`:                          {ResponseStatus: []string{"20x"}},
+		`"600" is neither`:                          {ResponseStatus: []string{"600"}},
+		`"" is neither`:                             {ResponseStatus: []string{""}},
+		`{response_header 0 "a b: " is not`:         {ResponseHeaders: [][2]string{{"a b", ""}}},
+		`{not_response_header 0 "a b: " is not`:     {NotResponseHeaders: [][2]string{{"a b", ""}}},
+		`{response_header_regex 0 "(" is not`:       {ResponseHeaderRegex: [][2]string{{"A", "("}}},
+		"{not_response_header 0 the filter demands": {NotResponseHeaders: [][2]string{{"A", ""}}, Rule: route.Rule{Auth: "staff"}},
 		"interim":                         {ResponseStatus: []string{"103"}},
 		"a password of staff, which":      {ResponseStatus: ok, Rule: route.Rule{Auth: "staff"}},
 		"removes request header A, which": {ResponseStatus: ok, Rule: route.Rule{RemoveRequest: []string{"A"}}},
@@ -33,8 +37,8 @@ func TestNonsenseAboutResponsesIsRefused(t *testing.T) {
 }
 
 func TestEffectsNameTheConditionsOnTheResponse(t *testing.T) {
-	f := route.Filter{Rule: route.Rule{RemoveResponse: []string{"A"}}, ResponseStatus: []string{"2xx", "304"}}
-	const want = "[removes response header A if the response has status 2xx or 304]"
+	f := route.Filter{Rule: route.Rule{RemoveResponse: []string{"A"}}, ResponseStatus: []string{"2xx", "304"}, NotResponseHeaders: [][2]string{{"B", "secret"}}}
+	const want = "[removes response header A if the response has status 2xx or 304 and lacks header B with a certain value]"
 	if got := fmt.Sprint(f.Effects()); got != want || len(f.Problems()) > 0 {
 		t.Errorf("%s, with problems %v", got, f.Problems())
 	}

@@ -51,6 +51,10 @@ func (r *reader) webApps() {
 			switch req.URL.Path {
 			case "/headers":
 				_ = req.Header.Write(w)
+			case "/static/missing":
+				w.WriteHeader(http.StatusNotFound)
+			case "/static/broken":
+				w.WriteHeader(http.StatusInternalServerError)
 			case "/ws":
 				websocket.Handler(func(ws *websocket.Conn) { _, _ = io.Copy(ws, ws) }).ServeHTTP(w, req)
 			case "/events":

@@ -47,6 +47,8 @@ var recipes = map[string]recipe{
 		r.expect("client$ curl -s 192.168.42.42/oauth2/callback", "the sign-in service")
 	}},
 	"headers": {then: func(r *reader) {
+		r.expect("client$ curl -sI 192.168.42.42/static/missing 192.168.42.42/static/broken | grep -E '^(HTTP|Cache)'",
+			"HTTP/1.1 404 Not Found", "HTTP/1.1 500 Internal Server Error")
 		r.expect("client$ curl -s -H 'X-Internal: yes' -H 'X-Real-IP: 10.0.0.1' -H 'X-Forwarded-For: 10.0.0.1' 192.168.42.42/headers | grep ^X-",
 			"X-Forwarded-For: 192.168.42.100", "X-Forwarded-Port: 80", "X-Forwarded-Proto: http", "X-Real-Ip: 192.168.42.100", "X-Request-Id: …")
 	}},
