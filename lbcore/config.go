@@ -100,14 +100,15 @@ type FrontendConfig struct {
 	Proofs *Proofs
 	// Compression says which responses of ModeHTTP are compressed; nil: none.
 	Compression *CompressionConfig
-	// RedirectHTTPS, if not 0, answers every request with a redirect to the same URL over TLS, on this port.
+	// RedirectHTTPS, if not 0, answers every request with a redirect to the same URL over TLS, on this port. A request
+	// that has reached a proxy in Trusted or AcceptProxy over TLS is served instead.
 	RedirectHTTPS int
 	// Rules say which requests go to another pool, are changed, redirected or answered: see package route. A
 	// request that matches no rule goes to Pool, or is answered with 404 if Pool is "". At most route.MaxRules;
-	// only with ModeHTTP, and without RedirectHTTPS.
+	// only with ModeHTTP, and only if RedirectHTTPS leaves requests.
 	Rules []route.Rule
 	// Filters protect and change requests. Every one that fits applies, whichever rule routes the request. At most
-	// route.MaxFilters; only with ModeHTTP, and without RedirectHTTPS.
+	// route.MaxFilters; only with ModeHTTP, and only if RedirectHTTPS leaves requests.
 	Filters []route.Filter
 	// Auth has the users whose passwords rules can ask for.
 	Auth []Auth

@@ -44,6 +44,7 @@ type requestState struct {
 
 	// Facts about the request that are still needed when its head's bytes are gone.
 	headOnly, idempotent, wantsKeepAlive bool
+	schemeNamed, namedHTTPS              bool // by a trusted proxy: see readScheme
 	minor                                int
 	key                                  uint64   // for policies that need one
 	preferred                            *Backend // the backend to prefer; nil: none

@@ -1,7 +1,6 @@
 package lbcore
 
 import (
-	"net/netip"
 	"slices"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
@@ -38,12 +37,7 @@ func newURLRedirect(_ *frontendView, rule *ruleAction) filter {
 		if len(r.Host) == 0 {
 			return x.badRequest("no_host")
 		}
-		url := x.w.target[:0]
-		if p := x.req.Get("x-forwarded-proto"); (string(p) == "http" || string(p) == "https") && x.view.forwarded.trusts(netip.AddrFrom16(x.c.peer).Unmap()) {
-			url = append(url, p...)
-		} else {
-			url = append(url, x.c.via.proto...)
-		}
+		url := append(x.w.target[:0], x.scheme()...)
 		x.w.target = append(append(append(append(url, "://"...), r.Host...), r.Path...), r.Query...)
 		status, location := redirector.Redirect(r.Method, x.w.target)
 		if status == 0 {

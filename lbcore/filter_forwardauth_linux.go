@@ -2,7 +2,6 @@ package lbcore
 
 import (
 	"math/bits"
-	"net/netip"
 	"net/textproto"
 )
 
@@ -61,10 +60,7 @@ func (x *exchange) signInHeader(a *forwardAuth) textproto.MIMEHeader {
 		}
 	}
 	dropHopByHop(h)
-	proto, target := string(x.c.via.proto), string(r.Target)
-	if p := string(r.Get("x-forwarded-proto")); (p == "http" || p == "https") && x.view.forwarded.trusts(netip.AddrFrom16(x.c.peer).Unmap()) {
-		proto = p
-	}
+	proto, target := string(x.scheme()), string(r.Target)
 	if target[0] == '?' {
 		target = "/" + target
 	}

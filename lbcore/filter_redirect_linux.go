@@ -6,14 +6,17 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 )
 
-// newHTTPSRedirect redirects every request to the same URL over TLS. GET and HEAD get 301. All other methods
-// get 308, which keeps the method (RFC 9110, 15.4).
+// newHTTPSRedirect redirects every request in plain HTTP to the same URL over TLS. GET and HEAD get 301. All other
+// methods get 308, which keeps the method (RFC 9110, 15.4).
 func newHTTPSRedirect(v *frontendView) filter {
 	port := v.cfg.RedirectHTTPS
 	if port == 0 {
 		return nil
 	}
 	return filterFunc(func(x *exchange) step {
+		if x.secure() && !x.c.overTLS() { // a proxy in front has ended TLS
+			return proceed
+		}
 		var ok bool
 		if x.w.target, ok = http1.AppendHTTPS(x.w.target[:0], &x.req, port); !ok {
 			return x.badRequest("no_host")

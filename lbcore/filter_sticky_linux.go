@@ -50,7 +50,7 @@ func (stickyFilter) onResponse(x *exchange, lines []byte) []byte {
 		return lines // the backend is leaving, or a reload is under way
 	}
 	line := t.plain
-	if &x.c.via.proto[0] == &protoHTTPS[0] {
+	if x.secure() {
 		line = t.secure
 	}
 	if x.resp.Private() {

@@ -84,7 +84,11 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 			t.passwords |= 1 << i
 		}
 		if a := f.ForwardAuth; a != nil {
-			remove, err := http1.NewEdit(http1.Edit{Remove: slices.DeleteFunc(slices.Clone(a.Headers), isCredential)}, true)
+			kept := func(name string) bool { // the frontend replaces the client's value of its own headers anyway
+				is := func(own string) bool { return strings.EqualFold(name, own) }
+				return isCredential(name) || is(c.ClientAddressHeader) || is(c.RequestIDHeader) || is(c.HostHeader)
+			}
+			remove, err := http1.NewEdit(http1.Edit{Remove: slices.DeleteFunc(slices.Clone(a.Headers), kept)}, true)
 			if err != nil {
 				return nil, fmt.Errorf("filter %q: %w", f.Name, err)
 			}
@@ -151,7 +155,7 @@ func (t *filterTable) each(set uint64) iter.Seq[*filterEntry] {
 }
 
 func (c *FrontendConfig) checkFilters(bad func(string, ...any)) {
-	if len(c.Filters) > 0 && (c.Mode == ModeTCP || c.RedirectHTTPS != 0) {
+	if len(c.Filters) > 0 && (c.Mode == ModeTCP || c.redirectsAll()) {
 		bad("filters cannot be used with mode \"tcp\" or with a redirect to HTTPS")
 	}
 	if _, err := newFilterTable(c, nil); err != nil {

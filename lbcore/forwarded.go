@@ -25,7 +25,6 @@ const (
 var (
 	forwardedFor = []byte("x-forwarded-for")
 	forwarded    = []byte("forwarded")
-	forParameter = []byte("for=")
 )
 
 // forwardedHeaders holds what backends are told about clients, and which proxies may name their own clients.
@@ -61,6 +60,11 @@ func (t *forwardedHeaders) trusts(a netip.Addr) bool {
 		}
 	}
 	return false
+}
+
+// redirectsAll reports whether RedirectHTTPS leaves no request, since no proxy in front can have ended TLS.
+func (c *FrontendConfig) redirectsAll() bool {
+	return c.RedirectHTTPS != 0 && len(c.Trusted)+len(c.AcceptProxy) == 0
 }
 
 // appendHop appends an element of Forwarded that names a client (RFC 7239, 4 and 6.1).
@@ -134,17 +138,18 @@ func (t *forwardedHeaders) source(peer netip.Addr, f route.Fields) netip.Addr {
 }
 
 // elementAddr reads the address in an element of Forwarded (RFC 7239, 4).
-func elementAddr(b []byte) (netip.Addr, bool) {
+func elementAddr(b []byte) (netip.Addr, bool) { return hopAddr(parameter(b, "for")) }
+
+// parameter returns the value of a parameter in an element of Forwarded, or nil.
+func parameter(element []byte, name string) []byte {
 	for more := true; more; {
 		var pair []byte
-		if pair, b, more = bytes.Cut(b, []byte(";")); len(pair) == 0 {
-			continue
-		}
-		if pair = bytes.Trim(pair, " \t"); len(pair) > len(forParameter) && bytes.EqualFold(pair[:len(forParameter)], forParameter) {
-			return hopAddr(bytes.Trim(pair[len(forParameter):], `"`))
+		pair, element, more = bytes.Cut(element, []byte(";"))
+		if key, value, _ := bytes.Cut(bytes.Trim(pair, " \t"), []byte("=")); len(value) > 0 && bytes.EqualFold(key, []byte(name)) {
+			return bytes.Trim(value, `"`)
 		}
 	}
-	return netip.Addr{}, false
+	return nil
 }
 
 // hopAddr reads an address, which some write with a port: 192.0.2.1:4711, [2001:db8::1]:4711.

@@ -28,6 +28,7 @@ func (x *exchange) begin(buf []byte, n int) {
 	x.toBackend.framing = r.Body.Kind
 	x.toBackend.body.Reset(r.Body, x.view.limits.Body, false)
 	x.replayable = true
+	x.readScheme()
 	if t := x.view.cfg.Tracing; t != nil {
 		x.joinTrace(t)
 	}
@@ -130,13 +131,13 @@ func (x *exchange) appendHead(dst []byte, changes *http1.Fields) []byte {
 		client = x.source // backends look at the last address of X-Forwarded-For, and do not know that header
 	}
 	if fwd.xForwarded {
-		f.Client, f.Port, f.Proto = client.AppendTo(addr[:0]), x.c.via.port, x.c.via.proto
+		f.Client, f.Port, f.Proto = client.AppendTo(addr[:0]), x.clientPort(), x.scheme()
 	}
 	if t := &x.rec.trace; t.Sampled {
 		f.Trace, f.NewTrace = trace.Append(traceparent[:0], &t.Context), t.parent == [8]byte{}
 	}
 	if fwd.standard {
-		f.Hop = appendHop(hop[:0], client, x.c.via.proto)
+		f.Hop = appendHop(hop[:0], client, x.scheme())
 	}
 	return http1.AppendRequest(dst, &x.req, &f)
 }

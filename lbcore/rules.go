@@ -120,7 +120,7 @@ func (c *FrontendConfig) checkRules(bad func(string, ...any)) {
 	if len(c.Rules) == 0 {
 		return
 	}
-	if c.Mode == ModeTCP || c.RedirectHTTPS != 0 {
+	if c.Mode == ModeTCP || c.redirectsAll() {
 		bad("rules cannot be used with mode \"tcp\" or with a redirect to HTTPS")
 	}
 	if _, err := route.Compile(c.Rules); err != nil {

@@ -33,11 +33,6 @@ type transport struct {
 	privateConns []*upstream // idle connections that serve this client only: see upstream.makePrivate
 }
 
-var (
-	protoHTTP  = []byte("http")
-	protoHTTPS = []byte("https")
-)
-
 // read fills buf with the bytes that have come. ok is false if there are none. At the end of the stream, or
 // after an error, the connection is marked accordingly.
 func (c *client) read(buf []byte) (n int, ok bool) {

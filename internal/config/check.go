@@ -403,6 +403,9 @@ func (c *checker) redirects(raw *rawConfig) {
 		switch {
 		case f.TLS != nil:
 			c.add(r.Redirect.At, "this frontend speaks TLS: its clients would be redirected in a loop", "redirect on the one without [frontend.tls]")
+		case target == 0 && f.BehindProxy(): // which ends TLS
+			f.RedirectHTTPS = 443
+			continue
 		case target == 0 && !c.partial:
 			c.add(r.Redirect.At, "no frontend speaks TLS, so the redirect would lead nowhere", "add a [[frontend]] with [frontend.tls]")
 		}

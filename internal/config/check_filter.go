@@ -42,7 +42,7 @@ func (c *frontendChecker) filters() (all []route.Filter) {
 	case len(all) == 0:
 	case c.raw.Mode.V != "http":
 		c.add(c.raw.Filter[0].Key, fmt.Sprintf("filters apply only to HTTP, but the mode is %q", c.raw.Mode.V), "leave them out; the frontend has allow and deny")
-	case c.raw.Redirect.V == "https":
+	case c.redirectsAll():
 		c.add(c.raw.Redirect.At, "every request is redirected, so no filter ever applies", "move the filters to the frontend with TLS")
 	}
 	return all

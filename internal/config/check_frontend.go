@@ -107,7 +107,7 @@ func (c *frontendChecker) poolOf(f *settings.Frontend) {
 	switch {
 	case !t.Set && !redirects && len(c.raw.Rule)+len(c.raw.LabelHosts.V) == 0:
 		c.add(c.raw.Key, "frontend.pool is missing", `for example: pool = "web"`)
-	case t.Set && redirects:
+	case t.Set && c.redirectsAll():
 		c.add(t.At, "nothing reaches the pool: every request is redirected", "leave pool or redirect out")
 	case t.Set && !c.pools[f.Pool]:
 		c.unknownPool(t)
@@ -118,6 +118,11 @@ func (c *frontendChecker) poolOf(f *settings.Frontend) {
 	case f.UDP() && has((*Pool).atSocket):
 		c.add(t.At, fmt.Sprintf("the pool %q has a backend at a Unix socket, which cannot be used with UDP", f.Pool), "give the backend's address and port")
 	}
+}
+
+// redirectsAll reports whether redirect leaves no request, since no proxy in front can have ended TLS.
+func (c *frontendChecker) redirectsAll() bool {
+	return c.raw.Redirect.V == "https" && !c.raw.BehindProxy()
 }
 
 // maxVia limits a pseudonym, which is part of every request.
@@ -499,7 +504,7 @@ func (c *frontendChecker) rules() (all []route.Rule) {
 		c.add(c.raw.Rule[0].Key, fmt.Sprintf("rules apply only to HTTP, but the mode is %q", c.raw.Mode.V), "leave them out, and give each service a port")
 	case c.raw.Mode.V == "tcp":
 		c.add(c.raw.Rule[0].Key, `rules apply only to HTTP, but the mode is "tcp"`, "leave them out; sni_pools routes by server name")
-	case c.raw.Redirect.V == "https":
+	case c.redirectsAll():
 		c.add(c.raw.Redirect.At, "every request is redirected, so no rule ever applies", `write it as the last rule: redirect = "https://{host}{path}{query}"`)
 	}
 	return all

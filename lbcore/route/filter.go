@@ -94,7 +94,7 @@ const MaxFilters = 64
 func (f *Filter) Problems() []Problem {
 	c := &checker{r: &f.Rule}
 	c.conditions()
-	c.fields()
+	c.fields(reservedInFilters)
 	if f.Pool+f.Redirect+f.Body+f.ReplacePrefix+f.Rewrite+f.RewriteRegex != "" || f.Status != 0 || f.BodyLimit != 0 || len(f.Split) > 0 {
 		c.add("pool", 0, "use a rule", "a filter cannot route, respond, rewrite or limit the body")
 	}
@@ -114,7 +114,7 @@ func (f *Filter) Problems() []Problem {
 			c.add("edit_request_headers", i, "use set_request_headers", "%s cannot be edited: only trusted proxies may send it", e.Name)
 		}
 	}
-	c.formats("format_request_headers", f.FormatRequest, reserved, logformat.InRequest)
+	c.formats("format_request_headers", f.FormatRequest, append([]string{"host"}, reservedInFilters...), logformat.InRequest)
 	c.formats("format_response_headers", f.FormatResponse, reservedInResponses, logformat.InResponse)
 	for i, r := range f.RequireBackends {
 		if r.Count < 1 {
@@ -134,6 +134,12 @@ func (f *Filter) Problems() []Problem {
 		c.names("forward_auth_headers", a.Headers, reserved)
 	}
 	return c.found
+}
+
+// ChangesForwarded reports whether f sets or removes Forwarded, or X-Forwarded-For, -Port or -Proto.
+func (f *Filter) ChangesForwarded() bool {
+	line := func(l [2]string) bool { return isForwarded(l[0]) }
+	return slices.ContainsFunc(f.SetRequest, line) || slices.ContainsFunc(f.FormatRequest, line) || slices.ContainsFunc(f.RemoveRequest, isForwarded)
 }
 
 func (c *checker) networks(key string, list []netip.Prefix) {

@@ -256,7 +256,7 @@ func (r *Rule) Problems() []Problem {
 	c.split()
 	c.urlRedirects()
 	c.rewriting()
-	c.fields()
+	c.fields(reservedInRequests)
 	return c.found
 }
 
@@ -466,15 +466,18 @@ var (
 	reservedFields = []string{
 		"connection", "keep-alive", "proxy-connection", "te", "trailer", "transfer-encoding", "upgrade", "http2-settings", "content-length",
 	}
-	reservedInRequests  = append([]string{"expect", "proxy", "forwarded", "x-forwarded-for", "x-forwarded-port", "x-forwarded-proto"}, reservedFields...)
+	forwardedFields     = []string{"forwarded", "x-forwarded-for", "x-forwarded-port", "x-forwarded-proto"} // a filter may set and remove these
+	reservedInFilters   = append([]string{"expect", "proxy"}, reservedFields...)
+	reservedInRequests  = slices.Concat(forwardedFields, reservedInFilters)
 	reservedInResponses = append([]string{"date"}, reservedFields...)
 )
 
-func (c *checker) fields() {
+// fields checks the changes of headers. reserved may be neither set nor removed in requests.
+func (c *checker) fields(reserved []string) {
 	r := c.r
-	c.lines("set_request_headers", r.SetRequest, reservedInRequests)
+	c.lines("set_request_headers", r.SetRequest, reserved)
 	c.lines("add_request_headers", r.AddRequest, append([]string{"host"}, reservedInRequests...))
-	c.names("remove_request_headers", r.RemoveRequest, append([]string{"host"}, reservedInRequests...))
+	c.names("remove_request_headers", r.RemoveRequest, append([]string{"host"}, reserved...))
 	c.lines("set_response_headers", r.SetResponse, reservedInResponses)
 	c.lines("add_response_headers", r.AddResponse, reservedInResponses)
 	c.names("remove_response_headers", r.RemoveResponse, reservedInResponses)
@@ -505,8 +508,16 @@ func (c *checker) name(key string, i int, name string, forbidden []string) {
 	case !isToken(name):
 		c.add(key, i, `write "Name: value"; only the name where headers are removed`, "%q is not the name of a header", name)
 	case slices.ContainsFunc(forbidden, func(f string) bool { return sameFieldName([]byte(name), []byte(f)) }):
-		c.add(key, i, "leave it out", "a rule cannot change %s: the proxy sets it", name)
+		remedy := "leave it out"
+		if isForwarded(name) {
+			remedy = "use set_request_headers or remove_request_headers of a filter"
+		}
+		c.add(key, i, remedy, "a rule cannot change %s: the proxy sets it", name)
 	}
+}
+
+func isForwarded(name string) bool {
+	return slices.ContainsFunc(forwardedFields, func(f string) bool { return sameFieldName([]byte(name), []byte(f)) })
 }
 
 // isToken reports whether s is a token (RFC 9110, 5.6.2).

@@ -243,3 +243,6 @@ func (f *Frontend) Routes() Routes {
 		Allow: f.Sources.Allow, Deny: f.Sources.Deny, Labels: f.Labels,
 	}
 }
+
+// BehindProxy reports whether proxies in front of the frontend may say how their clients have reached them.
+func (f *Frontend) BehindProxy() bool { return len(f.Trusted)+len(f.AcceptProxy) > 0 }

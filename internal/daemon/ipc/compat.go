@@ -9,6 +9,7 @@ type Feature string
 // The features. A new one also needs a place in [ProxyPrepared], and a row in the table of package keeper/reload.
 const (
 	FeatureFilters            Feature = "filters" // since release 1.0
+	FeatureForwarded          Feature = "forwarded"
 	FeatureFormats            Feature = "formats" // since release 1.0
 	FeatureResponseConditions Feature = "response_conditions"
 )
@@ -16,7 +17,7 @@ const (
 // ProxyPrepared returns the response of this release's proxy to a [Prepare]. A keeper of release 1.0 reads no list of
 // features, but a flag for each of its two.
 func ProxyPrepared(id uint64) *Prepared {
-	return &Prepared{ID: id, Features: []Feature{FeatureFilters, FeatureFormats, FeatureResponseConditions}, KnowsFilters: true, KnowsFormats: true}
+	return &Prepared{ID: id, Features: []Feature{FeatureFilters, FeatureFormats, FeatureForwarded, FeatureResponseConditions}, KnowsFilters: true, KnowsFormats: true}
 }
 
 // Supports says whether the proxy that sent m has a feature. A proxy of release 1.0 sends only the flags, and an earlier

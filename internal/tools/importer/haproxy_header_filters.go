@@ -182,7 +182,7 @@ func (s *headerStep) effect(r reader, d directive, backend *proxy) error {
 	if s.response {
 		f.SetResponse, f.EditResponse, f.SetRequest, f.EditRequest = f.SetRequest, f.EditRequest, nil, nil
 	}
-	if problems := f.Problems(); len(problems) > 0 {
+	if problems := append(f.Problems(), f.Rule.Problems()...); len(problems) > 0 {
 		return errors.New(problems[0].Msg)
 	}
 	if !s.response && r.front.tells(s.name) {

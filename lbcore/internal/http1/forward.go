@@ -32,7 +32,7 @@ type Forward struct {
 	Host      []byte  // the Host to send when the client (HTTP/1.0) gave none
 	SetHost   []byte  // the Host to send in any case; empty: the client's
 	Target    []byte  // the target to send, in origin-form; empty: the client's
-	Set       *Fields // changes of the other fields; nil: none
+	Set       *Fields // changes of fields; what it sets or removes replaces ours, too; nil: none
 	Via       []byte  // our pseudonym, appended as "Via: 1.1 <pseudonym>" (RFC 9110, 7.6.3); empty: left out
 	HTTP2     bool    // the request came in HTTP/2, and Via says so
 	HTTP3     bool    // the same for HTTP/3
@@ -109,13 +109,13 @@ func AppendRequest(dst []byte, r *Request, f *Forward) []byte {
 		dst = append(dst, "Max-Forwards: "...)
 		dst = append(strconv.AppendInt(dst, hops-1, 10), "\r\n"...)
 	}
-	if f.AddrField != "" {
+	if f.AddrField != "" && !f.Set.Replaces(f.AddrField) {
 		dst = appendField(append(append(dst, f.AddrField...), ": "...), "", f.Addr)
 	}
-	if f.IDField != "" {
+	if f.IDField != "" && !f.Set.Replaces(f.IDField) {
 		dst = appendField(append(append(dst, f.IDField...), ": "...), "", f.ID)
 	}
-	if f.HostField != "" && len(r.Host) > 0 {
+	if f.HostField != "" && len(r.Host) > 0 && !f.Set.Replaces(f.HostField) {
 		dst = appendField(append(append(dst, f.HostField...), ": "...), "", r.Host)
 	}
 	dst = f.Set.Append(dst)
@@ -181,18 +181,18 @@ func (h *head) appendFields(dst []byte, drop fieldSet) []byte {
 }
 
 func (r *Request) appendForwarded(dst []byte, f *Forward) []byte {
-	if len(f.Client) > 0 {
+	if len(f.Client) > 0 && !f.Set.Replaces("x-forwarded-for") {
 		dst = append(dst, "X-Forwarded-For: "...)
 		dst = appendField(r.appendEarlier(dst, fieldForwardedFor, f.Trusted), "", f.Client)
 	}
-	if len(f.Hop) > 0 {
+	if len(f.Hop) > 0 && !f.Set.Replaces("forwarded") {
 		dst = append(dst, "Forwarded: "...)
 		dst = appendField(r.appendEarlier(dst, fieldForwarded, f.Trusted), "", f.Hop)
 	}
-	if len(f.Port) > 0 && !(f.Trusted && r.seen.has(fieldForwardedPort)) {
+	if len(f.Port) > 0 && !(f.Trusted && r.seen.has(fieldForwardedPort)) && !f.Set.Replaces("x-forwarded-port") {
 		dst = appendField(dst, "X-Forwarded-Port: ", f.Port)
 	}
-	if len(f.Proto) > 0 && !(f.Trusted && r.seen.has(fieldForwardedProto)) {
+	if len(f.Proto) > 0 && !(f.Trusted && r.seen.has(fieldForwardedProto)) && !f.Set.Replaces("x-forwarded-proto") {
 		dst = appendField(dst, "X-Forwarded-Proto: ", f.Proto)
 	}
 	return dst

@@ -300,7 +300,7 @@ func NewEdit(e Edit, requests bool) (*Fields, error) {
 	}
 	own := hopByHop | 1<<fieldContentLength | 1<<fieldDate
 	if requests {
-		own = hopByHop | rewritten | 1<<fieldForwarded | 1<<fieldForwardedFor | 1<<fieldForwardedPort | 1<<fieldForwardedProto
+		own = hopByHop | rewritten
 	}
 	f := &Fields{fold: requests}
 	for _, nv := range e.Set {

@@ -73,12 +73,15 @@ type Substitution struct {
 // Substitute makes f apply s to the lines that the message would have after f's changes so far.
 func (h *head) Substitute(f *Fields, s *Substitution) {
 	if !slices.Contains(f.names, s.Name) {
+		before := len(f.lines)
 		for i := range h.fields {
 			if name, value := h.Field(i); !h.fields[i].named && f.isName(name, s.Name) && !f.listed(f.names, name) {
 				f.lines = appendField(append(f.lines, name...), ": ", value)
 			}
 		}
-		f.names = append(f.names, s.Name)
+		if len(f.lines) > before {
+			f.names = append(f.names, s.Name)
+		}
 	}
 	old := len(f.lines)
 	for line := range bytes.Lines(f.lines[:old]) {

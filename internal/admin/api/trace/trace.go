@@ -144,6 +144,14 @@ func (q *request) refused(f settings.Routes) string {
 	return ""
 }
 
+// endedTLS reports whether the request stands for one whose TLS a trusted proxy has ended. A frontend that redirects has
+// a pool or rules only for these.
+func (q *request) endedTLS(f settings.Routes) bool {
+	return (f.Pool != "" || len(f.Rules) > 0) && slices.ContainsFunc(q.fields, func(h [2]string) bool {
+		return strings.EqualFold(h[0], "x-forwarded-proto") && strings.EqualFold(h[1], "https")
+	})
+}
+
 func portOf(host string) string {
 	_, port, err := net.SplitHostPort(host)
 	if err != nil {
@@ -224,7 +232,7 @@ func (q *request) explain(f settings.Routes) (*Result, error) {
 		a.Outcome, a.Status, a.Why = "refused", 403, why
 		return a, nil
 	}
-	if f.HTTPS != 0 {
+	if f.HTTPS != 0 && !q.endedTLS(f) {
 		a.Outcome, a.Status = "redirect", 301
 		a.Location = "https://" + strings.TrimSuffix(string(q.r.Host), ":"+portOf(string(q.r.Host)))
 		if f.HTTPS != 443 {

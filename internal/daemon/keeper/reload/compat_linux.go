@@ -9,7 +9,7 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
-// features lists the keys that an adopted proxy of an older release would ignore. The releases before 1.0 lack both.
+// features lists the keys that an adopted proxy of an older release would ignore.
 var features = []struct {
 	name ipc.Feature
 	keys string // for the operator
@@ -17,6 +17,7 @@ var features = []struct {
 }{
 	{ipc.FeatureFilters, "filters, negated conditions and split", usesFilters},
 	{ipc.FeatureFormats, "some keys of this file", usesFormats},
+	{ipc.FeatureForwarded, "a pool or rules beside redirect, and filters that change X-Forwarded-* or Forwarded", usesForwarded},
 	{ipc.FeatureResponseConditions, "conditions on the response", anyFilter((*route.Filter).ReadsResponse)},
 }
 
@@ -47,6 +48,14 @@ func anyFilter(uses func(*route.Filter) bool) func(*config.Config) bool {
 			return slices.ContainsFunc(f.Filters, func(f route.Filter) bool { return uses(&f) })
 		})
 	}
+}
+
+// usesForwarded reports whether a frontend that redirects also serves, or a filter changes the headers about the client.
+func usesForwarded(c *config.Config) bool {
+	return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool {
+		return f.RedirectHTTPS != 0 && (f.Pool != "" || len(f.Rules)+len(f.Filters) > 0) ||
+			slices.ContainsFunc(f.Filters, func(f route.Filter) bool { return f.ChangesForwarded() })
+	})
 }
 
 // usesFilters reports whether a frontend has filters, or rules that negate or split.
