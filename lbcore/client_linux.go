@@ -271,6 +271,9 @@ func (c *client) parse(buf []byte) bool {
 		c.refuseWithoutRequest()
 		return true
 	case err != nil:
+		if err.Status == 413 { // the head itself is whole and valid
+			x.prepareEarlyCORS()
+		}
 		c.refuse(err.Status, err.Reason)
 		return true
 	case n == 0:

@@ -19,6 +19,8 @@ type exchange struct {
 	upgrade []byte     // the protocols that the request asks for
 	tried   []*Backend // backends on which it failed, or which took too long
 
+	corsChanges *http1.Fields // of the response; valid if cors.policy is set
+
 	requestState
 }
 

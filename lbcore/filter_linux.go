@@ -26,6 +26,7 @@ var (
 		newSplitFilter,
 		newTablePoolFilter,
 		newResponseMatcher,
+		newCORSFilter,
 		newTableSourceFilter,
 		newRuleRateFilter,
 		newBodyLimitFilter,
@@ -83,6 +84,7 @@ const (
 // filterState is what filters remember about one request.
 type filterState struct {
 	compression compressor
+	cors        corsState
 	tableState
 }
 

@@ -118,7 +118,7 @@ func (x *exchange) requestChanges() *http1.Fields {
 
 // responseChanges is requestChanges for the backend's response p, or for a local reply if p is nil.
 func (x *exchange) responseChanges(p *http1.Response) *http1.Fields {
-	if x.fitting == 0 {
+	if x.fitting == 0 && x.cors.policy == nil {
 		return x.responseEdits
 	}
 	f := &x.w.changes
@@ -139,5 +139,6 @@ func (x *exchange) responseChanges(p *http1.Response) *http1.Fields {
 			p.Substitute(f, &e.response.substitutions[i])
 		}
 	}
+	x.mergeCORS(f, p)
 	return f
 }

@@ -21,6 +21,7 @@ type filterTable struct {
 	pools      map[string]*Pool // Proxy.pools, which is replaced and never changed
 
 	passwords, signIns, uncompressed uint64        // the entries that demand these
+	cors                             uint64        // those with CORS
 	conditional                      uint64        // those with conditions on the response
 	identity                         *http1.Fields // removes the headers that only a sign-in service may set
 }
@@ -32,6 +33,7 @@ type filterEntry struct {
 	rateID            uint32
 	auth              *userList    // nil: no password
 	signIn            *forwardAuth // nil: no sign-in service
+	cors              *corsPolicy  // nil: no CORS
 	request, response headerChanges
 	responseCondition route.ResponseCondition
 }
@@ -101,6 +103,10 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 		if f.ReadsResponse() {
 			e.responseCondition = f.ResponseCondition()
 			t.conditional |= 1 << i
+		}
+		if f.HasCORS() {
+			e.cors = newCORSPolicy(&f.CORS)
+			t.cors |= 1 << i
 		}
 		if f.NoCompression {
 			t.uncompressed |= 1 << i

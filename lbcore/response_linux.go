@@ -27,6 +27,7 @@ func (x *exchange) sendError(status int) {
 // sendFilterReply sends the reply of a filter. in has the bytes that came after the request's head; those of its body are
 // dropped. x.req must not be used afterwards.
 func (x *exchange) sendFilterReply(in []byte) {
+	x.prepareEarlyCORS()
 	_, rest, err := x.toBackend.frame(x.w.wbuf[:0], in, false)
 	x.savePipelined(rest)
 	if err != nil {

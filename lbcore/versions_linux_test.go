@@ -219,16 +219,7 @@ func TestChromiumSeesThatAnHTTP3UploadWasRefused(t *testing.T) {
 		fmt.Fprint(w, page)
 	})), withHTTP3(t, &at), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.Limits.Body = 1000 })
 	pin := sha256.Sum256(l.fe.TLS.Certificates[0].Leaf.RawSubjectPublicKeyInfo)
-	// Its own sandbox needs rights that a test may lack. No name resolves, so it reaches only the frontend.
-	browser := exec.Command(tool(t, "chromium"), "--headless", "--no-sandbox", "--remote-debugging-port=0", "--user-data-dir="+t.TempDir(),
-		"--no-proxy-server", "--disable-background-networking", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
-		"--origin-to-force-quic-on="+at, "--ignore-certificate-errors-spki-list="+base64.StdEncoding.EncodeToString(pin[:]), "https://"+at)
-	browser.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	must(t, browser.Start())
-	t.Cleanup(func() {
-		_ = syscall.Kill(-browser.Process.Pid, syscall.SIGKILL)
-		_ = browser.Wait()
-	})
+	startChromium(t, "--origin-to-force-quic-on="+at, "--ignore-certificate-errors-spki-list="+base64.StdEncoding.EncodeToString(pin[:]), "https://"+at)
 	select {
 	case got := <-seen:
 		if got != "413,413" {
@@ -237,4 +228,19 @@ func TestChromiumSeesThatAnHTTP3UploadWasRefused(t *testing.T) {
 	case <-time.After(testenv.Patience):
 		t.Errorf("the page still waits, after %d requests", l.counters().HTTP3.Streams)
 	}
+}
+
+// startChromium runs a browser until the test ends. Its own sandbox needs rights that a test may lack. No name resolves, so it
+// reaches only the test's servers.
+func startChromium(t *testing.T, args ...string) {
+	browser := exec.Command(tool(t, "chromium"), append([]string{
+		"--headless", "--no-sandbox", "--remote-debugging-port=0", "--user-data-dir=" + t.TempDir(),
+		"--no-proxy-server", "--disable-background-networking", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+	}, args...)...)
+	browser.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	must(t, browser.Start())
+	t.Cleanup(func() {
+		_ = syscall.Kill(-browser.Process.Pid, syscall.SIGKILL)
+		_ = browser.Wait()
+	})
 }

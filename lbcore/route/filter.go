@@ -42,6 +42,8 @@ type Filter struct {
 
 	ForwardAuth *ForwardAuth `json:"forward_auth,omitempty"`
 
+	CORS // of the filters that fit and have it, the last one decides alone
+
 	EditRequest  []HeaderEdit `json:"edit_request_headers,omitempty" toml:"edit_request_headers" max:"64"`
 	EditResponse []HeaderEdit `json:"edit_response_headers,omitempty" toml:"edit_response_headers" max:"64"`
 
@@ -104,6 +106,7 @@ func (f *Filter) Problems() []Problem {
 		}
 	}
 	c.responseConditions(f)
+	c.cors(f)
 	c.networks("allow", f.Allow)
 	c.networks("deny", f.Deny)
 	reserved := append([]string{"host"}, reservedInRequests...)
@@ -175,7 +178,7 @@ func (e HeaderEdit) Regexp() *regexp.Regexp { return regexp.MustCompile(e.Patter
 
 // protects reports whether the filter can refuse a request, or changes what the backend believes about it.
 func (f *Filter) protects() bool {
-	return f.Auth != "" || f.Rate != nil || f.ForwardAuth != nil ||
+	return f.Auth != "" || f.Rate != nil || f.ForwardAuth != nil || f.HasCORS() ||
 		len(f.Allow)+len(f.Deny)+len(f.SetRequest)+len(f.AddRequest)+len(f.RemoveRequest)+len(f.EditRequest)+len(f.FormatRequest) > 0
 }
 
@@ -187,6 +190,8 @@ func (f *Filter) effects() []string {
 			all = append(all, fmt.Sprintf(format, args...))
 		}
 	}
+	add(f.HasCORS(), "allows CORS for %s", strings.Join(f.AllowOrigins, " and "))
+	add(f.AllowCredentials, "allows CORS with credentials")
 	add(len(f.Deny) > 0, "denies %s", joinNetworks(f.Deny))
 	add(len(f.Allow) > 0, "allows only %s", joinNetworks(f.Allow))
 	if r := f.Rate; r != nil {

@@ -52,6 +52,11 @@ var recipes = map[string]recipe{
 		r.expect("client$ curl -s -H 'X-Internal: yes' -H 'X-Real-IP: 10.0.0.1' -H 'X-Forwarded-For: 10.0.0.1' 192.168.42.42/headers | grep ^X-",
 			"X-Forwarded-For: 192.168.42.100", "X-Forwarded-Port: 80", "X-Forwarded-Proto: http", "X-Real-Ip: 192.168.42.100", "X-Request-Id: …")
 	}},
+	"cors": {then: func(r *reader) {
+		const get = "client$ curl -si -H 'Origin: https://%s' 192.168.42.42/api | grep -E '^(Access-Control-Allow-Origin|Vary)'"
+		r.expect(fmt.Sprintf(get, "app.example.com"), "Access-Control-Allow-Origin: https://app.example.com", "Vary: Origin")
+		r.expect(fmt.Sprintf(get, "other.example.com"), "Vary: Origin")
+	}},
 	"sticky": {then: func(r *reader) {
 		const again = "client$ curl -s -b cookies '192.168.42.42/?[1-10]' | uniq"
 		mine := r.expect(again, "web…")

@@ -19,6 +19,7 @@ var features = []struct {
 	{ipc.FeatureFormats, "some keys of this file", usesFormats},
 	{ipc.FeatureForwarded, "a pool or rules beside redirect, and filters that change X-Forwarded-* or Forwarded", usesForwarded},
 	{ipc.FeatureResponseConditions, "conditions on the response", anyFilter((*route.Filter).ReadsResponse)},
+	{ipc.FeatureCORS, "the keys of CORS", anyFilter((*route.Filter).HasCORS)},
 }
 
 // featuresOf returns the features that a configuration uses.
