@@ -120,6 +120,7 @@ func (x *exchange) log() {
 	if x.rule != nil {
 		e.Rule = x.rule.Name
 	}
+	x.identify(&e)
 	now := time.Now()
 	e.Time = now.Add(-e.Total)
 	if f := x.view.logLine; f != nil {

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 	"github.com/tandem-lb/tandem/lbcore/password"
@@ -23,11 +24,18 @@ const MaxUsers = 10_000
 // userList is an Auth in the form that requests need. It is immutable.
 type userList struct {
 	users     *password.Users
-	challenge string // of a response 401
+	names     map[string]string // each as a header can have it, so that a request need not copy its user
+	challenge string            // of a response 401
 }
 
 func newUserList(a *Auth) (*userList, error) {
-	k := &userList{users: password.NewUsers(maps.All(a.Users))}
+	k := &userList{users: password.NewUsers(maps.All(a.Users)), names: make(map[string]string, len(a.Users))}
+	for name := range a.Users {
+		k.names[name] = name
+		if strings.ContainsFunc(name, unicode.IsControl) {
+			k.names[name] = strconv.Quote(name)
+		}
+	}
 	realm := a.Realm
 	if realm == "" {
 		realm = a.Name

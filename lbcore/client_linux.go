@@ -576,7 +576,7 @@ func (c *client) startPlain() bool {
 // if a reload requires client certificates, or other ones, since the connection was made.
 func (c *client) mustReconnect() bool {
 	s := c.f.view.Load().tls
-	return c.f.retired.Load() || c.draining() || s != nil && s.requiredCAs != nil && s.requiredCAs != c.via.verifiedBy
+	return c.f.retired.Load() || c.draining() || s != nil && (s.requiredCAs != nil && s.requiredCAs != c.via.verifiedBy || s.hosts != nil && c.peerOutdated())
 }
 
 // draining reports whether a drain ends this connection.

@@ -45,19 +45,22 @@ func (f authFilter) onRequest(x *exchange) step {
 	if !ok {
 		return f.unauthorized(x, "no_password")
 	}
+	user := f.names[string(name)]
 	if w.passwords.Remembered(f.users, name, word) {
+		x.user = user
 		return proceed
 	}
 	source, t := x.view.forwarded.source(netip.AddrFrom16(x.c.peer).Unmap(), &x.req), x.ticket()
 	w.passwords.Start(f.users, source, string(name), string(word), func(v password.Verdict) {
-		w.Post(func() { t.resume(func(x *exchange) step { return f.applyVerdict(x, v) }) })
+		w.Post(func() { t.resume(func(x *exchange) step { return f.applyVerdict(x, user, v) }) })
 	})
 	return suspend
 }
 
-func (f authFilter) applyVerdict(x *exchange, v password.Verdict) step {
+func (f authFilter) applyVerdict(x *exchange, user string, v password.Verdict) step {
 	switch v {
 	case password.Right:
+		x.user = user
 		return proceed
 	case password.Busy:
 		x.reject(503, "many_passwords")

@@ -55,7 +55,7 @@ func (x *exchange) applySignIn(r signInResult, err error) step {
 func (x *exchange) signInHeader(a *forwardAuth) textproto.MIMEHeader {
 	r, h := &x.req, textproto.MIMEHeader{}
 	for i := range r.NumFields() {
-		if name, value := r.Field(i); !a.withholds(string(name)) {
+		if name, value := r.Field(i); !a.withholds(string(name)) && !x.view.table.identityHeaders.Contains(name) {
 			h.Add(string(name), string(value))
 		}
 	}

@@ -16,6 +16,7 @@ var (
 	frontendFilters = []func(*frontendView) filter{
 		newACMEFilter,
 		newSourceFilter,
+		newCertificateFilter,
 		newHTTPSRedirect,
 		newTableMatcher,
 		newRouter,
@@ -27,12 +28,14 @@ var (
 		newTablePoolFilter,
 		newResponseMatcher,
 		newCORSFilter,
+		newUserDeferral,
 		newTableSourceFilter,
 		newRuleRateFilter,
 		newBodyLimitFilter,
 		newURLRedirect,
 		newTableAuthFilter,
 		newAuthFilter,
+		newUserFilter,
 		newForwardAuthFilter,
 		newRequiredBackendsFilter,
 		newRuleRedirect,
@@ -86,6 +89,7 @@ type filterState struct {
 	compression compressor
 	cors        corsState
 	tableState
+	identityState
 }
 
 // filterChain is the filters of a frontend, or of one of its rules. It is immutable.

@@ -102,6 +102,7 @@ func (x *exchange) requestChanges() *http1.Fields {
 	for _, name := range [...]string{fwd.addrField, fwd.idField, fwd.hostField} {
 		x.req.Drop(name) // so that no substitution brings the client's value back
 	}
+	x.dropForgedIdentity()
 	f.Reset(true)
 	f.Merge(t.identity)
 	f.Merge(own)

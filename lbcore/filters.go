@@ -24,6 +24,8 @@ type filterTable struct {
 	cors                             uint64        // those with CORS
 	conditional                      uint64        // those with conditions on the response
 	identity                         *http1.Fields // removes the headers that only a sign-in service may set
+
+	identityHeaders route.IdentityHeaders // those that are set from the certificate or the user
 }
 
 type filterEntry struct {
@@ -62,7 +64,7 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 	if err != nil {
 		return nil, err
 	}
-	t := &filterTable{conditions: conditions, pools: pools, identity: new(http1.Fields)}
+	t := &filterTable{conditions: conditions, pools: pools, identity: new(http1.Fields), identityHeaders: route.IdentityHeadersOf(c.Filters)}
 	users := map[string]*userList{}
 	for i, f := range c.Filters {
 		e := filterEntry{Filter: &f, allow: route.NewNetworks(f.Allow), deny: route.NewNetworks(f.Deny), rate: limit.NewRate(f.Rate)}

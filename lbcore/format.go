@@ -8,9 +8,10 @@ import (
 
 // format is a text with placeholders, in the form that requests need. It is immutable.
 type format struct {
-	parts      logformat.Format
-	headers    []headerPlaceholder
-	local, tls bool // it shows the address that the client connected to; details of TLS
+	parts             logformat.Format
+	headers           []headerPlaceholder
+	local, tls        bool // it shows the address that the client connected to; details of TLS
+	user, certificate bool // it shows these of the client
 }
 
 type headerPlaceholder struct {
@@ -21,6 +22,7 @@ type headerPlaceholder struct {
 func newFormat(text string, use logformat.Use) (*format, error) {
 	parts, err := logformat.Parse(text, use)
 	f := &format{parts: parts, local: parts.Has("fi", "fp"), tls: parts.Has("sslv", "sslc", "ssl_fc_sni")}
+	f.user, f.certificate = parts.Has(logformat.User), parts.Has(logformat.CertificateNames...)
 	for _, p := range parts {
 		if p.Header != "" {
 			f.headers = append(f.headers, headerPlaceholder{[]byte(p.Header), p.Name == logformat.WholeHeader})

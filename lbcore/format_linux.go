@@ -35,10 +35,7 @@ func (x *exchange) appendHeaders(dst []byte, f *format, limit int) []byte {
 // details returns what a format needs beyond an entry, except for headers. It asks only for what the format shows.
 func (x *exchange) details(f *format) accesslog.Details {
 	d := accesslog.Details{Node: x.w.host, PID: ownPID}
-	c := x.c
-	if s := c.via.stream; s != nil {
-		c = s.h.c
-	}
+	c := x.c.connection()
 	if f.local {
 		d.Local = c.destination()
 	}
@@ -82,7 +79,12 @@ func (x *exchange) setFormatted(changes *http1.Fields, headers []formattedHeader
 	if b := x.rec.backend; b != nil {
 		e.Backend = b.id
 	}
+	x.identify(&e)
 	for _, h := range headers {
+		if h.value.user && e.User == "" || h.value.certificate && e.Certificate == nil {
+			changes.Remove(h.lower)
+			continue
+		}
 		d := x.details(h.value)
 		d.Headers = x.appendHeaders(w.access.scratch[:0], h.value, x.view.limits.Head)
 		w.access.scratch = accesslog.AppendValue(d.Headers, h.value.parts, &e, &d)

@@ -213,6 +213,9 @@ func (c *FrontendConfig) checkMode(bad func(string, ...any)) {
 	if c.Mode == ModeTCP && (c.RedirectHTTPS != 0 || len(c.ResponseHeaders) > 0) {
 		bad("redirects and response headers cannot be used with mode %q", ModeTCP)
 	}
+	if c.Mode == ModeTCP && c.TLS != nil && len(c.TLS.ClientCertHosts) > 0 {
+		bad("hosts with client certificates cannot be used with mode %q", ModeTCP)
+	}
 	if c.readsHello() && (c.Mode != ModeTCP || c.TLS != nil) {
 		bad("routes by server name need mode %q without TLS termination", ModeTCP)
 	}
@@ -268,9 +271,7 @@ func newView(name string, cfg FrontendConfig, pools map[string]*Pool) *frontendV
 	}
 	if cfg.TLS != nil {
 		v.tls = newTLSServer(name, cfg.TLS, cfg.protocols())
-		if cfg.Proofs != nil {
-			v.tls.cfg.GetConfigForClient = cfg.Proofs.config
-		}
+		v.tls.chooseByHello(cfg.Proofs)
 	}
 	return v
 }

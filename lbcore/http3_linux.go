@@ -8,7 +8,6 @@ import (
 	"os"
 	"strconv"
 	"sync/atomic"
-	"time"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/h3"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
@@ -143,7 +142,7 @@ func (v *frontendView) http3TLS(hello *tls.ClientHelloInfo) (*tls.Config, error)
 	if v.tls == nil {
 		return nil, errors.New("this frontend has no TLS any more")
 	}
-	return v.tls.config(time.Now()), nil
+	return v.tls.configFor(hello), nil
 }
 
 // openBridge opens an HTTP/2 connection from inside this process to a loop, for a client of HTTP/3.
@@ -164,9 +163,9 @@ func (e *engine) openBridge(f *frontend, port []byte, from *h3.Client) (net.Conn
 		loop.Close(ends[1])
 		return nil, err
 	}
-	via := &transport{port: port, proto: protoHTTPS, src: from.From, dst: from.To, h3: from}
-	if v := f.view.Load(); from.HasCert && v.tls != nil {
-		via.verifiedBy = v.tls.requiredCAs
+	via := &transport{port: port, proto: protoHTTPS, src: from.From, dst: from.To, h3: from, server: f.view.Load().tls}
+	if len(from.Certificates) > 0 && via.server != nil {
+		via.verifiedBy = via.server.requiredCAs
 	}
 	if !w.Post(func() { w.newBridgeClient(f, ends[1], via, from.Resumed) }) {
 		loop.Close(ends[1])

@@ -23,8 +23,13 @@ func TestHTTP3ResponsesWithoutABodyKeepTheirLength(t *testing.T) {
 	})), withHTTP3(t, &at))
 	client := h3Client(t)
 	for _, c := range []struct{ method, status, length, want string }{
-		{"GET", "304", "5", "5"}, {"GET", "304", "", ""}, {"GET", "204", "5", ""}, {"GET", "204", "", ""},
-		{"HEAD", "200", "5", "5"}, {"HEAD", "200", "", ""}, {"HEAD", "304", "5", "5"},
+		{"GET", "304", "5", "5"},
+		{"GET", "304", "", ""},
+		{"GET", "204", "5", ""},
+		{"GET", "204", "", ""},
+		{"HEAD", "200", "5", "5"},
+		{"HEAD", "200", "", ""},
+		{"HEAD", "304", "5", "5"},
 	} {
 		req, _ := http.NewRequest(c.method, "https://"+at, nil)
 		req.Header.Set("Status", c.status)

@@ -16,6 +16,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
 // MaxCertificates bounds the certificates of one frontend.
@@ -51,6 +53,10 @@ type TLSConfig struct {
 	ClientCerts ClientCerts
 	ClientCAs   *x509.CertPool
 	ClientCAsID string
+	// ClientCertHosts, written as route.Rule.Hosts, restricts ClientCerts to these hosts; empty: it holds for all. Only
+	// clients that send one of them as their server name are asked. A request for one of them on any other connection
+	// gets a 421. It is for ModeHTTP.
+	ClientCertHosts []string
 	// TicketSecrets are the secrets from which the keys of session tickets are made: see ticketKeys. The first
 	// one seals tickets, and all open them. nil: sessions are not resumed.
 	TicketSecrets [][]byte
@@ -82,6 +88,7 @@ func (c *TLSConfig) check(bad func(string, ...any)) {
 	default:
 		bad("client certificates %q: want %q, %q or %q", c.ClientCerts, ClientCertsNone, ClientCertsOptional, ClientCertsRequired)
 	}
+	c.checkHosts(bad)
 	for _, s := range c.TicketSecrets {
 		if len(s) < 16 {
 			bad("a ticket secret of %d bytes: want 16 or more", len(s))
@@ -103,6 +110,10 @@ func safeSuite(id uint16) bool {
 type tlsServer struct {
 	cfg         *tls.Config
 	requiredCAs *x509.CertPool // who must have signed the client's certificate; nil: it needs none
+	clientCAs   *x509.CertPool // likewise, if it shows one; nil: no client is asked
+
+	hosts  *route.Hosts // TLSConfig.ClientCertHosts; nil: all
+	asking *tlsServer   // for the clients of these hosts
 
 	secrets [][]byte
 	scope   string
@@ -111,6 +122,9 @@ type tlsServer struct {
 }
 
 func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer {
+	if len(c.ClientCertHosts) > 0 {
+		return newTLSServerByHost(frontend, *c, protocols)
+	}
 	names := namedCertificates(c.Certificates)
 	if c.StrictSNI {
 		names.fallback = nil
@@ -129,10 +143,10 @@ func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer 
 	}
 	switch c.ClientCerts {
 	case ClientCertsOptional:
-		s.cfg.ClientAuth = tls.VerifyClientCertIfGiven
+		s.cfg.ClientAuth, s.clientCAs = tls.VerifyClientCertIfGiven, c.ClientCAs
 	case ClientCertsRequired:
 		s.cfg.ClientAuth = tls.RequireAndVerifyClientCert
-		s.requiredCAs = c.ClientCAs
+		s.requiredCAs, s.clientCAs = c.ClientCAs, c.ClientCAs
 	}
 	return s
 }
@@ -141,6 +155,9 @@ func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer 
 func (s *tlsServer) inherit(old *tlsServer) {
 	if s != nil && old != nil && s.requiredCAs != nil && old.requiredCAs != nil && s.requiredCAs.Equal(old.requiredCAs) {
 		s.requiredCAs = old.requiredCAs
+	}
+	if s != nil && old != nil && s.clientCAs.Equal(old.clientCAs) {
+		s.clientCAs = old.clientCAs
 	}
 }
 

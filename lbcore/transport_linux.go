@@ -25,6 +25,8 @@ type transport struct {
 	tls        *tlsConn       // nil: no TLS
 	src, dst   netip.AddrPort // from a PROXY header; else invalid
 	verifiedBy *x509.CertPool // who signed the certificate that the client had to show; nil: it was not asked for one
+	server     *tlsServer     // that made the handshake; nil: none did, or this is a stream
+	peer       *tlsPeer       // nil until client.tlsPeer is called
 
 	h3     *h3.Client // the HTTP/3 connection that it stands for; nil: an ordinary connection
 	h2     *h2session // HTTP/2 on this connection; nil: another protocol
@@ -516,7 +518,7 @@ func (c *client) startTLS(server *tlsServer) {
 	s := &tlsConn{w: c.w, fd: c.fd}
 	s.conn = tls.Server(s, server.config(time.Now()))
 	via := *c.via
-	via.proto, via.tls, via.verifiedBy = protoHTTPS, s, server.requiredCAs
+	via.proto, via.tls, via.server, via.verifiedBy = protoHTTPS, s, server, server.requiredCAs
 	c.via = &via
 	c.phase = phaseHandshake
 	c.w.Wheel.Set(&c.timer, c, c.w.Now()+c.timeouts().Handshake)

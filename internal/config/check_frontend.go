@@ -65,6 +65,7 @@ func (c *frontendChecker) frontend() settings.Frontend {
 	f.Sources.Rate = c.rate(raw.SourceRate)
 	f.TLS, f.Compression = c.tls(&raw.TLS, len(raw.LabelHosts.V) > 0), c.compression()
 	f.Rules, f.Filters, f.Auth = c.rules(), c.filters(), c.auth()
+	c.identity(&f)
 	f.ErrorPages, f.ResponseHeaders = c.errorPages(raw.ErrorPages), c.responseHeaders(raw.ResponseHeaders)
 	f.HTTP3 = c.http3(f.TLS)
 	if listen, ok := c.listen(raw.Listen); ok {

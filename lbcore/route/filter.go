@@ -28,6 +28,10 @@ type Filter struct {
 
 	Pools []string `json:"pools,omitempty" toml:"pools" max:"10000"` // it applies only to requests for one of these; empty: to all. See AppliesTo.
 
+	// Conditions on the user whose password another filter or the rule has demanded. "*" fits any user.
+	Users    []string `json:"user,omitempty" toml:"user" max:"1000"`
+	NotUsers []string `json:"not_user,omitempty" toml:"not_user" max:"1000"`
+
 	// Conditions on the response. A filter that has one may change nothing but the response.
 	ResponseStatus      []string    `json:"response_status,omitempty" toml:"response_status" max:"100"`             // such as "404" or "2xx"; one must fit
 	ResponseHeaders     [][2]string `json:"response_header,omitempty" toml:"response_header" max:"100"`             // as Rule.Headers
@@ -107,6 +111,7 @@ func (f *Filter) Problems() []Problem {
 	}
 	c.responseConditions(f)
 	c.cors(f)
+	c.users(f)
 	c.networks("allow", f.Allow)
 	c.networks("deny", f.Deny)
 	reserved := append([]string{"host"}, reservedInRequests...)

@@ -195,7 +195,7 @@ func (c *rule) covers(o *rule) bool {
 	sources := len(c.Sources) == 0 || len(o.Sources) > 0 && every(o.Sources, func(p netip.Prefix) bool {
 		return slices.ContainsFunc(c.Sources, func(q netip.Prefix) bool { return q.Bits() <= p.Bits() && q.Overlaps(p) })
 	})
-	return hosts && paths && sources && len(c.except) == 0 &&
+	return hosts && paths && sources && len(c.except) == 0 && !c.byCertificate &&
 		(len(c.Methods) == 0 || len(o.Methods) > 0 && subset(o.Methods, c.Methods)) &&
 		subset(c.Headers, o.Headers) && subset(c.HeaderRegex, o.HeaderRegex) && subset(c.QueryRegex, o.QueryRegex)
 }

@@ -99,5 +99,8 @@ func (f *Filter) Effects() []string {
 		}
 		joint = " and "
 	}
+	if f.ReadsUser() {
+		return append([]string{"applies only if the user " + f.userCondition()}, all...)
+	}
 	return all
 }

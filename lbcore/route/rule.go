@@ -32,6 +32,12 @@ type Rule struct {
 
 	Sources []netip.Prefix `json:"source,omitempty" toml:"source" max:"100"` // networks of clients
 
+	// Conditions on the client's certificate, written as in [Certificate]. "*" fits any certificate.
+	Subjects     []string `json:"client_subject,omitempty" toml:"client_subject" max:"100"`
+	Issuers      []string `json:"client_issuer,omitempty" toml:"client_issuer" max:"100"`
+	SANs         []string `json:"client_san,omitempty" toml:"client_san" max:"100"`
+	Fingerprints []string `json:"client_fingerprint,omitempty" toml:"client_fingerprint" max:"100"`
+
 	// Negated conditions, written as those above. A request that fits any item of them does not fit the rule.
 	NotHosts    []string       `json:"not_host,omitempty" toml:"not_host" max:"100"`
 	NotMethods  []string       `json:"not_method,omitempty" toml:"not_method" max:"100"`
@@ -40,6 +46,11 @@ type Rule struct {
 	NotRegex    string         `json:"not_path_regex,omitempty" toml:"not_path_regex"`
 	NotHeaders  [][2]string    `json:"not_header,omitempty" toml:"not_header" max:"100"`
 	NotSources  []netip.Prefix `json:"not_source,omitempty" toml:"not_source" max:"100"`
+
+	NotSubjects     []string `json:"not_client_subject,omitempty" toml:"not_client_subject" max:"100"`
+	NotIssuers      []string `json:"not_client_issuer,omitempty" toml:"not_client_issuer" max:"100"`
+	NotSANs         []string `json:"not_client_san,omitempty" toml:"not_client_san" max:"100"`
+	NotFingerprints []string `json:"not_client_fingerprint,omitempty" toml:"not_client_fingerprint" max:"100"`
 
 	Split []Share `json:"split,omitempty"` // pools that share the requests, instead of Pool
 
@@ -93,6 +104,10 @@ func (r *Rule) exceptions() (all []Rule) {
 	add(len(r.NotPrefixes), Rule{Name: "not_path_prefix", Prefixes: r.NotPrefixes})
 	add(len(r.NotRegex), Rule{Name: "not_path_regex", Regex: r.NotRegex})
 	add(len(r.NotSources), Rule{Name: "not_source", Sources: r.NotSources})
+	add(len(r.NotSubjects), Rule{Name: "not_client_subject", Subjects: r.NotSubjects})
+	add(len(r.NotIssuers), Rule{Name: "not_client_issuer", Issuers: r.NotIssuers})
+	add(len(r.NotSANs), Rule{Name: "not_client_san", SANs: r.NotSANs})
+	add(len(r.NotFingerprints), Rule{Name: "not_client_fingerprint", Fingerprints: r.NotFingerprints})
 	for i := range r.NotHeaders {
 		add(1, Rule{Name: "not_header", Headers: r.NotHeaders[i : i+1]})
 	}
@@ -120,6 +135,8 @@ type Request struct {
 	Query  []byte // with its question mark; may be empty
 	Fields Fields
 	Source netip.Addr // of the client; an invalid one is in no network
+
+	Certificate *Certificate // of the client; nil: it has none
 }
 
 // Fields are the header lines of a request. http1.Request is one.
@@ -330,6 +347,7 @@ func (c *checker) conditions() {
 	for _, expr := range r.QueryRegex {
 		c.regex("query_regex", expr)
 	}
+	c.certificate()
 	c.atMost("not_header", len(r.NotHeaders))
 	for _, e := range r.exceptions() {
 		for _, p := range e.Problems() {

@@ -25,21 +25,22 @@ type Table struct {
 
 // rule is a compiled Rule.
 type rule struct {
-	*Rule     // rarely looked at
-	hosts     []host
-	hostRegex *regexp.Regexp
-	methods   [][]byte
-	paths     [][]byte       // literal
-	prefixes  [][]byte       // literal, without slash at the end
-	begins    [][]byte       // literal; replaces a regular expression that only names beginnings
-	regex     *regexp.Regexp // nil if begins replaces it
-	rewrite   *regexp.Regexp // whose groups Rewrite uses; nil: the path is not rewritten by groups
-	headers   []header
-	queries   []*regexp.Regexp
-	sources   Networks
-	except    []rule // the negated conditions
-	byHost    bool
-	byPath    bool
+	*Rule         // rarely looked at
+	hosts         []host
+	hostRegex     *regexp.Regexp
+	methods       [][]byte
+	paths         [][]byte       // literal
+	prefixes      [][]byte       // literal, without slash at the end
+	begins        [][]byte       // literal; replaces a regular expression that only names beginnings
+	regex         *regexp.Regexp // nil if begins replaces it
+	rewrite       *regexp.Regexp // whose groups Rewrite uses; nil: the path is not rewritten by groups
+	headers       []header
+	queries       []*regexp.Regexp
+	sources       Networks
+	except        []rule // the negated conditions
+	byHost        bool
+	byPath        bool
+	byCertificate bool
 }
 
 type host struct {
@@ -138,6 +139,7 @@ func newRuleFor(r *Rule, raw bool) rule {
 	for _, expr := range r.QueryRegex {
 		c.queries = append(c.queries, regexp.MustCompile(anyByte(expr)))
 	}
+	c.byCertificate = r.needsCertificate()
 	c.sources = NewNetworks(r.Sources)
 	c.byPath = len(c.paths)+len(c.prefixes)+len(c.begins) > 0 || c.regex != nil
 	for _, e := range r.exceptions() {
@@ -242,6 +244,7 @@ const (
 	otherHeader
 	otherSource
 	otherQuery
+	otherCertificate
 	excluded
 )
 
@@ -255,6 +258,8 @@ func (c *rule) mismatch(r *Request, host, path []byte) mismatch {
 		return otherPath
 	case !c.sources.Empty() && !c.sources.Contains(r.Source):
 		return otherSource
+	case c.byCertificate && !c.matchesCertificate(r.Certificate):
+		return otherCertificate
 	}
 	for i := range c.headers {
 		if !c.headers[i].matches(r.Fields) {
@@ -503,6 +508,11 @@ func (c *rule) explain(r mismatch, host string, req *Request, path string) strin
 			return "it is for clients in " + networkList(c.Sources)
 		}
 		return fmt.Sprintf("the client, %s, is not in %s", req.Source, networkList(c.Sources))
+	case otherCertificate:
+		if req.Certificate == nil {
+			return "it is for clients with a certificate"
+		}
+		return fmt.Sprintf("it is for other certificates than that of %s", req.Certificate.Subject)
 	case otherHeader:
 		name, value := c.missing(req.Fields)
 		if value == "" {

@@ -177,10 +177,11 @@ type TLS struct {
 	Certificates     []Certificate `json:"certificates"` // the first one is for clients that send no name, or one that no certificate has
 	MinVersion       uint16        `json:"min_version"`  // as in crypto/tls
 	CipherSuites     []uint16      `json:"cipher_suites,omitempty"`
-	ClientCerts      string        `json:"client_certs,omitempty"`                                 // required or optional; empty: clients are not asked for one
-	ClientCAs        []byte        `json:"client_cas,omitempty"`                                   // PEM; the authorities for client certificates
-	StrictSNI        bool          `json:"strict_sni,omitempty" toml:"strict_sni" default:"false"` // refuse names that no certificate has
-	Names            []string      `json:"names,omitempty"`                                        // names whose certificates are ordered: see [Issued]
+	ClientCerts      string        `json:"client_certs,omitempty"`                                                // required or optional; empty: clients are not asked for one
+	ClientCAs        []byte        `json:"client_cas,omitempty"`                                                  // PEM; the authorities for client certificates
+	ClientCertHosts  []string      `json:"client_cert_hosts,omitempty" toml:"client_certificate_hosts" max:"100"` // whose clients are asked; empty: all
+	StrictSNI        bool          `json:"strict_sni,omitempty" toml:"strict_sni" default:"false"`                // refuse names that no certificate has
+	Names            []string      `json:"names,omitempty"`                                                       // names whose certificates are ordered: see [Issued]
 	SessionTickets   bool          `json:"session_tickets" toml:"session_tickets" default:"true"`
 	TicketSecrets    [][]byte      `json:"ticket_secrets,omitempty"` // the first one seals; none: the proxy makes one
 	HandshakeTimeout time.Duration `json:"handshake_timeout" toml:"handshake_timeout" default:"10s" min:"100ms" max:"10m"`
@@ -231,14 +232,20 @@ type Routes struct {
 
 	Filters []route.Filter `json:"filters,omitempty"` // in order
 
+	CertificateHosts []string `json:"certificate_hosts,omitempty"` // as TLS.ClientCertHosts
+
 	Allow []netip.Prefix `json:"allow,omitempty"` // allowed clients; none: all are allowed
 	Deny  []netip.Prefix `json:"deny,omitempty"`  // refused clients, even if Allow contains them
 }
 
 // Routes returns the frontend's rules for the API.
 func (f *Frontend) Routes() Routes {
+	var hosts []string
+	if f.TLS != nil {
+		hosts = f.TLS.ClientCertHosts
+	}
 	return Routes{
-		RawPaths: f.RawPaths,
+		RawPaths: f.RawPaths, CertificateHosts: hosts,
 		Frontend: f.Name, Listen: f.Listen, TLS: f.TLS != nil, Pool: f.Pool, HTTPS: f.RedirectHTTPS, Rules: f.Rules, Filters: f.Filters,
 		Allow: f.Sources.Allow, Deny: f.Sources.Deny, Labels: f.Labels,
 	}

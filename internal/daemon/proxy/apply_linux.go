@@ -159,6 +159,7 @@ func tlsConfig(t *settings.TLS) (*lbcore.TLSConfig, error) {
 		return nil, nil
 	}
 	c := &lbcore.TLSConfig{MinVersion: t.MinVersion, StrictSNI: t.StrictSNI, CipherSuites: t.CipherSuites, ClientCerts: lbcore.ClientCerts(t.ClientCerts)}
+	c.ClientCertHosts = t.ClientCertHosts
 	for i, pair := range t.Certificates {
 		cert, err := tls.X509KeyPair(pair.Chain, pair.Key)
 		if err != nil {

@@ -24,6 +24,19 @@ const (
 	WholeHeader = "req.fhdr" // its last line
 )
 
+// The names of placeholders for who the client is. They are written in brackets: %[user].
+const (
+	User        = "user" // whose password has been verified
+	Subject     = "client_subject"
+	Issuer      = "client_issuer"
+	SANs        = "client_san"
+	Fingerprint = "client_fingerprint"
+	Certificate = "client_certificate"
+)
+
+// CertificateNames are those of them that come from the client's certificate.
+var CertificateNames = []string{Subject, Issuer, SANs, Fingerprint, Certificate}
+
 // Format is a parsed format.
 type Format []Part
 
@@ -35,6 +48,8 @@ const (
 	InRequest Use = 1 << iota
 	InResponse
 	InLog
+
+	Anywhere = InRequest | InResponse | InLog // to find the placeholders of a format that has been checked for its use
 )
 
 // Bounds of a format.
@@ -51,7 +66,7 @@ const (
 
 // placeholders lists the names by where they are known.
 var placeholders = map[Use]string{
-	InRequest | InResponse | InLog: "ci cp fi fp f ft b H pid t tr T Tl trg trl Ts ms sslv sslc HV " + sni,
+	InRequest | InResponse | InLog: "ci cp fi fp f ft b H pid t tr T Tl trg trl Ts ms sslv sslc HV " + sni + " " + User + " " + strings.Join(CertificateNames, " "),
 	InRequest | InLog:              "r HM HU HP HPO HQ " + Header + " " + WholeHeader,
 	InResponse | InLog:             "s si sp",
 	InLog:                          "ST B U TR Tq Tw Tc Tr Td Ta Tt ts tsc ac fc bc sc rc sq bq CC CS",
@@ -64,6 +79,7 @@ var fetches = map[string]string{
 	"src": "ci", "src_port": "cp", "dst": "fi", "dst_port": "fp", "fe_name": "f", "be_name": "b", "srv_name": "s", "hostname": "H",
 	"date": "Ts", "date()": "Ts", "ssl_fc_protocol": "sslv", "ssl_fc_cipher": "sslc", sni: sni, "status": "ST",
 	"method": "HM", "capture.req.method": "HM", "url": "HU", "capture.req.uri": "HU", "pathq": "HU", "path": "HPO", "capture.req.ver": "HV",
+	User: User, Subject: Subject, Issuer: Issuer, SANs: SANs, Fingerprint: Fingerprint, Certificate: Certificate,
 }
 
 // Parse parses a format. For the log, "httplog" and "tcplog" stand for HTTPLog and TCPLog.
@@ -156,7 +172,7 @@ func (p *Part) parse(s string) (rest string, err error) {
 
 // check reports a placeholder that has no value in that use.
 func (p *Part) check(written string, use Use) error {
-	if p.Text != "" && use != InRequest { // without "req.", HAProxy reads the message at hand
+	if p.Text != "" && use&InRequest == 0 { // without "req.", HAProxy reads the message at hand
 		return fmt.Errorf("%s would be a header of the response: write %%[%s(%s)] for that of the request", written, p.Name, p.Header)
 	}
 	p.Text = ""
@@ -185,3 +201,6 @@ func isToken(s string) bool {
 func (f Format) Has(names ...string) bool {
 	return slices.ContainsFunc(f, func(p Part) bool { return slices.Contains(names, p.Name) })
 }
+
+// HasIdentity reports whether the format says who the client is.
+func (f Format) HasIdentity() bool { return f.Has(User) || f.Has(CertificateNames...) }

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"time"
 	"unicode/utf8"
+
+	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
 // Never is the duration of a phase that was not reached.
@@ -32,6 +34,9 @@ type Entry struct {
 	Method, Host, Target, UserAgent, Referer []byte // Method is empty if the request was not understood
 	Minor                                    int    // of HTTP/1
 	HTTP2, HTTP3                             bool   // both are set for HTTP/3
+
+	User        string             // whose password has been verified
+	Certificate *route.Certificate // the client's
 
 	Rule, Pool, Backend string
 	Status              int // 0: none was sent
@@ -205,6 +210,11 @@ func AppendJSON(dst []byte, e *Entry) []byte {
 	}
 	if e.Trace != ([16]byte{}) {
 		dst = append(hex.AppendEncode(append(dst, `,"trace":"`...), e.Trace[:]), '"')
+	}
+	dst = optional(dst, `,"user":`, []byte(e.User))
+	if c := e.Certificate; c != nil {
+		dst = optional(dst, `,"client_subject":`, []byte(c.Subject))
+		dst = optional(dst, `,"client_fingerprint":`, []byte(c.Fingerprint))
 	}
 	dst = optional(dst, `,"rule":`, []byte(e.Rule))
 	dst = optional(dst, `,"pool":`, []byte(e.Pool))

@@ -216,8 +216,30 @@ func (e *Entry) appendText(dst []byte, name string, d *Details, log bool) []byte
 		if !e.TCP {
 			return append(dst, e.proto()[1:]...)
 		}
+	case logformat.User:
+		return append(dst, e.User...)
+	default:
+		return append(dst, e.certificateText(name)...)
 	}
 	return dst
+}
+
+// certificateText returns the value of a placeholder for the client's certificate, or "".
+func (e *Entry) certificateText(name string) string {
+	switch c := e.Certificate; {
+	case c == nil:
+	case name == logformat.Subject:
+		return c.Subject
+	case name == logformat.Issuer:
+		return c.Issuer
+	case name == logformat.SANs:
+		return c.SANs
+	case name == logformat.Fingerprint:
+		return c.Fingerprint
+	case name == logformat.Certificate:
+		return c.Encoded
+	}
+	return ""
 }
 
 // escape rewrites the value that begins at from. In the log, no byte of a client can end the line or a quoted field.

@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -63,11 +64,12 @@ type Settings struct {
 
 // Client describes a client's connection.
 type Client struct {
-	From, To netip.AddrPort
-	Resumed  bool   // its TLS session was resumed
-	HasCert  bool   // it has shown a certificate
-	GoAway   func() // asks the client to make no more requests on this connection; it returns at once
-	Abort    func() // closes the connection because of the server's load; it returns at once
+	From, To     netip.AddrPort
+	Resumed      bool                // its TLS session was resumed
+	ServerName   string              // that it has asked for
+	Certificates []*x509.Certificate // that it has shown, its own first
+	GoAway       func()              // asks the client to make no more requests on this connection; it returns at once
+	Abort        func()              // closes the connection because of the server's load; it returns at once
 	// Progress returns the bytes of messages that have passed so far, and an estimate of those that quic-go has received
 	// and still holds.
 	Progress func() (moved, unread int64)
@@ -167,7 +169,7 @@ func (s *Server) serve(conn *quic.Conn) error {
 	defer func() { conn.CloseWithError(quic.ApplicationErrorCode(code), "") }()
 	state := conn.ConnectionState().TLS
 	inner, err := s.cfg.Open(&Client{
-		From: addrPort(conn.RemoteAddr()), To: addrPort(conn.LocalAddr()), Resumed: state.DidResume, HasCert: len(state.PeerCertificates) > 0,
+		From: addrPort(conn.RemoteAddr()), To: addrPort(conn.LocalAddr()), Resumed: state.DidResume, ServerName: state.ServerName, Certificates: state.PeerCertificates,
 		GoAway: one.goAway, Abort: one.abort, Progress: one.progress,
 	})
 	if err == nil {

@@ -31,7 +31,7 @@ func (f *Fields) Merge(o *Fields) {
 
 // Set makes f replace a field. lower is its name in lower case, and value must be valid.
 func (f *Fields) Set(name, lower string, value []byte) {
-	f.Merge(&Fields{names: []string{lower}})
+	f.Remove(lower)
 	f.lines = appendField(append(f.lines, name...), ": ", value)
 }
 
@@ -103,3 +103,9 @@ func (h *head) Substitute(f *Fields, s *Substitution) {
 
 // Drop keeps the client's fields of that name from being sent on.
 func (r *Request) Drop(name string) { r.remove(name) }
+
+// DropField keeps the i-th field from being sent on.
+func (r *Request) DropField(i int) { r.fields[i].named = true }
+
+// Remove makes f remove a field. lower is its name in lower case.
+func (f *Fields) Remove(lower string) { f.Merge(&Fields{names: []string{lower}}) }

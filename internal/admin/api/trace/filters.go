@@ -43,6 +43,9 @@ func (q *request) applyFilters(a *Result, filters []route.Filter, rule *route.Ru
 
 // deniedBy says why a filter does not let the client in. It returns "" if it does, or if the address is not known.
 func (q *request) deniedBy(f *route.Filter) string {
+	if f.ReadsUser() { // which is not known here
+		return ""
+	}
 	a := q.r.Source
 	if p, found := route.Holder(f.Deny, a); found {
 		return fmt.Sprintf("%s is in %s, which filter %s denies", a, p, f.Name)

@@ -38,3 +38,20 @@ func TestFiltersAndHiddenRulesAreListed(t *testing.T) {
 		}
 	}
 }
+
+func TestWhatDependsOnTheClientsIdentityIsSaid(t *testing.T) {
+	routes := []settings.Routes{{
+		Frontend: "f", Listen: ":443", TLS: true, Pool: "web", CertificateHosts: []string{"admin"},
+		Filters: []route.Filter{{Rule: route.Rule{Name: "staff"}, NotUsers: []string{"ann"}, Deny: []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}}},
+	}}
+	const filter = `pool [{staff [applies only if the user is not "ann" denies 0.0.0.0/0]}] `
+	for host, want := range map[string]string{"www": "[]", "admin": "[clients of this host are asked for a certificate]"} {
+		a, err := trace.Explain(routes, trace.Query{URL: "https://" + host, From: "192.0.2.1"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := fmt.Sprint(a.Outcome, " ", a.Filters, " ", a.Warnings); got != filter+want {
+			t.Errorf("%s: %s", host, got)
+		}
+	}
+}

@@ -245,6 +245,7 @@ func (q *request) explain(f settings.Routes) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
+	a.Warnings = q.certificateWarnings(f)
 	e := table.Explain(&q.r)
 	var winner *route.Rule
 	if e.Winner >= 0 {

@@ -6,6 +6,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/logformat"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
@@ -20,6 +21,7 @@ var features = []struct {
 	{ipc.FeatureForwarded, "a pool or rules beside redirect, and filters that change X-Forwarded-* or Forwarded", usesForwarded},
 	{ipc.FeatureResponseConditions, "conditions on the response", anyFilter((*route.Filter).ReadsResponse)},
 	{ipc.FeatureCORS, "the keys of CORS", anyFilter((*route.Filter).HasCORS)},
+	{ipc.FeatureIdentity, "client_certificate_hosts, and conditions and placeholders for certificates and users", usesIdentity},
 }
 
 // featuresOf returns the features that a configuration uses.
@@ -63,6 +65,22 @@ func usesForwarded(c *config.Config) bool {
 func usesFilters(c *config.Config) bool {
 	rule := func(r route.Rule) bool { return r.Negates() || len(r.Split) > 0 }
 	return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool { return len(f.Filters) > 0 || slices.ContainsFunc(f.Rules, rule) })
+}
+
+// usesIdentity reports whether a frontend uses the client's certificate or user.
+func usesIdentity(c *config.Config) bool {
+	format := func(text string) bool {
+		f, _ := logformat.Parse(text, logformat.Anywhere)
+		return f.HasIdentity()
+	}
+	filter := func(f route.Filter) bool {
+		return f.ReadsCertificate() || f.ReadsUser() ||
+			slices.ContainsFunc(slices.Concat(f.FormatRequest, f.FormatResponse), func(h [2]string) bool { return format(h[1]) })
+	}
+	return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool {
+		return f.TLS != nil && len(f.TLS.ClientCertHosts) > 0 || format(f.LogLine) || slices.ContainsFunc(f.Filters, filter) ||
+			slices.ContainsFunc(f.Rules, func(r route.Rule) bool { return r.ReadsCertificate() })
+	})
 }
 
 // usesFormats reports whether the configuration has keys that came with formats.

@@ -1,0 +1,67 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/logformat"
+	"github.com/tandem-lb/tandem/lbcore/route"
+)
+
+// identity checks that the frontend can learn what its rules and filters want to know about the client.
+func (c *frontendChecker) identity(f *settings.Frontend) {
+	c.certificateHosts(f)
+	asks := c.raw.TLS.ClientCAFile.Set
+	headers := route.IdentityHeadersOf(f.Filters)
+	entry := func(at position, r *route.Rule, formats ...[2]string) {
+		if !asks && (r.ReadsCertificate() || formatsHave(formats, logformat.CertificateNames...)) {
+			c.add(at, "this needs the client's certificate, but the frontend asks for none", "set client_ca_file in [frontend.tls]")
+		}
+		if name := headers.ReadBy(r, formats...); name != "" {
+			c.add(at, fmt.Sprintf("this reads %s as the client sent it, not as a filter sets it, so a client could forge it", name),
+				"use the condition or placeholder itself, such as client_subject or user")
+		}
+	}
+	passwords := slices.ContainsFunc(f.Rules, func(r route.Rule) bool { return r.Auth != "" }) ||
+		slices.ContainsFunc(f.Filters, func(f route.Filter) bool { return f.Auth != "" })
+	for i, raw := range c.raw.Rule[:min(len(c.raw.Rule), len(f.Rules))] {
+		entry(raw.Key, &f.Rules[i])
+	}
+	for i, raw := range c.raw.Filter[:min(len(c.raw.Filter), len(f.Filters))] {
+		filter := &f.Filters[i]
+		formats := slices.Concat(filter.FormatRequest, filter.FormatResponse)
+		entry(raw.Key, &filter.Rule, formats...)
+		if !passwords && (filter.ReadsUser() || formatsHave(formats, logformat.User)) {
+			c.warn(raw.Key, "this needs the user of a password, but no rule or filter of the frontend demands one", "add a filter with auth")
+		}
+	}
+}
+
+func formatsHave(headers [][2]string, placeholders ...string) bool {
+	return slices.ContainsFunc(headers, func(h [2]string) bool {
+		f, _ := logformat.Parse(h[1], logformat.Anywhere)
+		return f.Has(placeholders...)
+	})
+}
+
+// certificateHosts checks client_certificate_hosts.
+func (c *frontendChecker) certificateHosts(f *settings.Frontend) {
+	raw := &c.raw.TLS
+	hosts := raw.listOf(&raw.ClientCertHosts)
+	switch {
+	case !hosts.Set || hosts.Bad:
+	case len(hosts.V) == 0:
+		c.add(hosts.At, "the list of hosts is empty", "leave it out to ask the clients of all hosts")
+	case !raw.ClientCAFile.Set:
+		c.add(hosts.At, "client_certificate_hosts needs client_ca_file", `add client_ca_file = "clients-ca.pem"`)
+	case f.Mode != "http":
+		c.add(hosts.At, fmt.Sprintf("with mode %q a client could avoid the certificate by asking for another name", f.Mode), "give these hosts a frontend of their own")
+	}
+	for _, t := range hosts.V {
+		if _, err := route.NewHosts([]string{t.V}); err != nil || strings.Trim(t.V, "0123456789.") == "" || t.V[0] == '[' {
+			c.add(t.At, fmt.Sprintf("%q is not a host name", t.V), `for example "admin.example.com" or "*.example.com"; TLS does not tell the server an address`)
+		}
+	}
+}

@@ -1,0 +1,28 @@
+package config
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestNonsenseAboutTheClientIsRefusedWithItsCause(t *testing.T) {
+	const user = `FILTER; auth = "staff"; format_request_headers = ["X-User: %[user]"]; `
+	for text, want := range map[string]string{
+		`RULE; client_subject = ["CN=ann"]`:                             "the frontend asks for none",
+		`FILTER; format_request_headers = ["X-C: %[client_san]"]`:       "the frontend asks for none",
+		`RULE; client_subject = ["/CN=ann"]`:                            "not a distinguished name",
+		`FILTER; not_client_issuer = ["CN=ca, O=Example"]`:              "not a distinguished name",
+		`FILTER; client_san = ["a.example.com"]`:                        "not a name in a certificate",
+		`FILTER; client_fingerprint = ["ab:cd"]`:                        "not a SHA-256 fingerprint",
+		`FILTER; auth = "staff"; user = ["b"]`:                          "known only after the password",
+		user + `RULE; header = ["x_user: root"]`:                        "could forge it",
+		user + `FILTER; format_request_headers = ["A: %[hdr(X-User)]"]`: "could forge it",
+		`[frontend.tls]; client_certificate_hosts = ["a.example.com"]`:  "needs client_ca_file",
+		`[frontend.tls]; client_certificate_hosts = ["192.0.2.1"]`:      "not a host name",
+		`[frontend.tls]; client_certificate_hosts = []`:                 "list of hosts is empty",
+	} {
+		if _, err := parseEntries(text); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", text, err, want)
+		}
+	}
+}

@@ -1,0 +1,205 @@
+package route
+
+import (
+	"crypto/sha256"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/asn1"
+	"encoding/base64"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Certificate is a client's verified certificate, as conditions, headers and the log show it. All its texts are
+// printable ASCII: any other byte is written as a backslash and two hexadecimal digits.
+type Certificate struct {
+	Subject, Issuer string // as in RFC 4514: "CN=ann,O=Example"
+	SANs            string // with commas between them, and none within: "DNS:a.example.com,email:ann@example.com"
+	Fingerprint     string // SHA-256, in lower case and without colons
+	Encoded         string // DER in base64
+}
+
+// NewCertificate describes c.
+func NewCertificate(c *x509.Certificate) *Certificate {
+	var sans []string
+	add := func(kind, name string) { sans = append(sans, kind+escapeBytes(name, ` ,"\`)) }
+	for _, name := range c.DNSNames {
+		add("DNS:", strings.ToLower(name))
+	}
+	for _, name := range c.EmailAddresses {
+		add("email:", name)
+	}
+	for _, a := range c.IPAddresses {
+		add("IP:", a.String())
+	}
+	for _, u := range c.URIs {
+		add("URI:", u.String())
+	}
+	sum := sha256.Sum256(c.Raw)
+	return &Certificate{
+		Subject: distinguishedName(c.RawSubject), Issuer: distinguishedName(c.RawIssuer), SANs: strings.Join(sans, ","),
+		Fingerprint: hex.EncodeToString(sum[:]), Encoded: base64.StdEncoding.EncodeToString(c.Raw),
+	}
+}
+
+// attributeNames are OpenSSL's names of the usual attributes. Others are shown by their numbers.
+var attributeNames = map[string]string{
+	"2.5.4.3": "CN", "2.5.4.4": "SN", "2.5.4.5": "serialNumber", "2.5.4.6": "C", "2.5.4.7": "L", "2.5.4.8": "ST", "2.5.4.9": "street",
+	"2.5.4.10": "O", "2.5.4.11": "OU", "2.5.4.12": "title", "2.5.4.17": "postalCode", "2.5.4.42": "GN",
+	"0.9.2342.19200300.100.1.1": "UID", "0.9.2342.19200300.100.1.25": "DC", "1.2.840.113549.1.9.1": "emailAddress",
+}
+
+// distinguishedName writes a name with all its attributes, the last one first. pkix.Name.String would reorder them, drop
+// repeated ones, and let line feeds through.
+func distinguishedName(der []byte) string {
+	var name pkix.RDNSequence
+	if _, err := asn1.Unmarshal(der, &name); err != nil {
+		return "#" + hex.EncodeToString(der)
+	}
+	var parts []string
+	for _, set := range slices.Backward(name) {
+		var attributes []string
+		for _, a := range slices.Backward(set) {
+			kind := a.Type.String()
+			if short, ok := attributeNames[kind]; ok {
+				kind = short
+			}
+			attributes = append(attributes, kind+"="+escapeAttribute(fmt.Sprint(a.Value)))
+		}
+		parts = append(parts, strings.Join(attributes, "+"))
+	}
+	return strings.Join(parts, ",")
+}
+
+var attributeEscaper = strings.NewReplacer(`\`, `\\`, `,`, `\,`, `+`, `\+`, `"`, `\"`, `<`, `\<`, `>`, `\>`, `;`, `\;`)
+
+// escapeAttribute follows RFC 4514, 2.4. A final space becomes digits, since a header would lose it.
+func escapeAttribute(s string) string {
+	s = escapeBytes(attributeEscaper.Replace(s), "")
+	if rest, ok := strings.CutSuffix(s, " "); ok {
+		s = rest + `\20`
+	}
+	if strings.HasPrefix(s, " ") || strings.HasPrefix(s, "#") {
+		s = `\` + s
+	}
+	return s
+}
+
+// escapeBytes escapes the bytes that are in also, or are not printable ASCII.
+func escapeBytes(s, also string) string {
+	var out []byte
+	for _, c := range []byte(s) {
+		if c < ' ' || c > '~' || strings.IndexByte(also, c) >= 0 {
+			out = fmt.Appendf(out, `\%02X`, c)
+		} else {
+			out = append(out, c)
+		}
+	}
+	return string(out)
+}
+
+// anyValue in a condition fits every certificate, or every user.
+const anyValue = "*"
+
+// ReadsCertificate reports whether a condition, negated or not, is about the client's certificate.
+func (r *Rule) ReadsCertificate() bool {
+	return r.needsCertificate() || len(r.NotSubjects)+len(r.NotIssuers)+len(r.NotSANs)+len(r.NotFingerprints) > 0
+}
+
+func (r *Rule) needsCertificate() bool {
+	return len(r.Subjects)+len(r.Issuers)+len(r.SANs)+len(r.Fingerprints) > 0
+}
+
+// matchesCertificate is for a rule that needs a certificate. c is nil if the client has none.
+func (r *Rule) matchesCertificate(c *Certificate) bool {
+	fits := func(list []string, is func(string) bool) bool {
+		return len(list) == 0 || slices.Contains(list, anyValue) || slices.ContainsFunc(list, is)
+	}
+	return c != nil &&
+		fits(r.Subjects, func(s string) bool { return s == c.Subject }) &&
+		fits(r.Issuers, func(s string) bool { return s == c.Issuer }) &&
+		fits(r.SANs, c.hasSAN) && fits(r.Fingerprints, c.hasFingerprint)
+}
+
+func (c *Certificate) hasSAN(want string) bool {
+	for name := range strings.SplitSeq(c.SANs, ",") {
+		if name == want {
+			return true
+		}
+	}
+	return false
+}
+
+// hasFingerprint ignores case and colons, so that the output of openssl will do.
+func (c *Certificate) hasFingerprint(want string) bool {
+	rest := c.Fingerprint
+	for part := range strings.SplitSeq(want, ":") {
+		if len(part) > len(rest) || !strings.EqualFold(part, rest[:len(part)]) {
+			return false
+		}
+		rest = rest[len(part):]
+	}
+	return rest == ""
+}
+
+func (c *checker) certificate() {
+	each := func(key string, list []string, what, remedy string, valid func(string) bool) {
+		c.atMost(key, len(list))
+		for i, s := range list {
+			if s != anyValue && (s != escapeBytes(s, "") || !valid(s)) {
+				c.add(key, i, remedy, "%q is not %s", s, what)
+			}
+		}
+	}
+	const asOpenSSL = `write it as 'openssl x509 -noout -subject -issuer -nameopt RFC2253' does after the first "=": "CN=ann,O=Example"`
+	each("client_subject", c.r.Subjects, "a distinguished name", asOpenSSL, isDistinguishedName)
+	each("client_issuer", c.r.Issuers, "a distinguished name", asOpenSSL, isDistinguishedName)
+	each("client_san", c.r.SANs, "a name in a certificate", `write one whole name, such as "DNS:a.example.com" in lower case, "email:ann@example.com", "IP:192.0.2.1" or "URI:spiffe://example.com/a"`, isSAN)
+	each("client_fingerprint", c.r.Fingerprints, "a SHA-256 fingerprint", "'openssl x509 -noout -fingerprint -sha256' prints it", func(s string) bool {
+		sum, err := hex.DecodeString(strings.ReplaceAll(s, ":", ""))
+		return err == nil && len(sum) == sha256.Size
+	})
+}
+
+// isDistinguishedName refuses other notations, such as "/CN=ann" and "CN=ann, O=Example", which would never fit.
+func isDistinguishedName(s string) bool {
+	plain := strings.NewReplacer(`\\`, "_", `\,`, "_", `\+`, "_", "+", ",").Replace(s)
+	for attribute := range strings.SplitSeq(plain, ",") {
+		kind, _, ok := strings.Cut(attribute, "=")
+		known := kind != "" && strings.Trim(kind, "0123456789.") == ""
+		for _, name := range attributeNames {
+			known = known || name == kind
+		}
+		if !ok || !known {
+			return false
+		}
+	}
+	return true
+}
+
+func isSAN(s string) bool {
+	kind, name, _ := strings.Cut(s, ":")
+	return name != "" && !strings.ContainsAny(name, ` ,"`) &&
+		(kind == "DNS" && name == strings.ToLower(name) || kind == "email" || kind == "IP" || kind == "URI")
+}
+
+// Hosts is a set of host names, written as Rule.Hosts. It is immutable.
+type Hosts struct{ rule rule }
+
+// NewHosts makes the set, or says which name is not valid.
+func NewHosts(names []string) (*Hosts, error) {
+	for _, name := range names {
+		if !isHost(strings.TrimPrefix(name, "*.")) {
+			return nil, fmt.Errorf("%q is not a host", name)
+		}
+	}
+	return &Hosts{newRule(&Rule{Hosts: names})}, nil
+}
+
+// Contains compares a host as a rule does. It overwrites the host in s.
+func (h *Hosts) Contains(host []byte, s *Scratch) bool {
+	s.host = plainHost(s.host[:0], host)
+	return h.rule.matchesHost(s.host)
+}

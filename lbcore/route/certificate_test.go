@@ -1,0 +1,65 @@
+package route
+
+import (
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/asn1"
+	"net"
+	"strings"
+	"testing"
+)
+
+func certificateOf(t testing.TB, name pkix.Name, dns ...string) *Certificate {
+	der, err := asn1.Marshal(name.ToRDNSequence())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return NewCertificate(&x509.Certificate{RawSubject: der, RawIssuer: der, DNSNames: dns, IPAddresses: []net.IP{{192, 0, 2, 1}}})
+}
+
+func TestConditionsOnACertificate(t *testing.T) {
+	c := certificateOf(t, pkix.Name{CommonName: "Jörg ", Organization: []string{"A, Inc."}}, "A.example", "b.example")
+	const subject = `CN=J\C3\B6rg\20,O=A\, Inc.`
+	colons := strings.ToUpper(c.Fingerprint[:2] + ":" + c.Fingerprint[2:])
+	for i, tc := range []struct {
+		rule          Rule
+		with, without bool
+	}{
+		{Rule{Subjects: []string{"CN=x", subject}}, true, false},
+		{Rule{Subjects: []string{"*"}}, true, false},
+		{Rule{Subjects: []string{subject}, Issuers: []string{"CN=x"}}, false, false},
+		{Rule{SANs: []string{"DNS:a.example"}}, true, false},
+		{Rule{SANs: []string{"IP:192.0.2.1"}}, true, false},
+		{Rule{SANs: []string{"DNS:a"}}, false, false},
+		{Rule{Fingerprints: []string{colons}}, true, false},
+		{Rule{Fingerprints: []string{strings.Repeat("0", 64)}}, false, false},
+		{Rule{NotSubjects: []string{"*"}}, false, true},
+		{Rule{NotIssuers: []string{"CN=x"}}, true, true},
+		{Rule{NotFingerprints: []string{colons}}, false, true},
+	} {
+		table, err := Compile([]Rule{tc.rule})
+		if err != nil {
+			t.Fatal(err)
+		}
+		with, _ := table.Match(&Request{Certificate: c}, new(Scratch))
+		without, _ := table.Match(&Request{}, new(Scratch))
+		if (with == 0) != tc.with || (without == 0) != tc.without {
+			t.Errorf("case %d: rule %d with %+v, and %d without", i, with, c, without)
+		}
+	}
+}
+
+func FuzzACertificateStaysText(f *testing.F) {
+	f.Add("a\r\nb: c", "a,DNS:b")
+	f.Add(` "a",O=b\ `, "\x00")
+	f.Fuzz(func(t *testing.T, name, dns string) {
+		c := certificateOf(t, pkix.Name{CommonName: strings.ToValidUTF8(name, "?"), Organization: []string{"o"}}, dns)
+		plain := strings.NewReplacer(`\\`, "", `\,`, "").Replace(c.Subject)
+		if !isValue(c.Subject) || !isValue(c.SANs) || strings.Count(plain, ",") > 1 || strings.Count(c.SANs, ",") != 1 {
+			t.Errorf("%+v", c)
+		}
+		if odd := distinguishedName([]byte(name)); odd != escapeBytes(odd, "") {
+			t.Errorf("%q", odd)
+		}
+	})
+}

@@ -1,0 +1,101 @@
+package route
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/logformat"
+)
+
+// ReadsUser reports whether a condition is about the user. [Filters.Match] leaves such conditions to [Filter.MatchesUser],
+// since the user is known only when the passwords have been verified.
+func (f *Filter) ReadsUser() bool { return len(f.Users)+len(f.NotUsers) > 0 }
+
+// MatchesUser applies Users and NotUsers. user is "" if no password was demanded.
+func (f *Filter) MatchesUser(user string) bool {
+	in := func(list []string) bool {
+		return user != "" && (slices.Contains(list, user) || slices.Contains(list, anyValue))
+	}
+	return (len(f.Users) == 0 || in(f.Users)) && !in(f.NotUsers)
+}
+
+func (c *checker) users(f *Filter) {
+	each := func(key string, list []string) {
+		for i, name := range list {
+			if name == "" || strings.Contains(name, ":") {
+				c.add(key, i, `write the name without its hash, or "*" for any user`, "%q is not the name of a user", name)
+			}
+		}
+		if len(list) > 0 && f.Auth != "" {
+			c.add(key, 0, "demand the password in one filter, and put this condition into another", "the user is known only after the password, so it cannot decide whether auth applies")
+		}
+	}
+	each("user", f.Users)
+	each("not_user", f.NotUsers)
+}
+
+// userCondition describes Users and NotUsers for Effects.
+func (f *Filter) userCondition() string {
+	var parts []string
+	if len(f.Users) > 0 {
+		parts = append(parts, "is "+list(f.Users))
+	}
+	if len(f.NotUsers) > 0 {
+		parts = append(parts, "is not "+list(f.NotUsers))
+	}
+	return strings.Join(parts, " and ")
+}
+
+// IdentityHeaders are the names of request headers that say who the client is. No client may send them.
+type IdentityHeaders []string
+
+// IdentityHeadersOf returns the headers that filters set from the certificate or the user. Authorization and Cookie are
+// left out: a client proves who it is with these, and needs them where the filter does not apply.
+func IdentityHeadersOf(filters []Filter) (names IdentityHeaders) {
+	for i := range filters {
+		for _, h := range filters[i].FormatRequest {
+			credential := strings.EqualFold(h[0], "authorization") || strings.EqualFold(h[0], "cookie")
+			if f, _ := logformat.Parse(h[1], logformat.InRequest); f.HasIdentity() && !credential {
+				names = append(names, h[0])
+			}
+		}
+	}
+	return names
+}
+
+// Contains reports whether an app could take name for one of the headers.
+func (names IdentityHeaders) Contains(name []byte) bool {
+	return slices.ContainsFunc(names, func(s string) bool { return SameVariable(name, s) })
+}
+
+// SameVariable reports whether two names of headers may become the same variable of an app. Case does not count, and
+// some servers turn all punctuation into "_".
+func SameVariable(a []byte, b string) bool {
+	if len(a) != len(b) {
+		return false
+	}
+	for i, c := range a {
+		if fold(c) != fold(b[i]) && (isAlphanumeric(c) || isAlphanumeric(b[i])) {
+			return false
+		}
+	}
+	return true
+}
+
+// ReadBy returns one of the headers that a condition of r or a placeholder in formats reads, or "". These see the request
+// as the client sent it, and so would believe a forgery.
+func (names IdentityHeaders) ReadBy(r *Rule, formats ...[2]string) string {
+	read := slices.Concat(r.Headers, r.HeaderRegex, r.NotHeaders)
+	for _, h := range formats {
+		parts, _ := logformat.Parse(h[1], logformat.InRequest)
+		for _, p := range parts {
+			read = append(read, [2]string{p.Header})
+		}
+	}
+	for _, h := range read {
+		if names.Contains([]byte(h[0])) {
+			return h[0]
+		}
+	}
+	return ""
+}

@@ -1,0 +1,59 @@
+package lbcore
+
+import (
+	"crypto/tls"
+	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/route"
+)
+
+// This file asks only the clients of some hosts for a certificate: see TLSConfig.ClientCertHosts.
+
+func (c *TLSConfig) checkHosts(bad func(string, ...any)) {
+	if _, err := route.NewHosts(c.ClientCertHosts); err != nil {
+		bad("hosts with client certificates: %v", err)
+	}
+	if len(c.ClientCertHosts) > 0 && c.ClientCerts != ClientCertsOptional && c.ClientCerts != ClientCertsRequired {
+		bad("hosts with client certificates are given, but clients are not asked for one")
+	}
+}
+
+// newTLSServerByHost returns a server that asks for no certificate, with one inside it that does. Each has its own keys for
+// tickets, so a session of one cannot be resumed at the other.
+func newTLSServerByHost(frontend string, c TLSConfig, protocols []string) *tlsServer {
+	hosts, _ := route.NewHosts(c.ClientCertHosts) // they were checked
+	c.ClientCertHosts = nil
+	asking := newTLSServer(frontend, &c, protocols)
+	c.ClientCerts, c.ClientCAs, c.ClientCAsID = "", nil, ""
+	s := newTLSServer(frontend, &c, protocols)
+	s.hosts, s.asking, s.clientCAs = hosts, asking, asking.clientCAs
+	return s
+}
+
+// asks reports whether a client that sends this server name is asked for a certificate.
+func (s *tlsServer) asks(serverName string) bool {
+	return s.clientCAs != nil && (s.hosts == nil || s.hosts.Contains([]byte(serverName), new(route.Scratch)))
+}
+
+// configFor returns the configuration for a handshake that begins with hello.
+func (s *tlsServer) configFor(hello *tls.ClientHelloInfo) *tls.Config {
+	if s.hosts != nil && s.asks(hello.ServerName) {
+		s = s.asking
+	}
+	return s.config(time.Now())
+}
+
+// chooseByHello makes the configuration of each handshake depend on its ClientHello, if it must. proofs may be nil.
+func (s *tlsServer) chooseByHello(proofs *Proofs) {
+	if proofs == nil && s.hosts == nil {
+		return
+	}
+	s.cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if proofs != nil {
+			if cfg, err := proofs.config(hello); cfg != nil || s.hosts == nil {
+				return cfg, err
+			}
+		}
+		return s.configFor(hello), nil
+	}
+}
