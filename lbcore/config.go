@@ -110,6 +110,9 @@ type FrontendConfig struct {
 	// Filters protect and change requests. Every one that fits applies, whichever rule routes the request. At most
 	// route.MaxFilters; only with ModeHTTP, and only if RedirectHTTPS leaves requests.
 	Filters []route.Filter
+	// KeySecret salts the digests by which route.Filter.KeyRate counts keys, so that nobody can test guesses against a
+	// SourceCount. Proxies that share their counts need the same.
+	KeySecret []byte
 	// Auth has the users whose passwords rules can ask for.
 	Auth []Auth
 	// TrustedHeader is the header in which the proxies in Trusted name their client, by its last address. Empty:

@@ -1,13 +1,13 @@
 package lbcore
 
 import (
-	"cmp"
 	"fmt"
 	"hash/fnv"
 	"math"
 	"slices"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/sys/fair"
 	"github.com/tandem-lb/tandem/lbcore/internal/limit"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
@@ -20,7 +20,7 @@ type SourceCount struct {
 	// Limit is the same in all proxies for a limit with the same names of frontend and rule or filter, the same rate, and
 	// the same SourceLimits.Prefix6. It stays so in later versions.
 	Limit  uint64
-	Source [16]byte // its first address, in the form of netip.Addr.As16
+	Source [16]byte // its first address, in the form of netip.Addr.As16; or the digest of a key
 	Value  int64    // each method says what it means
 }
 
@@ -30,7 +30,8 @@ const maxEarlyCounts = 1 << 17
 // sharedLimit is one limit by source.
 type sharedLimit struct {
 	f       *frontend
-	limiter *sourceLimiter
+	buckets *limit.Buckets
+	prefix6 int        // 128 for digests, all of whose bits count
 	of      uint32     // in the keys of its table
 	rate    limit.Rate // off: it limits connections
 }
@@ -65,16 +66,17 @@ func (p *Proxy) indexLimits(frontends map[string]*frontend) {
 		if g == nil {
 			continue
 		}
-		add := func(kind, name string, r *route.Rate, of uint32) {
+		addIn := func(buckets *limit.Buckets, prefix6 int, kind, name string, r *route.Rate, of uint32) {
 			if r == nil {
 				return
 			}
-			id := limitID(f.name, kind, name, g.prefix6, r)
-			if s.rates[g.buckets] == nil {
-				s.rates[g.buckets] = map[uint32]uint64{}
+			id := limitID(f.name, kind, name, prefix6, r)
+			if s.rates[buckets] == nil {
+				s.rates[buckets] = map[uint32]uint64{}
 			}
-			s.byID[id], s.rates[g.buckets][of] = sharedLimit{f, g, of, limit.NewRate(r)}, id
+			s.byID[id], s.rates[buckets][of] = sharedLimit{f, buckets, prefix6, of, limit.NewRate(r)}, id
 		}
+		add := func(kind, name string, r *route.Rate, of uint32) { addIn(g.buckets, g.prefix6, kind, name, r, of) }
 		add("frontend", "", v.cfg.Sources.Rate, 0)
 		if v.rules != nil {
 			for i := range v.rules.actions {
@@ -84,9 +86,13 @@ func (p *Proxy) indexLimits(frontends map[string]*frontend) {
 		}
 		for e := range v.table.each(allFilters) {
 			add("filter", e.Name, e.Rate, e.rateID)
+			if l := e.keyLimit; l != nil { // older versions have no limits of these kinds, and so ignore their counts
+				addIn(l.keys, 128, "key", e.Name, e.KeyRate, 0)
+				addIn(l.sources, g.prefix6, "keyless", e.Name, e.KeyRate, 0)
+			}
 		}
 		if g.maxConn > 0 {
-			s.byID[limitID(f.name, "connections", "", g.prefix6, nil)] = sharedLimit{f: f, limiter: g, of: uint32(g.prefix6)}
+			s.byID[limitID(f.name, "connections", "", g.prefix6, nil)] = sharedLimit{f: f, prefix6: g.prefix6, of: uint32(g.prefix6)}
 		}
 	}
 	now := p.engine.now()
@@ -159,7 +165,7 @@ func (p *Proxy) LowerBuckets(counts []SourceCount) {
 
 func (s *sharedLimits) lower(c SourceCount, full, now time.Duration) {
 	if l := s.byID[c.Limit]; l.rate.On() {
-		l.limiter.buckets.Lower(limit.KeyOf(c.Source, l.limiter.prefix6, l.of), l.rate, full, now)
+		l.buckets.Lower(limit.KeyOf(c.Source, l.prefix6, l.of), l.rate, full, now)
 	}
 }
 
@@ -194,7 +200,7 @@ func (p *Proxy) SetOpenElsewhere(counts []SourceCount) {
 		if open[l.f] == nil {
 			open[l.f] = map[limit.Key]int32{}
 		}
-		k := limit.KeyOf(c.Source, l.limiter.prefix6, l.of)
+		k := limit.KeyOf(c.Source, l.prefix6, l.of)
 		open[l.f][k] = int32(min(int64(open[l.f][k])+min(max(c.Value, 0), MaxMaxConn), MaxMaxConn))
 	}
 	for _, f := range p.frontends {
@@ -202,8 +208,8 @@ func (p *Proxy) SetOpenElsewhere(counts []SourceCount) {
 	}
 }
 
-// topCounts collects counts, and keeps the highest. It sorts only when they are taken or there are far too many, since a
-// table is locked meanwhile.
+// topCounts collects counts, and keeps the highest of each limit. It sorts only when they are taken or there are far too
+// many, since a table is locked meanwhile.
 type topCounts struct {
 	most int
 	all  []SourceCount
@@ -217,8 +223,7 @@ func (t *topCounts) add(c SourceCount) {
 
 func (t *topCounts) cut() []SourceCount {
 	if len(t.all) > t.most {
-		slices.SortFunc(t.all, func(a, b SourceCount) int { return cmp.Compare(b.Value, a.Value) })
-		t.all = t.all[:t.most]
+		t.all = fair.Highest(t.all, t.most, func(c SourceCount) (uint64, int64) { return c.Limit, c.Value })
 	}
 	return t.all
 }

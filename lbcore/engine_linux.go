@@ -272,7 +272,8 @@ type worker struct {
 
 	routing route.Scratch
 	changes http1.Fields // see exchange.requestChanges
-	target  []byte       // scratch for a rewritten target or a Location
+	keys    keyScratch
+	target  []byte // scratch for a rewritten target or a Location
 
 	date    []byte
 	dateSec int64

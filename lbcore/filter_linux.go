@@ -37,6 +37,7 @@ var (
 		newAuthFilter,
 		newUserFilter,
 		newForwardAuthFilter,
+		newKeyRateFilter,
 		newRequiredBackendsFilter,
 		newRuleRedirect,
 		newRuleReply,

@@ -33,6 +33,7 @@ type filterEntry struct {
 	allow, deny       route.Networks
 	rate              limit.Rate
 	rateID            uint32
+	keyLimit          *keyLimit    // nil: there is no KeyRate
 	auth              *userList    // nil: no password
 	signIn            *forwardAuth // nil: no sign-in service
 	cors              *corsPolicy  // nil: no CORS
@@ -135,6 +136,7 @@ func (f *frontend) newFilters(c *FrontendConfig, pools map[string]*Pool, was *fi
 			e.rateID = f.lastRateID
 		}
 	}
+	t.newKeyLimits(c, was)
 	return t
 }
 

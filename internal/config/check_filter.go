@@ -17,6 +17,7 @@ func (c *frontendChecker) filters() (all []route.Filter) {
 		f := raw.Filter
 		f.Rule = c.entry(&raw.rawEntry, &raw.Rule)
 		f.ForwardAuth, f.RequireBackends, f.NoCompression = c.forwardAuth(raw), c.required(raw.RequireBackends), !raw.Compression.V
+		f.KeyRate = c.parseRate(raw.KeyRate)
 		for _, t := range raw.listOf(&raw.Pools).V {
 			c.ownPool(t)
 		}
@@ -128,4 +129,14 @@ func (c *frontendChecker) warnHidden(rules []route.Rule) {
 			fmt.Sprintf("rule %s hides the %s of rule %s: a request that fits both follows only the first", rules[h.By].Name, h.What, rules[h.Rule].Name),
 			"move it to a [[frontend.filter]], which applies whichever rule routes the request; if the exception is intended, state it with not_host, not_path_prefix or the like")
 	}
+}
+
+// keySecret returns the secret for the digests of limits by key. It is nil without such limits, so that older releases have
+// the same digest of the frontend, and without a balancer key, when balancers share no counts.
+func (c *frontendChecker) keySecret(filters []route.Filter) []byte {
+	keys := c.cfg.Cluster.BalancerKeys
+	if len(keys) == 0 || !slices.ContainsFunc(filters, func(f route.Filter) bool { return f.KeyRate != nil }) {
+		return nil
+	}
+	return secretsFor("tandem limits by key", keys[:1])[0]
 }

@@ -66,6 +66,7 @@ func (c *frontendChecker) frontend() settings.Frontend {
 	f.TLS, f.Compression = c.tls(&raw.TLS, len(raw.LabelHosts.V) > 0), c.compression()
 	f.Rules, f.Filters, f.Auth = c.rules(), c.filters(), c.auth()
 	c.identity(&f)
+	f.KeySecret = c.keySecret(f.Filters)
 	f.ErrorPages, f.ResponseHeaders = c.errorPages(raw.ErrorPages), c.responseHeaders(raw.ResponseHeaders)
 	f.HTTP3 = c.http3(f.TLS)
 	if listen, ok := c.listen(raw.Listen); ok {
@@ -322,10 +323,19 @@ func (c *frontendChecker) trustedHeader() string {
 }
 
 // rateText is COUNT/TIME, optionally followed by "burst COUNT". TIME may be a unit alone, which means one of it.
-var rateText = lazyregexp.New(`^([0-9]{1,9})/([0-9]{0,9}(?:ms|s|m|h))(?: burst ([0-9]{1,9}))?$`)
+var rateText = lazyregexp.New(`^([0-9]{1,9})/([0-9]{0,9}(?:ms|s|m|h)|1?d)(?: burst ([0-9]{1,9}))?$`)
 
 // rate checks a rate limit for one source; nil if there is none.
 func (r *report) rate(t text) *route.Rate {
+	rate := r.parseRate(t)
+	if rate != nil && rate.Problem() != "" {
+		r.add(t.At, fmt.Sprintf("%q: %s", t.V, rate.Problem()), `for example "100/s" or "5/m burst 10"`)
+	}
+	return rate
+}
+
+// parseRate is rate without the bounds.
+func (r *report) parseRate(t text) *route.Rate {
 	if !t.Set || t.Bad || t.V == "" {
 		return nil
 	}
@@ -340,13 +350,12 @@ func (r *report) rate(t text) *route.Rate {
 		rate.Burst, _ = strconv.Atoi(m[3])
 	}
 	per := m[2]
-	if strings.ContainsAny(per[:1], "msh") {
+	if strings.HasSuffix(per, "d") {
+		per = "24h"
+	} else if strings.ContainsAny(per[:1], "msh") {
 		per = "1" + per
 	}
 	rate.Per, _ = time.ParseDuration(per)
-	if msg := rate.Problem(); msg != "" {
-		r.add(t.At, fmt.Sprintf("%q: %s", t.V, msg), `for example "100/s" or "5/m burst 10"`)
-	}
 	return rate
 }
 

@@ -33,7 +33,10 @@ func (c *frontendChecker) identity(f *settings.Frontend) {
 		filter := &f.Filters[i]
 		formats := slices.Concat(filter.FormatRequest, filter.FormatResponse)
 		entry(raw.Key, &filter.Rule, formats...)
-		if !passwords && (filter.ReadsUser() || formatsHave(formats, logformat.User)) {
+		if kind, name := filter.RateKey(); kind == route.KeyHeader && headers.Contains([]byte(name)) {
+			c.add(raw.Key, fmt.Sprintf("key_rate_by reads %s as the client sent it, not as a filter sets it, so a client could forge it", name), `write "user" for the user of a password`)
+		}
+		if !passwords && (filter.ReadsUser() || filter.KeyRateBy == route.KeyUser || formatsHave(formats, logformat.User)) {
 			c.warn(raw.Key, "this needs the user of a password, but no rule or filter of the frontend demands one", "add a filter with auth")
 		}
 	}

@@ -19,6 +19,14 @@ func TestNonsenseAboutTheClientIsRefusedWithItsCause(t *testing.T) {
 		user + `FILTER; format_request_headers = ["A: %[hdr(X-User)]"]`: "could forge it",
 		`[frontend.tls]; client_certificate_hosts = ["a.example.com"]`:  "needs client_ca_file",
 		`[frontend.tls]; client_certificate_hosts = ["192.0.2.1"]`:      "not a host name",
+		`FILTER; key_rate = "5/d"`:                                      "does not say what the key is",
+		`FILTER; key_rate_by = "user"`:                                  "no rate for these keys",
+		`FILTER; key_rate = "5/d"; key_rate_by = "X-Key"`:               "neither a header, a cookie nor the user",
+		`FILTER; key_rate = "5/25h"; key_rate_by = "user"`:              "want 1s to 24h",
+		`FILTER; key_rate = "1/d burst 1000000"; key_rate_by = "user"`:  "more than a year",
+		`FILTER; source_rate = "5/d"`:                                   "want 1s to 1h",
+		user + `key_rate = "5/d"; key_rate_by = "header:X-User"`:        "could forge it",
+		`FILTER; user = ["b"]; cors_origins = ["*"]`:                    "CORS is decided before the password",
 		`[frontend.tls]; client_certificate_hosts = []`:                 "list of hosts is empty",
 	} {
 		if _, err := parseEntries(text); err == nil || !strings.Contains(err.Error(), want) {

@@ -163,6 +163,7 @@ type rawFilter struct {
 	ForwardAuthTimeout duration `toml:"forward_auth_timeout" default:"5s" min:"100ms" max:"1m"`
 
 	RequireBackends list `toml:"require_backends" max:"100"`
+	KeyRate         text `toml:"key_rate"`
 
 	Compression boolean `toml:"compression" default:"true"`
 }

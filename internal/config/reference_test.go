@@ -28,7 +28,7 @@ var (
 		"balancer.key":      "# new one first\nZmVkY2JhOTg3NjU0MzIxMA==\n\nYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWE=\n",
 	}
 	// neededByOthers are keys that the reference as written cannot do without.
-	neededByOthers = map[string]bool{"cors_origins": true, "forward_auth": true, "rewrite": true, "cookie": true, "http": true, "tls": true, "pool": true, "certificates": true, "client_ca_file": true, "file": true, "path_prefix": true, "path_regex": true, "redirect": true, "body": true, "eab_key_id": true, "eab_key_file": true}
+	neededByOthers = map[string]bool{"cors_origins": true, "forward_auth": true, "rewrite": true, "cookie": true, "http": true, "tls": true, "pool": true, "certificates": true, "client_ca_file": true, "file": true, "path_prefix": true, "path_regex": true, "redirect": true, "body": true, "key_rate": true, "key_rate_by": true, "eab_key_id": true, "eab_key_file": true}
 	compare        = cmp.Options{cmpopts.IgnoreUnexported(Config{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b }), cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b }), cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })}
 )
 

@@ -38,6 +38,11 @@ type Filter struct {
 	ResponseHeaderRegex [][2]string `json:"response_header_regex,omitempty" toml:"response_header_regex" max:"100"` // as Rule.HeaderRegex
 	NotResponseHeaders  [][2]string `json:"not_response_header,omitempty" toml:"not_response_header" max:"100"`     // as Rule.NotHeaders
 
+	// KeyRate limits the requests with each value of KeyRateBy, which is "header:NAME", "cookie:NAME" or "user". Requests
+	// without a value count by their source. Its Per may be up to MaxKeyPer.
+	KeyRate   *Rate  `json:"key_rate,omitempty"`
+	KeyRateBy string `json:"key_rate_by,omitempty" toml:"key_rate_by"`
+
 	RequireBackends []Required `json:"require_backends,omitempty"` // requests get a 503 unless all of these are met
 
 	// These headers are set to values with placeholders, in the notation of HAProxy's log-format.
@@ -112,6 +117,7 @@ func (f *Filter) Problems() []Problem {
 	c.responseConditions(f)
 	c.cors(f)
 	c.users(f)
+	c.keyRate(f)
 	c.networks("allow", f.Allow)
 	c.networks("deny", f.Deny)
 	reserved := append([]string{"host"}, reservedInRequests...)
@@ -183,7 +189,7 @@ func (e HeaderEdit) Regexp() *regexp.Regexp { return regexp.MustCompile(e.Patter
 
 // protects reports whether the filter can refuse a request, or changes what the backend believes about it.
 func (f *Filter) protects() bool {
-	return f.Auth != "" || f.Rate != nil || f.ForwardAuth != nil || f.HasCORS() ||
+	return f.Auth != "" || f.Rate != nil || f.KeyRate != nil || f.ForwardAuth != nil || f.HasCORS() ||
 		len(f.Allow)+len(f.Deny)+len(f.SetRequest)+len(f.AddRequest)+len(f.RemoveRequest)+len(f.EditRequest)+len(f.FormatRequest) > 0
 }
 
@@ -206,6 +212,7 @@ func (f *Filter) effects() []string {
 	if s := f.ForwardAuth; s != nil {
 		add(true, "asks the sign-in service in pool %s", s.Pool)
 	}
+	add(f.KeyRate != nil, "%s", f.keyRateEffect())
 	headers := func(of string, set, added [][2]string, removed []string, edits []HeaderEdit) {
 		for _, h := range set {
 			add(true, "sets %s header %s", of, h[0])

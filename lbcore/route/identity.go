@@ -29,6 +29,9 @@ func (c *checker) users(f *Filter) {
 		if len(list) > 0 && f.Auth != "" {
 			c.add(key, 0, "demand the password in one filter, and put this condition into another", "the user is known only after the password, so it cannot decide whether auth applies")
 		}
+		if len(list) > 0 && len(f.AllowOrigins) > 0 {
+			c.add(key, 0, "make two filters of it", "CORS is decided before the password, when the user is not known")
+		}
 	}
 	each("user", f.Users)
 	each("not_user", f.NotUsers)

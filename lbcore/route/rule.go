@@ -167,12 +167,14 @@ const (
 )
 
 // Problem says what is wrong with r. It returns "" if nothing is.
-func (r *Rate) Problem() string {
+func (r *Rate) Problem() string { return r.problem(MaxPer) }
+
+func (r *Rate) problem(maxPer time.Duration) string {
 	switch {
 	case r.Count < 1 || r.Count > MaxRate || r.Burst < 1 || r.Burst > MaxRate:
 		return fmt.Sprintf("%d requests with a burst of %d: want 1 to %d", r.Count, r.Burst, MaxRate)
-	case r.Per < MinPer || r.Per > MaxPer:
-		return fmt.Sprintf("requests in %v: want %v to %v", r.Per, MinPer, MaxPer)
+	case r.Per < MinPer || r.Per > maxPer:
+		return fmt.Sprintf("requests in %v: want %v to %v", r.Per, MinPer, maxPer)
 	}
 	return ""
 }

@@ -50,6 +50,7 @@ type Frontend struct {
 	ErrorPages      []ErrorPage    `json:"error_pages,omitempty"`
 	MaxConn         int            `json:"maxconn,omitempty" toml:"maxconn" default:"0" min:"0" max:"1000000"` // open connections; 0: no limit
 	Sources         Sources        `json:"sources"`
+	KeySecret       []byte         `json:"key_secret,omitempty"` // for limits by key
 
 	// In mode nat, these repeat two settings of the pool for the keeper, which knows no pools.
 	NATByAddress   bool `json:"nat_by_address,omitempty"` // the policy is a hash of the source

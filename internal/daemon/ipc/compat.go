@@ -14,12 +14,13 @@ const (
 	FeatureResponseConditions Feature = "response_conditions"
 	FeatureCORS               Feature = "cors"
 	FeatureIdentity           Feature = "identity"
+	FeatureKeyRates           Feature = "key_rates"
 )
 
 // ProxyPrepared returns the response of this release's proxy to a [Prepare]. A keeper of release 1.0 reads no list of
 // features, but a flag for each of its two.
 func ProxyPrepared(id uint64) *Prepared {
-	return &Prepared{ID: id, Features: []Feature{FeatureFilters, FeatureFormats, FeatureForwarded, FeatureResponseConditions, FeatureCORS, FeatureIdentity}, KnowsFilters: true, KnowsFormats: true}
+	return &Prepared{ID: id, Features: []Feature{FeatureFilters, FeatureFormats, FeatureForwarded, FeatureResponseConditions, FeatureCORS, FeatureIdentity, FeatureKeyRates}, KnowsFilters: true, KnowsFormats: true}
 }
 
 // Supports says whether the proxy that sent m has a feature. A proxy of release 1.0 sends only the flags, and an earlier

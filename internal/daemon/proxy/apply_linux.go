@@ -101,7 +101,7 @@ func frontendConfigs(frontends []settings.Frontend, listeners []int, loops int) 
 			TLS:   t, RedirectHTTPS: f.RedirectHTTPS, ResponseHeaders: f.ResponseHeaders, Rules: f.Rules, Filters: f.Filters,
 			Auth:      auths(f.Auth),
 			AccessLog: lbcore.AccessLog{Format: lbcore.LogFormat(f.LogFormat), Line: f.LogLine, Sample: f.LogSample}, ErrorPages: errorPages(f.ErrorPages),
-			MaxConn: f.MaxConn,
+			MaxConn: f.MaxConn, KeySecret: f.KeySecret,
 			Sources: lbcore.SourceLimits{
 				Allow: f.Sources.Allow, Deny: f.Sources.Deny, Rate: f.Sources.Rate, MaxConn: f.Sources.Conns,
 				Prefix6: f.Sources.Prefix6, Remembered: f.Sources.Table,

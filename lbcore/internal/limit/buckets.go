@@ -72,11 +72,15 @@ func (r Rate) On() bool { return r.every > 0 }
 // This is GCRA, which needs only one word for a bucket: the time at which it will be full again, at most room
 // and debt tokens from now. A later time comes from another rate, or from a loop whose clock is ahead, and is cut to that.
 func (r Rate) take(full, now time.Duration, debt uint16) (then, wait time.Duration) {
-	full = min(max(full, now), now+r.room+r.Cost(int(debt)))
+	full = r.cut(full, now, debt)
 	if late := full + r.every - now - r.room; late > 0 {
 		return full, late
 	}
 	return full + r.every, 0
+}
+
+func (r Rate) cut(full, now time.Duration, debt uint16) time.Duration {
+	return min(max(full, now), now+r.room+r.Cost(int(debt)))
 }
 
 // Bounds of the sources that a Buckets remembers.
@@ -103,6 +107,8 @@ type Buckets struct {
 	seed maphash.Seed
 	sets []set         // a power of two
 	used []atomic.Bool // by block: a token was taken since Collect
+
+	keepsLow bool // see NewKeyBuckets
 }
 
 type set struct {
@@ -144,6 +150,9 @@ func (b *Buckets) Take(k Key, r Rate, now time.Duration) (wait time.Duration) {
 	defer s.mu.Unlock()
 	e := s.find(k)
 	if !e.is(k) {
+		if b.mustKeep(e, r, now) {
+			return 0
+		}
 		*e = entry{hi: k.hi, lo: k.lo, of: k.Of}
 	}
 	if e.full, wait = r.take(e.full, now, e.debt); wait > 0 {

@@ -66,7 +66,7 @@ func (b *Buckets) Lower(k Key, r Rate, full, now time.Duration) {
 	defer s.mu.Unlock()
 	e := s.find(k)
 	if !e.is(k) {
-		if full <= max(now, e.full) { // the bucket in its place is emptier
+		if full <= max(now, e.full) || b.mustKeep(e, r, now) { // the bucket in its place is emptier, or must stay
 			return
 		}
 		*e = entry{hi: k.hi, lo: k.lo, of: k.Of}

@@ -1,12 +1,12 @@
 package limits
 
 import (
-	"cmp"
 	"maps"
-	"slices"
+	"math"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/fair"
 )
 
 const (
@@ -14,7 +14,7 @@ const (
 	// reports come in time, no bucket here is emptier than that of a single balancer with all the requests, in whatever
 	// order and batches they come. The price is that a source may get this much of its rate in addition, once.
 	countsDelay = time.Second
-	// maxLedger limits the buckets in a ledger. Beyond it the fuller half is forgotten.
+	// maxLedger limits the buckets in a ledger. Beyond it half of them are forgotten: see emptiest.
 	maxLedger = 2 * ipc.MaxBuckets
 	// longestFill is beyond the time that any bucket takes to fill, and keeps sums from overflowing.
 	longestFill = 120 * 365 * 24 * time.Hour
@@ -78,24 +78,29 @@ func (l *ledger) sweep(now time.Duration) {
 }
 
 func (l *ledger) halve() {
-	median, left := slices.Sorted(maps.Values(l.full))[len(l.full)/2], len(l.full)/2
-	for _, equal := range []bool{false, true} {
-		for b, full := range l.full {
-			if left > 0 && (full < median || equal && full == median) {
-				delete(l.full, b)
-				left--
-			}
-		}
+	kept := l.emptiest(math.MinInt64, len(l.full)/2)
+	clear(l.full)
+	for _, c := range kept {
+		l.full[bucketKey{c.Limit, c.Source}] = time.Duration(c.Value)
 	}
 }
 
 // buckets returns the buckets that are not full, the emptiest first.
-func (l *ledger) buckets(now time.Duration) (all ipc.SourceCounts) {
+func (l *ledger) buckets(now time.Duration) ipc.SourceCounts {
+	all := l.emptiest(now, ipc.MaxBuckets)
+	for i := range all {
+		all[i].Value -= int64(now)
+	}
+	return all
+}
+
+// emptiest returns at most n of the buckets that are full only after that time, each with the time at which it is. The
+// limits share the places, so that made-up keys of a limit per day do not displace the counts of a limit per minute.
+func (l *ledger) emptiest(after time.Duration, n int) (all ipc.SourceCounts) {
 	for b, full := range l.full {
-		if full > now {
-			all = append(all, ipc.SourceCount{Limit: b.limit, Source: b.source, Value: int64(full - now)})
+		if full > after {
+			all = append(all, ipc.SourceCount{Limit: b.limit, Source: b.source, Value: int64(full)})
 		}
 	}
-	slices.SortFunc(all, func(a, b ipc.SourceCount) int { return cmp.Compare(b.Value, a.Value) })
-	return all[:min(len(all), ipc.MaxBuckets)]
+	return fair.Highest(all, n, func(c ipc.SourceCount) (uint64, int64) { return c.Limit, c.Value })
 }

@@ -141,3 +141,15 @@ func FuzzCountsOfAPeer(f *testing.F) {
 		}
 	})
 }
+
+func TestMadeUpKeysOfOneLimitDoNotDisplaceTheCountsOfAnother(t *testing.T) {
+	var l ledger
+	victim := ipc.SourceCount{Limit: 1, Value: int64(time.Minute)}
+	l.merge(ipc.SourceCounts{victim}, 0)
+	for i := range maxLedger + 1 {
+		l.spend(ipc.SourceCounts{{Limit: 2, Source: [16]byte{byte(i), byte(i >> 8), byte(i >> 16)}, Value: int64(time.Hour)}}, 0)
+	}
+	if all := l.buckets(0); len(l.full) > maxLedger || all[len(all)-1] != victim {
+		t.Errorf("%d buckets, and the last is %v", len(l.full), all[len(all)-1])
+	}
+}

@@ -22,6 +22,7 @@ var features = []struct {
 	{ipc.FeatureResponseConditions, "conditions on the response", anyFilter((*route.Filter).ReadsResponse)},
 	{ipc.FeatureCORS, "the keys of CORS", anyFilter((*route.Filter).HasCORS)},
 	{ipc.FeatureIdentity, "client_certificate_hosts, and conditions and placeholders for certificates and users", usesIdentity},
+	{ipc.FeatureKeyRates, "key_rate", anyFilter(func(f *route.Filter) bool { return f.KeyRate != nil })},
 }
 
 // featuresOf returns the features that a configuration uses.

@@ -57,7 +57,7 @@ func TestTheProxyReportsEachFeature(t *testing.T) {
 }
 
 func TestAProxyOfRelease1GetsNoKeysAboutTheClient(t *testing.T) {
-	for _, key := range []string{`not_user = ["ann"]`, `format_request_headers = ["X-User: %[user]"]`} {
+	for _, key := range []string{`not_user = ["ann"]`, `format_request_headers = ["X-User: %[user]"]`, "key_rate = \"5/d\"\nkey_rate_by = \"cookie:id\""} {
 		c, _ := reloading(t, reloadBase, reloadBase+"[[frontend.filter]]\n"+key+"\n")
 		c.r.Message(supervise.ProxyName, &ipc.Prepared{ID: 1, KnowsFilters: true, KnowsFormats: true})
 		if o := c.outcome(); !strings.Contains(o.Error, "would ignore") {
