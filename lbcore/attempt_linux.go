@@ -275,35 +275,12 @@ func (x *exchange) failed(kind failureKind, err error) {
 	x.fail(v.status)
 }
 
-// recordFailure counts and remembers a failure. It tells the checker if the failure says something about the backend's
-// health.
+// recordFailure records a failure of the backend, unless it has only declined the request.
 func (x *exchange) recordFailure(b *Backend, kind failureKind, err error) {
 	if kind == connClosed && err == unix.ECONNREFUSED {
 		return // it has refused a stream, or left with GOAWAY: see readStream
 	}
-	b.lastError.Store(&requestError{kind, err, time.Now()})
-	// If this host has run out of ports or descriptors, that says nothing about the backend.
-	ours := errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE)
-	if !ours {
-		b.observeError(&x.pool.cfg.Outlier)
-	}
-	n := &b.slots[x.w.slot].count
-	switch kind {
-	case connectFailed, connectTimeout:
-		n.errConnect.Add(1)
-		if !ours {
-			b.reportFailure(err)
-		}
-	case connClosed, declaredDown, unacked:
-		n.errDied.Add(1)
-		if errors.Is(err, unix.ETIMEDOUT) || errors.Is(err, unix.EHOSTUNREACH) {
-			b.reportFailure(err)
-		}
-	case malformed:
-		n.errResponse.Add(1)
-	case serverTimeout:
-		n.errTimeout.Add(1)
-	}
+	b.recordFailure(&b.slots[x.w.slot].count, &x.pool.cfg.Outlier, kind, err)
 }
 
 // dropUpstream closes the exchange's backend connection, if it has one.

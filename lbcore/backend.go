@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -180,6 +181,33 @@ func (b *Backend) available() bool { return b.State() == StateUp }
 func (b *Backend) reportFailure(err error) {
 	if c := b.pool.proxy.checks; b.failure.Load() == nil && b.failure.CompareAndSwap(nil, &err) {
 		c.post(func() { c.handleFailure(b) })
+	}
+}
+
+// recordFailure counts a failure in n, and remembers it. It tells the checker if the failure says something about the
+// backend's health.
+func (b *Backend) recordFailure(n *backendCounts, outlier *OutlierConfig, kind failureKind, err error) {
+	b.lastError.Store(&requestError{kind, err, time.Now()})
+	// If this host has run out of ports or descriptors, that says nothing about the backend.
+	ours := errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
+	if !ours {
+		b.observeError(outlier)
+	}
+	switch kind {
+	case connectFailed, connectTimeout:
+		n.errConnect.Add(1)
+		if !ours {
+			b.reportFailure(err)
+		}
+	case connClosed, declaredDown, unacked:
+		n.errDied.Add(1)
+		if errors.Is(err, syscall.ETIMEDOUT) || errors.Is(err, syscall.EHOSTUNREACH) {
+			b.reportFailure(err)
+		}
+	case malformed:
+		n.errResponse.Add(1)
+	case serverTimeout:
+		n.errTimeout.Add(1)
 	}
 }
 

@@ -29,16 +29,24 @@ func (x *exchange) askSignIn() step {
 		x.reject(503, "many_sign_ins")
 		return x.retryAfter(1)
 	}
+	pool := a.pool.view.Load()
+	key, preferred := pool.hashKey(&x.req, &x.view.forwarded, &x.c.peer), x.stickyBackend(pool)
 	w, host, header, t := x.w, string(x.req.Host), x.signInHeader(a), x.ticket()
 	go func() {
-		result, err := a.ask(host, header)
+		s := a.newSubrequest(host, header)
+		s.key, s.preferred = key, preferred
+		result, err := a.ask(s)
 		a.running.Add(-1)
-		w.Post(func() { t.resume(func(x *exchange) step { return x.applySignIn(result, err) }) })
+		w.Post(func() { t.resume(func(x *exchange) step { return x.applySignIn(s, result, err) }) })
 	}()
 	return suspend
 }
 
-func (x *exchange) applySignIn(r signInResult, err error) step {
+func (x *exchange) applySignIn(s *subrequest, r signInResult, err error) step {
+	if err != nil || r.refusal != nil { // the request ends at the service, so its pool counts for the log and the error page
+		x.targetPool, x.pool = s.pool, s.pool.view.Load()
+		x.rec.backend, x.rec.retries = s.last, max(0, s.attempts-1)
+	}
 	if err != nil {
 		return x.reject(503, "sign_in_failed")
 	}

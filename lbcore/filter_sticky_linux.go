@@ -9,12 +9,16 @@ type stickyFilter struct{}
 func newStickyFilter(*frontendView, *ruleAction) filter { return stickyFilter{} }
 
 func (stickyFilter) onRequest(x *exchange) step {
-	if x.targetPool == nil {
-		return proceed
+	if x.targetPool != nil {
+		x.preferred = x.stickyBackend(x.targetPool.view.Load())
 	}
-	pool := x.targetPool.view.Load()
+	return proceed
+}
+
+// stickyBackend returns the backend that the request's cookie names, or nil, and counts the outcome.
+func (x *exchange) stickyBackend(pool *poolView) *Backend {
 	if pool.sticky == nil {
-		return proceed
+		return nil
 	}
 	n := &pool.slots[x.w.slot].sticky
 	counter := &n.absent
@@ -25,15 +29,15 @@ func (stickyFilter) onRequest(x *exchange) step {
 		}
 		b, present := pool.sticky.find(value)
 		if b != nil {
-			x.preferred, counter = b, &n.kept
-			break
+			n.kept.Add(1)
+			return b
 		}
 		if present {
 			counter = &n.lost
 		}
 	}
 	counter.Add(1)
-	return proceed
+	return nil
 }
 
 // onResponse adds Set-Cookie, unless the client has the right cookie already.

@@ -3,13 +3,14 @@ package lbcore
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"net/textproto"
 	"slices"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 	"github.com/tandem-lb/tandem/lbcore/route"
@@ -33,40 +34,32 @@ type signInResult struct {
 	refusal  *http1.LocalReply // nil: it may pass
 }
 
-// ask sends a GET with these headers to the service. If a backend does not respond, it tries one more.
-func (a *forwardAuth) ask(host string, header textproto.MIMEHeader) (signInResult, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), a.Timeout)
-	defer cancel()
-	request := fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: %s\r\n", a.Path, cmp.Or(host, "localhost"))
+// maxSignInSilence is how long a backend of the service may take before another one is asked, too.
+const maxSignInSilence = time.Second
+
+var errNoDecision = errors.New("no backend of the sign-in service has decided")
+
+// newSubrequest makes a GET with these headers.
+func (a *forwardAuth) newSubrequest(host string, header textproto.MIMEHeader) *subrequest {
+	message := fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: %s\r\n", a.Path, cmp.Or(host, "localhost"))
 	for _, line := range headerLines(header, slices.Sorted(maps.Keys(header))...) {
-		request = fmt.Appendf(request, "%s: %s\r\n", line[0], line[1])
+		message = fmt.Appendf(message, "%s: %s\r\n", line[0], line[1])
 	}
-	request = append(request, "\r\n"...)
-	var tried []*Backend
-	for {
-		lease, err := a.pool.Acquire(rand.Uint64(), tried...)
-		if err != nil {
-			return signInResult{}, err
-		}
-		result, err := a.askBackend(ctx, lease.b, request)
-		lease.Done(err)
-		if tried = append(tried, lease.b); err == nil || len(tried) == 2 || ctx.Err() != nil {
-			return result, err
-		}
-	}
+	return &subrequest{pool: a.pool, client: &a.client, message: append(message, "\r\n"...), hedgeAfter: min(a.Timeout/2, maxSignInSilence)}
 }
 
-func (a *forwardAuth) askBackend(ctx context.Context, b *Backend, request []byte) (signInResult, error) {
-	resp, err := a.client.do(ctx, a.pool.view.Load(), b, request)
-	switch {
-	case err != nil:
-		return signInResult{}, err
-	case resp.status >= 500:
-		return signInResult{}, fmt.Errorf("status %d", resp.status)
+// ask runs the subrequest, and returns the service's decision.
+func (a *forwardAuth) ask(s *subrequest) (signInResult, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), a.Timeout)
+	defer cancel()
+	switch resp := s.run(ctx); {
+	case resp == nil:
+		return signInResult{}, errNoDecision
 	case resp.status >= 300:
 		return signInRefusal(resp)
+	default:
+		return a.granted(resp.header)
 	}
-	return a.granted(resp.header)
 }
 
 func (a *forwardAuth) granted(h textproto.MIMEHeader) (r signInResult, err error) {

@@ -28,6 +28,9 @@ type Pool struct {
 	ejectRefused atomic.Uint64
 	checkID      checkIdentity // the checker's
 
+	// Subrequests queue up for turn. The one that has it waits for freed, which says that a backend may have room.
+	turn, freed chan struct{}
+
 	mu           sync.Mutex // guards the fields below, and the last slot of backends and policies
 	cfg          *PoolConfig
 	policies     []Policy // one per slot
@@ -77,6 +80,7 @@ type poolSlot struct {
 
 func newPool(p *Proxy, cfg PoolConfig) *Pool {
 	pool := &Pool{name: cfg.Name, proxy: p, cfg: &cfg, slots: make([]poolSlot, p.slots())}
+	pool.turn, pool.freed = make(chan struct{}, 1), make(chan struct{}, 1)
 	pool.choosePolicies()
 	pool.configureTLS()
 	pool.publish()
@@ -282,7 +286,7 @@ func (l *Lease) Done(err error) {
 	if l.done.Swap(true) {
 		return
 	}
-	c := &l.b.slots[len(l.b.slots)-1].count
+	c := l.b.outsideCounts()
 	c.current.Add(-1)
 	if l.reserved {
 		l.b.unreserve()
@@ -302,17 +306,26 @@ func (l *Lease) Done(err error) {
 // Acquire picks a backend that is up and was not tried, for a caller outside the loops. key is for policies
 // that need one. The error is ErrNoBackend. Acquire may be called from any goroutine.
 func (p *Pool) Acquire(key uint64, tried ...*Backend) (*Lease, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	slot := p.proxy.slots() - 1
-	got := p.view.Load().pick(pickRequest{slot: slot, key: key, tried: tried})
-	if got.b == nil {
+	lease, _ := p.acquire(pickRequest{key: key, tried: tried})
+	if lease == nil {
 		return nil, fmt.Errorf("pool %q: %w", p.name, ErrNoBackend)
 	}
-	c := &got.b.slots[slot].count
+	return lease, nil
+}
+
+// acquire returns nil if there is no backend. full says that waiting may help.
+func (p *Pool) acquire(want pickRequest) (lease *Lease, full bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	want.slot = len(p.slots) - 1
+	got := p.view.Load().pick(want)
+	if got.b == nil {
+		return nil, got.full
+	}
+	c := got.b.outsideCounts()
 	c.requests.Add(1)
 	c.current.Add(1)
-	return &Lease{b: got.b, reserved: got.reserved}, nil
+	return &Lease{b: got.b, reserved: got.reserved}, false
 }
 
 // Backends yields the backends in the order of Set. Each value is valid only until the next one, so that thousands of
@@ -526,6 +539,10 @@ func (b *Backend) unreserve() {
 func (p *Pool) wakeQueues() {
 	if p.waiting.Load() > 0 {
 		p.proxy.engine.wakeQueues(p)
+		select {
+		case p.freed <- struct{}{}:
+		default:
+		}
 	}
 }
 

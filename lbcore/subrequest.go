@@ -32,6 +32,7 @@ type subrequestConn struct {
 	net.Conn
 	backend *Backend
 	buf     []byte      // room for a whole head
+	gotByte bool        // of the present response
 	expiry  *time.Timer // while it is idle
 }
 
@@ -41,25 +42,54 @@ type subresponse struct {
 	body   []byte // nil if it exceeds maxSubresponseBody
 }
 
-// do sends a request, which must be idempotent, and reads the response. ctx must have a deadline.
-func (s *subrequester) do(ctx context.Context, v *poolView, b *Backend, request []byte) (*subresponse, error) {
+func (c *subrequestConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.backend.outsideCounts().bytesIn.Add(uint64(n))
+	c.gotByte = c.gotByte || n > 0
+	return n, err
+}
+
+func (c *subrequestConn) close() {
+	c.Close()
+	c.backend.outsideCounts().conns.Add(-1)
+}
+
+// do sends a request, which must be idempotent, and reads the response. With an error, kind says what has failed.
+func (s *subrequester) do(ctx context.Context, v *poolView, b *Backend, request []byte) (_ *subresponse, kind failureKind, _ error) {
+	timedOut := func(err error) bool {
+		e, is := errors.AsType[net.Error](err)
+		return is && e.Timeout() || ctx.Err() != nil
+	}
+	n := b.outsideCounts()
 	for c := s.take(b); ; c = nil {
 		reused := c != nil
-		if !reused {
+		if reused {
+			n.reused.Add(1)
+		} else {
 			conn, err := dialBackend(ctx, v, b)
-			if err != nil {
-				return nil, err
+			switch {
+			case err != nil && timedOut(err):
+				return nil, connectTimeout, err
+			case err != nil:
+				return nil, connectFailed, err
 			}
+			n.connects.Add(1)
+			n.conns.Add(1)
 			c = &subrequestConn{Conn: conn, backend: b, buf: make([]byte, maxSubresponseHead)}
 		}
-		deadline, _ := ctx.Deadline()
-		_ = c.SetDeadline(deadline) // it fails only on a closed connection, and then so does the write
-		resp, reusable, err := c.roundTrip(request)
-		if !reusable || !s.keep(c, v.cfg.Timeouts.Idle) {
-			c.Close()
+		resp, reusable, err := c.roundTrip(ctx, request, v.cfg.Timeouts.Server)
+		if !reusable || !s.keep(c, v.cfg) {
+			c.close()
 		}
-		if err == nil || !reused || !time.Now().Before(deadline) { // otherwise the backend may have closed it while it was idle
-			return resp, err
+		switch {
+		case err == nil:
+			return resp, 0, nil
+		case timedOut(err):
+			return nil, serverTimeout, err
+		case c.gotByte:
+			return nil, malformed, err
+		case !reused: // otherwise the backend may have closed it while it was idle
+			return nil, connClosed, err
 		}
 	}
 }
@@ -90,27 +120,39 @@ func (s *subrequester) take(b *Backend) *subrequestConn {
 }
 
 // keep makes c idle. It reports whether there was room.
-func (s *subrequester) keep(c *subrequestConn, limit time.Duration) bool {
+func (s *subrequester) keep(c *subrequestConn, cfg *PoolConfig) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.idle) == maxSubrequestIdle {
+	same := 0
+	for _, o := range s.idle {
+		if o.backend == c.backend {
+			same++
+		}
+	}
+	if len(s.idle) == maxSubrequestIdle || same >= cfg.MaxIdle {
 		return false
 	}
 	s.idle = append(s.idle, c)
-	c.expiry = time.AfterFunc(limit, func() {
+	c.expiry = time.AfterFunc(cfg.Timeouts.Idle, func() {
 		s.mu.Lock()
 		s.idle = slices.DeleteFunc(s.idle, func(o *subrequestConn) bool { return o == c })
 		s.mu.Unlock()
-		c.Close()
+		c.close()
 	})
 	return true
 }
 
-func (c *subrequestConn) roundTrip(request []byte) (resp *subresponse, reusable bool, err error) {
-	if _, err := c.Write(request); err != nil {
-		return nil, false, err
+func (c *subrequestConn) roundTrip(ctx context.Context, request []byte, timeout time.Duration) (resp *subresponse, reusable bool, err error) {
+	// SetDeadline fails only on a closed connection, and then so does the write.
+	_ = c.SetDeadline(time.Now().Add(timeout))
+	stop := context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Now()) })
+	c.gotByte = false
+	n, err := c.Write(request)
+	c.backend.outsideCounts().bytesOut.Add(uint64(n))
+	if err == nil {
+		resp, reusable, err = readSubresponse(c, c.buf)
 	}
-	return readSubresponse(c, c.buf)
+	return resp, stop() && reusable, err
 }
 
 // readSubresponse reads a final response. buf has maxSubresponseHead bytes.
