@@ -69,6 +69,7 @@ func (c *frontendChecker) frontend() settings.Frontend {
 	f.KeySecret = c.keySecret(f.Filters)
 	f.ErrorPages, f.ResponseHeaders = c.errorPages(raw.ErrorPages), c.responseHeaders(raw.ResponseHeaders)
 	f.HTTP3 = c.http3(f.TLS)
+	c.warnCombinations(&f)
 	if listen, ok := c.listen(raw.Listen); ok {
 		f.Listen = settings.ListenText(listen) + settings.Suffix(raw.Mode.V)
 	}
