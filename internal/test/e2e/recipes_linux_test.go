@@ -43,6 +43,7 @@ var recipes = map[string]recipe{
 	}},
 	"password": {then: func(r *reader) {
 		r.expect("client$ curl -s 192.168.42.42/admin 192.168.42.42/public", "401 Unauthorized", "web…")
+		r.expect("client$ for p in Admin ADMIN/x admin.php %41dmin 'admin;x'; do curl -s 192.168.42.42/$p; done | uniq -c", "5 401 Unauthorized")
 	}},
 	"sign-in": {prepare: (*reader).signInService, then: func(r *reader) {
 		r.expect("client$ curl -s -b session=ann -H 'X-Auth-Request-User: root' 192.168.42.42/headers | grep X-Auth", "X-Auth-Request-User: ann")
@@ -65,7 +66,9 @@ var recipes = map[string]recipe{
 		r.handOver()
 		r.expect(again, mine)
 	}},
-	"rate-limits": {attempt: (*reader).newAddress},
+	"rate-limits": {attempt: (*reader).newAddress, then: func(r *reader) {
+		r.expect(`client$ for p in login login/ LOGIN Login.json %6cogin login/ LOGIN; do curl -s -o /dev/null -w '%{http_code}\n' -d a 192.168.42.42/$p; done | uniq -c`, "5 200", "2 429")
+	}},
 	"websockets": {then: func(r *reader) {
 		// The connection is lost if the VIP moves by itself before the handover, so all of it may be repeated.
 		r.until("a WebSocket lives through a handover", func() (bool, string) {
@@ -100,6 +103,8 @@ var recipes = map[string]recipe{
 		r.expect("client$ n=$(curl -s '192.168.42.42/?[1-1000]' | grep -c web3); echo $n $((n > 70 && n < 130))", "… 1")
 		r.expect("client$ curl -s -H 'X-Canary: yes' -c cookies '192.168.42.42/?[1-20]' | uniq", "web3")
 		r.expect("client$ curl -s -b cookies '192.168.42.42/?[1-20]' | uniq", "web3")
+		r.run("lb1", "maint", "canary")
+		r.expect("client$ curl -s -b cookies '192.168.42.42/?[1-100]' | grep -c 'web[12]'", "100")
 	}},
 }
 
