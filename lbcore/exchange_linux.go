@@ -164,10 +164,11 @@ func (x *exchange) arm() {
 	c, u, now := x.c, x.up, x.w.Now()
 	open := x.grpc && !x.toBackend.done // either side may speak next
 	forClient := x.clientPending() || !open && u != nil && !u.connecting && !x.toBackend.done && !x.upstreamWriteClosed && !x.upstreamPending()
-	x.clientRate.advance(now, forClient, x.view.cfg.Limits.MinRate)
+	timeout, minRate := x.clientLimits()
+	x.clientRate.advance(now, forClient, minRate)
 	switch {
 	case forClient:
-		x.w.Wheel.Set(&c.timer, c, now+x.view.cfg.Timeouts.Client-x.clientRate.lag)
+		x.w.Wheel.Set(&c.timer, c, now+timeout-x.clientRate.lag)
 	case c.eof && !x.responseStarted:
 		if x.halfCloseDeadline == 0 {
 			x.halfCloseDeadline = now + x.view.cfg.Timeouts.HalfClose
@@ -184,7 +185,7 @@ func (x *exchange) arm() {
 		u.lastActivity = now
 		x.w.Wheel.Stop(&u.timer)
 	case open:
-		x.w.Wheel.Set(&u.timer, u, u.lastActivity+x.view.cfg.Timeouts.Tunnel)
+		x.w.Wheel.Set(&u.timer, u, u.lastActivity+max(x.view.cfg.Timeouts.Tunnel, x.ownClientTimeout))
 	default:
 		at := u.lastActivity + x.serverTimeout()
 		if x.ackCheckAt != 0 && !x.gotResponseByte {
@@ -197,7 +198,7 @@ func (x *exchange) arm() {
 // clientTimeout is called when the client took too long.
 func (x *exchange) clientTimeout() {
 	x.clientRate = rateMeter{} // the client gets new time to take our response
-	if s := x.c.via.stream; s != nil && s.starvedByOthers() {
+	if s := x.c.via.stream; s != nil && s.starvedByOthers(x.clientLimits()) {
 		return
 	}
 	if x.clientPending() || x.responseStarted || x.c.eof {

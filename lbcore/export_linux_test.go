@@ -55,6 +55,25 @@ func WaitsForClient(p *Proxy) (yes bool) {
 	return yes
 }
 
+// WaitingStreams returns for how many streams of HTTP/2 and 3 something waits, and for how many of their connections.
+func WaitingStreams(p *Proxy) (streams, conns int) {
+	eachHandler(p, func(h loop.Handler) {
+		c, ok := h.(*client)
+		if !ok || c.via.h2 == nil {
+			return
+		}
+		if c.via.h2.pending() {
+			conns++
+		}
+		for s := range c.via.h2.streams {
+			if s.phase == phaseBusy && s.x.clientPending() {
+				streams++
+			}
+		}
+	})
+	return streams, conns
+}
+
 // Unread returns how many bytes of clients and backends wait in the kernel for the loops.
 func Unread(p *Proxy) (total int) {
 	eachHandler(p, func(h loop.Handler) {

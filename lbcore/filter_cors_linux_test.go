@@ -142,3 +142,16 @@ func TestChromiumFollowsCORS(t *testing.T) {
 		t.Errorf("the page still waits, after %d requests", l.counters().Requests)
 	}
 }
+
+func TestCORSAndConditionsAllocateNothing(t *testing.T) {
+	l := newTestbed(t, one(fixed(t, "b", "HTTP/1.1 200 OK\r\nVary: Accept\r\nContent-Length: 0\r\n\r\n")), longChecks, filtering(
+		route.Filter{CORS: route.CORS{AllowOrigins: []string{"https://*.example"}}, ClientTimeout: time.Hour},
+		route.Filter{Rule: marks("good"), ResponseStatus: []string{"2xx"}, NotResponseHeaders: [][2]string{{"Cache-Control", ""}}},
+	))
+	for _, method := range []string{"GET", "OPTIONS"} {
+		request := method + " / HTTP/1.1\r\nHost: x\r\nOrigin: " + appOrigin + "\r\nAccess-Control-Request-Method: PUT\r\n\r\n"
+		if n := allocsOf(t, l, request, "\r\n\r\n"); n >= 500 {
+			t.Errorf("%d allocations for 1000 requests with %s", n, method)
+		}
+	}
+}

@@ -39,6 +39,7 @@ var (
 		newForwardAuthFilter,
 		newKeyRateFilter,
 		newRequiredBackendsFilter,
+		newClientTimeoutFilter,
 		newRuleRedirect,
 		newRuleReply,
 		newRewriteFilter,

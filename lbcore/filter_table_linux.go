@@ -15,6 +15,8 @@ type tableState struct {
 	verified uint64 // those whose password has been looked at
 	signedIn uint64 // those whose sign-in service has been asked
 
+	ownClientTimeout time.Duration // replaces the frontend's; 0: it does not
+
 	signInRequest, signInResponse *http1.Fields // from these services
 }
 

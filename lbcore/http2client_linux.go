@@ -39,6 +39,10 @@ type h2session struct {
 	goAwayFinal bool          // and streams that it opens now are not served
 	counted     h2.Stats      // the part of conn's Stats that the frontend's counters include
 
+	// longestTimeout is the longest time that a filter has given a stream since the connection was last idle. It outlasts its
+	// stream, whose last bytes may still wait in conn.Out.
+	longestTimeout time.Duration
+
 	late   int // streams to reset at lateAt, because their response ended before the request did
 	lateAt time.Duration
 }
@@ -304,12 +308,20 @@ func (h *h2session) goAway() {
 	}
 }
 
+// writeDeadline returns when a client that takes nothing is given up. A client may pause one response by not reading
+// the connection at all.
+func (h *h2session) writeDeadline() time.Duration {
+	return h.lastWrite + max(h.c.timeouts().Client, h.longestTimeout)
+}
+
 // arm sets the timer for what the connection waits for now.
 func (h *h2session) arm() {
 	t := h.c.timeouts()
 	at := time.Duration(1<<63 - 1)
 	if h.pending() {
-		at = h.lastWrite + t.Client
+		at = h.writeDeadline()
+	} else if len(h.streams) == 0 {
+		h.longestTimeout = 0
 	}
 	if h.partial != 0 {
 		at = min(at, h.partial+t.Header)
@@ -336,7 +348,7 @@ func (h *h2session) arm() {
 // expired is called when the client took too long.
 func (h *h2session) expired() {
 	c, t, now := h.c, h.c.timeouts(), h.c.w.Now()
-	stalled := h.pending() && now >= h.lastWrite+t.Client // the resets below have not been offered to the client yet
+	stalled := h.pending() && now >= h.writeDeadline() // the resets below have not been offered to the client yet
 	if h.late > 0 && now >= h.lateAt {
 		h.conn.ResetLate(h.late)
 		h.late = 0
@@ -482,11 +494,10 @@ func (c *client) writeStream(buf []byte) int {
 
 // starvedByOthers reports whether the stream only waits for its turn: since the last call, the client has taken the bodies of
 // other streams at the lowest rate or faster. Heads and responses to PING do not count, since they need no window.
-func (t *h2stream) starvedByOthers() bool {
-	cfg := &t.h.c.f.view.Load().cfg
+func (t *h2stream) starvedByOthers(timeout time.Duration, minRate int) bool {
 	sent := t.h.conn.Sent - t.sent
 	t.sent = t.h.conn.Sent
-	return t.s.Queued() && sent > uint64(max(0, cfg.Limits.MinRate))*uint64(cfg.Timeouts.Client/time.Second)
+	return t.s.Queued() && sent > uint64(max(0, minRate))*uint64(timeout/time.Second)
 }
 
 // end is the part of close that is specific to a stream.

@@ -58,6 +58,7 @@ type Filter struct {
 
 	NoCompression bool          `json:"no_compression,omitempty"`
 	ServerTimeout time.Duration `json:"server_timeout,omitempty" toml:"server_timeout" min:"100ms" max:"24h"` // replaces the pool's; 0: it does not
+	ClientTimeout time.Duration `json:"client_timeout,omitempty" toml:"client_timeout" min:"100ms" max:"24h"` // replaces the frontend's; 0: it does not
 }
 
 // Required is how many backends of a pool must be up.
@@ -134,6 +135,9 @@ func (f *Filter) Problems() []Problem {
 		if r.Count < 1 {
 			c.add("require_backends", i, `for example "web=2"`, "the count for %s must be 1 or more", r.Pool)
 		}
+	}
+	if f.ClientTimeout < 0 {
+		c.add("client_timeout", 0, "", "%v is negative", f.ClientTimeout)
 	}
 	if f.ServerTimeout < 0 {
 		c.add("server_timeout", 0, "", "%v is negative", f.ServerTimeout)
@@ -235,6 +239,7 @@ func (f *Filter) effects() []string {
 		add(true, "responds with 503 while pool %s has fewer than %d up", r.Pool, r.Count)
 	}
 	add(f.NoCompression, "turns compression off")
+	add(f.ClientTimeout != 0, "sets client_timeout to %v", f.ClientTimeout)
 	add(f.ServerTimeout != 0, "sets server_timeout to %v", f.ServerTimeout)
 	return all
 }

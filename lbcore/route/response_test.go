@@ -29,10 +29,11 @@ func TestNonsenseAboutResponsesIsRefused(t *testing.T) {
 		`{not_response_header 0 "a b: " is not`:     {NotResponseHeaders: [][2]string{{"a b", ""}}},
 		`{response_header_regex 0 "(" is not`:       {ResponseHeaderRegex: [][2]string{{"A", "("}}},
 		"{not_response_header 0 the filter demands": {NotResponseHeaders: [][2]string{{"A", ""}}, Rule: route.Rule{Auth: "staff"}},
-		"interim":                         {ResponseStatus: []string{"103"}},
-		"a password of staff, which":      {ResponseStatus: ok, Rule: route.Rule{Auth: "staff"}},
-		"removes request header A, which": {ResponseStatus: ok, Rule: route.Rule{RemoveRequest: []string{"A"}}},
-		"server_timeout to 1s, which":     {ResponseStatus: ok, ServerTimeout: time.Second},
+		"client_timeout to 1s, which":               {ResponseStatus: ok, ClientTimeout: time.Second},
+		"interim":                                   {ResponseStatus: []string{"103"}},
+		"a password of staff, which":                {ResponseStatus: ok, Rule: route.Rule{Auth: "staff"}},
+		"removes request header A, which":           {ResponseStatus: ok, Rule: route.Rule{RemoveRequest: []string{"A"}}},
+		"server_timeout to 1s, which":               {ResponseStatus: ok, ServerTimeout: time.Second},
 	})
 }
 

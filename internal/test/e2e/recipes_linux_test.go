@@ -76,6 +76,11 @@ var recipes = map[string]recipe{
 			return err == nil, fmt.Sprint(err)
 		})
 	}},
+	"pauses": {then: func(r *reader) {
+		r.expect("lb1$ sudo tandem route http://192.168.42.42/rpc/rpcproxy.dll --method RPC_IN_DATA | grep -o 'client_timeout to [0-9a-z]*'", "client_timeout to 20m0s")
+		r.expect("lb1$ sudo tandem route http://192.168.42.42/ | grep -c client_timeout", "0")
+		r.expect("client$ curl -s 192.168.42.42/video/intro.mp4", "web…")
+	}},
 	"postgresql": {prepare: (*reader).postgreSQL, then: func(r *reader) {
 		const ask = "psql -h 192.168.42.42 -U app -d postgres -Atc 'select inet_server_addr(), pg_is_in_recovery()'"
 		r.expect("client$ for i in 1 2 3 4; do "+ask+" -p 5433; done | sort -u", "192.168.42.21|f", "192.168.42.22|t")

@@ -120,27 +120,28 @@ func (s *session) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		panic(http.ErrAbortHandler) // this resets the stream
 	}
 	defer resp.Body.Close()
+	timeout := s.takeTimeout(resp.Header)
 	h := w.Header()
 	h["Date"], h["Content-Type"] = nil, nil // otherwise the server would add them where the response has none
 	for name, values := range resp.Header {
 		h[name] = values
 	}
-	s.beginWrite(w)
+	beginWrite(w, timeout)
 	w.WriteHeader(resp.StatusCode)
-	if err := s.copyBody(w, resp); err != nil {
+	if err := s.copyBody(w, resp, timeout); err != nil {
 		panic(http.ErrAbortHandler)
 	}
-	s.beginWrite(w)
+	beginWrite(w, timeout)
 	body.discard()
-	s.beginWrite(w) // for what the server sends after the handler
+	beginWrite(w, timeout) // for what the server sends after the handler
 	for name, values := range resp.Trailer {
 		h[http.TrailerPrefix+name] = values
 	}
 }
 
 // beginWrite gives the client its time to accept what is written next.
-func (s *session) beginWrite(w http.ResponseWriter) {
-	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(s.set.Client)) // fails only where the write does
+func beginWrite(w http.ResponseWriter, timeout time.Duration) {
+	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeout)) // fails only where the write does
 }
 
 // request makes the request for the core. The target is as the client has sent it, and nothing is added.
@@ -150,7 +151,7 @@ func (s *session) request(w http.ResponseWriter, r *http.Request, body *requestB
 		for name, values := range header {
 			h[name] = values
 		}
-		s.beginWrite(w)
+		beginWrite(w, s.set.Client)
 		w.WriteHeader(code)
 		clear(h)
 		return nil
@@ -181,9 +182,9 @@ const (
 // pieces are borrowed while a response is passed on.
 var pieces = sync.Pool{New: func() any { return new([maxPiece]byte) }}
 
-// copyBody sends the body to the client as it comes. The client has Settings.Client for each piece. So a slow client
+// copyBody sends the body to the client as it comes. The client has the timeout for each piece. So a slow client
 // gets pieces that it can accept in that time at the lowest rate, and a fast one gets larger ones, which cost less.
-func (s *session) copyBody(w http.ResponseWriter, resp *http.Response) error {
+func (s *session) copyBody(w http.ResponseWriter, resp *http.Response, timeout time.Duration) error {
 	to := http.NewResponseController(w)
 	if s := resp.StatusCode; s == http.StatusNoContent || s == http.StatusNotModified || resp.Request.Method == http.MethodHead {
 		// Content-Length describes a body that is not sent, and net/http would miss that body. Without the flush,
@@ -197,12 +198,12 @@ func (s *session) copyBody(w http.ResponseWriter, resp *http.Response) error {
 			return err
 		}
 	}
-	smallest := min(max(int(float64(s.set.MinRate)*s.set.Client.Seconds()), minPiece), maxPiece)
+	smallest := min(max(int(float64(s.set.MinRate)*timeout.Seconds()), minPiece), maxPiece)
 	for left, size := resp.ContentLength, smallest; ; {
 		n, err := resp.Body.Read(buf[:size])
 		if n > 0 {
 			began := time.Now()
-			to.SetWriteDeadline(began.Add(s.set.Client)) // fails only where the next call does
+			to.SetWriteDeadline(began.Add(timeout)) // fails only where the next call does
 			if _, err := w.Write(buf[:n]); err != nil {
 				return err
 			}
@@ -212,7 +213,7 @@ func (s *session) copyBody(w http.ResponseWriter, resp *http.Response) error {
 				}
 			}
 			s.sent.Add(int64(n))
-			if size = min(4*size, maxPiece); time.Since(began) > s.set.Client/8 {
+			if size = min(4*size, maxPiece); time.Since(began) > timeout/8 {
 				size = smallest
 			}
 		}

@@ -23,6 +23,7 @@ var features = []struct {
 	{ipc.FeatureCORS, "the keys of CORS", anyFilter((*route.Filter).HasCORS)},
 	{ipc.FeatureIdentity, "client_certificate_hosts, and conditions and placeholders for certificates and users", usesIdentity},
 	{ipc.FeatureKeyRates, "key_rate", anyFilter(func(f *route.Filter) bool { return f.KeyRate != nil })},
+	{ipc.FeatureClientTimeout, "client_timeout in a filter", anyFilter(func(f *route.Filter) bool { return f.ClientTimeout != 0 })},
 }
 
 // featuresOf returns the features that a configuration uses.

@@ -38,6 +38,7 @@ func TestAReloadIsRefusedIfTheProxyWouldIgnoreItsKeys(t *testing.T) {
 func TestAProxyOfRelease1GetsNoNewerKeysOfFilters(t *testing.T) {
 	for key, refusal := range map[string]string{
 		`cors_origins = ["*"]`:      "would ignore the keys of CORS",
+		`client_timeout = "1h"`:     "would ignore client_timeout in a filter",
 		`response_status = ["2xx"]`: "would ignore conditions on the response",
 	} {
 		c, _ := reloading(t, reloadBase, reloadBase+"[[frontend.filter]]\n"+key+"\n")

@@ -1,0 +1,49 @@
+package lbcore
+
+import (
+	"cmp"
+	"math/bits"
+	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/internal/h3"
+	"github.com/tandem-lb/tandem/lbcore/route"
+)
+
+// clientTimeoutFilter applies route.Filter.ClientTimeout. It is the set of the entries that have one; the last that fits wins.
+type clientTimeoutFilter uint64
+
+func newClientTimeoutFilter(v *frontendView, _ *ruleAction) filter {
+	own := v.table.where(func(f *route.Filter) bool { return f.ClientTimeout != 0 })
+	if own == 0 {
+		return nil
+	}
+	return clientTimeoutFilter(own)
+}
+
+func (f clientTimeoutFilter) onRequest(x *exchange) step {
+	if set := x.fitting & uint64(f); set != 0 {
+		x.ownClientTimeout = x.view.table.entries[bits.Len64(set)-1].ClientTimeout
+		if s := x.c.via.stream; s != nil {
+			s.h.longestTimeout = max(s.h.longestTimeout, x.ownClientTimeout)
+		}
+	}
+	return proceed
+}
+
+// onResponse passes the timeout on to package h3, which has timers of its own.
+func (clientTimeoutFilter) onResponse(x *exchange, lines []byte) []byte {
+	if x.ownClientTimeout == 0 || !x.c.overHTTP3() {
+		return lines
+	}
+	return h3.AppendTimeout(lines, x.ownClientTimeout)
+}
+
+// clientLimits returns how long the client may pause, and its lowest rate, which is negative if there is none. A filter
+// that gives more time lifts the rate, too. Otherwise the pauses between the heartbeats of a channel would add up.
+func (x *exchange) clientLimits() (timeout time.Duration, minRate int) {
+	cfg := &x.view.cfg
+	if x.ownClientTimeout > cfg.Timeouts.Client {
+		return x.ownClientTimeout, -1
+	}
+	return cmp.Or(x.ownClientTimeout, cfg.Timeouts.Client), cfg.Limits.MinRate
+}

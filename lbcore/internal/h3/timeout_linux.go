@@ -1,0 +1,29 @@
+package h3
+
+import (
+	"crypto/rand"
+	"net/http"
+	"strconv"
+	"time"
+)
+
+// timeoutField is a field in the core's response that replaces Settings.Client for that response. It never leaves the
+// process, and its name is random, so no backend can send it.
+var timeoutField = http.CanonicalHeaderKey("Timeout-" + rand.Text())
+
+// AppendTimeout appends a field line that gives the client d to accept each piece of the response.
+func AppendTimeout(lines []byte, d time.Duration) []byte {
+	lines = append(append(lines, timeoutField...), ": "...)
+	return append(strconv.AppendInt(lines, int64(d), 10), "\r\n"...)
+}
+
+// takeTimeout removes that line from a response, and returns the client's time.
+func (s *session) takeTimeout(h http.Header) time.Duration {
+	values := h[timeoutField]
+	if len(values) == 0 {
+		return s.set.Client
+	}
+	delete(h, timeoutField)
+	d, _ := strconv.ParseInt(values[0], 10, 64) // AppendTimeout wrote it
+	return time.Duration(d)
+}
