@@ -85,6 +85,9 @@ func (m *Machine) adopt() {
 	}
 	m.fence()
 	m.kept = WhyAdopted
+	if m.barredBy != "" {
+		m.bar(m.barredBy)
+	}
 }
 
 // askFirst waits for the rest of an active-down interval and asks meanwhile. The node that gave its claim up may have

@@ -136,6 +136,9 @@
 //     like an isolated one. The votes go back when the VIP is off or handed over; otherwise they lapse. Only a node that
 //     has handed over may drain, and only while it hears a majority and the new active. Hold tells the shell
 //     until when the node may take packets.
+//   - E18, bar: the shell may know that a host that is no balancer has the VIP by right (Barred), such as a partner in
+//     VRRP. Then an active releases the VIP at once, even without a fit peer, and no claim begins. Afterwards the node
+//     asks the wire before it claims.
 //   - Planned handover: loses no connection, if the shell can keep an address in silence, forward, and talk to the other
 //     keeper. The comment above MessageKind describes the steps and what each failure means. Otherwise the VIP goes off
 //     first, and then the yield is sent.

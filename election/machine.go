@@ -108,6 +108,8 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 		m.adopt()
 	case Conflict:
 		m.conflict(ev.MAC)
+	case Barred:
+		m.bar(ev.By)
 	case PeerGone:
 		m.peers.forget(ev.Node, m.now)
 	case Fitness:
@@ -268,10 +270,11 @@ type ability struct {
 	serving    bool
 	alive      bool // not serving, but its connections may live on
 	notServing string
+	barredBy   string // the host that has the VIP by right (E18, bar)
 }
 
-// fit reports whether this node could serve, as far as is known.
-func (a *ability) fit() bool { return a.serving && (a.fitness > 0 || a.unknown) }
+// fit reports whether this node could serve, as far as is known, and may.
+func (a *ability) fit() bool { return a.serving && a.barredBy == "" && (a.fitness > 0 || a.unknown) }
 
 // effectiveFitness is 0 while the proxy does not serve. It is also 0 while the fitness is unknown, so that the others
 // do not count on this node.

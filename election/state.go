@@ -80,6 +80,8 @@ const (
 	WhyFitter                   // → Draining, Backup: a peer that could serve clearly better was heard for Config.HoldDown
 	WhyNoMajority               // Backup, Active → Fault: its lease has ended, or it hears no majority of the voters
 	WhyAdopted                  // Backup → Draining: an earlier process has left the VIP here, and Node is active
+	WhyBarred                   // → Draining, Backup: another host has the VIP by right; Detail names it
+	WhyUnbarred                 // Backup → Active: that host no longer has
 	numWhys
 )
 
@@ -87,6 +89,7 @@ var whyNames = [numWhys]string{
 	"none", "started", "no-active", "active-silent", "yielded", "conflict-lost", "withdrawn", "not-serving",
 	"preempted", "foreign-owner", "claim-failed", "probe-failed", "release-failed", "retry", "shutdown",
 	"paused", "deaf", "isolated", "not-useful", "handover", "resumed", "fitter", "no-majority", "adopted",
+	"barred", "unbarred",
 }
 
 // String returns the reason's word.

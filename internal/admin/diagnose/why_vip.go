@@ -403,6 +403,14 @@ var reasons = map[string]reason{
 		because: "The keeper of NODE had ended and left connections behind. PEER is active, so the new keeper lets these connections finish.",
 		next:    []string{"look at the log of NODE for why its keeper ended"},
 	},
+	"barred": {
+		because: "The VRRP partner took the VIP, so NODE gave it up.",
+		next:    []string{"'tandem status --node NODE' shows the priorities of both", "'tandem handover' takes the VIP back"},
+	},
+	"unbarred": {
+		because: "The VRRP partner fell silent, gave the VIP up, or was outranked.",
+		next:    []string{"'tandem status --node NODE' shows what was last heard of the partner", "look at the log of keepalived"},
+	},
 	"withdrawn": {because: "NODE began to take the VIP, but PEER had a better claim."},
 	"not-serving": {
 		because: "NODE could not serve, and another one could.",
