@@ -54,7 +54,7 @@ func (c *checker) check(path string, raw *rawConfig) {
 		cfg.Tracks = append(cfg.Tracks, c.track(name, raw.Track[name]))
 	}
 	cfg.VIPs, cfg.BGP, cfg.Consul = c.vips(raw.VIP), c.bgp(&raw.BGP, raw.VIP), c.consul(&raw.Consul)
-	cfg.Cluster.Voters = c.voters(raw)
+	cfg.Cluster.Voters, cfg.VRRP = c.voters(raw), c.vrrp(raw.VRRP)
 	cfg.Frontends = c.frontends(raw.Frontend, c.auths(raw.Auth))
 	if cfg.routesTo(settings.StatsPool) || cfg.routesTo(settings.MetricsPool) {
 		cfg.Pools = append(cfg.Pools, statsPool())

@@ -32,6 +32,7 @@ type Config struct {
 	Frontends []settings.Frontend // in the order of the file; may be empty
 	Pools     []Pool              // sorted by name
 	Tracks    []Track             // sorted by name
+	VRRP      []VRRP              `json:",omitempty"` // in the order of the file
 	BGP       settings.BGP
 	Consul    settings.Consul
 	Hooks     []settings.Hook     // in the order of the file; may be empty

@@ -22,9 +22,18 @@ func mustLoad(t *testing.T, text string, changed ...string) *config.Config {
 // notAlone are the keys that cannot change the settings without another key.
 var notAlone = []string{"cluster.policy", "frontend.redirect", "vip.claim", "vip.hook", "pool.check.tcp"}
 
+// rareVRRP has the keys of [[vrrp]] that go with neither the reference nor policy "safety".
+const rareVRRP = `
+vip  = [
+  { address = "192.168.42.42" }, { address = "192.168.42.43", group = "b" },
+  { address = "192.168.42.44", group = "c" }, { address = "192.168.42.45", group = "c" },
+]
+vrrp = [{ id = 51, group = "b", interval = "2s" }, { id = 52, group = "c", addresses = ["192.168.42.44"] }]
+`
+
 func TestEachEditThatChangesTheSettingsIsNamed(t *testing.T) {
 	tried, changing := map[string]bool{}, map[string]bool{}
-	for _, text := range []string{configtest.Sparse, configtest.Rare, config.Reference} {
+	for _, text := range []string{configtest.Sparse, configtest.Rare, rareVRRP, config.Reference} {
 		file := configtest.Parse(text)
 		was, seen := mustLoad(t, configtest.Text(file)), map[string]bool{}
 		for _, e := range configtest.Edits(file) {

@@ -31,6 +31,7 @@ type rawConfig struct {
 	Pool     map[string]*rawPool  `toml:"pool" max:"10000" reload:"live"`
 	Auth     map[string]*rawAuth  `toml:"auth" max:"1000" reload:"live"`
 	Track    map[string]*rawTrack `toml:"track" max:"32" reload:"live"`
+	VRRP     []*rawVRRP           `toml:"vrrp" max:"32" reload:"live"`
 	BGP      rawBGP               `toml:"bgp"`
 	Consul   rawConsul            `toml:"consul" reload:"live"`
 	Hook     []*rawHook           `toml:"hook" max:"32" reload:"live"`

@@ -213,7 +213,7 @@ func TestBoundsAreInclusiveAndKept(t *testing.T) {
 	eachReference(t, func(t *testing.T, r reference) {
 		for _, doc := range r.documentedKeys() {
 			m := bounds.FindStringSubmatch(doc.comment)
-			if m == nil || doc.name == "status" || doc.header == "[[vip]]" && doc.name == "prefix" { // these depend on other keys next to them
+			if m == nil || doc.name == "status" || doc.header+doc.name == "[[vip]]prefix" || doc.header+doc.name == "[[vrrp]]interval" { // these depend on other keys next to them
 				continue
 			}
 			t.Run(doc.header+doc.name, func(t *testing.T) {

@@ -103,13 +103,17 @@ func (c *Config) Facts() map[string]string {
 
 // tablesOf returns digests of the checked settings.
 func tablesOf(c *Config) []content {
-	return []content{
+	all := []content{
 		digest("cluster", c.Cluster), digest("vip", c.VIPs...), digest("frontend", c.Frontends...), digest("pool", c.Pools...),
 		digest("track", c.Tracks...), digest("bgp", c.BGP), digest("consul", c.Consul), digest("hook", c.Hooks...),
 		digest("template", c.Templates...), digest[any]("access_log", c.AccessLog, c.Syslog), digest("acme", c.ACME),
 		digest("labels", c.Labels), digest("tracing", c.Tracing), digest("control", c.Control), digest("proxy", c.Proxy),
 		digest("stats", c.Stats), digest("log", c.Log),
 	}
+	if len(c.VRRP) > 0 { // version 1.0 has no such table, and must get the same digests
+		all = append(all, digest("vrrp", c.VRRP...))
+	}
+	return all
 }
 
 // digest identifies some tables, whatever their order.

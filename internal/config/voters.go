@@ -100,6 +100,9 @@ func (c *checker) refuseWithSafety(raw *rawConfig) {
 	if len(raw.VIP) == 0 {
 		c.add(raw.Cluster.Policy.At, "there is no VIP to vote on", "add a [[vip]], or leave policy and voters out")
 	}
+	for _, v := range raw.VRRP {
+		c.add(v.Key, `policy "safety" lets only a majority give a VIP away, and with VRRP any host of the segment can take it`, "finish the move from keepalived first, and remove [[vrrp]]")
+	}
 	const why = `policy "safety" lets only one balancer serve a VIP, and with %s all of them do`
 	for _, v := range raw.VIP {
 		if v.Spread.V {

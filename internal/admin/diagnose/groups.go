@@ -28,6 +28,9 @@ func (f *finder) group(name string) {
 		if v.Fresh() && (holds || len(active) == 0) {
 			foreign = cmp.Or(foreign, g.Foreign)
 		}
+		if v.Fresh() {
+			f.vrrp(v.Node, *g)
+		}
 		if !v.Fresh() || !holds {
 			continue
 		}
@@ -45,7 +48,9 @@ func (f *finder) group(name string) {
 		}
 	}
 	const find = "stop what has it there (keepalived, or a fixed address); the switch's table helps to find the host"
-	switch {
+	switch master := vrrpMaster(f.c, name); {
+	case len(active) == 0 && master != nil:
+		f.besidePartner(name, vips, master)
 	case len(active) == 0 && foreign != "":
 		f.add("vip-taken", true, find, "Another host (%s) has %s: clients reach that one, and no balancer.", foreign, vips)
 	case len(active) == 0 && f.justStarted():
@@ -97,6 +102,8 @@ func (f *finder) spares(group, vips, active string) {
 	case len(spares) > 0 && len(obstacles) > 0:
 		f.add("spare-missing", false, obstacles[0].do, "%s; %s can still take over.", clauses(obstacles), names(spares))
 	case len(spares) > 0:
+	case len(obstacles) == 0 && speaksVRRP(f.c, group):
+		f.add("spare-unseen", false, "look at keepalived and its proxy on the other host", "Only keepalived can take over %s. A VRRP backup sends nothing, so %s cannot see whether it runs.", vips, active)
 	case len(obstacles) == 0:
 		f.add("no-spare", true, "start 'tandem lb' on a second machine", "No spare for %s: the next failure is an outage (there is no other balancer).", vips)
 	case f.lacksSpareVote(group) && !slices.ContainsFunc(obstacles, func(o obstacle) bool { return !o.votes }): // that is reported, and says more

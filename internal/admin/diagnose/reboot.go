@@ -86,6 +86,10 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) status.Reboot {
 			"%s sends adverts, but gossip does not reach it, so it is unknown whether it could take over.", others[0])
 	case len(active) > 0:
 		return rebootBeside(c, group, v, active[0])
+	case vrrpMaster(c, group) != nil:
+		return status.Reboot{Safe: status.RebootYes, Why: fmt.Sprintf("keepalived at %v has the VIP. Whether its proxy serves is not known here.", vrrpMaster(c, group).Addr)}
+	case len(others) == 0 && g != nil && len(g.VRRP) > 0 && c.StateOf(v, *g) == "active":
+		return no("tandem handover, which fails unless keepalived takes the VIP", "It is active, and cannot see whether keepalived could take over.")
 	case foreign != "" && !byAdvert:
 		return no("'tandem doctor' helps to find that host", "Another host (%s) has the VIP, and %s may be needed when that one gives it up.", foreign, v.Node)
 	case len(others) == 0:

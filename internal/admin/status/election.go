@@ -49,6 +49,7 @@ type Group struct {
 	ForwardError string `json:"forward_error,omitempty"` // why the kernel does not forward as planned; it is tried again
 
 	Votes *Votes `json:"votes,omitempty"` // with policy "safety"
+	VRRP  []VRRP `json:"vrrp,omitempty"`  // while the group has a keepalived as its partner
 
 	Tracking *Tracking `json:"tracking,omitempty"` // if frontends have mode = "nat"
 	Copies   *Copies   `json:"copies,omitempty"`   // the same

@@ -141,7 +141,14 @@ func (l *loop) handOver(m *ipc.HandOver) {
 	}
 	l.commands[m.ID] = &command{pendingGroups: len(groups), forced: m.Force, amongOthers: len(l.groups) > 1}
 	for _, g := range groups {
-		l.step(g, election.Handover{ID: m.ID, To: m.To, Force: m.Force})
+		l.startHandover(g, election.Handover{ID: m.ID, To: m.To, Force: m.Force})
+	}
+}
+
+// finishHandover records the result of a handover for one group, and answers the operator after the last group.
+func (l *loop) finishHandover(g *group, a election.HandedOver, compared func(g *group, peer string) bool) {
+	if out := l.commands.done(g, a, compared); out != nil {
+		l.supervisor.Control.Send(out)
 	}
 }
 
@@ -186,6 +193,6 @@ func (l *loop) beginMaintenance(id uint64, force bool) {
 	}
 	l.commands[id] = o
 	for _, g := range active {
-		l.step(g, election.Handover{ID: id, Force: force})
+		l.startHandover(g, election.Handover{ID: id, Force: force})
 	}
 }

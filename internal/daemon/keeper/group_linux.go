@@ -78,6 +78,7 @@ type group struct {
 	adopting   bool                             // an earlier keeper may have left the VIPs here, and the claimer has not looked yet
 
 	readiness      groupReadiness
+	vrrp           virtualRouters
 	routes         vipRoutes
 	forwarding     forwarding
 	layer4         layer4
@@ -154,12 +155,13 @@ func openGroup(cfg groupConfig, boot uint64, now time.Time, log *slog.Logger) (*
 	return g, nil
 }
 
-// configure applies the settings of forwarding and the routes, which a reload may change.
+// configure applies the settings of forwarding, routes and VRRP, which a reload may change.
 func (g *group) configure(cfg groupConfig) {
 	g.forwarding.cfg, g.layer4.services = cfg.forward, cfg.services
 	g.layer4.nat, g.layer4.ownUDP = cfg.nat, cfg.ownUDP
 	g.planLayer4()
 	g.routes.configure(cfg.routes)
+	g.vrrp.configure(cfg.vrrp, cfg.election)
 }
 
 // openClaimer creates the claimer, its gate, and the muter that keeps the kernel silent about the VIPs.
@@ -369,6 +371,7 @@ func (g *group) actionFunc(a election.Action) func(context.Context) event {
 // close releases the VIPs in any state, lets the kernel answer for them again, and closes the sockets. The kernel answers
 // for an address on any interface, so the VIPs must have left the loopback interface by then.
 func (g *group) close() error {
+	g.vrrp.close()
 	errs := []error{g.forwarding.kernel.close()}
 	if g.claimer != nil {
 		bound, cancel := context.WithTimeout(context.Background(), g.bound)

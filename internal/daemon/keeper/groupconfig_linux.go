@@ -29,6 +29,7 @@ type groupConfig struct {
 	vips     []netip.Addr // of all groups
 	election election.Config
 	routes   []iproute.Route // are there while this node has the VIPs
+	vrrp     []config.VRRP
 
 	forward  forward.Config
 	services []dsr.Service // frontends whose packets go to backends without the proxy
@@ -87,6 +88,9 @@ func groupConfigs(c *config.Config) []groupConfig {
 			}
 			out[i].vip.Forms[v.Address] = vip.Form{Bits: v.Prefix, Label: v.Label}
 		}
+	}
+	for _, v := range c.VRRP {
+		out[index[v.Group]].vrrp = append(out[index[v.Group]].vrrp, v)
 	}
 	for i := range out {
 		out[i].vips, out[i].nat, out[i].ownUDP = vips, natServicesOf(c, out[i].vip.Addrs), datagramPortsOf(c)

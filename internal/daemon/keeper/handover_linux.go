@@ -34,9 +34,7 @@ func (l *loop) applyHandoverAction(g *group, a election.Action) bool {
 	case election.ResumeProxy:
 		g.log.Info("the drain has ended", "connections_left", l.supervisor.Proxies.Status().Connections)
 	case election.HandedOver:
-		if out := l.commands.done(g, a, l.comparedWith); out != nil {
-			l.supervisor.Control.Send(out)
-		}
+		l.finishHandover(g, a, l.comparedWith)
 	default:
 		return false
 	}

@@ -203,7 +203,7 @@ func (l *loop) deadline(now time.Time) time.Time {
 		next = report
 	}
 	for _, g := range l.groups {
-		for _, d := range []time.Time{g.machine.Deadline(), g.reclaimAt} {
+		for _, d := range []time.Time{g.machine.Deadline(), g.reclaimAt, g.vrrp.deadline} {
 			if !d.IsZero() && d.Before(next) {
 				next = d
 			}
@@ -234,6 +234,8 @@ func (l *loop) handle(ev event) {
 		l.changed = l.tracks.ran(time.Now(), ev) || l.changed
 	case addressesChanged:
 		l.reconcileAddresses()
+	case vrrpHeard:
+		ev.deliver(time.Now())
 	case hostsListed:
 		ev.g.segment.hosts, ev.g.segment.listed = ev.hosts, ev.at
 	case peerMAC:
@@ -286,7 +288,9 @@ func (l *loop) handleClaimerEvent(g *group, ev vip.Event) {
 	switch ev.Kind {
 	case vip.Conflict:
 		if !ev.Peer {
-			g.foreign, g.foreignAt = ev.By.String(), ev.At
+			if len(g.vrrp.all) == 0 { // a VRRP partner announces at each takeover, and its adverts say whether it stays
+				g.foreign, g.foreignAt = ev.By.String(), ev.At
+			}
 			l.step(g, election.Conflict{MAC: ev.By.String()})
 		}
 	case vip.LinkDown:
@@ -376,6 +380,7 @@ func (l *loop) applyActions(g *group, actions []election.Action) {
 				l.supervisor.Proxies.AwaitFirst(g.name, a.Epoch)
 				l.reconcileProxyDrain(time.Now()) // a drain of all connections would include those to this group
 			}
+			g.vrrp.faulted = g.vrrp.faulted || a.To == election.Fault
 			g.ended = a.To == election.Init
 			now := time.Now()
 			level := g.faultCycle.level(a, now)
@@ -414,7 +419,7 @@ func (l *loop) sendAdverts() {
 // finishIteration ends a round. It sends due adverts, tells control what changed, and renews the stamps that show that the loop
 // runs.
 func (l *loop) finishIteration(now time.Time) {
-	if l.dirty || now.Sub(l.reconciledAt) >= reconcileInterval || slices.ContainsFunc(l.groups, func(g *group) bool { return g.reclaims(now) }) {
+	if l.dirty || now.Sub(l.reconciledAt) >= reconcileInterval || slices.ContainsFunc(l.groups, func(g *group) bool { return g.reclaims(now) || g.vrrp.due(now) }) {
 		l.dirty, l.reconciledAt = false, now
 		l.reconcile(now)
 	}

@@ -36,6 +36,7 @@ func (l *loop) reconcileReadiness(now time.Time) {
 		Backends: proxy.Backends,
 	}
 	for _, g := range l.groups {
+		l.reconcileVRRP(g, now)
 		r := &g.readiness
 		failing, known := l.tracks.failing(g.name)
 		facts.FailingTracks = failing
@@ -52,7 +53,7 @@ func (l *loop) reconcileReadiness(now time.Time) {
 		for _, ev := range events {
 			l.step(g, ev)
 		}
-		if own := (peers.Readiness{LivePools: v.LivePools, Reason: v.Reason, Empty: g.empty()}); own != r.sent || now.Sub(r.sentAt) >= readinessInterval {
+		if own := (peers.Readiness{LivePools: v.LivePools, Reason: v.Reason, Empty: g.empty(), VRRPSources: g.vrrp.sources()}); own != r.sent || now.Sub(r.sentAt) >= readinessInterval {
 			r.sent, r.sentAt = own, now
 			l.peers.Broadcast(peers.Message{Group: g.name, Readiness: &own})
 		}
@@ -66,6 +67,9 @@ func (l *loop) reconcileReadiness(now time.Time) {
 // update stores a verdict, and returns what the machine must be told. The first fitness waits for the first result
 // of each of the group's tracks; a track that a reload adds counts from its own on.
 func (r *groupReadiness) update(v readiness.Verdict, tracksKnown, proxyAlive bool) (events []election.Event) {
+	if v.BarredBy != r.verdict.BarredBy {
+		events = append(events, election.Barred{By: v.BarredBy})
+	}
 	if v.Reason != r.verdict.Reason || v.Down != r.verdict.Down {
 		events = append(events, election.Serving{OK: !v.Down, Reason: v.Reason, Alive: proxyAlive})
 	}
@@ -81,7 +85,7 @@ func (r *groupReadiness) update(v readiness.Verdict, tracksKnown, proxyAlive boo
 func (l *loop) factsOf(g *group, f readiness.Facts) readiness.Facts {
 	st, ifi := g.machine.Status(), g.iface.current()
 	f.Active, f.ClaimFault = st.State == election.Active, cmp.Or(g.blocked(), l.voting.fenceFault(g))
-	f.Outdated, f.Copying = l.applier.outdated(), g.conntrackSync.joining
+	f.Outdated, f.Copying, f.Partner = l.applier.outdated(), g.conntrackSync.joining, g.vrrp.master
 	f.Group, f.Needs = g.name, l.reloads.InEffect().Service.Needs
 	if !g.downAt.IsZero() {
 		f.DownInterface = ifi.Name

@@ -58,7 +58,7 @@ func sentToProcesses(t *testing.T, c *config.Config) string {
 	}
 	groups := ""
 	for _, g := range groupConfigs(c) {
-		groups += fmt.Sprintf("%d %v %v %v %d %v\n", g.election.Priority, g.election.Preempt, g.election.DrainDeadline, g.forward.Spread, g.forward.Weight, g.routes)
+		groups += fmt.Sprintf("%d %v %v %v %d %v %v\n", g.election.Priority, g.election.Preempt, g.election.DrainDeadline, g.forward.Spread, g.forward.Weight, g.routes, g.vrrp)
 	}
 	return string(b) + groups
 }
@@ -93,6 +93,7 @@ var others = map[string]string{
 	"raw_paths": "", "label_hosts": `["*.other.example"]`, "entrypoints": `["other"]`, "labels.forward_auth": `["other=web"]`,
 	"cors_origins": `["https://other.example"]`, "cors_methods": `["PATCH"]`, "cors_headers": `["X-Other"]`, "cors_expose_headers": `["X-Other"]`,
 	"response_status": `["404"]`, "response_header": `["X-Other"]`, "response_header_regex": `["X-Other: a"]`, "not_response_header": `["X-Other"]`,
+	"vrrp.group": "", "vrrp.interval": `"2s"`, "vrrp.addresses": "", "vrrp.peers": `["192.168.42.13"]`,
 	"headers_file": `"other.headers"`,
 	"hook.events":  `["active"]`, "serf_tags": "", "template.check": `["/bin/test", "{file}"]`, "reload": `["/bin/other"]`,
 }
@@ -180,6 +181,9 @@ func TestEachKeyIsBroughtIntoEffectByAReloadOrRefusedByName(t *testing.T) {
 				text := strings.Join(slices.Concat(lines[:i], []string{m[1] + " = " + value}, lines[i+1:]), "\n")
 				if m[1] == "claim" {
 					text = strings.Replace(text, "hook = []\n", "", 1)
+				}
+				if section == "vip" { // the virtual router names the VIP
+					text = regexp.MustCompile(`(?m)^\[\[vrrp\]\]\n(?:[^\[].*\n|\n)*`).ReplaceAllString(text, "")
 				}
 				if m[1] == "priority" { // the groups' priorities replace it
 					text = regexp.MustCompile("(?m)^priorities = .*$").ReplaceAllString(text, "")

@@ -72,7 +72,7 @@ func (l *loop) state(now time.Time) *ipc.KeeperState {
 		gs.VIPs, gs.Holding = slices.Concat(gs.VIPs, secondaries), slices.Concat(gs.Holding, held)
 		gs.CannotServe, gs.ForwardError = g.readiness.verdict.Reason, cmp.Or(g.forwarding.forwardError(), g.secondaryError())
 		gs.MissingRoutes, gs.Copies = g.routes.missing(), g.conntrackSync.state()
-		gs.Votes = l.voting.state(g, now)
+		gs.Votes, gs.VRRP = l.voting.state(g, now), g.vrrp.state(now)
 		if routes := g.forwarding.out.Routes.Routes; l.speaker != nil {
 			gs.Routes = &routes
 		}
@@ -116,6 +116,9 @@ func (g *group) state(now time.Time) status.Group {
 		out.Foreign = st.Foreign
 	} else if now.Sub(g.foreignAt) < foreignFor {
 		out.Foreign = g.foreign
+	}
+	if g.vrrp.master != "" {
+		out.Foreign = "" // that is the partner
 	}
 	if held.Blocked != nil {
 		out.Blocked = held.Blocked.Error()

@@ -44,13 +44,14 @@ var parts = []part{
 
 	{
 		"internal/daemon/keeper", imports(`sys/iproute daemon/keeper/alarm daemon/keeper/children daemon/keeper/listen daemon/keeper/peers daemon/keeper/fault daemon/keeper/fence
-		daemon/keeper/readiness daemon/keeper/reload daemon/keeper/supervise daemon/ipc election vip config config/settings admin/status forward forward/ctsync forward/handover forward/dsr forward/nat forward/conntrack hook`),
+		daemon/keeper/readiness daemon/keeper/reload daemon/keeper/supervise daemon/keeper/vrrp daemon/ipc election vip config config/settings admin/status forward forward/ctsync forward/handover forward/dsr forward/nat forward/conntrack hook`),
 		"the privileged process: no gossip and no client's byte comes near it",
 	},
 	{"internal/daemon/keeper/alarm", nil, "wakes the loop"},
 	{"internal/daemon/keeper/children", imports("daemon/ipc admin/status"), "starts processes, and does not know what they are for"},
 	{"internal/daemon/keeper/fault", imports("sys/nft"), "a rehearsal cuts links by nftables batches"},
 	{"internal/daemon/keeper/fence", imports("sys/nft sys/rawudp"), "drops a VIP's packets after a time, and does not know who sets that time"},
+	{"internal/daemon/keeper/vrrp", nil, "speaks VRRP, and knows of the election only who is active"},
 	{"internal/daemon/keeper/listen", imports("daemon/ipc daemon/proxy/udp config/settings"), "opens sockets, and does not know who reads them"},
 	{"internal/daemon/keeper/peers", imports("election sys/rawudp daemon/ipc forward forward/handover forward/dsr daemon/keeper/alarm admin/status"), "carries messages between keepers, and does not act on them"},
 	{"internal/daemon/keeper/readiness", nil, "pure: the verdict depends only on the facts"},

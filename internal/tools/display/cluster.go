@@ -137,13 +137,14 @@ func heldVIPs(c status.Cluster, g status.Group) []netip.Addr {
 // activeIn returns, for each active node of a group, since when it is active, and why.
 func activeIn(c status.Cluster, group string) (all []string) {
 	foreign := ""
+	var master *status.VRRPPartner
 	for _, v := range c.Nodes {
 		if !v.Fresh() {
 			continue
 		}
 		for _, g := range v.Status.Groups {
 			if g.Name == group {
-				foreign = cmp.Or(foreign, g.Foreign)
+				foreign, master = cmp.Or(foreign, g.Foreign), cmp.Or(master, g.Master())
 			}
 			if g.Name == group && c.StateOf(v, g) == "active" {
 				why := cmp.Or(g.Why, "The reason was "+g.Reason+".")
@@ -153,6 +154,9 @@ func activeIn(c status.Cluster, group string) (all []string) {
 	}
 	if h, ok := c.AdvertisedActive(group); ok && len(all) == 0 {
 		return []string{fmt.Sprintf("%v; %s has no report from %s", h, c.Node, h.Active)}
+	}
+	if len(all) == 0 && master != nil {
+		return []string{fmt.Sprintf("keepalived at %v has the VIP; 'tandem handover' takes it", master.Addr)}
 	}
 	if len(all) == 0 && foreign != "" {
 		return []string{"no balancer is active: " + foreign + " has the address; the balancers check that every second"}

@@ -15,7 +15,9 @@ import (
 func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []status.SelfTest) {
 	ink, now := color.To(w), s.At
 	active := g.Active
-	if active == "" {
+	if m := g.Master(); m != nil && active == "" {
+		active = "keepalived at " + m.Addr.String()
+	} else if active == "" {
 		active = ink.Red("none")
 	}
 	reason := ""
@@ -37,6 +39,7 @@ func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []statu
 	} else {
 		fmt.Fprintf(w, "  ARP and NDP answered by: %s%s; %s, %d withheld\n", who, note, plural.Count(g.Answers.Given, "answer"), g.Answers.Refused)
 	}
+	printVRRP(w, g)
 	if g.CannotServe != "" {
 		fmt.Fprintf(w, "  %s: %s\n", ink.Red("this balancer cannot serve"), g.CannotServe)
 	}

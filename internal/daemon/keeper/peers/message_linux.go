@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/netip"
 	"strings"
@@ -325,15 +326,22 @@ type Readiness struct {
 	LivePools int
 	Reason    string // why it cannot serve; "": it can
 	Empty     bool   // its host has no connection to the VIPs; false if it may have some, or is too old to say
+	// VRRPSources are the addresses from which it sends VRRP adverts, separated by spaces.
+	VRRPSources string
 }
 
-// appendReadiness appends the encoded form: version 1 · group (length 1) · live pools 4 · reason (length 1) · empty 1. Later
-// versions may add fields at the end. The first version ended before empty.
+// appendReadiness appends the encoded form: version 1 · group (length 1) · live pools 4 · reason (length 1) · empty 1 ·
+// VRRP sources (length 1). Fields at the end are left out while they are zero, and later versions may add more.
 func appendReadiness(b []byte, group string, r *Readiness) []byte {
 	b = binary.BigEndian.AppendUint32(appendText(append(b, readinessVersion), group), uint32(r.LivePools))
 	b = appendText(b, r.Reason[:min(len(r.Reason), election.MaxText)])
 	if r.Empty {
 		b = append(b, 1)
+	} else if r.VRRPSources != "" {
+		b = append(b, 0)
+	}
+	if r.VRRPSources != "" {
+		b = appendText(b, r.VRRPSources[:min(len(r.VRRPSources), math.MaxUint8)])
 	}
 	return b
 }
@@ -343,6 +351,9 @@ func parseReadiness(b []byte) (Message, error) {
 	version, group := r.byte(), r.text(election.MaxNameLen)
 	ready := &Readiness{LivePools: int(r.uint32()), Reason: strings.ToValidUTF8(r.text(election.MaxText), "?")}
 	ready.Empty = len(r.b) > 0 && r.byte() == 1
+	if len(r.b) > 0 {
+		ready.VRRPSources = r.text(math.MaxUint8)
+	}
 	if r.failed || version != readinessVersion {
 		return Message{}, fmt.Errorf("%w: of readiness", ErrMalformed)
 	}

@@ -57,6 +57,7 @@ type Facts struct {
 	ClaimFault  string // why the VIPs cannot be put on the interface
 	Outdated    string // why its configuration is not the one that the balancers have agreed on
 	Copying     bool   // it does not have a copy of the active's translated connections yet
+	Partner     string // the VRRP router that has the VIPs, if it is no balancer
 
 	DownInterface   string     // the VIPs' interface, if it has no carrier; the election acts on that, and here it only explains
 	SilentInterface string     // the VIPs' interface, if hosts that should answer there do not
@@ -110,6 +111,8 @@ type Verdict struct {
 	// Excluded is Reason if the balancer must get no share of the clients, by spread or by routes. It is "" for one that
 	// cannot serve but is the best that there is.
 	Excluded string
+	// BarredBy is the host that has the VIPs by right. The balancer must leave them to it, however well it could serve.
+	BarredBy string
 
 	// LivePools is what to tell the peers. When one of them has lost its last backend, the backends may have died, and
 	// this balancer's checks may not know yet. So it is 0 from then on until a check has succeeded.
@@ -169,6 +172,9 @@ func (e *Evaluator) Evaluate(now time.Time, f Facts) Verdict {
 	}
 	if v.Down || v.Fitness == Unable && !f.Active || f.bestFitness() > v.Fitness {
 		v.Excluded = v.Reason
+	}
+	if v.BarredBy = f.Partner; f.Partner != "" && v.Excluded == "" {
+		v.Excluded = "keepalived at " + f.Partner + " has the VIPs"
 	}
 	v.LivePools, v.Recheck = e.confirmedPools(now, f)
 	v.Gaps = f.gaps(now)

@@ -1,0 +1,59 @@
+package diagnose
+
+import (
+	"slices"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
+// vrrpMaster returns the VRRP partner that has a group's VIPs, as any balancer hears it; nil if there is none.
+func vrrpMaster(c status.Cluster, group string) *status.VRRPPartner {
+	for _, v := range c.Nodes {
+		if g := v.Group(group); g != nil && v.Fresh() && g.Master() != nil {
+			return g.Master()
+		}
+	}
+	return nil
+}
+
+// speaksVRRP reports whether a group is configured to have a VRRP partner.
+func speaksVRRP(c status.Cluster, group string) bool {
+	return slices.ContainsFunc(c.Nodes, func(v status.NodeView) bool {
+		g := v.Group(group)
+		return g != nil && v.Fresh() && len(g.VRRP) > 0
+	})
+}
+
+// vrrp looks for what keeps a balancer and its VRRP partner from being a pair.
+func (f *finder) vrrp(node string, g status.Group) {
+	for _, v := range g.VRRP {
+		switch p := v.Partner; {
+		case v.Error != "":
+			f.add("vrrp-error", true, "correct that, or interface and peers of [[vrrp]]", "%s sends no VRRP adverts for %s, so keepalived may take it as well: %s.", node, vipsOf(g), v.Error)
+		case p == nil || !p.Master:
+		case p.Mismatch != "":
+			f.add("vrrp-mismatch", true, change(f.c, "make [[vrrp]] say what keepalived.conf says there", "vrrp.id"),
+				"keepalived at %v discards the VRRP adverts of %s, since %s. So %s leaves %s to it, even if its proxy fails.", p.Addr, node, p.Mismatch, node, vipsOf(g))
+		case p.Deaf:
+			f.add("vrrp-deaf", true, "let IP protocol 112 pass to that host, and compare peers of [[vrrp]] with its unicast_peer; then: tandem handover",
+				"keepalived at %v does not react to the VRRP adverts of %s. So %s leaves %s to it, even if its proxy fails.", p.Addr, node, node, vipsOf(g))
+		}
+	}
+}
+
+// besidePartner looks for a balancer that would take over from the VRRP partner.
+func (f *finder) besidePartner(group, vips string, master *status.VRRPPartner) {
+	var obstacles []obstacle
+	for _, v := range f.c.Nodes {
+		switch g := v.Group(group); {
+		case g == nil || !v.Fresh():
+		case g.CannotServe != "":
+			obstacles = append(obstacles, obstacle{why: v.Node + " cannot serve: " + g.CannotServe, do: "tandem doctor, on " + v.Node})
+		case g.State == "fault" && g.Foreign == "":
+			obstacles = append(obstacles, obstacle{why: v.Node + " is in fault: " + g.Reason, do: "tandem why"})
+		default:
+			return
+		}
+	}
+	f.add("no-spare", true, obstacles[0].do, "No spare for %s, which keepalived at %v has: its next failure is an outage (%s).", vips, master.Addr, clauses(obstacles))
+}
