@@ -22,7 +22,7 @@ type VRRP struct {
 type VRRPPartner struct {
 	Addr     netip.Addr    `json:"addr"`
 	Priority uint8         `json:"priority"`
-	HeardAgo time.Duration `json:"heard_ago_ns"`
+	HeardAgo time.Duration `json:"heard_ago"`
 	Master   bool          `json:"master"`             // it has the VIPs
 	Mismatch string        `json:"mismatch,omitempty"` // why it discards the balancers' adverts, as a clause
 	Deaf     bool          `json:"deaf,omitempty"`     // it went on advertising although a balancer outranked it
