@@ -861,7 +861,7 @@ func TestWhoIsBelievedAndWhatIsTold(t *testing.T) {
 			f.Forwarded, f.Trusted, f.Via = "both", []netip.Prefix{loopback}, "tandem"
 		}, map[string]string{
 			"X-Forwarded-For": "6.6.6.6, 127.0.0.1", "X-Forwarded-Proto": "https", "X-Forwarded-Host": "evil",
-			"Forwarded": "for=6.6.6.6;proto=https, for=127.0.0.1;proto=http", "Via": "1.0 cdn|1.1 tandem",
+			"Forwarded": "for=6.6.6.6;proto=https, for=127.0.0.1;proto=https", "Via": "1.0 cdn|1.1 tandem",
 		}},
 		{"nothing is told", func(f *lbcore.FrontendConfig) { f.Forwarded = "none" }, map[string]string{"Via": "1.0 cdn"}},
 	} {
