@@ -13,7 +13,7 @@ import (
 // (RFC 9110, 15.5.20).
 func newCertificateFilter(v *frontendView) filter {
 	s := v.tls
-	if s == nil || s.clientCAs == nil || s.hosts == nil && !v.cfg.readsCertificate() {
+	if s == nil || s.clientCAs == nil || s.hosts == nil && !v.usesCertificate() {
 		return nil
 	}
 	return filterFunc(func(x *exchange) step {
@@ -34,10 +34,14 @@ func newCertificateFilter(v *frontendView) filter {
 	})
 }
 
-// readsCertificate reports whether anything may show a client's certificate, or depend on it.
-func (c *FrontendConfig) readsCertificate() bool {
-	return c.AccessLog.Format == LogJSON || c.AccessLog.Line != "" || len(c.Filters) > 0 ||
-		slices.ContainsFunc(c.Rules, func(r route.Rule) bool { return r.ReadsCertificate() })
+// usesCertificate reports whether anything shows a client's certificate, or depends on it.
+func (v *frontendView) usesCertificate() bool {
+	logged := v.cfg.AccessLog.Format == LogJSON
+	if v.logLine != nil {
+		logged = v.logLine.certificate
+	}
+	return logged || v.table.where((*route.Filter).UsesCertificate) != 0 ||
+		slices.ContainsFunc(v.cfg.Rules, func(r route.Rule) bool { return r.ReadsCertificate() })
 }
 
 // tlsPeer is what a handshake has shown of a client. All requests of the connection share it.

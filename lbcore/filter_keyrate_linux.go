@@ -93,7 +93,7 @@ func (x *exchange) eachKeyValue(l *keyLimit, f func(value []byte)) {
 	case route.KeyCookie:
 		x.eachHeaderValue("cookie", func(line []byte) {
 			for cookie := range bytes.SplitSeq(line, []byte(";")) {
-				if name, value, _ := bytes.Cut(cookie, []byte("=")); string(bytes.TrimSpace(name)) == l.name {
+				if name, value, _ := bytes.Cut(cookie, []byte("=")); route.SameVariable(bytes.TrimSpace(name), l.name) {
 					f(value)
 				}
 			}

@@ -54,13 +54,25 @@ func (l *keyLimit) digest(scratch, value []byte) (_ []byte, k limit.Key, ok bool
 	switch {
 	case l.kind == route.KeyCookie:
 		scratch = appendUnescaped(scratch, bytes.Trim(value, " \t\""))
-	case l.kind == route.KeyHeader && l.name == "authorization": // without the scheme, whose case is free
-		scratch = append(scratch, value[bytes.LastIndexAny(value, " \t")+1:]...)
+	case l.kind == route.KeyHeader && l.name == "authorization":
+		scratch = append(scratch, tokenOf(value)...)
 	default:
 		scratch = append(scratch, value...)
 	}
 	sum := sha256.Sum256(scratch) // cut to half, so that it cannot be extended
 	return scratch, limit.KeyOfDigest([16]byte(sum[:16]), 0), len(scratch) > len(l.salt)
+}
+
+// tokenOf returns the word after the scheme of an Authorization, or its only word. The case of the scheme is free, and
+// many apps ignore what follows the token.
+func tokenOf(authorization []byte) (token []byte) {
+	words := 0
+	for token = range bytes.FieldsSeq(authorization) {
+		if words++; words == 2 {
+			break
+		}
+	}
+	return token
 }
 
 // appendUnescaped appends s with each %XX decoded.

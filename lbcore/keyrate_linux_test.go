@@ -37,8 +37,8 @@ func TestAKeyCountsInEverySpelling(t *testing.T) {
 		same         []string
 	}{
 		"header:X-Key":         {"X-Key: a", "X-Key: b", []string{"x-key:  a ", "X_Key: a", "X-Key: c\r\nX-Key: a", "X-Key: a\r\nX-Key: c", "X-Key:\r\nX-Key: a"}},
-		"header:Authorization": {"Authorization: Bearer a", "Authorization: Bearer b", []string{"Authorization: bEARER   a"}},
-		"cookie:id":            {"Cookie: id=a; id=a", "Cookie: xid=a; id=b", []string{"Cookie: x=1;id=a", `Cookie: id="a"`, "Cookie: id=%61", "Cookie: id=c\r\nCookie: id = a"}},
+		"header:Authorization": {"Authorization: Bearer a", "Authorization: Bearer b", []string{"Authorization: bEARER   a", "Authorization: Bearer a more", "Authorization: a"}},
+		"cookie:id":            {"Cookie: id=a; id=a", "Cookie: xid=a; id=b", []string{"Cookie: x=1;id=a", `Cookie: id="a"`, "Cookie: id=%61", "Cookie: ID=a; id=c", "Cookie: id=c\r\nCookie: id = a"}},
 	} {
 		l := withFilters(t, byKey(key, 1, day))
 		l.expectWait(t, "", c.first)
@@ -143,4 +143,23 @@ func TestKeysWithoutRoomCountByTheirSource(t *testing.T) {
 		t.Errorf("%d buckets for %d requests", n, passed+1)
 	}
 	l.expectWait(t, "86400", "X-Key: real")
+}
+
+func TestKeysAndUsersAllocateNothing(t *testing.T) {
+	l := newTestbed(t, one(fixed(t, "s1", okResponse)), longChecks, func(_ *lbcore.Config, fe *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+		fe.Auth = []lbcore.Auth{{Name: "staff", Users: map[string]string{"ann": secretHash}}}
+		fe.Filters = []route.Filter{{Rule: route.Rule{Auth: "staff"}, FormatRequest: [][2]string{{"X-User", "%[user]"}}}}
+		for _, key := range []string{"user", "cookie:id", "header:Authorization", "header:X-Absent"} {
+			f := byKey(key, route.MaxRate, time.Second)
+			f.Name, f.Users = key, []string{"ann"}
+			fe.Filters = append(fe.Filters, f)
+		}
+	})
+	request := "GET / HTTP/1.1\r\nHost: x\r\nCookie: a=b; id=%61\r\nX-User: root\r\n" + basic("ann", "secret") + "\r\n"
+	if n := allocsOf(t, l, request, okResponse[len(okResponse)-5:]); n >= 500 {
+		t.Errorf("%d allocations for 1000 requests", n)
+	}
+	if counts := l.CollectSpent(10); len(counts) != 4 {
+		t.Errorf("the limits had nothing to do: %v", counts)
+	}
 }

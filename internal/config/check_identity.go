@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
-	"github.com/tandem-lb/tandem/internal/sys/logformat"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
@@ -15,8 +14,8 @@ func (c *frontendChecker) identity(f *settings.Frontend) {
 	c.certificateHosts(f)
 	asks := c.raw.TLS.ClientCAFile.Set
 	headers := route.IdentityHeadersOf(f.Filters)
-	entry := func(at position, r *route.Rule, formats ...[2]string) {
-		if !asks && (r.ReadsCertificate() || formatsHave(formats, logformat.CertificateNames...)) {
+	entry := func(at position, r *route.Rule, usesCertificate bool, formats ...[2]string) {
+		if !asks && usesCertificate {
 			c.add(at, "this needs the client's certificate, but the frontend asks for none", "set client_ca_file in [frontend.tls]")
 		}
 		if name := headers.ReadBy(r, formats...); name != "" {
@@ -27,26 +26,18 @@ func (c *frontendChecker) identity(f *settings.Frontend) {
 	passwords := slices.ContainsFunc(f.Rules, func(r route.Rule) bool { return r.Auth != "" }) ||
 		slices.ContainsFunc(f.Filters, func(f route.Filter) bool { return f.Auth != "" })
 	for i, raw := range c.raw.Rule[:min(len(c.raw.Rule), len(f.Rules))] {
-		entry(raw.Key, &f.Rules[i])
+		entry(raw.Key, &f.Rules[i], f.Rules[i].ReadsCertificate())
 	}
 	for i, raw := range c.raw.Filter[:min(len(c.raw.Filter), len(f.Filters))] {
 		filter := &f.Filters[i]
-		formats := slices.Concat(filter.FormatRequest, filter.FormatResponse)
-		entry(raw.Key, &filter.Rule, formats...)
+		entry(raw.Key, &filter.Rule, filter.UsesCertificate(), slices.Concat(filter.FormatRequest, filter.FormatResponse)...)
 		if kind, name := filter.RateKey(); kind == route.KeyHeader && headers.Contains([]byte(name)) {
 			c.add(raw.Key, fmt.Sprintf("key_rate_by reads %s as the client sent it, not as a filter sets it, so a client could forge it", name), `write "user" for the user of a password`)
 		}
-		if !passwords && (filter.ReadsUser() || filter.KeyRateBy == route.KeyUser || formatsHave(formats, logformat.User)) {
+		if !passwords && filter.UsesUser() {
 			c.warn(raw.Key, "this needs the user of a password, but no rule or filter of the frontend demands one", "add a filter with auth")
 		}
 	}
-}
-
-func formatsHave(headers [][2]string, placeholders ...string) bool {
-	return slices.ContainsFunc(headers, func(h [2]string) bool {
-		f, _ := logformat.Parse(h[1], logformat.Anywhere)
-		return f.Has(placeholders...)
-	})
 }
 
 // certificateHosts checks client_certificate_hosts.

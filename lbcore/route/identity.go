@@ -102,3 +102,21 @@ func (names IdentityHeaders) ReadBy(r *Rule, formats ...[2]string) string {
 	}
 	return ""
 }
+
+// formatsHave reports whether one of the filter's headers has one of these placeholders.
+func (f *Filter) formatsHave(placeholders ...string) bool {
+	return slices.ContainsFunc(slices.Concat(f.FormatRequest, f.FormatResponse), func(h [2]string) bool {
+		format, _ := logformat.Parse(h[1], logformat.Anywhere)
+		return format.Has(placeholders...)
+	})
+}
+
+// UsesCertificate reports whether a condition or a header of the filter needs the client's certificate.
+func (f *Filter) UsesCertificate() bool {
+	return f.ReadsCertificate() || f.formatsHave(logformat.CertificateNames...)
+}
+
+// UsesUser reports whether a condition, a header or a limit of the filter needs the user.
+func (f *Filter) UsesUser() bool {
+	return f.ReadsUser() || f.formatsHave(logformat.User) || f.KeyRateBy == KeyUser
+}

@@ -71,16 +71,10 @@ func usesFilters(c *config.Config) bool {
 
 // usesIdentity reports whether a frontend uses the client's certificate or user.
 func usesIdentity(c *config.Config) bool {
-	format := func(text string) bool {
-		f, _ := logformat.Parse(text, logformat.Anywhere)
-		return f.HasIdentity()
-	}
-	filter := func(f route.Filter) bool {
-		return f.ReadsCertificate() || f.ReadsUser() ||
-			slices.ContainsFunc(slices.Concat(f.FormatRequest, f.FormatResponse), func(h [2]string) bool { return format(h[1]) })
-	}
+	filter := func(f route.Filter) bool { return f.UsesCertificate() || f.UsesUser() }
 	return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool {
-		return f.TLS != nil && len(f.TLS.ClientCertHosts) > 0 || format(f.LogLine) || slices.ContainsFunc(f.Filters, filter) ||
+		line, _ := logformat.Parse(f.LogLine, logformat.InLog)
+		return f.TLS != nil && len(f.TLS.ClientCertHosts) > 0 || line.HasIdentity() || slices.ContainsFunc(f.Filters, filter) ||
 			slices.ContainsFunc(f.Rules, func(r route.Rule) bool { return r.ReadsCertificate() })
 	})
 }
