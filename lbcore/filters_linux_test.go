@@ -171,6 +171,18 @@ func TestAFilterAsksASignInService(t *testing.T) {
 	l.expectStatus(t, 503, "www", "/app", "Cookie: ann\r\n")
 }
 
+func TestASignInServiceCanBeAskedByItsOwnName(t *testing.T) {
+	l := withFilters(t, route.Filter{ForwardAuth: &route.ForwardAuth{Pool: "api", Host: "sso.example:9091", Path: "/", Timeout: time.Minute}})
+	must(t, l.Pool("api").Set(one(httpBackend(t, "sign-in", func(w http.ResponseWriter, r *http.Request) {
+		http.Error(w, r.Host+" for "+r.Header.Get("X-Forwarded-Host"), http.StatusForbidden)
+	}))))
+	c := l.dial()
+	c.send("GET / HTTP/1.1\r\nHost: shop.example\r\n\r\n")
+	if _, body := c.response(t, "GET"); body != "sso.example:9091 for shop.example\n" {
+		t.Errorf("the service was asked as %q", body)
+	}
+}
+
 func TestAFilterRequiresBackendsOnlyForItsPools(t *testing.T) {
 	require := func(pool string, count int) []route.Required { return []route.Required{{Pool: pool, Count: count}} }
 	l := withFilters(t,

@@ -41,7 +41,7 @@ var errNoDecision = errors.New("no backend of the sign-in service has decided")
 
 // newSubrequest makes a GET with these headers.
 func (a *forwardAuth) newSubrequest(host string, header textproto.MIMEHeader) *subrequest {
-	message := fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: %s\r\n", a.Path, cmp.Or(host, "localhost"))
+	message := fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: %s\r\n", a.Path, cmp.Or(a.Host, host, "localhost"))
 	for _, line := range headerLines(header, slices.Sorted(maps.Keys(header))...) {
 		message = fmt.Appendf(message, "%s: %s\r\n", line[0], line[1])
 	}

@@ -22,6 +22,10 @@ func InspectDocker(ctx context.Context, cfg config.Docker, self netip.Addr) (Doc
 	}
 	defer engine.Close()
 	s.Engine, s.Connected = engine.Version, true
+	static, err := engine.Static(ctx)
+	if err != nil {
+		return s, traefik.Preview{}, err
+	}
 	ids, err := engine.Running(ctx, docker.OwnLabels, docker.TraefikLabels)
 	var labelled []traefik.Container
 	for _, id := range ids {
@@ -33,7 +37,7 @@ func InspectDocker(ctx context.Context, cfg config.Docker, self netip.Addr) (Doc
 			s.Containers = append(s.Containers, ContainerStatus{Container: id[:min(len(id), 12)], Why: err.Error()})
 			continue
 		}
-		p := planContainer(of, cfg, self)
+		p := planContainer(of, cfg, self, static)
 		if !of.Running || !p.member() && p.problem == nil && len(p.ignored) == 0 {
 			continue
 		}
@@ -43,5 +47,7 @@ func InspectDocker(ctx context.Context, cfg config.Docker, self netip.Addr) (Doc
 		}
 	}
 	slices.SortFunc(s.Containers, func(a, b ContainerStatus) int { return strings.Compare(a.Container, b.Container) })
-	return s, traefik.Try(labelled), err
+	preview := traefik.Try(labelled)
+	preview.Static = static
+	return s, preview, err
 }

@@ -49,6 +49,7 @@ type containers struct {
 	log         *slog.Logger
 	agents      map[string]*containerAgent // by the container's ID
 	uninspected map[string]bool            // IDs of containers that the engine could not describe
+	static      *traefik.Static            // of the Traefik that was last seen on this host; it is kept when its container is removed
 	survived    chan string                // containers that still run although they were told to stop
 	stopping    chan struct{}              // closed by stop
 	stopOnce    sync.Once
@@ -228,6 +229,11 @@ func (c *containers) follow(ctx context.Context) (followed bool, err error) {
 
 // reconcileAll adds the running containers, and removes those that have ended.
 func (c *containers) reconcileAll(ctx context.Context, engine *docker.Engine) error {
+	static, err := engine.Static(ctx)
+	if err != nil {
+		return err
+	}
+	c.static = cmp.Or(static, c.static)
 	running, err := engine.Running(ctx, docker.OwnLabels, docker.TraefikLabels)
 	if err != nil {
 		return err
@@ -358,7 +364,11 @@ func (c *containers) reconcile(ctx context.Context, engine *docker.Engine, id st
 		c.end(id)
 		return nil
 	}
-	plan := planContainer(of, c.cfg.Docker, c.self)
+	if static := of.Static(); static != nil && !reflect.DeepEqual(static, c.static) && (c.static == nil || c.static.From == static.From) {
+		c.static = static
+		return c.reconcileAll(ctx, engine)
+	}
+	plan := planContainer(of, c.cfg.Docker, c.self, c.static)
 	cfg := c.agentOf(of, &plan)
 	if plan.member() && c.agents[id] == nil && len(c.agents) >= maxContainers {
 		plan = containerPlan{problem: fmt.Errorf("the limit of %d announced containers is reached", maxContainers)}

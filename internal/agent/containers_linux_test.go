@@ -63,7 +63,7 @@ func (e *engine) start() {
 		all := []any{}
 		for _, id := range slices.Sorted(maps.Keys(e.containers)) {
 			c := e.containers[id]
-			all = append(all, map[string]any{"Id": id, "Labels": c["Config"].(map[string]any)["Labels"]})
+			all = append(all, map[string]any{"Id": id, "Labels": c["Config"].(map[string]any)["Labels"], "Image": c["Config"].(map[string]any)["Image"]})
 		}
 		answer(w, all)
 	})
@@ -350,4 +350,28 @@ func TestASecondSignalEndsTheAgentsOfContainersAtOnce(t *testing.T) {
 	f.awaitServed("s1-shop-one web %d drain", port)
 	f.signals <- syscall.SIGTERM
 	f.exit(128 + int(syscall.SIGTERM))
+}
+
+func TestTheCommandOfTraefiksContainerIsRead(t *testing.T) {
+	e := newEngine(t)
+	e.run("private", 80, map[string]string{"traefik.http.routers.private.rule": "Host(`private.example.com`)"})
+	routes := func() int {
+		_, preview, err := agent.InspectDocker(t.Context(), config.Docker{Socket: e.socket}, netip.MustParseAddr("127.0.0.1"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return len(preview.Served)
+	}
+	if n := routes(); n != 1 {
+		t.Fatalf("%d routes without Traefik", n)
+	}
+	e.run("proxy", 443, nil)
+	e.set("proxy", "stop", func(state map[string]any) {
+		state["Running"] = false
+		e.containers["proxy"]["Args"] = []string{"--providers.docker.exposedbydefault=false"}
+		e.containers["proxy"]["Config"].(map[string]any)["Image"] = "traefik:v3.1"
+	})
+	if n := routes(); n != 0 {
+		t.Errorf("%d routes beside a stopped Traefik that hid the container", n)
+	}
 }

@@ -29,8 +29,8 @@ type containerPlan struct {
 func (p *containerPlan) member() bool { return len(p.apps) > 0 || p.document != nil }
 
 // planContainer reads a container's labels, for an agent that others reach at self.
-func planContainer(of docker.Container, cfg config.Docker, self netip.Addr) containerPlan {
-	labels, own := docker.Traefik(of), append(ownAddrs(), self)
+func planContainer(of docker.Container, cfg config.Docker, self netip.Addr, static *traefik.Static) containerPlan {
+	labels, own := docker.Traefik(of, static), append(ownAddrs(), self)
 	p, doc := containerPlan{tags: map[string]string{}}, labels.Document
 	if !labels.Disabled {
 		p.ignored = labels.Ignored()

@@ -64,12 +64,15 @@ func (c *checker) labels(raw *rawConfig) settings.Labels {
 // frontendLabels checks label_hosts and entrypoints; nil if the frontend takes no routes from labels.
 func (c *checker) frontendLabels(raw *rawFrontend, f *settings.Frontend) *settings.FrontendLabels {
 	if len(raw.LabelHosts.V) == 0 {
+		if len(raw.LabelMiddlewares.V) > 0 && !raw.LabelHosts.Bad {
+			c.warn(raw.LabelMiddlewares.At, "label_middlewares has no effect without label_hosts", `add label_hosts = ["*.example.com"]`)
+		}
 		if len(raw.Entrypoints.V) > 0 && !raw.LabelHosts.Bad {
 			c.warn(raw.Entrypoints.At, "entrypoints has no effect without label_hosts", `add label_hosts = ["*.example.com"]`)
 		}
 		return nil
 	}
-	l := &settings.FrontendLabels{Entrypoints: words(raw.Entrypoints), MaxBody: f.Limits.Body, FreeHeaders: maxHeaders - len(f.ResponseHeaders) - 1} // one is for Alt-Svc
+	l := &settings.FrontendLabels{Entrypoints: words(raw.Entrypoints), Middlewares: words(raw.LabelMiddlewares), MaxBody: f.Limits.Body, FreeHeaders: maxHeaders - len(f.ResponseHeaders) - 1} // one is for Alt-Svc
 	for _, t := range raw.LabelHosts.V {
 		host := strings.ToLower(strings.TrimSuffix(t.V, "."))
 		if host != "*" && !isHost(strings.TrimPrefix(host, "*.")) {

@@ -101,24 +101,25 @@ type rawFrontend struct {
 	RequestID     text `toml:"request_id_header" only:"http"`
 	HostHeader    text `toml:"host_header" only:"http"`
 
-	Mode            text           `toml:"mode" default:"http" oneof:"http,tcp,udp,forward,nat"`
-	NATSource       text           `toml:"nat_source" default:"vip"`
-	SNIPools        list           `toml:"sni_pools" max:"1000"`
-	PlainPool       text           `toml:"plain_pool"`
-	LabelHosts      list           `toml:"label_hosts" max:"100"`
-	Entrypoints     list           `toml:"entrypoints" max:"16"`
-	Redirect        text           `toml:"redirect" default:"none" oneof:"none,https"`
-	ResponseHeaders list           `toml:"response_headers" max:"64" only:"http"`
-	SourceRate      text           `toml:"source_rate"`
-	AccessLog       boolean        `toml:"access_log" default:"true"`
-	LogFormat       text           `toml:"log_format"`
-	ErrorPages      list           `toml:"error_pages" max:"64" only:"http"`
-	TLS             rawFrontendTLS `toml:"tls" switch:"true"`
-	HTTP3           boolean        `toml:"http3" default:"false"`
-	HTTP2           rawHTTP2       `toml:"http2"`
-	Compression     rawCompression `toml:"compression" switch:"true"`
-	Rule            []*rawRule     `toml:"rule" max:"10000"`
-	Filter          []*rawFilter   `toml:"filter" max:"64"`
+	Mode             text           `toml:"mode" default:"http" oneof:"http,tcp,udp,forward,nat"`
+	NATSource        text           `toml:"nat_source" default:"vip"`
+	SNIPools         list           `toml:"sni_pools" max:"1000"`
+	PlainPool        text           `toml:"plain_pool"`
+	LabelHosts       list           `toml:"label_hosts" max:"100"`
+	Entrypoints      list           `toml:"entrypoints" max:"16"`
+	LabelMiddlewares list           `toml:"label_middlewares" max:"16"`
+	Redirect         text           `toml:"redirect" default:"none" oneof:"none,https"`
+	ResponseHeaders  list           `toml:"response_headers" max:"64" only:"http"`
+	SourceRate       text           `toml:"source_rate"`
+	AccessLog        boolean        `toml:"access_log" default:"true"`
+	LogFormat        text           `toml:"log_format"`
+	ErrorPages       list           `toml:"error_pages" max:"64" only:"http"`
+	TLS              rawFrontendTLS `toml:"tls" switch:"true"`
+	HTTP3            boolean        `toml:"http3" default:"false"`
+	HTTP2            rawHTTP2       `toml:"http2"`
+	Compression      rawCompression `toml:"compression" switch:"true"`
+	Rule             []*rawRule     `toml:"rule" max:"10000"`
+	Filter           []*rawFilter   `toml:"filter" max:"64"`
 }
 
 type rawCompression struct {

@@ -90,6 +90,7 @@ type ForwardAuth struct {
 	Path    string        `json:"path"`              // may have a query
 	Headers []string      `json:"headers,omitempty"` // copied from the service's response to the request
 	Timeout time.Duration `json:"timeout"`
+	Host    string        `json:"host,omitempty"` // of the request to the service; empty: the client's
 }
 
 // HeaderEdit replaces the first match of Pattern in each line of a header.
@@ -145,6 +146,9 @@ func (f *Filter) Problems() []Problem {
 	if a := f.ForwardAuth; a != nil {
 		if a.Pool == "" || a.Timeout <= 0 {
 			c.add("forward_auth", 0, "", "a sign-in service needs a pool and a timeout")
+		}
+		if !visible([]byte(a.Host)) {
+			c.add("forward_auth", 0, "write it in ASCII", "%q is not a host", a.Host)
 		}
 		if !strings.HasPrefix(a.Path, "/") || !visible([]byte(a.Path)) || strings.Contains(a.Path, "#") {
 			c.add("forward_auth_path", 0, `for example "/oauth2/auth"`, "%q is not a path", a.Path)

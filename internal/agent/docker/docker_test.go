@@ -48,7 +48,7 @@ func FuzzAnswers(f *testing.F) {
 			return
 		}
 		if len(c.Labels) > 0 {
-			Apps(c, Traefik(c))
+			Apps(c, Traefik(c, nil))
 		}
 		if at, err := Place(c, 3000, "", netip.MustParseAddr("10.0.0.1")); err == nil && !at.IsValid() {
 			t.Errorf("%+v is placed nowhere", c)
@@ -92,7 +92,7 @@ func TestTraefiksLabelsMeanTheSame(t *testing.T) {
 	} {
 		c := Container{Name: "c", Labels: tc.labels, Exposed: []uint16{80, 443}}
 		var got []string
-		for _, app := range Apps(c, Traefik(c)) {
+		for _, app := range Apps(c, Traefik(c, nil)) {
 			got = append(got, strings.TrimSuffix(strings.TrimPrefix(fmt.Sprint(app.Labels), "map["), "]"))
 		}
 		text := strings.ReplaceAll(strings.Join(got, "; "), "tandem.", "")

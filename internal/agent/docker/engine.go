@@ -181,6 +181,11 @@ type Container struct {
 	Published   []Published   // TCP ports
 	Networks    []Network     // sorted by name
 	Aliases     []string      // its other names on them
+
+	Image      string
+	Args       []string // of its program
+	Mounts     []string // paths in the container
+	TraefikEnv []string // its variables that begin with TRAEFIK_
 }
 
 // Published is a port of the host that leads to a port of a container.
@@ -211,13 +216,17 @@ func (e *Engine) Container(ctx context.Context, id string) (Container, error) {
 
 // inspected is the part of an engine's answer about a container that is needed.
 type inspected struct {
-	ID    string `json:"Id"`
-	Name  string
-	State struct {
+	ID     string `json:"Id"`
+	Name   string
+	Args   []string
+	Mounts []struct{ Destination string }
+	State  struct {
 		Running, Paused bool
 		Health          *struct{ Status string }
 	}
 	Config struct {
+		Image        string
+		Cmd, Env     []string
 		Labels       map[string]string
 		ExposedPorts map[string]struct{}
 		StopSignal   string
@@ -245,6 +254,14 @@ func parseContainer(data []byte) (Container, error) {
 	c := Container{
 		ID: in.ID, Name: strings.TrimPrefix(in.Name, "/"), Labels: in.Config.Labels, Running: in.State.Running, Paused: in.State.Paused,
 		StopSignal: in.Config.StopSignal, HostNetwork: in.HostConfig.NetworkMode == "host",
+	}
+	c.Image, c.Args = in.Config.Image, in.Args
+	if len(c.Args) < len(in.Config.Cmd) { // without an entrypoint, the first word of the command is not among them
+		c.Args = in.Config.Cmd
+	}
+	c.TraefikEnv = slices.DeleteFunc(in.Config.Env, func(v string) bool { return !strings.HasPrefix(v, "TRAEFIK_") })
+	for _, m := range in.Mounts {
+		c.Mounts = append(c.Mounts, m.Destination)
 	}
 	if h := in.State.Health; h != nil && h.Status != "none" {
 		c.Health = h.Status

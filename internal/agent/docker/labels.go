@@ -23,9 +23,9 @@ type App struct {
 	Labels  map[string]string // Tandem's labels for it, in lower case
 }
 
-// Traefik reads Traefik's labels of a container.
-func Traefik(c Container) *traefik.Definition {
-	doc := traefik.Document{Name: c.Name, Project: c.Labels["com.docker.compose.project"], Labels: map[string]string{}}
+// Traefik reads Traefik's labels of a container. static is that of the Traefik on its host, or nil.
+func Traefik(c Container, static *traefik.Static) *traefik.Definition {
+	doc := traefik.Document{Name: c.Name, Project: c.Labels["com.docker.compose.project"], Labels: map[string]string{}, Static: static.For(c.Labels)}
 	doc.Aliases = append([]string{c.Name}, c.Aliases...)
 	if service := c.Labels["com.docker.compose.service"]; service != "" && doc.Project != "" {
 		doc.Name, doc.Aliases = service+"_"+doc.Project, append(doc.Aliases, service)

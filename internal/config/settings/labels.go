@@ -28,10 +28,11 @@ type Labels struct {
 type FrontendLabels struct {
 	Hosts       []string `json:"hosts"` // in lower case: exact, "*.example.com" for one label, or "*" for all
 	Entrypoints []string `json:"entrypoints"`
-	Orders      bool     `json:"orders,omitempty"`    // some of Hosts need certificates
-	Certified   []string `json:"certified,omitempty"` // names of the frontend's own certificates
-	MaxBody     int64    `json:"max_body,omitempty"`  // the frontend's
-	FreeHeaders int      `json:"free_headers"`        // how many headers of a response a rule can change beside the frontend's
+	Middlewares []string `json:"middlewares,omitempty"` // come before those of each router
+	Orders      bool     `json:"orders,omitempty"`      // some of Hosts need certificates
+	Certified   []string `json:"certified,omitempty"`   // names of the frontend's own certificates
+	MaxBody     int64    `json:"max_body,omitempty"`    // the frontend's
+	FreeHeaders int      `json:"free_headers"`          // how many headers of a response a rule can change beside the frontend's
 }
 
 // CoversHost reports whether one of the patterns includes a host, or a pattern.

@@ -90,7 +90,7 @@ var others = map[string]string{
 	"syslog": `["udp://127.0.0.1"]`, "log_format": `"tcplog"`, "plain_pool": "", "trusted_header": `"X-Other"`, "pools": `["api"]`, "require_backends": `["web=3"]`, "nameservers": `["10.0.0.3"]`,
 	"format_request_headers": `["X-Other: %ci"]`, "format_response_headers": `["X-Other: %s"]`, "admins": `["other:$2a$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy"]`,
 	"consul.address": `"http://127.0.0.1:8501"`, "algorithms": `["gzip"]`, "hold_time": `"12s"`, "users": `["other:$2a$10$N9qo8uLOickgx2ZMRZoMyeIjZAgcfl7p92ldGxad68LJZdL17lhWy"]`,
-	"raw_paths": "", "label_hosts": `["*.other.example"]`, "entrypoints": `["other"]`, "labels.forward_auth": `["other=web"]`,
+	"raw_paths": "", "label_hosts": `["*.other.example"]`, "entrypoints": `["other"]`, "label_middlewares": `["other"]`, "labels.forward_auth": `["other=web"]`,
 	"cors_origins": `["https://other.example"]`, "cors_methods": `["PATCH"]`, "cors_headers": `["X-Other"]`, "cors_expose_headers": `["X-Other"]`,
 	"response_status": `["404"]`, "response_header": `["X-Other"]`, "response_header_regex": `["X-Other: a"]`, "not_response_header": `["X-Other"]`,
 	"vrrp.group": "", "vrrp.interval": `"2s"`, "vrrp.addresses": "", "vrrp.peers": `["192.168.42.13"]`,

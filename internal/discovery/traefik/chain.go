@@ -38,7 +38,7 @@ func (c *chain) append(name string, m *middleware, f *settings.Routes, signInPoo
 	if m.allow != nil || m.signIn != nil {
 		filter := route.Filter{Rule: route.Rule{Name: name + provider}, Attached: true, Allow: m.allow}
 		if m.signIn != nil {
-			filter.ForwardAuth = &route.ForwardAuth{Pool: signInPool, Path: m.signIn.path, Headers: m.signIn.headers, Timeout: signInTimeout}
+			filter.ForwardAuth = &route.ForwardAuth{Pool: signInPool, Host: m.signIn.authority, Path: m.signIn.path, Headers: m.signIn.headers, Timeout: signInTimeout}
 		}
 		if problems := filter.Problems(); len(problems) > 0 {
 			return errors.New(problems[0].Msg)

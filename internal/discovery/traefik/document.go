@@ -30,6 +30,7 @@ type Document struct {
 	Labels  map[string]string `json:"labels"`            // those with Prefix
 	Apps    []App             `json:"apps,omitempty"`    // one for each app that its agent announces, in that order
 	Problem string            `json:"problem,omitempty"` // why a service has no app
+	Static  *Static           `json:"static,omitempty"`  // of the Traefik on its host
 }
 
 // App says what an announced app stands for.
@@ -49,7 +50,7 @@ func (d Document) Encode() ([]byte, error) {
 }
 
 func (d *Document) within(size int) error {
-	if size > MaxDocument || len(d.Labels) > maxLabels || len(d.Apps) > maxApps || len(d.Aliases) > maxAliases {
+	if size > MaxDocument || len(d.Labels) > maxLabels || len(d.Apps) > maxApps || len(d.Aliases) > maxAliases || len(d.Static.entrypoints()) > maxEntrypoints {
 		return fmt.Errorf("it has %d of Traefik's labels with %d bytes, and %d services; the limits are %d, %d and %d",
 			len(d.Labels), size, len(d.Apps), maxLabels, MaxDocument, maxApps)
 	}

@@ -40,8 +40,10 @@ func (o *options) take(key string) string {
 	return o.values[key]
 }
 
-func (o *options) list(key string) (items []string) {
-	for item := range strings.SplitSeq(o.take(key), ",") {
+func (o *options) list(key string) []string { return split(o.take(key)) }
+
+func split(list string) (items []string) {
+	for item := range strings.SplitSeq(list, ",") {
 		if item = strings.TrimSpace(item); item != "" {
 			items = append(items, item)
 		}
@@ -140,10 +142,16 @@ func (d *Definition) sort(label, value string, groups map[string]map[string]*opt
 		d.unreadable = cmp.Or(d.unreadable, fmt.Sprintf("the label %s is unknown, and may be meant to protect it", label))
 	default:
 		group, key := groups[strings.ToLower(parts[2])], strings.ToLower(parts[4])
-		if group[parts[3]] == nil {
-			group[parts[3]] = newOptions()
+		name := parts[3]
+		for known := range group { // Traefik joins the spellings of a name under the first
+			if strings.EqualFold(known, name) {
+				name = known
+			}
 		}
-		o := group[parts[3]]
+		if group[name] == nil {
+			group[name] = newOptions()
+		}
+		o := group[name]
 		if old, twice := o.values[key]; twice && old != value {
 			d.unreadable = cmp.Or(d.unreadable, fmt.Sprintf("the labels %s and %s contradict each other", o.labels[key], label))
 		}
@@ -180,6 +188,9 @@ func (d *Definition) router(name string, o *options) *router {
 	r := &router{
 		name: name, rule: cmp.Or(o.take("rule"), "Host(`"+Normalize(d.Name)+"`)"), middlewares: o.list("middlewares"),
 		entrypoints: slices.Sorted(slices.Values(o.list("entrypoints"))), service: strings.TrimSuffix(o.take("service"), provider),
+	}
+	if len(r.entrypoints) == 0 {
+		r.entrypoints = d.Static.defaultEntrypoints()
 	}
 	r.priority = cmp.Or(o.number("priority", 0), int64(len(r.rule)))
 	r.tls = len(o.below("tls")) > 0 && !strings.EqualFold(o.values["tls"], "false")

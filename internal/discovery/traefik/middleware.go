@@ -42,6 +42,7 @@ type middleware struct {
 // signIn is a service for forward authentication.
 type signIn struct {
 	host, port, path string
+	authority        string // host and port as the address has them
 	headers          []string
 }
 
@@ -145,7 +146,7 @@ func readForwardAuth(d *Definition, o *options, m *middleware) error {
 	if err != nil || u.Hostname() == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" {
 		return errors.New("its address is not a URL with http or https, and without a password")
 	}
-	m.signIn.host, m.signIn.path = strings.ToLower(u.Hostname()), u.RequestURI()
+	m.signIn.host, m.signIn.authority, m.signIn.path = strings.ToLower(u.Hostname()), u.Host, u.RequestURI()
 	m.signIn.port = cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme])
 	return nil
 }

@@ -26,6 +26,11 @@ func (t *translator) place(r *defined[router], all []*defined[router]) (places [
 				continue
 			}
 			listens = true
+			static, from := t.staticOn(r, f)
+			if static.Redirects && !f.TLS && !t.redirected(r.is) {
+				t.note(r.by[0], false, `the router %s gets no plain HTTP, which the container %s redirects; before you remove that container, replace label_hosts of the frontend %s by redirect = "https"`, r.is.name, from, f.Frontend)
+				continue
+			}
 			p := &placement{defined: r, frontend: f, matches: confine(r.is.matches, f.Labels.Hosts)}
 			if len(p.matches) == 0 {
 				continue
@@ -37,7 +42,10 @@ func (t *translator) place(r *defined[router], all []*defined[router]) (places [
 			}
 			if f.TLS && !r.is.tls && !t.onlyTLS(r.is) {
 				switch rival := tlsRival(p, all); {
-				case rival == nil && (len(r.is.entrypoints) > 0 || !plain):
+				case rival == nil && (len(r.is.entrypoints) > 0 || !plain || static.TLS):
+				case rival == nil && !t.redirected(r.is):
+					t.note(r.by[0], false, "the router %s gets only plain HTTP, since it has no label for TLS and names no entrypoint; for HTTPS, add tls=true or entrypoints=web,websecure", r.is.name)
+					continue
 				case rival == nil || rival.rule == r.is.rule:
 					continue
 				case !t.protects(r.is):

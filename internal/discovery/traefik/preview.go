@@ -11,6 +11,7 @@ type Preview struct {
 	Result
 	Hosts       []string // that the routers name, sorted; "*" if one names none
 	Entrypoints []string // that they name, sorted
+	Static      *Static  // of the Traefik on the host; nil: none was found
 }
 
 // Try returns a [Preview]. Its frontends are called "http" and "https".

@@ -112,6 +112,8 @@ func Translate(cfg settings.Labels, frontends []settings.Routes, containers []Co
 	for _, c := range containers {
 		switch {
 		case c.Disabled:
+		case !c.Exposed(cfg) && cfg.ExposedByDefault:
+			t.note(&c, false, "its labels are ignored, since it lacks traefik.enable=true and the container %s asks for that; before you remove that container, set labels.exposed_by_default = false", c.Static.From)
 		case !c.Exposed(cfg):
 			t.note(&c, false, "its labels are ignored, since it lacks traefik.enable=true")
 		default:
@@ -125,6 +127,8 @@ func Translate(cfg settings.Labels, frontends []settings.Routes, containers []Co
 		}
 		if c.unreadable != "" {
 			t.closed[c] = c.unreadable
+		} else if c.Static != nil && c.Static.Excludes != "" && len(c.routers) > 0 {
+			t.closed[c] = fmt.Sprintf("the container %s may give it none, since %s; give traefik.enable=false to those that must have none, and remove that container", c.Static.From, c.Static.Excludes)
 		}
 		if len(c.routers)+len(c.middlewares) == 0 && c.unreadable == "" {
 			t.note(c, false, "it has no router of its own")
@@ -187,12 +191,13 @@ func NewNote(container, text string, closed bool) Note {
 // placement is a router on one frontend.
 type placement struct {
 	*defined[router]
-	frontend *settings.Routes
-	matches  []match // with the hosts that it gets there
-	chain    chain
-	signIns  []string // services that its middlewares ask
-	rules    []route.Rule
-	problem  string // why it responds with 404
+	frontend    *settings.Routes
+	matches     []match  // with the hosts that it gets there
+	middlewares []string // with those of its frontend
+	chain       chain
+	signIns     []string // services that its middlewares ask
+	rules       []route.Rule
+	problem     string // why it responds with 404
 }
 
 // placeAll puts the routers on their frontends, and finds the containers whose protection cannot be honoured.
@@ -246,7 +251,11 @@ const noService = "noop@internal"
 
 // build makes the rules of a placement. filters has the names of the filters that labels have added to its frontend.
 func (t *translator) build(p *placement, filters map[string]bool) error {
-	names, err := t.expand(p.is.middlewares, nil)
+	var err error
+	if p.middlewares, err = t.middlewaresOf(p); err != nil {
+		return err
+	}
+	names, err := t.expand(p.middlewares, nil)
 	if err != nil {
 		return err
 	}
@@ -336,6 +345,9 @@ func (t *translator) apply(p *placement, name string) error {
 	}
 	m, pool := variants[0].is, ""
 	if m.signIn != nil {
+		if len(p.chain.request) > 0 {
+			t.note(p.by[0], false, "the sign-in service of the router %s gets the client's headers without the changes of the middlewares before %s", p.is.name, name)
+		}
 		if pool = t.cfg.ForwardAuth[m.signIn.host]; pool == "" {
 			service, err := t.signInService(m.signIn, variants[0].by[0].Project)
 			if err != nil {
@@ -349,7 +361,8 @@ func (t *translator) apply(p *placement, name string) error {
 
 // within reports whether a filter of the configuration applies to all requests of the placement.
 func (p *placement) within(f *route.Filter) bool {
-	if len(f.Methods)+len(f.Paths)+len(f.Prefixes)+len(f.Headers)+len(f.HeaderRegex)+len(f.QueryRegex)+len(f.Sources) > 0 || f.Regex+f.HostRegex != "" || f.Negates() {
+	if len(f.Methods)+len(f.Paths)+len(f.Prefixes)+len(f.Headers)+len(f.HeaderRegex)+len(f.QueryRegex)+len(f.Sources) > 0 || f.Regex+f.HostRegex != "" || f.Negates() ||
+		len(f.Pools) > 0 || f.ReadsCertificate() || f.ReadsUser() || f.ReadsResponse() {
 		return false
 	}
 	for _, m := range p.matches {
@@ -467,7 +480,7 @@ func (t *translator) emit(all []*placement) {
 		}
 		if open {
 			out.Names = t.certify(p, out.Names)
-			served := Served{Router: p.is.name, Rule: p.is.rule, Frontend: f.Frontend, Service: p.is.service, Middlewares: p.is.middlewares}
+			served := Served{Router: p.is.name, Rule: p.is.rule, Frontend: f.Frontend, Service: p.is.service, Middlewares: p.middlewares}
 			for _, c := range p.by {
 				served.Containers = append(served.Containers, c.Name)
 			}
@@ -518,5 +531,5 @@ func (d *Definition) PoolOf(app int) string {
 
 // Exposed reports whether the container's labels count.
 func (d *Definition) Exposed(cfg settings.Labels) bool {
-	return !d.Disabled && (d.enabled || cfg.ExposedByDefault)
+	return !d.Disabled && (d.enabled || cfg.ExposedByDefault && (d.Static == nil || !d.Static.Hides))
 }

@@ -39,6 +39,7 @@ func DockerFindings(ctx context.Context, socket, advertise string) []doctor.Find
 		})
 	}
 	if len(preview.Hosts) > 0 {
+		found = append(found, staticFindings(preview.Static)...)
 		fix := fmt.Sprintf("allow their hosts in a [[frontend]]: label_hosts = %s", tomlList(preview.Hosts))
 		if odd := slices.DeleteFunc(preview.Entrypoints, func(e string) bool { return slices.Contains([]string{"web", "http", "websecure", "https"}, e) }); len(odd) > 0 {
 			fix += fmt.Sprintf("\nand give each of these to the frontend that it stands for: entrypoints = %s", tomlList(odd))
@@ -48,6 +49,48 @@ func DockerFindings(ctx context.Context, socket, advertise string) []doctor.Find
 			Why: "Balancers follow them only for the hosts that a frontend allows. 'tandem status' on a balancer shows what it has made of them, with the containers of other hosts.",
 			Fix: fix,
 		})
+	}
+	return found
+}
+
+// staticFindings describe what Traefik's own configuration does for the containers, which their labels do not show.
+func staticFindings(s *traefik.Static) (found []doctor.Finding) {
+	if s == nil || s.Unknown != "" {
+		what := "No container of Traefik is on this host, so its own configuration is not known."
+		if s != nil {
+			what = fmt.Sprintf("The configuration of Traefik in the container %s is not known, since %s.", s.From, s.Unknown)
+		}
+		return []doctor.Finding{{
+			ID: "traefik-static-unknown", Level: doctor.Warning, What: what,
+			Why: "It may protect apps: by the middlewares, TLS options and redirections of an entrypoint, by exposedByDefault and by constraints. The findings above leave that out.",
+			Fix: "look for these there; label_middlewares and redirect of a [[frontend]], [frontend.tls] and labels.exposed_by_default do the same",
+		}}
+	}
+	add := func(fix, format string, args ...any) {
+		found = append(found, doctor.Finding{
+			ID: "traefik-static", Level: doctor.Warning, What: fmt.Sprintf("In the container %s, ", s.From) + fmt.Sprintf(format, args...), Fix: fix,
+			Why: "Balancers follow that only while the container exists, even if it is stopped.",
+		})
+	}
+	if s.Hides {
+		add("in [labels]: exposed_by_default = false", "Traefik gives routes only to containers with traefik.enable=true.")
+	}
+	if s.For(nil) != nil && s.For(nil).Excludes != "" {
+		add("give traefik.enable=false to the other containers", "Traefik gives routes only to some containers: %s.", s.For(nil).Excludes)
+	}
+	for _, e := range s.Entrypoints {
+		if len(e.Middlewares) > 0 {
+			add("in its [[frontend]]: label_middlewares = "+tomlList(e.Middlewares), "all routers of the entrypoint %s get the middlewares %s.", e.Name, strings.Join(e.Middlewares, ", "))
+		}
+		if e.TLSOptions != "" {
+			add("set the same in [frontend.tls]", "the entrypoint %s has the TLS options %s.", e.Name, e.TLSOptions)
+		}
+		if e.Redirects {
+			add(`in its [[frontend]]: redirect = "https"`, "the entrypoint %s redirects all requests.", e.Name)
+		}
+		if e.Default {
+			add("give each router the label entrypoints", "routers that name no entrypoint get %s.", e.Name)
+		}
 	}
 	return found
 }
@@ -69,6 +112,9 @@ func containerFindings(c agent.ContainerStatus, preview *traefik.Preview) (found
 	}
 	closed := false
 	for _, n := range preview.Notes {
+		if n.Container == c.Container && !n.Closed && !slices.Contains(c.Ignored, n.Text) {
+			add(doctor.Finding{ID: "traefik-note", Level: doctor.Note}, "The container %s: %s.", c.Container, n.Text)
+		}
 		if n.Container == c.Container && n.Closed && n.Text != c.Why {
 			closed = true
 			add(doctor.Finding{ID: "traefik-rule-unknown", Level: doctor.Warning, Why: "Balancers respond to those requests with 404, unless their file or another host has what is missing."}, "The container %s: %s.", c.Container, n.Text)
