@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -47,8 +48,10 @@ service (systemd: EnvironmentFile). Relative names of certificates and other fil
 up beside the file that names them.
 
 The exit code is 1 if a line was left out that refuses requests, or asks for a certificate or
-a password: the new file would let in more than the old one. When you have dealt with such a
-line, accept it by --accept FILE:LINE. Then make the key files: tandem keygen.`,
+a password: the new file would let in more than the old one. It is also 1 if the new file
+would not serve what the old one served, because an address, a server, a route, a redirect or
+a rewrite is missing. When you have dealt with such a line, accept it by --accept FILE:LINE.
+Then make the key files: tandem keygen.`,
 		Example: `  tandem import /etc/haproxy/haproxy.cfg /etc/keepalived/keepalived.conf > tandem.toml
   tandem import --compare /etc/haproxy/haproxy.cfg > tandem.toml
   tandem import --node lb1 keepalived.conf`,
@@ -99,7 +102,7 @@ line, accept it by --accept FILE:LINE. Then make the key files: tandem keygen.`,
 	f.BoolVar(&asJSON, "json", false, "print configuration and report as JSON")
 	f.BoolVar(&all, "all", false, "report what was taken, too")
 	f.BoolVar(&comparison, "compare", false, "ask HAProxy and Tandem the same requests, and show what differs")
-	f.StringArrayVar(&accepted, "accept", nil, "a line, as FILE:LINE, that may let in more than before")
+	f.StringArrayVar(&accepted, "accept", nil, "a line, as FILE:LINE, that may let in more or serve less than before")
 	return cmd
 }
 
@@ -126,19 +129,27 @@ func compared(cmd *cobra.Command, o compare.Options) error {
 	return r.Print(cmd.ErrOrStderr())
 }
 
-// checkAccepted returns an error if the new configuration refuses less than its sources did. So a script does not use it by
-// accident.
+// checkAccepted returns an error if the new configuration refuses or serves less than its sources did. So a script does
+// not use it by accident.
 func checkAccepted(report []importer.Item, accepted []string) error {
-	var places []string
+	var open, unserved []string
 	for _, i := range report {
-		if at := fmt.Sprintf("%s:%d", i.File, i.Line); i.LetsIn && !slices.Contains(accepted, at) {
-			places = append(places, at)
+		switch at := fmt.Sprintf("%s:%d", i.File, i.Line); {
+		case slices.Contains(accepted, at):
+		case i.LetsIn:
+			open = append(open, at)
+		case i.Unserved:
+			unserved = append(unserved, at)
 		}
 	}
-	if len(places) == 0 {
-		return nil
+	var errs []error
+	if len(open) > 0 {
+		errs = append(errs, fmt.Errorf("the new configuration lets in more than %s did: see the report, add allow, deny or rules to the frontend, then import again with --accept %s", strings.Join(open, ", "), open[0]))
 	}
-	return fmt.Errorf("the new configuration lets in more than %s did: see the report, add allow, deny or rules to the frontend, then import again with --accept %s", strings.Join(places, ", "), places[0])
+	if len(unserved) > 0 {
+		errs = append(errs, fmt.Errorf("the new configuration does not serve what %s served: see the report, add what is missing, then import again with --accept %s", strings.Join(unserved, ", "), unserved[0]))
+	}
+	return errors.Join(errs...)
 }
 
 func readBounded(name string) ([]byte, error) {

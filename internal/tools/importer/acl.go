@@ -33,6 +33,7 @@ type reader struct {
 	passwords bool        // the conditions may ask for a password
 	at        position    // the http-request line with the condition; zero: the condition comes after all of these
 	before    []directive // lines of the frontend, if body belongs to a backend
+	upstream  []directive // lines of the backends, if body belongs to a frontend and its conditions may test responses
 	readFile  func(string) ([]byte, error)
 }
 
@@ -70,7 +71,7 @@ func (r reader) condition(w []string, unless bool) (alternatives [][]literal, er
 		if err != nil {
 			return nil, err
 		}
-		l.negated = negated
+		l.negated = l.negated != negated
 		now = append(now, l)
 		i += n
 	}
@@ -112,8 +113,21 @@ func (r reader) part(w []string) (l literal, n int, err error) {
 	if end < 2 {
 		return l, 0, errors.New("its condition has a { without a }")
 	}
-	l.any, err = r.criterion(w[1:end])
+	w, l.negated = presence(w[1:end])
+	l.any, err = r.criterion(w)
 	return l, end + 1, err
+}
+
+// headerCount matches the fetches that count a header.
+var headerCount = lazyregexp.New(`^((req\.|res\.)?f?|s)hdr_cnt\(`)
+
+// presence turns a criterion for a missing header into one for its presence, which is to be negated. It returns any other
+// criterion unchanged.
+func presence(w []string) (criterion []string, negated bool) {
+	if headerCount().MatchString(w[0]) && slices.Contains([]string{"0", "eq 0", "le 0", "lt 1"}, strings.TrimPrefix(strings.Join(w[1:], " "), "-m int ")) {
+		return []string{w[0], "gt", "0"}, true
+	}
+	return w, false
 }
 
 // predefined are ACLs that exist without a definition (configuration.txt, 7.4).
@@ -125,8 +139,13 @@ var predefined = map[string][]string{
 
 // named finds an ACL by name. Several lines with one name are alternatives.
 func (r reader) named(name string) (l literal, err error) {
-	for _, d := range r.index(r.body).acls[name] {
-		any, err := r.criterion(d.words[2:])
+	definitions := r.index(r.body).acls[name]
+	for _, d := range definitions {
+		w := d.words[2:]
+		if len(definitions) == 1 {
+			w, l.negated = presence(w)
+		}
+		any, err := r.criterion(w)
 		if err != nil {
 			return l, err
 		}
@@ -297,6 +316,8 @@ func (r reader) criterion(w []string) ([]match, error) {
 	case len(s.patterns) == 0 && s.listed:
 		return nil, nil // it never matches
 	case len(s.patterns) == 0:
+	case s.fetch == "fhdr_cnt" && s.arg != "" && slices.Contains([]string{"gt 0", "ge 1"}, strings.Join(s.patterns, " ")):
+		return []match{{headers: []string{s.arg}}}, nil
 	case s.fetch == "hdr_cnt" && s.arg != "":
 		switch strings.Join(s.patterns, " ") {
 		case "gt 0", "ge 1":

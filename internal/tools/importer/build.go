@@ -254,7 +254,7 @@ func Import(sources []Source, o Options) (Result, error) {
 	for _, f := range finish {
 		f()
 	}
-	return Result{TOML: text, Report: sanitize(sorted(b.items, b.files))}, nil
+	return Result{TOML: text, Report: sanitize(b.markUnserved(sorted(b.items, b.files)))}, nil
 }
 
 // repair removes parts that package config does not accept, until it accepts the rest.

@@ -21,6 +21,8 @@ type proxy struct {
 	protocolSet    *tlsKeys // TLS settings for the servers; nil: no server yet
 	proto          string   // PROXY header for the servers: v1, v2, or "none"; "": no server yet
 	check          string   // the option that selects the kind of check; "": only connect
+	checkMethod    bool     // a line has named the method of the HTTP check
+	forwardsFor    bool     // option forwardfor adds X-Forwarded-For, here or in one of its backends
 	servers        []*server
 	steps          []checkStep // of tcp-check
 	stepsFrom      position
@@ -384,6 +386,7 @@ func (b *builder) upgrade(p *proxy) {
 func (b *builder) survey() {
 	for _, p := range b.proxies {
 		b.userSets = b.userSets || p.needsPassword()
+		p.forwardsFor = slices.ContainsFunc(append(b.backendsOf(p), p), (*proxy).addsForwardedFor)
 		for _, d := range p.body {
 			if len(d.words) > 1 && (d.words[0] == "default_backend" || d.words[0] == "use_backend") {
 				b.reached[d.words[1]] = true

@@ -36,7 +36,7 @@ func (b *builder) frontends(p *proxy, name string) {
 			at, ok := listenOf(addr)
 			listen, less := b.listen(d, at)
 			if !ok {
-				lost = fmt.Sprintf("nothing listens at %s: an IP address and a port are needed, or a range of at most %d ports", addr, maxRange)
+				lost = fmt.Sprintf(notListening+"%s: an IP address and a port are needed, or a range of at most %d ports", addr, maxRange)
 				continue
 			}
 			f := b.add("[[frontend]]", d.position)
@@ -393,7 +393,7 @@ func (b *builder) listen(d directive, at netip.AddrPort) (value, less string) {
 		case other.Addr().IsUnspecified():
 			return at.String(), ""
 		default:
-			value, less = at.String(), "it is for IPv6 alone, since another line has this port at an IPv4 address: give each further IPv4 address a [[frontend]]"
+			value, less = at.String(), onlyIPv6+", since another line has this port at an IPv4 address: give each further IPv4 address a [[frontend]]"
 		}
 	}
 	return value, less

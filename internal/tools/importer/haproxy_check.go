@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -141,28 +142,31 @@ func (p *proxy) finishCheck(checked bool) {
 	}
 }
 
-// httpchk parses option httpchk [METHOD] URI [VERSION]. The version may include headers (configuration.txt, 4.2).
+// httpchk parses option httpchk [METHOD] URI [VERSION]. The version may include headers (configuration.txt, 4.2). This
+// line and http-check send describe one request, in either order: each part comes from the last line that names it.
 func (p *proxy) httpchk(d directive) (string, string) {
-	method, uri, version := "OPTIONS", "/", ""
-	switch w := d.words[2:]; len(w) {
-	case 0:
-		for _, before := range p.body {
-			if before.position == d.position {
-				break
-			}
-			if len(before.words) > 2 && before.words[0] == "http-check" && before.words[1] == "send" {
-				return Taken, fmt.Sprintf("line %d defines the request", before.line)
-			}
-		}
-	case 1:
+	method, uri, version := "", "", ""
+	switch w := d.words[2:]; {
+	case len(w) == 0 || p.requestReplaced(d):
+	case len(w) == 1:
 		uri = w[0]
 	default:
 		method, uri, version = w[0], w[1], strings.Join(w[2:], " ")
 	}
-	p.pool.set("check.http", quote(uri), d.position)
-	note := p.method(method, d)
-	for _, line := range strings.Split(version, "\n")[1:] {
+	if uri != "" || !p.pool.has("check.http") {
+		p.pool.set("check.http", quote(cmp.Or(uri, "/")), d.position)
+	}
+	note := ""
+	if method != "" {
+		note = p.method(method, d)
+	} else if !p.checkMethod {
+		p.pool.set("check.method", quote("OPTIONS"), d.position)
+	}
+	for i, line := range strings.Split(version, "\n")[1:] {
 		if name, value, is := strings.Cut(strings.TrimSpace(line), ":"); is {
+			if i == 0 {
+				p.dropCheckHeaders()
+			}
 			p.header(name, strings.TrimSpace(value), d)
 		}
 	}
@@ -170,6 +174,29 @@ func (p *proxy) httpchk(d directive) (string, string) {
 		return Changed, note
 	}
 	return Taken, "check.http"
+}
+
+func isHTTPCheckOption(d directive) bool { return optionOf(d.words, "option") == "httpchk" }
+
+func isHTTPCheckSend(d directive) bool { return optionOf(d.words, "http-check") == "send" }
+
+// requestReplaced reports whether HAProxy ignores the request in a line of option httpchk. A section that describes a
+// request inherits no part of one, and a second option replaces the first unless http-check send has been merged into it.
+func (p *proxy) requestReplaced(d directive) bool {
+	i := slices.IndexFunc(p.body, func(x directive) bool { return x.position == d.position })
+	section := p.body[p.own:]
+	if i < p.own {
+		if slices.ContainsFunc(section, isHTTPCheckOption) || slices.ContainsFunc(section, isHTTPCheckSend) {
+			return true
+		}
+		section = p.body[:p.own]
+	}
+	return slices.ContainsFunc(p.body[i+1:], isHTTPCheckOption) && !slices.ContainsFunc(section, isHTTPCheckSend)
+}
+
+// dropCheckHeaders removes the headers of earlier lines, which a line with headers replaces as a whole.
+func (p *proxy) dropCheckHeaders() {
+	p.pool.lines = slices.DeleteFunc(p.pool.lines, func(l line) bool { return l.key == "check.host" || l.key == "check.headers" })
 }
 
 // namesHost reports whether an HTTP check has a Host header: from option httpchk, or from an http-check send before or
@@ -182,6 +209,7 @@ func (p *proxy) namesHost() bool {
 
 // method sets the method of a check. The note says if the method had to change.
 func (p *proxy) method(method string, d directive) (note string) {
+	p.checkMethod = true
 	p.pool.lines = slices.DeleteFunc(p.pool.lines, func(l line) bool { return l.key == "check.method" })
 	switch method {
 	case "GET": // the default
@@ -229,7 +257,7 @@ func (p *proxy) httpCheck(d directive) (string, string) {
 }
 
 // otherCheck reports a step that does not belong to the check of the servers; became is "" for all others. A check makes
-// one connection. HAProxy ignores the steps of defaults if the section has steps of its own.
+// one connection. HAProxy ignores the steps of defaults if the section has steps or an option httpchk of its own.
 func (p *proxy) otherCheck(d directive) (became, note string) {
 	isStep := func(x directive) bool {
 		return x.words[0] == d.words[0] && len(x.words) > 1 && (x.words[1] == "connect" || x.words[1] == "expect" || strings.HasPrefix(x.words[1], "send") && x.words[1] != "send-state")
@@ -239,7 +267,7 @@ func (p *proxy) otherCheck(d directive) (became, note string) {
 	}
 	isThis := func(x directive) bool { return x.position == d.position }
 	steps := p.body
-	if own := p.body[p.own:]; slices.ContainsFunc(own, isStep) {
+	if own := p.body[p.own:]; slices.ContainsFunc(own, isStep) || d.words[0] == "http-check" && slices.ContainsFunc(own, isHTTPCheckOption) {
 		steps = own
 	}
 	if !slices.ContainsFunc(steps, isThis) {
@@ -262,6 +290,9 @@ func (p *proxy) otherCheck(d directive) (became, note string) {
 
 func (p *proxy) checkSend(d directive, w []string) (string, string) {
 	note := ""
+	if slices.Contains(w, "hdr") {
+		p.dropCheckHeaders()
+	}
 	for i := 0; i < len(w); i += 2 {
 		next := ""
 		if i+1 < len(w) {
@@ -334,21 +365,16 @@ func (p *proxy) expect(d directive, w []string) (string, string) {
 	for len(w) > 2 && slices.Contains([]string{"min-recv", "comment"}, w[0]) {
 		w = w[2:]
 	}
+	if len(w) == 3 && w[0] == "!" && strings.HasSuffix(w[1], "status") {
+		return p.expectStatus(d, w[1], w[2], true)
+	}
 	if len(w) != 2 {
 		return Left, "a check can only require a match, not forbid one"
 	}
 	key := ""
 	switch w[0] {
-	case "status":
-		p.pool.set("check.status", quote(w[1]), d.position)
-		return Taken, "check.status"
-	case "rstatus":
-		ranges := statusesOf(w[1])
-		if len(ranges) == 0 || len(ranges) > check.MaxStatus {
-			return Left, "these statuses cannot be written as ranges"
-		}
-		p.pool.set("check.status", quote(ranges.String()), d.position)
-		return Taken, "check.status"
+	case "status", "rstatus":
+		return p.expectStatus(d, w[0], w[1], false)
 	case "string":
 		key = "check.expect"
 	case "rstring":
@@ -370,15 +396,53 @@ func (p *proxy) has(key string) bool {
 	return slices.ContainsFunc(p.pool.lines, func(l line) bool { return l.key == key })
 }
 
+// expectStatus parses expect [!] status and rstatus. A response must pass all such lines.
+func (p *proxy) expectStatus(d directive, kind, pattern string, negated bool) (string, string) {
+	fits := func(status int) bool { return inRanges(pattern, status) }
+	if kind == "rstatus" {
+		re, err := regexp.Compile(pattern)
+		if err != nil {
+			return Left, "its pattern is not one of RE2"
+		}
+		fits = func(status int) bool { return re.MatchString(strconv.Itoa(status)) }
+	}
+	earlier := strings.Trim(p.pool.value("check.status"), `"`)
+	if kind == "status" && !negated && earlier == "" {
+		p.pool.set("check.status", quote(pattern), d.position)
+		return Taken, "check.status"
+	}
+	ranges := statusesWhere(func(status int) bool { return fits(status) != negated && (earlier == "" || inRanges(earlier, status)) })
+	if len(ranges) == 0 || len(ranges) > check.MaxStatus {
+		return Left, "these statuses cannot be written as ranges"
+	}
+	p.pool.set("check.status", quote(ranges.String()), d.position)
+	return Taken, "check.status"
+}
+
+// inRanges reports whether a list such as "200-299,404" has a status.
+func inRanges(list string, status int) bool {
+	return slices.ContainsFunc(strings.Split(list, ","), func(item string) bool {
+		first, last, _ := strings.Cut(strings.TrimSpace(item), "-")
+		from, _ := strconv.Atoi(first) // what is no number has no status
+		to, _ := strconv.Atoi(cmp.Or(last, first))
+		return from <= status && status <= to
+	})
+}
+
 // statusesOf finds the final statuses that an expression matches.
-func statusesOf(pattern string) (out check.Statuses) {
+func statusesOf(pattern string) check.Statuses {
 	re, err := regexp.Compile(pattern)
 	if err != nil {
 		return nil
 	}
+	return statusesWhere(func(status int) bool { return re.MatchString(strconv.Itoa(status)) })
+}
+
+// statusesWhere returns the final statuses that fit.
+func statusesWhere(fits func(int) bool) (out check.Statuses) {
 	for status := 200; status < 600; status++ {
 		switch n := len(out); {
-		case !re.MatchString(strconv.Itoa(status)):
+		case !fits(status):
 		case n > 0 && out[n-1][1] == status-1:
 			out[n-1][1] = status
 		default:

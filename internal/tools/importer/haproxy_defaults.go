@@ -44,12 +44,17 @@ func (b *builder) restoreFrontend(p *proxy, f *block, tables []*block) {
 
 // sendsForwarded reports whether a section sets one of the headers X-Forwarded-*.
 func (p *proxy) sendsForwarded() bool {
+	return p.addsForwardedFor() || slices.ContainsFunc(p.body, func(d directive) bool {
+		w := d.words
+		return len(w) > 2 && w[0] == "http-request" && w[1] != "del-header" && strings.HasPrefix(strings.ToLower(w[2]), "x-forwarded-")
+	})
+}
+
+// addsForwardedFor reports whether a section has option forwardfor for X-Forwarded-For.
+func (p *proxy) addsForwardedFor() bool {
 	return slices.ContainsFunc(p.body, func(d directive) bool {
 		w := d.words
-		if len(w) > 1 && w[0] == "option" && w[1] == "forwardfor" {
-			return !slices.Contains(w, "header") || strings.EqualFold(optionOf(w, "header"), "x-forwarded-for")
-		}
-		return len(w) > 2 && w[0] == "http-request" && w[1] != "del-header" && strings.HasPrefix(strings.ToLower(w[2]), "x-forwarded-")
+		return len(w) > 1 && w[0] == "option" && w[1] == "forwardfor" && (!slices.Contains(w, "header") || strings.EqualFold(optionOf(w, "header"), "x-forwarded-for"))
 	})
 }
 

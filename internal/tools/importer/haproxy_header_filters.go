@@ -43,6 +43,9 @@ func (b *builder) headerPlan(f *block, read reader) *headerPlan {
 	b.late.headers[f] = plan
 	read.body, read.before = read.front.body, nil
 	readers, backends := b.sectionsOf(read)
+	for _, r := range readers[1:] { // responses pass the backends first
+		readers[0].upstream = append(readers[0].upstream, r.body...)
+	}
 	var steps, last []*headerStep // responses pass the frontend last
 	needed, forwardedAs := map[string]bool{}, map[bool]string{}
 	for i, r := range readers {
@@ -118,20 +121,38 @@ func (r reader) headerStep(d directive, backend *proxy) (*headerStep, error) {
 	}
 	e.value = r.constants(e.value)
 	holds, known := r.always(cond)
-	if _, sent := alwaysSent(e, r); known && !holds || sent && known {
+	_, sent := alwaysSent(e, r)
+	switch {
+	case known && !holds, sent && known && !e.describesClient(), r.precedesForwardFor(e) && (e.how == "del" || sent && known):
 		return nil, nil
+	case r.precedesForwardFor(e):
+		return nil, errors.New("option forwardfor adds the client's address after it, and a filter can only replace the whole header")
 	}
 	r.at = d.position
 	s := &headerStep{edit: e, needed: !known}
+	if e.describesClient() && e.how == "add" {
+		s.how = "set"
+	}
 	if err := s.effect(r, d, backend); err != nil {
 		return nil, err
 	}
-	if e.response && len(cond) > 0 && !r.knownInResponse(cond[1:]) {
-		return nil, errors.New("a filter's conditions see the request, and this one is evaluated for the response")
+	if e.describesClient() { // what Tandem sends anyway needs a filter only after an earlier one
+		s.needed, s.forwarded = !sent || !known, false
+		s.note = choose(e.how == "add", "; it replaces any other "+e.name, "")
+	}
+	var onResponse responseCondition
+	if e.response && len(cond) > 0 {
+		var err error
+		if onResponse, cond, err = r.responseCondition(d, cond); err != nil {
+			return nil, err
+		}
 	}
 	st, acls, err := r.step(d.position, ruleAction{}, cond)
 	if err == nil {
 		s.filters, err = newFilters(st.cond, backend, d.position)
+	}
+	for _, f := range s.filters {
+		onResponse.addTo(f)
 	}
 	if err == nil && len(s.filters) > 1 && (strings.HasPrefix(s.key, "add") || e.how == "replace") {
 		err = errAlternative
@@ -139,7 +160,7 @@ func (r reader) headerStep(d directive, backend *proxy) (*headerStep, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.acls = acls
+	s.acls = append(acls, onResponse.acls...)
 	return s, nil
 }
 
@@ -182,7 +203,7 @@ func (s *headerStep) effect(r reader, d directive, backend *proxy) error {
 	if s.response {
 		f.SetResponse, f.EditResponse, f.SetRequest, f.EditRequest = f.SetRequest, f.EditRequest, nil, nil
 	}
-	if problems := append(f.Problems(), f.Rule.Problems()...); len(problems) > 0 {
+	if problems := f.Problems(); len(problems) > 0 {
 		return errors.New(problems[0].Msg)
 	}
 	if !s.response && r.front.tells(s.name) {
@@ -204,12 +225,14 @@ func (p *proxy) tells(name string) bool {
 	})
 }
 
-// constants fills in the placeholders of a value that are the same for all requests to a bind.
+// constants fills in the placeholders of a value that are the same for all requests to a bind, and renames that
+// of the client's certificate.
 func (r reader) constants(value string) string {
 	if !strings.Contains(value, "%[") {
 		return value
 	}
-	return strings.NewReplacer("%[ssl_fc]", choose(r.tls, "1", "0"), "%[ssl_fc,iif(https,http)]", choose(r.tls, "https", "http"), "%[dst_port]", r.port).Replace(value)
+	return strings.NewReplacer("%[ssl_fc]", choose(r.tls, "1", "0"), "%[ssl_fc,iif(https,http)]", choose(r.tls, "https", "http"), "%[dst_port]", r.port,
+		"%[ssl_c_der,base64]", "%[client_certificate]").Replace(value)
 }
 
 // computable says why Tandem would not compute a value as HAProxy does.
@@ -226,18 +249,6 @@ func (r reader) computable(value string, response bool) error {
 		}
 	}
 	return err
-}
-
-// knownInResponse reports whether a condition only tests what HAProxy still knows of the request when the response comes.
-func (r reader) knownInResponse(cond []string) bool {
-	for _, p := range partsOf(r.body, cond) {
-		for _, w := range p.criteria {
-			if !strings.HasPrefix(w[0], "var(txn.") && !slices.Contains([]string{"src", "dst_port", "ssl_fc", "method", "always_true", "always_false"}, w[0]) {
-				return false
-			}
-		}
-	}
-	return true
 }
 
 // backReference matches what is special in a replacement of HAProxy, or in one of Go.

@@ -86,14 +86,16 @@ func (b *builder) edits(f *block, p *proxy, read reader) (all []edit) {
 		e.value = read.constants(e.value)
 		forwarded, is := alwaysSent(e, read)
 		switch {
+		case read.precedesForwardFor(e) && e.how == "del":
+			b.recordWorst(d.position, Taken, "it is always removed, unless the client is in trusted; option forwardfor adds the client's address afterwards")
 		case !known:
 			b.recordWorst(d.position, Left, fmt.Sprint("it cannot become a filter: ", plan.why[d.position]))
 		case !holds:
 			b.recordWorst(d.position, Taken, "no request to that address matches its condition")
 		case is:
 			b.recordWorst(d.position, Taken, forwarded)
-		case !e.response && e.how != "del" && protoHeaders[strings.ToLower(e.name)]:
-			b.recordWorst(d.position, Left, "Tandem sets it from the connection, or from what a proxy in trusted reports")
+		case e.describesClient():
+			b.recordWorst(d.position, Left, fmt.Sprint("it cannot become a filter: ", plan.why[d.position]))
 		case !e.response && sourceFetches[e.value]:
 			all = append(all, b.setForwardedHeader(f, clientKey, e, shared)...)
 		case !e.response && hostFetches().MatchString(e.value) && !read.setsHost(d.position):
@@ -225,8 +227,16 @@ func (r reader) setsHost(at position) bool {
 	return is
 }
 
-// protoHeaders are headers that say how a client has reached the first proxy.
-var protoHeaders = map[string]bool{"x-forwarded-proto": true, "x-forwarded-port": true}
+// describesClient reports whether the edit is for a header that Tandem writes about the client. Only a filter can
+// change these.
+func (e edit) describesClient() bool {
+	return !e.response && (&route.Filter{Rule: route.Rule{RemoveRequest: []string{e.name}}}).ChangesForwarded()
+}
+
+// precedesForwardFor reports whether option forwardfor adds the header of an edit, which it does after all such lines.
+func (r reader) precedesForwardFor(e edit) bool {
+	return !e.response && r.front.forwardsFor && strings.EqualFold(e.name, "x-forwarded-for")
+}
 
 // sourceFetches are the values that stand for the client's address.
 var sourceFetches = map[string]bool{"%[src]": true, "%ci": true}

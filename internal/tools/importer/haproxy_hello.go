@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -17,6 +18,32 @@ func coversName(s, n string) bool {
 type helloRoutes struct {
 	names      []string
 	tls, plain string // pools for all further connections with TLS, and for those without
+
+	// After a line for all but some names, tls has its pool, and only these names reach further lines.
+	excepted []string
+}
+
+// route sends the connections with a server name to a pool, as far as no earlier line has them. In HAProxy the first
+// line decides, and in sni_pools the most specific name.
+func (r *helloRoutes) route(f *block, name, pool string, from position) {
+	open := []string{name}
+	if r.tls != "" && !slices.ContainsFunc(r.excepted, func(e string) bool { return coversName(e, name) }) {
+		open = slices.DeleteFunc(slices.Clone(r.excepted), func(e string) bool { return !coversName(name, e) })
+	}
+	for _, n := range open {
+		if !slices.ContainsFunc(r.names, func(o string) bool { return coversName(o, n) }) {
+			r.names = append(r.names, n)
+			f.append("sni_pools", quote(n+"="+pool), from)
+		}
+	}
+}
+
+// routeExcepted sends the excepted names that no line has taken to a pool.
+func (r *helloRoutes) routeExcepted(f *block, pool string, from position) {
+	for _, n := range r.excepted {
+		r.route(f, n, pool, from)
+	}
+	r.excepted = nil
 }
 
 // byHello takes over which server name leads to which pool, and where connections without TLS go. pool is the default.
@@ -45,6 +72,12 @@ func (b *builder) byHello(p *proxy, f *block, read reader, pool string) bool {
 		name := b.poolName("no-servers")
 		b.table(poolHead(name), f.from)
 		return name
+	}
+	if slices.ContainsFunc(r.excepted, func(e string) bool { return !slices.Contains(r.names, e) }) {
+		if pool == "" {
+			r.routeExcepted(f, nowhere(), f.from)
+		}
+		r.routeExcepted(f, pool, f.from)
 	}
 	secure, plain := cmp.Or(r.tls, pool), cmp.Or(r.plain, choose(rejects, "", pool))
 	if secure == "" {
@@ -80,7 +113,8 @@ func (b *builder) byHello(p *proxy, f *block, read reader, pool string) bool {
 func helloKind(p part) string {
 	w := p.criterion()
 	switch text := strings.Replace(strings.Join(w, " "), "req_", "req.", 1); {
-	case slices.Contains([]string{"req.ssl_hello_type 1", "req.ssl_hello_type eq 1", "req.ssl_hello_type gt 0", "req.ssl_ver gt 0", "req.ssl_ver ge 3", "req.ssl_ver -m found"}, text):
+	case slices.Contains([]string{"req.ssl_hello_type 1", "req.ssl_hello_type eq 1", "req.ssl_hello_type gt 0", "req.ssl_hello_type ge 1", "req.ssl_hello_type -m found", "req.ssl_ver -m found"}, text),
+		strings.HasPrefix(text, "req.ssl_ver ") && fitsAllTLS(w[1:]):
 		return "tls"
 	case text == "req.ssl_sni -m found":
 		return "sni"
@@ -88,6 +122,31 @@ func helloKind(p part) string {
 		return "http"
 	}
 	return ""
+}
+
+// fitsAllTLS reports whether patterns for req.ssl_ver fit each version that a ClientHello of TLS names: 3.1 to 3.3.
+// TLS 1.3 names 3.3.
+func fitsAllTLS(patterns []string) bool {
+	fits := func(version float64) bool {
+		operator := "eq"
+		for _, p := range patterns {
+			if slices.Contains([]string{"eq", "ge", "gt", "le", "lt"}, p) {
+				operator = p
+				continue
+			}
+			first, last, ranged := strings.Cut(p, ":")
+			if !ranged {
+				last = first
+			}
+			from, err := strconv.ParseFloat(cmp.Or(first, "0"), 64)
+			to, wrong := strconv.ParseFloat(cmp.Or(last, "255"), 64)
+			if err == nil && wrong == nil && map[string]bool{"eq": from <= version && version <= to, "ge": version >= from, "gt": version > from, "le": version <= to, "lt": version < to}[operator] {
+				return true
+			}
+		}
+		return false
+	}
+	return fits(3.1) && fits(3.2) && fits(3.3)
 }
 
 // helloRoute takes over one use_backend.
@@ -98,15 +157,16 @@ func (b *builder) helloRoute(r *helloRoutes, f *block, read reader, d directive)
 		return
 	}
 	parts := partsOf(read.body, w[1:])
-	if len(parts) == 1 && b.protocolRoute(r, d, parts[0], pool) {
+	if len(parts) == 1 && b.protocolRoute(r, f, d, parts[0], pool) {
 		return
 	}
 	var acls []position
+	needsTLS, needsName := false, false
 	if w[0] == "if" && !slices.ContainsFunc(parts, part.or) { // a server name implies TLS
 		w = []string{"if"}
 		for _, p := range parts {
 			if kind := helloKind(p); (kind == "tls" || kind == "sni") && !p.negated {
-				acls = append(acls, p.definedAt...)
+				acls, needsTLS, needsName = append(acls, p.definedAt...), true, needsName || kind == "sni"
 			} else {
 				w = append(w, p.words...)
 			}
@@ -118,19 +178,28 @@ func (b *builder) helloRoute(r *helloRoutes, f *block, read reader, d directive)
 		return
 	}
 	names, narrower, ok := serverNames(s.cond)
+	allBut := len(s.cond) == 1 && slices.ContainsFunc(s.cond[0].is, match.all) && r.excepted == nil && !needsName
+	if allBut {
+		names, narrower, ok = serverNames([]conjunction{{is: s.cond[0].except}})
+	}
 	if !ok {
 		b.recordWorst(d.position, Left, skippedNote(ruleAction{})+"connections are routed only by the TLS server name or its end (sni_pools), and by whether they speak TLS (plain_pool)")
 		return
 	}
-	before := len(r.names)
-	for _, n := range names {
-		// In HAProxy the first line decides, and in sni_pools the most specific name.
-		if r.tls == "" && !slices.ContainsFunc(r.names, func(o string) bool { return coversName(o, n) }) {
-			r.names = append(r.names, n)
-			f.append("sni_pools", quote(n+"="+pool), d.position)
+	before := *r
+	if allBut {
+		if r.tls == "" {
+			r.tls, r.excepted = pool, names
+		}
+		if !needsTLS {
+			r.plain = cmp.Or(r.plain, pool)
+		}
+	} else {
+		for _, n := range names {
+			r.route(f, n, pool, d.position)
 		}
 	}
-	if len(r.names) == before {
+	if len(r.names) == len(before.names) && r.tls == before.tls && r.plain == before.plain {
 		b.recordWorst(d.position, Taken, unreachableNote)
 	} else {
 		b.recordWorst(d.position, Changed, "frontend.sni_pools; names are compared in lower case"+narrower)
@@ -139,7 +208,7 @@ func (b *builder) helloRoute(r *helloRoutes, f *block, read reader, d directive)
 }
 
 // protocolRoute takes over a use_backend that only tells TLS from other protocols, and reports whether it is one.
-func (b *builder) protocolRoute(r *helloRoutes, d directive, p part, pool string) bool {
+func (b *builder) protocolRoute(r *helloRoutes, f *block, d directive, p part, pool string) bool {
 	kind, negated := helloKind(p), p.negated != (d.words[2] == "unless")
 	if kind == "" || kind == "sni" || kind == "http" && negated {
 		return false
@@ -152,6 +221,9 @@ func (b *builder) protocolRoute(r *helloRoutes, d directive, p part, pool string
 	}
 	if *to == "" {
 		*to = pool
+	} else if to == &r.tls && r.excepted != nil {
+		r.routeExcepted(f, pool, d.position)
+		v.note = "frontend.sni_pools"
 	} else {
 		v = lineResult{Taken, unreachableNote}
 	}

@@ -574,7 +574,7 @@ func (b *builder) compress(p *proxy, f *block, pool string) (offload bool) {
 					t.append("algorithms", quote(v), d.position)
 				}
 			}
-			b.recordWorst(d.position, Changed, "frontend.compression: gzip; responses of less than 1024 bytes are sent as they are")
+			b.recordWorst(d.position, choose(t.has("algorithms"), choose(len(values) == 1, Taken, Changed), Left), "frontend.compression, with gzip alone")
 		case "type", "type-res":
 			for _, v := range values {
 				if strings.HasSuffix(v, "/") {
@@ -583,6 +583,11 @@ func (b *builder) compress(p *proxy, f *block, pool string) (offload bool) {
 				t.append("types", quote(v), d.position)
 			}
 			b.recordWorst(d.position, Taken, "frontend.compression.types")
+		case "minsize-res":
+			if len(values) == 1 && allDigits(values[0]) {
+				t.set("min_bytes", values[0], d.position)
+				b.recordWorst(d.position, Taken, "frontend.compression.min_bytes")
+			}
 		case "offload":
 			offload = true
 			b.recordWorst(d.position, Taken, "")
@@ -590,6 +595,9 @@ func (b *builder) compress(p *proxy, f *block, pool string) (offload bool) {
 	}
 	if !t.has("algorithms") {
 		return false
+	}
+	if !t.has("min_bytes") {
+		t.set("min_bytes", "0", f.from)
 	}
 	if !t.has("types") {
 		t.append("types", quote("*"), f.from)

@@ -106,7 +106,7 @@ func (b *builder) server(p *proxy, d directive) (became, note string) {
 	}
 	s.tls.caFile, s.tls.cert = b.file("ca-base", s.tls.caFile, d.position), b.file("crt-base", s.tls.cert, d.position)
 	if p.addrs[s.addr] {
-		return Left, "an earlier server has this address: raise its weight instead"
+		return Left, repeatedServer
 	}
 	s.share()
 	if why := b.setProtocol(s); why != "" {
@@ -245,7 +245,7 @@ func (b *builder) serverOption(s *server, word, next string) (n int, why string)
 		s.words = slices.DeleteFunc(s.words, func(w string) bool { return w == "backup" })
 		return 1, ""
 	case "disabled":
-		return 1, "disabled: Tandem has no equivalent, and without it the server would get what it should not"
+		return 1, disabledServer
 	case "check", "no-check":
 		s.checked = word == "check"
 		return 1, ""

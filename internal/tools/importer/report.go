@@ -21,6 +21,8 @@ type Item struct {
 	Became string `json:"became"`
 	Note   string `json:"note,omitempty"`    // its new form, or the reason why it was left out
 	LetsIn bool   `json:"lets_in,omitempty"` // it refused requests that are no longer refused
+
+	Unserved bool `json:"unserved,omitempty"` // some of what it served is no longer served, or not by the same servers
 }
 
 // letsIn begins the reason for leaving out a line that refused something.

@@ -1,0 +1,114 @@
+package importer
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+const httpDefaults = "defaults\n mode http\n"
+
+// meaning is a file, with lines that its result must have, and texts that it must not have.
+type meaning struct {
+	file      string
+	want, not []string
+}
+
+func checkMeanings(t *testing.T, all []meaning) {
+	t.Helper()
+	for _, m := range all {
+		r, err := Import([]Source{{"haproxy.cfg", []byte(m.file)}}, Options{ReadFile: noFile})
+		if err != nil {
+			t.Fatal(err)
+		}
+		missing := slices.ContainsFunc(m.want, func(s string) bool { return !strings.Contains(r.TOML, s+"\n") })
+		if missing || slices.ContainsFunc(m.not, func(s string) bool { return strings.Contains(r.TOML, s) }) {
+			t.Errorf("want %q and not %q for\n%s\n%s", m.want, m.not, m.file, written(r))
+		}
+	}
+}
+
+// The requests are those that HAProxy 2.6 sends.
+func TestTheRequestOfACheckIsMergedAsHAProxyMergesIt(t *testing.T) {
+	file := func(defaults, own string) string {
+		return httpDefaults + defaults + "\nlisten web\n bind :80\n" + own + "\n server a 10.0.0.1:80 check\n"
+	}
+	const root, options = `check.http = "/"`, `check.method = "OPTIONS"`
+	checkMeanings(t, []meaning{
+		{file("", "http-check send meth GET\n option httpchk"), []string{root}, []string{"check.method"}},
+		{file("", "http-check send meth GET\n option httpchk /o"), []string{`check.http = "/o"`}, []string{"check.method"}},
+		{file("", "http-check send uri /s\n option httpchk"), []string{`check.http = "/s"`, options}, nil},
+		{file("", "http-check send meth HEAD uri /s hdr A b\n option httpchk GET /o"), []string{`check.http = "/o"`, `check.headers = ["A: b"]`}, []string{"check.method"}},
+		{file("", "option httpchk GET /a\n option httpchk"), []string{root, options}, nil},
+		{file("", "option httpchk GET /a\n http-check send uri /s"), []string{`check.http = "/s"`}, []string{"check.method"}},
+		{file("option httpchk GET /d", "http-check send hdr A b"), []string{root, options}, nil},
+		{file("option httpchk GET /d\n http-check send hdr A b\n http-check expect status 204", "option httpchk"), []string{root, options}, []string{"A: b", "204"}},
+		{file("", "option httpchk\n http-check expect ! rstatus ^5"), []string{`check.status = "200-499"`}, nil},
+		{file("", "option httpchk\n http-check expect status 200-399\n http-check expect ! status 204"), []string{`check.status = "200-203,205-399"`}, nil},
+	})
+}
+
+func TestHeadersBecomeFilters(t *testing.T) {
+	file := func(lines string) string {
+		return httpDefaults + "listen web\n bind :80\n" + lines + "\n server a 10.0.0.1:80\n"
+	}
+	const https = `set_request_headers = ["X-Forwarded-Proto: https"]`
+	none := []string{filterHead}
+	checkMeanings(t, []meaning{
+		{file("http-request add-header X-A b if { req.hdr_cnt(X-A) eq 0 }"), []string{`not_header = ["X-A"]`, `add_request_headers = ["X-A: b"]`}, nil},
+		{file("acl none hdr_cnt(X-A) 0\n http-request set-header X-B b if !none"), []string{"\n" + `header = ["X-A"]`}, nil},
+		{file("http-request set-header X-Forwarded-Proto https"), []string{https}, nil},
+		{file("http-request add-header X-Forwarded-Proto https"), []string{https}, nil},
+		{file("http-request set-header X-Forwarded-Proto http"), nil, none},
+		{file("http-request del-header X-Forwarded-Proto\n http-request add-header X-Forwarded-Proto http"), []string{`set_request_headers = ["X-Forwarded-Proto: http"]`}, nil},
+		{file("option forwardfor\n http-request del-header X-Forwarded-Port"), []string{`remove_request_headers = ["X-Forwarded-Port"]`}, nil},
+		{file("option forwardfor\n http-request del-header X-Forwarded-For"), nil, []string{"X-Forwarded-For"}},
+		{file("option forwardfor\n http-request add-header X-Forwarded-For 10.0.0.9"), nil, []string{"X-Forwarded-For"}},
+		{file("http-response set-header X-A b if { status ge 400 }"), []string{`response_status = ["4xx", "5xx"]`}, nil},
+		{file("http-response set-header X-A b if { status 301:302 404 } { src 10.0.0.0/8 }"), []string{`response_status = ["301", "302", "404"]`, `source = ["10.0.0.0/8"]`}, nil},
+		{file("http-response set-header X-A b unless { res.hdr(X-A) -m found }"), []string{`not_response_header = ["X-A"]`}, nil},
+		{file("http-response set-header X-A b if { res.hdr_cnt(X-A) eq 0 }"), []string{`not_response_header = ["X-A"]`}, nil},
+		{file("http-response del-header X-B\n http-response set-header X-A b if { res.hdr(X-B) -m found }"), nil, none},
+		{file("http-response set-header X-A b if { status 404 } or { src 10.0.0.0/8 }"), nil, none},
+		{file("compression algo gzip"), []string{"min_bytes = 0"}, nil},
+	})
+}
+
+func TestConnectionsAreRoutedByTheirHello(t *testing.T) {
+	file := func(lines string) string {
+		return "frontend f\n bind :443\n" + lines + "\nbackend a\n server a 10.0.0.1:1\nbackend b\n server b 10.0.0.2:1\nbackend c\n server c 10.0.0.3:1\n"
+	}
+	const toA, plainToA, plainToB = "\n" + `pool = "a"`, `plain_pool = "a"`, `plain_pool = "b"`
+	checkMeanings(t, []meaning{
+		{file("acl hello req.ssl_ver 3:3.4\n use_backend a if hello\n use_backend b if !hello"), []string{toA, plainToB}, nil},
+		{file("use_backend b unless { req_ssl_ver gt 2 }\n default_backend a"), []string{toA, plainToB}, nil},
+		{file("use_backend b if { req.ssl_ver 3.1 }\n default_backend a"), []string{toA}, []string{`pool = "b"`}},
+		{file("use_backend a if !{ req.ssl_sni x.example y.example }\n use_backend b if { req.ssl_sni x.example z.example }\n default_backend c"), []string{toA, plainToA, `sni_pools = ["x.example=b", "y.example=c"]`}, nil},
+		{file("use_backend a if { req.ssl_hello_type 1 } !{ req.ssl_sni x.example }\n default_backend b"), []string{toA, plainToB, `sni_pools = ["x.example=b"]`}, nil},
+	})
+}
+
+func TestWhatIsNoLongerServedIsMarked(t *testing.T) {
+	const web = "listen web\n bind :80\n server a 10.0.0.1:80\n"
+	for lines, want := range map[string]bool{
+		" bind /run/web.sock":                          true,
+		" bind :81,/run/web.sock":                      true,
+		" bind :443 ssl crt missing.pem":               true,
+		" server b 10.0.0.2:80 socks4 10.0.0.9:1080":   true,
+		" use_backend web if { nbsrv(web) gt 1 }":      true,
+		" http-request redirect location /%[rand]":     true,
+		" http-request use-service lua.hello":          true,
+		" server b 10.0.0.2:80 disabled":               false,
+		" option http-ignore-probes":                   false,
+		"backend unused\n server b sockpair@3":         false,
+		"listen off\n disabled\n bind /run/other.sock": false,
+	} {
+		r, err := Import([]Source{{"haproxy.cfg", []byte(httpDefaults + web + lines + "\n")}}, Options{ReadFile: noFile})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := slices.ContainsFunc(r.Report, func(i Item) bool { return i.Unserved }); got != want {
+			t.Errorf("unserved is %v for %q\n%s", got, lines, written(r))
+		}
+	}
+}
