@@ -62,7 +62,7 @@ With --docker each container of this host that has the label tandem.pool is anno
 			for _, w := range cfg.Warnings {
 				log.Warn(w.Error())
 			}
-			return runAgent(agent.Config{Agent: *cfg, Version: version, Log: log, Stdout: logQueues.stdout.Relay(), Stderr: logQueues.stderr.Relay()})
+			return runAgent(agent.Config{Agent: *cfg, Version: version, Log: log, Stdout: logQueues.stdout.Relay(), Stderr: logQueues.stderr.Relay(), InContainer: inContainer()})
 		},
 	}
 	f := cmd.Flags()
@@ -142,4 +142,10 @@ func systemdReady(log *slog.Logger) func() {
 			log.Warn("cannot tell systemd that this process has started", "err", err)
 		}
 	}
+}
+
+// inContainer reports whether this is the main process of a container, or the child of the init that Docker adds.
+func inContainer() bool {
+	_, err := os.Stat("/sbin/docker-init")
+	return os.Getpid() == 1 || os.Getppid() == 1 && err == nil
 }

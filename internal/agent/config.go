@@ -29,6 +29,10 @@ type Config struct {
 	Stdout, Stderr io.Writer    // for the output lines of the processes; default: the agent's own
 	Started        func()       // called once when nothing can keep the agent from running any more; may be nil
 
+	// InContainer says that the agent runs in a container itself. Then its end says nothing about the other containers, since
+	// Docker signals each of them when the host stops. So they stay with the balancers for as long as after a crash.
+	InContainer bool
+
 	updates <-chan containerState // about the container that this agent is for; nil: it is not for a container
 
 	labels    []byte // that container's labels for Traefik, which balancers ask for; nil: none
@@ -37,10 +41,11 @@ type Config struct {
 
 // containerState is the engine's last report about a running container.
 type containerState struct {
-	held  string // why the app must not be announced, even if its check succeeds
-	drain bool   // the container was told to stop
-	away  bool   // the engine does not answer, so the rest is old
-	ended bool
+	held      string // why the app must not be announced, even if its check succeeds
+	drain     bool   // the container was told to stop
+	away      bool   // the engine does not answer, so the rest is old
+	ended     bool
+	abandoned bool // it runs on, and its agent ends without leaving the cluster
 }
 
 // complete sets the defaults. It returns an error for all settings that do not work on this machine.

@@ -140,7 +140,11 @@ func (c *containers) run(ctx context.Context) {
 		}
 	}
 	for _, t := range c.agents {
-		t.signals <- syscall.SIGTERM
+		if c.cfg.InContainer && !t.now.drain {
+			t.update(containerState{abandoned: true})
+		} else {
+			t.signals <- syscall.SIGTERM
+		}
 	}
 	for _, t := range c.agents {
 		select {
@@ -458,6 +462,10 @@ func (c *containers) begin(cfg config.Agent, labels []byte, key, name string, no
 
 // handleContainerState handles the engine's news about the container that this agent is for. Only loop may call it.
 func (a *agent) handleContainerState(s containerState) {
+	if s.abandoned {
+		a.abandoned = true
+		return
+	}
 	if s.ended {
 		a.hold("it has ended")
 		if a.stage == serving || a.stage == draining {

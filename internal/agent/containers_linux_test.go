@@ -352,6 +352,24 @@ func TestASecondSignalEndsTheAgentsOfContainersAtOnce(t *testing.T) {
 	f.exit(128 + int(syscall.SIGTERM))
 }
 
+func TestAnAgentInAContainerEndsWithoutTakingTheOthersAlong(t *testing.T) {
+	t.Parallel()
+	e := newEngine(t)
+	port := listen(t)
+	e.run("one", port, map[string]string{"tandem.pool": "web"})
+	f := start(t, "", func(_ *fixture, cfg *agent.Config) {
+		cfg.Apps, cfg.Docker.Socket, cfg.InContainer = nil, e.socket, true
+	})
+	f.awaitServed("s1-shop-one web %d", port)
+	f.signals <- syscall.SIGTERM
+	f.exit(0)
+	f.await("the container's member fails with its app, and does not leave", func() bool {
+		return slices.ContainsFunc(f.balancer.Members(), func(m membership.Member) bool {
+			return m.Name == "s1-shop-one" && m.State == membership.StateFailed && len(m.Meta.Apps) == 1 && !m.Meta.Apps[0].Drain
+		})
+	})
+}
+
 func TestTheCommandOfTraefiksContainerIsRead(t *testing.T) {
 	e := newEngine(t)
 	e.run("private", 80, map[string]string{"traefik.http.routers.private.rule": "Host(`private.example.com`)"})

@@ -226,6 +226,7 @@ type agent struct {
 	forced        os.Signal   // the signal that ends everything at once
 	containers    *containers // nil: Docker is not used
 	held          string      // why no app is announced, even if its check succeeds; empty: the check counts
+	abandoned     bool        // its container runs on, and it must end without a word to the cluster
 	away          bool        // the engine of this agent's container does not answer
 }
 
@@ -242,6 +243,9 @@ func (a *agent) loop(ctx context.Context, signals <-chan os.Signal) int {
 	default:
 	}
 	for a.reconcile(time.Now()) {
+		if a.abandoned {
+			return 0
+		}
 		timer := time.NewTimer(time.Until(a.deadline()))
 		select {
 		case res := <-a.results:

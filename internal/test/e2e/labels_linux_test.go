@@ -21,9 +21,10 @@ import (
 
 // dockerHost stands for the Docker engine of a host, whose containers use the host's network.
 type dockerHost struct {
-	s      *site
-	host   string
-	events chan string
+	s          *site
+	host       string
+	events     chan string
+	startAgent func()
 
 	mu         sync.Mutex
 	containers map[string]map[string]string // labels by name
@@ -40,7 +41,10 @@ func (s *site) dockerHost(host, gossip string) *dockerHost {
 	server := &http.Server{Handler: d}
 	go server.Serve(l)
 	s.t.Cleanup(func() { server.Close() })
-	s.start(host, "agent", "--docker="+socket, "--name", host, "--gossip-key-file", gossip, "--join", "192.168.42.11,192.168.42.12")
+	d.startAgent = func() {
+		s.start(host, "agent", "--docker="+socket, "--name", host, "--gossip-key-file", gossip, "--join", "192.168.42.11,192.168.42.12")
+	}
+	d.startAgent()
 	return d
 }
 
@@ -275,4 +279,42 @@ func TestThisVersionAndTheReleasedOneAreAPairForLabels(t *testing.T) {
 	d.run("store", twoServices)
 	s.untilVisited(bothBalancers[0], nil, map[string]string{"http://s3.example.com/": "200 9000 /"})
 	s.untilVisited(bothBalancers[1], nil, map[string]string{"http://s3.example.com/": "302 https://s3.example.com/", "http://other.example.org/": "200 9000 /"})
+}
+
+// An agent in a container ends like a killed one, so this is its upgrade.
+func TestRoutesOutliveARestartOfTheirAgent(t *testing.T) {
+	s := newSite(t)
+	gossip := s.keyed("", "")
+	s.conf = strings.Replace(s.conf, "pool = \"web\"\n[pool.web]", `label_hosts = ["*.example.com"]`, 1)
+	s.startLB(balancers...)
+	d := s.dockerHost("web1", gossip)
+	d.listen(80)
+	d.run("wiki", "routers.wiki.rule=Host('wiki.example.com')\nservices.wiki.loadbalancer.server.port=80")
+	const request, want = "http://wiki.example.com/", "200 80 /"
+	for _, at := range bothBalancers {
+		s.untilVisited(at, nil, map[string]string{request: want})
+	}
+	member := func() (state, addr string) {
+		if got := s.visit(bothBalancers[0], nil, request); got != want {
+			t.Fatalf("a request gets %s", got)
+		}
+		st, _ := s.status("lb1")
+		for _, m := range st.Members {
+			if strings.HasSuffix(m.Name, "wiki") {
+				return m.State, m.Addr
+			}
+		}
+		return "", ""
+	}
+	for _, away := range []string{"alive", "failed"} {
+		_, before := member()
+		s.signal("web1", syscall.SIGKILL)
+		_ = s.ended("web1")
+		s.until("the container's member is "+away, func() (bool, string) { state, _ := member(); return state == away || away == "alive", state })
+		d.startAgent()
+		s.until("it is back", func() (bool, string) {
+			state, addr := member()
+			return state == "alive" && addr != before, state + " " + addr
+		})
+	}
 }

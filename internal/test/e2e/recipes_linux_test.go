@@ -31,7 +31,7 @@ type recipe struct {
 
 var recipes = map[string]recipe{
 	"client-certificates": {prepare: (*reader).clientCertificates, then: (*reader).onlyOneHostDemandsACertificate},
-	"api-keys": {then: (*reader).aKeyStaysLimited},
+	"api-keys":            {then: (*reader).aKeyStaysLimited},
 	"https": {prepare: func(r *reader) {
 		r.webApps()
 		dir := r.authority()
