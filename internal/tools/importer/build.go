@@ -293,7 +293,7 @@ const maxRounds = 1000
 
 // trim removes the tables of each kind that a configuration has no room for.
 func (b *builder) trim() {
-	for _, kind := range []string{"[[frontend]]", "[[vip]]", "[pool.", "[[hook]]", "[track."} {
+	for _, kind := range []string{"[[frontend]]", "[[vip]]", "[pool.", "[[hook]]", "[track.", "[[vrrp]]"} {
 		limit := clampNumber(strings.Trim(kind, "[]."), math.MaxInt)
 		n := 0
 		for _, x := range slices.Clone(b.blocks) {

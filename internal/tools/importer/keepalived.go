@@ -26,6 +26,8 @@ type keepalivedImport struct {
 	scriptUser string     // runs the notify programs
 	shared     []position // lines with several statements
 	moved      []movedRoute
+	defs       *statement // all lines of global_defs
+	routers    []*virtualRouter
 	gateways   []*block                // see gatewaysLast
 	forwarded  map[netip.AddrPort]bool // frontends that the kernel carries
 }
@@ -35,7 +37,7 @@ func (b *builder) keepalived(src Source, node string) (finish func()) {
 	all := b.statements(src)
 	k := &keepalivedImport{
 		builder: b, layout: layoutOf(all), watched: watches(all), priorities: nodePriorities{node: label(node), groups: map[string]string{}},
-		scriptUser: "root", shared: sharedLines(all), forwarded: map[netip.AddrPort]bool{},
+		defs: globalDefs(all), scriptUser: "root", shared: sharedLines(all), forwarded: map[netip.AddrPort]bool{},
 	}
 	if is, _ := b.hasUser(defaultUser); is {
 		k.scriptUser = defaultUser
@@ -86,6 +88,8 @@ func (k *keepalivedImport) globals(s *statement) {
 			k.record(c.position, Taken, "user of the hooks")
 		case word == "vrrp_strict" && len(k.vips) > 0:
 			k.skip(c, acceptsAll)
+		case word == "vrrp_version" || word == "v3_checksum_as_v2":
+			k.record(c.position, Taken, "in each [[vrrp]] that it applies to")
 		case word == "lvs_sync_daemon":
 			k.skip(c, syncsItself)
 		case strings.HasSuffix(word, "_script"):
@@ -105,8 +109,8 @@ func (k *keepalivedImport) unwritten() {
 		notes[0] += `. The status page is off: status = ":1936" in [control] turns it on, if that port is free`
 	}
 	if len(k.groups) > 0 {
-		notes = append(notes, "Tandem does not speak VRRP, so all hosts of an instance must move to it, with one file for all that has the [node.NAME] of each. "+
-			"A backup takes over within a fraction of a second, not after three of keepalived's adverts, and preempts only after 10 s. "+
+		notes = append(notes, "[[vrrp]] makes the balancers the partner of the hosts that still run keepalived; remove it when the last of them has moved. "+
+			"All balancers use one file, which has the [node.NAME] of each. Between balancers, a backup takes over within a fraction of a second, not after three of keepalived's adverts, and preempts only after 10 s. "+
 			"A balancer that hears no other host on the segment also waits for 10 s before it takes a VIP")
 	}
 	for _, note := range notes {
@@ -123,6 +127,9 @@ func (k *keepalivedImport) finish() {
 		if !slices.Contains(k.blocks, r.vip) {
 			k.record(r.from, Left, "the VIP with which it would move is left out")
 		}
+	}
+	for _, r := range k.routers {
+		k.reportRouter(r)
 	}
 	shared := map[position][]Item{}
 	for _, at := range k.shared {
@@ -224,7 +231,7 @@ var instanceSkipReasons = map[string]string{
 	"garp_master_delay": "announcements have a schedule of their own",
 	"notify_stop":       "a balancer that ends hands over first; no event is raised for that",
 	"preempt_delay":     "a balancer preempts only after it has been the better one for 10 s",
-	"use_vmac":          "there is no virtual MAC: the new active announces itself",
+	"use_vmac":          "there is no virtual MAC: the new active announces itself, so the VIP changes its MAC when it moves between keepalived and Tandem",
 	"no_accept":         acceptsAll,
 
 	"lvs_sync_daemon_interface": syncsItself,
@@ -278,7 +285,7 @@ func (k *keepalivedImport) instance(s *statement) {
 		case "nopreempt", "preempt":
 			k.preempt(c, s, in)
 		case "virtual_router_id":
-			k.record(c.position, Changed, routerID)
+			k.record(c.position, Left, "a later line replaces it") // virtualRouter reports the last one
 		case "unicast_peer":
 			k.peers(c)
 		case "unicast_src_ip":
@@ -292,7 +299,7 @@ func (k *keepalivedImport) instance(s *statement) {
 		case "notify", "notify_master", "notify_backup", "notify_fault":
 			k.notify(c, "INSTANCE", s.arg(1), k.groups[s], cmp.Or(priorityOf(s).arg(1), "100"), in)
 		case "advert_int":
-			k.record(c.position, Changed, "adverts go every 20 ms; cluster.advert_interval changes that, and with it how soon a backup takes over")
+			k.record(c.position, Changed, ownAdverts)
 		case "accept":
 			k.record(c.position, Taken, "this is always the case")
 		default:
@@ -303,6 +310,7 @@ func (k *keepalivedImport) instance(s *statement) {
 		k.priority(p, k.priorities)
 	}
 	k.groupPriority(s, groups, k.priorities)
+	k.virtualRouter(s, in)
 }
 
 // ownInterface reports the interface of an instance, which keepalived watches even if no address is on it.

@@ -25,6 +25,7 @@ type address struct {
 	device   string
 	from     position // the line that names the device
 	loopback bool     // the line says dev lo
+	excluded bool     // the adverts do not list it
 	group    string
 	apart    bool // an earlier address of the instance has another interface
 	gateway  bool // it is on the servers' side of a translated VIP, and in its group
@@ -40,7 +41,7 @@ func addressesOf(instance *statement, group string) (all []address) {
 			continue
 		}
 		for _, s := range c.body {
-			a := address{statement: s, device: usual.arg(1), from: s.position, group: group}
+			a := address{statement: s, device: usual.arg(1), from: s.position, group: group, excluded: c.words[0] != "virtual_ipaddress"}
 			if usual != nil {
 				a.from = usual.position
 			}

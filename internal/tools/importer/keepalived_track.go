@@ -196,11 +196,11 @@ func (u use) differs(in scope) string {
 	if u.weight == 0 {
 		return failsEverywhere
 	}
-	how := "; when it has failed for 10 s, the VIP goes to a peer on which fewer tracks fail, whatever the priorities and weights are"
 	if in.stays {
-		how += ", though keepalived with nopreempt leaves it where it is"
+		return "; with nopreempt its failure does not move the VIP, as in keepalived; a weight of 64 or more would"
 	}
-	return how + "; if it fails on all balancers, one of them still has the VIP"
+	return "; when it has failed for 10 s, the VIP goes to a peer on which fewer tracks fail, whatever the priorities and weights are" +
+		"; if it fails on all balancers, one of them still has the VIP"
 }
 
 // track imports the contents of a track_script or track_process.
@@ -255,7 +255,7 @@ func (k *keepalivedImport) program(what subject, def *statement) *block {
 
 // trackOf makes a program count for the groups of a scope, and returns the name of its track.
 func (k *keepalivedImport) trackOf(what subject, program *block, u use, in scope) string {
-	v := variant{what, trackWeight(u.weight), u.reverse}
+	v := variant{what, trackWeight(u.weight, in.stays), u.reverse}
 	name := k.watched.tracks[v]
 	if name == "" {
 		first := cmp.Or(label(what.name), "track")
@@ -301,10 +301,13 @@ const movesTrack = 64
 // trackWeight returns how much a failure reduces the fitness, which is 255 at most. keepalived subtracts a weight from
 // a priority. People choose it so that the peer's priority is higher then, as 110 - 20 is below 100. The peer's
 // priority is in another file. So each weight becomes large enough to move the VIP. 0 means that the node must not be
-// master.
-func trackWeight(n int) string {
-	if n == 0 {
+// master. With nopreempt (stays) no priority moves the VIP, so the weight only makes the node the worse backup.
+func trackWeight(n int, stays bool) string {
+	switch {
+	case n == 0:
 		return unfitTrack
+	case stays:
+		return "1"
 	}
 	return strconv.Itoa(min(max(n, -n, movesTrack), 253))
 }
@@ -449,7 +452,7 @@ func (b *builder) weight(s *statement) {
 	if slices.Contains(s.words, "reverse") {
 		here, there = there, here
 	}
-	b.record(s.position, Changed, fmt.Sprintf("weight: while it %s, the VIP goes to a peer on which it %s, whatever the priorities are", here, there))
+	b.record(s.position, Changed, fmt.Sprintf("weight: while it %s, the VIP goes to a peer on which it %s, whatever the priorities are, unless the instance has nopreempt", here, there))
 }
 
 // process returns the keys of a track that looks for the process of a vrrp_track_process; nil if it is left out.

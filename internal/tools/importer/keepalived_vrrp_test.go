@@ -1,0 +1,50 @@
+package importer
+
+import (
+	"fmt"
+	"io/fs"
+	"strings"
+	"testing"
+)
+
+func TestAnInstanceBecomesAVirtualRouter(t *testing.T) {
+	const (
+		proxy  = "frontend f\n bind 10.0.0.42:80\n default_backend b\nbackend b\n server s 10.0.0.9:80\n"
+		plain  = "[[vrrp]]\nid = 51\ngroup = \"a\"\naddresses = [\"10.0.0.42\"]\n"
+		script = "vrrp_script s {\nscript \"killall -0 haproxy\"\nweight %s\n}\n"
+		tracks = "track_script {\ns\n}"
+		secret = "authentication {\nauth_type %s\nauth_pass s3cr\n}"
+	)
+	for _, c := range []struct{ name, before, lines, keys, note string }{
+		{"the script for HAProxy", fmt.Sprintf(script, "2"), tracks, "weight = 2\n", "vrrp.weight = 2"},
+		{"a negative weight", fmt.Sprintf(script, "-2"), tracks, "", ""},
+		{"a reversed weight", fmt.Sprintf(script, "-3 reverse"), tracks + "\ntrack_interface {\neth1 weight 4\n}", "weight = 7\n", ""},
+		{"the owner", fmt.Sprintf(script, "2"), tracks + "\npriority 255", "", "cannot outrank"},
+		{"254 by weight", fmt.Sprintf(script, "4"), tracks + "\npriority 250", "weight = 4\n", "cannot outrank"},
+		{"a password", "", fmt.Sprintf(secret, "PASS"), "password = \"s3cr\"\n", ""},
+		{"AH", "", fmt.Sprintf(secret, "AH"), "", "has no AH"},
+		{"version 3", "global_defs {\nvrrp_version 3\nv3_checksum_as_v2\n}\n", "advert_int 0.25\n" + fmt.Sprintf(secret, "PASS"), "version = 3\ninterval = \"250ms\"\nchecksum = \"message\"\n", "ignores it in version 3"},
+		{"its own version", "global_defs {\nvrrp_version 3\n}\n", "version 2\nadvert_int 1.6", "interval = \"2s\"\n", ""},
+		{"unicast", "", "unicast_src_ip 10.0.0.1\nunicast_peer {\n10.0.0.2\n}", "peers = [\"10.0.0.2\", \"10.0.0.1\"]\n", ""},
+		{"unicast without a source", "", "unicast_peer {\n10.0.0.2\n}", "peers = [\"10.0.0.2\"]\n", "add the address of this one"},
+		{"a source alone", "", "unicast_src_ip 10.0.0.1", "", ""},
+		{"an excluded address", "", "virtual_ipaddress_excluded {\n10.0.0.43\n}", "", ""},
+		{"a VIP without a frontend", "", "virtual_ipaddress {\n10.0.0.43\n}", "", "10.0.0.43 is left out"},
+		{"a virtual MAC", "", "use_vmac", "", "changes its MAC"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			old := c.before + "vrrp_instance a {\ninterface eth0\nvirtual_router_id 51\nvirtual_ipaddress {\n10.0.0.42\n}\n" + c.lines + "\n}\n"
+			got, err := Import([]Source{{"keepalived.conf", []byte(old)}, {"haproxy.cfg", []byte(proxy)}},
+				Options{Node: "lb1", ReadFile: func(string) ([]byte, error) { return nil, fs.ErrNotExist }})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if !strings.Contains(got.TOML, plain+c.keys+"\n") {
+				t.Errorf("want\n%s\nin\n%s", plain+c.keys, got.TOML)
+			}
+			if report := fmt.Sprint(got.Report); !strings.Contains(report, c.note) || strings.Contains(report, "s3cr") {
+				t.Errorf("want %q and no password in %s", c.note, report)
+			}
+		})
+	}
+}
