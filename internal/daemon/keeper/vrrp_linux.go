@@ -59,7 +59,8 @@ func (v *virtualRouters) configure(configs []config.VRRP, e election.Config) {
 		}
 		r := &virtualRouter{Router: vrrp.NewRouter(cfg)}
 		if i := slices.IndexFunc(old, func(r *virtualRouter) bool { return r.cfg.ID == c.ID && slices.Contains(c.Addrs, r.cfg.Addrs[0]) }); i >= 0 {
-			r, old = old[i], slices.Delete(old, i, i+1)
+			r = old[i]
+			old = slices.Delete(old, i, i+1)
 			r.Configure(cfg)
 		}
 		r.cfg, r.foundAt = c, time.Time{}
