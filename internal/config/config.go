@@ -127,7 +127,7 @@ var (
 	SerfEvents = []string{"member-join", "member-leave", "member-failed", "member-update", "user"}
 	HookEvents = append(slices.Clone(SerfEvents),
 		"backend-up", "backend-down", "pool-below-minimum", "pool-minimum-met",
-		"active", "backup", "draining", "fault", "conflict")
+		"active", "backup", "draining", "fault", "conflict", "stop")
 )
 
 // FileWord stands for the new file's name in Template.Check.

@@ -31,13 +31,15 @@ const (
 	Draining = "draining"
 	Fault    = "fault"
 
+	Stop = "stop" // this balancer ends in order, and a VIP group has left the election
+
 	Conflict = "conflict" // two nodes claim one VIP, or one name
 )
 
 // Names lists all events.
 var Names = []string{
 	MemberJoin, MemberLeave, MemberFailed, MemberUpdate, User, BackendUp, BackendDown,
-	PoolBelowMinimum, PoolMinimumMet, Active, Backup, Draining, Fault, Conflict,
+	PoolBelowMinimum, PoolMinimumMet, Active, Backup, Draining, Fault, Conflict, Stop,
 }
 
 // SerfNames lists the events that Serf also has.

@@ -347,8 +347,11 @@ func (p *Process) untilStopped(ctx context.Context) error {
 	}
 	bound, cancel := context.WithTimeout(ctx, s.Grace*3/4) // after Grace the keeper kills this process
 	defer cancel()
+	hooksBound, cancelHooks := context.WithTimeout(ctx, s.Grace/2) // the runners wait as long
+	defer cancelHooks()
 	if err := p.cluster.Leave(bound); err != nil {
 		p.log.Warn("leaving the cluster", "err", err)
 	}
+	p.programs.AwaitHooks(hooksBound)
 	return nil
 }

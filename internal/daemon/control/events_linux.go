@@ -47,6 +47,10 @@ func (p *Process) raiseState(t *ipc.Transition) {
 	if cleanup := p.cleanups.includes(t); slices.Contains(hook.States, t.To) && !(safety && cleanup) {
 		p.raise(e)
 	}
+	if t.To == "init" { // only a shutdown leads there
+		e.Name = hook.Stop
+		p.raise(e)
+	}
 	if slices.Contains(conflictReasons, t.Reason) {
 		e.Name = hook.Conflict
 		p.raise(e)

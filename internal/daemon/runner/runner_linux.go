@@ -114,10 +114,10 @@ func (p *Process) endIfDone() {
 }
 
 // linger gives running programs a moment to end, so that programs started by an orderly stop of this balancer can
-// finish.
+// finish. It also waits for control to disconnect, whose last commands may still be on their way.
 func (p *Process) linger(ctx context.Context, most time.Duration) {
 	const poll = 10 * time.Millisecond
-	for end := time.Now().Add(most); p.running.Load() > 0 && time.Now().Before(end); {
+	for end := time.Now().Add(most); p.tasks.Load() > 0 && time.Now().Before(end); {
 		select {
 		case <-ctx.Done():
 			return

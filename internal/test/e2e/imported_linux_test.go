@@ -59,6 +59,7 @@ vrrp_instance db {
     two
   }
   notify_backup "/bin/touch DIR/backup-$TANDEM_NODE"
+  notify_stop "/bin/touch DIR/stop-$TANDEM_NODE"
 }
 `, "DIR", dir))
 	s.untilStates("active", "backup")
@@ -76,6 +77,9 @@ vrrp_instance db {
 	s.signal("lb2", syscall.SIGTERM)
 	s.must(s.ended("lb2"))
 	s.untilOwnedBy("lb1")
+	if stopped, _ := filepath.Glob(filepath.Join(dir, "stop-*")); len(stopped) != 1 || !strings.HasSuffix(stopped[0], "lb2") {
+		t.Errorf("notify_stop has left %v, want the file of lb2", stopped)
+	}
 }
 
 // With lb_kind DR the servers have the VIP themselves, and see the client's address.

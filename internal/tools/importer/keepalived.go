@@ -229,7 +229,6 @@ var instanceSkipReasons = map[string]string{
 	"authentication":    "make keys: tandem keygen balancer.key, and name it in cluster.balancer_key_file",
 	"state":             "the election decides the initial state",
 	"garp_master_delay": "announcements have a schedule of their own",
-	"notify_stop":       "a balancer that ends hands over first; no event is raised for that",
 	"preempt_delay":     "a balancer preempts only after it has been the better one for 10 s",
 	"use_vmac":          "there is no virtual MAC: the new active announces itself, so the VIP changes its MAC when it moves between keepalived and Tandem",
 	"no_accept":         acceptsAll,
@@ -296,7 +295,7 @@ func (k *keepalivedImport) instance(s *statement) {
 			k.track(c, in)
 		case "track_interface":
 			k.trackInterfaces(c, in)
-		case "notify", "notify_master", "notify_backup", "notify_fault":
+		case "notify", "notify_master", "notify_backup", "notify_fault", "notify_stop":
 			k.notify(c, "INSTANCE", s.arg(1), k.groups[s], cmp.Or(priorityOf(s).arg(1), "100"), in)
 		case "advert_int":
 			k.record(c.position, Changed, ownAdverts)

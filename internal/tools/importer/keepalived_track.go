@@ -507,7 +507,7 @@ func (k *keepalivedImport) carrier(name string, u use, in scope) string {
 }
 
 // notifyEvents maps the notify programs of an instance or a sync group to events.
-var notifyEvents = map[string]string{"notify_master": "active", "notify_backup": "backup", "notify_fault": "fault"}
+var notifyEvents = map[string]string{"notify_master": "active", "notify_backup": "backup", "notify_fault": "fault", "notify_stop": "stop"}
 
 // runsHAProxy matches a line that starts or stops HAProxy, as in most notify programs.
 var runsHAProxy = lazyregexp.New(`(?m)^[^#\n]*(?:\b(?:re)?(?:start|load)\b|\bstop\b)[^\n]*\bhaproxy\b|^[^#\n]*\bhaproxy\b[^\n]*(?:\b(?:re)?(?:start|load)\b|\bstop\b)`)
@@ -527,10 +527,10 @@ func (k *keepalivedImport) notify(s *statement, kind, name, group, priority stri
 		k.record(s.position, Left, strings.TrimSpace(file+" starts or stops HAProxy, which Tandem replaces: write a [[hook]] for what else it does"))
 		return
 	}
-	states := map[string]string{"active": "MASTER", "backup": "BACKUP", "fault": "FAULT"}
+	states := map[string]string{"active": "MASTER", "backup": "BACKUP", "fault": "FAULT", "stop": "STOP"}
 	events, prefix := []string{notifyEvents[word]}, ""
 	if word == "notify" {
-		events, prefix = []string{"active", "backup", "fault"}, "notify-" // it may be used in addition to the others
+		events, prefix = []string{"active", "backup", "fault", "stop"}, "notify-" // it may be used in addition to the others
 	}
 	for _, event := range events {
 		args := command
@@ -561,10 +561,10 @@ func (k *keepalivedImport) notify(s *statement, kind, name, group, priority stri
 	if slices.Contains(events, "fault") {
 		note += "; it is also a fault if no other host answers on the segment"
 	}
-	if word == "notify" {
-		note += "; it is not called with STOP when the balancer ends"
+	if slices.Contains(events, "stop") {
+		note += "; at a stop it is killed if it takes more than a second"
 	}
-	if in.strict && events[len(events)-1] != "active" {
+	if in.strict && (slices.Contains(events, "backup") || slices.Contains(events, "fault")) {
 		note += "; while a track fails the state is backup, where keepalived's is FAULT"
 	}
 	k.record(s.position, Changed, note)

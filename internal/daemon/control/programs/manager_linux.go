@@ -41,6 +41,8 @@ type Manager struct {
 	data      []byte // the data that templates were last rendered with
 	files     atomic.Pointer[[]status.Template]
 
+	idleWaiter awaitIdle // nil: there is none
+
 	trial   *trial               // for the present reload; nil: there is none
 	runners map[string]*ipc.Conn // by user
 	ran     map[uint64]*ipc.Conn // the runner of each program, by its ID
@@ -60,6 +62,9 @@ type (
 		answer chan<- bool // has room
 	}
 )
+
+// awaitIdle is closed as soon as no hook runs.
+type awaitIdle chan struct{}
 
 // Messages about the connections to runners.
 type (
@@ -107,6 +112,10 @@ func (p *Manager) Run(ctx context.Context) error {
 		p.closeIdleRunners()
 		p.checkMinimums(now)
 		p.startDue()
+		if p.idleWaiter != nil && len(p.ran) == 0 {
+			close(p.idleWaiter)
+			p.idleWaiter = nil
+		}
 		timer.Reset(p.renderDue(now))
 		p.publish()
 	}
@@ -130,6 +139,17 @@ func (p *Manager) SteppedDown(group string) bool {
 		return yes
 	case <-p.done:
 		return false
+	}
+}
+
+// AwaitHooks returns when the hooks of the events so far have ended, or when ctx ends.
+func (p *Manager) AwaitHooks(ctx context.Context) {
+	idle := make(awaitIdle)
+	p.post(idle)
+	select {
+	case <-idle:
+	case <-ctx.Done():
+	case <-p.done:
 	}
 }
 
@@ -159,6 +179,8 @@ func (p *Manager) handle(in any) {
 		p.sched.Release(string(in))
 	case steppedDown:
 		in.answer <- p.sched.SteppedDown(in.group)
+	case awaitIdle:
+		p.idleWaiter = in
 	case *trial:
 		in.begin(p.start)
 		p.trial, p.prepared = in, in.next
