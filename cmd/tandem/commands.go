@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"os/signal"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -202,6 +203,15 @@ func peerNames(s status.Status) (names []string) {
 	return names
 }
 
+// handoverTargets are the balancers, and the VRRP partner if one is configured.
+func handoverTargets(s status.Status) []string {
+	names := peerNames(s)
+	if slices.ContainsFunc(s.Groups, func(g status.Group) bool { return len(g.VRRP) > 0 }) {
+		names = append(names, cobra.CompletionWithDesc(status.VRRPTarget, "the VRRP partner"))
+	}
+	return names
+}
+
 func groupNames(s status.Status) (names []string) {
 	for _, g := range s.Groups {
 		names = append(names, cobra.CompletionWithDesc(g.Name, g.State))
@@ -228,9 +238,14 @@ still has connections, the VIP can only go back to it.
 
 If the VIPs cannot move without breaking connections, they move all the same, and the answer
 says so. But they stay if the other balancer lacks a VIP, a frontend, a certificate or a pool
-that the clients use, unless you add --force.`,
+that the clients use, unless you add --force.
+
+With [[vrrp]], this also takes the VIPs from keepalived, to the balancer that you ask. On the
+active balancer it gives them to keepalived if no other balancer is heard, or with --to
+keepalived. Connections do not survive a move to or from keepalived.`,
 		Example: `  tandem handover
-  tandem handover --to lb2`,
+  tandem handover --to lb2
+  tandem handover --to keepalived`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			handOver := (*api.Client).HandOver
 			if force {
@@ -244,10 +259,10 @@ that the clients use, unless you add --force.`,
 		},
 	}
 	opts.add(cmd)
-	cmd.Flags().StringVar(&to, "to", "", "the balancer that is to be active (default the best one)")
+	cmd.Flags().StringVar(&to, "to", "", "the balancer that is to be active, or keepalived (default the best one)")
 	cmd.Flags().StringVar(&group, "group", "", "VIP group (default all)")
 	cmd.Flags().BoolVar(&force, "force", false, forceHelp)
-	completeFlag(cmd, "to", peerNames)
+	completeFlag(cmd, "to", handoverTargets)
 	completeFlag(cmd, "group", groupNames)
 	return cmd
 }
@@ -280,7 +295,8 @@ func nodeMaint(on bool) *cobra.Command {
 		Long: `Take this balancer out of service. Its VIPs are handed over first, without loss if that is
 possible. If no other balancer can take them, nothing changes; nor without --force if the
 other one would not serve all clients. From then on this balancer takes no VIP, even if all
-others fail; connections that it still has go on.
+others fail; connections that it still has go on. With [[vrrp]], keepalived gets the VIPs if
+no other balancer is heard.
 
 'tandem maint off', or a restart of the balancer, ends the maintenance. 'tandem status' shows
 it. With --node it is about another balancer.` + otherNodeHelp,

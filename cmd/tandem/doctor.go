@@ -36,7 +36,7 @@ says what is there, why it matters and what to do. It checks:
 
   - rights, kernel, limits, clocks and ports that are taken
   - the interface and subnet of the VIPs, and which hosts answer for them
-  - other VRRP routers on the network
+  - other VRRP routers on the network, and whether [[vrrp]] matches them
   - whether the other balancers answer, hear this one, and get large packets
   - keys and configurations that differ
   - what 'tandem status' reports as trouble, such as voters and backends that are missing

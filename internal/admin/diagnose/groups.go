@@ -47,7 +47,7 @@ func (f *finder) group(name string) {
 			unknown = append(unknown, node)
 		}
 	}
-	const find = "stop what has it there (keepalived, or a fixed address); the switch's table helps to find the host"
+	const find = "stop what has it there (keepalived, or a fixed address); the switch's table helps to find the host. To be the partner of a keepalived, add [[vrrp]]"
 	switch master := vrrpMaster(f.c, name); {
 	case len(active) == 0 && master != nil:
 		f.besidePartner(name, vips, master)

@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
@@ -14,6 +15,20 @@ func vrrpMaster(c status.Cluster, group string) *status.VRRPPartner {
 		}
 	}
 	return nil
+}
+
+// WithPartner adds to the story of a group ("" for any) that the VRRP partner has its VIPs, of which the timeline may say nothing.
+func WithPartner(s status.Story, c status.Cluster, group string) status.Story {
+	own, _ := c.Find(c.Node)
+	if own.Status == nil {
+		return s
+	}
+	for _, g := range own.Status.Groups {
+		if master := vrrpMaster(c, g.Name); master != nil && (group == "" || group == g.Name) {
+			s.Why += fmt.Sprintf(" Now keepalived at %v has %s, as the VRRP partner with priority %d.", master.Addr, vipsOf(g), master.Priority)
+		}
+	}
+	return s
 }
 
 // speaksVRRP reports whether a group is configured to have a VRRP partner.

@@ -387,6 +387,21 @@ func TestOnAQuietDayThePageIsShortAndOffersWhatMakesSense(t *testing.T) {
 	}
 }
 
+func TestThePageNamesTheVRRPPartnerThatHasTheVIP(t *testing.T) {
+	cluster, history := quietDay(t)
+	const backup = `"state":"backup","vrrp":[{"id":51,"partner":{"addr":"192.168.42.13","priority":101,"master":true}}]`
+	cluster = []byte(strings.Replace(string(cluster), `"state":"active"`, backup, 1))
+	s := pageServer()
+	s.Cluster, s.History = func() []byte { return cluster }, func() []byte { return history }
+	b := newBrowser(t, serve(t, s))
+	b.until(texts("#vips .who"), "[keepalived at 192.168.42.13 has the VIP]")
+	b.until("document.querySelectorAll('.nobody').length + ' ' + document.title", "0 keepalived active · Tandem")
+	b.screenshot("vrrp-partner")
+	if wrong := b.complaints(); len(wrong) > 0 {
+		t.Errorf("the browser complains: %q", wrong)
+	}
+}
+
 func TestTheFirstScreenHasTheBackendsAndAStartIsOneEvent(t *testing.T) {
 	now := time.Date(2026, 11, 22, 15, 0, 0, 0, time.UTC)
 	started := now.Add(-time.Hour)

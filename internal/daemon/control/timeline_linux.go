@@ -181,6 +181,7 @@ func (p *Process) why(ctx context.Context, of, node string) (status.Story, error
 		story, err = changed(diagnose.WhyBalancer(cluster(), group, node, all))
 	default:
 		story, err = changed(diagnose.WhyVIP(all, group, ""))
+		story = diagnose.WithPartner(story, p.clusterView(), group)
 	}
 	if err != nil {
 		return status.Story{}, err

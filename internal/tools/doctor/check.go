@@ -198,10 +198,13 @@ func owners(f Facts) (all []Finding) {
 				})
 			}
 		}
+		if f.partnerHas(vip) {
+			continue
+		}
 		if len(macs) == 1 && len(f.Wanted.Peers) == 0 {
 			all = append(all, Finding{
 				ID: "vip-taken", Level: Error, What: fmt.Sprintf("%s answers for %s, and no peer is configured", macs[0], vip),
-				Why: "a balancer does not claim an address that another host has", Fix: "find that host in the switch's table and take the address from it, or choose another VIP",
+				Why: "a balancer does not claim an address that another host has", Fix: "find that host in the switch's table and take the address from it, or choose another VIP; if it runs keepalived, add [[vrrp]]",
 			})
 		} else if len(macs) == 1 {
 			all = append(all, Finding{
@@ -209,23 +212,6 @@ func owners(f Facts) (all []Finding) {
 				Why: "if that is not a balancer of this cluster, this one will end in fault", Fix: "compare with 'ip link' on the peers",
 			})
 		}
-	}
-	return all
-}
-
-func vrrp(f Facts) (all []Finding) {
-	for _, v := range f.VRRP {
-		finding := Finding{
-			ID: "foreign-vrrp", Level: Note,
-			What: fmt.Sprintf("%s speaks VRRP version %d on %s: VRID %d, priority %d, for %s", v.From, v.Version, v.Interface, v.VRID, v.Priority, list(v.Addrs)),
-			Why:  "another pair (keepalived, a router) is on this segment; Tandem does not speak VRRP, so neither disturbs the other",
-		}
-		if i := slices.IndexFunc(v.Addrs, func(a netip.Addr) bool { return slices.Contains(f.Wanted.VIPs, a) }); i >= 0 {
-			finding.ID, finding.Level = "vrrp-same-vip", Error
-			finding.Why = fmt.Sprintf("it holds or wants %s as well: there would be two owners", v.Addrs[i])
-			finding.Fix = "stop keepalived there, or take the address out of its configuration ('tandem import keepalived.conf' reads it)"
-		}
-		all = append(all, finding)
 	}
 	return all
 }

@@ -266,6 +266,24 @@ func TestPortsThatAreNotWantedAreNoMatter(t *testing.T) {
 	}
 }
 
+// withPartner configures the router 51, and lets a keepalived with some id have the VIP.
+func withPartner(f *Facts, id int) {
+	addrs := []netip.Addr{vip}
+	f.Wanted.Routers, f.Wanted.Peers = []Router{{ID: 51, Version: 2, Addrs: addrs, VIPs: addrs}}, nil
+	f.VRRP, f.ARP[vip] = []VRRP{{From: other, Version: 2, VRID: id, Addrs: addrs}}, []string{"02::1"}
+}
+
+func TestOnlyTheConfiguredPartnerMayHaveTheVIP(t *testing.T) {
+	for id, want := range map[int]int{51: 0, 52: 2} {
+		f := healthy()
+		withPartner(&f, id)
+		found := slices.DeleteFunc(append(owners(f), vrrp(f)...), func(f Finding) bool { return f.Level == Good })
+		if len(found) != want {
+			t.Errorf("router %d: %+v, want %d findings", id, found, want)
+		}
+	}
+}
+
 // vrrpPacket is an advert of version 2 from 10.0.0.1 for one address, VRID 51, priority 150.
 var vrrpPacket = []byte{
 	0x45, 0xc0, 0, 40, 0, 1, 0, 0, 255, 112, 0, 0, 10, 0, 0, 1, 224, 0, 0, 18,

@@ -58,8 +58,16 @@ type Wanted struct {
 	StatusPort uint16           // TCP; 0: none
 	Frontends  []netip.AddrPort // an invalid address means all addresses
 	BareChecks []BareCheck
-	Hook       bool // a program moves the VIPs
-	Voters     bool // the policy is "safety"
+	Routers    []Router // in which the balancers are the partner of a keepalived
+	Hook       bool     // a program moves the VIPs
+	Voters     bool     // the policy is "safety"
+}
+
+// Router is a [[vrrp]] of the configuration.
+type Router struct {
+	ID, Version int
+	Addrs       []netip.Addr // that its adverts list
+	VIPs        []netip.Addr // of its group
 }
 
 // Interface is one network interface of the machine.

@@ -19,3 +19,7 @@ export function advertisedActive(c, name) {
   }
   return null;
 }
+
+// vrrpMaster is the VRRP partner that has a group's VIPs, as any balancer hears it.
+export const vrrpMaster = (c, name) =>
+  c.nodes.filter(heard).flatMap((v) => (v.status.groups ?? []).find((g) => g.name === name)?.vrrp ?? []).find((r) => r.partner?.master)?.partner;

@@ -1,5 +1,5 @@
 import { el, text, cls, sync, badge, table, row, facts } from "./dom.js";
-import { heard, stateOf, advertisedActive, stale } from "./cluster.js";
+import { heard, stateOf, advertisedActive, vrrpMaster, stale } from "./cluster.js";
 import { showBackends, filterTo } from "./backends.js";
 import { showRules } from "./rules.js";
 import { showTimeline } from "./timeline.js";
@@ -105,17 +105,20 @@ function showVIPs(c) {
   }, showGroup);
   const main = [...groups.values()][0], active = main?.nodes.filter(({ v, g }) => g && stateOf(last, v, g) === "active").map(({ v }) => v.node);
   const advertised = main ? advertisedActive(c, main.name) : null;
-  document.title = alarm + (main ? `${active.length ? active.join(" and ") + " active" : advertised ? advertised.active + " active" : "none active"} · Tandem` : "Tandem");
+  document.title = alarm + (main ? `${active.length ? active.join(" and ") + " active" : advertised ? advertised.active + " active" : vrrpMaster(c, main.name) ? "keepalived active" : "none active"} · Tandem` : "Tandem");
 }
 
 function showGroup(e, group) {
   const active = group.nodes.filter(({ v, g }) => g && stateOf(last, v, g) === "active"), advertised = active.length ? null : advertisedActive(last, group.name);
   const names = advertised ? [advertised.active] : active.map(({ v }) => v.node);
-  text(e.who, names.length === 0 ? "No balancer is active" : names.length === 1 ? `${names[0]} is active` : `${names.join(" and ")} are both active`);
-  cls(e.who, names.length === 1 ? "who" : "who nobody");
+  const partner = names.length === 0 && vrrpMaster(last, group.name);
+  text(e.who, partner ? `keepalived at ${partner.addr} has the VIP` : names.length === 0 ? "No balancer is active" : names.length === 1 ? `${names[0]} is active` : `${names.join(" and ")} are both active`);
+  cls(e.who, partner || names.length === 1 ? "who" : "who nobody");
   text(e.address, group.vips.join(", ") + (group.name === "default" ? "" : ` · group ${group.name}`));
   const a = active[0];
-  text(e.why, a ? `It has been active for ${since(a.v.status.at, a.g.since)}. ${a.g.why || `The reason was ${a.g.reason}.`}` : advertised ? advertSource(advertised) : "No balancer that answers holds the VIP.");
+  const why = partner ? `It is the VRRP partner, with priority ${partner.priority}.` : a ? `It has been active for ${since(a.v.status.at, a.g.since)}. ${a.g.why || `The reason was ${a.g.reason}.`}` : advertised ? advertSource(advertised) : "No balancer that answers holds the VIP.";
+  const open = group.nodes.some(({ g }) => g?.vrrp) ? " While [[vrrp]] is configured, any host of the segment can take the VIP, as with keepalived alone." : "";
+  text(e.why, why + open);
   sync(e.nodes, group.nodes, ({ v }) => v.node, ({ v }) => {
     const n = el("div", "node");
     n.badge = el("span"); n.facts = el("dl", "facts"); n.rest = el("dl", "facts");

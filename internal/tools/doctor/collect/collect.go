@@ -30,6 +30,15 @@ func Wanted(ctx context.Context, c *config.Config) doctor.Wanted {
 		}
 		w.Interface, w.Hook = cmp.Or(v.Interface, w.Interface), w.Hook || v.Hook != nil
 	}
+	for _, v := range c.VRRP {
+		r := doctor.Router{ID: int(v.ID), Version: v.Version, Addrs: v.Addrs}
+		for _, vip := range c.VIPs {
+			if vip.Group == v.Group {
+				r.VIPs = append(r.VIPs, vip.Address)
+			}
+		}
+		w.Routers = append(w.Routers, r)
+	}
 	for _, f := range c.Frontends {
 		if f.Connects() { // other frontends use other kinds of ports
 			w.Frontends = append(w.Frontends, f.Addr())
