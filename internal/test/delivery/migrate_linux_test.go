@@ -65,11 +65,12 @@ func TestTheMigrationGuideIsWordForWord(t *testing.T) {
 	began := time.Now()
 	g.loses("preparing", 0, func() {
 		g.follow("1. Prepare both hosts", 0, 2)
-		g.follow("2. The backup becomes Tandem", 0, 3)
-		lb2.untilIs("fault")
-		g.follow("The way back", 0, 1) // go back from here once, and then forward again
-		g.follow("2. The backup becomes Tandem", 1, 3)
-		lb2.untilIs("fault")
+		g.follow("2. The backup becomes Tandem", 0, 1)
+		lb2.until("it is keepalived's backup, and sees its backends", func() (bool, string) {
+			out, err := lb2.try("tandem status && curl -fsS -o /dev/null http://192.168.42.12/")
+			return err == nil && strings.Contains(out, "has the VIP, with priority 101"), out
+		})
+		g.follow("2. The backup becomes Tandem", 1, 2)
 	})
 	g.loses("the move", -1, func() {
 		g.follow("3. The VIP moves", 0, 1)
@@ -87,8 +88,11 @@ func TestTheMigrationGuideIsWordForWord(t *testing.T) {
 		g.follow("4. The other host becomes Tandem", 1, 2)
 		lb1.untilActive()
 	})
+	g.loses("the end of VRRP", 0, func() { g.follow("5. VRRP ends", 0, 1) })
 	there := time.Since(began)
-	g.follow("The way back", 1, 4)
+	g.loses("the backup goes back", 0, func() { g.follow("The way back", 0, 2) })
+	g.loses("the move back", -1, func() { g.follow("The way back", 2, 3) })
+	g.follow("The way back", 3, 4)
 	g.apps.untilServed()
 	t.Logf("there %v, and back %v", there.Round(time.Second), (time.Since(began) - there).Round(time.Second))
 	for _, b := range g.steps.Left() {

@@ -294,6 +294,7 @@ type status struct {
 		State, Active, Reason string
 		Since                 time.Time
 		Lossy                 string
+		VRRP                  []struct{ Partner struct{ Master bool } }
 		Answers               struct{ IPv4, IPv6 string }
 		SelfTests             []struct {
 			Lossless bool
@@ -408,6 +409,13 @@ func (s *site) load(f func()) client.Tally {
 // loadWithin is load with another timeout, for a fault that leaves requests without an answer.
 func (s *site) loadWithin(timeout time.Duration, f func()) client.Tally {
 	s.t.Helper()
+	tally, _ := s.loadWithGap(timeout, f)
+	return tally
+}
+
+// loadWithGap also returns the longest time in which no request succeeded.
+func (s *site) loadWithGap(timeout time.Duration, f func()) (_ client.Tally, gap time.Duration) {
+	s.t.Helper()
 	began := time.Now()
 	log := client.NewLog(began)
 	load, err := client.New(client.Config{
@@ -437,11 +445,21 @@ func (s *site) loadWithin(timeout time.Duration, f func()) client.Tally {
 	requests := slices.DeleteFunc(log.Since(from), func(r client.Request) bool { return r.Due >= to })
 	tally := client.Count(requests, client.Window{To: log.Now()})
 	s.t.Logf("%d requests, %d failed %v, from %v, slowest %v", tally.Requests, tally.Failed, tally.Kinds, tally.From, tally.Slowest)
+	served := []time.Duration{from, to}
+	for _, r := range requests {
+		if r.Good() {
+			served = append(served, r.End)
+		}
+	}
+	slices.Sort(served)
+	for i := range served[1:] {
+		gap = max(gap, served[i+1]-served[i])
+	}
 	failed := slices.DeleteFunc(requests, func(r client.Request) bool { return r.Good() || r.Fail == client.Skipped })
 	for _, r := range failed[:min(len(failed), 5)] {
 		s.t.Logf("a request of %s failed after %v: %s, status %d", began.Add(r.Start).Format("15:04:05.000"), r.End-r.Start, r.Fail, r.Code)
 	}
-	return tally
+	return tally, gap
 }
 
 // power switches a host off, as a power cut does, or on again with nothing running.

@@ -335,57 +335,82 @@ func gone(pid int) bool {
 	return err != nil || strings.HasPrefix(after, "Z")
 }
 
+// Headings of docs/migrate.md.
+const (
+	stepPrepare = "1. Prepare both hosts"
+	stepBackup  = "2. The backup becomes Tandem"
+	stepMove    = "3. The VIP moves"
+	stepOther   = "4. The other host becomes Tandem"
+	stepEnd     = "5. VRRP ends"
+	stepBack    = "The way back"
+)
+
 // TestTheMigrationGuide runs the commands of docs/migrate.md, there and back, with Debian's
 // keepalived and HAProxy.
 func TestTheMigrationGuide(t *testing.T) {
-	for _, program := range []string{"/usr/sbin/keepalived", "/usr/sbin/haproxy", "/usr/bin/killall", "/usr/bin/curl"} {
-		if _, err := os.Stat(program); err != nil {
-			testenv.Missing(t, "%s: apt-get install keepalived haproxy psmisc curl", program)
-		}
-	}
-	s := newSite(t)
-	m := newMigration(s)
-	for _, web := range []string{"web1", "web2", "web3"} {
-		s.start(web, "webapp", "--listen", ":3000", "--name", web)
-	}
+	m := newMigration(t)
+	s := m.site
 	m.run("lb1", "systemctl start haproxy keepalived")
 	m.run("lb2", "systemctl start haproxy keepalived")
 	s.untilOwnedBy("lb1")
 	s.untilServedBy("web1", "web2", "web3")
 	began := time.Now()
 
-	replaceBackup := func() {
-		m.follow("2. The backup becomes Tandem", 1, 2)
-		m.follow("2. The backup becomes Tandem", 2, 3)
-		s.untilState("lb2", "fault")
-	}
 	m.loses("preparing", 0, func() {
-		m.follow("1. Prepare both hosts", 0, 2)
-		m.follow("2. The backup becomes Tandem", 0, 1)
-		replaceBackup()
-		m.follow("The way back", 0, 1) // from here, once, and forward again
-		replaceBackup()
-		s.untilOwnedBy("lb1")
+		m.follow(stepPrepare, 0, 2)
+		m.follow(stepBackup, 0, 1)
+		m.untilPartnered()
+		m.follow(stepBackup, 1, 2)
+		m.run("lb2", `tandem doctor --json > /run/doctor.json || true; grep -q vrrp-partner /run/doctor.json
+if grep -E -A2 'vip-taken|vip-owner|vrrp-same-vip|nobody-active' /run/doctor.json; then false; fi
+tandem why | tee /run/why; grep -q 'keepalived at 192.168.42.11 has' /run/why
+tandem __complete handover --to '' > /run/words; grep -q ^keepalived /run/words`)
 	})
-	m.loses("the move", -1, func() {
-		m.follow("3. The VIP moves", 0, 1)
-		s.untilOwnedBy("lb2")
-		m.follow("3. The VIP moves", 1, 2)
+	m.loses("applying beside keepalived", 0, func() {
+		m.run("lb2", `cd /etc/tandem; cp tandem.toml /run/first.toml; printf '[pool.spare]\nbackends = ["192.168.42.21:3000"]\n' >> tandem.toml
+tandem apply; cp /run/first.toml tandem.toml; tandem apply`)
+		m.untilPartnered()
 	})
-	m.loses("the other host", 0, func() {
-		m.follow("4. The other host becomes Tandem", 0, 1)
-		s.untilState("lb1", "backup")
-		s.untilLinked("lb2")
-		m.follow("4. The other host becomes Tandem", 1, 2)
-		s.untilOwnedBy("lb1")
-		s.untilServedBy("web1", "web2", "web3")
-	})
-	m.follow("The way back", 1, 4)
-	s.untilOwnedBy("lb1")
-	s.untilServedBy("web1", "web2", "web3")
 	if n := s.mostOwners(began); n != 1 {
 		t.Errorf("%d owners of the VIP at once", n)
 	}
+	m.loses("the move", -1, func() {
+		m.follow(stepMove, 0, 1)
+		m.untilOnly("lb2")
+		m.follow(stepMove, 1, 2)
+	})
+	began = time.Now()
+	m.loses("the other host", 0, func() {
+		m.follow(stepOther, 0, 1)
+		s.untilState("lb1", "backup")
+		s.untilLinked("lb2")
+		m.follow(stepOther, 1, 2)
+		s.untilOwnedBy("lb1")
+		s.untilServedBy("web1", "web2", "web3")
+	})
+	m.loses("removing and adding [[vrrp]]", 0, func() {
+		epoch := s.epoch("lb1")
+		for i, step := range []string{stepEnd, stepBack} {
+			m.follow(step, 0, 1)
+			for _, lb := range balancers {
+				s.until(fmt.Sprint(lb, " has ", i, " virtual routers"), func() (bool, string) {
+					st, err := s.status(lb)
+					return err == nil && len(st.Groups[0].VRRP) == i, fmt.Sprint(st.Groups, err)
+				})
+			}
+		}
+		if s.epoch("lb1") != epoch {
+			t.Error("the VIP has moved")
+		}
+		m.follow(stepBack, 1, 2)
+	})
+	m.untilOnly("lb1")
+	if n := s.mostOwners(began); n != 1 {
+		t.Errorf("%d owners of the VIP at once", n)
+	}
+	m.loses("the move back", -1, func() { m.follow(stepBack, 2, 3); m.untilOnly("lb2") })
+	m.follow(stepBack, 3, 4)
+	m.untilOnly("lb1")
 	for _, b := range m.steps.Left() {
 		t.Errorf("%s was not run", b.At(0))
 	}
@@ -398,8 +423,18 @@ type migration struct {
 	steps *doctest.Steps
 }
 
-func newMigration(s *site) *migration {
-	s.t.Helper()
+// newMigration starts the apps, and nothing on the pair.
+func newMigration(t *testing.T) *migration {
+	t.Helper()
+	for _, program := range []string{"/usr/sbin/keepalived", "/usr/sbin/haproxy", "/usr/bin/killall", "/usr/bin/curl"} {
+		if _, err := os.Stat(program); err != nil {
+			testenv.Missing(t, "%s: apt-get install keepalived haproxy psmisc curl", program)
+		}
+	}
+	s := newSite(t)
+	for _, web := range []string{"web1", "web2", "web3"} {
+		s.start(web, "webapp", "--listen", ":3000", "--name", web)
+	}
 	root, err := filepath.Abs("../../..")
 	m := &migration{site: s}
 	must := func(err error) {
@@ -435,6 +470,13 @@ func newMigration(s *site) *migration {
 		}))
 		m.run(lb, "mount --bind "+filepath.Join(dir, lb, "etc")+" /etc")
 	}
+	t.Cleanup(func() {
+		for _, lb := range balancers {
+			if t.Failed() {
+				m.run(lb, "tail -n 60 /run/systemctl-*.log || true")
+			}
+		}
+	})
 	return m
 }
 
