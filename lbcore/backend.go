@@ -30,6 +30,7 @@ type Backend struct {
 	ownMaxConn        atomic.Int64                 // its own maxconn; 0: the pool's
 	closed            atomic.Uint64                // BackendConfig.Closed
 	sticky            atomic.Pointer[stickyTokens] // of the last view; nil: none
+	cookie            string                       // BackendConfig.Cookie; the pool's mu guards it
 	ejection          atomic.Pointer[ejection]     // nil: it is not ejected
 	suspect           atomic.Bool                  // it was silent when it should have answered: see Backend.markSuspect
 	ejections         atomic.Uint64                // so far
@@ -127,6 +128,7 @@ func (b *Backend) configure(c BackendConfig) {
 		b.name.Store(new(c.Name))
 	}
 	b.stickOnly.Store(c.StickyOnly)
+	b.cookie = c.Cookie
 	b.checkPort.Store(uint32(c.CheckPort))
 	b.ownMaxConn.Store(int64(c.MaxConn))
 	if b.closed.Swap(c.Closed) < c.Closed {

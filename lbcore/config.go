@@ -170,6 +170,10 @@ type BackendConfig struct {
 	// StickyOnly means that the backend gets only requests that stick to it by their cookie
 	// (PoolConfig.Sticky).
 	StickyOnly bool
+	// Cookie is the value of the sticky cookie for this backend, in place of a MAC, so that another program can share the
+	// cookie. Clients can read and choose it. If several backends that get requests have one value, it leads to the first.
+	// It must pass [option.IsCookieValue]; empty: there is none.
+	Cookie string
 	// Unchecked means that the backend counts as up without a check.
 	Unchecked bool
 	// CheckPort is the port for checks; 0: Addr's port.
@@ -300,6 +304,8 @@ func (c BackendConfig) withDefaults() (BackendConfig, error) {
 		return c, fmt.Errorf("backend %q: address %v: want one without a zone; give the app an address that is not link-local", c.ID, c.Addr)
 	case c.MaxConn < 0 || c.MaxConn > MaxMaxConn:
 		return c, fmt.Errorf("backend %q: maxconn %d: want 1 to %d, or 0 for the pool's", c.ID, c.MaxConn, MaxMaxConn)
+	case c.Cookie != "" && !option.IsCookieValue(c.Cookie):
+		return c, fmt.Errorf("backend %q: %q cannot be the value of a cookie", c.ID, c.Cookie)
 	case c.Weight < 1 || c.Weight > MaxWeight:
 		return c, fmt.Errorf("backend %q: weight %d: want 1 to %d", c.ID, c.Weight, MaxWeight)
 	}

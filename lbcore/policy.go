@@ -422,6 +422,8 @@ type HashConfig struct {
 	// flight (consistent hashing with bounded loads). Requests beyond that go to the next backend of their key.
 	// 101 to 65535; 0 means no bound.
 	BalanceFactor int
+	// RandomFallback gives a request without the field of HashHeader a random key, in place of its source.
+	RandomFallback bool
 }
 
 func (c *PoolConfig) checkHash(bad func(string, ...any)) {
@@ -472,6 +474,9 @@ func (v *poolView) hashKey(r *http1.Request, fwd *forwardedHeaders, peer *[16]by
 	case on.On == HashHeader:
 		if value := r.Get(v.cfg.hashHeader); value != nil {
 			return hashBytes(value)
+		}
+		if on.RandomFallback {
+			return rand.Uint64()
 		}
 	}
 	source := fwd.source(netip.AddrFrom16(*peer).Unmap(), r).As16()

@@ -86,6 +86,17 @@ func TestEachKeyHasItsBackend(t *testing.T) {
 	}
 }
 
+func TestRequestsWithoutTheHashedHeaderCanBeSpread(t *testing.T) {
+	l := newTestbed(t, namedBackends(t, 2), policy("hash", lbcore.HashConfig{On: lbcore.HashHeader, Header: "X-Shard", RandomFallback: true}), longChecks, noRetries)
+	seen := map[string]bool{}
+	for range 60 {
+		seen[l.backendFor("/", "")] = true
+	}
+	if len(seen) != 2 {
+		t.Errorf("only %v got requests", seen)
+	}
+}
+
 // A client has the same backend whether it comes by a trusted proxy or not.
 func TestTheHashedSourceIsWhoATrustedProxySpeaksFor(t *testing.T) {
 	l := newTestbed(t, namedBackends(t, 5), policy("hash", lbcore.HashConfig{}), longChecks, noRetries, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {

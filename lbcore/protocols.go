@@ -52,12 +52,12 @@ func (c *HTTP2Config) check(bad func(string, ...any)) {
 	}
 }
 
-// protocols returns what a frontend speaks over TLS, the preferred protocol first. With ModeTCP this is not known, and
-// clients may offer any protocol.
+// protocols returns what a frontend speaks over TLS, the preferred protocol first. With ModeTCP only TLSConfig.ALPN
+// can say this; without it, clients may offer any protocol.
 func (c *FrontendConfig) protocols() []string {
 	switch {
 	case c.Mode == ModeTCP:
-		return nil
+		return c.TLS.ALPN
 	case c.HTTP2.TLS:
 		return []string{alpnHTTP2, "http/1.1"}
 	}

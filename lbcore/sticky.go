@@ -2,6 +2,7 @@ package lbcore
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/base64"
@@ -16,7 +17,7 @@ import (
 
 // StickyConfig makes each client return to the backend that answered it, by a cookie. The cookie has a MAC of the
 // backend's ID. So clients cannot forge it, it reveals nothing about the backend, and any balancer with the same
-// secret understands it without stored state.
+// secret understands it without stored state. A backend can have a plain value instead: see BackendConfig.Cookie.
 type StickyConfig struct {
 	// Cookie is the cookie's name. It may have letters, digits, "-", "_" and "." only.
 	Cookie string
@@ -82,21 +83,25 @@ func (c *StickyConfig) token(secret []byte, pool, id string) string {
 // stickyTokens are a backend's tokens and Set-Cookie lines.
 type stickyTokens struct {
 	cfg    *StickyConfig
-	tokens []string
-	plain  []byte // the line without TLS, and privateLine after it
-	secure []byte // the same with TLS
+	cookie string   // the backend's own value; "": none
+	tokens []string // a MAC for each secret, then cookie
+	plain  []byte   // the line without TLS, and privateLine after it
+	secure []byte   // the same with TLS
 }
 
 // privateLine goes with the cookie if the response does not say so itself. Otherwise a cache that many clients
 // share would give all of them the cookie of one (RFC 9111, 3.5 and 7.3).
 const privateLine = "Cache-Control: private\r\n"
 
-func (c *StickyConfig) tokensOf(pool, id string) *stickyTokens {
-	t := &stickyTokens{cfg: c}
+func (c *StickyConfig) tokensOf(pool, id, cookie string) *stickyTokens {
+	t := &stickyTokens{cfg: c, cookie: cookie}
 	for _, s := range c.Secrets {
 		t.tokens = append(t.tokens, c.token(s, pool, id))
 	}
-	line := "Set-Cookie: " + c.Cookie + "=" + t.tokens[0] + "; Path=/"
+	if cookie != "" {
+		t.tokens = append(t.tokens, cookie)
+	}
+	line := "Set-Cookie: " + c.Cookie + "=" + cmp.Or(cookie, t.tokens[0]) + "; Path=/"
 	if c.Domain != "" {
 		line += "; Domain=" + c.Domain
 	}
@@ -133,7 +138,7 @@ func newSticky(cfg *PoolConfig, avail []*Backend) *stickyView {
 	v := &stickyView{name: []byte(cfg.Sticky.Cookie), byToken: make(map[string]*Backend, len(avail)*len(cfg.Sticky.Secrets))}
 	for _, b := range avail {
 		for _, token := range b.stickyTokens(cfg).tokens {
-			v.byToken[token] = b
+			v.byToken[token] = cmp.Or(v.byToken[token], b)
 		}
 	}
 	return v
@@ -142,8 +147,8 @@ func newSticky(cfg *PoolConfig, avail []*Backend) *stickyView {
 // stickyTokens is called with the pool's mu held.
 func (b *Backend) stickyTokens(cfg *PoolConfig) *stickyTokens {
 	t := b.sticky.Load()
-	if t == nil || t.cfg != cfg.Sticky {
-		t = cfg.Sticky.tokensOf(cfg.Name, b.id)
+	if t == nil || t.cfg != cfg.Sticky || t.cookie != b.cookie {
+		t = cfg.Sticky.tokensOf(cfg.Name, b.id, b.cookie)
 		b.sticky.Store(t)
 	}
 	return t
@@ -154,8 +159,8 @@ const maxFormer = 256
 
 // formerBackend has left its pool, but clients may still have its cookie.
 type formerBackend struct {
-	id     string
-	tokens *stickyTokens // nil: not made yet
+	id, cookie string
+	tokens     *stickyTokens // nil: not made yet
 }
 
 // rememberFormer is called with p.mu held.
@@ -164,7 +169,7 @@ func (p *Pool) rememberFormer(b *Backend) {
 		return
 	}
 	p.former = slices.DeleteFunc(p.former, func(f formerBackend) bool { return f.id == b.id })
-	p.former = append(p.former[max(0, len(p.former)+1-maxFormer):], formerBackend{id: b.id})
+	p.former = append(p.former[max(0, len(p.former)+1-maxFormer):], formerBackend{id: b.id, cookie: b.cookie})
 }
 
 // addAbsent adds the tokens of p's backends that get no requests or have left, so that a split can tell the pool of
@@ -186,7 +191,7 @@ func (v *stickyView) addAbsent(p *Pool) {
 	for i := range p.former {
 		f := &p.former[i]
 		if f.tokens == nil || f.tokens.cfg != p.cfg.Sticky {
-			f.tokens = p.cfg.Sticky.tokensOf(p.name, f.id)
+			f.tokens = p.cfg.Sticky.tokensOf(p.name, f.id, f.cookie)
 		}
 		add(f.tokens)
 	}
@@ -227,6 +232,7 @@ func (v *stickyView) tokensIn(value []byte) iter.Seq[[]byte] {
 			var one []byte
 			one, rest, _ = bytes.Cut(rest, []byte{';'})
 			name, token, _ := bytes.Cut(bytes.TrimLeft(one, " \t"), []byte{'='})
+			token, _, _ = bytes.Cut(token, []byte{'|'}) // HAProxy appends dates for maxidle and maxlife
 			if bytes.Equal(name, v.name) && !yield(bytes.Trim(token, " \t\"")) {
 				return
 			}

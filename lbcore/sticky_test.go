@@ -68,6 +68,28 @@ func TestSecretsRotateAndAreNeededAndTokensDifferByPool(t *testing.T) {
 }
 
 // FuzzCookie compares find with the plainest way to do the same.
+func TestABackendsOwnCookieValueIsReadAndWritten(t *testing.T) {
+	a, b, twin := &Backend{id: "a", cookie: "s1"}, &Backend{id: "b"}, &Backend{id: "c", cookie: "s1"}
+	cfg := &PoolConfig{Name: "web", Sticky: &StickyConfig{Cookie: "lb", SameSite: "Lax", Secrets: [][]byte{[]byte(oneSecret)}}}
+	v := newSticky(cfg, []*Backend{a, b, twin})
+	signed := "lb=" + cfg.Sticky.token([]byte(oneSecret), "web", "a")
+	for field, want := range map[string]*Backend{"lb=s1": a, "x=1; lb=s1|aVOx2|aVOx2": a, signed: a, "lb=s2": nil, "lb=": nil} {
+		if got, _ := v.find([]byte(field)); got != want {
+			t.Errorf("%q leads to the wrong backend", field)
+		}
+	}
+	if line := string(a.sticky.Load().plain); !strings.HasPrefix(line, "Set-Cookie: lb=s1;") || !v.has(twin) {
+		t.Errorf("the line is %q; the second backend with the value gets requests: %v", line, v.has(twin))
+	}
+	a.cookie = "s2"
+	v = newSticky(cfg, []*Backend{a, b, twin})
+	for field, want := range map[string]*Backend{"lb=s1": twin, "lb=s2": a} {
+		if got, _ := v.find([]byte(field)); got != want {
+			t.Errorf("after a change, %q leads to the wrong backend", field)
+		}
+	}
+}
+
 func FuzzCookie(f *testing.F) {
 	list := named(3, nil)
 	v := stickyOf(list, oneSecret)
@@ -106,7 +128,7 @@ func TestTheCookieHasItsAttributes(t *testing.T) {
 		{StickyConfig{SameSite: "Unset", Secure: "always", Domain: "a.example"}, "Path=/; Domain=a.example; HttpOnly; Secure", "Path=/; Domain=a.example; HttpOnly; Secure"},
 	} {
 		x.c.Cookie, x.c.Secrets = "lb", [][]byte{[]byte(oneSecret)}
-		got := x.c.tokensOf("web", "a")
+		got := x.c.tokensOf("web", "a", "")
 		line := func(attributes string) string {
 			return "Set-Cookie: lb=" + got.tokens[0] + "; " + attributes + "\r\n" + privateLine
 		}

@@ -57,6 +57,9 @@ type TLSConfig struct {
 	// clients that send one of them as their server name are asked. A request for one of them on any other connection
 	// gets a 421. It is for ModeHTTP.
 	ClientCertHosts []string
+	// ALPN are the protocols that a frontend of ModeTCP offers, the preferred first. A client that offers only others is
+	// refused. Empty: no protocol is agreed.
+	ALPN []string
 	// TicketSecrets are the secrets from which the keys of session tickets are made: see ticketKeys. The first
 	// one seals tickets, and all open them. nil: sessions are not resumed.
 	TicketSecrets [][]byte
@@ -89,6 +92,11 @@ func (c *TLSConfig) check(bad func(string, ...any)) {
 		bad("client certificates %q: want %q, %q or %q", c.ClientCerts, ClientCertsNone, ClientCertsOptional, ClientCertsRequired)
 	}
 	c.checkHosts(bad)
+	for _, name := range c.ALPN {
+		if name == "" || len(name) > 255 || name == alpnACME {
+			bad("ALPN %q: want 1 to 255 bytes, and not %q", name, alpnACME)
+		}
+	}
 	for _, s := range c.TicketSecrets {
 		if len(s) < 16 {
 			bad("a ticket secret of %d bytes: want 16 or more", len(s))

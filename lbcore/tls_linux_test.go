@@ -757,6 +757,24 @@ func TestStrictSNIShakesHandsForItsNamesOnly(t *testing.T) {
 	}
 }
 
+func TestAFrontendForTCPAgreesOnAListedProtocol(t *testing.T) {
+	a := newAuthority(t)
+	l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), withTLS(&lbcore.TLSConfig{ALPN: []string{"h2"}, Certificates: []tls.Certificate{a.sign("rpc.example")}}),
+		func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.Mode = lbcore.ModeTCP })
+	for agreed, offered := range map[string][]string{"h2": {"other", "h2"}, "": nil} {
+		cfg, got := trusting(a, "rpc.example"), "no handshake"
+		cfg.NextProtos, cfg.VerifyConnection = offered, func(s tls.ConnectionState) error {
+			got = s.NegotiatedProtocol
+			return nil
+		}
+		c := l.mustTLS(cfg)
+		c.send(get) // the bytes pass unchanged, whatever was agreed
+		if resp, _ := c.response(t); resp.StatusCode != 200 || got != agreed {
+			t.Errorf("offered %q: status %d, protocol %q", offered, resp.StatusCode, got)
+		}
+	}
+}
+
 func backendTLS(c *lbcore.BackendTLS) testbedOption {
 	return func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.TLS = c }
 }

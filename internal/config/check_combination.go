@@ -50,9 +50,14 @@ func (c *frontendChecker) warnShadowed(f *settings.Frontend, table *route.Table)
 // warnSharedCookies warns of sticky pools that overwrite each other's cookie.
 func (c *frontendChecker) warnSharedCookies(f *settings.Frontend, table *route.Table) {
 	cookies := map[string]*settings.Sticky{}
+	values := map[string][]string{} // of each pool's backends; "" stands for a signature
 	for _, p := range c.cfg.Pools {
 		if p.Sticky != nil {
 			cookies[p.Name] = p.Sticky
+			for _, b := range p.Members.Backends {
+				values[p.Name] = append(values[p.Name], b.Cookie)
+			}
+			slices.Sort(values[p.Name])
 		}
 	}
 	if len(cookies) < 2 {
@@ -60,7 +65,8 @@ func (c *frontendChecker) warnSharedCookies(f *settings.Frontend, table *route.T
 	}
 	same := func(a, b string) bool {
 		x, y := cookies[a], cookies[b]
-		return x != nil && y != nil && x.Cookie == y.Cookie && strings.EqualFold(x.Domain, y.Domain)
+		shared := len(values[a]) > 0 && values[a][0] != "" && slices.Equal(values[a], values[b])
+		return !shared && x != nil && y != nil && x.Cookie == y.Cookie && strings.EqualFold(x.Domain, y.Domain)
 	}
 	for _, pools := range table.Alternating(f.Pool, same) {
 		c.warn(c.raw.Key, fmt.Sprintf("the pools %s and %s serve one site and both set the cookie %q, so each overwrites the other's", pools[0], pools[1], cookies[pools[0]].Cookie),

@@ -66,6 +66,7 @@ func (c *frontendChecker) frontend() settings.Frontend {
 	f.TLS, f.Compression = c.tls(&raw.TLS, len(raw.LabelHosts.V) > 0), c.compression()
 	f.Rules, f.Filters, f.Auth = c.rules(), c.filters(), c.auth()
 	c.identity(&f)
+	c.alpn(&f)
 	f.KeySecret = c.keySecret(f.Filters)
 	f.ErrorPages, f.ResponseHeaders = c.errorPages(raw.ErrorPages), c.responseHeaders(raw.ResponseHeaders)
 	f.HTTP3 = c.http3(f.TLS)

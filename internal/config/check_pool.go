@@ -14,6 +14,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 	"github.com/tandem-lb/tandem/lbcore/check"
+	"github.com/tandem-lb/tandem/lbcore/option"
 )
 
 func (c *checker) pool(name string, raw *rawPool) Pool {
@@ -42,6 +43,7 @@ func (c *checker) pool(name string, raw *rawPool) Pool {
 			case b.Host != "":
 				who = strings.ToLower(firstWord(t.V))
 			}
+			c.backendCookie(t.At, &b, &raw.Sticky)
 			reportDuplicate(&c.report, seen, who, t.At, "the backend "+who)
 			p.Members.Backends = append(p.Members.Backends, b)
 		}
@@ -140,6 +142,11 @@ func (r *report) backend(t text) (b settings.StaticBackend, ok bool) {
 		case key == "name":
 			r.add(t.At, fmt.Sprintf("%q is not a valid backend name", word), "for example name=web1; 1 to 63 letters, digits, dots, colons, dashes and underscores")
 			return b, false
+		case key == "cookie" && option.IsCookieValue(value):
+			b.Cookie = value
+		case key == "cookie":
+			r.add(t.At, fmt.Sprintf("%q is not a valid value for a cookie", word), fmt.Sprintf(`for example cookie=s1; 1 to %d visible ASCII characters, without any of " , ; \ |`, option.MaxCookieValue))
+			return b, false
 		case key == "backup" && !valued:
 			b.Backup = true
 		case key == "nocheck" && !valued:
@@ -167,6 +174,17 @@ func (r *report) backend(t text) (b settings.StaticBackend, ok bool) {
 		}
 	}
 	return b, true
+}
+
+// backendCookie checks that a backend's own value for the sticky cookie can lead to it.
+func (c *checker) backendCookie(at position, b *settings.StaticBackend, sticky *rawSticky) {
+	switch {
+	case b.Cookie == "":
+	case !sticky.Cookie.Set:
+		c.add(at, "cookie="+b.Cookie+" is a value for the sticky cookie, and the pool has none", `add sticky.cookie = "SERVERID", or leave it out`)
+	case b.Host != "" && b.Addresses != 1:
+		c.add(at, "cookie="+b.Cookie+" names one backend, and "+b.Host+" may stand for several", "add addresses=1, or list each address")
+	}
 }
 
 // unixPrefix marks a backend at a Unix socket of the balancer itself.
@@ -206,7 +224,7 @@ func backendName(s string) (name string, port uint16, ok bool) {
 // service is a name of SRV records (RFC 2782).
 var service = lazyregexp.New(`^_[A-Za-z0-9-]+\._(tcp|udp)(\.[A-Za-z0-9_-]+)+\.?$`)
 
-const backendOptions = `the address may be followed by name=NAME, weight=N, maxconn=N, check_port=N, nocheck and backup, as in "10.0.0.21:3000 weight=50 backup"`
+const backendOptions = `the address may be followed by name=NAME, weight=N, maxconn=N, check_port=N, cookie=VALUE, nocheck and backup, as in "10.0.0.21:3000 weight=50 backup"`
 
 func firstWord(s string) string {
 	if words := strings.Fields(s); len(words) > 0 {
@@ -217,13 +235,16 @@ func firstWord(s string) string {
 
 func (c *checker) hash(raw *rawPool) (h settings.Hash) {
 	if raw.Policy != "hash" {
-		c.noEffect(`is for the policy "hash"`, `add policy = "hash", or leave it out`, &raw.HashOn, &raw.HashFactor)
+		c.noEffect(`is for the policy "hash"`, `add policy = "hash", or leave it out`, &raw.HashOn, &raw.HashFallback, &raw.HashFactor)
 		return h
 	}
 	h.On, h.Header, _ = strings.Cut(raw.HashOn.V, ":")
 	named := h.On == "header" && isToken(h.Header)
 	if !raw.HashOn.Bad && !named && raw.HashOn.V != "source" && raw.HashOn.V != "path" {
 		c.add(raw.HashOn.At, fmt.Sprintf("%q is not a valid hash key", raw.HashOn.V), `write "source", "path" or a header, as in "header:X-Tenant"`)
+	}
+	if h.RandomFallback = raw.HashFallback.V == "random"; h.RandomFallback && h.On != "header" {
+		c.noEffect("is for a header as the hash key", `add hash_on = "header:NAME", or leave it out`, &raw.HashFallback)
 	}
 	h.BalanceFactor = raw.HashFactor.V
 	if f := h.BalanceFactor; f > 0 && f <= 100 {

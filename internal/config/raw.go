@@ -199,15 +199,16 @@ type rawPool struct {
 	settings.Pool
 	settings.Members `json:"-"` // for go vet: its JSON has names that Pool has, too
 
-	HashOn      text         `toml:"hash_on" default:"source"`
-	HashFactor  number       `toml:"hash_balance_factor" default:"0" min:"0" max:"65535"`
-	Backends    list         `toml:"backends" max:"10000"`
-	AllowTags   list         `toml:"allow_tags" max:"16"`
-	BackupTags  list         `toml:"backup_tags" max:"16"`
-	Failback    text         `toml:"failback" default:"new" oneof:"new,all,never"`
-	CloseOnDown boolean      `toml:"close_on_down" default:"false"`
-	Check       rawPoolCheck `toml:"check"`
-	SendProxy   text         `toml:"send_proxy" default:"none" oneof:"none,v1,v2"`
+	HashOn       text         `toml:"hash_on" default:"source"`
+	HashFallback text         `toml:"hash_fallback" default:"source" oneof:"source,random"`
+	HashFactor   number       `toml:"hash_balance_factor" default:"0" min:"0" max:"65535"`
+	Backends     list         `toml:"backends" max:"10000"`
+	AllowTags    list         `toml:"allow_tags" max:"16"`
+	BackupTags   list         `toml:"backup_tags" max:"16"`
+	Failback     text         `toml:"failback" default:"new" oneof:"new,all,never"`
+	CloseOnDown  boolean      `toml:"close_on_down" default:"false"`
+	Check        rawPoolCheck `toml:"check"`
+	SendProxy    text         `toml:"send_proxy" default:"none" oneof:"none,v1,v2"`
 
 	Nameservers list `toml:"nameservers" max:"8"`
 	ErrorPages  list `toml:"error_pages" max:"64"`

@@ -181,6 +181,7 @@ type TLS struct {
 	ClientCerts      string        `json:"client_certs,omitempty"`                                                // required or optional; empty: clients are not asked for one
 	ClientCAs        []byte        `json:"client_cas,omitempty"`                                                  // PEM; the authorities for client certificates
 	ClientCertHosts  []string      `json:"client_cert_hosts,omitempty" toml:"client_certificate_hosts" max:"100"` // whose clients are asked; empty: all
+	ALPN             []string      `json:"alpn,omitempty" toml:"alpn" max:"16"`                                   // offered in mode tcp
 	StrictSNI        bool          `json:"strict_sni,omitempty" toml:"strict_sni" default:"false"`                // refuse names that no certificate has
 	Names            []string      `json:"names,omitempty"`                                                       // names whose certificates are ordered: see [Issued]
 	SessionTickets   bool          `json:"session_tickets" toml:"session_tickets" default:"true"`

@@ -73,6 +73,7 @@ type StaticBackend struct {
 	Backup    bool           `json:"backup,omitempty"`    // gets requests only while no other backend is up
 
 	StickyOnly bool   `json:"sticky_only,omitempty"` // gets only requests whose cookie names it
+	Cookie     string `json:"cookie,omitempty"`      // its value of the sticky cookie; empty: a signature
 	Unchecked  bool   `json:"unchecked,omitempty"`   // counts as up without a health check
 	CheckPort  uint16 `json:"check_port,omitempty"`  // port for health checks; 0: the port of Addr
 
@@ -92,6 +93,8 @@ type Hash struct {
 	On            string `json:"on"` // source, path or header
 	Header        string `json:"header,omitempty"`
 	BalanceFactor int    `json:"balance_factor,omitempty"` // percent of its share of requests that a backend may have; 0: no limit
+
+	RandomFallback bool `json:"random_fallback,omitempty"` // a request without the header gets a random key
 }
 
 // Sticky makes clients return to the backend that answered them, by a cookie. It contains secrets, so only the keeper

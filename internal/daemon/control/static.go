@@ -48,7 +48,7 @@ func staticList(backends []settings.StaticBackend) []ipc.Backend {
 		}
 		list[i] = ipc.Backend{
 			ID: id, Name: b.Name, Addr: b.Addr, Socket: b.Socket, Host: certifiedName(b.Host), Weight: b.Weight, MaxConn: b.MaxConn, Backup: b.Backup,
-			StickyOnly: b.StickyOnly, Unchecked: b.Unchecked, CheckPort: b.CheckPort,
+			StickyOnly: b.StickyOnly, Cookie: b.Cookie, Unchecked: b.Unchecked, CheckPort: b.CheckPort,
 		}
 	}
 	return list

@@ -16,12 +16,15 @@ const (
 	FeatureClientTimeout      Feature = "client_timeout"
 	FeatureIdentity           Feature = "identity"
 	FeatureKeyRates           Feature = "key_rates"
+	FeatureCookieValues       Feature = "cookie_values"
+	FeatureHashFallback       Feature = "hash_fallback"
+	FeatureALPN               Feature = "alpn"
 )
 
 // ProxyPrepared returns the response of this release's proxy to a [Prepare]. A keeper of release 1.0 reads no list of
 // features, but a flag for each of its two.
 func ProxyPrepared(id uint64) *Prepared {
-	return &Prepared{ID: id, Features: []Feature{FeatureFilters, FeatureFormats, FeatureForwarded, FeatureResponseConditions, FeatureCORS, FeatureClientTimeout, FeatureIdentity, FeatureKeyRates}, KnowsFilters: true, KnowsFormats: true}
+	return &Prepared{ID: id, Features: []Feature{FeatureFilters, FeatureFormats, FeatureForwarded, FeatureResponseConditions, FeatureCORS, FeatureClientTimeout, FeatureIdentity, FeatureKeyRates, FeatureCookieValues, FeatureHashFallback, FeatureALPN}, KnowsFilters: true, KnowsFormats: true}
 }
 
 // Supports says whether the proxy that sent m has a feature. A proxy of release 1.0 sends only the flags, and an earlier

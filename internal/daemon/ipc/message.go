@@ -284,6 +284,7 @@ type Backend struct {
 	Backup  bool           `json:"backup,omitempty"`  // gets requests only while no other backend is up
 
 	StickyOnly bool   `json:"sticky_only,omitempty"` // see settings.StaticBackend
+	Cookie     string `json:"cookie,omitempty"`
 	Unchecked  bool   `json:"unchecked,omitempty"`
 	CheckPort  uint16 `json:"check_port,omitempty"`
 	Closed     uint64 `json:"closed,omitempty"` // see lbcore.BackendConfig

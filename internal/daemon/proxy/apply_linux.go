@@ -45,7 +45,7 @@ func poolConfigs(pools []settings.Pool) ([]lbcore.PoolConfig, error) {
 			CloseOnDown: p.CloseOnDown,
 			Failback:    lbcore.Failback(p.Failback),
 			ErrorPages:  errorPages(p.ErrorPages),
-			Hash:        lbcore.HashConfig{On: lbcore.HashOn(p.Hash.On), Header: p.Hash.Header, BalanceFactor: p.Hash.BalanceFactor},
+			Hash:        lbcore.HashConfig{On: lbcore.HashOn(p.Hash.On), Header: p.Hash.Header, BalanceFactor: p.Hash.BalanceFactor, RandomFallback: p.Hash.RandomFallback},
 			RetryBudget: (*lbcore.RetryBudget)(p.RetryBudget), Outlier: lbcore.OutlierConfig(p.Outlier), RetryDelay: p.RetryDelay,
 			Sticky: stickyConfig(p.Sticky), SlowStart: p.SlowStart, PanicThreshold: p.PanicThreshold,
 			MaxConn: p.MaxConn, Queue: new(p.Queue), QueueTimeout: p.QueueTimeout,
@@ -138,7 +138,7 @@ func backendConfigs(backends []ipc.Backend) []lbcore.BackendConfig {
 	for _, b := range backends {
 		out = append(out, lbcore.BackendConfig{
 			ID: b.ID, Name: b.Name, Addr: b.Addr, Socket: b.Socket, Host: b.Host, Weight: b.Weight, Drain: b.Drain, Backup: b.Backup, MaxConn: b.MaxConn, StickyOnly: b.StickyOnly, Unchecked: b.Unchecked, CheckPort: b.CheckPort, Closed: b.Closed,
-			Unreachable: b.Unreachable,
+			Unreachable: b.Unreachable, Cookie: b.Cookie,
 		})
 	}
 	return out
@@ -159,7 +159,7 @@ func tlsConfig(t *settings.TLS) (*lbcore.TLSConfig, error) {
 		return nil, nil
 	}
 	c := &lbcore.TLSConfig{MinVersion: t.MinVersion, StrictSNI: t.StrictSNI, CipherSuites: t.CipherSuites, ClientCerts: lbcore.ClientCerts(t.ClientCerts)}
-	c.ClientCertHosts = t.ClientCertHosts
+	c.ClientCertHosts, c.ALPN = t.ClientCertHosts, t.ALPN
 	for i, pair := range t.Certificates {
 		cert, err := tls.X509KeyPair(pair.Chain, pair.Key)
 		if err != nil {

@@ -21,6 +21,7 @@ type proxy struct {
 	protocolSet    *tlsKeys // TLS settings for the servers; nil: no server yet
 	proto          string   // PROXY header for the servers: v1, v2, or "none"; "": no server yet
 	check          string   // the option that selects the kind of check; "": only connect
+	cookieValues   bool     // the sticky cookie has the values of the server lines
 	checkMethod    bool     // a line has named the method of the HTTP check
 	forwardsFor    bool     // option forwardfor adds X-Forwarded-For, here or in one of its backends
 	servers        []*server

@@ -222,10 +222,14 @@ func (b *builder) bindTLS(p *proxy, f *block, d directive) {
 				t.append("certificates", quote(file), d.position)
 			}
 		case "crt-list":
-			what, asks := b.certificateList(t, b.file("", next, d.position), d.position)
+			what, protected := b.certificateList(t, b.file("", next, d.position), d.position)
 			record(what)
-			if asks && optionOf(d.words[2:], "verify") != "required" {
-				record(letsIn + "clients without a certificate, for the names in " + next + " with verify required: client_ca_file is for all names of a frontend")
+			switch {
+			case len(protected) == 0 || optionOf(d.words[2:], "verify") == "required":
+			case !tcp && b.certificateHosts(t, protected, d):
+				record("client_certificate_hosts has the names with verify required")
+			default:
+				record(letsIn + "clients without a certificate, for the names in " + next + " with verify required: client_certificate_hosts is for HTTP, with one authority, and for listed names that do not have the default certificate")
 			}
 		case "ca-file":
 			ca = b.file("ca-base", next, d.position)
@@ -264,7 +268,10 @@ func (b *builder) bindTLS(p *proxy, f *block, d directive) {
 		}
 	}
 	if protocols != "" && tcp {
-		record("no protocol is agreed by ALPN with mode = \"tcp\", so clients do not use " + protocols)
+		for name := range strings.SplitSeq(protocols, ",") {
+			t.append("alpn", quote(name), d.position)
+		}
+		record("a client that offers only other protocols than " + protocols + " is refused")
 	}
 	if slices.ContainsFunc(words, func(w string) bool { return w == "no-tlsv13" || w == "force-tlsv12" }) || strings.HasPrefix(optionOf(words, "ssl-max-ver"), "TLSv1.2") {
 		record("clients may use TLS 1.3, too")
@@ -293,23 +300,53 @@ func (b *builder) certificatesIn(name string) []string {
 }
 
 // certificateList adds the certificates of a list file. Each line names one, perhaps with options and the names that it
-// is for. asks says whether some of these names need a client certificate.
-func (b *builder) certificateList(t *block, file string, from position) (note string, asks bool) {
+// is for. protected are the entries whose names need a client certificate.
+func (b *builder) certificateList(t *block, file string, from position) (note string, protected []protectedNames) {
 	lines, err := reader{readFile: b.ReadFile}.patternFile(file)
 	if err != nil {
-		return err.Error(), false
+		return err.Error(), nil
 	}
 	options := ""
 	for _, l := range lines {
 		name, _, _ := strings.Cut(strings.Fields(l)[0], "[")
+		isDefault := !t.has("certificates")
 		t.append("certificates", quote(b.file("crt-base", name, from)), from)
 		_, words, _ := strings.Cut(l, "[")
-		if words, _, _ = strings.Cut(words, "]"); words != "" {
-			options = "; its options in brackets are left out"
-			asks = asks || optionOf(strings.Fields(words), "verify") == "required"
+		words, names, _ := strings.Cut(words, "]")
+		if words != "" {
+			options = "; its options in brackets are left out, apart from verify required"
+		}
+		if w := strings.Fields(words); optionOf(w, "verify") == "required" {
+			protected = append(protected, protectedNames{strings.Fields(names), optionOf(w, "ca-file"), isDefault})
 		}
 	}
-	return "the certificates in " + file + " as it is: import again when it changes; a client gets the certificate for its server name, and the file's filters are ignored" + options, asks
+	return "the certificates in " + file + " as it is: import again when it changes; a client gets the certificate for its server name, and the file's filters are ignored" + options, protected
+}
+
+// protectedNames is an entry of a list of certificates with verify required.
+type protectedNames struct {
+	names     []string
+	authority string // "": that of the bind
+	isDefault bool   // clients with an unknown name get this entry, too
+}
+
+// certificateHosts asks the clients of these names for a certificate, if client_certificate_hosts can express that.
+func (b *builder) certificateHosts(t *block, all []protectedNames, bind directive) bool {
+	authorityOf := func(e protectedNames) string { return cmp.Or(e.authority, optionOf(bind.words[2:], "ca-file")) }
+	authority := authorityOf(all[0])
+	var hosts []string
+	for _, e := range all {
+		if e.isDefault || len(e.names) == 0 || authorityOf(e) != authority || slices.ContainsFunc(e.names, func(n string) bool { return n == "*" || n[0] == '!' }) {
+			return false
+		}
+		hosts = joined(hosts, e.names)
+	}
+	if authority == "" || optionOf(bind.words[2:], "verify") == "optional" || t.has("client_ca_file") {
+		return false
+	}
+	t.setRequired("client_ca_file", quote(b.file("ca-base", authority, bind.position)), bind.position)
+	t.setRequired("client_certificate_hosts", quoteList(hosts), bind.position)
+	return true
 }
 
 // maxRange limits the ports of a range, since each becomes a separate frontend.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
+	"github.com/tandem-lb/tandem/lbcore/option"
 )
 
 // durationPattern matches a number and a unit. HAProxy has long ignored the characters after that: 15min are 15 minutes.
@@ -339,9 +340,19 @@ func (b *builder) cookie(p *proxy, d directive) (became, note string) {
 	case d.words[0] == "cookie" && !slices.Contains(d.words, "dynamic") && !slices.ContainsFunc(p.body, hasCookie):
 		return Taken, "no server has a cookie, so that no client sticks to one"
 	case !slices.Contains(d.words, "insert"):
-		return b.replaceAppCookie(p, d.words[1], d)
+		became, note = b.replaceAppCookie(p, d.words[1], d)
+		if slices.Contains(d.words[2:], "prefix") {
+			note += `; the app sees the server's prefix, such as "s1~", in the cookies that HAProxy has set, which may end these sessions`
+		}
+		return became, note
 	}
-	name := b.stickyCookie(p, d.words[1], d.position)
+	name, all := d.words[1], p.allHaveCookieValues()
+	if p.cookieValues = true; all { // pools that share the name share the values, as before
+		b.cookies[name] = cmp.Or(b.cookies[name], p)
+		p.pool.set("sticky.cookie", quote(name), d.position)
+	} else {
+		name = b.stickyCookie(p, name, d.position)
+	}
 	p.pool.set("sticky.same_site", quote("unset"), d.position)
 	p.pool.set("sticky.secure", quote(choose(slices.Contains(d.words[2:], "secure"), "always", "never")), d.position)
 	if !slices.Contains(d.words[2:], "httponly") {
@@ -374,7 +385,13 @@ func (b *builder) cookie(p *proxy, d directive) (became, note string) {
 			missing = append(missing, word)
 		}
 	}
-	note = "sticky.cookie: its values are signed, so HAProxy's cookies are not recognized, and each client gets a new one"
+	note = "sticky.cookie, with HAProxy's values, so that clients keep their servers"
+	if !all {
+		note = "sticky.cookie: servers without a fixed value of their own get a signed one, so their clients get a new cookie, and perhaps another server"
+	}
+	if slices.Contains(d.words[2:], "indirect") {
+		note += "; servers see the cookie, too"
+	}
 	if name != d.words[1] {
 		note += "; pool " + p.poolName + " has its own cookie, " + name + ", so that a client may get another server there than in other pools"
 	}
@@ -384,7 +401,23 @@ func (b *builder) cookie(p *proxy, d directive) (became, note string) {
 	if len(missing) > 0 {
 		note += "; there is no " + strings.Join(missing, ", no ")
 	}
-	return Changed, note
+	return choose(all && !strings.Contains(note, ";"), Taken, Changed), note
+}
+
+// allHaveCookieValues reports whether each server has a value for the cookie that a backend can have.
+func (p *proxy) allHaveCookieValues() bool {
+	inherited := ""
+	for _, d := range p.body {
+		switch w := d.words; {
+		case w[0] == "default-server":
+			inherited = cmp.Or(optionOf(w, "cookie"), inherited)
+		case w[0] == "server-template":
+			return false
+		case w[0] == "server" && len(w) > 2 && (strings.HasPrefix(w[2], "_") || !option.IsCookieValue(cmp.Or(optionOf(w[3:], "cookie"), inherited))):
+			return false
+		}
+	}
+	return true
 }
 
 // hasCookie reports whether a server has a value for the cookie.
@@ -398,7 +431,7 @@ func (b *builder) replaceAppCookie(p *proxy, name string, d directive) (became, 
 	return Changed, "sticky.cookie: clients get the cookie " + own + " beside the app's " + name + ", which stays as it is"
 }
 
-// stickyCookie sets the cookie of a pool. Its values are valid in one pool, but browsers send a cookie to all ports and
+// stickyCookie sets the cookie of a pool with signed values. These are valid in one pool, but browsers send a cookie to all ports and
 // paths of a host. So each pool needs a name of its own, or the pools would replace each other's cookies.
 func (b *builder) stickyCookie(p *proxy, name string, from position) string {
 	is := name
@@ -466,7 +499,9 @@ func (p *proxy) balance(d directive, how string) (string, string) {
 	}
 	if name, ok := strings.CutPrefix(how, "hdr("); ok {
 		name, _, _ = strings.Cut(name, ")")
-		return hash("header:"+name, "; where the header is missing it hashes the source")
+		became, note := hash("header:"+name, "; requests without the header go to a random server"+choose(slices.Contains(d.words, "use_domain_only"), "; the whole value counts", ""))
+		p.pool.set("hash_fallback", quote("random"), d.position)
+		return became, note
 	}
 	if name, _, _ := strings.Cut(how, "("); name == "url_param" || name == "rdp-cookie" {
 		return hash("", "; it hashes the client's address instead of "+name)

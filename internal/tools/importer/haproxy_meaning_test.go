@@ -112,3 +112,15 @@ func TestWhatIsNoLongerServedIsMarked(t *testing.T) {
 		}
 	}
 }
+
+func TestClientsKeepTheirServers(t *testing.T) {
+	const (
+		front = httpDefaults + "frontend f\n bind :80\n use_backend api if { path_beg /api }\n default_backend web\n"
+		web   = "backend web\n cookie SERVERID insert\n server a 10.0.0.1:80 check cookie s1\n"
+	)
+	checkMeanings(t, []meaning{
+		{front + web + "backend api\n server a app.example:81 check cookie czE=\n cookie SERVERID insert\n", []string{`["10.0.0.1:80 cookie=s1"]`, `["app.example:81 addresses=1 cookie=czE="]`}, []string{"SERVERID-2"}},
+		{front + web + "backend api\n cookie SERVERID insert dynamic\n server a 10.0.0.1:81 check\n", []string{`sticky.cookie = "SERVERID-2"`}, nil},
+		{front + web + "backend api\n balance hdr(X-Shard)\n server a 10.0.0.1:81 check cookie s1\n", []string{`["10.0.0.1:81"]`, `hash_fallback = "random"`}, nil},
+	})
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 	"github.com/tandem-lb/tandem/lbcore/check"
+	"github.com/tandem-lb/tandem/lbcore/option"
 )
 
 // server is a server line during parsing.
@@ -24,6 +25,7 @@ type server struct {
 	notes   []string // small differences to HAProxy
 	weight  int      // as in HAProxy: 1 by default
 	words   []string // options after the backend's address
+	cookie  string   // its value for the sticky cookie
 	checked bool
 	proto   string // PROXY header for it, or "none"
 	tls     serverTLS
@@ -188,6 +190,9 @@ func (p *proxy) finish() {
 		if p.has("check.port") { // the port in a connect line of the check overrides the server's port
 			words = slices.DeleteFunc(words, func(w string) bool { return strings.HasPrefix(w, "check_port=") })
 		}
+		if p.cookieValues && option.IsCookieValue(s.cookie) && s.from.words[0] == "server" && !strings.HasPrefix(s.addr, "_") {
+			words = append(words, "cookie="+s.cookie)
+		}
 		if weighted {
 			words = append(words, "weight="+strconv.Itoa(s.weight))
 		}
@@ -283,7 +288,8 @@ func (b *builder) serverOption(s *server, word, next string) (n int, why string)
 	case "on-marked-up":
 		s.failsBack = next == "shutdown-backup-sessions"
 		s.note(`on-marked-up becomes failback = "all" only where one server at a time is in use: one that is no backup, and no option allbackups`)
-	case "cookie": // the balancer chooses the value itself
+	case "cookie":
+		s.cookie = next
 	case "resolvers", "init-addr", "resolve-prefer", "resolve-opts", "resolve-net": // see server
 	case "socks4":
 		return 2, "Tandem does not connect through a SOCKS proxy"

@@ -305,7 +305,7 @@ func TestClientCertificatesThatAListAsksForAreReported(t *testing.T) {
 		bind   string
 		letsIn bool
 	}{
-		{"bind :443 ssl crt-list /list", true},
+		{"bind :443 ssl crt-list /list", false},
 		{"bind :443 ssl crt-list /list ca-file /ca.pem verify optional", true},
 		{"bind :443 ssl crt-list /list ca-file /ca.pem verify required", false},
 	} {
@@ -314,6 +314,9 @@ func TestClientCertificatesThatAListAsksForAreReported(t *testing.T) {
 		text, _ := b.text()
 		if want := `certificates = ["a.pem", "b.pem", "c.pem"]`; !strings.Contains(text, want) {
 			t.Errorf("%s is missing in\n%s", want, text)
+		}
+		if byHost := strings.Contains(text, `client_certificate_hosts = ["b.example"]`); byHost == strings.Contains(x.bind, "verify") {
+			t.Errorf("%s becomes\n%s", x.bind, text)
 		}
 		_, note := b.lastResult(position{file: "haproxy.cfg", line: 3})
 		if strings.HasPrefix(note, letsIn) != x.letsIn || !strings.Contains(note, "options in brackets are left out") {

@@ -23,6 +23,13 @@ var features = []struct {
 	{ipc.FeatureCORS, "the keys of CORS", anyFilter((*route.Filter).HasCORS)},
 	{ipc.FeatureIdentity, "client_certificate_hosts, and conditions and placeholders for certificates and users", usesIdentity},
 	{ipc.FeatureKeyRates, "key_rate", anyFilter(func(f *route.Filter) bool { return f.KeyRate != nil })},
+	{ipc.FeatureCookieValues, "cookie= of a backend", anyPool(func(p config.Pool) bool {
+		return slices.ContainsFunc(p.Members.Backends, func(b settings.StaticBackend) bool { return b.Cookie != "" })
+	})},
+	{ipc.FeatureHashFallback, "hash_fallback", anyPool(func(p config.Pool) bool { return p.Hash.RandomFallback })},
+	{ipc.FeatureALPN, "alpn", func(c *config.Config) bool {
+		return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool { return f.TLS != nil && len(f.TLS.ALPN) > 0 })
+	}},
 	{ipc.FeatureClientTimeout, "client_timeout in a filter", anyFilter(func(f *route.Filter) bool { return f.ClientTimeout != 0 })},
 }
 
@@ -53,6 +60,11 @@ func anyFilter(uses func(*route.Filter) bool) func(*config.Config) bool {
 			return slices.ContainsFunc(f.Filters, func(f route.Filter) bool { return uses(&f) })
 		})
 	}
+}
+
+// anyPool returns a function that reports whether uses is true of any pool.
+func anyPool(uses func(config.Pool) bool) func(*config.Config) bool {
+	return func(c *config.Config) bool { return slices.ContainsFunc(c.Pools, uses) }
 }
 
 // usesForwarded reports whether a frontend that redirects also serves, or a filter changes the headers about the client.

@@ -49,6 +49,19 @@ func TestAProxyOfRelease1GetsNoNewerKeysOfFilters(t *testing.T) {
 	}
 }
 
+func TestAProxyOfRelease1GetsNoNewerKeysOfPools(t *testing.T) {
+	for keys, refusal := range map[string]string{
+		"backends = [\"10.0.0.1:80 cookie=s1\"]\nsticky.cookie = \"S\"":         "would ignore cookie= of a backend",
+		"policy = \"hash\"\nhash_on = \"header:A\"\nhash_fallback = \"random\"": "would ignore hash_fallback",
+	} {
+		c, _ := reloading(t, reloadBase, reloadBase+"[pool.other]\n"+keys+"\n")
+		c.r.Message(supervise.ProxyName, &ipc.Prepared{ID: 1, KnowsFilters: true, KnowsFormats: true})
+		if o := c.outcome(); !strings.Contains(o.Error, refusal) {
+			t.Errorf("%s: %+v", keys, o)
+		}
+	}
+}
+
 func TestTheProxyReportsEachFeature(t *testing.T) {
 	for _, f := range features {
 		if !slices.Contains(ipc.ProxyPrepared(1).Features, f.name) {
