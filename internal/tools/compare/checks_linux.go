@@ -62,16 +62,20 @@ func greetingOf(s *importer.TestServer) string {
 
 // begin returns the first bytes that a client sends, and leaves them in r. It greets a client that waits.
 func begin(c net.Conn, r *bufio.Reader, s *importer.TestServer) []byte {
-	if greeting := greetingOf(s); greeting != "" {
-		c.SetReadDeadline(time.Now().Add(greetAfter))
-		_, err := r.Peek(1)
-		if c.SetReadDeadline(time.Now().Add(time.Minute)); errors.Is(err, os.ErrDeadlineExceeded) {
-			io.WriteString(c, greeting)
-		}
+	if greeting := greetingOf(s); greeting != "" && waits(c, r) {
+		io.WriteString(c, greeting)
 	}
 	r.Peek(1)
 	first, _ := r.Peek(r.Buffered()) // cannot fail: the bytes are there
 	return slices.Clone(first)
+}
+
+// waits reports whether a client waits for the server to speak first.
+func waits(c net.Conn, r *bufio.Reader) bool {
+	c.SetReadDeadline(time.Now().Add(greetAfter))
+	_, err := r.Peek(1)
+	c.SetReadDeadline(time.Now().Add(time.Minute))
+	return errors.Is(err, os.ErrDeadlineExceeded)
 }
 
 // serveCheck answers a check that is not HTTP.
@@ -104,7 +108,7 @@ func (m *mock) serveCheck(c net.Conn, r *bufio.Reader, first []byte, k link, s *
 		}
 	}
 	m.recordCheck(k, check{what: what})
-	for buf := make([]byte, 4096); ; {
+	for buf := make([]byte, 4096); !m.failsCheck(s); {
 		if _, err := r.Read(buf); err != nil {
 			return
 		}

@@ -41,6 +41,7 @@ const (
 	refused = "the connection is refused"
 	closed  = "the connection is closed"
 	silent  = "no answer"
+	tooLate = "no time was left to ask"
 )
 
 // failureOf tells failures apart as far as a client would. A reset, a close and an alert of TLS are all the same to it.
@@ -60,14 +61,11 @@ const repetitions = 60
 // ask asks one question.
 func (s *side) ask(ctx context.Context, q question) answer {
 	a := s.request(ctx, q)
-	if q.kind != repeated && q.kind != withCookie || a.got == nil {
+	if !q.kind.repeats() || a.got == nil {
 		return a
 	}
 	if q.kind == withCookie {
-		for _, line := range a.header["Set-Cookie"] {
-			cookie, _, _ := strings.Cut(line, ";")
-			q.headers = append(q.headers, [2]string{"Cookie", cookie})
-		}
+		q.headers = append(q.headers, a.cookies()...)
 	}
 	a.shares = map[string]int{}
 	for range repetitions {
@@ -79,6 +77,15 @@ func (s *side) ask(ctx context.Context, q question) answer {
 		a.shares[got.server]++
 	}
 	return a
+}
+
+// cookies returns the headers with which a client sends the cookies of a response back.
+func (a answer) cookies() (headers [][2]string) {
+	for _, line := range a.header["Set-Cookie"] {
+		cookie, _, _ := strings.Cut(line, ";")
+		headers = append(headers, [2]string{"Cookie", cookie})
+	}
+	return headers
 }
 
 func (s *side) request(ctx context.Context, q question) (a answer) {

@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/internal/tools/importer"
 )
 
@@ -26,6 +28,7 @@ const (
 	restartTime    = 1500 * time.Millisecond // for which servers are away
 	concurrency    = 8                       // questions that are asked at the same time
 	firstEphemeral = 32768                   // of the ports that the kernel chooses
+	timeLimit      = 3 * time.Minute         // for all questions
 	maxResults     = 200                     // that are followed up
 )
 
@@ -61,7 +64,7 @@ func Run(ctx context.Context, o Options) (Report, error) {
 	if err := c.start(ctx, l, dir, haproxy, o); err != nil {
 		return Report{}, err
 	}
-	err = c.run(ctx)
+	err = c.run(ctx, cmp.Or(o.limit, timeLimit))
 	return c.report, errors.Join(err, ctx.Err())
 }
 
@@ -71,6 +74,7 @@ type comparison struct {
 	old, now *side
 	settled  time.Time // from then on both programs should have found their servers
 	report   Report
+	late     int // questions for which there was no time
 
 	mu        sync.Mutex
 	reached   map[string]bool // sections whose servers got a request from HAProxy
@@ -110,8 +114,12 @@ func (c *comparison) start(ctx context.Context, l *lab.Lab, dir, haproxy string,
 	return err
 }
 
-// run asks everything: see the package's comment.
-func (c *comparison) run(ctx context.Context) error {
+// run asks everything: see the package's comment. Each part has a share of the time, so that the first leaves some for
+// the last.
+func (c *comparison) run(ctx context.Context, limit time.Duration) error {
+	began := time.Now()
+	ctx, cancel := context.WithDeadline(ctx, began.Add(limit))
+	defer cancel()
 	c.report = Report{Intended: map[string]int{}, NotAsked: c.plan.NotAsked}
 	c.compareChecks(ctx)
 	var first []question
@@ -123,15 +131,29 @@ func (c *comparison) run(ctx context.Context) error {
 			first = append(first, question{TestRequest: importer.TestRequest{Method: "GET", Host: "nobody.invalid", Path: "/"}.At(at)})
 		}
 	}
-	second, served := c.followUp(c.askAll(ctx, first))
-	c.askAll(ctx, second)
+	second, served := c.followUp(c.askAll(ctx, first, began.Add(limit*2/5)))
+	c.askAll(ctx, second, began.Add(limit*2/3))
 	c.comparePorts()
 	for _, name := range slices.Sorted(maps.Keys(c.plan.Sections)) {
 		if c.plan.Sections[name].Used && !c.reached[name] {
 			c.report.Unreached = append(c.report.Unreached, name)
 		}
 	}
-	return c.compareFaults(ctx, served)
+	err := c.compareFaults(ctx, served)
+	c.compareFailingChecks(ctx, served)
+	if c.late > 0 {
+		c.report.NotAsked = append(c.report.NotAsked, fmt.Sprintf("%s, for which the limit of %v left no time", plural.Count(c.late, "question"), limit))
+	}
+	return err
+}
+
+// recordUnlessLate is record for a question whose answers may have been cut off by the time limit.
+func (c *comparison) recordUnlessLate(ctx context.Context, question string, v verdict) {
+	if ctx.Err() != nil {
+		c.late++
+	} else {
+		c.record(question, v)
+	}
 }
 
 // record adds a question to the report.
@@ -161,8 +183,8 @@ func (c *comparison) comparePorts() {
 	c.record("the open ports", v)
 }
 
-// compareChecks waits for the first check of each server. It comes before the questions, some of which look like checks.
-func (c *comparison) compareChecks(ctx context.Context) {
+// servers returns all servers by their names in the report.
+func (c *comparison) servers() map[string]*importer.TestServer {
 	servers := map[string]*importer.TestServer{}
 	for at, s := range c.plan.Servers {
 		servers[at.String()] = s
@@ -170,6 +192,12 @@ func (c *comparison) compareChecks(ctx context.Context) {
 	for _, s := range c.plan.Sockets {
 		servers[s.Old] = s.TestServer
 	}
+	return servers
+}
+
+// compareChecks waits for the first check of each server. It comes before the questions, some of which look like checks.
+func (c *comparison) compareChecks(ctx context.Context) {
+	servers := c.servers()
 	for _, name := range slices.Sorted(maps.Keys(servers)) {
 		for {
 			old, now := c.old.mock.checksOf(name), c.now.mock.checksOf(name)
@@ -195,7 +223,10 @@ type outcome struct {
 	verdict
 }
 
-func (c *comparison) askAll(ctx context.Context, questions []question) []outcome {
+// askAll asks as many of the questions as it can until end.
+func (c *comparison) askAll(ctx context.Context, questions []question, end time.Time) []outcome {
+	ctx, cancel := context.WithDeadline(ctx, end)
+	defer cancel()
 	all := make([]outcome, len(questions))
 	var g errgroup.Group
 	g.SetLimit(concurrency)
@@ -213,7 +244,11 @@ func (c *comparison) askAll(ctx context.Context, questions []question) []outcome
 		if q.kind == repeated {
 			all[i] = c.askUntilCertain(ctx, q)
 		}
-		c.record(all[i].String(), all[i].verdict)
+		if all[i].old.failure == tooLate {
+			c.late++
+		} else {
+			c.record(all[i].String(), all[i].verdict)
+		}
 	}
 	return all
 }
@@ -232,6 +267,9 @@ func (c *comparison) askUntilCertain(ctx context.Context, q question) outcome {
 			break
 		}
 		o = c.askBoth(ctx, q, &o)
+	}
+	if end, _ := ctx.Deadline(); ctx.Err() != nil || !time.Now().Before(end) { // connections may notice it before ctx
+		return outcome{question: q, old: answer{failure: tooLate}}
 	}
 	return o
 }
@@ -307,6 +345,13 @@ func (c *comparison) followUp(first []outcome) (next []question, served []outcom
 			if len(o.old.header["Set-Cookie"]) > len(appCookies) {
 				q.kind, q.how = withCookie, q.how+" with its cookies"
 				next = append(next, q)
+				q.kind, q.how, q.headers = withOldCookie, fmt.Sprint(repetitions, " times with the cookies that HAProxy has set"), o.old.cookies()
+				if slices.ContainsFunc(q.headers, func(h [2]string) bool {
+					name, value, _ := strings.Cut(h[1], "=")
+					return value != "" && slices.Contains(c.plan.Cookies, name)
+				}) {
+					next = append(next, q)
+				}
 			}
 		}
 	}
@@ -347,6 +392,8 @@ func (c *comparison) compareFaults(ctx context.Context, served []outcome) error 
 		err = errors.Join(err, c.old.mock.start(), c.now.mock.start())
 	})
 	c.compareReach(ctx, secure, "to a server with a false certificate", func(m *mock) { m.untrusted.Store(true) }, func() {})
+	c.old.mock.untrusted.Store(false)
+	c.now.mock.untrusted.Store(false)
 	return err
 }
 
@@ -372,7 +419,7 @@ func (c *comparison) compareReach(ctx context.Context, questions []question, how
 			if len(v.what) > 0 && try == 0 {
 				questions = append(questions, o.question)
 			} else {
-				c.record(o.String(), v)
+				c.recordUnlessLate(ctx, o.String(), v)
 			}
 		}
 	}

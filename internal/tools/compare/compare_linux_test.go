@@ -105,6 +105,38 @@ status = 403
 	}
 }
 
+func TestServersThatFailTheirChecksAreTakenOutAlike(t *testing.T) {
+	needBoth(t)
+	o, _ := sameInBoth(t, head+"listen web\n bind :8080\n http-check send meth GET\n option httpchk\n default-server inter 300 fall 2\n"+
+		" server a 10.0.0.1:80 check\n server b 10.0.0.2:80 check backup\n")
+	o.TOML = strings.Replace(o.TOML, "check.http =", "check.status = \"200-599\"\ncheck.http =", 1)
+	got, err := Run(t.Context(), o)
+	for _, want := range []string{"HAProxy a backup; Tandem a server", "HAProxy no server; Tandem a server"} {
+		if err != nil || !strings.Contains(printed(got), want) {
+			t.Errorf("%q is missing: %v\n%s", want, err, printed(got))
+		}
+	}
+}
+
+func TestVisitorsWithHAProxysCookieKeepTheirServer(t *testing.T) {
+	needBoth(t)
+	o, _ := sameInBoth(t, head+"listen web\n bind :8080\n cookie SERVERID insert\n server a 10.0.0.1:80 cookie s1\n server b 10.0.0.2:80 cookie s2\n")
+	o.TOML = strings.NewReplacer("cookie=s1", "cookie=s2", "cookie=s2", "cookie=s1").Replace(o.TOML)
+	if got, err := Run(t.Context(), o); err != nil || !strings.Contains(printed(got), "with the cookies that HAProxy has set") {
+		t.Errorf("swapped values are not noticed: %v\n%s", err, printed(got))
+	}
+}
+
+func TestQuestionsWithoutTimeAreListedAndAreNoDifferences(t *testing.T) {
+	needBoth(t)
+	text := head + "listen web\n bind :8080\n server a 10.0.0.1:80\n"
+	o := Options{Sources: []importer.Source{{Name: "haproxy.cfg", Data: []byte(text)}}, Tandem: os.Getenv(tandemVar), limit: time.Nanosecond}
+	o.TOML = "[[frontend]]\nlisten = \"0.0.0.0:8080\"\n[[frontend.rule]]\nstatus = 403\n"
+	if got, err := Run(t.Context(), o); err != nil || len(got.Differences) > 0 || !strings.Contains(printed(got), "left no time") {
+		t.Errorf("%v\n%s", err, printed(got))
+	}
+}
+
 var (
 	seedFlag = flag.Int64("seed", -1, "compare this one random file alone")
 	fileFlag = flag.Int("files", 0, "compare so many random files, others each time; a second or two for each")

@@ -9,9 +9,10 @@
 //  3. the requests that package importer makes of the old file's conditions;
 //  4. for each result of these, other methods, headers, spellings, responses and handshakes, and how repeated requests
 //     are shared among the servers;
-//  5. what happens while the servers restart, and when they show a certificate that nobody has signed.
+//  5. what happens while the servers restart, and when they show a certificate that nobody has signed;
+//  6. who gets the requests while the servers fail their checks.
 //
 // Of each request it compares all that the client and the server see, except for the headers that concern one
 // connection. The few ways in which Tandem differs on purpose, for every file, are listed apart (see intended_linux.go), and so
-// is all that could not be asked.
+// is all that could not be asked. The questions end after three minutes.
 package compare

@@ -20,7 +20,7 @@ const (
 	offersHTTP2          = "it offers HTTP/2 over TLS"
 	addsForwarded        = "it sends X-Forwarded-For, -Proto and -Port together"
 	removesForwarded     = "it removes X-Forwarded-* and Forwarded of clients that are not in trusted"
-	signsCookies         = "its sticky cookie has another value, and makes the response private"
+	signsCookies         = "its sticky cookie makes the response private, and is signed if the server has no value for it"
 	namesInProxyHeader   = "its PROXY header of version 2 also says what the client asked for in TLS"
 	clearsNoCookie       = "it does not clear a sticky cookie that no server has a value for"
 	serversGetSNI        = "it tells a server over TLS which name it expects"

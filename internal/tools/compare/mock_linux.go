@@ -38,7 +38,8 @@ type mock struct {
 	host        *lab.Host
 	plan        *importer.TestPlan
 	authorities *authorities
-	untrusted   atomic.Bool // servers show a certificate that nobody has signed
+	untrusted   atomic.Bool  // servers show a certificate that nobody has signed
+	failing     atomic.Int32 // which servers fail their checks: see failsCheck
 
 	mu       sync.Mutex
 	tcp      []io.Closer
@@ -187,6 +188,9 @@ func (m *mock) serveConn(c net.Conn, k link, s *importer.TestServer) {
 	defer c.Close()
 	c.SetDeadline(time.Now().Add(time.Minute))
 	r := bufio.NewReader(c)
+	if m.failsCheck(s) && greetingOf(s) != "" && waits(c, r) {
+		return
+	}
 	first := begin(c, r, s)
 	if k.proxy = readProxyHeader(r, first); k.proxy != "" {
 		first = begin(c, r, s)
@@ -305,6 +309,9 @@ func (m *mock) respond(q *http.Request, k link, s *importer.TestServer) (status 
 	mark := strings.Fields(q.Header.Get(markHeader))
 	if len(mark) != 3 {
 		m.recordCheck(k, check{what: strings.TrimSpace(r.method + " " + r.target + " " + r.body), header: r.header})
+		if m.failsCheck(s) {
+			return map[bool]int{false: 503, true: 404}[s.Status >= 500], http.Header{}, ""
+		}
 		if status = max(s.Status, 200); status == 204 {
 			return status, http.Header{}, ""
 		}

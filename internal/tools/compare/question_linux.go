@@ -35,13 +35,17 @@ type question struct {
 type kind int
 
 const (
-	ordinary   kind = iota
-	oddPath         // another spelling of the path
-	oddHost         // another spelling of the host
-	forProxy        // CONNECT, or a whole URL
-	repeated        // many times, to see which servers get it
-	withCookie      // likewise, and with the cookies of the first response
+	ordinary      kind = iota
+	oddPath            // another spelling of the path
+	oddHost            // another spelling of the host
+	forProxy           // CONNECT, or a whole URL
+	repeated           // many times, to see which servers get it
+	withCookie         // likewise, and with the cookies of the first response
+	withOldCookie      // likewise, and with the cookies of HAProxy's first response in both programs
 )
+
+// repeats reports whether the question is asked many times.
+func (k kind) repeats() bool { return k == repeated || k == withCookie || k == withOldCookie }
 
 // certificateKind says which certificate a client shows if it is asked for one.
 type certificateKind int

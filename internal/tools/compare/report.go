@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/internal/tools/importer"
@@ -18,6 +19,7 @@ type Options struct {
 	TOML    string // what the sources became
 	Tandem  string // the program to compare with; empty: this one
 
+	limit time.Duration       // replaces timeLimit; 0: it does not
 	adapt func([]byte) []byte // rewrites a source for the HAProxy that is installed; may be nil
 }
 
@@ -37,7 +39,7 @@ type Report struct {
 }
 
 // neverAsked is what no comparison covers.
-const neverAsked = "timeouts, limits of connections, logs, and servers that fail their checks"
+const neverAsked = "timeouts, limits of connections, and logs"
 
 // maxExamples limits the questions that are printed for one difference.
 const maxExamples = 3

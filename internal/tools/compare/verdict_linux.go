@@ -186,7 +186,7 @@ func (v *verdict) shares(q question, old, now answer) {
 		hashes, servers = hashes || v.plan.Sections[name].Hashes, max(servers, v.plan.Sections[name].Servers)
 	}
 	alike := true
-	if hashes || servers > maxShared {
+	if q.kind != withOldCookie && (hashes || servers > maxShared) {
 		alike = (len(old.shares) == 1) == (len(now.shares) == 1)
 	} else {
 		for _, server := range slices.Concat(slices.Collect(maps.Keys(old.shares)), slices.Collect(maps.Keys(now.shares))) {

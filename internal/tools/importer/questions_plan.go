@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // TestPlan says how to ask a file of HAProxy what it does. It is made of the file's lines, whatever the import makes of them.
@@ -32,6 +33,7 @@ type TestServer struct {
 	Sends              bool     // the check sends something
 	Greets             bool     // the check begins by waiting for a text
 	AsksForCertificate bool
+	Backup             bool
 	Status             int      // that the check expects; 0: any
 	Expected           []string // texts that the check expects
 	Authority          string   // the ca-file by which it is verified
@@ -43,8 +45,11 @@ type TestSection struct {
 	Used         bool // a frontend leads to it
 	Hashes       bool // it chooses a server by a hash or a table
 	Checked      bool
+	CheckSpeaks  bool // the check expects a response, so a mock can fail it and still serve
+	Backups      bool
 	ForwardProxy bool
 	Servers      int
+	FailTime     time.Duration // the longest time for which a server that fails its checks stays in use
 }
 
 // Socket is a server with a Unix socket.
@@ -141,6 +146,7 @@ func (a *TestPlan) addLine(b *builder, d directive) {
 // addServers records the servers of a section.
 func (a *TestPlan) addServers(b *builder, p *proxy) {
 	section := TestSection{Used: b.anywhere || b.reached[p.from.name] || len(p.binds()) > 0, ForwardProxy: p.isForwardProxy()}
+	section.CheckSpeaks = !slices.Contains([]string{"", "ssl-hello-chk", "external-check", "tcp-check"}, p.check) || len(p.steps) > 0
 	var defaults []string
 	for _, d := range p.body {
 		w := d.words
@@ -158,6 +164,10 @@ func (a *TestPlan) addServers(b *builder, p *proxy) {
 			options := slices.Concat(w[3:], defaults) // optionOf finds the first
 			checked := isOn(slices.Concat(defaults, w[3:]), "check")
 			section.Checked, section.Servers = section.Checked || checked, section.Servers+1
+			section.Backups = section.Backups || slices.Contains(options, "backup")
+			if checked {
+				section.FailTime = max(section.FailTime, failTime(options))
+			}
 			if !a.addServer(b, p, w[2], options, checked) {
 				a.skip(d, "no mock can play this server")
 			}
@@ -166,6 +176,19 @@ func (a *TestPlan) addServers(b *builder, p *proxy) {
 	if section.Servers > 0 {
 		a.Sections[p.from.name] = section
 	}
+}
+
+// failTime returns how long HAProxy takes at most to take out a server with these options.
+func failTime(options []string) time.Duration {
+	interval, ok := parseDuration(optionOf(options, "inter"))
+	if !ok {
+		interval = 2 * time.Second
+	}
+	fall, err := strconv.ParseUint(optionOf(options, "fall"), 10, 16)
+	if err != nil {
+		fall = 3
+	}
+	return time.Duration(fall) * min(interval, time.Hour)
 }
 
 // addServer records one server, and the port at which it is checked.
@@ -182,6 +205,7 @@ func (a *TestPlan) addServer(b *builder, p *proxy, server string, options []stri
 		s.AsksForCertificate = s.AsksForCertificate || slices.Contains(options, "crt")
 		sni := strings.TrimSuffix(strings.TrimPrefix(optionOf(options, "sni"), "str("), ")")
 		s.Names = append(s.Names, host, sni, optionOf(options, "verifyhost"), optionOf(options, "check-sni"))
+		s.Backup = s.Backup || slices.Contains(options, "backup")
 		if checks {
 			s.expect(p, options)
 		}
