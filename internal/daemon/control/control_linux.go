@@ -352,6 +352,6 @@ func (p *Process) untilStopped(ctx context.Context) error {
 	if err := p.cluster.Leave(bound); err != nil {
 		p.log.Warn("leaving the cluster", "err", err)
 	}
-	p.programs.AwaitHooks(hooksBound)
+	p.awaitHooks(hooksBound)
 	return nil
 }

@@ -57,6 +57,17 @@ func (p *Process) raiseState(t *ipc.Transition) {
 	}
 }
 
+// awaitHooks waits for the hooks of all that the keeper has reported, which passes through the timeline's queue.
+func (p *Process) awaitHooks(ctx context.Context) {
+	raised := make(chan struct{})
+	p.timeline.Enqueue(func() { close(raised) })
+	select {
+	case <-raised:
+		p.programs.AwaitHooks(ctx)
+	case <-ctx.Done():
+	}
+}
+
 // raiseBackends raises events for backends that changed between two reports of the serving proxy. A backend that was up
 // and has left its pool counts as down.
 func (p *Process) raiseBackends(was, is *ipc.ProxyState) {
