@@ -402,6 +402,11 @@ tandem apply; cp /run/first.toml tandem.toml; tandem apply`)
 		if s.epoch("lb1") != epoch {
 			t.Error("the VIP has moved")
 		}
+		if out, err := s.tandem("lb2", "handover", "--to", "keepalived"); err == nil || !strings.Contains(err.Error(), "run this on lb1") {
+			t.Errorf("a handover to keepalived on the backup: %s, %v", out, err)
+		} else {
+			t.Log(err)
+		}
 		m.follow(stepBack, 1, 2)
 	})
 	m.untilOnly("lb1")
