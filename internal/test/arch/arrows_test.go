@@ -116,7 +116,7 @@ var parts = []part{
 	{"internal/tools/doctor", imports("lbcore/check admin/diagnose admin/status"), "examines the machine and its backends; what a balancer reports is left to the diagnosis"},
 	{"internal/tools/doctor/collect", imports("admin/api admin/diagnose admin/status agent config config/settings discovery/traefik tools/doctor lbcore/check"), "keeps the configuration and the agent out of the doctor"},
 	{"internal/tools/enroll", nil, "hands files to a machine that shows a token, and does not know what they are"},
-	{"internal/tools/importer", imports("election sys/textfile sys/lazyregexp config config/settings lbcore/check lbcore/password lbcore/route sys/iproute"), "writes what config reads, within the same limits"},
+	{"internal/tools/importer", imports("election sys/textfile sys/lazyregexp config config/settings lbcore/check lbcore/option lbcore/password lbcore/route sys/iproute"), "writes what config reads, within the same limits"},
 	{"internal/tools/rehearse", imports("admin/api admin/diagnose admin/status agent/httpprobe tools/color config/settings"), "gives commands as an operator does"},
 	{"internal/tools/setup", imports("admin/api admin/status config daemon/apply sys/statefile sys/textfile tools/color tools/display tools/doctor tools/enroll"), "writes files as apply does, and starts nothing"},
 	{"internal/tools/shortname", imports("admin/api admin/status config"), "only reads what a balancer reports"},

@@ -156,6 +156,10 @@ func (b *builder) helloRoute(r *helloRoutes, f *block, read reader, d directive)
 		b.recordWorst(d.position, Left, skippedNote(ruleAction{})+"the pools of sni_pools have fixed names")
 		return
 	}
+	if read.tls {
+		b.recordWorst(d.position, Left, skippedNote(ruleAction{})+"a frontend that ends TLS in mode tcp has one pool")
+		return
+	}
 	parts := partsOf(read.body, w[1:])
 	if len(parts) == 1 && b.protocolRoute(r, f, d, parts[0], pool) {
 		return

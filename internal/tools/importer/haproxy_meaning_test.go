@@ -124,3 +124,12 @@ func TestClientsKeepTheirServers(t *testing.T) {
 		{front + web + "backend api\n balance hdr(X-Shard)\n server a 10.0.0.1:81 check cookie s1\n", []string{`["10.0.0.1:81"]`, `hash_fallback = "random"`}, nil},
 	})
 }
+
+func TestAFrontendThatEndsTLSKeepsItsDefaultPool(t *testing.T) {
+	b := newBuilder(Options{ReadFile: noFile})
+	b.haproxy([]Source{{"haproxy.cfg", []byte("frontend f\n bind :443 ssl crt /site.pem\n use_backend web if HTTP\n default_backend other\nbackend web\nbackend other\n")}})
+	text, _ := b.text()
+	if became, _ := b.lastResult(position{file: "haproxy.cfg", line: 3}); became != Left || strings.Contains(text, "plain_pool") || !strings.Contains(text, `pool = "other"`) {
+		t.Errorf("the route is %s in\n%s", became, text)
+	}
+}
