@@ -50,6 +50,12 @@ func newMigration(t *testing.T) *migration {
 		wire.plug(m, address)
 		m.run("dpkg -i /root/tandem.deb && systemctl enable --now haproxy keepalived")
 	}
+	for name, want := range map[string]bool{"lb1": true, "lb2": false} { // lb2 may have been first, and then lb1 preempts
+		g.hosts[name].until("lb1 alone has the VIP", func() (bool, string) {
+			out, err := g.hosts[name].try("ip -o addr show eth1")
+			return err == nil && strings.Contains(out, "192.168.42.42/") == want, out
+		})
+	}
 	g.apps.untilServed()
 	g.apps.asks()
 	return g
