@@ -66,6 +66,10 @@ var recipes = map[string]recipe{
 		r.handOver()
 		r.expect(again, mine)
 	}},
+	"haproxy-cookie": {then: func(r *reader) {
+		r.expect("client$ curl -s -b SERVERID=s1 '192.168.42.42/?[1-10]' | uniq -c", "10 web1")
+		r.expect("client$ curl -s -D - '192.168.42.42/?[1-10]' | grep -o 'SERVERID=[^;]*' | sort -u", "SERVERID=s1", "SERVERID=s2")
+	}},
 	"rate-limits": {attempt: (*reader).newAddress, then: func(r *reader) {
 		r.expect(`client$ for p in login login/ LOGIN Login.json %6cogin login/ LOGIN; do curl -s -o /dev/null -w '%{http_code}\n' -d a 192.168.42.42/$p; done | uniq -c`, "5 200", "2 429")
 	}},
