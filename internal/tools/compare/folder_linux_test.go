@@ -122,7 +122,8 @@ func withStandIns(t *testing.T, dir string, text []byte) []byte {
 				name = writeFile(t, dir, status+".http", "HTTP/1.0 "+status+" Sorry\r\nCache-Control: no-cache\r\nConnection: close\r\nContent-Type: text/html\r\n\r\n<p>Sorry.</p>\n")
 			}
 			done = false
-			return slices.Concat(bytes.Replace(m[1], m[2], append([]byte{0}, m[2]...), 1), []byte(name))
+			at := bytes.LastIndex(m[1], m[2]) // a zero marks the keyword as done
+			return slices.Concat(m[1][:at], []byte{0}, m[1][at:], []byte(name))
 		})
 	}
 	return bytes.ReplaceAll(text, []byte{0}, nil)
