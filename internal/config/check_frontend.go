@@ -42,6 +42,7 @@ func (c *checker) frontends(raws []*rawFrontend, auths map[string]settings.Auth)
 		}
 		all = append(all, f)
 	}
+	c.warnBypasses(raws, all)
 	return all
 }
 
