@@ -21,7 +21,7 @@ type splitRank uint8
 
 const (
 	noBackend  splitRank = iota // the pool cannot serve the request
-	anyBackend                  // it can
+	anyBackend                  // it can, or it is in maintenance
 	ownPool                     // it can, and the request's cookie names one of its backends that is down or gone
 	ownBackend                  // the cookie names one that gets requests
 )
@@ -65,7 +65,7 @@ func (x *exchange) rankPool(p *Pool) splitRank {
 			rank = ownPool
 		}
 	}
-	if len(v.avail) == 0 {
+	if len(v.avail) == 0 && !p.keepsShare.Load() {
 		return noBackend
 	}
 	return rank

@@ -26,6 +26,7 @@ type Pool struct {
 
 	waiting      atomic.Int64 // requests in the queues of all loops
 	ejectRefused atomic.Uint64
+	keepsShare   atomic.Bool   // see KeepShare
 	checkID      checkIdentity // the checker's
 
 	// Subrequests queue up for turn. The one that has it waits for freed, which says that a backend may have room.
@@ -148,6 +149,10 @@ func (p *Pool) SetMaintenance(backends []BackendConfig) {
 	defer p.mu.Unlock()
 	p.maintenance = slices.Clone(backends)
 }
+
+// KeepShare says whether splits choose the pool even without a backend. That suits a pool in maintenance, whose clients
+// should get a 503 and not another pool. Turn it on before Set takes the backends away.
+func (p *Pool) KeepShare(on bool) { p.keepsShare.Store(on) }
 
 // inMaintenance returns the backends whose connections CloseOnDown spares although they are left out. p.mu is held.
 func (p *Pool) inMaintenance() []BackendConfig {

@@ -79,3 +79,27 @@ func TestAFilterForOnePoolOfASplit(t *testing.T) {
 		l.expectStatus(t, 403, "x", "/denied", "")
 	}
 }
+
+func TestAPoolInMaintenanceKeepsItsShareOfASplit(t *testing.T) {
+	l, cookie := withCanary(t), ""
+	for cookie == "" {
+		if h, body := l.expectStatus(t, 200, "x", "/", ""); strings.HasPrefix(body, "web") {
+			cookie, _, _ = strings.Cut(h.Get("Set-Cookie"), ";")
+		}
+	}
+	l.Pool("web").KeepShare(true)
+	must(t, l.Pool("web").Set(nil))
+	for range 30 {
+		l.expectStatus(t, 503, "x", "/", "Cookie: "+cookie+"\r\n")
+	}
+	for _, want := range []int{503, 200} {
+		testenv.Until(t, fmt.Sprint("a new visitor gets ", want), func() bool {
+			resp, err := http.Get(l.url("/"))
+			must(t, err)
+			resp.Body.Close()
+			return resp.StatusCode == want
+		})
+	}
+	l.Pool("web").KeepShare(false)
+	l.expectStatus(t, 200, "x", "/", "Cookie: "+cookie+"\r\n")
+}

@@ -69,7 +69,7 @@ func sameLists(a, b *ipc.Pools) bool {
 	return a != nil && a.Reload == b.Reload && a.Partial == b.Partial && a.ReloadPartial == b.ReloadPartial &&
 		maps.Equal(a.MaxConn, b.MaxConn) && reflect.DeepEqual(a.Labelled, b.Labelled) &&
 		slices.EqualFunc(a.Pools, b.Pools, func(a, b ipc.PoolBackends) bool {
-			return a.Name == b.Name && sameBackends(a.Backends, b.Backends) && sameBackends(a.Maint, b.Maint)
+			return a.Name == b.Name && a.InMaintenance == b.InMaintenance && sameBackends(a.Backends, b.Backends) && sameBackends(a.Maint, b.Maint)
 		})
 }
 

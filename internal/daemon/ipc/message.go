@@ -264,6 +264,8 @@ type PoolBackends struct {
 	Name     string    `json:"name"`
 	Backends []Backend `json:"backends"`
 	Maint    []Backend `json:"maint,omitempty"` // those in maintenance; they have not left the pool
+
+	InMaintenance bool `json:"in_maintenance,omitempty"` // the pool as a whole is
 }
 
 // UsableAddr reports whether a backend can be at an address.

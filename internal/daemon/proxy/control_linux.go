@@ -78,6 +78,7 @@ func (p *Process) setBackends(m *ipc.Pools) {
 			unknown = append(unknown, set.Name)
 			continue
 		}
+		pool.KeepShare(set.InMaintenance)
 		pool.SetMaintenance(backendConfigs(set.Maint))
 		if err := pool.Set(backendConfigs(set.Backends)); err != nil {
 			p.log.Error("backends refused; the old ones stay", "pool", set.Name, "err", err)

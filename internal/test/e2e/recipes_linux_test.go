@@ -113,6 +113,9 @@ var recipes = map[string]recipe{
 		r.expect("client$ curl -s -H 'X-Canary: yes' -c cookies '192.168.42.42/?[1-20]' | uniq", "web3")
 		r.expect("client$ curl -s -b cookies '192.168.42.42/?[1-20]' | uniq", "web3")
 		r.run("lb1", "maint", "canary")
+		r.expect("client$ curl -s -b cookies '192.168.42.42/?[1-20]' | uniq", "503 Service Unavailable")
+		r.run("lb1", "ready", "canary")
+		r.run("lb1", "maint", "192.168.42.23:3000")
 		r.expect("client$ curl -s -b cookies '192.168.42.42/?[1-100]' | grep -c 'web[12]'", "100")
 	}},
 }

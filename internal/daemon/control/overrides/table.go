@@ -263,7 +263,7 @@ func (hs table) apply(lists *ipc.Pools) *ipc.Pools {
 			b.Weight, b.MaxConn, b.Closed = cmp.Or(h.Weight, b.Weight), cmp.Or(h.MaxConn, b.MaxConn), h.Closed
 			backends = append(backends, b)
 		}
-		pool.Backends = backends
+		pool.Backends, pool.InMaintenance = backends, hs[overrideKey{pool.Name, WholePool}].State == stateMaint
 		out.Pools = append(out.Pools, pool)
 	}
 	return out
