@@ -57,7 +57,7 @@ func (stickyFilter) onResponse(x *exchange, lines []byte) []byte {
 	if x.secure() {
 		line = t.secure
 	}
-	if x.resp.Private() {
+	if x.resp.Private() && !x.responseChanges(&x.resp).Replaces("cache-control") {
 		line = line[:len(line)-len(privateLine)]
 	}
 	return append(lines, line...)

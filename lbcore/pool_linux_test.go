@@ -19,6 +19,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	"github.com/tandem-lb/tandem/lbcore/check"
+	"github.com/tandem-lb/tandem/lbcore/route"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/health"
@@ -812,6 +813,29 @@ func TestAnAnswerWithACookieIsPrivate(t *testing.T) {
 		resp.Body.Close()
 		if got := fmt.Sprint(resp.Header["Cache-Control"]); got != want || len(resp.Cookies()) != 1 {
 			t.Errorf("%q became %s, with %d cookies", present, got, len(resp.Cookies()))
+		}
+	}
+}
+
+func TestAResponseWithACookieIsPrivateWhateverReplacesTheBackendsHeader(t *testing.T) {
+	cacheable := [][2]string{{"Cache-Control", "max-age=60"}}
+	l := newTestbed(t, one(httpBackend(t, "s1", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Cache-Control", "private")
+	})), stickiness(sharedSecret), func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+		f.Rules = []route.Rule{{Name: "rule", Prefixes: []string{"/rule"}, SetResponse: cacheable}}
+		f.Filters = []route.Filter{
+			{Rule: route.Rule{Name: "set", Prefixes: []string{"/set"}, SetResponse: cacheable}},
+			{Rule: route.Rule{Name: "remove", Prefixes: []string{"/remove"}, RemoveResponse: []string{"Cache-Control"}}},
+			{Rule: route.Rule{Name: "edit", Prefixes: []string{"/edit"}}, EditResponse: []route.HeaderEdit{{Name: "Cache-Control", Pattern: "private", Replacement: "max-age=60"}}},
+		}
+	})
+	const both = "[max-age=60 private]"
+	for path, want := range map[string]string{"/": "[private]", "/remove": "[private]", "/rule": both, "/set": both, "/edit": both} {
+		resp, err := http.Get(l.url(path))
+		must(t, err)
+		resp.Body.Close()
+		if got := fmt.Sprint(slices.Sorted(slices.Values(resp.Header["Cache-Control"]))); got != want || len(resp.Cookies()) != 1 {
+			t.Errorf("%s: %s with %d cookies, want %s", path, got, len(resp.Cookies()), want)
 		}
 	}
 }
