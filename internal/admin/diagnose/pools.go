@@ -36,6 +36,7 @@ type pool struct {
 	reasons           []string // why backends are down, without repetitions
 	expected, missing int
 	refused           bool   // there were requests, but no backend for them
+	inMaintenance     bool   // as a whole
 	moreUp            bool   // a report had no room for its backends
 	undo              string // what 'tandem ready' must name to give it a backend again
 }
@@ -58,7 +59,7 @@ func (f *finder) poolsOf() (all []*pool) {
 			p.refused, p.moreUp = p.refused || reported.NoBackend > 0, p.moreUp || reported.MoreUp > 0
 			p.expected, p.missing = max(p.expected, reported.Expected), max(p.missing, Missing(reported))
 			if reported.InMaintenance {
-				p.undo = quote(p.name + "/*")
+				p.inMaintenance, p.undo = true, quote(p.name+"/*")
 			}
 			for _, b := range reported.Backends {
 				if b.State == "down" && !isDown(b) {
@@ -132,6 +133,9 @@ func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
 		t.Bad, t.What = p.refused || failed > 0 || p.expected > 0, fmt.Sprintf("Pool %s has no backends: requests for it fail.", p.name)
 	case len(p.up) == 0 && len(p.down) == 0:
 		t.Bad, t.What, t.Do = p.refused, fmt.Sprintf("All backends of pool %s are drained: requests for it fail.", p.name), "tandem backends "+p.name
+		if p.inMaintenance {
+			t.What = fmt.Sprintf("Pool %s is in maintenance: requests for it fail.", p.name)
+		}
 		if p.undo != "" {
 			t.Do = "tandem ready " + p.undo
 		}

@@ -181,6 +181,14 @@ func TestWhatIsWrongComesWithTheWorstFirst(t *testing.T) {
 				}
 			}
 		}, []string{"All backends of pool web are drained"}},
+		{"a pool is in maintenance", func(c *status.Cluster) {
+			for _, v := range c.Nodes {
+				v.Status.Pools[0].InMaintenance = true
+				for i := range v.Status.Pools[0].Backends {
+					v.Status.Pools[0].Backends[i].State = "maint"
+				}
+			}
+		}, []string{"Pool web is in maintenance"}},
 		{"a pool that no app has joined", func(c *status.Cluster) { noBackends(c, time.Minute) }, []string{"Pool web has no backends"}},
 		{"a pool that no app has joined, and clients", func(c *status.Cluster) {
 			noBackends(c, time.Minute)

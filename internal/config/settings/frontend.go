@@ -235,6 +235,7 @@ type Routes struct {
 	Filters []route.Filter `json:"filters,omitempty"` // in order
 
 	CertificateHosts []string `json:"certificate_hosts,omitempty"` // as TLS.ClientCertHosts
+	BehindProxy      bool     `json:"behind_proxy,omitempty"`      // see [Frontend.BehindProxy]
 
 	Allow []netip.Prefix `json:"allow,omitempty"` // allowed clients; none: all are allowed
 	Deny  []netip.Prefix `json:"deny,omitempty"`  // refused clients, even if Allow contains them
@@ -247,7 +248,7 @@ func (f *Frontend) Routes() Routes {
 		hosts = f.TLS.ClientCertHosts
 	}
 	return Routes{
-		RawPaths: f.RawPaths, CertificateHosts: hosts,
+		RawPaths: f.RawPaths, CertificateHosts: hosts, BehindProxy: f.BehindProxy(),
 		Frontend: f.Name, Listen: f.Listen, TLS: f.TLS != nil, Pool: f.Pool, HTTPS: f.RedirectHTTPS, Rules: f.Rules, Filters: f.Filters,
 		Allow: f.Sources.Allow, Deny: f.Sources.Deny, Labels: f.Labels,
 	}

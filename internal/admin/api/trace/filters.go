@@ -13,7 +13,7 @@ type Filter struct {
 	Effects []string `json:"effects"` // without the values of headers, which may be secrets
 }
 
-// applyFilters lists the filters that fit in a. It reports whether one of them refuses the request. rule is the one that
+// applyFilters lists the filters that fit in a. It reports whether one of them ends the request. rule is the one that
 // routes the request, or nil, and pool is the frontend's.
 func (q *request) applyFilters(a *Result, filters []route.Filter, rule *route.Rule, pool string) (refused bool, err error) {
 	table, err := route.CompileFilters(filters)
@@ -25,10 +25,16 @@ func (q *request) applyFilters(a *Result, filters []route.Filter, rule *route.Ru
 		a.Outcome, a.Status, a.Why = "refused", 400, "the path has a dot segment, or can be read in ways that meet different filters"
 		return true, nil
 	}
+	var applying []route.Filter
 	for i, f := range filters {
-		if set&(1<<i) == 0 || !f.AppliesTo(rule, pool) {
-			continue
+		if set&(1<<i) != 0 && f.AppliesTo(rule, pool) {
+			applying = append(applying, f)
 		}
+	}
+	if q.preflight(a, applying) {
+		return true, nil
+	}
+	for _, f := range applying {
 		effects := f.Effects()
 		if skipped := f.SkippedShares(rule); len(skipped) > 0 {
 			effects = append(effects, "but not if the split chooses "+strings.Join(skipped, " or "))

@@ -55,3 +55,42 @@ func TestWhatDependsOnTheClientsIdentityIsSaid(t *testing.T) {
 		}
 	}
 }
+
+func TestAPreflightGetsTandemsOwnResponse(t *testing.T) {
+	routes := []settings.Routes{{Frontend: "f", Listen: ":80", Pool: "web", Filters: []route.Filter{
+		{Rule: route.Rule{Name: "staff", Auth: "staff"}},
+		{Rule: route.Rule{Name: "cors", Prefixes: []string{"/api"}}, CORS: route.CORS{AllowOrigins: []string{"https://app"}}},
+	}}}
+	const put = "Access-Control-Request-Method: PUT"
+	for _, tc := range []struct{ path, origin, header, want string }{
+		{"/api", "https://app", put, "answer 204 cors"},
+		{"/api", "https://other", put, "refused 403 cors"},
+		{"/api", "https://app", "A: b", "pool 0 staff"},
+		{"/", "https://app", put, "pool 0 staff"},
+	} {
+		a, err := trace.Explain(routes, trace.Query{URL: "http://api" + tc.path, Method: "OPTIONS", Headers: []string{"Origin: " + tc.origin, tc.header}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := fmt.Sprintf("%s %d %s", a.Outcome, a.Status, a.Filters[0].Name); got != tc.want {
+			t.Errorf("%v: %s", tc, got)
+		}
+	}
+}
+
+func TestARequestWhoseTLSAProxyHasEnded(t *testing.T) {
+	for want, f := range map[string]settings.Routes{
+		"redirect 301 []":                 {},
+		"refused 503 [this is the way of": {BehindProxy: true},
+		"pool 0 [this is the way of":      {BehindProxy: true, Pool: "web"},
+	} {
+		f.Frontend, f.Listen, f.HTTPS = "f", ":80", 443
+		a, err := trace.Explain([]settings.Routes{f}, trace.Query{URL: "http://www/", Headers: []string{"X-Forwarded-Proto: https"}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := fmt.Sprintf("%s %d %v", a.Outcome, a.Status, a.Warnings); !strings.HasPrefix(got, want) {
+			t.Errorf("%s, want %s", got, want)
+		}
+	}
+}

@@ -147,7 +147,7 @@ func (q *request) refused(f settings.Routes) string {
 // endedTLS reports whether the request stands for one whose TLS a trusted proxy has ended. A frontend that redirects has
 // a pool or rules only for these.
 func (q *request) endedTLS(f settings.Routes) bool {
-	return (f.Pool != "" || len(f.Rules) > 0) && slices.ContainsFunc(q.fields, func(h [2]string) bool {
+	return (f.BehindProxy || f.Pool != "" || len(f.Rules) > 0) && slices.ContainsFunc(q.fields, func(h [2]string) bool {
 		return strings.EqualFold(h[0], "x-forwarded-proto") && strings.EqualFold(h[1], "https")
 	})
 }
@@ -246,6 +246,13 @@ func (q *request) explain(f settings.Routes) (*Result, error) {
 		return nil, err
 	}
 	a.Warnings = q.certificateWarnings(f)
+	if f.HTTPS != 0 {
+		a.Warnings = append(a.Warnings, "this is the way of a request through a trusted proxy; any other is redirected, whatever its X-Forwarded-Proto")
+		if f.Pool == "" && len(f.Rules) == 0 {
+			a.Outcome, a.Status, a.Why = "refused", 503, "the frontend has neither a pool nor rules; let the proxy connect to the frontend with TLS"
+			return a, nil
+		}
+	}
 	e := table.Explain(&q.r)
 	var winner *route.Rule
 	if e.Winner >= 0 {
