@@ -67,7 +67,7 @@ type browser struct {
 }
 
 // newBrowser opens url in Debian's chromium, on the client.
-func (s *site) newBrowser(url string) *browser {
+func (s *site) newBrowser(url string, flags ...chromedp.ExecAllocatorOption) *browser {
 	t := s.t
 	t.Helper()
 	path, err := exec.LookPath("chromium")
@@ -77,7 +77,7 @@ func (s *site) newBrowser(url string) *browser {
 	// Chromium's own sandbox needs rights that a test may lack. The browser loads only our page.
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.NoSandbox, chromedp.Flag("disable-gpu", true),
 		chromedp.UserDataDir(t.TempDir()), chromedp.ModifyCmdFunc(s.onTheClient))
-	ctx, cancel := chromedp.NewExecAllocator(context.Background(), options...)
+	ctx, cancel := chromedp.NewExecAllocator(context.Background(), append(options, flags...)...)
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewContext(ctx)
 	t.Cleanup(cancel)

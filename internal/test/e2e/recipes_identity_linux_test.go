@@ -12,12 +12,16 @@ import (
 
 // clientCertificates runs the page's commands, and makes the site's own certificate.
 func (r *reader) clientCertificates() {
+	r.webApps()
+	r.makeCertificates()
+}
+
+func (r *reader) makeCertificates() {
 	if _, err := exec.LookPath("openssl"); err != nil {
 		testenv.Missing(r.t, "openssl: apt-get install openssl")
 	}
-	r.webApps()
 	cmd := exec.Command("/bin/sh", "-ec", r.block("openssl ")+`
-openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=site -addext subjectAltName=DNS:www.example.com,DNS:admin.example.com -keyout site.key -out site.pem
+openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=site -addext subjectAltName='DNS:*.example.com,DNS:example.com' -keyout site.key -out site.pem
 cat site.pem site.key > example.com.pem`)
 	cmd.Dir = r.home
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -28,7 +32,7 @@ cat site.pem site.key > example.com.pem`)
 		r.must(err)
 		r.beside[name] = string(text)
 	}
-	r.curlrc("resolve = www.example.com:443:%[1]s\nresolve = admin.example.com:443:%[1]s\ncacert = %s/site.pem\n", vip, r.home)
+	r.curlrc("connect-to = \"::%s:\"\ncacert = %s/site.pem\n", vip, r.home)
 }
 
 func (r *reader) onlyOneHostDemandsACertificate() {
