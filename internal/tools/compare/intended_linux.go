@@ -26,6 +26,7 @@ const (
 	serversGetSNI        = "it tells a server over TLS which name it expects"
 	checksNameThemselves = "its checks have Host and User-Agent"
 	opensOwnPorts        = "it listens for other balancers at ports 7946 and 7947, and on loopback for its status page and to check itself"
+	headersOn401         = "its 401 has the headers that the file sets on the responses of servers"
 	variesAlways         = "where it may compress, it says Vary: Accept-Encoding of every response that it would compress for some client"
 )
 
@@ -114,6 +115,12 @@ func (v *verdict) ownPages(q question, old, now *answer) {
 		delete(old.header, "Cache-Control")
 		delete(now.header, "Cache-Control")
 		v.intend(ownPagesDiffer)
+	}
+	for _, h := range v.plan.ResponseHeaders {
+		if old.status == 401 && len(old.header.Values(h[0])) == 0 && len(now.header.Values(h[0])) > 0 {
+			now.header.Del(h[0])
+			v.intend(headersOn401)
+		}
 	}
 	if !numbers && !plain || plain && old.body != "" && len(now.body) > 100 || numbers && len(now.body) < 100 {
 		return
