@@ -113,7 +113,7 @@ var spoilings = [][]struct{ old, now, question, seen string }{
 		{`name = "secure"`, "name = \"secure\"\nhttp2.enabled = false", "HTTP/2", "HAProxy: HTTP/2"},
 		{`source = ["203.0.113.0/24"]`, ``, "DELETE", "Tandem: status 403"},
 		{`pool = "catalog"`, `pool = "api"`, "catalog.example", "Tandem: status 200 from backend api"},
-		{`"10.0.1.1:8080 weight=1", `, ``, "times", "the servers get"},
+		{`"10.0.1.1:8080 cookie=a weight=1", `, ``, "times", "the servers get"},
 		{`name = "web"`, "name = \"web\"\nmax_header_bytes = 2048", "browser", "Tandem: status 431"},
 	},
 }
