@@ -29,6 +29,20 @@ tests:
           - exp_labels: {severity: warning, job: tandem, group: default}
             exp_annotations: {summary: "tandem: group default has no balancer that could take over", action: "The next fault is an outage. tandem status says which balancer is missing, or why it cannot serve."}
 
+  # During a migration keepalived has the VIP, and then it is lost without a successor.
+  - name: a VRRP partner
+    interval: 5s
+    input_series:
+      - {series: 'tandem_vip_state{job="tandem",instance="lb2",group="default",state="active"}', values: "0x40"}
+      - {series: 'tandem_vip_partner_active{job="tandem",instance="lb2",group="default"}', values: "1x20 0x20"}
+    alert_rule_test:
+      - {eval_time: 90s, alertname: TandemNobodyIsActive, exp_alerts: []}
+      - eval_time: 150s
+        alertname: TandemNobodyIsActive
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tandem, group: default}
+            exp_annotations: {summary: "tandem: no balancer is active for group default", action: "Clients reach nobody. On each balancer: tandem status, then tandem why."}
+
   # A keeper hangs, with its control process alive: it is not active for ever.
   - name: a silent keeper
     interval: 5s

@@ -6,7 +6,7 @@ groups:
       # ── Who holds the VIP ──────────────────────────────────────────────────
       - alert: TandemNobodyIsActive
         expr: |
-          sum by (job, group) (tandem_vip_state{state="active"}) == 0
+          sum by (job, group) (tandem_vip_state{state="active"}) == 0 unless on (job, group) tandem_vip_partner_active == 1
             or sum by (job) (up{job=~".*tandem.*"}) == 0
         for: 10s
         labels: {severity: critical}

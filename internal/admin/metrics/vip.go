@@ -27,6 +27,10 @@ var vipFamilies = []family{
 		eachGroup(func(g status.Group) float64 { return unix(g.Since) }),
 	},
 	{
+		"tandem_vip_partner_active", gauge, "1 while a VRRP partner has the VIPs.", labels("group"),
+		eachGroup(func(g status.Group) float64 { return truth(g.Master() != nil) }),
+	},
+	{
 		"tandem_vip_transitions_total", counter, "Changes of state since the keeper started, by the state entered and why.", labels("group", "state", "reason"),
 		func(s *status.Status, add func(float64, ...string)) {
 			for _, g := range s.Groups {
