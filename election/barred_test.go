@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestE18ABarredNodeReleasesAndAsksTheWireBeforeItClaimsAgain(t *testing.T) {
+func TestE18ABarredNodeReleasesAndClaimsOnlyAfterwards(t *testing.T) {
 	m := newActive(t, testConfig())
 	if acts := m.Step(m.now, Barred{By: "keepalived"}); index[Release](acts) < 0 || m.reason.Why != WhyBarred {
 		t.Fatalf("%v: %+v", m.reason, acts)
@@ -17,11 +17,18 @@ func TestE18ABarredNodeReleasesAndAsksTheWireBeforeItClaimsAgain(t *testing.T) {
 		}
 	}
 	m.Step(m.now, Barred{})
-	tickUntil(t, m, func(a Action) bool { _, probes := a.(Probe); return probes })
-	m.Step(m.now, Probed{Token: m.token})
+	tickUntil(t, m, isClaim)
 	if m.Step(m.now, Claimed{Token: m.token}); m.state != Active || m.reason != (Reason{Why: WhyUnbarred, Detail: "keepalived"}) {
 		t.Errorf("%v: %v", m.state, m.reason)
 	}
+}
+
+func TestE18AnEndWithoutABarMakesTheNodeAskTheWire(t *testing.T) {
+	m := newMachine(t, testConfig())
+	for _, ev := range []Event{SeedsTried{}, Barred{By: "keepalived"}, Barred{}, Barred{}} {
+		m.Step(m.now, ev)
+	}
+	tickUntil(t, m, func(a Action) bool { _, probes := a.(Probe); return probes })
 }
 
 func TestE18ABarEndsAnAdoptionInEitherOrder(t *testing.T) {

@@ -137,8 +137,8 @@
 //     has handed over may drain, and only while it hears a majority and the new active. Hold tells the shell
 //     until when the node may take packets.
 //   - E18, bar: the shell may know that a host that is no balancer has the VIP by right (Barred), such as a partner in
-//     VRRP. Then an active releases the VIP at once, even without a fit peer, and no claim begins. Afterwards the node
-//     asks the wire before it claims.
+//     VRRP. Then an active releases the VIP at once, even without a fit peer, and no claim begins. When the bar ends, the
+//     node claims without asking the wire, since a partner that was killed still answers there.
 //   - Planned handover: loses no connection, if the shell can keep an address in silence, forward, and talk to the other
 //     keeper. The comment above MessageKind describes the steps and what each failure means. Otherwise the VIP goes off
 //     first, and then the yield is sent.

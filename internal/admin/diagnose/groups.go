@@ -47,7 +47,10 @@ func (f *finder) group(name string) {
 			unknown = append(unknown, node)
 		}
 	}
-	const find = "stop what has it there (keepalived, or a fixed address); the switch's table helps to find the host. To be the partner of a keepalived, add [[vrrp]]"
+	find := "stop what has it there (keepalived, or a fixed address); the switch's table helps to find the host. To be the partner of a keepalived, add [[vrrp]]"
+	if speaksVRRP(f.c, name) {
+		find = "start keepalived on that host again, or remove the address there; a keepalived that was killed leaves it behind. If it runs, compare [[vrrp]] with its file"
+	}
 	switch master := vrrpMaster(f.c, name); {
 	case len(active) == 0 && master != nil:
 		f.besidePartner(name, vips, master)
@@ -102,7 +105,10 @@ func (f *finder) spares(group, vips, active string) {
 	case len(spares) > 0 && len(obstacles) > 0:
 		f.add("spare-missing", false, obstacles[0].do, "%s; %s can still take over.", clauses(obstacles), names(spares))
 	case len(spares) > 0:
-	case len(obstacles) == 0 && speaksVRRP(f.c, group):
+	case len(obstacles) > 0 && speaksVRRP(f.c, group):
+		f.add("spare-unseen", false, "look at keepalived on the other host; if none runs: "+obstacles[0].do,
+			"Only keepalived could take over %s (%s). A VRRP backup sends nothing, so %s cannot see whether it runs.", vips, clauses(obstacles), active)
+	case speaksVRRP(f.c, group):
 		f.add("spare-unseen", false, "look at keepalived and its proxy on the other host", "Only keepalived can take over %s. A VRRP backup sends nothing, so %s cannot see whether it runs.", vips, active)
 	case len(obstacles) == 0:
 		f.add("no-spare", true, "start 'tandem lb' on a second machine", "No spare for %s: the next failure is an outage (there is no other balancer).", vips)

@@ -86,6 +86,8 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) status.Reboot {
 			"%s sends adverts, but gossip does not reach it, so it is unknown whether it could take over.", others[0])
 	case len(active) > 0:
 		return rebootBeside(c, group, v, active[0])
+	case vrrpMaster(c, group) != nil && (!answers(c, group, v) || vrrpMaster(c, group).Addr == v.Addr.Addr()):
+		return no("tandem handover, on a balancer", "keepalived at %v has the VIP, and may run on that host.", vrrpMaster(c, group).Addr)
 	case vrrpMaster(c, group) != nil:
 		return status.Reboot{Safe: status.RebootYes, Why: fmt.Sprintf("keepalived at %v has the VIP. Whether its proxy serves is not known here.", vrrpMaster(c, group).Addr)}
 	case len(others) == 0 && g != nil && len(g.VRRP) > 0 && c.StateOf(v, *g) == "active":

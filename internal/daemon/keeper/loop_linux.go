@@ -288,9 +288,7 @@ func (l *loop) handleClaimerEvent(g *group, ev vip.Event) {
 	switch ev.Kind {
 	case vip.Conflict:
 		if !ev.Peer {
-			if len(g.vrrp.all) == 0 { // a VRRP partner announces at each takeover, and its adverts say whether it stays
-				g.foreign, g.foreignAt = ev.By.String(), ev.At
-			}
+			g.foreign, g.foreignAt = ev.By.String(), ev.At
 			l.step(g, election.Conflict{MAC: ev.By.String()})
 		}
 	case vip.LinkDown:
@@ -380,7 +378,7 @@ func (l *loop) applyActions(g *group, actions []election.Action) {
 				l.supervisor.Proxies.AwaitFirst(g.name, a.Epoch)
 				l.reconcileProxyDrain(time.Now()) // a drain of all connections would include those to this group
 			}
-			g.vrrp.faulted = g.vrrp.faulted || a.To == election.Fault
+			g.vrrp.mustProbe = g.vrrp.mustProbe || a.To == election.Fault
 			g.ended = a.To == election.Init
 			now := time.Now()
 			level := g.faultCycle.level(a, now)

@@ -53,6 +53,7 @@ func (l *loop) reconcileReadiness(now time.Time) {
 		for _, ev := range events {
 			l.step(g, ev)
 		}
+		l.probeForPartner(g)
 		if own := (peers.Readiness{LivePools: v.LivePools, Reason: v.Reason, Empty: g.empty(), VRRPSources: g.vrrp.sources()}); own != r.sent || now.Sub(r.sentAt) >= readinessInterval {
 			r.sent, r.sentAt = own, now
 			l.peers.Broadcast(peers.Message{Group: g.name, Readiness: &own})

@@ -114,7 +114,7 @@ func (g *group) state(now time.Time) status.Group {
 	out.Tickle, out.SelfTests = g.clients.state(), g.selfTester.results()
 	if why := st.Reason.Why; st.Active == "" && (why == election.WhyForeignOwner || why == election.WhyRetry) {
 		out.Foreign = st.Foreign
-	} else if now.Sub(g.foreignAt) < foreignFor {
+	} else if now.Sub(g.foreignAt) < foreignFor && !g.vrrp.explains(g.foreignAt) {
 		out.Foreign = g.foreign
 	}
 	if g.vrrp.master != "" {

@@ -25,11 +25,11 @@ const (
 
 // virtualRouters connects a group with package vrrp.
 type virtualRouters struct {
-	all      []*virtualRouter
-	master   string // the partner that has the VIPs, for people; "": none
-	faulted  bool   // the election has been in Fault, in which the partner may have taken the VIPs unheard
-	deadline time.Time
-	order    vrrpOrder
+	all       []*virtualRouter
+	master    string // the partner that has the VIPs, for people; "": none
+	mustProbe bool   // the partner may have the VIPs unheard, as after a fault of this node
+	deadline  time.Time
+	order     vrrpOrder
 }
 
 type virtualRouter struct {
@@ -37,7 +37,9 @@ type virtualRouter struct {
 	cfg     config.VRRP
 	conn    *vrrp.Conn // nil: it could not be opened
 	foundAt time.Time  // when its endpoint was last looked up
-	err     error      // of opening, or of the last send
+	err     error      // of opening
+	sendErr error      // of the last send
+	sentAt  time.Time
 }
 
 // vrrpHeard is an event: an advert has arrived.
@@ -96,6 +98,8 @@ func (v *virtualRouters) state(now time.Time) (all []status.VRRP) {
 		}
 		if r.err != nil {
 			s.Error = r.err.Error()
+		} else if r.sendErr != nil && now.Sub(r.sentAt) < 2*r.cfg.Interval { // a backup sends no more
+			s.Error = r.sendErr.Error()
 		}
 		all = append(all, s)
 	}
@@ -180,18 +184,31 @@ func (l *loop) reconcileVRRP(g *group, now time.Time) {
 		for _, r := range v.all {
 			l.stepRouter(g, r, own, now)
 		}
-		if v.faulted {
-			v.faulted = false
-			l.step(g, election.Barred{By: g.readiness.verdict.BarredBy}) // so that it asks the wire before it claims
-		}
 	} else if v.order.pending > 0 {
 		v.order.pending = 1
 		l.routerHandedOver(g, errors.New("[[vrrp]] was removed"))
 	}
+	v.mustProbe = v.mustProbe && len(v.all) > 0 || was != "" && len(v.all) == 0 // without its table, the partner is a stranger
 	if v.master != was {
 		l.changed = true
 		g.log.Info("the VRRP partner's state changed", "partner", cmp.Or(v.master, was), "has_the_vips", v.master != "")
 	}
+}
+
+// probeForPartner makes the election ask the wire before it claims, if that is due. Call it after the verdict.
+func (l *loop) probeForPartner(g *group) {
+	if g.vrrp.mustProbe {
+		g.vrrp.mustProbe = false
+		l.step(g, election.Barred{By: g.readiness.verdict.BarredBy})
+	}
+}
+
+// explains reports whether a host that claimed a VIP at that time was a partner that advertised.
+func (v *virtualRouters) explains(claimed time.Time) bool {
+	return slices.ContainsFunc(v.all, func(r *virtualRouter) bool {
+		p, _ := r.Partner()
+		return p.Addr.IsValid() && claimed.Sub(p.HeardAt) < p.Interval+time.Second
+	})
 }
 
 func (l *loop) stepRouter(g *group, r *virtualRouter, own vrrp.Balancers, now time.Time) {
@@ -200,7 +217,7 @@ func (l *loop) stepRouter(g *group, r *virtualRouter, own vrrp.Balancers, now ti
 	}
 	out := r.Step(now, own)
 	if out.Send != nil && r.conn != nil {
-		r.err = r.conn.Send(*out.Send)
+		r.sendErr, r.sentAt = r.conn.Send(*out.Send), now
 	}
 	if out.Announce {
 		g.startAction(election.Announce{})

@@ -38,7 +38,7 @@ func (l *loop) startHandover(g *group, h election.Handover) {
 	for _, r := range g.vrrp.all {
 		start := r.Take
 		if gives {
-			start = r.Give
+			start = func(now time.Time) error { return r.Give(now, h.Force) }
 		}
 		if err := start(time.Now()); err != nil {
 			l.routerHandedOver(g, err)

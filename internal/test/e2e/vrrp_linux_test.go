@@ -207,6 +207,18 @@ func TestTwoBalancersAreOneVRRPRouterThroughARandomSequence(t *testing.T) {
 	}
 }
 
+// A keepalived that is killed falls silent, and its host goes on answering for the VIP.
+func TestABalancerTakesOverFromASilentKeepalivedThatHasTheVIP(t *testing.T) {
+	s := newMixedSite(t, dialects[2])
+	s.startLB("lb2")
+	s.untilBackup("lb2")
+	s.nft(partnerHost, "table ip mute { chain output { type filter hook output priority 0; ip protocol 112 drop; }; }")
+	s.untilPrints("lb2", "the balancer takes over", "lb2 is active", "status")
+	s.untilServedBy("web1")
+	s.nft(partnerHost, "delete table ip mute")
+	s.servedBy(partnerHost)
+}
+
 func TestABalancerGivesWayToAKeepalivedThatIgnoresIt(t *testing.T) {
 	t.Run("another password", func(t *testing.T) {
 		s := newMixedSite(t, dialect{instance: dialects[0].instance, table: `password = "other"`})

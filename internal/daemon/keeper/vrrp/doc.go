@@ -9,5 +9,5 @@
 //
 //   - It gives way to a partner that does not react to its adverts, and to one whose adverts show that it discards them.
 //   - An active balancer that cannot serve sends priority 0, but keeps the VIPs until the partner has taken them.
-//   - It begins to advertise before the balancer claims, since the election first asks by ARP whether the VIPs are free.
+//   - It begins to advertise a moment before the balancer claims, so that an outranked partner lets go first.
 package vrrp

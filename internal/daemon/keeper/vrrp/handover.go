@@ -11,8 +11,10 @@ type Handover struct{ Err error }
 
 // handover is an operator's move between the balancers and the partner, while it is under way.
 type handover struct {
-	kind  handoverKind
-	until time.Time
+	kind   handoverKind
+	until  time.Time
+	forced bool  // the partner gets the VIPs whatever its priority
+	err    error // it has failed
 }
 
 type handoverKind int
@@ -23,16 +25,19 @@ const (
 	taking
 )
 
+// maxConfirmation bounds the wait for the silence of a partner with a long interval.
+const maxConfirmation = 2500 * time.Millisecond
+
 var errBusy = errors.New("another handover is under way")
 
 // Give asks the partner to take the VIPs. The balancer keeps them until it hears that the partner has. From then on it does
-// not preempt, unless the partner's priority falls.
-func (r *Router) Give(now time.Time) error {
+// not preempt, unless the partner's priority falls. Without force, it keeps the VIPs if that has fallen already.
+func (r *Router) Give(now time.Time, force bool) error {
 	if r.handover.kind != 0 {
 		return errBusy
 	}
 	r.advertising = true // so that priority 0 is sent in any case
-	r.handover = handover{giving, now.Add(max(r.cfg.Interval, time.Second) + time.Second)}
+	r.handover = handover{kind: giving, until: now.Add(max(r.cfg.Interval, time.Second) + time.Second), forced: force}
 	return nil
 }
 
@@ -47,17 +52,18 @@ func (r *Router) Take(now time.Time) error {
 		return fmt.Errorf("%v has the priority %d, and only one below %d can be outranked", p.Addr, p.Priority, afterHandover)
 	}
 	r.raised, r.masterTill, r.claimFrom, r.partner.Deaf = true, time.Time{}, now, false
-	r.handover = handover{taking, now.Add(r.claimTime())}
+	r.handover = handover{kind: taking, until: now.Add(r.claimTime())}
 	return nil
 }
 
 // stepHandover returns the result of a handover when it has ended.
 func (r *Router) stepHandover(now time.Time) *Handover {
-	var err error
+	err := r.handover.err
 	ours, theirs := r.own.Active || r.own.PeerActive, !r.masterTill.IsZero()
+	silent := now.Sub(r.partner.HeardAt) > min(5*r.partner.Interval/4+releaseTime, maxConfirmation) // nothing else shows that it has let go
 	switch kind := r.handover.kind; {
-	case kind == giving && theirs && !r.own.Active, kind == taking && ours && !theirs:
-	case kind == taking && theirs:
+	case err != nil, kind == giving && theirs && !r.own.Active, kind == taking && ours && !theirs && silent:
+	case kind == taking && (theirs || ours && !now.Before(r.handover.until)):
 		err = fmt.Errorf("%v goes on advertising, so the balancers' adverts do not reach it", r.partner.Addr)
 	case kind == 0 || now.Before(r.handover.until):
 		return nil

@@ -1,6 +1,7 @@
 package vrrp
 
 import (
+	"fmt"
 	"net/netip"
 	"time"
 )
@@ -16,7 +17,7 @@ const (
 	// releaseTime is how long the partner gets to remove its addresses after an advert has outranked it.
 	releaseTime = 50 * time.Millisecond
 	// claimLead is about how long a balancer takes from the first advert to its claim. It begins so much earlier.
-	claimLead = 450 * time.Millisecond
+	claimLead = 100 * time.Millisecond
 	// minClaimTime is how long a balancer advertises at least, before it gives up a claim that does not succeed.
 	minClaimTime = 3 * time.Second
 	// minContest is how long a partner may go on advertising at least, before it counts as deaf.
@@ -65,7 +66,8 @@ type Router struct {
 
 	partner    Partner
 	masterTill time.Time // the partner has the VIPs until then, unless it advertises again; zero: it does not have them
-	tolerated  uint8     // a partner of at least this priority is not preempted; 0: no such exception
+	usual      uint8     // the highest priority that the partner has had; with a lower one, one of its scripts fails
+	tolerated  bool      // it got the VIPs by a handover, so it is not preempted while it has its usual priority
 	tolerate   bool      // another balancer has resigned, perhaps for a handover, so the next partner is tolerated
 	contested  time.Time // since when the partner advertises although it is outranked; zero: it does not
 
@@ -128,6 +130,14 @@ func (r *Router) HearPartner(now time.Time, from netip.Addr, a Advert) {
 		return
 	}
 	was := r.partner
+	if a.Priority == resigned && from != was.Addr { // perhaps the last word of a balancer that is no longer heard
+		r.advertDue = now
+		return
+	}
+	if from != was.Addr || r.handover.forced {
+		r.usual = 0
+	}
+	r.usual = max(r.usual, a.Priority)
 	r.partner = Partner{Addr: from, Priority: a.Priority, Interval: a.Interval, HeardAt: now, Mismatch: r.cfg.mismatch(a)}
 	if a.Version == 3 {
 		r.cfg.PlainChecksum = a.PlainChecksum
@@ -143,6 +153,9 @@ func (r *Router) HearPartner(now time.Time, from netip.Addr, a Advert) {
 		if !r.masterTill.IsZero() {
 			r.masterTill = now.Add(r.skew())
 		}
+	case r.handover.kind == giving && a.Priority < r.usual && r.outranksPartner():
+		r.handover.err = fmt.Errorf("the priority of keepalived at %v has fallen from %d to %d, so its proxy may be down; --force gives it the VIPs anyway", from, r.usual, a.Priority)
+		r.contest(now)
 	case (r.advertising || !r.claimFrom.IsZero()) && r.outranksPartner():
 		r.contest(now)
 	case r.own.Active || r.masterTill.IsZero():
@@ -159,7 +172,7 @@ func (r *Router) outranksPartner() bool {
 
 func (r *Router) preempts() bool {
 	p := r.partner
-	return r.cfg.Preempt && r.Priority() > p.Priority && p.Mismatch == "" && !p.Deaf && (r.tolerated == 0 || p.Priority < r.tolerated)
+	return r.cfg.Preempt && r.Priority() > p.Priority && p.Mismatch == "" && !p.Deaf && (!r.tolerated || p.Priority < r.usual)
 }
 
 // contest answers a partner that has taken the VIPs although it is outranked. If it does not give them up, this balancer does.
@@ -178,10 +191,7 @@ func (r *Router) contest(now time.Time) {
 // cede leaves the VIPs to the partner.
 func (r *Router) cede(now time.Time) {
 	r.raised, r.advertising, r.claimFrom, r.contested = false, false, time.Time{}, time.Time{}
-	r.tolerated = 0
-	if r.tolerate || r.handover.kind == giving {
-		r.tolerated, r.tolerate = r.partner.Priority, false
-	}
+	r.tolerated, r.tolerate = r.tolerate || r.handover.kind == giving, false
 	r.masterTill = now.Add(r.masterDown())
 }
 

@@ -10,7 +10,7 @@ import (
 
 const (
 	tick      = 10 * time.Millisecond
-	probeTime = 300 * time.Millisecond // of the election, before a claim
+	claimTime = 30 * time.Millisecond // of the election
 )
 
 // rfcRouter is the state machine of RFC 3768, 6.4.
@@ -49,7 +49,7 @@ type pair struct {
 	partner rfcRouter
 	router  *Router
 	own     Balancers
-	probed  time.Duration // how long the VIP has been free for the balancer
+	free    time.Duration // how long the balancer has not been barred
 	result  *Handover
 
 	twoOwners, noOwner time.Duration // since the last call of run
@@ -79,12 +79,12 @@ func (p *pair) step() {
 	if next := p.router.Deadline(p.now); !next.IsZero() && !next.After(p.now) {
 		p.t.Fatalf("the deadline is %v past", p.now.Sub(next))
 	}
-	switch p.probed += tick; {
+	switch p.free += tick; {
 	case p.router.Bars(p.now):
-		p.own.Active, p.probed = false, 0
-	case p.partner.master || p.own.Ability == Unable:
-		p.probed = 0
-	case p.probed >= probeTime:
+		p.own.Active, p.free = false, 0
+	case p.own.Ability == Unable:
+		p.free = 0
+	case p.free >= claimTime:
 		p.own.Active = true
 	}
 }
@@ -121,6 +121,8 @@ func (p *pair) handOver(start func(time.Time) error, owner, failure string) {
 	}
 }
 
+func (p *pair) give(now time.Time) error { return p.router.Give(now, false) }
+
 func (p *pair) stopPartner(resigns bool) {
 	if resigns && p.partner.master {
 		p.router.HearPartner(p.now, host1, p.partner.cfg.advert(0))
@@ -138,7 +140,7 @@ func TestTheBalancerTakesOverAsSoonAsKeepalivedWould(t *testing.T) {
 	}{
 		"the partner loses its power":  {func(p *pair) { p.stopPartner(false) }, 3*time.Second + skew},
 		"it stops":                     {func(p *pair) { p.stopPartner(true) }, skew},
-		"a script lowers its priority": {func(p *pair) { p.partner.cfg.Priority = 99 }, releaseTime + probeTime + tick},
+		"a script lowers its priority": {func(p *pair) { p.partner.cfg.Priority = 99 }, releaseTime + claimTime + tick},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPair(t, 101, 100, true)
@@ -180,15 +182,29 @@ func TestAHandoverLastsInSpiteOfPreempt(t *testing.T) {
 	for _, partners := range []uint8{50, 100, 200} {
 		p := newPair(t, partners, 100, true)
 		if p.run(time.Minute); p.own.Active {
-			p.handOver(p.router.Give, "partner", "<nil>")
+			p.handOver(p.give, "partner", "<nil>")
 		}
 		p.handOver(p.router.Take, "balancer", "<nil>")
-		if p.handOver(p.router.Give, "partner", "<nil>"); p.noOwner > 0 {
+		if p.handOver(p.give, "partner", "<nil>"); p.noOwner > 0 {
 			t.Errorf("on the way back nobody has the VIP for %v", p.noOwner)
 		}
 		p.partner.cfg.Priority = 40
 		p.want("balancer", time.Second)
 	}
+}
+
+// The scripts of keepalived add 2 while its proxy runs.
+func TestAPartnerWhoseProxyIsDownDoesNotKeepTheVIP(t *testing.T) {
+	p := newPair(t, 103, 102, true)
+	p.run(time.Minute)
+	p.partner.cfg.Priority = 101
+	p.want("balancer", time.Second)
+	p.handOver(p.give, "balancer", "has fallen from 103 to 101")
+	p.handOver(func(now time.Time) error { return p.router.Give(now, true) }, "partner", "<nil>")
+	p.partner.cfg.Priority = 103
+	p.want("partner", 0)
+	p.partner.cfg.Priority = 101
+	p.want("balancer", time.Second)
 }
 
 func TestAHandoverThatFailsLeavesOneOwner(t *testing.T) {
@@ -198,7 +214,7 @@ func TestAHandoverThatFailsLeavesOneOwner(t *testing.T) {
 	p.handOver(p.router.Take, "partner", "do not reach it")
 	p.stopPartner(false)
 	p.want("balancer", 4*time.Second)
-	p.handOver(p.router.Give, "balancer", "no VRRP router took")
+	p.handOver(p.give, "balancer", "no VRRP router took")
 }
 
 func TestTheBalancerGivesWayToAPartnerThatIgnoresIt(t *testing.T) {
@@ -253,7 +269,7 @@ func TestAfterAnySequenceThereIsOneOwnerThatStays(t *testing.T) {
 				if _, master := p.router.Partner(); master {
 					_ = p.router.Take(p.now) // one that is refused changes nothing
 				} else if p.own.Active {
-					_ = p.router.Give(p.now)
+					_ = p.give(p.now)
 				}
 			}
 			p.run(time.Duration(r.IntN(500)) * tick)
