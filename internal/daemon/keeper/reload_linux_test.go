@@ -68,7 +68,7 @@ func sentToProcesses(t *testing.T, c *config.Config) string {
 var others = map[string]string{
 	"join":     `["192.168.42.13"]`,
 	"backends": `["10.0.0.22:3000"]`, "allow": `["192.168.43.0/24"]`, "allow_tags": `["zone=b"]`, "speak_for": `["192.168.44.0/24"]`,
-	"cookie": `"other"`, "same_site": `"strict"`, "secure": `"always"`, "domain": `"example.org"`, "retry_delay": `"1s"`, "max_age": `"2h"`, "pool.web.protocol": "", "backup_tags": `["role=other"]`, "pool.cache.policy": "", "hash_on": `"header:X-Tenant"`,
+	"cookie": `"other"`, "same_site": `"strict"`, "secure": `"always"`, "domain": `"example.org"`, "retry_delay": `"1s"`, "max_age": `"2h"`, "pool.web.protocol": "", "backup_tags": `["role=other"]`, "pool.cache.policy": "", "hash_on": `"header:X-Other"`,
 	"pool": `"api"`, "listen": `":81"`, "pool.web.policy": `"leastconn"`, "cluster.policy": "", "voters": "", "pool.web.check.status": `"200-299"`, "level": `"debug"`,
 	"gossip_key_file": `"other.key"`, "balancer_key_file": `"third.key"`, "status_hosts": `["other.example"]`, "admin_token_file": `"other.key"`, "claim": `"hook"` + "\nhook = [\"/bin/move\"]", "hook": "",
 	"mode": "", "nat_source": "", "sni_pools": "", "send_proxy": `"v2"`, "ca_file": `"other.pem"`, "certificate": `"other.pem"`, "pool.web.tls.verify": "", "frontend.tls.min_version": `"1.3"`, "server_name": `"other.example"`,
@@ -94,9 +94,14 @@ var others = map[string]string{
 	"cors_origins": `["https://other.example"]`, "cors_methods": `["PATCH"]`, "cors_headers": `["X-Other"]`, "cors_expose_headers": `["X-Other"]`,
 	"response_status": `["404"]`, "response_header": `["X-Other"]`, "response_header_regex": `["X-Other: a"]`, "not_response_header": `["X-Other"]`,
 	"vrrp.group": "", "vrrp.interval": `"2s"`, "vrrp.addresses": "", "vrrp.peers": `["192.168.42.13"]`,
+	"client_subject": `["CN=other"]`, "client_issuer": `["CN=other"]`, "client_san": `["DNS:other.example"]`, "client_fingerprint": otherFingerprint,
+	"not_client_subject": `["CN=other"]`, "not_client_issuer": `["CN=other"]`, "not_client_san": `["DNS:other.example"]`, "not_client_fingerprint": otherFingerprint,
+	"key_rate": `"5/h"`, "key_rate_by": `"cookie:other"`, "client_certificate_hosts": `["other.example.com"]`,
 	"headers_file": `"other.headers"`,
 	"hook.events":  `["active"]`, "serf_tags": "", "template.check": `["/bin/test", "{file}"]`, "reload": `["/bin/other"]`,
 }
+
+var otherFingerprint = `["` + strings.Repeat("ab", 32) + `"]`
 
 var (
 	keyLine = regexp.MustCompile(`^([a-z0-9_]+) = (.*)$`)
