@@ -24,7 +24,20 @@ const (
 // ProxyPrepared returns the response of this release's proxy to a [Prepare]. A keeper of release 1.0 reads no list of
 // features, but a flag for each of its two.
 func ProxyPrepared(id uint64) *Prepared {
-	return &Prepared{ID: id, Features: []Feature{FeatureFilters, FeatureFormats, FeatureForwarded, FeatureResponseConditions, FeatureCORS, FeatureClientTimeout, FeatureIdentity, FeatureKeyRates, FeatureCookieValues, FeatureHashFallback, FeatureALPN}, KnowsFilters: true, KnowsFormats: true}
+	features := []Feature{
+		FeatureFilters,
+		FeatureFormats,
+		FeatureForwarded,
+		FeatureResponseConditions,
+		FeatureCORS,
+		FeatureClientTimeout,
+		FeatureIdentity,
+		FeatureKeyRates,
+		FeatureCookieValues,
+		FeatureHashFallback,
+		FeatureALPN,
+	}
+	return &Prepared{ID: id, Features: features, KnowsFilters: true, KnowsFormats: true}
 }
 
 // Supports says whether the proxy that sent m has a feature. A proxy of release 1.0 sends only the flags, and an earlier
