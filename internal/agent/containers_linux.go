@@ -261,6 +261,10 @@ func (c *containers) handleEvent(ctx context.Context, engine *docker.Engine, ev 
 	case "die":
 		c.end(ev.ID)
 		return nil
+	case "start": // it may be a Traefik, whose configuration is about all containers
+		if static, err := engine.Static(ctx); err == nil && static != nil && !reflect.DeepEqual(static, c.static) {
+			return c.reconcileAll(ctx, engine)
+		}
 	case "kill":
 		if c.agents[ev.ID] == nil {
 			return nil
@@ -367,10 +371,6 @@ func (c *containers) reconcile(ctx context.Context, engine *docker.Engine, id st
 	if !of.Running {
 		c.end(id)
 		return nil
-	}
-	if static := of.Static(); static != nil && !reflect.DeepEqual(static, c.static) && (c.static == nil || c.static.From == static.From) {
-		c.static = static
-		return c.reconcileAll(ctx, engine)
 	}
 	plan := planContainer(of, c.cfg.Docker, c.self, c.static)
 	cfg := c.agentOf(of, &plan)

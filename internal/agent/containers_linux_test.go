@@ -393,3 +393,32 @@ func TestTheCommandOfTraefiksContainerIsRead(t *testing.T) {
 		t.Errorf("%d routes beside a stopped Traefik that hid the container", n)
 	}
 }
+
+func TestAnotherContainerOfTraefikChangesWhatIsAnnounced(t *testing.T) {
+	t.Parallel()
+	e := newEngine(t)
+	e.run("app", listen(t), map[string]string{"traefik.http.routers.app.rule": "Host(`app.example.com`)"})
+	f := startDocker(t, e)
+	sums := map[string]bool{"": true}
+	awaitOtherLabels := func() {
+		f.await("the app has other labels", func() bool {
+			for _, m := range f.balancer.Members() {
+				if m.Name == "s1-shop-app" && m.State.Present() && !sums[m.Meta.Labels] {
+					sums[m.Meta.Labels] = true
+					return true
+				}
+			}
+			return false
+		})
+	}
+	awaitOtherLabels()
+	for _, id := range []string{"a", "b"} {
+		e.run(id, 443, nil)
+		e.set(id, "start", func(map[string]any) {
+			e.containers[id]["Args"] = []string{"--entrypoints.websecure.http.middlewares=" + id}
+			e.containers[id]["Config"].(map[string]any)["Image"] = "traefik"
+		})
+		awaitOtherLabels()
+		e.set(id, "die", nil)
+	}
+}

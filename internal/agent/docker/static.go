@@ -19,7 +19,7 @@ func (e *Engine) Static(ctx context.Context) (*traefik.Static, error) {
 	if err := e.get(ctx, e.api+"/containers/json?all=true", &all); err != nil {
 		return nil, err
 	}
-	var stopped *traefik.Static
+	var running, stopped []*traefik.Static
 	for _, listed := range all { // the newest comes first
 		if !isTraefikImage(listed.Image) && !mentionsTraefikOptions(listed.Command) {
 			continue
@@ -28,17 +28,24 @@ func (e *Engine) Static(ctx context.Context) (*traefik.Static, error) {
 		if err != nil {
 			return nil, err
 		}
-		if s := c.Static(); s != nil && c.Running {
-			return s, nil
-		} else if stopped == nil {
-			stopped = s
+		if s := c.static(); s != nil && c.Running {
+			running = append(running, s)
+		} else if s != nil {
+			stopped = append(stopped, s)
 		}
 	}
-	return stopped, nil
+	found := append(running, stopped...)
+	if len(found) == 0 {
+		return nil, nil
+	}
+	for _, other := range found[1:] {
+		found[0].Others = append(found[0].Others, other.From)
+	}
+	return found[0], nil
 }
 
-// Static returns Traefik's configuration if this is its container, and otherwise nil.
-func (c Container) Static() *traefik.Static {
+// static returns Traefik's configuration if this is its container, and otherwise nil.
+func (c Container) static() *traefik.Static {
 	hasFile := slices.ContainsFunc(c.Mounts, func(at string) bool {
 		return at == "/etc/traefik" || slices.Contains([]string{"traefik.yml", "traefik.yaml", "traefik.toml"}, path.Base(at))
 	})

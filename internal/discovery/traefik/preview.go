@@ -18,6 +18,9 @@ type Preview struct {
 func Try(containers []Container) (p Preview) {
 	secure := map[string]bool{"websecure": true, "https": true}
 	for _, c := range containers {
+		for _, e := range c.Static.entrypoints() {
+			secure[e.Name] = secure[e.Name] || e.TLS
+		}
 		for _, r := range c.routers {
 			p.Entrypoints = append(p.Entrypoints, r.entrypoints...)
 			if r.tls && len(r.entrypoints) == 1 {

@@ -21,7 +21,8 @@ type Static struct {
 	// Excludes says why a container gets no route from Traefik; see [Static.For].
 	Excludes string `json:"excludes,omitempty"`
 
-	Unknown     string `json:"-"` // why the configuration cannot be read; empty: it was
+	Unknown     string   `json:"-"` // why the configuration cannot be read; empty: it was
+	Others      []string `json:"-"` // further containers of Traefik on the host, which do not count
 	constraints string
 }
 
@@ -35,6 +36,9 @@ type Entrypoint struct {
 	Redirects   bool     `json:"redirects,omitempty"` // all requests, so that no router gets any
 	Default     bool     `json:"default,omitempty"`   // routers that name no entrypoint get only those with this
 }
+
+// forgotten joins what only Traefik's container says and what to do about it, in a note.
+const forgotten = "; once that container is gone, this ends with the agent's next start, so "
 
 // maxEntrypoints bounds a [Static].
 const maxEntrypoints = 32
@@ -192,7 +196,7 @@ func (t *translator) middlewaresOf(p *placement) ([]string, error) {
 	all := withMissing(configured, static.Middlewares)
 	for _, name := range all[len(configured):] {
 		for _, c := range p.by {
-			t.note(c, false, "only the command of the container %s gives it the middleware %s; before you remove that container, add the middleware to label_middlewares of the frontend %s", from, name, p.frontend.Frontend)
+			t.note(c, false, "only the command of the container %s gives it the middleware %s"+forgotten+"add the middleware to label_middlewares of the frontend %s", from, name, p.frontend.Frontend)
 		}
 	}
 	return append(all, p.is.middlewares...), nil

@@ -41,7 +41,7 @@ func TestProtectionInTraefiksCommandHolds(t *testing.T) {
 		{"--providers.docker.constraints=!Label(`a`,`b`)", "", "http://a.x/", "404", "cannot read"},
 		{"--entrypoints.inside.asdefault", "", "http://a.x/", "no rule", "the entrypoint inside"},
 		{"--entrypoints.web.http.redirections.entrypoint.to=websecure", "", "http://a.x/", "no rule", "redirect = \"https\""},
-		{"--entrypoints.websecure.http.tls", "", "https://a.x/", "open", ""},
+		{"--entrypoints.websecure.http.tls", "", "https://a.x/", "open", "name its entrypoints in a label"},
 		{"", "", "https://a.x/", "no rule", "only plain HTTP"},
 		{"", "r.A.middlewares=gate", "http://a.x/", "gate@docker", ""}, // Traefik joins names without regard to case
 	} {

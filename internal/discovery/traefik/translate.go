@@ -113,7 +113,7 @@ func Translate(cfg settings.Labels, frontends []settings.Routes, containers []Co
 		switch {
 		case c.Disabled:
 		case !c.Exposed(cfg) && cfg.ExposedByDefault:
-			t.note(&c, false, "its labels are ignored, since it lacks traefik.enable=true and the container %s asks for that; before you remove that container, set labels.exposed_by_default = false", c.Static.From)
+			t.note(&c, false, "its labels are ignored, since it lacks traefik.enable=true and the container %s asks for that"+forgotten+"set labels.exposed_by_default = false", c.Static.From)
 		case !c.Exposed(cfg):
 			t.note(&c, false, "its labels are ignored, since it lacks traefik.enable=true")
 		default:

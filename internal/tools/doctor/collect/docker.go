@@ -72,6 +72,9 @@ func staticFindings(s *traefik.Static) (found []doctor.Finding) {
 			Why: "Balancers follow that only while the container exists, even if it is stopped.",
 		})
 	}
+	if len(s.Others) > 0 {
+		add("remove those that do not count, or put their protection into tandem.toml", "Traefik's configuration was read, but not in %s.", strings.Join(s.Others, ", "))
+	}
 	if s.Hides {
 		add("in [labels]: exposed_by_default = false", "Traefik gives routes only to containers with traefik.enable=true.")
 	}
