@@ -131,7 +131,7 @@ func TestQuestionsWithoutTimeAreListedAndAreNoDifferences(t *testing.T) {
 	needBoth(t)
 	text := head + "listen web\n bind :8080\n server a 10.0.0.1:80\n"
 	o := Options{Sources: []importer.Source{{Name: "haproxy.cfg", Data: []byte(text)}}, Tandem: os.Getenv(tandemVar), limit: time.Nanosecond}
-	o.TOML = "[[frontend]]\nlisten = \"0.0.0.0:8080\"\n[[frontend.rule]]\nstatus = 403\n"
+	o.TOML = "[[frontend]]\nlisten = \"0.0.0.0:8080\"\n[[frontend.rule]]\nstatus = 403\n[control]\nstatus = \"127.0.0.1:1936\"\n"
 	if got, err := Run(t.Context(), o); err != nil || len(got.Differences) > 0 || !strings.Contains(printed(got), "left no time") {
 		t.Errorf("%v\n%s", err, printed(got))
 	}
