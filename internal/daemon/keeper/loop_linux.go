@@ -234,7 +234,7 @@ func (l *loop) handle(ev event) {
 		l.changed = l.tracks.ran(time.Now(), ev) || l.changed
 	case addressesChanged:
 		l.reconcileAddresses()
-	case vrrpHeard:
+	case vrrpReceived:
 		ev.deliver(time.Now())
 	case hostsListed:
 		ev.g.segment.hosts, ev.g.segment.listed = ev.hosts, ev.at

@@ -42,8 +42,8 @@ type virtualRouter struct {
 	sentAt  time.Time
 }
 
-// vrrpHeard is an event: an advert has arrived.
-type vrrpHeard struct {
+// vrrpReceived is an event: an advert has arrived.
+type vrrpReceived struct {
 	g      *group
 	router *virtualRouter
 	from   netip.Addr
@@ -138,17 +138,17 @@ func (r *virtualRouter) connect(g *group, now time.Time) {
 			second, count = time.Now(), 0
 		}
 		if count < maxVRRPAdverts {
-			g.node.emit(vrrpHeard{g, r, from, a})
+			g.node.emit(vrrpReceived{g, r, from, a})
 		}
 	})
 }
 
 // deliver passes the advert to its router.
-func (ev vrrpHeard) deliver(now time.Time) {
+func (ev vrrpReceived) deliver(now time.Time) {
 	if ev.g.isBalancer(ev.from) {
-		ev.router.HearBalancer(now, ev.advert)
+		ev.router.ReceiveFromBalancer(now, ev.advert)
 	} else {
-		ev.router.HearPartner(now, ev.from, ev.advert)
+		ev.router.ReceiveFromPartner(now, ev.from, ev.advert)
 	}
 }
 

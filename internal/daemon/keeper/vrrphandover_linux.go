@@ -38,7 +38,7 @@ func (l *loop) startHandover(g *group, h election.Handover) {
 	for _, r := range g.vrrp.all {
 		start := r.Take
 		if gives {
-			start = func(now time.Time) error { return r.Give(now, h.Force) }
+			start = func(now time.Time) error { return r.Resign(now, h.Force) }
 		}
 		if err := start(time.Now()); err != nil {
 			l.routerHandedOver(g, err)

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Handover is the result of [Router.Give] or [Router.Take].
+// Handover is the result of [Router.Resign] or [Router.Take].
 type Handover struct{ Err error }
 
 // handover is an operator's move between the balancers and the partner, while it is under way.
@@ -30,9 +30,9 @@ const maxConfirmation = 2500 * time.Millisecond
 
 var errBusy = errors.New("another handover is under way")
 
-// Give asks the partner to take the VIPs. The balancer keeps them until it hears that the partner has. From then on it does
+// Resign asks the partner to take the VIPs. The balancer keeps them until it hears that the partner has. From then on it does
 // not preempt, unless the partner's priority falls. Without force, it keeps the VIPs if that has fallen already.
-func (r *Router) Give(now time.Time, force bool) error {
+func (r *Router) Resign(now time.Time, force bool) error {
 	if r.handover.kind != 0 {
 		return errBusy
 	}

@@ -107,8 +107,8 @@ func (r *Router) Priority() uint8 {
 	return r.cfg.Priority
 }
 
-// HearBalancer takes in the advert of another balancer.
-func (r *Router) HearBalancer(now time.Time, a Advert) {
+// ReceiveFromBalancer takes in the advert of another balancer.
+func (r *Router) ReceiveFromBalancer(now time.Time, a Advert) {
 	switch {
 	case !r.cfg.concerns(a):
 	case a.Priority == resigned:
@@ -124,8 +124,8 @@ func (r *Router) HearBalancer(now time.Time, a Advert) {
 	}
 }
 
-// HearPartner takes in the advert of a host that is no balancer.
-func (r *Router) HearPartner(now time.Time, from netip.Addr, a Advert) {
+// ReceiveFromPartner takes in the advert of a host that is no balancer.
+func (r *Router) ReceiveFromPartner(now time.Time, from netip.Addr, a Advert) {
 	if !r.cfg.concerns(a) {
 		return
 	}

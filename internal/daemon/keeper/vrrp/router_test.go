@@ -30,7 +30,7 @@ func (k *rfcRouter) becomeBackup(now time.Time) {
 	k.master, k.timer = false, now.Add(3*k.cfg.Interval+k.skew())
 }
 
-func (k *rfcRouter) hear(now time.Time, a Advert) {
+func (k *rfcRouter) receive(now time.Time, a Advert) {
 	switch {
 	case k.off || k.deaf || k.cfg.mismatch(a) != "":
 	case a.Priority == 0 && k.master:
@@ -67,11 +67,11 @@ func (p *pair) step() {
 	p.now = p.now.Add(tick)
 	if k := &p.partner; !k.off && !p.now.Before(k.timer) {
 		k.master, k.timer = true, p.now.Add(k.cfg.Interval)
-		p.router.HearPartner(p.now, host1, k.cfg.advert(k.cfg.Priority))
+		p.router.ReceiveFromPartner(p.now, host1, k.cfg.advert(k.cfg.Priority))
 	}
 	out := p.router.Step(p.now, p.own)
 	if out.Send != nil {
-		p.partner.hear(p.now, *out.Send)
+		p.partner.receive(p.now, *out.Send)
 	}
 	if out.Handover != nil {
 		p.result = out.Handover
@@ -121,11 +121,11 @@ func (p *pair) handOver(start func(time.Time) error, owner, failure string) {
 	}
 }
 
-func (p *pair) give(now time.Time) error { return p.router.Give(now, false) }
+func (p *pair) resign(now time.Time) error { return p.router.Resign(now, false) }
 
 func (p *pair) stopPartner(resigns bool) {
 	if resigns && p.partner.master {
-		p.router.HearPartner(p.now, host1, p.partner.cfg.advert(0))
+		p.router.ReceiveFromPartner(p.now, host1, p.partner.cfg.advert(0))
 	}
 	p.partner.off, p.partner.master = true, false
 }
@@ -182,10 +182,10 @@ func TestAHandoverLastsInSpiteOfPreempt(t *testing.T) {
 	for _, partners := range []uint8{50, 100, 200} {
 		p := newPair(t, partners, 100, true)
 		if p.run(time.Minute); p.own.Active {
-			p.handOver(p.give, "partner", "<nil>")
+			p.handOver(p.resign, "partner", "<nil>")
 		}
 		p.handOver(p.router.Take, "balancer", "<nil>")
-		if p.handOver(p.give, "partner", "<nil>"); p.noOwner > 0 {
+		if p.handOver(p.resign, "partner", "<nil>"); p.noOwner > 0 {
 			t.Errorf("on the way back nobody has the VIP for %v", p.noOwner)
 		}
 		p.partner.cfg.Priority = 40
@@ -199,8 +199,8 @@ func TestAPartnerWhoseProxyIsDownDoesNotKeepTheVIP(t *testing.T) {
 	p.run(time.Minute)
 	p.partner.cfg.Priority = 101
 	p.want("balancer", time.Second)
-	p.handOver(p.give, "balancer", "has fallen from 103 to 101")
-	p.handOver(func(now time.Time) error { return p.router.Give(now, true) }, "partner", "<nil>")
+	p.handOver(p.resign, "balancer", "has fallen from 103 to 101")
+	p.handOver(func(now time.Time) error { return p.router.Resign(now, true) }, "partner", "<nil>")
 	p.partner.cfg.Priority = 103
 	p.want("partner", 0)
 	p.partner.cfg.Priority = 101
@@ -214,7 +214,7 @@ func TestAHandoverThatFailsLeavesOneOwner(t *testing.T) {
 	p.handOver(p.router.Take, "partner", "do not reach it")
 	p.stopPartner(false)
 	p.want("balancer", 4*time.Second)
-	p.handOver(p.give, "balancer", "no VRRP router took")
+	p.handOver(p.resign, "balancer", "no VRRP router took")
 }
 
 func TestTheBalancerGivesWayToAPartnerThatIgnoresIt(t *testing.T) {
@@ -238,11 +238,11 @@ func TestTheBalancerGivesWayToAPartnerThatIgnoresIt(t *testing.T) {
 func TestAnotherBalancerCarriesOnWhatAnOperatorDid(t *testing.T) {
 	p := newPair(t, 200, 100, true)
 	p.run(time.Minute)
-	p.router.HearBalancer(p.now, p.partner.cfg.advert(afterHandover))
+	p.router.ReceiveFromBalancer(p.now, p.partner.cfg.advert(afterHandover))
 	p.want("balancer", time.Second)
 
 	p = newPair(t, 50, 100, true)
-	p.router.HearBalancer(p.now, p.partner.cfg.advert(resigned))
+	p.router.ReceiveFromBalancer(p.now, p.partner.cfg.advert(resigned))
 	p.want("partner", 0)
 }
 
@@ -269,7 +269,7 @@ func TestAfterAnySequenceThereIsOneOwnerThatStays(t *testing.T) {
 				if _, master := p.router.Partner(); master {
 					_ = p.router.Take(p.now) // one that is refused changes nothing
 				} else if p.own.Active {
-					_ = p.give(p.now)
+					_ = p.resign(p.now)
 				}
 			}
 			p.run(time.Duration(r.IntN(500)) * tick)
