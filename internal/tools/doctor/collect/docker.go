@@ -78,8 +78,8 @@ func staticFindings(s *traefik.Static) (found []doctor.Finding) {
 	if s.Hides {
 		add("in [labels]: exposed_by_default = false", "Traefik gives routes only to containers with traefik.enable=true.")
 	}
-	if s.For(nil) != nil && s.For(nil).Excludes != "" {
-		add("give traefik.enable=false to the other containers", "Traefik gives routes only to some containers: %s.", s.For(nil).Excludes)
+	if unlabelled := s.For(nil); unlabelled != nil && unlabelled.Excludes != "" {
+		add("give traefik.enable=false to the other containers", "Traefik gives routes only to some containers: %s.", unlabelled.Excludes)
 	}
 	for _, e := range s.Entrypoints {
 		if len(e.Middlewares) > 0 {
