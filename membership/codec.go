@@ -32,7 +32,10 @@ const (
 	fieldLabels             // text
 )
 
-const flagLeaving = 1 // announcement.leaving
+const (
+	flagLeaving    = 1 << iota // announcement.leaving
+	flagUnattended             // Meta.Unattended
+)
 
 const flagDrain = 1 // App.Drain
 
@@ -55,6 +58,9 @@ func (s announcement) encode() ([]byte, error) {
 	var flags byte
 	if s.leaving {
 		flags |= flagLeaving
+	}
+	if m.Unattended {
+		flags |= flagUnattended
 	}
 	b = appendField(b, fieldFlags, []byte{flags})
 	b = appendField(b, fieldRole, []byte{byte(m.Role)})
@@ -165,7 +171,7 @@ func (s *announcement) setField(tag byte, v []byte) (err error) {
 		if len(v) != 1 {
 			return errors.New("not one byte")
 		}
-		s.leaving = v[0]&flagLeaving != 0
+		s.leaving, m.Unattended = v[0]&flagLeaving != 0, v[0]&flagUnattended != 0
 	case fieldRole:
 		if len(v) != 1 {
 			return errors.New("not one byte")

@@ -24,7 +24,7 @@ func fullAnnouncement() announcement {
 				{Pool: "web", Addr: netip.MustParseAddrPort("192.168.42.21:3000"), Weight: 256, Drain: true},
 				{Pool: "api", Weight: 1},
 			},
-			Version: "1.2.3", AdvertAddr: netip.MustParseAddrPort("[fd00::1]:7947"),
+			Version: "1.2.3", AdvertAddr: netip.MustParseAddrPort("[fd00::1]:7947"), Unattended: true,
 			Tags: map[string]string{"zone": "a", "empty": "", "ümlaut": "größe"},
 		},
 		seq: 1 << 40, leaving: true,

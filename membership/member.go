@@ -154,6 +154,7 @@ type Meta struct {
 	Config     string            // balancers: a hash of the configuration in effect
 	Tags       map[string]string // the user's own
 	Labels     string            // agents: a hash of a container's labels, which balancers can ask for; empty: there are none
+	Unattended bool              // agents: it ends in order without leaving, while its apps run on; nobody will announce their end
 }
 
 // App is one app that an agent announces.
@@ -167,7 +168,7 @@ type App struct {
 // Equal reports whether both say the same.
 func (m Meta) Equal(o Meta) bool {
 	return m.Role == o.Role && slices.Equal(m.Apps, o.Apps) && m.Version == o.Version && m.AdvertAddr == o.AdvertAddr &&
-		m.Config == o.Config && m.Labels == o.Labels && maps.Equal(m.Tags, o.Tags)
+		m.Config == o.Config && m.Labels == o.Labels && m.Unattended == o.Unattended && maps.Equal(m.Tags, o.Tags)
 }
 
 // Validate returns the error that SetMeta would return, such as ErrMetaTooLarge.

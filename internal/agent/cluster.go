@@ -16,11 +16,12 @@ import (
 type announcer struct {
 	cluster *membership.Cluster
 	log     *slog.Logger
-	newest  chan membership.Meta // capacity 1
+	newest  chan membership.Meta // capacity 1; closed by finish
+	ended   chan struct{}        // closed when loop has returned
 }
 
 func newAnnouncer(c *membership.Cluster, log *slog.Logger) *announcer {
-	return &announcer{cluster: c, log: log, newest: make(chan membership.Meta, 1)}
+	return &announcer{cluster: c, log: log, newest: make(chan membership.Meta, 1), ended: make(chan struct{})}
 }
 
 // set replaces the meta to announce. Only one goroutine may call it.
@@ -32,33 +33,36 @@ func (a *announcer) set(m membership.Meta) {
 	a.newest <- m
 }
 
-// loop announces until ctx ends.
+// finish announces m as the last meta, and waits until each balancer has it or has failed for 3 s.
+func (a *announcer) finish(m membership.Meta) {
+	a.set(m)
+	close(a.newest)
+	<-a.ended
+}
+
+// loop announces until ctx ends or finish is called. A newer meta cancels the announcement of the one before.
 func (a *announcer) loop(ctx context.Context) {
-	var next *membership.Meta
+	defer close(a.ended)
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	cancelLast := func() {}
 	for {
-		if next == nil {
-			select {
-			case m := <-a.newest:
-				next = &m
-			case <-ctx.Done():
+		select {
+		case <-ctx.Done():
+			return
+		case m, ok := <-a.newest:
+			if !ok {
 				return
 			}
+			cancelLast()
+			sending.Wait()
+			attempt, cancel := context.WithCancel(ctx)
+			cancelLast = cancel
+			sending.Go(func() {
+				defer cancel()
+				a.announce(attempt, m)
+			})
 		}
-		telling, cancel := context.WithCancel(ctx)
-		done := make(chan struct{})
-		m := *next
-		go func() {
-			defer close(done)
-			a.announce(telling, m)
-		}()
-		next = nil
-		select {
-		case <-done:
-		case m := <-a.newest:
-			next = &m
-		}
-		cancel()
-		<-done
 	}
 }
 

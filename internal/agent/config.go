@@ -30,7 +30,7 @@ type Config struct {
 	Started        func()       // called once when nothing can keep the agent from running any more; may be nil
 
 	// InContainer says that the agent runs in a container itself. Then its end says nothing about the other containers, since
-	// Docker signals each of them when the host stops. So they stay with the balancers for as long as after a crash.
+	// Docker signals each of them when the host stops. So it announces them as unattended, and they do not leave.
 	InContainer bool
 
 	updates <-chan containerState // about the container that this agent is for; nil: it is not for a container
@@ -41,11 +41,11 @@ type Config struct {
 
 // containerState is the engine's last report about a running container.
 type containerState struct {
-	held      string // why the app must not be announced, even if its check succeeds
-	drain     bool   // the container was told to stop
-	away      bool   // the engine does not answer, so the rest is old
-	ended     bool
-	abandoned bool // it runs on, and its agent ends without leaving the cluster
+	held       string // why the app must not be announced, even if its check succeeds
+	drain      bool   // the container was told to stop
+	away       bool   // the engine does not answer, so the rest is old
+	ended      bool
+	unattended bool // it runs on, and its agent ends without leaving the cluster
 }
 
 // complete sets the defaults. It returns an error for all settings that do not work on this machine.

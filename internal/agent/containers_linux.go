@@ -141,7 +141,7 @@ func (c *containers) run(ctx context.Context) {
 	}
 	for _, t := range c.agents {
 		if c.cfg.InContainer && !t.now.drain {
-			t.update(containerState{abandoned: true})
+			t.update(containerState{unattended: true})
 		} else {
 			t.signals <- syscall.SIGTERM
 		}
@@ -462,8 +462,8 @@ func (c *containers) begin(cfg config.Agent, labels []byte, key, name string, no
 
 // handleContainerState handles the engine's news about the container that this agent is for. Only loop may call it.
 func (a *agent) handleContainerState(s containerState) {
-	if s.abandoned {
-		a.abandoned = true
+	if s.unattended {
+		a.unattended = true
 		return
 	}
 	if s.ended {

@@ -365,7 +365,7 @@ func TestAnAgentInAContainerEndsWithoutTakingTheOthersAlong(t *testing.T) {
 	f.exit(0)
 	f.await("the container's member fails with its app, and does not leave", func() bool {
 		return slices.ContainsFunc(f.balancer.Members(), func(m membership.Member) bool {
-			return m.Name == "s1-shop-one" && m.State == membership.StateFailed && len(m.Meta.Apps) == 1 && !m.Meta.Apps[0].Drain
+			return m.Name == "s1-shop-one" && m.State == membership.StateFailed && len(m.Meta.Apps) == 1 && m.Meta.Unattended && !m.Meta.Apps[0].Drain
 		})
 	})
 }

@@ -226,7 +226,7 @@ type agent struct {
 	forced        os.Signal   // the signal that ends everything at once
 	containers    *containers // nil: Docker is not used
 	held          string      // why no app is announced, even if its check succeeds; empty: the check counts
-	abandoned     bool        // its container runs on, and it must end without a word to the cluster
+	unattended    bool        // its container runs on, and it must end without leaving the cluster
 	away          bool        // the engine of this agent's container does not answer
 }
 
@@ -243,7 +243,8 @@ func (a *agent) loop(ctx context.Context, signals <-chan os.Signal) int {
 	default:
 	}
 	for a.reconcile(time.Now()) {
-		if a.abandoned {
+		if a.unattended {
+			a.announcer.finish(a.meta(false))
 			return 0
 		}
 		timer := time.NewTimer(time.Until(a.deadline()))
@@ -595,6 +596,7 @@ func (a *agent) serves() bool {
 // meta returns the announcement. An app that is not well has no address in it, unless all is set.
 func (a *agent) meta(all bool) membership.Meta {
 	m := a.cluster.Self().Meta
+	m.Unattended = a.unattended
 	m.Apps = make([]membership.App, len(a.apps))
 	for i, app := range a.apps {
 		m.Apps[i] = membership.App{Pool: app.Pool, Weight: app.weight, Drain: app.drain || a.stage != serving}

@@ -102,7 +102,9 @@ func candidates(static []settings.Members, members []membership.Member) (all []c
 			switch {
 			case reason == "":
 				backup := len(static[i].BackupTags) > 0 && missingTag(m, static[i].BackupTags) == ""
-				all = append(all, candidate{i, ipc.Backend{ID: id, Addr: app.Addr, Weight: app.Weight, Drain: app.Drain, Backup: backup}, m.Since, failed})
+				b := ipc.Backend{ID: id, Addr: app.Addr, Weight: app.Weight, Drain: app.Drain, Backup: backup}
+				b.Unattended = m.Meta.Unattended && !static[i].CloseOnDown // there a drain would move the writes to another server
+				all = append(all, candidate{i, b, m.Since, failed})
 			case !failed:
 				refused = append(refused, refusal{id, app.Pool, reason})
 			}
@@ -124,7 +126,7 @@ func noPool(static []settings.Members) string {
 
 // dropFailed drops the apps of failed members, even if the proxy sees them up. So a death takes effect before a health
 // check notices it. But if more than half of a pool would go at once, gossip itself is probably broken, by a firewall
-// or a dishonest member. Then only the health checks count for [failedGrace].
+// or a dishonest member. Then only the health checks count for [failedGrace], as they do for unattended apps.
 //
 // In a pool with close_on_down, dropping an app would end its sessions, though only this balancer may have lost it. There
 // it stays as unreachable: for failedGrace, and then for as long as another balancer sees it up. Dropping an app
@@ -142,7 +144,7 @@ func dropFailed(all []candidate, pools []settings.Members, up func(id string) bo
 	kept := all[:0]
 	for _, c := range all {
 		switch {
-		case !c.failed, recent(c) && up(c.backend.ID) && failed[c.pool] > present[c.pool]:
+		case !c.failed, recent(c) && up(c.backend.ID) && (c.backend.Unattended || failed[c.pool] > present[c.pool]):
 		case pools[c.pool].CloseOnDown && (recent(c) || up(c.backend.ID)):
 			c.backend.Unreachable = true
 		case pools[c.pool].Forwarded && now.Sub(c.since) <= refuteTime && up(c.backend.ID):
@@ -153,6 +155,30 @@ func dropFailed(all []candidate, pools []settings.Members, up func(id string) bo
 		kept = append(kept, c)
 	}
 	return kept
+}
+
+// drainUnattended returns the lists with the unattended apps draining in each pool that another backend serves. Such
+// apps can all stop at once without notice, and a request has too few retries to get past them. It does not change lists.
+func drainUnattended(lists *ipc.Pools, up func(id string) bool) *ipc.Pools {
+	unattended := func(b ipc.Backend) bool { return b.Unattended }
+	serves := func(b ipc.Backend) bool { return !b.Unattended && !b.Drain && !b.Backup && !b.StickyOnly && up(b.ID) }
+	affected := func(p ipc.PoolBackends) bool {
+		return slices.ContainsFunc(p.Backends, unattended) && slices.ContainsFunc(p.Backends, serves)
+	}
+	if !slices.ContainsFunc(lists.Pools, affected) {
+		return lists
+	}
+	out := &ipc.Pools{Reload: lists.Reload}
+	for _, pool := range lists.Pools {
+		if affected(pool) {
+			pool.Backends = slices.Clone(pool.Backends)
+			for i, b := range pool.Backends {
+				pool.Backends[i].Drain = b.Drain || b.Unattended
+			}
+		}
+		out.Pools = append(out.Pools, pool)
+	}
+	return out
 }
 
 // inherit adds the backends that the proxy got from an earlier control process and reports as up, if gossip has not
@@ -271,6 +297,8 @@ func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) (
 				one.Why = status.RefusedByPool + refused[at].Reason + "."
 			case in[one.App]:
 				continue
+			case m.Meta.Unattended:
+				one.Why = "The agent that announced its container was stopped."
 			case m.State == membership.StateFailed:
 				one.Why = fmt.Sprintf("Its agent %s vanished without leaving.", m.Name)
 			case !m.State.Present():
@@ -335,7 +363,7 @@ func idleReason(b status.Backend) string {
 	case b.State == "drain" && by != "":
 		return "It was drained by hand, " + by + "."
 	case b.State == "drain":
-		return "Its agent drains it, as it does before it stops the app."
+		return "Its agent drains it, as it does before it stops the app or ends itself."
 	case b.State != "down":
 		return ""
 	case b.CheckedAt.IsZero():

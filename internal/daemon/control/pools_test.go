@@ -407,3 +407,40 @@ func TestAFalseReportOfAnAgentsDeathResetsNoForwardedConnection(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUnattendedAppServesOnlyIfNoOtherOneDoes(t *testing.T) {
+	unattended := func(m *membership.Member) { m.Meta.Unattended = true }
+	draining := func(m *membership.Member) { m.Meta.Apps[0].Drain = true }
+	backup := func(m *membership.Member) { m.Meta.Tags = map[string]string{"role": "backup"} }
+	for name, tc := range map[string]struct {
+		other       membership.Member
+		closeOnDown bool
+		after       time.Duration
+		want        string
+	}{
+		"another one serves":    {other: agent("b", "web", "10.0.0.2:80"), want: "drains"},
+		"it is down":            {other: agent("down", "web", "10.0.0.2:80"), want: "serves"},
+		"it drains":             {other: agent("b", "web", "10.0.0.2:80", draining), want: "serves"},
+		"it is a backup":        {other: agent("b", "web", "10.0.0.2:80", backup), want: "serves"},
+		"it is unattended, too": {other: agent("b", "web", "10.0.0.2:80", unattended), want: "serves"},
+		"a database":            {other: agent("b", "web", "10.0.0.2:80"), closeOnDown: true, want: "serves"},
+		"the agent stays away":  {other: agent("down", "web", "10.0.0.2:80"), after: failedGrace + time.Second, want: "is gone"},
+	} {
+		pools := []settings.Members{{Name: "web", CloseOnDown: tc.closeOnDown, BackupTags: [][2]string{{"role", "backup"}}}}
+		members := []membership.Member{agent("a", "web", "10.0.0.1:80", unattended, in(membership.StateFailed), since(1000)), tc.other}
+		up := func(id string) bool { return id != "down" }
+		lists, _ := poolLists(pools, nil, members, up, time.Unix(1000, 0).Add(tc.after))
+		got := "serves"
+		if first := drainUnattended(lists, up).Pools[0].Backends[0]; first.ID != "a" {
+			got = "is gone"
+		} else if first.Drain {
+			got = "drains"
+		}
+		if got != tc.want {
+			t.Errorf("%s: it %s; want that it %s", name, got, tc.want)
+		}
+		if lists.Pools[0].Backends[0].Drain {
+			t.Errorf("%s: the original lists have changed", name)
+		}
+	}
+}

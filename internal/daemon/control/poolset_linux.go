@@ -97,7 +97,7 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 	s.inherit(lists, views, seen.members)
 	s.current.known, s.current.outside = lists, withoutUnwanted(outside(seen.members, refused, lists), s.labels)
 	s.overrides.Prune(now, lists, seen.seedsTried && now.Sub(s.began) > inheritTime)
-	lists = s.overrides.Apply(lists)
+	lists = drainUnattended(s.overrides.Apply(lists), seen.healthy())
 	lists = &ipc.Pools{
 		Pools: lists.Pools, Reload: lists.Reload, MaxConn: s.maxConns, Labelled: labelled,
 		Partial: lookingUp || !s.current.informed, ReloadPartial: lookingUpNext || !s.current.informed,
@@ -140,7 +140,7 @@ func (s *poolSet) previewLocked() *ipc.Pools {
 	views, _ := s.observed.proxyViews()
 	lists, _ := s.compute(s.prepare.Control.Pools, s.nextStatic, seen, time.Now())
 	s.inherit(lists, views, seen.members)
-	return s.overrides.Apply(lists)
+	return drainUnattended(s.overrides.Apply(lists), seen.healthy())
 }
 
 // setReload begins a reload; nil aborts it.

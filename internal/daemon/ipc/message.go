@@ -292,6 +292,7 @@ type Backend struct {
 	Closed     uint64 `json:"closed,omitempty"` // see lbcore.BackendConfig
 
 	Unreachable bool `json:"unreachable,omitempty"` // gossip has lost its agent: see lbcore.BackendConfig
+	Unattended  bool `json:"-"`                     // see membership.Meta; control turns it into Drain
 }
 
 // Recheck tells the proxy that this node was cut off and is connected again. Health checks in the meantime say nothing

@@ -92,7 +92,7 @@ func accountedFor(members []membership.Member, app string) bool {
 func newFailures(was, is []membership.Member, lists *ipc.Pools) (marks []Override) {
 	var listed map[overrideKey]bool
 	for _, m := range is {
-		if m.State != membership.StateFailed || m.Meta.Role != membership.RoleAgent || lists == nil {
+		if m.State != membership.StateFailed || m.Meta.Role != membership.RoleAgent || m.Meta.Unattended || lists == nil {
 			continue
 		}
 		if state, known := stateOf(was, m.Name); !known || !state.Present() {

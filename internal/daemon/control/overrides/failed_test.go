@@ -57,4 +57,8 @@ func TestAFailedAppIsRememberedUntilItIsAccountedFor(t *testing.T) {
 	look("gossip forgets that one", nil, time.Hour, "web2-80")
 	hs.set(Override{Pool: "web", Backend: "web2-80", Node: "lb1", State: stateMaint}, now)
 	look("the other one is put into maintenance", nil, 0)
+	look("the first one is there", agents(alive), 0)
+	stopped := agents(failed)
+	stopped[0].Meta.Unattended = true
+	look("its agent is stopped in order", stopped, time.Second)
 }
