@@ -92,6 +92,9 @@ func Run(f *os.File, _ *slog.LevelVar, log *slog.Logger) error {
 				return p.begin(g, m, first)
 			}
 		case *ipc.ApplyPeer:
+			if p.start.Load() == nil { // there are no keys yet; the peer tries again, as when this process is down
+				break
+			}
 			for _, f := range files {
 				if raw, err := net.FileConn(f); err == nil {
 					if conn := inbound.Admit(raw); conn != nil {
