@@ -98,6 +98,23 @@ func TestABackupThatCannotCheckTheWriterIsNoSpare(t *testing.T) {
 	says(t, advice(c), "No spare", "lb2 cannot check the present server web/db1", "Safe:no", "!without loss")
 }
 
+func TestTheHostOfTheWriterIsNotSafeToReboot(t *testing.T) {
+	c := pair()
+	c.Nodes[1].Addr = netip.MustParseAddrPort("192.168.42.12:7946")
+	pool := &c.Nodes[0].Status.Pools[0]
+	pool.Present, pool.Backends[0].Addr = "web1", netip.MustParseAddrPort("192.168.42.12:3306")
+	says(t, fmt.Sprintf("%+v", Reboot(c, c.Nodes[1])), "Safe:no", "present server of pool web", "First:tandem drain web/web1", "AppsOnly:true")
+	pool.Present, pool.Backends[0].State = "web2", "drain"
+	says(t, fmt.Sprintf("%+v", Reboot(c, c.Nodes[1])), "Safe:yes")
+}
+
+func TestABackupIsNeededWhileTheActiveCannotCheckTheWriter(t *testing.T) {
+	c := pair()
+	pool := &c.Nodes[0].Status.Pools[0]
+	pool.Present, pool.Backends[0].State, pool.Backends[0].Spared = "web1", "down", true
+	says(t, fmt.Sprintf("%+v", Reboot(c, c.Nodes[1])), "Safe:no", "cannot check the present server", "First:tandem why web/web1", "AppsOnly:false")
+}
+
 func TestABalancerThatIsCutOffClaimsNoOutage(t *testing.T) {
 	c := pair()
 	g := &c.Nodes[0].Status.Groups[0]

@@ -50,7 +50,7 @@ func withFile(r status.Reboot, v status.NodeView) status.Reboot {
 	return r
 }
 
-// withApps refuses a reboot that would take the last backends of a pool along.
+// withApps refuses a reboot that would take the last backends of a pool along, or its present server.
 func withApps(r status.Reboot, c status.Cluster, v status.NodeView) status.Reboot {
 	if r.Safe == status.RebootNo || !v.Addr.IsValid() || v.Addr.Addr().IsLoopback() {
 		return r
@@ -63,6 +63,13 @@ func withApps(r status.Reboot, c status.Cluster, v status.NodeView) status.Reboo
 		for _, p := range o.Status.Pools {
 			if p.Up() > 0 && p.MoreUp == 0 && !slices.ContainsFunc(p.Backends, elsewhere) {
 				r = no("bring up a backend of that pool on another host", "Every backend of pool %s that is up runs on this host. Tandem alone can be restarted there.", p.Name)
+				r.AppsOnly = true
+				return r
+			}
+			if slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.ID == p.Present && b.State == "up" && !elsewhere(b) }) {
+				writer := quote(p.Name + "/" + strings.TrimPrefix(p.Present, status.StaticPrefix))
+				r = no("tandem drain "+writer+", which ends its sessions; after the reboot: tandem ready "+writer,
+					"The present server of pool %s runs on this host, and gets all its sessions. Tandem alone can be restarted there.", p.Name)
 				r.AppsOnly = true
 				return r
 			}
@@ -202,6 +209,9 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 		return no(restoreVoters(c, votes), "Without the vote of %s, %s would have no majority and would give the VIP up.", v.Node, active)
 	case silent:
 		return status.Reboot{Safe: status.RebootYes, Why: fmt.Sprintf("It does not answer, and %s serves without it.", active)}
+	case a.Fresh() && uncheckedWriter(a.Status) != "":
+		writer := uncheckedWriter(a.Status)
+		return no("tandem why "+quote(writer), "%s is active, but cannot check the present server %s. Alone, it would end that server's sessions.", active, writer)
 	case g.State == "draining" && g.Left == 0:
 		return no(wait, "%s is active, but %s has not finished the handover yet.", active, v.Node)
 	case g.State == "draining":
