@@ -115,6 +115,14 @@ func TestABackupIsNeededWhileTheActiveCannotCheckTheWriter(t *testing.T) {
 	says(t, fmt.Sprintf("%+v", Reboot(c, c.Nodes[1])), "Safe:no", "cannot check the present server", "First:tandem why web/web1", "AppsOnly:false")
 }
 
+func TestAHandoverDoesNotPromiseToKeepLongSessions(t *testing.T) {
+	c := pairOf("active", "backup")
+	c.Nodes[0].Status.Frontends = []status.Frontend{{Current: 9}}
+	says(t, advice(c), "without loss", "!drain_time")
+	c.Nodes[0].Status.Frontends = []status.Frontend{{Current: 9, Tunnels: 2}, {Current: 4, Tunnels: 4}}
+	says(t, advice(c), "(6 now)", "proxy.drain_time", "First:tandem handover")
+}
+
 func TestABalancerThatIsCutOffClaimsNoOutage(t *testing.T) {
 	c := pair()
 	g := &c.Nodes[0].Status.Groups[0]

@@ -167,12 +167,24 @@ func lossOf(c status.Cluster, v status.NodeView, g status.Group, to string) stri
 		switch {
 		case t.Peer != to:
 		case t.Lossless:
-			return " without loss"
+			return " without loss" + exceptTunnels(v.Status)
 		default:
 			return ", but not without breaking connections: " + t.Why
 		}
 	}
 	return "; whether that loses connections has not been tried yet"
+}
+
+// exceptTunnels names the connections that a draining proxy cannot ask to end, such as the sessions of a database.
+func exceptTunnels(s *status.Status) string {
+	var open int64
+	for _, f := range s.Frontends {
+		open += f.Tunnels
+	}
+	if open == 0 {
+		return ""
+	}
+	return fmt.Sprintf(", except that proxied TCP sessions and WebSockets (%d now) are cut if they outlast proxy.drain_time", open)
 }
 
 // foreignOwner returns the MAC of a host that has a group's VIPs but is not a balancer; "" if one of the balancers is
