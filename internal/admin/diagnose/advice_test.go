@@ -123,6 +123,24 @@ func TestAHandoverDoesNotPromiseToKeepLongSessions(t *testing.T) {
 	says(t, advice(c), "(6 now)", "proxy.drain_time", "First:tandem handover")
 }
 
+func TestBackendsThatOnlyOneBalancerSeesDownAreNoOutage(t *testing.T) {
+	c := pair()
+	backends := c.Nodes[1].Status.Pools[0].Backends
+	backends[1].State, backends[1].Why = "down", "Its check fails."
+	says(t, advice(c), "is down: web2. The balancers disagree: web2 is down for lb2, but up for lb1.")
+	story, _ := WhyBackend(c, "web2", nil)
+	says(t, fmt.Sprint(story.Next), "it passes the checks of lb1", "from lb2", "!does the app run")
+
+	down(c, 1) // a standby
+	expect(c, 1)
+	for i := range backends {
+		backends[i].State = "down"
+	}
+	says(t, advice(c), "Bad:true", "web2 is down for lb2, but up for lb1", "Do:tandem why web/web2", "!its requests fail", "Requests for pool web fail if they go through lb2")
+	down(c, 5)
+	says(t, advice(c), "its requests fail", "!disagree")
+}
+
 func TestABalancerThatIsCutOffClaimsNoOutage(t *testing.T) {
 	c := pair()
 	g := &c.Nodes[0].Status.Groups[0]

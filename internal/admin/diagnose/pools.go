@@ -39,6 +39,19 @@ type pool struct {
 	inMaintenance     bool   // as a whole
 	moreUp            bool   // a report had no room for its backends
 	undo              string // what 'tandem ready' must name to give it a backend again
+
+	emptyAt      []string            // the balancers that see no backend up
+	upAt, downAt map[string][]string // by backend, the balancers that see it so
+}
+
+// disputed returns a backend that is down for one balancer and up for another; "" if there is none.
+func (p *pool) disputed() string {
+	for _, id := range p.down {
+		if len(p.upAt[id]) > 0 {
+			return id
+		}
+	}
+	return ""
 }
 
 // poolsOf merges the reports. Pools without a backend that is up come first.
@@ -53,11 +66,14 @@ func (f *finder) poolsOf() (all []*pool) {
 		for _, reported := range v.Status.Pools {
 			p := byName[reported.Name]
 			if p == nil {
-				p = &pool{name: reported.Name}
+				p = &pool{name: reported.Name, upAt: map[string][]string{}, downAt: map[string][]string{}}
 				byName[p.name], all = p, append(all, p)
 			}
 			p.refused, p.moreUp = p.refused || reported.NoBackend > 0, p.moreUp || reported.MoreUp > 0
 			p.expected, p.missing = max(p.expected, reported.Expected), max(p.missing, Missing(reported))
+			if reported.Up() == 0 {
+				p.emptyAt = append(p.emptyAt, v.Node)
+			}
 			if reported.InMaintenance {
 				p.inMaintenance, p.undo = true, quote(p.name+"/*")
 			}
@@ -74,6 +90,12 @@ func (f *finder) poolsOf() (all []*pool) {
 				}
 				if b.State != "down" && b.Override != nil && b.Override.State != "" && p.undo == "" {
 					p.undo = quote(p.name + "/" + key[1])
+				}
+				switch b.State {
+				case "up":
+					p.upAt[key[1]] = append(p.upAt[key[1]], v.Node)
+				case "down":
+					p.downAt[key[1]] = append(p.downAt[key[1]], v.Node)
 				}
 				was, known := states[key]
 				if !known {
@@ -126,6 +148,7 @@ func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
 	if len(p.down) > 0 {
 		t.Do = "tandem why " + quote(p.down[0])
 	}
+	disputed := p.disputed()
 	switch {
 	case all == 0 && (f.justStarted() || p.moreUp || outside > 0):
 		return t, false
@@ -138,6 +161,11 @@ func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
 		}
 		if p.undo != "" {
 			t.Do = "tandem ready " + p.undo
+		}
+	case len(p.up) == 0 && disputed != "":
+		t.What, t.Do = fmt.Sprintf("No backend of pool %s passes the checks of all balancers.", p.name), "tandem why "+quote(p.name+"/"+disputed)
+		if len(p.emptyAt) > 0 {
+			t.What = fmt.Sprintf("Requests for pool %s fail if they go through %s.", p.name, names(p.emptyAt))
 		}
 	case len(p.up) == 0 && len(p.drained) > 0:
 		t.What = fmt.Sprintf("No backend of pool %s is up: its requests fail. %s %s drained.", p.name, names(p.drained), either(len(p.drained) == 1, "is", "are"))
@@ -160,6 +188,9 @@ func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
 		}
 	default:
 		t.What = fmt.Sprintf("%d of %d backends of pool %s %s down: %s.", len(p.down), all, p.name, either(len(p.down) == 1, "is", "are"), names(p.down))
+	}
+	if disputed != "" {
+		t.What += fmt.Sprintf(" The balancers disagree: %s is down for %s, but up for %s.", disputed, names(p.downAt[disputed]), names(p.upAt[disputed]))
 	}
 	if len(p.reasons) == 1 && p.reasons[0] != "" {
 		t.What += " The checks say: " + strings.TrimSuffix(p.reasons[0], ".") + "."

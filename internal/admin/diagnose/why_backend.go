@@ -114,7 +114,7 @@ func storyOf(c status.Cluster, name string, seen []backendView, all []status.Ent
 	if first.present != "" {
 		names = append(names, first.present)
 	}
-	story := status.Story{Complete: true, Events: eventsOf(names, ofPool), Next: nextFor(first)}
+	story := status.Story{Complete: true, Events: eventsOf(names, ofPool), Next: nextFor(first, same)}
 	var rate status.Live
 	for _, s := range same {
 		story.Sure = append(story.Sure, seenBy(s))
@@ -246,7 +246,8 @@ func eventsOf(names []string, all []status.Entry) []status.Entry {
 	return out[max(0, len(out)-maxStoryEvents):]
 }
 
-func nextFor(s backendView) []string {
+// nextFor says what to do about a backend as one balancer sees it. same has the views of all balancers.
+func nextFor(s backendView, same []backendView) []string {
 	name := strings.TrimPrefix(s.b.ID, status.StaticPrefix)
 	member := s.member()
 	switch s.b.State {
@@ -257,6 +258,9 @@ func nextFor(s backendView) []string {
 		return []string{fmt.Sprintf("'tandem members' shows what its agent announces; 'tandem logs %s' shows what the app prints", member)}
 	case "down":
 		next := []string{fmt.Sprintf("does the app run, and answer at %s? ask it from a balancer", s.b.Endpoint())}
+		if i := slices.IndexFunc(same, func(o backendView) bool { return o.b.State == "up" }); i >= 0 && isDown(s.b) && !s.b.Addr.Addr().IsLoopback() {
+			next[0] = fmt.Sprintf("it passes the checks of %s: look at the network from %s to %s, and whether the app and its firewall admit %[2]s", same[i].node, s.node, s.b.Endpoint())
+		}
 		if s.b.Socket != "" {
 			next[0] = fmt.Sprintf("does the app run, and may the user tandem-proxy write to its socket? sudo -u tandem-proxy curl --unix-socket %s http://localhost/", s.b.Socket)
 		}
