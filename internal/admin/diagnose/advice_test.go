@@ -141,6 +141,17 @@ func TestBackendsThatOnlyOneBalancerSeesDownAreNoOutage(t *testing.T) {
 	says(t, advice(c), "its requests fail", "!disagree")
 }
 
+func TestWhyKnowsThatAStandbyIsExpectedToBeDown(t *testing.T) {
+	c := pair()
+	down(c, 4)
+	expect(c, 1)
+	story, _ := WhyBackend(c, "web1", nil)
+	says(t, fmt.Sprint(story.Next), "if it is a standby", "expected_backends")
+	expect(c, 2)
+	story, _ = WhyBackend(c, "web1", nil)
+	says(t, fmt.Sprint(story.Next), "does the app run", "!standby")
+}
+
 func TestABalancerThatIsCutOffClaimsNoOutage(t *testing.T) {
 	c := pair()
 	g := &c.Nodes[0].Status.Groups[0]

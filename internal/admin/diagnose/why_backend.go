@@ -22,6 +22,7 @@ type backendView struct {
 	b    status.Backend
 
 	present string // ID of the backend that has all connections of the pool
+	enough  bool   // as many backends are up as the pool expects
 }
 
 func (s backendView) id() string { return s.pool + "/" + s.b.ID }
@@ -91,8 +92,9 @@ func backendViews(c status.Cluster, which func(backendView) bool) (seen []backen
 			continue
 		}
 		for _, p := range v.Status.Pools {
+			enough := p.Expected > 0 && p.Up() >= p.Expected
 			for _, b := range p.Backends {
-				if s := (backendView{v.Node, v.Status.At, p.Name, b, p.Present}); which(s) {
+				if s := (backendView{v.Node, v.Status.At, p.Name, b, p.Present, enough}); which(s) {
 					seen = append(seen, s)
 				}
 			}
@@ -269,6 +271,9 @@ func nextFor(s backendView, same []backendView) []string {
 		}
 		if strings.Contains(s.b.Reason, "expired or is not yet valid") {
 			next = []string{fmt.Sprintf("is the clock of %s right? 'date' there shows it; if it is, renew the certificate of %s", s.node, s.b.Endpoint())}
+		}
+		if s.enough {
+			next = []string{fmt.Sprintf("nothing, if it is a standby: pool %s has its expected_backends without it", s.pool), "otherwise: " + next[0]}
 		}
 		if member != "" {
 			next = append(next, fmt.Sprintf("'tandem logs %s' shows what it prints", member))
