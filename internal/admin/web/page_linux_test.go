@@ -423,7 +423,7 @@ func TestTheFirstScreenHasTheBackendsAndAStartIsOneEvent(t *testing.T) {
 			"at": now, "since": started, "keeper_age": 0, "failed": []object{{"pool": "web", "app": "web2", "since": started}},
 			"groups": []object{{"name": "default", "vips": []string{"192.168.42.42"}, "state": state, "since": now, "reason": "no-active", "answers": object{}}},
 			"pools": []object{
-				{"name": "primary", "expected": 1, "backends": []object{{"id": "db1", "state": "down"}, {"id": "db2", "state": "up"}}},
+				{"name": "primary", "expected": 1, "policy": "roundrobin", "present": "db2", "backends": []object{{"id": "db1", "state": "down"}, {"id": "db2", "state": "up"}}},
 				{"name": "web", "backends": []object{{"id": "web1", "state": "up"}}},
 			},
 		}}
@@ -443,6 +443,7 @@ func TestTheFirstScreenHasTheBackendsAndAStartIsOneEvent(t *testing.T) {
 	b.until(texts("#timeline .what"), "[web2 has failed |lb1 was started 1 backend came up|lb2 was started 1 backend came up]")
 	b.until(texts("#timeline .node-name"), "[lb1, lb2|lb1|lb2]")
 	b.until(texts("#pools .badge"), "[failed|up|up|down, as expected]")
+	b.until(texts("#pools .about"), "[1 of 2 up|1 of 2 up · 1 expected · present server db2]")
 	b.until("String(document.querySelector('#pools tr.failed').getBoundingClientRect().bottom < innerHeight)", "true")
 
 	b.text("document.querySelector('#sign-in').click(), document.querySelector('#ask input').value = '" + secret + "', document.querySelector('#ask button').click(), ''")

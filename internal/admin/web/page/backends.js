@@ -23,8 +23,9 @@ const ranks = { failed: 0, down: 0, mixed: 1, maint: 2, drain: 3, up: 4, standby
 function backendsOf(c) {
   const pools = new Map();
   for (const v of c.nodes) for (const p of heard(v) ? v.status.pools ?? [] : []) {
-    const pool = pools.get(p.name) ?? { name: p.name, policy: p.policy, expected: p.expected, backends: new Map() };
+    const pool = pools.get(p.name) ?? { name: p.name, policy: p.policy, expected: p.expected, present: new Set(), backends: new Map() };
     pools.set(p.name, pool);
+    if (p.present) pool.present.add(p.present.replace(/^static /, ""));
     for (const b of p.backends ?? []) {
       if (!pool.backends.has(b.id)) pool.backends.set(b.id, { pool: p.name, id: b.id, at: v.status.at, seen: [] });
       pool.backends.get(b.id).seen.push({ node: v.node, b });
@@ -111,7 +112,8 @@ function makePool(p) {
 
 function showPool(e, p) {
   const up = p.all.filter((b) => b.seen.some((s) => s.b.state === "up")).length;
-  text(e.about, [`${up} of ${p.all.length} up`, p.expected && `${p.expected} expected`, p.policy].filter(Boolean).join(" · "));
+  const choice = p.present?.size ? `present server ${[...p.present].join(", but on another balancer ")}` : p.policy;
+  text(e.about, [`${up} of ${p.all.length} up`, p.expected && `${p.expected} expected`, choice].filter(Boolean).join(" · "));
   const rows = open.has(p.name) ? p.fit : p.fit.slice(0, few);
   e.more.hidden = p.fit.length <= few;
   e.more.setAttribute("aria-expanded", open.has(p.name));
