@@ -35,7 +35,7 @@ func Try(containers []Container) (p Preview) {
 	}
 	p.Hosts, p.Entrypoints = slices.Compact(slices.Sorted(slices.Values(p.Hosts))), slices.Compact(slices.Sorted(slices.Values(p.Entrypoints)))
 	frontend := func(name string, tls bool) settings.Routes {
-		entrypoints := slices.DeleteFunc(slices.Clone(p.Entrypoints), func(e string) bool { return secure[e] != tls })
+		entrypoints := slices.DeleteFunc(append([]string{"web", "http", "websecure", "https"}, p.Entrypoints...), func(e string) bool { return secure[e] != tls })
 		return settings.Routes{Frontend: name, TLS: tls, Labels: &settings.FrontendLabels{Hosts: []string{"*"}, Entrypoints: entrypoints, FreeHeaders: maxHeaders}}
 	}
 	p.Result = Translate(settings.Labels{ExposedByDefault: true}, []settings.Routes{frontend("http", false), frontend("https", true)}, containers)

@@ -17,7 +17,7 @@ import (
 type Static struct {
 	From        string       `json:"from"`                  // Traefik's container
 	Hides       bool         `json:"hides,omitempty"`       // containers without traefik.enable=true
-	Entrypoints []Entrypoint `json:"entrypoints,omitempty"` // those with any of its settings, sorted
+	Entrypoints []Entrypoint `json:"entrypoints,omitempty"` // sorted; those without settings only if another one protects
 	// Excludes says why a container gets no route from Traefik; see [Static.For].
 	Excludes string `json:"excludes,omitempty"`
 
@@ -36,6 +36,8 @@ type Entrypoint struct {
 	Redirects   bool     `json:"redirects,omitempty"` // all requests, so that no router gets any
 	Default     bool     `json:"default,omitempty"`   // routers that name no entrypoint get only those with this
 }
+
+func (e Entrypoint) protects() bool { return len(e.Middlewares) > 0 || e.TLSOptions != "" }
 
 // forgotten joins what only Traefik's container says and what to do about it, in a note.
 const forgotten = "; once that container is gone, this ends with the agent's next start, so "
@@ -69,7 +71,10 @@ func ReadStatic(container string, args, env []string, isTraefik, hasFile bool) *
 			s.setOption(parts[1], parts[2], options[key])
 		}
 	}
-	s.Entrypoints = slices.DeleteFunc(s.Entrypoints, func(e Entrypoint) bool { return len(e.Middlewares) == 0 && !e.TLS && !e.Redirects && !e.Default })
+	// An entrypoint without settings only shows that the protection of another one is not meant for its frontend.
+	if !slices.ContainsFunc(s.Entrypoints, Entrypoint.protects) || len(s.Entrypoints) > maxEntrypoints {
+		s.Entrypoints = slices.DeleteFunc(s.Entrypoints, func(e Entrypoint) bool { return len(e.Middlewares) == 0 && !e.TLS && !e.Redirects && !e.Default })
+	}
 	return s
 }
 
@@ -169,17 +174,23 @@ func (s *Static) entrypoints() []Entrypoint {
 }
 
 // staticOn returns what Traefik did to a router on the entrypoints that a frontend stands for, and from which container that
-// is known. An entrypoint that no frontend names counts by its port.
+// is known. An entrypoint that no frontend names counts by its port. If the frontend stands for none, a router that was on
+// all entrypoints keeps the protection of all.
 func (t *translator) staticOn(r *defined[router], f *settings.Routes) (sum Entrypoint, from string) {
-	names := func(f *settings.Routes, name string) bool { return containsFold(f.Labels.Entrypoints, name) }
+	standsFor := func(e Entrypoint) bool {
+		names := func(f *settings.Routes) bool { return containsFold(f.Labels.Entrypoints, e.Name) }
+		return names(f) || !slices.ContainsFunc(t.frontends, names) && e.Port == map[bool]string{false: "80", true: "443"}[f.TLS]
+	}
+	onAll := len(r.is.entrypoints) == 0
 	for _, c := range r.by {
+		unmatched := !slices.ContainsFunc(c.Static.entrypoints(), standsFor)
 		for _, e := range c.Static.entrypoints() {
-			named := slices.ContainsFunc(t.frontends, func(f *settings.Routes) bool { return names(f, e.Name) })
-			byPort := !named && e.Port == map[bool]string{false: "80", true: "443"}[f.TLS]
-			if !byPort && !names(f, e.Name) || len(r.is.entrypoints) > 0 && !containsFold(r.is.entrypoints, e.Name) {
+			if standsFor(e) && (onAll || containsFold(r.is.entrypoints, e.Name)) {
+				sum.TLS, sum.Redirects = sum.TLS || e.TLS, sum.Redirects || e.Redirects
+			} else if !onAll || !unmatched {
 				continue
 			}
-			from, sum.TLS, sum.Redirects, sum.TLSOptions = c.Static.From, sum.TLS || e.TLS, sum.Redirects || e.Redirects, cmp.Or(sum.TLSOptions, e.TLSOptions)
+			from, sum.TLSOptions = c.Static.From, cmp.Or(sum.TLSOptions, e.TLSOptions)
 			sum.Middlewares = withMissing(sum.Middlewares, e.Middlewares)
 		}
 	}

@@ -32,6 +32,11 @@ func TestProtectionInTraefiksCommandHolds(t *testing.T) {
 		{"--entryPoints.WebSecure.HTTP.middlewares gate", "r.a.tls=true", "https://a.x/", "gate@docker", ""},
 		{"--entrypoints.in.address=:443 --entrypoints.in.http.middlewares=gate", "r.a.tls=true", "https://a.x/", "gate@docker", ""},
 		{"--entrypoints.websecure.http.middlewares=gate", "r.a.entrypoints=web", "http://a.x/", "open", ""},
+		{"--entrypoints.in.address=:8443 --entrypoints.in.http.middlewares=gate", "r.a.tls=true", "https://a.x/", "gate@docker", "label_middlewares of the frontend https"},
+		{"--entrypoints.in.address=:8443 --entrypoints.in.http.tls.options=mtls@file", "", "http://a.x/", "404", "may ask for a client certificate"},
+		{"--entrypoints.in.address=:8443 --entrypoints.in.http.middlewares=gate --entrypoints.out.address=:443", "r.a.tls=true", "https://a.x/", "open", ""},
+		{"--entrypoints.websecure.http.middlewares=gate", "", "http://a.x/", "gate@docker", ""},
+		{"--entrypoints.websecure.http.middlewares=gate --entrypoints.web.address=:8080", "", "http://a.x/", "open", ""},
 		{"--entrypoints.websecure.http.middlewares=gone", "r.a.tls=true", "https://a.x/", "404", "middleware gone"},
 		{"--entrypoints.websecure.http.tls.options=mtls@file", "r.a.entrypoints=websecure", "https://a.x/", "404", "may ask for a client certificate"},
 		{"--providers.docker.exposedbydefault=false", "", "http://a.x/", "no rule", "exposed_by_default = false"},
@@ -58,6 +63,18 @@ func TestProtectionInTraefiksCommandHolds(t *testing.T) {
 		if got != tc.want || !strings.Contains(fmt.Sprint(r.Notes), tc.note) {
 			t.Errorf("%s, %s: %s is %s with the notes %v; want %s and %q", tc.command, tc.labels, tc.request, got, r.Notes, tc.want, tc.note)
 		}
+	}
+}
+
+func TestAPreviewKnowsTheUsualEntrypointsOnAnyPort(t *testing.T) {
+	const command = "--entrypoints.web.address=:8080 --entrypoints.websecure.address=:8443 --entrypoints.websecure.http.middlewares=gate"
+	p := Try(behind(t, command, container("app", "r.a.rule=Host('a.x')\nr.a.tls=true\nr.b.rule=Host('b.x')\nm.gate.basicauth.users="+ann)))
+	got := map[string][]string{}
+	for _, s := range p.Served {
+		got[s.Frontend] = s.Middlewares
+	}
+	if fmt.Sprint(got) != "map[http:[] https:[gate]]" {
+		t.Errorf("the middlewares are %v", got)
 	}
 }
 
