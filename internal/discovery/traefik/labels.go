@@ -308,6 +308,11 @@ func (d *Definition) service(name string, o *options) *service {
 		s.problem = fmt.Sprintf("%s leads elsewhere than to its container", o.labels[other[0]])
 		o.take(other[0])
 	}
+	for _, key := range o.below("middlewares") {
+		if o.take(key) != "" {
+			d.unreadable = cmp.Or(d.unreadable, fmt.Sprintf("the label %s may be meant to protect it; give those middlewares to its routers instead", o.labels[key]))
+		}
+	}
 	d.ignore(o, "the app gets the client's Host", lb+"passhostheader")
 	d.ignore(o, "Tandem has no such option for a service")
 	return s

@@ -313,7 +313,7 @@ func TestAContainerWhoseProtectionCannotBeHonouredGetsNoRoute(t *testing.T) {
 		uses + "m.m.headers.allowedhosts=a", uses + "m.m.headers.customrequestheaders.K=secret\x01", uses + "m.m.chain.middlewares=m",
 		uses + "m.m.compress=true\nm.m.ipallowlist.sourcerange=::1", uses + "m.m.ratelimit.average=many", uses + "m.m.inflightreq.amount=1",
 		"r.admin.middlewares=m@file", "r.admin.middleware=m", "traefik.http.router.admin.middlewares=m", "r.admin.tls.options=mtls@file\nr.admin.tls=false",
-		uses + "r.admin.Middlewares=\nm.m.compress=true",
+		uses + "r.admin.Middlewares=\nm.m.compress=true", "s.a.middlewares=m\nm.m.basicauth.users=" + ann,
 	} {
 		r := Translate(defaults, frontends(), containersOf([]string{
 			"r.a.rule=Host('a.x')\nr.admin.rule=Host('a.x') && PathPrefix('/admin')\n" + protection,
