@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/logformat"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
@@ -13,7 +14,7 @@ import (
 func (c *frontendChecker) identity(f *settings.Frontend) {
 	c.certificateHosts(f)
 	asks := c.raw.TLS.ClientCAFile.Set
-	headers := route.IdentityHeadersOf(f.Filters)
+	headers, signIn := route.IdentityHeadersOf(f.Filters), signInHeaders(f.Filters)
 	entry := func(at position, r *route.Rule, usesCertificate bool, formats ...[2]string) {
 		if !asks && usesCertificate {
 			c.add(at, "this needs the client's certificate, but the frontend asks for none", "set client_ca_file in [frontend.tls]")
@@ -21,6 +22,16 @@ func (c *frontendChecker) identity(f *settings.Frontend) {
 		if name := headers.ReadBy(r, formats...); name != "" {
 			c.add(at, fmt.Sprintf("this reads %s as the client sent it, not as a filter sets it, so a client could forge it", name),
 				"use the condition or placeholder itself, such as client_subject or user")
+		}
+		if name := signIn.ReadBy(r, formats...); name != "" {
+			c.warn(at, fmt.Sprintf("this reads %s as the client sent it, not as the sign-in service sets it, so a client could forge it", name),
+				"let the sign-in service decide who may pass, or let the app read that header")
+		}
+		for _, h := range slices.Concat(r.SetRequest, r.AddRequest) {
+			if format, _ := logformat.Parse(h[1], logformat.InRequest); format.HasIdentity() {
+				c.warn(at, fmt.Sprintf("the placeholder in %s is not replaced here, so the app gets the same text for every client", h[0]),
+					"put the header into format_request_headers of a filter")
+			}
 		}
 	}
 	passwords := slices.ContainsFunc(f.Rules, func(r route.Rule) bool { return r.Auth != "" }) ||
@@ -33,11 +44,25 @@ func (c *frontendChecker) identity(f *settings.Frontend) {
 		entry(raw.Key, &filter.Rule, filter.UsesCertificate(), slices.Concat(filter.FormatRequest, filter.FormatResponse)...)
 		if kind, name := filter.RateKey(); kind == route.KeyHeader && headers.Contains([]byte(name)) {
 			c.add(raw.Key, fmt.Sprintf("key_rate_by reads %s as the client sent it, not as a filter sets it, so a client could forge it", name), `write "user" for the user of a password`)
+		} else if kind == route.KeyHeader && len(f.Trusted) == 0 && (strings.EqualFold(name, f.ClientHeader) || strings.EqualFold(name, "X-Forwarded-For")) {
+			c.warn(raw.Key, fmt.Sprintf("key_rate_by reads %s as the client sent it, so each address that a client makes up has a new allowance", name), "use source_rate to limit each address")
 		}
 		if !passwords && filter.UsesUser() {
 			c.warn(raw.Key, "this needs the user of a password, but no rule or filter of the frontend demands one", "add a filter with auth")
 		}
 	}
+}
+
+// signInHeaders returns the headers that only a sign-in service may set. Authorization and Cookie are the client's, too.
+func signInHeaders(filters []route.Filter) (names route.IdentityHeaders) {
+	for i := range filters {
+		if service := filters[i].ForwardAuth; service != nil {
+			names = append(names, service.Headers...)
+		}
+	}
+	return slices.DeleteFunc(names, func(name string) bool {
+		return strings.EqualFold(name, "Authorization") || strings.EqualFold(name, "Cookie")
+	})
 }
 
 // certificateHosts checks client_certificate_hosts.

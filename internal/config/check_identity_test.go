@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -31,6 +32,35 @@ func TestNonsenseAboutTheClientIsRefusedWithItsCause(t *testing.T) {
 	} {
 		if _, err := parseEntries(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", text, err, want)
+		}
+	}
+}
+
+func TestAHeaderThatDoesNotSayWhoTheClientIsGetsAWarning(t *testing.T) {
+	const (
+		signIn = `FILTER; forward_auth = "web"; forward_auth_headers = ["X-User", "Authorization"]; `
+		realIP = `[[frontend]]; listen = ":80"; pool = "web"; client_address_header = "X-Real-IP"; `
+		limit  = `FILTER; key_rate = "5/d"; key_rate_by = `
+	)
+	for text, want := range map[string]string{
+		signIn + `FILTER; not_header = ["X-User: ann"]; deny = ["0.0.0.0/0"]`: "not as the sign-in service sets it",
+		signIn + `RULE; header = ["x-user: ann"]; pool = "api"`:               "not as the sign-in service sets it",
+		signIn + `format_request_headers = ["Remote-User: %[hdr(X-User)]"]`:   "not as the sign-in service sets it",
+		signIn + `RULE; header = ["Authorization"]; pool = "api"`:             "",
+		signIn + limit + `"header:X-User"`:                                    "",
+		realIP + limit + `"header:x-real-ip"`:                                 "a new allowance",
+		limit + `"header:X-Forwarded-For"`:                                    "a new allowance",
+		realIP + `trusted = ["10.0.0.0/8"]; ` + limit + `"header:X-Real-IP"`:  "",
+		`FILTER; auth = "staff"; set_request_headers = ["X-User: %[user]"]`:   "not replaced",
+		`RULE; auth = "staff"; add_request_headers = ["X-User: %[user]"]`:     "not replaced",
+		`FILTER; set_request_headers = ["X-Share: 100%"]`:                     "",
+	} {
+		cfg, err := parseEntries(text)
+		if err != nil {
+			t.Fatalf("%s: %v", text, err)
+		}
+		if got := fmt.Sprint(cfg.Warnings); !strings.Contains(got, want) || want == "" && len(cfg.Warnings) > 0 {
+			t.Errorf("%s: %s, want %q", text, got, want)
 		}
 	}
 }
