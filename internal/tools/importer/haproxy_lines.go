@@ -366,6 +366,9 @@ func (b *builder) cookie(p *proxy, d directive) (became, note string) {
 		}
 		switch word {
 		case "maxlife":
+			if _, err := strconv.Atoi(next); err == nil { // unlike other times, it is in seconds by default
+				next += "s"
+			}
 			if t, ok := parseDuration(next); ok && t >= time.Second {
 				p.pool.set("sticky.max_age", quoteDuration(t), d.position)
 			}

@@ -133,3 +133,11 @@ func TestAFrontendThatEndsTLSKeepsItsDefaultPool(t *testing.T) {
 		t.Errorf("the route is %s in\n%s", became, text)
 	}
 }
+
+func TestMaxlifeWithoutAUnitIsInSeconds(t *testing.T) {
+	file := func(life string) string {
+		return httpDefaults + "listen web\n bind :80\n cookie S insert maxlife " + life + "\n server a 10.0.0.1:80 cookie a\n"
+	}
+	want := []string{`sticky.max_age = "5h0m0s"`}
+	checkMeanings(t, []meaning{{file("18000"), want, nil}, {file("300m"), want, nil}})
+}
