@@ -141,3 +141,27 @@ func TestMaxlifeWithoutAUnitIsInSeconds(t *testing.T) {
 	want := []string{`sticky.max_age = "5h0m0s"`}
 	checkMeanings(t, []meaning{{file("18000"), want, nil}, {file("300m"), want, nil}})
 }
+
+// checkNote requires that the note of a changed line has this text, or that none has it.
+func checkNote(t *testing.T, file, text string, want bool) {
+	t.Helper()
+	r, err := Import([]Source{{"haproxy.cfg", []byte(file)}}, Options{ReadFile: noFile})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := slices.ContainsFunc(r.Report, func(i Item) bool { return i.Became == Changed && strings.Contains(i.Note, text) }); got != want {
+		t.Errorf("%q is reported: %v, want %v, for\n%s\n%s", text, got, want, file, written(r))
+	}
+}
+
+func TestTheReportSaysThatClientsLeaveABackup(t *testing.T) {
+	const web = httpDefaults + "listen web\n bind :80\n server a 10.0.0.1:80 check cookie a\n server b 10.0.0.2:80 "
+	for rest, want := range map[string]bool{
+		"backup cookie b\n cookie S insert\n": true,
+		"backup\n cookie S insert\n":          false,
+		"cookie b\n cookie S insert\n":        false,
+		"backup cookie b\n":                   false,
+	} {
+		checkNote(t, web+rest, "leave this backup", want)
+	}
+}

@@ -110,6 +110,9 @@ func (b *builder) server(p *proxy, d directive) (became, note string) {
 	if p.addrs[s.addr] {
 		return Left, repeatedServer
 	}
+	if c, _ := p.find("cookie"); !p.tcp && len(c.words) > 1 && s.cookie != "" && slices.Contains(s.words, "backup") {
+		s.note("clients leave this backup when another server is up again, where HAProxy keeps those with its cookie")
+	}
 	s.share()
 	if why := b.setProtocol(s); why != "" {
 		return Left, why
