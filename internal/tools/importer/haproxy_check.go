@@ -245,15 +245,28 @@ func (p *proxy) httpCheck(d directive) (string, string) {
 	if became, note := p.otherCheck(d); became != "" {
 		return became, note
 	}
+	var became, note string
 	switch w[1] {
 	case "expect":
-		return p.expect(d, w[2:])
+		became, note = p.expect(d, w[2:])
 	case "send":
-		return p.checkSend(d, w[2:])
+		became, note = p.checkSend(d, w[2:])
 	case "connect":
-		return p.checkConnect(d, w[2:])
+		became, note = p.checkConnect(d, w[2:])
+	default:
+		return Left, "there is no such step in a check"
 	}
-	return Left, "there is no such step in a check"
+	if became != Left && p.dropsRequest(d) {
+		return Changed, strings.TrimPrefix(note+"; HAProxy 2.6 sends no request here, since this step replaces the check of defaults; Tandem sends the one in check.http", "; ")
+	}
+	return became, note
+}
+
+// dropsRequest reports whether a step stands in a section that describes no request of its own.
+func (p *proxy) dropsRequest(step directive) bool {
+	own := p.body[p.own:]
+	return slices.ContainsFunc(own, func(d directive) bool { return d.position == step.position }) &&
+		!slices.ContainsFunc(own, isHTTPCheckOption) && !slices.ContainsFunc(own, isHTTPCheckSend)
 }
 
 // otherCheck reports a step that does not belong to the check of the servers; became is "" for all others. A check makes

@@ -165,3 +165,16 @@ func TestTheReportSaysThatClientsLeaveABackup(t *testing.T) {
 		checkNote(t, web+rest, "leave this backup", want)
 	}
 }
+
+func TestTheReportNamesACheckThatHAProxySendsWithoutItsRequest(t *testing.T) {
+	for own, want := range map[string]bool{
+		"http-check connect port 81":                           true,
+		"http-check expect status 204":                         true,
+		"http-check disable-on-404":                            false,
+		"http-check connect port 81\n http-check send uri /s": false,
+		"http-check expect status 204\n option httpchk":       false,
+	} {
+		file := httpDefaults + " option httpchk GET /d\nlisten web\n bind :80\n" + own + "\n server a 10.0.0.1:80 check\n"
+		checkNote(t, file, "sends no request", want)
+	}
+}
