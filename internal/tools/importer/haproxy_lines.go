@@ -333,7 +333,7 @@ func (b *builder) addDifference(at position, how string) {
 // cookie converts the line into sticky sessions.
 func (b *builder) cookie(p *proxy, d directive) (became, note string) {
 	switch {
-	case p.pool == nil || len(d.words) < 3:
+	case p.pool == nil || len(d.words) < 2:
 		return Left, "it belongs to a backend"
 	case p.tcp:
 		return Taken, ignoredInTCP

@@ -178,3 +178,7 @@ func TestTheReportNamesACheckThatHAProxySendsWithoutItsRequest(t *testing.T) {
 		checkNote(t, file, "sends no request", want)
 	}
 }
+
+func TestACookieWithoutOptionsKeepsClientsSticky(t *testing.T) {
+	checkNote(t, httpDefaults+"listen web\n bind :80\n cookie S\n server a 10.0.0.1:80 cookie a\n", "sticky.cookie", true)
+}
