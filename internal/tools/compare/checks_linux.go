@@ -60,14 +60,21 @@ func greetingOf(s *importer.TestServer) string {
 	return ""
 }
 
-// begin returns the first bytes that a client sends, and leaves them in r. It greets a client that waits.
+// begin returns the first bytes that a client sends, and leaves them in r. It greets a client that waits, and
+// HAProxy's check of MySQL, which sends its login before it reads the greeting.
 func begin(c net.Conn, r *bufio.Reader, s *importer.TestServer) []byte {
-	if greeting := greetingOf(s); greeting != "" && waits(c, r) {
+	if greeting := greetingOf(s); greeting != "" && (waits(c, r) || s.Check == "mysql-check" && sentMySQLLogin(r)) {
 		io.WriteString(c, greeting)
 	}
 	r.Peek(1)
 	first, _ := r.Peek(r.Buffered()) // cannot fail: the bytes are there
 	return slices.Clone(first)
+}
+
+// sentMySQLLogin reports whether r begins with a short packet of MySQL that has the sequence number 1.
+func sentMySQLLogin(r *bufio.Reader) bool {
+	head, err := r.Peek(4)
+	return err == nil && string(head[1:]) == "\x00\x00\x01"
 }
 
 // waits reports whether a client waits for the server to speak first.

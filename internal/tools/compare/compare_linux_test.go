@@ -317,3 +317,19 @@ func someFile(r *rand.Rand) string {
 	}
 	return b.String()
 }
+
+func TestEachBackendIsReached(t *testing.T) {
+	t.Parallel()
+	const front, backends = "frontend f\n bind :8080\n", "\nbackend a.example\n server s 10.0.0.1:80\nbackend b.example\n server s 10.0.0.2:80\n"
+	for name, text := range map[string]string{
+		"behind a negated condition": front + " use_backend a.example if !{ path /b }\n default_backend b.example" + backends,
+		"by the name of the host":    front + " use_backend %[req.hdr(host),lower]" + backends,
+		"with a login to MySQL":      "listen db\n mode tcp\n bind :3306\n option mysql-check user probe\n server s 10.0.0.1:3306 check fall 2\n",
+		"beside peers with names":    "peers both\n peer one one.example:1024\n server two two.example:1024\nlisten web\n bind :8080\n server s 10.0.0.1:80\n",
+	} {
+		t.Run(name, func(t *testing.T) {
+			needBoth(t)
+			sameInBoth(t, head+text)
+		})
+	}
+}

@@ -168,9 +168,9 @@ func TestTheReportSaysThatClientsLeaveABackup(t *testing.T) {
 
 func TestTheReportNamesACheckThatHAProxySendsWithoutItsRequest(t *testing.T) {
 	for own, want := range map[string]bool{
-		"http-check connect port 81":                           true,
-		"http-check expect status 204":                         true,
-		"http-check disable-on-404":                            false,
+		"http-check connect port 81":                          true,
+		"http-check expect status 204":                        true,
+		"http-check disable-on-404":                           false,
 		"http-check connect port 81\n http-check send uri /s": false,
 		"http-check expect status 204\n option httpchk":       false,
 	} {

@@ -86,7 +86,7 @@ func (b *builder) variations(p *proxy, base TestRequest) []TestRequest {
 			seen.add(read, w[2:])
 		}
 		for i := 0; i < len(w); i++ { // anonymous ACLs
-			if w[i] != "{" {
+			if strings.TrimLeft(w[i], "!") != "{" {
 				continue
 			}
 			if n := slices.Index(w[i:], "}"); n > 1 {
@@ -106,6 +106,11 @@ func (b *builder) variations(p *proxy, base TestRequest) []TestRequest {
 		}
 		if w[0] == "stats" && len(w) > 2 && w[1] == "uri" {
 			seen.addTarget(w[2])
+		}
+		if w[0] == "use_backend" && len(w) > 1 && hostFetch().MatchString(w[1]) {
+			for _, line := range b.hostNames() {
+				seen.hosts = append(seen.hosts, strings.Fields(line)[0])
+			}
 		}
 		if m := mapFetch().FindStringSubmatch(cmp.Or(strings.Join(w[min(1, len(w)):min(2, len(w))], ""), "-")); m != nil {
 			if keys, err := read.patternFile(m[4]); err == nil {

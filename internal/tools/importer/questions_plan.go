@@ -91,6 +91,9 @@ func PlanTests(sources []Source, o Options) (TestPlan, error) {
 					a.NamePorts = append(a.NamePorts, at.Port())
 				}
 			}
+			if sec.kind == "peers" && len(d.words) > 2 && (d.words[0] == "peer" || d.words[0] == "server") {
+				a.addressOf(d.words[2]) // HAProxy does not start unless the name has an address
+			}
 			if d.wrong != "" {
 				a.skip(d, "its words are not known")
 			} else if sec.kind == "global" && strings.HasPrefix(strings.Join(d.words, " "), "stats socket") {
