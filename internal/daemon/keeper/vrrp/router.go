@@ -77,7 +77,8 @@ type Router struct {
 	advertising   bool
 	sent          uint8 // the priority of the last advert
 	advertDue     time.Time
-	announcements int // how many of the next adverts go with an announcement
+	announcements int  // how many of the next adverts go with an announcement
+	outranked     bool // it has just lost the VIPs to a better partner, and owes it a last advert
 
 	handover handover
 }
@@ -159,6 +160,9 @@ func (r *Router) ReceiveFromPartner(now time.Time, from netip.Addr, a Advert) {
 	case (r.advertising || !r.claimFrom.IsZero()) && r.outranksPartner():
 		r.contest(now)
 	case r.own.Active || r.masterTill.IsZero():
+		if r.advertising && r.partner.Mismatch == "" {
+			r.outranked = true
+		}
 		r.cede(now)
 	case !r.preempts():
 		r.masterTill = now.Add(r.masterDown())
@@ -226,8 +230,11 @@ func (r *Router) Step(now time.Time, own Balancers) (out Output) {
 		out.Announce, r.announcements = own.Active && r.announcements > 0, max(0, r.announcements-1)
 	case !advertises && r.advertising && (r.handover.kind == giving || !own.PeerActive && !own.PeerFit):
 		out.Send = new(r.cfg.advert(resigned))
+	case r.outranked && !r.outranksPartner():
+		// After a partition the partner does not know that clients have left it. A lower advert makes it announce the VIPs.
+		out.Send = new(r.cfg.advert(r.Priority()))
 	}
-	r.advertising = advertises
+	r.advertising, r.outranked = advertises, false
 	return out
 }
 

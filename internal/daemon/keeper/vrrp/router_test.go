@@ -282,3 +282,19 @@ func TestAfterAnySequenceThereIsOneOwnerThatStays(t *testing.T) {
 		}
 	}
 }
+
+// After a partition both have the VIP, and clients may know only the balancer's MAC address.
+func TestABalancerThatIsOutrankedAdvertisesOnceMore(t *testing.T) {
+	p := newPair(t, 101, 100, true)
+	p.stopPartner(false)
+	p.want("balancer", 5*time.Second)
+
+	p.router.ReceiveFromPartner(p.now, host1, p.partner.cfg.advert(101))
+	if out := p.router.Step(p.now, p.own); out.Send == nil || out.Send.Priority != 100 || out.Announce || !p.router.Bars(p.now) {
+		t.Fatalf("got %+v, want an advert with the priority 100 from a barred balancer", out)
+	}
+	p.router.ReceiveFromPartner(p.now, host1, p.partner.cfg.advert(101))
+	if out := p.router.Step(p.now, p.own); out.Send != nil {
+		t.Errorf("the partner's response is answered with %+v", *out.Send)
+	}
+}
