@@ -133,7 +133,7 @@ func (v *verdict) ownPages(q question, old, now *answer) {
 		names = append(names, "Location")
 	}
 	if a, b := old.header.Get("Www-Authenticate"), now.header.Get("Www-Authenticate"); strings.HasPrefix(a, "Basic ") && strings.HasPrefix(b, "Basic ") {
-		names = append(names, "Www-Authenticate")
+		names = append(names, "Www-Authenticate", "X-Content-Type-Options") // the statistics page sets it on its 401
 	}
 	for _, name := range names {
 		delete(old.header, name)
