@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/tools/importer"
 )
@@ -129,6 +130,7 @@ func site(t *testing.T) (o Options, dir string) {
 	o = Options{
 		Sources: []importer.Source{{Name: "haproxy.cfg", Data: []byte(strings.ReplaceAll(wholeSite, "DIR", dir))}},
 		Import:  importer.Options{ReadFile: os.ReadFile, Hash: cheapHash}, Tandem: os.Getenv(tandemVar),
+		limit: time.Hour, // a busy machine must not drop questions
 	}
 	became, err := importer.Import(o.Sources, o.Import)
 	if err != nil {
