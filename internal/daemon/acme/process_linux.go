@@ -334,6 +334,10 @@ func (p *process) serve(ctx context.Context, o *orderer) {
 		shared = time.Now()
 	)
 	defer jobs.Wait()
+	atOnce := maxConcurrentOrders
+	if len(o.cfg.DNS) > 0 { // programs for lego expect one proof at a time; a name and its wildcard even share their record
+		atOnce = 1
+	}
 	for ctx.Err() == nil {
 		now := time.Now()
 		next := shared.Add(syncInterval)
@@ -347,7 +351,7 @@ func (p *process) serve(ctx context.Context, o *orderer) {
 				next = earlier(next, at)
 				continue
 			}
-			if len(busy) == maxConcurrentOrders {
+			if len(busy) == atOnce {
 				break
 			}
 			busy[name] = true

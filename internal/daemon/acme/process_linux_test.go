@@ -313,12 +313,12 @@ func TestASlowAuthorityIsAskedForOneOrder(t *testing.T) {
 	}
 }
 
-func TestNamesAreProvenByDNS(t *testing.T) {
+func TestNamesAreProvenByDNSOneAfterTheOther(t *testing.T) {
 	t.Parallel()
 	a := newAuthority(t)
 	dir := t.TempDir()
 	script := filepath.Join(dir, "dns")
-	if err := os.WriteFile(script, []byte("#!/bin/sh\necho \"$@\" >> "+dir+"/calls\n[ \"$2\" = present ] && until [ -e "+dir+"/seen ]; do sleep 0.01; done\nexit 0\n"), 0o755); err != nil {
+	if err := os.WriteFile(script, []byte("#!/bin/sh\necho \"$@\" >> "+dir+"/calls\n[ \"$2\" = present ] && until [ -e "+dir+"/seen$4 ]; do sleep 0.01; done\nexit 0\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	calls := func() []string {
@@ -327,21 +327,26 @@ func TestNamesAreProvenByDNS(t *testing.T) {
 	}
 	b := newBalancer(t, a, "lb1", balancerKey(t))
 	b.send(func(c *ipc.Certify) {
-		c.Orders, c.Names, c.DNS = true, []string{"*.example.com"}, []string{script, "zone"}
+		c.Orders, c.Names, c.DNS = true, []string{"*.example.com", "example.com"}, []string{script, "zone"}
 	})
-	testenv.Until(t, "the program is called", func() bool { return len(calls()[0]) > 0 })
-	words := strings.Fields(calls()[0])
-	if len(words) != 4 || words[0] != "zone" || words[1] != "present" || words[2] != "_acme-challenge.example.com." {
-		t.Fatalf("called with %q", words)
+	for _, nth := range []int{0, 2} {
+		testenv.Until(t, "the program is called", func() bool { all := calls(); return len(all) > nth && all[nth] != "" })
+		words := strings.Fields(calls()[nth])
+		if len(words) != 4 || words[0] != "zone" || words[1] != "present" || words[2] != "_acme-challenge.example.com." {
+			t.Fatalf("calls %q", calls())
+		}
+		a.Record(words[2], words[3]) // it replaces the record, as simple programs do
+		if err := os.WriteFile(dir+"/seen"+words[3], nil, 0o644); err != nil {
+			t.Fatal(err)
+		}
 	}
-	a.Record(words[2], words[3])
-	if err := os.WriteFile(dir+"/seen", nil, 0o644); err != nil {
-		t.Fatal(err)
+	for name, host := range map[string]string{"*.example.com": "a.example.com", "example.com": "example.com"} {
+		if leaf := b.certificate(name); leaf.VerifyHostname(host) != nil {
+			t.Errorf("that of %s is for %v", name, leaf.DNSNames)
+		}
 	}
-	if leaf := b.certificate("*.example.com"); leaf.VerifyHostname("a.example.com") != nil {
-		t.Errorf("it is for %v", leaf.DNSNames)
-	}
-	if all := calls(); len(all) != 2 || all[1] != strings.Replace(all[0], "present", "cleanup", 1) {
+	cleanup := strings.NewReplacer("present", "cleanup").Replace
+	if all := calls(); len(all) != 4 || all[1] != cleanup(all[0]) || all[3] != cleanup(all[2]) {
 		t.Errorf("calls %q", all)
 	}
 }
