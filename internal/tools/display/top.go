@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/signal"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
@@ -113,7 +112,7 @@ func (t *Top) watch(ctx context.Context, out *os.File) error {
 	defer fmt.Fprint(out, leaveScreen)
 
 	resized := make(chan os.Signal, 1)
-	signal.Notify(resized, syscall.SIGWINCH)
+	notifyResize(resized)
 	defer signal.Stop(resized)
 	t.show(ctx, out, c, readKeys(os.Stdin), resized)
 	return nil
