@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Makes a container image of each binary that deploy/release.sh has built:
+# Makes a container image of each binary that 'go run ./deploy/release' has built:
 #
 #   deploy/image.sh [DIRECTORY]      (dist)
 #

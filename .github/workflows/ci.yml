@@ -63,7 +63,7 @@ jobs:
           go-version: stable
       - name: The tag is the version in the source
         run: grep -qxF "const release = \"$GITHUB_REF_NAME\"" cmd/tandem/version.go
-      - run: deploy/release.sh "$RUNNER_TEMP/dist"
+      - run: go run ./deploy/release "$RUNNER_TEMP/dist"
       - run: deploy/image.sh "$RUNNER_TEMP/dist"
       - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes "$RUNNER_TEMP"/dist/*
         env:

@@ -31,6 +31,7 @@ var parts = []part{
 		agent agent/witness admin/api admin/diagnose admin/status admin/web config config/settings hook hook/template lab lbcore/route tools/demo tools/doctor
 		tools/display tools/doctor/collect tools/setup tools/shortname tools/rehearse tools/importer tools/compare tools/webapp tools/color`), "flags and exit codes only: it starts what internal packages do"},
 	{"cmd/webapp", imports("tools/webapp"), "three lines around the app"},
+	{"deploy/release", nil, "builds on any system, and knows the program only as a command"},
 
 	{"election", nil, "pure: who is active depends only on its input"},
 	{"membership", imports("sys/rawudp"), "memberlist, wrapped once"},

@@ -20,11 +20,11 @@ const suite = "bookworm"
 
 // bare lists the packages that a bare system has beyond Debian's minimum. Machines made by Debian's installer or from a
 // Vagrant box have them, too.
-const bare = "systemd,systemd-sysv,dbus,iproute2,iputils-ping,procps,ca-certificates,curl,nftables"
+const bare = "systemd,systemd-sysv,dbus,iproute2,iputils-ping,procps,ca-certificates,curl,nftables,sudo"
 
 // furniture lists the packages that other documents than the README expect: a pair with keepalived and HAProxy, hosts
-// for Ansible, a clone, a Docker client.
-const furniture = "keepalived haproxy psmisc openssh-server openssh-client python3-apt ansible-core git docker-compose"
+// for Ansible, a clone, a Docker client, rpm.
+const furniture = "keepalived haproxy psmisc openssh-server openssh-client python3-apt ansible-core git docker-compose rpm"
 
 // furnish installs them in the second layer, and disables the services that Debian has enabled. It removes apt's lists,
 // which each later apt would read.
@@ -51,7 +51,7 @@ func TestBareSystemsAndTheReleaseAreMade(t *testing.T) {
 		t.Parallel()
 		theRelease(t)
 		// The README's release has a build cache that ends with its test. What is compiled here serves the next run, too.
-		run(t, theSource(t), []string{"GOGC=off", "GOMEMLIMIT=1GiB"}, "deploy/release.sh", "--no-deb", t.TempDir(), "arm64")
+		run(t, theSource(t), []string{"GOGC=off", "GOMEMLIMIT=1GiB"}, "go", "run", "./deploy/release", t.TempDir(), "arm64")
 	})
 }
 

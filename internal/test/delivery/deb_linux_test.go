@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/doctest"
 )
 
 // debConfig configures a balancer without a peer.
@@ -230,5 +232,32 @@ func TestLintianHasNothingToSay(t *testing.T) {
 	need(t, "lintian", "lintian")
 	if out, err := command("", nil, "lintian", "--allow-root", "--fail-on", "error,warning,info", deb); err != nil || strings.TrimSpace(out) != "" {
 		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+func TestTheLinksInThePackagesDocumentsLeadSomewhere(t *testing.T) {
+	asked(t)
+	t.Parallel()
+	root := t.TempDir()
+	run(t, "", nil, "dpkg-deb", "-x", theRelease(t).deb, root)
+	local := 0
+	for file := range strings.Lines(run(t, "", nil, "find", root, "-name", "*.md")) {
+		doc, err := doctest.Read(strings.TrimSpace(file))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, l := range doc.Links {
+			target, _, _ := strings.Cut(l.Text, "#")
+			if strings.HasPrefix(target, "https://") {
+				continue
+			}
+			local++
+			if _, err := os.Stat(filepath.Join(filepath.Dir(doc.File), target)); err != nil {
+				t.Errorf("%s: %q leads nowhere", l.At(), l.Text)
+			}
+		}
+	}
+	if t.Log(local, "links lead to files of the package"); local < 300 {
+		t.Error("that is too few")
 	}
 }

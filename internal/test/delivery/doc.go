@@ -1,4 +1,4 @@
-// Package delivery tests what users receive: the released binaries, their Debian package, and the steps in the
+// Package delivery tests what users receive: the released binaries, their packages, and the steps in the
 // documents, word for word. The documents are the README, the Docker lab, the migration guide, Ansible's role, and the
 // lab of virtual machines.
 //

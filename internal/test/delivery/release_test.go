@@ -93,18 +93,24 @@ func copyTree(t *testing.T, to string) {
 	}
 }
 
-// release builds a release for this machine's architecture.
+// release builds a release for this machine's architecture, with only Go and git on the path.
 func release(t *testing.T, dist string) {
 	t.Helper()
-	need(t, "dpkg-deb", "dpkg")
-	if runtime.GOOS != "linux" {
-		testenv.Missing(t, "Linux, whose date, install and touch the script uses")
+	bin := t.TempDir()
+	for _, program := range []string{"go", "git"} {
+		path, err := exec.LookPath(program)
+		if err == nil {
+			err = os.Symlink(path, filepath.Join(bin, program))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
-	run(t, theSource(t), []string{"TZ=Asia/Tokyo", "LANG=C.UTF-8"}, "deploy/release.sh", dist, runtime.GOARCH)
+	run(t, theSource(t), []string{"TZ=Asia/Tokyo", "PATH=" + bin}, "go", "run", "./deploy/release", dist, runtime.GOARCH)
 }
 
 // files describes the tests' release.
-type files struct{ dir, binary, deb string }
+type files struct{ dir, binary, deb, rpm string }
 
 // distVar names a folder that keeps the release between runs. It saves time when you change these tests.
 const distVar = "TANDEM_TEST_DIST"
@@ -132,7 +138,12 @@ func theRelease(t *testing.T) files {
 			release(t, dir)
 		}
 		version := strings.TrimPrefix(tag, "v")
-		released.files = files{dir, filepath.Join(dir, "tandem_"+version+"_linux_"+runtime.GOARCH), filepath.Join(dir, "tandem_"+version+"_"+runtime.GOARCH+".deb")}
+		released.files = files{
+			dir:    dir,
+			binary: filepath.Join(dir, "tandem_"+version+"_linux_"+runtime.GOARCH),
+			deb:    filepath.Join(dir, "tandem_"+version+"_"+runtime.GOARCH+".deb"),
+			rpm:    filepath.Join(dir, "tandem-"+version+"-1."+strings.TrimSpace(run(t, "", nil, "uname", "-m"))+".rpm"),
+		}
 	})
 	if released.dir == "" {
 		t.Fatal("the release was not made; see the first test that wanted it")
@@ -160,7 +171,7 @@ func TestTheSumsAreThoseOfTheFiles(t *testing.T) {
 		}
 		names = append(names, filepath.Join(r.dir, name))
 	}
-	if want := []string{r.binary, r.deb}; !slices.Equal(names, want) {
+	if want := []string{r.binary, r.deb, r.rpm}; !slices.Equal(names, want) {
 		t.Errorf("SHA256SUMS has %q, want %q", names, want)
 	}
 }
@@ -191,7 +202,7 @@ func TestTheScriptsAreClean(t *testing.T) {
 	t.Parallel()
 	need(t, "shellcheck", "shellcheck")
 	var scripts []string
-	for _, pattern := range []string{"deploy/*.sh", "deploy/*/*.sh", "deploy/deb/p*inst", "deploy/deb/p*rm"} {
+	for _, pattern := range []string{"deploy/*.sh", "deploy/*/*.sh", "deploy/deb/p*inst", "deploy/deb/p*rm", "deploy/rpm/*"} {
 		found, err := filepath.Glob(filepath.Join("../../..", pattern))
 		if err != nil || len(found) == 0 {
 			t.Fatal(pattern, found, err)

@@ -7,7 +7,7 @@ tandem_agent_config: ""
 # Flags of 'tandem lb' that differ between balancers.
 tandem_flags: ""
 
-# The Debian package, a file on the control machine; deploy/release.sh makes it.
+# The Debian package, a file on the control machine; 'go run ./deploy/release' makes it.
 tandem_package: ""
 
 # Where the keys are on the control machine. Who has lost them makes new ones by

@@ -1,0 +1,25 @@
+package main
+
+import "testing"
+
+func TestLinksLeadToWhereTheirTargetsAreInstalled(t *testing.T) {
+	for text, want := range map[string]string{
+		"[a](../../README.md#run-it)":      "[a](../README.md#run-it)",
+		"[a](../../deploy/grafana)":        "[a](../examples/grafana)",
+		`<img src="../../README.md">`:      `<img src="../README.md">`,
+		"[a](../../Vagrantfile)":           "[a](" + repositoryURL + "/tree/abc/Vagrantfile)",
+		"[a](#b) [c](https://example.com)": "[a](#b) [c](https://example.com)",
+	} {
+		files := []file{{source: "docs/recipes/a.md", path: docDir + "/recipes/a.md", data: []byte(text)}, {source: "README.md", path: docDir + "/README.md"}}
+		if relink(files, "abc"); string(files[0].data) != want {
+			t.Errorf("%s becomes %s, want %s", text, files[0].data, want)
+		}
+	}
+}
+
+func TestAVersionBeforeAReleaseSortsBeforeIt(t *testing.T) {
+	r := release{Version: "1.2.4-0.20261130144954-c453f47aa001"}
+	if got, want := r.packageVersion(), "1.2.4~0.20261130144954.c453f47aa001"; got != want {
+		t.Errorf("%s, want %s", got, want)
+	}
+}
