@@ -39,11 +39,18 @@ waits. 'tandem init --invite' prints another one, also for a third machine.
 
 The second machine also gets the certificates and pages that the configuration names. A
 configuration that exists is not overwritten, unless it has only comments, as the package's
-has. Nothing is started.`,
+has. If systemd lacks the unit or its users, they are installed. Nothing is started.
+
+With --app-port the invited machine has an app. It gets only the gossip key, and an
+agent.toml that announces this port.`,
 		Example: `  sudo tandem init
   echo TOKEN | sudo tandem init --join
-  sudo tandem init --invite`,
+  sudo tandem init --invite
+  sudo tandem init --invite --app-port 3000`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Changed("app-port") && (s.AppPort == 0 || !join && !inviting) {
+				return usage("--app-port needs a port from 1 to 65535, and --invite on a balancer or --join on the app's machine")
+			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
 			s.Out, s.UnitDir = cmd.OutOrStdout(), filepath.Dir(defaultConfig)
@@ -69,7 +76,8 @@ has. Nothing is started.`,
 	f.StringVar(&s.Interface, "interface", "", "interface of the clients' network (default the one of --vip, or of the default route)")
 	f.StringVar(&s.Pool, "pool", "web", "pool that the apps join")
 	f.BoolVar(&join, "join", false, "get the files from the first machine; the token is read from standard input")
-	f.BoolVar(&inviting, "invite", false, "write nothing, and wait for a further machine")
+	f.BoolVar(&inviting, "invite", false, "write no new configuration, and wait for a further machine")
+	f.Uint16Var(&s.AppPort, "app-port", 0, "with --invite or --join: the new machine is no balancer, but has an app on this port")
 	f.DurationVar(&s.Wait, "wait", 15*time.Minute, "how long to wait for the second machine; 0: not at all")
 	f.Uint16Var(&s.Port, "port", 7946, "TCP port on which to wait; 7948 if that is taken, or else a free one")
 	cmd.MarkFlagsMutuallyExclusive("join", "invite")

@@ -32,6 +32,7 @@ var parts = []part{
 		tools/display tools/doctor/collect tools/setup tools/shortname tools/rehearse tools/importer tools/compare tools/webapp tools/color`), "flags and exit codes only: it starts what internal packages do"},
 	{"cmd/webapp", imports("tools/webapp"), "three lines around the app"},
 	{"deploy/release", nil, "builds on any system, and knows the program only as a command"},
+	{"deploy/systemd", nil, "only files"},
 
 	{"election", nil, "pure: who is active depends only on its input"},
 	{"membership", imports("sys/rawudp"), "memberlist, wrapped once"},
@@ -119,7 +120,7 @@ var parts = []part{
 	{"internal/tools/enroll", nil, "hands files to a machine that shows a token, and does not know what they are"},
 	{"internal/tools/importer", imports("election sys/textfile sys/lazyregexp config config/settings lbcore/check lbcore/option lbcore/password lbcore/route sys/iproute"), "writes what config reads, within the same limits"},
 	{"internal/tools/rehearse", imports("admin/api admin/diagnose admin/status agent/httpprobe tools/color config/settings"), "gives commands as an operator does"},
-	{"internal/tools/setup", imports("admin/api admin/status config daemon/apply sys/statefile sys/textfile tools/color tools/display tools/doctor tools/enroll"), "writes files as apply does, and starts nothing"},
+	{"internal/tools/setup", imports("admin/api admin/status config daemon/apply deploy/systemd sys/statefile sys/textfile tools/color tools/display tools/doctor tools/enroll"), "writes files as apply does, and starts nothing"},
 	{"internal/tools/shortname", imports("admin/api admin/status config"), "only reads what a balancer reports"},
 	{"internal/tools/webapp", nil, "an app as others write them"},
 

@@ -48,7 +48,8 @@ const (
 // Joiner is the machine that presents the token.
 type Joiner struct {
 	Name string     `json:"name"`
-	Addr netip.Addr `json:"-"` // the address that it connects from
+	App  bool       `json:"app,omitempty"` // it wants to run an agent, and not a balancer
+	Addr netip.Addr `json:"-"`             // the address that it connects from
 }
 
 // Files maps file names to contents.
@@ -179,24 +180,24 @@ func unanswered(at netip.AddrPort, err error) error {
 	var slow net.Error
 	switch {
 	case errors.Is(err, errOther):
-		return fmt.Errorf("%w; run 'sudo tandem init --invite' there, and use the token that it prints", errOther)
+		return fmt.Errorf("%w; run 'sudo tandem init --invite' there (for an app with --app-port), and use the token that it prints", errOther)
 	case errors.As(err, &slow) && slow.Timeout(), errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
 		return fmt.Errorf("%s does not answer; are both machines in one network, and is TCP port %d open there?", at.Addr(), at.Port())
 	}
 	// The connection was refused, or a balancer uses the port by now.
-	return fmt.Errorf("%s does not wait for this token any more; run 'sudo tandem init --invite' there, and use the token that it prints", at.Addr())
+	return fmt.Errorf("%s does not wait for this token any more; run 'sudo tandem init --invite' there (for an app with --app-port), and use the token that it prints", at.Addr())
 }
 
 // errOther says that the machine has another certificate than the token names.
 var errOther = errors.New("the machine that answers there is not the one that issued the token")
 
 // Accept presents a token to the machine that issued it. It returns the files and that machine's address.
-func Accept(ctx context.Context, token, name string) (Files, netip.Addr, error) {
+func Accept(ctx context.Context, token string, as Joiner) (Files, netip.Addr, error) {
 	at, print, secret, err := parseToken(token)
 	if err != nil {
 		return nil, at.Addr(), err
 	}
-	body, err := json.Marshal(Joiner{Name: name})
+	body, err := json.Marshal(as)
 	if err != nil {
 		return nil, at.Addr(), err
 	}

@@ -41,26 +41,26 @@ func TestAJoinerGetsTheFilesOnce(t *testing.T) {
 	// A guest with a wrong secret gets no files. A guest that meets a wrong certificate sends no secret.
 	wrong := *i
 	wrong.token = append(append([]byte(nil), i.token[:tokenLen-1]...), i.token[tokenLen-1]^1)
-	if _, _, err := Accept(t.Context(), wrong.Token(), "thief"); err == nil || !strings.Contains(err.Error(), "not the one that was given") {
+	if _, _, err := Accept(t.Context(), wrong.Token(), Joiner{Name: "thief"}); err == nil || !strings.Contains(err.Error(), "not the one that was given") {
 		t.Errorf("with another secret: %v", err)
 	}
 	wrong.token = append([]byte(nil), i.token...)
 	wrong.token[20] ^= 1
-	if _, _, err := Accept(t.Context(), wrong.Token(), "lb2"); err == nil || !strings.Contains(err.Error(), "is not the one that issued the token") {
+	if _, _, err := Accept(t.Context(), wrong.Token(), Joiner{Name: "lb2"}); err == nil || !strings.Contains(err.Error(), "is not the one that issued the token") {
 		t.Errorf("with another fingerprint: %v", err)
 	}
 
-	if _, _, err := Accept(t.Context(), i.Token(), "lb2"); err == nil || !strings.Contains(err.Error(), "not yet") {
+	if _, _, err := Accept(t.Context(), i.Token(), Joiner{Name: "lb2"}); err == nil || !strings.Contains(err.Error(), "not yet") {
 		t.Errorf("a host that cannot give: %v", err)
 	}
-	files, from, err := Accept(t.Context(), " echo "+i.Token()+" | sudo tandem init --join\r\n", "lb2")
+	files, from, err := Accept(t.Context(), " echo "+i.Token()+" | sudo tandem init --join\r\n", Joiner{Name: "lb2"})
 	if err != nil || string(files["a.key"]) != "secret" || from != loopback.Addr() {
 		t.Fatalf("%q from %v, %v", files, from, err)
 	}
 	if r := <-ended; r.err != nil || r.guest.Name != "lb2" || r.guest.Addr != loopback.Addr() {
 		t.Errorf("%+v", r)
 	}
-	if _, _, err := Accept(t.Context(), i.Token(), "lb3"); err == nil || !strings.Contains(err.Error(), "127.0.0.1 does not wait") {
+	if _, _, err := Accept(t.Context(), i.Token(), Joiner{Name: "lb3"}); err == nil || !strings.Contains(err.Error(), "127.0.0.1 does not wait") {
 		t.Errorf("a second guest: %v", err)
 	}
 }

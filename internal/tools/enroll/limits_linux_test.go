@@ -15,7 +15,7 @@ func TestIdleConnectionsDoNotKeepOutTheJoiner(t *testing.T) {
 		testenv.HoldConns(t, "127.0.0.3", i.listener.Addr().String(), 3*maxJoiners, nil)
 		ctx, cancel := context.WithTimeout(t.Context(), timeout/2)
 		defer cancel()
-		_, _, err := Accept(ctx, i.Token(), "lb2")
+		_, _, err := Accept(ctx, i.Token(), Joiner{Name: "lb2"})
 		if err != nil && ctx.Err() == nil { // otherwise the machine may have stood still
 			t.Fatal(err)
 		}

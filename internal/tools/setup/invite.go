@@ -2,6 +2,7 @@ package setup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,44 +27,78 @@ import (
 // sparePort is for an invitation beside a running balancer. The firewall rules of docs/install.md open it.
 const sparePort = 7948
 
-// Invite waits for the second machine. It says what to do there, and what to do next.
+// Invite waits for another machine. It says what to do there, and what to do next.
 func (s *Setup) Invite(ctx context.Context) error {
 	cfg, err := config.Load(s.path(configName))
 	if err != nil {
 		return err
 	}
-	if s.Wait <= 0 {
-		s.next(cfg)
-		return nil
+	if s.AppPort != 0 {
+		return s.inviteApp(ctx, cfg)
 	}
-	if err := atRest(ctx, cfg); err != nil {
-		return err
-	}
-	_, subnet, err := doctor.Home(s.Interface)
-	if err != nil {
-		return err
-	}
-	i, err := s.listen(subnet.Addr())
-	if err != nil {
-		return err
-	}
-	s.printf("Now run this on the second machine, within %v:\n\n  %s\n\nWaiting for it here. Ctrl-C goes on without it.", s.Wait, color.To(s.Out).Bold("echo "+i.Token()+" | sudo tandem init --join"))
-	waiting, cancel := context.WithTimeout(ctx, s.Wait)
-	defer cancel()
-	joiner, err := i.Wait(waiting, s.filesFor)
-	switch {
-	case waiting.Err() != nil:
-		s.printf("\nNo machine has asked for the files. 'tandem init --invite' waits again, with another token.")
-	case err != nil:
-		return err
-	default:
-		s.printf("\n%s (%s) has got the files.", color.To(s.Out).Green(display.PlainText(joiner.Name)), joiner.Addr)
-		if err := s.announce(ctx, cfg); err != nil {
+	if s.Wait > 0 {
+		if err := s.inviteBalancer(ctx, cfg); err != nil {
 			return err
 		}
 	}
-	s.next(cfg)
+	s.finish(ctx, cfg)
 	return nil
+}
+
+func (s *Setup) inviteBalancer(ctx context.Context, cfg *config.Config) error {
+	if err := atRest(ctx, cfg); err != nil {
+		return err
+	}
+	if joined, err := s.await(ctx, cfg, s.filesFor); !joined {
+		return err
+	}
+	return s.announce(ctx, cfg)
+}
+
+// await prints the command for the invited machine, and reports whether that has fetched its files in time.
+func (s *Setup) await(ctx context.Context, cfg *config.Config, filesFor func(enroll.Joiner) (enroll.Files, error)) (joined bool, err error) {
+	name := s.Interface
+	for _, seed := range cfg.Cluster.Join { // every member must reach this network
+		name = cmp.Or(name, interfaceOf(seed))
+	}
+	_, subnet, err := doctor.Home(name)
+	if err != nil {
+		return false, err
+	}
+	i, err := s.listen(subnet.Addr())
+	if err != nil {
+		return false, err
+	}
+	machine, gets := "the second machine", "the files"
+	if s.AppPort != 0 {
+		machine, gets = "the app's machine", "the gossip key"
+	}
+	s.printf("Now run this on %s, within %v:\n\n  %s\n\nWaiting for it here. Ctrl-C goes on without it.", machine, s.Wait, color.To(s.Out).Bold(s.joinCommand(i.Token())))
+	waiting, cancel := context.WithTimeout(ctx, s.Wait)
+	defer cancel()
+	joiner, err := i.Wait(waiting, s.ifInvited(filesFor))
+	switch {
+	case waiting.Err() != nil:
+		s.printf("\nNo machine has asked for %s. 'tandem init --invite%s' waits again, with another token.", gets, s.appFlag())
+		return false, nil
+	case err != nil:
+		return false, err
+	}
+	s.printf("\n%s (%s) has got %s.", color.To(s.Out).Green(display.PlainText(joiner.Name)), joiner.Addr, gets)
+	return true, nil
+}
+
+// ifInvited refuses the machine of an app if a balancer is invited, and the other way round.
+func (s *Setup) ifInvited(filesFor func(enroll.Joiner) (enroll.Files, error)) func(enroll.Joiner) (enroll.Files, error) {
+	return func(j enroll.Joiner) (enroll.Files, error) {
+		switch {
+		case j.App && s.AppPort == 0:
+			return nil, errors.New("this token is for a balancer; 'tandem init --invite --app-port PORT' prints one for an app")
+		case !j.App && s.AppPort != 0:
+			return nil, fmt.Errorf("this token is for an app: %s", s.joinCommand("TOKEN"))
+		}
+		return filesFor(j)
+	}
 }
 
 // atRest returns an error while the balancer on this host changes its configuration. That change would replace the file in

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net/netip"
 	"os"
 	"strings"
 
@@ -18,6 +19,9 @@ import (
 
 // Join gets the files from the first machine.
 func (s *Setup) Join(ctx context.Context, in io.Reader) error {
+	if s.AppPort != 0 {
+		return s.joinApp(ctx, in)
+	}
 	if err := s.checkNoConfig(); err != nil {
 		return err
 	}
@@ -26,12 +30,7 @@ func (s *Setup) Join(ctx context.Context, in io.Reader) error {
 			return fmt.Errorf("%s already exists, and stays as it is; remove it if it is not used", s.path(name))
 		}
 	}
-	token, err := bufio.NewReader(io.LimitReader(in, 4<<10)).ReadString('\n')
-	if err != nil && token == "" {
-		return usage("the token is read from standard input: echo TOKEN | sudo tandem init --join")
-	}
-	host, _ := os.Hostname() // only shown to people
-	files, first, err := enroll.Accept(ctx, token, host)
+	files, first, err := s.fetch(ctx, in)
 	if err != nil {
 		return err
 	}
@@ -46,21 +45,43 @@ func (s *Setup) Join(ctx context.Context, in io.Reader) error {
 		return err
 	}
 	s.printf("%s, %s and %s in %s are the same as on %s.", configName, gossipName, balancerName, s.Dir, first)
-	s.next(cfg)
+	s.finish(ctx, cfg)
 	return nil
+}
+
+// fetch reads a token, and returns the files and the address of the machine that has issued it.
+func (s *Setup) fetch(ctx context.Context, in io.Reader) (enroll.Files, netip.Addr, error) {
+	token, err := bufio.NewReader(io.LimitReader(in, 4<<10)).ReadString('\n')
+	if err != nil && token == "" {
+		return nil, netip.Addr{}, usage("the token is read from standard input: %s", s.joinCommand("TOKEN"))
+	}
+	if err := s.makeDir(); err != nil { // before the token is used up
+		return nil, netip.Addr{}, err
+	}
+	host, _ := os.Hostname() // only shown to people
+	return enroll.Accept(ctx, token, enroll.Joiner{Name: host, App: s.AppPort != 0})
+}
+
+// joinCommand returns what is typed on the invited machine.
+func (s *Setup) joinCommand(token string) string {
+	return "echo " + token + " | sudo tandem init --join" + s.appFlag()
+}
+
+func (s *Setup) appFlag() string {
+	if s.AppPort == 0 {
+		return ""
+	}
+	return fmt.Sprint(" --app-port ", s.AppPort)
 }
 
 // install writes what the first machine has sent, as 'tandem apply' does.
 func (s *Setup) install(files enroll.Files) error {
-	if err := os.MkdirAll(s.Dir, 0o755); err != nil {
-		return err
-	}
 	for _, key := range []string{gossipName, balancerName} {
 		if err := s.put(key, files[key]); err != nil {
 			return err
 		}
 	}
-	if err := s.keepComments(); err != nil {
+	if err := s.keepComments(configName); err != nil {
 		return err
 	}
 	from, to := string(files[dirEntry])+"/", s.Dir+"/"

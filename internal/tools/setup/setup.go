@@ -1,5 +1,5 @@
 // Package setup is the work of 'tandem init' and 'tandem keygen': it writes a first configuration and the keys, and gives
-// them to further balancers.
+// them to further balancers. The machine of an app gets only the gossip key.
 package setup
 
 import (
@@ -22,9 +22,10 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/textfile"
 )
 
-// The files of a balancer, in its directory.
+// The files of a balancer or an agent, in its directory.
 const (
 	configName   = "tandem.toml"
+	agentName    = "agent.toml"
 	gossipName   = "gossip.key"
 	balancerName = "balancer.key"
 )
@@ -35,6 +36,7 @@ type Setup struct {
 	UnitDir        string // the directory in which systemd's unit expects them
 	VIP, Interface string // "": they are found
 	Pool           string
+	AppPort        uint16        // the invited machine has an app on this port; 0: it is a balancer
 	Wait           time.Duration // for the second machine
 	Port           uint16        // at which to wait
 	Out            io.Writer
@@ -51,45 +53,69 @@ func (s *Setup) path(name string) string { return filepath.Join(s.Dir, name) }
 
 func (s *Setup) printf(format string, args ...any) { fmt.Fprintf(s.Out, format+"\n", args...) }
 
-// packageTemplate is the file with only comments that the package puts in the place of the configuration.
-const packageTemplate = "/usr/share/tandem/" + configName
+// packageTemplates is the folder of the files with only comments that the package puts in the place of configurations.
+const packageTemplates = "/usr/share/tandem/"
 
-// checkNoConfig makes sure that there is no configuration yet. A file with only comments, as in the package, does not count.
+// checkNoConfig makes sure that there is no configuration of a balancer yet.
 func (s *Setup) checkNoConfig() error {
-	data, err := os.ReadFile(s.path(configName))
+	there, err := s.hasSettings(configName)
+	if there {
+		return fmt.Errorf("%s already exists, and stays as it is; 'tandem init --invite' gives it to another balancer", s.path(configName))
+	}
+	return err
+}
+
+// hasSettings reports whether a file exists and has more than comments.
+func (s *Setup) hasSettings(name string) (bool, error) {
+	data, err := os.ReadFile(s.path(name))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return false, nil
 	}
 	if err != nil {
-		return err
+		return false, err
 	}
 	if text, err := textfile.Decode(data); err == nil {
 		data = text
 	}
 	for line := range bytes.Lines(data) {
 		if line = bytes.TrimSpace(line); len(line) > 0 && line[0] != '#' {
-			return fmt.Errorf("%s already exists, and stays as it is; 'tandem init --invite' gives it to another balancer", s.path(configName))
+			return true, nil
 		}
 	}
-	return nil
+	return false, nil
 }
 
 // keepComments copies a file with only comments aside before it is replaced, unless it is the package's own.
-func (s *Setup) keepComments() error {
-	comments, _ := os.ReadFile(s.path(configName)) // checkNoConfig has reported an error
-	if template, _ := os.ReadFile(packageTemplate); len(bytes.TrimSpace(comments)) == 0 || bytes.Equal(comments, template) {
+func (s *Setup) keepComments(name string) error {
+	comments, _ := os.ReadFile(s.path(name)) // hasSettings has reported an error
+	if template, _ := os.ReadFile(packageTemplates + name); len(bytes.TrimSpace(comments)) == 0 || bytes.Equal(comments, template) {
 		return nil
 	}
-	s.printf("%s has only comments, which are kept as %[1]s.before-init.", s.path(configName))
-	return s.put(configName+".before-init", comments)
+	s.printf("%s has only comments, which are kept as %[1]s.before-init.", s.path(name))
+	return s.put(name+".before-init", comments)
+}
+
+// makeDir makes sure that s.Dir exists and can be written. The agent's user can enter a new one, whatever the umask.
+func (s *Setup) makeDir() error {
+	if _, err := os.Stat(s.Dir); err != nil {
+		if err := os.MkdirAll(s.Dir, 0o755); err != nil {
+			return err
+		}
+		return os.Chmod(s.Dir, 0o755)
+	}
+	probe, err := os.MkdirTemp(s.Dir, ".init")
+	if err != nil {
+		return fmt.Errorf("%s cannot be written: %w", s.Dir, errors.Unwrap(err))
+	}
+	return os.Remove(probe)
 }
 
 // put writes a whole file, or nothing.
 func (s *Setup) put(name string, text []byte) error {
 	mode := fs.FileMode(0o600)
-	if name == configName {
+	if name == configName || name == agentName {
 		mode = 0o644
-		if info, err := os.Stat(s.path(name)); err == nil { // it may have secrets
+		if info, err := os.Stat(s.path(name)); err == nil && name == configName { // it may have secrets
 			mode = info.Mode().Perm()
 		}
 	}
@@ -106,24 +132,28 @@ func (s *Setup) put(name string, text []byte) error {
 	return d.Commit()
 }
 
-// next says what to do now.
-func (s *Setup) next(cfg *config.Config) {
+// finish sets up the service of a balancer, and says what to do next.
+func (s *Setup) finish(ctx context.Context, cfg *config.Config) {
 	start := "sudo tandem lb --config " + s.path(configName)
-	if _, err := os.Stat("/run/systemd/system"); err == nil && s.Dir == s.UnitDir {
-		start = "sudo systemctl enable --now tandem"
+	if s.ensureService(ctx, balancerUnit) {
+		start = "sudo systemctl enable --now " + balancerUnit
 	}
 	vip := "VIP"
 	if len(cfg.VIPs) > 0 {
 		vip = cfg.VIPs[0].Address.String()
+	}
+	dirFlag := ""
+	if s.Dir != s.UnitDir {
+		dirFlag = " --dir " + s.Dir
 	}
 	pool := cmp.Or(strings.Join(poolNames(cfg)[:min(1, len(cfg.Pools))], ""), s.Pool)
 	s.printf(`
 Next:
   1. On each balancer:   sudo tandem doctor, which checks the host; then
                          %s
-  2. Beside each app, with a copy of %s:
-     tandem agent --pool %s --port 3000 --join %s --gossip-key-file %s
-  3. See how it goes:     tandem status, or http://%s/`, start, gossipName, pool, vip, s.path(gossipName), net.JoinHostPort(vip, "1936"))
+  2. For each machine with an app, this prints the command by which it joins:
+                         sudo tandem init --invite --pool %s --app-port 3000%s
+  3. See how it goes:     sudo tandem status, or http://%s/`, start, pool, dirFlag, net.JoinHostPort(vip, "1936"))
 	if cfg.Cluster.Apply {
 		s.printf("  4. To change something: edit %s on any balancer, and run sudo tandem apply", s.path(configName))
 	}

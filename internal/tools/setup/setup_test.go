@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"reflect"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -203,9 +205,47 @@ func TestTheAddressOfTheStatusPageCanBeOpened(t *testing.T) {
 	for vip, want := range map[string]string{"192.168.42.42": "http://192.168.42.42:1936/", "2001:db8::42": "http://[2001:db8::42]:1936/"} {
 		var out strings.Builder
 		s := Setup{Dir: t.TempDir(), Out: &out, Pool: "web"}
-		s.next(&config.Config{VIPs: []config.VIP{{Address: netip.MustParseAddr(vip)}}})
+		s.finish(t.Context(), &config.Config{VIPs: []config.VIP{{Address: netip.MustParseAddr(vip)}}})
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("want %s in %s", want, out.String())
+		}
+	}
+}
+
+func TestTheMachineOfAnAppGetsOnlyTheGossipKey(t *testing.T) {
+	first, second := pairOf(t, invitedTo)
+	first.Pool, second.AppPort = "web", 3000
+	cfg, err := config.Load(first.path(configName))
+	if err != nil {
+		t.Fatal(err)
+	}
+	files, err := first.filesForApp(cfg)
+	if err != nil || len(files) != 1 {
+		t.Fatal(len(files), err)
+	}
+	if err := pass(t, second, func(enroll.Joiner) (enroll.Files, error) { return files, nil }); err != nil {
+		t.Fatal(err)
+	}
+	if names, _ := filepath.Glob(second.path("*")); !slices.Equal(names, []string{second.path(agentName), second.path(gossipName)}) {
+		t.Errorf("it has %q", names)
+	}
+	if keys, err := config.ReadKeys("", second.path(gossipName)); err != nil || !reflect.DeepEqual(keys, cfg.Cluster.GossipKeys) {
+		t.Errorf("it has another key: %v", err)
+	}
+	first.Pool = "shop"
+	if _, err := first.filesForApp(cfg); err == nil || !strings.Contains(err.Error(), "--pool: web") {
+		t.Errorf("for a pool that does not exist: %v", err)
+	}
+}
+
+func TestATokenServesOnlyTheKindOfMachineThatIsInvited(t *testing.T) {
+	for _, port := range []uint16{0, 3000} {
+		s := Setup{AppPort: port}
+		filesFor := s.ifInvited(func(enroll.Joiner) (enroll.Files, error) { return enroll.Files{}, nil })
+		for _, app := range []bool{false, true} {
+			if files, err := filesFor(enroll.Joiner{App: app}); (files != nil) != (app == (port != 0)) {
+				t.Errorf("invited with port %d, joining as an app %v: %v", port, app, err)
+			}
 		}
 	}
 }

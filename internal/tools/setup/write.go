@@ -33,7 +33,7 @@ func (s *Setup) Write(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(s.Dir, 0o755); err != nil {
+	if err := s.makeDir(); err != nil {
 		return err
 	}
 	for _, name := range []string{gossipName, balancerName} { // when the second key is written, its public line is added to the first file
@@ -61,7 +61,7 @@ pool   = %q
 
 [pool.%s]
 `, subnet.Addr(), s.path(gossipName), s.path(balancerName), vip, s.Pool, s.Pool)
-	if err := s.keepComments(); err != nil {
+	if err := s.keepComments(configName); err != nil {
 		return err
 	}
 	if err := s.put(configName, []byte(text)); err != nil {
