@@ -4,6 +4,7 @@
 #
 #   deploy/demo/failover.sh docker [STEP…]      the site of deploy/docker/compose.yaml
 #   deploy/demo/failover.sh vagrant [STEP…]     the Vagrantfile's machines
+#   vagrant ssh client -c 'failover [STEP…]'    the same on a host without bash; the logs stay in the client
 #
 # The site must be up. Steps are stop, kill, pause and disconnect; without any,
 # all of them. After each step everything is as it was. What each step leaves to
@@ -16,7 +17,7 @@ cd "$(dirname "$0")/../.."
 logs=${LOGS:-logs}
 rate=100 # the client's requests a second
 
-usage() { sed -n '2,15s/^# \{0,1\}//p' "$0" >&2 && exit 2; }
+usage() { sed -n '2,14s/^# \{0,1\}//p' "$0" >&2 && exit 2; }
 fail() { printf 'failover: %s\n' "$*" >&2 && exit 1; }
 say() { printf '%s  %s\n' "$(date +%T)" "$*"; }
 
@@ -29,22 +30,30 @@ for step in "${steps[@]}"; do
 	[[ $step =~ ^(stop|kill|pause|disconnect)$ ]] || fail "there is no step '$step': stop, kill, pause, disconnect"
 done
 
+# The Vagrantfile's client does the work, so the host needs only the bash 3 of macOS, which reads no further.
+if [[ $kind == vagrant ]]; then
+	vagrant ssh client --no-tty -c "failover ${steps[*]}"
+	mkdir -p "$logs"
+	vagrant ssh client --no-tty -c "sudo tar -cf - -C /opt/tandem-lab/logs ." | tar -xf - -C "$logs"
+	echo "They are copied from the client to this machine: $logs"
+	exit
+fi
+
 # One of these says how a site of its kind is reached and harmed.
 docker_site() {
-	read -ra compose <<< "${COMPOSE:-docker compose}"
+	read -ra compose <<< "${COMPOSE:-$(docker compose version > /dev/null 2>&1 && echo docker compose || echo docker-compose)}"
 	compose() { "${compose[@]}" -f deploy/docker/compose.yaml "$@"; }
 	declare -gA id=()
 	local b
 	for b in lb1 lb2; do
 		id[$b]=$(compose ps -q "$b")
-		[[ -n ${id[$b]} ]] || fail "$b does not run: ${compose[*]} -f deploy/docker/compose.yaml up -d --scale web=3"
+		[[ -n ${id[$b]} ]] || fail "$b does not run: deploy/docker/up.sh"
 	done
 	vip=172.30.42.42
 	declare -gA address=([lb1]=172.30.42.11 [lb2]=172.30.42.12)
 	network=$(docker inspect -f '{{range $name, $_ := .NetworkSettings.Networks}}{{$name}}{{end}}' "${id[lb1]}")
 
 	on() { docker exec -i "${id[$1]}" "/usr/bin/$2" "${@:3}"; }
-	from_client() { exec bash; }
 	harm_stop() { docker stop "${id[$1]}"; }
 	heal_stop() { docker start "${id[$1]}"; }
 	harm_kill() { docker kill "${id[$1]}"; }
@@ -63,21 +72,21 @@ docker_site() {
 	}
 }
 
-vagrant_site() {
-	vip=192.168.42.42
+# This runs as root in the Vagrantfile's client, which deploy/vagrant/client.sh has prepared.
+client_site() {
+	vip=192.168.42.42 logs=$PWD/logs machines=() unplugged=5
+	ssh=(ssh -T -F ssh.config -o ControlMaster=auto -o ControlPath="$work/%n" -o ControlPersist=30)
+	on() { "${ssh[@]}" "$1" "$(printf '%q ' "${@:2}")"; }
 	local name
-	mapfile -t machines < <(vagrant status --machine-readable | awk -F, '$3 == "state" && $4 == "running" { print $2 }')
-	for name in lb1 lb2 client; do
-		[[ " ${machines[*]} " == *" $name "* ]] || fail "$name does not run: vagrant up"
-	done
-	# Vagrant needs seconds to start, so it is asked once how the machines are reached, and ssh keeps its connections.
-	vagrant ssh-config "${machines[@]}" > "$work/ssh"
-	ssh=(ssh -T -F "$work/ssh" -o ControlMaster=auto -o ControlPath="$work/%n" -o ControlPersist=30)
-
-	on() { "${ssh[@]}" "$1" "sudo $(printf '%q ' "${@:2}")"; }
-	from_client() { exec "${ssh[@]}" client bash; }
-	if [[ $(on client systemd-detect-virt < /dev/null) == qemu ]]; then
-		rate=10
+	while read -r name; do
+		if on "$name" true < /dev/null 2> "$work/error"; then
+			machines+=("$name")
+		elif [[ $name == lb* ]]; then
+			fail "$name cannot be reached: $(< "$work/error")"$'\n'"Start it: vagrant up --provision $name"
+		fi
+	done < <(sed -n 's/^Host //p' ssh.config)
+	if [[ $(systemd-detect-virt) == qemu ]]; then
+		rate=10 unplugged=25
 		say "the machines are emulated: a takeover takes seconds, and on a busy host requests time out without any fault"
 	fi
 	harm_stop() { on "$1" systemctl stop tandem; }
@@ -86,14 +95,18 @@ vagrant_site() {
 	heal_kill() { on "$1" systemctl start tandem; }
 	harm_pause() { on "$1" systemctl kill --kill-who=all -s STOP tandem && sleep 3; }
 	heal_pause() { on "$1" systemctl kill --kill-who=all -s CONT tandem; }
-	on_wire() { on "$1" sh -c "ip link set \$(ip -o -4 addr show to 192.168.42.0/24 | awk '\$4 !~ /\\/32/ { print \$2; exit }') $2"; }
-	harm_disconnect() { on_wire "$1" down; }
-	heal_disconnect() { on_wire "$1" up; }
+	# The client cannot reach a machine whose link is down, so the machine brings it up again by itself.
+	harm_disconnect() {
+		local link
+		link=$(on "$1" ip -o -4 addr show to 192.168.42.0/24 | awk '$4 !~ /\/32/ { link = $2 } END { print link }')
+		on "$1" systemd-run --quiet sh -c "sleep 1; ip link set $link down; sleep $unplugged; ip link set $link up"
+	}
+	heal_disconnect() { until_is backup "$1"; }
 	collect_logs() {
 		local name
 		printf '%s running\n' "${machines[@]}" > "$1/vagrant-status"
 		for name in "${machines[@]}"; do
-			[[ $name == client ]] || on "$name" journalctl --no-pager -o short-precise -u tandem -u tandem-agent > "$1/$name.log"
+			on "$name" journalctl --no-pager -o short-precise -u tandem -u tandem-agent > "$1/$name.log"
 		done
 	}
 }
@@ -115,7 +128,7 @@ until_is() {
 # The client asks on a new connection each time, and waits for a second at most. Starting curl takes
 # longer than a request, on an emulated machine half a second, so one curl makes many (since curl 7.84).
 client() {
-	from_client <<- END
+	exec bash <<- END
 		export LC_ALL=C
 		requests=(--rate $rate/s 'http://$vip/#[1-100000]')
 		curl --rate 1/s --version > /dev/null 2>&1 || requests=(http://$vip/)
@@ -137,7 +150,6 @@ collect() {
 	on "$2" tandem members < /dev/null > "$logs/$1/members"
 	on "$2" tandem status < /dev/null > "$logs/$1/backends"
 	on "$2" tandem template render /dev/stdin < deploy/examples/haproxy.cfg.tmpl > "$logs/$1/haproxy.cfg"
-	collect_logs "$logs/$1"
 }
 
 # measure FIRST LAST: of these lines of the client's, the longest time from one
@@ -169,9 +181,16 @@ clean_up() {
 trap clean_up EXIT
 case $kind in
 docker) docker_site ;;
-vagrant) vagrant_site ;;
+client) client_site ;;
 *) usage ;;
 esac
+
+# A site that has just been started may not serve yet.
+deadline=$((SECONDS + 60))
+until curl -sf -o /dev/null -m 5 "http://$vip/"; do
+	((SECONDS < deadline)) || fail "http://$vip/ does not answer"
+	sleep 0.5
+done
 
 mkdir -p "$logs"
 : > "$logs/client" # the lines of an earlier run must not be counted
@@ -202,6 +221,7 @@ for step in "${steps[@]}"; do
 	say "$active is back, as backup"
 	sleep 1
 	read -r outage failed requests < <(measure "$first" "$(lines)")
+	collect_logs "$logs/$step"
 	table+=("$(printf '%-12s %-14s %9d %8d of %-8d' "$step" "$active → $other" "$outage" "$failed" "$requests")")
 done
 

@@ -51,7 +51,9 @@ func newHypervisor(t *testing.T) *hypervisor {
 	} else {
 		h.dir = strings.Split(run(t, "", nil, "cat", "/proc/"+h.pid+"/cmdline"), "\x00")[2]
 	}
-	run(t, "", nil, "cp", "-aT", vagrantTree(t), h.tree())
+	theRelease(t) // downloads the modules with which 'vagrant up' builds the package in its fresh clone
+	run(t, "", nil, "cp", "-aT", theSource(t), h.tree())
+	run(t, "", nil, "mkdir", "-p", filepath.Join(h.tree(), "dist"))
 	run(t, "", nil, "ln", "-sf", theBox(t), filepath.Join(h.tree(), "dist/debian.box"))
 	return h
 }

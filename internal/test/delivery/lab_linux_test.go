@@ -103,7 +103,7 @@ func TestTheDockerLabIsWordForWord(t *testing.T) {
 	t.Logf("%6v  in all", d.took.Round(10*time.Millisecond))
 
 	// The page ends with other images. The demo needs the site as it is first set up.
-	if out, err := do("docker-compose -f deploy/docker/compose.yaml up -d --remove-orphans --scale web=4 2>&1"); err != nil {
+	if out, err := do("deploy/docker/up.sh 4 2>&1"); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	out, err := do("deploy/demo/failover.sh docker stop kill")

@@ -66,7 +66,7 @@ func TestTheVagrantfileMakesASiteThatServes(t *testing.T) {
 	wire := newSegment(t)
 	machines := map[string]*machine{}
 	for _, p := range plan {
-		machines[p.Name] = newMachine(t, p.Name)
+		machines[p.Name] = newFurnished(t, p.Name) // a box has ssh
 		machines[p.Name].powerOn()
 	}
 	for _, p := range plan {
@@ -113,43 +113,23 @@ func TestTheVagrantfileMakesASiteThatServes(t *testing.T) {
 	}
 	client.run("curl -sf -m 5 http://192.168.42.42/")
 
-	demonstrate(t, tree, machines)
+	demonstrate(t, tree, client)
 }
 
-// stubs implement the parts of Vagrant and ssh that deploy/demo/failover.sh uses. Each machine is addressed by the ID of
-// its process 1. As with ssh, the client's shell ends when nobody reads its output any more.
-var stubs = map[string]string{
-	"vagrant": `#!/bin/sh
-case "$1" in
-status) for name in $(ls "$MACHINES"); do echo "0,$name,state,running"; done ;;
-ssh-config) ;;
-*) echo "vagrant $*: not in this stub" >&2 && exit 1 ;;
-esac
-`,
-	"ssh": `#!/bin/bash
-shift $(($# - 2))
-enter="nsenter -t $(cat "$MACHINES/$1") -m -u -i -n -p -r -w"
-[ "$2" != bash ] || exec cat < <($enter bash)
-exec $enter sh -c "${2#sudo }"
-`,
-}
+// vagrantStub stands in for 'vagrant ssh client --no-tty -c COMMAND'. CLIENT is the ID of that machine's process 1.
+const vagrantStub = `#!/bin/sh
+exec nsenter -t "$CLIENT" -m -u -i -n -p -r -w sh -lc "$5"
+`
 
 // demonstrate runs deploy/demo/failover.sh against the machines.
-func demonstrate(t *testing.T, tree string, machines map[string]*machine) {
+func demonstrate(t *testing.T, tree string, client *machine) {
 	t.Helper()
-	bin, pids := t.TempDir(), t.TempDir()
-	for name, script := range stubs {
-		if err := os.WriteFile(filepath.Join(bin, name), []byte(script), 0o755); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for name, m := range machines {
-		if err := os.WriteFile(filepath.Join(pids, name), []byte(m.pid()), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	bin := t.TempDir()
+	if err := os.WriteFile(filepath.Join(bin, "vagrant"), []byte(vagrantStub), 0o755); err != nil {
+		t.Fatal(err)
 	}
 	steps := strings.Fields(cmp.Or(os.Getenv(stepsVar), "disconnect"))
-	env := []string{"PATH=" + bin + ":" + os.Getenv("PATH"), "MACHINES=" + pids}
+	env := []string{"PATH=" + bin + ":" + os.Getenv("PATH"), "CLIENT=" + client.pid()}
 	out := run(t, tree, env, filepath.Join(tree, "deploy/demo/failover.sh"), append([]string{"vagrant"}, steps...)...)
 	checkDemonstration(t, tree, out, steps, "web3")
 }
@@ -225,7 +205,7 @@ func newManaged(t *testing.T) *managed {
 	return g
 }
 
-// bring copies a package to where deploy/release.sh would put it, and removes earlier ones.
+// bring copies a package to where a release would put it, and removes earlier ones.
 func (g *managed) bring(deb, as string) {
 	g.t.Helper()
 	g.control.run("rm -rf /root/tandem/dist")
