@@ -44,7 +44,8 @@ func newFurnished(t *testing.T, name string) *machine {
 func machineOf(layers []string, t *testing.T, name string) *machine {
 	t.Helper()
 	m := &machine{t: t, name: name, root: overlay(t, name, layers)}
-	m.write("/etc/hostname", name+"\n", 0o644) // debootstrap has copied this host's name
+	m.write("/etc/hostname", name+"\n", 0o644)                     // debootstrap has copied this host's name
+	m.write("/etc/hosts", "127.0.0.1 localhost "+name+"\n", 0o644) // sudo looks the name up
 	t.Cleanup(m.powerOff)
 	return m
 }

@@ -109,7 +109,7 @@ func TestTheMigrationGuideIsWordForWord(t *testing.T) {
 // follow runs the steps from (included) to to (excluded) below a heading.
 func (g *migration) follow(heading string, from, to int) {
 	g.t.Helper()
-	typed := func(host string, b doctest.Block) { g.hosts[host].typed(strings.TrimSpace(b.Text())) }
+	typed := func(host string, b doctest.Block) { g.hosts[host].run("set -e; cd /root\n" + b.Text()) }
 	if err := g.steps.Follow(heading, from, to, typed); err != nil {
 		g.t.Fatal(err)
 	}

@@ -32,10 +32,9 @@ func yourDesk(t *testing.T, name string) *desk {
 func TestTheReadmesFirstMinuteIsWordForWord(t *testing.T) {
 	asked(t)
 	d := yourDesk(t, "desk")
-	for _, line := range commands(t, "README.md", "See it in a minute") {
-		if out, err := d.try("/home/you/in another place", line); err != nil && !strings.Contains(fmt.Sprint(out, err), "This machine was busy") {
-			t.Fatal(err)
-		}
+	line := commands(t, "README.md", "See it in a minute")[0] // the labs have tests of their own
+	if out, err := d.try("/home/you/in another place", line); err != nil && !strings.Contains(fmt.Sprint(out, err), "This machine was busy") {
+		t.Fatal(err)
 	}
 	t.Logf("%6v  in all", d.took.Round(10*time.Millisecond))
 }
@@ -51,10 +50,10 @@ func TestTheReadmesReleaseIsTheSame(t *testing.T) {
 	t.Logf("%6v  in all", d.took.Round(10*time.Millisecond))
 
 	entries, err := os.ReadDir(d.path("/home/you/in another place/dist"))
-	if err != nil || len(entries) != 5 {
-		t.Fatalf("%v, %v; want two binaries, two packages, and SHA256SUMS", entries, err)
+	if err != nil || len(entries) != 7 {
+		t.Fatalf("%v, %v; want two binaries, four packages, and SHA256SUMS", entries, err)
 	}
-	for _, file := range []string{first.binary, first.deb} {
+	for _, file := range []string{first.binary, first.deb, first.rpm} {
 		a, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -73,7 +72,7 @@ func TestTheReadmesReleaseIsTheSame(t *testing.T) {
 }
 
 // The README's commands from Install to Operate it run as written, on bare systems: two balancers and a host with an
-// app.
+// app. An ordinary user with sudo types them. The first balancer has the package, and the other two the binary alone.
 func TestTheReadmeIsWordForWord(t *testing.T) {
 	asked(t)
 	t.Parallel()
@@ -82,8 +81,8 @@ func TestTheReadmeIsWordForWord(t *testing.T) {
 	machines := map[string]*machine{}
 	for _, name := range []string{"lb1", "lb2", "web1"} {
 		m := newMachine(t, name)
-		for _, file := range []string{r.binary, r.deb} { // file names as made by deploy/release.sh
-			m.put(file, filepath.Join("/root/dist", filepath.Base(file)), 0o644)
+		for _, file := range []string{r.binary, r.deb} { // file names as in a release
+			m.put(file, filepath.Join("/home/you/dist", filepath.Base(file)), 0o644)
 		}
 		m.write("/usr/local/bin/node", "#!/bin/sh\nexec tandem webapp --listen :3000\n", 0o755) // stands for the user's app
 		m.powerOn()
@@ -92,24 +91,29 @@ func TestTheReadmeIsWordForWord(t *testing.T) {
 	for name, address := range map[string]string{"lb1": "192.168.42.11", "lb2": "192.168.42.12", "web1": "192.168.42.21"} {
 		machines[name].untilBooted()
 		wire.plug(machines[name], address)
+		machines[name].run("useradd --uid 1000 you && chown -R you: /home/you && echo 'you ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/you")
 	}
 	lb1, lb2, web1 := machines["lb1"], machines["lb2"], machines["web1"]
 	began := time.Now()
 	for _, line := range commands(t, "README.md", "Install")[1:] {
-		for _, m := range []*machine{lb1, lb2, web1} {
-			m.typed(line)
+		switch {
+		case strings.Contains(line, "apt-get"):
+			lb1.typed(line)
+		case strings.Contains(line, "/usr/bin/tandem"):
+			lb2.typed(line)
+			web1.typed(line)
 		}
 	}
-	var keyed func()
+	endApp := web1.background("node server.js")
 	for _, line := range commands(t, "README.md", "Run it") {
 		switch {
+		case strings.Contains(line, "--app-port"):
+			lb1.invite(line, web1)
+			web1.want("ls /etc/tandem; stat -c '%a %U %G' /etc/tandem/gossip.key", "agent.toml\ngossip.key\n640 root tandem-agent")
 		case strings.Contains(line, "tandem init"):
-			lb1.typed("exec > /root/init.out 2>&1; " + line + " &") // it waits for the second balancer
-			lb2.typed(lb1.run(`timeout 60 sh -c 'until grep "| sudo tandem init --join" /root/init.out; do sleep 0.1; done' || { cat /root/init.out; false; }`))
-			lb1.run(`timeout 60 sh -c 'until grep -q "tandem agent" /root/init.out; do sleep 0.1; done'`)
-		case strings.HasPrefix(line, "tandem agent "):
-			web1.put(lb1.path("/etc/tandem/gossip.key"), "/etc/tandem/gossip.key", 0o600)
-			keyed = web1.background(line)
+			lb1.invite(line, lb2)
+		case strings.Contains(line, "tandem-agent"):
+			web1.typed(line)
 		default:
 			lb1.typed(line)
 			if strings.Contains(line, "systemctl") {
@@ -132,13 +136,14 @@ func TestTheReadmeIsWordForWord(t *testing.T) {
 	for _, line := range commands(t, "README.md", "Operate it") {
 		lb1.typed(line)
 	}
-	keyed()
+	web1.run("systemctl stop tandem-agent")
+	endApp()
 	for _, m := range []*machine{lb1, lb2} {
 		m.run("systemctl stop tandem")
 	}
 
 	for _, line := range commands(t, "README.md", "Try it without keys") {
-		if strings.HasPrefix(line, "tandem lb ") {
+		if strings.HasPrefix(line, "sudo tandem lb ") {
 			defer lb1.background(line)()
 			defer lb2.background(line)()
 		} else {
@@ -165,18 +170,39 @@ func theReadmesFile(t *testing.T) string {
 	return ""
 }
 
-// typed runs a line as root in root's home directory, and logs its duration. sudo has nothing to do there.
+// invite types a line that waits for another machine, and types there the command that it prints.
+func (m *machine) invite(line string, guest *machine) {
+	m.t.Helper()
+	m.typed("exec > init.out 2>&1; { " + line + " && echo has-ended; } &")
+	untilPrinted := func(text string) (found string) {
+		m.until("init has printed "+text, func() (bool, string) {
+			out, err := m.try("grep '" + text + "' /home/you/init.out || { cat /home/you/init.out; false; }")
+			found = out
+			return err == nil, out
+		})
+		return found
+	}
+	guest.typed(untilPrinted("| sudo tandem init --join"))
+	untilPrinted("has-ended")
+}
+
+// asYou returns a script that runs a line as the ordinary user, in that user's home.
+func asYou(line string) string {
+	return "cd /home/you && exec setpriv --reuid=you --regid=you --clear-groups --reset-env sh -ec '" + strings.ReplaceAll(line, "'", `'\''`) + "'"
+}
+
+// typed runs a line as the ordinary user, and logs its duration.
 func (m *machine) typed(line string) {
 	m.t.Helper()
 	began := time.Now()
-	m.run("set -e; cd /root; sudo() { \"$@\"; }\n" + line)
+	m.run(asYou(line))
 	m.t.Logf("%6v  %s# %s", time.Since(began).Round(10*time.Millisecond), m.name, line)
 }
 
 // background runs a line until end is called, which ends it as Ctrl-C does.
 func (m *machine) background(line string) (end func()) {
 	m.t.Helper()
-	c := exec.Command("nsenter", "-t", m.pid(), "-m", "-u", "-i", "-n", "-p", "-r", "-w", "sh", "-c", "exec "+line)
+	c := exec.Command("nsenter", "-t", m.pid(), "-m", "-u", "-i", "-n", "-p", "-r", "-w", "sh", "-c", asYou("exec "+line))
 	var said bytes.Buffer
 	c.Stdout, c.Stderr = &said, &said
 	c.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
