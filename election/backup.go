@@ -346,11 +346,13 @@ func (m *Machine) askRound(w wait) {
 	to, via := w.p, PathDirect
 	switch {
 	case missed:
-		w.p.path = 0 // if one replaced the adverts, it no longer does: the first answer decides
 		via = AllPaths
 		if !w.p.active() || m.peers.othersHold(w.p) {
 			to = nil // another node may have it, and its adverts may not arrive
+		} else if m.queries.round == 0 {
+			m.askHost(w.p)
 		}
+		w.p.path = 0 // if one replaced the adverts, it no longer does: the first answer decides
 	case w.p.path == 0:
 		m.queries.round = -1
 	case m.now.Sub(m.queries.askedAll) >= pingInterval:

@@ -21,8 +21,8 @@
 //	}
 //
 // Action says in which order the actions must be carried out. A zero Deadline after Changed{To: Init} is the end. A
-// shell that never sends Answered, Received, Stations, Hearing, Isolated, Address, Gone or Paused gets an election by
-// adverts alone.
+// shell that never sends Answered, HostAnswered, Received, Stations, Hearing, Isolated, Address, Gone or Paused gets an
+// election by adverts alone.
 //
 // # Guarantees
 //
@@ -139,6 +139,10 @@
 //   - E18, bar: the shell may know that a host that is no balancer has the VIP by right (Barred), such as a partner in
 //     VRRP. Then an active releases the VIP at once, even without a fit peer, and no claim begins. When the bar ends, the
 //     node claims without asking the wire, since a partner that was killed still answers there.
+//   - E19, host: a kernel answers even while its processes wait for a processor, and one without power does not. So the
+//     backup also asks the active's kernel, from the first missed advert on, and the extra time for lateness (E13,
+//     patience) holds only if that answers. Otherwise only the lateness of the kernel's own answers counts, as after a
+//     virtual machine stood still. This needs a kernel that has answered before, and a third station (E5, reception).
 //   - Planned handover: loses no connection, if the shell can keep an address in silence, forward, and talk to the other
 //     keeper. The comment above MessageKind describes the steps and what each failure means. Otherwise the VIP goes off
 //     first, and then the yield is sent.

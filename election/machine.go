@@ -144,6 +144,8 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 		m.segment.hears, m.segment.hearing = true, ev
 	case Complained:
 		m.handleComplaint(ev)
+	case HostAnswered:
+		m.hostAnswered(ev.Node)
 	case Gone:
 		m.gone(ev)
 	case Paused:

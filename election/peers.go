@@ -22,12 +22,13 @@ type peer struct {
 	gaps       recent          // how late its adverts came
 	lateness   time.Duration   // the lateness that was allowed when it was last heard (E13, patience)
 	patience   time.Duration   // how long its silence is tolerated: until − at, unless a signal shortens it (E7, signals)
-	asked      time.Duration   // after this part of it questions begin
-	from       time.Time       // when they do if it stays silent (E4, silence)
+	asked      time.Duration   // after this part of it an advert counts as missed
+	from       time.Time       // when questions begin if it stays silent (E4, silence)
 	rtt        time.Duration   // the longest time that an answer of this boot took
 	path       Path            // by which it answers while its adverts do not arrive; 0 if they do
 	awaited    bool            // this node's check after a pause waits for its answer (E14, pauses)
 	wire       wireWatch       // how it answers on the VIP's segment (E6, usefulness)
+	host       hostWatch       // how its kernel answers (E19, host)
 	complained complaintRecord // its complaints about this node (E6, usefulness)
 	useless    bool            // it yielded because its clients could not reach it, and has not said that this is over (E6, usefulness)
 
@@ -40,6 +41,7 @@ type peer struct {
 // appeared, or whose adverts did not arrive for a while, has no history. If it has the VIP, its silence is tolerated
 // for the longest time, but it is asked as soon as any other.
 func (m *Machine) record(p *peer, h Heard, via Path) {
+	m.hostIsUp(p)
 	if h.Boot != p.Boot {
 		p.gaps, p.rtt, p.path, p.advertAt, p.since = recent{}, 0, 0, time.Time{}, m.now
 		p.wire, p.complained, p.useless = wireWatch{}, complaintRecord{}, false
@@ -56,22 +58,31 @@ func (m *Machine) record(p *peer, h Heard, via Path) {
 	p.Heard, p.at, p.grade = h, m.now, m.grade(h.Group.Fitness)
 	p.useless = p.useless && h.Group.Wire != WireAnswers && !p.active()
 	p.lateness = min(max(h.Late, p.gaps.longest(m.now), m.late.longest(m.now)), longestJitter(h.Interval))
-	p.patience = patience(h.Interval, p.lateness)
-	p.asked = questionsAfter(p.patience)
-	if p.holds() {
-		if m.now.Sub(p.steady) < m.cfg.NewFor {
-			p.patience = max(p.patience, min(longestJitter(h.Interval), newPatience))
-		}
-		if m.outrankedBy(p) {
-			p.patience = max(p.patience, lastResortPatience)
-		}
-		p.patience = max(p.patience, min(p.patience<<m.backoff.level(m.now), longestJitter(h.Interval)))
-		if m.hasVoters() && !m.outrankedBy(p) { // its lease protects an active that is only late (E17, majority)
-			p.patience = min(p.patience, max(m.majority.lease, activeDown(h.Interval)))
-			p.asked = min(p.asked, questionsAfter(p.patience))
-		}
-	}
+	p.patience = m.patienceWith(p, p.lateness)
+	p.asked = questionsAfter(min(p.patience, patience(h.Interval, p.lateness)))
 	p.from, p.until = m.now.Add(p.asked), m.now.Add(p.patience)
+	if m.canAskHost(p) {
+		p.from = m.now.Add(questionsAfter(activeDown(h.Interval)))
+	}
+}
+
+// patienceWith returns how long the silence of p is tolerated if it may be that late.
+func (m *Machine) patienceWith(p *peer, late time.Duration) time.Duration {
+	d, longest := patience(p.Interval, late), longestJitter(p.Interval)
+	if !p.holds() {
+		return d
+	}
+	if m.now.Sub(p.steady) < m.cfg.NewFor {
+		d = max(d, min(longest, newPatience))
+	}
+	if m.outrankedBy(p) {
+		d = max(d, lastResortPatience)
+	}
+	d = max(d, min(d<<m.backoff.level(m.now), longest))
+	if m.hasVoters() && !m.outrankedBy(p) { // its lease protects an active that is only late (E17, majority)
+		d = min(d, max(m.majority.lease, activeDown(p.Interval)))
+	}
+	return d
 }
 
 // advertCame notes how late the advert was. If this node slept meanwhile, that says nothing about the other one.

@@ -106,6 +106,7 @@ func (m *Machine) gone(ev Gone) {
 	if p.Boot != ev.Boot || !p.holds() || p.rtt == 0 {
 		return
 	}
+	m.hostIsUp(p) // it has refused the connection
 	round := max(minRound, 2*p.rtt, p.lateness)
 	if by := m.now.Add(round); by.Before(p.until) {
 		p.from, p.until = m.now, by

@@ -266,7 +266,23 @@ func (g *simGroup) ask(q Query) {
 		if g.in(o).answersARP() && n.w.onWire(o, n) { // to the MAC that answers for the VIP
 			n.sendBy(q.Via&PathWire, o, b)
 		}
+		if q.Node == o.name && q.Round > 0 {
+			g.askHost(o)
+		}
 	}
+}
+
+// askHost asks the kernel of a node, which answers during a pause unless the whole machine stands still (E19, host).
+func (g *simGroup) askHost(o *simNode) {
+	n := g.simNode
+	if !o.up || o.paused && o.stops || !n.w.onWire(n, o) {
+		return
+	}
+	n.later(n.w.maxDelay, func() {
+		if n.w.onWire(o, n) {
+			g.step(HostAnswered{o.name})
+		}
+	})
 }
 
 // sendBy sends one datagram by one path, or by none.

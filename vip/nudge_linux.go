@@ -21,7 +21,7 @@ import (
 // although the other processors work. But the peers miss adverts, and they can send a nudge before they take over.
 //
 // A nudge is an ARP request for the balancer's address, so it passes where the VIPs' announcements do. Its target hardware
-// address, which a request leaves open, is "tandem".
+// address, which a request leaves open, is "tandem". The kernel answers it like any other, which shows that the host is up.
 type Nudges struct{ socket *os.File }
 
 var nudged = net.HardwareAddr("tandem")

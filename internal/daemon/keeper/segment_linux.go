@@ -49,6 +49,7 @@ type segment struct {
 	thirdStation bool                            // a host that is not a balancer was heard in the last minute
 	silent       string                          // the silent node, whose frames prove nothing now
 	solicited    time.Time                       // since when a frame is awaited; zero: none is
+	nudged       time.Time                       // since when a frame from the silent node's kernel is awaited; zero: none is
 	everAnswered bool                            // a host that is not a balancer has answered this node once
 	answered     int                             // how many of them have answered within answeredFor
 	silence      silence                         // of all hosts
@@ -81,6 +82,7 @@ func (s *segment) observe(now time.Time) {
 		s.solicited = time.Time{}
 		g.step(election.Received{At: now})
 	}
+	s.reportSilentHost(now) // afterwards, so that it sees all frames that came before that proof
 	if !s.isolated.IsZero() && g.claimer.HeardOther(nil, s.isolated) {
 		s.isolated, s.silence = time.Time{}, silence{}
 		g.step(election.Isolated{Yes: false})
@@ -114,6 +116,19 @@ func (s *segment) observe(now time.Time) {
 	}
 	for _, p := range peers {
 		s.resolve(p.Addr, now)
+	}
+}
+
+// reportSilentHost tells the machine if the kernel of the silent node has answered a nudge (E19, host).
+func (s *segment) reportSilentHost(now time.Time) {
+	if now.Sub(s.nudged) > answeredFor {
+		return
+	}
+	mac := s.silentMAC()
+	s.senders = s.g.claimer.SpokeTo(s.senders[:0], s.nudged)
+	if slices.ContainsFunc(s.senders, func(st vip.Station) bool { return bytes.Equal(st.MAC[:], mac) }) {
+		s.nudged = time.Time{}
+		s.g.step(election.HostAnswered{Node: s.silent})
 	}
 }
 
@@ -268,7 +283,8 @@ func (s *segment) resolve(addr netip.Addr, now time.Time) {
 	})
 }
 
-// learnMAC tells the claimer which hosts are balancers, since the election judges their claims.
+// learnMAC tells the claimer which hosts are balancers, since the election judges their claims. It tells the machine that
+// this peer's kernel answers.
 func (s *segment) learnMAC(ev peerMAC) {
 	macs := s.macs
 	macs[ev.addr] = ev.mac
@@ -277,6 +293,11 @@ func (s *segment) learnMAC(ev peerMAC) {
 		all = append(all, mac)
 	}
 	s.g.claimer.SetPeers(all)
+	for _, p := range s.g.machine.Status().Peers {
+		if p.Addr == ev.addr && p.Addr.Is4() { // only these are nudged
+			s.g.step(election.HostAnswered{Node: p.Node})
+		}
+	}
 }
 
 // silentMAC returns the hardware address of the silent peer, or nil if it is unknown. The peer's own frames prove
@@ -296,7 +317,7 @@ func (s *segment) silentMAC() net.HardwareAddr {
 func (s *segment) newSilence(actions []election.Action) {
 	for _, a := range actions {
 		if q, ok := a.(election.Query); ok && q.Round == 1 {
-			s.silent, s.solicited = q.Node, time.Time{}
+			s.silent, s.solicited, s.nudged = q.Node, time.Time{}, time.Now()
 		}
 	}
 }
