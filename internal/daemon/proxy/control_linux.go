@@ -119,7 +119,16 @@ const (
 	// backends that come up one by one do not cause thousands of reports.
 	pauseFactor = 10
 	maxPause    = reportInterval / 2
+	// pauseCredit is how much of a quiet time counts towards later pauses. A proxy that has just started reports several
+	// times in a row, and clients wait until the keeper knows that the backends are up.
+	pauseCredit = 100 * time.Millisecond
 )
+
+// pauseEnd returns when the pause after a report ends, which may be in the past. previous is its result for the report before.
+func pauseEnd(previous, began, ended time.Time) time.Time {
+	credit := min(began.Sub(previous), pauseCredit)
+	return ended.Add(min(pauseFactor*ended.Sub(began), maxPause) - credit)
+}
 
 // report sends the state of the backends to keeper and control: every second, when a backend changes, and when
 // the number of requests to draining backends changes. The keeper also gets the number of connections. Without
@@ -182,7 +191,7 @@ func (p *Process) report(ctx context.Context) error {
 				p.sendState()
 			}
 			changed, stateAt = false, time.Now()
-			notBefore = stateAt.Add(min(pauseFactor*stateAt.Sub(now), maxPause))
+			notBefore = pauseEnd(notBefore, now, stateAt)
 		}
 	}
 }
