@@ -172,7 +172,8 @@ func (b *Backend) recordResult(h *health, err error, took time.Duration) {
 	old := b.status.Load()
 	st := *old
 	st.up, st.full, st.reason, st.checked = h.up, full, "", time.Now()
-	st.refused = errors.As(err, new(*check.Unwell)) && !errors.Is(err, check.ErrDenied) || err == nil && !h.up && old.refused
+	_, unwell := errors.AsType[*check.Unwell](err)
+	st.refused = unwell && !errors.Is(err, check.ErrDenied) || err == nil && !h.up && old.refused
 	if err != nil {
 		st.reason = check.Reason(err)
 	}

@@ -13,11 +13,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tandem-lb/tandem/lbcore/check"
+	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
 // maxDirectResponse bounds what the checker itself reads of a response, in bytes.
 const maxDirectResponse = 8 << 10
+
+// usualHead is enough bytes for the head of most responses.
+const usualHead = 4 << 10
 
 // directCheck is what the checker keeps of a backend for direct checks.
 type directCheck struct {
@@ -26,7 +30,7 @@ type directCheck struct {
 	port     uint16        // likewise
 
 	sent   bool // the request of the check under way
-	brief  bool // it ends with a reset instead of the last packet of the handshake
+	brief  bool // it ends with a reset: after the response, or instead of the last packet of the handshake
 	socket checkSocket
 }
 
@@ -50,6 +54,8 @@ type checkSockets struct {
 	bellFD   int
 	watching bool
 
+	first    [usualHead]byte // the first bytes of a response
+	head     http1.Response
 	response availableBytes
 }
 
@@ -98,7 +104,7 @@ func (s *checkSockets) start(b *Backend, v *poolView) (direct bool) {
 		return false
 	}
 	// An orderly end would wake the app, and leave a socket in TIME_WAIT for a minute: 300,000 for 5,000 backends.
-	d.sent, d.brief = false, d.question.Request == nil && s.checker.many()
+	d.sent, d.brief = false, s.checker.many()
 	if errno := s.open(d); errno != 0 {
 		s.checker.finish(b, d.question.NoConnection(errno), s.checker.now()-b.checking.began)
 		return true
@@ -209,8 +215,13 @@ func (s *checkSockets) read(b *Backend) {
 	d, r := &b.checking.direct, &s.response
 	fd, q := int(d.socket.fd), d.question
 	*r = availableBytes{fd: fd, got: r.got[:0]}
-	switch err := q.ReadResponse(context.Background(), r); {
-	case !r.short:
+	n, _ := r.Read(s.first[:]) // the next read has the same error
+	if s.passes(q, s.first[:n]) {
+		s.finish(b, nil)
+		return
+	}
+	switch err := q.ReadResponse(context.Background(), io.MultiReader(bytes.NewReader(s.first[:n]), r)); {
+	case r.err != unix.EAGAIN:
 		s.finish(b, err)
 	case len(r.got) > 0:
 		delete(s.pending, d.socket.id)
@@ -225,28 +236,38 @@ func (s *checkSockets) read(b *Backend) {
 	}
 }
 
+// passes recognises the usual good response by its head, and leaves no garbage.
+func (s *checkSockets) passes(q *check.Direct, response []byte) bool {
+	defer s.head.Reset()
+	n, err := s.head.Parse(response, &http1.Limits{}, http1.RequestInfo{})
+	return err == nil && n > 0 && !s.head.Interim() && q.Passes(s.head.Status)
+}
+
 // availableBytes reads what a socket has now, and keeps a copy.
 type availableBytes struct {
-	fd    int
-	got   []byte
-	short bool // more was wanted
+	fd  int
+	got []byte
+	err error // that has ended the reading; EAGAIN: more was wanted
 }
 
 // Read implements io.Reader.
 func (r *availableBytes) Read(p []byte) (int, error) {
-	n, errno := 0, unix.EAGAIN
-	if len(r.got) < maxDirectResponse {
-		n, errno = loop.Receive(r.fd, p)
+	if r.err == nil && len(r.got) >= maxDirectResponse {
+		r.err = unix.EAGAIN
 	}
-	switch {
+	if r.err != nil {
+		return 0, r.err
+	}
+	switch n, errno := loop.Receive(r.fd, p); {
 	case errno != 0:
-		r.short = r.short || errno == unix.EAGAIN
-		return 0, errno
+		r.err = errno
 	case n == 0:
-		return 0, io.EOF
+		r.err = io.EOF
+	default:
+		r.got = append(r.got, p[:n]...)
+		return n, nil
 	}
-	r.got = append(r.got, p[:n]...)
-	return n, nil
+	return 0, r.err
 }
 
 // timeOut ends the check of b, whose time is over.

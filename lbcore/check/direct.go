@@ -50,6 +50,10 @@ func (d *Direct) NoResponse(cause error) error {
 	return d.asker.judgeHTTP(context.Background(), nil, cause)
 }
 
+// Passes reports whether a final response with this status is good, whatever its body is. Then the caller can do without
+// [Direct.ReadResponse].
+func (d *Direct) Passes(status int) bool { return !d.asker.expects() && d.asker.q.Status.has(status) }
+
 var readers = sync.Pool{New: func() any { return bufio.NewReader(nil) }}
 
 // ReadResponse returns the result for the response in r. A read must end when ctx does.
