@@ -34,9 +34,10 @@ type forwarding struct {
 	applier *forward.Applier
 	kernel  kernel
 
-	actions   []election.Action  // since the last plan
-	out       forward.Output     // the last one
-	stopWatch context.CancelFunc // ends the questions to out.Watch; nil: none are asked
+	actions   []election.Action       // since the last plan
+	paths     map[string]forward.Path // of the last plan
+	out       forward.Output          // the last one
+	stopWatch context.CancelFunc      // ends the questions to out.Watch; nil: none are asked
 }
 
 // Events of forwarding.
@@ -54,6 +55,7 @@ type (
 // openForwarding creates the applier. It changes nothing yet.
 func (g *group) openForwarding() {
 	g.forwarding.kernel = kernel{vips: g.vips, probe: g.layer4.probe, log: g.log}
+	g.forwarding.paths = make(map[string]forward.Path)
 	g.layer4.translator = nat.New(g.name, g.promptEnds, g.log)
 	g.forwarding.applier = forward.NewApplier(forward.ApplierConfig{
 		Group: g.name, VIPs: g.vips, Kernel: &g.forwarding.kernel, NAT: &withoutLRO{Translator: g.layer4.translator, log: g.log}, Pins: g.clients.flows.Pins, Log: g.log,
@@ -107,7 +109,7 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 // reportLossless tells the machine when a handover starts or stops losing connections.
 func (g *group) reportLossless() {
 	if why := g.lossy(); g.reportedLossy == nil || *g.reportedLossy != why {
-		g.reportedLossy, g.node.changed = &why, true
+		g.reportedLossy, g.node.changed = new(why), true
 		g.step(election.Lossless{OK: why == "", Reason: why})
 	}
 }
@@ -130,9 +132,10 @@ func (g *group) device() forward.Device {
 	return forward.Device{Name: g.iface.current().Name, Index: g.index}
 }
 
-// paths returns the ways to the peers that have introduced themselves.
+// paths returns the ways to the peers that have introduced themselves. The next call uses the same map.
 func (g *group) paths() map[string]forward.Path {
-	paths := make(map[string]forward.Path, len(g.peerAddrs))
+	paths := g.forwarding.paths
+	clear(paths)
 	for key, w := range g.peerAddrs {
 		path := forward.Path{Member: forward.Member{Node: key.Node, Boot: key.Boot, Addrs: g.iface.near(w.Addrs), MACs: w.MACs}}
 		path.Empty = g.readiness.peers[key].Empty

@@ -160,10 +160,14 @@ func (t *selfTester) retest() {
 // observe tests again when a node is back on the segment. A test that failed meanwhile says nothing about the present.
 func (t *selfTester) observe(st election.Status) {
 	var present []string
-	for _, p := range append(st.Peers, election.Peer{Node: st.Node, State: st.State, Wire: st.Wire}) {
+	add := func(p election.Peer) {
 		if !p.Silent && p.State != election.Fault && p.Wire != election.WireSilent {
 			present = append(present, p.Node)
 		}
+	}
+	add(election.Peer{Node: st.Node, State: st.State, Wire: st.Wire})
+	for _, p := range st.Peers {
+		add(p)
 	}
 	back := slices.ContainsFunc(present, func(node string) bool { return !slices.Contains(t.present, node) })
 	if t.present = present; back && slices.ContainsFunc(t.results(), func(r status.SelfTest) bool { return !r.Lossless }) {

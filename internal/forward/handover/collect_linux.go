@@ -34,9 +34,10 @@ type Collector struct {
 	diag   *diag
 	differ *differ
 
-	snmp   *os.File  // the kernel's counters; nil: it has none
-	counts tcpCounts // at the time of the last list
-	listed time.Time // when the connections were last listed
+	snmp   *os.File   // the kernel's counters; nil: it has none
+	text   [4096]byte // for reading them
+	counts tcpCounts  // at the time of the last list
+	listed time.Time  // when the connections were last listed
 }
 
 // tcpCounts change when a connection to this host begins or ends.
@@ -89,8 +90,7 @@ func (c *Collector) count() (n tcpCounts, ok bool) {
 	if c.snmp == nil {
 		return n, false
 	}
-	buf := make([]byte, 4096)
-	size := uintptr(0)
+	buf, size := c.text[:], uintptr(0)
 	if raw, err := c.snmp.SyscallConn(); err == nil {
 		raw.Control(func(fd uintptr) { // a raw call: this runs four times a second, and an ordinary call wakes the runtime's monitor
 			var errno syscall.Errno

@@ -11,7 +11,6 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 	"unsafe"
@@ -256,9 +255,9 @@ type rights struct {
 	RSSBytes       int64
 }
 
-// readProc reads a file of a process in /proc, at most a page. The keeper does so every second. An os.File would need a
-// dozen system calls that the runtime has to track.
-func readProc(pid int, name string) ([]byte, error) {
+// readProc reads a file of a process in /proc, as much as fits into text. The keeper does so every second. An os.File would
+// need a dozen system calls that the runtime has to track.
+func readProc(pid int, name string, text []byte) ([]byte, error) {
 	path, err := unix.BytePtrFromString(fmt.Sprintf("/proc/%d/%s", pid, name))
 	if err != nil {
 		return nil, err
@@ -269,7 +268,6 @@ func readProc(pid int, name string) ([]byte, error) {
 		return nil, errno
 	}
 	defer unix.RawSyscall(unix.SYS_CLOSE, fd, 0, 0)
-	text := make([]byte, 4096)
 	n, _, errno := unix.RawSyscall(unix.SYS_READ, fd, uintptr(unsafe.Pointer(&text[0])), uintptr(len(text)))
 	if errno != 0 {
 		return nil, errno
@@ -278,32 +276,29 @@ func readProc(pid int, name string) ([]byte, error) {
 }
 
 func readRights(pid int) (rights, error) {
-	text, err := readProc(pid, "status")
+	text, err := readProc(pid, "status", make([]byte, 4096))
 	if err != nil {
 		return rights{}, err
 	}
-	var r rights
-	for line := range strings.Lines(string(text)) {
-		key, value, _ := strings.Cut(line, ":")
-		words := strings.Fields(value)
-		if len(words) == 0 {
-			continue
-		}
-		switch key {
-		case "Uid":
-			r.UID, _ = strconv.Atoi(words[0])
-		case "CapEff":
-			r.CapEff = words[0]
-		case "CapBnd":
-			r.CapBnd = words[0]
-		case "NoNewPrivs":
-			r.NoNewPrivs = words[0] == "1"
-		case "VmRSS":
-			kib, _ := strconv.ParseInt(words[0], 10, 64)
-			r.RSSBytes = kib << 10
-		}
+	value := func(key string) string {
+		_, rest, _ := bytes.Cut(text, []byte("\n"+key+":"))
+		return word(rest, 0)
 	}
-	return r, nil
+	uid, _ := strconv.Atoi(value("Uid"))
+	kib, _ := strconv.ParseInt(value("VmRSS"), 10, 64)
+	return rights{UID: uid, CapEff: value("CapEff"), CapBnd: value("CapBnd"), NoNewPrivs: value("NoNewPrivs") == "1", RSSBytes: kib << 10}, nil
+}
+
+// word returns the word of text at an index, or "". Unlike bytes.Fields, it lets text stay on the stack.
+func word(text []byte, index int) string {
+	for ; ; index-- {
+		text = bytes.TrimLeft(text, " \t")
+		end := max(0, bytes.IndexAny(text, " \t\n"))
+		if index == 0 {
+			return string(text[:end])
+		}
+		text = text[end:]
+	}
 }
 
 // clockTick is the unit of processor time in /proc: USER_HZ, which is 100 on every architecture that Go supports.
@@ -311,17 +306,14 @@ const clockTick = 10 * time.Millisecond
 
 // cpuTime returns how much processor time a process has used, without its children; 0 if it has ended.
 func cpuTime(pid int) time.Duration {
-	text, err := readProc(pid, "stat")
+	text, err := readProc(pid, "stat", make([]byte, 1024))
 	if err != nil {
 		return 0
 	}
 	// The second field is a name in parentheses, which may contain any characters.
-	fields := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
+	text = text[bytes.LastIndexByte(text, ')')+1:]
 	const user, system = 14 - 3, 15 - 3 // proc_pid_stat(5), counted from the third field
-	if len(fields) <= system {
-		return 0
-	}
-	u, _ := strconv.ParseInt(fields[user], 10, 64)
-	s, _ := strconv.ParseInt(fields[system], 10, 64)
+	u, _ := strconv.ParseInt(word(text, user), 10, 64)
+	s, _ := strconv.ParseInt(word(text, system), 10, 64)
 	return time.Duration(u+s) * clockTick
 }
