@@ -17,7 +17,6 @@
 //	package reload      reads the configuration, and makes all processes use a new one
 //	package children    starts and ends processes, takes their rights away
 //	package listen      opens sockets
-//	package alarm       wakes the loop
 //	package fence       makes the kernel drop a VIP's packets when the votes for this node run out
 //
 //	certifier           the process that orders certificates

@@ -109,11 +109,18 @@ func (k *fakeKernel) report(f conntrack.Flow, gone bool) {
 	}
 }
 
-// open, change and destroy are what packets and time do.
+// open, handshake, change and destroy are what packets and time do.
 func (k *fakeKernel) open(e conntrack.Entry) {
 	if k.Create(e) == nil {
 		k.entries[e.Flow].Liberal = false
 		k.report(e.Flow, false)
+	}
+}
+
+func (k *fakeKernel) handshake(e conntrack.Entry) {
+	e.State = conntrack.SynSent
+	if k.open(e); k.entries[e.Flow] != nil {
+		k.change(e.Flow, conntrack.Established)
 	}
 }
 

@@ -6,7 +6,7 @@
 //
 // The active broadcasts one numbered stream of messages: the changes that its kernel reports, a beat four times a second,
 // and at times its whole table between a begin and an end. A follower writes all that into its own kernel at once, so a
-// takeover has nothing left to do.
+// takeover has nothing left to do. A connection that begins and ends between two messages is left out.
 //
 // There is one repair for everything. A follower that finds a gap in the numbers says in its acknowledgements that it
 // lacks the table, and the active sends it again. That covers a start, a lost message, a new connection between the

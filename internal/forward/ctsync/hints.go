@@ -60,6 +60,7 @@ func (r *Replica) takeHint(from string, c conntrack.Event) bool {
 // events. Call it when no older event waits.
 func (r *Replica) passOnHints() {
 	for _, e := range r.sender.hinted {
+		delete(r.uncopied, e.Flow)
 		if have, err := r.kernel.Get(e.Flow); errors.Is(err, conntrack.ErrNotFound) {
 			r.note(conntrack.Event{Entry: e, Gone: true})
 		} else if r.check(err) && r.mine(have) && have.State != conntrack.SynSent {

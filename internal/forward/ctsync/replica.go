@@ -70,16 +70,17 @@ type Replica struct {
 	hadTable time.Time
 	counts   status.Copies
 
-	changes []conntrack.Event      // that wait for the end of the step; only the latest of each flow
-	index   map[conntrack.Flow]int // in changes
-	in      message
-	out     []byte
+	changes  []conntrack.Event       // that wait for the end of the step; only the latest of each flow
+	index    map[conntrack.Flow]int  // in changes
+	uncopied map[conntrack.Flow]bool // connections that began in this step; if they also end in it, no peer is told
+	in       message
+	out      []byte
 }
 
 // New returns a replica that copies nothing yet. send broadcasts a message to the peers, which may miss it, and must not
 // keep the bytes. first is a random number: the peers tell by it that the stream has begun again.
 func New(k Kernel, send func([]byte), first uint64) *Replica {
-	return &Replica{kernel: k, send: send, number: first, ended: newEnded(), index: make(map[conntrack.Flow]int)}
+	return &Replica{kernel: k, send: send, number: first, ended: newEnded(), index: make(map[conntrack.Flow]int), uncopied: make(map[conntrack.Flow]bool)}
 }
 
 func (r *Replica) active() bool { return r.settings.Active == r.settings.Node }
@@ -180,7 +181,11 @@ func (r *Replica) WantsEvents() bool { return !r.active() || r.windowOpen() }
 func (r *Replica) readEvents() bool {
 	more, err := r.kernel.Events(stepEvents, func(ev conntrack.Event) {
 		switch {
-		case !r.mine(ev.Entry), ev.State == conntrack.SynSent: // the client repeats its SYN
+		case !r.mine(ev.Entry):
+		case ev.State == conntrack.SynSent: // needs no copy, since the client repeats its SYN
+			if _, waits := r.index[ev.Flow]; !waits && r.sender.caughtUp {
+				r.uncopied[ev.Flow] = true
+			}
 		case ev.Gone && !r.active():
 			r.follower.audit.hurried = r.follower.audit.hurried || r.follower.known.has(ev.Flow)
 		case ev.Gone && ev.State.Closed(): // the copy went at the close
@@ -223,9 +228,12 @@ func (r *Replica) flush() {
 	if r.active() {
 		k = kindChanges
 	}
-	r.sendAll(k, slices.DeleteFunc(r.changes, func(c conntrack.Event) bool { return c.Flow == conntrack.Flow{} }))
+	r.sendAll(k, slices.DeleteFunc(r.changes, func(c conntrack.Event) bool {
+		return c.Flow == conntrack.Flow{} || ends(c) && r.uncopied[c.Flow]
+	}))
 	r.changes = r.changes[:0]
 	clear(r.index)
+	clear(r.uncopied)
 }
 
 func (r *Replica) sendAll(k kind, changes []conntrack.Event) {

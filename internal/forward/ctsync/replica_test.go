@@ -18,6 +18,8 @@ var seeds = flag.Uint64("seeds", 50, "random schedules to try")
 func (c *cluster) traffic(k *fakeKernel) {
 	e := connection(c.rand.IntN(300), c.rand.IntN(2), c.rand.IntN(100))
 	switch have := k.entries[e.Flow]; {
+	case have == nil && !e.UDP && c.rand.IntN(2) == 0:
+		k.handshake(e)
 	case have == nil:
 		k.open(e)
 	case have.UDP || have.State.Closed() || c.rand.IntN(4) == 0:
@@ -100,6 +102,28 @@ func serving(t *testing.T, n int) (c *cluster, lb1, lb2, lb3 *node) {
 	}
 	c.wantCopies(lb1)
 	return c, lb1, lb2, lb3
+}
+
+func TestAConnectionThatEndsWithinAStepIsNotSent(t *testing.T) {
+	c, lb1, _, _ := serving(t, 0)
+	e := connection(0, 0, 0)
+	brief := func() {
+		lb1.table.handshake(e)
+		lb1.table.change(e.Flow, conntrack.TimeWait)
+		lb1.table.destroy(e.Flow)
+		c.run(time.Second)
+		c.wantCopies(lb1)
+	}
+	if brief(); lb1.Status().Sent != 0 {
+		t.Errorf("%d changes were sent", lb1.Status().Sent)
+	}
+
+	// The end of an earlier connection with the same ports must still arrive.
+	lb1.table.handshake(e)
+	c.run(time.Second)
+	c.wantCopies(lb1)
+	lb1.table.destroy(e.Flow)
+	brief()
 }
 
 func TestAPlannedSwitchThereAndBackLosesNoEntry(t *testing.T) {

@@ -2,18 +2,15 @@ package ctsync
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/forward/conntrack"
+	"github.com/tandem-lb/tandem/internal/sys/alarm"
 )
 
 const (
@@ -39,7 +36,7 @@ type Runner struct {
 
 	mu       sync.Mutex // protects what follows
 	settings Settings
-	bell     int // an eventfd that wakes Run; -1: it does not copy
+	bell     *alarm.Alarm // wakes Run; nil: it does not copy
 	state    status.Copies
 	lacks    bool
 }
@@ -51,7 +48,7 @@ type received struct {
 
 // NewRunner returns a runner without services.
 func NewRunner(log *slog.Logger) *Runner {
-	return &Runner{log: log, inbox: make(chan received, inboxSize), configured: make(chan struct{}, 1), bell: -1}
+	return &Runner{log: log, inbox: make(chan received, inboxSize), configured: make(chan struct{}, 1)}
 }
 
 // Configure sets what to copy.
@@ -76,7 +73,7 @@ func (r *Runner) Configure(s Settings) {
 func (r *Runner) Receive(from string, body []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.bell < 0 {
+	if r.bell == nil {
 		return
 	}
 	select {
@@ -88,9 +85,8 @@ func (r *Runner) Receive(from string, body []byte) {
 
 // ring wakes Run. The caller holds r.mu.
 func (r *Runner) ring() {
-	if r.bell >= 0 {
-		one := [8]byte{1} // any number but 0 wakes it; a counter that is full does, too
-		_, _ = unix.Write(r.bell, one[:])
+	if r.bell != nil {
+		r.bell.Ring()
 	}
 }
 
@@ -157,21 +153,19 @@ func (r *Runner) copy(ctx context.Context, send func([]byte)) error {
 		return err
 	}
 	defer events.Close()
-	bell, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
+	bell, err := alarm.New() // during a wait in poll(2), the runtime's monitor would wake up some sixty times
 	if err != nil {
-		return fmt.Errorf("eventfd: %w", err)
+		return err
 	}
-	defer unix.Close(bell)
+	defer bell.Close()
 	r.setBell(bell)
-	defer r.setBell(-1)
+	defer r.setBell(nil)
 
 	replica := New(kernel{table, events}, send, rand.Uint64())
 	defer replica.Close()
 	batch, batchFrom := time.NewTimer(batchPause), time.Time{}
 	defer batch.Stop()
 	for ctx.Err() == nil {
-		var count [8]byte
-		_, _ = unix.Read(bell, count[:]) // before the reasons for it are looked at
 		settings := r.current()
 		if len(settings.Services) == 0 {
 			break
@@ -199,21 +193,23 @@ func (r *Runner) copy(ctx context.Context, send func([]byte)) error {
 				continue
 			}
 		}
-		fds := []unix.PollFd{{Fd: int32(bell), Events: unix.POLLIN}, {Fd: -1, Events: unix.POLLIN}}
 		if replica.WantsEvents() {
-			fds[1].Fd = int32(events.FD())
+			if err := bell.WatchOnce(events.FD()); err != nil {
+				return err
+			}
 		}
-		if _, err := unix.Poll(fds, int(idleWait.Milliseconds())); err != nil && !errors.Is(err, unix.EINTR) {
-			return fmt.Errorf("poll: %w", err)
+		bell.Reset(idleWait)
+		if err := bell.Wait(); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-func (r *Runner) setBell(fd int) {
+func (r *Runner) setBell(bell *alarm.Alarm) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.bell = fd
+	r.bell = bell
 }
 
 // kernel is the real [Kernel].

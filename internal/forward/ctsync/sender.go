@@ -30,6 +30,9 @@ type sender struct {
 	beatAt time.Time
 	peers  map[string]*peer
 	hinted []conntrack.Entry // named by hints, and not answered yet
+	// caughtUp says that the followers know of no connection whose first event is still unread. An entry that was read from
+	// the table may be ahead of its events.
+	caughtUp bool
 
 	dump         Dump    // nil: no whole table is being sent
 	changed      flowSet // since the dump began; it may have older news of them
@@ -95,6 +98,7 @@ func (r *Replica) lead() (more bool) {
 	open := r.windowOpen()
 	if open {
 		if more = r.readEvents(); !more {
+			s.caughtUp = s.dump == nil && len(s.hinted) == 0
 			r.passOnHints()
 		}
 	}
@@ -141,6 +145,7 @@ func (r *Replica) beginTable() {
 		return
 	}
 	r.broadcast(message{kind: kindBegin})
+	s.caughtUp = false
 	s.dump, s.changed, s.begun, s.refreshAt = dump, newFlowSet(), r.number, r.now.Add(refreshInterval)
 }
 

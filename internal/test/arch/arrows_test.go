@@ -45,17 +45,16 @@ var parts = []part{
 	{"vip/viptest", imports("vip test/testenv"), "tests holders of addresses, and waits as all tests do"},
 
 	{
-		"internal/daemon/keeper", imports(`sys/iproute daemon/keeper/alarm daemon/keeper/children daemon/keeper/listen daemon/keeper/peers daemon/keeper/fault daemon/keeper/fence
+		"internal/daemon/keeper", imports(`sys/iproute sys/alarm daemon/keeper/children daemon/keeper/listen daemon/keeper/peers daemon/keeper/fault daemon/keeper/fence
 		daemon/keeper/readiness daemon/keeper/reload daemon/keeper/supervise daemon/keeper/vrrp daemon/ipc election vip config config/settings admin/status forward forward/ctsync forward/handover forward/dsr forward/nat forward/conntrack hook`),
 		"the privileged process: no gossip and no client's byte comes near it",
 	},
-	{"internal/daemon/keeper/alarm", nil, "wakes the loop"},
 	{"internal/daemon/keeper/children", imports("daemon/ipc admin/status"), "starts processes, and does not know what they are for"},
 	{"internal/daemon/keeper/fault", imports("sys/nft"), "a rehearsal cuts links by nftables batches"},
 	{"internal/daemon/keeper/fence", imports("sys/nft sys/rawudp"), "drops a VIP's packets after a time, and does not know who sets that time"},
 	{"internal/daemon/keeper/vrrp", nil, "speaks VRRP, and knows of the election only who is active"},
 	{"internal/daemon/keeper/listen", imports("daemon/ipc daemon/proxy/udp config/settings"), "opens sockets, and does not know who reads them"},
-	{"internal/daemon/keeper/peers", imports("election sys/rawudp daemon/ipc forward forward/handover forward/dsr daemon/keeper/alarm admin/status"), "carries messages between keepers, and does not act on them"},
+	{"internal/daemon/keeper/peers", imports("election sys/rawudp daemon/ipc forward forward/handover forward/dsr sys/alarm admin/status"), "carries messages between keepers, and does not act on them"},
 	{"internal/daemon/keeper/readiness", nil, "pure: the verdict depends only on the facts"},
 	{"internal/daemon/keeper/reload", imports("daemon/keeper/children daemon/keeper/readiness daemon/keeper/supervise daemon/ipc vip lbcore/route config config/settings admin/status"), "reads the file and changes the processes; the keeper changes itself"},
 	{"internal/daemon/keeper/supervise", imports("daemon/keeper/children daemon/keeper/listen daemon/keeper/readiness daemon/ipc config config/settings admin/status"), "owns the proxies, control and the runners, and knows nothing of the election"},
@@ -88,7 +87,7 @@ var parts = []part{
 	{"internal/forward/dsr", imports("sys/nft forward/slots forward/segment"), "tables towards backends; who gets a client is decided elsewhere"},
 	{"internal/forward/conntrack", nil, "reads and changes the kernel's connection tracking entries"},
 	{"internal/forward/nat", imports("sys/nft forward/slots forward/conntrack forward/handover"), "tables that translate addresses; which backends are up is decided elsewhere"},
-	{"internal/forward/ctsync", imports("forward/conntrack admin/status"), "copies those entries between balancers, by messages that others carry"},
+	{"internal/forward/ctsync", imports("sys/alarm forward/conntrack admin/status"), "copies those entries between balancers, by messages that others carry"},
 	{"internal/forward/segment", nil, "builds and reads TCP segments"},
 	{"internal/forward/slots", nil, "pure: which balancer a client belongs to depends on names and weights alone"},
 
@@ -124,6 +123,7 @@ var parts = []part{
 	{"internal/tools/shortname", imports("admin/api admin/status config"), "only reads what a balancer reports"},
 	{"internal/tools/webapp", nil, "an app as others write them"},
 
+	{"internal/sys/alarm", nil, "a leaf"},
 	{"internal/sys/backoff", nil, "a leaf"},
 	{"internal/sys/connlimit", nil, "a leaf"},
 	{"internal/sys/keytls", nil, "a leaf"},

@@ -17,7 +17,7 @@ import (
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
-	"github.com/tandem-lb/tandem/internal/daemon/keeper/alarm"
+	"github.com/tandem-lb/tandem/internal/sys/alarm"
 )
 
 // Max limits the peers that this node remembers, and the addresses that adverts go to.

@@ -1,4 +1,4 @@
-// Package alarm wakes the keeper's loop, with as few threads as possible, and notices when that was late.
+// Package alarm wakes a loop, with as few threads as possible, and notices when that was late.
 package alarm
 
 import (
@@ -97,6 +97,17 @@ func (a *Alarm) Watch(c syscall.RawConn, events uint32) error {
 		})
 	})
 	return errors.Join(closed, gone, failed)
+}
+
+// WatchOnce makes Wait return when fd can be read. After that, fd wakes no thread until the next call.
+func (a *Alarm) WatchOnce(fd int) (failed error) {
+	closed := a.waits.Control(func(epoll uintptr) {
+		ev := unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLONESHOT, Fd: int32(fd)}
+		if failed = unix.EpollCtl(int(epoll), unix.EPOLL_CTL_MOD, fd, &ev); failed == unix.ENOENT {
+			failed = unix.EpollCtl(int(epoll), unix.EPOLL_CTL_ADD, fd, &ev)
+		}
+	})
+	return errors.Join(closed, failed)
 }
 
 // Reset sets the alarm to go off in d, and replaces any earlier time. Only one goroutine at a time may call it.

@@ -122,3 +122,28 @@ func TestANudgeWakesTheGuards(t *testing.T) {
 		t.Error("the guards do not end")
 	}
 }
+
+func TestADescriptorWakesOnceForEachWatchOnce(t *testing.T) {
+	a, err := New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer a.Close()
+	readable, err := unix.Eventfd(1, unix.EFD_CLOEXEC)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(readable)
+	rings := func() (yes bool) {
+		a.waits.Control(func(fd uintptr) { yes = a.peek(fd) })
+		return yes
+	}
+	for range 2 {
+		if err := a.WatchOnce(readable); err != nil {
+			t.Fatal(err)
+		}
+		if first, second := rings(), rings(); !first || second {
+			t.Errorf("it rings: %v, and again: %v", first, second)
+		}
+	}
+}
