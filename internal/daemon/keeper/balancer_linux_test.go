@@ -42,6 +42,7 @@ type balancer struct {
 	front      port
 	off        bool // no keeper runs
 	proxyHangs bool
+	late       time.Duration   // what its adverts admit
 	facts      readiness.Facts // what other processes report
 
 	proxy    *children.Child
@@ -246,7 +247,7 @@ func (b *balancer) reconcileLink() {
 }
 
 func (b *balancer) advert() election.Heard {
-	return election.Heard{Node: b.node.name, Boot: b.boot, Addr: b.addr, Interval: b.machine.Interval(), Group: b.machine.Advert()}
+	return election.Heard{Node: b.node.name, Boot: b.boot, Addr: b.addr, Interval: b.machine.Interval(), Late: b.late, Group: b.machine.Advert()}
 }
 
 // send lets something arrive at the other balancer, if the path is open.
@@ -294,6 +295,11 @@ func (b *balancer) apply(actions []election.Action) {
 }
 
 func (b *balancer) ask(q election.Query) {
+	if other := b.other(); q.Round > 0 && q.Addr.IsValid() && other.front == (port{}) { // the nudge
+		if err := b.claimer.Solicit(b.site.t.Context(), q.Addr); err != nil {
+			b.site.t.Error(err)
+		}
+	}
 	for _, path := range []election.Path{election.PathDirect, election.PathRelay, election.PathWire} {
 		if q.Via&path == 0 || path == election.PathWire && b.site.owner != b.other() {
 			continue

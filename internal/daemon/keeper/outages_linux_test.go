@@ -287,6 +287,28 @@ func TestAKilledKeeperIsReplacedAfterOneRoundOfQuestions(t *testing.T) {
 	})
 }
 
+func TestLateAdvertsBuyTimeOnlyWhileTheKernelAnswers(t *testing.T) {
+	for _, tc := range []struct {
+		name  string
+		fault func(*balancer)
+		want  time.Duration
+	}{
+		{"the power is gone", (*balancer).losePower, 80 * ms},
+		{"only the keeper is silent", (*balancer).kill, 320 * ms},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newPair(t, "", 3, 0)
+			s.lb1.late = 100 * ms
+			heard := s.lb2.peers.HeardAt
+			s.until("lb1 sends an advert", func() bool { return s.lb2.peers.HeardAt != heard })
+			tc.fault(s.lb1)
+			if got := s.takeover().Truncate(ms); got != tc.want {
+				t.Errorf("%s: it takes %v, want %v", tc.name, got, tc.want)
+			}
+		})
+	}
+}
+
 // newPair returns a site at which lb1 has been active for long enough to have a history, and for phase more. It has just
 // sent an advert, which is the worst moment to fail.
 func newPair(t *testing.T, cluster string, hosts int, phase time.Duration) *site {
