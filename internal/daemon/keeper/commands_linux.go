@@ -11,6 +11,12 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
 
+// A handover is answered when the VIPs have moved. The drain has only begun then, and may still cut connections.
+const (
+	noneLost   = ", no connection was lost"
+	drainLimit = "proxied TCP sessions and WebSockets will be cut if they outlast proxy.drain_time"
+)
+
 // commands are handovers that operators wait for, by the number of the order. Maintenance also begins with one.
 type commands map[uint64]*command
 
@@ -49,6 +55,9 @@ func (os commands) done(g *group, a election.HandedOver, compared func(g *group,
 		return nil
 	}
 	delete(os, a.ID)
+	if strings.Contains(o.result, noneLost) {
+		o.result = join(o.result, drainLimit)
+	}
 	if o.end != nil {
 		return o.end(o.result, o.failed)
 	}
@@ -87,7 +96,7 @@ func (g *group) fateOfConnections(a election.HandedOver) string {
 	case test == nil || !test.Lossless:
 		return "; old connections are forwarded, but no self-test has shown that they arrive"
 	}
-	return ", no connection was lost"
+	return noneLost
 }
 
 // fateOfClients says if the new active lacks something that the former one served, or may do so.
@@ -166,7 +175,7 @@ func (l *loop) maintain(m *ipc.Maintain) {
 	default:
 		l.maintSince = time.Time{}
 		l.log.Info("maintenance has ended")
-		l.supervisor.Control.Send(&ipc.Outcome{ID: m.ID, Message: l.node.name + " is in service again; it can take over if the active balancer fails, or after 'tandem handover'"})
+		l.supervisor.Control.Send(&ipc.Outcome{ID: m.ID, Message: l.node.name + " is in service again; 'tandem status' shows whether it can take over"})
 	}
 }
 
