@@ -121,6 +121,22 @@ func TestAHandoverDoesNotPromiseToKeepLongSessions(t *testing.T) {
 	says(t, advice(c), "without loss", "!drain_time")
 	c.Nodes[0].Status.Frontends = []status.Frontend{{Current: 9, Tunnels: 2}, {Current: 4, Tunnels: 4}}
 	says(t, advice(c), "(6 now)", "proxy.drain_time", "First:tandem handover")
+	c.Nodes[1].Status.Groups[0].Peers = []status.Peer{{Node: "lb1", State: "active"}}
+	for _, c.Node = range []string{"lb1", "lb2"} {
+		says(t, fmt.Sprint(Findings(c)), "without loss, except", "(6 now)")
+	}
+}
+
+func TestNoHandoverIsPromisedToAPeerThatOnlyAnOlderReportHears(t *testing.T) {
+	c := pairOf("backup", "backup")
+	c.Nodes[1].Age = time.Second
+	c.Nodes[1].Status.Groups[0].Peers = []status.Peer{{Node: "lb3", State: "active"}}
+	g := c.Nodes[0].Group("default")
+	g.SelfTests = []status.SelfTest{{Peer: "lb3", Lossless: true}}
+	for silence, want := range map[time.Duration]string{0: "lb3", 1400 * time.Millisecond: "!lb3"} {
+		g.Peers = []status.Peer{{Node: "lb3", State: "active", HeardAgo: silence}}
+		says(t, fmt.Sprint(Handovers(c, c.Nodes[0], *g)), want)
+	}
 }
 
 func TestBackendsThatOnlyOneBalancerSeesDownAreNoOutage(t *testing.T) {

@@ -187,7 +187,7 @@ func (d *doctor) handovers(g status.Group) {
 	for _, t := range Handovers(d.c, d.own, g) {
 		switch {
 		case t.Lossless:
-			d.add("handover", Good, fmt.Sprintf("%s can be handed over to %s without loss", vipsOf(g), t.Peer), "", "")
+			d.add("handover", Good, fmt.Sprintf("%s can be handed over to %s without loss%s", vipsOf(g), t.Peer, ExceptTunnels(d.c, g.Name)), "", "")
 		case slices.Contains(g.SelfTests, t): // otherwise the peer lacks something, which is a trouble of its own
 			d.add("self-test", Warning, fmt.Sprintf("%s cannot be handed over to %s without loss: %s", vipsOf(g), t.Peer, cmp.Or(t.Why, "the test failed")),
 				"packets that the new active balancer forwards do not reach the old one", "allow forged source addresses between them (hypervisors: MAC spoofing, forged transmits), turn LRO off, and put both on one segment")

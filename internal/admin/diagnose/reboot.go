@@ -167,7 +167,7 @@ func lossOf(c status.Cluster, v status.NodeView, g status.Group, to string) stri
 		switch {
 		case t.Peer != to:
 		case t.Lossless:
-			return " without loss" + exceptTunnels(v.Status)
+			return " without loss" + ExceptTunnels(c, g.Name)
 		default:
 			return ", but not without breaking connections: " + t.Why
 		}
@@ -175,11 +175,16 @@ func lossOf(c status.Cluster, v status.NodeView, g status.Group, to string) stri
 	return "; whether that loses connections has not been tried yet"
 }
 
-// exceptTunnels names the connections that a draining proxy cannot ask to end, such as the sessions of a database.
-func exceptTunnels(s *status.Status) string {
+// ExceptTunnels returns the clause that must follow each promise of a lossless handover, or "". It counts the active
+// balancer's connections that a draining proxy cannot ask to end, such as the sessions of a database.
+func ExceptTunnels(c status.Cluster, group string) string {
 	var open int64
-	for _, f := range s.Frontends {
-		open += f.Tunnels
+	for _, node := range activeIn(c, group) {
+		if v, _ := c.Find(node); v.Fresh() {
+			for _, f := range v.Status.Frontends {
+				open += f.Tunnels
+			}
+		}
 	}
 	if open == 0 {
 		return ""

@@ -271,6 +271,9 @@ func Handovers(c status.Cluster, v status.NodeView, g status.Group) (all []statu
 		if slices.ContainsFunc(g.Peers, func(p status.Peer) bool { return p.Node != t.Peer && p.State == "draining" && v.Status.Hears(p) }) {
 			continue // until that one has finished its connections, the VIPs can only go back to it
 		}
+		if slices.ContainsFunc(g.Peers, func(p status.Peer) bool { return p.Node == t.Peer && !v.Status.Hears(p) }) {
+			continue // an older report of a third balancer may still have its adverts
+		}
 		if !serves && (!heard && !answers(c, g.Name, peer) || obstacleOf(c, g.Name, t.Peer).why != "") {
 			continue
 		}

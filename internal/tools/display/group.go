@@ -12,7 +12,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
-func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []status.SelfTest) {
+func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []status.SelfTest, exceptTunnels string) {
 	ink, now := color.To(w), s.At
 	active := g.Active
 	if m := g.Master(); m != nil && active == "" {
@@ -60,7 +60,7 @@ func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []statu
 	}
 	for _, t := range handovers {
 		if t.Lossless {
-			fmt.Fprintf(w, "  handover to %s: %s\n", t.Peer, ink.Green("lossless"))
+			fmt.Fprintf(w, "  handover to %s: %s%s\n", t.Peer, ink.Green("lossless"), exceptTunnels)
 		} else {
 			fmt.Fprintf(w, "  handover to %s: %s: %s\n", t.Peer, ink.Yellow("not lossless"), t.Why)
 		}

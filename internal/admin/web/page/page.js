@@ -182,7 +182,7 @@ function showNode(n, { v, g }) {
     ["election", `epoch ${g.epoch}, priority ${g.priority}, fitness ${g.fitness}`],
     ["answers ARP", `${[g.answers.ipv4, g.answers.ipv6].filter((a) => a && a !== "none").join(", ")}${g.answers.note ? ": " + g.answers.note : ""}, ${count(g.answers.given)} given`],
     ["spread", (g.spread?.carriers ?? []).map((c) => `${c.node} ${c.percent}% of new clients, ${counted(c.connections, "connection")}${c.why ? ` (${c.why})` : ""}`).join("; ")],
-    ["handover", test?.lossless ? `lossless to ${test.peer}` : ""],
+    ["handover", test?.lossless ? `lossless to ${test.peer}, for connections that end within proxy.drain_time` : ""],
     ["routers", (v.status.neighbours ?? []).filter((n) => n.up).map((n) => `${counted(n.routes, "VIP")} sent to ${n.addr}`).join("; ")],
     ["routes", g.routes?.state],
     ["clock", Math.abs(v.clock_offset) > Math.max(v.clock_exact, 5e6) ? `${duration(Math.abs(v.clock_offset))} ${v.clock_offset > 0 ? "ahead" : "behind"} (±${duration(v.clock_exact)})` : ""],
