@@ -3,6 +3,7 @@ package keeper
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -101,6 +102,20 @@ func prefixes(vips []config.VIP, group string) (all map[netip.Addr]int) {
 // ten seconds.
 const foreignFor = 25 * time.Second
 
+// isBalancerMAC reports whether a MAC is now known to be a peer's. When two balancers meet, the claim of one can arrive
+// before the other knows its MAC.
+func (g *group) isBalancerMAC(mac string) bool {
+	for _, peer := range g.peerAddrs {
+		for _, known := range peer.MACs {
+			if known.String() == mac {
+				return true
+			}
+		}
+	}
+	parsed, err := net.ParseMAC(mac)
+	return err == nil && g.segment.isPeer(parsed)
+}
+
 func (g *group) state(now time.Time) status.Group {
 	st, held := g.machine.Status(), g.claimer.Status()
 	out := status.Group{
@@ -114,7 +129,7 @@ func (g *group) state(now time.Time) status.Group {
 	out.Tickle, out.SelfTests = g.clients.state(), g.selfTester.results()
 	if why := st.Reason.Why; st.Active == "" && (why == election.WhyForeignOwner || why == election.WhyRetry) {
 		out.Foreign = st.Foreign
-	} else if now.Sub(g.foreignAt) < foreignFor && !g.vrrp.explains(g.foreignAt) {
+	} else if now.Sub(g.foreignAt) < foreignFor && !g.vrrp.explains(g.foreignAt) && !g.isBalancerMAC(g.foreign) {
 		out.Foreign = g.foreign
 	}
 	if g.vrrp.master != "" {

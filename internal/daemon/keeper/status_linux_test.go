@@ -2,10 +2,13 @@ package keeper
 
 import (
 	"errors"
+	"net"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/vip"
 )
 
@@ -34,6 +37,17 @@ func TestAgesStayRightWhenTheClockIsPutRight(t *testing.T) {
 		now := then.Add(10*time.Second + step)
 		if got := shiftedByClockStep(then, now, 10*time.Second).Sub(then); got != want {
 			t.Errorf("a step of %v moves the moment by %v, want %v", step, got, want)
+		}
+	}
+}
+
+func TestAPeerIsKnownByTheMACThatItAnswersWithOrNames(t *testing.T) {
+	g := someGroup()
+	g.segment.macs = map[netip.Addr]net.HardwareAddr{netip.MustParseAddr("192.0.2.2"): {2, 0, 0, 0, 0, 2}}
+	g.peerAddrs = map[peers.ID]*peers.PeerAddrs{{Node: "lb3"}: {MACs: []net.HardwareAddr{{2, 0, 0, 0, 0, 3}}}}
+	for mac, want := range map[string]bool{"02:00:00:00:00:02": true, "02:00:00:00:00:03": true, "02:00:00:00:00:07": false, "": false} {
+		if got := g.isBalancerMAC(mac); got != want {
+			t.Errorf("%q: %v, want %v", mac, got, want)
 		}
 	}
 }
