@@ -208,3 +208,35 @@ func TestWhyExplainsABalancerThatIsGone(t *testing.T) {
 	c.Nodes[1].Status, all = nil, nil
 	says(t, story("lb2"), "true lb2 has been stopped", "no report")
 }
+
+func TestAnEmptyPoolFromLabelsNeedsAContainer(t *testing.T) {
+	c := pair()
+	c.Nodes[0].Status.Pools = []status.Pool{{Name: "notes@docker"}}
+	says(t, advice(c), "start a container of the service notes", "!tandem agent", "![pool.")
+}
+
+const seesNoBackend = "it sees no backend up, but lb1 does"
+
+func TestTheDoctorRefersOnlyToTheDoctorOfAnotherHost(t *testing.T) {
+	c := pair()
+	c.Nodes[1].Status.Groups[0].CannotServe = seesNoBackend
+	says(t, fmt.Sprint(Findings(c)), "'tandem doctor' on lb2")
+	c.Node = "lb2"
+	c.Nodes[1].Status.Groups[0].Peers = []status.Peer{{Node: "lb3"}}
+	says(t, fmt.Sprint(Findings(c)), "no-spare", "gossip-closed", "!tandem doctor")
+}
+
+func TestALackOfBackendsIsTracedToItsCause(t *testing.T) {
+	c := pair()
+	lb2 := c.Nodes[1].Status
+	lb2.Groups[0].CannotServe, lb2.Pools[0].Present = seesNoBackend, "web1"
+	says(t, advice(c), seesNoBackend, "!present server")
+	lb2.Pools[0].Present = "static 192.168.42.21:5432"
+	says(t, advice(c), "lacks the present server web/192.168.42.21:5432", "!"+seesNoBackend)
+
+	addr := netip.MustParseAddr("192.168.42.12")
+	c.Nodes = c.Nodes[:1]
+	c.Nodes[0].Status.Groups[0].Peers = []status.Peer{{Node: "lb2", Addr: addr, State: "backup", CannotServe: seesNoBackend}}
+	c.Nodes[0].Status.Gossip.Strangers = []netip.Addr{addr}
+	says(t, fmt.Sprint(Of(c)[0]), "No spare", "same gossip.key")
+}

@@ -95,7 +95,25 @@ func (d *doctor) trouble(t Trouble) {
 	if rest, ok := strings.CutPrefix(what, "The "); ok {
 		what = "the " + rest
 	}
-	d.add(t.ID, level, what, kind.why, t.Do)
+	d.add(t.ID, level, what, kind.why, d.ownAdvice(t.Do))
+}
+
+const removeCause = "remove that cause; 'tandem status' shows when it is gone"
+
+// ownAdvice rewords a remedy that would send the doctor's reader to this same doctor.
+func (d *doctor) ownAdvice(do string) string {
+	for _, advice := range [][2]string{
+		{findCause(d.c.Node), removeCause},
+		{"tandem doctor, on " + d.c.Node, removeCause},
+		{"tandem doctor, on both", "tandem doctor, on that balancer"},
+		{"; tandem doctor looks for other causes", ""},
+		{": tandem doctor", " with sha256sum"},
+	} {
+		if rest, found := strings.CutSuffix(do, advice[0]); found {
+			return rest + advice[1]
+		}
+	}
+	return do
 }
 
 // hears reports whether the adverts of a balancer arrive in a group of a status.
@@ -171,7 +189,7 @@ func (d *doctor) group(g status.Group) {
 	}
 	if g.CannotServe != "" {
 		d.add("cannot-serve", Warning, fmt.Sprintf("this balancer cannot serve %s: %s", vipsOf(g), g.CannotServe),
-			"it cannot stand in for another one, and clients that reach it get no answer", "remove that cause; 'tandem status' shows when it is gone")
+			"it cannot stand in for another one, and clients that reach it get no answer", d.ownAdvice(cannotServe(d.c, g.Name, d.c.Node, g.CannotServe).do))
 	}
 	if g.Answers.IPv4 == "lease-only" || g.Answers.IPv4 == "none" && g.Answers.IPv6 == "lease-only" {
 		d.add("lease-only", Warning, fmt.Sprintf("the kernel answers ARP for %s: %s", vipsOf(g), g.Answers.Note),

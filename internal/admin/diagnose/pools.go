@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/config/settings"
 )
 
 // Missing returns how many more backends of a pool should be up, as one balancer sees it. Backends that were taken out
@@ -140,11 +141,18 @@ func (f *finder) backends() {
 	f.apps(outside)
 }
 
+// AddBackend says how a pool gets another backend.
+func AddBackend(pool string) string {
+	if service, labelled := strings.CutSuffix(pool, settings.LabelSuffix); labelled {
+		return fmt.Sprintf("start a container of the service %s; if one runs, see its health in 'docker ps', and run 'tandem doctor --docker' on its host", service)
+	}
+	return fmt.Sprintf("start 'tandem agent --pool %s' beside an app, or list its address in [pool.%[1]s]", pool)
+}
+
 // pool judges one pool, of which so many apps have failed or are outside. Those are reported by themselves.
 func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
 	all := len(p.up) + len(p.drained) + len(p.down)
-	start := fmt.Sprintf("start 'tandem agent --pool %s' beside an app, or list its address in [pool.%[1]s]", p.name)
-	t = Trouble{Bad: true, Do: start}
+	t = Trouble{Bad: true, Do: AddBackend(p.name)}
 	if len(p.down) > 0 {
 		t.Do = "tandem why " + quote(p.down[0])
 	}

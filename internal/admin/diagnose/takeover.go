@@ -43,7 +43,7 @@ func obstacleOf(c status.Cluster, group, node string) obstacle {
 		why := strings.TrimSuffix(cmp.Or(g.Why, g.Reason), ".")
 		return obstacle{why: fmt.Sprintf("%s is in state %s (%s)", node, g.State, why), do: "tandem why --node " + node}
 	case g.Unfit() != "":
-		return obstacle{why: node + " cannot serve: " + g.Unfit(), do: "remove that cause; 'tandem doctor' on " + node + " helps to find it"}
+		return cannotServe(c, group, node, g.Unfit())
 	case uncheckedWriter(v.Status) != "":
 		writer := uncheckedWriter(v.Status)
 		return obstacle{why: fmt.Sprintf("%s cannot check the present server %s, which another balancer sees up", node, writer), do: "tandem why " + quote(writer)}
@@ -53,6 +53,42 @@ func obstacleOf(c status.Cluster, group, node string) obstacle {
 		return obstacle{why: node + " is stopping, or is cut off from the network of the VIP", do: "tandem why --node " + node}
 	}
 	return obstacle{}
+}
+
+// cannotServe explains a balancer that its keeper calls unfit. A keeper only counts backends, so the reports are searched
+// for the reason why it has too few.
+func cannotServe(c status.Cluster, group, node, reason string) obstacle {
+	o := obstacle{why: node + " cannot serve: " + reason, do: findCause(node)}
+	if !strings.HasPrefix(reason, "it sees ") {
+		return o
+	}
+	if v, _ := c.Find(node); v.Fresh() && missingWriter(v.Status) != "" {
+		o.why = node + " cannot serve: it lacks the present server " + missingWriter(v.Status)
+		o.do = "give that pool the same backends on all balancers; change them separately from anything that needs a restart"
+	}
+	apart := func(peer string) bool {
+		v, _ := c.Find(peer)
+		return (node == c.Node || node == peer) && !v.Fresh() && hasOtherGossipKey(c, group, peer)
+	}
+	if slices.ContainsFunc(othersIn(c, group, c.Node), apart) {
+		o.do = sameGossipKey
+	}
+	return o
+}
+
+func findCause(node string) string {
+	return "remove that cause; 'tandem doctor' on " + node + " helps to find it"
+}
+
+// missingWriter returns POOL/BACKEND of a present server that the active balancer has chosen, and that is not in this
+// balancer's pool; "" if there is none.
+func missingWriter(s *status.Status) string {
+	for _, p := range s.Pools {
+		if p.Present != "" && p.MoreUp == 0 && !slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.ID == p.Present }) {
+			return p.Name + "/" + strings.TrimPrefix(p.Present, status.StaticPrefix)
+		}
+	}
+	return ""
 }
 
 // uncheckedWriter returns POOL/BACKEND of a present server that is down only for this balancer; "" if there is none. Alone,
@@ -103,7 +139,7 @@ func absence(c status.Cluster, group, node string) obstacle {
 	case v.Member == "left":
 		return obstacle{why: node + " has been stopped", do: "start Tandem on " + node}
 	case heard && advert.CannotServe != "":
-		return obstacle{why: node + " cannot serve: " + advert.CannotServe, do: "remove that cause; 'tandem doctor' on " + node + " helps to find it"}
+		return cannotServe(c, group, node, advert.CannotServe)
 	case heard && (advert.State == "fault" || v.Member == "failed"):
 		return obstacle{why: node + " is deaf: its adverts arrive, but it answers nothing", do: "look at the port, the cable and the firewall of " + node}
 	case v.Member == "failed":

@@ -102,7 +102,7 @@ var parts = []part{
 	{"internal/admin/status", nil, "the same between processes, on the control socket and in the metrics"},
 	{"internal/admin/api", imports("config/settings admin/status lbcore/route"), "the control socket; rules are passed as they are"},
 	{"internal/admin/web", nil, "the status page is handed what it shows"},
-	{"internal/admin/diagnose", imports("admin/status admin/timeline config membership"), "pure: interprets the status; it asks the schema which keys need a restart, and membership how apps are named"},
+	{"internal/admin/diagnose", imports("admin/status admin/timeline config config/settings membership"), "pure: interprets the status; it asks the schema which keys need a restart, and membership how apps are named"},
 	{"internal/admin/metrics", imports("admin/diagnose admin/status"), "shows to Prometheus what the status shows to people"},
 	{"internal/admin/timeline", imports("admin/status"), "stores what happened"},
 	{"internal/admin/haproxyapi", imports("config/settings admin/status admin/api lbcore/password"), "the status and the commands, in HAProxy's words"},

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/internal/tools/color"
@@ -162,7 +163,7 @@ func (l *BackendList) print(w io.Writer, c status.Cluster) error {
 	printSources(w, c)
 	fmt.Fprintln(w)
 	if len(l.Backends)+len(l.Outside) == 0 && len(l.pools) > 0 && !slices.ContainsFunc(c.Nodes, func(v status.NodeView) bool { return omittedBackends(v) > 0 }) {
-		_, err := fmt.Fprintf(w, "no backends; start 'tandem agent --pool %s' beside an app, or list its address in [pool.%s]\n", l.pools[0], l.pools[0])
+		_, err := fmt.Fprintf(w, "no backends; %s\n", diagnose.AddBackend(l.pools[0]))
 		return err
 	}
 	t := newTable(w, "POOL", "BACKEND", "ADDRESS", "STATE", "WEIGHT", "REQ/S", "ERR/S", "NOW", "WHY NO REQUESTS")
