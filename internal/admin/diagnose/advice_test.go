@@ -233,6 +233,8 @@ func TestALackOfBackendsIsTracedToItsCause(t *testing.T) {
 	says(t, advice(c), seesNoBackend, "!present server")
 	lb2.Pools[0].Present = "static 192.168.42.21:5432"
 	says(t, advice(c), "lacks the present server web/192.168.42.21:5432", "!"+seesNoBackend)
+	says(t, WhyNoSuccessor(Alone(lb2), "default"), "lb2 cannot serve: it lacks the present server", "separately")
+	says(t, WhyNoSuccessor(c, "default"), "!lb1")
 
 	addr := netip.MustParseAddr("192.168.42.12")
 	c.Nodes = c.Nodes[:1]

@@ -270,6 +270,15 @@ func HasSuccessor(c status.Cluster, group string) bool {
 	})
 }
 
+// WhyNoSuccessor says why the answering balancer could not take a group over, and what to do; "" if it could, or has it.
+func WhyNoSuccessor(c status.Cluster, group string) string {
+	o := obstacleOf(c, group, c.Node)
+	if o.why == "" || slices.Contains(activeIn(c, group), c.Node) {
+		return ""
+	}
+	return o.why + " (" + o.do + ")"
+}
+
 // lacks says what a balancer that could take over would not serve of another one's clients.
 func lacks(c status.Cluster, group string, from status.NodeView, node string) obstacle {
 	if !from.Fresh() {

@@ -2,6 +2,7 @@ package apply
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/ed25519"
 	"errors"
 	"fmt"
@@ -147,6 +148,7 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 			h.Active, h.Lossless = true, h.Lossless && g.Lossy == ""
 			h.Spare = h.Spare && diagnose.HasSuccessor(diagnose.Alone(st), g.Name)
 		}
+		h.Unfit = cmp.Or(h.Unfit, diagnose.WhyNoSuccessor(diagnose.Alone(st), g.Name))
 		if v := g.Votes; v != nil && len(next.cluster.Voters) > 0 {
 			h.Ready = h.Ready && slices.Contains(v.Ready(), st.Node) // its own voter has started
 			h.Needed = h.Needed || !diagnose.KeepsMajority(v, st.Node)

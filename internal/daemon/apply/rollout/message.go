@@ -82,6 +82,7 @@ type Health struct {
 	VIPs  []netip.Addr  `json:"vips,omitempty"`  // of its configuration
 	Open  []string      `json:"open,omitempty"`  // its connections, such as "2 connections at :5432"
 	Drain time.Duration `json:"drain,omitempty"` // how long a restart waits for them
+	Unfit string        `json:"unfit,omitempty"` // why it could not take over, as a clause that begins with its name
 }
 
 // faultsSince returns what is worse than before.

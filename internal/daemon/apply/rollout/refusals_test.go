@@ -38,3 +38,9 @@ func TestADryRunSaysThatNoBalancerCouldTakeOver(t *testing.T) {
 		t.Errorf("%v, %q", err, w.said)
 	}
 }
+
+func TestAVersionThatLeavesNoSpareIsUndoneWithTheReason(t *testing.T) {
+	if _, err := newWorld(t, 2).apply(0, "vip unfit"); err == nil || !strings.Contains(err.Error(), "lacks the present server") {
+		t.Error(err)
+	}
+}

@@ -61,6 +61,18 @@ func obstacle(own Health, peers []Response, sum string) string {
 	return ""
 }
 
+// whyUnfit returns the reasons for which peers cannot take over, each after a semicolon. Undoing a version may remove
+// them, so the status would not show them afterwards.
+func whyUnfit(peers []Response) string {
+	var b strings.Builder
+	for _, p := range peers {
+		if p.Health.Unfit != "" {
+			b.WriteString("; " + p.Health.Unfit)
+		}
+	}
+	return b.String()
+}
+
 // restartInTurn restarts this balancer if no other one does, and if its clients are served meanwhile. Backups go first.
 // A balancer says that it goes before it looks at the others for the last time, so two never go together.
 func (n *Node) restartInTurn(t *Trial) error {
@@ -80,7 +92,7 @@ func (n *Node) restartInTurn(t *Trial) error {
 		n.waitFor(what)
 		return nil
 	case t != nil && !forced && own.Active && !own.Spare: // going back is not refused
-		return errors.New("it must restart, and no other balancer can take over")
+		return errors.New("it must restart, and no other balancer can take over" + whyUnfit(peers))
 	case t != nil && !forced && own.Needed:
 		return errors.New("it must restart, and without its vote no balancer has a majority; bring the other voters back")
 	}

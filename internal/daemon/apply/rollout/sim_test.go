@@ -236,7 +236,10 @@ func (m *machine) Restart() {
 
 func (m *machine) Health() Health {
 	h := Health{Ready: m.runs(), Active: m.active, Lossless: true, Needed: m.w.everyVoteNeeded}
-	h.Spare = slices.ContainsFunc(m.w.machines, func(o *machine) bool { return o != m && o.looksFit() })
+	h.Spare = slices.ContainsFunc(m.w.machines, func(o *machine) bool { return o != m && o.looksFit() && !strings.Contains(o.inEffect, "unfit") })
+	if strings.Contains(m.inEffect, "unfit") {
+		h.Unfit = m.name + " lacks the present server"
+	}
 	if strings.Contains(m.inEffect, "empty") || m.w.now.Before(m.warmAt) {
 		h.Faults = []string{"the pool web has no backend that is up"}
 	}
