@@ -30,6 +30,7 @@ func newTimeline() *cobra.Command {
 		Long: `Show what happened on all balancers, or on --node alone, oldest first: which balancer took
 or lost the VIP, why, and how long each phase took; members that came and went; backends
 that went up and down; processes that were replaced or ended; commands of operators.
+A normal start is one line; --kind, --last, --watch and --json show its steps, too.
 
 You can ask any balancer: it asks the others. The first lines say which balancers have
 answered; of a dead one you see what it reported last. Times of all balancers are converted

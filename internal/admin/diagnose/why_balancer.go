@@ -2,7 +2,6 @@ package diagnose
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
@@ -38,9 +37,13 @@ func WhyBalancer(c status.Cluster, group, node string, all []status.Entry) (s st
 	if ok {
 		s.Sure = append(s.Sure, fmt.Sprintf("the last change that is known of it: %s. %s", last.Headline, last.Why))
 	}
-	s.Events = slices.DeleteFunc(slices.Clone(all), func(e status.Entry) bool {
-		return !(e.Kind == timeline.KindMember && e.Subject == node || e.Kind == timeline.KindState && e.Node == node)
-	})
+	steps := StartSteps(all)
+	s.Events = []status.Entry{}
+	for i, e := range all {
+		if !steps[i] && (e.Kind == timeline.KindMember && e.Subject == node || e.Kind == timeline.KindState && e.Node == node) {
+			s.Events = append(s.Events, e)
+		}
+	}
 	s.Events = s.Events[max(0, len(s.Events)-most):]
 	return s, true
 }

@@ -35,13 +35,14 @@ func WhyVIP(entries []status.Entry, group, node string) (s status.Story, ok bool
 			s.Took = append([]string{fmt.Sprintf("%v until %s was sure that it was cut off", round(c.Evidence.Silence), c.Node)}, s.Took...)
 		}
 	}
+	steps := StartSteps(entries)
 	is := 0 // index of e in the events
 	for i, o := range entries {
 		since := o.Time.Sub(e.Time)
 		switch {
 		case i == at:
 			is = len(s.Events)
-		case since < -before || since > after || !concerns(o, e):
+		case since < -before || since > after || steps[i] || !concerns(o, e):
 			continue
 		}
 		s.Events = append(s.Events, o)

@@ -23,6 +23,7 @@ func Timeline(ctx context.Context, w io.Writer, c *api.Client, q api.TimelineQue
 	shown := "" // which balancers answered when that was last printed
 	q.After = make(map[string]uint64)
 	last := q.Limit
+	brief := !watch && last == 0 && len(q.Kinds) == 0 // a normal start is one line
 	if watch {
 		q.Limit = 0 // the newest entry of each balancer must be known, since the next question is for those after it
 	}
@@ -44,9 +45,10 @@ func Timeline(ctx context.Context, w io.Writer, c *api.Client, q api.TimelineQue
 		if last > 0 {
 			older, last = len(t.Entries)-last, 0
 		}
+		steps := diagnose.StartSteps(t.Entries)
 		for i, e := range t.Entries {
 			q.After[e.Node] = max(q.After[e.Node], e.Seq)
-			if i < older {
+			if i < older || brief && steps[i] {
 				continue
 			}
 			if !asJSON {
