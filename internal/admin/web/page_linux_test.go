@@ -405,6 +405,7 @@ func TestThePageNamesTheVRRPPartnerThatHasTheVIP(t *testing.T) {
 func TestTheFirstScreenHasTheBackendsAndAStartIsOneEvent(t *testing.T) {
 	now := time.Date(2026, 11, 22, 15, 0, 0, 0, time.UTC)
 	started := now.Add(-time.Hour)
+	downtime := map[string]time.Duration{"lb1": 20 * time.Second, "lb2": 50 * time.Second} // lb2 was cut off for a while
 	node := func(name, state, peer string) object {
 		newest := []object{
 			{"kind": "state", "group": "default", "from": "init", "to": "backup", "reason": "started"},
@@ -424,7 +425,7 @@ func TestTheFirstScreenHasTheBackendsAndAStartIsOneEvent(t *testing.T) {
 			"groups": []object{{"name": "default", "vips": []string{"192.168.42.42"}, "state": state, "since": now, "reason": "no-active", "answers": object{}}},
 			"pools": []object{
 				{"name": "primary", "expected": 1, "policy": "roundrobin", "present": "db2", "backends": []object{{"id": "db1", "state": "down"}, {"id": "db2", "state": "up"}}},
-				{"name": "web", "backends": []object{{"id": "web1", "state": "up"}}},
+				{"name": "web", "backends": []object{{"id": "web1", "state": "up", "down_time": downtime[name]}}},
 			},
 		}}
 	}
@@ -443,6 +444,7 @@ func TestTheFirstScreenHasTheBackendsAndAStartIsOneEvent(t *testing.T) {
 	b.until(texts("#timeline .what"), "[web2 has failed |lb1 was started 1 backend came up|lb2 was started 1 backend came up]")
 	b.until(texts("#timeline .node-name"), "[lb1, lb2|lb1|lb2]")
 	b.until(texts("#pools .badge"), "[failed|up|up|down, as expected]")
+	b.until("String(parseFloat(document.querySelector('#pools tr.failed + tr').cells[13].textContent))", "20")
 	b.until(texts("#pools .about"), "[1 of 2 up|1 of 2 up · 1 expected · present server db2]")
 	b.until("String(document.querySelector('#pools tr.failed').getBoundingClientRect().bottom < innerHeight)", "true")
 

@@ -14,7 +14,7 @@ let last = null;
 
 const columns = [["backend", ""], ["state", ""], ["for", ""], ["last check", "wide"], ["requests/s", "r"], ["", "minor"], ["errors/s", "r"], ["p50", "r minor"], ["p99", "r minor"], ["under way", "r minor"],
   ["weight", "r minor"], ["requests", "r minor"], ["errors", "r minor"], ["downtime", "r minor"], ["", "steer"]];
-const caption = "Requests, errors and downtime are totals since the balancers were started. Latencies are those of the busiest balancer.";
+const caption = "Requests and errors are totals since the balancers were started. Downtime is the least that any balancer has seen since its start. Latencies are those of the busiest balancer.";
 
 // worst ranks states: what needs somebody comes first.
 const ranks = { failed: 0, down: 0, mixed: 1, maint: 2, drain: 3, up: 4, standby: 5 };
@@ -141,7 +141,7 @@ function showBackend(tr, { pool, id, at, state, seen }) {
   if (past.length > 60) past.shift();
   sparks.set(key, past);
   spark(tr.spark, past, `requests a second of ${id}, of late`);
-  const down = Math.max(...seen.map((s) => s.b.down_time ?? 0));
+  const down = Math.min(...seen.map((s) => s.b.down_time ?? 0)); // a balancer that was cut off saw every backend down
   const check = (seen.find((s) => s.b.why)?.b.why ?? "") || (state === "up" ? "" : b.reason || b.last_error) || (b.checked_at ? `good, ${duration(b.check_took)}` : "");
   text(tr.name, id.replace(/^static /, ""));
   text(tr.addr, tr.name.textContent === b.addr ? "" : b.addr);
