@@ -320,9 +320,12 @@ func (h *historyOutput) text(now time.Time) string {
 	case h.Trial != nil && h.ConfirmBy.IsZero():
 		newest = ""
 		write(*h.Trial, "(being applied)")
+	case h.Trial != nil && now.After(h.ConfirmBy):
+		newest = ""
+		write(*h.Trial, "(not confirmed in time, but not undone yet: see 'tandem status')")
 	case h.Trial != nil:
 		newest = ""
-		write(*h.Trial, fmt.Sprintf("(in effect, and undone in %v without 'tandem confirm')", max(0, h.ConfirmBy.Sub(now).Round(time.Second))))
+		write(*h.Trial, fmt.Sprintf("(in effect, and undone in %v without 'tandem confirm')", h.ConfirmBy.Sub(now).Round(time.Second)))
 	case h.ByHand:
 		newest = "(changed by hand on " + h.Node + " since then)"
 	case h.Changing:
