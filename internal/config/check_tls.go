@@ -261,7 +261,7 @@ func (f *files) pair(t text, cert *settings.Certificate, keyFile string) bool {
 	case leaf.NotBefore.After(now):
 		f.warn(t.At, fmt.Sprintf("the certificate in %s is not valid before %s: clients will refuse it until then", cert.File, formatDate(leaf.NotBefore)), "is this machine's clock right?")
 	case leaf.NotAfter.Before(now.Add(expiryWarning)):
-		f.warn(t.At, fmt.Sprintf("the certificate in %s expires on %s", cert.File, formatDate(leaf.NotAfter)), "renew it, then: tandem reload")
+		f.warn(t.At, fmt.Sprintf("the certificate in %s expires on %s", cert.File, formatDate(leaf.NotAfter)), "renew it, then: tandem apply (without apply = true: tandem reload)")
 	}
 	if len(leaf.DNSNames) == 0 {
 		f.warn(t.At, fmt.Sprintf("the certificate in %s names no host in its subjectAltName: browsers refuse it", cert.File), "get a new one that has it")
