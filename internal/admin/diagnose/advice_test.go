@@ -242,3 +242,12 @@ func TestALackOfBackendsIsTracedToItsCause(t *testing.T) {
 	c.Nodes[0].Status.Gossip.Strangers = []netip.Addr{addr}
 	says(t, fmt.Sprint(Of(c)[0]), "No spare", "same gossip.key")
 }
+
+func TestAnEarlierRestartIsNoPartOfAHandover(t *testing.T) {
+	story, _ := WhyVIP([]status.Entry{
+		{Time: noon, Node: "lb1", Kind: timeline.KindMember, Subject: "lb2", To: "left"},
+		{Time: noon.Add(time.Second), Node: "lb2", Kind: timeline.KindState, To: "backup", Reason: "started"},
+		{Time: noon.Add(15 * time.Second), Node: "lb1", Kind: timeline.KindState, To: "active", Reason: "handover", Peer: "lb2", Evidence: &status.Evidence{}},
+	}, "", "")
+	says(t, fmt.Sprint(story.Why, story.Sure), "lb2 handed the VIP over", "!shut down", "!gossip reported")
+}

@@ -49,7 +49,7 @@ func WhyVIP(entries []status.Entry, group, node string) (s status.Story, ok bool
 	}
 	s.Sure = evidence(e, s.Events)
 	if origin.Reason == "handover" && slices.ContainsFunc(s.Events, func(o status.Entry) bool {
-		return o.Kind == timeline.KindMember && o.Node == e.Node && o.Subject == e.Peer && e.Peer != "" && o.To == "left"
+		return o.Kind == timeline.KindMember && o.Node == e.Node && o.Subject == e.Peer && e.Peer != "" && o.To == "left" && !o.Time.Before(e.Time)
 	}) {
 		s.Why += " Then it was shut down."
 	}
@@ -330,8 +330,14 @@ func evidence(e status.Entry, around []status.Entry) []string {
 			out = append(out, strings.ReplaceAll(s, "this node", nodeOf(e)))
 		}
 	}
+	var peerStarted time.Time // what gossip said before that is about an earlier run
 	for _, o := range around {
-		if o.Kind == timeline.KindMember && o.Node == e.Node && o.Subject == e.Peer && (o.To == "failed" || o.To == "left") && e.Peer != "" {
+		if o.Node == e.Peer && o.Reason == "started" && o.Time.Before(e.Time) {
+			peerStarted = o.Time
+		}
+	}
+	for _, o := range around {
+		if o.Kind == timeline.KindMember && !o.Time.Before(peerStarted) && o.Node == e.Node && o.Subject == e.Peer && (o.To == "failed" || o.To == "left") && e.Peer != "" {
 			out = append(out, fmt.Sprintf("gossip reported %s as %s %v %s", o.Subject, o.To, round(max(o.Time.Sub(e.Time), e.Time.Sub(o.Time))), either(o.Time.After(e.Time), "later", "before")))
 		}
 		if o.Kind == timeline.KindCommand && movesVIP(o.Subject) && o.To == "asked" && !o.Time.After(e.Time.Add(time.Second)) {
