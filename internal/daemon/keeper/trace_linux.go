@@ -7,6 +7,7 @@ import (
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
 )
 
 // announced is an event: the first announcement of a claim was sent, or failed.
@@ -37,6 +38,8 @@ type trace struct {
 	decided    time.Time
 	claimed    time.Time
 	announcing time.Time // when the first announcement began; it may end before the change is reported
+	left       int       // connections that the drain waits for; those of other groups may be among them
+	cut        int       // what was left when the drain ended
 	signals    []signal
 	waiting    *ipc.Transition // the report that waits for its announcement
 	startNote  string          // how this keeper found the node, if not freshly started; only for the first changes
@@ -58,6 +61,8 @@ func (t *trace) recordEvent(ev election.Event, now time.Time) {
 		if t.rounds > 0 {
 			t.answers[ev.Path.String()]++
 		}
+	case election.Connections:
+		t.left = ev.Left
 	case election.Claimed:
 		t.claimed = now
 	case election.Gone:
@@ -109,6 +114,10 @@ func (t *trace) recordAction(a election.Action, m *election.Machine, now time.Ti
 		default:
 			t.rounds = a.Round
 		}
+	case election.ResumeProxy:
+		if a.Cut {
+			t.cut = t.left
+		}
 	case election.Probe:
 		t.decided = now
 	case election.Claim:
@@ -126,6 +135,9 @@ func (t *trace) changed(c election.Changed, st election.Status, interval time.Du
 		At: now, Group: st.Group, From: c.From.String(), To: c.To.String(),
 		Reason: c.Reason.Why.String(), Peer: c.Reason.Node, Detail: c.Reason.Detail, Epoch: c.Epoch,
 		Evidence: status.Evidence{Fitness: int(st.Fitness), PeerFitness: -1, Bare: !t.third},
+	}
+	if t.cut > 0 {
+		out.Detail = join(out.Detail, "the end of the drain cut up to "+plural.Count(t.cut, "open connection")+"; see proxy.drain_time")
 	}
 	if why := c.Reason.Why; t.startNote != "" && (why == election.WhyStarted || why == election.WhyNoActive) {
 		out.Evidence.Signals = append(out.Evidence.Signals, t.startNote)

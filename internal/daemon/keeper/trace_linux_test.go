@@ -249,3 +249,24 @@ func TestAReportWaitsForTheAnnouncementAndTimesIt(t *testing.T) {
 		t.Errorf("%d reports, with the phases %+v", len(reports.recent), report.Phases)
 	}
 }
+
+func TestATraceTellsWhatTheEndOfADrainCut(t *testing.T) {
+	for _, c := range []struct {
+		left int
+		cut  bool
+		want string
+	}{
+		{2, true, "the end of the drain cut up to 2 open connections; see proxy.drain_time"},
+		{0, true, ""},
+		{2, false, ""}, // the VIP has come back
+	} {
+		var tr trace
+		now := time.Unix(1000, 0)
+		tr.recordEvent(election.Connections{Left: 5}, now)
+		tr.recordEvent(election.Connections{Left: c.left}, now)
+		tr.recordAction(election.ResumeProxy{Cut: c.cut}, nil, now)
+		if got := tr.changed(election.Changed{From: election.Draining, To: election.Backup}, election.Status{}, time.Second, now).Detail; got != c.want {
+			t.Errorf("%+v: %q", c, got)
+		}
+	}
+}
