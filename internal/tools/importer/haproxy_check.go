@@ -245,6 +245,10 @@ func (p *proxy) httpCheck(d directive) (string, string) {
 	if became, note := p.otherCheck(d); became != "" {
 		return became, note
 	}
+	earlier := p.earlierSteps(d)
+	if w[1] == "send" && slices.Contains(earlier, "send") {
+		return Changed, "Tandem sends only the first request; with a second one on the same connection, the check fails in HAProxy 2.6"
+	}
 	var became, note string
 	switch w[1] {
 	case "expect":
@@ -256,10 +260,29 @@ func (p *proxy) httpCheck(d directive) (string, string) {
 	default:
 		return Left, "there is no such step in a check"
 	}
+	if became != Left && w[1] == "send" && slices.Contains(earlier, "expect") {
+		return Changed, note + "; an http-check expect comes before this request, so the check fails in HAProxy 2.6 and the servers are down; Tandem sends the request first, and uses the servers that pass"
+	}
 	if became != Left && p.dropsRequest(d) {
 		return Changed, strings.TrimPrefix(note+"; HAProxy 2.6 sends no request here, since this step replaces the check of defaults; Tandem sends the one in check.http", "; ")
 	}
 	return became, note
+}
+
+// earlierSteps returns the kinds of the http-check lines that come before a step in its section.
+func (p *proxy) earlierSteps(step directive) (kinds []string) {
+	for i, d := range p.body {
+		if i == p.own {
+			kinds = nil
+		}
+		if d.position == step.position {
+			break
+		}
+		if kind := optionOf(d.words, "http-check"); kind != "" {
+			kinds = append(kinds, kind)
+		}
+	}
+	return kinds
 }
 
 // dropsRequest reports whether a step stands in a section that describes no request of its own.

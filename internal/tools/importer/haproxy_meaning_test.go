@@ -179,6 +179,27 @@ func TestTheReportNamesACheckThatHAProxySendsWithoutItsRequest(t *testing.T) {
 	}
 }
 
+func TestTheReportNamesAnOrderOfStepsThatFailsInHAProxy(t *testing.T) {
+	const option, connect, send, expect = " option httpchk\n", " http-check connect\n", " http-check send uri /s\n", " http-check expect status 200\n"
+	for _, tc := range []struct {
+		defaults, own string
+		fails         bool
+	}{
+		{"", expect + send + option, true},
+		{"", connect + expect + send + option, true},
+		{"", send + send + option, true},
+		{"", send + expect + send + option, true},
+		{expect + send + option, "", true},
+		{"", send + expect + option, false},
+		{"", expect + option, false},
+		{"", option + send + expect + connect + send, false},
+		{expect + send + option, send, false},
+		{expect + send + option, option, false},
+	} {
+		checkNote(t, httpDefaults+tc.defaults+"listen web\n bind :80\n"+tc.own+" server a 10.0.0.1:80 check\n", "the check fails in HAProxy", tc.fails)
+	}
+}
+
 func TestACookieWithoutOptionsKeepsClientsSticky(t *testing.T) {
 	checkNote(t, httpDefaults+"listen web\n bind :80\n cookie S\n server a 10.0.0.1:80 cookie a\n", "sticky.cookie", true)
 }
