@@ -157,3 +157,20 @@ func TestTraefiksNetworkCountsWhereTheBalancersCanReachIt(t *testing.T) {
 		}
 	}
 }
+
+func TestAStoppedTraefikShowsWhereItsEntrypointIsPublished(t *testing.T) {
+	for bindings, want := range map[string]string{
+		`"80/tcp": [{"HostIp": "127.0.0.1"}], "80/udp": [{"HostIp": ""}]`: "127.0.0.1",
+		`"80/tcp": [{"HostIp": "127.0.0.1"}, {"HostIp": "10.8.0.1"}]`:     "10.8.0.1",
+		`"80/tcp": [{"HostIp": "127.0.0.1"}, {"HostIp": ""}]`:             "",
+		`"8080/tcp": [{"HostIp": "127.0.0.1"}]`:                           "",
+	} {
+		c, err := parseContainer([]byte(`{"Args": ["--entrypoints.web.address=:80"], "HostConfig": {"PortBindings": {` + bindings + `}}}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := c.static().Entrypoints[0].Bound; got != want {
+			t.Errorf("%s: it is bound to %q, want %q", bindings, got, want)
+		}
+	}
+}

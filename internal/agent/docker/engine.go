@@ -186,6 +186,8 @@ type Container struct {
 	Args       []string // of its program
 	Mounts     []string // paths in the container
 	TraefikEnv []string // its variables that begin with TRAEFIK_
+	// Bindings has the host's addresses for each published TCP port. Unlike Published, it is known while the container is stopped.
+	Bindings map[string][]netip.Addr
 }
 
 // Published is a port of the host that leads to a port of a container.
@@ -232,7 +234,10 @@ type inspected struct {
 		StopSignal   string
 		StopTimeout  *int // seconds
 	}
-	HostConfig      struct{ NetworkMode string }
+	HostConfig struct {
+		NetworkMode  string
+		PortBindings map[string][]struct{ HostIP string }
+	}
 	NetworkSettings struct {
 		Ports    map[string][]struct{ HostIP, HostPort string }
 		Networks map[string]*struct {
@@ -246,6 +251,22 @@ type inspected struct {
 	}
 }
 
+func (in *inspected) bindings() map[string][]netip.Addr {
+	if len(in.HostConfig.PortBindings) == 0 || in.HostConfig.NetworkMode == "host" {
+		return nil
+	}
+	all := map[string][]netip.Addr{}
+	for name, places := range in.HostConfig.PortBindings {
+		port, isTCP := strings.CutSuffix(name, "/tcp")
+		for _, p := range places {
+			if ip, err := netip.ParseAddr(cmp.Or(p.HostIP, "0.0.0.0")); err == nil && isTCP {
+				all[port] = append(all[port], ip)
+			}
+		}
+	}
+	return all
+}
+
 func parseContainer(data []byte) (Container, error) {
 	var in inspected
 	if err := json.Unmarshal(data, &in); err != nil {
@@ -255,7 +276,7 @@ func parseContainer(data []byte) (Container, error) {
 		ID: in.ID, Name: strings.TrimPrefix(in.Name, "/"), Labels: in.Config.Labels, Running: in.State.Running, Paused: in.State.Paused,
 		StopSignal: in.Config.StopSignal, HostNetwork: in.HostConfig.NetworkMode == "host",
 	}
-	c.Image, c.Args = in.Config.Image, in.Args
+	c.Image, c.Args, c.Bindings = in.Config.Image, in.Args, in.bindings()
 	if len(c.Args) < len(in.Config.Cmd) { // without an entrypoint, the first word of the command is not among them
 		c.Args = in.Config.Cmd
 	}

@@ -49,7 +49,9 @@ func (c Container) static() *traefik.Static {
 	hasFile := slices.ContainsFunc(c.Mounts, func(at string) bool {
 		return at == "/etc/traefik" || slices.Contains([]string{"traefik.yml", "traefik.yaml", "traefik.toml"}, path.Base(at))
 	})
-	return traefik.ReadStatic(c.Name, c.Args, c.TraefikEnv, isTraefikImage(c.Image), hasFile)
+	s := traefik.ReadStatic(c.Name, c.Args, c.TraefikEnv, isTraefikImage(c.Image), hasFile)
+	s.SetPublished(c.Bindings)
+	return s
 }
 
 // isTraefikImage reports whether an image is Traefik itself, and not another one of its makers, such as traefik/whoami.

@@ -46,7 +46,7 @@ func (t *translator) place(r *defined[router], all []*defined[router]) (places [
 				case rival == nil && static.TLS:
 					t.note(r.by[0], false, "only the command of the container %s gives the router %s TLS"+forgotten+"name its entrypoints in a label", from, r.is.name)
 				case rival == nil && !t.redirected(r.is):
-					t.note(r.by[0], false, "the router %s gets only plain HTTP, since it has no label for TLS and names no entrypoint; for HTTPS, add tls=true or entrypoints=web,websecure", r.is.name)
+					t.note(r.by[0], false, "the router %s "+onlyPlain+", since it has no label for TLS and names no entrypoint; for HTTPS, add tls=true or entrypoints=web,websecure", r.is.name)
 					continue
 				case rival == nil || rival.rule == r.is.rule:
 					continue
@@ -59,12 +59,15 @@ func (t *translator) place(r *defined[router], all []*defined[router]) (places [
 					p.problem = fmt.Sprintf(overTLS, rival.name)
 				}
 			}
+			t.keepPrivate(p)
 			places, plain = append(places, p), plain || !f.TLS
 		}
 	}
 	t.explain(r, listens, allowed)
 	return places
 }
+
+const onlyPlain = "gets only plain HTTP"
 
 const overTLS = "it has no label for TLS, and the router %s has one for that host; to serve HTTPS, too, say tls=true or name only that entrypoint"
 

@@ -2,6 +2,7 @@ package traefik
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
 )
@@ -9,7 +10,7 @@ import (
 // Preview is what balancers would make of some containers, if their frontends allowed all that the labels ask for.
 type Preview struct {
 	Result
-	Hosts       []string // that the routers name, sorted; "*" if one names none
+	Hosts       []string // that the routers of exposed containers name, sorted; "*" if one names none
 	Entrypoints []string // that they name, sorted
 	Static      *Static  // of the Traefik on the host; nil: none was found
 }
@@ -17,7 +18,11 @@ type Preview struct {
 // Try returns a [Preview]. Its frontends are called "http" and "https".
 func Try(containers []Container) (p Preview) {
 	secure := map[string]bool{"websecure": true, "https": true}
+	cfg := settings.Labels{ExposedByDefault: true}
 	for _, c := range containers {
+		if !c.Exposed(cfg) {
+			continue
+		}
 		for _, e := range c.Static.entrypoints() {
 			secure[e.Name] = secure[e.Name] || e.TLS
 		}
@@ -25,6 +30,9 @@ func Try(containers []Container) (p Preview) {
 			p.Entrypoints = append(p.Entrypoints, r.entrypoints...)
 			if r.tls && len(r.entrypoints) == 1 {
 				secure[r.entrypoints[0]] = true
+			}
+			if c.Static != nil && c.Static.Excludes != "" {
+				continue
 			}
 			for _, m := range r.matches {
 				if p.Hosts = append(p.Hosts, m.Hosts...); len(m.Hosts) == 0 {
@@ -38,6 +46,9 @@ func Try(containers []Container) (p Preview) {
 		entrypoints := slices.DeleteFunc(append([]string{"web", "http", "websecure", "https"}, p.Entrypoints...), func(e string) bool { return secure[e] != tls })
 		return settings.Routes{Frontend: name, TLS: tls, Labels: &settings.FrontendLabels{Hosts: []string{"*"}, Entrypoints: entrypoints, FreeHeaders: maxHeaders}}
 	}
-	p.Result = Translate(settings.Labels{ExposedByDefault: true}, []settings.Routes{frontend("http", false), frontend("https", true)}, containers)
+	p.Result = Translate(cfg, []settings.Routes{frontend("http", false), frontend("https", true)}, containers)
+	for i, n := range p.Notes { // the real frontends are not known
+		p.Notes[i].Text = strings.Replace(n.Text, onlyPlain, "gets HTTPS only if no frontend without TLS has its host in label_hosts", 1)
+	}
 	return p
 }

@@ -17,7 +17,7 @@ import (
 type Static struct {
 	From        string       `json:"from"`                  // Traefik's container
 	Hides       bool         `json:"hides,omitempty"`       // containers without traefik.enable=true
-	Entrypoints []Entrypoint `json:"entrypoints,omitempty"` // sorted; those without settings only if another one protects
+	Entrypoints []Entrypoint `json:"entrypoints,omitempty"` // sorted
 	// Excludes says why a container gets no route from Traefik; see [Static.For].
 	Excludes string `json:"excludes,omitempty"`
 
@@ -30,6 +30,7 @@ type Static struct {
 type Entrypoint struct {
 	Name        string   `json:"name"`
 	Port        string   `json:"port,omitempty"`
+	Bound       string   `json:"bound,omitempty"` // the address on which it listens or is published; empty: all
 	Middlewares []string `json:"middlewares,omitempty"`
 	TLS         bool     `json:"tls,omitempty"`
 	TLSOptions  string   `json:"tls_options,omitempty"`
@@ -37,7 +38,9 @@ type Entrypoint struct {
 	Default     bool     `json:"default,omitempty"`   // routers that name no entrypoint get only those with this
 }
 
-func (e Entrypoint) protects() bool { return len(e.Middlewares) > 0 || e.TLSOptions != "" }
+func (e Entrypoint) protects() bool {
+	return len(e.Middlewares) > 0 || e.TLSOptions != "" || e.Bound != ""
+}
 
 // forgotten joins what only Traefik's container says and what to do about it, in a note.
 const forgotten = "; once that container is gone, this ends with the agent's next start, so "
@@ -70,10 +73,6 @@ func ReadStatic(container string, args, env []string, isTraefik, hasFile bool) *
 		if parts := strings.SplitN(key, ".", 3); len(parts) == 3 && parts[0] == "entrypoints" {
 			s.setOption(parts[1], parts[2], options[key])
 		}
-	}
-	// An entrypoint without settings only shows that the protection of another one is not meant for its frontend.
-	if !slices.ContainsFunc(s.Entrypoints, Entrypoint.protects) || len(s.Entrypoints) > maxEntrypoints {
-		s.Entrypoints = slices.DeleteFunc(s.Entrypoints, func(e Entrypoint) bool { return len(e.Middlewares) == 0 && !e.TLS && !e.Redirects && !e.Default })
 	}
 	return s
 }
@@ -120,6 +119,7 @@ func (s *Static) setOption(name, key, value string) {
 	switch {
 	case key == "address":
 		e.Port = strings.TrimSuffix(value[strings.LastIndex(value, ":")+1:], "/tcp")
+		e.Bound = boundHost(value)
 	case key == "asdefault":
 		e.Default = on
 	case key == "http.middlewares":
@@ -143,6 +143,10 @@ func (s *Static) For(labels map[string]string) *Static {
 		return nil
 	}
 	own := Static{From: s.From, Hides: s.Hides, Entrypoints: s.Entrypoints}
+	// An entrypoint without settings only shows that the protection of another one is not meant for its frontend.
+	if !slices.ContainsFunc(s.Entrypoints, Entrypoint.protects) || len(s.Entrypoints) > maxEntrypoints {
+		own.Entrypoints = slices.DeleteFunc(slices.Clone(s.Entrypoints), func(e Entrypoint) bool { return !e.protects() && !e.TLS && !e.Redirects && !e.Default })
+	}
 	switch m := oneLabel.FindStringSubmatch(s.constraints); {
 	case s.constraints == "":
 	case m == nil:
@@ -182,6 +186,7 @@ func (t *translator) staticOn(r *defined[router], f *settings.Routes) (sum Entry
 		return names(f) || !slices.ContainsFunc(t.frontends, names) && e.Port == map[bool]string{false: "80", true: "443"}[f.TLS]
 	}
 	onAll := len(r.is.entrypoints) == 0
+	var bounds []string
 	for _, c := range r.by {
 		unmatched := !slices.ContainsFunc(c.Static.entrypoints(), standsFor)
 		for _, e := range c.Static.entrypoints() {
@@ -192,8 +197,12 @@ func (t *translator) staticOn(r *defined[router], f *settings.Routes) (sum Entry
 			}
 			from, sum.TLSOptions = c.Static.From, cmp.Or(sum.TLSOptions, e.TLSOptions)
 			sum.Middlewares = withMissing(sum.Middlewares, e.Middlewares)
+			if !e.Redirects {
+				bounds = append(bounds, e.Bound)
+			}
 		}
 	}
+	sum.Bound = widest(bounds)
 	return sum, from
 }
 

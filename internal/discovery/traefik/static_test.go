@@ -2,6 +2,7 @@ package traefik
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -47,6 +48,11 @@ func TestProtectionInTraefiksCommandHolds(t *testing.T) {
 		{"--entrypoints.inside.asdefault", "", "http://a.x/", "no rule", "the entrypoint inside"},
 		{"--entrypoints.web.http.redirections.entrypoint.to=websecure", "", "http://a.x/", "no rule", "redirect = \"https\""},
 		{"--entrypoints.websecure.http.tls", "", "https://a.x/", "open", "name its entrypoints in a label"},
+		{"--entrypoints.web.address=127.0.0.1:80", "", "http://a.x/", "404", "only at 127.0.0.1"},
+		{"--entrypoints.in.address=localhost:81/tcp", "", "http://a.x/", "404", "allow of the frontend http"},
+		{"--entrypoints.web.address=[::1]:80 --entrypoints.websecure.address=:443", "r.a.entrypoints=web", "http://a.x/", "404", "only at ::1"},
+		{"--entrypoints.in.address=127.0.0.1:81 --entrypoints.out.address=0.0.0.0:82", "", "http://a.x/", "open", "plain HTTP"},
+		{"--entrypoints.web.address=10.8.0.1:80", "", "http://a.x/", "open", "only at 10.8.0.1"},
 		{"", "", "https://a.x/", "no rule", "only plain HTTP"},
 		{"", "r.A.middlewares=gate", "http://a.x/", "gate@docker", ""}, // Traefik joins names without regard to case
 	} {
@@ -75,6 +81,34 @@ func TestAPreviewKnowsTheUsualEntrypointsOnAnyPort(t *testing.T) {
 	}
 	if fmt.Sprint(got) != "map[http:[] https:[gate]]" {
 		t.Errorf("the middlewares are %v", got)
+	}
+}
+
+func TestAFrontendWithAllowServesAPrivateEntrypoint(t *testing.T) {
+	with := frontends()
+	with[0].Allow = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+	r := Translate(defaults, with, behind(t, "--entrypoints.web.address=127.0.0.1:80", container("app", "r.a.rule=Host('a.x')\nr.a.entrypoints=web")))
+	if len(r.Served) != 1 || len(r.Notes) > 0 {
+		t.Errorf("%+v, %v", r.Served, r.Notes)
+	}
+}
+
+func TestAPreviewSuggestsOnlyTheHostsThatTraefikServes(t *testing.T) {
+	for command, label := range map[string]string{
+		"": "traefik.enable=false",
+		"--providers.docker.exposedbydefault=false":                     "",
+		"--providers.docker.constraints=Label(`traefik.enable`,`true`)": "",
+	} {
+		p := Try(behind(t, command, container("a", "r.a.rule=Host('a.x')\ntraefik.enable=true"), container("b", "r.b.rule=Host('b.x')\n"+label)))
+		if fmt.Sprint(p.Hosts) != "[a.x]" {
+			t.Errorf("%s%s: the hosts are %v", command, label, p.Hosts)
+		}
+	}
+}
+
+func TestAPreviewSaysThatHTTPSDependsOnTheFrontends(t *testing.T) {
+	if p := Try([]Container{container("a", "r.a.rule=Host('a.x')")}); !strings.Contains(fmt.Sprint(p.Notes), "gets HTTPS only if no frontend without TLS") {
+		t.Errorf("the notes are %v", p.Notes)
 	}
 }
 

@@ -38,8 +38,10 @@ func DockerFindings(ctx context.Context, socket, advertise string) []doctor.Find
 			Fix: "docker run --label tandem.pool=web …",
 		})
 	}
-	if len(preview.Hosts) > 0 {
+	if len(preview.Hosts) > 0 || preview.Static != nil {
 		found = append(found, staticFindings(preview.Static)...)
+	}
+	if len(preview.Hosts) > 0 {
 		fix := fmt.Sprintf("allow their hosts in a [[frontend]]: label_hosts = %s", tomlList(preview.Hosts))
 		if odd := slices.DeleteFunc(preview.Entrypoints, func(e string) bool { return slices.Contains([]string{"web", "http", "websecure", "https"}, e) }); len(odd) > 0 {
 			fix += fmt.Sprintf("\nand give each of these to the frontend that it stands for: entrypoints = %s", tomlList(odd))
@@ -62,8 +64,8 @@ func staticFindings(s *traefik.Static) (found []doctor.Finding) {
 		}
 		return []doctor.Finding{{
 			ID: "traefik-static-unknown", Level: doctor.Warning, What: what,
-			Why: "It may protect apps: by the middlewares, TLS options and redirections of an entrypoint, by exposedByDefault and by constraints. The findings above leave that out.",
-			Fix: "look for these there; label_middlewares and redirect of a [[frontend]], [frontend.tls] and labels.exposed_by_default do the same",
+			Why: "It may protect apps: by the address, middlewares, TLS options and redirections of an entrypoint, by exposedByDefault and by constraints. The findings above leave that out.",
+			Fix: "look for these there; allow, label_middlewares and redirect of a [[frontend]], [frontend.tls] and labels.exposed_by_default do the same",
 		}}
 	}
 	add := func(fix, format string, args ...any) {
@@ -84,6 +86,12 @@ func staticFindings(s *traefik.Static) (found []doctor.Finding) {
 	for _, e := range s.Entrypoints {
 		if len(e.Middlewares) > 0 {
 			add("in its [[frontend]]: label_middlewares = "+tomlList(e.Middlewares), "all routers of the entrypoint %s get the middlewares %s.", e.Name, strings.Join(e.Middlewares, ", "))
+		}
+		if e.Bound != "" {
+			found = append(found, doctor.Finding{
+				ID: "traefik-static", Level: doctor.Warning, What: fmt.Sprintf("In the container %s, the entrypoint %s can be reached only at %s.", s.From, e.Name, e.Bound),
+				Why: "A frontend serves all clients that reach the VIP.", Fix: "if that address keeps its routers private, list their clients in allow of its [[frontend]]",
+			})
 		}
 		if e.TLSOptions != "" {
 			add("set the same in [frontend.tls]", "the entrypoint %s has the TLS options %s.", e.Name, e.TLSOptions)
