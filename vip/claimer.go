@@ -50,7 +50,7 @@ type Claimer struct {
 	mustIntroduce bool
 	peers         []net.HardwareAddr
 	strangers     map[netip.Addr]net.HardwareAddr // hosts that have answered for addresses of the group, and are no peers
-	peerHeld      bool                            // a peer has claimed an address of the group
+	peerHeld      bool                            // a peer has claimed an address of the group, or ExpectTakeover was called
 	muted         bool                            // Muter was asked, and st.IPv4.Mode and st.IPv6.Mode are valid
 	lastPong      time.Time                       // when the listener was last alive
 	// drainUntil is when the kernel removes the addresses of a draining node. Zero: it does not

@@ -65,10 +65,16 @@ func (c *Claimer) refuseTaken(ctx context.Context) error {
 // notePeersClaim records that a peer has an address of the group, if that is who has claimed one.
 func (c *Claimer) notePeersClaim(mac net.HardwareAddr) {
 	if c.isPeer(mac) {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.peerHeld = true
+		c.ExpectTakeover()
 	}
+}
+
+// ExpectTakeover says that the group's addresses belong to a host from which this node may take them, although it is no peer,
+// such as a VRRP router. With Config.SkipTaken, Claim then succeeds even if that host still answers for all of them.
+func (c *Claimer) ExpectTakeover() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.peerHeld = true
 }
 
 // takenLocked returns the addresses that are left to other hosts. There are none if that would be the whole group: see

@@ -13,6 +13,7 @@ const VRRPTarget = "keepalived"
 type VRRP struct {
 	ID       uint8        `json:"id"`
 	Version  int          `json:"version"`
+	Addrs    []netip.Addr `json:"addrs,omitempty"`   // that its adverts list
 	Priority uint8        `json:"priority"`          // that this balancer advertises, or would
 	Partner  *VRRPPartner `json:"partner,omitempty"` // missing if none was heard; a backup sends nothing
 	Error    string       `json:"error,omitempty"`   // why adverts cannot be sent or received

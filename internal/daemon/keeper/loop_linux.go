@@ -506,6 +506,7 @@ func (l *loop) handleAdvert(n peers.Datagram) {
 // handleLinked tells the machines which peers have a channel to this node.
 func (l *loop) handleLinked(ev election.Linked) {
 	l.applier.links++
+	l.resendVRRPSources()
 	l.peerServices.sentAt, l.poolViews.sentAt = time.Time{}, time.Time{}
 	if ev.Up || !l.peers.Connected(peers.ID{Node: ev.Node, Boot: ev.Boot}) { // otherwise there is another connection
 		l.stepAll(ev)

@@ -2,6 +2,7 @@ package keeper
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"net/netip"
 	"slices"
@@ -92,7 +93,7 @@ func (v *virtualRouters) sources() string {
 
 func (v *virtualRouters) state(now time.Time) (all []status.VRRP) {
 	for _, r := range v.all {
-		s := status.VRRP{ID: r.cfg.ID, Version: r.cfg.Version, Priority: r.Priority()}
+		s := status.VRRP{ID: r.cfg.ID, Version: r.cfg.Version, Addrs: r.cfg.Addrs, Priority: r.Priority()}
 		if p, master := r.Partner(); p.Addr.IsValid() {
 			s.Partner = &status.VRRPPartner{Addr: p.Addr, Priority: p.Priority, HeardAgo: now.Sub(p.HeardAt), Master: master, Mismatch: p.Mismatch, Deaf: p.Deaf}
 		}
@@ -160,6 +161,15 @@ func (g *group) isBalancer(addr netip.Addr) bool {
 	})
 }
 
+// resendVRRPSources makes the readiness due at once. Until a new peer has it, it may take this node's adverts for the partner's.
+func (l *loop) resendVRRPSources() {
+	for _, g := range l.groups {
+		if len(g.vrrp.all) > 0 {
+			g.readiness.sentAt = time.Time{}
+		}
+	}
+}
+
 // balancers returns what the virtual routers must know of the election and the readiness.
 func (l *loop) balancers(g *group) vrrp.Balancers {
 	st, v := g.machine.Status(), g.readiness.verdict
@@ -191,6 +201,7 @@ func (l *loop) reconcileVRRP(g *group, now time.Time) {
 	v.mustProbe = v.mustProbe && len(v.all) > 0 || was != "" && len(v.all) == 0 // without its table, the partner is a stranger
 	if v.master != was {
 		l.changed = true
+		g.claimer.ExpectTakeover()
 		g.log.Info("the VRRP partner's state changed", "partner", cmp.Or(v.master, was), "has_the_vips", v.master != "")
 	}
 }
@@ -205,10 +216,23 @@ func (l *loop) probeForPartner(g *group) {
 
 // explains reports whether a host that claimed a VIP at that time was a partner that advertised.
 func (v *virtualRouters) explains(claimed time.Time) bool {
-	return slices.ContainsFunc(v.all, func(r *virtualRouter) bool {
-		p, _ := r.Partner()
-		return p.Addr.IsValid() && claimed.Sub(p.HeardAt) < p.Interval+time.Second
-	})
+	return slices.ContainsFunc(v.all, func(r *virtualRouter) bool { return r.Explains(claimed) })
+}
+
+// askForVIPs asks the segment for those of the addresses that are on the group's interface. The claimer takes an answer as
+// a conflict, which it reports and defends the address against.
+func (g *group) askForVIPs(addrs []netip.Addr) {
+	g.enqueue(func(ctx context.Context) event {
+		for _, addr := range addrs {
+			if !slices.Contains(g.vips, addr) {
+				continue
+			}
+			if err := g.wire.Ask(ctx, addr); err != nil {
+				g.log.Debug("the segment could not be asked for a VIP", "err", err)
+			}
+		}
+		return nil
+	}, "ask for the VIPs")
 }
 
 func (l *loop) stepRouter(g *group, r *virtualRouter, own vrrp.Balancers, now time.Time) {
@@ -221,6 +245,9 @@ func (l *loop) stepRouter(g *group, r *virtualRouter, own vrrp.Balancers, now ti
 	}
 	if out.Announce {
 		g.startAction(election.Announce{})
+	}
+	if out.Ask && !g.movedByHook {
+		g.askForVIPs(r.cfg.Addrs)
 	}
 	if out.Handover != nil {
 		l.routerHandedOver(g, out.Handover.Err)

@@ -22,6 +22,8 @@ const (
 	minClaimTime = 3 * time.Second
 	// minContest is how long a partner may go on advertising at least, before it counts as deaf.
 	minContest = 500 * time.Millisecond
+	// askInterval is how often the active balancer looks for addresses that a silent partner has left on its host.
+	askInterval = 10 * time.Second
 )
 
 // Ability is how well a balancer could serve.
@@ -56,6 +58,7 @@ type Partner struct {
 type Output struct {
 	Send     *Advert
 	Announce bool      // the partner may have drawn clients to itself, so announce the VIPs again
+	Ask      bool      // ask the segment who else has the VIPs, since a partner that is killed or frozen keeps them in silence
 	Handover *Handover // the operator's handover has ended
 }
 
@@ -73,10 +76,12 @@ type Router struct {
 
 	claimFrom time.Time // when this balancer began to advertise without having the VIPs; zero: it does not
 	raised    bool      // an operator has moved the VIPs to the balancers
+	reminds   bool      // another balancer advertises without knowing that, as after its restart
 
 	advertising   bool
 	sent          uint8 // the priority of the last advert
 	advertDue     time.Time
+	askDue        time.Time
 	announcements int  // how many of the next adverts go with an announcement
 	outranked     bool // it has just lost the VIPs to a better partner, and owes it a last advert
 
@@ -95,6 +100,11 @@ func (r *Router) Partner() (p Partner, master bool) { return r.partner, !r.maste
 // Bars reports whether this balancer must neither have nor claim the VIPs.
 func (r *Router) Bars(now time.Time) bool {
 	return !r.masterTill.IsZero() || !r.claimFrom.IsZero() && now.Before(r.claimFrom.Add(releaseTime))
+}
+
+// Explains reports whether a host that claimed a VIP at that time was the partner, while it still advertised.
+func (r *Router) Explains(claimed time.Time) bool {
+	return r.partner.Addr.IsValid() && claimed.Sub(r.partner.HeardAt) < r.partner.Interval+time.Second
 }
 
 // Priority returns the priority of this balancer's adverts.
@@ -116,9 +126,8 @@ func (r *Router) ReceiveFromBalancer(now time.Time, a Advert) {
 		r.tolerate, r.advertDue = true, now
 	default:
 		r.tolerate = false
-		if !r.own.Active && r.handover.kind != taking {
-			r.raised = a.Priority == afterHandover
-		}
+		r.raised = r.raised || a.Priority == afterHandover
+		r.reminds = r.raised && a.Priority != afterHandover && a.Priority != lastResort
 		if a.Priority > r.partner.Priority && r.partner.Mismatch == "" && !r.partner.Deaf && !r.masterTill.IsZero() {
 			r.masterTill, r.claimFrom = time.Time{}, now // whichever balancer the election prefers may claim
 		}
@@ -230,11 +239,18 @@ func (r *Router) Step(now time.Time, own Balancers) (out Output) {
 		out.Announce, r.announcements = own.Active && r.announcements > 0, max(0, r.announcements-1)
 	case !advertises && r.advertising && (r.handover.kind == giving || !own.PeerActive && !own.PeerFit):
 		out.Send = new(r.cfg.advert(resigned))
+	case r.reminds && r.raised && own.PeerActive && r.masterTill.IsZero():
+		out.Send = new(r.cfg.advert(afterHandover))
 	case r.outranked && !r.outranksPartner():
 		// After a partition the partner does not know that clients have left it. A lower advert makes it announce the VIPs.
 		out.Send = new(r.cfg.advert(r.Priority()))
 	}
-	r.advertising, r.outranked = advertises, false
+	r.advertising, r.outranked, r.reminds = advertises, false, false
+	if !own.Active || r.Explains(now) {
+		r.askDue = time.Time{}
+	} else if !now.Before(r.askDue) {
+		out.Ask, r.askDue = true, now.Add(askInterval)
+	}
 	return out
 }
 

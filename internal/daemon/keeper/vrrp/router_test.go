@@ -51,6 +51,7 @@ type pair struct {
 	own     Balancers
 	free    time.Duration // how long the balancer has not been barred
 	result  *Handover
+	asked   int // how often the balancer has asked who else has the VIPs
 
 	twoOwners, noOwner time.Duration // since the last call of run
 }
@@ -72,6 +73,9 @@ func (p *pair) step() {
 	out := p.router.Step(p.now, p.own)
 	if out.Send != nil {
 		p.partner.receive(p.now, *out.Send)
+	}
+	if out.Ask {
+		p.asked++
 	}
 	if out.Handover != nil {
 		p.result = out.Handover
@@ -246,6 +250,32 @@ func TestAnotherBalancerCarriesOnWhatAnOperatorDid(t *testing.T) {
 	p.want("partner", 0)
 }
 
+func TestThePriorityOfAHandoverOutlivesABalancerThatCannotServe(t *testing.T) {
+	p := newPair(t, 200, 100, true)
+	p.run(time.Minute)
+	p.router.ReceiveFromBalancer(p.now, p.partner.cfg.advert(afterHandover))
+	p.router.ReceiveFromBalancer(p.now, p.partner.cfg.advert(lastResort))
+	p.want("balancer", time.Second)
+}
+
+func TestARestartedBalancerIsRemindedOfAHandover(t *testing.T) {
+	cfg, now := Config{ID: 51, Version: 2, Interval: time.Second, Addrs: vips4, Priority: 100}, time.Unix(1e9, 0)
+	restarted, other := NewRouter(cfg), NewRouter(cfg)
+	other.ReceiveFromBalancer(now, cfg.advert(afterHandover))
+	reminders := 0
+	for range 3 {
+		other.ReceiveFromBalancer(now, *restarted.Step(now, Balancers{Ability: Able, Active: true}).Send)
+		if out := other.Step(now, Balancers{Ability: Able, PeerActive: true}); out.Send != nil {
+			restarted.ReceiveFromBalancer(now, *out.Send)
+			reminders++
+		}
+		now = now.Add(cfg.Interval)
+	}
+	if restarted.Priority() != afterHandover || reminders != 1 {
+		t.Errorf("its priority is %d after %d reminders", restarted.Priority(), reminders)
+	}
+}
+
 func TestAfterAnySequenceThereIsOneOwnerThatStays(t *testing.T) {
 	for seed := range uint64(500) {
 		r := rand.New(rand.NewPCG(seed, 0))
@@ -296,5 +326,19 @@ func TestABalancerThatIsOutrankedAdvertisesOnceMore(t *testing.T) {
 	p.router.ReceiveFromPartner(p.now, host1, p.partner.cfg.advert(101))
 	if out := p.router.Step(p.now, p.own); out.Send != nil {
 		t.Errorf("the partner's response is answered with %+v", *out.Send)
+	}
+}
+
+func TestOnlyTheActiveBalancerLooksForWhatASilentPartnerHasLeft(t *testing.T) {
+	p := newPair(t, 101, 100, false)
+	if p.run(time.Minute); p.asked != 0 {
+		t.Errorf("the backup has asked %d times", p.asked)
+	}
+	p.partner.off = true
+	if p.run(5 * time.Second); p.asked != 1 {
+		t.Errorf("it has asked %d times at the takeover, want 1", p.asked)
+	}
+	if p.run(3 * askInterval); p.asked != 4 {
+		t.Errorf("it has asked %d times after three intervals, want 4", p.asked)
 	}
 }
