@@ -71,6 +71,7 @@ leave other containers out.`,
 			want := collect.Wanted(cmd.Context(), cfg)
 			if running != nil && len(want.VIPs) == 0 { // the balancer was started with flags only
 				running.Complete(&want)
+				want.Routers = running.Routers()
 			}
 			want.BareChecks = collect.BareChecks(cfg, running)
 			found := doctor.Check(doctor.Collect(cmd.Context(), want, running, listen))

@@ -212,6 +212,10 @@ func TestABalancerTakesOverFromASilentKeepalivedThatHasTheVIP(t *testing.T) {
 	s := newMixedSite(t, dialects[2])
 	s.startLB("lb2")
 	s.untilBackup("lb2")
+	s.until("the doctor knows the partner without the balancer's file", func() (bool, string) {
+		out, err := s.tandem("lb2", "doctor", "--json", "--wire", "1s")
+		return strings.Contains(out, "vrrp-partner"), fmt.Sprint(out, err)
+	})
 	s.nft(partnerHost, "table ip mute { chain output { type filter hook output priority 0; ip protocol 112 drop; }; }")
 	s.untilPrints("lb2", "the balancer takes over", "lb2 is active", "status")
 	s.untilServedBy("web1")

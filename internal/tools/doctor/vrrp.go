@@ -41,3 +41,13 @@ func (f Facts) partnerHas(vip netip.Addr) bool {
 		return slices.Contains(r.VIPs, vip) && slices.ContainsFunc(f.VRRP, func(v VRRP) bool { return v.matches(r) })
 	})
 }
+
+// Routers returns the [[vrrp]] tables of the running balancer, for a doctor that does not have its file.
+func (r *Running) Routers() (all []Router) {
+	for _, g := range r.own().Groups {
+		for _, v := range g.VRRP {
+			all = append(all, Router{ID: int(v.ID), Version: v.Version, Addrs: v.Addrs, VIPs: g.VIPs})
+		}
+	}
+	return all
+}
