@@ -31,7 +31,7 @@ type cell struct {
 }
 
 var (
-	cellNumbers  = map[string]int{"router": 1, "lb1": 11, "lb2": 12, "lb3": 13, "web1": 21, "web2": 22}
+	cellNumbers  = map[string]int{"router": 1, "lb1": 11, "lb2": 12, "lb3": 13, "web1": 21, "web2": 22, cellPartner: 31}
 	cellBackends = []string{"web1", "web2"}
 )
 
@@ -108,6 +108,9 @@ func buildCell(t testing.TB, m mode, s surroundings) *cell {
 	}
 	for _, name := range c.balancers {
 		c.prepareBalancer(name)
+	}
+	if m.vrrp {
+		c.addPartner()
 	}
 	c.conf, c.file = c.configuration(), filepath.Join(c.dir, "tandem.toml")
 	write(t, c.file, c.conf)
@@ -209,6 +212,9 @@ func (c *cell) prepareBalancer(name string) {
 			meta l4proto { tcp, udp } th dport { 80, 7946, 7947 } accept
 		}; }`)
 	}
+	if c.firewall && c.vrrp {
+		c.nft(name, "add rule inet firewall input meta l4proto 112 accept")
+	}
 	if c.firewall && c.frontend == "nat" {
 		c.nft(name, `table inet firewall { chain forward {
 			type filter hook forward priority 0; policy drop
@@ -244,6 +250,9 @@ func (c *cell) configuration() string {
 		quoted(c.balancers, func(h string) string { return c.onBack(h).String() }), c.vip, c.spread)
 	if c.frontend == "nat" && c.back { // the source of what the backends get
 		text = strings.Replace(text, "interface = \"eth0\"\n", "", 1) + fmt.Sprintf("[[vip]]\naddress = \"10.1.0.42\"\nspread = %v\n", c.spread)
+	}
+	if c.vrrp {
+		text += fmt.Sprintf("[[vrrp]]\nid = 51\ngroup = \"default\"\naddresses = [\"%v\"]\n", c.vip)
 	}
 	if c.frontend == "" {
 		text += fmt.Sprintf("[track.service]\ncommand = [\"/bin/sh\", \"-c\", 'test ! -e \"%s/$TANDEM_NODE.fails\"']\nweight = 255\n", c.dir)
@@ -321,6 +330,10 @@ type groupState struct {
 	} `json:"self_tests"`
 	Spread struct{ On bool }
 	Routes struct{ State string }
+	VRRP   []struct {
+		Priority uint8
+		Partner  struct{ Master bool }
+	}
 }
 
 func (c *cell) group(lb string) groupState {

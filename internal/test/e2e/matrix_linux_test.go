@@ -20,6 +20,7 @@ type mode struct {
 	spread   bool
 	announce string // by BGP, for a VIP in no subnet
 	safety   bool   // three balancers vote, whatever the surroundings
+	vrrp     bool   // a keepalived is the partner, from which a handover takes the VIP
 }
 
 var modes = []mode{
@@ -33,6 +34,7 @@ var modes = []mode{
 	{name: "safety", frontend: "http", safety: true},
 	{name: "bgp-safety", frontend: "http", announce: "active", safety: true},
 	{name: "nat", frontend: "nat"},
+	{name: "vrrp", frontend: "http", vrrp: true},
 }
 
 // everyBalancerCarries reports whether a backup has clients, too.
@@ -68,6 +70,8 @@ type incident struct {
 	outage func(c *cell) time.Duration
 	// unable says that the balancer runs on, cannot serve, and must say so.
 	unable bool
+	// partner says that it happens to keepalived instead, and leavesVIP that the address stays on its host.
+	partner, leavesVIP bool
 }
 
 func always(d time.Duration) func(*cell) time.Duration {
@@ -182,6 +186,11 @@ func combinations() (all []combination) {
 				all = append(all, combination{m, twoNetworks, e})
 			}
 		}
+		if m.vrrp {
+			for j, e := range partnerEvents {
+				all = append(all, combination{m, allSurroundings[j], e})
+			}
+		}
 		if m.announce != "" {
 			onBackup := sessionShut
 			onBackup.name, onBackup.backup = "backups-session-shut", true
@@ -249,6 +258,13 @@ func BenchmarkMatrix(b *testing.B) {
 func (c *cell) undergo(e incident) (outage time.Duration) {
 	c.startBalancers()
 	c.untilSteady()
+	if c.vrrp {
+		c.untilPartnerOwns()
+		if e.partner {
+			return c.undergoOnPartner(e)
+		}
+		c.mustRun("lb1", "handover")
+	}
 	lb := c.untilHealthy()
 	if e.backup {
 		lb = c.besides(lb)[0]
@@ -291,6 +307,9 @@ func (c *cell) undergo(e incident) (outage time.Duration) {
 	undo()
 	c.untilHealthy()
 	c.startClients().untilServed()
+	if c.vrrp {
+		c.until("keepalived does not have the VIP", func() (bool, string) { return !c.hasVIP(cellPartner), "" })
+	}
 	return outage
 }
 
@@ -315,7 +334,7 @@ func (c *cell) checkSaysUnable(lb string) {
 	}
 	c.until("the status says that there is no spare", func() (bool, string) {
 		out, _ := c.tandem(healthy, "status")
-		return strings.Contains(out, "No spare"), out
+		return strings.Contains(out, map[bool]string{false: "No spare", true: "Only keepalived could take over"}[c.vrrp]), out
 	})
 }
 

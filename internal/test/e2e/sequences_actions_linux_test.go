@@ -29,6 +29,8 @@ type action struct {
 	anywhere bool
 	// toOther says that it happens to another balancer than the victim.
 	toOther bool
+	// toPartner says that it happens to keepalived.
+	toPartner bool
 	// do returns what ends a fault, or nil.
 	do func(c *cluster, lb string) (undo func())
 }

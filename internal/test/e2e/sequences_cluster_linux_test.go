@@ -50,7 +50,7 @@ func newCluster(t *testing.T, q sequence) *cluster {
 			c.layer4 = mode
 		}
 	}
-	m := mode{frontend: cmp.Or(c.layer4, "http"), spread: q.has("spread"), safety: q.has("safety")}
+	m := mode{frontend: cmp.Or(c.layer4, "http"), spread: q.has("spread"), safety: q.has("safety"), vrrp: q.has("vrrp")}
 	c.cell = buildCell(t, m, surroundings{back: q.has("two-networks"), three: q.has("three")})
 	c.vips = []netip.Addr{c.vip}
 	more := "[[frontend]]\nlisten = \":80\"\npool = \"web\"\n[pool.web]\nbackends = " + c.backendList() + "\n" +
@@ -169,6 +169,11 @@ func (c *cluster) undergo(q sequence) error {
 	if err := c.keepConnections(q); err != nil {
 		return err
 	}
+	if c.vrrp {
+		if err := c.eventually(c.oneSideServes); err != nil {
+			return err
+		}
+	}
 	if err := c.tryClaims(q); err != nil {
 		return err
 	}
@@ -199,6 +204,9 @@ func (c *cluster) keepConnections(q sequence) error {
 		if m.toOther {
 			lb = c.besides(victim)[0]
 		}
+		if m.toPartner {
+			lb = cellPartner
+		}
 		if m.anywhere || !c.harmed(lb, "host") && !c.harmed(lb, m.part) {
 			c.t.Logf("%s: %s, victim %s", time.Now().Format("15:04:05.000"), m.name, lb)
 			if undo := m.do(c, lb); m.part != "" {
@@ -220,6 +228,11 @@ func (c *cluster) heal() (active string, wrong error) {
 		for _, lb := range c.balancers {
 			if st, err := c.status(lb); err == nil && !st.Maint.IsZero() {
 				c.typeIn(lb, "maint", "off")
+			}
+		}
+		if c.vrrp {
+			if wrong = c.outrankPartner(); wrong != nil {
+				return false
 			}
 		}
 		active, wrong = c.sound()

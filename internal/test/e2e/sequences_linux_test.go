@@ -46,6 +46,14 @@ func (q sequence) applies() bool {
 	return slices.ContainsFunc(q.moves, func(m move) bool { return m.name == "apply" || m.name == "rollback" })
 }
 
+// actions returns the steps that its features allow.
+func (q sequence) actions() []action {
+	if q.has("vrrp") {
+		return slices.Concat(actions, partnerActions)
+	}
+	return actions
+}
+
 // cost returns what the sequence may lose.
 func (q sequence) cost() (most cost) {
 	for _, m := range q.moves {
@@ -81,6 +89,7 @@ func parseSequence(t testing.TB, text string) (q sequence) {
 		t.Fatalf("%q is not FEATURES | active or backup | STEPS", text)
 	}
 	q.features, q.onActive = strings.Fields(parts[0]), strings.TrimSpace(parts[1]) == "active"
+	actions := q.actions()
 	for word := range strings.FieldsSeq(parts[2]) {
 		name, lasts, isFault := strings.Cut(word, "/")
 		i := slices.IndexFunc(actions, func(a action) bool { return a.name == name })
@@ -108,7 +117,12 @@ func drawSequence(seed uint64) (q sequence) {
 			q.features = append(q.features, feature)
 		}
 	}
-	q.features = append(q.features, drawExperiment(seed)...)
+	if seed%7 == 0 && !q.has("safety") { // the experiments need a balancer to have the VIP
+		q.features = append(q.features, "vrrp")
+	} else {
+		q.features = append(q.features, drawExperiment(seed)...)
+	}
+	actions := q.actions()
 	q.onActive = r.IntN(3) > 0
 	limit := []cost{free, free, proxied, everything}[r.IntN(4)]
 	durations := []time.Duration{100 * time.Millisecond, 700 * time.Millisecond, 1500 * time.Millisecond, 3 * time.Second, 6 * time.Second}
@@ -157,13 +171,12 @@ var seenToFail = map[string]string{
 func TestSequences(t *testing.T) {
 	t.Parallel()
 	all := map[string]sequence{}
-	for name, text := range seenToFail {
-		all[name] = parseSequence(t, text)
+	for _, written := range []map[string]string{seenToFail, claimsToTry, withPartner} {
+		for name, text := range written {
+			all[name] = parseSequence(t, text)
+		}
 	}
-	for name, text := range claimsToTry {
-		all[name] = parseSequence(t, text)
-	}
-	seeds := []uint64{1, 2, 3, 4, 5, 6}
+	seeds := []uint64{1, 2, 3, 4, 5, 6, 7, 14}
 	if *sequenceSeeds > 0 {
 		clear(all)
 		for seeds = nil; len(seeds) < *sequenceSeeds; {

@@ -1,0 +1,130 @@
+package e2e
+
+import (
+	"fmt"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/lab"
+	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+)
+
+// cellPartner is the host that runs keepalived in the mode "vrrp", and a web server in place of its HAProxy. It has a
+// higher priority than the balancers and preempts, so it takes the VIP if they forget the priority of their handover.
+const cellPartner = "old"
+
+// VRRP's times at an interval of one second (docs/migrate.md).
+const (
+	vrrpSkew       = time.Second
+	vrrpMasterDown = 3*time.Second + vrrpSkew
+)
+
+// partnerEvents happen while keepalived has the VIP.
+var partnerEvents = []incident{
+	{name: "partner-stop", partner: true, outage: always(vrrpSkew), do: signalPartner(syscall.SIGTERM)},
+	{name: "partner-power-loss", partner: true, outage: always(vrrpMasterDown), do: powerOffPartner},
+	{name: "partner-link-down", partner: true, outage: always(vrrpMasterDown), do: unplugPartner},
+	{name: "partner-frozen", partner: true, leavesVIP: true, outage: always(vrrpMasterDown), do: signalPartner(syscall.SIGSTOP)},
+	{name: "partner-killed", partner: true, leavesVIP: true, outage: always(vrrpMasterDown), do: signalPartner(syscall.SIGKILL)},
+}
+
+// signalPartner sends a signal to both processes of keepalived. They are frozen first, so that neither cleans up after the other.
+func signalPartner(sig syscall.Signal) func(*cell, string) (string, func()) {
+	return func(c *cell, _ string) (string, func()) {
+		var pids []int
+		c.until("keepalived has started its child", func() (bool, string) {
+			pids = nil
+			c.each(cellPartner, func(pid int, args []string) {
+				if filepath.Base(args[0]) == "keepalived" {
+					pids = append(pids, pid)
+				}
+			})
+			return len(pids) == 2, fmt.Sprint(pids)
+		})
+		send := func(sig syscall.Signal) {
+			for _, pid := range pids {
+				syscall.Kill(pid, sig) // it may just have ended
+			}
+		}
+		if send(syscall.SIGSTOP); sig == syscall.SIGSTOP {
+			return "", func() { send(syscall.SIGCONT) }
+		}
+		send(sig)
+		send(syscall.SIGCONT)
+		return "", func() { c.ended(cellPartner); c.startKeepalived() }
+	}
+}
+
+func powerOffPartner(c *cell, _ string) (string, func()) {
+	c.must(c.hosts[cellPartner].PowerOff())
+	return "", func() { c.must(c.hosts[cellPartner].PowerOn()); c.bootPartner() }
+}
+
+func unplugPartner(c *cell, _ string) (string, func()) { return unplug(front)(c, cellPartner) }
+
+// addPartner adds keepalived's host, and waits until it has the VIP.
+func (c *cell) addPartner() {
+	host, err := c.network.Host(cellPartner, subnetOf(c.onLAN(cellPartner)))
+	c.must(err)
+	c.hosts[cellPartner], c.logs[cellPartner] = host, new(testsite.Tail)
+	c.bootPartner()
+	c.until("keepalived has the VIP", func() (bool, string) { return c.hasVIP(cellPartner), "" })
+}
+
+func (c *cell) bootPartner() {
+	c.ip(cellPartner, "route add default via "+c.onLAN("router").String())
+	c.serve(cellPartner)
+	c.startKeepalived()
+}
+
+func (c *cell) startKeepalived() {
+	dir, log := c.t.TempDir(), c.logs[cellPartner]
+	conf := filepath.Join(dir, "keepalived.conf")
+	write(c.t, conf, fmt.Sprintf("vrrp_instance old {\ninterface eth0\nvirtual_router_id 51\npriority 200\nhigher_prio_send_advert true\nvirtual_ipaddress {\n%v\n}\n}\n", c.vip))
+	var err error
+	c.procs[cellPartner], err = c.hosts[cellPartner].Start(lab.Command{
+		Path: requireProgram(c.t, "keepalived", "keepalived"), Stdout: log, Stderr: log,
+		Args: []string{"-n", "-l", "-f", conf, "-p", filepath.Join(dir, "pid"), "-r", filepath.Join(dir, "vrrp")},
+	})
+	c.must(err)
+}
+
+func (c *cell) hasVIP(host string) bool {
+	addrs, err := c.hosts[host].Addrs()
+	c.must(err)
+	return slices.ContainsFunc(addrs, func(p netip.Prefix) bool { return p.Addr() == c.vip })
+}
+
+// untilPartnerOwns waits until only keepalived has the VIP, and each balancer knows that and could take over.
+func (c *cell) untilPartnerOwns() {
+	c.t.Helper()
+	for _, lb := range c.balancers {
+		c.until(lb+" is keepalived's backup", func() (bool, string) {
+			g := c.group(lb)
+			return g.partnerIsMaster() && g.State == "backup" && g.Fitness == 255 && !c.hasVIP(lb) && c.hasVIP(cellPartner), fmt.Sprintf("%+v", g)
+		})
+	}
+}
+
+func (g groupState) partnerIsMaster() bool { return len(g.VRRP) > 0 && g.VRRP[0].Partner.Master }
+
+// undergoOnPartner is undergo for one of partnerEvents. A balancer takes over, and keepalived preempts when it is back.
+func (c *cell) undergoOnPartner(e incident) (outage time.Duration) {
+	clients := c.startClients()
+	began := time.Now()
+	_, undo := e.do(c, cellPartner)
+	active := c.untilHealthy()
+	clients.untilServed()
+	outage = clients.outage(began)
+	clients.stop()
+	if e.leavesVIP {
+		c.untilPrints(active, "the status names the second owner", fmt.Sprintf("answers for %v, too", c.vip), "status")
+	}
+	undo()
+	c.untilPartnerOwns()
+	c.startClients().untilServed()
+	return outage
+}
