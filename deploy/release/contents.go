@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"compress/gzip"
+	"debug/buildinfo"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -64,18 +65,39 @@ var copied = []struct {
 	{from: "LICENSE", to: "/usr/share/licenses/tandem/", only: rpm},
 }
 
-// contents returns the files of the packages of a binary.
-func (r *release) contents(binary string, info *debug.BuildInfo) ([]file, error) {
+// commonFiles returns the files that do not depend on the architecture.
+func (r *release) commonFiles() ([]file, error) {
 	files, err := copiedFiles(os.DirFS("."))
 	if err != nil {
 		return nil, err
 	}
 	relink(files, r.Commit)
-	generated, err := r.generatedFiles(binary, info)
+	generated, err := r.generatedFiles()
 	if err != nil {
 		return nil, err
 	}
-	files = append(files, generated...)
+	return finish(append(files, generated...)), nil
+}
+
+// binaryFiles returns a binary and the licences of its modules.
+func binaryFiles(binary string) ([]file, error) {
+	program, err := os.ReadFile(binary)
+	if err != nil {
+		return nil, err
+	}
+	info, err := buildinfo.Read(bytes.NewReader(program))
+	if err != nil {
+		return nil, err
+	}
+	text, err := licences(info)
+	if err != nil {
+		return nil, err
+	}
+	return finish([]file{{path: "/usr/bin/tandem", data: program}, {path: docDir + "/modules-copyright.gz", data: text}}), nil
+}
+
+// finish gives files their modes, and compresses those whose names end with .gz.
+func finish(files []file) []file {
 	for i := range files {
 		f := &files[i]
 		if f.mode = 0o644; f.path == "/usr/bin/tandem" || bytes.HasPrefix(f.data, []byte("#!")) { // Windows has no modes to copy
@@ -85,7 +107,7 @@ func (r *release) contents(binary string, info *debug.BuildInfo) ([]file, error)
 			f.data = compress(f.data)
 		}
 	}
-	return files, nil
+	return files
 }
 
 func copiedFiles(repository fs.FS) (files []file, err error) {
@@ -111,7 +133,7 @@ func copiedFiles(repository fs.FS) (files []file, err error) {
 	return files, nil
 }
 
-func (r *release) generatedFiles(binary string, info *debug.BuildInfo) ([]file, error) {
+func (r *release) generatedFiles() ([]file, error) {
 	var errs []error
 	check := func(data []byte, err error) []byte {
 		errs = append(errs, err)
@@ -120,9 +142,7 @@ func (r *release) generatedFiles(binary string, info *debug.BuildInfo) ([]file, 
 	completion := func(shell string) []byte { return check(run(nil, r.tandem, "completion", shell)) }
 	zsh := completion("zsh")
 	files := []file{
-		{path: "/usr/bin/tandem", data: check(os.ReadFile(binary))},
 		{path: shareDir + "/tandem.toml", data: check(commentedExample())},
-		{path: docDir + "/modules-copyright.gz", data: check(licences(info))},
 		{path: docDir + "/changelog.gz", data: r.changelog(), only: deb},
 		{path: "/usr/share/bash-completion/completions/tandem", data: completion("bash")},
 		{path: "/usr/share/fish/vendor_completions.d/tandem.fish", data: completion("fish")},

@@ -10,7 +10,6 @@ package main
 import (
 	"bytes"
 	"crypto/sha256"
-	"debug/buildinfo"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -55,6 +54,7 @@ type release struct {
 
 	work   string // a temporary folder
 	tandem string // a binary that runs on this system, and writes the manual pages and completions
+	common []file // the files that are the same for all architectures
 }
 
 // build writes a release into the folder out, and prints the names of its files.
@@ -102,7 +102,8 @@ func newRelease(work string) (*release, error) {
 		return nil, errors.New("the compiler has found no commit: build from a clone made by git clone, with git installed")
 	}
 	r.Version = strings.TrimPrefix(r.Version, "v")
-	return r, nil
+	r.common, err = r.commonFiles()
+	return r, err
 }
 
 // buildFor writes the binary and the packages of one architecture, and returns their paths.
@@ -113,15 +114,11 @@ func (r *release) buildFor(architecture, out string) ([]string, error) {
 	if err := compile(binary, "linux", architecture); err != nil {
 		return nil, err
 	}
-	info, err := buildinfo.ReadFile(binary)
+	files, err := binaryFiles(binary)
 	if err != nil {
 		return nil, err
 	}
-	files, err := r.contents(binary, info)
-	if err != nil {
-		return nil, err
-	}
-	return []string{binary, debFile, rpmFile}, r.pack(architecture, files, debFile, rpmFile)
+	return []string{binary, debFile, rpmFile}, r.pack(architecture, slices.Concat(r.common, files), debFile, rpmFile)
 }
 
 // packageVersion returns the version as dpkg and rpm sort it: what precedes a release comes after a tilde.
