@@ -84,12 +84,7 @@ func (s *Setup) installFile(from fs.FS, name, to string, mode fs.FileMode) error
 	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
 		return err
 	}
-	d, err := statefile.NewDraft(to, data, func(f *os.File) error { return f.Chmod(mode) })
-	if err != nil {
-		return err
-	}
-	defer d.Discard()
-	if err := d.Commit(); err != nil {
+	if err := statefile.Replace(to, data, mode); err != nil {
 		return err
 	}
 	s.printf("%s is installed.", to)
