@@ -28,6 +28,9 @@ type appInvitation struct {
 
 // inviteApp waits for the machine of an app.
 func (s *Setup) inviteApp(ctx context.Context, cfg *config.Config) error {
+	if s.Wait <= 0 {
+		return usage("--wait %v leaves the app's machine no time to join", s.Wait)
+	}
 	files, err := s.filesForApp(cfg)
 	if err != nil {
 		return err

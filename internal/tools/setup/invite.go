@@ -29,6 +29,9 @@ const sparePort = 7948
 
 // Invite waits for another machine. It says what to do there, and what to do next.
 func (s *Setup) Invite(ctx context.Context) error {
+	if there, err := s.hasSettings(configName); err == nil && !there {
+		return fmt.Errorf("there is no configuration in %s: run this on a balancer, or make this machine the first one with 'sudo tandem init%s'", s.path(configName), s.dirFlag())
+	}
 	cfg, err := config.Load(s.path(configName))
 	if err != nil {
 		return err
@@ -79,13 +82,22 @@ func (s *Setup) await(ctx context.Context, cfg *config.Config, filesFor func(enr
 	joiner, err := i.Wait(waiting, s.ifInvited(filesFor))
 	switch {
 	case waiting.Err() != nil:
-		s.printf("\nNo machine has asked for %s. 'tandem init --invite%s' waits again, with another token.", gets, s.appFlag())
+		s.printf("\nNo machine has asked for %s. '%s' waits again, with another token.", gets, s.inviteCommand())
 		return false, nil
 	case err != nil:
 		return false, err
 	}
 	s.printf("\n%s (%s) has got %s.", color.To(s.Out).Green(display.PlainText(joiner.Name)), joiner.Addr, gets)
 	return true, nil
+}
+
+// inviteCommand returns the command that repeats this invitation.
+func (s *Setup) inviteCommand() string {
+	command := "sudo tandem init --invite"
+	if s.AppPort != 0 {
+		command += " --pool " + s.Pool + s.appFlag()
+	}
+	return command + s.dirFlag()
 }
 
 // ifInvited refuses the machine of an app if a balancer is invited, and the other way round.

@@ -142,10 +142,6 @@ func (s *Setup) finish(ctx context.Context, cfg *config.Config) {
 	if len(cfg.VIPs) > 0 {
 		vip = cfg.VIPs[0].Address.String()
 	}
-	dirFlag := ""
-	if s.Dir != s.UnitDir {
-		dirFlag = " --dir " + s.Dir
-	}
 	pool := cmp.Or(strings.Join(poolNames(cfg)[:min(1, len(cfg.Pools))], ""), s.Pool)
 	s.printf(`
 Next:
@@ -153,10 +149,18 @@ Next:
                          %s
   2. For each machine with an app, this prints the command by which it joins:
                          sudo tandem init --invite --pool %s --app-port 3000%s
-  3. See how it goes:     sudo tandem status, or http://%s/`, start, pool, dirFlag, net.JoinHostPort(vip, "1936"))
+  3. See how it goes:     sudo tandem status, or http://%s/`, start, pool, s.dirFlag(), net.JoinHostPort(vip, "1936"))
 	if cfg.Cluster.Apply {
 		s.printf("  4. To change something: edit %s on any balancer, and run sudo tandem apply", s.path(configName))
 	}
+}
+
+// dirFlag returns what a further 'tandem init' on this machine needs to find the files.
+func (s *Setup) dirFlag() string {
+	if s.Dir == s.UnitDir {
+		return ""
+	}
+	return " --dir " + s.Dir
 }
 
 func poolNames(cfg *config.Config) (names []string) {

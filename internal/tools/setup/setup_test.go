@@ -249,3 +249,26 @@ func TestATokenServesOnlyTheKindOfMachineThatIsInvited(t *testing.T) {
 		}
 	}
 }
+
+func TestARepeatedInvitationKeepsItsPoolAndDirectory(t *testing.T) {
+	for want, s := range map[string]Setup{
+		"sudo tandem init --invite":                           {Pool: "web"},
+		"sudo tandem init --invite --dir /srv":                {Pool: "web", Dir: "/srv"},
+		"sudo tandem init --invite --pool shop --app-port 80": {Pool: "shop", AppPort: 80},
+	} {
+		if got := s.inviteCommand(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestAnInvitationThatCannotWorkSaysWhy(t *testing.T) {
+	packaged, bare := pairOf(t, "# only comments\n")
+	hasty, _ := pairOf(t, invitedTo)
+	hasty.AppPort = 3000
+	for s, want := range map[*Setup]string{&packaged: "run this on a balancer", &bare: "run this on a balancer", &hasty: "no time to join"} {
+		if err := s.Invite(t.Context()); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
