@@ -5,8 +5,5 @@
 #   tandem watch --active --socket deploy/docker/run/lb1/control.sock \
 #                --socket deploy/docker/run/lb2/control.sock \
 #                pool-below-minimum -- deploy/docker/scale.sh
-#
-# COMPOSE may name docker-compose in place of Compose v2.
 set -eu
-cd "$(dirname "$0")"
-exec ${COMPOSE:-docker compose} -f compose.yaml up -d --no-recreate --scale "web=$TANDEM_WANTED"
+exec "$(dirname "$0")/compose.sh" up -d --no-recreate --scale "web=$TANDEM_WANTED"
