@@ -17,11 +17,11 @@ cd "$(dirname "$0")/../.."
 logs=${LOGS:-logs}
 rate=100 # the client's requests a second
 
-usage() { sed -n '2,14s/^# \{0,1\}//p' "$0" >&2 && exit 2; }
+usage() { sed -n '2,14s/^# \{0,1\}//p' deploy/demo/failover.sh >&2 && exit 2; }
 fail() { printf 'failover: %s\n' "$*" >&2 && exit 1; }
 say() { printf '%s  %s\n' "$(date +%T)" "$*"; }
 
-[[ $# -gt 0 ]] || usage
+[[ ${1:-} =~ ^(docker|vagrant|client)$ ]] || usage
 kind=$1
 shift
 steps=("$@")
@@ -38,11 +38,13 @@ if [[ $kind == vagrant ]]; then
 	echo "They are copied from the client to this machine: $logs"
 	exit
 fi
+[[ $kind != client || -e ssh.config ]] || fail "this machine is not the lab's client: vagrant ssh client -c failover"
+((BASH_VERSINFO[0] >= 5)) || fail "this needs Linux with bash 5; on other hosts, use the Vagrant lab"
+command -v curl > /dev/null || fail "this needs curl"
 
 # One of these says how a site of its kind is reached and harmed.
 docker_site() {
-	read -ra compose <<< "${COMPOSE:-$(docker compose version > /dev/null 2>&1 && echo docker compose || echo docker-compose)}"
-	compose() { "${compose[@]}" -f deploy/docker/compose.yaml "$@"; }
+	compose() { deploy/docker/compose.sh "$@"; }
 	declare -gA id=()
 	local b
 	for b in lb1 lb2; do
@@ -174,15 +176,16 @@ declare -A what=(
 )
 work=$(mktemp -d)
 client=
+harmed= # the balancer that an interrupted step must bring back
 clean_up() {
 	[[ -z $client ]] || { kill "$client" && wait "$client"; } 2> /dev/null || true
+	[[ -z $harmed ]] || ("heal_$step" "$harmed" > /dev/null) || true
 	rm -rf "$work"
 }
 trap clean_up EXIT
 case $kind in
 docker) docker_site ;;
 client) client_site ;;
-*) usage ;;
 esac
 
 # A site that has just been started may not serve yet.
@@ -212,11 +215,13 @@ for step in "${steps[@]}"; do
 	sleep 6 # a balancer that has just come back bears the silence of the other for longer
 	say "$step: ${what[$step]} ($active)"
 	first=$(lines)
+	harmed=$active
 	"harm_$step" "$active" > /dev/null
 	until_is active "$other"
 	say "$other is active"
 	collect "$step" "$other"
 	"heal_$step" "$active" > /dev/null
+	harmed=
 	until_is backup "$active"
 	say "$active is back, as backup"
 	sleep 1
@@ -227,4 +232,9 @@ done
 
 printf '\n%-12s %-14s %9s %8s\n' step active "outage ms" "failed of requests"
 printf '%s\n' "${table[@]}"
-printf '\nAn outage is the longest time between two good answers; logs of each step: %s\n' "$logs"
+cat << END
+
+An outage is the longest time between two good answers. The client sends one request at a time and
+waits a second for it, so an unanswered request counts 1000 ms, even if the takeover was quicker.
+The logs of each step are in: $logs
+END

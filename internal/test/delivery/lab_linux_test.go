@@ -41,7 +41,7 @@ func labDesk(t *testing.T) (d *desk, folder string) {
 	folder = filepath.Join(dir, "tandem")
 	clone(t, folder)
 	d = newDesk(t, "desk", "/run/docker.sock", client, dir)
-	d.env = append(d.env, "COMPOSE=docker-compose", "COMPOSE_PROJECT_NAME="+filepath.Base(dir))
+	d.env = append(d.env, "COMPOSE_PROJECT_NAME="+filepath.Base(dir))
 	return d, folder
 }
 
@@ -106,6 +106,9 @@ func TestTheDockerLabIsWordForWord(t *testing.T) {
 	if out, err := do("deploy/docker/up.sh 4 2>&1"); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+	if out, err := do(buildAsUser); err != nil {
+		t.Errorf("a user who is not root cannot build beside the keys: %v\n%s", err, out)
+	}
 	out, err := do("deploy/demo/failover.sh docker stop kill")
 	if err != nil {
 		t.Fatal(err)
@@ -124,7 +127,22 @@ func TestTheDockerLabIsWordForWord(t *testing.T) {
 			}
 		}
 	}
+	if out, err := do(interruptPause); err != nil {
+		t.Errorf("an interrupted step has left its balancer paused: %v\n%s", err, out)
+	}
 }
+
+// buildAsUser builds the image as an ordinary member of Docker's group.
+const buildAsUser = `chmod 755 .. && setpriv --reuid 65534 --regid "$(stat -c %g /run/docker.sock)" --clear-groups \
+	env HOME=/nonexistent docker build -q -t tandem deploy/docker 2>&1`
+
+// interruptPause ends the failover script while a balancer is paused, and fails if that stays paused.
+const interruptPause = `paused() { docker ps -q -f status=paused -f "name=$COMPOSE_PROJECT_NAME" | grep -q .; }
+deploy/demo/failover.sh docker pause &
+until paused; do kill -0 $! || exit; sleep 0.2; done
+kill $!
+wait
+! paused`
 
 // labCommands returns the commands of the page in order, except that setting the site up comes first.
 func labCommands(t *testing.T) []string {

@@ -216,6 +216,18 @@ func TestTheScriptsAreClean(t *testing.T) {
 	}
 }
 
+func TestTheFailoverScriptRefusesAWrongStart(t *testing.T) {
+	t.Parallel()
+	need(t, "bash", "bash")
+	for kind, want := range map[string]string{"podman": "Steps are stop, kill", "client": "not the lab's client"} {
+		// The function stands in for curl, so no request leaves this machine if the script goes on.
+		_, err := command("../../../deploy/demo", nil, "bash", "-c", "curl() { exit 1; }; export -f curl; ./failover.sh "+kind)
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("failover.sh %s: got %v, want %q", kind, err, want)
+		}
+	}
+}
+
 // compose2 parses compose files like Compose v2, with the same loader by the authors of the Compose specification.
 // Debian has no Compose v2 that could do it.
 func compose2(t *testing.T, files ...string) (string, error) {
