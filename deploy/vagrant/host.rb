@@ -21,7 +21,8 @@ module TandemHost
   end
 
   def build_package
-    warn "Building Tandem's package. The first time, that takes some minutes."
+    # Vagrant switches Ruby's warnings off, and warn with them.
+    $stderr.puts "Building Tandem's package. The first time, that takes some minutes."
     case system("go", "run", "./deploy/release", "dist", architecture, chdir: root, out: :err)
     when nil then abort "Building the package needs Go 1.26 or newer, and git. Install them, and run this command again."
     when false then abort "The package could not be built."
