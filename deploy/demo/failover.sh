@@ -15,19 +15,25 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 logs=${LOGS:-logs}
-rate=100 # the client's requests a second
+rate=100    # the client's requests a second
+patience=60 # seconds to wait for the site
 
 usage() { sed -n '2,14s/^# \{0,1\}//p' deploy/demo/failover.sh >&2 && exit 2; }
 fail() { printf 'failover: %s\n' "$*" >&2 && exit 1; }
 say() { printf '%s  %s\n' "$(date +%T)" "$*"; }
 
-[[ ${1:-} =~ ^(docker|vagrant|client)$ ]] || usage
-kind=$1
+case ${1:-} in
+docker | vagrant | client) kind=$1 ;;
+*) usage ;;
+esac
 shift
 steps=("$@")
 [[ ${#steps[@]} -gt 0 ]] || steps=(stop kill pause disconnect)
 for step in "${steps[@]}"; do
-	[[ $step =~ ^(stop|kill|pause|disconnect)$ ]] || fail "there is no step '$step': stop, kill, pause, disconnect"
+	case $step in
+	stop | kill | pause | disconnect) ;;
+	*) fail "there is no step '$step': stop, kill, pause, disconnect" ;;
+	esac
 done
 
 # The Vagrantfile's client does the work, so the host needs only the bash 3 of macOS, which reads no further.
@@ -42,7 +48,8 @@ fi
 ((BASH_VERSINFO[0] >= 5)) || fail "this needs Linux with bash 5; on other hosts, use the Vagrant lab"
 command -v curl > /dev/null || fail "this needs curl"
 
-# One of these says how a site of its kind is reached and harmed.
+# One of these says how a site of its kind is reached and harmed. Its function state
+# prints what a balancer is: active, backup, …; nothing if it does not answer.
 docker_site() {
 	compose() { deploy/docker/compose.sh "$@"; }
 	declare -gA id=()
@@ -56,6 +63,7 @@ docker_site() {
 	network=$(docker inspect -f '{{range $name, $_ := .NetworkSettings.Networks}}{{$name}}{{end}}' "${id[lb1]}")
 
 	on() { docker exec -i "${id[$1]}" "/usr/bin/$2" "${@:3}"; }
+	state() { on "$1" tandem status < /dev/null 2> /dev/null | sed -n 's/^vip .*: \([a-z]*\).*/\1/p'; }
 	harm_stop() { docker stop "${id[$1]}"; }
 	heal_stop() { docker start "${id[$1]}"; }
 	harm_kill() { docker kill "${id[$1]}"; }
@@ -88,9 +96,11 @@ client_site() {
 		fi
 	done < <(sed -n 's/^Host //p' ssh.config)
 	if [[ $(systemd-detect-virt) == qemu ]]; then
-		rate=10 unplugged=25
+		rate=10 unplugged=25 patience=300
 		say "the machines are emulated: a takeover takes seconds, and on a busy host requests time out without any fault"
 	fi
+	# On an emulated machine 'tandem status' in a loop would take the processor from the balancer.
+	state() { on "$1" systemctl show --value -p StatusText tandem < /dev/null 2> /dev/null | sed 's/[ ,].*//'; }
 	harm_stop() { on "$1" systemctl stop tandem; }
 	heal_stop() { on "$1" systemctl start tandem; }
 	harm_kill() { on "$1" systemctl kill --kill-who=all -s KILL tandem; } # systemd starts it again
@@ -113,18 +123,27 @@ client_site() {
 	}
 }
 
-# state BALANCER prints what it is: active, backup, …; nothing if it does not answer.
-state() { on "$1" tandem status < /dev/null 2> /dev/null | sed -n 's/^vip .*: \([a-z]*\).*/\1/p'; }
-
 # until_is STATE BALANCER
 until_is() {
-	local now tries
-	for ((tries = 0; tries < 120; tries++)); do
-		now=$(state "$2") || true
-		[[ $now != "$1" ]] || return 0
+	local now deadline=$((SECONDS + patience))
+	until now=$(state "$2") && [[ $now == "$1" ]]; do
+		((SECONDS < deadline)) || fail "$2 has not become $1 within $patience s: it is '${now:-silent}'"
 		sleep 0.5
 	done
-	fail "$2 has not become $1 within a minute: it is '${now:-silent}'"
+}
+
+# find_roles sets active and other. It asks both each time, since on a busy host the VIP may move meanwhile.
+find_roles() {
+	local states deadline=$((SECONDS + patience))
+	while :; do
+		states="'$(state lb1)' and '$(state lb2)'" || true
+		case $states in
+		"'active' and 'backup'") active=lb1 other=lb2 && return ;;
+		"'backup' and 'active'") active=lb2 other=lb1 && return ;;
+		esac
+		((SECONDS < deadline)) || fail "one balancer must be active and one a backup, but after $patience s lb1 and lb2 are $states"
+		sleep 0.5
+	done
 }
 
 # The client asks on a new connection each time, and waits for a second at most. Starting curl takes
@@ -189,7 +208,7 @@ client) client_site ;;
 esac
 
 # A site that has just been started may not serve yet.
-deadline=$((SECONDS + 60))
+deadline=$((SECONDS + patience))
 until curl -sf -o /dev/null -m 5 "http://$vip/"; do
 	((SECONDS < deadline)) || fail "http://$vip/ does not answer"
 	sleep 0.5
@@ -208,18 +227,15 @@ done
 
 table=()
 for step in "${steps[@]}"; do
-	active=lb1 other=lb2
-	[[ $(state lb1) == active ]] || active=lb2 other=lb1
-	until_is active "$active"
-	until_is backup "$other"
 	sleep 6 # a balancer that has just come back bears the silence of the other for longer
+	find_roles
 	say "$step: ${what[$step]} ($active)"
 	first=$(lines)
 	harmed=$active
 	"harm_$step" "$active" > /dev/null
 	until_is active "$other"
 	say "$other is active"
-	collect "$step" "$other"
+	collect "$step" "$other" || true # a report that times out must not end the run
 	"heal_$step" "$active" > /dev/null
 	harmed=
 	until_is backup "$active"
