@@ -49,7 +49,7 @@ func (f *finder) group(name string) {
 	}
 	find := "stop what has it there (keepalived, or a fixed address); the switch's table helps to find the host. To be the partner of a keepalived, add [[vrrp]]"
 	if speaksVRRP(f.c, name) {
-		find = "start keepalived on that host again, or remove the address there; a keepalived that was killed leaves it behind. If it runs, compare [[vrrp]] with its file"
+		find = "restart keepalived on that host, or remove the address there; a keepalived that was killed leaves it behind. If it runs, compare [[vrrp]] with its file"
 	}
 	switch master := vrrpMaster(f.c, name); {
 	case len(active) == 0 && master != nil:
