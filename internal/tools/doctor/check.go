@@ -319,7 +319,10 @@ func ports(f Facts) (all []Finding) {
 			by = "something"
 		}
 		fix := "stop it, or change the port in the configuration"
-		if l.Addr.Port() == 7946 {
+		switch {
+		case strings.HasPrefix(by, "tandem "):
+			fix = "if that is an agent and this machine is to run no balancer, nothing is wrong: 'tandem status' on a balancer shows its app. Otherwise " + fix
+		case l.Addr.Port() == 7946:
 			fix = "7946 is also the port of Docker Swarm and of MetalLB: stop that, or set cluster.gossip on all members"
 		}
 		all = append(all, Finding{

@@ -106,6 +106,10 @@ var faults = []struct {
 	{"foreign-vrrp", Note, healthy, func(f *Facts) { f.VRRP = []VRRP{{From: other, Version: 2, VRID: 51, Priority: 150}} }, "VRID 51, priority 150"},
 	{"vrrp-same-vip", Error, healthy, func(f *Facts) { f.VRRP = []VRRP{{From: other, Version: 3, VRID: 51, Addrs: []netip.Addr{vip}}} }, "VRID 51"},
 	{"port-taken", Error, healthy, func(f *Facts) { f.Listeners = listener("udp", "0.0.0.0:7946") }, "Docker Swarm"},
+	{"port-taken", Error, healthy, func(f *Facts) {
+		f.Listeners = listener("udp", "0.0.0.0:7946")
+		f.Listeners[0].Process = "tandem (process 7)"
+	}, "if that is an agent"},
 	{"port-taken", Error, healthy, func(f *Facts) { f.Listeners = listener("tcp", "[::]:80") }, "dockerd"},
 	{"no-peer", Note, healthy, func(f *Facts) { f.Wanted.Peers, f.Peers = nil, nil }, "cluster.join"},
 	{"peer-silent", Warning, healthy, func(f *Facts) { f.Peers[0].State, f.Peers[1].State = PortSilent, PortSilent }, "7946, 7947"},
