@@ -91,8 +91,8 @@
 //   - E7, signals: some events shorten the wait. When an active yields, the VIP goes off first, then the yield is sent
 //     three times, then the best peer claims at once and the others wait for their skew. A restart of the last active
 //     counts as a yield. Gone shortens the wait to one round of questions, twice as long as any answer of that node has
-//     taken; if no such time is known, nothing is shortened. (One question a second measures it.) If a false signal
-//     comes just when the active answers more slowly than ever before, it is taken over needlessly.
+//     taken, pauses aside; if no such time is known, nothing is shortened. (One question a second measures it.) If a false
+//     signal comes just when the active answers more slowly than ever before, it is taken over needlessly.
 //   - E8, epochs: each claim takes the highest epoch seen + 1. An active asks everybody each 10i (at least 100 ms), also
 //     through members, so that it meets another active whose adverts do not arrive. When two actives meet, the one with
 //     the higher (epoch, rank) stays and announces again, and once more when the other has let go. The other is mute at

@@ -599,3 +599,17 @@ func TestE8AHealedPartitionBreaksNoConnection(t *testing.T) {
 		}
 	}
 }
+
+func TestAnActiveThatFallsSilentDuringADrainIsNamedAtTheTakeover(t *testing.T) {
+	m := newActive(t, testConfig())
+	m.Step(m.now, from("b", 2, activeAdvert(9)))
+	if m.state != Draining {
+		t.Fatalf("it is %v, want draining", m.state)
+	}
+	m.Step(m.now, Released{Token: m.token})
+	now := tickUntil(t, m, isClaim)
+	m.Step(now, Claimed{Token: m.token})
+	if want := (Reason{Why: WhyActiveSilent, Node: "b"}); m.state != Active || m.reason != want {
+		t.Errorf("it is %v because of %v, want %v", m.state, m.reason, want)
+	}
+}

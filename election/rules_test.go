@@ -676,3 +676,25 @@ func TestPriorityIsNoMeritOfALastResort(t *testing.T) {
 		t.Error("the grade must outweigh the priority among candidates, and not between two claims")
 	}
 }
+
+func TestE7AnAnswerAfterAPauseDoesNotSlowLaterSignals(t *testing.T) {
+	m := newMachine(t, testConfig())
+	active := from("b", 2, activeAdvert(1))
+	m.Step(m.now, active)
+	tickUntil(t, m, func(a Action) bool { _, ok := a.(Query); return ok })
+	answer := Answered{Heard: active, Nonce: m.queries.sent[m.queries.count%maxAsked].nonce, Path: PathDirect}
+	m.Step(m.now, answer)
+	for range 150 {
+		m.Step(m.now.Add(active.Interval), active)
+		m.Tick(m.now)
+	}
+	if m.outstanding(answer.Nonce) == nil {
+		t.Fatal("the question is forgotten")
+	}
+	m.Step(m.now, answer)
+	signalled := m.now
+	m.Step(signalled, Gone{Node: "b", Boot: 1})
+	if got := tickUntil(t, m, isClaim).Sub(signalled); got > active.Interval {
+		t.Errorf("it claims %v after the signal", got)
+	}
+}

@@ -159,9 +159,15 @@ func (m *Machine) becomeBackup(why Reason) {
 		return
 	}
 	m.send()
+	m.backup.lost = Reason{Why: WhyNoActive}
+	for _, p := range m.peers {
+		// It may have fallen silent during the drain. The shell must still learn whose connections to forward.
+		if m.state == Draining && p.active() && !p.at.Before(m.since) {
+			m.backup.lost = Reason{Why: WhyActiveSilent, Node: p.Node}
+		}
+	}
 	m.become(Backup, why)
 	m.fault.held, m.backup.discardedAt = false, time.Time{}
-	m.backup.lost = Reason{Why: WhyNoActive}
 	m.backup.floor = m.now.Add(activeDown(m.cfg.AdvertInterval))
 	if !m.backup.settled {
 		m.backup.settleBy = m.now.Add(m.cfg.SettleTimeout)

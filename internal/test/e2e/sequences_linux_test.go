@@ -161,6 +161,7 @@ var seenToFail = map[string]string{
 	"the draining keeper is killed":                "three | active | handover +1s kill-keeper/1s +300ms handover +4s",
 	"the draining keeper is frozen":                "| active | handover +1s freeze-keeper/3s +5s",
 	"a retired proxy outlives its keeper":          "| active | replace-proxy +1s kill-keeper/1s +4s",
+	"a keeper that was frozen is killed":           "| active | freeze-keeper/3s +5s handover +1s kill-keeper/2s +4s",
 	"a stopping keeper is killed":                  "| active | stop +1s kill-keeper-and-clear-run/1s +3s",
 	"an orderly stop follows a killed keeper":      "groups | active | kill-keeper/1s +6s stop +4s",
 	"a keeper that shares is killed and then ends": "spread | active | kill-keeper/1s +1300ms stop +4s",
