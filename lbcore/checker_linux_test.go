@@ -198,16 +198,21 @@ func TestManyChecksThatOnlyConnectWakeNoAppAndSeeItsEnd(t *testing.T) {
 }
 
 func TestManyChecksByHTTPShareSocketsButNoResponses(t *testing.T) {
-	answering := func(status int, body string) netip.AddrPort {
+	answering := func(status, length int, body string) netip.AddrPort {
 		addr, _ := checkedServer(t, "127.0.0.1", func(c *net.TCPConn) {
 			if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
-				fmt.Fprintf(c, "HTTP/1.1 %d X\r\n\r\n%s", status, body)
+				fmt.Fprintf(c, "HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%s", status, length, body)
 			}
 		})
 		return addr
 	}
 	unread := strings.Repeat("HTTP/1.1 200 OK\r\n\r\n", 1000)
-	list := []BackendConfig{{ID: "up", Addr: answering(200, unread)}, {ID: "down", Addr: answering(503, unread)}, {ID: "gone", Addr: unanswered(t, true)}}
+	list := []BackendConfig{
+		{ID: "up", Addr: answering(200, 2, "ok")},
+		{ID: "down", Addr: answering(503, len(unread), unread)},
+		{ID: "writing", Addr: answering(200, 2, "")},
+		{ID: "gone", Addr: unanswered(t, true)},
+	}
 	for i := range manyBackends {
 		list = append(list, BackendConfig{ID: fmt.Sprint(i), Addr: list[0].Addr, Unchecked: true})
 	}
@@ -217,10 +222,20 @@ func TestManyChecksByHTTPShareSocketsButNoResponses(t *testing.T) {
 	up, down := pool.backends[0], pool.backends[1]
 	testenv.Until(t, "sockets were used again", func() bool { return up.checks.Load() > 50 && down.checks.Load() > 50 })
 	onChecker(p, func() {
-		if bad, good := up.failedChecks.Load(), down.checks.Load()-down.failedChecks.Load(); bad > 0 || good > 0 || !up.checking.direct.brief {
-			t.Errorf("%d checks of the good backend have failed, and %d of the bad one have passed; brief: %v", bad, good, up.checking.direct.brief)
+		if bad, good := up.failedChecks.Load(), down.checks.Load()-down.failedChecks.Load(); bad > 0 || good > 0 {
+			t.Errorf("%d checks of the good backend have failed, and %d of the bad one have passed", bad, good)
 		}
 	})
+	for _, b := range pool.backends[:3] {
+		var ended, reset bool
+		testenv.Until(t, "a check has ended", func() bool {
+			onChecker(p, func() { ended, reset = b.checks.Load() > 0 && !b.checking.underWay(), b.checking.direct.brief })
+			return ended
+		})
+		if reset != (b == up) {
+			t.Errorf("%s got a reset: %v", b.id, reset)
+		}
+	}
 }
 
 func TestAnAddressInSeveralPoolsIsAskedOnce(t *testing.T) {

@@ -30,7 +30,7 @@ type directCheck struct {
 	port     uint16        // likewise
 
 	sent   bool // the request of the check under way
-	brief  bool // it ends with a reset: after the response, or instead of the last packet of the handshake
+	brief  bool // it ends with a reset: after a whole response, or instead of the last packet of the handshake
 	socket checkSocket
 }
 
@@ -45,7 +45,7 @@ type checkSockets struct {
 	epoll   int
 	lastID  int32
 	pending map[int32]*Backend // by the id of the socket
-	spare   [2][]checkSocket   // for brief checks by IPv4 and IPv6; at most maxNewChecks of each
+	spare   [2][]checkSocket   // left by brief checks, for IPv4 and IPv6; at most maxNewChecks of each
 	events  [64]unix.EpollEvent
 
 	// bell is an epoll descriptor that the runtime polls. It has only epoll in it, and only while the checker sleeps:
@@ -104,7 +104,7 @@ func (s *checkSockets) start(b *Backend, v *poolView) (direct bool) {
 		return false
 	}
 	// An orderly end would wake the app, and leave a socket in TIME_WAIT for a minute: 300,000 for 5,000 backends.
-	d.sent, d.brief = false, s.checker.many()
+	d.sent, d.brief = false, d.question.Request == nil && s.checker.many()
 	if errno := s.open(d); errno != 0 {
 		s.checker.finish(b, d.question.NoConnection(errno), s.checker.now()-b.checking.began)
 		return true
@@ -118,7 +118,7 @@ func (s *checkSockets) start(b *Backend, v *poolView) (direct bool) {
 
 // open gives d a socket.
 func (s *checkSockets) open(d *directCheck) syscall.Errno {
-	if spare := s.spareFor(d); d.brief && len(*spare) > 0 {
+	if spare := s.spareFor(d); s.checker.many() && len(*spare) > 0 {
 		d.socket, *spare = (*spare)[len(*spare)-1], (*spare)[:len(*spare)-1]
 		return 0
 	}
@@ -216,7 +216,9 @@ func (s *checkSockets) read(b *Backend) {
 	fd, q := int(d.socket.fd), d.question
 	*r = availableBytes{fd: fd, got: r.got[:0]}
 	n, _ := r.Read(s.first[:]) // the next read has the same error
-	if s.passes(q, s.first[:n]) {
+	if good, whole := s.passes(q, s.first[:n]); good {
+		// A server that is still writing would log a reset as an error.
+		d.brief = whole && s.checker.many()
 		s.finish(b, nil)
 		return
 	}
@@ -236,11 +238,12 @@ func (s *checkSockets) read(b *Backend) {
 	}
 }
 
-// passes recognises the usual good response by its head, and leaves no garbage.
-func (s *checkSockets) passes(q *check.Direct, response []byte) bool {
+// passes recognises the usual good response by its head, and leaves no garbage. whole says that its body is there, too.
+func (s *checkSockets) passes(q *check.Direct, response []byte) (good, whole bool) {
 	defer s.head.Reset()
 	n, err := s.head.Parse(response, &http1.Limits{}, http1.RequestInfo{})
-	return err == nil && n > 0 && !s.head.Interim() && q.Passes(s.head.Status)
+	good = err == nil && n > 0 && !s.head.Interim() && q.Passes(s.head.Status)
+	return good, s.head.ContentLength == int64(len(response)-n)
 }
 
 // availableBytes reads what a socket has now, and keeps a copy.
