@@ -19,6 +19,7 @@ type peer struct {
 
 	advertAt   time.Time       // when its last advert came; at may be the time of an answer
 	steady     time.Time       // since when its adverts come without a long gap
+	resumed    time.Time       // when it was first heard after its last pause
 	gaps       recent          // how late its adverts came
 	lateness   time.Duration   // the lateness that was allowed when it was last heard (E13, patience)
 	patience   time.Duration   // how long its silence is tolerated: until − at, unless a signal shortens it (E7, signals)
@@ -42,6 +43,9 @@ type peer struct {
 // for the longest time, but it is asked as soon as any other.
 func (m *Machine) record(p *peer, h Heard, via Path) {
 	m.hostIsUp(p)
+	if p.paused(m.now) {
+		p.resumed = m.now
+	}
 	if h.Boot != p.Boot {
 		p.gaps, p.rtt, p.path, p.advertAt, p.since = recent{}, 0, 0, time.Time{}, m.now
 		p.wire, p.complained, p.useless = wireWatch{}, complaintRecord{}, false
@@ -64,6 +68,11 @@ func (m *Machine) record(p *peer, h Heard, via Path) {
 	if m.canAskHost(p) {
 		p.from = m.now.Add(questionsAfter(activeDown(h.Interval)))
 	}
+}
+
+// paused reports whether p has been silent for longer than jitter explains.
+func (p *peer) paused(now time.Time) bool {
+	return !p.at.IsZero() && now.Sub(p.at) > longestJitter(p.Interval)
 }
 
 // patienceWith returns how long the silence of p is tolerated if it may be that late.

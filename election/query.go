@@ -77,8 +77,8 @@ func (m *Machine) handleQueryAnswer(ev Answered) {
 		}
 		if ev.Path == PathWire { // the kernel may first have to find the MAC, so this does not measure the keeper
 			p.wire.answer(m.cfg.AdvertInterval)
-		} else if took := m.now.Sub(q.at); took < longestJitter(p.Interval) { // otherwise it was a pause
-			p.rtt = max(p.rtt, took, 1) // 0 means unknown
+		} else if !p.paused(m.now) && !q.at.Before(p.resumed) { // otherwise the question has waited for the end of a pause
+			p.rtt = max(p.rtt, m.now.Sub(q.at), 1) // 0 means unknown
 		}
 	}
 	p := m.handleAdvert(ev.Heard, ev.Path)

@@ -684,14 +684,19 @@ func TestE7AnAnswerAfterAPauseDoesNotSlowLaterSignals(t *testing.T) {
 	tickUntil(t, m, func(a Action) bool { _, ok := a.(Query); return ok })
 	answer := Answered{Heard: active, Nonce: m.queries.sent[m.queries.count%maxAsked].nonce, Path: PathDirect}
 	m.Step(m.now, answer)
-	for range 150 {
-		m.Step(m.now.Add(active.Interval), active)
-		m.Tick(m.now)
+	m.Step(m.now, Serving{}) // so that it does not take over during the pause
+	pass := func(d time.Duration) {
+		for end := m.now.Add(d); m.now.Before(end); {
+			m.Tick(m.Deadline())
+		}
 	}
-	if m.outstanding(answer.Nonce) == nil {
-		t.Fatal("the question is forgotten")
-	}
+	pass(2500 * time.Millisecond)
+	m.query(nil, AllPaths)
+	answer.Nonce = m.queries.sent[m.queries.count%maxAsked].nonce
+	pass(500 * time.Millisecond)
+	m.Step(m.now, Serving{OK: true})
 	m.Step(m.now, answer)
+	m.Step(m.now, answer) // by another path
 	signalled := m.now
 	m.Step(signalled, Gone{Node: "b", Boot: 1})
 	if got := tickUntil(t, m, isClaim).Sub(signalled); got > active.Interval {
