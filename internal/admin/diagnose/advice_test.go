@@ -251,3 +251,14 @@ func TestAnEarlierRestartIsNoPartOfAHandover(t *testing.T) {
 	}, "", "")
 	says(t, fmt.Sprint(story.Why, story.Sure), "lb2 handed the VIP over", "!shut down", "!gossip reported")
 }
+
+func TestWhatLedToAnEarlierChangeIsNoEvidence(t *testing.T) {
+	story, _ := WhyVIP([]status.Entry{
+		{Time: noon, Node: "lb1", Kind: timeline.KindMember, Subject: "lb2", To: "failed"},
+		{Time: noon.Add(time.Second), Node: "lb1", Kind: timeline.KindCommand, Subject: "handover", To: "asked"},
+		{Time: noon.Add(2 * time.Second), Node: "lb2", Kind: timeline.KindState, To: "active", Reason: "handover", Peer: "lb1"},
+		{Time: noon.Add(15 * time.Second), Node: "lb1", Kind: timeline.KindState, To: "active", Reason: "active-silent", Peer: "lb2", Evidence: &status.Evidence{}},
+		{Time: noon.Add(18 * time.Second), Node: "lb1", Kind: timeline.KindMember, Subject: "lb2", To: "failed"},
+	}, "", "")
+	says(t, fmt.Sprint(story.Sure), "failed 3s later", "!15s before", "!for: handover")
+}

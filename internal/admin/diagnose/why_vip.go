@@ -330,14 +330,15 @@ func evidence(e status.Entry, around []status.Entry) []string {
 			out = append(out, strings.ReplaceAll(s, "this node", nodeOf(e)))
 		}
 	}
-	var peerStarted time.Time // what gossip said before that is about an earlier run
-	for _, o := range around {
-		if o.Node == e.Peer && o.Reason == "started" && o.Time.Before(e.Time) {
-			peerStarted = o.Time
+	// What came before the peer's last start, or before it got the VIP, belongs to an earlier change.
+	first := 0
+	for i, o := range around {
+		if o.Node == e.Peer && (o.Reason == "started" || o.To == "active" && e.To == "active") && o.Time.Before(e.Time) {
+			first = i
 		}
 	}
-	for _, o := range around {
-		if o.Kind == timeline.KindMember && !o.Time.Before(peerStarted) && o.Node == e.Node && o.Subject == e.Peer && (o.To == "failed" || o.To == "left") && e.Peer != "" {
+	for _, o := range around[first:] {
+		if o.Kind == timeline.KindMember && o.Node == e.Node && o.Subject == e.Peer && (o.To == "failed" || o.To == "left") && e.Peer != "" {
 			out = append(out, fmt.Sprintf("gossip reported %s as %s %v %s", o.Subject, o.To, round(max(o.Time.Sub(e.Time), e.Time.Sub(o.Time))), either(o.Time.After(e.Time), "later", "before")))
 		}
 		if o.Kind == timeline.KindCommand && movesVIP(o.Subject) && o.To == "asked" && !o.Time.After(e.Time.Add(time.Second)) {

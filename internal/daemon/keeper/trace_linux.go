@@ -2,6 +2,7 @@ package keeper
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
@@ -76,8 +77,11 @@ func (t *trace) recordEvent(ev election.Event, now time.Time) {
 			t.signal(now, "no other host is heard on the VIP's segment")
 		}
 	case election.Serving:
-		if !ev.OK {
-			t.signal(now, "this node does not serve: "+ev.Reason)
+		const notServing = "this node does not serve: "
+		if ev.OK {
+			t.signals = slices.DeleteFunc(t.signals, func(s signal) bool { return strings.HasPrefix(s.what, notServing) })
+		} else {
+			t.signal(now, notServing+ev.Reason)
 		}
 	case election.Handover:
 		t.signal(now, "an operator asked for a handover here")

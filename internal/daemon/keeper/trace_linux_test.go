@@ -270,3 +270,13 @@ func TestATraceTellsWhatTheEndOfADrainCut(t *testing.T) {
 		}
 	}
 }
+
+func TestAProxyThatIsBackIsNoSignal(t *testing.T) {
+	var tr trace
+	tr.recordEvent(election.Serving{Reason: "the proxy has ended"}, time.Now())
+	tr.recordEvent(election.Shutdown{}, time.Now())
+	tr.recordEvent(election.Serving{OK: true}, time.Now())
+	if len(tr.signals) != 1 || tr.signals[0].what != "this balancer was asked to end" {
+		t.Errorf("got %v", tr.signals)
+	}
+}
