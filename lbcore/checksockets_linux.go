@@ -20,8 +20,8 @@ import (
 // maxDirectResponse bounds what the checker itself reads of a response, in bytes.
 const maxDirectResponse = 8 << 10
 
-// usualHead is enough bytes for the head of most responses.
-const usualHead = 4 << 10
+// usualResponse is enough bytes for most responses.
+const usualResponse = 4 << 10
 
 // directCheck is what the checker keeps of a backend for direct checks.
 type directCheck struct {
@@ -54,7 +54,7 @@ type checkSockets struct {
 	bellFD   int
 	watching bool
 
-	first    [usualHead]byte // the first bytes of a response
+	first    [usualResponse]byte // the first bytes of a response
 	head     http1.Response
 	response availableBytes
 }
@@ -216,9 +216,8 @@ func (s *checkSockets) read(b *Backend) {
 	fd, q := int(d.socket.fd), d.question
 	*r = availableBytes{fd: fd, got: r.got[:0]}
 	n, _ := r.Read(s.first[:]) // the next read has the same error
-	if good, whole := s.passes(q, s.first[:n]); good {
-		// A server that is still writing would log a reset as an error.
-		d.brief = whole && s.checker.many()
+	if s.passes(q, s.first[:n]) {
+		d.brief = s.checker.many()
 		s.finish(b, nil)
 		return
 	}
@@ -238,12 +237,12 @@ func (s *checkSockets) read(b *Backend) {
 	}
 }
 
-// passes recognises the usual good response by its head, and leaves no garbage. whole says that its body is there, too.
-func (s *checkSockets) passes(q *check.Direct, response []byte) (good, whole bool) {
+// passes recognises the usual good response, and leaves no garbage. The response must be whole, since a server that is
+// still writing would log the end of the connection as an error.
+func (s *checkSockets) passes(q *check.Direct, response []byte) bool {
 	defer s.head.Reset()
 	n, err := s.head.Parse(response, &http1.Limits{}, http1.RequestInfo{})
-	good = err == nil && n > 0 && !s.head.Interim() && q.Passes(s.head.Status)
-	return good, s.head.ContentLength == int64(len(response)-n)
+	return err == nil && n > 0 && !s.head.Interim() && q.Passes(s.head.Status) && s.head.ContentLength == int64(len(response)-n)
 }
 
 // availableBytes reads what a socket has now, and keeps a copy.
