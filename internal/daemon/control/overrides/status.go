@@ -16,7 +16,7 @@ func (s *Store) AddTo(st *status.Status, members []membership.Member, known *ipc
 }
 
 // addOverrides adds the overrides of backends. It also adds backends that no proxy knows because they are in
-// maintenance.
+// maintenance, or have only just left it.
 func addOverrides(s *status.Status, hs table, known *ipc.Pools) {
 	if known == nil {
 		return
@@ -27,7 +27,8 @@ func addOverrides(s *status.Status, hs table, known *ipc.Pools) {
 	}
 	for i := range s.Pools {
 		pool := &s.Pools[i]
-		pool.InMaintenance = hs[overrideKey{pool.Name, WholePool}].State == stateMaint
+		whole := hs[overrideKey{pool.Name, WholePool}]
+		pool.InMaintenance = whole.State == stateMaint
 		index := make(map[string]int, len(pool.Backends))
 		for at, b := range pool.Backends {
 			index[b.ID] = at
@@ -38,12 +39,15 @@ func addOverrides(s *status.Status, hs table, known *ipc.Pools) {
 				pool.Backends[at].Name = b.Name
 			}
 			h := hs.of(pool.Name, b.ID)
+			if changed := cmp.Or(h.At, whole.At); !there && (!h.undone() || !changed.IsZero()) {
+				at = len(pool.Backends)
+				pool.Backends = append(pool.Backends, status.Backend{
+					ID: b.ID, Name: b.Name, Addr: b.Addr, Socket: b.Socket, Weight: cmp.Or(h.Weight, b.Weight),
+					State: "down", Reason: "not checked yet", Since: changed,
+				})
+			}
 			if h.undone() {
 				continue
-			}
-			if !there {
-				pool.Backends = append(pool.Backends, status.Backend{ID: b.ID, Name: b.Name, Addr: b.Addr, Socket: b.Socket, Since: h.At, Weight: cmp.Or(h.Weight, b.Weight)})
-				at = len(pool.Backends) - 1
 			}
 			switch h.State {
 			case stateMaint:

@@ -266,6 +266,18 @@ func TestTheStatusHasEveryOverride(t *testing.T) {
 	}
 }
 
+// The next command looks its name up in the status, perhaps before the proxy has reported it again.
+func TestABackendThatLeavesMaintenanceStaysInTheStatus(t *testing.T) {
+	for _, ready := range []string{"a", WholePool} {
+		hs := table{{"web", ready}: {Pool: "web", Backend: ready, At: time.Now()}}
+		s := status.Status{Pools: []status.Pool{{Name: "web"}}}
+		addOverrides(&s, hs, &ipc.Pools{Pools: []ipc.PoolBackends{{Name: "web", Backends: []ipc.Backend{backend("a", false)}}}})
+		if all := s.Pools[0].Backends; len(all) != 1 || all[0].State != "down" || all[0].Override != nil {
+			t.Errorf("after 'ready %s': %+v", ready, all)
+		}
+	}
+}
+
 // drained returns overrides for n backends. The first undone ones of them are ready again, and are the newest.
 func drained(t *testing.T, n, undone int) table {
 	t.Helper()
