@@ -248,9 +248,10 @@ func parseLine(line string) (slog.Level, string) {
 // Limits for new runs. A host with a gossip key can invent members. That does not affect known members, and the limits
 // bound its cost.
 const (
-	newAtOnce    = 2048 // more than ever join at once
-	newPerSecond = 200  // after that
-	maxPerAddr   = 256  // runs at one address
+	newAtOnce       = 2048 // more than ever join at once
+	newPerSecond    = 200  // after that
+	maxPerAddr      = 256  // runs at one address
+	balancerReserve = 32   // for balancers alone, so that a member that joins after a flood of agents still finds them
 )
 
 // Errors of admission.
@@ -271,7 +272,7 @@ type admission struct {
 func newAdmission() *admission { return &admission{left: newAtOnce, byAddr: map[netip.Addr]int{}} }
 
 // admit returns why a new run at addr must wait, while known runs are known.
-func (a *admission) admit(addr netip.Addr, known int, now time.Time) error {
+func (a *admission) admit(addr netip.Addr, role Role, known int, now time.Time) error {
 	switch {
 	case known >= maxIncarnations:
 		return errTooManyIncarnations
@@ -282,7 +283,7 @@ func (a *admission) admit(addr netip.Addr, known int, now time.Time) error {
 		a.left = min(newAtOnce, a.left+newPerSecond*now.Sub(a.at).Seconds())
 	}
 	a.at = now
-	if a.left < 1 {
+	if a.left < 1 && (role != RoleBalancer || a.left+balancerReserve < 1) {
 		return errTooManyNew
 	}
 	a.left--
@@ -326,13 +327,13 @@ func (d delegate) NotifyAlive(n *memberlist.Node) error {
 		d.c.table.suspect(n.Name, false, time.Now())
 		return nil
 	}
-	addr, _, err := readNode(n)
+	addr, announced, err := readNode(n)
 	if err != nil {
 		d.c.stats.BadMeta++
 		return err
 	}
 	if r == nil && n.Name != d.c.wire {
-		if err := d.c.table.entry.admit(addr.Addr(), len(d.c.table.incarnations), time.Now()); err != nil {
+		if err := d.c.table.entry.admit(addr.Addr(), announced.meta.Role, len(d.c.table.incarnations), time.Now()); err != nil {
 			d.c.stats.RefusedNew++
 			return err
 		}

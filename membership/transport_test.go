@@ -11,17 +11,22 @@ func TestNewRunsAreAdmittedInBoundsAndTheBoundsRefill(t *testing.T) {
 	a, now := newAdmission(), time.Unix(1000, 0)
 	one := netip.MustParseAddr("10.0.0.1")
 	for i := range newAtOnce {
-		if err := a.admit(one, i, now); err != nil {
+		if err := a.admit(one, RoleAgent, i, now); err != nil {
 			t.Fatalf("run %d: %v", i, err)
 		}
 	}
-	if err := a.admit(one, newAtOnce, now); !errors.Is(err, errTooManyNew) {
+	if err := a.admit(one, RoleAgent, newAtOnce, now); !errors.Is(err, errTooManyNew) {
 		t.Errorf("one more: %v", err)
 	}
-	if err := a.admit(one, newAtOnce, now.Add(time.Second)); err != nil {
+	for i := range balancerReserve + 1 {
+		if err := a.admit(one, RoleBalancer, newAtOnce, now); (err == nil) != (i < balancerReserve) {
+			t.Errorf("balancer %d after the agents: %v", i+1, err)
+		}
+	}
+	if err := a.admit(one, RoleAgent, newAtOnce, now.Add(time.Second)); err != nil {
 		t.Errorf("a second later: %v", err)
 	}
-	if err := a.admit(one, maxIncarnations, now.Add(time.Minute)); !errors.Is(err, errTooManyIncarnations) {
+	if err := a.admit(one, RoleAgent, maxIncarnations, now.Add(time.Minute)); !errors.Is(err, errTooManyIncarnations) {
 		t.Errorf("when the table is full: %v", err)
 	}
 }
@@ -32,11 +37,11 @@ func TestRunsAtOneAddressAreBoundedAndForgotten(t *testing.T) {
 	for range maxPerAddr {
 		a.moved(netip.Addr{}, one)
 	}
-	if err := a.admit(one, 0, now); !errors.Is(err, errTooManyAtAddr) {
+	if err := a.admit(one, RoleAgent, 0, now); !errors.Is(err, errTooManyAtAddr) {
 		t.Errorf("one more: %v", err)
 	}
 	a.moved(one, other)
-	if err := a.admit(one, 0, now); err != nil {
+	if err := a.admit(one, RoleAgent, 0, now); err != nil {
 		t.Errorf("after one has moved: %v", err)
 	}
 	for range maxPerAddr - 1 {
