@@ -55,6 +55,7 @@ func TestRpmlintHasNoOtherComplaints(t *testing.T) {
 	t.Parallel()
 	need(t, "rpmlint", "rpmlint")
 	need(t, "cpio", "cpio")
+	need(t, "rpm", "rpm")
 	// nfpm writes absolute paths into the archive, and rpmlint's cpio would unpack them onto this machine.
 	bin := t.TempDir()
 	if err := os.WriteFile(filepath.Join(bin, "cpio"), []byte("#!/bin/sh\nexec /bin/cpio --no-absolute-filenames \"$@\"\n"), 0o755); err != nil {
