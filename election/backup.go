@@ -97,6 +97,11 @@ func (m *Machine) askFirst() {
 	m.backup.floor, m.backup.yieldedAt = m.now.Add(down-questionsAfter(down)), time.Time{}
 }
 
+// yieldIsOld reports whether the last active yielded so long ago that another node may have taken over unheard.
+func (m *Machine) yieldIsOld() bool {
+	return m.backup.lost.Why == WhyYielded && m.now.Sub(m.backup.yieldedAt) > activeDown(m.cfg.AdvertInterval)
+}
+
 // tickBackup claims when the active-down interval has passed.
 func (m *Machine) tickBackup() {
 	switch {

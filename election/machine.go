@@ -364,7 +364,7 @@ func (m *Machine) setAbility(a ability) {
 	case !m.standsBy() || m.fit() == wasFit:
 	case m.fit():
 		m.backup.floor = later(m.backup.floor, m.now) // its turn may be long past, so the skew counts from now
-		if m.backup.lost.Why == WhyActiveSilent {
+		if m.backup.lost.Why == WhyActiveSilent || m.yieldIsOld() {
 			m.backup.floor = m.now.Add(activeDown(m.cfg.AdvertInterval)) // no question has gone to the active that it heard last
 		}
 	case m.pending != noRequest:

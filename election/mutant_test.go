@@ -162,7 +162,7 @@ var mutants = []mutant{
 	{"E14: a backup knows what it knew before a pause", "draining.go", "m.backup.floor, m.backup.yieldedAt = later(m.backup.floor, m.now.Add(m.listenAfterPause(d))), time.Time{}", "m.backup.yieldedAt = time.Time{}"},
 	{"E14: a backup that is always paused waits for ever", "draining.go", "if m.now.Sub(m.backup.discardedAt) >= limit {", "if false {"},
 	{"E14: a proof from before a pause will do", "draining.go", "\tm.segment.solicited, m.segment.proof = time.Time{}, time.Time{}\n", ""},
-	{"E3, E4: a backup that becomes fit does not ask", "machine.go", "if m.backup.lost.Why == WhyActiveSilent {", "if false {"},
+	{"E3, E4: a backup that becomes fit does not ask", "machine.go", "if m.backup.lost.Why == WhyActiveSilent ||", "if false ||"},
 	{"E2: a hello need not be fresh", "session.go", "h.nonce != 0 && h.echo == p.nonce", "h.nonce != 0"},
 	{"E2: a session of an earlier life is believed", "session.go", " || boot != p.cur.boot", ""},
 	{"E2: a session speaks for anybody", "session.go", "node != peer || ", ""},
