@@ -153,7 +153,7 @@ func (r *Runner) copy(ctx context.Context, send func([]byte)) error {
 		return err
 	}
 	defer events.Close()
-	bell, err := alarm.New() // during a wait in poll(2), the runtime's monitor would wake up some sixty times
+	bell, err := alarm.New() // during a wait in poll(2), the runtime's monitor would wake up again and again
 	if err != nil {
 		return err
 	}
