@@ -365,7 +365,8 @@ func (m *Machine) setAbility(a ability) {
 	case m.fit():
 		m.backup.floor = later(m.backup.floor, m.now) // its turn may be long past, so the skew counts from now
 		if m.backup.lost.Why == WhyActiveSilent || m.yieldIsOld() {
-			m.backup.floor = m.now.Add(activeDown(m.cfg.AdvertInterval)) // no question has gone to the active that it heard last
+			// It has asked nobody while it was unfit, so it waits and asks as after any silence.
+			m.backup.floor, m.backup.yieldedAt = m.now.Add(activeDown(m.cfg.AdvertInterval)), time.Time{}
 		}
 	case m.pending != noRequest:
 		m.withdraw(Reason{Why: WhyNotServing, Detail: m.notServing})

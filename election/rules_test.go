@@ -703,3 +703,25 @@ func TestE7AnAnswerAfterAPauseDoesNotSlowLaterSignals(t *testing.T) {
 		t.Errorf("it claims %v after the signal", got)
 	}
 }
+
+// Since the yield, a third node may have taken over whose adverts do not arrive.
+func TestE4ABackupThatBecomesFitLongAfterAYieldAsksFirst(t *testing.T) {
+	for _, intervals := range []time.Duration{missedAdverts + 1, 100} {
+		m := newMachine(t, testConfig())
+		m.Step(m.now, Serving{})
+		m.Step(m.now, from("b", 2, activeAdvert(1)))
+		yield := backupAdvert()
+		yield.Priority = 0
+		m.Step(m.now, from("b", 2, yield))
+		for fitAt := m.now.Add(intervals * m.cfg.AdvertInterval); m.now.Before(fitAt); {
+			m.Tick(earliest(m.Deadline(), fitAt))
+		}
+		acts := slices.Clone(m.Step(m.now, Serving{OK: true}))
+		for end := m.now.Add(time.Second); m.pending == noRequest && m.now.Before(end); {
+			acts = append(acts, m.Tick(m.Deadline())...)
+		}
+		if index[Query](acts) < 0 || m.pending == noRequest {
+			t.Errorf("fit %d intervals after the yield: %+v; want a question, and then a claim", intervals, acts)
+		}
+	}
+}
