@@ -64,8 +64,8 @@ func (m *Machine) relief() *peer {
 	return nil
 }
 
-// cannotServe moves the VIP to the fit peer p. If only the proxy stands still, its connections may go on, so this is
-// a handover, but one with a short wait.
+// cannotServe moves the VIP to the fit peer p. If this node's connections may go on, that is a handover,
+// but one with a short wait.
 func (m *Machine) cannotServe(p *peer) {
 	g := &m.outgoing
 	switch {

@@ -70,8 +70,8 @@
 //     state, priority, epoch, fitness. Priority 0 asks the others to take over. A backup that hears the active and has
 //     nothing new to say may do so more rarely (Config.RestInterval), and its adverts say how rarely.
 //   - E2, trust: adverts and questions are sealed under a session between the two nodes (Sessions).
-//   - E3, serving: an active that cannot serve yields if it knows a fit peer, and keeps the VIP otherwise. If its proxy
-//     only stands still, this is a handover, but one that waits at most half a second for an answer.
+//   - E3, serving: an active that cannot serve yields if it knows a fit peer, and keeps the VIP otherwise. If its
+//     connections may go on, this is a handover, but one that waits at most half a second for an answer.
 //   - E4, silence: an active is lost after 4 × its interval + skew without an advert; skew = rank × max(interval/2,
 //     10 ms). Rank 0 is the best node among those still heard. From the first missed advert on, the backup asks the
 //     active every half interval, by every path. A backup that knows no active asks every balancer. An answer counts

@@ -112,7 +112,7 @@ type FitnessUnknown struct{}
 type Serving struct {
 	OK     bool
 	Reason string
-	Alive  bool // not OK, but the proxy only stands still: its connections may go on
+	Alive  bool // not OK, but this node has connections that may go on
 }
 
 // Shutdown asks the machine to end: an active hands over or releases, yields, and then becomes Init. Changed{To:

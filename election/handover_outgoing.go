@@ -253,12 +253,18 @@ func (m *Machine) offerFailed(why string, how MessageKind) {
 	m.active.betterSince = time.Time{}
 	switch {
 	case how == MsgRefuse && m.scheduleRetry(g.handoverPlan):
-	case g.why == WhyNotServing && m.relief() == nil: // poor service beats none, or this node serves again
+	case m.obsolete(g.handoverPlan):
 	case g.must || how == MsgUnable:
 		m.releaseFirst(g.handoverPlan, g.node, why)
 	default:
 		m.answer(g.asker, HandedOver{Err: why})
 	}
+}
+
+// obsolete reports whether a move is no longer needed that began because this node could not serve. Either it serves again,
+// or no peer is fit any more, and poor service beats none.
+func (m *Machine) obsolete(w handoverPlan) bool {
+	return w.why == WhyNotServing && w.then != Init && m.relief() == nil
 }
 
 // advertInHandover handles what a node that takes over means for the handover, beyond what it means for a backup.
@@ -388,7 +394,7 @@ func (m *Machine) answerLate(all bool) {
 // machine a message is late now and then, and a node that ends, or cannot serve, would break its connections.
 const handoverTries = 3
 
-// hurriedOffer is how long a node whose proxy stands still waits for a fit peer to prepare before it gives its
+// hurriedOffer is how long a node that cannot serve waits for a fit peer to prepare before it gives its
 // connections up. That takes some milliseconds; on a busy machine it took 110.
 const hurriedOffer = 500 * time.Millisecond
 
@@ -410,7 +416,9 @@ func (m *Machine) tickRetry() {
 	if m.due(m.active.retryDue) {
 		w := m.active.retry
 		m.active.retry, m.active.retryDue = handoverPlan{}, time.Time{}
-		m.handOver(w)
+		if !m.obsolete(w) {
+			m.handOver(w)
+		}
 	}
 }
 

@@ -327,7 +327,42 @@ func TestHandoverABusyPairHasMoreTime(t *testing.T) {
 	}
 }
 
-// A proxy that stands still has connections that may go on, so the VIP is handed over. A proxy that has died has none.
+// The proxies of all balancers die at once, so the offer is refused. The active must not let go of the VIP at its next attempt.
+func TestE3ARefusedHandoverEndsWhenNoPeerIsFit(t *testing.T) {
+	for _, recovers := range []bool{true, false} {
+		m := newOutgoing(t)
+		m.Step(m.now, Serving{Reason: "the proxy has ended", Alive: true})
+		refusal := said(MsgRefuse, m.outgoing.nonce)
+		refusal.Node = m.outgoing.node
+		if m.Step(m.now, refusal); !m.retries() {
+			t.Fatal("no other attempt is planned")
+		}
+		m.Step(m.now, Serving{OK: recovers, Alive: true})
+		unfit := backupAdvert()
+		unfit.Fitness = 0
+		for end := m.now.Add(time.Second); m.now.Before(end); {
+			m.Step(m.now, from("b", 2, unfit))
+			m.Step(m.now, from("c", 3, unfit))
+			if m.Tick(m.Deadline()); m.state != Active {
+				t.Fatalf("its proxy recovers: %v; it is %v: %v", recovers, m.state, m.reason)
+			}
+		}
+	}
+}
+
+func TestE3AShutdownOutlastsAFailedOffer(t *testing.T) {
+	m := newOutgoing(t)
+	m.Step(m.now, Serving{Reason: "the proxy has ended", Alive: true})
+	m.Step(m.now, Shutdown{})
+	m.Step(m.now, Serving{OK: true})
+	unable := said(MsgUnable, m.outgoing.nonce)
+	unable.Node = m.outgoing.node
+	if acts := m.Step(m.now, unable); index[Release](acts) < 0 || m.draining.next != Init {
+		t.Errorf("it is %v after %+v, want it to release and end", m.state, acts)
+	}
+}
+
+// The VIP is handed over if connections may go on, and released at once otherwise.
 func TestE3WhatStandsStillIsHandedOver(t *testing.T) {
 	for _, alive := range []bool{true, false} {
 		m := newOutgoing(t)
