@@ -18,9 +18,13 @@ import (
 // ProxyStarting is why a balancer does not serve until its first proxy does.
 const ProxyStarting = "the proxy is starting"
 
-// serveWithin is how long a restarted proxy may take to see the backends that were up before its death. Control sends
-// it the list at once, and it checks the backends at once.
-const serveWithin = 100 * time.Millisecond
+const (
+	// serveWithin is how long a restarted proxy may take to see the backends that were up before its death. Control sends
+	// it the list at once, and it checks the backends at once.
+	serveWithin = 100 * time.Millisecond
+	// serveExtra is how much longer it may take while a pool has no backend that is up, and first checks are still to come.
+	serveExtra = 900 * time.Millisecond
+)
 
 // Proxies starts, watches and replaces the proxies.
 //
@@ -63,7 +67,7 @@ type proxy struct {
 
 	runs             bool      // its process is kept alive
 	serveSent        bool      // it was told to serve
-	serveBy          time.Time // when it must serve, however many backends are up; zero: no limit
+	serveBy          time.Time // from when it may serve with fewer backends than want; zero: it does not wait for them
 	want             int       // backends that were up before its last death
 	ready            bool      // it serves
 	died             bool      // its previous process has died
@@ -274,11 +278,18 @@ func (d *Proxies) Message(ev children.Message, now time.Time) Sender {
 	return Other
 }
 
-// serveAgain lets a restarted proxy serve once it sees as many backends up as before, or after serveWithin. Clients
+// serveAgain lets a restarted proxy serve once it sees as many backends up as before, or has had its time for that. Clients
 // wait meanwhile. Without this they would get an error.
 func (d *Proxies) serveAgain(now time.Time) {
 	p := d.current
-	if p.Conn != nil && !p.serveBy.IsZero() && (p.listed && p.up >= p.want || !now.Before(p.serveBy)) {
+	if p.Conn == nil || p.serveBy.IsZero() {
+		return
+	}
+	deadline := p.serveBy
+	if !p.listed || p.warming && p.livePools < p.pools {
+		deadline = deadline.Add(serveExtra)
+	}
+	if p.listed && p.up >= p.want || !now.Before(deadline) {
 		d.sendServe(p)
 	}
 }

@@ -189,6 +189,31 @@ func TestAProxyThatDiedServesAgainWhenItSeesTheBackendsAgain(t *testing.T) {
 	}
 }
 
+func TestARestartedProxyWaitsLongerForThePoolsThatItHasNotChecked(t *testing.T) {
+	for name, tc := range map[string]struct {
+		state ipc.ProxyState
+		waits bool
+	}{
+		"no lists yet":            {ipc.ProxyState{PoolCount: 1}, true},
+		"no check has ended":      {ipc.ProxyState{Listed: true, Warming: true, Total: 2, PoolCount: 1}, true},
+		"all checks have failed":  {ipc.ProxyState{Listed: true, Total: 2, PoolCount: 1}, false},
+		"each pool has a backend": {ipc.ProxyState{Listed: true, Warming: true, Up: 1, Total: 2, LivePools: 1, PoolCount: 1}, false},
+	} {
+		c, _ := newFixture(t)
+		p := c.s.Proxies.current
+		c.dies(p.Child)
+		c.start(p.Child)
+		c.receives(p, &tc.state)
+		due := p.serveBy
+		if c.s.Proxies.Reconcile(false, due); p.serveSent == tc.waits {
+			t.Errorf("%s: told to serve after %v: %v", name, serveWithin, p.serveSent)
+		}
+		if c.s.Proxies.Reconcile(false, due.Add(serveExtra)); !p.serveSent {
+			t.Errorf("%s: it is never told to serve", name)
+		}
+	}
+}
+
 // The old proxy may count backends that the configuration no longer has.
 func TestAProxyThatMustBeReplacedIsReplacedWithFewerBackends(t *testing.T) {
 	c, old := newFixture(t)
