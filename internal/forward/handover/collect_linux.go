@@ -245,48 +245,41 @@ func openDiag() (*diag, error) {
 
 func (d *diag) close() error { return unix.Close(d.fd) }
 
-// families are the address families by which the kernel sorts its sockets.
-var families = []byte{unix.AF_INET, unix.AF_INET6}
-
-// list asks for both families. If a socket listens for both, its IPv4 connections are IPv6 ones to the kernel.
 func (d *diag) list(ctx context.Context, vips []netip.Addr, states uint32, each func(socket) error) error {
+	if len(vips) == 0 {
+		return nil
+	}
 	wanted := make(map[netip.Addr]bool, len(vips))
 	for _, v := range vips {
 		wanted[v] = true
 	}
-	for _, family := range families {
-		filter := vipFilter(family, vips)
-		if filter == nil {
-			continue
-		}
-		if err := d.request(family, states, filter); err != nil {
-			return fmt.Errorf("handover: list sockets: %w", err)
-		}
-		err := d.readResponses(ctx, func(data []byte) error {
-			w, ok := decodeSocket(data)
-			if !ok || !wanted[w.Server.Addr()] {
-				return nil
-			}
-			return each(w)
-		})
-		if err != nil {
-			return err
-		}
+	if err := d.request(states, vipFilter(vips)); err != nil {
+		return fmt.Errorf("handover: list sockets: %w", err)
 	}
-	return nil
+	return d.readResponses(ctx, func(data []byte) error {
+		w, ok := decodeSocket(data)
+		if !ok || !wanted[w.Server.Addr()] {
+			return nil
+		}
+		return each(w)
+	})
 }
 
-// request sends struct nlmsghdr, struct inet_diag_req_v2 and the filter.
-func (d *diag) request(family byte, states uint32, filter []byte) error {
-	const attrBytecode = 1 // INET_DIAG_REQ_BYTECODE
-	body := []byte{family, unix.IPPROTO_TCP, 0, 0}
+// msgTCPSockets is TCPDIAG_GETSOCK, which lists IPv4 and IPv6 in one walk through the kernel's table. The newer
+// SOCK_DIAG_BY_FAMILY needs two walks even for IPv4 alone: the connections of a socket that listens for both count as IPv6.
+const msgTCPSockets = 18
+
+// request sends struct nlmsghdr, struct inet_diag_req and the filter.
+func (d *diag) request(states uint32, filter []byte) error {
+	const attrBytecode = 1              // INET_DIAG_REQ_BYTECODE
+	body := make([]byte, 4+socketIDLen) // any family, no extensions, any socket
 	body = binary.NativeEndian.AppendUint32(body, states)
-	body = append(body, make([]byte, socketIDLen)...)
+	body = binary.NativeEndian.AppendUint32(body, 0) // idiag_dbs, which is unused
 	body = binary.NativeEndian.AppendUint16(body, uint16(4+len(filter)))
 	body = binary.NativeEndian.AppendUint16(body, attrBytecode)
 	body = append(body, filter...)
 	msg := binary.NativeEndian.AppendUint32(nil, uint32(unix.NLMSG_HDRLEN+len(body)))
-	msg = binary.NativeEndian.AppendUint16(msg, unix.SOCK_DIAG_BY_FAMILY)
+	msg = binary.NativeEndian.AppendUint16(msg, msgTCPSockets)
 	msg = binary.NativeEndian.AppendUint16(msg, unix.NLM_F_REQUEST|unix.NLM_F_DUMP)
 	d.seq++
 	msg = binary.NativeEndian.AppendUint32(msg, d.seq)
@@ -343,7 +336,7 @@ func eachMessage(data []byte, seq uint32, each func([]byte) error) (done bool, e
 			}
 			errno := unix.Errno(-int32(binary.NativeEndian.Uint32(body)))
 			return false, fmt.Errorf("handover: list sockets: %w", explainDiag(errno))
-		case unix.SOCK_DIAG_BY_FAMILY:
+		case msgTCPSockets:
 			if err := each(body); err != nil {
 				return false, err
 			}
@@ -354,7 +347,7 @@ func eachMessage(data []byte, seq uint32, each func([]byte) error) (done bool, e
 }
 
 func explainDiag(err error) error {
-	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EPROTONOSUPPORT) {
+	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EPROTONOSUPPORT) || errors.Is(err, unix.EOPNOTSUPP) {
 		return fmt.Errorf("%w: %w", ErrUnsupported, err)
 	}
 	return err
@@ -400,13 +393,13 @@ func decodeSocket(data []byte) (w socket, ok bool) {
 }
 
 // vipFilter is a program for the kernel (linux/inet_diag.h). It selects the sockets whose own address is one of
-// the VIPs. It is nil if no socket of the family can have such an address. Without the filter, the kernel would
-// also copy the proxy's connections to its backends, which are as many again.
+// the VIPs. Without the filter, the kernel would also copy the proxy's connections to its backends, which are as
+// many again.
 //
 // For each VIP there is a condition, and after it a jump to the end, which accepts the socket. If the condition
 // is false, the program skips that jump. After the last condition it goes beyond the end, which refuses the
 // socket.
-func vipFilter(family byte, vips []netip.Addr) []byte {
+func vipFilter(vips []netip.Addr) []byte {
 	const (
 		opJump, opSource = 1, 7           // INET_DIAG_BC_JMP, INET_DIAG_BC_S_COND
 		opLen, condLen   = 4, 8           // struct inet_diag_bc_op, struct inet_diag_hostcond
@@ -414,9 +407,6 @@ func vipFilter(family byte, vips []netip.Addr) []byte {
 	)
 	var conds [][]byte
 	for _, v := range vips {
-		if v.Is6() && family == unix.AF_INET {
-			continue
-		}
 		af := byte(unix.AF_INET)
 		if v.Is6() {
 			af = unix.AF_INET6

@@ -49,17 +49,11 @@ func ListFlows(vips []netip.Addr, each func(Flow)) (sockets int, err error) {
 		return 0, err
 	}
 	defer d.close()
-	for _, family := range families {
-		filter := vipFilter(family, vips)
-		if filter == nil {
-			continue
-		}
-		if err := d.request(family, liveStates, filter); err != nil {
-			return 0, err
-		}
-		if err := d.readResponses(context.Background(), func([]byte) error { sockets++; return nil }); err != nil {
-			return 0, err
-		}
+	if err := d.request(liveStates, vipFilter(vips)); err != nil {
+		return 0, err
+	}
+	if err := d.readResponses(context.Background(), func([]byte) error { sockets++; return nil }); err != nil {
+		return 0, err
 	}
 	return sockets, d.list(context.Background(), vips, liveStates, func(s socket) error { each(s.Flow); return nil })
 }

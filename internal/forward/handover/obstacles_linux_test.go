@@ -143,9 +143,9 @@ func TestADatagramOfTheKernelIsReadToItsEnd(t *testing.T) {
 	seen := ""
 	each := func(b []byte) error { seen += string(b[:1]); return nil }
 	data := slices.Concat(
-		message(unix.SOCK_DIAG_BY_FAMILY, 7, 'a', 0), message(unix.SOCK_DIAG_BY_FAMILY, 6, 'x'),
-		message(unix.NLMSG_DONE, 6), message(unix.SOCK_DIAG_BY_FAMILY, 7, 'b', 0, 0), message(unix.NLMSG_DONE, 7),
-		message(unix.SOCK_DIAG_BY_FAMILY, 7, 'y'))
+		message(msgTCPSockets, 7, 'a', 0), message(msgTCPSockets, 6, 'x'),
+		message(unix.NLMSG_DONE, 6), message(msgTCPSockets, 7, 'b', 0, 0), message(unix.NLMSG_DONE, 7),
+		message(msgTCPSockets, 7, 'y'))
 	if done, err := eachMessage(data, 7, each); !done || err != nil || seen != "ab" {
 		t.Errorf("%q, done %v, %v; want what answers question 7, to its end", seen, done, err)
 	}

@@ -19,21 +19,16 @@ func Listeners(ctx context.Context) (all []netip.AddrPort, _ error) {
 		return nil, err
 	}
 	defer d.close()
-	for _, family := range families {
-		if err := d.request(family, stateListen, acceptAll); err != nil {
-			return nil, err
-		}
-		err := d.readResponses(ctx, func(data []byte) error {
-			if s, ok := decodeSocket(data); ok {
-				all = append(all, s.Server)
-			}
-			return nil
-		})
-		if err != nil {
-			return nil, err
-		}
+	if err := d.request(stateListen, acceptAll); err != nil {
+		return nil, err
 	}
-	return all, nil
+	err = d.readResponses(ctx, func(data []byte) error {
+		if s, ok := decodeSocket(data); ok {
+			all = append(all, s.Server)
+		}
+		return nil
+	})
+	return all, err
 }
 
 // acceptAll is a program like that of vipFilter. It has one INET_DIAG_BC_NOP.
