@@ -92,6 +92,9 @@ func (c *clients) publish(ctx context.Context, ch *peers.Channel) error {
 		case <-ctx.Done():
 			return nil
 		case <-c.holds.changed:
+			if c.holds.Load() { // there is no client yet, and a list would keep the processor from the first ones
+				continue
+			}
 		case <-next:
 		}
 		if err := c.publishOnce(ctx, &t, ch); err != nil && ctx.Err() == nil {
