@@ -227,7 +227,7 @@ func (b *balancer) reconcileReadiness(now time.Time) {
 	facts.ProxyFault = b.proxies.CheckHealth(now)
 	facts.Backends.PassedAt = now
 	v := r.evaluator.Evaluate(now, b.loop.factsOf(b.group, facts))
-	for _, ev := range r.update(v, true, b.proxies.Status().CanServe()) {
+	for _, ev := range r.update(v, true) {
 		b.step(ev)
 	}
 	if own := (peers.Readiness{LivePools: v.LivePools, Reason: v.Reason}); own != r.sent || now.Sub(r.sentAt) >= readinessInterval {

@@ -48,7 +48,7 @@ func (l *loop) reconcileReadiness(now time.Time) {
 		if v.Recheck && g == l.groups[0] { // all groups have the same backends
 			l.supervisor.Proxies.Recheck()
 		}
-		events := r.update(v, known && l.compared(now), proxy.CanServe())
+		events := r.update(v, known && l.compared(now))
 		l.reportUnsuited(g)
 		for _, ev := range events {
 			l.step(g, ev)
@@ -67,12 +67,14 @@ func (l *loop) reconcileReadiness(now time.Time) {
 
 // update stores a verdict, and returns what the machine must be told. The first fitness waits for the first result
 // of each of the group's tracks; a track that a reload adds counts from its own on.
-func (r *groupReadiness) update(v readiness.Verdict, tracksKnown, proxyAlive bool) (events []election.Event) {
+func (r *groupReadiness) update(v readiness.Verdict, tracksKnown bool) (events []election.Event) {
 	if v.BarredBy != r.verdict.BarredBy {
 		events = append(events, election.Barred{By: v.BarredBy})
 	}
 	if v.Reason != r.verdict.Reason || v.Down != r.verdict.Down {
-		events = append(events, election.Serving{OK: !v.Down, Reason: v.Reason, Alive: proxyAlive})
+		// Even a dead proxy leaves connections that can go on: those of retired proxies, and those that wait in the
+		// listening sockets for the next one.
+		events = append(events, election.Serving{OK: !v.Down, Reason: v.Reason, Alive: true})
 	}
 	if r.measured && v.Fitness != r.verdict.Fitness || !r.measured && tracksKnown {
 		r.measured = true

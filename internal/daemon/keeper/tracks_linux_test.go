@@ -140,7 +140,7 @@ func TestE10ATrackThatFailsFromTheStartCounts(t *testing.T) {
 	var r groupReadiness
 	reconcile := func() {
 		failing, known := (&tracks{all: []*trackState{track}}).failing("default")
-		for _, ev := range r.update(r.evaluator.Evaluate(now, readiness.Facts{FailingTracks: failing}), known, true) {
+		for _, ev := range r.update(r.evaluator.Evaluate(now, readiness.Facts{FailingTracks: failing}), known) {
 			m.Step(now, ev)
 		}
 	}

@@ -49,10 +49,19 @@ func (s *site) dialFrom(h *lab.Host) (*conn, error) {
 // get asks for path and reads the whole answer. last means that the server will close this
 // connection.
 func (c *conn) get(path string) (last bool, err error) {
-	c.SetDeadline(time.Now().Add(patience))
-	if _, err := fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: %s\r\n\r\n", path, vip); err != nil {
+	if err := c.request(path); err != nil {
 		return false, err
 	}
+	return c.response()
+}
+
+func (c *conn) request(path string) error {
+	c.SetDeadline(time.Now().Add(patience))
+	_, err := fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: %s\r\n\r\n", path, vip)
+	return err
+}
+
+func (c *conn) response() (last bool, err error) {
 	resp, err := http.ReadResponse(c.r, nil)
 	if err != nil {
 		return false, err

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -142,6 +144,47 @@ func TestADeadProxyHandsTheVIPToAFitPeer(t *testing.T) {
 		}
 		if try == 3 {
 			t.Fatalf("%s has the VIP still; want the peer, which is fit", active)
+		}
+	}
+}
+
+func TestConnectionsThatADeadProxyDidNotHaveGoOn(t *testing.T) {
+	s, active := newPair(t)
+	s.untilLinked(active)
+	open := func(path string) *conn {
+		c, err := s.dial()
+		if err == nil {
+			t.Cleanup(func() { c.Close() })
+			err = c.request(path)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return c
+	}
+	retired, ofRetired := s.process(active, "proxy"), open("/slow?ms=4000")
+	if out, err := s.tandem(active, "reload", "--proxy"); err != nil {
+		t.Fatalf("reload --proxy: %q, %v", out, err)
+	}
+	all := s.processes(active, "proxy")
+	serving := all[slices.IndexFunc(all, func(pid int) bool { return pid != retired })]
+	if err := syscall.Kill(serving, syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	s.until("no thread of the proxy accepts connections any more", func() (bool, string) {
+		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", serving))
+		for _, name := range threads {
+			if stat, _ := os.ReadFile(name); !strings.Contains(string(stat), ") T ") {
+				return false, string(stat)
+			}
+		}
+		return len(threads) > 0, "it has no threads"
+	})
+	queued := open("/")
+	s.kill(serving)
+	for name, c := range map[string]*conn{"in the listening socket": queued, "of the retired proxy": ofRetired} {
+		if _, err := c.response(); err != nil {
+			t.Errorf("the connection %s: %v", name, err)
 		}
 	}
 }

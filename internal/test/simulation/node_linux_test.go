@@ -370,7 +370,7 @@ func (n *node) reconcileReadiness() {
 	}
 	if v := n.evaluator.Evaluate(n.w.now, f); !reflect.DeepEqual(v, n.verdict) {
 		n.verdict = v
-		n.step(election.Serving{OK: !v.Down, Reason: v.Reason, Alive: !n.proxyDead})
+		n.step(election.Serving{OK: !v.Down, Reason: v.Reason, Alive: true})
 		n.step(election.Fitness{Value: v.Fitness})
 	}
 	n.toPeers(func(other *node) {

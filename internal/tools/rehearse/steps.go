@@ -57,8 +57,8 @@ var Steps = []Step{
 		Row: "its host loses power | some answers take up to 100 ms | none", run: (*run).loseBackend,
 	},
 	{
-		Name: "proxy", Does: "kill the proxy of the active balancer", Risk: "connections through it break", Worst: 20 * time.Millisecond,
-		Row: "the active's proxy crashes or is killed | up to 20 ms", hits: true, run: func(r *run) (*Finding, error) { return r.fail(api.FaultProxy, 0) },
+		Name: "proxy", Does: "kill the proxy of the active balancer", Risk: "connections through it break", Worst: 30 * time.Millisecond,
+		Row: "the active's proxy crashes or is killed | up to 30 ms", hits: true, run: func(r *run) (*Finding, error) { return r.fail(api.FaultProxy, 0) },
 	},
 	{
 		Name: "power", Does: fmt.Sprintf("cut the links of the active balancer for %v, as if it had lost its power; then those of the other", cutFor),
