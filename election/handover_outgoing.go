@@ -39,6 +39,14 @@ type handoverPlan struct {
 	failed int // how often another node prepared and then did not take over
 }
 
+// detailWith returns the plan's detail, followed by more.
+func (w handoverPlan) detailWith(more string) string {
+	if w.detail == "" {
+		return more
+	}
+	return w.detail + "; " + more
+}
+
 // requester is where the answer goes: to the shell (node ""), to another node, or nowhere (id 0).
 type requester struct {
 	id   uint64
@@ -121,9 +129,11 @@ func (m *Machine) handOver(w handoverPlan) {
 	case m.retries():
 		m.answer(w.asker, HandedOver{Err: "a handover is under way"})
 	case p == nil && (w.failed > 0 || w.must && m.predecessorWillStandBy()) && m.scheduleRetry(w):
+	case p == nil && w.why == WhyNotServing && m.drained() != "" && m.scheduleRetry(w):
+		// A move to a third node would break the connections of two, and a dead proxy is back in a moment.
 	case p == nil && w.must:
 		m.answer(w.asker, HandedOver{Err: why}) // an operator asked for a move, and there was none
-		m.becomeDraining(Reason{Why: w.why, Detail: why}, w.then)
+		m.becomeDraining(Reason{Why: w.why, Detail: w.detailWith(why)}, w.then)
 	case p == nil:
 		m.answer(w.asker, HandedOver{Err: why})
 	case !w.must && m.isLastResort(p.Group.Fitness) && p.Group.Fitness < m.effectiveFitness():
@@ -195,11 +205,7 @@ func (m *Machine) releaseFirst(w handoverPlan, node, why string) {
 	if m.lossyRequest = w.asker; w.asker.id != 0 {
 		m.lossyRequest.by = m.now.Add(m.cfg.AnswerTimeout + 2*activeDown(m.cfg.AdvertInterval))
 	}
-	why = "not lossless: " + why
-	if w.detail != "" {
-		why = w.detail + "; " + why
-	}
-	m.becomeDraining(Reason{Why: w.why, Node: node, Detail: why}, w.then)
+	m.becomeDraining(Reason{Why: w.why, Node: node, Detail: w.detailWith("not lossless: " + why)}, w.then)
 }
 
 // isOfOutgoing reports whether a message belongs to the handover under way.

@@ -350,6 +350,27 @@ func TestE3ARefusedHandoverEndsWhenNoPeerIsFit(t *testing.T) {
 	}
 }
 
+// b drains and cannot serve, so no handover is possible. c could take over, but only without the connections.
+func TestE3AMoveThatWouldCutADrainWaitsAMoment(t *testing.T) {
+	for _, recovers := range []bool{true, false} {
+		m := newOutgoing(t)
+		drains := backupAdvert()
+		drains.State, drains.Standby, drains.Fitness = Draining, true, 0
+		m.Step(m.now, from("b", 2, drains))
+		m.Step(m.now, Serving{Reason: "the proxy has ended", Alive: true})
+		for began := m.now; m.state == Active && m.now.Sub(began) < 200*time.Millisecond; m.Tick(m.Deadline()) {
+			m.Step(m.now, from("b", 2, drains))
+			m.Step(m.now, from("c", 3, backupAdvert()))
+			if recovers && m.now.Sub(began) >= 100*time.Millisecond {
+				m.Step(m.now, Serving{OK: true})
+			}
+		}
+		if (m.state == Active) != recovers || !recovers && !strings.HasPrefix(m.reason.Detail, "the proxy has ended; b cannot") {
+			t.Errorf("its proxy recovers: %v; it is %v: %v", recovers, m.state, m.reason)
+		}
+	}
+}
+
 func TestE3AShutdownOutlastsAFailedOffer(t *testing.T) {
 	m := newOutgoing(t)
 	m.Step(m.now, Serving{Reason: "the proxy has ended", Alive: true})
