@@ -53,6 +53,12 @@ func WhyVIP(entries []status.Entry, group, node string) (s status.Story, ok bool
 	}) {
 		s.Why += " Then it was shut down."
 	}
+	if wasStillActive(s.Events, e) {
+		s.Next = []string{
+			e.Peer + " was still running: it stood still or was cut off for a while; look at its processor time and its network",
+			"if that happens often, a longer advert_interval tolerates longer pauses",
+		}
+	}
 	if o, ok := rehearsal(entries, origin); ok {
 		s.Why = fmt.Sprintf("This was a rehearsal: %s ran '%s' against %s. %s", o.Who, o.Subject, o.Node, s.Why)
 		s.Next = []string{"nothing needs to be done; 'tandem status' shows the result of the rehearsal"}
@@ -62,6 +68,13 @@ func WhyVIP(entries []status.Entry, group, node string) (s status.Story, ok bool
 		s.Events = s.Events[from : from+most]
 	}
 	return s, true
+}
+
+// wasStillActive says whether the node that was taken over turned up again as an active, and lost to this claim.
+func wasStillActive(around []status.Entry, claim status.Entry) bool {
+	return claim.To == "active" && slices.ContainsFunc(around, func(o status.Entry) bool {
+		return o.Node == claim.Peer && o.From == "active" && o.Reason == "conflict-lost" && o.Epoch == claim.Epoch
+	})
 }
 
 // maxEntrySkew is how far apart the two entries of one change may be, since the clocks of two nodes differ a little.
@@ -405,7 +418,7 @@ var reasons = map[string]reason{
 	},
 	"conflict-lost": {
 		because: "PEER was active, too, and had the better claim. So NODE gave the VIP up at once, and finishes its connections.",
-		next:    []string{"the balancers did not hear each other: look at the network between them", "'tandem status' shows whether a path is degraded"},
+		next:    []string{"the balancers did not hear each other: look at the network between them, and whether one of them stood still", "'tandem status' shows whether a path is degraded"},
 	},
 	"adopted": {
 		because: "The keeper of NODE had ended and left connections behind. PEER is active, so the new keeper lets these connections finish.",

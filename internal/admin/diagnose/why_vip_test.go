@@ -100,6 +100,9 @@ func TestWhyIsTheSameWhenTheOldActiveIsBack(t *testing.T) {
 			t.Errorf("%q: %q", s.Headline, s.Why)
 		}
 	}
+	if s, _ := WhyVIP([]status.Entry{took, lost}, "", ""); !strings.HasPrefix(s.Next[0], "lb1 was still running") {
+		t.Errorf("lb1 is back, and the advice is %q", s.Next)
+	}
 	if s, _ := WhyVIP([]status.Entry{took, back}, "", "lb1"); !strings.Contains(s.Why, "lb1 was cut off") || !strings.Contains(s.Next[0], "the network of lb1") {
 		t.Errorf("of lb1 itself: %q, next %q", s.Why, s.Next)
 	}
