@@ -141,7 +141,8 @@ func (t *trace) changed(c election.Changed, st election.Status, interval time.Du
 		Evidence: status.Evidence{Fitness: int(st.Fitness), PeerFitness: -1, Bare: !t.third},
 	}
 	if t.cut > 0 {
-		out.Detail = join(out.Detail, "the end of the drain cut up to "+plural.Count(t.cut, "open connection")+"; see proxy.drain_time")
+		out.Detail = join(out.Detail, "the end of the drain cut up to "+plural.Count(t.cut, "open connection")+
+			"; a drain ends after proxy.drain_time, or when the active balancer does not forward to this one")
 	}
 	if why := c.Reason.Why; t.startNote != "" && (why == election.WhyStarted || why == election.WhyNoActive) {
 		out.Evidence.Signals = append(out.Evidence.Signals, t.startNote)

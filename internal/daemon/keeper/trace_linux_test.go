@@ -256,7 +256,7 @@ func TestATraceTellsWhatTheEndOfADrainCut(t *testing.T) {
 		cut  bool
 		want string
 	}{
-		{2, true, "the end of the drain cut up to 2 open connections; see proxy.drain_time"},
+		{2, true, "the end of the drain cut up to 2 open connections; a drain ends after proxy.drain_time, or when the active balancer does not forward to this one"},
 		{0, true, ""},
 		{2, false, ""}, // the VIP has come back
 	} {

@@ -98,7 +98,7 @@ func (s *Syncer) Handle(from string, body []byte) ([]byte, error) {
 
 func (s *Syncer) mergeOverrides(from string, list []Override) {
 	if s.store.merge(list) {
-		s.log.Info("got manual settings of backends from another balancer", "balancer", from, "backends", len(list))
+		s.log.Info("got manual settings of backends, or news of failed apps, from another balancer", "balancer", from, "backends", len(list))
 		s.cfg.Changed()
 	}
 }

@@ -203,7 +203,7 @@ func (s *cpuShortage) observe(now time.Time, pid int, slow bool, every time.Dura
 	s.seen = now
 	if now.Sub(s.loggedAt) >= shortageLogInterval {
 		s.loggedAt = now
-		s.log.Warn("this host is short of processor time: the proxy's threads wait for a processor", "share", fmt.Sprintf("%.0f%%", 100*share))
+		s.log.Warn("this host is short of processor time: the proxy's threads wait for a processor", "share", fmt.Sprintf("%.0f%%", 100*min(share, 1)))
 	}
 	return true
 }
