@@ -72,11 +72,10 @@ func (l *loop) reportConnectionsLeft(now time.Time) {
 	}
 }
 
-// connectionsLeft returns how many connections a drain still waits for. A count from before the proxy's drain is too
-// old, and without a proxy there is nothing to wait for.
+// connectionsLeft returns how many connections a drain still waits for. Without a proxy there is nothing to wait for.
 func (l *loop) connectionsLeft(g *group, now time.Time) (left int, known bool) {
 	switch p := l.supervisor.Proxies.Status(); {
-	case p.Ready && !p.Draining, p.Runs && now.Before(p.DrainAt):
+	case !p.Counted(now):
 		return 0, false
 	case p.Connections > 0 && len(p.DrainVIPs) > 0 && g.noneOfItsOwn(p.DrainAt, now):
 		return 0, true

@@ -23,7 +23,7 @@ const (
 	// it the list at once, and it checks the backends at once.
 	serveWithin = 100 * time.Millisecond
 	// serveExtra is how much longer it may take while a pool has no backend that is up, and first checks are still to come.
-	serveExtra = 900 * time.Millisecond
+	serveExtra = 5 * time.Second
 )
 
 // Proxies starts, watches and replaces the proxies.
@@ -70,6 +70,7 @@ type proxy struct {
 	serveBy          time.Time // from when it may serve with fewer backends than want; zero: it does not wait for them
 	want             int       // backends that were up before its last death
 	ready            bool      // it serves
+	readyAt          time.Time // since when
 	died             bool      // its previous process has died
 	listed           bool      // it has the lists of backends
 	warming          bool      // see ipc.ProxyState
@@ -311,7 +312,7 @@ func (d *Proxies) sendServe(p *proxy) {
 }
 
 func (d *Proxies) becomeReady(p *proxy, now time.Time) {
-	p.ready = true
+	p.ready, p.readyAt = true, now
 	p.progress.restart(now)
 	d.stallBackoff.stalled = false // a proxy that stood still has been replaced, and has not recovered
 }

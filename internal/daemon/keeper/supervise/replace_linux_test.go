@@ -214,6 +214,24 @@ func TestARestartedProxyWaitsLongerForThePoolsThatItHasNotChecked(t *testing.T) 
 	}
 }
 
+func TestADrainWaitsForTheClientsOfARestartedProxy(t *testing.T) {
+	c, _ := newFixture(t)
+	d := c.s.Proxies
+	p, now := d.current, time.Now()
+	p.runs = true
+	c.dies(p.Child)
+	d.Drain(now, 0)
+	c.start(p.Child)
+	c.receives(p, &ipc.Clients{Draining: true})
+	if s := d.Status(); s.Counted(now.Add(serveWithin+serveExtra)) || !s.Counted(now.Add(restartWait)) {
+		t.Errorf("a proxy that does not serve yet must hold the drain up for %v: %+v", restartWait, s)
+	}
+	c.receives(p, &ipc.Ready{})
+	if s := d.Status(); s.Counted(now) || !s.Counted(time.Now().Add(acceptTime)) {
+		t.Errorf("a proxy that has just begun to serve must hold the drain up for %v: %+v", acceptTime, s)
+	}
+}
+
 // The old proxy may count backends that the configuration no longer has.
 func TestAProxyThatMustBeReplacedIsReplacedWithFewerBackends(t *testing.T) {
 	c, old := newFixture(t)

@@ -33,6 +33,7 @@ type ProxyStatus struct {
 
 	Connections int           // of clients, in all proxies
 	Draining    bool          // it has reported its connections since the drain began
+	ReadyAt     time.Time     // when it last began to serve
 	DrainAt     time.Time     // when the drain starts to end connections; zero: there is no drain
 	DrainVIPs   []netip.Addr  // only connections to these end; none: all
 	DrainTime   time.Duration // as configured
@@ -40,6 +41,22 @@ type ProxyStatus struct {
 
 // CanServe says whether clients can be served: the proxy serves, or none is needed.
 func (s ProxyStatus) CanServe() bool { return s.Ready || !s.Needed }
+
+const (
+	// restartWait is how long a drain waits for a proxy that does not serve yet.
+	restartWait = 2 * serveExtra
+	// acceptTime is enough for a proxy that has begun to serve to accept and count the clients that have waited for it.
+	acceptTime = time.Second
+)
+
+// Counted says whether a drain may rely on Connections. A count from before the drain is too old, and no proxy counts
+// the clients that wait in the listening sockets.
+func (s ProxyStatus) Counted(now time.Time) bool {
+	if !s.Ready {
+		return !s.Runs || now.Sub(s.DrainAt) >= restartWait
+	}
+	return s.Draining && now.Sub(s.ReadyAt) >= acceptTime
+}
 
 // Status returns the present state.
 func (d *Proxies) Status() ProxyStatus {
@@ -49,6 +66,7 @@ func (d *Proxies) Status() ProxyStatus {
 		Backends: readiness.Backends{Up: p.up, Total: p.total, PassedAt: p.passedAt}, Forwards: p.forwards, ShortOfCPU: d.cpuShortage.seen,
 		Connections: int(p.clients.Total), Draining: p.clients.Draining, DrainAt: d.drainAt, DrainVIPs: d.drainVIPs, DrainTime: d.drainTime,
 	}
+	s.ReadyAt = p.readyAt
 	s.Warm = !s.Needed || p.listed && !p.warming && d.replacement.wanted == ""
 	s.Busy = d.next != nil || d.replacement.wanted != "" || !s.CanServe()
 	s.Backends.LivePools, s.Backends.Pools = p.poolCounts(len(d.start.Pools))
