@@ -33,8 +33,15 @@ func (a *announcer) set(m membership.Meta) {
 	a.newest <- m
 }
 
+// joinWait is how long the last announcement waits for a join that is under way.
+const joinWait = 3 * time.Second
+
 // finish announces m as the last meta, and waits until each balancer has it or has failed for 3 s.
 func (a *announcer) finish(m membership.Meta) {
+	select {
+	case <-a.cluster.SeedsTried(): // during the join, a balancer may know this member before this member knows it
+	case <-time.After(joinWait):
+	}
 	a.set(m)
 	close(a.newest)
 	<-a.ended
