@@ -318,11 +318,11 @@ func TestTranslationFollowsThePoolAndCounts(t *testing.T) {
 
 	refused := func(why string, count func(translation) int) {
 		t.Helper()
-		s.until("a client is refused "+why, func() (bool, string) {
+		// Until the kernel has the new table, a refusal may come from a backend, and is not counted.
+		s.untilTranslation("lb1", "a client is refused "+why+", and that is counted", func(tr translation) bool {
 			_, err := s.askWho(7)
-			return errors.Is(err, syscall.ECONNREFUSED), fmt.Sprint(err)
+			return errors.Is(err, syscall.ECONNREFUSED) && count(tr) > 0 && tr.NAT.Connections >= 70
 		})
-		s.untilTranslation("lb1", "that is counted", func(tr translation) bool { return count(tr) > 0 && tr.NAT.Connections >= 70 })
 	}
 	admitted := func(backend string) {
 		t.Helper()
