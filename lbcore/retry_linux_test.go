@@ -253,6 +253,9 @@ func TestUnansweredConnectionIsRetriedElsewhere(t *testing.T) {
 	c := l.dial()
 	c.send(post(5))
 	l.advance(lbcore.HedgeAfter) // there is no other backend yet
+	// The checker learns of the silence in its own time, and has the loop look for another backend once more.
+	testenv.Until(t, "the silent backend is checked again", func() bool { return l.poolState().Backends[0].Checks > 1 })
+	lbcore.Settle(l.Proxy)
 	must(t, l.Pool("web").Set([]lbcore.BackendConfig{mute, good(t, "good", &served)}))
 	testenv.Until(t, "the other is up", func() bool { return l.poolState().Backends[1].State == lbcore.StateUp })
 	l.after(connectTimeout-lbcore.HedgeAfter, "it is tried again", func() bool { return l.counters().Retries == 1 })
