@@ -38,6 +38,7 @@ type pool struct {
 	expected, missing int
 	refused           bool   // there were requests, but no backend for them
 	inMaintenance     bool   // as a whole
+	unchecked         bool   // a backend awaits its first check
 	moreUp            bool   // a report had no room for its backends
 	undo              string // what 'tandem ready' must name to give it a backend again
 
@@ -80,6 +81,7 @@ func (f *finder) poolsOf() (all []*pool) {
 			}
 			for _, b := range reported.Backends {
 				if b.State == "down" && !isDown(b) {
+					p.unchecked = true
 					continue
 				}
 				key := [2]string{p.name, strings.TrimPrefix(b.ID, status.StaticPrefix)}
@@ -160,6 +162,8 @@ func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
 	switch {
 	case all == 0 && (f.justStarted() || p.moreUp || outside > 0):
 		return t, false
+	case p.unchecked && len(p.up)+len(p.down) == 0:
+		t.Bad, t.What, t.Do = p.refused, fmt.Sprintf("Pool %s has no backend up yet: the first checks have not ended.", p.name), lookAgain
 	case all == 0:
 		t.Bad, t.What = p.refused || failed > 0 || p.expected > 0, fmt.Sprintf("Pool %s has no backends: requests for it fail.", p.name)
 	case len(p.up) == 0 && len(p.down) == 0:

@@ -110,13 +110,21 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) status.Reboot {
 	case c.StateOf(v, *g) != "active":
 		return no("tandem why", "No balancer is active: %s is in state %s.", v.Node, g.State)
 	}
+	drainer := slices.IndexFunc(others, func(node string) bool {
+		o, _ := c.Find(node)
+		return answers(c, group, o) && draining(c, group, node)
+	})
 	var obstacles []obstacle
 	for _, node := range others {
 		o := successorObstacle(c, group, v, node)
-		if o.why == "" {
+		switch {
+		case o.why != "":
+			obstacles = append(obstacles, o)
+		case drainer >= 0: // a handover to a third balancer would be refused
+			return no(awaitDrain, "It is active, and %s is still finishing its connections, whose packets pass through this balancer.", others[drainer])
+		default:
 			return rebootActive(c, v, *g, node)
 		}
-		obstacles = append(obstacles, o)
 	}
 	if len(v.Status.Config.Gaps) > 0 {
 		return no(sameFiles(c), "It is active, and no other balancer would serve all its clients: %s.", clauses(obstacles))

@@ -120,6 +120,20 @@ func TestWhetherABalancerCanBeRebooted(t *testing.T) {
 	}
 }
 
+func TestNoHandoverIsAdvisedWhileAThirdBalancerDrains(t *testing.T) {
+	for _, c := range []struct {
+		age  time.Duration // of the drainer's report
+		want string
+	}{{0, awaitDrain}, {time.Hour, "tandem handover --to lb2"}} {
+		cluster, third := pairOf("active", "backup"), pairOf("draining").Nodes[0]
+		third.Node, third.Status.Node, third.Age = "lb3", "lb3", c.age
+		cluster.Nodes = append(cluster.Nodes, third)
+		if r := Reboot(cluster, cluster.Nodes[0]); r.First != c.want {
+			t.Errorf("with a report of %v ago: %+v; want %q", c.age, r, c.want)
+		}
+	}
+}
+
 // vote gives lb1 and lb2 a witness at an address.
 func vote(answers bool, at string, views ...*status.NodeView) {
 	voter := func(name, addr string, answers bool) status.Voter {

@@ -194,6 +194,10 @@ func TestWhatIsWrongComesWithTheWorstFirst(t *testing.T) {
 			noBackends(c, time.Minute)
 			c.Nodes[1].Status.Pools[0].NoBackend = 1
 		}, []string{"!Pool web has no backends"}},
+		{"restarted proxies have not checked yet", func(c *status.Cluster) {
+			noBackends(c, time.Minute)
+			c.Nodes[0].Status.Pools[0].Backends = []status.Backend{{ID: "web1", State: "down", Reason: "not checked yet"}}
+		}, []string{"Pool web has no backend up yet"}},
 		{"a start, before apps are heard of", func(c *status.Cluster) { noBackends(c, time.Second) }, nil},
 		{"the only app fails its check", func(c *status.Cluster) {
 			noBackends(c, time.Minute)
