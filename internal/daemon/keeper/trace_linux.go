@@ -46,6 +46,9 @@ type trace struct {
 	startNote  string          // how this keeper found the node, if not freshly started; only for the first changes
 }
 
+// uncounted stands for the connections of a drain until the proxy has reported their number.
+const uncounted = -1
+
 type signal struct {
 	at   time.Time
 	what string
@@ -118,6 +121,8 @@ func (t *trace) recordAction(a election.Action, m *election.Machine, now time.Ti
 		default:
 			t.rounds = a.Round
 		}
+	case election.DrainProxy:
+		t.left = uncounted
 	case election.ResumeProxy:
 		if a.Cut {
 			t.cut = t.left
@@ -140,8 +145,12 @@ func (t *trace) changed(c election.Changed, st election.Status, interval time.Du
 		Reason: c.Reason.Why.String(), Peer: c.Reason.Node, Detail: c.Reason.Detail, Epoch: c.Epoch,
 		Evidence: status.Evidence{Fitness: int(st.Fitness), PeerFitness: -1, Bare: !t.third},
 	}
-	if t.cut > 0 {
-		out.Detail = join(out.Detail, "the end of the drain cut up to "+plural.Count(t.cut, "open connection")+
+	if t.cut != 0 {
+		cut := "up to " + plural.Count(t.cut, "open connection")
+		if t.cut == uncounted {
+			cut = "any open connections before they were counted"
+		}
+		out.Detail = join(out.Detail, "the end of the drain cut "+cut+
 			"; a drain ends after proxy.drain_time, or when the active balancer does not forward to this one")
 	}
 	if why := c.Reason.Why; t.startNote != "" && (why == election.WhyStarted || why == election.WhyNoActive) {

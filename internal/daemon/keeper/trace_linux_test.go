@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -268,6 +269,17 @@ func TestATraceTellsWhatTheEndOfADrainCut(t *testing.T) {
 		if got := tr.changed(election.Changed{From: election.Draining, To: election.Backup}, election.Status{}, time.Second, now).Detail; got != c.want {
 			t.Errorf("%+v: %q", c, got)
 		}
+	}
+}
+
+func TestATraceTellsOfADrainThatEndedBeforeACount(t *testing.T) {
+	var tr trace
+	now := time.Unix(1000, 0)
+	tr.recordAction(election.DrainProxy{}, nil, now)
+	tr.recordAction(election.ResumeProxy{Cut: true}, nil, now)
+	got := tr.changed(election.Changed{From: election.Draining, To: election.Backup}, election.Status{}, time.Second, now).Detail
+	if !strings.HasPrefix(got, "the end of the drain cut any open connections") {
+		t.Errorf("detail %q", got)
 	}
 }
 
