@@ -86,10 +86,15 @@ func (l *loop) childMessage(ev children.Message) {
 	}
 }
 
-// followProxy plans layer 4 by the last report of the serving proxy.
+// followProxy plans layer 4 by the last report of the serving proxy. A restarted proxy reports backends as down until it
+// has checked them, so the kernel keeps the earlier ones until that proxy serves.
 func (l *loop) followProxy() {
+	proxy := l.supervisor.Proxies.Status()
+	if proxy.Restarting {
+		return
+	}
 	for _, g := range l.groups {
-		g.layer4.reported = l.supervisor.Proxies.Status().Forwards
+		g.layer4.reported = proxy.Forwards
 		g.planLayer4()
 	}
 }
@@ -102,7 +107,7 @@ func (l *loop) proxyMessage(ev children.Message) {
 	switch m := ev.Message.(type) {
 	case *ipc.Ready:
 		l.changed = true
-		if from == supervise.Promoted {
+		if from == supervise.Promoted || from == supervise.Serving {
 			l.followProxy()
 		}
 	case *ipc.ProxyState:

@@ -509,3 +509,25 @@ func TestAForgottenTranslationIsRestoredWithoutAReset(t *testing.T) {
 		}
 	}
 }
+
+func TestTranslationGoesOnWhileARestartedProxyChecks(t *testing.T) {
+	s := newSite(t)
+	s.serveWho("web1")
+	s.serveWho("web2")
+	conf := translationConf("", "", `backends = ["192.168.42.21:7000", "192.168.42.22:7000"]`)
+	s.configured("lb1", strings.Replace(conf, "tcp = true", `command = ["/bin/sleep", "0.5"]`, 1))
+	s.untilTranslates(2, "lb1")
+	s.untilOwnedBy("lb1")
+	const serves = "serving=true"
+	before := strings.Count(s.logs["lb1"].String(), serves)
+	s.kill(s.process("lb1", "proxy"))
+	s.until("the next proxy serves", func() (bool, string) {
+		if _, err := s.askWho(7); err != nil {
+			t.Fatalf("a new connection: %v", err)
+		}
+		out := s.logs["lb1"].String()
+		return strings.Count(out, serves) > before, out
+	})
+	s.run("lb1", "drain", "192.168.42.21:7000") // the kernel follows that proxy
+	s.untilTranslates(1, "lb1")
+}
