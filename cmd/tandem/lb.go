@@ -29,7 +29,8 @@ active; that one holds the VIP, and passes requests on to the apps. The command 
 foreground and logs to standard error.
 
 SIGTERM hands the VIP over, waits until the connections have ended (drain_time at most) and
-stops; a second SIGTERM stops at once. SIGHUP loads the file again, as 'tandem reload' does.
+stops. It stops at once if no other balancer can take over, or at a second SIGTERM.
+SIGHUP loads the file again, as 'tandem reload' does.
 SIGUSR1 reopens the access log, for log rotation.`,
 		Example: `  tandem lb --vip 192.168.42.42 --join 192.168.42.11,192.168.42.12 --listen :80 --pool web
   tandem lb --config /etc/tandem/tandem.toml`,

@@ -23,7 +23,8 @@ import (
 // When the active crashes, the connections through its proxy are lost. Their clients need not wait for their own
 // timeouts. The active regularly tells its peers which clients it has. The node that takes over sends each client one
 // bare ACK, from which the client finds out that its connection is gone. This is not done after a handover or a yield,
-// because those connections live on or were ended in good order. The exception is a node that is lost while it drains.
+// because the former active still runs, and looks after its own clients (see resetAbandoned). The exception is a node that
+// is lost while it drains.
 
 const (
 	// collectEvery is how often clients are listed. Shorter connections are not reported; their clients do not wait
@@ -247,13 +248,18 @@ func (c *clients) mayTickle(ctx context.Context) bool {
 	return false
 }
 
-func (c *clients) sendResets(ctx context.Context, flows []handover.Flow) {
-	var done handover.Tickled
+// tickle sends a bare ACK for each flow, as long as gate allows it.
+func (c *clients) tickle(ctx context.Context, flows []handover.Flow, gate func() bool) (handover.Tickled, error) {
 	t, err := handover.NewTickler(handover.TicklerConfig{Device: c.iface.current().Name})
-	if err == nil {
-		done, err = t.Fire(ctx, flows, func() bool { return c.mayTickle(ctx) })
-		err = errors.Join(err, t.Close())
+	if err != nil {
+		return handover.Tickled{}, err
 	}
+	done, err := t.Fire(ctx, flows, gate)
+	return done, errors.Join(err, t.Close())
+}
+
+func (c *clients) sendResets(ctx context.Context, flows []handover.Flow) {
+	done, err := c.tickle(ctx, flows, func() bool { return c.mayTickle(ctx) })
 	c.mu.Lock()
 	c.count.Sent += uint64(done.Sent)
 	c.count.Unsent += uint64(len(flows) - done.Sent)

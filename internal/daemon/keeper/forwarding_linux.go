@@ -87,6 +87,7 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 	l.changed = l.changed || out.Plan.Seq != before.Plan.Seq || out.Routes != before.Routes
 
 	g.clients.holds.Store(in.Election.State == election.Active || in.Election.State == election.Draining || out.Carries)
+	g.resetAbandoned(in.Election.Active)
 	if out.Report != nil {
 		l.peers.Broadcast(peers.Message{Group: g.name, Spread: out.Report})
 	}

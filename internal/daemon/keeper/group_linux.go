@@ -76,6 +76,7 @@ type group struct {
 	downAt     time.Time                        // since when the interface has had no carrier; zero: it has one
 	reclaimAt  time.Time                        // when to claim VIPs again that were lost while active; zero: no need
 	adopting   bool                             // an earlier keeper may have left the VIPs here, and the claimer has not looked yet
+	hadClients bool                             // connections to the VIPs may be left here, and their clients have not been told
 
 	readiness      groupReadiness
 	vrrp           virtualRouters

@@ -2,7 +2,6 @@ package keeper
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -193,12 +192,7 @@ func (g *group) promptEnds(ctx context.Context, closed []conntrack.Entry) {
 		clients = append(clients, handover.Flow{Client: e.Client, Server: e.Service})
 		backends = append(backends, handover.Flow{Client: e.Backend, Server: e.Source})
 	}
-	t, err := handover.NewTickler(handover.TicklerConfig{Device: g.iface.current().Name})
-	if err == nil {
-		_, err = t.Fire(ctx, append(clients, backends...), func() bool { return g.clients.mayTickle(ctx) })
-		err = errors.Join(err, t.Close())
-	}
-	if err != nil {
+	if _, err := g.clients.tickle(ctx, append(clients, backends...), func() bool { return g.clients.mayTickle(ctx) }); err != nil {
 		g.log.Warn("some clients learn only when they send that their translated connection has ended", "err", err)
 	}
 }

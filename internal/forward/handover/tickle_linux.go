@@ -45,7 +45,7 @@ func NewTickler(cfg TicklerConfig) (*Tickler, error) {
 	return &Tickler{rate: cfg.Rate, index: ifi.Index, raw: raw}, nil
 }
 
-// Fire sends one bare ACK for each connection, in the name of its VIP. This node must have claimed the VIP,
+// Fire sends one bare ACK for each connection, in the name of its VIP. Some node must have claimed the VIP,
 // since its kernel must answer the clients' replies. Fire calls gate immediately before each packet. If gate
 // returns false, it stops with ErrGateShut. It returns when all ACKs are sent, or ctx has ended. The first 256
 // go out at once, the others at the configured rate. Never call Fire while the connections still live on

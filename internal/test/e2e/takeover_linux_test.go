@@ -696,7 +696,7 @@ func (w *waiters) reset() {
 	w.s.t.Helper()
 	for range w.n {
 		if err := <-w.ends; !errors.Is(err, syscall.ECONNRESET) {
-			w.s.t.Errorf("a client of a balancer without power got %v, want a reset", err)
+			w.s.t.Errorf("a client whose connection is gone got %v, want a reset", err)
 		}
 	}
 }
@@ -766,4 +766,18 @@ func TestClientsOfALostDrainDoNotHang(t *testing.T) {
 	s.untilOwnedBy(other(active))
 	s.power(active, false)
 	w.reset()
+}
+
+func TestClientsThatOutlastADrainDoNotHang(t *testing.T) {
+	s := newSite(t)
+	s.conf = strings.Replace(pairConf(""), "[proxy]\n", "[proxy]\ndrain_time = \"2s\"\n", 1)
+	active := s.pair()
+	for range 2 { // there and back
+		s.untilLinked(active)
+		w := s.wait(20, time.Minute)
+		s.untilKnown(other(active), 20)
+		s.run(active, "handover")
+		w.reset()
+		active = s.untilOwnedBy(other(active))
+	}
 }
