@@ -58,6 +58,9 @@ func (os commands) done(g *group, a election.HandedOver, compared func(g *group,
 	if strings.Contains(o.result, noneLost) {
 		o.result = join(o.result, drainLimit)
 	}
+	if o.failed != "" && o.result != "" { // of a failed command, only the error is shown and recorded
+		o.failed += "; other groups have moved: " + o.result
+	}
 	if o.end != nil {
 		return o.end(o.result, o.failed)
 	}

@@ -66,5 +66,8 @@ func TestAHandoverThatKeptConnectionsSaysOnceHowLongTheyMayLast(t *testing.T) {
 		if got := strings.Count(out.Message, "proxy.drain_time"); got != want {
 			t.Errorf("%q names the limit %d times, want %d", out.Message, got, want)
 		}
+		if !strings.Contains(out.Error, earlier) {
+			t.Errorf("the error %q leaves out the groups that have moved", out.Error)
+		}
 	}
 }
