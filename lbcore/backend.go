@@ -236,7 +236,7 @@ func (b *Backend) snapshot() BackendSnapshot {
 	st := b.status.Load()
 	s := BackendSnapshot{
 		ID: b.id, Addr: b.addr, Socket: b.socket, Weight: b.Weight(), Share: int(b.weight.Load()), Backup: b.backup.Load(), MaxConn: int(b.maxConn()), State: b.State(),
-		Since: st.since, Reason: st.reason, CheckedAt: st.checked, CheckTook: st.took,
+		Since: st.since, Reason: st.reason, CheckedAt: st.checked, CheckTook: st.took, Drain: b.drain.Load(),
 	}
 	s.Ejections, s.Spared, s.Full = b.ejections.Load(), b.spared(st), st.full
 	s.Checks, s.BadChecks = b.checks.Load(), b.failedChecks.Load()

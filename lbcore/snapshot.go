@@ -83,6 +83,8 @@ type BackendSnapshot struct {
 	Spared    bool // it is down, but keeps its connections: see PeerView.Up
 	InReserve bool // it is a backup that the pool does not need now, so it gets no requests even if it is up
 	Full      bool // its last check found too many connections; with CloseOnDown it stays up
+
+	Drain bool // it is set to drain; State says so only while it is healthy
 }
 
 // FrontendCounters only grow, except those named current.

@@ -495,6 +495,7 @@ type ForwardBackend struct {
 
 	Spared   bool `json:"spared,omitempty"`   // it has failed, but keeps its TCP connections
 	Replaced bool `json:"replaced,omitempty"` // another backend has all connections
+	Pending  bool `json:"pending,omitempty"`  // it is down only because its first check has not ended
 }
 
 func (*ProxyState) kind() Kind { return kindProxyState }

@@ -86,15 +86,10 @@ func (l *loop) childMessage(ev children.Message) {
 	}
 }
 
-// followProxy plans layer 4 by the last report of the serving proxy. A restarted proxy reports backends as down until it
-// has checked them, so the kernel keeps the earlier ones until that proxy serves.
+// followProxy plans layer 4 by the last report of the serving proxy.
 func (l *loop) followProxy() {
-	proxy := l.supervisor.Proxies.Status()
-	if proxy.Restarting {
-		return
-	}
 	for _, g := range l.groups {
-		g.layer4.reported = proxy.Forwards
+		g.layer4.reported = l.supervisor.Proxies.Status().Forwards
 		g.planLayer4()
 	}
 }
@@ -107,7 +102,7 @@ func (l *loop) proxyMessage(ev children.Message) {
 	switch m := ev.Message.(type) {
 	case *ipc.Ready:
 		l.changed = true
-		if from == supervise.Promoted || from == supervise.Serving {
+		if from == supervise.Promoted {
 			l.followProxy()
 		}
 	case *ipc.ProxyState:

@@ -3,6 +3,7 @@ package proxy
 import (
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/lbcore"
@@ -28,6 +29,26 @@ func TestForwardedBackendsStartSlowlyInSteps(t *testing.T) {
 		all := forwards([]settings.Frontend{{Listen: ":80", Pool: "db"}}, snapshot)
 		if len(all) != 1 || len(all[0].Backends) != 1 || all[0].Backends[0].Weight != tc.want {
 			t.Errorf("%s: %+v, want the weight %d", name, all, tc.want)
+		}
+	}
+}
+
+func TestOnlyABackendThatAwaitsNothingButItsCheckIsPending(t *testing.T) {
+	for name, tc := range map[string]struct {
+		backend lbcore.BackendSnapshot
+		present string
+		want    bool
+	}{
+		"unchecked":                 {want: true},
+		"the present server":        {present: "a", want: true},
+		"another server is present": {present: "b"},
+		"drained":                   {backend: lbcore.BackendSnapshot{Drain: true}},
+		"failed":                    {backend: lbcore.BackendSnapshot{CheckedAt: time.Unix(1, 0), BadChecks: 1}},
+	} {
+		tc.backend.ID, tc.backend.State = "a", lbcore.StateDown
+		snapshot := lbcore.Snapshot{Pools: []lbcore.PoolSnapshot{{Name: "db", Present: tc.present, Backends: []lbcore.BackendSnapshot{tc.backend}}}}
+		if got := forwards([]settings.Frontend{{Listen: ":80", Pool: "db"}}, snapshot)[0].Backends[0].Pending; got != tc.want {
+			t.Errorf("%s: pending is %v", name, got)
 		}
 	}
 }

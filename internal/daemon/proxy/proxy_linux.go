@@ -164,7 +164,7 @@ func (p *Process) build() error {
 	if err != nil {
 		return err
 	}
-	p.relays = &udpFrontends{core: p.core, log: p.log}
+	p.relays = &udpFrontends{core: p.core, log: p.log, forwards: layer4Frontends(start.Frontends)} // the kernel serves those already
 	return p.setPools(start.Pools)
 }
 

@@ -46,11 +46,8 @@ func (r *udpFrontends) set(frontends []settings.Frontend, files func(listen stri
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	before := r.all
-	r.all, r.forwards = nil, nil
+	r.all, r.forwards = nil, layer4Frontends(frontends)
 	for _, f := range frontends {
-		if f.Forwards() {
-			r.forwards = append(r.forwards, f)
-		}
 		if !f.UDP() {
 			continue
 		}
@@ -169,6 +166,10 @@ func (r *udpFrontends) close() {
 	r.running.Wait()
 }
 
+func layer4Frontends(all []settings.Frontend) []settings.Frontend {
+	return slices.DeleteFunc(slices.Clone(all), func(f settings.Frontend) bool { return !f.Forwards() })
+}
+
 // forwarded returns the frontends whose packets the keeper sends to backends.
 func (r *udpFrontends) forwarded() []settings.Frontend {
 	r.mu.Lock()
@@ -187,6 +188,7 @@ func forwards(frontends []settings.Frontend, snapshot lbcore.Snapshot) (all []ip
 			for _, b := range pool.Backends {
 				be := ipc.ForwardBackend{ID: b.ID, Addr: b.Addr, State: string(b.State), Failed: b.State == lbcore.StateDown && b.BadChecks > 0}
 				be.Spared, be.Replaced = b.Spared, pool.Present != "" && b.ID != pool.Present
+				be.Pending = b.State == lbcore.StateDown && b.CheckedAt.IsZero() && !be.Failed && !b.Drain && !be.Replaced
 				if b.State == lbcore.StateUp && !b.InReserve && !be.Replaced {
 					be.Weight = forwardWeight(b.Weight, b.Share)
 				}

@@ -72,6 +72,7 @@ type proxy struct {
 	ready            bool      // it serves
 	readyAt          time.Time // since when
 	died             bool      // its previous process has died
+	inherits         bool      // and the first checks since then have not ended: see inheritBackends
 	listed           bool      // it has the lists of backends
 	warming          bool      // see ipc.ProxyState
 	up, total        int       // backends
@@ -85,8 +86,8 @@ type proxy struct {
 }
 
 func (p *proxy) ended() {
-	p.Conn = nil
-	if p.up > 0 {
+	p.Conn, p.inherits = nil, true
+	if p.up > 0 && p.serveSent { // otherwise it has not checked them all
 		p.want = p.up
 	}
 	p.up, p.total, p.livePools, p.serveBy, p.died = 0, 0, 0, time.Time{}, true
@@ -265,7 +266,12 @@ func (d *Proxies) Message(ev children.Message, now time.Time) Sender {
 		d.becomeReady(p, now)
 	case *ipc.ProxyState:
 		p.up, p.total, p.livePools, p.pools, p.listed = m.Up, m.Total, m.LivePools, m.PoolCount, m.Listed
-		p.passedAt, p.warming, p.forwards = now.Add(-m.PassedAgo), m.Warming, m.Forwards
+		p.passedAt, p.warming = now.Add(-m.PassedAgo), m.Warming
+		if p.inherits = p.inherits && (!m.Listed || m.Warming); p.inherits {
+			p.forwards = inheritBackends(m, p.forwards)
+		} else {
+			p.forwards = m.Forwards
+		}
 	case *ipc.Clients:
 		d.count(p, *m, now)
 	case *ipc.Link:

@@ -189,6 +189,19 @@ func TestAProxyThatDiedServesAgainWhenItSeesTheBackendsAgain(t *testing.T) {
 	}
 }
 
+func TestAProxyThatDiesTwiceWaitsForAllBackends(t *testing.T) {
+	c, _ := newFixture(t)
+	p, now := c.s.Proxies.current, time.Now()
+	for death := 1; death <= 2; death++ {
+		c.dies(p.Child)
+		c.start(p.Child)
+		c.receives(p, &ipc.ProxyState{Up: 1, Total: 2, Listed: true})
+		if c.s.Proxies.Reconcile(false, now); p.serveSent {
+			t.Fatalf("after death %d it was told to serve with one backend of two", death)
+		}
+	}
+}
+
 func TestARestartedProxyWaitsLongerForThePoolsThatItHasNotChecked(t *testing.T) {
 	for name, tc := range map[string]struct {
 		state ipc.ProxyState

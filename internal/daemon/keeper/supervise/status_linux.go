@@ -18,15 +18,14 @@ const (
 
 // ProxyStatus is a snapshot of the proxies. Unless a comment says otherwise, a field is about the serving proxy.
 type ProxyStatus struct {
-	Needed     bool // the configuration has frontends or pools
-	Runs       bool // its process is kept alive
-	Connected  bool // its process exists
-	Ready      bool // it serves
-	Restarting bool // it has died, and does not serve again yet
-	Adopted    bool // an earlier keeper has started it
-	Warm       bool // it has this keeper's configuration, and has checked all backends that can be known so far; or none is needed
-	Busy       bool // it is being started or replaced
-	PID        int
+	Needed    bool // the configuration has frontends or pools
+	Runs      bool // its process is kept alive
+	Connected bool // its process exists
+	Ready     bool // it serves
+	Adopted   bool // an earlier keeper has started it
+	Warm      bool // it has this keeper's configuration, and has checked all backends that can be known so far; or none is needed
+	Busy      bool // it is being started or replaced
+	PID       int
 
 	Backends   readiness.Backends // what its checks have found
 	Forwards   []ipc.Forward      // the backends of layer 4
@@ -67,7 +66,7 @@ func (d *Proxies) Status() ProxyStatus {
 		Backends: readiness.Backends{Up: p.up, Total: p.total, PassedAt: p.passedAt}, Forwards: p.forwards, ShortOfCPU: d.cpuShortage.seen,
 		Connections: int(p.clients.Total), Draining: p.clients.Draining, DrainAt: d.drainAt, DrainVIPs: d.drainVIPs, DrainTime: d.drainTime,
 	}
-	s.ReadyAt, s.Restarting = p.readyAt, p.died && !p.ready
+	s.ReadyAt = p.readyAt
 	s.Warm = !s.Needed || p.listed && !p.warming && d.replacement.wanted == ""
 	s.Busy = d.next != nil || d.replacement.wanted != "" || !s.CanServe()
 	s.Backends.LivePools, s.Backends.Pools = p.poolCounts(len(d.start.Pools))
