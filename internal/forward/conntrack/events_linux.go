@@ -14,7 +14,10 @@ const eventBytes = 32 << 20
 
 // Events reports the changes of translated entries. By default (nf_conntrack_events = 2) the kernel reports nothing
 // about entries that were made before anybody listened.
-type Events struct{ socket }
+type Events struct {
+	socket
+	batch *batch
+}
 
 // Events starts to listen for changes, except those made through t. Close must follow.
 func (t *Table) Events() (*Events, error) {
@@ -38,7 +41,7 @@ func (t *Table) Events() (*Events, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("conntrack: events: %w", err), s.Close())
 	}
-	return &Events{s}, nil
+	return &Events{s, newBatch(s.buf)}, nil
 }
 
 // eventFilter makes the kernel drop the events that a socket has caused, and those of entries without a translated
@@ -70,8 +73,8 @@ func (ev *Events) FD() int { return ev.fd }
 // Read calls f for up to limit events that wait, and says whether more may wait. After ErrOverrun the events that still
 // wait are older than the lost ones, and the kernel goes on dropping new ones until none waits.
 func (ev *Events) Read(limit int, f func(Event)) (more bool, err error) {
-	for range limit {
-		b, err := ev.read()
+	for limit > 0 {
+		datagrams, err := ev.batch.read(ev.fd, limit)
 		switch err {
 		case nil:
 		case unix.EAGAIN:
@@ -81,9 +84,12 @@ func (ev *Events) Read(limit int, f func(Event)) (more bool, err error) {
 		default:
 			return false, fmt.Errorf("conntrack: events: %w", err)
 		}
-		kind, body, _ := nextMessage(b)
-		if e, ok := parseEntry(body); ok {
-			f(Event{e, kind == msgDelete})
+		limit -= len(datagrams)
+		for _, b := range datagrams {
+			kind, body, _ := nextMessage(b)
+			if e, ok := parseEntry(body); ok {
+				f(Event{e, kind == msgDelete})
+			}
 		}
 	}
 	return true, nil
