@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -212,6 +213,17 @@ var mutants = []mutant{
 // TestMutants checks that each mutant still fits the source. With -mutants it also checks that the other tests catch
 // it.
 func TestMutants(t *testing.T) {
+	if *runMutants { // a test that fails anyway would catch every mutant
+		for _, file := range []string{"doc.go", "quorum/doc.go"} {
+			source, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if failure := firstFailure(t, file, string(source)); failure != "" {
+				t.Fatalf("without a mutant: %s", failure)
+			}
+		}
+	}
 	for _, m := range mutants {
 		t.Run(m.rule, func(t *testing.T) {
 			source, err := os.ReadFile(m.file)
@@ -221,17 +233,27 @@ func TestMutants(t *testing.T) {
 			if n := strings.Count(string(source), m.old); n != 1 {
 				t.Fatalf("%q stands in %s %d times, want once: adapt the list", m.old, m.file, n)
 			}
-			if *runMutants {
-				m.mustBeCaught(t, strings.Replace(string(source), m.old, m.new, 1))
+			if !*runMutants {
+				return
 			}
+			t.Parallel()
+			failure := firstFailure(t, m.file, strings.Replace(string(source), m.old, m.new, 1))
+			if failure == "" {
+				t.Fatal("no test catches it")
+			}
+			t.Log("caught by", failure)
 		})
 	}
 }
 
-func (m mutant) mustBeCaught(t *testing.T, source string) {
+var failureLine = regexp.MustCompile(`(?m)^(?:--- FAIL|panic): (.+)`)
+
+// firstFailure runs the tests of a file's package with source in place of that file. It returns the test that has
+// failed or the text of a panic, and "" if all tests pass.
+func firstFailure(t *testing.T, file, source string) string {
 	dir := t.TempDir()
-	changed, overlay := filepath.Join(dir, filepath.Base(m.file)), filepath.Join(dir, "overlay.json")
-	here, err := filepath.Abs(m.file)
+	changed, overlay := filepath.Join(dir, filepath.Base(file)), filepath.Join(dir, "overlay.json")
+	here, err := filepath.Abs(file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -245,7 +267,7 @@ func (m mutant) mustBeCaught(t *testing.T, source string) {
 		}
 	}
 	program := filepath.Join(dir, "test")
-	if out, err := exec.Command("go", "test", "-c", "-o", program, "-vet=off", "-overlay", overlay, "./"+filepath.Dir(m.file)).CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "test", "-c", "-o", program, "-vet=off", "-overlay", overlay, "./"+filepath.Dir(file)).CombinedOutput(); err != nil {
 		t.Fatalf("it does not build: %v\n%s", err, out)
 	}
 	// Quick tests come first, since they catch most mutants. A mutant that makes a test run for ever counts as caught,
@@ -257,15 +279,16 @@ func (m mutant) mustBeCaught(t *testing.T, source string) {
 		{"-test.run", slowest},
 	} {
 		out, err := exec.Command(program, append(which, "-test.short", "-test.failfast", "-test.timeout", "3m", "-schedules", "1000")...).CombinedOutput()
-		switch text := string(out); {
-		case err == nil:
+		if err == nil {
 			continue
-		case !strings.Contains(text, "--- FAIL") && !strings.Contains(text, "panic:"):
-			t.Errorf("it does not run: %v\n%s", err, text)
 		}
-		return
+		failure := failureLine.FindSubmatch(out)
+		if failure == nil {
+			t.Fatalf("it does not run: %v\n%s", err, out)
+		}
+		return string(failure[1])
 	}
-	t.Error("no test catches it")
+	return ""
 }
 
 // The package decides and never acts. Only so can the same Machine run in a keeper and in ten thousand simulated
