@@ -31,7 +31,6 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore/check"
-	"github.com/tandem-lb/tandem/lbcore/option"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
@@ -72,14 +71,14 @@ func smallConfig() *Config {
 		VIPs: []VIP{{Address: netip.MustParseAddr("192.168.42.42"), Group: "default", HookTimeout: 10 * time.Second}},
 		Frontends: []settings.Frontend{{
 			Name: ":80", Listen: ":80", Pool: "web", Frontend: defaults.F.Frontend.Frontend,
-			FrontendTimeouts: option.FrontendTimeouts{Header: 10 * time.Second, Idle: time.Minute, Client: 30 * time.Second, HalfClose: 2 * time.Second, Tunnel: time.Hour},
-			Limits:           option.Limits{Head: 16 << 10, Fields: 100, MinRate: 128}, Forwarded: "x-forwarded", Mode: "http", LogSample: 1,
+			FrontendTimeouts: settings.FrontendTimeouts{Header: 10 * time.Second, Idle: time.Minute, Client: 30 * time.Second, HalfClose: 2 * time.Second, Tunnel: time.Hour},
+			Limits:           settings.Limits{Head: 16 << 10, Fields: 100, MinRate: 128}, Forwarded: "x-forwarded", Mode: "http", LogSample: 1,
 			HTTP2:   settings.HTTP2{Enabled: true, MaxStreams: 100, StreamWindow: 256 << 10, Window: 8 << 20},
 			Sources: settings.Sources{Prefix6: 64, Table: 65536},
 		}},
 		Pools: []Pool{{Members: settings.Members{Name: "web", MinAfter: 5 * time.Second}, Pool: settings.Pool{
 			Name: "web", Policy: "roundrobin", Protocol: "http1", Retries: 2, Pool: defaults.P.Pool.Pool,
-			PoolTimeouts: option.PoolTimeouts{Connect: time.Second, Server: 30 * time.Second, Idle: 4 * time.Second},
+			PoolTimeouts: settings.PoolTimeouts{Connect: time.Second, Server: 30 * time.Second, Idle: 4 * time.Second},
 			MaxIdle:      1000, Queue: 1000, QueueTimeout: 5 * time.Second, RetryBudget: &settings.RetryBudget{Percent: 20, PerSecond: 10},
 			Outlier: settings.Outlier{EjectionTime: 30 * time.Second, MaxEjectionTime: 5 * time.Minute, MaxEjected: 10},
 			Check:   settings.Check{Question: check.Question{Kind: check.HTTP, Method: "GET", Path: "/", Status: check.Statuses{{200, 399}}}, Interval: 2 * time.Second, Jitter: 10, Timeout: time.Second, Rise: 2, Fall: 3},

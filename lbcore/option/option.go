@@ -37,7 +37,7 @@ type Limits struct {
 	// MinRate is the lowest rate, in bytes per second, at which a client may send a body or take a response. It
 	// is an average over the time in which the proxy waits for the client. Without it, a client could keep a
 	// connection for ever with a byte now and then. A client may lag behind by FrontendTimeouts.Client. At most 1 MiB.
-	// For lbcore, 0 means lbcore.DefaultMinRate and -1 none. In the file and in JSON, 0 means none.
+	// For lbcore, 0 means lbcore.DefaultMinRate and -1 none. In the file and between processes, 0 means none.
 	MinRate int `json:"min_rate" toml:"min_rate" default:"128" min:"0" max:"1048576" only:"http"`
 	// Fields bounds the number of header fields of a request (431) and of a response (502). At most 1000.
 	Fields int `json:"max_fields,omitempty" toml:"max_header_fields" default:"100" min:"16" max:"1000" only:"http"`
@@ -47,7 +47,7 @@ type Limits struct {
 // default. All are exact to about 100 ms.
 type FrontendTimeouts struct {
 	// Handshake runs from accept to the end of the TLS handshake (default 10 s). The file has it among the keys of TLS.
-	Handshake time.Duration `json:"-"`
+	Handshake time.Duration `json:",omitempty"`
 	// Header bounds the time until the head of a request is complete. It runs from the request's
 	// first byte, or from accept or the end of the TLS handshake. Then the client gets 408, or no response if it
 	// has sent nothing.

@@ -14,8 +14,8 @@ import (
 // Frontend accepts clients on one address and port, and sends their requests to pools.
 type Frontend struct {
 	option.Frontend
-	option.FrontendTimeouts
-	option.Limits
+	FrontendTimeouts
+	Limits
 
 	Name   string `json:"name"`   // default: Listen as written in the file
 	Listen string `json:"listen"` // ":80" for all addresses; see [Frontend.Addr]

@@ -11,7 +11,7 @@ import (
 // Pool says how the proxy uses the backends of a pool. The backends are in [Members].
 type Pool struct {
 	option.Pool
-	option.PoolTimeouts
+	PoolTimeouts
 
 	Name           string        `json:"name"`
 	Policy         string        `json:"policy" toml:"policy" default:"roundrobin" oneof:"roundrobin,leastconn,random,hash,first"` // roundrobin, leastconn, random, hash or first
