@@ -1,7 +1,7 @@
 // Command release builds what is released: static binaries for Linux, packages for Debian and RPM, and SHA256SUMS. It runs
 // at the top of a clone, on any system with Go and git:
 //
-//	go run ./deploy/release [DIRECTORY [ARCHITECTURE…]]
+//	go run ./deploy/release [--no-packages] [DIRECTORY [ARCHITECTURE…]]
 //
 // The defaults are dist, and amd64 and arm64. The same commit and the same Go give the same bytes, in any folder and on
 // any day.
@@ -22,25 +22,29 @@ import (
 	"time"
 )
 
-const usage = "usage, at the top of a clone: go run ./deploy/release [DIRECTORY [amd64|arm64]…]"
+const usage = "usage, at the top of a clone: go run ./deploy/release [--no-packages] [DIRECTORY [ARCHITECTURE…]]"
 
-// rpmArchitectures has the architectures that can be built, with their names in RPM.
+// rpmArchitectures has the architectures that get an RPM package, with their names in RPM.
 var rpmArchitectures = map[string]string{"amd64": "x86_64", "arm64": "aarch64"}
 
 func main() {
 	out, architectures := "dist", []string{"amd64", "arm64"}
-	if len(os.Args) > 1 {
-		out = os.Args[1]
+	args, packages := os.Args[1:], true
+	if len(args) > 0 && args[0] == "--no-packages" {
+		args, packages = args[1:], false
 	}
-	if len(os.Args) > 2 {
-		architectures = os.Args[2:]
+	if len(args) > 0 {
+		out = args[0]
+	}
+	if len(args) > 1 {
+		architectures = args[1:]
 	}
 	_, misplaced := os.Stat(toolsFile)
-	if misplaced != nil || strings.HasPrefix(out, "-") || slices.ContainsFunc(architectures, func(a string) bool { return rpmArchitectures[a] == "" }) {
+	if misplaced != nil || strings.HasPrefix(out, "-") || slices.ContainsFunc(architectures, func(a string) bool { return strings.HasPrefix(a, "-") }) {
 		fmt.Fprintln(os.Stderr, usage)
 		os.Exit(2)
 	}
-	if err := build(out, architectures); err != nil {
+	if err := build(out, architectures, packages); err != nil {
 		fmt.Fprintln(os.Stderr, "release:", err)
 		os.Exit(1)
 	}
@@ -58,7 +62,7 @@ type release struct {
 }
 
 // build writes a release into the folder out, and prints the names of its files.
-func build(out string, architectures []string) error {
+func build(out string, architectures []string, packages bool) error {
 	work, err := os.MkdirTemp("", "tandem-release-")
 	if err != nil {
 		return err
@@ -69,11 +73,13 @@ func build(out string, architectures []string) error {
 		return err
 	}
 	var sums bytes.Buffer
+	var all []string
 	for _, architecture := range architectures {
-		files, err := r.buildFor(architecture, out)
+		files, err := r.buildFor(architecture, out, packages)
 		if err != nil {
 			return err
 		}
+		all = append(all, files...)
 		for _, file := range files {
 			data, err := os.ReadFile(file)
 			if err != nil {
@@ -83,7 +89,12 @@ func build(out string, architectures []string) error {
 			fmt.Println(file)
 		}
 	}
-	return os.WriteFile(filepath.Join(out, "SHA256SUMS"), sums.Bytes(), 0o644)
+	list := filepath.Join(out, "SHA256SUMS")
+	if err := os.WriteFile(list, sums.Bytes(), 0o644); err != nil {
+		return err
+	}
+	fmt.Println(list)
+	return r.linkLatest(out, all)
 }
 
 func newRelease(work string) (*release, error) {
@@ -107,18 +118,28 @@ func newRelease(work string) (*release, error) {
 }
 
 // buildFor writes the binary and the packages of one architecture, and returns their paths.
-func (r *release) buildFor(architecture, out string) ([]string, error) {
-	binary := filepath.Join(out, fmt.Sprintf("tandem_%s_linux_%s", r.Version, architecture))
-	debFile := filepath.Join(out, fmt.Sprintf("tandem_%s_%s.deb", r.packageVersion(), architecture))
-	rpmFile := filepath.Join(out, fmt.Sprintf("tandem-%s-1.%s.rpm", r.packageVersion(), rpmArchitectures[architecture]))
-	if err := compile(binary, "linux", architecture); err != nil {
-		return nil, err
+func (r *release) buildFor(architecture, out string, packages bool) ([]string, error) {
+	paths := r.paths(architecture, out)
+	if err := compile(paths[0], "linux", architecture); err != nil || !packages {
+		return paths[:1], err
 	}
-	files, err := binaryFiles(binary)
+	files, err := binaryFiles(paths[0])
 	if err != nil {
 		return nil, err
 	}
-	return []string{binary, debFile, rpmFile}, r.pack(architecture, slices.Concat(r.common, files), debFile, rpmFile)
+	return paths, r.pack(architecture, slices.Concat(r.common, files), paths[1:]...)
+}
+
+// paths returns the path of an architecture's binary, and then those of its packages.
+func (r *release) paths(architecture, out string) []string {
+	paths := []string{
+		filepath.Join(out, fmt.Sprintf("tandem_%s_linux_%s", r.Version, architecture)),
+		filepath.Join(out, fmt.Sprintf("tandem_%s_%s.deb", r.packageVersion(), architecture)),
+	}
+	if name := rpmArchitectures[architecture]; name != "" {
+		paths = append(paths, filepath.Join(out, fmt.Sprintf("tandem-%s-1.%s.rpm", r.packageVersion(), name)))
+	}
+	return paths
 }
 
 // packageVersion returns the version as dpkg and rpm sort it: what precedes a release comes after a tilde.

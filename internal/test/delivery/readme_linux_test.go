@@ -50,8 +50,8 @@ func TestTheReadmesReleaseIsTheSame(t *testing.T) {
 	t.Logf("%6v  in all", d.took.Round(10*time.Millisecond))
 
 	entries, err := os.ReadDir(d.path("/home/you/in another place/dist"))
-	if err != nil || len(entries) != 7 {
-		t.Fatalf("%v, %v; want two binaries, four packages, and SHA256SUMS", entries, err)
+	if err != nil || len(entries) != 8 {
+		t.Fatalf("%v, %v; want two binaries, four packages, SHA256SUMS and latest", entries, err)
 	}
 	for _, file := range []string{first.binary, first.deb, first.rpm} {
 		a, err := os.ReadFile(file)
@@ -81,8 +81,8 @@ func TestTheReadmeIsWordForWord(t *testing.T) {
 	machines := map[string]*machine{}
 	for _, name := range []string{"lb1", "lb2", "web1"} {
 		m := newMachine(t, name)
-		for _, file := range []string{r.binary, r.deb} { // file names as in a release
-			m.put(file, filepath.Join("/home/you/dist", filepath.Base(file)), 0o644)
+		for _, file := range []string{"latest/tandem_linux_amd64", "latest/tandem_amd64.deb"} {
+			m.put(filepath.Join(r.dir, file), filepath.Join("/home/you/dist", file), 0o644)
 		}
 		m.write("/usr/local/bin/node", "#!/bin/sh\nexec tandem webapp --listen :3000\n", 0o755) // stands for the user's app
 		m.powerOn()

@@ -1,0 +1,38 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+)
+
+func TestTheReadmeInstallsTheLatestOfSeveralBuilds(t *testing.T) {
+	readme, err := os.ReadFile("../../README.md")
+	lines := regexp.MustCompile(`(?m)^    sudo .*dist/(\S+)`).FindAllStringSubmatch(string(readme), -1)
+	if len(lines) != 3 {
+		t.Fatalf("the README installs with %q, %v", lines, err)
+	}
+	out := t.TempDir()
+	for _, version := range []string{"1.2.0+20261229.abc", "1.2.1-0.20261230-def", "1.2.0"} {
+		r := &release{Version: version}
+		files := r.paths("amd64", out)
+		for _, file := range files {
+			if err := os.WriteFile(file, []byte(version), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := r.linkLatest(out, files); err != nil {
+			t.Fatal(err)
+		}
+		for _, line := range lines {
+			found, _ := filepath.Glob(filepath.Join(out, line[1]))
+			if len(found) != 1 {
+				t.Fatalf("%s matches %v", line[1], found)
+			}
+			if got, err := os.ReadFile(found[0]); string(got) != version {
+				t.Errorf("%s is %s, want %s: %v", line[1], got, version, err)
+			}
+		}
+	}
+}
