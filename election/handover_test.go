@@ -669,3 +669,56 @@ func TestAnActiveThatFallsSilentDuringADrainIsNamedAtTheTakeover(t *testing.T) {
 		t.Errorf("it is %v because of %v, want %v", m.state, m.reason, want)
 	}
 }
+
+// newGiver returns a former active that has just told b to claim.
+func newGiver(t *testing.T) *Machine {
+	t.Helper()
+	m := newOutgoing(t)
+	m.Step(m.now, Handover{ID: 1, To: "b"})
+	ready := said(MsgReady, m.outgoing.nonce)
+	ready.Message.For = promise(m.cfg.AdvertInterval)
+	if acts := m.Step(m.now, ready); !messagesSent(acts, MsgTake) {
+		t.Fatalf("actions after Ready: %+v", acts)
+	}
+	return m
+}
+
+// untilClaim lets time pass until the machine claims, for 5 s at most, and returns what it has done.
+func untilClaim(m *Machine) (acts []Action) {
+	for end := m.now.Add(5 * time.Second); m.now.Before(end) && index[Claim](acts) < 0; {
+		acts = append(acts, m.Tick(later(m.Deadline(), m.now.Add(time.Microsecond)))...)
+	}
+	return acts
+}
+
+// The taker may be active, and just not heard.
+func TestE4AGiverAsksBeforeItResumes(t *testing.T) {
+	acts := untilClaim(newGiver(t))
+	if query := index[Query](acts); query < 0 || index[Claim](acts) < query {
+		t.Errorf("want a question and then a claim: %+v", acts)
+	}
+}
+
+func TestE12AnIsolatedGiverResumesOnlyAfterItHasListened(t *testing.T) {
+	m := newGiver(t)
+	m.Step(m.now, Isolated{Yes: true})
+	if index[Claim](untilClaim(m)) >= 0 {
+		t.Fatal("it claims while it is isolated")
+	}
+	back := m.now
+	acts := m.Step(back, Isolated{})
+	if index[Claim](acts) >= 0 || index[Claim](untilClaim(m)) < 0 || m.now.Sub(back) < activeDown(m.cfg.AdvertInterval) {
+		t.Errorf("%v after the isolation: %+v", m.now.Sub(back), m.Status())
+	}
+}
+
+func TestE12ANodeThatStartsIsolatedIsNoCandidate(t *testing.T) {
+	m, err := New(testConfig(), epochStart)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.Step(epochStart, Isolated{Yes: true})
+	if m.Tick(epochStart); m.Advert().Priority != 0 {
+		t.Errorf("it advertises %+v", m.Advert())
+	}
+}
