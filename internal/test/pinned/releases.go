@@ -1,6 +1,7 @@
 package pinned
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -9,10 +10,15 @@ import (
 )
 
 // Releases are the commits of the releases, the oldest first. The tests of each guard go through this list, so after a new
-// row they name the files that are missing. Those of [JSON] and [Lines] are written in the tree of the release, by
+// row they name the files that are missing. Those of [JSON], [Values] and [Lines] are written in the tree of the release, by
 //
 //	TANDEM_PIN=COMMIT go test -run Released ./...
-var Releases = []string{"fe7f843", "5ffb9af", "140785cc"}
+var Releases = []string{
+	"fe7f843",
+	"5ffb9af",
+	"140785cc", // version 1.0
+	"b5204b93", // version 1.1
+}
 
 // Since returns a release and all later ones.
 func Since(first string) []string { return Releases[slices.Index(Releases, first):] }
@@ -37,6 +43,17 @@ func JSON(t *testing.T, first, path string, types map[string]any) {
 // excused are lines that were changed on purpose.
 func Lines(t *testing.T, first, path string, now []string, excused ...string) {
 	t.Helper()
+	EachLine(t, first, path, now, func(line string) error {
+		if !slices.Contains(now, line) && !slices.Contains(excused, line) {
+			return errors.New("gone or different")
+		}
+		return nil
+	})
+}
+
+// EachLine calls check with each line of each release from first on. now are the lines that this version would pin.
+func EachLine(t *testing.T, first, path string, now []string, check func(line string) error) {
+	t.Helper()
 	if release := pinning(); release != "" {
 		if err := os.WriteFile(fmt.Sprintf(path, release), []byte(strings.Join(now, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
@@ -48,8 +65,9 @@ func Lines(t *testing.T, first, path string, now []string, excused ...string) {
 			t.Fatalf("release %s has no lines: %v", release, err)
 		}
 		for line := range strings.Lines(string(text)) {
-			if line = strings.TrimSpace(line); !slices.Contains(now, line) && !slices.Contains(excused, line) {
-				t.Errorf("gone or different since %s: %s", release, line)
+			line = strings.TrimSpace(line)
+			if err := check(line); err != nil {
+				t.Errorf("%s had %s: %v", release, line, err)
 			}
 		}
 	}
