@@ -51,6 +51,8 @@ type Member struct {
 	State State
 	Since time.Time // since when it is in this State, by this node's clock
 	Self  bool      // it is this node
+
+	Started time.Time // when its present run began, by its own clock; another value means that it has restarted
 }
 
 // AppID returns the name of the announced app at index i of Meta.Apps, which no other app has: the member's name, and,

@@ -185,7 +185,7 @@ func (t *table) reconcile(name string, e *entry, now time.Time) []Event {
 	})
 	was := e.shown
 	e.shown = t.show(name, e.current)
-	e.shown.Since = was.Since
+	e.shown.Since, e.shown.Started = was.Since, time.UnixMilli(e.current.start)
 	if was.State != e.shown.State {
 		e.shown.Since = now
 	}

@@ -38,6 +38,8 @@ type candidate struct {
 	backend ipc.Backend
 	since   time.Time // when its member joined or failed
 	failed  bool
+
+	unattended bool // see membership.Meta
 }
 
 // poolLists computes every pool's whole list. The order is stable: static backends as in the configuration, then
@@ -104,7 +106,7 @@ func candidates(static []settings.Members, members []membership.Member) (all []c
 				backup := len(static[i].BackupTags) > 0 && missingTag(m, static[i].BackupTags) == ""
 				b := ipc.Backend{ID: id, Addr: app.Addr, Weight: app.Weight, Drain: app.Drain, Backup: backup}
 				b.Unattended = m.Meta.Unattended && !static[i].CloseOnDown // there a drain would move the writes to another server
-				all = append(all, candidate{i, b, m.Since, failed})
+				all = append(all, candidate{i, b, m.Since, failed, m.Meta.Unattended})
 			case !failed:
 				refused = append(refused, refusal{id, app.Pool, reason})
 			}
@@ -144,7 +146,7 @@ func dropFailed(all []candidate, pools []settings.Members, up func(id string) bo
 	kept := all[:0]
 	for _, c := range all {
 		switch {
-		case !c.failed, recent(c) && up(c.backend.ID) && (c.backend.Unattended || failed[c.pool] > present[c.pool]):
+		case !c.failed, recent(c) && up(c.backend.ID) && (c.unattended || failed[c.pool] > present[c.pool]):
 		case pools[c.pool].CloseOnDown && (recent(c) || up(c.backend.ID)):
 			c.backend.Unreachable = true
 		case pools[c.pool].Forwarded && now.Sub(c.since) <= refuteTime && up(c.backend.ID):

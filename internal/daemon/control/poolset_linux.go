@@ -30,6 +30,7 @@ type poolSet struct {
 
 	mu                 sync.Mutex // protects what follows
 	resolver           *resolver
+	restarts           restarts
 	configured         []settings.Members
 	static, nextStatic staticLists    // of configured, and of prepare
 	prepare            *ipc.Prepare   // the present reload; nil: there is none
@@ -112,7 +113,8 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 // compute returns the lists for a configuration. The caller must hold s.mu.
 func (s *poolSet) compute(configured []settings.Members, kept staticLists, seen snapshot, now time.Time) (*ipc.Pools, []refusal) {
 	static, missing := s.resolver.resolve(configured)
-	lists, refused := poolLists(static, kept, seen.members, seen.healthy(), now)
+	up := seen.healthy()
+	lists, refused := poolLists(static, kept, s.restarts.bridge(seen.members, s.configured, up, now), up, now)
 	return lists, append(refused, missing...)
 }
 

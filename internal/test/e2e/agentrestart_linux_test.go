@@ -1,0 +1,55 @@
+package e2e
+
+import (
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// With close_on_down, sessions outlive the restart of their server's agent. They end if the server fails meanwhile.
+func TestSessionsOutliveARestartOfTheAgent(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []string{"tcp", "nat"} {
+		t.Run(mode, func(t *testing.T) { restartAgent(newSite(t), mode) })
+	}
+}
+
+func TestThisVersionAndTheReleasedOneAreAPairForAnAgentsUpgrade(t *testing.T) {
+	s := newSite(t)
+	s.exes = map[string]string{"web1": s.needReleased("b5204b93")}
+	restartAgent(s, "tcp")
+}
+
+func restartAgent(s *site, mode string) {
+	server := s.serveWho("web1")
+	s.conf = strings.Replace(translationConf("", "", "close_on_down = true"), `"nat"`, `"`+mode+`"`, 1)
+	s.startLB(balancers...)
+	active := s.untilOwnedBy("")
+	untilServed := func(want bool) {
+		s.until(fmt.Sprint("new clients are served: ", want), func() (bool, string) { _, err := s.askWho(7); return (err == nil) == want, fmt.Sprint(err) })
+	}
+	start := func() {
+		s.start("web1", "agent", "--pool", "echo", "--port", "7000", "--join", vip.String(), "--drain-time", "200ms")
+		untilServed(true)
+	}
+	stop := func() {
+		s.signal("web1", syscall.SIGTERM)
+		s.must(s.ended("web1"))
+		s.untilSays(active, "members --json", `"left"`)
+		untilServed(false)
+	}
+	start()
+	sessions := s.openWho("tcp", vip, 4)
+	stop()
+	s.checkWho("without the agent", sessions)
+	delete(s.exes, "web1")
+	start()
+	s.checkWho("after its return", sessions)
+
+	stop()
+	server.listener.Close()
+	for _, c := range sessions {
+		s.until("a session ends", func() (bool, string) { by, _, err := c.ask(patience); return err != nil, by })
+	}
+}
