@@ -14,7 +14,7 @@ jobs:
       fail-fast: false
       matrix:
         steps:
-          - format vet staticcheck darwin
+          - format vet staticcheck darwin api
           - demo faults databases docker
           - tests
           - delivery
@@ -65,7 +65,7 @@ jobs:
         run: grep -qxF "const release = \"$GITHUB_REF_NAME\"" cmd/tandem/version.go
       - run: go run ./deploy/release "$RUNNER_TEMP/dist"
       - run: deploy/image.sh "$RUNNER_TEMP/dist"
-      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes "$RUNNER_TEMP"/dist/*
+      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes "$RUNNER_TEMP"/dist/{tandem*,SHA256SUMS}
         env:
           GH_TOKEN: ${{ github.token }}
       - name: Push the image, if the repository's variable IMAGE says where

@@ -56,6 +56,7 @@ func TestCIRunsTheNamedStepsAndGoesOnAfterAFailure(t *testing.T) {
 	}{
 		{"nothing", "vet demo", 0, `(?s)go vet \./\.\.\..*tandem demo.*vet +ok\n.*demo +ok\n$`, "go test"},
 		{"vet", "darwin tests", 1, `(?s)go test \./\.\.\..*darwin +FAILED \(3\)\n.*tests +ok\n$`, "go run"},
+		{"test ./election", "release", 1, `(?s)-mutants\n.*-bench Matrix.*release +FAILED \(1\)\n$`, "go vet"},
 		{"nothing", "vet test", 2, `no step 'test'; the steps are: install format`, "go vet"},
 	} {
 		out, code := ciRun(t, c.failing, strings.Fields(c.steps)...)
@@ -65,6 +66,7 @@ func TestCIRunsTheNamedStepsAndGoesOnAfterAFailure(t *testing.T) {
 	}
 }
 
+// The step release judges times, for which a shared runner is too busy.
 func TestTheWorkflowRunsEachStepOfCI(t *testing.T) {
 	out, _ := ciRun(t, "nothing", "--list")
 	_, jobs, _ := strings.Cut(read(t, ".github/workflows/ci.yml"), "      matrix:\n        steps:\n")
@@ -74,7 +76,7 @@ func TestTheWorkflowRunsEachStepOfCI(t *testing.T) {
 		defined = append(defined, m[1])
 	}
 	slices.Sort(defined)
-	for where, steps := range map[string]string{"the list": out, "the workflow": "install " + strings.ReplaceAll(jobs, "-", "")} {
+	for where, steps := range map[string]string{"the list": out, "the workflow": "install release " + strings.ReplaceAll(jobs, "-", "")} {
 		if got := slices.Sorted(strings.FieldsSeq(steps)); len(got) < 2 || !slices.Equal(got, defined) {
 			t.Errorf("%s has the steps %v, and the script defines %v", where, got, defined)
 		}

@@ -1,0 +1,89 @@
+// Command api compares the exported API with that of each release, by apidiff. It fails if a program that compiles with a
+// release might not compile now. It runs at the top of a clone with the whole history.
+package main
+
+import (
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+
+	"golang.org/x/exp/apidiff"
+	"golang.org/x/tools/go/packages"
+
+	"github.com/tandem-lb/tandem/internal/test/pinned"
+)
+
+const module = "github.com/tandem-lb/tandem"
+
+// excused are released changes that apidiff reports, although programs go on compiling.
+var excused = []string{
+	"./lbcore/route.MaxRules: value changed from 1000 to 10000",
+
+	// The old names are aliases of the new ones.
+	"./lbcore.Limits: changed from Limits to " + module + "/lbcore/option.Limits",
+	"./lbcore.PoolTimeouts: changed from PoolTimeouts to " + module + "/lbcore/option.PoolTimeouts",
+	"./lbcore.FrontendTimeouts: changed from FrontendTimeouts to " + module + "/lbcore/option.FrontendTimeouts",
+	"./lbcore.FrontendConfig.Limits: changed from Limits to " + module + "/lbcore/option.Limits",
+	"./lbcore.FrontendConfig.Timeouts: changed from FrontendTimeouts to " + module + "/lbcore/option.FrontendTimeouts",
+	"./lbcore.PoolConfig.Timeouts: changed from PoolTimeouts to " + module + "/lbcore/option.PoolTimeouts",
+}
+
+func main() {
+	log.SetFlags(0)
+	now, err := load(".")
+	if err != nil {
+		log.Fatal(err)
+	}
+	broken := false
+	for _, release := range pinned.Releases {
+		was, err := loadRelease(release)
+		if err != nil {
+			log.Fatalf("%s: %v", release, err)
+		}
+		for _, change := range apidiff.ModuleChanges(was, now).Changes {
+			if !change.Compatible && !slices.Contains(excused, change.Message) {
+				fmt.Printf("incompatible with %s: %s\n", release, change.Message)
+				broken = true
+			}
+		}
+		fmt.Println("compared", len(was.Packages), "packages with", release)
+	}
+	if broken {
+		os.Exit(1)
+	}
+}
+
+func loadRelease(commit string) (*apidiff.Module, error) {
+	dir, err := os.MkdirTemp("", "tandem-api-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	take := exec.Command("sh", "-ec", `git archive -o "$2/tar" "$1"; tar -x -C "$2" -f "$2/tar"`, "sh", commit, dir)
+	if out, err := take.CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("%w: %sa shallow clone needs: git fetch --unshallow", err, out)
+	}
+	return load(dir)
+}
+
+// load returns the public packages of a tree.
+func load(dir string) (*apidiff.Module, error) {
+	all, err := packages.Load(&packages.Config{Mode: packages.LoadTypes, Dir: dir}, "./election/...", "./lbcore/...", "./membership/...", "./vip/...")
+	if err != nil {
+		return nil, err
+	}
+	if len(all) == 0 || packages.PrintErrors(all) > 0 {
+		return nil, errors.New("the public packages do not compile")
+	}
+	m := &apidiff.Module{Path: module}
+	for _, p := range all {
+		if !strings.Contains(p.PkgPath, "/internal/") {
+			m.Packages = append(m.Packages, p.Types)
+		}
+	}
+	return m, nil
+}
