@@ -325,6 +325,7 @@ func TestEveryCommandThatPrintsDataHasJSON(t *testing.T) {
 	without := map[string]bool{ // commands that run, or that write a file in its own format
 		"lb": true, "agent": true, "witness": true, "demo": true, "check": true, "keygen": true, "release": true, "version": true, "help": true, "completion": true,
 		"bash": true, "zsh": true, "fish": true, "powershell": true, "watch": true, "top": true, "keys": true, // keys needs list, add, use or remove
+		"profile":  true,                 // writes the format of pprof
 		"init":     true,                 // leads a person through the steps
 		"template": true, "render": true, // the first needs a subcommand, the second writes a file of any format
 	}

@@ -159,7 +159,7 @@ themselves. Try it on this machine, without root:
 	root.SetCompletionCommandGroupID(groupSetup)
 	root.AddCommand(
 		newDemo(), newLB(), newAgent(), newWitness(), newApply(), newConfirm(), newRollback(), newHistory(), newReload(), newRenew(), newHandover(), newDrain(), newReady(), newDismiss(), newMaint(), newWeight(), newRehearse(), newJoin(), newLeave(), newEvent(),
-		newStatus(), newTop(), newMembers(), newBackends(), newTimeline(), newWhy(), newLogs(), newWatch(), newTemplate(), newRoute(),
+		newStatus(), newTop(), newMembers(), newBackends(), newTimeline(), newWhy(), newLogs(), newWatch(), newTemplate(), newRoute(), newProfile(),
 		newInit(), newCheck(), newDoctor(), newImport(), newKeygen(), newKeys(), newRelease(), newVersion(),
 		newWebapp(), newMan(),
 	)

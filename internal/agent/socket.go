@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/net/netutil"
+
+	"github.com/tandem-lb/tandem/internal/sys/profile"
 )
 
 // Limits of the socket.
@@ -112,7 +114,7 @@ func listenSocket(path string) (net.Listener, error) {
 		l.Close()
 		return nil, fmt.Errorf("agent: socket: %w", err)
 	}
-	return netutil.LimitListener(l, maxSocketConns), nil
+	return netutil.LimitListener(rootMarker{l}, maxSocketConns), nil
 }
 
 // control contains the functions behind the socket.
@@ -126,7 +128,7 @@ type control interface {
 func serveControl(ctx context.Context, l net.Listener, c control) {
 	srv := &http.Server{
 		Handler: socketRoutes(c), ReadHeaderTimeout: socketTimeout, ReadTimeout: socketTimeout, WriteTimeout: 2 * socketTimeout,
-		IdleTimeout: 2 * socketTimeout, MaxHeaderBytes: 16 << 10,
+		IdleTimeout: 2 * socketTimeout, MaxHeaderBytes: 16 << 10, ConnContext: withRoot,
 	}
 	closed := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() { defer close(closed); srv.Close() })
@@ -172,6 +174,7 @@ func socketRoutes(c control) http.Handler {
 	}
 	yes, no := true, false
 	mux.HandleFunc("GET /v1/status", answer)
+	mux.Handle(profile.Route, profile.Source(takeProfile))
 	mux.HandleFunc("POST /v1/weight", take(nil))
 	mux.HandleFunc("POST /v1/drain", take(&yes))
 	mux.HandleFunc("POST /v1/ready", take(&no))
@@ -185,7 +188,7 @@ func socketRoutes(c control) http.Handler {
 		answer(w, r)
 	})
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		writeJSON(w, http.StatusNotFound, socketError{fmt.Sprintf("no %s %s here", r.Method, r.URL.Path), "there is GET /v1/status, and POST /v1/weight, /v1/drain, /v1/ready and /v1/leave"})
+		writeJSON(w, http.StatusNotFound, socketError{fmt.Sprintf("no %s %s here", r.Method, r.URL.Path), "there is GET /v1/status and /v1/profile, and POST /v1/weight, /v1/drain, /v1/ready and /v1/leave"})
 	})
 	return mux
 }

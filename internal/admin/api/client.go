@@ -142,6 +142,10 @@ func (c *Client) callWith(ctx context.Context, method, path string, send io.Read
 	if err != nil {
 		return fmt.Errorf("read the balancer's answer: %w", err)
 	}
+	if raw, ok := into.(*[]byte); ok && resp.StatusCode == http.StatusOK {
+		*raw = body
+		return nil
+	}
 	if resp.StatusCode != http.StatusOK || !verbatim(into) {
 		body = Printable(body, `\n`) // texts come from backends, agents and other balancers, and go to a terminal
 	}

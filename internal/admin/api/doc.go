@@ -11,6 +11,7 @@
 //	GET /v1/logs?node=&run=&after=&last=&process=  LogPage  output of an agent's processes
 //	GET /v1/template-data  the data for templates (package template's Data)
 //	GET /v1/events?event=&active=&run=&after=  WatchBegin and then events, one JSON object a line, as they happen; empty lines show that the balancer is there
+//	GET /v1/profile?kind=&process=&seconds=  a profile in the format of pprof; only for root
 //	POST /v1/handover?group=&to=&force=true  Done  the VIPs move to another node, without loss where that is possible
 //	POST /v1/proxy/replace  Done  a new proxy process takes over; the old one ends when its connections have ended
 //	POST /v1/maint/on?node=&force=true, /v1/maint/off?node=  Done  this node hands its VIPs over and cannot become active, or can again

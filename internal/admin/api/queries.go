@@ -12,6 +12,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/profile"
 )
 
 // Cluster returns what the balancer knows of all balancers. If a report is older than 100 ms, the balancer first asks
@@ -123,6 +124,7 @@ func WithCaller(ctx context.Context, who string) context.Context {
 
 // connContext calls Who once for each connection, since the peer of a unix socket never changes.
 func (s *Server) connContext(ctx context.Context, c net.Conn) context.Context {
+	ctx = profile.WithRoot(ctx, profile.IsRoot(c))
 	if s.Who == nil {
 		return ctx
 	}

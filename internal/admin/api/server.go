@@ -11,6 +11,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/profile"
 )
 
 // commandTimeout limits a command. Clients wait a little longer.
@@ -61,6 +62,8 @@ type Server struct {
 	// Watch calls send with a [WatchBegin] first, and then with each selected event, a [WatchMissed], or from time to
 	// time nil. It goes on until ctx ends or send fails. An *Error before the first call of send goes to the client.
 	Watch func(ctx context.Context, q WatchQuery, send func(any) error) error
+	// Profile returns a profile of a process. It is called only for root.
+	Profile profile.Source
 	// Who names the peer of a connection, for [Caller]; nil: Caller returns nothing.
 	Who func(net.Conn) string
 }
@@ -132,6 +135,7 @@ func (s *Server) routes(serving context.Context) http.Handler {
 	mux.HandleFunc("POST /v1/leave", func(w http.ResponseWriter, _ *http.Request) {
 		reply(w, http.StatusConflict, refuseLeave)
 	})
+	mux.Handle(profile.Route, s.Profile)
 	s.timelineRoutes(mux)
 	s.logRoutes(mux)
 	s.clusterRoutes(mux)
@@ -141,7 +145,7 @@ func (s *Server) routes(serving context.Context) http.Handler {
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		reply(w, http.StatusNotFound, &Error{
 			Message: fmt.Sprintf("no %s %s in this API", r.Method, r.URL.Path),
-			Remedy:  "it has GET /v1/status, GET /v1/cluster, GET /v1/members, GET /v1/routes, GET /v1/timeline, GET /v1/why, GET /v1/logs, GET /v1/events, GET /v1/template-data, and by POST /v1/reload, /v1/proxy/replace, /v1/handover, /v1/maint/on, /v1/maint/off, /v1/backend, /v1/keys, /v1/join, /v1/event, /v1/harm, /v1/app/restart, /v1/visit and /v1/rehearsal; a newer tandem command may be talking to an older balancer",
+			Remedy:  "it has GET /v1/status, GET /v1/cluster, GET /v1/members, GET /v1/routes, GET /v1/timeline, GET /v1/why, GET /v1/logs, GET /v1/events, GET /v1/template-data, GET /v1/profile, and by POST /v1/reload, /v1/proxy/replace, /v1/handover, /v1/maint/on, /v1/maint/off, /v1/backend, /v1/keys, /v1/join, /v1/event, /v1/harm, /v1/app/restart, /v1/visit and /v1/rehearsal; a newer tandem command may be talking to an older balancer",
 		})
 	})
 	return mux

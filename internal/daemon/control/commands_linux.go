@@ -67,6 +67,8 @@ func (o *keeperCommands) complete(m *ipc.Outcome) {
 	if answer := o.waiting[m.ID]; answer != nil {
 		answer <- m // the channel has room for the one answer
 		delete(o.waiting, m.ID)
+	} else if m.Socket != nil {
+		m.Socket.Close()
 	}
 }
 
@@ -177,7 +179,7 @@ func (p *Process) server() *api.Server {
 	return &api.Server{
 		Status: p.status, Cluster: p.freshClusterView, MembersOf: p.membersOf, Reload: p.reload, ReplaceProxy: p.replaceProxy, HandOver: p.handOver, Maintain: p.maintain,
 		Keys: p.keys, Join: p.join, SetBackend: p.setBackend, Event: p.event,
-		Timeline: p.mergedTimeline, Why: p.why, Logs: p.logs, Who: caller,
+		Timeline: p.mergedTimeline, Why: p.why, Logs: p.logs, Who: caller, Profile: p.profile,
 		TemplateData: p.serveTemplateData, Routes: p.routes, RetryCertificates: p.retryCertificates,
 		Watch:       p.programs.Watch,
 		InjectFault: p.injectFault, RestartApp: p.restartApp, Probe: p.probe, Rehearsed: p.rehearsed,

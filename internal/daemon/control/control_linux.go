@@ -163,6 +163,9 @@ func (p *Process) handleKeeper(m ipc.Message, files []*os.File) {
 		default: // lost, as any datagram may be
 		}
 	case *ipc.Outcome:
+		if len(files) == 1 {
+			m.Socket, files = files[0], nil
+		}
 		p.commands.complete(m)
 	case *ipc.Prepare:
 		p.prepareReload(m)

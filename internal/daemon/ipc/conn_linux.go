@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tandem-lb/tandem/internal/sys/logqueue"
+	"github.com/tandem-lb/tandem/internal/sys/profile"
 )
 
 // queueLen limits the messages that wait to be sent. A process reads its messages in microseconds. If it is this far
@@ -39,6 +40,7 @@ type Conn struct {
 	sock     *net.UnixConn
 	more     chan struct{} // signals that the queue is not empty
 	toKeeper bool          // made from KeeperEnd
+	profiles bool          // it answers [Profile]
 
 	mu      sync.Mutex // protects what follows
 	queue   []outgoing
@@ -98,14 +100,18 @@ func New(f *os.File) (*Conn, error) {
 	}
 	conn := FromUnix(sock)
 	conn.toKeeper = f.Name() == keeperEnd
+	conn.profiles = conn.toKeeper
 	return conn, nil
 }
 
 const keeperEnd = "keeper"
 
 // KeeperEnd returns a child's end of the pair with the keeper that started it. A Conn made from it sends [LogDropped]
-// by itself.
+// and answers [Profile] by itself.
 func KeeperEnd() *os.File { return os.NewFile(3, keeperEnd) }
+
+// AllowProfiles makes a Conn to a later keeper answer [Profile], too. Call it before Run.
+func (c *Conn) AllowProfiles() { c.profiles = true }
 
 // FromUnix makes a Conn from a connected socket. The Conn closes the socket.
 func FromUnix(sock *net.UnixConn) *Conn {
@@ -201,6 +207,10 @@ func (c *Conn) receive(handle func(Message, []*os.File)) error {
 		m, files, err := read(c.sock)
 		if err != nil {
 			return err
+		}
+		if p, ok := m.(*Profile); ok && c.profiles && len(files) == 1 {
+			go profile.Send(files[0], p.Request)
+			continue
 		}
 		handle(m, files)
 	}

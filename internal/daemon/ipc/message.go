@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/netip"
+	"os"
 	"reflect"
 	"time"
 
@@ -55,6 +56,7 @@ const (
 	kindLogDropped
 	kindPackedState
 	kindPeerViews
+	kindProfileOf
 )
 
 // A new keeper may find a living proxy of an earlier version (E11), and both must understand each other. So these
@@ -81,6 +83,7 @@ const (
 	kindRunCheck
 	kindCheckEnded
 	kindCounts
+	kindProfile
 )
 
 // moreFiles brings descriptors of the message that follows, if that has more than one frame can have.
@@ -103,7 +106,7 @@ var messages = []Message{
 	new(Certify), new(CertPeer), new(StoreCerts), new(CertsStored), new(RetryCerts), new(Issue), new(IssueAck),
 	new(SpeakerStart), new(Routes), new(Neighbours), new(LogDropped),
 	new(ApplierStart), new(InEffect), new(ApplyPeer), new(TryVersion), new(Restart), new(Applied), new(VersionEvent), new(CheckFile), new(Counts),
-	new(PackedState), new(PeerViews),
+	new(PackedState), new(PeerViews), new(ProfileOf), new(Profile),
 }
 
 // newMessage returns an empty message of that kind, or nil if there is no such kind.
@@ -398,6 +401,8 @@ type Orphan struct {
 	State   ProxyState `json:"state"` // without the lists
 	Clients Clients    `json:"clients"`
 	Retired bool       `json:"retired,omitempty"` // it only drains, and has neither Start nor descriptors
+
+	Profiles bool `json:"profiles,omitempty"` // it knows [Profile], as since version 1.2
 }
 
 // ReplaceProxy is an operator's command to replace the serving proxy process by a new one. The old one drains. The keeper
@@ -433,6 +438,8 @@ type Outcome struct {
 	Changes []status.Change `json:"changes,omitempty"` // of a reload
 
 	Taken map[netip.Addr]string `json:"taken,omitempty"` // of a [TryVersion]: the MACs of hosts that have its new VIPs
+
+	Socket *os.File `json:"-"` // of a [ProfileOf]: the receiver puts the message's descriptor here
 }
 
 func (*Serve) kind() Kind        { return kindServe }

@@ -73,6 +73,12 @@ func (l *loop) childMessage(ev children.Message) {
 		l.rehearsals.inject(m, l.withoutSpare(time.Now()))
 	case *ipc.ReplaceProxy:
 		l.supervisor.Proxies.Replace(m.ID, l.reloads.Busy(), time.Now())
+	case *ipc.ProfileOf:
+		others := []*children.Process{&l.certifier.Process, &l.applier.Process}
+		if l.speaker != nil {
+			others = append(others, &l.speaker.Process)
+		}
+		l.supervisor.Profile(m, others...)
 	case *ipc.RetryCerts:
 		l.supervisor.Control.Send(l.certifier.retry(m))
 	case *ipc.RelayAnswer:

@@ -29,7 +29,7 @@ var parts = []part{
 	{"cmd/tandem", imports(`daemon/keeper daemon/keeper/children daemon/keeper/reload daemon/control daemon/proxy daemon/runner daemon/acme daemon/bgp daemon/ipc
 		daemon/apply daemon/apply/rollout
 		agent agent/witness admin/api admin/diagnose admin/status admin/web config config/settings hook hook/template lab lbcore/route tools/demo tools/doctor
-		tools/display tools/doctor/collect tools/setup tools/shortname tools/rehearse tools/importer tools/compare tools/webapp tools/color`), "flags and exit codes only: it starts what internal packages do"},
+		tools/display tools/doctor/collect tools/setup tools/shortname tools/rehearse tools/importer tools/compare tools/webapp tools/color sys/profile`), "flags and exit codes only: it starts what internal packages do"},
 	{"cmd/webapp", imports("tools/webapp"), "three lines around the app"},
 	{"deploy/release", nil, "builds on any system, and knows the program only as a command"},
 	{"deploy/systemd", nil, "only files"},
@@ -57,10 +57,10 @@ var parts = []part{
 	{"internal/daemon/keeper/peers", imports("election sys/rawudp daemon/ipc forward forward/handover forward/dsr sys/alarm admin/status"), "carries messages between keepers, and does not act on them"},
 	{"internal/daemon/keeper/readiness", nil, "pure: the verdict depends only on the facts"},
 	{"internal/daemon/keeper/reload", imports("daemon/keeper/children daemon/keeper/readiness daemon/keeper/supervise daemon/ipc vip lbcore/route config config/settings admin/status"), "reads the file and changes the processes; the keeper changes itself"},
-	{"internal/daemon/keeper/supervise", imports("daemon/keeper/children daemon/keeper/listen daemon/keeper/readiness daemon/ipc config config/settings admin/status"), "owns the proxies, control and the runners, and knows nothing of the election"},
+	{"internal/daemon/keeper/supervise", imports("daemon/keeper/children daemon/keeper/listen daemon/keeper/readiness daemon/ipc config config/settings admin/status sys/profile"), "owns the proxies, control and the runners, and knows nothing of the election"},
 	{"internal/daemon/control", imports(`membership config/settings daemon/ipc admin/status admin/api admin/diagnose admin/web admin/metrics admin/timeline admin/haproxyapi
 		daemon/control/overrides daemon/control/programs daemon/control/limits daemon/control/recorder daemon/control/labels daemon/control/history
-		hook hook/template agent/protocol discovery discovery/dns discovery/consul discovery/traefik`), "the operator's side: it can ask the keeper, but has none of its rights"},
+		hook hook/template agent/protocol discovery discovery/dns discovery/consul discovery/traefik sys/profile`), "the operator's side: it can ask the keeper, but has none of its rights"},
 	{"internal/daemon/control/overrides", imports("membership daemon/ipc admin/api admin/status agent/protocol"), "keeps and exchanges what operators have set, and does not know how lists are made"},
 	{"internal/daemon/control/programs", imports("config/settings daemon/ipc admin/api admin/status hook hook/template"), "decides when programs run, and does not know where events come from"},
 	{"internal/daemon/control/limits", imports("membership daemon/ipc admin/status"), "adds up counts; its caller carries the requests"},
@@ -74,9 +74,9 @@ var parts = []part{
 	{"internal/daemon/acme", imports("config/settings admin/status daemon/ipc sys/keytls"), "holds the keys of certificates and talks to strangers, so it knows only what to order"},
 	{"internal/daemon/runner", imports("daemon/ipc hook hook/template config/settings"), "runs hooks and templates as their own user, and knows only what to run"},
 	{"internal/daemon/bgp", imports("daemon/ipc config/settings admin/status"), "talks to routers without any right, and knows only which VIPs to announce"},
-	{"internal/daemon/ipc", imports("config/settings admin/status"), "messages between a balancer's processes"},
+	{"internal/daemon/ipc", imports("config/settings admin/status sys/profile"), "messages between a balancer's processes"},
 
-	{"internal/agent", imports("membership vip config config/settings agent/protocol agent/httpprobe agent/syslog discovery/traefik lbcore/check"), "runs beside an app; of a balancer's code it needs only the health checks"},
+	{"internal/agent", imports("membership vip config config/settings agent/protocol agent/httpprobe agent/syslog discovery/traefik lbcore/check sys/profile"), "runs beside an app; of a balancer's code it needs only the health checks"},
 	{"internal/agent/httpprobe", nil, "the client of a rehearsal"},
 	{"internal/agent/syslog", nil, "sends lines to a collector, for agents and for the access log"},
 	{"internal/agent/witness", imports("election"), "only votes: it has no way to command a balancer"},
@@ -100,7 +100,7 @@ var parts = []part{
 	{"internal/config/settings", imports("lbcore/route lbcore/check lbcore/option"), "what the processes are told; rules, checks and options are passed as they are"},
 
 	{"internal/admin/status", nil, "the same between processes, on the control socket and in the metrics"},
-	{"internal/admin/api", imports("config/settings admin/status lbcore/route"), "the control socket; rules are passed as they are"},
+	{"internal/admin/api", imports("config/settings admin/status lbcore/route sys/profile"), "the control socket; rules are passed as they are"},
 	{"internal/admin/web", nil, "the status page is handed what it shows"},
 	{"internal/admin/diagnose", imports("admin/status admin/timeline config config/settings membership"), "pure: interprets the status; it asks the schema which keys need a restart, and membership how apps are named"},
 	{"internal/admin/metrics", imports("admin/diagnose admin/status"), "shows to Prometheus what the status shows to people"},
@@ -133,6 +133,7 @@ var parts = []part{
 	{"internal/sys/logqueue", nil, "a leaf"},
 	{"internal/sys/nft", nil, "a leaf"},
 	{"internal/sys/plural", nil, "a leaf"},
+	{"internal/sys/profile", nil, "a leaf"},
 	{"internal/sys/rawudp", nil, "a leaf"},
 	{"internal/sys/reqlog", nil, "a leaf"},
 	{"internal/sys/statefile", nil, "a leaf"},
