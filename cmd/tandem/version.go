@@ -7,6 +7,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -16,8 +17,8 @@ import (
 	"github.com/tandem-lb/tandem/internal/tools/display"
 )
 
-// release is the version of this source. A clone without tags knows no other. Raise it in the commit that gets the tag.
-const release = "v1.0.0"
+// release is the version of this source. A clone without tags knows no other. Raise it in the first commit after a release.
+const release = "v1.2.0"
 
 // linked is set by the linker if a package is built without the repository: -ldflags '-X main.linked=v1.2.3'. Otherwise
 // Go takes the version from the commit.
@@ -52,15 +53,24 @@ func readBuild() build {
 }
 
 // versionOf turns what Go has stamped into the version. A tag stays, and so does Go's name for a commit after a tag.
-// Where Go has seen no tag, the time and the commit follow the release, because balancers must tell two builds apart.
+// Where Go has seen no tag of this release, the time and the commit follow the release, because balancers must tell two
+// builds apart.
 func versionOf(stamped string) string {
 	if stamped == "" || stamped == "(devel)" {
 		return release + "+dev"
 	}
-	if commit, untagged := strings.CutPrefix(stamped, "v0.0.0-"); untagged {
+	if base, commit, untagged := strings.Cut(stamped, "-"); untagged && slices.Compare(numbersOf(base), numbersOf(release)) < 0 {
+		commit = strings.TrimPrefix(commit, "0.")
 		return release + "+" + strings.NewReplacer("-", ".", "+", ".").Replace(commit)
 	}
 	return stamped
+}
+
+// numbersOf returns the three numbers of a version.
+func numbersOf(version string) []int {
+	n := make([]int, 3)
+	fmt.Sscanf(version, "v%d.%d.%d", &n[0], &n[1], &n[2])
+	return n
 }
 
 // buildOf reads the build information from the compiler.

@@ -9,7 +9,7 @@ const (
 	readinessGroup = "*ready"  // since 1.0
 	offerGroup     = "*offer"  // since 1.0
 	copiesGroup    = "*copies" // since 1.0
-	poolsGroup     = "*pools"  // only after 1.0
+	poolsGroup     = "*pools"  // since 1.1
 )
 
 // appendWrapped appends the body of t after the version, if t is a message that travels wrapped.
