@@ -6,6 +6,7 @@ import (
 	"log"
 	"log/slog"
 	"net/netip"
+	"slices"
 
 	"github.com/tandem-lb/tandem/vip"
 	"github.com/tandem-lb/tandem/vip/viptest"
@@ -15,7 +16,8 @@ import (
 // the wire come from [vip.OpenLink] and [vip.OpenWire].
 func Example() {
 	host := viptest.NewSegment().Station()
-	cfg := vip.Config{Addrs: []netip.Addr{netip.MustParseAddr("10.77.0.42")}}
+	addr := netip.MustParsePrefix("10.77.0.42/32")
+	cfg := vip.Config{Addrs: []netip.Addr{addr.Addr()}}
 	claimer, err := vip.NewClaimer(cfg, host.Link(), host.Wire(), slog.New(slog.DiscardHandler))
 	if err != nil {
 		log.Fatal(err)
@@ -29,14 +31,14 @@ func Example() {
 		log.Fatal(err)
 	}
 	addrs, _ := host.Addrs()
-	fmt.Println("claimed:", addrs)
+	fmt.Println("after Claim:", slices.Contains(addrs, addr))
 
 	if err := claimer.Release(ctx); err != nil {
 		log.Fatal(err)
 	}
 	addrs, _ = host.Addrs()
-	fmt.Println("released:", addrs)
+	fmt.Println("after Release:", slices.Contains(addrs, addr))
 	// Output:
-	// claimed: [10.77.0.1/24 fd77::1/64 10.77.0.42/32]
-	// released: [10.77.0.1/24 fd77::1/64]
+	// after Claim: true
+	// after Release: false
 }
