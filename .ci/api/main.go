@@ -21,6 +21,7 @@ const module = "github.com/tandem-lb/tandem"
 
 // excused are released changes that apidiff reports, although programs go on compiling.
 var excused = []string{
+	"./lbcore.DefaultH2Window: value changed from 1048576 to 8388608",
 	"./lbcore/route.MaxRules: value changed from 1000 to 10000",
 
 	// The old names are aliases of the new ones.
