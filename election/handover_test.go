@@ -157,7 +157,7 @@ func TestHandoverTheTableGoesWithTheDrain(t *testing.T) {
 	m := newForwarder(t)
 	at := m.now
 	for index[Forget](m.Tick(at)) < 0 {
-		if at = m.Deadline(); at.Sub(epochStart) > time.Minute {
+		if at = later(m.Deadline(), at.Add(time.Millisecond)); at.Sub(epochStart) > time.Minute {
 			t.Fatal("a silent node is forwarded to for ever")
 		}
 	}

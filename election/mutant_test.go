@@ -270,8 +270,7 @@ func firstFailure(t *testing.T, file, source string) string {
 	if out, err := exec.Command("go", "test", "-c", "-o", program, "-vet=off", "-overlay", overlay, "./"+filepath.Dir(file)).CombinedOutput(); err != nil {
 		t.Fatalf("it does not build: %v\n%s", err, out)
 	}
-	// Quick tests come first, since they catch most mutants. A mutant that makes a test run for ever counts as caught,
-	// too.
+	// Quick tests come first, since they catch most mutants. A timeout proves nothing: the machine may be busy.
 	const slow, slowest = "TestOneFault|TestOutages|TestHandoverInterruptedAtEachStep", "TestSimulation"
 	for _, which := range [][]string{
 		{"-test.skip", "TestMutants|TestThePackageIsPure|" + slow + "|" + slowest},
@@ -283,8 +282,8 @@ func firstFailure(t *testing.T, file, source string) string {
 			continue
 		}
 		failure := failureLine.FindSubmatch(out)
-		if failure == nil {
-			t.Fatalf("it does not run: %v\n%s", err, out)
+		if failure == nil || strings.HasPrefix(string(failure[1]), "test timed out") {
+			t.Fatalf("it does not run to its end: %v\n%s", err, out)
 		}
 		return string(failure[1])
 	}
