@@ -93,7 +93,7 @@ var mutants = []mutant{
 	{"E8: the winner does not announce when the loser has let go", "active.go", "m.announce() // it has let go", "// it has let go"},
 	{"E8: an active asks nobody who else is", "active.go", "case m.state == Active && m.active.verifyBy.IsZero(), m.state", "case m.state"},
 	{"E11: who starts asks nobody", "active.go", ", m.state == Backup && !m.backup.settled:", ":"},
-	{"E11: who is known and not heard is not waited for", "backup.go", " && !slices.ContainsFunc(m.backup.known, m.notHeard)", ""},
+	{"E11: who is known and not heard is not waited for", "backup.go", "m.backup.known, m.notHeard", "m.backup.known[:0], m.notHeard"},
 	{"E9: the address comes first", "peers.go", "a.compareMerit(b),\n\t\ta.addr.Unmap().Compare(b.addr.Unmap()),", "a.addr.Unmap().Compare(b.addr.Unmap()),\n\t\ta.compareMerit(b),"},
 	{"E9: a node ranks itself by another address than its peers do", "simnode_test.go", "cfg.Addr = n.addr", "cfg.Addr = netip.AddrFrom4([4]byte{192, 168, byte(i), byte(n.id)})"},
 	{"E9: a better one takes over at once", "active.go", "return m.active.betterSince.Add(m.cfg.HoldDown)", "return m.active.betterSince"},
