@@ -43,7 +43,7 @@ var mutants = []mutant{
 	{"E11: an adopted VIP stays for ever", "backup.go", "\tm.kept = WhyAdopted\n", ""},
 	{"E18: a barred node claims", "machine.go", " && a.barredBy == \"\"", ""},
 	{"E4: no skew", "config.go", "time.Duration(rank) * max(", "0 * time.Duration(rank) * max("},
-	{"E4: nobody is asked", "backup.go", "\tm.query(to, via)\n", "\t_ = to\n"},
+	{"E4: nobody is asked", "backup.go", "\tm.query(to, via)\n", "\t_, m.queries.askedAt = to, m.now\n"},
 	{"E4: any nonce will do", "query.go", "m.queries.sent[i].nonce == nonce && nonce != 0", "nonce != 0"},
 	{"E4: an answer of an earlier life counts", "query.go", " || p.Boot != ev.Boot && !q.at.After(p.since)", ""},
 	{"E4: an answer from before what is known counts", "query.go", "p.Boot == ev.Boot && ev.Group.Epoch < p.Group.Epoch || ", ""},
