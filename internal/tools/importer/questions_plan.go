@@ -284,7 +284,7 @@ func (s *TestServer) expect(p *proxy, options []string) {
 }
 
 // firstNamed is the first address for names: 198.18.64.1.
-const firstNamed = 198<<24 | 18<<16 | 64<<8 | 1
+const firstNamed uint32 = 198<<24 | 18<<16 | 64<<8 | 1
 
 // addressOf returns the address that stands for HOST:PORT in the file.
 func (a *TestPlan) addressOf(server string) (netip.AddrPort, bool) {
@@ -299,7 +299,7 @@ func (a *TestPlan) addressOf(server string) (netip.AddrPort, bool) {
 	host = strings.TrimSuffix(strings.ToLower(host), ".")
 	addr, known := a.Names[host]
 	if !known {
-		addr, _ = netip.AddrFromSlice(binary.BigEndian.AppendUint32(nil, uint32(firstNamed+len(a.Names))))
+		addr, _ = netip.AddrFromSlice(binary.BigEndian.AppendUint32(nil, firstNamed+uint32(len(a.Names))))
 		a.Names[host] = addr
 	}
 	return netip.AddrPortFrom(addr, uint16(n)), true

@@ -122,9 +122,9 @@ func Freeze(last time.Duration) error {
 	// struct sigevent of timer_create(2) has 64 bytes: a value, the signal, and the kind of notification; 0 is
 	// SIGEV_SIGNAL.
 	event := struct {
-		value          uint64
+		value          uintptr
 		signal, notify int32
-		_              [48]byte
+		_              [56 - unsafe.Sizeof(uintptr(0))]byte
 	}{signal: int32(unix.SIGCONT)}
 	var timer int32
 	if _, _, errno := unix.Syscall(unix.SYS_TIMER_CREATE, unix.CLOCK_MONOTONIC, uintptr(unsafe.Pointer(&event)), uintptr(unsafe.Pointer(&timer))); errno != 0 {
