@@ -73,8 +73,8 @@
 // arpRules and ndpRules) drop the kernel's answers for a VIP. If the kernel asks with a VIP as
 // the sender, they replace it by the node's own address. They only filter output: the kernel may
 // learn from what it receives, which saves a request before its first packet to a new client.
-// From Linux 6.9 on the tables have an owner, so no other process and no 'nft flush ruleset' can
-// remove them, and they persist after a crash, so that the next run takes them over. On older
+// From Linux 5.12 on the tables have an owner, so no other process and no 'nft flush ruleset' can
+// unmute, and they persist after a crash, so that the next run takes them over. On older
 // kernels they have no owner. They persist as well, and if something removes them, they are back
 // within milliseconds.
 //

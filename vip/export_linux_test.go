@@ -10,8 +10,8 @@ import (
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 )
 
-// PlainTables makes a Muter behave as on a kernel before Linux 6.9.
-func PlainTables(m Muter) { m.(*kernelMuter).kinds = []nft.TableFlags{0} }
+// PlainTables makes a Muter behave as on a kernel before Linux 5.12.
+func PlainTables(m Muter) { m.(*kernelMuter).conn.Limit(nft.Unprotected) }
 
 // RewritesRequests reports whether the kernel lets the Muter replace a VIP as the sender of its requests.
 func RewritesRequests(m Muter) bool {

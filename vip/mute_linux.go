@@ -41,8 +41,7 @@ type kernelMuter struct {
 	six     muteFamily
 	watch   *nft.Watcher // nil: nftables is not available
 	ran     atomic.Bool
-	kinds   []nft.TableFlags // of tables, the strongest first
-	recheck chan struct{}    // a token: a table may be missing
+	recheck chan struct{} // a token: a table may be missing
 
 	mu     sync.Mutex // protects what follows; held across system calls
 	conn   *nft.Conn  // nil: nftables is not available
@@ -83,7 +82,6 @@ func newKernelMuter(ifi Interface, group string, addrs []netip.Addr) *kernelMute
 		table:   tableName(group),
 		four:    muteFamily{family: nft.ARP, rules: arpRules},
 		six:     muteFamily{family: nft.IPv6, rules: ndpRules},
-		kinds:   []nft.TableFlags{nft.Owned | nft.Persistent, 0},
 		recheck: make(chan struct{}, 1),
 	}
 	for _, a := range addrs {
@@ -163,13 +161,16 @@ func (m *kernelMuter) install(f *muteFamily) error {
 	if len(f.vips) == 0 {
 		return m.conn.Remove(f.family, m.table) // an earlier run may have had some
 	}
-	flags, err := m.replace(f)
+	protection, err := m.conn.Protection()
+	if err == nil {
+		err = m.replace(f)
+	}
 	old := f.get()
 	state := Muting{Restored: old.Restored, Err: err}
 	if err == nil {
 		f.muted = true
-		state.InForce, state.Owned, state.Persistent = true, flags&nft.Owned != 0, flags&nft.Persistent != 0
-		if flags == 0 {
+		state.InForce, state.Owned, state.Persistent = true, protection != nft.Unprotected, true
+		if !state.Owned {
 			state.Err = errPlainTable
 		}
 	}
@@ -177,65 +178,49 @@ func (m *kernelMuter) install(f *muteFamily) error {
 	return err
 }
 
-var errPlainTable = errors.New("this kernel has no owned and persistent nftables tables (Linux 6.9): " +
+var errPlainTable = errors.New("this kernel has no owned nftables tables (Linux 5.12): " +
 	"a flush of the ruleset unmutes it for some milliseconds")
 
-// replace installs the family's table with the best flags that this kernel supports.
-func (m *kernelMuter) replace(f *muteFamily) (flags nft.TableFlags, err error) {
+// replace installs the family's table, unless it belongs to another process.
+func (m *kernelMuter) replace(f *muteFamily) error {
 	old, err := m.find(f)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	if old != nil && old.Owner != 0 && !m.conn.Owns(*old) {
-		return 0, fmt.Errorf("%w: the nftables table %s is owned by another process (netlink port %d); is another tandem lb running here?",
+		return fmt.Errorf("%w: the nftables table %s is owned by another process (netlink port %d); is another tandem lb running here?",
 			ErrNotOurs, m.table, old.Owner)
 	}
-	flags, err = m.installBest(f, old)
+	err = m.fill(f, old != nil)
 	if errors.Is(err, nft.ErrOwned) && !f.noRewrite {
 		f.noRewrite = true
-		if flags, err = m.installBest(f, old); err != nil {
+		if err = m.fill(f, old != nil); err != nil {
 			f.noRewrite = false // the error had another cause
 		}
 	}
-	return flags, err
+	return err
 }
 
-// installBest does the work of replace. old is the existing table, or nil.
-func (m *kernelMuter) installBest(f *muteFamily, old *nft.Table) (_ nft.TableFlags, err error) {
-	for _, flags := range m.kinds {
-		if old != nil && old.Flags&nft.Persistent == flags&nft.Persistent {
-			// Keep the table and the chain, and replace only the rules. A new chain would come
-			// before the old one on their hook: a packet that passes the one before the commit and
-			// the other after it would meet no rule. This was seen once in thousands of packets.
-			if err = m.commit(f, m.refill(f, flags)); err == nil {
-				return flags, nil
-			}
-		}
-		if err = m.commit(f, m.recreate(f, flags, old != nil)); err == nil {
-			return flags, nil // older kernels refuse the flags in one way or another
-		}
+// fill does the work of replace. It keeps an existing table and its chain, and replaces only the rules. A new chain would
+// come before the old one on their hook: a packet that passes the one before the commit and the other after it would meet
+// no rule. This was seen once in thousands of packets.
+func (m *kernelMuter) fill(f *muteFamily, exists bool) error {
+	commit := func(b *nft.Batch) error {
+		b.Keep(f.family, m.table, nil)
+		b.Flush(f.family, m.table)
+		f.rules(b, m.table, f.vips, f.noRewrite)
+		return m.commit(f, b)
 	}
-	return 0, fmt.Errorf("muting the kernel: %w", err)
-}
-
-// refill takes over a table without an owner, and replaces its rules.
-func (m *kernelMuter) refill(f *muteFamily, flags nft.TableFlags) *nft.Batch {
-	b := new(nft.Batch)
-	b.Table(f.family, m.table, flags)
-	b.Flush(f.family, m.table)
-	f.rules(b, m.table, f.vips, f.noRewrite)
-	return b
-}
-
-// recreate creates the table, after deleting an existing one of another kind.
-func (m *kernelMuter) recreate(f *muteFamily, flags nft.TableFlags, old bool) *nft.Batch {
-	b := new(nft.Batch)
-	if old {
+	err := commit(new(nft.Batch))
+	if err != nil && exists { // it is of another kind
+		b := new(nft.Batch)
 		b.Delete(f.family, m.table)
+		err = commit(b)
 	}
-	b.Table(f.family, m.table, flags)
-	f.rules(b, m.table, f.vips, f.noRewrite)
-	return b
+	if err != nil {
+		return fmt.Errorf("muting the kernel: %w", err)
+	}
+	return nil
 }
 
 // commit sends the transaction to the kernel, or to a test.
@@ -326,11 +311,11 @@ func (m *kernelMuter) restore() bool {
 			ok = (len(f.vips) == 0 || m.install(f) == nil) && ok
 			continue
 		}
-		if n, err := m.conn.Rules(f.family, m.table); err == nil && n == rulesPerVIP*len(f.vips) {
+		if m.conn.Intact(f.family, m.table) {
 			continue
 		}
 		state := f.get()
-		state.InForce = false
+		state.InForce = state.Owned // by its twin
 		state.Restored++
 		f.set(state)
 		ok = m.install(f) == nil && ok
@@ -434,9 +419,6 @@ type mutedVIP struct {
 	addr netip.Addr
 	own  netip.Addr // invalid: it has none of that family
 }
-
-// rulesPerVIP is how many rules each of the following functions adds for a VIP.
-const rulesPerVIP = 2
 
 // chainOut is the only chain of both tables. It filters what the kernel sends, not what it
 // receives. So the kernel still learns addresses from requests, and need not ask before it sends a

@@ -52,7 +52,7 @@ func kinds(t *testing.T, f func(t *testing.T, a, client *kernelHost, node *vipte
 			check(t, node.Claim(t.Context()))
 			check(t, node.Mute(t.Context()))
 			if st := node.Status(); !plain && !st.IPv4.Owned {
-				testenv.Missing(t, "owned and persistent nftables tables; use Linux 6.9 or later")
+				testenv.Missing(t, "owned nftables tables; use Linux 5.12 or later")
 			}
 			f(t, h[0], h[1], node, cfg)
 		})

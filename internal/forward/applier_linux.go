@@ -44,6 +44,7 @@ type Kernel interface {
 type PeerTable interface {
 	AssignSlots(slots []uint32) error
 	Share([]handover.SpreadPeer, []handover.Pin) error
+	Intact() bool
 	Close() error
 }
 
@@ -56,6 +57,7 @@ type DirectTable interface {
 	Import([]dsr.Flow) (carried []dsr.Flow, err error)
 	Merge([]dsr.Flow) error
 	Forget([]dsr.Flow) error
+	Intact() bool
 	Close() error
 }
 
@@ -75,7 +77,7 @@ type ApplierConfig struct {
 	Log       *slog.Logger
 }
 
-// Applier makes the kernel follow the newest plan. Any goroutine may call Submit and KeepFlows.
+// Applier makes the kernel follow the newest plan. Any goroutine may call Submit, KeepFlows and CheckTables.
 type Applier struct {
 	cfg  ApplierConfig
 	wake chan struct{}
@@ -83,6 +85,7 @@ type Applier struct {
 	mu     sync.Mutex // protects what follows
 	newest Plan
 	flows  []dsr.Flow
+	check  bool // a table may have been removed
 
 	result      Result
 	refreshedAt time.Time
@@ -91,6 +94,7 @@ type Applier struct {
 	tableIs    *Table
 	slots      slots.Table
 	pins       []handover.Pin
+	tableLost  bool // another program has removed it
 	tableRetry retrier
 
 	leasedAt time.Time // of the VIPs on the loopback interface
@@ -100,6 +104,7 @@ type Applier struct {
 	directIs    Direct
 	copies      flowCopies
 	copiesFail  bool // the log has said so
+	directLost  bool
 	directRetry retrier
 
 	translates bool // the Translator may have a table
@@ -129,6 +134,14 @@ func (a *Applier) KeepFlows(flows []dsr.Flow) {
 		a.flows = append(a.flows, flows...)
 		a.signal()
 	}
+}
+
+// CheckTables makes the next pass replace the tables that another program has removed. It never blocks.
+func (a *Applier) CheckTables() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.check = true
+	a.signal()
 }
 
 func (a *Applier) signal() {
@@ -164,13 +177,20 @@ func (a *Applier) Run(ctx context.Context, report func(Result)) error {
 // Apply is one pass of Run. next is when the next one is due if nothing changes; 0: never.
 func (a *Applier) Apply(ctx context.Context, now time.Time) (_ Result, next time.Duration) {
 	a.mu.Lock()
-	p := a.newest
+	p, check := a.newest, a.check
+	a.check = false
 	changed, refresh := p.Seq != a.result.Seq, now.Sub(a.refreshedAt) >= refreshInterval
 	var flows []dsr.Flow
 	if changed || refresh || p.Active || p.ECMP { // storing them reads the table, so a backup that gets no packets puts that off
 		flows, a.flows = a.flows, nil
 	}
 	a.mu.Unlock()
+	if check {
+		a.tableLost, a.directLost = a.table != nil && !a.table.Intact(), a.direct != nil && !a.direct.Intact()
+		if a.tableLost || a.directLost {
+			a.cfg.Log.Warn("another program has removed a forward table; it is installed again")
+		}
+	}
 	if refresh {
 		a.refreshedAt = now
 	}
@@ -224,7 +244,7 @@ func (a *Applier) applyTable(ctx context.Context, p Plan, refresh bool) error {
 	switch {
 	case t == nil:
 		return a.closeTable()
-	case a.tableIs != nil && a.tableIs.Serial == t.Serial:
+	case a.tableIs != nil && a.tableIs.Serial == t.Serial && !a.tableLost:
 		return a.applySlots(p, refresh)
 	}
 	first := t.Members[0]
@@ -248,7 +268,7 @@ func (a *Applier) applyTable(ctx context.Context, p Plan, refresh bool) error {
 		return errors.Join(err, a.closeTable())
 	}
 	err = a.closeTable()
-	a.table, a.tableIs, a.slots, a.pins = table, t, p.Slots, pins
+	a.table, a.tableIs, a.slots, a.pins, a.tableLost = table, t, p.Slots, pins, false
 	return err
 }
 
@@ -307,7 +327,7 @@ func (a *Applier) applyDirect(d *Direct) error {
 	if d == nil {
 		return a.closeDirect()
 	}
-	if a.direct != nil && a.directIs.Device == d.Device && reflect.DeepEqual(a.directIs.Services, d.Services) {
+	if a.direct != nil && !a.directLost && a.directIs.Device == d.Device && reflect.DeepEqual(a.directIs.Services, d.Services) {
 		return a.setBackends(d)
 	}
 	table, err := a.cfg.Kernel.OpenDirect(dsr.Config{Group: a.cfg.Group, Device: d.Device.Name, VIPs: a.cfg.VIPs, Services: d.Services})
@@ -315,14 +335,14 @@ func (a *Applier) applyDirect(d *Direct) error {
 		return err
 	}
 	old := a.direct
-	a.direct, a.directIs = table, Direct{d.Device, d.Services, make(map[uint16][]dsr.Backend)}
+	a.direct, a.directIs, a.directLost = table, Direct{d.Device, d.Services, make(map[uint16][]dsr.Backend)}, false
 	a.copies.use(table)
 	a.copies.hasExceptions = true // it may have inherited some
 	if old != nil {
 		open, openErr := old.Connections()
 		exceptions, lost := old.Exceptions()
 		if lost = errors.Join(openErr, lost, table.Merge(append(open, exceptions...))); lost != nil {
-			a.cfg.Log.Error("live connections could not be kept after a change of the forwarded frontends", "err", lost)
+			a.cfg.Log.Error("live connections could not be kept when the table for backends was replaced", "err", lost)
 		}
 		return errors.Join(a.setBackends(d), old.Close())
 	}

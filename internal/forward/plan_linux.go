@@ -1,6 +1,7 @@
 package forward
 
 import (
+	"errors"
 	"net"
 	"net/netip"
 	"time"
@@ -124,6 +125,14 @@ type Result struct {
 	VIPErr    error  // why they are not, if they should be
 	DirectErr error  // why the table for backends, or the backends of a port, are not as planned
 	NATErr    error  // why addresses are not translated as planned
+}
+
+// BackendsErr says why packets do not reach the backends of layer 4; nil if nothing is known to stop them.
+func (r Result) BackendsErr() error {
+	if r.DirectErr == nil && errors.Is(r.NATErr, nat.ErrNoTable) {
+		return r.NATErr
+	}
+	return r.DirectErr
 }
 
 // Output is what a [Planner] has decided.

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/vip"
 )
 
@@ -675,9 +676,12 @@ func secondProcess(t *testing.T, n Net, addr netip.Addr) {
 	a, client := n.Host(), n.Host()
 	node := Start(t, a, Muted(t, a, addr))
 	must(t, node.Claim(t.Context()))
+	if st := node.Status(); st.IPv4.InForce && !st.IPv4.Owned || st.IPv6.InForce && !st.IPv6.Owned {
+		testenv.Missing(t, "owned nftables tables; use Linux 5.12 or later")
+	}
 	second := Muted(t, a, addr).Muter
 	if err := second.Mute(t.Context()); !errors.Is(err, vip.ErrNotOurs) {
-		t.Errorf("Mute by a second process: %v; want ErrNotOurs", err)
+		t.Fatalf("Mute by a second process: %v; want ErrNotOurs", err)
 	}
 	must(t, second.Unmute(t.Context()))
 	must(t, second.Close())

@@ -320,6 +320,9 @@ func (k *Keeper) Run(ctx context.Context, force <-chan struct{}) error {
 	l.tracks.set(k.cfg.Tracks)
 	k.findLeftovers()
 	l.cleanNATTables()
+	if err := l.watchTables(); err != nil {
+		k.log.Warn("tables that another program removes will not be restored", "err", err)
+	}
 	l.begin()
 
 	if runtime.NumCPU() == 1 {

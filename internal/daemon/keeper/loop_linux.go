@@ -252,6 +252,10 @@ func (l *loop) handle(ev event) {
 		ev.g.forwarding.planner.Applied(ev.result)
 	case fenceInstalled:
 		l.fenceInstalled(ev)
+	case tablesDeleted:
+		l.checkFences()
+	case fenceRemoved:
+		l.fenceRemoved(ev)
 	case hostGone:
 		ev.g.forwarding.planner.HostGone(ev.watch)
 	case linksLost:

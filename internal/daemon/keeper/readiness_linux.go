@@ -107,7 +107,7 @@ func (l *loop) factsOf(g *group, f readiness.Facts) readiness.Facts {
 			f.LostLink = name
 		}
 	}
-	if err := g.forwarding.planner.Result().DirectErr; err != nil {
+	if err := g.forwarding.planner.Result().BackendsErr(); err != nil {
 		f.ForwardFault = err.Error()
 	}
 	for _, p := range st.Peers {

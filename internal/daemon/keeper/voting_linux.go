@@ -48,6 +48,12 @@ type fenceInstalled struct {
 	err   error
 }
 
+// fenceRemoved is an event: another program has removed a fence's table.
+type fenceRemoved struct {
+	g     *group
+	fence *fence.Fence
+}
+
 // majorityOf returns whose votes the machines need; nil: none.
 func majorityOf(c config.Cluster) *election.Majority {
 	if len(c.Voters) == 0 {
@@ -179,14 +185,42 @@ func (l *loop) reconcileFences() {
 	}
 }
 
-// replaceFence installs another fence beside the loop, after a pause.
+// checkFences looks, beside the loop, for fences that another program has removed.
+func (l *loop) checkFences() {
+	for g, f := range l.voting.fences {
+		current := f.Fence
+		l.goBackground(func(context.Context) {
+			if !current.Intact() {
+				l.emit(fenceRemoved{g, current})
+			}
+		})
+	}
+}
+
+// fenceRemoved replaces the fence. That is no fault while its twin is in force; if it is not, hold finds out.
+func (l *loop) fenceRemoved(ev fenceRemoved) {
+	if f := l.voting.fences[ev.g]; f.Fence == ev.fence && !f.repairing {
+		ev.g.log.Warn("another program has removed the table of the fence; it is installed again")
+		l.installFence(ev.g, 0)
+	}
+}
+
+// replaceFence notes that the VIPs are not fenced, and installs another fence unless that is under way.
 func (l *loop) replaceFence(g *group, why error, pause time.Duration) {
 	f := l.voting.fences[g]
-	if f.repairing {
+	if f.repairing && f.err != nil {
 		return
 	}
-	f.err, f.repairing, l.changed = why, true, true
+	f.err, l.changed = why, true
 	g.log.Error("the VIPs are not fenced; the fence is installed again", "err", why)
+	if !f.repairing {
+		l.installFence(g, pause)
+	}
+}
+
+// installFence installs another fence beside the loop, after a pause.
+func (l *loop) installFence(g *group, pause time.Duration) {
+	l.voting.fences[g].repairing = true
 	cfg, done := l.fenceConfig(g), fenceInstalled{g: g, index: g.index}
 	l.goBackground(func(ctx context.Context) {
 		select {
@@ -208,6 +242,7 @@ func (l *loop) fenceInstalled(ev fenceInstalled) {
 	old := f.Fence
 	f.Fence, f.index, f.err, l.changed = ev.fence, ev.index, nil, true
 	l.hold(ev.g, f.until)
+	l.checkFences() // the new one may have been removed already
 	l.goBackground(func(context.Context) {
 		if err := old.Close(); err != nil {
 			ev.g.log.Error("the replaced fence was not removed", "err", err)

@@ -97,9 +97,9 @@ func (b builder) chain(name string)                    { b.SubChain(nft.Netdev, 
 func (b builder) rule(chain string, parts ...nft.Part) { b.Rule(nft.Netdev, b.table, chain, parts...) }
 
 // rules make the whole table. It forwards nothing until its maps have backends, so it may be committed in parts.
-func (t *Table) rules(batch *nft.Batch, device int, flags nft.TableFlags) {
+func (t *Table) rules(batch *nft.Batch, device int) {
 	b := builder{batch, t.name}
-	b.Table(nft.Netdev, t.name, flags)
+	b.Keep(nft.Netdev, t.name, nft.AllChains)
 	for _, name := range []string{setSYNs, setOthers} {
 		b.set(nft.KeySet{Name: name, Key: []nft.Field{nft.Number}, Size: maxBackends})
 	}

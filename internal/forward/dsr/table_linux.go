@@ -65,7 +65,7 @@ type Backend struct {
 	Weight int // 0: it keeps its flows but gets no new ones
 }
 
-// Table is in force until it is closed. It outlives its process, except on Linux 5.12 to 6.8. Its methods may be called from any goroutine.
+// Table is in force until it is closed. It outlives its process. Its methods may be called from any goroutine.
 type Table struct {
 	name string
 	cfg  Config
@@ -95,16 +95,21 @@ func Open(cfg Config) (*Table, error) {
 	h.Write([]byte(cfg.Group))
 	ofGroup := fmt.Sprintf("%s%08x_", TablePrefix, h.Sum32())
 	t := &Table{name: fmt.Sprintf("%s%08x", ofGroup, rand.Uint32()), cfg: cfg, conn: conn, slots: make(map[string]slots.Table), ids: make(map[netip.Addr]uint32)}
-	for _, flags := range []nft.TableFlags{nft.Owned | nft.Persistent, nft.Owned, 0} { // from Linux 6.9, from 5.12, and before
-		var b nft.Batch
-		t.rules(&b, ifi.Index, flags)
-		if err = conn.CommitInParts(&b); err == nil {
-			t.inherit(ofGroup)
-			return t, nil
-		}
-		_ = conn.Remove(nft.Netdev, t.name) // the parts before the error; if this fails, err has the cause
+	var b nft.Batch
+	t.rules(&b, ifi.Index)
+	if err := conn.CommitInParts(&b); err != nil {
+		_ = t.Close() // the parts before the error; if this fails, err has the cause
+		return nil, fmt.Errorf("forwarding: table on %s: %w", cfg.Device, err)
 	}
-	return nil, fmt.Errorf("forwarding: table on %s: %w", cfg.Device, errors.Join(err, conn.Close()))
+	t.inherit(ofGroup)
+	return t, nil
+}
+
+// Intact is false if another program has removed the table, or rules of it. Then open another one.
+func (t *Table) Intact() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.conn != nil && t.conn.Intact(nft.Netdev, t.name)
 }
 
 // register gives backends their numbers, and adds them to the map of their address family. It adds known ones again, in

@@ -501,7 +501,7 @@ func TestATableBeginsWithTheFlowsOfAKilledProcess(t *testing.T) {
 		return err
 	}))
 	if len(left) == 0 {
-		testenv.Missing(t, "tables that outlive their owner; they need Linux 6.9")
+		t.Fatal("the table has gone with its owner")
 	}
 	wantSameBackends(t, all)
 	table := b.open(0)

@@ -18,11 +18,14 @@ type Step struct {
 
 // OpenWith is Open with the steps of a test in between.
 func OpenWith(ctx context.Context, cfg Config, at Step) (*Table, error) {
-	k := stepped{kernel{tableKinds}, at}
-	if at.Plain {
-		k.kinds = []nft.TableFlags{0}
+	connect := func() (*nft.Conn, error) {
+		conn, err := nft.Open()
+		if err == nil && at.Plain {
+			conn.Limit(nft.Unprotected)
+		}
+		return conn, err
 	}
-	return open(ctx, cfg, k)
+	return open(ctx, cfg, stepped{kernel{connect}, at})
 }
 
 type stepped struct {

@@ -305,8 +305,8 @@ func openReflect(device string, req ProbeRequest) (*Table, error) {
 		return nil, fmt.Errorf("handover: %w", err)
 	}
 	f := familyOf(req.To)
-	t, err := commitTable(conn, reflectPrefix, []nft.TableFlags{nft.Owned, 0}, func(b *nft.Batch, name string, flags nft.TableFlags) {
-		b.Table(nft.Netdev, name, flags)
+	t, err := commitTable(conn, reflectPrefix, func(b *nft.Batch, name string, p nft.Protection) {
+		b.Table(nft.Netdev, name, p.Transient())
 		b.SubChain(nft.Netdev, name, chainTCP+f.Name)
 		b.Rule(nft.Netdev, name, chainTCP+f.Name, nft.Count, nft.ForwardTo(ifi.Index, req.From))
 		b.Chain(nft.Netdev, name, nft.Chain{Name: chainIngress, Hook: nft.HookIngress, Device: device})

@@ -42,7 +42,7 @@ type Table struct {
 // then the table may forward the rest. If Open listed first, a connection that opens in between would be sent
 // to the peer.
 func Open(ctx context.Context, cfg Config) (*Table, error) {
-	return open(ctx, cfg, kernel{tableKinds})
+	return open(ctx, cfg, kernel{nft.Open})
 }
 
 // steps are what Open asks the kernel for, in this order.
@@ -80,22 +80,19 @@ func open(ctx context.Context, cfg Config, k steps) (*Table, error) {
 }
 
 // kernel carries out the steps in the real kernel.
-type kernel struct{ kinds []nft.TableFlags }
+type kernel struct{ connect func() (*nft.Conn, error) }
 
-// tableKinds are the kinds of tables, in the order in which they are tried.
-var tableKinds = []nft.TableFlags{nft.Owned | nft.Persistent, nft.Owned, 0}
-
-// watch makes a table with the rules of watchRules. It is of the strongest kind that this kernel has.
+// watch makes a table with the rules of watchRules.
 func (k kernel) watch(ctx context.Context, cfg Config) (*Table, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	conn, err := nft.Open()
+	conn, err := k.connect()
 	if err != nil {
 		return nil, fmt.Errorf("handover: %w", err)
 	}
-	t, err := commitTable(conn, groupPrefix(cfg.Group), k.kinds, func(b *nft.Batch, name string, flags nft.TableFlags) {
-		watchRules(b, name, flags, cfg)
+	t, err := commitTable(conn, groupPrefix(cfg.Group), func(b *nft.Batch, name string, _ nft.Protection) {
+		watchRules(b, name, cfg)
 	})
 	if err != nil {
 		conn.Close()
@@ -104,20 +101,20 @@ func (k kernel) watch(ctx context.Context, cfg Config) (*Table, error) {
 	return t, nil
 }
 
-// commitTable makes a table of the strongest kind that this kernel has. Older kernels refuse the flag with
-// different errors.
-func commitTable(conn *nft.Conn, prefix string, kinds []nft.TableFlags, rules func(b *nft.Batch, name string, flags nft.TableFlags)) (*Table, error) {
-	name := fmt.Sprintf("%s%08x", prefix, rand.Uint32())
-	var err error
-	for _, flags := range kinds {
-		var b nft.Batch
-		rules(&b, name, flags)
-		if err = conn.CommitInParts(&b); err == nil {
-			return &Table{name: name, owned: flags&nft.Owned != 0, conn: conn, pins: make(map[Flow]int)}, nil
-		}
-		_ = conn.Remove(nft.Netdev, name) // the parts before the error; if this fails, err has the cause
+// commitTable makes a table with a new name.
+func commitTable(conn *nft.Conn, prefix string, rules func(b *nft.Batch, name string, p nft.Protection)) (*Table, error) {
+	p, err := conn.Protection()
+	if err != nil {
+		return nil, explain(err)
 	}
-	return nil, explain(err)
+	name := fmt.Sprintf("%s%08x", prefix, rand.Uint32())
+	var b nft.Batch
+	rules(&b, name, p)
+	if err := conn.CommitInParts(&b); err != nil {
+		_ = conn.Remove(nft.Netdev, name) // the parts before the error; if this fails, err has the cause
+		return nil, explain(err)
+	}
+	return &Table{name: name, owned: p != nft.Unprotected, conn: conn, pins: make(map[Flow]int)}, nil
 }
 
 // explain adds ErrUnsupported to the errors of a kernel that lacks something.
@@ -182,6 +179,13 @@ func (kernel) forward(t *Table, cfg Config) error {
 
 // Name returns the table's name in the netdev family.
 func (t *Table) Name() string { return t.name }
+
+// Intact is false if another program has removed the table, or rules of it. Then open another one.
+func (t *Table) Intact() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.conn != nil && t.conn.Intact(nft.Netdev, t.name)
+}
 
 // Close stops forwarding and removes the table. It takes some 10 ms, since the kernel waits for packets under
 // way. A second call does nothing.
@@ -291,9 +295,9 @@ func flowKey(w Flow) []byte {
 // frames for addresses that it does not know. It ignores frames from the peer, because the peer only forwards
 // packets that are not for its own connections. The VIP is in the key, since one client may talk to two VIPs
 // from the same port. When the set is full, a new connection goes to the peer, which still serves.
-func watchRules(b *nft.Batch, table string, flags nft.TableFlags, cfg Config) {
+func watchRules(b *nft.Batch, table string, cfg Config) {
 	const fam = nft.Netdev
-	b.Table(fam, table, flags)
+	b.Keep(fam, table, nft.AllChains)
 	if cfg.Spread != nil {
 		spreadSets(b, table, *cfg.Spread)
 		if cfg.Spread.Peers != nil {

@@ -425,9 +425,6 @@ func TestTheTableOutlivesItsProcessUntilTheNextOneRemovesIt(t *testing.T) {
 	}
 	old.wantServer(bed.a)
 	kill(t, p)
-	if len(tables(t, bed.b)) == 0 {
-		testenv.Missing(t, "tables that outlive their owner; they need Linux 6.9")
-	}
 	old.wantServer(bed.a)
 	if removed := clean(t, bed.b); len(removed) != 1 || len(tables(t, bed.b)) > 0 {
 		t.Errorf("%q were removed, and %q are left", removed, tables(t, bed.b))

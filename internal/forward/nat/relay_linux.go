@@ -65,7 +65,11 @@ func (t *table) replaceRelay(to []netip.Addr) error {
 	b := t.builder()
 	b.Empty(nft.Inet, t.name, setAcceptLocal)
 	if len(to) > 0 {
-		b.Table(nft.Netdev, relayTable(t.name), t.flags&nft.Owned)
+		p, err := t.conn.Protection()
+		if err != nil {
+			return err
+		}
+		b.Table(nft.Netdev, relayTable(t.name), p.Transient())
 		b.Chain(nft.Netdev, relayTable(t.name), nft.Chain{Name: "loopback", Hook: nft.HookIngress, Device: "lo"})
 	}
 	for _, f := range families {

@@ -116,9 +116,10 @@ func (b builder) add(set string, keys [][]byte) {
 	}
 }
 
-// body makes the table with all sets, and the chains without a hook. No packet meets them yet.
-func (b builder) body(k kind) {
-	b.Table(nft.Inet, b.table, k.flags)
+// body makes the table with all sets, and the chains without a hook. No packet meets them yet. With extras, the rules
+// set the timeouts and the events of a new connection.
+func (b builder) body(extras bool) {
+	b.Keep(nft.Inet, b.table, func(chain string) bool { return chain == "published_in" })
 	b.set(nft.KeySet{Name: setOwnUDP, Key: []nft.Field{nft.Service}})
 	for _, port := range b.cfg.OwnUDP {
 		b.add(setOwnUDP, [][]byte{nft.Key(nft.Port(port))})
@@ -129,7 +130,7 @@ func (b builder) body(k kind) {
 		b.rule("denied"+f.Name, f.Packets(), count(countDenied, f))
 		b.chain("choose" + f.Name)
 		for i := range b.cfg.Services {
-			b.serviceRules(f, i, k.extras)
+			b.serviceRules(f, i, extras)
 		}
 		b.sourceRules(f)
 		b.misdirectedRules(f)
@@ -255,8 +256,9 @@ func (b builder) misdirectedRules(f *nft.IP) {
 	chain, t := "misdirected"+f.Name, f.Tuple()
 	flow := []nft.Load{t.Client, t.ClientPort, t.Server, t.ServerPort}
 	b.chain(chain)
+	b.rule(chain, nft.MarkedToStay, nft.Accept) // it has waited in an earlier table
 	b.rule(chain, f.Packets(), tcp, nft.In(setWaiting+f.Name, flow...), nft.Drop)
-	b.rule(chain, f.Packets(), tcp, nft.In(setWaited+f.Name, flow...), nft.Accept)
+	b.rule(chain, f.Packets(), tcp, nft.In(setWaited+f.Name, flow...), nft.MarkToStay, nft.Accept)
 	b.rule(chain, f.Packets(), tcp, nft.AddTo(setWaited+f.Name, flow...), nft.AddTo(setWaiting+f.Name, flow...), nft.Drop)
 }
 

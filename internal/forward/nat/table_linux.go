@@ -23,22 +23,14 @@ func groupPrefix(group string) string {
 	return fmt.Sprintf("%s%08x_", prefix, h.Sum32())
 }
 
-// kind is a sort of table. None goes with its process.
-type kind struct {
-	flags  nft.TableFlags
-	extras bool // the rules set the timeouts and the events of a new connection
-}
-
-// kinds are tried in this order. Before Linux 6.9 a table that outlives its process has no owner, so other programs can
-// remove it. A kernel may be built without timeouts or events for single connections.
-var kinds = []kind{{nft.Owned | nft.Persistent, true}, {0, true}, {nft.Owned | nft.Persistent, false}, {0, false}}
+// ErrNoTable is part of the error of a [Translator] that translates nothing, since it has no table.
+var ErrNoTable = errors.New("the table is missing")
 
 // table is one table in the kernel.
 type table struct {
 	conn  *nft.Conn
 	name  string
 	cfg   Config
-	flags nft.TableFlags
 	relay []netip.Addr // as in force
 
 	backends map[string][]Backend        // as in the maps of slots
@@ -50,11 +42,11 @@ type table struct {
 
 // openTable puts a table in force, with its backends. known are those that have connections.
 func openTable(conn *nft.Conn, group string, p *Plan, known map[netip.AddrPort]bool) (t *table, err error) {
-	for _, k := range kinds {
-		t = &table{conn: conn, name: fmt.Sprintf("%s%08x", groupPrefix(group), rand.Uint32()), cfg: p.Config, flags: k.flags}
+	for _, extras := range []bool{true, false} { // a kernel may be built without timeouts or events for single connections
+		t = &table{conn: conn, name: fmt.Sprintf("%s%08x", groupPrefix(group), rand.Uint32()), cfg: p.Config}
 		t.backends, t.fenced = make(map[string][]Backend), make(map[string][]netip.AddrPort)
 		body, hooks := t.builder(), t.builder()
-		body.body(k)
+		body.body(extras)
 		hooks.hooks()
 		if err = conn.CommitInParts(body.Batch); err == nil {
 			err = t.setBackends(p, known, false)
@@ -75,10 +67,10 @@ func openTable(conn *nft.Conn, group string, p *Plan, known map[netip.AddrPort]b
 
 func (t *table) builder() builder { return builder{new(nft.Batch), t.name, &t.cfg} }
 
-// exists reports whether the table is still there.
-func (t *table) exists() bool {
-	_, err := t.conn.KeyCounts(nft.Inet, t.name, setOwnUDP)
-	return !errors.Is(err, nft.ErrNotFound)
+// inForce reports whether packets still meet the table, or its twin.
+func (t *table) inForce() bool {
+	chains, err := t.conn.Counters(nft.Inet, t.name)
+	return err != nil || len(chains) > 0
 }
 
 // setBackends makes new connections go to the plan's backends. The table also recognises the packets of those in others.

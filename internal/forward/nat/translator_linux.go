@@ -71,16 +71,17 @@ func (t *Translator) Apply(p *Plan, active bool) error {
 	if t.conn == nil {
 		conn, err := nft.Open()
 		if err != nil {
-			return err
+			return fmt.Errorf("%w: %w", ErrNoTable, err)
 		}
 		t.conn = conn
 	}
 	var errs []error
-	if t.table == nil || !reflect.DeepEqual(t.table.cfg, p.Config) || !t.table.exists() {
-		errs = append(errs, t.replace(p))
-	}
-	if t.table == nil {
-		return errors.Join(errs...)
+	if t.table == nil || !reflect.DeepEqual(t.table.cfg, p.Config) || !t.conn.Intact(nft.Inet, t.table.name) {
+		err := t.replace(p)
+		if err != nil && (t.table == nil || !t.table.inForce()) {
+			return fmt.Errorf("%w: %w", ErrNoTable, err)
+		}
+		errs = append(errs, err)
 	}
 	errs = append(errs, t.table.setBackends(p, t.inUse, active), t.table.setRelay(p.Relay))
 	opened, err := t.table.route(t.opened)
@@ -121,6 +122,9 @@ func (t *Translator) replace(p *Plan) error {
 	}
 	if t.table != nil {
 		_ = t.table.addCounters(t.earlier) // if another program has removed the table, its counts are lost
+		if !t.table.inForce() {
+			_ = t.conn.Remove(nft.Inet, t.table.name) // so that the Conn forgets it
+		}
 	}
 	t.table, t.alone = table, false
 	return nil

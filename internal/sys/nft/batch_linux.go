@@ -3,6 +3,7 @@ package nft
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/google/nftables/expr"
@@ -76,36 +77,53 @@ type Chain struct {
 // Batch is a list of commands. The zero value is empty and ready. It keeps the first error
 // for Commit.
 type Batch struct {
-	msgs []netlink.Message
-	err  error
+	commands []command
+	err      error
+}
+
+// command is one change of one table.
+type command struct {
+	table tableID
+	kind  int
+	flags netlink.HeaderFlags
+	attrs []byte // all but the table's name
+
+	learns func(chain string) bool // only of Keep
+	chain  string                  // of a new chain or rule
+	hook   *Chain                  // of a new chain that has one
+	rule   []Part                  // of a new rule
+}
+
+// message encodes the command. The attribute with the table's name has the same number in all commands.
+func (c command) message() netlink.Message {
+	data := binary.NativeEndian.AppendUint16(genmsg(uint8(c.table.family), 0), uint16(unix.NLA_HDRLEN+len(c.table.name)+1))
+	data = binary.NativeEndian.AppendUint16(data, unix.NFTA_TABLE_NAME)
+	return netlink.Message{
+		Header: netlink.Header{Type: netlink.HeaderType(unix.NFNL_SUBSYS_NFTABLES<<8 | c.kind), Flags: netlink.Request | c.flags},
+		Data:   slices.Concat(data, Key([]byte(c.table.name+"\x00")), c.attrs),
+	}
 }
 
 // Table adds a table. It is no error if the table exists with the same flags.
 func (b *Batch) Table(f Family, name string, flags TableFlags) {
-	b.add(f, unix.NFT_MSG_NEWTABLE, netlink.Create, func(ae *netlink.AttributeEncoder) {
-		ae.String(unix.NFTA_TABLE_NAME, name)
+	b.add(f, name, unix.NFT_MSG_NEWTABLE, netlink.Create, func(ae *netlink.AttributeEncoder) {
 		ae.Uint32(unix.NFTA_TABLE_FLAGS, uint32(flags))
 	})
 }
 
 // Delete removes a table with everything in it. It is an error if there is no such table.
 func (b *Batch) Delete(f Family, name string) {
-	b.add(f, unix.NFT_MSG_DELTABLE, 0, func(ae *netlink.AttributeEncoder) {
-		ae.String(unix.NFTA_TABLE_NAME, name)
-	})
+	b.add(f, name, unix.NFT_MSG_DELTABLE, 0, func(*netlink.AttributeEncoder) {})
 }
 
 // Flush removes all rules of a table, but not the table and its chains.
 func (b *Batch) Flush(f Family, name string) {
-	b.add(f, unix.NFT_MSG_DELRULE, 0, func(ae *netlink.AttributeEncoder) {
-		ae.String(unix.NFTA_RULE_TABLE, name)
-	})
+	b.add(f, name, unix.NFT_MSG_DELRULE, 0, func(*netlink.AttributeEncoder) {})
 }
 
 // Chain adds a chain. It accepts the packets about which no rule decides.
 func (b *Batch) Chain(f Family, table string, c Chain) {
-	b.add(f, unix.NFT_MSG_NEWCHAIN, netlink.Create, func(ae *netlink.AttributeEncoder) {
-		ae.String(unix.NFTA_CHAIN_TABLE, table)
+	b.add(f, table, unix.NFT_MSG_NEWCHAIN, netlink.Create, func(ae *netlink.AttributeEncoder) {
 		ae.String(unix.NFTA_CHAIN_NAME, c.Name)
 		kind := "filter"
 		if c.NAT {
@@ -122,12 +140,12 @@ func (b *Batch) Chain(f Family, table string, c Chain) {
 			return nil
 		})
 	})
+	b.last().chain, b.last().hook = c.Name, &c
 }
 
 // Rule adds a rule at the end of a chain.
 func (b *Batch) Rule(f Family, table, chain string, parts ...Part) {
-	b.add(f, unix.NFT_MSG_NEWRULE, netlink.Create|netlink.Append, func(ae *netlink.AttributeEncoder) {
-		ae.String(unix.NFTA_RULE_TABLE, table)
+	b.add(f, table, unix.NFT_MSG_NEWRULE, netlink.Create|netlink.Append, func(ae *netlink.AttributeEncoder) {
 		ae.String(unix.NFTA_RULE_CHAIN, chain)
 		ae.Nested(unix.NFTA_RULE_EXPRESSIONS, func(ae *netlink.AttributeEncoder) error {
 			for _, part := range parts {
@@ -142,10 +160,11 @@ func (b *Batch) Rule(f Family, table, chain string, parts ...Part) {
 			return nil
 		})
 	})
+	b.last().chain, b.last().rule = chain, slices.Clone(parts)
 }
 
 // add appends one command.
-func (b *Batch) add(f Family, kind int, flags netlink.HeaderFlags, fill func(*netlink.AttributeEncoder)) {
+func (b *Batch) add(f Family, table string, kind int, flags netlink.HeaderFlags, fill func(*netlink.AttributeEncoder)) {
 	ae := netlink.NewAttributeEncoder()
 	ae.ByteOrder = binary.BigEndian
 	fill(ae)
@@ -153,14 +172,10 @@ func (b *Batch) add(f Family, kind int, flags netlink.HeaderFlags, fill func(*ne
 	if err != nil && b.err == nil {
 		b.err = fmt.Errorf("nft: encode command: %w", err)
 	}
-	b.msgs = append(b.msgs, netlink.Message{
-		Header: netlink.Header{
-			Type:  netlink.HeaderType(unix.NFNL_SUBSYS_NFTABLES<<8 | kind),
-			Flags: netlink.Request | flags,
-		},
-		Data: append(genmsg(uint8(f), 0), attrs...),
-	})
+	b.commands = append(b.commands, command{table: tableID{f, table}, kind: kind, flags: flags, attrs: attrs})
 }
+
+func (b *Batch) last() *command { return &b.commands[len(b.commands)-1] }
 
 // genmsg is struct nfgenmsg, in front of every command.
 func genmsg(family uint8, resource uint16) []byte {
@@ -207,9 +222,8 @@ func (b *Batch) KeySet(f Family, table string, s KeySet) {
 	if s.Value != nil {
 		flags |= unix.NFT_SET_MAP
 	}
-	id := uint32(len(b.msgs) + 1) // must only differ from the others of this batch
-	b.add(f, unix.NFT_MSG_NEWSET, netlink.Create, func(ae *netlink.AttributeEncoder) {
-		ae.String(unix.NFTA_SET_TABLE, table)
+	id := uint32(len(b.commands) + 1) // must only differ from the others of this batch
+	b.add(f, table, unix.NFT_MSG_NEWSET, netlink.Create, func(ae *netlink.AttributeEncoder) {
 		ae.String(unix.NFTA_SET_NAME, s.Name)
 		ae.Uint32(unix.NFTA_SET_FLAGS, flags)
 		ae.Uint32(unix.NFTA_SET_KEY_TYPE, kind)
@@ -254,8 +268,7 @@ func (b *Batch) elements(f Family, kind int, flags netlink.HeaderFlags, table, s
 		b.err = fmt.Errorf("nft: %d keys in one command; at most %d fit", len(keys), MaxElements)
 		return
 	}
-	b.add(f, kind, flags, func(ae *netlink.AttributeEncoder) {
-		ae.String(unix.NFTA_SET_ELEM_LIST_TABLE, table)
+	b.add(f, table, kind, flags, func(ae *netlink.AttributeEncoder) {
 		ae.String(unix.NFTA_SET_ELEM_LIST_SET, set)
 		ae.Bytes(unix.NLA_F_NESTED|unix.NFTA_SET_ELEM_LIST_ELEMENTS, encodeElements(keys))
 	})

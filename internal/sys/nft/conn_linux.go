@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -31,6 +32,9 @@ var (
 type Conn struct {
 	nl   *netlink.Conn
 	port uint32 // the kernel's number for the socket
+
+	kept  map[tableID]*keptTable
+	limit Protection
 }
 
 // Open makes a Conn in the calling thread's network namespace, where it stays. Commit needs CAP_NET_ADMIN
@@ -45,7 +49,7 @@ func Open() (*Conn, error) {
 		nl.Close()
 		return nil, fmt.Errorf("nft: open netlink: %w", err)
 	}
-	return &Conn{nl, port}, nil
+	return &Conn{nl: nl, port: port, kept: make(map[tableID]*keptTable), limit: ByOwner}, nil
 }
 
 func portOf(nl *netlink.Conn) (port uint32, err error) {
@@ -73,7 +77,33 @@ func (c *Conn) Commit(b *Batch) error {
 	if b.err != nil {
 		return b.err
 	}
-	if len(b.msgs) == 0 {
+	before := maps.Clone(c.kept)
+	b, err := c.expand(b)
+	if err != nil {
+		return err
+	}
+	if err = c.transact(b.commands, true); err != nil {
+		err = c.commitToTwins(b.commands, err)
+	}
+	if err != nil {
+		c.kept = before
+		return err
+	}
+	c.countRules(b.commands)
+	return nil
+}
+
+// Check asks whether the kernel would carry out the batch, as 'nft --check' does. It changes no table.
+func (c *Conn) Check(b *Batch) error {
+	if b.err != nil {
+		return b.err
+	}
+	return c.transact(b.commands, false)
+}
+
+// transact sends one transaction. Without commit it lacks its end, so the kernel undoes it.
+func (c *Conn) transact(commands []command, commit bool) error {
+	if len(commands) == 0 {
 		return nil
 	}
 	edge := func(kind int) netlink.Message {
@@ -82,11 +112,16 @@ func (c *Conn) Commit(b *Batch) error {
 			Data:   genmsg(unix.AF_UNSPEC, unix.NFNL_SUBSYS_NFTABLES),
 		}
 	}
-	msgs := append([]netlink.Message{edge(unix.NFNL_MSG_BATCH_BEGIN)}, b.msgs...)
+	msgs := []netlink.Message{edge(unix.NFNL_MSG_BATCH_BEGIN)}
+	for _, cmd := range commands {
+		msgs = append(msgs, cmd.message())
+	}
 	// The kernel reports each error, and acknowledges the last command only after it has carried out all of them. An
 	// acknowledgement for each would overflow the socket's buffer after some 200 commands.
 	msgs[len(msgs)-1].Header.Flags |= netlink.Acknowledge
-	msgs = append(msgs, edge(unix.NFNL_MSG_BATCH_END))
+	if commit {
+		msgs = append(msgs, edge(unix.NFNL_MSG_BATCH_END))
+	}
 	if _, err := c.nl.SendMessages(msgs); err != nil {
 		return fmt.Errorf("nft: send batch: %w", explain(err))
 	}
@@ -124,14 +159,15 @@ const maxPart = 96 << 10
 // in effect.
 func (c *Conn) CommitInParts(b *Batch) error {
 	part, size := Batch{err: b.err}, 0
-	for _, m := range b.msgs {
+	for _, cmd := range b.commands {
+		m := cmd.message()
 		if size += unix.NLMSG_HDRLEN + len(m.Data); size > maxPart {
 			if err := c.Commit(&part); err != nil {
 				return err
 			}
-			part.msgs, size = nil, unix.NLMSG_HDRLEN+len(m.Data)
+			part.commands, size = nil, unix.NLMSG_HDRLEN+len(m.Data)
 		}
-		part.msgs = append(part.msgs, m)
+		part.commands = append(part.commands, cmd)
 	}
 	return c.Commit(&part)
 }
@@ -149,17 +185,6 @@ func explain(err error) error {
 	return err
 }
 
-// Remove deletes a table if it is there. If another process owns the table, it stays, and Remove returns
-// ErrOwned.
-func (c *Conn) Remove(f Family, name string) error {
-	var b Batch
-	b.Delete(f, name)
-	if err := c.Commit(&b); err != nil && !errors.Is(err, ErrNotFound) {
-		return err
-	}
-	return nil
-}
-
 // tableOwner is NFTA_TABLE_OWNER of linux/netfilter/nf_tables.h; golang.org/x/sys lacks it.
 const tableOwner = 7
 
@@ -171,8 +196,15 @@ type Table struct {
 	Owner  uint32 // netlink port of the Conn that owns it; 0: it has no owner
 }
 
+func (t Table) id() tableID { return tableID{t.Family, t.Name} }
+
 // Tables lists all tables of all families. It needs CAP_NET_ADMIN.
 func (c *Conn) Tables() ([]Table, error) {
+	tables, err := c.kernelsTables()
+	return joinTwins(tables), err
+}
+
+func (c *Conn) kernelsTables() ([]Table, error) {
 	msgs, err := c.dump(unix.NFT_MSG_GETTABLE, 0, nil)
 	if err != nil {
 		return nil, fmt.Errorf("nft: list tables: %w", explain(err))
@@ -266,7 +298,7 @@ type Counter struct{ Packets, Bytes uint64 }
 // Counters returns what the rules of a table have counted, summed by chain.
 func (c *Conn) Counters(f Family, table string) (map[string]Counter, error) {
 	msgs, err := c.dump(unix.NFT_MSG_GETRULE, f, func(ae *netlink.AttributeEncoder) {
-		ae.String(unix.NFTA_RULE_TABLE, table)
+		ae.String(unix.NFTA_RULE_TABLE, c.working(f, table))
 	})
 	if err != nil {
 		return nil, fmt.Errorf("nft: read counters: %w", explain(err))

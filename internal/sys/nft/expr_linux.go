@@ -137,10 +137,10 @@ func Goto(chain string) Part {
 
 // SubChain adds a chain without a hook, for Goto.
 func (b *Batch) SubChain(f Family, table, name string) {
-	b.add(f, unix.NFT_MSG_NEWCHAIN, netlink.Create, func(ae *netlink.AttributeEncoder) {
-		ae.String(unix.NFTA_CHAIN_TABLE, table)
+	b.add(f, table, unix.NFT_MSG_NEWCHAIN, netlink.Create, func(ae *netlink.AttributeEncoder) {
 		ae.String(unix.NFTA_CHAIN_NAME, name)
 	})
+	b.last().chain = name
 }
 
 // NotForUs matches if the frame was not sent to this interface's own hardware address: a broadcast, a
@@ -252,8 +252,7 @@ const dynsetDelete = 2 // NFT_DYNSET_OP_DELETE, linux/netfilter/nf_tables.h
 
 // Empty removes all keys from a set.
 func (b *Batch) Empty(f Family, table, set string) {
-	b.add(f, unix.NFT_MSG_DELSETELEM, 0, func(ae *netlink.AttributeEncoder) {
-		ae.String(unix.NFTA_SET_ELEM_LIST_TABLE, table)
+	b.add(f, table, unix.NFT_MSG_DELSETELEM, 0, func(ae *netlink.AttributeEncoder) {
 		ae.String(unix.NFTA_SET_ELEM_LIST_SET, set)
 	})
 }

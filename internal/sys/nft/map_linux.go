@@ -27,8 +27,7 @@ func (b *Batch) Entries(f Family, table, set string, entries []Entry) {
 		b.err = fmt.Errorf("nft: %d entries in one command; at most %d fit", len(entries), MaxElements)
 		return
 	}
-	b.add(f, unix.NFT_MSG_NEWSETELEM, netlink.Create, func(ae *netlink.AttributeEncoder) {
-		ae.String(unix.NFTA_SET_ELEM_LIST_TABLE, table)
+	b.add(f, table, unix.NFT_MSG_NEWSETELEM, netlink.Create, func(ae *netlink.AttributeEncoder) {
 		ae.String(unix.NFTA_SET_ELEM_LIST_SET, set)
 		ae.Nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, func(ae *netlink.AttributeEncoder) error {
 			for _, e := range entries {
@@ -84,7 +83,7 @@ func (c *Conn) MarkCounts(f Family, table, set string) (map[uint32]uint64, error
 // eachElement calls each with the key and all attributes of every element of a set.
 func (c *Conn) eachElement(f Family, table, set string, each func(key, element []byte)) error {
 	msgs, err := c.dump(unix.NFT_MSG_GETSETELEM, f, func(ae *netlink.AttributeEncoder) {
-		ae.String(unix.NFTA_SET_ELEM_LIST_TABLE, table)
+		ae.String(unix.NFTA_SET_ELEM_LIST_TABLE, c.working(f, table))
 		ae.String(unix.NFTA_SET_ELEM_LIST_SET, set)
 	})
 	if err != nil {

@@ -178,8 +178,7 @@ func (b *Batch) Timeouts(f Family, table string, t Timeouts) {
 	if t.Protocol == unix.IPPROTO_TCP {
 		states = map[uint16]time.Duration{timeoutEstablished: t.Idle, timeoutTimeWait: t.TimeWait}
 	}
-	b.add(f, unix.NFT_MSG_NEWOBJ, netlink.Create, func(ae *netlink.AttributeEncoder) {
-		ae.String(unix.NFTA_OBJ_TABLE, table)
+	b.add(f, table, unix.NFT_MSG_NEWOBJ, netlink.Create, func(ae *netlink.AttributeEncoder) {
 		ae.String(unix.NFTA_OBJ_NAME, t.Name)
 		ae.Uint32(unix.NFTA_OBJ_TYPE, timeoutObject)
 		ae.Nested(unix.NFTA_OBJ_DATA, func(ae *netlink.AttributeEncoder) error {

@@ -166,30 +166,6 @@ func TestAnOwnedTableGoesWithItsOwner(t *testing.T) {
 	})
 }
 
-func TestAPersistentTableWaitsForANewOwner(t *testing.T) {
-	inHost(t, func() {
-		first := open(t)
-		if err := first.Commit(dropDiscard(nft.Owned | nft.Persistent)); errors.Is(err, nft.ErrUnsupported) {
-			testenv.Missing(t, "persistent tables: Linux 6.9")
-		} else if err != nil {
-			t.Fatal(err)
-		}
-		first.Close()
-		if passes(t) {
-			t.Error("the table went with its owner")
-		}
-		second := open(t)
-		b := new(nft.Batch)
-		b.Table(nft.Netdev, "tandem_test", nft.Owned|nft.Persistent)
-		if err := second.Commit(b); err != nil {
-			t.Fatalf("a new owner takes the table over: %v", err)
-		}
-		if passes(t) {
-			t.Error("the rules went when the table changed hands")
-		}
-	})
-}
-
 func TestTheEndOfATableIsNews(t *testing.T) {
 	inHost(t, func() {
 		w, err := nft.NewWatcher()

@@ -218,3 +218,5 @@ func (w *world) checkFlows() {
 		f.excused = false
 	}
 }
+
+func (*directTable) Intact() bool { return true }

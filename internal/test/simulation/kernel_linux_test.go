@@ -142,3 +142,5 @@ func (t *peerTable) next(c *connection, syn bool, from *node) *node {
 	}
 	return nil
 }
+
+func (*peerTable) Intact() bool { return true }

@@ -16,5 +16,5 @@
 // # Limits
 //
 // Timeouts count the kernel's ticks. A machine that is suspended, or a virtual machine whose clock is stopped, goes on
-// with the rest of its lease. Before Linux 6.9 other programs can remove the table; [Fence.OpenUntil] notices that.
+// with the rest of its lease. Before Linux 5.12 other programs can take the table out of force; [Fence.OpenUntil] notices that.
 package fence

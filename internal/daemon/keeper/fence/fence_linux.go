@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -46,6 +47,7 @@ type Config struct {
 
 // Fence is the table of one group. It begins shut. Only one goroutine at a time may use it.
 type Fence struct {
+	mu     sync.Mutex // protects conn
 	conn   *nft.Conn
 	table  string
 	step   time.Duration
@@ -68,12 +70,18 @@ func Open(cfg Config) (_ *Fence, err error) {
 		unix.Close(f.socket)
 		return nil, fmt.Errorf("fence: %w", err)
 	}
-	for _, flags := range []nft.TableFlags{nft.Owned | nft.Persistent, 0} { // a table that only has an owner would go with it
-		if err = f.conn.Commit(f.rules(cfg, mark, flags)); err == nil {
-			return f, nil
-		}
+	if err := f.conn.Commit(f.rules(cfg, mark)); err != nil {
+		return nil, errors.Join(fmt.Errorf("fence: %w", err), f.release())
 	}
-	return nil, errors.Join(fmt.Errorf("fence: %w", err), f.release())
+	return f, nil
+}
+
+// Intact is false if another program has removed the table, or rules of it. Then open another fence. Any goroutine may
+// call it.
+func (f *Fence) Intact() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.conn.Intact(nft.Inet, f.table)
 }
 
 func openSocket(mark uint32) (fd int, self netip.AddrPort, err error) {
@@ -119,6 +127,8 @@ func (f *Fence) send(order byte) bool {
 
 // Close removes the fence, so that all packets pass.
 func (f *Fence) Close() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	return errors.Join(f.conn.Remove(nft.Inet, f.table), f.release())
 }
 

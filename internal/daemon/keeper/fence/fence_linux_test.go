@@ -158,7 +158,7 @@ func TestNftListsTheTable(t *testing.T) {
 	check(t, b.OpenUntil(time.Now().Add(time.Minute)))
 	var out []byte
 	check(t, b.lb.Do(func() (err error) { out, err = exec.Command(nft, "list", "ruleset").CombinedOutput(); return err }))
-	if text := string(out); strings.Contains(text, "Error") || strings.Count(text, "!= @lease") != 10 {
+	if text := string(out); strings.Contains(text, "Error") || strings.Count(text, "!= @lease") != 10*(1+strings.Count(text, "-owned")) {
 		t.Errorf("nft lists:\n%s", text)
 	}
 	check(t, b.Close())

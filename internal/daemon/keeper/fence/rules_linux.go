@@ -16,6 +16,7 @@ const (
 	first, last = -500, 500
 
 	leaseSet, ticketSet = "lease", "tickets"
+	ordersChain         = "orders"
 
 	register  = 1 // NFT_REG_1
 	udpHeader = 8
@@ -39,9 +40,9 @@ const (
 //	}
 //
 // The conditions with fib spare the packets that a backup routes to the active balancer, such as those of its containers.
-func (f *Fence) rules(cfg Config, mark uint32, flags nft.TableFlags) *nft.Batch {
+func (f *Fence) rules(cfg Config, mark uint32) *nft.Batch {
 	b := new(nft.Batch)
-	b.Table(nft.Inet, f.table, flags)
+	b.Keep(nft.Inet, f.table, func(chain string) bool { return chain == ordersChain })
 	b.KeySet(nft.Inet, f.table, nft.KeySet{Name: leaseSet, Key: []nft.Field{nft.Number}, Timeout: tick})
 	b.KeySet(nft.Inet, f.table, nft.KeySet{Name: ticketSet, Key: []nft.Field{nft.Number}, Timeout: ticketLife})
 	f.orderRules(b, mark)
@@ -75,7 +76,7 @@ func (f *Fence) rules(cfg Config, mark uint32, flags nft.TableFlags) *nft.Batch 
 
 // orderRules adds the chain that carries out the keeper's datagrams.
 func (f *Fence) orderRules(b *nft.Batch, mark uint32) {
-	const chain = "orders"
+	const chain = ordersChain
 	order := func(n byte, parts ...nft.Part) {
 		b.Rule(nft.Inet, f.table, chain, nft.Equal(nft.TransportHeader, udpHeader, []byte{n}), slices.Concat(parts...), nft.Drop)
 	}
