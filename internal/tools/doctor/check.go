@@ -13,7 +13,7 @@ import (
 
 // checks lists all checks by subject.
 var checks = []func(Facts) []Finding{
-	capabilities, interfaces, owners, clonedHosts, vrrp, ports, peers, paths, running, configurations, clock, kernel, bareChecks, limits, managers,
+	capabilities, interfaces, owners, clonedHosts, vrrp, ports, peers, paths, running, configurations, clock, kernel, features, bareChecks, limits, managers,
 }
 
 // The capabilities that a keeper needs, by number (capabilities(7)).
@@ -249,12 +249,6 @@ func kernel(f Facts) (all []Finding) {
 		all = append(all, Finding{
 			ID: "no-nftables", Level: Warning, What: "nftables does not work here",
 			Why: "without it the kernel answers ARP for the VIP, a killed keeper lets go of it only after 2 s, and a handover breaks connections", Fix: "modprobe nf_tables; in a container: give it NET_ADMIN",
-		})
-	}
-	if f.Kernel != [2]int{} && (f.Kernel[0] < 5 || f.Kernel[0] == 5 && f.Kernel[1] < 12) {
-		all = append(all, Finding{
-			ID: "old-kernel", Level: Note, What: fmt.Sprintf("the kernel is %d.%d", f.Kernel[0], f.Kernel[1]),
-			Why: "before 5.12 tables are not removed by the kernel when their owner dies; the next start cleans them up",
 		})
 	}
 	return all

@@ -41,6 +41,7 @@ func healthy() Facts {
 		ARP:    map[netip.Addr][]string{},
 		Peers:  []PeerPort{{Peer: other, Port: 7946, State: PortOpen, Page: true}, {Peer: other, Port: 7947, State: PortOpen}},
 		Synced: &synced, Kernel: [2]int{6, 1}, NFTables: true, OpenFiles: 1 << 20,
+		Lacks: []Feature{PersistentTables, NAT}, // which this configuration does not use
 	}
 }
 
@@ -148,7 +149,14 @@ var faults = []struct {
 	{"clock-offset", Warning, healthy, func(f *Facts) { f.Peers[0].Offset = new(-90 * time.Second) }, "-1m30s"},
 	{"lease-only", Warning, served, func(f *Facts) { f.group().Answers = status.Answers{IPv4: "lease-only", Note: "no arp family"} }, "no arp family"},
 	{"no-nftables", Warning, healthy, func(f *Facts) { f.NFTables = false }, "nf_tables"},
-	{"old-kernel", Note, healthy, func(f *Facts) { f.Kernel = [2]int{5, 10} }, "5.10"},
+	{"old-kernel", Note, healthy, func(f *Facts) { f.Kernel, f.Lacks = [2]int{5, 10}, []Feature{OwnedTables} }, "5.10"},
+	{"old-kernel", Note, served, func(f *Facts) { f.Wanted.NAT, f.Lacks = true, []Feature{OwnedTables} }, "layer 4"},
+	{"kernel-no-nat", Error, healthy, func(f *Facts) { f.Wanted.NAT = true }, "CONFIG_NFT_NAT"},
+	{"kernel-no-fence", Error, healthy, func(f *Facts) { f.Wanted.Voters, f.Lacks = true, []Feature{Fib} }, "fib"},
+	{"kernel-no-forward", Error, healthy, func(f *Facts) { f.Wanted.Forward, f.Lacks = true, []Feature{Fwd} }, "cannot serve"},
+	{"kernel-no-forward", Note, healthy, func(f *Facts) { f.Lacks = []Feature{Fwd} }, "handover"},
+	{"kernel-twin-tables", Note, healthy, func(f *Facts) { f.Wanted.Forward = true }, "6.9"},
+	{"kernel-no-rehearsal", Note, healthy, func(f *Facts) { f.Lacks = []Feature{Egress} }, "5.16"},
 	{"handover-lossy", Warning, served, func(f *Facts) { f.group().Lossy = "a program moves the VIPs" }, "a program"},
 	{"self-test", Warning, served, func(f *Facts) { f.group().SelfTests[0] = status.SelfTest{Peer: "lb2", Why: "nothing came back"} }, "nothing came back"},
 	{"backend-without-vip", Error, served, func(f *Facts) {

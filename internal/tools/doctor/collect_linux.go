@@ -40,6 +40,12 @@ func Collect(ctx context.Context, w Wanted, r *Running, listen time.Duration) Fa
 	f.Listeners = listenersHere()
 	f.Managers = managersHere()
 	f.NFTables, f.Kernel, f.Synced = speaksNFTables(), kernelHere(), clockSynced()
+	if f.NFTables {
+		var err error
+		if f.Lacks, err = lackedFeatures(w); err != nil {
+			f.Unknown = append(f.Unknown, "the features of nftables: "+err.Error())
+		}
+	}
 	pid, proxy := "self", "self"
 	if r != nil {
 		pid, proxy = strconv.Itoa(r.pid("keeper")), strconv.Itoa(r.pid("proxy"))

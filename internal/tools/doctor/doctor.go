@@ -5,7 +5,8 @@
 // listens there for a moment, and tries the peers' ports. [Check] decides, and is pure, so tests can try every finding
 // with made-up facts. What a running balancer reports is judged by package diagnose.
 //
-// Nothing on the machine or the network is changed. The only packets sent are ARP probes (RFC 5227, 2.1.1), which claim
+// Nothing on the machine or the network is changed, but the kernel may load the modules of nftables that the balancer needs.
+// The only packets sent are ARP probes (RFC 5227, 2.1.1), which claim
 // nothing, pings, attempts to reach the peers' ports, and connections to backends that may be MySQL servers.
 package doctor
 
@@ -33,13 +34,14 @@ type Facts struct {
 	Peers      []PeerPort
 	Paths      []PeerPath // to IPv4 peers
 	MySQL      []MySQLServer
-	OpenFiles  uint64  // limit of open files, of the proxy or of this process
-	CPUs       float64 // the cgroup's quota; 0: none
-	Throttled  uint64  // periods in which the quota was used up
-	Synced     *bool   // the kernel's clock is synchronised; nil: unknown
-	Kernel     [2]int  // major and minor
-	NFTables   bool    // the kernel speaks nftables
-	NoRing     string  // what refuses io_uring to the proxy; empty: nothing
+	OpenFiles  uint64    // limit of open files, of the proxy or of this process
+	CPUs       float64   // the cgroup's quota; 0: none
+	Throttled  uint64    // periods in which the quota was used up
+	Synced     *bool     // the kernel's clock is synchronised; nil: unknown
+	Kernel     [2]int    // major and minor
+	NFTables   bool      // the kernel speaks nftables
+	Lacks      []Feature // that it has refused
+	NoRing     string    // what refuses io_uring to the proxy; empty: nothing
 	Managers   []string
 	Unknown    []string // what could not be examined, and why
 }
@@ -61,6 +63,8 @@ type Wanted struct {
 	Routers    []Router // in which the balancers are the partner of a keepalived
 	Hook       bool     // a program moves the VIPs
 	Voters     bool     // the policy is "safety"
+	Forward    bool     // a frontend has mode "forward"
+	NAT        bool     // one has mode "nat"
 }
 
 // Router is a [[vrrp]] of the configuration.

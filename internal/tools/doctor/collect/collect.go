@@ -40,6 +40,7 @@ func Wanted(ctx context.Context, c *config.Config) doctor.Wanted {
 		w.Routers = append(w.Routers, r)
 	}
 	for _, f := range c.Frontends {
+		w.NAT, w.Forward = w.NAT || f.NAT(), w.Forward || f.Forwards() && !f.NAT()
 		if f.Connects() { // other frontends use other kinds of ports
 			w.Frontends = append(w.Frontends, f.Addr())
 		}
