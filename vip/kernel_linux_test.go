@@ -87,6 +87,9 @@ func (h *kernelHost) OpenLink() (link vip.Link, err error) {
 }
 
 func (h *kernelHost) OpenWire() (wire vip.Wire, err error) {
+	if err := h.awaitFrames(); err != nil {
+		return nil, err
+	}
 	err = h.Do(func() error { wire, err = vip.OpenWire(h.ifi); return err })
 	return wire, err
 }
@@ -148,7 +151,15 @@ func (h *kernelHost) neighbour(addr netip.Addr) (*netlink.Neigh, error) {
 	return nil, err
 }
 
+// awaitFrames lets earlier frames pass the switch. A late announcement would look like the answer to the next question.
+func (h *kernelHost) awaitFrames() error {
+	return h.Do(testenv.AwaitPackets)
+}
+
 func (h *kernelHost) Forget(addr netip.Addr) error {
+	if err := h.awaitFrames(); err != nil {
+		return err
+	}
 	return h.Do(func() error {
 		n, err := h.neighbour(addr)
 		if err != nil || n == nil {

@@ -73,7 +73,8 @@ func passes(t *testing.T) bool {
 	if _, err := fmt.Fprint(out, "x"); err != nil {
 		t.Fatal(err)
 	}
-	// Loopback delivers within the sender's own call. A datagram that is not here now was dropped.
+	succeed(t, testenv.AwaitPackets())
+	// A datagram that is not here now was dropped.
 	raw, err := in.(*net.UDPConn).SyscallConn()
 	if err != nil {
 		t.Fatal(err)
