@@ -442,7 +442,7 @@ func (s *site) untilClean(lb string) {
 		if !active {
 			standby = 1
 		}
-		if tables := s.runNft(lb, "list", "tables"); strings.Count(tables, "tandem_fwd_") > standby {
+		if tables := s.tables(lb); strings.Count(tables, "tandem_fwd_") > standby {
 			return false, fmt.Sprintf("active: %v, and the tables are %s", active, tables)
 		}
 		addrs, err := s.hosts[lb].Addrs()

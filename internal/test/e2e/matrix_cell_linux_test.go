@@ -202,6 +202,9 @@ func (c *cell) prepareBackend(name string) {
 // prepareBalancer does to a balancer's host what its operating system would do at a boot.
 func (c *cell) prepareBalancer(name string) {
 	c.ip(name, "route add default via "+c.onLAN("router").String())
+	if _, err := os.Stat("/proc/sys/net/ipv6/conf/all/force_forwarding"); err != nil && c.ipv6 && c.frontend == "nat" { // before Linux 6.17
+		c.sysctl(name, map[string]string{"ipv6/conf/all/forwarding": "1"})
+	}
 	if c.firewall { // as ufw does, with the ports of docs/security.md
 		c.nft(name, `table inet firewall { chain input {
 			type filter hook input priority 0; policy drop

@@ -24,6 +24,10 @@ func (c *cell) serve(host string) {
 	listener, err := c.hosts[host].Listen("tcp", netip.AddrPortFrom(netip.IPv6Unspecified(), 80))
 	c.must(err)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/echo" {
+			echoUpgraded(w)
+			return
+		}
 		if r.URL.Path != "/stream" {
 			w.Write(cellPage)
 			return

@@ -387,7 +387,7 @@ func TestWithSafetyTheFenceFollowsAnInterfaceThatIsCreatedAgain(t *testing.T) {
 	active := s.startAll()
 	backup := other(active)
 	tables := func() (names []string) {
-		return regexp.MustCompile(`tandem_fence_\w+`).FindAllString(s.runNft(backup, "list", "tables"), -1)
+		return regexp.MustCompile(`tandem_fence_\w+`).FindAllString(s.tables(backup), -1)
 	}
 	before := tables()
 	s.ip(backup, "link delete br0")

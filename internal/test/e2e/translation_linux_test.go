@@ -268,7 +268,7 @@ func TestTranslatedConnectionsOutliveASwitchAndTheirKeeper(t *testing.T) {
 	s.untilOwnedBy(active)
 	s.until("the new keeper has replaced the table", func() (bool, string) {
 		st, err := s.status(active)
-		tables := s.runNft(active, "list", "tables")
+		tables := s.tables(active)
 		return err == nil && len(st.Groups) > 0 && len(st.Groups[0].Forwards) > 0 && strings.Count(tables, "tandem_nat") == 1, fmt.Sprint(tables, err)
 	})
 	s.checkWho("with a new keeper", connections)

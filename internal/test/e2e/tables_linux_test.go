@@ -1,0 +1,269 @@
+package e2e
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/pinned"
+)
+
+// These tests take away a table's keeper, or flush the ruleset, while connections are busy. If a table is missing for only
+// some milliseconds, the host resets them.
+
+// busyConnections are one for each client. Each waits for the echo of a line, or sends the next one within busyPause.
+type busyConnections struct {
+	c       *cell
+	answers []atomic.Int64
+	errs    []atomic.Pointer[error]
+	stop    func()
+}
+
+const busyPause = 20 * time.Millisecond
+
+func (c *cell) keepBusy() *busyConnections {
+	c.t.Helper()
+	ctx, cancel := context.WithCancel(context.Background())
+	var tasks sync.WaitGroup
+	b := &busyConnections{c, make([]atomic.Int64, len(c.sources)), make([]atomic.Pointer[error], len(c.sources)), func() { cancel(); tasks.Wait() }}
+	c.t.Cleanup(b.stop)
+	for i, source := range c.sources {
+		c.until("a client is served", func() (bool, string) { err := (&cellClients{c: c}).page(ctx, i); return err == nil, fmt.Sprint(err) })
+		conn, err := connect(ctx, c.client, source, netip.AddrPortFrom(c.vip, 80))
+		c.must(err)
+		context.AfterFunc(ctx, func() { conn.Close() })
+		io.WriteString(conn, "GET /echo HTTP/1.1\r\nHost: site\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
+		answers := bufio.NewReader(conn)
+		if resp, err := http.ReadResponse(answers, nil); err != nil || resp.StatusCode != http.StatusSwitchingProtocols {
+			c.t.Fatalf("no echo: %v, %v", resp, err)
+		}
+		tasks.Go(func() {
+			for tick := time.Tick(busyPause); ; <-tick {
+				_, sent := io.WriteString(conn, "line\n")
+				_, received := answers.ReadString('\n')
+				if err := errors.Join(sent, received); err != nil {
+					b.errs[i].Store(&err)
+					return
+				}
+				b.answers[i].Add(1)
+			}
+		})
+	}
+	b.wantAlive("the start")
+	return b
+}
+
+// echoUpgraded sends back what it gets. Unlike a series of requests, such a connection is not closed by a proxy that drains.
+func echoUpgraded(w http.ResponseWriter) {
+	if conn, from, err := w.(http.Hijacker).Hijack(); err == nil {
+		defer conn.Close()
+		io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
+		io.Copy(conn, from.Reader)
+	}
+}
+
+// wantAlive ends the test unless each connection gets further answers.
+func (b *busyConnections) wantAlive(after string) {
+	b.c.t.Helper()
+	var broken []error
+	for i := range b.answers {
+		want := b.answers[i].Load() + 3
+		b.c.until("a connection goes on or breaks after "+after, func() (bool, string) {
+			return b.answers[i].Load() >= want || b.errs[i].Load() != nil, "it hangs"
+		})
+		if err := b.errs[i].Load(); err != nil {
+			broken = append(broken, *err)
+		}
+	}
+	if len(broken) > 0 {
+		b.c.t.Fatalf("%d of %d busy connections broke after %s; the first: %v", len(broken), len(b.answers), after, broken[0])
+	}
+}
+
+// tables returns the lines of 'nft list tables', without twins.
+func (s *site) tables(lb string) string {
+	return strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(s.runNft(lb, "list", "tables"))), func(line string) bool {
+		return strings.HasSuffix(line, "-owned\n")
+	}), "")
+}
+
+// flushRuleset flushes a host's ruleset, and waits until it has tables of the same kinds again.
+func (c *cell) flushRuleset(lb string) {
+	c.t.Helper()
+	before := strings.ReplaceAll(c.tables(lb), "tandem_fwd_probe_", "") // a self-test's table does not come back
+	c.nft(lb, "flush ruleset")
+	c.until("the tables are back", func() (bool, string) {
+		now := c.tables(lb)
+		return !slices.ContainsFunc([]string{"tandem_default", "tandem_fwd_", "tandem_l4_", "tandem_nat_", "tandem_fence_"}, func(kind string) bool {
+			return strings.Contains(before, kind) && !strings.Contains(now, kind)
+		}), now
+	})
+}
+
+// ownsTables reports whether this kernel can protect a table from a flush.
+func (c *cell) ownsTables() bool { return c.kernelTakes("add table inet test { flags owner; }") }
+
+func (c *cell) kernelTakes(rules string) bool {
+	return c.hosts["router"].Do(func() error {
+		return exec.Command(requireProgram(c.t, "nft", "nftables"), "--check", rules).Run()
+	}) == nil
+}
+
+// startSteady starts a site, and returns its active balancer.
+func (c *cell) startSteady() string {
+	c.startBalancers()
+	c.untilSteady()
+	if c.vrrp {
+		c.untilPartnerOwns()
+		c.mustRun("lb1", "handover")
+	}
+	return c.untilHealthy()
+}
+
+// killKeeper kills the active's keeper, and waits until the other balancers no longer count on it.
+func (c *cell) killKeeper(lb string) {
+	c.t.Helper()
+	c.signal(lb, syscall.SIGKILL)
+	c.until("another balancer is active", func() (bool, string) {
+		g := c.group(c.besides(lb)[0])
+		return g.Active != "" && g.Active != lb, g.Active
+	})
+}
+
+func modeNamed(name string) mode {
+	return modes[slices.IndexFunc(modes, func(m mode) bool { return m.name == name })]
+}
+
+// The kill comes last, so it also tries the tables that were restored.
+func TestBusyConnectionsOutliveAFlushedRulesetAndThenTheirKeeper(t *testing.T) {
+	t.Parallel()
+	for _, m := range modes {
+		t.Run(m.name, func(t *testing.T) {
+			c := newCell(t, m, allSurroundings[0])
+			lb := c.startSteady()
+			busy, epoch := c.keepBusy(), c.group(lb).Epoch
+			for _, each := range slices.Concat(c.balancers, c.balancers) {
+				c.flushRuleset(each)
+			}
+			if c.ownsTables() {
+				busy.wantAlive("a flush")
+				if g := c.group(lb); g.Epoch != epoch {
+					t.Fatalf("a flush has moved the VIP: %+v", g)
+				}
+			} else { // docs/kernels.md promises only that it serves again
+				busy.stop()
+				lb = c.untilHealthy()
+				busy = c.keepBusy()
+			}
+			if c.frontend == "nat" {
+				c.untilCopiedFrom(lb, c.besides(lb)...)
+			}
+			c.killKeeper(lb)
+			if c.frontend != "" && !c.safety { // the fence ends them, and a service on the balancers is promised nothing
+				busy.wantAlive("the keeper's death")
+			}
+			c.keepBusy()
+		})
+	}
+}
+
+func TestBusyConnectionsThatDrainOutliveTheActivesKeeper(t *testing.T) {
+	c := newCell(t, modeNamed("proxy"), allSurroundings[0])
+	lb := c.startSteady()
+	busy := c.keepBusy()
+	c.mustRun(lb, "handover")
+	busy.wantAlive("the handover")
+	if c.ownsTables() {
+		c.flushRuleset(other(lb))
+		busy.wantAlive("a flush")
+	}
+	c.killKeeper(other(lb))
+	busy.wantAlive("the keeper's death")
+}
+
+// As after 'systemctl kill -s KILL'. No process is left that could hold a table.
+func TestBusyConnectionsAtLayer4OutliveAllProcesses(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"forward", "nat"} {
+		t.Run(name, func(t *testing.T) {
+			c := newCell(t, modeNamed(name), allSurroundings[0])
+			lb := c.startSteady()
+			busy := c.keepBusy()
+			if name == "nat" {
+				c.untilCopiedFrom(lb, other(lb))
+			}
+			children := c.childrenOf(c.procs[lb].Pid())
+			c.signal(lb, syscall.SIGSTOP)
+			for _, pid := range children {
+				c.must(syscall.Kill(pid, syscall.SIGKILL))
+			}
+			c.killKeeper(lb)
+			busy.wantAlive("the death of all processes")
+			c.startBalancer(lb)
+			c.untilHealthy()
+			busy.wantAlive("the restart")
+			c.stopWithoutTables(lb)
+		})
+	}
+}
+
+// nft is the witness of what this kernel can do.
+func TestDoctorSaysWhatThisKernelLacks(t *testing.T) {
+	c := newCell(t, modeNamed("nat"), allSurroundings[0])
+	c.startBalancers()
+	out, _ := c.tandem(c.untilHealthy(), "doctor", "--json", "--config", c.file)
+	for id, want := range map[string]bool{
+		"kernel-twin-tables":  strings.Contains(c.runNft("lb1", "list", "tables"), "-owned"),
+		"old-kernel":          !c.ownsTables(),
+		"kernel-no-rehearsal": !c.kernelTakes("add table netdev test { chain out { type filter hook egress device lo priority 0; }; }"),
+		"kernel-no-nat":       false,
+		"interface":           true,
+	} {
+		if strings.Contains(out, `"`+id+`"`) != want {
+			t.Errorf("want the finding %s: %v; doctor says %s", id, want, out)
+		}
+	}
+}
+
+// A keeper is killed, and one of another version finds its proxy and its tables: on the way back, and in an upgrade.
+func TestThisKeeperAndTheReleasedOneTakeOverEachOthersTables(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"forward", "nat", "safety"} {
+		t.Run(name, func(t *testing.T) {
+			c := newCell(t, modeNamed(name), allSurroundings[0])
+			released := c.needReleased(pinned.Releases[len(pinned.Releases)-1])
+			lb := c.startSteady()
+			for _, next := range []string{released, "", released} {
+				c.killKeeper(lb)
+				c.ended(lb)
+				c.exes = map[string]string{lb: next}
+				c.startBalancer(lb)
+				c.mustRun(c.untilHealthy(), "handover", "--to", lb)
+				c.untilHealthy()
+				c.keepBusy().stop()
+			}
+			c.stopWithoutTables(lb)
+		})
+	}
+}
+
+func (c *cell) stopWithoutTables(lb string) {
+	c.t.Helper()
+	c.signal(lb, syscall.SIGTERM)
+	c.must(c.ended(lb))
+	if left := c.runNft(lb, "list", "tables"); strings.Contains(left, "tandem") {
+		c.t.Errorf("a clean stop has left %s", left)
+	}
+}
