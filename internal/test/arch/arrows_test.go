@@ -45,7 +45,7 @@ var parts = []part{
 	{"vip/viptest", imports("vip test/testenv"), "tests holders of addresses, and waits as all tests do"},
 
 	{
-		"internal/daemon/keeper", imports(`sys/iproute sys/alarm daemon/keeper/children daemon/keeper/listen daemon/keeper/peers daemon/keeper/fault daemon/keeper/fence
+		"internal/daemon/keeper", imports(`sys/iproute sys/nft sys/alarm daemon/keeper/children daemon/keeper/listen daemon/keeper/peers daemon/keeper/fault daemon/keeper/fence
 		daemon/keeper/readiness daemon/keeper/reload daemon/keeper/supervise daemon/keeper/vrrp daemon/ipc election vip config config/settings admin/status forward forward/ctsync forward/handover forward/dsr forward/nat forward/conntrack hook`),
 		"the privileged process: no gossip and no client's byte comes near it",
 	},
@@ -114,7 +114,7 @@ var parts = []part{
 	{"internal/tools/compare", imports("tools/importer lab sys/lazyregexp sys/plural"), "runs the old program and the new one side by side, from outside"},
 	{"internal/tools/demo", imports("lab tools/color"), "what it prints is observed from outside, never asked of the daemons"},
 	{"internal/tools/display", imports("admin/api admin/timeline admin/diagnose admin/status sys/plural tools/color tools/doctor tools/shortname"), "prints what balancers report, and decides nothing"},
-	{"internal/tools/doctor", imports("lbcore/check admin/diagnose admin/status"), "examines the machine and its backends; what a balancer reports is left to the diagnosis"},
+	{"internal/tools/doctor", imports("sys/nft lbcore/check admin/diagnose admin/status"), "examines the machine and its backends; what a balancer reports is left to the diagnosis"},
 	{"internal/tools/doctor/collect", imports("admin/api admin/diagnose admin/status agent config config/settings discovery/traefik tools/doctor lbcore/check"), "keeps the configuration and the agent out of the doctor"},
 	{"internal/tools/enroll", nil, "hands files to a machine that shows a token, and does not know what they are"},
 	{"internal/tools/importer", imports("election sys/textfile sys/lazyregexp config config/settings lbcore/check lbcore/option lbcore/password lbcore/route sys/iproute"), "writes what config reads, within the same limits"},
@@ -151,6 +151,7 @@ var parts = []part{
 	{"internal/test/doctest", nil, "reads the documents for tests that hold them to what they say"},
 	{"internal/test/e2e", imports("lab test/sessions forward/conntrack forward/handover forward/dsr sys/nft config"), "tests processes; of their packages it needs only the lists of a host's sockets, tables and tracked connections, and what a start would read"},
 	{"internal/test/exported", imports("election membership vip lbcore lbcore/check lbcore/option lbcore/password lbcore/route"), "uses the public packages as other programs do"},
+	{"internal/test/guest", nil, "boots another kernel, and knows the tests only as programs"},
 	{"internal/test/ipctest", imports("daemon/ipc config/settings test/testenv"), "plays a process of a balancer"},
 	{"internal/test/labtest", imports("lab test/testenv"), "ends a test that cannot have a lab"},
 	{"internal/test/statustest", imports("admin/status"), "example reports"},
