@@ -18,6 +18,7 @@ jobs:
           - demo faults databases docker
           - tests
           - delivery
+          - kernel
           - race
           - fuzz schedules
           - user
