@@ -10,7 +10,7 @@ mount -t sysfs sysfs /sys
 mount -t devtmpfs devtmpfs /dev
 ln -s /proc/self/fd /dev/fd
 printf 'root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/bin/false\n' > /etc/passwd
-printf 'root:x:0:\nnogroup:x:65534:\n' > /etc/group
+printf 'root:x:0:\ndaemon:x:1:\nnogroup:x:65534:\n' > /etc/group
 echo '127.0.0.1 localhost' > /etc/hosts
 hostname guest
 ip link set lo up
