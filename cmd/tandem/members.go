@@ -18,7 +18,7 @@ func newMembers() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "members",
-		Short:   "show the members of the cluster",
+		Short:   "show the members of the cluster, and their versions",
 		GroupID: groupShow,
 		Args:    cobra.NoArgs,
 		Long: `Show the members of the cluster as the balancer on this host sees them, or --node. Below

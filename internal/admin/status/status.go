@@ -174,7 +174,8 @@ type Member struct {
 	Since time.Time      `json:"since"`
 	Apps  []App          `json:"apps,omitempty"` // for an agent
 
-	Tags map[string]string `json:"tags,omitempty"` // as announced by the member
+	Tags    map[string]string `json:"tags,omitempty"`    // as announced by the member
+	Version string            `json:"version,omitempty"` // that it runs, or ran last
 }
 
 // App is one app of an agent, as the agent announces it.

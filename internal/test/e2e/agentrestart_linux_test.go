@@ -40,6 +40,9 @@ func restartAgent(s *site, mode string) {
 		untilServed(false)
 	}
 	start()
+	if out := s.untilSays(active, "members", "lb1", "lb2", "web1"); strings.Count(out, "  v1.") != 3 {
+		s.t.Errorf("not every member has a version:\n%s", out)
+	}
 	sessions := s.openWho("tcp", vip, 4)
 	stop()
 	s.checkWho("without the agent", sessions)

@@ -35,6 +35,11 @@ func Members(ctx context.Context, w io.Writer, client *api.Client, node string, 
 	if err != nil {
 		return err
 	}
+	for i := range m { // a balancer before 1.2 lists no versions, but has those of the balancers in their reports
+		if v, _ := c.Find(m[i].Name); m[i].Version == "" && v.Status != nil {
+			m[i].Version = v.Status.Version
+		}
+	}
 	if err := printMembers(w, m, time.Now()); err != nil {
 		return err
 	}
@@ -119,13 +124,13 @@ func (c MemberChange) print(w io.Writer, asJSON bool) error {
 }
 
 func printMembers(w io.Writer, members []status.Member, now time.Time) error {
-	t := newTable(w, "MEMBER", "ROLE", "STATE", "ADDRESS", "POOL", "APP", "SINCE", "TAGS")
+	t := newTable(w, "MEMBER", "ROLE", "STATE", "ADDRESS", "POOL", "APP", "SINCE", "TAGS", "VERSION")
 	for _, m := range members {
 		var pools, apps []string
 		for _, a := range m.Apps {
 			pools, apps = append(pools, a.Pool), append(apps, appOf(a))
 		}
-		t.row(m.Name, m.Role, State(t.ink, m.State), m.Addr.String(), strings.Join(pools, ","), strings.Join(apps, ","), ago(now, m.Since), tagsOf(m))
+		t.row(m.Name, m.Role, State(t.ink, m.State), m.Addr.String(), strings.Join(pools, ","), strings.Join(apps, ","), ago(now, m.Since), tagsOf(m), m.Version)
 	}
 	return t.flush()
 }
