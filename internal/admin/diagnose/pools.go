@@ -56,6 +56,19 @@ func (p *pool) disputed() string {
 	return ""
 }
 
+// refusedByFrontends returns the pools that had no backend for a client whom only the frontend counts.
+func refusedByFrontends(s *status.Status) map[string]bool {
+	pools := map[string]bool{}
+	for _, g := range s.Groups {
+		for _, f := range g.Forwards {
+			if f.NAT != nil && f.NAT.NoBackend > 0 {
+				pools[f.NAT.Pool] = true
+			}
+		}
+	}
+	return pools
+}
+
 // poolsOf merges the reports. Pools without a backend that is up come first.
 func (f *finder) poolsOf() (all []*pool) {
 	byName := map[string]*pool{}
@@ -65,13 +78,14 @@ func (f *finder) poolsOf() (all []*pool) {
 		if v.Status.ProxyAge > status.StaleAfter {
 			continue
 		}
+		refused := refusedByFrontends(v.Status)
 		for _, reported := range v.Status.Pools {
 			p := byName[reported.Name]
 			if p == nil {
 				p = &pool{name: reported.Name, upAt: map[string][]string{}, downAt: map[string][]string{}}
 				byName[p.name], all = p, append(all, p)
 			}
-			p.refused, p.moreUp = p.refused || reported.NoBackend > 0, p.moreUp || reported.MoreUp > 0
+			p.refused, p.moreUp = p.refused || reported.NoBackend > 0 || refused[p.name], p.moreUp || reported.MoreUp > 0
 			p.expected, p.missing = max(p.expected, reported.Expected), max(p.missing, Missing(reported))
 			if reported.Up() == 0 {
 				p.emptyAt = append(p.emptyAt, v.Node)

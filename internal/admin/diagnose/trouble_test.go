@@ -194,6 +194,10 @@ func TestWhatIsWrongComesWithTheWorstFirst(t *testing.T) {
 			noBackends(c, time.Minute)
 			c.Nodes[1].Status.Pools[0].NoBackend = 1
 		}, []string{"!Pool web has no backends"}},
+		{"the kernel refuses the clients of an empty pool", func(c *status.Cluster) {
+			noBackends(c, time.Minute)
+			c.Nodes[0].Status.Groups[0].Forwards = []status.Forward{{NAT: &status.NAT{Pool: "web", NoBackend: 1}}}
+		}, []string{"!Pool web has no backends"}},
 		{"restarted proxies have not checked yet", func(c *status.Cluster) {
 			noBackends(c, time.Minute)
 			c.Nodes[0].Status.Pools[0].Backends = []status.Backend{{ID: "web1", State: "down", Reason: "not checked yet"}}

@@ -45,6 +45,7 @@ func restartAgent(s *site, mode string) {
 	}
 	sessions := s.openWho("tcp", vip, 4)
 	stop()
+	s.untilSays(active, "status", "trouble: All backends of pool echo are drained")
 	s.checkWho("without the agent", sessions)
 	delete(s.exes, "web1")
 	start()
