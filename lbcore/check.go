@@ -93,7 +93,7 @@ type Checker interface {
 var ErrNotChecked = errors.New("not checked")
 
 // errUnreachable is the result for BackendConfig.Unreachable.
-var errUnreachable = errors.New("the contact with its host is lost")
+var errUnreachable = errors.New("the contact with its agent is lost")
 
 // recheckGap is the shortest pause between checks, so that many failed connections do not cause a storm of them.
 const recheckGap = 10 * time.Millisecond

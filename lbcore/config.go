@@ -181,7 +181,8 @@ type BackendConfig struct {
 	// Closed counts commands to close the backend's connections. When it grows, they are closed, together with
 	// the requests on them.
 	Closed uint64
-	// Unreachable means that the caller has lost the backend's host. It is down without a check, like one that is silent.
+	// Unreachable means that the caller has lost the agent that speaks for the backend. It is down without a check, like
+	// one that is silent.
 	Unreachable bool
 }
 

@@ -153,8 +153,32 @@ func (f *finder) backends() {
 			f.all, reported = append(f.all, t), reported+1
 		}
 	}
+	f.orphans()
 	f.failedApps(failed)
 	f.apps(outside)
+}
+
+// orphans reports the apps that the answering balancer is about to give up, since their agents are gone. It names the
+// first of each pool. An agent that has ended in order matters only if sessions will end.
+func (f *finder) orphans() {
+	v, _ := f.c.Find(f.c.Node)
+	if v.Status == nil {
+		return
+	}
+	reported := 0
+	for _, p := range v.Status.Pools {
+		i := slices.IndexFunc(p.Backends, func(b status.Backend) bool {
+			o := b.Orphan
+			return o != nil && !o.Until.IsZero() && (o.EndsSessions || o.Vanished && b.State == "up")
+		})
+		if i < 0 || reported == maxPools {
+			continue
+		}
+		b := p.Backends[i]
+		what := fmt.Sprintf("%s is still in pool %s. %s", b.ID, p.Name, b.Orphan.Explain())
+		t := Trouble{ID: "agent-gone", Bad: b.Orphan.Vanished, Pool: p.Name, What: what, Do: "bring that agent back; 'tandem members' shows whether others are gone, too"}
+		f.all, reported = append(f.all, t), reported+1
+	}
 }
 
 // AddBackend says how a pool gets another backend.

@@ -153,6 +153,8 @@ func verdict(c status.Cluster, first backendView, same []backendView, rate statu
 		return who + " gets no requests", first.b.Why
 	case without > 0:
 		return fmt.Sprintf("%s gets no requests from %s", who, first.node), first.b.Why + " The other balancers see it up."
+	case first.b.Orphan != nil:
+		return who + " is up, but has no agent", first.b.Orphan.Explain()
 	case first.b.Full:
 		return who + " turns new clients away", "It has too many connections. It counts as up, so that it keeps its sessions and its role."
 	case rate.Errors > 0:
@@ -252,6 +254,9 @@ func eventsOf(names []string, all []status.Entry) []status.Entry {
 func nextFor(s backendView, same []backendView) []string {
 	name := strings.TrimPrefix(s.b.ID, status.StaticPrefix)
 	member := s.member()
+	if s.b.Orphan != nil {
+		return []string{fmt.Sprintf("start the agent %s again; if it runs, look at its log, and at the network from %s to it", member, s.node)}
+	}
 	switch s.b.State {
 	case "maint", "drain":
 		if s.b.Override != nil && s.b.Override.State != "" {

@@ -158,6 +158,8 @@ type Backend struct {
 	Override *Override `json:"by_hand,omitempty"` // settings made by operators; nil: none
 
 	DownTime time.Duration `json:"down_time,omitempty"` // total since the control process started, including the present outage
+
+	Orphan *Orphan `json:"orphan,omitempty"` // nil: its agent announces it, or it needs none
 }
 
 // Endpoint returns where the backend listens.

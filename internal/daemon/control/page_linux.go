@@ -58,6 +58,7 @@ func (p *Process) status() status.Status {
 	p.comparisons.addTo(&s.Config, p.observed.snapshot().members)
 	s.Rehearsal, s.Consul = p.lastRehearsal.Load(), p.catalog.Status()
 	s.Labels = p.pools.labels.Status()
+	pools.orphans.addTo(&s)
 	addIdleReasons(&s)
 	p.down.addTo(&s, time.Since(p.began))
 	p.programs.AddTo(&s)

@@ -364,6 +364,8 @@ func idleReason(b status.Backend) string {
 		return "It was put into maintenance by hand, " + by + "."
 	case b.State == "drain" && by != "":
 		return "It was drained by hand, " + by + "."
+	case b.State == "drain" && b.Orphan != nil:
+		return b.Orphan.Explain()
 	case b.State == "drain":
 		return "Its agent drains it, as it does before it stops the app or ends itself."
 	case b.State != "down":
@@ -372,6 +374,9 @@ func idleReason(b status.Backend) string {
 		return "It has not been checked yet."
 	}
 	why := "Its check fails: " + strings.TrimSuffix(cmp.Or(b.Reason, "no reason is known"), ".") + "."
+	if b.Orphan != nil && b.Orphan.Until.IsZero() {
+		why = b.Orphan.Explain()
+	}
 	if b.Spared {
 		why += " It keeps its connections, since another balancer sees it up."
 	}

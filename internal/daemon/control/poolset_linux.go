@@ -44,6 +44,7 @@ type poolState struct {
 	known    *ipc.Pools       // before the overrides
 	listed   *ipc.Pools       // after them, without the changes of the present reload
 	outside  []status.Outside // apps that are in no pool
+	orphans  orphans          // apps that are in a pool without their agent
 	names    []string         // hosts in labels that need certificates
 	complete bool             // listed was computed after every seed had been tried
 	informed bool             // each seed has been tried, and the agents that they know have been asked for labels
@@ -97,6 +98,7 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 	}
 	s.inherit(lists, views, seen.members)
 	s.current.known, s.current.outside = lists, withoutUnwanted(outside(seen.members, refused, lists), s.labels)
+	s.current.orphans = findOrphans(lists, s.configured, seen.members, &s.restarts)
 	s.overrides.Prune(now, lists, seen.seedsTried && now.Sub(s.began) > inheritTime)
 	lists = drainUnattended(s.overrides.Apply(lists), seen.healthy())
 	lists = &ipc.Pools{

@@ -46,10 +46,21 @@ func restartAgent(s *site, mode string) {
 	sessions := s.openWho("tcp", vip, 4)
 	stop()
 	s.untilSays(active, "status", "trouble: All backends of pool echo are drained")
+	for _, command := range []string{"status", "backends", "why web1"} {
+		s.untilSays(active, command, "Its agent has ended.", "its sessions end", "!drains it")
+	}
 	s.checkWho("without the agent", sessions)
 	delete(s.exes, "web1")
 	start()
 	s.checkWho("after its return", sessions)
+
+	s.signal("web1", syscall.SIGKILL)
+	s.ended("web1")
+	s.untilSays(active, "status", "trouble: web1-7000 is still in pool echo. Its agent vanished", "its sessions end")
+	s.untilSays(active, "why web1", "is up, but has no agent", "its sessions end")
+	start()
+	s.untilSays(active, "status", "!is still in pool", "!are drained")
+	s.checkWho("after a crash of the agent", sessions)
 
 	stop()
 	server.listener.Close()
