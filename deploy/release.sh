@@ -1,11 +1,16 @@
 #!/bin/sh
-# Runs 'go run ./deploy/release' from any folder:
+# Builds the binaries and packages of a release, by 'go run ./deploy/release', from any folder:
 #
 #   deploy/release.sh [--no-deb] [DIRECTORY [ARCHITECTURE…]]      (dist, and amd64 arm64)
 #
 # --no-deb builds only the binaries.
 set -eu
 umask 022
+for arg; do
+	case $arg in
+	-h | --help) exec sed -n '2,/^[^#]/s/^# \{0,1\}//p' "$0" ;;
+	esac
+done
 flag=
 if [ "${1:-}" = --no-deb ]; then
 	flag=--no-packages && shift

@@ -30,6 +30,10 @@ var rpmArchitectures = map[string]string{"amd64": "x86_64", "arm64": "aarch64"}
 func main() {
 	out, architectures := "dist", []string{"amd64", "arm64"}
 	args, packages := os.Args[1:], true
+	if slices.Contains(args, "--help") || slices.Contains(args, "-h") {
+		fmt.Println(usage)
+		return
+	}
 	if len(args) > 0 && args[0] == "--no-packages" {
 		args, packages = args[1:], false
 	}
