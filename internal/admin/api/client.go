@@ -35,6 +35,11 @@ type unreachable struct {
 func (u *unreachable) Error() string   { return u.text }
 func (u *unreachable) Unwrap() []error { return []error{ErrUnreachable, u.err} }
 
+// unknownRoute is the error of a process that does not know a call.
+type unknownRoute struct{ error }
+
+func (u unknownRoute) Unwrap() error { return u.error }
+
 // Client talks to one balancer.
 type Client struct {
 	socket string
@@ -153,6 +158,9 @@ func (c *Client) callWith(ctx context.Context, method, path string, send io.Read
 		e := new(Error)
 		if json.Unmarshal(body, e) != nil || e.Message == "" {
 			e.Message = fmt.Sprintf("%s answered %s to %s %s", c.socket, resp.Status, method, path)
+		}
+		if resp.StatusCode == http.StatusNotFound {
+			return unknownRoute{e}
 		}
 		return e
 	}

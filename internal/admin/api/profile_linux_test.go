@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
 	"os"
 	"strings"
 	"testing"
@@ -26,5 +27,22 @@ func TestTheSocketsGroupGetsNoProfile(t *testing.T) {
 		if got, err := testenv.AskAs(uid, "socket", "GET /v1/profile?kind=heap HTTP/1.0\r\n\r\n"); !strings.HasPrefix(got, want) {
 			t.Errorf("user %d gets %.30q, %v", uid, got, err)
 		}
+	}
+}
+
+func TestAProfileThatCannotBeTakenGetsAdviceThatFitsAgents(t *testing.T) {
+	t.Chdir(t.TempDir())
+	c, heap := NewClient("socket"), profile.Request{Kind: profile.Heap}
+	if _, err := c.Profile(t.Context(), "", heap); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "agent.socket") {
+		t.Errorf("without a socket: %v", err)
+	}
+	l, err := net.Listen("unix", "socket")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	go http.Serve(l, http.NotFoundHandler())
+	if _, err := c.Profile(t.Context(), "", heap); err == nil || !strings.Contains(err.Error(), "version 1.2") {
+		t.Errorf("of an older version: %v", err)
 	}
 }
