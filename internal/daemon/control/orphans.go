@@ -39,7 +39,11 @@ func findOrphans(lists *ipc.Pools, pools []settings.Members, members []membershi
 			}
 			o := status.Orphan{Vanished: !m.Meta.Unattended}
 			o.EndsSessions = slices.ContainsFunc(pools, func(p settings.Members) bool { return p.Name == list.Name && p.CloseOnDown })
-			if !b.Unreachable {
+			switch {
+			case b.Unreachable:
+			case b.Drain && !slices.ContainsFunc(m.Meta.Apps, func(a membership.App) bool { return a.Addr == b.Addr && a.Drain }):
+				o.Until = m.Since.Add(refuteTime) // the drain is that of dropFailed
+			default:
 				o.Until = m.Since.Add(failedGrace)
 			}
 			all[key] = o

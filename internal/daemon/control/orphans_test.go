@@ -45,3 +45,17 @@ func TestAnAppWithoutItsAgentIsKeptUntilTheTimeThatIsShown(t *testing.T) {
 		look(end.Add(time.Millisecond), c.after)
 	}
 }
+
+func TestAForwardedAppThatOthersReplaceIsNotPromisedAMinute(t *testing.T) {
+	pools := []settings.Members{{Name: "db", Forwarded: true}}
+	addr, now := netip.MustParseAddrPort("192.0.2.1:5432"), time.Unix(0, 0)
+	meta := membership.Meta{Role: membership.RoleAgent, Apps: []membership.App{{Pool: "db", Addr: addr}}}
+	members := []membership.Member{
+		{Name: "a", Addr: addr.Addr(), State: membership.StateFailed, Since: now, Meta: meta},
+		{Name: "b", Addr: addr.Addr(), State: membership.StateAlive, Since: now, Meta: meta},
+	}
+	lists, _ := poolLists(pools, newStaticLists(pools), members, func(string) bool { return true }, now)
+	if all := findOrphans(lists, pools, members, new(restarts)); len(all) != 1 || all[appKey{"db", "a"}].Until.Sub(now) != refuteTime {
+		t.Error(all)
+	}
+}
