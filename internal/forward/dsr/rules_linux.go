@@ -20,7 +20,7 @@ import (
 //	map fragments_4 { type ipv4_addr . ipv4_addr . ID : mark; flags dynamic,timeout }
 //	chain ingress {
 //		type filter hook ingress device DEVICE priority -10
-//		meta pkttype != host accept
+//		meta pkttype != host accept;  PROBE accept
 //		ip daddr VIP goto servicesN                           (per VIP; those with the same services share a chain)
 //	}
 //	chain servicesN {
@@ -111,6 +111,7 @@ func (t *Table) rules(batch *nft.Batch, device int) {
 	}
 	b.Chain(nft.Netdev, t.name, nft.Chain{Name: "ingress", Hook: nft.HookIngress, Device: t.cfg.Device, Priority: hookPriority})
 	b.rule("ingress", nft.NotForUs(), nft.Accept)
+	b.rule("ingress", nft.Probe, nft.Accept)
 	chains := make(map[string]string) // by family and ports
 	for _, vip := range t.cfg.VIPs {
 		vip = vip.Unmap()

@@ -278,6 +278,7 @@ func flowKey(w Flow) []byte {
 //			type filter hook ingress device DEVICE priority 0
 //			meta pkttype != host accept
 //			meta mark & STAY != 0 accept                                       (connections that package nat translates)
+//			PROBE accept                                                       (a peer tests this host's firewall)
 //			ether saddr PEER_MAC accept                                        (one per address)
 //			meta protocol ip ip daddr VIP meta l4proto tcp ip frag-off & 0x1fff != 0 goto fragments
 //			meta protocol ip ip daddr VIP meta l4proto tcp goto tcp4           (these three per VIP)
@@ -331,6 +332,7 @@ func watchRules(b *nft.Batch, table string, cfg Config) {
 	b.Chain(fam, table, nft.Chain{Name: chainIngress, Hook: nft.HookIngress, Device: cfg.Device})
 	b.Rule(fam, table, chainIngress, nft.NotForUs(), nft.Accept)
 	b.Rule(fam, table, chainIngress, nft.MarkedToStay, nft.Accept)
+	b.Rule(fam, table, chainIngress, nft.Probe, nft.Accept)
 	fromPeer := nft.Accept
 	if cfg.Spread != nil {
 		fromPeer = nft.Goto(chainPeer)

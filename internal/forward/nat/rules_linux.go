@@ -41,6 +41,8 @@ import (
 //	from @backends4 to a VIP, and not a SYN: drop                (the connection's copy has not come yet)
 //
 // Between the last two chains are the tables of package handover, which would send these packets to another balancer.
+//
+// A peer's probe ([nft.Probe]) gets a backend like a client. It is not counted, and keeps its source.
 
 const (
 	// seed is the same on all balancers, so that they find the same slot for a client.
@@ -127,6 +129,7 @@ func (b builder) body(extras bool) {
 	for _, f := range families {
 		b.sets(f)
 		b.chain("denied" + f.Name)
+		b.rule("denied"+f.Name, nft.Probe, nft.Accept)
 		b.rule("denied"+f.Name, f.Packets(), count(countDenied, f))
 		b.chain("choose" + f.Name)
 		for i := range b.cfg.Services {
@@ -138,6 +141,7 @@ func (b builder) body(extras bool) {
 		b.rule("count"+f.Name, nft.Reply, nft.Dying, f.Packets(), tcp, nft.BareReset, nft.Goto("misdirected"+f.Name))
 		b.rule("count"+f.Name, nft.Reply, f.Packets(), count(countOut, f), nft.Accept)
 		b.rule("count"+f.Name, fenced(f), nft.Drop)
+		b.rule("count"+f.Name, nft.Probe, nft.Accept)
 		b.rule("count"+f.Name, f.Packets(), count(countIn, f))
 	}
 }
@@ -193,10 +197,15 @@ func (b builder) serviceRules(f *nft.IP, i int, extras bool) {
 	if s.ByAddress {
 		client = client[:1]
 	}
-	b.rule(pick, f.Packets(), count(countStarted, f))
-	for _, protocol := range []nft.Part{tcp, udp} {
-		b.rule(pick, f.Packets(), protocol, f.DNATBySlot(slotsOf(i, f), slots.Slots, seed, client...))
+	translate := func(only nft.Part) {
+		for _, protocol := range []nft.Part{tcp, udp} {
+			b.rule(pick, only, f.Packets(), protocol, f.DNATBySlot(slotsOf(i, f), slots.Slots, seed, client...))
+		}
 	}
+	translate(nft.Probe)
+	b.rule(pick, nft.Probe, nft.Accept)
+	b.rule(pick, f.Packets(), count(countStarted, f))
+	translate(nil)
 	b.rule(pick, f.Packets(), count(countUnserved, f))
 
 	b.chain(admit)
@@ -267,6 +276,7 @@ func (b builder) sourceRules(f *nft.IP) {
 	chain := "source" + f.Name
 	addr, port := f.Original()
 	b.chain(chain)
+	b.rule(chain, nft.Probe, nft.Accept)
 	b.rule(chain, f.Packets(), count(countPassed, f))
 	for i := range b.cfg.Services {
 		s, verdict := &b.cfg.Services[i], nft.Accept

@@ -1,10 +1,12 @@
-// Package segment builds and reads the bare TCP segments that Tandem sends past the kernel's TCP: probes, and the ACKs
+// Package segment builds and reads the bare packets that Tandem sends past the kernel's TCP and UDP: probes, and the ACKs
 // that make clients reconnect. It is pure.
 package segment
 
 import (
+	"cmp"
 	"encoding/binary"
 	"net/netip"
+	"slices"
 )
 
 // Flags of a TCP header.
@@ -19,6 +21,7 @@ const (
 	Header4   = 20
 	Header6   = 40
 	headerTCP = 20
+	headerUDP = 8
 )
 
 const window = 512
@@ -42,36 +45,47 @@ func Parse(ip []byte) (from, to netip.AddrPort, flags byte, ok bool) {
 
 // Build returns a whole IP packet with a TCP segment without data.
 func Build(from, to netip.AddrPort, flags byte, seq, ack uint32) []byte {
-	tcp := binary.BigEndian.AppendUint16(nil, from.Port())
-	tcp = binary.BigEndian.AppendUint16(tcp, to.Port())
-	tcp = binary.BigEndian.AppendUint32(tcp, seq)
+	const hopLimit = 64
+	tcp := binary.BigEndian.AppendUint32(make([]byte, 4), seq)
 	tcp = binary.BigEndian.AppendUint32(tcp, ack)
 	tcp = append(tcp, headerTCP/4<<4, flags)
 	tcp = binary.BigEndian.AppendUint16(tcp, window)
-	tcp = append(tcp, 0, 0, 0, 0) // checksum, urgent pointer
-	src, dst := from.Addr().AsSlice(), to.Addr().AsSlice()
-	pseudo := append(append([]byte(nil), src...), dst...)
-	pseudo = append(pseudo, 0, protocolTCP, 0, headerTCP)
-	binary.BigEndian.PutUint16(tcp[16:], Checksum(append(pseudo, tcp...)))
-	return append(ipHeader(src, dst), tcp...)
+	return Wrap(from, to, hopLimit, append(tcp, 0, 0, 0, 0)) // checksum, urgent pointer
 }
 
-const (
-	protocolTCP = 6
-	hopLimit    = 64
-)
+// Wrap writes the ports and the checksum into a TCP header, and returns the whole IP packet.
+func Wrap(from, to netip.AddrPort, hopLimit byte, tcp []byte) []byte {
+	binary.BigEndian.PutUint16(tcp[16:], address(from, to, protocolTCP, tcp))
+	return ipPacket(from.Addr(), to.Addr(), protocolTCP, hopLimit, tcp)
+}
 
-// ipHeader is the header of a packet with one TCP header in it (RFC 791, RFC 8200).
-func ipHeader(src, dst []byte) []byte {
+// Datagram returns a whole IP packet with a UDP datagram. Its data has an even length below 200.
+func Datagram(from, to netip.AddrPort, hopLimit byte, data []byte) []byte {
+	udp := append(make([]byte, headerUDP), data...)
+	binary.BigEndian.PutUint16(udp[4:], uint16(len(udp)))
+	binary.BigEndian.PutUint16(udp[6:], cmp.Or(address(from, to, protocolUDP, udp), 0xffff)) // 0 would mean that there is none
+	return ipPacket(from.Addr(), to.Addr(), protocolUDP, hopLimit, udp)
+}
+
+const protocolTCP, protocolUDP = 6, 17
+
+// address writes the ports into a transport header, and returns the checksum.
+func address(from, to netip.AddrPort, protocol byte, transport []byte) uint16 {
+	binary.BigEndian.PutUint16(transport, from.Port())
+	binary.BigEndian.PutUint16(transport[2:], to.Port())
+	return Checksum(slices.Concat(from.Addr().AsSlice(), to.Addr().AsSlice(), []byte{0, protocol, 0, byte(len(transport))}, transport))
+}
+
+// ipPacket puts a header without options before a short payload (RFC 791, RFC 8200).
+func ipPacket(from, to netip.Addr, protocol, hopLimit byte, payload []byte) []byte {
+	src, dst, length := from.AsSlice(), to.AsSlice(), byte(len(payload))
 	if len(src) == 16 {
-		ip := []byte{0x60, 0, 0, 0, 0, headerTCP, protocolTCP, hopLimit}
-		return append(append(ip, src...), dst...)
+		return slices.Concat([]byte{0x60, 0, 0, 0, 0, length, protocol, hopLimit}, src, dst, payload)
 	}
 	const dontFragment = 0x40
-	ip := []byte{0x45, 0, 0, Header4 + headerTCP, 0, 0, dontFragment, 0, hopLimit, protocolTCP, 0, 0}
-	ip = append(append(ip, src...), dst...)
+	ip := slices.Concat([]byte{0x45, 0, 0, Header4 + length, 0, 0, dontFragment, 0, hopLimit, protocol, 0, 0}, src, dst)
 	binary.BigEndian.PutUint16(ip[10:], Checksum(ip))
-	return ip
+	return append(ip, payload...)
 }
 
 // Checksum is the Internet checksum (RFC 1071) of an even number of bytes.

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 )
 
@@ -60,6 +61,15 @@ func IPOf(a netip.Addr) *IP {
 // To matches packets for an address.
 func (ip *IP) To(a netip.Addr) Part {
 	return append(EtherType(ip.etherType), Equal(NetworkHeader, ip.Dest.Offset, a.AsSlice())...)
+}
+
+// SetDest overwrites the packet's destination. It does not correct the transport's checksum.
+func (ip *IP) SetDest(a netip.Addr) Part {
+	write := &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: reg, Base: NetworkHeader, Offset: ip.Dest.Offset, Len: ip.Dest.Len}
+	if ip == IP4 {
+		write.CsumType, write.CsumOffset = expr.CsumTypeInet, 10
+	}
+	return Known(&expr.Immediate{Register: reg, Data: a.AsSlice()}, write)
 }
 
 // TooBig matches the ICMP error that a packet of this transport protocol was too big for a link (RFC 1191, RFC 8201).

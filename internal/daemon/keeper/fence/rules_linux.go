@@ -58,6 +58,9 @@ func (f *Fence) rules(cfg Config, mark uint32) *nft.Batch {
 		{Chain: nft.Chain{Name: "postrouting", Hook: nft.HookPostrouting, Priority: last}, source: true, onlyLocal: true},
 	} {
 		b.Chain(nft.Inet, f.table, c.Chain)
+		if c.Hook == nft.HookInetIngress || c.Hook == nft.HookPrerouting { // a peer's probe must reach the firewall of a spare
+			b.Rule(nft.Inet, f.table, c.Name, nft.Probe, nft.Accept)
+		}
 		for _, vip := range cfg.VIPs {
 			ip := nft.IPOf(vip)
 			field := ip.Dest
