@@ -48,6 +48,8 @@ type Group struct {
 	CannotServe  string `json:"cannot_serve,omitempty"`  // why this node would not serve clients now; empty: nothing speaks against it
 	ForwardError string `json:"forward_error,omitempty"` // why the kernel does not forward as planned; it is tried again
 
+	Reach *Reachability `json:"reach,omitempty"` // missing before version 1.2
+
 	Votes *Votes `json:"votes,omitempty"` // with policy "safety"
 	VRRP  []VRRP `json:"vrrp,omitempty"`  // while the group has a keepalived as its partner
 

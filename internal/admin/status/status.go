@@ -56,6 +56,8 @@ type Status struct {
 	Certificates []Certificate `json:"certificates,omitempty"` // of all frontends
 	Rehearsal    *Rehearsal    `json:"rehearsal,omitempty"`    // the last one; nil: this balancer knows of none
 
+	ForeignListeners []ForeignListener `json:"foreign_listeners,omitempty"` // only the first 16
+
 	LatencyBounds []time.Duration `json:"-"` // for every Histogram
 }
 

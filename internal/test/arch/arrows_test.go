@@ -46,15 +46,16 @@ var parts = []part{
 
 	{
 		"internal/daemon/keeper", imports(`sys/iproute sys/nft sys/alarm daemon/keeper/children daemon/keeper/listen daemon/keeper/peers daemon/keeper/fault daemon/keeper/fence
-		daemon/keeper/readiness daemon/keeper/reload daemon/keeper/supervise daemon/keeper/vrrp daemon/ipc election vip config config/settings admin/status forward forward/ctsync forward/handover forward/dsr forward/nat forward/conntrack hook`),
+		daemon/keeper/reach daemon/keeper/readiness daemon/keeper/reload daemon/keeper/supervise daemon/keeper/vrrp daemon/ipc election vip config config/settings admin/status forward forward/ctsync forward/handover forward/dsr forward/nat forward/conntrack hook`),
 		"the privileged process: no gossip and no client's byte comes near it",
 	},
 	{"internal/daemon/keeper/children", imports("daemon/ipc admin/status"), "starts processes, and does not know what they are for"},
 	{"internal/daemon/keeper/fault", imports("sys/nft"), "a rehearsal cuts links by nftables batches"},
 	{"internal/daemon/keeper/fence", imports("sys/nft sys/rawudp"), "drops a VIP's packets after a time, and does not know who sets that time"},
 	{"internal/daemon/keeper/vrrp", nil, "speaks VRRP, and knows of the election only who is active"},
-	{"internal/daemon/keeper/listen", imports("daemon/ipc daemon/proxy/udp config/settings"), "opens sockets, and does not know who reads them"},
+	{"internal/daemon/keeper/listen", imports("daemon/ipc daemon/proxy/udp config/settings admin/status"), "opens sockets, and does not know who reads them"},
 	{"internal/daemon/keeper/peers", imports("election sys/rawudp daemon/ipc forward forward/handover forward/dsr sys/alarm admin/status"), "carries messages between keepers, and does not act on them"},
+	{"internal/daemon/keeper/reach", imports("sys/nft forward/segment vip admin/status"), "tries the hosts with probes, and knows of the election only who is active"},
 	{"internal/daemon/keeper/readiness", nil, "pure: the verdict depends only on the facts"},
 	{"internal/daemon/keeper/reload", imports("daemon/keeper/children daemon/keeper/readiness daemon/keeper/supervise daemon/ipc vip lbcore/route config config/settings admin/status"), "reads the file and changes the processes; the keeper changes itself"},
 	{"internal/daemon/keeper/supervise", imports("daemon/keeper/children daemon/keeper/listen daemon/keeper/readiness daemon/ipc config config/settings admin/status sys/profile"), "owns the proxies, control and the runners, and knows nothing of the election"},
@@ -154,9 +155,10 @@ var parts = []part{
 	{"internal/test/guest", nil, "boots another kernel, and knows the tests only as programs"},
 	{"internal/test/ipctest", imports("daemon/ipc config/settings test/testenv"), "plays a process of a balancer"},
 	{"internal/test/labtest", imports("lab test/testenv"), "ends a test that cannot have a lab"},
+	{"internal/test/reachtest", imports("admin/status daemon/keeper/reach"), "hosts whose firewall is a function"},
 	{"internal/test/statustest", imports("admin/status"), "example reports"},
 	{"internal/test/pinned", nil, "compares with what a release has promised"},
-	{"internal/test/predictions", imports("admin/diagnose admin/status election daemon/keeper/readiness"), "holds the diagnosis to the rules whose results it predicts"},
+	{"internal/test/predictions", imports("admin/diagnose admin/status election daemon/keeper/reach daemon/keeper/readiness"), "holds the diagnosis to the rules whose results it predicts"},
 	{"internal/test/sessions", imports("lab test/testenv"), "runs real clients and servers, and knows nothing of the product"},
 	{"internal/test/simulation", imports("election daemon/keeper/readiness forward forward/handover forward/dsr forward/slots forward/nat forward/ctsync forward/conntrack"), "runs the pure parts together"},
 	{"internal/test/testenv", nil, "waits for a condition, and ends a test that lacks something"},
@@ -230,7 +232,7 @@ func allowed(f *file, from *part, dir string) bool {
 	if to == from || slices.Contains(forAll, to.name) && from.name != "election" || slices.Contains(from.may, to.name) {
 		return true
 	}
-	forTests := []string{"internal/test/testenv", "internal/test/labtest", "internal/test/doctest", "internal/test/acmetest", "internal/test/configtest", "internal/test/ipctest", "internal/test/pinned", "internal/test/statustest", "vip/viptest"}
+	forTests := []string{"internal/test/testenv", "internal/test/labtest", "internal/test/doctest", "internal/test/acmetest", "internal/test/configtest", "internal/test/ipctest", "internal/test/pinned", "internal/test/reachtest", "internal/test/statustest", "vip/viptest"}
 	return f.test && slices.Contains(forTests, to.name) || f.external() && to.name == "internal/lab"
 }
 

@@ -89,7 +89,7 @@ func TestElectionIsPure(t *testing.T) {
 var clock = []string{"Now", "Sleep", "After", "NewTimer", "Tick", "Since", "Until", "AfterFunc", "NewTicker"}
 
 // pure lists the folders and files that must get the time from their caller.
-var pure = []string{"election", "internal/admin/diagnose", "internal/daemon/keeper/readiness", "internal/daemon/apply/rollout", "internal/forward/ctsync/replica.go", "internal/forward/ctsync/sender.go", "internal/forward/ctsync/follower.go", "internal/forward/ctsync/hints.go", "internal/forward/planner_linux.go", "internal/forward/spread_linux.go", "internal/forward/routes_linux.go", "vip/schedule.go", "lbcore/health.go", "lbcore/retry.go", "lbcore/internal/http1", "lbcore/internal/limit", "lbcore/route"}
+var pure = []string{"election", "internal/admin/diagnose", "internal/daemon/keeper/readiness", "internal/daemon/keeper/reach/tracker.go", "internal/daemon/keeper/reach/round.go", "internal/daemon/keeper/reach/record.go", "internal/daemon/keeper/reach/yield.go", "internal/daemon/apply/rollout", "internal/forward/ctsync/replica.go", "internal/forward/ctsync/sender.go", "internal/forward/ctsync/follower.go", "internal/forward/ctsync/hints.go", "internal/forward/planner_linux.go", "internal/forward/spread_linux.go", "internal/forward/routes_linux.go", "vip/schedule.go", "lbcore/health.go", "lbcore/retry.go", "lbcore/internal/http1", "lbcore/internal/limit", "lbcore/route"}
 
 func TestPureCodeIsToldTheTime(t *testing.T) {
 	for _, f := range tree(t) {

@@ -1,0 +1,21 @@
+// Package reach finds out whether a client's packet would get through each balancer's host, by sending one.
+//
+// The active balancer of a group leads. For each port of each VIP it sends a probe to a spare's hardware address, and has
+// that spare send it the same one. On both hosts a table, the trap, notes that a probe has arrived, lets it go through the
+// host's firewall, notes whether it comes out, and drops it just before a listener or a backend would get it. So no rule of
+// a firewall is ever read.
+//
+// Only a difference between two hosts counts, since nothing else tells an intended rule from a mistake. The result is a
+// [Report], which all balancers get, and of which package readiness takes one fact.
+//
+//	trial.go     which probes decide about one port, and what their outcomes mean
+//	sources.go   whose addresses the probes bear
+//	record.go    when a difference is believed
+//	tracker.go   when a port is tried; round.go tries it
+//	traffic.go   what real clients get meanwhile
+//	report.go    what follows for each balancer
+//	yield.go     when the active gives the VIPs up
+//
+// These files are pure, and see the hosts through [Host]. [Kernel] is the host of this process, and [Tester] runs the
+// rounds and carries the requests between keepers.
+package reach

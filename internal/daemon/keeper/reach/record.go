@@ -1,0 +1,159 @@
+package reach
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
+const (
+	// confirmTime is how long a difference must last. A firewall may drop everything for some seconds of its reload.
+	confirmTime = 10 * time.Second
+	// confirmTrials is how many trials in a row must show it. A client's address is used seldom, so it needs fewer.
+	confirmTrials, confirmTrialsOfClient = 4, 2
+	// maxLapses bounds how much longer that takes after differences that did not last.
+	maxLapses = 12
+	// maxMisses is how many rounds in a row must end without a comparison until the last result is given up.
+	maxMisses = 3
+	// restTime is the pause between probes that a healthy firewall is known to drop, and perhaps logs.
+	restTime = 10 * time.Minute
+)
+
+var origins = []status.Origin{status.FromOutside, status.FromSubnet, status.FromClient}
+
+// check is what the trials of one origin have shown.
+type check struct {
+	origin    status.Origin
+	result    result
+	source    netip.Addr
+	since     time.Time // of the first trial with this result
+	trials    int       // how many have had it
+	confirmed bool
+	misses    int
+	lapses    int // differences that have ended unconfirmed, as under a rule that fits only some sources
+	lapsedAt  time.Time
+	fullAt    time.Time // of the last trial that took no shortcut
+}
+
+func (c *check) add(now time.Time, t *trial) {
+	if t.result == lost || t.result == failed || t.result == notServed {
+		if c.misses++; c.misses < maxMisses {
+			return
+		}
+	} else {
+		c.misses = 0
+	}
+	if now.Sub(c.lapsedAt) > restTime {
+		c.lapses = 0
+	}
+	if t.result != c.result {
+		if c.result.differs() && !c.confirmed {
+			c.lapses, c.lapsedAt = min(c.lapses+1, maxLapses), now
+		}
+		c.result, c.since, c.trials, c.confirmed = t.result, now, 0, false
+	}
+	c.source = t.source
+	c.trials++
+	enough := c.trials >= confirmTrials+2*c.lapses || c.origin == status.FromClient && c.trials >= confirmTrialsOfClient
+	c.confirmed = c.confirmed || enough && now.Sub(c.since) >= confirmTime
+	if !t.ownFirst {
+		c.fullAt = now
+	}
+}
+
+// record is what is known of one port, at the active balancer and one spare. Only if it is not open from outside are the
+// other origins tried, whose addresses real machines may have.
+type record struct {
+	outside, subnet, client check
+
+	network netip.Prefix // the VIP's subnet
+	mode    Mode
+	triedAt time.Time
+}
+
+func newRecord() *record {
+	return &record{outside: check{origin: status.FromOutside}, subnet: check{origin: status.FromSubnet}, client: check{origin: status.FromClient}}
+}
+
+func (r *record) checks() [3]*check { return [...]*check{&r.outside, &r.subnet, &r.client} }
+
+func (r *record) check(o status.Origin) *check {
+	switch o {
+	case status.FromOutside:
+		return &r.outside
+	case status.FromSubnet:
+		return &r.subnet
+	}
+	return &r.client
+}
+
+// standIn returns the check whose made-up source stands for a client.
+func (r *record) standIn(client netip.Addr) *check {
+	if r.network.Contains(client) {
+		return &r.subnet
+	}
+	return &r.outside
+}
+
+// tellingClient returns the first of some clients whose probe would tell more than a made-up source; invalid if there is
+// none. Where the port is open to all of its kind, it would only show that this one client is banned.
+func (r *record) tellingClient(clients ...netip.Addr) netip.Addr {
+	for _, a := range clients {
+		if a.IsValid() && !r.standIn(a).result.isOpen() {
+			return a
+		}
+	}
+	return netip.Addr{}
+}
+
+// needsMore reports whether the probes from outside leave open what real clients get.
+func (r *record) needsMore() bool {
+	return r.outside.result.compared() && !r.outside.result.isOpen() || r.outside.result >= needsVIP
+}
+
+// dropping returns the check by which one of the two balancers fails, or nil. A made-up source does not count against a
+// spare that lets a real client of its kind pass: its firewall may drop just the reserved networks.
+func (r *record) dropping(who result) (found *check) {
+	for _, c := range r.checks() {
+		excused := who == spareDrops && r.client.result.isOpen() && c == r.standIn(r.client.source)
+		if c.result == who && !excused && (found == nil || c.confirmed && !found.confirmed) {
+			found = c
+		}
+	}
+	return found
+}
+
+// summary returns the result that describes the port if neither balancer fails.
+func (r *record) summary() result {
+	all := r.outside.result
+	for _, c := range r.checks() {
+		switch {
+		case c.result.isOpen():
+			return c.result
+		case c.result != untried && !c.result.compared():
+			all = c.result
+		}
+	}
+	return all
+}
+
+// pause returns how soon the port should be tried again.
+func (r *record) pause() time.Duration {
+	pause := Interval
+	for _, c := range r.checks() {
+		switch fails := c == r.dropping(spareDrops) || c == r.dropping(activeDrops); {
+		case fails && !c.confirmed, c.misses > 0 && c.misses < maxMisses:
+			return retryInterval
+		case fails:
+			pause = blockedInterval
+		}
+	}
+	return pause
+}
+
+// rests reports whether a check can be left out for now, since its probes would only fill a firewall's log.
+func (r *record) rests(now time.Time, c *check) bool {
+	covered := c.result == closed && r.summary().isOpen() && r.pause() == Interval
+	return (covered || c.result == needsVIP) && c.confirmed && now.Sub(c.fullAt) < restTime
+}

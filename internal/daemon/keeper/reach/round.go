@@ -1,0 +1,161 @@
+package reach
+
+import (
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
+// round tries some ports at the active balancer and one spare.
+type round struct {
+	*Tracker
+	*comparison
+	now   time.Time
+	spare Host
+	inUse func() map[netip.Addr]bool
+}
+
+func (r *round) run(ctx context.Context, ports []status.Port) {
+	r.inUse = sync.OnceValue(r.own.InUse)
+	maps.DeleteFunc(r.lentAt, func(_ netip.Addr, at time.Time) bool { return r.now.Sub(at) >= Interval })
+	// Where a firewall limits the rate of packets, the same ports must not always come last.
+	r.sources.rand.Shuffle(len(ports), func(i, j int) { ports[i], ports[j] = ports[j], ports[i] })
+	blanks := r.prepare(ctx, ports)
+	for _, origin := range origins {
+		var trials []*trial
+		for _, blank := range blanks {
+			if t := r.plan(blank, origin); t != nil {
+				trials = append(trials, t)
+			}
+		}
+		r.conduct(ctx, trials)
+		r.conduct(ctx, r.doubtful(trials))
+		for _, t := range trials {
+			c := r.records[t.port].check(origin)
+			c.add(r.now, t)
+			c.confirmed = c.confirmed || c.result == activeDrops && r.term.inherits(t.port, origin)
+		}
+	}
+}
+
+// prepare sets both traps, and returns a trial without a source for each port.
+func (r *round) prepare(ctx context.Context, ports []status.Port) (blanks []trial) {
+	var active, spare []Endpoint
+	if active, r.err = r.own.Prepare(ctx, ports); r.err == nil {
+		spare, r.err = r.spare.Prepare(ctx, ports)
+	}
+	for i, p := range ports {
+		t, rec := trial{port: p}, r.records[p]
+		if rec.triedAt = r.now; r.err == nil {
+			t.active, t.spare = active[i], spare[i]
+			rec.network, rec.mode = t.active.Own, t.active.Mode
+		}
+		blanks = append(blanks, t)
+	}
+	return blanks
+}
+
+// plan returns the trial of a port from one origin; nil if none is due.
+func (r *round) plan(t trial, origin status.Origin) *trial {
+	rec := r.records[t.port]
+	c, traffic := rec.check(origin), r.term.traffic.ports[t.port]
+	t.origin, t.source, t.ownFirst = origin, c.source, c.result == openAtOwnAddress && r.now.Sub(c.fullAt) < restTime
+	switch {
+	case origin != status.FromOutside && !rec.needsMore():
+		t.source = netip.Addr{}
+	case origin == status.FromClient:
+		if a := traffic.client; a == t.spare.Own.Addr() || a == t.port.Addr.Addr() { // a host drops packets from its own addresses
+			traffic.client = netip.Addr{}
+		}
+		t.source = rec.tellingClient(traffic.client, c.source)
+		t.spareOnly = !traffic.turnsAway && c.result != activeDrops && c.result != closed
+	default:
+		t.source = r.draw(&t)
+	}
+	switch _, lent := r.lentAt[t.source]; {
+	case !t.source.IsValid():
+		*c = check{origin: origin}
+		return nil
+	case lent || rec.rests(r.now, c):
+		return nil
+	case origin == status.FromClient:
+		r.lentAt[t.source] = r.now
+	}
+	return &t
+}
+
+// draw returns a made-up source other than the trial's present one; invalid if there is none.
+func (r *round) draw(t *trial) netip.Addr {
+	if t.origin == status.FromOutside {
+		return r.sources.outside(t.port.Addr.Addr())
+	}
+	return r.sources.unused(r.records[t.port].network, func(a netip.Addr) bool { return a == t.source || a == t.spare.Own.Addr() || r.inUse()[a] })
+}
+
+// doubtful gives another source to the trials that speak for a new difference, or against a confirmed one, and returns them.
+// A rule may have singled out the first source.
+func (r *round) doubtful(trials []*trial) (again []*trial) {
+	for _, t := range trials {
+		c := r.records[t.port].check(t.origin)
+		doubt := t.result.differs()
+		if c.confirmed && c.result.differs() {
+			doubt = t.result != c.result
+		}
+		if !doubt || t.origin == status.FromClient {
+			continue
+		}
+		if source := r.draw(t); source.IsValid() {
+			t.source = source
+			again = append(again, t)
+		}
+	}
+	return again
+}
+
+// conduct sends probes until each trial has its result.
+func (r *round) conduct(ctx context.Context, trials []*trial) {
+	ports := make(map[*trial][]uint16)
+	for _, t := range trials {
+		t.outcomes = make(map[step]Outcome)
+		// A host tells probes apart by their source. Both hosts get the same for the VIP, so they choose the same backend.
+		vip, own := r.sources.nextPort(), r.sources.nextPort()
+		ports[t] = []uint16{spareVIP: vip, activeVIP: vip, spareOwn: own, activeOwn: own, spareDecoy: r.sources.nextPort(), spareState: r.sources.nextPort()}
+	}
+	unfinished := slices.Clone(trials)
+	for atActive := false; r.err == nil && len(unfinished) > 0; atActive = !atActive {
+		var probes []Probe
+		var waiting []*trial
+		for _, t := range unfinished {
+			if s := t.next(); s != done && s.atActive() == atActive {
+				probes, waiting = append(probes, t.probe(s, ports[t][s])), append(waiting, t)
+			}
+		}
+		for i, outcome := range r.exchange(ctx, probes, atActive) {
+			waiting[i].outcomes[waiting[i].next()] = outcome
+		}
+		unfinished = slices.DeleteFunc(unfinished, func(t *trial) bool { return t.next() == done })
+	}
+	for _, t := range unfinished {
+		t.result = failed
+	}
+}
+
+// exchange sends probes from one host to the other. If it fails, it sets r.err and returns nothing.
+func (r *round) exchange(ctx context.Context, probes []Probe, atActive bool) (outcomes []Outcome) {
+	if len(probes) == 0 {
+		return nil
+	}
+	from, to := Host(r.own), r.spare
+	if atActive {
+		from, to = to, from
+	}
+	if r.err = from.Send(ctx, probes); r.err == nil {
+		outcomes, r.err = to.Collect(ctx, probes)
+	}
+	return outcomes
+}

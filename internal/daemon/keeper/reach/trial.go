@@ -1,0 +1,169 @@
+package reach
+
+import (
+	"net/netip"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
+// result compares the active balancer with one spare, for one port and one source.
+type result uint8
+
+const (
+	untried          result = iota
+	open                    // at both
+	openAtOwnAddress        // at both, as far as the spare's own address shows it
+	closed                  // at both
+	spareDrops
+	activeDrops
+
+	// These say why there is no comparison.
+	lost
+	failed
+	notServed
+	apart
+	needsVIP
+	needsRoutes
+	otherPaths
+)
+
+var whyUntested = map[result]string{
+	untried:     status.NoProbesYet,
+	lost:        "the probes do not arrive; the network may filter source addresses, or a host is overloaded",
+	failed:      "a balancer could not send or receive probes",
+	notServed:   "the balancers do not have the same frontends and backends",
+	apart:       "the balancers have no subnet in common",
+	needsVIP:    "the spare's firewall has rules that apply only while it has the VIP",
+	needsRoutes: "the spare gets some of its routes only with the VIP",
+	otherPaths:  "a backend runs on a balancer's host, so only real clients show a difference",
+}
+
+func (r result) isOpen() bool   { return r == open || r == openAtOwnAddress }
+func (r result) differs() bool  { return r == spareDrops || r == activeDrops }
+func (r result) compared() bool { return r != untried && r < lost }
+
+// step is one probe of a trial.
+type step uint8
+
+const (
+	done       step = iota
+	spareVIP        // the client's packet
+	spareOwn        // the same, to the host's own address
+	spareDecoy      // the same, to an address that no host has
+	spareState      // the active's own packet to the VIP, at the port of the keepers
+	activeVIP       // as spareVIP
+	activeOwn       // as spareOwn
+)
+
+func (s step) atActive() bool { return s >= activeVIP }
+
+// trial finds one result with as few probes as it can. Each probe that a firewall drops may be a line in its log.
+type trial struct {
+	port          status.Port
+	origin        status.Origin
+	source        netip.Addr
+	active, spare Endpoint
+
+	ownFirst  bool // the last result was openAtOwnAddress, so look only whether that still holds
+	spareOnly bool // the source is a client that the active serves, and must not use up that client's limits there
+
+	outcomes map[step]Outcome
+	result   result
+}
+
+// next returns the next probe. If that is done, t.result is set.
+func (t *trial) next() (missing step) {
+	anyLost := false
+	t.result = t.judge(func(s step) bool {
+		outcome, known := t.outcomes[s]
+		if !known && missing == done {
+			missing = s
+		}
+		anyLost = anyLost || known && outcome != Passed && outcome != Dropped
+		return outcome == Passed
+	})
+	if anyLost {
+		t.result = lost
+		return done
+	}
+	return missing
+}
+
+func (t *trial) judge(passes func(step) bool) result {
+	switch {
+	case t.active.Mode == "" || t.spare.Mode == "":
+		return notServed
+	case !t.active.Own.Contains(t.spare.Own.Addr()):
+		return apart
+	}
+	switch r := t.compare(passes); {
+	case r == spareDrops && t.spare.LacksRoutes && (t.spare.Mode == NAT || !t.spare.Own.Contains(t.source)):
+		return needsRoutes
+	case r.differs() && t.origin != status.FromClient && (t.active.HasBackend || t.spare.HasBackend):
+		return otherPaths
+	default:
+		return r
+	}
+}
+
+func (t *trial) compare(passes func(step) bool) result {
+	switch {
+	case t.ownFirst && passes(spareOwn) && (t.spareOnly || passes(activeVIP)):
+		return openAtOwnAddress
+	case passes(spareVIP):
+		if t.spareOnly || passes(activeVIP) {
+			return open
+		}
+		return activeDrops
+	case !t.spare.HasVIP && t.spare.Mode == Proxy:
+		return t.compareWithoutVIP(passes)
+	case passes(activeVIP):
+		return spareDrops
+	}
+	return closed
+}
+
+// compareWithoutVIP goes on after a spare has dropped the probe for a VIP that it does not have. That may be the only
+// reason: ufw, for one, drops all packets for addresses of other hosts. Giving it the VIP for a moment would break the
+// connections that its own programs have with the VIP. So further probes tell the two cases apart.
+func (t *trial) compareWithoutVIP(passes func(step) bool) result {
+	switch {
+	case !passes(spareOwn):
+		if !passes(activeVIP) {
+			return closed
+		}
+		if passes(activeOwn) || passes(spareState) {
+			return spareDrops
+		}
+		return needsVIP // the port may be open for the VIP alone
+	case passes(spareDecoy): // so a rule names the VIP
+		if passes(activeVIP) {
+			return spareDrops
+		}
+		return closed
+	case passes(spareState): // the port is open for its own address, or for each one that it has
+		return needsVIP
+	case t.spareOnly || passes(activeVIP):
+		return openAtOwnAddress
+	case passes(activeOwn): // a rule of the active names the VIP, and the spare may have it, too
+		return needsVIP
+	}
+	return activeDrops
+}
+
+// probe returns the packet of a step.
+func (t *trial) probe(s step, sourcePort uint16) Probe {
+	at, from, to := t.spare, t.source, t.port.Addr
+	if s.atActive() {
+		at = t.active
+	}
+	switch s {
+	case spareOwn, activeOwn:
+		to = netip.AddrPortFrom(at.Own.Addr(), to.Port())
+	case spareDecoy:
+		to = netip.AddrPortFrom(decoy(to.Addr()), to.Port())
+	case spareState:
+		from, to = t.active.Own.Addr(), netip.AddrPortFrom(to.Addr(), at.StatePort)
+	}
+	return Probe{Port: t.port, Origin: t.origin, From: netip.AddrPortFrom(from, sourcePort), To: to, MAC: at.MAC}
+}

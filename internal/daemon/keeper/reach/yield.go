@@ -1,0 +1,74 @@
+package reach
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
+// whyStay says why an active with blocked ports keeps the VIPs; "" if it should hand them over.
+func (t *Tracker) whyStay(now time.Time, report Report) string {
+	var blocked, stopped []status.Port // at the active, and not at a spare that passes all else
+	better := false
+	for _, spare := range report.Nodes[1:] {
+		if spare.Blocked+spare.Suspect+spare.Untested > 0 {
+			continue
+		}
+		for p, r := range t.term.spares[spare.Node].records {
+			c := r.dropping(activeDrops)
+			if better = better || c != nil; c == nil || !c.confirmed || c.origin == status.FromClient {
+				continue
+			}
+			nothingToLose := report.Nodes[0].Open == 0 && !r.summary().isOpen()
+			if blocked = append(blocked, p); t.hasStopped(p, r) || nothingToLose {
+				stopped = append(stopped, p)
+			}
+		}
+	}
+	switch traffic := &t.term.traffic; {
+	case !better:
+		return "no other balancer is known to pass all that it does"
+	case len(blocked) == 0:
+		return "that client may be banned there"
+	case len(stopped) == 0:
+		return "it has never let them pass, which may be intended"
+	case !slices.ContainsFunc(stopped, func(p status.Port) bool { return traffic.idle(now, p) }):
+		return "other new clients may still get through"
+	case now.Sub(traffic.floodedAt) < confirmTime:
+		return "it drops many other packets, too, and such a flood would follow the VIP"
+	case t.holdoff.active:
+		return "it has handed over for such a fault before, and that has not helped for long"
+	}
+	return ""
+}
+
+// holdoff keeps the VIPs from going to and fro, as they would if a fault followed them. A balancer that has handed over does
+// so again only after an active one has had no blocked port for some time. That time doubles with each handover of a day.
+type holdoff struct {
+	active       bool
+	needs        time.Duration
+	yieldedAt    time.Time
+	healthySince time.Time // zero: the last report was not healthy
+}
+
+const minHoldoff, maxHoldoff, holdoffMemory = Interval, time.Hour, 24 * time.Hour
+
+func (h *holdoff) yielded(now time.Time) {
+	needs := min(2*h.needs, maxHoldoff)
+	if now.Sub(h.yieldedAt) > holdoffMemory {
+		needs = minHoldoff
+	}
+	*h = holdoff{active: true, needs: needs, yieldedAt: now}
+}
+
+func (h *holdoff) observe(now time.Time, r Report) {
+	switch n := r.Of(r.Active); {
+	case n.Open == 0 || n.Blocked+n.Suspect > 0:
+		h.healthySince = time.Time{}
+	case h.healthySince.IsZero():
+		h.healthySince = now
+	case now.Sub(h.healthySince) >= h.needs:
+		h.active = false
+	}
+}
