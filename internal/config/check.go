@@ -127,7 +127,7 @@ func level(t text) (l slog.Level) {
 }
 
 func (c *checker) cluster(raw *rawCluster) Cluster {
-	cl := Cluster{AdvertPort: uint16(raw.AdvertPort.V), AdvertInterval: raw.AdvertInterval.V, Apply: c.apply(raw)}
+	cl := Cluster{AdvertPort: uint16(raw.AdvertPort.V), AdvertInterval: raw.AdvertInterval.V, Apply: c.apply(raw), NoProbes: !raw.ProbeFrontends.V}
 	cl.Join = c.seeds(raw.Join)
 	cl.Gossip, _ = c.listen(raw.Gossip)
 	cl.GossipKeys = c.keyFile(raw.GossipKeyFile)

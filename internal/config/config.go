@@ -92,6 +92,7 @@ type Cluster struct {
 	AdvertInterval time.Duration  // 5 ms to 10 s, default 20 ms
 	Apply          bool           // this balancer takes part in 'tandem apply'
 	Voters         Voters         // with policy "safety", at least three
+	NoProbes       bool           `json:",omitempty"` // probe_frontends is false; older versions must get the same digest without it
 }
 
 // VIP is one address that the active balancer of its group holds.

@@ -67,6 +67,7 @@ type rawCluster struct {
 	AdvertInterval  duration `toml:"advert_interval" default:"20ms" min:"5ms" max:"10s"`
 	Policy          text     `toml:"policy" default:"availability" oneof:"availability,safety"`
 	Voters          list     `toml:"voters" max:"15"`
+	ProbeFrontends  boolean  `toml:"probe_frontends" default:"true" reload:"live"`
 	Apply           boolean  `toml:"apply" default:"false" reload:"live"`
 }
 

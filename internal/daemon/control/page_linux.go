@@ -89,6 +89,7 @@ func (p *Process) pageData() []byte {
 	p.views.markViewed(time.Now())
 	c := p.clusterView()
 	states, handovers := map[string]map[string]string{}, map[string]map[string][]status.SelfTest{}
+	ports := map[string]map[string]string{}
 	for _, v := range c.Nodes {
 		if v.Status == nil {
 			continue
@@ -100,9 +101,10 @@ func (p *Process) pageData() []byte {
 		if !v.Fresh() {
 			continue
 		}
-		handovers[v.Node] = map[string][]status.SelfTest{}
+		handovers[v.Node], ports[v.Node] = map[string][]status.SelfTest{}, map[string]string{}
 		for _, g := range v.Status.Groups {
 			handovers[v.Node][g.Name] = diagnose.Handovers(c, v, g)
+			ports[v.Node][g.Name] = g.Reach.Of(v.Node).Summary()
 		}
 	}
 	b, err := json.Marshal(struct {
@@ -111,7 +113,8 @@ func (p *Process) pageData() []byte {
 		Exposure  []diagnose.Trouble                      `json:"exposure,omitempty"`
 		States    map[string]map[string]string            `json:"states"`    // by balancer and group
 		Handovers map[string]map[string][]status.SelfTest `json:"handovers"` // likewise
-	}{c, diagnose.Of(c), diagnose.Exposure(c), states, handovers})
+		Ports     map[string]map[string]string            `json:"ports"`     // likewise
+	}{c, diagnose.Of(c), diagnose.Exposure(c), states, handovers, ports})
 	if err != nil {
 		p.log.Error("the status page cannot be shown", "err", err)
 	}

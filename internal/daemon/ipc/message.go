@@ -229,7 +229,9 @@ type KeeperState struct {
 	Applied *status.Applied `json:"applied,omitempty"` // nil: it does not take part in 'tandem apply'
 
 	Gaps []status.Gap `json:"gaps,omitempty"`
-	File *status.File `json:"file,omitempty"` // see [CheckFile]
+	// ForeignListeners are other programs on the ports of frontends.
+	ForeignListeners []status.ForeignListener `json:"foreign_listeners,omitempty"`
+	File             *status.File             `json:"file,omitempty"` // see [CheckFile]
 }
 
 // Cluster is what the keeper needs from gossip: the addresses for adverts to the other balancers, and whether each seed

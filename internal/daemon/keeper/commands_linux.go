@@ -3,6 +3,7 @@ package keeper
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -47,9 +48,12 @@ func (os commands) done(g *group, a election.HandedOver, compared func(g *group,
 		o.failed = join(o.failed, prefix+g.explainRefusal(strings.ToValidUTF8(a.Err, "")))
 		if a.NeedsForce() {
 			o.remedy = "give all balancers the same configuration ('tandem status' names the differences), or move the clients anyway with --force"
+			if slices.ContainsFunc(g.reachReport(time.Now()).Nodes, func(n status.Reach) bool { return len(n.Drops) > 0 }) {
+				o.remedy = "open that port in its firewall, or move the clients anyway with --force"
+			}
 		}
 	} else {
-		o.result = join(o.result, prefix+a.To+" is active"+g.fateOfConnections(a)+g.fateOfClients(a, o.forced, compared))
+		o.result = join(o.result, prefix+a.To+" is active"+g.fateOfConnections(a)+g.fateOfClients(a, o.forced, compared)+g.fateOfPorts(a.To))
 	}
 	if o.pendingGroups > 0 {
 		return nil
@@ -118,6 +122,17 @@ func (g *group) fateOfClients(a election.HandedOver, forced bool, compared func(
 		return "; what the two serve was not compared, since " + other + " does not tell"
 	case forced && g.machine.Status().Reason.Node != a.To: // only the former active knows what the new one lacks
 		return "; it was forced, so see 'tandem status' for what is not served"
+	}
+	return ""
+}
+
+// fateOfPorts says if clients do not get through the host of the new active, or may not.
+func (g *group) fateOfPorts(to string) string {
+	switch r := g.reachReport(time.Now()).Of(to); {
+	case len(r.Drops) > 0:
+		return "; but " + to + " " + r.Dropping()
+	case r.WhyUntested != "":
+		return "; whether clients can reach it is not tested"
 	}
 	return ""
 }

@@ -13,6 +13,7 @@
 //
 //	package peers       adverts, sessions and state channels with other keepers
 //	package readiness   decides whether this balancer can serve
+//	package reach       tests whether clients would get through the host of each balancer
 //	package supervise   owns the proxies, control and the runners of hooks
 //	package reload      reads the configuration, and makes all processes use a new one
 //	package children    starts and ends processes, takes their rights away
@@ -23,6 +24,7 @@
 //	speaker             the process that announces the VIPs to routers
 //	tracks              runs the operator's checks of this host
 //	backendLinks        watches the interfaces that lead to backends
+//	foreignListeners    finds other programs on the ports of the frontends
 //	voting              asks for votes and casts this node's own, with policy "safety"
 //	rehearsals          disturb this host for 'tandem rehearse'
 //	systemdNotifier     reports this balancer's state to systemd

@@ -79,6 +79,7 @@ type group struct {
 	hadClients bool                             // connections to the VIPs may be left here, and their clients have not been told
 
 	readiness      groupReadiness
+	reach          reachability
 	vrrp           virtualRouters
 	routes         vipRoutes
 	forwarding     forwarding
@@ -160,6 +161,7 @@ func openGroup(cfg groupConfig, boot uint64, now time.Time, log *slog.Logger) (*
 func (g *group) configure(cfg groupConfig) {
 	g.forwarding.cfg, g.layer4.services = cfg.forward, cfg.services
 	g.layer4.nat, g.layer4.ownUDP = cfg.nat, cfg.ownUDP
+	g.reach.fixed, g.reach.off = cfg.reach, cfg.noProbes
 	g.planLayer4()
 	g.routes.configure(cfg.routes)
 	g.vrrp.configure(cfg.vrrp, cfg.election)
@@ -215,6 +217,7 @@ func (g *group) run(ctx context.Context, p *peers.Peers, emit func(event)) error
 	eg.Go(func() error { g.layer4.probe.run(ctx); return nil })
 	eg.Go(func() error { g.conntrackSync.run(ctx, g.name, p.Channel); return nil })
 	eg.Go(func() error { g.layer4.translator.Run(ctx); return nil })
+	eg.Go(func() error { g.reach.tester.Run(ctx); return nil })
 	if !g.movedByHook { // otherwise nothing is ever forwarded
 		eg.Go(func() error { return g.selfTester.run(ctx, p, emit) })
 		eg.Go(func() error { return g.selfTester.reflect(ctx, p) })

@@ -11,6 +11,7 @@ import (
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/reach"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/dsr"
@@ -35,6 +36,9 @@ type groupConfig struct {
 	services []dsr.Service // frontends whose packets go to backends without the proxy
 	nat      []nat.Service // those whose addresses are translated
 	ownUDP   []uint16
+
+	reach    reach.Config
+	noProbes bool
 
 	hook        []string      // the program that moves the VIPs; nil: none
 	hookTimeout time.Duration // for each claim or release by that program
@@ -94,6 +98,7 @@ func groupConfigs(c *config.Config) []groupConfig {
 	}
 	for i := range out {
 		out[i].vips, out[i].nat, out[i].ownUDP = vips, natServicesOf(c, out[i].vip.Addrs), datagramPortsOf(c)
+		out[i].reach, out[i].noProbes = reachConfigOf(c), c.Cluster.NoProbes
 	}
 	return out
 }

@@ -129,6 +129,7 @@ func (k *Keeper) build(version string, loops int, level *slog.LevelVar) error {
 			return err
 		}
 		k.closers = append(k.closers, l.nudges.Close)
+		k.openBlackout()
 	}
 	if g := l.discoveryGroup(); g != nil {
 		if err := l.peers.JoinSegment(g.iface.current().Name, g.iface.current().Addr.Addr()); err != nil {
@@ -141,6 +142,7 @@ func (k *Keeper) build(version string, loops int, level *slog.LevelVar) error {
 		return err
 	}
 	l.connect()
+	k.openTesters()
 	l.reloads = l.newReloader(k.first, version, level)
 	return nil
 }
@@ -432,8 +434,9 @@ func ReleaseAll(ctx context.Context, socket string, vips ...netip.Addr) (did []s
 	routes, routesErr := removeLeftRoutes()
 	translating, natErr := removeLeftNATTables()
 	forwarding, tablesErr := removeLeftTables()
+	probing, probesErr := removeLeftProbeTables()
 	did, err = vip.ReleaseAll(ctx, vips...)
-	return slices.Concat(routes, translating, forwarding, did), errors.Join(routesErr, natErr, tablesErr, err)
+	return slices.Concat(routes, translating, forwarding, probing, did), errors.Join(routesErr, natErr, tablesErr, probesErr, err)
 }
 
 // listenAdmin makes the admin socket for the control process, which lacks the rights to do so.

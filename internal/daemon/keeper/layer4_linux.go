@@ -41,6 +41,7 @@ func (g *group) planLayer4() {
 	}
 	g.forwarding.planner.SetDirect(direct)
 	g.forwarding.planner.SetNAT(g.natPlan())
+	g.reach.stale = true
 	g.layer4.probe.set(g.iface.current(), g.layer4.services, backends)
 }
 

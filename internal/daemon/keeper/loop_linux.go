@@ -12,6 +12,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/reach"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/reload"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
@@ -43,6 +44,7 @@ type node struct {
 	interval time.Duration // of adverts
 	since    time.Time     // when this keeper was started
 	nudges   *vip.Nudges   // to and from peers, when adverts are missing
+	blackout blackout
 	log      *slog.Logger
 
 	notServing string    // why this node cannot serve its first group
@@ -83,6 +85,8 @@ type loop struct {
 	poolViews    poolViews
 	voting       voting
 	leftovers    leftovers
+
+	foreignListeners foreignListeners
 
 	pauses alarm.Pauses
 
@@ -247,6 +251,13 @@ func (l *loop) handle(ev event) {
 	case selfTestDone:
 		l.changed = true
 		l.step(ev.g, election.Lossless{To: ev.node, OK: ev.why == "", Reason: ev.why})
+	case reachReported:
+		ev.g.reachReported(ev.report)
+		l.reportUnsuited(ev.g)
+	case reachRefreshed:
+		ev()
+	case listenersScanned:
+		l.listenersScanned(ev)
 	case planApplied:
 		l.changed = true
 		ev.g.forwarding.planner.Applied(ev.result)
@@ -443,6 +454,7 @@ func (l *loop) reconcile(now time.Time) {
 		g.keepHeld(now)
 		g.reportAdopted()
 		g.reconcileConntrackSync()
+		g.reconcileReach()
 		g.segment.observe(now)
 	}
 	for _, g := range l.groups {
@@ -456,6 +468,7 @@ func (l *loop) reconcile(now time.Time) {
 	l.serving.setLease(l.leaseEnd())
 	l.reconcileReadiness(now)
 	l.sendOffer(now)
+	l.reconcileListeners(now)
 	l.reconcilePoolViews(now)
 	for _, g := range l.groups {
 		l.reconcileForwarding(g, now)
@@ -567,6 +580,8 @@ func (l *loop) handleBulk(from peers.ID, t peers.Message) error {
 		case g.name != t.Group:
 		case t.Probe != nil:
 			g.selfTester.handleProbe(from, *t.Probe)
+		case t.Reach != nil:
+			g.reach.tester.Receive(reach.Peer{Node: from.Node, Boot: from.Boot}, t.Reach)
 		case t.Copies != nil:
 			g.conntrackSync.runner.Receive(from.Node, t.Copies)
 		default:

@@ -66,9 +66,9 @@ func (l *loop) childMessage(ev children.Message) {
 	case *ipc.Cluster:
 		l.handleCluster(m)
 	case *ipc.HandOver:
-		l.handOver(m)
+		l.afterProbes(func() { l.handOver(m) })
 	case *ipc.Maintain:
-		l.maintain(m)
+		l.afterProbes(func() { l.maintain(m) })
 	case *ipc.Fault:
 		l.rehearsals.inject(m, l.withoutSpare(time.Now()))
 	case *ipc.ReplaceProxy:

@@ -54,7 +54,8 @@ func (l *loop) reconcileReadiness(now time.Time) {
 			l.step(g, ev)
 		}
 		l.probeForPartner(g)
-		if own := (peers.Readiness{LivePools: v.LivePools, Reason: v.Reason, Empty: g.empty(), VRRPSources: g.vrrp.sources()}); own != r.sent || now.Sub(r.sentAt) >= readinessInterval {
+		own := peers.Readiness{LivePools: v.LivePools, Reason: v.Reason, Empty: g.empty(), VRRPSources: g.vrrp.sources(), Probes: g.whyNoProbes() == ""}
+		if own != r.sent || now.Sub(r.sentAt) >= readinessInterval {
 			r.sent, r.sentAt = own, now
 			l.peers.Broadcast(peers.Message{Group: g.name, Readiness: &own})
 		}
@@ -90,6 +91,7 @@ func (l *loop) factsOf(g *group, f readiness.Facts) readiness.Facts {
 	f.Active, f.ClaimFault = st.State == election.Active, cmp.Or(g.blocked(), l.voting.fenceFault(g))
 	f.Outdated, f.Copying, f.Partner = l.applier.outdated(), g.conntrackSync.joining, g.vrrp.master
 	f.Group, f.Needs = g.name, l.reloads.InEffect().Service.Needs
+	f.Blocked, f.AllBlocked = g.reachReport(time.Now()).Blocked(l.name, f.Active)
 	if !g.downAt.IsZero() {
 		f.DownInterface = ifi.Name
 	}

@@ -78,7 +78,8 @@ type peerMAC struct {
 func (s *segment) observe(now time.Time) {
 	g := s.g
 	s.reportHearing(now)
-	if !s.solicited.IsZero() && g.claimer.HeardOther(s.silentMAC(), s.solicited) {
+	g.node.blackout.observe(now, g.peers.HeardAt)
+	if !s.solicited.IsZero() && g.claimer.HeardOther(s.silentMAC(), s.solicited) && !g.node.blackout.explains(now, s.solicited, g.node.interval) {
 		s.solicited = time.Time{}
 		g.step(election.Received{At: now})
 	}

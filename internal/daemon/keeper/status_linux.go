@@ -51,7 +51,7 @@ func (l *loop) state(now time.Time) *ipc.KeeperState {
 		},
 	}
 	s.Tracks, s.ShortOfCPU, s.StateError = l.tracks.states(), proxy.ShortOfCPU, l.stateError
-	s.Gaps, s.File = l.gaps(), l.reloads.File()
+	s.Gaps, s.File, s.ForeignListeners = l.gaps(), l.reloads.File(), l.foreignListeners.lasting
 	s.Channels, _ = l.peers.Listeners()
 	s.Processes = append(s.Processes, l.supervisor.Processes()...)
 	if l.certifier.running {
@@ -73,7 +73,7 @@ func (l *loop) state(now time.Time) *ipc.KeeperState {
 		gs.VIPs, gs.Holding = slices.Concat(gs.VIPs, secondaries), slices.Concat(gs.Holding, held)
 		gs.CannotServe, gs.ForwardError = g.readiness.verdict.Reason, cmp.Or(g.forwarding.forwardError(), g.secondaryError())
 		gs.MissingRoutes, gs.Copies = g.routes.missing(), g.conntrackSync.state()
-		gs.Votes, gs.VRRP = l.voting.state(g, now), g.vrrp.state(now)
+		gs.Votes, gs.VRRP, gs.Reach = l.voting.state(g, now), g.vrrp.state(now), g.reachState(now)
 		if routes := g.forwarding.out.Routes.Routes; l.speaker != nil {
 			gs.Routes = &routes
 		}

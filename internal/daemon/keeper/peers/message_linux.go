@@ -46,6 +46,7 @@ const (
 	kindProbeRequest = 4 // self-test: request
 	kindProbeReply   = 5
 	kindProbeFailed  = 6
+	kindReach        = 7 // only for a peer with Readiness.Probes
 
 	flagLossy = 1 << 0 // flags of a message
 
@@ -72,6 +73,7 @@ type Message struct {
 	Pools     []byte     // the sender's ipc.PoolView by pool, as JSON; at most MaxPools bytes
 	Flows     []dsr.Flow // forwarded flows and their backends; at most MaxFlows
 	Copies    []byte     // connection tracking entries: a message of package ctsync
+	Reach     []byte     // a message of package reach; at most MaxReach bytes
 }
 
 // Probe is a question of a self-test, or its answer.
@@ -113,6 +115,9 @@ func appendMessage(b []byte, t Message) []byte {
 	if t.Clients != nil {
 		return append(appendText(append(b, kindClients), t.Group), t.Clients...)
 	}
+	if t.Reach != nil {
+		return append(appendText(append(b, kindReach), t.Group), t.Reach...)
+	}
 	if t.Probe != nil {
 		return t.Probe.append(b, t.Group)
 	}
@@ -147,6 +152,8 @@ func parseMessage(b []byte) (Message, error) {
 		t.Addrs = r.peerAddrs()
 	case kindProbeRequest, kindProbeReply, kindProbeFailed:
 		t.Probe = r.probe(what)
+	case kindReach:
+		t.Reach = r.bytes(len(r.b))
 	case kindClients:
 		t.Clients = r.bytes(len(r.b))
 		r.failed = r.failed || len(t.Clients) == 0
@@ -318,8 +325,8 @@ const (
 	layer4Version    = 1
 )
 
-// MaxPools bounds Message.Pools.
-const MaxPools = handover.MaxBatch
+// MaxPools bounds Message.Pools, and MaxReach bounds Message.Reach.
+const MaxPools, MaxReach = handover.MaxBatch, handover.MaxBatch
 
 // Readiness is what a balancer says of its own verdict (package readiness), beyond the fitness in its adverts.
 type Readiness struct {
@@ -328,20 +335,24 @@ type Readiness struct {
 	Empty     bool   // its host has no connection to the VIPs; false if it may have some, or is too old to say
 	// VRRPSources are the addresses from which it sends VRRP adverts, separated by spaces.
 	VRRPSources string
+	Probes      bool // it reads messages of package reach
 }
 
 // appendReadiness appends the encoded form: version 1 · group (length 1) · live pools 4 · reason (length 1) · empty 1 ·
-// VRRP sources (length 1). Fields at the end are left out while they are zero, and later versions may add more.
+// VRRP sources (length 1) · probes 1. Fields at the end are left out while they are zero, and later versions may add more.
 func appendReadiness(b []byte, group string, r *Readiness) []byte {
 	b = binary.BigEndian.AppendUint32(appendText(append(b, readinessVersion), group), uint32(r.LivePools))
 	b = appendText(b, r.Reason[:min(len(r.Reason), election.MaxText)])
 	if r.Empty {
 		b = append(b, 1)
-	} else if r.VRRPSources != "" {
+	} else if r.VRRPSources != "" || r.Probes {
 		b = append(b, 0)
 	}
-	if r.VRRPSources != "" {
+	if r.VRRPSources != "" || r.Probes {
 		b = appendText(b, r.VRRPSources[:min(len(r.VRRPSources), math.MaxUint8)])
+	}
+	if r.Probes {
+		b = append(b, 1)
 	}
 	return b
 }
@@ -354,6 +365,7 @@ func parseReadiness(b []byte) (Message, error) {
 	if len(r.b) > 0 {
 		ready.VRRPSources = r.text(math.MaxUint8)
 	}
+	ready.Probes = len(r.b) > 0 && r.byte() == 1
 	if r.failed || version != readinessVersion {
 		return Message{}, fmt.Errorf("%w: of readiness", ErrMalformed)
 	}

@@ -62,6 +62,8 @@ type Facts struct {
 	DownInterface   string     // the VIPs' interface, if it has no carrier; the election acts on that, and here it only explains
 	SilentInterface string     // the VIPs' interface, if hosts that should answer there do not
 	Unrouted        netip.Addr // a VIP that only BGP makes reachable, if there is no session for it
+	Blocked         string     // says which packets of clients its host drops, though they pass at another balancer
+	AllBlocked      bool       // that leaves it no port
 
 	Backends     Backends
 	LostLink     string // an interface that leads to backends, and is down
@@ -152,12 +154,16 @@ func (e *Evaluator) Evaluate(now time.Time, f Facts) Verdict {
 		v = Verdict{Fitness: Unreachable, Reason: "no host answers it on " + f.SilentInterface}
 	case f.Unrouted.IsValid():
 		v = Verdict{Fitness: Unreachable, Reason: fmt.Sprintf("it has no BGP session, and %v is in none of its subnets", f.Unrouted)}
+	case f.AllBlocked:
+		v = Verdict{Fitness: Unreachable, Reason: f.Blocked}
 	case f.LostLink != "":
 		v = Verdict{Fitness: NoBackend, Reason: fmt.Sprintf("its link to the backends, %s, is down", f.LostLink)}
 	case f.ForwardFault != "":
 		v = Verdict{Fitness: NoBackend, Reason: "it cannot forward packets to the backends: " + f.ForwardFault}
 	case lag != "":
 		v = Verdict{Fitness: NoBackend, Reason: lag}
+	case f.Blocked != "":
+		v = Verdict{Fitness: TracksFail, Reason: f.Blocked}
 	case f.Outdated != "" && !f.Active:
 		v = Verdict{Fitness: TracksFail, Reason: f.Outdated}
 	case f.Copying:

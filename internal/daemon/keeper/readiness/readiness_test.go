@@ -32,6 +32,8 @@ func TestVerdicts(t *testing.T) {
 		"no proxy":                {Facts{ProxyFault: "the proxy is starting", Active: true}, Unable, "the proxy is starting", true},
 		"no interface":            {Facts{ClaimFault: "no such interface"}, Unable, "no such interface", true},
 		"a dead port":             {Facts{SilentInterface: "eth0", Backends: healthy, Peers: fitPeer}, Unreachable, "on eth0", true},
+		"a blocked port":          {Facts{Blocked: "its host drops", Backends: healthy, Peers: fitPeer}, LastResort, "its host drops", true},
+		"all ports blocked":       {Facts{Blocked: "its host drops", AllBlocked: true, Backends: healthy}, Unreachable, "its host drops", false},
 		"no session":              {Facts{Unrouted: netip.MustParseAddr("203.0.113.7"), Peers: fitPeer}, Unreachable, "203.0.113.7", true},
 		"no session, and alone":   {Facts{Unrouted: netip.MustParseAddr("203.0.113.7")}, Unreachable, "no BGP session", false},
 		"the link to backends":    {Facts{Active: true, LostLink: "eth1", Backends: healthy, Peers: fitPeer}, NoBackend, "eth1, is down", true},
