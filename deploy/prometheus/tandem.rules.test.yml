@@ -123,6 +123,25 @@ tests:
           - exp_labels: {severity: warning, job: tandem, instance: lb2, group: default}
             exp_annotations: {summary: "lb2 does not hear the active's adverts, though it answers", action: "Look at the network and firewalls between the balancers: UDP on advert_port, both ways."}
 
+  - name: a firewall, and another program on a port
+    interval: 15s
+    input_series:
+      - {series: 'tandem_vip_ports{job="tandem",instance="lb1",group="default",result="closed"}', values: 1x10}
+      - {series: 'tandem_vip_ports{job="tandem",instance="lb2",group="default",result="blocked"}', values: 1x10}
+      - {series: 'tandem_foreign_listeners{job="tandem",instance="lb1"}', values: 1x10}
+      - {series: 'tandem_foreign_listeners{job="tandem",instance="lb2"}', values: 0x10}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: TandemPortBlocked
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tandem, instance: lb2, group: default, result: blocked}
+            exp_annotations: {summary: "lb2 drops packets of clients that another balancer lets pass", action: "Its firewall differs. tandem status names the port and the remedy."}
+      - eval_time: 2m
+        alertname: TandemPortShared
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tandem, instance: lb1}
+            exp_annotations: {summary: "Another program listens on the port of a frontend on lb1", action: "It gets clients in place of Tandem. tandem status names it."}
+
   - name: flapping, restarts, lateness, strangers, a full disk
     interval: 15s
     input_series:

@@ -116,6 +116,22 @@ groups:
           summary: "{{ $labels.instance }} is up to {{ $value | humanizeDuration }} late with its adverts"
           action: "The machine is too busy, and a takeover takes longer. Give the keeper CPU, or lengthen advert_interval."
 
+      - alert: TandemPortBlocked
+        expr: tandem_vip_ports{result="blocked"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} drops packets of clients that another balancer lets pass"
+          action: "Its firewall differs. tandem status names the port and the remedy."
+
+      - alert: TandemPortShared
+        expr: tandem_foreign_listeners > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Another program listens on the port of a frontend on {{ $labels.instance }}"
+          action: "It gets clients in place of Tandem. tandem status names it."
+
       - alert: TandemPathDegraded
         expr: tandem_vip_path_degraded == 1
         for: 30s

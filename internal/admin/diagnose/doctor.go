@@ -40,6 +40,8 @@ var kinds = map[string]struct{ bad, otherwise, why string }{
 	"nat-at-risk":             {Warning, Warning, `connections to frontends with mode = "nat" may fail`},
 	"nat-backend-unreachable": {Error, Error, "they get no answer"},
 	"nobody-active":           {Error, Error, "clients get no answer"},
+	"port-blocked":            {Error, Error, "a peer has sent it packets like those of clients, and they did not get through"},
+	"port-shared":             {Error, Note, "the kernel divides the clients among all programs that share a port"},
 	"router-elsewhere":        {Warning, Warning, "the other balancers get all of them"},
 	"router-untold":           {Error, Error, "clients behind it find the VIP only while another balancer announces it"},
 	"same-name":               {Error, Error, "gossip, commands and the status know only one of them"},
@@ -66,6 +68,7 @@ func Findings(c status.Cluster) []Finding {
 	for _, g := range own.Status.Groups {
 		d.group(g)
 		d.handovers(g)
+		d.reach(g)
 	}
 	for _, n := range own.Status.Neighbours {
 		if n.Up {
@@ -205,7 +208,7 @@ func (d *doctor) handovers(g status.Group) {
 	for _, t := range Handovers(d.c, d.own, g) {
 		switch {
 		case t.Lossless:
-			d.add("handover", Good, fmt.Sprintf("%s can be handed over to %s without loss%s", vipsOf(g), t.Peer, ExceptTunnels(d.c, g.Name)), "", "")
+			d.add("handover", Good, fmt.Sprintf("%s can be handed over to %s without loss%s", vipsOf(g), t.Peer, ExceptTunnels(d.c, g.Name)+IfReachable(d.c, g.Name, t.Peer)), "", "")
 		case slices.Contains(g.SelfTests, t): // otherwise the peer lacks something, which is a trouble of its own
 			d.add("self-test", Warning, fmt.Sprintf("%s cannot be handed over to %s without loss: %s", vipsOf(g), t.Peer, cmp.Or(t.Why, "the test failed")),
 				"packets that the new active balancer forwards do not reach the old one", "allow forged source addresses between them (hypervisors: MAC spoofing, forged transmits), turn LRO off, and put both on one segment")

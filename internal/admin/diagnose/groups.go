@@ -113,6 +113,7 @@ func (f *finder) spares(group, vips, active string) {
 	case len(obstacles) == 0:
 		f.add("no-spare", true, "start 'tandem lb' on a second machine", "No spare for %s: the next failure is an outage (there is no other balancer).", vips)
 	case f.lacksSpareVote(group) && !slices.ContainsFunc(obstacles, func(o obstacle) bool { return !o.votes }): // that is reported, and says more
+	case !slices.ContainsFunc(obstacles, func(o obstacle) bool { return !o.blocked }): // likewise
 	default:
 		f.add("no-spare", true, obstacles[0].do, "No spare for %s: the next failure is an outage (%s).", vips, clauses(obstacles))
 	}

@@ -154,7 +154,7 @@ func successorObstacle(c status.Cluster, group string, from status.NodeView, nod
 
 // rebootActive judges the active balancer, from which another one can take over.
 func rebootActive(c status.Cluster, v status.NodeView, g status.Group, to string) status.Reboot {
-	r := status.Reboot{Safe: status.RebootHandover, Why: fmt.Sprintf("It is active, and %s can take over%s.", to, lossOf(c, v, g, to)), First: "tandem handover"}
+	r := status.Reboot{Safe: status.RebootHandover, Why: fmt.Sprintf("It is active, and %s can take over%s.", to, lossOf(c, v, g, to)+IfReachable(c, g.Name, to)), First: "tandem handover"}
 	if len(c.Nodes) > 2 { // the election might choose another one, which has not been judged here
 		r.First += " --to " + to
 	}
@@ -224,7 +224,7 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 	)
 	a, _ := c.Find(active)
 	g, ag, votes := v.Group(group), a.Group(group), votesOf(c, group, active)
-	silent := g == nil || !v.Fresh()
+	silent, blocked := g == nil || !v.Fresh(), unreachable(c, group, active)
 	switch {
 	case silent && mayCarry(c, group, v, ag):
 		return no("ask on "+v.Node+" itself: tandem status", "%s is active, but %s has sent no status lately, and may still have connections.", active, v.Node)
@@ -234,6 +234,8 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 		return no(restoreVoters(c, votes), "Without the vote of %s, %s would have no majority and would give the VIP up.", v.Node, active)
 	case silent:
 		return status.Reboot{Safe: status.RebootYes, Why: fmt.Sprintf("It does not answer, and %s serves without it.", active)}
+	case blocked.why != "" && unreachable(c, group, v.Node).why == "":
+		return no(blocked.do, "%s is active, but does not get all clients: %s.", active, blocked.why)
 	case a.Fresh() && uncheckedWriter(a.Status) != "":
 		writer := uncheckedWriter(a.Status)
 		return no("tandem why "+quote(writer), "%s is active, but cannot check the present server %s. Alone, it would end that server's sessions.", active, writer)

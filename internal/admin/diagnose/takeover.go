@@ -17,9 +17,10 @@ func Alone(s *status.Status) status.Cluster {
 
 // obstacle is what keeps a balancer from holding the VIPs of a group. Its zero value means that nothing does.
 type obstacle struct {
-	why   string // a clause that begins with the name of the balancer
-	do    string
-	votes bool // it lacks only votes
+	why     string // a clause that begins with the name of the balancer
+	do      string
+	votes   bool // it lacks only votes
+	blocked bool // its host drops the packets of clients
 }
 
 // obstacleOf says why a balancer could not take the VIPs of a group now. Without a recent report its adverts count.
@@ -59,6 +60,9 @@ func obstacleOf(c status.Cluster, group, node string) obstacle {
 // for the reason why it has too few.
 func cannotServe(c status.Cluster, group, node, reason string) obstacle {
 	o := obstacle{why: node + " cannot serve: " + reason, do: findCause(node)}
+	if r := reachOf(c, group, node); r.Blocked > 0 && len(r.Drops) > 0 {
+		o.do, o.blocked = openPorts(r), true
+	}
 	if !strings.HasPrefix(reason, "it sees ") {
 		return o
 	}
@@ -266,7 +270,7 @@ func draining(c status.Cluster, group, node string) bool {
 // HasSuccessor reports whether the answering balancer could hand a group over to one that has finished its own drain.
 func HasSuccessor(c status.Cluster, group string) bool {
 	return slices.ContainsFunc(othersIn(c, group, c.Node), func(node string) bool {
-		return obstacleOf(c, group, node).why == "" && !draining(c, group, node)
+		return obstacleOf(c, group, node).why == "" && !draining(c, group, node) && len(reachOf(c, group, node).Drops) == 0
 	})
 }
 
@@ -286,6 +290,9 @@ func lacks(c status.Cluster, group string, from status.NodeView, node string) ob
 	}
 	if gap, found := from.Status.Config.GapOf(node, group); found {
 		return obstacle{why: gap.String(), do: sameFiles(c)}
+	}
+	if o := unreachable(c, group, node); o.why != "" {
+		return o
 	}
 	to, _ := c.Find(node)
 	if !to.Fresh() {

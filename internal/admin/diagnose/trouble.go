@@ -40,11 +40,13 @@ func Of(c status.Cluster) []Trouble {
 	f := &finder{c: c, all: []Trouble{}}
 	for _, name := range groupsOf(c) {
 		if !f.duplicateNames(name) {
+			f.blockedPorts(name)
 			f.group(name)
 		}
 		f.votes(name)
 		f.subnets(name)
 	}
+	f.sharedPorts()
 	f.nodes()
 	f.differences()
 	f.files()

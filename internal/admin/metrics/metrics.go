@@ -90,7 +90,7 @@ func labels(names ...string) []string { return names }
 
 // families returns all metrics, in the order of the document.
 func families() []family {
-	return slices.Concat(nodeFamilies, vipFamilies, voteFamilies, natFamilies, copyFamilies, electionFamilies, neighbourFamilies, consulFamilies, clusterFamilies, frontendFamilies, ruleFamilies, tlsFamilies, certificateFamilies, http2Families, compressionFamilies, poolFamilies, hookFamilies, configFamilies)
+	return slices.Concat(nodeFamilies, vipFamilies, reachFamilies, voteFamilies, natFamilies, copyFamilies, electionFamilies, neighbourFamilies, consulFamilies, clusterFamilies, frontendFamilies, ruleFamilies, tlsFamilies, certificateFamilies, http2Families, compressionFamilies, poolFamilies, hookFamilies, configFamilies)
 }
 
 // collector turns a status into metrics.

@@ -12,7 +12,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
-func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []status.SelfTest, exceptTunnels string) {
+func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []status.SelfTest, caveats func(peer string) string) {
 	ink, now := color.To(w), s.At
 	active := g.Active
 	if m := g.Master(); m != nil && active == "" {
@@ -60,11 +60,12 @@ func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []statu
 	}
 	for _, t := range handovers {
 		if t.Lossless {
-			fmt.Fprintf(w, "  handover to %s: %s%s\n", t.Peer, ink.Green("lossless"), exceptTunnels)
+			fmt.Fprintf(w, "  handover to %s: %s%s\n", t.Peer, ink.Green("lossless"), caveats(t.Peer))
 		} else {
 			fmt.Fprintf(w, "  handover to %s: %s: %s\n", t.Peer, ink.Yellow("not lossless"), t.Why)
 		}
 	}
+	printReach(w, now, g.Reach)
 	printVotes(w, g.Votes)
 	printSpread(w, g.Spread)
 	printRoutes(w, g.Routes)
@@ -90,6 +91,29 @@ func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []statu
 		}
 		fmt.Fprintf(w, "  peer %s (%s): %s, heard %v ago, priority %d, fitness %d\n",
 			p.Node, p.Addr, State(ink, p.State), p.HeardAgo.Round(time.Millisecond), p.Priority, p.Fitness)
+	}
+}
+
+// printReach says whether clients would get through the host of each balancer.
+func printReach(w io.Writer, now time.Time, r *status.Reachability) {
+	if r == nil {
+		return
+	}
+	ink := color.To(w)
+	if r.Why != "" {
+		fmt.Fprintf(w, "  ports: %s (%s)\n", ink.Yellow("not tested"), r.Why)
+	}
+	for _, n := range r.Nodes {
+		summary := n.Summary()
+		switch {
+		case summary == "":
+			continue
+		case n.Blocked > 0:
+			summary = ink.Red(summary)
+		case n.Suspect+n.Untested > 0:
+			summary = ink.Yellow(summary)
+		}
+		fmt.Fprintf(w, "  ports on %s, %s ago: %s\n", n.Node, ago(now, r.At), summary)
 	}
 }
 

@@ -70,7 +70,9 @@ func printStatus(w io.Writer, c status.Cluster, v status.NodeView) error {
 		fmt.Fprintf(w, ink.Yellow("this host was short of processor time")+": the proxy waited for a processor until %s ago; see what takes it (top)\n", ago(s.At, at))
 	}
 	for _, g := range s.Groups {
-		printGroup(w, &s, g, diagnose.Handovers(c, v, g), diagnose.ExceptTunnels(c, g.Name))
+		printGroup(w, &s, g, diagnose.Handovers(c, v, g), func(peer string) string {
+			return diagnose.ExceptTunnels(c, g.Name) + diagnose.IfReachable(c, g.Name, peer)
+		})
 		printCopies(w, s.Node, g)
 	}
 	for _, t := range s.Tracks {

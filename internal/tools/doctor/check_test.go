@@ -69,7 +69,7 @@ func (f *Facts) group() *status.Group { return &f.Running.own().Groups[0] }
 func (f *Facts) peer() *status.NodeView { return &f.Running.Cluster.Nodes[1] }
 
 func listener(network, addr string) []Listener {
-	return []Listener{{network, netip.MustParseAddrPort(addr), "dockerd (process 7)"}}
+	return []Listener{{network, netip.MustParseAddrPort(addr), "dockerd (process 7)", "1"}}
 }
 
 var faults = []struct {

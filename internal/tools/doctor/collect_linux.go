@@ -178,7 +178,7 @@ func listenersHere() (all []Listener) {
 	}
 	for _, table := range []string{"tcp", "tcp6", "udp", "udp6"} {
 		for _, l := range parseSockets(table, readText("/proc/net/"+table)) {
-			all = append(all, Listener{l.network, l.addr, owners[l.inode]})
+			all = append(all, Listener{l.network, l.addr, owners[l.inode], l.inode})
 		}
 	}
 	return all

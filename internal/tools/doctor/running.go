@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -20,6 +21,7 @@ func running(f Facts) []Finding {
 	if f.Running == nil {
 		return nil
 	}
+	f.Running.nameListeners(f.Listeners)
 	all := diagnose.Findings(f.Running.Cluster)
 	if differ := f.Running.KeysDiffer; len(differ) > 0 {
 		all = append(all, Finding{
@@ -28,6 +30,18 @@ func running(f Facts) []Finding {
 		})
 	}
 	return all
+}
+
+// nameListeners names the processes that share a port with the balancer, which has no right to find them itself.
+func (r *Running) nameListeners(here []Listener) {
+	for i := range r.own().ForeignListeners {
+		foreign := &r.own().ForeignListeners[i]
+		for _, l := range here {
+			if l.Inode == fmt.Sprint(foreign.Inode) && l.Process != "" {
+				foreign.Program = l.Process
+			}
+		}
+	}
 }
 
 func (r *Running) own() *status.Status {

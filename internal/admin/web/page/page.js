@@ -177,6 +177,7 @@ function showNode(n, { v, g }) {
   ]);
   facts(n.rest, [
     ["before a reboot", v.reboot?.first],
+    ["ports", last.ports?.[v.node]?.[g.name]],
     ["heard", v.node === last.node ? "now, it answers this page" : `${duration(Math.max(v.age, 1e6))} ago`],
     ["since", `${since(v.status.at, g.since)}. ${g.why || g.reason}`],
     ["election", `epoch ${g.epoch}, priority ${g.priority}, fitness ${g.fitness}`],

@@ -1,0 +1,128 @@
+package diagnose
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
+// reachOf returns what probes have shown of a balancer. The active one knows it first. The result is empty if all balancers
+// that answer are too old to say.
+func reachOf(c status.Cluster, group, node string) status.Reach {
+	var known *status.Reachability
+	for _, v := range c.Nodes {
+		if g := v.Group(group); g != nil && v.Fresh() && g.Reach != nil && (known == nil || c.StateOf(v, *g) == "active") {
+			known = g.Reach
+		}
+	}
+	if known == nil {
+		return status.Reach{Node: node}
+	}
+	return known.Of(node)
+}
+
+// IfReachable returns the clause that must follow each promise that a balancer can take over, or "".
+func IfReachable(c status.Cluster, group, node string) string {
+	if reachOf(c, group, node).WhyUntested == "" {
+		return ""
+	}
+	return ", if clients can reach " + node + ", which is not tested"
+}
+
+// openPorts is the remedy for a balancer that drops probes.
+func openPorts(r status.Reach) string {
+	d := r.Drops[0]
+	like := fmt.Sprintf(", as %s does (the last probe came from %v); if it does, compare their routes and rp_filter", d.PassesAt, d.Source)
+	switch d.Mode {
+	case "nat":
+		return "let the firewall of " + r.Node + " forward translated connections (nftables: ct status dnat accept; iptables: -I FORWARD -m conntrack --ctstate DNAT -j ACCEPT)" + like
+	case "forward":
+		return fmt.Sprintf("let the ingress chains of %s accept %s port %d, as those of %s do", r.Node, d.Port.Protocol(), d.Port.Addr.Port(), d.PassesAt)
+	}
+	var ports []string
+	for _, d := range r.Drops {
+		if port := fmt.Sprint(d.Port.Protocol(), " port ", d.Port.Addr.Port()); d.Mode == r.Drops[0].Mode && !slices.Contains(ports, port) {
+			ports = append(ports, port)
+		}
+	}
+	return "let the firewall of " + r.Node + " accept " + names(ports) + like
+}
+
+// unreachable says why not all clients would get to the Tandem of a balancer.
+func unreachable(c status.Cluster, group, node string) obstacle {
+	if r := reachOf(c, group, node); len(r.Drops) > 0 {
+		return obstacle{why: node + " " + r.Dropping(), do: openPorts(r)}
+	}
+	if v, _ := c.Find(node); v.Fresh() {
+		for _, l := range v.Status.ForeignListeners {
+			if l.OnVIP {
+				return obstacle{why: fmt.Sprintf("%s shares %s port %d with another program", node, l.Port.Protocol(), l.Port.Addr.Port()), do: stopListener(node, l)}
+			}
+		}
+	}
+	return obstacle{}
+}
+
+// blockedPorts reports the balancers whose hosts drop what another one lets pass.
+func (f *finder) blockedPorts(group string) {
+	active := activeIn(f.c, group)
+	for _, node := range othersIn(f.c, group, "") {
+		switch r := reachOf(f.c, group, node); {
+		case r.Blocked == 0 || len(r.Drops) == 0:
+		case !slices.Contains(active, node):
+			f.addOn(node, "port-blocked", true, openPorts(r), "The host of %s %s: after a takeover these clients would get no answer.", node, r.Dropping())
+		case r.Stays == "":
+			f.addOn(node, "port-blocked", true, openPorts(r), "The host of %s %s: these clients get no answer.", node, r.Dropping())
+		default:
+			do, always := openPorts(r), !slices.ContainsFunc(r.Drops, func(d status.Drop) bool { return !d.Always })
+			if to := r.Drops[0].PassesAt; always {
+				do += "; or close the port on " + to + ", too"
+			} else if obstacleOf(f.c, group, to).why == "" {
+				do = handoverTo(f.c, group, to) + "; then " + do
+			}
+			f.addOn(node, "port-blocked", true, do, "The host of %s %s: these clients get no answer. It stays active, since %s.", node, r.Dropping(), r.Stays)
+		}
+	}
+}
+
+func handoverTo(c status.Cluster, group, node string) string {
+	command := "tandem handover --to " + quote(node)
+	if len(groupsOf(c)) > 1 {
+		command += " --group " + quote(group)
+	}
+	return command
+}
+
+// sharedPorts reports other programs that listen on the ports of frontends.
+func (f *finder) sharedPorts() {
+	for _, v := range f.fresh() {
+		for _, l := range v.Status.ForeignListeners {
+			whose := "that address"
+			if l.OnVIP {
+				whose = "the VIP whenever " + v.Node + " has it"
+			}
+			f.addOn(v.Node, "port-shared", l.OnVIP, stopListener(v.Node, l), "Another program on %s, %s, listens on %v beside Tandem: it gets some or all clients of %s.", v.Node, l.Program, l.Port, whose)
+		}
+	}
+}
+
+func stopListener(node string, l status.ForeignListener) string {
+	if l.Unit != "" {
+		return fmt.Sprintf("systemctl disable --now %s, on %s; or give it another port", quote(l.Unit), node)
+	}
+	return fmt.Sprintf("stop it on %s and keep it from starting again, or give it another port; 'ss -lntup sport = %d' shows it", node, l.Port.Addr.Port())
+}
+
+// reach says what the probes have shown of this balancer, unless that is a trouble.
+func (d *doctor) reach(g status.Group) {
+	switch r := reachOf(d.c, g.Name, d.c.Node); {
+	case len(r.Drops) > 0:
+	case r.WhyUntested != "":
+		d.add("ports-untested", Note, fmt.Sprintf("the ports of %s on this host: %s", vipsOf(g), r.Summary()), "a firewall might keep clients out unnoticed", "'tandem rehearse' tries each balancer with a real client")
+	case r.Closed > 0:
+		d.add("ports-closed", Note, fmt.Sprintf("the ports of %s on this host: %s", vipsOf(g), r.Summary()), "that is right for a port that is only for certain clients", "otherwise open it in the firewall of each balancer")
+	case r.Open > 0:
+		d.add("ports-open", Good, fmt.Sprintf("the ports of %s on this host: %s", vipsOf(g), r.Summary()), "", "")
+	}
+}
