@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 )
 
 // onlyReplies is a stateful firewall, as ufw and firewalld make one, which also drops adverts and gossip, as if their
@@ -45,4 +46,14 @@ func TestE4ABackupBehindAStatefulFirewallHearsTheActiveAtTheVIP(t *testing.T) {
 		}
 		return false, "the backup takes the VIP"
 	})
+}
+
+// That is the state of a firewall in the middle of its reload.
+func TestE5ABackupWhoseFirewallDropsEverythingDoesNotTakeOver(t *testing.T) {
+	s, active := newPair(t)
+	s.wall(other(active), atInput, "drop")
+	s.untilState(other(active), "fault")
+	s.nft(other(active), "delete table inet wall")
+	s.untilBackup(other(active))
+	s.stays(active, time.Second)
 }

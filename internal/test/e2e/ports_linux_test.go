@@ -98,7 +98,9 @@ func (s *site) openSockets(host string) (names []string) {
 		}
 	}
 	for _, f := range s.procNet(host, "packet") {
-		names = append(names, strings.NewReplacer("0806", "ARP", "86dd", "NDP").Replace(f[3]))
+		if f[3] != "0000" { // without a protocol it only sends
+			names = append(names, strings.NewReplacer("0806", "ARP", "86dd", "NDP").Replace(f[3]))
+		}
 	}
 	for _, f := range append(s.procNet(host, "raw"), s.procNet(host, "raw6")...) {
 		if _, protocol, _ := strings.Cut(f[1], ":"); protocol != "00FF" { // IPPROTO_RAW only sends

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"syscall"
@@ -23,7 +24,7 @@ type action struct {
 	cost cost
 	// withVotes is its cost with policy "safety", if that is higher.
 	withVotes cost
-	// part is what a fault breaks for some time: "host" or "network". A balancer has one fault of each at most.
+	// part is what a fault breaks for some time: "host", "network" or "firewall". A balancer has one fault of each at most.
 	part string
 	// anywhere says that it needs no certain balancer. Other actions are left out while their host has a fault.
 	anywhere bool
@@ -60,6 +61,7 @@ var actions = []action{
 	{name: "stop", do: stopOnce},
 	{name: "quiet", anywhere: true, do: func(c *cluster, _ string) func() { c.pause(quietTime); return nil }},
 	{name: "flush-ruleset", do: func(c *cluster, lb string) func() { c.nft(lb, "flush ruleset"); return nil }},
+	{name: "close-port", part: "firewall", do: closePort},
 	{name: "kill-control", do: signalTo(syscall.SIGKILL, "control")},
 	{name: "kill-keeper", withVotes: proxied, part: "host", do: signalTo(syscall.SIGKILL, "lb")},
 	{name: "kill-keeper-and-clear-run", withVotes: proxied, part: "host", do: killAndClearRun},
@@ -111,6 +113,12 @@ func signalTo(sig syscall.Signal, kinds ...string) func(*cluster, string) func()
 	}
 }
 
+// closePort changes a host behind Tandem's back: its firewall refuses new clients of a frontend.
+func closePort(c *cluster, lb string) func() {
+	c.wall(lb, atInput, fmt.Sprintf("tcp dport %d tcp flags & (syn | ack) == syn drop", proxiedPort))
+	return func() { c.wall(lb, atInput, "") }
+}
+
 // stopOnce sends a keeper one SIGTERM at most, as systemd does. A second one would cut the connections that drain.
 func stopOnce(c *cluster, lb string) func() {
 	if c.stopping == c.procs[lb] {
@@ -130,7 +138,7 @@ func killAndClearRun(c *cluster, lb string) func() {
 }
 
 func powerOff(c *cluster, lb string) func() {
-	c.endFaults(func(f fault) bool { return f.lb == lb && f.part == "network" }) // a boot brings its links up
+	c.endFaults(func(f fault) bool { return f.lb == lb && f.part != "host" }) // a boot brings its links up, and resets its firewall
 	c.must(c.hosts[lb].PowerOff())
 	return func() { c.must(c.hosts[lb].PowerOn()); c.boot(lb) }
 }

@@ -28,7 +28,7 @@ var experiments = map[string]struct {
 }{
 	"try-reboot":   {(*cluster).claimsSafeReboot, (*cluster).tryReboot},
 	"try-lossless": {(*cluster).claimsLossless, (*cluster).tryHandover},
-	"try-takeover": {claimsNo(`trouble: (No spare|No balancer holds)`), (*cluster).tryTakeover},
+	"try-takeover": {claimsNo(`trouble: (No spare|No balancer holds|The host of)`), (*cluster).tryTakeover},
 	"try-well":     {claimsNo(`trouble: `), (*cluster).tryEverything},
 	"try-remedy":   {(*cluster).claimsRemedy, (*cluster).tryRemedy},
 }
@@ -38,6 +38,11 @@ var lastingFaults = map[string]func(c *cluster, backup string) fault{
 	"with-backup-off": func(c *cluster, lb string) fault { return fault{lb: lb, part: "host", undo: powerOff(c, lb)} },
 	"with-backup-unplugged": func(c *cluster, lb string) fault {
 		return fault{lb: lb, part: "network", undo: ofMatrix(unplug(front))(c, lb)}
+	},
+	"with-backup-walled": func(c *cluster, lb string) fault {
+		undo := closePort(c, lb)
+		c.untilPorts(c.active(), lb, "blocked", func(r portResults) bool { return r.Blocked > 0 })
+		return fault{lb: lb, part: "firewall", undo: undo}
 	},
 	"with-backend-dead": func(c *cluster, _ string) fault {
 		c.nft("web1", "table inet dead { chain input { type filter hook input priority 0; meta l4proto tcp drop; }; }")
@@ -54,6 +59,8 @@ var claimsToTry = map[string]string{
 	"a reboot needs the last voters": "safety try-reboot with-backup-off | active |",
 	"lossless":                       "try-lossless | active |",
 	"a spare takes over":             "try-takeover | active |",
+	"a walled spare is passed over":  "three safety try-lossless with-backup-walled | active |",
+	"a walled active hands over":     "spread preempt try-well | active | close-port/32s +34s",
 	"all is well":                    "try-well | active |",
 	"a remedy makes the files equal": "try-remedy | backup | apply rollback edit-and-reload",
 	"a remedy ends a maintenance":    "try-remedy | backup | maint-on",
@@ -206,7 +213,7 @@ func (c *cluster) tryReboot(words []string, held *heldConnections) error {
 
 // cutPower switches a balancer off until the faults end.
 func (c *cluster) cutPower(lb string) {
-	if c.harmed(lb, "network") { // the host must have its links when it boots
+	if c.harmed(lb, "network") || c.harmed(lb, "firewall") { // the host must have its links when it boots
 		i := slices.IndexFunc(c.faults, func(f fault) bool { return f.lb == lb })
 		c.faults[i].undo()
 		c.faults = slices.Delete(c.faults, i, i+1)

@@ -3,6 +3,7 @@ package predictions
 import (
 	"flag"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -56,7 +57,7 @@ func predictions(w *world, c status.Cluster) (all []prediction) {
 	}
 	troubles := diagnose.Of(c)
 	warned := slices.ContainsFunc(troubles, func(t diagnose.Trouble) bool {
-		return slices.Contains([]string{"no-spare", "no-spare-vote", "nobody-active", "two-active"}, t.ID)
+		return slices.Contains([]string{"no-spare", "no-spare-vote", "nobody-active", "two-active", "port-blocked"}, t.ID)
 	})
 	if w.holds(w.active) && (!warned || len(diagnose.Spares(c, "default", w.active.name)) > 0) {
 		add("takeover", troubles, func(w *world) bool {
@@ -103,6 +104,13 @@ func remedyOf(do string) func(*world) {
 	case strings.HasPrefix(do, "start the voter "):
 		return func(w *world) {
 			w.start(w.hosts[slices.IndexFunc(w.hosts, func(h *host) bool { return h.addr.String() == words[5] })])
+		}
+	case strings.HasPrefix(do, "let the firewall of "):
+		return func(w *world) {
+			b := w.balancer(words[4])
+			b.kernel.Firewall = nil
+			b.kernel.Connect(netip.MustParseAddr("10.0.0.100"), web) // without a peer, only a client shows it
+			w.run(2 * probeTime)
 		}
 	case strings.HasPrefix(do, "bring lb"):
 		return func(w *world) { w.start(w.balancer(words[1]).host) }

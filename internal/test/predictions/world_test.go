@@ -1,6 +1,7 @@
 package predictions
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
@@ -9,10 +10,12 @@ import (
 
 	"github.com/tandem-lb/tandem/election/quorum"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/reach"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
+	"github.com/tandem-lb/tandem/internal/test/reachtest"
 )
 
-// A world is a site in fake time. Its votes and verdicts come from the real packages. Its election is a model, which
+// A world is a site in fake time. Its votes, probes and verdicts come from the real packages. Its election is a model, which
 // gives the VIP to the fittest balancer that reaches a majority.
 type world struct {
 	now       time.Time
@@ -22,6 +25,10 @@ type world struct {
 	apps      []*app
 	active    *balancer // it wants the VIP; with voters it also needs their votes
 	story     []string
+
+	report  reach.Report
+	probeAt time.Time
+	probed  string // the balancers of the last round
 }
 
 type host struct {
@@ -51,6 +58,8 @@ type balancer struct {
 	*host
 	facts     readiness.Facts // the faults of this host
 	lossy     bool            // packets that it forwards are lost
+	kernel    reachtest.Host
+	tracker   *reach.Tracker
 	evaluator readiness.Evaluator
 	verdict   readiness.Verdict
 	candidate *quorum.Candidate
@@ -61,6 +70,7 @@ const (
 	tick        = 50 * time.Millisecond
 	gossipTime  = 5 * time.Second  // until gossip knows of a death
 	peerMemory  = 10 * time.Second // until the election forgets a peer
+	probeTime   = 30 * time.Second // until probes have found a closed port
 	settledTime = 3 * time.Second  // until a takeover is complete, whatever voters have just started
 )
 
@@ -105,7 +115,7 @@ func newWorld(seed uint64) *world {
 func (w *world) disturb(r *rand.Rand) {
 	h, b, a := w.hosts[r.IntN(len(w.hosts))], w.balancers[r.IntN(len(w.balancers))], w.apps[r.IntN(len(w.apps))]
 	var did string
-	switch r.IntN(9) {
+	switch r.IntN(11) {
 	case 0:
 		b.facts.Maintenance, did = true, "maintenance of "+b.name
 	case 1:
@@ -116,6 +126,11 @@ func (w *world) disturb(r *rand.Rand) {
 		a.crashed, did = true, "a crash of "+a.id
 	case 4:
 		a.drained, did = true, "a drain of "+a.id
+	case 5, 6:
+		if did = "nothing"; w.canCompare(b) {
+			b.kernel.Firewall, did = func(p reachtest.Packet) bool { return p.To.Port() != web.Addr.Port() }, "a closed port at "+b.name
+			w.run(probeTime)
+		}
 	default:
 		if did = "the power of " + h.name; h.on() {
 			w.cut(h)
@@ -145,7 +160,8 @@ func (w *world) start(h *host) {
 		}
 	}
 	if b := w.balancer(h.name); b != nil {
-		*b = balancer{host: h}
+		*b = balancer{host: h, kernel: reachtest.Host{Addr: netip.PrefixFrom(h.addr, 24)}}
+		b.tracker = reach.NewTracker(b.name, &b.kernel, rand.New(rand.NewPCG(boot, 0)))
 		if names != nil {
 			b.candidate = quorum.NewCandidate(quorum.Config{Group: "default", Node: b.name, Boot: boot, Voters: names, Lease: 800 * time.Millisecond}, w.now)
 		}
@@ -170,9 +186,43 @@ func (w *world) run(d time.Duration) (always bool) {
 	return always
 }
 
+var web = status.Port{Addr: netip.MustParseAddrPort("10.0.0.42:80")}
+
+// canCompare reports whether a port that is closed at a balancer would be the only one, and would differ from that of a peer.
+// Tandem takes a port that is closed everywhere for intended.
+func (w *world) canCompare(b *balancer) bool {
+	return w.holds(w.active) && b.on() && slices.ContainsFunc(w.balancers, func(o *balancer) bool { return o != b && o.on() }) &&
+		!slices.ContainsFunc(w.balancers, func(o *balancer) bool { return o.kernel.Firewall != nil })
+}
+
+// probe makes a round if one is due, or if the balancers have changed.
+func (w *world) probe() {
+	var spares []reach.Spare
+	var names string
+	for _, b := range w.balancers {
+		if b.kernel.HasVIP = w.holds(b); !b.kernel.HasVIP && b.on() {
+			b.tracker.StepDown(w.now)
+			spares, names = append(spares, reach.Spare{Name: b.name, Host: &b.kernel}), names+b.name
+		}
+	}
+	if w.now.Sub(w.probeAt) > reach.ReportLife-reach.Interval {
+		w.report = reach.Report{}
+	}
+	if !w.holds(w.active) || w.now.Before(w.probeAt) && w.probed == names {
+		return
+	}
+	report, pause := w.active.tracker.Round(context.Background(), w.now, []status.Port{web}, spares)
+	w.report, w.probeAt, w.probed = report, w.now.Add(pause), names
+	for _, s := range spares {
+		w.balancer(s.Name).tracker.Follow(w.now, report)
+	}
+}
+
 func (w *world) step() {
+	w.probe()
 	for _, b := range w.balancers {
 		f := b.facts
+		f.Blocked, f.AllBlocked = w.report.Blocked(b.name, b == w.active)
 		f.Active, f.Backends = b == w.active, readiness.Backends{Total: len(w.apps), Pools: 1, PassedAt: w.now}
 		for _, a := range w.apps {
 			if a.serves() {
@@ -216,7 +266,9 @@ func (w *world) holds(b *balancer) bool {
 }
 
 // reachable reports whether a balancer that works has the VIP.
-func (w *world) reachable() bool { return w.holds(w.active) && w.active.facts.LostLink == "" }
+func (w *world) reachable() bool {
+	return w.holds(w.active) && w.active.facts.LostLink == "" && w.active.kernel.Firewall == nil
+}
 
 func (w *world) served() bool { return w.reachable() && slices.ContainsFunc(w.apps, (*app).serves) }
 
@@ -242,7 +294,7 @@ func (w *world) stateOf(b *balancer) string {
 func (w *world) status(b *balancer) *status.Status {
 	g := status.Group{
 		Name: "default", VIPs: []netip.Addr{netip.MustParseAddr("10.0.0.42")}, State: w.stateOf(b), Since: w.now,
-		Fitness: b.verdict.Fitness, CannotServe: b.verdict.Reason,
+		Fitness: b.verdict.Fitness, CannotServe: b.verdict.Reason, Reach: &status.Reachability{Nodes: w.report.Nodes},
 	}
 	for _, o := range w.balancers {
 		if o == b {
