@@ -3,6 +3,7 @@ package diagnose
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
@@ -24,30 +25,42 @@ func reachOf(c status.Cluster, group, node string) status.Reach {
 
 // IfReachable returns the clause that must follow each promise that a balancer can take over, or "".
 func IfReachable(c status.Cluster, group, node string) string {
-	if reachOf(c, group, node).WhyUntested == "" {
-		return ""
+	switch r := reachOf(c, group, node); {
+	case r.WhyUntested != "":
+		return ", if clients can reach " + node + ", which is not tested"
+	case r.AtOwnAddress > 0:
+		return ", if the firewall of " + node + " treats the VIP like its own address"
 	}
-	return ", if clients can reach " + node + ", which is not tested"
+	return ""
 }
 
 // openPorts is the remedy for a balancer that drops probes.
 func openPorts(r status.Reach) string {
-	d := r.Drops[0]
-	like := fmt.Sprintf(", as %s does (the last probe came from %v); if it does, compare their routes and rp_filter", d.PassesAt, d.Source)
-	switch d.Mode {
-	case "nat":
-		return "let the firewall of " + r.Node + " forward translated connections (nftables: ct status dnat accept; iptables: -I FORWARD -m conntrack --ctstate DNAT -j ACCEPT)" + like
-	case "forward":
-		return fmt.Sprintf("let the ingress chains of %s accept %s port %d, as those of %s do", r.Node, d.Port.Protocol(), d.Port.Addr.Port(), d.PassesAt)
-	}
-	var ports []string
+	var rules []string
 	for _, d := range r.Drops {
-		if port := fmt.Sprint(d.Port.Protocol(), " port ", d.Port.Addr.Port()); d.Mode == r.Drops[0].Mode && !slices.Contains(ports, port) {
-			ports = append(ports, port)
+		if rule := missingRule(d); !slices.Contains(rules, rule) {
+			rules = append(rules, rule)
 		}
 	}
-	return "let the firewall of " + r.Node + " accept " + names(ports) + like
+	return fmt.Sprintf("let the firewall of %s accept %s, from the same sources as %s (the last probe came from %v); if it does, compare their routes and rp_filter",
+		r.Node, strings.Join(rules, " and "), r.Drops[0].PassesAt, r.Drops[0].Source)
 }
+
+func missingRule(d status.Drop) string {
+	port := fmt.Sprint(d.Port.Protocol(), " port ", d.Port.Addr.Port())
+	switch {
+	case d.Mode == "nat":
+		return translatedRule
+	case d.Mode == "forward":
+		return port + " in its ingress chain"
+	case d.AtOwnAddress:
+		return port + " at any address"
+	}
+	return port
+}
+
+const translatedRule = "translated connections in its forward chain (nftables: ct status dnat accept; " +
+	"iptables and ip6tables: -I FORWARD -m conntrack --ctstate DNAT -j ACCEPT; ufw: route allow to BACKEND)"
 
 // unreachable says why not all clients would get to the Tandem of a balancer.
 func unreachable(c status.Cluster, group, node string) obstacle {
@@ -76,9 +89,11 @@ func (f *finder) blockedPorts(group string) {
 			f.addOn(node, "port-blocked", true, openPorts(r), "The host of %s %s: these clients get no answer.", node, r.Dropping())
 		default:
 			do, always := openPorts(r), !slices.ContainsFunc(r.Drops, func(d status.Drop) bool { return !d.Always })
-			if to := r.Drops[0].PassesAt; always {
-				do += "; or close the port on " + to + ", too"
-			} else if obstacleOf(f.c, group, to).why == "" {
+			to := r.Drops[0].PassesAt
+			if always {
+				do += "; if the port should be closed, only close it on " + to + ", too"
+			}
+			if obstacleOf(f.c, group, to).why == "" {
 				do = handoverTo(f.c, group, to) + "; then " + do
 			}
 			f.addOn(node, "port-blocked", true, do, "The host of %s %s: these clients get no answer. It stays active, since %s.", node, r.Dropping(), r.Stays)
@@ -121,7 +136,7 @@ func (d *doctor) reach(g status.Group) {
 	case r.WhyUntested != "":
 		d.add("ports-untested", Note, fmt.Sprintf("the ports of %s on this host: %s", vipsOf(g), r.Summary()), "a firewall might keep clients out unnoticed", "'tandem rehearse' tries each balancer with a real client")
 	case r.Closed > 0:
-		d.add("ports-closed", Note, fmt.Sprintf("the ports of %s on this host: %s", vipsOf(g), r.Summary()), "that is right for a port that is only for certain clients", "otherwise open it in the firewall of each balancer")
+		d.add("ports-closed", Note, fmt.Sprintf("the ports of %s on this host: %s", vipsOf(g), r.Summary()), "that is right for a port that is only for certain clients", "otherwise open it in the firewall of each balancer; with mode = \"nat\", accept "+translatedRule)
 	case r.Open > 0:
 		d.add("ports-open", Good, fmt.Sprintf("the ports of %s on this host: %s", vipsOf(g), r.Summary()), "", "")
 	}

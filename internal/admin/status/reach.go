@@ -56,6 +56,8 @@ type Drop struct {
 	PassesAt string     `json:"passes_at"`
 	Mode     string     `json:"mode"`            // proxy, nat or forward
 	Always   bool       `json:"always,omitzero"` // the active balancer drops it, and is not known to have ever passed it
+	// AtOwnAddress says that the spare could be tried only there, so a rule for the VIP alone would be missed.
+	AtOwnAddress bool `json:"at_own_address,omitzero"`
 }
 
 // Origin says which clients a probe stands for.

@@ -3,7 +3,6 @@ package keeper
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -48,8 +47,8 @@ func (os commands) done(g *group, a election.HandedOver, compared func(g *group,
 		o.failed = join(o.failed, prefix+g.explainRefusal(strings.ToValidUTF8(a.Err, "")))
 		if a.NeedsForce() {
 			o.remedy = "give all balancers the same configuration ('tandem status' names the differences), or move the clients anyway with --force"
-			if slices.ContainsFunc(g.reachReport(time.Now()).Nodes, func(n status.Reach) bool { return len(n.Drops) > 0 }) {
-				o.remedy = "open that port in its firewall, or move the clients anyway with --force"
+			if len(g.unreachablePeers()) > 0 || g.readiness.sent.SharedPort != 0 || g.reachReport(time.Now()).Of(g.node.name).Drops != nil {
+				o.remedy = "mend that as 'tandem status' says, or move the clients anyway with --force"
 			}
 		}
 	} else {

@@ -51,11 +51,7 @@ func (l *loop) reportUnsuited(g *group) {
 			}
 		}
 	}
-	for _, n := range g.reachReport(time.Now()).Nodes { // a planned move does not wait until a suspicion is confirmed
-		if len(n.Drops) > 0 && n.Node != l.name {
-			why[n.Node] = n.Node + " " + n.Dropping()
-		}
-	}
+	maps.Copy(why, g.unreachablePeers())
 	for _, gap := range g.readiness.verdict.Gaps {
 		why[gap.Peer] = gapState(g, gap).String()
 	}

@@ -25,6 +25,16 @@ type foreignListeners struct {
 	lasting  []status.ForeignListener // by the last two; a socket that a reload is closing looks foreign for a moment
 }
 
+// sharedPort returns a port at which one of them gets clients of a VIP, or 0.
+func (f *foreignListeners) sharedPort() uint16 {
+	for _, l := range f.lasting {
+		if l.OnVIP {
+			return l.Port.Addr.Port()
+		}
+	}
+	return 0
+}
+
 // listenersScanned is an event.
 type listenersScanned []status.ForeignListener
 

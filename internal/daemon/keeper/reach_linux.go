@@ -2,6 +2,7 @@ package keeper
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -88,7 +89,9 @@ func (g *group) reconcileReach() {
 	r.peers = r.peers[:0]
 	for _, p := range st.Peers {
 		if id := (peers.ID{Node: p.Node, Boot: p.Boot}); !p.Silent {
-			r.peers = append(r.peers, reach.Peer{Node: p.Node, Boot: p.Boot, TakesPart: g.readiness.peers[id].Probes && g.peers.Connected(id)})
+			r.peers = append(r.peers, reach.Peer{
+				Node: p.Node, Boot: p.Boot, TakesPart: g.readiness.peers[id].Probes && g.peers.Connected(id), Draining: p.State == election.Draining,
+			})
 		}
 	}
 	slices.SortFunc(r.peers, func(a, b reach.Peer) int { return strings.Compare(a.Node, b.Node) })
@@ -160,6 +163,23 @@ func (g *group) reachReported(report reach.Report) {
 		g.log.Info("this host no longer drops probes that pass at another balancer")
 	}
 	g.reach.last, g.reach.lastAt, g.node.changed = report, time.Now(), true
+}
+
+// unreachablePeers says of each peer at which some clients would not get to Tandem why that is. A planned move does not
+// wait until a suspicion is confirmed.
+func (g *group) unreachablePeers() map[string]string {
+	why := make(map[string]string)
+	for id, r := range g.readiness.peers {
+		if r.SharedPort != 0 {
+			why[id.Node] = fmt.Sprintf("%s shares port %d with another program", id.Node, r.SharedPort)
+		}
+	}
+	for _, n := range g.reachReport(time.Now()).Nodes {
+		if len(n.Drops) > 0 && n.Node != g.node.name {
+			why[n.Node] = n.Node + " " + n.Dropping()
+		}
+	}
+	return why
 }
 
 // reachState returns the results for the status.

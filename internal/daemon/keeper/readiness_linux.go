@@ -54,7 +54,10 @@ func (l *loop) reconcileReadiness(now time.Time) {
 			l.step(g, ev)
 		}
 		l.probeForPartner(g)
-		own := peers.Readiness{LivePools: v.LivePools, Reason: v.Reason, Empty: g.empty(), VRRPSources: g.vrrp.sources(), Probes: g.whyNoProbes() == ""}
+		own := peers.Readiness{
+			LivePools: v.LivePools, Reason: v.Reason, Empty: g.empty(), VRRPSources: g.vrrp.sources(),
+			Probes: g.whyNoProbes() == "", SharedPort: l.foreignListeners.sharedPort(),
+		}
 		if own != r.sent || now.Sub(r.sentAt) >= readinessInterval {
 			r.sent, r.sentAt = own, now
 			l.peers.Broadcast(peers.Message{Group: g.name, Readiness: &own})

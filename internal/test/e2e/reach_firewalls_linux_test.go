@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"fmt"
 	"os/exec"
 	"testing"
 
@@ -82,6 +83,16 @@ func (s *site) mustShell(host, script string) {
 	}
 }
 
+func (f hostFirewall) startOnBoth(s *site) {
+	testenv.NeedRoot(s.t, "reading the files of a firewall")
+	if _, err := exec.LookPath(f.program); err != nil {
+		testenv.Missing(s.t, f.program+": apt-get install ufw firewalld iptables nftables")
+	}
+	for _, lb := range balancers {
+		f.startIn(s, lb)
+	}
+}
+
 func (f hostFirewall) startIn(s *site, host string) {
 	if f.daemon == "" {
 		s.mustShell(host, f.start)
@@ -97,13 +108,7 @@ func TestProbesFollowRealFirewalls(t *testing.T) {
 	for _, f := range hostFirewalls {
 		t.Run(f.name, func(t *testing.T) {
 			s := newSite(t)
-			testenv.NeedRoot(t, "reading the files of a firewall")
-			if _, err := exec.LookPath(f.program); err != nil {
-				testenv.Missing(t, f.program+": apt-get install ufw firewalld iptables nftables")
-			}
-			for _, lb := range balancers {
-				f.startIn(s, lb)
-			}
+			f.startOnBoth(s)
 			active := s.startProbed(probedConf("", f.mode))
 			backup := other(active)
 
@@ -138,4 +143,17 @@ func TestProbesFollowRealFirewalls(t *testing.T) {
 			s.untilOwnedBy(backup)
 		})
 	}
+}
+
+func TestProbesMoveTheVIPBackFromAUfwThatOpensOnlyItsOwnAddress(t *testing.T) {
+	s := newSite(t)
+	hostFirewalls[0].startOnBoth(s)
+	active := s.startProbed(probedConf("", ""))
+	backup := other(active)
+	s.mustShell(backup, fmt.Sprintf("ufw allow to 192.168.42.%d port 80 proto tcp; ufw delete allow 80/tcp", numbers[backup]))
+	s.untilSays(active, "status", "if the firewall of "+backup+" treats the VIP like its own address")
+	s.untilSays(active, "handover", backup+" is active")
+	s.untilOwnedBy(backup)
+	s.untilOwnedBy(active)
+	s.untilSays(active, "status", "if clients can reach "+backup+", which is not tested")
 }

@@ -297,6 +297,18 @@ func TestAnHAProxyThatSharesAPortIsNamed(t *testing.T) {
 	if out, err := s.tandem(backup, "doctor"); err == nil || !strings.Contains(out, named+", haproxy (process ") {
 		t.Errorf("doctor: %v\n%s", err, out)
 	}
+	s.wantRefusal(active, "shares port 80 with another program", "handover")
 	s.must(old.Signal(syscall.SIGKILL))
 	s.untilNoTrouble(active)
+}
+
+func TestProbesKeepApplyFromRestartingTheActiveBesideABlockedSpare(t *testing.T) {
+	p := newApplyPair(newSite(t))
+	active := p.ready()
+	p.wall(other(active), atInput, "tcp dport 80 drop")
+	p.untilPorts(active, other(active), "blocked", func(r portResults) bool { return r.Blocked == 1 })
+	p.put(p.file(active), strings.Replace(p.conf, `"50ms"`, `"60ms"`, 1))
+	p.refused(active, "drops packets for TCP 192.168.42.42:80", "apply")
+	p.bothHave(p.conf)
+	p.untilOwnedBy(active)
 }

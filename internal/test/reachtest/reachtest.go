@@ -28,13 +28,8 @@ type Host struct {
 	Probes   []reach.Probe              // all that have arrived
 	Drops    int                        // of these
 
-	passed  map[passage]bool
+	reach.History
 	traffic *reach.Traffic // nil: it is not counted
-}
-
-type passage struct {
-	status.Port
-	status.Origin
 }
 
 func (h *Host) accepts(p Packet) bool { return h.Firewall == nil || h.Firewall(p) }
@@ -63,8 +58,8 @@ func (h *Host) Flood(packets int) {
 
 // Prepare implements [reach.Host].
 func (h *Host) Prepare(_ context.Context, ports []status.Port) (all []reach.Endpoint, _ error) {
-	for range ports {
-		all = append(all, reach.Endpoint{Mode: reach.Proxy, Own: h.Addr, HasVIP: h.HasVIP, StatePort: StatePort})
+	for _, p := range ports {
+		all = append(all, h.Complete(p, reach.Endpoint{Mode: reach.Proxy, Own: h.Addr, HasVIP: h.HasVIP, StatePort: StatePort}))
 	}
 	return all, nil
 }
@@ -78,25 +73,16 @@ func (h *Host) Collect(_ context.Context, probes []reach.Probe) ([]reach.Outcome
 	if h.Deaf {
 		return outcomes, nil
 	}
-	if h.passed == nil {
-		h.passed = make(map[passage]bool)
-	}
 	h.Probes = append(h.Probes, probes...)
 	for i, p := range probes {
 		local := p.To.Addr() == h.Addr.Addr() || h.HasVIP && p.To.Addr() == p.Port.Addr.Addr()
-		if !h.accepts(Packet{p.From.Addr(), p.To, local}) {
+		if outcomes[i] = reach.Passed; !h.accepts(Packet{p.From.Addr(), p.To, local}) {
 			outcomes[i], h.Drops = reach.Dropped, h.Drops+1
-			continue
 		}
-		if outcomes[i] = reach.Passed; p.To.Port() != StatePort {
-			h.passed[passage{p.Port, p.Origin}] = true
-		}
+		h.Note(p, outcomes[i], h.HasVIP)
 	}
 	return outcomes, nil
 }
-
-// HasPassed implements [reach.OwnHost].
-func (h *Host) HasPassed(p status.Port, o status.Origin) bool { return h.passed[passage{p, o}] }
 
 // InUse implements [reach.OwnHost].
 func (h *Host) InUse() map[netip.Addr]bool { return map[netip.Addr]bool{h.Addr.Addr(): true} }

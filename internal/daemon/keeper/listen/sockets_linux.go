@@ -132,7 +132,7 @@ func guessProgram() string {
 	files, _ := filepath.Glob("/proc/[0-9]*/comm")
 	for _, file := range files {
 		text, _ := os.ReadFile(file) // the process may have ended
-		if name := strings.TrimSpace(string(text)); slices.Contains(sharers, name) && !slices.Contains(running, name) {
+		if name := strings.TrimSpace(string(text)); slices.Contains(sharers, name) && !slices.Contains(running, name) && inOwnNetwork(filepath.Dir(file)) {
 			running = append(running, name)
 		}
 	}
@@ -140,6 +140,13 @@ func guessProgram() string {
 		return "which 'tandem doctor' names there"
 	}
 	return "probably " + strings.Join(running, " or ")
+}
+
+// inOwnNetwork reports whether the process of a directory in /proc is in this one's network namespace.
+func inOwnNetwork(dir string) bool {
+	own, err1 := os.Stat("/proc/self/net/dev")
+	its, err2 := os.Stat(dir + "/net/dev")
+	return err1 == nil && err2 == nil && os.SameFile(own, its)
 }
 
 // services returns the names of systemd's services, except that of this process, by the ID of their control group.

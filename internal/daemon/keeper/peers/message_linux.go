@@ -10,6 +10,7 @@ import (
 	"math"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -335,26 +336,23 @@ type Readiness struct {
 	Empty     bool   // its host has no connection to the VIPs; false if it may have some, or is too old to say
 	// VRRPSources are the addresses from which it sends VRRP adverts, separated by spaces.
 	VRRPSources string
-	Probes      bool // it reads messages of package reach
+	Probes      bool   // it reads messages of package reach
+	SharedPort  uint16 // of a frontend at which another program gets clients of a VIP; 0: there is none
 }
 
 // appendReadiness appends the encoded form: version 1 · group (length 1) · live pools 4 · reason (length 1) · empty 1 ·
-// VRRP sources (length 1) · probes 1. Fields at the end are left out while they are zero, and later versions may add more.
+// VRRP sources (length 1) · probes 1 · shared port 2. Fields at the end are left out while they are zero, and later versions may add more.
 func appendReadiness(b []byte, group string, r *Readiness) []byte {
 	b = binary.BigEndian.AppendUint32(appendText(append(b, readinessVersion), group), uint32(r.LivePools))
 	b = appendText(b, r.Reason[:min(len(r.Reason), election.MaxText)])
-	if r.Empty {
-		b = append(b, 1)
-	} else if r.VRRPSources != "" || r.Probes {
-		b = append(b, 0)
+	flag := map[bool][]byte{false: {0}, true: {1}}
+	optional := [][]byte{
+		flag[r.Empty], appendText(nil, r.VRRPSources[:min(len(r.VRRPSources), math.MaxUint8)]), flag[r.Probes], binary.BigEndian.AppendUint16(nil, r.SharedPort),
 	}
-	if r.VRRPSources != "" || r.Probes {
-		b = appendText(b, r.VRRPSources[:min(len(r.VRRPSources), math.MaxUint8)])
+	for len(optional) > 0 && slices.Max(optional[len(optional)-1]) == 0 {
+		optional = optional[:len(optional)-1]
 	}
-	if r.Probes {
-		b = append(b, 1)
-	}
-	return b
+	return append(b, slices.Concat(optional...)...)
 }
 
 func parseReadiness(b []byte) (Message, error) {
@@ -366,6 +364,9 @@ func parseReadiness(b []byte) (Message, error) {
 		ready.VRRPSources = r.text(math.MaxUint8)
 	}
 	ready.Probes = len(r.b) > 0 && r.byte() == 1
+	if len(r.b) > 1 {
+		ready.SharedPort = binary.BigEndian.Uint16(r.bytes(2))
+	}
 	if r.failed || version != readinessVersion {
 		return Message{}, fmt.Errorf("%w: of readiness", ErrMalformed)
 	}

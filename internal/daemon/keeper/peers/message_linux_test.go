@@ -53,7 +53,7 @@ func aProbe(kind int) Message {
 var compareMessages = cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{})
 
 func TestTalkRoundTrip(t *testing.T) {
-	for _, want := range []Message{anElectionMessage(), somePeerAddrs(), someClients(), aProbe(1), aProbe(2), aProbe(3), aSpread(), aReadiness(), {Group: "web", Readiness: &Readiness{Empty: true}}, {Group: "web", Readiness: &Readiness{VRRPSources: "fe80::1 10.0.0.1"}}, {Group: "web", Readiness: &Readiness{Probes: true}}, {Group: "web", Reach: []byte("{}")}, someFlows(), someCopies()} {
+	for _, want := range []Message{anElectionMessage(), somePeerAddrs(), someClients(), aProbe(1), aProbe(2), aProbe(3), aSpread(), aReadiness(), {Group: "web", Readiness: &Readiness{Empty: true}}, {Group: "web", Readiness: &Readiness{VRRPSources: "fe80::1 10.0.0.1"}}, {Group: "web", Readiness: &Readiness{Probes: true}}, {Group: "web", Readiness: &Readiness{SharedPort: 256}}, {Group: "web", Reach: []byte("{}")}, someFlows(), someCopies()} {
 		got, err := parseMessage(appendMessage(nil, want))
 		if diff := cmp.Diff(want, got, compareMessages); err != nil || diff != "" {
 			t.Errorf("%v\n%s", err, diff)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net"
 	"net/netip"
 	"reflect"
@@ -24,17 +23,13 @@ const (
 
 // groupHost is the OwnHost of one group. Only the goroutine of its tester uses it.
 type groupHost struct {
+	History
 	kernel  *Kernel
 	log     *slog.Logger
 	site    *site
-	passed  map[passage]bool
+	local   map[netip.Addr]bool // the host's addresses at the last Prepare
 	meter   table
 	counted Traffic // at the last reading
-}
-
-type passage struct {
-	port   status.Port
-	origin status.Origin
 }
 
 // configure reports whether cfg is new.
@@ -46,9 +41,6 @@ func (h *groupHost) configure(cfg Config) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	h.site = newSite(cfg)
-	if len(h.passed) > 2*len(origins)*maxPorts { // not sooner: a port of mode NAT is gone while it has no backend
-		maps.DeleteFunc(h.passed, func(p passage, _ bool) bool { return h.site.services[p.port] == nil })
-	}
 	if !slices.ContainsFunc(k.groups, func(g *groupHost) bool { return len(g.site.Interfaces) > 0 }) {
 		h.logFailure(k.close())
 	}
@@ -69,6 +61,7 @@ func (h *groupHost) Prepare(_ context.Context, ports []status.Port) ([]Endpoint,
 	if err != nil {
 		return nil, err
 	}
+	h.local = local
 	macs := make(map[int]net.HardwareAddr) // that of a bond may change at any time
 	for _, ifi := range h.site.Interfaces {
 		now, err := net.InterfaceByIndex(ifi.Index)
@@ -81,10 +74,10 @@ func (h *groupHost) Prepare(_ context.Context, ports []status.Port) ([]Endpoint,
 	for i, p := range ports {
 		if service, addr := h.site.services[p], p.Addr.Addr(); service != nil {
 			ifi := h.site.interfaceOf(addr)
-			all[i] = Endpoint{
+			all[i] = h.Complete(p, Endpoint{
 				Mode: service.Mode, MAC: macs[ifi.Index], Own: ifi.ownFor(addr), StatePort: h.site.StatePort,
 				HasVIP: local[addr], HasBackend: service.HasBackend, LacksRoutes: h.site.MovesRoutes,
-			}
+			})
 		}
 	}
 	h.kernel.mu.Lock()
@@ -117,14 +110,14 @@ func (h *groupHost) Collect(ctx context.Context, probes []Probe) ([]Outcome, err
 		full := poll > 0 && trackingIsFull()
 		for i, p := range probes {
 			switch out, found := caught[p.From]; {
-			case h.served(p, out):
+			case h.wouldServe(p, out):
 				outcomes[i] = Passed
-				h.notePassed(p)
 			case found && arrived[i] && !full:
 				outcomes[i] = Dropped
 			default:
 				arrived[i] = found
 			}
+			h.Note(p, outcomes[i], h.local[p.Port.Addr.Addr()])
 		}
 		if poll == arrivalPolls || !slices.Contains(outcomes, Lost) {
 			return outcomes, nil
@@ -137,8 +130,8 @@ func (h *groupHost) Collect(ctx context.Context, probes []Probe) ([]Outcome, err
 	}
 }
 
-// served reports whether a client's packet that leaves the firewall with this destination would be served.
-func (h *groupHost) served(p Probe, out netip.AddrPort) bool {
+// wouldServe reports whether a client's packet that leaves the firewall with this destination would be served.
+func (h *groupHost) wouldServe(p Probe, out netip.AddrPort) bool {
 	service, addr := h.site.services[p.Port], p.Port.Addr.Addr()
 	switch {
 	case service == nil || !out.IsValid():
@@ -150,14 +143,6 @@ func (h *groupHost) served(p Probe, out netip.AddrPort) bool {
 	here := out.Addr() == addr || slices.ContainsFunc(h.site.interfaceOf(addr).Own, func(own netip.Prefix) bool { return own.Addr() == out.Addr() })
 	return here && h.site.services[status.Port{Addr: netip.AddrPortFrom(addr, out.Port()), UDP: p.Port.UDP}] != nil
 }
-
-func (h *groupHost) notePassed(p Probe) {
-	if p.To.Port() == p.Port.Addr.Port() {
-		h.passed[passage{p.Port, p.Origin}] = true
-	}
-}
-
-func (h *groupHost) HasPassed(p status.Port, o status.Origin) bool { return h.passed[passage{p, o}] }
 
 func (h *groupHost) InUse() map[netip.Addr]bool {
 	used, _ := localAddrs() // an address that is missed only makes one probe less telling

@@ -49,10 +49,14 @@ type Endpoint struct {
 	Own       netip.Prefix     `json:"own,omitzero"`   // the host's address on the VIP's interface
 	StatePort uint16           `json:"state,omitzero"` // its firewall must open this port to its peers
 	HasVIP    bool             `json:"vip,omitzero"`
+	// Served is the source of a probe that has passed in the last round, if this host had the VIP then.
+	Served netip.Addr `json:"src,omitzero"`
+	// OwnOnly says that the port was open only at its own address when this host last had the VIP.
+	OwnOnly bool `json:"only,omitzero"`
 	// HasBackend says that a backend of mode NAT runs on this host, so that packets meet other rules than on its peers.
-	HasBackend bool `json:"backend,omitzero"`
+	HasBackend bool `json:"be,omitzero"`
 	// LacksRoutes says that the host gets some of its routes only with the VIP.
-	LacksRoutes bool `json:"unrouted,omitzero"`
+	LacksRoutes bool `json:"rt,omitzero"`
 }
 
 // Probe is one packet.

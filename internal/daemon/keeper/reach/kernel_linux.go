@@ -31,7 +31,7 @@ type Kernel struct {
 func (k *Kernel) addGroup(log *slog.Logger) *groupHost {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.groups = append(k.groups, &groupHost{kernel: k, log: log, site: new(site), passed: make(map[passage]bool)})
+	k.groups = append(k.groups, &groupHost{kernel: k, log: log, site: new(site)})
 	return k.groups[len(k.groups)-1]
 }
 

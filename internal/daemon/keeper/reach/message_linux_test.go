@@ -12,8 +12,8 @@ import (
 // longestMessages returns the longest message of each kind.
 func longestMessages() [][]byte {
 	addr := netip.MustParseAddrPort("[ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff]:65535")
-	port, mac, name := status.Port{Addr: addr, UDP: true}, make([]byte, macLen), strings.Repeat("n", 255)
-	endpoint := Endpoint{Forward, mac, netip.PrefixFrom(addr.Addr(), 128), 65535, true, true, true}
+	port, mac, name := status.Port{Addr: addr, UDP: true}, make([]byte, macLen), strings.Repeat("n", 63)
+	endpoint := Endpoint{Forward, mac, netip.PrefixFrom(addr.Addr(), 128), 65535, true, addr.Addr(), true, true, true}
 	node := status.Reach{Node: name, Drops: slices.Repeat([]status.Drop{{Port: port, Source: addr.Addr(), PassesAt: name}}, maxListed)}
 	return [][]byte{
 		message{Collect: slices.Repeat([]Probe{{port, status.FromOutside, addr, addr, mac}}, maxBatch)}.encode(),

@@ -24,16 +24,19 @@ var origins = []status.Origin{status.FromOutside, status.FromSubnet, status.From
 
 // check is what the trials of one origin have shown.
 type check struct {
-	origin    status.Origin
-	result    result
-	source    netip.Addr
-	since     time.Time // of the first trial with this result
-	trials    int       // how many have had it
-	confirmed bool
-	misses    int
-	lapses    int // differences that have ended unconfirmed, as under a rule that fits only some sources
-	lapsedAt  time.Time
-	fullAt    time.Time // of the last trial that took no shortcut
+	origin     status.Origin
+	result     result
+	source     netip.Addr
+	since      time.Time // of the first trial with this result
+	trials     int       // how many have had it
+	confirmed  bool
+	misses     int
+	lapses     int // differences that have ended unconfirmed, as under a rule that fits only some sources
+	lapsedAt   time.Time
+	justServed bool      // see trial
+	ownOnly    bool      // the spare could be tried only at its own address
+	activeAt   time.Time // of the last probe at the active
+	fullAt     time.Time // of the last trial that took no shortcut
 }
 
 func (c *check) add(now time.Time, t *trial) {
@@ -47,19 +50,35 @@ func (c *check) add(now time.Time, t *trial) {
 	if now.Sub(c.lapsedAt) > restTime {
 		c.lapses = 0
 	}
+	c.justServed = t.justServed && (t.result == needsVIP || t.result == activeDrops) && (!c.justServed || t.result == c.result)
 	if t.result != c.result {
 		if c.result.differs() && !c.confirmed {
 			c.lapses, c.lapsedAt = min(c.lapses+1, maxLapses), now
 		}
 		c.result, c.since, c.trials, c.confirmed = t.result, now, 0, false
 	}
-	c.source = t.source
+	c.source, c.ownOnly = t.source, t.outcomes[spareState] == Dropped
+	if _, probed := t.outcomes[activeVIP]; probed {
+		c.activeAt = now
+	}
 	c.trials++
 	enough := c.trials >= confirmTrials+2*c.lapses || c.origin == status.FromClient && c.trials >= confirmTrialsOfClient
 	c.confirmed = c.confirmed || enough && now.Sub(c.since) >= confirmTime
 	if !t.ownFirst {
 		c.fullAt = now
 	}
+}
+
+// protectClient limits how often a trial uses a real client's address at the active, and reports whether it can run at all. A
+// firewall that limits each source counts dropped packets, too, so probes could keep that client locked out.
+func (c *check) protectClient(now time.Time, t *trial, traffic portLog) bool {
+	age := now.Sub(c.activeAt)
+	if (c.result == activeDrops || c.result == closed) && !traffic.passedAt.After(c.activeAt) {
+		return !c.confirmed || age >= restTime
+	}
+	t.spareOnly = !traffic.turnsAway || age < time.Minute
+	t.trustActive = t.spareOnly && c.result == spareDrops && c.confirmed && age < restTime
+	return true
 }
 
 // record is what is known of one port, at the active balancer and one spare. Only if it is not open from outside are the

@@ -13,7 +13,7 @@ const (
 	// ReportLife is how long a report counts if no other one follows.
 	ReportLife = 3 * Interval
 	// maxListed is how many ports a report names for a balancer.
-	maxListed = 4
+	maxListed = 16
 )
 
 // Report is what an active balancer has found. Its own result comes first.
@@ -79,7 +79,7 @@ func (n *tally) add(p status.Port, c *comparison) {
 }
 
 func dropOf(p status.Port, r *record, c *check, passesAt string) status.Drop {
-	return status.Drop{Port: p, From: c.origin, Source: c.source, PassesAt: passesAt, Mode: string(r.mode)}
+	return status.Drop{Port: p, From: c.origin, Source: c.source, PassesAt: passesAt, Mode: string(r.mode), AtOwnAddress: c.ownOnly && c.result == spareDrops}
 }
 
 // report sums the records up. beyond is the number of ports above maxPorts.

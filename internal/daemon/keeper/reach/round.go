@@ -73,10 +73,15 @@ func (r *round) plan(t trial, origin status.Origin) *trial {
 			traffic.client = netip.Addr{}
 		}
 		t.source = rec.tellingClient(traffic.client, c.source)
-		t.spareOnly = !traffic.turnsAway && c.result != activeDrops && c.result != closed
+		if t.source.IsValid() && !c.protectClient(r.now, &t, traffic) {
+			return nil
+		}
+	case !t.spare.HasVIP && t.spare.Served.IsValid() && rec.standIn(t.spare.Served) == c:
+		t.source, t.justServed = t.spare.Served, true
 	default:
-		t.source = r.draw(&t)
+		t.source, t.justServed = r.draw(&t), c.justServed
 	}
+	t.ownMisleads = origin != status.FromOutside && rec.outside.result == needsVIP || origin == status.FromClient && rec.subnet.result == needsVIP
 	switch _, lent := r.lentAt[t.source]; {
 	case !t.source.IsValid():
 		*c = check{origin: origin}

@@ -25,6 +25,7 @@ type Peer struct {
 	Node      string
 	Boot      uint64
 	TakesPart bool
+	Draining  bool // when that ends, its host loses the VIPs, and is tried again
 }
 
 // Roles says who is in a group.

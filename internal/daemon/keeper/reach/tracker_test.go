@@ -108,6 +108,7 @@ func TestEqualFirewallsAreNeverSuspected(t *testing.T) {
 			for _, b := range s.lbs {
 				b.Firewall = f
 			}
+			s.round() // as before each planned move
 			s.moveTo(s.lbs[r.IntN(3)])
 			if s.run(time.Duration(r.IntN(300)) * time.Second); s.everDrops {
 				t.Fatalf("seed %d: %+v", seed, s.report)
@@ -216,6 +217,48 @@ func TestABlockedSpareStaysBlockedThroughItsRestart(t *testing.T) {
 	}
 	s.run(time.Minute)
 	s.want("lb1 active")
+}
+
+func TestUfwRulesThatNameAnAddressShowWithTheVIP(t *testing.T) {
+	s := newSite(t, 1, ufw(wideOpen), ufw(exceptVIP))
+	s.run(time.Minute)
+	s.moveTo(s.lbs[1])
+	s.run(noticeTime)
+	s.want("lb1 active, lb2 untested")
+	s.run(time.Hour)
+	s.want("lb1 active, lb2 untested")
+
+	s = newSite(t, 1, ufw(onlyVIP), ufw(wideOpen))
+	s.run(time.Minute)
+	s.moveTo(s.lbs[1])
+	s.run(time.Hour)
+	s.want("lb2 active, lb1 untested")
+}
+
+func TestProbesDoNotKeepALimitedClientOut(t *testing.T) {
+	for _, spare := range []firewall{onlyCDN, shut} {
+		s := newSite(t, 1, nil, ufw(spare))
+		var hits []time.Time
+		s.active.Firewall = ufw(at80(func(p packet) bool { // ufw limit
+			if p.From != edge {
+				return false
+			}
+			hits = append(slices.DeleteFunc(hits, func(at time.Time) bool { return s.now.Sub(at) > 30*time.Second }), s.now)
+			if len(hits) >= 6 {
+				hits = append(hits, s.now)
+			}
+			return len(hits) < 6
+		}))
+		s.run(time.Minute)
+		for range 10 {
+			s.active.Connect(edge, port(80))
+		}
+		for i := range 100 {
+			if s.run(16 * time.Second); !s.active.Connect(edge, port(80)) && i > 6 {
+				t.Fatalf("attempt %d is refused: %+v", i, s.report)
+			}
+		}
+	}
 }
 
 func TestLostProbesAreNoFault(t *testing.T) {

@@ -64,8 +64,13 @@ type trial struct {
 	source        netip.Addr
 	active, spare Endpoint
 
-	ownFirst  bool // the last result was openAtOwnAddress, so look only whether that still holds
-	spareOnly bool // the source is a client that the active serves, and must not use up that client's limits there
+	ownFirst bool // the last result was openAtOwnAddress, so look only whether that still holds
+	// spareOnly leaves the active out if the spare passes, and trustActive in any case. They are for the address of a real
+	// client, whose limits there must not be used up.
+	spareOnly, trustActive bool
+	// justServed says that the spare passed such probes until it gave the VIP up, and that the result has not changed since.
+	justServed  bool
+	ownMisleads bool // the spare drops at its own address what it may pass at the VIP
 
 	outcomes map[step]Outcome
 	result   result
@@ -75,6 +80,9 @@ type trial struct {
 func (t *trial) next() (missing step) {
 	anyLost := false
 	t.result = t.judge(func(s step) bool {
+		if t.trustActive && s.atActive() {
+			return true
+		}
 		outcome, known := t.outcomes[s]
 		if !known && missing == done {
 			missing = s
@@ -132,7 +140,7 @@ func (t *trial) compareWithoutVIP(passes func(step) bool) result {
 		if !passes(activeVIP) {
 			return closed
 		}
-		if passes(activeOwn) || passes(spareState) {
+		if passes(spareState) || !t.justServed && !t.ownMisleads && passes(activeOwn) {
 			return spareDrops
 		}
 		return needsVIP // the port may be open for the VIP alone
@@ -141,11 +149,11 @@ func (t *trial) compareWithoutVIP(passes func(step) bool) result {
 			return spareDrops
 		}
 		return closed
-	case passes(spareState): // the port is open for its own address, or for each one that it has
+	case t.spare.OwnOnly || passes(spareState): // the port may be open for its own address alone
 		return needsVIP
 	case t.spareOnly || passes(activeVIP):
 		return openAtOwnAddress
-	case passes(activeOwn): // a rule of the active names the VIP, and the spare may have it, too
+	case passes(activeOwn) && !t.justServed: // a rule of the active names the VIP, and the spare may have it, too
 		return needsVIP
 	}
 	return activeDrops

@@ -32,7 +32,7 @@ func (t *Tracker) whyStay(now time.Time, report Report) string {
 	case len(blocked) == 0:
 		return "that client may be banned there"
 	case len(stopped) == 0:
-		return "it has never let them pass, which may be intended"
+		return "it has dropped them ever since it started, which may be intended"
 	case !slices.ContainsFunc(stopped, func(p status.Port) bool { return traffic.idle(now, p) }):
 		return "other new clients may still get through"
 	case now.Sub(traffic.floodedAt) < confirmTime:
