@@ -281,6 +281,7 @@ func (s *surveyor) publish(ctx context.Context, now *survey) (err error) {
 	counts := maps.Clone(s.earlier)
 	var hostErr error
 	var published []netip.AddrPort
+	active := s.active
 	if s.table != nil {
 		hostErr = s.table.hostErr
 		published, err = s.table.published()
@@ -304,9 +305,10 @@ func (s *surveyor) publish(ctx context.Context, now *survey) (err error) {
 		u.Services[service.Name] = ServiceUsage{
 			Connections: n[countPassed], Denied: n[countDenied], NoBackend: n[countUnserved], BytesIn: n[countIn], BytesOut: n[countOut], Backends: backends[service.Name],
 		}
-		if b.observe(int64(n[countStarted]-n[countUnserved]), n[countPassed]) {
+		if b.observe(int64(n[countStarted]-n[countUnserved]), n[countPassed]) && active { // no client could show that a spare is mended
 			u.Warnings = append(u.Warnings, fmt.Sprintf("connections to %s are translated, but do not leave this host; "+
-				"accept them in the firewall's forward chain (ct status dnat accept), and check the routes to the backends", service.Name))
+				"accept them in the firewall's forward chain (ct status dnat accept), and check the routes to the backends; "+
+				"if the VIP is on a bridge, set the sysctls net.bridge.bridge-nf-call-iptables and bridge-nf-call-ip6tables to 0", service.Name))
 		}
 		s.blockages[service.Name] = b
 	}
