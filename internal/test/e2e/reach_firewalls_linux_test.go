@@ -86,7 +86,7 @@ func (s *site) mustShell(host, script string) {
 func (f hostFirewall) startOnBoth(s *site) {
 	testenv.NeedRoot(s.t, "reading the files of a firewall")
 	if _, err := exec.LookPath(f.program); err != nil {
-		testenv.Missing(s.t, f.program+": apt-get install ufw firewalld iptables nftables")
+		testenv.Missing(s.t, "%s: apt-get install ufw firewalld iptables nftables", f.program)
 	}
 	for _, lb := range balancers {
 		f.startIn(s, lb)

@@ -254,6 +254,11 @@ func TestThisKeeperAndTheReleasedOneTakeOverEachOthersTables(t *testing.T) {
 				c.untilHealthy()
 				c.keepBusy().stop()
 			}
+			for table := range strings.Lines(c.runNft(lb, "list", "tables")) {
+				if strings.Contains(table, "tandem_probe_") { // the release does not know it
+					c.nft(lb, "delete "+table)
+				}
+			}
 			c.stopWithoutTables(lb)
 		})
 	}
