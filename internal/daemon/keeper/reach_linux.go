@@ -88,7 +88,7 @@ func (g *group) reconcileReach() {
 	}
 	r.peers = r.peers[:0]
 	for _, p := range st.Peers {
-		if id := (peers.ID{Node: p.Node, Boot: p.Boot}); !p.Silent {
+		if id := (peers.ID{Node: p.Node, Boot: p.Boot}); !p.Silent && p.Node != st.Node { // results are kept by name
 			r.peers = append(r.peers, reach.Peer{
 				Node: p.Node, Boot: p.Boot, TakesPart: g.readiness.peers[id].Probes && g.peers.Connected(id), Draining: p.State == election.Draining,
 			})
@@ -162,6 +162,7 @@ func (g *group) reachReported(report reach.Report) {
 	case is.Blocked == 0 && was.Blocked > 0:
 		g.log.Info("this host no longer drops probes that pass at another balancer")
 	}
+	g.reach.stale = true // no event tells of the addresses of a secondary interface
 	g.reach.last, g.reach.lastAt, g.node.changed = report, time.Now(), true
 }
 

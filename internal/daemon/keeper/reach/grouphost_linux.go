@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"reflect"
@@ -107,12 +108,12 @@ func (h *groupHost) Collect(ctx context.Context, probes []Probe) ([]Outcome, err
 		if err != nil {
 			return nil, err
 		}
-		full := poll > 0 && trackingIsFull()
+		excused := poll > 0 && (trackingIsFull() || h.addressesChanged())
 		for i, p := range probes {
 			switch out, found := caught[p.From]; {
 			case h.wouldServe(p, out):
 				outcomes[i] = Passed
-			case found && arrived[i] && !full:
+			case found && arrived[i] && !excused:
 				outcomes[i] = Dropped
 			default:
 				arrived[i] = found
@@ -128,6 +129,12 @@ func (h *groupHost) Collect(ctx context.Context, probes []Probe) ([]Outcome, err
 		case <-time.After(passTime):
 		}
 	}
+}
+
+// addressesChanged reports whether the trap was set for other addresses, as when a drain ends during a round.
+func (h *groupHost) addressesChanged() bool {
+	now, _ := localAddrs() // after an error there are none
+	return !maps.Equal(now, h.local)
 }
 
 // wouldServe reports whether a client's packet that leaves the firewall with this destination would be served.

@@ -93,7 +93,7 @@ func (t *Tracker) Round(ctx context.Context, now time.Time, ports []status.Port,
 	t.meter(now)
 	pause := Interval
 	for _, s := range spares {
-		if c := t.term.spares[s.Name]; c != nil && len(ports) > 0 {
+		if c := t.term.spares[s.Name]; s.Host != nil && len(ports) > 0 {
 			r := round{Tracker: t, comparison: c, now: now, spare: s.Host}
 			r.run(ctx, c.due(t.term.ports))
 			pause = min(pause, c.pause())

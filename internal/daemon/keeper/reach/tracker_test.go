@@ -261,6 +261,12 @@ func TestProbesDoNotKeepALimitedClientOut(t *testing.T) {
 	}
 }
 
+func TestOfTwoSparesWithOneNameOnlyOneMayTakePart(t *testing.T) {
+	s := newSite(t, 1, nil, nil)
+	s.report, _ = s.active.tracker.Round(t.Context(), s.now, s.ports, []reach.Spare{{Name: "lb2"}, {Name: "lb2", Host: s.lbs[1]}})
+	s.want("lb1 active")
+}
+
 func TestLostProbesAreNoFault(t *testing.T) {
 	for i := range 2 {
 		s := newSite(t, 1, nil, nil)
