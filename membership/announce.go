@@ -30,7 +30,7 @@ func (c *Cluster) SetMeta(ctx context.Context, meta Meta) error {
 	if c.hasLeft {
 		return ErrClosed
 	}
-	next := announcement{meta: meta.withDefaults(), seq: c.ownStatement.seq + 1}
+	next := announcement{meta: meta.withDefaults(), site: c.ownStatement.site, seq: c.ownStatement.seq + 1}
 	b, err := next.encode()
 	if err != nil {
 		return err

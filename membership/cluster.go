@@ -61,6 +61,10 @@ type Cluster struct {
 	stored  []netip.AddrPort // members of an earlier run
 	damaged []error          // see DamagedFiles
 
+	seedNames    atomic.Pointer[[]string] // the seeds as they were given
+	siteSignal   chan struct{}            // the seeds or the balancers have changed; capacity 1
+	metOtherSite atomic.Bool              // a join was refused, so the snapshot may be that site's
+
 	strangers strangers
 	streams   *connlimit.Limiter
 
@@ -118,7 +122,7 @@ func Open(cfg Config) (*Cluster, error) {
 		cfg: cfg, log: cfg.Log, seeds: seeds, wire: newWireName(cfg.Name, time.Now()),
 		inbox: make(chan Message, maxMessages), messages: make(chan Message), events: make(chan Event),
 		wakeup: make(chan struct{}, 1), conflictSignal: make(chan struct{}, 1), tried: make(chan struct{}), reseed: make(chan []seed, 1),
-		suspectSignal: make(chan struct{}, 1), changeSignal: make(chan struct{}, 1),
+		suspectSignal: make(chan struct{}, 1), changeSignal: make(chan struct{}, 1), siteSignal: make(chan struct{}, 1),
 		done: make(chan struct{}), left: make(chan struct{}), queue: newEventQueue(),
 		relayRequests: newRelayRequests(), relayServer: newRelayServer(), commands: newCommands(), challenges: newChallenges(), attempts: newAttempts(),
 		userInbox: make(chan UserEvent, maxUserEvents), userEvents: make(chan UserEvent),
@@ -135,11 +139,10 @@ func Open(cfg Config) (*Cluster, error) {
 	c.triedOnce = sync.OnceFunc(func() { close(c.tried) })
 	c.table = newTable(c.wire)
 	c.ownStatement = announcement{meta: cfg.Meta.withDefaults(), seq: 1}
-	b, err := c.ownStatement.encode()
-	if err != nil {
+	if _, err := c.ownStatement.encode(); err != nil {
 		return nil, err
 	}
-	c.metaBytes.Store(&b)
+	c.seedNames.Store(new(slices.Clone(cfg.Seeds)))
 	if err := c.start(); err != nil {
 		return nil, err
 	}
@@ -154,7 +157,7 @@ func (c *Cluster) start() error {
 	conf.TCPTimeout = cmp.Or(c.cfg.tcpTimeout, conf.TCPTimeout)
 	conf.Logger = logger
 	d := delegate{c}
-	conf.Delegate, conf.Events, conf.Alive, conf.Ping = d, d, d, d
+	conf.Delegate, conf.Events, conf.Alive, conf.Ping, conf.Merge = d, d, d, d, d
 	c.streams = c.newStreamLimiter()
 	transport := c.cfg.Transport
 	if transport == nil {
@@ -173,7 +176,7 @@ func (c *Cluster) start() error {
 		transport = c.net
 	}
 	conf.Transport = boundedTransport{transport, c.attempts}
-	ml, err := memberlist.Create(conf)
+	ml, err := c.create(conf)
 	if err != nil {
 		transport.Shutdown()
 		return fmt.Errorf("membership: %w", err)
@@ -183,6 +186,22 @@ func (c *Cluster) start() error {
 	ip, _ := netip.AddrFromSlice(self.Addr)
 	c.addr = netip.AddrPortFrom(ip.Unmap(), self.Port)
 	return nil
+}
+
+// create starts memberlist. The first announcement has the site already, since others may join at once.
+func (c *Cluster) create(conf *memberlist.Config) (*memberlist.Memberlist, error) {
+	ip, _, err := conf.Transport.FinalAdvertiseAddr(conf.AdvertiseAddr, conf.AdvertisePort)
+	if err != nil {
+		return nil, err
+	}
+	self, _ := netip.AddrFromSlice(ip)
+	c.ownStatement.site = c.ownSite(self)
+	b, err := c.ownStatement.encode()
+	if err != nil {
+		return nil, err
+	}
+	c.metaBytes.Store(&b)
+	return memberlist.Create(conf)
 }
 
 // Run joins the seeds, rejoins lost members for as long as it runs, and delivers Events, Messages and UserEvents, until
@@ -201,6 +220,9 @@ func (c *Cluster) Run(ctx context.Context) error {
 	wg.Go(func() { c.resolveConflicts(joining) })
 	if c.cfg.Meta.Role == RoleAgent {
 		wg.Go(func() { c.watch(joining) })
+	}
+	if len(c.cfg.VIPs) > 0 {
+		wg.Go(func() { c.keepSite(joining) })
 	}
 	wg.Go(func() { c.deliverEvents(ctx) })
 	wg.Go(func() { deliver(ctx, c.inbox, c.messages) })
@@ -309,6 +331,9 @@ func (c *Cluster) updateTable(change func(now time.Time) []Event) {
 	}
 	for _, ev := range events {
 		c.logEvent(ev)
+		if ev.Member.Meta.Role == RoleBalancer {
+			wake(c.siteSignal)
+		}
 	}
 }
 
@@ -560,6 +585,8 @@ func (c *Cluster) SetSeeds(seeds []string) error {
 	if err != nil {
 		return err
 	}
+	c.seedNames.Store(new(slices.Clone(seeds)))
+	wake(c.siteSignal)
 	for {
 		select {
 		case c.reseed <- parsed:

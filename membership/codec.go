@@ -13,6 +13,8 @@ import (
 	"time"
 	"unicode"
 	"unicode/utf8"
+
+	"github.com/tandem-lb/tandem/internal/sys/siteid"
 )
 
 // The binary form of a member's announcement about itself: one version byte, then fields. Each field is a tag byte, the
@@ -30,6 +32,7 @@ const (
 	fieldApp                // once per app; see appendApp
 	fieldConfig             // text
 	fieldLabels             // text
+	fieldSite               // see package siteid
 )
 
 const (
@@ -43,6 +46,7 @@ const flagDrain = 1 // App.Drain
 // however it arrived.
 type announcement struct {
 	meta    Meta
+	site    siteid.ID
 	seq     uint64
 	leaving bool // goodbye: for memberlist's delegates, members that left and members that failed look the same
 }
@@ -68,6 +72,7 @@ func (s announcement) encode() ([]byte, error) {
 	b = appendField(b, fieldAdvert, addrBytes(m.AdvertAddr))
 	b = appendField(b, fieldConfig, []byte(m.Config))
 	b = appendField(b, fieldLabels, []byte(m.Labels))
+	b = appendField(b, fieldSite, s.site.Append(nil))
 	for _, k := range slices.Sorted(maps.Keys(m.Tags)) {
 		v := binary.AppendUvarint(nil, uint64(len(k)))
 		v = append(append(v, k...), m.Tags[k]...)
@@ -141,7 +146,7 @@ func decodeAnnouncement(b []byte) (announcement, error) {
 	if len(b) == 0 || b[0] != metaVersion {
 		return s, fmt.Errorf("meta is not of version %d", metaVersion)
 	}
-	var seen [fieldLabels + 1]bool // by tag; fieldTag and fieldApp may be repeated
+	var seen [fieldSite + 1]bool // by tag; fieldTag and fieldApp may be repeated
 	for b = b[1:]; len(b) > 0; {
 		tag := b[0]
 		value, rest, ok := cutBytes(b[1:])
@@ -183,6 +188,8 @@ func (s *announcement) setField(tag byte, v []byte) (err error) {
 		m.Config = string(v)
 	case fieldLabels:
 		m.Labels = string(v)
+	case fieldSite:
+		s.site, err = siteid.Parse(v)
 	case fieldAdvert:
 		m.AdvertAddr, err = parseAddrBytes(v)
 	case fieldTag:

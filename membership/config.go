@@ -45,6 +45,11 @@ type Config struct {
 	// none.
 	Near []netip.Addr
 
+	// VIPs are those of a balancer. Two clusters with the same keys do not merge if their balancers share no VIP, and no
+	// host among their own addresses and their Seeds. This takes up to 260 bytes of MaxMeta. Default none: the keys alone
+	// decide.
+	VIPs []netip.Addr
+
 	// Seeds are the addresses of other members: "IP", "IP:port", "name" or "name:port" (default port DefaultPort). A
 	// name means all its addresses, and is looked up again each time. This member's own address is skipped.
 	Seeds []string

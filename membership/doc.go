@@ -16,6 +16,7 @@
 //   - A balancer with a reason to doubt an agent need not wait for gossip: [Cluster.Verify] finds out within a second.
 //   - A member that starts again under its old name is the same member, at its old or at a new address. Two live members
 //     with one name are a conflict: both get an Event, and log an error.
+//   - A copy of a cluster stays apart from the original, though it has the same keys and snapshot: see Config.VIPs.
 //   - If the path from a node to a balancer is broken, other members carry datagrams for it ([Cluster.Relay]): only to the
 //     advert addresses of balancers, and within bounds.
 //   - Gossip keys can be replaced while all members stay: [Cluster.AddKey], [Cluster.UseKey], [Cluster.RemoveKey]. A key is

@@ -348,7 +348,7 @@ func (r *rejoiner) addrsOfInterest() []netip.AddrPort {
 
 // extraAddrs returns the addresses to try in addition to the seeds.
 func (r *rejoiner) extraAddrs(known joinState) []netip.AddrPort {
-	if known.balancers > 0 { // gossip would find them, but two balancers that start together know no other member
+	if known.balancers > 0 || r.c.metOtherSite.Load() { // gossip would find them, but two balancers that start together know no other member
 		r.remembered = slices.DeleteFunc(r.remembered, func(a netip.AddrPort) bool {
 			t := r.tries[a.String()]
 			return t != nil && t.tried

@@ -172,7 +172,7 @@ func relayAnswer(q *ipc.RelayQuery, a membership.RelayAnswer) *ipc.RelayAnswer {
 func clusterConfig(start *ipc.ControlStart) membership.Config {
 	return membership.Config{
 		Name: start.Node, Bind: netip.AddrPortFrom(start.GossipAddr, start.GossipPort), Advertise: start.Advertise, Near: start.Near,
-		Seeds: start.Join, Keys: start.GossipKeys,
+		VIPs: start.Near, Seeds: start.Join, Keys: start.GossipKeys,
 		Meta: membership.Meta{Role: membership.RoleBalancer, Version: start.Version},
 	}
 }

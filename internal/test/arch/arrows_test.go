@@ -127,6 +127,7 @@ var parts = []part{
 	{"internal/sys/alarm", nil, "a leaf"},
 	{"internal/sys/backoff", nil, "a leaf"},
 	{"internal/sys/connlimit", nil, "a leaf"},
+	{"internal/sys/siteid", nil, "a leaf"},
 	{"internal/sys/keytls", nil, "a leaf"},
 	{"internal/sys/lazyregexp", nil, "a leaf"},
 	{"internal/sys/fair", nil, "a leaf"},
@@ -219,7 +220,7 @@ func TestEachArrowIsNeeded(t *testing.T) {
 }
 
 // forAll are the small leaves that every part but election may import.
-var forAll = []string{"internal/sys/backoff", "internal/sys/connlimit", "internal/sys/fair", "internal/sys/logformat", "internal/sys/logqueue", "internal/sys/plural", "internal/sys/reqlog", "internal/sys/statefile"}
+var forAll = []string{"internal/sys/backoff", "internal/sys/connlimit", "internal/sys/fair", "internal/sys/logformat", "internal/sys/logqueue", "internal/sys/plural", "internal/sys/reqlog", "internal/sys/siteid", "internal/sys/statefile"}
 
 // allowed tells whether a file of a part may import a package of this module. Any test may import testenv to report
 // what its machine lacks. Tests that need their own network may import the lab, but only from an external test package.

@@ -1,0 +1,96 @@
+package membership
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+
+	"github.com/tandem-lb/tandem/internal/sys/siteid"
+)
+
+// Members try addresses that nobody has configured: those of an earlier run, and those of the dead. On a cloned machine, or
+// once an address is used again, these lead to another site that has the same keys. So balancers announce their site, and
+// both ends of a join compare the balancers that they know.
+
+// maxCompared limits the balancers of each side that are compared.
+const maxCompared = 64
+
+var errOtherSite = errors.New("the other side belongs to another site with the same gossip key")
+
+// NotifyMerge refuses to join the members of another site. An agent always accepts the site that its seeds name.
+func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
+	ours, theirs := d.c.presentSites(), sitesOf(nodes)
+	named := func(id siteid.ID) bool { return id.NamedBy(*d.c.seedNames.Load()) }
+	if !siteid.Apart(ours, theirs) || d.c.cfg.Meta.Role == RoleAgent && slices.ContainsFunc(theirs, named) {
+		return nil
+	}
+	d.c.metOtherSite.Store(true)
+	return errOtherSite
+}
+
+// sitesOf returns the sites of the present balancers in another member's state.
+func sitesOf(nodes []*memberlist.Node) (all []siteid.ID) {
+	for _, n := range nodes {
+		if n.State == memberlist.StateDead || n.State == memberlist.StateLeft || len(all) == maxCompared {
+			continue
+		}
+		if a, err := decodeAnnouncement(n.Meta); err == nil && !a.leaving && !a.site.IsZero() {
+			all = append(all, a.site)
+		}
+	}
+	return all
+}
+
+// presentSites returns the sites of the present balancers, including this node.
+func (c *Cluster) presentSites() (all []siteid.ID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, r := range c.table.incarnations {
+		if r.present() && !r.announced.site.IsZero() && len(all) < maxCompared {
+			all = append(all, r.announced.site)
+		}
+	}
+	return all
+}
+
+// ownSite returns the site of this node, which gossips at self.
+func (c *Cluster) ownSite(self netip.Addr) siteid.ID {
+	var peers []netip.Addr
+	for _, m := range c.Members() {
+		if m.Meta.Role == RoleBalancer && !m.Self {
+			peers = append(peers, m.Addr)
+		}
+	}
+	return siteid.New(self, c.cfg.VIPs, *c.seedNames.Load(), peers)
+}
+
+// keepSite announces this node's site whenever its seeds or its peers have changed that, until ctx ends.
+func (c *Cluster) keepSite(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.siteSignal:
+			c.announceSite(ctx)
+		}
+	}
+}
+
+func (c *Cluster) announceSite(ctx context.Context) {
+	c.announcing.Lock()
+	defer c.announcing.Unlock()
+	next := c.ownStatement
+	next.site, next.seq = c.ownSite(c.addr.Addr()), next.seq+1
+	if c.hasLeft || next.site.Equal(c.ownStatement.site) {
+		return
+	}
+	if b, err := next.encode(); err == nil { // otherwise the tags leave no room, and the former site stays
+		ctx, cancel := context.WithTimeout(ctx, leaveGossip) // a goodbye must not wait for a peer that is off
+		defer cancel()
+		_ = c.announce(ctx, next, b, time.Nanosecond) // gossip tells the others
+	}
+}
