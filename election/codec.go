@@ -483,6 +483,16 @@ func IsQuestion(b []byte) bool {
 	return err == nil && flags&flagQuestion != 0
 }
 
+// BootOf returns the boot id that an advert, a question or a hello gives as its sender's, and 0 for any other datagram. It
+// verifies nothing.
+func BootOf(b []byte) uint64 {
+	if _, err := parseHead(b); err != nil {
+		return 0
+	}
+	r := reader{b: b[headLen:]}
+	return r.uint64()
+}
+
 // unseal returns what stands between head and tag, if the tag is right.
 func unseal(b []byte, keys [][]byte) (body []byte, flags byte, err error) {
 	flags, err = parseHead(b)

@@ -196,4 +196,13 @@ type Adverts struct {
 	Refused      map[string]uint64 `json:"refused,omitempty"`       // by reason
 	OtherKey     []netip.Addr      `json:"other_key,omitempty"`     // hosts with another balancer key, or none, heard in the last 10 s; at most 16
 	WorstLate    time.Duration     `json:"worst_late"`              // the longest delay beyond the interval, in the last 5 to 10 s
+
+	OtherSites []ForeignBalancer `json:"other_sites,omitempty"` // heard in the last 10 s
+}
+
+// ForeignBalancer is a balancer of another site that has the same balancer key.
+type ForeignBalancer struct {
+	Node string     `json:"node"`
+	Addr netip.Addr `json:"addr"`
+	VIP  netip.Addr `json:"vip"` // its first one
 }

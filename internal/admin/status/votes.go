@@ -2,6 +2,7 @@ package status
 
 import (
 	"net/netip"
+	"slices"
 	"time"
 )
 
@@ -31,4 +32,11 @@ func (v *Votes) Ready() (names []string) {
 		}
 	}
 	return names
+}
+
+// HasVoter reports whether one of the voters has that name.
+func (s *Status) HasVoter(name string) bool {
+	return slices.ContainsFunc(s.Groups, func(g Group) bool {
+		return g.Votes != nil && slices.ContainsFunc(g.Votes.Voters, func(v Voter) bool { return v.Name == name })
+	})
 }

@@ -143,8 +143,8 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 	}
 	for _, g := range st.Groups {
 		h.Ready = h.Ready && g.State != "init"
-		stays := slices.ContainsFunc(next.vips, func(v config.VIP) bool { return v.Group == g.Name })
-		if g.State == "active" && stays { // nobody needs to take over a group that is removed
+		stays := slices.ContainsFunc(next.vips, func(v config.VIP) bool { return slices.Contains(g.VIPs, v.Address) })
+		if g.State == "active" && stays { // nobody needs to take over addresses that are removed
 			h.Active, h.Lossless = true, h.Lossless && g.Lossy == ""
 			h.Spare = h.Spare && diagnose.HasSuccessor(diagnose.Alone(st), g.Name)
 		}

@@ -57,6 +57,7 @@ const (
 	kindPackedState
 	kindPeerViews
 	kindProfileOf
+	kindDismissed
 )
 
 // A new keeper may find a living proxy of an earlier version (E11), and both must understand each other. So these
@@ -106,7 +107,7 @@ var messages = []Message{
 	new(Certify), new(CertPeer), new(StoreCerts), new(CertsStored), new(RetryCerts), new(Issue), new(IssueAck),
 	new(SpeakerStart), new(Routes), new(Neighbours), new(LogDropped),
 	new(ApplierStart), new(InEffect), new(ApplyPeer), new(TryVersion), new(Restart), new(Applied), new(VersionEvent), new(CheckFile), new(Counts),
-	new(PackedState), new(PeerViews), new(ProfileOf), new(Profile),
+	new(PackedState), new(PeerViews), new(ProfileOf), new(Profile), new(Dismissed),
 }
 
 // newMessage returns an empty message of that kind, or nil if there is no such kind.
@@ -241,6 +242,13 @@ type Cluster struct {
 	Balancers  []Balancer `json:"balancers"`
 	LabelNames []string   `json:"label_names,omitempty"` // hosts in containers' labels that need certificates
 }
+
+// Dismissed tells the keeper that a balancer is gone for good.
+type Dismissed struct {
+	Node string `json:"node"`
+}
+
+func (*Dismissed) kind() Kind { return kindDismissed }
 
 // Balancer is another balancer that gossip knows.
 type Balancer struct {

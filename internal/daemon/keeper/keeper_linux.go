@@ -151,7 +151,10 @@ func (k *Keeper) build(version string, loops int, level *slog.LevelVar) error {
 func openPeers(l *loop, boot uint64, cfg *config.Config) (*peers.Peers, error) {
 	set := peers.Config{
 		Node: l.node.name, Boot: boot, Port: cfg.Cluster.AdvertPort, Interval: l.node.interval,
-		Join: cfg.Cluster.Join, Keys: cfg.Cluster.BalancerKeys, Serving: l.serving.serving,
+		Join: cfg.Cluster.Join, Keys: cfg.Cluster.BalancerKeys, Serving: l.serving.serving, Groups: map[string][]netip.Addr{},
+	}
+	for _, v := range cfg.VIPs {
+		set.Groups[v.Group] = append(set.Groups[v.Group], v.Address)
 	}
 	for i, g := range l.groups {
 		if i == 0 {

@@ -511,10 +511,10 @@ func (l *loop) allEnded(now time.Time) bool {
 	})
 }
 
-// handleAdvert passes a peer's news to the machine of each group.
+// handleAdvert passes a peer's news to the machine of each group in which the two share a VIP.
 func (l *loop) handleAdvert(n peers.Datagram) {
 	for _, g := range l.groups {
-		if ev, ok := n.For(g.name); ok {
+		if ev, ok := n.For(g.name); ok && l.peers.Overlap(n.Boot(), g.name) != peers.NoVIPs {
 			l.step(g, ev)
 		}
 	}
@@ -542,7 +542,7 @@ func (l *loop) handleMessage(ev peers.Received) {
 	}
 	for _, g := range l.groups {
 		switch t := ev.Message; {
-		case g.name != t.Group:
+		case g.name != t.Group, l.peers.Overlap(ev.From.Boot, g.name) == peers.NoVIPs:
 		case t.Election != nil:
 			g.log.Debug("handover: hears", "peer", ev.From.Node, "message", t.Election.Kind.String(), "text", t.Election.Text)
 			l.step(g, election.Said{Node: ev.From.Node, Boot: ev.From.Boot, Message: *t.Election})

@@ -63,6 +63,10 @@ func (l *loop) childMessage(ev children.Message) {
 		return
 	}
 	switch m := ev.Message.(type) {
+	case *ipc.Dismissed:
+		l.peers.Dismiss(m.Node, time.Now())
+		l.stepAll(election.PeerGone{Node: m.Node})
+		l.changed = true
 	case *ipc.Cluster:
 		l.handleCluster(m)
 	case *ipc.HandOver:

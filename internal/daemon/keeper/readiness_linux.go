@@ -124,6 +124,7 @@ func (l *loop) factsOf(g *group, f readiness.Facts) readiness.Facts {
 			peer.LivePools = reported.LivePools
 		}
 		peer.Offer = l.peerServices.peers[peers.ID{Node: p.Node, Boot: p.Boot}]
+		peer.MoreVIPs = l.peers.Overlap(p.Boot, g.name) == peers.MoreVIPs
 		f.Peers = append(f.Peers, peer)
 	}
 	return f

@@ -74,7 +74,19 @@ func (e Edit) fate() string {
 
 // harm says what a version would do to clients.
 func (c *Coordinator) harm(all, checked answers, r Result) error {
-	return errors.Join(taken(all, checked), c.mayRestart(all, r), cuts(checked))
+	return errors.Join(c.otherVIPs(all), taken(all, checked), c.mayRestart(all, r), cuts(checked))
+}
+
+// otherVIPs refuses to overwrite a balancer that shares no VIP with this one. One of the two may be a clone of the other.
+func (c *Coordinator) otherVIPs(all answers) error {
+	own := all[c.Self].Health.VIPs
+	for _, node := range c.Nodes {
+		theirs := all[node].Health.VIPs
+		if len(own) > 0 && len(theirs) > 0 && !slices.ContainsFunc(theirs, func(vip netip.Addr) bool { return slices.Contains(own, vip) }) {
+			return fmt.Errorf("%s serves %v and %s serves %v, so they may be two sites; give a copy its own cluster.join and keys, or use --force to give both these files", node, theirs[0], c.Self, own[0])
+		}
+	}
+	return nil
 }
 
 // taken names the new VIPs that other hosts have. An address that is a VIP on one of the balancers already does not count.

@@ -32,7 +32,8 @@ type advertSocket struct {
 	trust  *trust
 	answer func(node string, nonce uint64) []byte // answers a question about this node's state; set before the loop starts
 
-	other func(b []byte, from netip.AddrPort) bool // takes the datagrams of the votes; nil: there are none
+	other func(b []byte, from netip.AddrPort) bool              // takes the datagrams that are not for the election; may be nil
+	met   func(boot uint64, from netip.AddrPort, now time.Time) // is told of each authentic one before the reply; may be nil
 
 	in receiver // for receive
 
@@ -54,11 +55,17 @@ type receivedAdvert struct {
 // For returns what the advert says about a group.
 func (h *receivedAdvert) For(group string) (election.Event, bool) { return h.a.Heard(group) }
 
+// Boot identifies the sender's run.
+func (h *receivedAdvert) Boot() uint64 { return h.a.Boot }
+
 // receivedComplaint is a question with a complaint (E6, usefulness).
 type receivedComplaint struct{ q election.Question }
 
 // For returns the complaint about a group.
 func (c *receivedComplaint) For(group string) (election.Event, bool) { return c.q.Complained(group) }
+
+// Boot identifies the sender's run.
+func (c *receivedComplaint) Boot() uint64 { return c.q.Boot }
 
 // newSession says that there is a new session with a node (E2, trust).
 type newSession struct {
@@ -149,7 +156,11 @@ func (s *advertSocket) accept(b []byte, from netip.AddrPort) arrival {
 	if s.other != nil && s.other(b, from) {
 		return nil
 	}
-	r, err := s.trust.open(b, from.Addr(), time.Now())
+	now := time.Now()
+	r, err := s.trust.open(b, from.Addr(), now)
+	if err == nil && s.met != nil {
+		s.met(election.BootOf(b), from, now)
+	}
 	if r.reply != nil {
 		s.write(r.reply, from)
 	}
@@ -157,7 +168,7 @@ func (s *advertSocket) accept(b []byte, from netip.AddrPort) arrival {
 	case err != nil:
 		s.refuse(err)
 		if errors.Is(err, election.ErrTag) || errors.Is(err, election.ErrSealed) || errors.Is(err, election.ErrUnsealed) {
-			s.notKeyed(from.Addr().Unmap(), time.Now())
+			s.notKeyed(from.Addr().Unmap(), now)
 		}
 	case r.agreed != "":
 		return &newSession{r.agreed, from}
@@ -513,7 +524,7 @@ func (l *lateness) turn(at time.Time) {
 
 // Two clusters without keys may share a segment, and both may call their VIP group "default". If they took each other
 // for peers, only one of them would hold its VIP. So an advert without a seal also names some VIPs of its sender, in a
-// group that takes part in no election.
+// group that takes part in no election. Without a session, it arrives before the sender's introduction.
 
 const (
 	vipsMark = "=vips " // no group can have such a name

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -30,8 +31,9 @@ type Config struct {
 	Addr     netip.Addr // this node's own address on the first VIP's interface
 	Port     uint16     // for adverts and state channels
 	Interval time.Duration
-	Join     []string     // possible addresses of peers
-	VIPs     []netip.Addr // no adverts go there, even if Join contains them for the apps
+	Join     []string                // possible addresses of peers
+	VIPs     []netip.Addr            // no adverts go there, even if Join contains them for the apps
+	Groups   map[string][]netip.Addr // the VIPs by group
 	Keys     [][]byte
 	Serving  func(now time.Time) bool // checked before each advert, from any goroutine
 }
@@ -51,6 +53,8 @@ type Loop struct {
 type Datagram interface {
 	// For returns the news about a group; false: there is none.
 	For(group string) (election.Event, bool)
+	// Boot identifies the sender's run.
+	Boot() uint64
 }
 
 // Arrival is an event for the loop, which passes it to [Peers.Take].
@@ -72,6 +76,10 @@ type Peers struct {
 	groups []election.GroupAdvert // content of the adverts
 	seeds  []netip.AddrPort       // first addresses for adverts
 
+	join      []string
+	groupVIPs map[string][]netip.Addr
+	roster    roster
+
 	Boots      map[string]uint64 // the present run of each node, from its last advert; read only
 	HeardAt    time.Time         // when the last advert arrived
 	HeardEvery time.Duration     // the advert interval that it announced
@@ -87,6 +95,7 @@ type Peers struct {
 func Open(cfg Config, loop Loop, log *slog.Logger) (_ *Peers, err error) {
 	p := &Peers{
 		addr: cfg.Addr, vips: cfg.VIPs, seeds: seedAdverts(cfg.Join, cfg.Port, cfg.Addr),
+		join: cfg.Join, groupVIPs: cfg.Groups, roster: roster{},
 		Boots: make(map[string]uint64), learned: make(map[netip.AddrPort]contact),
 	}
 	if p.trust, err = newTrust(cfg.Node, cfg.Boot, cfg.Keys); err != nil {
@@ -99,7 +108,7 @@ func Open(cfg Config, loop Loop, log *slog.Logger) (_ *Peers, err error) {
 		return nil, errors.Join(err, p.socket.file.Close())
 	}
 	p.sender = newSender(p.socket, cfg.Interval, cfg.Serving, log)
-	p.socket.answer = p.sender.answer
+	p.socket.answer, p.socket.other, p.socket.met = p.sender.answer, p.screen, p.meet
 	return p, nil
 }
 
@@ -254,8 +263,16 @@ func (p *Peers) ForgetGone(now time.Time) []string {
 	})
 	for _, node := range gone {
 		p.filter.Forget(node)
+		delete(p.Boots, node)
 	}
 	return gone
+}
+
+// Dismiss stops looking for a node at the addresses from which it was heard.
+func (p *Peers) Dismiss(node string, now time.Time) {
+	maps.DeleteFunc(p.learned, func(_ netip.AddrPort, c contact) bool { return c.node == node })
+	maps.DeleteFunc(p.roster, func(_ uint64, r *run) bool { return r.isPeer() && r.Node == node })
+	p.refresh(now)
 }
 
 // refresh computes the addresses for adverts from seeds, recently heard nodes, and balancers known from gossip.
@@ -265,7 +282,7 @@ func (p *Peers) refresh(now time.Time) {
 			delete(p.learned, addr)
 		}
 	}
-	peers := advertTargets(p.seeds, p.learned, p.gossiped, p.addr)
+	peers := advertTargets(p.seeds, p.learned, p.gossipedPeers(now), p.addr)
 	for _, vip := range p.vips {
 		delete(peers, netip.AddrPortFrom(vip, p.port))
 	}
@@ -299,7 +316,7 @@ func (p *Peers) SetKeys(keys [][]byte) error {
 
 // SetJoin changes the possible addresses of peers.
 func (p *Peers) SetJoin(join []string, now time.Time) {
-	p.seeds = seedAdverts(join, p.port, p.addr)
+	p.join, p.seeds = join, seedAdverts(join, p.port, p.addr)
 	p.refresh(now)
 }
 
@@ -328,5 +345,8 @@ func (p *Peers) Counts(now time.Time) status.Adverts {
 	c := p.socket.counts(now)
 	c.Sent, c.WorstLate = p.sender.sent.Load(), p.Late(now)
 	c.DroppedConns = p.DroppedConns()
+	if p.Secured() {
+		c.OtherSites = p.roster.foreigners(now, otherKeyFor)
+	}
 	return c
 }

@@ -33,6 +33,9 @@ type queryAnswer struct {
 // For returns what the answer says about a group.
 func (qa *queryAnswer) For(group string) (election.Event, bool) { return qa.a.Answered(group, qa.path) }
 
+// Boot identifies the sender's run.
+func (qa *queryAnswer) Boot() uint64 { return qa.a.Boot }
+
 // OpenWire opens the socket for questions on a VIP's segment.
 func OpenWire(ifname string) (*net.UDPConn, error) {
 	lc := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {

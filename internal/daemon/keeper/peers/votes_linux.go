@@ -21,10 +21,7 @@ type votes struct {
 }
 
 // StartVoting makes this node take requests and votes. Until then they are refused like any unknown datagram.
-func (p *Peers) StartVoting(v Voting) {
-	p.votes = &votes{Voting: v}
-	p.socket.other = p.takeVote
-}
+func (p *Peers) StartVoting(v Voting) { p.votes = &votes{Voting: v} }
 
 // voterKeys returns the keys of all voters. They follow a reload of the balancer keys.
 func (p *Peers) voterKeys() map[string][][]byte {

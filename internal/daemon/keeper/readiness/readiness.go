@@ -95,6 +95,7 @@ type Peer struct {
 	Fitness   uint8
 	LivePools int // see LivePoolsOf if the peer does not report them
 	Offer     Offer
+	MoreVIPs  bool // its group has all VIPs of this balancer's, and others
 }
 
 // LivePoolsOf returns how many live pools a peer has at least, judged by its fitness alone.
@@ -170,6 +171,8 @@ func (e *Evaluator) Evaluate(now time.Time, f Facts) Verdict {
 		v = Verdict{Fitness: TracksFail, Reason: "it is still copying the active's connections"}
 	case fitness == TracksFail:
 		v = Verdict{Fitness: TracksFail, Reason: tracks}
+	case f.lacksVIPs(now): // no last resort: it must be able to take over while a VIP is being removed
+		v = Verdict{Fitness: max(fitness/2, LastResort+1)}
 	default:
 		v = Verdict{Fitness: fitness}
 	}

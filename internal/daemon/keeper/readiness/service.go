@@ -181,6 +181,11 @@ func (f *Facts) gap(now time.Time, p Peer) Gap {
 	return g
 }
 
+// lacksVIPs reports whether a peer would serve all of this balancer's clients, and those of further VIPs.
+func (f *Facts) lacksVIPs(now time.Time) bool {
+	return slices.ContainsFunc(f.Peers, func(p Peer) bool { return p.MoreVIPs && p.Offer != "" && len(f.gap(now, p).Lacks) == 0 })
+}
+
 // gaps returns Verdict.Gaps.
 func (f *Facts) gaps(now time.Time) (all []Gap) {
 	for _, p := range f.Peers {
