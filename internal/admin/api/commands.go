@@ -25,7 +25,7 @@ type BackendCommand struct {
 	MaxConn *int `json:"maxconn,omitempty"`
 	// Addr is the backend's new address; the zero value restores the configured address.
 	Addr *netip.AddrPort `json:"addr,omitempty"`
-	// Dismiss ends the trouble about apps that have failed, and that Backend names. The other fields are then ignored.
+	// Dismiss ends the trouble about the failed apps or the absent balancer that Backend names. The other fields are then ignored.
 	Dismiss bool `json:"dismiss,omitempty"`
 	// Close ends the backend's connections at once, with the requests on them.
 	Close bool `json:"close,omitempty"`

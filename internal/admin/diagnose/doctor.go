@@ -40,6 +40,7 @@ var kinds = map[string]struct{ bad, otherwise, why string }{
 	"nat-at-risk":             {Warning, Warning, `connections to frontends with mode = "nat" may fail`},
 	"nat-backend-unreachable": {Error, Error, "they get no answer"},
 	"nobody-active":           {Error, Error, "clients get no answer"},
+	"other-site":              {Error, Warning, "keys are all that protects a site"},
 	"port-blocked":            {Error, Error, "a peer has sent it packets like those of clients, and they did not get through"},
 	"port-shared":             {Error, Note, "the kernel divides the clients among all programs that share a port"},
 	"router-elsewhere":        {Warning, Warning, "the other balancers get all of them"},
@@ -151,19 +152,20 @@ func (d *doctor) otherKeys() []netip.Addr {
 func (d *doctor) adverts() {
 	for _, node := range d.balancers("failed") {
 		d.add("balancer-gone", Error, "the balancer "+node+" has failed, or is cut off",
-			"without another balancer there is no takeover", "look at its power, its network and its log; 'tandem why --node "+node+"' shows what happened to it")
+			"without another balancer there is no takeover", "look at its power, its network and its log; 'tandem why --node "+node+"' shows what happened to it"+orDismiss(d.c, node))
 	}
 	if len(d.otherKeys()) > 0 { // the key is reported as the cause
 		return
 	}
 	for _, g := range d.own.Status.Groups {
+		among := electorate(d.c, g.Name)
 		for _, node := range d.balancers("alive") {
-			if !hears(d.own.Status, g, node) {
+			if _, takesPart := among.Find(node); takesPart && !hears(d.own.Status, g, node) {
 				d.add("peer-unheard", Error, fmt.Sprintf("gossip knows the balancer %s, but its adverts for %s do not arrive", node, vipsOf(g)),
 					"before a takeover the balancers can ask each other only through others, which is slower", "open UDP and TCP of advert_port (7947) between them, both ways; 'tandem status' says what else answers")
 			}
 		}
-		for _, v := range d.c.Nodes {
+		for _, v := range among.Nodes {
 			if theirs := v.Group(g.Name); v.Node != d.c.Node && v.Fresh() && theirs != nil && !hears(v.Status, *theirs, d.c.Node) {
 				d.add("not-heard", Error, fmt.Sprintf("the balancer %s does not hear the adverts of this one for %s", v.Node, vipsOf(g)),
 					"UDP does not reach it: before a takeover it can ask only through others, which is slower", "open UDP and TCP of advert_port (7947) on "+v.Node+", for this host")

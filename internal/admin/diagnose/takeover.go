@@ -141,13 +141,13 @@ func absence(c status.Cluster, group, node string) obstacle {
 	case apart, v.Member == "failed" && hasOtherGossipKey(c, group, node):
 		return outsideGossip(c, group, node)
 	case v.Member == "left":
-		return obstacle{why: node + " has been stopped", do: "start Tandem on " + node}
+		return obstacle{why: node + " has been stopped", do: "start Tandem on " + node + orDismiss(c, node)}
 	case heard && advert.CannotServe != "":
 		return cannotServe(c, group, node, advert.CannotServe)
 	case heard && (advert.State == "fault" || v.Member == "failed"):
 		return obstacle{why: node + " is deaf: its adverts arrive, but it answers nothing", do: "look at the port, the cable and the firewall of " + node}
 	case v.Member == "failed":
-		return obstacle{why: node + " has failed", do: back}
+		return obstacle{why: node + " has failed", do: back + orDismiss(c, node)}
 	}
 	return obstacle{why: node + " does not answer", do: back}
 }

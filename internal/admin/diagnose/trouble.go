@@ -38,10 +38,10 @@ const (
 // Of returns all problems, the worst first. If there is none, all is well.
 func Of(c status.Cluster) []Trouble {
 	f := &finder{c: c, all: []Trouble{}}
+	f.otherSites()
 	for _, name := range groupsOf(c) {
 		if !f.duplicateNames(name) {
-			f.blockedPorts(name)
-			f.group(name)
+			f.election(name)
 		}
 		f.votes(name)
 		f.subnets(name)

@@ -14,6 +14,9 @@ import (
 // setBackend runs an operator's command about one backend.
 func (p *Process) setBackend(ctx context.Context, o api.BackendCommand) (api.Done, error) {
 	return p.audited(ctx, describeCommand(o)+" "+o.Backend, "", func() (api.Done, error) {
+		if o.Dismiss {
+			return p.dismiss(ctx, o.Backend)
+		}
 		change, err := p.changeBackend(o, api.Caller(ctx))
 		if err != nil {
 			return api.Done{}, err
@@ -25,9 +28,6 @@ func (p *Process) setBackend(ctx context.Context, o api.BackendCommand) (api.Don
 // changeBackend runs the command on this balancer.
 func (p *Process) changeBackend(o api.BackendCommand, who string) (overrides.Change, error) {
 	seen := p.observed.snapshot()
-	if o.Dismiss {
-		return p.overrides.Dismiss(o.Backend, who, seen.members, p.pools.state().known)
-	}
 	known, pool, b, err := p.pools.find(o.Backend)
 	if err != nil {
 		return overrides.Change{}, err

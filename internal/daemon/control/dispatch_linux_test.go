@@ -107,6 +107,7 @@ func TestEachRequestAdmitsOnlyItsCallers(t *testing.T) {
 		"timeline v1 ":     {balancers, balancers},
 		"stepped-down ":    {balancers, balancers},
 		"inventory v1 ":    {"lb", balancers},
+		"dismiss v1 ":      {"lb", balancers},
 		"overrides v2 ":    {keyHolders, everybody},
 		"limits v1 ":       {keyHolders, ""},
 		"errand v1 ":       {keyHolders, ""},

@@ -19,6 +19,7 @@ func (p *Process) handlers() []handler {
 		{prefix: steppedDownPrefix, caller: anyBalancer, hidden: true, serve: p.handleSteppedDown},
 		{prefix: inventoryPrefix, caller: keyHoldingBalancer, hidden: true, serve: p.handleInventory},
 		{prefix: overrides.SyncPrefix, caller: keyHolder, serve: p.handleOverrides},
+		{prefix: dismissPrefix, caller: keyHoldingBalancer, serve: p.handleDismiss},
 		{prefix: limits.Prefix, caller: keyHolder, withoutKey: errCountsNeedKey, serve: p.limits.HandlePeer},
 		{prefix: commandPrefix, caller: commandSigner, serve: p.remote.handle},
 		{prefix: "", caller: anyMember, serve: p.handleInFlight}, // an agent's request is plain JSON, so this row is the last
