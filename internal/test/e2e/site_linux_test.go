@@ -29,7 +29,7 @@ import (
 var (
 	vip     = netip.MustParseAddr("192.168.42.42")
 	subnet  = "192.168.42.%d/24"
-	numbers = map[string]int{"lb1": 11, "lb2": 12, "web1": 21, "web2": 22, "web3": 23, "client": 100}
+	numbers = map[string]int{"lb1": 11, "lb2": 12, "lb3": 13, "lb4": 14, "web1": 21, "web2": 22, "web3": 23, "web4": 24, "client": 100}
 	vip6    = netip.MustParseAddr("fd42::42")
 )
 
@@ -60,6 +60,7 @@ type site struct {
 	conf   string            // configuration of every tandem lb, in place of flags
 	exes   map[string]string // by host: the tandem that runs there; none: the one under test
 	client *lab.Host
+	target netip.Addr // of get and load; zero: the VIP
 }
 
 func newSite(t *testing.T) *site {
@@ -67,12 +68,12 @@ func newSite(t *testing.T) *site {
 	return newSiteOn(t, lab.Config{})
 }
 
-func newSiteOn(t *testing.T, cfg lab.Config) *site {
+func newSiteOn(t *testing.T, cfg lab.Config, more ...string) *site {
 	t.Helper()
 	needLab(t)
 	t.TempDir() // registers the removal of all temporary folders, which then comes after the end of the site's processes
 	places := testsite.Config{Lab: cfg, VIP: vip, Prober: netip.MustParseAddr("192.168.42.250"), Client: place("client")}
-	for _, name := range []string{"lb1", "lb2", "web1", "web2", "web3"} {
+	for _, name := range append([]string{"lb1", "lb2", "web1", "web2", "web3"}, more...) {
 		places.Machines = append(places.Machines, place(name))
 	}
 	net, err := testsite.New(context.Background(), places)
@@ -230,7 +231,7 @@ func connect(ctx context.Context, host *lab.Host, source netip.Addr, to netip.Ad
 }
 
 // get asks the VIP for "/" on a new connection and returns which app answered.
-func (s *site) get() (app string, err error) { return s.getFrom(vip) }
+func (s *site) get() (app string, err error) { return s.getFrom(cmp.Or(s.target, vip)) }
 
 func (s *site) getFrom(vip netip.Addr) (app string, err error) {
 	c, err := connect(s.t.Context(), s.client, netip.Addr{}, netip.AddrPortFrom(vip, 80))
@@ -419,7 +420,7 @@ func (s *site) loadWithGap(timeout time.Duration, f func()) (_ client.Tally, gap
 	began := time.Now()
 	log := client.NewLog(began)
 	load, err := client.New(client.Config{
-		Target: netip.AddrPortFrom(vip, 80), Enter: s.client.Do,
+		Target: netip.AddrPortFrom(cmp.Or(s.target, vip), 80), Enter: s.client.Do,
 		Interval: loadInterval, Timeout: timeout, MaxOpen: loadMaxOpen, Paced: true,
 	}, log)
 	if err != nil {

@@ -12,6 +12,7 @@ tandem_package: ""
 
 # Where the keys are on the control machine. Who has lost them makes new ones by
 # taking the folder away, and stops all balancers and agents before the next run.
+# Each site needs keys of its own, so set this if several inventories share a folder.
 tandem_keys: "{{ inventory_dir }}/keys"
 
 # The program that makes them there.

@@ -1,0 +1,222 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/lab"
+	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+)
+
+// estate is a site that was set up with 'tandem init', and has machines to spare.
+type estate struct{ *applyPair }
+
+// ownEtc stands for /etc/tandem: each host has a /run of its own.
+const ownEtc = "/run/etc"
+
+// newEstate returns lb1 and lb2, which serve web1.
+func newEstate(t *testing.T) estate {
+	e := estate{&applyPair{site: newSiteOn(t, lab.Config{}, "lb3", "lb4", "web4"), dirs: map[string]string{}}}
+	e.env = append(os.Environ(), "STATE_DIRECTORY="+ownEtc+"/state") // as the units do
+	for name, host := range e.hosts {
+		dir, err := host.File(ownEtc)
+		if err == nil {
+			err = os.MkdirAll(dir+"/state", 0o755)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		e.dirs[name] = dir
+	}
+	e.enroll("lb1", "lb2", "--vip", vip.String())
+	for _, lb := range balancers {
+		e.edit(lb, slowAdverts)
+		e.boot(lb)
+	}
+	e.untilOwnedBy("")
+	e.addApp("lb1", "web1")
+	e.untilServedBy("web1")
+	return e
+}
+
+// enroll runs 'tandem init' on one host, and the line that it prints on another.
+func (e estate) enroll(from, host string, flags ...string) {
+	e.t.Helper()
+	said, line := new(testsite.Tail), ""
+	inviting, err := e.hosts[from].Start(lab.Command{Path: e.exe(from), Args: append([]string{"init", "--dir", ownEtc}, flags...), Stdout: said, Stderr: said})
+	if err != nil {
+		e.t.Fatal(err)
+	}
+	e.until("init prints a line for "+host, func() (bool, string) {
+		line = regexp.MustCompile(`echo tandem-\S+ \| sudo tandem init .*`).FindString(said.String())
+		return line != "", said.String()
+	})
+	e.command(host, "/bin/sh", "-c", strings.Replace(line, "sudo tandem", e.exe(host), 1)+" --dir "+ownEtc)
+	if err := inviting.Wait(); err != nil {
+		e.t.Fatalf("%v\n%s", err, said)
+	}
+}
+
+func (e estate) boot(lb string, flags ...string) {
+	e.start(lb, append([]string{"lb", "--config", ownEtc + "/tandem.toml"}, flags...)...)
+}
+
+func (e estate) startAgent(host string) {
+	e.start(host, "agent", "--config", ownEtc+"/agent.toml")
+}
+
+func (e estate) addApp(lb, host string) {
+	e.t.Helper()
+	e.enroll(lb, host, "--invite", "--app-port", "3000")
+	e.start(host, "webapp", "--listen", ":3000", "--name", host)
+	e.startAgent(host)
+}
+
+func (e estate) stop(host string) {
+	e.t.Helper()
+	e.signal(host, syscall.SIGTERM)
+	if err := e.ended(host); err != nil {
+		e.t.Fatal(err)
+	}
+}
+
+func (e estate) read(host, name string) string {
+	e.t.Helper()
+	text, err := os.ReadFile(filepath.Join(e.dirs[host], name))
+	if err != nil {
+		e.t.Fatal(err)
+	}
+	return string(text)
+}
+
+func (e estate) write(host, name, text string) { e.put(filepath.Join(e.dirs[host], name), text) }
+
+func (e estate) edit(lb string, change func(conf string) string) {
+	e.write(lb, "tandem.toml", change(e.read(lb, "tandem.toml")))
+}
+
+func (e estate) apply(lb string, change func(conf string) string) {
+	e.t.Helper()
+	e.edit(lb, change)
+	e.run(lb, "is in effect", "apply")
+}
+
+// untilClean waits until the status has no trouble and promises a lossless takeover, and returns it.
+func (e estate) untilClean(lb string) (out string) {
+	e.t.Helper()
+	e.until("the status of "+lb+" is clean", func() (bool, string) {
+		var err error
+		out, err = e.tandem(lb, "status")
+		return err == nil && strings.Contains(out, "without loss") && !regexp.MustCompile(`(?i)trouble:|note:|not tested`).MatchString(out), fmt.Sprint(out, err)
+	})
+	return out
+}
+
+// replaceBalancer follows docs/machines.md. The commands run on the balancer that stays.
+func (e estate) replaceBalancer(old, next, stays string) {
+	e.t.Helper()
+	e.enroll(stays, next, "--invite")
+	e.boot(next)
+	e.untilClean(next)
+	e.refused(stays, "still runs", "dismiss", old)
+	e.stop(old)
+	e.power(old, false)
+	e.apply(stays, func(conf string) string { return withJoin(conf, stays, next) })
+	e.untilStatusSays(next, "tandem dismiss "+old)
+	e.run(stays, "the balancer "+old+" is dismissed\n", "dismiss", old)
+	if out := e.untilClean(next); regexp.MustCompile(`(?m)^\s*` + old + `\b`).MatchString(out) {
+		e.t.Errorf("%s is still listed:\n%s", old, out)
+	}
+}
+
+var secretLine = regexp.MustCompile(`(?m)^[A-Za-z0-9+/]+=*$`)
+
+// newKey makes a key file on a host, and returns its path and its key.
+func (e estate) newKey(host, name string) (path, secret string) {
+	path = filepath.Join(ownEtc, name)
+	e.run(host, "", "keygen", path)
+	return path, secretLine.FindString(e.read(host, name))
+}
+
+// replaceGossipKey follows docs/security.md.
+func (e estate) replaceGossipKey(lbs, apps []string) {
+	e.t.Helper()
+	fingerprint := regexp.MustCompile(`\b[0-9a-f]{8,}\b`)
+	old := fingerprint.FindString(e.run(lbs[0], "", "keys", "list"))
+	path, secret := e.newKey(lbs[0], "new.key")
+	next := fingerprint.FindString(strings.ReplaceAll(e.run(lbs[0], "", "keys", "add", path), old, ""))
+	e.run(lbs[0], "", "keys", "use", next)
+	for _, host := range append(lbs, apps...) {
+		e.write(host, "gossip.key", secretLine.ReplaceAllLiteralString(e.read(host, "gossip.key"), secret))
+	}
+	e.run(lbs[0], "", "keys", "remove", old)
+	for _, lb := range lbs {
+		e.run(lb, "", "reload")
+	}
+}
+
+// replaceBalancerKey follows docs/security.md.
+func (e estate) replaceBalancerKey(lb string, apps []string) {
+	e.t.Helper()
+	old := secretLine.FindString(e.read(lb, "balancer.key"))
+	path, next := e.newKey(lb, "next.key")
+	use := func(keys ...string) {
+		e.write(lb, "balancer.key", strings.Join(keys, "\n")+"\n")
+		e.run(lb, "is in effect", "apply")
+	}
+	use(old, next)
+	for _, app := range apps {
+		e.write(app, "gossip.key", e.read(app, "gossip.key")+e.run(lb, "balancer", "keygen", "--public", path))
+		e.restartAgent(app, apps)
+	}
+	use(next, old)
+	use(next)
+}
+
+func (e estate) restartAgent(host string, apps []string) {
+	e.t.Helper()
+	e.stop(host)
+	e.startAgent(host)
+	e.untilServedBy(apps...)
+}
+
+func TestEveryPartOfASiteIsReplacedUnderLoad(t *testing.T) {
+	e := newEstate(t)
+	e.addApp("lb1", "web2")
+	e.untilServedBy("web1", "web2")
+	firstDay := e.untilClean(e.untilOwnedBy(""))
+
+	before := e.load(func() {
+		e.replaceBalancer("lb1", "lb3", "lb2")
+		e.replaceBalancer("lb2", "lb4", "lb3")
+		e.apply("lb3", func(conf string) string { return conf + secondVIP })
+	})
+	e.target = nextVIP
+	after := e.load(func() {
+		e.apply("lb4", func(conf string) string { return withNextVIP(strings.TrimSuffix(conf, secondVIP)) })
+		e.restartAgent("web1", []string{"web1", "web2"}) // no address in its file exists any more
+		apps := []string{"web3", "web4"}
+		for _, app := range apps {
+			e.addApp("lb4", app)
+		}
+		e.untilServedBy("web1", "web2", "web3", "web4")
+		e.stop("web1")
+		e.stop("web2")
+		e.replaceGossipKey([]string{"lb3", "lb4"}, apps)
+		e.replaceBalancerKey("lb3", apps)
+	})
+	if before.Failed+after.Failed > 0 {
+		t.Errorf("%d of %d requests have failed", before.Failed+after.Failed, before.Requests+after.Requests)
+	}
+	for _, lb := range []string{"lb3", "lb4"} {
+		out := e.untilClean(lb)
+		if strings.Count(out, "\n") > strings.Count(firstDay, "\n") || regexp.MustCompile(`(lb|web)[12]`).MatchString(out) {
+			t.Errorf("%s says\n%s\nand on the first day the status was\n%s", lb, out, firstDay)
+		}
+	}
+}
