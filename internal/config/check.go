@@ -377,7 +377,7 @@ func (c *checker) coverage(raw *rawConfig) {
 		covered := !v.Address.IsValid() || c.translatesIn(v.Group)
 		for _, f := range c.cfg.Frontends {
 			// A frontend without a port is an error that was reported before. It may have been meant for this VIP.
-			covered = covered || f.Listen == "" || covers(f.Addr().Addr(), v.Address)
+			covered = covered || f.Listen == "" || settings.Covers(f.Addr().Addr(), v.Address)
 		}
 		if !covered {
 			c.add(raw.VIP[i].Address.At, fmt.Sprintf("no frontend listens on the VIP %s", v.Address),
@@ -418,7 +418,7 @@ func (c *checker) proxyLoops(raw *rawConfig) {
 	own := map[netip.AddrPort]bool{}
 	for _, v := range c.cfg.VIPs {
 		for _, f := range c.cfg.Frontends {
-			if v.Address.IsValid() && f.Addr().Port() != 0 && covers(f.Addr().Addr(), v.Address) {
+			if v.Address.IsValid() && f.Addr().Port() != 0 && settings.Covers(f.Addr().Addr(), v.Address) {
 				own[netip.AddrPortFrom(v.Address, f.Addr().Port())] = true
 			}
 		}

@@ -188,7 +188,7 @@ func (c *checker) overlap(raws []*rawFrontend, earlier []settings.Frontend, raw 
 // forwards checks that a pool's backends can receive packets that pass no proxy.
 func (c *frontendChecker) forwards(f *settings.Frontend) {
 	for _, v := range c.cfg.VIPs {
-		if v.Hook != nil && covers(f.Addr().Addr(), v.Address) {
+		if v.Hook != nil && settings.Covers(f.Addr().Addr(), v.Address) {
 			c.add(c.raw.Mode.At, fmt.Sprintf("packets for %s cannot be forwarded: with claim = \"hook\" the network lets only one node hold it", v.Address), `set mode = "tcp" or "udp"`)
 		}
 	}
@@ -229,11 +229,7 @@ func overlapRemedy(first position) string {
 // overlaps reports whether one connection could match both listening addresses. An invalid Addr stands for all addresses,
 // and 0.0.0.0 and :: for all addresses of their family.
 func overlaps(a, b netip.AddrPort) bool {
-	return a.Port() == b.Port() && a.Port() != 0 && (covers(a.Addr(), b.Addr()) || covers(b.Addr(), a.Addr()))
-}
-
-func covers(listen, a netip.Addr) bool {
-	return !listen.IsValid() || listen == a || a.IsValid() && listen.IsUnspecified() && listen.Is4() == a.Is4()
+	return a.Port() == b.Port() && a.Port() != 0 && (settings.Covers(a.Addr(), b.Addr()) || settings.Covers(b.Addr(), a.Addr()))
 }
 
 // mode reports settings that have no effect in the frontend's mode.

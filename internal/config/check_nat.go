@@ -23,7 +23,7 @@ func (c *frontendChecker) nat(f *settings.Frontend) {
 		f.NATByAddress, f.NATCloseOnDown = p.Policy == "hash" && p.Hash.On == "source", p.CloseOnDown
 		c.warnBackendsOnBalancers(f, p)
 	}
-	vips := slices.DeleteFunc(slices.Clone(c.cfg.VIPs), func(v VIP) bool { return !covers(f.Addr().Addr(), v.Address) })
+	vips := slices.DeleteFunc(slices.Clone(c.cfg.VIPs), func(v VIP) bool { return !settings.Covers(f.Addr().Addr(), v.Address) })
 	switch {
 	case c.partial || f.Listen == "":
 	case len(vips) == 0:
@@ -41,7 +41,7 @@ func (c *frontendChecker) nat(f *settings.Frontend) {
 // It is no error, since an agent may be a seed, too.
 func (c *frontendChecker) warnBackendsOnBalancers(f *settings.Frontend, p *Pool) {
 	setting, remedy := `nat_source = "client"`, `set nat_source = "vip"`
-	if slices.ContainsFunc(c.cfg.VIPs, func(v VIP) bool { return v.Spread && covers(f.Addr().Addr(), v.Address) }) {
+	if slices.ContainsFunc(c.cfg.VIPs, func(v VIP) bool { return v.Spread && settings.Covers(f.Addr().Addr(), v.Address) }) {
 		setting, remedy = "spread = true", "leave spread out"
 	} else if f.NATSource != settings.NATFromClient {
 		return
@@ -80,6 +80,6 @@ func (c *frontendChecker) natAddress(t text, vips []VIP) string {
 // there for the backends alone, as their gateway or as the source that they see.
 func (c *checker) translatesIn(group string) bool {
 	return slices.ContainsFunc(c.cfg.VIPs, func(v VIP) bool {
-		return v.Group == group && slices.ContainsFunc(c.cfg.Frontends, func(f settings.Frontend) bool { return f.NAT() && covers(f.Addr().Addr(), v.Address) })
+		return v.Group == group && slices.ContainsFunc(c.cfg.Frontends, func(f settings.Frontend) bool { return f.NAT() && settings.Covers(f.Addr().Addr(), v.Address) })
 	})
 }

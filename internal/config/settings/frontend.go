@@ -72,6 +72,11 @@ func (f *Frontend) Addr() netip.AddrPort {
 	return a
 }
 
+// Covers reports whether a frontend that listens at an address, as [Frontend.Addr] has it, gets what is sent to a.
+func Covers(listen, a netip.Addr) bool {
+	return !listen.IsValid() || listen == a || a.IsValid() && listen.IsUnspecified() && listen.Is4() == a.Is4()
+}
+
 // Suffix is the end of Listen in modes in which lbcore does not listen. A TCP frontend may have the same address and
 // port as a UDP one, which has another socket, or none.
 func Suffix(mode string) string {

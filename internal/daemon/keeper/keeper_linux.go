@@ -432,11 +432,9 @@ func ReleaseAll(ctx context.Context, socket string, vips ...netip.Addr) (did []s
 	}
 	defer unlock(f)
 	routes, routesErr := removeLeftRoutes()
-	translating, natErr := removeLeftNATTables()
-	forwarding, tablesErr := removeLeftTables()
-	probing, probesErr := removeLeftProbeTables()
+	tables, tablesErr := removeLeftTables()
 	did, err = vip.ReleaseAll(ctx, vips...)
-	return slices.Concat(routes, translating, forwarding, probing, did), errors.Join(routesErr, natErr, tablesErr, probesErr, err)
+	return slices.Concat(routes, tables, did), errors.Join(routesErr, tablesErr, err)
 }
 
 // listenAdmin makes the admin socket for the control process, which lacks the rights to do so.

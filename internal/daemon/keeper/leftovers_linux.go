@@ -2,11 +2,14 @@ package keeper
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/reach"
 	"github.com/tandem-lb/tandem/internal/forward"
+	"github.com/tandem-lb/tandem/internal/forward/nat"
 )
 
 // A killed keeper leaves its VIPs, about which the kernel stays silent, and its forward tables. The next keeper keeps
@@ -57,8 +60,23 @@ func (l *loop) reconcileLeftovers(now time.Time) {
 	}
 }
 
-// removeLeftTables removes the forward tables of a keeper that was killed, and says what it did.
-func removeLeftTables() (did []string, err error) {
+// removeLeftTables removes the tables with which a killed keeper translated, forwarded and probed, and says what it did.
+func removeLeftTables() (did []string, _ error) {
+	translating, natErr := nat.Clean()
+	forwarding, forwardErr := cleanForwardTables()
+	probing, probeErr := reach.Clean()
+	removed := func(family string, names []string) {
+		for _, name := range names {
+			did = append(did, "removed nftables table "+family+" "+name)
+		}
+	}
+	removed("inet", translating)
+	removed("netdev", forwarding)
+	removed("inet", probing)
+	return did, errors.Join(natErr, forwardErr, probeErr)
+}
+
+func cleanForwardTables() (removed []string, _ error) {
 	tables, err := forward.FindLeftovers()
 	if err == nil {
 		err = tables.Remove()
@@ -66,10 +84,7 @@ func removeLeftTables() (did []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range tables {
-		did = append(did, "removed nftables table netdev "+name)
-	}
-	return did, nil
+	return tables, nil
 }
 
 // reportAdopted tells the machine of VIPs that the claimer has found.

@@ -23,10 +23,7 @@ import (
 // natServicesOf returns those frontends that listen on some of these VIPs. Each has its Listen as its name.
 func natServicesOf(c *config.Config, vips []netip.Addr) (all []nat.Service) {
 	for _, f := range c.Frontends {
-		at := f.Addr().Addr()
-		served := slices.DeleteFunc(slices.Clone(vips), func(v netip.Addr) bool {
-			return at.IsValid() && at != v && !(at.IsUnspecified() && at.Is4() == v.Is4())
-		})
+		served := slices.DeleteFunc(slices.Clone(vips), func(v netip.Addr) bool { return !settings.Covers(f.Addr().Addr(), v) })
 		if !f.NAT() || len(served) == 0 {
 			continue
 		}
@@ -236,13 +233,4 @@ func (l *loop) cleanNATTables() {
 	if _, err := nat.Clean(keep...); err != nil {
 		l.log.Debug("tables for address translation of an earlier run were not removed", "err", err)
 	}
-}
-
-// removeLeftNATTables removes the tables of a keeper that was killed, and says what it did.
-func removeLeftNATTables() (did []string, err error) {
-	removed, err := nat.Clean()
-	for _, name := range removed {
-		did = append(did, "removed nftables table inet "+name)
-	}
-	return did, err
 }

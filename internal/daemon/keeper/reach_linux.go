@@ -209,12 +209,3 @@ func (l *loop) afterProbes(move func()) {
 		l.emit(reachRefreshed(move))
 	})
 }
-
-// removeLeftProbeTables removes the tables of a keeper that was killed, and says what it did.
-func removeLeftProbeTables() (did []string, err error) {
-	removed, err := reach.Clean()
-	for _, name := range removed {
-		did = append(did, "removed nftables table inet "+name)
-	}
-	return did, err
-}

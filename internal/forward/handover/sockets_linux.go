@@ -11,29 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Listeners returns the addresses at which programs of this host listen for TCP.
-func Listeners(ctx context.Context) (all []netip.AddrPort, _ error) {
-	const stateListen = 1 << 10
-	d, err := openDiag()
-	if err != nil {
-		return nil, err
-	}
-	defer d.close()
-	if err := d.request(stateListen, acceptAll); err != nil {
-		return nil, err
-	}
-	err = d.readResponses(ctx, func(data []byte) error {
-		if s, ok := decodeSocket(data); ok {
-			all = append(all, s.Server)
-		}
-		return nil
-	})
-	return all, err
-}
-
-// acceptAll is a program like that of vipFilter. It has one INET_DIAG_BC_NOP.
-var acceptAll = binary.NativeEndian.AppendUint16([]byte{0, 4}, 4)
-
 // Connections returns the TCP connections whose end on this host has one of the VIPs. That end is their Server.
 func Connections(ctx context.Context, vips []netip.Addr) (all map[Flow]bool, _ error) {
 	all = make(map[Flow]bool)

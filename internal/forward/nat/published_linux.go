@@ -1,12 +1,11 @@
 package nat
 
 import (
-	"context"
 	"net/netip"
 	"slices"
 
-	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
+	"github.com/tandem-lb/tandem/internal/sys/sockdiag"
 )
 
 // A backend at an address of this host may be a published port: a DNAT rule of the host, such as Docker's, passes it on to a
@@ -64,17 +63,17 @@ func (t *table) published() (all []netip.AddrPort, _ error) {
 }
 
 // withoutListener returns those of the backends at which no program of this host listens.
-func withoutListener(ctx context.Context, backends []netip.AddrPort) []netip.AddrPort {
+func withoutListener(backends []netip.AddrPort) []netip.AddrPort {
 	if len(backends) == 0 {
 		return nil
 	}
-	listeners, err := handover.Listeners(ctx)
+	listeners, err := sockdiag.Listeners(false)
 	if err != nil { // nothing is known against them
 		return nil
 	}
 	return slices.DeleteFunc(backends, func(b netip.AddrPort) bool {
-		return slices.ContainsFunc(listeners, func(l netip.AddrPort) bool {
-			return l.Port() == b.Port() && (l.Addr() == b.Addr() || l.Addr().IsUnspecified())
+		return slices.ContainsFunc(listeners, func(l sockdiag.Listener) bool {
+			return l.Addr.Port() == b.Port() && l.Covers(b.Addr())
 		})
 	})
 }

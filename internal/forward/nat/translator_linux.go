@@ -292,7 +292,7 @@ func (s *surveyor) publish(ctx context.Context, now *survey) (err error) {
 		return err
 	}
 	u := &Usage{Services: make(map[string]ServiceUsage), Entries: sysctl("netfilter/nf_conntrack_count"), Limit: sysctl("netfilter/nf_conntrack_max")}
-	u.OnlyPublished = withoutListener(ctx, published)
+	u.OnlyPublished = withoutListener(published)
 	backends, warnings := now.backendUsage(s.last)
 	u.Warnings = append(hostWarnings(u.Entries, u.Limit, sysctl("netfilter/nf_conntrack_tcp_loose") != 0), warnings...)
 	u.Warnings = append(u.Warnings, now.sourceWarnings(s.last)...)

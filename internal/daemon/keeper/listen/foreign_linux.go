@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/sockdiag"
 )
 
 // maxForeign is how many listeners are reported.
@@ -26,19 +28,19 @@ func (s *Scanner) Scan(frontends []status.Port, vips []netip.Addr) (all []status
 	if len(byPort) == 0 {
 		return nil, nil
 	}
-	sockets, err := listeningSockets(udp)
+	sockets, err := sockdiag.Listeners(udp)
 	if err != nil {
 		return nil, err
 	}
-	sockets = slices.DeleteFunc(sockets, func(k socket) bool { return byPort[anyAddr(k.Port)] == nil })
+	sockets = slices.DeleteFunc(sockets, func(k sockdiag.Listener) bool { return byPort[anyAddr(listenerPort(k))] == nil })
 	s.owners = ownersOf(sockets, s.owners)
 	for _, k := range sockets {
-		o := s.owners[k.inode]
-		if o.self || !slices.ContainsFunc(byPort[anyAddr(k.Port)], k.takesClientsOf) {
+		o := s.owners[k.Inode]
+		if o.self || !slices.ContainsFunc(byPort[anyAddr(listenerPort(k))], func(f netip.Addr) bool { return takesClientsOf(k, f) }) {
 			continue
 		}
-		found := status.ForeignListener{Port: k.Port, Program: o.program, Unit: o.unit, Inode: k.inode, OnVIP: slices.ContainsFunc(vips, k.covers)}
-		if len(all) < maxForeign && !slices.ContainsFunc(all, func(l status.ForeignListener) bool { return l.Port == k.Port && l.Program == o.program }) {
+		found := status.ForeignListener{Port: listenerPort(k), Program: o.program, Unit: o.unit, Inode: k.Inode, OnVIP: slices.ContainsFunc(vips, k.Covers)}
+		if len(all) < maxForeign && !slices.ContainsFunc(all, func(l status.ForeignListener) bool { return l.Port == listenerPort(k) && l.Program == o.program }) {
 			all = append(all, found)
 		}
 	}
@@ -52,15 +54,10 @@ func anyAddr(p status.Port) status.Port {
 	return status.Port{Addr: netip.AddrPortFrom(netip.Addr{}, p.Addr.Port()), UDP: p.UDP}
 }
 
-// covers reports whether the socket listens at an address.
-func (k socket) covers(a netip.Addr) bool {
-	at := k.Addr.Addr()
-	return at == a || at.IsUnspecified() && (at.Is4() == a.Is4() || k.dualStack)
-}
+func listenerPort(k sockdiag.Listener) status.Port { return status.Port{Addr: k.Addr, UDP: k.UDP} }
 
-// takesClientsOf reports whether the socket competes with a frontend at this address. The kernel prefers the socket with the
+// takesClientsOf reports whether a socket competes with a frontend at this address. The kernel prefers the socket with the
 // more exact address.
-func (k socket) takesClientsOf(frontend netip.Addr) bool {
-	at := k.Addr.Addr()
-	return !frontend.IsValid() || at == frontend || frontend.IsUnspecified() && at.Is4() == frontend.Is4()
+func takesClientsOf(k sockdiag.Listener, frontend netip.Addr) bool {
+	return settings.Covers(frontend, k.Addr.Addr())
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/sockdiag"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -54,8 +55,8 @@ func TestWhichListenersCompeteWithAFrontend(t *testing.T) {
 		{"0.0.0.0", "::", false},
 	} {
 		frontend, _ := netip.ParseAddr(tc.frontend)
-		k := socket{Port: status.Port{Addr: netip.AddrPortFrom(netip.MustParseAddr(tc.other), 80)}}
-		if k.takesClientsOf(frontend) != tc.competes {
+		k := sockdiag.Listener{Addr: netip.AddrPortFrom(netip.MustParseAddr(tc.other), 80)}
+		if takesClientsOf(k, frontend) != tc.competes {
 			t.Errorf("%+v is wrong", tc)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/config/settings"
 )
 
 // Config describes a group on this host. With the zero value it takes no part.
@@ -44,7 +45,7 @@ func newSite(cfg Config) *site {
 		service := &cfg.Services[i]
 		for _, ifi := range cfg.Interfaces {
 			for _, vip := range ifi.VIPs {
-				if a := service.Listen.Addr(); !a.IsValid() || a == vip || a.IsUnspecified() && a.Is4() == vip.Is4() {
+				if settings.Covers(service.Listen.Addr(), vip) {
 					s.add(status.Port{Addr: netip.AddrPortFrom(vip, service.Listen.Port()), UDP: service.UDP}, service)
 				}
 			}

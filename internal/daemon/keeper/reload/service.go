@@ -38,7 +38,7 @@ func serviceOf(c *config.Config, certificates []status.Certificate) Service {
 	for i := range c.Frontends {
 		f, reached := &c.Frontends[i], map[string]bool{}
 		for _, v := range c.VIPs {
-			if !listensOn(f, v.Address) {
+			if !settings.Covers(f.Addr().Addr(), v.Address) {
 				continue
 			}
 			at := netip.AddrPortFrom(v.Address, f.Addr().Port())
@@ -64,11 +64,6 @@ func serviceOf(c *config.Config, certificates []status.Certificate) Service {
 }
 
 func vipKey(v config.VIP) string { return fmt.Sprint("vip ", v.Address, " ", v.Group) }
-
-func listensOn(f *settings.Frontend, vip netip.Addr) bool {
-	a := f.Addr().Addr()
-	return !a.IsValid() || a == vip || a.IsUnspecified() && a.Is4() == vip.Is4()
-}
 
 func (b *serviceBuilder) offer(level readiness.Level, key string, until time.Time) {
 	b.offered = append(b.offered, readiness.Offered{Level: level, Key: key, Until: until})
