@@ -22,6 +22,7 @@ type layer4 struct {
 	probe    *backendProbe
 
 	nat           []nat.Service // from the configuration
+	natPlan       *nat.Plan     // as the planner has it
 	ownUDP        []uint16
 	translator    *nat.Translator
 	onlyPublished []netip.AddrPort // as in the translator's last survey
@@ -40,7 +41,8 @@ func (g *group) planLayer4() {
 		}
 	}
 	g.forwarding.planner.SetDirect(direct)
-	g.forwarding.planner.SetNAT(g.natPlan())
+	g.layer4.natPlan = g.planNAT()
+	g.forwarding.planner.SetNAT(g.layer4.natPlan)
 	g.reach.stale = true
 	g.layer4.probe.set(g.iface.current(), g.layer4.services, backends)
 }

@@ -48,8 +48,8 @@ func datagramPortsOf(c *config.Config) []uint16 {
 	return ports
 }
 
-// natPlan returns what to translate; nil: nothing.
-func (g *group) natPlan() *nat.Plan {
+// planNAT returns what to translate; nil: nothing.
+func (g *group) planNAT() *nat.Plan {
 	if len(g.layer4.nat) == 0 {
 		return nil
 	}

@@ -134,8 +134,11 @@ func (g *group) layer4Services(own []netip.Prefix) (all []reach.Service) {
 	here := func(b nat.Backend) bool {
 		return slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr() == b.Addr.Addr() })
 	}
-	plan := g.natPlan()
-	for _, s := range g.layer4.nat {
+	plan := g.layer4.natPlan
+	if plan == nil {
+		return all
+	}
+	for _, s := range plan.Services {
 		for _, addr := range s.VIPs {
 			serves := func(b nat.Backend) bool { return b.Weight > 0 && b.Addr.Addr().Is4() == addr.Is4() }
 			if backends := plan.Backends[s.Name]; slices.ContainsFunc(backends, serves) { // otherwise a probe has nowhere to go
