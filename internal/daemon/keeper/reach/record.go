@@ -33,8 +33,7 @@ type check struct {
 	misses     int
 	lapses     int // differences that have ended unconfirmed, as under a rule that fits only some sources
 	lapsedAt   time.Time
-	justServed bool      // see trial
-	ownOnly    bool      // the spare could be tried only at its own address
+	withoutVIP withoutVIP
 	activeAt   time.Time // of the last probe at the active
 	fullAt     time.Time // of the last trial that took no shortcut
 }
@@ -50,21 +49,20 @@ func (c *check) add(now time.Time, t *trial) {
 	if now.Sub(c.lapsedAt) > restTime {
 		c.lapses = 0
 	}
-	c.justServed = t.justServed && (t.result == needsVIP || t.result == activeDrops) && (!c.justServed || t.result == c.result)
+	c.source, c.withoutVIP = t.source, c.withoutVIP.after(t, c.result)
 	if t.result != c.result {
 		if c.result.differs() && !c.confirmed {
 			c.lapses, c.lapsedAt = min(c.lapses+1, maxLapses), now
 		}
 		c.result, c.since, c.trials, c.confirmed = t.result, now, 0, false
 	}
-	c.source, c.ownOnly = t.source, t.outcomes[spareState] == Dropped
 	if _, probed := t.outcomes[activeVIP]; probed {
 		c.activeAt = now
 	}
 	c.trials++
 	enough := c.trials >= confirmTrials+2*c.lapses || c.origin == status.FromClient && c.trials >= confirmTrialsOfClient
 	c.confirmed = c.confirmed || enough && now.Sub(c.since) >= confirmTime
-	if !t.ownFirst {
+	if !t.hints.ownFirst {
 		c.fullAt = now
 	}
 }

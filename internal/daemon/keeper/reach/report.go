@@ -79,7 +79,7 @@ func (n *tally) add(p status.Port, c *comparison) {
 }
 
 func dropOf(p status.Port, r *record, c *check, passesAt string) status.Drop {
-	return status.Drop{Port: p, From: c.origin, Source: c.source, PassesAt: passesAt, Mode: string(r.mode), AtOwnAddress: c.ownOnly && c.result == spareDrops}
+	return status.Drop{Port: p, From: c.origin, Source: c.source, PassesAt: passesAt, Mode: string(r.mode), AtOwnAddress: c.withoutVIP.dropsAll && c.result == spareDrops}
 }
 
 // report sums the records up. beyond is the number of ports above maxPorts.

@@ -63,35 +63,39 @@ func (r *round) prepare(ctx context.Context, ports []status.Port) (blanks []tria
 // plan returns the trial of a port from one origin; nil if none is due.
 func (r *round) plan(t trial, origin status.Origin) *trial {
 	rec := r.records[t.port]
-	c, traffic := rec.check(origin), r.term.traffic.ports[t.port]
-	t.origin, t.source, t.ownFirst = origin, c.source, c.result == openAtOwnAddress && r.now.Sub(c.fullAt) < restTime
-	switch {
-	case origin != status.FromOutside && !rec.needsMore():
-		t.source = netip.Addr{}
-	case origin == status.FromClient:
-		if a := traffic.client; a == t.spare.Own.Addr() || a == t.port.Addr.Addr() { // a host drops packets from its own addresses
-			traffic.client = netip.Addr{}
-		}
-		t.source = rec.tellingClient(traffic.client, c.source)
-		if t.source.IsValid() && !c.protectClient(r.now, &t, traffic) {
-			return nil
-		}
-	case !t.spare.HasVIP && t.spare.Served.IsValid() && rec.standIn(t.spare.Served) == c:
-		t.source, t.justServed = t.spare.Served, true
-	default:
-		t.source, t.justServed = r.draw(&t), c.justServed
-	}
-	t.ownMisleads = origin != status.FromOutside && rec.outside.result == needsVIP || origin == status.FromClient && rec.subnet.result == needsVIP
-	switch _, lent := r.lentAt[t.source]; {
-	case !t.source.IsValid():
+	c := rec.check(origin)
+	t.origin, t.source, t.hints = origin, c.source, rec.hintsFor(r.now, c, t.spare)
+	if t.source = r.nextSource(&t); !t.source.IsValid() {
 		*c = check{origin: origin}
 		return nil
-	case lent || rec.rests(r.now, c):
+	}
+	if _, lent := r.lentAt[t.source]; lent || rec.rests(r.now, c) {
 		return nil
-	case origin == status.FromClient:
+	}
+	if origin == status.FromClient {
+		if !c.protectClient(r.now, &t, r.term.traffic.ports[t.port]) {
+			return nil
+		}
 		r.lentAt[t.source] = r.now
 	}
 	return &t
+}
+
+// nextSource returns the source that follows the trial's present one; invalid if its origin has none, or is not needed.
+func (r *round) nextSource(t *trial) netip.Addr {
+	switch rec := r.records[t.port]; {
+	case t.origin != status.FromOutside && !rec.needsMore():
+		return netip.Addr{}
+	case t.origin == status.FromClient:
+		client := r.term.traffic.ports[t.port].client
+		if client == t.spare.Own.Addr() || client == t.port.Addr.Addr() { // a host drops packets from its own addresses
+			return rec.tellingClient(t.source)
+		}
+		return rec.tellingClient(client, t.source)
+	case rec.servedLastRound(rec.check(t.origin), t.spare):
+		return t.spare.Served
+	}
+	return r.draw(t)
 }
 
 // draw returns a made-up source other than the trial's present one; invalid if there is none.

@@ -64,13 +64,10 @@ type trial struct {
 	source        netip.Addr
 	active, spare Endpoint
 
-	ownFirst bool // the last result was openAtOwnAddress, so look only whether that still holds
+	hints hints
 	// spareOnly leaves the active out if the spare passes, and trustActive in any case. They are for the address of a real
 	// client, whose limits there must not be used up.
 	spareOnly, trustActive bool
-	// justServed says that the spare passed such probes until it gave the VIP up, and that the result has not changed since.
-	justServed  bool
-	ownMisleads bool // the spare drops at its own address what it may pass at the VIP
 
 	outcomes map[step]Outcome
 	result   result
@@ -116,7 +113,7 @@ func (t *trial) judge(passes func(step) bool) result {
 
 func (t *trial) compare(passes func(step) bool) result {
 	switch {
-	case t.ownFirst && passes(spareOwn) && (t.spareOnly || passes(activeVIP)):
+	case t.hints.ownFirst && passes(spareOwn) && (t.spareOnly || passes(activeVIP)):
 		return openAtOwnAddress
 	case passes(spareVIP):
 		if t.spareOnly || passes(activeVIP) {
@@ -129,34 +126,6 @@ func (t *trial) compare(passes func(step) bool) result {
 		return spareDrops
 	}
 	return closed
-}
-
-// compareWithoutVIP goes on after a spare has dropped the probe for a VIP that it does not have. That may be the only
-// reason: ufw, for one, drops all packets for addresses of other hosts. Giving it the VIP for a moment would break the
-// connections that its own programs have with the VIP. So further probes tell the two cases apart.
-func (t *trial) compareWithoutVIP(passes func(step) bool) result {
-	switch {
-	case !passes(spareOwn):
-		if !passes(activeVIP) {
-			return closed
-		}
-		if passes(spareState) || !t.justServed && !t.ownMisleads && passes(activeOwn) {
-			return spareDrops
-		}
-		return needsVIP // the port may be open for the VIP alone
-	case passes(spareDecoy): // so a rule names the VIP
-		if passes(activeVIP) {
-			return spareDrops
-		}
-		return closed
-	case t.spare.OwnOnly || passes(spareState): // the port may be open for its own address alone
-		return needsVIP
-	case t.spareOnly || passes(activeVIP):
-		return openAtOwnAddress
-	case passes(activeOwn) && !t.justServed: // a rule of the active names the VIP, and the spare may have it, too
-		return needsVIP
-	}
-	return activeDrops
 }
 
 // probe returns the packet of a step.
