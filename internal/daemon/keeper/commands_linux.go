@@ -130,7 +130,7 @@ func (g *group) fateOfPorts(to string) string {
 	switch r := g.reachReport(time.Now()).Of(to); {
 	case len(r.Drops) > 0:
 		return "; but " + to + " " + r.Dropping()
-	case r.WhyUntested != "":
+	case r.WhyUntested != "" || g.reach.awaited:
 		return "; whether clients can reach it is not tested"
 	}
 	return ""

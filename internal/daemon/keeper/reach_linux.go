@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
@@ -27,8 +28,9 @@ type reachability struct {
 	stale  bool         // the tester does not know the present interfaces and backends
 	peers  []reach.Peer
 
-	last   reach.Report
-	lastAt time.Time
+	last    reach.Report
+	lastAt  time.Time
+	awaited bool // a command has asked for a newer report
 }
 
 // Events of the tests.
@@ -162,11 +164,14 @@ func (g *group) reachReported(report reach.Report) {
 	switch {
 	case is.Blocked > was.Blocked:
 		g.log.Warn("this host " + is.Dropping())
-	case is.Blocked == 0 && was.Blocked > 0:
+	case is.Blocked > 0 || was.Blocked == 0:
+	case is.Suspect == 0 && is.Open >= was.Open+was.Blocked:
 		g.log.Info("this host no longer drops probes that pass at another balancer")
+	default:
+		g.log.Info("no port of this host counts as blocked any more, but not all were seen to open", "ports", is.Summary())
 	}
 	g.reach.stale = true // no event tells of the addresses of a secondary interface
-	g.reach.last, g.reach.lastAt, g.node.changed = report, time.Now(), true
+	g.reach.last, g.reach.lastAt, g.reach.awaited, g.node.changed = report, time.Now(), false, true
 }
 
 // unreachablePeers says of each peer at which some clients would not get to Tandem why that is. A planned move does not
@@ -204,11 +209,17 @@ func (g *group) reachState(now time.Time) *status.Reachability {
 }
 
 // afterProbes carries out a planned move once each group has a new report, since a firewall may have changed after the last.
+// If none comes in time, the faults in the last report still count, but its open ports do not.
 func (l *loop) afterProbes(move func()) {
-	l.goWithTimeout(func(ctx context.Context) {
+	for _, g := range l.groups {
+		g.reach.awaited = true
+	}
+	l.goBackground(func(ctx context.Context) {
+		var all sync.WaitGroup
 		for _, g := range l.groups {
-			g.reach.tester.Refresh(ctx)
+			all.Go(func() { g.reach.tester.Refresh(ctx) })
 		}
+		all.Wait()
 		l.emit(reachRefreshed(move))
 	})
 }

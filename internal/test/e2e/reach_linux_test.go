@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
@@ -45,9 +46,7 @@ func (s *site) startProbed(conf string) (active string) {
 	s.t.Helper()
 	s.conf = conf
 	s.start("web1", "webapp", "--listen", ":3000", "--name", "web1")
-	for _, lb := range balancers { // a host that checks the reverse path needs a route to the source
-		s.ip(lb, "route add 198.18.0.0/15 via 192.168.42.100")
-	}
+	s.routeProbes()
 	s.startLB(balancers...)
 	s.until("one balancer is active, and both are fit", func() (bool, string) {
 		st, err := s.status("lb1")
@@ -60,6 +59,14 @@ func (s *site) startProbed(conf string) (active string) {
 	})
 	s.untilAllOpen(active)
 	return active
+}
+
+// routeProbes adds a route to the sources of probes, which a host needs if it checks the reverse path.
+func (s *site) routeProbes() {
+	s.t.Helper()
+	for _, lb := range balancers {
+		s.ip(lb, "route add 198.18.0.0/15 via 192.168.42.100")
+	}
 }
 
 // probeNow returns after a round of probes, which a balancer makes before each change of maintenance.
@@ -218,6 +225,30 @@ func TestProbesMakeABlockedSpareALastResort(t *testing.T) {
 	s.power(active, true)
 	s.startLB(active)
 	s.untilOwnedBy(active)
+}
+
+func TestProbesKeepABlockedHostFromPreemptingUntilItsPortIsOpen(t *testing.T) {
+	s := newSite(t)
+	s.conf = strings.Replace(probedConf("", ""), "[[vip]]", "[node.lb1]\npriority = 150\n[[vip]]\npreempt = true", 1) +
+		"[[frontend]]\nlisten = \":81\"\npool = \"web\"\n"
+	s.start("web1", "webapp", "--listen", ":3000", "--name", "web1")
+	s.routeProbes()
+	s.startLB("lb2")
+	s.untilServedBy("web1")
+	epoch := s.epoch("lb2")
+
+	s.wall("lb1", atInput, "tcp dport 81 drop") // as after a reboot that has lost a rule
+	s.startLB("lb1")
+	s.untilPorts("lb2", "lb1", "blocked", func(r portResults) bool { return r.Blocked == 1 })
+	s.stays("lb2", 2*time.Second)
+	if s.epoch("lb2") != epoch {
+		t.Fatal("the VIP has been at the blocked host")
+	}
+
+	s.nft("lb1", "delete table inet wall")
+	s.probeNow("lb2")
+	s.untilOwnedBy("lb1")
+	s.untilServedBy("web1")
 }
 
 func TestProbesUseARealClientForAPortThatIsOnlyForACDN(t *testing.T) {

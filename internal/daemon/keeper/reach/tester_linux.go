@@ -14,6 +14,8 @@ import (
 const (
 	// requestTimeout limits the wait for a peer's response.
 	requestTimeout = 2 * time.Second
+	// refreshTimeout limits the wait for a new report. It allows for one spare that does not answer.
+	refreshTimeout = 2 * requestTimeout
 	// settleTime passes between a change and its round. After a takeover the kernel has more urgent tables to change.
 	settleTime = 500 * time.Millisecond
 	// inboxSize limits the messages that wait. A peer has one request under way, and a few operators may ask for a round.
@@ -129,15 +131,15 @@ func (t *Tester) enqueue(r request) {
 	}
 }
 
-// Refresh returns when the active balancer has made a new report, or when that cannot be expected.
+// Refresh asks the active balancer for a new report. It returns when the keeper has got that, or when it cannot be expected.
 func (t *Tester) Refresh(ctx context.Context) {
+	ctx, finish := context.WithTimeout(ctx, refreshTimeout)
+	defer finish()
 	_, roles := t.current()
 	if active, ok := roles.activePeer(); ok {
-		_, _ = t.call(ctx, active, message{Retest: true}) // without a response, the last report counts
-		return
+		_, _ = t.call(ctx, active, message{Retest: true}, refreshTimeout) // the keeper notices if no report comes
 	}
-	ctx, finish := context.WithTimeout(ctx, requestTimeout)
-	defer finish()
+	// A spare makes no round for this. It only waits for the active's report, which is ahead in the inbox.
 	t.enqueue(request{message: message{ID: 1, Retest: true}, respond: func(*response) { finish() }})
 	<-ctx.Done()
 }
@@ -150,8 +152,8 @@ func (r Roles) activePeer() (Peer, bool) {
 	return Peer{}, false
 }
 
-func (t *Tester) call(ctx context.Context, to Peer, m message) (response, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+func (t *Tester) call(ctx context.Context, to Peer, m message, timeout time.Duration) (response, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	answer := make(chan response, 1)
 	m.ID = rand.Uint64() | 1
@@ -246,7 +248,7 @@ func (t *Tester) round(ctx context.Context, roles Roles) time.Time {
 	for _, p := range roles.Peers {
 		s := Spare{Name: p.Node}
 		if p.TakesPart {
-			s.Host = remote(func(ctx context.Context, m message) (response, error) { return t.call(ctx, p, m) })
+			s.Host = remote(func(ctx context.Context, m message) (response, error) { return t.call(ctx, p, m, requestTimeout) })
 		}
 		spares = append(spares, s)
 	}
