@@ -233,6 +233,10 @@ func newHandover() *cobra.Command {
 		Long: `Move the VIPs to another balancer. New connections go there at once. The old balancer keeps
 its connections, which the new one forwards to it, and closes each after its next answer.
 
+Without --to, each VIP group leaves the balancer that has it, so groups on different balancers
+may swap places. With --to, a group that is there already stays, which is no error. To take
+all groups off one balancer and keep them off, use 'tandem maint on'.
+
 You can ask any balancer. The command ends when the new one is active. While the old one
 still has connections, the VIP can only go back to it.
 
@@ -245,6 +249,7 @@ active balancer it gives them to keepalived if no other balancer is heard, or wi
 keepalived. Connections do not survive a move to or from keepalived.`,
 		Example: `  tandem handover
   tandem handover --to lb2
+  tandem handover --to lb2 --group mail
   tandem handover --to keepalived`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			handOver := (*api.Client).HandOver

@@ -24,11 +24,20 @@ type commands map[uint64]*command
 type command struct {
 	pendingGroups int // groups that are not done yet
 	result        string
+	unmoved       string // of the groups that were at the target already
 	failed        string
 	forced        bool
 	amongOthers   bool                                  // there are several groups, so even the unnamed one must be named
 	remedy        string                                // for failed; "": the usual one
 	end           func(did, failed string) *ipc.Outcome // for maintenance; nil: the order is only a handover
+}
+
+// prefix returns what comes before the result of a group.
+func (o *command) prefix(g *group) string {
+	if g.name == status.DefaultGroup && !o.amongOthers {
+		return ""
+	}
+	return g.name + ": "
 }
 
 // done records the result of a handover for one group. After the last group it returns the answer. compared says
@@ -39,10 +48,7 @@ func (os commands) done(g *group, a election.HandedOver, compared func(g *group,
 		return nil
 	}
 	o.pendingGroups--
-	prefix := g.name + ": "
-	if g.name == status.DefaultGroup && !o.amongOthers {
-		prefix = ""
-	}
+	prefix := o.prefix(g)
 	if a.Err != "" {
 		o.failed = join(o.failed, prefix+g.explainRefusal(strings.ToValidUTF8(a.Err, "")))
 		if a.NeedsForce() {
@@ -67,7 +73,7 @@ func (os commands) done(g *group, a election.HandedOver, compared func(g *group,
 	if o.end != nil {
 		return o.end(o.result, o.failed)
 	}
-	out := &ipc.Outcome{ID: a.ID, Message: o.result, Error: o.failed}
+	out := &ipc.Outcome{ID: a.ID, Message: join(o.unmoved, o.result), Error: o.failed}
 	if o.failed != "" {
 		out.Remedy = cmp.Or(o.remedy, "'tandem status' shows who is there and fit")
 	}
@@ -153,22 +159,43 @@ func join(a, b string) string {
 	return a + "; " + b
 }
 
-// handOver carries out an operator's order. It passes the order on to each named group, and answers when all are done.
+// handOver carries out an operator's order. It passes the order on to each named group that is not at the target yet, and
+// answers when all are done.
 func (l *loop) handOver(m *ipc.HandOver) {
+	o := &command{forced: m.Force, amongOthers: len(l.groups) > 1}
 	var groups []*group
 	for _, g := range l.groups {
-		if m.Group == "" || m.Group == g.name {
+		if m.Group != "" && m.Group != g.name {
+			continue
+		}
+		if holder, there := g.isAt(m.To); there {
+			o.unmoved = join(o.unmoved, o.prefix(g)+holder+" is active already")
+		} else {
 			groups = append(groups, g)
 		}
 	}
-	if len(groups) == 0 {
+	switch {
+	case len(groups) > 0:
+		o.pendingGroups, l.commands[m.ID] = len(groups), o
+	case o.unmoved != "":
+		l.supervisor.Control.Send(&ipc.Outcome{ID: m.ID, Message: o.unmoved})
+	default:
 		l.supervisor.Control.Send(&ipc.Outcome{ID: m.ID, Error: "there is no VIP group " + m.Group, Remedy: "'tandem status' names them"})
-		return
 	}
-	l.commands[m.ID] = &command{pendingGroups: len(groups), forced: m.Force, amongOthers: len(l.groups) > 1}
 	for _, g := range groups {
 		l.startHandover(g, election.Handover{ID: m.ID, To: m.To, Force: m.Force})
 	}
+}
+
+// isAt reports whether the target of a handover has the group's VIPs, and if so, what to call it.
+func (g *group) isAt(target string) (holder string, there bool) {
+	switch {
+	case target == "" || g.vrrp.order.pending > 0:
+		return "", false
+	case g.vrrp.master != "":
+		return "keepalived at " + g.vrrp.master, target == status.VRRPTarget
+	}
+	return target, g.machine.Status().Active == target
 }
 
 // finishHandover records the result of a handover for one group, and answers the operator after the last group.
