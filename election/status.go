@@ -23,6 +23,7 @@ type Status struct {
 	Fenced      bool   // this node does not answer for the VIP: a pause is being checked, or the node is isolated
 	// PathDegraded is the path by which the active answers while its adverts do not arrive; 0 if they do.
 	PathDegraded Path
+	Preempt      bool      // as it is configured now
 	PreemptAt    time.Time // when this active yields to a better peer; zero if there is none
 	HeldUntil    time.Time // this active got the VIP by a voluntary move and makes no other one before (E9, rank); zero for none
 	Hearing      Hearing   // as last told
@@ -58,7 +59,7 @@ func (m *Machine) Status() Status {
 		State: m.state, Since: m.since, Reason: m.reason,
 		Epoch: m.epoch, Transitions: m.transitions,
 		Priority: m.cfg.Priority, Fitness: m.effectiveFitness(), Serving: m.serving, NotServing: m.notServing,
-		NotLossless: m.lossyBecause(), Foreign: m.foreign, PreemptAt: m.preemptAt(), HeldUntil: m.heldUntil(), Hearing: m.segment.hearing,
+		NotLossless: m.lossyBecause(), Foreign: m.foreign, Preempt: m.cfg.Preempt, PreemptAt: m.preemptAt(), HeldUntil: m.heldUntil(), Hearing: m.segment.hearing,
 		Fenced: m.Fenced(),
 	}
 	if m.state == Active {

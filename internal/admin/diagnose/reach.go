@@ -94,19 +94,11 @@ func (f *finder) blockedPorts(group string) {
 				do += "; if the port should be closed, only close it on " + to + ", too"
 			}
 			if obstacleOf(f.c, group, to).why == "" {
-				do = handoverTo(f.c, group, to) + "; then " + do
+				do = handovers(f.c, move{group, to}) + "; then " + do
 			}
 			f.addOn(node, "port-blocked", true, do, "The host of %s %s: these clients get no answer. It stays active, since %s.", node, r.Dropping(), r.Stays)
 		}
 	}
-}
-
-func handoverTo(c status.Cluster, group, node string) string {
-	command := "tandem handover --to " + quote(node)
-	if len(groupsOf(c)) > 1 {
-		command += " --group " + quote(group)
-	}
-	return command
 }
 
 // sharedPorts reports other programs that listen on the ports of frontends.

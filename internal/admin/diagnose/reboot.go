@@ -12,21 +12,86 @@ import (
 
 const lookAgain = "'tandem status' again in a moment"
 
-var rebootOrder = []string{status.RebootYes, status.RebootHandover, status.RebootNo}
+// need is what must happen before a reboot. Later ones weigh more.
+type need int
 
-// Reboot says whether the host of a balancer can be rebooted now. Each VIP group is judged, and the worst answer counts.
-func Reboot(c status.Cluster, v status.NodeView) status.Reboot {
-	worst := no(lookAgain, "No balancer has reported its VIPs yet.")
-	for i, group := range groupsOf(c) {
-		if r := rebootIn(c, group, v); i == 0 || slices.Index(rebootOrder, r.Safe) > slices.Index(rebootOrder, worst.Safe) {
-			worst = r
-		}
-	}
-	return withApps(withFile(worst, v), c, v)
+const (
+	needsNothing  need = iota
+	needsHandover      // to another balancer
+	needsGiving        // to keepalived
+	needsTaking        // from keepalived
+	needsRemedy
+)
+
+// ruling is the answer for a reboot as far as one group is concerned.
+type ruling struct {
+	need  need
+	why   string
+	first string // what to do, before the move if there is one
+	move  move
 }
 
-func no(first, why string, args ...any) status.Reboot {
+func yes(why string, args ...any) ruling { return ruling{why: fmt.Sprintf(why, args...)} }
+
+func no(first, why string, args ...any) ruling {
+	return ruling{need: needsRemedy, why: fmt.Sprintf(why, args...), first: first}
+}
+
+func refusal(first, why string, args ...any) status.Reboot {
 	return status.Reboot{Safe: status.RebootNo, Why: fmt.Sprintf(why, args...), First: first}
+}
+
+// Reboot says whether the host of a balancer can be rebooted now. Each VIP group is judged, and the worst answers count.
+func Reboot(c status.Cluster, v status.NodeView) status.Reboot {
+	var worst []ruling
+	for _, group := range groupsOf(c) {
+		switch r := rebootIn(c, group, v); {
+		case worst == nil || r.need > worst[0].need:
+			worst = []ruling{r}
+		case r.need == worst[0].need:
+			worst = append(worst, r)
+		}
+	}
+	if worst == nil {
+		worst = []ruling{no(lookAgain, "No balancer has reported its VIPs yet.")}
+	}
+	return withApps(withFile(sumUp(c, v, worst), v), c, v)
+}
+
+// sumUp makes one answer of rulings with the same need. Its advice moves all their groups.
+func sumUp(c status.Cluster, v status.NodeView, all []ruling) status.Reboot {
+	r := status.Reboot{Safe: status.RebootNo, Why: all[0].why}
+	var moves []move
+	for _, o := range all {
+		moves, r.First = append(moves, o.move), cmp.Or(r.First, o.first)
+	}
+	switch all[0].need {
+	case needsNothing:
+		r.Safe = status.RebootYes
+	case needsHandover:
+		if r.First != "" {
+			r.First += "; after that: "
+		}
+		r.Safe, r.Why, r.First = status.RebootHandover, whyByGroup(all), r.First+vacate(c, v, moves)
+	case needsGiving:
+		r.First = handovers(c, moves...) + ", which fails unless keepalived takes the VIP"
+	case needsTaking:
+		r.First = takeFromPartner(c, moves...)
+	case needsRemedy:
+	}
+	return r
+}
+
+// whyByGroup names the groups if their handovers differ, so that the promise for one is not taken for all.
+func whyByGroup(all []ruling) string {
+	if !slices.ContainsFunc(all, func(o ruling) bool { return o.why != all[0].why }) {
+		return all[0].why
+	}
+	var each []string
+	for _, o := range all {
+		each = append(each, "Group "+o.move.group+": "+o.why)
+	}
+	return strings.Join(each, " ")
 }
 
 // withFile adds to the answer for a reboot whether the balancer would start again.
@@ -40,10 +105,10 @@ func withFile(r status.Reboot, v status.NodeView) status.Reboot {
 			r.Why += " Its version does not tell whether it would start with its file."
 		}
 	case file.State == status.FileBroken:
-		return no("correct that; on "+v.Node+": tandem check "+file.Path, "It would not start again: %s.", strings.TrimSuffix(file.Error, "."))
+		return refusal("correct that; on "+v.Node+": tandem check "+file.Path, "It would not start again: %s.", strings.TrimSuffix(file.Error, "."))
 	case r.Safe == status.RebootNo:
 	case file.State != status.FileGood:
-		return no(lookAgain, "Its configuration on disk has just changed, and is being checked.")
+		return refusal(lookAgain, "Its configuration on disk has just changed, and is being checked.")
 	case len(file.Changed) > 0:
 		r.Why += " It would start with changes that are not in effect yet: " + strings.Join(file.Changed, ", ") + "."
 	}
@@ -62,13 +127,13 @@ func withApps(r status.Reboot, c status.Cluster, v status.NodeView) status.Reboo
 		}
 		for _, p := range o.Status.Pools {
 			if p.Up() > 0 && p.MoreUp == 0 && !slices.ContainsFunc(p.Backends, elsewhere) {
-				r = no("bring up a backend of that pool on another host", "Every backend of pool %s that is up runs on this host. Tandem alone can be restarted there.", p.Name)
+				r = refusal("bring up a backend of that pool on another host", "Every backend of pool %s that is up runs on this host. Tandem alone can be restarted there.", p.Name)
 				r.AppsOnly = true
 				return r
 			}
 			if slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.ID == p.Present && b.State == "up" && !elsewhere(b) }) {
 				writer := quote(p.Name + "/" + strings.TrimPrefix(p.Present, status.StaticPrefix))
-				r = no("tandem drain "+writer+", which ends its sessions; after the reboot: tandem ready "+writer,
+				r = refusal("tandem drain "+writer+", which ends its sessions; after the reboot: tandem ready "+writer,
 					"The present server of pool %s runs on this host, and gets all its sessions. Tandem alone can be restarted there.", p.Name)
 				r.AppsOnly = true
 				return r
@@ -79,7 +144,7 @@ func withApps(r status.Reboot, c status.Cluster, v status.NodeView) status.Reboo
 }
 
 // rebootIn says whether the balancer can be rebooted as far as one group is concerned.
-func rebootIn(c status.Cluster, group string, v status.NodeView) status.Reboot {
+func rebootIn(c status.Cluster, group string, v status.NodeView) ruling {
 	g, others := v.Group(group), othersIn(c, group, v.Node)
 	active := slices.DeleteFunc(activeIn(c, group), func(node string) bool { return node == v.Node })
 	advertised, byAdvert := c.AdvertisedActive(group)
@@ -94,11 +159,11 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) status.Reboot {
 	case len(active) > 0:
 		return rebootBeside(c, group, v, active[0])
 	case vrrpMaster(c, group) != nil && (!answers(c, group, v) || vrrpMaster(c, group).Addr == v.Addr.Addr()):
-		return no("tandem handover, on a balancer", "keepalived at %v has the VIP, and may run on that host.", vrrpMaster(c, group).Addr)
+		return rebootPartner(c, group, v)
 	case vrrpMaster(c, group) != nil:
-		return status.Reboot{Safe: status.RebootYes, Why: fmt.Sprintf("keepalived at %v has the VIP. Whether its proxy serves is not known here.", vrrpMaster(c, group).Addr)}
+		return yes("keepalived at %v has the VIP. Whether its proxy serves is not known here.", vrrpMaster(c, group).Addr)
 	case len(others) == 0 && g != nil && len(g.VRRP) > 0 && c.StateOf(v, *g) == "active":
-		return no("tandem handover, which fails unless keepalived takes the VIP", "It is active, and cannot see whether keepalived could take over.")
+		return ruling{need: needsGiving, why: "It is active, and cannot see whether keepalived could take over.", move: move{group, status.VRRPTarget}}
 	case foreign != "" && !byAdvert:
 		return no("'tandem doctor' helps to find that host", "Another host (%s) has the VIP, and %s may be needed when that one gives it up.", foreign, v.Node)
 	case len(others) == 0:
@@ -135,6 +200,15 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) status.Reboot {
 	return no(obstacles[0].do, "It is active, and no other balancer could take over: %s.", clauses(obstacles))
 }
 
+// rebootPartner judges a host on which the keepalived that has a group may run.
+func rebootPartner(c status.Cluster, group string, v status.NodeView) ruling {
+	why := fmt.Sprintf("keepalived at %v has the VIP, and may run on that host.", vrrpMaster(c, group).Addr)
+	if to := partnersSuccessor(c, group, v.Node); to != "" {
+		return ruling{need: needsTaking, why: why, move: move{group, to}}
+	}
+	return no("bring a balancer on another host into service", "%s No other balancer could take it.", why)
+}
+
 const awaitDrain = "wait until 'tandem status' says backup"
 
 // successorObstacle says why a balancer is not sure to serve all clients of another one whose host is rebooted. That asks
@@ -153,15 +227,12 @@ func successorObstacle(c status.Cluster, group string, from status.NodeView, nod
 }
 
 // rebootActive judges the active balancer, from which another one can take over.
-func rebootActive(c status.Cluster, v status.NodeView, g status.Group, to string) status.Reboot {
-	r := status.Reboot{Safe: status.RebootHandover, Why: fmt.Sprintf("It is active, and %s can take over%s.", to, lossOf(c, v, g, to)+IfReachable(c, g.Name, to)), First: "tandem handover"}
-	if len(c.Nodes) > 2 { // the election might choose another one, which has not been judged here
-		r.First += " --to " + to
-	}
+func rebootActive(c status.Cluster, v status.NodeView, g status.Group, to string) ruling {
+	r := ruling{need: needsHandover, why: fmt.Sprintf("It is active, and %s can take over%s.", to, lossOf(c, v, g, to)+IfReachable(c, g.Name, to)), move: move{g.Name, to}}
 	successor, _ := c.Find(to)
 	if slices.Contains(v.Status.Config.Others, to) && v.Status.Version == successor.Status.Version { // another version may read the same file differently
-		r.Why = strings.TrimSuffix(r.Why, ".") + ", with another configuration."
-		r.First = sameFiles(c) + "; after that: " + r.First
+		r.why = strings.TrimSuffix(r.why, ".") + ", with another configuration."
+		r.first = sameFiles(c)
 	}
 	return r
 }
@@ -217,11 +288,9 @@ func foreignOwner(c status.Cluster, group string) (mac string) {
 }
 
 // rebootBeside judges a node while another one is active.
-func rebootBeside(c status.Cluster, group string, v status.NodeView, active string) status.Reboot {
-	const (
-		wait  = "wait until 'tandem status' says backup; a graceful stop waits as well"
-		maint = "tandem maint on, and wait until it has no connections; a graceful stop waits as well"
-	)
+func rebootBeside(c status.Cluster, group string, v status.NodeView, active string) ruling {
+	const wait = "wait until 'tandem status' says backup; a graceful stop waits as well"
+	maint := "tandem maint on, on " + v.Node + ", and wait until it has no connections; a graceful stop waits as well"
 	a, _ := c.Find(active)
 	g, ag, votes := v.Group(group), a.Group(group), votesOf(c, group, active)
 	silent, blocked := g == nil || !v.Fresh(), unreachable(c, group, active)
@@ -233,7 +302,7 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 	case votes != nil && !KeepsMajority(votes, v.Node):
 		return no(restoreVoters(c, votes), "Without the vote of %s, %s would have no majority and would give the VIP up.", v.Node, active)
 	case silent:
-		return status.Reboot{Safe: status.RebootYes, Why: fmt.Sprintf("It does not answer, and %s serves without it.", active)}
+		return yes("It does not answer, and %s serves without it.", active)
 	case blocked.why != "" && unreachable(c, group, v.Node).why == "":
 		return no(blocked.do, "%s is active, but does not get all clients: %s.", active, blocked.why)
 	case a.Fresh() && uncheckedWriter(a.Status) != "":
@@ -257,7 +326,7 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 			break
 		}
 	}
-	return status.Reboot{Safe: status.RebootYes, Why: fmt.Sprintf("%s serves all clients without it. %s", active, meanwhile)}
+	return yes("%s serves all clients without it. %s", active, meanwhile)
 }
 
 // withoutVoter returns the votes as they would be while one voter is silent.

@@ -50,7 +50,7 @@ func (f *finder) vrrp(node string, g status.Group) {
 			f.add("vrrp-mismatch", true, change(f.c, "make [[vrrp]] say what keepalived.conf says there", "vrrp.id"),
 				"keepalived at %v discards the VRRP adverts of %s, since %s. So %s leaves %s to it, even if its proxy fails.", p.Addr, node, p.Mismatch, node, vipsOf(g))
 		case p.Deaf:
-			f.add("vrrp-deaf", true, "let IP protocol 112 pass to that host, and compare peers of [[vrrp]] with its unicast_peer; then: tandem handover",
+			f.add("vrrp-deaf", true, "let IP protocol 112 pass to that host, and compare peers of [[vrrp]] with its unicast_peer; then: "+takeFromPartner(f.c, move{g.Name, node}),
 				"keepalived at %v does not react to the VRRP adverts of %s. So %s leaves %s to it, even if its proxy fails.", p.Addr, node, node, vipsOf(g))
 		}
 	}
@@ -60,15 +60,23 @@ func (f *finder) vrrp(node string, g status.Group) {
 func (f *finder) besidePartner(group, vips string, master *status.VRRPPartner) {
 	var obstacles []obstacle
 	for _, v := range f.c.Nodes {
-		switch g := v.Group(group); {
-		case g == nil || !v.Fresh():
-		case g.CannotServe != "":
-			obstacles = append(obstacles, obstacle{why: v.Node + " cannot serve: " + g.CannotServe, do: "tandem doctor, on " + v.Node})
-		case g.State == "fault" && g.Foreign == "":
-			obstacles = append(obstacles, obstacle{why: v.Node + " is in fault: " + g.Reason, do: "tandem why"})
-		default:
-			return
+		if g := v.Group(group); g != nil && v.Fresh() {
+			obstacles = append(obstacles, obstacleBesidePartner(v.Node, *g))
 		}
 	}
+	if slices.Contains(obstacles, obstacle{}) {
+		return
+	}
 	f.add("no-spare", true, obstacles[0].do, "No spare for %s, which keepalived at %v has: its next failure is an outage (%s).", vips, master.Addr, clauses(obstacles))
+}
+
+// obstacleBesidePartner says why a balancer could not take a group from the VRRP partner.
+func obstacleBesidePartner(node string, g status.Group) obstacle {
+	switch {
+	case g.CannotServe != "":
+		return obstacle{why: node + " cannot serve: " + g.CannotServe, do: "tandem doctor, on " + node}
+	case g.State == "fault" && g.Foreign == "":
+		return obstacle{why: node + " is in fault: " + g.Reason, do: "tandem why"}
+	}
+	return obstacle{}
 }

@@ -253,7 +253,7 @@ func next(e status.Entry) []string {
 	}
 	var out []string
 	for _, line := range lines {
-		out = append(out, strings.NewReplacer("PEER", peerOf(e), "NODE", nodeOf(e)).Replace(line))
+		out = append(out, strings.NewReplacer("PEER", peerOf(e), "NODE", nodeOf(e), "HANDOVER", HandoverCommand(e.Group, e.Node)).Replace(line))
 	}
 	if len(out) == 0 {
 		out = append(out, "this change needs no action; 'tandem status' shows whether anything is wrong now, and 'tandem timeline' what came before")
@@ -396,6 +396,7 @@ func round(d time.Duration) time.Duration {
 }
 
 // reason explains one of election's reasons. NODE stands for the node that changed its state, PEER for the other one.
+// In next, HANDOVER stands for the command that moves the group to NODE.
 type reason struct {
 	because string
 	active  string // replaces because if NODE became active
@@ -426,7 +427,7 @@ var reasons = map[string]reason{
 	},
 	"barred": {
 		because: "The VRRP partner took the VIP, so NODE gave it up.",
-		next:    []string{"'tandem status --node NODE' shows the priorities of both", "'tandem handover' takes the VIP back"},
+		next:    []string{"'tandem status --node NODE' shows the priorities of both", "'HANDOVER' on NODE takes the VIP back"},
 	},
 	"unbarred": {
 		because: "The VRRP partner fell silent, gave the VIP up, or was outranked.",

@@ -28,6 +28,7 @@ type Group struct {
 	Active     string       `json:"active,omitempty"`
 	Epoch      uint64       `json:"epoch"` // number of claims of the group
 	Priority   uint8        `json:"priority"`
+	Preempt    bool         `json:"preempt,omitempty"`
 	Fitness    uint8        `json:"fitness"`
 	Holding    []netip.Addr `json:"holding,omitempty"`
 	LeaseUntil time.Time    `json:"lease_until,omitzero"`

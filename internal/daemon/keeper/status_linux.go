@@ -121,7 +121,7 @@ func (g *group) state(now time.Time) status.Group {
 	out := status.Group{
 		Name: g.name, VIPs: held.Addrs, Interface: g.iface.current().Name,
 		State: st.State.String(), Since: onWallClock(st.Since, now), Reason: st.Reason.String(), Active: st.Active,
-		Epoch: st.Epoch, Priority: st.Priority, Fitness: st.Fitness,
+		Epoch: st.Epoch, Priority: st.Priority, Preempt: st.Preempt, Fitness: st.Fitness,
 	}
 	out.Transitions = g.transitionCounts.byState()
 	out.Fenced, out.Degraded = st.Fenced, st.PathDegraded.String()

@@ -249,6 +249,7 @@ func TestProbesKeepABlockedHostFromPreemptingUntilItsPortIsOpen(t *testing.T) {
 	s.probeNow("lb2")
 	s.untilOwnedBy("lb1")
 	s.untilServedBy("web1")
+	s.untilSays("lb2", "status", "First: tandem maint on, on lb1") // a handover would not last
 }
 
 func TestProbesUseARealClientForAPortThatIsOnlyForACDN(t *testing.T) {

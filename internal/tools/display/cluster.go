@@ -156,7 +156,11 @@ func activeIn(c status.Cluster, group string) (all []string) {
 		return []string{fmt.Sprintf("%v; %s has no report from %s", h, c.Node, h.Active)}
 	}
 	if len(all) == 0 && master != nil {
-		return []string{fmt.Sprintf("keepalived at %v has the VIP; 'tandem handover' takes it", master.Addr)}
+		line := fmt.Sprintf("keepalived at %v has the VIP", master.Addr)
+		if how := diagnose.HowToTake(c, group); how != "" {
+			line += "; to take it: " + how
+		}
+		return []string{line}
 	}
 	if len(all) == 0 && foreign != "" {
 		return []string{"no balancer is active: " + foreign + " has the address; the balancers check that every second"}

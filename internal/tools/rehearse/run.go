@@ -15,6 +15,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/api/trace"
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/agent/httpprobe"
 	"github.com/tandem-lb/tandem/internal/config/settings"
@@ -634,7 +635,7 @@ func (r *run) restore() (left []Finding) {
 		}
 		select {
 		case <-ctx.Done():
-			left = append(left, *finding("tandem handover --to "+r.targets.active, "%s was active before, and is not now: %v.", r.targets.active, err))
+			left = append(left, *finding(diagnose.HandoverCommand(r.targets.group, r.targets.active), "%s was active before, and is not now: %v.", r.targets.active, err))
 		case <-time.After(time.Second):
 		}
 	}

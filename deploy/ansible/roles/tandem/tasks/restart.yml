@@ -13,8 +13,9 @@
   retries: 30
   delay: 1
 
+# This moves only the groups that it has, and it takes none back. The restart ends the maintenance.
 - name: Hand over, if it serves
-  ansible.builtin.command: tandem handover
+  ansible.builtin.command: tandem maint on
   changed_when: true
   when: inventory_hostname in groups['tandem_serving'] | default([])
 
