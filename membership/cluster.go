@@ -102,6 +102,7 @@ type Cluster struct {
 	table  *table
 	queue  *eventQueue
 	stats  Stats
+	vips   []netip.AddrPort // see learnVIPs
 	closed bool
 
 	verifying map[string]*verification // by wire name
@@ -297,6 +298,7 @@ func (c *Cluster) updateTable(change func(now time.Time) []Event) {
 	c.mu.Lock()
 	events := change(time.Now())
 	c.queue.push(events)
+	c.learnVIPs(events)
 	dispute := c.table.mayConflict
 	c.table.mayConflict = false
 	c.mu.Unlock()
@@ -404,14 +406,15 @@ func (c *Cluster) Stats() Stats {
 
 // joinState are the addresses that matter to the rejoin loop.
 type joinState struct {
-	members         int                     // that are there, this node included
-	present         map[netip.AddrPort]bool // whether a member is there; for the addresses that were asked for, and those of failed members
-	balancers       int                     // balancers that are there, without this node
-	confirmed       int                     // those of them that have answered this node's last probe
-	silent          []netip.AddrPort        // the others
-	unsynced        []netip.AddrPort        // those of them with which this node has not exchanged the state
-	failed          []netip.AddrPort        // a member failed there, and none is there now
-	failedBalancers []netip.AddrPort        // those of them that were balancers
+	members         int                          // that are there, this node included
+	present         map[netip.AddrPort]bool      // whether a member is there; for the addresses that were asked for, and those of failed members
+	balancers       int                          // balancers that are there, without this node
+	confirmed       int                          // those of them that have answered this node's last probe
+	silent          []netip.AddrPort             // the others
+	unsynced        []netip.AddrPort             // those of them with which this node has not exchanged the state
+	failed          []netip.AddrPort             // a member failed there, and none is there now
+	failedBalancers []netip.AddrPort             // those of them that were balancers
+	failedAt        map[netip.AddrPort]time.Time // for each of failed, when the last member failed there
 }
 
 // settled reports whether a member is at addr and has answered this node.
@@ -424,7 +427,7 @@ func (c *Cluster) joinState(of ...netip.AddrPort) joinState {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.table.expire(time.Now())
-	p := joinState{present: make(map[netip.AddrPort]bool)}
+	p := joinState{present: make(map[netip.AddrPort]bool), failedAt: make(map[netip.AddrPort]time.Time)}
 	for _, addr := range of {
 		p.present[addr] = false
 	}
@@ -461,6 +464,9 @@ func (c *Cluster) joinState(of ...netip.AddrPort) joinState {
 			continue
 		}
 		p.failed = append(p.failed, addr)
+		if e.shown.Since.After(p.failedAt[addr]) {
+			p.failedAt[addr] = e.shown.Since
+		}
 		if e.shown.Meta.Role == RoleBalancer {
 			p.failedBalancers = append(p.failedBalancers, addr)
 		}

@@ -30,6 +30,7 @@ const (
 	fieldApp                // once per app; see appendApp
 	fieldConfig             // text
 	fieldLabels             // text
+	fieldVIP                // as fieldAdvert; once per VIP
 )
 
 const (
@@ -75,6 +76,9 @@ func (s announcement) encode() ([]byte, error) {
 	}
 	for _, a := range m.Apps {
 		b = appendField(b, fieldApp, appendApp(nil, a))
+	}
+	for _, vip := range m.VIPs {
+		b = appendField(b, fieldVIP, addrBytes(vip))
 	}
 	if len(b) > MaxMeta {
 		return nil, fmt.Errorf("%w: %d bytes exceed the limit of %d; shorten or drop tags, or announce fewer apps", ErrMetaTooLarge, len(b), MaxMeta)
@@ -141,14 +145,14 @@ func decodeAnnouncement(b []byte) (announcement, error) {
 	if len(b) == 0 || b[0] != metaVersion {
 		return s, fmt.Errorf("meta is not of version %d", metaVersion)
 	}
-	var seen [fieldLabels + 1]bool // by tag; fieldTag and fieldApp may be repeated
+	var seen [fieldLabels + 1]bool // by tag; fieldTag, fieldApp and fieldVIP may be repeated
 	for b = b[1:]; len(b) > 0; {
 		tag := b[0]
 		value, rest, ok := cutBytes(b[1:])
 		if !ok {
 			return s, fmt.Errorf("meta ends within field %d", tag)
 		}
-		if int(tag) < len(seen) && tag != fieldTag && tag != fieldApp {
+		if int(tag) < len(seen) && tag != fieldTag && tag != fieldApp && tag != fieldVIP {
 			if seen[tag] {
 				return s, fmt.Errorf("meta holds field %d twice", tag)
 			}
@@ -185,6 +189,10 @@ func (s *announcement) setField(tag byte, v []byte) (err error) {
 		m.Labels = string(v)
 	case fieldAdvert:
 		m.AdvertAddr, err = parseAddrBytes(v)
+	case fieldVIP:
+		var vip netip.AddrPort
+		vip, err = parseAddrBytes(v)
+		m.VIPs = append(m.VIPs, vip)
 	case fieldTag:
 		key, value, ok := cutBytes(v)
 		if _, twice := m.Tags[string(key)]; !ok || twice {

@@ -25,6 +25,7 @@ func fullAnnouncement() announcement {
 				{Pool: "api", Weight: 1},
 			},
 			Version: "1.2.3", AdvertAddr: netip.MustParseAddrPort("[fd00::1]:7947"), Unattended: true,
+			VIPs: []netip.AddrPort{netip.MustParseAddrPort("192.168.42.42:7946"), netip.MustParseAddrPort("[fd00::42]:7946")},
 			Tags: map[string]string{"zone": "a", "empty": "", "ümlaut": "größe"},
 		},
 		seq: 1 << 40, leaving: true,
@@ -54,6 +55,7 @@ func TestAnnouncementsRoundTrip(t *testing.T) {
 func TestMetaThatCannotBeBelievedIsRefusedByBothSides(t *testing.T) {
 	for name, change := range map[string]func(*Meta){
 		"no role":           func(m *Meta) { m.Role = 0 },
+		"too many VIPs":     func(m *Meta) { m.VIPs = slices.Repeat(m.VIPs, MaxVIPs) },
 		"unknown role":      func(m *Meta) { m.Role = 9 },
 		"weight too large":  func(m *Meta) { m.Apps[0].Weight = MaxWeight + 1 },
 		"negative weight":   func(m *Meta) { m.Apps[0].Weight = -1 },

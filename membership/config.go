@@ -64,7 +64,8 @@ type Config struct {
 
 	// RejoinInterval sets the pauses between attempts to join. Default 1 s, at least 100 ms. While no other balancer
 	// answers, the seeds, and balancers that are silent or were found dead, are tried at least four times in this
-	// interval. Otherwise, and for apps that were found dead, the pause grows to ten times the interval.
+	// interval. Otherwise the pause grows to ten times the interval for seeds. For other members that were found dead
+	// it goes on growing: to a minute between balancers, and else to an hour.
 	RejoinInterval time.Duration
 
 	// Snapshot is a file in which Run keeps the addresses of up to 32 members, balancers first. It is replaced as a
@@ -73,6 +74,9 @@ type Config struct {
 	// have forgotten it and its seeds are gone, and balancers that start together find the apps. SeedsTried does not
 	// wait for these addresses. A file that is missing, malformed or older than a day is ignored. Its directory must
 	// exist. Default none.
+	//
+	// An agent also keeps the balancers' Meta.VIPs there. It tries the file's addresses only if the seeds have led to no
+	// balancer within half a RejoinInterval. If it has Keys, the file may be of any age.
 	Snapshot string
 
 	// SnapshotFile replaces Snapshot for a process that may not open files itself. It is rewritten in place. The caller

@@ -11,7 +11,8 @@
 //     exchanges its whole state with each balancer once by TCP, so that a balancer's list does not depend on a few UDP
 //     packets.
 //   - An agent asks its balancers a few times a second whether they live (less often in a large cluster), and returns to
-//     the seeds when none answers. It rarely probes other agents, so hundreds of agents cost each other little. Only
+//     the seeds and the VIPs when none answers.
+//     It rarely probes other agents, so hundreds of agents cost each other little. Only
 //     balancers try to reach an agent that was found dead, as long as one of them is there.
 //   - A balancer with a reason to doubt an agent need not wait for gossip: [Cluster.Verify] finds out within a second.
 //   - A member that starts again under its old name is the same member, at its old or at a new address. Two live members

@@ -194,12 +194,15 @@ const (
 	syncSpreadPerMember   = 4 * time.Millisecond // per member: in a large cluster, balancers are met at a random moment within this time
 	fewMembers            = 16                   // are not a large cluster
 	busyFactor            = 4                    // pauses grow to this many if the connection was accepted, but the member was too busy for more
+	maxRestBalancer       = time.Minute          // between two attempts of a balancer to reach a failed balancer
+	maxRest               = time.Hour            // between two attempts in other cases
 	keyWarnInterval       = time.Minute
 )
 
 // attemptState is the loop's memory of one address; the key is its text.
 type attemptState struct {
 	next    time.Time
+	last    time.Time // when the latest attempt began, or else when the address came up
 	pause   time.Duration
 	running int // attempts under way
 	tried   bool
@@ -224,11 +227,14 @@ type attemptResult struct {
 // attempt does not wait for an earlier one that was not accepted yet: a connection to a host that is off hangs until
 // its first packets are repeated, and the host may be back before that. A host that accepts connections but is too busy
 // to answer is not asked more often, since hundreds that join at once would keep it busy. Otherwise the pauses grow to
-// slowFactor times RejoinInterval. A rejoiner belongs to one goroutine.
+// slowFactor times RejoinInterval, and beyond that for members that stay away; see rest.
+//
+// A rejoiner belongs to one goroutine.
 type rejoiner struct {
 	c           *Cluster
 	seeds       []seed
-	remembered  []netip.AddrPort // from the snapshot, until a balancer is there and each was tried
+	remembered  []netip.AddrPort // from the snapshot, until a balancer is there; a balancer also tries each of them once
+	fallback    []netip.AddrPort // while no balancer answers an agent: the VIPs that it has learned, and remembered
 	tries       map[string]*attemptState
 	results     chan attemptResult
 	running     int       // attempts under way
@@ -239,7 +245,7 @@ type rejoiner struct {
 }
 
 func newRejoiner(c *Cluster, seeds []seed, remembered []netip.AddrPort) *rejoiner {
-	return &rejoiner{c: c, seeds: seeds, remembered: remembered, tries: map[string]*attemptState{}, results: make(chan attemptResult)}
+	return &rejoiner{c: c, seeds: seeds, remembered: slices.Clone(remembered), tries: map[string]*attemptState{}, results: make(chan attemptResult)}
 }
 
 // run returns when ctx has ended and no attempt is under way.
@@ -279,6 +285,7 @@ func (r *rejoiner) run(ctx context.Context) {
 func (r *rejoiner) start(ctx context.Context) time.Duration {
 	now := time.Now()
 	known := r.c.joinState(r.addrsOfInterest()...)
+	r.recall(known)
 	elsewhere := r.extraAddrs(known)
 	r.forget(known, elsewhere)
 	r.logAttached(known)
@@ -287,7 +294,7 @@ func (r *rejoiner) start(ctx context.Context) time.Duration {
 	due := func(s seed) {
 		t := r.tries[s.text]
 		if t == nil {
-			t = &attemptState{next: now.Add(r.initialDelay(s, known)), pause: r.c.cfg.RejoinInterval / 8}
+			t = &attemptState{next: now.Add(r.initialDelay(s, known)), last: now, pause: r.c.cfg.RejoinInterval / 8}
 			r.tries[s.text] = t
 		}
 		hurry := known.confirmed == 0 && r.urgent(s, known) && !(t.running > 0 && t.latest.Load())
@@ -295,7 +302,9 @@ func (r *rejoiner) start(ctx context.Context) time.Duration {
 		case t.running > 0 && !hurry || t.running >= maxTryingOne || r.running >= maxTrying:
 		case t.next.After(now):
 			next = earlier(next, t.next)
+		case now.Sub(t.last) < r.rest(s, known, now):
 		default:
+			t.last = now
 			t.running++
 			r.running++
 			if hurry {
@@ -327,9 +336,27 @@ func (r *rejoiner) start(ctx context.Context) time.Duration {
 	return next.Sub(now)
 }
 
+// rest returns the least time between two attempts to reach a failed member: half of its absence. Most such members are
+// gone for good, and each attempt costs the whole segment some broadcasts. A partition heals at once all the same, since seeds
+// never rest, and neither does the search of a node that no balancer answers.
+func (r *rejoiner) rest(s seed, known joinState, now time.Time) time.Duration {
+	failedAt, failed := known.failedAt[s.addr]
+	absence := now.Sub(failedAt)
+	switch {
+	case !failed, absence < slowFactor*r.c.cfg.RejoinInterval, r.isSeed(s), known.confirmed == 0 && r.urgent(s, known):
+		return 0
+	case r.c.cfg.Meta.Role == RoleBalancer && slices.Contains(known.failedBalancers, s.addr):
+		return min(absence/2, maxRestBalancer)
+	}
+	return min(absence/2, maxRest)
+}
+
 // initialDelay is how long an address waits for its first attempt. When many agents join through one balancer at once, all
 // of them learn of the other balancers at once, and each exchanges its whole state with each of these.
 func (r *rejoiner) initialDelay(s seed, known joinState) time.Duration {
+	if slices.Contains(r.fallback, s.addr) && !r.isSeed(s) {
+		return r.c.cfg.RejoinInterval / 2 // the seeds come first: they may have been changed to those of another cluster
+	}
 	crowd := known.members - fewMembers
 	if crowd <= 0 || !slices.Contains(known.unsynced, s.addr) {
 		return 0
@@ -346,20 +373,32 @@ func (r *rejoiner) addrsOfInterest() []netip.AddrPort {
 	return all
 }
 
-// extraAddrs returns the addresses to try in addition to the seeds.
-func (r *rejoiner) extraAddrs(known joinState) []netip.AddrPort {
+// recall brings remembered and fallback up to date.
+func (r *rejoiner) recall(known joinState) {
+	agent := r.c.cfg.Meta.Role == RoleAgent
 	if known.balancers > 0 { // gossip would find them, but two balancers that start together know no other member
 		r.remembered = slices.DeleteFunc(r.remembered, func(a netip.AddrPort) bool {
 			t := r.tries[a.String()]
-			return t != nil && t.tried
+			return agent || t != nil && t.tried
 		})
 	}
+	if r.fallback = nil; agent && known.confirmed == 0 {
+		r.fallback = slices.Concat(r.c.learnedVIPs(), r.remembered)
+	}
+}
+
+// extraAddrs returns the addresses to try in addition to the seeds.
+func (r *rejoiner) extraAddrs(known joinState) []netip.AddrPort {
 	failed := known.failed
 	if r.c.cfg.Meta.Role == RoleAgent && known.confirmed > 0 { // a balancer is there, which tries the agents
 		failed = known.failedBalancers
 	}
 	all := slices.Concat(failed, known.unsynced, known.silent)
-	for _, addr := range r.remembered {
+	recalled := r.remembered
+	if r.c.cfg.Meta.Role == RoleAgent {
+		recalled = r.fallback
+	}
+	for _, addr := range recalled {
 		if !known.present[addr] && !slices.Contains(all, addr) {
 			all = append(all, addr)
 		}
@@ -399,10 +438,14 @@ func (r *rejoiner) finish(res attemptResult) {
 	}
 }
 
-// urgent reports whether a balancer is expected at s.
+// urgent reports whether a balancer is expected at s. The first address of the fallback is a VIP or a balancer.
 func (r *rejoiner) urgent(s seed, known joinState) bool {
-	return slices.ContainsFunc(r.seeds, func(o seed) bool { return o.text == s.text }) ||
+	return r.isSeed(s) || slices.Index(r.fallback, s.addr) == 0 ||
 		slices.Contains(known.failedBalancers, s.addr) || slices.Contains(known.silent, s.addr)
+}
+
+func (r *rejoiner) isSeed(s seed) bool {
+	return slices.ContainsFunc(r.seeds, func(o seed) bool { return o.text == s.text })
 }
 
 // forget drops addresses that need no more attempts, and seeds at which a member is present: if that member vanishes,

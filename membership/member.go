@@ -119,6 +119,9 @@ const MaxMeta = 512
 // MaxApps is how many apps one member announces at most.
 const MaxApps = 16
 
+// MaxVIPs is how many VIPs one member announces at most.
+const MaxVIPs = 4
+
 // Bounds and default of App.Weight, the same as lbcore's.
 const (
 	MinWeight     = 1
@@ -157,6 +160,7 @@ type Meta struct {
 	Tags       map[string]string // the user's own
 	Labels     string            // agents: a hash of a container's labels, which balancers can ask for; empty: there are none
 	Unattended bool              // agents: it ends in order without leaving, while its apps run on; nobody will announce their end
+	VIPs       []netip.AddrPort  // balancers: at most MaxVIPs addresses at which the active one gossips; agents that find no balancer try them
 }
 
 // App is one app that an agent announces.
@@ -170,7 +174,7 @@ type App struct {
 // Equal reports whether both say the same.
 func (m Meta) Equal(o Meta) bool {
 	return m.Role == o.Role && slices.Equal(m.Apps, o.Apps) && m.Version == o.Version && m.AdvertAddr == o.AdvertAddr &&
-		m.Config == o.Config && m.Labels == o.Labels && m.Unattended == o.Unattended && maps.Equal(m.Tags, o.Tags)
+		m.Config == o.Config && m.Labels == o.Labels && m.Unattended == o.Unattended && maps.Equal(m.Tags, o.Tags) && slices.Equal(m.VIPs, o.VIPs)
 }
 
 // Validate returns the error that SetMeta would return, such as ErrMetaTooLarge.
@@ -179,9 +183,9 @@ func (m Meta) Validate() error {
 	return err
 }
 
-// withDefaults returns a copy with its own Apps and Tags, and with the default weight where none is set.
+// withDefaults returns a copy with its own Apps, VIPs and Tags, and with the default weight where none is set.
 func (m Meta) withDefaults() Meta {
-	m.Apps = slices.Clone(m.Apps)
+	m.Apps, m.VIPs = slices.Clone(m.Apps), slices.Clone(m.VIPs)
 	for i := range m.Apps {
 		m.Apps[i].Weight = cmp.Or(m.Apps[i].Weight, DefaultWeight)
 	}
@@ -197,6 +201,9 @@ func (m Meta) check() error {
 	}
 	if len(m.Apps) > MaxApps {
 		errs = append(errs, fmt.Errorf("%d apps; at most %d are allowed", len(m.Apps), MaxApps))
+	}
+	if len(m.VIPs) > MaxVIPs {
+		errs = append(errs, fmt.Errorf("%d VIPs; at most %d are allowed", len(m.VIPs), MaxVIPs))
 	}
 	texts, addrs := []string{m.Version, m.Config, m.Labels}, []netip.AddrPort{m.AdvertAddr}
 	for _, a := range m.Apps {
@@ -215,7 +222,7 @@ func (m Meta) check() error {
 			errs = append(errs, fmt.Errorf("tag %q = %q: key is empty, or key or value is not UTF-8 without control characters", k, v))
 		}
 	}
-	for _, addr := range addrs {
+	for _, addr := range append(addrs, m.VIPs...) {
 		if addr != (netip.AddrPort{}) && !reachable(addr) {
 			errs = append(errs, fmt.Errorf("%v is not an address and port that others can reach", addr))
 		}

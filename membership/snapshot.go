@@ -24,7 +24,7 @@ const (
 	snapshotInterval = 10 * time.Second // time between two checks for changes
 	firstSnapshot    = time.Second      // the same, until there is a snapshot
 	snapshotRefresh  = time.Hour        // it is rewritten after this time, even without a change
-	snapshotAge      = keepFailed       // one that is older is ignored
+	snapshotAge      = keepFailed       // one that is older may lead into another cluster
 )
 
 // snapshotHead begins the first line of a snapshot, which ends with the Unix time in seconds. Each other line is the
@@ -70,7 +70,7 @@ func (c *Cluster) loadMembers() []netip.AddrPort {
 	if s == nil {
 		return nil
 	}
-	addrs, err := loadSnapshot(s, time.Now())
+	addrs, err := loadSnapshot(s, time.Now(), c.cfg.Meta.Role == RoleAgent && len(c.cfg.Keys) > 0)
 	if errors.Is(err, errBadSnapshot) {
 		c.damaged = append(c.damaged, err)
 	}
@@ -90,7 +90,8 @@ var errBadSnapshot = errors.New("the file of members is cut or damaged")
 // members. The Cluster runs without their contents.
 func (c *Cluster) DamagedFiles() []error { return slices.Clone(c.damaged) }
 
-func loadSnapshot(s store, now time.Time) ([]netip.AddrPort, error) {
+// loadSnapshot refuses an old snapshot, unless anyAge is set. That is for an agent whose key keeps it out of other clusters.
+func loadSnapshot(s store, now time.Time, anyAge bool) ([]netip.AddrPort, error) {
 	b, err := s.load()
 	if err != nil {
 		return nil, err
@@ -99,7 +100,7 @@ func loadSnapshot(s store, now time.Time) ([]netip.AddrPort, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errBadSnapshot, err)
 	}
-	if age := now.Sub(written); age > snapshotAge {
+	if age := now.Sub(written); age > snapshotAge && !anyAge {
 		return nil, fmt.Errorf("it was written %v ago; after %v others may have these addresses", age, snapshotAge)
 	}
 	return addrs, nil
@@ -112,11 +113,11 @@ func (c *Cluster) keepSnapshot(ctx context.Context) {
 	if s == nil {
 		return
 	}
-	var last []netip.AddrPort
+	last := c.stored
 	var written time.Time
 	warned := false
 	save := func(refresh time.Duration) {
-		addrs, now := c.snapshotAddrs(), time.Now()
+		addrs, now := c.snapshotAddrs(last), time.Now()
 		if len(addrs) == 0 || slices.Equal(addrs, last) && now.Sub(written) < refresh {
 			return
 		}
@@ -144,15 +145,16 @@ func (c *Cluster) keepSnapshot(ctx context.Context) {
 	}
 }
 
-// snapshotAddrs returns the addresses to keep: present balancers, then failed ones, then present agents. It returns none
-// while no other member is there.
-func (c *Cluster) snapshotAddrs() []netip.AddrPort {
+// snapshotAddrs returns the addresses to keep: an agent's VIPs, present balancers, failed ones, and then present agents. It
+// returns none while no other member is there. An agent without a balancer keeps the beginning of its last snapshot, which is
+// its way back to them.
+func (c *Cluster) snapshotAddrs(last []netip.AddrPort) []netip.AddrPort {
 	type place struct {
 		addr netip.AddrPort
 		rank int
 	}
 	var all []place
-	others := false
+	others, attached := false, false
 	for _, m := range c.Members() {
 		p := place{addr: netip.AddrPortFrom(m.Addr, m.Port)}
 		switch balancer := m.Meta.Role == RoleBalancer; {
@@ -164,6 +166,7 @@ func (c *Cluster) snapshotAddrs() []netip.AddrPort {
 			p.rank = 2
 		}
 		others = others || m.State.Present()
+		attached = attached || p.rank == 0
 		all = append(all, p)
 	}
 	if !others {
@@ -171,10 +174,13 @@ func (c *Cluster) snapshotAddrs() []netip.AddrPort {
 	}
 	slices.SortStableFunc(all, func(a, b place) int { return cmp.Compare(a.rank, b.rank) })
 	var addrs []netip.AddrPort
+	if c.cfg.Meta.Role == RoleAgent && !attached {
+		addrs = slices.Clone(last[:min(len(last), maxSnapshot/2)])
+	}
 	for _, p := range all[:min(len(all), maxSnapshot)] {
 		addrs = append(addrs, p.addr)
 	}
-	return addrs
+	return firstDistinct(maxSnapshot, c.learnedVIPs(), addrs)
 }
 
 // store keeps a snapshot. load reads a bounded amount.

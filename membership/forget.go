@@ -1,0 +1,14 @@
+package membership
+
+// Forget drops a member that has failed or left: this node no longer lists it, and tries its address only if that is a
+// seed. If the member returns, it joins like a new one. Forget does nothing to a member that is present, or that
+// [Cluster.Verify] has found dead before gossip has.
+func (c *Cluster) Forget(name string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.table.entries[name]
+	if e == nil || e.shown.Self || e.shown.State.Present() || e.current.alive && e.current.unreachable {
+		return
+	}
+	c.table.forget(name)
+}
