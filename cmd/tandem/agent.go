@@ -86,7 +86,7 @@ With --docker each container of this host that has the label tandem.pool is anno
 	f.StringVar(&flags.Advertise, "advertise", "", "address that the others use for this member (default: detected)")
 	f.StringVar(&flags.GossipKeyFile, "gossip-key-file", "", "file with the key that encrypts gossip")
 	f.StringVar(&flags.Keyring, "keyring", "", "file that keeps the gossip keys when they are rotated (default: none, a restart needs a newer key file)")
-	f.StringVar(&flags.Snapshot, "snapshot", "", "file that keeps the known members for the next start (default none)")
+	f.StringVar(&flags.Snapshot, "snapshot", "", "file that keeps the VIPs and the members for the next start (default: one in $STATE_DIRECTORY, if that is set)")
 	f.StringVar(&flags.Socket, "socket", "", "unix socket on which the app can change its weight, and drain (default none)")
 	f.StringVar(&flags.DrainTime, "drain-time", "", "how long to wait for requests under way before the app is stopped (default 20s)")
 	f.StringVar(&flags.StopTimeout, "stop-timeout", "", "between SIGTERM and SIGKILL for the app (default 10s)")
@@ -108,7 +108,10 @@ func runAgent(cfg agent.Config) error {
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, wanted...)
 	defer signal.Stop(signals)
-	cfg.Started = systemdReady(cfg.Log)
+	notify := systemdNotifier(cfg.Log)
+	cfg.Started = func() { notify(sdnotify.Ready) }
+	cfg.ShowStatus = func(status string) { notify(sdnotify.Statusf("%s", status)) }
+	cfg.StateDir, _, _ = strings.Cut(os.Getenv("STATE_DIRECTORY"), ":") // systemd's list of the unit's directories
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	if err := startWitness(ctx, cfg.Witness, cfg.Log); err != nil {
@@ -124,22 +127,22 @@ func runAgent(cfg agent.Config) error {
 	return nil
 }
 
-// systemdReady returns the function that lets 'systemctl start' succeed, or nil if systemd does not wait for this
-// process. The apps must not find systemd's socket.
-func systemdReady(log *slog.Logger) func() {
+// systemdNotifier returns a function that tells systemd the state of this process. It does nothing if systemd does not
+// listen. The apps must not find systemd's socket.
+func systemdNotifier(log *slog.Logger) func(state string) {
 	socket := os.Getenv(sdnotify.Socket)
 	if socket == "" {
-		return nil
+		return func(string) {}
 	}
 	os.Unsetenv(sdnotify.Socket)
-	return func() {
+	return func(state string) {
 		systemd, err := sdnotify.Open(socket)
 		if err == nil {
 			defer systemd.Close()
-			err = systemd.Notify(sdnotify.Ready)
+			err = systemd.Notify(state)
 		}
 		if err != nil {
-			log.Warn("cannot tell systemd that this process has started", "err", err)
+			log.Warn("cannot tell systemd the state of this process", "state", state, "err", err)
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"syscall"
 
+	"github.com/mdlayher/sdnotify"
 	"github.com/spf13/cobra"
 
 	"github.com/tandem-lb/tandem/internal/agent/witness"
@@ -49,9 +50,7 @@ command a balancer. An agent can be a witness, too: see [witness] in its file.`,
 			if err != nil {
 				return err
 			}
-			if ready := systemdReady(log); ready != nil {
-				ready()
-			}
+			systemdNotifier(log)(sdnotify.Ready)
 			w.Run(ctx)
 			return nil
 		},

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"crypto/ed25519"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -13,6 +14,8 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -28,6 +31,8 @@ type Config struct {
 	Log            *slog.Logger // default slog.Default()
 	Stdout, Stderr io.Writer    // for the output lines of the processes; default: the agent's own
 	Started        func()       // called once when nothing can keep the agent from running any more; may be nil
+	ShowStatus     func(string) // gets a line for the service manager whenever it changes; may be nil
+	StateDir       string       // has the snapshot, unless the configuration names one; empty: none
 
 	// InContainer says that the agent runs in a container itself. Then its end says nothing about the other containers, since
 	// Docker signals each of them when the host stops. So it announces them as unattended, and they do not leave.
@@ -52,6 +57,9 @@ type containerState struct {
 func (cfg *Config) complete() error {
 	if cfg.Log == nil {
 		cfg.Log = slog.Default()
+	}
+	if cfg.ShowStatus == nil {
+		cfg.ShowStatus = func(string) {}
 	}
 	if cfg.Stdout == nil {
 		cfg.Stdout = os.Stdout
@@ -131,9 +139,19 @@ func (cfg *Config) membership() membership.Config {
 	}
 	return membership.Config{
 		Name: cfg.Name, Bind: bind, AnyPort: anyPort, Advertise: cfg.Advertise, Seeds: cfg.Join, Keys: cfg.Keys,
-		Snapshot: cfg.Snapshot, Meta: meta, Log: cfg.gossipLog(),
+		Snapshot: cfg.snapshot(), Meta: meta, Log: cfg.gossipLog(),
 		TrustedKeys: func() []ed25519.PublicKey { return cfg.Balancers },
 	}
+}
+
+// snapshot returns the file of the known members; empty: there is none. The default one belongs to one list of seeds, so
+// that a machine that is moved or cloned into another site does not return to the old one.
+func (cfg *Config) snapshot() string {
+	if cfg.Snapshot != "" || cfg.StateDir == "" {
+		return cfg.Snapshot
+	}
+	sum := sha256.Sum256([]byte(strings.Join(slices.Sorted(slices.Values(cfg.Join)), " ")))
+	return filepath.Join(cfg.StateDir, fmt.Sprintf("tandem-members-%x", sum[:4]))
 }
 
 // gossipLog returns the log for gossip. The agent of a container leaves out messages that its parent agent logs as

@@ -125,7 +125,11 @@ func (a *agent) run(ctx context.Context, signals <-chan os.Signal, socket net.Li
 		a.running.Wait()
 	}()
 	wg.Go(func() { _ = a.cluster.Run(background) }) // it only fails if it is run twice
-	wg.Go(func() { ignore(a.cluster.Events()) })    // they are in the log, and nothing else needs them
+	if a.cfg.updates == nil {
+		wg.Go(func() { reportContact(a.cluster.Events(), a.cfg.Join, a.cfg.Log, a.cfg.ShowStatus) })
+	} else {
+		wg.Go(func() { ignore(a.cluster.Events()) }) // the parent agent reports for its containers
+	}
 	wg.Go(func() { ignore(a.cluster.Messages()) })
 	wg.Go(func() {
 		for ev := range a.cluster.UserEvents() {

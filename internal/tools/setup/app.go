@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"os"
 	"os/user"
 	"slices"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/tools/enroll"
+	"github.com/tandem-lb/tandem/membership"
 )
 
 // appEntry is an appInvitation, which is all that the machine of an app gets.
@@ -40,7 +42,7 @@ func (s *Setup) inviteApp(ctx context.Context, cfg *config.Config) error {
 }
 
 func (s *Setup) filesForApp(cfg *config.Config) (enroll.Files, error) {
-	i := appInvitation{Join: cfg.Cluster.Join, Pool: s.Pool}
+	i := appInvitation{Join: seedsForApp(cfg), Pool: s.Pool}
 	if pools := poolNames(cfg); !slices.Contains(pools, s.Pool) {
 		return nil, usage("%s has no pool %q; name one of these with --pool: %s", s.path(configName), s.Pool, strings.Join(pools, ", "))
 	}
@@ -56,6 +58,29 @@ func (s *Setup) filesForApp(cfg *config.Config) (enroll.Files, error) {
 	}
 	text, err := json.Marshal(i)
 	return enroll.Files{appEntry: text}, err
+}
+
+// seedsForApp returns the balancers and a VIP, which outlives them. The VIP comes last, since an agent advertises its address
+// towards the first seed.
+func seedsForApp(cfg *config.Config) []string {
+	seeds, gossip := cfg.Cluster.Join, cfg.Cluster.Gossip
+	if len(cfg.VIPs) == 0 || gossip.Addr().IsValid() && !gossip.Addr().IsUnspecified() {
+		return seeds
+	}
+	vip := cfg.VIPs[0].Address
+	for _, v := range cfg.VIPs {
+		if v.Address.Is4() && !vip.Is4() { // gossip always listens for IPv4
+			vip = v.Address
+		}
+	}
+	seed := vip.String()
+	if gossip.Port() != membership.DefaultPort {
+		seed = netip.AddrPortFrom(vip, gossip.Port()).String()
+	}
+	if slices.Contains(seeds, seed) {
+		return seeds
+	}
+	return append(slices.Clone(seeds), seed)
 }
 
 // joinApp gets the gossip key from a balancer, and writes the configuration of an agent.

@@ -232,6 +232,10 @@ func TestTheMachineOfAnAppGetsOnlyTheGossipKey(t *testing.T) {
 	if keys, err := config.ReadKeys("", second.path(gossipName)); err != nil || !reflect.DeepEqual(keys, cfg.Cluster.GossipKeys) {
 		t.Errorf("it has another key: %v", err)
 	}
+	agent, err := config.LoadAgent(second.path(agentName), config.AgentFlags{Name: "web1"})
+	if want := append(slices.Clone(cfg.Cluster.Join), cfg.VIPs[0].Address.String()); err != nil || !slices.Equal(agent.Join, want) {
+		t.Errorf("it does not join %v: %+v, %v", want, agent, err)
+	}
 	first.Pool = "shop"
 	if _, err := first.filesForApp(cfg); err == nil || !strings.Contains(err.Error(), "--pool: web") {
 		t.Errorf("for a pool that does not exist: %v", err)
