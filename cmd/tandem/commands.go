@@ -55,8 +55,9 @@ func newDismiss() *cobra.Command {
 		Short:   "stop reporting an app that has failed and will not return",
 		GroupID: groupControl,
 		Args:    cobra.MinimumNArgs(1),
-		Long: `An app whose agent has vanished without leaving is trouble until it returns. Dismiss it if it
-is gone for good. This applies on all balancers. If the app does return, it serves as before.
+		Long: `An app whose agent has vanished without leaving is trouble until it returns or is replaced.
+Dismiss it if it is gone for good. This applies on all balancers. If the app does return, it
+serves as before.
 
 APP is a name or an address as in 'tandem backends', or a host (web1 for web1-3000). Write
 POOL/APP for the app in one pool, and 'POOL/*' for all failed apps of a pool.`,

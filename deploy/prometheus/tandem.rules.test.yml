@@ -350,7 +350,7 @@ tests:
         alertname: TandemAppFailed
         exp_alerts:
           - exp_labels: {severity: warning, job: tandem, pool: web}
-            exp_annotations: {summary: "tandem: 2 apps of pool web have failed", action: "tandem backends names them. Bring their hosts back; for one that is gone for good: tandem dismiss APP."}
+            exp_annotations: {summary: "tandem: 2 apps of pool web have failed", action: "tandem backends names them. Bring their hosts back, or replace them; for one that is gone for good: tandem dismiss APP."}
 
   - name: address translation
     interval: 1m

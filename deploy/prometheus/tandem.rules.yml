@@ -227,7 +227,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: {{ $value }} apps of pool {{ $labels.pool }} have failed"
-          action: "tandem backends names them. Bring their hosts back; for one that is gone for good: tandem dismiss APP."
+          action: "tandem backends names them. Bring their hosts back, or replace them; for one that is gone for good: tandem dismiss APP."
 
       - alert: TandemNatCopiesBehind
         expr: min by (job, group, peer) (tandem_nat_copies_in_step) == 0

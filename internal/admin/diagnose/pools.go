@@ -270,10 +270,10 @@ func (f *finder) failedApps(by map[string][]status.FailedApp) {
 			arguments = []string{quote(pool + "/*")}
 		}
 		what := fmt.Sprintf("%s of pool %s have failed: their agents vanished without leaving.", names(apps), pool)
-		do := "bring their hosts and agents back; if they are gone for good: "
+		do := "bring their hosts and agents back, or replace the apps; if they are gone for good: "
 		if len(apps) == 1 {
 			what = fmt.Sprintf("%s of pool %s has failed: its agent vanished without leaving.", apps[0], pool)
-			do = "bring its host and agent back; if it is gone for good: "
+			do = "bring its host and agent back, or replace the app; if it is gone for good: "
 		}
 		f.all = append(f.all, Trouble{ID: "app-failed", Bad: true, Pool: pool, What: what, Do: do + "tandem dismiss " + strings.Join(arguments, " ")})
 	}

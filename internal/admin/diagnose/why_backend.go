@@ -82,6 +82,35 @@ func WhyBackend(c status.Cluster, name string, all []status.Entry) (story status
 			return storyOf(c, name, seen, all), true
 		}
 	}
+	if _, balancer := c.Find(name); balancer {
+		return status.Story{}, false
+	}
+	return agentStory(c, name, all)
+}
+
+// agentStory explains an agent for whose apps the status has no place: too many are in no pool, or it is gone and not missed.
+func agentStory(c status.Cluster, name string, all []status.Entry) (story status.Story, ok bool) {
+	meant := func(agent string) bool { return matches(membership.AppMember(name), []string{agent}, true) }
+	if own, _ := c.Find(c.Node); own.Status != nil {
+		for _, m := range own.Status.Members {
+			if len(m.Apps) > 0 && meant(m.Name) {
+				return status.Story{
+					Headline: fmt.Sprintf("%s has no backend in the report of %s", m.Name, c.Node), Complete: true, Events: eventsOf([]string{m.Name}, all),
+					Why:  fmt.Sprintf("Its agent has asked for pool %s, and gossip says %s.", m.Apps[0].Pool, m.State),
+					Next: []string{"'tandem members' shows what it announces, and lists the first 64 apps that are in no pool"},
+				}, true
+			}
+		}
+	}
+	for _, e := range slices.Backward(all) {
+		if e.Kind == timeline.KindMember && e.Group != "" && meant(e.Subject) && (e.To == "failed" || e.To == "left") {
+			return status.Story{
+				Headline: e.Subject + " gets no requests: it is no member any more", Complete: true, Events: eventsOf([]string{e.Subject}, all),
+				Why:  fmt.Sprintf("Its agent %s at %s.", e.To, e.Time.Format("2006-01-02 15:04:05 MST")),
+				Next: []string{"nothing, if it is gone for good; otherwise start its agent again"},
+			}, true
+		}
+	}
 	return status.Story{}, false
 }
 

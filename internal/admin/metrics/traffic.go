@@ -287,7 +287,7 @@ var poolFamilies = []family{
 		eachPool(func(p status.Pool) float64 { return float64(diagnose.Missing(p)) }),
 	},
 	{
-		"tandem_pool_failed_apps", gauge, "Apps whose agents have vanished without leaving, until they return or are dismissed.", labels("pool"),
+		"tandem_pool_failed_apps", gauge, "Apps whose agents have vanished without leaving, until they return, are replaced or are dismissed.", labels("pool"),
 		func(s *status.Status, add func(float64, ...string)) {
 			failed := make(map[string]int, len(s.Pools))
 			for _, p := range s.Pools {

@@ -197,7 +197,7 @@ type Outside struct {
 	Why    string         `json:"why"` // as a sentence
 }
 
-// FailedApp is an app whose agent has vanished without leaving. It is listed until it returns or an operator dismisses it.
+// FailedApp is an app whose agent has vanished without leaving. It is listed until it returns, is replaced or is dismissed.
 type FailedApp struct {
 	Pool  string         `json:"pool"`
 	App   string         `json:"app"` // the ID that it had in the pool

@@ -279,8 +279,14 @@ func balancers(members []membership.Member) []ipc.Balancer {
 const maxOutside = 64
 
 // outside returns the apps that are in no pool, with the reason: their member is gone, their agent does not announce
-// them, or the pool refuses them.
-func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) (out []status.Outside) {
+// them, or the pool refuses them. Since only the first are reported, those that are refused come first, and those that are
+// gone last.
+func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) []status.Outside {
+	var rejected, waiting, gone []status.Outside
+	reasons := make(map[appKey]string, len(refused))
+	for _, r := range slices.Backward(refused) {
+		reasons[appKey{r.Pool, r.App}] = r.Reason
+	}
 	in := make(map[string]bool)
 	for _, l := range lists.Pools {
 		addApps(in, l.Backends)
@@ -291,12 +297,10 @@ func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) (
 		}
 		for nth, app := range m.Meta.Apps {
 			one := status.Outside{Member: m.Name, App: m.AppID(nth), Pool: app.Pool, Addr: app.Addr}
-			at := slices.IndexFunc(refused, func(r refusal) bool { return r.App == one.App && r.Pool == one.Pool })
+			reason, isRefused := reasons[appKey{one.Pool, one.App}]
 			switch {
-			case len(out) == maxOutside:
-				return out
-			case at >= 0:
-				one.Why = status.RefusedByPool + refused[at].Reason + "."
+			case isRefused:
+				one.Why = status.RefusedByPool + reason + "."
 			case in[one.App]:
 				continue
 			case m.Meta.Unattended:
@@ -310,15 +314,22 @@ func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) (
 			default:
 				one.Why = status.AnnouncedNow
 			}
-			out = append(out, one)
+			switch {
+			case isRefused:
+				rejected = append(rejected, one)
+			case m.State.Present():
+				waiting = append(waiting, one)
+			default:
+				gone = append(gone, one)
+			}
 		}
 	}
 	for _, r := range refused { // apps that were announced by host name belong to no member above
-		if why, ok := strings.CutPrefix(r.Reason, noAddress); ok && len(out) < maxOutside {
-			out = append(out, status.Outside{App: r.App, Pool: r.Pool, Why: "It has no address: " + why + "."})
+		if why, ok := strings.CutPrefix(r.Reason, noAddress); ok {
+			waiting = append(waiting, status.Outside{App: r.App, Pool: r.Pool, Why: "It has no address: " + why + "."})
 		}
 	}
-	return out
+	return slices.Concat(rejected, waiting, gone)
 }
 
 // addExpected adds to each pool how many backends it expects.

@@ -97,7 +97,8 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 		s.relabelled = s.relabelled || len(views) > 0
 	}
 	s.inherit(lists, views, seen.members)
-	s.current.known, s.current.outside = lists, withoutUnwanted(outside(seen.members, refused, lists), s.labels)
+	unlisted := withoutUnwanted(outside(seen.members, refused, lists), s.labels)
+	s.current.known, s.current.outside = lists, unlisted[:min(len(unlisted), maxOutside)]
 	s.current.orphans = findOrphans(lists, s.configured, seen.members, &s.restarts)
 	s.overrides.Prune(now, lists, seen.seedsTried && now.Sub(s.began) > inheritTime)
 	lists = drainUnattended(s.overrides.Apply(lists), seen.healthy())

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/daemon/control/overrides"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/membership"
 )
@@ -78,6 +79,7 @@ func (p *Process) fetchLabels(ctx context.Context) error {
 func (p *Process) announceSelf(ctx context.Context) error {
 	meta := p.cluster.Self().Meta
 	meta.AdvertAddr = netip.AddrPortFrom(p.cluster.Self().Addr, p.initial.AdvertPort)
+	meta.VIPs = gossipVIPs(p.config.Load(), p.cluster.Self())
 	meta.Config = announcedHash(p.config.Load().ConfigHash, p.cluster.Members())
 	if err := p.cluster.SetMeta(ctx, meta); err != nil {
 		return fmt.Errorf("announce this balancer: %w", err)
@@ -125,6 +127,7 @@ func (r *reconciler) reconcile(seedsTried bool, now time.Time) {
 		r.log.Warn("app not taken into a pool", "app", one.App, "pool", one.Pool, "reason", one.Reason)
 	}
 	pools := r.pools.state()
+	r.retireApps(members, pools.known, now)
 	r.sendCluster(&ipc.Cluster{SeedsTried: pools.informed, Balancers: balancers(members), LabelNames: pools.names}, now) // no VIP before the routes
 	if left := r.refused.leftOut; left > 0 {
 		r.log.Warn("more apps were not taken into pools; 'tandem members' shows who announces what", "apps", left)
@@ -135,6 +138,21 @@ func (r *reconciler) reconcile(seedsTried bool, now time.Time) {
 	}
 	r.silence.check(r.log, now, seen.proxyAt)
 	r.logConfigDrift(members, now)
+}
+
+// retireApps ends the trouble about failed apps that have been replaced. Gossip forgets their agents, and those of
+// dismissed apps, once pools and routes have no more use for them.
+func (r *reconciler) retireApps(members []membership.Member, lists *ipc.Pools, now time.Time) {
+	v := overrides.View{Members: members, Lists: lists, Configured: r.config.Load().Pools}
+	if proxy := r.observed.snapshot().proxy; proxy != nil {
+		v.Checked = proxy.Pools
+	}
+	if r.overrides.EndReplaced(v, now) {
+		r.syncer.SyncSoon()
+	}
+	for _, name := range r.overrides.Unmissed(v, now.Add(-failedGrace)) {
+		r.cluster.Forget(name)
+	}
 }
 
 // resendInterval is how often the same list of balancers is sent to the keeper, so that it forgets balancers that are

@@ -177,6 +177,20 @@ func clusterConfig(start *ipc.ControlStart) membership.Config {
 	}
 }
 
+// gossipVIPs returns the first VIPs at which this balancer's gossip answers while it is active.
+func gossipVIPs(start *ipc.ControlStart, self membership.Member) (vips []netip.AddrPort) {
+	if start.GossipAddr.IsValid() && !start.GossipAddr.IsUnspecified() {
+		return nil
+	}
+	both := self.Addr.Is6() || start.GossipAddr.Is6() // otherwise it listens only for IPv4
+	for _, vip := range start.Near {
+		if vip.IsGlobalUnicast() && vip.Zone() == "" && (both || vip.Is4()) && len(vips) < membership.MaxVIPs {
+			vips = append(vips, netip.AddrPortFrom(vip, self.Port))
+		}
+	}
+	return vips
+}
+
 func transition(t *ipc.Transition) status.Entry {
 	return status.Entry{
 		Time: t.At, Kind: timeline.KindState, Group: t.Group, From: t.From, To: t.To, Reason: t.Reason, Peer: t.Peer, Detail: t.Detail,

@@ -156,9 +156,21 @@ func TestAppsThatAreInNoPoolAreListed(t *testing.T) {
 	}
 	var flood []membership.Member
 	for range 3 * maxOutside {
-		flood = append(flood, agent("x", membership.StateAlive, app("web", "")))
+		flood = append(flood, agent("a", membership.StateFailed, app("web", "10.0.0.2:1")), agent("b", membership.StateLeft, app("web", "")))
 	}
-	if n := len(outside(flood, nil, lists)); n != maxOutside {
-		t.Errorf("%d of a flood are told", n)
+	got = outside(append(flood, members...), []refusal{{"stray", "none", "no such pool is configured"}}, lists)
+	if got[0].App != "stray" || got[1].App != "ill" {
+		t.Errorf("the departed displace the living: it begins with %+v", got[:2])
+	}
+}
+
+func TestWhyDeniesNoAgentThatIsOrWasAMember(t *testing.T) {
+	own := &status.Status{Members: []status.Member{{Name: "late-80", State: "alive", Apps: []status.App{{Pool: "wbe"}}}}}
+	c := status.Cluster{Node: "lb1", Nodes: []status.NodeView{{Node: "lb1", Status: own}}}
+	past := []status.Entry{{Kind: "member", Subject: "old-80", Group: "web", To: "failed"}, {Kind: "member", Subject: "lb1-80", Group: "web", To: "left"}}
+	for name, want := range map[string]string{"late": "pool wbe", "old-80": "Its agent failed at", "never": "", "lb1": ""} {
+		if s, ok := diagnose.WhyBackend(c, name, past); ok != (want != "") || !strings.Contains(s.Why, want) {
+			t.Errorf("%s: %+v, want %q", name, s, want)
+		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/tandem-lb/tandem/membership"
 )
 
-// An app whose agent vanishes without leaving has failed. That is trouble until it returns or an operator dismisses it,
+// An app whose agent vanishes without leaving has failed. That is trouble until it returns, is replaced or is dismissed,
 // but gossip forgets the dead after a day and in every restart. So each such app gets a mark among the overrides, which
 // all balancers share and store. Releases before 1.0 take a mark for a setting that was undone.
 
@@ -31,7 +31,8 @@ const (
 
 // failure is the content of a mark.
 type failure struct {
-	Addr netip.AddrPort `json:"addr,omitzero"`
+	Addr     netip.AddrPort `json:"addr,omitzero"`
+	PoolSize int            `json:"pool_size,omitempty"` // how many backends the pool had, with this app and other failed ones; 0: unknown, as before version 1.2
 }
 
 // MarkFailures brings the marks up to date after the members have changed from was to is, and reports whether a mark has
@@ -40,6 +41,10 @@ func (s *Store) MarkFailures(was, is []membership.Member, lists *ipc.Pools, now 
 	marks := newFailures(was, is, lists)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	for _, h := range marks {
+		history := s.sizes[h.Pool]
+		h.Failed.PoolSize = history.usual(h.app())
+	}
 	if changed = s.all.markFailures(marks, is, s.node, now); changed {
 		wake(s.dirty)
 	}
@@ -48,8 +53,12 @@ func (s *Store) MarkFailures(was, is []membership.Member, lists *ipc.Pools, now 
 
 // Dismiss forgets that the apps with a name have failed, as a command of the operator who.
 func (s *Store) Dismiss(name, who string, members []membership.Member, lists *ipc.Pools) (Change, error) {
-	found, err := findFailed(s.snapshot().failedApps(members, lists), name)
+	all := s.snapshot()
+	found, err := findFailed(all.failedApps(members, lists), name)
 	if err != nil {
+		if _, err := findFailed(all.formerApps(members), name); err == nil { // a script may come after the replacement
+			return Change{did: name + " is dismissed; it was no trouble any more"}, nil
+		}
 		return Change{}, &api.Error{Message: err.Error(), Remedy: "'tandem backends' shows the apps that have failed"}
 	}
 	c := Change{did: fmt.Sprintf("%s in %s is dismissed", found[0].App, found[0].Pool)}
@@ -66,7 +75,29 @@ func (s *Store) Dismiss(name, who string, members []membership.Member, lists *ip
 		}
 		c.changed = append(c.changed, h)
 	}
+	c.changed = append(c.changed, s.shrinkPools(found)...)
 	return c, nil
+}
+
+// shrinkPools makes the remaining marks wait for no replacement of the dismissed apps. It returns those that it has changed.
+func (s *Store) shrinkPools(dismissed []status.FailedApp) (changed []Override) {
+	fewer := map[string]int{}
+	for _, a := range dismissed {
+		fewer[a.Pool]++
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for key, h := range s.all {
+		if h.Failed == nil || h.Failed.PoolSize == 0 || fewer[h.Pool] == 0 {
+			continue
+		}
+		h.Failed = &failure{h.Failed.Addr, max(1, h.Failed.PoolSize-fewer[h.Pool])}
+		if s.all.set(h, h.At) == nil { // its time stays that of the failure
+			changed = append(changed, s.all[key])
+		}
+	}
+	wake(s.dirty)
+	return changed
 }
 
 // app returns the ID of the app that a mark stands for.
@@ -103,7 +134,7 @@ func newFailures(was, is []membership.Member, lists *ipc.Pools) (marks []Overrid
 		}
 		for i, app := range m.Meta.Apps {
 			if id := m.AppID(i); listed[overrideKey{app.Pool, id}] || !app.Addr.IsValid() && listed[overrideKey{app.Pool, WholePool}] {
-				marks = append(marks, Override{Pool: app.Pool, Backend: failedPrefix + id, Failed: &failure{app.Addr}})
+				marks = append(marks, Override{Pool: app.Pool, Backend: failedPrefix + id, Failed: &failure{Addr: app.Addr}})
 			}
 		}
 	}
@@ -163,6 +194,16 @@ func (hs table) failedApps(members []membership.Member, lists *ipc.Pools) (all [
 		return cmp.Or(strings.Compare(a.Pool, b.Pool), strings.Compare(a.App, b.App))
 	})
 	return all[:min(len(all), maxFailed)]
+}
+
+// formerApps returns the apps that are away, and whose marks have ended without an operator.
+func (hs table) formerApps(members []membership.Member) (all []status.FailedApp) {
+	for _, h := range hs {
+		if strings.HasPrefix(h.Backend, failedPrefix) && h.Failed == nil && h.Who == "" && !accountedFor(members, h.app()) {
+			all = append(all, status.FailedApp{Pool: h.Pool, App: h.app()})
+		}
+	}
+	return all
 }
 
 // findFailed returns the failed apps that an operator means: those with an ID or address, those of a host or, with POOL/*,

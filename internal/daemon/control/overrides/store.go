@@ -33,8 +33,9 @@ type Store struct {
 
 	mu       sync.Mutex // protects what follows
 	all      table
-	writeErr string // why the file lacks the latest ones; "" if it has them
-	damage   string // what was wrong with the file at the start, until it is written again
+	sizes    map[string]sizeHistory // by pool
+	writeErr string                 // why the file lacks the latest ones; "" if it has them
+	damage   string                 // what was wrong with the file at the start, until it is written again
 }
 
 // NewStore returns an empty store.
