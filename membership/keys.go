@@ -230,6 +230,21 @@ func fingerprint(key []byte) string {
 	return hex.EncodeToString(sum[:fingerprintSize])
 }
 
+// Fingerprints returns the names that these keys have in a [KeyHolder].
+func Fingerprints(keys [][]byte) (all []string) {
+	for _, k := range keys {
+		all = append(all, fingerprint(k))
+	}
+	return all
+}
+
+// OwnKeys returns what [Cluster.ListKeys] reports for this member, without asking any other.
+func (c *Cluster) OwnKeys() KeyHolder {
+	h := KeyHolder{Name: c.cfg.Name, Addr: c.addr}
+	h.Keys, h.Kept = c.ring.list()
+	return h
+}
+
 // ring has this member's gossip keys, and the file that keeps them for its next run.
 type ring struct {
 	readErr error // why the file could not be read at the start
@@ -274,13 +289,10 @@ func (r *ring) list() (fingerprints []string, kept bool) {
 }
 
 func (r *ring) fingerprints() []string {
-	var all []string
-	if r.keys != nil {
-		for _, k := range r.keys.GetKeys() {
-			all = append(all, fingerprint(k))
-		}
+	if r.keys == nil {
+		return nil
 	}
-	return all
+	return Fingerprints(r.keys.GetKeys())
 }
 
 // Errors of a change. They name keys only by their fingerprints.

@@ -134,3 +134,27 @@ func (f *finder) files() {
 		}
 	}
 }
+
+// gossipKeyFiles looks for a replacement of the gossip key that is not finished, and names its next step.
+func (f *finder) gossipKeyFiles() {
+	load := "tandem apply"
+	if s := setupOf(f.c); !s.files {
+		load = restartEach
+	} else if !s.apply {
+		load = s.reload()
+	}
+	for _, v := range f.fresh() {
+		k := v.Status.Gossip.Keys
+		switch extra := slices.IndexFunc(k.InUse, func(key string) bool { return !slices.Contains(k.InFile, key) }); {
+		case len(k.InUse) > 0 && !k.Fits(k.InFile):
+			f.add("gossip-key-unfinished", false, "put the key "+k.InUse[0]+" in place of the old one in the gossip key file of all machines, then: "+load,
+				"The gossip key file that %s has loaded is older than the keys that it uses.", v.Node)
+		case extra >= 0:
+			f.add("gossip-key-unfinished", false, "if it is the new key: tandem keys use "+k.InUse[extra]+"; if it is the old one: tandem keys remove "+k.InUse[extra],
+				"%s accepts the gossip key %s, which is not in its key file.", v.Node, k.InUse[extra])
+		default:
+			continue
+		}
+		return // each step is for all balancers
+	}
+}

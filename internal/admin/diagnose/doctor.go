@@ -34,6 +34,7 @@ var kinds = map[string]struct{ bad, otherwise, why string }{
 	"backend-without-vip":     {Error, Error, "it does not have the VIP, or a source filter at its switch port drops packets from the VIP, so its clients get no answer"},
 	"certificate-expires":     {Error, Warning, "clients refuse a certificate that has expired"},
 	"certificate-not-issued":  {Error, Error, "clients refuse to connect without one, or will when the last one expires"},
+	"gossip-key-unfinished":   {Warning, Warning, "an old key may still be accepted, and a new machine may get the wrong one"},
 	"configurations-differ":   {Error, Warning, "what works now may not after a failover"},
 	"consul-unread":           {Warning, Warning, "instances that start or stop are not noticed"},
 	"forwarding-fails":        {Error, Error, "connections may break or go to the wrong host"},

@@ -50,6 +50,7 @@ func Of(c status.Cluster) []Trouble {
 	f.nodes()
 	f.differences()
 	f.files()
+	f.gossipKeyFiles()
 	f.paths()
 	f.dependencies()
 	f.hooks()

@@ -117,6 +117,8 @@ type Gossip struct {
 	Subnets []netip.Prefix `json:"subnets,omitempty"`
 	// Strangers are the hosts that have tried to join in the last minutes with another gossip key, or without one.
 	Strangers []netip.Addr `json:"strangers,omitempty"`
+	// Keys are empty if gossip is not encrypted.
+	Keys GossipKeys `json:"keys,omitzero"`
 }
 
 // AccessLog counts lines since the proxy started.

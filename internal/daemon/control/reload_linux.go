@@ -14,6 +14,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/membership"
 )
 
 // prepareReload gets the configuration of a planned reload. The proxy gets the new backends, so that it can check them,
@@ -43,10 +44,13 @@ func (p *Process) mayReload(next *ipc.ControlStart) error {
 	if !p.running.Load() {
 		return fmt.Errorf("control is still starting")
 	}
-	if !p.cluster.Holds(next.GossipKeys) {
-		return fmt.Errorf("cluster.gossip_key_file: it holds other gossip keys than those in use; if those in use are wrong, restart this balancer; to change the keys of the whole cluster, use 'tandem keys', or restart one node after the other with a file that holds both (before each restart, see whether 'tandem status' says that it is safe to reboot)")
-	}
-	return p.cluster.CheckSeeds(next.Join)
+	return cmp.Or(p.gossipKeys().CheckFile(membership.Fingerprints(next.GossipKeys)), p.cluster.CheckSeeds(next.Join))
+}
+
+// gossipKeys returns the keys in use, and those of the configuration.
+func (p *Process) gossipKeys() status.GossipKeys {
+	own := p.cluster.OwnKeys()
+	return status.GossipKeys{InUse: own.Keys, InFile: membership.Fingerprints(p.config.Load().GossipKeys), Kept: own.Kept && own.Keys != nil}
 }
 
 // commitReload puts the prepared configuration into effect.
@@ -130,6 +134,9 @@ func (p *Process) reload(ctx context.Context, node string, dryRun bool) (api.Rel
 	}
 	ask := func() (api.Reload, error) {
 		o, err := p.commands.run(ctx, func(id uint64) ipc.Message { return &ipc.Reload{ID: id, DryRun: dryRun} })
+		if err == nil && dryRun {
+			err = p.gossipKeys().CheckFile(membership.Fingerprints(o.GossipKeys))
+		}
 		if err != nil {
 			return api.Reload{}, err
 		}

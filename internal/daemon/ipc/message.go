@@ -437,7 +437,8 @@ type Outcome struct {
 	Error   string `json:"error,omitempty"`  // why it failed
 	Remedy  string `json:"remedy,omitempty"` // how to fix that
 
-	Changes []status.Change `json:"changes,omitempty"` // of a reload
+	Changes    []status.Change `json:"changes,omitempty"`     // of a reload
+	GossipKeys [][]byte        `json:"gossip_keys,omitempty"` // of a reload: see [Reloaded]
 
 	Taken map[netip.Addr]string `json:"taken,omitempty"` // of a [TryVersion]: the MACs of hosts that have its new VIPs
 

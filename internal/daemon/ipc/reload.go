@@ -79,6 +79,8 @@ type Abort struct {
 type Reloaded struct {
 	Error   string          `json:"error,omitempty"` // why nothing has changed
 	Changes []status.Change `json:"changes"`
+
+	GossipKeys [][]byte `json:"gossip_keys,omitempty"` // of the file; a dry run has no [Prepare] in which control could check them
 }
 
 // Fixed returns the first key that differs in next and cannot change while the proxy runs, or "". New fields count as

@@ -135,6 +135,12 @@ var faults = []struct {
 		f.group().Peers, f.Running.own().Adverts.OtherKey = nil, []netip.Addr{other}
 	}, "192.168.42.12 uses another balancer key"},
 	{"gossip-keys-differ", Warning, served, func(f *Facts) { f.Running.KeysDiffer = []string{"web1"} }, "web1"},
+	{"gossip-key-unfinished", Warning, served, func(f *Facts) {
+		f.Running.own().Gossip.Keys = status.GossipKeys{InUse: []string{"new"}, InFile: []string{"old"}}
+	}, "put the key new"},
+	{"gossip-key-unfinished", Warning, served, func(f *Facts) {
+		f.Running.own().Gossip.Keys = status.GossipKeys{InUse: []string{"new", "old"}, InFile: []string{"new"}}
+	}, "tandem keys remove old"},
 	{"consul-unread", Warning, served, func(f *Facts) { f.Running.own().Consul = &status.Consul{Error: "it does not answer"} }, "it does not answer"},
 	{"router-untold", Error, served, func(f *Facts) {
 		f.Running.own().Neighbours = []status.Neighbour{{Addr: netip.MustParseAddr("192.168.42.1"), Error: "it does not answer"}}

@@ -71,7 +71,7 @@ func (p *conversion) convert(cfg *config.Config) (made *Loaded, err error) {
 
 // compare records the differences to the configuration in effect.
 func (l *Loaded) compare(changes []config.Change) (err error) {
-	told := ipc.Reloaded{Changes: make([]status.Change, len(changes))}
+	told := ipc.Reloaded{Changes: make([]status.Change, len(changes)), GossipKeys: l.Config.Cluster.GossipKeys}
 	for i, c := range changes {
 		told.Changes[i] = status.Change{Key: c.Key, From: c.From, To: c.To, What: c.What, Live: c.Live, Text: c.String()}
 		if l.Changed = append(l.Changed, c.Key); !c.Live {
