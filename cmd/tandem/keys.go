@@ -30,7 +30,8 @@ on to all members. The steps are always the same:
 A step that would cut a member off is refused, and names that member. Members that are away
 during the change cannot come back with the old key: before the last step, put the new key in
 place of the old one in the gossip key file of every machine. Keep its line that begins with
-"balancer". Keys are named by their fingerprints and never shown.
+"balancer". After the last step run 'tandem apply', or 'tandem reload' on every balancer.
+Keys are named by their fingerprints and never shown.
 
 After a restart a balancer with state_dir, and an agent with --keyring, still use the new
 keys. Others (KEPT is "no") read their key file again. If that file has changed since the
@@ -163,7 +164,7 @@ witness.key. Copy it only to that witness.`,
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	cmd.Flags().StringVar(&public, "public", "", "print the public line of this balancer key file, and make nothing")
+	cmd.Flags().StringVar(&public, "public", "", "print the public line of each key in this balancer key file, and make nothing")
 	cmd.Flags().StringVar(&witness, "witness", "", "make the key of the witness that has this name among the voters")
 	cmd.Flags().StringVar(&balancerKeyFile, "balancer-key-file", "balancer.key", "with --witness: file with the balancer key")
 	cmd.MarkFlagsMutuallyExclusive("witness", "public")
@@ -178,10 +179,13 @@ func printPublic(w io.Writer, path string, asJSON bool) error {
 	if text, err := os.ReadFile(path); err == nil && setup.IsGossipKey(path, text) {
 		return fmt.Errorf("%s is a gossip key, which has no public line; name the balancer key: tandem keygen --public balancer.key", path)
 	}
-	line := config.PublicLine(keys[0])
-	if asJSON {
-		return display.JSON(w, map[string]string{"line": line})
+	var lines []string
+	for _, key := range keys {
+		lines = append(lines, config.PublicLine(key))
 	}
-	_, err = fmt.Fprintln(w, line)
+	if asJSON {
+		return display.JSON(w, map[string]any{"line": lines[0], "lines": lines})
+	}
+	_, err = fmt.Fprintln(w, strings.Join(lines, "\n"))
 	return err
 }
