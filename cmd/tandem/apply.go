@@ -128,9 +128,10 @@ func newRollback() *cobra.Command {
 		Short:   "apply an earlier version of the configuration",
 		GroupID: groupControl,
 		Args:    cobra.MaximumNArgs(1),
-		Long: `Apply version N of 'tandem history' again, with the files that it had. Certificates that have
-been renewed since then stay. It becomes a new version, by the steps and with the checks of
-'tandem apply'. Without N, the newest version that did more than renew certificates is undone.
+		Long: `Apply version N of 'tandem history' again, with the files that it had. The gossip key and the
+balancer key stay as they are, and so do certificates that have been renewed since then. It
+becomes a new version, by the steps and with the checks of 'tandem apply'. Without N, the newest
+version that did more than change keys or renew certificates is undone.
 While a version waits for 'tandem confirm', that one is undone.`,
 		Example: "  sudo tandem rollback\n  sudo tandem rollback 7",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -287,7 +288,7 @@ what changed. 'tandem rollback' takes their numbers.`, rollout.MaxVersions),
 			if l.Trial != nil {
 				h.Trial, h.ConfirmBy = new(l.Trial.Line.Head()), l.Trial.ConfirmBy
 			}
-			h.ByHand = len(h.Versions) > 0 && l.Trial == nil && l.Want == nil && l.InEffect != l.Line.Head().Sum
+			h.ByHand = len(h.Versions) > 0 && l.Trial == nil && l.Want == nil && !l.HasNewest()
 			h.Changing = l.Trial == nil && l.Want != nil
 			if v := l.Dropped.Version; v != nil && l.Trial == nil && !l.Line.Has(v.ID) && v.Number > l.Line.Head().Number {
 				h.GivenUp = &l.Dropped

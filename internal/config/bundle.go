@@ -157,13 +157,7 @@ func load(path string) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	find := func(name string) string {
-		at := Resolve(path, name)
-		if c, copied := copies[at]; copied && c.Covers(Stamp(at)) {
-			return c.Path(path)
-		}
-		return at
-	}
+	find := func(name string) string { return copies.find(path, name) }
 	text, err := readMain(path, find(filepath.Base(path)))
 	if err != nil {
 		return nil, err

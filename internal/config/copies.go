@@ -98,6 +98,15 @@ func ReadCopies(path string) (Copies, error) {
 	return s.Copies, nil
 }
 
+// find returns where to read a file that the configuration at path names.
+func (c Copies) find(path, name string) string {
+	at := Resolve(path, name)
+	if one, copied := c[at]; copied && one.Covers(Stamp(at)) {
+		return one.Path(path)
+	}
+	return at
+}
+
 // Write makes these the copies of the configuration at path, atomically.
 func (c Copies) Write(path string) error {
 	data, err := json.MarshalIndent(storedCopies{copiesFormat, c}, "", "  ")

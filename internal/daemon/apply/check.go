@@ -1,7 +1,6 @@
 package apply
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/ed25519"
 	"errors"
@@ -29,6 +28,10 @@ type outline struct {
 	drain   time.Duration
 	pools   map[string]string        // by frontend
 	settle  map[string]time.Duration // by the key of a pool or a track: how long it takes to find a failure
+
+	stateDir string
+	keyNames config.KeyFiles
+	keyFiles keyFiles
 }
 
 func outlineOf(bundle []byte, path string, o config.Overrides) (*outline, error) {
@@ -49,6 +52,7 @@ func outlineOf(bundle []byte, path string, o config.Overrides) (*outline, error)
 	out := &outline{
 		summary: cfg.Summary(), cluster: cfg.Cluster, socket: cfg.Control.Socket, vips: cfg.VIPs, drain: cfg.Proxy.DrainTime,
 		pools: map[string]string{}, settle: map[string]time.Duration{},
+		stateDir: cfg.Control.StateDir, keyNames: cfg.KeyFiles(), keyFiles: keyFilesOf(b, cfg.KeyFiles()),
 	}
 	for _, f := range cfg.Frontends {
 		out.pools[f.Name] = f.Pool
@@ -94,9 +98,6 @@ func (o *outline) compare(next *outline) (r rollout.Report) {
 // way.
 func (o *outline) compatible(next *outline) error {
 	const byHand = "; change it by hand on each balancer"
-	knows := func(all [][]byte, key []byte) bool {
-		return slices.ContainsFunc(all, func(k []byte) bool { return bytes.Equal(k, key) })
-	}
 	switch was, is := o.cluster, next.cluster; {
 	case !is.Apply:
 		return errors.New("the new configuration lacks apply = true in [cluster], so it could not be undone; add that line, or turn it off by hand on each balancer")
@@ -106,7 +107,7 @@ func (o *outline) compatible(next *outline) error {
 		return errors.New("the old and the new voters could each elect a balancer meanwhile; add or remove one voter with each apply")
 	case o.socket != next.socket:
 		return errors.New("with another control socket the command would lose the balancer" + byHand)
-	case !knows(is.BalancerKeys, was.BalancerKeys[0]) || !knows(was.BalancerKeys, is.BalancerKeys[0]):
+	case !hasKey(is.BalancerKeys, was.BalancerKeys[0]) || !hasKey(was.BalancerKeys, is.BalancerKeys[0]):
 		return errors.New("with this balancer key the balancers would not trust each other meanwhile; apply three times: add the new key below the old one, move it to the top, remove the old one")
 	case (len(was.GossipKeys) == 0) != (len(is.GossipKeys) == 0):
 		return errors.New("members with and without a gossip key do not hear each other" + byHand)
@@ -164,7 +165,7 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 			h.Faults = append(h.Faults, "it cannot forward packets for "+g.Name)
 		}
 	}
-	h.Open, h.Drain = openConnections(st), o.drain
+	h.Open, h.Drain, h.GossipKeys = openConnections(st), o.drain, st.Gossip.Keys.InUse
 	for _, t := range st.Tracks {
 		if t.State != "up" {
 			h.Faults = append(h.Faults, "the track "+t.Name+" fails")

@@ -87,7 +87,7 @@ func (c *Client) Coordinator(all bool) (*rollout.Coordinator, error) {
 		case !all, refusals == nil && doubts == nil:
 			nodes := append(slices.Collect(maps.Keys(c.addrs)), c.hello.Node)
 			slices.Sort(nodes)
-			return &rollout.Coordinator{Cluster: c, Self: c.hello.Node, Nodes: nodes}, nil
+			return &rollout.Coordinator{Cluster: c, Self: c.hello.Node, Nodes: nodes, Away: c.Away}, nil
 		case refusals != nil || time.Now().After(end):
 			return nil, fmt.Errorf("%w\nnothing has changed", errors.Join(refusals, doubts))
 		}

@@ -46,24 +46,34 @@ func (p *process) Bundle(sum string) ([]byte, error) {
 }
 
 func (p *process) Check(bundle []byte) (rollout.Report, error) {
-	now := p.effect.Load()
-	next, err := outlineOf(bundle, p.path, p.overrides)
-	if err == nil {
-		err = cmp.Or(now.compatible(next), p.writable())
-	}
+	next, r, err := p.check(bundle)
 	if err != nil {
-		return rollout.Report{}, err
+		return r, err
+	}
+	keys, err := p.gossipKeys()
+	return r, cmp.Or(err, p.effect.Load().checkGossip(keys, next, r.Restart))
+}
+
+// check is Check without regard to the gossip keys that this balancer uses.
+func (p *process) check(bundle []byte) (next *outline, r rollout.Report, err error) {
+	now := p.effect.Load()
+	if next, err = outlineOf(bundle, p.path, p.overrides); err != nil {
+		return nil, r, err
+	}
+	step, retired := p.keyStep(now.outline, next)
+	if err := cmp.Or(retired, now.compatible(next), p.writable()); err != nil {
+		return nil, r, err
 	}
 	tried, err := p.order(func(id uint64) ipc.Message { return &ipc.TryVersion{ID: id, Bundle: bundle} })
 	if err != nil {
-		return rollout.Report{}, err
+		return nil, r, err
 	}
-	r := now.compare(next)
+	r = now.compare(next)
 	in := Installation{Path: p.path}
 	in.Bundle, _ = decodeBundle(bundle) // both have been decoded before
 	in.Over, _ = decodeBundle(now.bundle)
-	r.Taken, r.Edits = tried.Taken, in.Edits()
-	return r, nil
+	r.Taken, r.Edits, r.Keys = tried.Taken, in.Edits(), step
+	return next, r, nil
 }
 
 func (p *process) Compare(sum string, bundle []byte) (rollout.Report, error) {
@@ -108,12 +118,16 @@ func (p *process) ReloadLive() error {
 
 func (p *process) Restart() { p.keeper.Send(&ipc.Restart{}) }
 
-func (p *process) Health() rollout.Health {
+func (p *process) status() (status.Status, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, statusLimit)
 	defer cancel()
+	return api.NewClient(p.effect.Load().socket).Status(ctx)
+}
+
+func (p *process) Health() rollout.Health {
 	e := p.effect.Load()
 	age := time.Since(e.since)
-	st, err := api.NewClient(e.socket).Status(ctx)
+	st, err := p.status()
 	if err != nil {
 		return rollout.Health{}
 	}

@@ -131,14 +131,24 @@ func decodeBundle(data []byte) (*config.Bundle, error) {
 }
 
 // Abandon is for a balancer that cannot start with the configuration at path. If that is a version on trial, Abandon puts
-// back the one before it, and returns true.
+// back the one before it, and returns true. The keys stay as when a running balancer goes back.
 func Abandon(path, node string, why error) (bool, error) {
 	s := store{path}
 	l, err := s.read()
 	if err != nil || !l.Trial.OnDisk() {
 		return false, nil // the reason for which it cannot start matters more
 	}
+	held := l.Trial.Held()
 	l.Drop(node, fmt.Sprintf("%s did not start with it: %s", node, rollout.FirstLine(why.Error())), true, time.Now())
+	if cfg, err := config.Load(path); err == nil && cfg.Bundle() != nil {
+		present := keyFilesOf(cfg.Bundle(), cfg.KeyFiles())
+		if !held {
+			present.balancer = nil
+		}
+		if sum, err := s.withKeys(l.Want.Sum, present); err == nil { // otherwise Save or Install fails, too
+			l.GoBackTo(sum)
+		}
+	}
 	if err := s.Save(&l); err != nil {
 		return false, err
 	}

@@ -147,13 +147,13 @@ func (t *attempt) undo(why string) string {
 		left[node], heard[node], end = true, t.Now(), end.Add(stepLimit+t.checked[node].Report.Drain)
 	}
 	var notes []string
-	inEffect := map[string]string{}
+	back := map[string]bool{}
 	restarts, readyAt := map[string]bool{}, map[string]time.Time{}
 	for len(left) > 0 {
 		for _, node := range slices.Sorted(maps.Keys(left)) {
 			a, err := t.Call(node, Request{Op: OpAbort, ID: t.id, Why: why, Health: true})
 			if err == nil {
-				inEffect[node] = a.InEffect
+				back[node] = a.InEffect == t.before[node].InEffect || a.Dropped.ID == t.id && a.InEffect == a.Dropped.Back
 			}
 			switch silent := t.Now().Sub(heard[node]); {
 			case err != nil && silent > restartSilence, err != nil && silent > silenceLimit && !restarts[node]:
@@ -167,7 +167,7 @@ func (t *attempt) undo(why string) string {
 				heard[node], restarts[node] = t.Now(), t.checked[node].Report.Restart
 				t.sayWait(node, a.Wait)
 				continue
-			case a.InEffect != t.before[node].InEffect:
+			case !back[node]:
 				notes = append(notes, node+" could not go back; 'tandem status' says why")
 			case restarts[node] && len(a.Health.faultsSince(t.before[node].Health)) > 0:
 				heard[node], readyAt[node] = t.Now(), cmp.Or(readyAt[node], t.Now())
@@ -181,7 +181,7 @@ func (t *attempt) undo(why string) string {
 		if len(left) > 0 && (t.Now().After(end) || t.Sleep(pollInterval) != nil) {
 			nodes := slices.Sorted(maps.Keys(left))
 			notes = append(notes, "going back is still under way on "+strings.Join(nodes, ", "))
-			if nodes = slices.DeleteFunc(nodes, func(node string) bool { return inEffect[node] == t.before[node].InEffect }); len(nodes) > 0 {
+			if nodes = slices.DeleteFunc(nodes, func(node string) bool { return back[node] }); len(nodes) > 0 {
 				notes = append(notes, "all or part of it is still in effect on "+strings.Join(nodes, ", ")+", and 'tandem status' names the differences")
 			}
 			break

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -45,6 +46,7 @@ type Coordinator struct {
 	Cluster
 	Self  string   // the balancer on which the command runs
 	Nodes []string // all that can be reached, with Self, sorted
+	Away  []string // the others
 }
 
 // Order is a version to apply.
@@ -115,14 +117,20 @@ func (c *Coordinator) callAll(q Request) (answers, error) {
 }
 
 // Files returns the bundle with a sum, from any balancer that has it.
-func (c *Coordinator) Files(sum string) (_ []byte, err error) {
+func (c *Coordinator) Files(sum string) ([]byte, error) {
+	bundle, _, err := c.fetch(Request{Op: OpFetch, Sum: sum})
+	return bundle, err
+}
+
+// fetch sends an OpFetch to one balancer after the other, until one has the files.
+func (c *Coordinator) fetch(q Request) (bundle []byte, sum string, err error) {
 	for _, node := range append([]string{c.Self}, c.Nodes...) {
 		var a Response
-		if a, err = c.call(node, Request{Op: OpFetch, Sum: sum}); err == nil {
-			return a.Bundle, nil
+		if a, err = c.call(node, q); err == nil {
+			return a.Bundle, cmp.Or(a.Sum, q.Sum), nil
 		}
 	}
-	return nil, err
+	return nil, "", err
 }
 
 // survey returns how the balancers stand, once none of them is changing its configuration.
@@ -135,7 +143,7 @@ func (c *Coordinator) survey() (answers, error) {
 		}
 		for _, node := range c.Nodes {
 			switch a := all[node]; {
-			case a.Trial != nil && !a.Trial.ConfirmBy.IsZero():
+			case a.Trial.Held():
 				return nil, fmt.Errorf("version %d waits for its confirmation; first run 'tandem confirm' or 'tandem rollback'", a.Trial.Line.Head().Number)
 			case a.Trial != nil || a.Want != nil:
 				err = fmt.Errorf("%s is changing its configuration; try again when that is done", node)
@@ -178,6 +186,9 @@ func (c *Coordinator) Apply(o Order) (Result, error) {
 		return r, fmt.Errorf("%w\nnothing has changed", err)
 	}
 	c.sayEdits(checked)
+	if o.Confirm > 0 && checked[c.Self].Report.Keys != "" {
+		c.Say(NotePrefix + "the changed keys stay, even if this version is not confirmed")
+	}
 	line := c.nextLine(before, r, o)
 	if r.Version = line.Head().Number; o.DryRun {
 		r.Message = fmt.Sprintf("this would be version %d, and passes the check on %s; nothing has changed", r.Version, c.names())
@@ -312,7 +323,7 @@ func (c *Coordinator) commit(v Version) (message string, err error) {
 func (c *Coordinator) waiting() (*Trial, answers, error) {
 	all, err := c.callAll(Request{Op: OpInfo, Health: true})
 	for _, node := range c.Nodes {
-		if t := all[node].Trial; t != nil && !t.ConfirmBy.IsZero() {
+		if t := all[node].Trial; t.Held() {
 			return t, all, nil
 		}
 	}

@@ -15,7 +15,10 @@
 //     coordinator has fallen silent or whose time to confirm is over. Dropping brings back what was in effect before.
 //  2. A balancer whose line is the beginning of a peer's line takes that peer's newest version. So one commit anywhere
 //     decides for all, even for those that had already gone back.
-//  3. Lines that have parted, and changes by hand, are reported and never overwritten without an operator.
+//  3. Lines that have parted, and changes by hand, are reported and never overwritten without an operator. A balancer
+//     that has no line yet has changed no version, so rule 2 holds for it.
+//
+// Keys only go forward: whenever stored files take effect, they get the present key files ([Keys]).
 //
 // The package has no clock, file, socket or goroutine: a [Host] and a [Cluster] provide them.
 package rollout

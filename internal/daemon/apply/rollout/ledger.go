@@ -109,6 +109,9 @@ func (t *Trial) ID() string {
 // OnDisk says whether a start may read the files of the trial.
 func (t *Trial) OnDisk() bool { return t != nil && (t.Active || t.Edited) }
 
+// Held says whether all balancers have served with the version, which now waits for its confirmation.
+func (t *Trial) Held() bool { return t != nil && !t.ConfirmBy.IsZero() }
+
 // Want says which files must be put on the disk and into effect. It is stored before the first file is touched.
 type Want struct {
 	Sum string `json:"sum"`
@@ -116,6 +119,8 @@ type Want struct {
 	Over string `json:"over,omitempty"`
 	// Rejected says that Over was this balancer's own proposal, which its operator will want to correct.
 	Rejected bool `json:"rejected,omitempty"`
+	// Restart says that a reload is not enough, although the settings would allow one.
+	Restart bool `json:"restart,omitempty"`
 }
 
 // Dropped is the last trial that was given up.
@@ -126,6 +131,7 @@ type Dropped struct {
 	Failed bool      `json:"failed,omitempty"` // this balancer could not put it into effect
 
 	Version *Version `json:"version,omitempty"` // nil if an older Tandem has dropped it
+	Back    string   `json:"back,omitempty"`    // if set, the sum of what was in effect before, with the present keys
 }
 
 // GoesBack says whether the balancer is on its way back from the version that it has dropped.
@@ -169,8 +175,15 @@ func (l *Ledger) commit() {
 func (l *Ledger) Drop(self, why string, failed bool, now time.Time) {
 	t := l.Trial
 	v := t.Line.Head()
-	l.Trial, l.Dropped = nil, Dropped{v.ID, why, now, failed, &v}
+	l.Trial, l.Dropped = nil, Dropped{ID: v.ID, Why: why, At: now, Failed: failed, Version: &v}
 	if t.OnDisk() {
 		l.Want = &Want{Sum: t.Before, Over: v.Sum, Rejected: v.Node == self && !t.Follows}
 	}
+}
+
+// GoBackTo follows [Ledger.Drop], and wants the files with this sum in place of those that were in effect before.
+func (l *Ledger) GoBackTo(sum string) {
+	w := *l.Want
+	w.Sum = sum
+	l.Want, l.Dropped.Back = &w, sum
 }

@@ -15,7 +15,7 @@ type Op string
 // The requests, with the fields of [Request] that each one uses.
 const (
 	OpInfo     Op = "info"     // Health, Disk; ID says that the coordinator of this trial is still there
-	OpFetch    Op = "fetch"    // Sum
+	OpFetch    Op = "fetch"    // Sum; with Keys, the files get the present keys, and the response has their Sum
 	OpCheck    Op = "check"    // Bundle; with Sum, only the difference to those files
 	OpBegin    Op = "begin"    // Bundle, Line, Force; ID and Sum are the head and the files in effect that were seen
 	OpActivate Op = "activate" // ID
@@ -36,6 +36,7 @@ type Request struct {
 	Force  bool            `json:"force,omitempty"`
 	Health bool            `json:"health,omitempty"`
 	Disk   bool            `json:"disk,omitempty"`
+	Keys   bool            `json:"keys,omitempty"`
 }
 
 // Response is the answer to any request. It always says how the balancer stands after it.
@@ -50,7 +51,13 @@ type Response struct {
 	Report   Report          `json:"report,omitzero"`
 	Bundle   json.RawMessage `json:"bundle,omitempty"`
 	Error    string          `json:"error,omitempty"`
+
+	Sum       string `json:"sum,omitempty"`        // of Bundle
+	OtherKeys bool   `json:"other_keys,omitempty"` // the files in effect differ from the newest version only by their keys
 }
+
+// HasNewest says whether the newest version of the balancer's line is in effect, with whatever keys.
+func (a Response) HasNewest() bool { return a.InEffect == a.Line.Head().Sum || a.OtherKeys }
 
 // Turn says how far a balancer is on its way to a restart.
 type Turn string
@@ -83,6 +90,8 @@ type Health struct {
 	Open  []string      `json:"open,omitempty"`  // its connections, such as "2 connections at :5432"
 	Drain time.Duration `json:"drain,omitempty"` // how long a restart waits for them
 	Unfit string        `json:"unfit,omitempty"` // why it could not take over, as a clause that begins with its name
+
+	GossipKeys []string `json:"gossip_keys,omitempty"` // the fingerprints of those that it uses
 }
 
 // faultsSince returns what is worse than before.
@@ -106,6 +115,7 @@ type Report struct {
 	Drain   time.Duration `json:"drain,omitempty"`  // how long a restart may wait for connections
 	Settle  time.Duration `json:"settle,omitempty"` // how long changed health checks need to find a backend down
 	Cuts    bool          `json:"cuts,omitempty"`   // a change breaks open connections
+	Keys    KeyStep       `json:"keys,omitempty"`
 
 	Taken map[netip.Addr]string `json:"taken,omitempty"` // the MACs of hosts that answer for its new VIPs
 	Edits []Edit                `json:"edits,omitempty"`

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -25,6 +26,7 @@ var ErrEnding = errors.New("the balancer is ending")
 
 // Host is the machine of a [Node]. Its methods may be called at the same time.
 type Host interface {
+	Keys
 	Now() time.Time
 
 	// Save stores the ledger atomically. Files that it does not refer to may then be forgotten.
@@ -80,6 +82,8 @@ type Node struct {
 	name string
 	host Host
 
+	compared atomic.Pointer[comparison]
+
 	mu      sync.Mutex // protects what follows
 	ledger  Ledger
 	heard   time.Time // when the trial's coordinator last spoke
@@ -113,7 +117,9 @@ func (n *Node) Handle(q Request) Response {
 	switch q.Op {
 	case OpInfo:
 	case OpFetch:
-		a.Bundle, err = n.host.Bundle(q.Sum)
+		if a.Bundle, err = n.host.Bundle(q.Sum); err == nil && q.Keys {
+			a.Bundle, a.Sum, err = n.host.WithKeys(a.Bundle, true)
+		}
 	case OpCheck:
 		if q.Sum != "" {
 			a.Report, err = n.host.Compare(q.Sum, q.Bundle)
@@ -121,7 +127,7 @@ func (n *Node) Handle(q Request) Response {
 			a.Report, err = n.host.Check(q.Bundle)
 		}
 	case OpBegin:
-		err = n.begin(q, false)
+		err = n.begin(q, nil)
 	case OpActivate, OpHold, OpCommit, OpAbort:
 		err = n.update(func(l *Ledger) error { return n.order(l, q) })
 	default:
@@ -136,6 +142,7 @@ func (n *Node) Handle(q Request) Response {
 	}
 	a.Node, a.Ledger, a.Restart, a.InEffect = n.name, n.ledger, n.turn, n.host.InEffect()
 	n.mu.Unlock()
+	a.OtherKeys = n.otherKeys(a.Line, a.InEffect)
 	if q.Health { // after the rest, so that it is not older than InEffect
 		a.Health = n.host.Health()
 		a.Wait = n.wait(a.Health)
@@ -156,6 +163,9 @@ func (n *Node) update(change func(*Ledger) error) error {
 	}
 	if next.Trial == was.Trial && next.Want == was.Want && next.Line.Head().ID == was.Line.Head().ID {
 		return nil
+	}
+	if was.Trial != nil && next.GoesBack() && !next.Line.Has(was.Trial.ID()) {
+		n.keepKeys(&next, was.Trial)
 	}
 	if err := n.host.Save(&next); err != nil {
 		return err
@@ -179,9 +189,15 @@ func (n *Node) update(change func(*Ledger) error) error {
 	return nil
 }
 
-// begin stores a version as the trial.
-func (n *Node) begin(q Request, follows bool) error {
-	onDisk := n.host.OnDisk()
+// catchUp is what a balancer puts into effect for a version that a peer has committed: see [Keys].
+type catchUp struct {
+	files   []byte
+	restart bool
+}
+
+// begin stores a version as the trial. With c, it follows a peer, and waits for no order.
+func (n *Node) begin(q Request, c *catchUp) error {
+	onDisk, follows := n.host.OnDisk(), c != nil
 	return n.update(func(l *Ledger) error {
 		before := n.host.InEffect()
 		switch {
@@ -207,8 +223,13 @@ func (n *Node) begin(q Request, follows bool) error {
 		l.Trial, n.heard = &Trial{Line: q.Line, Before: before, Edited: onDisk == sum, Force: q.Force, Follows: follows}, n.host.Now()
 		if follows {
 			l.activate()
+			l.Want.Restart = c.restart
+			if n.otherKeys(l.Line, before) {
+				l.Want.Over = before
+			}
+			l.Want.Sum, err = n.host.Keep(c.files)
 		}
-		return nil
+		return err
 	})
 }
 
@@ -325,11 +346,13 @@ func (n *Node) judge(peers []Response) (s State, lead *Response) {
 		return s, nil
 	}
 	v := newest.Head()
-	if !l.Line.Holds(inEffect) && !newest.Holds(inEffect) {
+	s.Outdated = fmt.Sprintf("it does not use version %d of the configuration yet", v.Number)
+	// The file of a balancer without a history has only got it started. It gives way to the version that the others serve with.
+	rebuilt := len(l.Line.Versions) == 0 && lead.HasNewest()
+	if !rebuilt && !l.Line.Holds(inEffect) && !newest.Holds(inEffect) && !n.otherKeys(l.Line, inEffect) {
 		s.Trouble = fmt.Sprintf("%s lacks version %d of the configuration, and does not fetch it since its own was changed by hand", n.name, v.Number)
 		return s, nil
 	}
-	s.Outdated = fmt.Sprintf("it does not use version %d of the configuration yet", v.Number)
 	for _, failure := range []struct {
 		Dropped
 		pause time.Duration
@@ -354,17 +377,23 @@ func FirstLine(text string) string {
 func (n *Node) follow(lead *Response) {
 	v := lead.Line.Head()
 	q := Request{ID: n.current().Line.Head().ID, Sum: n.host.InEffect(), Line: lead.Line}
+	var peer Response
+	for _, a := range n.host.Ask(Request{Op: OpFetch, Sum: lead.InEffect, Health: true}) {
+		if a.Node == lead.Node {
+			peer = a
+		}
+	}
 	for _, a := range n.host.Ask(Request{Op: OpFetch, Sum: v.Sum}) {
 		if a.Bundle != nil {
 			q.Bundle = a.Bundle
 		}
 	}
-	if q.Bundle == nil {
+	if q.Bundle == nil || peer.Bundle == nil {
 		return // the peer has gone meanwhile
 	}
-	_, err := n.host.Check(q.Bundle)
+	files, restart, err := n.host.CatchUp(q.Bundle, peer.Bundle, peer.Health.GossipKeys)
 	if err == nil {
-		err = n.begin(q, true)
+		err = n.begin(q, &catchUp{files, restart})
 	}
 	if err != nil {
 		n.refused = Dropped{ID: v.ID, Why: err.Error(), At: n.host.Now(), Failed: true}
@@ -414,7 +443,7 @@ func (n *Node) bring(w *Want, t *Trial) (done bool, err error) {
 			if err != nil {
 				return false, err
 			}
-			n.restarts = report.Restart
+			n.restarts = report.Restart || w.Restart
 		}
 		if err := n.host.Install(*w); err != nil {
 			return false, err

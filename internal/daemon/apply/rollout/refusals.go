@@ -74,7 +74,7 @@ func (e Edit) fate() string {
 
 // harm says what a version would do to clients.
 func (c *Coordinator) harm(all, checked answers, r Result) error {
-	return errors.Join(taken(all, checked), c.mayRestart(all, r), cuts(checked))
+	return errors.Join(taken(all, checked), c.mayRestart(all, r), cuts(checked), c.keyObjection(checked))
 }
 
 // taken names the new VIPs that other hosts have. An address that is a VIP on one of the balancers already does not count.

@@ -8,14 +8,14 @@ import (
 )
 
 // Rollback applies an earlier version again, as a new one. Number 0 undoes the version that waits for a confirmation, or
-// else the newest one that did more than renew certificates. o has no files.
+// else the newest one that did more than renew certificates or change keys. o has no files.
 func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
 	t, all, err := c.waiting()
 	if err != nil {
 		return Result{}, err
 	}
 	own := all[c.Self]
-	current, err := c.Files(own.InEffect)
+	current, present, err := c.fetch(Request{Op: OpFetch, Sum: own.InEffect, Keys: true})
 	if err != nil {
 		return Result{}, err
 	}
@@ -32,53 +32,76 @@ func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
 	case i < 0:
 		return Result{}, fmt.Errorf("there is no version %d; 'tandem history' lists those that are kept", number)
 	}
+	nothing := errors.New("the earlier versions differ only by older keys, and keys do not go back")
 	for ; i >= 0; i-- {
-		back, renewed, err := c.restore(versions[i], current, o)
+		back, stays, err := c.restore(versions[i], current, o)
 		if err != nil {
 			return Result{}, err
 		}
-		if number != 0 || back.Sum != own.InEffect || renewed == nil {
-			c.sayRenewed(renewed)
+		if number != 0 || back.Sum != present || stays.renewed == nil && !stays.keys {
+			c.sayKept(stays)
 			return c.Apply(back)
 		}
-		c.Say(fmt.Sprintf("%sversion %d has only renewed certificates, and is passed over", NotePrefix, versions[i+1].Number))
+		if stays.renewed != nil {
+			nothing = errors.New("the earlier versions differ only by older certificates; --old-certificates brings those back")
+		}
+		c.Say(fmt.Sprintf("%sversion %d has only %v, and is passed over", NotePrefix, versions[i+1].Number, stays))
 	}
-	return Result{}, errors.New("the earlier versions differ only by older certificates; --old-certificates brings those back")
+	return Result{}, nothing
 }
 
-// restore returns the order that brings a version back, and the certificates that it takes from the current files.
-func (c *Coordinator) restore(v Version, current []byte, o Order) (_ Order, renewed []string, err error) {
-	o.Sum, o.Note = v.Sum, fmt.Sprint(rollbackNote, v.Number)
-	if o.Bundle, err = c.Files(v.Sum); err != nil {
-		return o, nil, fmt.Errorf("the files of version %d are not on %s", v.Number, c.names())
-	}
-	if o.Renew != nil {
-		o.Bundle, o.Sum, renewed, err = o.Renew(o.Bundle, current)
-	}
-	return o, renewed, err
+// kept is what a rollback takes from the current files.
+type kept struct {
+	renewed []string // certificates
+	keys    bool
 }
 
-func (c *Coordinator) sayRenewed(names []string) {
-	for _, name := range names {
+func (k kept) String() string {
+	switch {
+	case !k.keys:
+		return "renewed certificates"
+	case k.renewed == nil:
+		return "changed keys"
+	}
+	return "renewed certificates or changed keys"
+}
+
+// restore returns the order that brings a version back.
+func (c *Coordinator) restore(v Version, current []byte, o Order) (_ Order, stays kept, err error) {
+	o.Note = fmt.Sprint(rollbackNote, v.Number)
+	if o.Bundle, o.Sum, err = c.fetch(Request{Op: OpFetch, Sum: v.Sum, Keys: true}); err != nil {
+		return o, stays, fmt.Errorf("the files of version %d cannot be read on %s: %w", v.Number, c.names(), err)
+	}
+	if stays.keys = o.Sum != v.Sum; o.Renew != nil {
+		o.Bundle, o.Sum, stays.renewed, err = o.Renew(o.Bundle, current)
+	}
+	return o, stays, err
+}
+
+func (c *Coordinator) sayKept(k kept) {
+	if k.keys {
+		c.Say(NotePrefix + "the keys have changed since, and stay as they are")
+	}
+	for _, name := range k.renewed {
 		c.Say(NotePrefix + "the certificate in " + name + " has been renewed since, and stays; --old-certificates goes back to the old one")
 	}
 }
 
-// undoTrial undoes a version that waits for its confirmation. The balancers can only go back to exactly what they had, so
-// certificates that have come with other changes are applied again afterwards.
+// undoTrial undoes a version that waits for its confirmation. The balancers can only go back to the certificates that they had, so
+// those that have come with other changes are applied again afterwards.
 func (c *Coordinator) undoTrial(t *Trial, all answers, current []byte, o Order) (Result, error) {
 	before := Version{Number: t.Line.Head().Number - 1, Sum: t.Before}
-	back, renewed, err := c.restore(before, current, o)
+	back, stays, err := c.restore(before, current, o)
 	if err != nil || back.Sum == t.Line.Head().Sum { // then the certificates are all that there is to undo
-		renewed = nil
+		stays.renewed = nil
 	}
-	c.sayRenewed(renewed)
-	if renewed == nil {
+	c.sayKept(stays)
+	if stays.renewed == nil {
 		files, _ := c.Files(t.Before) // giveUp reports if they are missing
 		_ = o.review(files, all[c.Self].Line)
 	}
 	r, err := c.giveUp(t, all, o)
-	if err != nil || o.DryRun || renewed == nil {
+	if err != nil || o.DryRun || stays.renewed == nil {
 		return r, err
 	}
 	c.Say(r.Message)
@@ -90,18 +113,20 @@ func (c *Coordinator) undoTrial(t *Trial, all answers, current []byte, o Order) 
 func (c *Coordinator) giveUp(t *Trial, all answers, o Order) (Result, error) {
 	before, checked := answers{}, answers{}
 	var failed error
+	sum := t.Before
 	for _, node := range c.Nodes {
 		a := all[node]
 		if a.Trial.ID() != t.ID() {
 			continue
 		}
-		files, err := c.call(node, Request{Op: OpFetch, Sum: a.Trial.Before})
+		files, err := c.call(node, Request{Op: OpFetch, Sum: a.Trial.Before, Keys: true})
 		if err == nil {
+			sum = cmp.Or(files.Sum, sum)
 			checked[node], err = c.call(node, Request{Op: OpCheck, Bundle: files.Bundle})
 		}
 		before[node], failed = Response{InEffect: a.Trial.Before, Health: a.Health}, errors.Join(failed, err)
 	}
-	number, r := t.Line.Head().Number, c.show(all, checked, t.Before)
+	number, r := t.Line.Head().Number, c.show(all, checked, sum)
 	r.Changed, r.Version = true, all[c.Self].Line.Head().Number
 	if failed != nil {
 		failed = fmt.Errorf("%w\n--force goes back all the same", failed)

@@ -21,6 +21,8 @@ import (
 //	nat      breaks open connections when it comes or goes
 //	empty    leaves a pool without backends
 //	tangled  cannot be left in part, without a restart
+//
+// What follows a "#" is its keys.
 
 // world is some balancers in fake time. Every change to a disk and every message is a tick, at which a fault may strike.
 type world struct {
@@ -521,7 +523,7 @@ func TestNothingIsOverwrittenInSilence(t *testing.T) {
 	lb2.cut()
 	w.mustApply(0, "third")
 	w.heal()
-	if lb2.inEffect != "by hand" || !strings.Contains(lb2.state.Trouble, "by hand") {
+	if lb2.inEffect != "by hand" || !strings.Contains(lb2.state.Trouble, "by hand") || lb2.state.Outdated == "" {
 		t.Errorf("lb2 has %q, and says %+v", lb2.inEffect, lb2.state)
 	}
 	w.mustApply(0, "third", force)
