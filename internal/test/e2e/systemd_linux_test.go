@@ -245,7 +245,7 @@ func startUnit(name string) error {
 	}
 	defer log.Close()
 	cmd := exec.Command("/bin/sh", "-c", "exec "+u.start)
-	cmd.Env = append(append(os.Environ(), u.env...), "NOTIFY_SOCKET="+socket, "STATE_DIRECTORY="+home)
+	cmd.Env = append(append(os.Environ(), "NOTIFY_SOCKET="+socket, "STATE_DIRECTORY="+home), u.env...)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
@@ -440,30 +440,15 @@ func newMigration(t *testing.T) *migration {
 	for _, web := range []string{"web1", "web2", "web3"} {
 		s.start(web, "webapp", "--listen", ":3000", "--name", web)
 	}
-	root, err := filepath.Abs("../../..")
-	m := &migration{site: s}
+	dir := t.TempDir()
+	tools := filepath.Join(dir, "bin")
+	m := followingPage(s, "docs/migrate.md", tools, "")
 	must := func(err error) {
 		s.t.Helper()
 		if err != nil {
 			s.t.Fatal(err)
 		}
 	}
-	must(err)
-	doc, err := doctest.Read(filepath.Join(root, "docs/migrate.md"))
-	must(err)
-	m.steps = doc.Steps()
-	dir := s.t.TempDir()
-	tools := filepath.Join(dir, "bin")
-	m.env = append(os.Environ(), "PATH="+tools+":/usr/sbin:/usr/bin:/sbin:/bin", unitsVar+"="+tools+":/lib/systemd/system")
-	self, err := os.Executable()
-	must(err)
-	must(os.Mkdir(tools, 0o755))
-	must(os.Symlink(self, filepath.Join(tools, "systemctl")))
-	must(os.Symlink(os.Getenv(binaryVar), filepath.Join(tools, "tandem")))
-	unit, err := os.ReadFile(filepath.Join(root, "deploy/systemd/tandem.service"))
-	must(err)
-	here := strings.ReplaceAll(string(unit), "/usr/bin/tandem", os.Getenv(binaryVar))
-	must(os.WriteFile(filepath.Join(tools, "tandem.service"), []byte(here), 0o644))
 	// There is no sshd: a host's /etc is a folder here.
 	scp := fmt.Sprintf("#!/bin/sh\n[ \"$1 $3\" = '-rp lb2:/etc/' ] && exec cp -rp \"$2\" %s/lb2/etc/\n", dir)
 	must(os.WriteFile(filepath.Join(tools, "scp"), []byte(scp), 0o755))
@@ -475,6 +460,34 @@ func newMigration(t *testing.T) *migration {
 		}))
 		m.run(lb, "mount --bind "+filepath.Join(dir, lb, "etc")+" /etc")
 	}
+	return m
+}
+
+// followingPage prepares a site for the commands of a page. It puts them into the new folder tools, and adds lines to the unit.
+func followingPage(s *site, page, tools, unitLines string) *migration {
+	t := s.t
+	root, err := filepath.Abs("../../..")
+	m := &migration{site: s}
+	must := func(err error) {
+		s.t.Helper()
+		if err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	must(err)
+	doc, err := doctest.Read(filepath.Join(root, page))
+	must(err)
+	m.steps = doc.Steps()
+	m.env = append(os.Environ(), "PATH="+tools+":/usr/sbin:/usr/bin:/sbin:/bin", unitsVar+"="+tools+":/lib/systemd/system")
+	self, err := os.Executable()
+	must(err)
+	must(os.Mkdir(tools, 0o755))
+	must(os.Symlink(self, filepath.Join(tools, "systemctl")))
+	must(os.Symlink(os.Getenv(binaryVar), filepath.Join(tools, "tandem")))
+	unit, err := os.ReadFile(filepath.Join(root, "deploy/systemd/tandem.service"))
+	must(err)
+	here := strings.ReplaceAll(string(unit), "/usr/bin/tandem", os.Getenv(binaryVar))
+	must(os.WriteFile(filepath.Join(tools, "tandem.service"), []byte(here+unitLines), 0o644))
 	t.Cleanup(func() {
 		for _, lb := range balancers {
 			if t.Failed() {
