@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -11,13 +10,12 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/config"
-	"github.com/tandem-lb/tandem/membership"
 )
 
+// fingerprintOf names the old or the new gossip key of these tests.
 func fingerprintOf(letter byte) string {
-	return membership.Fingerprints([][]byte{bytes.Repeat([]byte{letter}, 32)})[0]
+	return map[byte]string{'o': "92481ab9eb35f5ce", 'n': "c9af3c6cf865ab5b"}[letter]
 }
 
 // keyLines returns the text of a file with a key for each letter.
@@ -68,9 +66,10 @@ func (p *applyPair) bothHaveKeys(text, name, letters string) {
 func (s *site) untilAllUse(letter byte, members int) {
 	s.t.Helper()
 	s.until(fmt.Sprintf("%d members use only the key %c", members, letter), func() (bool, string) {
-		var k api.Keys
+		type holder struct{ Keys []string }
+		var k struct{ Holders []holder }
 		out, err := s.tandem("lb1", "keys", "list", "--json")
-		differs := func(h api.KeyHolder) bool { return !slices.Equal(h.Keys, []string{fingerprintOf(letter)}) }
+		differs := func(h holder) bool { return !slices.Equal(h.Keys, []string{fingerprintOf(letter)}) }
 		return json.Unmarshal([]byte(out), &k) == nil && len(k.Holders) == members && !slices.ContainsFunc(k.Holders, differs), fmt.Sprint(out, err)
 	})
 }
