@@ -74,7 +74,7 @@ func (e Edit) fate() string {
 
 // harm says what a version would do to clients.
 func (c *Coordinator) harm(all, checked answers, r Result) error {
-	return errors.Join(c.otherVIPs(all), taken(all, checked), c.mayRestart(all, r), cuts(checked))
+	return errors.Join(c.otherVIPs(all), taken(all, checked), c.mayRestart(all, r), cuts(checked), c.keyObjection(checked))
 }
 
 // otherVIPs refuses to overwrite a balancer that shares no VIP with this one. One of the two may be a clone of the other.
