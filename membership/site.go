@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -21,11 +20,10 @@ const maxCompared = 64
 
 var errOtherSite = errors.New("the other side belongs to another site with the same gossip key")
 
-// NotifyMerge refuses to join the members of another site. An agent always accepts the site that its seeds name.
+// NotifyMerge refuses to join the members of another site. An agent accepts the site that its seeds are meant for.
 func (d delegate) NotifyMerge(nodes []*memberlist.Node) error {
 	ours, theirs := d.c.presentSites(), sitesOf(nodes)
-	named := func(id siteid.ID) bool { return id.NamedBy(*d.c.seedNames.Load()) }
-	if !siteid.Apart(ours, theirs) || d.c.cfg.Meta.Role == RoleAgent && slices.ContainsFunc(theirs, named) {
+	if !siteid.Apart(ours, theirs) || d.c.cfg.Meta.Role == RoleAgent && siteid.Wanted(*d.c.seedNames.Load(), ours, theirs) {
 		return nil
 	}
 	d.c.metOtherSite.Store(true)

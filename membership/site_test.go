@@ -3,6 +3,8 @@ package membership_test
 import (
 	"net/netip"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -29,6 +31,24 @@ func TestACopyStaysApartDespiteTheSnapshotAndTheAddressOfADeadMember(t *testing.
 		time.Sleep(5 * time.Minute)
 		w.agree(time.Second, "lb1:alive lb2:alive s1:alive s2:failed", lb1, lb2, s1)
 		w.agree(time.Second, "lb1:alive s9:alive", clone, app)
+	})
+}
+
+func TestTheLargestSiteFitsIntoABalancersAnnouncement(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		lb := w.start("lb1", 1, nil, func(cfg *membership.Config) {
+			for i := range byte(64) {
+				cfg.VIPs = append(cfg.VIPs, netip.AddrFrom4([4]byte{10, 0, 1, i}))
+				cfg.Seeds = append(cfg.Seeds, netip.AddrFrom4([4]byte{10, 0, 2, i}).String())
+			}
+		})
+		long := netip.MustParseAddrPort("[2001:db8::1]:7946")
+		if err := lb.SetMeta(t.Context(), membership.Meta{
+			Role: membership.RoleBalancer, Version: strings.Repeat("v", 64), Config: strings.Repeat("c", 64),
+			AdvertAddr: long, VIPs: slices.Repeat([]netip.AddrPort{long}, membership.MaxVIPs),
+		}); err != nil {
+			t.Error(err)
+		}
 	})
 }
 

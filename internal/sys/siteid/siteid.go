@@ -48,10 +48,13 @@ func (id ID) Matches(o ID) bool {
 	return id.IsZero() || o.IsZero() || overlap(id.vips, o.vips) || overlap(id.hosts, o.hosts)
 }
 
-// NamedBy reports whether a join list has a VIP or a host of the site.
-func (id ID) NamedBy(join []string) bool {
+// Wanted reports whether an agent with this join list is meant for their site, though it is a member of ours. The address
+// of a host may have been used again, so it counts only if the list names nothing of ours.
+func Wanted(join []string, ours, theirs []ID) bool {
 	named := hashAll(join)
-	return overlap(named, id.vips) || overlap(named, id.hosts)
+	byVIP := func(id ID) bool { return overlap(named, id.vips) }
+	byAny := func(id ID) bool { return byVIP(id) || overlap(named, id.hosts) }
+	return slices.ContainsFunc(theirs, byVIP) || slices.ContainsFunc(theirs, byAny) && !slices.ContainsFunc(ours, byAny)
 }
 
 // Apart reports whether two sets of balancers are different sites. One pair that does not match is enough, unless they

@@ -64,6 +64,15 @@ func TestAnUnchangedCloneIsNoBridge(t *testing.T) {
 	}
 }
 
+func TestWhichSiteAnAgentIsMeantFor(t *testing.T) {
+	ours, theirs := []ID{id("::3", "::42", "::3 ::4", "")}, []ID{id("::1", "::43", "::1", "")}
+	for join, want := range map[string]bool{"::43": true, "::42 ::43": true, "::1": true, "::1 ::2 ::42": false, "::42": false} {
+		if got := Wanted(strings.Fields(join), ours, theirs); got != want {
+			t.Errorf("with %s: %v", join, got)
+		}
+	}
+}
+
 func FuzzParse(f *testing.F) {
 	f.Add(id("::1", "::42", "::2", "").Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
