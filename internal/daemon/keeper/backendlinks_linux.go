@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"net"
@@ -20,7 +21,8 @@ const (
 	// linkPause is the shortest time between two searches. A host with containers changes its links all the time.
 	linkPause = 50 * time.Millisecond
 	// linkMemory is how long an interface that is down counts as the way to a backend, although the kernel has chosen
-	// another route. By then the checks know whether that one works.
+	// another route or the backend is no longer up. By then the checks know whether that route works, and the peers have said
+	// whether they still reach the backend.
 	linkMemory = 15 * time.Second
 )
 
@@ -92,7 +94,7 @@ type backendRoutes map[netip.Addr]backendRoute
 
 type backendRoute struct {
 	link string
-	left time.Time // when the kernel stopped choosing it, since it is down; zero: it still does
+	left time.Time // when it stopped leading to a backend that is up, since it is down; zero: it still does
 }
 
 // lost returns the interfaces that lead to these backends and are down or gone. source returns the address from which
@@ -102,26 +104,26 @@ func (r *backendRoutes) lost(now time.Time, backends []netip.Addr, links []hostL
 		return slices.ContainsFunc(links, func(l hostLink) bool { return l.name == name && l.up })
 	}
 	next := make(backendRoutes, len(backends))
+	for backend, route := range *r {
+		if route.left = cmp.Or(route.left, now); !isUp(route.link) && now.Sub(route.left) < linkMemory {
+			next[backend] = route
+		}
+	}
 	for _, backend := range backends {
-		route, known := (*r)[backend]
 		from := source(backend)
 		i := slices.IndexFunc(links, func(l hostLink) bool { return slices.Contains(l.addrs, from) })
-		switch {
-		case i >= 0 && (!known || isUp(route.link) || links[i].name == route.link):
-			route = backendRoute{link: links[i].name}
-		case !known || isUp(route.link):
-			continue
-		case route.left.IsZero(): // its routes have gone with it
-			route.left = now
-		case now.Sub(route.left) >= linkMemory:
-			continue
-		}
-		if next[backend] = route; !isUp(route.link) && !slices.Contains(lost, route.link) {
-			lost = append(lost, route.link)
+		if old, down := next[backend]; i >= 0 && (!down || links[i].name == old.link) {
+			next[backend] = backendRoute{link: links[i].name}
 		}
 	}
 	*r = next
-	return lost
+	for _, route := range next {
+		if !isUp(route.link) {
+			lost = append(lost, route.link)
+		}
+	}
+	slices.Sort(lost)
+	return slices.Compact(lost)
 }
 
 // hostLinks lists this host's interfaces. Package net would read all addresses once for each of them.
