@@ -51,8 +51,8 @@ func newReady() *cobra.Command {
 
 func newDismiss() *cobra.Command {
 	cmd := doneCommand(&cobra.Command{
-		Use:     "dismiss APP…",
-		Short:   "stop reporting an app that has failed and will not return",
+		Use:     "dismiss APP|BALANCER…",
+		Short:   "stop reporting an app or a balancer that will not return",
 		GroupID: groupControl,
 		Args:    cobra.MinimumNArgs(1),
 		Long: `An app whose agent has vanished without leaving is trouble until it returns or is replaced.
@@ -60,8 +60,11 @@ Dismiss it if it is gone for good. This applies on all balancers. If the app doe
 serves as before.
 
 APP is a name or an address as in 'tandem backends', or a host (web1 for web1-3000). Write
-POOL/APP for the app in one pool, and 'POOL/*' for all failed apps of a pool.`,
-		Example: "  tandem dismiss web1-3000\n  tandem dismiss 'web/*'",
+POOL/APP for the app in one pool, and 'POOL/*' for all failed apps of a pool.
+
+BALANCER is the name of one that has failed or was stopped. Take it out of cluster.join, too.
+A voter is refused until it has left cluster.voters.`,
+		Example: "  tandem dismiss web1-3000\n  tandem dismiss 'web/*'\n  tandem dismiss lb1",
 	}, func(ctx context.Context, c *api.Client, args []string) (api.Done, error) {
 		return eachBackend(args, func(name string) (api.Done, error) {
 			return c.SetBackend(ctx, api.BackendCommand{Backend: name, Dismiss: true})
@@ -71,6 +74,11 @@ POOL/APP for the app in one pool, and 'POOL/*' for all failed apps of a pool.`,
 		return namesFromCluster(cmd, func(s status.Status) (names []string) {
 			for _, a := range s.Failed {
 				names = append(names, cobra.CompletionWithDesc(a.App, "failed, pool "+a.Pool))
+			}
+			for _, m := range s.Members {
+				if m.Role == "balancer" && (m.State == "failed" || m.State == "left") {
+					names = append(names, cobra.CompletionWithDesc(m.Name, m.State+", balancer"))
+				}
 			}
 			return names
 		})

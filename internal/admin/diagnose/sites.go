@@ -8,7 +8,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
-const ownKeys = "on the copy, stop all balancers and agents, delete both key files and the contents of state_dir, and run 'tandem keygen' in the folder of the keys (docs/machines.md)"
+const ownKeys = "stop the copy, delete its key files, make new ones with 'tandem keygen', and give those to its machines (docs/machines.md has the steps)"
 
 // otherSites reports the balancers of other sites that have this site's keys.
 func (f *finder) otherSites() {

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -188,11 +189,21 @@ func (cs *cellClients) outage(since time.Time) (outage time.Duration) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	now := time.Now()
-	for _, r := range slices.Concat(cs.requests...) {
-		if r.err != nil || cmp.Or(r.end, now).Sub(r.start) >= stalled {
-			outage = max(outage, r.start.Sub(since))
+	var lines []string
+	for i, requests := range cs.requests {
+		late := slices.DeleteFunc(slices.Clone(requests), func(r cellRequest) bool { return r.err == nil && cmp.Or(r.end, now).Sub(r.start) < stalled })
+		if len(late) > 0 {
+			last := late[len(late)-1]
+			outage = max(outage, last.start.Sub(since))
+			lines = append(lines, fmt.Sprintf("%v: %d requests were not served at once; the last began after %v, and took %v (%v)",
+				cs.c.sources[i], len(late), last.start.Sub(since), cmp.Or(last.end, now).Sub(last.start), last.err))
 		}
 	}
+	cs.c.t.Cleanup(func() {
+		if cs.c.t.Failed() {
+			cs.c.t.Log(strings.Join(lines, "\n"))
+		}
+	})
 	return outage
 }
 

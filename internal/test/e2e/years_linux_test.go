@@ -155,27 +155,26 @@ func (e estate) replaceGossipKey(lbs, apps []string) {
 		e.write(host, "gossip.key", secretLine.ReplaceAllLiteralString(e.read(host, "gossip.key"), secret))
 	}
 	e.run(lbs[0], "", "keys", "remove", old)
-	for _, lb := range lbs {
-		e.run(lb, "", "reload")
-	}
+	e.run(lbs[0], "is in effect", "apply")
 }
 
 // replaceBalancerKey follows docs/security.md.
 func (e estate) replaceBalancerKey(lb string, apps []string) {
 	e.t.Helper()
 	old := secretLine.FindString(e.read(lb, "balancer.key"))
-	path, next := e.newKey(lb, "next.key")
-	use := func(keys ...string) {
+	_, next := e.newKey(lb, "next.key")
+	for _, keys := range [][]string{{old, next}, {next, old}, {next}} {
 		e.write(lb, "balancer.key", strings.Join(keys, "\n")+"\n")
+		if keys[0] == next {
+			gossip := secretLine.FindString(e.read(lb, "gossip.key")) + "\n" + e.run(lb, "balancer", "keygen", "--public", ownEtc+"/balancer.key")
+			e.write(lb, "gossip.key", gossip)
+			for _, app := range apps {
+				e.write(app, "gossip.key", gossip)
+				e.restartAgent(app, apps)
+			}
+		}
 		e.run(lb, "is in effect", "apply")
 	}
-	use(old, next)
-	for _, app := range apps {
-		e.write(app, "gossip.key", e.read(app, "gossip.key")+e.run(lb, "balancer", "keygen", "--public", path))
-		e.restartAgent(app, apps)
-	}
-	use(next, old)
-	use(next)
 }
 
 func (e estate) restartAgent(host string, apps []string) {
