@@ -377,6 +377,7 @@ const shortSleep = 2
 // wait returns the number of events. It does not sleep while there is work left.
 func (l *Loop) wait() (int, error) {
 	if len(l.again) > 0 {
+		l.leavePoller()
 		n, _ := l.poll(0, unix.RawSyscall6)
 		return n, nil
 	}
@@ -384,7 +385,7 @@ func (l *Loop) wait() (int, error) {
 	sleep := max(l.Wheel.Next(now, MaxSleep), l.gate.heldUntil-now)
 	ms := int((sleep + time.Millisecond - 1) / time.Millisecond)
 	if l.busy || ms == 0 {
-		_ = l.setPolled(false) // if it fails, sleeping costs more, and the next sleep tries again
+		l.leavePoller()
 		if ms > shortSleep && l.ticker.active() {
 			n, e := l.poll(-1, unix.RawSyscall6)
 			return n, failure(e)
@@ -420,6 +421,19 @@ func (l *Loop) park(ms int) (int, error) {
 		l.found, l.errno = l.poll(ms, unix.Syscall6)
 	}
 	return l.found, failure(l.errno)
+}
+
+// leavePoller prepares a loop that has parked for being busy. Its thread was the one that waited in the runtime's poller, and
+// the runtime sends no other one there while this one makes only raw system calls. Parked loops and all other goroutines
+// would then miss their events until a timer is due. Yielding wakes a thread, which takes that place.
+func (l *Loop) leavePoller() {
+	if !l.polled {
+		return
+	}
+	_ = l.setPolled(false) // if it fails, sleeping costs more, and the next sleep tries again
+	runtime.UnlockOSThread()
+	runtime.Gosched()
+	runtime.LockOSThread()
 }
 
 // setPolled makes the runtime's poller watch the loop's events, or stops that. It must not watch them while the loop
