@@ -96,6 +96,16 @@ func TestTheMigrationGuideIsWordForWord(t *testing.T) {
 	})
 	g.loses("the end of VRRP", 0, func() { g.follow("5. VRRP ends", 0, 1) })
 	there := time.Since(began)
+	lb2.run("systemctl start haproxy") // as after a reboot, if it is still enabled
+	lb1.until("it names the unit that shares the port", func() (bool, string) {
+		out, _ := lb1.try("tandem status")
+		return strings.Contains(out, "systemctl disable --now haproxy.service, on lb2"), out
+	})
+	lb2.run("systemctl disable --now haproxy.service")
+	lb1.until("the port is no longer shared", func() (bool, string) {
+		out, err := lb1.try("tandem status")
+		return err == nil && !strings.Contains(out, "haproxy.service"), out
+	})
 	g.loses("the backup goes back", 0, func() { g.follow("The way back", 0, 2) })
 	g.loses("the move back", -1, func() { g.follow("The way back", 2, 3) })
 	g.follow("The way back", 3, 4)

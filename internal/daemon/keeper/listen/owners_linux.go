@@ -83,7 +83,11 @@ func inOwnNetwork(dir string) bool {
 func services() map[uint64]string {
 	all := make(map[uint64]string)
 	own, _ := os.ReadFile("/proc/self/cgroup")
-	_ = filepath.WalkDir("/sys/fs/cgroup/system.slice", func(path string, d fs.DirEntry, err error) error {
+	root := "/sys/fs/cgroup"
+	if _, err := os.Stat(root + "/unified"); err == nil { // beside the hierarchies of version 1
+		root += "/unified"
+	}
+	_ = filepath.WalkDir(root+"/system.slice", func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".service") {
 			return nil // without systemd there are none
 		}
