@@ -528,6 +528,22 @@ func (l *loop) handleLinked(ev election.Linked) {
 	if ev.Up || !l.peers.Connected(peers.ID{Node: ev.Node, Boot: ev.Boot}) { // otherwise there is another connection
 		l.stepAll(ev)
 	}
+	if !ev.Up {
+		l.restoreNamesake(ev.Node)
+	}
+}
+
+// restoreNamesake follows the end of a channel. Links and addresses are kept for one run of each name, so those of a clone may
+// have displaced the original's, here and at the peers.
+func (l *loop) restoreNamesake(node string) {
+	for _, boot := range l.peers.ConnectedRuns(node) {
+		l.stepAll(election.Linked{Node: node, Boot: boot, Up: true})
+	}
+	if node == l.name {
+		for _, m := range l.firstMessages() {
+			l.peers.Broadcast(m)
+		}
+	}
 }
 
 // handleMessage passes a peer's message to the group concerned.

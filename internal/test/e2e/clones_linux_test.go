@@ -52,7 +52,7 @@ func (s *site) untilOnlyAnswers(at netip.Addr, want string) {
 	})
 }
 
-// The clone has the keys, the state directory and the name of the backup, and the highest address.
+// The clone has the keys, the state directory and the name of the backup, and the highest address. It first boots unchanged.
 func TestACloneWithItsOwnVIPIsAnotherSite(t *testing.T) {
 	e := newEstate(t)
 	active := e.untilOwnedBy("")
@@ -64,6 +64,9 @@ func TestACloneWithItsOwnVIPIsAnotherSite(t *testing.T) {
 	if out, err := exec.Command("cp", "-aT", e.dirs[backup], e.dirs["lb3"]).CombinedOutput(); err != nil {
 		t.Fatal(err, string(out))
 	}
+	e.boot("lb3", "--name", backup)
+	e.untilStatusSays(backup, "Two balancers are called "+backup)
+	e.stop("lb3")
 	e.edit("lb3", func(conf string) string { return withJoin(withNextVIP(conf), "lb3") })
 	e.boot("lb3", "--name", backup)
 	e.addApp("lb3", "web2")
@@ -71,6 +74,11 @@ func TestACloneWithItsOwnVIPIsAnotherSite(t *testing.T) {
 
 	e.untilStatusSays(active, "Another site has the same keys: "+backup+" at 192.168.42.13 (VIP 192.168.42.43)")
 	e.untilStatusSays("lb3", "(VIP 192.168.42.42)")
+	active = e.untilOwnedBy("")
+	e.untilStatusSays(active, "can take over without loss")
+	e.run(active, "no connection was lost", "handover")
+	active, backup = other(active), active
+	e.untilOwnedBy(active)
 	e.run("lb3", "in effect", "apply", "--force")
 	e.stays(active, 6*time.Second) // gossip tries the sources of adverts every 5 s
 	e.untilOnlyAnswers(vip, "web1")

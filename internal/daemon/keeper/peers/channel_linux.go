@@ -1,6 +1,7 @@
 package peers
 
 import (
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/rand"
@@ -10,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -423,12 +425,19 @@ func (c *Channel) connectedAt(peer netip.AddrPort) bool {
 func (c *Channel) Connected(to ID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, l := range c.up {
-		if l.node == to.Node && l.boot == to.Boot {
-			return true
+	return c.connTo(to) != nil
+}
+
+// ConnectedRuns returns the boot id for each established channel to a node of this name, the youngest channel last.
+func (c *Channel) ConnectedRuns(node string) (boots []uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, l := range slices.SortedFunc(maps.Values(c.up), func(a, b *peerConn) int { return cmp.Compare(a.up, b.up) }) {
+		if l.node == node {
+			boots = append(boots, l.boot)
 		}
 	}
-	return false
+	return boots
 }
 
 // handshakeResult is what a peer has proved about itself.
