@@ -332,14 +332,20 @@ func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) [
 	return slices.Concat(rejected, waiting, gone)
 }
 
-// addExpected adds to each pool how many backends it expects.
-func addExpected(s *status.Status, configured []settings.Members) {
+// expectedBackends returns how many backends each pool expects, if it says so.
+func expectedBackends(configured []settings.Members) map[string]int {
 	expected := map[string]int{}
 	for i := range configured {
 		if n := configured[i].Expected; n > 0 {
 			expected[configured[i].Name] = n
 		}
 	}
+	return expected
+}
+
+// addExpected adds to each pool how many backends it expects.
+func addExpected(s *status.Status, configured []settings.Members) {
+	expected := expectedBackends(configured)
 	for i := range s.Pools {
 		s.Pools[i].Expected = expected[s.Pools[i].Name]
 	}

@@ -143,7 +143,7 @@ func (r *reconciler) reconcile(seedsTried bool, now time.Time) {
 // retireApps ends the trouble about failed apps that have been replaced. Gossip forgets their agents, and those of
 // dismissed apps, once pools and routes have no more use for them.
 func (r *reconciler) retireApps(members []membership.Member, lists *ipc.Pools, now time.Time) {
-	v := overrides.View{Members: members, Lists: lists, Configured: r.config.Load().Pools}
+	v := overrides.View{Members: members, Lists: lists, Expected: expectedBackends(r.config.Load().Pools)}
 	if proxy := r.observed.snapshot().proxy; proxy != nil {
 		v.Checked = proxy.Pools
 	}

@@ -16,7 +16,6 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/tools/enroll"
-	"github.com/tandem-lb/tandem/membership"
 )
 
 // appEntry is an appInvitation, which is all that the machine of an app gets.
@@ -73,11 +72,8 @@ func seedsForApp(cfg *config.Config) []string {
 			vip = v.Address
 		}
 	}
-	seed := vip.String()
-	if gossip.Port() != membership.DefaultPort {
-		seed = netip.AddrPortFrom(vip, gossip.Port()).String()
-	}
-	if slices.Contains(seeds, seed) {
+	seed := netip.AddrPortFrom(vip, gossip.Port()).String()
+	if slices.Contains(seeds, seed) || slices.Contains(seeds, vip.String()) {
 		return seeds
 	}
 	return append(slices.Clone(seeds), seed)

@@ -233,7 +233,7 @@ func TestTheMachineOfAnAppGetsOnlyTheGossipKey(t *testing.T) {
 		t.Errorf("it has another key: %v", err)
 	}
 	agent, err := config.LoadAgent(second.path(agentName), config.AgentFlags{Name: "web1"})
-	if want := append(slices.Clone(cfg.Cluster.Join), cfg.VIPs[0].Address.String()); err != nil || !slices.Equal(agent.Join, want) {
+	if want := append(slices.Clone(cfg.Cluster.Join), cfg.VIPs[0].Address.String()+":7946"); err != nil || !slices.Equal(agent.Join, want) {
 		t.Errorf("it does not join %v: %+v, %v", want, agent, err)
 	}
 	first.Pool = "shop"

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
-	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/membership"
 )
@@ -18,10 +17,10 @@ import (
 
 // View is what a balancer knows of its pools at one moment.
 type View struct {
-	Members    []membership.Member // sorted by name
-	Lists      *ipc.Pools          // that follow from them, before the overrides
-	Configured []settings.Members
-	Checked    []status.Pool // as the proxy has last reported them
+	Members  []membership.Member // sorted by name
+	Lists    *ipc.Pools          // that follow from them, before the overrides
+	Expected map[string]int      // by pool, its expected_backends
+	Checked  []status.Pool       // as the proxy has last reported them
 }
 
 // EndReplaced ends the marks of apps that their pools no longer lack, and reports whether there were any. It also notes
@@ -53,7 +52,7 @@ type census struct {
 	marks    []Override       // of the apps that are still away
 	backends []string         // the others, healthy or not
 	addrs    []netip.AddrPort // of those that are announced
-	expected int              // see settings.Members
+	expected int              // 0: the pool does not say
 	up       int              // backends that count towards expected
 }
 
@@ -62,7 +61,7 @@ func (hs table) takeCensus(v View) map[string]*census {
 	all := map[string]*census{}
 	of := func(pool string) *census {
 		if all[pool] == nil {
-			all[pool] = &census{}
+			all[pool] = &census{expected: v.Expected[pool]}
 		}
 		return all[pool]
 	}
@@ -78,11 +77,6 @@ func (hs table) takeCensus(v View) map[string]*census {
 			if c := of(app.Pool); m.State.Present() && !app.Addr.IsValid() {
 				c.backends = append(c.backends, m.AppID(i))
 			}
-		}
-	}
-	for i := range v.Configured {
-		if c := all[v.Configured[i].Name]; c != nil {
-			c.expected = v.Configured[i].Expected
 		}
 	}
 	up := map[overrideKey]bool{}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
-	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/membership"
 )
@@ -26,7 +25,7 @@ type scaling struct {
 func newScaling(expected int) *scaling {
 	s := &scaling{store: NewStore(slog.New(slog.DiscardHandler)), agents: map[string]membership.Member{}}
 	s.store.Open("lb1", nil)
-	s.view.Configured = []settings.Members{{Name: "web", Expected: expected}}
+	s.view.Expected = map[string]int{"web": expected}
 	return s
 }
 
