@@ -85,7 +85,7 @@ With --docker each container of this host that has the label tandem.pool is anno
 	f.StringVar(&flags.Gossip, "gossip", "", "address:port of gossip (default all addresses, 7946 or a free port)")
 	f.StringVar(&flags.Advertise, "advertise", "", "address that the others use for this member (default: detected)")
 	f.StringVar(&flags.GossipKeyFile, "gossip-key-file", "", "file with the key that encrypts gossip")
-	f.StringVar(&flags.Keyring, "keyring", "", "file that keeps the gossip keys when they are rotated (default: none, a restart needs a newer key file)")
+	f.StringVar(&flags.Keyring, "keyring", "", "file that keeps the gossip keys when they are rotated (default: one in $STATE_DIRECTORY, if that is set)")
 	f.StringVar(&flags.Snapshot, "snapshot", "", "file that keeps the VIPs and the members for the next start (default: one in $STATE_DIRECTORY, if that is set)")
 	f.StringVar(&flags.Socket, "socket", "", "unix socket on which the app can change its weight, and drain (default none)")
 	f.StringVar(&flags.DrainTime, "drain-time", "", "how long to wait for requests under way before the app is stopped (default 20s)")

@@ -32,7 +32,7 @@ type Config struct {
 	Stdout, Stderr io.Writer    // for the output lines of the processes; default: the agent's own
 	Started        func()       // called once when nothing can keep the agent from running any more; may be nil
 	ShowStatus     func(string) // gets a line for the service manager whenever it changes; may be nil
-	StateDir       string       // has the snapshot, unless the configuration names one; empty: none
+	StateDir       string       // has the snapshot and the keyring, unless the configuration names them; empty: none
 
 	// InContainer says that the agent runs in a container itself. Then its end says nothing about the other containers, since
 	// Docker signals each of them when the host stops. So it announces them as unattended, and they do not leave.
@@ -152,6 +152,20 @@ func (cfg *Config) snapshot() string {
 	}
 	sum := sha256.Sum256([]byte(strings.Join(slices.Sorted(slices.Values(cfg.Join)), " ")))
 	return filepath.Join(cfg.StateDir, fmt.Sprintf("tandem-members-%x", sum[:4]))
+}
+
+// openKeyring returns the file of the changed gossip keys, or nil. The agent can do without the default one, and 'tandem keys
+// list' then shows that.
+func (cfg *Config) openKeyring() (*os.File, error) {
+	const flags, mode = os.O_RDWR | os.O_CREATE, 0o600
+	switch {
+	case cfg.Keyring != "":
+		return os.OpenFile(cfg.Keyring, flags, mode)
+	case cfg.StateDir == "" || len(cfg.Keys) == 0:
+		return nil, nil
+	}
+	f, _ := os.OpenFile(filepath.Join(cfg.StateDir, "tandem-keyring-"+cfg.Name), flags, mode)
+	return f, nil
 }
 
 // gossipLog returns the log for gossip. The agent of a container leaves out messages that its parent agent logs as

@@ -50,10 +50,10 @@ func Run(ctx context.Context, cfg Config, signals <-chan os.Signal) (exitCode in
 	a.cfg.Log = cfg.Log
 	mc := cfg.membership()
 	mc.Answer = a.handleRequest
-	if cfg.Keyring != "" {
-		if mc.RingFile, err = os.OpenFile(cfg.Keyring, os.O_RDWR|os.O_CREATE, 0o600); err != nil {
-			return 1, fmt.Errorf("agent: the file of the gossip keys: %w", err)
-		}
+	if mc.RingFile, err = cfg.openKeyring(); err != nil {
+		return 1, fmt.Errorf("agent: the file of the gossip keys: %w", err)
+	}
+	if mc.RingFile != nil {
 		defer mc.RingFile.Close()
 	}
 	var listener net.Listener
