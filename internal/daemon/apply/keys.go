@@ -57,14 +57,6 @@ func (s store) withKeys(sum string, k keyFiles) (string, error) {
 
 func fingerprintsIn(file []byte) []string { return membership.Fingerprints(config.KeysIn(file)) }
 
-// newerGossipFile chooses between two gossip key files. It prefers the first one, unless only the other fits the keys in use.
-func newerGossipFile(keys status.GossipKeys, first, other []byte) []byte {
-	if !keys.Fits(fingerprintsIn(first)) && keys.Fits(fingerprintsIn(other)) {
-		return other
-	}
-	return first
-}
-
 // followGossip returns the gossip key file for a balancer that catches up with a peer, which uses the keys peerUses. If the
 // balancer has missed a step of 'tandem keys', it must restart, since only a start takes the keys from the file.
 func followGossip(own status.GossipKeys, ownFile, peerFile []byte, peerUses []string) (file []byte, restart bool, err error) {

@@ -14,7 +14,9 @@ func (p *process) WithKeys(bundle []byte, balancerKey bool) ([]byte, string, err
 	now := p.effect.Load()
 	files := now.keyFiles
 	inUse, _ := p.gossipKeys() // without them, the file in effect stays
-	files.gossip = newerGossipFile(inUse, files.gossip, config.KeyFileOnDisk(p.path, now.keyNames.Gossip))
+	if onDisk := config.KeyFileOnDisk(p.path, now.keyNames.Gossip); inUse.Fits(fingerprintsIn(onDisk)) {
+		files.gossip = onDisk // it may also have lost the line of a retired balancer key
+	}
 	if !balancerKey {
 		files.balancer = nil
 	}
