@@ -53,6 +53,8 @@ type Member struct {
 	Self  bool      // it is this node
 
 	Started time.Time // when its present run began, by its own clock; another value means that it has restarted
+
+	Namesake netip.AddrPort // in [Cluster.Members]: where a second live member of this name gossips; zero: there is none
 }
 
 // AppID returns the name of the announced app at index i of Meta.Apps, which no other app has: the member's name, and,

@@ -293,7 +293,11 @@ func (t *table) duplicated(name string, answered map[string]bool, now time.Time)
 func (t *table) members() []Member {
 	all := make([]Member, 0, len(t.entries))
 	for _, e := range t.entries {
-		all = append(all, e.shown)
+		m := e.shown
+		if other := t.incarnations[e.conflict]; other != nil && other != e.current && other.present() {
+			m.Namesake = other.addr
+		}
+		all = append(all, m)
 	}
 	slices.SortFunc(all, func(a, b Member) int { return cmp.Compare(a.Name, b.Name) })
 	return all

@@ -129,7 +129,7 @@ func (f *finder) duplicateNames(name string) bool {
 		}
 		for _, p := range g.Peers {
 			if p.Node == v.Node && p.HeardAgo < time.Second {
-				f.add("same-name", true, "give each host a name of its own, or each balancer by --name, and restart it",
+				f.add("same-name", true, "give each host a name of its own, or each balancer by --name, and restart it"+ifCopy,
 					"Two balancers are called %s, one of them at %v: gossip, commands and this status know only one.", v.Node, p.Addr)
 				return true
 			}

@@ -30,6 +30,26 @@ func (f *finder) otherSites() {
 		"Another site has the same keys: %s. The two are kept apart, but whoever has one of them can command the other.", names(all))
 }
 
+const ifCopy = "; if one is a clone that is meant for another site, stop it instead (docs/machines.md)"
+
+// clonedAgents reports agents that share a name.
+func (f *finder) clonedAgents() {
+	own, _ := f.c.Find(f.c.Node)
+	if own.Status == nil {
+		return
+	}
+	var all []string
+	for _, m := range own.Status.Members {
+		if m.Role == "agent" && m.Namesake.IsValid() {
+			all = append(all, fmt.Sprintf("%s (at %v and %v)", m.Name, m.Addr.Addr(), m.Namesake.Addr()))
+		}
+	}
+	if len(all) > 0 {
+		f.add("same-agent-name", true, "give each host or agent a name of its own, and restart the agent"+ifCopy,
+			"Two agents are called %s: only the first gets requests, and the second takes its place when that restarts.", names(all))
+	}
+}
+
 // electorate returns the cluster without the balancers whose group of that name has none of the answering balancer's VIPs.
 // Those hold an election of their own.
 func electorate(c status.Cluster, group string) status.Cluster {

@@ -39,6 +39,7 @@ const (
 func Of(c status.Cluster) []Trouble {
 	f := &finder{c: c, all: []Trouble{}}
 	f.otherSites()
+	f.clonedAgents()
 	for _, name := range groupsOf(c) {
 		if !f.duplicateNames(name) {
 			f.election(name)

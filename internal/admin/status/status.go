@@ -180,6 +180,8 @@ type Member struct {
 
 	Tags    map[string]string `json:"tags,omitempty"`    // as announced by the member
 	Version string            `json:"version,omitempty"` // that it runs, or ran last
+
+	Namesake netip.AddrPort `json:"namesake,omitzero"` // where a second live member of this name gossips
 }
 
 // App is one app of an agent, as the agent announces it.

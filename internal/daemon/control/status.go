@@ -142,7 +142,7 @@ func countDraining(s *status.Status, proxies []*ipc.ProxyState) {
 func member(m membership.Member) status.Member {
 	out := status.Member{
 		Name: m.Name, Role: m.Meta.Role.String(), State: m.State.String(),
-		Addr: netip.AddrPortFrom(m.Addr, m.Port), Since: m.Since, Tags: m.Meta.Tags, Version: m.Meta.Version,
+		Addr: netip.AddrPortFrom(m.Addr, m.Port), Since: m.Since, Tags: m.Meta.Tags, Version: m.Meta.Version, Namesake: m.Namesake,
 	}
 	for _, a := range m.Meta.Apps {
 		out.Apps = append(out.Apps, status.App(a))

@@ -88,6 +88,20 @@ func TestACloneWithItsOwnVIPIsAnotherSite(t *testing.T) {
 	e.untilOnlyAnswers(nextVIP, "web2")
 }
 
+func TestTheCloneOfAnAppIsReported(t *testing.T) {
+	s := newSite(t)
+	s.startLB("lb1")
+	s.startApp("web1")
+	s.untilServedBy("web1")
+	s.start("web2", "agent", "--name", "web1-3000", "--pool", "web", "--port", "3000", "--join", vip.String())
+	s.untilStatusSays("lb1", "Two agents are called web1-3000 (at 192.168.42.21 and 192.168.42.22)")
+	s.power("web2", false)
+	s.until("the trouble ends with the clone", func() (bool, string) {
+		out, err := s.tandem("lb1", "status")
+		return err == nil && !strings.Contains(out, "Two agents"), out
+	})
+}
+
 func TestABalancerWithAnotherVIPHoldsAnElectionOfItsOwn(t *testing.T) {
 	p, active := besideAThird(t, "192.168.42.44")
 	p.refused("lb3", "may be two sites", "apply")

@@ -154,6 +154,8 @@ func (e estate) replaceGossipKey(lbs, apps []string) {
 	path, secret := e.newKey(lbs[0], "new.key")
 	next := fingerprint.FindString(strings.ReplaceAll(e.run(lbs[0], "", "keys", "add", path), old, ""))
 	e.run(lbs[0], "", "keys", "use", next)
+	e.restartAgent(apps[0], apps) // with the old key in its file
+	e.refused(lbs[0], "would get the old one", "init", "--dir", ownEtc, "--invite", "--app-port", "3000", "--wait", "1s")
 	for _, host := range append(lbs, apps...) {
 		e.write(host, "gossip.key", secretLine.ReplaceAllLiteralString(e.read(host, "gossip.key"), secret))
 	}
@@ -185,6 +187,22 @@ func (e estate) restartAgent(host string, apps []string) {
 	e.stop(host)
 	e.startAgent(host)
 	e.untilServedBy(apps...)
+}
+
+func TestARollbackBringsNoRetiredPublicLineBack(t *testing.T) {
+	e := newEstate(t)
+	present := e.read("lb1", "gossip.key")
+	retired, _ := e.newKey("lb1", "retired.key")
+	e.write("lb1", "gossip.key", present+e.run("lb1", "balancer", "keygen", "--public", retired))
+	e.untilClean("lb1")
+	e.apply("lb1", func(conf string) string { return conf + plainWeb(81) })
+	e.write("lb1", "gossip.key", present)
+	e.run("lb1", "is in effect", "rollback")
+	for _, lb := range balancers {
+		if e.read(lb, "gossip.key") != present {
+			t.Errorf("%s has the retired line again", lb)
+		}
+	}
 }
 
 func TestEveryPartOfASiteIsReplacedUnderLoad(t *testing.T) {
