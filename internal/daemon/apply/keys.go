@@ -57,6 +57,12 @@ func (s store) withKeys(sum string, k keyFiles) (string, error) {
 
 func fingerprintsIn(file []byte) []string { return membership.Fingerprints(config.KeysIn(file)) }
 
+// IsOldGossipFile reports whether a balancer has loaded a file with these keys, and has gone on to others since.
+func IsOldGossipFile(keys status.GossipKeys, inFile [][]byte) bool {
+	file := membership.Fingerprints(inFile)
+	return len(keys.InUse) > 0 && slices.Equal(keys.InFile, file) && !keys.Fits(file)
+}
+
 // followGossip returns the gossip key file for a balancer that catches up with a peer, which uses the keys peerUses. If the
 // balancer has missed a step of 'tandem keys', it must restart, since only a start takes the keys from the file.
 func followGossip(own status.GossipKeys, ownFile, peerFile []byte, peerUses []string) (file []byte, restart bool, err error) {

@@ -65,13 +65,13 @@ func (s *site) start(name string, station *viptest.Station) *balancer {
 	l := &loop{node: node{name: name, interval: cfg.Cluster.AdvertInterval, since: time.Now(), log: log}, reloads: reload.New(new(reload.Loaded), nil, reload.Host{})}
 	l.emit = func(ev event) { b.after(0, func() { b.handle(ev) }) }
 	l.goBackground = func(f func(context.Context)) { go f(ctx) }
-	l.goWithTimeout = l.goBackground
+	l.goWithTimeout, l.peers = l.goBackground, idlePeers(s.t)
 	l.supervisor = b.startProxy(&cfg)
 
 	gc := groupConfigs(&cfg)[0]
 	g := &group{
 		name: gc.name, vips: gc.vip.Addrs, addr: station.Interface().Addr.Addr(), log: log, bound: actionTimeout,
-		node: &l.node, peers: idlePeers(s.t), proxies: l.supervisor.Proxies, step: b.step, work: make(chan func(context.Context) event, workQueue),
+		node: &l.node, peers: l.peers, proxies: l.supervisor.Proxies, step: b.step, work: make(chan func(context.Context) event, workQueue),
 	}
 	g.iface.set(station.Interface())
 	g.readiness.peers = make(map[peers.ID]peers.Readiness)

@@ -99,7 +99,7 @@ func remedyOf(do string) func(*world) {
 		return func(w *world) { w.balancer(words[4]).facts.Maintenance = false }
 	case strings.HasPrefix(do, "tandem ready "):
 		return func(w *world) { named(w, func(a *app) { a.drained = false }) }
-	case strings.Contains(do, "tandem dismiss "):
+	case strings.Contains(do, "tandem dismiss web/"):
 		return func(w *world) { named(w, func(a *app) { a.dismissed = true }) }
 	case strings.HasPrefix(do, "start the voter "):
 		return func(w *world) {

@@ -19,10 +19,10 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/daemon/apply"
 	"github.com/tandem-lb/tandem/internal/tools/display"
 	"github.com/tandem-lb/tandem/internal/tools/doctor"
 	"github.com/tandem-lb/tandem/internal/tools/enroll"
-	"github.com/tandem-lb/tandem/membership"
 )
 
 // sparePort is for an invitation beside a running balancer. The firewall rules of docs/install.md open it.
@@ -55,8 +55,7 @@ func (s *Setup) Invite(ctx context.Context) error {
 // gossipKeyInUse refuses to hand out a key file that the running balancer has left behind.
 func gossipKeyInUse(ctx context.Context, cfg *config.Config) error {
 	st, err := api.NewClient(cfg.Control.Socket).Status(ctx)
-	keys, file := st.Gossip.Keys, membership.Fingerprints(cfg.Cluster.GossipKeys)
-	if err == nil && len(file) > 0 && slices.Equal(keys.InFile, file) && !keys.Fits(file) {
+	if keys := st.Gossip.Keys; err == nil && apply.IsOldGossipFile(keys, cfg.Cluster.GossipKeys) {
 		return fmt.Errorf("the gossip key is being replaced, and the new machine would get the old one; first put the key %s into %s", keys.InUse[0], gossipName)
 	}
 	return nil
