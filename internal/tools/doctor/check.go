@@ -13,7 +13,7 @@ import (
 
 // checks lists all checks by subject.
 var checks = []func(Facts) []Finding{
-	capabilities, interfaces, owners, clonedHosts, vrrp, ports, peers, paths, running, configurations, clock, kernel, features, bareChecks, limits, managers,
+	capabilities, interfaces, owners, clonedHosts, vrrp, ports, peers, paths, running, configurations, clock, kernel, features, bareChecks, limits, managers, savedTables,
 }
 
 // The capabilities that a keeper needs, by number (capabilities(7)).

@@ -185,6 +185,7 @@ var faults = []struct {
 	}, "has expired"},
 	{"would-not-start", Error, served, func(f *Facts) { f.peer().Status.Config.File = &status.File{State: status.FileBroken} }, "lb2 would not start"},
 	{"no-io-uring", Note, healthy, func(f *Facts) { f.NoRing = "a seccomp profile" }, "a seccomp profile refuses"},
+	{"tables-saved", Warning, healthy, func(f *Facts) { f.SavedRulesets = []string{"/etc/nftables.conf"} }, "/etc/nftables.conf"},
 	{"few-files", Warning, healthy, func(f *Facts) { f.OpenFiles = 1024 }, "1024"},
 	{"cpu-quota", Warning, served, func(f *Facts) { f.CPUs, f.Throttled = 0.5, 12 }, "12 periods"},
 	{"network-manager", Note, healthy, func(f *Facts) { f.Managers = []string{"NetworkManager"} }, "nmcli"},

@@ -38,7 +38,7 @@ func Collect(ctx context.Context, w Wanted, r *Running, listen time.Duration) Fa
 	f.Interfaces, f.Ruled = interfacesHere(&f), ruledHere()
 	f.Caps = capsHere()
 	f.Listeners = listenersHere()
-	f.Managers = managersHere()
+	f.Managers, f.SavedRulesets = managersHere(), savedRulesets("/etc")
 	f.NFTables, f.Kernel, f.Synced = speaksNFTables(), kernelHere(), clockSynced()
 	if f.NFTables {
 		var err error

@@ -44,6 +44,8 @@ type Facts struct {
 	NoRing     string    // what refuses io_uring to the proxy; empty: nothing
 	Managers   []string
 	Unknown    []string // what could not be examined, and why
+
+	SavedRulesets []string // files of the firewall that have tables of Tandem
 }
 
 // Wanted is what the configuration needs from the machine.
