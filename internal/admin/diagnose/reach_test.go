@@ -23,7 +23,9 @@ func TestTheAdviceFollowsTheProbes(t *testing.T) {
 	}
 	says(t, advice(probed(open, open)), "lb2 can take over", "!not tested")
 	says(t, advice(probed(open, status.Reach{Untested: 1, WhyUntested: "no"})), "if clients can reach lb2, which is not tested")
-	says(t, advice(probed(status.Reach{Closed: 1}, status.Reach{Closed: 1})), "!port-blocked")
+	closed := probed(status.Reach{Closed: 1}, status.Reach{Closed: 1})
+	says(t, advice(closed), "!port-blocked")
+	says(t, Reboot(closed, closed.Nodes[1]).Why, "!serves all clients", "closed to the probes")
 	says(t, advice(probed(open, status.Reach{Blocked: 1, Drops: drops("lb1", "nat")})), "port-blocked", "ct status dnat accept", "Safe:no")
 
 	suspect := probed(open, status.Reach{Suspect: 1, Drops: drops("lb1", "proxy")})

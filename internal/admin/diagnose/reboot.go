@@ -326,6 +326,9 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 			break
 		}
 	}
+	if r := reachOf(c, group, active); r.Closed > 0 && r.Open == 0 {
+		return yes("%s holds the VIP without it, though all its ports are closed to the probes. %s", active, meanwhile)
+	}
 	return yes("%s serves all clients without it. %s", active, meanwhile)
 }
 
