@@ -19,6 +19,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/sys/alarm"
+	"github.com/tandem-lb/tandem/internal/sys/connlimit"
 )
 
 // Max limits the peers that this node remembers, and the addresses that adverts go to.
@@ -76,9 +77,10 @@ type Peers struct {
 	groups []election.GroupAdvert // content of the adverts
 	seeds  []netip.AddrPort       // first addresses for adverts
 
-	join      []string
-	groupVIPs map[string][]netip.Addr
-	roster    roster
+	join          []string
+	groupVIPs     map[string][]netip.Addr
+	roster        roster
+	introductions connlimit.Rate
 
 	Boots      map[string]uint64 // the present run of each node, from its last advert; read only
 	HeardAt    time.Time         // when the last advert arrived
@@ -95,7 +97,7 @@ type Peers struct {
 func Open(cfg Config, loop Loop, log *slog.Logger) (_ *Peers, err error) {
 	p := &Peers{
 		addr: cfg.Addr, vips: cfg.VIPs, seeds: seedAdverts(cfg.Join, cfg.Port, cfg.Addr),
-		join: cfg.Join, groupVIPs: cfg.Groups, roster: roster{},
+		join: cfg.Join, groupVIPs: cfg.Groups, roster: roster{}, introductions: connlimit.Rate{PerSecond: introductionsPerSecond},
 		Boots: make(map[string]uint64), learned: make(map[netip.AddrPort]contact),
 	}
 	if p.trust, err = newTrust(cfg.Node, cfg.Boot, cfg.Keys); err != nil {

@@ -14,6 +14,9 @@ import (
 // A key does not make a peer, since a cloned machine has it, too. So a keeper introduces itself to each new run that it
 // hears, ahead of its part of the exchange for a session. It drops all further datagrams of a run of another site.
 
+// introductionsPerSecond limits those that this node sends. Without keys, any host can invent runs.
+const introductionsPerSecond = 500
+
 // screen takes introductions, votes, and the datagrams of other sites. It returns false for any other datagram.
 func (p *Peers) screen(b []byte, from netip.AddrPort) bool {
 	if isIntroduction(b) {
@@ -37,6 +40,9 @@ func (p *Peers) meet(boot uint64, from netip.AddrPort, now time.Time) {
 }
 
 func (p *Peers) introduce(to netip.AddrPort, asks bool, now time.Time) {
+	if !p.introductions.Allow(now) {
+		return
+	}
 	in := introduction{ID: ID{p.node, p.boot}, asks: asks, addr: p.addr, site: p.site(now)}
 	if len(p.vips) > 0 {
 		in.vip = p.vips[0]
