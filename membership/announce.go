@@ -25,8 +25,8 @@ var ErrNotTold = errors.New("membership: not told directly")
 // the other. ErrMetaTooLarge, and errors about the content of Meta, mean that nothing was announced. ErrNotTold names
 // the balancers that will learn it only by gossip.
 func (c *Cluster) SetMeta(ctx context.Context, meta Meta) error {
-	c.announcing.Lock()
-	defer c.announcing.Unlock()
+	c.announcing <- struct{}{}
+	defer func() { <-c.announcing }()
 	if c.hasLeft {
 		return ErrClosed
 	}
@@ -139,8 +139,8 @@ func (c *Cluster) nodeOf(name string) (*memberlist.Node, error) {
 // ends. Balancers that do not answer can add 3 s; the error names them. Afterwards the Cluster can only be closed. To
 // come back, Open another one; that is possible at once.
 func (c *Cluster) Leave(ctx context.Context) error {
-	c.announcing.Lock()
-	defer c.announcing.Unlock()
+	c.announcing <- struct{}{}
+	defer func() { <-c.announcing }()
 	if c.hasLeft {
 		return nil
 	}

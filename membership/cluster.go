@@ -97,7 +97,9 @@ type Cluster struct {
 	relayServer   *relayServer   // what this node carries for others
 	probeServer   *relayServer   // the probes that it makes for others, within bounds of their own
 
-	announcing   sync.Mutex // held by SetMeta and Leave; protects said, gossiped and hasLeft
+	// announcing is the lock of the three fields below. Its holder waits for timers, which stand still in fake time while
+	// another goroutine waits for a mutex.
+	announcing   chan struct{}
 	ownStatement announcement
 	gossiped     chan struct{} // closed when memberlist has taken over what was said last; nil: nothing was
 	hasLeft      bool
@@ -124,7 +126,7 @@ func Open(cfg Config) (*Cluster, error) {
 		inbox: make(chan Message, maxMessages), messages: make(chan Message), events: make(chan Event),
 		wakeup: make(chan struct{}, 1), conflictSignal: make(chan struct{}, 1), tried: make(chan struct{}), reseed: make(chan []seed, 1),
 		suspectSignal: make(chan struct{}, 1), changeSignal: make(chan struct{}, 1), siteSignal: make(chan struct{}, 1),
-		done: make(chan struct{}), left: make(chan struct{}), queue: newEventQueue(),
+		announcing: make(chan struct{}, 1), done: make(chan struct{}), left: make(chan struct{}), queue: newEventQueue(),
 		relayRequests: newRelayRequests(), relayServer: newRelayServer(), commands: newCommands(), challenges: newChallenges(), attempts: newAttempts(),
 		userInbox: make(chan UserEvent, maxUserEvents), userEvents: make(chan UserEvent),
 		probeServer: newRelayServer(), verifying: map[string]*verification{},

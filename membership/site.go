@@ -79,8 +79,8 @@ func (c *Cluster) keepSite(ctx context.Context) {
 }
 
 func (c *Cluster) announceSite(ctx context.Context) {
-	c.announcing.Lock()
-	defer c.announcing.Unlock()
+	c.announcing <- struct{}{}
+	defer func() { <-c.announcing }()
 	next := c.ownStatement
 	next.site, next.seq = c.ownSite(c.addr.Addr()), next.seq+1
 	if c.hasLeft || next.site.Equal(c.ownStatement.site) {
