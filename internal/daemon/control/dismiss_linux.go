@@ -80,12 +80,14 @@ func (p *Process) handleDismiss(_ membership.Member, name []byte) ([]byte, error
 func (p *Process) forgetBalancer(name string) (known bool, err error) {
 	own, others := p.status(), p.otherBalancers()
 	i := slices.IndexFunc(others, func(m membership.Member) bool { return m.Name == name })
+	// Gossip may fail where adverts still arrive. After a goodbye, the keeper's report of them is only late.
+	left := i >= 0 && others[i].State == membership.StateLeft
 	heard := slices.ContainsFunc(own.Groups, func(g status.Group) bool {
-		advert, fresh := diagnose.Alone(&own).Advert(g.Name, name)
-		return fresh && advert.Priority > 0 // the last advert of one that has stopped has none
+		_, fresh := diagnose.Alone(&own).Advert(g.Name, name)
+		return fresh
 	})
 	switch {
-	case name == own.Node || heard || i >= 0 && others[i].State.Present():
+	case name == own.Node || heard && !left || i >= 0 && others[i].State.Present():
 		return false, &api.Error{Message: "the balancer " + name + " still runs", Remedy: "stop Tandem there first, and keep it from starting again"}
 	case i < 0:
 		return false, nil
