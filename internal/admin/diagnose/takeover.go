@@ -341,14 +341,18 @@ func Handovers(c status.Cluster, v status.NodeView, g status.Group) (all []statu
 // all groups, and an empty target any balancer.
 func HandoverRemedy(c status.Cluster, group, to string) string {
 	for _, name := range groupsOf(c) {
-		active := activeIn(c, name)
+		active := activeIn(electorate(c, name), name)
 		if group != "" && group != name || len(active) != 1 {
 			continue
 		}
 		from, _ := c.Find(active[0])
 		var remedies []string
 		for _, node := range othersIn(c, name, from.Node) {
-			if to == "" || to == node {
+			switch v, _ := c.Find(node); {
+			case to != "" && to != node:
+			case disjoint(from.Group(name), v.Group(name)): // the election does not know it, so the refusal cannot say this
+				remedies = append(remedies, node+" "+status.NoVIP(from.Group(name).VIPs[0], name)+", so give both the same VIP")
+			default:
 				remedies = append(remedies, obstacleOf(c, name, node).do)
 			}
 		}

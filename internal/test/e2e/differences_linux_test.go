@@ -246,9 +246,11 @@ func TestATypoInOneBalancersVIPIsTrouble(t *testing.T) {
 			for _, lb := range balancers {
 				h.untilTold(lb, "status", "trouble: "+lacks, "lb1 has no VIP 192.168.42.24")
 			}
-			if keyed { // without a key they ignore each other
-				h.refusesFor(lacks, "lb1", "handover")
-			}
+			h.until("a handover is refused with the reason", func() (bool, string) {
+				out, err := h.tandem("lb1", "handover")
+				return err != nil && strings.Contains(err.Error(), lacks), fmt.Sprint(out, err)
+			})
+			h.untilOwnedBy("lb1")
 		})
 	}
 }
