@@ -29,8 +29,8 @@ func newScaling(expected int) *scaling {
 	return s
 }
 
-// look does what control does each second.
-func (s *scaling) look() {
+// reconcile does what control does each second.
+func (s *scaling) reconcile() {
 	var members []membership.Member
 	list, checked := ipc.PoolBackends{Name: "web"}, status.Pool{Name: "web"}
 	for _, name := range slices.Sorted(maps.Keys(s.agents)) {
@@ -54,7 +54,7 @@ func (s *scaling) play(t *testing.T, steps string) {
 		switch {
 		case step == "wait":
 			for range 200 {
-				s.look()
+				s.reconcile()
 			}
 		case step == "restart":
 			stored, err := decodeOverrides(encodeOverrides(s.store.all.list()))
@@ -74,7 +74,7 @@ func (s *scaling) play(t *testing.T, steps string) {
 				s.agents[name] = membership.Member{Name: name, State: states[step[0]], Since: time.Now(), Meta: membership.Meta{Role: membership.RoleAgent, Apps: []membership.App{app}}}
 			}
 		}
-		s.look()
+		s.reconcile()
 	}
 }
 

@@ -32,8 +32,8 @@ type advertSocket struct {
 	trust  *trust
 	answer func(node string, nonce uint64) []byte // answers a question about this node's state; set before the loop starts
 
-	other func(b []byte, from netip.AddrPort) bool              // takes the datagrams that are not for the election; may be nil
-	met   func(boot uint64, from netip.AddrPort, now time.Time) // is told of each authentic one before the reply; may be nil
+	other       func(b []byte, from netip.AddrPort) bool              // takes the datagrams that are not for the election; may be nil
+	onAuthentic func(boot uint64, from netip.AddrPort, now time.Time) // is told of each authentic one before the reply; may be nil
 
 	in receiver // for receive
 
@@ -158,8 +158,8 @@ func (s *advertSocket) accept(b []byte, from netip.AddrPort) arrival {
 	}
 	now := time.Now()
 	r, err := s.trust.open(b, from.Addr(), now)
-	if err == nil && s.met != nil {
-		s.met(election.BootOf(b), from, now)
+	if err == nil && s.onAuthentic != nil {
+		s.onAuthentic(election.BootOf(b), from, now)
 	}
 	if r.reply != nil {
 		s.write(r.reply, from)

@@ -110,7 +110,7 @@ func Open(cfg Config, loop Loop, log *slog.Logger) (_ *Peers, err error) {
 		return nil, errors.Join(err, p.socket.file.Close())
 	}
 	p.sender = newSender(p.socket, cfg.Interval, cfg.Serving, log)
-	p.socket.answer, p.socket.other, p.socket.met = p.sender.answer, p.screen, p.meet
+	p.socket.answer, p.socket.other, p.socket.onAuthentic = p.sender.answer, p.screen, p.trackSender
 	return p, nil
 }
 

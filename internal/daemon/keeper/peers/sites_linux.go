@@ -25,15 +25,15 @@ func (p *Peers) screen(b []byte, from netip.AddrPort) bool {
 	}
 	if boot := election.BootOf(b); p.roster[boot] != nil && p.roster[boot].foreign {
 		p.socket.refuse(errForeign)
-		p.meet(boot, from, time.Now())
+		p.trackSender(boot, from, time.Now())
 		return true
 	}
 	return p.votes != nil && p.takeVote(b, from)
 }
 
-// meet notes a datagram of a run, and asks for its introduction if that is due. From another port the datagram has come
+// trackSender notes a datagram of a run, and asks for its introduction if that is due. From another port the datagram has come
 // through a relay or a socket for questions, which expects only the answer.
-func (p *Peers) meet(boot uint64, from netip.AddrPort, now time.Time) {
+func (p *Peers) trackSender(boot uint64, from netip.AddrPort, now time.Time) {
 	if r := p.roster.heard(boot, now); from.Port() == p.port && r.ask(now) {
 		p.introduce(from, true, now)
 	}
