@@ -248,7 +248,10 @@ func TestATypoInOneBalancersVIPIsTrouble(t *testing.T) {
 			}
 			h.until("a handover is refused with the reason", func() (bool, string) {
 				out, err := h.tandem("lb1", "handover")
-				return err != nil && strings.Contains(err.Error(), lacks), fmt.Sprint(out, err)
+				if err == nil {
+					t.Fatalf("the handover has succeeded: %s", out)
+				}
+				return strings.Contains(err.Error(), lacks), fmt.Sprint(out, err)
 			})
 			h.untilOwnedBy("lb1")
 		})
