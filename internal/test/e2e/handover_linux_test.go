@@ -582,6 +582,7 @@ func TestAHandoverAfterANetworkFailureLosesNothing(t *testing.T) {
 		time.Sleep(14 * time.Second) // TCP would try again only 10 seconds later
 		s.must(s.hosts[active].HealLink(s.hosts[other(active)]))
 		s.untilLinked(active)
+		s.untilPrints(active, "the status promises it", other(active)+" can take over without loss", "status", "--cluster")
 		s.move(active)
 	})
 }

@@ -315,6 +315,10 @@ func (s *site) prepareWalkthrough() {
 	if out, err := s.tandem("lb1", "drain", "web2-3000"); err != nil || !strings.Contains(out, "lb2 did the same") {
 		t.Fatal(out, err)
 	}
+	s.until("lb1 has stored the result", func() (bool, string) { // a power cut loses the timeline's last second
+		stored, err := os.ReadFile(filepath.Join(state["lb1"], "timeline.0"))
+		return strings.Contains(string(stored), "lb2 did the same"), fmt.Sprint(string(stored), err)
+	})
 	s.power("lb1", false)
 	s.untilOwnedBy("lb2")
 	s.untilPrints("lb2", "gossip has found out", "lb1: failed", "timeline", "--kind", "member", "--node", "lb2")
