@@ -1,7 +1,6 @@
 package election
 
 import (
-	"slices"
 	"time"
 )
 
@@ -182,8 +181,8 @@ func (m *Machine) lose(p *peer) {
 		phase: outDraining, handoverPlan: handoverPlan{why: why.Why, then: then}, node: p.Node, boot: p.Boot, nonce: m.cfg.Boot,
 		epoch: m.claim, since: m.now, by: m.now.Add(m.cfg.DrainDeadline), left: -1,
 	}
-	m.backup.lost = Reason{Why: WhyActiveSilent, Node: p.Node}
-	m.backup.floor, m.backup.yieldedAt = m.now, time.Time{}
+	m.vacancy.reason = Reason{Why: WhyActiveSilent, Node: p.Node}
+	m.timer.heardHolder(m.now)
 	m.do(Drain{For: m.cfg.DrainDeadline + leaseBeyondDrain})
 	m.do(DrainProxy{For: m.cfg.DrainDeadline})
 	m.send()
@@ -236,47 +235,4 @@ func (m *Machine) healed(ev Prepared) {
 		m.forgetTable()
 	}
 	m.announce()
-}
-
-// Two actives that do not get each other's adverts would both keep the VIP, because only a node that misses an active
-// asks. So an active asks all balancers now and then, also by other ways than the adverts (E8, epochs). A starting
-// node does the same before its silence counts. It then learns of an active that it cannot hear directly, and agrees
-// on a session with it (E2, trust), before it could claim (E11, cold start).
-
-// pollInterval returns how often a node asks. That is seldom enough not to burden the members that relay.
-func pollInterval(interval time.Duration) time.Duration { return max(10*interval, minPollInterval) }
-
-const minPollInterval = 100 * time.Millisecond
-
-// inTouch reports whether the adverts of all known balancers arrive and none of them has the VIP. Another active is
-// then unlikely.
-func (m *Machine) inTouch() bool {
-	apart := func(p *peer) bool { return p.holds() || m.now.Sub(p.advertAt) > p.asked }
-	return len(m.peers) > 0 && !slices.ContainsFunc(m.peers, apart) && !slices.ContainsFunc(m.backup.known, m.notHeard)
-}
-
-// pollAt returns when this node next asks all balancers which of them has the VIP, or zero for never.
-func (m *Machine) pollAt() time.Time {
-	switch {
-	case m.state == Active && m.active.verifyBy.IsZero(), m.state == Backup && !m.backup.settled:
-		every := pollInterval(m.cfg.AdvertInterval)
-		if m.inTouch() {
-			every = max(every, pingInterval)
-		}
-		return later(m.since, m.queries.polledAt.Add(every))
-	}
-	return time.Time{}
-}
-
-// pollPeers asks all balancers. An active cannot do so on the segment, where its question would come back to itself.
-func (m *Machine) pollPeers() {
-	if !m.due(m.pollAt()) {
-		return
-	}
-	m.queries.polledAt = m.now
-	via := AllPaths
-	if m.state == Active {
-		via &^= PathWire
-	}
-	m.question(nil, Query{Via: via})
 }

@@ -13,7 +13,7 @@ func (m *Machine) bar(by string) {
 	why := Reason{Why: WhyBarred, Detail: by}
 	switch {
 	case by == "" && was != "":
-		m.backup.lost = Reason{Why: WhyUnbarred, Detail: was}
+		m.vacancy.reason = Reason{Why: WhyUnbarred, Detail: was}
 	case by == "":
 	case m.state == Active, m.kept != 0 && m.state != Draining && m.pending != releasing:
 		m.becomeDraining(why, Backup)

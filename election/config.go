@@ -209,6 +209,11 @@ func longestJitter(interval time.Duration) time.Duration { return max(time.Secon
 // (E4, silence).
 func questionsAfter(patience time.Duration) time.Duration { return patience * 3 / 8 }
 
+// askingTime returns for how much of the active-down interval a backup asks.
+func askingTime(interval time.Duration) time.Duration {
+	return activeDown(interval) - questionsAfter(activeDown(interval))
+}
+
 // overslept returns the delay from which on a node must assume that it slept itself, so that what it did not hear
 // proves nothing. A machine that is only busy does not wake up so late.
 func overslept(interval time.Duration) time.Duration {

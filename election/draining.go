@@ -136,7 +136,7 @@ func (m *Machine) paused(d time.Duration) {
 		if m.pending != noRequest {
 			m.withdraw(Reason{Why: WhyPaused, Detail: d.String()})
 		}
-		m.backup.floor, m.backup.yieldedAt = later(m.backup.floor, m.now.Add(m.listenAfterPause(d))), time.Time{}
+		m.timer.paused(m.now, d)
 	case m.state == Active:
 		if m.outgoing.phase == outOffered {
 			m.offerFailed(m.cfg.Node+" was paused", MsgRefuse)
@@ -145,19 +145,6 @@ func (m *Machine) paused(d time.Duration) {
 			m.verify(d)
 		}
 	}
-}
-
-// listenAfterPause returns how long a backup must listen before it may claim. One that has heard no active through a second
-// of short pauses may never be awake for an active-down interval, so it waits only for the next advert.
-func (m *Machine) listenAfterPause(d time.Duration) time.Duration {
-	limit := longestJitter(m.cfg.AdvertInterval)
-	if m.backup.discardedAt.IsZero() || d >= limit {
-		m.backup.discardedAt = m.now
-	}
-	if m.now.Sub(m.backup.discardedAt) >= limit {
-		return m.cfg.AdvertInterval
-	}
-	return activeDown(m.cfg.AdvertInterval)
 }
 
 // verify fences an active that was paused for d, and asks all nodes that may have replaced it. It waits for the nodes
@@ -244,7 +231,7 @@ func (m *Machine) isolate() {
 			m.withdraw(why)
 		}
 	case !yes && m.standsBy():
-		m.backup.floor = later(m.backup.floor, m.now.Add(activeDown(m.cfg.AdvertInterval))) // it could not hear an active until now
+		m.timer.isolationEnded(m.now)
 	case !yes && m.state == Fault && (m.reason.Why.isolates() || m.fault.retryAt.IsZero()) && m.pending == noRequest && !m.fault.held:
 		m.becomeBackup(Reason{Why: WhyRetry})
 	}

@@ -99,8 +99,9 @@ func (m *Machine) handlePrepared(ev Prepared) {
 
 // handleTake handles Take: the other node no longer answers for the VIP, so this one claims it.
 func (m *Machine) handleTake(ev Said) {
-	if m.leaving || !m.isOfIncoming(ev, inReady) || !m.now.Before(m.incoming.by) || !m.standsBy() || m.pending != noRequest || !m.fit() || m.segment.isolated ||
-		m.peers.otherActive(ev.Node, m.now) {
+	promised := m.isOfIncoming(ev, inReady) && m.now.Before(m.incoming.by)
+	able := m.standsBy() && m.available() && !m.leaving
+	if !promised || !able || m.peers.otherActive(ev.Node, m.now) {
 		m.sendMessage(ev.Node, ev.Boot, Message{Kind: MsgRefuse, Nonce: ev.Message.Nonce, Text: m.cfg.Node + " was told too late"})
 		return
 	}
@@ -108,7 +109,7 @@ func (m *Machine) handleTake(ev Said) {
 		return
 	}
 	m.incoming.phase, m.incoming.by = inClaiming, time.Time{}
-	m.backup.lost = Reason{Why: WhyHandover, Node: ev.Node}
+	m.vacancy.reason = Reason{Why: WhyHandover, Node: ev.Node}
 	m.mustProbe = false
 	m.beginClaim()
 }

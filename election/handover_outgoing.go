@@ -225,10 +225,8 @@ func (m *Machine) handleReady(ev Said) {
 	m.fence()
 	m.become(Draining, Reason{Why: g.why, Node: g.node, Detail: g.detail})
 	g.phase, g.by, g.epoch = outTransferring, time.Time{}, m.claim
-	// Before it claims again it asks, as any backup does: the other node may be active and just not heard (E4,
-	// silence).
-	m.backup.floor, m.backup.yieldedAt = m.now.Add(m.resumesAfter(ev.Message.For)), time.Time{}
-	m.backup.lost = Reason{Why: WhyResumed, Node: g.node}
+	m.timer.handedOver(m.now, ev.Message.For)
+	m.vacancy.reason = Reason{Why: WhyResumed, Node: g.node}
 	m.sendMessage(g.node, g.boot, Message{Kind: MsgTake, Nonce: g.nonce})
 	m.send()
 	m.do(Drain{For: m.cfg.DrainDeadline + leaseBeyondDrain})
@@ -243,7 +241,7 @@ func (m *Machine) handleRefusal(ev Said) {
 	case outOffered:
 		m.offerFailed(ev.Message.Text, ev.Message.Kind)
 	case outTransferring:
-		m.backup.floor, m.backup.yieldedAt = m.now, m.now
+		m.timer.holderYielded(m.now)
 	case outDraining:
 		if ev.Message.Kind == MsgUnable {
 			m.endDrain()
@@ -356,7 +354,7 @@ func (m *Machine) outgoingDeadline() time.Time {
 		return g.by
 	case m.pending != noRequest: // the claim decides
 	case m.mustGo():
-		end := m.backup.floor
+		end := m.timer.notBefore
 		for _, p := range m.peers {
 			if m.waitsFor(p) {
 				end = later(end, p.until)
@@ -452,11 +450,4 @@ func (m *Machine) promiseWith(node string) time.Duration {
 		late = max(late, p.lateness)
 	}
 	return max(promise(m.cfg.AdvertInterval), patience(m.cfg.AdvertInterval, late))
-}
-
-// resumesAfter returns when a node that gave the VIP up may claim it again if it has heard nothing since Ready, which
-// held for d: after that time, and after a claim begun at its end would have been heard.
-func (m *Machine) resumesAfter(d time.Duration) time.Duration {
-	base := promise(m.cfg.AdvertInterval)
-	return min(max(base, d), longestJitter(m.cfg.AdvertInterval)) + 2*base
 }

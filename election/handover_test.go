@@ -322,7 +322,7 @@ func TestHandoverABusyPairHasMoreTime(t *testing.T) {
 	ready := said(MsgReady, g.outgoing.nonce)
 	ready.Message.For = want
 	g.Step(g.now, ready)
-	if wait := g.backup.floor.Sub(g.now); wait < want+2*promise(g.cfg.AdvertInterval) {
+	if wait := g.timer.notBefore.Sub(g.now); wait < want+2*promise(g.cfg.AdvertInterval) {
 		t.Errorf("the giver resumes after %v, when the other one may be claiming still", wait)
 	}
 }

@@ -46,7 +46,10 @@ type Machine struct {
 
 	majority majorityState
 
-	backup   backupState
+	coldStart coldStart
+	timer     claimTimer
+	vacancy   vacancy
+
 	active   activeState
 	draining drainingState
 	fault    faultState
@@ -77,7 +80,8 @@ func New(cfg Config, now time.Time) (*Machine, error) {
 	return &Machine{
 		cfg: cfg, now: now, since: now, deadline: now,
 		ability: ability{fitness: 255, serving: true}, mustProbe: true,
-		backup: backupState{lost: Reason{Why: WhyNoActive}}, forwarding: newForwarding(), majority: newMajority(cfg, now),
+		timer: newClaimTimer(now, cfg.AdvertInterval), vacancy: vacancy{reason: Reason{Why: WhyNoActive}},
+		forwarding: newForwarding(), majority: newMajority(cfg, now),
 	}, nil
 }
 
@@ -96,7 +100,7 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 	case Heard:
 		m.handleAdvert(ev, 0)
 	case SeedsTried:
-		m.backup.known, m.backup.tried = ev.Known, true
+		m.coldStart.known, m.coldStart.seedsTried = ev.Known, true
 		m.endColdStartOnceHeard()
 	case Probed:
 		m.probed(ev)
@@ -242,7 +246,7 @@ func (m *Machine) nextDeadline() time.Time {
 
 func (m *Machine) stateDeadline() time.Time {
 	if m.standsBy() {
-		return earliest(m.adverts.due, m.backup.settleBy, m.answerBy, m.nextInBackup(), m.pollAt())
+		return earliest(m.adverts.due, m.coldStart.endsBy, m.answerBy, m.nextInBackup(), m.pollAt())
 	}
 	switch m.state {
 	case Active:
@@ -363,11 +367,7 @@ func (m *Machine) setAbility(a ability) {
 		m.considerYield()
 	case !m.standsBy() || m.fit() == wasFit:
 	case m.fit():
-		m.backup.floor = later(m.backup.floor, m.now) // its turn may be long past, so the skew counts from now
-		if m.backup.lost.Why == WhyActiveSilent || m.yieldIsOld() {
-			// It has asked nobody while it was unfit, so it waits and asks as after any silence.
-			m.backup.floor, m.backup.yieldedAt = m.now.Add(activeDown(m.cfg.AdvertInterval)), time.Time{}
-		}
+		m.timer.becameFit(m.now, m.vacancy.reason.Why)
 	case m.pending != noRequest:
 		m.withdraw(Reason{Why: WhyNotServing, Detail: m.notServing})
 	}

@@ -128,13 +128,6 @@ func (p *peer) holds() bool {
 	return p.active() || p.claiming() || p.Group.Priority > 0 && p.Group.State == Draining && !p.Group.Standby
 }
 
-// waitsFor reports whether this node must not claim while it hears p. If two nodes both wait for a successor, the one
-// with the better claim takes its VIP back; otherwise they would wait for each other.
-func (m *Machine) waitsFor(p *peer) bool {
-	bothGive := m.state == Draining && p.Group.State == Draining
-	return p.holds() && !(bothGive && m.claimRank().compare(p.claimRank()) > 0)
-}
-
 // mayHold reports whether the VIP may be on p, wanted or not.
 func (p *peer) mayHold() bool {
 	return p.Group.State == Active || p.Group.State == Draining || p.Group.State == Backup && p.Group.Claiming
@@ -232,8 +225,8 @@ func (m *Machine) rankAt(t time.Time) int {
 		case !p.candidate() && !(m.unknown && p.unmeasured()) || !p.until.After(t):
 		case m.ending(): // it claims only if no other node can
 			n++
-		case m.backup.useless && m.segment.hearing.beats(p.Group.Hearing):
-		case p.rank().compare(own) > 0, m.backup.useless && p.Group.Hearing.beats(m.segment.hearing):
+		case m.vacancy.useless && m.segment.hearing.beats(p.Group.Hearing):
+		case p.rank().compare(own) > 0, m.vacancy.useless && p.Group.Hearing.beats(m.segment.hearing):
 			n++
 		}
 	}

@@ -3,6 +3,7 @@ package election
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"slices"
 	"strings"
 	"time"
 )
@@ -135,4 +136,109 @@ func (p Path) String() string {
 		}
 	}
 	return strings.Join(words, "+")
+}
+
+// askAt returns when the next query round is due, or zero for none.
+func (m *Machine) askAt(w wait) time.Time {
+	if w.from.IsZero() {
+		return time.Time{}
+	}
+	var first, next time.Time
+	if m.segment.solicited.Before(w.from) {
+		first = w.from
+	}
+	next = later(w.from, m.queries.askedAt.Add(w.interval/2))
+	if w.holder != nil {
+		beat := max(pingInterval, w.holder.Interval)
+		if w.holder.path != 0 {
+			beat = w.holder.Interval
+		}
+		next = earliest(later(w.from, m.queries.askedAt.Add(w.holder.Interval/2)), m.queries.askedAt.Add(beat))
+	}
+	if m.majority.campaigns { // this may last as long as a split does (E17, majority)
+		next = later(next, m.queries.askedAt.Add(pollInterval(w.interval)))
+	}
+	return earliest(first, next)
+}
+
+// askRound asks. After a missed advert it asks by every path (E4, silence), and asks a station for a proof that this
+// node hears (E5, reception). While another path replaces the adverts, it uses that path each interval and all paths
+// once a second. While all is well, one question a second measures how long an answer takes (E7, signals).
+func (m *Machine) askRound(w wait) {
+	missed := m.due(w.from)
+	if missed && m.segment.solicited.Before(w.from) {
+		m.segment.solicited, m.queries.round, m.segment.solicitAt = m.now, 0, m.now
+	}
+	if missed && m.segment.thirdStation && !m.proven(w) && m.due(m.segment.solicitAt) { // repeated, since a frame may be lost
+		m.segment.solicitAt = m.now.Add(w.interval)
+		m.do(Solicit{})
+	}
+	if w.holder == nil {
+		m.query(nil, AllPaths)
+		return
+	}
+	to, via := w.holder, PathDirect
+	switch {
+	case missed:
+		via = AllPaths
+		if !w.holder.active() || m.peers.othersHold(w.holder) {
+			to = nil // another node may have it, and its adverts may not arrive
+		} else if m.queries.round == 0 {
+			m.askHost(w.holder)
+		}
+		w.holder.path = 0 // if one replaced the adverts, it no longer does: the first answer decides
+	case w.holder.path == 0:
+		m.queries.round = -1
+	case m.now.Sub(m.queries.askedAll) >= pingInterval:
+		via = AllPaths
+	default:
+		via = w.holder.path
+	}
+	if via == AllPaths {
+		m.queries.askedAll = m.now
+	}
+	m.query(to, via)
+}
+
+// Two actives that do not get each other's adverts would both keep the VIP, because only a node that misses an active
+// asks. So an active asks all balancers now and then, also by other ways than the adverts (E8, epochs). A starting
+// node does the same before its silence counts. It then learns of an active that it cannot hear directly, and agrees
+// on a session with it (E2, trust), before it could claim (E11, cold start).
+
+// pollInterval returns how often a node asks. That is seldom enough not to burden the members that relay.
+func pollInterval(interval time.Duration) time.Duration { return max(10*interval, minPollInterval) }
+
+const minPollInterval = 100 * time.Millisecond
+
+// inTouch reports whether the adverts of all known balancers arrive and none of them has the VIP. Another active is
+// then unlikely.
+func (m *Machine) inTouch() bool {
+	apart := func(p *peer) bool { return p.holds() || m.now.Sub(p.advertAt) > p.asked }
+	return len(m.peers) > 0 && !slices.ContainsFunc(m.peers, apart) && !slices.ContainsFunc(m.coldStart.known, m.notHeard)
+}
+
+// pollAt returns when this node next asks all balancers which of them has the VIP, or zero for never.
+func (m *Machine) pollAt() time.Time {
+	switch {
+	case m.state == Active && m.active.verifyBy.IsZero(), m.state == Backup && !m.coldStart.over:
+		every := pollInterval(m.cfg.AdvertInterval)
+		if m.inTouch() {
+			every = max(every, pingInterval)
+		}
+		return later(m.since, m.queries.polledAt.Add(every))
+	}
+	return time.Time{}
+}
+
+// pollPeers asks all balancers. An active cannot do so on the segment, where its question would come back to itself.
+func (m *Machine) pollPeers() {
+	if !m.due(m.pollAt()) {
+		return
+	}
+	m.queries.polledAt = m.now
+	via := AllPaths
+	if m.state == Active {
+		via &^= PathWire
+	}
+	m.question(nil, Query{Via: via})
 }

@@ -210,7 +210,7 @@ func (v *invariants) claims(g *simGroup, a Claim) {
 	}
 	// A node that was asked to end takes no VIP over. A node of unknown fitness does not claim while it hears a fit
 	// one.
-	if g.machine.leaving && g.machine.backup.lost.Why == WhyHandover {
+	if g.machine.leaving && g.machine.vacancy.reason.Why == WhyHandover {
 		w.fail("%s takes over, but was asked to end", g)
 	}
 	for _, p := range g.machine.peers {

@@ -141,10 +141,10 @@ func (m *Machine) become(to State, why Reason) {
 	m.state, m.since, m.reason = to, m.now, why
 	m.transitions++
 	m.forgetRequest()
-	m.backup.settleBy, m.fault.retryAt, m.draining.yieldBy, m.active.betterSince = time.Time{}, time.Time{}, time.Time{}, time.Time{}
-	m.active.verifyBy, m.backup.yieldedAt, m.active.endAt = time.Time{}, time.Time{}, time.Time{}
+	m.coldStart.endsBy, m.fault.retryAt, m.draining.yieldBy, m.active.betterSince = time.Time{}, time.Time{}, time.Time{}, time.Time{}
+	m.active.verifyBy, m.active.endAt = time.Time{}, time.Time{}
 	m.active.lastPause = 0
-	m.voluntary, m.backup.useless = m.voluntary && to == Active, false
+	m.voluntary, m.vacancy.useless = m.voluntary && to == Active, false
 }
 
 // becomeBackup waits for the loss of the active, always for a full active-down interval. After the start this
@@ -159,18 +159,18 @@ func (m *Machine) becomeBackup(why Reason) {
 		return
 	}
 	m.send()
-	m.backup.lost = Reason{Why: WhyNoActive}
+	m.vacancy.reason = Reason{Why: WhyNoActive}
 	for _, p := range m.peers {
 		// It may have fallen silent during the drain. The shell must still learn whose connections to forward.
 		if m.state == Draining && p.active() && !p.at.Before(m.since) {
-			m.backup.lost = Reason{Why: WhyActiveSilent, Node: p.Node}
+			m.vacancy.reason = Reason{Why: WhyActiveSilent, Node: p.Node}
 		}
 	}
 	m.become(Backup, why)
-	m.fault.held, m.backup.discardedAt = false, time.Time{}
-	m.backup.floor = m.now.Add(activeDown(m.cfg.AdvertInterval))
-	if !m.backup.settled {
-		m.backup.settleBy = m.now.Add(m.cfg.SettleTimeout)
+	m.fault.held = false
+	m.timer = newClaimTimer(m.now, m.cfg.AdvertInterval)
+	if !m.coldStart.over {
+		m.coldStart.endsBy = m.now.Add(m.cfg.SettleTimeout)
 	}
 }
 
@@ -184,7 +184,7 @@ func (m *Machine) becomeActive() {
 	m.unfence()
 	m.do(Announce{})
 	m.send()
-	m.become(Active, m.backup.lost)
+	m.become(Active, m.vacancy.reason)
 	m.answerLate(false)
 	m.tookOver()
 	m.active.defended = time.Time{}
