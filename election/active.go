@@ -41,7 +41,7 @@ func (m *Machine) advertInActive(p *peer, was peer) {
 // considerYield hands the VIP to a fit peer if this node cannot serve (E3, serving), and notes since when there is a
 // clearly better one. Without a fit peer an unfit active keeps the VIP, since poor service beats none.
 func (m *Machine) considerYield() {
-	if p := m.relief(); p != nil {
+	if p := m.urgentSuccessor(); p != nil {
 		m.cannotServe(p)
 		return
 	}
@@ -53,9 +53,9 @@ func (m *Machine) considerYield() {
 	}
 }
 
-// relief returns the peer that should take over at once, or nil: any fit one if this node is unfit (E3, serving), and a
+// urgentSuccessor returns the peer that should take over at once, or nil: any fit one if this node is unfit (E3, serving), and a
 // fitter one if it is a last resort (E15, last resort).
-func (m *Machine) relief() *peer {
+func (m *Machine) urgentSuccessor() *peer {
 	p := m.peers.successor(m.now)
 	if p != nil && (!m.fit() || m.outrankedBy(p) && !p.useless) {
 		return p
@@ -85,7 +85,7 @@ func (m *Machine) cannotServe(p *peer) {
 // preferred returns why a peer should have the VIP although this node could serve, or 0. Preempt decides about a
 // higher priority, but not about a clearly better fitness (E9, rank; E10, fitness).
 func (m *Machine) preferred() Why {
-	p := m.heir()
+	p := m.plannedSuccessor()
 	switch {
 	case p == nil || p.useless:
 	case m.cfg.Preempt && p.rank().compareMerit(m.rank()) > 0 && m.unsuited[p.Node] == "":

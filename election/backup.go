@@ -41,7 +41,7 @@ func (m *Machine) advertInBackup(p *peer, was peer) {
 	switch {
 	case m.waitsFor(p):
 		m.heardHolder(p)
-	case !p.holds() && was.holds() && was.until.After(m.now):
+	case !p.holds() && was.holds() && was.aliveAt(m.now):
 		m.holderLetGo(p, was)
 	}
 	taken := p.active() && !m.isPredecessor(p)

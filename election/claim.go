@@ -97,9 +97,10 @@ func (m *Machine) waiting() (wait, bool) {
 	for _, p := range m.peers {
 		switch {
 		case !m.waitsFor(p):
-		case p.until.After(w.until):
-			w = wait{holder: p, from: p.from, until: p.until, interval: p.Interval, ordinary: p.at.Add(p.patience)}
-		case w.holder == nil || p.until.After(w.holder.until):
+		case p.aliveAt(w.until):
+			d := &p.detector
+			w = wait{holder: p, from: d.suspectAt, until: d.deadAt, interval: p.Interval, ordinary: d.heardAt.Add(d.deadInterval)}
+		case w.holder == nil || p.aliveAt(w.holder.detector.deadAt):
 			w.holder = p
 		}
 	}
@@ -122,7 +123,7 @@ func (m *Machine) fitterUntil() time.Time {
 	until := m.unknownBy
 	for _, p := range m.peers {
 		if p.candidate() {
-			until = later(until, p.until)
+			until = later(until, p.detector.deadAt)
 		}
 	}
 	return until
@@ -213,7 +214,7 @@ func (t *claimTimer) isolationEnded(now time.Time) {
 // overslept begins the wait again, since what a node did not hear while it slept proves nothing (E13, patience).
 func (t *claimTimer) overslept(now time.Time, late time.Duration) {
 	t.sleptAt = earliest(t.sleptAt, now)
-	t.listenUntil(now.Add(patience(t.interval, late)))
+	t.listenUntil(now.Add(deadInterval(t.interval, late)))
 }
 
 // paused begins the wait again after this process stood still for d (E14, pauses). A node that short pauses have kept

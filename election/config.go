@@ -167,12 +167,12 @@ const (
 	// allowance (E13, patience). A longer delay counts as sleep.
 	ownJitter = 100 * time.Millisecond
 
-	// newPatience is how long the silence of an active without a history is tolerated at least, as far as it counts as
+	// newDeadInterval is how long the silence of an active without a history is tolerated at least, as far as it counts as
 	// jitter (E13, patience).
-	newPatience = 2 * time.Second
+	newDeadInterval = 2 * time.Second
 
-	// lastResortPatience is how long a last resort tolerates the silence of a fitter active (E15, last resort).
-	lastResortPatience = 2 * time.Second
+	// lastResortDeadInterval is how long a last resort tolerates the silence of a fitter active (E15, last resort).
+	lastResortDeadInterval = 2 * time.Second
 
 	// UnknownFor is how long a backup waits for its own fitness before it claims a VIP that no other node could take
 	// (E10, fitness). A check takes some milliseconds, and a node that is alone has to come up.
@@ -195,9 +195,9 @@ func skew(rank int, interval time.Duration) time.Duration {
 	return time.Duration(rank) * max(interval/2, minSkew)
 }
 
-// patience stretches activeDown for a sender that reports lateness (E13, patience): a node under load gets the time
+// deadInterval stretches activeDown for a sender that reports lateness (E13, patience): a node under load gets the time
 // that it recently needed, within bounds.
-func patience(interval, late time.Duration) time.Duration {
+func deadInterval(interval, late time.Duration) time.Duration {
 	longest := longestJitter(interval)
 	return max(activeDown(interval), min(interval+3*min(late, longest), longest))
 }

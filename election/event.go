@@ -228,3 +228,10 @@ func (Solicit) action()  {}
 func (Fence) action()    {}
 func (Unfence) action()  {}
 func (Changed) action()  {}
+
+// HostAnswered says that the kernel of a node's host has answered this node, as it does even while the node's process waits
+// for a processor (E19, host). A shell that sends it asks that kernel with each Query that has a Round and an Addr. It must
+// read those answers in order with the frames that it reports as Received.
+type HostAnswered struct{ Node string }
+
+func (HostAnswered) event() {}

@@ -62,7 +62,7 @@ func (m *Machine) mayTake(ev Said) (MessageKind, string) {
 		return MsgRefuse, m.cfg.Node + " is claiming"
 	case !m.fit():
 		return MsgRefuse, m.cfg.Node + " cannot serve: " + m.notServing
-	case p == nil || p.Boot != ev.Boot || !p.active() || !p.until.After(m.now):
+	case p == nil || p.Boot != ev.Boot || !p.active() || !p.aliveAt(m.now):
 		return MsgRefuse, m.cfg.Node + " does not hear that " + ev.Node + " is active"
 	case m.peers.otherActive(ev.Node, m.now):
 		return MsgRefuse, m.cfg.Node + " hears two actives"
@@ -163,7 +163,7 @@ func (m *Machine) watchDrain() {
 		return
 	}
 	p := m.peers.find(t.node)
-	if p == nil || p.Boot != t.boot || !p.mayHold() || !p.until.Add(drainerSilence).After(m.now) || m.due(t.by) {
+	if p == nil || p.Boot != t.boot || !p.mayHold() || !p.detector.deadAt.Add(drainerSilence).After(m.now) || m.due(t.by) {
 		m.forgetTable()
 	}
 }
@@ -179,7 +179,7 @@ func (m *Machine) incomingDeadline() time.Time {
 	}
 	by := t.by
 	if p := m.peers.find(t.node); p != nil {
-		by = earliest(by, p.until.Add(drainerSilence))
+		by = earliest(by, p.detector.deadAt.Add(drainerSilence))
 	}
 	return by
 }

@@ -164,14 +164,14 @@ func (m *Machine) target(to string) (*peer, string) {
 		return nil, fmt.Sprintf("%s still drains; until it has ended, the VIP can go back to it only", drained)
 	}
 	if to == "" {
-		if p := m.heir(); p != nil {
+		if p := m.plannedSuccessor(); p != nil {
 			return p, ""
 		}
 		return nil, "no other node is there that could serve"
 	}
 	p := m.peers.find(to)
 	switch {
-	case p == nil || !p.until.After(m.now):
+	case p == nil || !p.aliveAt(m.now):
 		return nil, to + " is not heard"
 	case !p.candidate():
 		g := p.Group
@@ -184,7 +184,7 @@ func (m *Machine) target(to string) (*peer, string) {
 // moment it will be able to take the VIP back.
 func (m *Machine) predecessorWillStandBy() bool {
 	p := m.peers.find(m.drained())
-	return p != nil && p.until.After(m.now) && p.Group.Priority > 0 && p.Group.State == Draining && !p.Group.Standby
+	return p != nil && p.aliveAt(m.now) && p.Group.Priority > 0 && p.Group.State == Draining && !p.Group.Standby
 }
 
 // drained returns the node that drains to this one, or "".
@@ -193,7 +193,7 @@ func (m *Machine) drained() string {
 		return m.incoming.node
 	}
 	for _, p := range m.peers {
-		if p.Group.State == Draining && p.Group.Standby && p.until.After(m.now) {
+		if p.Group.State == Draining && p.Group.Standby && p.aliveAt(m.now) {
 			return p.Node
 		}
 	}
@@ -268,7 +268,7 @@ func (m *Machine) offerFailed(why string, how MessageKind) {
 // obsolete reports whether a move is no longer needed that began because this node could not serve. Either it serves again,
 // or no peer is fit any more, and poor service beats none.
 func (m *Machine) obsolete(w handoverPlan) bool {
-	return w.why == WhyNotServing && w.then != Init && m.relief() == nil
+	return w.why == WhyNotServing && w.then != Init && m.urgentSuccessor() == nil
 }
 
 // advertInHandover handles what a node that takes over means for the handover, beyond what it means for a backup.
@@ -357,7 +357,7 @@ func (m *Machine) outgoingDeadline() time.Time {
 		end := m.timer.notBefore
 		for _, p := range m.peers {
 			if m.waitsFor(p) {
-				end = later(end, p.until)
+				end = later(end, p.detector.deadAt)
 			}
 		}
 		return end
@@ -447,7 +447,7 @@ func (m *Machine) offerTime(w handoverPlan, node string) time.Duration {
 func (m *Machine) promiseWith(node string) time.Duration {
 	late := m.late.longest(m.now)
 	if p := m.peers.find(node); p != nil {
-		late = max(late, p.lateness)
+		late = max(late, p.detector.lateness)
 	}
-	return max(promise(m.cfg.AdvertInterval), patience(m.cfg.AdvertInterval, late))
+	return max(promise(m.cfg.AdvertInterval), deadInterval(m.cfg.AdvertInterval, late))
 }

@@ -62,15 +62,6 @@ type Machine struct {
 	unsuited         map[string]string // see Unsuited
 }
 
-// advertState is what a machine knows of its own adverts (E1, adverts).
-type advertState struct {
-	due      time.Time
-	sentAt   time.Time
-	last     GroupAdvert
-	repeats  int  // adverts still to be sent in quick succession
-	yielding bool // adverts say priority 0: the VIP is off this node, and a peer should take it
-}
-
 // New returns a machine in Init whose Deadline is now: the first Tick starts it. The error lists every fault of cfg.
 func New(cfg Config, now time.Time) (*Machine, error) {
 	cfg = cfg.withDefaults()
@@ -149,7 +140,9 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 	case Complained:
 		m.handleComplaint(ev)
 	case HostAnswered:
-		m.hostAnswered(ev.Node)
+		if p := m.peers.find(ev.Node); p != nil {
+			p.detector.hostAnswered(m.moment())
+		}
 	case Gone:
 		m.gone(ev)
 	case Paused:
@@ -267,6 +260,8 @@ func (m *Machine) stateDeadline() time.Time {
 
 func (m *Machine) due(t time.Time) bool { return !t.IsZero() && !t.After(m.now) }
 
+func (m *Machine) moment() moment { return moment{m.now, m.slept} }
+
 func (m *Machine) ended() bool { return m.state == Init && m.reason.Why == WhyShutdown }
 
 // ability is how well this node could serve.
@@ -291,23 +286,6 @@ func (a *ability) effectiveFitness() uint8 {
 	return a.fitness
 }
 
-func (m *Machine) rank() rank {
-	return rank{m.grade(m.effectiveFitness()), m.standby(), fitnessBucket(m.effectiveFitness()), m.cfg.Priority, m.cfg.Addr, m.cfg.Node, m.cfg.Boot}
-}
-
-// grade orders the last resorts by their fitness, and puts all other nodes above them as equals (E15, last resort).
-func (m *Machine) grade(fitness uint8) int { return min(max(int(fitness), 1), int(m.cfg.LastResort)+1) }
-
-// isLastResort reports whether a node with this fitness is one (E15, last resort).
-func (m *Machine) isLastResort(fitness uint8) bool { return fitness > 0 && fitness <= m.cfg.LastResort }
-
-// outrankedBy reports whether this node is a last resort, and p is fitter.
-func (m *Machine) outrankedBy(p *peer) bool {
-	return m.isLastResort(m.effectiveFitness()) && p.Group.Fitness > m.effectiveFitness()
-}
-
-func (m *Machine) claimRank() claimRank { return claimRank{m.claim, m.rank()} }
-
 // handleAdvert takes in what a peer says, by an advert (via 0) or as the answer to a query. The state decides what follows.
 // It returns nil if this was no news.
 func (m *Machine) handleAdvert(h Heard, via Path) *peer {
@@ -320,7 +298,7 @@ func (m *Machine) handleAdvert(h Heard, via Path) *peer {
 	}
 	if h.Boot == p.Boot && h.Seq < p.Seq { // an answer has overtaken it, or the other way round
 		if via == 0 {
-			m.advertCame(p, h.Interval)
+			p.detector.advertArrived(m.moment(), h.Interval)
 		}
 		return nil
 	}
@@ -436,50 +414,3 @@ func (m *Machine) endRequest(r request, token uint64) bool {
 }
 
 func (m *Machine) forgetRequest() { m.pending, m.answerBy = noRequest, time.Time{} }
-
-// send advertises now.
-func (m *Machine) send() {
-	m.adverts.sentAt, m.adverts.last = m.now, m.Advert()
-	m.adverts.due = m.now.Add(m.Interval())
-	if m.adverts.repeats > 0 {
-		m.adverts.repeats--
-		m.adverts.due = m.now.Add(min(m.cfg.AdvertInterval, yieldSpacing))
-	}
-	m.do(Send{})
-}
-
-// sendOnTime sends the advert of each interval. It keeps the rhythm unless it has missed an advert.
-func (m *Machine) sendOnTime() {
-	beat, quick := m.adverts.due.Add(m.Interval()), m.adverts.repeats > 0
-	m.send()
-	if !quick && beat.After(m.now) {
-		m.adverts.due = beat
-	}
-}
-
-// Interval returns how long after an advert the next one follows at most: the shell puts the shortest of all groups into
-// Advert.Interval, but in the first advert after a rest still the longer one, since that is how late it comes.
-func (m *Machine) Interval() time.Duration {
-	if m.rests() {
-		return max(m.cfg.RestInterval, m.cfg.AdvertInterval)
-	}
-	return m.cfg.AdvertInterval
-}
-
-// rests reports whether this is a backup that hears the active, so that no other node needs its adverts (E1,
-// adverts).
-func (m *Machine) rests() bool {
-	if m.state != Backup || m.pending != noRequest || m.adverts.repeats > 0 || m.incoming.phase != inIdle {
-		return false
-	}
-	p := m.peers.active(m.now)
-	return p != nil && p.path == 0 && !m.due(p.from)
-}
-
-// endRest has the next advert come at the usual time if there is something new to say, or the active is not heard.
-func (m *Machine) endRest() {
-	usual := m.adverts.sentAt.Add(m.cfg.AdvertInterval)
-	if m.adverts.due.After(usual) && (!m.rests() || m.Advert() != m.adverts.last) {
-		m.adverts.due = later(usual, m.now)
-	}
-}

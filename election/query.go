@@ -78,8 +78,8 @@ func (m *Machine) handleQueryAnswer(ev Answered) {
 		}
 		if ev.Path == PathWire { // the kernel may first have to find the MAC, so this does not measure the keeper
 			p.wire.answer(m.cfg.AdvertInterval)
-		} else if !p.paused(m.now) && !q.at.Before(p.resumed) { // otherwise the question has waited for the end of a pause
-			p.rtt = max(p.rtt, m.now.Sub(q.at), 1) // 0 means unknown
+		} else {
+			p.detector.answered(m.now, q.at)
 		}
 	}
 	p := m.handleAdvert(ev.Heard, ev.Path)
@@ -97,20 +97,13 @@ func (m *Machine) outstanding(nonce uint64) *sentQuery {
 	return nil
 }
 
-// gone shortens the wait to the answers of one query round, if an earlier answer has shown how long that takes (E7,
-// signals).
+// gone handles a signal that the keeper of a peer has ended (E7, signals).
 func (m *Machine) gone(ev Gone) {
 	p := m.peers.find(ev.Node)
 	if p == nil || !m.standsBy() || m.pending != noRequest {
 		return
 	}
-	if p.Boot != ev.Boot || !p.holds() || p.rtt == 0 {
-		return
-	}
-	m.hostIsUp(p) // it has refused the connection
-	round := max(minRound, 2*p.rtt, p.lateness)
-	if by := m.now.Add(round); by.Before(p.until) {
-		p.from, p.until = m.now, by
+	if p.Boot == ev.Boot && p.holds() && p.detector.reportedGone(m.moment()) {
 		m.queries.askedAt = time.Time{} // the next round is due now, even if the last one was just sent
 	}
 }
@@ -150,7 +143,7 @@ func (m *Machine) askAt(w wait) time.Time {
 	next = later(w.from, m.queries.askedAt.Add(w.interval/2))
 	if w.holder != nil {
 		beat := max(pingInterval, w.holder.Interval)
-		if w.holder.path != 0 {
+		if w.holder.detector.path != 0 {
 			beat = w.holder.Interval
 		}
 		next = earliest(later(w.from, m.queries.askedAt.Add(w.holder.Interval/2)), m.queries.askedAt.Add(beat))
@@ -184,15 +177,15 @@ func (m *Machine) askRound(w wait) {
 		if !w.holder.active() || m.peers.othersHold(w.holder) {
 			to = nil // another node may have it, and its adverts may not arrive
 		} else if m.queries.round == 0 {
-			m.askHost(w.holder)
+			w.holder.detector.hostAsked(m.now, m.toleranceOf(w.holder))
 		}
-		w.holder.path = 0 // if one replaced the adverts, it no longer does: the first answer decides
-	case w.holder.path == 0:
+		w.holder.detector.missed()
+	case w.holder.detector.path == 0:
 		m.queries.round = -1
 	case m.now.Sub(m.queries.askedAll) >= pingInterval:
 		via = AllPaths
 	default:
-		via = w.holder.path
+		via = w.holder.detector.path
 	}
 	if via == AllPaths {
 		m.queries.askedAll = m.now
@@ -213,7 +206,7 @@ const minPollInterval = 100 * time.Millisecond
 // inTouch reports whether the adverts of all known balancers arrive and none of them has the VIP. Another active is
 // then unlikely.
 func (m *Machine) inTouch() bool {
-	apart := func(p *peer) bool { return p.holds() || m.now.Sub(p.advertAt) > p.asked }
+	apart := func(p *peer) bool { return p.holds() || p.detector.missesAdvert(m.now) }
 	return len(m.peers) > 0 && !slices.ContainsFunc(m.peers, apart) && !slices.ContainsFunc(m.coldStart.known, m.notHeard)
 }
 

@@ -412,7 +412,7 @@ func TestE13PatienceFollowsTheLatenessThatTheSenderAdmits(t *testing.T) {
 		{5 * ms, 10 * ms, 35 * ms},
 		{5 * ms, time.Duration(1 << 62), 1000 * ms}, // no overflow
 	} {
-		if got := patience(tc.interval, tc.late); got != tc.want {
+		if got := deadInterval(tc.interval, tc.late); got != tc.want {
 			t.Errorf("interval %v, late %v: %v, want %v", tc.interval, tc.late, got, tc.want)
 		}
 	}

@@ -214,7 +214,7 @@ func (v *invariants) claims(g *simGroup, a Claim) {
 		w.fail("%s takes over, but was asked to end", g)
 	}
 	for _, p := range g.machine.peers {
-		if g.machine.unknown && p.candidate() && p.until.After(g.machine.now) {
+		if g.machine.unknown && p.candidate() && p.aliveAt(g.machine.now) {
 			w.fail("%s claims and does not know whether it is fit; %s is", g, p.Node)
 		}
 	}
@@ -278,7 +278,7 @@ func (v *invariants) verified(g *simGroup) {
 // answer had taken that long. E7 (signals) accepts the price: one needless takeover.
 func (g *simGroup) hurried(peer string) bool {
 	p := g.machine.peers.find(peer)
-	return p != nil && g.w.now.Sub(g.gone[peer]) < g.w.longestPatience() && p.rtt < g.w.maxDelay+g.w.maxTick
+	return p != nil && g.w.now.Sub(g.gone[peer]) < g.w.longestPatience() && p.detector.rtt < g.w.maxDelay+g.w.maxTick
 }
 
 // longestPatience is the longest active-down interval, after the worst lateness, without a history, or after moves in

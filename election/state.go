@@ -162,7 +162,7 @@ func (m *Machine) becomeBackup(why Reason) {
 	m.vacancy.reason = Reason{Why: WhyNoActive}
 	for _, p := range m.peers {
 		// It may have fallen silent during the drain. The shell must still learn whose connections to forward.
-		if m.state == Draining && p.active() && !p.at.Before(m.since) {
+		if m.state == Draining && p.active() && !p.detector.heardAt.Before(m.since) {
 			m.vacancy.reason = Reason{Why: WhyActiveSilent, Node: p.Node}
 		}
 	}

@@ -65,7 +65,7 @@ func (m *Machine) Status() Status {
 	if m.state == Active {
 		s.Active = m.cfg.Node
 	} else if p := m.peers.active(m.now); p != nil {
-		s.Active, s.PathDegraded = p.Node, p.path
+		s.Active, s.PathDegraded = p.Node, p.detector.path
 	}
 	if m.state == Backup {
 		s.Wire = m.wire()
@@ -74,7 +74,7 @@ func (m *Machine) Status() Status {
 		s.Peers = append(s.Peers, Peer{
 			Node: p.Node, Boot: p.Boot, Addr: p.Addr, State: p.Group.State, Claiming: p.Group.Claiming,
 			Priority: p.Group.Priority, Fitness: p.Group.Fitness, Epoch: p.Group.Epoch,
-			Interval: p.Interval, Heard: p.at, Patience: p.patience, Path: p.path, Silent: !p.until.After(m.now),
+			Interval: p.Interval, Heard: p.detector.heardAt, Patience: p.detector.deadInterval, Path: p.detector.path, Silent: !p.aliveAt(m.now),
 			Hearing: p.Group.Hearing, Wire: p.Group.Wire, Useless: p.useless, LastResort: m.isLastResort(p.Group.Fitness),
 		})
 	}
@@ -87,46 +87,4 @@ func (m *Machine) State() State { return m.state }
 // Fenced returns Status().Fenced without allocating.
 func (m *Machine) Fenced() bool {
 	return m.fenced && m.pending != claiming && (m.state == Active || m.state == Draining || m.fault.held || m.kept != 0)
-}
-
-// Advert returns what this machine says about its group now.
-func (m *Machine) Advert() GroupAdvert {
-	g := GroupAdvert{
-		Name: m.cfg.Group, State: m.state, Priority: m.cfg.Priority, Fitness: m.effectiveFitness(), Epoch: m.epoch,
-		Hearing: m.segment.hearing,
-	}
-	switch m.state {
-	case Backup:
-		if m.segment.isolated {
-			g.Priority = 0
-		}
-		g.Claiming = m.pending != noRequest
-		if g.Claiming {
-			g.Epoch = m.claim
-		}
-		g.Wire = m.wire()
-	case Draining:
-		g.Epoch, g.Standby = m.claim, m.standby()
-		g.Claiming = g.Standby && m.pending != noRequest
-		switch {
-		case m.segment.isolated && m.standsBy():
-			g.Priority = 0
-		case g.Standby && !g.Claiming:
-			g.Epoch = m.epoch
-			if m.ending() { // nobody may move the VIP back here
-				g.Priority = 0
-			}
-		}
-	case Active:
-		g.Epoch = m.claim
-	case Init, Fault:
-		g.Priority = 0
-	}
-	if m.adverts.yielding {
-		g.Priority = 0
-		if m.reason.Why == WhyNotUseful {
-			g.Wire = WireSilent // of itself: the node that hears most on the segment should take over
-		}
-	}
-	return g
 }

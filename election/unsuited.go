@@ -17,9 +17,9 @@ const forceText = "force"
 // NeedsForce reports whether the handover was refused because the other node is [Unsuited].
 func (h HandedOver) NeedsForce() bool { return strings.HasPrefix(h.Err, unsuitedMark) }
 
-// heir returns the candidate that should get the VIP by a planned move, or nil: the best one, unless it is unsuited and
+// plannedSuccessor returns the candidate that should get the VIP by a planned move, or nil: the best one, unless it is unsuited and
 // a suited one can serve as well.
-func (m *Machine) heir() *peer {
+func (m *Machine) plannedSuccessor() *peer {
 	best := m.peers.successor(m.now)
 	if best == nil || m.unsuited[best.Node] == "" {
 		return best

@@ -206,7 +206,7 @@ func (m *Machine) handleComplaint(ev Complained) {
 	}
 	after := UsefulAfter(m.cfg.AdvertInterval)
 	p := m.peers.find(ev.Node)
-	if p == nil || p.Boot != ev.Boot || m.now.Sub(p.at) > after/complaintGap {
+	if p == nil || p.Boot != ev.Boot || m.now.Sub(p.detector.heardAt) > after/complaintGap {
 		m.askWhoComplains()
 		return
 	}
