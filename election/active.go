@@ -165,7 +165,7 @@ func (m *Machine) lose(p *peer) {
 	if m.kept == WhyAdopted {
 		why.Why = WhyAdopted
 	}
-	if m.forwarding.lossy(p.Node) != "" || m.hasVoters() || m.incoming.phase != inIdle && m.incoming.node != p.Node {
+	if m.forwarding.lossy(p.Node) != "" || m.hasVoters() || m.incoming.isFromOther(p) {
 		m.becomeDraining(why, Backup)
 		return
 	}
@@ -193,7 +193,7 @@ func (m *Machine) cannotForward(p *peer) string {
 	switch {
 	case m.forwarding.unable != "":
 		return m.forwarding.unable
-	case m.incoming.phase != inIdle && m.incoming.node != p.Node:
+	case m.incoming.isFromOther(p):
 		return m.cfg.Node + " forwards to " + m.incoming.node
 	case m.outgoing.phase != outIdle:
 		return m.cfg.Node + " hands over to " + m.outgoing.node

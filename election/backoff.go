@@ -30,9 +30,14 @@ func (h *takeoverBackoff) level(now time.Time) int {
 // was is what p had said before.
 func (m *Machine) noteNeedlessTakeover(p *peer, was peer) {
 	longest := longestJitter(m.cfg.AdvertInterval)
-	took := m.reason.Why == WhyActiveSilent && m.reason.Node == p.Node && p.since.Before(m.since) && m.now.Sub(m.since) < longest
-	lost := p.active() && !was.active() && was.Boot == p.Boot && p.claimRank().compare(m.claimRank()) > 0 &&
-		m.now.Sub(was.detector.heardAt) < longest && m.active.lastPause < longest
+	replaced := m.reason.Why == WhyActiveSilent && m.reason.Node == p.Node
+	backSoon := p.since.Before(m.since) && m.now.Sub(m.since) < longest // and without a restart
+	took := replaced && backSoon
+
+	becameActive := p.active() && !was.active() && was.Boot == p.Boot
+	awayBriefly := m.now.Sub(was.detector.heardAt) < longest && m.active.lastPause < longest
+	lost := becameActive && p.claimRank().compare(m.claimRank()) > 0 && awayBriefly
+
 	if (took || lost) && m.active.countedTakeover != m.since {
 		m.active.countedTakeover = m.since
 		m.backoff.add(m.now)

@@ -85,7 +85,8 @@ func (m *Machine) holderLetGo(p *peer, was peer) {
 // awaitsChannel reports whether a drain of adopted connections must wait for the state channel to the active. By that
 // channel the active learns where to forward to, and one of an older version would otherwise end the drain at once.
 func (m *Machine) awaitsChannel(active *peer) bool {
-	return m.kept == WhyAdopted && m.forwarding.unable == "" && !m.forwarding.links(active) && m.now.Sub(m.since) < m.cfg.AnswerTimeout
+	wouldDrain := m.kept == WhyAdopted && m.forwarding.unable == ""
+	return wouldDrain && !m.forwarding.links(active) && m.now.Sub(m.since) < m.cfg.AnswerTimeout
 }
 
 // adopt keeps the VIP of an earlier process as an isolated active keeps its own: in silence, until this node claims it

@@ -158,8 +158,7 @@ const (
 	defendInterval = 10 * time.Second
 
 	// A yield is sent 1 + yieldRepeats times, yieldSpacing apart. All of them fit into minSkew, so that the best
-	// candidate hears of it before the second best claims, even if two datagrams are lost. (Sent once, at 30 % loss,
-	// the wrong one of three nodes became active after every second yield.)
+	// candidate hears of it before the second best claims, even if two datagrams are lost.
 	yieldRepeats = 2
 	yieldSpacing = 2 * time.Millisecond
 

@@ -1,5 +1,17 @@
 // Package election decides which node holds a VIP.
 //
+// Every node sends an advert each interval, and one of them, the active, has the VIP. A backup that misses an advert asks
+// the active by every path. After four intervals without an answer, and more for an active that has been late, it gives
+// the active up (detector.go). The backups then take turns, the best one first: by fitness, priority and address
+// (rank.go). The one whose turn has come claims the VIP, if it has a proof that it is not deaf itself (claim.go).
+//
+// Each claim has a higher epoch than those before. If two actives meet, the higher epoch stays (active.go). An active that
+// must go, or has a clearly better peer, hands the VIP over and finishes its connections (handover.go). A node that was
+// paused or cut off is silent about the VIP until it knows what has happened (fence.go). With voters, the active also
+// needs the lease of a majority, so that there are never two (majority.go).
+//
+// # Use
+//
 // Every balancer runs one Machine per VIP group. A Machine is pure: it has no clock, goroutine, socket, logger or
 // global. It is told what happened and when, and it returns what to do. So the same Machine runs in a keeper and in
 // thousands of simulated clusters, and the same input always gives the same output.

@@ -111,7 +111,7 @@ func (m *Machine) tickFault() {
 		m.forgetRequest()
 		m.releaseFailed("no answer within " + m.cfg.AnswerTimeout.String())
 	}
-	if m.pending == releasing || m.segment.isolated && !m.fault.held || !m.due(m.fault.retryAt) {
+	if m.pending == releasing || m.awaitsSegment() || !m.due(m.fault.retryAt) {
 		return
 	}
 	if m.fault.held {
@@ -121,3 +121,6 @@ func (m *Machine) tickFault() {
 	}
 	m.becomeBackup(Reason{Why: WhyRetry})
 }
+
+// awaitsSegment reports whether a node in Fault has nothing to do until its isolation ends.
+func (m *Machine) awaitsSegment() bool { return m.segment.isolated && !m.fault.held }

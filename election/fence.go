@@ -45,6 +45,9 @@ func (m *Machine) verify(d time.Duration) {
 	m.query(nil, AllPaths)
 }
 
+// verifies reports whether that check is under way.
+func (m *Machine) verifies() bool { return !m.active.verifyBy.IsZero() }
+
 // verified ends the check if all nodes have answered and none is active with a higher claim. An answer to a question
 // from before the pause says nothing: the node may have claimed since.
 func (m *Machine) verified(p *peer) {
@@ -115,8 +118,11 @@ func (m *Machine) isolate() {
 		}
 	case !yes && m.standsBy():
 		m.timer.isolationEnded(m.now)
-	case !yes && m.state == Fault && (m.reason.Why.isolates() || m.fault.retryAt.IsZero()) && m.pending == noRequest && !m.fault.held:
-		m.becomeBackup(Reason{Why: WhyRetry})
+	case !yes && m.state == Fault:
+		causeIsOver := m.reason.Why.isolates() || m.fault.retryAt.IsZero()
+		if released := m.pending == noRequest && !m.fault.held; causeIsOver && released {
+			m.becomeBackup(Reason{Why: WhyRetry})
+		}
 	}
 }
 

@@ -104,6 +104,11 @@ type Said struct {
 	Message Message
 }
 
+// belongsTo reports whether the message is part of the exchange with that node, boot and nonce.
+func (s Said) belongsTo(node string, boot, nonce uint64) bool {
+	return s.Node == node && s.Boot == boot && s.Message.Nonce == nonce
+}
+
 // Linked says whether the state channel to this node and boot is up.
 type Linked struct {
 	Node string

@@ -28,10 +28,13 @@ const (
 	inForwarding               // active, with a table towards the draining node; or draining to that node in turn
 )
 
+// isFromOther reports whether a handover from another node than p is under way, or its drain.
+func (t *incomingHandover) isFromOther(p *peer) bool { return t.phase != inIdle && t.node != p.Node }
+
 // isOfIncoming reports whether a message belongs to this phase of the handover.
 func (m *Machine) isOfIncoming(ev Said, phase incomingPhase) bool {
 	t := &m.incoming
-	return t.phase == phase && t.node == ev.Node && t.boot == ev.Boot && t.nonce == ev.Message.Nonce
+	return t.phase == phase && ev.belongsTo(t.node, t.boot, t.nonce)
 }
 
 // handleOffer handles an Offer of the active to hand over to this node.
@@ -62,7 +65,7 @@ func (m *Machine) mayTake(ev Said) (MessageKind, string) {
 		return MsgRefuse, m.cfg.Node + " is claiming"
 	case !m.fit():
 		return MsgRefuse, m.cfg.Node + " cannot serve: " + m.notServing
-	case p == nil || p.Boot != ev.Boot || !p.active() || !p.aliveAt(m.now):
+	case !p.is(ev.Node, ev.Boot) || !p.active() || !p.aliveAt(m.now):
 		return MsgRefuse, m.cfg.Node + " does not hear that " + ev.Node + " is active"
 	case m.peers.otherActive(ev.Node, m.now):
 		return MsgRefuse, m.cfg.Node + " hears two actives"
@@ -117,7 +120,7 @@ func (m *Machine) handleTake(ev Said) {
 // isPredecessor reports whether p is the node that hands over to this one. Adverts that it sent before it was silent may
 // still arrive.
 func (m *Machine) isPredecessor(p *peer) bool {
-	return m.incoming.phase == inClaiming && p.Node == m.incoming.node && p.Boot == m.incoming.boot && p.Group.Epoch < m.claim
+	return m.incoming.phase == inClaiming && p.is(m.incoming.node, m.incoming.boot) && p.Group.Epoch < m.claim
 }
 
 // tookOver follows a successful claim. The table of an earlier handover stays only while its drain goes on.
@@ -163,7 +166,8 @@ func (m *Machine) watchDrain() {
 		return
 	}
 	p := m.peers.find(t.node)
-	if p == nil || p.Boot != t.boot || !p.mayHold() || !p.detector.deadAt.Add(drainerSilence).After(m.now) || m.due(t.by) {
+	drains := p.is(t.node, t.boot) && p.mayHold() && p.aliveAt(m.now.Add(-drainerSilence))
+	if !drains || m.due(t.by) {
 		m.forgetTable()
 	}
 }

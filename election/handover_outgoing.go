@@ -100,7 +100,7 @@ func (m *Machine) handleHandover(ev Handover) {
 
 // handleAnswer passes on how the active answered.
 func (m *Machine) handleAnswer(ev Said) {
-	if a := m.forwardedRequest; a.id != 0 && a.id == ev.Message.Nonce && a.node == ev.Node && a.boot == ev.Boot {
+	if a := m.forwardedRequest; a.id != 0 && ev.belongsTo(a.node, a.boot, a.id) {
 		m.forwardedRequest = requester{}
 		m.do(HandedOver{ID: a.id, To: ev.Message.To, Err: ev.Message.Text, Lossy: ev.Message.Lossy})
 	}
@@ -128,9 +128,7 @@ func (m *Machine) handOver(w handoverPlan) {
 		m.answer(w.asker, HandedOver{Err: "a handover to " + m.outgoing.node + " is under way"})
 	case m.retries():
 		m.answer(w.asker, HandedOver{Err: "a handover is under way"})
-	case p == nil && (w.failed > 0 || w.must && m.predecessorWillStandBy()) && m.scheduleRetry(w):
-	case p == nil && w.why == WhyNotServing && m.drained() != "" && m.scheduleRetry(w):
-		// A move to a third node would break the connections of two, and a dead proxy is back in a moment.
+	case p == nil && m.targetMayAppear(w) && m.scheduleRetry(w):
 	case p == nil && w.must:
 		m.answer(w.asker, HandedOver{Err: why}) // an operator asked for a move, and there was none
 		m.becomeDraining(Reason{Why: w.why, Detail: w.detailWith(why)}, w.then)
@@ -180,11 +178,19 @@ func (m *Machine) target(to string) (*peer, string) {
 	return p, ""
 }
 
+// targetMayAppear reports whether a move that finds no node to go to is worth another attempt.
+func (m *Machine) targetMayAppear(w handoverPlan) bool {
+	if w.why == WhyNotServing && m.drained() != "" {
+		return true // a move to a third node would break the connections of two, and a dead proxy is back in a moment
+	}
+	return w.failed > 0 || w.must && m.predecessorWillStandBy()
+}
+
 // predecessorWillStandBy reports whether the node that has just handed over has yet to learn that this one is active. In a
 // moment it will be able to take the VIP back.
 func (m *Machine) predecessorWillStandBy() bool {
 	p := m.peers.find(m.drained())
-	return p != nil && p.aliveAt(m.now) && p.Group.Priority > 0 && p.Group.State == Draining && !p.Group.Standby
+	return p != nil && p.aliveAt(m.now) && p.givesUp()
 }
 
 // drained returns the node that drains to this one, or "".
@@ -211,7 +217,7 @@ func (m *Machine) releaseFirst(w handoverPlan, node, why string) {
 // isOfOutgoing reports whether a message belongs to the handover under way.
 func (m *Machine) isOfOutgoing(ev Said) bool {
 	g := &m.outgoing
-	return g.phase != outIdle && g.node == ev.Node && g.boot == ev.Boot && g.nonce == ev.Message.Nonce
+	return g.phase != outIdle && ev.belongsTo(g.node, g.boot, g.nonce)
 }
 
 // handleReady handles Ready: the other node has its table, and claims as soon as it gets Take. From here on this node does
@@ -219,7 +225,8 @@ func (m *Machine) isOfOutgoing(ev Said) bool {
 func (m *Machine) handleReady(ev Said) {
 	g := &m.outgoing
 	p := m.peers.find(ev.Node)
-	if !m.isOfOutgoing(ev) || g.phase != outOffered || !m.active.verifyBy.IsZero() || p == nil || !p.candidate() {
+	awaited := m.isOfOutgoing(ev) && g.phase == outOffered && !m.verifies()
+	if !awaited || p == nil || !p.candidate() {
 		return // the other node's promise ends by itself
 	}
 	m.fence()
@@ -276,8 +283,8 @@ func (m *Machine) advertInHandover(p *peer) {
 	g := &m.outgoing
 	switch {
 	case g.phase < outTransferring || !p.active():
-	case p.Node != g.node || p.Boot != g.boot:
-		if best := m.peers.active(m.now); best == nil || best.Node != g.node || best.Boot != g.boot {
+	case !p.is(g.node, g.boot):
+		if !m.peers.active(m.now).is(g.node, g.boot) {
 			m.endDrain() // another node took over, and it does not forward to this one
 		}
 	case g.phase == outTransferring && p.Group.Epoch > g.epoch:
@@ -335,7 +342,8 @@ func (m *Machine) tickOutgoing() {
 // mustGo reports whether this node must not claim again if the other one does not take over. It releases first and
 // then yields.
 func (m *Machine) mustGo() bool {
-	return m.outgoing.phase == outTransferring && (m.outgoing.then == Init && m.outgoing.failed+1 >= handoverTries || !m.fit())
+	lastTryOfShutdown := m.outgoing.then == Init && m.outgoing.failed+1 >= handoverTries
+	return m.outgoing.phase == outTransferring && (lastTryOfShutdown || !m.fit())
 }
 
 // drainEnds returns when the drain ends. It always lasts for a while, since frames still come by old ARP entries.
@@ -399,7 +407,7 @@ func (m *Machine) answerLate(all bool) {
 const handoverTries = 3
 
 // hurriedOffer is how long a node that cannot serve waits for a fit peer to prepare before it gives its
-// connections up. That takes some milliseconds; on a busy machine it took 110.
+// connections up. That takes some milliseconds, and a hundred on a busy machine.
 const hurriedOffer = 500 * time.Millisecond
 
 // retries reports whether a failed handover will be tried again.

@@ -250,7 +250,7 @@ func (m *Machine) stateDeadline() time.Time {
 		switch {
 		case m.pending != noRequest:
 			return earliest(m.adverts.due, m.answerBy)
-		case m.segment.isolated && !m.fault.held:
+		case m.awaitsSegment():
 			return m.adverts.due
 		}
 		return earliest(m.adverts.due, m.fault.retryAt)
@@ -357,7 +357,7 @@ func (m *Machine) shutdown() {
 	m.leaving = true
 	m.active.endAt = time.Time{}
 	switch {
-	case m.state == Active && m.outgoing.phase == outIdle && !(m.retries() && m.active.retry.then == Init):
+	case m.state == Active && m.outgoing.phase == outIdle && !m.ending():
 		m.cancelRetry(m.cfg.Node + " ends")
 		m.handOver(handoverPlan{why: WhyShutdown, then: Init, must: true})
 	case m.outgoing.phase != outIdle && m.outgoing.then != Init:

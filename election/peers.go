@@ -48,6 +48,9 @@ func (m *Machine) toleranceOf(p *peer) tolerance {
 	return t
 }
 
+// is reports whether p, which may be nil, is that boot of that node.
+func (p *peer) is(node string, boot uint64) bool { return p != nil && p.Node == node && p.Boot == boot }
+
 // aliveAt reports whether p still counts at t if it is not heard again.
 func (p *peer) aliveAt(t time.Time) bool { return p.detector.deadAt.After(t) }
 
@@ -64,10 +67,15 @@ func (p *peer) standsBy() bool {
 	return p.Group.State == Backup || p.Group.State == Draining && p.Group.Standby
 }
 
-// holds reports whether p keeps all others from claiming. A draining node does so until it says that the VIP is off
-// (priority 0), or that another node has it.
+// givesUp reports whether p is giving the VIP up, and has not yet said that it is off (priority 0) or that another node
+// has it.
+func (p *peer) givesUp() bool {
+	return p.Group.Priority > 0 && p.Group.State == Draining && !p.Group.Standby
+}
+
+// holds reports whether p keeps all others from claiming.
 func (p *peer) holds() bool {
-	return p.active() || p.claiming() || p.Group.Priority > 0 && p.Group.State == Draining && !p.Group.Standby
+	return p.active() || p.claiming() || p.givesUp()
 }
 
 // mayHold reports whether the VIP may be on p, wanted or not.
@@ -75,15 +83,14 @@ func (p *peer) mayHold() bool {
 	return p.Group.State == Active || p.Group.State == Draining || p.Group.State == Backup && p.Group.Claiming
 }
 
+// willing reports whether the peer stands by, and would take the VIP if it were fit.
+func (p *peer) willing() bool { return p.Group.Priority > 0 && p.standsBy() && !p.Group.Claiming }
+
 // candidate reports whether the peer could take the VIP over.
-func (p *peer) candidate() bool {
-	return p.Group.Priority > 0 && p.Group.Fitness > 0 && p.standsBy() && !p.Group.Claiming
-}
+func (p *peer) candidate() bool { return p.willing() && p.Group.Fitness > 0 }
 
 // unmeasured reports whether p may be as new as this node, with a fitness that is unknown, too (E10, fitness).
-func (p *peer) unmeasured() bool {
-	return p.Group.Priority > 0 && p.Group.Fitness == 0 && p.standsBy() && !p.Group.Claiming
-}
+func (p *peer) unmeasured() bool { return p.willing() && p.Group.Fitness == 0 }
 
 // peers are the other nodes that were heard, sorted by name, at most MaxPeers.
 type peers []*peer

@@ -73,8 +73,10 @@ func (m *Machine) handleQueryAnswer(ev Answered) {
 		return
 	}
 	if p := m.peers.find(ev.Node); p != nil {
-		if p.Boot == ev.Boot && ev.Group.Epoch < p.Group.Epoch || p.Boot != ev.Boot && !q.at.After(p.since) {
-			return // older than its last news, or from before a restart that came after the question
+		outdated := p.Boot == ev.Boot && ev.Group.Epoch < p.Group.Epoch
+		ofEarlierBoot := p.Boot != ev.Boot && !q.at.After(p.since)
+		if outdated || ofEarlierBoot {
+			return
 		}
 		if ev.Path == PathWire { // the kernel may first have to find the MAC, so this does not measure the keeper
 			p.wire.answer(m.cfg.AdvertInterval)
@@ -83,7 +85,7 @@ func (m *Machine) handleQueryAnswer(ev Answered) {
 		}
 	}
 	p := m.handleAdvert(ev.Heard, ev.Path)
-	if p != nil && m.state == Active && !m.active.verifyBy.IsZero() && !q.at.Before(m.active.verifyFrom) {
+	if p != nil && m.verifies() && !q.at.Before(m.active.verifyFrom) {
 		m.verified(p)
 	}
 }
@@ -162,7 +164,7 @@ func (m *Machine) askRound(w wait) {
 	if missed && m.segment.solicited.Before(w.from) {
 		m.segment.solicited, m.queries.round, m.segment.solicitAt = m.now, 0, m.now
 	}
-	if missed && m.segment.thirdStation && !m.proven(w) && m.due(m.segment.solicitAt) { // repeated, since a frame may be lost
+	if missed && !m.proven(w) && m.due(m.segment.solicitAt) { // repeated, since a frame may be lost
 		m.segment.solicitAt = m.now.Add(w.interval)
 		m.do(Solicit{})
 	}

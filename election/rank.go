@@ -14,8 +14,9 @@ import (
 func (m *Machine) rankAt(t time.Time) int {
 	n, own := 0, m.rank()
 	for _, p := range m.peers {
+		competes := p.candidate() || m.unknown && p.unmeasured()
 		switch {
-		case !p.candidate() && !(m.unknown && p.unmeasured()) || !p.aliveAt(t):
+		case !competes || !p.aliveAt(t):
 		case m.ending(): // it claims only if no other node can
 			n++
 		case m.vacancy.useless && m.segment.hearing.beats(p.Group.Hearing):

@@ -86,5 +86,6 @@ func (m *Machine) State() State { return m.state }
 
 // Fenced returns Status().Fenced without allocating.
 func (m *Machine) Fenced() bool {
-	return m.fenced && m.pending != claiming && (m.state == Active || m.state == Draining || m.fault.held || m.kept != 0)
+	mayHaveVIP := m.state == Active || m.state == Draining || m.fault.held || m.kept != 0
+	return m.fenced && m.pending != claiming && mayHaveVIP
 }

@@ -38,5 +38,6 @@ func (m *Machine) plannedSuccessor() *peer {
 
 // holdsBack reports whether a move must not go to p because p is unsuited. Moves for a fault are never held back.
 func (m *Machine) holdsBack(w handoverPlan, p *peer) bool {
-	return m.unsuited[p.Node] != "" && !w.must && !w.force && (w.why == WhyHandover || w.why == WhyPreempted)
+	optional := !w.must && (w.why == WhyHandover || w.why == WhyPreempted)
+	return m.unsuited[p.Node] != "" && optional && !w.force
 }

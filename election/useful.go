@@ -119,8 +119,9 @@ func (m *Machine) solicitForWire(p *peer) {
 // believes a complaint only after it has lasted that long.
 func (m *Machine) complains(p *peer) bool {
 	after := UsefulAfter(m.cfg.AdvertInterval)
-	return p.wire.silentFor(m.now) >= after-after/wireBeat && !p.wire.first.IsZero() && !m.segment.proof.Before(p.wire.first) &&
-		m.segment.hearing.beats(p.Group.Hearing)
+	silent := p.wire.silentFor(m.now) >= after-after/wireBeat
+	othersAnswer := !p.wire.first.IsZero() && !m.segment.proof.Before(p.wire.first)
+	return silent && othersAnswer && m.segment.hearing.beats(p.Group.Hearing)
 }
 
 // wire is what this backup says about the active.
@@ -201,7 +202,7 @@ type complaintRecord struct {
 // handleComplaint handles a backup's complaint that this active does not answer on the segment. Before the active believes
 // the complaint, it asks the stations itself, so that both nodes have had the same chance to hear (E6, usefulness).
 func (m *Machine) handleComplaint(ev Complained) {
-	if m.state != Active || !m.active.verifyBy.IsZero() || ev.Group != m.cfg.Group {
+	if m.state != Active || m.verifies() || ev.Group != m.cfg.Group {
 		return
 	}
 	after := UsefulAfter(m.cfg.AdvertInterval)
