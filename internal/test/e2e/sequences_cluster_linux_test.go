@@ -108,6 +108,8 @@ func (c *cluster) boot(lb string) {
 // shortenTimeouts makes the kernel forget in seconds what it would otherwise forget in five minutes.
 func (c *cluster) shortenTimeouts(lb string) {
 	if c.layer4 == "nat" {
+		// The settings exist only once a rule has made the kernel load their module.
+		c.nft(lb, "table inet load { chain c { ct state new; }; }\ndelete table inet load\n")
 		c.sysctl(lb, map[string]string{"netfilter/nf_conntrack_tcp_timeout_unacknowledged": "10", "netfilter/nf_conntrack_tcp_timeout_max_retrans": "10"})
 	}
 }
