@@ -133,7 +133,20 @@ func (m *Machine) fitterUntil() time.Time {
 // alive when the wait ends decides (E9, rank).
 func (m *Machine) turn(w wait) time.Time {
 	rank := m.rankAt(w.until)
-	return m.afterBetterNodes(w.until.Add(skew(rank, w.interval)), rank)
+	return m.afterBetterNodes(m.afterDrainer(w).Add(skew(rank, w.interval)), rank)
+}
+
+// afterDrainer returns the end of the wait, or a later time while a better candidate is alive that drains. A node can
+// forward to only one other, so only that one keeps both its own connections and those that the active's host may still
+// have. Its detector may take longer than this node's, but not by more than the longest jitter.
+func (m *Machine) afterDrainer(w wait) time.Time {
+	until := w.until
+	for _, p := range m.peers {
+		if p.Group.Standby && p.candidate() && p.rank().compare(m.rank()) > 0 {
+			until = later(until, earliest(p.detector.deadAt, w.until.Add(longestJitter(w.interval))))
+		}
+	}
+	return until
 }
 
 // proven reports whether this node's own receive path works, so that the silence is the others' (E5, reception). No

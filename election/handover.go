@@ -34,8 +34,8 @@ import (
 //	B dies, or cannot claim, after Take the same; if B was heard to claim, then after its silence (E4, silence)
 //	A dies before Take                  B forgets the table, and claims when silence or a signal says so
 //	A dies after Take                   B is active; it forgets the table when A has been silent for a while
-//	B dies while A drains               A claims again by the ordinary rule, its connections are intact
-//	another node takes over             A ends its drain: that node does not forward to A
+//	B dies while A drains               A claims again by the ordinary rule, and the others wait for that
+//	another node takes over             that node forwards to A, if it can; otherwise A ends its drain
 //	a proxy dies                        A's: nothing is left to drain. B's: it is not fit, and hands back
 //	a pause (E14, pauses)               of A before Fence: given up. Of B before its claim: it forgets the table.
 //	                                    Later: the rules of a backup, since neither answers before it has claimed

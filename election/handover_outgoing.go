@@ -285,7 +285,7 @@ func (m *Machine) advertInHandover(p *peer) {
 	case g.phase < outTransferring || !p.active():
 	case !p.is(g.node, g.boot):
 		if !m.peers.active(m.now).is(g.node, g.boot) {
-			m.endDrain() // another node took over, and it does not forward to this one
+			m.drainTo(p)
 		}
 	case g.phase == outTransferring && p.Group.Epoch > g.epoch:
 		g.phase, g.since, g.by = outDraining, m.now, m.now.Add(m.cfg.DrainDeadline)
@@ -294,6 +294,18 @@ func (m *Machine) advertInHandover(p *peer) {
 		m.do(DrainProxy{For: m.cfg.DrainDeadline})
 		m.send()
 	}
+}
+
+// drainTo handles a third node that has taken the VIP. That one forwards to any node that it hears draining, as after two
+// actives have met (E8, epochs), so the drain goes on if it can.
+func (m *Machine) drainTo(p *peer) {
+	g := &m.outgoing
+	if g.phase != outDraining || m.forwarding.lossy(p.Node) != "" {
+		m.endDrain()
+		return
+	}
+	g.node, g.boot, g.nonce = p.Node, p.Boot, m.cfg.Boot
+	m.refuseLate(m.cfg.Node + " drains to " + p.Node)
 }
 
 // endDrain gives the address up: no connection is left, or none can be saved.

@@ -92,6 +92,47 @@ func newForwarder(t *testing.T) *Machine {
 	return m
 }
 
+func TestHandoverAThirdNodeLeavesTheVIPToOneThatDrains(t *testing.T) {
+	for drainerLives, want := range map[time.Duration]time.Duration{
+		300 * time.Millisecond: 370 * time.Millisecond, // its last advert, its dead interval and one rank
+		time.Minute:            1090 * time.Millisecond,
+	} {
+		m := newMachine(t, testConfig())
+		m.Step(m.now, from("b", 2, activeAdvert(2)))
+		began := m.now
+		var since time.Duration
+		for ; since < 2*time.Second; since += 10 * time.Millisecond {
+			if since%(20*time.Millisecond) == 0 && since < drainerLives {
+				m.Step(began.Add(since), from("c", 3, GroupAdvert{State: Draining, Standby: true, Priority: 100, Fitness: 255, Epoch: 2}))
+			}
+			if index[Claim](m.Tick(began.Add(since))) >= 0 {
+				break
+			}
+		}
+		if since != want {
+			t.Errorf("beside a drainer that lives for %v it claims after %v, want %v", drainerLives, since, want)
+		}
+	}
+}
+
+func TestHandoverADrainGoesOnIfAThirdNodeTakesOver(t *testing.T) {
+	for _, forwards := range []bool{true, false} {
+		m := newOutgoing(t)
+		m.Step(m.now, Lossless{To: "c", OK: forwards})
+		m.Step(m.now, Handover{ID: 1, To: "b"})
+		m.Step(m.now, said(MsgReady, m.outgoing.nonce))
+		m.Step(m.now, from("b", 2, activeAdvert(m.claim+1)))
+		acts := m.Step(m.now, from("c", 3, activeAdvert(m.claim+2)))
+		if released := index[Release](acts) >= 0; released == forwards {
+			t.Errorf("c can forward: %v; the actions are %+v", forwards, acts)
+		}
+		acts = m.Step(m.now, Said{Node: "c", Boot: 1, Message: Message{Kind: MsgUnable, Nonce: m.cfg.Boot}})
+		if forwards && index[Release](acts) < 0 {
+			t.Errorf("c has no table after all, and the drain goes on: %+v", acts)
+		}
+	}
+}
+
 // The active takes such a node's adverts as those of one that has lost a conflict, and forwards to it.
 func TestE11AnAdoptedVIPDrainsAsAfterAHandover(t *testing.T) {
 	m := newMachine(t, testConfig())

@@ -269,11 +269,6 @@ func (n *node) do(actions []election.Action) {
 			}
 			if a.To == election.Active {
 				w.excuseOvertaken()
-				// The balancer that drains comes first, but it may wait longer for an active that has been late before.
-				drains := func(other *node) bool {
-					return other != n && other.name != a.Reason.Node && other.out.Drain && other.runs()
-				}
-				w.round.costly = w.round.costly || a.Reason.Why == election.WhyActiveSilent && !w.shares() && slices.ContainsFunc(w.nodes, drains)
 			}
 		}
 		n.actions, n.reconcileAt = append(n.actions, a), w.now
