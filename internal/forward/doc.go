@@ -25,6 +25,11 @@
 // client's slot (package slots), and by pins for connections whose slot has moved. All other packets go to the table's
 // first member: for a backup that is the active, and for the active a balancer that has fallen silent.
 //
+// # The balancer's own connections
+//
+// The election says who has the VIPs. What that means for the connections here, from serving through draining to cut, is
+// decided in drain_linux.go, and comes out as [Connections]. The keeper and its proxies only carry it out.
+//
 // # Shares and routes
 //
 // Balancers that spread send each other a [Report] once a second. If one of them sends none, because it has an older

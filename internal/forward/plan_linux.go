@@ -145,7 +145,7 @@ type Output struct {
 	Routes Routes
 
 	Carries bool // clients may have connections here although another balancer is active
-	Drain   bool // the proxy must end the connections to the VIPs
+	Connections
 }
 
 // Loss names a balancer whose connections are gone.

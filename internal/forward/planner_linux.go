@@ -11,7 +11,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/forward/nat"
 )
 
-// orphanTime is how long a host keeps connections without a keeper. By then its proxy has ended them, and its kernel
+// orphanTime is how long a host can keep connections without a keeper, whatever proxy.orphan_time says: its kernel
 // drops the VIPs soon after (vip.MutedLease).
 const orphanTime = 45 * time.Second
 
@@ -40,9 +40,7 @@ type Planner struct {
 	watch      Watch
 	losses     []pendingLoss // at most one for each peer
 
-	draining bool // the election wants the connections to end
-	stays    bool // it has handed over, but the connections go on here
-
+	drain  drain
 	spread spread
 	routes routes
 }
@@ -99,15 +97,21 @@ func (p *Planner) Plan(now time.Time, in Input) Output {
 	p.report()
 	p.finishPlan()
 	p.answerApplied()
-	if p.draining && p.keepsConnections() {
-		p.draining, p.stays = false, true
-	}
-	if p.stays && in.Election.State == election.Draining {
-		p.emit(election.Connections{Left: 0}) // none has to end
-	}
 	p.out.Watch, p.out.Carries = p.watch, p.table.shared()
-	p.out.Drain = p.draining && !p.mayKeepConnections() || p.leaves()
+	p.advanceDrain()
 	return p.out
+}
+
+// advanceDrain decides what becomes of this balancer's own connections.
+func (p *Planner) advanceDrain() {
+	st := &p.in.Election
+	p.out.Connections = p.drain.advance(drainFacts{
+		state: st.State, hasVIPs: p.in.HasVIPs, successor: st.Active != "" && !p.active(), broken: p.in.Paths[st.Active].Broken != "",
+		spreads: p.spreads(), shares: p.table.shared(), keeps: p.keepsConnections(), mayKeep: p.mayKeepConnections(), leaves: p.leaves(),
+	})
+	if p.drain.order == waived && st.State == election.Draining {
+		p.emit(election.Connections{Left: 0})
+	}
 }
 
 func (p *Planner) emit(ev election.Event) { p.out.Events = append(p.out.Events, ev) }
@@ -137,9 +141,9 @@ func (p *Planner) handle(a election.Action) {
 	case election.Forget:
 		p.endHandover()
 	case election.DrainProxy:
-		p.draining, p.stays = true, false
+		p.drain.order = ordered
 	case election.ResumeProxy:
-		p.draining, p.stays = false, false
+		p.drain.order = notOrdered
 	case election.Changed:
 		if a.To == election.Active {
 			p.tookOver(a.Reason)

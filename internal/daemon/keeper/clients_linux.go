@@ -2,7 +2,6 @@ package keeper
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -15,16 +14,11 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
-	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/vip"
 )
 
-// When the active crashes, the connections through its proxy are lost. Their clients need not wait for their own
-// timeouts. The active regularly tells its peers which clients it has. The node that takes over sends each client one
-// bare ACK, from which the client finds out that its connection is gone. This is not done after a handover or a yield,
-// because the former active still runs, and looks after its own clients (see resetAbandoned). The exception is a node that
-// is lost while it drains.
+// A balancer regularly tells its peers which clients it has, so that they can be told to reconnect if it is lost.
 
 const (
 	// collectEvery is how often clients are listed. Shorter connections are not reported; their clients do not wait
@@ -45,12 +39,13 @@ type clients struct {
 	gate  *vip.Gate
 	log   *slog.Logger
 
-	holds holding              // whether this node has connections to the VIPs
-	gone  chan []handover.Flow // connections whose clients must be told
-	flows handover.FlowTable   // of the peers' connections
+	holds  holding              // whether this node has connections to the VIPs
+	active atomic.Bool          // whether it is the active balancer
+	gone   chan []handover.Flow // connections whose clients must be told
+	flows  handover.FlowTable   // of the peers' connections
 
 	mu    sync.Mutex        // protects what follows
-	boots map[string]uint64 // the keeper runs of the peers in book; at most peers.Max
+	boots map[string]uint64 // of each peer in flows; at most peers.Max
 	count status.Tickle
 }
 
@@ -200,75 +195,6 @@ func (c *clients) handleBatch(from peers.ID, batch []byte) error {
 		return fmt.Errorf("%w: %w", peers.ErrMalformed, err)
 	}
 	return nil
-}
-
-// resetClientsOf queues a message to the clients of a lost node: their connections are gone.
-func (c *clients) resetClientsOf(lost forward.Loss) {
-	c.mu.Lock()
-	boot, known := c.boots[lost.Node]
-	c.mu.Unlock()
-	if !known || boot == lost.ExceptBoot {
-		return
-	}
-	select {
-	case c.gone <- c.flows.Take(lost.Node, c.vips):
-	default: // the previous list is still being sent; a second takeover at the same time needs no other one
-	}
-}
-
-// runResets tells the clients of lost nodes to reconnect, until ctx ends.
-func (c *clients) runResets(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case flows := <-c.gone:
-			if len(flows) > 0 {
-				c.sendResets(ctx, flows)
-			}
-		}
-	}
-}
-
-const (
-	// tickleWait limits how long the clients of a lost node wait until this node may speak for the VIPs again.
-	tickleWait = 10 * time.Second
-	// tickleRetry is the pause between two looks at the gate.
-	tickleRetry = 20 * time.Millisecond
-)
-
-// mayTickle says whether this node may speak for the VIPs. After a pause of this process the gate stays shut until the
-// loop has caught up, so mayTickle waits for that as long as this node has the VIPs.
-func (c *clients) mayTickle(ctx context.Context) bool {
-	for end := time.Now().Add(tickleWait); c.holds.Load() && ctx.Err() == nil && time.Now().Before(end); time.Sleep(tickleRetry) {
-		if c.gate.Allow(time.Time{}) {
-			return true
-		}
-	}
-	return false
-}
-
-// tickle sends a bare ACK for each flow, as long as gate allows it.
-func (c *clients) tickle(ctx context.Context, flows []handover.Flow, gate func() bool) (handover.Tickled, error) {
-	t, err := handover.NewTickler(handover.TicklerConfig{Device: c.iface.current().Name})
-	if err != nil {
-		return handover.Tickled{}, err
-	}
-	done, err := t.Fire(ctx, flows, gate)
-	return done, errors.Join(err, t.Close())
-}
-
-func (c *clients) sendResets(ctx context.Context, flows []handover.Flow) {
-	done, err := c.tickle(ctx, flows, func() bool { return c.mayTickle(ctx) })
-	c.mu.Lock()
-	c.count.Sent += uint64(done.Sent)
-	c.count.Unsent += uint64(len(flows) - done.Sent)
-	c.mu.Unlock()
-	if err != nil {
-		c.log.Warn("not all clients of the lost balancer were told to reconnect", "told", done.Sent, "of", len(flows), "err", err)
-		return
-	}
-	c.log.Info("the clients of the lost balancer were told to reconnect", "told", done.Sent, "of", len(flows))
 }
 
 // state returns the counters for the status.

@@ -108,6 +108,9 @@ func (g *group) fateOfConnections(a election.HandedOver) string {
 	case test == nil || !test.Lossless:
 		return "; old connections are forwarded, but no self-test has shown that they arrive"
 	}
+	if secondary, _ := g.secondaryVIPs(); len(secondary) > 0 && len(g.forwarding.cfg.Ports) > 0 {
+		return noneLost + " except any through the proxy to " + strings.Trim(fmt.Sprint(secondary), "[]")
+	}
 	return noneLost
 }
 

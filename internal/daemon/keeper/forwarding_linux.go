@@ -56,7 +56,7 @@ type (
 func (g *group) openForwarding() {
 	g.forwarding.kernel = kernel{vips: g.vips, probe: g.layer4.probe, log: g.log}
 	g.forwarding.paths = make(map[string]forward.Path)
-	g.layer4.translator = nat.New(g.name, g.promptEnds, g.log)
+	g.layer4.translator = nat.New(g.name, g.resetTranslated, g.log)
 	g.forwarding.applier = forward.NewApplier(forward.ApplierConfig{
 		Group: g.name, VIPs: g.vips, Kernel: &g.forwarding.kernel, NAT: &withoutLRO{Translator: g.layer4.translator, log: g.log}, Pins: g.clients.flows.Pins, Log: g.log,
 		SendFlows: func(flows []dsr.Flow) {
@@ -80,14 +80,13 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 		BackendsUp: proxy.Backends.Up, Connections: proxy.Connections,
 	}
 	g.selfTester.observe(in.Election)
-	g.abortClientsFromVIPs(in)
 	before, out := f.out, f.planner.Plan(now, in)
 	f.actions, f.out = nil, out
 	f.applier.Submit(out.Plan)
 	l.changed = l.changed || out.Plan.Seq != before.Plan.Seq || out.Routes != before.Routes
 
-	g.clients.holds.Store(in.Election.State == election.Active || in.Election.State == election.Draining || out.Carries)
-	g.resetAbandoned(in.Election.Active)
+	g.clients.holds.Store(out.Live)
+	g.clients.active.Store(out.Plan.Active)
 	if out.Report != nil {
 		l.peers.Broadcast(peers.Message{Group: g.name, Spread: out.Report})
 	}
@@ -95,10 +94,7 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 		g.watchHost(out.Watch)
 		l.reportUnsuited(g)
 	}
-	for _, lost := range out.Lost {
-		// In this queue it comes after the announcement of a takeover, which brings the clients' answers here.
-		g.enqueue(func(context.Context) event { g.clients.resetClientsOf(lost); return nil }, "reset clients")
-	}
+	g.resetLost(out)
 	if out.Drain != before.Drain {
 		l.reconcileProxyDrain(now)
 	}

@@ -76,7 +76,6 @@ type group struct {
 	downAt     time.Time                        // since when the interface has had no carrier; zero: it has one
 	reclaimAt  time.Time                        // when to claim VIPs again that were lost while active; zero: no need
 	adopting   bool                             // an earlier keeper may have left the VIPs here, and the claimer has not looked yet
-	hadClients bool                             // connections to the VIPs may be left here, and their clients have not been told
 
 	readiness      groupReadiness
 	reach          reachability
@@ -141,7 +140,7 @@ func openGroup(cfg groupConfig, boot uint64, now time.Time, log *slog.Logger) (*
 	if err := g.openClaimer(cfg); err != nil {
 		return nil, errors.Join(err, g.close())
 	}
-	g.clients, g.selfTester = newClients(g, g.vips), newSelfTester(g, g.vips)
+	g.clients, g.selfTester = newClients(g, cfg.vip.Addrs), newSelfTester(g, g.vips)
 	g.layer4.probe = newBackendProbe(g.vips, g.log, g.claimer.Resolve)
 	g.conntrackSync.runner = ctsync.NewRunner(g.log)
 	g.openForwarding()

@@ -26,7 +26,6 @@ type layer4 struct {
 	ownUDP        []uint16
 	translator    *nat.Translator
 	onlyPublished []netip.AddrPort // as in the translator's last survey
-	aborted       bool             // since another balancer is active, this host's clients with a VIP as their source were ended
 }
 
 // planLayer4 tells the planner which backends the packets of each frontend go to. Call it when the configuration, the

@@ -6,13 +6,10 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
-	"github.com/tandem-lb/tandem/internal/forward"
-	"github.com/tandem-lb/tandem/internal/forward/conntrack"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/internal/forward/nat"
 	"github.com/tandem-lb/tandem/vip"
@@ -181,33 +178,12 @@ func (g *group) natState() (all []status.Forward, _ *status.Tracking) {
 	return all, &status.Tracking{Entries: usage.Entries, Limit: usage.Limit, Warnings: usage.Warnings}
 }
 
-// promptEnds sends an ACK to both ends of connections that were closed here. Their answers get a reset, so even an idle
-// client learns of it at once.
-func (g *group) promptEnds(ctx context.Context, closed []conntrack.Entry) {
-	var clients, backends []handover.Flow
-	for _, e := range closed {
-		clients = append(clients, handover.Flow{Client: e.Client, Server: e.Service})
-		backends = append(backends, handover.Flow{Client: e.Backend, Server: e.Source})
-	}
-	if _, err := g.clients.tickle(ctx, append(clients, backends...), func() bool { return g.clients.mayTickle(ctx) }); err != nil {
-		g.log.Warn("some clients learn only when they send that their translated connection has ended", "err", err)
-	}
-}
-
 // abortClientsFromVIPs ends the translated connections that programs of this host have opened from a VIP, once another
 // balancer is active. No packet reaches them any more, so they would hang.
-func (g *group) abortClientsFromVIPs(in forward.Input) {
-	if in.Election.State == election.Active {
-		g.layer4.aborted = false
+func (g *group) abortClientsFromVIPs() {
+	services, vips := g.layer4.nat, g.clients.vips
+	if len(services) == 0 {
 		return
-	}
-	if _, toPeer := in.Paths[in.Election.Active]; !toPeer || g.layer4.aborted || len(g.layer4.nat) == 0 {
-		return
-	}
-	g.layer4.aborted = true
-	services, vips := g.layer4.nat, slices.Clone(g.vips)
-	for _, s := range g.secondaries {
-		vips = append(vips, s.vips...)
 	}
 	g.node.goBackground(func(ctx context.Context) {
 		n, err := handover.Abort(context.WithoutCancel(ctx), vips, func(f handover.Flow) bool { // also if the keeper stops

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -39,7 +40,7 @@ func (s *site) dial() (*conn, error) { return s.dialFrom(s.client) }
 func (s *site) dialFrom(h *lab.Host) (*conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	c, err := h.Dial(ctx, "tcp", netip.AddrPortFrom(vip, 80))
+	c, err := h.Dial(ctx, "tcp", netip.AddrPortFrom(cmp.Or(s.target, vip), 80))
 	if err != nil {
 		return nil, err
 	}

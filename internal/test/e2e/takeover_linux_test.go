@@ -770,7 +770,7 @@ func TestClientsOfALostDrainDoNotHang(t *testing.T) {
 
 func TestClientsThatOutlastADrainDoNotHang(t *testing.T) {
 	s := newSite(t)
-	s.conf = strings.Replace(pairConf(""), "[proxy]\n", "[proxy]\ndrain_time = \"2s\"\n", 1)
+	s.conf = briefly(pairConf(""))
 	active := s.pair()
 	for range 2 { // there and back
 		s.untilLinked(active)
