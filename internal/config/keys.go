@@ -18,6 +18,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/tandem-lb/tandem/internal/sys/mount"
 	"github.com/tandem-lb/tandem/internal/sys/textfile"
 )
 
@@ -129,6 +130,10 @@ func withoutPath(err error) error {
 
 func readRemedy(path string, err error) string {
 	switch {
+	case errors.Is(err, errTooOpen) && mount.Of(path) != mount.Plain:
+		return "on the host, change the file that is mounted here: chmod o-rwx FILE"
+	case errors.Is(err, fs.ErrPermission) && mount.Of(path) != mount.Plain:
+		return fmt.Sprintf("on the host, let this container's group read the file that is mounted here: sudo chgrp %d FILE, sudo chmod 640 FILE", os.Getegid())
 	case errors.Is(err, errTooOpen):
 		return "chmod 600 " + path
 	case errors.Is(err, fs.ErrNotExist):

@@ -10,6 +10,8 @@ import (
 	"os/exec"
 	"strings"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/program"
 )
 
 const (
@@ -85,7 +87,7 @@ func Run(ctx context.Context, p Program) Result {
 	if wait == nil {
 		wait = (*exec.Cmd).Wait
 	}
-	err := start(cmd)
+	err := program.Explain(start(cmd))
 	if err == nil {
 		err = wait(cmd)
 	}

@@ -150,6 +150,9 @@ func (j *Job) replace(ctx context.Context, target string, text []byte) error {
 // draft writes text to a new file next to the target, and runs the check on it.
 func (j *Job) draft(ctx context.Context, target string, text []byte) (statefile.Draft, error) {
 	d, err := statefile.NewDraft(target, text, func(f *os.File) error { return likeTarget(f, target) })
+	if errors.Is(err, syscall.EROFS) {
+		return d, fmt.Errorf("%s: %w; under systemd, give the unit ReadWritePaths=%[1]s; in a container, mount that directory writable", filepath.Dir(target), syscall.EROFS)
+	}
 	if opening := new(fs.PathError); errors.As(err, &opening) && opening.Op == "open" {
 		err = fmt.Errorf("%w; the user that renders it must be allowed to write there", err)
 	}

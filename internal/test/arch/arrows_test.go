@@ -57,7 +57,7 @@ var parts = []part{
 	{"internal/daemon/keeper/peers", imports("election sys/rawudp daemon/ipc forward forward/handover forward/dsr sys/alarm admin/status"), "carries messages between keepers, and does not act on them"},
 	{"internal/daemon/keeper/reach", imports("sys/nft forward/segment vip config/settings admin/status"), "tries the hosts with probes, and knows of the election only who is active"},
 	{"internal/daemon/keeper/readiness", nil, "pure: the verdict depends only on the facts"},
-	{"internal/daemon/keeper/reload", imports("daemon/keeper/children daemon/keeper/readiness daemon/keeper/supervise daemon/ipc vip lbcore/route config config/settings admin/status"), "reads the file and changes the processes; the keeper changes itself"},
+	{"internal/daemon/keeper/reload", imports("sys/mount sys/program daemon/keeper/children daemon/keeper/readiness daemon/keeper/supervise daemon/ipc vip lbcore/route config config/settings admin/status"), "reads the file and changes the processes; the keeper changes itself"},
 	{"internal/daemon/keeper/supervise", imports("daemon/keeper/children daemon/keeper/listen daemon/keeper/readiness daemon/ipc config config/settings admin/status sys/profile"), "owns the proxies, control and the runners, and knows nothing of the election"},
 	{"internal/daemon/control", imports(`membership config/settings daemon/ipc admin/status admin/api admin/diagnose admin/web admin/metrics admin/timeline admin/haproxyapi
 		daemon/control/overrides daemon/control/programs daemon/control/limits daemon/control/recorder daemon/control/labels daemon/control/history
@@ -77,7 +77,7 @@ var parts = []part{
 	{"internal/daemon/bgp", imports("daemon/ipc config/settings admin/status"), "talks to routers without any right, and knows only which VIPs to announce"},
 	{"internal/daemon/ipc", imports("config/settings admin/status sys/profile"), "messages between a balancer's processes"},
 
-	{"internal/agent", imports("membership vip config config/settings agent/protocol agent/httpprobe agent/syslog discovery/traefik lbcore/check sys/profile"), "runs beside an app; of a balancer's code it needs only the health checks"},
+	{"internal/agent", imports("sys/program membership vip config config/settings agent/protocol agent/httpprobe agent/syslog discovery/traefik lbcore/check sys/profile"), "runs beside an app; of a balancer's code it needs only the health checks"},
 	{"internal/agent/httpprobe", nil, "the client of a rehearsal"},
 	{"internal/agent/syslog", nil, "sends lines to a collector, for agents and for the access log"},
 	{"internal/agent/witness", imports("election"), "only votes: it has no way to command a balancer"},
@@ -97,7 +97,7 @@ var parts = []part{
 	{"internal/discovery/traefik", imports("config/settings lbcore/route lbcore/password"), "pure: labels mean the same to agents and to all balancers"},
 	{"internal/discovery/consul", imports("discovery config/settings admin/status"), "a source"},
 
-	{"internal/config", imports("election sys/iproute sys/textfile sys/lazyregexp config/settings lbcore/route lbcore/check lbcore/option lbcore/password"), "values are checked by the code that will use them"},
+	{"internal/config", imports("sys/mount election sys/iproute sys/textfile sys/lazyregexp config/settings lbcore/route lbcore/check lbcore/option lbcore/password"), "values are checked by the code that will use them"},
 	{"internal/config/settings", imports("lbcore/route lbcore/check lbcore/option"), "what the processes are told; rules, checks and options are passed as they are"},
 
 	{"internal/admin/status", nil, "the same between processes, on the control socket and in the metrics"},
@@ -108,7 +108,7 @@ var parts = []part{
 	{"internal/admin/timeline", imports("admin/status"), "stores what happened"},
 	{"internal/admin/haproxyapi", imports("config/settings admin/status admin/api lbcore/password"), "the status and the commands, in HAProxy's words"},
 
-	{"internal/hook", nil, "runs a program within bounds"},
+	{"internal/hook", imports("sys/program"), "runs a program within bounds"},
 	{"internal/hook/template", imports("sys/textfile"), "knows what a template sees, and not where that comes from"},
 
 	{"internal/tools/color", nil, "colours in a terminal"},
@@ -133,6 +133,8 @@ var parts = []part{
 	{"internal/sys/fair", nil, "a leaf"},
 	{"internal/sys/logformat", nil, "a leaf"},
 	{"internal/sys/logqueue", nil, "a leaf"},
+	{"internal/sys/mount", nil, "a leaf"},
+	{"internal/sys/program", nil, "a leaf"},
 	{"internal/sys/nft", nil, "a leaf"},
 	{"internal/sys/plural", nil, "a leaf"},
 	{"internal/sys/profile", nil, "a leaf"},

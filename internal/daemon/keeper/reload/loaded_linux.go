@@ -13,6 +13,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
+	"github.com/tandem-lb/tandem/internal/sys/mount"
 )
 
 // Loaded is a configuration in the keeper's form. The keeper itself needs only a small part of a large configuration.
@@ -35,6 +36,8 @@ type Loaded struct {
 	Changes *ipc.Encoded // an ipc.Reloaded
 
 	stamps []fileStamp // of the files that a reload has read; nil at the start
+
+	Mount mount.State // of the file
 }
 
 // conversion is the input for a [Loaded] besides the configuration.

@@ -10,12 +10,13 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"os/exec"
 	"runtime/debug"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/sys/mount"
+	"github.com/tandem-lb/tandem/internal/sys/program"
 )
 
 // The keeper does not read the file of a reload itself. All its threads have real-time priority, and a large file takes
@@ -84,6 +85,8 @@ func Read(f *os.File, _ *slog.LevelVar, _ *slog.Logger) error {
 		a.Error = bad.Error()
 	} else if a.Loaded, err = q.For.convert(cfg); err != nil {
 		return err
+	} else {
+		a.Loaded.Mount = mount.Of(q.Source.File)
 	}
 	reported, err := toBytes(&a)
 	if err != nil {
@@ -133,7 +136,11 @@ func (q *readRequest) load() (*config.Config, error) {
 		return q.Source.loadLivePart(q.Running)
 	}
 	if q.Bundle == nil {
-		return q.Source.load()
+		cfg, err := q.Source.load()
+		if err == nil {
+			cfg.Warnings = append(hostWarnings(q.Source.File, cfg), cfg.Warnings...)
+		}
+		return cfg, err
 	}
 	var b config.Bundle
 	if err := json.Unmarshal(q.Bundle, &b); err != nil {
@@ -147,9 +154,9 @@ func (q *readRequest) load() (*config.Config, error) {
 		return nil, err
 	}
 	errs := []error{CheckSegments(q.Source.File, cfg)}
-	for _, program := range cfg.Programs() {
-		if _, err := exec.LookPath(program); err != nil && !unseen(program) {
-			errs = append(errs, fmt.Errorf("the program %s cannot be run here: %w; programs do not travel, so install it first", program, errors.Unwrap(err)))
+	for _, name := range cfg.Programs() {
+		if err := program.Check(name); err != nil {
+			errs = append(errs, fmt.Errorf("the program %s cannot be run here: %w; programs do not travel, so install it first", name, err))
 		}
 	}
 	return cfg, errors.Join(errs...)
@@ -169,10 +176,4 @@ func (s *Source) loadLivePart(running []byte) (*config.Config, error) {
 		return nil, err
 	}
 	return cfg, cfg.Apply(s.Overrides)
-}
-
-// unseen says whether only another user can tell if a program can be run.
-func unseen(program string) bool {
-	info, err := os.Stat(program)
-	return errors.Is(err, os.ErrPermission) || err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0
 }

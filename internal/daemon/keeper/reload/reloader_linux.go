@@ -11,6 +11,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
+	"github.com/tandem-lb/tandem/internal/sys/mount"
 )
 
 // A reload (ipc/reload.go describes the messages between the processes):
@@ -227,6 +228,8 @@ func (r *Reloader) loaded(ev configLoaded) {
 		r.fail(tooMany.Error(), "nothing has changed; "+restartEach+": their proxies then have fewer loops")
 	case !r.inEffect.Config.Cluster.Voters.Overlaps(cfg.Cluster.Voters):
 		r.fail("the old and the new voters could each elect a balancer", "nothing has changed; add or remove one voter at a time, and after each step "+restartEach)
+	case now.loaded.Mount == mount.Replaced && len(now.loaded.Changed)+len(fixed) == 0 && now.report == nil:
+		r.fail(replacedOnHost, "nothing has changed; "+mountTheFolder)
 	case now.dry:
 		r.succeed(dryMessage(now.loaded.Changed, fixed))
 	case len(fixed) > 0 && r.inEffect.Bundle != nil:
@@ -237,7 +240,7 @@ func (r *Reloader) loaded(ev configLoaded) {
 			"nothing has changed; take it back, or "+restartEach)
 	case len(now.loaded.Changed) == 0 && now.report == nil: // the applier's files may differ in what only other balancers use
 		r.inEffect.Bundle = now.loaded.Bundle
-		r.succeed("the file says what is in effect already")
+		r.succeed(unchanged(now.loaded.Mount))
 	case (len(cfg.ACME.Names) > 0 || cfg.ACME.ForLabels) && !r.host.KeepsCertificates:
 		r.fail(ErrNoStateDir.Error(), "nothing has changed")
 	case r.supervisor.Proxies.Status().Busy:

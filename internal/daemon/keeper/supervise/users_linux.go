@@ -1,7 +1,9 @@
 package supervise
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os/user"
 
@@ -32,12 +34,16 @@ var fallbackUIDs = map[string]uint32{
 // Identity looks up the user of a child. That is too slow for the loop.
 func Identity(name string) children.Identity { return children.IdentityFor(name, fallbackUIDs[name]) }
 
-// identityOf looks up a user by name, with its groups. The default user need not exist.
+// identityOf looks up a user by name, with its groups. Root and the default user need not exist.
 func identityOf(name string) (children.Identity, error) {
 	u, err := user.Lookup(name)
 	switch {
 	case err != nil && name == config.DefaultUser:
 		return Identity(HookName), nil
+	case err != nil && name == "root":
+		u = &user.User{Username: name, Uid: "0", Gid: "0"}
+	case errors.Is(err, fs.ErrNotExist):
+		return children.Identity{}, fmt.Errorf("there is no user %s, since this system has no /etc/passwd; leave the key user out, or use an image that has this user", name)
 	case err != nil:
 		return children.Identity{}, fmt.Errorf("%w; create it: useradd --system %s", err, name)
 	}
