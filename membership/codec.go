@@ -34,6 +34,7 @@ const (
 	fieldLabels             // text
 	fieldSite               // see package siteid
 	fieldVIP                // as fieldAdvert; once per VIP
+	fieldReason             // index of an earlier app (one byte), text; once per app that has a Reason
 )
 
 const (
@@ -88,7 +89,25 @@ func (s announcement) encode() ([]byte, error) {
 	if len(b) > MaxMeta {
 		return nil, fmt.Errorf("%w: %d bytes exceed the limit of %d; shorten or drop tags, or announce fewer apps", ErrMetaTooLarge, len(b), MaxMeta)
 	}
-	return b, nil
+	return appendReasons(b, m.Apps), nil
+}
+
+// appendReasons appends as much of the apps' reasons as MaxMeta has room for.
+func appendReasons(b []byte, apps []App) []byte {
+	const head, more = 4, "…" // the tag, two bytes of length, and the index
+	for i, a := range apps {
+		text := a.Reason
+		if room := MaxMeta - len(b) - head; len(text) > room {
+			if room <= len(more) {
+				break
+			}
+			text = strings.ToValidUTF8(text[:room-len(more)], "") + more
+		}
+		if text != "" {
+			b = appendField(b, fieldReason, append([]byte{byte(i)}, text...))
+		}
+	}
+	return b
 }
 
 // appendField appends one field, unless its value is empty.
@@ -150,7 +169,7 @@ func decodeAnnouncement(b []byte) (announcement, error) {
 	if len(b) == 0 || b[0] != metaVersion {
 		return s, fmt.Errorf("meta is not of version %d", metaVersion)
 	}
-	var seen [fieldSite + 1]bool // by tag; fieldTag, fieldApp and fieldVIP may be repeated
+	var seen [fieldSite + 1]bool // by tag; fieldTag, fieldApp, fieldVIP and fieldReason may be repeated
 	for b = b[1:]; len(b) > 0; {
 		tag := b[0]
 		value, rest, ok := cutBytes(b[1:])
@@ -216,6 +235,11 @@ func (s *announcement) setField(tag byte, v []byte) (err error) {
 		var a App
 		a, err = decodeApp(v)
 		m.Apps = append(m.Apps, a)
+	case fieldReason:
+		if len(v) < 2 || int(v[0]) >= len(m.Apps) || m.Apps[v[0]].Reason != "" {
+			return errors.New("bad or repeated reason")
+		}
+		m.Apps[v[0]].Reason = string(v[1:])
 	}
 	return err
 }

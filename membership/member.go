@@ -171,6 +171,9 @@ type App struct {
 	Addr   netip.AddrPort // where it listens; zero while it is not announced (its check fails)
 	Weight int            // MinWeight to MaxWeight; 0 means DefaultWeight
 	Drain  bool           // it wants no new requests, and finishes those under way
+
+	// Reason says why it is not announced, if its agent knows. It is shortened or left out where Meta has no room for it.
+	Reason string `json:",omitempty"`
 }
 
 // Equal reports whether both say the same.
@@ -212,7 +215,7 @@ func (m Meta) check() error {
 		if a.Weight < MinWeight || a.Weight > MaxWeight {
 			errs = append(errs, fmt.Errorf("weight %d is not within %d to %d", a.Weight, MinWeight, MaxWeight))
 		}
-		texts, addrs = append(texts, a.Pool), append(addrs, a.Addr)
+		texts, addrs = append(texts, a.Pool, a.Reason), append(addrs, a.Addr)
 	}
 	for _, text := range texts {
 		if !cleanText(text) {

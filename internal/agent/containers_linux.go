@@ -489,6 +489,7 @@ func (a *agent) hold(why string) {
 	}
 	a.held = why
 	for _, app := range a.apps {
+		app.reason = reason{changeAt: time.Now().Add(startGrace)}
 		app.health.begin()
 		app.checker.begin()
 	}

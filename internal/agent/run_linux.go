@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/agent/lines"
 	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/sys/program"
 	"github.com/tandem-lb/tandem/lbcore/check"
 	"github.com/tandem-lb/tandem/membership"
 )
@@ -22,8 +24,6 @@ import (
 const (
 	leaveTimeout = 3 * time.Second // limit for leaving the cluster
 	sendGrace    = 2 * time.Second // for sending the last lines to the collector
-	warnAfter    = 5 * time.Second // an app that fails for this long is logged, and again every minute
-	warnInterval = time.Minute
 )
 
 // Signals returns the signals that Run expects on its channel.
@@ -95,8 +95,9 @@ func Run(ctx context.Context, cfg Config, signals <-chan os.Signal) (exitCode in
 func newAgent(cfg Config) *agent {
 	a := &agent{
 		cfg: cfg, plan: newPlan(cfg.Processes, cfg.Apps), procs: make([]*process, len(cfg.Processes)), runID: rand.Text(),
-		output:  &output{prefixed: cfg.prefixed(), maxLine: cfg.Agent.Log.MaxLine, ring: lines.NewRing(cfg.Agent.Log.Keep)},
-		results: make(chan checkResult), exits: make(chan *process, len(cfg.Processes)), readied: make(chan *process),
+		whyEnded: make([]string, len(cfg.Processes)),
+		output:   &output{prefixed: cfg.prefixed(), maxLine: cfg.Agent.Log.MaxLine, ring: lines.NewRing(cfg.Agent.Log.Keep)},
+		results:  make(chan checkResult), exits: make(chan *process, len(cfg.Processes)), readied: make(chan *process),
 		calls: make(chan func()), drained: make(chan drainStatus), loopDone: make(chan struct{}), opened: make(chan struct{}),
 	}
 	rand.Read(a.challenges.Secret[:]) // never fails
@@ -104,7 +105,7 @@ func newAgent(cfg Config) *agent {
 		app := &app{App: c, addr: c.Addr.Unmap(), weight: c.Weight, proc: a.plan.index(c.Process)}
 		app.health = health{rise: c.Check.Rise, fall: c.Check.Fall}
 		app.health.begin()
-		app.warnAt = time.Now().Add(warnAfter)
+		app.reason.changeAt = time.Now().Add(startGrace)
 		app.checker = newChecker(c.Check, c.Addr, c.Port, i)
 		a.apps = append(a.apps, app)
 	}
@@ -176,11 +177,11 @@ type app struct {
 	proc       int        // index of its process in the plan; -1: the agent does not run it
 	checker    *checker
 	health     health
-	weight     int       // as announced
-	drain      bool      // requested through the socket
-	ending     bool      // it is stopped as soon as no request is under way
-	warnAt     time.Time // when to log (again) that it fails its check
-	portWarned bool      // the log already says that another process has its port
+	weight     int    // as announced
+	drain      bool   // requested through the socket
+	ending     bool   // it is stopped as soon as no request is under way
+	reason     reason // why it is not announced
+	portWarned bool   // the log already says that another process has its port
 }
 
 // stage is the state of the agent.
@@ -223,6 +224,7 @@ type agent struct {
 	pageProbe     pageProbe       // has its own lock
 	restarting    *restartCommand // the last restart that a balancer ordered; nil: none
 	procs         []*process      // the running ones, by their index in the plan
+	whyEnded      []string        // why each of the others does not run; empty: it has not been started yet
 	announcedMeta membership.Meta
 	code          *int        // exit code of the process that caused the stop
 	stopRequested bool        // a signal asked for the end
@@ -428,6 +430,8 @@ func (a *agent) start(i int) {
 	})
 	now := time.Now()
 	if err != nil {
+		err = program.Explain(err)
+		a.whyEnded[i] = "its process cannot be started: " + check.Reason(err)
 		_, pause := a.plan.ended(i, 127, now)
 		a.cfg.Log.Error("cannot be started", "process", o.Name, "err", err, "restart_in", pause)
 		return
@@ -436,11 +440,6 @@ func (a *agent) start(i int) {
 	a.plan.started(i, now)
 	a.cfg.Log.Info("started", "process", o.Name, "pid", p.cmd.Process.Pid, "program", o.Command[0])
 	hasApp := a.resetHealth(i)
-	for _, app := range a.apps {
-		if app.proc == i {
-			app.warnAt = now.Add(warnAfter)
-		}
-	}
 	switch {
 	case o.Ready != nil:
 		probe := newProbe(*o.Ready, netip.Addr{}, o.ReadyPort)
@@ -474,6 +473,9 @@ func (a *agent) resetHealth(i int) bool {
 	any := false
 	for _, app := range a.apps {
 		if app.proc == i {
+			if app.health.healthy {
+				app.reason.changeAt = time.Now().Add(startGrace)
+			}
 			app.ending = false
 			app.health.begin()
 			app.checker.begin()
@@ -492,6 +494,7 @@ func (a *agent) ended(p *process) {
 	now, code := time.Now(), p.exitCode()
 	ran := now.Sub(o.started).Round(time.Millisecond)
 	asked := o.termSent
+	a.whyEnded[i] = fmt.Sprintf("its process has ended with code %d", code)
 	again, pause := a.plan.ended(i, code, now)
 	a.announce()
 	if a.stage == draining && !a.serves() {
@@ -521,6 +524,9 @@ func (a *agent) checked(res checkResult) {
 			a.cfg.Log.Warn("another process answers on the app's port", "at", app.checker.probe.target, "remedy", "stop it: the app cannot listen there")
 			app.portWarned = true
 		}
+		if a.stage == serving && app.reason.observe(time.Now(), cmp.Or(a.whyEnded[app.proc], "its process waits for those that start before it")) {
+			a.announce()
+		}
 		return
 	}
 	switch {
@@ -533,6 +539,7 @@ func (a *agent) checked(res checkResult) {
 	well := app.health.observe(app.health.passes(res.err))
 	switch now := time.Now(); {
 	case well && !was:
+		app.reason = reason{}
 		a.cfg.Log.Info("app is well", "pool", app.Pool, "addr", app.announcedAt())
 		if at := app.announcedAt(); at != app.checker.probe.target {
 			a.helpers.Go(func() { a.warnIfLocal(at) })
@@ -540,14 +547,14 @@ func (a *agent) checked(res checkResult) {
 		a.readyByApps(app.proc)
 	case !well && was:
 		a.cfg.Log.Warn("app is not well", "pool", app.Pool, "addr", app.announcedAt(), "err", check.Reason(res.err))
-		app.warnAt = now.Add(warnInterval)
-	case !well && res.err != nil && now.After(app.warnAt):
-		a.cfg.Log.Warn("app is not announced, since its check fails; does it listen there?",
-			"at", app.checker.probe.target, "err", check.Reason(res.err))
-		app.warnAt = now.Add(warnInterval)
+		app.reason.observe(now, checkFails(res.err))
+	case !well && res.err != nil && app.reason.observe(now, checkFails(res.err)):
+		a.cfg.Log.Warn("app is not announced, since its check fails", "at", app.checker.probe.target, "err", check.Reason(res.err))
 	}
 	a.announce()
 }
+
+func checkFails(err error) string { return "its check fails: " + check.Reason(err) }
 
 // warnIfLocal warns about an app that listens only on 127.0.0.1, as many do by default. Its check succeeds, but
 // balancers cannot reach it at its announced address.
@@ -606,6 +613,8 @@ func (a *agent) meta(all bool) membership.Meta {
 		m.Apps[i] = membership.App{Pool: app.Pool, Weight: app.weight, Drain: app.drain || a.stage != serving}
 		if all || app.health.healthy {
 			m.Apps[i].Addr = app.announcedAt()
+		} else {
+			m.Apps[i].Reason = cmp.Or(a.held, app.reason.text)
 		}
 	}
 	return m

@@ -87,6 +87,18 @@ func (f *finder) hooks() {
 	}
 }
 
+// templates reports the first template of each balancer whose last attempt failed.
+func (f *finder) templates() {
+	for _, v := range f.fresh() {
+		for _, t := range v.Status.Templates {
+			if t.LastErr != "" {
+				f.addOn(v.Node, "template-fails", false, "see "+logOf(v)+"; it keeps trying", "The template for %s fails on %s: %s.", t.Target, v.Node, t.LastErr)
+				break
+			}
+		}
+	}
+}
+
 // dependencies looks at services that a balancer depends on: the routers that learn the VIPs by BGP, and the Consul catalog.
 func (f *finder) dependencies() {
 	for _, v := range f.fresh() {

@@ -36,6 +36,7 @@ type pool struct {
 	full              []string // up, but with too many connections
 	reasons           []string // why backends are down, without repetitions
 	expected, missing int
+	minimum, mostUp   int    // its min_backends, and the most backends that a balancer sees up
 	refused           bool   // there were requests, but no backend for them
 	inMaintenance     bool   // as a whole
 	unchecked         bool   // a backend awaits its first check
@@ -87,6 +88,7 @@ func (f *finder) poolsOf() (all []*pool) {
 			}
 			p.refused, p.moreUp = p.refused || reported.NoBackend > 0 || refused[p.name], p.moreUp || reported.MoreUp > 0
 			p.expected, p.missing = max(p.expected, reported.Expected), max(p.missing, Missing(reported))
+			p.minimum, p.mostUp = max(p.minimum, reported.Minimum), max(p.mostUp, reported.Up())
 			if reported.Up() == 0 {
 				p.emptyAt = append(p.emptyAt, v.Node)
 			}
@@ -203,7 +205,7 @@ func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
 	case p.unchecked && len(p.up)+len(p.down) == 0:
 		t.Bad, t.What, t.Do = p.refused, fmt.Sprintf("Pool %s has no backend up yet: the first checks have not ended.", p.name), lookAgain
 	case all == 0:
-		t.Bad, t.What = p.refused || failed > 0 || p.expected > 0, fmt.Sprintf("Pool %s has no backends: requests for it fail.", p.name)
+		t.Bad, t.What = p.refused || failed > 0 || p.expected > 0 || p.minimum > 0, fmt.Sprintf("Pool %s has no backends: requests for it fail.", p.name)
 	case len(p.up) == 0 && len(p.down) == 0:
 		t.Bad, t.What, t.Do = p.refused, fmt.Sprintf("All backends of pool %s are drained: requests for it fail.", p.name), "tandem backends "+p.name
 		if p.inMaintenance {
@@ -229,6 +231,15 @@ func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
 		t.What += fmt.Sprintf(" %s %s down.", names(p.down), either(len(p.down) == 1, "is", "are"))
 	case len(p.up) == 0:
 		t.What = fmt.Sprintf("No backend of pool %s is up (%s): its requests fail.", p.name, names(p.down))
+	case p.mostUp < p.minimum && (p.missing == 0 || len(p.down) == 0) && !p.unchecked && !f.justStarted():
+		t.What = fmt.Sprintf("Pool %s has only %d of the %d backends that min_backends asks for.", p.name, p.mostUp, p.minimum)
+		if len(p.drained) > 0 {
+			t.Bad = p.mostUp+len(p.drained) < p.minimum
+			t.What += fmt.Sprintf(" %s %s drained.", names(p.drained), either(len(p.drained) == 1, "is", "are"))
+		}
+		if p.undo != "" {
+			t.Do = "tandem ready " + p.undo
+		}
 	case p.missing == 0, len(p.down) == 0 && (p.missing <= failed+outside || f.justStarted()):
 		return t, false
 	case p.expected > 0:

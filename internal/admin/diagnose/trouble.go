@@ -55,6 +55,7 @@ func Of(c status.Cluster) []Trouble {
 	f.paths()
 	f.dependencies()
 	f.hooks()
+	f.templates()
 	f.clocks()
 	f.certificates()
 	f.backends()

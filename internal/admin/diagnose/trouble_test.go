@@ -284,6 +284,15 @@ func TestWhatIsWrongComesWithTheWorstFirst(t *testing.T) {
 			"!There is no new certificate for c.example.com: connection: Timeout.", "There is no new certificate for b.example.com: connection: Timeout.",
 			"The certificate for d.example.com is being ordered.",
 		}},
+		{"fewer backends than the minimum", func(c *status.Cluster) {
+			c.Nodes[0].Status.Pools = []status.Pool{{Name: "few", Minimum: 2, Backends: []status.Backend{{ID: "a", State: "up"}}}}
+		}, []string{"!Pool few has only 1 of the 2 backends that min_backends asks for."}},
+		{"a drain below the minimum", func(c *status.Cluster) {
+			c.Nodes[0].Status.Pools = []status.Pool{{Name: "few", Minimum: 2, Backends: []status.Backend{{ID: "a", State: "up"}, {ID: "b", State: "drain"}}}}
+		}, []string{"Pool few has only 1 of the 2 backends that min_backends asks for. b is drained."}},
+		{"a template that fails", func(c *status.Cluster) {
+			c.Nodes[0].Status.Templates = []status.Template{{Target: "/a", Failed: 1}, {Target: "/b", LastErr: "reload: exit status 1"}}
+		}, []string{"The template for /b fails on lb1: reload: exit status 1."}},
 		{"an app that its agent does not announce", func(c *status.Cluster) {
 			s := c.Nodes[0].Status
 			s.Members = []status.Member{{Name: "web6", State: "alive"}, {Name: "web7", State: "left"}}

@@ -338,6 +338,12 @@ func failedReason(a status.FailedApp, now time.Time) string {
 
 func outsideStory(v status.NodeView, o status.Outside, all []status.Entry) status.Story {
 	next := []string{fmt.Sprintf("is the host of %s up, and its agent? 'tandem members' shows what is known of it", o.Member), fmt.Sprintf("'tandem logs %s' shows what it prints", o.Member)}
+	if slices.ContainsFunc(v.Status.Members, func(m status.Member) bool { return m.Name == o.Member && m.State == "alive" }) && !o.Addr.IsValid() {
+		next[0] = "compare --port and --check of its agent with what the app serves; '--check tcp' only connects"
+	}
+	if o.Left {
+		next[0], next[1] = "nothing, if it is gone for good", "otherwise start its agent again"
+	}
 	if strings.HasPrefix(o.Why, status.RefusedByPool) {
 		next = []string{fmt.Sprintf("compare --pool, --tag and --addr of its agent with [pool.%s] of the balancers", o.Pool)}
 	}

@@ -190,6 +190,7 @@ type App struct {
 	Addr   netip.AddrPort `json:"addr,omitzero"` // empty: it is not announced, since its check fails
 	Weight int            `json:"weight"`
 	Drain  bool           `json:"drain,omitempty"`
+	Reason string         `json:"reason,omitempty"` // why it is not announced, if its agent says so
 }
 
 // Outside is an app that belongs or belonged to a member, and that is in no pool.
@@ -198,7 +199,8 @@ type Outside struct {
 	App    string         `json:"app"` // the ID that it would have in a pool
 	Pool   string         `json:"pool"`
 	Addr   netip.AddrPort `json:"addr,omitzero"`
-	Why    string         `json:"why"` // as a sentence
+	Why    string         `json:"why"`            // as a sentence
+	Left   bool           `json:"left,omitempty"` // its agent has left in order, so it is not missed
 }
 
 // FailedApp is an app whose agent has vanished without leaving. It is listed until it returns, is replaced or is dismissed.

@@ -84,6 +84,7 @@ type Pool struct {
 	Present string `json:"present,omitempty"` // with failback "all" or "never": the ID of the backend that has all connections
 
 	Expected      int  `json:"expected,omitempty"`       // how many backends are up when all is well; 0: all of them
+	Minimum       int  `json:"minimum,omitempty"`        // its min_backends
 	InMaintenance bool `json:"in_maintenance,omitempty"` // an operator has put the whole pool into maintenance
 
 	// The following counters include backends that are gone.

@@ -35,7 +35,7 @@ func (c cleanups) includes(t *ipc.Transition) bool {
 func hookMember(m membership.Member) hook.Member {
 	out := hook.Member{Name: m.Name, Role: m.Meta.Role.String(), Addr: netip.AddrPortFrom(m.Addr, m.Port), Tags: m.Meta.Tags}
 	for _, a := range m.Meta.Apps {
-		out.Apps = append(out.Apps, hook.App(a))
+		out.Apps = append(out.Apps, hook.App{Pool: a.Pool, Addr: a.Addr, Weight: a.Weight, Drain: a.Drain})
 	}
 	return out
 }

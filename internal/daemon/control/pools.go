@@ -309,6 +309,9 @@ func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) [
 				one.Why = fmt.Sprintf("Its agent %s vanished without leaving.", m.Name)
 			case !m.State.Present():
 				one.Why = fmt.Sprintf("Its agent %s is gone: gossip says %s.", m.Name, m.State)
+				one.Left = true
+			case !app.Addr.IsValid() && app.Reason != "":
+				one.Why = "Its agent does not announce it, since " + app.Reason + "."
 			case !app.Addr.IsValid():
 				one.Why = "Its agent does not announce it: the app does not run there, or its check fails."
 			default:
@@ -343,11 +346,16 @@ func expectedBackends(configured []settings.Members) map[string]int {
 	return expected
 }
 
-// addExpected adds to each pool how many backends it expects.
+// addExpected adds to each pool how many backends it expects, and how many it needs at least.
 func addExpected(s *status.Status, configured []settings.Members) {
 	expected := expectedBackends(configured)
+	minimum := make(map[string]int, len(configured))
+	for i := range configured {
+		minimum[configured[i].Name] = configured[i].MinBackends
+	}
 	for i := range s.Pools {
-		s.Pools[i].Expected = expected[s.Pools[i].Name]
+		p := &s.Pools[i]
+		p.Expected, p.Minimum = expected[p.Name], minimum[p.Name]
 	}
 }
 

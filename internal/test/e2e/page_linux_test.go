@@ -360,10 +360,14 @@ func TestTheStatusPageRunsCommandsWithTheToken(t *testing.T) {
 	s.untilServedBy("web2")
 	s.untilPrints("lb2", "lb2 drains it as well", "drained by hand, by status page, from 192.168.42.100 on lb1", "why", "web1")
 
-	// An app that leaves is in no pool. The page says so, and why.
+	// An app that fails its check is in no pool, and the page says why. One that has left is not missed.
 	s.signal("web2", syscall.SIGTERM)
-	b.until(s, "#outside td", "web2-3000")
-	b.until(s, "#outside td", "gossip says left")
+	s.must(s.ended("web2"))
+	s.start("web2", "agent", "--pool", "web", "--port", "3001", "--join", vip.String())
+	b.until(s, "#outside td", "its check fails: no connection")
+	if shown := b.reads("#outside"); strings.Contains(shown, "web2-3000") {
+		t.Errorf("an app that has left is reported: %s", shown)
+	}
 
 	for _, log := range []string{s.logs["lb1"].String(), s.logs["lb2"].String(), b.reads("body")} {
 		if strings.Contains(log, strings.TrimSpace(string(token))) {

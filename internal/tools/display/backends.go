@@ -191,8 +191,9 @@ func printRefused(w io.Writer, pools []poolRow) {
 	}
 }
 
-// printOutside lists the apps that are in no pool. It prints nothing if there are none.
+// printOutside lists the apps that are in no pool, except those that have left. It prints nothing if there are none.
 func printOutside(w io.Writer, outside []status.Outside) error {
+	outside = slices.DeleteFunc(slices.Clone(outside), func(o status.Outside) bool { return o.Left })
 	if len(outside) == 0 {
 		return nil
 	}

@@ -156,10 +156,10 @@ const outsideColumns = [["app", ""], ["pool", ""], ["address", "mono"], ["why", 
 // showOutside lists the apps of members that no pool has.
 function showOutside(c) {
   const s = c.nodes.find((v) => v.node === c.node).status, e = $("outside");
-  const all = (s.outside ?? []).filter((o) => !(s.failed ?? []).some((a) => a.pool === o.pool && a.app === o.app)); // those are in their pools
+  const all = (s.outside ?? []).filter((o) => !o.left && !(s.failed ?? []).some((a) => a.pool === o.pool && a.app === o.app)); // those are in their pools
   e.hidden = all.length === 0;
   if (!e.table) {
-    e.table = table(outsideColumns, `Apps of members that get no requests, since no pool has them, as ${s.node} sees it.`);
+    e.table = table(outsideColumns, `Apps that get no requests, and why, as ${s.node} sees it.`);
     e.append(el("div", "head", el("h3", "", "In no pool")), el("div", "scroll", e.table));
   }
   sync(e.table.tBodies[0], all, (o) => `${o.pool} ${o.app}`, () => row(outsideColumns), (tr, o) => {
