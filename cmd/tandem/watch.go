@@ -114,6 +114,12 @@ func (w *watching) run(ctx context.Context, out, errOut io.Writer) error {
 			}, func(err error) { fmt.Fprintf(errOut, "tandem: %v\n", err) })
 		})
 	}
+	if w.query.ActiveOnly || slices.Contains(w.query.Events, hook.PoolBelowMinimum) || slices.Contains(w.query.Events, hook.PoolMinimumMet) {
+		g.Go(func() error {
+			w.warnOfBackups(ctx, errOut)
+			return nil
+		})
+	}
 	g.Go(func() error {
 		if len(w.program) == 0 {
 			return w.print(ctx, lines, out)
@@ -122,6 +128,32 @@ func (w *watching) run(ctx context.Context, out, errOut io.Writer) error {
 		return nil
 	})
 	return g.Wait()
+}
+
+// roleInterval is how often watch asks whether it hears the active balancer.
+const roleInterval = 5 * time.Second
+
+// warnOfBackups says each time that only backups are left to watch, until ctx ends.
+func (w *watching) warnOfBackups(ctx context.Context, errOut io.Writer) {
+	var clients []*api.Client
+	for _, socket := range w.sockets {
+		clients = append(clients, api.NewClient(socket))
+	}
+	for warned := false; ; {
+		onlyBackups := !slices.ContainsFunc(clients, func(c *api.Client) bool {
+			s, err := c.Status(ctx)
+			return err != nil || len(s.Groups) == 0 || s.Groups[0].State == hook.Active
+		})
+		if onlyBackups && !warned {
+			fmt.Fprintln(errOut, "tandem: no watched balancer is active now, so the active one's events do not arrive here; name each balancer's socket with --socket, or watch on each")
+		}
+		warned = onlyBackups
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(roleInterval):
+		}
+	}
 }
 
 func (w *watching) print(ctx context.Context, lines <-chan json.RawMessage, out io.Writer) error {
