@@ -1,6 +1,7 @@
 package main
 
 import (
+	"net/netip"
 	"os/signal"
 	"syscall"
 	"time"
@@ -74,5 +75,26 @@ func newWebapp() *cobra.Command {
 	f.StringVar(&cfg.Name, "name", "", "shown in every answer (default the host name)")
 	f.DurationVar(&cfg.Delay, "delay", 0, "added to every answer of /")
 	f.DurationVar(&cfg.Drain, "drain", 10*time.Second, "how long requests in flight may take after SIGTERM")
+	return cmd
+}
+
+func newDemoClient() *cobra.Command {
+	var interval time.Duration
+	cmd := &cobra.Command{
+		Use:    "demo-client ADDRESS:PORT",
+		Short:  "the demo's client, for deploy/demo/failover.sh",
+		Hidden: true,
+		Args:   cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			target, err := netip.ParseAddrPort(args[0])
+			if err != nil {
+				return usage("%q is not an address and a port: %w", args[0], err)
+			}
+			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGTERM, syscall.SIGINT)
+			defer stop()
+			return demo.PrintRequests(ctx, target, interval, cmd.OutOrStdout())
+		},
+	}
+	cmd.Flags().DurationVar(&interval, "interval", 2*time.Millisecond, "between two requests")
 	return cmd
 }

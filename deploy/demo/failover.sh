@@ -15,7 +15,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 logs=${LOGS:-logs}
-rate=100    # the client's requests a second
+interval=2  # ms between the client's requests
 patience=60 # seconds to wait for the site
 
 usage() { sed -n '2,14s/^# \{0,1\}//p' deploy/demo/failover.sh >&2 && exit 2; }
@@ -63,7 +63,8 @@ docker_site() {
 	network=$(docker inspect -f '{{range $name, $_ := .NetworkSettings.Networks}}{{$name}}{{end}}' "${id[lb1]}")
 
 	on() { docker exec -i "${id[$1]}" "/usr/bin/$2" "${@:3}"; }
-	state() { on "$1" tandem status < /dev/null 2> /dev/null | sed -n 's/^vip .*: \([a-z]*\).*/\1/p'; }
+	state() { on "$1" tandem status < /dev/null 2> /dev/null | sed -n 's/^vip [^:]*: \([a-z]*\).*/\1/p'; }
+	fetch_tandem() { docker cp -L "${id[lb1]}:/usr/bin/tandem" "$1" > /dev/null; }
 	harm_stop() { docker stop "${id[$1]}"; }
 	heal_stop() { docker start "${id[$1]}"; }
 	harm_kill() { docker kill "${id[$1]}"; }
@@ -96,11 +97,12 @@ client_site() {
 		fi
 	done < <(sed -n 's/^Host //p' ssh.config)
 	if [[ $(systemd-detect-virt) == qemu ]]; then
-		rate=10 unplugged=25 patience=300
+		interval=100 unplugged=25 patience=300
 		say "the machines are emulated: a takeover takes seconds, and on a busy host requests time out without any fault"
 	fi
 	# On an emulated machine 'tandem status' in a loop would take the processor from the balancer.
 	state() { on "$1" systemctl show --value -p StatusText tandem < /dev/null 2> /dev/null | sed 's/[ ,].*//'; }
+	fetch_tandem() { on lb1 cat /usr/bin/tandem < /dev/null > "$1" && chmod +x "$1"; }
 	harm_stop() { on "$1" systemctl stop tandem; }
 	heal_stop() { on "$1" systemctl start tandem; }
 	harm_kill() { on "$1" systemctl kill --kill-who=all -s KILL tandem; } # systemd starts it again
@@ -144,26 +146,6 @@ find_roles() {
 		((SECONDS < deadline)) || fail "one balancer must be active and one a backup, but after $patience s lb1 and lb2 are $states"
 		sleep 0.5
 	done
-}
-
-# The client asks on a new connection each time, and waits for a second at most. Starting curl takes
-# longer than a request, on an emulated machine half a second, so one curl makes many (since curl 7.84).
-client() {
-	exec bash <<- END
-		export LC_ALL=C
-		requests=(--rate $rate/s 'http://$vip/#[1-100000]')
-		curl --rate 1/s --version > /dev/null 2>&1 || requests=(http://$vip/)
-		trap 'kill \$! 2> /dev/null' EXIT
-		while :; do
-			while read -r took status; do
-				ended=\$EPOCHREALTIME
-				began=\$((\${ended/.} - 10#\${took/.}))
-				echo "\${began::-6}.\${began: -6} \$ended \$status" || exit
-			done < <(exec curl -s -m 1 -H 'Connection: close' -w '%{stderr}%{time_total} %{http_code}\n' "\${requests[@]}" 2>&1 > /dev/null)
-			wait \$! # never more than one curl, whatever went wrong
-			sleep 0.01
-		done
-	END
 }
 
 collect() {
@@ -216,11 +198,12 @@ done
 
 mkdir -p "$logs"
 : > "$logs/client" # the lines of an earlier run must not be counted
-client > "$logs/client" &
+fetch_tandem "$work/tandem"
+"$work/tandem" demo-client --interval "${interval}ms" "$vip:80" > "$logs/client" &
 client=$!
 deadline=$((SECONDS + 120))
 while [[ $(lines) -lt 10 ]]; do
-	kill -0 "$client" 2> /dev/null || fail "the client has ended"
+	kill -0 "$client" 2> /dev/null || fail "the client has ended; if lb1's Tandem is older than this script, build the site again"
 	((SECONDS < deadline)) || fail "the client makes no requests"
 	sleep 0.1
 done
@@ -250,7 +233,7 @@ printf '\n%-12s %-14s %9s %8s\n' step active "outage ms" "failed of requests"
 printf '%s\n' "${table[@]}"
 cat << END
 
-An outage is the longest time between two good answers. The client sends one request at a time and
-waits a second for it, so an unanswered request counts 1000 ms, even if the takeover was quicker.
+An outage is the longest time between two good answers. As in 'tandem demo', the client does not wait
+for answers: it opens a connection every $interval ms. A request without an answer after a second has failed.
 The logs of each step are in: $logs
 END
