@@ -16,8 +16,9 @@ services:
     cap_drop: ["ALL"]
     cap_add: ["NET_ADMIN", "NET_RAW", "SYS_NICE", "SETUID", "SETGID", "SETPCAP", "KILL"]
     read_only: true
+    # The whole folder is mounted, so that a reload sees a file that an editor has replaced. It has the keys: never give it to an app.
     # The control socket is on the host, too: tandem status --socket deploy/docker/run/lb1/control.sock
-    volumes: ["./tandem.toml:/etc/tandem/tandem.toml:ro", "./run/lb1:/run/tandem"]
+    volumes: [".:/etc/tandem:ro", "./run/lb1:/run/tandem", "lb1:/var/lib/tandem"]
     secrets: ["gossip_key", "balancer_key"]
     networks:
       site:
@@ -35,7 +36,7 @@ services:
   lb2:
     <<: *balancer
     hostname: lb2
-    volumes: ["./tandem.toml:/etc/tandem/tandem.toml:ro", "./run/lb2:/run/tandem"]
+    volumes: [".:/etc/tandem:ro", "./run/lb2:/run/tandem", "lb2:/var/lib/tandem"]
     networks:
       site:
         ipv4_address: 172.30.42.12
@@ -61,6 +62,10 @@ networks:
         - subnet: 172.30.42.0/24
           # Docker gives apps addresses from here only, never the VIP or a balancer's.
           ip_range: 172.30.42.128/25
+
+volumes:
+  lb1:
+  lb2:
 
 secrets:
   gossip_key:

@@ -9,14 +9,15 @@ services:
   lb1: &balancer
     image: ${TANDEM_IMAGE:-tandem}
     hostname: lb1
-    command: ["lb", "--config", "/etc/tandem/tandem.toml"]
+    command: ["lb", "--config", "/etc/tandem/traefik.toml"]
     cap_drop: ["ALL"]
     cap_add: ["NET_ADMIN", "NET_RAW", "SYS_NICE", "SETUID", "SETGID", "SETPCAP", "KILL"]
     read_only: true
     tmpfs: ["/run/tandem"]
     # The image has no certificate authorities, and needs them to trust the one that it orders from.
     volumes:
-      - ./traefik.toml:/etc/tandem/tandem.toml:ro
+      - .:/etc/tandem:ro # the folder, so that a reload sees a file that an editor has replaced
+      - ./traefik.toml:/etc/tandem/tandem.toml:ro # where commands such as doctor look
       - /etc/ssl/certs/ca-certificates.crt:/etc/ssl/certs/ca-certificates.crt:ro
       - lb1:/var/lib/tandem
     secrets: ["gossip_key", "balancer_key"]
@@ -30,6 +31,7 @@ services:
     <<: *balancer
     hostname: lb2
     volumes:
+      - .:/etc/tandem:ro
       - ./traefik.toml:/etc/tandem/tandem.toml:ro
       - /etc/ssl/certs/ca-certificates.crt:/etc/ssl/certs/ca-certificates.crt:ro
       - lb2:/var/lib/tandem

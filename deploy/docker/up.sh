@@ -6,10 +6,7 @@
 # It needs Go, and Docker with Compose on Linux.
 set -eu
 cd "$(dirname "$0")"
-echo "Building Tandem. The first time, that takes some minutes."
-CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags "-s -w" -o tandem ../../cmd/tandem
-docker build -q -t tandem .
-[ -e keys/gossip.key ] || docker run --rm -v "$PWD/keys:/keys" -w /keys tandem keygen
+./build.sh
 ./compose.sh up -d --build --remove-orphans --scale "web=${1:-3}"
 cat << END
 

@@ -41,7 +41,7 @@ func TestTheModuleAsksForAnExactGoAndNoToolchain(t *testing.T) {
 // What the top folder holds: the program, and what Go and GitHub look for there.
 var (
 	program = []string{"cmd", "vip", "election", "lbcore", "membership", "deploy", "docs", "Vagrantfile", "go.mod", "README.md"}
-	needed  = []string{"go.sum", "internal", ".ci", ".github", ".gitattributes", ".gitignore", "LICENSE"}
+	needed  = []string{"go.sum", "internal", ".ci", ".dockerignore", ".github", ".gitattributes", ".gitignore", "LICENSE"}
 )
 
 func TestTheTopFolderHoldsWhatIsListed(t *testing.T) {

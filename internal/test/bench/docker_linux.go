@@ -170,7 +170,7 @@ func (d *dockerSite) remove() error {
 		errs = append(errs, d.client.kill())
 	}
 	if _, err := os.Stat(filepath.Join(d.dir, "compose.yaml")); err == nil {
-		_, err := d.composed(ctx, "down", "-t", "1", "--remove-orphans")
+		_, err := d.composed(ctx, "down", "-v", "-t", "1", "--remove-orphans")
 		errs = append(errs, err)
 	}
 	for _, image := range []string{d.project + "-app", d.project} {

@@ -1,20 +1,17 @@
 package delivery
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
-
-const labPage = "docs/lab.md"
 
 // labDesk returns a bare system with Docker's client, Debian's docker-compose 1.29, and a clone. The clone's folder has
 // the same name on this machine. That is necessary because the commands use this machine's Docker Engine, to which keys
@@ -65,7 +62,10 @@ func keepImages(t *testing.T, names ...string) {
 	for _, name := range names {
 		before, _ := command("", nil, "docker", "image", "inspect", "-f", "{{.Id}}", name)
 		t.Cleanup(func() {
-			run(t, "", nil, "docker", "rmi", "-f", name)
+			if now, _ := command("", nil, "docker", "image", "inspect", "-f", "{{.Id}}", name); now == before {
+				return
+			}
+			run(t, "", nil, "docker", "rmi", "-f", "--no-prune="+strconv.FormatBool(strings.TrimSpace(before) != ""), name)
 			if before = strings.TrimSpace(before); before != "" {
 				run(t, "", nil, "docker", "tag", before, name)
 			}
@@ -73,43 +73,25 @@ func keepImages(t *testing.T, names ...string) {
 	}
 }
 
-// The commands of the lab's page run as written. Then the demo shows what faults cost that site. The demo's client
-// waits a second at most, and a stop must not cost anything, so no other test runs at the same time.
-func TestTheDockerLabIsWordForWord(t *testing.T) {
+// The README's site starts, and the demo shows what faults cost it. A stop must not cost anything, so no other test runs at
+// the same time.
+func TestTheDockerSiteFailsOver(t *testing.T) {
 	asked(t)
 	d, folder := labDesk(t)
 	keepImages(t, "tandem-app", "tandem")
-	page := labCommands(t)
-	do := func(line string) (string, error) {
-		return d.try(folder, strings.ReplaceAll(line, "docker compose ", "docker-compose "))
-	}
+	do := func(line string) (string, error) { return d.try(folder, line) }
 	t.Cleanup(func() {
-		if _, err := do("docker-compose -f deploy/docker/compose.yaml down --remove-orphans -t 1 2>&1"); err != nil {
+		if _, err := do("deploy/docker/compose.sh down -v --remove-orphans -t 1 2>&1"); err != nil {
 			t.Error(err)
 		}
 	})
-	for _, line := range page {
-		if strings.HasPrefix(line, "tandem watch ") { // this command does nothing while enough apps run
-			line = "timeout 3 " + line + " || test $? = 124"
-		}
-		testenv.Until(t, line+" succeeds", func() (bool, string) {
-			out, err := do(line)
-			if err != nil && !strings.HasPrefix(line, "curl ") { // a person would type more slowly, so curl is repeated
-				t.Fatalf("%s: %v\n%s", labPage, err, out)
-			}
-			return err == nil, fmt.Sprint(err, "\n", out)
-		})
-	}
-	t.Logf("%6v  in all", d.took.Round(10*time.Millisecond))
-
-	// The page ends with other images. The demo needs the site as it is first set up.
 	if out, err := do("deploy/docker/up.sh 4 2>&1"); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	if out, err := do(buildAsUser); err != nil {
 		t.Errorf("a user who is not root cannot build beside the keys: %v\n%s", err, out)
 	}
-	out, err := do("deploy/demo/failover.sh docker stop kill")
+	out, err := do("deploy/demo/failover.sh docker stop kill pause")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -130,6 +112,32 @@ func TestTheDockerLabIsWordForWord(t *testing.T) {
 	if out, err := do(interruptPause); err != nil {
 		t.Errorf("an interrupted step has left its balancer paused: %v\n%s", err, out)
 	}
+	for _, c := range smallImageCases {
+		if out, _ := do("cd deploy/docker; exec 2>&1; " + c.script); !strings.Contains(out, c.want) {
+			t.Errorf("%s\nwant %q, got:\n%s", c.script, c.want, out)
+		}
+	}
+}
+
+// smallImageCases are what a new user tries in the site of the small image, and what they are told.
+var smallImageCases = []struct{ script, want string }{
+	{
+		`sed -i '$a [[hook]]\nevents = ["user"]\ncommand = ["/etc/tandem/scale.sh"]\nuser = "root"' tandem.toml
+./compose.sh exec -T lb1 tandem reload`,
+		`its interpreter "/bin/sh" is missing`,
+	},
+	{
+		`sed -i '$a [[template]]\nsource = "/etc/tandem/Dockerfile"\ntarget = "/etc/out"' tandem.toml
+./compose.sh exec -T lb1 tandem reload`,
+		"/etc: read-only file system; under systemd, give the unit ReadWritePaths=/etc",
+	},
+	{"./compose.sh run --rm -T --user 1000:1234 web", "on the host, let this container's group read the file that is mounted here: sudo chgrp 1234 FILE"},
+	{
+		`git checkout tandem.toml; sed -i 's,".:/etc/tandem:ro","./tandem.toml:/etc/tandem/tandem.toml:ro",' compose.yaml; ./compose.sh up -d -t 1 lb1
+timeout 60 sh -c 'until ./compose.sh exec -T lb1 tandem reload; do :; done'
+sed -i s/30s/20s/ tandem.toml; ./compose.sh exec -T lb1 tandem reload`,
+		"was replaced on the host",
+	},
 }
 
 // buildAsUser builds the image as an ordinary member of Docker's group.
@@ -144,46 +152,23 @@ kill $!
 wait
 ! paused`
 
-// labCommands returns the commands of the page in order, except that setting the site up comes first.
-func labCommands(t *testing.T) []string {
-	t.Helper()
-	lines := commands(t, labPage, "Set up")
-	for _, heading := range []string{
-		"M2: what has to be done to add a web app?", "Task 1: a process supervisor", "Task 2: membership",
-		"Task 3: react to membership changes", "Task 4: a template engine", "And the balancer itself",
-	} {
-		for _, line := range commands(t, labPage, heading) {
-			switch {
-			case strings.HasPrefix(line, "COPY "):
-				if app, err := os.ReadFile("../../../deploy/docker/Dockerfile.app"); err != nil || !strings.Contains(string(app), line) {
-					t.Errorf("Dockerfile.app has no %q (%v)", line, err)
-				}
-			case strings.HasPrefix(line, "tandem agent "):
-				if !slices.Contains(commands(t, "README.md", "Try it without keys"), line) {
-					t.Errorf("%q is not what the README says, and so not tried", line)
-				}
-			default:
-				lines = append(lines, line)
-			}
-		}
-	}
-	return lines
-}
-
 // failoverRow matches a line of the table that deploy/demo/failover.sh prints.
 var failoverRow = regexp.MustCompile(`(?m)^(stop|kill|pause|disconnect) +(lb\d) → (lb\d) +(\d+) +(\d+) of (\d+) *$`)
 
-// failoverShown checks the table for a stop and a kill.
+// failoverShown checks the table for a stop, a kill and a pause.
 func failoverShown(t *testing.T, out string) {
 	t.Helper()
 	rows := failoverRow.FindAllStringSubmatch(out, -1)
-	if len(rows) != 2 {
-		t.Fatalf("it has printed %d rows, want stop and kill", len(rows))
+	if len(rows) != 3 {
+		t.Fatalf("it has printed %d rows, want stop, kill and pause", len(rows))
 	}
 	for _, row := range rows {
 		if row[2] == row[3] || row[6] == "0" {
 			t.Errorf("nothing has moved, or nobody has asked: %q", row[0])
 		}
+	}
+	if outage, _ := strconv.Atoi(rows[2][4]); outage >= 1000 {
+		t.Errorf("a pause shows the client's timeout, and not the takeover: %q", rows[2][0])
 	}
 	if rows[0][5] != "0" {
 		t.Errorf("a stop has cost requests: %q", rows[0][0])

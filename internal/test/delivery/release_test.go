@@ -215,7 +215,7 @@ func TestTheScriptsAreClean(t *testing.T) {
 	t.Parallel()
 	need(t, "shellcheck", "shellcheck")
 	var scripts []string
-	for _, pattern := range []string{"deploy/*.sh", "deploy/*/*.sh", "deploy/deb/p*inst", "deploy/deb/p*rm", "deploy/rpm/*"} {
+	for _, pattern := range []string{"deploy/*.sh", "deploy/*/*.sh", "deploy/docker/lab/*.sh", "deploy/docker/lab/*/*.sh", "deploy/docker/lab/bin/*", "deploy/deb/p*inst", "deploy/deb/p*rm", "deploy/rpm/*"} {
 		found, err := filepath.Glob(filepath.Join("../../..", pattern))
 		if err != nil || len(found) == 0 {
 			t.Fatal(pattern, found, err)
@@ -258,6 +258,9 @@ func TestTheComposeFilesAreForComposeV2(t *testing.T) {
 	need(t, "go", "golang")
 	if out, err := compose2(t, "deploy/docker/compose.yaml", "deploy/docker/sidecar.yaml"); err != nil || !strings.Contains(out, "network_mode: service:plain") {
 		t.Errorf("%v\n%s", err, out)
+	}
+	if out, err := compose2(t, "deploy/docker/compose.yaml", "deploy/docker/lab/compose.yaml"); err != nil || strings.Count(out, "target: /etc/tandem\n") != 2 {
+		t.Errorf("the lab: %v\n%s", err, out)
 	}
 	// The loader refuses an unknown key.
 	text, err := os.ReadFile("../../../deploy/docker/compose.yaml")

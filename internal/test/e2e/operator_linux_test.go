@@ -497,7 +497,7 @@ var needsABalancer = []string{
 }
 
 // forBalancer returns the command lines in the documents that need a balancer, each once, in their
-// order. The migration guide has its own test.
+// order. The migration guide and the lab have their own tests.
 func forBalancer(t *testing.T) (all [][]string) {
 	t.Helper()
 	files, err := doctest.Files("../../..")
@@ -510,7 +510,7 @@ func forBalancer(t *testing.T) (all [][]string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if filepath.Base(f) == "migrate.md" {
+		if filepath.Base(f) == "migrate.md" || filepath.Base(f) == "lab.md" {
 			continue
 		}
 		for _, b := range d.Blocks {
