@@ -136,6 +136,7 @@ var parts = []part{
 	{"internal/sys/mount", nil, "a leaf"},
 	{"internal/sys/program", nil, "a leaf"},
 	{"internal/sys/nft", nil, "a leaf"},
+	{"internal/sys/certchain", nil, "a leaf"},
 	{"internal/sys/plural", nil, "a leaf"},
 	{"internal/sys/profile", nil, "a leaf"},
 	{"internal/sys/rawudp", nil, "a leaf"},
@@ -150,6 +151,7 @@ var parts = []part{
 	{"internal/test/acmetest", nil, "a certificate authority for tests"},
 	{"internal/test/arch", nil, "reads the others as text"},
 	{"internal/test/bench", imports("lab test/databases test/sessions test/testenv"), "measures processes, so it needs none of their packages"},
+	{"internal/test/certtest", nil, "issues certificates"},
 	{"internal/test/configtest", imports("config"), "draws configurations from the schema"},
 	{"internal/test/databases", imports("lab test/doctest test/testenv"), "runs real clusters behind the processes, as the recipes say"},
 	{"internal/test/delivery", nil, "tests files, packages and the systems made of them"},
@@ -223,7 +225,7 @@ func TestEachArrowIsNeeded(t *testing.T) {
 }
 
 // forAll are the small leaves that every part but election may import.
-var forAll = []string{"internal/sys/backoff", "internal/sys/connlimit", "internal/sys/fair", "internal/sys/logformat", "internal/sys/logqueue", "internal/sys/plural", "internal/sys/reqlog", "internal/sys/siteid", "internal/sys/statefile"}
+var forAll = []string{"internal/sys/backoff", "internal/sys/certchain", "internal/sys/connlimit", "internal/sys/fair", "internal/sys/logformat", "internal/sys/logqueue", "internal/sys/plural", "internal/sys/reqlog", "internal/sys/siteid", "internal/sys/statefile"}
 
 // allowed tells whether a file of a part may import a package of this module. Any test may import testenv to report
 // what its machine lacks. Tests that need their own network may import the lab, but only from an external test package.
@@ -236,7 +238,7 @@ func allowed(f *file, from *part, dir string) bool {
 	if to == from || slices.Contains(forAll, to.name) && from.name != "election" || slices.Contains(from.may, to.name) {
 		return true
 	}
-	forTests := []string{"internal/test/testenv", "internal/test/labtest", "internal/test/doctest", "internal/test/acmetest", "internal/test/configtest", "internal/test/ipctest", "internal/test/pinned", "internal/test/reachtest", "internal/test/statustest", "vip/viptest"}
+	forTests := []string{"internal/test/testenv", "internal/test/labtest", "internal/test/doctest", "internal/test/acmetest", "internal/test/configtest", "internal/test/certtest", "internal/test/ipctest", "internal/test/pinned", "internal/test/reachtest", "internal/test/statustest", "vip/viptest"}
 	return f.test && slices.Contains(forTests, to.name) || f.external() && to.name == "internal/lab"
 }
 

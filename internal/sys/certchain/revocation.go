@@ -1,0 +1,95 @@
+package certchain
+
+import (
+	"bytes"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/asn1"
+	"errors"
+	"fmt"
+	"math/big"
+	"slices"
+	"time"
+)
+
+// CRLBlock is the type of a revocation list in PEM.
+const CRLBlock = "X509 CRL"
+
+// CRL is a revocation list. Its signature is not checked, since it comes from the file that says whom to trust.
+type CRL struct {
+	Issuer                 pkix.Name
+	ThisUpdate, NextUpdate time.Time // the latter may be zero
+
+	rawIssuer, keyID []byte
+	serials          map[string]bool
+}
+
+// ParseCRL reads a revocation list (RFC 5280, 5.1). Package x509 refuses version 1, which 'openssl ca' writes unless it
+// numbers its lists.
+func ParseCRL(der []byte) (*CRL, error) {
+	var raw struct {
+		List struct {
+			Version    int `asn1:"optional"`
+			Algorithm  pkix.AlgorithmIdentifier
+			Issuer     asn1.RawValue
+			ThisUpdate time.Time
+			NextUpdate time.Time                   `asn1:"optional"`
+			Revoked    []struct{ Serial *big.Int } `asn1:"optional"`
+		}
+	}
+	var issuer pkix.RDNSequence
+	_, err := asn1.Unmarshal(der, &raw)
+	if err == nil {
+		_, err = asn1.Unmarshal(raw.List.Issuer.FullBytes, &issuer)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("revocation list: %w", err)
+	}
+	l := &CRL{ThisUpdate: raw.List.ThisUpdate, NextUpdate: raw.List.NextUpdate, rawIssuer: raw.List.Issuer.FullBytes, serials: map[string]bool{}}
+	l.Issuer.FillFromRDNSequence(&issuer)
+	for _, entry := range raw.List.Revoked {
+		l.serials[entry.Serial.String()] = true
+	}
+	if v2, err := x509.ParseRevocationList(der); err == nil {
+		l.keyID = v2.AuthorityKeyId
+	}
+	return l, nil
+}
+
+// HasCRL reports whether a PEM text has a revocation list.
+func HasCRL(text []byte) bool { return len(slices.Collect(blocks(text, CRLBlock))) > 0 }
+
+// revokes spares a root, whose serial number is often chosen apart from those that it gives out.
+func (l *CRL) revokes(c *x509.Certificate) bool {
+	return !selfIssued(c) && bytes.Equal(l.rawIssuer, c.RawIssuer) && mayBeSameKey(l.keyID, c.AuthorityKeyId) && l.serials[c.SerialNumber.String()]
+}
+
+// Authorities returns the authorities of a PEM text. They verify no chain with a certificate that one of the text's
+// revocation lists names, however old that list is.
+func Authorities(text []byte) (*x509.CertPool, error) {
+	var lists []*CRL
+	for der := range blocks(text, CRLBlock) {
+		l, err := ParseCRL(der)
+		if err != nil {
+			return nil, err
+		}
+		lists = append(lists, l)
+	}
+	all := Parse(text)
+	if len(all) == 0 {
+		return nil, errors.New("no certificate can be read")
+	}
+	pool := x509.NewCertPool()
+	for _, authority := range all {
+		above := append(Chain{authority}, all...).path() // it may be a revoked intermediate itself
+		pool.AddCertWithConstraint(authority, func(below []*x509.Certificate) error {
+			for _, c := range slices.Concat(Chain(below), above) {
+				if slices.ContainsFunc(lists, func(l *CRL) bool { return l.revokes(c) }) {
+					return fmt.Errorf("the certificate of %s, serial %X, is revoked", Name(c.Subject), c.SerialNumber)
+				}
+			}
+			return nil
+		})
+	}
+	return pool, nil
+}

@@ -1,0 +1,55 @@
+package certchain
+
+import (
+	"crypto/x509"
+	"encoding/asn1"
+	"encoding/pem"
+	"fmt"
+	"strings"
+	"testing"
+
+	ct "github.com/tandem-lb/tandem/internal/test/certtest"
+)
+
+// version1 removes the version and the extensions of a revocation list.
+func version1(t *testing.T, list string) string {
+	b, _ := pem.Decode([]byte(list))
+	var raw struct {
+		Fields               []asn1.RawValue
+		Algorithm, Signature asn1.RawValue
+	}
+	if _, err := asn1.Unmarshal(b.Bytes, &raw); err != nil {
+		t.Fatal(err)
+	}
+	raw.Fields = raw.Fields[1 : len(raw.Fields)-1]
+	b.Bytes, _ = asn1.Marshal(raw)
+	return string(pem.EncodeToMemory(b))
+}
+
+func TestRevokedCertificatesDoNotVerify(t *testing.T) {
+	root, other := ct.Issue(nil, "Root", ct.CA), ct.Issue(nil, "Other", ct.CA)
+	staff := ct.Issue(root, "Staff", ct.CA)
+	ann := ct.Issue(staff, "ann")
+	for name, c := range map[string]struct {
+		more    string
+		revoked bool
+	}{
+		"an empty list":               {staff.Revoke(ct.Day), false},
+		"somebody else":               {staff.Revoke(ct.Day, ct.Issue(staff, "bob")), false},
+		"the same serial elsewhere":   {other.Revoke(ct.Day, ann), false},
+		"the serial of the root":      {root.Revoke(ct.Day, root), false},
+		"listed":                      {staff.Revoke(ct.Day, ann), true},
+		"an outdated list":            {staff.Revoke(-ct.Day, ann), true},
+		"version 1":                   {version1(t, staff.Revoke(ct.Day, ann)), true},
+		"the intermediate":            {root.Revoke(ct.Day, staff), true},
+		"an intermediate in the file": {ct.PEM(staff) + root.Revoke(ct.Day, staff), true},
+	} {
+		pool, err := Authorities([]byte(ct.PEM(root, other) + c.more))
+		if err == nil {
+			_, err = ann.Verify(x509.VerifyOptions{Roots: pool, Intermediates: Chain{staff.Certificate}.pool()})
+		}
+		if (err != nil) != c.revoked || strings.Contains(fmt.Sprint(err), "is revoked") != c.revoked {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
