@@ -25,6 +25,8 @@ type frontend struct {
 	waiting atomic.Bool  // a loop accepts no more until there is room
 	conns   *limit.Conns // open connections by source
 
+	handshakeLog handshakeLog
+
 	// For the sources' rates; guarded by Proxy.mu.
 	buckets    *limit.Buckets // nil: there are none
 	tableSize  int            // how many sources the configuration wants to be remembered

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"strconv"
 	"sync/atomic"
@@ -99,6 +100,10 @@ func (e *engine) newHTTP3(f *frontend, c *HTTP3Config) (*http3Server, error) {
 		MemoryLow: e.memoryLow, Paused: e.memory.paused.Load,
 		Settings: func() h3.Settings { return s.f.Load().http3Settings() },
 		Open:     func(from *h3.Client) (net.Conn, error) { return e.openBridge(s.f.Load(), port, from) },
+		HandshakeFailed: func(from netip.AddrPort, err error) {
+			f := s.f.Load()
+			f.handshakeFailed(e.workers[0].log, &f.slots[len(f.slots)-1].tls, from, "quic", err)
+		},
 	})
 	return s, err
 }

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -119,6 +120,7 @@ type tlsServer struct {
 	cfg         *tls.Config
 	requiredCAs *x509.CertPool // who must have signed the client's certificate; nil: it needs none
 	clientCAs   *x509.CertPool // likewise, if it shows one; nil: no client is asked
+	clientCAsID string         // tells pools apart that differ only by their constraints
 
 	hosts  *route.Hosts // TLSConfig.ClientCertHosts; nil: all
 	asking *tlsServer   // for the clients of these hosts
@@ -138,8 +140,9 @@ func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer 
 		names.fallback = nil
 	}
 	s := &tlsServer{
-		secrets: c.TicketSecrets,
-		scope:   ticketScope(frontend, c),
+		secrets:     c.TicketSecrets,
+		clientCAsID: c.ClientCAsID,
+		scope:       ticketScope(frontend, c),
 		cfg: &tls.Config{
 			GetCertificate:         names.choose,
 			MinVersion:             max(c.MinVersion, tls.VersionTLS12),
@@ -161,10 +164,13 @@ func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer 
 
 // inherit takes over what clients have shown to the server before a reload, if that is still enough.
 func (s *tlsServer) inherit(old *tlsServer) {
-	if s != nil && old != nil && s.requiredCAs != nil && old.requiredCAs != nil && s.requiredCAs.Equal(old.requiredCAs) {
+	if s == nil || old == nil || s.clientCAsID != old.clientCAsID {
+		return
+	}
+	if s.requiredCAs != nil && old.requiredCAs != nil && s.requiredCAs.Equal(old.requiredCAs) {
 		s.requiredCAs = old.requiredCAs
 	}
-	if s != nil && old != nil && s.clientCAs.Equal(old.clientCAs) {
+	if s.clientCAs.Equal(old.clientCAs) {
 		s.clientCAs = old.clientCAs
 	}
 }
@@ -387,30 +393,40 @@ func (f TLSFailures) Total() uint64 {
 	return f.Timeout + f.Gone + f.NotTLS + f.NoCommon + f.UnknownName + f.Certificate + f.Refused + f.Other
 }
 
+// tlsFailure is a field of TLSFailures.
+type tlsFailure int
+
+const (
+	tlsTimeout tlsFailure = iota
+	tlsGone
+	tlsNotTLS
+	tlsNoCommon
+	tlsUnknownName
+	tlsCertificate
+	tlsRefused
+	tlsOther
+	tlsFailureKinds
+)
+
+var tlsFailureNames = [tlsFailureKinds]string{"timeout", "gone", "not_tls", "nothing_common", "unknown_name", "client_certificate", "refused", "other"}
+
 // tlsCounts are written by one loop.
 type tlsCounts struct {
-	handshakes, resumed                                                       atomic.Uint64
-	timeout, gone, notTLS, noCommon, unknownName, certificate, refused, other atomic.Uint64
+	handshakes, resumed atomic.Uint64
+	failed              [tlsFailureKinds]atomic.Uint64
 }
 
 func (c *TLSCounters) add(n *tlsCounts) {
 	c.Handshakes += n.handshakes.Load()
 	c.Resumed += n.resumed.Load()
-	c.Failed.Timeout += n.timeout.Load()
-	c.Failed.Gone += n.gone.Load()
-	c.Failed.NotTLS += n.notTLS.Load()
-	c.Failed.NoCommon += n.noCommon.Load()
-	c.Failed.UnknownName += n.unknownName.Load()
-	c.Failed.Certificate += n.certificate.Load()
-	c.Failed.Refused += n.refused.Load()
-	c.Failed.Other += n.other.Load()
-}
-
-// failed counts a handshake that failed with err.
-func (n *tlsCounts) failed(err error) {
-	if reason := n.reason(err); reason != nil {
-		reason.Add(1)
-	}
+	c.Failed.Timeout += n.failed[tlsTimeout].Load()
+	c.Failed.Gone += n.failed[tlsGone].Load()
+	c.Failed.NotTLS += n.failed[tlsNotTLS].Load()
+	c.Failed.NoCommon += n.failed[tlsNoCommon].Load()
+	c.Failed.UnknownName += n.failed[tlsUnknownName].Load()
+	c.Failed.Certificate += n.failed[tlsCertificate].Load()
+	c.Failed.Refused += n.failed[tlsRefused].Load()
+	c.Failed.Other += n.failed[tlsOther].Load()
 }
 
 // noCommonTexts are the errors of crypto/tls for the case that client and server have nothing in common. It has
@@ -421,8 +437,8 @@ var noCommonTexts = []string{
 	"incompatible point formats",
 }
 
-// reason returns the counter for err. It returns nil if the failure was counted when the handshake was aborted.
-func (n *tlsCounts) reason(err error) *atomic.Uint64 {
+// tlsFailureOf returns the reason for which a handshake has failed with err.
+func tlsFailureOf(err error) tlsFailure {
 	var (
 		header tls.RecordHeaderError
 		verify *tls.CertificateVerificationError
@@ -431,23 +447,23 @@ func (n *tlsCounts) reason(err error) *atomic.Uint64 {
 	)
 	text := err.Error()
 	switch {
-	case errors.Is(err, errAborted):
-		return nil
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return tlsTimeout
 	case strings.Contains(text, "no certificates configured"):
-		return &n.unknownName
+		return tlsUnknownName
 	case errors.As(err, &header):
-		return &n.notTLS
+		return tlsNotTLS
 	case errors.As(err, &verify), strings.Contains(text, "client didn't provide a certificate"), strings.Contains(text, "client certificate"):
-		return &n.certificate
+		return tlsCertificate
 	case errors.As(err, &op) && op.Op == "remote error":
-		return &n.refused
+		return tlsRefused
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.As(err, &errno):
-		return &n.gone
+		return tlsGone
 	}
 	for _, t := range noCommonTexts {
 		if strings.Contains(text, t) {
-			return &n.noCommon
+			return tlsNoCommon
 		}
 	}
-	return &n.other
+	return tlsOther
 }

@@ -168,8 +168,7 @@ func TestCryptoTLSSaysWhatIsCounted(t *testing.T) {
 		if err == nil {
 			t.Fatalf("%s: no failure", c.name)
 		}
-		var n tlsCounts
-		if n.failed(err); n.noCommon.Load() != 1 {
+		if tlsFailureOf(err) != tlsNoCommon {
 			t.Errorf("%s: %q is not counted as nothing in common", c.name, err)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"os"
 	"runtime"
 	"sync/atomic"
 	"time"
@@ -539,7 +540,7 @@ func (c *client) beginHandshake() bool {
 	n, ok := c.receive(c.w.rbuf)
 	if !ok {
 		if c.eof || c.broken {
-			c.count().tls.gone.Add(1)
+			c.count().tls.failed[tlsGone].Add(1) // not logged: that is how monitors try a port
 			c.close()
 		}
 		return false
@@ -555,7 +556,9 @@ func (c *client) handshakeDone(err error) {
 	c.w.startQueuedHandshakes()
 	n := &c.count().tls
 	if err != nil {
-		n.failed(err)
+		if !errors.Is(err, errAborted) { // otherwise it is counted already
+			c.f.handshakeFailed(c.w.log, n, c.source(), "tcp", err)
+		}
 		c.w.CloseWrite(int(c.fd)) // after an alert that gives the reason
 		c.linger(phaseLinger)
 		c.run()
@@ -588,7 +591,7 @@ func (c *client) handshakeDone(err error) {
 
 // handshakeTimeout ends a handshake that takes too long.
 func (c *client) handshakeTimeout() {
-	c.count().tls.timeout.Add(1)
+	c.f.handshakeFailed(c.w.log, &c.count().tls, c.source(), "tcp", os.ErrDeadlineExceeded)
 	if h := c.via.tls.handshake; h != nil {
 		h.abort() // this ends the handshake
 		return

@@ -2,9 +2,10 @@ package h3
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
-	"sync"
+	"os"
 
 	"github.com/quic-go/quic-go"
 )
@@ -25,14 +26,37 @@ type handshakeKey struct{}
 func (s *Server) needsRetry(net.Addr) bool { return s.handshakes.Load() >= retryFrom }
 
 // beginHandshake counts a handshake until endHandshake, or until it fails.
-func (s *Server) beginHandshake(ctx context.Context, _ *quic.ClientInfo) (context.Context, error) {
+func (s *Server) beginHandshake(ctx context.Context, client *quic.ClientInfo) (context.Context, error) {
 	if n := s.handshakes.Load(); n >= maxHandshakes || n >= lowHandshakes && s.cfg.MemoryLow() {
 		return nil, errManyHandshakes
 	}
 	s.handshakes.Add(1)
-	end := sync.OnceFunc(func() { s.handshakes.Add(-1) })
-	context.AfterFunc(ctx, end)
+	stop := context.AfterFunc(ctx, func() {
+		s.handshakes.Add(-1)
+		if err := handshakeError(context.Cause(ctx)); err != nil && s.cfg.HandshakeFailed != nil {
+			s.cfg.HandshakeFailed(addrPort(client.RemoteAddr), err)
+		}
+	})
+	end := func() {
+		if stop() {
+			s.handshakes.Add(-1)
+		}
+	}
 	return context.WithValue(ctx, handshakeKey{}, end), nil
+}
+
+// handshakeError translates why a connection has ended before it was accepted. It returns nil if one side has just closed it.
+func handshakeError(cause error) error {
+	if e, ok := errors.AsType[*quic.TransportError](cause); ok && e.ErrorCode.IsCryptoError() {
+		if e.Remote { // the low byte is the alert (RFC 9001, 4.8)
+			return &net.OpError{Op: "remote error", Err: tls.AlertError(e.ErrorCode & 0xff)}
+		}
+		return e
+	}
+	if e, ok := errors.AsType[net.Error](cause); ok && e.Timeout() {
+		return os.ErrDeadlineExceeded
+	}
+	return nil
 }
 
 func endHandshake(conn *quic.Conn) { conn.Context().Value(handshakeKey{}).(func())() }

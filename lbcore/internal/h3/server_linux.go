@@ -46,6 +46,8 @@ type Config struct {
 	Settings func() Settings
 	// Open returns the other end of a client's connection, which speaks HTTP/2.
 	Open func(*Client) (net.Conn, error)
+	// HandshakeFailed, if it is set, gets the error that the handshake would have had over TCP.
+	HandshakeFailed func(from netip.AddrPort, err error)
 	// MemoryLow lowers the bound of handshakes. While Paused, new clients get no response, and try again.
 	MemoryLow, Paused func() bool
 	Log               *slog.Logger

@@ -1,0 +1,59 @@
+package lbcore
+
+import (
+	"log/slog"
+	"net/netip"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	// A frontend logs so many failed handshakes of each reason in a period, so that scanners do not hide other failures.
+	handshakeLogLines  = 10
+	handshakeLogPeriod = time.Minute
+	// maxHandshakeError bounds the bytes of an error, which may quote what the client has sent.
+	maxHandshakeError = 400
+)
+
+// handshakeLog logs the failed handshakes of a frontend at a bounded rate. Any goroutine may use it.
+type handshakeLog struct {
+	mu      sync.Mutex
+	windows [tlsFailureKinds]struct {
+		began            time.Time
+		logged, unlogged int
+	}
+}
+
+// admit reports whether a failure is logged, and how many were not since the last one that was.
+func (l *handshakeLog) admit(reason tlsFailure, now time.Time) (unlogged int, ok bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	w := &l.windows[reason]
+	if now.Sub(w.began) >= handshakeLogPeriod {
+		w.began, w.logged = now, 0
+	}
+	if w.logged == handshakeLogLines {
+		w.unlogged++
+		return 0, false
+	}
+	unlogged, w.unlogged = w.unlogged, 0
+	w.logged++
+	return unlogged, true
+}
+
+// handshakeFailed counts a failure in n, and logs it.
+func (f *frontend) handshakeFailed(log *slog.Logger, n *tlsCounts, client netip.AddrPort, over string, err error) {
+	reason := tlsFailureOf(err)
+	n.failed[reason].Add(1)
+	unlogged, ok := f.handshakeLog.admit(reason, time.Now())
+	if !ok {
+		return
+	}
+	text := err.Error()
+	attrs := []any{"frontend", f.name, "client", client, "over", over, "reason", tlsFailureNames[reason], "err", strings.ToValidUTF8(text[:min(len(text), maxHandshakeError)], "")}
+	if unlogged > 0 {
+		attrs = append(attrs, "not_logged", unlogged)
+	}
+	log.Info("a TLS handshake has failed", attrs...)
+}
