@@ -54,7 +54,7 @@ func (a *applying) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.DurationVar(&a.order.Confirm, "confirm", 0, "go back after this time, 1s to 24h, unless 'tandem confirm' follows")
 	f.BoolVar(&a.order.DryRun, "dry-run", false, "only show what would change, and have each balancer check it")
-	f.BoolVar(&a.order.Force, "force", false, "overwrite the work of others, accept pools without backends, taken VIPs and broken connections, and restart without a spare")
+	f.BoolVar(&a.order.Force, "force", false, "overwrite the work of others, accept pools without backends, taken VIPs, broken connections and certificates that clients would refuse, and restart without a spare")
 }
 
 func newApply() *cobra.Command {
@@ -130,8 +130,9 @@ func newRollback() *cobra.Command {
 		Args:    cobra.MaximumNArgs(1),
 		Long: `Apply version N of 'tandem history' again, with the files that it had. The gossip key and the
 balancer key stay as they are, and so do certificates that have been renewed since then. It
-becomes a new version, by the steps and with the checks of 'tandem apply'. Without N, the newest
-version that did more than change keys or renew certificates is undone.
+becomes a new version, by the steps and with the checks of 'tandem apply'. Without N, the last apply
+or reload is undone. A renewal that clients would refuse goes back, too. If the last change has
+only changed keys or brought good renewals, nothing changes, and the command says what to type.
 While a version waits for 'tandem confirm', that one is undone.`,
 		Example: "  sudo tandem rollback\n  sudo tandem rollback 7",
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -145,6 +145,9 @@ certificates.`,
 			for _, w := range cfg.Warnings {
 				fmt.Fprintf(cmd.OutOrStdout(), "%s %v\n", ink.Yellow("warning:"), w)
 			}
+			for _, note := range cfg.Notes() {
+				fmt.Fprintln(cmd.OutOrStdout(), "note:", note)
+			}
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is %s: %s, %s, %s\n",
 				args[0], ink.Green("good"), plural.Count(len(cfg.VIPs), "VIP"), plural.Count(len(cfg.Frontends), "frontend"), plural.Count(len(cfg.Pools), "pool"))
 			return err

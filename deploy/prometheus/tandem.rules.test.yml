@@ -261,7 +261,14 @@ tests:
     input_series:
       - {series: 'tandem_certificate_expiry_time_seconds{job="tandem",instance="lb1",frontend="https"}', values: "180000x200"}
       - {series: 'tandem_certificate_failures{job="tandem",instance="lb1",frontend="https"}', values: "0x10 2x190"}
+      - {series: 'tandem_certificate_file_due_time_seconds{job="tandem",instance="lb1",kind="authority",file="ca.pem"}', values: "3600x200"}
     alert_rule_test:
+      - {eval_time: 1h, alertname: TandemCertificateFileDue, exp_alerts: []}
+      - eval_time: 75m
+        alertname: TandemCertificateFileDue
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tandem, kind: authority, file: ca.pem}
+            exp_annotations: {summary: "tandem: the authority in ca.pem expires soon, or has expired", action: "tandem status names it, and says how to bring a renewed file into effect."}
       - {eval_time: 1h, alertname: TandemCertificateNotIssued, exp_alerts: []}
       - eval_time: 75m
         alertname: TandemCertificateNotIssued

@@ -202,6 +202,14 @@ groups:
           summary: "{{ $labels.job }}: a certificate of frontend {{ $labels.frontend }} expires in {{ $value | humanizeDuration }}"
           action: "tandem status names it, and says why it was not renewed. It also says how to bring a renewed file into effect."
 
+      - alert: TandemCertificateFileDue
+        expr: min by (job, kind, file) (tandem_certificate_file_due_time_seconds) < time()
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the {{ $labels.kind }} in {{ $labels.file }} expires soon, or has expired"
+          action: "tandem status names it, and says how to bring a renewed file into effect."
+
       - alert: TandemCertificateNotIssued
         expr: max by (job, frontend) (tandem_certificate_failures) > 0
         for: 1h

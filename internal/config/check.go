@@ -74,7 +74,7 @@ func (c *checker) check(path string, raw *rawConfig) {
 	cfg.Labels = c.labels(raw)
 	cfg.ACME = c.acme(raw)
 	cfg.Tracing = c.tracing(&raw.Tracing)
-	cfg.Warnings = c.warnings
+	cfg.Warnings, cfg.expiries = c.warnings, c.expiries
 }
 
 // minMemory is the smallest memory budget of the proxy, in bytes.
@@ -183,7 +183,7 @@ func (c *checker) control(raw *rawControl) Control {
 	}
 	ctl.AdminTokens = c.keyFile(raw.AdminTokenFile)
 	if raw.StatusCert.Set && !raw.StatusCert.Bad {
-		if cert, ok := c.certificate(raw.StatusCert); ok {
+		if cert, ok := c.certificate(raw.StatusCert, StatusCertificate); ok {
 			ctl.StatusCert = &cert
 		}
 	}

@@ -68,7 +68,7 @@ func (c *checker) poolTLS(name string, raw *rawPoolTLS) *settings.PoolTLS {
 		c.add(raw.ServerName.At, fmt.Sprintf("%q is not a host name", t.ServerName), "write the name that is in the certificates of the backends")
 	}
 	if raw.Certificate.Set && !raw.Certificate.Bad {
-		if cert, ok := c.certificate(raw.Certificate); ok {
+		if cert, ok := c.certificate(raw.Certificate, PoolCertificate); ok {
 			t.Certificate = &cert
 		}
 	}

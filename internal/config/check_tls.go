@@ -7,19 +7,17 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/mail"
 	"net/url"
 	"path"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/certchain"
 	"github.com/tandem-lb/tandem/internal/sys/textfile"
 )
-
-// expiryWarning is how long before its end a certificate causes a warning.
-const expiryWarning = 7 * 24 * time.Hour
 
 // errNotRegular says that a path does not lead to a regular file.
 var errNotRegular = errors.New("is not a regular file")
@@ -39,14 +37,14 @@ func (c *checker) tls(raw *rawFrontendTLS, labelled bool) *settings.TLS {
 		c.add(raw.Key, "frontend.tls has no certificates", `for example: certificates = ["/etc/tandem/tls/www.example.com.pem"], or names = ["www.example.com"] to have them ordered`)
 	}
 	for _, name := range raw.Certificates.V {
-		if cert, ok := c.certificate(name); ok {
+		if cert, ok := c.certificate(name, FrontendCertificate); ok {
 			t.Certificates = append(t.Certificates, cert)
 		}
 	}
 	if raw.Certificates.Set && !raw.Certificates.Bad && len(raw.Certificates.V) == 0 {
 		c.add(raw.Certificates.At, "the list of certificates is empty", "name one file at least, or leave [frontend.tls] out")
 	}
-	t.ClientCAs = c.caCerts(raw.ClientCAFile)
+	t.ClientCAs = c.authorities(raw.ClientCAFile, true)
 	switch {
 	case raw.ClientCAFile.Set:
 		t.ClientCerts = raw.ClientCertificate.V
@@ -139,7 +137,7 @@ func (f *files) readPEM(t text, file string) (blocks []*pem.Block, ok bool) {
 		if remedy == keyRemedy(file) { // tandem keygen makes no certificates
 			remedy = "check the name; a relative path starts at the directory of this file"
 			if strings.HasSuffix(file, ".key") {
-				remedy = "the private key is looked for there, since it is not in " + t.V
+				remedy = "the private key is looked for there and in " + t.V + ".key, since it is not in " + t.V
 				if name := path.Base(t.V); name == "fullchain.pem" || name == "cert.pem" {
 					remedy = fmt.Sprintf("if the key is in privkey.pem, as certbot writes it, name the directory: %q", path.Dir(t.V)+"/")
 				}
@@ -176,13 +174,41 @@ func holdsKey(blocks []*pem.Block) bool {
 
 func isKey(b *pem.Block) bool { return strings.HasSuffix(b.Type, "PRIVATE KEY") }
 
-// certificate reads a chain and its key. Both may be in one file, or the key in the file next to it that ends in .key,
-// or both in a directory as certbot makes it.
-func (f *files) certificate(t text) (cert settings.Certificate, ok bool) {
-	file, keyFile := t.V, strings.TrimSuffix(t.V, path.Ext(t.V))+".key"
-	if strings.HasSuffix(t.V, "/") {
-		file, keyFile = t.V+"fullchain.pem", t.V+"privkey.pem"
+// certificate reads a chain and its key, and warns of what clients would object to.
+func (f *files) certificate(t text, kind ExpiryKind) (cert settings.Certificate, ok bool) {
+	if cert, ok = f.findPair(t); !ok {
+		return cert, false
 	}
+	chain := certchain.Parse(cert.Chain)
+	f.watchChain(t.At, kind, cert.File, chain)
+	if flaw := chain.Flaw(kind.usage(), nil); flaw != "" {
+		f.warn(t.At, fmt.Sprintf("the certificate in %s may be refused: %s", cert.File, flaw), "the file needs a certificate for TLS, followed by that of its issuer, as in certbot's fullchain.pem")
+	}
+	if len(chain[0].DNSNames) == 0 && kind != PoolCertificate {
+		f.warn(t.At, fmt.Sprintf("the certificate in %s names no host in its subjectAltName: browsers refuse it", cert.File), "get a new one that has it")
+	}
+	return cert, true
+}
+
+// findPair reads a chain and its key. The key of site.pem is in that file, in site.key or in site.pem.key. Both may also be
+// in a directory as certbot makes it.
+func (f *files) findPair(t text) (cert settings.Certificate, ok bool) {
+	if strings.HasSuffix(t.V, "/") {
+		return f.readPair(t, t.V+"fullchain.pem", t.V+"privkey.pem")
+	}
+	before := f.report
+	if cert, ok = f.readPair(t, t.V, strings.TrimSuffix(t.V, path.Ext(t.V))+".key"); ok {
+		return cert, true
+	}
+	if _, err := f.read(t.V + ".key"); err != nil && !errors.Is(err, errTooOpen) && !errors.Is(err, fs.ErrPermission) {
+		return cert, false
+	}
+	f.report = before
+	return f.readPair(t, t.V, t.V+".key")
+}
+
+// readPair reads a chain, and keyFile unless the key is with the chain.
+func (f *files) readPair(t text, file, keyFile string) (cert settings.Certificate, ok bool) {
 	blocks, ok := f.readPEM(t, file)
 	if !ok {
 		return cert, false
@@ -228,7 +254,7 @@ func leafFirst(chain, key []byte) []byte {
 	}
 }
 
-// pair checks that chain and key belong together, and when the certificate ends.
+// pair checks that chain and key belong together.
 func (f *files) pair(t text, cert *settings.Certificate, keyFile string) bool {
 	if len(cert.Chain) == 0 {
 		f.add(t.At, fmt.Sprintf("%s holds no certificate", cert.File), "it needs the server's certificate, and the intermediate ones after it")
@@ -238,11 +264,11 @@ func (f *files) pair(t text, cert *settings.Certificate, keyFile string) bool {
 		f.add(t.At, fmt.Sprintf("%s holds no private key", keyFile), "put the key into the same file, or beside it with the ending .key")
 		return false
 	}
-	pair, err := tls.X509KeyPair(cert.Chain, cert.Key)
+	_, err := tls.X509KeyPair(cert.Chain, cert.Key)
 	if err != nil {
 		if sorted := leafFirst(cert.Chain, cert.Key); sorted != nil {
 			cert.Chain = sorted
-			pair, err = tls.X509KeyPair(cert.Chain, cert.Key)
+			_, err = tls.X509KeyPair(cert.Chain, cert.Key)
 		}
 	}
 	if err != nil {
@@ -253,26 +279,14 @@ func (f *files) pair(t text, cert *settings.Certificate, keyFile string) bool {
 		f.add(t.At, fmt.Sprintf("the certificate in %s and the key in %s: %s", cert.File, keyFile, strings.TrimPrefix(err.Error(), "tls: ")), remedy)
 		return false
 	}
-	leaf := pair.Leaf
-	now := time.Now()
-	switch {
-	case leaf.NotAfter.Before(now):
-		f.warn(t.At, fmt.Sprintf("the certificate in %s expired on %s: clients will refuse it", cert.File, formatDate(leaf.NotAfter)), "renew it; it is served all the same")
-	case leaf.NotBefore.After(now):
-		f.warn(t.At, fmt.Sprintf("the certificate in %s is not valid before %s: clients will refuse it until then", cert.File, formatDate(leaf.NotBefore)), "is this machine's clock right?")
-	case leaf.NotAfter.Before(now.Add(expiryWarning)):
-		f.warn(t.At, fmt.Sprintf("the certificate in %s expires on %s", cert.File, formatDate(leaf.NotAfter)), "renew it, then: tandem apply (without apply = true: tandem reload)")
-	}
-	if len(leaf.DNSNames) == 0 {
-		f.warn(t.At, fmt.Sprintf("the certificate in %s names no host in its subjectAltName: browsers refuse it", cert.File), "get a new one that has it")
-	}
 	return true
 }
 
-func formatDate(t time.Time) string { return t.UTC().Format("2 January 2006 15:04 MST") }
-
 // caCerts reads the certificates of the authorities; nil if none are named.
-func (f *files) caCerts(t text) []byte {
+func (f *files) caCerts(t text) []byte { return f.authorities(t, false) }
+
+// authorities is caCerts. The result has the revocation lists of the file, too, if they are enforced.
+func (f *files) authorities(t text, enforcesCRLs bool) []byte {
 	if !t.Set || t.Bad {
 		return nil
 	}
@@ -281,21 +295,50 @@ func (f *files) caCerts(t text) []byte {
 		return nil
 	}
 	var out bytes.Buffer
+	var all []*x509.Certificate
 	for _, b := range blocks {
 		if b.Type != "CERTIFICATE" {
 			continue
 		}
-		if _, err := x509.ParseCertificate(b.Bytes); err != nil {
+		cert, err := x509.ParseCertificate(b.Bytes)
+		if err != nil {
 			f.warn(t.At, fmt.Sprintf("%s: a certificate is left out: %s", t.V, strings.TrimPrefix(err.Error(), "x509: ")), "see: openssl x509 -noout -text -in "+t.V)
 			continue
 		}
 		out.Write(pem.EncodeToMemory(b))
+		all = append(all, cert)
 	}
 	if out.Len() == 0 {
 		f.add(t.At, fmt.Sprintf("%s holds no certificate", t.V), "it must contain the certificates of the trusted authorities, in PEM form")
 		return nil
 	}
+	first, last := certchain.Ends(all)
+	f.watch(t.At, Expiry{Authority, t.V, certchain.Name(first.Subject), first.NotBefore, first.NotAfter, first.NotAfter.Equal(last.NotAfter)})
+	lists := slices.DeleteFunc(blocks, func(b *pem.Block) bool { return b.Type != certchain.CRLBlock })
+	if enforcesCRLs {
+		out.Write(f.revocationLists(t, lists))
+	} else if len(lists) > 0 {
+		f.warn(t.At, fmt.Sprintf("the revocation list in %s has no effect here", t.V), "only those in client_ca_file are enforced")
+	}
 	return out.Bytes()
+}
+
+// revocationLists returns the readable ones as PEM.
+func (f *files) revocationLists(t text, blocks []*pem.Block) (out []byte) {
+	var ends []Expiry
+	for _, b := range blocks {
+		l, err := certchain.ParseCRL(b.Bytes)
+		if err != nil {
+			f.warn(t.At, fmt.Sprintf("%s: a revocation list is damaged, so the certificates on it are accepted", t.V), "see: openssl crl -noout -text -in "+t.V)
+			continue
+		}
+		out = append(out, pem.EncodeToMemory(b)...)
+		if !l.NextUpdate.IsZero() {
+			ends = append(ends, Expiry{RevocationList, t.V, certchain.Name(l.Issuer), l.ThisUpdate, l.NextUpdate, false})
+		}
+	}
+	f.watch(t.At, ends...)
+	return out
 }
 
 // ACME says which certificates are ordered, and from which authority.
@@ -309,6 +352,7 @@ type ACME struct {
 	HTTP, TLS bool     // a frontend can show a proof over HTTP, or over TLS
 	EABKeyID  string   // for external account binding; empty: none
 	EABKey    []byte   // its secret
+	Profile   string   `json:",omitempty"` // empty: the default of the authority
 }
 
 // maxACMENames limits the names of all frontends together.
@@ -316,7 +360,7 @@ const maxACMENames = 1000
 
 // acme checks [acme], and the names of all frontends.
 func (c *checker) acme(raw *rawConfig) ACME {
-	a := ACME{Directory: raw.ACME.Directory.V, CAs: c.caCerts(raw.ACME.CAFile), DNS: c.argv(raw.ACME.DNS, "dns")}
+	a := ACME{Directory: raw.ACME.Directory.V, Profile: raw.ACME.Profile.V, CAs: c.caCerts(raw.ACME.CAFile), DNS: c.argv(raw.ACME.DNS, "dns")}
 	if u, err := url.Parse(a.Directory); !raw.ACME.Directory.Bad && (err != nil || u.Scheme != "https" || u.Host == "") {
 		c.add(raw.ACME.Directory.At, fmt.Sprintf("%q is not the URL of an ACME directory", a.Directory), `it begins with https://, as in "https://acme-v02.api.letsencrypt.org/directory"`)
 	}

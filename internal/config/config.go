@@ -53,6 +53,7 @@ type Config struct {
 
 	settings []setting // what differs from the defaults, in the order of the schema
 	bundle   *Bundle   // see [Config.Bundle]
+	expiries []Expiry
 
 	// CheckCommands repeats the checks that run a program, by pool, since the keeper does not keep Pools.
 	CheckCommands map[string]settings.CheckCommand `json:",omitempty"`

@@ -654,7 +654,7 @@ var testCertificates = sync.OnceValue(func() map[string][]byte {
 		"mismatch.pem":                   append(good, keyPEM(other)...),
 		"expired.pem":                    append(newTestCert(key, now.Add(-48*time.Hour), now.Add(-time.Hour), "old.example.com"), keyPEM(key)...),
 		"future.pem":                     append(newTestCert(key, now.Add(time.Hour), year, "new.example.com"), keyPEM(key)...),
-		"soon.pem":                       append(newTestCert(key, now.Add(-time.Hour), now.Add(24*time.Hour), "soon.example.com"), keyPEM(key)...),
+		"soon.pem":                       append(newTestCert(key, now.AddDate(0, 0, -89), now.Add(24*time.Hour), "soon.example.com"), keyPEM(key)...),
 		"nameless.pem":                   append(newTestCert(key, now.Add(-time.Hour), year), keyPEM(key)...),
 		"encrypted.pem":                  append(good, pem.EncodeToMemory(&pem.Block{Type: "ENCRYPTED PRIVATE KEY", Bytes: []byte{1}})...),
 		"rubbish.pem":                    []byte("no PEM at all"),

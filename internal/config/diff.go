@@ -21,6 +21,8 @@ type Change struct {
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
 	What string `json:"what"` // added, removed, changed
+	// Detail says how the certificates in a named file have changed.
+	Detail string `json:"detail,omitempty"`
 	// Live says that a reload is enough; otherwise the balancer must be restarted.
 	Live bool `json:"live"`
 	// Cuts says that the open connections of a frontend do not survive the change.
@@ -37,6 +39,8 @@ func (c Change) String() string {
 		line += c.Key
 	case !strings.Contains(c.Key, "."):
 		line = "~ " + c.Key + ": its settings differ"
+	case c.Detail != "":
+		line = "~ " + c.Key + ": " + c.Detail
 	case c.From == "" && c.To == "":
 		line = "~ " + c.Key + ": the file holds something else"
 	default:
@@ -96,7 +100,7 @@ func (s *Summary) Diff(new *Summary) []Change {
 		was, known := held[is.Key]
 		covered := func(c Change) bool { return c.Key == is.Key || strings.HasPrefix(is.Key, c.Key+".") }
 		if known && !bytes.Equal(was, is.Sum) && !slices.ContainsFunc(changes, covered) {
-			changes = append(changes, Change{Key: is.Key, What: "changed", Live: true})
+			changes = append(changes, Change{Key: is.Key, What: "changed", Detail: s.chainDifference(new, is.Key), Live: true})
 		}
 	}
 	for i := range changes { // whether there is a key or a certificate at all is decided at the start

@@ -68,6 +68,8 @@ func readKeyFile(path string) ([]byte, error) {
 type files struct {
 	report
 	read func(string) ([]byte, error) // errTooOpen comes together with the data
+
+	expiries []Expiry // of what was read
 }
 
 // text reads a text file, whatever its encoding and line ends.

@@ -355,6 +355,7 @@ type rawACME struct {
 	DNS        list `toml:"dns" max:"32"`
 	EABKeyID   text `toml:"eab_key_id"`
 	EABKeyFile text `toml:"eab_key_file"`
+	Profile    text `toml:"profile"`
 }
 
 type rawControl struct {

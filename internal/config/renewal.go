@@ -1,46 +1,34 @@
 package config
 
 import (
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"maps"
-	"path"
 	"slices"
 	"strings"
 
-	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/certchain"
 )
 
 // Renewed returns the bundle with the renewals that later has, and the names of those certificates. A renewal is a certificate
-// in the same file that lasts longer, and is for all hosts of the old one. A file that later lacks is read from the disk. Both
-// bundles belong at home.
+// in the same file that lasts longer, is for all hosts of the old one, and is accepted by its clients. A file that later lacks is
+// read from the disk. Both bundles belong at home.
 func (b *Bundle) Renewed(later *Bundle, home string) (_ *Bundle, renewed []string, err error) {
 	was, err := b.Parse(home)
 	if err != nil {
 		return nil, nil, err
 	}
 	files := maps.Clone(b.Files)
-	for name, old := range was.certificates() {
-		key := strings.TrimSuffix(name, path.Ext(name)) + ".key"
-		if dir, ok := strings.CutSuffix(name, "/fullchain.pem"); ok {
-			key = dir + "/privkey.pem"
-		}
-		newer := map[string]File{}
-		_, inLater := later.Files[name]
-		for _, part := range []string{name, key} {
-			if inLater {
-				if f, found := later.Files[part]; found {
-					newer[part] = f
-				}
-			} else if data, err := readKeyFile(Resolve(home, part)); err == nil || errors.Is(err, errTooOpen) {
-				newer[part] = File{Data: data, Public: err != nil}
+	for _, set := range chainSetsOf(was) {
+		for _, old := range set.Files {
+			read := later.read
+			if _, inLater := later.Files[old.Name]; !inLater {
+				read = func(name string) ([]byte, error) { return readKeyFile(Resolve(home, name)) }
 			}
-		}
-		pair, err := tls.X509KeyPair(newer[name].Data, slices.Concat(newer[name].Data, []byte("\n"), newer[key].Data))
-		if err == nil && renews(pair.Leaf, old) {
-			renewed = append(renewed, name)
-			maps.Copy(files, newer)
+			newer, parts := readChain(old.Name, read)
+			if newer != nil && !slices.Contains(renewed, old.Name) && renews(newer, certchain.Parse(old.PEM), set.Kind.clients()) {
+				renewed = append(renewed, old.Name)
+				maps.Copy(files, parts)
+			}
 		}
 	}
 	if renewed == nil {
@@ -51,46 +39,38 @@ func (b *Bundle) Renewed(later *Bundle, home string) (_ *Bundle, renewed []strin
 	return b, renewed, err
 }
 
-// certificates returns all certificates that the balancer shows, by the names of their files.
-func (c *Config) certificates() map[string]*x509.Certificate {
-	all := map[string]*x509.Certificate{}
-	add := func(cert *settings.Certificate) {
-		if cert == nil {
-			return
+// readChain returns the chain in a file, and the files that were read for it and its key. The chain is nil if it cannot be used.
+func readChain(file string, read func(string) ([]byte, error)) (certchain.Chain, map[string]File) {
+	parts := map[string]File{}
+	f := files{read: func(name string) ([]byte, error) {
+		data, err := read(name)
+		if err == nil || errors.Is(err, errTooOpen) {
+			parts[name] = File{Data: data, Public: err != nil}
 		}
-		if pair, err := tls.X509KeyPair(cert.Chain, cert.Key); err == nil {
-			all[cert.File] = pair.Leaf
+		return data, err
+	}}
+	names := []string{file}
+	if dir, ok := strings.CutSuffix(file, "/fullchain.pem"); ok {
+		names = []string{dir + "/", file}
+	}
+	for _, name := range names {
+		if cert, ok := f.findPair(text{V: name}); ok {
+			return certchain.Parse(cert.Chain), parts
 		}
 	}
-	for _, f := range c.Frontends {
-		for i := 0; f.TLS != nil && i < len(f.TLS.Certificates); i++ {
-			add(&f.TLS.Certificates[i])
-		}
-	}
-	for _, p := range c.Pools {
-		if p.TLS != nil {
-			add(p.TLS.Certificate)
-		}
-	}
-	add(c.Control.StatusCert)
-	return all
+	return nil, nil
 }
 
-func renews(newer, old *x509.Certificate) bool {
-	if !newer.NotAfter.After(old.NotAfter) {
-		return false
-	}
+func renews(newer, old certchain.Chain, clients certchain.Clients) bool {
 	hosts := hostsOf(newer)
-	return !slices.ContainsFunc(hostsOf(old), func(host string) bool { return !slices.Contains(hosts, host) })
+	return newer[0].NotAfter.After(old[0].NotAfter) &&
+		!slices.ContainsFunc(hostsOf(old), func(host string) bool { return !slices.Contains(hosts, host) }) &&
+		clients.Refusals([]certchain.Chain{old}, []certchain.Chain{newer}, nil) == nil
 }
 
-func hostsOf(cert *x509.Certificate) []string {
-	hosts := slices.Clone(cert.DNSNames)
-	for _, ip := range cert.IPAddresses {
-		hosts = append(hosts, ip.String())
+func hostsOf(c certchain.Chain) []string {
+	if hosts := c.Hosts(); hosts != nil {
+		return hosts
 	}
-	if hosts == nil { // as in a certificate for backends
-		return []string{cert.Subject.CommonName}
-	}
-	return hosts
+	return []string{c[0].Subject.CommonName} // as in a certificate for backends
 }

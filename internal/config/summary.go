@@ -24,6 +24,8 @@ type Summary struct {
 	Contents  []content
 	Tables    []content // of what the processes get from each table of the top level
 	Listeners []listener
+	Chains    []chainSet
+	Expiries  []Expiry
 	Cutting   []string // the keys whose changes may end sessions, sorted
 }
 
@@ -42,7 +44,7 @@ type listener struct {
 
 // Summary returns the summary of a configuration. Call [Config.Apply] first.
 func (c *Config) Summary() *Summary {
-	s := &Summary{Node: c.Node, Settings: c.settings, Contents: contentsOf(c), Tables: tablesOf(c)}
+	s := &Summary{Node: c.Node, Settings: c.settings, Contents: contentsOf(c), Tables: tablesOf(c), Chains: chainSetsOf(c), Expiries: c.expiries}
 	for _, p := range c.Pools {
 		if p.CloseOnDown {
 			s.Cutting = append(s.Cutting, "pool."+p.Name+".backends")

@@ -29,6 +29,8 @@ type Server struct {
 	ReplaceProxy func(ctx context.Context, node string) (Done, error)
 	// RetryCertificates has failed orders of certificates repeated now.
 	RetryCertificates func(context.Context) (Done, error)
+	// ReplaceCertificates has the certificates of these names, or else all, ordered now with new keys.
+	ReplaceCertificates func(ctx context.Context, names []string) (Done, error)
 	// Reload loads the configuration again. With dryRun it only reports what would change.
 	Reload func(ctx context.Context, node string, dryRun bool) (Reload, error)
 	// HandOver moves the VIPs of a group ("" for all groups) to the node to ("" for the best), and returns when that
@@ -115,6 +117,9 @@ func (s *Server) routes(serving context.Context) http.Handler {
 		replyTo(w, r, func(ctx context.Context) (Done, error) { return s.ReplaceProxy(ctx, r.URL.Query().Get("node")) })
 	})
 	mux.HandleFunc("POST /v1/certificates/retry", func(w http.ResponseWriter, r *http.Request) { replyTo(w, r, s.RetryCertificates) })
+	mux.HandleFunc("POST /v1/certificates/replace", func(w http.ResponseWriter, r *http.Request) {
+		replyTo(w, r, func(ctx context.Context) (Done, error) { return s.ReplaceCertificates(ctx, r.URL.Query()["name"]) })
+	})
 	mux.HandleFunc("POST /v1/handover", func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
 		replyTo(w, r, func(ctx context.Context) (Done, error) {

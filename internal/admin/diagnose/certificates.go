@@ -7,12 +7,13 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/certchain"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 )
 
 // certificates looks at the certificates of all balancers.
 func (f *finder) certificates() {
-	f.expiring()
+	f.certificateFiles()
 	for _, v := range f.fresh() {
 		for _, c := range v.Status.Certificates {
 			// Only one balancer orders, so only that one knows of failures.
@@ -29,28 +30,27 @@ func (f *finder) certificates() {
 	})
 }
 
-// expiring looks for certificates from files that have expired, or will soon. It names the balancers that have them,
-// unless all do.
-func (f *finder) expiring() {
-	type finding struct {
-		names, when string
-		bad         bool
-	}
-	var order []finding
-	nodes := map[finding][]string{}
+// fileFinding is something about a file of certificates.
+type fileFinding struct {
+	id, subject, predicate, edit string
+	bad                          bool
+}
+
+// certificateFiles looks at the certificates from files. It names the balancers that have a finding, unless all do.
+func (f *finder) certificateFiles() {
+	var order []fileFinding
+	nodes := map[fileFinding][]string{}
 	for _, v := range f.c.Nodes {
 		if v.Status == nil || !v.Fresh() && v.Node != f.c.Node {
 			continue
 		}
-		for _, c := range v.Status.Certificates {
-			one := finding{names: names(c.Names)}
-			if one.when, one.bad = expiry(c, v.Status); one.when == "" || slices.Contains(nodes[one], v.Node) {
-				continue
-			}
+		for _, one := range fileFindings(v.Status) {
 			if nodes[one] == nil {
 				order = append(order, one)
 			}
-			nodes[one] = append(nodes[one], v.Node)
+			if !slices.Contains(nodes[one], v.Node) {
+				nodes[one] = append(nodes[one], v.Node)
+			}
 		}
 	}
 	for _, one := range order {
@@ -58,22 +58,86 @@ func (f *finder) expiring() {
 		if len(nodes[one]) < len(f.c.Nodes) {
 			where = " on " + names(nodes[one])
 		}
-		f.add("certificate-expires", one.bad, change(f.c, "renew it", "frontend.tls.certificates"), "The certificate for %s%s %s.", one.names, where, one.when)
+		remedy := change(f.c, one.edit, "frontend.tls.certificates")
+		if one.edit == "" {
+			remedy = f.loadRenewal(nodes[one][0])
+		}
+		f.add(one.id, one.bad, remedy, "The %s%s %s.", one.subject, where, one.predicate)
 	}
 }
 
-// expiry says when a certificate from a file expires, if that is soon, and whether it has.
-func expiry(c status.Certificate, s *status.Status) (when string, expired bool) {
-	left := c.NotAfter.Sub(s.At)
-	switch days := int(left.Hours() / 24); {
-	case c.Ordered != nil || left >= soon:
-		return "", false
-	case left <= 0:
-		return "has expired: clients refuse it", true
-	case days == 0:
-		return "expires within a day", false
+// loadRenewal is the remedy for a file that is renewed on a node.
+func (f *finder) loadRenewal(node string) string {
+	switch s := setupOf(f.c); {
+	case s.wait() != "":
+		return s.wait()
+	case s.apply:
+		return "on " + node + ": tandem apply"
 	default:
-		return fmt.Sprint("expires in ", plural.Count(days, "day")), false
+		return "see that each balancer has the new file, then: " + s.reload()
+	}
+}
+
+// fileFindings returns those of one balancer. Their edit is empty if the file only has to be loaded.
+func fileFindings(s *status.Status) (all []fileFinding) {
+	var renewed []string
+	if s.Config.File != nil {
+		renewed = s.Config.File.Renewed
+	}
+	for _, file := range renewed {
+		all = append(all, fileFinding{id: "certificate-not-applied", subject: "file " + file, predicate: "was renewed on disk and not applied"})
+	}
+	expires := func(subject, effect string, e status.Expiry) {
+		one := fileFinding{id: "certificate-expires", subject: subject, edit: "renew it"}
+		if slices.Contains(renewed, e.File) {
+			one.edit = ""
+		}
+		switch left := e.NotAfter.Sub(s.At); {
+		case left <= 0:
+			one.predicate, one.bad = "has expired"+effect, e.Vital
+		case !s.At.After(e.Due):
+			return
+		case left < 24*time.Hour:
+			one.predicate = "expires within a day"
+		default:
+			one.predicate = "expires in " + plural.Count(int(left.Hours()/24), "day")
+		}
+		all = append(all, one)
+	}
+	for _, c := range s.Certificates {
+		if c.Ordered != nil {
+			continue
+		}
+		subject := "certificate for " + names(c.Names)
+		expires(subject, ": clients refuse it", status.Expiry{File: c.File, Due: certchain.Due(c.NotBefore, c.NotAfter, status.RenewalLead), NotAfter: c.NotAfter, Vital: true})
+		if c.NotBefore.After(s.At) {
+			c.Flaw = "it is not valid yet"
+		}
+		if c.Flaw != "" {
+			all = append(all, fileFinding{id: "certificate-flawed", subject: subject, predicate: "may be refused: " + c.Flaw, edit: "correct " + c.File})
+		}
+	}
+	for _, e := range s.Expiries {
+		effect := ""
+		if e.Vital {
+			effect = ": handshakes that need it fail"
+		}
+		expires(fmt.Sprintf("%s %q in %s", e.Kind, e.Name, e.File), effect, e)
+	}
+	return all
+}
+
+// orderRemedy is the advice for a failed order.
+func orderRemedy(o *status.Ordered) string {
+	switch o.Stage {
+	case status.StageConnect:
+		return "the balancers must reach " + o.Authority + ": check their DNS, routes and firewall, and directory and ca_file in [acme]"
+	case status.StageOrder:
+		return "check the name and the keys of [acme] against that message"
+	case status.StageDNS:
+		return "the program in acme.dns must write the record, and wait until the authority can see it"
+	default:
+		return "the name must lead to the VIP, and the authority must reach it on port 80 or 443"
 	}
 }
 
@@ -86,7 +150,7 @@ func (f *finder) ordered(c status.Certificate, good bool, now time.Time) {
 		if wait := o.Next.Sub(now).Round(time.Minute); wait > 0 {
 			again = "in " + strings.TrimSuffix(wait.String(), "0s")
 		}
-		f.add("certificate-not-issued", !good, "the name must lead to the VIP, and the authority must reach it on port 80 or 443; it is tried again "+again, "There is no new certificate for %s: %s.", names(c.Names), strings.TrimSuffix(o.Error, "."))
+		f.add("certificate-not-issued", !good, orderRemedy(o)+"; it is tried again "+again, "There is no new certificate for %s: %s.", names(c.Names), strings.TrimSuffix(o.Error, "."))
 	case !good:
 		f.add("certificate-ordered", false, "wait: this takes a few seconds", "The certificate for %s is being ordered.", names(c.Names))
 	}

@@ -33,6 +33,8 @@ var kinds = map[string]struct{ bad, otherwise, why string }{
 	"backend-unreachable":     {Error, Error, "they get no answer"},
 	"backend-without-vip":     {Error, Error, "it does not have the VIP, or a source filter at its switch port drops packets from the VIP, so its clients get no answer"},
 	"certificate-expires":     {Error, Warning, "clients refuse a certificate that has expired"},
+	"certificate-flawed":      {Warning, Warning, "curl and other strict clients fail, even if a browser does not"},
+	"certificate-not-applied": {Warning, Warning, "clients get the old one until it expires"},
 	"certificate-not-issued":  {Error, Error, "clients refuse to connect without one, or will when the last one expires"},
 	"gossip-key-unfinished":   {Warning, Warning, "an old key may still be accepted, and a new machine may get the wrong one"},
 	"configurations-differ":   {Error, Warning, "what works now may not after a failover"},

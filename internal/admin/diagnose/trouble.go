@@ -29,10 +29,9 @@ const (
 	// late is how late adverts may be before the node is reported. Peers begin to doubt a node that is silent for
 	// several intervals.
 	late, lateIntervals = 100 * time.Millisecond, 3
-	soon                = 14 * 24 * time.Hour // a certificate should be renewed this long before its end
-	maxOffset           = 5 * time.Second     // between the clocks of two balancers
-	maxNames            = 4                   // in one sentence
-	maxPools            = 10                  // with a sentence of their own
+	maxOffset           = 5 * time.Second // between the clocks of two balancers
+	maxNames            = 4               // in one sentence
+	maxPools            = 10              // with a sentence of their own
 )
 
 // Of returns all problems, the worst first. If there is none, all is well.

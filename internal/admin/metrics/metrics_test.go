@@ -70,6 +70,7 @@ func full() status.Status {
 		}},
 		LatencyBounds: bounds,
 		Certificates:  []status.Certificate{{Frontend: "https", NotAfter: noon}},
+		Expiries:      []status.Expiry{{Kind: "authority", File: "ca.pem", Due: noon, NotAfter: noon}},
 		Hooks:         []status.Hook{{Name: "notify", Runs: 3, Failed: 1}},
 		Templates:     []status.Template{{Target: "/etc/haproxy/haproxy.cfg", Changed: 3, Failed: 1, LastErr: "exit status 1"}},
 		Config:        status.Config{Hash: "0123456789abcdef", Others: []string{"lb2"}, Since: noon.Add(-time.Minute), Loaded: 4, Refused: 1},
@@ -111,7 +112,7 @@ func TestEveryMetricOfTheListIsThereAndOfGoodForm(t *testing.T) {
 	}
 	for _, l := range all {
 		if !slices.Contains([]string{
-			"version", "process", "group", "state", "reason", "family", "peer", "known", "result", "role", "frontend", "class", "pool", "backend", "hook", "target", "rule", "neighbour", "port", "voter",
+			"version", "process", "group", "state", "reason", "family", "peer", "known", "result", "role", "frontend", "class", "pool", "backend", "hook", "target", "rule", "neighbour", "port", "voter", "kind", "file",
 		}, l) {
 			t.Errorf("the label %s is none of those whose values are known to be few", l)
 		}

@@ -184,8 +184,10 @@ func eachTLS(each func(t *status.TLS, add func(float64, ...string), name string)
 	}
 }
 
-// certificateFamilies are for frontends that have certificates.
+// certificateFamilies are for certificates, and the files that they depend on.
 var certificateFamilies = []family{
+	perExpiry("tandem_certificate_file_expiry_time_seconds", "When the first intermediate certificate, authority, revocation list, pool or status certificate in a file expires, as Unix time.", func(e status.Expiry) float64 { return unix(e.NotAfter) }),
+	perExpiry("tandem_certificate_file_due_time_seconds", "When that file should have been renewed, as Unix time.", func(e status.Expiry) float64 { return unix(e.Due) }),
 	{
 		"tandem_certificate_expiry_time_seconds", gauge, "When the first of a frontend's certificates expires, as Unix time.", labels("frontend"),
 		eachCertificates(func(all []status.Certificate) float64 {
@@ -210,6 +212,14 @@ var certificateFamilies = []family{
 			return float64(n)
 		}),
 	},
+}
+
+func perExpiry(name, help string, value func(status.Expiry) float64) family {
+	return family{name, gauge, help, labels("kind", "file"), func(s *status.Status, add func(float64, ...string)) {
+		for _, e := range s.Expiries {
+			add(value(e), e.Kind, e.File)
+		}
+	}}
 }
 
 func eachCertificates(value func([]status.Certificate) float64) func(*status.Status, func(float64, ...string)) {

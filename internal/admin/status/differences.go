@@ -51,6 +51,7 @@ type File struct {
 	State   string   `json:"state"`
 	Error   string   `json:"error,omitempty"`   // why it is broken
 	Changed []string `json:"changed,omitempty"` // the first keys in which a good one differs from what is in effect
+	Renewed []string `json:"renewed,omitempty"` // the first files whose certificates last longer than those in effect
 }
 
 // GapOf returns what a node lacks to serve a group as this balancer does.

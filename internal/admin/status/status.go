@@ -54,6 +54,7 @@ type Status struct {
 	Neighbours   []Neighbour   `json:"neighbours,omitempty"`   // BGP neighbours
 	Consul       *Consul       `json:"consul,omitempty"`       // nil: it was not queried
 	Certificates []Certificate `json:"certificates,omitempty"` // of all frontends
+	Expiries     []Expiry      `json:"expiries,omitempty"`     // the first MaxExpiries that are due
 	Rehearsal    *Rehearsal    `json:"rehearsal,omitempty"`    // the last one; nil: this balancer knows of none
 
 	ForeignListeners []ForeignListener `json:"foreign_listeners,omitempty"` // only the first 16
@@ -78,14 +79,46 @@ type Certificate struct {
 	Names    []string  `json:"names"`
 	NotAfter time.Time `json:"not_after"`
 	Ordered  *Ordered  `json:"ordered,omitempty"` // nil: it comes from a file
+
+	NotBefore time.Time `json:"not_before,omitzero"` // of one from a file
+	Flaw      string    `json:"flaw,omitempty"`      // why clients may refuse it, apart from its dates, as a clause
 }
+
+const (
+	// RenewalLead is how long before its end a certificate should be renewed, unless its life is short.
+	RenewalLead = 14 * 24 * time.Hour
+	// MaxExpiries limits Status.Expiries.
+	MaxExpiries = 100
+)
+
+// Expiry is the first of its kind to expire in a file. The frontends' own certificates are not among these.
+type Expiry struct {
+	Kind     string    `json:"kind"` // intermediate certificate, authority, revocation list, pool certificate or status certificate
+	File     string    `json:"file"`
+	Name     string    `json:"name"`
+	Due      time.Time `json:"due"` // when it should have been renewed
+	NotAfter time.Time `json:"not_after"`
+	Vital    bool      `json:"vital,omitempty"` // handshakes are sure to fail afterwards
+}
+
+// OrderStage is where an order of a certificate has failed. Releases before 1.2 do not tell.
+type OrderStage string
+
+// The stages.
+const (
+	StageConnect OrderStage = "connect" // the authority was not reached
+	StageOrder   OrderStage = "order"   // the account or the order was refused
+	StageProof   OrderStage = "proof"   // over port 80 or 443
+	StageDNS     OrderStage = "dns"     // the proof by a DNS record
+)
 
 // Ordered describes a certificate that this or another balancer orders. While there is none yet, its NotAfter is zero.
 type Ordered struct {
-	Authority string    `json:"authority"`
-	Next      time.Time `json:"next,omitzero"`      // when to renew it, or to try again
-	Failures  int       `json:"failures,omitempty"` // in a row
-	Error     string    `json:"error,omitempty"`    // of the last failure
+	Authority string     `json:"authority"`
+	Next      time.Time  `json:"next,omitzero"`      // when to renew it, or to try again
+	Failures  int        `json:"failures,omitempty"` // in a row
+	Error     string     `json:"error,omitempty"`    // of the last failure
+	Stage     OrderStage `json:"stage,omitempty"`    // likewise
 }
 
 // Config says which configuration is in effect.

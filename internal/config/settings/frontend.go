@@ -184,7 +184,7 @@ type TLS struct {
 	MinVersion       uint16        `json:"min_version"`  // as in crypto/tls
 	CipherSuites     []uint16      `json:"cipher_suites,omitempty"`
 	ClientCerts      string        `json:"client_certs,omitempty"`                                                // required or optional; empty: clients are not asked for one
-	ClientCAs        []byte        `json:"client_cas,omitempty"`                                                  // PEM; the authorities for client certificates
+	ClientCAs        []byte        `json:"client_cas,omitempty"`                                                  // PEM; the authorities for client certificates, and their revocation lists
 	ClientCertHosts  []string      `json:"client_cert_hosts,omitempty" toml:"client_certificate_hosts" max:"100"` // whose clients are asked; empty: all
 	ALPN             []string      `json:"alpn,omitempty" toml:"alpn" max:"16"`                                   // offered in mode tcp
 	StrictSNI        bool          `json:"strict_sni,omitempty" toml:"strict_sni" default:"false"`                // refuse names that no certificate has

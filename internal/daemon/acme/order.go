@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"os/exec"
 	"slices"
 	"strconv"
@@ -21,8 +22,9 @@ import (
 	"unicode"
 
 	"github.com/mholt/acmez/v3/acme"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
-	"golang.org/x/crypto/x509roots/fallback/bundle"
+	"github.com/tandem-lb/tandem/internal/sys/certchain"
 )
 
 const (
@@ -85,29 +87,14 @@ func newOrderer(cfg *ipc.Certify, b storage, pause func(failures int) time.Durat
 	return o, nil
 }
 
-// rootsFor returns the CAs that may sign an authority's own certificate. A container that holds nothing but
-// Tandem has no file of trusted CAs; Mozilla's list replaces it.
+// rootsFor returns the CAs that may sign an authority's own certificate.
 func rootsFor(own []byte, system func() (*x509.CertPool, error)) (*x509.CertPool, error) {
+	if len(own) == 0 {
+		return certchain.PublicRoots(system), nil
+	}
 	pool := x509.NewCertPool()
-	if len(own) > 0 {
-		if !pool.AppendCertsFromPEM(own) {
-			return nil, errors.New("no certificate of the authority can be read")
-		}
-		return pool, nil
-	}
-	if s, err := system(); err == nil && !s.Equal(pool) {
-		return s, nil
-	}
-	for root := range bundle.Roots() {
-		cert, err := x509.ParseCertificate(root.Certificate)
-		if err != nil {
-			return nil, err
-		}
-		if root.Constraint == nil {
-			pool.AddCert(cert)
-		} else {
-			pool.AddCertWithConstraint(cert, root.Constraint)
-		}
+	if !pool.AppendCertsFromPEM(own) {
+		return nil, errors.New("no certificate of the authority can be read")
 	}
 	return pool, nil
 }
@@ -182,7 +169,7 @@ func (o *orderer) order(ctx context.Context, name string) error {
 	}
 	return errors.Join(err, o.plan(ctx, name, func(p *Plan) {
 		p.Failures++
-		p.Error, p.Proofs = shorten(err), nil
+		p.Error, p.Stage, p.Proofs = shorten(err), o.stageOf(err), nil
 		p.Retry = time.Now().Add(o.pause(p.Failures))
 		if asked.After(p.Retry) {
 			p.Retry = asked
@@ -191,6 +178,24 @@ func (o *orderer) order(ctx context.Context, name string) error {
 			p.Order, p.Key = "", nil
 		}
 	}))
+}
+
+// proofError is a failure while a name is proven.
+type proofError struct{ error }
+
+func (e proofError) Unwrap() error { return e.error }
+
+// stageOf says where an order has failed.
+func (o *orderer) stageOf(err error) status.OrderStage {
+	switch {
+	case errors.As(err, new(*url.Error)):
+		return status.StageConnect
+	case !errors.As(err, new(proofError)):
+		return status.StageOrder
+	case len(o.cfg.DNS) > 0:
+		return status.StageDNS
+	}
+	return status.StageProof
 }
 
 // problemOf returns the problem that an authority has reported; nil if err is another error.
@@ -237,7 +242,7 @@ func (o *orderer) obtain(ctx context.Context, name string) error {
 	if order.Status == acme.StatusPending {
 		for _, url := range order.Authorizations {
 			if err := o.prove(ctx, account, name, url); err != nil {
-				return err
+				return proofError{err}
 			}
 		}
 	}
@@ -294,7 +299,7 @@ func (o *orderer) begin(ctx context.Context, account acme.Account, name string) 
 	if err != nil {
 		return acme.Order{}, nil, err
 	}
-	ask := acme.Order{Identifiers: []acme.Identifier{{Type: "dns", Value: name}}}
+	ask := acme.Order{Identifiers: []acme.Identifier{{Type: "dns", Value: name}}, Profile: o.cfg.Profile}
 	if c := e.Certificate; c != nil && c.Authority == o.cfg.Authority {
 		if leaf, err := c.leaf(); err == nil && time.Now().Before(leaf.NotAfter) {
 			ask.Replaces, _ = acme.ARIUniqueIdentifier(leaf)
@@ -442,7 +447,8 @@ func (c *Certificate) leaf() (*x509.Certificate, error) {
 
 // fetchRenewalInfo asks the authority when a certificate is to be renewed (RFC 9773).
 func (o *orderer) fetchRenewalInfo(ctx context.Context, name string) error {
-	c := o.store.entry(name).Certificate
+	e := o.store.entry(name)
+	c := e.Certificate
 	leaf, err := c.leaf()
 	if err != nil {
 		return err
@@ -454,6 +460,8 @@ func (o *orderer) fetchRenewalInfo(ctx context.Context, name string) error {
 	now := time.Now()
 	return o.plan(ctx, name, func(p *Plan) {
 		switch {
+		case p.Ask.After(e.Plan.Ask): // a new key was asked for meanwhile
+			return
 		case err != nil && p.Renew.IsZero(): // use the default, which is the same on all balancers
 			p.Renew = renewal(c)
 		case err != nil: // the time from the last answer stays

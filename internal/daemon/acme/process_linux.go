@@ -84,7 +84,7 @@ func (p *process) run(ctx context.Context) error {
 					p.accept(ctx, g, inbound, f)
 				}
 			case *ipc.RetryCerts:
-				p.retryNow()
+				p.retryNow(m)
 			case *ipc.Stop:
 				stop()
 			}
@@ -190,7 +190,7 @@ func (p *process) persist() {
 // state returns what the status shows for a name.
 func (p *process) state(name string) status.Certificate {
 	e := p.store.Names[name]
-	s := status.Certificate{Names: []string{name}, Ordered: &status.Ordered{Authority: p.cfg.Authority, Error: e.Plan.Error, Failures: e.Plan.Failures}}
+	s := status.Certificate{Names: []string{name}, Ordered: &status.Ordered{Authority: p.cfg.Authority, Error: e.Plan.Error, Stage: e.Plan.Stage, Failures: e.Plan.Failures}}
 	if c := e.Certificate; c != nil {
 		s.NotAfter = c.NotAfter
 	}
@@ -259,12 +259,16 @@ func (p *process) change(ctx context.Context, f func(*CertStore)) error {
 	return ctx.Err()
 }
 
-// retryNow has failed orders repeated at once, by whichever balancer orders.
-func (p *process) retryNow() {
+// retryNow has failed orders repeated or keys replaced at once, by whichever balancer orders.
+func (p *process) retryNow(m *ipc.RetryCerts) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.cfg != nil {
-		p.store.retryNow(p.cfg.Node, time.Now())
+		if m.NewKey {
+			p.store.replaceKeys(m.Names, p.cfg.Node, p.cfg.Authority, time.Now().UTC())
+		} else {
+			p.store.retryNow(p.cfg.Node, time.Now())
+		}
 		p.persist()
 		wake(p.peers)
 	}

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"maps"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
 // storeVersion is the version of the stored form. New fields may be added without a new version.
@@ -56,7 +58,7 @@ func (c *Certificate) rank() time.Time {
 }
 
 // Plan says what is under way for a name, or comes next. Only the balancer that orders writes it, except that any
-// may end a pause after a failure.
+// may end a pause after a failure, or ask for a new key.
 type Plan struct {
 	Number uint64 `json:"number"` // grows with each change: the greater one is the newer
 	By     string `json:"by"`     // the balancer that wrote it
@@ -67,10 +69,11 @@ type Plan struct {
 	Key       []byte  `json:"key,omitempty"`   // of the certificate to come, PKCS #8
 	Proofs    []Proof `json:"proofs,omitempty"`
 
-	// After failures.
-	Failures int       `json:"failures,omitempty"` // since the last success
-	Error    string    `json:"error,omitempty"`
-	Retry    time.Time `json:"retry,omitzero"` // no new attempt before
+	// After failures. Stage comes first, so that in a merge a plan beats its copy from a release that drops the field.
+	Stage    status.OrderStage `json:"stage,omitempty"`
+	Failures int               `json:"failures,omitempty"` // since the last success
+	Error    string            `json:"error,omitempty"`
+	Retry    time.Time         `json:"retry,omitzero"` // no new attempt before
 
 	// Of the certificate that there is.
 	Renew time.Time `json:"renew,omitzero"` // when the next one is to be ordered
@@ -188,6 +191,21 @@ func (b *CertStore) retryNow(node string, now time.Time) {
 			p.Number, p.By, p.Retry = p.Number+1, node, time.Time{}
 			b.Names[name] = e
 		}
+	}
+}
+
+// overrule is added to the number of a plan that must beat those which the ordering balancer writes at the same time.
+const overrule = 100
+
+// replaceKeys makes the certificates of these names due, and gives up their open orders. Every new order has a new key.
+func (b *CertStore) replaceKeys(names []string, node, authority string, now time.Time) {
+	for _, name := range names {
+		e := b.Names[name]
+		e.Plan = Plan{Number: e.Plan.Number + overrule, By: node, Authority: authority, Renew: now}
+		if c := e.Certificate; c != nil {
+			e.Plan.Ask = c.NotAfter // or the authority's suggestion would put the order off
+		}
+		b.Names[name] = e
 	}
 }
 

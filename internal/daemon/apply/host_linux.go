@@ -69,6 +69,7 @@ func (p *process) check(bundle []byte) (next *outline, r rollout.Report, err err
 		return nil, r, err
 	}
 	r = now.compare(next)
+	r.Refusals = now.summary.Refusals(next.summary)
 	in := Installation{Path: p.path}
 	in.Bundle, _ = decodeBundle(bundle) // both have been decoded before
 	in.Over, _ = decodeBundle(now.bundle)
@@ -131,7 +132,9 @@ func (p *process) Health() rollout.Health {
 	if err != nil {
 		return rollout.Health{}
 	}
-	return healthOf(&st, e.outline, cmp.Or(p.installed.Load(), e.outline), age)
+	h := healthOf(&st, e.outline, cmp.Or(p.installed.Load(), e.outline), age)
+	h.Previous = e.previous
+	return h
 }
 
 func (p *process) Ask(q rollout.Request) (all []rollout.Response) {

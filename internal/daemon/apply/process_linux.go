@@ -64,6 +64,8 @@ type inEffect struct {
 	sum    string
 	since  time.Time
 	trust  *tls.Config
+
+	previous string // the sum of the files before these; empty after a start
 }
 
 // Run runs the applier until the keeper ends it.
@@ -178,6 +180,11 @@ func (p *process) use(bundle []byte) error {
 	}
 	if e.trust, err = e.keys().tls(); err != nil {
 		return err
+	}
+	if was := p.effect.Load(); was != nil {
+		if e.previous = was.sum; was.sum == e.sum {
+			e.previous = was.previous
+		}
 	}
 	p.effect.Store(e)
 	return nil

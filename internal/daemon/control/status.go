@@ -52,7 +52,7 @@ func (p snapshot) healthy() func(id string) bool {
 func (p snapshot) status(start *ipc.ControlStart, now time.Time) status.Status {
 	s := status.Status{Node: start.Node, Version: start.Version, At: now, Encrypted: len(start.GossipKeys) > 0}
 	s.Config = compareConfigs(start, p.members)
-	s.Certificates = start.Certificates
+	s.Certificates, s.Expiries = start.Certificates, start.Expiries
 	for _, m := range p.members {
 		s.Members = append(s.Members, member(m))
 	}

@@ -15,6 +15,7 @@ const (
 	FeatureCORS               Feature = "cors"
 	FeatureClientTimeout      Feature = "client_timeout"
 	FeatureIdentity           Feature = "identity"
+	FeatureRevocation         Feature = "revocation"
 	FeatureKeyRates           Feature = "key_rates"
 	FeatureCookieValues       Feature = "cookie_values"
 	FeatureHashFallback       Feature = "hash_fallback"
@@ -32,6 +33,7 @@ func ProxyPrepared(id uint64) *Prepared {
 		FeatureCORS,
 		FeatureClientTimeout,
 		FeatureIdentity,
+		FeatureRevocation,
 		FeatureKeyRates,
 		FeatureCookieValues,
 		FeatureHashFallback,

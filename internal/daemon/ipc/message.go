@@ -141,7 +141,8 @@ type ControlStart struct {
 	ConfigHash   string               `json:"config_hash,omitempty"`  // equal on nodes with the same file
 	Routes       []settings.Routes    `json:"routes,omitempty"`       // of the HTTP frontends
 	Certificates []status.Certificate `json:"certificates,omitempty"` // for the status; without keys
-	Programs     uint64               `json:"programs"`               // number of the following programs, which runners know as well
+	Expiries     []status.Expiry      `json:"expiries,omitempty"`
+	Programs     uint64               `json:"programs"` // number of the following programs, which runners know as well
 	Hooks        []settings.Hook      `json:"hooks,omitempty"`
 	Templates    []settings.Template  `json:"templates,omitempty"`
 

@@ -22,6 +22,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/reload"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
 )
 
@@ -114,7 +115,7 @@ func certifyConfig(c *config.Config) ipc.Certify {
 	a := &c.ACME
 	m := ipc.Certify{
 		Node: c.Node.Name, Names: a.Names, ForLabels: a.ForLabels, Authority: a.Directory, CAs: a.CAs, Emails: a.Emails, DNS: a.DNS, HTTP: a.HTTP, TLS: a.TLS,
-		EABKeyID: a.EABKeyID, EABKey: a.EABKey, LogLevel: int(c.Log.Level),
+		EABKeyID: a.EABKeyID, EABKey: a.EABKey, Profile: a.Profile, LogLevel: int(c.Log.Level),
 	}
 	for i, key := range c.Cluster.BalancerKeys {
 		own := config.ProofKey(key)
@@ -254,11 +255,28 @@ func (c *certifier) retry(m *ipc.RetryCerts) *ipc.Outcome {
 		return &ipc.Outcome{ID: m.ID, Error: "this balancer orders no certificates", Remedy: "set names in [frontend.tls]; 'tandem reload' loads certificates from files"}
 	case c.Conn == nil:
 		return &ipc.Outcome{ID: m.ID, Error: "the process that orders certificates is not running", Remedy: "look at 'tandem status' and the balancer's log"}
+	case m.NewKey:
+		return c.replaceKeys(m)
 	case len(failed) == 0:
 		return &ipc.Outcome{ID: m.ID, Message: "no order has failed, so none is repeated"}
 	}
 	c.Send(m)
 	return &ipc.Outcome{ID: m.ID, Message: "asked for a new attempt for " + strings.Join(failed, ", ") + "; 'tandem status' shows the result"}
+}
+
+// replaceKeys has certificates ordered again, and returns the answer to the operator.
+func (c *certifier) replaceKeys(m *ipc.RetryCerts) *ipc.Outcome {
+	ordered := c.names()
+	for i, name := range m.Names {
+		if m.Names[i] = strings.ToLower(strings.TrimSuffix(name, ".")); !slices.Contains(ordered, m.Names[i]) {
+			return &ipc.Outcome{ID: m.ID, Error: fmt.Sprintf("no certificate is ordered for %q", name), Remedy: "'tandem status' lists the names"}
+		}
+	}
+	if len(m.Names) == 0 {
+		m.Names = ordered
+	}
+	c.Send(m)
+	return &ipc.Outcome{ID: m.ID, Message: "asked for " + plural.Count(len(m.Names), "certificate") + " with a new key; 'tandem status' shows the result. No certificate is revoked"}
 }
 
 // orderedStates returns the status of ordered certificates, for each frontend that uses them.

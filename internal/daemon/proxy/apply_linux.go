@@ -21,6 +21,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/proxy/otlp"
+	"github.com/tandem-lb/tandem/internal/sys/certchain"
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
@@ -168,9 +169,9 @@ func tlsConfig(t *settings.TLS) (*lbcore.TLSConfig, error) {
 		c.Certificates = append(c.Certificates, cert)
 	}
 	if len(t.ClientCAs) > 0 {
-		c.ClientCAs = x509.NewCertPool()
-		if !c.ClientCAs.AppendCertsFromPEM(t.ClientCAs) {
-			return nil, errors.New("cannot read any CA certificate for clients")
+		var err error
+		if c.ClientCAs, err = certchain.Authorities(t.ClientCAs); err != nil {
+			return nil, fmt.Errorf("the authorities for clients: %w", err)
 		}
 		sum := sha256.Sum256(t.ClientCAs)
 		c.ClientCAsID = hex.EncodeToString(sum[:])

@@ -210,9 +210,9 @@ func TestApplyBringsACertificateThatOnlyOneBalancerHas(t *testing.T) {
 		}
 
 		p.renew("lb1", 2)
-		p.run("lb1", "tls.certificates: the file holds something else", "apply")
+		p.run("lb1", "fullchain.pem: valid until", "apply")
 		p.bothShow(2)
-		p.run("lb2", "version 3 has only renewed certificates", "rollback", "--dry-run")
+		p.refused("lb2", "has only renewed certificates", "rollback")
 		p.run("lb2", "nothing changes", "rollback", "2")
 		p.run("lb2", "version 4 is in effect", "rollback", "--old-certificates")
 		p.bothShow(1)

@@ -231,4 +231,11 @@ email = "admin@example.com"
 	if again := shown("www.example.com"); again != first || read("finished") != "one\none\n" {
 		t.Errorf("certificates %s and %s; finished orders: %q", first, again, read("finished"))
 	}
+
+	if out, err := s.tandem(other(active), "renew", "--new-key", "blog.example.com"); err == nil {
+		t.Errorf("a name that is not ordered: %s", out)
+	}
+	_, err = s.tandem(other(active), "renew", "--new-key", "WWW.example.com")
+	s.must(err)
+	s.until("clients get another certificate", func() (bool, string) { return shown("www.example.com") != first, "" })
 }

@@ -45,7 +45,7 @@ func (h *halves) begin(lb, conf string) {
 func (h *halves) certify(lb string, left time.Duration) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	h.must(err)
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: []string{"www.example.com"}, NotBefore: time.Now().Add(-48 * time.Hour), NotAfter: time.Now().Add(left)}
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: []string{"www.example.com"}, NotBefore: time.Now().AddDate(0, 0, -90), NotAfter: time.Now().Add(left)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	h.must(err)
 	secret, err := x509.MarshalPKCS8PrivateKey(key)

@@ -107,7 +107,8 @@ func TestKeysOnlyGoForwardWhileTheGossipKeyIsReplaced(t *testing.T) {
 		p.bothHaveKeys(p.conf+secondVIP, "gossip.key", "n")
 		p.run("lb1", "", "keys", "remove", fingerprintOf('o'))
 		p.passes("apply")
-		p.passes("rollback")
+		p.fails("'tandem rollback 3' undoes", "rollback")
+		p.passes("rollback", "3")
 		p.bothHaveKeys(p.conf, "gossip.key", "n")
 		p.untilAllUse('n', 3)
 

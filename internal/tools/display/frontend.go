@@ -83,6 +83,10 @@ func printCertificates(w io.Writer, all []status.Certificate, frontend string, n
 			valid = ink.Yellow("not issued yet")
 		case !c.NotAfter.After(now):
 			valid = ink.Red("expired") + " at " + end
+		case c.NotBefore.After(now):
+			valid = ink.Red("not valid yet")
+		case c.Flaw != "":
+			valid = ink.Yellow("may be refused") + ", expires at " + end
 		}
 		fmt.Fprintf(w, "  certificate for %s: %s\n", strings.Join(c.Names, ", "), valid)
 	}

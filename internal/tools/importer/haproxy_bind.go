@@ -238,7 +238,7 @@ func (b *builder) bindTLS(p *proxy, f *block, d directive) {
 		case "ca-ignore-err", "crt-ignore-err":
 			record("clients with an invalid certificate are refused (" + word + ")")
 		case "crl-file":
-			record(letsIn + "revoked certificates are not checked (crl-file)")
+			record(letsIn + "revoked certificates are not checked (crl-file): append the list to client_ca_file")
 		case "strict-sni":
 			t.set("strict_sni", "true", d.position)
 			continue

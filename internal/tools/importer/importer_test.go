@@ -24,6 +24,7 @@ import (
 	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/sys/textfile"
+	"github.com/tandem-lb/tandem/internal/test/certtest"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -294,6 +295,20 @@ func TestADirectoryOfCertificatesIsTakenAsHAProxyReadsIt(t *testing.T) {
 		if !strings.Contains(text, want) {
 			t.Errorf("%s is missing in\n%s", want, text)
 		}
+	}
+}
+
+func TestAKeyBesideItsCertificateIsFoundAsHAProxyFindsIt(t *testing.T) {
+	site := certtest.Issue(nil, "www.example.com")
+	read := func(name string) ([]byte, error) {
+		if text, ok := map[string]string{"/site.pem": certtest.PEM(site), "/site.pem.key": site.KeyPEM()}[name]; ok {
+			return []byte(text), nil
+		}
+		return noFile(name)
+	}
+	r, err := Import([]Source{{"haproxy.cfg", []byte("listen f\n mode http\n bind :443 ssl crt /site.pem\n server a 192.0.2.1:80\n")}}, Options{ReadFile: read})
+	if err != nil || !strings.Contains(r.TOML, `certificates = ["/site.pem"]`) {
+		t.Errorf("%v\n%s", err, r.TOML)
 	}
 }
 

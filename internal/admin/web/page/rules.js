@@ -23,7 +23,8 @@ export function showRules(c) {
   const all = (own.certificates ?? []).map((x) => ({ ...x, days: x.not_after.startsWith("0001") ? -Infinity : Math.floor((Date.parse(x.not_after) - now) / 864e5) })).sort((a, b) => a.days - b.days);
   show($("certificates"), certificateColumns, `Certificates on ${own.node}, the first to end on top.`, all, (x) => `${x.frontend} ${x.file ?? ""} ${x.names}`, (tr, x) => {
     [(x.names ?? []).join(", "), x.frontend, x.days === -Infinity ? "none yet" : x.days < 0 ? "expired" : x.days, x.days === -Infinity ? x.ordered?.error || "being ordered" : `${new Date(x.not_after).toLocaleDateString()}${x.ordered ? ", then renewed" : ""}`].forEach((v, i) => text(tr.cells[i], v));
-    cls(tr.cells[2], x.days < 14 && (!x.ordered || x.ordered.error) ? "r bad" : "r");
+    const end = Date.parse(x.not_after), young = end - now > (end - Date.parse(x.not_before)) / 3;
+    cls(tr.cells[2], x.days < 14 && !young && (!x.ordered || x.ordered.error) ? "r bad" : "r");
   });
 }
 

@@ -178,7 +178,7 @@ func (c *Coordinator) Apply(o Order) (Result, error) {
 		return Result{}, fmt.Errorf("%w\nnothing has changed", err)
 	}
 	r := c.show(before, checked, o.Sum)
-	err = errors.Join(c.objection(before, o.Sum), o.review(o.Bundle, before[c.Self].Line), c.unapplied(before, checked, o), c.harm(before, checked, r))
+	err = errors.Join(c.objection(before, o.Sum), o.review(o.Bundle, before[c.Self].Line), c.unapplied(before, checked, o), c.harm(before, checked, r), c.refusedByClients(checked, o))
 	if !o.Force && (err != nil || o.DryRun) { // whoever considers --force must know this, too
 		err = errors.Join(err, c.foresee(before, r))
 	}

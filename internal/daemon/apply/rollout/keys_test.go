@@ -54,7 +54,8 @@ func TestNoWayBackBringsOldKeys(t *testing.T) {
 	for _, bundle := range []string{"good#a", "wrong#a", "wrong#b", "wrong#c"} {
 		w.mustApply(0, bundle)
 	}
-	back(0)
+	w.refusesRollback(1, "'tandem rollback 2' undoes")
+	back(2)
 	w.allHave("good#c")
 	back(3)
 	w.allHave("wrong#c")

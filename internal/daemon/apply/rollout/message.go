@@ -92,6 +92,7 @@ type Health struct {
 	Unfit string        `json:"unfit,omitempty"` // why it could not take over, as a clause that begins with its name
 
 	GossipKeys []string `json:"gossip_keys,omitempty"` // the fingerprints of those that it uses
+	Previous   string   `json:"previous,omitempty"`    // the sum of the files that it served with before; empty after a start
 }
 
 // faultsSince returns what is worse than before.
@@ -119,6 +120,8 @@ type Report struct {
 
 	Taken map[netip.Addr]string `json:"taken,omitempty"` // the MACs of hosts that answer for its new VIPs
 	Edits []Edit                `json:"edits,omitempty"`
+
+	Refusals []string `json:"refusals,omitempty"` // why clients would refuse its certificates
 }
 
 // Edit is a file that somebody has saved and not applied, and that a version would replace.

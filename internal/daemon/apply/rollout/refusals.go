@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 )
 
 // These are the reasons for which a command changes nothing, unless it is forced.
@@ -75,6 +76,24 @@ func (e Edit) fate() string {
 // harm says what a version would do to clients.
 func (c *Coordinator) harm(all, checked answers, r Result) error {
 	return errors.Join(c.otherVIPs(all), taken(all, checked), c.mayRestart(all, r), cuts(checked), c.keyObjection(checked))
+}
+
+// refusedByClients objects to certificates that the clients of the present ones would refuse. A rollback only notes them,
+// since the present ones may be the mistake.
+func (c *Coordinator) refusedByClients(checked answers, o Order) error {
+	var all []string
+	for _, a := range checked {
+		all = append(all, a.Report.Refusals...)
+	}
+	slices.Sort(all)
+	all = slices.Compact(all)
+	if len(all) > 0 && !o.Force && !(Version{Note: o.Note}).IsRollback() {
+		return errors.New(strings.Join(all, "\n") + "\ncorrect the files, or use --force if the clients are ready for that")
+	}
+	for _, why := range all {
+		c.Say(NotePrefix + why)
+	}
+	return nil
 }
 
 // otherVIPs refuses to overwrite a balancer that shares no VIP with this one. One of the two may be a clone of the other.

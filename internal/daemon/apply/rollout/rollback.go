@@ -8,7 +8,7 @@ import (
 )
 
 // Rollback applies an earlier version again, as a new one. Number 0 undoes the version that waits for a confirmation, or
-// else the newest one that did more than renew certificates or change keys. o has no files.
+// else the last apply or reload. o has no files.
 func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
 	t, all, err := c.waiting()
 	if err != nil {
@@ -24,30 +24,57 @@ func (c *Coordinator) Rollback(number int, o Order) (Result, error) {
 	}
 	versions := own.Line.Versions
 	i := slices.IndexFunc(versions, func(v Version) bool { return v.Number == number })
-	switch {
-	case number == 0 && len(versions) < 2:
-		return Result{}, errors.New("there is no earlier version")
-	case number == 0:
-		i = len(versions) - 2
-	case i < 0:
-		return Result{}, fmt.Errorf("there is no version %d; 'tandem history' lists those that are kept", number)
-	}
-	nothing := errors.New("the earlier versions differ only by older keys, and keys do not go back")
-	for ; i >= 0; i-- {
-		back, stays, err := c.restore(versions[i], current, o)
-		if err != nil {
+	if number == 0 {
+		if i, err = c.beforeLastChange(all); err != nil {
 			return Result{}, err
 		}
-		if number != 0 || back.Sum != present || stays.renewed == nil && !stays.keys {
-			c.sayKept(stays)
-			return c.Apply(back)
-		}
-		if stays.renewed != nil {
-			nothing = errors.New("the earlier versions differ only by older certificates; --old-certificates brings those back")
-		}
-		c.Say(fmt.Sprintf("%sversion %d has only %v, and is passed over", NotePrefix, versions[i+1].Number, stays))
+	} else if i < 0 {
+		return Result{}, fmt.Errorf("there is no version %d; 'tandem history' lists those that are kept", number)
 	}
-	return Result{}, nothing
+	back, stays, err := c.restore(versions[i], current, o)
+	if err != nil {
+		return Result{}, err
+	}
+	if number == 0 && back.Sum == present && (stays.renewed != nil || stays.keys) {
+		why := fmt.Sprintf("the last change has only %v, which a rollback keeps", stays)
+		if stays.renewed != nil {
+			why += "\n'tandem rollback --old-certificates' brings the former certificates back"
+		}
+		for _, v := range slices.Backward(versions[:i]) {
+			if earlier, _, err := c.restore(v, current, o); err == nil && earlier.Sum != present {
+				why += fmt.Sprintf("\n'tandem rollback %d' undoes the change before it", v.Number)
+				break
+			}
+		}
+		return Result{}, errors.New(why + "\nnothing has changed")
+	}
+	c.sayKept(stays)
+	return c.Apply(back)
+}
+
+// beforeLastChange returns the index of the version that was in effect before the last apply or reload.
+func (c *Coordinator) beforeLastChange(all answers) (int, error) {
+	own := all[c.Self]
+	head, newest := own.Line.Head(), len(own.Line.Versions)-1
+	byHand := func(a Response) bool {
+		return newest >= 0 && a.Line.Head().ID == head.ID && a.Trial == nil && a.Want == nil && !a.HasNewest()
+	}
+	explicit := fmt.Sprintf("'tandem rollback %d' there undoes all edits since that version\nnothing has changed", head.Number)
+	for _, node := range c.Nodes {
+		if a := all[node]; byHand(a) && a.InEffect != own.InEffect {
+			return 0, fmt.Errorf("%s was changed by hand after version %d; %s", node, head.Number, explicit)
+		}
+	}
+	switch previous := own.Health.Previous; {
+	case byHand(own) && previous != "" && previous != head.Sum:
+		return 0, fmt.Errorf("no version has what %s used before its last reload; %s", c.Self, explicit)
+	case byHand(own):
+		c.Say(fmt.Sprintf("%sthis undoes what was changed by hand on %s after version %d", NotePrefix, c.Self, head.Number))
+		return newest, nil
+	case newest < 1:
+		return 0, errors.New("there is no earlier version")
+	}
+	return newest - 1, nil
 }
 
 // kept is what a rollback takes from the current files.

@@ -87,7 +87,9 @@ func TestARollbackUndoesTheOperatorsChangeAndNotTheRenewals(t *testing.T) {
 	for _, bundle := range []string{"good+a", "wrong+a", "wrong+b", "wrong+c"} {
 		w.mustApply(0, bundle)
 	}
-	back("good+c", 0, renew)
+	w.refusesRollback(1, "'tandem rollback 2' undoes", renew)
+	w.allHave("wrong+c")
+	back("good+c", 2, renew)
 	back("wrong+c", 3, renew)
 	back("good+a", 2)
 	w.mustApply(0, "wrong+d", confirm)
@@ -169,4 +171,28 @@ func TestOfTwoSavedEditsTheOneThatIncludesTheOtherIsApplied(t *testing.T) {
 	w.machines[0].disk = "ann's and bob's"
 	w.mustApply(0, "ann's and bob's", merge)
 	w.allHave("ann's and bob's")
+}
+
+func (w *world) refusesRollback(on int, says string, change ...func(*Order)) {
+	w.t.Helper()
+	if _, err := w.rollback(on, 0, change...); err == nil || !strings.Contains(err.Error(), says) {
+		w.t.Fatalf("%v; want %q", err, says)
+	}
+}
+
+func TestARollbackAfterAReloadUndoesOnlyThat(t *testing.T) {
+	for edited := 1; edited <= 2; edited++ {
+		w := newWorld(t, 2)
+		w.mustApply(0, "second")
+		for _, m := range w.machines[:edited] {
+			m.edit("second, edited")
+		}
+		if edited == 1 {
+			w.refusesRollback(1, "lb1 was changed by hand", force)
+		}
+		if _, err := w.rollback(0, 0); err != nil {
+			t.Fatal(err)
+		}
+		w.allHave("second")
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/certchain"
 	"github.com/tandem-lb/tandem/internal/sys/logformat"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
@@ -27,6 +28,9 @@ var features = []struct {
 		return slices.ContainsFunc(p.Members.Backends, func(b settings.StaticBackend) bool { return b.Cookie != "" })
 	})},
 	{ipc.FeatureHashFallback, "hash_fallback", anyPool(func(p config.Pool) bool { return p.Hash.RandomFallback })},
+	{ipc.FeatureRevocation, "revocation lists in client_ca_file", func(c *config.Config) bool {
+		return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool { return f.TLS != nil && certchain.HasCRL(f.TLS.ClientCAs) })
+	}},
 	{ipc.FeatureALPN, "alpn", func(c *config.Config) bool {
 		return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool { return f.TLS != nil && len(f.TLS.ALPN) > 0 })
 	}},

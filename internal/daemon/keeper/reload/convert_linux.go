@@ -12,6 +12,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/sys/certchain"
 )
 
 func controlStart(c *config.Config, version string, level int) ipc.ControlStart {
@@ -49,6 +50,7 @@ func controlStart(c *config.Config, version string, level int) ipc.ControlStart 
 		m.Pools = append(m.Pools, p.Members)
 	}
 	m.Templates, m.Hooks, m.Certificates = c.Templates, c.Hooks, certificatesOf(c.Frontends)
+	m.Expiries = expiriesOf(c)
 	m.Checks, m.Labels = c.CheckCommands, c.Labels
 	m.Statistics, m.StatsSocket = c.Stats.Statistics, c.Stats.Socket != ""
 	return m
@@ -85,10 +87,22 @@ func certificatesOf(frontends []settings.Frontend) (all []status.Certificate) {
 			for _, ip := range leaf.IPAddresses {
 				names = append(names, ip.String())
 			}
-			all = append(all, status.Certificate{Frontend: f.Name, File: c.File, Names: names, NotAfter: leaf.NotAfter})
+			all = append(all, status.Certificate{Frontend: f.Name, File: c.File, Names: names, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter})
 		}
 	}
 	return all
+}
+
+// expiriesOf returns status.Status.Expiries.
+func expiriesOf(c *config.Config) (all []status.Expiry) {
+	for _, e := range c.Expiries() {
+		if e.Kind != config.FrontendCertificate {
+			due := certchain.Due(e.NotBefore, e.NotAfter, status.RenewalLead)
+			all = append(all, status.Expiry{Kind: string(e.Kind), File: e.File, Name: e.Name, Due: due, NotAfter: e.NotAfter, Vital: e.Vital})
+		}
+	}
+	slices.SortStableFunc(all, func(a, b status.Expiry) int { return a.Due.Compare(b.Due) })
+	return all[:min(len(all), status.MaxExpiries)]
 }
 
 // inEffectOf returns the ipc.InEffect of a configuration, or nil if it does not take part.

@@ -18,7 +18,7 @@ import (
 const (
 	goodFileFor   = 10 * time.Minute
 	brokenFileFor = 10 * time.Second // the remedy may be in a file that is not known yet
-	// maxChangedKeys limits status.File.Changed.
+	// maxChangedKeys limits status.File.Changed and Renewed.
 	maxChangedKeys = 8
 )
 
@@ -128,6 +128,7 @@ func (r *Reloader) beginFileCheck() {
 		if err == nil {
 			stamps = keepStamps(stamps, append([]string{q.Source.File}, p.Config.Files...))
 			result.Changed = slices.Clone(p.Changed[:min(len(p.Changed), maxChangedKeys)])
+			result.Renewed = slices.Clone(p.Renewed[:min(len(p.Renewed), maxChangedKeys)])
 			err = r.host.WouldStart(p.Config, running.Config)
 		}
 		if err != nil {

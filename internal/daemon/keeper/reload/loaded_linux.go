@@ -31,9 +31,11 @@ type Loaded struct {
 	Features []ipc.Feature // that a proxy needs for it
 
 	// Differences to the configuration in effect; all empty at the start.
-	Changed []string     // keys
-	Fixed   []string     // those keys that cannot change while the balancer runs
-	Changes *ipc.Encoded // an ipc.Reloaded
+	Changed  []string     // keys
+	Fixed    []string     // those keys that cannot change while the balancer runs
+	Changes  *ipc.Encoded // an ipc.Reloaded
+	Refusals []string     // why clients would refuse its certificates
+	Renewed  []string     // files with certificates that last longer
 
 	stamps []fileStamp // of the files that a reload has read; nil at the start
 
@@ -55,14 +57,19 @@ func (p *conversion) convert(cfg *config.Config) (made *Loaded, err error) {
 	made = &Loaded{Config: keeperPart(cfg), Hash: control.ConfigHash, Service: serviceOf(cfg, control.Certificates)}
 	made.Features = featuresOf(cfg)
 	now := cfg.Summary()
+	var before config.Summary
 	if p.Before != nil {
-		var before config.Summary
 		if err := unpack(p.Before, &before); err != nil {
 			return nil, err
 		}
 		if err := made.compare(before.Diff(now)); err != nil {
 			return nil, err
 		}
+		made.Refusals, made.Renewed = before.Refusals(now), before.Renewed(now)
+	}
+	flaws := now.FindFlaws(&before)
+	for i, c := range control.Certificates {
+		control.Certificates[i].Flaw = flaws[c.File]
 	}
 	var errs [4]error
 	made.Control, errs[0] = ipc.Encode(&control)

@@ -410,7 +410,7 @@ func (r *Reloader) succeed(message string) {
 		r.supervisor.Control.Send(now.loaded.Changes)
 	}
 	if now.command != 0 {
-		r.supervisor.Control.Send(now.loaded.Changes.Done(now.command, withWarnings(message, now.loaded.Config.Warnings)))
+		r.supervisor.Control.Send(now.loaded.Changes.Done(now.command, withWarnings(withRefusals(message, now.loaded.Refusals), now.loaded.Config.Warnings)))
 	} else if now.waits == nil {
 		r.host.Log.Info("nothing to reload: " + message)
 	}

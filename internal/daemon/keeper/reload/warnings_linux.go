@@ -28,6 +28,14 @@ func withWarnings(message string, warnings config.Errors) string {
 	return message
 }
 
+// withRefusals appends the first reasons for which clients would refuse the new certificates.
+func withRefusals(message string, refusals []string) string {
+	for _, why := range refusals[:min(len(refusals), shownWarnings)] {
+		message += "\nwarning: " + why
+	}
+	return message
+}
+
 // LogWarnings logs the warnings about a configuration that is about to take effect.
 func LogWarnings(log *slog.Logger, c *config.Config) {
 	for _, w := range c.Warnings {

@@ -1,0 +1,162 @@
+package config
+
+import (
+	"bytes"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/certchain"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
+)
+
+// maxDetailed limits the files that one line of a difference describes.
+const maxDetailed = 3
+
+// chainSet is the certificates that one key names, without their private keys.
+type chainSet struct {
+	Key     string
+	Kind    ExpiryKind
+	Listen  string   // of a frontend, whose clients stay if it is renamed
+	Ordered []string // names of a frontend
+	Files   []chainFile
+}
+
+type chainFile struct {
+	Name string
+	PEM  []byte
+	Flaw string // set by [Summary.FindFlaws]
+}
+
+func (f chainFile) equal(other chainFile) bool { return bytes.Equal(f.PEM, other.PEM) }
+
+func chainSetsOf(c *Config) (all []chainSet) {
+	add := func(set chainSet, certs ...settings.Certificate) {
+		for _, cert := range certs {
+			set.Files = append(set.Files, chainFile{Name: cert.File, PEM: cert.Chain})
+		}
+		all = append(all, set)
+	}
+	for _, f := range c.Frontends {
+		if f.TLS != nil {
+			add(chainSet{Key: "frontend." + f.Name + ".tls.certificates", Kind: FrontendCertificate, Listen: f.Listen, Ordered: f.TLS.Names}, f.TLS.Certificates...)
+		}
+	}
+	for _, p := range c.Pools {
+		if p.TLS != nil && p.TLS.Certificate != nil {
+			add(chainSet{Key: "pool." + p.Name + ".tls.certificate", Kind: PoolCertificate}, *p.TLS.Certificate)
+		}
+	}
+	if cert := c.Control.StatusCert; cert != nil {
+		add(chainSet{Key: "control.status_certificate", Kind: StatusCertificate}, *cert)
+	}
+	return all
+}
+
+func (s chainSet) chains() (all []certchain.Chain) {
+	for _, f := range s.Files {
+		all = append(all, certchain.Parse(f.PEM))
+	}
+	return all
+}
+
+// file returns the zero value if there is none of this name.
+func (s chainSet) file(name string) chainFile {
+	if i := slices.IndexFunc(s.Files, func(f chainFile) bool { return f.Name == name }); i >= 0 {
+		return s.Files[i]
+	}
+	return chainFile{}
+}
+
+// counterpart returns the set that has the same clients as one of another summary, or the zero value.
+func (s *Summary) counterpart(of chainSet) (found chainSet) {
+	for _, set := range s.Chains {
+		if set.Listen != "" && set.Listen == of.Listen {
+			return set
+		}
+		if set.Key == of.Key {
+			found = set
+		}
+	}
+	return found
+}
+
+func (k ExpiryKind) usage() x509.ExtKeyUsage {
+	if k == PoolCertificate {
+		return x509.ExtKeyUsageClientAuth
+	}
+	return x509.ExtKeyUsageServerAuth
+}
+
+var publicRoots = sync.OnceValue(func() *x509.CertPool { return certchain.PublicRoots(x509.SystemCertPool) })
+
+func (k ExpiryKind) clients() certchain.Clients {
+	return certchain.Clients{Now: time.Now(), Usage: k.usage(), Public: publicRoots}
+}
+
+// Refusals says why clients that accept the certificates of s would refuse those of new.
+func (s *Summary) Refusals(new *Summary) (all []string) {
+	for _, is := range new.Chains {
+		if was := s.counterpart(is); !slices.EqualFunc(was.Files, is.Files, chainFile.equal) {
+			for _, why := range is.Kind.clients().Refusals(was.chains(), is.chains(), is.Ordered) {
+				all = append(all, is.Key+": "+why)
+			}
+		}
+	}
+	return all
+}
+
+// chainDifference says how the certificates that a key names have changed; "" if it names none.
+func (s *Summary) chainDifference(new *Summary, key string) string {
+	var parts []string
+	was := s.counterpart(chainSet{Key: key})
+	for _, f := range new.counterpart(chainSet{Key: key}).Files {
+		if old := was.file(f.Name); old.PEM != nil && !old.equal(f) {
+			parts = append(parts, f.Name+": "+certchain.Difference(certchain.Parse(old.PEM), certchain.Parse(f.PEM)))
+		}
+	}
+	if more := len(parts) - maxDetailed; more > 0 {
+		parts = append(parts[:maxDetailed], "and "+plural.Count(more, "more file"))
+	}
+	return strings.Join(parts, "; ")
+}
+
+// FindFlaws returns why clients refuse certificates of frontends, by file. Only the chain that was there before may show that
+// an intermediate certificate is missing, so s keeps the findings for the next call. before may be empty.
+func (s *Summary) FindFlaws(before *Summary) map[string]string {
+	flaws := map[string]string{}
+	for _, set := range s.Chains {
+		if set.Kind != FrontendCertificate {
+			continue
+		}
+		was := before.counterpart(set)
+		for i, f := range set.Files {
+			old := was.file(f.Name)
+			flaw := old.Flaw
+			if !old.equal(f) {
+				flaw = certchain.Parse(f.PEM).Flaw(set.Kind.usage(), certchain.Parse(old.PEM))
+			}
+			if set.Files[i].Flaw = flaw; flaw != "" {
+				flaws[f.Name] = flaw
+			}
+		}
+	}
+	return flaws
+}
+
+// Notes returns what the files alone cannot show to be right or wrong.
+func (c *Config) Notes() (all []string) {
+	for _, set := range chainSetsOf(c) {
+		for i, chain := range set.chains() {
+			if set.Kind != PoolCertificate && chain.LacksIssuer() && chain.Flaw(set.Kind.usage(), nil) == "" {
+				all = append(all, fmt.Sprintf("%s has no intermediate certificate, so only clients that trust %q itself accept it", set.Files[i].Name, certchain.Name(chain[0].Issuer)))
+			}
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
