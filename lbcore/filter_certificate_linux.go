@@ -21,7 +21,7 @@ func newCertificateFilter(v *frontendView) filter {
 			return proceed // without the certificate, so that it does not matter which connection a browser has chosen
 		}
 		p := x.c.tlsPeer()
-		if x.certificate = p.certificateUnder(s.clientCAs); x.certificate != nil || s.hosts == nil {
+		if x.certificate = p.certificateUnder(s); x.certificate != nil || s.hosts == nil {
 			return proceed
 		}
 		if p.asked && v.cfg.TLS.ClientCerts == ClientCertsOptional {
@@ -87,9 +87,10 @@ func (c *client) tlsPeer() *tlsPeer {
 	return p
 }
 
-// certificateUnder returns the client's certificate, if these authorities have signed it. A connection may outlive the
+// certificateUnder returns the client's certificate, if the server accepts it. A connection may outlive the
 // authorities of its handshake, so the chain is verified again after a reload.
-func (p *tlsPeer) certificateUnder(authorities *x509.CertPool) *route.Certificate {
+func (p *tlsPeer) certificateUnder(s *tlsServer) *route.Certificate {
+	authorities := s.clientCAs
 	if p.checkedBy == authorities || len(p.chain) == 0 {
 		return p.certificate
 	}
@@ -98,7 +99,7 @@ func (p *tlsPeer) certificateUnder(authorities *x509.CertPool) *route.Certificat
 		opts.Intermediates.AddCert(c)
 	}
 	p.checkedBy, p.certificate = authorities, nil
-	if _, err := p.chain[0].Verify(opts); err == nil {
+	if chains, err := p.chain[0].Verify(opts); err == nil && s.checkChains(chains) == nil {
 		p.certificate = route.NewCertificate(p.chain[0])
 	}
 	return p.certificate

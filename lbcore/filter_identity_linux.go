@@ -53,6 +53,6 @@ func (x *exchange) dropForgedIdentity() {
 func (x *exchange) identify(e *accesslog.Entry) {
 	e.User, e.Certificate = x.user, x.certificate
 	if s := x.view.tls; x.raw && s != nil && s.clientCAs != nil { // a connection of ModeTCP passes no filters
-		e.Certificate = x.c.tlsPeer().certificateUnder(s.clientCAs)
+		e.Certificate = x.c.tlsPeer().certificateUnder(s)
 	}
 }

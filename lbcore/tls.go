@@ -54,6 +54,9 @@ type TLSConfig struct {
 	ClientCerts ClientCerts
 	ClientCAs   *x509.CertPool
 	ClientCAsID string
+	// CheckClient, if it is set, may refuse a verified chain of a client, such as a revoked one. It must not block, and
+	// ClientCAsID must change whenever its verdicts do.
+	CheckClient func(chain []*x509.Certificate) error `json:"-"`
 	// ClientCertHosts, written as route.Rule.Hosts, restricts ClientCerts to these hosts; empty: it holds for all. Only
 	// clients that send one of them as their server name are asked. A request for one of them on any other connection
 	// gets a 421. It is for ModeHTTP.
@@ -120,7 +123,8 @@ type tlsServer struct {
 	cfg         *tls.Config
 	requiredCAs *x509.CertPool // who must have signed the client's certificate; nil: it needs none
 	clientCAs   *x509.CertPool // likewise, if it shows one; nil: no client is asked
-	clientCAsID string         // tells pools apart that differ only by their constraints
+	clientCAsID string
+	checkClient func([]*x509.Certificate) error // may be nil
 
 	hosts  *route.Hosts // TLSConfig.ClientCertHosts; nil: all
 	asking *tlsServer   // for the clients of these hosts
@@ -152,14 +156,35 @@ func newTLSServer(frontend string, c *TLSConfig, protocols []string) *tlsServer 
 			SessionTicketsDisabled: len(c.TicketSecrets) == 0,
 		},
 	}
+	authorities := c.ClientCAs
+	if authorities != nil && c.CheckClient != nil {
+		authorities = authorities.Clone() // open connections are checked again when this pointer changes
+	}
 	switch c.ClientCerts {
 	case ClientCertsOptional:
-		s.cfg.ClientAuth, s.clientCAs = tls.VerifyClientCertIfGiven, c.ClientCAs
+		s.cfg.ClientAuth, s.clientCAs = tls.VerifyClientCertIfGiven, authorities
 	case ClientCertsRequired:
 		s.cfg.ClientAuth = tls.RequireAndVerifyClientCert
-		s.requiredCAs, s.clientCAs = c.ClientCAs, c.ClientCAs
+		s.requiredCAs, s.clientCAs = authorities, authorities
+	}
+	if s.clientCAs != nil && c.CheckClient != nil {
+		s.checkClient = c.CheckClient
+		s.cfg.VerifyConnection = func(state tls.ConnectionState) error { return s.checkChains(state.VerifiedChains) }
 	}
 	return s
+}
+
+// checkChains applies TLSConfig.CheckClient.
+func (s *tlsServer) checkChains(chains [][]*x509.Certificate) error {
+	if s.checkClient == nil {
+		return nil
+	}
+	for _, chain := range chains {
+		if err := s.checkClient(chain); err != nil {
+			return &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: err}
+		}
+	}
+	return nil
 }
 
 // inherit takes over what clients have shown to the server before a reload, if that is still enough.

@@ -26,7 +26,8 @@ func newTLSServerByHost(frontend string, c TLSConfig, protocols []string) *tlsSe
 	asking := newTLSServer(frontend, &c, protocols)
 	c.ClientCerts, c.ClientCAs, c.ClientCAsID = "", nil, ""
 	s := newTLSServer(frontend, &c, protocols)
-	s.hosts, s.asking, s.clientCAs, s.clientCAsID = hosts, asking, asking.clientCAs, asking.clientCAsID
+	s.hosts, s.asking, s.clientCAs = hosts, asking, asking.clientCAs
+	s.clientCAsID, s.checkClient = asking.clientCAsID, asking.checkClient
 	return s
 }
 

@@ -1,6 +1,8 @@
 package lbcore
 
 import (
+	"crypto/tls"
+	"errors"
 	"log/slog"
 	"net/netip"
 	"strings"
@@ -50,10 +52,17 @@ func (f *frontend) handshakeFailed(log *slog.Logger, n *tlsCounts, client netip.
 	if !ok {
 		return
 	}
-	text := err.Error()
-	attrs := []any{"frontend", f.name, "client", client, "over", over, "reason", tlsFailureNames[reason], "err", strings.ToValidUTF8(text[:min(len(text), maxHandshakeError)], "")}
+	attrs := []any{"frontend", f.name, "client", client, "over", over, "reason", tlsFailureNames[reason], "err", clipForLog(err.Error())}
+	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(e.UnverifiedCertificates) > 0 {
+		shown := e.UnverifiedCertificates[0]
+		attrs = append(attrs, "subject", clipForLog(shown.Subject.String()), "issuer", clipForLog(shown.Issuer.String()))
+	}
 	if unlogged > 0 {
 		attrs = append(attrs, "not_logged", unlogged)
 	}
 	log.Info("a TLS handshake has failed", attrs...)
+}
+
+func clipForLog(text string) string {
+	return strings.ToValidUTF8(text[:min(len(text), maxHandshakeError)], "")
 }

@@ -30,8 +30,7 @@ func TestARevocationReachesOpenConnectionsAndSessions(t *testing.T) {
 		open := b.visitor(version, "admin", ann, sessions)
 		open.expect(t, isAnn, "admin", "/")
 		b.reloadTLS(func(c *lbcore.TLSConfig) {
-			c.ClientCAs, c.ClientCAsID = x509.NewCertPool(), "with a list"
-			c.ClientCAs.AddCertWithConstraint(b.authority.cert, func([]*x509.Certificate) error { return errors.New("revoked") })
+			c.ClientCAsID, c.CheckClient = "with a list", func([]*x509.Certificate) error { return errors.New("revoked") }
 		})
 		open.expect(t, "421", "admin", "/")
 		b.visitor(version, "admin", ann, sessions).expect(t, "failed", "admin", "/")

@@ -169,8 +169,12 @@ func tlsConfig(t *settings.TLS) (*lbcore.TLSConfig, error) {
 		c.Certificates = append(c.Certificates, cert)
 	}
 	if len(t.ClientCAs) > 0 {
+		c.ClientCAs = x509.NewCertPool()
+		if !c.ClientCAs.AppendCertsFromPEM(t.ClientCAs) {
+			return nil, errors.New("cannot read any CA certificate for clients")
+		}
 		var err error
-		if c.ClientCAs, err = certchain.Authorities(t.ClientCAs); err != nil {
+		if c.CheckClient, err = certchain.Revocations(t.ClientCAs); err != nil {
 			return nil, fmt.Errorf("the authorities for clients: %w", err)
 		}
 		sum := sha256.Sum256(t.ClientCAs)

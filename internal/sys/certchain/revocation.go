@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/asn1"
-	"errors"
 	"fmt"
 	"math/big"
 	"slices"
@@ -64,9 +63,9 @@ func (l *CRL) revokes(c *x509.Certificate) bool {
 	return !selfIssued(c) && bytes.Equal(l.rawIssuer, c.RawIssuer) && mayBeSameKey(l.keyID, c.AuthorityKeyId) && l.serials[c.SerialNumber.String()]
 }
 
-// Authorities returns the authorities of a PEM text. They verify no chain with a certificate that one of the text's
-// revocation lists names, however old that list is.
-func Authorities(text []byte) (*x509.CertPool, error) {
+// Revocations returns a check that refuses a verified chain if a revocation list in a PEM text names one of its
+// certificates, however old that list is. The check is nil if the text has no list.
+func Revocations(text []byte) (check func(chain []*x509.Certificate) error, _ error) {
 	var lists []*CRL
 	for der := range blocks(text, CRLBlock) {
 		l, err := ParseCRL(der)
@@ -75,21 +74,19 @@ func Authorities(text []byte) (*x509.CertPool, error) {
 		}
 		lists = append(lists, l)
 	}
-	all := Parse(text)
-	if len(all) == 0 {
-		return nil, errors.New("no certificate can be read")
+	if lists == nil {
+		return nil, nil
 	}
-	pool := x509.NewCertPool()
-	for _, authority := range all {
-		above := append(Chain{authority}, all...).path() // it may be a revoked intermediate itself
-		pool.AddCertWithConstraint(authority, func(below []*x509.Certificate) error {
-			for _, c := range slices.Concat(Chain(below), above) {
-				if slices.ContainsFunc(lists, func(l *CRL) bool { return l.revokes(c) }) {
-					return fmt.Errorf("the certificate of %s, serial %X, is revoked", Name(c.Subject), c.SerialNumber)
-				}
+	authorities, above := Parse(text), map[string]Chain{} // a chain may end at an intermediate of the text
+	for _, a := range authorities {
+		above[string(a.Raw)] = append(Chain{a}, authorities...).Intermediates()
+	}
+	return func(chain []*x509.Certificate) error {
+		for _, c := range slices.Concat(Chain(chain), above[string(chain[len(chain)-1].Raw)]) {
+			if slices.ContainsFunc(lists, func(l *CRL) bool { return l.revokes(c) }) {
+				return fmt.Errorf("the certificate of %s, serial %X, is revoked", Name(c.Subject), c.SerialNumber)
 			}
-			return nil
-		})
-	}
-	return pool, nil
+		}
+		return nil
+	}, nil
 }

@@ -1,7 +1,6 @@
 package certchain
 
 import (
-	"crypto/x509"
 	"encoding/asn1"
 	"encoding/pem"
 	"fmt"
@@ -28,25 +27,29 @@ func version1(t *testing.T, list string) string {
 
 func TestRevokedCertificatesDoNotVerify(t *testing.T) {
 	root, other := ct.Issue(nil, "Root", ct.CA), ct.Issue(nil, "Other", ct.CA)
-	staff := ct.Issue(root, "Staff", ct.CA)
+	firm := ct.Issue(root, "Firm", ct.CA)
+	staff := ct.Issue(firm, "Staff", ct.CA)
 	ann := ct.Issue(staff, "ann")
 	for name, c := range map[string]struct {
 		more    string
 		revoked bool
 	}{
-		"an empty list":               {staff.Revoke(ct.Day), false},
-		"somebody else":               {staff.Revoke(ct.Day, ct.Issue(staff, "bob")), false},
-		"the same serial elsewhere":   {other.Revoke(ct.Day, ann), false},
-		"the serial of the root":      {root.Revoke(ct.Day, root), false},
-		"listed":                      {staff.Revoke(ct.Day, ann), true},
-		"an outdated list":            {staff.Revoke(-ct.Day, ann), true},
-		"version 1":                   {version1(t, staff.Revoke(ct.Day, ann)), true},
-		"the intermediate":            {root.Revoke(ct.Day, staff), true},
-		"an intermediate in the file": {ct.PEM(staff) + root.Revoke(ct.Day, staff), true},
+		"an empty list":              {staff.Revoke(ct.Day), false},
+		"somebody else":              {staff.Revoke(ct.Day, ct.Issue(staff, "bob")), false},
+		"the same serial elsewhere":  {other.Revoke(ct.Day, ann), false},
+		"the serial of the root":     {root.Revoke(ct.Day, root), false},
+		"listed":                     {staff.Revoke(ct.Day, ann), true},
+		"an outdated list":           {staff.Revoke(-ct.Day, ann), true},
+		"version 1":                  {version1(t, staff.Revoke(ct.Day, ann)), true},
+		"the intermediate":           {firm.Revoke(ct.Day, staff), true},
+		"above the end of the chain": {ct.PEM(staff, firm) + root.Revoke(ct.Day, firm), true},
 	} {
-		pool, err := Authorities([]byte(ct.PEM(root, other) + c.more))
+		check, err := Revocations([]byte(ct.PEM(root, other) + c.more))
 		if err == nil {
-			_, err = ann.Verify(x509.VerifyOptions{Roots: pool, Intermediates: Chain{staff.Certificate}.pool()})
+			err = check(Chain{root.Certificate})
+		}
+		if err == nil {
+			err = check(Chain{ann.Certificate, staff.Certificate})
 		}
 		if (err != nil) != c.revoked || strings.Contains(fmt.Sprint(err), "is revoked") != c.revoked {
 			t.Errorf("%s: %v", name, err)
