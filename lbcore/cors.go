@@ -34,7 +34,9 @@ func newCORSPolicy(c *route.CORS) *corsPolicy {
 			set(e, "Allow-Credentials", "true")
 		}
 	}
-	set(&actual, "Expose-Headers", c.ExposeHeaders...)
+	if len(c.ExposeHeaders) > 0 { // browsers join this line with the backend's
+		actual.Add = [][2]string{{"Access-Control-Expose-Headers", strings.Join(c.ExposeHeaders, ", ")}}
+	}
 	set(&preflight, "Allow-Methods", c.AllowMethods...)
 	set(&preflight, "Allow-Headers", c.AllowHeaders...)
 	if c.PreflightMaxAge > 0 {

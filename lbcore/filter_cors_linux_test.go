@@ -104,13 +104,13 @@ func TestChromiumFollowsCORS(t *testing.T) {
 	const script = `<script>(async () => {
 		const seen = [], password = {Authorization: "Basic " + btoa("ann:secret")};
 		for (const [path, options] of [
-			["/closed?X-B=b&Access-Control-Allow-Origin=*", {method: "PUT", credentials: "include", headers: password}],
+			["/closed?X-B=b&X-C=c&X-D=d&Access-Control-Expose-Headers=X-C&Access-Control-Allow-Origin=*", {method: "PUT", credentials: "include", headers: password}],
 			["/closed", {method: "DELETE", credentials: "omit"}],
 			["/other?Access-Control-Allow-Origin=*", {}],
 			["/public", {}],
 			["/public", {credentials: "include"}],
 		]) {
-			seen.push(await fetch("%s" + path, options).then(r => r.status + (r.headers.get("X-B") ?? ""), () => "blocked"));
+			seen.push(await fetch("%s" + path, options).then(r => r.status + ["X-B", "X-C", "X-D"].map(h => r.headers.get(h)).join(""), () => "blocked"));
 		}
 		fetch("/seen?" + seen);
 	})()</script>`
@@ -135,7 +135,7 @@ func TestChromiumFollowsCORS(t *testing.T) {
 	startChromium(t, site)
 	select {
 	case got := <-seen:
-		if got != "200b,401,blocked,200,blocked" {
+		if got != "200bc,401,blocked,200,blocked" {
 			t.Errorf("the page saw %s", got)
 		}
 	case <-time.After(testenv.Patience):

@@ -16,7 +16,7 @@ type CORS struct {
 
 	AllowMethods     []string      `json:"cors_methods,omitempty" toml:"cors_methods" max:"100"`               // empty: any
 	AllowHeaders     []string      `json:"cors_headers,omitempty" toml:"cors_headers" max:"100"`               // of requests; empty: any
-	ExposeHeaders    []string      `json:"cors_expose_headers,omitempty" toml:"cors_expose_headers" max:"100"` // empty: those that the backend names
+	ExposeHeaders    []string      `json:"cors_expose_headers,omitempty" toml:"cors_expose_headers" max:"100"` // besides those that the backend names
 	AllowCredentials bool          `json:"cors_credentials,omitempty" toml:"cors_credentials" default:"false"`
 	PreflightMaxAge  time.Duration `json:"cors_max_age,omitempty" toml:"cors_max_age" min:"1s" max:"24h"` // 0: the browser decides
 }
