@@ -289,7 +289,7 @@ type BackendTLS struct {
 	// RootCAs sign the certificates of backends; nil means those of the system.
 	RootCAs *x509.CertPool
 	// ServerName is sent to the backend, and must be in its certificate. If it is empty, the certificate must
-	// have the backend's address or its Host, which is sent unless the backend is Unverified.
+	// have the backend's address or its Host, which is sent unless Unverified or AnyName is set.
 	ServerName string
 	// Certificates are shown to backends that ask for one.
 	Certificates []tls.Certificate
@@ -298,6 +298,8 @@ type BackendTLS struct {
 	// Unverified accepts every certificate. An attacker who can answer in a backend's place can then read and
 	// change everything.
 	Unverified bool
+	// AnyName accepts every certificate that RootCAs have signed, whichever names it has.
+	AnyName bool
 }
 
 // keptSessions bounds the sessions of a pool's backends that can be resumed.
@@ -316,11 +318,16 @@ func newTLSClient(c *BackendTLS, protocol string) *tlsClient {
 	if c == nil {
 		return nil
 	}
-	return &tlsClient{&tls.Config{
+	cfg := &tls.Config{
 		RootCAs: c.RootCAs, ServerName: c.ServerName, Certificates: c.Certificates,
 		MinVersion: max(c.MinVersion, tls.VersionTLS12), InsecureSkipVerify: c.Unverified,
 		NextProtos: []string{protocol}, ClientSessionCache: tls.NewLRUClientSessionCache(keptSessions),
-	}}
+	}
+	if c.AnyName && !c.Unverified { // crypto/tls cannot verify a chain without a name
+		cfg.InsecureSkipVerify = true
+		cfg.VerifyConnection = func(s tls.ConnectionState) error { return verifyBackend(s.PeerCertificates, cfg.RootCAs, "") }
+	}
+	return &tlsClient{cfg}
 }
 
 // base returns the configuration that checks start from; nil without TLS.

@@ -23,20 +23,25 @@ func (t *tlsClient) forHost(b *Backend, withoutSNI bool) *tls.Config {
 	cfg.ClientSessionCache = sessionsAt{cfg.ClientSessionCache, address}
 	cfg.InsecureSkipVerify = true
 	cfg.VerifyConnection = func(s tls.ConnectionState) error {
-		leaf := s.PeerCertificates[0] // crypto/tls refuses a server without one
-		opts := x509.VerifyOptions{DNSName: b.host, Roots: t.cfg.RootCAs, Intermediates: x509.NewCertPool()}
-		if leaf.VerifyHostname(address) == nil {
-			opts.DNSName = address
+		name := b.host
+		if s.PeerCertificates[0].VerifyHostname(address) == nil {
+			name = address
 		}
-		for _, c := range s.PeerCertificates[1:] {
-			opts.Intermediates.AddCert(c)
-		}
-		if _, err := leaf.Verify(opts); err != nil {
-			return &tls.CertificateVerificationError{UnverifiedCertificates: s.PeerCertificates, Err: err}
-		}
-		return nil
+		return verifyBackend(s.PeerCertificates, t.cfg.RootCAs, name)
 	}
 	return cfg
+}
+
+// verifyBackend verifies a server's chain, and its name unless that is empty. crypto/tls has refused an empty chain.
+func verifyBackend(chain []*x509.Certificate, roots *x509.CertPool, name string) error {
+	opts := x509.VerifyOptions{DNSName: name, Roots: roots, Intermediates: x509.NewCertPool()}
+	for _, c := range chain[1:] {
+		opts.Intermediates.AddCert(c)
+	}
+	if _, err := chain[0].Verify(opts); err != nil {
+		return &tls.CertificateVerificationError{UnverifiedCertificates: chain, Err: err}
+	}
+	return nil
 }
 
 // check asks b over TLS, or without it if t is nil. A server that knows only its address may refuse a client that sends
