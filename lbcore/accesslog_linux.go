@@ -75,6 +75,16 @@ func (x *exchange) captureRequest() {
 	r.text = append(r.text, headers...)
 }
 
+// recaptureRequest brings the headers for the log up to date, after a sign-in service has answered.
+func (x *exchange) recaptureRequest() {
+	if f, r := x.view.logLine, &x.rec; r.captured && f != nil && len(f.headers) > 0 {
+		x.w.access.scratch = x.appendHeaders(x.w.access.scratch[:0], f, accesslog.MaxField)
+		old := r.text[:r.ends[4]]
+		r.text = append(append(x.w.get(len(old)+len(x.w.access.scratch)), old...), x.w.access.scratch...)
+		x.w.put(old)
+	}
+}
+
 // field returns the i-th part of the text.
 func (r *logRecord) field(i int) []byte {
 	from := uint32(0)

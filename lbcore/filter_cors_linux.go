@@ -97,7 +97,7 @@ func (x *exchange) prepareEarlyCORS() {
 	r := x.routeRequest()
 	r.Source = x.view.forwarded.source(netip.AddrFrom16(x.c.peer).Unmap(), &x.req)
 	set, _ := t.conditions.Match(&r, &x.w.routing) // empty for an ambiguous path
-	x.prepareCORS(set & t.where(func(f *route.Filter) bool { return f.AppliesTo(nil, x.view.cfg.Pool) }))
+	x.prepareCORS(set &^ t.conditions.AfterSignIn() & t.where(func(f *route.Filter) bool { return f.AppliesTo(nil, x.view.cfg.Pool) }))
 }
 
 // mergeCORS adds the headers of CORS to the changes f of the backend's response p, or of a local reply if p is nil. Unless any

@@ -1,8 +1,10 @@
 package lbcore
 
 import (
+	"cmp"
 	"math/bits"
 	"net/textproto"
+	"slices"
 )
 
 // newForwardAuthFilter asks the sign-in service of each entry that fits, one after the other.
@@ -14,12 +16,11 @@ func newForwardAuthFilter(v *frontendView, _ *ruleAction) filter {
 }
 
 func (x *exchange) askSignIn() step {
-	open := x.fitting & x.view.table.signIns &^ x.signedIn
+	open := (x.fitting | x.fittingUser(x.deferred)) & x.view.table.signIns &^ x.signedIn
 	if open == 0 {
 		return proceed
 	}
 	i := bits.TrailingZeros64(open)
-	x.signedIn |= 1 << i
 	a := x.view.table.entries[i].signIn
 	if a.pool == nil {
 		return x.reject(503, "sign_in_failed")
@@ -30,22 +31,30 @@ func (x *exchange) askSignIn() step {
 		return x.retryAfter(1)
 	}
 	pool := a.pool.view.Load()
-	key, preferred := pool.hashKey(&x.req, &x.view.forwarded, &x.c.peer), x.stickyBackend(pool)
+	key, preferred := x.hashKey(pool), x.stickyBackend(pool)
+	x.signedIn |= 1 << i
 	w, host, header, t := x.w, string(x.req.Host), x.signInHeader(a), x.ticket()
 	go func() {
 		s := a.newSubrequest(host, header)
 		s.key, s.preferred = key, preferred
 		result, err := a.ask(s)
 		a.running.Add(-1)
-		w.Post(func() { t.resume(func(x *exchange) step { return x.applySignIn(s, result, err) }) })
+		w.Post(func() { t.resume(func(x *exchange) step { return x.applySignIn(a, s, result, err) }) })
 	}()
 	return suspend
 }
 
-func (x *exchange) applySignIn(s *subrequest, r signInResult, err error) step {
+func (x *exchange) applySignIn(a *forwardAuth, s *subrequest, r signInResult, err error) step {
+	x.signInFields = append(slices.DeleteFunc(x.signInFields, func(f signInField) bool { return a.sets(f.name) }), r.fields...)
+	x.user = cmp.Or(x.user, r.user)
+	x.recaptureRequest()
 	if err != nil || r.refusal != nil { // the request ends at the service, so its pool counts for the log and the error page
 		x.targetPool, x.pool = s.pool, s.pool.view.Load()
 		x.rec.backend, x.rec.retries = s.last, max(0, s.attempts-1)
+		set := x.fittingIdentity() // without their networks, whose 403 would replace the way to the sign-in page
+		if x.fitting |= set; x.limitRates(set) == respond {
+			return respond
+		}
 	}
 	if err != nil {
 		return x.reject(503, "sign_in_failed")
@@ -61,9 +70,9 @@ func (x *exchange) applySignIn(s *subrequest, r signInResult, err error) step {
 
 // signInHeader returns the headers that describe the request to the service.
 func (x *exchange) signInHeader(a *forwardAuth) textproto.MIMEHeader {
-	r, h := &x.req, textproto.MIMEHeader{}
+	r, t, h := &x.req, x.view.table, textproto.MIMEHeader{}
 	for i := range r.NumFields() {
-		if name, value := r.Field(i); !a.withholds(string(name)) && !x.view.table.identityHeaders.Contains(name) {
+		if name, value := r.Field(i); !a.withholds(string(name)) && !t.identityHeaders.Contains(name) && !t.signInHeaders.Contains(name) {
 			h.Add(string(name), string(value))
 		}
 	}

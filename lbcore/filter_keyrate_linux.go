@@ -85,7 +85,6 @@ func (x *exchange) chargeKeys(l *keyLimit, now time.Duration) (wait time.Duratio
 
 // eachKeyValue calls f with each value that the request has for the key of l.
 func (x *exchange) eachKeyValue(l *keyLimit, f func(value []byte)) {
-	t := x.view.table
 	switch l.kind {
 	case route.KeyUser:
 		x.w.decoded = append(x.w.decoded[:0], x.user...)
@@ -99,17 +98,6 @@ func (x *exchange) eachKeyValue(l *keyLimit, f func(value []byte)) {
 			}
 		})
 	case route.KeyHeader:
-		x.signInRequest.EachValue(l.name, f)
-		if !t.identity.Replaces(l.name) && !x.signInRequest.Replaces(l.name) { // otherwise the app does not get the client's
-			x.eachHeaderValue(l.name, f)
-		}
-	}
-}
-
-func (x *exchange) eachHeaderValue(header string, f func(value []byte)) {
-	for i := range x.req.NumFields() {
-		if name, value := x.req.Field(i); route.SameVariable(name, header) {
-			f(value)
-		}
+		x.eachHeaderValue(l.name, f)
 	}
 }

@@ -39,16 +39,20 @@ func newTableSourceFilter(v *frontendView, _ *ruleAction) filter {
 	if v.table == nil {
 		return nil
 	}
-	return filterFunc((*exchange).limitByTable)
+	return filterFunc(func(x *exchange) step { return x.limitByTable(x.fitting) })
 }
 
-func (x *exchange) limitByTable() step {
-	for e := range x.view.table.each(x.fitting) {
+func (x *exchange) limitByTable(set uint64) step {
+	for e := range x.view.table.each(set) {
 		if e.deny.Contains(x.source) || !e.allow.Empty() && !e.allow.Contains(x.source) {
 			return x.refuseSource(sourceDenied)
 		}
 	}
-	for e := range x.view.table.each(x.fitting) {
+	return x.limitRates(set)
+}
+
+func (x *exchange) limitRates(set uint64) step {
+	for e := range x.view.table.each(set) {
 		if e.rate.On() && x.limitRate(e.rate, e.rateID) == respond {
 			return respond
 		}
@@ -65,7 +69,7 @@ func newTableAuthFilter(v *frontendView, _ *ruleAction) filter {
 }
 
 func (x *exchange) verifyTablePassword() step {
-	open := x.fitting & x.view.table.passwords &^ x.verified
+	open := (x.fitting | x.deferred) & x.view.table.passwords &^ x.verified
 	if open == 0 {
 		return proceed
 	}

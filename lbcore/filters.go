@@ -26,6 +26,7 @@ type filterTable struct {
 	identity                         *http1.Fields // removes the headers that only a sign-in service may set
 
 	identityHeaders route.IdentityHeaders // those that are set from the certificate or the user
+	signInHeaders   route.IdentityHeaders // those that only a sign-in service may set
 }
 
 type filterEntry struct {
@@ -66,6 +67,7 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 		return nil, err
 	}
 	t := &filterTable{conditions: conditions, pools: pools, identity: new(http1.Fields), identityHeaders: route.IdentityHeadersOf(c.Filters)}
+	t.signInHeaders = route.SignInHeadersOf(c.Filters)
 	users := map[string]*userList{}
 	for i, f := range c.Filters {
 		e := filterEntry{Filter: &f, allow: route.NewNetworks(f.Allow), deny: route.NewNetworks(f.Deny), rate: limit.NewRate(f.Rate)}
@@ -100,7 +102,7 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 			if !f.Attached { // which must not touch the requests of other rules
 				t.identity.Merge(remove)
 			}
-			e.signIn = &forwardAuth{ForwardAuth: a, pool: pools[a.Pool]}
+			e.signIn = &forwardAuth{ForwardAuth: a, pool: pools[a.Pool], userHeader: route.IdentityHeaders(a.Headers).UserHeader()}
 			t.signIns |= 1 << i
 		}
 		if f.ReadsResponse() {

@@ -19,11 +19,11 @@ var ownPID = os.Getpid()
 func (x *exchange) appendHeaders(dst []byte, f *format, limit int) []byte {
 	for _, h := range f.headers {
 		var value []byte
-		for i := range x.req.NumFields() {
-			if name, v := x.req.Field(i); bytes.EqualFold(name, h.name) {
+		x.eachField(func(name, v []byte) {
+			if bytes.EqualFold(name, h.name) {
 				value = v
 			}
-		}
+		})
 		if !h.whole {
 			value = bytes.TrimLeft(value[bytes.LastIndexByte(value, ',')+1:], " \t")
 		}

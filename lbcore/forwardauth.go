@@ -1,6 +1,7 @@
 package lbcore
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -25,6 +26,8 @@ type forwardAuth struct {
 	pool    *Pool // nil: there is no such pool
 	client  subrequester
 	running atomic.Int32
+
+	userHeader string // "": the service names no user
 }
 
 // signInResult is the decision of the service.
@@ -32,7 +35,32 @@ type signInResult struct {
 	request  *http1.Fields     // changes of the request, if it may pass
 	response *http1.Fields     // cookies if it may pass, else the headers of the refusal
 	refusal  *http1.LocalReply // nil: it may pass
+
+	user   string
+	fields []signInField // what request adds
 }
+
+// signInField is a header line from a sign-in service.
+type signInField struct {
+	name, value []byte
+	item        bool // it repeats one item of a list, for conditions
+}
+
+func signInFields(lines [][2]string) (all []signInField) {
+	for _, l := range lines {
+		name, value := []byte(l[0]), []byte(l[1])
+		all = append(all, signInField{name: name, value: value})
+		if strings.Contains(l[1], ",") && route.IsSignInList(l[0]) {
+			for item := range bytes.SplitSeq(value, []byte(",")) {
+				all = append(all, signInField{name, bytes.Trim(item, " \t"), true})
+			}
+		}
+	}
+	return all
+}
+
+// sets reports whether an app could take name for a header of this service.
+func (a *forwardAuth) sets(name []byte) bool { return route.IdentityHeaders(a.Headers).Contains(name) }
 
 // maxSignInSilence is how long a backend of the service may take before another one is asked, too.
 const maxSignInSilence = time.Second
@@ -64,11 +92,13 @@ func (a *forwardAuth) ask(s *subrequest) (signInResult, error) {
 
 func (a *forwardAuth) granted(h textproto.MIMEHeader) (r signInResult, err error) {
 	remove, _ := http1.NewEdit(http1.Edit{Remove: a.Headers}, true) // it was checked
-	add, err := http1.NewEdit(http1.Edit{Add: headerLines(h, a.Headers...)}, true)
+	lines := headerLines(h, a.Headers...)
+	add, err := http1.NewEdit(http1.Edit{Add: lines}, true)
 	if err != nil {
 		return r, err
 	}
 	r.request = mergedFields(true, remove, add)
+	r.user, r.fields = h.Get(a.userHeader), signInFields(lines)
 	r.response, err = http1.NewEdit(http1.Edit{Add: headerLines(h, "Set-Cookie")}, false)
 	return r, err
 }
@@ -121,11 +151,10 @@ func isCredential(name string) bool {
 // withholds reports whether a header of the client is kept from the service: it is ours to set, or it would make
 // the response depend on the client's cache or codings.
 func (a *forwardAuth) withholds(name string) bool {
-	plain := func(s string) string { return strings.ReplaceAll(strings.ToLower(s), "_", "-") }
-	switch name = plain(name); name {
+	switch name = strings.ReplaceAll(strings.ToLower(name), "_", "-"); name {
 	case "host", "expect", "range", "accept-encoding", "proxy", "forwarded", "x-real-ip":
 		return true
 	}
 	return strings.HasPrefix(name, "x-forwarded-") || strings.HasPrefix(name, "x-original-") || strings.HasPrefix(name, "if-") ||
-		!isCredential(name) && slices.ContainsFunc(a.Headers, func(h string) bool { return plain(h) == name })
+		!isCredential(name) && a.sets([]byte(name))
 }

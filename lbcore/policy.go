@@ -475,9 +475,14 @@ func (v *poolView) hashKey(r *http1.Request, fwd *forwardedHeaders, peer *[16]by
 		if value := r.Get(v.cfg.hashHeader); value != nil {
 			return hashBytes(value)
 		}
-		if on.RandomFallback {
-			return rand.Uint64()
-		}
+	}
+	return v.fallbackKey(r, fwd, peer)
+}
+
+// fallbackKey returns the key of a request that neither its path nor a header gives one.
+func (v *poolView) fallbackKey(r *http1.Request, fwd *forwardedHeaders, peer *[16]byte) uint64 {
+	if on := &v.cfg.Hash; on.On == HashHeader && on.RandomFallback {
+		return rand.Uint64()
 	}
 	source := fwd.source(netip.AddrFrom16(*peer).Unmap(), r).As16()
 	return hashBytes(source[:])

@@ -51,7 +51,7 @@ func (x *exchange) forward(buf []byte, n int) {
 			x.trailers, x.grpc = true, bytes.HasPrefix(r.Get("content-type"), grpcType)
 			x.toBackend.body.KeepTrailers()
 		}
-		x.key = pool.hashKey(r, &x.view.forwarded, &x.c.peer)
+		x.key = x.hashKey(pool)
 	}
 	changes := x.requestChanges()
 	x.toBackend.out = x.appendHead(x.w.get(len(buf)+x.headGrowth()+changes.Len()), changes)

@@ -52,12 +52,17 @@ type RuleSnapshot struct {
 	Limited  uint64 // of these, requests beyond its rate
 }
 
+// effectiveRules returns the rules as they apply before any sign-in service has answered.
+func (c *FrontendConfig) effectiveRules() []route.Rule {
+	return route.SignInHeadersOf(c.Filters).FailClosed(c.Rules)
+}
+
 // newRules makes the rules of a view, or returns nil if there are none. was are the current rules.
 func (f *frontend) newRules(c *FrontendConfig, pools map[string]*Pool, was *ruleset) *ruleset {
 	if len(c.Rules) == 0 {
 		return nil
 	}
-	table, err := route.CompileFrontend(c.Rules, c.Pool, c.RawPaths)
+	table, err := route.CompileFrontend(c.effectiveRules(), c.Pool, c.RawPaths)
 	if err != nil {
 		panic(err) // it was checked
 	}

@@ -14,7 +14,7 @@ import (
 func (c *frontendChecker) identity(f *settings.Frontend) {
 	c.certificateHosts(f)
 	asks := c.raw.TLS.ClientCAFile.Set
-	headers, signIn := route.IdentityHeadersOf(f.Filters), signInHeaders(f.Filters)
+	headers, signIn := route.IdentityHeadersOf(f.Filters), route.SignInHeadersOf(f.Filters)
 	entry := func(at position, r *route.Rule, usesCertificate bool, formats ...[2]string) {
 		if !asks && usesCertificate {
 			c.add(at, "this needs the client's certificate, but the frontend asks for none", "set client_ca_file in [frontend.tls]")
@@ -22,10 +22,6 @@ func (c *frontendChecker) identity(f *settings.Frontend) {
 		if name := headers.ReadBy(r, formats...); name != "" {
 			c.add(at, fmt.Sprintf("this reads %s as the client sent it, not as a filter sets it, so a client could forge it", name),
 				"use the condition or placeholder itself, such as client_subject or user")
-		}
-		if name := signIn.ReadBy(r, formats...); name != "" {
-			c.warn(at, fmt.Sprintf("this reads %s as the client sent it, not as the sign-in service sets it, so a client could forge it", name),
-				"let the sign-in service decide who may pass, or let the app read that header")
 		}
 		for _, h := range slices.Concat(r.SetRequest, r.AddRequest) {
 			if format, _ := logformat.Parse(h[1], logformat.InRequest); format.HasIdentity() {
@@ -38,6 +34,7 @@ func (c *frontendChecker) identity(f *settings.Frontend) {
 		slices.ContainsFunc(f.Filters, func(f route.Filter) bool { return f.Auth != "" })
 	for i, raw := range c.raw.Rule[:min(len(c.raw.Rule), len(f.Rules))] {
 		entry(raw.Key, &f.Rules[i], f.Rules[i].ReadsCertificate())
+		c.signInRule(raw.Key, &f.Rules[i], signIn)
 	}
 	for i, raw := range c.raw.Filter[:min(len(c.raw.Filter), len(f.Filters))] {
 		filter := &f.Filters[i]
@@ -47,22 +44,42 @@ func (c *frontendChecker) identity(f *settings.Frontend) {
 		} else if kind == route.KeyHeader && len(f.Trusted) == 0 && (strings.EqualFold(name, f.ClientHeader) || strings.EqualFold(name, "X-Forwarded-For")) {
 			c.warn(raw.Key, fmt.Sprintf("key_rate_by reads %s as the client sent it, so each address that a client makes up has a new allowance", name), "use source_rate to limit each address")
 		}
-		if !passwords && filter.UsesUser() {
-			c.warn(raw.Key, "this needs the user of a password, but no rule or filter of the frontend demands one", "add a filter with auth")
+		c.signInFilter(raw.Key, filter, signIn)
+		switch {
+		case passwords:
+		case filter.UsesUser() && signIn.UserHeader() == "":
+			c.warn(raw.Key, "this needs the user of a password, but no rule or filter of the frontend demands one",
+				"add a filter with auth, or one with a header such as Remote-User in forward_auth_headers")
+		case filter.ReadsUser() && filter.ForwardAuth != nil:
+			c.warn(raw.Key, "the condition on the user decides whether this sign-in service is asked, so it does not see the user that the service names", twoFilters)
 		}
 	}
 }
 
-// signInHeaders returns the headers that only a sign-in service may set. Authorization and Cookie are the client's, too.
-func signInHeaders(filters []route.Filter) (names route.IdentityHeaders) {
-	for i := range filters {
-		if service := filters[i].ForwardAuth; service != nil {
-			names = append(names, service.Headers...)
-		}
+const twoFilters = "put the condition into a filter of its own, which is decided after the sign-in"
+
+// signInRule says what becomes of a rule with a condition on a header of a sign-in service.
+func (c *frontendChecker) signInRule(at position, r *route.Rule, signIn route.IdentityHeaders) {
+	name, outcome := signIn.ReadBy(r), "fits no request"
+	if name == "" {
+		return
 	}
-	return slices.DeleteFunc(names, func(name string) bool {
-		return strings.EqualFold(name, "Authorization") || strings.EqualFold(name, "Cookie")
-	})
+	if signIn.Restricts(r) {
+		outcome = "turns away every request that fits its other conditions"
+	}
+	c.warn(at, fmt.Sprintf("rules are chosen before the sign-in service has set %s, so this one %s", name, outcome),
+		"route by host or path, and keep users out by a filter with not_header and deny")
+}
+
+// signInFilter does the same for those parts of a filter that cannot wait for the service.
+func (c *frontendChecker) signInFilter(at position, f *route.Filter, signIn route.IdentityHeaders) {
+	name := signIn.ReadBy(&f.Rule)
+	if name != "" && f.HasCORS() {
+		c.warn(at, fmt.Sprintf("CORS is decided before the sign-in service has set %s, so this filter allows no origin", name), twoFilters)
+	}
+	if name != "" && (f.Auth != "" || f.ForwardAuth != nil) {
+		c.warn(at, fmt.Sprintf("auth and forward_auth come before the sign-in service has set %s, so here they apply whatever its value is", name), twoFilters)
+	}
 }
 
 // certificateHosts checks client_certificate_hosts.

@@ -28,7 +28,7 @@ type Filter struct {
 
 	Pools []string `json:"pools,omitempty" toml:"pools" max:"10000"` // it applies only to requests for one of these; empty: to all. See AppliesTo.
 
-	// Conditions on the user whose password another filter or the rule has demanded. "*" fits any user.
+	// Conditions on the user of a password, or else of a sign-in service. "*" fits any user.
 	Users    []string `json:"user,omitempty" toml:"user" max:"1000"`
 	NotUsers []string `json:"not_user,omitempty" toml:"not_user" max:"1000"`
 
@@ -262,6 +262,9 @@ type Filters struct {
 	protective uint64
 	byPath     uint64
 	attached   uint64
+
+	signInRules []rule // the conditions that rules lack: see AfterSignIn
+	afterSignIn uint64
 }
 
 // CompileFilters makes Filters. The error has all [Problem]s of all filters.
@@ -283,7 +286,12 @@ func CompileFilters(filters []Filter) (*Filters, error) {
 	}
 	t := new(Filters)
 	for i, f := range filters {
-		t.rules = append(t.rules, newRule(&f.Rule))
+		names := signInHeaders(filters, !f.ActsBeforeSignIn())
+		before, after := names.split(f.Rule)
+		t.rules, t.signInRules = append(t.rules, newRule(&before)), append(t.signInRules, newRule(&after))
+		if !f.Attached && names.ReadBy(&f.Rule) != "" {
+			t.afterSignIn |= 1 << i
+		}
 		if f.Attached {
 			t.attached |= 1 << i
 		}

@@ -8,10 +8,10 @@ import (
 )
 
 // ReadsUser reports whether a condition is about the user. [Filters.Match] leaves such conditions to [Filter.MatchesUser],
-// since the user is known only when the passwords have been verified.
+// since the user is known only after passwords and sign-in services.
 func (f *Filter) ReadsUser() bool { return len(f.Users)+len(f.NotUsers) > 0 }
 
-// MatchesUser applies Users and NotUsers. user is "" if no password was demanded.
+// MatchesUser applies Users and NotUsers. user is "" if there is none.
 func (f *Filter) MatchesUser(user string) bool {
 	in := func(list []string) bool {
 		return user != "" && (slices.Contains(list, user) || slices.Contains(list, anyValue))
@@ -57,8 +57,7 @@ type IdentityHeaders []string
 func IdentityHeadersOf(filters []Filter) (names IdentityHeaders) {
 	for i := range filters {
 		for _, h := range filters[i].FormatRequest {
-			credential := strings.EqualFold(h[0], "authorization") || strings.EqualFold(h[0], "cookie")
-			if f, _ := logformat.Parse(h[1], logformat.InRequest); f.HasIdentity() && !credential {
+			if f, _ := logformat.Parse(h[1], logformat.InRequest); f.HasIdentity() && !isCredential(h[0]) {
 				names = append(names, h[0])
 			}
 		}
@@ -85,8 +84,7 @@ func SameVariable(a []byte, b string) bool {
 	return true
 }
 
-// ReadBy returns one of the headers that a condition of r or a placeholder in formats reads, or "". These see the request
-// as the client sent it, and so would believe a forgery.
+// ReadBy returns one of the headers that a condition of r or a placeholder in formats reads, or "".
 func (names IdentityHeaders) ReadBy(r *Rule, formats ...[2]string) string {
 	read := slices.Concat(r.Headers, r.HeaderRegex, r.NotHeaders)
 	for _, h := range formats {

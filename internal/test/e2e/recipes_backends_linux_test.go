@@ -83,6 +83,9 @@ func (r *reader) signInService() {
 			http.Redirect(w, req, "https://id.example.com/authorize", http.StatusFound)
 		default:
 			w.Header().Set("X-Auth-Request-User", session.Value)
+			if session.Value == "boss" {
+				w.Header().Set("X-Auth-Request-Groups", "staff,admins")
+			}
 			w.WriteHeader(http.StatusAccepted)
 		}
 	})

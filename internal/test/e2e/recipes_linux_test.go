@@ -48,6 +48,8 @@ var recipes = map[string]recipe{
 	"sign-in": {prepare: (*reader).signInService, then: func(r *reader) {
 		r.expect("client$ curl -s -b session=ann -H 'X-Auth-Request-User: root' 192.168.42.42/headers | grep X-Auth", "X-Auth-Request-User: ann")
 		r.expect("client$ curl -s 192.168.42.42/oauth2/callback", "the sign-in service")
+		r.expect("client$ curl -s -b session=boss 192.168.42.42/reports; curl -s -b session=ann -H 'X-Auth-Request-Groups: admins' 192.168.42.42/reports",
+			"web…", "403 Forbidden")
 	}},
 	"headers": {then: func(r *reader) {
 		r.expect("client$ curl -sI 192.168.42.42/static/missing 192.168.42.42/static/broken | grep -E '^(HTTP|Cache)'",

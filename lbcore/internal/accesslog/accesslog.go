@@ -35,7 +35,7 @@ type Entry struct {
 	Minor                                    int    // of HTTP/1
 	HTTP2, HTTP3                             bool   // both are set for HTTP/3
 
-	User        string             // whose password has been verified
+	User        string             // of a password, or of a sign-in service
 	Certificate *route.Certificate // the client's
 
 	Rule, Pool, Backend string

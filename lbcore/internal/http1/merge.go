@@ -109,15 +109,3 @@ func (r *Request) DropField(i int) { r.fields[i].named = true }
 
 // Remove makes f remove a field. lower is its name in lower case.
 func (f *Fields) Remove(lower string) { f.Merge(&Fields{names: []string{lower}}) }
-
-// EachValue calls each with the values that f, which may be nil, gives a field.
-func (f *Fields) EachValue(lower string, each func(value []byte)) {
-	if f == nil {
-		return
-	}
-	for line := range bytes.Lines(f.lines) {
-		if name, value, _ := bytes.Cut(line, []byte(":")); f.isName(name, lower) {
-			each(bytes.TrimSpace(value))
-		}
-	}
-}

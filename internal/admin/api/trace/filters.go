@@ -26,8 +26,12 @@ func (q *request) applyFilters(a *Result, filters []route.Filter, rule *route.Ru
 		return true, nil
 	}
 	var applying []route.Filter
+	undecided := map[string]bool{}
 	for i, f := range filters {
 		if set&(1<<i) != 0 && f.AppliesTo(rule, pool) {
+			if table.AfterSignIn()&(1<<i) != 0 {
+				undecided[f.Name], f.CORS = true, route.CORS{}
+			}
 			applying = append(applying, f)
 		}
 	}
@@ -36,11 +40,14 @@ func (q *request) applyFilters(a *Result, filters []route.Filter, rule *route.Ru
 	}
 	for _, f := range applying {
 		effects := f.Effects()
+		if undecided[f.Name] {
+			effects = append([]string{"depends on what the sign-in service says"}, effects...)
+		}
 		if skipped := f.SkippedShares(rule); len(skipped) > 0 {
 			effects = append(effects, "but not if the split chooses "+strings.Join(skipped, " or "))
 		}
 		a.Filters = append(a.Filters, Filter{f.Name, effects})
-		if why := q.deniedBy(&f); why != "" && !refused {
+		if why := q.deniedBy(&f); why != "" && !refused && !undecided[f.Name] {
 			a.Outcome, a.Status, a.Why, refused = "refused", 403, why, true
 		}
 	}

@@ -241,7 +241,9 @@ func (q *request) explain(f settings.Routes) (*Result, error) {
 		a.Location += string(q.r.Path) + string(q.r.Query)
 		return a, nil
 	}
-	table, err := route.CompileFrontend(f.Rules, f.Pool, f.RawPaths)
+	signIn := route.SignInHeadersOf(f.Filters)
+	q.r.Fields = slices.DeleteFunc(slices.Clone(q.fields), func(h [2]string) bool { return signIn.Contains([]byte(h[0])) })
+	table, err := route.CompileFrontend(signIn.FailClosed(f.Rules), f.Pool, f.RawPaths)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,80 @@
+package lbcore
+
+import "github.com/tandem-lb/tandem/lbcore/route"
+
+// This file has the request's headers as conditions, placeholders, limits and hashes see them: those of a sign-in service
+// have its values, or none.
+
+func (x *exchange) hasSignIn() bool { return x.view.table != nil && x.view.table.signIns != 0 }
+
+// setBySignIn reports whether the client's lines of that name do not count. The frontend must have filters.
+func (x *exchange) setBySignIn(name []byte) bool {
+	for e := range x.view.table.each(x.signedIn) {
+		if e.signIn.sets(name) {
+			return true
+		}
+	}
+	return x.view.table.signInHeaders.Contains(name)
+}
+
+// eachField calls f with each header line that counts.
+func (x *exchange) eachField(f func(name, value []byte)) {
+	signIn := x.hasSignIn()
+	for i := range x.req.NumFields() {
+		if name, value := x.req.Field(i); !signIn || !x.setBySignIn(name) {
+			f(name, value)
+		}
+	}
+	for _, field := range x.signInFields {
+		if !field.item {
+			f(field.name, field.value)
+		}
+	}
+}
+
+// eachHeaderValue calls f with the values of a header, in any spelling.
+func (x *exchange) eachHeaderValue(header string, f func(value []byte)) {
+	x.eachField(func(name, value []byte) {
+		if route.SameVariable(name, header) {
+			f(value)
+		}
+	})
+}
+
+// conditionFields returns the lines that count, and the items of the services' lists.
+func (x *exchange) conditionFields() route.Fields {
+	if x.hasSignIn() {
+		return signedInFields{x}
+	}
+	return &x.req
+}
+
+type signedInFields struct{ x *exchange }
+
+// NumFields implements route.Fields.
+func (f signedInFields) NumFields() int { return f.x.req.NumFields() + len(f.x.signInFields) }
+
+// Field implements route.Fields. A line that does not count has no name.
+func (f signedInFields) Field(i int) (name, value []byte) {
+	if n := f.x.req.NumFields(); i >= n {
+		return f.x.signInFields[i-n].name, f.x.signInFields[i-n].value
+	}
+	if name, value = f.x.req.Field(i); f.x.setBySignIn(name) {
+		return nil, nil
+	}
+	return name, value
+}
+
+// hashKey returns the request's key for the policy of a pool.
+func (x *exchange) hashKey(pool *poolView) uint64 {
+	header := pool.cfg.hashHeader
+	if header == "" || !x.hasSignIn() || !x.setBySignIn([]byte(header)) {
+		return pool.hashKey(&x.req, &x.view.forwarded, &x.c.peer)
+	}
+	for _, f := range x.signInFields {
+		if route.SameVariable(f.name, header) {
+			return hashBytes(f.value)
+		}
+	}
+	return pool.fallbackKey(&x.req, &x.view.forwarded, &x.c.peer)
+}
