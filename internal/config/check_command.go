@@ -16,7 +16,7 @@ func (c *checker) checkCommand(raw *rawPoolCheck, ch *settings.Check) {
 	if raw.HTTP.Set || raw.GRPC.V || raw.LDAP.V || raw.MySQL.V || raw.Postgres.V || raw.TCP.V || len(raw.Steps) > 0 || raw.Port.V != 0 {
 		c.add(raw.Command.At, "a check that runs a command makes no connection of its own", "leave out its other kind, steps and port")
 	}
-	c.noEffect("has no effect in a check that runs a command", "leave it out", raw.Send, raw.Expect, raw.ExpectRegex, raw.TLS, raw.ServerName, raw.CAFile, raw.Verify)
+	c.noEffect("has no effect in a check that runs a command", "leave it out", raw.Send, raw.Expect, raw.ExpectRegex, raw.TLS, raw.ServerName, raw.CAFile, raw.Verify, raw.VerifyName)
 	if ch.Timeout > maxCommandTimeout {
 		c.add(raw.leafOf(&raw.Timeout).At, fmt.Sprintf("a check's command may run for at most %v", maxCommandTimeout), "")
 	}

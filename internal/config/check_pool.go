@@ -79,7 +79,18 @@ func (c *checker) poolTLS(name string, raw *rawPoolTLS) *settings.PoolTLS {
 	default:
 		c.warn(raw.Verify.At, fmt.Sprintf("the certificates of the backends of pool %s are not verified: a host that answers in place of a backend can read and change all requests", name), "give ca_file, and leave verify out")
 	}
+	c.verifyName(t, raw.VerifyName)
 	return t
+}
+
+// verifyName applies the key verify_name of a pool or of its check.
+func (c *checker) verifyName(t *settings.PoolTLS, key boolean) {
+	if key.V || key.Bad || !t.Verify {
+		return
+	}
+	if t.AnyName = true; len(t.CAs) == 0 {
+		c.warn(key.At, "without ca_file, verify_name = false accepts the certificate of any public site", "give the ca_file of your own authority, or server_name in place of verify_name")
+	}
 }
 
 // backendRemedy explains the form of a static backend. Host names are refused here: the file must mean the same on both
@@ -197,7 +208,7 @@ func (c *checker) atSocket(at position, b *settings.StaticBackend, p *Pool) {
 		c.add(at, "a check command needs an address, which a Unix socket does not have", "use another kind of check")
 	case b.CheckPort != 0 || p.Check.Port != 0:
 		c.add(at, "a Unix socket has no port that could be checked", "leave out check_port, and port of the pool's check")
-	case p.TLS != nil && p.TLS.Verify && p.TLS.ServerName == "":
+	case p.TLS != nil && p.TLS.Verify && !p.TLS.AnyName && p.TLS.ServerName == "":
 		c.add(at, "a Unix socket has no host name to verify its certificate against", "add server_name to [pool."+p.Name+".tls]")
 	}
 }
@@ -331,7 +342,7 @@ func (c *checker) checkTLS(raw *rawPoolCheck, p *Pool, ch *settings.Check) {
 	}
 	ch.Plain = !usesTLS && p.TLS != nil
 	if !usesTLS {
-		c.noEffect("applies only to a check with TLS", "add tls = true, or leave it out", &raw.ServerName, &raw.CAFile, &raw.Verify)
+		c.noEffect("applies only to a check with TLS", "add tls = true, or leave it out", &raw.ServerName, &raw.CAFile, &raw.Verify, &raw.VerifyName)
 		return
 	}
 	if raw.CAFile.Set && p.TLS != nil {
@@ -343,7 +354,7 @@ func (c *checker) checkTLS(raw *rawPoolCheck, p *Pool, ch *settings.Check) {
 		return
 	}
 	switch {
-	case p.TLS != nil && !raw.ServerName.Set && raw.Verify.V:
+	case p.TLS != nil && !raw.ServerName.Set && raw.Verify.V && raw.VerifyName.V:
 		return
 	case p.TLS != nil:
 		own := *p.TLS
@@ -354,6 +365,7 @@ func (c *checker) checkTLS(raw *rawPoolCheck, p *Pool, ch *settings.Check) {
 	if ch.TLS.Verify = ch.TLS.Verify && raw.Verify.V; raw.ServerName.Set {
 		ch.TLS.ServerName = raw.ServerName.V
 	}
+	c.verifyName(ch.TLS, raw.VerifyName)
 }
 
 // healthCheck checks the settings that pools and agents have in common.

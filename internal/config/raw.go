@@ -244,6 +244,7 @@ type rawPoolTLS struct {
 	MinVersion  text    `toml:"min_version" default:"1.2" oneof:"1.2,1.3"`
 	Certificate text    `toml:"certificate"`
 	Verify      boolean `toml:"verify" default:"true"`
+	VerifyName  boolean `toml:"verify_name" default:"true"`
 }
 
 // rawCheck contains the keys that the checks of pools and agents have in common.
@@ -280,6 +281,7 @@ type rawPoolCheck struct {
 	ServerName text    `toml:"server_name"`
 	CAFile     text    `toml:"ca_file"`
 	Verify     boolean `toml:"verify" default:"true"`
+	VerifyName boolean `toml:"verify_name" default:"true"`
 	Jitter     number  `toml:"jitter" default:"10" min:"0" max:"100"`
 
 	FastInterval duration `toml:"fast_interval" min:"50ms" max:"1h"`

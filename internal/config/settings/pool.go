@@ -147,6 +147,7 @@ type PoolTLS struct {
 	MinVersion  uint16       `json:"min_version"`
 	Certificate *Certificate `json:"certificate,omitempty"` // for backends that ask for one; nil: none
 	Verify      bool         `json:"verify"`                // false: any certificate is accepted
+	AnyName     bool         `json:"any_name,omitempty"`    // only the chain is verified
 }
 
 // ConsulPrefix begins the Host of a [StaticBackend] that stands for a service in a Consul catalog. The service's name

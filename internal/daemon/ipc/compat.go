@@ -14,6 +14,8 @@ const (
 	FeatureResponseConditions Feature = "response_conditions"
 	FeatureCORS               Feature = "cors"
 	FeatureClientTimeout      Feature = "client_timeout"
+	FeatureAnyName            Feature = "any_name"
+	FeatureSignInConditions   Feature = "sign_in_conditions"
 	FeatureIdentity           Feature = "identity"
 	FeatureRevocation         Feature = "revocation"
 	FeatureKeyRates           Feature = "key_rates"
@@ -32,6 +34,8 @@ func ProxyPrepared(id uint64) *Prepared {
 		FeatureResponseConditions,
 		FeatureCORS,
 		FeatureClientTimeout,
+		FeatureAnyName,
+		FeatureSignInConditions,
 		FeatureIdentity,
 		FeatureRevocation,
 		FeatureKeyRates,

@@ -430,7 +430,7 @@ func (t *serverTLS) keys(s *server) (k tlsKeys, why string) {
 		k.name = t.host
 		s.note("server_name is also sent as SNI")
 	case k.name == "":
-		s.note("its certificate must have the backend's address: if it has a name, give server_name in the pool's table tls")
+		s.note("as in HAProxy, its certificate may have any name; to demand one, put server_name in the place of verify_name = false")
 	}
 	return k, ""
 }
@@ -448,6 +448,23 @@ func (s *server) checkTrust() {
 	}
 	if t.check && !t.on {
 		s.p.serverCheck("check-ssl", "", s.from, true)
+		s.checkName()
+	}
+}
+
+// checkName takes over which name such a check demands: that of check-sni, else that of verifyhost, else none.
+func (s *server) checkName() {
+	for _, l := range s.p.pool.lines {
+		if l.key == "check.server_name" {
+			return
+		}
+	}
+	switch t := &s.tls; {
+	case t.verify == "none" || t.caFile == "":
+	case t.host != "":
+		s.p.serverCheck("check-sni", t.host, s.from, true)
+	default:
+		s.p.pool.set("check.verify_name", "false", s.from.position)
 	}
 }
 
@@ -465,6 +482,8 @@ func (b *builder) poolTLS(p *proxy, k tlsKeys, from position) {
 	}
 	if !k.verify {
 		t.setRequired("verify", "false", from)
+	} else if k.name == "" {
+		t.setRequired("verify_name", "false", from)
 	}
 }
 

@@ -35,6 +35,10 @@ var features = []struct {
 		return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool { return f.TLS != nil && len(f.TLS.ALPN) > 0 })
 	}},
 	{ipc.FeatureClientTimeout, "client_timeout in a filter", anyFilter(func(f *route.Filter) bool { return f.ClientTimeout != 0 })},
+	{ipc.FeatureAnyName, "verify_name", anyPool(func(p config.Pool) bool {
+		return p.TLS != nil && p.TLS.AnyName || p.Check.TLS != nil && p.Check.TLS.AnyName
+	})},
+	{ipc.FeatureSignInConditions, "conditions on what a sign-in service says", usesSignInConditions},
 }
 
 // featuresOf returns the features that a configuration uses.
@@ -107,4 +111,14 @@ func usesFormats(c *config.Config) bool {
 		return len(p.ErrorPages) > 0 || p.Check.FastInterval+p.Check.DownInterval > 0
 	}
 	return len(c.Syslog) > 0 || slices.ContainsFunc(c.Frontends, frontend) || slices.ContainsFunc(c.Pools, pool)
+}
+
+// usesSignInConditions reports whether a filter depends on a header or a user that a sign-in service names.
+func usesSignInConditions(c *config.Config) bool {
+	return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool {
+		names := route.SignInHeadersOf(f.Filters)
+		return slices.ContainsFunc(f.Filters, func(f route.Filter) bool {
+			return names.ReadBy(&f.Rule) != "" || f.ReadsUser() && names.UserHeader() != ""
+		})
+	})
 }
