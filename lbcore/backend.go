@@ -132,7 +132,7 @@ func (b *Backend) configure(c BackendConfig) {
 	b.checkPort.Store(uint32(c.CheckPort))
 	b.ownMaxConn.Store(int64(c.MaxConn))
 	if b.closed.Swap(c.Closed) < c.Closed {
-		b.pool.proxy.engine.closeBackend(b)
+		b.pool.closeServer(b)
 	}
 	wasUnreachable := b.unreachable.Swap(c.Unreachable)
 	if b.unchecked.Swap(c.Unchecked) != c.Unchecked || wasUnreachable != c.Unreachable {

@@ -1,6 +1,9 @@
 package lbcore
 
-import "slices"
+import (
+	"reflect"
+	"slices"
+)
 
 // Failback says what happens when a backend returns that comes before the one in use.
 type Failback string
@@ -23,13 +26,18 @@ type PeerView struct {
 	// Present is the ID of the present backend. Without Follow it counts only for a pool that has none yet.
 	Present string
 	Follow  bool // another proxy chooses the present backend
+
+	// UpAt and PresentAt have the addresses or sockets of these backends, where they are known. They find a server that has
+	// another ID here.
+	UpAt      []string `json:",omitempty"`
+	PresentAt string   `json:",omitempty"`
 }
 
 // SetPeerView replaces what the pool knows from other proxies.
 func (p *Pool) SetPeerView(v PeerView) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if old := p.peers; old.Present == v.Present && old.Follow == v.Follow && slices.Equal(old.Up, v.Up) {
+	if reflect.DeepEqual(p.peers, v) {
 		return
 	}
 	p.peers = v
@@ -76,7 +84,7 @@ func (b *Backend) spared(st *healthStatus) bool {
 // markUpElsewhere passes the peers' view on to the backends. p.mu is held.
 func (p *Pool) markUpElsewhere() {
 	for _, b := range p.backends {
-		b.upElsewhere.Store(p.cfg.CloseOnDown && slices.Contains(p.peers.Up, b.id))
+		b.upElsewhere.Store(p.cfg.CloseOnDown && (slices.Contains(p.peers.Up, b.id) || slices.Contains(p.peers.UpAt, b.address())))
 	}
 }
 
@@ -91,13 +99,21 @@ func (p *Pool) presentTiers(t tiers) tiers {
 			}
 		}
 	}
-	was := p.present
-	if p.present = choosePresent(p.cfg.Failback, was, p.peers, all); was != "" && was != p.present {
-		p.proxy.log.Warn("another backend gets all connections", "pool", p.name, "backend", p.present, "before", was)
+	was, theirs := p.find(p.present), p.find(server{p.peers.Present, p.peers.PresentAt})
+	switch id := choosePresent(p.cfg.Failback, was.id, PeerView{Present: theirs.id, Follow: p.peers.Follow}, all); id {
+	case was.id:
+		p.present = was
+	case theirs.id:
+		p.present = theirs
+	default:
+		p.present = p.find(server{id: id})
+	}
+	if was.id != "" && was.id != p.present.id {
+		p.proxy.log.Warn("another backend gets all connections", "pool", p.name, "backend", p.present.id, "before", was.id)
 	}
 	t = tiers{unchecked: t.unchecked}
 	for _, b := range p.backends {
-		if b.id == p.present && b.available() {
+		if b.id == p.present.id && b.available() {
 			t.avail, t.onBackups = []*Backend{b}, b.backup.Load()
 		}
 	}
@@ -108,10 +124,14 @@ func (p *Pool) presentTiers(t tiers) tiers {
 func (p *Pool) closeLost() {
 	for _, b := range p.backends {
 		st := b.status.Load()
-		lost := p.cfg.CloseOnDown && !st.up && !b.spared(st) || p.present != "" && b.id != p.present
+		lost := p.cfg.CloseOnDown && !st.up && !b.spared(st) || p.replaced(b.address())
 		if lost && !b.lost {
 			p.proxy.engine.closeBackend(b)
 		}
 		b.lost = lost
 	}
+	p.closeLingering()
 }
+
+// replaced reports whether another server than the one at this address has all connections. p.mu is held.
+func (p *Pool) replaced(address string) bool { return p.present.id != "" && address != p.present.at }

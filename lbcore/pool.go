@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -32,18 +31,20 @@ type Pool struct {
 	// Subrequests queue up for turn. The one that has it waits for freed, which says that a backend may have room.
 	turn, freed chan struct{}
 
-	mu           sync.Mutex // guards the fields below, and the last slot of backends and policies
-	cfg          *PoolConfig
-	policies     []Policy // one per slot
-	tls          *tlsClient
-	checkTLS     *tlsClient
-	backends     []*Backend
-	former       []formerBackend // the newest last
-	closed       bool
-	peers        PeerView
-	maintenance  []BackendConfig // see SetMaintenance
-	present      string          // ID of the backend that has all connections; "": see Failback
-	publishTimer *time.Timer     // publishes waiting changes; nil: none wait
+	mu              sync.Mutex // guards the fields below, and the last slot of backends and policies
+	cfg             *PoolConfig
+	policies        []Policy // one per slot
+	tls             *tlsClient
+	checkTLS        *tlsClient
+	backends        []*Backend
+	former          []formerBackend // the newest last
+	closed          bool
+	peers           PeerView
+	maintenance     []BackendConfig // see SetMaintenance
+	nextMaintenance []BackendConfig // it takes effect with the next Set
+	lingering       []*Backend      // they have left, but CloseOnDown spares their connections so far
+	present         server          // it has all connections; zero: see Failback
+	publishTimer    *time.Timer     // publishes waiting changes; nil: none wait
 }
 
 // Publishing a change scans all backends, or rebuilds the hash table. After a start every backend changes at about the
@@ -115,7 +116,8 @@ func (p *Pool) Name() string { return p.name }
 
 // Set replaces the backends. New ones are checked at once and used after one good check. Those with the same ID and
 // address keep health and counters. Those left out get no new requests and finish those in flight, unless the pool has
-// CloseOnDown. If IDs are duplicate or backends invalid, all errors are reported and nothing changes.
+// CloseOnDown and no other backend at their address. If IDs are duplicate or backends invalid, all errors are
+// reported and nothing changes.
 func (p *Pool) Set(backends []BackendConfig) error {
 	set := make([]BackendConfig, len(backends))
 	seen := make(map[string]bool, len(backends))
@@ -143,11 +145,11 @@ func (p *Pool) Set(backends []BackendConfig) error {
 }
 
 // SetMaintenance names the backends that Set leaves out only for a time. With CloseOnDown their connections finish all the
-// same, unless one backend at a time has all of them. Call it before Set.
+// same, unless another backend becomes the present one. Call it before Set.
 func (p *Pool) SetMaintenance(backends []BackendConfig) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.maintenance = slices.Clone(backends)
+	p.nextMaintenance = slices.Clone(backends)
 }
 
 // KeepShare says whether splits choose the pool even without a backend. That suits a pool in maintenance, whose clients
@@ -156,10 +158,10 @@ func (p *Pool) KeepShare(on bool) { p.keepsShare.Store(on) }
 
 // inMaintenance returns the backends whose connections CloseOnDown spares although they are left out. p.mu is held.
 func (p *Pool) inMaintenance() []BackendConfig {
-	if !p.cfg.CloseOnDown || p.cfg.Failback.single() {
+	if !p.cfg.CloseOnDown {
 		return nil
 	}
-	return p.maintenance
+	return slices.DeleteFunc(slices.Clone(p.maintenance), func(c BackendConfig) bool { return p.replaced(c.address()) })
 }
 
 // replace is called with p.mu held.
@@ -186,17 +188,9 @@ func (p *Pool) replace(set []BackendConfig) {
 		b.retired.Store(true)
 		p.rememberFormer(b)
 	}
-	p.backends = next
+	p.backends, p.maintenance = next, p.nextMaintenance
+	p.linger(old)
 	p.publish()
-	if p.cfg.CloseOnDown && !p.closed {
-		left := maps.Clone(old)
-		for _, b := range p.inMaintenance() {
-			delete(left, b.ID)
-		}
-		for _, b := range left {
-			p.proxy.engine.closeBackend(b)
-		}
-	}
 	if c := p.proxy.checks; len(added)+len(old) > 0 {
 		c.post(func() {
 			for _, b := range old {
@@ -219,7 +213,7 @@ func (p *Pool) publish() {
 	if p.cfg.Failback.single() {
 		v.tiers = p.presentTiers(v.tiers)
 	} else {
-		p.present = ""
+		p.present = server{}
 	}
 	if old := p.view.Load(); old != nil {
 		p.logTierChange(old.tiers, v.tiers)
@@ -378,7 +372,7 @@ func (p *Pool) summary() PoolSnapshot {
 func (p *Pool) totals() PoolSnapshot {
 	v := p.view.Load()
 	s := PoolSnapshot{Name: p.name, Policy: p.cfg.Policy, Check: v.checkKind(), Up: len(v.avail), Waiting: max(0, p.waiting.Load()), OnBackup: v.onBackups, Panic: v.panicMode}
-	s.CloseOnDown, s.Present, s.InMaintenance = p.cfg.CloseOnDown, p.present, slices.Clone(p.inMaintenance())
+	s.CloseOnDown, s.Present, s.InMaintenance = p.cfg.CloseOnDown, p.present.id, p.inMaintenance()
 	for i := range p.slots {
 		s.Counters.add(&p.slots[i])
 	}

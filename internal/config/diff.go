@@ -29,6 +29,8 @@ type Change struct {
 	Cuts bool `json:"cuts,omitempty"`
 	// MayCut says that sessions end if the change removes their server, or makes another one the present server.
 	MayCut bool `json:"may_cut,omitempty"`
+	// Loses says in words which state hangs on a name that the change takes away, and cannot follow it.
+	Loses string `json:"loses,omitempty"`
 }
 
 // String returns the change as one line of a diff.
@@ -54,6 +56,9 @@ func (c Change) String() string {
 	}
 	if c.MayCut {
 		line += "  (ends the sessions of a server that it removes or replaces)"
+	}
+	if c.Loses != "" {
+		line += "  (" + c.Loses + ")"
 	}
 	return line
 }
@@ -113,6 +118,7 @@ func (s *Summary) Diff(new *Summary) []Change {
 		}
 	}
 	s.markCuts(new, changes)
+	s.markLosses(new, changes)
 	for i, c := range changes {
 		_, changes[i].MayCut = slices.BinarySearch(new.Cutting, c.Key)
 	}

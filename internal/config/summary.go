@@ -27,6 +27,7 @@ type Summary struct {
 	Chains    []chainSet
 	Expiries  []Expiry
 	Cutting   []string // the keys whose changes may end sessions, sorted
+	Pools     []poolOutline
 }
 
 // content is a digest of a file's contents, which may change while the file's name stays the same.
@@ -40,12 +41,14 @@ type listener struct {
 	Table   string // the name of its setting
 	Addr    netip.AddrPort
 	Carrier string // "proxy", or the mode in which the kernel does
+	Pool    string
 }
 
 // Summary returns the summary of a configuration. Call [Config.Apply] first.
 func (c *Config) Summary() *Summary {
 	s := &Summary{Node: c.Node, Settings: c.settings, Contents: contentsOf(c), Tables: tablesOf(c), Chains: chainSetsOf(c), Expiries: c.expiries}
 	for _, p := range c.Pools {
+		s.Pools = append(s.Pools, outlineOf(&p))
 		if p.CloseOnDown {
 			s.Cutting = append(s.Cutting, "pool."+p.Name+".backends")
 		}
@@ -55,7 +58,7 @@ func (c *Config) Summary() *Summary {
 	}
 	slices.Sort(s.Cutting)
 	for _, f := range c.Frontends {
-		l := listener{"frontend." + strings.TrimSuffix(f.Name, settings.Suffix(f.Mode)), f.Addr(), "proxy"}
+		l := listener{"frontend." + strings.TrimSuffix(f.Name, settings.Suffix(f.Mode)), f.Addr(), "proxy", f.Pool}
 		if f.Forwards() {
 			l.Carrier = f.Mode
 		}

@@ -82,8 +82,10 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 	// Before the lists, which must have all answers if these are false.
 	lookingUp, lookingUpNext := s.resolver.pending(s.configured, nil), s.prepare != nil && s.resolver.pending(next, s.configured)
 	lists, refused := s.compute(s.configured, s.static, seen, now)
+	s.overrides.FollowRenames(lists, now)
 	if s.prepare != nil {
 		coming, _ := s.compute(next, s.nextStatic, seen, now)
+		s.overrides.FollowRenames(coming, now)
 		lists = reloadLists(lists, coming, s.prepare.ID)
 	}
 	start := s.config()

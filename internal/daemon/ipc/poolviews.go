@@ -1,11 +1,58 @@
 package ipc
 
+import (
+	"slices"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
 // PoolView is what a proxy knows of a pool with close_on_down or failback. Keepers send it to each other, so its fields
 // are only ever added to.
 type PoolView struct {
 	Up      []string `json:"up,omitempty"`      // IDs of the backends whose last check has passed
 	Present string   `json:"present,omitempty"` // ID of the backend that has all connections
 	Follow  bool     `json:"follow,omitempty"`  // only in [PeerViews]: see lbcore.PeerView
+
+	Servers []string `json:"servers,omitempty"` // the [ServerOf] its backends, up or not; it is not sent to peers
+}
+
+// ServerOf returns the address or socket in the ID of a backend from the file, which is the same however the file spells the
+// server. For an agent's app it returns "".
+func ServerOf(id string) string {
+	rest, static := strings.CutPrefix(id, status.StaticPrefix)
+	if !static {
+		return ""
+	}
+	if socket, is := strings.CutPrefix(rest, "unix:/"); is {
+		return "/" + socket
+	}
+	return rest[strings.LastIndexByte(rest, '/')+1:]
+}
+
+// Counterpart returns the name under which theirs has one of our pools, or "". While the two sides have different files,
+// that is the only pool that we lack and that shares a server with ours. Among several, one of the same kind counts: with or
+// without a present server.
+func Counterpart(name string, ours, theirs map[string]PoolView) string {
+	if _, same := theirs[name]; same {
+		return name
+	}
+	own := ours[name]
+	isOurs := func(server string) bool { return slices.Contains(own.Servers, server) }
+	idIsOurs := func(id string) bool { return isOurs(ServerOf(id)) }
+	var found []string
+	for other, v := range theirs {
+		if _, known := ours[other]; !known && (idIsOurs(v.Present) || slices.ContainsFunc(v.Up, idIsOurs) || slices.ContainsFunc(v.Servers, isOurs)) {
+			found = append(found, other)
+		}
+	}
+	if len(found) > 1 {
+		found = slices.DeleteFunc(found, func(other string) bool { return (theirs[other].Present == "") != (own.Present == "") })
+	}
+	if len(found) != 1 {
+		return ""
+	}
+	return found[0]
 }
 
 // PeerViews tells a proxy what the other proxies know, by pool. It is never sent to a proxy of another build.

@@ -35,10 +35,19 @@ type peerPools struct {
 func (v *poolViews) setOwn(pools map[string]ipc.PoolView) {
 	for name, view := range pools {
 		if view.Present == "" && len(view.Up) == 0 {
-			pools[name] = ipc.PoolView{Present: v.own[name].Present}
+			pools[name] = ipc.PoolView{Present: v.own[name].Present, Servers: view.Servers}
 		}
 	}
 	v.own = pools
+}
+
+// forPeers returns what peers need of this balancer's view.
+func (v *poolViews) forPeers() map[string]ipc.PoolView {
+	out := make(map[string]ipc.PoolView, len(v.own))
+	for name, own := range v.own {
+		out[name] = ipc.PoolView{Up: own.Up, Present: own.Present}
+	}
+	return out
 }
 
 // handlePoolViews stores a peer's message.
@@ -64,7 +73,7 @@ func (v *poolViews) merged(now time.Time, others []election.Peer, active, servin
 			if p.Silent || now.Sub(got.at) > poolViewLife {
 				continue
 			}
-			theirs := got.pools[name]
+			theirs := got.pools[ipc.Counterpart(name, v.own, got.pools)]
 			if p.Fitness > readiness.Unable {
 				view.Up = append(view.Up, theirs.Up...)
 			}
@@ -86,7 +95,7 @@ func (l *loop) reconcilePoolViews(now time.Time) {
 	}
 	if !reflect.DeepEqual(v.own, v.sent) || now.Sub(v.sentAt) >= readinessInterval {
 		v.sent, v.sentAt = maps.Clone(v.own), now
-		if b, err := json.Marshal(v.own); err == nil && len(b) <= peers.MaxPools {
+		if b, err := json.Marshal(v.forPeers()); err == nil && len(b) <= peers.MaxPools {
 			l.peers.Broadcast(peers.Message{Pools: b})
 		}
 	}

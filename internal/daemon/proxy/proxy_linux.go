@@ -60,7 +60,8 @@ type Process struct {
 	labelled     labelled
 	labelUpdates chan labelUpdate
 
-	reporting sync.Mutex // held from a snapshot until it is sent, so that no report overtakes a newer one
+	reporting     sync.Mutex      // held from a snapshot until it is sent, so that no report overtakes a newer one
+	preparedPools map[string]bool // those that only a prepared reload has; the main goroutine writes it with reporting held
 
 	mu      sync.Mutex // protects what follows
 	keeper  *ipc.Conn

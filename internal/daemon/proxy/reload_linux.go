@@ -87,6 +87,7 @@ func (p *Process) tryPrepare(m *ipc.Prepare, files []*os.File) error {
 		}
 	}
 	if len(both) > len(p.start.Pools) {
+		p.setPreparedPools(both[len(p.start.Pools):])
 		if err := p.setPools(both); err != nil {
 			return err
 		}
@@ -154,19 +155,29 @@ func (p *Process) commit(m *ipc.Commit) error {
 	if err != nil {
 		return err
 	}
+	p.passOnPools(r.start)
 	if err := p.core.SetFrontends(frontends); err != nil {
 		return err
 	}
 	p.start, p.listeners = r.start, listeners
-	if err := p.setPools(r.start.Pools); err != nil {
-		return err
-	}
-	if err := p.relays.set(p.start.Frontends, p.filesOf); err != nil {
+	if err := p.commitPools(); err != nil {
 		return err
 	}
 	p.level.Set(slog.Level(p.start.LogLevel))
 	p.reportForwards()
 	return p.sendKeeper(&ipc.Committed{ID: m.ID})
+}
+
+// commitPools changes pools and forwarded frontends between two reports. A report in which such a frontend lacks its pool would
+// end its sessions.
+func (p *Process) commitPools() error {
+	p.reporting.Lock()
+	defer p.reporting.Unlock()
+	p.preparedPools = nil
+	if err := p.setPools(p.start.Pools); err != nil {
+		return err
+	}
+	return p.relays.set(p.start.Frontends, p.filesOf)
 }
 
 // filesOf returns the sockets of a current frontend.
@@ -192,6 +203,7 @@ func (p *Process) abort() {
 	if err := p.setPools(p.start.Pools); err != nil {
 		p.log.Error("the pools of a cancelled reload could not be removed", "err", err)
 	}
+	p.setPreparedPools(nil)
 }
 
 func (p *Process) endReload() {

@@ -186,6 +186,9 @@ func forwards(frontends []settings.Frontend, snapshot lbcore.Snapshot) (all []ip
 		if i >= 0 {
 			pool := &snapshot.Pools[i]
 			for _, b := range pool.Backends {
+				if isSecondID(pool, &b) {
+					continue
+				}
 				be := ipc.ForwardBackend{ID: b.ID, Addr: b.Addr, State: string(b.State), Failed: b.State == lbcore.StateDown && b.BadChecks > 0}
 				be.Spared, be.Replaced = b.Spared, pool.Present != "" && b.ID != pool.Present
 				be.Pending = b.State == lbcore.StateDown && b.CheckedAt.IsZero() && !be.Failed && !b.Drain && !be.Replaced
@@ -201,6 +204,13 @@ func forwards(frontends []settings.Frontend, snapshot lbcore.Snapshot) (all []ip
 		all = append(all, out)
 	}
 	return all
+}
+
+// isSecondID reports whether b only repeats the present server, as while a reload gives that another ID. The kernel knows a
+// server by its address, and must not take it for replaced.
+func isSecondID(pool *lbcore.PoolSnapshot, b *lbcore.BackendSnapshot) bool {
+	return pool.Present != "" && b.ID != pool.Present &&
+		slices.ContainsFunc(pool.Backends, func(o lbcore.BackendSnapshot) bool { return o.ID == pool.Present && o.Addr == b.Addr })
 }
 
 // slowSteps is the number of steps in which a weight grows during a slow start. Balancers do not see a backend

@@ -90,6 +90,7 @@ var recipes = map[string]recipe{
 	"postgresql": {prepare: (*reader).postgreSQL, then: func(r *reader) {
 		const ask = "psql -h 192.168.42.42 -U app -d postgres -Atc 'select inet_server_addr(), pg_is_in_recovery()'"
 		r.expect("client$ for i in 1 2 3 4; do "+ask+" -p 5433; done | sort -u", "192.168.42.21|f", "192.168.42.22|t")
+		r.psqlOutlivesANewName()
 		r.power("web1", false)
 		r.expect(`web2$ psql -h /run -U postgres -Atc 'select not pg_is_in_recovery() or pg_promote()'`, "t")
 		r.expect("client$ "+ask, "192.168.42.22|f")

@@ -33,6 +33,7 @@ func (s *Store) Change(o api.BackendCommand, who string, t Target) (Change, erro
 		if h.State == "" || o.State != "" { // otherwise it stays known who has taken the backend out
 			h.Who, h.Node = who, s.node
 		}
+		h.Place = newAtlas(t.Lists, table{h.key(): *h}).placeOf(h.key())
 		if t.Backend.ID == WholePool {
 			did, err = h.changePool(o)
 			return err

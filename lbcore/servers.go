@@ -1,0 +1,102 @@
+package lbcore
+
+import "slices"
+
+// A server outlives its Backend when it goes into maintenance, gets another ID, or its pool gets another name. This file
+// knows it again by its address, so that it stays the present one and its connections end at the right time.
+
+// server is the ID of a backend, and its address or socket if that is known.
+type server struct{ id, at string }
+
+func (c *BackendConfig) address() string {
+	if c.Socket != "" {
+		return c.Socket
+	}
+	return c.Addr.String()
+}
+
+// find returns s as this pool knows it, or else s itself. While a server has two IDs, one that does not drain counts. p.mu
+// is held.
+func (p *Pool) find(s server) server {
+	found, best := s, 0
+	consider := func(c server, serves bool) {
+		var rank int
+		switch {
+		case c.id == s.id && serves:
+			rank = 4
+		case c.at == s.at && serves:
+			rank = 3
+		case c.id == s.id:
+			rank = 2
+		case c.at == s.at:
+			rank = 1
+		}
+		if rank > best {
+			found, best = c, rank
+		}
+	}
+	for _, b := range p.backends {
+		consider(server{b.id, b.address()}, !b.drain.Load())
+	}
+	for _, c := range p.maintenance {
+		consider(server{c.ID, c.address()}, false)
+	}
+	return found
+}
+
+// Succeed makes p stand for old, which is about to be removed, as when a pool is renamed. The present server stays, and
+// CloseOnDown applies to the connections of old as if they were p's. Call it after Set, and before a frontend uses p.
+func (p *Pool) Succeed(old *Pool) {
+	old.mu.Lock()
+	present, peers, backends := old.present, old.peers, slices.Concat(old.backends, old.lingering)
+	old.lingering = nil
+	old.mu.Unlock()
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.present, p.peers, p.lingering = present, peers, append(p.lingering, backends...)
+	p.publish()
+	p.proxy.notifyChange()
+}
+
+// linger keeps the backends that have just left, and forgets earlier ones that have no connections. p.mu is held.
+func (p *Pool) linger(left map[string]*Backend) {
+	p.lingering = slices.DeleteFunc(p.lingering, func(b *Backend) bool { return b.retired.Load() && b.inFlight() == 0 })
+	for _, b := range left {
+		p.lingering = append(p.lingering, b)
+	}
+}
+
+// closeLingering closes the connections of former backends whose server is gone, down or replaced. p.mu is held.
+func (p *Pool) closeLingering() {
+	if !p.cfg.CloseOnDown || p.closed || len(p.lingering) == 0 {
+		p.lingering = nil
+		return
+	}
+	stays := map[string]bool{}
+	for _, c := range p.inMaintenance() {
+		stays[c.address()] = true
+	}
+	for _, b := range p.backends {
+		if !b.lost || b.status.Load().checked.IsZero() && !p.replaced(b.address()) {
+			stays[b.address()] = true
+		}
+	}
+	p.lingering = slices.DeleteFunc(p.lingering, func(b *Backend) bool {
+		if stays[b.address()] {
+			return false
+		}
+		p.proxy.engine.closeBackend(b)
+		return b.retired.Load() // otherwise its own pool may still give it connections
+	})
+}
+
+// closeServer closes the connections of b, and those of former backends for the same server. p.mu is held.
+func (p *Pool) closeServer(b *Backend) {
+	p.proxy.engine.closeBackend(b)
+	for _, former := range p.lingering {
+		if former.address() == b.address() {
+			p.proxy.engine.closeBackend(former)
+		}
+	}
+}
