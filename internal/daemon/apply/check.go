@@ -179,7 +179,9 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 	empty := map[string]bool{}
 	for _, p := range st.Pools {
 		if _, own := o.settle["pool."+p.Name]; own && !slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.State == "up" }) {
-			empty[p.Name], h.Faults = true, append(h.Faults, "the pool "+p.Name+" has no backend that is up")
+			if empty[p.Name] = true; !p.InMaintenance { // which would be a new fault after a renaming
+				h.Faults = append(h.Faults, "the pool "+p.Name+" has no backend that is up")
+			}
 		}
 	}
 	// A frontend that had backends must not be led to a pool that never had any. A new frontend may wait for its apps.

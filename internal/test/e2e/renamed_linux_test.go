@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 )
@@ -17,6 +18,7 @@ func TestOneWriterThroughNewNamesAndMaintenance(t *testing.T) {
 			for _, lb := range balancers {
 				p.put(p.file(lb), conf)
 				p.put(p.dirs[lb]+"/hosts", "192.168.42.22 two.test\n192.168.42.23 three.test\n")
+				s.must(os.Chmod(p.dirs[lb]+"/hosts", 0o644))
 				s.command(lb, "/bin/mount", "--bind", p.dirs[lb]+"/hosts", "/etc/hosts")
 			}
 			s.serveWho("web2")
