@@ -5,11 +5,13 @@ import (
 	"hash/fnv"
 	"slices"
 	"strings"
-
-	"github.com/tandem-lb/tandem/internal/config/settings"
 )
 
 // This file says beforehand which state cannot follow a change of names.
+
+// maxPoolsBeside is how many other pools may share the servers of a pool whose manual settings are to follow a renaming. Package
+// overrides has the same bound.
+const maxPoolsBeside = 16
 
 // poolOutline is what tells whether a pool is another one under a new name, and what would be lost with the old one.
 type poolOutline struct {
@@ -64,7 +66,7 @@ func (all outlines) sharing(p poolOutline) (names []string) {
 			if !slices.Contains(names, name) {
 				names = append(names, name)
 			}
-			if len(names) > 1+settings.MaxPoolsBeside {
+			if len(names) > 1+maxPoolsBeside {
 				return nil
 			}
 		}

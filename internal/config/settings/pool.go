@@ -164,6 +164,3 @@ type Consul struct {
 	Datacenter string `json:"datacenter,omitempty"` // empty: that of the agent asked
 	CAs        []byte `json:"cas,omitempty"`        // PEM; none: those of the system
 }
-
-// MaxPoolsBeside is how many other pools may share the servers of a pool whose manual settings are to follow a renaming.
-const MaxPoolsBeside = 16

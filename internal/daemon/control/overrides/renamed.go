@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
 
@@ -14,8 +13,8 @@ import (
 // knowledge of the former file, so it also works after a restart, and between balancers whose files differ.
 
 const (
-	// maxPlace bounds each list of a place.
-	maxPlace = settings.MaxPoolsBeside
+	// maxPlace bounds each list of a place. The diff of two configurations warns beyond the same bound.
+	maxPlace = 16
 	// searchTime is how long the servers of an override are looked for, since their new names may not resolve at once.
 	searchTime = 10 * time.Minute
 )
