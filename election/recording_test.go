@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 var recording = flag.String("recording", "", "let TestRecording write this file, or compare with it if it exists")
@@ -20,9 +22,7 @@ var recording = flag.String("recording", "", "let TestRecording write this file,
 //
 // The file has one line for each schedule, with a digest of all events and actions and their times.
 func TestRecording(t *testing.T) {
-	if *recording == "" {
-		t.Skip("it needs -recording FILE")
-	}
+	testenv.OnRequest(t, *recording != "", "-recording FILE")
 	defer func(was time.Time) { epochStart = was }(epochStart)
 	epochStart = time.Unix(1e9, 0).UTC() // events contain times
 	var got []string
@@ -37,7 +37,8 @@ func TestRecording(t *testing.T) {
 		if err := os.WriteFile(*recording, []byte(strings.Join(got, "\n")), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		t.Skipf("%d schedules are recorded; there was nothing to compare with", len(got))
+		t.Logf("%d schedules are recorded; there was nothing to compare with", len(got))
+		return
 	}
 	want := strings.Split(string(stored), "\n")
 	if err != nil || len(want) != len(got) {
