@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
 // Backend is one running app of a pool. Its life begins with the Pool.Set that brings its ID and address. After
@@ -77,6 +79,7 @@ type healthStatus struct {
 	refused bool      // the last check got a bad answer, which every balancer would get
 	full    bool      // the last check found too many connections
 	reason  string
+	failure check.Failure
 	checked time.Time
 	took    time.Duration
 }
@@ -236,7 +239,7 @@ func (b *Backend) snapshot() BackendSnapshot {
 	st := b.status.Load()
 	s := BackendSnapshot{
 		ID: b.id, Addr: b.addr, Socket: b.socket, Weight: b.Weight(), Share: int(b.weight.Load()), Backup: b.backup.Load(), MaxConn: int(b.maxConn()), State: b.State(),
-		Since: st.since, Reason: st.reason, CheckedAt: st.checked, CheckTook: st.took, Drain: b.drain.Load(),
+		Since: st.since, Reason: st.reason, Failure: st.failure, CheckedAt: st.checked, CheckTook: st.took, Drain: b.drain.Load(),
 	}
 	s.Ejections, s.Spared, s.Full = b.ejections.Load(), b.spared(st), st.full
 	s.Checks, s.BadChecks = b.checks.Load(), b.failedChecks.Load()

@@ -57,7 +57,7 @@ func (c CheckConfig) withDefaults(bad func(string, ...any)) CheckConfig {
 	}
 	orDefault(&c.Interval, time.Second)
 	orDefault(&c.Timeout, time.Second)
-	c.errTimeout = fmt.Errorf("timeout of %v", c.Timeout)
+	c.errTimeout = checkTimeout(c.Timeout)
 	if c.Interval < 10*time.Millisecond || c.Interval > time.Hour {
 		bad("check interval %v: want 10ms to 1h", c.Interval)
 	}
@@ -177,6 +177,9 @@ func (b *Backend) recordResult(h *health, err error, took time.Duration) {
 	if err != nil {
 		st.reason = check.Reason(err)
 	}
+	if st.failure = check.FailureOf(err); errors.Is(err, errRequestFailed) {
+		st.failure.Stage = check.StageConnect
+	}
 	if took > 0 {
 		st.took = took
 	}
@@ -220,3 +223,13 @@ func (p *checkSchedule) next(random *rand.Rand, interval time.Duration, jitter i
 	p.started = true
 	return max(pause-took, recheckGap)
 }
+
+// errRequestFailed marks a request's failure to connect, which counts like a failed check.
+var errRequestFailed = errors.New("a request's connection failed")
+
+// checkTimeout is the error of a check that has taken that long.
+type checkTimeout time.Duration
+
+func (t checkTimeout) Error() string { return fmt.Sprintf("timeout of %v", time.Duration(t)) }
+
+func (checkTimeout) Timeout() bool { return true }

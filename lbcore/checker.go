@@ -351,7 +351,7 @@ func (c *checker) handleFailure(b *Backend) {
 		b.confirmSuspect()
 		c.due(b)
 	case !b.unchecked.Load():
-		c.record(b, fmt.Errorf("a request's connection failed: %w", err), 0)
+		c.record(b, fmt.Errorf("%w: %w", errRequestFailed, err), 0)
 		if s.phase != checkWaiting {
 			c.pause(b, recheckGap)
 		}

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"sync/atomic"
 	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
 // State of a backend.
@@ -65,6 +67,8 @@ type BackendSnapshot struct {
 	Since   time.Time // of State
 	// Reason of the last check or failed connection; "" after a good one.
 	Reason string
+	// Failure is the same for programs.
+	Failure check.Failure
 	// CheckedAt is when the last check ended; zero before the first.
 	CheckedAt time.Time
 	// Checks counts all checks, BadChecks those that failed.

@@ -46,7 +46,7 @@ func (a *Asker) judgeHTTP(ctx context.Context, resp *http.Response, err error) e
 	}
 	defer resp.Body.Close()
 	if !a.q.Status.has(resp.StatusCode) {
-		return unhealthy("%s: status %s, want %v", what(), statusText(resp.StatusCode), a.q.Status)
+		return &Unwell{fmt.Sprintf("%s: status %s, want %v", what(), statusText(resp.StatusCode), a.q.Status), resp.StatusCode}
 	}
 	if !a.expects() {
 		return nil

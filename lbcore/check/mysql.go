@@ -105,7 +105,7 @@ type mysqlPacket struct {
 }
 
 func (p mysqlPacket) refusal(what string) error {
-	err := fmt.Errorf("%w with %w: %s", &Unwell{what}, p.code, p.text)
+	err := fmt.Errorf("%w with %w: %s", &Unwell{reason: what}, p.code, p.text)
 	switch p.code {
 	case mysqlTooManyConnections, mysqlTooManyOfUser:
 		return kindError{err, ErrFull}

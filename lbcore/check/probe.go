@@ -123,13 +123,13 @@ func (a *Asker) dial(ctx context.Context, at endpoint, cfg *tls.Config) (net.Con
 	}
 	if err != nil {
 		c.Close()
-		return nil, fmt.Errorf("TLS handshake: %w", failureCause(ctx, err))
+		return nil, fmt.Errorf("%w: %w", errHandshake, failureCause(ctx, err))
 	}
 	return secured, nil
 }
 
 func (a *Asker) dialError(ctx context.Context, err error) error {
-	return fmt.Errorf("no connection%s: %w", a.portSuffix(), failureCause(ctx, err))
+	return fmt.Errorf("%w%s: %w", errNoConnection, a.portSuffix(), failureCause(ctx, err))
 }
 
 // hint says what to look at if a Unix socket cannot be reached. It returns "" for other places.

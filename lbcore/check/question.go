@@ -247,10 +247,13 @@ const (
 
 // Unwell is a response other than the expected one: the server itself says that it is not healthy. It may be
 // about to stop, and still finish its requests.
-type Unwell struct{ reason string }
+type Unwell struct {
+	reason string
+	status int // of an HTTP response, if that is what is wrong
+}
 
 // NewUnwell returns an Unwell, for a check of the caller's own.
-func NewUnwell(reason string) *Unwell { return &Unwell{reason} }
+func NewUnwell(reason string) *Unwell { return &Unwell{reason: reason} }
 
 // ErrFull matches the error of a check that the server has refused only because it has too many connections.
 var ErrFull = errors.New("the server is full")
@@ -267,7 +270,9 @@ type kindError struct {
 
 func (e kindError) Unwrap() []error { return []error{e.error, e.kind} }
 
-func unhealthy(format string, args ...any) error { return &Unwell{fmt.Sprintf(format, args...)} }
+func unhealthy(format string, args ...any) error {
+	return &Unwell{reason: fmt.Sprintf(format, args...)}
+}
 
 // Error implements error.
 func (u *Unwell) Error() string { return u.reason }
