@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
 	"github.com/tandem-lb/tandem/internal/config"
 )
 
@@ -24,8 +25,8 @@ func suggestFlag(cmd *cobra.Command, err error) error {
 		}
 	})
 	slices.Sort(names)
-	if hint := config.Suggest(unknown.GetSpecifiedName(), names); strings.HasPrefix(hint, "did you mean") {
-		return fmt.Errorf("%w; %s", err, hint)
+	if meant := config.Nearest(unknown.GetSpecifiedName(), names); meant != "" {
+		return fmt.Errorf("%w; did you mean %q?", err, meant)
 	}
 	return err
 }

@@ -161,6 +161,18 @@ var foreignKeys = map[string]string{
 
 // didYouMean returns a remedy with the known word that is nearest to the given one, or with all known words.
 func didYouMean(word string, known []string) string {
+	switch best := Nearest(word, known); {
+	case best != "":
+		return fmt.Sprintf("did you mean %q?", best)
+	case len(known) == 0:
+		return ""
+	default:
+		return "known here: " + strings.Join(known, ", ")
+	}
+}
+
+// Nearest returns the known word that was probably meant, or "".
+func Nearest(word string, known []string) string {
 	word = strings.ToLower(word)
 	best, distance := "", 3
 	for _, k := range known {
@@ -176,14 +188,7 @@ func didYouMean(word string, known []string) string {
 			best = k
 		}
 	}
-	switch {
-	case best != "":
-		return fmt.Sprintf("did you mean %q?", best)
-	case len(known) == 0:
-		return ""
-	default:
-		return "known here: " + strings.Join(known, ", ")
-	}
+	return best
 }
 
 // Suggest returns a hint for an unknown word: the nearest known word, or else all of them.

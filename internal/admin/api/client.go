@@ -167,6 +167,9 @@ func (c *Client) callWith(ctx context.Context, method, path string, send io.Read
 	if err := json.Unmarshal(body, into); err != nil {
 		return fmt.Errorf("the answer of %s to %s %s is not what this version of tandem expects: %w", c.socket, method, path, err)
 	}
+	if report, ok := into.(interface{ Upgrade() }); ok { // the balancer may be older than this program
+		report.Upgrade()
+	}
 	return nil
 }
 

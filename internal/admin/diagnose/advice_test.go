@@ -171,7 +171,7 @@ func TestWhyKnowsThatAStandbyIsExpectedToBeDown(t *testing.T) {
 func TestABalancerThatIsCutOffClaimsNoOutage(t *testing.T) {
 	c := pair()
 	g := &c.Nodes[0].Status.Groups[0]
-	g.State, g.Reason, g.Active, g.Peers = "fault", "no-majority", "", nil
+	g.State, g.ReasonKind, g.Active, g.Peers = "fault", "no-majority", "", nil
 	c.Nodes[1].Member, c.Nodes[1].Age = "failed", time.Minute
 	says(t, advice(c), "as far as lb1 can see", "!clients get no answer")
 	c.Nodes[1].Member = "left"
@@ -180,9 +180,9 @@ func TestABalancerThatIsCutOffClaimsNoOutage(t *testing.T) {
 
 func TestAFullDiskNeedsNoRestart(t *testing.T) {
 	c := pair()
-	c.Nodes[0].Status.StateError = "manual settings cannot be stored: no space left on device"
+	c.Nodes[0].Status.StateError, c.Nodes[0].Status.StateRetried = "no space left on device", true
 	says(t, advice(c), "keeps trying", "!restart")
-	c.Nodes[0].Status.StateError = "the files in state_dir were deleted"
+	c.Nodes[0].Status.StateError, c.Nodes[0].Status.StateRetried = "the files in state_dir were deleted", false
 	says(t, advice(c), "restart")
 }
 
@@ -229,7 +229,7 @@ func TestTheDoctorRefersOnlyToTheDoctorOfAnotherHost(t *testing.T) {
 func TestALackOfBackendsIsTracedToItsCause(t *testing.T) {
 	c := pair()
 	lb2 := c.Nodes[1].Status
-	lb2.Groups[0].CannotServe, lb2.Pools[0].Present = seesNoBackend, "web1"
+	lb2.Groups[0].CannotServe, lb2.Groups[0].LacksBackends, lb2.Pools[0].Present = seesNoBackend, true, "web1"
 	says(t, advice(c), seesNoBackend, "!present server")
 	lb2.Pools[0].Present = "static 192.168.42.21:5432"
 	says(t, advice(c), "lacks the present server web/192.168.42.21:5432", "!"+seesNoBackend)
@@ -238,7 +238,7 @@ func TestALackOfBackendsIsTracedToItsCause(t *testing.T) {
 
 	addr := netip.MustParseAddr("192.168.42.12")
 	c.Nodes = c.Nodes[:1]
-	c.Nodes[0].Status.Groups[0].Peers = []status.Peer{{Node: "lb2", Addr: addr, State: "backup", CannotServe: seesNoBackend}}
+	c.Nodes[0].Status.Groups[0].Peers = []status.Peer{{Node: "lb2", Addr: addr, State: "backup", CannotServe: seesNoBackend, LacksBackends: true}}
 	c.Nodes[0].Status.Gossip.Strangers = []netip.Addr{addr}
 	says(t, fmt.Sprint(Of(c)[0]), "No spare", "same gossip.key")
 }

@@ -197,7 +197,7 @@ func (d *doctor) group(g status.Group) {
 	}
 	if g.CannotServe != "" {
 		d.add("cannot-serve", Warning, fmt.Sprintf("this balancer cannot serve %s: %s", vipsOf(g), g.CannotServe),
-			"it cannot stand in for another one, and clients that reach it get no answer", d.ownAdvice(cannotServe(d.c, g.Name, d.c.Node, g.CannotServe).do))
+			"it cannot stand in for another one, and clients that reach it get no answer", d.ownAdvice(cannotServe(d.c, g.Name, d.c.Node, g.CannotServe, g.LacksBackends).do))
 	}
 	if g.Answers.IPv4 == "lease-only" || g.Answers.IPv4 == "none" && g.Answers.IPv6 == "lease-only" {
 		d.add("lease-only", Warning, fmt.Sprintf("the kernel answers ARP for %s: %s", vipsOf(g), g.Answers.Note),

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
@@ -199,6 +198,6 @@ func isCutOff(c status.Cluster, group string) bool {
 	own, _ := c.Find(c.Node)
 	g := own.Group(group)
 	unheard := func(v status.NodeView) bool { return !v.Fresh() && v.Member != "left" }
-	return g != nil && g.State == "fault" && (strings.HasPrefix(g.Reason, "isolated") || strings.HasPrefix(g.Reason, "no-majority")) &&
+	return g != nil && g.State == "fault" && (g.ReasonKind == "isolated" || g.ReasonKind == "no-majority") &&
 		slices.ContainsFunc(c.Nodes, unheard)
 }

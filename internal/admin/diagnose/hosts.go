@@ -49,7 +49,7 @@ func (f *finder) nodes() {
 		}
 		if s.StateError != "" {
 			do := "see to the disk and to state_dir, then restart " + v.Node + " " + onceSafe
-			if strings.HasPrefix(s.StateError, status.NotStored) {
+			if s.StateRetried {
 				do = "make sure that the disk of state_dir has room and can be written; " + v.Node + " keeps trying"
 			}
 			f.addOn(v.Node, "state-not-stored", false, do, "%s forgets manual settings, keys and its timeline when it ends: %s.", v.Node, s.StateError)
@@ -128,9 +128,8 @@ func (f *finder) forwarding(node string, g status.Group) {
 		f.addOn(node, "route-refused", true, "correct the route or its interface; it keeps trying", "The kernel of %s refuses the route %s.", node, route)
 	}
 	if g.Tracking != nil {
-		for _, warning := range g.Tracking.Warnings {
-			what, do, _ := strings.Cut(warning, "; ")
-			f.addOn(node, "nat-at-risk", true, cmp.Or(do, "see its log"), "On %s, %s.", node, what)
+		for _, risk := range g.Tracking.Findings {
+			f.addOn(node, "nat-at-risk", true, cmp.Or(risk.Do, "see its log"), "On %s, %s.", node, risk.What)
 		}
 	}
 	if g.Copies != nil && g.Copies.Error != "" {
@@ -143,9 +142,9 @@ func (f *finder) forwarding(node string, g status.Group) {
 		problems := fw.AllProblems()
 		for _, id := range slices.Sorted(maps.Keys(problems)) {
 			kind, do := "backend-unreachable", "put the backend on the VIP's segment, and let it send packets with the VIP as their source"
-			switch why, remedy, has := strings.Cut(problems[id], "; "); {
-			case fw.NAT != nil && has:
-				kind, do, problems[id] = "nat-backend-unreachable", remedy, why
+			switch found := fw.Findings[id]; {
+			case fw.NAT != nil && found.Do != "":
+				kind, do, problems[id] = "nat-backend-unreachable", found.Do, found.What
 			case fw.NAT != nil:
 				kind, do = "nat-backend-unreachable", "let its firewall accept that source, and route its answers to a VIP of the group; or run it on another host"
 			case fw.NoVIP[id] != "":

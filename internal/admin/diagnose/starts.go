@@ -1,7 +1,6 @@
 package diagnose
 
 import (
-	"strings"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
@@ -35,7 +34,7 @@ func StartSteps(entries []status.Entry) []bool {
 		}
 		switch {
 		case s.start.IsZero() || e.Time.Sub(s.start) > startLasts || settled[s]:
-		case e.From == "" && (e.To == "warming up" || e.Detail == "not checked yet"):
+		case e.From == "" && (e.To == "warming up" || e.Unchecked):
 			waiting[s] = append(waiting[s], i)
 		default:
 			settled[s] = true
@@ -50,7 +49,7 @@ func StartSteps(entries []status.Entry) []bool {
 func cameUp(e status.Entry) bool {
 	switch e.Kind {
 	case timeline.KindProcess:
-		return e.To == "serving" && strings.HasSuffix(e.Detail, "restarts so far 0")
+		return e.To == "serving" && e.FirstRun
 	case timeline.KindMember:
 		return e.To == "alive"
 	case timeline.KindBackend:

@@ -11,19 +11,22 @@ import (
 func TestANormalStartIsOneEventAndHidesNoFailure(t *testing.T) {
 	all := []status.Entry{{Time: noon, Node: "lb1", Kind: "state", From: "init", To: "backup", Reason: "started"}}
 	want := []bool{false}
-	add := func(step bool, second time.Duration, node, kind, subject, from, to, detail string) {
-		all = append(all, status.Entry{Time: noon.Add(second * time.Second), Node: node, Kind: kind, Subject: subject, From: from, To: to, Detail: detail})
+	add := func(step bool, second time.Duration, node, kind, subject, from, to, fact string) {
+		all = append(all, status.Entry{
+			Time: noon.Add(second * time.Second), Node: node, Kind: kind, Subject: subject, From: from, To: to,
+			FirstRun: fact == "first run", Unchecked: fact == "unchecked",
+		})
 		want = append(want, step)
 	}
-	add(true, 1, "lb1", "process", "proxy", "", "serving", "process 7, restarts so far 0")
-	add(false, 1, "lb1", "process", "control", "", "serving", "process 9, restarts so far 1")
+	add(true, 1, "lb1", "process", "proxy", "", "serving", "first run")
+	add(false, 1, "lb1", "process", "control", "", "serving", "")
 	add(true, 1, "lb1", "member", "lb2", "", "alive", "")
 	add(true, 1, "lb2", "member", "lb1", "", "alive", "")
 	add(false, 1, "lb2", "member", "web9", "", "alive", "")
-	add(true, 1, "lb1", "backend", "web1", "", "down", "not checked yet")
-	add(false, 1, "lb1", "backend", "web2", "", "down", "not checked yet")
+	add(true, 1, "lb1", "backend", "web1", "", "down", "unchecked")
+	add(false, 1, "lb1", "backend", "web2", "", "down", "unchecked")
 	add(true, 2, "lb1", "backend", "web1", "down", "up", "")
-	add(false, 3, "lb1", "backend", "web1", "up", "down", "connection refused")
+	add(false, 3, "lb1", "backend", "web1", "up", "down", "")
 	add(false, 4, "lb1", "backend", "web1", "down", "up", "")
 	add(false, 60, "lb1", "backend", "web2", "down", "up", "")
 	for i, got := range StartSteps(all) {

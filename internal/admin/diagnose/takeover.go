@@ -44,7 +44,7 @@ func obstacleOf(c status.Cluster, group, node string) obstacle {
 		why := strings.TrimSuffix(cmp.Or(g.Why, g.Reason), ".")
 		return obstacle{why: fmt.Sprintf("%s is in state %s (%s)", node, g.State, why), do: "tandem why --node " + node}
 	case g.Unfit() != "":
-		return cannotServe(c, group, node, g.Unfit())
+		return cannotServe(c, group, node, g.Unfit(), g.LacksBackends)
 	case uncheckedWriter(v.Status) != "":
 		writer := uncheckedWriter(v.Status)
 		return obstacle{why: fmt.Sprintf("%s cannot check the present server %s, which another balancer sees up", node, writer), do: "tandem why " + quote(writer)}
@@ -58,12 +58,12 @@ func obstacleOf(c status.Cluster, group, node string) obstacle {
 
 // cannotServe explains a balancer that its keeper calls unfit. A keeper only counts backends, so the reports are searched
 // for the reason why it has too few.
-func cannotServe(c status.Cluster, group, node, reason string) obstacle {
+func cannotServe(c status.Cluster, group, node, reason string, lacksBackends bool) obstacle {
 	o := obstacle{why: node + " cannot serve: " + reason, do: findCause(node)}
 	if r := reachOf(c, group, node); r.Blocked > 0 && len(r.Drops) > 0 {
 		o.do, o.blocked = openPorts(r), true
 	}
-	if !strings.HasPrefix(reason, "it sees ") {
+	if !lacksBackends {
 		return o
 	}
 	if v, _ := c.Find(node); v.Fresh() && missingWriter(v.Status) != "" {
@@ -143,7 +143,7 @@ func absence(c status.Cluster, group, node string) obstacle {
 	case v.Member == "left":
 		return obstacle{why: node + " has been stopped", do: "start Tandem on " + node + orDismiss(c, node)}
 	case heard && advert.CannotServe != "":
-		return cannotServe(c, group, node, advert.CannotServe)
+		return cannotServe(c, group, node, advert.CannotServe, advert.LacksBackends)
 	case heard && (advert.State == "fault" || v.Member == "failed"):
 		return obstacle{why: node + " is deaf: its adverts arrive, but it answers nothing", do: "look at the port, the cable and the firewall of " + node}
 	case v.Member == "failed":

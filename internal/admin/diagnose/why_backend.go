@@ -300,10 +300,10 @@ func nextFor(s backendView, same []backendView) []string {
 		if s.b.Socket != "" {
 			next[0] = fmt.Sprintf("does the app run, and may the user tandem-proxy write to its socket? sudo -u tandem-proxy curl --unix-socket %s http://localhost/", s.b.Socket)
 		}
-		if member != "" && strings.Contains(s.b.Reason, "refused") { // the agent announces the app, so its own check there succeeds
+		if member != "" && s.b.Failure.Cause == status.CauseRefused { // the agent announces the app, so its own check there succeeds
 			next[0] = fmt.Sprintf("its agent reaches it: does it listen on 127.0.0.1 only, or does a firewall refuse %s? it should listen on 0.0.0.0", s.b.Endpoint())
 		}
-		if strings.Contains(s.b.Reason, "expired or is not yet valid") {
+		if s.b.Failure.Cause == status.CauseCertificateDates {
 			next = []string{fmt.Sprintf("is the clock of %s right? 'date' there shows it; if it is, renew the certificate of %s", s.node, s.b.Endpoint())}
 		}
 		if s.enough {
@@ -344,7 +344,7 @@ func outsideStory(v status.NodeView, o status.Outside, all []status.Entry) statu
 	if o.Left {
 		next[0], next[1] = "nothing, if it is gone for good", "otherwise start its agent again"
 	}
-	if strings.HasPrefix(o.Why, status.RefusedByPool) {
+	if o.Refused {
 		next = []string{fmt.Sprintf("compare --pool, --tag and --addr of its agent with [pool.%s] of the balancers", o.Pool)}
 	}
 	if slices.ContainsFunc(v.Status.Failed, func(a status.FailedApp) bool { return a.Pool == o.Pool && a.App == o.App }) {

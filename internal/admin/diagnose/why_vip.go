@@ -132,7 +132,7 @@ func concerns(o, e status.Entry) bool {
 	case timeline.KindBackend:
 		return e.Reason == "fitter"
 	case timeline.KindMember:
-		return e.Reason == "fitter" || !strings.HasPrefix(o.Detail, "agent ")
+		return e.Reason == "fitter" || !o.Agent
 	case timeline.KindCommand:
 		return movesVIP(o.Subject)
 	}
@@ -199,11 +199,6 @@ func headline(e status.Entry) string {
 	return fmt.Sprintf("%s %s at %s (epoch %d)", e.Node, became, e.Time.Format("2006-01-02 15:04:05.000 MST"), e.Epoch)
 }
 
-// signalled says whether the evidence contains a signal with these words.
-func signalled(e status.Entry, words string) bool {
-	return e.Evidence != nil && slices.ContainsFunc(e.Evidence.Signals, func(s string) bool { return strings.Contains(s, words) })
-}
-
 // Because returns the reason for a change of state as a sentence. The sentence names the node, since its reader may be
 // on another one.
 func Because(e status.Entry) string { return because(e, nodeOf(e)) }
@@ -229,7 +224,8 @@ func because(e status.Entry, node string) string {
 
 // keeperEnded says whether the other node's keeper has ended. The node itself may still run.
 func keeperEnded(e status.Entry) bool {
-	return reasons[e.Reason].ended != "" && signalled(e, "the keeper of "+peerOf(e)+" has ended")
+	return reasons[e.Reason].ended != "" && e.Evidence != nil &&
+		slices.Contains(e.Evidence.Observed, status.Signal{Kind: status.SignalKeeperEnded, Value: e.Peer})
 }
 
 func nodeOf(e status.Entry) string {
@@ -338,9 +334,9 @@ func evidence(e status.Entry, around []status.Entry) []string {
 		out = append(out, "nothing proved that the network of "+nodeOf(e)+" itself worked")
 	}
 	planned := e.Reason == "handover" || e.Reason == "shutdown"
-	for _, s := range ev.Signals {
-		if !planned || !strings.Contains(s, "stood still") { // a pause at about that time has not caused a planned change
-			out = append(out, strings.ReplaceAll(s, "this node", nodeOf(e)))
+	for _, s := range ev.Observed {
+		if !planned || s.Kind != status.SignalPaused { // a pause at about that time has not caused a planned change
+			out = append(out, s.Clause(nodeOf(e)))
 		}
 	}
 	// What came before the peer's last start, or before it got the VIP, belongs to an earlier change.

@@ -121,10 +121,10 @@ func TestWhyCountsTheTimeInWhichTheActiveWasDeaf(t *testing.T) {
 
 // The story of the node that took the VIP must say why the other node gave it up.
 func TestWhyNamesWhatMadeTheOtherGiveItUp(t *testing.T) {
-	state := func(node, from, to, why, peer, detail string, at time.Duration, signals ...string) status.Entry {
+	state := func(node, from, to, why, peer, detail string, at time.Duration, signals ...status.Signal) status.Entry {
 		return status.Entry{
 			Time: noon.Add(at), Node: node, Kind: timeline.KindState, Group: "default", From: from, To: to, Reason: why, Peer: peer, Detail: detail,
-			Evidence: &status.Evidence{PeerFitness: -1, Signals: signals},
+			Evidence: &status.Evidence{PeerFitness: -1, Observed: signals},
 		}
 	}
 	for _, c := range []struct {
@@ -158,7 +158,7 @@ func TestWhyNamesWhatMadeTheOtherGiveItUp(t *testing.T) {
 		}, "lb1 handed the VIP over."},
 		{"it has told nothing", []status.Entry{state("lb2", "backup", "active", "yielded", "lb1", "", 0)}, "lb1 asked lb2 to take over, or came back without the VIP."},
 		{"its keeper ended", []status.Entry{
-			state("lb2", "backup", "active", "active-silent", "lb1", "", 0, "the state channel says that the keeper of lb1 has ended"),
+			state("lb2", "backup", "active", "active-silent", "lb1", "", 0, status.Signal{Kind: status.SignalKeeperEnded, Value: "lb1"}),
 		}, "lb1 was active and its keeper ended: its state channel closed, its adverts stopped and it answered no query."},
 	} {
 		s, ok := WhyVIP(c.entries, "", "lb2")
@@ -229,7 +229,7 @@ func TestWhyExplainsTheClusterOrOfOneNode(t *testing.T) {
 		timeline.Part{Entries: []status.Entry{
 			state("lb2", 5, "backup", "active", "handover", "lb1"),
 			{Seq: 9, Node: "lb2", Time: noon.Add(time.Second), Kind: timeline.KindMember, Subject: "lb3", To: "left", Detail: "balancer at 10.0.0.3"},
-			{Seq: 10, Node: "lb2", Time: noon.Add(time.Second), Kind: timeline.KindMember, Subject: "web1", To: "left", Detail: "agent at 10.0.0.21"},
+			{Seq: 10, Node: "lb2", Time: noon.Add(time.Second), Kind: timeline.KindMember, Subject: "web1", To: "left", Agent: true},
 			{Seq: 11, Node: "lb2", Time: noon.Add(time.Second), Kind: timeline.KindCommand, Subject: "drain web1", To: "asked", Who: "uid 8"},
 			{Seq: 12, Node: "lb2", Time: noon.Add(time.Second), Kind: timeline.KindBackend, Subject: "web1", To: "down"},
 		}},
@@ -271,7 +271,7 @@ func entryAt(second int) status.Entry {
 func TestAPauseIsNoEvidenceForAPlannedHandover(t *testing.T) {
 	for reason, want := range map[string]bool{"handover": false, "active-silent": true} {
 		e := entryAt(0)
-		e.Reason, e.Evidence = reason, &status.Evidence{Signals: []string{"this node stood still for 64ms"}}
+		e.Reason, e.Evidence = reason, &status.Evidence{Observed: []status.Signal{{Kind: status.SignalPaused, Value: "64ms"}}}
 		if s, _ := WhyVIP([]status.Entry{e}, "", ""); strings.Contains(strings.Join(s.Sure, "\n"), "stood still") != want {
 			t.Errorf("%s: %q", reason, s.Sure)
 		}

@@ -69,20 +69,25 @@ func TestOnlyAnAdminOnThePageItselfChangesAServer(t *testing.T) {
 }
 
 func TestACheckHasHAProxysWordForItsLayer(t *testing.T) {
-	for _, c := range [][3]string{
-		{"tcp", "", "L4OK"},
-		{"tls", "", "L6OK"},
-		{"mysql", "", "L7OK"},
-		{"command", "", "PROCOK"},
-		{"command", "exit status 1", "PROCERR"},
-		{"http", "no connection: timeout of 1s", "L4TOUT"},
-		{"http", "TLS handshake: bad certificate", "L6RSP"},
-		{"http", "GET /: no answer: timeout of 1s", "L7TOUT"},
-		{"http", "GET /: status 503 Service Unavailable, want 200-399", "L7STS503"},
-		{"http", `GET /: the body lacks "ok"`, "L7RSP"},
+	type failure = status.CheckFailure
+	for _, c := range []struct {
+		check   string
+		failure failure
+		want    string
+	}{
+		{"tcp", failure{}, "L4OK"},
+		{"tls", failure{}, "L6OK"},
+		{"mysql", failure{}, "L7OK"},
+		{"command", failure{}, "PROCOK"},
+		{"command", failure{Stage: status.CheckResponse}, "PROCERR"},
+		{"http", failure{Stage: status.CheckConnect, Cause: status.CauseTimeout}, "L4TOUT"},
+		{"http", failure{Stage: status.CheckHandshake}, "L6RSP"},
+		{"http", failure{Stage: status.CheckResponse, Cause: status.CauseTimeout}, "L7TOUT"},
+		{"http", failure{Stage: status.CheckResponse, Status: 503}, "L7STS503"},
+		{"http", failure{Stage: status.CheckResponse}, "L7RSP"},
 	} {
-		if word, code := checkStatus(status.Backend{State: "up", Reason: c[1]}, c[0]); word+code != c[2] {
-			t.Errorf("%q: %s %s", c, word, code)
+		if word, code := checkStatus(status.Backend{State: "up", Failure: c.failure}, c.check); word+code != c.want {
+			t.Errorf("%+v: %s %s", c, word, code)
 		}
 	}
 }

@@ -166,18 +166,17 @@ func checkStatus(b status.Backend, kind string) (word, code string) {
 	if !known {
 		layer = "L7"
 	}
-	_, answer, byStatus := strings.Cut(b.Reason, ": status ")
-	switch why := b.Reason; {
-	case why == "" && b.State != "down", !b.EjectedUntil.IsZero(), b.State == "maint", b.State == "drain":
+	switch {
+	case b.Failure.Stage == "" && b.State != "down", !b.EjectedUntil.IsZero(), b.State == "maint", b.State == "drain":
 		return layer + "OK", ""
-	case strings.HasPrefix(why, "no connection"), strings.HasPrefix(why, "a request's connection failed"):
+	case b.Failure.Stage == status.CheckConnect:
 		layer = "L4"
-	case strings.HasPrefix(why, "TLS handshake"):
+	case b.Failure.Stage == status.CheckHandshake:
 		layer = "L6"
-	case byStatus && kind == "http":
-		return "L7STS", answer[:min(3, len(answer))]
+	case b.Failure.Status != 0:
+		return "L7STS", strconv.Itoa(b.Failure.Status)
 	}
-	if strings.Contains(b.Reason, "timeout of") {
+	if b.Failure.Cause == status.CauseTimeout {
 		return layer + "TOUT", ""
 	}
 	return map[string]string{"L4": "L4CON", "L6": "L6RSP", "L7": "L7RSP", "PROC": "PROCERR"}[layer], ""

@@ -23,8 +23,9 @@ type Group struct {
 	Interface  string       `json:"interface"`
 	State      string       `json:"state"` // init, backup, active, draining or fault
 	Since      time.Time    `json:"since"`
-	Reason     string       `json:"reason"`        // why this node is in that state
-	Why        string       `json:"why,omitempty"` // the reason as a sentence, as in the timeline
+	Reason     string       `json:"reason"`                // why this node is in that state
+	ReasonKind string       `json:"reason_kind,omitempty"` // its fixed word, as in the timeline
+	Why        string       `json:"why,omitempty"`         // the reason as a sentence, as in the timeline
 	Active     string       `json:"active,omitempty"`
 	Epoch      uint64       `json:"epoch"` // number of claims of the group
 	Priority   uint8        `json:"priority"`
@@ -46,8 +47,9 @@ type Group struct {
 	Forwards   []Forward    `json:"forwards,omitempty"`   // frontends whose packets go to backends without the proxy
 	Peers      []Peer       `json:"peers"`
 
-	CannotServe  string `json:"cannot_serve,omitempty"`  // why this node would not serve clients now; empty: nothing speaks against it
-	ForwardError string `json:"forward_error,omitempty"` // why the kernel does not forward as planned; it is tried again
+	CannotServe   string `json:"cannot_serve,omitempty"`   // why this node would not serve clients now; empty: nothing speaks against it
+	LacksBackends bool   `json:"lacks_backends,omitempty"` // that is because a peer has backends up in more pools
+	ForwardError  string `json:"forward_error,omitempty"`  // why the kernel does not forward as planned; it is tried again
 
 	Reach *Reachability `json:"reach,omitempty"` // missing before version 1.2
 
@@ -122,13 +124,14 @@ type Routes struct {
 
 // Forward is a frontend with mode = "forward" or "nat", as served by the kernel.
 type Forward struct {
-	Frontend string            `json:"frontend"`           // address and port
-	Backends map[string]int    `json:"backends"`           // percent of new clients, by backend; 0: it only keeps its present clients
-	LeftOut  map[string]string `json:"left_out"`           // by backend: why it gets no packets
-	NoVIP    map[string]string `json:"no_vip,omitempty"`   // by backend: a VIP from which it does not answer
-	Problems map[string]string `json:"problems,omitempty"` // by backend: why clients do not get through to it
-	Error    string            `json:"error,omitempty"`
-	NAT      *NAT              `json:"nat,omitempty"` // with mode = "nat"
+	Frontend string             `json:"frontend"`           // address and port
+	Backends map[string]int     `json:"backends"`           // percent of new clients, by backend; 0: it only keeps its present clients
+	LeftOut  map[string]string  `json:"left_out"`           // by backend: why it gets no packets
+	NoVIP    map[string]string  `json:"no_vip,omitempty"`   // by backend: a VIP from which it does not answer
+	Problems map[string]string  `json:"problems,omitempty"` // by backend: why clients do not get through to it
+	Findings map[string]Finding `json:"findings,omitempty"` // the same with the remedies apart
+	Error    string             `json:"error,omitempty"`
+	NAT      *NAT               `json:"nat,omitempty"` // with mode = "nat"
 }
 
 // AllProblems returns Problems, completed from NoVIP, which is all that older versions report.
@@ -183,6 +186,7 @@ type Peer struct {
 	HeardAgo time.Duration `json:"heard_ago"`
 
 	CannotServe   string `json:"cannot_serve,omitempty"`   // as in the peer's own Group
+	LacksBackends bool   `json:"lacks_backends,omitempty"` // likewise
 	SignsCommands bool   `json:"signs_commands,omitempty"` // its keeper has shown over the signed channel that its version does
 }
 

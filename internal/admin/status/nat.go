@@ -24,7 +24,8 @@ type NAT struct {
 
 // Tracking describes the kernel's connection tracking, for a group with frontends that have mode = "nat".
 type Tracking struct {
-	Entries  int      `json:"entries"` // of the whole host
-	Limit    int      `json:"limit"`
-	Warnings []string `json:"warnings,omitempty"` // what makes connections fail, or soon will, each with its remedy
+	Entries  int       `json:"entries"` // of the whole host
+	Limit    int       `json:"limit"`
+	Warnings []string  `json:"warnings,omitempty"` // what makes connections fail, or soon will, each with its remedy
+	Findings []Finding `json:"findings,omitempty"` // the same with the remedies apart
 }

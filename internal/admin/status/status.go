@@ -31,6 +31,7 @@ type Status struct {
 	Channels       int               `json:"channels"`                // open state channels to other keepers
 	Maint          time.Time         `json:"maint,omitzero"`          // when maintenance of this node began; absent: it is not in maintenance
 	StateError     string            `json:"state_error,omitempty"`   // why the state is not stored in state_dir
+	StateRetried   bool              `json:"state_retried,omitempty"` // that ends by itself once the disk can be written
 	DamagedFiles   []string          `json:"damaged_files,omitempty"` // files in state_dir that were found empty or cut, each as a clause
 	ShortOfCPU     time.Time         `json:"short_of_cpu,omitzero"`   // when the proxy last waited for a processor longer than it worked
 	Groups         []Group           `json:"groups"`
@@ -61,9 +62,6 @@ type Status struct {
 
 	LatencyBounds []time.Duration `json:"-"` // for every Histogram
 }
-
-// NotStored begins a StateError that ends by itself once the disk can be written again.
-const NotStored = "manual settings cannot be stored: "
 
 // Rehearsal is the result of a rehearsal that was ordered on this balancer (tandem rehearse).
 type Rehearsal struct {
@@ -234,6 +232,8 @@ type Outside struct {
 	Addr   netip.AddrPort `json:"addr,omitzero"`
 	Why    string         `json:"why"`            // as a sentence
 	Left   bool           `json:"left,omitempty"` // its agent has left in order, so it is not missed
+
+	Refused bool `json:"refused,omitempty"` // it is healthy, but the pool does not take it
 }
 
 // FailedApp is an app whose agent has vanished without leaving. It is listed until it returns, is replaced or is dismissed.
@@ -243,9 +243,6 @@ type FailedApp struct {
 	Addr  netip.AddrPort `json:"addr,omitzero"`
 	Since time.Time      `json:"since"`
 }
-
-// RefusedByPool begins the reason why a healthy app is in no pool.
-const RefusedByPool = "The pool does not take it: "
 
 // AnnouncedNow is the reason for an app that will be in a pool in a moment, but is not yet.
 const AnnouncedNow = "It was announced just now."

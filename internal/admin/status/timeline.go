@@ -21,6 +21,10 @@ type Entry struct {
 	Phases   *Phases   `json:"phases,omitempty"`
 	Why      string    `json:"why,omitempty"` // for a change of state: the reason as a sentence; not stored in the file
 
+	FirstRun  bool `json:"first_run,omitempty"` // the process has not been restarted
+	Agent     bool `json:"agent,omitempty"`     // the member is one
+	Unchecked bool `json:"unchecked,omitempty"` // the backend has had no check yet
+
 	// Boot and ID identify a transition, so that it is not written twice: the keeper run that saw it, and its number
 	// there. Any other entry has those of the last transition before it. The admin API leaves them out.
 	Boot uint64 `json:"boot,omitempty"`
@@ -36,6 +40,7 @@ type Evidence struct {
 	Proof       bool           `json:"proof,omitempty"`      // in that time, this node proved that it receives frames
 	Bare        bool           `json:"bare,omitempty"`       // no host except balancers was heard on the segment recently
 	Signals     []string       `json:"signals,omitempty"`    // for people
+	Observed    []Signal       `json:"observed,omitempty"`   // the same for programs
 	Fitness     int            `json:"fitness"`              // of this node
 	PeerFitness int            `json:"peer_fitness"`         // from the peer's last report; -1: no peer
 	PeerState   string         `json:"peer_state,omitempty"` // likewise

@@ -127,7 +127,8 @@ type Backend struct {
 	State        string         `json:"state"`
 	Since        time.Time      `json:"since"`
 	Reason       string         `json:"reason"`
-	Why          string         `json:"why,omitempty"` // why it gets no new requests, as a sentence; absent: it may get some
+	Failure      CheckFailure   `json:"failure,omitzero"` // of the last check
+	Why          string         `json:"why,omitempty"`    // why it gets no new requests, as a sentence; absent: it may get some
 	Weight       int            `json:"weight"`
 	Share        int            `json:"share,omitempty"`        // its present weight during a slow start
 	MaxConn      int            `json:"maxconn,omitempty"`      // limit for Current; 0: none

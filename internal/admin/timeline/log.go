@@ -326,7 +326,7 @@ func Encode(e status.Entry) ([]byte, error) {
 	}
 	if e.Evidence != nil && len(e.Evidence.Signals) > maxSignals {
 		cut := *e.Evidence
-		cut.Signals = cut.Signals[:maxSignals]
+		cut.Signals, cut.Observed = cut.Signals[:maxSignals], cut.Observed[:min(len(cut.Observed), maxSignals)]
 		e.Evidence = &cut
 	}
 	body, err := json.Marshal(e)
@@ -334,6 +334,11 @@ func Encode(e status.Entry) ([]byte, error) {
 		return nil, fmt.Errorf("timeline: %w", err)
 	}
 	if len(body)+sumLen+1 > MaxLine {
+		if e.Evidence != nil && e.Evidence.Observed != nil { // the texts of the signals say the same
+			e.Evidence = new(*e.Evidence)
+			e.Evidence.Observed = nil
+			return Encode(e)
+		}
 		return nil, ErrLong
 	}
 	return fmt.Appendf(nil, "%08x %s\n", crc32.Checksum(body, castagnoli), body), nil

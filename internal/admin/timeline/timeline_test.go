@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
@@ -22,7 +23,7 @@ func entryAt(second int) status.Entry {
 	return status.Entry{
 		Time: noon.Add(time.Duration(second) * time.Second), Node: "lb2", Kind: KindState, Group: "default",
 		From: "backup", To: "active", Reason: "active-silent", Peer: "lb1", Epoch: 7, Boot: 9, ID: uint64(second + 1),
-		Evidence: &status.Evidence{Silence: 92 * time.Millisecond, Missed: 4, Rounds: 6, Answers: map[string]int{"wire": 1}, Proof: true, Signals: []string{"x"}, Fitness: 255, PeerFitness: 200},
+		Evidence: &status.Evidence{Silence: 92 * time.Millisecond, Missed: 4, Rounds: 6, Answers: map[string]int{"wire": 1}, Proof: true, Signals: []string{"x"}, Observed: []status.Signal{{Kind: status.SignalPaused, Value: "1s"}}, Fitness: 255, PeerFitness: 200},
 		Phases:   &status.Phases{Detect: 21 * time.Millisecond, Decide: 70 * time.Millisecond},
 	}
 }

@@ -49,25 +49,28 @@ func addLabelled(lists *ipc.Pools, refused []refusal, cfg settings.Labels, pools
 	}
 	own, ownRefused := poolLists(static, nil, serving, up, now)
 	lists.Pools = append(lists.Pools, own.Pools...)
-	why := map[string]string{} // by app; empty: a pool has taken it
+	why := map[string]refusal{} // by app; without a reason: a pool has taken it
 	for _, m := range serving {
 		for i, app := range m.Meta.Apps {
 			if id := m.AppID(i); made[app.Pool] {
-				why[id] = ""
+				why[id] = refusal{}
 			} else if _, there := why[id]; !there && app.Pool != "" {
-				why[id] = noRouter
+				why[id] = refusal{Kind: noRouter, Reason: "no router that is in effect leads to it; 'tandem status' says why"}
 			}
 		}
 	}
 	for _, r := range ownRefused {
+		if r.Kind == foreignAddress {
+			r.Reason = "it announces an address that is not its own and in none of the networks of labels.speak_for"
+		}
 		if made[r.Pool] {
-			why[r.App] = strings.Replace(r.Reason, "the pool's speak_for networks", "the networks of labels.speak_for", 1)
+			why[r.App] = r
 		}
 	}
 	var all []refusal
 	for _, r := range refused {
-		if reason, labelled := why[r.App]; labelled && strings.HasPrefix(r.Reason, noSuchPool) {
-			r.Reason = reason
+		if instead, labelled := why[r.App]; labelled && r.Kind == unknownPool {
+			r.Reason, r.Kind = instead.Reason, instead.Kind
 		}
 		if r.Reason != "" {
 			all = append(all, r)
@@ -76,18 +79,16 @@ func addLabelled(lists *ipc.Pools, refused []refusal, cfg settings.Labels, pools
 	return all
 }
 
-// noRouter is why the app of a service is in no pool.
-const noRouter = "no router that is in effect leads to it; 'tandem status' says why"
-
 // withoutUnwanted leaves out the apps that no router asks for, such as that of a container that only defines middlewares.
-func withoutUnwanted(outside []status.Outside, set *labels.Set) []status.Outside {
+func withoutUnwanted(outside []status.Outside, refused []refusal, set *labels.Set) []status.Outside {
+	unrouted := make(map[appKey]bool)
+	for _, r := range refused {
+		unrouted[appKey{r.Pool, r.App}] = r.Kind == noRouter
+	}
 	return slices.DeleteFunc(outside, func(o status.Outside) bool {
-		return strings.Contains(o.Why, noRouter) && !set.HasClosedRouter(o.Member)
+		return unrouted[appKey{o.Pool, o.App}] && !set.HasClosedRouter(o.Member)
 	})
 }
-
-// noSuchPool begins the result of noPool.
-const noSuchPool = "no such pool"
 
 // awaitsLabelled reports whether a proxy has routes from an earlier control process that this one cannot make yet,
 // because it has not heard of all their containers.

@@ -50,6 +50,7 @@ func (p *Process) status() status.Status {
 	countTranslated(&s) // after the backends in maintenance were added
 	addExpected(&s, p.config.Load().Pools)
 	writeErr, damage := p.overrides.Problems()
+	s.StateRetried = s.StateError == "" && writeErr != ""
 	s.Outside, s.StateError, s.DamagedFiles = pools.outside, cmp.Or(s.StateError, writeErr), slices.Clone(p.damaged)
 	if damage != "" {
 		s.DamagedFiles = append(s.DamagedFiles, damage)

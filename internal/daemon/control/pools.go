@@ -19,7 +19,18 @@ const staticPrefix = status.StaticPrefix
 // refusal is an app that may not serve the pool it asks for.
 type refusal struct {
 	App, Pool, Reason string
+	Kind              refusalKind
 }
+
+type refusalKind uint8
+
+const (
+	notAdmitted    refusalKind = iota // by a rule or a limit of the pool
+	foreignAddress                    // its agent may not speak for that address
+	unknownPool
+	noRouter   // the labels of its container lead no request to it
+	unresolved // its host name has no usable address
+)
 
 // maxBackends limits the apps of members in all pools together, well above the usual number. The oldest ones are kept,
 // so a flood of new members displaces none.
@@ -58,7 +69,7 @@ func poolLists(static []settings.Members, kept staticLists, members []membership
 			if c.since.Before(last) {
 				return false
 			}
-			refused = append(refused, refusal{c.backend.ID, static[c.pool].Name, fmt.Sprintf("%d apps are in the pools, and no more fit", maxBackends)})
+			refused = append(refused, refusal{c.backend.ID, static[c.pool].Name, fmt.Sprintf("%d apps are in the pools, and no more fit", maxBackends), notAdmitted})
 			return true
 		})
 	}
@@ -93,13 +104,14 @@ func candidates(static []settings.Members, members []membership.Member) (all []c
 			}
 			i, id := index[app.Pool], m.AppID(nth)
 			var reason string
+			var kind refusalKind
 			if i < 0 {
-				reason = noPool(static)
+				reason, kind = noPool(static), unknownPool
 			} else {
-				reason = refusalReason(static[i], m, app.Addr.Addr())
+				reason, kind = refusalReason(static[i], m, app.Addr.Addr())
 			}
 			if slices.ContainsFunc(all[first:], func(c candidate) bool { return c.pool == i && c.backend.ID == id }) {
-				reason = "it announces the same port for this pool twice"
+				reason, kind = "it announces the same port for this pool twice", notAdmitted
 			}
 			switch {
 			case reason == "":
@@ -108,7 +120,7 @@ func candidates(static []settings.Members, members []membership.Member) (all []c
 				b.Unattended = m.Meta.Unattended && !static[i].CloseOnDown // there a drain would move the writes to another server
 				all = append(all, candidate{i, b, m.Since, failed, m.Meta.Unattended})
 			case !failed:
-				refused = append(refused, refusal{id, app.Pool, reason})
+				refused = append(refused, refusal{id, app.Pool, reason, kind})
 			}
 		}
 	}
@@ -229,17 +241,17 @@ func backendsByPool(pools []status.Pool) map[string][]status.Backend {
 
 // refusalReason says why the agent m may not announce an app at addr for a pool; "" if it may. An agent that announces another
 // address than its own could direct the pool's traffic, and its health checks, to any host.
-func refusalReason(pool settings.Members, m membership.Member, addr netip.Addr) string {
+func refusalReason(pool settings.Members, m membership.Member, addr netip.Addr) (string, refusalKind) {
 	switch {
 	case len(pool.Allow) > 0 && !within(pool.Allow, addr):
-		return "its address is in none of the networks that the pool allows"
+		return "its address is in none of the networks that the pool allows", notAdmitted
 	case addr != m.Addr && !within(pool.SpeakFor, addr):
-		return "it announces an address that is not its own and in none of the pool's speak_for networks"
+		return "it announces an address that is not its own and in none of the pool's speak_for networks", foreignAddress
 	}
 	if tag := missingTag(m, pool.AllowTags); tag != "" {
-		return "it does not have the tag " + tag
+		return "it does not have the tag " + tag, notAdmitted
 	}
-	return ""
+	return "", notAdmitted
 }
 
 // missingTag returns the first tag that m does not have; "" if it has all.
@@ -300,7 +312,7 @@ func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) [
 			reason, isRefused := reasons[appKey{one.Pool, one.App}]
 			switch {
 			case isRefused:
-				one.Why = status.RefusedByPool + reason + "."
+				one.Refused, one.Why = true, "The pool does not take it: "+reason+"."
 			case in[one.App]:
 				continue
 			case m.Meta.Unattended:
@@ -328,8 +340,8 @@ func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) [
 		}
 	}
 	for _, r := range refused { // apps that were announced by host name belong to no member above
-		if why, ok := strings.CutPrefix(r.Reason, noAddress); ok {
-			waiting = append(waiting, status.Outside{App: r.App, Pool: r.Pool, Why: "It has no address: " + why + "."})
+		if r.Kind == unresolved {
+			waiting = append(waiting, status.Outside{App: r.App, Pool: r.Pool, Why: "It has no address: " + r.Reason + "."})
 		}
 	}
 	return slices.Concat(rejected, waiting, gone)

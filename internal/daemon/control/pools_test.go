@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
@@ -79,10 +80,10 @@ func TestAPoolsListIsItsStaticBackendsAndItsMembers(t *testing.T) {
 		t.Errorf("lists (-want +got):\n%s", diff)
 	}
 	wantRefused := []refusal{
-		{"b2", "api", "its address is in none of the networks that the pool allows"},
-		{"c1", "nope", "no such pool is configured; there are: api, web"},
-		{"d1:5000", "nope", "no such pool is configured; there are: api, web"},
-		{"d1:3001", "web", "it announces the same port for this pool twice"},
+		{"b2", "api", "its address is in none of the networks that the pool allows", notAdmitted},
+		{"c1", "nope", "no such pool is configured; there are: api, web", unknownPool},
+		{"d1:5000", "nope", "no such pool is configured; there are: api, web", unknownPool},
+		{"d1:3001", "web", "it announces the same port for this pool twice", notAdmitted},
 	}
 	if diff := cmp.Diff(wantRefused, refused); diff != "" {
 		t.Errorf("refused (-want +got):\n%s", diff)
@@ -112,9 +113,9 @@ func TestAnAgentSpeaksForItselfAloneUnlessToldOtherwise(t *testing.T) {
 		t.Errorf("in the pool (-want +got):\n%s", diff)
 	}
 	want := []refusal{
-		{"victim's", "web", "it announces an address that is not its own and in none of the pool's speak_for networks"},
-		{"untagged", "web", "it does not have the tag zone=a"},
-		{"wrongly", "web", "it does not have the tag zone=a"},
+		{"victim's", "web", "it announces an address that is not its own and in none of the pool's speak_for networks", foreignAddress},
+		{"untagged", "web", "it does not have the tag zone=a", notAdmitted},
+		{"wrongly", "web", "it does not have the tag zone=a", notAdmitted},
 	}
 	if diff := cmp.Diff(want, refused); diff != "" {
 		t.Errorf("refused (-want +got):\n%s", diff)
@@ -352,7 +353,7 @@ func TestWhatIsRefusedIsLoggedOnceAndNotWithoutEnd(t *testing.T) {
 	now := time.Unix(1000, 0)
 	list := func(from, to int) (all []refusal) {
 		for i := from; i < to; i++ {
-			all = append(all, refusal{fmt.Sprint(i), "web", "no"})
+			all = append(all, refusal{fmt.Sprint(i), "web", "no", notAdmitted})
 		}
 		return all
 	}

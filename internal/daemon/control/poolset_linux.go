@@ -99,7 +99,7 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 		s.relabelled = s.relabelled || len(views) > 0
 	}
 	s.inherit(lists, views, seen.members)
-	unlisted := withoutUnwanted(outside(seen.members, refused, lists), s.labels)
+	unlisted := withoutUnwanted(outside(seen.members, refused, lists), refused, s.labels)
 	s.current.known, s.current.outside = lists, unlisted[:min(len(unlisted), maxOutside)]
 	s.current.orphans = findOrphans(lists, s.configured, seen.members, &s.restarts)
 	s.overrides.Prune(now, lists, seen.seedsTried && now.Sub(s.began) > inheritTime)

@@ -52,6 +52,10 @@ func TestAReleasedTimelineOpensWhole(t *testing.T) {
 		}
 		var again []byte
 		for _, e := range log.Query(timeline.Filter{}) {
+			e.FirstRun, e.Agent, e.Unchecked = false, false, false // these and Observed are derived from the stored texts
+			if e.Evidence != nil {
+				e.Evidence.Observed = nil
+			}
 			line, _ := timeline.Encode(e)
 			again = append(again, line...)
 		}

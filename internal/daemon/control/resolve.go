@@ -70,9 +70,6 @@ func namedID(b settings.StaticBackend) string {
 	return staticPrefix + b.Host + ":" + strconv.Itoa(int(b.Port)) + "/"
 }
 
-// noAddress begins the reason why a backend with a host name is missing.
-const noAddress = "it has no address: "
-
 // recall takes over the addresses that a proxy got from an earlier control process, for names that were not looked up
 // yet. So a restart of control takes no backend away while the name servers are silent.
 func (r *resolver) recall(static []settings.Members, reported []status.Pool) {
@@ -138,14 +135,14 @@ func (r *resolver) resolve(static []settings.Members) (out []settings.Members, m
 				if known.Err != nil {
 					why = known.Err.Error()
 				}
-				missing = append(missing, refusal{strings.TrimSuffix(name, "/"), m.Name, noAddress + why})
+				missing = append(missing, refusal{strings.TrimSuffix(name, "/"), m.Name, why, unresolved})
 			}
 			good := slices.DeleteFunc(slices.Clone(known.Targets), func(t discovery.Target) bool {
 				at := netip.AddrPortFrom(t.Addr, cmp.Or(t.Port, b.Port))
 				if ipc.UsableAddr(at) {
 					return false
 				}
-				missing = append(missing, refusal{name + at.String(), m.Name, noAddress + "no backend can be at " + at.String()})
+				missing = append(missing, refusal{name + at.String(), m.Name, "no backend can be at " + at.String(), unresolved})
 				return true
 			})
 			picked := discovery.Pick(good, b.Addresses, r.inUse[key])

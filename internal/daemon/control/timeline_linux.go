@@ -56,7 +56,8 @@ func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 				p.down.ended(pool.Name, b.ID, b.Since.Sub(from.Since), time.Since(p.began))
 			}
 			e := status.Entry{Kind: timeline.KindBackend, Group: pool.Name, Subject: b.ID, From: from.State, To: b.State, Detail: b.Reason}
-			if !known || b.Since.After(from.Since) { // otherwise the backend was up all along, and has just begun to drain
+			e.Unchecked = b.CheckedAt.IsZero() && b.Reason != "" // one that needs no check has no reason
+			if !known || b.Since.After(from.Since) {             // otherwise the backend was up all along, and has just begun to drain
 				e.Time = b.Since
 			}
 			p.timeline.Record(e)

@@ -45,6 +45,7 @@ func TestWhyABackendGetsNoRequests(t *testing.T) {
 	with := func(change func(*status.Backend)) status.Backend { b := up; change(&b); return b }
 	down := with(func(b *status.Backend) {
 		b.State, b.Reason, b.CheckedAt = "down", "connection refused", time.Unix(1, 0)
+		b.Failure.Cause = status.CauseRefused
 	})
 	by := func(state string) status.Backend {
 		return with(func(b *status.Backend) {
@@ -59,6 +60,7 @@ func TestWhyABackendGetsNoRequests(t *testing.T) {
 		{"down", []status.NodeView{sees("lb1", down, 0, 9), sees("lb2", down, 0, 0)}, []string{"web1-3000 in pool web gets no requests", "Its check fails: connection refused.", "lb2 sees it down", "does it listen on 127.0.0.1 only", "tandem logs web1-3000"}},
 		{"its certificate looks old", []status.NodeView{sees("lb1", with(func(b *status.Backend) {
 			b.State, b.Reason, b.CheckedAt = "down", "x509: certificate has expired or is not yet valid", time.Unix(1, 0)
+			b.Failure.Cause = status.CauseCertificateDates
 		}), 0, 9)}, []string{"is the clock of lb1 right?", "renew the certificate of 10.0.0.21:3000"}},
 		{"down on one", []status.NodeView{sees("lb1", up, 4, 9), sees("lb2", down, 0, 0)}, []string{"gets no requests from lb2", "other balancers see it up"}},
 		{"not checked", []status.NodeView{sees("lb1", with(func(b *status.Backend) { b.State = "down" }), 0, 9)}, []string{"not been checked yet"}},
@@ -140,7 +142,7 @@ func TestAppsThatAreInNoPoolAreListed(t *testing.T) {
 		{Name: "lb2", Meta: membership.Meta{Role: membership.RoleBalancer}},
 	}
 	lists := &ipc.Pools{Pools: []ipc.PoolBackends{{Name: "web", Backends: []ipc.Backend{{ID: "well"}}}}}
-	got := outside(members, []refusal{{"stray", "none", "no such pool is configured"}}, lists)
+	got := outside(members, []refusal{{"stray", "none", "no such pool is configured", unknownPool}}, lists)
 	want := map[string]string{"gone": "vanished without leaving", "ill": "does not announce it", "stray": "no such pool"}
 	if len(got) != len(want) {
 		t.Errorf("%d are told, want %d: %+v", len(got), len(want), got)
@@ -158,7 +160,7 @@ func TestAppsThatAreInNoPoolAreListed(t *testing.T) {
 	for range 3 * maxOutside {
 		flood = append(flood, agent("a", membership.StateFailed, app("web", "10.0.0.2:1")), agent("b", membership.StateLeft, app("web", "")))
 	}
-	got = outside(append(flood, members...), []refusal{{"stray", "none", "no such pool is configured"}}, lists)
+	got = outside(append(flood, members...), []refusal{{"stray", "none", "no such pool is configured", unknownPool}}, lists)
 	if got[0].App != "stray" || got[1].App != "ill" {
 		t.Errorf("the departed displace the living: it begins with %+v", got[:2])
 	}

@@ -601,7 +601,11 @@ func decode(empty Message, body []byte) (Message, error) {
 	if _, ok := empty.(*PackedState); ok {
 		return unpackState(body)
 	}
-	return empty, json.Unmarshal(body, empty)
+	err := json.Unmarshal(body, empty)
+	if s, ok := empty.(*ProxyState); ok { // an adopted proxy may be older
+		status.UpgradePools(s.Pools)
+	}
+	return empty, err
 }
 
 // WithIssued adds certificates of authorities to a [ProxyStart] that was encoded without them.

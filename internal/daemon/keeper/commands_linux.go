@@ -12,10 +12,7 @@ import (
 )
 
 // A handover is answered when the VIPs have moved. The drain has only begun then, and may still cut connections.
-const (
-	noneLost   = ", no connection was lost"
-	drainLimit = "proxied TCP sessions and WebSockets will be cut if they outlast proxy.drain_time"
-)
+const drainLimit = "proxied TCP sessions and WebSockets will be cut if they outlast proxy.drain_time"
 
 // commands are handovers that operators wait for, by the number of the order. Maintenance also begins with one.
 type commands map[uint64]*command
@@ -27,6 +24,7 @@ type command struct {
 	unmoved       string // of the groups that were at the target already
 	failed        string
 	forced        bool
+	kept          bool                                  // the connections of some group are known to go on
 	amongOthers   bool                                  // there are several groups, so even the unnamed one must be named
 	remedy        string                                // for failed; "": the usual one
 	end           func(did, failed string) *ipc.Outcome // for maintenance; nil: the order is only a handover
@@ -58,13 +56,15 @@ func (os commands) done(g *group, a election.HandedOver, compared func(g *group,
 			}
 		}
 	} else {
-		o.result = join(o.result, prefix+a.To+" is active"+g.fateOfConnections(a)+g.fateOfClients(a, o.forced, compared)+g.fateOfPorts(a.To))
+		fate, kept := g.fateOfConnections(a)
+		o.kept = o.kept || kept
+		o.result = join(o.result, prefix+a.To+" is active"+fate+g.fateOfClients(a, o.forced, compared)+g.fateOfPorts(a.To))
 	}
 	if o.pendingGroups > 0 {
 		return nil
 	}
 	delete(os, a.ID)
-	if strings.Contains(o.result, noneLost) {
+	if o.kept {
 		o.result = join(o.result, drainLimit)
 	}
 	if o.failed != "" && o.result != "" { // of a failed command, only the error is shown and recorded
@@ -95,23 +95,23 @@ func (g *group) explainRefusal(err string) string {
 
 // fateOfConnections says what is known of the connections after a handover. They are known to be kept only if a
 // self-test has shown that packets can be forwarded between the two balancers.
-func (g *group) fateOfConnections(a election.HandedOver) string {
+func (g *group) fateOfConnections(a election.HandedOver) (fate string, kept bool) {
 	other := a.To
 	if other == g.node.name {
 		other = g.machine.Status().Reason.Node
 	}
 	switch test := g.selfTester.result(other); {
 	case a.Lossy:
-		return "; connections were not kept"
+		return "; connections were not kept", false
 	case !g.proxies.Status().Needed:
-		return fmt.Sprintf("; there is no frontend, so connections to the former active's services end in %v", election.DefaultDrainLinger)
+		return fmt.Sprintf("; there is no frontend, so connections to the former active's services end in %v", election.DefaultDrainLinger), false
 	case test == nil || !test.Lossless:
-		return "; old connections are forwarded, but no self-test has shown that they arrive"
+		return "; old connections are forwarded, but no self-test has shown that they arrive", false
 	}
 	if secondary, _ := g.secondaryVIPs(); len(secondary) > 0 && len(g.forwarding.cfg.Ports) > 0 {
-		return noneLost + " except any through the proxy to " + strings.Trim(fmt.Sprint(secondary), "[]")
+		return ", no connection was lost except any through the proxy to " + strings.Trim(fmt.Sprint(secondary), "[]"), true
 	}
-	return noneLost
+	return ", no connection was lost", true
 }
 
 // fateOfClients says if the new active lacks something that the former one served, or may do so.

@@ -61,8 +61,8 @@ func TestAHandoverThatKeptConnectionsSaysOnceHowLongTheyMayLast(t *testing.T) {
 	if g.machine, err = election.New(election.Config{Group: g.name, Node: "lb1", Boot: 1, Addr: netip.MustParseAddr("192.0.2.1")}, time.Now()); err != nil {
 		t.Fatal(err)
 	}
-	for earlier, want := range map[string]int{"": 0, "a: lb2 is active" + noneLost + "; b: lb2 is active" + noneLost: 1} {
-		out := commands{1: {pendingGroups: 1, result: earlier}}.done(g, election.HandedOver{ID: 1, Err: "no answer"}, nil)
+	for earlier, want := range map[string]int{"": 0, "a: lb2 is active; b: lb2 is active": 1} {
+		out := commands{1: {pendingGroups: 1, result: earlier, kept: earlier != ""}}.done(g, election.HandedOver{ID: 1, Err: "no answer"}, nil)
 		if got := strings.Count(out.Message, "proxy.drain_time"); got != want {
 			t.Errorf("%q names the limit %d times, want %d", out.Message, got, want)
 		}

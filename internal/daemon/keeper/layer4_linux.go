@@ -58,16 +58,16 @@ func portOf(f ipc.Forward) uint16 { return (&settings.Frontend{Listen: f.Listen}
 // backendsOf returns the backends of a frontend that packets can reach, and their state for the status.
 func (g *group) backendsOf(f ipc.Forward) (backends []dsr.Backend, state status.Forward) {
 	port, ifi := portOf(f), g.iface.current()
-	state = forwardState(f, func(b ipc.ForwardBackend) string {
+	state = forwardState(f, func(b ipc.ForwardBackend) status.Finding {
 		switch addr := b.Addr.Addr().Unmap(); {
 		case b.Addr.Port() != port:
-			return fmt.Sprintf("it listens on port %d, and packets are sent to port %d", b.Addr.Port(), port)
+			return status.Finding{What: fmt.Sprintf("it listens on port %d, and packets are sent to port %d", b.Addr.Port(), port)}
 		case !slices.ContainsFunc(ifi.Own, func(p netip.Prefix) bool { return p.Contains(addr) }):
-			return fmt.Sprintf("%v is not on the segment of %s", addr, ifi.Name)
+			return status.Finding{What: fmt.Sprintf("%v is not on the segment of %s", addr, ifi.Name)}
 		case slices.Contains(g.vips, addr) || slices.ContainsFunc(ifi.Own, func(p netip.Prefix) bool { return p.Addr() == addr }):
-			return "it runs on this balancer"
+			return status.Finding{What: "it runs on this balancer"}
 		}
-		return ""
+		return status.Finding{}
 	})
 	for _, b := range f.Backends {
 		if _, used := state.Backends[b.ID]; used {
@@ -78,16 +78,17 @@ func (g *group) backendsOf(f ipc.Forward) (backends []dsr.Backend, state status.
 	return backends, state
 }
 
-// forwardState says which backends of a frontend get packets. unreachable says why they cannot reach one; "" if they can.
-func forwardState(f ipc.Forward, unreachable func(ipc.ForwardBackend) string) status.Forward {
+// forwardState says which backends of a frontend get packets. unreachable says why they cannot reach one, if so.
+func forwardState(f ipc.Forward, unreachable func(ipc.ForwardBackend) status.Finding) status.Forward {
 	state := status.Forward{Frontend: f.Listen, Backends: map[string]int{}, LeftOut: map[string]string{}, Problems: map[string]string{}}
 	sum := 0
 	for _, b := range f.Backends {
 		switch mistake := unreachable(b); {
 		case b.State != "up" && b.State != "drain":
 			state.LeftOut[b.ID] = "it is " + b.State
-		case mistake != "":
-			state.LeftOut[b.ID], state.Problems[b.ID] = mistake, mistake
+		case mistake.What != "":
+			state.LeftOut[b.ID] = mistake.String()
+			state.SetProblem(b.ID, mistake)
 		default:
 			state.Backends[b.ID] = b.Weight
 			sum += b.Weight
@@ -106,7 +107,7 @@ func (g *group) layer4State() (all []status.Forward) {
 		state.NoVIP = make(map[string]string)
 		for _, b := range f.Backends {
 			if problem, ok := g.layer4.probe.problem(b.Addr.Addr().Unmap()); ok {
-				state.Problems[b.ID] = problem.text
+				state.SetProblem(b.ID, status.Finding{What: problem.text})
 				if problem.missingVIP.IsValid() {
 					state.NoVIP[b.ID] = problem.missingVIP.String()
 				}

@@ -308,14 +308,14 @@ func (l *loop) handleClaimerEvent(g *group, ev vip.Event) {
 		}
 	case vip.LinkDown:
 		g.downAt = ev.At
-		g.trace.signal(ev.At, "the interface "+g.iface.current().Name+" lost its carrier")
+		g.trace.remark(ev.At, "the interface "+g.iface.current().Name+" lost its carrier")
 		g.setGate()
 	case vip.LinkUp:
 		// A node that could not hear for a while is like a paused one. It must find out what happened meanwhile before
 		// it answers for the VIP again (E14, pauses).
 		down := time.Since(g.downAt)
 		g.downAt = time.Time{}
-		g.trace.signal(time.Now(), fmt.Sprintf("the interface %s had no carrier for %v", g.iface.current().Name, down.Round(time.Millisecond)))
+		g.trace.remark(time.Now(), fmt.Sprintf("the interface %s had no carrier for %v", g.iface.current().Name, down.Round(time.Millisecond)))
 		l.applyActions(g, g.machine.Step(time.Now(), election.Paused{For: down}))
 		g.reclaimAt = time.Now()
 		g.rebind(g == l.discoveryGroup())

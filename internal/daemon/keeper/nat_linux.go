@@ -91,9 +91,15 @@ func (d *layer4) natService(f ipc.Forward) *nat.Service {
 func unmapped(a netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(a.Addr().Unmap(), a.Port()) }
 
 // Problems of a backend on a balancer's host, each with its remedy.
-const (
-	hostWithClientSource = `it runs on a balancer's host, which does not work with nat_source = "client"; set nat_source = "vip", or run it on another host`
-	hostWithSpread       = "it runs on a balancer's host, which does not work with spread = true; leave spread out, or run it on another host"
+var (
+	hostWithClientSource = status.Finding{
+		What: `it runs on a balancer's host, which does not work with nat_source = "client"`,
+		Do:   `set nat_source = "vip", or run it on another host`,
+	}
+	hostWithSpread = status.Finding{
+		What: "it runs on a balancer's host, which does not work with spread = true",
+		Do:   "leave spread out, or run it on another host",
+	}
 )
 
 // isPeerAddr reports whether another balancer has this address on the group's interface.
@@ -112,22 +118,27 @@ func (g *group) natBackendsOf(f ipc.Forward) (backends []nat.Backend, state stat
 	for _, s := range g.secondaries {
 		own = slices.Concat(own, s.iface().Own)
 	}
-	state = forwardState(f, func(b ipc.ForwardBackend) string {
+	state = forwardState(f, func(b ipc.ForwardBackend) status.Finding {
 		addr := b.Addr.Addr().Unmap()
 		switch here := slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr() == addr }); {
 		case addr.IsLoopback() || g.iface.isVIP(addr):
-			return "it runs on this balancer, at an address that is not this host's alone; list it by the host's own address"
+			return status.Finding{
+				What: "it runs on this balancer, at an address that is not this host's alone",
+				Do:   "list it by the host's own address",
+			}
 		case here && g.layer4.natService(f).KeepClient:
 			return hostWithClientSource
 		case (here || g.isPeerAddr(addr)) && g.forwarding.cfg.Spread:
 			return hostWithSpread
 		case here && slices.Contains(g.layer4.onlyPublished, unmapped(b.Addr)):
-			return "a DNAT rule of this host passes its port on, which does not apply while this balancer is active; " +
-				"give the container the host's network, or turn on Docker's userland-proxy"
+			return status.Finding{
+				What: "a DNAT rule of this host passes its port on, which does not apply while this balancer is active",
+				Do:   "give the container the host's network, or turn on Docker's userland-proxy",
+			}
 		case !slices.ContainsFunc(vips, func(v netip.Addr) bool { return v.Is4() == addr.Is4() }):
-			return fmt.Sprintf("the frontend has no VIP of the family of %v", addr)
+			return status.Finding{What: fmt.Sprintf("the frontend has no VIP of the family of %v", addr)}
 		}
-		return ""
+		return status.Finding{}
 	})
 	for _, b := range f.Backends {
 		be := nat.Backend{Addr: unmapped(b.Addr), Failed: b.Failed, Spared: b.Spared, Replaced: b.Replaced}
@@ -166,16 +177,21 @@ func (g *group) natState() (all []status.Forward, _ *status.Tracking) {
 				state.NAT.Accepting = append(state.NAT.Accepting, b.ID)
 			}
 			if _, up := state.Backends[b.ID]; up && used.Silent.IsValid() {
-				state.Problems[b.ID] = fmt.Sprintf("no answer to connections from %v comes back through this balancer", used.Silent)
+				state.SetProblem(b.ID, status.Finding{What: fmt.Sprintf("no answer to connections from %v comes back through this balancer", used.Silent)})
 			}
 			// It keeps its clients: a container there works until the VIP comes, if its answers are routed through the VIP.
 			if _, up := state.Backends[b.ID]; up && g.layer4.natService(f).KeepClient && g.isPeerAddr(b.Addr.Addr().Unmap()) {
-				state.Problems[b.ID] = hostWithClientSource
+				state.SetProblem(b.ID, hostWithClientSource)
 			}
 		}
 		all = append(all, state)
 	}
-	return all, &status.Tracking{Entries: usage.Entries, Limit: usage.Limit, Warnings: usage.Warnings}
+	tracking := &status.Tracking{Entries: usage.Entries, Limit: usage.Limit}
+	for _, w := range usage.Warnings {
+		tracking.Findings = append(tracking.Findings, status.Finding(w))
+		tracking.Warnings = append(tracking.Warnings, status.Finding(w).String())
+	}
+	return all, tracking
 }
 
 // abortClientsFromVIPs ends the translated connections that programs of this host have opened from a VIP, once another

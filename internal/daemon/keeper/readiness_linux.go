@@ -152,6 +152,11 @@ func (g *group) peerReason(p election.Peer) string {
 	return g.readiness.peers[peers.ID{Node: p.Node, Boot: p.Boot}].Reason
 }
 
+// peerLags reports whether a peer cannot serve, and has backends up in fewer pools than this balancer.
+func (g *group) peerLags(p election.Peer) bool {
+	return p.Fitness == readiness.NoBackend && g.readiness.peers[peers.ID{Node: p.Node, Boot: p.Boot}].LivePools < g.readiness.verdict.LivePools
+}
+
 // remember stores a peer's latest message, in place of those of its earlier incarnations.
 func remember[T any](all map[peers.ID]T, from peers.ID, latest T) bool {
 	for key := range all {

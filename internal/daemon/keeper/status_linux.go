@@ -72,6 +72,7 @@ func (l *loop) state(now time.Time) *ipc.KeeperState {
 		secondaries, held := g.secondaryVIPs()
 		gs.VIPs, gs.Holding = slices.Concat(gs.VIPs, secondaries), slices.Concat(gs.Holding, held)
 		gs.CannotServe, gs.ForwardError = g.readiness.verdict.Reason, cmp.Or(g.forwarding.forwardError(), g.secondaryError())
+		gs.LacksBackends = g.readiness.verdict.Lags
 		gs.MissingRoutes, gs.Copies = g.routes.missing(), g.conntrackSync.state()
 		gs.Votes, gs.VRRP, gs.Reach = l.voting.state(g, now), g.vrrp.state(now), g.reachState(now)
 		if routes := g.forwarding.out.Routes.Routes; l.speaker != nil {
@@ -120,7 +121,7 @@ func (g *group) state(now time.Time) status.Group {
 	st, held := g.machine.Status(), g.claimer.Status()
 	out := status.Group{
 		Name: g.name, VIPs: held.Addrs, Interface: g.iface.current().Name,
-		State: st.State.String(), Since: onWallClock(st.Since, now), Reason: st.Reason.String(), Active: st.Active,
+		State: st.State.String(), Since: onWallClock(st.Since, now), Reason: st.Reason.String(), ReasonKind: st.Reason.Why.String(), Active: st.Active,
 		Epoch: st.Epoch, Priority: st.Priority, Preempt: st.Preempt, Fitness: st.Fitness,
 	}
 	out.Transitions = g.transitionCounts.byState()
@@ -152,6 +153,7 @@ func (g *group) state(now time.Time) status.Group {
 		out.Peers = append(out.Peers, status.Peer{
 			Node: p.Node, Addr: p.Addr, State: p.State.String(), Priority: p.Priority,
 			Epoch: p.Epoch, Fitness: p.Fitness, HeardAgo: now.Sub(p.Heard), CannotServe: g.peerReason(p), SignsCommands: g.signsCommands(p),
+			LacksBackends: g.peerLags(p),
 		})
 	}
 	return out

@@ -2,7 +2,6 @@ package keeper
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
@@ -51,7 +50,7 @@ const uncounted = -1
 
 type signal struct {
 	at   time.Time
-	what string
+	what status.Signal
 }
 
 // recordEvent records an event before the machine gets it.
@@ -70,30 +69,32 @@ func (t *trace) recordEvent(ev election.Event, now time.Time) {
 	case election.Claimed:
 		t.claimed = now
 	case election.Gone:
-		t.signal(now, "the state channel says that the keeper of "+ev.Node+" has ended")
+		t.signal(now, status.SignalKeeperEnded, ev.Node)
 	case election.Paused:
-		t.signal(now, "this node stood still for "+ev.For.Round(time.Millisecond).String())
+		t.signal(now, status.SignalPaused, ev.For.Round(time.Millisecond).String())
 	case election.Conflict:
-		t.signal(now, "a host that is no balancer claims the VIP: "+ev.MAC)
+		t.remark(now, "a host that is no balancer claims the VIP: "+ev.MAC)
 	case election.Isolated:
 		if ev.Yes {
-			t.signal(now, "no other host is heard on the VIP's segment")
+			t.remark(now, "no other host is heard on the VIP's segment")
 		}
 	case election.Serving:
-		const notServing = "this node does not serve: "
 		if ev.OK {
-			t.signals = slices.DeleteFunc(t.signals, func(s signal) bool { return strings.HasPrefix(s.what, notServing) })
+			t.signals = slices.DeleteFunc(t.signals, func(s signal) bool { return s.what.Kind == status.SignalNotServing })
 		} else {
-			t.signal(now, notServing+ev.Reason)
+			t.signal(now, status.SignalNotServing, ev.Reason)
 		}
 	case election.Handover:
-		t.signal(now, "an operator asked for a handover here")
+		t.remark(now, "an operator asked for a handover here")
 	case election.Shutdown:
-		t.signal(now, "this balancer was asked to end")
+		t.remark(now, "this balancer was asked to end")
 	}
 }
 
-func (t *trace) signal(now time.Time, what string) {
+func (t *trace) remark(now time.Time, text string) { t.signal(now, status.SignalRemark, text) }
+
+func (t *trace) signal(now time.Time, kind status.SignalKind, value string) {
+	what := status.Signal{Kind: kind, Value: value}
 	if n := len(t.signals); n > 0 && t.signals[n-1].what == what {
 		t.signals[n-1].at = now
 		return
@@ -154,11 +155,11 @@ func (t *trace) changed(c election.Changed, st election.Status, interval time.Du
 			"; a drain ends after proxy.drain_time, or when the active balancer does not forward to this one")
 	}
 	if why := c.Reason.Why; t.startNote != "" && (why == election.WhyStarted || why == election.WhyNoActive) {
-		out.Evidence.Signals = append(out.Evidence.Signals, t.startNote)
+		out.Evidence.Observe(status.Signal{Kind: status.SignalRemark, Value: t.startNote})
 	}
 	for _, s := range t.signals {
 		if now.Sub(s.at) < signalAge {
-			out.Evidence.Signals = append(out.Evidence.Signals, s.what)
+			out.Evidence.Observe(s.what)
 		}
 	}
 	i := slices.IndexFunc(st.Peers, func(p election.Peer) bool { return p.Node == c.Reason.Node })

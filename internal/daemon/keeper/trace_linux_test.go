@@ -47,8 +47,9 @@ func TestATraceTellsWhatLedToATakeover(t *testing.T) {
 		At: at(92), Group: "default", From: "backup", To: "active", Reason: "active-silent", Peer: "lb1", Epoch: 7,
 		Evidence: status.Evidence{
 			Silence: 90 * time.Millisecond, Missed: 4, Rounds: 3, Answers: map[string]int{"relay": 1}, Proof: true,
-			Signals: []string{"the state channel says that the keeper of lb1 has ended"},
-			Fitness: 255, PeerFitness: 200, PeerState: "active",
+			Signals:  []string{"the state channel says that the keeper of lb1 has ended"},
+			Observed: []status.Signal{{Kind: status.SignalKeeperEnded, Value: "lb1"}},
+			Fitness:  255, PeerFitness: 200, PeerState: "active",
 		},
 		Phases: &status.Phases{Detect: 21 * time.Millisecond, Decide: 69 * time.Millisecond, Claim: 2 * time.Millisecond},
 	}
@@ -288,7 +289,7 @@ func TestAProxyThatIsBackIsNoSignal(t *testing.T) {
 	tr.recordEvent(election.Serving{Reason: "the proxy has ended"}, time.Now())
 	tr.recordEvent(election.Shutdown{}, time.Now())
 	tr.recordEvent(election.Serving{OK: true}, time.Now())
-	if len(tr.signals) != 1 || tr.signals[0].what != "this balancer was asked to end" {
+	if len(tr.signals) != 1 || tr.signals[0].what.Value != "this balancer was asked to end" {
 		t.Errorf("got %v", tr.signals)
 	}
 }

@@ -46,7 +46,7 @@ func (t *translator) place(r *defined[router], all []*defined[router]) (places [
 				case rival == nil && static.TLS:
 					t.note(r.by[0], false, "only the command of the container %s gives the router %s TLS"+forgotten+"name its entrypoints in a label", from, r.is.name)
 				case rival == nil && !t.redirected(r.is):
-					t.note(r.by[0], false, "the router %s "+onlyPlain+", since it has no label for TLS and names no entrypoint; for HTTPS, add tls=true or entrypoints=web,websecure", r.is.name)
+					t.note(r.by[0], false, "the router %s %s, since it has no label for TLS and names no entrypoint; for HTTPS, add tls=true or entrypoints=web,websecure", r.is.name, t.withoutTLS())
 					continue
 				case rival == nil || rival.rule == r.is.rule:
 					continue
@@ -66,8 +66,6 @@ func (t *translator) place(r *defined[router], all []*defined[router]) (places [
 	t.explain(r, listens, allowed)
 	return places
 }
-
-const onlyPlain = "gets only plain HTTP"
 
 const overTLS = "it has no label for TLS, and the router %s has one for that host; to serve HTTPS, too, say tls=true or name only that entrypoint"
 
@@ -162,4 +160,12 @@ func confine(matches []match, allowed []string) (all []match) {
 		}
 	}
 	return all
+}
+
+// withoutTLS says what becomes of a router that does not ask for TLS.
+func (t *translator) withoutTLS() string {
+	if t.preview {
+		return "gets HTTPS only if no frontend without TLS has its host in label_hosts"
+	}
+	return "gets only plain HTTP"
 }

@@ -2,7 +2,6 @@ package traefik
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
 )
@@ -46,9 +45,6 @@ func Try(containers []Container) (p Preview) {
 		entrypoints := slices.DeleteFunc(append([]string{"web", "http", "websecure", "https"}, p.Entrypoints...), func(e string) bool { return secure[e] != tls })
 		return settings.Routes{Frontend: name, TLS: tls, Labels: &settings.FrontendLabels{Hosts: []string{"*"}, Entrypoints: entrypoints, FreeHeaders: maxHeaders}}
 	}
-	p.Result = Translate(cfg, []settings.Routes{frontend("http", false), frontend("https", true)}, containers)
-	for i, n := range p.Notes { // the real frontends are not known
-		p.Notes[i].Text = strings.Replace(n.Text, onlyPlain, "gets HTTPS only if no frontend without TLS has its host in label_hosts", 1)
-	}
+	p.Result = translateFor(cfg, []settings.Routes{frontend("http", false), frontend("https", true)}, containers, true)
 	return p
 }

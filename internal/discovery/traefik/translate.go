@@ -93,6 +93,7 @@ type translator struct {
 	Result
 	cfg         settings.Labels
 	frontends   []*settings.Routes // those that take routes from labels
+	preview     bool               // they are made up, since the real ones are not known
 	containers  []*Container
 	services    map[string][]*defined[service]
 	middlewares map[string][]*defined[middleware]
@@ -103,7 +104,11 @@ type translator struct {
 // Translate returns the pools, rules and filters that the containers' labels stand for. The order of the containers does
 // not matter.
 func Translate(cfg settings.Labels, frontends []settings.Routes, containers []Container) Result {
-	t := &translator{cfg: cfg, pools: map[string]settings.Pool{}, closed: map[*Container]string{}}
+	return translateFor(cfg, frontends, containers, false)
+}
+
+func translateFor(cfg settings.Labels, frontends []settings.Routes, containers []Container, preview bool) Result {
+	t := &translator{cfg: cfg, preview: preview, pools: map[string]settings.Pool{}, closed: map[*Container]string{}}
 	for i, f := range frontends {
 		if f.Labels != nil {
 			t.frontends = append(t.frontends, &frontends[i])

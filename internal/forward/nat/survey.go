@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/forward/conntrack"
@@ -30,7 +31,7 @@ const (
 type Usage struct {
 	Services       map[string]ServiceUsage // by name
 	Entries, Limit int                     // of the host's table of tracked connections
-	Warnings       []string                // what makes connections fail, or soon will, each with its remedy
+	Warnings       []Warning               // what makes connections fail, or soon will, each with its remedy
 
 	// OnlyPublished are backends that a DNAT rule of this host passes on, with no program that listens in their place. If the
 	// address is this host's, its own translation does not reach them: the kernel translates a destination only once.
@@ -175,14 +176,20 @@ func (k knownBackends) update(now time.Time, s *survey) map[netip.AddrPort]bool 
 	return all
 }
 
+// Warning is something that makes connections fail, and its remedy.
+type Warning struct{ What, Do string }
+
 // backendUsage returns the counts by service, and warns of ports that run out. A backend is silent only if it was so in
 // the survey before, too, since an answer may be on its way.
-func (s *survey) backendUsage(before *survey) (all map[string]map[netip.AddrPort]BackendUsage, warnings []string) {
+func (s *survey) backendUsage(before *survey) (all map[string]map[netip.AddrPort]BackendUsage, warnings []Warning) {
 	ports := make(map[netip.AddrPort]int)
 	for r, n := range s.ports {
 		ports[r.backend] = max(ports[r.backend], n)
 		if 100*n >= warnAt*Ports {
-			warnings = append(warnings, fmt.Sprintf("%d of the %d ports from %v to the backend %v are in use; add backends, or set nat_source = \"client\"", n, Ports, r.source, r.backend))
+			warnings = append(warnings, Warning{
+				What: fmt.Sprintf("%d of the %d ports from %v to the backend %v are in use", n, Ports, r.source, r.backend),
+				Do:   "add backends, or set nat_source = \"client\"",
+			})
 		}
 	}
 	all = make(map[string]map[netip.AddrPort]BackendUsage)
@@ -204,16 +211,18 @@ func (s *survey) backendUsage(before *survey) (all map[string]map[netip.AddrPort
 	}
 	for flow, backend := range s.bypassed {
 		if before != nil && before.bypassed[flow] == backend {
-			warnings = append(warnings, fmt.Sprintf("clients in the subnet of the backend %v cannot connect: with nat_source = \"client\" "+
-				"it answers them directly; give them a frontend with nat_source = \"vip\"", backend))
+			warnings = append(warnings, Warning{
+				What: fmt.Sprintf("clients in the subnet of the backend %v cannot connect: with nat_source = \"client\" it answers them directly", backend),
+				Do:   "give them a frontend with nat_source = \"vip\"",
+			})
 		}
 	}
-	slices.Sort(warnings)
+	slices.SortFunc(warnings, func(a, b Warning) int { return strings.Compare(a.What, b.What) })
 	return all, slices.Compact(warnings)
 }
 
 // sourceWarnings names the services to which a client has had a connection from a VIP since the survey before.
-func (s *survey) sourceWarnings(before *survey) (all []string) {
+func (s *survey) sourceWarnings(before *survey) (all []Warning) {
 	if before == nil {
 		return nil
 	}
@@ -224,19 +233,27 @@ func (s *survey) sourceWarnings(before *survey) (all []string) {
 		}
 	}
 	for _, at := range slices.SortedFunc(maps.Keys(services), netip.AddrPort.Compare) {
-		all = append(all, fmt.Sprintf("a client on this host has a VIP as its source, so its connections to %v end when the VIP moves; "+
-			"make it bind the host's own address", at))
+		all = append(all, Warning{
+			What: fmt.Sprintf("a client on this host has a VIP as its source, so its connections to %v end when the VIP moves", at),
+			Do:   "make it bind the host's own address",
+		})
 	}
 	return all
 }
 
 // hostWarnings judges the host's connection tracking.
-func hostWarnings(entries, limit int, picksUp bool) (all []string) {
+func hostWarnings(entries, limit int, picksUp bool) (all []Warning) {
 	if limit > 0 && 100*entries >= warnAt*limit {
-		all = append(all, fmt.Sprintf("the kernel tracks %d connections, and drops new ones at %d; raise the sysctl net.netfilter.nf_conntrack_max", entries, limit))
+		all = append(all, Warning{
+			What: fmt.Sprintf("the kernel tracks %d connections, and drops new ones at %d", entries, limit),
+			Do:   "raise the sysctl net.netfilter.nf_conntrack_max",
+		})
 	}
 	if !picksUp {
-		all = append(all, "a takeover loses the newest connections, since the kernel tracks none whose beginning it has missed; set the sysctl net.netfilter.nf_conntrack_tcp_loose=1")
+		all = append(all, Warning{
+			What: "a takeover loses the newest connections, since the kernel tracks none whose beginning it has missed",
+			Do:   "set the sysctl net.netfilter.nf_conntrack_tcp_loose=1",
+		})
 	}
 	return all
 }

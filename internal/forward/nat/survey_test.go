@@ -1,6 +1,7 @@
 package nat
 
 import (
+	"fmt"
 	"net/netip"
 	"strings"
 	"testing"
@@ -65,7 +66,7 @@ func TestLimitsAreReportedBeforeTheyAreReached(t *testing.T) {
 	if usage, warnings := surveyOf(p, conntrack.TimeWait, first-1).backendUsage(nil); warnings != nil || usage["db"][backend] != (BackendUsage{Ports: first - 1}) {
 		t.Errorf("below the limit: %+v, %q", usage, warnings)
 	}
-	if _, warnings := surveyOf(p, conntrack.TimeWait, first).backendUsage(nil); len(warnings) != 1 || !strings.Contains(warnings[0], backend.String()) {
+	if _, warnings := surveyOf(p, conntrack.TimeWait, first).backendUsage(nil); len(warnings) != 1 || !strings.Contains(warnings[0].What, backend.String()) {
 		t.Errorf("at the limit: %q", warnings)
 	}
 	if _, warnings := surveyOf(planWith(Service{KeepClient: true}), conntrack.Established, first).backendUsage(nil); warnings != nil {
@@ -76,7 +77,7 @@ func TestLimitsAreReportedBeforeTheyAreReached(t *testing.T) {
 		picksUp bool
 		want    string
 	}{{799, true, ""}, {800, true, "nf_conntrack_max"}, {0, false, "nf_conntrack_tcp_loose"}} {
-		if got := strings.Join(hostWarnings(tc.entries, 1000, tc.picksUp), ""); !strings.Contains(got, tc.want) || (got == "") != (tc.want == "") {
+		if got := strings.Trim(fmt.Sprint(hostWarnings(tc.entries, 1000, tc.picksUp)), "[]"); !strings.Contains(got, tc.want) || (got == "") != (tc.want == "") {
 			t.Errorf("%+v: %q", tc, got)
 		}
 	}

@@ -297,8 +297,10 @@ func (s *surveyor) publish(ctx context.Context, now *survey) (err error) {
 	u.Warnings = append(hostWarnings(u.Entries, u.Limit, sysctl("netfilter/nf_conntrack_tcp_loose") != 0), warnings...)
 	u.Warnings = append(u.Warnings, now.sourceWarnings(s.last)...)
 	if hostErr != nil {
-		u.Warnings = append(u.Warnings, fmt.Sprintf("clients and backends on this host cannot use address translation (%v); "+
-			"they need a kernel with CONFIG_NF_CONNTRACK_ZONES and CONFIG_NFT_FIB_INET", hostErr))
+		u.Warnings = append(u.Warnings, Warning{
+			What: fmt.Sprintf("clients and backends on this host cannot use address translation (%v)", hostErr),
+			Do:   "they need a kernel with CONFIG_NF_CONNTRACK_ZONES and CONFIG_NFT_FIB_INET",
+		})
 	}
 	for _, service := range now.plan.Services {
 		n, b := counts[service.Name], s.blockages[service.Name]
@@ -306,9 +308,11 @@ func (s *surveyor) publish(ctx context.Context, now *survey) (err error) {
 			Connections: n[countPassed], Denied: n[countDenied], NoBackend: n[countUnserved], BytesIn: n[countIn], BytesOut: n[countOut], Backends: backends[service.Name],
 		}
 		if b.observe(int64(n[countStarted]-n[countUnserved]), n[countPassed]) && active { // no client could show that a spare is mended
-			u.Warnings = append(u.Warnings, fmt.Sprintf("connections to %s are translated, but do not leave this host; "+
-				"accept them in the firewall's forward chain (ct status dnat accept), and check the routes to the backends; "+
-				"if the VIP is on a bridge, set the sysctls net.bridge.bridge-nf-call-iptables and bridge-nf-call-ip6tables to 0", service.Name))
+			u.Warnings = append(u.Warnings, Warning{
+				What: fmt.Sprintf("connections to %s are translated, but do not leave this host", service.Name),
+				Do: "accept them in the firewall's forward chain (ct status dnat accept), and check the routes to the backends; " +
+					"if the VIP is on a bridge, set the sysctls net.bridge.bridge-nf-call-iptables and bridge-nf-call-ip6tables to 0",
+			})
 		}
 		s.blockages[service.Name] = b
 	}

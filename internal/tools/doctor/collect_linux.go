@@ -327,7 +327,7 @@ func tryPort(ctx context.Context, at netip.AddrPort) string {
 	case err == nil:
 		c.Close()
 		return PortOpen
-	case strings.Contains(err.Error(), unix.ECONNREFUSED.Error()):
+	case errors.Is(err, unix.ECONNREFUSED):
 		return PortRefused
 	}
 	return PortSilent

@@ -43,7 +43,7 @@ func one(what, typed string, fit, all []string) (string, error) {
 		known := slices.Compact(slices.Sorted(slices.Values(all)))
 		const many = 12 // too many for a message
 		hint := config.Suggest(typed, known)
-		if len(known) > many && !strings.HasPrefix(hint, "did you mean") {
+		if len(known) > many && config.Nearest(typed, known) == "" {
 			hint = ""
 		}
 		return "", fmt.Errorf("there is no %s %q; %s", what, typed, strings.TrimSpace(hint+" 'tandem status' shows all"))

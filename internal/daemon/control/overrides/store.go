@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
-	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/sys/statefile"
 )
@@ -160,7 +159,7 @@ func (s *Store) save() bool {
 	defer s.mu.Unlock()
 	was := s.writeErr
 	if err != nil {
-		s.writeErr = status.NotStored + errnoOf(err).Error()
+		s.writeErr = "manual settings cannot be stored: " + errnoOf(err).Error()
 	} else {
 		s.writeErr, s.damage = "", ""
 	}

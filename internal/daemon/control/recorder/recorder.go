@@ -174,7 +174,10 @@ func (d *Recorder) RecordProcesses(is *ipc.KeeperState) {
 		if pid == 0 || activity(pr) == activity(known) || activity(pr) == "" {
 			continue
 		}
-		d.Record(status.Entry{Kind: timeline.KindProcess, Subject: pr.Name, From: activity(known), To: activity(pr), Detail: fmt.Sprintf("process %d, restarts so far %d", pid, pr.Restarts)})
+		d.Record(status.Entry{
+			Kind: timeline.KindProcess, Subject: pr.Name, From: activity(known), To: activity(pr), FirstRun: pr.Restarts == 0,
+			Detail: fmt.Sprintf("process %d, restarts so far %d", pid, pr.Restarts),
+		})
 	}
 	for _, pid := range slices.Sorted(maps.Keys(before)) {
 		if _, there := now[pid]; !there && pid != 0 {
@@ -204,7 +207,10 @@ func (d *Recorder) RecordMember(ev membership.Event) {
 		detail += ", and one of the same name at " + ev.Other.String()
 	}
 	words := map[membership.EventKind]string{membership.EventJoin: "alive", membership.EventLeave: "left", membership.EventFail: "failed", membership.EventConflict: "conflict"}
-	d.Record(status.Entry{Time: ev.At, Kind: timeline.KindMember, Subject: ev.Member.Name, To: words[ev.Kind], Group: poolsOf(ev.Member), Detail: detail})
+	d.Record(status.Entry{
+		Time: ev.At, Kind: timeline.KindMember, Subject: ev.Member.Name, To: words[ev.Kind], Group: poolsOf(ev.Member),
+		Agent: ev.Member.Meta.Role == membership.RoleAgent, Detail: detail,
+	})
 }
 
 // poolsOf names the pools that a member's apps serve.

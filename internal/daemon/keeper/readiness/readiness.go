@@ -111,6 +111,7 @@ type Verdict struct {
 	Fitness uint8  // for the election
 	Reason  string // why it cannot serve, as a clause; "": nothing speaks against it
 	Down    bool   // the reason is certain, and no client would get an answer
+	Lags    bool   // the reason is that a peer has backends up in more pools
 	// Excluded is Reason if the balancer must get no share of the clients, by spread or by routes. It is "" for one that
 	// cannot serve but is the best that there is.
 	Excluded string
@@ -162,7 +163,7 @@ func (e *Evaluator) Evaluate(now time.Time, f Facts) Verdict {
 	case f.ForwardFault != "":
 		v = Verdict{Fitness: NoBackend, Reason: "it cannot forward packets to the backends: " + f.ForwardFault}
 	case lag != "":
-		v = Verdict{Fitness: NoBackend, Reason: lag}
+		v = Verdict{Fitness: NoBackend, Reason: lag, Lags: true}
 	case f.Blocked != "":
 		v = Verdict{Fitness: TracksFail, Reason: f.Blocked}
 	case f.Outdated != "" && !f.Active:
@@ -177,7 +178,7 @@ func (e *Evaluator) Evaluate(now time.Time, f Facts) Verdict {
 		v = Verdict{Fitness: fitness}
 	}
 	if f.DownInterface != "" && (f.ClaimFault != "" || f.SilentInterface != "" || lag != "") && !f.Maintenance && f.ProxyFault == "" {
-		v.Reason = fmt.Sprintf("its link to the clients, %s, is down", f.DownInterface) // those faults follow from it
+		v.Lags, v.Reason = false, fmt.Sprintf("its link to the clients, %s, is down", f.DownInterface) // those faults follow from it
 	}
 	if v.Down || v.Fitness == Unable && !f.Active || f.bestFitness() > v.Fitness {
 		v.Excluded = v.Reason
