@@ -69,7 +69,7 @@ type table struct {
 	incarnations map[string]*incarnation // by wire name
 	early        map[string]announcement
 	entry        *admission
-	mayConflict  bool // set when a name may have two live runs; see contests
+	mayConflict  bool // set when a name may have two live runs; see resolveConflicts
 }
 
 func newTable(self string) *table {

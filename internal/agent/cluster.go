@@ -114,7 +114,7 @@ func pollBalancers(ctx context.Context, balancers []string, ask func(context.Con
 	defer cancel()
 	var (
 		wg     sync.WaitGroup
-		mu     sync.Mutex // protects news
+		mu     sync.Mutex // protects update
 		update drainStatus
 	)
 	for _, name := range balancers {

@@ -9,7 +9,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
-// groupStates are the states of a VIP group. A peer reports one of peerStates.
+// groupStates are the states of a VIP group.
 var groupStates = []string{"init", "backup", "active", "draining", "fault", unknown}
 
 // vipFamilies are metrics of this node's VIP groups.

@@ -26,7 +26,7 @@ const (
 	maxKept = 1 << 16 // requests; eleven minutes
 )
 
-// probe requests a page. Its times count from its creation.
+// Probe requests a page. Its times count from its creation.
 type Probe struct {
 	url   string
 	http  http.Client

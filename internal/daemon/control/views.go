@@ -227,7 +227,7 @@ const (
 	maxReport = 16 << 20
 )
 
-// report is the answer to askStatus, as compressed JSON. It does not contain the members, since each balancer knows
+// report is what a balancer tells a peer of itself, as compressed JSON. It does not contain the members, since each balancer knows
 // them itself.
 type report struct {
 	Status status.Status  `json:"status"`

@@ -204,7 +204,7 @@ type arpCache struct {
 	name func(net.HardwareAddr) string
 	now  func() time.Duration
 
-	mu      sync.Mutex // protects looks
+	mu      sync.Mutex // protects samples
 	samples []cacheSample
 }
 

@@ -29,7 +29,7 @@ var ErrBusy = errors.New("another rehearsal is under way on this host")
 
 // Injector causes one fault at a time. The zero value is ready, and safe for concurrent use.
 type Injector struct {
-	mu      sync.Mutex // protects now
+	mu      sync.Mutex // protects current
 	current *nft.Conn  // owns the table of the present fault; nil: there is none
 }
 
