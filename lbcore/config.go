@@ -137,7 +137,7 @@ type FrontendConfig struct {
 	// ResponseHeaders are set on every final response, and replace the backend's fields of the same name. At most
 	// 64. Fields that frame a message or belong to a connection are not allowed.
 	ResponseHeaders [][2]string
-	// Options are further plain values.
+	// Options is not used.
 	Options option.Frontend
 }
 
@@ -223,7 +223,6 @@ func (c FrontendConfig) withDefaults() (FrontendConfig, error) {
 	if len(c.Listeners) == 0 {
 		bad("has no listener")
 	}
-	option.SetDefaults(&c.Options)
 	option.SetDefaults(&c.Limits)
 	if c.Limits.Head < 1<<10 || c.Limits.Head > 1<<16-1 {
 		bad("head limit %d: want 1024 to 65535 bytes", c.Limits.Head)
@@ -389,7 +388,7 @@ type PoolConfig struct {
 	// MaxIdle bounds the idle connections kept per loop and backend, 1 to
 	// 10,000. 0 means 1000.
 	MaxIdle int
-	// Options are further plain values.
+	// Options is not used.
 	Options option.Pool
 
 	hashHeader string // Hash.Header in lower case
@@ -406,7 +405,6 @@ func (c PoolConfig) withDefaults() (PoolConfig, error) {
 	if c.Name == "" {
 		bad("has no name")
 	}
-	option.SetDefaults(&c.Options)
 	checkPages(c.ErrorPages, bad)
 	if c.Failback.single() {
 		c.CloseOnDown = true

@@ -53,13 +53,8 @@ priority  = 90
 interface = "eth1"
 `
 
-// smallConfig returns the configuration of small, with every default written out but those of option.Pool and option.Frontend.
+// smallConfig returns the configuration of small, with every default written out.
 func smallConfig() *Config {
-	var defaults struct {
-		F rawFrontend `toml:"frontend"`
-		P rawPool     `toml:"pool"`
-	}
-	new(report).fill(&defaults, nil, "") // it reports the keys that have no default
 	return &Config{
 		Path:  "small.toml",
 		Nodes: map[string]Node{"lb2": {Name: "lb2", Interface: "eth1", Priority: 90, Weight: 100}},
@@ -70,14 +65,14 @@ func smallConfig() *Config {
 		},
 		VIPs: []VIP{{Address: netip.MustParseAddr("192.168.42.42"), Group: "default", HookTimeout: 10 * time.Second}},
 		Frontends: []settings.Frontend{{
-			Name: ":80", Listen: ":80", Pool: "web", Frontend: defaults.F.Frontend.Frontend,
+			Name: ":80", Listen: ":80", Pool: "web",
 			FrontendTimeouts: settings.FrontendTimeouts{Header: 10 * time.Second, Idle: time.Minute, Client: 30 * time.Second, HalfClose: 2 * time.Second, Tunnel: time.Hour},
 			Limits:           settings.Limits{Head: 16 << 10, Fields: 100, MinRate: 128}, Forwarded: "x-forwarded", Mode: "http", LogSample: 1,
 			HTTP2:   settings.HTTP2{Enabled: true, MaxStreams: 100, StreamWindow: 256 << 10, Window: 8 << 20},
 			Sources: settings.Sources{Prefix6: 64, Table: 65536},
 		}},
 		Pools: []Pool{{Members: settings.Members{Name: "web", MinAfter: 5 * time.Second}, Pool: settings.Pool{
-			Name: "web", Policy: "roundrobin", Protocol: "http1", Retries: 2, Pool: defaults.P.Pool.Pool,
+			Name: "web", Policy: "roundrobin", Protocol: "http1", Retries: 2,
 			PoolTimeouts: settings.PoolTimeouts{Connect: time.Second, Server: 30 * time.Second, Idle: 4 * time.Second},
 			MaxIdle:      1000, Queue: 1000, QueueTimeout: 5 * time.Second, RetryBudget: &settings.RetryBudget{Percent: 20, PerSecond: 10},
 			Outlier: settings.Outlier{EjectionTime: 30 * time.Second, MaxEjectionTime: 5 * time.Minute, MaxEjected: 10},

@@ -1,4 +1,4 @@
-// Package option declares plain values of pools and frontends, in types that go unchanged from Tandem's configuration
+// Package option declares the timeouts and limits of pools and frontends, in types that go unchanged from Tandem's configuration
 // file to lbcore. The tags of a field give its key in the file, its default and bounds there, and its name in the JSON
 // between processes. A frontend's key with the tag only:"http" is refused in other modes.
 //
@@ -8,10 +8,10 @@ package option
 
 import "time"
 
-// Pool is the place for new plain values of a pool. Those of release 1.0 are fields of lbcore.PoolConfig.
+// Pool is empty, and remains for programs that name it. The values of a pool are fields of lbcore.PoolConfig.
 type Pool struct{}
 
-// Frontend is the place for new plain values of a frontend. Those of release 1.0 are fields of lbcore.FrontendConfig.
+// Frontend is empty, and remains for programs that name it. The values of a frontend are fields of lbcore.FrontendConfig.
 type Frontend struct{}
 
 // PoolTimeouts bound the phases of a backend connection. Zero means the default.

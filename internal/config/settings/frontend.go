@@ -7,13 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tandem-lb/tandem/lbcore/option"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
 // Frontend accepts clients on one address and port, and sends their requests to pools.
 type Frontend struct {
-	option.Frontend
 	FrontendTimeouts
 	Limits
 

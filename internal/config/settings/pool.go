@@ -5,12 +5,10 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/lbcore/check"
-	"github.com/tandem-lb/tandem/lbcore/option"
 )
 
 // Pool says how the proxy uses the backends of a pool. The backends are in [Members].
 type Pool struct {
-	option.Pool
 	PoolTimeouts
 
 	Name           string        `json:"name"`

@@ -51,7 +51,6 @@ func poolConfigs(pools []settings.Pool) ([]lbcore.PoolConfig, error) {
 			Sticky: stickyConfig(p.Sticky), SlowStart: p.SlowStart, PanicThreshold: p.PanicThreshold,
 			MaxConn: p.MaxConn, Queue: new(p.Queue), QueueTimeout: p.QueueTimeout,
 			Timeouts: lbcore.PoolTimeouts(p.PoolTimeouts),
-			Options:  p.Pool,
 			Retries:  new(p.Retries),
 			MaxIdle:  p.MaxIdle,
 			Check: lbcore.CheckConfig{
@@ -87,7 +86,6 @@ func frontendConfigs(frontends []settings.Frontend, listeners []int, loops int) 
 			Listeners:           listeners[i*loops : (i+1)*loops],
 			Limits:              lbcore.Limits(f.Limits),
 			Timeouts:            lbcore.FrontendTimeouts(f.FrontendTimeouts),
-			Options:             f.Frontend,
 			Forwarded:           f.Forwarded,
 			Trusted:             f.Trusted,
 			TrustedHeader:       f.TrustedHeader,
