@@ -78,7 +78,7 @@ func (r Review) Stale(file string, force bool) func([]byte, rollout.Line) error 
 			}
 			switch {
 			case r.made(v, file):
-			case force, v.IsRollback(), !a.edited && had == "", r.mayKnow(v, file, line):
+			case force, v.Rollback, !a.edited && had == "", r.mayKnow(v, file, line):
 				r.Note("this undoes " + what)
 			default:
 				refused = append(refused, what)
@@ -94,7 +94,7 @@ func (r Review) Stale(file string, force bool) func([]byte, rollout.Line) error 
 
 // made says whether this operator has made a version from this very file.
 func (r Review) made(v rollout.Version, file string) bool {
-	return v.Node == r.Node && !v.IsRollback() && (v.User == r.User || v.User == "") && (v.File == file || v.File == "" && file == r.Home)
+	return v.Node == r.Node && !v.Rollback && (v.User == r.User || v.User == "") && (v.File == file || v.File == "" && file == r.Home)
 }
 
 // mayKnow says whether a file was written for the occasion, by a program or by the operator who has made a version.

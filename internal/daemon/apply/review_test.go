@@ -54,7 +54,7 @@ func (h *history) add(who string, b *config.Bundle) {
 	case "ann":
 		v.Node = "lb2"
 	case "rollback":
-		v.Note = "rollback to 1"
+		v.Rollback = true
 	}
 	h.bundles[v.Sum], _ = json.Marshal(b)
 	h.line.Versions = append(h.line.Versions, v)

@@ -55,6 +55,7 @@ type Order struct {
 	Sum        string
 	ID         string // random
 	User, Note string
+	Rollback   bool          // it brings back an earlier version
 	Confirm    time.Duration // 0: it needs no confirmation
 	DryRun     bool
 	Force      bool
@@ -294,7 +295,7 @@ func (c *Coordinator) nextLine(all answers, r Result, o Order) Line {
 		seen[change] = true
 		return again
 	})
-	add(Version{ID: o.ID, Sum: o.Sum, User: o.User, Note: o.Note, File: o.File}, changes)
+	add(Version{ID: o.ID, Sum: o.Sum, User: o.User, Note: o.Note, File: o.File, Rollback: o.Rollback}, changes)
 	return line
 }
 

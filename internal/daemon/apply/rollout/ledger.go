@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -26,12 +25,9 @@ type Version struct {
 	Note    string    `json:"note,omitempty"` // how it came about, unless by an ordinary apply
 	Changes []string  `json:"changes,omitempty"`
 	File    string    `json:"file,omitempty"` // the path that was applied there
+
+	Rollback bool `json:"rollback,omitempty"` // it has brought back an earlier version
 }
-
-const rollbackNote = "rollback to "
-
-// IsRollback says whether the version has brought back an earlier one.
-func (v Version) IsRollback() bool { return strings.HasPrefix(v.Note, rollbackNote) }
 
 // Line is the history of a balancer. Its methods never change it.
 type Line struct {

@@ -87,7 +87,7 @@ func (c *Coordinator) refusedByClients(checked answers, o Order) error {
 	}
 	slices.Sort(all)
 	all = slices.Compact(all)
-	if len(all) > 0 && !o.Force && !(Version{Note: o.Note}).IsRollback() {
+	if len(all) > 0 && !o.Force && !o.Rollback {
 		return errors.New(strings.Join(all, "\n") + "\ncorrect the files, or use --force if the clients are ready for that")
 	}
 	for _, why := range all {

@@ -95,7 +95,7 @@ func (k kept) String() string {
 
 // restore returns the order that brings a version back.
 func (c *Coordinator) restore(v Version, current []byte, o Order) (_ Order, stays kept, err error) {
-	o.Note = fmt.Sprint(rollbackNote, v.Number)
+	o.Rollback, o.Note = true, fmt.Sprint("rollback to ", v.Number)
 	if o.Bundle, o.Sum, err = c.fetch(Request{Op: OpFetch, Sum: v.Sum, Keys: true}); err != nil {
 		return o, stays, fmt.Errorf("the files of version %d cannot be read on %s: %w", v.Number, c.names(), err)
 	}
