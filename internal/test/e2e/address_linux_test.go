@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -19,12 +18,6 @@ import (
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
-
-// ip runs the ip command of iproute2 in a host.
-func (s *site) ip(host, args string) {
-	s.t.Helper()
-	s.command(host, requireProgram(s.t, "ip", "iproute2"), strings.Fields(args)...)
-}
 
 // requireProgram returns the path of a system program.
 func requireProgram(t testing.TB, name, in string) string {
@@ -91,16 +84,6 @@ func TestABalancerWaitsForItsInterface(t *testing.T) {
 	if now := s.process("lb1", "keeper"); now != keeper {
 		t.Errorf("the keeper of lb1 is process %d, and was %d", now, keeper)
 	}
-}
-
-// untilForwardTable waits until a balancer has another forward table than old, and returns its name.
-func (s *site) untilForwardTable(lb, old string) (name string) {
-	s.t.Helper()
-	s.until(lb+" has a forward table", func() (bool, string) {
-		name = regexp.MustCompile("tandem_fwd_[0-9a-f]{8}_[0-9a-f]{8}").FindString(s.runNft(lb, "list", "tables"))
-		return name != "" && name != old, name
-	})
-	return name
 }
 
 // When Docker connects a container to its network again, the new interface has another name. The balancer then ends

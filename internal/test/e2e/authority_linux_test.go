@@ -19,7 +19,7 @@ import (
 const twoStatic = `backends = ["192.168.42.21:3000", "192.168.42.22:3000"]` + "\n"
 
 // overridden returns the manual state of a backend on a balancer; "" if it has none.
-func (s *site) overridden(lb, addr string) string {
+func overridden(s *site, lb, addr string) string {
 	s.t.Helper()
 	var st struct {
 		Pools []struct {
@@ -42,25 +42,8 @@ func (s *site) overridden(lb, addr string) string {
 	return "no such backend"
 }
 
-func (s *site) untilOverridden(lb, addr, state string) {
-	s.t.Helper()
-	s.until(fmt.Sprintf("%s has the manual state %q on %s", addr, state, lb), func() (bool, string) {
-		got := s.overridden(lb, addr)
-		return got == state, got
-	})
-}
-
-func (s *site) run(host string, args ...string) string {
-	s.t.Helper()
-	out, err := s.tandem(host, args...)
-	if err != nil {
-		s.t.Fatalf("tandem %s on %s: %s%v", strings.Join(args, " "), host, out, err)
-	}
-	return out
-}
-
 // startWithGossipKey starts a balancer on web3 that has only what every app has.
-func (s *site) startWithGossipKey(gossip string) {
+func startWithGossipKey(s *site, gossip string) {
 	s.t.Helper()
 	conf := pairConf(fmt.Sprintf("gossip_key_file = %q", gossip)) + twoStatic
 	s.configured("web3", strings.Replace(conf, "192.168.42.42", "192.168.42.43", 1))
@@ -75,7 +58,7 @@ func TestTheGossipKeyChangesNoBalancerAndNoAgent(t *testing.T) {
 	gossip := s.keyed("", twoStatic)
 	s.startLB("lb1", "lb2")
 	s.start("web1", "agent", "--pool", "web", "--port", "3001", "--join", "192.168.42.11,192.168.42.12", "--gossip-key-file", gossip)
-	s.startWithGossipKey(gossip)
+	startWithGossipKey(s, gossip)
 	for _, host := range []string{"lb1", "web3"} {
 		s.untilMembers(host, map[string]string{"web1-3001": "alive"})
 	}
@@ -100,7 +83,7 @@ func TestTheGossipKeyChangesNoBalancerAndNoAgent(t *testing.T) {
 	s.untilOverridden("lb2", "192.168.42.21:3000", "drain")
 	s.run("lb1", "event", "deploy")
 	for _, lb := range []string{"lb1", "lb2"} {
-		if got := s.overridden(lb, "192.168.42.22:3000"); got != "" {
+		if got := overridden(s, lb, "192.168.42.22:3000"); got != "" {
 			t.Errorf("on %s the backend has the manual state %q", lb, got)
 		}
 	}
@@ -143,14 +126,14 @@ func TestThisVersionAndTheReleasedOneAreAPairForOverrides(t *testing.T) {
 
 			s.exes = map[string]string{"web3": old}
 			s.restart("lb1")
-			s.startWithGossipKey(gossip)
+			startWithGossipKey(s, gossip)
 			s.run("web3", "maint", second)
 			for _, lb := range []string{"lb1", "lb2"} {
 				s.until(lb+" refuses unsigned overrides", func() (bool, string) {
 					log := strings.Join(s.logs[lb].Last(1000), "\n")
 					return regexp.MustCompile(`refused unsigned manual settings.* from=web3`).MatchString(log), "not in its log"
 				})
-				if got := s.overridden(lb, second); got != "" {
+				if got := overridden(s, lb, second); got != "" {
 					t.Errorf("on %s the backend has the manual state %q", lb, got)
 				}
 			}

@@ -71,11 +71,11 @@ func documentedRouter(t testing.TB, begins string) string {
 // place of the line with the password.
 func (s *site) bird(more string) *lab.Process {
 	s.t.Helper()
-	return s.birdWith(strings.Replace(documentedRouter(s.t, "router id"), `password "a secret";`, more, 1) +
+	return birdWith(s, strings.Replace(documentedRouter(s.t, "router id"), `password "a secret";`, more, 1)+
 		"protocol bgp web3 from tandem { neighbor 192.168.42.23 as 65001; }\n")
 }
 
-func (s *site) birdWith(text string) *lab.Process {
+func birdWith(s *site, text string) *lab.Process {
 	s.t.Helper()
 	path := requireProgram(s.t, "bird", "bird2")
 	dir := s.t.TempDir()
@@ -93,7 +93,7 @@ func (s *site) birdWith(text string) *lab.Process {
 }
 
 // untilRouted waits until the router sends packets for the VIP to exactly these balancers.
-func (s *site) untilRouted(lbs ...string) {
+func untilRouted(s *site, lbs ...string) {
 	s.t.Helper()
 	s.until(fmt.Sprintf("the VIP's route leads to %v", lbs), func() (bool, string) {
 		log := new(testsite.Tail)
@@ -112,7 +112,7 @@ func (s *site) untilRouted(lbs ...string) {
 	})
 }
 
-func (s *site) untilNeighbour(lb, what string, ok func(neighbour) bool) {
+func untilNeighbour(s *site, lb, what string, ok func(neighbour) bool) {
 	s.t.Helper()
 	s.until(lb+"'s neighbour: "+what, func() (bool, string) {
 		var st struct{ Neighbours []neighbour }
@@ -133,29 +133,29 @@ func TestARouterLearnsWhereTheVIPIs(t *testing.T) {
 	s := routedSite(t, routerConf+fmt.Sprintf("password_file = %q\n", password))
 	router := s.bird(`password "a secret";`)
 	active := s.pair()
-	s.untilRouted(active)
-	s.untilNeighbour(active, "one route", func(n neighbour) bool { return n.Up && n.Routes == 1 })
-	s.untilNeighbour(other(active), "no route", func(n neighbour) bool { return n.Up && n.Routes == 0 })
+	untilRouted(s, active)
+	untilNeighbour(s, active, "one route", func(n neighbour) bool { return n.Up && n.Routes == 1 })
+	untilNeighbour(s, other(active), "no route", func(n neighbour) bool { return n.Up && n.Routes == 0 })
 	s.client = s.hosts["far"]
 
 	s.untilFit(other(active))
 	s.noneFailed(s.load(func() {
 		s.crowd(vip, time.Second, func() {
 			active = s.move(active)
-			s.untilRouted(active)
+			untilRouted(s, active)
 		})
 	}))
 
 	s.must(router.Signal(syscall.SIGKILL))
 	_ = router.Wait()
 	s.bird(`password "a secret";`)
-	s.untilNeighbour(active, "a second session", func(n neighbour) bool { return n.Up && n.Sessions == 2 && n.Routes == 1 })
-	s.untilNeighbour(other(active), "a second session", func(n neighbour) bool { return n.Up && n.Sessions == 2 })
-	s.untilRouted(active)
+	untilNeighbour(s, active, "a second session", func(n neighbour) bool { return n.Up && n.Sessions == 2 && n.Routes == 1 })
+	untilNeighbour(s, other(active), "a second session", func(n neighbour) bool { return n.Up && n.Sessions == 2 })
+	untilRouted(s, active)
 
 	s.untilFit(other(active))
 	s.must(s.hosts[active].PowerOff())
-	s.untilRouted(other(active))
+	untilRouted(s, other(active))
 	s.until("the far client is served again", func() (bool, string) { app, err := s.get(); return app != "", fmt.Sprint(err) })
 	active = other(active)
 	s.noneFailed(s.load(func() {
@@ -165,7 +165,7 @@ func TestARouterLearnsWhereTheVIPIs(t *testing.T) {
 		})
 	}))
 	s.signal(active, syscall.SIGTERM)
-	s.untilRouted()
+	untilRouted(s)
 }
 
 // With announce = "all" the router shares the clients out. A balancer leaves and comes back without the loss of a
@@ -175,7 +175,7 @@ func TestARouterSharesClientsOut(t *testing.T) {
 	s := routedSite(t, "announce = \"all\"\n"+routerConf)
 	s.bird("")
 	active := s.pair()
-	s.untilRouted("lb1", "lb2")
+	untilRouted(s, "lb1", "lb2")
 	s.client = s.hosts["far"]
 	far := slices.Repeat([]netip.Addr{netip.MustParseAddr("10.7.0.2")}, 16)
 	all := s.openClients(vip, far)
@@ -186,12 +186,12 @@ func TestARouterSharesClientsOut(t *testing.T) {
 			if out, err := s.tandem(leaves, "maint", "on"); err != nil {
 				t.Errorf("%q, %v", out, err)
 			}
-			s.untilRouted(other(leaves))
+			untilRouted(s, other(leaves))
 			s.untilEnded(all, leaves)
 			if out, err := s.tandem(leaves, "maint", "off"); err != nil {
 				t.Errorf("%q, %v", out, err)
 			}
-			s.untilRouted("lb1", "lb2")
+			untilRouted(s, "lb1", "lb2")
 		}))
 		all = slices.DeleteFunc(all, func(v *clientConn) bool { return v.last })
 		s.checkConnections(all, "")
@@ -201,7 +201,7 @@ func TestARouterSharesClientsOut(t *testing.T) {
 
 	s.loadWithin(time.Second, func() {
 		s.power(active, false)
-		s.untilRouted(other(active))
+		untilRouted(s, other(active))
 	})
 	s.checkConnections(all, active)
 	for _, v := range s.openClients(vip, far) {
@@ -218,22 +218,22 @@ func TestARouterSharesClientsOutAmongThree(t *testing.T) {
 	s.bird("")
 	active := s.pair()
 	s.startLB("web3")
-	s.untilRouted(threeBalancers...)
+	untilRouted(s, threeBalancers...)
 	s.client = s.hosts["far"]
 	all := s.openClients(vip, slices.Repeat([]netip.Addr{netip.MustParseAddr("10.7.0.2")}, 24))
 	without := func(gone string) []string {
 		return slices.DeleteFunc(slices.Clone(threeBalancers), func(lb string) bool { return lb == gone })
 	}
-	made, broken := s.comeAndGo(func() {
+	made, broken := comeAndGo(s, func() {
 		if out, err := s.tandem("web3", "maint", "on"); err != nil {
 			t.Errorf("%q, %v", out, err)
 		}
-		s.untilRouted(without("web3")...)
+		untilRouted(s, without("web3")...)
 		s.untilEnded(all, "web3")
 		if out, err := s.tandem("web3", "maint", "off"); err != nil {
 			t.Errorf("%q, %v", out, err)
 		}
-		s.untilRouted(threeBalancers...)
+		untilRouted(s, threeBalancers...)
 	})
 	t.Logf("%d connections of 0.3 s, %d broken", made, broken)
 	if broken*200 > made { // on a machine that stands still, the balancers may not have told each other of a few connections
@@ -242,12 +242,12 @@ func TestARouterSharesClientsOutAmongThree(t *testing.T) {
 	all = slices.DeleteFunc(all, func(v *clientConn) bool { return v.last })
 	s.checkConnections(all, "")
 	s.power(active, false)
-	s.untilRouted(without(active)...)
+	untilRouted(s, without(active)...)
 	s.checkConnections(all, active)
 }
 
 // comeAndGo runs clients for as long as f runs. Each opens a connection, sends three requests in 0.3 s, and leaves.
-func (s *site) comeAndGo(f func()) (made, broken int64) {
+func comeAndGo(s *site, f func()) (made, broken int64) {
 	var all, failed atomic.Int64
 	ctx, stop := context.WithCancel(context.Background())
 	var clients sync.WaitGroup
@@ -255,7 +255,7 @@ func (s *site) comeAndGo(f func()) (made, broken int64) {
 		clients.Go(func() {
 			for ctx.Err() == nil {
 				all.Add(1)
-				if err := s.comeOnce(); err != nil {
+				if err := comeOnce(s); err != nil {
 					failed.Add(1)
 					s.t.Log(err)
 				}
@@ -270,7 +270,7 @@ func (s *site) comeAndGo(f func()) (made, broken int64) {
 	return all.Load(), failed.Load()
 }
 
-func (s *site) comeOnce() error {
+func comeOnce(s *site) error {
 	v := new(clientConn)
 	if err := s.client.Do(func() (err error) {
 		v.conn, err = net.DialTimeout("tcp", netip.AddrPortFrom(vip, 80).String(), patience)
@@ -323,7 +323,7 @@ func TestABalancerSaysWhyARouterDoesNotListen(t *testing.T) {
 			s := routedSite(t, tc.conf)
 			s.bird(tc.bird)
 			s.startLB("lb1")
-			s.untilNeighbour("lb1", tc.want, func(n neighbour) bool { return !n.Up && strings.Contains(n.Error, tc.want) })
+			untilNeighbour(s, "lb1", tc.want, func(n neighbour) bool { return !n.Up && strings.Contains(n.Error, tc.want) })
 		})
 	}
 }
@@ -340,20 +340,20 @@ func TestARouterTakesABalancerBackSoon(t *testing.T) {
 			if !found {
 				t.Fatalf("the documented configuration has no line %q", before)
 			}
-			s.birdWith(head + "error wait time 3600, 3600;" + before + tail)
+			birdWith(s, head+"error wait time 3600, 3600;"+before+tail)
 			s.startLB("lb1")
-			s.untilRouted("lb1")
+			untilRouted(s, "lb1")
 			if name == "power loss" {
 				s.power("lb1", false)
-				s.untilRouted() // the hold timer has expired
+				untilRouted(s) // the hold timer has expired
 				s.power("lb1", true)
 			} else {
 				s.signal("lb1", syscall.SIGTERM)
 				s.must(s.ended("lb1"))
-				s.untilRouted()
+				untilRouted(s)
 			}
 			s.startLB("lb1")
-			s.untilRouted("lb1")
+			untilRouted(s, "lb1")
 		})
 	}
 }
@@ -379,7 +379,7 @@ func TestFRRAcceptsTheRouteWithTheDocumentedPolicy(t *testing.T) {
 			}})
 			s.must(err)
 			s.startLB("lb1")
-			s.untilNeighbour("lb1", "one route", func(n neighbour) bool { return n.Up && n.Routes == 1 })
+			untilNeighbour(s, "lb1", "one route", func(n neighbour) bool { return n.Up && n.Routes == 1 })
 			s.until("FRR says: "+want, func() (bool, string) {
 				c, err := net.Dial("unix", dir+"/bgpd.vty")
 				if err != nil {
@@ -398,8 +398,8 @@ func TestFRRAcceptsTheRouteWithTheDocumentedPolicy(t *testing.T) {
 func TestAnIPv6SessionWithoutIPv6RoutesIsDown(t *testing.T) {
 	s := routedSite(t, strings.Replace(routerConf, "192.168.42.1", "fd42::1", 1))
 	s.ip("router", "address add fd42::1/64 dev eth0 nodad")
-	s.birdWith("router id 192.168.42.1; protocol device { }\n" +
+	birdWith(s, "router id 192.168.42.1; protocol device { }\n"+
 		"protocol bgp { local fd42::1 as 65000; neighbor fd42::b as 65001; passive; ipv4 { import all; export none; }; }\n")
 	s.startLB("lb1")
-	s.untilNeighbour("lb1", "down, and why", func(n neighbour) bool { return !n.Up && strings.Contains(n.Error, "does not accept IPv6 routes") })
+	untilNeighbour(s, "lb1", "down, and why", func(n neighbour) bool { return !n.Up && strings.Contains(n.Error, "does not accept IPv6 routes") })
 }

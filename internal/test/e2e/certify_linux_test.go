@@ -20,8 +20,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/lab"
-	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 	"github.com/tandem-lb/tandem/internal/test/acmetest"
 )
 
@@ -83,22 +81,6 @@ func serveAuthority(dir string) error {
 		return err
 	}
 	return http.Serve(l, a)
-}
-
-// authority starts an authority in web3, and returns the directory of its files.
-func (s *site) authority() (dir string) {
-	s.t.Helper()
-	dir = s.t.TempDir()
-	write(s.t, filepath.Join(dir, "finished"), "")
-	s.logs["web3"] = new(testsite.Tail)
-	if _, err := s.hosts["web3"].Start(lab.Command{Env: append(os.Environ(), authorityVar+"="+dir), Stderr: s.logs["web3"]}); err != nil {
-		s.t.Fatal(err)
-	}
-	s.until("the authority is there", func() (bool, string) {
-		_, err := os.Stat(filepath.Join(dir, "own.pem"))
-		return err == nil, fmt.Sprint(err)
-	})
-	return dir
 }
 
 // trusting configures a client that connects to a name and trusts the authority's certificates.

@@ -29,18 +29,8 @@ func withJoin(conf string, hosts ...string) string {
 	return joinLine.ReplaceAllString(conf, "join = ["+strings.Join(addrs, ", ")+"]")
 }
 
-// untilStatusSays waits for a text in the output of 'tandem status', and returns that output.
-func (s *site) untilStatusSays(lb, text string) (out string) {
-	s.t.Helper()
-	s.until(lb+" says "+text, func() (bool, string) {
-		out, _ = s.tandem(lb, "status") // its exit code says whether there is trouble
-		return strings.Contains(strings.Join(strings.Fields(out), " "), text), out
-	})
-	return out
-}
-
 // untilOnlyAnswers waits until one app answers 16 requests in a row at an address.
-func (s *site) untilOnlyAnswers(at netip.Addr, want string) {
+func untilOnlyAnswers(s *site, at netip.Addr, want string) {
 	s.t.Helper()
 	s.until(fmt.Sprintf("only %s answers at %v", want, at), func() (bool, string) {
 		for range 16 {
@@ -70,7 +60,7 @@ func TestACloneWithItsOwnVIPIsAnotherSite(t *testing.T) {
 	e.edit("lb3", func(conf string) string { return withJoin(withNextVIP(conf), "lb3") })
 	e.boot("lb3", "--name", backup)
 	e.addApp("lb3", "web2")
-	e.untilOnlyAnswers(nextVIP, "web2")
+	untilOnlyAnswers(e.site, nextVIP, "web2")
 
 	e.untilStatusSays(active, "Another site has the same keys: "+backup+" at 192.168.42.13 (VIP 192.168.42.43)")
 	e.untilStatusSays("lb3", "(VIP 192.168.42.42)")
@@ -81,11 +71,11 @@ func TestACloneWithItsOwnVIPIsAnotherSite(t *testing.T) {
 	e.untilOwnedBy(active)
 	e.run("lb3", "in effect", "apply", "--force")
 	e.stays(active, 6*time.Second) // gossip tries the sources of adverts every 5 s
-	e.untilOnlyAnswers(vip, "web1")
+	untilOnlyAnswers(e.site, vip, "web1")
 	e.power(active, false)
 	e.untilOwnedBy(backup)
-	e.untilOnlyAnswers(vip, "web1")
-	e.untilOnlyAnswers(nextVIP, "web2")
+	untilOnlyAnswers(e.site, vip, "web1")
+	untilOnlyAnswers(e.site, nextVIP, "web2")
 }
 
 func TestTheCloneOfAnAppIsReported(t *testing.T) {
@@ -124,7 +114,7 @@ func besideAThird(t *testing.T, only string) (p *applyPair, active string) {
 	p.put(filepath.Join(p.dirs["lb3"], "balancer.key"), key('a'))
 	p.put(p.file("lb3"), strings.Replace(p.conf, vip.String(), only, 1))
 	p.boot("lb3")
-	p.untilOnlyAnswers(netip.MustParseAddr(only), "web1")
+	untilOnlyAnswers(p.site, netip.MustParseAddr(only), "web1")
 	p.until("lb3 can serve", func() (bool, string) {
 		st, err := p.status("lb3")
 		return err == nil && len(st.Groups) > 0 && st.Groups[0].Fitness > 100, fmt.Sprint(st.Groups, err)
@@ -139,7 +129,7 @@ func (p *applyPair) failsOverWithinThePair(active string) {
 	p.t.Helper()
 	p.power(active, false)
 	p.untilOwnedBy(other(active))
-	p.untilOnlyAnswers(nextVIP, "web1")
+	untilOnlyAnswers(p.site, nextVIP, "web1")
 }
 
 func TestAPairThatUsesMulticastChangesItsVIPWithOneApply(t *testing.T) {
@@ -151,9 +141,9 @@ func TestAPairThatUsesMulticastChangesItsVIPWithOneApply(t *testing.T) {
 	p.ready()
 	p.put(p.file("lb1"), withNextVIP(conf))
 	p.run("lb1", "is in effect on lb1, lb2", "apply")
-	p.untilOnlyAnswers(nextVIP, "web1")
+	untilOnlyAnswers(p.site, nextVIP, "web1")
 	p.run("lb1", "is in effect on lb1, lb2", "rollback")
-	p.untilOnlyAnswers(vip, "web1")
+	untilOnlyAnswers(p.site, vip, "web1")
 }
 
 func TestDismissRefusesAVoter(t *testing.T) {

@@ -233,34 +233,6 @@ func (s *site) entries(lb string) (all []conntrack.Entry) {
 	return all
 }
 
-// translated returns their states.
-func (s *site) translated(lb string) map[conntrack.Flow]conntrack.State {
-	s.t.Helper()
-	states := map[conntrack.Flow]conntrack.State{}
-	for _, e := range s.entries(lb) {
-		states[e.Flow] = e.State
-	}
-	return states
-}
-
-// untilCopiedFrom waits until the standbys have the TCP connections that the active has now, unless those end. One that is
-// younger than its copy does not survive a takeover if only its server speaks.
-func (s *site) untilCopiedFrom(active string, standbys ...string) {
-	s.t.Helper()
-	open := s.translated(active)
-	for _, lb := range standbys {
-		s.until(lb+" has copied the open connections", func() (bool, string) {
-			copies, originals := s.translated(lb), s.translated(active)
-			for flow := range open {
-				if originals[flow] == conntrack.Established && copies[flow] != conntrack.Established {
-					return false, fmt.Sprintf("it lacks %+v", flow)
-				}
-			}
-			return true, ""
-		})
-	}
-}
-
 func TestAStandbyThatWasAwayCatchesUpWithTheConnections(t *testing.T) {
 	s := newPushSite(t)
 	for _, lb := range balancers {

@@ -1,9 +1,7 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
-	"io"
 	"net/netip"
 	"strings"
 	"syscall"
@@ -16,16 +14,6 @@ import (
 // briefly returns a configuration whose drains last two seconds.
 func briefly(conf string) string {
 	return strings.Replace(conf, "[proxy]\n", "[proxy]\ndrain_time = \"2s\"\n", 1)
-}
-
-// closed fails the test unless each client learns that its connection is gone, by a reset or an orderly close.
-func (w *waiters) closed() {
-	w.s.t.Helper()
-	for range w.n {
-		if err := <-w.ends; !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, io.ErrUnexpectedEOF) {
-			w.s.t.Errorf("a client whose connection is gone got %v, want its end", err)
-		}
-	}
 }
 
 func TestClientsThatOutlastAStopDoNotHang(t *testing.T) {

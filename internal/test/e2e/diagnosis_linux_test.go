@@ -9,24 +9,8 @@ import (
 	"testing"
 )
 
-// untilSays waits until the output of a command has all these texts, and none of those that begin with "!".
-func (s *site) untilSays(lb, command string, texts ...string) (out string) {
-	s.t.Helper()
-	s.until(fmt.Sprintf("%s$ tandem %s says %q", lb, command, texts), func() (bool, string) {
-		printed, err := s.tandem(lb, strings.Fields(command)...)
-		out = fmt.Sprint(printed, err)
-		for _, text := range texts {
-			if text, absent := strings.CutPrefix(text, "!"); strings.Contains(out, text) == absent {
-				return false, out
-			}
-		}
-		return true, ""
-	})
-	return out
-}
-
 // picture saves the first screen of a balancer's page once it shows a text, if -shots asks for pictures.
-func (s *site) picture(name, lb, selector, text string) {
+func picture(s *site, name, lb, selector, text string) {
 	s.t.Helper()
 	if *shots != "" {
 		b := s.newBrowser(pageOf(lb))
@@ -43,7 +27,7 @@ func TestWithADeadWitnessNoBalancerIsSafeToReboot(t *testing.T) {
 	s.stopWitness()
 	t.Log(s.untilSays(backup, "status", "reboot lb1? no", "reboot lb2? no", "would have no majority", "start the voter judge on 192.168.42.22"))
 	s.untilSays(backup, "doctor --wire 10ms", "the voter judge does not answer")
-	s.picture("dead-witness", active, "#wrong li", "No spare vote")
+	picture(s.site, "dead-witness", active, "#wrong li", "No spare vote")
 	s.startWitness()
 	s.untilSays(backup, "status", "reboot "+backup+"? yes", "!No spare")
 
@@ -68,7 +52,7 @@ func TestAFailedAppIsTroubleUntilItReturnsOrIsDismissed(t *testing.T) {
 	if metrics := s.fetch(pageOf(active) + "/metrics"); !strings.Contains(metrics, `tandem_pool_failed_apps{pool="web"} 2`) {
 		t.Errorf("the metrics do not count them:\n%s", metrics)
 	}
-	s.picture("dead-app", active, "#pools tr.failed", "web3-3000")
+	picture(s, "dead-app", active, "#pools tr.failed", "web3-3000")
 	s.restart(backup) // its gossip forgets them
 	t.Log(s.untilSays(backup, "backends", "web2-3000", "web3-3000", "failed"))
 	s.untilSays(backup, "status", both)
@@ -106,7 +90,7 @@ func TestTheStandbyOfADatabaseIsNoTrouble(t *testing.T) {
 	if metrics := s.fetch(pageOf(active) + "/metrics"); !strings.Contains(metrics, `tandem_pool_backends_missing{pool="primary"} 0`) {
 		t.Errorf("the metrics miss a backend:\n%s", metrics)
 	}
-	s.picture("database-pair", active, "#well", "All is well")
+	picture(s, "database-pair", active, "#well", "All is well")
 	s.must(primary.Close())
 	s.untilSays(active, "status", "No backend of pool primary is up")
 }

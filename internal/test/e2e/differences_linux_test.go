@@ -53,23 +53,8 @@ func (h *halves) certify(lb string, left time.Duration) {
 	write(h.t, filepath.Join(h.dirs[lb], "site.pem"), string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))+string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret})))
 }
 
-// untilTold waits until a command prints all of these texts, whatever its exit code, and none of those that begin with !.
-func (s *site) untilTold(lb, command string, texts ...string) {
-	s.t.Helper()
-	s.until(fmt.Sprintf("'tandem %s' on %s says %q", command, lb, texts), func() (bool, string) {
-		out, err := s.tandem(lb, strings.Fields(command)...)
-		out = strings.Join(strings.Fields(fmt.Sprint(out, " ", err)), " ")
-		for _, text := range texts {
-			if text, absent := strings.CutPrefix(text, "!"); strings.Contains(out, text) == absent {
-				return false, out
-			}
-		}
-		return true, ""
-	})
-}
-
 // untilActiveIs moves the VIP to a balancer, unless it is there.
-func (s *site) untilActiveIs(lb string) {
+func untilActiveIs(s *site, lb string) {
 	s.t.Helper()
 	s.until(lb+" is active", func() (bool, string) {
 		if s.net.Owner() == lb {
@@ -81,10 +66,10 @@ func (s *site) untilActiveIs(lb string) {
 }
 
 // refusesFor checks that a command does not move the VIP away from lb1, for this reason. It never succeeds unnoticed.
-func (s *site) refusesFor(why, at string, args ...string) {
+func refusesFor(s *site, why, at string, args ...string) {
 	s.t.Helper()
 	s.until(fmt.Sprint(args, " is refused"), func() (bool, string) {
-		s.untilActiveIs("lb1") // a pause of the machine may have moved it
+		untilActiveIs(s, "lb1") // a pause of the machine may have moved it
 		out, err := s.tandem(at, args...)
 		if err == nil && strings.Contains(out, "lb2 is active") {
 			s.t.Fatalf("%v on %s: %s", args, at, out)
@@ -111,20 +96,20 @@ func TestAFrontendOnOneBalancerAloneIsNamedAndKeepsTheVIPThere(t *testing.T) {
 	h.startApp("web1", "web2")
 	h.untilPeerFit("lb1")
 	h.untilPeerFit("lb2")
-	h.untilActiveIs("lb1")
+	untilActiveIs(h.site, "lb1")
 	h.untilTold("lb1", "reload --node all", "lb2: the file says", "<nil>")
 
 	const lacks = "lb2 has no frontend :443"
 	h.certify("lb1", 1000*time.Hour)
 	write(t, h.file("lb1"), h.base+httpsFrontend)
 	h.untilTold("lb1", "reload --node all", lacks, "exit code 1")
-	h.refusesFor(lacks, "lb1", "handover")
-	h.refusesFor(lacks, "lb2", "handover", "--to", "lb2")
-	h.refusesFor(lacks, "lb2", "maint", "on", "--node", "lb1")
-	h.until("port 443 is served", func() (bool, string) { h.untilActiveIs("lb1"); return h.accepts(443), "it is closed" })
+	refusesFor(h.site, lacks, "lb1", "handover")
+	refusesFor(h.site, lacks, "lb2", "handover", "--to", "lb2")
+	refusesFor(h.site, lacks, "lb2", "maint", "on", "--node", "lb1")
+	h.until("port 443 is served", func() (bool, string) { untilActiveIs(h.site, "lb1"); return h.accepts(443), "it is closed" })
 	h.untilTold("lb2", "status", "trouble: "+lacks)
 	h.until("the active is not safe to reboot", func() (bool, string) {
-		h.untilActiveIs("lb1")
+		untilActiveIs(h.site, "lb1")
 		out, err := h.tandem("lb2", "status")
 		return strings.Contains(out, "reboot lb1? no: It is active, and no other balancer would serve all its clients: "+lacks), fmt.Sprint(out, err)
 	})
@@ -135,7 +120,7 @@ func TestAFrontendOnOneBalancerAloneIsNamedAndKeepsTheVIPThere(t *testing.T) {
 	h.untilTold("lb2", "maint on --node lb1 --force", "lb1 is in maintenance")
 	h.run("lb1", "maint", "off")
 
-	h.untilActiveIs("lb1")
+	untilActiveIs(h.site, "lb1")
 	h.power("lb1", false)
 	h.untilOwnedBy("lb2")
 	h.untilServedBy("web1", "web2")
@@ -170,11 +155,11 @@ func TestCertificatesOfAllBalancersAreWatchedAndCompared(t *testing.T) {
 		h.untilTold("lb2", command, "certificate for www.example.com on lb1 expires in 2 days", "the files of frontend.:443.tls.certificates differ between lb2 and lb1")
 	}
 
-	h.untilActiveIs("lb1")
+	untilActiveIs(h.site, "lb1")
 	h.certify("lb2", -time.Hour)
 	h.run("lb2", "reload")
 	h.untilTold("lb1", "status", "certificate for www.example.com on lb2 has expired", "lb2 has only an expired certificate")
-	h.refusesFor("lb2 has only an expired certificate for www.example.com on :443", "lb1", "handover")
+	refusesFor(h.site, "lb2 has only an expired certificate for www.example.com on :443", "lb1", "handover")
 
 	h.certify("lb1", 1000*time.Hour)
 	renewed, err := os.ReadFile(filepath.Join(h.dirs["lb1"], "site.pem"))

@@ -4,5 +4,8 @@
 // Each test builds its own network, so tests do not share anything. They wait for conditions, with generous bounds.
 // They assert no duration: BenchmarkMatrix and internal/test/bench measure the times.
 //
+// What the tests share are the methods of site, in the files whose names begin with site. A helper of one file is a function
+// of that file.
+//
 // A quick run has only the tests that call smoke. The others run by name, and with TANDEM_TEST_REQUIRE=all.
 package e2e

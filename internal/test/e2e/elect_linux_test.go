@@ -22,7 +22,7 @@ func TestE10ANodeWhoseCheckFailsFromTheStartIsBackup(t *testing.T) {
 }
 
 // setAddress replaces the IPv4 address of a host's first interface; 0.0.0.0 removes it.
-func (s *site) setAddress(host, addr string) {
+func setAddress(s *site, host, addr string) {
 	s.t.Helper()
 	err := s.hosts[host].Do(func() error {
 		fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
@@ -74,12 +74,12 @@ func TestE12ABackupThatLosesItsAddressTakesNothing(t *testing.T) {
 	s, active := newPair(t)
 	backup := other(active)
 	for range 3 {
-		s.setAddress(backup, "0.0.0.0")
+		setAddress(s, backup, "0.0.0.0")
 		s.stays(active, 500*time.Millisecond)
-		s.setAddress(backup, fmt.Sprint("192.168.42.", numbers[backup]))
+		setAddress(s, backup, fmt.Sprint("192.168.42.", numbers[backup]))
 		s.stays(active, 500*time.Millisecond)
 	}
-	s.setAddress(backup, fmt.Sprint("192.168.42.", numbers[backup]+40))
+	setAddress(s, backup, fmt.Sprint("192.168.42.", numbers[backup]+40))
 	for _, lb := range balancers {
 		s.until(lb+" hears the other one, and members know where it is", func() (bool, string) {
 			st, err := s.status(lb)
@@ -108,7 +108,7 @@ func TestE12AVIPIsNoAddressOfItsOwn(t *testing.T) {
 		t.Fatal(out, err)
 	}
 	s.untilStates("active backup", "backup active")
-	s.setAddress("lb2", "0.0.0.0")
+	setAddress(s, "lb2", "0.0.0.0")
 	s.stays("lb1", 2*time.Second)
 	s.untilStates("active active", "fault fault")
 }
@@ -118,7 +118,7 @@ func TestE12AVIPIsNoAddressOfItsOwn(t *testing.T) {
 func TestABackupWithAnotherAddressAndInterfaceTakesOverWithoutLoss(t *testing.T) {
 	s, active := newPair(t)
 	backup := other(active)
-	s.setAddress(backup, fmt.Sprint("192.168.42.", numbers[backup]+40))
+	setAddress(s, backup, fmt.Sprint("192.168.42.", numbers[backup]+40))
 	s.ip(backup, "link set eth0 down")
 	s.ip(backup, "link set eth0 name lan0")
 	changed := time.Now() // no self-test succeeds before the interface is up again
@@ -148,7 +148,7 @@ func TestBalancersMeetAgainWhenBothHaveOtherAddresses(t *testing.T) {
 	s.startLB("lb2")
 	s.untilStates("active", "backup")
 	for _, lb := range balancers {
-		s.setAddress(lb, fmt.Sprint("192.168.42.", numbers[lb]+40))
+		setAddress(s, lb, fmt.Sprint("192.168.42.", numbers[lb]+40))
 	}
 	for _, lb := range balancers {
 		s.until("gossip of "+lb+" knows the other one", func() (bool, string) {

@@ -215,7 +215,7 @@ func TestAReloadChangesHooksAndTemplatesAllOrNothing(t *testing.T) {
 		}
 	}
 	s.until("the second event waits", func() (bool, string) {
-		h, err := s.hooksOf("lb1")
+		h, err := hooksOf(s, "lb1")
 		return err == nil && h["hold"].Waiting == 1 && h["hold"].Running == 1, fmt.Sprint(h, err)
 	})
 
@@ -235,7 +235,7 @@ func TestAReloadChangesHooksAndTemplatesAllOrNothing(t *testing.T) {
 	if out, err := s.tandem("lb1", "template", "data"); err != nil || strings.Contains(out, `"api"`) {
 		t.Errorf("a refused reload is seen by templates: %q, %v", out, err)
 	}
-	h, err := s.hooksOf("lb1")
+	h, err := hooksOf(s, "lb1")
 	if _, there := h["before"]; err != nil || !there || len(h) != 2 || s.process("lb1", "runner") != runner {
 		t.Errorf("a refused reload has changed the hooks: %v, %v", h, err)
 	}
@@ -295,17 +295,8 @@ func TestAReloadChangesHooksAndTemplatesAllOrNothing(t *testing.T) {
 		left := s.processes("lb1", "runner")
 		return len(left) == 0, fmt.Sprint(left)
 	})
-	if h, err := s.hooksOf("lb1"); err != nil || len(h) != 0 {
+	if h, err := hooksOf(s, "lb1"); err != nil || len(h) != 0 {
 		t.Errorf("all hooks are removed, and status has %v, %v", h, err)
-	}
-}
-
-// refused makes a balancer reload. It must refuse, for a reason that contains why.
-func (s *site) refused(lb, why string) {
-	s.t.Helper()
-	out, err := s.tandem(lb, "reload")
-	if err == nil || !strings.Contains(err.Error(), why) || !strings.Contains(err.Error(), "nothing has changed") {
-		s.t.Errorf("a reload is not refused for %q: %q, %v", why, out, err)
 	}
 }
 
@@ -327,7 +318,7 @@ type hookCounts struct {
 	Waiting, Running, Runs int
 }
 
-func (s *site) hooksOf(lb string) (map[string]hookCounts, error) {
+func hooksOf(s *site, lb string) (map[string]hookCounts, error) {
 	var st struct{ Hooks []hookCounts }
 	if err := s.getJSON(lb, "/v1/status", &st); err != nil {
 		return nil, err

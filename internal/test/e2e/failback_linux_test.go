@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/netip"
 	"path/filepath"
@@ -10,30 +9,6 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 )
-
-// untilPresent waits until lb sends all connections to the backend at addr, and sees so many up. "": to no single one.
-func (s *site) untilPresent(lb, addr string, up int) {
-	s.t.Helper()
-	s.until(fmt.Sprintf("%s uses %s, with %d up", lb, addr, up), func() (bool, string) {
-		var st struct {
-			Pools []struct {
-				Present  string
-				Backends []struct{ State string }
-			}
-		}
-		out, _ := s.tandem(lb, "status", "--json")
-		if err := json.NewDecoder(strings.NewReader(out)).Decode(&st); err != nil || len(st.Pools) == 0 {
-			return false, fmt.Sprint(err)
-		}
-		p, n := st.Pools[0], 0
-		for _, b := range p.Backends {
-			if b.State == "up" {
-				n++
-			}
-		}
-		return strings.TrimSuffix(strings.TrimPrefix(p.Present, "static "), ":7000") == addr && n == up, fmt.Sprint(p)
-	})
-}
 
 // Both balancers stay with one backup after the first server has returned, until failback = "all" ends its sessions.
 func TestFailback(t *testing.T) {

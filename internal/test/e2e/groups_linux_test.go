@@ -13,7 +13,7 @@ import (
 )
 
 // ipSays returns what the ip command prints in a host.
-func (s *site) ipSays(host, args string) string {
+func ipSays(s *site, host, args string) string {
 	s.t.Helper()
 	var out bytes.Buffer
 	p, err := s.hosts[host].Start(lab.Command{Path: requireProgram(s.t, "ip", "iproute2"), Args: strings.Fields(args), Stdout: &out, Stderr: &out})
@@ -26,17 +26,8 @@ func (s *site) ipSays(host, args string) string {
 	return out.String()
 }
 
-// untilRoutes waits until Tandem's routes in a host are exactly those that contain these texts.
-func (s *site) untilRoutes(host string, want ...string) {
-	s.t.Helper()
-	s.until(fmt.Sprintf("%s has the routes %q", host, want), func() (bool, string) {
-		has := s.ipSays(host, "route show table all proto 79")
-		return strings.Count(has, "\n") == len(want) && !slices.ContainsFunc(want, func(r string) bool { return !strings.Contains(has, r) }), has
-	})
-}
-
 // reloadWith gives both balancers, which run with this file, another configuration.
-func (s *site) reloadWith(file, text string) {
+func reloadWith(s *site, file, text string) {
 	s.t.Helper()
 	write(s.t, file, text)
 	for _, lb := range balancers {
@@ -78,7 +69,7 @@ func TestRoutesMoveWithTheVIP(t *testing.T) {
 	start("lb2")
 	s.untilState("lb2", "backup")
 	only("lb1")
-	if way := s.ipSays("lb1", "route get 198.51.100.1"); !strings.Contains(way, "via 192.168.42.22") {
+	if way := ipSays(s, "lb1", "route get 198.51.100.1"); !strings.Contains(way, "via 192.168.42.22") {
 		t.Errorf("the default route of the VIP is not used: %s", way)
 	}
 
@@ -88,15 +79,15 @@ func TestRoutesMoveWithTheVIP(t *testing.T) {
 
 	t.Log("a reload changes them, and one that the kernel refuses is reported")
 	routes[3], written[3] = "prohibit 10.4.0.0/24", "prohibit 10.4.0.0/24"
-	s.reloadWith(file, conf(append(written, "10.3.0.0/24 dev absent0")...))
+	reloadWith(s, file, conf(append(written, "10.3.0.0/24 dev absent0")...))
 	only("lb1")
 	s.untilPrints("lb2", "the peer names the route", "The kernel of lb1 refuses the route 10.3.0.0/24 dev absent0: no such device", "status")
-	s.reloadWith(file, conf(written...))
+	reloadWith(s, file, conf(written...))
 
 	t.Log("a handover")
 	s.run("lb1", "maint", "on")
 	only("lb2")
-	if way := s.ipSays("lb1", "route get 198.51.100.1"); !strings.Contains(way, "via 192.168.42.23") {
+	if way := ipSays(s, "lb1", "route get 198.51.100.1"); !strings.Contains(way, "via 192.168.42.23") {
 		t.Errorf("the host's own default route is not used again: %s", way)
 	}
 
@@ -169,7 +160,7 @@ backends = ["192.168.42.21:3000 nocheck"]
 	s.untilPrints("lb1", "the status names the group", "of the fitness for mail", "status")
 	user.conn.Close()
 
-	s.reloadWith(file, conf(`"default", "mail"`))
+	reloadWith(s, file, conf(`"default", "mail"`))
 	s.untilStates("backup backup", "active active")
 	s.untilServedBy("web1")
 }

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -9,16 +8,12 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/tandem-lb/tandem/internal/lab"
-	"github.com/tandem-lb/tandem/internal/lab/client"
 )
 
 // A planned move breaks no connection, whichever node gets the order, and also when the VIP moves
@@ -35,7 +30,7 @@ func TestTheVIPIsHandedOverUnderLoadAndNothingIsLost(t *testing.T) {
 			if i%2 == 1 {
 				at = other(active)
 			}
-			s.moveBy(active, at)
+			moveBy(s, active, at)
 			active = other(active)
 			s.untilOwnedBy(active)
 			if i%3 == 2 {
@@ -110,18 +105,6 @@ func TestASecondSIGTERMEndsABalancerAtOnce(t *testing.T) {
 	}
 }
 
-// untilDrained waits until a balancer has ended all its connections.
-func (s *site) untilDrained(host string) {
-	s.t.Helper()
-	s.until(host+" has drained", func() (bool, string) {
-		st, err := s.status(host)
-		if err != nil || len(st.Groups) == 0 {
-			return false, fmt.Sprint(err)
-		}
-		return st.Groups[0].State == "backup", st.Groups[0].State
-	})
-}
-
 func TestAHandoverThatCannotBeIsRefusedWithTheReason(t *testing.T) {
 	s := newSite(t)
 	s.startLB("lb1")
@@ -134,72 +117,8 @@ func TestAHandoverThatCannotBeIsRefusedWithTheReason(t *testing.T) {
 	s.untilOwnedBy("lb1")
 }
 
-// crowd runs f while clients hold connections of every kind to a VIP. Then each client finishes its
-// work, and all of them must have got their answers.
-func (s *site) crowd(vip netip.Addr, life time.Duration, f func()) client.CrowdReport {
-	s.t.Helper()
-	return s.work(client.CrowdConfig{
-		Target: netip.AddrPortFrom(vip, 80),
-		Slow:   20, SlowTime: 2 * time.Second, Keep: 10, Streams: 20, StreamLife: life, Uploads: 1, UploadLife: life,
-	}, f)
-}
-
-// streams does the same with clients that end their connections themselves after a second.
-func (s *site) streams(vip netip.Addr, f func()) client.CrowdReport {
-	s.t.Helper()
-	return s.work(client.CrowdConfig{
-		Target: netip.AddrPortFrom(vip, 80), Streams: 20, StreamLife: time.Second, Uploads: 1, UploadLife: time.Second,
-	}, f)
-}
-
-func (s *site) work(cfg client.CrowdConfig, f func()) client.CrowdReport {
-	s.t.Helper()
-	cfg.Dial, cfg.Patience = s.client.Dial, patience
-	c, err := client.NewCrowd(cfg)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	ctx, stop := context.WithCancel(context.Background())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		c.Run(ctx)
-	}()
-	defer func() { // also when f ends the test
-		stop()
-		<-done
-	}()
-	s.until("the crowd is at work", func() (bool, string) {
-		r := c.Report()
-		return r.Messages > 40, fmt.Sprintf("%+v", r)
-	})
-	f()
-	stop()
-	<-done
-	r := c.Report()
-	s.t.Logf("%d requests, %d reconnects, %d streams, %d messages, %d bytes uploaded, longest wait for a message %v",
-		r.Requests, r.Reconnects, r.Streams, r.Messages, r.Sent, r.Stall)
-	if r.Lost() != 0 {
-		s.t.Errorf("%d requests failed, %d of %d streams broke, %d wrong bytes, %d uploads failed: %s; want none",
-			r.Failed, r.Broken, r.Streams, r.Wrong, r.UploadsBad, strings.Join(r.Errors, "\n"))
-	}
-	if r.Messages == 0 || r.Uploads == 0 || r.Sent == 0 {
-		s.t.Errorf("nobody streamed, or nothing was uploaded: %+v", r)
-	}
-	return r
-}
-
-// move orders a handover of all groups, and waits until it is done. On a busy machine the peer may
-// be starved for a second and so not be fit to take over. The order is then refused, and move
-// repeats it.
-func (s *site) move(from string) (to string) {
-	s.t.Helper()
-	s.moveBy(from, from)
-	return other(from)
-}
-
 // moveBy does the same, but gives the order at one of the two nodes.
-func (s *site) moveBy(from, at string) {
+func moveBy(s *site, from, at string) {
 	s.t.Helper()
 	s.until("the VIP is handed over", func() (bool, string) {
 		out, err := s.tandem(at, "handover")
@@ -251,51 +170,6 @@ func TestAPairIsRestartedNodeByNodeAndNothingIsLost(t *testing.T) {
 	s.noneFailed(tally)
 }
 
-// untilFit waits until a node that was started is backup and sees the apps.
-func (s *site) untilFit(lb string) {
-	s.t.Helper()
-	s.until(lb+" is a fit backup", func() (bool, string) {
-		st, err := s.status(lb)
-		if err != nil || len(st.Groups) == 0 || len(st.Pools) == 0 || len(st.Pools[0].Backends) < 2 {
-			return false, fmt.Sprintf("%+v, %v", st, err)
-		}
-		for _, b := range st.Pools[0].Backends {
-			if b.State != "up" {
-				return false, fmt.Sprintf("%+v", st.Pools)
-			}
-		}
-		return st.Groups[0].State == "backup", st.Groups[0].State
-	})
-	s.untilLinked(other(lb))
-}
-
-// untilLinked waits until a handover from a node would lose nothing. For up to a second after a peer
-// was started, there is no state channel to it. A report that the keeper made before this call does
-// not count, since it may be about the peer's earlier life.
-func (s *site) untilLinked(from string) {
-	s.t.Helper()
-	began := time.Now()
-	s.until("a handover from "+from+" would lose nothing", func() (bool, string) {
-		st, err := s.status(from)
-		if err != nil || len(st.Groups) == 0 || st.At.Add(-st.KeeperAge).Before(began) {
-			return false, fmt.Sprintf("keeper's report of %v ago: %v", st.KeeperAge, err)
-		}
-		for _, g := range st.Groups {
-			if g.Lossy != "" || len(g.Peers) == 0 || g.Peers[0].State != "backup" || g.Peers[0].Fitness < 255 {
-				return false, fmt.Sprintf("%+v", g)
-			}
-		}
-		return true, ""
-	})
-}
-
-func (s *site) noneFailed(tally client.Tally) {
-	s.t.Helper()
-	if tally.Failed != 0 {
-		s.t.Errorf("%d of %d GETs failed: %v; want none", tally.Failed, tally.Requests, tally.Kinds)
-	}
-}
-
 // IPv6 has rules of its own in the forward table.
 func TestAnIPv6VIPIsHandedOverAndNothingIsLost(t *testing.T) {
 	s := newSite(t)
@@ -333,8 +207,8 @@ type failure struct {
 }
 
 var failures = []failure{
-	{"keeper of the old", func(s *site, a, _ string) func() { return s.killKeeperFor(a) }},
-	{"keeper of the new", func(s *site, _, b string) func() { return s.killKeeperFor(b) }},
+	{"keeper of the old", func(s *site, a, _ string) func() { return killKeeperFor(s, a) }},
+	{"keeper of the new", func(s *site, _, b string) func() { return killKeeperFor(s, b) }},
 	{"proxy of the old", func(s *site, a, _ string) func() { s.kill(s.process(a, "proxy")); return func() {} }},
 	{"proxy of the new", func(s *site, _, b string) func() { s.kill(s.process(b, "proxy")); return func() {} }},
 	{"path between them", func(s *site, a, b string) func() {
@@ -347,15 +221,8 @@ var failures = []failure{
 	}},
 }
 
-func (s *site) must(err error) {
-	s.t.Helper()
-	if err != nil {
-		s.t.Fatal(err)
-	}
-}
-
 // killKeeperFor kills a keeper. undo starts it again.
-func (s *site) killKeeperFor(lb string) (undo func()) {
+func killKeeperFor(s *site, lb string) (undo func()) {
 	s.t.Helper()
 	s.kill(s.process(lb, "keeper"))
 	_ = s.ended(lb) // by SIGKILL
@@ -378,7 +245,7 @@ func TestAHandoverIsInterruptedAtAnyMoment(t *testing.T) {
 			}
 			active := s.pair()
 			for range times(2, 8) {
-				active = s.interrupted(f, active, time.Duration(random.Int64N(int64(120*time.Millisecond))))
+				active = interrupted(s, f, active, time.Duration(random.Int64N(int64(120*time.Millisecond))))
 			}
 		})
 	}
@@ -386,7 +253,7 @@ func TestAHandoverIsInterruptedAtAnyMoment(t *testing.T) {
 
 // interrupted orders a handover, lets f strike after moment, and undoes f. It returns the active
 // balancer when all is well again.
-func (s *site) interrupted(f failure, a string, moment time.Duration) (active string) {
+func interrupted(s *site, f failure, a string, moment time.Duration) (active string) {
 	s.t.Helper()
 	b := other(a)
 	conns := s.keepAlives(5)
@@ -410,7 +277,7 @@ func (s *site) interrupted(f failure, a string, moment time.Duration) (active st
 	for _, k := range conns {
 		k.conn.Close() // so that a drain need not wait for its deadline
 	}
-	active = s.untilSettled()
+	active = untilSettled(s)
 	if most := s.mostOwners(began); most > 1 {
 		s.t.Errorf("%v after the order: the VIP had %d owners at once", moment, most)
 	}
@@ -421,7 +288,7 @@ func (s *site) interrupted(f failure, a string, moment time.Duration) (active st
 }
 
 // untilSettled waits until one node is active and the other a fit backup.
-func (s *site) untilSettled() (active string) {
+func untilSettled(s *site) (active string) {
 	s.t.Helper()
 	s.until("one node is active, the other its fit backup", func() (bool, string) {
 		one, two := s.states("lb1"), s.states("lb2")
@@ -430,61 +297,6 @@ func (s *site) untilSettled() (active string) {
 	})
 	s.untilPeerFit(other(active))
 	return active
-}
-
-// untilClean waits until nothing is left over on a balancer's host. It may have only the forward
-// table that a backup keeps in case the active vanishes, the VIP only if it is active, and one
-// process of each kind.
-func (s *site) untilClean(lb string) {
-	s.t.Helper()
-	s.until("nothing is left behind in "+lb, func() (bool, string) {
-		active, standby := strings.HasPrefix(s.states(lb), "active"), 0
-		if !active {
-			standby = 1
-		}
-		if tables := s.tables(lb); strings.Count(tables, "tandem_fwd_") > standby {
-			return false, fmt.Sprintf("active: %v, and the tables are %s", active, tables)
-		}
-		addrs, err := s.hosts[lb].Addrs()
-		if err != nil {
-			return false, err.Error()
-		}
-		held := false
-		for _, a := range addrs {
-			held = held || a.Addr() == vip
-		}
-		if held != active {
-			return false, fmt.Sprintf("active: %v, and the addresses are %v", active, addrs)
-		}
-		kinds := s.kindsOf(lb)
-		return slices.Equal(kinds, []string{"control", "lb", "proxy"}), fmt.Sprint(kinds)
-	})
-}
-
-// runNft runs a query with nft in a host, and returns the output.
-func (s *site) runNft(lb string, args ...string) string {
-	s.t.Helper()
-	var out bytes.Buffer
-	p, err := s.hosts[lb].Start(lab.Command{Path: requireProgram(s.t, "/usr/sbin/nft", "nftables"), Args: args, Stdout: &out, Stderr: &out})
-	s.must(err)
-	if err := p.Wait(); err != nil {
-		s.t.Fatalf("nft %v: %v: %s", args, err, &out)
-	}
-	return out.String()
-}
-
-// untilTested waits until a balancer knows whether a handover to its peer would lose connections.
-func (s *site) untilTested(lb string) (lossless bool, why string) {
-	s.t.Helper()
-	s.until(lb+" has tested its peer", func() (bool, string) {
-		st, err := s.status(lb)
-		if err != nil || len(st.Groups) == 0 || len(st.Groups[0].SelfTests) != 1 {
-			return false, fmt.Sprintf("%+v, %v", st.Groups, err)
-		}
-		lossless, why = st.Groups[0].SelfTests[0].Lossless, st.Groups[0].SelfTests[0].Why
-		return true, ""
-	})
-	return lossless, why
 }
 
 func TestASelfTestSaysThatAHandoverIsLossless(t *testing.T) {
@@ -607,27 +419,6 @@ drain_time = "4s"
 
 var vipB = netip.MustParseAddr("192.168.42.43")
 
-// states returns the states of a balancer's groups, in the order of the file.
-func (s *site) states(lb string) string {
-	st, err := s.status(lb)
-	if err != nil {
-		return err.Error()
-	}
-	var out []string
-	for _, g := range st.Groups {
-		out = append(out, g.State)
-	}
-	return strings.Join(out, " ")
-}
-
-func (s *site) untilStates(one, two string) {
-	s.t.Helper()
-	s.until(fmt.Sprintf("lb1 is %s, lb2 %s", one, two), func() (bool, string) {
-		a, b := s.states("lb1"), s.states("lb2")
-		return a == one && b == two, a + "; " + b
-	})
-}
-
 // newTwoGroupSite returns a site whose lb1 is active for two groups, and can hand them over to lb2.
 func newTwoGroupSite(t *testing.T) *site {
 	t.Helper()
@@ -668,44 +459,6 @@ func TestGroupsSpreadOverTwoNodesAreMovedAndNothingIsLost(t *testing.T) {
 	s.untilClean("lb1")
 }
 
-// untilPeerFit waits until a backup sees the apps up.
-func (s *site) untilPeerFit(lb string) {
-	s.t.Helper()
-	s.until(lb+" sees the apps", func() (bool, string) {
-		st, err := s.status(lb)
-		if err != nil || len(st.Pools) == 0 || len(st.Pools[0].Backends) < 2 {
-			return false, fmt.Sprintf("%+v, %v", st.Pools, err)
-		}
-		for _, b := range st.Pools[0].Backends {
-			if b.State != "up" {
-				return false, fmt.Sprintf("%+v", st.Pools)
-			}
-		}
-		return true, ""
-	})
-}
-
-// until6 waits until this balancer alone answers requests to the IPv6 VIP.
-func (s *site) until6(lb string) {
-	s.t.Helper()
-	s.until("requests to "+vip6.String()+" are answered by "+lb, func() (bool, string) {
-		if _, err := s.getFrom(vip6); err != nil {
-			return false, err.Error()
-		}
-		st, err := s.status(lb)
-		if err != nil {
-			return false, err.Error()
-		}
-		held := 0
-		for _, g := range st.Groups {
-			if g.State == "active" {
-				held++
-			}
-		}
-		return held == len(st.Groups), fmt.Sprintf("%+v", st.Groups)
-	})
-}
-
 // A group with an IPv4 and an IPv6 VIP moves as a whole, after a death and after an orderly end.
 func TestAnIPv6VIPMovesWithItsGroup(t *testing.T) {
 	smoke(t)
@@ -740,24 +493,6 @@ func TestAnIPv6VIPAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.until6(s.activeOf(balancers...)) // on a busy machine the VIP may have gone back
-}
-
-// activeOf waits until exactly one of these balancers says that it is active, and returns it.
-func (s *site) activeOf(lbs ...string) (active string) {
-	s.t.Helper()
-	s.until("one balancer is active", func() (bool, string) {
-		var found []string
-		for _, lb := range lbs {
-			if st, err := s.status(lb); err == nil && len(st.Groups) > 0 && st.Groups[0].State == "active" {
-				found = append(found, lb)
-			}
-		}
-		if len(found) == 1 {
-			active = found[0]
-		}
-		return len(found) == 1, fmt.Sprint(found)
-	})
-	return active
 }
 
 // A planned move loses nothing with HTTP/2, either. Requests under way end on the old node, and the
@@ -808,7 +543,7 @@ h2c = true
 		wg.Go(func() { work("/slow?ms=700") })
 	}
 	for range 2 {
-		s.moveBy(active, active)
+		moveBy(s, active, active)
 		active = other(active)
 		s.untilOwnedBy(active)
 		before := answered.Load()

@@ -18,9 +18,10 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
-	"golang.org/x/sys/unix"
 )
 
 // Why a keeper refuses a datagram, in the words of its status.
@@ -143,8 +144,8 @@ func TestE2HostileDatagramsAreCountedAndHarmless(t *testing.T) {
 		}
 		return true, ""
 	})
-	s.replayAnswer(s.attacker(s.client, addr(backup), addr("client"), addr(active)), tp, addr(active), addr(backup), backup)
-	s.flood(a, active, func() []byte { return tp.last(kindQuestion, addr(backup), addr(active), time.Now()) }, hello)
+	replayAnswer(s, s.attacker(s.client, addr(backup), addr("client"), addr(active)), tp, addr(active), addr(backup), backup)
+	flood(s, a, active, func() []byte { return tp.last(kindQuestion, addr(backup), addr(active), time.Now()) }, hello)
 	want[tooManyHello], want[tooManyAsked] = 1, 1
 
 	st := s.untilHeard(active, "active")
@@ -165,7 +166,7 @@ func TestE2HostileDatagramsAreCountedAndHarmless(t *testing.T) {
 
 // replayAnswer sends a balancer an answer that it has already got: at once, and again when it is too
 // late.
-func (s *site) replayAnswer(a *attacker, tp *tap, from, to netip.Addr, lb string) {
+func replayAnswer(s *site, a *attacker, tp *tap, from, to netip.Addr, lb string) {
 	s.t.Helper()
 	for _, why := range []string{repeated, notAsked} {
 		answer := tp.last(kindAnswer, from, to, time.Now())
@@ -182,7 +183,7 @@ func (s *site) replayAnswer(a *attacker, tp *tap, from, to netip.Addr, lb string
 
 // flood sends genuine datagrams that need an answer, as fast as possible. The keeper must bound its
 // answers, and must not grow.
-func (s *site) flood(a *attacker, lb string, question func() []byte, hello []byte) {
+func flood(s *site, a *attacker, lb string, question func() []byte, hello []byte) {
 	s.t.Helper()
 	before := s.untilHeard(lb, "active")
 	burst := 20
@@ -415,7 +416,7 @@ func TestAnImpostorMovesNothingAndIsServedNothing(t *testing.T) {
 		s.start("web3", append([]string{"agent", "--pool", "web", "--port", "3000", "--join", "192.168.42.11,192.168.42.12"}, as...)...)
 	}
 	for _, lb := range balancers {
-		s.sendGarbage(netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 168, 42, byte(numbers[lb])}), 7946))
+		sendGarbage(s, netip.AddrPortFrom(netip.AddrFrom4([4]byte{192, 168, 42, byte(numbers[lb])}), 7946))
 	}
 	for _, lb := range balancers {
 		s.until(lb+" tells its operator of the impostors", func() (bool, string) {
@@ -450,7 +451,7 @@ func TestAnImpostorMovesNothingAndIsServedNothing(t *testing.T) {
 }
 
 // sendGarbage sends invalid gossip, by datagram and by stream. Some of it begins like real gossip.
-func (s *site) sendGarbage(to netip.AddrPort) {
+func sendGarbage(s *site, to netip.AddrPort) {
 	s.t.Helper()
 	for i := range 200 {
 		sum := sha256.Sum256(fmt.Append(nil, i))
@@ -471,51 +472,11 @@ func (s *site) sendGarbage(to netip.AddrPort) {
 // key returns the line of a balancer key that consists of one repeated byte.
 func key(b byte) string { return base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{b}, 32)) }
 
-// keyFile writes a file of keys and returns its path.
-func (s *site) keyFile(name string, keys ...string) string {
-	s.t.Helper()
-	path := filepath.Join(s.t.TempDir(), name)
-	if err := os.WriteFile(path, []byte(strings.Join(keys, "\n")+"\n"), 0o600); err != nil {
-		s.t.Fatal(err)
-	}
-	return path
-}
-
-// keyedConf is the configuration of a pair with balancer keys.
-func (s *site) keyedConf(keys ...string) string {
-	s.t.Helper()
-	return pairConf(fmt.Sprintf("balancer_key_file = %q", s.keyFile("key", keys...)))
-}
-
 // newKeyedPair is newPair with a balancer key.
 func newKeyedPair(t *testing.T) (s *site, active string) {
 	s = newSite(t)
 	s.conf = s.keyedConf(key('a'))
 	return s, s.pair()
-}
-
-// untilHeard waits until a balancer hears its peer, and returns its status.
-func (s *site) untilHeard(lb string, state string) (st status) {
-	s.t.Helper()
-	s.until(fmt.Sprintf("%s is %s and hears its peer", lb, state), func() (bool, string) {
-		var err error
-		if st, err = s.status(lb); err != nil || len(st.Groups) == 0 {
-			return false, fmt.Sprint(err)
-		}
-		g := st.Groups[0]
-		return g.State == state && len(g.Peers) == 1 && g.Peers[0].HeardAgo < 500*time.Millisecond, fmt.Sprintf("%+v", g)
-	})
-	return st
-}
-
-// restart stops a balancer properly and starts it again.
-func (s *site) restart(lb string) {
-	s.t.Helper()
-	s.signal(lb, syscall.SIGTERM)
-	if err := s.ended(lb); err != nil {
-		s.t.Fatalf("%s: %v", lb, err)
-	}
-	s.startLB(lb)
 }
 
 // A pair with keys works like one without: the two agree on a session at once, whichever of them

@@ -15,7 +15,7 @@ import (
 )
 
 // startImported starts both balancers with what 'tandem import' makes of a keepalived.conf. lb1 has the higher priority.
-func (s *site) startImported(dir, old string) {
+func startImported(s *site, dir, old string) {
 	s.t.Helper()
 	file := filepath.Join(dir, "keepalived.conf")
 	write(s.t, file, old)
@@ -35,7 +35,7 @@ func TestAnImportedAddressBehavesAsUnderKeepalived(t *testing.T) {
 	for _, lb := range balancers {
 		s.start(lb, "webapp", "--listen", ":1936", "--name", lb)
 	}
-	s.startImported(dir, strings.ReplaceAll(`
+	startImported(s, dir, strings.ReplaceAll(`
 vrrp_script one {
   script "/bin/false"
   weight -2
@@ -99,7 +99,7 @@ func TestAnImportedVirtualServerKeepsTheClientsAddress(t *testing.T) {
 	server := http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("X-Served-By", r.RemoteAddr) })}
 	go server.Serve(listener)
 	defer server.Close()
-	s.startImported(t.TempDir(), `
+	startImported(s, t.TempDir(), `
 vrrp_instance web {
   interface eth0
   virtual_router_id 7
@@ -118,7 +118,7 @@ virtual_server 192.168.42.42 3000 {
 }
 `)
 	s.untilStates("active", "backup")
-	s.checkClientsKeepAddressAndConnection()
+	checkClientsKeepAddressAndConnection(s)
 }
 
 // With lb_kind NAT the server is on a network of its own, whose gateway moves with the VIP. It sees the client's address.
@@ -134,7 +134,7 @@ func TestAnImportedNATDirectorKeepsTheClientsAddressAndItsConnections(t *testing
 	server := http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("X-Served-By", r.RemoteAddr) })}
 	go server.Serve(listener)
 	defer server.Close()
-	s.startImported(t.TempDir(), `
+	startImported(s, t.TempDir(), `
 vrrp_sync_group director {
   group {
     back
@@ -167,12 +167,12 @@ virtual_server 192.168.42.42 3000 {
 `)
 	s.untilStates("active", "backup")
 	s.untilBothServe()
-	s.checkClientsKeepAddressAndConnection()
+	checkClientsKeepAddressAndConnection(s)
 }
 
 // checkClientsKeepAddressAndConnection fails unless the server sees its clients' own addresses, and their connections outlive
 // lb1, which must be active.
-func (s *site) checkClientsKeepAddressAndConnection() {
+func checkClientsKeepAddressAndConnection(s *site) {
 	s.t.Helper()
 	s.untilForwarded(1)
 	conns := s.openForwarded(2)

@@ -1,11 +1,8 @@
 package e2e
 
 import (
-	"encoding/json"
-	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -42,11 +39,6 @@ func newGossipingPair(t *testing.T) *applyPair {
 	return p
 }
 
-func (s *site) startKeyedApp(host, keyFile string) {
-	s.start(host, "agent", "--pool", "web", "--port", "3000", "--join", "192.168.42.11,192.168.42.12", "--gossip-key-file", keyFile,
-		"--", os.Getenv(binaryVar), "webapp", "--listen", ":3000", "--name", host)
-}
-
 func (p *applyPair) putKeys(name, letters string, lbs ...string) {
 	for _, lb := range lbs {
 		p.put(filepath.Join(p.dirs[lb], name), keyLines(letters))
@@ -60,18 +52,6 @@ func (p *applyPair) bothHaveKeys(text, name, letters string) {
 	if got, err := os.ReadFile(filepath.Join(p.dirs["lb2"], name)); string(got) != keyLines(letters) {
 		p.t.Fatalf("%s is %q, %v; want the keys %s", name, got, err, letters)
 	}
-}
-
-// untilAllUse waits until there are so many members, and each has only this gossip key.
-func (s *site) untilAllUse(letter byte, members int) {
-	s.t.Helper()
-	s.until(fmt.Sprintf("%d members use only the key %c", members, letter), func() (bool, string) {
-		type holder struct{ Keys []string }
-		var k struct{ Holders []holder }
-		out, err := s.tandem("lb1", "keys", "list", "--json")
-		differs := func(h holder) bool { return !slices.Equal(h.Keys, []string{fingerprintOf(letter)}) }
-		return json.Unmarshal([]byte(out), &k) == nil && len(k.Holders) == members && !slices.ContainsFunc(k.Holders, differs), fmt.Sprint(out, err)
-	})
 }
 
 // passes runs a command on lb1, first as a dry run.

@@ -141,7 +141,7 @@ func (s *site) visit(at netip.Addr, trust *tls.Config, request string) string {
 	return strings.TrimSpace(fmt.Sprint(resp.StatusCode, " ", string(body)))
 }
 
-func (s *site) untilVisited(at netip.Addr, trust *tls.Config, want map[string]string) {
+func untilVisited(s *site, at netip.Addr, trust *tls.Config, want map[string]string) {
 	s.t.Helper()
 	for request, answer := range want {
 		s.until(fmt.Sprintf("%s at %v gives %s", request, at, answer), func() (bool, string) { got := s.visit(at, trust, request); return got == answer, got })
@@ -217,7 +217,7 @@ ca_file = %q
 		"http://bank.example.org/": "404",
 	}
 	for i, at := range bothBalancers {
-		s.untilVisited(at, trust, want)
+		untilVisited(s, at, trust, want)
 		s.until("the status says why a container has no route", func() (bool, string) {
 			out := s.run(fmt.Sprint("lb", i+1), "status")
 			return strings.Contains(out, "labels of web2-vault: it gets no route: router vault: middleware d: Tandem has no middleware digestauth"), out
@@ -227,9 +227,9 @@ ca_file = %q
 		t.Errorf("tandem route says: %s", out)
 	}
 	s.run("lb1", "maint", "web1-store:9000")
-	s.untilVisited(bothBalancers[1], trust, map[string]string{"https://s3.example.com/a": "503"})
+	untilVisited(s, bothBalancers[1], trust, map[string]string{"https://s3.example.com/a": "503"})
 	s.run("lb1", "ready", "web1-store:9000")
-	s.untilVisited(bothBalancers[0], trust, want)
+	untilVisited(s, bothBalancers[0], trust, want)
 
 	// A new control process, a new proxy and a reload keep the routes.
 	kept := func(what string, done func() bool) {
@@ -257,12 +257,12 @@ ca_file = %q
 	active := s.untilOwnedBy("")
 	s.power(active, false)
 	s.untilOwnedBy(other(active))
-	s.untilVisited(vip, trust, want)
+	untilVisited(s, vip, trust, want)
 	if finished, _ := os.ReadFile(filepath.Join(dir, "finished")); string(finished) != "one\n" {
 		t.Errorf("orders: %q, want one", finished)
 	}
 	one.run("signin", "")
-	s.untilVisited(vip, trust, map[string]string{"http://wiki.example.com/ Cookie:a=b": "404"})
+	untilVisited(s, vip, trust, map[string]string{"http://wiki.example.com/ Cookie:a=b": "404"})
 }
 
 // A released balancer routes by its file, and finds the services of the labels in its pools.
@@ -277,8 +277,8 @@ func TestThisVersionAndTheReleasedOneAreAPairForLabels(t *testing.T) {
 	d := s.dockerHost("web1", gossip)
 	d.listen(9000, 9001)
 	d.run("store", twoServices)
-	s.untilVisited(bothBalancers[0], nil, map[string]string{"http://s3.example.com/": "200 9000 /"})
-	s.untilVisited(bothBalancers[1], nil, map[string]string{"http://s3.example.com/": "302 https://s3.example.com/", "http://other.example.org/": "200 9000 /"})
+	untilVisited(s, bothBalancers[0], nil, map[string]string{"http://s3.example.com/": "200 9000 /"})
+	untilVisited(s, bothBalancers[1], nil, map[string]string{"http://s3.example.com/": "302 https://s3.example.com/", "http://other.example.org/": "200 9000 /"})
 }
 
 // An agent in a container ends like a killed one, so this is its upgrade.
@@ -292,7 +292,7 @@ func TestRoutesOutliveARestartOfTheirAgent(t *testing.T) {
 	d.run("wiki", "routers.wiki.rule=Host('wiki.example.com')\nservices.wiki.loadbalancer.server.port=80")
 	const request, want = "http://wiki.example.com/", "200 80 /"
 	for _, at := range bothBalancers {
-		s.untilVisited(at, nil, map[string]string{request: want})
+		untilVisited(s, at, nil, map[string]string{request: want})
 	}
 	member := func() (state, addr string) {
 		if got := s.visit(bothBalancers[0], nil, request); got != want {

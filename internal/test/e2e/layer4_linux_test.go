@@ -4,9 +4,7 @@ import (
 	"bufio"
 	"context"
 	"fmt"
-	"io"
 	"maps"
-	"net"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -24,16 +22,6 @@ mode = "forward"
 pool = "whole"
 [pool.whole]
 `
-
-// startDirect starts apps that get the VIP's packets as they are. Their agents add the VIP to their hosts.
-func (s *site) startDirect(hosts ...string) {
-	s.t.Helper()
-	for _, h := range hosts {
-		file := s.t.TempDir() + "/agent.toml"
-		write(s.t, file, fmt.Sprintf("[agent]\nvips = [\"192.168.42.42\"]\n[cluster]\njoin = [\"192.168.42.11\", \"192.168.42.12\"]\n[[app]]\npool = \"whole\"\nport = 3000\nprocess = \"app\"\n[process.app]\ncommand = [%q, \"webapp\", \"--listen\", \":3000\", \"--name\", %q]\n", s.exe(h), h))
-		s.start(h, "agent", "--config", file)
-	}
-}
 
 // Connections go to the apps without a proxy. They survive the power loss of the active balancer, and also when apps
 // come and go.
@@ -152,80 +140,4 @@ func TestABrokenForwardingPathIsReported(t *testing.T) {
 			s.until("the report ends", func() (bool, string) { text, ok := problems(); return ok && text == "", text })
 		})
 	}
-}
-
-// forwardedConn is a connection to an app without a proxy in between.
-type forwardedConn struct {
-	net.Conn
-	in *bufio.Reader
-	by string // the app that answered first
-}
-
-func (s *site) openForwarded(n int) (all []*forwardedConn) {
-	s.t.Helper()
-	for range n {
-		c, err := s.client.Dial(s.t.Context(), "tcp", netip.AddrPortFrom(vip, 3000))
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		s.t.Cleanup(func() { c.Close() })
-		k := &forwardedConn{Conn: c, in: bufio.NewReader(c)}
-		if k.by, err = k.get(); err != nil {
-			s.t.Fatal(err)
-		}
-		all = append(all, k)
-	}
-	return all
-}
-
-func (k *forwardedConn) get() (by string, err error) {
-	k.SetDeadline(time.Now().Add(patience))
-	if _, err := fmt.Fprintf(k, "GET / HTTP/1.1\r\nHost: %v\r\n\r\n", vip); err != nil {
-		return "", err
-	}
-	resp, err := http.ReadResponse(k.in, nil)
-	if err != nil {
-		return "", err
-	}
-	defer resp.Body.Close()
-	_, err = io.Copy(io.Discard, resp.Body)
-	return resp.Header.Get("X-Served-By"), err
-}
-
-// checkForwarded fails unless each connection is still answered by the same app.
-func (s *site) checkForwarded(all []*forwardedConn) {
-	s.t.Helper()
-	for _, k := range all {
-		if by, err := k.get(); err != nil || by != k.by {
-			s.t.Errorf("%v: %s has answered before, and then %q, %v", k.LocalAddr(), k.by, by, err)
-		}
-	}
-}
-
-// untilForwarded waits until both balancers forward packets to this many apps.
-func (s *site) untilForwarded(n int) {
-	s.t.Helper()
-	for _, lb := range balancers {
-		s.until(fmt.Sprintf("%s forwards to %d apps", lb, n), func() (bool, string) {
-			st, err := s.status(lb)
-			if err != nil || len(st.Groups) == 0 || len(st.Groups[0].Forwards) != 1 {
-				return false, fmt.Sprint(err)
-			}
-			return len(st.Groups[0].Forwards[0].Backends) == n, fmt.Sprintf("%+v", st.Groups[0].Forwards)
-		})
-	}
-}
-
-// untilFlowsKnown waits until a balancer's kernel knows the flows to web1. Its table no longer assigns new flows to web1.
-func (s *site) untilFlowsKnown(lb string, all []*forwardedConn) {
-	s.t.Helper()
-	s.until(lb+" knows the connections to web1", func() (bool, string) {
-		rules := s.runNft(lb, "list", "ruleset")
-		for _, k := range all {
-			if port := k.LocalAddr().(*net.TCPAddr).Port; k.by == "web1" && !strings.Contains(rules, fmt.Sprintf(" . %d . %v", port, vip)) {
-				return false, fmt.Sprint("not that from port ", port)
-			}
-		}
-		return true, ""
-	})
 }

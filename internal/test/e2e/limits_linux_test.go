@@ -49,7 +49,7 @@ func addressOf(host string, port uint16) netip.AddrPort {
 }
 
 // tryLimit asks once, and returns the open connection unless the answer is a 429.
-func (s *site) tryLimit(at netip.AddrPort, path string) (net.Conn, error) {
+func tryLimit(s *site, at netip.AddrPort, path string) (net.Conn, error) {
 	c, err := connect(s.t.Context(), s.client, netip.Addr{}, at)
 	if err != nil {
 		return nil, err
@@ -69,14 +69,14 @@ func (s *site) admitted(at netip.AddrPort, path string) (c net.Conn) {
 	s.t.Helper()
 	s.until(fmt.Sprint(at, " answers"), func() (bool, string) {
 		var err error
-		c, err = s.tryLimit(at, path)
+		c, err = tryLimit(s, at, path)
 		return err == nil, fmt.Sprint(err)
 	})
 	return c
 }
 
 // allowedAt counts the requests that are allowed before the first is refused.
-func (s *site) allowedAt(at netip.AddrPort, path string, pause time.Duration) (n int) {
+func allowedAt(s *site, at netip.AddrPort, path string, pause time.Duration) (n int) {
 	s.t.Helper()
 	for c := s.admitted(at, path); c != nil && n < 1000; c = s.admitted(at, path) {
 		c.Close()
@@ -87,27 +87,27 @@ func (s *site) allowedAt(at netip.AddrPort, path string, pause time.Duration) (n
 }
 
 // stillRefused checks that a balancer knows that the client has used up all slow limits.
-func (s *site) stillRefused(when string, addr netip.Addr) {
+func stillRefused(s *site, when string, addr netip.Addr) {
 	s.t.Helper()
-	if n := s.allowedAt(netip.AddrPortFrom(addr, 82), "/probe", 200*time.Millisecond); n >= 200 {
+	if n := allowedAt(s, netip.AddrPortFrom(addr, 82), "/probe", 200*time.Millisecond); n >= 200 {
 		s.t.Fatalf("%s, the client got its whole burst again", when)
 	}
 	for path, port := range slowLimits {
-		if n := s.allowedAt(netip.AddrPortFrom(addr, port), path, 0); n > 0 {
+		if n := allowedAt(s, netip.AddrPortFrom(addr, port), path, 0); n > 0 {
 			s.t.Errorf("%s, %d more requests for %s were allowed", when, n, path)
 		}
 	}
 }
 
-func (s *site) useUpLimits(host string) {
+func useUpLimits(s *site, host string) {
 	s.t.Helper()
 	for path, port := range slowLimits {
-		if n := s.allowedAt(addressOf(host, port), path, 0); n != 3 {
+		if n := allowedAt(s, addressOf(host, port), path, 0); n != 3 {
 			s.t.Fatalf("%s allowed %d requests for %s, want 3", host, n, path)
 		}
 	}
 	time.Sleep(time.Second) // so that the counts of /probe arrive last
-	s.allowedAt(addressOf(host, 82), "/probe", 0)
+	allowedAt(s, addressOf(host, 82), "/probe", 0)
 }
 
 func TestLimitsBySourceSurviveAFailoverAndNewProcesses(t *testing.T) {
@@ -119,29 +119,29 @@ func TestLimitsBySourceSurviveAFailoverAndNewProcesses(t *testing.T) {
 	s.untilPeerFit("lb2")
 	first := s.untilOwnedBy("")
 	second := other(first)
-	s.useUpLimits(first)
-	s.stillRefused("at the backup", addressOf(second, 0).Addr())
+	useUpLimits(s, first)
+	stillRefused(s, "at the backup", addressOf(second, 0).Addr())
 
 	s.power(first, false)
 	s.untilOwnedBy(second)
-	s.stillRefused("after a failover", vip)
+	stillRefused(s, "after a failover", vip)
 
 	replace := func() {
 		s.untilTold(second, "reload --proxy", "was replaced")
 		s.until("the old proxy has ended", func() (bool, string) { all := s.proxyProcesses(second); return len(all) == 1, fmt.Sprint(all) })
 	}
 	replace()
-	s.stillRefused("with a new proxy", vip)
+	stillRefused(s, "with a new proxy", vip)
 	s.kill(s.process(second, "proxy"))
-	s.stillRefused("after a crash of the proxy", vip)
+	stillRefused(s, "after a crash of the proxy", vip)
 	s.kill(s.process(second, "control"))
 	s.untilPeerFit(second)
 	replace()
-	s.stillRefused("after a crash of control, with a new proxy", vip)
+	stillRefused(s, "after a crash of control, with a new proxy", vip)
 
 	s.power(first, true)
 	s.startLB(first)
-	s.stillRefused("at a balancer that has returned", addressOf(first, 0).Addr())
+	stillRefused(s, "at a balancer that has returned", addressOf(first, 0).Addr())
 }
 
 // withoutVIP is the configuration of balancers that all get clients at their own addresses.
@@ -162,7 +162,7 @@ func TestBalancersThatCarryTogetherKeepOneLimit(t *testing.T) {
 		for i := range 600 {
 			time.Sleep(time.Until(began.Add(time.Duration(i) * 10 * time.Millisecond)))
 			requests.Go(func() {
-				if c, _ := s.tryLimit(addressOf(balancers[i%2], 82), "/quick"); c != nil {
+				if c, _ := tryLimit(s, addressOf(balancers[i%2], 82), "/quick"); c != nil {
 					c.Close()
 					admitted.Add(1)
 				}
@@ -190,7 +190,7 @@ func TestBalancersThatCarryTogetherKeepOneLimit(t *testing.T) {
 			}
 			held = append(held, c)
 		}
-		if n := s.allowedAt(addressOf("lb2", 83), "/", 20*time.Millisecond); n >= 1000 {
+		if n := allowedAt(s, addressOf("lb2", 83), "/", 20*time.Millisecond); n >= 1000 {
 			return false, "lb2 allows a fourth connection"
 		}
 		release()
@@ -206,7 +206,7 @@ func TestAMemberWithoutTheBalancerKeyUsesUpNobodysLimit(t *testing.T) {
 	s := newSite(t)
 	s.configured("lb1", withoutVIP(s, key('a')))
 	s.configured("lb2", withoutVIP(s, key('b'))+"[log]\nlevel = \"debug\"\n")
-	s.useUpLimits("lb2")
+	useUpLimits(s, "lb2")
 	s.until("lb1 has refused the counts of lb2", func() (bool, string) {
 		for _, line := range s.logs["lb2"].Last(300) {
 			if strings.Contains(line, "counts of limits by source not sent") && strings.Contains(line, "needs a signature") {
@@ -215,5 +215,5 @@ func TestAMemberWithoutTheBalancerKeyUsesUpNobodysLimit(t *testing.T) {
 		}
 		return false, "lb2 has not logged that"
 	})
-	s.useUpLimits("lb1")
+	useUpLimits(s, "lb1")
 }

@@ -31,7 +31,7 @@ type logPipe struct {
 const pipeSize = 4096
 
 // startLogged starts tandem with a pipe as its standard output and error.
-func (s *site) startLogged(host string, args ...string) *logPipe {
+func startLogged(s *site, host string, args ...string) *logPipe {
 	s.t.Helper()
 	r, w, err := os.Pipe()
 	if err == nil {
@@ -60,7 +60,7 @@ func (p *logPipe) resume() {
 }
 
 // stall stops the reader, and returns when the pipe is full.
-func (s *site) stall(p *logPipe) {
+func stall(s *site, p *logPipe) {
 	p.r.SetReadDeadline(time.Unix(1, 0))
 	<-p.copied
 	go func() {
@@ -114,13 +114,13 @@ func TestAFullLogPipeStopsNothing(t *testing.T) {
 	app("web2")
 	pipes := map[string]*logPipe{}
 	for _, lb := range balancers {
-		pipes[lb] = s.startLogged(lb, "lb", "--config", path)
+		pipes[lb] = startLogged(s, lb, "lb", "--config", path)
 	}
 	s.untilServedBy("web1", "web2")
 	active := s.untilOwnedBy("")
 	s.untilFit(other(active))
 	for _, p := range pipes {
-		s.stall(p)
+		stall(s, p)
 	}
 	began := time.Now()
 	var st struct {
@@ -185,9 +185,9 @@ func TestAFullLogPipeStopsNeitherAnAgentNorItsApp(t *testing.T) {
 	s := newSite(t)
 	s.startLB("lb1")
 	gate := filepath.Join(t.TempDir(), "gate")
-	p := s.startLogged("web1", "agent", "--pool", "web", "--port", "3000", "--join", "192.168.42.11", "--", "/bin/sh", "-c",
+	p := startLogged(s, "web1", "agent", "--pool", "web", "--port", "3000", "--join", "192.168.42.11", "--", "/bin/sh", "-c",
 		`until [ -e "$1" ]; do sleep 0.05; done; yes | head -n 300000; exec "$0" webapp --name web1`, os.Getenv(binaryVar), gate)
-	s.stall(p)
+	stall(s, p)
 	if err := os.WriteFile(gate, nil, 0o644); err != nil {
 		t.Fatal(err)
 	}

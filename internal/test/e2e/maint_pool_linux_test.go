@@ -14,7 +14,7 @@ import (
 )
 
 // untilPage waits until the VIP responds with this status and body.
-func (s *site) untilPage(want string) {
+func untilPage(s *site, want string) {
 	s.t.Helper()
 	s.until("the VIP responds with "+want, func() (bool, string) {
 		c, err := connect(s.t.Context(), s.client, netip.Addr{}, netip.AddrPortFrom(vip, 80))
@@ -46,7 +46,7 @@ func TestAPoolInMaintenanceShowsItsPageAfterAFailoverToo(t *testing.T) {
 	if out := s.run(backup, "maint", "web"); !strings.Contains(out, "pool web is in maintenance") || !strings.Contains(out, active+" did the same") {
 		t.Error(out)
 	}
-	s.untilPage("503 <p>Back soon</p>")
+	untilPage(s, "503 <p>Back soon</p>")
 	if out := s.run(active, "ready", "web1"); !strings.Contains(out, "the whole pool is in maintenance") {
 		t.Errorf("ready of one backend says %q", out)
 	}
@@ -66,7 +66,7 @@ func TestAPoolInMaintenanceShowsItsPageAfterAFailoverToo(t *testing.T) {
 	s.signal(active, syscall.SIGKILL)
 	s.ended(active)
 	s.untilOwnedBy(backup)
-	s.untilPage("503 <p>Back soon</p>")
+	untilPage(s, "503 <p>Back soon</p>")
 
 	s.run(backup, "ready", "web/*")
 	s.untilServedBy("web1", "web3") // web2 still drains

@@ -20,7 +20,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/http3"
-	"github.com/tandem-lb/tandem/internal/lab"
+
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 )
 
@@ -62,7 +62,7 @@ timeout = "4s"
 `)
 	s.serveEndless("web1")
 	file := filepath.Join(dir, "tandem.toml")
-	if procs, err := s.memoryCgroup(); err == nil {
+	if procs, err := memoryCgroup(s); err == nil {
 		write(t, file, conf)
 		s.startIn(procs, "lb1", "lb", "--config", file)
 	} else {
@@ -77,7 +77,7 @@ timeout = "4s"
 		st, err := s.status("lb2")
 		return err == nil && len(st.Groups) > 0 && st.Groups[0].State == "backup", fmt.Sprint(st, err)
 	})
-	before, _ := s.peakMemory("lb1")
+	before, _ := peakMemory(s, "lb1")
 
 	ctx, stop := context.WithCancel(t.Context())
 	var clients sync.WaitGroup
@@ -88,11 +88,11 @@ timeout = "4s"
 	tally := s.load(func() {
 		for _, port := range []uint16{1936, 7946, 7947} {
 			for range idleConns {
-				clients.Go(func() { s.holdIdle(ctx, port) })
+				clients.Go(func() { holdIdle(s, ctx, port) })
 			}
 		}
 		for _, protocol := range []int{1, 2, 3} {
-			clients.Go(func() { s.behave(ctx, protocol) })
+			clients.Go(func() { behave(s, ctx, protocol) })
 		}
 		tick := time.NewTicker(slowInterval)
 		defer tick.Stop()
@@ -100,15 +100,15 @@ timeout = "4s"
 		shedding := func() bool { return last["low"] == 1 && last["shed_connections_total"] > 0 }
 		for i := 0; (time.Since(began) < slowTime || !shedding()) && time.Since(began) < patience && !t.Failed(); i++ {
 			for _, protocol := range []int{1, 2, 3} {
-				clients.Go(func() { s.readSlowly(ctx, protocol, i%2 == 0) })
+				clients.Go(func() { readSlowly(s, ctx, protocol, i%2 == 0) })
 			}
 			if i%5 == 0 {
-				last = s.scrapeMemory()
+				last = scrapeMemory(s)
 			}
 			<-tick.C
 		}
 	})
-	after, peak := s.peakMemory("lb1")
+	after, peak := peakMemory(s, "lb1")
 	t.Logf("the processes' peaks add up to %d MB; %v", peak>>20, last)
 	if tally.Failed > 0 {
 		t.Errorf("%d requests have failed: %v", tally.Failed, tally.Kinds)
@@ -129,7 +129,7 @@ timeout = "4s"
 }
 
 // memoryCgroup makes a cgroup with memoryLimit below the test's own, and returns its file cgroup.procs.
-func (s *site) memoryCgroup() (procs string, err error) {
+func memoryCgroup(s *site) (procs string, err error) {
 	own, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
 		return "", err
@@ -161,19 +161,8 @@ func (s *site) memoryCgroup() (procs string, err error) {
 	return filepath.Join(dir, "cgroup.procs"), err
 }
 
-// startIn is start within a cgroup.
-func (s *site) startIn(procs, host string, args ...string) {
-	log := new(testsite.Tail)
-	args = append([]string{"-c", `echo 0 >"$0" && exec "$@"`, procs, s.exe(host)}, args...)
-	p, err := s.hosts[host].Start(lab.Command{Path: "/bin/sh", Args: args, Stdout: log, Stderr: log})
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.logs[host], s.procs[host] = log, p
-}
-
 // peakMemory returns a balancer's processes, and the sum of the most memory that each has had.
-func (s *site) peakMemory(lb string) (pids []int, sum int) {
+func peakMemory(s *site, lb string) (pids []int, sum int) {
 	s.each(lb, func(pid int, _ []string) {
 		number, _, _ := strings.Cut(strings.TrimSpace(testsite.Status(fmt.Sprint("/proc/", pid), "VmHWM:")), " ")
 		kib, err := strconv.Atoi(number)
@@ -186,37 +175,8 @@ func (s *site) peakMemory(lb string) (pids []int, sum int) {
 	return pids, sum
 }
 
-// serveEndless runs an app whose response to /endless has a terabyte.
-func (s *site) serveEndless(host string) {
-	l, err := s.hosts[host].Listen("tcp", netip.AddrPortFrom(netip.IPv4Unspecified(), 3000))
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	piece := make([]byte, 32<<10)
-	app := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("X-Served-By", host)
-		if r.URL.Path != "/endless" {
-			fmt.Fprintln(w, "hello from", host)
-			return
-		}
-		w.Header().Set("Content-Length", fmt.Sprint(int64(1)<<40))
-		for {
-			if _, err := w.Write(piece); err != nil {
-				return
-			}
-		}
-	})}
-	app.ConnState = func(c net.Conn, state http.ConnState) {
-		if tcp, ok := c.(*net.TCPConn); ok && state == http.StateNew {
-			tcp.SetWriteBuffer(64 << 10) // the app's own buffers are not under test
-		}
-	}
-	go app.Serve(l)
-	s.t.Cleanup(func() { app.Close() })
-}
-
 // clientOf returns a client that speaks that version of HTTP with the VIP, on connections of its own.
-func (s *site) clientOf(protocol int) (c *http.Client, url string, end func()) {
+func clientOf(s *site, protocol int) (c *http.Client, url string, end func()) {
 	insecure := &tls.Config{InsecureSkipVerify: true}
 	if protocol == 3 {
 		socket, err := s.client.ListenPacket("udp", netip.AddrPortFrom(netip.IPv4Unspecified(), 0))
@@ -248,8 +208,8 @@ func (s *site) clientOf(protocol int) (c *http.Client, url string, end func()) {
 }
 
 // behave makes small requests on a kept connection until ctx ends. None may fail.
-func (s *site) behave(ctx context.Context, protocol int) {
-	c, url, end := s.clientOf(protocol)
+func behave(s *site, ctx context.Context, protocol int) {
+	c, url, end := clientOf(s, protocol)
 	defer end()
 	c.Timeout = patience
 	for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
@@ -266,8 +226,8 @@ func (s *site) behave(ctx context.Context, protocol int) {
 }
 
 // readSlowly asks for endless responses. It reads a kilobyte a second of each, or nothing, until ctx ends.
-func (s *site) readSlowly(ctx context.Context, protocol int, reads bool) {
-	c, url, end := s.clientOf(protocol)
+func readSlowly(s *site, ctx context.Context, protocol int, reads bool) {
+	c, url, end := clientOf(s, protocol)
 	defer end()
 	var readers sync.WaitGroup
 	defer readers.Wait()
@@ -294,7 +254,7 @@ func (s *site) readSlowly(ctx context.Context, protocol int, reads bool) {
 }
 
 // holdIdle keeps a silent connection to a port of the VIP until ctx ends. It makes a new one after each that is closed.
-func (s *site) holdIdle(ctx context.Context, port uint16) {
+func holdIdle(s *site, ctx context.Context, port uint16) {
 	for ; ctx.Err() == nil; time.Sleep(time.Second) {
 		if c, err := s.client.Dial(ctx, "tcp", netip.AddrPortFrom(vip, port)); err == nil {
 			stop := context.AfterFunc(ctx, func() { c.Close() })
@@ -306,7 +266,7 @@ func (s *site) holdIdle(ctx context.Context, port uint16) {
 }
 
 // scrapeMemory scrapes lb1 from a host of its own, as Prometheus does, and returns the metrics about the proxy's memory.
-func (s *site) scrapeMemory() map[string]float64 {
+func scrapeMemory(s *site) map[string]float64 {
 	c := &http.Client{Timeout: patience, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, to string) (net.Conn, error) {

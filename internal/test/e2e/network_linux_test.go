@@ -1,17 +1,8 @@
 package e2e
 
 import (
-	"bufio"
-	"bytes"
-	"context"
 	"fmt"
-	"io"
-	"net"
-	"net/http"
 	"net/netip"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -19,7 +10,6 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/client"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // relayedAdverts is for tests in which only the agents' relays keep the backup from a takeover. An agent has no real-time
@@ -98,24 +88,6 @@ func TestE8AnActiveThatWasCutOffIsBackupAfterwards(t *testing.T) {
 	s.untilServedBy("web1", "web2")
 	if most := s.mostOwners(cut); most > 1 {
 		t.Errorf("the VIP had %d owners at once", most)
-	}
-}
-
-// nft gives rules, or a command such as "flush ruleset", to a host's firewall.
-func (s *site) nft(host, rules string) {
-	s.t.Helper()
-	path, err := exec.LookPath("nft")
-	if err != nil {
-		testenv.Missing(s.t, "nft: apt-get install nftables")
-	}
-	var out bytes.Buffer
-	err = s.hosts[host].Do(func() error {
-		cmd := exec.Command(path, "-f", "-")
-		cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(rules), &out, &out
-		return cmd.Run()
-	})
-	if err != nil {
-		s.t.Fatalf("nft in %s: %v: %s", host, err, out.String())
 	}
 }
 
@@ -238,7 +210,7 @@ func TestE6AnActiveThatIsHalfDeadOnTheSegmentIsReplaced(t *testing.T) {
 			t.Logf("served again %v after the cut", time.Since(cut))
 			// A node that reaches no other host can find that out only by itself, a little later.
 			// Until then both nodes hold the VIP, but neither can reach the other's side.
-			s.untilNot(active, "active")
+			untilNot(s, active, "active")
 			if err := tc.heal(s, active); err != nil {
 				t.Fatal(err)
 			}
@@ -250,19 +222,6 @@ func TestE6AnActiveThatIsHalfDeadOnTheSegmentIsReplaced(t *testing.T) {
 			}
 		})
 	}
-}
-
-// untilBackup waits until a balancer says that it is backup and knows the other as active.
-func (s *site) untilBackup(lb string) {
-	s.t.Helper()
-	s.until(lb+" knows that it is backup", func() (bool, string) {
-		st, err := s.status(lb)
-		if err != nil || len(st.Groups) == 0 {
-			return false, fmt.Sprint("no status: ", err)
-		}
-		g := st.Groups[0]
-		return g.State == "backup" && g.Active == other(lb), fmt.Sprintf("%+v", g)
-	})
 }
 
 // The network falls into two halves. Both balancers become active, since neither can know of the
@@ -312,29 +271,12 @@ func TestE8ActivesMeetThroughMembers(t *testing.T) {
 	s.untilServedBy("web1", "web2")
 }
 
-// between calls do for each link between one of these hosts and one of those.
-func (s *site) between(these, those []string, do func(a, b *lab.Host) error) {
+func untilNot(s *site, lb, state string) {
 	s.t.Helper()
-	for _, a := range these {
-		for _, b := range those {
-			if err := do(s.hosts[a], s.hosts[b]); err != nil {
-				s.t.Fatal(err)
-			}
-		}
-	}
+	untilStateIs(s, lb, lb+" is not "+state+" any more", func(is string) bool { return is != state })
 }
 
-func (s *site) untilState(lb, state string) {
-	s.t.Helper()
-	s.untilStateIs(lb, lb+" is "+state, func(is string) bool { return is == state })
-}
-
-func (s *site) untilNot(lb, state string) {
-	s.t.Helper()
-	s.untilStateIs(lb, lb+" is not "+state+" any more", func(is string) bool { return is != state })
-}
-
-func (s *site) untilStateIs(lb, what string, ok func(state string) bool) {
+func untilStateIs(s *site, lb, what string, ok func(state string) bool) {
 	s.t.Helper()
 	s.until(what, func() (bool, string) {
 		st, err := s.status(lb)
@@ -343,77 +285,6 @@ func (s *site) untilStateIs(lb, what string, ok func(state string) bool) {
 		}
 		return ok(st.Groups[0].State), st.Groups[0].State
 	})
-}
-
-// keepAlive is a client's connection to the VIP that stays open between requests.
-type keepAlive struct {
-	conn net.Conn
-	in   *bufio.Reader
-}
-
-// keepAlives opens connections and sends a request on each.
-func (s *site) keepAlives(n int) []*keepAlive {
-	s.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	conns := make([]*keepAlive, n)
-	for i := range conns {
-		c, err := s.client.Dial(ctx, "tcp", netip.AddrPortFrom(vip, 80))
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		s.t.Cleanup(func() { c.Close() })
-		conns[i] = &keepAlive{conn: c, in: bufio.NewReader(c)}
-		if err := conns[i].get(); err != nil {
-			s.t.Fatal(err)
-		}
-	}
-	return conns
-}
-
-// get sends a request and reads its answer, which must be 200.
-func (k *keepAlive) get() error {
-	if err := k.conn.SetDeadline(time.Now().Add(patience)); err != nil {
-		return err
-	}
-	if _, err := fmt.Fprintf(k.conn, "GET / HTTP/1.1\r\nHost: %s\r\n\r\n", vip); err != nil {
-		return err
-	}
-	resp, err := http.ReadResponse(k.in, nil)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
-		return err
-	}
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("answered %s", resp.Status)
-	}
-	return nil
-}
-
-// configured starts a balancer with this configuration and slow adverts.
-func (s *site) configured(host, text string) {
-	s.t.Helper()
-	text = slowAdverts(text)
-	path := filepath.Join(s.t.TempDir(), "tandem.toml")
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		s.t.Fatal(err)
-	}
-	s.start(host, "lb", "--config", path)
-}
-
-// blip takes the port of a host down for a while, as when a switch computes its spanning tree.
-func (s *site) blip(host string, d time.Duration) {
-	s.t.Helper()
-	if err := s.hosts[host].PortDown(); err != nil {
-		s.t.Fatal(err)
-	}
-	time.Sleep(d)
-	if err := s.hosts[host].PortUp(); err != nil {
-		s.t.Fatal(err)
-	}
 }
 
 // nervous has backends that go down with the port. Their checks would need 100 good results, and so 200 s, to bring them
@@ -476,25 +347,6 @@ func TestMembersOfAHealedPartitionFindEachOtherAgain(t *testing.T) {
 		s.untilMembers(lb, map[string]string{"lb1": "alive", "lb2": "alive", "web1-3000": "alive", "web2-3000": "alive"})
 	}
 	s.untilServedBy("web1", "web2")
-}
-
-// untilMembers waits until a balancer sees each member in that state.
-func (s *site) untilMembers(lb string, want map[string]string) {
-	s.t.Helper()
-	s.until(fmt.Sprintf("%s sees %v", lb, want), func() (bool, string) {
-		var members []struct{ Name, State string }
-		err := s.getJSON(lb, "/v1/members", &members)
-		seen := map[string]string{}
-		for _, m := range members {
-			seen[m.Name] = m.State
-		}
-		for name, state := range want {
-			if seen[name] != state {
-				return false, fmt.Sprint(seen, err)
-			}
-		}
-		return true, ""
-	})
 }
 
 // newTwoSegmentPair returns a pair with keys. Its balancers have a second segment for themselves,

@@ -13,36 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/lab"
-	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 	"github.com/tandem-lb/tandem/internal/test/doctest"
 )
 
-// entry is a line of 'tandem timeline --json', with the fields that the tests need.
-type entry struct {
-	Seq                                              uint64
-	Node, Kind, From, To, Reason, Peer, Who, Subject string
-	Evidence                                         struct {
-		Missed, Rounds int
-		Silence        time.Duration
-		Answers        map[string]int
-		Signals        []string
-	}
-	Phases *struct{ Detect, Decide, Claim, Announce time.Duration }
-}
-
-// timeline returns the entries of one balancer.
-func (s *site) timeline(host string, args ...string) []entry {
-	s.t.Helper()
-	all, err := s.timelineAt(host, append(args, "--node", host)...)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	return all
-}
-
 // timelineAt returns the entries of all balancers, as one balancer reports them.
-func (s *site) timelineAt(host string, args ...string) ([]entry, error) {
+func timelineAt(s *site, host string, args ...string) ([]entry, error) {
 	out, err := s.tandem(host, append([]string{"timeline", "--json"}, args...)...)
 	if err != nil {
 		return nil, err
@@ -56,7 +31,7 @@ var stateChanged = regexp.MustCompile(`msg="?state changed"?.* from=(\S+) to=(\S
 
 // untilExplained waits until each change of state that a balancer has logged has exactly one
 // entry, in the same order and with the same reason, and returns the last.
-func (s *site) untilExplained(host string) (last entry) {
+func untilExplained(s *site, host string) (last entry) {
 	s.t.Helper()
 	s.until("each change of state of "+host+" has one entry", func() (bool, string) {
 		var logged, told []string
@@ -96,7 +71,7 @@ func TestTheTimelineExplainsAPowerLoss(t *testing.T) {
 	})
 	s.power(active, false)
 	s.untilOwnedBy(backup)
-	e := s.untilExplained(backup)
+	e := untilExplained(s, backup)
 	tookOver(t, e, active)
 	if e.Evidence.Missed < 3 {
 		t.Errorf("%d adverts were missed, want those of an active-down interval", e.Evidence.Missed)
@@ -119,7 +94,7 @@ func TestTheTimelineExplainsAPowerLoss(t *testing.T) {
 	if err != nil || !strings.Contains(out, active+" does not answer (") || !strings.Contains(out, "its entries are") {
 		t.Errorf("the timeline does not name the dead: %v\n%s", err, out)
 	}
-	all, err := s.timelineAt(backup, "--kind", "state")
+	all, err := timelineAt(s, backup, "--kind", "state")
 	if err != nil || !slices.ContainsFunc(all, func(e entry) bool { return e.Node == active && e.To == "active" }) {
 		t.Errorf("that %s had become active is not told: %+v, %v", active, all, err)
 	}
@@ -135,17 +110,17 @@ func TestTheTimelineExplainsADeadKeeperAndSurvivesIt(t *testing.T) {
 	start("lb1")
 	start("lb2")
 	active := s.settled()
-	before := s.untilExplained(active)
+	before := untilExplained(s, active)
 	s.kill(s.process(active, "keeper"))
 	s.untilOwnedBy(other(active))
-	e := s.untilExplained(other(active))
+	e := untilExplained(s, other(active))
 	tookOver(t, e, active)
 	if !slices.ContainsFunc(e.Evidence.Signals, func(w string) bool { return strings.Contains(w, "keeper of "+active+" has ended") }) {
 		t.Errorf("signals %q; want that the keeper of %s has ended", e.Evidence.Signals, active)
 	}
 	start(active)
 	s.until("the new keeper of "+active+" knows what the old one did", func() (bool, string) {
-		all, err := s.timelineAt(active, "--kind", "state", "--node", active)
+		all, err := timelineAt(s, active, "--kind", "state", "--node", active)
 		return len(all) > 0 && slices.ContainsFunc(all, func(o entry) bool { return o.Seq == before.Seq && o.To == before.To }) && all[len(all)-1].Seq > before.Seq, fmt.Sprint(all, err)
 	})
 }
@@ -156,12 +131,12 @@ func TestTheTimelineExplainsAHandoverAndNamesWhoAskedForIt(t *testing.T) {
 		t.Fatal(out, err)
 	}
 	s.untilOwnedBy(other(active))
-	e := s.untilExplained(other(active))
+	e := untilExplained(s, other(active))
 	if e.To != "active" || e.Reason != "handover" || e.Peer != active || e.Phases == nil || e.Phases.Claim <= 0 {
 		t.Errorf("the taker's last entry is %+v; want a handover from %s", e, active)
 	}
 	s.untilDrained(active)
-	s.untilExplained(active)
+	untilExplained(s, active)
 	gave := 0
 	for _, o := range s.timeline(active, "--kind", "state") {
 		if o.From == "active" && o.To == "draining" && o.Reason == "handover" {
@@ -177,7 +152,7 @@ func TestTheTimelineExplainsAHandoverAndNamesWhoAskedForIt(t *testing.T) {
 		if err != nil || !strings.Contains(out, other(active)+" became active") || !strings.Contains(out, "asked on "+active+" for: handover") {
 			t.Errorf("why on %s: %v\n%s", lb, err, out)
 		}
-		all, err := s.timelineAt(lb, "--kind", "state")
+		all, err := timelineAt(s, lb, "--kind", "state")
 		gave := slices.IndexFunc(all, func(e entry) bool { return e.Node == active && e.From == "active" })
 		took := slices.IndexFunc(all, func(e entry) bool { return e.Node != active && e.To == "active" })
 		if err != nil || gave < 0 || took < gave {
@@ -193,10 +168,10 @@ func TestTheTimelineExplainsAHandoverAndNamesWhoAskedForIt(t *testing.T) {
 // When a control process dies, no change of state is lost, and none is reported twice.
 func TestTheTimelineOutlivesTheControlProcess(t *testing.T) {
 	s, active := newPair(t)
-	s.untilExplained(active)
+	untilExplained(s, active)
 	s.kill(s.process(active, "control"))
 	s.untilRestarted(active, "control", 1)
-	s.untilExplained(active)
+	untilExplained(s, active)
 }
 
 // walkthrough is the document whose commands the test runs.
@@ -297,7 +272,7 @@ func TestShowsSaysNo(t *testing.T) {
 
 // prepareWalkthrough plays the events of the document: an operator drains web2 and forgets it, lb1 loses its
 // power and comes back, and web3's host dies.
-func (s *site) prepareWalkthrough() {
+func prepareWalkthrough(s *site) {
 	t := s.t
 	t.Helper()
 	state := map[string]string{"lb1": t.TempDir(), "lb2": t.TempDir()}
@@ -335,15 +310,6 @@ func (s *site) prepareWalkthrough() {
 	s.untilPrints("lb1", "lb1 could take over from lb2 again", "lb1 can take over without loss", "status", "--cluster")
 }
 
-// untilPrints waits until the output of a command contains a text.
-func (s *site) untilPrints(host, what, text string, args ...string) {
-	s.t.Helper()
-	s.until(what, func() (bool, string) {
-		out, err := s.tandem(host, args...)
-		return err == nil && strings.Contains(out, text), fmt.Sprint(out, err)
-	})
-}
-
 func TestTheWalkThroughAnswersItsQuestions(t *testing.T) {
 	text, err := os.ReadFile(walkthrough)
 	if err != nil {
@@ -354,7 +320,7 @@ func TestTheWalkThroughAnswersItsQuestions(t *testing.T) {
 		t.Fatalf("%s has %d commands", walkthrough, len(all))
 	}
 	s := newSite(t)
-	s.prepareWalkthrough()
+	prepareWalkthrough(s)
 	for _, st := range all {
 		var out string
 		s.until("the output is as documented", func() (bool, string) { // the effect of a command may take a moment to show
@@ -373,19 +339,6 @@ func TestTheWalkThroughAnswersItsQuestions(t *testing.T) {
 
 // order reports whether the command changes something.
 func (st step) order() bool { return st.args[0] == "ready" || st.args[0] == "handover" }
-
-type finding struct{ ID, Level, What string }
-
-// doctor runs 'tandem doctor' in a host and returns its findings. failed means that it ended with
-// code 1.
-func (s *site) doctor(host string, args ...string) (found []finding, failed bool) {
-	s.t.Helper()
-	out, err := s.tandem(host, append([]string{"doctor", "--json"}, args...)...)
-	if jerr := json.Unmarshal([]byte(out), &found); jerr != nil {
-		s.t.Fatalf("doctor: %q, %v, %v", out, err, jerr)
-	}
-	return found, err != nil
-}
 
 func ids(found []finding) (all []string) {
 	for _, f := range found {
@@ -431,19 +384,6 @@ func TestDoctorNamesTheFaultsOfALab(t *testing.T) {
 	}
 	if _, owner, ok := strings.Cut(what(found, "vip-owner"), ":"); !ok || owner == "" {
 		t.Errorf("who answers for the VIP is not told: %q", what(found, "vip-owner"))
-	}
-}
-
-// command runs a system program in a host.
-func (s *site) command(host, path string, args ...string) {
-	s.t.Helper()
-	log := new(testsite.Tail)
-	p, err := s.hosts[host].Start(lab.Command{Path: path, Args: args, Stdout: log, Stderr: log})
-	if err == nil {
-		err = p.Wait()
-	}
-	if err != nil {
-		s.t.Fatalf("%s %v in %s: %v: %s", path, args, host, err, log.String())
 	}
 }
 

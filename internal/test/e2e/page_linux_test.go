@@ -5,10 +5,6 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
-	"io"
-	"net"
-	"net/http"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -26,6 +22,7 @@ import (
 	"github.com/chromedp/cdproto/page"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
+
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
@@ -35,25 +32,6 @@ var shots = flag.String("shots", "", "directory for pictures of the status page;
 // pageOf returns the URL of a balancer's status page for the client.
 func pageOf(lb string) string {
 	return fmt.Sprintf("http://192.168.42.%d:1936", numbers[lb])
-}
-
-// fetch returns the body at url, as the client gets it.
-func (s *site) fetch(url string) string {
-	s.t.Helper()
-	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
-		return s.client.Dial(ctx, network, netip.MustParseAddrPort(addr))
-	}
-	c := http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}, Timeout: patience}
-	resp, err := c.Get(url)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode != http.StatusOK {
-		s.t.Fatalf("%s: %s, %v\n%s", url, resp.Status, err, body)
-	}
-	return string(body)
 }
 
 // browser is a page in a browser, and the errors in it.
@@ -252,7 +230,7 @@ func TestTheStatusPageOfABackupShowsAFailoverAsItHappens(t *testing.T) {
 	if width, _ := b.size(); width > 390 {
 		t.Errorf("on a phone of 390 pixels the page is %d wide", width)
 	}
-	s.checkPageShowsFailure(backup, active)
+	checkPageShowsFailure(s, backup, active)
 
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -267,7 +245,7 @@ func TestTheStatusPageOfABackupShowsAFailoverAsItHappens(t *testing.T) {
 }
 
 // checkPageShowsFailure checks what 'tandem status' of lb says about a dead node.
-func (s *site) checkPageShowsFailure(lb, dead string) {
+func checkPageShowsFailure(s *site, lb, dead string) {
 	s.t.Helper()
 	out, err := s.tandem(lb, "status", "--cluster", "--json")
 	if err != nil {
@@ -377,7 +355,7 @@ func TestTheStatusPageRunsCommandsWithTheToken(t *testing.T) {
 	if wrong := b.consoleErrors(); len(wrong) > 0 {
 		t.Errorf("the browser complains: %q", wrong)
 	}
-	s.ordersFor("lb2", "lb1")
+	ordersFor(s, "lb2", "lb1")
 	write(t, path, conf+"[[frontend]]\nlisten = ':81'\npool = 'web'\n")
 	s.run("lb1", "reload", "--node", "all")
 	s.until("the reload of both is one event", func() (bool, string) {
@@ -394,7 +372,7 @@ func TestTheStatusPageRunsCommandsWithTheToken(t *testing.T) {
 
 // ordersFor sends commands at one balancer that another one runs, and looks for them in that
 // one's timeline.
-func (s *site) ordersFor(at, node string) {
+func ordersFor(s *site, at, node string) {
 	s.t.Helper()
 	for _, o := range []struct{ order, says string }{
 		{"maint on --node " + node, node + " is in maintenance"},

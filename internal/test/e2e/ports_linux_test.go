@@ -25,7 +25,7 @@ import (
 const portsPage = "../../../docs/ports.md"
 
 // startWithAllSockets starts a pair with both keys and every kind of socket, and an agent. It returns the active.
-func (s *site) startWithAllSockets() (active string) {
+func startWithAllSockets(s *site) (active string) {
 	s.t.Helper()
 	cert := filepath.Join(s.t.TempDir(), "www.pem")
 	tlsFile(s.t, cert, 1)
@@ -55,7 +55,7 @@ socket = "/run/tandem/haproxy.sock"
 }
 
 // procNet returns the fields of each socket in a table of a host's /proc/net.
-func (s *site) procNet(host, table string) (rows [][]string) {
+func procNet(s *site, host, table string) (rows [][]string) {
 	s.t.Helper()
 	var text []byte
 	err := s.hosts[host].Do(func() (err error) {
@@ -72,11 +72,11 @@ func (s *site) procNet(host, table string) (rows [][]string) {
 }
 
 // openSockets returns the sockets on which a host receives, named as in the document.
-func (s *site) openSockets(host string) (names []string) {
+func openSockets(s *site, host string) (names []string) {
 	const listening, unconnected, loopback, appPort = "0A", "07", "0100007F", 3000
 	for _, table := range []string{"tcp", "tcp6", "udp", "udp6"} {
 		protocol := strings.ToUpper(table[:3])
-		for _, f := range s.procNet(host, table) {
+		for _, f := range procNet(s, host, table) {
 			addr, hex, _ := strings.Cut(f[1], ":")
 			port, _ := strconv.ParseUint(hex, 16, 16)
 			switch {
@@ -92,17 +92,17 @@ func (s *site) openSockets(host string) (names []string) {
 			}
 		}
 	}
-	for _, f := range s.procNet(host, "unix") {
+	for _, f := range procNet(s, host, "unix") {
 		if len(f) > 7 {
 			names = append(names, regexp.MustCompile(`(-[0-9a-f]+)+$`).ReplaceAllString(filepath.Base(f[7]), "-*"))
 		}
 	}
-	for _, f := range s.procNet(host, "packet") {
+	for _, f := range procNet(s, host, "packet") {
 		if f[3] != "0000" { // without a protocol it only sends
 			names = append(names, strings.NewReplacer("0806", "ARP", "86dd", "NDP").Replace(f[3]))
 		}
 	}
-	for _, f := range append(s.procNet(host, "raw"), s.procNet(host, "raw6")...) {
+	for _, f := range append(procNet(s, host, "raw"), procNet(s, host, "raw6")...) {
 		if _, protocol, _ := strings.Cut(f[1], ":"); protocol != "00FF" { // IPPROTO_RAW only sends
 			names = append(names, "raw "+protocol)
 		}
@@ -142,10 +142,10 @@ func documentedSockets(t *testing.T) (balancer, agent []string) {
 func TestTheDocumentListsEveryOpenSocket(t *testing.T) {
 	s := newSite(t)
 	balancer, agent := documentedSockets(t)
-	active := s.startWithAllSockets()
+	active := startWithAllSockets(s)
 	for host, want := range map[string][]string{active: balancer, "web1": agent} {
 		s.until(fmt.Sprintf("%s has the sockets %q", host, want), func() (bool, string) {
-			got := s.openSockets(host)
+			got := openSockets(s, host)
 			return slices.Equal(got, want), fmt.Sprintf("%q", got)
 		})
 	}
@@ -181,7 +181,7 @@ func TestTheTestsThatTheListOfSocketsNamesExist(t *testing.T) {
 
 // occupy keeps n connections from a host open, each of which sends first and then nothing. One that is closed is made
 // again after a pause. It ends with stop.
-func (s *site) occupy(host string, to netip.AddrPort, n int, first []byte) (stop func()) {
+func occupy(s *site, host string, to netip.AddrPort, n int, first []byte) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var all sync.WaitGroup
 	for range n {
@@ -207,13 +207,13 @@ func (s *site) occupy(host string, to netip.AddrPort, n int, first []byte) (stop
 }
 
 // occupyPorts fills the status, gossip and keepers' ports at an address, from a host without keys.
-func (s *site) occupyPorts(host string, at netip.Addr) (stop func()) {
+func occupyPorts(s *site, host string, at netip.Addr) (stop func()) {
 	const hasLabel, encrypted = "\xf4\x06tandem", "\x0a"
 	stream := append(binary.BigEndian.AppendUint32([]byte(hasLabel+encrypted), 20<<20), make([]byte, 19<<20)...)
 	stops := []func(){
-		s.occupy(host, netip.AddrPortFrom(at, 1936), 100, []byte("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")),
-		s.occupy(host, netip.AddrPortFrom(at, 7946), 20, stream),
-		s.occupy(host, netip.AddrPortFrom(at, 7947), 150, nil),
+		occupy(s, host, netip.AddrPortFrom(at, 1936), 100, []byte("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")),
+		occupy(s, host, netip.AddrPortFrom(at, 7946), 20, stream),
+		occupy(s, host, netip.AddrPortFrom(at, 7947), 150, nil),
 	}
 	return func() {
 		for _, stop := range stops {
@@ -226,9 +226,9 @@ func (s *site) occupyPorts(host string, at netip.Addr) (stop func()) {
 // and the metrics can be scraped.
 func TestAStrangerAtEveryPortKeepsNobodyOut(t *testing.T) {
 	s := newSite(t)
-	active := s.startWithAllSockets()
+	active := startWithAllSockets(s)
 	addr := place(active).Addrs[0].Addr()
-	s.occupyPorts("web3", addr)
+	occupyPorts(s, "web3", addr)
 	s.until("each port reports dropped connections", func() (bool, string) {
 		log := s.logs[active].String()
 		return strings.Count(log, "connections are dropped") >= 3, log

@@ -9,7 +9,7 @@ import (
 )
 
 // wantProfile takes a profile, whose table of strings must have a word.
-func (s *site) wantProfile(host, word string, args ...string) {
+func wantProfile(s *site, host, word string, args ...string) {
 	s.t.Helper()
 	packed, err := s.tandem(host, append([]string{"profile"}, args...)...)
 	s.must(err)
@@ -29,12 +29,12 @@ func TestEachProcessGivesItsProfilesWhileClientsAreServed(t *testing.T) {
 	lb := p.ready()
 	p.noneFailed(p.load(func() {
 		for process, code := range map[string]string{"keeper": "keeper.(*loop)", "control": "control.Run", "proxy": "proxy.Run", "runner": "runner.Run", "applier": "apply.Run"} {
-			p.wantProfile(lb, code, "goroutine", process)
-			p.wantProfile(lb, "inuse_space", "heap", fmt.Sprint(p.pidInside(p.process(lb, process))))
-			p.wantProfile(lb, "nanoseconds", "cpu", process, "--seconds", "1")
+			wantProfile(p.site, lb, code, "goroutine", process)
+			wantProfile(p.site, lb, "inuse_space", "heap", fmt.Sprint(p.pidInside(p.process(lb, process))))
+			wantProfile(p.site, lb, "nanoseconds", "cpu", process, "--seconds", "1")
 		}
 	}))
-	p.wantProfile("web2", "agent.Run", "goroutine", "--socket", "/run/agent.sock")
+	wantProfile(p.site, "web2", "agent.Run", "goroutine", "--socket", "/run/agent.sock")
 	p.refused(lb, `no process "speaker"; it runs keeper`, "profile", "heap", "speaker")
 }
 
@@ -62,5 +62,5 @@ func TestThisVersionAndTheReleasedOneAreAPairForProfilesOfAnAdoptedProxy(t *test
 
 	present := s.pidInside(s.process("lb1", "proxy"))
 	restartKeeper()
-	s.wantProfile("lb1", "proxy.Run", "goroutine", fmt.Sprint(present))
+	wantProfile(s, "lb1", "proxy.Run", "goroutine", fmt.Sprint(present))
 }

@@ -2,187 +2,23 @@ package e2e
 
 import (
 	"bufio"
-	"cmp"
-	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"errors"
 	"fmt"
-	"io"
 	"math/big"
-	"net"
-	"net/http"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/lab"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 )
-
-// conn is a client's connection to the VIP for many requests.
-type conn struct {
-	net.Conn
-	r *bufio.Reader
-}
-
-func (s *site) dial() (*conn, error) { return s.dialFrom(s.client) }
-
-func (s *site) dialFrom(h *lab.Host) (*conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	c, err := h.Dial(ctx, "tcp", netip.AddrPortFrom(cmp.Or(s.target, vip), 80))
-	if err != nil {
-		return nil, err
-	}
-	return &conn{c, bufio.NewReader(c)}, nil
-}
-
-// get asks for path and reads the whole answer. last means that the server will close this
-// connection.
-func (c *conn) get(path string) (last bool, err error) {
-	if err := c.request(path); err != nil {
-		return false, err
-	}
-	return c.response()
-}
-
-func (c *conn) request(path string) error {
-	c.SetDeadline(time.Now().Add(patience))
-	_, err := fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: %s\r\n\r\n", path, vip)
-	return err
-}
-
-func (c *conn) response() (last bool, err error) {
-	resp, err := http.ReadResponse(c.r, nil)
-	if err != nil {
-		return false, err
-	}
-	defer resp.Body.Close()
-	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
-		return false, err
-	}
-	if resp.StatusCode != http.StatusOK {
-		return false, fmt.Errorf("status %s", resp.Status)
-	}
-	return resp.Close, nil
-}
-
-// backgroundClients is a set of clients that keep their connections open, as browsers do.
-type backgroundClients struct {
-	s    *site
-	stop chan struct{}
-	wg   sync.WaitGroup
-
-	mu       sync.Mutex // protects what follows
-	requests int
-	moved    int // connections that the server ended after announcing it
-	failed   []error
-}
-
-// keep runs n clients that ask for path again and again, with a pause after each answer. If an
-// answer announces the end of its connection, the client opens another one. Any other end is a
-// failure.
-func (c *backgroundClients) keep(n int, path string, pause time.Duration) {
-	for range n {
-		c.wg.Go(func() {
-			var k *conn
-			for {
-				select {
-				case <-c.stop:
-					if k != nil {
-						k.Close()
-					}
-					return
-				default:
-				}
-				last, err := false, error(nil)
-				if k == nil {
-					k, err = c.s.dial()
-				}
-				if err == nil {
-					last, err = k.get(path)
-				}
-				c.note(last, err)
-				if k != nil && (last || err != nil) {
-					k.Close()
-					k = nil
-				}
-				time.Sleep(pause)
-			}
-		})
-	}
-}
-
-// underWay waits until the clients are at work.
-func (c *backgroundClients) underWay() {
-	c.s.t.Helper()
-	c.s.until("the clients are at work", func() (bool, string) {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		return c.requests > 20, fmt.Sprint(c.requests, " requests")
-	})
-}
-
-func (c *backgroundClients) note(last bool, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.requests++
-	if last {
-		c.moved++
-	}
-	if err != nil && len(c.failed) < 10 {
-		c.failed = append(c.failed, err)
-	}
-}
-
-func (s *site) startBackgroundClients() *backgroundClients {
-	return &backgroundClients{s: s, stop: make(chan struct{})}
-}
-
-// end lets each client finish its request, and fails the test if anything has failed.
-func (c *backgroundClients) end() {
-	c.s.t.Helper()
-	close(c.stop)
-	c.wg.Wait()
-	c.s.t.Logf("%d requests on kept connections, %d connections were ended in order, failed: %v", c.requests, c.moved, c.failed)
-	if err := errors.Join(c.failed...); err != nil {
-		c.s.t.Errorf("requests on kept connections failed: %v", err)
-	}
-}
-
-// proxies returns the pids of a balancer's proxy processes, by their states.
-func (s *site) proxies(lb string) map[string][]int {
-	st, err := s.status(lb)
-	if err != nil {
-		return nil
-	}
-	out := map[string][]int{}
-	for _, p := range st.Processes {
-		if p.Name == "proxy" {
-			out[p.Doing] = append(out[p.Doing], p.PID)
-		}
-	}
-	return out
-}
-
-func (s *site) epoch(lb string) uint64 {
-	s.t.Helper()
-	st, err := s.status(lb)
-	if err != nil || len(st.Groups) == 0 {
-		s.t.Fatalf("status of %s: %v", lb, err)
-	}
-	return st.Groups[0].Epoch
-}
 
 func TestTheProxyIsReplacedUnderLoadAndNothingIsLost(t *testing.T) {
 	smoke(t)
@@ -222,16 +58,6 @@ func TestTheProxyIsReplacedUnderLoadAndNothingIsLost(t *testing.T) {
 
 // slowCheck makes a new proxy warm up for some time.
 var slowCheck = []string{"--check", "/slow?ms=400"}
-
-// beside waits for a second proxy process of lb1 and returns it.
-func (s *site) beside(old int) (pid int) {
-	s.t.Helper()
-	s.until("there is a second proxy", func() (bool, string) {
-		pid = s.another(old)
-		return pid != 0, "there is none"
-	})
-	return pid
-}
 
 // A proxy that cannot do its work must not replace one that can.
 func TestAReplacementThatDiesChangesNothing(t *testing.T) {
@@ -280,7 +106,7 @@ func TestADeathAtAnyMomentOfAReplacementLeavesOneProxy(t *testing.T) {
 				}()
 				var next int
 				s.until("the replacement runs", func() (bool, string) {
-					next = s.another(proxy)
+					next = another(s, proxy)
 					return next != 0 || len(said) > 0, "it does not"
 				})
 				time.Sleep(time.Duration(moment) * time.Millisecond) // it may be any moment
@@ -304,28 +130,13 @@ func TestADeathAtAnyMomentOfAReplacementLeavesOneProxy(t *testing.T) {
 }
 
 // another returns the pid of another proxy of lb1 than old, or 0.
-func (s *site) another(old int) int {
+func another(s *site, old int) int {
 	for _, child := range s.childrenOf(s.procs["lb1"].Pid()) {
 		if args := testsite.Args(child); len(args) > 1 && args[1] == "proxy" && child != old {
 			return child
 		}
 	}
 	return 0
-}
-
-// onlyProxy waits until a host has exactly one proxy, and returns its pid.
-func (s *site) onlyProxy(lb string) (pid int) {
-	s.t.Helper()
-	s.until(lb+" has one proxy", func() (bool, string) {
-		all := s.proxyProcesses(lb)
-		if len(all) != 1 {
-			return false, fmt.Sprint(all)
-		}
-		pid = all[0]
-		st := s.proxies(lb)
-		return len(st["serving"]) == 1 && len(st["draining"]) == 0 && len(st["warming up"]) == 0, fmt.Sprint(st)
-	})
-	return pid
 }
 
 // The serving proxy dies while its successor warms up. The successor then serves.
@@ -549,50 +360,9 @@ func tlsFile(t testing.TB, file string, serial int64) *x509.CertPool {
 	return roots
 }
 
-// dialVIP connects the client to a port of the VIP.
-func (s *site) dialVIP(port uint16) (net.Conn, error) {
-	c, err := connect(s.t.Context(), s.client, netip.Addr{}, netip.AddrPortFrom(vip, port))
-	if err == nil {
-		err = c.SetDeadline(time.Now().Add(patience))
-	}
-	return c, err
-}
-
-// tlsClient is a connection that stays open.
-type tlsClient struct {
-	net.Conn
-	r *bufio.Reader
-}
-
-func (a *tlsClient) get() (*http.Response, error) {
-	if _, err := fmt.Fprint(a, "GET / HTTP/1.1\r\nHost: www.example\r\n\r\n"); err != nil {
-		return nil, err
-	}
-	resp, err := http.ReadResponse(a.r, nil)
-	if err != nil {
-		return nil, err
-	}
-	_, err = bufio.NewReader(resp.Body).WriteTo(discard{})
-	return resp, err
-}
-
 type discard struct{}
 
 func (discard) Write(p []byte) (int, error) { return len(p), nil }
-
-func (s *site) tlsVIP(cfg *tls.Config) (*tlsClient, tls.ConnectionState, error) {
-	c, err := s.dialVIP(443)
-	if err != nil {
-		return nil, tls.ConnectionState{}, err
-	}
-	conn := tls.Client(c, cfg)
-	a := &tlsClient{conn, bufio.NewReader(conn)}
-	if _, err = a.get(); err != nil {
-		c.Close()
-		return nil, tls.ConnectionState{}, err
-	}
-	return a, conn.ConnectionState(), nil
-}
 
 // TLS at the VIP: a reload brings a renewed certificate and breaks nothing. After a power loss, the
 // peer resumes the sessions of the lost node. HTTP/3 survives a new proxy and a handover. There are

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"bytes"
 	"fmt"
 	"os/exec"
 	"testing"
@@ -67,16 +66,7 @@ var hostFirewalls = []hostFirewall{
 	},
 }
 
-// shell is a condition: a script succeeds in a host.
-func (s *site) shell(host, script string) (ok bool, output string) {
-	s.t.Helper()
-	var out bytes.Buffer
-	p, err := s.hosts[host].Start(lab.Command{Path: "/bin/sh", Args: []string{"-ec", script}, Stdout: &out, Stderr: &out})
-	s.must(err)
-	return p.Wait() == nil, out.String()
-}
-
-func (s *site) mustShell(host, script string) {
+func mustShell(s *site, host, script string) {
 	s.t.Helper()
 	if ok, out := s.shell(host, script); !ok {
 		s.t.Fatalf("%s in %s: %s", script, host, out)
@@ -95,7 +85,7 @@ func (f hostFirewall) startOnBoth(s *site) {
 
 func (f hostFirewall) startIn(s *site, host string) {
 	if f.daemon == "" {
-		s.mustShell(host, f.start)
+		mustShell(s, host, f.start)
 		return
 	}
 	_, err := s.hosts[host].Start(lab.Command{Path: "/bin/sh", Args: []string{"-ec", f.daemon}})
@@ -114,30 +104,30 @@ func TestProbesFollowRealFirewalls(t *testing.T) {
 
 			t.Log("a reload")
 			for _, lb := range balancers {
-				s.mustShell(lb, f.reload)
+				mustShell(s, lb, f.reload)
 			}
 			s.untilAllOpen(active)
 
 			t.Log("closed on the backup")
-			s.mustShell(backup, f.close)
+			mustShell(s, backup, f.close)
 			s.wantRefusal(backup, "drops packets for TCP 192.168.42.42:80", "handover")
 			s.untilSays(active, "status", "trouble: The host of "+backup+" drops packets for TCP 192.168.42.42:80", "let the firewall of "+backup, "reboot "+active+"? no")
 			s.wantRefusal(active, "drops packets for TCP 192.168.42.42:80", "maint", "on")
 
 			t.Log("closed on both")
-			s.mustShell(active, f.close)
+			mustShell(s, active, f.close)
 			s.untilPorts(active, backup, "closed", func(r portResults) bool { return r.Closed > 0 && r.Open+r.Blocked+r.Suspect == 0 })
 			s.untilNoTrouble(active)
 			s.untilOwnedBy(active)
 
 			t.Log("closed on the active")
-			s.mustShell(backup, f.open)
+			mustShell(s, backup, f.open)
 			s.probeNow(active)
 			s.untilOwnedBy(backup)
 			s.untilServedBy("web1")
 			s.untilSays(backup, "status", "trouble: The host of "+active+" drops")
 
-			s.mustShell(active, f.open)
+			mustShell(s, active, f.open)
 			s.untilAllOpen(backup)
 			s.untilNoTrouble(backup)
 			s.untilOwnedBy(backup)
@@ -150,7 +140,7 @@ func TestProbesMoveTheVIPBackFromAUfwThatOpensOnlyItsOwnAddress(t *testing.T) {
 	hostFirewalls[0].startOnBoth(s)
 	active := s.startProbed(probedConf("", ""))
 	backup := other(active)
-	s.mustShell(backup, fmt.Sprintf("ufw allow to 192.168.42.%d port 80 proto tcp; ufw delete allow 80/tcp", numbers[backup]))
+	mustShell(s, backup, fmt.Sprintf("ufw allow to 192.168.42.%d port 80 proto tcp; ufw delete allow 80/tcp", numbers[backup]))
 	s.untilSays(active, "status", "if the firewall of "+backup+" treats the VIP like its own address")
 	s.untilSays(active, "handover", backup+" is active")
 	s.untilOwnedBy(backup)

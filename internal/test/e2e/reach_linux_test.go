@@ -36,17 +36,12 @@ check = { tcp = true, timeout = "10s" }
 `, cluster, cmp.Or(mode, "http"))
 }
 
-type portResults struct {
-	Node                                     string
-	Open, Blocked, Suspect, Closed, Untested int
-}
-
 // startProbed starts a pair, and returns the active balancer when all ports are open.
 func (s *site) startProbed(conf string) (active string) {
 	s.t.Helper()
 	s.conf = conf
 	s.start("web1", "webapp", "--listen", ":3000", "--name", "web1")
-	s.routeProbes()
+	routeProbes(s)
 	s.startLB(balancers...)
 	s.until("one balancer is active, and both are fit", func() (bool, string) {
 		st, err := s.status("lb1")
@@ -62,59 +57,11 @@ func (s *site) startProbed(conf string) (active string) {
 }
 
 // routeProbes adds a route to the sources of probes, which a host needs if it checks the reverse path.
-func (s *site) routeProbes() {
+func routeProbes(s *site) {
 	s.t.Helper()
 	for _, lb := range balancers {
 		s.ip(lb, "route add 198.18.0.0/15 via 192.168.42.100")
 	}
-}
-
-// probeNow returns after a round of probes, which a balancer makes before each change of maintenance.
-func (s *site) probeNow(lb string) { s.t.Helper(); s.run(lb, "maint", "off") }
-
-// untilPorts waits until a balancer shows such results for a node.
-func (s *site) untilPorts(lb, node, what string, ok func(portResults) bool) {
-	s.t.Helper()
-	s.probeNow(lb)
-	s.until(fmt.Sprintf("%s calls the ports of %s %s", lb, node, what), func() (bool, string) {
-		var st struct {
-			Groups []struct{ Reach struct{ Nodes []portResults } }
-		}
-		if err := s.getJSON(lb, "/v1/status", &st); err != nil {
-			return false, err.Error()
-		}
-		for _, r := range st.Groups[0].Reach.Nodes {
-			if r.Node == node && ok(r) {
-				return true, ""
-			}
-		}
-		return false, fmt.Sprintf("%+v", st)
-	})
-}
-
-func (s *site) untilAllOpen(lb string) {
-	s.t.Helper()
-	for _, node := range balancers {
-		s.untilPorts(lb, node, "open", func(r portResults) bool { return r.Open > 0 && r == portResults{Node: node, Open: r.Open} })
-	}
-}
-
-func (s *site) untilNoTrouble(lb string) {
-	s.t.Helper()
-	s.untilSays(lb, "status", "ports on", "!trouble:")
-}
-
-func (s *site) wantRefusal(lb, why string, args ...string) {
-	s.t.Helper()
-	if out, err := s.tandem(lb, args...); err == nil || !strings.Contains(err.Error(), why) {
-		s.t.Fatalf("%v on %s: %q, %v; want a refusal with %q", args, lb, out, err, why)
-	}
-}
-
-// wall replaces a host's firewall by one chain at a hook.
-func (s *site) wall(host, hook, rules string) {
-	s.t.Helper()
-	s.nft(host, fmt.Sprintf("add table inet wall; delete table inet wall; table inet wall { chain c { type filter hook %s; %s\n }; }", hook, rules))
 }
 
 const atInput = "input priority 0"
@@ -170,7 +117,7 @@ func TestProbesTryEachProtocolAndModeUnnoticed(t *testing.T) {
 		for _, lb := range balancers {
 			s.wall(lb, tc.hook, tc.rule)
 			s.untilPorts(active, lb, "dropped by "+tc.rule, func(r portResults) bool { return r.Suspect+r.Blocked == tc.ports && r.Open == 14-tc.ports })
-			s.wantTablesCanBeSaved(lb)
+			wantTablesCanBeSaved(s, lb)
 			s.nft(lb, "delete table inet wall")
 			s.probeNow(active)
 		}
@@ -200,7 +147,7 @@ func TestProbesTryEachProtocolAndModeUnnoticed(t *testing.T) {
 }
 
 // wantTablesCanBeSaved checks that nft reads what it lists of the probes' tables. Otherwise a saved firewall would not load.
-func (s *site) wantTablesCanBeSaved(lb string) {
+func wantTablesCanBeSaved(s *site, lb string) {
 	s.t.Helper()
 	for table := range strings.SplitSeq(s.runNft(lb, "list", "ruleset"), "table ") {
 		if strings.HasPrefix(table, "inet tandem_probe_") {
@@ -232,7 +179,7 @@ func TestProbesKeepABlockedHostFromPreemptingUntilItsPortIsOpen(t *testing.T) {
 	s.conf = strings.Replace(probedConf("", ""), "[[vip]]", "[node.lb1]\npriority = 150\n[[vip]]\npreempt = true", 1) +
 		"[[frontend]]\nlisten = \":81\"\npool = \"web\"\n"
 	s.start("web1", "webapp", "--listen", ":3000", "--name", "web1")
-	s.routeProbes()
+	routeProbes(s)
 	s.startLB("lb2")
 	s.untilServedBy("web1")
 	epoch := s.epoch("lb2")

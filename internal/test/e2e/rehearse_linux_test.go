@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -28,7 +27,7 @@ type rehearsal struct {
 type rehearsalFinding struct{ What, Do string }
 
 // rehearse makes a balancer rehearse these steps, and returns its report.
-func (s *site) rehearse(lb string, steps string) (r rehearsal, good bool) {
+func rehearse(s *site, lb string, steps string) (r rehearsal, good bool) {
 	s.t.Helper()
 	out, err := s.tandem(lb, "rehearse", "--yes", "--json", "--only", steps)
 	if jerr := json.Unmarshal([]byte(out), &r); jerr != nil {
@@ -72,28 +71,8 @@ func (r rehearsal) found(t *testing.T, good bool, words ...string) {
 	t.Errorf("no finding has %q: %+v", words, r.Findings)
 }
 
-// keyed makes the keys of a pair, and writes the configuration of its balancers. lines is added to [pool.web].
-func (s *site) keyed(vip, lines string) (gossip string) {
-	s.t.Helper()
-	dir := s.t.TempDir()
-	gossip, balancer := filepath.Join(dir, "gossip.key"), filepath.Join(dir, "balancer.key")
-	if _, err := s.tandem("client", "keygen", gossip, balancer); err != nil {
-		s.t.Fatal(err)
-	}
-	public, err := s.tandem("client", "keygen", "--public", balancer)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	if err := appendTo(gossip, public); err != nil {
-		s.t.Fatal(err)
-	}
-	conf := pairConf(fmt.Sprintf("gossip_key_file = %q\nbalancer_key_file = %q", gossip, balancer))
-	s.conf = strings.Replace(conf, `address = "192.168.42.42"`, `address = "192.168.42.42"`+"\n"+vip, 1) + lines
-	return gossip
-}
-
 // startKeyed starts an agent with keys on each host. The agent runs command, or the usual app.
-func (s *site) startKeyed(gossip, command string, hosts ...string) {
+func startKeyed(s *site, gossip, command string, hosts ...string) {
 	s.t.Helper()
 	for _, h := range hosts {
 		app := fmt.Sprintf(`exec %s webapp --listen :3000 --name %s`, os.Getenv(binaryVar), h)
@@ -110,7 +89,7 @@ func keyedPair(t *testing.T, vip, command string, apps ...string) *site {
 	s := newSite(t)
 	gossip := s.keyed(vip, "")
 	s.startLB("lb1", "lb2")
-	s.startKeyed(gossip, command, apps...)
+	startKeyed(s, gossip, command, apps...)
 	s.untilServedBy(apps...)
 	return s
 }
@@ -151,14 +130,14 @@ func TestARehearsalGoesThroughAllFaultsOfAHealthyPair(t *testing.T) {
 	if err != nil || !strings.Contains(out, "cut the links of the active balancer") || s.untilOwnedBy("") != active {
 		t.Errorf("a dry run: %v\n%s", err, out)
 	}
-	r, good := s.rehearse("lb1", allSteps)
+	r, good := rehearse(s, "lb1", allSteps)
 	for range 2 { // a rehearsal judges real times: on a busy machine its requests time out, or it stops at a long outage
 		if !slices.ContainsFunc(r.Findings, func(f rehearsalFinding) bool {
 			return strings.Contains(f.What, "requests failed") || r.Stopped != "" && strings.Contains(f.What, "no answer for")
 		}) {
 			break
 		}
-		r, good = s.rehearse("lb1", allSteps)
+		r, good = rehearse(s, "lb1", allSteps)
 	}
 	if r.passed(t, good); len(r.Steps) != 7 || len(r.LeftOut) > 0 {
 		t.Errorf("%+v: want seven steps", r)
@@ -177,9 +156,9 @@ func TestARehearsalNamesAMissingSpare(t *testing.T) {
 	s := newSite(t)
 	gossip := s.keyed("", "")
 	s.startLB("lb1")
-	s.startKeyed(gossip, "", "web1", "web2")
+	startKeyed(s, gossip, "", "web1", "web2")
 	s.untilServedBy("web1", "web2")
-	r, good := s.rehearse("lb1", allSteps)
+	r, good := rehearse(s, "lb1", allSteps)
 	r.found(t, good, "No spare")
 	if len(r.Steps) > 0 {
 		t.Errorf("%+v was done all the same", r.Steps)
@@ -192,27 +171,27 @@ func TestARehearsalNamesADeafBackup(t *testing.T) {
 	deaf := other(active)
 	s.untilBackup(deaf)
 	s.must(s.hosts[deaf].Deafen())
-	r, good := s.rehearse(active, allSteps)
+	r, good := rehearse(s, active, allSteps)
 	r.found(t, good, "No spare", deaf)
 	s.must(s.hosts[deaf].Undeafen())
 }
 
 func TestARehearsalNamesAWrongPrefixOfTheVIP(t *testing.T) {
 	s := keyedPair(t, "prefix = 16", "", "web1", "web2")
-	r, good := s.rehearse("lb1", allSteps)
+	r, good := rehearse(s, "lb1", allSteps)
 	r.found(t, good, "192.168.42.42 has the prefix /16")
 }
 
 func TestARehearsalNamesACheckThatNeverFails(t *testing.T) {
 	s := staticPair(t, " nocheck")
-	r, good := s.rehearse("lb1", "death")
+	r, good := rehearse(s, "lb1", "death")
 	r.found(t, good, "The check of web/192.168.42.2", "never fails")
 	s.untilServedBy("web1", "web2")
 }
 
 func TestARehearsalNamesAnAppThatIgnoresSIGTERM(t *testing.T) {
 	s := keyedPair(t, "", `trap "" TERM; %s & while :; do sleep 1; done`, "web1", "web2")
-	r, good := s.rehearse("lb1", "stop")
+	r, good := rehearse(s, "lb1", "stop")
 	r.found(t, good, "web/web", "ignores SIGTERM")
 	s.untilServedBy("web1", "web2")
 }
@@ -223,25 +202,12 @@ func TestARehearsalStopsAndSwitchesBackWhenTheBackupServesNobody(t *testing.T) {
 	s := keyedPair(t, "", "", "web1", "web2")
 	s.must(s.handOver("lb1"))
 	s.nft("lb2", "table inet firewall {\n chain out {\n type filter hook output priority 0\n tcp sport 80 drop\n }\n}\n")
-	r, good := s.rehearse("lb1", "switch,power")
+	r, good := rehearse(s, "lb1", "switch,power")
 	r.found(t, good, "did not answer", "while lb2 was active")
 	if len(r.Steps) != 1 {
 		t.Errorf("it went on: %+v", r.Steps)
 	}
 	s.untilOwnedBy("lb1")
-}
-
-// handOver makes a balancer active, if it is not.
-func (s *site) handOver(lb string) error {
-	if s.untilOwnedBy("") == lb {
-		return nil
-	}
-	s.untilBackup(lb)
-	if _, err := s.tandem(lb, "handover", "--to", lb); err != nil {
-		return err
-	}
-	s.untilOwnedBy(lb)
-	return nil
 }
 
 // No process is left that could undo the step: the command is killed, and on one balancer the keeper, too.
@@ -294,7 +260,7 @@ func TestAnInterruptedRehearsalPutsEverythingBack(t *testing.T) {
 func TestARehearsalWithoutAgentsSeesTheOtherBalancerFail(t *testing.T) {
 	s := staticPair(t, "")
 	s.must(s.handOver("lb1"))
-	r, good := s.rehearse("lb1", "stop,keeper,power")
+	r, good := rehearse(s, "lb1", "stop,keeper,power")
 	if r.passed(t, good); len(r.Steps) != 2 || len(r.LeftOut) != 1 {
 		t.Errorf("%+v: want two steps, and no app stopped", r)
 	}

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -52,15 +51,6 @@ func buildReleased(dir string) {
 	}
 }
 
-// needReleased returns the path of a released version, or ends the test.
-func (s *site) needReleased(released string) string {
-	s.t.Helper()
-	if why := os.Getenv(releasedMissingVar); why != "" || os.Getenv(releasedVar) == "" {
-		testenv.Missing(s.t, "release %s: %s", released, cmp.Or(why, "it is built if -run has the word Released"))
-	}
-	return filepath.Join(os.Getenv(releasedVar), "tandem-"+released)
-}
-
 func cachedReleased(dir, released string) (binary string, err error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -99,14 +89,14 @@ func TestThisVersionAndTheReleasedOneAreAPair(t *testing.T) {
 		for _, released := range pinned.Since(c.since) {
 			t.Run(released+" "+c.name, func(t *testing.T) {
 				s := newSite(t)
-				c.test(s, s.mix(released))
+				c.test(s, mix(s, released))
 			})
 		}
 	}
 }
 
 // mix lets lb1 and web1 run a released version, and returns its path.
-func (s *site) mix(released string) (old string) {
+func mix(s *site, released string) (old string) {
 	s.t.Helper()
 	old = s.needReleased(released)
 	s.exes = map[string]string{"lb1": old, "web1": old}
@@ -119,7 +109,7 @@ func mixedProxies(s *site, old string) {
 	s.conf = s.keyedConf(key('a'))
 	active := s.pair()
 	began := time.Now()
-	s.noneFailed(s.load(func() { s.streams(vip, func() { active = s.moveThereAndBack(active) }) }))
+	s.noneFailed(s.load(func() { s.streams(vip, func() { active = moveThereAndBack(s, active) }) }))
 	for range 2 {
 		s.kill(s.process(active, "keeper"))
 		_ = s.ended(active) // by SIGKILL
@@ -133,9 +123,9 @@ func mixedProxies(s *site, old string) {
 		s.t.Errorf("the VIP had %d owners at once", most)
 	}
 	for range 2 {
-		active = s.losePower(active, func() { s.untilServedBy("web1", "web2") })
+		active = losePower(s, active, func() { s.untilServedBy("web1", "web2") })
 	}
-	s.noneFailed(s.load(func() { s.upgradeAndRollBack(old, func() { s.untilServedBy("web1", "web2") }) }))
+	s.noneFailed(s.load(func() { upgradeAndRollBack(s, old, func() { s.untilServedBy("web1", "web2") }) }))
 }
 
 // Both nodes carry clients, whichever of them has the VIP.
@@ -164,13 +154,13 @@ func mixedSpread(s *site, old string) {
 	}))
 	for range 2 {
 		lost := active
-		active = s.losePower(active, func() { s.checkConnections(all, lost) })
+		active = losePower(s, active, func() { s.checkConnections(all, lost) })
 		bothCarry()
 	}
 	for _, v := range all {
 		v.conn.Close()
 	}
-	s.noneFailed(s.load(func() { s.upgradeAndRollBack(old, func() { s.untilSpread(s.untilOwnedBy("")) }) }))
+	s.noneFailed(s.load(func() { upgradeAndRollBack(s, old, func() { s.untilSpread(s.untilOwnedBy("")) }) }))
 }
 
 // Forwarded connections survive everything, since both versions choose the same backend for a client. Those of a
@@ -192,13 +182,13 @@ func mixedForwarding(s *site, old string) {
 	})
 	all := s.openForwarded(40)
 	goOn := func() { s.checkForwarded(all) }
-	active = s.moveThereAndBack(active)
+	active = moveThereAndBack(s, active)
 	goOn()
 	for range 2 {
-		active = s.losePower(active, goOn)
+		active = losePower(s, active, goOn)
 		s.untilForwarded(2)
 	}
-	s.upgradeAndRollBack(old, func() { s.untilForwarded(2); goOn() })
+	upgradeAndRollBack(s, old, func() { s.untilForwarded(2); goOn() })
 
 	active = s.untilOwnedBy("")
 	if out, err := s.tandem(active, "drain", "web1-3000"); err != nil {
@@ -206,7 +196,7 @@ func mixedForwarding(s *site, old string) {
 	}
 	for range 2 {
 		s.untilFlowsKnown(other(active), all)
-		active = s.losePower(active, goOn)
+		active = losePower(s, active, goOn)
 	}
 }
 
@@ -252,7 +242,7 @@ func TestThisVersionAndTheReleasedOneAreAPairForCopies(t *testing.T) {
 	for _, released := range pinned.Since("140785cc") {
 		t.Run(released, func(t *testing.T) {
 			s := newPushSite(t)
-			s.mix(released)
+			mix(s.site, released)
 			s.boot("lb1")
 			s.untilOwnedBy("lb1")
 			s.connect(1)
@@ -277,7 +267,7 @@ func TestThisVersionAndTheReleasedOneAreAPairForVotes(t *testing.T) {
 	for _, released := range pinned.Since("140785cc") {
 		t.Run(released, func(t *testing.T) {
 			s := newSafeSite(t)
-			s.mix(released)
+			mix(s.site, released)
 			s.makeWitnessKey("judge") // by the release
 			began, active := time.Now(), s.pair()
 			for range 2 {
@@ -294,7 +284,7 @@ func TestThisVersionAndTheReleasedOneAreAPairForVotes(t *testing.T) {
 				s.exes["web2"] = s.exes[active]
 				s.startWitness()
 				s.untilSpareVoters(1, balancers...)
-				active = s.losePower(active, func() { s.untilServedBy("web1", "web2") })
+				active = losePower(s.site, active, func() { s.untilServedBy("web1", "web2") })
 				s.untilSpareVoters(1, balancers...)
 				s.stopWitness()
 				s.untilSpareVoters(0, balancers...)
@@ -306,7 +296,7 @@ func TestThisVersionAndTheReleasedOneAreAPairForVotes(t *testing.T) {
 	}
 }
 
-func (s *site) moveThereAndBack(active string) string {
+func moveThereAndBack(s *site, active string) string {
 	s.t.Helper()
 	for range 2 {
 		s.untilLinked(active)
@@ -318,7 +308,7 @@ func (s *site) moveThereAndBack(active string) string {
 }
 
 // losePower cuts the power of the active, calls check when the other has taken over, and starts the node again.
-func (s *site) losePower(active string, check func()) (next string) {
+func losePower(s *site, active string, check func()) (next string) {
 	s.t.Helper()
 	s.power(active, false)
 	s.untilOwnedBy(other(active))
@@ -331,7 +321,7 @@ func (s *site) losePower(active string, check func()) (next string) {
 
 // upgradeAndRollBack restarts lb1 with this version, and then with the old one, on the same state. Each time lb1 is
 // active when it is stopped. check is called when it is back.
-func (s *site) upgradeAndRollBack(old string, check func()) {
+func upgradeAndRollBack(s *site, old string, check func()) {
 	s.t.Helper()
 	for _, exe := range []string{"", old} {
 		if s.untilOwnedBy("") != "lb1" {

@@ -13,7 +13,7 @@ import (
 )
 
 // firstEvent returns the first report of a balancer's event stream.
-func (s *site) firstEvent(lb string) string {
+func firstEvent(s *site, lb string) string {
 	s.t.Helper()
 	addr := netip.MustParseAddrPort(strings.TrimPrefix(pageOf(lb), "http://"))
 	c, err := s.client.Dial(context.Background(), "tcp", addr)
@@ -52,7 +52,7 @@ pool = "@stats"
 	}
 	var events string
 	s.until("the page shows the refused reload", func() (bool, string) {
-		events = s.firstEvent("lb1")
+		events = firstEvent(s, "lb1")
 		return strings.Contains(events, `"to":"refused"`), events
 	})
 	csv := s.fetch("http://192.168.42.42:8404/;csv")

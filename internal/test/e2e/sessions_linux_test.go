@@ -48,15 +48,3 @@ func TestRealSessionsSurvivePowerLossesWithNAT(t *testing.T) {
 		}
 	}
 }
-
-// untilBothServe waits until each balancer knows the active one, and says that it can serve.
-func (s *site) untilBothServe() {
-	s.t.Helper()
-	for _, lb := range balancers {
-		s.until(lb+" can serve", func() (bool, string) {
-			var st struct{ Groups []groupState }
-			err := s.getJSON(lb, "/v1/status", &st)
-			return err == nil && len(st.Groups) == 1 && st.Groups[0].Active != "" && st.Groups[0].Fitness == 255 && st.Groups[0].CannotServe == "", fmt.Sprintf("%+v, %v", st, err)
-		})
-	}
-}

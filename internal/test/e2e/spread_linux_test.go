@@ -1,18 +1,11 @@
 package e2e
 
 import (
-	"bufio"
-	"context"
-	"encoding/json"
 	"fmt"
-	"net"
-	"net/http"
-	"net/netip"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 )
 
 // spreadConf returns the configuration of a pair that shares the VIP's connections.
@@ -28,119 +21,6 @@ func spreadPair(t *testing.T) (s *site, active string) {
 	active = s.pair()
 	s.untilSpread(active)
 	return s, active
-}
-
-func (s *site) untilSpread(active string) {
-	s.t.Helper()
-	for _, lb := range []string{active, other(active)} {
-		s.until(lb+" says that both carry connections", func() (bool, string) {
-			st, err := s.status(lb)
-			if err != nil || len(st.Groups) == 0 || st.Groups[0].Spread == nil {
-				return false, fmt.Sprint(err)
-			}
-			return st.Groups[0].Spread.On, st.Groups[0].Spread.Why
-		})
-	}
-}
-
-// clientConn is a client with its own address and one lasting connection.
-type clientConn struct {
-	from    netip.Addr
-	conn    net.Conn
-	in      *bufio.Reader
-	carrier string // the balancer that sent its first answer
-	last    bool   // the balancer has announced the end of the connection
-}
-
-// openClients returns a client for each of these addresses of the client's host, each connected to the VIP.
-func (s *site) openClients(vip netip.Addr, from []netip.Addr) (all []*clientConn) {
-	s.t.Helper()
-	for _, a := range from {
-		v := &clientConn{from: a}
-		err := s.client.Do(func() (err error) {
-			ctx, cancel := context.WithTimeout(context.Background(), patience)
-			defer cancel()
-			d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(a, 0))}
-			v.conn, err = d.DialContext(ctx, "tcp", netip.AddrPortFrom(vip, 80).String())
-			return err
-		})
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		s.t.Cleanup(func() { v.conn.Close() })
-		v.in = bufio.NewReader(v.conn)
-		if v.carrier, err = v.get(); err != nil {
-			s.t.Fatalf("%v: %v", a, err)
-		}
-		all = append(all, v)
-	}
-	return all
-}
-
-// get sends a request, and returns the balancer through which it reached the app.
-func (v *clientConn) get() (carrier string, err error) {
-	v.conn.SetDeadline(time.Now().Add(patience))
-	if _, err := fmt.Fprint(v.conn, "GET /whoami HTTP/1.1\r\nHost: vip\r\n\r\n"); err != nil {
-		return "", err
-	}
-	resp, err := http.ReadResponse(v.in, nil)
-	if err != nil {
-		return "", err
-	}
-	defer resp.Body.Close()
-	v.last = resp.Close
-	var who struct{ Remote string }
-	if err := json.NewDecoder(resp.Body).Decode(&who); err != nil {
-		return "", err
-	}
-	for _, lb := range threeBalancers {
-		if strings.HasPrefix(who.Remote, fmt.Sprintf("192.168.42.%d:", numbers[lb])) {
-			return lb, nil
-		}
-	}
-	return "", fmt.Errorf("the app was asked by %q", who.Remote)
-}
-
-// checkConnections sends another request on each connection. Those carried by the balancer lost must be broken. All others
-// must still be answered by the same balancer.
-func (s *site) checkConnections(all []*clientConn, lost string) {
-	s.t.Helper()
-	for _, v := range all {
-		switch carrier, err := v.get(); {
-		case v.carrier == lost:
-			if err == nil {
-				s.t.Errorf("%v: %s answers for %s, which is lost", v.from, carrier, lost)
-			}
-		case err != nil:
-			s.t.Errorf("%v: the connection to %s has broken: %v", v.from, v.carrier, err)
-		case carrier != v.carrier:
-			s.t.Errorf("%v: the connection has moved from %s to %s", v.from, v.carrier, carrier)
-		}
-	}
-}
-
-// carriers counts the visitors of each balancer. Both balancers must have some.
-func (s *site) carriers(all []*clientConn) {
-	s.t.Helper()
-	of := map[string]int{}
-	for _, v := range all {
-		of[v.carrier]++
-	}
-	s.t.Logf("carriers: %v", of)
-	if of["lb1"] == 0 || of["lb2"] == 0 {
-		s.t.Fatalf("of %d clients %v were carried by each; want some by both", len(all), of)
-	}
-}
-
-// addresses adds more addresses to the client's host.
-func (s *site) addresses(format string, bits int) (all []netip.Addr) {
-	s.t.Helper()
-	for i := range 16 {
-		a := netip.MustParseAddr(fmt.Sprintf(format, 101+i))
-		s.ip("client", fmt.Sprintf("addr add %v/%d dev eth0", a, bits))
-		all = append(all, a)
-	}
-	return all
 }
 
 func TestBothBalancersCarryTheVIPAndALossEndsOnlyItsOwnConnections(t *testing.T) {
@@ -173,26 +53,6 @@ func TestBothBalancersCarryTheVIPAndALossEndsOnlyItsOwnConnections(t *testing.T)
 			}
 		})
 	}
-}
-
-// untilEnded sends requests on each connection until one balancer has properly ended all of its own.
-func (s *site) untilEnded(all []*clientConn, ending string) {
-	s.t.Helper()
-	s.until("the connections to "+ending+" have ended in order", func() (bool, string) {
-		left := 0
-		for _, v := range all {
-			if v.last {
-				continue
-			}
-			if carrier, err := v.get(); err != nil || carrier != v.carrier {
-				s.t.Fatalf("%v: carried by %s before, and then by %q: %v", v.from, v.carrier, carrier, err)
-			}
-			if v.carrier == ending && !v.last {
-				left++
-			}
-		}
-		return left == 0, fmt.Sprint(left, " are left")
-	})
 }
 
 // A balancer in maintenance ends the connections that it carries, and carries new ones afterwards.
@@ -345,7 +205,7 @@ func TestNoConnectionEndsWithAKeeperOfAPairThatShares(t *testing.T) {
 var threeBalancers = []string{"lb1", "lb2", "web3"}
 
 // untilShared waits until exactly these balancers say that each of them gets a fair part.
-func (s *site) untilShared(among ...string) {
+func untilShared(s *site, among ...string) {
 	s.t.Helper()
 	for _, lb := range among {
 		s.until(fmt.Sprintf("%s says that %v share", lb, among), func() (bool, string) {
@@ -373,7 +233,7 @@ func TestThreeBalancersCarryAndEachLossEndsOnlyItsOwnConnections(t *testing.T) {
 	s.untilSpread(active)
 	all := s.openClients(vip, from)
 	s.startLB("web3")
-	s.untilShared(threeBalancers...)
+	untilShared(s, threeBalancers...)
 	s.checkConnections(all, "") // connections stay where they are, even if their slot now belongs to the third balancer
 	all = append(all, s.openClients(vip, from)...)
 	of := map[string]int{}
@@ -400,7 +260,7 @@ func TestThreeBalancersCarryAndEachLossEndsOnlyItsOwnConnections(t *testing.T) {
 				gone = left[1]
 			}
 		}
-		s.untilShared(left...)
+		untilShared(s, left...)
 		s.power(gone, false)
 		left = slices.DeleteFunc(slices.Clone(left), func(lb string) bool { return lb == gone })
 		s.until(which+" is lost and the VIP is there", func() (bool, string) { now := s.net.Owner(); return slices.Contains(left, now), now })

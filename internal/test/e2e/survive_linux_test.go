@@ -1,42 +1,11 @@
 package e2e
 
 import (
-	"fmt"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 )
-
-// answered fails the test for each client that got no answer.
-func (w *waiters) answered() {
-	w.s.t.Helper()
-	lost := 0
-	for range w.n {
-		if err := <-w.ends; err != nil {
-			lost++
-			w.s.t.Logf("a client that waited: %v", err)
-		}
-	}
-	if lost > 0 {
-		w.s.t.Errorf("%d of %d requests in flight were lost", lost, w.n)
-	}
-}
-
-// untilLossless waits until a balancer knows that it could forward to its peer.
-func (s *site) untilLossless(lb string) {
-	s.t.Helper()
-	s.until(lb+" has tested the way to its peer", func() (bool, string) {
-		st, err := s.status(lb)
-		if err != nil || len(st.Groups) == 0 || len(st.Groups[0].SelfTests) == 0 {
-			return false, fmt.Sprint(err)
-		}
-		return st.Groups[0].SelfTests[0].Lossless, fmt.Sprintf("%+v", st.Groups[0].SelfTests)
-	})
-	if s.states(lb) == "backup" { // an active needs none
-		s.untilForwardTable(lb, "")
-	}
-}
 
 // A killed keeper loses the VIP, but its host and its proxy live on. No client that waits for an
 // answer loses it.

@@ -92,13 +92,6 @@ func (b *busyConnections) wantAlive(after string) {
 	}
 }
 
-// tables returns the lines of 'nft list tables', without twins.
-func (s *site) tables(lb string) string {
-	return strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(s.runNft(lb, "list", "tables"))), func(line string) bool {
-		return strings.HasSuffix(line, "-owned\n")
-	}), "")
-}
-
 // flushRuleset flushes a host's ruleset, and waits until it has tables of the same kinds again.
 func (c *cell) flushRuleset(lb string) {
 	c.t.Helper()

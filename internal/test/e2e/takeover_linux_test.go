@@ -1,9 +1,7 @@
 package e2e
 
 import (
-	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -17,91 +15,9 @@ import (
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 )
 
-// process returns the pid of one of a balancer's three processes, as the test sees it.
-func (s *site) process(lb, name string) int {
-	s.t.Helper()
-	keeper := s.procs[lb].Pid()
-	if name == "keeper" {
-		return keeper
-	}
-	all := s.processes(lb, name)
-	if len(all) == 0 {
-		s.t.Fatalf("the keeper of %s has no child %s", lb, name)
-	}
-	return all[0]
-}
-
-// processes returns the keeper's children of that name.
-func (s *site) processes(lb, name string) (all []int) {
-	s.t.Helper()
-	for _, pid := range s.childrenOf(s.procs[lb].Pid()) {
-		if args := testsite.Args(pid); len(args) > 1 && args[1] == name {
-			all = append(all, pid)
-		}
-	}
-	return all
-}
-
-func (s *site) kill(pid int) {
-	s.t.Helper()
-	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
-		s.t.Fatal(err)
-	}
-}
-
-// untilRestarted waits until the keeper of lb has started another child of that name, and it is
-// ready.
-func (s *site) untilRestarted(lb, name string, times int) {
-	s.t.Helper()
-	s.until(fmt.Sprintf("%s's %s was restarted and is ready", lb, name), func() (bool, string) {
-		st, err := s.status(lb)
-		if err != nil {
-			return false, err.Error()
-		}
-		for _, p := range st.Processes {
-			if p.Name == name {
-				return p.Ready && p.Restarts == times, fmt.Sprintf("%+v", p)
-			}
-		}
-		return false, fmt.Sprintf("%+v", st.Processes)
-	})
-}
-
 func newPair(t *testing.T) (s *site, active string) {
 	s = newSite(t)
 	return s, s.pair()
-}
-
-// pair starts two balancers and two apps, and returns the active when all know each other.
-func (s *site) pair() (active string) {
-	s.t.Helper()
-	s.startLB("lb1", "lb2")
-	return s.settled()
-}
-
-// settled starts two apps, and returns the active when all know each other.
-func (s *site) settled() (active string) {
-	s.t.Helper()
-	s.startApp("web1", "web2")
-	s.untilServedBy("web1", "web2")
-	active = s.untilOwnedBy("")
-	s.until("the backup hears the active and sees the apps", func() (bool, string) {
-		if owner := s.net.Owner(); owner == other(active) {
-			s.t.Fatalf("the VIP moved from %s to %s during the start", active, owner)
-		}
-		st, err := s.status(other(active))
-		if err != nil || len(st.Groups) == 0 || len(st.Pools) == 0 {
-			return false, fmt.Sprint(err)
-		}
-		up := 0
-		for _, b := range st.Pools[0].Backends {
-			if b.State == "up" {
-				up++
-			}
-		}
-		return st.Groups[0].State == "backup" && st.Groups[0].Active == active && up == 2, fmt.Sprintf("%s owns it; %+v", active, st)
-	})
-	return active
 }
 
 func TestADeadControlProcessMovesNothing(t *testing.T) {
@@ -336,18 +252,7 @@ func TestReleaseClearsWhatAKilledBalancerLeft(t *testing.T) {
 	}
 }
 
-// killKeeper kills only a balancer's keeper, and returns the pid of its proxy, which lives on.
-func (s *site) killKeeper(lb string) (proxy int) {
-	s.t.Helper()
-	proxy = s.process(lb, "proxy")
-	s.kill(s.process(lb, "keeper"))
-	if err := s.ended(lb); err == nil {
-		s.t.Fatal("the killed keeper ended well")
-	}
-	return proxy
-}
-
-func (s *site) untilProxyIs(lb string, pid int, doing string) {
+func untilProxyIs(s *site, lb string, pid int, doing string) {
 	s.t.Helper()
 	inside := s.pidInside(pid)
 	s.until(fmt.Sprintf("%s has its proxy %d %s", lb, inside, doing), func() (bool, string) {
@@ -372,7 +277,7 @@ func TestANewKeeperAdoptsTheProxyAndItsConnections(t *testing.T) {
 	s.startLB("lb1")
 	s.untilOwnedBy("lb1")
 	s.untilServedBy("web1", "web2")
-	s.untilProxyIs("lb1", proxy, "serving")
+	untilProxyIs(s, "lb1", proxy, "serving")
 	c.end()
 	if c.moved != 0 {
 		t.Errorf("%d connections were ended; want that they go on", c.moved)
@@ -380,7 +285,7 @@ func TestANewKeeperAdoptsTheProxyAndItsConnections(t *testing.T) {
 	// The new keeper's messages reach the proxy: a new app is served, and the proxy stops properly.
 	s.startApp("web3")
 	s.untilServedBy("web1", "web2", "web3")
-	s.untilProxyIs("lb1", proxy, "serving")
+	untilProxyIs(s, "lb1", proxy, "serving")
 }
 
 func TestAProxyIsAdoptedAgainAndAgainAndThenReplaced(t *testing.T) {
@@ -398,7 +303,7 @@ func TestAProxyIsAdoptedAgainAndAgainAndThenReplaced(t *testing.T) {
 		s.until("nobody owns the VIP", func() (bool, string) { return s.net.Owner() == "", s.net.Owner() })
 		s.startLB("lb1")
 		s.untilOwnedBy("lb1")
-		s.untilProxyIs("lb1", proxy, "serving")
+		untilProxyIs(s, "lb1", proxy, "serving")
 		s.untilServedBy("web1")
 	}
 	if out, err := s.tandem("lb1", "reload", "--proxy"); err != nil {
@@ -453,16 +358,6 @@ func TestAFrozenProxyIsNotAdopted(t *testing.T) {
 	}
 }
 
-// holds reports whether a host has the VIP on its interface.
-func (s *site) holds(lb string) bool {
-	s.t.Helper()
-	addrs, err := s.hosts[lb].Addrs()
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	return slices.ContainsFunc(addrs, func(a netip.Prefix) bool { return a.Addr() == vip })
-}
-
 // With a peer, the VIP has moved there by then, and never has two owners. The address that the
 // killed keeper left is removed if the proxy has no connection.
 func TestAnAdoptedVIPIsReleasedWhenThePeerIsActive(t *testing.T) {
@@ -472,7 +367,7 @@ func TestAnAdoptedVIPIsReleasedWhenThePeerIsActive(t *testing.T) {
 	s.untilOwnedBy(other(active))
 	s.startLB(active)
 	s.until("the adopted address was released", func() (bool, string) { return !s.holds(active), "it is there" })
-	s.untilProxyIs(active, proxy, "serving")
+	untilProxyIs(s, active, proxy, "serving")
 	s.stays(other(active), time.Second)
 	if most := s.mostOwners(killed); most > 1 {
 		t.Errorf("the VIP had %d owners at once", most)
@@ -505,7 +400,7 @@ func TestAnAdoptedProxyDrainsMuteWhileThePeerIsActive(t *testing.T) {
 	proxy := s.killKeeper(active)
 	s.untilOwnedBy(other(active))
 	s.startLB(active)
-	s.untilProxyIs(active, proxy, "serving")
+	untilProxyIs(s, active, proxy, "serving")
 	s.until("the proxy drains", func() (bool, string) {
 		log := s.logs[active].String()
 		return strings.Contains(log, "connections_left=1"), "it does not say so"
@@ -541,7 +436,7 @@ pool = "web"
 `
 
 // freeze stops a keeper until it no longer owns the VIP, and then lets it go on.
-func (s *site) freeze(lb string) (thawed time.Time) {
+func freeze(s *site, lb string) (thawed time.Time) {
 	s.t.Helper()
 	s.signal(lb, syscall.SIGSTOP)
 	s.until(lb+" no longer owns the VIP", func() (bool, string) { return s.net.Owner() != lb, "it does" })
@@ -555,7 +450,7 @@ func TestAFrozenKeeperWithoutAPeerOwnsItsVIPAgainOnThaw(t *testing.T) {
 	s.startApp("web1")
 	s.untilServedBy("web1")
 	s.untilOwnedBy("lb1")
-	s.freeze("lb1")
+	freeze(s, "lb1")
 	s.untilOwnedBy("lb1")
 	s.untilServedBy("web1")
 }
@@ -577,17 +472,6 @@ func TestAFrozenKeeperWithAPeerIsBackupOnThaw(t *testing.T) {
 	s.untilOwnedBy(other(active))
 	if most := s.mostOwners(frozen); most > 1 {
 		t.Errorf("the VIP had %d owners at once", most)
-	}
-}
-
-// signalAll sends a signal to all three processes of a balancer, as if a hypervisor stopped the
-// machine.
-func (s *site) signalAll(lb string, sig syscall.Signal) {
-	s.t.Helper()
-	for _, name := range []string{"keeper", "control", "proxy"} {
-		if err := syscall.Kill(s.process(lb, name), sig); err != nil {
-			s.t.Fatal(err)
-		}
 	}
 }
 
@@ -663,54 +547,6 @@ func TestE3AFrozenProxyWithoutAPeerIsReplaced(t *testing.T) {
 	s.untilRestarted("lb1", "proxy", 1)
 	s.untilServedBy("web1")
 	s.untilOwnedBy("lb1")
-}
-
-// waiters are clients that wait for a slow answer.
-type waiters struct {
-	s    *site
-	ends chan error // how each wait has ended
-	n    int
-}
-
-// wait starts n clients that ask for a slow answer.
-func (s *site) wait(n int, takes time.Duration) *waiters {
-	s.t.Helper()
-	w := &waiters{s: s, ends: make(chan error, n), n: n}
-	for range n {
-		c, err := s.dial()
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		s.t.Cleanup(func() { c.Close() })
-		s.must(c.Conn.(*net.TCPConn).SetKeepAlive(false)) // a probe would find out by itself that the connection is gone
-		go func() {
-			_, err := c.get(fmt.Sprintf("/slow?ms=%d", takes.Milliseconds()))
-			w.ends <- err
-		}()
-	}
-	return w
-}
-
-// reset fails the test unless each client learns that its connection is gone.
-func (w *waiters) reset() {
-	w.s.t.Helper()
-	for range w.n {
-		if err := <-w.ends; !errors.Is(err, syscall.ECONNRESET) {
-			w.s.t.Errorf("a client whose connection is gone got %v, want a reset", err)
-		}
-	}
-}
-
-// untilKnown waits until a balancer knows n connections of its peer.
-func (s *site) untilKnown(lb string, n int) {
-	s.t.Helper()
-	s.until(fmt.Sprintf("%s knows %d connections of its peer", lb, n), func() (bool, string) {
-		st, err := s.status(lb)
-		if err != nil || len(st.Groups) == 0 {
-			return false, fmt.Sprint(err)
-		}
-		return st.Groups[0].Tickle.Known == n, fmt.Sprintf("%+v", st.Groups[0].Tickle)
-	})
 }
 
 // Clients wait for an answer of a balancer that has lost its power. The next active tells them that

@@ -16,7 +16,7 @@ import (
 )
 
 // openWhoFrom opens connections from a host's own address, with which they outlive a move of the VIP.
-func (s *site) openWhoFrom(host string, n int) (all []*whoClient) {
+func openWhoFrom(s *site, host string, n int) (all []*whoClient) {
 	s.t.Helper()
 	for i, to := range []netip.Addr{vip, vip6} {
 		dialer := net.Dialer{Timeout: patience, LocalAddr: &net.TCPAddr{IP: place(host).Addrs[i].Addr().AsSlice()}}
@@ -40,7 +40,7 @@ func (s *site) openWhoFrom(host string, n int) (all []*whoClient) {
 }
 
 // statefulFirewalls let the balancers' hosts accept only their servers' ports, and what belongs to a tracked connection.
-func (s *site) statefulFirewalls() {
+func statefulFirewalls(s *site) {
 	for _, lb := range balancers {
 		s.runNft(lb, `table inet firewall {
 			chain input {
@@ -70,7 +70,7 @@ func TestTranslationForClientsAndServersOnTheBalancersHosts(t *testing.T) {
 					s.netSysctl(lb, "ipv6/conf/all/forwarding", "1")
 				}
 			}
-			s.statefulFirewalls()
+			statefulFirewalls(s)
 			s.startLB(balancers...)
 			s.untilTranslates(2, balancers...)
 			s.untilBothServe()
@@ -78,8 +78,8 @@ func TestTranslationForClientsAndServersOnTheBalancersHosts(t *testing.T) {
 			var surviving, onLB2 []*whoClient
 			check := func(when string) {
 				t.Helper()
-				surviving = append(append(surviving, s.openWhoFrom("client", 2)...), s.openWhoFrom("lb1", 2)...)
-				onLB2 = append(onLB2, s.openWhoFrom("lb2", 2)...)
+				surviving = append(append(surviving, openWhoFrom(s, "client", 2)...), openWhoFrom(s, "lb1", 2)...)
+				onLB2 = append(onLB2, openWhoFrom(s, "lb2", 2)...)
 				s.untilCopiedFrom(active, other(active))
 				s.checkWho(when, surviving)
 				s.checkWho(when, onLB2)
@@ -115,7 +115,7 @@ func TestTranslationOnAHostThatDrains(t *testing.T) {
 	for _, lb := range balancers {
 		s.netSysctl(lb, "ipv6/conf/all/forwarding", "1")
 	}
-	s.statefulFirewalls()
+	statefulFirewalls(s)
 	s.startLB("lb1")
 	s.untilOwnedBy("lb1")
 	s.startLB("lb2")
@@ -127,7 +127,7 @@ func TestTranslationOnAHostThatDrains(t *testing.T) {
 	_, _, err = (&whoClient{Conn: proxied}).ask(patience)
 	s.must(err)
 	open := func() []*whoClient {
-		return slices.Concat(s.openWhoFrom("client", 2), s.openWhoFrom("lb1", 2), s.openWhoFrom("lb2", 2))
+		return slices.Concat(openWhoFrom(s, "client", 2), openWhoFrom(s, "lb1", 2), openWhoFrom(s, "lb2", 2))
 	}
 	all := open()
 	s.untilCopiedFrom("lb1", "lb2")
@@ -213,7 +213,7 @@ func TestTranslationEndsAClientWhoseSourceIsTheVIPWhenItMoves(t *testing.T) {
 	s.untilTranslates(2, balancers...)
 	s.untilBothServe()
 	active := s.untilOwnedBy("")
-	bound := s.openWhoFrom(active, 1)
+	bound := openWhoFrom(s, active, 1)
 	s.client = s.hosts[active]
 	unbound := append(s.openWho("tcp", vip, 1), s.openWho("tcp", vip6, 1)...)
 	s.client = s.hosts["client"]

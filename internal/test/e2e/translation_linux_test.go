@@ -43,189 +43,8 @@ timeout = "3s"
 `, vips, frontend, pool))
 }
 
-// whoServer answers each line and each datagram at port 7000 with its host's name and the source address that it sees.
-type whoServer struct {
-	listener net.Listener
-	resets   chan struct{} // a token for each connection that was reset
-}
-
-func (s *site) serveWho(host string) *whoServer {
-	s.t.Helper()
-	at := netip.AddrPortFrom(netip.IPv6Unspecified(), 7000)
-	l, err := s.hosts[host].Listen("tcp", at)
-	s.must(err)
-	datagrams, err := s.hosts[host].ListenPacket("udp", at)
-	s.must(err)
-	s.t.Cleanup(func() { l.Close(); datagrams.Close() })
-	answer := func(from net.Addr) []byte {
-		return fmt.Appendln(nil, host, netip.MustParseAddrPort(from.String()).Addr())
-	}
-	server := &whoServer{l, make(chan struct{}, 1000)}
-	go func() {
-		for buf := make([]byte, 100); ; {
-			_, from, err := datagrams.ReadFrom(buf)
-			if err != nil {
-				return
-			}
-			datagrams.WriteTo(answer(from), from)
-		}
-	}()
-	go func() {
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
-			}
-			go func() {
-				defer c.Close()
-				lines, spoke := bufio.NewScanner(c), false
-				for ; lines.Scan(); spoke = true {
-					c.Write(answer(c.RemoteAddr()))
-				}
-				if spoke && errors.Is(lines.Err(), syscall.ECONNRESET) {
-					server.resets <- struct{}{}
-				}
-			}()
-		}
-	}()
-	return server
-}
-
-// whoClient is a connection or a flow of datagrams to a whoServer.
-type whoClient struct {
-	net.Conn
-	backend, source string // of the first answer
-}
-
-func (c *whoClient) ask(within time.Duration) (backend, source string, err error) {
-	c.SetDeadline(time.Now().Add(within))
-	if _, err = fmt.Fprintln(c); err == nil {
-		_, err = fmt.Fscanln(bufio.NewReader(c), &backend, &source)
-	}
-	return backend, source, err
-}
-
-// openWho opens n connections to port 7, each with a first answer.
-func (s *site) openWho(network string, to netip.Addr, n int) (all []*whoClient) {
-	s.t.Helper()
-	for range n {
-		conn, err := s.client.Dial(s.t.Context(), network, netip.AddrPortFrom(to, 7))
-		s.must(err)
-		s.t.Cleanup(func() { conn.Close() })
-		c := &whoClient{Conn: conn}
-		c.backend, c.source, err = c.ask(patience)
-		s.must(err)
-		all = append(all, c)
-	}
-	return all
-}
-
-// askWho returns the backend that answers a new connection.
-func (s *site) askWho(port uint16) (backend string, err error) {
-	conn, err := s.client.Dial(s.t.Context(), "tcp", netip.AddrPortFrom(vip, port))
-	if err != nil {
-		return "", err
-	}
-	defer conn.Close()
-	backend, _, err = (&whoClient{Conn: conn}).ask(patience)
-	return backend, err
-}
-
-// checkWho fails unless the same backends still answer, and see the same source.
-func (s *site) checkWho(when string, all []*whoClient) {
-	s.t.Helper()
-	for _, c := range all {
-		if backend, source, err := c.ask(patience); err != nil || backend != c.backend || source != c.source {
-			s.t.Fatalf("%s: %v was with %s as %s, and is with %q as %q: %v", when, c.LocalAddr(), c.backend, c.source, backend, source, err)
-		}
-	}
-}
-
-// wantWho fails unless exactly these backends have answered, and all have seen this source.
-func (s *site) wantWho(all []*whoClient, source string, backends ...string) {
-	s.t.Helper()
-	var seen []string
-	for _, c := range all {
-		if seen = append(seen, c.backend); c.source != source {
-			s.t.Fatalf("%s sees %v as %s, want %s", c.backend, c.LocalAddr(), c.source, source)
-		}
-	}
-	if slices.Sort(seen); !slices.Equal(slices.Compact(seen), backends) {
-		s.t.Fatalf("%v have answered, want %v", seen, backends)
-	}
-}
-
-// translation is what a balancer's status says of the frontend.
-type translation struct {
-	Backends map[string]int
-	Problems map[string]string
-	NAT      struct {
-		Connections, Denied, Open int
-		NoBackend                 int `json:"no_backend"`
-		BytesIn                   int `json:"bytes_in"`
-		BytesOut                  int `json:"bytes_out"`
-		Accepting                 []string
-	}
-	Warnings string `json:"-"`
-}
-
-func (s *site) untilTranslation(lb, what string, ok func(translation) bool) {
-	s.t.Helper()
-	s.until(lb+": "+what, func() (bool, string) {
-		var st struct {
-			Groups []struct {
-				Forwards     []translation
-				Tracking     struct{ Warnings []string }
-				ForwardError string `json:"forward_error"`
-			}
-		}
-		if err := s.getJSON(lb, "/v1/status", &st); err != nil || len(st.Groups) == 0 || len(st.Groups[0].Forwards) == 0 {
-			return false, fmt.Sprint(err, st)
-		}
-		g := st.Groups[0]
-		g.Forwards[0].Warnings = strings.Join(g.Tracking.Warnings, "\n")
-		return g.ForwardError == "" && ok(g.Forwards[0]), fmt.Sprintf("%+v", g)
-	})
-}
-
-// untilTranslates waits until the kernels of these balancers give new clients to exactly n backends.
-func (s *site) untilTranslates(n int, lbs ...string) {
-	s.t.Helper()
-	for _, lb := range lbs {
-		s.until(fmt.Sprintf("%s translates to %d backends", lb, n), func() (bool, string) {
-			var backends []string
-			rules := s.runNft(lb, "list", "ruleset")
-			for _, rest := range strings.Split(rules, " : ")[1:] {
-				if addr, _, found := strings.Cut(rest, " . 7000"); found && !strings.ContainsAny(addr, " \n") {
-					backends = append(backends, addr)
-				}
-			}
-			slices.Sort(backends)
-			backends = slices.Compact(backends)
-			return len(backends) == n && strings.Contains(rules, "chain postrouting"), fmt.Sprint(backends)
-		})
-		s.untilTranslation(lb, "all is well", func(translation) bool { return true })
-	}
-}
-
-// netSysctl reads a setting of a host, after it has written the value if there is one.
-func (s *site) netSysctl(host, name string, value ...string) (is string) {
-	s.t.Helper()
-	s.must(s.hosts[host].Do(func() error {
-		for _, v := range value {
-			if err := os.WriteFile("/proc/sys/net/"+name, []byte(v), 0); err != nil {
-				return err
-			}
-		}
-		text, err := os.ReadFile("/proc/sys/net/" + name)
-		is = strings.TrimSpace(string(text))
-		return err
-	}))
-	return is
-}
-
 // wantNoTranslation fails if a host has a table for translation, or forwards.
-func (s *site) wantNoTranslation(lb string) {
+func wantNoTranslation(s *site, lb string) {
 	s.t.Helper()
 	s.until(lb+" has cleaned up", func() (bool, string) {
 		tables, forwards := s.runNft(lb, "list", "tables"), s.netSysctl(lb, "ipv4/conf/eth0/forwarding")
@@ -261,7 +80,7 @@ func TestTranslatedConnectionsOutliveASwitchAndTheirKeeper(t *testing.T) {
 
 	s.signal(other(active), syscall.SIGTERM)
 	s.must(s.ended(other(active)))
-	s.wantNoTranslation(other(active))
+	wantNoTranslation(s, other(active))
 	s.killKeeper(active)
 	s.checkWho("without a keeper", connections)
 	s.startLB(active)
@@ -275,7 +94,7 @@ func TestTranslatedConnectionsOutliveASwitchAndTheirKeeper(t *testing.T) {
 	s.signal(active, syscall.SIGKILL)
 	s.ended(active)
 	s.run(active, "release")
-	s.wantNoTranslation(active)
+	wantNoTranslation(s, active)
 }
 
 func TestTranslationFollowsThePoolAndCounts(t *testing.T) {
@@ -343,7 +162,7 @@ func TestTranslationFollowsThePoolAndCounts(t *testing.T) {
 	refused("without a backend", func(tr translation) int { return tr.NAT.NoBackend })
 
 	reload(strings.Replace(translationConf("", "", pool), `mode = "nat"`, `mode = "tcp"`, 1))
-	s.wantNoTranslation("lb1")
+	wantNoTranslation(s, "lb1")
 }
 
 // The backends are on a network of their own, where the group has a second VIP.

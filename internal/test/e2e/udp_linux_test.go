@@ -44,7 +44,7 @@ func TestDNSBehindTheVIPSurvivesALostBalancer(t *testing.T) {
 	s.conf = pairConf("") + dnsConf
 	active := s.pair()
 	s.until("the VIP answers questions", func() (bool, string) {
-		c := s.resolver()
+		c := resolver(s)
 		defer c.Close()
 		err := ask(c, 1, retryTime)
 		return err == nil, strings.TrimSpace(errText(err))
@@ -52,7 +52,7 @@ func TestDNSBehindTheVIPSurvivesALostBalancer(t *testing.T) {
 	const clients = 20
 	resolvers := make([]net.Conn, clients)
 	for i := range resolvers {
-		resolvers[i] = s.resolver()
+		resolvers[i] = resolver(s)
 		defer resolvers[i].Close()
 	}
 	var asking sync.WaitGroup
@@ -96,7 +96,7 @@ func TestDNSBehindTheVIPSurvivesALostBalancer(t *testing.T) {
 }
 
 // resolver returns a client's socket connected to the VIP. Answers from another address do not arrive.
-func (s *site) resolver() net.Conn {
+func resolver(s *site) net.Conn {
 	s.t.Helper()
 	c, err := s.client.Dial(s.t.Context(), "udp", netip.AddrPortFrom(vip, 53))
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 
 // followRebootAdvice types on a balancer what its status advises before its reboot, once the status says a text. It returns
 // the command's output when the reboot is called safe.
-func (s *site) followRebootAdvice(lb, text string) string {
+func followRebootAdvice(s *site, lb, text string) string {
 	s.t.Helper()
 	question := "reboot " + lb + "? "
 	status := s.untilSays(lb, "status --cluster", question+text)
@@ -27,7 +27,7 @@ func TestTheAdviceEmptiesAHostWithOneOfTwoGroups(t *testing.T) {
 	s.run("lb1", "handover", "--group", "b")
 	s.untilStates("active backup", "backup active")
 	noFailures(t, s, func() {
-		if out := s.followRebootAdvice("lb1", "after a handover"); !strings.Contains(out, "b: lb2 is active already; a: lb2 is active") || strings.Contains(out, "not tested") {
+		if out := followRebootAdvice(s, "lb1", "after a handover"); !strings.Contains(out, "b: lb2 is active already; a: lb2 is active") || strings.Contains(out, "not tested") {
 			t.Errorf("the handover says %q", out)
 		}
 	})
@@ -69,7 +69,7 @@ preempt = true`,
 
 	s.run("lb2", "handover", "--group", "default")
 	untilStates("backup active")
-	s.followRebootAdvice("lb2", "no: It is active")
+	followRebootAdvice(s.site, "lb2", "no: It is active")
 	untilStates("backup backup")
 	s.servedBy(partnerHost)
 }
