@@ -600,7 +600,10 @@ func (c *client) source() netip.AddrPort {
 	if c.via.src.IsValid() {
 		return c.via.src
 	}
-	return loop.PeerAddr(int(c.fd))
+	if addr := loop.PeerAddr(int(c.fd)); addr.IsValid() || c.port == 0 {
+		return addr
+	}
+	return netip.AddrPortFrom(netip.AddrFrom16(c.peer).Unmap(), c.port) // the kernel does not tell after a reset
 }
 
 func (c *client) destination() netip.AddrPort {

@@ -209,13 +209,19 @@ func TestHandshakesThatFailAreCountedByReason(t *testing.T) {
 	bad.Certificates = []tls.Certificate{untrusted.sign("me")}
 	bad.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &bad.Certificates[0], nil }
 	try(bad)
+	openSSL, inTheClear := l.dial(), trusting(a, "x")
+	inTheClear.VerifyConnection = func(tls.ConnectionState) error {
+		openSSL.send("\x15\x03\x03\x00\x02\x02\x30") // unknown_ca
+		return openSSL.CloseWrite()
+	}
+	_ = tls.Client(openSSL.TCPConn, inTheClear).Handshake()
 	plain := l.dial()
 	plain.send(get)
 	l.dial().Close()
 	half := l.dial()
 	half.send("\x16\x03\x01\x02\x00\x01")
 	quiet := l.dial()
-	want := lbcore.TLSFailures{Timeout: 2, Gone: 1, NotTLS: 1, NoCommon: 2, Certificate: 2, Refused: 1}
+	want := lbcore.TLSFailures{Timeout: 2, Gone: 1, NotTLS: 1, NoCommon: 2, Certificate: 2, Refused: 2}
 	testenv.Until(t, "the others are counted", func() bool { return l.counters().TLS.Failed.Total() == want.Total()-want.Timeout })
 	l.after(handshakeTimeout, "a handshake is given up", func() bool { return l.counters().TLS.Failed.Timeout > 0 })
 	testenv.Until(t, "all are counted", func() bool { return l.counters().TLS.Failed.Total() == want.Total() })

@@ -2,8 +2,11 @@ package lbcore
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
+	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"strings"
 	"sync"
@@ -52,7 +55,7 @@ func (f *frontend) handshakeFailed(log *slog.Logger, n *tlsCounts, client netip.
 	if !ok {
 		return
 	}
-	attrs := []any{"frontend", f.name, "client", client, "over", over, "reason", tlsFailureNames[reason], "err", clipForLog(err.Error())}
+	attrs := []any{"frontend", f.name, "client", client, "over", over, "reason", tlsFailureNames[reason], "err", clipForLog(handshakeErrorText(err))}
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(e.UnverifiedCertificates) > 0 {
 		shown := e.UnverifiedCertificates[0]
 		attrs = append(attrs, "subject", clipForLog(shown.Subject.String()), "issuer", clipForLog(shown.Issuer.String()))
@@ -61,6 +64,37 @@ func (f *frontend) handshakeFailed(log *slog.Logger, n *tlsCounts, client netip.
 		attrs = append(attrs, "not_logged", unlogged)
 	}
 	log.Info("a TLS handshake has failed", attrs...)
+}
+
+// handshakeErrorText names the authority if the fault is in its certificate, which package x509 does not say.
+func handshakeErrorText(err error) string {
+	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok && len(e.UnverifiedCertificates) > 0 {
+		if invalid, ok := errors.AsType[x509.CertificateInvalidError](e.Err); ok && invalid.Cert != nil && !invalid.Cert.Equal(e.UnverifiedCertificates[0]) {
+			return fmt.Sprintf("the authority %s is not valid: %v", invalid.Cert.Subject, invalid)
+		}
+	}
+	return err.Error()
+}
+
+// fatalAlert is a record with a fatal alert in the clear, but for its last byte, which gives the reason.
+const fatalAlert = "\x15\x03\x03\x00\x02\x02"
+
+// handshakeTail is the last bytes that a handshake has received.
+type handshakeTail [len(fatalAlert) + 1]byte
+
+func (t *handshakeTail) add(p []byte) {
+	p = p[max(0, len(p)-len(t)):]
+	kept := copy(t[:], t[len(p):])
+	copy(t[kept:], p)
+}
+
+// explain returns the peer's alert if that has caused err, and else err. In TLS 1.3, OpenSSL refuses a certificate before it
+// begins to encrypt, and crypto/tls reports only that it cannot decrypt the record.
+func (t *handshakeTail) explain(err error) error {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "local error" && string(t[:len(fatalAlert)]) == fatalAlert {
+		return &net.OpError{Op: "remote error", Err: tls.AlertError(t[len(fatalAlert)])}
+	}
+	return err
 }
 
 func clipForLog(text string) string {

@@ -422,6 +422,7 @@ type handshake struct {
 	first   []byte        // bytes that the loop has already read
 	wake    chan struct{} // one place: something happened to the descriptor
 	aborted atomic.Bool
+	tail    handshakeTail
 }
 
 // startHandshake does the handshake of s beside the loop, then calls done on it.
@@ -441,7 +442,7 @@ func (w *worker) startHandshake(s *tlsConn, first []byte, done func(error)) {
 	go func() {
 		defer w.handshakeGroup.Done()
 		growStack()
-		err := s.conn.HandshakeContext(context.Background())
+		err := h.tail.explain(s.conn.HandshakeContext(context.Background()))
 		w.Post(func() {
 			delete(w.activeHandshakes, h)
 			s.handshake = nil
@@ -493,6 +494,7 @@ func (h *handshake) read(p []byte) (int, error) {
 		case n == 0:
 			return 0, io.EOF
 		default:
+			h.tail.add(p[:n])
 			return n, nil
 		}
 	}
