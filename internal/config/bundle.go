@@ -63,10 +63,12 @@ func (b *Bundle) read(name string) ([]byte, error) {
 // Bundle returns the files that the configuration was read from, or nil unless it says apply = true.
 func (c *Config) Bundle() *Bundle { return c.bundle }
 
-// parseBundle is [Parse], and also returns all that was read.
+// parseBundle is [Parse], and also returns the files that it uses.
 func parseBundle(path string, text []byte, read func(string) ([]byte, error)) (*Config, *Bundle, error) {
 	b := &Bundle{Text: text, Files: map[string]File{}}
+	uses := map[string]int{}
 	cfg, err := Parse(path, text, func(name string) ([]byte, error) {
+		uses[name]++
 		data, err := read(name)
 		if err == nil || errors.Is(err, errTooOpen) {
 			b.Files[name] = File{Data: data, Public: err != nil}
@@ -75,6 +77,11 @@ func parseBundle(path string, text []byte, read func(string) ([]byte, error)) (*
 	})
 	if err != nil {
 		return nil, nil, err
+	}
+	for _, name := range cfg.passedOver {
+		if uses[name]--; uses[name] == 0 {
+			delete(b.Files, name)
+		}
 	}
 	if !cfg.Cluster.Apply {
 		return cfg, b, nil
@@ -173,6 +180,7 @@ func load(path string) (*Config, error) {
 	if cfg.Files = files; len(copies) > 0 {
 		cfg.Files = append(files, copiesFile(path))
 	}
+	cfg.waiting = copies.waitingRenewals(cfg, path)
 	for i := range cfg.Templates { // the runner opens these itself
 		if t := &cfg.Templates[i]; find(t.Source) != Resolve(path, t.Source) {
 			t.Source = find(t.Source)

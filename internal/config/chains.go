@@ -27,9 +27,17 @@ type chainSet struct {
 }
 
 type chainFile struct {
-	Name string
-	PEM  []byte
-	Flaw string // set by [Summary.FindFlaws]
+	Name  string
+	PEM   []byte
+	Flaw  string // set by [Summary.FindFlaws]
+	Sound []byte // likewise: the PEM from before the flaw, if that is known
+}
+
+func (f chainFile) lastSound() []byte {
+	if f.Sound != nil {
+		return f.Sound
+	}
+	return f.PEM
 }
 
 func (f chainFile) equal(other chainFile) bool { return bytes.Equal(f.PEM, other.PEM) }
@@ -57,6 +65,16 @@ func chainSetsOf(c *Config) (all []chainSet) {
 	return all
 }
 
+// clientAuthoritiesOf returns a set for each client_ca_file. It has one file, without a name.
+func clientAuthoritiesOf(c *Config) (all []chainSet) {
+	for _, f := range c.Frontends {
+		if f.TLS != nil && f.TLS.ClientCAs != nil {
+			all = append(all, chainSet{Key: "frontend." + f.Name + ".tls.client_ca_file", Kind: Authority, Listen: f.Listen, Files: []chainFile{{PEM: f.TLS.ClientCAs}}})
+		}
+	}
+	return all
+}
+
 func (s chainSet) chains() (all []certchain.Chain) {
 	for _, f := range s.Files {
 		all = append(all, certchain.Parse(f.PEM))
@@ -75,7 +93,7 @@ func (s chainSet) file(name string) chainFile {
 // counterpart returns the set that has the same clients as one of another summary, or the zero value.
 func (s *Summary) counterpart(of chainSet) (found chainSet) {
 	for _, set := range s.Chains {
-		if set.Listen != "" && set.Listen == of.Listen {
+		if set.Listen != "" && set.Listen == of.Listen && set.Kind == of.Kind {
 			return set
 		}
 		if set.Key == of.Key {
@@ -98,11 +116,11 @@ func (k ExpiryKind) clients() certchain.Clients {
 	return certchain.Clients{Now: time.Now(), Usage: k.usage(), Public: publicRoots}
 }
 
-// Refusals says why clients that accept the certificates of s would refuse those of new.
+// Refusals says why clients that accept the certificates of s would refuse those of new, or be refused.
 func (s *Summary) Refusals(new *Summary) (all []string) {
 	for _, is := range new.Chains {
 		if was := s.counterpart(is); !slices.EqualFunc(was.Files, is.Files, chainFile.equal) {
-			for _, why := range is.Kind.clients().Refusals(was.chains(), is.chains(), is.Ordered) {
+			for _, why := range was.refusals(is) {
 				all = append(all, is.Key+": "+why)
 			}
 		}
@@ -110,11 +128,32 @@ func (s *Summary) Refusals(new *Summary) (all []string) {
 	return all
 }
 
+func (s chainSet) refusals(next chainSet) []string {
+	clients := next.Kind.clients()
+	if next.Kind == Authority {
+		if why := clients.Lockout(slices.Concat(s.chains()...), slices.Concat(next.chains()...)); why != "" {
+			return []string{why}
+		}
+		return nil
+	}
+	if clients.Refusals(s.chains(), next.chains(), next.Ordered) == nil {
+		return nil
+	}
+	var sound []certchain.Chain // a flawed chain does not show whom clients trust
+	for _, f := range s.Files {
+		sound = append(sound, certchain.Parse(f.lastSound()))
+	}
+	return clients.Refusals(sound, next.chains(), next.Ordered)
+}
+
 // chainDifference says how the certificates that a key names have changed; "" if it names none.
 func (s *Summary) chainDifference(new *Summary, key string) string {
 	var parts []string
 	was := s.counterpart(chainSet{Key: key})
 	for _, f := range new.counterpart(chainSet{Key: key}).Files {
+		if was.Kind == Authority {
+			return certchain.AuthorityDifference(was.Files[0].PEM, f.PEM)
+		}
 		if old := was.file(f.Name); old.PEM != nil && !old.equal(f) {
 			parts = append(parts, f.Name+": "+certchain.Difference(certchain.Parse(old.PEM), certchain.Parse(f.PEM)))
 		}
@@ -138,10 +177,10 @@ func (s *Summary) FindFlaws(before *Summary) map[string]string {
 			old := was.file(f.Name)
 			flaw := old.Flaw
 			if !old.equal(f) {
-				flaw = certchain.Parse(f.PEM).Flaw(set.Kind.usage(), certchain.Parse(old.PEM))
+				flaw = certchain.Parse(f.PEM).Flaw(set.Kind.usage(), certchain.Parse(old.lastSound()))
 			}
 			if set.Files[i].Flaw = flaw; flaw != "" {
-				flaws[f.Name] = flaw
+				flaws[f.Name], set.Files[i].Sound = flaw, old.lastSound()
 			}
 		}
 	}

@@ -74,7 +74,7 @@ func (c *checker) check(path string, raw *rawConfig) {
 	cfg.Labels = c.labels(raw)
 	cfg.ACME = c.acme(raw)
 	cfg.Tracing = c.tracing(&raw.Tracing)
-	cfg.Warnings, cfg.expiries = c.warnings, c.expiries
+	cfg.Warnings, cfg.expiries, cfg.passedOver = c.warnings, c.expiries, c.passedOver
 }
 
 // minMemory is the smallest memory budget of the proxy, in bytes.

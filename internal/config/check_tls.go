@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/asn1"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -160,6 +161,10 @@ func (f *files) readPEM(t text, file string) (blocks []*pem.Block, ok bool) {
 	case damaged > 0:
 		f.warn(t.At, fmt.Sprintf("%s: the PEM block on line %d is damaged, and is left out", file, damaged), "copy it there again, from -----BEGIN to -----END")
 	}
+	if at := bytes.IndexByte(data, asn1.TagOID); at >= 0 { // all DER has this byte, and no text does
+		f.warn(t.At, fmt.Sprintf("%s: the binary data near line %d is left out, so a revocation list or certificate in it has no effect", file, 1+bytes.Count(data[:at], []byte("\n"))),
+			"convert DER before you append it: openssl crl -inform der, or openssl x509 -inform der")
+	}
 	return blocks, true
 }
 
@@ -196,14 +201,14 @@ func (f *files) findPair(t text) (cert settings.Certificate, ok bool) {
 	if strings.HasSuffix(t.V, "/") {
 		return f.readPair(t, t.V+"fullchain.pem", t.V+"privkey.pem")
 	}
-	before := f.report
-	if cert, ok = f.readPair(t, t.V, strings.TrimSuffix(t.V, path.Ext(t.V))+".key"); ok {
+	before, first := f.report, strings.TrimSuffix(t.V, path.Ext(t.V))+".key"
+	if cert, ok = f.readPair(t, t.V, first); ok {
 		return cert, true
 	}
 	if _, err := f.read(t.V + ".key"); err != nil && !errors.Is(err, errTooOpen) && !errors.Is(err, fs.ErrPermission) {
 		return cert, false
 	}
-	f.report = before
+	f.report, f.passedOver = before, append(f.passedOver, first)
 	return f.readPair(t, t.V, t.V+".key")
 }
 

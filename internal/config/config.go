@@ -55,6 +55,9 @@ type Config struct {
 	bundle   *Bundle   // see [Config.Bundle]
 	expiries []Expiry
 
+	passedOver []string // see files.passedOver
+	waiting    []string // see [Config.WaitingRenewals]
+
 	// CheckCommands repeats the checks that run a program, by pool, since the keeper does not keep Pools.
 	CheckCommands map[string]settings.CheckCommand `json:",omitempty"`
 }

@@ -30,6 +30,10 @@ type Copy struct {
 	Digest string `json:"digest"`          // of its contents
 	Over   string `json:"over,omitempty"`  // the [Stamp] of the file when the copy was made
 	Waits  bool   `json:"waits,omitempty"` // the file is newer than the copy, and the next 'tandem apply' here takes it
+
+	// Renewal is the path of a renewed certificate that waits, if the file is that certificate or its key. When one of the two
+	// changes again, neither copy counts, since it would not fit the other file.
+	Renewal string `json:"renewal,omitempty"`
 }
 
 type storedCopies struct {
@@ -101,10 +105,22 @@ func ReadCopies(path string) (Copies, error) {
 // find returns where to read a file that the configuration at path names.
 func (c Copies) find(path, name string) string {
 	at := Resolve(path, name)
-	if one, copied := c[at]; copied && one.Covers(Stamp(at)) {
+	if one, copied := c[at]; copied && one.Covers(Stamp(at)) && !c.renewedAgain(one.Renewal) {
 		return one.Path(path)
 	}
 	return at
+}
+
+func (c Copies) renewedAgain(certificate string) bool {
+	if certificate == "" {
+		return false
+	}
+	for path, one := range c {
+		if one.Renewal == certificate && !one.Covers(Stamp(path)) {
+			return true
+		}
+	}
+	return false
 }
 
 // Write makes these the copies of the configuration at path, atomically.

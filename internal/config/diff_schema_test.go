@@ -75,7 +75,7 @@ func TestOtherContentsOfEachNamedFileAreNamed(t *testing.T) {
 func checkContents(t *testing.T, text, name string) {
 	t.Helper()
 	was, is := mustLoad(t, text), mustLoad(t, text, name)
-	if changes := fmt.Sprint(config.Diff(was, is)); !configtest.SameSettings(was, is) && !strings.Contains(changes, "the file holds something else") && !strings.Contains(changes, ".pem: other certificates") {
+	if changes := fmt.Sprint(config.Diff(was, is)); !configtest.SameSettings(was, is) && !strings.Contains(changes, "the file holds something else") && !strings.Contains(changes, ".pem: other certificates") && !strings.Contains(changes, "client_ca_file: removes") {
 		t.Errorf("with other contents of %s the difference is %s", name, changes)
 	}
 }

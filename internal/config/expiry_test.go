@@ -1,6 +1,7 @@
 package config
 
 import (
+	"encoding/pem"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -24,6 +25,7 @@ control.status_certificate = "status.pem"
 	site := ct.Issue(one, "www")
 	file := func(o ct.Option) string { return ct.Issue(one, "www", o).File(one) }
 	public := ct.Issue(one, "www", func(c *ct.Cert) { c.IssuingCertificateURL = []string{"http://ca.example/one"} })
+	der, _ := pem.Decode([]byte(root.Revoke(ct.Day, one)))
 	for i, c := range []struct {
 		files disk
 		says  string
@@ -43,6 +45,7 @@ control.status_certificate = "status.pem"
 		{disk{"clients.pem": ct.PEM(root) + root.Revoke(-ct.Day)}, "it still counts"},
 		{disk{"clients.pem": ct.PEM(root) + "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n"}, "list is damaged"},
 		{disk{"backends.pem": ct.PEM(root) + root.Revoke(ct.Day)}, "has no effect"},
+		{disk{"clients.pem": ct.PEM(root) + string(der.Bytes)}, "binary data"},
 		{disk{"backends.pem": ct.PEM(old)}, "backends.pem expired"},
 		{disk{"backends.pem": strings.Repeat(ct.PEM(root), 30) + ct.PEM(old)}, ""},
 		{disk{"own.pem": file(expired)}, "own.pem expired"},

@@ -69,7 +69,8 @@ type files struct {
 	report
 	read func(string) ([]byte, error) // errTooOpen comes together with the data
 
-	expiries []Expiry // of what was read
+	expiries   []Expiry // of what was read
+	passedOver []string // key files that were tried in vain, once for each try
 }
 
 // text reads a text file, whatever its encoding and line ends.

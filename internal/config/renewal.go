@@ -22,10 +22,9 @@ func (b *Bundle) Renewed(later *Bundle, home string) (_ *Bundle, renewed []strin
 		for _, old := range set.Files {
 			read := later.read
 			if _, inLater := later.Files[old.Name]; !inLater {
-				read = func(name string) ([]byte, error) { return readKeyFile(Resolve(home, name)) }
+				read = diskAt(home)
 			}
-			newer, parts := readChain(old.Name, read)
-			if newer != nil && !slices.Contains(renewed, old.Name) && renews(newer, certchain.Parse(old.PEM), set.Kind.clients()) {
+			if parts := old.renewal(set.Kind, read); parts != nil && !slices.Contains(renewed, old.Name) {
 				renewed = append(renewed, old.Name)
 				maps.Copy(files, parts)
 			}
@@ -39,7 +38,73 @@ func (b *Bundle) Renewed(later *Bundle, home string) (_ *Bundle, renewed []strin
 	return b, renewed, err
 }
 
-// readChain returns the chain in a file, and the files that were read for it and its key. The chain is nil if it cannot be used.
+// RenewalsOnDisk returns the certificates of the bundle that are renewed on the disk, each with the files of its renewal.
+func (b *Bundle) RenewalsOnDisk(home string) map[string]map[string]File {
+	cfg, err := b.Parse(home)
+	if err != nil {
+		return nil // then nothing is known to be a certificate
+	}
+	return renewalsOnDisk(cfg, home, func(string) bool { return true })
+}
+
+// WaitingRenewals returns the files with a renewed certificate in whose place [Load] has read an applied copy.
+func (c *Config) WaitingRenewals() []string { return c.waiting }
+
+func (c Copies) waitingRenewals(cfg *Config, home string) []string {
+	return slices.Sorted(maps.Keys(renewalsOnDisk(cfg, home, func(name string) bool { return c[Resolve(home, name)].Waits })))
+}
+
+func renewalsOnDisk(cfg *Config, home string, wanted func(name string) bool) map[string]map[string]File {
+	all := map[string]map[string]File{}
+	for _, set := range chainSetsOf(cfg) {
+		for _, old := range set.Files {
+			if !wanted(old.Name) {
+				continue
+			}
+			if parts := old.renewal(set.Kind, diskAt(home)); parts != nil {
+				all[old.Name] = parts
+			}
+		}
+	}
+	return all
+}
+
+// RivalKeys returns the paths of key files on the disk that would be read in place of the bundle's: a site.key that fits as well as
+// its site.pem.key.
+func (b *Bundle) RivalKeys(home string) (paths []string) {
+	has := func(name string) bool { _, found := b.Files[name]; return found }
+	for file := range b.Files {
+		if !has(file + ".key") {
+			continue
+		}
+		_, parts := readChain(file, func(name string) ([]byte, error) {
+			if has(name) || !strings.HasSuffix(name, ".key") {
+				return b.read(name)
+			}
+			return diskAt(home)(name)
+		})
+		for name := range parts {
+			if !has(name) {
+				paths = append(paths, Resolve(home, name))
+			}
+		}
+	}
+	return paths
+}
+
+func diskAt(home string) func(string) ([]byte, error) {
+	return func(name string) ([]byte, error) { return readKeyFile(Resolve(home, name)) }
+}
+
+// renewal returns the files of the certificate and its key if read finds it renewed, and else nil.
+func (f chainFile) renewal(kind ExpiryKind, read func(string) ([]byte, error)) map[string]File {
+	if newer, parts := readChain(f.Name, read); newer != nil && renews(newer, certchain.Parse(f.PEM), kind.clients()) {
+		return parts
+	}
+	return nil
+}
+
+// readChain returns the chain in a file, and the files that hold it and its key. The chain is nil if it cannot be used.
 func readChain(file string, read func(string) ([]byte, error)) (certchain.Chain, map[string]File) {
 	parts := map[string]File{}
 	f := files{read: func(name string) ([]byte, error) {
@@ -54,7 +119,9 @@ func readChain(file string, read func(string) ([]byte, error)) (certchain.Chain,
 		names = []string{dir + "/", file}
 	}
 	for _, name := range names {
+		clear(parts)
 		if cert, ok := f.findPair(text{V: name}); ok {
+			maps.DeleteFunc(parts, func(name string, _ File) bool { return slices.Contains(f.passedOver, name) })
 			return certchain.Parse(cert.Chain), parts
 		}
 	}

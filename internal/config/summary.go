@@ -46,7 +46,7 @@ type listener struct {
 
 // Summary returns the summary of a configuration. Call [Config.Apply] first.
 func (c *Config) Summary() *Summary {
-	s := &Summary{Node: c.Node, Settings: c.settings, Contents: contentsOf(c), Tables: tablesOf(c), Chains: chainSetsOf(c), Expiries: c.expiries}
+	s := &Summary{Node: c.Node, Settings: c.settings, Contents: contentsOf(c), Tables: tablesOf(c), Chains: append(chainSetsOf(c), clientAuthoritiesOf(c)...), Expiries: c.expiries}
 	for _, p := range c.Pools {
 		s.Pools = append(s.Pools, outlineOf(&p))
 		if p.CloseOnDown {

@@ -22,3 +22,11 @@ func TestTheAdviceToRenewFollowsTheLifetimeAndTheDisk(t *testing.T) {
 		t.Errorf("renewed on disk: %+v", got)
 	}
 }
+
+func TestABrokenChainIsTrouble(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	s := &status.Status{At: now, Certificates: []status.Certificate{{Names: []string{"a"}, NotBefore: now, NotAfter: now.Add(time.Hour), Flaw: "it is broken"}}}
+	if got := fileFindings(s); len(got) != 1 || !got[0].bad {
+		t.Errorf("%+v", got)
+	}
+}

@@ -114,7 +114,7 @@ func fileFindings(s *status.Status) (all []fileFinding) {
 			c.Flaw = "it is not valid yet"
 		}
 		if c.Flaw != "" {
-			all = append(all, fileFinding{id: "certificate-flawed", subject: subject, predicate: "may be refused: " + c.Flaw, edit: "correct " + c.File})
+			all = append(all, fileFinding{id: "certificate-flawed", subject: subject, predicate: "may be refused: " + c.Flaw, edit: "correct " + c.File, bad: true})
 		}
 	}
 	for _, e := range s.Expiries {

@@ -27,7 +27,8 @@ const (
 //
 // After a kill or a power cut at any moment, Load returns the old files or the new ones, all of them. First every file gets
 // a copy, and one rename makes these count (config.Copies). Then the files in the configuration's directory are
-// replaced one by one, which changes nothing that Load sees, and their copies go. The others stay copies.
+// replaced one by one, which changes nothing that Load sees, and their copies go. The others stay copies, and so do those
+// with a renewal that was never applied.
 type Installation struct {
 	Path     string // of the configuration
 	Bundle   *config.Bundle
@@ -59,15 +60,20 @@ func (in Installation) Run() error {
 	if err := errors.Join(makeDir(config.AppliedDir(in.Path), 0o711), makeDir(config.CopiesDir(in.Path), 0o711)); err != nil {
 		return err
 	}
-	copies, renewed := config.Copies{}, sync.OnceValues(in.renewedOnDisk)
+	copies, renewed := config.Copies{}, sync.OnceValue(in.renewedOnDisk)
+	for _, path := range in.Bundle.RivalKeys(in.Path) { // an empty copy is passed over, and the file may serve another program
+		copies[path] = config.Copy{Digest: config.Digest(nil), Over: config.Stamp(path), Waits: true}
+		if err := in.write(copies[path].Path(in.Path), config.File{}); err != nil {
+			return err
+		}
+	}
 	for path, f := range files {
 		c := config.Copy{Digest: config.Digest(f.Data), Over: config.Stamp(path)}
 		if was, known := before[path]; c.Over != "" && !c.Same(c.Over) {
 			proposed := config.Copy{Digest: config.Digest(over[path].Data)}
 			c.Waits = in.Rejected && proposed.Same(c.Over) || known && (was.Waits || !was.Covers(c.Over))
-			if !known && !in.inside(path) {
-				_, renewals := renewed()
-				c.Waits = c.Waits || slices.Contains(renewals, path)
+			if (c.Waits || !known) && renewed()[path] != "" {
+				c.Waits, c.Renewal = true, renewed()[path]
 			}
 		}
 		copies[path] = c
@@ -81,7 +87,7 @@ func (in Installation) Run() error {
 	in.changed()
 	for _, path := range slices.Sorted(maps.Keys(files)) {
 		// A file that cannot be replaced, such as a mount point in a container, stays covered by its copy.
-		if in.inside(path) && in.replace(path, files[path], over) == nil {
+		if in.inside(path) && copies[path].Renewal == "" && in.replace(path, files[path], over) == nil {
 			delete(copies, path)
 		}
 	}
@@ -99,22 +105,20 @@ func (in Installation) Run() error {
 	return removeOthers(config.CopiesDir(in.Path), used)
 }
 
-// renewedOnDisk returns the paths of the bundle's certificates that have been renewed on this machine, and those of all files
-// that belong to the renewals.
-func (in Installation) renewedOnDisk() (certificates, files []string) {
-	newer, names, err := in.Bundle.Renewed(new(config.Bundle), in.Path)
-	if err != nil {
-		return nil, nil // then nothing is known to be a certificate
-	}
-	for name, f := range newer.Files {
-		if slices.Contains(names, name) {
-			certificates = append(certificates, config.Resolve(in.Path, name))
+// renewedOnDisk returns the paths of the bundle's certificates that have been renewed on this machine and of their keys, each with
+// the path of the certificate. One that Over has does not count, since it is replaced on purpose.
+func (in Installation) renewedOnDisk() map[string]string {
+	over, parts := byPath(in.Path, in.Over), map[string]string{}
+	for name, files := range in.Bundle.RenewalsOnDisk(in.Path) {
+		path := config.Resolve(in.Path, name)
+		if bytes.Equal(files[name].Data, over[path].Data) {
+			continue
 		}
-		if !bytes.Equal(f.Data, in.Bundle.Files[name].Data) {
-			files = append(files, config.Resolve(in.Path, name))
+		for part := range files {
+			parts[config.Resolve(in.Path, part)] = path
 		}
 	}
-	return certificates, files
+	return parts
 }
 
 func (in Installation) changed() {
@@ -179,7 +183,7 @@ func (in Installation) keep(as string, data []byte) error {
 func (in Installation) Edits() (all []rollout.Edit) {
 	files, over := byPath(in.Path, in.Bundle), byPath(in.Path, in.Over)
 	copies, _ := config.ReadCopies(in.Path) // a damaged list covers nothing
-	renewed := sync.OnceValues(in.renewedOnDisk)
+	renewed := sync.OnceValue(in.renewedOnDisk)
 	for _, path := range slices.Sorted(maps.Keys(files)) {
 		stamp := config.Stamp(path)
 		has := func(f config.File) bool { return config.Copy{Digest: config.Digest(f.Data)}.Same(stamp) }
@@ -192,11 +196,13 @@ func (in Installation) Edits() (all []rollout.Edit) {
 		if e.Main {
 			e.Text = textOf(path)
 		}
-		if in.inside(path) {
+		switch certificate := renewed()[path]; {
+		case certificate == path:
+			e.Renewed = true
+		case certificate != "": // a key stays with its certificate
+			continue
+		case in.inside(path):
 			e.KeptAs = path + keptSuffix
-		} else if !used {
-			certificates, _ := renewed()
-			e.Renewed = slices.Contains(certificates, path)
 		}
 		if used || e.KeptAs != "" || e.Renewed {
 			all = append(all, e)

@@ -182,6 +182,7 @@ func (p *process) use(bundle []byte) error {
 		return err
 	}
 	if was := p.effect.Load(); was != nil {
+		e.summary.FindFlaws(was.summary) // so that the way back from a flawed chain is not refused
 		if e.previous = was.sum; was.sum == e.sum {
 			e.previous = was.previous
 		}

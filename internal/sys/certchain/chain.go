@@ -99,10 +99,21 @@ func mayBeSameKey(a, b []byte) bool { return len(a) == 0 || len(b) == 0 || bytes
 // LacksIssuer reports whether the certificate comes without that of its issuer. That is right if the issuer is a root.
 func (c Chain) LacksIssuer() bool { return !selfIssued(c[0]) && len(c.path()) == 1 }
 
-// Flaw says why clients would refuse the chain whatever the date, as a clause, or returns "". known are certificates of
-// other chains, which may show that an issuer is no root.
+// Flaw says why clients would refuse the chain whatever the date, as a clause, or returns "". known is the chain that it
+// replaces, if any, which shows whom clients trust.
 func (c Chain) Flaw(usage x509.ExtKeyUsage, known Chain) string {
-	return cmp.Or(leafFlaw(c[0], usage), c.issuerFlaw(known))
+	return cmp.Or(leafFlaw(c[0], usage), c.issuerFlaw(known), c.unknownIssuer(known))
+}
+
+// unknownIssuer is the flaw of a lone certificate with a new issuer, which may be an intermediate or another root.
+func (c Chain) unknownIssuer(known Chain) string {
+	if len(known) == 0 || selfIssued(known[0]) || !c.LacksIssuer() {
+		return ""
+	}
+	if path := known.path(); sameIssuer(path[len(path)-1], c[0]) {
+		return ""
+	}
+	return fmt.Sprintf("it comes without the certificate of its new issuer %q", Name(c[0].Issuer))
 }
 
 func leafFlaw(leaf *x509.Certificate, usage x509.ExtKeyUsage) string {

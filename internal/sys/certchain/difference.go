@@ -31,13 +31,7 @@ func Difference(was, is Chain) string {
 	only("loses", was.Hosts(), is.Hosts())
 	only("gains", is.Hosts(), was.Hosts())
 	compare("issuer", func(c Chain) string { return strconv.Quote(Name(c[0].Issuer)) })
-	compare("intermediates", func(c Chain) string {
-		var names []string
-		for _, cert := range c[1:] {
-			names = append(names, strconv.Quote(Name(cert.Subject)))
-		}
-		return cmp.Or(list(names), "none")
-	})
+	compare("intermediates", func(c Chain) string { return cmp.Or(c[1:].subjects(), "none") })
 	compare("key", func(c Chain) string { return keyType(c[0]) })
 	compare("valid from", func(c Chain) string { return date(c[0].NotBefore) })
 	compare("valid until", func(c Chain) string { return date(c[0].NotAfter) })

@@ -59,7 +59,7 @@ func (cl Clients) Refusals(present, next []Chain, ordered []string) (all []strin
 		all = append(all, "no certificate is for "+list(lost)+" any more")
 	}
 	for _, why := range slices.Sorted(maps.Keys(refused)) {
-		all = append(all, "the new certificate for "+list(refused[why])+" would be refused: "+why)
+		all = append(all, "the new certificate for "+list(refused[why])+" may be refused: "+why)
 	}
 	return all
 }
@@ -156,14 +156,16 @@ func (cl Clients) refusal(old, renewed Chain) string {
 			return fmt.Sprintf("its intermediate certificate %q %s", Name(c.Subject), why)
 		}
 	}
-	why := fmt.Sprintf("it leads to the authority %q, which is neither public nor the present %q", Name(newTop.Issuer), Name(oldTop.Issuer))
+	why := fmt.Sprintf("it leads to the root %q, which is neither public nor %q, at which the present chain ends", Name(newTop.Issuer), Name(oldTop.Issuer))
 	switch {
 	case len(anchors) > 0:
 		why = strings.TrimPrefix(err.Error(), "x509: ")
 	case selfIssued(renewed[0]):
 		why = "it is self-signed"
 	case bytes.Equal(oldTop.RawIssuer, newTop.RawIssuer):
-		why = fmt.Sprintf("its authority %q has another key than the present one of that name", Name(newTop.Issuer))
+		why = fmt.Sprintf("the issuer %q has another key than the present one of that name", Name(newTop.Issuer))
+	case !selfIssued(newTop):
+		why = fmt.Sprintf("the issuer %q is not in the file, and is neither a public root nor %q, at which the present chain ends", Name(newTop.Issuer), Name(oldTop.Issuer))
 	}
 	return cmp.Or(renewed.issuerFlaw(old), why)
 }

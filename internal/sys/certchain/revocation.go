@@ -84,7 +84,7 @@ func Revocations(text []byte) (check func(chain []*x509.Certificate) error, _ er
 	return func(chain []*x509.Certificate) error {
 		for _, c := range slices.Concat(Chain(chain), above[string(chain[len(chain)-1].Raw)]) {
 			if slices.ContainsFunc(lists, func(l *CRL) bool { return l.revokes(c) }) {
-				return fmt.Errorf("the certificate of %s, serial %X, is revoked", Name(c.Subject), c.SerialNumber)
+				return fmt.Errorf("the certificate of %s, serial %02X, is revoked", Name(c.Subject), c.SerialNumber.Bytes())
 			}
 		}
 		return nil

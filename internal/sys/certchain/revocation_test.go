@@ -4,6 +4,7 @@ import (
 	"encoding/asn1"
 	"encoding/pem"
 	"fmt"
+	"math/big"
 	"strings"
 	"testing"
 
@@ -54,5 +55,14 @@ func TestRevokedCertificatesDoNotVerify(t *testing.T) {
 		if (err != nil) != c.revoked || strings.Contains(fmt.Sprint(err), "is revoked") != c.revoked {
 			t.Errorf("%s: %v", name, err)
 		}
+	}
+}
+
+func TestASerialIsWrittenAsOpenSSLDoes(t *testing.T) {
+	root := ct.Issue(nil, "Root", ct.CA)
+	bob := ct.Issue(root, "bob", func(c *ct.Cert) { c.SerialNumber = big.NewInt(0x8c6) })
+	check, _ := Revocations([]byte(root.Revoke(ct.Day, bob)))
+	if err := check(Chain{bob.Certificate}); !strings.Contains(fmt.Sprint(err), "serial 08C6,") {
+		t.Error(err)
 	}
 }

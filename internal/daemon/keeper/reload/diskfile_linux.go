@@ -71,7 +71,7 @@ type (
 // startedWith records that the balancer has just started with these files.
 func (d *diskFile) startedWith(source *Source, p *Loaded) {
 	if source != nil {
-		d.result = &status.File{Path: source.File, State: status.FileGood}
+		d.result = &status.File{Path: source.File, State: status.FileGood, Renewed: firstKeys(p.Waiting)}
 		d.stamps, d.loaded, d.until = stampsOf(append([]string{source.File}, p.Config.Files...)), p, time.Now().Add(goodFileFor)
 	}
 }
@@ -80,7 +80,7 @@ func (d *diskFile) startedWith(source *Source, p *Loaded) {
 // result that was bad must be checked again, since a reload does not try all that a start needs.
 func (d *diskFile) reloaded(p *Loaded) {
 	if d.result != nil && d.result.State != status.FileBroken && p.stamps != nil {
-		d.result = &status.File{Path: d.result.Path, State: status.FileGood}
+		d.result = &status.File{Path: d.result.Path, State: status.FileGood, Renewed: firstKeys(p.Waiting)}
 		d.stamps, d.loaded = p.stamps, p
 	}
 }
@@ -127,8 +127,8 @@ func (r *Reloader) beginFileCheck() {
 		p, err := r.read(ctx, q)
 		if err == nil {
 			stamps = keepStamps(stamps, append([]string{q.Source.File}, p.Config.Files...))
-			result.Changed = slices.Clone(p.Changed[:min(len(p.Changed), maxChangedKeys)])
-			result.Renewed = slices.Clone(p.Renewed[:min(len(p.Renewed), maxChangedKeys)])
+			result.Changed = firstKeys(p.Changed)
+			result.Renewed = firstKeys(slices.Concat(p.Renewed, p.Waiting))
 			err = r.host.WouldStart(p.Config, running.Config)
 		}
 		if err != nil {
@@ -138,6 +138,8 @@ func (r *Reloader) beginFileCheck() {
 		r.emit(fileChecked{result, stamps, running})
 	})
 }
+
+func firstKeys(all []string) []string { return slices.Clone(all[:min(len(all), maxChangedKeys)]) }
 
 // keepStamps returns a stamp for each path: the known one if there is one.
 func keepStamps(known []fileStamp, paths []string) (all []fileStamp) {

@@ -37,6 +37,8 @@ type Loaded struct {
 	Refusals []string     // why clients would refuse its certificates
 	Renewed  []string     // files with certificates that last longer
 
+	Waiting []string // see config.Config.WaitingRenewals
+
 	stamps []fileStamp // of the files that a reload has read; nil at the start
 
 	Mount mount.State // of the file
@@ -55,7 +57,7 @@ func (p *conversion) convert(cfg *config.Config) (made *Loaded, err error) {
 	control, proxy := controlStart(cfg, p.Version, int(cfg.Log.Level)), proxyStart(cfg, p.Loops, int(cfg.Log.Level))
 	control.Programs = p.Reload
 	made = &Loaded{Config: keeperPart(cfg), Hash: control.ConfigHash, Service: serviceOf(cfg, control.Certificates)}
-	made.Features = featuresOf(cfg)
+	made.Features, made.Waiting = featuresOf(cfg), cfg.WaitingRenewals()
 	now := cfg.Summary()
 	var before config.Summary
 	if p.Before != nil {
