@@ -8,9 +8,13 @@ import "time"
 //  2. It has listened for long enough itself (claimTimer).
 //  3. Every peer that had the VIP has yielded, or its detector has given it up (waiting). That takes four advert
 //     intervals of silence, and longer for a peer that is new or has been late.
-//  4. Each better candidate has had its time to claim first (turn).
+//  4. Each better candidate has had its time to claim first (turn): half an interval, or a lease time with voters. One that
+//     drains comes first, and then fitness, priority and address decide.
 //  5. It was awake, and has a proof that it hears the segment (proven).
 //  6. If there are voters, it has their lease (backed).
+//
+// A node has slept if it finds that its Tick is late, and was paused if the shell says so. The longest jitter is a second,
+// or ten intervals if that is more.
 //
 // The only other way to a claim is a planned handover, in which the active says when (handleTake).
 
@@ -142,7 +146,7 @@ func (m *Machine) turn(w wait) time.Time {
 func (m *Machine) afterDrainer(w wait) time.Time {
 	until := w.until
 	for _, p := range m.peers {
-		if p.Group.Standby && p.candidate() && p.rank().compare(m.rank()) > 0 {
+		if drains := p.Group.Standby; drains && p.candidate() && p.rank().compare(m.rank()) > 0 {
 			until = later(until, earliest(p.detector.deadAt, w.until.Add(longestJitter(w.interval))))
 		}
 	}
