@@ -44,6 +44,7 @@ type drainFacts struct {
 	hasVIPs   bool // they are on the interface
 	successor bool // another balancer is active
 	broken    bool // what that one forwards does not arrive
+	routed    bool // routers send clients straight to every balancer
 
 	spreads bool // by the configuration
 	shares  bool // the table for shared connections is planned
@@ -54,8 +55,9 @@ type drainFacts struct {
 
 // Connections says what the keeper must do about this balancer's own connections.
 type Connections struct {
-	Live  bool // there may be some that work
-	Drain bool // the proxy must end them in good order
+	Live   bool // there may be some that work
+	Served bool // this balancer gets clients, as the active or from it; that cancels a CutAll which is under way
+	Drain  bool // the proxy must end them in good order
 
 	// The next two are true once for each time that connections are lost. Their clients must be told to reconnect.
 
@@ -71,6 +73,7 @@ func (d *drain) advance(f drainFacts) Connections {
 	d.phase = d.nextPhase(f)
 	c := Connections{
 		Live:           d.phase == serving || d.phase == draining || f.shares,
+		Served:         d.phase == serving || d.phase == carried,
 		Drain:          d.order == ordered && !f.mayKeep || f.leaves,
 		CutAll:         d.phase == stranded && f.successor && !f.hasVIPs, // the successor's kernel sends the resets
 		CutUnforwarded: f.successor && !d.replaced,
@@ -90,7 +93,7 @@ func (d *drain) nextPhase(f drainFacts) drainPhase {
 		return draining
 	case d.phase == carried && (f.shares || f.spreads): // a table or a self-test may fail for a moment
 		return carried
-	case f.shares && f.successor && !f.broken:
+	case f.shares && f.successor && (f.routed || !f.broken):
 		return carried
 	case d.phase == idle:
 		return idle

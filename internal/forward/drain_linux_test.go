@@ -15,6 +15,7 @@ func TestConnectionsAreCutOnceAndOnlyWhenTheyAreLost(t *testing.T) {
 		backup   = drainFacts{state: election.Backup, successor: true}
 		carries  = drainFacts{state: election.Backup, successor: true, spreads: true, shares: true}
 		broken   = drainFacts{state: election.Backup, successor: true, spreads: true, shares: true, broken: true}
+		routed   = drainFacts{state: election.Backup, successor: true, spreads: true, shares: true, broken: true, routed: true}
 		noTable  = drainFacts{state: election.Backup, successor: true, spreads: true}
 		adopted  = drainFacts{state: election.Backup, hasVIPs: true, successor: true}
 	)
@@ -31,6 +32,7 @@ func TestConnectionsAreCutOnceAndOnlyWhenTheyAreLost(t *testing.T) {
 		"a new keeper adopts them":         {[]drainFacts{backup, adopted, drains, backup}, "u..A"},
 		"they are carried":                 {[]drainFacts{active, drains, carries, broken, noTable, carries}, ".u...."},
 		"spread is turned off":             {[]drainFacts{carries, backup}, "uA"},
+		"routers need no forwarding":       {[]drainFacts{active, routed, routed}, ".u."},
 		"spread has no table":              {[]drainFacts{active, noTable, noTable}, ".A."},
 		"forwarded packets do not arrive":  {[]drainFacts{active, broken, broken}, ".A."},
 	} {
@@ -49,5 +51,15 @@ func TestConnectionsAreCutOnceAndOnlyWhenTheyAreLost(t *testing.T) {
 		if got != tc.want {
 			t.Errorf("%s: %s, want %s", name, got, tc.want)
 		}
+	}
+}
+
+// After a split, a balancer may release the VIPs just before it hears that its peer shares again.
+func TestALateTableCancelsTheCut(t *testing.T) {
+	d, f := drain{phase: draining}, drainFacts{state: election.Backup, successor: true, spreads: true}
+	before := d.advance(f)
+	f.shares = true
+	if after := d.advance(f); !before.CutAll || before.Served || !after.Served {
+		t.Errorf("%+v, and then %+v", before, after)
 	}
 }

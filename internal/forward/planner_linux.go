@@ -107,7 +107,8 @@ func (p *Planner) advanceDrain() {
 	st := &p.in.Election
 	p.out.Connections = p.drain.advance(drainFacts{
 		state: st.State, hasVIPs: p.in.HasVIPs, successor: st.Active != "" && !p.active(), broken: p.in.Paths[st.Active].Broken != "",
-		spreads: p.spreads(), shares: p.table.shared(), keeps: p.keepsConnections(), mayKeep: p.mayKeepConnections(), leaves: p.leaves(),
+		routed: p.in.ECMP, spreads: p.spreads(), shares: p.table.shared(),
+		keeps: p.keepsConnections(), mayKeep: p.mayKeepConnections(), leaves: p.leaves(),
 	})
 	if p.drain.order == waived && st.State == election.Draining {
 		p.emit(election.Connections{Left: 0})

@@ -41,6 +41,7 @@ type clients struct {
 
 	holds  holding              // whether this node has connections to the VIPs
 	active atomic.Bool          // whether it is the active balancer
+	served atomic.Bool          // whether it gets clients, also by spread
 	gone   chan []handover.Flow // connections whose clients must be told
 	flows  handover.FlowTable   // of the peers' connections
 

@@ -87,6 +87,7 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 
 	g.clients.holds.Store(out.Live)
 	g.clients.active.Store(out.Plan.Active)
+	g.clients.served.Store(out.Served)
 	if out.Report != nil {
 		l.peers.Broadcast(peers.Message{Group: g.name, Spread: out.Report})
 	}

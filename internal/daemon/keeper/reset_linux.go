@@ -27,17 +27,18 @@ func (g *group) resetLost(out forward.Output) {
 		g.enqueue(func(context.Context) event { g.clients.resetClientsOf(lost); return nil }, "reset clients")
 	}
 	if out.CutAll {
-		g.resetOwn(g.vips)
+		g.resetOwn(g.vips, g.clients.served.Load)
 	}
 	if out.CutUnforwarded {
 		secondary, _ := g.secondaryVIPs()
-		g.resetOwn(secondary)
+		g.resetOwn(secondary, g.clients.active.Load)
 		g.abortClientsFromVIPs()
 	}
 }
 
-// resetOwn resets the proxy's connections to these VIPs, also if the keeper stops meanwhile.
-func (g *group) resetOwn(vips []netip.Addr) {
+// resetOwn resets the proxy's connections to these VIPs, also if the keeper stops meanwhile. It gives up as soon as
+// they are reachable again.
+func (g *group) resetOwn(vips []netip.Addr, reachable func() bool) {
 	c, ports := g.clients, g.forwarding.cfg.Ports
 	if len(vips) == 0 || len(ports) == 0 {
 		return
@@ -45,8 +46,8 @@ func (g *group) resetOwn(vips []netip.Addr) {
 	g.node.goBackground(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), tickleWait)
 		defer cancel()
-		switch told, of, err := c.cut(ctx, vips, ports); {
-		case c.active.Load(): // with the VIPs back, the remaining connections go on
+		switch told, of, err := c.cut(ctx, vips, ports, reachable); {
+		case reachable():
 		case err != nil:
 			c.log.Warn("clients whose connections were cut may wait for their own timeout", "err", err)
 		case told < of:
@@ -59,14 +60,14 @@ func (g *group) resetOwn(vips []netip.Addr) {
 }
 
 // cut tickles the clients that are connected here now, and ends their sockets, so that the proxy lets go of their backends.
-func (c *clients) cut(ctx context.Context, vips []netip.Addr, ports []uint16) (told, of int, _ error) {
+func (c *clients) cut(ctx context.Context, vips []netip.Addr, ports []uint16, reachable func() bool) (told, of int, _ error) {
 	flows, err := handover.Connections(ctx, vips)
 	maps.DeleteFunc(flows, func(f handover.Flow, _ bool) bool { return !slices.Contains(ports, f.Server.Port()) })
 	if err != nil || len(flows) == 0 {
 		return 0, 0, err
 	}
 	time.Sleep(announceTime)
-	done, err := c.tickle(ctx, slices.Collect(maps.Keys(flows)), func() bool { return !c.active.Load() })
+	done, err := c.tickle(ctx, slices.Collect(maps.Keys(flows)), func() bool { return !reachable() })
 	if done.Sent == len(flows) {
 		if _, err := handover.Abort(ctx, vips, func(f handover.Flow) bool { return flows[f] }); err != nil {
 			c.log.Info("the proxy keeps the cut connections until it finds that their clients are gone; ending them needs CONFIG_INET_DIAG_DESTROY", "err", err)
