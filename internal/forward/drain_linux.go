@@ -57,6 +57,7 @@ type drainFacts struct {
 type Connections struct {
 	Live   bool // there may be some that work
 	Served bool // this balancer gets clients, as the active or from it; that cancels a CutAll which is under way
+	Expire bool // those that are left when the election ends its drain are lost
 	Drain  bool // the proxy must end them in good order
 
 	// The next two are true once for each time that connections are lost. Their clients must be told to reconnect.
@@ -74,6 +75,7 @@ func (d *drain) advance(f drainFacts) Connections {
 	c := Connections{
 		Live:           d.phase == serving || d.phase == draining || f.shares,
 		Served:         d.phase == serving || d.phase == carried,
+		Expire:         d.phase == draining && !f.spreads && !f.shares,
 		Drain:          d.order == ordered && !f.mayKeep || f.leaves,
 		CutAll:         d.phase == stranded && f.successor && !f.hasVIPs, // the successor's kernel sends the resets
 		CutUnforwarded: f.successor && !d.replaced,

@@ -12,7 +12,7 @@ import (
 )
 
 // A handover is answered when the VIPs have moved. The drain has only begun then, and may still cut connections.
-const drainLimit = "proxied TCP sessions and WebSockets will be cut if they outlast proxy.drain_time"
+const drainLimit = "proxied requests, TCP sessions and WebSockets will be cut if they outlast proxy.drain_time"
 
 // commands are handovers that operators wait for, by the number of the order. Maintenance also begins with one.
 type commands map[uint64]*command

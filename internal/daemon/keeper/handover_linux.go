@@ -32,7 +32,11 @@ func (l *loop) applyHandoverAction(g *group, a election.Action) bool {
 			return nil
 		}, "drain")
 	case election.ResumeProxy:
-		g.log.Info("the drain has ended", "connections_left", l.supervisor.Proxies.Status().Connections)
+		left := l.supervisor.Proxies.Status().Connections
+		g.log.Info("the drain has ended", "connections_left", left)
+		if a.Cut && left > 0 && g.forwarding.out.Expire {
+			g.abortBeforeRelease()
+		}
 	case election.HandedOver:
 		l.finishHandover(g, a, l.comparedWith)
 	default:

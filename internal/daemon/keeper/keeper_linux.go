@@ -402,7 +402,7 @@ func lock(socket string) (*os.File, error) {
 		}
 		if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 			f.Close()
-			return nil, fmt.Errorf("%w (it holds %s); stop it first, or give this one its own --socket", ErrRunning, path)
+			return nil, fmt.Errorf("%w (it holds %s); stop it first, or give this one its own --socket, or socket in [control] of its file", ErrRunning, path)
 		}
 		ours, err := f.Stat()
 		if err != nil {

@@ -36,6 +36,24 @@ func (g *group) resetLost(out forward.Output) {
 	}
 }
 
+// abortTime bounds how long the release of the VIPs waits for abortBeforeRelease.
+const abortTime = 250 * time.Millisecond
+
+// abortBeforeRelease ends the proxy's connections while the kernel can still send their resets. Unlike a tickle, these pass
+// stateful firewalls. What it misses is tickled after the release.
+func (g *group) abortBeforeRelease() {
+	ports := g.forwarding.cfg.Ports
+	g.enqueue(func(ctx context.Context) event {
+		ctx, cancel := context.WithTimeout(ctx, abortTime)
+		defer cancel()
+		n, _ := handover.Abort(ctx, g.vips, func(f handover.Flow) bool { return ctx.Err() == nil && slices.Contains(ports, f.Server.Port()) })
+		if n > 0 {
+			g.log.Info("the clients whose connections were cut were told to reconnect", "told", n)
+		}
+		return nil
+	}, "abort connections")
+}
+
 // resetOwn resets the proxy's connections to these VIPs, also if the keeper stops meanwhile. It gives up as soon as
 // they are reachable again.
 func (g *group) resetOwn(vips []netip.Addr, reachable func() bool) {

@@ -22,7 +22,7 @@ func Connections(ctx context.Context, vips []netip.Addr) (all map[Flow]bool, _ e
 
 // Abort ends those of [Connections] that unwanted selects, and returns how many. Their programs get ECONNABORTED at once,
 // also if the VIP has left this host. It needs CAP_NET_ADMIN, and a kernel with CONFIG_INET_DIAG_DESTROY.
-func Abort(ctx context.Context, vips []netip.Addr, unwanted func(Flow) bool) (n int, _ error) {
+func Abort(ctx context.Context, vips []netip.Addr, unwanted func(Flow) bool) (n int, failed error) {
 	all, err := Connections(ctx, vips)
 	if err != nil {
 		return 0, err
@@ -40,10 +40,10 @@ func Abort(ctx context.Context, vips []netip.Addr, unwanted func(Flow) bool) (n 
 		if _, err := conn.Execute(netlink.Message{Header: header, Data: requestFor(f)}); err == nil {
 			n++
 		} else if !errors.Is(err, unix.ENOENT) {
-			return n, err
+			failed = err // the kernel may refuse only those that are closing
 		}
 	}
-	return n, nil
+	return n, failed
 }
 
 // requestFor returns the struct inet_diag_req_v2 that names one socket.

@@ -3,6 +3,8 @@ package e2e
 import (
 	"fmt"
 	"net/netip"
+	"os"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -110,4 +112,26 @@ func TestADrainOutlivesTheActiveAmongThree(t *testing.T) {
 			w.answered()
 		})
 	}
+}
+
+// A stateful firewall drops a bare ACK that is not in the connection's window, so these clients need a real reset.
+func TestClientsBehindAFirewallThatOutlastADrainDoNotHang(t *testing.T) {
+	s := newSite(t)
+	page, err := os.ReadFile("../../../docs/install.md")
+	s.must(err)
+	rules := regexp.MustCompile(`(?s)table inet filter \{.*?\n\n`).Find(page)
+	if rules == nil {
+		t.Fatal("the manual has no rules for nftables")
+	}
+	for _, host := range []string{"lb1", "lb2", "client"} {
+		s.nft(host, string(rules))
+	}
+	s.conf = briefly(pairConf(""))
+	active := s.pair()
+	s.untilLossless(active)
+	s.untilLinked(active)
+	w := s.wait(3, time.Minute)
+	s.untilKnown(other(active), 3)
+	s.move(active)
+	w.reset()
 }
