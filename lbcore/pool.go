@@ -333,10 +333,11 @@ func (p *Pool) Backends() iter.Seq[*BackendSnapshot] {
 	return func(yield func(*BackendSnapshot) bool) {
 		p.mu.Lock()
 		backends, v := p.backends, p.view.Load() // replaced, never changed
+		inherited := p.lingeringSessions()
 		p.mu.Unlock()
 		var s BackendSnapshot
 		for _, b := range backends {
-			if s = v.snapshotOf(b); !yield(&s) {
+			if s = v.snapshotOf(b, inherited); !yield(&s) {
 				return
 			}
 		}
@@ -347,16 +348,20 @@ func (p *Pool) snapshot() PoolSnapshot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.totals()
+	inherited := p.lingeringSessions()
 	s.Backends = slices.Grow(s.Backends, len(p.backends))
 	for _, b := range p.backends {
-		s.Backends = append(s.Backends, p.view.Load().snapshotOf(b))
+		s.Backends = append(s.Backends, p.view.Load().snapshotOf(b, inherited))
 	}
 	return s
 }
 
 // snapshotOf adds to the snapshot of a backend what only its pool knows.
-func (v *poolView) snapshotOf(b *Backend) BackendSnapshot {
+func (v *poolView) snapshotOf(b *Backend, inherited map[string]int64) BackendSnapshot {
 	s := b.snapshot()
+	if inherited != nil {
+		s.Counters.Current += inherited[b.address()]
+	}
 	s.InReserve = s.Backup && (!v.onBackups || v.cfg.OneBackup && v.avail[0] != b)
 	return s
 }

@@ -67,6 +67,18 @@ func (p *Pool) linger(left map[string]*Backend) {
 	}
 }
 
+// lingeringSessions counts the open connections of former backends by server; nil if there are none. p.mu is held.
+func (p *Pool) lingeringSessions() map[string]int64 {
+	if len(p.lingering) == 0 {
+		return nil
+	}
+	open := map[string]int64{}
+	for _, b := range p.lingering {
+		open[b.address()] += b.inFlight()
+	}
+	return open
+}
+
 // closeLingering closes the connections of former backends whose server is gone, down or replaced. p.mu is held.
 func (p *Pool) closeLingering() {
 	if !p.cfg.CloseOnDown || p.closed || len(p.lingering) == 0 {

@@ -60,6 +60,21 @@ func TestOneWriterThroughNewNamesAndMaintenance(t *testing.T) {
 			present = "192.168.42.22"
 			apply("echo", "db", "first", "db", "two.test", present)
 			s.checkWho("after the pool was renamed", sessions)
+			if mode == "tcp" {
+				s.until("the renamed pool counts the open sessions", func() (bool, string) {
+					var st struct {
+						Pools []struct{ Backends []struct{ Current int } }
+					}
+					err := s.getJSON(s.net.Owner(), "/v1/status", &st)
+					open := 0
+					for _, pool := range st.Pools {
+						for _, b := range pool.Backends {
+							open += b.Current
+						}
+					}
+					return open == len(sessions), fmt.Sprint(open, err)
+				})
+			}
 			present = "two.test:7000/192.168.42.22"
 			apply("192.168.42.22", "two.test", "192.168.42.23", "three.test")
 			s.checkWho("after the servers got host names", sessions)
