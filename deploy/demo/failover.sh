@@ -15,7 +15,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 logs=${LOGS:-logs}
-interval=2  # ms between the client's requests
+interval=10 # ms between the client's requests; they must leave a busy host time for the site
 patience=60 # seconds to wait for the site
 
 usage() { sed -n '2,14s/^# \{0,1\}//p' deploy/demo/failover.sh >&2 && exit 2; }
@@ -61,6 +61,7 @@ docker_site() {
 	vip=172.30.42.42
 	declare -gA address=([lb1]=172.30.42.11 [lb2]=172.30.42.12)
 	network=$(docker inspect -f '{{range $name, $_ := .NetworkSettings.Networks}}{{$name}}{{end}}' "${id[lb1]}")
+	project=$(docker inspect -f '{{index .Config.Labels "com.docker.compose.project"}}' "${id[lb1]}")
 
 	on() { docker exec -i "${id[$1]}" "/usr/bin/$2" "${@:3}"; }
 	state() { on "$1" tandem status < /dev/null 2> /dev/null | sed -n 's/^vip [^:]*: \([a-z]*\).*/\1/p'; }
@@ -76,7 +77,8 @@ docker_site() {
 	collect_logs() {
 		local container name
 		docker ps > "$1/docker-ps"
-		for container in $(compose ps -a -q); do
+		# The lab adds services that compose.yaml does not name.
+		for container in $(docker ps -a -q -f "label=com.docker.compose.project=$project"); do
 			name=$(docker inspect -f '{{.Name}}' "$container")
 			docker logs "$container" > "$1/${name#/}.log" 2>&1
 		done
@@ -157,17 +159,28 @@ collect() {
 
 # measure FIRST LAST: of these lines of the client's, the longest time from one
 # good answer to the next in ms, how many requests failed, and how many there were.
+# A gap that is still open counts up to the last line.
 measure() {
 	awk -v first="$1" -v last="$2" '
 		NR > last { exit }
+		NR == 1 { before = $1 }
 		{ good = $3 ~ /^[23]/ }
 		NR >= first { requests++; failed += !good }
-		NR >= first && good && before && $2 - before > outage { outage = $2 - before }
+		NR >= first && $2 - before > outage { outage = $2 - before }
 		good { before = $2 }
 		END { printf "%.0f %d %d\n", outage * 1000, failed, requests }' "$logs/client"
 }
 
 lines() { wc -l < "$logs/client"; }
+
+# until_served waits for the end of an outage, so that all of it counts for the step in which it began.
+until_served() {
+	local deadline=$((SECONDS + patience))
+	until [[ $(tail -n 1 "$logs/client") == *\ [23]?? ]]; do
+		((SECONDS < deadline)) || { say "requests still fail after $patience s" && return; }
+		sleep 0.5
+	done
+}
 
 declare -A what=(
 	[stop]="the active is stopped, and hands over first"
@@ -208,12 +221,14 @@ while [[ $(lines) -lt 10 ]]; do
 	sleep 0.1
 done
 
-table=()
+# A step lasts until the next one begins. marks has the number of the client's lines before each step, and at the end.
+marks=() moves=()
 for step in "${steps[@]}"; do
 	sleep 6 # a balancer that has just come back bears the silence of the other for longer
+	until_served
 	find_roles
 	say "$step: ${what[$step]} ($active)"
-	first=$(lines)
+	marks+=("$(lines)") moves+=("$active → $other")
 	harmed=$active
 	"harm_$step" "$active" > /dev/null
 	until_is active "$other"
@@ -224,16 +239,26 @@ for step in "${steps[@]}"; do
 	until_is backup "$active"
 	say "$active is back, as backup"
 	sleep 1
-	read -r outage failed requests < <(measure "$first" "$(lines)")
+	until_served
 	collect_logs "$logs/$step"
-	table+=("$(printf '%-12s %-14s %9d %8d of %-8d' "$step" "$active → $other" "$outage" "$failed" "$requests")")
 done
+until_served
+kill "$client" || fail "the client has ended early, so its requests say nothing about the steps"
+wait "$client" || true
+client=
+marks+=("$(lines)")
 
 printf '\n%-12s %-14s %9s %8s\n' step active "outage ms" "failed of requests"
-printf '%s\n' "${table[@]}"
+for i in "${!steps[@]}"; do
+	read -r outage failed requests < <(measure $((marks[i] + 1)) "${marks[i + 1]}")
+	printf '%-12s %-14s %9d %8d of %-8d\n' "${steps[i]}" "${moves[i]}" "$outage" "$failed" "$requests"
+done
+read -r outage failed requests < <(measure 1 "${marks[0]}")
+((failed == 0)) || echo "Before the first step, $failed of $requests requests failed, with an outage of $outage ms."
 cat << END
 
 An outage is the longest time between two good answers. As in 'tandem demo', the client does not wait
 for answers: it opens a connection every $interval ms. A request without an answer after a second has failed.
+A step lasts until the next one begins, so it includes the return of the balancer.
 The logs of each step are in: $logs
 END

@@ -241,6 +241,21 @@ func TestTheFailoverScriptRefusesAWrongStart(t *testing.T) {
 	}
 }
 
+func TestTheFailoverScriptCountsAGapThatIsStillOpen(t *testing.T) {
+	t.Parallel()
+	need(t, "bash", "bash")
+	const script = `eval "$(sed -n '/^measure() {/,/^}/p' failover.sh)"
+logs=$1
+printf '%s\n' '10 10 200' '10 10.1 200' '11 12 000' '14 15.1 000' '19 19.5 200' > "$logs/client"
+measure $2`
+	for lines, want := range map[string]string{"1 2": "100 0 2", "2 4": "5000 2 3", "3 5": "9400 2 3"} {
+		got, err := command("../../../deploy/demo", nil, "bash", "-c", script, "bash", t.TempDir(), lines)
+		if err != nil || strings.TrimSpace(got) != want {
+			t.Errorf("lines %s: got %q (%v), want %q", lines, got, err, want)
+		}
+	}
+}
+
 // compose2 parses compose files like Compose v2, with the same loader by the authors of the Compose specification.
 // Debian has no Compose v2 that could do it.
 func compose2(t *testing.T, files ...string) (string, error) {
