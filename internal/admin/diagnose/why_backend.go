@@ -67,19 +67,28 @@ func matches(name string, names []string, host bool) bool {
 }
 
 // WhyBackend explains why a backend gets no requests, or says that it gets some. If a name matches several backends,
-// the story is about the first one without requests. ok is false if no balancer knows the name.
+// the story is about the first one without requests. An app whose agent has left counts only if nothing else matches.
+// ok is false if no balancer knows the name.
 func WhyBackend(c status.Cluster, name string, all []status.Entry) (story status.Story, ok bool) {
 	for _, host := range []bool{false, true} {
 		seen := backendViews(c, func(s backendView) bool { return s.pool == name || matches(name, s.names(), host) })
 		own, _ := c.Find(c.Node)
+		var left []status.Outside
 		for _, o := range outsideOf(own) {
 			of := slices.ContainsFunc(seen, func(s backendView) bool { return s.id() == o.Pool+"/"+o.App })
-			if matches(name, outsideNames(o), host) && !of {
+			switch {
+			case of || !matches(name, outsideNames(o), host):
+			case o.Left:
+				left = append(left, o)
+			default:
 				return outsideStory(own, o, all), true
 			}
 		}
 		if len(seen) > 0 {
 			return storyOf(c, name, seen, all), true
+		}
+		if len(left) > 0 {
+			return outsideStory(own, left[0], all), true
 		}
 	}
 	if _, balancer := c.Find(name); balancer {

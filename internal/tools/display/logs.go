@@ -1,7 +1,6 @@
 package display
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -82,13 +81,12 @@ func (l *Logs) Run(ctx context.Context, nodes []string, follow bool) error {
 // fullNames replaces the short names of members. The first query reports a name that fits none.
 func (l *Logs) fullNames(ctx context.Context, typed []string) (nodes []string) {
 	members, _ := l.Client.Members(ctx, "")
-	var names []string
-	for _, m := range members {
-		names = append(names, m.Name)
-	}
 	for _, word := range typed {
-		name, _ := shortname.Resolve("member", word, names)
-		nodes = append(nodes, cmp.Or(name, word))
+		names := shortname.Members(word, members)
+		if len(names) == 0 {
+			names = []string{word}
+		}
+		nodes = append(nodes, names...)
 	}
 	return nodes
 }

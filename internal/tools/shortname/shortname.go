@@ -67,7 +67,28 @@ func Resolve(what, typed string, names []string) (string, error) {
 	return one(what, typed, fit, names)
 }
 
-// ResolveBackend does the same for a backend. The pool's name and a slash may come before it. If the balancer does not
+// Members returns the members that a typed word stands for: the one of exactly that name, or else the living ones that
+// it is short for, or else those that are gone.
+func Members(typed string, members []status.Member) []string {
+	var living, gone []string
+	for _, m := range members {
+		switch {
+		case m.Name == typed:
+			return []string{typed}
+		case !isShortFor(typed, m.Name):
+		case m.State == "alive" || m.State == "suspect":
+			living = append(living, m.Name)
+		default:
+			gone = append(gone, m.Name)
+		}
+	}
+	if len(living) > 0 {
+		return living
+	}
+	return gone
+}
+
+// ResolveBackend is like [Resolve], for a backend. The pool's name and a slash may come before it. If the balancer does not
 // report its backends, it returns the typed word, and the command itself will report the error.
 func ResolveBackend(ctx context.Context, c *api.Client, typed string) (string, error) {
 	s, err := c.Status(ctx)
