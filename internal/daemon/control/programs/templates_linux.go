@@ -3,6 +3,7 @@ package programs
 import (
 	"bytes"
 	"encoding/json"
+	"os"
 	"reflect"
 	"slices"
 	"time"
@@ -20,6 +21,20 @@ type templateState struct {
 	at    *ipc.Conn // the runner that renders the file; nil: none does now
 	when  template.Schedule
 	state status.Template
+	saved time.Time // when the source was saved, as last seen after a failure
+}
+
+// retryIfEdited ends the pause after a failure when the source has been saved again. A reload does not do that if the
+// correction has brought back the text that it knows.
+func (t *templateState) retryIfEdited(now time.Time) {
+	if t.state.LastErr == "" {
+		t.saved = time.Time{}
+	} else if info, err := os.Stat(t.Source); err == nil && !info.ModTime().Equal(t.saved) {
+		if !t.saved.IsZero() { // the first pause is short anyway
+			t.when.Changed(now)
+		}
+		t.saved = info.ModTime()
+	}
 }
 
 // templates returns the files to render. One with the same target as before keeps its state.
@@ -58,6 +73,7 @@ func (p *Manager) renderDue(now time.Time) (again time.Duration) {
 		if runner == nil {
 			continue
 		}
+		t.retryIfEdited(now)
 		if t.when.Due(now) {
 			t.at = runner
 			if err := runner.Send(&ipc.Render{Programs: p.start.Programs, Target: t.Target, Data: p.data}); err != nil {
