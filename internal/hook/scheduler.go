@@ -44,6 +44,7 @@ type Stats struct {
 	Last     time.Time // when the newest run ended
 	LastErr  string    // error of the newest failure; empty: none so far
 	Failing  bool      // the newest run has failed
+	Silent   bool      // it has failed without any output
 }
 
 // Scheduler contains the waiting events and the running programs of hooks. It is pure; one goroutine owns it.
@@ -167,6 +168,7 @@ func (s *Scheduler) Ended(id uint64, r Result) string {
 	st.Running--
 	st.Runs++
 	st.Last, st.Failing = r.At, r.Err != ""
+	st.Silent = st.Failing && r.Output == ""
 	if r.Err != "" {
 		st.Failed++
 		st.LastErr = r.Err

@@ -262,3 +262,35 @@ func TestWhatLedToAnEarlierChangeIsNoEvidence(t *testing.T) {
 	}, "", "")
 	says(t, fmt.Sprint(story.Sure), "failed 3s later", "!15s before", "!for: handover")
 }
+
+func TestWhyPrefersTheLivingAppOfAHost(t *testing.T) {
+	c := pair()
+	s := c.Nodes[0].Status
+	why := func(name string) string {
+		story, _ := WhyBackend(c, name, nil)
+		return story.Headline
+	}
+	s.Outside = []status.Outside{{Member: "mine-8000", App: "mine-8000", Pool: "web", Left: true}}
+	says(t, why("mine"), "mine-8000")
+	s.Outside = append(s.Outside, status.Outside{Member: "mine-9000", App: "mine-9000", Pool: "web"})
+	says(t, why("mine"), "mine-9000")
+	s.Outside, s.Pools[0].Backends = s.Outside[:1], []status.Backend{{ID: "mine-5000", State: "up"}}
+	says(t, why("mine"), "mine-5000")
+	says(t, why("mine-8000"), "mine-8000")
+}
+
+func TestNobodyIsSentToReadTheOutputOfASilentHook(t *testing.T) {
+	c := pair()
+	c.Nodes[0].Status.Hooks = []status.Hook{{Name: "tell", Failing: true, Silent: true}}
+	says(t, advice(c), "no output", "!what it printed")
+}
+
+func TestABrokenTemplateIsCorrectedBeforeAnyRestart(t *testing.T) {
+	c := pairOf("active", "backup")
+	s := c.Nodes[1].Status
+	s.Config.File = &status.File{State: status.FileGood, Changed: []string{"template"}}
+	c.Nodes[0].Status.Config = s.Config
+	s.Templates = []status.Template{{Target: "/out", LastErr: "unexpected EOF"}}
+	says(t, fmt.Sprintf("%+v", Reboot(c, c.Nodes[1])), "Safe:yes", "template for /out fails")
+	says(t, sameFiles(c), "correct the template for /out on lb2", "!restart")
+}

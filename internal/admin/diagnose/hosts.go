@@ -71,14 +71,16 @@ func (f *finder) clocks() {
 func (f *finder) hooks() {
 	for _, v := range f.fresh() {
 		var failing []string
-		why := ""
+		why, do := "", "check its command and the program; the log has no output of it"
 		for _, h := range v.Status.Hooks {
 			if h.Failing {
 				failing, why = append(failing, h.Name), h.LastErr
+				if !h.Silent {
+					do = "for what it printed, see " + logOf(v)
+				}
 			}
 		}
 		if len(failing) > 0 {
-			do := "for what it printed, see " + logOf(v)
 			if v.Status.Systemd {
 				do += ". Files that it writes need ReadWritePaths= in the unit"
 			}
@@ -90,13 +92,21 @@ func (f *finder) hooks() {
 // templates reports the first template of each balancer whose last attempt failed.
 func (f *finder) templates() {
 	for _, v := range f.fresh() {
+		if t, fails := failingTemplate(v); fails {
+			f.addOn(v.Node, "template-fails", false, "see "+logOf(v)+"; it keeps trying", "The template for %s fails on %s: %s.", t.Target, v.Node, t.LastErr)
+		}
+	}
+}
+
+func failingTemplate(v status.NodeView) (status.Template, bool) {
+	if v.Fresh() {
 		for _, t := range v.Status.Templates {
 			if t.LastErr != "" {
-				f.addOn(v.Node, "template-fails", false, "see "+logOf(v)+"; it keeps trying", "The template for %s fails on %s: %s.", t.Target, v.Node, t.LastErr)
-				break
+				return t, true
 			}
 		}
 	}
+	return status.Template{}, false
 }
 
 // dependencies looks at services that a balancer depends on: the routers that learn the VIPs by BGP, and the Consul catalog.

@@ -111,6 +111,9 @@ func withFile(r status.Reboot, v status.NodeView) status.Reboot {
 		return refusal(lookAgain, "Its configuration on disk has just changed, and is being checked.")
 	case len(file.Changed) > 0:
 		r.Why += " It would start with changes that are not in effect yet: " + strings.Join(file.Changed, ", ") + "."
+		if t, fails := failingTemplate(v); fails {
+			r.Why += " Its template for " + t.Target + " fails, so correct that first."
+		}
 	}
 	return r
 }

@@ -94,6 +94,11 @@ func sameFiles(c status.Cluster) string {
 	case !s.files:
 		return "give all balancers the same flags, and " + restartEach
 	default:
+		for _, v := range c.Nodes {
+			if t, fails := failingTemplate(v); fails { // a restart would take in what a reload rightly refuses
+				return "correct the template for " + t.Target + " on " + v.Node + ", put the same files on all balancers, then: " + s.reload()
+			}
+		}
 		return "put the same files on all balancers, then: " + s.reload() + "; restart one that refuses the reload, " + onceSafe
 	}
 }

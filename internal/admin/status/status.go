@@ -259,6 +259,7 @@ type Hook struct {
 	Last     time.Time `json:"last,omitzero"`
 	LastErr  string    `json:"last_error,omitempty"` // of the newest failure
 	Failing  bool      `json:"failing,omitempty"`    // the newest run has failed
+	Silent   bool      `json:"silent,omitempty"`     // it has failed without any output
 }
 
 // Template contains the results of one template since the control process started.

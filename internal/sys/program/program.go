@@ -27,14 +27,17 @@ func Check(name string) error {
 	if errors.Is(statErr, fs.ErrPermission) || statErr == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0 {
 		return nil
 	}
-	return errors.Unwrap(err)
+	return explainMode(errors.Unwrap(err), name)
 }
 
 // Explain returns a more exact error for one of [exec.Cmd.Start], or else the same.
 func Explain(err error) error {
 	failed, ok := errors.AsType[*fs.PathError](err)
-	if !ok || failed.Op != "fork/exec" || failed.Err != syscall.ENOENT && failed.Err != syscall.ENOEXEC {
+	if !ok || failed.Op != "fork/exec" {
 		return err
+	}
+	if failed.Err != syscall.ENOENT && failed.Err != syscall.ENOEXEC {
+		return explainMode(err, failed.Path)
 	}
 	text := head(failed.Path)
 	if cause := checkScript(text); cause != nil {
@@ -45,6 +48,15 @@ func Explain(err error) error {
 		return fmt.Errorf("%w; the program is there, so its dynamic loader or its working directory is missing", err)
 	case !binary && failed.Err == syscall.ENOEXEC:
 		return fmt.Errorf("%w; a script must begin with a line such as #!/bin/sh", err)
+	}
+	return err
+}
+
+// explainMode adds the remedy to a denied permission if nobody may execute the file.
+func explainMode(err error, path string) error {
+	info, statErr := os.Stat(path)
+	if errors.Is(err, fs.ErrPermission) && statErr == nil && info.Mode().IsRegular() && info.Mode()&0o111 == 0 {
+		return fmt.Errorf("%w; make the file executable with chmod +x", err)
 	}
 	return err
 }

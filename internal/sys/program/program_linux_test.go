@@ -32,3 +32,15 @@ func TestWhyAScriptCannotBeStarted(t *testing.T) {
 		}
 	}
 }
+
+func TestAScriptThatIsNotExecutable(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "handler")
+	if err := os.WriteFile(path, []byte("#!/bin/sh\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	for _, err := range []error{Check(path), Explain(exec.Command(path).Run())} {
+		if !strings.Contains(fmt.Sprint(err), "chmod +x") {
+			t.Errorf("got %v, want chmod +x", err)
+		}
+	}
+}
