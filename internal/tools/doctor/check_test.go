@@ -175,7 +175,7 @@ var faults = []struct {
 		f.group().Forwards = []status.Forward{{NAT: &status.NAT{}, Problems: map[string]string{"db1-5432": "no answer"}}}
 	}, "no answer"},
 	{"nat-at-risk", Warning, served, func(f *Facts) {
-		f.group().Tracking = &status.Tracking{Warnings: []string{"the table is full; raise it"}}
+		f.group().Tracking = &status.Tracking{Findings: []status.Finding{{What: "the table is full", Do: "raise it"}}}
 	}, "the table is full"},
 	{"forwarding-fails", Error, served, func(f *Facts) { f.group().ForwardError = "no such table" }, "no such table"},
 	{"cannot-serve", Warning, served, func(f *Facts) { f.group().CannotServe = "it has no BGP session" }, "no BGP session"},
