@@ -124,7 +124,7 @@ func (p *Pool) presentTiers(t tiers) tiers {
 func (p *Pool) closeLost() {
 	for _, b := range p.backends {
 		st := b.status.Load()
-		lost := p.cfg.CloseOnDown && !st.up && !b.spared(st) || p.replaced(b.address())
+		lost := p.cfg.CloseOnDown && !st.up && !b.spared(st) || p.replaced(b.address)
 		if lost && !b.lost {
 			p.proxy.engine.closeBackend(b)
 		}
@@ -133,5 +133,8 @@ func (p *Pool) closeLost() {
 	p.closeLingering()
 }
 
-// replaced reports whether another server than the one at this address has all connections. p.mu is held.
-func (p *Pool) replaced(address string) bool { return p.present.id != "" && address != p.present.at }
+// replaced reports whether another server than this one has all connections. Most pools have no present server, so the
+// address is formatted only if there is one. p.mu is held.
+func (p *Pool) replaced(address func() string) bool {
+	return p.present.id != "" && address() != p.present.at
+}

@@ -161,7 +161,7 @@ func (p *Pool) inMaintenance() []BackendConfig {
 	if !p.cfg.CloseOnDown {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(p.maintenance), func(c BackendConfig) bool { return p.replaced(c.address()) })
+	return slices.DeleteFunc(slices.Clone(p.maintenance), func(c BackendConfig) bool { return p.replaced(c.address) })
 }
 
 // replace is called with p.mu held.

@@ -90,7 +90,7 @@ func (p *Pool) closeLingering() {
 		stays[c.address()] = true
 	}
 	for _, b := range p.backends {
-		if !b.lost || b.status.Load().checked.IsZero() && !p.replaced(b.address()) {
+		if !b.lost || b.status.Load().checked.IsZero() && !p.replaced(b.address) {
 			stays[b.address()] = true
 		}
 	}
