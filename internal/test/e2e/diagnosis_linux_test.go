@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// picture saves the first screen of a balancer's page once it shows a text, if -shots asks for pictures.
-func picture(s *site, name, lb, selector, text string) {
+// screenshotPage saves the first screen of a balancer's page once it shows a text, if -shots asks for pictures.
+func screenshotPage(s *site, name, lb, selector, text string) {
 	s.t.Helper()
 	if *shots != "" {
 		b := s.newBrowser(pageOf(lb))
@@ -27,7 +27,7 @@ func TestWithADeadWitnessNoBalancerIsSafeToReboot(t *testing.T) {
 	s.stopWitness()
 	t.Log(s.untilSays(backup, "status", "reboot lb1? no", "reboot lb2? no", "would have no majority", "start the voter judge on 192.168.42.22"))
 	s.untilSays(backup, "doctor --wire 10ms", "the voter judge does not answer")
-	picture(s.site, "dead-witness", active, "#wrong li", "No spare vote")
+	screenshotPage(s.site, "dead-witness", active, "#wrong li", "No spare vote")
 	s.startWitness()
 	s.untilSays(backup, "status", "reboot "+backup+"? yes", "!No spare")
 
@@ -52,7 +52,7 @@ func TestAFailedAppIsTroubleUntilItReturnsOrIsDismissed(t *testing.T) {
 	if metrics := s.fetch(pageOf(active) + "/metrics"); !strings.Contains(metrics, `tandem_pool_failed_apps{pool="web"} 2`) {
 		t.Errorf("the metrics do not count them:\n%s", metrics)
 	}
-	picture(s, "dead-app", active, "#pools tr.failed", "web3-3000")
+	screenshotPage(s, "dead-app", active, "#pools tr.failed", "web3-3000")
 	s.restart(backup) // its gossip forgets them
 	t.Log(s.untilSays(backup, "backends", "web2-3000", "web3-3000", "failed"))
 	s.untilSays(backup, "status", both)
@@ -90,7 +90,7 @@ func TestTheStandbyOfADatabaseIsNoTrouble(t *testing.T) {
 	if metrics := s.fetch(pageOf(active) + "/metrics"); !strings.Contains(metrics, `tandem_pool_backends_missing{pool="primary"} 0`) {
 		t.Errorf("the metrics miss a backend:\n%s", metrics)
 	}
-	picture(s, "database-pair", active, "#well", "All is well")
+	screenshotPage(s, "database-pair", active, "#well", "All is well")
 	s.must(primary.Close())
 	s.untilSays(active, "status", "No backend of pool primary is up")
 }
