@@ -389,7 +389,7 @@ func (s *silence) Check(ctx context.Context, _ netip.AddrPort) error {
 	return ctx.Err()
 }
 
-// docs/failures.md says that with the defaults the checks know within 5 s. The worst moment is just after a good one.
+// docs/failover/failures.md says that with the defaults the checks know within 5 s. The worst moment is just after a good one.
 func TestTheDefaultChecksFindASilentBackendWithinFiveSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &silence{}

@@ -272,7 +272,7 @@ func checkedAsHealthy(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.Pool
 	p.Check.Checker = alwaysHealthy{}
 }
 
-// powerLossDelay is the latest time to go elsewhere when an app's host loses its power. docs/failures.md allows 100 ms,
+// powerLossDelay is the latest time to go elsewhere when an app's host loses its power. docs/failover/failures.md allows 100 ms,
 // and a timer is rounded up by as much as 10 ms.
 const powerLossDelay = 90 * time.Millisecond
 

@@ -4,7 +4,7 @@
 #   docker run --rm -v "$PWD/deploy/docker/keys:/keys" -w /keys tandem keygen
 #   NETWORK=proxy docker compose -f deploy/docker/traefik.yaml up -d
 #
-# docs/containers.md has the whole way.
+# docs/traffic/agents.md has the whole way.
 services:
   lb1: &balancer
     image: ${TANDEM_IMAGE:-tandem}

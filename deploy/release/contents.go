@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"debug/buildinfo"
 	"errors"
@@ -38,7 +39,8 @@ type file struct {
 	source string // its path in the repository; empty: it is generated
 }
 
-// copied lists the files of the repository that packages have. If to ends with a slash, from is a pattern.
+// copied lists the files of the repository that packages have. If to ends with a slash, from is a pattern. Without to,
+// files keep their paths below docDir, so that a message can name a page of the manual in one way.
 var copied = []struct {
 	from, to string
 	only     format
@@ -51,10 +53,9 @@ var copied = []struct {
 	{from: "deploy/cloud/floating-ip", to: shareDir + "/"},
 	{from: "docs/tandem.schema.json", to: shareDir + "/"},
 	{from: "docs/tandem.toml.5", to: "/usr/share/man/man5/tandem.toml.5.gz"},
-	{from: "README.md", to: docDir + "/"},
-	{from: "docs/*.md", to: docDir + "/"},
-	{from: "docs/recipes/*.md", to: docDir + "/recipes/"},
-	{from: "docs/pictures/*", to: docDir + "/pictures/"},
+	{from: "README.md"},
+	{from: "docs/README.md"},
+	{from: "docs/*/*"},
 	{from: "deploy/examples/*", to: docDir + "/examples/"},
 	{from: "internal/config/*reference.toml", to: docDir + "/examples/"},
 	{from: "deploy/grafana/*", to: docDir + "/examples/grafana/"},
@@ -120,7 +121,7 @@ func copiedFiles(repository fs.FS) (files []file, err error) {
 			if strings.HasPrefix(path.Base(name), ".") { // left by an editor or a file manager
 				continue
 			}
-			f := file{path: c.to, only: c.only, source: name}
+			f := file{path: cmp.Or(c.to, path.Join(docDir, name)), only: c.only, source: name}
 			if strings.HasSuffix(c.to, "/") {
 				f.path += path.Base(name)
 			}

@@ -15,14 +15,14 @@ const commonIntro = `A key that is left out has its default. A duration is a str
 
 var (
 	balancerIntro = "This page explains every table and key of `tandem.toml`. A small file needs only a `[[vip]]`, a `[[frontend]]` and a " +
-		"`[pool.NAME]`; the [recipes](recipes.md) are whole files to start from. A reload can change any key, unless its entry says " +
-		"that it needs a restart. [`tandem apply`](apply.md) does whichever is needed.\n\n" +
-		"The same text is in `man tandem.toml` and in [reference.toml](../internal/config/reference.toml). An editor that knows JSON Schema " +
-		"can complete and check the keys with [tandem.schema.json](tandem.schema.json). The schema knows names, types and the bounds of " +
+		"`[pool.NAME]`; the [recipes](../recipes/README.md) are whole files to start from. A reload can change any key, unless its entry says " +
+		"that it needs a restart. [`tandem apply`](../operate/configure.md) does whichever is needed.\n\n" +
+		"The same text is in `man tandem.toml` and in [reference.toml](../../internal/config/reference.toml). An editor that knows JSON Schema " +
+		"can complete and check the keys with [tandem.schema.json](../tandem.schema.json). The schema knows names, types and the bounds of " +
 		"numbers; only `tandem check` knows all rules. For editors that use Taplo, begin the file with this line:\n\n" +
 		"    #:schema /usr/share/tandem/tandem.schema.json"
-	agentIntro = "This page explains every table and key of the file that `tandem agent --config FILE` reads. [Most agents](agent.md) need no " +
-		"file, and a flag replaces the file's key. The same text is in [agent-reference.toml](../internal/config/agent-reference.toml)."
+	agentIntro = "This page explains every table and key of the file that `tandem agent --config FILE` reads. [Most agents](../traffic/agents.md) need no " +
+		"file, and a flag replaces the file's key. The same text is in [agent-reference.toml](../../internal/config/agent-reference.toml)."
 )
 
 // markdown returns the page with a heading for each table and key.

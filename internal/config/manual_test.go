@@ -20,7 +20,7 @@ import (
 const (
 	regenerate = "go test ./internal/config -run TestTheManualIsUpToDate -update"
 	manPath    = "../../docs/tandem.toml.5"
-	reloadPath = "../../docs/reload.md"
+	reloadPath = "../../docs/operate/configure.md"
 	schemaPath = "../../docs/tandem.schema.json"
 )
 
@@ -31,8 +31,8 @@ func TestTheManualIsUpToDate(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{
-		"../../docs/reference.md":       balancer.markdown("Configuration reference", balancerIntro, true),
-		"../../docs/reference-agent.md": agent.markdown("Configuration reference of the agent", agentIntro, false),
+		"../../docs/reference/configuration.md":       balancer.markdown("Configuration reference", balancerIntro, true),
+		"../../docs/reference/agent.md": agent.markdown("Configuration reference of the agent", agentIntro, false),
 		reloadPath:                      withRestartTable(t, balancer),
 		manPath:                         balancer.roff(),
 		schemaPath:                      string(jsonSchema) + "\n",

@@ -8,7 +8,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
-const ownKeys = "stop the copy, delete its key files, make new ones with 'tandem keygen', and give those to its machines (docs/machines.md has the steps)"
+const ownKeys = "stop the copy, delete its key files, make new ones with 'tandem keygen', and give those to its machines (docs/operate/machines.md has the steps)"
 
 // otherSites reports the balancers of other sites that have this site's keys.
 func (f *finder) otherSites() {
@@ -30,7 +30,7 @@ func (f *finder) otherSites() {
 		"Another site has the same keys: %s. The two are kept apart, but whoever has one of them can command the other.", names(all))
 }
 
-const ifCopy = "; if one is a clone that is meant for another site, stop it instead (docs/machines.md)"
+const ifCopy = "; if one is a clone that is meant for another site, stop it instead (docs/operate/machines.md)"
 
 // clonedAgents reports agents that share a name.
 func (f *finder) clonedAgents() {
@@ -72,7 +72,7 @@ func (f *finder) election(group string) {
 	f.all = append(f.all, among.all...)
 	for _, v := range f.fresh() {
 		if _, takesPart := among.c.Find(v.Node); !takesPart && !setupOf(f.c).applying {
-			f.add("other-vip", true, "if one of them is a copy that shall be a site of its own, give it its own cluster.join and keys (docs/machines.md); otherwise give both the same VIP",
+			f.add("other-vip", true, "if one of them is a copy that shall be a site of its own, give it its own cluster.join and keys (docs/operate/machines.md); otherwise give both the same VIP",
 				"%s has %s in place of the VIP of %s: neither can stand in for the other, but they share their apps.", v.Node, vipsOf(*v.Group(group)), f.c.Node)
 		}
 	}

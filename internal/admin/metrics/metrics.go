@@ -12,7 +12,7 @@
 // If a keeper has sent no report for [StaleAfter], its groups have the state "unknown". So has a peer that was not
 // heard for that long. So a dead node does not stay "active" in a graph. The age of each report is a metric as well.
 //
-// docs/metrics.md lists all metrics. It is generated from the table, and a test compares the two.
+// docs/reference/metrics.md lists all metrics. It is generated from the table, and a test compares the two.
 package metrics
 
 import (

@@ -20,7 +20,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
-var update = flag.Bool("update", false, "write docs/metrics.md anew; read the difference before you commit it")
+var update = flag.Bool("update", false, "write docs/reference/metrics.md anew; read the difference before you commit it")
 
 var (
 	deploy = filepath.Join("..", "..", "..", "deploy")

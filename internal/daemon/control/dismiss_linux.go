@@ -94,7 +94,7 @@ func (p *Process) forgetBalancer(name string) (known bool, err error) {
 	case own.HasVoter(name):
 		return false, &api.Error{
 			Message: name + " is a voter, so its missing vote still counts against the majority",
-			Remedy:  "take it out of cluster.voters first (docs/machines.md)",
+			Remedy:  "take it out of cluster.voters first (docs/operate/machines.md)",
 		}
 	}
 	p.cluster.Forget(name)

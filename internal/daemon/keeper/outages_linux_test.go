@@ -27,7 +27,7 @@ balancer_key_file = "balancer.key"`
 // outage is a fault for which a document gives a time.
 type outage struct {
 	name     string
-	document string // in docs; default failures.md
+	document string // in docs; default failover/failures.md
 	after    string // the text that comes before the time
 	cluster  string // keys of [cluster]
 	hosts    int    // on the segment, besides the balancers; default 3
@@ -230,7 +230,7 @@ var outages = []outage{
 		},
 	},
 	{
-		name: "power loss with votes", document: "safety.md", after: "it also waits until the votes run out, up to", cluster: withWitness,
+		name: "power loss with votes", document: "failover/safety.md", after: "it also waits until the votes run out, up to", cluster: withWitness,
 		takes: 353 * ms, cycle: 240 * ms,
 		fault: moves(func(_ *site, lb1 *balancer) { lb1.losePower() }),
 	},
@@ -241,7 +241,7 @@ func TestDocumentedOutages(t *testing.T) {
 	for _, o := range outages {
 		t.Run(o.name, func(t *testing.T) {
 			t.Parallel()
-			document := "docs/" + cmp.Or(o.document, "failures.md")
+			document := "docs/" + cmp.Or(o.document, "failover/failures.md")
 			documented := findTime(t, document, regexp.QuoteMeta(o.after)+` (?:nothing|([\d.]+) (m?s)\b)`)
 			var worst time.Duration
 			for phase, interval := time.Duration(0), time.Duration(0); phase <= o.cycle; phase += interval {

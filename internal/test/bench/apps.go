@@ -106,7 +106,7 @@ func (t AppTrial) line() string {
 	return line
 }
 
-// writeMarkdown prints the table as it stands in docs/measured.md.
+// writeMarkdown prints the table as it stands in docs/about/measured.md.
 func (r AppReport) writeMarkdown(w io.Writer) error {
 	var b strings.Builder
 	b.WriteString(r.heading())

@@ -159,7 +159,7 @@ func unexplained(changes []transition, now groupStatus) (out []string) {
 // A faultSpec is the part of a fault that is the same on every system for which this program is built.
 type faultSpec struct {
 	name        string
-	description string // for the table of measured.md
+	description string // for the table of docs/about/measured.md
 	// peers says which peers go through the fault if no faults are named: none of them, keepalived with its
 	// default settings, or every setting. Only one setting is tried if the interval of adverts does not matter.
 	// Of several variants of a cut, the peers go through one.

@@ -115,7 +115,7 @@ type options struct {
 func (o *options) flagSet(c *subcommand) *flag.FlagSet {
 	var all flag.FlagSet
 	all.BoolVar(&o.json, "json", false, "print one JSON object")
-	all.BoolVar(&o.table, "table", false, "print the table for docs/measured.md")
+	all.BoolVar(&o.table, "table", false, "print the table for docs/about/measured.md")
 	all.IntVar(&o.n, "n", c.defaults.n, "number of repetitions")
 	all.DurationVar(&o.duration, "for", c.defaults.duration, "duration of one measurement")
 	all.Float64Var(&o.minutes, "minutes", c.defaults.minutes, "duration of the run")

@@ -5,7 +5,7 @@
 //	go run ./internal/test/bench failover --peer keepalived     # the same, beside keepalived and HAProxy
 //	go run ./internal/test/bench failover --json -n 3 --fault power-loss,node-freeze --interval 20ms,5ms
 //	go run ./internal/test/bench failover --check --sites 4 -n 1 # fails when Tandem breaks a promise; CI's form
-//	go run ./internal/test/bench table RUN.json                 # a saved --json as the table of docs/measured.md (as --table)
+//	go run ./internal/test/bench table RUN.json                 # a saved --json as the table of docs/about/measured.md (as --table)
 //	go run ./internal/test/bench handover --peer keepalived     # planned switches under load, and a crash under waiting clients
 //	go run ./internal/test/bench docker                         # the site of deploy/docker, on Docker Engine
 //	go run ./internal/test/bench apps -n 5 --peer serf          # an app joins, leaves, dies: beside Serf with HAProxy

@@ -129,7 +129,7 @@ func (r DockerReport) writeSum(w io.Writer, lead string) error {
 	return err
 }
 
-// writeMarkdown prints it as it stands in docs/measured.md.
+// writeMarkdown prints it as it stands in docs/about/measured.md.
 func (r DockerReport) writeMarkdown(w io.Writer) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Commit %s, %s, %s, Linux %s, %d × %s; load averages at the end %s.\n\n    %s\n\n", r.Commit,

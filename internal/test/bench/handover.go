@@ -84,7 +84,7 @@ func (r HandoverResult) cells() []string {
 	}
 }
 
-// writeMarkdown prints the report as it stands in docs/measured.md.
+// writeMarkdown prints the report as it stands in docs/about/measured.md.
 func (r HandoverReport) writeMarkdown(w io.Writer) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Commit %s, %s, %s, Linux %s, %d × %s", r.Commit, r.Began.Format(time.DateOnly), r.Go, r.Kernel, r.CPUs, r.CPU)

@@ -83,7 +83,7 @@ type Cost struct {
 	NS   float64 `json:"ns"`
 }
 
-// writeMarkdown prints the tables as they stand in docs/measured.md.
+// writeMarkdown prints the tables as they stand in docs/about/measured.md.
 func (r CrowdReport) writeMarkdown(w io.Writer) error {
 	var b strings.Builder
 	b.WriteString(r.heading())

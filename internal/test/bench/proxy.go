@@ -33,7 +33,7 @@ const proxyRemedy = "apt-get install haproxy nginx-light nghttp2-client"
 // A scenario is one kind of load on a proxy.
 type scenario struct {
 	name  string
-	what  string // for the table of docs/measured.md
+	what  string // for the table of docs/about/measured.md
 	unit  string // of its figure; less is better
 	mode  loadMode
 	conns int
@@ -242,7 +242,7 @@ func (r *ProxyReport) writeTable(w io.Writer) error {
 	return err
 }
 
-// markdown returns the table of docs/measured.md: medians, and Tandem's ratios to each peer.
+// markdown returns the table of docs/about/measured.md: medians, and Tandem's ratios to each peer.
 func (r *ProxyReport) markdown(peers []string) string {
 	w := new(strings.Builder)
 	names := map[string]string{"haproxy": "HAProxy", "nginx": "nginx", bareRelay: "a bare relay", beforeProxy: "Tandem before"}

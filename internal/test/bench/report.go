@@ -210,7 +210,7 @@ func (r Report) writeTable(w io.Writer) error {
 	return err
 }
 
-// writeMarkdown prints the report as it stands in docs/measured.md, so that no
+// writeMarkdown prints the report as it stands in docs/about/measured.md, so that no
 // figure is copied by hand.
 func (r Report) writeMarkdown(w io.Writer) error {
 	var b strings.Builder
@@ -327,7 +327,7 @@ func saved(text []byte) (print func(io.Writer) error, err error) {
 	return r.writeMarkdown, nil
 }
 
-// writeOverloads prints the table of overload as it stands in measured.md.
+// writeOverloads prints the table of overload as it stands in docs/about/measured.md.
 func writeOverloads(w io.Writer, list []Overload) error {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Commit %s, %s, Linux %s, %d processors.\n\n    %s\n\n", list[0].Commit, list[0].Began.Format(time.DateOnly), list[0].Kernel, list[0].CPUs, list[0].Command)

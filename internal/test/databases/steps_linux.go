@@ -15,7 +15,7 @@ type fault struct {
 	name     string
 	toWriter bool
 	moves    bool // another server becomes the writer
-	cutsTCP  bool // docs/failures.md: connections through the proxy are lost
+	cutsTCP  bool // docs/failover/failures.md: connections through the proxy are lost
 	do       func(ctx context.Context, r *run, n *node) error
 }
 

@@ -215,12 +215,12 @@ func TestTheUnitsAreAsHardenedAsTheDocumentsSay(t *testing.T) {
 		if found == nil {
 			t.Fatal("systemd-analyze has said no score")
 		}
-		doc, err := os.ReadFile("../../../docs/install.md")
+		doc, err := os.ReadFile("../../../docs/start/install.md")
 		if err != nil {
 			t.Fatal(err)
 		}
 		if want := "`" + found[1] + "` " + found[2]; !strings.Contains(strings.Join(strings.Fields(string(doc)), " "), want) {
-			t.Errorf("docs/install.md does not say %q", want)
+			t.Errorf("docs/start/install.md does not say %q", want)
 		}
 	}
 }

@@ -339,7 +339,7 @@ func (s *guestSite) behindFirewall(heading, reload, off string) {
 		b.run("systemctl stop tandem") // connections from before would pass any firewall
 	}
 	for _, b := range s.balancers() {
-		for _, line := range commands(s.t, "docs/install.md", heading) {
+		for _, line := range commands(s.t, "docs/start/install.md", heading) {
 			b.until(line) // on an emulated machine firewalld may start more slowly than its client waits
 		}
 	}

@@ -15,7 +15,7 @@ import (
 // A user who is not root follows the lab's page in order, once with each balancer active, and sees what the page shows.
 func TestTheDockerLabIsWordForWord(t *testing.T) {
 	asked(t)
-	page, err := doctest.Read("../../../docs/lab.md")
+	page, err := doctest.Read("../../../docs/about/lab.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -22,7 +22,7 @@ const debianSocket = "\tstats socket /run/haproxy/admin.sock mode 660 level admi
 
 func newMigration(t *testing.T) *migration {
 	t.Helper()
-	doc, err := doctest.Read("../../../docs/migrate.md")
+	doc, err := doctest.Read("../../../docs/start/migrate.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -214,10 +214,10 @@ func (g *managed) bring(deb, as string) {
 
 var recap = regexp.MustCompile(`(?m)^(\w+) +: ok=\d+ +changed=(\d+) +unreachable=(\d+) +failed=(\d+) `)
 
-// play runs the command from install.md. It returns its output, and the number of changes on each host.
+// play runs the command from docs/start/install.md. It returns its output, and the number of changes on each host.
 func (g *managed) play(also string) (out string, changed map[string]string) {
 	g.t.Helper()
-	line := commands(g.t, "docs/install.md", "With Ansible")[0]
+	line := commands(g.t, "docs/start/install.md", "With Ansible")[0]
 	began := time.Now()
 	out, err := g.control.try("cd /root/tandem && " + line + " --diff -v " + also)
 	g.t.Logf("%6v  %s %s", time.Since(began).Round(10*time.Millisecond), line, also)

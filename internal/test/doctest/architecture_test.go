@@ -75,7 +75,7 @@ var inCode = regexp.MustCompile(`^[A-Za-z]+\.[A-Za-z]+$|^[a-z]+[A-Z][A-Za-z]*$`)
 // name every package.
 func TestTheArchitecturePageNamesWhatIsThere(t *testing.T) {
 	const root = "../../.."
-	doc, err := Read(filepath.Join(root, "docs/architecture.md"))
+	doc, err := Read(filepath.Join(root, "docs/about/architecture.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -55,13 +55,13 @@ func routedSite(t *testing.T, conf string) *site {
 	return s
 }
 
-// documentedRouter returns the block of docs/bgp.md that begins with these words.
+// documentedRouter returns the block of docs/failover/networks.md that begins with these words.
 func documentedRouter(t testing.TB, begins string) string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/bgp.md")
+	page, err := os.ReadFile("../../../docs/failover/networks.md")
 	_, rest, ok := strings.Cut(string(page), "\n    "+begins)
 	if !ok {
-		t.Fatalf("docs/bgp.md has no block that begins with %q: %v", begins, err)
+		t.Fatalf("docs/failover/networks.md has no block that begins with %q: %v", begins, err)
 	}
 	block, _, _ := strings.Cut(rest, "\n\n")
 	return begins + strings.ReplaceAll(block, "\n    ", "\n") + "\n"

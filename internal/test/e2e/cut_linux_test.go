@@ -117,7 +117,7 @@ func TestADrainOutlivesTheActiveAmongThree(t *testing.T) {
 // A stateful firewall drops a bare ACK that is not in the connection's window, so these clients need a real reset.
 func TestClientsBehindAFirewallThatOutlastADrainDoNotHang(t *testing.T) {
 	s := newSite(t)
-	page, err := os.ReadFile("../../../docs/install.md")
+	page, err := os.ReadFile("../../../docs/start/install.md")
 	s.must(err)
 	rules := regexp.MustCompile(`(?s)table inet filter \{.*?\n\n`).Find(page)
 	if rules == nil {

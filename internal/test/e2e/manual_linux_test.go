@@ -46,20 +46,23 @@ func TestTheExamplesOfTheManual(t *testing.T) {
 
 // notRunHere has the pages, or pages and headings, whose configuration no session runs, with the reason.
 var notRunHere = map[string]string{
-	"reference": "single keys", "reference-agent": "single keys",
-	"lab": "package delivery follows it", "migrate": "it has a test of its own",
-	"containers: Middlewares":                        "the tests of labels have a sign-in service of their own",
-	"databases: Keep sessions when a balancer fails": "its recipe runs with real servers",
-	"clouds":                              "it needs a cloud; the script has tests of its own",
-	"certificates: Use another authority": "it needs an account at an authority",
+	"reference/configuration": "single keys", "reference/agent": "single keys",
+	"about/lab": "package delivery follows it", "start/migrate": "it has a test of its own",
+	"traffic/agents: Middlewares":                            "the tests of labels have a sign-in service of their own",
+	"traffic/databases: Keep sessions when a balancer fails": "its recipe runs with real servers",
+	"failover/networks: Set it up":                           "it needs a cloud; the script has tests of its own",
+	"traffic/tls: Use another authority":                     "it needs an account at an authority",
 }
 
 func TestEveryConfigurationInTheManualIsRun(t *testing.T) {
 	run := map[string]bool{}
 	manualSessions(t, func(b doctest.Block) { run[b.At(0)] = true })
-	files, _ := filepath.Glob("../../../docs/*.md")
+	files, _ := filepath.Glob("../../../docs/*/*.md")
 	for _, file := range files {
-		page := strings.TrimSuffix(filepath.Base(file), ".md")
+		page := strings.TrimSuffix(strings.TrimPrefix(file, "../../../docs/"), ".md")
+		if strings.HasPrefix(page, "recipes/") { // they have tests of their own
+			continue
+		}
 		for _, b := range blocksOf(t, page) {
 			if b.TOML() && !run[b.At(0)] && notRunHere[page]+notRunHere[page+": "+b.Under] == "" {
 				t.Errorf("%s: no session in testdata/manual runs this block", b.At(0))
@@ -70,7 +73,7 @@ func TestEveryConfigurationInTheManualIsRun(t *testing.T) {
 }
 
 var (
-	quotation     = regexp.MustCompile(`([«‹])([\w-]+): (.+?)[»›]`)
+	quotation     = regexp.MustCompile(`([«‹])([\w/-]+): (.+?)[»›]`)
 	sessionPrompt = regexp.MustCompile(`^(lb\d|web\d|client)([$&]) (.*)`)
 	systemFolders = regexp.MustCompile(`/etc/(tandem|haproxy|letsencrypt)/|/usr/local/bin/|/var/log/tandem/`)
 )

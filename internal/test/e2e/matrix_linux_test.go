@@ -66,7 +66,7 @@ type incident struct {
 	backup bool // it happens to a backup, and not to the active
 	// do returns what the command has printed, if any, and what undoes the event.
 	do func(c *cell, lb string) (printed string, undo func())
-	// outage returns the time that docs/failures.md gives. With 0, no connection may be lost unless Tandem has said so.
+	// outage returns the time that docs/failover/failures.md gives. With 0, no connection may be lost unless Tandem has said so.
 	outage func(c *cell) time.Duration
 	// unable says that the balancer runs on, cannot serve, and must say so.
 	unable bool
@@ -225,10 +225,10 @@ func TestMatrix(t *testing.T) {
 	}
 }
 
-// defaultVote is how long a vote lasts with the default settings (docs/safety.md).
+// defaultVote is how long a vote lasts with the default settings (docs/failover/safety.md).
 const defaultVote = 350 * time.Millisecond
 
-// BenchmarkMatrix runs each cell alone, with the default settings, and holds its outage to the time of docs/failures.md.
+// BenchmarkMatrix runs each cell alone, with the default settings, and holds its outage to the time of docs/failover/failures.md.
 // It needs a quiet machine.
 func BenchmarkMatrix(b *testing.B) {
 	for _, combined := range combinations() {

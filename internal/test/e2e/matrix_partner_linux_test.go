@@ -16,7 +16,7 @@ import (
 // higher priority than the balancers and preempts, so it takes the VIP if they forget the priority of their handover.
 const cellPartner = "old"
 
-// VRRP's times at an interval of one second (docs/migrate.md).
+// VRRP's times at an interval of one second (docs/start/migrate.md).
 const (
 	vrrpSkew       = time.Second
 	vrrpMasterDown = 3*time.Second + vrrpSkew

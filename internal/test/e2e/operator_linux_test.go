@@ -175,7 +175,7 @@ func TestTheTimelineOutlivesTheControlProcess(t *testing.T) {
 }
 
 // walkthrough is the document whose commands the test runs.
-const walkthrough = "../../../docs/walkthrough.md"
+const walkthrough = "../../../docs/operate/troubleshoot.md"
 
 // step is a block of the document: a command, and its output.
 type step struct {

@@ -22,7 +22,7 @@ import (
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 )
 
-const portsPage = "../../../docs/ports.md"
+const portsPage = "../../../docs/reference/ports.md"
 
 // startWithAllSockets starts a pair with both keys and every kind of socket, and an agent. It returns the active.
 func startWithAllSockets(s *site) (active string) {

@@ -18,7 +18,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/test/doctest"
 )
 
-// webRecipes are in the order that docs/recipes.md demands for their rules. The recipe for HTTPS gives only its redirect,
+// webRecipes are in the order that docs/recipes/README.md demands for their rules. The recipe for HTTPS gives only its redirect,
 // since the browser must know the site's key.
 var webRecipes = []string{
 	"sign-in", "maintenance", "canary", "hosts",
@@ -117,7 +117,7 @@ func (r *reader) tablesOf(name string) (tables [][]string) {
 	return tables
 }
 
-// combinedFile follows "Combine recipes" in docs/recipes.md. Only app.example.com needs a sign-in, and web3 is the
+// combinedFile follows "Combine recipes" in docs/recipes/README.md. Only app.example.com needs a sign-in, and web3 is the
 // operator's own machine.
 func (r *reader) combinedFile() string {
 	keys := map[string]map[string]string{} // lines by table and key

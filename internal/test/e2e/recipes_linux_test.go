@@ -127,7 +127,7 @@ var recipes = map[string]recipe{
 // the page shows.
 func TestTheRecipes(t *testing.T) {
 	t.Parallel()
-	pages, err := filepath.Glob("../../../docs/recipes/*.md")
+	pages, err := filepath.Glob("../../../docs/recipes/[a-z]*.md")
 	if err != nil || len(pages) != len(recipes) {
 		t.Fatalf("%d pages for %d recipes: %v", len(pages), len(recipes), err)
 	}

@@ -15,7 +15,7 @@ import (
 func TestASiteIsRestoredFromTheBackupOfTheManual(t *testing.T) {
 	p := &applyPair{site: newSite(t), dirs: map[string]string{}}
 	tools, elsewhere := filepath.Join(t.TempDir(), "bin"), t.TempDir()
-	m := followingPage(p.site, "docs/state.md", tools, "Environment=STATE_DIRECTORY=/var/lib/tandem\n")
+	m := followingPage(p.site, "docs/operate/machines.md", tools, "Environment=STATE_DIRECTORY=/var/lib/tandem\n")
 	follow := func(from, to int) {
 		t.Helper()
 		typed := func(host string, b doctest.Block) { m.run(host, "sudo() { \"$@\"; }; cd "+elsewhere+"\n"+b.Text()) }

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// cost is which connections docs/failures.md lets an action lose.
+// cost is which connections docs/failover/failures.md lets an action lose.
 type cost int
 
 const (

@@ -167,7 +167,7 @@ var seenToFail = map[string]string{
 	"a keeper that shares is killed and then ends": "spread | active | kill-keeper/1s +1300ms stop +4s",
 }
 
-// After any sequence, the connections that docs/failures.md promises still work. Then the cluster has one active balancer
+// After any sequence, the connections that docs/failover/failures.md promises still work. Then the cluster has one active balancer
 // for each group and a spare that takes over, and nothing is left over.
 func TestSequences(t *testing.T) {
 	t.Parallel()

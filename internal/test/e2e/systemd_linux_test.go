@@ -335,7 +335,7 @@ func gone(pid int) bool {
 	return err != nil || strings.HasPrefix(after, "Z")
 }
 
-// Headings of docs/migrate.md.
+// Headings of docs/start/migrate.md.
 const (
 	stepPrepare = "1. Prepare both hosts"
 	stepBackup  = "2. The backup becomes Tandem"
@@ -345,7 +345,7 @@ const (
 	stepBack    = "The way back"
 )
 
-// TestTheMigrationGuide runs the commands of docs/migrate.md, there and back, with Debian's
+// TestTheMigrationGuide runs the commands of docs/start/migrate.md, there and back, with Debian's
 // keepalived and HAProxy.
 func TestTheMigrationGuide(t *testing.T) {
 	m := newMigration(t)
@@ -442,7 +442,7 @@ func newMigration(t *testing.T) *migration {
 	}
 	dir := t.TempDir()
 	tools := filepath.Join(dir, "bin")
-	m := followingPage(s, "docs/migrate.md", tools, "")
+	m := followingPage(s, "docs/start/migrate.md", tools, "")
 	must := func(err error) {
 		s.t.Helper()
 		if err != nil {

@@ -155,7 +155,7 @@ func TestBusyConnectionsOutliveAFlushedRulesetAndThenTheirKeeper(t *testing.T) {
 				if g := c.group(lb); g.Epoch != epoch {
 					t.Fatalf("a flush has moved the VIP: %+v", g)
 				}
-			} else { // docs/kernels.md promises only that it serves again
+			} else { // docs/reference/known-limits.md promises only that it serves again
 				busy.stop()
 				lb = c.untilHealthy()
 				busy = c.keepBusy()

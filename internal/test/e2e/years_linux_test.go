@@ -120,7 +120,7 @@ func (e estate) untilClean(lb string) (out string) {
 	return out
 }
 
-// replaceBalancer follows docs/machines.md. The commands run on the balancer that stays.
+// replaceBalancer follows docs/operate/machines.md. The commands run on the balancer that stays.
 func (e estate) replaceBalancer(old, next, stays string) {
 	e.t.Helper()
 	e.enroll(stays, next, "--invite")
@@ -146,7 +146,7 @@ func (e estate) newKey(host, name string) (path, secret string) {
 	return path, secretLine.FindString(e.read(host, name))
 }
 
-// replaceGossipKey follows docs/security.md.
+// replaceGossipKey follows docs/operate/security.md.
 func (e estate) replaceGossipKey(lbs, apps []string) {
 	e.t.Helper()
 	fingerprint := regexp.MustCompile(`\b[0-9a-f]{8,}\b`)
@@ -163,7 +163,7 @@ func (e estate) replaceGossipKey(lbs, apps []string) {
 	e.run(lbs[0], "is in effect", "apply")
 }
 
-// replaceBalancerKey follows docs/security.md.
+// replaceBalancerKey follows docs/operate/security.md.
 func (e estate) replaceBalancerKey(lb string, apps []string) {
 	e.t.Helper()
 	old := secretLine.FindString(e.read(lb, "balancer.key"))

@@ -36,7 +36,7 @@ func features(f Facts) (all []Finding) {
 		if len(lacks) > 0 {
 			all = append(all, Finding{
 				ID: id, Level: level, What: fmt.Sprintf("the kernel is %d.%d, and its nftables lacks %s", f.Kernel[0], f.Kernel[1], strings.Join(lacks, " and ")),
-				Why: why, Fix: "see kernels.md",
+				Why: why, Fix: "see docs/reference/known-limits.md",
 			})
 		}
 	}

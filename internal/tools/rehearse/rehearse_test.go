@@ -18,13 +18,13 @@ import (
 
 // Each step is compared with the outage that the documents promise, word for word.
 func TestTheDocumentsPromiseThat(t *testing.T) {
-	text, err := os.ReadFile("../../../docs/failures.md")
+	text, err := os.ReadFile("../../../docs/failover/failures.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, s := range Steps {
 		if !strings.Contains(string(text), "| "+s.Row+" ") {
-			t.Errorf("%s: failures.md has no row %q", s.Name, s.Row)
+			t.Errorf("%s: docs/failover/failures.md has no row %q", s.Name, s.Row)
 		}
 		if s.Worst > 0 && !strings.Contains(s.Row, fmt.Sprintf("up to %d ms", s.Worst.Milliseconds())) {
 			t.Errorf("%s: the worst outage is %v, and its row says %q", s.Name, s.Worst, s.Row)

@@ -22,7 +22,7 @@ const (
 )
 
 // maxTakeover is how long a takeover may last on a busy machine. An active balancer whose adverts are late gets up to a
-// second, as failures.md says, and then the other one has to act.
+// second, as docs/failover/failures.md says, and then the other one has to act.
 const maxTakeover = 1200 * time.Millisecond
 
 // StepResult is the result of one step of a rehearsal.

@@ -32,7 +32,7 @@ type Step struct {
 	Does  string // description; BACKEND stands for a name
 	Risk  string // what users may notice if all goes well
 	Worst time.Duration
-	// Row is the promise in failures.md, with Worst in it; see the test.
+	// Row is the promise in docs/failover/failures.md, with Worst in it; see the test.
 	Row  string
 	hits bool // the fault hits the active balancer
 	run  func(*run) (*Finding, error)

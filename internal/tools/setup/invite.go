@@ -25,7 +25,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/tools/enroll"
 )
 
-// sparePort is for an invitation beside a running balancer. The firewall rules of docs/install.md open it.
+// sparePort is for an invitation beside a running balancer. The firewall rules of docs/start/install.md open it.
 const sparePort = 7948
 
 // Invite waits for another machine. It says what to do there, and what to do next.
