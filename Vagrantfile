@@ -14,7 +14,7 @@
 # TANDEM_BOX may be the name of another box of Debian or Ubuntu, or the file of one.
 # Without KVM libvirt emulates the processors, which is slow, but works.
 #
-# docs/start/install.md says what of this has been run. With VirtualBox the machines share
+# docs/reference/known-limits.md says what is tested. With VirtualBox the machines share
 # an internal network: its host-only networks do not allow 192.168.42.0/24 by
 # default, so your own machine is not in it and looks through vagrant ssh.
 

@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-func TestTheReadmeInstallsTheLatestOfSeveralBuilds(t *testing.T) {
-	readme, err := os.ReadFile("../../README.md")
-	lines := regexp.MustCompile(`(?m)^    sudo .*dist/(\S+)`).FindAllStringSubmatch(string(readme), -1)
+func TestTheManualInstallsTheLatestOfSeveralBuilds(t *testing.T) {
+	page, err := os.ReadFile("../../docs/start/install.md")
+	lines := regexp.MustCompile(`(?m)^    sudo .*dist/(\S+)`).FindAllStringSubmatch(string(page), -1)
 	if len(lines) != 3 {
-		t.Fatalf("the README installs with %q, %v", lines, err)
+		t.Fatalf("the manual installs with %q, %v", lines, err)
 	}
 	out := t.TempDir()
 	for _, version := range []string{"1.2.0+20261229.abc", "1.2.1-0.20261230-def", "1.2.0"} {

@@ -15,11 +15,13 @@ import (
 
 // A fresh machine with Go can run the first two commands. The third command boots systems and needs root.
 func TestReadmeAndCIHoldTheSameCommands(t *testing.T) {
-	commands := []string{"go run -v ./cmd/tandem demo", "go test ./...", "TANDEM_TEST_SYSTEMS=1 go test -timeout 25m ./internal/test/delivery"}
-	for _, file := range []string{"README.md", ".ci/run"} {
-		text := read(t, file)
-		for _, command := range commands {
-			if !regexp.MustCompile(`(?m)^\s*` + regexp.QuoteMeta(command) + `$`).MatchString(text) {
+	for command, document := range map[string]string{
+		"go run -v ./cmd/tandem demo": "README.md",
+		"go test ./...":               "README.md",
+		"TANDEM_TEST_SYSTEMS=1 go test -timeout 25m ./internal/test/delivery": ".github/CONTRIBUTING.md",
+	} {
+		for _, file := range []string{document, ".ci/run"} {
+			if !regexp.MustCompile(`(?m)^\s*` + regexp.QuoteMeta(command) + `$`).MatchString(read(t, file)) {
 				t.Errorf("%s has no line %q", file, command)
 			}
 		}

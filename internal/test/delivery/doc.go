@@ -1,6 +1,6 @@
 // Package delivery tests what users receive: the released binaries, their packages, and the steps in the
-// documents, word for word. The documents are the README, the Docker lab, the migration guide, Ansible's role, and the
-// lab of virtual machines.
+// documents, word for word. The documents are the README, the installation and migration guides, the Docker lab,
+// Ansible's role, and the lab of virtual machines.
 //
 // A bare system is made by mmdebstrap once for all tests. It has Debian's minimum and little else. A second layer adds
 // what some documents expect, such as keepalived. Both are kept for a week in ~/.cache/tandem-delivery.
@@ -20,7 +20,7 @@
 // With -v they print each command and its duration; docs/about/measured.md has the figures.
 //
 // TestOnVirtualMachines runs the Vagrantfile with the real Vagrant, and a libvirt of its own in namespaces without a way
-// out. It is not part of .ci/run, since without KVM its machines are emulated; docs/start/install.md says what it tries.
+// out. It is not part of .ci/run, since without KVM its machines are emulated; docs/reference/known-limits.md says what it tries.
 //
 //	TANDEM_TEST_MACHINES=1 go test -timeout 90m -v -run VirtualMachines ./internal/test/delivery
 package delivery

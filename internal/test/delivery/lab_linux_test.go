@@ -73,7 +73,7 @@ func keepImages(t *testing.T, names ...string) {
 	}
 }
 
-// The README's site starts, and the demo shows what faults cost it. A stop must not cost anything, so no other test runs at
+// The Compose site starts, and the demo shows what faults cost it. A stop must not cost anything, so no other test runs at
 // the same time.
 func TestTheDockerSiteFailsOver(t *testing.T) {
 	asked(t)

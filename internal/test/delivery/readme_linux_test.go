@@ -26,13 +26,16 @@ func yourDesk(t *testing.T, name string) *desk {
 	return d
 }
 
+// installPage has the steps for which the README only gives a link.
+const installPage = "docs/start/install.md"
+
 // The README's commands for people with Go and a clone. The demo counts failures and milliseconds, so no other test
 // runs at the same time. Other programs may still keep the machine busy. The demo then says so, and this test ignores
 // the demo's verdict. In .ci/run the demo also runs alone, and there the verdict counts.
 func TestTheReadmesFirstMinuteIsWordForWord(t *testing.T) {
 	asked(t)
 	d := yourDesk(t, "desk")
-	line := commands(t, "README.md", "See it in a minute")[0] // the labs have tests of their own
+	line := commands(t, "README.md", "See it in a minute")[0]
 	if out, err := d.try("/home/you/in another place", line); err != nil && !strings.Contains(fmt.Sprint(out, err), "This machine was busy") {
 		t.Fatal(err)
 	}
@@ -46,7 +49,7 @@ func TestTheReadmesReleaseIsTheSame(t *testing.T) {
 	t.Parallel()
 	first := theRelease(t)
 	d := yourDesk(t, "bench")
-	d.run("/home/you/in another place", commands(t, "README.md", "Install")[0])
+	d.run("/home/you/in another place", commands(t, installPage, "Build and install")[0])
 	t.Logf("%6v  in all", d.took.Round(10*time.Millisecond))
 
 	entries, err := os.ReadDir(d.path("/home/you/in another place/dist"))
@@ -71,7 +74,7 @@ func TestTheReadmesReleaseIsTheSame(t *testing.T) {
 	}
 }
 
-// The README's commands from Install to Operate it run as written, on bare systems: two balancers and a host with an
+// The README's commands and those of installPage run as written, on bare systems: two balancers and a host with an
 // app. An ordinary user with sudo types them. The first balancer has the package, and the other two the binary alone.
 func TestTheReadmeIsWordForWord(t *testing.T) {
 	asked(t)
@@ -95,7 +98,7 @@ func TestTheReadmeIsWordForWord(t *testing.T) {
 	}
 	lb1, lb2, web1 := machines["lb1"], machines["lb2"], machines["web1"]
 	began := time.Now()
-	for _, line := range commands(t, "README.md", "Install")[1:] {
+	for _, line := range commands(t, installPage, "Build and install")[1:] {
 		switch {
 		case strings.Contains(line, "apt-get"):
 			lb1.typed(line)
@@ -124,15 +127,15 @@ func TestTheReadmeIsWordForWord(t *testing.T) {
 		}
 	}
 	web1.untilServed()
-	lb1.write("/etc/tandem/tandem.toml", theReadmesFile(t), 0o644)
+	lb1.write("/etc/tandem/tandem.toml", documentedFile(t), 0o644)
 	lb1.until("both balancers would take the file", func() (bool, string) {
 		out, err := lb1.try("tandem apply --dry-run 2>&1")
 		return err == nil && strings.Contains(out, "lb2"), out
 	})
-	for _, line := range commands(t, "README.md", "Configure it") {
+	for _, line := range commands(t, installPage, "Configure the pair") {
 		lb1.typed(line)
 	}
-	lb2.want("cat /etc/tandem/tandem.toml", strings.TrimSpace(theReadmesFile(t)))
+	lb2.want("cat /etc/tandem/tandem.toml", strings.TrimSpace(documentedFile(t)))
 	for _, line := range commands(t, "README.md", "Operate it") {
 		lb1.typed(line)
 	}
@@ -142,7 +145,7 @@ func TestTheReadmeIsWordForWord(t *testing.T) {
 		m.run("systemctl stop tandem")
 	}
 
-	for _, line := range commands(t, "README.md", "Try it without keys") {
+	for _, line := range commands(t, installPage, "Try it without keys") {
 		if strings.HasPrefix(line, "sudo tandem lb ") {
 			defer lb1.background(line)()
 			defer lb2.background(line)()
@@ -154,19 +157,19 @@ func TestTheReadmeIsWordForWord(t *testing.T) {
 	t.Logf("%6v  in all", time.Since(began).Round(10*time.Millisecond))
 }
 
-// theReadmesFile returns the configuration file in the README.
-func theReadmesFile(t *testing.T) string {
+// documentedFile returns the configuration file in installPage.
+func documentedFile(t *testing.T) string {
 	t.Helper()
-	readme, err := doctest.Read("../../../README.md")
+	page, err := doctest.Read("../../../" + installPage)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, b := range readme.Blocks {
+	for _, b := range page.Blocks {
 		if b.TOML() {
 			return b.Text()
 		}
 	}
-	t.Fatal("there is no configuration in the README")
+	t.Fatal("there is no configuration in " + installPage)
 	return ""
 }
 

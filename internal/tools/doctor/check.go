@@ -261,7 +261,7 @@ func limits(f Facts) (all []Finding) {
 	if f.NoRing != "" {
 		all = append(all, Finding{
 			ID: "no-io-uring", Level: Note, What: f.NoRing + " refuses io_uring",
-			Why: "with it, a busy proxy enters the kernel once for many requests", Fix: "see 'cheaper requests under load' in the tuning table of docs/start/production.md",
+			Why: "with it, a busy proxy enters the kernel once for many requests", Fix: "see 'cheaper requests under load' under Tuning in docs/start/production.md",
 		})
 	}
 	if f.OpenFiles > 0 && f.OpenFiles < enoughFiles {

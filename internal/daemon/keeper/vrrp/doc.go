@@ -10,4 +10,6 @@
 //   - It gives way to a partner that does not react to its adverts, and to one whose adverts show that it discards them.
 //   - An active balancer that cannot serve sends priority 0, but keeps the VIPs until the partner has taken them.
 //   - It begins to advertise a moment before the balancer claims, so that an outranked partner lets go first.
+//
+// A Router that is outranked after a partition sends a last advert, which makes keepalived announce the VIPs.
 package vrrp
