@@ -205,7 +205,7 @@ func (c *cell) prepareBalancer(name string) {
 	if _, err := os.Stat("/proc/sys/net/ipv6/conf/all/force_forwarding"); err != nil && c.ipv6 && c.frontend == "nat" { // before Linux 6.17
 		c.sysctl(name, map[string]string{"ipv6/conf/all/forwarding": "1"})
 	}
-	if c.firewall { // as ufw does, with the ports of docs/operate/security.md
+	if c.firewall { // as ufw does, with the ports of docs/reference/ports.md
 		c.nft(name, `table inet firewall { chain input {
 			type filter hook input priority 0; policy drop
 			iif lo accept
