@@ -17,7 +17,7 @@ type carrier struct {
 	taken time.Duration // not reported yet
 }
 
-// The error that docs/traffic/access.md states holds for random rates, loads, delays and numbers of balancers.
+// The error that the package comment states holds for random rates, loads, delays and numbers of balancers.
 func TestBalancersKeepOneLimitWithinTheStatedError(t *testing.T) {
 	const (
 		step     = time.Millisecond
