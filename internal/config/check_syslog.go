@@ -60,7 +60,7 @@ func (c *frontendChecker) logLine(logs bool) string {
 		return ""
 	}
 	if _, err := logformat.Parse(t.V, logformat.InLog); err != nil {
-		c.add(t.At, "log_format: "+err.Error(), `for example "%ci %ST %B %{+Q}r", or "httplog"; docs/operate/monitor.md lists the placeholders`)
+		c.add(t.At, "log_format: "+err.Error(), `for example "%ci %ST %B %{+Q}r", or "httplog"; docs/reference/access-log.md lists the placeholders`)
 	}
 	if !logs && !c.partial {
 		c.warn(t.At, "log_format has no effect without an access log", "give [access_log] a file or syslog, and leave access_log of the frontend on")

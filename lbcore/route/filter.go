@@ -187,7 +187,7 @@ func (c *checker) formats(key string, lines [][2]string, forbidden []string, use
 	c.lines(key, lines, forbidden)
 	for i, l := range lines {
 		if _, err := logformat.Parse(l[1], use); err != nil {
-			c.add(key, i, "docs/operate/monitor.md lists the placeholders", "%v", err)
+			c.add(key, i, "docs/reference/access-log.md lists the placeholders", "%v", err)
 		}
 	}
 }

@@ -174,7 +174,7 @@ func TestTheTimelineOutlivesTheControlProcess(t *testing.T) {
 	untilExplained(s, active)
 }
 
-// walkthrough is the document whose commands the test runs.
+// walkthrough is the document whose console blocks the test runs. testdata/manual/symptoms.txtar runs its indented examples.
 const walkthrough = "../../../docs/operate/troubleshoot.md"
 
 // step is a block of the document: a command, and its output.
