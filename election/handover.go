@@ -172,6 +172,8 @@ type HandedOver struct {
 	To    string // the node that has the VIP now, after a success
 	Err   string // why not; "" after a success
 	Lossy bool   // connections broke
+
+	Refusal Refusal // the facts behind Err, if something is wrong with the target
 }
 
 func (Handover) event()    {}

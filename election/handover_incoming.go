@@ -64,7 +64,7 @@ func (m *Machine) mayTake(ev Said) (MessageKind, string) {
 	case m.pending != noRequest:
 		return MsgRefuse, m.cfg.Node + " is claiming"
 	case !m.fit():
-		return MsgRefuse, m.cfg.Node + " cannot serve: " + m.notServing
+		return MsgRefuse, Refusal{RefusedUnfit, m.cfg.Node, m.notServing}.encode()
 	case !p.is(ev.Node, ev.Boot) || !p.active() || !p.aliveAt(m.now):
 		return MsgRefuse, m.cfg.Node + " does not hear that " + ev.Node + " is active"
 	case m.peers.otherActive(ev.Node, m.now):

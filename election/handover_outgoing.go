@@ -1,6 +1,7 @@
 package election
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 )
@@ -102,7 +103,9 @@ func (m *Machine) handleHandover(ev Handover) {
 func (m *Machine) handleAnswer(ev Said) {
 	if a := m.forwardedRequest; a.id != 0 && ev.belongsTo(a.node, a.boot, a.id) {
 		m.forwardedRequest = requester{}
-		m.do(HandedOver{ID: a.id, To: ev.Message.To, Err: ev.Message.Text, Lossy: ev.Message.Lossy})
+		how := decodeRefusal(ev.Message.Text).result()
+		how.ID, how.To, how.Lossy = a.id, ev.Message.To, ev.Message.Lossy
+		m.do(how)
 	}
 }
 
@@ -114,7 +117,7 @@ func (m *Machine) answer(who requester, how HandedOver) {
 		how.ID = who.id
 		m.do(how)
 	default:
-		m.sendMessage(who.node, who.boot, Message{Kind: MsgAnswer, Nonce: who.id, To: how.To, Text: how.Err, Lossy: how.Lossy})
+		m.sendMessage(who.node, who.boot, Message{Kind: MsgAnswer, Nonce: who.id, To: how.To, Text: cmp.Or(how.Refusal.encode(), how.Err), Lossy: how.Lossy})
 	}
 }
 
@@ -130,14 +133,14 @@ func (m *Machine) handOver(w handoverPlan) {
 		m.answer(w.asker, HandedOver{Err: "a handover is under way"})
 	case p == nil && m.targetMayAppear(w) && m.scheduleRetry(w):
 	case p == nil && w.must:
-		m.answer(w.asker, HandedOver{Err: why}) // an operator asked for a move, and there was none
-		m.becomeDraining(Reason{Why: w.why, Detail: w.detailWith(why)}, w.then)
+		m.answer(w.asker, why.result()) // an operator asked for a move, and there was none
+		m.becomeDraining(Reason{Why: w.why, Detail: w.detailWith(why.String())}, w.then)
 	case p == nil:
-		m.answer(w.asker, HandedOver{Err: why})
+		m.answer(w.asker, why.result())
 	case !w.must && m.isLastResort(p.Group.Fitness) && p.Group.Fitness < m.effectiveFitness():
-		m.answer(w.asker, HandedOver{Err: p.Node + " cannot serve"})
+		m.answer(w.asker, Refusal{Kind: RefusedUnfit, Node: p.Node}.result())
 	case m.holdsBack(w, p):
-		m.answer(w.asker, HandedOver{Err: unsuitedMark + m.unsuited[p.Node]})
+		m.answer(w.asker, Refusal{Kind: RefusedUnsuited, Detail: m.unsuited[p.Node]}.result())
 	case m.forwarding.lossy(p.Node) != "":
 		m.releaseFirst(w, p.Node, m.forwarding.lossy(p.Node))
 	case !m.forwarding.links(p):
@@ -151,31 +154,31 @@ func (m *Machine) handOver(w handoverPlan) {
 }
 
 // target returns the node that should take over, or why there is none. While another node drains, only that one can.
-func (m *Machine) target(to string) (*peer, string) {
+func (m *Machine) target(to string) (*peer, Refusal) {
 	if to == m.cfg.Node {
-		return nil, to + " is active already"
+		return nil, Refusal{Detail: to + " is active already"}
 	}
 	switch drained := m.drained(); {
 	case drained != "" && to == "":
 		to = drained
 	case drained != "" && to != drained:
-		return nil, fmt.Sprintf("%s still drains; until it has ended, the VIP can go back to it only", drained)
+		return nil, Refusal{Detail: fmt.Sprintf("%s still drains; until it has ended, the VIP can go back to it only", drained)}
 	}
 	if to == "" {
 		if p := m.plannedSuccessor(); p != nil {
-			return p, ""
+			return p, Refusal{}
 		}
-		return nil, "no other node is there that could serve"
+		return nil, Refusal{Detail: "no other node is there that could serve"}
 	}
 	p := m.peers.find(to)
 	switch {
 	case p == nil || !p.aliveAt(m.now):
-		return nil, to + " is not heard"
+		return nil, Refusal{Detail: to + " is not heard"}
 	case !p.candidate():
 		g := p.Group
-		return nil, fmt.Sprintf("%s cannot take over: it is %v, priority %d, fitness %d", to, g.State, g.Priority, g.Fitness)
+		return nil, Refusal{RefusedNoCandidate, to, fmt.Sprintf("it is %v, priority %d, fitness %d", g.State, g.Priority, g.Fitness)}
 	}
-	return p, ""
+	return p, Refusal{}
 }
 
 // targetMayAppear reports whether a move that finds no node to go to is worth another attempt.
@@ -268,7 +271,7 @@ func (m *Machine) offerFailed(why string, how MessageKind) {
 	case g.must || how == MsgUnable:
 		m.releaseFirst(g.handoverPlan, g.node, why)
 	default:
-		m.answer(g.asker, HandedOver{Err: why})
+		m.answer(g.asker, decodeRefusal(why).result())
 	}
 }
 

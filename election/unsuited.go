@@ -1,21 +1,16 @@
 package election
 
-import "strings"
-
 // Unsuited names the peers that are fit, but would not serve all of this node's clients (E16, suitability), each with
 // the reason as a clause that begins with its name. It replaces the last such event. The machine keeps the map.
 type Unsuited struct{ Why map[string]string }
 
 func (Unsuited) event() {}
 
-// unsuitedMark begins the error of a handover that only Handover.Force would have carried out.
-const unsuitedMark = "clients would not be served: "
-
 // forceText is Message.Text in the Ask of a forced handover. Versions that refuse none ignore it.
 const forceText = "force"
 
 // NeedsForce reports whether the handover was refused because the other node is [Unsuited].
-func (h HandedOver) NeedsForce() bool { return strings.HasPrefix(h.Err, unsuitedMark) }
+func (h HandedOver) NeedsForce() bool { return h.Refusal.Kind == RefusedUnsuited }
 
 // plannedSuccessor returns the candidate that should get the VIP by a planned move, or nil: the best one, unless it is unsuited and
 // a suited one can serve as well.

@@ -48,7 +48,7 @@ func (os commands) done(g *group, a election.HandedOver, compared func(g *group,
 	o.pendingGroups--
 	prefix := o.prefix(g)
 	if a.Err != "" {
-		o.failed = join(o.failed, prefix+g.explainRefusal(strings.ToValidUTF8(a.Err, "")))
+		o.failed = join(o.failed, prefix+strings.ToValidUTF8(g.explainRefusal(a), ""))
 		if a.NeedsForce() {
 			o.remedy = "give all balancers the same configuration ('tandem status' names the differences), or move the clients anyway with --force"
 			if len(g.unreachablePeers()) > 0 || g.readiness.sent.SharedPort != 0 || g.reachReport(time.Now()).Of(g.node.name).Drops != nil {
@@ -80,17 +80,27 @@ func (os commands) done(g *group, a election.HandedOver, compared func(g *group,
 	return out
 }
 
-// explainRefusal adds why the balancer that an error begins with cannot serve. The election knows only its fitness.
-func (g *group) explainRefusal(err string) string {
-	if why := g.readiness.verdict.Reason; why != "" && err == g.node.name+" cannot serve" {
-		return err + ": " + why
+// explainRefusal returns the error of a handover, and adds why its target cannot serve if the election knows only its fitness.
+func (g *group) explainRefusal(a election.HandedOver) string {
+	r := a.Refusal
+	unexplained := r.Kind == election.RefusedNoCandidate || r.Kind == election.RefusedUnfit && r.Detail == ""
+	if unexplained && g.whyUnfit(r.Node) != "" {
+		return a.Err + ": " + g.whyUnfit(r.Node)
+	}
+	return a.Err
+}
+
+// whyUnfit returns why this balancer or a peer cannot serve, or "".
+func (g *group) whyUnfit(node string) string {
+	if node == g.node.name {
+		return g.readiness.verdict.Reason
 	}
 	for _, p := range g.machine.Status().Peers {
-		if why := g.peerReason(p); why != "" && strings.HasPrefix(err, p.Node+" cannot") && !strings.Contains(err, why) {
-			return err + ": " + why
+		if p.Node == node {
+			return g.peerReason(p)
 		}
 	}
-	return err
+	return ""
 }
 
 // fateOfConnections says what is known of the connections after a handover. They are known to be kept only if a

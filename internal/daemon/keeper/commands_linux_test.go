@@ -71,3 +71,17 @@ func TestAHandoverThatKeptConnectionsSaysOnceHowLongTheyMayLast(t *testing.T) {
 		}
 	}
 }
+
+func TestARefusalIsExplainedWhateverItsWords(t *testing.T) {
+	g := someGroup()
+	g.node, g.readiness.verdict.Reason = &node{name: "lb1"}, "a track fails"
+	for r, want := range map[election.Refusal]string{
+		{Kind: election.RefusedUnfit, Node: "lb1"}:                              "no: a track fails",
+		{Kind: election.RefusedNoCandidate, Node: "lb1", Detail: "it is fault"}: "no: a track fails",
+		{Kind: election.RefusedUnfit, Node: "lb1", Detail: "a track fails"}:     "no",
+	} {
+		if got := g.explainRefusal(election.HandedOver{Err: "no", Refusal: r}); got != want {
+			t.Errorf("%#v: got %q, want %q", r, got, want)
+		}
+	}
+}

@@ -1,0 +1,43 @@
+package election
+
+// RefusalKind says what is wrong with the target of a handover.
+type RefusalKind uint8
+
+// The kinds of a Refusal.
+const (
+	RefusedOther       RefusalKind = iota // only words say why
+	RefusedUnsuited                       // it is [Unsuited]; Detail is the reason given there
+	RefusedUnfit                          // Node cannot serve; Detail is its own reason, if it has given one
+	RefusedNoCandidate                    // Node does not stand for election; Detail is what its adverts say
+)
+
+// Refusal says why the VIP cannot be handed over to a node.
+type Refusal struct {
+	Kind   RefusalKind
+	Node   string
+	Detail string
+}
+
+// String returns the refusal in words for an operator.
+func (r Refusal) String() string {
+	switch r.Kind {
+	case RefusedUnsuited:
+		return r.explain("clients would not be served")
+	case RefusedUnfit:
+		return r.explain(r.Node + " cannot serve")
+	case RefusedNoCandidate:
+		return r.explain(r.Node + " cannot take over")
+	}
+	return r.Detail
+}
+
+// explain returns a clause, followed by the detail if there is one.
+func (r Refusal) explain(clause string) string {
+	if r.Detail == "" {
+		return clause
+	}
+	return clause + ": " + r.Detail
+}
+
+// result returns the end of a handover that was refused in this way.
+func (r Refusal) result() HandedOver { return HandedOver{Err: r.String(), Refusal: r} }
