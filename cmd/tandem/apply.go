@@ -95,7 +95,7 @@ func (a *applying) file(c *rollout.Coordinator, file, home string) (rollout.Resu
 		return rollout.Result{}, err
 	}
 	for _, note := range notes {
-		a.note(note)
+		a.Note(note)
 	}
 	if a.order.Bundle, err = json.Marshal(b); err != nil {
 		return rollout.Result{}, err
@@ -115,7 +115,7 @@ func (a *applying) file(c *rollout.Coordinator, file, home string) (rollout.Resu
 }
 
 func (a *applying) review(c *rollout.Coordinator, home string) apply.Review {
-	return apply.Review{Home: home, Node: c.Self, User: a.order.User, Files: c.Files, Note: a.note}
+	return apply.Review{Home: home, Node: c.Self, User: a.order.User, Files: c.Files, Note: a.Note}
 }
 
 func newRollback() *cobra.Command {
@@ -193,7 +193,7 @@ func (a *applying) run(cmd *cobra.Command, needsAll bool, do coordination) error
 func (a *applying) coordinate(ctx context.Context, needsAll bool, do coordination) error {
 	a.order.ID, a.order.User = rand.Text(), operator()
 	out := applyOutput{Away: []string{}}
-	client, err := apply.Connect(ctx, a.socket, a.say)
+	client, err := apply.Connect(ctx, a.socket, a)
 	if err != nil {
 		return err
 	}
@@ -212,28 +212,25 @@ func (a *applying) coordinate(ctx context.Context, needsAll bool, do coordinatio
 	if err != nil {
 		return err
 	}
-	a.printLine(out.Message)
+	a.Say(out.Message)
 	for _, node := range out.Away {
-		a.printLine(node + " is away, and gets the current version when it returns")
+		a.Say(node + " is away, and gets the current version when it returns")
 	}
 	return nil
 }
 
-func (a *applying) printLine(line string) {
+// Say prints a line, except with --json.
+func (a *applying) Say(line string) {
 	if !a.json {
 		fmt.Fprintln(a.out, printable(line))
 	}
 }
 
-// say prints a line, and keeps the notes for --json.
-func (a *applying) say(line string) {
-	if text, ok := strings.CutPrefix(line, rollout.NotePrefix); ok {
-		a.notes = append(a.notes, text)
-	}
-	a.printLine(line)
+// Note prints a remark, and keeps it for --json.
+func (a *applying) Note(text string) {
+	a.notes = append(a.notes, text)
+	a.Say("note: " + text)
 }
-
-func (a *applying) note(text string) { a.say(rollout.NotePrefix + text) }
 
 // printable keeps what a file or another machine says from controlling the terminal.
 func printable(text string) string {

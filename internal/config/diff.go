@@ -33,20 +33,30 @@ type Change struct {
 	Loses string `json:"loses,omitempty"`
 }
 
+// Heading returns what has changed, without any values: "~ pool.web.retries".
+func (c Change) Heading() string {
+	switch c.What {
+	case "added":
+		return "+ " + c.Key
+	case "removed":
+		return "- " + c.Key
+	}
+	return "~ " + c.Key
+}
+
 // String returns the change as one line of a diff.
 func (c Change) String() string {
-	line := map[string]string{"added": "+ ", "removed": "- "}[c.What]
+	line := c.Heading()
 	switch {
-	case line != "":
-		line += c.Key
+	case c.What == "added", c.What == "removed":
 	case !strings.Contains(c.Key, "."):
-		line = "~ " + c.Key + ": its settings differ"
+		line += ": its settings differ"
 	case c.Detail != "":
-		line = "~ " + c.Key + ": " + c.Detail
+		line += ": " + c.Detail
 	case c.From == "" && c.To == "":
-		line = "~ " + c.Key + ": the file holds something else"
+		line += ": the file holds something else"
 	default:
-		line = fmt.Sprintf("~ %s: %s → %s", c.Key, c.From, c.To)
+		line += fmt.Sprintf(": %s → %s", c.From, c.To)
 	}
 	if !c.Live {
 		line += "  (needs a restart)"

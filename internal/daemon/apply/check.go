@@ -80,7 +80,8 @@ func (o *outline) keys() (k keys) {
 // compare returns what changes from o to next.
 func (o *outline) compare(next *outline) (r rollout.Report) {
 	for _, c := range o.summary.Diff(next.summary) {
-		r.Changes, r.Restart, r.Cuts = append(r.Changes, c.String()), r.Restart || !c.Live, r.Cuts || c.Cuts
+		r.Changes, r.Headings = append(r.Changes, c.String()), append(r.Headings, c.Heading())
+		r.Restart, r.Cuts = r.Restart || !c.Live, r.Cuts || c.Cuts
 		// Backends and tracks that stay keep their state, so it takes a while until a wrong check shows.
 		for _, part := range []string{".check.", ".tls.", ".protocol", ".send_proxy", ".command"} {
 			if i := strings.Index(c.Key+".", part); i > 0 {

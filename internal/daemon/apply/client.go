@@ -28,20 +28,21 @@ var ErrOff = errors.New("the balancer on this host does not take part in 'tandem
 
 // Client is the end of a command. It is a rollout.Cluster.
 type Client struct {
+	rollout.Operator
+
 	File string   // the configuration of the balancer on this host
 	Away []string // balancers that do not run or cannot be reached, after [Client.Coordinator]
 
 	ctx    context.Context // its end interrupts the waiting, but no request: those that undo must still be sent
 	socket string
-	say    func(string)
 	hello  hello
 	trust  *tls.Config
 	addrs  map[string]netip.AddrPort // by node
 }
 
-// Connect finds the applier of the balancer with this control socket. say gets the lines for the operator.
-func Connect(ctx context.Context, socket string, say func(string)) (*Client, error) {
-	c := &Client{ctx: ctx, socket: socket, say: say}
+// Connect finds the applier of the balancer with this control socket.
+func Connect(ctx context.Context, socket string, operator rollout.Operator) (*Client, error) {
+	c := &Client{Operator: operator, ctx: ctx, socket: socket}
 	for end := time.Now().Add(startWait); ; {
 		err := callSocket(socket+socketSuffix, rollout.Request{Op: opHello}, &c.hello)
 		if err == nil {
@@ -172,9 +173,6 @@ func (c *Client) Call(node string, q rollout.Request) (a rollout.Response, err e
 
 // Now returns the time.
 func (*Client) Now() time.Time { return time.Now() }
-
-// Say passes a line to the operator.
-func (c *Client) Say(line string) { c.say(line) }
 
 // Sleep waits, unless the command is interrupted.
 func (c *Client) Sleep(d time.Duration) error {

@@ -169,12 +169,9 @@ func (p *process) Record(e rollout.Event) {
 	if e.Echo {
 		return
 	}
-	details := slices.Clone(v.Changes[:min(len(v.Changes), maxDetail)])
-	for i, change := range details { // the timeline is for more eyes than the history, so it has no values
-		details[i], _, _ = strings.Cut(change, ": ")
-		details[i], _, _ = strings.Cut(details[i], "  (")
-	}
-	if more := len(v.Changes) - maxDetail; more > 0 {
+	outline := v.Outline() // the timeline is for more eyes than the history, so it has no values
+	details := slices.Clone(outline[:min(len(outline), maxDetail)])
+	if more := len(outline) - maxDetail; more > 0 {
 		details = append(details, fmt.Sprintf("and %d more", more))
 	}
 	if v.Note != "" {

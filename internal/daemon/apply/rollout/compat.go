@@ -12,3 +12,31 @@ func (v *Version) UnmarshalJSON(b []byte) error {
 	v.Rollback = v.Rollback || strings.HasPrefix(v.Note, "rollback to ")
 	return err
 }
+
+// Outline returns the headings, also of a version from an earlier build. That one is stored as it came, without them.
+func (v Version) Outline() []string {
+	if v.Headings == nil {
+		return headingsOf(v.Changes)
+	}
+	return v.Headings
+}
+
+// UnmarshalJSON also reads the report of an earlier build, which has no headings.
+func (r *Report) UnmarshalJSON(b []byte) error {
+	type plain Report
+	err := json.Unmarshal(b, (*plain)(r))
+	if r.Headings == nil {
+		r.Headings = headingsOf(r.Changes)
+	}
+	return err
+}
+
+// headingsOf cuts the values and remarks off the changes of an earlier build.
+func headingsOf(changes []string) (headings []string) {
+	for _, line := range changes {
+		line, _, _ = strings.Cut(line, ": ")
+		line, _, _ = strings.Cut(line, "  (")
+		headings = append(headings, line)
+	}
+	return headings
+}

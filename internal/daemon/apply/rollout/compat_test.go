@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"encoding/json"
+	"slices"
 	"testing"
 )
 
@@ -10,6 +11,23 @@ func TestARollbackOfAnEarlierBuildIsRecognised(t *testing.T) {
 		var v Version
 		if err := json.Unmarshal([]byte(stored), &v); err != nil || v.Rollback != want {
 			t.Errorf("%s: %+v, %v", stored, v, err)
+		}
+	}
+}
+
+func TestOnlyChangesWithoutHeadingsAreCut(t *testing.T) {
+	want := []string{"~ pool.web.retries", "+ vip.fd00::1"}
+	for _, sent := range []string{
+		`{"changes": ["~ pool.web.retries: 1 → 2", "+ vip.fd00::1  (needs a restart)"]}`,
+		`{"changes": ["in other", "words"], "headings": ["~ pool.web.retries", "+ vip.fd00::1"]}`,
+	} {
+		var v Version
+		if err := json.Unmarshal([]byte(sent), &v); err != nil || !slices.Equal(v.Outline(), want) {
+			t.Errorf("the version %s has %q: %v", sent, v.Outline(), err)
+		}
+		var r Report
+		if err := json.Unmarshal([]byte(sent), &r); err != nil || !slices.Equal(r.Headings, want) {
+			t.Errorf("the report %s has %q: %v", sent, r.Headings, err)
 		}
 	}
 }

@@ -27,8 +27,13 @@ const (
 	sayWaitEvery = 10 * time.Second
 )
 
-// NotePrefix begins the lines for the operator that are remarks, and not progress.
-const NotePrefix = "note: "
+// Operator is the person who has given a command.
+type Operator interface {
+	// Say tells what is happening.
+	Say(line string)
+	// Note makes a remark that still matters when the command has ended.
+	Note(text string)
+}
 
 // Cluster is the way to the balancers.
 type Cluster interface {
@@ -37,8 +42,7 @@ type Cluster interface {
 	Sleep(time.Duration) error
 	// Call returns an error if there is no answer. The request may have been carried out all the same.
 	Call(node string, q Request) (Response, error)
-	// Say tells the operator what is happening.
-	Say(line string)
+	Operator
 }
 
 // Coordinator carries out an operator's commands.
@@ -91,6 +95,8 @@ type Plan struct {
 	Node    string   `json:"node"`
 	Changes []string `json:"changes"`
 	Restart bool     `json:"restart"`
+
+	headings []string // see [Report.Headings]
 }
 
 type answers map[string]Response
@@ -188,7 +194,7 @@ func (c *Coordinator) Apply(o Order) (Result, error) {
 	}
 	c.sayEdits(checked)
 	if o.Confirm > 0 && checked[c.Self].Report.Keys != "" {
-		c.Say(NotePrefix + "the changed keys stay, even if this version is not confirmed")
+		c.Note("the changed keys stay, even if this version is not confirmed")
 	}
 	line := c.nextLine(before, r, o)
 	if r.Version = line.Head().Number; o.DryRun {
@@ -226,9 +232,10 @@ func (c *Coordinator) show(before, checked answers, sum string) (r Result) {
 	alike := true
 	for _, node := range c.Nodes {
 		report, was := checked[node].Report, before[node]
-		p := Plan{Node: node, Changes: append([]string{}, report.Changes...), Restart: report.Restart}
+		p := Plan{Node: node, Changes: append([]string{}, report.Changes...), Restart: report.Restart, headings: report.Headings}
 		if len(p.Changes) == 0 && was.InEffect != sum {
 			p.Changes = []string{"~ comments, layout, or the settings of other balancers"}
+			p.headings = p.Changes
 		}
 		r.Balancers, r.Changed = append(r.Balancers, p), r.Changed || was.InEffect != sum || was.OnDisk != sum
 		alike = alike && slices.Equal(p.Changes, r.Balancers[0].Changes)
@@ -261,42 +268,49 @@ func (c *Coordinator) nextLine(all answers, r Result, o Order) Line {
 	for _, node := range c.Nodes {
 		line, number = line.overruling(all[node].Line), max(number, all[node].Line.Head().Number)
 	}
-	add := func(v Version, changes []string) {
-		if more := len(changes) - maxChanges; more > 0 {
-			changes = append(changes[:maxChanges:maxChanges], fmt.Sprintf("and %d more", more))
-		}
+	add := func(v Version, diff Report) {
 		number++
-		v.Number, v.Time, v.Node, v.Changes = number, c.Now().UTC().Truncate(time.Second), c.Self, changes
+		v.Number, v.Time, v.Node = number, c.Now().UTC().Truncate(time.Second), c.Self
+		v.Changes, v.Headings = abridge(diff.Changes), abridge(diff.Headings)
 		line = line.with(v)
 	}
 	// byHand returns how the files in effect differ from the newest version, if that can still be told.
-	byHand := func() []string {
+	byHand := func() Report {
 		files, err := c.call(c.Self, Request{Op: OpFetch, Sum: own.InEffect})
 		if err != nil || line.Head().Sum == "" {
-			return nil
+			return Report{}
 		}
 		a, _ := c.call(c.Self, Request{Op: OpCheck, Sum: line.Head().Sum, Bundle: files.Bundle})
-		return a.Report.Changes
+		return a.Report
 	}
-	var changes []string
+	var diff Report
 	switch {
 	case own.InEffect == line.Head().Sum:
 	case own.InEffect == o.Sum:
-		changes = byHand()
+		diff = byHand()
 	default:
 		add(Version{ID: o.ID + "-found", Sum: own.InEffect, Note: "found in effect"}, byHand())
 	}
-	seen := map[string]bool{}
 	for _, p := range r.Balancers {
-		changes = append(changes, p.Changes...)
+		diff.Changes, diff.Headings = append(diff.Changes, p.Changes...), append(diff.Headings, p.headings...)
 	}
-	changes = slices.DeleteFunc(changes, func(change string) bool {
-		again := seen[change]
-		seen[change] = true
-		return again
-	})
-	add(Version{ID: o.ID, Sum: o.Sum, User: o.User, Note: o.Note, File: o.File, Rollback: o.Rollback}, changes)
+	add(Version{ID: o.ID, Sum: o.Sum, User: o.User, Note: o.Note, File: o.File, Rollback: o.Rollback}, diff)
 	return line
+}
+
+// abridge returns the first maxChanges different lines, and a last one that counts the others.
+func abridge(lines []string) (short []string) {
+	seen := map[string]bool{}
+	for _, line := range lines {
+		if !seen[line] && len(short) < maxChanges {
+			short = append(short, line)
+		}
+		seen[line] = true
+	}
+	if more := len(seen) - maxChanges; more > 0 {
+		short = append(short, fmt.Sprintf("and %d more", more))
+	}
+	return short
 }
 
 // commit decides for a version. One balancer that stores the decision is enough, since the others follow it.

@@ -26,7 +26,8 @@ type Version struct {
 	Changes []string  `json:"changes,omitempty"`
 	File    string    `json:"file,omitempty"` // the path that was applied there
 
-	Rollback bool `json:"rollback,omitempty"` // it has brought back an earlier version
+	Rollback bool     `json:"rollback,omitempty"` // it has brought back an earlier version
+	Headings []string `json:"headings,omitempty"` // the changes without their values
 }
 
 // Line is the history of a balancer. Its methods never change it.

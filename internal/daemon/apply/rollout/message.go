@@ -111,12 +111,13 @@ func (h Health) faultsSince(before Health) []string {
 
 // Report is what a version would change on one balancer.
 type Report struct {
-	Changes []string      `json:"changes,omitempty"` // one line each
-	Restart bool          `json:"restart,omitempty"`
-	Drain   time.Duration `json:"drain,omitempty"`  // how long a restart may wait for connections
-	Settle  time.Duration `json:"settle,omitempty"` // how long changed health checks need to find a backend down
-	Cuts    bool          `json:"cuts,omitempty"`   // a change breaks open connections
-	Keys    KeyStep       `json:"keys,omitempty"`
+	Changes  []string      `json:"changes,omitempty"`  // one line each
+	Headings []string      `json:"headings,omitempty"` // the same without values: "~ pool.web.retries"
+	Restart  bool          `json:"restart,omitempty"`
+	Drain    time.Duration `json:"drain,omitempty"`  // how long a restart may wait for connections
+	Settle   time.Duration `json:"settle,omitempty"` // how long changed health checks need to find a backend down
+	Cuts     bool          `json:"cuts,omitempty"`   // a change breaks open connections
+	Keys     KeyStep       `json:"keys,omitempty"`
 
 	Taken map[netip.Addr]string `json:"taken,omitempty"` // the MACs of hosts that answer for its new VIPs
 	Edits []Edit                `json:"edits,omitempty"`

@@ -58,10 +58,10 @@ func (c *Coordinator) sayEdits(checked answers) {
 	for _, node := range c.Nodes {
 		for _, e := range checked[node].Report.Edits {
 			if e.Renewed {
-				c.Say(fmt.Sprintf("%s%s on %s has a newer certificate than this version; run 'tandem apply' there afterwards", NotePrefix, e.Path, node))
+				c.Note(fmt.Sprintf("%s on %s has a newer certificate than this version; run 'tandem apply' there afterwards", e.Path, node))
 				continue
 			}
-			c.Say(fmt.Sprintf("%s%s on %s has contents that were never applied; %s", NotePrefix, e.Path, node, e.fate()))
+			c.Note(fmt.Sprintf("%s on %s has contents that were never applied; %s", e.Path, node, e.fate()))
 		}
 	}
 }
@@ -91,7 +91,7 @@ func (c *Coordinator) refusedByClients(checked answers, o Order) error {
 		return errors.New(strings.Join(all, "\n") + "\ncorrect the files, or use --force if the clients are ready for that")
 	}
 	for _, why := range all {
-		c.Say(NotePrefix + why)
+		c.Note(why)
 	}
 	return nil
 }
@@ -157,7 +157,7 @@ func (c *Coordinator) foresee(all answers, r Result) error {
 		case h.Needed:
 			return fmt.Errorf("%s must restart, and without its vote no balancer has a majority; bring the other voters back", p.Node)
 		case h.Active && !h.Spare && len(c.Nodes) > 1:
-			c.Say(fmt.Sprintf("%s%s must restart, and at present no other balancer can take over; if none can after %v, the version is undone", NotePrefix, p.Node, spareWait))
+			c.Note(fmt.Sprintf("%s must restart, and at present no other balancer can take over; if none can after %v, the version is undone", p.Node, spareWait))
 		}
 	}
 	return nil

@@ -69,7 +69,7 @@ func (c *Coordinator) beforeLastChange(all answers) (int, error) {
 	case byHand(own) && previous != "" && previous != head.Sum:
 		return 0, fmt.Errorf("no version has what %s used before its last reload; %s", c.Self, explicit)
 	case byHand(own):
-		c.Say(fmt.Sprintf("%sthis undoes what was changed by hand on %s after version %d", NotePrefix, c.Self, head.Number))
+		c.Note(fmt.Sprintf("this undoes what was changed by hand on %s after version %d", c.Self, head.Number))
 		return newest, nil
 	case newest < 1:
 		return 0, errors.New("there is no earlier version")
@@ -107,10 +107,10 @@ func (c *Coordinator) restore(v Version, current []byte, o Order) (_ Order, stay
 
 func (c *Coordinator) sayKept(k kept) {
 	if k.keys {
-		c.Say(NotePrefix + "the keys have changed since, and stay as they are")
+		c.Note("the keys have changed since, and stay as they are")
 	}
 	for _, name := range k.renewed {
-		c.Say(NotePrefix + "the certificate in " + name + " has been renewed since, and stays; --old-certificates goes back to the old one")
+		c.Note("the certificate in " + name + " has been renewed since, and stays; --old-certificates goes back to the old one")
 	}
 }
 

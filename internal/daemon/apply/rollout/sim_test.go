@@ -300,8 +300,9 @@ func (w *world) pass(d time.Duration) {
 
 // The world is the Cluster of the command that runs on origin.
 
-func (w *world) Now() time.Time  { return w.now }
-func (w *world) Say(line string) { w.said = append(w.said, line) }
+func (w *world) Now() time.Time   { return w.now }
+func (w *world) Say(line string)  { w.said = append(w.said, line) }
+func (w *world) Note(text string) { w.Say(text) }
 
 func (w *world) alive() {
 	if w.origin.starts != w.run {
