@@ -1,6 +1,7 @@
 package overrides
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"encoding/json"
@@ -144,7 +145,8 @@ func (r syncResults) String() string {
 		case err == nil:
 			synced = append(synced, name)
 		case errors.Is(err, membership.ErrNotSigned), isLegacyRefusal(err):
-			refused = append(refused, fmt.Sprintf("; %s refuses it: %s", name, strings.TrimPrefix(err.Error(), "membership: asked "+name+": ")))
+			why := cmp.Or(errors.Unwrap(err), err) // the outermost error of a question only says who was asked
+			refused = append(refused, fmt.Sprintf("; %s refuses it: %v", name, why))
 		default:
 			missed = append(missed, name)
 		}
