@@ -294,3 +294,22 @@ func TestABrokenTemplateIsCorrectedBeforeAnyRestart(t *testing.T) {
 	says(t, fmt.Sprintf("%+v", Reboot(c, c.Nodes[1])), "Safe:yes", "template for /out fails")
 	says(t, sameFiles(c), "correct the template for /out on lb2", "!restart")
 }
+
+func TestABackendInMaintenanceIsNotCalledDrained(t *testing.T) {
+	for other, want := range map[string]string{"down": "a is in maintenance.", "maint": "web are in maintenance:", "drain": "web are drained or in maintenance:"} {
+		c := pair()
+		for _, v := range c.Nodes {
+			v.Status.Pools[0].Backends = []status.Backend{{ID: "a", State: "maint"}, {ID: "b", State: other, CheckedAt: time.Unix(1, 0)}}
+		}
+		says(t, advice(c), want)
+	}
+}
+
+func TestEqualReportsOverruleGossipAboutConfigurations(t *testing.T) {
+	c := pair()
+	c.Nodes[0].Status.Config = status.Config{Hash: "new", Digest: "new", Others: []string{"lb2"}}
+	c.Nodes[1].Status.Config = status.Config{Hash: "old", Digest: "old", Others: []string{"lb1"}}
+	says(t, advice(c), "different configurations")
+	c.Nodes[1].Status.Config.Hash, c.Nodes[1].Status.Config.Digest = "new", "new"
+	says(t, advice(c), "!different configurations")
+}

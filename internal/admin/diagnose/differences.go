@@ -29,7 +29,7 @@ func (f *finder) differences() {
 		if !slices.Contains(versions, s.Version) {
 			versions = append(versions, s.Version)
 		}
-		differ = differ || len(s.Config.Others) > 0
+		differ = differ || len(differingFrom(f.c, s.Config)) > 0
 		if v.Node != f.c.Node { // the answering balancer has compared itself with all
 			continue
 		}
@@ -61,8 +61,17 @@ func (f *finder) differences() {
 	case len(versions) > 1 && (len(notCompared) > 0 || differ && !compared): // one new key is enough to make the hashes differ
 		f.add("configurations-differ", false, "finish the upgrade", "The balancers run different versions (%s), so their configurations are not compared.", strings.Join(versions, ", "))
 	case len(notCompared) > 0: // builds without the repository have the same name
-		f.add("configurations-differ", false, "finish the upgrade; if there is none, compare the balancer keys: tandem doctor", "The balancers run different versions or have different keys, so the configuration of %s is not compared.", names(notCompared))
+		f.add("configurations-differ", false, compareKeysByDoctor, "The balancers run different versions or have different keys, so the configuration of %s is not compared.", names(notCompared))
 	}
+}
+
+// differingFrom returns the balancers that have another configuration. Config.Others comes from gossip, which lags behind
+// a change, so a balancer's own report overrules it.
+func differingFrom(c status.Cluster, conf status.Config) []string {
+	return slices.DeleteFunc(slices.Clone(conf.Others), func(node string) bool {
+		v, _ := c.Find(node)
+		return v.Fresh() && conf.Digest != "" && v.Status.Config.Digest == conf.Digest && v.Status.Config.Hash == conf.Hash
+	})
 }
 
 // gaps reports what a balancer lacks to serve another one's clients, and returns the clauses that it has used.

@@ -109,15 +109,18 @@ const removeCause = "remove that cause; 'tandem status' shows when it is gone"
 
 // ownAdvice rewords a remedy that would send the doctor's reader to this same doctor.
 func (d *doctor) ownAdvice(do string) string {
-	for _, advice := range [][2]string{
-		{findCause(d.c.Node), removeCause},
-		{"tandem doctor, on " + d.c.Node, removeCause},
-		{"tandem doctor, on both", "tandem doctor, on that balancer"},
-		{"; tandem doctor looks for other causes", ""},
-		{": tandem doctor", " with sha256sum"},
+	for usual, own := range map[string]string{
+		findCause(d.c.Node): removeCause,
+		askDoctor(d.c.Node): removeCause,
+		askDoctor(both):     askDoctor("that balancer"),
+		openGossip:          openGossipPort,
+		compareKeysByDoctor: compareKeys + " with sha256sum",
 	} {
-		if rest, found := strings.CutSuffix(do, advice[0]); found {
-			return rest + advice[1]
+		switch do {
+		case usual:
+			return own
+		case unlessKeepalived(usual):
+			return unlessKeepalived(own)
 		}
 	}
 	return do

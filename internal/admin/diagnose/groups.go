@@ -38,7 +38,7 @@ func (f *finder) group(name string) {
 				"Another host (%s) has %v, so %s holds the other VIPs without it.", taken.By, taken.Addr, v.Node)
 		}
 		if g.CannotServe != "" {
-			f.addOn(v.Node, detailed, true, "tandem doctor, on "+v.Node, "%s holds %s, but cannot serve: %s.", v.Node, vips, g.CannotServe)
+			f.addOn(v.Node, detailed, true, askDoctor(v.Node), "%s holds %s, but cannot serve: %s.", v.Node, vips, g.CannotServe)
 		}
 	}
 	for _, node := range othersIn(f.c, name, "") {
@@ -78,7 +78,7 @@ func (f *finder) group(name string) {
 	}
 	if advertised, ok := f.c.AdvertisedActive(name); ok && len(unknown) == 0 {
 		if v, _ := f.c.Find(advertised.Active); v.Status != nil {
-			f.add("status-late", false, "tandem doctor, on both", "%s is active, as its adverts say, but answers no questions of %s: a firewall may be between them.", advertised.Active, f.c.Node)
+			f.add("status-late", false, askDoctor(both), "%s is active, as its adverts say, but answers no questions of %s: a firewall may be between them.", advertised.Active, f.c.Node)
 		}
 	}
 }
@@ -105,7 +105,7 @@ func (f *finder) spares(group, vips, active string) {
 		f.add("spare-missing", false, obstacles[0].do, "%s; %s can still take over.", clauses(obstacles), names(spares))
 	case len(spares) > 0:
 	case len(obstacles) > 0 && speaksVRRP(f.c, group):
-		f.add("spare-unseen", false, "look at keepalived on the other host; if none runs: "+obstacles[0].do,
+		f.add("spare-unseen", false, unlessKeepalived(obstacles[0].do),
 			"Only keepalived could take over %s (%s). A VRRP backup sends nothing, so %s cannot see whether it runs.", vips, clauses(obstacles), active)
 	case speaksVRRP(f.c, group):
 		f.add("spare-unseen", false, "look at keepalived and its proxy on the other host", "Only keepalived can take over %s. A VRRP backup sends nothing, so %s cannot see whether it runs.", vips, active)

@@ -32,7 +32,9 @@ func isDown(b status.Backend) bool { return b.State == "down" && !b.CheckedAt.Is
 // balancer notice it.
 type pool struct {
 	name              string
-	up, down, drained []string
+	up, down          []string
+	paused            []string // drained, or in maintenance
+	inMaint           []string // the latter
 	full              []string // up, but with too many connections
 	reasons           []string // why backends are down, without repetitions
 	expected, missing int
@@ -45,6 +47,17 @@ type pool struct {
 
 	emptyAt      []string            // the balancers that see no backend up
 	upAt, downAt map[string][]string // by backend, the balancers that see it so
+}
+
+// howPaused names the state of the paused backends.
+func (p *pool) howPaused() string {
+	switch len(p.inMaint) {
+	case 0:
+		return "drained"
+	case len(p.paused):
+		return "in maintenance"
+	}
+	return "drained or in maintenance"
 }
 
 // disputed returns a backend that is down for one balancer and up for another; "" if there is none.
@@ -132,8 +145,10 @@ func (f *finder) poolsOf() (all []*pool) {
 			p.up = append(p.up, key[1])
 		case "down":
 			p.down = append(p.down, key[1])
+		case "maint":
+			p.paused, p.inMaint = append(p.paused, key[1]), append(p.inMaint, key[1])
 		default:
-			p.drained = append(p.drained, key[1])
+			p.paused = append(p.paused, key[1])
 		}
 	}
 	slices.SortStableFunc(all, func(a, b *pool) int { return cmp.Compare(min(1, len(a.up)), min(1, len(b.up))) })
@@ -193,7 +208,7 @@ func AddBackend(pool string) string {
 
 // pool judges one pool, of which so many apps have failed or are outside. Those are reported by themselves.
 func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
-	all := len(p.up) + len(p.drained) + len(p.down)
+	all := len(p.up) + len(p.paused) + len(p.down)
 	t = Trouble{Bad: true, Do: AddBackend(p.name)}
 	if len(p.down) > 0 {
 		t.Do = "tandem why " + quote(p.down[0])
@@ -207,7 +222,7 @@ func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
 	case all == 0:
 		t.Bad, t.What = p.refused || failed > 0 || p.expected > 0 || p.minimum > 0, fmt.Sprintf("Pool %s has no backends: requests for it fail.", p.name)
 	case len(p.up) == 0 && len(p.down) == 0:
-		t.Bad, t.What, t.Do = p.refused, fmt.Sprintf("All backends of pool %s are drained: requests for it fail.", p.name), "tandem backends "+p.name
+		t.Bad, t.What, t.Do = p.refused, fmt.Sprintf("All backends of pool %s are %s: requests for it fail.", p.name, p.howPaused()), "tandem backends "+p.name
 		if p.inMaintenance {
 			t.What = fmt.Sprintf("Pool %s is in maintenance: requests for it fail.", p.name)
 		}
@@ -219,13 +234,13 @@ func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
 		if len(p.emptyAt) > 0 {
 			t.What = fmt.Sprintf("Requests for pool %s fail if they go through %s.", p.name, names(p.emptyAt))
 		}
-	case len(p.up) == 0 && len(p.drained) > 0:
-		t.What = fmt.Sprintf("No backend of pool %s is up: its requests fail. %s %s drained.", p.name, names(p.drained), either(len(p.drained) == 1, "is", "are"))
+	case len(p.up) == 0 && len(p.paused) > 0:
+		t.What = fmt.Sprintf("No backend of pool %s is up: its requests fail. %s %s %s.", p.name, names(p.paused), either(len(p.paused) == 1, "is", "are"), p.howPaused())
 		if p.undo != "" {
 			t.Do = "tandem ready " + p.undo
 		}
 		if p.missing == 0 { // the others are expected to be down, as the standbys of a database are
-			t.Do = either(p.undo != "", t.Do, "tandem why "+quote(p.drained[0]))
+			t.Do = either(p.undo != "", t.Do, "tandem why "+quote(p.paused[0]))
 			return t, true
 		}
 		t.What += fmt.Sprintf(" %s %s down.", names(p.down), either(len(p.down) == 1, "is", "are"))
@@ -233,9 +248,9 @@ func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
 		t.What = fmt.Sprintf("No backend of pool %s is up (%s): its requests fail.", p.name, names(p.down))
 	case p.mostUp < p.minimum && (p.missing == 0 || len(p.down) == 0) && !p.unchecked && !f.justStarted():
 		t.What = fmt.Sprintf("Pool %s has only %d of the %d backends that min_backends asks for.", p.name, p.mostUp, p.minimum)
-		if len(p.drained) > 0 {
-			t.Bad = p.mostUp+len(p.drained) < p.minimum
-			t.What += fmt.Sprintf(" %s %s drained.", names(p.drained), either(len(p.drained) == 1, "is", "are"))
+		if len(p.paused) > 0 {
+			t.Bad = p.mostUp+len(p.paused) < p.minimum
+			t.What += fmt.Sprintf(" %s %s %s.", names(p.paused), either(len(p.paused) == 1, "is", "are"), p.howPaused())
 		}
 		if p.undo != "" {
 			t.Do = "tandem ready " + p.undo

@@ -233,7 +233,7 @@ func successorObstacle(c status.Cluster, group string, from status.NodeView, nod
 func rebootActive(c status.Cluster, v status.NodeView, g status.Group, to string) ruling {
 	r := ruling{need: needsHandover, why: fmt.Sprintf("It is active, and %s can take over%s.", to, lossOf(c, v, g, to)+IfReachable(c, g.Name, to)), move: move{g.Name, to}}
 	successor, _ := c.Find(to)
-	if slices.Contains(v.Status.Config.Others, to) && v.Status.Version == successor.Status.Version { // another version may read the same file differently
+	if slices.Contains(differingFrom(c, v.Status.Config), to) && v.Status.Version == successor.Status.Version { // another version may read the same file differently
 		r.why = strings.TrimSuffix(r.why, ".") + ", with another configuration."
 		r.first = sameFiles(c)
 	}
@@ -301,7 +301,7 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 	case silent && mayCarry(c, group, v, ag):
 		return no("ask on "+v.Node+" itself: tandem status", "%s is active, but %s has sent no status lately, and may still have connections.", active, v.Node)
 	case ag != nil && a.Fresh() && ag.CannotServe != "":
-		return no("tandem doctor, on "+active, "%s is active, but cannot serve: %s.", active, ag.CannotServe)
+		return no(askDoctor(active), "%s is active, but cannot serve: %s.", active, ag.CannotServe)
 	case votes != nil && !KeepsMajority(votes, v.Node):
 		return no(restoreVoters(c, votes), "Without the vote of %s, %s would have no majority and would give the VIP up.", v.Node, active)
 	case silent:

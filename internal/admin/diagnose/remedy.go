@@ -28,7 +28,7 @@ func setupOf(c status.Cluster) setup {
 		conf := v.Status.Config
 		s.apply, s.remote = s.apply && conf.Applied != nil, s.remote && v.Status.Authenticated
 		s.files = s.files && (conf.File != nil || conf.Digest == "") // versions without a digest do not name their file
-		s.differ = s.differ || len(conf.Others) > 0
+		s.differ = s.differ || len(differingFrom(c, conf)) > 0
 		if a := conf.Applied; a != nil {
 			s.applying, s.unconfirmed = s.applying || a.Busy, s.unconfirmed || a.ConfirmBy.After(v.Status.At)
 		}
@@ -57,6 +57,21 @@ const (
 	// sameGossipKey is the remedy for balancers with different gossip keys. A reload does not replace the keys in use.
 	sameGossipKey = "put the same gossip.key on all balancers (sha256sum compares them), and restart the one that had the wrong key"
 )
+
+// Remedies that name 'tandem doctor', and their parts. The doctor has others in their place: see [doctor.ownAdvice].
+const (
+	openGossipPort      = "open TCP and UDP of the gossip port (7946) between the balancers"
+	openGossip          = openGossipPort + "; tandem doctor looks for other causes"
+	compareKeys         = "finish the upgrade; if there is none, compare the balancer keys"
+	compareKeysByDoctor = compareKeys + ": tandem doctor"
+	both                = "both"
+)
+
+func askDoctor(where string) string { return "tandem doctor, on " + where }
+
+func unlessKeepalived(do string) string {
+	return "look at keepalived on the other host; if none runs: " + do
+}
 
 func (s setup) reload() string {
 	switch {

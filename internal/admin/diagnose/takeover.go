@@ -17,10 +17,15 @@ func Alone(s *status.Status) status.Cluster {
 
 // obstacle is what keeps a balancer from holding the VIPs of a group. Its zero value means that nothing does.
 type obstacle struct {
-	why     string // a clause that begins with the name of the balancer
-	do      string
-	votes   bool // it lacks only votes
-	blocked bool // its host drops the packets of clients
+	why       string // a clause that begins with the name of the balancer
+	predicate string // the rest of that clause, if newObstacle has made it
+	do        string
+	votes     bool // it lacks only votes
+	blocked   bool // its host drops the packets of clients
+}
+
+func newObstacle(node, predicate, do string) obstacle {
+	return obstacle{why: node + " " + predicate, predicate: predicate, do: do}
 }
 
 // obstacleOf says why a balancer could not take the VIPs of a group now. Without a recent report its adverts count.
@@ -36,10 +41,10 @@ func obstacleOf(c status.Cluster, group, node string) obstacle {
 		return absence(c, group, node)
 	case g.State == "active" && c.StateOf(v, *g) != "active": // another balancer has claimed the VIPs since this report
 		o := absence(c, group, node)
-		o.why = node + " was active and" + strings.TrimPrefix(o.why, node)
+		o.why = node + " was active and " + o.predicate
 		return o
 	case !v.Status.Maint.IsZero():
-		return obstacle{why: node + " is in maintenance", do: "tandem maint off, on " + node}
+		return newObstacle(node, "is in maintenance", "tandem maint off, on "+node)
 	case g.State != "backup" && g.State != "draining":
 		why := strings.TrimSuffix(cmp.Or(g.Why, g.Reason), ".")
 		return obstacle{why: fmt.Sprintf("%s is in state %s (%s)", node, g.State, why), do: "tandem why --node " + node}
@@ -51,7 +56,7 @@ func obstacleOf(c status.Cluster, group, node string) obstacle {
 	case g.Votes != nil && len(g.Votes.Ready()) < g.Votes.Majority:
 		return obstacle{why: node + " reaches no majority of the voters", do: restoreVoters(c, g.Votes), votes: true}
 	case heard && advert.Priority == 0 && advert.State == g.State:
-		return obstacle{why: node + " is stopping, or is cut off from the network of the VIP", do: "tandem why --node " + node}
+		return newObstacle(node, "is stopping, or is cut off from the network of the VIP", "tandem why --node "+node)
 	}
 	return obstacle{}
 }
@@ -59,7 +64,7 @@ func obstacleOf(c status.Cluster, group, node string) obstacle {
 // cannotServe explains a balancer that its keeper calls unfit. A keeper only counts backends, so the reports are searched
 // for the reason why it has too few.
 func cannotServe(c status.Cluster, group, node, reason string, lacksBackends bool) obstacle {
-	o := obstacle{why: node + " cannot serve: " + reason, do: findCause(node)}
+	o := newObstacle(node, "cannot serve: "+reason, findCause(node))
 	if r := reachOf(c, group, node); r.Blocked > 0 && len(r.Drops) > 0 {
 		o.do, o.blocked = openPorts(r), true
 	}
@@ -67,7 +72,8 @@ func cannotServe(c status.Cluster, group, node, reason string, lacksBackends boo
 		return o
 	}
 	if v, _ := c.Find(node); v.Fresh() && missingWriter(v.Status) != "" {
-		o.why = node + " cannot serve: it lacks the present server " + missingWriter(v.Status)
+		o.predicate = "cannot serve: it lacks the present server " + missingWriter(v.Status)
+		o.why = node + " " + o.predicate
 		o.do = "give that pool the same backends on all balancers; change them separately from anything that needs a restart"
 	}
 	apart := func(peer string) bool {
@@ -137,19 +143,19 @@ func absence(c status.Cluster, group, node string) obstacle {
 	_, apart := runsApart(c, group, v)
 	switch advert, heard := c.Advert(group, node); {
 	case v.Member == "left" && setupOf(c).applying && !setupOf(c).unconfirmed:
-		return obstacle{why: node + " has been stopped, perhaps to restart with another configuration", do: "wait until the change that is being applied is done; if it is not back then, start Tandem on " + node}
+		return newObstacle(node, "has been stopped, perhaps to restart with another configuration", "wait until the change that is being applied is done; if it is not back then, start Tandem on "+node)
 	case apart, v.Member == "failed" && hasOtherGossipKey(c, group, node):
 		return outsideGossip(c, group, node)
 	case v.Member == "left":
-		return obstacle{why: node + " has been stopped", do: "start Tandem on " + node + orDismiss(c, node)}
+		return newObstacle(node, "has been stopped", "start Tandem on "+node+orDismiss(c, node))
 	case heard && advert.CannotServe != "":
 		return cannotServe(c, group, node, advert.CannotServe, advert.LacksBackends)
 	case heard && (advert.State == "fault" || v.Member == "failed"):
-		return obstacle{why: node + " is deaf: its adverts arrive, but it answers nothing", do: "look at the port, the cable and the firewall of " + node}
+		return newObstacle(node, "is deaf: its adverts arrive, but it answers nothing", "look at the port, the cable and the firewall of "+node)
 	case v.Member == "failed":
-		return obstacle{why: node + " has failed", do: back + orDismiss(c, node)}
+		return newObstacle(node, "has failed", back+orDismiss(c, node))
 	}
-	return obstacle{why: node + " does not answer", do: back}
+	return newObstacle(node, "does not answer", back)
 }
 
 // State names the state of a balancer in a group. If its report is old, the words say what is still known.
@@ -178,12 +184,10 @@ func runsApart(c status.Cluster, group string, v status.NodeView) (status.Peer, 
 // outsideGossip says why gossip does not know a balancer whose adverts arrive.
 func outsideGossip(c status.Cluster, group, node string) obstacle {
 	if hasOtherGossipKey(c, group, node) {
-		return obstacle{why: node + " runs, but has another gossip key than " + c.Node, do: sameGossipKey}
+		return newObstacle(node, "runs, but has another gossip key than "+c.Node, sameGossipKey)
 	}
-	return obstacle{why: node + " runs, but gossip does not reach it", do: openGossip}
+	return newObstacle(node, "runs, but gossip does not reach it", openGossip)
 }
-
-const openGossip = "open TCP and UDP of the gossip port (7946) between the balancers; tandem doctor looks for other causes"
 
 // hasOtherGossipKey reports whether the adverts of a balancer come from a host that has tried to join with another key.
 func hasOtherGossipKey(c status.Cluster, group, node string) bool {

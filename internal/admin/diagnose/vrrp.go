@@ -74,7 +74,7 @@ func (f *finder) besidePartner(group, vips string, master *status.VRRPPartner) {
 func obstacleBesidePartner(node string, g status.Group) obstacle {
 	switch {
 	case g.CannotServe != "":
-		return obstacle{why: node + " cannot serve: " + g.CannotServe, do: "tandem doctor, on " + node}
+		return obstacle{why: node + " cannot serve: " + g.CannotServe, do: askDoctor(node)}
 	case g.State == "fault" && g.Foreign == "":
 		return obstacle{why: node + " is in fault: " + g.Reason, do: "tandem why"}
 	}
