@@ -8,6 +8,7 @@ import (
 	"math"
 	"math/bits"
 	"net/netip"
+	"slices"
 	"time"
 )
 
@@ -214,6 +215,7 @@ func parseBody(b []byte, flags byte) (Advert, error) {
 	if r.err == nil && n > MaxGroups {
 		return Advert{}, ErrGroups
 	}
+	a.Groups = slices.Grow(a.Groups, n)
 	for range n {
 		g := GroupAdvert{State: State(r.byte())}
 		flags := r.flags(groupClaiming | groupWire | groupStandby)

@@ -1,6 +1,7 @@
 package election
 
 import (
+	"iter"
 	"net/netip"
 	"time"
 )
@@ -60,25 +61,49 @@ func (m *Machine) Status() Status {
 		Epoch: m.epoch, Transitions: m.transitions,
 		Priority: m.cfg.Priority, Fitness: m.effectiveFitness(), Serving: m.serving, NotServing: m.notServing,
 		NotLossless: m.lossyBecause(), Foreign: m.foreign, Preempt: m.cfg.Preempt, PreemptAt: m.preemptAt(), HeldUntil: m.heldUntil(), Hearing: m.segment.hearing,
-		Fenced: m.Fenced(),
+		Fenced: m.Fenced(), Active: m.Active(),
 	}
-	if m.state == Active {
-		s.Active = m.cfg.Node
-	} else if p := m.peers.active(m.now); p != nil {
-		s.Active, s.PathDegraded = p.Node, p.detector.path
+	if p := m.peers.active(m.now); p != nil && m.state != Active {
+		s.PathDegraded = p.detector.path
 	}
 	if m.state == Backup {
 		s.Wire = m.wire()
 	}
-	for _, p := range m.peers {
-		s.Peers = append(s.Peers, Peer{
-			Node: p.Node, Boot: p.Boot, Addr: p.Addr, State: p.Group.State, Claiming: p.Group.Claiming,
-			Priority: p.Group.Priority, Fitness: p.Group.Fitness, Epoch: p.Group.Epoch,
-			Interval: p.Interval, Heard: p.detector.heardAt, Patience: p.detector.deadInterval, Path: p.detector.path, Silent: !p.aliveAt(m.now),
-			Hearing: p.Group.Hearing, Wire: p.Group.Wire, Useless: p.useless, LastResort: m.isLastResort(p.Group.Fitness),
-		})
+	for p := range m.Peers() {
+		s.Peers = append(s.Peers, p)
 	}
 	return s
+}
+
+// Peers returns Status().Peers without allocating. Step and Tick must not be called during the iteration.
+func (m *Machine) Peers() iter.Seq[Peer] {
+	return func(yield func(Peer) bool) {
+		for _, p := range m.peers {
+			if !yield(m.describe(p)) {
+				return
+			}
+		}
+	}
+}
+
+func (m *Machine) describe(p *peer) Peer {
+	return Peer{
+		Node: p.Node, Boot: p.Boot, Addr: p.Addr, State: p.Group.State, Claiming: p.Group.Claiming,
+		Priority: p.Group.Priority, Fitness: p.Group.Fitness, Epoch: p.Group.Epoch,
+		Interval: p.Interval, Heard: p.detector.heardAt, Patience: p.detector.deadInterval, Path: p.detector.path, Silent: !p.aliveAt(m.now),
+		Hearing: p.Group.Hearing, Wire: p.Group.Wire, Useless: p.useless, LastResort: m.isLastResort(p.Group.Fitness),
+	}
+}
+
+// Active returns Status().Active without allocating.
+func (m *Machine) Active() string {
+	if m.state == Active {
+		return m.cfg.Node
+	}
+	if p := m.peers.active(m.now); p != nil {
+		return p.Node
+	}
+	return ""
 }
 
 // State returns Status().State without allocating.

@@ -332,7 +332,8 @@ func (s *stations) record(f Frame) {
 func (s *stations) heard(list []Station, since time.Time) []Station {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	macs := slices.SortedFunc(maps.Keys(s.seen), func(a, b [6]byte) int { return s.seen[b].at.Compare(s.seen[a].at) })
+	macs := slices.AppendSeq(make([][6]byte, 0, maxStations), maps.Keys(s.seen))
+	slices.SortFunc(macs, func(a, b [6]byte) int { return s.seen[b].at.Compare(s.seen[a].at) })
 	for _, mac := range macs {
 		last := s.seen[mac]
 		if last.at.Before(since) {

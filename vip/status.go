@@ -53,17 +53,31 @@ func (c *Claimer) Status() Status {
 	muting := c.muting()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.followMuter()
-	st := c.st
-	st.Addrs, st.Foreign = slices.Clone(st.Addrs), slices.Clone(st.Foreign)
+	st := c.summaryLocked(muting.IPv4, muting.IPv6)
+	st.Addrs, st.Foreign = slices.Clone(c.st.Addrs), slices.Clone(c.st.Foreign)
 	if taken := c.takenLocked(); len(taken) > 0 {
 		st.Taken = maps.Clone(taken)
 	}
+	return st
+}
+
+// Summary returns Status without Addrs, Foreign and Taken. It does not allocate.
+func (c *Claimer) Summary() Status {
+	muting := c.muting()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.summaryLocked(muting.IPv4, muting.IPv6)
+}
+
+func (c *Claimer) summaryLocked(four, six Muting) Status {
+	c.followMuter()
+	st := c.st
+	st.Addrs, st.Foreign = nil, nil
 	if st.IPv4.Mode != ModeNone {
-		st.IPv4.Muting = muting.IPv4
+		st.IPv4.Muting = four
 	}
 	if st.IPv6.Mode != ModeNone {
-		st.IPv6.Muting = muting.IPv6
+		st.IPv6.Muting = six
 	}
 	return st
 }

@@ -142,7 +142,13 @@ func (p *Planner) chooseMain() {
 	if !p.active() && p.reports(p.in.Election.Active) {
 		s.main = p.in.Election.Active
 	}
-	candidates := slices.DeleteFunc(slices.Sorted(maps.Keys(s.peers)), func(node string) bool { return !p.mayHaveConnections(node) })
+	var candidates []string
+	for node := range s.peers {
+		if p.mayHaveConnections(node) {
+			candidates = append(candidates, node)
+		}
+	}
+	slices.Sort(candidates)
 	choose := func(fits func(string) bool) {
 		if i := slices.IndexFunc(candidates, fits); i >= 0 {
 			s.main = candidates[i]

@@ -309,6 +309,19 @@ func read(c *net.UnixConn) (Message, []*os.File, error) {
 	}
 }
 
+// buffers are reused for the beginnings of frames, since even an idle process has several each second.
+var buffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// borrow takes one of the buffers, and gives it this length.
+func borrow(size int) *[]byte {
+	buf := buffers.Get().(*[]byte)
+	if cap(*buf) < size {
+		*buf = make([]byte, size)
+	}
+	*buf = (*buf)[:size]
+	return buf
+}
+
 // writeFrame sends one frame. Descriptors travel with the first byte of the header. So the reader gets them with the
 // header, and cannot attach them to another frame.
 func writeFrame(c *net.UnixConn, m Message, fds []int) error {
@@ -321,7 +334,9 @@ func writeFrame(c *net.UnixConn, m Message, fds []int) error {
 		return fmt.Errorf("%w: %T of %d bytes", ErrTooLarge, m, len(body))
 	}
 	first := min(len(body), firstPart)
-	frame := make([]byte, headerLen, headerLen+first)
+	buf := borrow(headerLen + first)
+	defer buffers.Put(buf)
+	frame := (*buf)[:headerLen]
 	binary.BigEndian.PutUint16(frame[0:], uint16(m.kind()))
 	binary.BigEndian.PutUint16(frame[2:], uint16(len(fds)))
 	binary.BigEndian.PutUint32(frame[4:], uint32(len(body)))
@@ -381,8 +396,10 @@ func transfer(c *net.UnixConn, call uintptr, b, oob []byte) (n, oobn int, err er
 
 // readFrame receives one frame. It returns io.EOF, unwrapped, if the other side went away between two frames.
 func readFrame(c *net.UnixConn) (Message, []*os.File, error) {
-	head := make([]byte, headerLen)
-	oob := make([]byte, unix.CmsgSpace(4*frameFiles))
+	room := unix.CmsgSpace(4 * frameFiles)
+	buf := borrow(room + headerLen)
+	defer buffers.Put(buf)
+	oob, head := (*buf)[:room], (*buf)[room:]
 	n, oobn, err := transfer(c, unix.SYS_RECVMSG, head, oob)
 	if n == 0 || err != nil { // a process that ends with unread messages resets the connection
 		return nil, nil, io.EOF

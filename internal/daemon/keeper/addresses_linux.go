@@ -217,8 +217,8 @@ func (l *loop) moveTo(addr netip.Addr) {
 
 // near returns the addresses of a peer that are on the interface's segment. Link-local ones come last: they are for
 // nodes that have no other IPv6 address.
-func (p *iface) near(addrs []netip.Addr) (near []netip.Addr) {
-	var local []netip.Addr
+func (p *iface) near(addrs []netip.Addr) []netip.Addr {
+	near, local := make([]netip.Addr, 0, usualAddrs), make([]netip.Addr, 0, usualAddrs)
 	own := p.current().Own
 	for _, a := range addrs {
 		switch {
@@ -229,7 +229,7 @@ func (p *iface) near(addrs []netip.Addr) (near []netip.Addr) {
 			near = append(near, a)
 		}
 	}
-	return append(near, local...)
+	return slices.Concat(near, local)
 }
 
 // peerAddrsMessage returns what a peer needs to know to forward to this node.

@@ -80,10 +80,13 @@ func newClients(g *group, vips []netip.Addr) *clients {
 func (c *clients) publish(ctx context.Context, ch *peers.Channel) error {
 	var t publishState
 	defer t.close()
+	timer := time.NewTimer(collectEvery)
+	defer timer.Stop()
 	for {
 		var next <-chan time.Time
 		if c.holds.Load() {
-			next = time.After(max(collectEvery, collectShare*t.took))
+			timer.Reset(max(collectEvery, collectShare*t.took))
+			next = timer.C
 		}
 		select {
 		case <-ctx.Done():

@@ -208,7 +208,7 @@ func (g *group) isAt(target string) (holder string, there bool) {
 	case g.vrrp.master != "":
 		return "keepalived at " + g.vrrp.master, target == status.VRRPTarget
 	}
-	return target, g.machine.Status().Active == target
+	return target, g.machine.Active() == target
 }
 
 // finishHandover records the result of a handover for one group, and answers the operator after the last group.

@@ -30,7 +30,7 @@ func (g *group) reconcileConntrackSync() {
 		}
 	}
 	if len(s.Services) > 0 {
-		s.Active = g.machine.Status().Active
+		s.Active = g.machine.Active()
 	}
 	c.runner.Configure(s)
 	// At a cold start there is nothing to wait for. But if the active dies while this node waits, a third balancer that has

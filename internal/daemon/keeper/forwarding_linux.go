@@ -75,7 +75,7 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 	g.followSurvey()
 	in := forward.Input{
 		Config: f.cfg, Election: g.machine.Status(), Actions: f.actions, Device: g.device(), Paths: g.paths(),
-		Excluded: g.readiness.verdict.Excluded, CannotForward: g.lossy(), HasVIPs: g.claimer.Status().Held,
+		Excluded: g.readiness.verdict.Excluded, CannotForward: g.lossy(), HasVIPs: g.claimer.Summary().Held,
 		Stopping: l.stopping, Maintenance: !l.maintSince.IsZero() || l.commands.enteringMaintenance(),
 		BackendsUp: proxy.Backends.Up, Connections: proxy.Connections,
 	}
@@ -114,7 +114,7 @@ func (g *group) reportLossless() {
 
 // lossy says why a handover would break connections; "" if it would not.
 func (g *group) lossy() string {
-	st := g.claimer.Status()
+	st := g.claimer.Summary()
 	switch {
 	case g.movedByHook:
 		return "a program moves the VIPs"

@@ -51,13 +51,13 @@ func (l *loop) reportUnsuited(g *group) {
 			}
 		}
 	}
-	maps.Copy(why, g.unreachablePeers())
+	g.addUnreachablePeers(why)
 	for _, gap := range g.readiness.verdict.Gaps {
 		why[gap.Peer] = gapState(g, gap).String()
 	}
 	if !maps.Equal(why, g.readiness.unsuited) {
-		g.readiness.unsuited, l.changed = why, true
-		l.step(g, election.Unsuited{Why: why})
+		g.readiness.unsuited, l.changed = maps.Collect(maps.All(why)), true // with a copy, why stays on the stack
+		l.step(g, election.Unsuited{Why: g.readiness.unsuited})
 	}
 }
 

@@ -244,7 +244,7 @@ func (g *group) runActions(ctx context.Context, emit func(event)) error {
 		}
 		_, again := ev.(announced)
 		followAgain = g.followSecondaries(ctx, again)
-		repair = g.routes.follow(g.claimer.Status().Held)
+		repair = g.routes.follow(g.claimer.Summary().Held)
 		if ev != nil {
 			emit(ev)
 		}
@@ -278,7 +278,7 @@ func (g *group) reclaim() {
 // because the kernel refused to renew it. If a peer has taken them meanwhile, its adverts say so within one
 // active-down interval. Otherwise they are claimed again.
 func (g *group) keepHeld(now time.Time) {
-	held := g.claimer.Status().Held
+	held := g.claimer.Summary().Held
 	g.routes.notice(held)
 	switch {
 	case g.machine.State() != election.Active || held:
@@ -305,7 +305,7 @@ func (g *group) query(q election.Query) {
 	if err := g.peers.Query(q, g.querySocket, vip); err != nil {
 		g.log.Error("query not sent", "err", err)
 	}
-	if ifi := g.claimer.Status().Interface; q.Round > 0 && ifi.Index != 0 { // the peer's loop may be waiting for a processor, so nudge it as well
+	if ifi := g.claimer.Summary().Interface; q.Round > 0 && ifi.Index != 0 { // the peer's loop may be waiting for a processor, so nudge it as well
 		if err := g.node.nudges.Send(ifi, q.Addr); err != nil {
 			g.log.Debug("a silent peer is not nudged", "err", err)
 		}
@@ -315,7 +315,7 @@ func (g *group) query(q election.Query) {
 // rebind binds the group's sockets again if its interface has a new index, and tells the peers its hardware address.
 // greets says whether balancers look for each other on this interface.
 func (g *group) rebind(greets bool) {
-	now := g.claimer.Status().Interface
+	now := g.claimer.Summary().Interface
 	if now.Index == g.index || now.Index == 0 {
 		return
 	}

@@ -44,7 +44,7 @@ func (k *Keeper) findLeftovers() {
 // reconcileLeftovers removes the old tables when they are no longer needed.
 func (l *loop) reconcileLeftovers(now time.Time) {
 	left := &l.leftovers
-	undecided := func(g *group) bool { return g.machine.Status().Active == "" }
+	undecided := func(g *group) bool { return g.machine.Active() == "" }
 	switch {
 	case len(left.tables) == 0:
 	case left.removeAt.IsZero() && !slices.ContainsFunc(l.groups, undecided):
@@ -108,6 +108,6 @@ func (l *loop) adopts(now time.Time) bool {
 	proxy := l.supervisor.Proxies.Status()
 	return now.Sub(l.since) < adoptionTime && slices.ContainsFunc(l.groups, func(g *group) bool {
 		carried := proxy.Adopted && proxy.Connections > 0 && !g.empty() && !g.forwarding.out.Carries
-		return g.adopting || g.machine.State() == election.Backup && (g.claimer.Status().Held || carried)
+		return g.adopting || g.machine.State() == election.Backup && (g.claimer.Summary().Held || carried)
 	})
 }

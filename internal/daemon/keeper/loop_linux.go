@@ -483,7 +483,7 @@ func (l *loop) reconcile(now time.Time) {
 func (l *loop) leaseEnd() time.Time {
 	var end time.Time
 	for _, g := range l.groups {
-		if st := g.claimer.Status(); st.Held && (end.IsZero() || st.LeaseUntil.Before(end)) {
+		if st := g.claimer.Summary(); st.Held && (end.IsZero() || st.LeaseUntil.Before(end)) {
 			end = st.LeaseUntil
 		}
 	}

@@ -83,21 +83,21 @@ func (g *group) whyNoProbes() string {
 
 // reconcileReach tells the tester what has changed.
 func (g *group) reconcileReach() {
-	r, st := &g.reach, g.machine.Status()
+	r := &g.reach
 	if r.stale {
 		r.stale = false
 		r.tester.Configure(g.reachConfig())
 	}
 	r.peers = r.peers[:0]
-	for _, p := range st.Peers {
-		if id := (peers.ID{Node: p.Node, Boot: p.Boot}); !p.Silent && p.Node != st.Node { // results are kept by name
+	for p := range g.machine.Peers() {
+		if id := (peers.ID{Node: p.Node, Boot: p.Boot}); !p.Silent && p.Node != g.node.name { // results are kept by name
 			r.peers = append(r.peers, reach.Peer{
 				Node: p.Node, Boot: p.Boot, TakesPart: g.readiness.peers[id].Probes && g.peers.Connected(id), Draining: p.State == election.Draining,
 			})
 		}
 	}
 	slices.SortFunc(r.peers, func(a, b reach.Peer) int { return strings.Compare(a.Node, b.Node) })
-	r.tester.SetRoles(reach.Roles{Active: st.Active, Peers: r.peers})
+	r.tester.SetRoles(reach.Roles{Active: g.machine.Active(), Peers: r.peers})
 }
 
 func (g *group) reachConfig() reach.Config {
@@ -178,6 +178,11 @@ func (g *group) reachReported(report reach.Report) {
 // wait until a suspicion is confirmed.
 func (g *group) unreachablePeers() map[string]string {
 	why := make(map[string]string)
+	g.addUnreachablePeers(why)
+	return why
+}
+
+func (g *group) addUnreachablePeers(why map[string]string) {
 	for id, r := range g.readiness.peers {
 		if r.SharedPort != 0 {
 			why[id.Node] = fmt.Sprintf("%s shares port %d with another program", id.Node, r.SharedPort)
@@ -188,7 +193,6 @@ func (g *group) unreachablePeers() map[string]string {
 			why[n.Node] = n.Node + " " + n.Dropping()
 		}
 	}
-	return why
 }
 
 // reachState returns the results for the status.

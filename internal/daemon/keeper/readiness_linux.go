@@ -20,6 +20,7 @@ type groupReadiness struct {
 	verdict   readiness.Verdict
 	measured  bool              // the machine has a fitness
 	unsuited  map[string]string // as the machine was last told
+	heard     []readiness.Peer  // reused by factsOf
 
 	peers  map[peers.ID]peers.Readiness // what they last said; at most peers.Max
 	sent   peers.Readiness
@@ -90,8 +91,8 @@ func (r *groupReadiness) update(v readiness.Verdict, tracksKnown bool) (events [
 
 // factsOf adds a group's own facts to those of the whole node.
 func (l *loop) factsOf(g *group, f readiness.Facts) readiness.Facts {
-	st, ifi := g.machine.Status(), g.iface.current()
-	f.Active, f.ClaimFault = st.State == election.Active, cmp.Or(g.blocked(), l.voting.fenceFault(g))
+	ifi := g.iface.current()
+	f.Active, f.ClaimFault = g.machine.State() == election.Active, cmp.Or(g.blocked(), l.voting.fenceFault(g))
 	f.Outdated, f.Copying, f.Partner = l.applier.outdated(), g.conntrackSync.joining, g.vrrp.master
 	f.Group, f.Needs = g.name, l.reloads.InEffect().Service.Needs
 	f.Blocked, f.AllBlocked = g.reachReport(time.Now()).Blocked(l.name, f.Active)
@@ -115,7 +116,8 @@ func (l *loop) factsOf(g *group, f readiness.Facts) readiness.Facts {
 	if err := g.forwarding.planner.Result().BackendsErr(); err != nil {
 		f.ForwardFault = err.Error()
 	}
-	for _, p := range st.Peers {
+	f.Peers = g.readiness.heard[:0]
+	for p := range g.machine.Peers() {
 		if p.Silent {
 			continue
 		}
@@ -127,12 +129,13 @@ func (l *loop) factsOf(g *group, f readiness.Facts) readiness.Facts {
 		peer.MoreVIPs = l.peers.Overlap(p.Boot, g.name) == peers.MoreVIPs
 		f.Peers = append(f.Peers, peer)
 	}
+	g.readiness.heard = f.Peers
 	return f
 }
 
 // blocked says why this node could not take the group's VIPs now; "" if it could, or has them.
 func (g *group) blocked() string {
-	if st := g.claimer.Status(); st.Blocked != nil && !st.Held {
+	if st := g.claimer.Summary(); st.Blocked != nil && !st.Held {
 		return st.Blocked.Error()
 	}
 	return ""
@@ -141,7 +144,7 @@ func (g *group) blocked() string {
 // empty reports whether this host can have no connection to the group's VIPs.
 func (g *group) empty() bool {
 	f := &g.forwarding
-	return !g.adopting && !g.claimer.Status().Held && !f.cfg.Spread && !f.cfg.ECMP && !f.out.Carries
+	return !g.adopting && !g.claimer.Summary().Held && !f.cfg.Spread && !f.cfg.ECMP && !f.out.Carries
 }
 
 // peerReason returns why a peer cannot serve, in its own words; "" if it can, or has not said why not.

@@ -97,7 +97,7 @@ func (s *secondaryInterface) logEvents(log *slog.Logger) {
 // secondaryVIPs returns the VIPs of all secondary interfaces, and those that this node has.
 func (g *group) secondaryVIPs() (all, held []netip.Addr) {
 	for _, s := range g.secondaries {
-		if all = append(all, s.vips...); s.claimer.Status().Held {
+		if all = append(all, s.vips...); s.claimer.Summary().Held {
 			held = append(held, s.vips...)
 		}
 	}
@@ -106,7 +106,7 @@ func (g *group) secondaryVIPs() (all, held []netip.Addr) {
 
 // iface returns the present interface.
 func (s *secondaryInterface) iface() vip.Interface {
-	if ifi := s.claimer.Status().Interface; ifi.Index != 0 {
+	if ifi := s.claimer.Summary().Interface; ifi.Index != 0 {
 		return ifi
 	}
 	return s.found

@@ -20,6 +20,8 @@ const (
 	maxSolicited = 4
 	// maxGateways is how many gateways are asked in addition.
 	maxGateways = 4
+	// usualAddrs is the capacity of temporary lists of addresses. Up to that length they make no garbage.
+	usualAddrs = 128
 	// reconnectHosts is how many of the hosts that did not answer the kernel are asked again when this node is back on
 	// the segment.
 	reconnectHosts = 64
@@ -305,7 +307,7 @@ func (s *segment) learnMAC(ev peerMAC) {
 // nothing.
 func (s *segment) silentMAC() net.HardwareAddr {
 	g := s.g
-	for _, p := range g.machine.Status().Peers {
+	for p := range g.machine.Peers() {
 		if p.Node == s.silent {
 			return s.macs[p.Addr]
 		}
@@ -339,7 +341,9 @@ func (s *segment) solicitHosts(which hostKind, most int) {
 	g := s.g
 	var heard []netip.Addr
 	if which == known {
-		for _, st := range g.claimer.Heard(nil, time.Now().Add(-answeredFor)) {
+		s.senders = g.claimer.Heard(s.senders[:0], time.Now().Add(-answeredFor))
+		heard = make([]netip.Addr, 0, len(s.senders))
+		for _, st := range s.senders {
 			if st.Addr.IsValid() && !s.isPeer(st.MAC[:]) {
 				heard = append(heard, st.Addr)
 			}
@@ -361,8 +365,7 @@ func (s *segment) solicitHosts(which hostKind, most int) {
 			}
 			g.node.emit(hostsListed{g, hosts, time.Now()})
 		}
-		hosts.Answered = append(heard, hosts.Answered...)
-		if err := g.claimer.Solicit(ctx, hostsToSolicit(hosts, which, g.claimer.Status().Addrs, most)...); err != nil {
+		if err := g.claimer.Solicit(ctx, hostsToSolicit(heard, hosts, which, g.claimer.Status().Addrs, most)...); err != nil {
 			g.log.Debug("asking for signs of life", "err", err)
 		}
 	})
@@ -377,13 +380,14 @@ const (
 )
 
 // hostsToSolicit returns the gateways and up to most other hosts of that kind, without duplicates and VIPs. It alternates
-// between the address families, since one family may only have hosts that left long ago.
-func hostsToSolicit(h vip.Hosts, which hostKind, vips []netip.Addr, most int) []netip.Addr {
-	others := h.Answered
+// between the address families, since one family may only have hosts that left long ago. Those heard come
+// before those that only the kernel knows.
+func hostsToSolicit(heard []netip.Addr, h vip.Hosts, which hostKind, vips []netip.Addr, most int) []netip.Addr {
+	others := [2][]netip.Addr{heard, h.Answered}
 	if which == unanswered {
-		others = h.Unanswered
+		others = [2][]netip.Addr{h.Unanswered}
 	}
-	var asked []netip.Addr
+	asked := make([]netip.Addr, 0, len(h.Gateways)+most)
 	ask := func(addr netip.Addr, bound int) {
 		if len(asked) < bound && !slices.Contains(vips, addr) && !slices.Contains(asked, addr) {
 			asked = append(asked, addr)
@@ -393,7 +397,10 @@ func hostsToSolicit(h vip.Hosts, which hostKind, vips []netip.Addr, most int) []
 		ask(addr, maxGateways)
 	}
 	bound := len(asked) + most
-	four, six := byFamily(others)
+	four, six := make([]netip.Addr, 0, usualAddrs), make([]netip.Addr, 0, usualAddrs)
+	for _, addrs := range others {
+		four, six = appendByFamily(four, six, addrs)
+	}
 	for i := range max(len(four), len(six)) {
 		if i < len(four) {
 			ask(four[i], bound)
@@ -405,7 +412,7 @@ func hostsToSolicit(h vip.Hosts, which hostKind, vips []netip.Addr, most int) []
 	return asked
 }
 
-func byFamily(addrs []netip.Addr) (four, six []netip.Addr) {
+func appendByFamily(four, six, addrs []netip.Addr) (_, _ []netip.Addr) {
 	for _, a := range addrs {
 		if a.Is4() {
 			four = append(four, a)

@@ -51,7 +51,7 @@ func TestE5SignsOfLifeAreAskedOfHostsOnTheSegment(t *testing.T) {
 			addrs("10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"),
 		},
 	} {
-		if got := hostsToSolicit(tc.hosts, tc.which, vips, maxSolicited); !slices.Equal(got, tc.want) {
+		if got := hostsToSolicit(nil, tc.hosts, tc.which, vips, maxSolicited); !slices.Equal(got, tc.want) {
 			t.Errorf("%s: asked are %v, want %v", tc.name, got, tc.want)
 		}
 	}

@@ -159,7 +159,7 @@ func (t *selfTester) retest() {
 
 // observe tests again when a node is back on the segment. A test that failed meanwhile says nothing about the present.
 func (t *selfTester) observe(st election.Status) {
-	var present []string
+	present := make([]string, 0, peers.Max+1)
 	add := func(p election.Peer) {
 		if !p.Silent && p.State != election.Fault && p.Wire != election.WireSilent {
 			present = append(present, p.Node)
@@ -170,7 +170,7 @@ func (t *selfTester) observe(st election.Status) {
 		add(p)
 	}
 	back := slices.ContainsFunc(present, func(node string) bool { return !slices.Contains(t.present, node) })
-	if t.present = present; back && slices.ContainsFunc(t.results(), func(r status.SelfTest) bool { return !r.Lossless }) {
+	if t.present = append(t.present[:0], present...); back && slices.ContainsFunc(t.results(), func(r status.SelfTest) bool { return !r.Lossless }) {
 		t.retest()
 	}
 }

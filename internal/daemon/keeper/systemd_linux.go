@@ -54,7 +54,7 @@ func (l *loop) notifySystemd(now time.Time) {
 	proxy := l.supervisor.Proxies.Status()
 	owned, warm, ownerWait := true, proxy.Warm, time.Duration(0)
 	for _, g := range l.groups {
-		owned = owned && (g.vrrp.master != "" || hasOwner(g.machine.Status(), g.claimer.Status().Held))
+		owned = owned && (g.vrrp.master != "" || hasOwner(g.machine.Status(), g.claimer.Summary().Held))
 		warm = warm && g.forwarding.applied()
 		ownerWait = max(ownerWait, electionTime(l.interval, g.bound))
 	}

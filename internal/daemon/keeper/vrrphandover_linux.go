@@ -47,7 +47,7 @@ func (l *loop) startHandover(g *group, h election.Handover) {
 }
 
 func (l *loop) refuseVRRPHandover(g *group, to string, gives bool) error {
-	switch active := g.machine.Status().Active; {
+	switch active := g.machine.Active(); {
 	case g.vrrp.order.pending > 0:
 		return errors.New("another handover is under way")
 	case gives && g.vrrp.master != "":
@@ -70,7 +70,7 @@ func (l *loop) routerHandedOver(g *group, err error) {
 	if o.pending, o.err = o.pending-1, cmp.Or(o.err, err); o.pending > 0 {
 		return
 	}
-	done := election.HandedOver{ID: o.id, To: g.machine.Status().Active, Lossy: true}
+	done := election.HandedOver{ID: o.id, To: g.machine.Active(), Lossy: true}
 	if o.err != nil {
 		done.Err = o.err.Error()
 	} else if p, master := g.vrrp.all[0].Partner(); master {

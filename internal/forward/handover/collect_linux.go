@@ -101,7 +101,7 @@ func (c *Collector) count() (n tcpCounts, ok bool) {
 	}
 	_, rest, _ := bytes.Cut(buf[:size], []byte("\nTcp: ")) // the first of the two lines has the names
 	_, line, found := bytes.Cut(rest, []byte("\nTcp: "))
-	fields := bytes.Fields(line[:max(0, bytes.IndexByte(line, '\n'))])
+	fields := slices.AppendSeq(make([][]byte, 0, 2*currEstab), bytes.FieldsSeq(line[:max(0, bytes.IndexByte(line, '\n'))]))
 	if !found || len(fields) <= currEstab {
 		return n, false
 	}

@@ -35,7 +35,8 @@ type advertSocket struct {
 	other       func(b []byte, from netip.AddrPort) bool              // takes the datagrams that are not for the election; may be nil
 	onAuthentic func(boot uint64, from netip.AddrPort, now time.Time) // is told of each authentic one before the reply; may be nil
 
-	in receiver // for receive
+	in     receiver       // for receive
+	advert receivedAdvert // the last one that accept has returned
 
 	mu      sync.Mutex // protects what follows
 	second  int64      // the present second for counting answers
@@ -109,8 +110,15 @@ func openAdverts(node string, port uint16, t *trust) (*advertSocket, error) {
 		return nil, fmt.Errorf("adverts: %w", err)
 	}
 	// If this fails, questions are answered from the address that the kernel chooses.
-	s.raw.Control(func(fd uintptr) { _ = rawudp.ReportDestinations(fd, s.only4) })
+	s.control(func(fd uintptr) { _ = rawudp.ReportDestinations(fd, s.only4) })
 	return s, nil
+}
+
+// control calls f with the socket's descriptor, unless it is closed. Unlike raw.Control, it leaves f on the stack.
+func (s *advertSocket) control(f func(fd uintptr)) {
+	if raw, err := s.file.SyscallConn(); err == nil {
+		raw.Control(f)
+	}
 }
 
 // unpolled returns a copy of the socket that the runtime does not poll. The caller must close conn.
@@ -134,9 +142,9 @@ func unpolled(conn *net.UDPConn) (*os.File, error) {
 }
 
 // receive passes all datagrams that have arrived to deliver, and does not wait. It answers questions and greetings
-// itself. Only one goroutine at a time may call it.
+// itself. Only one goroutine at a time may call it, and deliver must not keep its argument.
 func (s *advertSocket) receive(deliver func(arrival)) {
-	s.raw.Control(func(fd uintptr) {
+	s.control(func(fd uintptr) {
 		for range 1024 { // more than fits into the kernel's default buffer
 			if !s.in.receive(fd) {
 				return
@@ -182,7 +190,8 @@ func (s *advertSocket) accept(b []byte, from netip.AddrPort) arrival {
 		return &queryAnswer{r.advert, election.PathDirect}
 	case r.advert.Node != "":
 		s.count()
-		return &receivedAdvert{from: from.Addr().Unmap(), a: r.advert}
+		s.advert = receivedAdvert{from: from.Addr().Unmap(), a: r.advert}
+		return &s.advert
 	}
 	return nil
 }
@@ -280,13 +289,17 @@ func (r *receiver) from() netip.AddrPort {
 	return netip.AddrPortFrom(from.Addr().WithZone(r.zone), from.Port())
 }
 
-func (s *advertSocket) write(b []byte, to netip.AddrPort) error { return write(s.raw, s.only4, b, to) }
+func (s *advertSocket) write(b []byte, to netip.AddrPort) error {
+	err := os.ErrClosed
+	s.control(func(fd uintptr) { err = write(fd, s.only4, b, to) })
+	return err
+}
 
 // reply answers the datagram that was received last, from the address at which it arrived if that is possible. A question
 // to the VIP must be answered by the VIP: a stateful firewall at the asking node drops any other answer.
 func (s *advertSocket) reply(b []byte, to netip.AddrPort) {
 	errno := unix.EBADF
-	s.raw.Control(func(fd uintptr) { errno = rawudp.Reply(fd, b, s.in.sender, s.in.at) })
+	s.control(func(fd uintptr) { errno = rawudp.Reply(fd, b, s.in.sender, s.in.at) })
 	if errno != 0 {
 		s.write(b, to)
 	}
@@ -294,7 +307,7 @@ func (s *advertSocket) reply(b []byte, to netip.AddrPort) {
 
 // write sends a datagram without waiting. If the kernel has no room, the datagram is lost. only4 says that the socket
 // is IPv4 only.
-func write(raw syscall.RawConn, only4 bool, b []byte, to netip.AddrPort) error {
+func write(fd uintptr, only4 bool, b []byte, to netip.AddrPort) error {
 	scope := uint32(0)
 	if zone := to.Addr().Zone(); zone != "" {
 		ifi, err := net.InterfaceByName(zone)
@@ -303,12 +316,10 @@ func write(raw syscall.RawConn, only4 bool, b []byte, to netip.AddrPort) error {
 		}
 		scope = uint32(ifi.Index)
 	}
-	var errno syscall.Errno
-	err := raw.Control(func(fd uintptr) { errno = rawudp.Send(fd, only4, b, to, scope) })
-	if err == nil && errno != 0 {
-		err = errno
+	if errno := rawudp.Send(fd, only4, b, to, scope); errno != 0 {
+		return errno
 	}
-	return err
+	return nil
 }
 
 // sender sends this node's adverts whenever kick is called. The loop does that at every interval, and sets their
@@ -410,6 +421,9 @@ func (s *sender) write(datagram []byte, to netip.AddrPort) {
 	}
 }
 
+// usualDatagram is enough bytes for an advert with one or two groups.
+const usualDatagram = 128
+
 // answer returns this node's present state for a node that asked with this nonce, or nil if there is nothing to say. It
 // is safe for concurrent use.
 func (s *sender) answer(node string, nonce uint64) []byte {
@@ -417,7 +431,7 @@ func (s *sender) answer(node string, nonce uint64) []byte {
 	if !ok {
 		return nil
 	}
-	return s.seal(nil, node, &a)
+	return s.seal(make([]byte, 0, usualDatagram), node, &a)
 }
 
 // seal appends the datagram for one node to dst. It returns nil if there is no session with that node.

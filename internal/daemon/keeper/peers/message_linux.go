@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash"
 	"io"
 	"math"
 	"net"
@@ -270,7 +271,7 @@ func (r *messageReader) probe(what byte) *Probe {
 
 // frames seals or opens the frames of one connection, in order.
 type frames struct {
-	key    []byte
+	mac    hash.Hash
 	number uint64
 }
 
@@ -281,15 +282,15 @@ func newFrames(key, asker, answerer []byte) *frames {
 	m.Write([]byte("tandem state frames"))
 	m.Write(asker)
 	m.Write(answerer)
-	return &frames{key: m.Sum(nil)}
+	return &frames{mac: hmac.New(sha256.New, m.Sum(nil))}
 }
 
 func (f *frames) tag(body []byte) []byte {
 	f.number++
-	m := hmac.New(sha256.New, f.key)
-	m.Write(binary.BigEndian.AppendUint64(nil, f.number))
-	m.Write(body)
-	return m.Sum(nil)[:channelTag]
+	f.mac.Reset()
+	f.mac.Write(binary.BigEndian.AppendUint64(nil, f.number))
+	f.mac.Write(body)
+	return f.mac.Sum(nil)[:channelTag]
 }
 
 // seal returns the next frame.

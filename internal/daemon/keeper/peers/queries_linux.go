@@ -113,7 +113,7 @@ func (p *Peers) Query(q election.Query, wire *net.UDPConn, vip netip.Addr) error
 		// On the segment there is one receiver, whatever the target.
 		if q.Via&election.PathWire != 0 && vip.IsValid() && !bytes.Equal(datagram, last) {
 			if raw, err := wire.SyscallConn(); err == nil {
-				write(raw, p.socket.only4, datagram, netip.AddrPortFrom(vip, p.port))
+				raw.Control(func(fd uintptr) { write(fd, p.socket.only4, datagram, netip.AddrPortFrom(vip, p.port)) })
 			}
 		}
 		last = datagram
