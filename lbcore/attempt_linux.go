@@ -296,6 +296,8 @@ func (x *exchange) dropUpstream() {
 const (
 	// hedgeAfter is how long a connection attempt may take before a second one begins, to another backend.
 	hedgeAfter = 50 * time.Millisecond
+	// hedgeFactor is how many times as long as its last handshake took a distant backend gets instead.
+	hedgeFactor = 3
 	// unackedAfter is how long a request may stay unacknowledged before it is sent to another backend, too.
 	unackedAfter = 60 * time.Millisecond
 	// maxMoveAge is the greatest age of requests that are moved because another request was not acknowledged. If a

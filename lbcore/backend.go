@@ -90,7 +90,7 @@ type backendSlot struct {
 	turn        uint64        // when its turn comes, in a large pool
 	conns       upstreams     // kept and busy connections
 	lastRead    time.Duration // when its last bytes came
-	connectTime time.Duration // how long the last connection took
+	connectTime time.Duration // of the last connection: see handshakeTime
 	count       backendCounts
 	_           [64]byte // keeps the next slot, of another core, out of the cache line
 }

@@ -337,13 +337,16 @@ func (c *checker) rampUp(b *Backend) {
 	}
 }
 
-// handleFailure handles what a loop has reported about b, if anything. A check under way ends first.
+// handleFailure handles what a loop has reported about b, if anything. A check under way ends first, unless b is
+// silent: then that check may last until its timeout, and requests must not wait for it.
 func (c *checker) handleFailure(b *Backend) {
 	s := &b.checking
-	if b.failure.Load() == nil || s.underWay() || s.phase == checkRetired {
+	if err := b.failure.Load(); err == nil || s.underWay() && !errors.Is(*err, errUnacked) || s.phase == checkRetired {
 		return
 	}
 	switch err := *b.failure.Swap(nil); {
+	case s.underWay():
+		b.confirmSuspect()
 	case errors.Is(err, errUnacked) && b.unchecked.Load():
 		b.confirmSuspect()
 		c.pause(b, b.pool.view.Load().cfg.Check.Interval) // no event would tell that it is back, so try again

@@ -437,11 +437,67 @@ func TestARequestWhoseBackendDiesGoesToOneThatWasOnlySlow(t *testing.T) {
 	}
 }
 
+// A host loses its power just before a check, with a request that it has acknowledged. The next request finds it silent.
+func TestRequestsLeaveASilentBackendWhileItsCheckHangs(t *testing.T) {
+	lost, conns := heldBackend(t, "lost")
+	checker := &pausable{}
+	l := newTestbed(t, []lbcore.BackendConfig{lost, httpBackend(t, "good", hello("good"))}, oneLoop, distinctTimeouts, policy("first", lbcore.HashConfig{}),
+		func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+			p.Check.Checker, p.Check.Interval, p.Check.Timeout = checker, 20*time.Millisecond, time.Minute
+		})
+	acknowledged, next := l.dial(), l.dial()
+	acknowledged.send(get)
+	<-conns
+	next.send(get)
+	kept := <-conns
+	kept.send(okResponse)
+	next.response(t, "GET")
+	kept.dropAll(t)
+	l.advance(10 * time.Millisecond) // so that its last response is older than the next request
+	checker.paused.Store(true)
+	testenv.Until(t, "both checks hang", func() bool { return checker.hung.Load() == 2 })
+	next.send(get)
+	testenv.Until(t, "the kernel has waited too", func() bool { return lbcore.Unacknowledged(l.Proxy) >= lbcore.UnackedAfter })
+	l.advance(powerLossDelay)
+	for _, c := range []*rawConn{next, acknowledged} {
+		if _, body := c.response(t, "GET"); body != "good" || checker.hung.Load() != 2 {
+			t.Errorf("%q, after %d checks that hung", body, checker.hung.Load())
+		}
+	}
+}
+
+func TestOneSlowConnectionDoesNotPutOffHedging(t *testing.T) {
+	t.Parallel()
+	fd, addr := listenWithoutAccept(t, 0)
+	l := newTestbed(t, []lbcore.BackendConfig{fill(t, "near", addr), httpBackend(t, "good", hello("good"))},
+		longChecks, oneLoop, distinctTimeouts, policy("first", lbcore.HashConfig{}),
+		func(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) { p.Check.Checker = &pausable{} })
+	near := func() lbcore.BackendSnapshot { return l.poolState().Backends[0] }
+	first, second := l.dial(), l.dial()
+	first.send(get)
+	testenv.Until(t, "the first request waits", func() bool { return near().Counters.Current == 1 })
+	l.advance(lbcore.HedgeAfter - 10*time.Millisecond)
+	filler, _, err := syscall.Accept4(fd, syscall.SOCK_CLOEXEC)
+	must(t, err)
+	defer syscall.Close(filler)
+	testenv.Until(t, "its connection has filled the queue again", func() bool { return near().Counters.BytesOut > 0 })
+	second.send(get)
+	testenv.Until(t, "the second request waits", func() bool { return near().Counters.Current == 2 })
+	l.advance(lbcore.HedgeAfter)
+	if l.counters().Retries == 0 {
+		t.Error("no second connection has begun")
+	}
+}
+
 // pausable is a check that succeeds, or does not end while it is paused.
-type pausable struct{ paused atomic.Bool }
+type pausable struct {
+	paused atomic.Bool
+	hung   atomic.Int32 // checks so far
+}
 
 func (p *pausable) Check(ctx context.Context, _ netip.AddrPort) error {
 	if p.paused.Load() {
+		p.hung.Add(1)
 		<-ctx.Done()
 	}
 	return ctx.Err()

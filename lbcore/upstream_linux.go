@@ -102,8 +102,7 @@ func (w *worker) connect(on pickResult, x *exchange) *upstream {
 		return nil
 	}
 	u.count().connects.Add(1)
-	// A distant backend gets three times as long as its last connection took.
-	w.Wheel.Set(&u.timer, u, u.dialedAt+min(t.Connect, max(hedgeAfter, 3*u.slot().connectTime)))
+	w.Wheel.Set(&u.timer, u, u.dialedAt+min(t.Connect, max(hedgeAfter, hedgeFactor*u.slot().connectTime)))
 	return u
 }
 
@@ -310,7 +309,7 @@ func (u *upstream) Ready(ev loop.Events) {
 		if errno := loop.SocketError(int(u.fd)); errno != 0 {
 			u.failed(connectFailed, errno)
 		} else {
-			u.slot().connectTime = u.w.Now() - u.dialedAt
+			u.slot().connectTime = u.handshakeTime()
 			x.hedgeWon(u)
 			u.connected()
 		}
@@ -318,6 +317,16 @@ func (u *upstream) Ready(ev loop.Events) {
 		return
 	}
 	x.c.run()
+}
+
+// handshakeTime returns how long the network took for the connection that has just been made. The loop's clock also counts
+// the loop's own delay and lost packets, so the kernel is asked if the time would put off hedging.
+func (u *upstream) handshakeTime() time.Duration {
+	took := u.w.Now() - u.dialedAt
+	if hedgeFactor*took > hedgeAfter {
+		return min(took, loop.RTT(int(u.fd)))
+	}
+	return took
 }
 
 // read fills buf. ok is false if nothing has come. n is 0 if the connection has ended.

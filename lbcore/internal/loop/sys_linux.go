@@ -209,6 +209,15 @@ func Unacknowledged(fd int) (waited, rtt time.Duration) {
 	return time.Duration(info.Last_ack_recv) * time.Millisecond, time.Duration(info.Rtt) * time.Microsecond
 }
 
+// RTT returns the round-trip time that the kernel has measured for a TCP socket, or 0.
+func RTT(fd int) time.Duration {
+	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+	if err != nil {
+		return 0
+	}
+	return time.Duration(info.Rtt) * time.Microsecond
+}
+
 // Moved returns how many bytes the peer of a TCP socket has sent or acknowledged so far.
 func Moved(fd int) int64 {
 	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
