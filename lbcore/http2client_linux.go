@@ -492,6 +492,10 @@ func (c *client) writeStream(buf []byte) int {
 	return n
 }
 
+// readLimit returns how much to read from the backend for this stream: a little more than it can send now. The rest
+// makes the exchange wait for the client, perhaps for long, and fits a small buffer.
+func (t *h2stream) readLimit() int { return t.s.Available() + smallBuffer/2 }
+
 // starvedByOthers reports whether the stream only waits for its turn: since the last call, the client has taken the bodies of
 // other streams at the lowest rate or faster. Heads and responses to PING do not count, since they need no window.
 func (t *h2stream) starvedByOthers(timeout time.Duration, minRate int) bool {

@@ -99,7 +99,7 @@ func (e *engine) newHTTP3(f *frontend, c *HTTP3Config) (*http3Server, error) {
 		Socket: socket, Node: c.Node, Secret: c.Secret, Log: e.workers[0].log,
 		MemoryLow: e.memoryLow, Paused: e.memory.paused.Load,
 		Settings: func() h3.Settings { return s.f.Load().http3Settings() },
-		Open:     func(from *h3.Client) (net.Conn, error) { return e.openBridge(s.f.Load(), port, from) },
+		Open:     func(from *h3.Client) (*net.UnixConn, error) { return e.openBridge(s.f.Load(), port, from) },
 		HandshakeFailed: func(from netip.AddrPort, err error) {
 			f := s.f.Load()
 			f.handshakeFailed(e.workers[0].log, &f.slots[len(f.slots)-1].tls, from, "quic", err)
@@ -151,7 +151,7 @@ func (v *frontendView) http3TLS(hello *tls.ClientHelloInfo) (*tls.Config, error)
 }
 
 // openBridge opens an HTTP/2 connection from inside this process to a loop, for a client of HTTP/3.
-func (e *engine) openBridge(f *frontend, port []byte, from *h3.Client) (net.Conn, error) {
+func (e *engine) openBridge(f *frontend, port []byte, from *h3.Client) (*net.UnixConn, error) {
 	w := e.workers[e.nextLoop.Add(1)%uint64(len(e.workers))]
 	if e.maxConnsReached() || !f.hasRoom() || w.total.Load() >= int64(w.maxConns) {
 		f.slots[len(f.slots)-1].full.Add(1)
@@ -177,7 +177,7 @@ func (e *engine) openBridge(f *frontend, port []byte, from *h3.Client) (net.Conn
 		conn.Close()
 		return nil, errors.New("the proxy has ended")
 	}
-	return conn, nil
+	return conn.(*net.UnixConn), nil
 }
 
 // newBridgeClient is newClient for such a connection.

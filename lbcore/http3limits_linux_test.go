@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/http3"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 )
@@ -44,6 +45,44 @@ func TestHTTP3ClientThatStopsReadingTimesOut(t *testing.T) {
 	handling := func() bool { return goroutinesIn("h3.(*session).ServeHTTP") > 0 }
 	testenv.Until(t, "the response is under way", handling)
 	testenv.Until(t, "the response is given up", func() bool { return !handling() })
+}
+
+// The memory includes that of the client and the backend, which are in this process.
+func TestHTTP3StreamsThatAreNotReadHoldLittleMemory(t *testing.T) {
+	const conns, streams, maxHeap = 4, 50, 120_000 // bytes for each stream
+	var at string
+	l := newRealTimeTestbed(t, []lbcore.BackendConfig{httpBackend(t, "b", func(w http.ResponseWriter, _ *http.Request) {
+		for range 8 {
+			_, _ = w.Write(zeros[:])
+		}
+	})}, withHTTP3(t, &at))
+	before := liveHeap()
+	for range conns {
+		c := h3Client(t)
+		c.Transport.(*http3.Transport).QUICConfig = &quic.Config{InitialStreamReceiveWindow: 1 << 10}
+		for range streams {
+			resp, err := c.Get("https://" + at)
+			must(t, err)
+			defer resp.Body.Close()
+		}
+	}
+	var read uint64
+	testenv.Until(t, "the proxy reads no more", func() bool {
+		last := read
+		read = l.poolState().Backends[0].Counters.BytesIn
+		return read == last
+	})
+	each := (liveHeap() - before) / (conns * streams)
+	if t.Logf("%d bytes for each stream", each); each > maxHeap {
+		t.Errorf("want at most %d", maxHeap)
+	}
+}
+
+func liveHeap() int64 {
+	lbcore.LiveMemory() // collects the garbage
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
 }
 
 // deafSocket drops what it receives, as if its address were forged. It counts Retry packets (RFC 9000, 17.2.5).

@@ -86,6 +86,9 @@ func (x *exchange) readResponse() bool {
 	if !x.responseStarted || x.toClient.filter != nil {
 		buf = buf[:firstRead]
 	}
+	if s := x.c.via.stream; s != nil {
+		buf = buf[:min(len(buf), s.readLimit())]
+	}
 	if len(x.partialHead) > 0 {
 		x.partialHead = x.w.grow(x.partialHead, smallBuffer/4)
 		buf = x.partialHead[len(x.partialHead):cap(x.partialHead)]

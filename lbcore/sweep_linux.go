@@ -18,7 +18,7 @@ const (
 	sessionCost   = 24 << 10
 	encoderCost   = 3 << 19
 	h3ConnCost    = 128 << 10
-	h3RequestCost = 128 << 10
+	h3RequestCost = 80 << 10
 )
 
 const (

@@ -409,15 +409,18 @@ func (c *Conn) resizeWindows(size int64) *Error {
 	return nil
 }
 
+// Available returns how much of a body the windows and Out have room for.
+func (s *Stream) Available() int {
+	return int(max(0, min(s.sendWindow, s.c.sendWindow, int64(MaxOut-len(s.c.Out)))))
+}
+
 // room returns how much of a body the stream may send now, at most a frame. If that is 0, the stream must wait.
 func (s *Stream) room() int {
-	c := s.c
-	n := min(s.sendWindow, c.sendWindow, int64(c.peer.frame), int64(MaxOut-len(c.Out)))
-	if n <= 0 {
+	n := min(s.Available(), s.c.peer.frame)
+	if n == 0 {
 		s.wait()
-		return 0
 	}
-	return int(n)
+	return n
 }
 
 // wait queues the stream until Writable returns it.

@@ -45,7 +45,7 @@ type Config struct {
 	// Settings returns the settings for a new connection.
 	Settings func() Settings
 	// Open returns the other end of a client's connection, which speaks HTTP/2.
-	Open func(*Client) (net.Conn, error)
+	Open func(*Client) (*net.UnixConn, error)
 	// HandshakeFailed, if it is set, gets the error that the handshake would have had over TCP.
 	HandshakeFailed func(from netip.AddrPort, err error)
 	// MemoryLow lowers the bound of handshakes. While Paused, new clients get no response, and try again.

@@ -37,13 +37,14 @@ func newSession(conn *quic.Conn, set Settings) *session {
 	return s
 }
 
-// innerWindow is how much of a response the core may send before the client has taken it.
-const innerWindow = 64 << 10
+// innerWindow is how much of a response the core may send before the client has taken it. With two pieces, one
+// is ready when the other has been sent. Each stream that is not read holds that much memory.
+const innerWindow = 2 * maxPiece
 
 // connect begins HTTP/2 on the inner connection.
-func (s *session) connect(inner net.Conn) error {
+func (s *session) connect(inner *net.UnixConn) error {
 	t := &http.Transport{
-		DialContext:        func(context.Context, string, string) (net.Conn, error) { return inner, nil },
+		DialContext:        func(context.Context, string, string) (net.Conn, error) { return newBatchConn(inner) },
 		Protocols:          new(http.Protocols),
 		DisableCompression: true,
 		HTTP2:              &http.HTTP2Config{MaxReceiveBufferPerStream: innerWindow},
