@@ -129,6 +129,7 @@ func (d *detector) hostAsked(now time.Time, t tolerance) {
 	if !d.canAskHost(t) || !d.host.askedAt.IsZero() {
 		return
 	}
+	t.newFor = 0 // a start keeps programs waiting, but not the kernel
 	wait := d.tolerated(now, d.host.late.longest(now), t) - questionsAfter(activeDown(d.interval))
 	d.host.askedAt, d.host.deadAt = now, d.deadAt
 	d.deadAt = earliest(d.deadAt, now.Add(wait))

@@ -152,9 +152,10 @@
 //     VRRP. Then an active releases the VIP at once, even without a fit peer, and no claim begins. When the bar ends, the
 //     node claims without asking the wire, since a partner that was killed still answers there.
 //   - E19, host: a kernel answers even while its processes wait for a processor, and one without power does not. So the
-//     backup also asks the active's kernel, from the first missed advert on, and the extra time for lateness (E13,
-//     patience) holds only if that answers. Otherwise only the lateness of the kernel's own answers counts, as after a
-//     virtual machine stood still. This needs a kernel that has answered before, and a third station (E5, reception).
+//     backup also asks the active's kernel, from the first missed advert on, and the extra time for an active that is late
+//     or new (E13, patience) holds only if that answers. Otherwise only the lateness of the kernel's own answers counts,
+//     as after a virtual machine stood still. This needs a kernel that has answered before, and a third station (E5,
+//     reception).
 //   - Planned handover: loses no connection, if the shell can keep an address in silence, forward, and talk to the other
 //     keeper. The comment above MessageKind describes the steps and what each failure means. Otherwise the VIP goes off
 //     first, and then the yield is sent.

@@ -66,7 +66,8 @@ func TestE19OnlyAHostThatAnswersGetsMoreTime(t *testing.T) {
 		{"only the last question is answered", []Event{known, third}, -1, 17 * ms, 305 * ms},
 		{"the kernel has never answered", []Event{third}, -1, never, 305 * ms},
 		{"a bare pair", []Event{known}, -1, never, 305 * ms},
-		{"an active without a history", []Event{known, third}, DefaultNewFor, never, time.Second},
+		{"an active without a history is slow", []Event{known, third}, DefaultNewFor, 0, time.Second},
+		{"an active without a history has lost its power", []Event{known, third}, DefaultNewFor, never, 20 * ms},
 	} {
 		if got := newHostBench(t, tc.newFor, tc.before...).silence(time.Minute, tc.kernelAfter); got != tc.want {
 			t.Errorf("%s: it claims after %v, want %v", tc.name, got, tc.want)
