@@ -657,3 +657,28 @@ func TestANudgeIsHeardAndAnotherARPRequestIsNot(t *testing.T) {
 		t.Errorf("the first frame that was heard is %x, want a nudge", frame)
 	}
 }
+
+func TestTheKernelAnswersANudgeOfEitherFamily(t *testing.T) {
+	labtest.Need(t)
+	t.Parallel()
+	net := newKernelNet(t)
+	asker, _ := net.host(), net.host()
+	var nudges *vip.Nudges
+	check(t, asker.Do(func() (err error) { nudges, err = vip.ListenForNudges(); return err }))
+	defer nudges.Close()
+	wire, err := asker.OpenWire()
+	check(t, err)
+	defer wire.Close()
+	go wire.Run(t.Context())
+	for _, peer := range []string{"10.77.0.2", "fd77::2"} {
+		check(t, nudges.Send(asker.ifi, netip.MustParseAddr(peer)))
+		testenv.Until(t, peer+" answers", func() bool {
+			select {
+			case f := <-wire.Heard():
+				return f.Direct && f.Owner.String() == peer
+			default:
+				return false
+			}
+		})
+	}
+}

@@ -69,14 +69,14 @@ func (n *Nudges) File() *os.File {
 	return n.socket
 }
 
-// Send nudges the balancer that has this address on the interface's segment. It never waits. Without IPv4 there are no
-// nudges.
+// Send nudges the balancer that has this address on the interface's segment. It never waits. To an IPv6 address it sends
+// a neighbour solicitation, which the kernel answers, but which wakes nobody.
 func (n *Nudges) Send(ifi Interface, to netip.Addr) error {
 	own := ifi.ownFor(to)
-	if !to.Is4() || !own.IsValid() {
+	if !own.IsValid() {
 		return nil
 	}
-	frame, err := arpFrame(arp.OperationRequest, ifi.MAC, own, ethernet.Broadcast, nudged, to)
+	frame, err := nudgeFrame(ifi.MAC, own, to)
 	if err != nil {
 		return err
 	}
@@ -84,6 +84,13 @@ func (n *Nudges) Send(ifi Interface, to netip.Addr) error {
 		return wireError(ifi, "nudging "+to.String(), err)
 	}
 	return nil
+}
+
+func nudgeFrame(mac net.HardwareAddr, own, to netip.Addr) ([]byte, error) {
+	if to.Is6() {
+		return nsRequest(mac, own, to), nil
+	}
+	return arpFrame(arp.OperationRequest, mac, own, ethernet.Broadcast, nudged, to)
 }
 
 // Close implements [io.Closer].

@@ -297,7 +297,7 @@ func (s *segment) learnMAC(ev peerMAC) {
 	}
 	s.g.claimer.SetPeers(all)
 	for _, p := range s.g.machine.Status().Peers {
-		if p.Addr == ev.addr && p.Addr.Is4() { // only these are nudged
+		if p.Addr == ev.addr {
 			s.g.step(election.HostAnswered{Node: p.Node})
 		}
 	}

@@ -366,7 +366,7 @@ func (c *cell) untilHealthy() (active string) {
 	return active
 }
 
-// untilSteady waits until the backups have a history of the active's adverts. Before, they give it a second or two
+// untilSteady waits until the backups have a history of the active's adverts. Before, they give a slow one a second or two
 // (election.Config.NewFor).
 func (c *cell) untilSteady() {
 	c.t.Helper()

@@ -64,6 +64,7 @@ var allSurroundings = []surroundings{
 type incident struct {
 	name   string
 	backup bool // it happens to a backup, and not to the active
+	early  bool // it happens as soon as all is well after the start
 	// do returns what the command has printed, if any, and what undoes the event.
 	do func(c *cell, lb string) (printed string, undo func())
 	// outage returns the time that docs/failover/failures.md gives. With 0, no connection may be lost unless Tandem has said so.
@@ -118,10 +119,7 @@ var events = []incident{
 		}
 		return c.mustRun(lb, "reload"), func() {}
 	}},
-	{name: "power-loss", outage: always(100 * time.Millisecond), do: func(c *cell, lb string) (string, func()) {
-		c.must(c.hosts[lb].PowerOff())
-		return "", func() { c.must(c.hosts[lb].PowerOn()); c.prepareBalancer(lb); c.startBalancer(lb) }
-	}},
+	{name: "power-loss", outage: always(100 * time.Millisecond), do: losePower},
 	{name: "front-link-down", unable: true, outage: byNetworks(100*time.Millisecond, 500*time.Millisecond), do: unplug(front)},
 	{name: "front-port-dead", unable: true, outage: byNetworks(150*time.Millisecond, 2*time.Second), do: cutOff(front)},
 	{name: "back-link-down", unable: true, outage: backOutage(100*time.Millisecond, 500*time.Millisecond), do: unplug(back)},
@@ -134,6 +132,14 @@ var events = []incident{
 	}},
 	{name: "backends-lost", unable: true, outage: always(ofChecks), do: (*cell).loseBackends},
 }
+
+func losePower(c *cell, lb string) (string, func()) {
+	c.must(c.hosts[lb].PowerOff())
+	return "", func() { c.must(c.hosts[lb].PowerOn()); c.prepareBalancer(lb); c.startBalancer(lb) }
+}
+
+// earlyPowerLoss does not depend on the mode.
+var earlyPowerLoss = incident{name: "early-power-loss", early: true, outage: always(150 * time.Millisecond), do: losePower}
 
 func front(*cell) string { return "lan" }
 
@@ -197,6 +203,9 @@ func combinations() (all []combination) {
 			all = append(all, combination{m, allSurroundings[0], sessionShut}, combination{m, allSurroundings[4], onBackup})
 		}
 	}
+	for _, s := range allSurroundings {
+		all = append(all, combination{modes[0], s, earlyPowerLoss})
+	}
 	return all
 }
 
@@ -257,7 +266,9 @@ func BenchmarkMatrix(b *testing.B) {
 // undergo lets an event happen to a healthy site, checks what was lost, and undoes the event. It returns the outage.
 func (c *cell) undergo(e incident) (outage time.Duration) {
 	c.startBalancers()
-	c.untilSteady()
+	if !e.early {
+		c.untilSteady()
+	}
 	if c.vrrp {
 		c.untilPartnerOwns()
 		if e.partner {
