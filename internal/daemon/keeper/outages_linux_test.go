@@ -26,11 +26,10 @@ balancer_key_file = "balancer.key"`
 
 // outage is a fault for which a document gives a time.
 type outage struct {
-	name     string
-	document string // in docs; default failover/failures.md
-	after    string // the text that comes before the time
-	cluster  string // keys of [cluster]
-	hosts    int    // on the segment, besides the balancers; default 3
+	name    string
+	after   string // the text that comes before the time
+	cluster string // keys of [cluster]
+	hosts   int    // on the segment, besides the balancers; default 3
 
 	// takes is the longest time that the decisions take, in whole milliseconds. It must be more than half of the
 	// documented time, unless mostly names what else takes that time.
@@ -89,6 +88,20 @@ var outages = []outage{
 		fault: moves(func(_ *site, lb1 *balancer) { lb1.losePower() }),
 	},
 	{
+		name: "power loss after a restart", after: "or after another fault | up to", takes: 80 * ms,
+		fault: func(s *site) time.Duration {
+			s.restartBoth()
+			if s.owner != s.lb1 {
+				s.lb1, s.lb2 = s.lb2, s.lb1
+			}
+			s.run(time.Second)
+			heard := s.lb2.peers.HeardAt
+			s.until("the active sends an advert", func() bool { return s.lb2.peers.HeardAt != heard })
+			s.lb1.losePower()
+			return s.takeover()
+		},
+	},
+	{
 		name: "cable pulled", after: "or has a dead port or cable | up to", takes: 80 * ms,
 		fault: moves(func(_ *site, lb1 *balancer) { lb1.front = dead; lb1.setCarrier(false) }),
 	},
@@ -109,11 +122,11 @@ var outages = []outage{
 		fault: unnoticed(func(s *site) { s.lb1.after(0, func() { s.lb1.step(election.Shutdown{}) }) }),
 	},
 	{
-		name: "fewer backends", after: "fails | nothing: it hands over, after", takes: 10 * time.Second,
+		name: "fewer backends", after: "serves on, and hands over after", takes: 10 * time.Second,
 		fault: moves(func(_ *site, lb1 *balancer) { lb1.report(func(f *readiness.Facts) { f.Backends.Up = 1 }) }),
 	},
 	{
-		name: "a track fails", after: "fails | nothing: it hands over, after", takes: 10 * time.Second,
+		name: "a track fails", after: "serves on, and hands over after", takes: 10 * time.Second,
 		fault: moves(func(_ *site, lb1 *balancer) {
 			lb1.report(func(f *readiness.Facts) { f.FailingTracks = []readiness.Track{{Name: "disk", Weight: 100}} })
 		}),
@@ -139,7 +152,7 @@ var outages = []outage{
 		},
 	},
 	{
-		name: "clients are told to reconnect", after: "If lb2 stays silent for", takes: 600 * ms,
+		name: "clients are told to reconnect", after: "If its host stays silent for", takes: 600 * ms,
 		fault: func(s *site) time.Duration {
 			s.lb1.losePower()
 			s.takeover()
@@ -220,7 +233,7 @@ var outages = []outage{
 		fault: unnoticed(func(s *site) { s.noDirect = true }),
 	},
 	{
-		name: "a split heals", after: "with apps in both | up to", takes: 20 * ms, cycle: 60 * ms,
+		name: "a split heals", after: "the split heals | up to", takes: 20 * ms, cycle: 60 * ms,
 		fault: func(s *site) time.Duration {
 			s.split = true
 			s.takeover()
@@ -230,7 +243,7 @@ var outages = []outage{
 		},
 	},
 	{
-		name: "power loss with votes", document: "failover/safety.md", after: "it also waits until the votes run out, up to", cluster: withWitness,
+		name: "power loss with votes", after: "until its votes have run out | up to", cluster: withWitness,
 		takes: 353 * ms, cycle: 240 * ms,
 		fault: moves(func(_ *site, lb1 *balancer) { lb1.losePower() }),
 	},
@@ -241,7 +254,7 @@ func TestDocumentedOutages(t *testing.T) {
 	for _, o := range outages {
 		t.Run(o.name, func(t *testing.T) {
 			t.Parallel()
-			document := "docs/" + cmp.Or(o.document, "failover/failures.md")
+			const document = "docs/failover/failures.md"
 			documented := findTime(t, document, regexp.QuoteMeta(o.after)+` (?:nothing|([\d.]+) (m?s)\b)`)
 			var worst time.Duration
 			for phase, interval := time.Duration(0), time.Duration(0); phase <= o.cycle; phase += interval {
@@ -254,7 +267,7 @@ func TestDocumentedOutages(t *testing.T) {
 					return
 				}
 			}
-			t.Logf("%v of the documented %v", worst, documented)
+			t.Logf("%d outage-ms of the documented %v", worst.Milliseconds(), documented)
 			switch {
 			case worst > documented:
 				t.Errorf("it takes %v, but %s says %v", worst, document, documented)

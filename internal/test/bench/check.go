@@ -90,6 +90,8 @@ var faultKeywords = map[string][]string{
 	"vip-on-backup":  {"active-silent"},
 	"client-ignores": {"active-silent"},
 
+	"power-loss-again": {"active-silent"},
+
 	"check-fails-first": {"started"},
 	"no-rights-first":   {"started"},
 }
@@ -172,6 +174,8 @@ type faultSpec struct {
 	late bool
 	// singleNode: there is no backup, because it has lost its power before.
 	singleNode bool
+	// second: the active has just come back from a power loss, and taken over.
+	second bool
 	// What Tandem promises about the fault, at any speed.
 	two   bool // there are two owners for a time, as documented
 	stays bool // the active node stays active
@@ -192,6 +196,7 @@ var faultSpecs = []faultSpec{
 	{name: "nothing", description: "nothing", stays: true},
 
 	{name: "power-loss", description: "the active's port goes down, all its processes are killed; later it starts again", peers: allPeers, hold: time.Second, calm: true},
+	{name: "power-loss-again", description: "the same, as soon as the active has itself come back from a power loss and been handed the VIP", hold: time.Second, calm: true, second: true},
 	{name: "proxy-kill", description: "SIGKILL to the active's proxy", peers: allPeers, calm: true},
 	{name: "proxy-freeze", description: "the active's proxy is stopped, later continued", peers: defaultPeer},
 	{name: "loop-stuck", description: "one thread of the active's proxy, its busiest, stands still for a while", peers: defaultPeer},
@@ -217,6 +222,7 @@ var faultSpecs = []faultSpec{
 	{name: "link-down-up", description: "the active's port goes down, later up", peers: defaultPeer},
 
 	{name: "state-port", description: "a firewall on both balancers answers the keepers' TCP channel with resets", stays: true},
+	{name: "port-closed", description: "a firewall on the active drops new connections to the frontend", hold: time.Second, calm: true},
 	{name: "nft-flush", description: "nft flush ruleset on the active", hold: time.Second, stays: true},
 	{name: "restart-both", description: "both balancers lose power, and start again a second later", peers: defaultPeer, hold: time.Second},
 

@@ -36,6 +36,7 @@ type runFunc func(ctx context.Context, o options, out, errOut io.Writer) error
 var keepalivedPeers = append([]string{"keepalived"}, settingNames()...)
 
 var subcommands = []subcommand{
+	{name: "promises", flags: "n logs tandem", defaults: options{n: 3}, run: checkPromises, outsideLab: true},
 	{
 		name: "failover", flags: "json table n fault spread safety interval peer warm watch seed within logs check sites tandem",
 		defaults: options{n: 10, faults: faultNames()}, peers: keepalivedPeers, needs: needLogDirAndPeers, run: onStacks(failover),
@@ -45,7 +46,7 @@ var subcommands = []subcommand{
 		defaults: options{minutes: 1}, peers: keepalivedPeers, needs: needLogDirAndPeers, run: onStacks(overload),
 	},
 	{
-		name: "handover", flags: "json n moves scenario peer tandem",
+		name: "handover", flags: "json n moves scenario peer logs tandem",
 		defaults: options{n: 1, scenarios: switchNames()}, peers: []string{"keepalived"}, needs: needPeers, run: handovers,
 	},
 	{

@@ -1,6 +1,7 @@
 // Package main measures whether Tandem keeps its promises, and compares it with its best peer. It does so from
 // outside, with real processes in a lab of namespaces (internal/lab).
 //
+//	go run ./internal/test/bench promises                       # every time of docs/failover/failures.md; fails if one is exceeded
 //	go run ./internal/test/bench failover                       # every fault, 10 times, Tandem alone
 //	go run ./internal/test/bench failover --peer keepalived     # the same, beside keepalived and HAProxy
 //	go run ./internal/test/bench failover --json -n 3 --fault power-loss,node-freeze --interval 20ms,5ms
@@ -37,7 +38,7 @@
 // which host owns the VIP (internal/lab/owners). Neither of them asks a daemon anything. A repetition has these
 // steps: build a fresh site, wait until it serves calmly, inject the fault (faults_linux.go), hold it, undo it,
 // and wait until the site serves calmly again. Tandem gets its fault only after it has served for 5 s. Before
-// that, a backup waits longer when the active node is silent: a second.
+// that, a backup waits longer for an active node that hangs: a second.
 //
 //	outage       longest gap between two good responses that overlaps the time from the
 //	             fault until it is undone

@@ -67,9 +67,11 @@ var faults = map[string]fault{
 	"link-down-up":     {inject: faultTarget.unplug, undo: faultTarget.plug},
 
 	"state-port":   {needs: roleChannel, inject: faultTarget.rejectChannel, undo: faultTarget.unfilter},
+	"port-closed":  {inject: faultTarget.closePort, undo: faultTarget.unfilter},
 	"nft-flush":    {needs: roleRules, inject: func(v faultTarget) error { return v.active.nft("flush ruleset") }},
 	"restart-both": {inject: faultTarget.powerLossBoth, undo: faultTarget.powerBackBoth},
 
+	"power-loss-again":  {needs: roleControl, inject: faultTarget.powerLoss, undo: faultTarget.powerBack},
 	"restart-alone":     {inject: faultTarget.powerLoss, undo: faultTarget.powerBack},
 	"vip-on-backup":     {inject: faultTarget.powerLossBesideVIP, undo: faultTarget.powerBack},
 	"backup-no-address": {inject: faultTarget.removeAddress, undo: faultTarget.restoreAddress},
@@ -254,6 +256,10 @@ func (v faultTarget) filterAdverts() error {
 func (v faultTarget) rejectChannel() error {
 	rules := firewall("tcp dport 7947 reject with tcp reset", "tcp sport 7947 reject with tcp reset")
 	return errors.Join(v.active.nft(rules), v.backup.nft(rules))
+}
+
+func (v faultTarget) closePort() error {
+	return v.active.nft(firewall(fmt.Sprintf("tcp dport %d tcp flags syn drop", sitePort)))
 }
 
 func (v faultTarget) unfilter() error {

@@ -34,14 +34,14 @@ func handovers(ctx context.Context, o options, out, errOut io.Writer) error {
 	}
 	var seen []*stack
 	for _, name := range o.scenarios {
-		for range o.n {
+		for i := range o.n {
 			for _, kind := range stacks {
 				do, st := planned(kind, name)
 				if do == nil || ctx.Err() != nil {
 					continue
 				}
 				seen = append(seen, st)
-				r := runSwitch(ctx, o, st, name, do)
+				r := runSwitch(ctx, o, st, name, do, logFile(o, repetition{name, st.name, i}))
 				fmt.Fprintf(errOut, "%s %s, %s: %d moves, lost %d %s\n%v\n", time.Now().Format(time.TimeOnly), name, st.name, r.Moves, r.lost(), r.Error, r.Crowd.Errors)
 				report.Handovers = append(report.Handovers, r)
 			}
@@ -56,7 +56,7 @@ func handovers(ctx context.Context, o options, out, errOut io.Writer) error {
 }
 
 // runSwitch carries out one scenario on a fresh site, under the full load.
-func runSwitch(ctx context.Context, o options, st *stack, name string, do func(*handoverRun) error) (r HandoverResult) {
+func runSwitch(ctx context.Context, o options, st *stack, name string, do func(*handoverRun) error, logTo string) (r HandoverResult) {
 	r = HandoverResult{Scenario: name, Stack: st.name}
 	s, err := newSite(ctx, st)
 	if err != nil {
@@ -67,6 +67,9 @@ func runSwitch(ctx context.Context, o options, st *stack, name string, do func(*
 	err = s.serve(ctx, max(time.Second, st.start), s.lbs...)
 	if err == nil {
 		err = p.underLoad(name, do)
+	}
+	if logTo != "" {
+		err = errors.Join(err, s.writeLogs(logTo, Trial{OutageMS: r.OutageMS, Requests: r.Requests, Failed: r.Failed, Calm: true}, []timestamp{p.gapAt}))
 	}
 	if err = errors.Join(err, s.Close()); err != nil {
 		r.Error = err.Error()
@@ -81,6 +84,7 @@ type handoverRun struct {
 	r       *HandoverResult
 	ctx     context.Context
 	movedAt time.Duration // when the last move was seen, to 1 ms
+	gapAt   timestamp     // when the longest gap began
 }
 
 // streamDuration is how long a stream and an upload last if a node must end. It is longer than any move and shorter than
@@ -133,7 +137,8 @@ func (p *handoverRun) underRequests(do func(*handoverRun) error) error {
 	for kind, n := range tally.Kinds {
 		p.r.Kinds[string(kind)] = n
 	}
-	p.r.OutageMS = millis(client.Outage(p.Log.Requests(), client.Window{From: from, To: end}, p.Log.Settled()).Length())
+	gap := client.Outage(p.Log.Requests(), client.Window{From: from, To: end}, p.Log.Settled())
+	p.r.OutageMS, p.gapAt = millis(gap.Length()), timestamp{"the longest gap begins", gap.From, time.Now().Add(gap.From - p.Log.Now())}
 	p.r.Two = millis(p.Owners.Report(owners.Window{From: from, To: end}).Two)
 	p.r.TookS = seconds(end - from)
 	return err

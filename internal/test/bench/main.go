@@ -106,6 +106,6 @@ const (
 	startMax       = 60 * time.Second       // for a site to serve
 	calmFor        = 300 * time.Millisecond // without a failure for this long, the site is calm
 	ownerStableFor = 100 * time.Millisecond // one owner for this long is certain
-	holdMax        = 15 * time.Second       // for a site to become calm while harmed
+	holdMax        = 40 * time.Second       // for a site to become calm while harmed
 	calmTimeout    = time.Minute            // at most, until calm: outages of 53 s have been seen
 )

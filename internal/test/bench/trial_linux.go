@@ -78,6 +78,11 @@ func (s *testbed) runFault(ctx context.Context, o options, name string, phase ti
 			return t, moments, err
 		}
 	}
+	if h.second {
+		if err := v.rebootActive(ctx); err != nil {
+			return t, moments, err
+		}
+	}
 
 	from := now("fault")
 	if err := f.inject(v); err != nil {
@@ -113,6 +118,19 @@ func (s *testbed) runFault(ctx context.Context, o options, name string, phase ti
 		err = s.explain(ctx, &t, name, lbs, moments[0].wall)
 	}
 	return t, moments, err
+}
+
+// rebootActive takes the active through a power loss, and hands the VIP back to it as soon as it can take it.
+func (v faultTarget) rebootActive(ctx context.Context) error {
+	if err := errors.Join(v.powerLoss(), v.serve(ctx, calmFor, v.backup), v.powerBack(), v.serve(ctx, 0, v.lbs...)); err != nil {
+		return err
+	}
+	var refused error
+	_, err := v.wait(ctx, 0, startMax, func() bool {
+		_, refused = v.backup.tandem("handover")
+		return refused == nil
+	})
+	return errors.Join(err, refused, v.serve(ctx, ownerStableFor))
 }
 
 // duration returns how long a fault lasts on a stack, at least and at most.
