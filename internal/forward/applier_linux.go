@@ -231,7 +231,7 @@ func (r *retrier) try(now time.Time, changed bool, log *slog.Logger, what string
 		*r = retrier{}
 		return
 	}
-	if r.err == nil {
+	if stopping := errors.Is(err, context.Canceled); r.err == nil && !stopping {
 		log.Error(what+"; trying again", "err", err)
 	}
 	r.err, r.at = err, now.Add(backoff.Delay(minRetry, maxRetry, r.failures))
