@@ -20,6 +20,9 @@ func relink(files []file, commit string) {
 		if f.only == "" {
 			installed[f.source] = f.path
 		}
+		if strings.HasPrefix(f.path, docDir+"/docs/") {
+			installed[path.Dir(f.source)] = path.Dir(f.path)
+		}
 	}
 	for _, c := range copied {
 		if dir, whole := strings.CutSuffix(c.from, "/*"); whole {

@@ -131,7 +131,7 @@ func TestEveryMetricOfTheListIsThereAndOfGoodForm(t *testing.T) {
 }
 
 func TestTheDocumentListsTheMetrics(t *testing.T) {
-	path := filepath.Join(deploy, "..", "docs", "metrics.md")
+	path := filepath.Join(deploy, "..", "docs", "reference", "metrics.md")
 	if *update {
 		if err := os.WriteFile(path, []byte(Document()), 0o644); err != nil {
 			t.Fatal(err)
@@ -258,7 +258,7 @@ func Document() string {
 
 Each balancer serves these at ` + "`/metrics`" + ` beside its status page (port 1936, or ` + "`[control] status`" + `), for
 Prometheus. Scrape every balancer, not the VIP. A counter starts again at 0 when its process restarts, unless
-its row says otherwise. The [alert rules](../deploy/prometheus) and the [Grafana dashboard](../deploy/grafana) use these metrics.
+its row says otherwise. The [alert rules](../../deploy/prometheus) and the [Grafana dashboard](../../deploy/grafana) use these metrics.
 
 | metric | kind | labels | what it says |
 |---|---|---|---|
