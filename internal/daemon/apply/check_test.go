@@ -57,3 +57,10 @@ func TestAChangedCheckGetsTheTimeToFail(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 }
+
+func TestTheHeadingOfAChangeHasNoValue(t *testing.T) {
+	with := func(line string) *outline { return outlineWith(t, balancerKey, "[pool.web]", "[pool.web]\n"+line) }
+	if r := with("retries = 1").compare(with("retries = 5")); len(r.Headings) != 1 || r.Headings[0] != "~ pool.web.retries" {
+		t.Errorf("%q has the headings %q", r.Changes, r.Headings)
+	}
+}

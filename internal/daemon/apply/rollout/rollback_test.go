@@ -196,3 +196,14 @@ func TestARollbackAfterAReloadUndoesOnlyThat(t *testing.T) {
 		w.allHave("second")
 	}
 }
+
+func TestAVersionHasTheHeadingsOfAllBalancersOnce(t *testing.T) {
+	c := Coordinator{Cluster: newWorld(t, 2), Self: "lb1", Nodes: []string{"lb1", "lb2"}}
+	checked := answers{
+		"lb1": {Report: Report{Changes: []string{"a is 1"}, Headings: []string{"a"}}},
+		"lb2": {Report: Report{Changes: []string{"a is 2", "b is 3"}, Headings: []string{"a", "b"}}},
+	}
+	if v := c.nextLine(nil, c.show(nil, checked, "new"), Order{Sum: "new"}).Head(); !slices.Equal(v.Outline(), []string{"a", "b"}) {
+		t.Errorf("%q has the headings %q", v.Changes, v.Outline())
+	}
+}
