@@ -119,7 +119,7 @@ var events = []incident{
 		}
 		return c.mustRun(lb, "reload"), func() {}
 	}},
-	{name: "power-loss", outage: always(100 * time.Millisecond), do: losePower},
+	{name: "power-loss", outage: always(100 * time.Millisecond), do: (*cell).losePower},
 	{name: "front-link-down", unable: true, outage: byNetworks(100*time.Millisecond, 500*time.Millisecond), do: unplug(front)},
 	{name: "front-port-dead", unable: true, outage: byNetworks(150*time.Millisecond, 2*time.Second), do: cutOff(front)},
 	{name: "back-link-down", unable: true, outage: backOutage(100*time.Millisecond, 500*time.Millisecond), do: unplug(back)},
@@ -133,13 +133,13 @@ var events = []incident{
 	{name: "backends-lost", unable: true, outage: always(ofChecks), do: (*cell).loseBackends},
 }
 
-func losePower(c *cell, lb string) (string, func()) {
+func (c *cell) losePower(lb string) (string, func()) {
 	c.must(c.hosts[lb].PowerOff())
 	return "", func() { c.must(c.hosts[lb].PowerOn()); c.prepareBalancer(lb); c.startBalancer(lb) }
 }
 
 // earlyPowerLoss does not depend on the mode.
-var earlyPowerLoss = incident{name: "early-power-loss", early: true, outage: always(150 * time.Millisecond), do: losePower}
+var earlyPowerLoss = incident{name: "early-power-loss", early: true, outage: always(150 * time.Millisecond), do: (*cell).losePower}
 
 func front(*cell) string { return "lan" }
 
