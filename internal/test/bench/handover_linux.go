@@ -3,7 +3,6 @@ package main
 import (
 	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -26,6 +25,9 @@ import (
 // handovers runs every scenario on every stack that supports it, n times. It prints the report, even of a run
 // that was interrupted.
 func handovers(ctx context.Context, o options, out, errOut io.Writer) error {
+	if err := installNext(); err != nil {
+		return err
+	}
 	began := time.Now()
 	report := HandoverReport{Report: Report{Began: began.UTC(), Results: []Result{}}, Handovers: []HandoverResult{}}
 	stacks := []string{"tandem"}
@@ -250,16 +252,21 @@ func tandemMoves(p *handoverRun) error {
 	return nil
 }
 
-// tandemUpgrade ends each node gracefully, the backup first, and starts it with another binary.
-func tandemUpgrade(p *handoverRun) error {
-	next := filepath.Join(os.Getenv(workVar), "tandem-next")
-	text, err := os.ReadFile(tandemPath())
-	if err == nil {
-		err = os.WriteFile(next, text, 0o755)
-	}
+// nextPath is the path of the binary to upgrade to.
+func nextPath() string { return tandemPath() + "-next" }
+
+// installNext copies the binary before any client runs, since that keeps a processor busy.
+func installNext() error {
+	program, err := os.ReadFile(tandemPath())
 	if err != nil {
 		return err
 	}
+	return os.WriteFile(nextPath(), program, 0o755)
+}
+
+// tandemUpgrade ends each node gracefully, the backup first, and starts it with another binary.
+func tandemUpgrade(p *handoverRun) error {
+	next := nextPath()
 	active, err := p.onlyActive()
 	if err != nil {
 		return err
@@ -283,22 +290,15 @@ func (n *node) startAs(path string) error {
 }
 
 // untilReady waits until a backup carries requests and the active knows how to hand over to it. A node that has
-// just started has no state channel for up to a second, and the status may be just as old.
+// just started has no state channel for up to a second, and the status may be just as old. It asks seldom, since each
+// question starts a process on the processors that serve the clients.
 func (p *handoverRun) untilReady(active, backup *node) error {
 	const old = 2 * time.Second
-	since := time.Now()
-	return p.until(backup.name+" is ready to take over", func() (ready bool) {
-		defer func() {
-			if !ready {
-				since = time.Now()
-			}
-			ready = ready && time.Since(since) > old
-		}()
-		output, err := active.tandem("status", "--json")
+	return p.until(backup.name+" is ready to take over", func() bool {
 		var st struct {
 			Groups []struct{ State, Lossy string }
 		}
-		if err != nil || json.Unmarshal([]byte(output), &st) != nil || len(st.Groups) == 0 {
+		if p.rest(old) != nil || active.query(&st, "status") != nil || len(st.Groups) == 0 {
 			return false
 		}
 		return st.Groups[0].State == "active" && st.Groups[0].Lossy == "" && p.carries(backup)
