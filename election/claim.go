@@ -167,6 +167,15 @@ func (m *Machine) proven(w wait) bool {
 	return !m.segment.solicited.Before(w.from) && !m.segment.proof.Before(m.segment.solicited)
 }
 
+// countStations notes whether there is a station to ask for a proof. If the first one appears during a silence, it has not been asked yet.
+func (m *Machine) countStations(ev Stations) {
+	first := ev.Third && !m.segment.thirdStation
+	m.segment.thirdStation = ev.Third
+	if w, ok := m.waiting(); first && ok && m.due(w.from) && !m.proven(w) {
+		m.timer.stationAppeared(m.now)
+	}
+}
+
 // deafAt returns when a backup whose turn has come must assume that it is deaf, since it has no proof that it hears
 // (E5, reception).
 func (m *Machine) deafAt(w wait) time.Time {
@@ -205,6 +214,11 @@ func (t *claimTimer) holderYielded(now time.Time) { t.notBefore, t.yieldedAt = n
 // rivalWithdrew leaves the time to ask the active. The peer that gave its claim up may have been wrong to think that
 // the active is gone, and during that claim this node did not ask (E4, silence).
 func (t *claimTimer) rivalWithdrew(now time.Time) { t.listenUntil(now.Add(askingTime(t.interval))) }
+
+// stationAppeared leaves the time to ask it for a proof (E5, reception).
+func (t *claimTimer) stationAppeared(now time.Time) {
+	t.listenUntil(later(t.notBefore, now.Add(askingTime(t.interval))))
+}
 
 // handedOver waits until the successor's promise has ended, and a claim begun at its end would have been heard.
 func (t *claimTimer) handedOver(now time.Time, promised time.Duration) {

@@ -126,7 +126,7 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 	case Received:
 		m.received(ev.At)
 	case Stations:
-		m.segment.thirdStation = ev.Third
+		m.countStations(ev)
 	case Isolated:
 		m.segment.unheard = ev.Yes
 		m.isolate()
