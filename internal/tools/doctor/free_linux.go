@@ -29,7 +29,7 @@ func Home(name string) (Interface, netip.Prefix, error) {
 		})
 		switch {
 		case name != "" && i.Name == name && at < 0:
-			return i, netip.Prefix{}, fmt.Errorf("%s has no IPv4 address of a subnet; give it one, or name another interface", name)
+			return i, netip.Prefix{}, fmt.Errorf("%s has no IPv4 address of a subnet; give it one, or name another interface; %s", name, IPv6ByHand)
 		case at < 0 || !i.Up || name != "" && i.Name != name:
 			continue
 		case i.Default || i.Name == name:
@@ -43,7 +43,7 @@ func Home(name string) (Interface, netip.Prefix, error) {
 	case len(found) == 1:
 		return found[0], nets[0], nil
 	case len(found) == 0:
-		return Interface{}, netip.Prefix{}, errors.New("no interface has an IPv4 address of a subnet; see 'ip address'")
+		return Interface{}, netip.Prefix{}, errors.New("no interface has an IPv4 address of a subnet; see 'ip address'; " + IPv6ByHand)
 	}
 	names := make([]string, len(found))
 	for i := range found {

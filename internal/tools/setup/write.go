@@ -24,6 +24,9 @@ func (s *Setup) Write(ctx context.Context) error {
 	if err := s.checkNoConfig(); err != nil {
 		return err
 	}
+	if vip, err := netip.ParseAddr(s.VIP); err == nil && vip.Is6() {
+		return fmt.Errorf("--vip %s: this command sets up only IPv4; %s", vip, doctor.IPv6ByHand)
+	}
 	s.Interface = cmp.Or(s.Interface, interfaceOf(s.VIP))
 	home, subnet, err := doctor.Home(s.Interface)
 	if err != nil {
