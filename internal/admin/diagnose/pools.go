@@ -47,6 +47,20 @@ type pool struct {
 
 	emptyAt      []string            // the balancers that see no backend up
 	upAt, downAt map[string][]string // by backend, the balancers that see it so
+
+	rates map[string]status.Live // by backend, its requests and errors summed over the balancers
+}
+
+// minErrorRate is the errors per second below which a backend is not reported, so that one failed request in a quiet
+// pool makes no note.
+const minErrorRate = 0.5
+
+// failing returns the backends that are up, but fail most of their requests.
+func (p *pool) failing() []string {
+	return slices.DeleteFunc(slices.Clone(p.up), func(id string) bool {
+		rate := p.rates[id]
+		return rate.Errors < minErrorRate || rate.Errors <= rate.Requests/2
+	})
 }
 
 // howPaused names the state of the paused backends.
@@ -96,7 +110,7 @@ func (f *finder) poolsOf() (all []*pool) {
 		for _, reported := range v.Status.Pools {
 			p := byName[reported.Name]
 			if p == nil {
-				p = &pool{name: reported.Name, upAt: map[string][]string{}, downAt: map[string][]string{}}
+				p = &pool{name: reported.Name, upAt: map[string][]string{}, downAt: map[string][]string{}, rates: map[string]status.Live{}}
 				byName[p.name], all = p, append(all, p)
 			}
 			p.refused, p.moreUp = p.refused || reported.NoBackend > 0 || refused[p.name], p.moreUp || reported.MoreUp > 0
@@ -122,6 +136,10 @@ func (f *finder) poolsOf() (all []*pool) {
 				}
 				if b.State != "down" && b.Override != nil && b.Override.State != "" && p.undo == "" {
 					p.undo = quote(p.name + "/" + key[1])
+				}
+				if b.Live != nil {
+					sum := p.rates[key[1]]
+					p.rates[key[1]] = status.Live{Requests: sum.Requests + b.Live.Requests, Errors: sum.Errors + b.Live.Errors}
 				}
 				switch b.State {
 				case "up":
@@ -159,6 +177,7 @@ func (f *finder) poolsOf() (all []*pool) {
 func (f *finder) backends() {
 	outside, failed := f.outside(), f.failed()
 	reported := 0
+	var notes []Trouble // limited separately, so that they displace nothing worse
 	for _, p := range f.poolsOf() {
 		if t, found := f.pool(p, len(failed[p.name]), len(outside[p.name])); found && reported < maxPools {
 			t.ID, t.Pool = "backends-missing", p.name
@@ -169,7 +188,13 @@ func (f *finder) backends() {
 			t := Trouble{ID: "backend-full", Bad: true, Pool: p.name, What: what, Do: "end idle sessions on that server, or raise its max_connections"}
 			f.all, reported = append(f.all, t), reported+1
 		}
+		if failing := p.failing(); len(failing) > 0 && len(notes) < maxPools {
+			what := fmt.Sprintf("%s of pool %s %s requests fail.", names(failing), p.name, either(len(failing) == 1, "is up, but most of its", "are up, but most of their"))
+			t := Trouble{ID: "backend-failing", Pool: p.name, What: what, Do: "tandem why " + quote(p.name+"/"+failing[0])}
+			notes = append(notes, t)
+		}
 	}
+	f.all = append(f.all, notes...)
 	f.orphans()
 	f.failedApps(failed)
 	f.apps(outside)

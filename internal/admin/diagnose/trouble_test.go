@@ -314,3 +314,28 @@ func TestWhatIsWrongComesWithTheWorstFirst(t *testing.T) {
 		}
 	}
 }
+
+func TestABackendThatFailsMostRequestsIsNoted(t *testing.T) {
+	note := Trouble{ID: "backend-failing", Pool: "web", What: "web2 of pool web is up, but most of its requests fail.", Do: "tandem why web/web2"}
+	for name, test := range map[string]struct {
+		state    string
+		lb1, lb2 status.Live
+		notes    int
+	}{
+		"all fail":              {"up", status.Live{Requests: 22, Errors: 22}, status.Live{}, 1},
+		"half fail":             {"up", status.Live{Requests: 22, Errors: 11}, status.Live{}, 0},
+		"a single request":      {"up", status.Live{Requests: 0.2, Errors: 0.2}, status.Live{}, 0},
+		"few of both balancers": {"up", status.Live{Requests: 22}, status.Live{Requests: 2, Errors: 2}, 0},
+		"already drained":       {"drain", status.Live{Requests: 22, Errors: 22}, status.Live{}, 0},
+	} {
+		c := pair()
+		c.Node = "lb2"
+		for i, live := range []status.Live{test.lb1, test.lb2} {
+			b := &c.Nodes[i].Status.Pools[0].Backends[1]
+			b.State, b.Live = test.state, &live
+		}
+		if got := Of(c); len(got) != test.notes || len(got) > 0 && got[0] != note {
+			t.Errorf("%s: got %+v, want %d of %+v", name, got, test.notes, note)
+		}
+	}
+}
