@@ -196,7 +196,7 @@ func verdict(c status.Cluster, first backendView, same []backendView, rate statu
 	case first.b.Full:
 		return who + " turns new clients away", "It has too many connections. It counts as up, so that it keeps its sessions and its role."
 	case rate.Errors > 0:
-		return fmt.Sprintf("%s gets requests, but %.1f a second fail there", who, rate.Errors), "It is up" + lastFailure(same)
+		return fmt.Sprintf("%s fails %.1f requests a second", who, rate.Errors), "It is up" + lastFailure(same)
 	case rate.Requests > 0:
 		return fmt.Sprintf("%s gets requests: %.1f a second", who, rate.Requests), "Nothing is wrong with it."
 	case current > 0:
@@ -327,6 +327,14 @@ func nextFor(s backendView, same []backendView) []string {
 		present := quote(s.pool + "/" + strings.TrimPrefix(s.present, status.StaticPrefix))
 		return []string{fmt.Sprintf("'tandem drain %s' ends the present server's sessions, and the first server that is up takes over; 'tandem ready %[1]s' undoes the drain", present)}
 	}
+	if slices.ContainsFunc(same, func(o backendView) bool { return o.b.Live != nil && o.b.Live.Errors > 0 }) {
+		log := "read the log of the app at " + s.b.Endpoint()
+		if member != "" {
+			log += fmt.Sprintf("; 'tandem logs %s' shows it if its agent runs the app", member)
+		}
+		drain := either(s.present != "", "ends its sessions", "gives it no new requests")
+		return []string{log, fmt.Sprintf("if other backends can take over: 'tandem drain %s' %s; 'tandem ready %[1]s' undoes the drain", quote(s.pool+"/"+name), drain)}
+	}
 	return []string{"'tandem top' shows who gets how many"}
 }
 
@@ -348,13 +356,13 @@ func failedReason(a status.FailedApp, now time.Time) string {
 func outsideStory(v status.NodeView, o status.Outside, all []status.Entry) status.Story {
 	next := []string{fmt.Sprintf("is the host of %s up, and its agent? 'tandem members' shows what is known of it", o.Member), fmt.Sprintf("'tandem logs %s' shows what it prints", o.Member)}
 	if slices.ContainsFunc(v.Status.Members, func(m status.Member) bool { return m.Name == o.Member && m.State == "alive" }) && !o.Addr.IsValid() {
-		next[0] = "compare --port and --check of its agent with what the app serves; '--check tcp' only connects"
+		next[0] = "compare the port and the check's path with what the app serves: port and check in agent.toml, or the agent's --port and --check"
 	}
 	if o.Left {
 		next[0], next[1] = "nothing, if it is gone for good", "otherwise start its agent again"
 	}
 	if o.Refused {
-		next = []string{fmt.Sprintf("compare --pool, --tag and --addr of its agent with [pool.%s] of the balancers", o.Pool)}
+		next = []string{fmt.Sprintf("compare the pool, tags and address of its agent, in agent.toml or its flags, with [pool.%s] of the balancers", o.Pool)}
 	}
 	if slices.ContainsFunc(v.Status.Failed, func(a status.FailedApp) bool { return a.Pool == o.Pool && a.App == o.App }) {
 		next[1] = "if it is gone for good: tandem dismiss " + quote(o.Pool+"/"+o.App)

@@ -70,7 +70,7 @@ func TestWhyABackendGetsNoRequests(t *testing.T) {
 		{"served", []status.NodeView{sees("lb1", up, 4, 9)}, []string{"gets requests: 4.0 a second", "Nothing is wrong"}},
 		{"its answers cannot be read", []status.NodeView{failing(sees("lb1", with(func(b *status.Backend) {
 			b.LastError, b.LastAt = "gave a malformed or unfinished answer: http1: obs-fold", time.Unix(1, 0)
-		}), 0, 0)), sees("lb2", up, 0, 0)}, []string{"gets requests, but 2.0 a second fail there", "it gave a malformed or unfinished answer: http1: obs-fold."}},
+		}), 0, 0)), sees("lb2", up, 0, 0)}, []string{"fails 2.0 requests a second", "'tandem logs web1-3000'", "'tandem drain web/web1-3000' gives it no new requests", "it gave a malformed or unfinished answer: http1: obs-fold."}},
 		{"the kernel forwards to it", []status.NodeView{forwarding(sees("lb1", up, 0, 0), status.Forward{Frontend: ":80", Backends: map[string]int{up.ID: 50}})}, []string{"web1-3000 in pool web gets 50% of the new clients of :80", "not counted"}},
 		{"the kernel leaves it out", []status.NodeView{forwarding(sees("lb1", up, 0, 0), status.Forward{Frontend: ":80", LeftOut: map[string]string{up.ID: "it is on another network"}})}, []string{"gets no clients of :80", "it is on another network"}},
 		{"it drops what the kernel forwards", []status.NodeView{forwarding(sees("lb1", up, 0, 0), status.Forward{Frontend: ":80", Backends: map[string]int{up.ID: 50}, Problems: map[string]string{up.ID: "it lacks the VIP"}})}, []string{"do not get through", "it lacks the VIP"}},
