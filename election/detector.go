@@ -56,6 +56,7 @@ func (d *detector) heard(at moment, h Heard, via Path, t tolerance) {
 	}
 	if h.Boot != d.boot {
 		d.gaps, d.rtt, d.path, d.advertAt = recent{}, 0, 0, time.Time{}
+		d.host.late = recent{} // a kernel that was booting was not late
 	}
 	if now.Sub(d.advertAt) > longestJitter(max(d.interval, h.Interval)) {
 		d.steadySince = now

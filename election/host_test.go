@@ -92,6 +92,22 @@ func TestE19AHostThatStoodStillGetsMoreTime(t *testing.T) {
 	}
 }
 
+func TestE19ARestartIsNoLateness(t *testing.T) {
+	var d detector
+	asking, h := tolerance{asksHost: true}, from("b", 2, activeAdvert(1))
+	for range 2 {
+		at := moment{now: epochStart.Add(time.Duration(h.Boot) * 500 * time.Millisecond)}
+		h.Late = 100 * time.Millisecond
+		d.hostAnswered(at)
+		d.heard(at, h, 0, asking)
+		d.hostAsked(d.suspectAt, asking)
+		if got, want := d.deadAt.Sub(at.now), activeDown(h.Interval); got != want {
+			t.Errorf("boot %d is given up after %v, want %v", h.Boot, got, want)
+		}
+		h.Boot++
+	}
+}
+
 func TestE19ALateBackupAsksForAsLongAsAnyOther(t *testing.T) {
 	b := newHostBench(t, -1, HostAnswered{"b"}, Stations{Third: true})
 	b.advert()

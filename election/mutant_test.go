@@ -140,6 +140,7 @@ var mutants = []mutant{
 	{"E12: a node that is isolated while it drains is a backup", "draining.go", "if m.segment.isolated && m.state == Backup {", "if false {"},
 	{"E12: an isolated backup is a candidate", "adverts.go", "if m.segment.isolated {", "if false {"},
 	{"E5: a station that was not asked makes a node deaf", "claim.go", "m.timer.stationAppeared(m.now)", ""},
+	{"E19: a restart counts as lateness", "detector.go", "d.host.late = recent{}", ""},
 	{"E19: a new host without power is waited for", "detector.go", "t.newFor = 0", ""},
 	{"E19: a host without power is waited for", "query.go", "w.holder.detector.hostAsked(m.now, m.toleranceOf(w.holder))", ""},
 	{"E19: a kernel's answer buys no time", "detector.go", "= d.host.deadAt, time.Time{}", "= d.deadAt, time.Time{}"},
