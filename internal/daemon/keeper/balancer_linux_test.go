@@ -76,7 +76,7 @@ func (s *site) start(name string, station *viptest.Station) *balancer {
 	g.iface.set(station.Interface())
 	g.readiness.peers = make(map[peers.ID]peers.Readiness)
 	g.segment = segment{
-		g: g, asked: make(map[netip.Addr]time.Time), macs: make(map[netip.Addr]net.HardwareAddr),
+		g: g, asked: make(map[peerHost]time.Time), macs: make(map[netip.Addr]net.HardwareAddr),
 		listHosts: func(vip.Interface) (vip.Hosts, error) { return s.hosts, nil },
 	}
 	b.loop, b.group, l.groups = l, g, []*group{g}

@@ -110,7 +110,7 @@ func openGroup(cfg groupConfig, boot uint64, now time.Time, log *slog.Logger) (*
 	g := &group{
 		bound: actionTimeout,
 		name:  cfg.name, vips: cfg.vip.Addrs, log: log.With("group", cfg.name), work: make(chan func(context.Context) event, workQueue),
-		segment: segment{asked: make(map[netip.Addr]time.Time), macs: make(map[netip.Addr]net.HardwareAddr), listHosts: vip.SegmentHosts},
+		segment: segment{asked: make(map[peerHost]time.Time), macs: make(map[netip.Addr]net.HardwareAddr), listHosts: vip.SegmentHosts},
 	}
 	ifi, err := vip.Find(cfg.vip.Addrs[0], cfg.iface)
 	if err != nil {

@@ -95,8 +95,25 @@ var outages = []outage{
 				s.lb1, s.lb2 = s.lb2, s.lb1
 			}
 			s.run(time.Second)
-			heard := s.lb2.peers.HeardAt
-			s.until("the active sends an advert", func() bool { return s.lb2.peers.HeardAt != heard })
+			s.untilAdvert()
+			s.lb1.losePower()
+			return s.takeover()
+		},
+	},
+	{
+		name: "power loss of a peer that was forgotten", after: "or after another fault | up to", takes: 80 * ms,
+		fault: func(s *site) time.Duration {
+			s.lb1.kill()
+			s.takeover()
+			s.lb2.after(0, func() { s.lb2.step(election.PeerGone{Node: "lb1"}) })
+			s.run(time.Second)
+			s.lb1 = s.start("lb1", s.lb1.station)
+			s.run(time.Second)
+			s.lb2.report(func(f *readiness.Facts) { f.LostLink = "eth1" })
+			s.until("lb1 has the VIP", func() bool { return s.owner == s.lb1 })
+			s.lb2.report(func(f *readiness.Facts) { f.LostLink = "" })
+			s.run(2 * time.Second)
+			s.untilAdvert()
 			s.lb1.losePower()
 			return s.takeover()
 		},
@@ -312,8 +329,7 @@ func TestLateAdvertsBuyTimeOnlyWhileTheKernelAnswers(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := newPair(t, "", 3, 0)
 			s.lb1.late = 100 * ms
-			heard := s.lb2.peers.HeardAt
-			s.until("lb1 sends an advert", func() bool { return s.lb2.peers.HeardAt != heard })
+			s.untilAdvert()
 			tc.fault(s.lb1)
 			if got := s.takeover().Truncate(ms); got != tc.want {
 				t.Errorf("%s: it takes %v, want %v", tc.name, got, tc.want)
@@ -329,9 +345,13 @@ func newPair(t *testing.T, cluster string, hosts int, phase time.Duration) *site
 	s.lb2, s.lb1 = s.start("lb2", s.segment.Station()), s.start("lb1", s.segment.Station()) // the higher address wins
 	s.until("lb1 has the VIP", func() bool { return s.owner == s.lb1 })
 	s.run(election.DefaultNewFor + phase)
+	s.untilAdvert()
+	return s
+}
+
+func (s *site) untilAdvert() {
 	heard := s.lb2.peers.HeardAt
 	s.until("lb1 sends an advert", func() bool { return s.lb2.peers.HeardAt != heard })
-	return s
 }
 
 // findTime returns the time that a pattern finds in a file of the repository, whatever its line breaks. The groups are

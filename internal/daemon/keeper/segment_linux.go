@@ -3,6 +3,7 @@ package keeper
 import (
 	"bytes"
 	"context"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -57,7 +58,7 @@ type segment struct {
 	silence      silence                         // of all hosts
 	isolated     time.Time                       // since when this node considers itself cut off; zero: it does not
 	ignored      time.Time                       // since when hosts that should answer do not, if none ever has; zero: they do
-	asked        map[netip.Addr]time.Time        // when each peer's hardware address was last asked for
+	asked        map[peerHost]time.Time          // when each peer's hardware address was last asked for
 	macs         map[netip.Addr]net.HardwareAddr // of peers, by their own IP address
 	hosts        vip.Hosts                       // from the kernel's list
 	listed       time.Time                       // when the list was read
@@ -67,6 +68,14 @@ type segment struct {
 
 	listHosts func(vip.Interface) (vip.Hosts, error) // reads the kernel's list
 }
+
+// peerHost is where one start of a peer runs. After a restart it may be another machine.
+type peerHost struct {
+	addr netip.Addr
+	boot uint64
+}
+
+func (h peerHost) runs(p election.Peer) bool { return p.Addr == h.addr && p.Boot == h.boot }
 
 // peerMAC is an event: a peer's hardware address.
 type peerMAC struct {
@@ -117,8 +126,9 @@ func (s *segment) observe(now time.Time) {
 		s.thirdStation = third
 		g.step(election.Stations{Third: third})
 	}
+	maps.DeleteFunc(s.asked, func(h peerHost, _ time.Time) bool { return !slices.ContainsFunc(peers, h.runs) })
 	for _, p := range peers {
-		s.resolve(p.Addr, now)
+		s.resolve(peerHost{p.Addr, p.Boot}, now)
 	}
 }
 
@@ -273,12 +283,12 @@ func (s *segment) reconnected() {
 }
 
 // resolve asks for a peer's hardware address, outside of the loop, unless it did so recently.
-func (s *segment) resolve(addr netip.Addr, now time.Time) {
-	g := s.g
-	if now.Sub(s.asked[addr]) < resolveInterval || len(s.asked) > peers.Max {
+func (s *segment) resolve(h peerHost, now time.Time) {
+	g, addr := s.g, h.addr
+	if now.Sub(s.asked[h]) < resolveInterval {
 		return
 	}
-	s.asked[addr] = now
+	s.asked[h] = now
 	g.node.goWithTimeout(func(ctx context.Context) {
 		if mac, err := g.claimer.Resolve(ctx, addr); err == nil && mac != nil {
 			g.node.emit(peerMAC{g, addr, mac})
@@ -290,6 +300,10 @@ func (s *segment) resolve(addr netip.Addr, now time.Time) {
 // this peer's kernel answers.
 func (s *segment) learnMAC(ev peerMAC) {
 	macs := s.macs
+	if len(macs) > peers.Max { // most of them have left, and the others are asked again
+		clear(macs)
+		clear(s.asked)
+	}
 	macs[ev.addr] = ev.mac
 	all := make([]net.HardwareAddr, 0, len(macs))
 	for _, mac := range macs {
