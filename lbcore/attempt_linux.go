@@ -308,10 +308,10 @@ const (
 
 // hedge begins a second connection, to another backend, because the first one takes so long. The connection that
 // is established first serves the request (RFC 8305 does the same for the addresses of one host). The second
-// one counts as a retry.
+// one counts as a retry. If that is silent, too, a further one takes its place.
 func (x *exchange) hedge() {
 	u := x.up
-	if x.hedgedConn != nil || len(x.tried) >= *x.pool.cfg.Retries || !x.mayRetry() {
+	if len(x.tried) >= *x.pool.cfg.Retries || !x.mayRetry() {
 		return
 	}
 	next := x.pickWithout(append(x.tried, u.b))
@@ -319,7 +319,10 @@ func (x *exchange) hedge() {
 		return
 	}
 	x.tried, x.slow = append(x.tried, u.b), u.b
-	x.hedgedConn, x.up = u, nil
+	if x.hedgedConn == nil {
+		x.hedgedConn, x.up = u, nil
+	}
+	x.dropUpstream()
 	x.pool = x.pool.pool.view.Load()
 	x.dispatchTo(next)
 }

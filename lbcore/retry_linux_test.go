@@ -267,6 +267,20 @@ func TestUnansweredConnectionIsRetriedElsewhere(t *testing.T) {
 	}
 }
 
+// A split network, or the power loss of a host with several apps, silences several backends at once.
+func TestARequestPassesTwoSilentBackends(t *testing.T) {
+	var served atomic.Int32
+	l := newTestbed(t, []lbcore.BackendConfig{silentBackend(t, "a"), silentBackend(t, "b"), good(t, "good", &served)},
+		longChecks, oneLoop, distinctTimeouts, checkedAsHealthy, policy("first", lbcore.HashConfig{}))
+	c := l.dial()
+	c.send(post(5))
+	l.after(lbcore.HedgeAfter, "the second one is tried", func() bool { return l.counters().Retries >= 1 })
+	l.after(lbcore.HedgeAfter, "the third one is tried", func() bool { return l.counters().Retries == 2 })
+	if resp, _ := c.response(t, "POST"); resp.StatusCode != 200 || served.Load() != 1 {
+		t.Fatalf("status %d, served %d times", resp.StatusCode, served.Load())
+	}
+}
+
 // checkedAsHealthy makes all checks succeed.
 func checkedAsHealthy(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
 	p.Check.Checker = alwaysHealthy{}
