@@ -83,7 +83,7 @@ var subcommands = []subcommand{
 	{
 		name: "proxy", flags: "json table n for cpus full scenario peer tandem before",
 		defaults: options{n: 5, duration: 2 * time.Second, scenarios: scenarioNames()},
-		peers:    []string{"haproxy", "nginx", bareRelay}, needs: proxyMissing, run: runProxies,
+		peers:    []string{"haproxy", "nginx", "caddy", bareRelay}, needs: proxyMissing, run: runProxies,
 	},
 	{
 		name: "checks", flags: "json n for scenario peer tandem before",

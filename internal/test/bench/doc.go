@@ -108,6 +108,15 @@
 // that all proxies do the same work. In tls-new-hybrid it also offers X25519MLKEM768, as browsers do; Tandem takes
 // that, and peers with OpenSSL before 3.5 cannot.
 //
+// The peer for HTTP/3 is Debian's caddy, which neither checks the backend nor counts. In h2-unread and h3-unread, the
+// client takes 64 KiB of each response and no more; the figure is the growth of the proxy's resident memory.
+//
+// The scenarios latency-50, latency and latency-99.9 are percentiles of the same requests, which come at random times.
+// Their generator is the backend too, and never sleeps. Requests during which it lost its processor are left out, and
+// counted. HAProxy runs twice, the second time as "control": a difference between proxies counts only if it is greater
+// than that between these two. The table has the median of the repetitions, and the lines below it the percentile of
+// all their requests together. Only one proxy runs at a time, or Tandem's keeper would delay the others as well.
+//
 // # Apps and members
 //
 // apps takes one of three apps through its life while the client sends 500 requests per second: the app is

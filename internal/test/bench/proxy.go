@@ -20,15 +20,16 @@ import (
 )
 
 // ourProxy is this build's name among the proxies, and beforeProxy that of another build. bareRelay is a
-// program that only copies bytes: see serveBare.
+// program that only copies bytes: see serveBare. controlProxy is HAProxy once more: the two differ only by chance.
 const (
-	ourProxy    = "tandem"
-	beforeProxy = "before"
-	bareRelay   = "bare"
+	ourProxy     = "tandem"
+	beforeProxy  = "before"
+	bareRelay    = "bare"
+	controlProxy = "control"
 )
 
 // proxyRemedy names the Debian packages of the peers.
-const proxyRemedy = "apt-get install haproxy nginx-light nghttp2-client"
+const proxyRemedy = "apt-get install haproxy nginx-light nghttp2-client caddy"
 
 // A scenario is one kind of load on a proxy.
 type scenario struct {
@@ -40,16 +41,17 @@ type scenario struct {
 	rate  int  // requests/s; 0: as many as possible
 	tls   bool // clients speak TLS 1.3, with AES-128-GCM
 	h2    int  // requests in flight on each connection, by HTTP/2 over TLS; 0: HTTP/1.1
+	h3    int  // the same by HTTP/3
 	again bool // with loadClose and tls: each connection resumes the session of another
 	tcp   bool // the proxy only passes bytes on
 	site  bool // many rules and backends: see siteRules
 	large bool // with a large file: see writeLargeConf
 	loads bool // the large file changes every second, and is reloaded
 
-	hybrid bool // with loadClose and tls: clients offer X25519MLKEM768 as well, as browsers do; else only X25519
-	tail   bool // with loadRate: the figure is the 99.9th percentile, not the 99th
-	loops  int  // event loops or threads, which may use both processors; 0: one, on a processor of its own
-	shared bool // with loops: they share leastconn, limits and a log; see sharedBackends
+	hybrid   bool    // with loadClose and tls: clients offer X25519MLKEM768 as well, as browsers do; else only X25519
+	quantile float64 // with loadLatency: the one that is the figure
+	loops    int     // event loops or threads, which may use both processors; 0: one, on a processor of its own
+	shared   bool    // with loops: they share leastconn, limits and a log; see sharedBackends
 }
 
 // loadMode is what the generator does.
@@ -61,6 +63,9 @@ const (
 	loadBig   loadMode = "big"   // bodies of 1 MiB on kept connections
 	loadIdle  loadMode = "idle"  // connections that have sent one request and are silent now
 	loadRate  loadMode = "rate"  // small requests on kept connections; their times are measured
+
+	loadLatency loadMode = "latency" // as loadRate, but exact to microseconds: see latencyGenerator
+	loadUnread  loadMode = "unread"  // streams whose bodies of 1 MiB are not read
 )
 
 var scenarios = []scenario{
@@ -80,9 +85,14 @@ var scenarios = []scenario{
 	{name: "tls-new-hybrid", what: "TLS, a new session; Tandem alone makes a post-quantum key exchange", unit: "µs/request", mode: loadClose, conns: 64, tls: true, hybrid: true},
 	{name: "h2-keepalive", what: "HTTP/2, small request, 8 connections of 10 streams", unit: "µs/request", mode: loadKeep, conns: 8, tls: true, h2: 10},
 	{name: "h2-1MiB", what: "HTTP/2, answers of 1 MiB", unit: "s/GB", mode: loadBig, conns: 4, tls: true, h2: 4},
+	{name: "h2-unread", what: "HTTP/2, memory of 1,000 streams that are not read", unit: "MB", mode: loadUnread, conns: 10, tls: true, h2: 100},
+	{name: "h3-keepalive", what: "HTTP/3, small request, 8 connections of 10 streams", unit: "µs/request", mode: loadKeep, conns: 8, tls: true, h3: 10},
+	{name: "h3-1MiB", what: "HTTP/3, answers of 1 MiB", unit: "s/GB", mode: loadBig, conns: 4, tls: true, h3: 4},
+	{name: "h3-unread", what: "HTTP/3, memory of 1,000 streams that are not read", unit: "MB", mode: loadUnread, conns: 10, tls: true, h3: 100},
 	{name: "tcp", what: "small request, passed on as bytes", unit: "µs/request", mode: loadKeep, conns: 64, tcp: true},
-	{name: "latency", what: "99th percentile at 5,000 requests a second", unit: "µs p99", mode: loadRate, conns: 64, rate: 5000},
-	{name: "latency-99.9", what: "99.9th percentile at 5,000 requests a second", unit: "µs p99.9", mode: loadRate, conns: 64, rate: 5000, tail: true},
+	{name: "latency-50", what: "median at 5,000 requests a second", unit: "µs p50", mode: loadLatency, conns: 64, rate: 5000, quantile: 0.5},
+	{name: "latency", what: "99th percentile at 5,000 requests a second", unit: "µs p99", mode: loadLatency, conns: 64, rate: 5000, quantile: 0.99},
+	{name: "latency-99.9", what: "99.9th percentile at 5,000 requests a second", unit: "µs p99.9", mode: loadLatency, conns: 64, rate: 5000, quantile: 0.999},
 	{name: "loops-1", what: "small request, one loop or thread", unit: "µs/request", mode: loadKeep, conns: 256, loops: 1},
 	{name: "loops-2", what: "small request, two loops or threads", unit: "µs/request", mode: loadKeep, conns: 256, loops: 2},
 	{name: "shared-1", what: "leastconn, limits and a log, one loop or thread", unit: "µs/request", mode: loadKeep, conns: 256, loops: 1, shared: true},
@@ -138,6 +148,34 @@ type ProxyResult struct {
 	// Ratio is Tandem's Value divided by this one's, each time of the same repetition.
 	Ratio  *Range       `json:"ratio,omitempty"`
 	Trials []ProxyTrial `json:"trials"`
+	// Pooled is a percentile of the requests of all repetitions together. It leaves out those during which the generator
+	// lost its processor.
+	Pooled  float64 `json:"pooled,omitempty"`
+	LeftOut int     `json:"left_out,omitempty"`
+
+	waits []time.Duration
+}
+
+// add records a repetition, and returns it as recorded.
+func (x *ProxyResult) add(s scenario, t ProxyTrial) ProxyTrial {
+	if len(t.Waits) > 0 {
+		x.waits = append(x.waits, t.Waits...)
+		x.LeftOut += t.Requests - len(t.Waits)
+		x.Pooled = float64(quantile(x.waits, s.quantile)) / float64(time.Microsecond)
+		t.Value = float64(quantile(t.Waits, s.quantile)) / float64(time.Microsecond)
+		t.Whole, t.Waits = t.Value, nil
+	}
+	x.Trials = append(x.Trials, t)
+	return t
+}
+
+// quantile returns the nearest rank: the smallest value that a share q of all values do not exceed.
+func quantile(set []time.Duration, q float64) time.Duration {
+	if len(set) == 0 {
+		return 0
+	}
+	slices.Sort(set)
+	return set[min(int(q*float64(len(set))), len(set)-1)]
 }
 
 // A ProxyTrial is one repetition.
@@ -148,6 +186,8 @@ type ProxyTrial struct {
 	Requests int     `json:"requests"`
 	Failed   int     `json:"failed"`
 	Error    string  `json:"error,omitempty"`
+	// Waits come from the generator with loadLatency. A report has only their percentiles.
+	Waits []time.Duration `json:"waits,omitempty"`
 }
 
 // A Range describes a set of figures.
@@ -232,6 +272,9 @@ func (r *ProxyReport) writeTable(w io.Writer) error {
 		return err
 	}
 	for _, x := range r.Results {
+		if x.Pooled > 0 {
+			fmt.Fprintf(w, "%s, %s: %.0f %s of all %d requests together; %d more are left out\n", x.Scenario, x.Proxy, x.Pooled, x.Unit, len(x.waits), x.LeftOut)
+		}
 		if x.Broken == 0 {
 			continue
 		}
@@ -245,7 +288,7 @@ func (r *ProxyReport) writeTable(w io.Writer) error {
 // markdown returns the table of docs/about/measured.md: medians, and Tandem's ratios to each peer.
 func (r *ProxyReport) markdown(peers []string) string {
 	w := new(strings.Builder)
-	names := map[string]string{"haproxy": "HAProxy", "nginx": "nginx", bareRelay: "a bare relay", beforeProxy: "Tandem before"}
+	names := map[string]string{"haproxy": "HAProxy", "nginx": "nginx", "caddy": "Caddy", bareRelay: "a bare relay", beforeProxy: "Tandem before"}
 	head, line := "| work | Tandem |", "|---|---|"
 	for _, p := range peers {
 		head, line = head+" "+names[p]+" |", line+"---|"
@@ -314,6 +357,7 @@ const (
 	proxyPort   = 8080
 	backendPort = 9000
 	nginxPath   = "/usr/sbin/nginx"
+	caddyPath   = "/usr/bin/caddy"
 )
 
 func proxyAddr(port int) string { return fmt.Sprintf("%v:%d", proxyHost.Addr(), port) }
@@ -479,6 +523,24 @@ http {
 `, dir, servers, proxyPort, tls, log, locations)
 }
 
+// caddyProxyConf keeps as many backend connections as nginx. Caddy asks nobody for or about a certificate.
+func caddyProxyConf(dir string) string {
+	return fmt.Sprintf(`{
+	admin off
+	auto_https off
+	ocsp_stapling off
+}
+https://:%d {
+	tls %[2]s %[2]s
+	reverse_proxy %[3]s {
+		transport http {
+			keepalive_idle_conns_per_host 600
+		}
+	}
+}
+`, proxyPort, certificatePath(dir), proxyAddr(backendPort))
+}
+
 // tandemProxyConf is a configuration file for scenarios that flags cannot express.
 func tandemProxyConf(dir string, s scenario) string {
 	frontend, rules, more, backends := "", "", "", fmt.Sprintf("%q", proxyAddr(backendPort))
@@ -492,6 +554,9 @@ func tandemProxyConf(dir string, s scenario) string {
 		backends, more = list(sharedBackends), fmt.Sprintf("policy = \"leastconn\"\nmaxconn = %d\n", sharedMaxConn)+log
 	case s.tls:
 		frontend = fmt.Sprintf("\n[frontend.tls]\ncertificates = [%q]\n", certificatePath(dir))
+		if s.h3 > 0 {
+			frontend = "http3 = true\n" + frontend
+		}
 	case s.tcp:
 		frontend = "mode = \"tcp\"\n"
 	case s.site:

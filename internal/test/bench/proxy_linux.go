@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -38,7 +39,7 @@ const (
 func proxyMissing(o options) error {
 	var missing, paths []string
 	for _, p := range o.peers {
-		paths = append(paths, map[string]string{"haproxy": haproxyPath, "nginx": nginxPath, bareRelay: "/proc/self/exe", beforeProxy: o.before}[p])
+		paths = append(paths, map[string]string{"haproxy": haproxyPath, "nginx": nginxPath, "caddy": caddyPath, bareRelay: "/proc/self/exe", beforeProxy: o.before}[p])
 	}
 	if slices.ContainsFunc(scenariosNamed(o.scenarios), func(s scenario) bool { return s.h2 > 0 }) {
 		paths = append(paths, h2loadPath)
@@ -61,14 +62,20 @@ type proxyUnderTest struct {
 }
 
 // supports reports whether the proxy can do this work. Debian's nginx-light cannot pass bytes on. The bare relay can
-// only copy small messages on kept connections. Neither has threads.
+// only copy small messages on kept connections. Neither has threads. Of the peers only Caddy speaks HTTP/3.
 func (p proxyUnderTest) supports(s scenario) bool {
 	if s.large {
 		return p.name == ourProxy || p.name == beforeProxy
 	}
 	switch p.name {
+	case "caddy":
+		return s.h3 > 0
+	case "haproxy":
+		return s.h3 == 0
+	case controlProxy:
+		return s.mode == loadLatency
 	case "nginx":
-		return !s.tcp && s.loops == 0
+		return s.h3 == 0 && !s.tcp && s.loops == 0
 	case bareRelay:
 		return s.loops == 0 && !s.tls && !s.site && s.mode != loadBig && s.mode != loadClose
 	}
@@ -104,6 +111,13 @@ func proxiesUnderTest(o options) []proxyUnderTest {
 				}
 				return argv, os.WriteFile(file, []byte(haproxyProxyConf(dir, s)), 0o644)
 			}})
+			out = append(out, proxyUnderTest{controlProxy, out[len(out)-1].args})
+		case "caddy":
+			out = append(out, proxyUnderTest{p, func(dir string, _ scenario) ([]string, error) {
+				file := filepath.Join(dir, "Caddyfile")
+				argv := []string{"/usr/bin/env", "XDG_CONFIG_HOME=" + dir, "XDG_DATA_HOME=" + dir, caddyPath, "run", "--config", file}
+				return argv, os.WriteFile(file, []byte(caddyProxyConf(dir)), 0o644)
+			}})
 		case "nginx":
 			out = append(out, proxyUnderTest{p, func(dir string, s scenario) ([]string, error) {
 				file := filepath.Join(dir, "nginx.conf")
@@ -137,6 +151,7 @@ func runProxies(ctx context.Context, o options, out, progress io.Writer) error {
 		}
 	}
 	for rep := range o.n {
+		latencies := map[string]ProxyTrial{} // by proxy: all percentiles are of the same requests
 		for _, s := range scenariosNamed(o.scenarios) {
 			for i := range all {
 				p := all[(rep+i)%len(all)]
@@ -146,12 +161,16 @@ func runProxies(ctx context.Context, o options, out, progress io.Writer) error {
 				if !p.supports(s) {
 					continue
 				}
-				t, err := proxyTrial(ctx, p, s, o.duration, cpus, o.full)
-				if err != nil {
-					t.Error = err.Error()
+				t, measured := latencies[p.name]
+				if !measured || s.mode != loadLatency {
+					if t, err = proxyTrial(ctx, p, s, o.duration, cpus, o.full); err != nil {
+						t.Error = err.Error()
+					}
 				}
-				x := r.find(s.name, p.name)
-				x.Trials = append(x.Trials, t)
+				if s.mode == loadLatency {
+					latencies[p.name] = t
+				}
+				t = r.find(s.name, p.name).add(s, t)
 				fmt.Fprintf(progress, "%d/%d %s %s: %.3g %s, %.0f/s, failed %d %s\n", rep+1, o.n, s.name, p.name, t.Value, s.unit, t.PerS, t.Failed, t.Error)
 			}
 		}
@@ -213,18 +232,26 @@ func proxyTrial(ctx context.Context, p proxyUnderTest, s scenario, d time.Durati
 		}
 	}
 	output := new(site.Tail)
-	if _, err = h.Start(lab.Command{Args: []string{pinArg, cpus[1], "/proc/self/exe", backendArg}, Stderr: output}); err != nil {
-		return t, err
+	var result strings.Builder
+	start := func(args ...string) (*lab.Process, error) {
+		return h.Start(lab.Command{Args: append([]string{pinArg, cpus[1], "/proc/self/exe"}, args...), Stdout: &result, Stderr: output})
+	}
+	var load *lab.Process
+	if s.mode == loadLatency { // this generator is the backend too, and needs no process id
+		load, err = start(loadArg, s.name, "0", d.String())
+	} else {
+		_, err = start(backendArg)
+	}
+	if err == nil {
+		err = untilAnswered(ctx, h, backendPort) // or the proxy's first check would fail
+	}
+	if err != nil {
+		return t, fmt.Errorf("%w: %s", err, output)
 	}
 	proxy, err := h.Start(lab.Command{Args: append([]string{pinArg, cpus[0]}, argv...), Stdout: output, Stderr: output})
-	if err != nil {
-		return t, err
+	if err == nil && load == nil {
+		load, err = start(loadArg, s.name, strconv.Itoa(proxy.HostPid()), d.String())
 	}
-	var result strings.Builder
-	load, err := h.Start(lab.Command{
-		Args:   []string{pinArg, cpus[1], "/proc/self/exe", loadArg, s.name, strconv.Itoa(proxy.HostPid()), d.String()},
-		Stdout: &result, Stderr: output,
-	})
 	if err != nil {
 		return t, err
 	}
@@ -331,6 +358,8 @@ func aboutProxies(peers []string) *ProxyReport {
 		switch p {
 		case "haproxy":
 			r.Versions["HAProxy"] = version(haproxyPath, "-v")
+		case "caddy":
+			r.Versions["Caddy"] = version(caddyPath, "version")
 		case "nginx":
 			text, _ := exec.Command(nginxPath, "-v").CombinedOutput()
 			r.Versions["nginx"] = versionNumber.FindString(string(text))
@@ -364,18 +393,27 @@ const readyMax = 20 * time.Second
 
 // run does one measurement.
 func (l *loadGenerator) run() (ProxyTrial, error) {
+	if l.mode == loadLatency {
+		return measureLatency(l.scenario, netip.MustParseAddrPort(l.addr), netip.AddrPortFrom(proxyHost.Addr(), backendPort), l.ready, latencyWarm, l.time)
+	}
 	if err := l.ready(); err != nil {
 		return ProxyTrial{}, err
 	}
 	switch {
 	case l.mode == loadIdle:
 		return l.idle()
+	case l.mode == loadUnread:
+		return l.unread()
 	case l.h2 > 0:
 		return l.h2load()
 	case l.again:
 		l.sessions = tls.NewLRUClientSessionCache(0)
 	}
 	for i := range l.conns {
+		if l.h3 > 0 {
+			l.startStreams()
+			continue
+		}
 		l.tasks.Go(func() { l.work(i) })
 	}
 	reloading := new(reloading)
@@ -407,11 +445,7 @@ func (l *loadGenerator) run() (ProxyTrial, error) {
 	case loadBig:
 		per = float64(time.Second) * float64(t.Requests) * bigBody / 1e9
 	case loadRate:
-		share := 0.99
-		if l.tail {
-			share = 0.999
-		}
-		t.Value = float64(quantile(l.waits, share)) / float64(time.Microsecond)
+		t.Value = float64(quantile(l.waits, 0.99)) / float64(time.Microsecond)
 		t.Whole = t.Value
 		return t, nil
 	}
@@ -675,15 +709,6 @@ func (l *loadGenerator) idle() (ProxyTrial, error) {
 	return t, nil
 }
 
-// quantile returns the nearest rank: the smallest value that a share q of all values do not exceed.
-func quantile(set []time.Duration, q float64) time.Duration {
-	if len(set) == 0 {
-		return 0
-	}
-	slices.Sort(set)
-	return set[min(int(q*float64(len(set))), len(set)-1)]
-}
-
 // A resourceUsage has what a process and each of its descendants have used so far.
 type resourceUsage map[int]struct {
 	cpu time.Duration // of all threads, including those that have ended
@@ -755,7 +780,12 @@ func (u resourceUsage) memoryTo(later resourceUsage) (one, all float64) {
 	return one, all
 }
 
-const bigBody = 1 << 20
+const (
+	bigBody   = 1 << 20
+	smallBody = "ok"
+)
+
+var smallResponse = []byte("HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Type: text/plain\r\n\r\n" + smallBody)
 
 // serveBackend answers requests, and parses no more than it needs. "/big" gets 1 MiB, everything else two
 // bytes. A path that ends in "close" gets the last response on its connection.
@@ -764,7 +794,6 @@ func serveBackend(addr string) error {
 	if err != nil {
 		return err
 	}
-	small := []byte("HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Type: text/plain\r\n\r\nok")
 	site := siteResponse()
 	big := append([]byte("HTTP/1.1 200 OK\r\nContent-Length: "+strconv.Itoa(bigBody)+"\r\n\r\n"), make([]byte, bigBody)...)
 	for {
@@ -772,7 +801,7 @@ func serveBackend(addr string) error {
 		if err != nil {
 			return err
 		}
-		go serveConn(c, small, big, site)
+		go serveConn(c, smallResponse, big, site)
 	}
 }
 

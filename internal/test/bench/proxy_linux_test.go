@@ -1,11 +1,17 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/netip"
+	"net/url"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -27,8 +33,8 @@ func TestGeneratorCountsAnswersAndProcessorTime(t *testing.T) {
 		}
 	}()
 	for _, s := range scenarios {
-		if s.h2 > 0 {
-			continue // the backend does not speak HTTP/2, and h2load does the counting
+		if s.h2 > 0 || s.h3 > 0 || s.mode == loadLatency {
+			continue // the backend speaks only HTTP/1.1, and a latencyGenerator has its own
 		}
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
@@ -46,6 +52,29 @@ func TestGeneratorCountsAnswersAndProcessorTime(t *testing.T) {
 				t.Errorf("%+v", got)
 			}
 		})
+	}
+}
+
+func TestLatencyGeneratorIsClientAndBackend(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	backend := netip.MustParseAddrPort(l.Addr().String())
+	var passed atomic.Int64
+	proxy := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
+		passed.Add(1)
+		r.SetURL(&url.URL{Scheme: "http", Host: backend.String()})
+	}})
+	defer proxy.Close()
+	l.Close()
+	got, err := measureLatency(scenario{conns: 4, rate: 1000}, netip.MustParseAddrPort(proxy.Listener.Addr().String()), backend,
+		func() error { return nil }, 0, time.Second)
+	if errors.Is(err, errAllLeftOut) { // on a busy machine
+		err = nil
+	}
+	if err != nil || got.Requests == 0 || int64(got.Requests) != passed.Load() || len(got.Waits) > got.Requests {
+		t.Errorf("%d of %d requests are counted, with %d times: %v", got.Requests, passed.Load(), len(got.Waits), err)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 )
 
 func trials(values ...float64) (out []ProxyTrial) {
@@ -37,6 +38,16 @@ func TestRatiosAreOfTheSameRepetition(t *testing.T) {
 	}
 	golden(t, "proxy.txt", table.String())
 	golden(t, "proxy.md", r.markdown([]string{"haproxy", "nginx"}))
+}
+
+func TestPercentilesOfEachRepetitionAndOfAll(t *testing.T) {
+	var x ProxyResult
+	for _, waits := range [][]time.Duration{{3000, 1000, 2000}, {9000, 4000, 5000, 8000}} {
+		x.add(scenario{quantile: 0.5}, ProxyTrial{Requests: 4, Waits: waits})
+	}
+	if x.Trials[0].Value != 2 || x.Trials[1].Value != 8 || x.Pooled != 4 || x.LeftOut != 1 || x.Trials[0].Waits != nil {
+		t.Errorf("%+v", x)
+	}
 }
 
 func TestRangeOfAnEvenNumberAndOfNone(t *testing.T) {
