@@ -31,11 +31,11 @@ func TestTheManualIsUpToDate(t *testing.T) {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]string{
-		"../../docs/reference/configuration.md":       balancer.markdown("Configuration reference", balancerIntro, true),
-		"../../docs/reference/agent.md": agent.markdown("Configuration reference of the agent", agentIntro, false),
-		reloadPath:                      withRestartTable(t, balancer),
-		manPath:                         balancer.roff(),
-		schemaPath:                      string(jsonSchema) + "\n",
+		"../../docs/reference/configuration.md": balancer.markdown("Configuration reference", balancerIntro, true),
+		"../../docs/reference/agent.md":         agent.markdown("Configuration reference of the agent", agentIntro, false),
+		reloadPath:                              withRestartTable(t, balancer),
+		manPath:                                 balancer.roff(),
+		schemaPath:                              string(jsonSchema) + "\n",
 	} {
 		if *update {
 			if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
