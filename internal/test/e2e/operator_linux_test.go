@@ -534,6 +534,14 @@ pool = "web"
 [pool.web]
 check = { http = "/healthz" }
 
+[[frontend]]
+listen = ":5432"
+mode = "tcp"
+pool = "db"
+
+[pool.db]
+backends = ["192.168.42.21:8080 nocheck", "192.168.42.22:5432 nocheck"]
+
 [cluster]
 join = ["192.168.42.11", "192.168.42.12"]
 `

@@ -170,6 +170,7 @@ func TestARehearsalNamesADeafBackup(t *testing.T) {
 	active := s.untilOwnedBy("")
 	deaf := other(active)
 	s.untilBackup(deaf)
+	s.untilStatusSays(active, "reboot "+active+"? after a handover")
 	s.must(s.hosts[deaf].Deafen())
 	r, good := rehearse(s, active, allSteps)
 	r.found(t, good, "No spare", deaf)
