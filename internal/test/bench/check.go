@@ -91,6 +91,7 @@ var faultKeywords = map[string][]string{
 	"client-ignores": {"active-silent"},
 
 	"power-loss-again": {"active-silent"},
+	"port-closed":      {"drops packets"},
 
 	"check-fails-first": {"started"},
 	"no-rights-first":   {"started"},

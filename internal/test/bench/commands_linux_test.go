@@ -70,7 +70,7 @@ func TestAWrongCommandLineIsRefusedWithItsReason(t *testing.T) {
 		"soak --minutes 0.5":             "--minutes must be",
 		"membership --agents 3":          "--agents must be",
 		"membership --part all":          "unknown part",
-		"proxy --peer caddy":             "unknown peer",
+		"proxy --peer envoy":             "unknown peer",
 		"proxy --scenario crash":         "unknown scenario",
 		"proxy --for 1ms":                "--for must be",
 		"proxy --cpus 3":                 "--cpus must be",
