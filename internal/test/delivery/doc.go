@@ -17,7 +17,7 @@
 //
 // After the common systems and the release are made, the demo and the Docker lab run alone, because they count what a
 // client loses within a second. Then the others run, four at a time, since they wait for machines half of the time.
-// With -v they print each command and its duration; docs/about/measured.md has the figures.
+// With -v they print each command and its duration.
 //
 // TestOnVirtualMachines runs the Vagrantfile with the real Vagrant, and a libvirt of its own in namespaces without a way
 // out. It is not part of .ci/run, since without KVM its machines are emulated; docs/reference/known-limits.md says what it tries.
