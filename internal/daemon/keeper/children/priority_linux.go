@@ -154,10 +154,13 @@ func setPercent(to int) (was int) {
 	return debug.SetGCPercent(to)
 }
 
-// CollectGarbage collects garbage whenever the heap has grown by growth bytes. It is for hosts with one processor, where
-// the Go runtime must not collect by itself: its sweeping thread waits for another thread in a loop, for a whole time
-// slice, which is 0.1 s at real-time priority. CollectGarbage lets only one thread run Go code meanwhile, so there is no
-// other thread to wait for.
+// collectInterval is the longest time between two collections, as in the Go runtime.
+const collectInterval = 2 * time.Minute
+
+// CollectGarbage collects garbage whenever the heap has grown by growth bytes, and after collectInterval at the latest. It
+// is for hosts with one processor, where the Go runtime must not collect by itself: its sweeping thread waits for another
+// thread in a loop, for a whole time slice, which is 0.1 s at real-time priority. CollectGarbage lets only one thread run
+// Go code meanwhile, so there is no other thread to wait for.
 func CollectGarbage(ctx context.Context, growth uint64) {
 	defer setPercent(setPercent(-1))
 	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
@@ -167,13 +170,13 @@ func CollectGarbage(ctx context.Context, growth uint64) {
 	}
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
-	for left := size(); ; {
+	for left, collectedAt := size(), time.Now(); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
-		if size() < left+growth {
+		if size() < left+growth && time.Since(collectedAt) < collectInterval {
 			continue
 		}
 		collecting.Lock()
@@ -181,6 +184,6 @@ func CollectGarbage(ctx context.Context, growth uint64) {
 		runtime.GC()
 		runtime.GOMAXPROCS(places)
 		collecting.Unlock()
-		left = size()
+		left, collectedAt = size(), time.Now()
 	}
 }

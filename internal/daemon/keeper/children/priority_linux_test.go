@@ -12,6 +12,7 @@ import (
 	"runtime/debug"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/test/testenv"
@@ -207,11 +208,6 @@ func TestGarbageIsCollectedAlone(t *testing.T) {
 		CollectGarbage(ctx, 8<<20)
 		close(done)
 	}()
-	collections := func() int64 {
-		var stats debug.GCStats
-		debug.ReadGCStats(&stats)
-		return stats.NumGC
-	}
 	var garbage []byte
 	before := collections()
 	testenv.Until(t, "garbage is collected", func() (bool, string) {
@@ -223,4 +219,23 @@ func TestGarbageIsCollectedAlone(t *testing.T) {
 	if now := runtime.GOMAXPROCS(0); now != places {
 		t.Errorf("%d threads may run at once, and %d before", now, places)
 	}
+}
+
+func TestALittleGarbageIsCollectedEveryTwoMinutes(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // no other collection may start
+	synctest.Test(t, func(t *testing.T) {
+		before := collections()
+		go CollectGarbage(t.Context(), 1<<30)
+		time.Sleep(5 * time.Minute)
+		if got := collections() - before; got != 2 {
+			t.Errorf("%d collections in five minutes, want 2", got)
+		}
+	})
+}
+
+// collections returns how often this process has collected its garbage.
+func collections() int64 {
+	var stats debug.GCStats
+	debug.ReadGCStats(&stats)
+	return stats.NumGC
 }
