@@ -5,16 +5,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
-	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/site"
-	"golang.org/x/sys/unix"
 )
 
 // A fault says how a harm is done and undone.
@@ -169,31 +165,35 @@ func (v faultTarget) thawProxy() error   { return thaw(v.active.Processes) }
 func (v faultTarget) freezeNode() error  { return freeze(v.active.Processes) }
 func (v faultTarget) thawNode() error    { return thaw(v.active.Processes) }
 
-// hangLoop stops one of the proxy's threads that run a loop. They can be told by their work: under load, only
-// loops are busy.
+// hangLoop stops the busiest of the proxy's threads that wait for sockets. In a Go program that work moves from thread to
+// thread, so the stopped one may just have become a spare one. Then hangLoop tries again.
 func (v faultTarget) hangLoop() error {
-	var samples [][]thread
-	for range threadSamples {
-		all, err := v.proxyThreads()
+	before, err := v.proxyThreads()
+	if err != nil {
+		return err
+	}
+	time.Sleep(threadSampleTime)
+	for end := time.Now().Add(threadSearchTimeout); time.Now().Before(end); time.Sleep(time.Millisecond) {
+		now, err := v.proxyThreads()
 		if err != nil {
 			return err
 		}
-		samples = append(samples, all)
-		time.Sleep(threadSampleInterval)
+		loop, found := busiest(before, now)
+		if !found {
+			continue
+		}
+		if v.held.stopper, err = stopThreads([]int{loop.tid}); err != nil || stoppedInPoll(loop.tid) {
+			return err
+		}
+		v.held.stopper.release()
+		v.held.stopper = nil
 	}
-	loop, found := busiest(samples)
-	if !found {
-		return fmt.Errorf("no thread of %s's proxy was seen to wait for sockets", v.active.name)
-	}
-	var err error
-	v.held.stopper, err = stopThreads([]int{loop.tid})
-	return err
+	return fmt.Errorf("no thread of %s's proxy was stopped while it waited for sockets", v.active.name)
 }
 
-// How threads are watched. The time is enough for some hundred requests.
 const (
-	threadSamples        = 30
-	threadSampleInterval = 10 * time.Millisecond
+	threadSampleTime    = 300 * time.Millisecond // enough for some hundred requests
+	threadSearchTimeout = 10 * time.Second
 )
 
 func (v faultTarget) proxyThreads() (all []thread, err error) {
@@ -283,175 +283,3 @@ func (v faultTarget) dropOutbound() error         { return v.active.Silence() }
 func (v faultTarget) restoreOutbound() error      { return v.active.Unsilence() }
 func (v faultTarget) isolate() error              { return v.active.Isolate() }
 func (v faultTarget) unisolate() error            { return v.active.Unisolate() }
-
-// SIGSTOP stops whole processes. A single thread is stopped in the way of debuggers: it is seized, interrupted,
-// and released later. The other threads of its process go on running.
-
-// A threadStopper stops threads until it is released.
-type threadStopper struct {
-	tids    []int
-	open    chan struct{} // closed to release the threads
-	stopped chan error    // gets one response: nil when all have stopped, or an error
-	done    chan struct{} // closed when all were released, or are dead
-}
-
-// threadStopTimeout is how long it may take until all threads have stopped.
-const threadStopTimeout = time.Second
-
-// stopThreads stops these threads. After an error, none of them is stopped.
-func stopThreads(tids []int) (*threadStopper, error) {
-	g := &threadStopper{tids: tids, open: make(chan struct{}), stopped: make(chan error, 1), done: make(chan struct{})}
-	go g.hold()
-	if err := <-g.stopped; err != nil {
-		<-g.done
-		return nil, err
-	}
-	return g, nil
-}
-
-// release lets all threads run again, and waits for that.
-func (g *threadStopper) release() {
-	close(g.open)
-	<-g.done
-}
-
-// hold is the debugger. It must be one thread, because the kernel demands that. It never unlocks this thread.
-// So the thread ends with the function, and releases whatever it still holds.
-func (g *threadStopper) hold() {
-	defer close(g.done)
-	runtime.LockOSThread()
-	if err := g.stop(); err != nil {
-		g.stopped <- err
-		return
-	}
-	g.stopped <- nil
-	poll := time.NewTicker(time.Millisecond)
-	defer poll.Stop()
-	for {
-		select {
-		case <-g.open:
-			for _, tid := range g.tids {
-				unix.PtraceDetach(tid) // an error means that the thread is dead
-			}
-			return
-		case <-poll.C:
-			g.reap()
-		}
-	}
-}
-
-func (g *threadStopper) stop() error {
-	for _, tid := range g.tids {
-		if err := unix.PtraceSeize(tid); err != nil {
-			return fmt.Errorf("seize thread %d: %w", tid, err)
-		}
-	}
-	for _, tid := range g.tids {
-		if err := unix.PtraceInterrupt(tid); err != nil {
-			return fmt.Errorf("stop thread %d: %w", tid, err)
-		}
-	}
-	moving := slices.Clone(g.tids)
-	for end := time.Now().Add(threadStopTimeout); time.Now().Before(end); time.Sleep(50 * time.Microsecond) {
-		moving = slices.DeleteFunc(moving, func(tid int) bool {
-			var status unix.WaitStatus
-			n, err := unix.Wait4(tid, &status, unix.WALL|unix.WNOHANG, nil)
-			return err == nil && n == tid && status.Stopped()
-		})
-		if len(moving) == 0 {
-			return nil
-		}
-	}
-	return fmt.Errorf("threads %v do not stand still within %v", moving, threadStopTimeout)
-}
-
-// reap waits for threads that were killed. Until their debugger has done so, their parent does not see the end
-// of their process.
-func (g *threadStopper) reap() {
-	g.tids = slices.DeleteFunc(g.tids, func(tid int) bool {
-		var status unix.WaitStatus
-		n, err := unix.Wait4(tid, &status, unix.WALL|unix.WNOHANG, nil)
-		return err != nil || n == tid && (status.Exited() || status.Signaled())
-	})
-}
-
-// A thread is a thread of a process.
-type thread struct {
-	tid  int
-	name string
-	ran  time.Duration // on a processor
-	naps int           // how often it went to sleep by itself
-	poll bool          // it is waiting for sockets
-}
-
-// threads returns all threads of a process.
-func threads(pid int) ([]thread, error) {
-	entries, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
-	if err != nil {
-		return nil, err
-	}
-	var out []thread
-	for _, e := range entries {
-		tid, err := strconv.Atoi(e.Name())
-		if err != nil {
-			continue
-		}
-		t, err := readThread(fmt.Sprintf("/proc/%d/task/%d/", pid, tid))
-		if errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.ESRCH) {
-			continue // it has ended meanwhile
-		}
-		if err != nil {
-			return nil, err
-		}
-		t.tid = tid
-		out = append(out, t)
-	}
-	return out, nil
-}
-
-// readThread reads a thread's folder in /proc.
-func readThread(dir string) (t thread, err error) {
-	comm, err := os.ReadFile(dir + "comm")
-	if err != nil {
-		return t, err
-	}
-	sched, err := os.ReadFile(dir + "schedstat")
-	if err != nil {
-		return t, err
-	}
-	wait, err := os.ReadFile(dir + "wchan")
-	if err != nil {
-		return t, err
-	}
-	t.name = strings.TrimSpace(string(comm))
-	t.poll = strings.Contains(string(wait), "ep_poll") || strings.Contains(string(wait), "epoll_wait") // the kernel's names for it
-	t.naps, _ = strconv.Atoi(site.Status(dir, "voluntary_ctxt_switches:"))
-	// The first of its numbers is nanoseconds on a processor, see proc(5).
-	ran, _, _ := strings.Cut(string(sched), " ")
-	ns, err := strconv.ParseInt(ran, 10, 64)
-	t.ran = time.Duration(ns)
-	return t, err
-}
-
-// busiest returns the thread that ran most between the first and the last look. It considers only threads that
-// were seen to wait for sockets. (Go has a thread that watches the others. It naps so often that it runs as
-// much as a loop under a light load.) It returns false if there is no such thread.
-func busiest(samples [][]thread) (maximum thread, found bool) {
-	began := map[int]time.Duration{}
-	polled := map[int]bool{}
-	for i, list := range samples {
-		for _, t := range list {
-			if i == 0 {
-				began[t.tid] = t.ran
-			}
-			polled[t.tid] = polled[t.tid] || t.poll
-		}
-	}
-	worked := func(t thread) time.Duration { return t.ran - began[t.tid] }
-	for _, t := range samples[len(samples)-1] {
-		if polled[t.tid] && (!found || worked(t) > worked(maximum)) {
-			maximum, found = t, true
-		}
-	}
-	return maximum, found
-}

@@ -155,6 +155,9 @@ func TestAThreadStandsStillUntilItIsReleased(t *testing.T) {
 	if !stopped(pid) {
 		t.Error("it moves while it is held")
 	}
+	if stoppedInPoll(pid) {
+		t.Error("it is said to wait for sockets, but has none")
+	}
 	g.release()
 	testenv.Until(t, "it runs again", func() bool { return !stopped(pid) })
 
@@ -180,16 +183,13 @@ func TestAThreadStandsStillUntilItIsReleased(t *testing.T) {
 
 func TestTheBusiestIsWhoWorksNow(t *testing.T) {
 	const ms = time.Millisecond
-	samples := [][]thread{
-		{{tid: 1, ran: 900 * ms, poll: true}, {tid: 2, ran: 10 * ms}, {tid: 3, ran: 50 * ms, poll: true}, {tid: 5, ran: ms}},
-		{{tid: 1, ran: 900 * ms}, {tid: 2, ran: 14 * ms, poll: true}, {tid: 3, ran: 50 * ms}, {tid: 5, ran: 90 * ms}},
-		{{tid: 1, ran: 901 * ms}, {tid: 3, ran: 50 * ms}, {tid: 2, ran: 19 * ms}, {tid: 4, ran: 2 * ms, poll: true}, {tid: 5, ran: 100 * ms}},
-	}
-	if got, found := busiest(samples); got.tid != 2 || !found {
+	before := []thread{{tid: 1, ran: 900 * ms}, {tid: 2, ran: 10 * ms}, {tid: 5, ran: ms, poll: true}}
+	now := []thread{{tid: 1, ran: 901 * ms, poll: true}, {tid: 2, ran: 19 * ms, poll: true}, {tid: 4, ran: 2 * ms, poll: true}, {tid: 5, ran: 100 * ms}}
+	if got, found := busiest(before, now); got.tid != 2 || !found {
 		t.Errorf("%d is called the busiest (%v)", got.tid, found)
 	}
-	if got, found := busiest([][]thread{{{tid: 1}}, {{tid: 1, ran: ms}}}); found {
-		t.Errorf("%+v never waits for a socket", got)
+	if got, found := busiest(now, now); found {
+		t.Errorf("%+v has not run", got)
 	}
 }
 
