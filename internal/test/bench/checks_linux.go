@@ -230,7 +230,9 @@ func (c *checkCost) measure(pid int, d time.Duration, many bool) error {
 		err = fmt.Errorf("%d requests failed: %w", t.Failed, full.lastErr)
 	}
 	if err == nil && many {
-		t, err = generator("latency").run()
+		timed := generator("latency")
+		timed.mode = loadRate // with loadLatency it would be the backend too, and here another process is
+		t, err = timed.run()
 		c.WaitMS = t.Value / 1000
 	}
 	return err
