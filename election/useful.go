@@ -230,8 +230,8 @@ func (m *Machine) handleComplaint(ev Complained) {
 	}
 }
 
-// refutesDrainer reports whether the complaint of a node that drains is unfounded. Such a node still has the VIP, so it
-// cannot ask on the segment, and it hears its clients. It counts only if this node misses the gateway, or every station.
+// refutesDrainer reports whether the complaint of a node that drains is unfounded. Such a node hears its clients, and
+// in older versions it does not ask on the segment. It counts only if this node misses the gateway, or every station.
 func (m *Machine) refutesDrainer(p *peer, hears Hearing) bool {
 	own := m.segment.hearing
 	return p.Group.State == Draining && own.Stations > 0 && own.Gateway == hears.Gateway

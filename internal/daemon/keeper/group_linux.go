@@ -298,11 +298,7 @@ func (g *group) reclaims(now time.Time) bool { return !g.reclaimAt.IsZero() && !
 
 // query asks a peer for a sign of life (E4, silence).
 func (g *group) query(q election.Query) {
-	var vip netip.Addr
-	if st := g.claimer.Status(); !st.Held { // if this node holds the VIP, it would get the question itself
-		vip = st.Addrs[0]
-	}
-	if err := g.peers.Query(q, g.querySocket, vip); err != nil {
+	if err := g.peers.Query(q, g.querySocket, g.addrOnSegment(q.Node)); err != nil {
 		g.log.Error("query not sent", "err", err)
 	}
 	if ifi := g.claimer.Summary().Interface; q.Round > 0 && ifi.Index != 0 { // the peer's loop may be waiting for a processor, so nudge it as well
@@ -310,6 +306,22 @@ func (g *group) query(q election.Query) {
 			g.log.Debug("a silent peer is not nudged", "err", err)
 		}
 	}
+}
+
+// addrOnSegment returns where a peer is asked on the VIP's segment. That is the VIP, unless this node has it too, as it does
+// with spread or during a drain. Then it is the peer's own address there, or the zero value if none is known.
+func (g *group) addrOnSegment(node string) netip.Addr {
+	if st := g.claimer.Status(); !st.Held && !g.forwarding.out.Carries {
+		return st.Addrs[0]
+	}
+	for p := range g.machine.Peers() {
+		if where := g.peerAddrs[peers.ID{Node: p.Node, Boot: p.Boot}]; p.Node == node && where != nil {
+			if near := g.iface.near(where.Addrs); len(near) > 0 {
+				return near[0]
+			}
+		}
+	}
+	return netip.Addr{}
 }
 
 // rebind binds the group's sockets again if its interface has a new index, and tells the peers its hardware address.

@@ -1,11 +1,14 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // spreadConf returns the configuration of a pair that shares the VIP's connections.
@@ -53,6 +56,40 @@ func TestBothBalancersCarryTheVIPAndALossEndsOnlyItsOwnConnections(t *testing.T)
 			}
 		})
 	}
+}
+
+// A backup that responds to clients may hear many more hosts than the active does. That matters only if the active does not
+// answer on the segment, so the backup must ask there although it has the VIP itself.
+func TestABackupThatSharesAndHearsMoreHostsLeavesTheVIPAlone(t *testing.T) {
+	t.Parallel()
+	t.Run("spread", func(t *testing.T) {
+		s, active := spreadPair(t)
+		s.staysWhileTheBackupHearsMore(active)
+	})
+	t.Run("both announce by BGP", func(t *testing.T) {
+		s := routedSite(t, "announce = \"all\"\n"+routerConf)
+		s.bird("")
+		active := s.pair()
+		untilRouted(s, "lb1", "lb2")
+		s.staysWhileTheBackupHearsMore(active)
+	})
+}
+
+func (s *site) staysWhileTheBackupHearsMore(active string) {
+	var hosts []netip.Addr
+	for i := range 16 {
+		addr := netip.MustParsePrefix(fmt.Sprintf("192.168.42.%d/24", 110+i))
+		_, err := s.net.Lab.Host(fmt.Sprint("guest", i), addr)
+		s.must(err)
+		hosts = append(hosts, addr.Addr())
+	}
+	s.stays(active, time.Second) // a backup complains only after that time
+	for _, addr := range hosts {
+		if _, err := s.hosts[other(active)].Dial(s.t.Context(), "tcp", netip.AddrPortFrom(addr, 80)); !errors.Is(err, syscall.ECONNREFUSED) {
+			s.t.Fatalf("%v has not answered with a reset: %v", addr, err)
+		}
+	}
+	s.stays(active, 2*time.Second)
 }
 
 // A balancer in maintenance ends the connections that it carries, and carries new ones afterwards.

@@ -86,9 +86,8 @@ func (p *Peers) ServeWire(ctx context.Context, wire *net.UDPConn) error {
 }
 
 // Query sends one question by each requested path. A failed send is like a missing answer: the machine does not depend
-// on a single path. wire is the socket on the VIP's segment. vip must be invalid if this node holds the VIP, since it
-// would get the question itself.
-func (p *Peers) Query(q election.Query, wire *net.UDPConn, vip netip.Addr) error {
+// on a single path. wire is the socket on the VIP's segment, and onSegment the address to ask there, if it is valid.
+func (p *Peers) Query(q election.Query, wire *net.UDPConn, onSegment netip.Addr) error {
 	p.asked.add(q.Nonce, time.Now())
 	question := election.Question{Node: p.node, Boot: p.boot, Nonce: q.Nonce, Target: q.Node, Complaint: q.Complaint}
 	asked := []target{{netip.AddrPortFrom(q.Addr, p.port), q.Node}}
@@ -111,9 +110,9 @@ func (p *Peers) Query(q election.Query, wire *net.UDPConn, vip netip.Addr) error
 			p.loop.Relay(to.addr, datagram)
 		}
 		// On the segment there is one receiver, whatever the target.
-		if q.Via&election.PathWire != 0 && vip.IsValid() && !bytes.Equal(datagram, last) {
+		if q.Via&election.PathWire != 0 && onSegment.IsValid() && !bytes.Equal(datagram, last) {
 			if raw, err := wire.SyscallConn(); err == nil {
-				raw.Control(func(fd uintptr) { write(fd, p.socket.only4, datagram, netip.AddrPortFrom(vip, p.port)) })
+				raw.Control(func(fd uintptr) { write(fd, p.socket.only4, datagram, netip.AddrPortFrom(onSegment, p.port)) })
 			}
 		}
 		last = datagram
