@@ -18,7 +18,7 @@ func (f *finder) nodes() {
 	for _, v := range f.fresh() {
 		s := v.Status
 		if w := s.Adverts.WorstLate; w > max(late, lateIntervals*s.AdvertInterval) {
-			f.addOn(v.Node, "short-of-cpu", true, "see what takes the processor (top), and give Tandem no CPU quota", "%s is short of processor time: its adverts were up to %v late. The other balancers may take it for dead.", v.Node, w.Round(time.Millisecond))
+			f.addOn(v.Node, "short-of-cpu", true, "see what takes the processor (top), and give Tandem no CPU quota; on a busy virtual machine, raise advert_interval on all balancers", "%s is short of processor time: its adverts were up to %v late. The other balancers may take it for dead.", v.Node, w.Round(time.Millisecond))
 			f.all[len(f.all)-1].Slow = true
 		}
 		if at := s.ShortOfCPU; !at.IsZero() && s.At.Sub(at) < status.ShortOfCPUFor {
