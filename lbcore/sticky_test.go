@@ -1,6 +1,7 @@
 package lbcore
 
 import (
+	"slices"
 	"strings"
 	"testing"
 )
@@ -67,7 +68,6 @@ func TestSecretsRotateAndAreNeededAndTokensDifferByPool(t *testing.T) {
 	}
 }
 
-// FuzzCookie compares find with the plainest way to do the same.
 func TestABackendsOwnCookieValueIsReadAndWritten(t *testing.T) {
 	a, b, twin := &Backend{id: "a", cookie: "s1"}, &Backend{id: "b"}, &Backend{id: "c", cookie: "s1"}
 	cfg := &PoolConfig{Name: "web", Sticky: &StickyConfig{Cookie: "lb", SameSite: "Lax", Secrets: [][]byte{[]byte(oneSecret)}}}
@@ -90,12 +90,14 @@ func TestABackendsOwnCookieValueIsReadAndWritten(t *testing.T) {
 	}
 }
 
+// FuzzCookie compares find with the plainest way to do the same.
 func FuzzCookie(f *testing.F) {
 	list := named(3, nil)
 	v := stickyOf(list, oneSecret)
 	token := list[2].sticky.Load().tokens[0]
 	for _, s := range []string{"", ";", "lb", "lb=", "lb=" + token, "a=b; lb=" + token, "lb=x;lb=" + token, "lb = " + token, "=;=", "lb=\"" + token} {
 		f.Add(s)
+		f.Add(s + "|aVOx2|aVOx2") // with HAProxy's dates
 	}
 	f.Fuzz(func(t *testing.T, value string) {
 		var want *Backend
@@ -106,6 +108,7 @@ func FuzzCookie(f *testing.F) {
 				continue
 			}
 			present = true
+			token, _, _ = strings.Cut(token, "|")
 			for _, b := range list {
 				if want == nil && strings.Trim(token, " \t\"") == b.sticky.Load().tokens[0] {
 					want = b
@@ -113,7 +116,7 @@ func FuzzCookie(f *testing.F) {
 			}
 		}
 		if b, s := v.find([]byte(value)); b != want || s != present {
-			t.Errorf("%q: %v, %v, want %v, %v", value, b, s, want, present)
+			t.Errorf("%q: backend %d, %v, want %d, %v", value, slices.Index(list, b), s, slices.Index(list, want), present)
 		}
 	})
 }
