@@ -71,10 +71,10 @@ func (p *Planner) Reported(now time.Time, node string, r Report) bool {
 	return old.Report != r
 }
 
-// drop stops forwarding to a peer until it reports again.
+// drop gives up a peer's connections, and stops forwarding to it until it reports again.
 func (s *spread) drop(node string, now time.Time) {
 	if r, known := s.peers[node]; known && r.lostAt.IsZero() {
-		r.lostAt = now
+		r.lostAt, r.Connections = now, 0
 		s.peers[node] = r
 		s.slots = s.slots.Without(node)
 	}
