@@ -315,13 +315,20 @@ func (g *group) addrOnSegment(node string) netip.Addr {
 		return st.Addrs[0]
 	}
 	for p := range g.machine.Peers() {
-		if where := g.peerAddrs[peers.ID{Node: p.Node, Boot: p.Boot}]; p.Node == node && where != nil {
-			if near := g.iface.near(where.Addrs); len(near) > 0 {
-				return near[0]
-			}
+		if addrs := g.segmentAddrs(p); p.Node == node && len(addrs) > 0 {
+			return addrs[0]
 		}
 	}
 	return netip.Addr{}
+}
+
+// segmentAddrs returns a peer's own addresses on the VIP's segment, as far as it has told them.
+func (g *group) segmentAddrs(p election.Peer) []netip.Addr {
+	where := g.peerAddrs[peers.ID{Node: p.Node, Boot: p.Boot}]
+	if where == nil {
+		return nil
+	}
+	return g.iface.near(where.Addrs)
 }
 
 // rebind binds the group's sockets again if its interface has a new index, and tells the peers its hardware address.

@@ -265,8 +265,8 @@ func (s *segment) unanswered() bool { return !s.isolated.IsZero() || !s.ignored.
 // peersHere returns the addresses on this segment of the peers that are heard, by whatever network.
 func (s *segment) peersHere() (addrs []netip.Addr) {
 	for _, p := range s.g.machine.Status().Peers {
-		if w := s.g.peerAddrs[peers.ID{Node: p.Node, Boot: p.Boot}]; w != nil && !p.Silent {
-			addrs = append(addrs, s.g.iface.near(w.Addrs)...)
+		if !p.Silent {
+			addrs = append(addrs, s.g.segmentAddrs(p)...)
 		}
 	}
 	return addrs
