@@ -15,7 +15,12 @@ import (
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
-func TestMain(m *testing.M) { os.Exit(lab.TestMain(m)) }
+func TestMain(m *testing.M) {
+	lab.Init()
+	if args := os.Args[1:]; !proxyChild(args) && !checksChild(args) {
+		os.Exit(lab.TestMain(m))
+	}
+}
 
 func TestAFaultIsMeasuredBesideThePeer(t *testing.T) {
 	testenv.ForCI(t)
@@ -52,6 +57,27 @@ func TestAFaultIsMeasuredBesideThePeer(t *testing.T) {
 	want := []string{"power-loss tandem", "power-loss keepalived-0.1s"}
 	if !slices.Equal(got, want) {
 		t.Errorf("results of %q, want %q", got, want)
+	}
+}
+
+func TestTheChecksOfALargePoolAreMeasured(t *testing.T) {
+	testenv.ForCI(t)
+	labtest.Need(t)
+	if _, err := twoCPUs(); err != nil {
+		t.Skip(err)
+	}
+	t.Setenv(workVar, t.TempDir())
+	if err := testenv.Tandem(tandemPath()); err != nil {
+		t.Fatal(err)
+	}
+	cost, err := checksTrial(t.Context(), options{duration: time.Second}, ourProxy, "tcp", manyChecked)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, row := range checkRows {
+		if value := row.value(cost, cost); !(value > 0) {
+			t.Errorf("%s: %v %s", row.name, value, row.unit)
+		}
 	}
 }
 
