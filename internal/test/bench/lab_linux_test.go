@@ -64,7 +64,7 @@ func TestTheChecksOfALargePoolAreMeasured(t *testing.T) {
 	testenv.ForCI(t)
 	labtest.Need(t)
 	if _, err := twoCPUs(); err != nil {
-		t.Skip(err)
+		testenv.Missing(t, "two processors: %v", err)
 	}
 	t.Setenv(workVar, t.TempDir())
 	if err := testenv.Tandem(tandemPath()); err != nil {
