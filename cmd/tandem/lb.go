@@ -28,6 +28,9 @@ func newLB() *cobra.Command {
 active; that one holds the VIP, and passes requests on to the apps. The command stays in the
 foreground and logs to standard error.
 
+The settings come from a file or from flags. Only --name, --interface, --priority, --advertise
+and --log-level can be used together with --config.
+
 SIGTERM hands the VIP over, waits until the connections have ended (drain_time at most) and
 stops. It stops at once if no other balancer can take over, or at a second SIGTERM.
 SIGHUP loads the file again, as 'tandem reload' does.
