@@ -114,8 +114,9 @@
 // The scenarios latency-50, latency and latency-99.9 are percentiles of the same requests, which come at random times.
 // Their generator is the backend too, and never sleeps. Requests during which it lost its processor are left out, and
 // counted. HAProxy runs twice, the second time as "control": a difference between proxies counts only if it is greater
-// than that between these two. The table has the median of the repetitions, and the lines below it the percentile of
-// all their requests together. Only one proxy runs at a time, or Tandem's keeper would delay the others as well.
+// than that between these two. The table has the median of the repetitions. The lines below it have the percentile of
+// all their requests together, and the median of the percentiles of single seconds, which a noisy machine disturbs
+// least. Only one proxy runs at a time, or Tandem's keeper would delay the others as well.
 //
 // # Apps and members
 //

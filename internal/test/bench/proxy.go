@@ -152,8 +152,12 @@ type ProxyResult struct {
 	// lost its processor.
 	Pooled  float64 `json:"pooled,omitempty"`
 	LeftOut int     `json:"left_out,omitempty"`
+	// PerSecond describes that percentile in each second by itself. A disturbance of the machine spoils a whole repetition,
+	// but only a few seconds.
+	PerSecond *Range `json:"per_second,omitempty"`
 
-	waits []time.Duration
+	waits     []time.Duration
+	perSecond []float64
 }
 
 // add records a repetition, and returns it as recorded.
@@ -161,8 +165,15 @@ func (x *ProxyResult) add(s scenario, t ProxyTrial) ProxyTrial {
 	if len(t.Waits) > 0 {
 		x.waits = append(x.waits, t.Waits...)
 		x.LeftOut += t.Requests - len(t.Waits)
-		x.Pooled = float64(quantile(x.waits, s.quantile)) / float64(time.Microsecond)
-		t.Value = float64(quantile(t.Waits, s.quantile)) / float64(time.Microsecond)
+		percentile := func(waits []time.Duration) float64 {
+			return float64(quantile(waits, s.quantile)) / float64(time.Microsecond)
+		}
+		for second := range slices.Chunk(t.Waits, s.rate) {
+			if len(second) > s.rate/2 {
+				x.perSecond = append(x.perSecond, percentile(second))
+			}
+		}
+		x.Pooled, x.PerSecond, t.Value = percentile(x.waits), new(rangeOf(x.perSecond)), percentile(t.Waits)
 		t.Whole, t.Waits = t.Value, nil
 	}
 	x.Trials = append(x.Trials, t)
@@ -174,8 +185,7 @@ func quantile(set []time.Duration, q float64) time.Duration {
 	if len(set) == 0 {
 		return 0
 	}
-	slices.Sort(set)
-	return set[min(int(q*float64(len(set))), len(set)-1)]
+	return slices.Sorted(slices.Values(set))[min(int(q*float64(len(set))), len(set)-1)]
 }
 
 // A ProxyTrial is one repetition.
@@ -273,7 +283,8 @@ func (r *ProxyReport) writeTable(w io.Writer) error {
 	}
 	for _, x := range r.Results {
 		if x.Pooled > 0 {
-			fmt.Fprintf(w, "%s, %s: %.0f %s of all %d requests together; %d more are left out\n", x.Scenario, x.Proxy, x.Pooled, x.Unit, len(x.waits), x.LeftOut)
+			fmt.Fprintf(w, "%s, %s: %.0f %s of all %d requests together, %.0f in the median of %d seconds; %d more are left out\n",
+				x.Scenario, x.Proxy, x.Pooled, x.Unit, len(x.waits), x.PerSecond.Median, x.PerSecond.N, x.LeftOut)
 		}
 		if x.Broken == 0 {
 			continue

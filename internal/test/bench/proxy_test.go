@@ -43,10 +43,14 @@ func TestRatiosAreOfTheSameRepetition(t *testing.T) {
 func TestPercentilesOfEachRepetitionAndOfAll(t *testing.T) {
 	var x ProxyResult
 	for _, waits := range [][]time.Duration{{3000, 1000, 2000}, {9000, 4000, 5000, 8000}} {
-		x.add(scenario{quantile: 0.5}, ProxyTrial{Requests: 4, Waits: waits})
+		x.add(scenario{quantile: 0.5, rate: 3}, ProxyTrial{Requests: 4, Waits: waits})
 	}
 	if x.Trials[0].Value != 2 || x.Trials[1].Value != 8 || x.Pooled != 4 || x.LeftOut != 1 || x.Trials[0].Waits != nil {
 		t.Errorf("%+v", x)
+	}
+	// The fourth request of the second repetition is too little for a second of its own.
+	if want := (Range{Min: 2, Median: 3.5, Max: 5, N: 2}); *x.PerSecond != want {
+		t.Errorf("the seconds are %+v, want %+v", *x.PerSecond, want)
 	}
 }
 
