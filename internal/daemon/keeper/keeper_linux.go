@@ -331,7 +331,9 @@ func (k *Keeper) Run(ctx context.Context, force <-chan struct{}) error {
 	l.begin()
 
 	if runtime.NumCPU() == 1 {
-		g.Go(func() error { children.CollectGarbage(work, spareBytes); return nil })
+		l.goBackground(func(ctx context.Context) { children.CollectAlone(ctx, spareBytes) })
+	} else {
+		l.goBackground(children.CollectSmallHeap)
 	}
 	g.Go(func() error { l.alarm.Guard(work, l.nudges.File(), l.peers.SendOverdue); return nil })
 	g.Go(func() error { return l.peers.Run(work) })

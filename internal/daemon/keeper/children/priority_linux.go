@@ -1,17 +1,14 @@
 package children
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"runtime"
 	"runtime/debug"
-	"runtime/metrics"
 	"strconv"
 	"sync"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -140,50 +137,4 @@ func Wait(cmd *exec.Cmd) (err error) {
 		return &exec.ExitError{ProcessState: state}
 	}
 	return err
-}
-
-// collecting is held during a deliberate garbage collection, and while a thread has the usual priority. The garbage
-// collector waits for each thread in a loop, at real-time priority. With one processor, that thread would get no time
-// until the kernel interrupts the loop, after up to a second.
-var collecting sync.Mutex
-
-// setPercent sets GOGC permanently, and returns the previous value. atUsualPriority changes it only for a moment.
-func setPercent(to int) (was int) {
-	collecting.Lock()
-	defer collecting.Unlock()
-	return debug.SetGCPercent(to)
-}
-
-// collectInterval is the longest time between two collections, as in the Go runtime.
-const collectInterval = 2 * time.Minute
-
-// CollectGarbage collects garbage whenever the heap has grown by growth bytes, and after collectInterval at the latest. It
-// is for hosts with one processor, where the Go runtime must not collect by itself: its sweeping thread waits for another
-// thread in a loop, for a whole time slice, which is 0.1 s at real-time priority. CollectGarbage lets only one thread run
-// Go code meanwhile, so there is no other thread to wait for.
-func CollectGarbage(ctx context.Context, growth uint64) {
-	defer setPercent(setPercent(-1))
-	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
-	size := func() uint64 {
-		metrics.Read(heap)
-		return heap[0].Value.Uint64()
-	}
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for left, collectedAt := size(), time.Now(); ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-		if size() < left+growth && time.Since(collectedAt) < collectInterval {
-			continue
-		}
-		collecting.Lock()
-		places := runtime.GOMAXPROCS(1)
-		runtime.GC()
-		runtime.GOMAXPROCS(places)
-		collecting.Unlock()
-		left, collectedAt = size(), time.Now()
-	}
 }

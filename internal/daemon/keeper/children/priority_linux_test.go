@@ -2,7 +2,6 @@ package children
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -12,7 +11,6 @@ import (
 	"runtime/debug"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/test/testenv"
@@ -92,7 +90,7 @@ func TestTheEndOfAChildKeepsNoProcessorBusy(t *testing.T) {
 	if err := RaisePriority(); err != nil {
 		t.Logf("no right to real-time priority: %v", err)
 	}
-	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // see CollectGarbage
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // see CollectAlone
 	// As on a busy machine, no other processor can take the child's last thread over.
 	eachThread(func(id int) error { return unix.SchedSetaffinity(id, &one) })
 	used := func() time.Duration {
@@ -197,45 +195,4 @@ func TestThreadsThatStartMeanwhileAreReachedToo(t *testing.T) {
 			t.Errorf("thread %d keeps the priority of the thread that started it", id)
 		}
 	}
-}
-
-func TestGarbageIsCollectedAlone(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // no other collection may start
-	places := runtime.GOMAXPROCS(0)
-	ctx, stop := context.WithCancel(t.Context())
-	done := make(chan struct{})
-	go func() {
-		CollectGarbage(ctx, 8<<20)
-		close(done)
-	}()
-	var garbage []byte
-	before := collections()
-	testenv.Until(t, "garbage is collected", func() (bool, string) {
-		garbage = make([]byte, 1<<20)
-		return collections() != before, fmt.Sprintf("none, after %d more bytes", len(garbage))
-	})
-	stop()
-	<-done
-	if now := runtime.GOMAXPROCS(0); now != places {
-		t.Errorf("%d threads may run at once, and %d before", now, places)
-	}
-}
-
-func TestALittleGarbageIsCollectedEveryTwoMinutes(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // no other collection may start
-	synctest.Test(t, func(t *testing.T) {
-		before := collections()
-		go CollectGarbage(t.Context(), 1<<30)
-		time.Sleep(5 * time.Minute)
-		if got := collections() - before; got != 2 {
-			t.Errorf("%d collections in five minutes, want 2", got)
-		}
-	})
-}
-
-// collections returns how often this process has collected its garbage.
-func collections() int64 {
-	var stats debug.GCStats
-	debug.ReadGCStats(&stats)
-	return stats.NumGC
 }
