@@ -139,6 +139,9 @@ func (c *Claimer) claim(ctx context.Context) error {
 	if err := c.addAll(ctx); err != nil {
 		return err
 	}
+	if link, ok := c.link.(awaiter); ok {
+		link.Await(ctx, c.free())
+	}
 	if c.cfg.Mover == nil {
 		return c.announceAll(ctx)
 	}

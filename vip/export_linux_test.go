@@ -114,3 +114,6 @@ func TestFramesThatFindNoRoomAreCounted(t *testing.T) {
 		t.Errorf("counted twice: %d", f.Missed)
 	}
 }
+
+// AwaitTimeout is how long a claim waits for the kernel to deliver packets.
+const AwaitTimeout = awaitTimeout

@@ -136,7 +136,7 @@ func (l *kernelLink) read() (LinkState, error) {
 			continue
 		}
 		bits, _ := a.Mask.Size()
-		has := Address{Prefix: netip.PrefixFrom(ip.Unmap(), bits), Lease: leaseOf(a.ValidLft)}
+		has := Address{Prefix: netip.PrefixFrom(ip.Unmap(), bits), Lease: leaseOf(a.ValidLft), Tentative: a.Flags&unix.IFA_F_TENTATIVE != 0}
 		if a.LinkIndex == is.Index {
 			st.Addrs = append(st.Addrs, has)
 		} else {
@@ -234,6 +234,37 @@ func (l *kernelLink) Add(ctx context.Context, addr netip.Prefix, lease time.Dura
 	}
 	defer l.known.changed.Store(true)
 	return l.wrap("adding "+addr.String(), l.handle.AddrReplace(l.device(), a))
+}
+
+// Await asks for the route every awaitPoll, for awaitTimeout at most.
+const (
+	awaitPoll    = 100 * time.Microsecond
+	awaitTimeout = 100 * time.Millisecond
+)
+
+// Await implements awaiter. The kernel leaves the local route of a new IPv6 address to one of its threads, even without
+// duplicate address detection. That thread may wait for milliseconds, not least behind a caller with real-time priority.
+// Packets to the address are dropped until it has run.
+func (l *kernelLink) Await(ctx context.Context, addrs []netip.Addr) {
+	end := time.Now().Add(awaitTimeout)
+	for _, addr := range addrs {
+		for addr.Is6() && l.lacksLocalRoute(ctx, addr) && time.Now().Before(end) {
+			time.Sleep(awaitPoll)
+		}
+	}
+}
+
+// lacksLocalRoute reports false if it cannot tell.
+func (l *kernelLink) lacksLocalRoute(ctx context.Context, addr netip.Addr) bool {
+	if l.use(ctx) != nil {
+		return false
+	}
+	defer l.mu.RUnlock()
+	routes, err := l.handle.RouteGetWithOptions(addr.AsSlice(), &netlink.RouteGetOptions{OifIndex: int(l.index.Load())})
+	if err != nil {
+		return errors.Is(err, unix.ENETUNREACH)
+	}
+	return !slices.ContainsFunc(routes, func(r netlink.Route) bool { return r.Type == unix.RTN_LOCAL })
 }
 
 // SetLabels implements labeller.

@@ -28,6 +28,11 @@ type (
 	checker interface {
 		Check(ctx context.Context, addr netip.Addr) error
 	}
+	// awaiter is a Link whose addresses may get no packets yet when Add returns.
+	awaiter interface {
+		// Await returns when packets to these addresses are delivered, or after a short time.
+		Await(ctx context.Context, addrs []netip.Addr)
+	}
 )
 
 // follow notes the present state of the interface, and informs wire and muter if it has changed. Call it only
@@ -39,7 +44,7 @@ func (c *Claimer) follow(st LinkState) error {
 	}
 	was := c.interfaceNow()
 	for _, a := range st.Addrs {
-		if !slices.Contains(c.cfg.Addrs, a.Prefix.Addr()) {
+		if !a.Tentative && !slices.Contains(c.cfg.Addrs, a.Prefix.Addr()) { // the answer to a tentative sender would be lost
 			now.Own = append(now.Own, a.Prefix)
 		}
 	}

@@ -50,6 +50,9 @@ func (i Interface) String() string {
 type Address struct {
 	Prefix netip.Prefix
 	Lease  time.Duration // the remaining time in whole seconds; zero: permanent
+	// Tentative means that IPv6 has not yet found the address to be unique, so the kernel drops packets to it. That lasts
+	// up to two seconds after the link comes up, and for ever if another host has the address.
+	Tentative bool
 }
 
 // LinkState is the present state of an interface.
