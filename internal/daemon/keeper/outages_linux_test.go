@@ -101,6 +101,18 @@ var outages = []outage{
 		},
 	},
 	{
+		name: "power loss just after the backup's start", after: "or after another fault | up to", takes: 80 * ms,
+		fault: func(s *site) time.Duration {
+			s.lb2.losePower()
+			s.run(2 * time.Second)
+			s.lb2 = s.start("lb2", s.segment.Station())
+			s.run(100 * ms)
+			s.untilAdvert()
+			s.lb1.losePower()
+			return s.takeover()
+		},
+	},
+	{
 		name: "power loss of a peer that was forgotten", after: "or after another fault | up to", takes: 80 * ms,
 		fault: func(s *site) time.Duration {
 			s.lb1.kill()
@@ -131,7 +143,7 @@ var outages = []outage{
 		fault: moves(func(_ *site, lb1 *balancer) { lb1.front.deaf = true }),
 	},
 	{
-		name: "receives nothing, beside one host", after: "with fewer than two other hosts on the segment, up to", takes: 1300 * ms, cycle: 750 * ms,
+		name: "receives nothing, beside one host", after: "with fewer than two other hosts on the segment, up to", takes: 1320 * ms, cycle: 750 * ms,
 		hosts: 1, fault: moves(func(_ *site, lb1 *balancer) { lb1.front.deaf = true }),
 	},
 	{
@@ -189,7 +201,7 @@ var outages = []outage{
 		fault: moves(func(s *site, lb1 *balancer) { s.twoNetworks, lb1.front = true, dead; lb1.setCarrier(false) }),
 	},
 	{
-		name: "two networks, front port dead", after: "its front port is dead, with the link up | up to", takes: 1300 * ms, cycle: 750 * ms,
+		name: "two networks, front port dead", after: "its front port is dead, with the link up | up to", takes: 1260 * ms, cycle: 750 * ms,
 		fault: moves(func(s *site, lb1 *balancer) { s.twoNetworks, lb1.front = true, dead }),
 	},
 	{
@@ -214,7 +226,7 @@ var outages = []outage{
 		fault: unnoticed(func(s *site) { s.twoNetworks, s.lb2.front = true, dead }),
 	},
 	{
-		name: "two networks, the backup's clients", after: `with ` + "`spread` or `announce = \"all\"`" + `, up to`, takes: 1520 * ms, cycle: 750 * ms,
+		name: "two networks, the backup's clients", after: `with ` + "`spread` or `announce = \"all\"`" + `, up to`, takes: 1500 * ms, cycle: 750 * ms,
 		fault: func(s *site) time.Duration {
 			s.twoNetworks, s.lb2.front = true, dead
 			return s.until("lb2 gives up its share", func() bool { return s.lb2.readiness.verdict.Excluded != "" })

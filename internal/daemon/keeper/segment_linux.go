@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// observeInterval is how often the stations on the segment are counted.
+	// observeInterval is how often the stations that answer this node are counted.
 	observeInterval = 250 * time.Millisecond
 	// maxSolicited is how many hosts are asked for a sign of life at once (E5, reception).
 	maxSolicited = 4
@@ -109,6 +109,7 @@ func (s *segment) observe(now time.Time) {
 	if s.silence.asks > 1 && now.Sub(s.silence.last) > answerTime { // a sign of life after this time shows that all answers were read
 		g.claimer.Beat()
 	}
+	s.discoverHosts(now)
 	pace := s.pace(now)
 	if now.Sub(s.observedAt) < pace.every {
 		return
@@ -122,13 +123,20 @@ func (s *segment) observe(now time.Time) {
 	s.senders = g.claimer.SpokeTo(s.senders[:0], now.Add(-answeredFor))
 	s.answered = int(s.hearingOf(s.senders).Stations)
 	peers := g.machine.Status().Peers
-	if third := g.claimer.Stations().Count > len(peers); third != s.thirdStation {
+	maps.DeleteFunc(s.asked, func(h peerHost, _ time.Time) bool { return !slices.ContainsFunc(peers, h.runs) })
+}
+
+// discoverHosts asks new peers for their hardware addresses, and tells the machine whether it hears any other host. It
+// needs both before the silence of a peer's kernel counts (E19, host), so this does not wait for observeInterval.
+func (s *segment) discoverHosts(now time.Time) {
+	g, peers := s.g, 0
+	for p := range g.machine.Peers() {
+		peers++
+		s.resolve(peerHost{p.Addr, p.Boot}, now)
+	}
+	if third := g.claimer.Stations().Count > peers; third != s.thirdStation {
 		s.thirdStation = third
 		g.step(election.Stations{Third: third})
-	}
-	maps.DeleteFunc(s.asked, func(h peerHost, _ time.Time) bool { return !slices.ContainsFunc(peers, h.runs) })
-	for _, p := range peers {
-		s.resolve(peerHost{p.Addr, p.Boot}, now)
 	}
 }
 
