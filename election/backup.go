@@ -187,8 +187,12 @@ func (m *Machine) claimed(ev Claimed) {
 	}
 }
 
-// received notes a proof that this node can hear (E5, reception).
+// received notes a proof that this node can hear (E5, reception). If it had to ask twice, it may have been deaf until now.
+// It then listens for another interval, in which an active that lives is heard.
 func (m *Machine) received(at time.Time) {
+	if w, ok := m.waiting(); ok && !m.proven(w) && !m.segment.solicited.Before(w.from) && at.Sub(m.segment.solicited) >= w.interval {
+		m.segment.listenUntil = at.Add(w.interval)
+	}
 	m.segment.proof = later(m.segment.proof, at)
 	if m.state == Fault && m.reason.Why == WhyDeaf {
 		m.fault.retryAt = m.now

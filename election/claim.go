@@ -10,7 +10,7 @@ import "time"
 //     intervals of silence, and longer for a peer that is new or has been late.
 //  4. Each better candidate has had its time to claim first (turn): half an interval, or a lease time with voters. One that
 //     drains comes first, and then fitness, priority and address decide.
-//  5. It was awake, and has a proof that it hears the segment (proven).
+//  5. It was awake, and has a proof that it hears the segment (proven). After a late proof it has listened again (received).
 //  6. If there are voters, it has their lease (backed).
 //
 // A node has slept if it finds that its Tick is late, and was paused if the shell says so. The longest jitter is a second,
@@ -137,7 +137,7 @@ func (m *Machine) fitterUntil() time.Time {
 // alive when the wait ends decides (E9, rank).
 func (m *Machine) turn(w wait) time.Time {
 	rank := m.rankAt(w.until)
-	return m.afterBetterNodes(m.afterDrainer(w).Add(skew(rank, w.interval)), rank)
+	return m.afterBetterNodes(later(m.afterDrainer(w), m.segment.listenUntil).Add(skew(rank, w.interval)), rank)
 }
 
 // afterDrainer returns the end of the wait, or a later time while a better candidate is alive that drains. A node can

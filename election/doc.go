@@ -90,9 +90,10 @@
 //     as an advert, and the path that it took replaces the adverts until they come again. A node announces its claim to
 //     the others before it claims, and they hold back meanwhile.
 //   - E5, reception: together with the first question, the backup asks the stations on the VIP's segment for a frame.
-//     Without one it does not claim, and goes into Fault one interval later. A bare pair has nobody to ask. A node that
-//     was asked to take over has proved that it hears. If no active is known, any frame counts that came while an
-//     active would have been heard.
+//     Without one it does not claim, and goes into Fault one interval later. If the frame comes late, the backup may have
+//     been deaf until then, and listens for one more interval. A bare pair has nobody to ask. A node that was
+//     asked to take over has proved that it hears. If no active is known, any frame counts that came while an active
+//     would have been heard.
 //   - E6, usefulness: a backup also asks the active on the VIP's segment, four times in u = UsefulAfter (1 s, or 10i if
 //     that is more), and twenty times once an answer is missing. It complains, by every path, if no answer has come for
 //     u although stations there have answered it and it hears more than the active says that it hears. The active then

@@ -350,6 +350,23 @@ func TestLateAdvertsBuyTimeOnlyWhileTheKernelAnswers(t *testing.T) {
 	}
 }
 
+// A deaf backup may hear another host again before it hears the active, when its turn has come already.
+func TestE5ABackupThatHearsAgainTakesNothing(t *testing.T) {
+	for deafFor := 3 * ms; deafFor < 200*ms; deafFor += 5 * ms {
+		synctest.Test(t, func(t *testing.T) {
+			s := newPair(t, "", 3, 0)
+			s.lb2.front.deaf = true
+			s.run(deafFor)
+			s.lb2.front.deaf = false
+			s.lb2.after(0, func() { s.lb2.segment.solicitHosts(known, 1) })
+			s.run(time.Second)
+			if s.lb2.machine.Status().Epoch != 1 {
+				t.Errorf("a backup that was deaf for %v has claimed the VIP", deafFor)
+			}
+		})
+	}
+}
+
 // newPair returns a site at which lb1 has been active for long enough to have a history, and for phase more. It has just
 // sent an advert, which is the worst moment to fail.
 func newPair(t *testing.T, cluster string, hosts int, phase time.Duration) *site {
