@@ -8,7 +8,7 @@ type detector struct {
 	heardAt      time.Time     // its last advert or answer
 	suspectAt    time.Time     // questions begin then if it stays silent
 	deadAt       time.Time     // it is given up then
-	deadInterval time.Duration // from heardAt to deadAt, unless a signal or its kernel's silence shortens that
+	deadInterval time.Duration // the length of the wait, unless a signal or its kernel's silence shortens that
 	lateness     time.Duration // how late it may be, judging by the recent past
 	path         Path          // by which it answers while its adverts do not arrive; 0 if they do
 
@@ -69,6 +69,18 @@ func (d *detector) heard(at moment, h Heard, via Path, t tolerance) {
 	}
 	d.boot, d.interval, d.heardAt = h.Boot, h.Interval, now
 	d.lateness = min(max(h.Late, d.gaps.longest(now)), longestJitter(d.interval))
+	d.beginWait(now, t)
+}
+
+// tolerateLess begins the wait again with another tolerance, if it then ends sooner.
+func (d *detector) tolerateLess(now time.Time, t tolerance) {
+	if now.Add(d.tolerated(now, d.lateness, t)).Before(d.deadAt) {
+		d.host.askedAt = time.Time{}
+		d.beginWait(now, t)
+	}
+}
+
+func (d *detector) beginWait(now time.Time, t tolerance) {
 	d.deadInterval = d.tolerated(now, d.lateness, t)
 	d.missedAfter = questionsAfter(min(d.deadInterval, deadInterval(d.interval, d.lateness)))
 	d.suspectAt, d.deadAt = now.Add(d.missedAfter), now.Add(d.deadInterval)

@@ -338,8 +338,13 @@ func (m *Machine) conflict(mac string) {
 
 // setAbility takes in how well this node could serve, and acts on it (E3, serving).
 func (m *Machine) setAbility(a ability) {
-	wasFit := m.fit()
+	wasFit, wasLastResort := m.fit(), m.isLastResort(m.effectiveFitness())
 	m.ability = a
+	for _, p := range m.peers {
+		if wasLastResort && p.holds() { // it need not wait as a last resort any longer (E15, last resort)
+			p.detector.tolerateLess(m.now, m.toleranceOf(p))
+		}
+	}
 	switch {
 	case m.state == Active:
 		m.considerYield()

@@ -27,6 +27,7 @@ var mutants = []mutant{
 	{"E3: an active that cannot serve stays", "active.go", "(!m.fit() || m.outrankedBy", "(m.outrankedBy"},
 	{"E15: a last resort waits for the hold-down", "active.go", " || m.outrankedBy(p) && !p.useless", ""},
 	{"E15: a last resort is as quick as any backup", "peers.go", "if m.outrankedBy(p) {", "if false {"},
+	{"E15: a former last resort waits as one", "machine.go", "if wasLastResort && p.holds()", "if false && wasLastResort && p.holds()"},
 	{"E15: a last resort is handed the VIP", "handover_outgoing.go", "case !w.must && m.isLastResort", "case false && m.isLastResort"},
 	{"E3: a stop does not wait for the former active", "handover_outgoing.go", " || w.must && m.predecessorWillStandBy()", ""},
 	{"E15: priority outweighs a last resort", "rank.go", "return cmp.Or(cmp.Compare(a.grade, b.grade), ", "return cmp.Or("},

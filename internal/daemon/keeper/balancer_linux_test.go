@@ -41,6 +41,7 @@ type balancer struct {
 
 	front      port
 	off        bool // no keeper runs
+	starting   bool // it has not compared its version with its peer's yet
 	proxyHangs bool
 	late       time.Duration   // what its adverts admit
 	facts      readiness.Facts // what other processes report
@@ -227,7 +228,7 @@ func (b *balancer) reconcileReadiness(now time.Time) {
 	facts.ProxyFault = b.proxies.CheckHealth(now)
 	facts.Backends.PassedAt = now
 	v := r.evaluator.Evaluate(now, b.loop.factsOf(b.group, facts))
-	for _, ev := range r.update(v, true) {
+	for _, ev := range r.update(v, !b.starting) {
 		b.step(ev)
 	}
 	if own := (peers.Readiness{LivePools: v.LivePools, Reason: v.Reason}); own != r.sent || now.Sub(r.sentAt) >= readinessInterval {

@@ -113,6 +113,30 @@ var outages = []outage{
 		},
 	},
 	{
+		name: "power loss just before the backup finds a backend", after: "or after another fault | up to", takes: 100 * ms,
+		fault: func(s *site) time.Duration {
+			found := s.lb2.facts.Backends
+			s.lb2.report(func(f *readiness.Facts) { f.Backends.Up, f.Backends.LivePools = 0, 0 })
+			s.run(100 * ms)
+			s.untilAdvert()
+			s.lb1.losePower()
+			s.after(20*ms, func() { s.lb2.report(func(f *readiness.Facts) { f.Backends = found }) })
+			return s.takeover()
+		},
+	},
+	{
+		name: "power loss while the backup starts", after: "while the backup is still starting | up to", takes: 1000 * ms,
+		fault: func(s *site) time.Duration {
+			s.lb2.losePower()
+			s.run(2 * time.Second)
+			s.lb2 = s.start("lb2", s.segment.Station())
+			s.lb2.starting = true
+			s.untilAdvert()
+			s.lb1.losePower()
+			return s.takeover()
+		},
+	},
+	{
 		name: "power loss of a peer that was forgotten", after: "or after another fault | up to", takes: 80 * ms,
 		fault: func(s *site) time.Duration {
 			s.lb1.kill()
