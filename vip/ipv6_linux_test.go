@@ -2,6 +2,7 @@ package vip_test
 
 import (
 	"errors"
+	"net"
 	"net/netip"
 	"os"
 	"runtime"
@@ -75,5 +76,33 @@ func TestANodeFindsItsClientsWhileItsLinkLocalAddressIsTentative(t *testing.T) {
 			a.sendAs(t, viptest.VIP6, to)
 		}
 		return found
+	})
+}
+
+// A machine replaces another, and starts its balancer before its own address is known to be unique.
+func TestNeighboursLearnTheMACOfAnOwnAddressThatWasTentative(t *testing.T) {
+	t.Parallel()
+	h := kernelHosts(t, 2)
+	a, peer := h[0], h[1]
+	own := a.ownAddr(t, viptest.VIP6).Next().Next().Next()
+	check(t, peer.Do(func() error {
+		former := net.HardwareAddr{2, 0, 0, 0, 0, 0x99}
+		return netlink.NeighAdd(&netlink.Neigh{LinkIndex: peer.ifi.Index, IP: own.AsSlice(), HardwareAddr: former, State: unix.NUD_STALE})
+	}))
+	set := func(name, value string) error { return os.WriteFile("/proc/sys/net/ipv6/"+name, []byte(value), 0) }
+	addr := &netlink.Addr{IPNet: &net.IPNet{IP: own.AsSlice(), Mask: net.CIDRMask(64, 128)}}
+	check(t, a.Do(func() error {
+		slow := errors.Join(set("conf/eth0/accept_dad", "1"), set("conf/eth0/dad_transmits", "100"), set("neigh/eth0/retrans_time_ms", "1000"))
+		return errors.Join(slow, netlink.AddrAdd(a.device(), addr))
+	}))
+	viptest.Start(t, a, viptest.Muted(t, a, viptest.VIP6))
+	check(t, a.Do(func() error { return set("neigh/eth0/retrans_time_ms", "20") })) // the detection ends soon now
+	testenv.Until(t, "the peer knows the new MAC", func() (knows bool) {
+		check(t, peer.Do(func() error {
+			n, err := peer.neighbour(own)
+			knows = n != nil && slices.Equal(n.HardwareAddr, a.ifi.MAC)
+			return err
+		}))
+		return knows
 	})
 }

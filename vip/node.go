@@ -74,6 +74,23 @@ func (c *Claimer) follow(st LinkState) error {
 	return nil
 }
 
+// announceOwn announces this node's own addresses when they cease to be tentative. Neighbours learn an address's MAC from
+// the kernel's questions, but it asks none that it has already heard from. If this machine replaces another, they would
+// send to that one for up to 45 s.
+func (k *runner) announceOwn(ctx context.Context, st LinkState) {
+	was := k.tentative
+	k.tentative = nil
+	for _, a := range st.Addrs {
+		switch addr := a.Prefix.Addr(); {
+		case addr.IsLinkLocalUnicast() || slices.Contains(k.cfg.Addrs, addr):
+		case a.Tentative:
+			k.tentative = append(k.tentative, addr)
+		case slices.Contains(was, addr):
+			k.recordError(ctx, k.wire.Announce(ctx, addr))
+		}
+	}
+}
+
 func (c *Claimer) interfaceNow() Interface {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -111,6 +111,7 @@ type runner struct {
 	restored    time.Time                // when a deleted address was last restored
 	defended    map[netip.Addr]time.Time // last defence; only addresses of the group
 	nextDefence map[netip.Addr]time.Time // next defence, if the stranger has spoken again since the last one
+	tentative   []netip.Addr             // this node's own addresses that were so at the last reading
 	pending     eventQueue
 	allowed     permission
 	intro       introduction
@@ -290,6 +291,7 @@ func (k *runner) updateInterface(ctx context.Context, st LinkState) error {
 	if err := k.follow(st); err != nil {
 		return err
 	}
+	k.announceOwn(ctx, st)
 	was, now := k.at, k.interfaceNow()
 	k.at = now
 	if was.Index != 0 && was.Index != now.Index {
