@@ -356,13 +356,17 @@ func failedReason(a status.FailedApp, now time.Time) string {
 func outsideStory(v status.NodeView, o status.Outside, all []status.Entry) status.Story {
 	next := []string{fmt.Sprintf("is the host of %s up, and its agent? 'tandem members' shows what is known of it", o.Member), fmt.Sprintf("'tandem logs %s' shows what it prints", o.Member)}
 	if slices.ContainsFunc(v.Status.Members, func(m status.Member) bool { return m.Name == o.Member && m.State == "alive" }) && !o.Addr.IsValid() {
-		next[0] = "compare the port and the check's path with what the app serves: port and check in agent.toml, or the agent's --port and --check"
+		next[0] = "compare the port and the check's path with what the app serves: port and check in agent.toml, or the agent's --port and --check. " +
+			"If the app does not listen on loopback, name its address: addr, or --addr"
 	}
 	if o.Left {
 		next[0], next[1] = "nothing, if it is gone for good", "otherwise start its agent again"
 	}
 	if o.Refused {
-		next = []string{fmt.Sprintf("compare the pool, tags and address of its agent, in agent.toml or its flags, with [pool.%s] of the balancers", o.Pool)}
+		next = []string{
+			fmt.Sprintf("compare the pool, tags and address of its agent, in agent.toml or its flags, with [pool.%s] of the balancers", o.Pool),
+			"an agent's own address is the one that it gossips from; on a host with several, choose it with advertise, or --advertise",
+		}
 	}
 	if slices.ContainsFunc(v.Status.Failed, func(a status.FailedApp) bool { return a.Pool == o.Pool && a.App == o.App }) {
 		next[1] = "if it is gone for good: tandem dismiss " + quote(o.Pool+"/"+o.App)
