@@ -866,7 +866,8 @@ func (l *loadGenerator) h2load() (ProxyTrial, error) {
 		return ProxyTrial{}, fmt.Errorf("h2load says %s", out)
 	}
 	n, failed := number(good[1]), number(all[3])
-	t := ProxyTrial{Requests: n, Failed: failed + number(all[2]) - n, PerS: float64(n) / took.Seconds()}
+	bad := max(0, number(all[2])-n) // a response that is still under way at the end has a good status, but has not succeeded
+	t := ProxyTrial{Requests: n, Failed: failed + bad, PerS: float64(n) / took.Seconds()}
 	if n == 0 {
 		return t, fmt.Errorf("nothing was answered: %s", out)
 	}
