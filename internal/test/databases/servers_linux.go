@@ -106,13 +106,14 @@ func patroniSwitchover(ctx context.Context, r *run, from *node) error {
 }
 
 // galeraScript lets the first server found the cluster, with the recipe's users. The others copy its state, and so does
-// a server that has crashed.
+// a server that has crashed. Each has its own tmpdir, since a server that starts deletes the temporary tables there.
 func galeraScript(n *node, recipe []string) string {
 	users := slices.DeleteFunc(slices.Clone(recipe), func(block string) bool { return !strings.HasPrefix(block, "CREATE USER") })
 	return fmt.Sprintf(`
 cat > my.cnf <<END
 [mysqld]
 datadir = $PWD/data
+tmpdir = /run
 socket = /run/mysqld.sock
 pid_file = /run/mysqld.pid
 skip_name_resolve

@@ -151,7 +151,7 @@ func (r *reader) postgreSQL() {
 // mariaDB starts a server on web1 and one on web2, each with the page's user. They do not replicate.
 func (r *reader) mariaDB() {
 	bin := r.programDir("/usr/sbin/mariadbd", "mariadb-server")
-	const options = " --no-defaults --innodb-log-file-size=4M --innodb-buffer-pool-size=16M --skip-name-resolve"
+	const options = " --no-defaults --innodb-log-file-size=4M --innodb-buffer-pool-size=16M --skip-name-resolve --tmpdir=/run"
 	write(r.t, r.home+"/init.sql", r.block("CREATE USER")+"CREATE USER app IDENTIFIED BY 'secret';\n")
 	write(r.t, r.home+"/.my.cnf", "[client]\npassword = secret\nconnect-timeout = 10\n")
 	r.command("web1", "/bin/sh", "-ec", "cd "+r.home+"; mariadb-install-db"+options+" --skip-test-db --datadir=$PWD/web1; cp -a web1 web2")
