@@ -46,6 +46,7 @@ func (x *exchange) restoreMatch() {
 
 func (x *exchange) routeRequest() route.Request {
 	r := route.Request{Method: x.req.Method, Host: x.req.Host, Path: x.req.Path(), Fields: x.conditionFields(), Source: x.source, Certificate: x.certificate}
+	r.SentFields = &x.req
 	if i := bytes.IndexByte(x.req.Target, '?'); i >= 0 {
 		r.Query = x.req.Target[i:]
 	}

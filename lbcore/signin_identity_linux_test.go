@@ -23,6 +23,9 @@ func newGroupBed(t *testing.T) *certificateBed {
 		if w.Header().Set("X-User", user); groups[user] != "" {
 			w.Header().Set("X-User-Groups", groups[user])
 		}
+		if user == "mallory" {
+			w.Header().Set("X-Banned", "yes")
+		}
 		if user == "" && r.URL.Path == "/auth" {
 			w.WriteHeader(http.StatusFound)
 		}
@@ -36,7 +39,7 @@ func newGroupBed(t *testing.T) *certificateBed {
 		route.Filter{Rule: at("admins", route.Rule{NotHeaders: admins}), Deny: everybody},
 		route.Filter{
 			Rule:        route.Rule{Name: "sign-in", NotPrefixes: []string{"/open"}, NotHeaders: [][2]string{{"X-User", ""}}},
-			ForwardAuth: &route.ForwardAuth{Pool: "api", Path: "/auth", Headers: []string{"X-User-Groups", "X-User"}, Timeout: time.Minute},
+			ForwardAuth: &route.ForwardAuth{Pool: "api", Path: "/auth", Headers: []string{"X-User-Groups", "X-User", "X-Banned"}, Timeout: time.Minute},
 		},
 		route.Filter{Rule: at("no-guests", route.Rule{Headers: guests}), Deny: everybody},
 		route.Filter{Rule: at("name", route.Rule{NotHeaders: [][2]string{{"X-User", "ann"}}}), Deny: everybody},
@@ -118,6 +121,38 @@ func TestNoHeaderOfAClientChangesWhoItIsTakenFor(t *testing.T) {
 		slices.Sort(wantLog)
 		if got := slices.Sorted(slices.Values(lines(len(wantLog)))); !slices.Equal(got, wantLog) {
 			t.Errorf("the log has other users, or other numbers of them: %q", slices.Compact(got))
+		}
+	})
+}
+
+func TestAGuardRefusesForgersAndNotThoseWhoHaveSignedIn(t *testing.T) {
+	const bob = "200 X-Client: <bob>\nX-User: bob"
+	at := func(name string, r route.Rule) route.Rule {
+		r.Name, r.Prefixes = name, []string{"/" + name}
+		return r
+	}
+	anyUser := [][2]string{{"X-User", ""}}
+	overEachVersion(t, func(t *testing.T, version int) {
+		b := newGroupBed(t)
+		b.fe.Rules = []route.Rule{at("rule", route.Rule{Headers: anyUser, Status: 403})}
+		b.fe.Filters = append(b.fe.Filters,
+			route.Filter{Rule: at("filter", route.Rule{Headers: anyUser}), Deny: everybody},
+			route.Filter{Rule: at("regex", route.Rule{HeaderRegex: [][2]string{{"x-user", ".+"}}}), Deny: everybody},
+			route.Filter{Rule: at("banned", route.Rule{Headers: [][2]string{{"X-Banned", ""}}}), Deny: everybody},
+			route.Filter{Rule: at("value", route.Rule{HeaderRegex: [][2]string{{"X-User", "^m"}}}), Deny: everybody},
+			route.Filter{Rule: at("but-bob", route.Rule{Headers: anyUser}), NotUsers: []string{"bob"}, Deny: everybody},
+			route.Filter{Rule: at("negated", route.Rule{Headers: anyUser, NotHeaders: [][2]string{{"X-User", "bob"}}}), Deny: everybody},
+		)
+		must(t, b.SetFrontends([]lbcore.FrontendConfig{b.fe}))
+		v := b.visitor(version, "www", tls.Certificate{}, nil)
+		for _, guarded := range []string{"/rule", "/filter", "/regex"} {
+			v.expect(t, bob, "www", guarded, "Cookie", "bob")
+			v.expect(t, "403", "www", guarded, "Cookie", "bob", "X-User", "ann")
+			v.expect(t, "302", "www", guarded)
+		}
+		for _, byService := range []string{"/banned", "/value", "/but-bob", "/negated"} {
+			v.expect(t, bob, "www", byService, "Cookie", "bob", "X-User", "mallory", "X-Banned", "yes")
+			v.expect(t, "403", "www", byService, "Cookie", "mallory")
 		}
 	})
 }

@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -45,6 +46,7 @@ func (c *frontendChecker) identity(f *settings.Frontend) {
 			c.warn(raw.Key, fmt.Sprintf("key_rate_by reads %s as the client sent it, so each address that a client makes up has a new allowance", name), "use source_rate to limit each address")
 		}
 		c.signInFilter(raw.Key, filter, signIn)
+		c.signInRefusal(raw.Key, filter, signIn)
 		switch {
 		case passwords:
 		case filter.UsesUser() && signIn.UserHeader() == "":
@@ -61,7 +63,7 @@ const twoFilters = "put the condition into a filter of its own, which is decided
 // signInRule says what becomes of a rule with a condition on a header of a sign-in service.
 func (c *frontendChecker) signInRule(at position, r *route.Rule, signIn route.IdentityHeaders) {
 	name, outcome := signIn.ReadBy(r), "fits no request"
-	if name == "" {
+	if name == "" || signIn.IsGuardRule(r) {
 		return
 	}
 	if signIn.Restricts(r) {
@@ -79,6 +81,25 @@ func (c *frontendChecker) signInFilter(at position, f *route.Filter, signIn rout
 	}
 	if name != "" && (f.Auth != "" || f.ForwardAuth != nil) {
 		c.warn(at, fmt.Sprintf("auth and forward_auth come before the sign-in service has set %s, so here they apply whatever its value is", name), twoFilters)
+	}
+}
+
+// signInRefusal says whose header counts for a filter that refuses by its mere presence, where the author may have meant
+// either. Only a guard of the whole frontend leaves no doubt.
+func (c *frontendChecker) signInRefusal(at position, f *route.Filter, signIn route.IdentityHeaders) {
+	tested := signIn.TestedForPresence(&f.Rule)
+	if len(tested) == 0 || len(f.Deny)+len(f.Allow) == 0 {
+		return
+	}
+	const needless = "Tandem removes a client's own copy anyway, so that needs no filter; "
+	onlyHeaders := route.Rule{Name: f.Name, Headers: f.Headers, HeaderRegex: f.HeaderRegex}
+	switch {
+	case !signIn.IsGuardFilter(f):
+		c.warn(at, fmt.Sprintf("this applies to each user for whom the sign-in service sets %s, and not to clients that send it", tested[0]),
+			needless+"if you mean these users, name the header's value")
+	case len(f.Pools) > 0 || !reflect.DeepEqual(f.Rule, onlyHeaders):
+		c.warn(at, fmt.Sprintf("this refuses clients that send %s, and not the users for whom the sign-in service sets it", tested[0]),
+			needless+`to refuse users who have signed in, write user = ["*"]`)
 	}
 }
 

@@ -38,27 +38,34 @@ func TestNonsenseAboutTheClientIsRefusedWithItsCause(t *testing.T) {
 
 func TestAHeaderThatDoesNotSayWhoTheClientIsGetsAWarning(t *testing.T) {
 	const (
-		signIn = `FILTER; forward_auth = "web"; forward_auth_headers = ["X-User", "Authorization"]; `
+		signIn = `FILTER; forward_auth = "web"; forward_auth_headers = ["X-User", "X-Banned", "Authorization"]; `
+		deny   = `FILTER; deny = ["0.0.0.0/0", "::/0"]; `
 		realIP = `[[frontend]]; listen = ":80"; pool = "web"; client_address_header = "X-Real-IP"; `
 		limit  = `FILTER; key_rate = "5/d"; key_rate_by = `
 	)
 	for text, want := range map[string]string{
 		signIn + `FILTER; not_header = ["X-User: ann"]; deny = ["0.0.0.0/0"]`: "",
 		signIn + `format_request_headers = ["Remote-User: %[hdr(X-User)]"]`:   "",
-		signIn + limit + `"user"`:                                            "",
-		signIn + `RULE; header = ["x-user: ann"]; pool = "api"`:              "fits no request",
-		signIn + `RULE; not_header = ["x-user: eve"]; pool = "api"`:          "turns away every request",
-		signIn + `not_header = ["X-User"]`:                                   "whatever its value is",
-		signIn + `user = ["ann"]`:                                            "does not see the user",
-		signIn + `FILTER; not_header = ["X-User"]; cors_origins = ["*"]`:     "allows no origin",
-		signIn + `RULE; header = ["Authorization"]; pool = "api"`:            "",
-		signIn + limit + `"header:X-User"`:                                   "",
-		realIP + limit + `"header:x-real-ip"`:                                "a new allowance",
-		limit + `"header:X-Forwarded-For"`:                                   "a new allowance",
-		realIP + `trusted = ["10.0.0.0/8"]; ` + limit + `"header:X-Real-IP"`: "",
-		`FILTER; auth = "staff"; set_request_headers = ["X-User: %[user]"]`:  "not replaced",
-		`RULE; auth = "staff"; add_request_headers = ["X-User: %[user]"]`:    "not replaced",
-		`FILTER; set_request_headers = ["X-Share: 100%"]`:                    "",
+		signIn + `RULE; header = ["X-User"]; status = 403`:                    "",
+		signIn + deny + `header = ["X-User"]`:                                 "",
+		signIn + deny + `header = ["X-User"]; path = ["/join"]`:               "refuses clients that send X-User",
+		signIn + deny + `header = ["X-Banned"]`:                               "each user for whom the sign-in service sets X-Banned",
+		signIn + deny + `header = ["X-Banned: yes"]`:                          "",
+		signIn + `FILTER; header = ["X-User"]; allow = ["10.0.0.0/8"]`:        "each user for whom",
+		signIn + limit + `"user"`:                                             "",
+		signIn + `RULE; header = ["x-user: ann"]; pool = "api"`:               "fits no request",
+		signIn + `RULE; not_header = ["x-user: eve"]; pool = "api"`:           "turns away every request",
+		signIn + `not_header = ["X-User"]`:                                    "whatever its value is",
+		signIn + `user = ["ann"]`:                                             "does not see the user",
+		signIn + `FILTER; not_header = ["X-User"]; cors_origins = ["*"]`:      "allows no origin",
+		signIn + `RULE; header = ["Authorization"]; pool = "api"`:             "",
+		signIn + limit + `"header:X-User"`:                                    "",
+		realIP + limit + `"header:x-real-ip"`:                                 "a new allowance",
+		limit + `"header:X-Forwarded-For"`:                                    "a new allowance",
+		realIP + `trusted = ["10.0.0.0/8"]; ` + limit + `"header:X-Real-IP"`:  "",
+		`FILTER; auth = "staff"; set_request_headers = ["X-User: %[user]"]`:   "not replaced",
+		`RULE; auth = "staff"; add_request_headers = ["X-User: %[user]"]`:     "not replaced",
+		`FILTER; set_request_headers = ["X-Share: 100%"]`:                     "",
 	} {
 		cfg, err := parseEntries(text)
 		if err != nil {

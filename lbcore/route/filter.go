@@ -287,8 +287,13 @@ func CompileFilters(filters []Filter) (*Filters, error) {
 	t := new(Filters)
 	for i, f := range filters {
 		names := signInHeaders(filters, !f.ActsBeforeSignIn())
+		guard := names.IsGuardFilter(&f)
+		if guard {
+			names = nil // none of its conditions waits for a service
+		}
 		before, after := names.split(f.Rule)
 		t.rules, t.signInRules = append(t.rules, newRule(&before)), append(t.signInRules, newRule(&after))
+		t.rules[i].refusal = guard
 		if !f.Attached && names.ReadBy(&f.Rule) != "" {
 			t.afterSignIn |= 1 << i
 		}

@@ -137,6 +137,9 @@ type Request struct {
 	Source netip.Addr // of the client; an invalid one is in no network
 
 	Certificate *Certificate // of the client; nil: it has none
+
+	// SentFields are the lines as the client sent them, if Fields lacks forged ones. Only refusals see them. It may be nil.
+	SentFields Fields
 }
 
 // Fields are the header lines of a request. http1.Request is one.

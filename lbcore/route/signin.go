@@ -69,12 +69,13 @@ func (names IdentityHeaders) Restricts(r *Rule) bool {
 		return false
 	}
 	_, on := names.split(*r)
-	return len(on.NotHeaders) > 0 || r.Status >= 400 || r.Auth != "" || r.Rate != nil
+	return len(on.NotHeaders) > 0 || r.refuses() || r.Auth != "" || r.Rate != nil
 }
 
 // FailClosed returns the rules for requests that lack these headers, since no service has been asked yet. A rule that
 // [IdentityHeaders.Restricts] ends each request that fits its other conditions: with its own refusal or redirect, or else
-// with a 403. Any other rule that reads them fits no such request.
+// with a 403. Any other rule that reads them fits no such request. A guard stays as it is: see
+// [IdentityHeaders.IsGuardRule].
 func (names IdentityHeaders) FailClosed(rules []Rule) []Rule {
 	if len(names) == 0 {
 		return rules
@@ -82,10 +83,10 @@ func (names IdentityHeaders) FailClosed(rules []Rule) []Rule {
 	rules = slices.Clone(rules)
 	for i := range rules {
 		r := &rules[i]
-		if !names.Restricts(r) {
+		if !names.Restricts(r) || names.IsGuardRule(r) {
 			continue
 		}
-		if *r, _ = names.split(*r); r.Status < 400 && r.Redirect == "" {
+		if *r, _ = names.split(*r); !r.refuses() && r.Redirect == "" {
 			r.Status, r.Body, r.ContentType, r.Pool, r.Split, r.BodyLimit = 403, "", "", "", nil, 0
 			r.ReplacePrefix, r.Rewrite, r.RewriteRegex = "", "", ""
 			r.SetRequest, r.AddRequest, r.RemoveRequest = nil, nil, nil

@@ -41,6 +41,7 @@ type rule struct {
 	byHost        bool
 	byPath        bool
 	byCertificate bool
+	refusal       bool // it ends the requests that fit: see fields
 }
 
 type host struct {
@@ -140,6 +141,7 @@ func newRuleFor(r *Rule, raw bool) rule {
 		c.queries = append(c.queries, regexp.MustCompile(anyByte(expr)))
 	}
 	c.byCertificate = r.needsCertificate()
+	c.refusal = r.refuses()
 	c.sources = NewNetworks(r.Sources)
 	c.byPath = len(c.paths)+len(c.prefixes)+len(c.begins) > 0 || c.regex != nil
 	for _, e := range r.exceptions() {
@@ -262,7 +264,7 @@ func (c *rule) mismatch(r *Request, host, path []byte) mismatch {
 		return otherCertificate
 	}
 	for i := range c.headers {
-		if !c.headers[i].matches(r.Fields) {
+		if !c.headers[i].matches(c.fields(r)) {
 			return otherHeader
 		}
 	}
@@ -457,7 +459,7 @@ func (t *Table) Explain(r *Request) Explanation {
 		why := t.rules[k].mismatch(r, host, path)
 		step := Step{Rule: t.rules[k].Name, Fits: why == matches, Why: t.rules[k].explain(why, string(host), r, string(path))}
 		if why == otherHeader {
-			if name, value := t.rules[k].missing(r.Fields); value != "" {
+			if name, value := t.rules[k].missing(r); value != "" {
 				step.Header = name
 			}
 		}
@@ -514,7 +516,7 @@ func (c *rule) explain(r mismatch, host string, req *Request, path string) strin
 		}
 		return fmt.Sprintf("it is for other certificates than that of %s", req.Certificate.Subject)
 	case otherHeader:
-		name, value := c.missing(req.Fields)
+		name, value := c.missing(req)
 		if value == "" {
 			return "there is no header " + name
 		}
@@ -532,10 +534,10 @@ func (c *rule) explain(r mismatch, host string, req *Request, path string) strin
 }
 
 // missing returns the first header that a request lacks, and what its value must be; an empty text means any value.
-func (c *rule) missing(fields Fields) (name, value string) {
+func (c *rule) missing(r *Request) (name, value string) {
 	for i := range c.headers {
 		switch h := &c.headers[i]; {
-		case h.matches(fields):
+		case h.matches(c.fields(r)):
 		case h.regex != nil:
 			h := c.HeaderRegex[i-len(c.Headers)]
 			return h[0], "matched by " + h[1]

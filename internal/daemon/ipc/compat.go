@@ -22,6 +22,7 @@ const (
 	FeatureCookieValues       Feature = "cookie_values"
 	FeatureHashFallback       Feature = "hash_fallback"
 	FeatureALPN               Feature = "alpn"
+	FeatureForgeryGuards      Feature = "forgery_guards"
 )
 
 // ProxyPrepared returns the response of this release's proxy to a [Prepare]. A keeper of release 1.0 reads no list of
@@ -42,6 +43,7 @@ func ProxyPrepared(id uint64) *Prepared {
 		FeatureCookieValues,
 		FeatureHashFallback,
 		FeatureALPN,
+		FeatureForgeryGuards,
 	}
 	return &Prepared{ID: id, Features: features, KnowsFilters: true, KnowsFormats: true}
 }

@@ -39,6 +39,7 @@ var features = []struct {
 		return p.TLS != nil && p.TLS.AnyName || p.Check.TLS != nil && p.Check.TLS.AnyName
 	})},
 	{ipc.FeatureSignInConditions, "conditions on what a sign-in service says", usesSignInConditions},
+	{ipc.FeatureForgeryGuards, "refusals of clients that send one of the forward_auth_headers", usesForgeryGuards},
 }
 
 // featuresOf returns the features that a configuration uses.
@@ -120,5 +121,15 @@ func usesSignInConditions(c *config.Config) bool {
 		return slices.ContainsFunc(f.Filters, func(f route.Filter) bool {
 			return names.ReadBy(&f.Rule) != "" || f.ReadsUser() && names.UserHeader() != ""
 		})
+	})
+}
+
+// usesForgeryGuards reports whether a rule or filter refuses clients for sending a header of a sign-in service. A proxy of
+// version 1.2 would refuse all users.
+func usesForgeryGuards(c *config.Config) bool {
+	return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool {
+		names := route.SignInHeadersOf(f.Filters)
+		return slices.ContainsFunc(f.Rules, func(r route.Rule) bool { return names.IsGuardRule(&r) }) ||
+			slices.ContainsFunc(f.Filters, func(f route.Filter) bool { return names.IsGuardFilter(&f) })
 	})
 }
