@@ -17,8 +17,9 @@ services:
     cap_add: ["NET_ADMIN", "NET_RAW", "SYS_NICE", "SETUID", "SETGID", "SETPCAP", "KILL"]
     read_only: true
     # The whole folder is mounted, so that a reload sees a file that an editor has replaced. It has the keys: never give it to an app.
+    # It is not read-only, since Docker could then mount no further file below it.
     # The control socket is on the host, too: tandem status --socket deploy/docker/run/lb1/control.sock
-    volumes: [".:/etc/tandem:ro", "./run/lb1:/run/tandem", "lb1:/var/lib/tandem"]
+    volumes: [".:/etc/tandem", "./run/lb1:/run/tandem", "lb1:/var/lib/tandem"]
     secrets: ["gossip_key", "balancer_key"]
     networks:
       site:
@@ -36,7 +37,7 @@ services:
   lb2:
     <<: *balancer
     hostname: lb2
-    volumes: [".:/etc/tandem:ro", "./run/lb2:/run/tandem", "lb2:/var/lib/tandem"]
+    volumes: [".:/etc/tandem", "./run/lb2:/run/tandem", "lb2:/var/lib/tandem"]
     networks:
       site:
         ipv4_address: 172.30.42.12

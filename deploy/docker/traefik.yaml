@@ -16,7 +16,7 @@ services:
     tmpfs: ["/run/tandem"]
     # The image has no certificate authorities, and needs them to trust the one that it orders from.
     volumes:
-      - .:/etc/tandem:ro # the folder, so that a reload sees a file that an editor has replaced
+      - .:/etc/tandem # the folder, so that a reload sees a file that an editor has replaced
       - ./traefik.toml:/etc/tandem/tandem.toml:ro # where commands such as doctor look
       - /etc/ssl/certs/ca-certificates.crt:/etc/ssl/certs/ca-certificates.crt:ro
       - lb1:/var/lib/tandem
@@ -31,7 +31,7 @@ services:
     <<: *balancer
     hostname: lb2
     volumes:
-      - .:/etc/tandem:ro
+      - .:/etc/tandem
       - ./traefik.toml:/etc/tandem/tandem.toml:ro
       - /etc/ssl/certs/ca-certificates.crt:/etc/ssl/certs/ca-certificates.crt:ro
       - lb2:/var/lib/tandem

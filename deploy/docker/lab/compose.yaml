@@ -4,7 +4,7 @@ services:
     image: tandem-lab
     container_name: lb1
     init: true # reaps the HAProxy that a reload has replaced
-    volumes: ["./lab/balancer:/etc/tandem:ro"]
+    volumes: ["./lab/balancer:/etc/tandem"]
     tmpfs: ["/tmp"]
 
   lb2:

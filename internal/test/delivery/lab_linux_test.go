@@ -133,7 +133,14 @@ var smallImageCases = []struct{ script, want string }{
 	},
 	{"./compose.sh run --rm -T --user 1000:1234 web", "on the host, let this container's group read the file that is mounted here: sudo chgrp 1234 FILE"},
 	{
-		`git checkout tandem.toml; sed -i 's,".:/etc/tandem:ro","./tandem.toml:/etc/tandem/tandem.toml:ro",' compose.yaml; ./compose.sh up -d -t 1 lb1
+		`git checkout tandem.toml; echo mounted > ../outside; echo beside > inside
+echo 'services: {lb1: {volumes: ["../outside:/etc/tandem/pages/outside:ro"]}}' > override.yaml; ./compose.sh -f override.yaml up -d -t 1 lb1
+timeout 60 sh -c 'until ./compose.sh exec -T lb1 tandem reload; do :; done'
+for file in pages/outside inside; do ./compose.sh exec -T lb1 tandem template render /etc/tandem/$file; done`,
+		"mounted\nbeside\n",
+	},
+	{
+		`sed -i 's,".:/etc/tandem","./tandem.toml:/etc/tandem/tandem.toml:ro",' compose.yaml; ./compose.sh up -d -t 1 lb1
 timeout 60 sh -c 'until ./compose.sh exec -T lb1 tandem reload; do :; done'
 sed -i s/30s/20s/ tandem.toml; ./compose.sh exec -T lb1 tandem reload`,
 		"was replaced on the host",
