@@ -59,7 +59,7 @@ Vagrant.configure("2") do |config|
       machine.vm.provision "file", source: TandemHost.package.to_s, destination: "/tmp/tandem.deb"
       # Vagrant's own interface has the same address in every machine, so each is told which address is its own.
       if BALANCERS.key?(name)
-        machine.vm.network "forwarded_port", guest: 1936, host: 19360 + name[/\d+/].to_i
+        machine.vm.network "forwarded_port", guest: 1936, host_ip: "127.0.0.1", host: 19360 + name[/\d+/].to_i
         machine.vm.provision "file", source: "deploy/examples/small.toml", destination: "/tmp/tandem.toml"
         machine.vm.provision "shell", path: "deploy/vagrant/balancer.sh", args: [address]
       else

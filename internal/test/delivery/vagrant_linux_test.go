@@ -3,9 +3,11 @@ package delivery
 import (
 	"cmp"
 	"encoding/json"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -15,6 +17,7 @@ import (
 type planned struct {
 	Name, Hostname string
 	Addresses      []string
+	Ports          map[int]string // the host's address and port, by the guest's port
 	Steps          []struct {
 		Kind, Source, Destination, Path string
 		Args                            []string
@@ -54,15 +57,33 @@ func (p planned) provision(tree string, m *machine) {
 	}
 }
 
-func TestTheVagrantfileMakesASiteThatServes(t *testing.T) {
-	asked(t)
-	t.Parallel()
+// readPlan returns the machines of the Vagrantfile in a tree.
+func readPlan(t *testing.T, tree string) (plan []planned) {
+	t.Helper()
 	need(t, "ruby", "ruby")
-	tree := vagrantTree(t)
-	var plan []planned
 	if err := json.Unmarshal([]byte(run(t, "", nil, "ruby", "testdata/plan.rb", filepath.Join(tree, "Vagrantfile"))), &plan); err != nil {
 		t.Fatal(err)
 	}
+	return plan
+}
+
+func TestTheVagrantfileForwardsPortsOnlyFromLocalhost(t *testing.T) {
+	asked(t)
+	t.Parallel()
+	var got []string
+	for _, p := range readPlan(t, vagrantTree(t)) {
+		got = slices.AppendSeq(got, maps.Values(p.Ports))
+	}
+	if want := []string{"127.0.0.1:19361", "127.0.0.1:19362"}; !slices.Equal(got, want) {
+		t.Errorf("the host listens on %v, want %v", got, want)
+	}
+}
+
+func TestTheVagrantfileMakesASiteThatServes(t *testing.T) {
+	asked(t)
+	t.Parallel()
+	tree := vagrantTree(t)
+	plan := readPlan(t, tree)
 	wire := newSegment(t)
 	machines := map[string]*machine{}
 	for _, p := range plan {

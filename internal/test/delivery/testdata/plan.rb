@@ -18,7 +18,7 @@ class Vm
   def network(kind, **options)
     case kind
     when "private_network" then @plan[:addresses] << options.fetch(:ip)
-    when "forwarded_port" then @plan[:ports][options.fetch(:guest)] = options.fetch(:host)
+    when "forwarded_port" then @plan[:ports][options.fetch(:guest)] = "#{options[:host_ip]}:#{options.fetch(:host)}"
     else raise "unknown network #{kind}"
     end
   end
