@@ -4,6 +4,8 @@ module github.com/tandem-lb/tandem
 
 go 1.26.0
 
+toolchain go1.26.8
+
 tool (
 	github.com/compose-spec/compose-go/v2/cmd
 	honnef.co/go/tools/cmd/staticcheck

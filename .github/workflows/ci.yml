@@ -26,7 +26,7 @@ jobs:
     timeout-minutes: 45
     # .ci/run wants a bare Debian, and makes namespaces and containers of its own.
     container:
-      image: golang:1.26-trixie
+      image: golang:1.26.8-bookworm
       options: --privileged --volume /var/lib/docker
     steps:
       - uses: actions/checkout@v5
@@ -45,7 +45,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version-file: go.mod
       - run: go run golang.org/x/vuln/cmd/govulncheck@latest ./...
 
   publish:
@@ -61,7 +61,7 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version-file: go.mod
       - name: The tag is the version in the source
         run: grep -qxF "const release = \"$GITHUB_REF_NAME\"" cmd/tandem/version.go
       - run: go run ./deploy/release "$RUNNER_TEMP/dist"

@@ -67,6 +67,13 @@ type release struct {
 
 // build writes a release into the folder out, and prints the names of its files.
 func build(out string, architectures []string, packages bool) error {
+	goMod, err := os.ReadFile("go.mod")
+	if err != nil {
+		return err
+	}
+	if warning := toolchainWarning(string(goMod), runtime.Version()); warning != "" {
+		fmt.Fprintln(os.Stderr, "warning:", warning)
+	}
 	work, err := os.MkdirTemp("", "tandem-release-")
 	if err != nil {
 		return err

@@ -3,6 +3,8 @@ module github.com/tandem-lb/tandem
 
 go 1.26.0
 
+toolchain go1.26.8
+
 tool github.com/goreleaser/nfpm/v2/cmd/nfpm
 
 require (

@@ -23,14 +23,30 @@ func read(t *testing.T, name string) string {
 	return string(data)
 }
 
-func TestTheModuleAsksForAnExactGoAndNoToolchain(t *testing.T) {
+// An older Go fetches the toolchain, and with it the security fixes. The go line stays lower, so that a machine without a
+// network can build with the Go that it has.
+func TestAllBuildsNameOneToolchain(t *testing.T) {
+	found := regexp.MustCompile(`(?m)^go 1\.\d+\.0\n\ntoolchain go(1\.\d+\.\d+)$`).FindStringSubmatch(read(t, "go.mod"))
+	if found == nil {
+		t.Fatal("go.mod needs a go line that ends in .0, and a toolchain line")
+	}
+	for file, want := range map[string]string{
+		".ci/tools.mod":                  found[0] + "\n",
+		"deploy/release/tools.mod":       found[0] + "\n",
+		"deploy/docker/Dockerfile.build": "FROM golang:" + found[1] + " ",
+		".github/workflows/ci.yml":       "image: golang:" + found[1] + "-bookworm\n",
+	} {
+		if !strings.Contains(read(t, file), want) {
+			t.Errorf("%s lacks %q, which go.mod calls for", file, want)
+		}
+	}
+	if strings.Contains(read(t, ".github/workflows/ci.yml"), "go-version:") {
+		t.Error("the workflow chooses a Go of its own; write go-version-file: go.mod")
+	}
+}
+
+func TestGoInstallAcceptsTheModule(t *testing.T) {
 	mod := read(t, "go.mod")
-	if !regexp.MustCompile(`(?m)^go 1\.26\.0$`).MatchString(mod) {
-		t.Error("go.mod does not say go 1.26.0: with the .0 an older Go fetches the toolchain by itself")
-	}
-	if regexp.MustCompile(`(?m)^toolchain`).MatchString(mod) {
-		t.Error("go.mod has a toolchain line, which would tie users to one patch release")
-	}
 	for _, line := range []string{"replace ", "exclude "} {
 		if strings.Contains(mod, "\n"+line) {
 			t.Errorf("go.mod has a %sline, which go install ignores or refuses", line)
