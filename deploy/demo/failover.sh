@@ -38,9 +38,10 @@ done
 
 # The Vagrantfile's client does the work, so the host needs only the bash 3 of macOS, which reads no further.
 if [[ $kind == vagrant ]]; then
-	vagrant ssh client --no-tty -c "failover ${steps[*]}"
+	vagrant ssh client -c "failover ${steps[*]}" # with a terminal there, so that Ctrl-C reaches it
 	mkdir -p "$logs"
-	vagrant ssh client --no-tty -c "sudo tar -cf - -C /opt/tandem-lab/logs ." | tar -xf - -C "$logs"
+	# A terminal would garble the archive. Vagrant 2.3 keeps --no-tty for itself, so the flag goes to ssh.
+	vagrant ssh client -c "sudo tar -cf - -C /opt/tandem-lab/logs ." -- -T | tar -xf - -C "$logs"
 	echo "They are copied from the client to this machine: $logs"
 	exit
 fi
@@ -117,7 +118,7 @@ client_site() {
 		link=$(on "$1" ip -o -4 addr show to 192.168.42.0/24 | awk '$4 !~ /\/32/ { link = $2 } END { print link }')
 		on "$1" systemd-run --quiet sh -c "sleep 1; ip link set $link down; sleep $unplugged; ip link set $link up"
 	}
-	heal_disconnect() { until_is backup "$1"; }
+	heal_disconnect() { :; }
 	collect_logs() {
 		local name
 		printf '%s running\n' "${machines[@]}" > "$1/vagrant-status"
@@ -125,15 +126,6 @@ client_site() {
 			on "$name" journalctl --no-pager -o short-precise -u tandem -u tandem-agent > "$1/$name.log"
 		done
 	}
-}
-
-# until_is STATE BALANCER
-until_is() {
-	local now deadline=$((SECONDS + patience))
-	until now=$(state "$2") && [[ $now == "$1" ]]; do
-		((SECONDS < deadline)) || fail "$2 has not become $1 within $patience s: it is '${now:-silent}'"
-		sleep 0.5
-	done
 }
 
 # find_roles sets active and other. It asks both each time, since on a busy host the VIP may move meanwhile.
@@ -173,13 +165,57 @@ measure() {
 
 lines() { wc -l < "$logs/client"; }
 
+served() { [[ $(tail -n 1 "$logs/client") == *\ [23]?? ]]; }
+
 # until_served waits for the end of an outage, so that all of it counts for the step in which it began.
 until_served() {
 	local deadline=$((SECONDS + patience))
-	until [[ $(tail -n 1 "$logs/client") == *\ [23]?? ]]; do
+	until served; do
 		((SECONDS < deadline)) || { say "requests still fail after $patience s" && return; }
 		sleep 0.5
 	done
+}
+
+# until_taken_over waits until the other balancer is active. It returns 1 if the site serves without that:
+# the harmed balancer may be back, and have the VIP again, before the other one is asked.
+until_taken_over() {
+	local now began=$SECONDS
+	until now=$(state "$other") && [[ $now == active ]]; do
+		if ((SECONDS - began > patience / 6)) && served; then return 1; fi
+		((SECONDS - began < patience)) || fail "$other has not become active within $patience s: it is '${now:-silent}'"
+		sleep 0.5
+	done
+}
+
+# shielded COMMAND… runs in a process group of its own, which Ctrl-C does not reach. A fault that is
+# interrupted halfway could take effect after its undoing.
+shielded() {
+	set -m
+	"$@" < /dev/null > /dev/null &
+	set +m
+	pending=$!
+	wait "$pending"
+}
+
+# report prints a row for each step that has begun.
+report() {
+	local i outage failed requests
+	marks+=("$(lines)")
+	printf '\n%-12s %-17s %9s %8s\n' step active "outage ms" "failed of requests"
+	for i in "${!moves[@]}"; do
+		read -r outage failed requests < <(measure $((marks[i] + 1)) "${marks[i + 1]}")
+		# printf pads by bytes, so the arrows go in afterwards.
+		printf '%-12s %-17s %9d %8d of %-8d\n' "${steps[i]}" "${moves[i]}" "$outage" "$failed" "$requests" | sed 's/>/→/g'
+	done
+	read -r outage failed requests < <(measure 1 "${marks[0]}")
+	((failed == 0)) || echo "Before the first step, $failed of $requests requests failed, with an outage of $outage ms."
+	cat << END
+
+An outage is the longest time between two good answers. As in 'tandem demo', the client does not wait
+for answers: it opens a connection every $interval ms. A request without an answer after a second has failed.
+A step lasts until the next one begins, so it includes the return of the balancer.
+The logs of each step are in: $logs
+END
 }
 
 declare -A what=(
@@ -190,13 +226,28 @@ declare -A what=(
 )
 work=$(mktemp -d)
 client=
-harmed= # the balancer that an interrupted step must bring back
+pending= # the last shielded command
+harmed=  # the balancer that an interrupted step must bring back
+marks=() # the number of the client's lines before each step
+moves=() # for each step, the balancers that were seen to be active
+exec 3>&1
 clean_up() {
-	[[ -z $client ]] || { kill "$client" && wait "$client"; } 2> /dev/null || true
-	[[ -z $harmed ]] || ("heal_$step" "$harmed" > /dev/null) || true
+	trap '' HUP INT TERM PIPE
+	exec >&3 # the interrupted command may have had its output redirected
+	set +e # the terminal may be gone
+	[[ -z $client ]] || { kill "$client" && wait "$client"; } 2> /dev/null
+	if [[ -n $harmed ]]; then
+		say "$step is cut short, and so is its row below; bringing $harmed back"
+		wait "$pending" 2> /dev/null
+		shielded "heal_$step" "$harmed"
+	fi
 	rm -rf "$work"
+	((${#moves[@]} == 0)) || report
 }
 trap clean_up EXIT
+# Without a trap, bash goes on if the program that it waits for handles Ctrl-C itself, as ssh and docker do.
+trap 'exit 130' INT
+trap 'exit 141' PIPE
 case $kind in
 docker) docker_site ;;
 client) client_site ;;
@@ -221,44 +272,32 @@ while [[ $(lines) -lt 10 ]]; do
 	sleep 0.1
 done
 
-# A step lasts until the next one begins. marks has the number of the client's lines before each step, and at the end.
-marks=() moves=()
 for step in "${steps[@]}"; do
 	sleep 6 # a balancer that has just come back bears the silence of the other for longer
 	until_served
 	find_roles
 	say "$step: ${what[$step]} ($active)"
-	marks+=("$(lines)") moves+=("$active → $other")
-	harmed=$active
-	"harm_$step" "$active" > /dev/null
-	until_is active "$other"
-	say "$other is active"
+	marks+=("$(lines)") moves+=("$active")
+	victim=$active harmed=$active
+	shielded "harm_$step" "$victim"
+	if until_taken_over; then
+		moves[-1]+=" > $other"
+		say "$other is active"
+	else
+		say "$other was not seen to be active, but the site serves"
+	fi
 	collect "$step" "$other" || true # a report that times out must not end the run
-	"heal_$step" "$active" > /dev/null
+	shielded "heal_$step" "$victim"
 	harmed=
-	until_is backup "$active"
-	say "$active is back, as backup"
+	find_roles
+	[[ ${moves[-1]} == *"$active" ]] || moves[-1]+=" > $active"
+	if [[ $active == "$victim" ]]; then say "$victim is back, and active again"; else say "$victim is back, as backup"; fi
 	sleep 1
 	until_served
 	collect_logs "$logs/$step"
 done
 until_served
-kill "$client" || fail "the client has ended early, so its requests say nothing about the steps"
-wait "$client" || true
-client=
-marks+=("$(lines)")
-
-printf '\n%-12s %-14s %9s %8s\n' step active "outage ms" "failed of requests"
-for i in "${!steps[@]}"; do
-	read -r outage failed requests < <(measure $((marks[i] + 1)) "${marks[i + 1]}")
-	printf '%-12s %-14s %9d %8d of %-8d\n' "${steps[i]}" "${moves[i]}" "$outage" "$failed" "$requests"
-done
-read -r outage failed requests < <(measure 1 "${marks[0]}")
-((failed == 0)) || echo "Before the first step, $failed of $requests requests failed, with an outage of $outage ms."
-cat << END
-
-An outage is the longest time between two good answers. As in 'tandem demo', the client does not wait
-for answers: it opens a connection every $interval ms. A request without an answer after a second has failed.
-A step lasts until the next one begins, so it includes the return of the balancer.
-The logs of each step are in: $logs
-END
+if ! kill -0 "$client" 2> /dev/null; then
+	moves=()
+	fail "the client has ended early, so its requests say nothing about the steps"
+fi

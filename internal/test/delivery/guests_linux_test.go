@@ -181,7 +181,7 @@ func (s *guestSite) testLab() {
 			s.t.Errorf("port %s has no status page:\n%s", port, page)
 		}
 	}
-	out := s.h.run(s.t, "deploy/demo/failover.sh", "vagrant")
+	out := s.h.run(s.t, "script", "-qec", "deploy/demo/failover.sh vagrant", "/dev/null") // under a terminal
 	checkDemonstration(s.t, s.h.tree(), out, []string{"stop", "kill", "pause", "disconnect"}, "web1")
 }
 

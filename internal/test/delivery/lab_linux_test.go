@@ -160,7 +160,7 @@ wait
 ! paused`
 
 // failoverRow matches a line of the table that deploy/demo/failover.sh prints.
-var failoverRow = regexp.MustCompile(`(?m)^(stop|kill|pause|disconnect) +(lb\d) → (lb\d) +(\d+) +(\d+) of (\d+) *$`)
+var failoverRow = regexp.MustCompile(`(?m)^(stop|kill|pause|disconnect) +(lb\d) → (lb\d)(?: → lb\d)? +(\d+) +(\d+) of (\d+) *\r?$`)
 
 // failoverShown checks the table for a stop, a kill and a pause.
 func failoverShown(t *testing.T, out string) {

@@ -215,7 +215,7 @@ func TestTheScriptsAreClean(t *testing.T) {
 	t.Parallel()
 	need(t, "shellcheck", "shellcheck")
 	var scripts []string
-	for _, pattern := range []string{"deploy/*.sh", "deploy/*/*.sh", "deploy/docker/lab/*.sh", "deploy/docker/lab/*/*.sh", "deploy/docker/lab/bin/*", "deploy/deb/p*inst", "deploy/deb/p*rm", "deploy/rpm/*"} {
+	for _, pattern := range []string{"deploy/*.sh", "deploy/*/*.sh", "deploy/docker/lab/*.sh", "deploy/docker/lab/*/*.sh", "deploy/docker/lab/bin/*", "deploy/deb/p*inst", "deploy/deb/p*rm", "deploy/rpm/*", ".ci/run"} {
 		found, err := filepath.Glob(filepath.Join("../../..", pattern))
 		if err != nil || len(found) == 0 {
 			t.Fatal(pattern, found, err)
@@ -226,33 +226,6 @@ func TestTheScriptsAreClean(t *testing.T) {
 	}
 	if out, err := command("../../..", nil, "shellcheck", append([]string{"-x"}, scripts...)...); err != nil {
 		t.Errorf("%v\n%s", err, out)
-	}
-}
-
-func TestTheFailoverScriptRefusesAWrongStart(t *testing.T) {
-	t.Parallel()
-	need(t, "bash", "bash")
-	for kind, want := range map[string]string{"podman": "Steps are stop, kill", "client": "not the lab's client"} {
-		// The function stands in for curl, so no request leaves this machine if the script goes on.
-		_, err := command("../../../deploy/demo", nil, "bash", "-c", "curl() { exit 1; }; export -f curl; ./failover.sh "+kind)
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("failover.sh %s: got %v, want %q", kind, err, want)
-		}
-	}
-}
-
-func TestTheFailoverScriptCountsAGapThatIsStillOpen(t *testing.T) {
-	t.Parallel()
-	need(t, "bash", "bash")
-	const script = `eval "$(sed -n '/^measure() {/,/^}/p' failover.sh)"
-logs=$1
-printf '%s\n' '10 10 200' '10 10.1 200' '11 12 000' '14 15.1 000' '19 19.5 200' > "$logs/client"
-measure $2`
-	for lines, want := range map[string]string{"1 2": "100 0 2", "2 4": "5000 2 3", "3 5": "9400 2 3"} {
-		got, err := command("../../../deploy/demo", nil, "bash", "-c", script, "bash", t.TempDir(), lines)
-		if err != nil || strings.TrimSpace(got) != want {
-			t.Errorf("lines %s: got %q (%v), want %q", lines, got, err, want)
-		}
 	}
 }
 

@@ -137,9 +137,13 @@ func TestTheVagrantfileMakesASiteThatServes(t *testing.T) {
 	demonstrate(t, tree, client)
 }
 
-// vagrantStub stands in for 'vagrant ssh client --no-tty -c COMMAND'. CLIENT is the ID of that machine's process 1.
-const vagrantStub = `#!/bin/sh
-exec nsenter -t "$CLIENT" -m -u -i -n -p -r -w sh -lc "$5"
+// vagrantStub stands in for 'vagrant ssh client -c COMMAND [-- -T]' as a person types it. Without -T, a terminal changes the
+// line ends. CLIENT is the ID of that machine's process 1.
+const vagrantStub = `#!/bin/bash
+set -o pipefail
+ends='s/$/\r/'
+[[ ${*:5} != "-- -T" ]] || ends=
+nsenter -t "$CLIENT" -m -u -i -n -p -r -w sh -lc "$4" | LC_ALL=C sed "$ends"
 `
 
 // demonstrate runs deploy/demo/failover.sh against the machines.
