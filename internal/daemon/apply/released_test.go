@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/config"
@@ -20,7 +21,7 @@ func TestReleasedMessagesAreReadAndWrittenAsBefore(t *testing.T) {
 }
 
 // releasedPlace returns a copy of the configuration's directory of a balancer of that release. It has got two versions from
-// its peer, and the second one names a page outside the directory.
+// its peer, and the second one names a page outside the directory. From version 1.2 on, a third one and its rollback follow.
 func releasedPlace(t *testing.T, release string) place {
 	t.Helper()
 	p := newPlace(t)
@@ -39,7 +40,11 @@ func TestReleasedVersionsOpenWholeAndSurviveARollback(t *testing.T) {
 		p := releasedPlace(t, release)
 		s := store{p.path}
 		l, err := s.read()
-		if err != nil || len(l.Line.Versions) != 3 {
+		stored := 3
+		if slices.Contains(pinned.Since("aa68c477"), release) {
+			stored = 5
+		}
+		if err != nil || len(l.Line.Versions) != stored {
 			t.Fatalf("%s: %+v, %v", release, l, err)
 		}
 		if got := p.loaded(); got != l.Line.Head().Sum {

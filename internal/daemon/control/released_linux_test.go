@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
@@ -52,9 +53,11 @@ func TestAReleasedTimelineOpensWhole(t *testing.T) {
 		}
 		var again []byte
 		for _, e := range log.Query(timeline.Filter{}) {
-			e.FirstRun, e.Agent, e.Unchecked = false, false, false // these and Observed are derived from the stored texts
-			if e.Evidence != nil {
-				e.Evidence.Observed = nil
+			if !slices.Contains(pinned.Since("aa68c477"), release) { // earlier releases stored only the texts that these come from
+				e.FirstRun, e.Agent, e.Unchecked = false, false, false
+				if e.Evidence != nil {
+					e.Evidence.Observed = nil
+				}
 			}
 			line, _ := timeline.Encode(e)
 			again = append(again, line...)

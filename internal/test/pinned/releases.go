@@ -18,6 +18,7 @@ var Releases = []string{
 	"5ffb9af",
 	"140785cc", // version 1.0
 	"b5204b93", // version 1.1
+	"aa68c477", // version 1.2
 }
 
 // Since returns a release and all later ones.
