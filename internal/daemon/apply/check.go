@@ -136,10 +136,18 @@ func openConnections(st *status.Status) (open []string) {
 	return open
 }
 
+// hasReports says whether the keeper and the proxy have both reported. Just after a start the status is young, but empty.
+func hasReports(st *status.Status, o *outline) bool {
+	keeper := len(st.Groups) > 0 || len(o.vips) == 0
+	proxy := len(st.Frontends)+len(st.Pools) > 0 || len(o.pools) == 0
+	return keeper && proxy
+}
+
 // healthOf judges a balancer's status. The configuration o has been in effect for so long, and next is what a start
 // would read.
 func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.Health {
 	h := rollout.Health{Ready: max(st.KeeperAge, st.ProxyAge) < min(age, status.StaleAfter), Spare: true, Lossless: true, Maintenance: !st.Maint.IsZero()}
+	h.Ready = h.Ready && hasReports(st, o)
 	for _, p := range st.Processes {
 		h.Ready = h.Ready && (p.Ready || p.Name != "proxy" || p.Doing == "draining")
 	}
