@@ -50,6 +50,9 @@ func TestBareSystemsAndTheReleaseAreMade(t *testing.T) {
 	t.Run("release", func(t *testing.T) {
 		t.Parallel()
 		theRelease(t)
+		if testenv.CurrentTier() != testenv.Full {
+			return
+		}
 		// The README's release has a build cache that ends with its test. What is compiled here serves the next run, too.
 		run(t, theSource(t), []string{"GOGC=off", "GOMEMLIMIT=1GiB"}, "go", "run", "./deploy/release", t.TempDir(), "arm64")
 	})

@@ -14,6 +14,7 @@ import (
 
 // A user who is not root follows the lab's page in order, once with each balancer active, and sees what the page shows.
 func TestTheDockerLabIsWordForWord(t *testing.T) {
+	testenv.ForFullCI(t)
 	asked(t)
 	page, err := doctest.Read("../../../docs/about/lab.md")
 	if err != nil {

@@ -29,6 +29,9 @@ func testMain(m *testing.M) int {
 		return code
 	}
 	flag.Parse()
+	if isAsked() {
+		testenv.DefaultToFull()
+	}
 	// These tests spend half of their time waiting for machines, not for a processor. But a booting machine needs a
 	// processor for two seconds.
 	if err := flag.Set("test.parallel", "4"); err != nil {

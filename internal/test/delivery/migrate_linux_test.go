@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/test/doctest"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // A migration is the guide's pair of hosts, on which Debian's keepalived and HAProxy run as services, a host with the
@@ -64,6 +65,7 @@ func newMigration(t *testing.T) *migration {
 // TestTheMigrationGuideIsWordForWord follows the guide, there and back. internal/test/e2e does so, too, as an ordinary user
 // and with an exact client, and counts the VIP's owners.
 func TestTheMigrationGuideIsWordForWord(t *testing.T) {
+	testenv.ForFullCI(t)
 	asked(t)
 	t.Parallel()
 	g := newMigration(t)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/test/doctest"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // yourDesk is a bare system where an ordinary user with Go has a clone.
@@ -33,6 +34,7 @@ const installPage = "docs/start/install.md"
 // runs at the same time. Other programs may still keep the machine busy. The demo then says so, and this test ignores
 // the demo's verdict. In .ci/run the demo also runs alone, and there the verdict counts.
 func TestTheReadmesFirstMinuteIsWordForWord(t *testing.T) {
+	testenv.ForFullCI(t)
 	asked(t)
 	d := yourDesk(t, "desk")
 	line := commands(t, "README.md", "See it in a minute")[0]
@@ -45,6 +47,7 @@ func TestTheReadmesFirstMinuteIsWordForWord(t *testing.T) {
 // The README's release must be identical to the tests' release, although another user makes it, in another folder, on
 // another root file system.
 func TestTheReadmesReleaseIsTheSame(t *testing.T) {
+	testenv.ForFullCI(t)
 	asked(t)
 	t.Parallel()
 	first := theRelease(t)

@@ -6,10 +6,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // The system is a Debian with rpm, so this tries the scriptlets, but not RHEL or SUSE.
 func TestTheRPMIsInstalledUpgradedAndRemoved(t *testing.T) {
+	testenv.ForFullCI(t)
 	asked(t)
 	t.Parallel()
 	m := newFurnished(t, "lb1")
@@ -51,6 +54,7 @@ var acceptedByRpmlint = map[string]string{
 }
 
 func TestRpmlintHasNoOtherComplaints(t *testing.T) {
+	testenv.ForFullCI(t)
 	asked(t)
 	t.Parallel()
 	need(t, "rpmlint", "rpmlint")

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // A planned machine is one machine of the Vagrantfile.
@@ -258,6 +260,7 @@ func (g *managed) play(also string) (out string, changed map[string]string) {
 }
 
 func TestTheAnsibleRoleMakesKeepsAndUpgradesASite(t *testing.T) {
+	testenv.ForFullCI(t)
 	asked(t)
 	t.Parallel()
 	g := newManaged(t)

@@ -217,6 +217,7 @@ func TestAProxyRunsOnlyWhereThereIsAFrontend(t *testing.T) {
 // An IPv6 VIP is added to a group by restarting one balancer after the other, while clients download from the IPv4
 // VIP. The balancers have only link-local IPv6 addresses.
 func TestAnIPv6VIPIsAddedByARollingRestart(t *testing.T) {
+	tagged(t, rights)
 	s := newSite(t)
 	for _, lb := range balancers {
 		s.ip(lb, "-6 address flush dev eth0 scope global")

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // applyPair is a pair whose balancers have a directory each, which lasts through a power cut.
@@ -191,7 +192,7 @@ func (p *applyPair) bothShow(serial int64) {
 }
 
 func TestApplyBringsACertificateThatOnlyOneBalancerHas(t *testing.T) {
-	smoke(t)
+	tagged(t, smoke)
 	p := newApplyPair(newSite(t))
 	p.ready()
 	p.noneFailed(p.load(func() {
@@ -303,6 +304,7 @@ func TestApplyOfAFileThatOneBalancerCannotUseChangesNothing(t *testing.T) {
 }
 
 func TestApplyReachesABalancerThatWasAwayAndOverwritesNoSideOfASplit(t *testing.T) {
+	testenv.ForFullCI(t)
 	p := newApplyPair(newSite(t))
 	p.conf = strings.Replace(p.conf, "[[vip]]\n", "[node.lb2]\npriority = 200\n[[vip]]\npreempt = true\n", 1)
 	for _, lb := range balancers {

@@ -396,6 +396,7 @@ func TestFRRAcceptsTheRouteWithTheDocumentedPolicy(t *testing.T) {
 
 // A router whose IPv6 session has only an IPv4 channel can learn nothing from it.
 func TestAnIPv6SessionWithoutIPv6RoutesIsDown(t *testing.T) {
+	tagged(t, rights)
 	s := routedSite(t, strings.Replace(routerConf, "192.168.42.1", "fd42::1", 1))
 	s.ip("router", "address add fd42::1/64 dev eth0 nodad")
 	birdWith(s, "router id 192.168.42.1; protocol device { }\n"+

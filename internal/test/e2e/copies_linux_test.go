@@ -162,7 +162,7 @@ func (s *pushSite) untilCopied() (active, standby string) {
 }
 
 func TestCopiedConnectionsSurviveFailoversThereAndBack(t *testing.T) {
-	smoke(t)
+	tagged(t, smoke)
 	s := newPushSite(t)
 	s.boot("lb1")
 	s.untilOwnedBy("lb1")

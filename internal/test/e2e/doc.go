@@ -7,5 +7,5 @@
 // What the tests share are the methods of site, in the files whose names begin with site. A helper of one file is a function
 // of that file.
 //
-// A quick run has only the tests that call smoke. The others run by name, and with TANDEM_TEST_REQUIRE=all.
+// A quick run has only the tests with the tag smoke. The short tier has all that do not call testenv.ForFullCI.
 package e2e

@@ -19,7 +19,7 @@ import (
 // A planned move breaks no connection, whichever node gets the order, and also when the VIP moves
 // back while the other node still drains.
 func TestTheVIPIsHandedOverUnderLoadAndNothingIsLost(t *testing.T) {
-	smoke(t)
+	tagged(t, smoke, rights)
 	s, active := newPair(t)
 	c := s.startBackgroundClients()
 	c.keep(10, "/", 20*time.Millisecond)
@@ -172,6 +172,7 @@ func TestAPairIsRestartedNodeByNodeAndNothingIsLost(t *testing.T) {
 
 // IPv6 has rules of its own in the forward table.
 func TestAnIPv6VIPIsHandedOverAndNothingIsLost(t *testing.T) {
+	tagged(t, rights)
 	s := newSite(t)
 	s.extra = []string{"--vip", vip6.String()}
 	active := s.pair()
@@ -461,7 +462,7 @@ func TestGroupsSpreadOverTwoNodesAreMovedAndNothingIsLost(t *testing.T) {
 
 // A group with an IPv4 and an IPv6 VIP moves as a whole, after a death and after an orderly end.
 func TestAnIPv6VIPMovesWithItsGroup(t *testing.T) {
-	smoke(t)
+	tagged(t, smoke, rights)
 	s := newSite(t)
 	s.extra = []string{"--vip", vip6.String()}
 	active := s.pair()
@@ -478,6 +479,7 @@ func TestAnIPv6VIPMovesWithItsGroup(t *testing.T) {
 
 // A group has only an IPv6 VIP.
 func TestAnIPv6VIPAlone(t *testing.T) {
+	tagged(t, rights)
 	s := newSite(t)
 	for _, lb := range balancers {
 		s.start(lb, "lb", "--vip", vip6.String(), "--join", "192.168.42.11,192.168.42.12", "--listen", ":80", "--pool", "web")

@@ -482,7 +482,7 @@ func newKeyedPair(t *testing.T) (s *site, active string) {
 // A pair with keys works like one without: the two agree on a session at once, whichever of them
 // starts or restarts.
 func TestE2APairWithKeysTakesOver(t *testing.T) {
-	smoke(t)
+	tagged(t, smoke)
 	s, active := newKeyedPair(t)
 	if st := s.untilHeard(active, "active"); !st.Authenticated {
 		t.Error("adverts are unauthenticated in spite of a key")
@@ -727,7 +727,7 @@ state_dir = %q
 // The control and proxy processes parse bytes from any host, so they must have no rights. The test
 // reads their rights from the kernel, not from their own reports.
 func TestControlAndProxyHoldNoRights(t *testing.T) {
-	smoke(t)
+	tagged(t, smoke, rights)
 	s := newSite(t)
 	s.startLB("lb1")
 	s.untilOwnedBy("lb1")

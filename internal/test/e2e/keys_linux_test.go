@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // fingerprintOf names the old or the new gossip key of these tests.
@@ -69,6 +70,7 @@ func (p *applyPair) fails(says string, args ...string) {
 }
 
 func TestKeysOnlyGoForwardWhileTheGossipKeyIsReplaced(t *testing.T) {
+	testenv.ForFullCI(t)
 	p := newGossipingPair(t)
 	change := func(more string, flags ...string) {
 		t.Helper()

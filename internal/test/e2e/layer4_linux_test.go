@@ -26,7 +26,7 @@ pool = "whole"
 // Connections go to the apps without a proxy. They survive the power loss of the active balancer, and also when apps
 // come and go.
 func TestForwardedConnectionsSurviveTheLossOfTheActive(t *testing.T) {
-	smoke(t)
+	tagged(t, smoke)
 	s := newSite(t)
 	s.conf = pairConf("") + layer4Conf + `backends = ["192.168.42.23:3000 backup"] # it does not have the VIP` + "\n"
 	s.startLB("lb1", "lb2")

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"strconv"
-	"sync"
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/lab"
@@ -32,18 +31,10 @@ func times(few, many int) int {
 // labsPerProcessor is how many tests run at once. More would saturate the processors, and labs would starve each other.
 const labsPerProcessor = 2
 
-// smokeTests holds the tests that have called smoke.
-var smokeTests sync.Map
-
-// smoke makes a test part of a quick run. Such a run has one test of each way in which the VIP moves or is served.
-func smoke(t *testing.T) { smokeTests.Store(t, true) }
-
 // needLab begins a test or a benchmark with real processes. Tests run side by side, and benchmarks alone.
 func needLab(t testing.TB) {
 	t.Helper()
-	if _, quick := smokeTests.Load(t); !quick {
-		testenv.ForCI(t)
-	}
+	skipUnlessSelected(t)
 	labtest.Need(t)
 	testenv.StartsTandem(t)
 	if t, ok := t.(*testing.T); ok {
@@ -66,8 +57,8 @@ func testMain(m *testing.M) int {
 	// This process is the clients and observers of all labs. A thread that waits for a processor must not hold up the others.
 	runtime.GOMAXPROCS(4 * runtime.GOMAXPROCS(0))
 	flag.Parse()
-	if os.Getenv(binaryVar) == "" && testenv.Quick() {
-		testenv.Announce("e2e: a quick run has only the smoke tests of the lab. This runs all tests: TANDEM_TEST_REQUIRE=all go test -timeout 30m ./...")
+	if os.Getenv(binaryVar) == "" && testenv.CurrentTier() == testenv.Quick {
+		testenv.Announce("e2e: a quick run has only the smoke tests of the lab. This runs all tests: TANDEM_TEST_REQUIRE=all go test -timeout 1h ./...")
 	}
 	if os.Getenv(binaryVar) == "" || wantsReleased() {
 		dir, err := os.MkdirTemp("", "tandem-e2e-")
@@ -87,5 +78,5 @@ func testMain(m *testing.M) int {
 			buildReleased(dir)
 		}
 	}
-	return lab.TestMain(m)
+	return lab.TestMain(tagChecker{m})
 }

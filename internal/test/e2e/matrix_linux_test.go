@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -8,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // The matrix crosses how a VIP is served (mode) with the network around it (surroundings) and with what happens (event).
@@ -73,6 +76,8 @@ type incident struct {
 	unable bool
 	// partner says that it happens to keepalived instead, and leavesVIP that the address stays on its host.
 	partner, leavesVIP bool
+	// onOlderKernel gives its cells the tag kernelMatrix.
+	onOlderKernel bool
 }
 
 func always(d time.Duration) func(*cell) time.Duration {
@@ -104,7 +109,7 @@ func backOutage(one, two time.Duration) func(*cell) time.Duration {
 }
 
 var events = []incident{
-	{name: "handover", outage: always(0), do: func(c *cell, lb string) (string, func()) { return c.mustRun(lb, "handover"), func() {} }},
+	{name: "handover", onOlderKernel: true, outage: always(0), do: func(c *cell, lb string) (string, func()) { return c.mustRun(lb, "handover"), func() {} }},
 	{name: "stop", outage: always(0), do: func(c *cell, lb string) (string, func()) {
 		c.signal(lb, syscall.SIGTERM)
 		return "", func() { c.must(c.ended(lb)); c.startBalancer(lb) }
@@ -119,7 +124,7 @@ var events = []incident{
 		}
 		return c.mustRun(lb, "reload"), func() {}
 	}},
-	{name: "power-loss", outage: always(100 * time.Millisecond), do: (*cell).losePower},
+	{name: "power-loss", onOlderKernel: true, outage: always(100 * time.Millisecond), do: (*cell).losePower},
 	{name: "front-link-down", unable: true, outage: byNetworks(100*time.Millisecond, 500*time.Millisecond), do: unplug(front)},
 	{name: "front-port-dead", unable: true, outage: byNetworks(150*time.Millisecond, 2*time.Second), do: cutOff(front)},
 	{name: "back-link-down", unable: true, outage: backOutage(100*time.Millisecond, 500*time.Millisecond), do: unplug(back)},
@@ -209,6 +214,53 @@ func combinations() (all []combination) {
 	return all
 }
 
+// shortCombinations returns the cells of the short tier. It takes two for each mode, and then one for each event that is
+// still missing. Each time it takes the cell whose event, and then whose surroundings, it has used least.
+func shortCombinations() (chosen []combination) {
+	eventUses, surroundingsUses := map[string]int{}, map[string]int{}
+	take := func(fits func(combination) bool) {
+		fitting := slices.DeleteFunc(combinations(), func(c combination) bool { return !fits(c) })
+		c := slices.MinFunc(fitting, func(a, b combination) int {
+			return cmp.Or(
+				eventUses[a.event.name]-eventUses[b.event.name],
+				surroundingsUses[a.surroundings.name]-surroundingsUses[b.surroundings.name],
+			)
+		})
+		chosen = append(chosen, c)
+		eventUses[c.event.name]++
+		surroundingsUses[c.surroundings.name]++
+	}
+	for _, m := range slices.Concat(modes, modes) {
+		take(func(c combination) bool { return c.mode == m && !c.in(chosen) })
+	}
+	for _, other := range combinations() {
+		if eventUses[other.event.name] == 0 {
+			take(func(c combination) bool { return c.event.name == other.event.name })
+		}
+	}
+	return chosen
+}
+
+func (c combination) in(list []combination) bool {
+	return slices.ContainsFunc(list, func(other combination) bool { return other.String() == c.String() })
+}
+
+func TestTheShortTierHasEachModeNetworkAndEvent(t *testing.T) {
+	short := shortCombinations()
+	var have []string
+	for _, c := range short {
+		have = append(have, c.mode.name, c.surroundings.name, c.event.name)
+	}
+	for _, c := range combinations() {
+		for _, value := range []string{c.mode.name, c.surroundings.name, c.event.name} {
+			if !slices.Contains(have, value) {
+				t.Fatalf("%s is in none of the cells %v", value, short)
+			}
+		}
+	}
+	t.Logf("%d of %d cells: %v", len(short), len(combinations()), short)
+}
+
 func TestEveryPairOfValuesMeetsInTheMatrix(t *testing.T) {
 	met := map[[2]string]bool{}
 	for _, c := range combinations() {
@@ -229,8 +281,17 @@ func TestEveryPairOfValuesMeetsInTheMatrix(t *testing.T) {
 // In every cell: if some balancer can serve, the clients are served again, and what Tandem says agrees with what they saw.
 func TestMatrix(t *testing.T) {
 	t.Parallel()
+	short := shortCombinations()
 	for _, combined := range combinations() {
-		t.Run(combined.String(), func(t *testing.T) { newCell(t, combined.mode, combined.surroundings).undergo(combined.event) })
+		t.Run(combined.String(), func(t *testing.T) {
+			if !combined.in(short) {
+				testenv.ForFullCI(t)
+			}
+			if combined.event.onOlderKernel {
+				tagged(t, kernelMatrix)
+			}
+			newCell(t, combined.mode, combined.surroundings).undergo(combined.event)
+		})
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // Commands on the host with Tandem.
@@ -38,6 +40,7 @@ func (f halfwayFault) onBackup() halfwayFault {
 }
 
 func TestEitherHalfMayFailDuringTheMigration(t *testing.T) {
+	testenv.ForFullCI(t)
 	t.Parallel()
 	for _, c := range []struct {
 		name, script string

@@ -28,7 +28,7 @@ func newRelayedPair(t *testing.T) (s *site, active string) {
 // The balancers cannot hear each other, but apps and clients reach both. Through the apps, the
 // backup learns that the active lives (E4).
 func TestE4ACutBetweenTheBalancersMovesNothing(t *testing.T) {
-	smoke(t)
+	tagged(t, smoke)
 	s, active := newRelayedPair(t)
 	tally := s.load(func() {
 		if err := s.hosts["lb1"].CutLink(s.hosts["lb2"]); err != nil {
@@ -67,6 +67,7 @@ func TestE5ADeafBackupTakesNothing(t *testing.T) {
 // An active whose port goes down is replaced, and is backup when the port is back. There are never
 // two owners, and the returning node hears the winner (E8).
 func TestE8AnActiveThatWasCutOffIsBackupAfterwards(t *testing.T) {
+	tagged(t, rights)
 	s, active := newPair(t)
 	cut := time.Now()
 	if err := s.hosts[active].PortDown(); err != nil {
@@ -170,6 +171,7 @@ func TestE7AFirewallThatRejectsTheStatePortMovesNothing(t *testing.T) {
 // An operator flushes the ruleset of the active. The active is still the only owner of the VIP, and
 // still loses the VIP when it is killed.
 func TestAFlushedRulesetChangesNothing(t *testing.T) {
+	tagged(t, rights)
 	s, active := newPair(t)
 	noFailures(t, s, func() {
 		for range 3 {
@@ -190,6 +192,7 @@ func TestAFlushedRulesetChangesNothing(t *testing.T) {
 // The active hears no other host, or no other host hears it, though its port is up. The peer hears
 // more, so it takes over. It keeps the VIP when all is well again.
 func TestE6AnActiveThatIsHalfDeadOnTheSegmentIsReplaced(t *testing.T) {
+	tagged(t, rights)
 	t.Parallel()
 	for _, tc := range []struct {
 		name      string

@@ -62,7 +62,7 @@ func tookOver(t *testing.T, e entry, from string) {
 }
 
 func TestTheTimelineExplainsAPowerLoss(t *testing.T) {
-	smoke(t)
+	tagged(t, smoke)
 	s, active := newPair(t)
 	backup := other(active)
 	s.until("the active has told the backup its part", func() (bool, string) {
@@ -101,6 +101,7 @@ func TestTheTimelineExplainsAPowerLoss(t *testing.T) {
 }
 
 func TestTheTimelineExplainsADeadKeeperAndSurvivesIt(t *testing.T) {
+	tagged(t, rights)
 	s := newSite(t)
 	state := map[string]string{"lb1": t.TempDir(), "lb2": t.TempDir()}
 	start := func(lb string) {

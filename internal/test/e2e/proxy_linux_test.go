@@ -21,7 +21,7 @@ import (
 )
 
 func TestTheProxyIsReplacedUnderLoadAndNothingIsLost(t *testing.T) {
-	smoke(t)
+	tagged(t, smoke, rights)
 	s, active := newPair(t)
 	epoch := s.epoch(active)
 	c := s.startBackgroundClients()

@@ -95,8 +95,11 @@ func (f hostFirewall) startIn(s *site, host string) {
 
 func TestProbesFollowRealFirewalls(t *testing.T) {
 	t.Parallel()
-	for _, f := range hostFirewalls {
+	for i, f := range hostFirewalls {
 		t.Run(f.name, func(t *testing.T) {
+			if i > 0 {
+				testenv.ForFullCI(t)
+			}
 			s := newSite(t)
 			f.startOnBoth(s)
 			active := s.startProbed(probedConf("", f.mode))
@@ -136,6 +139,7 @@ func TestProbesFollowRealFirewalls(t *testing.T) {
 }
 
 func TestProbesMoveTheVIPBackFromAUfwThatOpensOnlyItsOwnAddress(t *testing.T) {
+	testenv.ForFullCI(t)
 	s := newSite(t)
 	hostFirewalls[0].startOnBoth(s)
 	active := s.startProbed(probedConf("", ""))

@@ -92,6 +92,7 @@ check = { tcp = true, timeout = "10s" }
 `
 
 func TestProbesTryEachProtocolAndModeUnnoticed(t *testing.T) {
+	tagged(t, kernel)
 	s := newSite(t)
 	const probed = "ip %[1]s 198.18.0.0/15 counter; ip6 %[1]s 2001:2::/48 counter; "
 	s.wall("client", "prerouting priority 0", fmt.Sprintf(probed, "daddr")) // it is the gateway to these
@@ -157,6 +158,7 @@ func wantTablesCanBeSaved(s *site, lb string) {
 }
 
 func TestProbesMakeABlockedSpareALastResort(t *testing.T) {
+	testenv.ForFullCI(t)
 	s := newSite(t)
 	active := s.startProbed(probedConf("", "") + "[[frontend]]\nlisten = \":81\"\npool = \"web\"\n")
 	backup := other(active)
@@ -175,6 +177,7 @@ func TestProbesMakeABlockedSpareALastResort(t *testing.T) {
 }
 
 func TestProbesKeepABlockedHostFromPreemptingUntilItsPortIsOpen(t *testing.T) {
+	testenv.ForFullCI(t)
 	s := newSite(t)
 	s.conf = strings.Replace(probedConf("", ""), "[[vip]]", "[node.lb1]\npriority = 150\n[[vip]]\npreempt = true", 1) +
 		"[[frontend]]\nlisten = \":81\"\npool = \"web\"\n"
@@ -200,6 +203,7 @@ func TestProbesKeepABlockedHostFromPreemptingUntilItsPortIsOpen(t *testing.T) {
 }
 
 func TestProbesUseARealClientForAPortThatIsOnlyForACDN(t *testing.T) {
+	testenv.ForFullCI(t)
 	s := newSite(t)
 	active, cdn := s.startProbed(probedConf("", "")), netip.MustParseAddr("10.9.0.1")
 	s.ip("client", "address add 10.9.0.1/32 dev eth0")
@@ -282,6 +286,7 @@ func TestAnHAProxyThatSharesAPortIsNamed(t *testing.T) {
 }
 
 func TestProbesKeepApplyFromRestartingTheActiveBesideABlockedSpare(t *testing.T) {
+	testenv.ForFullCI(t)
 	p := newApplyPair(newSite(t))
 	active := p.ready()
 	p.wall(other(active), atInput, "tcp dport 80 drop")

@@ -192,6 +192,7 @@ func TestReadyWaitsForTheAgentsAfterARestart(t *testing.T) {
 
 // The proxy outlives its keeper. The next keeper has another configuration, so it replaces the proxy that it adopts.
 func TestReadyWaitsUntilAnAdoptedProxyIsReplaced(t *testing.T) {
+	tagged(t, rights)
 	m := newManaged(t)
 	m.startSlowApp("web1")
 	m.startSlowApp("web2")

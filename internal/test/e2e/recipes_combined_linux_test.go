@@ -16,6 +16,7 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/tandem-lb/tandem/internal/test/doctest"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // webRecipes are in the order that docs/recipes/README.md demands for their rules. The recipe for HTTPS gives only its redirect,
@@ -29,6 +30,7 @@ var webRecipes = []string{
 var visitScript string
 
 func TestOneSiteCombinesAllWebRecipes(t *testing.T) {
+	testenv.ForFullCI(t)
 	r := newReader(t, "client-certificates")
 	r.newPair()
 	r.signInService()

@@ -133,6 +133,9 @@ func TestTheRecipes(t *testing.T) {
 	}
 	for name, recipe := range recipes {
 		t.Run(name, func(t *testing.T) {
+			if recipe.prepare == nil { // it has plain apps, like the examples of the manual
+				testenv.ForFullCI(t)
+			}
 			r := newReader(t, name)
 			if recipe.prepare == nil {
 				recipe.prepare = (*reader).webApps

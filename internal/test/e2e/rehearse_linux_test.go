@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // rehearsal is what 'tandem rehearse --json' prints.
@@ -166,6 +168,7 @@ func TestARehearsalNamesAMissingSpare(t *testing.T) {
 }
 
 func TestARehearsalNamesADeafBackup(t *testing.T) {
+	testenv.ForFullCI(t)
 	s := keyedPair(t, "", "", "web1", "web2")
 	active := s.untilOwnedBy("")
 	deaf := other(active)
@@ -184,6 +187,7 @@ func TestARehearsalNamesAWrongPrefixOfTheVIP(t *testing.T) {
 }
 
 func TestARehearsalNamesACheckThatNeverFails(t *testing.T) {
+	testenv.ForFullCI(t)
 	s := staticPair(t, " nocheck")
 	r, good := rehearse(s, "lb1", "death")
 	r.found(t, good, "The check of web/192.168.42.2", "never fails")
@@ -259,6 +263,7 @@ func TestAnInterruptedRehearsalPutsEverythingBack(t *testing.T) {
 // Without an agent, the rehearsal's client runs on the balancer itself. That balancer must be without the VIP to see
 // anything.
 func TestARehearsalWithoutAgentsSeesTheOtherBalancerFail(t *testing.T) {
+	testenv.ForFullCI(t)
 	s := staticPair(t, "")
 	s.must(s.handOver("lb1"))
 	r, good := rehearse(s, "lb1", "stop,keeper,power")

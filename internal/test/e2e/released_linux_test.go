@@ -30,7 +30,10 @@ const (
 
 // wantsReleased reports whether this is the outer process, and a test of a released version may run.
 func wantsReleased() bool {
-	if testenv.Quick() || os.Getenv(releasedVar)+os.Getenv(releasedMissingVar) != "" || flag.Lookup("test.list").Value.String() != "" {
+	if testenv.CurrentTier() == testenv.Quick || *onlyTagged != "" {
+		return false
+	}
+	if os.Getenv(releasedVar)+os.Getenv(releasedMissingVar) != "" || flag.Lookup("test.list").Value.String() != "" {
 		return false
 	}
 	pattern := strings.Split(flag.Lookup("test.run").Value.String(), "/")[0]
@@ -42,6 +45,9 @@ func wantsReleased() bool {
 // runs.
 func buildReleased(dir string) {
 	for _, released := range pinned.Releases {
+		if released != pinned.Last() && testenv.CurrentTier() != testenv.Full {
+			continue
+		}
 		binary, err := cachedReleased(dir, released)
 		if err != nil {
 			os.Setenv(releasedMissingVar, err.Error())

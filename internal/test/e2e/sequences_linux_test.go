@@ -3,6 +3,7 @@ package e2e
 import (
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/test/pinned"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // A sequence is what happens to a sound cluster until it is sound again: faults and commands that overlap. Connections
@@ -172,7 +174,9 @@ var seenToFail = map[string]string{
 func TestSequences(t *testing.T) {
 	t.Parallel()
 	all := map[string]sequence{}
+	short := slices.Collect(maps.Keys(seenToFail)) // the short tier has these, and the first of each other table
 	for _, written := range []map[string]string{seenToFail, claimsToTry, withPartner} {
+		short = append(short, slices.Sorted(maps.Keys(written))[0])
 		for name, text := range written {
 			all[name] = parseSequence(t, text)
 		}
@@ -192,6 +196,9 @@ func TestSequences(t *testing.T) {
 	}
 	for name, q := range all {
 		t.Run(name, func(t *testing.T) {
+			if !slices.Contains(short, name) {
+				testenv.ForFullCI(t)
+			}
 			needLab(t)
 			t.Logf("-run TestSequences -sequence '%v'", q)
 			c := newCluster(t, q)
@@ -223,7 +230,7 @@ func TestThisVersionAndTheReleasedOneAreAPairForAKilledKeeper(t *testing.T) {
 			needLab(t)
 			q := parseSequence(t, "| active | kill-keeper/1s +5s")
 			c := newCluster(t, q)
-			c.exes = map[string]string{old: c.needReleased(pinned.Releases[len(pinned.Releases)-1])}
+			c.exes = map[string]string{old: c.needReleased(pinned.Last())}
 			if err := c.keepConnections(q); err != nil {
 				t.Error(err)
 			}

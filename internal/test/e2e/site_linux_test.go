@@ -19,6 +19,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/pinned"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -280,9 +281,12 @@ func (s *site) configured(host, text string) {
 	s.start(host, "lb", "--config", path)
 }
 
-// needReleased returns the path of a released version, or ends the test.
+// needReleased returns the path of a released version, or ends the test. Only the full tier grows with each release.
 func (s *site) needReleased(released string) string {
 	s.t.Helper()
+	if released != pinned.Last() {
+		testenv.ForFullCI(s.t)
+	}
 	if why := os.Getenv(releasedMissingVar); why != "" || os.Getenv(releasedVar) == "" {
 		testenv.Missing(s.t, "release %s: %s", released, cmp.Or(why, "it is built if -run has the word Released"))
 	}

@@ -149,6 +149,7 @@ func TestABalancerThatEndsLosesNoConnectionThatItCarried(t *testing.T) {
 }
 
 func TestBothBalancersCarryAnIPv6VIP(t *testing.T) {
+	tagged(t, rights)
 	s := newSite(t)
 	s.conf = spreadConf() + "[[vip]]\naddress = \"fd42::42\"\nspread = true\n"
 	active := s.pair()

@@ -5,6 +5,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // A killed keeper loses the VIP, but its host and its proxy live on. No client that waits for an
@@ -34,6 +36,7 @@ func TestRequestsInFlightSurviveABlinkOfTheActivesLink(t *testing.T) {
 
 // A node that stands still for some seconds loses the VIP, but not its connections.
 func TestRequestsInFlightSurviveAFrozenNode(t *testing.T) {
+	tagged(t, rights)
 	s, active := newKeyedPair(t)
 	s.untilLossless(other(active))
 	w := s.wait(20, 15*time.Second)
@@ -49,6 +52,7 @@ func TestRequestsInFlightSurviveAFrozenNode(t *testing.T) {
 // Just after a handover, while the old active still drains, the keeper of the new one is killed. The old active takes
 // over again, and no client that waits for an answer of either node loses it.
 func TestRequestsInFlightSurviveAKilledKeeperDuringADrain(t *testing.T) {
+	testenv.ForFullCI(t)
 	s, a := newKeyedPair(t)
 	b := other(a)
 	s.untilLossless(a)

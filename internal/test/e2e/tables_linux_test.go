@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/test/pinned"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // These tests take away a table's keeper, or flush the ruleset, while connections are busy. If a table is missing for only
@@ -141,9 +142,13 @@ func modeNamed(name string) mode {
 
 // The kill comes last, so it also tries the tables that were restored.
 func TestBusyConnectionsOutliveAFlushedRulesetAndThenTheirKeeper(t *testing.T) {
+	tagged(t, rights, kernel)
 	t.Parallel()
-	for _, m := range modes {
+	for i, m := range modes {
 		t.Run(m.name, func(t *testing.T) {
+			if firstOfItsFrontend := slices.IndexFunc(modes, func(o mode) bool { return o.frontend == m.frontend }); i != firstOfItsFrontend {
+				testenv.ForFullCI(t)
+			}
 			c := newCell(t, m, allSurroundings[0])
 			lb := c.startSteady()
 			busy, epoch := c.keepBusy(), c.group(lb).Epoch
@@ -173,6 +178,7 @@ func TestBusyConnectionsOutliveAFlushedRulesetAndThenTheirKeeper(t *testing.T) {
 }
 
 func TestBusyConnectionsThatDrainOutliveTheActivesKeeper(t *testing.T) {
+	tagged(t, kernel)
 	c := newCell(t, modeNamed("proxy"), allSurroundings[0])
 	lb := c.startSteady()
 	busy := c.keepBusy()
@@ -188,6 +194,7 @@ func TestBusyConnectionsThatDrainOutliveTheActivesKeeper(t *testing.T) {
 
 // As after 'systemctl kill -s KILL'. No process is left that could hold a table.
 func TestBusyConnectionsAtLayer4OutliveAllProcesses(t *testing.T) {
+	tagged(t, kernel)
 	t.Parallel()
 	for _, name := range []string{"forward", "nat"} {
 		t.Run(name, func(t *testing.T) {
@@ -214,6 +221,7 @@ func TestBusyConnectionsAtLayer4OutliveAllProcesses(t *testing.T) {
 
 // nft is the witness of what this kernel can do.
 func TestDoctorSaysWhatThisKernelLacks(t *testing.T) {
+	tagged(t, kernel)
 	c := newCell(t, modeNamed("nat"), allSurroundings[0])
 	c.startBalancers()
 	out, _ := c.tandem(c.untilHealthy(), "doctor", "--json", "--config", c.file)
@@ -233,10 +241,13 @@ func TestDoctorSaysWhatThisKernelLacks(t *testing.T) {
 // A keeper is killed, and one of another version finds its proxy and its tables: on the way back, and in an upgrade.
 func TestThisKeeperAndTheReleasedOneTakeOverEachOthersTables(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"forward", "nat", "safety"} {
+	for i, name := range []string{"forward", "nat", "safety"} {
 		t.Run(name, func(t *testing.T) {
+			if i > 0 {
+				testenv.ForFullCI(t)
+			}
 			c := newCell(t, modeNamed(name), allSurroundings[0])
-			released := c.needReleased(pinned.Releases[len(pinned.Releases)-1])
+			released := c.needReleased(pinned.Last())
 			lb := c.startSteady()
 			for _, next := range []string{released, "", released} {
 				c.killKeeper(lb)
@@ -246,11 +257,6 @@ func TestThisKeeperAndTheReleasedOneTakeOverEachOthersTables(t *testing.T) {
 				c.mustRun(c.untilHealthy(), "handover", "--to", lb)
 				c.untilHealthy()
 				c.keepBusy().stop()
-			}
-			for table := range strings.Lines(c.runNft(lb, "list", "tables")) {
-				if strings.Contains(table, "tandem_probe_") { // the release does not know it
-					c.nft(lb, "delete "+table)
-				}
 			}
 			c.stopWithoutTables(lb)
 		})

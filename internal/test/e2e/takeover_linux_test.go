@@ -41,7 +41,7 @@ func TestADeadControlProcessMovesNothing(t *testing.T) {
 // A balancer whose proxy has died asks its peer to take over. On a busy machine the peer may not
 // claim within 0.1 s, and the balancer then claims again. So the test tries more than once.
 func TestADeadProxyHandsTheVIPToAFitPeer(t *testing.T) {
-	smoke(t)
+	tagged(t, smoke, rights)
 	s, active := newPair(t)
 	s.untilLinked(active)
 	for try := 1; ; try++ {
@@ -65,6 +65,7 @@ func TestADeadProxyHandsTheVIPToAFitPeer(t *testing.T) {
 }
 
 func TestConnectionsThatADeadProxyDidNotHaveGoOn(t *testing.T) {
+	tagged(t, rights)
 	s, active := newPair(t)
 	s.untilLinked(active)
 	open := func(path string) *conn {
@@ -106,6 +107,7 @@ func TestConnectionsThatADeadProxyDidNotHaveGoOn(t *testing.T) {
 }
 
 func TestADeadProxyWithoutAPeerIsStartedAgain(t *testing.T) {
+	tagged(t, rights)
 	s := newSite(t)
 	s.startLB("lb1")
 	s.startApp("web1")
@@ -131,7 +133,7 @@ pool = "web"
 `
 
 func TestADeadKeeperIsReplacedByThePeer(t *testing.T) {
-	smoke(t)
+	tagged(t, smoke, rights)
 	s := newSite(t)
 	s.conf = briefOrphan
 	active := s.pair()
@@ -166,6 +168,7 @@ func TestADeadControlProcessWithoutAPeerMovesNothing(t *testing.T) {
 
 // Without a peer, only the balancer's supervisor can start it again.
 func TestADeadKeeperWithoutAPeerServesAgainWhenItIsStarted(t *testing.T) {
+	tagged(t, rights)
 	s := newSite(t)
 	s.startLB("lb1")
 	s.startApp("web1")
@@ -264,6 +267,7 @@ func untilProxyIs(s *site, lb string, pid int, doing string) {
 // Without a peer that takes the VIP, no new client can connect until the keeper is started again.
 // Existing connections stay, and are answered (E11).
 func TestANewKeeperAdoptsTheProxyAndItsConnections(t *testing.T) {
+	tagged(t, rights)
 	s := newSite(t)
 	s.startLB("lb1")
 	s.startApp("web1", "web2")
@@ -476,6 +480,7 @@ func TestAFrozenKeeperWithAPeerIsBackupOnThaw(t *testing.T) {
 }
 
 func TestE14AFrozenNodeIsBackupOnThaw(t *testing.T) {
+	tagged(t, rights)
 	s, active := newPair(t)
 	frozen := time.Now()
 	s.signalAll(active, syscall.SIGSTOP)
@@ -552,6 +557,7 @@ func TestE3AFrozenProxyWithoutAPeerIsReplaced(t *testing.T) {
 // Clients wait for an answer of a balancer that has lost its power. The next active tells them that
 // their connections are gone, and they connect again.
 func TestClientsOfALostBalancerDoNotHang(t *testing.T) {
+	tagged(t, rights)
 	t.Parallel()
 	for name, crash := range map[string]func(s *site, lb string){
 		"its power": func(s *site, lb string) { s.power(lb, false) },
@@ -593,6 +599,7 @@ func TestAHandoverTicklesNobody(t *testing.T) {
 
 // A balancer has handed over, and loses its power while it drains. Its clients learn that, too.
 func TestClientsOfALostDrainDoNotHang(t *testing.T) {
+	tagged(t, rights)
 	s, active := newKeyedPair(t)
 	w := s.wait(20, time.Minute)
 	s.untilKnown(other(active), 20)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // partnerHost runs keepalived, and an app named "old" in place of its HAProxy.
@@ -147,6 +148,9 @@ var mixedFaults = []struct {
 func TestABalancerAndAKeepalivedAreAPairInEachDialect(t *testing.T) {
 	for i, d := range dialects {
 		t.Run(d.name, func(t *testing.T) {
+			if i > 0 {
+				testenv.ForFullCI(t)
+			}
 			s := newMixedSite(t, d)
 			s.startLB("lb2")
 			s.untilBackup("lb2")
@@ -168,6 +172,7 @@ func TestABalancerAndAKeepalivedAreAPairInEachDialect(t *testing.T) {
 }
 
 func TestTwoBalancersAreOneVRRPRouterThroughARandomSequence(t *testing.T) {
+	testenv.ForFullCI(t)
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint("seed-", seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // estate is a site that was set up with 'tandem init', and has machines to spare.
@@ -206,6 +207,7 @@ func TestARollbackBringsNoRetiredPublicLineBack(t *testing.T) {
 }
 
 func TestEveryPartOfASiteIsReplacedUnderLoad(t *testing.T) {
+	testenv.ForFullCI(t)
 	e := newEstate(t)
 	e.addApp("lb1", "web2")
 	e.untilServedBy("web1", "web2")

@@ -96,7 +96,10 @@ func (j job) packTests(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	script := "export TANDEM_TEST_REQUIRE=" + quote(os.Getenv("TANDEM_TEST_REQUIRE")) + "\n"
+	script := ""
+	for _, name := range []string{"TANDEM_TEST_REQUIRE", "TANDEM_TEST_TIER"} {
+		script += "export " + name + "=" + quote(os.Getenv(name)) + "\n"
+	}
 	if j.script != "" {
 		script += quote("run", ".", "sh", "-c", j.script) + "\n"
 	}

@@ -21,6 +21,9 @@ var Releases = []string{
 	"aa68c477", // version 1.2
 }
 
+// Last returns the newest release.
+func Last() string { return Releases[len(Releases)-1] }
+
 // Since returns a release and all later ones.
 func Since(first string) []string { return Releases[slices.Index(Releases, first):] }
 

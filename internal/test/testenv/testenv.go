@@ -1,13 +1,12 @@
 // Package testenv has what tests of all packages need: the one way to wait for a condition, and the only ways to skip.
 //
-// A test skips on a machine that lacks something, and a slow test skips in a quick run. Both say what to do. With
-// TANDEM_TEST_REQUIRE=all in the environment, as in CI, they run, or fail. TANDEM_TEST_REQUIRE=user is the same for an
-// ordinary user: only the tests that need root may skip.
+// A test skips on a machine that lacks something, and a slow test skips in a lower [Tier] than its own. Both say what to do.
+// With TANDEM_TEST_REQUIRE=all in the environment, as in CI, a test that lacks something fails. TANDEM_TEST_REQUIRE=user is
+// the same for an ordinary user: only the tests that need root may skip.
 package testenv
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
@@ -59,21 +58,7 @@ func OnRequest(t T, requested bool, how string) {
 	}
 }
 
-// ForCI ends a test that a quick run can do without: it is slow, or a smaller test proves nearly the same.
-func ForCI(t T) {
-	t.Helper()
-	if Quick() {
-		t.Skip("left to CI; it runs with -run, or with TANDEM_TEST_REQUIRE=all")
-	}
-}
-
-// Quick reports whether this is a quick run: no test is asked for by name, and not all must run.
-func Quick() bool {
-	run := flag.Lookup("test.run")
-	return !All() && (run == nil || run.Value.String() == "")
-}
-
-// All reports whether every test must run.
+// All reports whether every test of the tier must run.
 func All() bool { return os.Getenv(requireVar) == "all" || os.Getenv(requireVar) == "user" }
 
 const requireVar = "TANDEM_TEST_REQUIRE"

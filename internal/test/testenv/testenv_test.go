@@ -42,18 +42,25 @@ func TestWhatIsMissingSkipsAndWhereAllIsRequiredFails(t *testing.T) {
 	}
 }
 
-func TestWhatIsLeftToCIRunsByNameAndWhereAllIsRequired(t *testing.T) {
+func TestSlowTestsRunInTheirTiersByNameAndWhereAllIsRequired(t *testing.T) {
 	defer flag.Set("test.run", flag.Lookup("test.run").Value.String())
-	for _, c := range []struct{ require, run, want string }{
-		{"", "", "skip left to CI; it runs with -run, or with TANDEM_TEST_REQUIRE=all"},
-		{"all", "", ""},
-		{"", "TestSlow", ""},
+	const (
+		forCI   = "skip left to CI; it runs with -run, or with TANDEM_TEST_REQUIRE=all"
+		forFull = "skip left to '.ci/run all'; it runs with TANDEM_TEST_TIER=full"
+	)
+	for _, c := range []struct{ tier, require, run, want string }{
+		{"", "", "", forCI + forFull},
+		{"", "all", "", ""},
+		{"", "", "TestSlow", ""},
+		{"quick", "user", "", forCI + forFull},
+		{"short", "all", "TestSlow", forFull},
+		{"full", "", "", ""},
 	} {
+		t.Setenv("TANDEM_TEST_TIER", c.tier)
 		t.Setenv("TANDEM_TEST_REQUIRE", c.require)
 		flag.Set("test.run", c.run)
-		f := new(fake)
-		if testenv.ForCI(f); f.said != c.want {
-			t.Errorf("%+v: %q", c, f.said)
+		if got := outcome(func(f *fake) { testenv.ForCI(f); testenv.ForFullCI(f) }); got != c.want {
+			t.Errorf("%+v: got %q", c, got)
 		}
 	}
 }
