@@ -4,40 +4,40 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 permissions:
   contents: read
 
 jobs:
-  test:
-    name: ${{ matrix.steps }}
+  short:
+    if: github.event_name == 'pull_request' || (github.event_name == 'push' && github.ref_type == 'branch')
     strategy:
       fail-fast: false
       matrix:
         steps:
-          - format vet staticcheck darwin api
-          - demo faults databases docker
+          - format vet staticcheck darwin api race
           - tests
-          - delivery
-          - kernel
-          - race
-          - fuzz schedules
-          - user
-    runs-on: ubuntu-latest
-    timeout-minutes: 45
-    # .ci/run wants a bare Debian, and makes namespaces and containers of its own.
-    container:
-      image: golang:1.26.8-bookworm
-      options: --privileged --volume /var/lib/docker
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0 # some tests build the released versions
-      - run: git config --global --add safe.directory "$PWD"
-      - run: apt-get update -q && apt-get install -q -y docker.io docker-compose
-      - run: |
-          dockerd > /tmp/dockerd.log 2>&1 &
-          timeout 60 sh -c 'until docker version; do sleep 1; done'
-      - run: .ci/run install ${{ matrix.steps }}
+          - demo delivery faults databases kernel user
+    uses: ./.github/workflows/steps.yml
+    with:
+      arguments: install ${{ matrix.steps }}
+
+  full:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
+    strategy:
+      fail-fast: false
+      matrix:
+        steps:
+          - format vet staticcheck darwin api tests long user
+          - e2e
+          - demo delivery faults databases docker kernel
+          - race daemon_race fuzz
+          - schedules mutants
+    uses: ./.github/workflows/steps.yml
+    with:
+      arguments: all install ${{ matrix.steps }}
 
   vulnerabilities:
     runs-on: ubuntu-latest
@@ -50,7 +50,7 @@ jobs:
 
   publish:
     if: github.ref_type == 'tag'
-    needs: [test, vulnerabilities]
+    needs: [full, vulnerabilities]
     runs-on: ubuntu-latest
     permissions:
       contents: write

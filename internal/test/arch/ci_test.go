@@ -21,12 +21,17 @@ func TestReadmeAndCIHoldTheSameCommands(t *testing.T) {
 		"TANDEM_TEST_SYSTEMS=1 go test -timeout 25m ./internal/test/delivery": ".github/CONTRIBUTING.md",
 	} {
 		for _, file := range []string{document, ".ci/run"} {
-			if !regexp.MustCompile(`(?m)^\s*` + regexp.QuoteMeta(command) + `$`).MatchString(read(t, file)) {
+			if !regexp.MustCompile(`(?m)^\s*` + regexp.QuoteMeta(command) + `$`).MatchString(strings.ReplaceAll(read(t, file), "timed go", "go")) {
 				t.Errorf("%s has no line %q", file, command)
 			}
 		}
 	}
 }
+
+// testEvents are lines of 'go test -json'.
+const testEvents = `{"Action":"pass","Package":"github.com/tandem-lb/tandem/vip","Test":"TestQuick","Elapsed":9.5}
+{"Action":"fail","Package":"github.com/tandem-lb/tandem/vip","Test":"TestSlow/a,b","Elapsed":12}
+{"Action":"fail","Package":"github.com/tandem-lb/tandem/vip","Elapsed":21.7}`
 
 // ciRun runs .ci/run with a stand-in for go, which prints its arguments and fails if they begin with failing.
 func ciRun(t *testing.T, failing string, args ...string) (out string, code int) {
@@ -37,7 +42,17 @@ func ciRun(t *testing.T, failing string, args ...string) (out string, code int) 
 	}
 	read(t, ".ci/run") // so that go test knows that the result depends on it
 	dir := t.TempDir()
-	script := fmt.Sprintf("#!/bin/sh\ntest $1 = env || echo go \"$@\"\ncase \"$*\" in '%s'*) exit 3; esac\n", failing)
+	script := fmt.Sprintf(`#!/bin/sh
+if [ "$3" = gotestsum ]; then
+	until [ "$1" = -- ]; do
+		case $1 in *.json) echo '%s' > "$1"; esac
+		shift
+	done
+	shift 2
+fi
+test $1 = env || echo "$TANDEM_TEST_TIER:" go "$@"
+case "$*" in '%s'*) exit 3; esac
+`, testEvents, failing)
 	if err := os.WriteFile(filepath.Join(dir, "go"), []byte(script), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -58,7 +73,9 @@ func TestCIRunsTheNamedStepsAndGoesOnAfterAFailure(t *testing.T) {
 	}{
 		{"nothing", "vet demo", 0, `(?s)go vet \./\.\.\..*tandem demo.*vet +ok\n.*demo +ok\n$`, "go test"},
 		{"vet", "darwin tests", 1, `(?s)go test \./\.\.\..*darwin +FAILED \(3\)\n.*tests +ok\n$`, "go run"},
-		{"test ./election", "release", 1, `(?s)-mutants\n.*-bench Matrix.*release +FAILED \(1\)\n$`, "go vet"},
+		{"test ./election", "release", 1, `(?s)-mutants .*-bench Matrix.*release +FAILED \(1\)\n$`, "go vet"},
+		{"nothing", "tests", 0, `(?s)short: go test.*packages\n +21 s +tests +vip \n.*tests\n +12 s +tests +vip TestSlow/a,b\n +9 s `, "full"},
+		{"test", "all e2e", 1, `(?s)full: go test .*e2e -long.*e2e +FAILED \(3\)\n$`, "short"},
 		{"nothing", "vet test", 2, `no step 'test'; the steps are: install format`, "go vet"},
 	} {
 		out, code := ciRun(t, c.failing, strings.Fields(c.steps)...)
@@ -69,18 +86,24 @@ func TestCIRunsTheNamedStepsAndGoesOnAfterAFailure(t *testing.T) {
 }
 
 // The step release judges times, for which a shared runner is too busy.
-func TestTheWorkflowRunsEachStepOfCI(t *testing.T) {
-	out, _ := ciRun(t, "nothing", "--list")
-	_, jobs, _ := strings.Cut(read(t, ".github/workflows/ci.yml"), "      matrix:\n        steps:\n")
-	jobs, _, _ = strings.Cut(jobs, "runs-on:")
-	var defined []string
-	for _, m := range regexp.MustCompile(`(?m)^step_(\w+)\(\)`).FindAllStringSubmatch(read(t, ".ci/run"), -1) {
-		defined = append(defined, m[1])
-	}
-	slices.Sort(defined)
-	for where, steps := range map[string]string{"the list": out, "the workflow": "install release " + strings.ReplaceAll(jobs, "-", "")} {
-		if got := slices.Sorted(strings.FieldsSeq(steps)); len(got) < 2 || !slices.Equal(got, defined) {
-			t.Errorf("%s has the steps %v, and the script defines %v", where, got, defined)
+func TestTheWorkflowRunsEachStepOfBothTiers(t *testing.T) {
+	sorted := func(steps string) []string { return slices.Sorted(strings.FieldsSeq(steps)) }
+	short, _ := ciRun(t, "nothing", "--list")
+	full, _ := ciRun(t, "nothing", "all", "--list")
+	for job, listed := range map[string]string{"short": short, "full": full} {
+		parts := regexp.MustCompile(`(?s)\n  ` + job + `:\n.*?steps:\n(.*?)uses:`).FindStringSubmatch(read(t, ".github/workflows/ci.yml"))
+		if parts == nil {
+			t.Fatalf("the workflow has no job %s with steps", job)
 		}
+		if got, want := sorted("install "+strings.ReplaceAll(parts[1], "-", "")), sorted(listed); !slices.Equal(got, want) {
+			t.Errorf("the job %s has the steps %v, want %v", job, got, want)
+		}
+	}
+	defined := ""
+	for _, m := range regexp.MustCompile(`(?m)^step_(\w+)\(\)`).FindAllStringSubmatch(read(t, ".ci/run"), -1) {
+		defined += m[1] + " "
+	}
+	if got, want := sorted(full+"release"), sorted(defined); !slices.Equal(got, want) {
+		t.Errorf("with release, the full tier has the steps %v, and the script defines %v", got, want)
 	}
 }

@@ -34,7 +34,7 @@ func TestAllBuildsNameOneToolchain(t *testing.T) {
 		".ci/tools.mod":                  found[0] + "\n",
 		"deploy/release/tools.mod":       found[0] + "\n",
 		"deploy/docker/Dockerfile.build": "FROM golang:" + found[1] + " ",
-		".github/workflows/ci.yml":       "image: golang:" + found[1] + "-bookworm\n",
+		".github/workflows/steps.yml":    "image: golang:" + found[1] + "-bookworm\n",
 	} {
 		if !strings.Contains(read(t, file), want) {
 			t.Errorf("%s lacks %q, which go.mod calls for", file, want)
