@@ -92,14 +92,15 @@ func (c *frontendChecker) signInRefusal(at position, f *route.Filter, signIn rou
 		return
 	}
 	const needless = "Tandem removes a client's own copy anyway, so that needs no filter; "
+	headers := strings.Join(tested, " and ")
 	onlyHeaders := route.Rule{Name: f.Name, Headers: f.Headers, HeaderRegex: f.HeaderRegex}
 	switch {
 	case !signIn.IsGuardFilter(f):
-		c.warn(at, fmt.Sprintf("this applies to each user for whom the sign-in service sets %s, and not to clients that send it", tested[0]),
+		c.warn(at, fmt.Sprintf("this applies to each user for whom the sign-in service sets %s, and not to clients that send it", headers),
 			needless+"if you mean these users, name the header's value")
 	case len(f.Pools) > 0 || !reflect.DeepEqual(f.Rule, onlyHeaders):
-		c.warn(at, fmt.Sprintf("this refuses clients that send %s, and not the users for whom the sign-in service sets it", tested[0]),
-			needless+`to refuse users who have signed in, write user = ["*"]`)
+		c.warn(at, fmt.Sprintf("this refuses clients that send %s, and not the users for whom the sign-in service sets it", headers),
+			needless+`to refuse users who have signed in, name the header's value, or write user = ["*"] for all`)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"regexp"
 	"slices"
+	"strings"
 )
 
 // A condition on a header of a sign-in service is about the service's value, with one exception. A rule or filter that
@@ -12,9 +13,19 @@ import (
 //
 // A header such as X-Banned is different. The service may set it for only some users, and those must stay locked out.
 
-// describesEveryUser reports whether, by its name, a service sets this header for each user who has signed in.
-func describesEveryUser(header string) bool {
-	return endsIn(header, "user", "name", "user-id", "uid", "email", "group", "groups", "role", "roles", "token", "jwt")
+// identityWords are those from which services make the names of the headers that they set for each user.
+var identityWords = strings.Fields(`x auth request remote forwarded preferred access
+	user username name id uid email group groups role roles tenant token jwt`)
+
+// describesEveryUser reports whether a header's name has only such words, and those of the header that names the user.
+// Any other word, as in X-Blocked-User, may single some users out.
+func (names IdentityHeaders) describesEveryUser(header string) bool {
+	known := slices.Concat(identityWords, wordsOf(names.UserHeader()))
+	return !slices.ContainsFunc(wordsOf(header), func(word string) bool { return !slices.Contains(known, word) })
+}
+
+func wordsOf(header string) []string {
+	return strings.FieldsFunc(strings.ToLower(header), func(r rune) bool { return !isAlphanumeric(byte(r)) })
 }
 
 // wildcardRegex matches the usual ways to write "any value" as a regular expression.
@@ -46,7 +57,7 @@ func (names IdentityHeaders) TestedForPresence(r *Rule) (tested []string) {
 func (names IdentityHeaders) fitEveryUser(r *Rule) bool {
 	tested := names.TestedForPresence(r)
 	for _, header := range tested {
-		if !describesEveryUser(header) {
+		if !names.describesEveryUser(header) {
 			return false
 		}
 	}
