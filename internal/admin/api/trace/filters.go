@@ -2,6 +2,8 @@ package trace
 
 import (
 	"fmt"
+	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/tandem-lb/tandem/lbcore/route"
@@ -54,7 +56,12 @@ func (q *request) applyFilters(a *Result, filters []route.Filter, rule *route.Ru
 	return refused, nil
 }
 
-// deniedBy says why a filter does not let the client in. It returns "" if it does, or if the address is not known.
+var (
+	allIPv4 = netip.MustParsePrefix("0.0.0.0/0")
+	allIPv6 = netip.MustParsePrefix("::/0")
+)
+
+// deniedBy says why a filter does not let the client in. It returns "" if it does, or if that depends on an unknown address.
 func (q *request) deniedBy(f *route.Filter) string {
 	if f.ReadsUser() { // which is not known here
 		return ""
@@ -62,6 +69,9 @@ func (q *request) deniedBy(f *route.Filter) string {
 	a := q.r.Source
 	if p, found := route.Holder(f.Deny, a); found {
 		return fmt.Sprintf("%s is in %s, which filter %s denies", a, p, f.Name)
+	}
+	if slices.Contains(f.Deny, allIPv4) && slices.Contains(f.Deny, allIPv6) {
+		return fmt.Sprintf("filter %s denies every address", f.Name)
 	}
 	if _, found := route.Holder(f.Allow, a); !found && len(f.Allow) > 0 && a.IsValid() {
 		return fmt.Sprintf("%s is in no network that filter %s allows", a, f.Name)

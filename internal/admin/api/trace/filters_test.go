@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/api/trace"
 	"github.com/tandem-lb/tandem/internal/config/settings"
@@ -91,6 +92,20 @@ func TestARequestWhoseTLSAProxyHasEnded(t *testing.T) {
 		}
 		if got := fmt.Sprintf("%s %d %v", a.Outcome, a.Status, a.Warnings); !strings.HasPrefix(got, want) {
 			t.Errorf("%s, want %s", got, want)
+		}
+	}
+}
+
+func TestAGuardRefusesAForgerWhoseAddressIsNotGiven(t *testing.T) {
+	everybody := []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
+	routes := []settings.Routes{{Frontend: "f", Listen: ":80", Pool: "web", Filters: []route.Filter{
+		{Rule: route.Rule{Name: "in"}, ForwardAuth: &route.ForwardAuth{Pool: "sso", Path: "/", Headers: []string{"X-User"}, Timeout: time.Second}},
+		{Rule: route.Rule{Name: "guard", Headers: [][2]string{{"X-User", ""}}}, Deny: everybody},
+	}}}
+	for header, want := range map[string]string{"X-User: ann": "refused", "X-Other: ann": "pool"} {
+		a, err := trace.Explain(routes, trace.Query{URL: "http://www/", Headers: []string{header}})
+		if err != nil || a.Outcome != want {
+			t.Errorf("with %s: got %+v, %v; want %s", header, a, err, want)
 		}
 	}
 }
