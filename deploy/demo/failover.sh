@@ -207,6 +207,7 @@ report() {
 		# printf pads by bytes, so the arrows go in afterwards.
 		printf '%-12s %-17s %9d %8d of %-8d\n' "${steps[i]}" "${moves[i]}" "$outage" "$failed" "$requests" | sed 's/>/→/g'
 	done
+	[[ -z $unfinished ]] || echo "The step $unfinished was cut short, so its row does not say what it costs."
 	read -r outage failed requests < <(measure 1 "${marks[0]}")
 	((failed == 0)) || echo "Before the first step, $failed of $requests requests failed, with an outage of $outage ms."
 	cat << END
@@ -214,7 +215,7 @@ report() {
 An outage is the longest time between two good answers. As in 'tandem demo', the client does not wait
 for answers: it opens a connection every $interval ms. A request without an answer after a second has failed.
 A step lasts until the next one begins, so it includes the return of the balancer.
-The logs of each step are in: $logs
+The logs of each step are on $HOSTNAME, in: $logs
 END
 }
 
@@ -230,6 +231,7 @@ pending= # the last shielded command
 harmed=  # the balancer that an interrupted step must bring back
 marks=() # the number of the client's lines before each step
 moves=() # for each step, the balancers that were seen to be active
+unfinished= # the step that is under way
 exec 3>&1
 clean_up() {
 	trap '' HUP INT TERM PIPE
@@ -237,7 +239,7 @@ clean_up() {
 	set +e # the terminal may be gone
 	[[ -z $client ]] || { kill "$client" && wait "$client"; } 2> /dev/null
 	if [[ -n $harmed ]]; then
-		say "$step is cut short, and so is its row below; bringing $harmed back"
+		say "bringing $harmed back"
 		wait "$pending" 2> /dev/null
 		shielded "heal_$step" "$harmed"
 	fi
@@ -278,7 +280,7 @@ for step in "${steps[@]}"; do
 	find_roles
 	say "$step: ${what[$step]} ($active)"
 	marks+=("$(lines)") moves+=("$active")
-	victim=$active harmed=$active
+	unfinished=$step victim=$active harmed=$active
 	shielded "harm_$step" "$victim"
 	if until_taken_over; then
 		moves[-1]+=" > $other"
@@ -294,6 +296,7 @@ for step in "${steps[@]}"; do
 	if [[ $active == "$victim" ]]; then say "$victim is back, and active again"; else say "$victim is back, as backup"; fi
 	sleep 1
 	until_served
+	unfinished=
 	collect_logs "$logs/$step"
 done
 until_served

@@ -52,9 +52,9 @@ func TestTheFailoverScriptUndoesItsFaultAndPrintsItsTableWhateverHappens(t *test
 		{"none", "pause kill", 0, onlyThePause + "kill lb2\nstart lb2\n", `pause +lb1 → lb2 +0 .*\nkill +lb2 → lb1 +0 `},
 		{"move-back", "pause kill", 0, onlyThePause + "kill lb1\nstart lb1\n", `pause +lb1 → lb2 → lb1 .*\nkill +lb1 → lb2 → lb1 `},
 		{"no-takeover", "kill", 0, "kill lb1\nstart lb1\n", `kill +lb1 +0 `},
-		{"interrupt-fault", "pause kill", 130, onlyThePause, `pause +lb1 .*\n\n`},
-		{"interrupt-report", "pause kill", 130, onlyThePause, `pause +lb1 → lb2 .*\n\n`},
-		{"interrupt-report interrupt-undoing", "pause kill", 130, onlyThePause, `pause +lb1 → lb2 .*\n\n`},
+		{"interrupt-fault", "pause kill", 130, onlyThePause, `pause +lb1 .*\nThe step pause was cut short`},
+		{"interrupt-report", "pause kill", 130, onlyThePause, `pause +lb1 → lb2 .*\nThe step pause was cut short`},
+		{"interrupt-report interrupt-undoing", "pause kill", 130, onlyThePause, `pause +lb1 → lb2 .*\nThe step pause was cut short`},
 	} {
 		t.Run(c.quirks, func(t *testing.T) {
 			t.Parallel()
