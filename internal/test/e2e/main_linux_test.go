@@ -57,6 +57,14 @@ func testMain(m *testing.M) int {
 	// This process is the clients and observers of all labs. A thread that waits for a processor must not hold up the others.
 	runtime.GOMAXPROCS(4 * runtime.GOMAXPROCS(0))
 	flag.Parse()
+	if *onlyTagged != "" {
+		pattern, err := taggedTests()
+		if err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			return 1
+		}
+		flag.Set("test.run", pattern)
+	}
 	if os.Getenv(binaryVar) == "" && testenv.CurrentTier() == testenv.Quick {
 		testenv.Announce("e2e: a quick run has only the smoke tests of the lab. This runs all tests: TANDEM_TEST_REQUIRE=all go test -timeout 1h ./...")
 	}

@@ -3,7 +3,10 @@ package e2e
 import (
 	"flag"
 	"fmt"
+	"os"
 	"path"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -23,14 +26,14 @@ const (
 	kernelMatrix tag = "kernel-matrix" // there too, in a guest of its own
 )
 
-var onlyTagged = flag.String("tagged", "", "of the lab's tests, run only those with one of these tags: smoke,rights,kernel,kernel-matrix")
+var onlyTagged = flag.String("tagged", "", "in place of -run: run the tests with one of these tags: smoke,rights,kernel,kernel-matrix")
 
 var (
 	tagsByTest sync.Map // []tag, by the name of a test
 	tagsRun    sync.Map // its keys are the wanted tags of which a test has begun
 )
 
-// tagged gives tags to a test and its subtests. It comes before the test's site.
+// tagged gives tags to a test and its subtests. The call stands in the test's own function, before its site.
 func tagged(t *testing.T, tags ...tag) { tagsByTest.Store(t.Name(), tags) }
 
 func hasTag(t testing.TB, wanted tag) bool {
@@ -47,6 +50,29 @@ func wantedTags() (tags []tag) {
 		tags = append(tags, tag(name))
 	}
 	return tags
+}
+
+// taggedTests returns a pattern for -run with the tests whose source calls tagged. Others must not even begin, since they
+// may ask for programs that a guest lacks.
+func taggedTests() (pattern string, err error) {
+	files, err := filepath.Glob("*_test.go")
+	if err != nil {
+		return "", err
+	}
+	test := regexp.MustCompile(`(?ms)^func (Test\w+)\(t \*testing\.T\) \{\n.*?^}`)
+	var names []string
+	for _, file := range files {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			return "", err
+		}
+		for _, m := range test.FindAllStringSubmatch(string(source), -1) {
+			if strings.Contains(m[0], "\ttagged(t, ") {
+				names = append(names, m[1])
+			}
+		}
+	}
+	return "^(" + strings.Join(names, "|") + ")$", nil
 }
 
 // skipUnlessSelected ends a test of the lab that the tier or -tagged leaves out.
