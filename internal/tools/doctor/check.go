@@ -43,7 +43,7 @@ func capabilities(f Facts) []Finding {
 }
 
 // home returns the configured interface, or the interfaces whose subnet contains the VIP.
-func (f Facts) home(vip netip.Addr) []Interface {
+func (f *Facts) home(vip netip.Addr) []Interface {
 	var named, inSubnet []Interface
 	for _, i := range f.Interfaces {
 		in := slices.ContainsFunc(i.Addrs, func(p netip.Prefix) bool { return !p.IsSingleIP() && p.Contains(vip) })
