@@ -144,9 +144,9 @@ func modeNamed(name string) mode {
 func TestBusyConnectionsOutliveAFlushedRulesetAndThenTheirKeeper(t *testing.T) {
 	tagged(t, rights, kernel)
 	t.Parallel()
-	for i, m := range modes {
+	for _, m := range modes {
 		t.Run(m.name, func(t *testing.T) {
-			if firstOfItsFrontend := slices.IndexFunc(modes, func(o mode) bool { return o.frontend == m.frontend }); i != firstOfItsFrontend {
+			if m != modeNamed("proxy") && m != modeNamed("nat") {
 				testenv.ForFullCI(t)
 			}
 			c := newCell(t, m, allSurroundings[0])
