@@ -394,7 +394,7 @@ func TestABuildWithoutATagShowsTheReleaseToo(t *testing.T) {
 		"v0.0.0-20261130144954-c453f47aa001": release + "+20261130144954.c453f47aa001",
 		"v0.0.0-20261130144954-c453f47aa001+dirty": release + "+20261130144954.c453f47aa001.dirty",
 		"v1.1.1-0.20261130144954-c453f47aa001":     release + "+20261130144954.c453f47aa001",
-		"v1.2.4-0.20261130144954-c453f47aa001":     "v1.2.4-0.20261130144954-c453f47aa001",
+		"v9.2.4-0.20261130144954-c453f47aa001":     "v9.2.4-0.20261130144954-c453f47aa001",
 	} {
 		if got := buildOf(&debug.BuildInfo{Main: debug.Module{Version: stamped}}).Version; got != want {
 			t.Errorf("%q: %q, want %q", stamped, got, want)
