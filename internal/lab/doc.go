@@ -38,6 +38,8 @@
 //		err = b.PowerOff()                          // or b.PortDown(), a.CutLink(b), a.Drop(b), p.Signal(…)
 //	}
 //
+// A host in Config.Cabled has a Cable, which delays, loses, limits or holds back its frames.
+//
 // Tests call os.Exit(lab.TestMain(m)) in their TestMain, and labtest.Need(t) in each test that builds a lab.
 //
 // # What it promises
@@ -64,6 +66,6 @@
 // # Goroutines
 //
 // New, Host, Start and Forward start goroutines, all of which end by Close: one per machine that reads what its init reports,
-// one per Writer of a Process, one per Forward and two per connection through it. A Writer may be called after Done, for a
-// process's descendants, but not after Close. Do runs on the caller's own goroutine and thread.
+// four per Cable, one per Writer of a Process, one per Forward and two per connection through it. A Writer may be called
+// after Done, for a process's descendants, but not after Close. Do runs on the caller's own goroutine and thread.
 package lab

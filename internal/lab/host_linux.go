@@ -28,6 +28,7 @@ type Host struct {
 	name    string
 	number  byte // in its lab, from 1; part of its MACs
 	mac     net.HardwareAddr
+	cable   *Cable                  // of eth0; nil: it has none
 	running atomic.Pointer[machine] // nil while the power is off
 
 	mu    sync.Mutex // held while power, interfaces or ports change
@@ -44,6 +45,7 @@ type nic struct {
 	segment string
 	mac     net.HardwareAddr
 	addrs   []netip.Prefix
+	cable   *Cable // nil: the port is the other end of a veth pair
 }
 
 // Name returns the host's name, which is also its hostname.
@@ -94,7 +96,12 @@ func (h *Host) plug(n nic) error {
 		LinkAttrs: attrs, PeerName: n.name, PeerHardwareAddr: n.mac,
 		PeerNamespace: netlink.NsFd(h.last.net.Fd()),
 	}
-	err := h.lab.sw.withNetlink(func(nl *netlink.Handle) error { return nl.LinkAdd(port) })
+	var err error
+	if n.cable != nil {
+		err = n.cable.lay(h, port)
+	} else {
+		err = h.lab.sw.withNetlink(func(nl *netlink.Handle) error { return nl.LinkAdd(port) })
+	}
 	if err == nil {
 		err = h.last.withNetlink(func(nl *netlink.Handle) error { return bringUp(nl, n) })
 	}
@@ -300,6 +307,9 @@ func (h *Host) clear() error {
 		return nil
 	}
 	errs := []error{h.halt()}
+	if link := h.cable.cut(); link != 0 {
+		errs = append(errs, h.lab.unplug(link))
+	}
 	for _, port := range h.ports {
 		errs = append(errs, h.lab.unplug(port))
 	}
@@ -313,6 +323,7 @@ func (h *Host) remove() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	err := h.halt()
+	h.cable.cut()
 	if h.last != nil {
 		h.last.release()
 		h.last, h.ports = nil, nil

@@ -36,6 +36,8 @@ type Config struct {
 	// Segments names the lab's switches (bridges), 1 to 8 of them; the first is the one that Host plugs eth0 into.
 	// Names are 1 to 12 of a-z, 0-9 and "-", beginning with a letter.
 	Segments []string
+	// Cabled names the hosts whose eth0 has a Cable. Their carrier does not follow the switch's port.
+	Cabled []string
 }
 
 // A Command is a program to run in a host, in the manner of exec.Cmd.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"regexp"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,8 +23,9 @@ var nameForm = regexp.MustCompile(`^[a-z][a-z0-9-]{0,11}$`)
 
 // A Lab is a set of segments and the hosts plugged into them. Its methods may be called from any goroutine.
 type Lab struct {
-	sw    *machine // holds the bridges
-	tasks sync.WaitGroup
+	sw     *machine // holds the bridges
+	tasks  sync.WaitGroup
+	cabled []string
 
 	mu       sync.Mutex
 	segments map[string]int // name → index of its bridge
@@ -47,6 +49,7 @@ func New(cfg Config) (*Lab, error) {
 		return nil, fmt.Errorf("lab: %d segments; at most %d are allowed", len(cfg.Segments), maxSegments)
 	}
 	l := &Lab{segments: map[string]int{}, first: cfg.Segments[0], hosts: map[string]*Host{}, drops: map[drop]bool{}}
+	l.cabled = cfg.Cabled
 	var err error
 	if l.sw, err = newMachine(roleSwitch, "switch", &l.tasks); err != nil {
 		return nil, err
@@ -112,6 +115,10 @@ func (l *Lab) register(name string, addrs []netip.Prefix) (*Host, error) {
 	h := &Host{lab: l, name: name, number: byte(len(l.order) + 1)}
 	h.nics = []nic{h.newNIC(l.first, addrs)}
 	h.mac = h.nics[0].mac
+	if slices.Contains(l.cabled, name) {
+		h.cable = new(Cable)
+		h.nics[0].cable = h.cable
+	}
 	l.hosts[name] = h
 	l.order = append(l.order, h)
 	return h, nil
