@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 	"golang.org/x/sys/unix"
 )
 
@@ -18,7 +17,8 @@ type attempt struct {
 	since               time.Duration
 	requestSent         bool          // a byte of the request was given to the kernel
 	upstreamWriteClosed bool          // the backend takes no more of the request
-	ackCheckAt          time.Duration // when to check whether the backend has acknowledged the request; 0: no more
+	silenceCheckAt      time.Duration // when to call checkSilence; 0: no more
+	probing             bool          // the kernel sends keep-alive probes: see awaitLostBackend
 }
 
 // dispatch picks a backend and sends the request to it, or answers that there is
@@ -92,18 +92,27 @@ func (x *exchange) pickForRetry(b *Backend, v retryDecision) pickResult {
 	if !v.retry || !v.free && !x.mayRetry() {
 		return pickResult{}
 	}
+	if v.stay {
+		return x.pickSame()
+	}
 	got := x.pickWithout(append(x.tried, b))
 	if got.b == nil && !got.full && v.wait && x.hedgedConn == nil && !x.resent {
 		// The others were only slow to accept the request or to acknowledge it. That may be over, and b is probably lost.
 		got = x.pickWithout([]*Backend{b})
 	}
 	if got.b == nil && v.same && b.available() {
-		got = pickResult{b: b, reserved: x.up.reserved} // the new attempt keeps the place
-		x.up.reserved = false
+		got = x.pickSame()
 	}
 	if got.b == nil && !got.full && !v.wait && x.hedgedConn == nil {
 		got = x.pickSlow(b)
 	}
+	return got
+}
+
+// pickSame passes the backend of this attempt on to the next one, with its place within maxconn.
+func (x *exchange) pickSame() pickResult {
+	got := pickResult{b: x.up.b, reserved: x.up.reserved}
+	x.up.reserved = false
 	return got
 }
 
@@ -116,7 +125,7 @@ func (x *exchange) pickWithout(backends []*Backend) pickResult {
 // for others.
 func (x *exchange) pickSlow(failed *Backend) pickResult {
 	v := x.pool.pool.view.Load()
-	for _, b := range slices.Concat(v.avail, v.silent) {
+	for _, b := range slices.Concat(v.avail, v.avoided) {
 		if b == failed || b != x.slow && contains(x.tried, b) {
 			continue
 		}
@@ -159,7 +168,7 @@ func (x *exchange) startAttempt(on pickResult) {
 // upstreamConnected records when the connection to the backend was made.
 func (x *exchange) upstreamConnected() {
 	x.rec.connectedAt = x.w.Now()
-	x.ackCheckAt = x.rec.connectedAt + unackedAfter
+	x.silenceCheckAt = x.rec.connectedAt + unackedAfter
 	if x.connAuth {
 		x.up.makePrivate(x.c.conn())
 	}
@@ -176,15 +185,11 @@ func (x *exchange) attach(u *upstream) {
 // repeatable reports whether the request may be sent again although a backend may have received it.
 func (x *exchange) repeatable() bool { return x.idempotent && !x.hasBody }
 
-// userTimeout returns how long sent bytes may stay unacknowledged (TCP_USER_TIMEOUT), since a host that lost its
-// power sends no reset. A request that may be repeated waits no longer than a handshake would. For others,
-// giving up early does not help. It would also do harm: a backend that reads a body slowly closes its window,
-// and Linux takes that for silence.
+// userTimeout returns how long sent bytes may stay unacknowledged (TCP_USER_TIMEOUT). It outlasts the pool's timeouts,
+// since the kernel would give the connection up without telling the backend.
 func (x *exchange) userTimeout() time.Duration {
-	if x.repeatable() {
-		return x.pool.cfg.Timeouts.Connect
-	}
-	return x.pool.cfg.Timeouts.Server
+	t := &x.pool.cfg.Timeouts
+	return max(t.Connect, t.Server) + time.Second
 }
 
 // idleConn returns an idle connection to b, or nil. A retry gets a new connection, since all idle ones may have failed
@@ -216,7 +221,7 @@ func (x *exchange) idleConn(b *Backend) *upstream {
 }
 
 // failed handles a failed attempt. It tries another backend, gives the request up, or keeps waiting (only after
-// declaredDown).
+// declaredDown and unacked).
 func (x *exchange) failed(kind failureKind, err error) {
 	u := x.up
 	b := u.b
@@ -236,10 +241,11 @@ func (x *exchange) failed(kind failureKind, err error) {
 		repeatable:  x.repeatable(),
 		replayable:  x.replayable,
 		attempts:    len(x.tried) + 1, resent: x.resent,
+		pinned: x.pinnedTo(b), silence: kind.isSilence(err), backendGone: b.gone(),
 	}
 	v := decideRetry(f, *x.pool.cfg.Retries)
 	next := x.pickForRetry(b, v)
-	if x.hedgedConn != nil || kind == unacked {
+	if x.hedgedConn != nil || (kind == unacked && !f.backendGone) {
 		next.full = false // another attempt is still running: wait for it, not for a free place
 	}
 	if v.wait && next.b == nil && !next.full {
@@ -280,104 +286,18 @@ func (x *exchange) recordFailure(b *Backend, kind failureKind, err error) {
 	if kind == connClosed && err == unix.ECONNREFUSED {
 		return // it has refused a stream, or left with GOAWAY: see readStream
 	}
-	b.recordFailure(&b.slots[x.w.slot].count, &x.pool.cfg.Outlier, kind, err)
+	b.recordFailure(&b.slots[x.w.slot].count, &x.pool.cfg.Outlier, kind, err, x.w.Now()-x.since)
 }
 
 // dropUpstream closes the exchange's backend connection, if it has one.
 func (x *exchange) dropUpstream() {
-	if u := x.up; u != nil {
-		x.up = nil
-		u.release(false)
-	}
-}
-
-// In a LAN a connection takes less than a millisecond, and sent bytes are acknowledged within 40 ms, the longest
-// delay that Linux allows itself. If it takes much longer, the backend's host has probably lost its power.
-const (
-	// hedgeAfter is how long a connection attempt may take before a second one begins, to another backend.
-	hedgeAfter = 50 * time.Millisecond
-	// hedgeFactor is how many times as long as its last handshake took a distant backend gets instead.
-	hedgeFactor = 3
-	// unackedAfter is how long a request may stay unacknowledged before it is sent to another backend, too.
-	unackedAfter = 60 * time.Millisecond
-	// maxMoveAge is the greatest age of requests that are moved because another request was not acknowledged. If a
-	// backend has worked on a response for longer, the response is worth waiting for, until checks have taken the
-	// backend down.
-	maxMoveAge = time.Second
-)
-
-// hedge begins a second connection, to another backend, because the first one takes so long. The connection that
-// is established first serves the request (RFC 8305 does the same for the addresses of one host). The second
-// one counts as a retry. If that is silent, too, a further one takes its place.
-func (x *exchange) hedge() {
 	u := x.up
-	if len(x.tried) >= *x.pool.cfg.Retries || !x.mayRetry() {
-		return
-	}
-	next := x.pickWithout(append(x.tried, u.b))
-	if next.b == nil {
-		return
-	}
-	x.tried, x.slow = append(x.tried, u.b), u.b
-	if x.hedgedConn == nil {
-		x.hedgedConn, x.up = u, nil
-	}
-	x.dropUpstream()
-	x.pool = x.pool.pool.view.Load()
-	x.dispatchTo(next)
-}
-
-// hedgeWon keeps u, which connected first, and drops the other connection.
-func (x *exchange) hedgeWon(u *upstream) {
-	if x.hedgedConn == u {
-		x.hedgedConn, x.up = x.up, u
-		x.rec.backend = u.b
-	}
-	x.dropHedgedConn()
-}
-
-// dropHedgedConn gives up the other connection of a hedged attempt, if there is one.
-func (x *exchange) dropHedgedConn() {
-	if u := x.hedgedConn; u != nil {
-		x.hedgedConn = nil
+	x.up = nil
+	switch {
+	case u == nil:
+	case x.gotResponseByte:
 		u.release(false)
-	}
-}
-
-// checkAcked checks whether the backend has acknowledged the request. If not, and if nothing has come from it on any
-// connection of this loop since then, the whole backend is suspected.
-func (x *exchange) checkAcked() {
-	u, now := x.up, x.w.Now()
-	x.ackCheckAt = 0
-	waited, rtt := loop.Unacknowledged(u.socket())
-	waited = min(waited, now-u.lastActivity)
-	if enough := max(unackedAfter, 2*rtt+unackedAfter/2); waited > 0 && waited < enough {
-		x.ackCheckAt = now + enough - waited
-		return
-	}
-	if waited == 0 {
-		return
-	}
-	if u.slot().lastRead < u.lastActivity {
-		u.b.markSuspect()
-	}
-	x.failed(unacked, errUnacked)
-}
-
-// backendSuspect moves the requests that wait for b to other backends, if they are new and may be repeated.
-func (w *worker) backendSuspect(b *Backend) {
-	for u := b.slots[w.slot].conns.busy.first; u != nil; {
-		next := u.next
-		if x := u.x; x.up == u && !x.gotResponseByte && w.Now()-x.since < maxMoveAge {
-			c := x.c
-			switch {
-			case u.connecting:
-				x.hedge()
-			case x.repeatable() && !x.upstreamPending():
-				x.failed(unacked, errUnacked)
-			}
-			c.run()
-		}
-		u = next
+	default:
+		u.abandon()
 	}
 }

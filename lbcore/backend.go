@@ -2,8 +2,8 @@ package lbcore
 
 import (
 	"errors"
-	"fmt"
 	"net/netip"
+	"reflect"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -34,7 +34,9 @@ type Backend struct {
 	sticky            atomic.Pointer[stickyTokens] // of the last view; nil: none
 	cookie            string                       // BackendConfig.Cookie; the pool's mu guards it
 	ejection          atomic.Pointer[ejection]     // nil: it is not ejected
-	suspect           atomic.Bool                  // it was silent when it should have answered: see Backend.markSuspect
+	hedgeExtra        atomic.Int64                 // see hedgeDelay
+	workersWanted     atomic.Int64                 // see engine.freeWorker
+	silenceCountedAt  atomic.Int64                 // see observeSilence
 	ejections         atomic.Uint64                // so far
 	checks            atomic.Uint64                // made so far
 	failedChecks      atomic.Uint64                // of these, bad ones
@@ -50,14 +52,14 @@ type Backend struct {
 	lastError atomic.Pointer[requestError] // the last, nil if there was none
 
 	// What the checker has been told, and has not handled yet. More of each would say the same.
-	failure              atomic.Pointer[error] // a failed connection
-	recheckDue, ejectDue atomic.Bool
+	failure                       atomic.Pointer[error] // a refused connection
+	recheckDue, ejectDue, lateDue atomic.Bool
 
 	checking checkState
 
-	unreachable atomic.Bool // BackendConfig.Unreachable
-	upElsewhere atomic.Bool // it is in PeerView.Up of a pool with CloseOnDown
-	lost        bool        // its connections were closed; guarded by Pool.mu
+	downBecause atomic.Pointer[string] // see BackendConfig.downBecause; nil: its checks decide
+	upElsewhere atomic.Bool            // it is in PeerView.Up of a pool with CloseOnDown
+	lost        bool                   // its connections were closed; guarded by Pool.mu
 
 	// reservations are the requests that count against its maxconn. All loops write it, so it lies far from what each
 	// request reads.
@@ -75,6 +77,8 @@ type requestError struct {
 // healthStatus is what the checker last found out.
 type healthStatus struct {
 	up      bool
+	wasUp   bool
+	suspect bool
 	since   time.Time // when up last changed
 	refused bool      // the last check got a bad answer, which every balancer would get
 	full    bool      // the last check found too many connections
@@ -82,23 +86,28 @@ type healthStatus struct {
 	failure check.Failure
 	checked time.Time
 	took    time.Duration
+
+	silence bool   // the last check got no answer
+	alive   bool   // its host accepted that check's connection, or answered a request since the result before
+	answers uint64 // Backend.answers at that time
 }
 
 // backendSlot is a loop's own part of a backend.
 type backendSlot struct {
-	credit      int           // RoundRobin's
-	turn        uint64        // when its turn comes, in a large pool
-	conns       upstreams     // kept and busy connections
-	lastRead    time.Duration // when its last bytes came
-	connectTime time.Duration // of the last connection: see handshakeTime
-	count       backendCounts
-	_           [64]byte // keeps the next slot, of another core, out of the cache line
+	credit       int           // RoundRobin's
+	turn         uint64        // when its turn comes, in a large pool
+	conns        upstreams     // kept and busy connections
+	lastRead     time.Duration // when its last bytes came
+	responseTime time.Duration // a moving average
+	count        backendCounts
+	_            [64]byte // keeps the next slot, of another core, out of the cache line
 }
 
 // backendCounts are written by one loop and read by Snapshot.
 type backendCounts struct {
 	requests, connects, reused, bytesIn, bytesOut atomic.Uint64
 	responses                                     [6]atomic.Uint64
+	accepted                                      atomic.Uint64 // of connects
 	current, conns                                atomic.Int64
 	latency                                       lazyHistogram
 
@@ -117,7 +126,7 @@ func newBackend(p *Pool, c BackendConfig, slots int, now time.Time) *Backend {
 	b.status.Store(&healthStatus{since: now, reason: "not checked yet"})
 	b.closed.Store(c.Closed)
 	b.unchecked.Store(c.Unchecked)
-	b.unreachable.Store(c.Unreachable)
+	b.downBecause.Store(c.downBecause())
 	b.configure(c)
 	return b
 }
@@ -137,8 +146,10 @@ func (b *Backend) configure(c BackendConfig) {
 	if b.closed.Swap(c.Closed) < c.Closed {
 		b.pool.closeServer(b)
 	}
-	wasUnreachable := b.unreachable.Swap(c.Unreachable)
-	if b.unchecked.Swap(c.Unchecked) != c.Unchecked || wasUnreachable != c.Unreachable {
+	because := c.downBecause()
+	wasBecause := b.downBecause.Swap(because)
+	wasUnchecked := b.unchecked.Swap(c.Unchecked)
+	if wasUnchecked != c.Unchecked || !reflect.DeepEqual(wasBecause, because) {
 		b.recheck()
 	}
 }
@@ -182,58 +193,105 @@ func (b *Backend) inFlight() (n int64) {
 // available reports whether it gets new requests.
 func (b *Backend) available() bool { return b.State() == StateUp }
 
+// gone reports whether it is down by its checks, or has left its pool.
+func (b *Backend) gone() bool { return b.retired.Load() || !b.status.Load().up }
+
+// answers counts the connections that it has accepted, and the responses that it has sent.
+func (b *Backend) answers() (n uint64) {
+	for i := range b.slots {
+		c := &b.slots[i].count
+		n += c.accepted.Load()
+		for class := range c.responses {
+			n += c.responses[class].Load()
+		}
+	}
+	return n
+}
+
+// maxBusy is how long a backend that is down may still be working off the requests that it has got from here.
+const maxBusy = 30 * time.Second
+
+// busy returns BackendSnapshot.Busy.
+func (b *Backend) busy(st *healthStatus) bool {
+	switch {
+	case st.up:
+		return b.ejection.Load() != nil
+	case !st.wasUp || time.Since(st.since) > maxBusy:
+		return false
+	case st.silence:
+		return st.alive || b.answers() != st.answers
+	}
+	return st.reason == "" // it is on its way up
+}
+
+// hedgeDelay returns when an attempt to connect to it is late.
+func (b *Backend) hedgeDelay() time.Duration { return hedgeAfter + time.Duration(b.hedgeExtra.Load()) }
+
+func (b *Backend) setHedgeDelay(d time.Duration) {
+	if b.hedgeDelay() != d { // so in a LAN the loops never write the word that they share
+		b.hedgeExtra.Store(int64(d - hedgeAfter))
+	}
+}
+
 // reportFailure tells the checker that a connection attempt failed. It never blocks.
 func (b *Backend) reportFailure(err error) {
+	if isSilence(err) {
+		b.reportLate()
+		return
+	}
 	if c := b.pool.proxy.checks; b.failure.Load() == nil && b.failure.CompareAndSwap(nil, &err) {
 		c.post(func() { c.handleFailure(b) })
 	}
 }
 
+// reportLate tells the checker that the backend's host is late to answer a request's packets. It never blocks.
+func (b *Backend) reportLate() {
+	if st := b.status.Load(); !st.up || st.suspect || b.lateDue.Swap(true) {
+		return
+	}
+	c := b.pool.proxy.checks
+	c.post(func() {
+		b.lateDue.Store(false)
+		c.handleLate(b)
+	})
+}
+
 // recordFailure counts a failure in n, and remembers it. It tells the checker if the failure says something about the
-// backend's health.
-func (b *Backend) recordFailure(n *backendCounts, outlier *OutlierConfig, kind failureKind, err error) {
+// backend's health. took is how long the attempt has lasted.
+func (b *Backend) recordFailure(n *backendCounts, outlier *OutlierConfig, kind failureKind, err error, took time.Duration) {
 	b.lastError.Store(&requestError{kind, err, time.Now()})
+	n.errorsOf(kind).Add(1)
 	// If this host has run out of ports or descriptors, that says nothing about the backend.
 	ours := errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
-	if !ours {
+	switch {
+	case ours, kind == unacked: // the latter is only a suspicion
+	case kind.isSilence(err):
+		now := b.pool.proxy.engine.now()
+		b.observeSilence(outlier, max(now-took, 0), now)
+		if kind != serverTimeout {
+			b.reportLate()
+		}
+	default:
 		b.observeError(outlier)
+		if kind == connectFailed {
+			b.reportFailure(err)
+		}
 	}
+}
+
+func (n *backendCounts) errorsOf(kind failureKind) *atomic.Uint64 {
 	switch kind {
 	case connectFailed, connectTimeout:
-		n.errConnect.Add(1)
-		if !ours {
-			b.reportFailure(err)
-		}
-	case connClosed, declaredDown, unacked:
-		n.errDied.Add(1)
-		if errors.Is(err, syscall.ETIMEDOUT) || errors.Is(err, syscall.EHOSTUNREACH) {
-			b.reportFailure(err)
-		}
+		return &n.errConnect
 	case malformed:
-		n.errResponse.Add(1)
+		return &n.errResponse
 	case serverTimeout:
-		n.errTimeout.Add(1)
+		return &n.errTimeout
 	}
+	return &n.errDied
 }
 
-// errUnacked is what markSuspect reports to the checker.
 var errUnacked = errors.New("does not acknowledge TCP data")
-
-// markSuspect tells the checker that the backend is silent, as when its host has lost its power. It never blocks.
-func (b *Backend) markSuspect() {
-	if !b.suspect.Load() {
-		b.reportFailure(errUnacked)
-	}
-}
-
-// confirmSuspect is called by the checker. Until the next good check, the pool prefers its other backends, and
-// requests that wait for this one are moved.
-func (b *Backend) confirmSuspect() {
-	if b.status.Load().up && !b.suspect.Swap(true) {
-		b.pool.refresh()
-		b.pool.proxy.engine.backendSuspect(b)
-	}
-}
 
 func (b *Backend) snapshot() BackendSnapshot {
 	st := b.status.Load()
@@ -242,6 +300,8 @@ func (b *Backend) snapshot() BackendSnapshot {
 		Since: st.since, Reason: st.reason, Failure: st.failure, CheckedAt: st.checked, CheckTook: st.took, Drain: b.drain.Load(),
 	}
 	s.Ejections, s.Spared, s.Full = b.ejections.Load(), b.spared(st), st.full
+	s.Suspect = st.suspect
+	s.Busy = b.busy(st)
 	s.Checks, s.BadChecks = b.checks.Load(), b.failedChecks.Load()
 	if e := b.ejection.Load(); e != nil {
 		s.EjectedUntil = e.until
@@ -317,161 +377,4 @@ func (b *Backend) rampUp(now time.Time) (again time.Duration) {
 		b.pool.refresh() // the order of turns and the table of keys are made from the weights
 	}
 	return again
-}
-
-// OutlierConfig ejects backends that fail requests, whatever their checks say (passive health, like Envoy's outlier
-// detection). The zero value ejects none.
-type OutlierConfig struct {
-	// Consecutive5xx is how many responses in a row with a status of 500 or more eject a backend; 0: none do.
-	Consecutive5xx int
-	// ConsecutiveErrors is how many errors in a row eject a backend; 0: none do. An error is no connection, no
-	// good response, or no response in time.
-	ConsecutiveErrors int
-	// EjectionTime is how long the first ejection lasts. The second in a row lasts twice as long and so on, up
-	// to MaxEjectionTime. The defaults are 30 s and 5 min; 100 ms to 24 h are allowed.
-	EjectionTime, MaxEjectionTime time.Duration
-	// MaxEjected is the percentage of a pool that may be ejected at one time, 1 to 100 (default 10). One
-	// backend may be ejected in any case, but never the only one.
-	MaxEjected int
-}
-
-func (c *OutlierConfig) on() bool { return c.Consecutive5xx > 0 || c.ConsecutiveErrors > 0 }
-
-func (c *OutlierConfig) check(bad func(string, ...any)) {
-	orDefault(&c.EjectionTime, 30*time.Second)
-	orDefault(&c.MaxEjectionTime, max(5*time.Minute, c.EjectionTime))
-	if c.MaxEjected == 0 {
-		c.MaxEjected = 10
-	}
-	if min(c.Consecutive5xx, c.ConsecutiveErrors) < 0 || max(c.Consecutive5xx, c.ConsecutiveErrors) > 10_000 {
-		bad("ejection after %d responses and %d errors: want 1 to 10000, or 0 for never", c.Consecutive5xx, c.ConsecutiveErrors)
-	}
-	if c.EjectionTime < 100*time.Millisecond || c.MaxEjectionTime < c.EjectionTime || c.MaxEjectionTime > 24*time.Hour {
-		bad("ejection for %v to %v: want 100ms to 24h, and a maximum no shorter than the first", c.EjectionTime, c.MaxEjectionTime)
-	}
-	if c.MaxEjected < 1 || c.MaxEjected > 100 {
-		bad("%d percent ejected at most: want 1 to 100", c.MaxEjected)
-	}
-}
-
-// ejectionHistory remembers the ejections of one backend. It is pure, and owned by the checker.
-type ejectionHistory struct {
-	times int       // ejections in a row; each EjectionTime without trouble takes one off
-	until time.Time // end of the last
-}
-
-// eject records an ejection that begins now, and returns its end.
-func (e *ejectionHistory) eject(now time.Time, c *OutlierConfig) time.Time {
-	if quietFor := now.Sub(e.until); e.times > 0 && quietFor > 0 {
-		e.times = max(0, e.times-int(min(quietFor/c.EjectionTime, 1<<20)))
-	}
-	e.times = min(e.times+1, 1<<20)
-	e.until = now.Add(min(c.EjectionTime*time.Duration(min(e.times, int(c.MaxEjectionTime/c.EjectionTime)+1)), c.MaxEjectionTime))
-	return e.until
-}
-
-// mayEject reports whether one more of n backends may be ejected.
-func mayEject(ejected, n, percent int) bool {
-	return n > 1 && ejected < max(1, n*percent/100)
-}
-
-// ejection says why a backend gets no requests although its checks may be good.
-type ejection struct {
-	since, until time.Time
-	reason       string
-}
-
-func (e *ejection) String() string {
-	return fmt.Sprintf("ejected for %v: %s", e.until.Sub(e.since).Round(time.Millisecond), e.reason)
-}
-
-// healthy reports whether its checks are good and it is not ejected.
-func (b *Backend) healthy() bool { return b.status.Load().up && b.ejection.Load() == nil }
-
-// observeResponse is called by loops for each response, with the class of its status.
-func (b *Backend) observeResponse(class int, c *OutlierConfig) {
-	if !c.on() {
-		return
-	}
-	if b.consecutiveErrors.Load() != 0 {
-		b.consecutiveErrors.Store(0)
-	}
-	switch {
-	case class < 5:
-		if b.consecutive5xx.Load() != 0 {
-			b.consecutive5xx.Store(0)
-		}
-	case c.Consecutive5xx > 0:
-		if n := b.consecutive5xx.Add(1); int(n) >= c.Consecutive5xx {
-			b.suspectOutlier(fmt.Sprintf("%d responses of 5xx in a row", n))
-		}
-	}
-}
-
-// observeError is called by loops for each error of the backend.
-func (b *Backend) observeError(c *OutlierConfig) {
-	if c.ConsecutiveErrors == 0 {
-		return
-	}
-	if n := b.consecutiveErrors.Add(1); int(n) >= c.ConsecutiveErrors {
-		b.suspectOutlier(fmt.Sprintf("%d errors in a row", n))
-	}
-}
-
-// suspectOutlier asks the checker to eject the backend. It never blocks.
-func (b *Backend) suspectOutlier(reason string) {
-	if c := b.pool.proxy.checks; b.ejection.Load() == nil && !b.ejectDue.Swap(true) {
-		c.post(func() {
-			c.eject(b, reason)
-			b.ejectDue.Store(false)
-		})
-	}
-}
-
-// eject is called by the checker. It returns nil if the backend is not ejected.
-func (b *Backend) eject(e *ejectionHistory, reason string, now time.Time) *ejection {
-	p := b.pool
-	b.consecutive5xx.Store(0)
-	b.consecutiveErrors.Store(0)
-	c := &p.view.Load().cfg.Outlier
-	if !c.on() || b.ejection.Load() != nil {
-		return nil
-	}
-	next := *e
-	out := &ejection{since: now, until: next.eject(now, c), reason: reason}
-	if !p.tryEject(b, out, c.MaxEjected) {
-		return nil
-	}
-	*e = next
-	b.ejections.Add(1)
-	p.refresh()
-	p.proxy.log.Warn("backend ejected", "pool", p.name, "backend", b.id, "addr", b.address(), "for", out.until.Sub(now), "reason", reason)
-	return out
-}
-
-// uneject ends the ejection, if there is one.
-func (b *Backend) uneject() {
-	if b.ejection.Swap(nil) == nil {
-		return
-	}
-	b.pool.refresh()
-	b.pool.proxy.log.Info("an ejected backend is back", "pool", b.pool.name, "backend", b.id, "addr", b.address())
-}
-
-// tryEject ejects b, if the pool allows one more ejected backend.
-func (p *Pool) tryEject(b *Backend, out *ejection, percent int) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	n := 0
-	for _, o := range p.backends {
-		if o.ejection.Load() != nil {
-			n++
-		}
-	}
-	if !mayEject(n, len(p.backends), percent) {
-		p.ejectRefused.Add(1)
-		return false
-	}
-	b.ejection.Store(out)
-	return true
 }

@@ -28,12 +28,12 @@ type CheckConfig struct {
 	// Jitter is the percentage of Interval by which each pause is longer or shorter at random, 0 to 100. Unless
 	// it is 0, the second check comes at any time within Interval.
 	Jitter int
-	// Timeout of one check (default 1 s, at most 1 min).
+	// Timeout of one check (default 3.5 s, at most 1 min).
 	Timeout time.Duration
 	// Rise is how many good checks in a row bring a backend up again that was down (default 2). A new backend
 	// needs one.
 	Rise int
-	// Fall is how many bad checks in a row take a backend down (default 3). A failed connection attempt of a
+	// Fall is how many bad checks in a row take a backend down (default 3). A refused connection attempt of a
 	// request counts as a bad check.
 	Fall int
 	// Checker, if not nil, is a check of the caller's own that replaces Question.
@@ -56,7 +56,7 @@ func (c CheckConfig) withDefaults(bad func(string, ...any)) CheckConfig {
 		}
 	}
 	orDefault(&c.Interval, time.Second)
-	orDefault(&c.Timeout, time.Second)
+	orDefault(&c.Timeout, defaultCheckTimeout)
 	c.errTimeout = checkTimeout(c.Timeout)
 	if c.Interval < 10*time.Millisecond || c.Interval > time.Hour {
 		bad("check interval %v: want 10ms to 1h", c.Interval)
@@ -92,8 +92,9 @@ type Checker interface {
 // has no result yet does it count as a failure.
 var ErrNotChecked = errors.New("not checked")
 
-// errUnreachable is the result for BackendConfig.Unreachable.
-var errUnreachable = errors.New("the contact with its agent is lost")
+// defaultCheckTimeout outlasts two lost SYNs, which TCP sends again after 1 s and 3 s at the latest. Three such checks take
+// as long as HAProxy does to give up a silent server.
+const defaultCheckTimeout = 3500 * time.Millisecond
 
 // recheckGap is the shortest pause between checks, so that many failed connections do not cause a storm of them.
 const recheckGap = 10 * time.Millisecond
@@ -107,6 +108,23 @@ func (p *Proxy) Recheck() {
 	for _, pool := range p.pools {
 		pool.recheck()
 	}
+}
+
+// CheckNow brings the next check of each backend forward, unless one is under way. It forgets nothing.
+func (p *Proxy) CheckNow() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	var all []*Backend
+	for _, pool := range p.pools {
+		pool.mu.Lock()
+		all = append(all, pool.backends...)
+		pool.mu.Unlock()
+	}
+	p.checks.post(func() {
+		for _, b := range all {
+			p.checks.checkNow(b)
+		}
+	})
 }
 
 func (p *Pool) recheck() {
@@ -163,12 +181,11 @@ func (b *Backend) recordResult(h *health, err error, took time.Duration) {
 	if full && b.pool.view.Load().cfg.CloseOnDown && (h.up || !b.status.Load().refused) {
 		err = nil
 	}
-	var changed bool
-	if err == nil {
-		changed = h.pass()
-	} else {
-		changed = h.fail()
+	found := evidenceOf(err)
+	if found == passed {
+		b.learnDistance(h, took)
 	}
+	changed := h.observe(found)
 	old := b.status.Load()
 	st := *old
 	st.up, st.full, st.reason, st.checked = h.up, full, "", time.Now()
@@ -186,17 +203,52 @@ func (b *Backend) recordResult(h *health, err error, took time.Duration) {
 	if changed {
 		st.since = st.checked
 	}
-	b.status.Store(&st)
-	cleared := (err == nil || changed) && b.suspect.Swap(false)
-	if !changed && (cleared || old.checked.IsZero() || !st.up && st.refused != old.refused) {
+	// Only a check of our own knows whether it has got a connection.
+	connected := st.failure.Stage != check.StageConnect && b.pool.view.Load().cfg.Check.Checker == nil
+	st.suspect = h.suspect
+	st.wasUp = h.wasUp
+	st.silence = found == timedOut
+	st.answers = b.answers()
+	st.alive = connected || st.answers != old.answers
+	b.publishStatus(&st, changed)
+}
+
+// publishStatus replaces the status, and tells those to whom the difference matters.
+func (b *Backend) publishStatus(st *healthStatus, changed bool) {
+	old := b.status.Swap(st)
+	switch {
+	case changed:
+		b.updateWeight(st.since)
+		b.pool.healthChanged(b, st, old.since)
+	case st.suspect && !old.suspect:
 		b.pool.refresh()
-	}
-	if st.up && err != nil && old.reason == "" {
+		b.pool.proxy.engine.backendSuspect(b)
+	case st.suspect != old.suspect, old.checked.IsZero(), !st.up && st.refused != old.refused:
+		b.pool.refresh()
+	case (st.reason == "") != (old.reason == ""):
 		b.pool.proxy.notifyChange()
 	}
-	if changed {
-		b.updateWeight(st.since)
-		b.pool.healthChanged(b, &st, old.since, err)
+}
+
+// recordLate handles an answer that is overdue.
+func (b *Backend) recordLate(h *health) {
+	h.observe(late)
+	if st := *b.status.Load(); st.suspect != h.suspect {
+		st.suspect = h.suspect
+		b.publishStatus(&st, false)
+	}
+}
+
+// learnDistance is called before a check that has passed is recorded. A distant backend loses each hedged connection, so
+// requests alone would never learn how long its handshake takes. The check has included one, which gives an upper
+// bound until a request connects.
+func (b *Backend) learnDistance(h *health, took time.Duration) {
+	h.passTook = took
+	switch {
+	case h.suspect && b.unchecked.Load():
+		b.setHedgeDelay(min(2*b.hedgeDelay(), maxGuessedHedgeAfter))
+	case h.suspect || !h.up:
+		b.setHedgeDelay(hedgeDelayFor(took))
 	}
 }
 
@@ -224,7 +276,7 @@ func (p *checkSchedule) next(random *rand.Rand, interval time.Duration, jitter i
 	return max(pause-took, recheckGap)
 }
 
-// errRequestFailed marks a request's failure to connect, which counts like a failed check.
+// errRequestFailed marks a request's refused connection, which counts like a failed check.
 var errRequestFailed = errors.New("a request's connection failed")
 
 // checkTimeout is the error of a check that has taken that long.

@@ -347,9 +347,9 @@ func TestHealth(t *testing.T) {
 				var turned bool
 				switch c {
 				case '+':
-					turned = h.pass()
+					turned = h.observe(passed)
 				case '-':
-					turned = h.fail()
+					turned = h.observe(refused)
 				default:
 					h.resetFailures()
 				}
@@ -389,14 +389,14 @@ func (s *silence) Check(ctx context.Context, _ netip.AddrPort) error {
 	return ctx.Err()
 }
 
-// docs/failover/failures.md says that with the defaults the checks know within 5 s. The worst moment is just after a good one.
-func TestTheDefaultChecksFindASilentBackendWithinFiveSeconds(t *testing.T) {
+// docs/failover/failures.md says that with the defaults the checks know within 12 s. The worst moment is just after a good one.
+func TestTheDefaultChecksFindASilentBackendWithinTwelveSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &silence{}
 		_, b := checkedBackend(t, s, CheckConfig{})
 		synctest.Wait()
 		s.begun.Store(true)
-		const known = min(time.Second+3*time.Second+2*recheckGap, 5*time.Second) // an interval, and three timeouts
+		const known = min(time.Second+3*defaultCheckTimeout+2*recheckGap, 12*time.Second) // an interval, and three timeouts
 		time.Sleep(known - time.Nanosecond)
 		if synctest.Wait(); b.State() != StateUp {
 			t.Fatalf("it is %s before %v", b.State(), known)

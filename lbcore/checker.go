@@ -52,7 +52,8 @@ const (
 	checkIdle      checkPhase = iota // the timer ends the pause; an unchecked backend may have none
 	checkWaiting                     // for its turn
 	checkYoung                       // a check is under way; the timer makes it slow
-	checkSlow                        // likewise; the timer ends a direct check
+	checkSlow                        // likewise; the timer makes it late
+	checkLate                        // likewise; the timer ends a direct check
 	checkFollowing                   // it waits for the result of another backend's check
 	checkRetired
 )
@@ -69,7 +70,8 @@ type checkState struct {
 
 	cfg          *CheckConfig // of the check under way
 	dueAt, began time.Duration
-	cancel       func() // ends the check's goroutine; nil: it has none
+	stoodStill   time.Duration // for how long this process did not run during it
+	cancel       func()        // ends the check's goroutine; nil: it has none
 	direct       directCheck
 
 	shared    *sharedCheck // nil: its checks are its own
@@ -78,7 +80,7 @@ type checkState struct {
 }
 
 func (s *checkState) underWay() bool {
-	return s.phase == checkYoung || s.phase == checkSlow || s.phase == checkFollowing
+	return s.phase >= checkYoung && s.phase <= checkFollowing
 }
 
 func newChecker() *checker {
@@ -168,18 +170,35 @@ func (c *checker) remove(b *Backend) {
 	b.checking.phase = checkRetired
 }
 
-// expired handles the timer of b.
-func (c *checker) expired(b *Backend, late time.Duration) {
+// expired handles the timer of b. The backend is not blamed for the delay of the timer, in which this process stood still.
+func (c *checker) expired(b *Backend, delay time.Duration) {
 	switch s := &b.checking; s.phase {
 	case checkIdle:
 		c.due(b)
 	case checkYoung:
 		c.young--
-		if s.phase = checkSlow; s.cancel == nil {
-			c.timers.set(b, s.began+s.cfg.Timeout+late) // the backend is not blamed if this process stood still
-		}
+		s.phase = checkSlow
+		s.stoodStill = delay
+		c.timers.set(b, s.began+s.stoodStill+min(s.health.checkLateAfter(), s.cfg.Timeout))
 	case checkSlow:
+		s.phase = checkLate
+		c.overdue(b)
+		if s.cancel == nil {
+			c.timers.set(b, s.began+s.stoodStill+delay+s.cfg.Timeout)
+		}
+	case checkLate:
 		c.sockets.timeOut(b)
+	}
+}
+
+// overdue handles a check that is late, for b and for the backends that share it.
+func (c *checker) overdue(b *Backend) {
+	b.recordLate(&b.checking.health)
+	b.pool.proxy.engine.freeWorker(b)
+	for _, f := range b.checking.followers {
+		if f.checking.leader == b {
+			c.overdue(f)
+		}
 	}
 }
 
@@ -205,13 +224,13 @@ func (c *checker) plan(b *Backend, cfg *CheckConfig, interval, took time.Duratio
 // due lets b wait for its turn. No check of it may be under way.
 func (c *checker) due(b *Backend) {
 	c.timers.stop(b)
-	switch s := &b.checking; {
-	case b.unreachable.Load():
+	switch s, because := &b.checking, b.downBecause.Load(); {
+	case because != nil:
 		s.phase = checkIdle
 		s.health.streak = s.health.fall // this failure is enough
 		b.checks.Add(1)
 		b.failedChecks.Add(1)
-		c.record(b, errUnreachable, 0)
+		c.record(b, errors.New(*because), 0)
 	case b.unchecked.Load():
 		s.phase = checkIdle
 		s.health.resetFailures()
@@ -253,7 +272,7 @@ func (c *checker) start(b *Backend) {
 // inGoroutine leaves the rest of the check under way to f.
 func (c *checker) inGoroutine(b *Backend, f func(context.Context) error) {
 	s := &b.checking
-	if s.phase == checkSlow {
+	if s.phase == checkLate {
 		c.timers.stop(b)
 	}
 	ctx, cancel := context.WithDeadlineCause(c.ctx, c.origin.Add(s.began+s.cfg.Timeout), s.cfg.errTimeout)
@@ -276,7 +295,7 @@ func (c *checker) abort(b *Backend) {
 	case checkYoung:
 		c.young--
 		s.phase = checkSlow
-	case checkSlow:
+	case checkSlow, checkLate:
 	default:
 		return
 	}
@@ -337,27 +356,40 @@ func (c *checker) rampUp(b *Backend) {
 	}
 }
 
-// handleFailure handles what a loop has reported about b, if anything. A check under way ends first, unless b is
-// silent: then that check may last until its timeout, and requests must not wait for it.
+// handleFailure handles the refused connection that a loop has reported, if there is one. A check under way ends first.
 func (c *checker) handleFailure(b *Backend) {
 	s := &b.checking
-	if err := b.failure.Load(); err == nil || s.underWay() && !errors.Is(*err, errUnacked) || s.phase == checkRetired {
+	if b.failure.Load() == nil || s.underWay() || s.phase == checkRetired {
 		return
 	}
-	switch err := *b.failure.Swap(nil); {
-	case s.underWay():
-		b.confirmSuspect()
-	case errors.Is(err, errUnacked) && b.unchecked.Load():
-		b.confirmSuspect()
+	err := *b.failure.Swap(nil)
+	if b.unchecked.Load() {
+		return
+	}
+	c.record(b, fmt.Errorf("%w: %w", errRequestFailed, err), 0)
+	if s.phase != checkWaiting {
+		c.pause(b, recheckGap)
+	}
+}
+
+// handleLate suspects a backend that has kept a request waiting. The next check that passes clears it.
+func (c *checker) handleLate(b *Backend) {
+	s := &b.checking
+	if s.phase == checkRetired || s.health.suspect {
+		return
+	}
+	b.recordLate(&s.health)
+	if b.unchecked.Load() && !s.underWay() {
 		c.pause(b, b.pool.view.Load().cfg.Check.Interval) // no event would tell that it is back, so try again
-	case errors.Is(err, errUnacked):
-		b.confirmSuspect()
+		return
+	}
+	c.checkNow(b)
+}
+
+// checkNow ends the pause before the next check of b.
+func (c *checker) checkNow(b *Backend) {
+	if b.checking.phase == checkIdle {
 		c.due(b)
-	case !b.unchecked.Load():
-		c.record(b, fmt.Errorf("%w: %w", errRequestFailed, err), 0)
-		if s.phase != checkWaiting {
-			c.pause(b, recheckGap)
-		}
 	}
 }
 

@@ -184,6 +184,19 @@ type BackendConfig struct {
 	// Unreachable means that the caller has lost the agent that speaks for the backend. It is down without a check, like
 	// one that is silent.
 	Unreachable bool
+	// Failing says why the check of the backend's agent fails. Unless it is empty, the backend is down without a check.
+	Failing string
+}
+
+// downBecause returns why the backend is down without a check, or nil.
+func (c *BackendConfig) downBecause() *string {
+	switch {
+	case c.Failing != "":
+		return new(c.Failing)
+	case c.Unreachable:
+		return new("the contact with its agent is lost")
+	}
+	return nil
 }
 
 func (c Config) withDefaults() (Config, error) {

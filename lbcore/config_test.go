@@ -14,7 +14,7 @@ func TestDefaultsAreFilledIn(t *testing.T) {
 		t.Errorf("%+v, %v", p, err)
 	}
 	c := p.Check
-	if c.Kind != check.TCP || c.Interval != time.Second || c.Timeout != time.Second || c.Rise != 2 || c.Fall != 3 || c.Status.String() != "200-399" {
+	if c.Kind != check.TCP || c.Interval != time.Second || c.Timeout != 3500*time.Millisecond || c.Rise != 2 || c.Fall != 3 || c.Status.String() != "200-399" {
 		t.Errorf("%+v", c)
 	}
 	f, err := FrontendConfig{Name: "http", Listeners: []int{3}}.withDefaults()

@@ -81,10 +81,8 @@
 //   - Expect: 100-continue is forwarded to the backend, and its interim responses (every 1xx except 101) to the
 //     client: only the backend knows whether it wants the body. If a backend never answers it, it gets the body
 //     when the client sends that anyway (RFC 9110, 10.1.1).
-//   - A backend is suspected when a connection to it takes more than 50 ms, or when it does not acknowledge a
-//     request for about 60 ms. Then young requests that may be repeated go to others, and the backend is checked
-//     at once. If no other is left, a request returns to one that had only been slow. A backend that answers its
-//     check with a bad status gets no new requests, but keeps those that it has: it may be about to stop.
+//   - A backend is suspected quickly, and condemned slowly: see health.go. A backend that is down gets no new
+//     requests, but keeps those that it has acknowledged for as long as its host lives.
 //   - Upgrade is forwarded, but never to HTTP/2 (h2c): requests inside it would bypass every rule. A tunnel
 //     begins when the backend has the whole request and responses 101 with a protocol that was asked for; any
 //     other 101 becomes a 502. Each direction ends by itself; a reset on one side resets the other.

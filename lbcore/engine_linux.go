@@ -168,10 +168,10 @@ func (e *engine) closeBackend(b *Backend) {
 	}
 }
 
-// backendDown is called by the checker that has found b down.
-func (e *engine) backendDown(b *Backend) {
+// backendGone is called when b is down, or has left its pool.
+func (e *engine) backendGone(b *Backend) {
 	for _, w := range e.workers {
-		w.Post(func() { w.backendDown(b) })
+		w.Post(func() { w.backendGone(b) })
 	}
 }
 

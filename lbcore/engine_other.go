@@ -52,9 +52,10 @@ func (*engine) useHTTP3s(http3Servers, []FrontendConfig, map[string]*frontend) {
 }
 func (*engine) dropHTTP3s(http3Servers)        {}
 func (*engine) closeHTTP3s()                   {}
-func (*engine) backendDown(*Backend)           {}
+func (*engine) backendGone(*Backend)           {}
 func (*engine) closeBackend(*Backend)          {}
 func (*engine) backendSuspect(*Backend)        {}
+func (*engine) freeWorker(*Backend)            {}
 func (*engine) wakeQueues(*Pool)               {}
 func (*engine) resumeFrontend(*frontend)       {}
 func (*engine) setAccepting(bool)              {}

@@ -188,8 +188,8 @@ func (x *exchange) arm() {
 		x.w.Wheel.Set(&u.timer, u, u.lastActivity+max(x.view.cfg.Timeouts.Tunnel, x.ownClientTimeout))
 	default:
 		at := u.lastActivity + x.serverTimeout()
-		if x.ackCheckAt != 0 && !x.gotResponseByte {
-			at = min(at, x.ackCheckAt)
+		if x.silenceCheckAt != 0 && !x.gotResponseByte {
+			at = min(at, x.silenceCheckAt)
 		}
 		x.w.Wheel.Set(&u.timer, u, at)
 	}

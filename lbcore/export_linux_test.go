@@ -26,6 +26,8 @@ const (
 	LogFlushDelay = logFlushDelay
 	RegisterAfter = registerAfter
 	UnackedAfter  = unackedAfter
+	RepeatAfter   = repeatAfter
+	StuckAfter    = stuckAfter
 )
 
 // Settle returns when each loop has been found with nothing to do.
@@ -93,7 +95,7 @@ func Unread(p *Proxy) (total int) {
 func Unacknowledged(p *Proxy) (longest time.Duration) {
 	eachHandler(p, func(h loop.Handler) {
 		if u, ok := h.(*upstream); ok {
-			waited, _ := loop.Unacknowledged(u.socket())
+			waited := loop.PeerOf(u.socket()).Unacknowledged
 			longest = max(longest, waited)
 		}
 	})
@@ -234,7 +236,7 @@ func AddSuspendingFilter(t *testing.T, last bool) <-chan func(status int) {
 func MarkSuspect(p *Pool, i int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.backends[i].markSuspect()
+	p.backends[i].reportLate()
 }
 
 // LiveMemory returns the memory of the process without its garbage.
@@ -245,4 +247,13 @@ func LiveMemory() int64 {
 }
 
 // Suspects returns how many backends of a pool are suspected.
-func Suspects(p *Pool) int { return len(p.view.Load().silent) }
+func Suspects(p *Pool) int { return len(p.view.Load().avoided) }
+
+// ForgetDistances undoes what the first checks of a pool have taught, which depends on the speed of this machine.
+func ForgetDistances(p *Pool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, b := range p.backends {
+		b.setHedgeDelay(hedgeAfter)
+	}
+}

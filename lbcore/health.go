@@ -2,53 +2,104 @@ package lbcore
 
 import (
 	"cmp"
+	"errors"
+	"syscall"
 	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
-// health decides from the results of checks whether a backend is up. It is pure: it has no clock and no lock.
-// The checker owns it.
+// health decides what a pool believes about one backend. It is pure: it has no clock and no lock. The checker owns it.
 //
-//	new ──1 good──► up ──fall bad in a row──► down ──rise good in a row──► up
-//	new ──1 bad───► down
-//	down ──excused──► new
+// The rule is to suspect quickly, and to condemn slowly. A dead host is silent, but so are a lost packet, a paused
+// machine and a busy app. So a short silence only makes a backend suspect, which costs nothing if it is wrong: new
+// requests prefer other backends, and a repeatable request that was never acknowledged may follow them. What cannot be
+// undone waits until the backend is down: moving a sticky client, ending a session, choosing another writer.
 //
-// A new backend is up after one good check, so that a new app is used at once. rise counts only after the
-// backend has been up before. If the first check of a new backend fails, the app is still starting: later, too,
-// one good check is enough.
+// Only checks count a silence towards fall. They follow one another, so it takes fall timeouts, however many requests
+// have met it. A refusal is an answer, and counts whether a check or a request has got it.
+//
+//	new ──1 pass──► up ◄──1 pass─── suspect
+//	                │ ───silence──►   │
+//	                └─fall failures in a row─► down ──rise passes in a row──► up
+//
+// A new backend needs one pass, so that a new app is used at once. That holds even if its first checks fail, since it
+// is still starting then.
 type health struct {
 	rise, fall int
 	up         bool
+	suspect    bool // only while it is up
 	wasUp      bool // has ever been up, so rise counts from now on
-	streak     int  // good checks in a row while down, bad ones while up
+	streak     int  // passes in a row while down, failures while up
+
+	passTook time.Duration // the duration of the last check that passed
 }
 
-// pass records a good check, and reports whether it brought the backend up.
-func (h *health) pass() bool {
-	if h.up {
+// evidence is what a check or a request has found out about a backend.
+type evidence uint8
+
+const (
+	passed   evidence = iota // a check has got a good answer
+	refused                  // a check or a request has got a refusal, or a check a bad answer
+	timedOut                 // a check has got no answer in its time
+	late                     // an answer is overdue, and may still come
+)
+
+// evidenceOf classifies the result of a check.
+func evidenceOf(err error) evidence {
+	switch {
+	case err == nil:
+		return passed
+	case isSilence(err):
+		return timedOut
+	}
+	return refused
+}
+
+// isSilence reports whether an error says only that no answer has come. A host that does not answer ARP is "unreachable".
+func isSilence(err error) bool {
+	return check.FailureOf(err).Cause == check.CauseTimeout || errors.Is(err, syscall.EHOSTUNREACH)
+}
+
+// observe records evidence, and reports whether the backend has gone up or down.
+func (h *health) observe(e evidence) (changed bool) {
+	if e != refused {
+		h.suspect = h.up && e != passed
+	}
+	if e == late {
+		return false
+	}
+	if (e == passed) == h.up {
 		h.streak = 0
 		return false
 	}
 	h.streak++
-	if h.wasUp && h.streak < h.rise {
+	if h.streak < h.needed() {
 		return false
 	}
-	h.up, h.wasUp, h.streak = true, true, 0
+	h.up = !h.up
+	h.wasUp = true
+	h.suspect = false
+	h.streak = 0
 	return true
 }
 
-// fail records a bad check or a failed connection, and reports whether it took the backend down.
-func (h *health) fail() bool {
-	if !h.up {
-		h.streak = 0
-		return false
+// needed returns how many results in a row change the state.
+func (h *health) needed() int {
+	switch {
+	case h.up:
+		return h.fall
+	case h.wasUp:
+		return h.rise
 	}
-	h.streak++
-	if h.streak < h.fall {
-		return false
-	}
-	h.up, h.streak = false, 0
-	return true
+	return 1
 }
+
+// minCheckLate outlasts one lost SYN, which TCP sends again after a second.
+const minCheckLate = 1200 * time.Millisecond
+
+// checkLateAfter returns the age at which a check is late. A backend whose checks are always slow is not suspect.
+func (h *health) checkLateAfter() time.Duration { return max(minCheckLate, 3*h.passTook) }
 
 // interval returns the time from this check to the next.
 func (h *health) interval(c *CheckConfig) time.Duration {
@@ -68,4 +119,70 @@ func (h *health) resetFailures() {
 	if !h.up {
 		h.wasUp = false
 	}
+}
+
+// In a LAN a connection takes less than a millisecond, and sent bytes are acknowledged within 40 ms, the longest delay
+// that Linux allows itself. A distant backend gets more time, by its round trip.
+const (
+	// hedgeAfter is when a connection attempt is late. A second one then begins, to another backend.
+	hedgeAfter = 50 * time.Millisecond
+	// maxHedgeAfter is when TCP sends the SYN again.
+	maxHedgeAfter = time.Second
+	// maxGuessedHedgeAfter is enough for a backend on another continent.
+	maxGuessedHedgeAfter = 400 * time.Millisecond
+	// unackedAfter is when the acknowledgement of a request is late.
+	unackedAfter = 60 * time.Millisecond
+	// repeatAfter is when such a request leaves a silent backend. TCP has sent it again by then, so one lost packet does
+	// not make it run twice.
+	repeatAfter = 250 * time.Millisecond
+	// stuckAfter is when it leaves a backend that answers on other connections.
+	stuckAfter = time.Second
+)
+
+// hedgeDelayFor returns when a connection attempt is late, if a handshake takes at most this long.
+func hedgeDelayFor(handshake time.Duration) time.Duration {
+	return min(max(3*handshake, hedgeAfter), maxHedgeAfter)
+}
+
+// unackedRequest is a request that its backend's host has not acknowledged.
+type unackedRequest struct {
+	waited, rtt time.Duration
+	silent      bool // the backend is suspect, and has sent nothing on any connection since
+	mustStay    bool // its client sticks to the backend, or all others are suspect too
+}
+
+func (r unackedRequest) lateAt() time.Duration { return max(unackedAfter, 2*r.rtt+unackedAfter/2) }
+
+func (r unackedRequest) repeatAt() time.Duration { return repeatAfter + 4*r.rtt }
+
+// leaves reports whether it should go to another backend, if it may be repeated.
+func (r unackedRequest) leaves() bool {
+	switch {
+	case r.mustStay:
+		return false
+	case r.silent:
+		return r.waited >= r.repeatAt()
+	}
+	return r.waited >= stuckAfter+8*r.rtt
+}
+
+// recheckIn returns when to judge it again.
+func (r unackedRequest) recheckIn() time.Duration {
+	switch {
+	case r.waited < r.lateAt():
+		return r.lateAt() - r.waited
+	case r.waited < r.repeatAt():
+		return r.repeatAt() - r.waited
+	}
+	return repeatAfter
+}
+
+// hostIsGone reports whether a request that was acknowledged may leave its backend. probes are the keep-alive probes of
+// its connection that have gone unanswered, one a second. A backend that has left its pool without being down has no
+// failed checks to show that the silence lasts, so the probes must do that.
+func hostIsGone(down bool, probes int) bool {
+	if down {
+		return probes >= 3
+	}
+	return probes >= 9
 }

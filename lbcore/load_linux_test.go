@@ -129,7 +129,9 @@ func TestFrozenBackendUnderLoadCostsNoGET(t *testing.T) {
 	ld.more(t, 200)
 	must(t, a.cmd.Process.Signal(syscall.SIGSTOP))
 	testenv.Until(t, "seen down", func() bool { return l.poolState().Up == 1 })
-	ld.more(t, 200)
+	meanwhile := l.startLoad(8, "/") // the others wait for the frozen one, which has acknowledged their requests
+	meanwhile.more(t, 200)
+	meanwhile.mustBeGood(t)
 	must(t, a.cmd.Process.Signal(syscall.SIGCONT))
 	l.waitUp(2)
 	ld.more(t, 200)

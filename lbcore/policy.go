@@ -451,6 +451,9 @@ func (c *PoolConfig) checkHash(bad func(string, ...any)) {
 	}
 }
 
+// hashesClients reports whether the policy keeps each client with one backend, as a sticky cookie does.
+func (c *PoolConfig) hashesClients() bool { return c.Policy == "hash" && c.Hash.On != HashPath }
+
 func checkFieldName(name string) error {
 	for i := range len(name) {
 		if c := name[i]; !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '-' || c == '_') {

@@ -9,8 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
 // ErrNoBackend is returned by Pool.Acquire if no backend is up and has room, apart from those that were tried.
@@ -195,6 +193,9 @@ func (p *Pool) replace(set []BackendConfig) {
 		c.post(func() {
 			for _, b := range old {
 				c.remove(b)
+				if b.inFlight() > 0 {
+					p.proxy.engine.backendGone(b)
+				}
 			}
 			c.add(added)
 		})
@@ -220,6 +221,9 @@ func (p *Pool) publish() {
 	}
 	v.sticky = newSticky(p.cfg, append(v.avail[:len(v.avail):len(v.avail)], v.stickOnly...))
 	v.sticky.addAbsent(p)
+	if !p.cfg.hashesClients() {
+		v.avoidSuspects()
+	}
 	if p.cfg.Policy == "hash" {
 		v.policies = withTable(v.policies, newMaglev(v.avail))
 	}
@@ -279,7 +283,7 @@ type Lease struct {
 // Backend returns the backend to use.
 func (l *Lease) Backend() *Backend { return l.b }
 
-// Done ends the lease. err says how the request went. An error that says that the connection could not be made
+// Done ends the lease. err says how the request went. An error that says that the connection was refused
 // counts as a failed check. Calls after the first do nothing.
 func (l *Lease) Done(err error) {
 	if l.done.Swap(true) {
@@ -362,6 +366,7 @@ func (v *poolView) snapshotOf(b *Backend, inherited map[string]int64) BackendSna
 	if inherited != nil {
 		s.Counters.Current += inherited[b.address()]
 	}
+	s.Avoided = s.Suspect && len(v.avoided) > 0
 	s.InReserve = s.Backup && (!v.onBackups || v.cfg.OneBackup && v.avail[0] != b)
 	return s
 }
@@ -376,7 +381,7 @@ func (p *Pool) summary() PoolSnapshot {
 // totals is called with p.mu held.
 func (p *Pool) totals() PoolSnapshot {
 	v := p.view.Load()
-	s := PoolSnapshot{Name: p.name, Policy: p.cfg.Policy, Check: v.checkKind(), Up: len(v.avail), Waiting: max(0, p.waiting.Load()), OnBackup: v.onBackups, Panic: v.panicMode}
+	s := PoolSnapshot{Name: p.name, Policy: p.cfg.Policy, Check: v.checkKind(), Up: len(v.avail) + len(v.avoided), Waiting: max(0, p.waiting.Load()), OnBackup: v.onBackups, Panic: v.panicMode}
 	s.CloseOnDown, s.Present, s.InMaintenance = p.cfg.CloseOnDown, p.present.id, p.inMaintenance()
 	for i := range p.slots {
 		s.Counters.add(&p.slots[i])
@@ -402,9 +407,8 @@ func (c *PoolCounters) add(n *poolSlot) {
 	n.latency.addTo(&c.Latency)
 }
 
-// healthChanged is called by the checker after a backend went up, or went down because of err. Requests that wait for
-// a silent backend are moved.
-func (p *Pool) healthChanged(b *Backend, st *healthStatus, since time.Time, err error) {
+// healthChanged is called by the checker after a backend went up or down.
+func (p *Pool) healthChanged(b *Backend, st *healthStatus, since time.Time) {
 	p.refresh()
 	attrs := []any{"pool", p.name, "backend", b.id, "addr", b.address(), "after", st.since.Sub(since).Round(time.Millisecond)}
 	if st.up {
@@ -412,9 +416,7 @@ func (p *Pool) healthChanged(b *Backend, st *healthStatus, since time.Time, err 
 		return
 	}
 	p.proxy.log.Warn("backend down", append(attrs, "reason", st.reason)...)
-	if unhealthy := (*check.Unwell)(nil); !errors.As(err, &unhealthy) {
-		p.proxy.engine.backendDown(b)
-	}
+	p.proxy.engine.backendGone(b)
 }
 
 // tiers are the backends of a pool that get requests. Usually these are the ones that are up, and backups only
@@ -426,12 +428,29 @@ type tiers struct {
 	panicMode bool // avail are all, whatever their checks say
 	unchecked bool // the first check of a backend has not ended yet
 
-	stickOnly []*Backend // get requests that stick to them, and no others
-	silent    []*Backend // up, but suspected: they get the requests that no other is left for
+	stickOnly  []*Backend // get requests that stick to them, and no others
+	avoided    []*Backend // suspects: they get the requests that stick to them, and those that no other is left for
+	allSuspect bool       // so none is avoided
 }
 
-// tiersOf returns the tiers. threshold is in percent; 0 means never. Draining backends do not count. Silent
-// ones get requests only if all that are up are silent: then this node is probably the one that is cut off.
+// avoidSuspects takes the suspects out of avail, unless all are suspect: then the fault is probably on this side.
+func (t *tiers) avoidSuspects() {
+	var trusted, suspects []*Backend
+	for _, b := range t.avail {
+		if b.status.Load().suspect {
+			suspects = append(suspects, b)
+		} else {
+			trusted = append(trusted, b)
+		}
+	}
+	t.allSuspect = len(trusted) == 0
+	if !t.allSuspect {
+		t.avail = trusted
+		t.avoided = suspects
+	}
+}
+
+// tiersOf returns the tiers. threshold is in percent; 0 means never. Draining backends do not count.
 func tiersOf(backends []*Backend, threshold int) (t tiers) {
 	var backups, known []*Backend
 	for _, b := range backends {
@@ -448,10 +467,7 @@ func tiersOf(backends []*Backend, threshold int) (t tiers) {
 				backups = append(backups, b)
 			}
 		default:
-			switch {
-			case healthy && b.suspect.Load():
-				t.silent = append(t.silent, b)
-			case healthy:
+			if healthy {
 				t.avail = append(t.avail, b)
 			}
 			if st.up || !st.checked.IsZero() {
@@ -459,14 +475,12 @@ func tiersOf(backends []*Backend, threshold int) (t tiers) {
 			}
 		}
 	}
-	up := len(t.avail) + len(t.silent)
+	up := len(t.avail)
 	switch {
 	case up == 0 && len(backups) > 0:
 		t.avail, t.onBackups = backups, true
 	case up*100 < threshold*len(known):
 		t.avail, t.panicMode = known, true
-	case len(t.avail) == 0:
-		t.avail = t.silent
 	}
 	return t
 }

@@ -849,7 +849,7 @@ func TestASecondConnectionBeginsWhenTheFirstTakesLong(t *testing.T) {
 		oneLoop, distinctTimeouts, checkedAsHealthy, policy("first", lbcore.HashConfig{}))
 	c := l.dial()
 	c.send("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\nConnection: close\r\n\r\nhi")
-	l.after(min(lbcore.HedgeAfter, powerLossDelay), "a second connection begins", func() bool { return l.counters().Retries == 1 })
+	l.after(lbcore.HedgeAfter, "a second connection begins", func() bool { return l.counters().Retries == 1 })
 	if resp, _ := c.response(t, "POST"); resp.StatusCode != 200 {
 		t.Errorf("%s", resp.Status)
 	}

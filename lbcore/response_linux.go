@@ -215,6 +215,7 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 		x.up.b.observeResponse(class, &x.pool.cfg.Outlier)
 		x.rec.status, x.rec.responseAt = p.Status, x.w.Now()
 		took := x.w.Now() - x.since
+		x.up.observeResponseTime(took)
 		x.up.count().latency.observe(took)
 		x.pool.slots[x.w.slot].latency.observe(took)
 		x.toClient.framing = framing.Kind

@@ -27,6 +27,12 @@ type failure struct {
 	// resent says that the request was already sent again once after a
 	// backend may have acted upon it.
 	resent bool
+	// pinned says that its client would lose its session at another backend.
+	pinned bool
+	// silence says that no answer has come, not even a refusal.
+	silence bool
+	// backendGone says that the backend is down, or has left its pool.
+	backendGone bool
 }
 
 // mayHaveActed reports whether the backend may have acted upon the request. One that acknowledged nothing has not.
@@ -43,6 +49,15 @@ const (
 	serverTimeout                         // no response in time
 	unacked                               // what was sent was not acknowledged (by TCP) when it was due
 )
+
+// isSilence reports whether a failure of this kind, with this error, says only that no answer has come.
+func (k failureKind) isSilence(err error) bool {
+	switch k {
+	case connectTimeout, declaredDown, serverTimeout, unacked:
+		return true
+	}
+	return isSilence(err)
+}
 
 // termination returns what the access log says of a request that ended like this: which side ended it, in which phase, and
 // why. started says that its response had begun.
@@ -91,6 +106,8 @@ type retryDecision struct {
 	retry bool
 	// same says that the same backend may be tried on a new connection, if there is no other one.
 	same bool
+	// stay says to try the same backend, on a new connection.
+	stay bool
 	// free says that the retry budget does not apply.
 	free bool
 	// wait says to go on waiting: nothing better can be done.
@@ -106,7 +123,11 @@ type retryDecision struct {
 // kill the next ones.
 //
 // A backend may close a kept connection at any time, which is no sign of overload. So that retry needs no budget. A
-// request has at most one such retry, since only its first attempt uses a kept connection.
+// request has at most one such retry, since only its first attempt uses a kept connection. Nor do the requests that
+// have had to wait for a silent backend: they all leave it at once.
+//
+// A pinned request stays with its backend after a failure that a healthy backend can cause, but its last retry goes
+// elsewhere.
 func decideRetry(f failure, retries int) retryDecision {
 	v := retryDecision{status: 502}
 	untouched := f.kind == connectFailed || f.kind == connectTimeout || !f.sent
@@ -127,7 +148,10 @@ func decideRetry(f failure, retries int) retryDecision {
 	if untouched || f.repeatable && !f.resent {
 		v.retry = true
 		v.same = f.kind == connClosed && f.reused
-		v.free = v.same && !f.streamReset
+		waited := f.silence && (f.pinned || f.backendGone)
+		v.free = waited || (v.same && !f.streamReset)
+		harmless := f.kind == connectTimeout || v.same
+		v.stay = f.pinned && harmless && f.attempts < retries
 	}
 	return v
 }

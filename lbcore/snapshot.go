@@ -89,6 +89,12 @@ type BackendSnapshot struct {
 	Full      bool // its last check found too many connections; with CloseOnDown it stays up
 
 	Drain bool // it is set to drain; State says so only while it is healthy
+
+	Suspect bool // it is up, but an answer is overdue
+	Avoided bool // it is suspect, and others get the new requests that do not stick to it
+	// Busy says that it is down or ejected, but answers, and that the requests of this proxy may be the cause. So a proxy
+	// without requests that sees it up has no better path to it.
+	Busy bool
 }
 
 // FrontendCounters only grow, except those named current.

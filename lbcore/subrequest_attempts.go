@@ -143,9 +143,9 @@ func (s *subrequest) attempt(ctx context.Context, b *Backend) (*subresponse, fai
 		p.mu.Unlock()
 		b.observeResponse(class, &v.cfg.Outlier)
 	case cause == errOvertaken:
-		b.recordFailure(b.outsideCounts(), &v.cfg.Outlier, kind, cause)
+		b.recordFailure(b.outsideCounts(), &v.cfg.Outlier, kind, cause, time.Since(began))
 	case cause != context.Canceled: // otherwise an earlier attempt has won, which says nothing about this backend
-		b.recordFailure(b.outsideCounts(), &v.cfg.Outlier, kind, err)
+		b.recordFailure(b.outsideCounts(), &v.cfg.Outlier, kind, err, time.Since(began))
 	}
 	return resp, kind
 }

@@ -168,6 +168,7 @@ func newTestbedOn(t testing.TB, clock *loop.Clock, backends []lbcore.BackendConf
 	t.Cleanup(l.stop)
 	if len(backends) > 0 {
 		l.waitUp(len(backends))
+		lbcore.ForgetDistances(l.Pool("web"))
 	}
 	return l
 }

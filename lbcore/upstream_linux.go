@@ -102,7 +102,7 @@ func (w *worker) connect(on pickResult, x *exchange) *upstream {
 		return nil
 	}
 	u.count().connects.Add(1)
-	w.Wheel.Set(&u.timer, u, u.dialedAt+min(t.Connect, max(hedgeAfter, hedgeFactor*u.slot().connectTime)))
+	w.Wheel.Set(&u.timer, u, u.dialedAt+min(t.Connect, b.hedgeDelay()))
 	return u
 }
 
@@ -170,7 +170,7 @@ func (u *upstream) release(ok bool) {
 	t := &x.pool.cfg.Timeouts
 	idle := &u.slot().conns.idle
 	ok = ok && !x.raw && !u.tlsPending() && x.pool.cfg.SendProxy == 0 && (!u.readable || u.quiet())
-	if !ok || u.noReuse || u.eof || u.connecting || u.b.retired.Load() || !u.b.status.Load().up || idle.n >= x.pool.cfg.MaxIdle {
+	if !ok || u.noReuse || u.eof || u.connecting || u.b.gone() || idle.n >= x.pool.cfg.MaxIdle {
 		u.close()
 		return
 	}
@@ -178,9 +178,22 @@ func (u *upstream) release(ok bool) {
 		u.waitForOwner()
 		return
 	}
+	if u.b.takeWorkerWanted() {
+		u.close()
+		return
+	}
 	u.unlink()
 	idle.push(u)
 	u.w.Wheel.Set(&u.timer, u, u.w.Now()+t.Idle)
+}
+
+// abandon ends a connection on which the backend has not answered, with a reset. An orderly end would wait behind the
+// unacknowledged bytes: the backend might still get the request, or keep a worker waiting for it.
+func (u *upstream) abandon() {
+	if u.stream == nil && u.token != 0 {
+		u.w.Reset(int(u.fd))
+	}
+	u.release(false)
 }
 
 // quiet reports whether there is really nothing to read. It is for when an event has come, or cannot be ruled
@@ -309,7 +322,8 @@ func (u *upstream) Ready(ev loop.Events) {
 		if errno := loop.SocketError(int(u.fd)); errno != 0 {
 			u.failed(connectFailed, errno)
 		} else {
-			u.slot().connectTime = u.handshakeTime()
+			u.count().accepted.Add(1)
+			u.b.setHedgeDelay(hedgeDelayFor(u.handshakeTime()))
 			x.hedgeWon(u)
 			u.connected()
 		}
@@ -323,8 +337,8 @@ func (u *upstream) Ready(ev loop.Events) {
 // the loop's own delay and lost packets, so the kernel is asked if the time would put off hedging.
 func (u *upstream) handshakeTime() time.Duration {
 	took := u.w.Now() - u.dialedAt
-	if hedgeFactor*took > hedgeAfter {
-		return min(took, loop.RTT(int(u.fd)))
+	if hedgeDelayFor(took) > hedgeAfter {
+		return min(took, loop.PeerOf(int(u.fd)).RTT)
 	}
 	return took
 }
@@ -393,6 +407,9 @@ func (u *upstream) Expired() {
 			u.w.Wheel.Set(&u.timer, u, deadline)
 		case errBacklogFull:
 			u.w.Wheel.Set(&u.timer, u, now+backlogPause)
+			if now-u.dialedAt >= hedgeAfter {
+				u.b.reportLate()
+			}
 		default:
 			u.failed(connectFailed, err)
 		}
@@ -400,14 +417,17 @@ func (u *upstream) Expired() {
 		u.failed(connectTimeout, errBacklogFull)
 	case u.connecting && now < deadline:
 		u.w.Wheel.Set(&u.timer, u, deadline)
-		if u.tls == nil && x.up == u {
-			u.b.markSuspect()
+		switch {
+		case u.tls == nil && x.up == u:
+			u.b.reportLate()
 			x.hedge()
+		case u.tls != nil && !loop.PeerOf(int(u.fd)).Answered:
+			u.w.engine.freeWorker(u.b)
 		}
 	case u.connecting:
 		u.failed(connectTimeout, errConnectTimeout)
-	case x.ackCheckAt != 0 && !x.gotResponseByte && now < u.lastActivity+x.serverTimeout():
-		x.checkAcked()
+	case x.silenceCheckAt != 0 && !x.gotResponseByte && now < u.lastActivity+x.serverTimeout():
+		x.checkSilence()
 	default:
 		x.failed(serverTimeout, nil)
 	}
@@ -432,23 +452,6 @@ func (u *upstream) socket() int {
 		return int(u.stream.conn.u.fd)
 	}
 	return int(u.fd)
-}
-
-// backendDown closes the idle connections to b. Requests that still wait for its response, and may be repeated,
-// are moved to other backends.
-func (w *worker) backendDown(b *Backend) {
-	w.closeIdle(b)
-	conns := &b.slots[w.slot].conns
-	// Those that move leave the list; new ones are not added while b is down.
-	for u := conns.busy.first; u != nil; {
-		next := u.next
-		if x := u.x; !x.gotResponseByte {
-			c := x.c
-			u.failed(declaredDown, errEnded)
-			c.run()
-		}
-		u = next
-	}
 }
 
 // closeIdle closes the idle connections to b.

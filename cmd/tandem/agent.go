@@ -76,7 +76,7 @@ With --docker each container of this host that has the label tandem.pool is anno
 	f.StringVar(&flags.CheckServerName, "check-server-name", "", "name that the certificate must have (default: the address that is checked)")
 	f.StringVar(&flags.CheckCAFile, "check-ca-file", "", "file with the authorities to trust, in PEM form (default: those of the system)")
 	f.StringVar(&flags.CheckInterval, "check-interval", "", "between two checks (default 1s)")
-	f.StringVar(&flags.CheckTimeout, "check-timeout", "", "how long a check may take (default 1s)")
+	f.StringVar(&flags.CheckTimeout, "check-timeout", "", "how long a check may take (default 3.5s)")
 	f.StringVar(&flags.Rise, "rise", "", "checks that must pass in a row after failures (default 2; a new app needs one)")
 	f.StringVar(&flags.Fall, "fall", "", "checks that must fail in a row (default 3)")
 	f.StringSliceVar(&flags.Join, "join", nil, "balancers or members to join; the VIP will do")

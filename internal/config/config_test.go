@@ -73,10 +73,10 @@ func smallConfig() *Config {
 		}},
 		Pools: []Pool{{Members: settings.Members{Name: "web", MinAfter: 5 * time.Second}, Pool: settings.Pool{
 			Name: "web", Policy: "roundrobin", Protocol: "http1", Retries: 2,
-			PoolTimeouts: settings.PoolTimeouts{Connect: time.Second, Server: 30 * time.Second, Idle: 4 * time.Second},
+			PoolTimeouts: settings.PoolTimeouts{Connect: 20 * time.Second, Server: 30 * time.Second, Idle: time.Second},
 			MaxIdle:      1000, Queue: 1000, QueueTimeout: 5 * time.Second, RetryBudget: &settings.RetryBudget{Percent: 20, PerSecond: 10},
 			Outlier: settings.Outlier{EjectionTime: 30 * time.Second, MaxEjectionTime: 5 * time.Minute, MaxEjected: 10},
-			Check:   settings.Check{Question: check.Question{Kind: check.HTTP, Method: "GET", Path: "/", Status: check.Statuses{{200, 399}}}, Interval: 2 * time.Second, Jitter: 10, Timeout: time.Second, Rise: 2, Fall: 3},
+			Check:   settings.Check{Question: check.Question{Kind: check.HTTP, Method: "GET", Path: "/", Status: check.Statuses{{200, 399}}}, Interval: 2 * time.Second, Jitter: 10, Timeout: 3500 * time.Millisecond, Rise: 2, Fall: 3},
 		}}},
 		AccessLog: AccessLog{Format: "json", Sample: 1},
 		Control:   Control{Socket: "/run/tandem/control.sock", Status: netip.AddrPortFrom(netip.Addr{}, 1936), StatusAllow: privateNetworks},

@@ -16,15 +16,15 @@ type Frontend struct{}
 
 // PoolTimeouts bound the phases of a backend connection. Zero means the default.
 type PoolTimeouts struct {
-	// Connect bounds the TCP handshake. It also bounds how long a request's bytes may stay unacknowledged, as on a
-	// host without power. After that, a request that may be repeated is moved to another backend.
-	Connect time.Duration `json:"connect_timeout" toml:"connect_timeout" default:"1s" min:"10ms" max:"1m"`
+	// Connect bounds the handshakes of TCP and TLS. A request that can go to another backend does so much earlier. For
+	// the others, the default outlasts TCP's retransmissions through any pause that does not take a backend down.
+	Connect time.Duration `json:"connect_timeout" toml:"connect_timeout" default:"20s" min:"10ms" max:"1m"`
 	// Server bounds the wait for the head of the response, and each later wait for more of its body. Then the client
 	// gets 504, or a cut response.
 	Server time.Duration `json:"server_timeout" toml:"server_timeout" default:"30s" min:"100ms" max:"24h"`
-	// Idle is how long an unused connection is kept. Node's HTTP server closes connections after
-	// 5 s, so the default makes sure that we close first.
-	Idle time.Duration `json:"idle_timeout" toml:"idle_timeout" default:"4s" min:"10ms" max:"24h"`
+	// Idle is how long an unused connection is kept. gunicorn closes connections after
+	// 2 s, so the default makes sure that we close first.
+	Idle time.Duration `json:"idle_timeout" toml:"idle_timeout" default:"1s" min:"10ms" max:"24h"`
 }
 
 // Limits bound one request. The zero value means the defaults.

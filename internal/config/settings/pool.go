@@ -39,6 +39,9 @@ type Pool struct {
 	TLS       *PoolTLS `json:"tls,omitempty"`                                                       // nil: plain text
 }
 
+// Affinity reports whether clients lose something for good when their backend leaves the pool for a moment.
+func (p *Pool) Affinity() bool { return p.Sticky != nil || p.Policy == "hash" || p.CloseOnDown }
+
 // Members contains the backends of a pool, and says which agents may join it. Only control needs it, not the proxy.
 type Members struct {
 	Name     string          `json:"name"` // of the pool
@@ -53,6 +56,8 @@ type Members struct {
 
 	CloseOnDown bool `json:"close_on_down,omitempty"` // as in Pool
 	Forwarded   bool `json:"forwarded,omitempty"`     // a frontend with mode = "forward" uses it
+	Affinity    bool `json:"affinity,omitempty"`      // see Pool.Affinity
+	Panics      bool `json:"panics,omitempty"`        // it has a PanicThreshold
 
 	MinBackends int           `json:"min_backends,omitempty" toml:"min_backends" default:"0" min:"0" max:"1000"`     // how many should be up; 0: no event is raised
 	MinAfter    time.Duration `json:"min_after,omitempty" toml:"min_backends_after" default:"5s" min:"1s" max:"10m"` // how long there must be fewer before an event is raised
@@ -130,7 +135,7 @@ type Check struct {
 	Plain    bool          `json:"plain,omitempty"`   // no TLS, even if the pool uses it
 	Interval time.Duration `json:"interval" toml:"interval" default:"1s" min:"50ms" max:"1h"`
 	Jitter   int           `json:"jitter,omitempty"` // percent of Interval by which each pause varies at random
-	Timeout  time.Duration `json:"timeout" toml:"timeout" default:"1s" min:"10ms" max:"1m"`
+	Timeout  time.Duration `json:"timeout" toml:"timeout" default:"3.5s" min:"10ms" max:"1m"`
 	Rise     int           `json:"rise" toml:"rise" default:"2" min:"1" max:"100"` // successes in a row until a backend that is down counts as up
 	Fall     int           `json:"fall" toml:"fall" default:"3" min:"1" max:"100"` // failures in a row until a backend that is up counts as down
 

@@ -233,7 +233,7 @@ var outages = []outage{
 		fault: moves(func(_ *site, lb1 *balancer) { lb1.report(func(f *readiness.Facts) { f.LostLink = "eth1" }) }),
 	},
 	{
-		name: "no backend is reached", after: "until the checks know: up to", takes: 4400 * ms, cycle: 60 * ms,
+		name: "no backend is reached", after: "until the checks know: up to", takes: 11900 * ms, cycle: 60 * ms,
 		fault: func(s *site) time.Duration {
 			s.lb1.report(func(f *readiness.Facts) { f.Backends.Up, f.Backends.LivePools = 0, 0 })
 			return s.checksKnow() + s.takeover()

@@ -199,23 +199,34 @@ func SocketError(fd int) syscall.Errno {
 	return syscall.Errno(v)
 }
 
-// Unacknowledged returns for how long the peer has acknowledged nothing although bytes wait for that; 0 if none
-// do. rtt is how long a packet takes to the peer and back.
-func Unacknowledged(fd int) (waited, rtt time.Duration) {
-	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
-	if err != nil || info.Unacked == 0 {
-		return 0, 0
-	}
-	return time.Duration(info.Last_ack_recv) * time.Millisecond, time.Duration(info.Rtt) * time.Microsecond
+// Peer is what the kernel knows of the other end of a TCP connection.
+type Peer struct {
+	RTT            time.Duration // of a packet to the peer and back
+	Unacknowledged time.Duration // for how long it has acknowledged nothing although bytes wait for that; 0: none do
+	Probes         int           // sent since its last packet: see ProbePeer
+	Answered       bool          // it has sent a byte
 }
 
-// RTT returns the round-trip time that the kernel has measured for a TCP socket, or 0.
-func RTT(fd int) time.Duration {
+// PeerOf returns the zero Peer for a socket that is not TCP.
+func PeerOf(fd int) Peer {
 	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
 	if err != nil {
-		return 0
+		return Peer{}
 	}
-	return time.Duration(info.Rtt) * time.Microsecond
+	p := Peer{RTT: time.Duration(info.Rtt) * time.Microsecond, Probes: int(info.Probes), Answered: info.Bytes_received > 0}
+	if info.Unacked > 0 {
+		p.Unacknowledged = time.Duration(max(info.Last_ack_recv, 1)) * time.Millisecond
+	}
+	return p
+}
+
+// ProbePeer makes a socket of Connect send a keep-alive probe in each second of silence. It leaves it to the caller to
+// give up, for two minutes.
+func ProbePeer(fd int) {
+	SetInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, 0)
+	SetInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPCNT, 120)
+	SetInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPINTVL, 1)
+	SetInt(fd, unix.IPPROTO_TCP, unix.TCP_KEEPIDLE, 1)
 }
 
 // Moved returns how many bytes the peer of a TCP socket has sent or acknowledged so far.

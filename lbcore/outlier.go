@@ -1,0 +1,172 @@
+package lbcore
+
+import (
+	"fmt"
+	"time"
+)
+
+// OutlierConfig ejects backends that fail requests, whatever their checks say (passive health, like Envoy's outlier
+// detection). The zero value ejects none.
+type OutlierConfig struct {
+	// Consecutive5xx is how many responses in a row with a status of 500 or more eject a backend; 0: none do.
+	Consecutive5xx int
+	// ConsecutiveErrors is how many errors in a row eject a backend; 0: none do. An error is no connection, no
+	// good response, or no response in time. Requests that wait in vain at the same time are one error.
+	ConsecutiveErrors int
+	// EjectionTime is how long the first ejection lasts. The second in a row lasts twice as long and so on, up
+	// to MaxEjectionTime. The defaults are 30 s and 5 min; 100 ms to 24 h are allowed.
+	EjectionTime, MaxEjectionTime time.Duration
+	// MaxEjected is the percentage of a pool that may be ejected at one time, 1 to 100 (default 10). One
+	// backend may be ejected in any case, but never the only one.
+	MaxEjected int
+}
+
+func (c *OutlierConfig) on() bool { return c.Consecutive5xx > 0 || c.ConsecutiveErrors > 0 }
+
+func (c *OutlierConfig) check(bad func(string, ...any)) {
+	orDefault(&c.EjectionTime, 30*time.Second)
+	orDefault(&c.MaxEjectionTime, max(5*time.Minute, c.EjectionTime))
+	if c.MaxEjected == 0 {
+		c.MaxEjected = 10
+	}
+	if min(c.Consecutive5xx, c.ConsecutiveErrors) < 0 || max(c.Consecutive5xx, c.ConsecutiveErrors) > 10_000 {
+		bad("ejection after %d responses and %d errors: want 1 to 10000, or 0 for never", c.Consecutive5xx, c.ConsecutiveErrors)
+	}
+	if c.EjectionTime < 100*time.Millisecond || c.MaxEjectionTime < c.EjectionTime || c.MaxEjectionTime > 24*time.Hour {
+		bad("ejection for %v to %v: want 100ms to 24h, and a maximum no shorter than the first", c.EjectionTime, c.MaxEjectionTime)
+	}
+	if c.MaxEjected < 1 || c.MaxEjected > 100 {
+		bad("%d percent ejected at most: want 1 to 100", c.MaxEjected)
+	}
+}
+
+// ejectionHistory remembers the ejections of one backend. It is pure, and owned by the checker.
+type ejectionHistory struct {
+	times int       // ejections in a row; each EjectionTime without trouble takes one off
+	until time.Time // end of the last
+}
+
+// eject records an ejection that begins now, and returns its end.
+func (e *ejectionHistory) eject(now time.Time, c *OutlierConfig) time.Time {
+	if quietFor := now.Sub(e.until); e.times > 0 && quietFor > 0 {
+		e.times = max(0, e.times-int(min(quietFor/c.EjectionTime, 1<<20)))
+	}
+	e.times = min(e.times+1, 1<<20)
+	e.until = now.Add(min(c.EjectionTime*time.Duration(min(e.times, int(c.MaxEjectionTime/c.EjectionTime)+1)), c.MaxEjectionTime))
+	return e.until
+}
+
+// mayEject reports whether one more of n backends may be ejected.
+func mayEject(ejected, n, percent int) bool {
+	return n > 1 && ejected < max(1, n*percent/100)
+}
+
+// ejection says why a backend gets no requests although its checks may be good.
+type ejection struct {
+	since, until time.Time
+	reason       string
+}
+
+func (e *ejection) String() string {
+	return fmt.Sprintf("ejected for %v: %s", e.until.Sub(e.since).Round(time.Millisecond), e.reason)
+}
+
+// healthy reports whether its checks are good and it is not ejected.
+func (b *Backend) healthy() bool { return b.status.Load().up && b.ejection.Load() == nil }
+
+// observeResponse is called by loops for each response, with the class of its status.
+func (b *Backend) observeResponse(class int, c *OutlierConfig) {
+	if !c.on() {
+		return
+	}
+	if b.consecutiveErrors.Load() != 0 {
+		b.consecutiveErrors.Store(0)
+	}
+	switch {
+	case class < 5:
+		if b.consecutive5xx.Load() != 0 {
+			b.consecutive5xx.Store(0)
+		}
+	case c.Consecutive5xx > 0:
+		if n := b.consecutive5xx.Add(1); int(n) >= c.Consecutive5xx {
+			b.suspectOutlier(fmt.Sprintf("%d responses of 5xx in a row", n))
+		}
+	}
+}
+
+// observeSilence is observeError for a request that has waited in vain from began until now, on the clock of the loops.
+// Requests that waited at the same time have met one silence, which counts once.
+func (b *Backend) observeSilence(c *OutlierConfig, began, now time.Duration) {
+	counted := b.silenceCountedAt.Load()
+	if int64(began) >= counted && b.silenceCountedAt.CompareAndSwap(counted, int64(now)) {
+		b.observeError(c)
+	}
+}
+
+// observeError is called by loops for each error of the backend.
+func (b *Backend) observeError(c *OutlierConfig) {
+	if c.ConsecutiveErrors == 0 {
+		return
+	}
+	if n := b.consecutiveErrors.Add(1); int(n) >= c.ConsecutiveErrors {
+		b.suspectOutlier(fmt.Sprintf("%d errors in a row", n))
+	}
+}
+
+// suspectOutlier asks the checker to eject the backend. It never blocks.
+func (b *Backend) suspectOutlier(reason string) {
+	if c := b.pool.proxy.checks; b.ejection.Load() == nil && !b.ejectDue.Swap(true) {
+		c.post(func() {
+			c.eject(b, reason)
+			b.ejectDue.Store(false)
+		})
+	}
+}
+
+// eject is called by the checker. It returns nil if the backend is not ejected.
+func (b *Backend) eject(e *ejectionHistory, reason string, now time.Time) *ejection {
+	p := b.pool
+	b.consecutive5xx.Store(0)
+	b.consecutiveErrors.Store(0)
+	c := &p.view.Load().cfg.Outlier
+	if !c.on() || b.ejection.Load() != nil {
+		return nil
+	}
+	next := *e
+	out := &ejection{since: now, until: next.eject(now, c), reason: reason}
+	if !p.tryEject(b, out, c.MaxEjected) {
+		return nil
+	}
+	*e = next
+	b.ejections.Add(1)
+	p.refresh()
+	p.proxy.log.Warn("backend ejected", "pool", p.name, "backend", b.id, "addr", b.address(), "for", out.until.Sub(now), "reason", reason)
+	return out
+}
+
+// uneject ends the ejection, if there is one.
+func (b *Backend) uneject() {
+	if b.ejection.Swap(nil) == nil {
+		return
+	}
+	b.pool.refresh()
+	b.pool.proxy.log.Info("an ejected backend is back", "pool", b.pool.name, "backend", b.id, "addr", b.address())
+}
+
+// tryEject ejects b, if the pool allows one more ejected backend.
+func (p *Pool) tryEject(b *Backend, out *ejection, percent int) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	n := 0
+	for _, o := range p.backends {
+		if o.ejection.Load() != nil {
+			n++
+		}
+	}
+	if !mayEject(n, len(p.backends), percent) {
+		p.ejectRefused.Add(1)
+		return false
+	}
+	b.ejection.Store(out)
+	return true
+}
