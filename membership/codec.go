@@ -35,6 +35,7 @@ const (
 	fieldSite               // see package siteid
 	fieldVIP                // as fieldAdvert; once per VIP
 	fieldReason             // index of an earlier app (one byte), text; once per app that has a Reason
+	fieldFailing            // index of an earlier app (one byte), App.Failing as in fieldAdvert
 )
 
 const (
@@ -89,7 +90,21 @@ func (s announcement) encode() ([]byte, error) {
 	if len(b) > MaxMeta {
 		return nil, fmt.Errorf("%w: %d bytes exceed the limit of %d; shorten or drop tags, or announce fewer apps", ErrMetaTooLarge, len(b), MaxMeta)
 	}
-	return appendReasons(b, m.Apps), nil
+	return appendReasons(appendFailing(b, m.Apps), m.Apps), nil
+}
+
+// appendFailing appends as many addresses of failing apps as MaxMeta has room for.
+func appendFailing(b []byte, apps []App) []byte {
+	for i, a := range apps {
+		if !a.Failing.IsValid() {
+			continue
+		}
+		longer := appendField(b, fieldFailing, append([]byte{byte(i)}, addrBytes(a.Failing)...))
+		if len(longer) <= MaxMeta {
+			b = longer
+		}
+	}
+	return b
 }
 
 // appendReasons appends as much of the apps' reasons as MaxMeta has room for.
@@ -169,7 +184,7 @@ func decodeAnnouncement(b []byte) (announcement, error) {
 	if len(b) == 0 || b[0] != metaVersion {
 		return s, fmt.Errorf("meta is not of version %d", metaVersion)
 	}
-	var seen [fieldSite + 1]bool // by tag; fieldTag, fieldApp, fieldVIP and fieldReason may be repeated
+	var seen [fieldSite + 1]bool // by tag; fieldTag, fieldApp and those from fieldVIP on may be repeated
 	for b = b[1:]; len(b) > 0; {
 		tag := b[0]
 		value, rest, ok := cutBytes(b[1:])
@@ -240,6 +255,11 @@ func (s *announcement) setField(tag byte, v []byte) (err error) {
 			return errors.New("bad or repeated reason")
 		}
 		m.Apps[v[0]].Reason = string(v[1:])
+	case fieldFailing:
+		if len(v) == 0 || int(v[0]) >= len(m.Apps) || m.Apps[v[0]].Failing.IsValid() {
+			return errors.New("bad or repeated address of a failing app")
+		}
+		m.Apps[v[0]].Failing, err = parseAddrBytes(v[1:])
 	}
 	return err
 }

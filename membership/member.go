@@ -63,7 +63,8 @@ func (m Member) AppID(i int) string {
 	if len(m.Meta.Apps) == 1 {
 		return m.Name
 	}
-	return m.Name + ":" + strconv.Itoa(int(m.Meta.Apps[i].Addr.Port()))
+	app := &m.Meta.Apps[i]
+	return m.Name + ":" + strconv.Itoa(int(cmp.Or(app.Addr, app.Failing).Port()))
 }
 
 // AppMember returns the name of the member that has the app called id.
@@ -174,6 +175,9 @@ type App struct {
 
 	// Reason says why it is not announced, if its agent knows. It is shortened or left out where Meta has no room for it.
 	Reason string `json:",omitempty"`
+	// Failing is where it listens, if it is not announced although it has been well and still runs. It is left out where
+	// Meta has no room for it.
+	Failing netip.AddrPort `json:",omitzero"`
 }
 
 // Equal reports whether both say the same.
@@ -215,7 +219,7 @@ func (m Meta) check() error {
 		if a.Weight < MinWeight || a.Weight > MaxWeight {
 			errs = append(errs, fmt.Errorf("weight %d is not within %d to %d", a.Weight, MinWeight, MaxWeight))
 		}
-		texts, addrs = append(texts, a.Pool, a.Reason), append(addrs, a.Addr)
+		texts, addrs = append(texts, a.Pool, a.Reason), append(addrs, a.Addr, a.Failing)
 	}
 	for _, text := range texts {
 		if !cleanText(text) {

@@ -15,8 +15,9 @@ import (
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
-// An app that fails its check is usually just starting, so it is checked every eagerInterval, for eagerTime at most. If
-// it does not answer in time, it is checked at the normal interval, since the app or this host is too busy for more.
+// An app that has not been well yet is usually just starting, and one that refuses connections has ended. Both are checked
+// every eagerInterval, for eagerTime at most. If an app does not answer in time, it is checked at the normal interval,
+// since the app or this host is too busy for more.
 const (
 	eagerInterval = 50 * time.Millisecond
 	eagerTime     = 30 * time.Second
@@ -56,6 +57,7 @@ func (c *checker) begin() {
 func (c *checker) loop(ctx context.Context, out chan<- checkResult) {
 	var run int64
 	wellUntil := time.Now()
+	starting := true
 	for ctx.Err() == nil {
 		res := checkResult{app: c.app, run: c.run.Load()}
 		asked := time.Now()
@@ -66,15 +68,28 @@ func (c *checker) loop(ctx context.Context, out chan<- checkResult) {
 		case <-ctx.Done():
 			return
 		}
+		switch {
+		case res.err == nil:
+			starting = false
+		case res.run != run, hasEnded(res.err):
+			starting = true
+		}
 		if res.err == nil || res.run != run {
 			run, wellUntil = res.run, time.Now()
 		}
-		c.pause(ctx, c.next(res.err, took, time.Since(wellUntil)))
+		pause := c.every
+		if starting {
+			pause = c.next(res.err, took, time.Since(wellUntil))
+		}
+		c.pause(ctx, pause)
 	}
 }
 
-// next returns the pause after a check. took is the duration of the check, and unwell is how long the app has been
-// failing.
+// hasEnded reports whether a check has found that the app does not listen.
+func hasEnded(err error) bool { return errors.Is(err, syscall.ECONNREFUSED) }
+
+// next returns the pause after a check of an app that is starting. took is the duration of the check, and unwell is
+// how long the app has been failing.
 func (c *checker) next(err error, took, unwell time.Duration) time.Duration {
 	if err == nil || errors.Is(err, check.ErrFull) || took >= c.probe.timeout || unwell >= eagerTime {
 		return c.every

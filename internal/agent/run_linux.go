@@ -181,6 +181,7 @@ type app struct {
 	drain      bool   // requested through the socket
 	ending     bool   // it is stopped as soon as no request is under way
 	reason     reason // why it is not announced
+	listens    bool   // its last check was not refused
 	portWarned bool   // the log already says that another process has its port
 }
 
@@ -535,6 +536,7 @@ func (a *agent) checked(res checkResult) {
 	case a.away && !app.health.healthy: // another container may have its port by now
 		return
 	}
+	app.listens = !hasEnded(res.err)
 	was := app.health.healthy
 	well := app.health.observe(app.health.passes(res.err))
 	switch now := time.Now(); {
@@ -584,10 +586,13 @@ func (a *agent) readyByApps(proc int) {
 
 func (o *app) announcedAt() netip.AddrPort { return netip.AddrPortFrom(o.addr, o.Port) }
 
+// failing reports whether it has been well and still runs, but fails its check. A pool in panic uses it all the same.
+func (o *app) failing() bool { return !o.health.healthy && !o.health.fresh && o.listens }
+
 // announced reports whether a balancer may send requests to any app.
 func (a *agent) announced() bool {
 	for _, app := range a.apps {
-		if app.health.healthy {
+		if app.health.healthy || app.failing() {
 			return true
 		}
 	}
@@ -613,8 +618,11 @@ func (a *agent) meta(all bool) membership.Meta {
 		m.Apps[i] = membership.App{Pool: app.Pool, Weight: app.weight, Drain: app.drain || a.stage != serving}
 		if all || app.health.healthy {
 			m.Apps[i].Addr = app.announcedAt()
-		} else {
-			m.Apps[i].Reason = cmp.Or(a.held, app.reason.text)
+			continue
+		}
+		m.Apps[i].Reason = cmp.Or(a.held, app.reason.text)
+		if app.failing() && a.held == "" && !a.away {
+			m.Apps[i].Failing = app.announcedAt()
 		}
 	}
 	return m

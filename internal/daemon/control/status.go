@@ -145,7 +145,7 @@ func member(m membership.Member) status.Member {
 		Addr: netip.AddrPortFrom(m.Addr, m.Port), Since: m.Since, Tags: m.Meta.Tags, Version: m.Meta.Version, Namesake: m.Namesake,
 	}
 	for _, a := range m.Meta.Apps {
-		out.Apps = append(out.Apps, status.App(a))
+		out.Apps = append(out.Apps, status.App{Pool: a.Pool, Addr: a.Addr, Weight: a.Weight, Drain: a.Drain, Reason: a.Reason})
 	}
 	return out
 }
