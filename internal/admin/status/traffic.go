@@ -136,6 +136,9 @@ type Backend struct {
 	Ejections    uint64         `json:"ejections,omitempty"`    // so far
 	Backup       bool           `json:"backup,omitempty"`       // gets requests only while no other backend is up
 	Spared       bool           `json:"spared,omitempty"`       // it is down, but keeps its connections, since another balancer sees it up
+	Suspect      bool           `json:"suspect,omitempty"`      // it is up, but an answer is overdue
+	Avoided      bool           `json:"avoided,omitempty"`      // it is suspect, and others get the new requests that do not stick to it
+	Busy         bool           `json:"busy,omitempty"`         // it is down, but answers; this balancer's requests may be the cause
 	Full         bool           `json:"full,omitempty"`         // its last check found too many connections
 	Current      int64          `json:"current"`                // running requests
 	Requests     uint64         `json:"requests"`

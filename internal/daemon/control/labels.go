@@ -45,7 +45,7 @@ func addLabelled(lists *ipc.Pools, refused []refusal, cfg settings.Labels, pools
 	static := make([]settings.Members, len(pools))
 	made := make(map[string]bool, len(pools))
 	for i, p := range pools {
-		static[i], made[p.Name] = settings.Members{Name: p.Name, SpeakFor: cfg.SpeakFor}, true
+		static[i], made[p.Name] = settings.Members{Name: p.Name, SpeakFor: cfg.SpeakFor, Affinity: p.Affinity()}, true
 	}
 	own, ownRefused := poolLists(static, nil, serving, up, now)
 	lists.Pools = append(lists.Pools, own.Pools...)

@@ -41,8 +41,8 @@ func findOrphans(lists *ipc.Pools, pools []settings.Members, members []membershi
 			o.EndsSessions = slices.ContainsFunc(pools, func(p settings.Members) bool { return p.Name == list.Name && p.CloseOnDown })
 			switch {
 			case b.Unreachable:
-			case b.Drain && !slices.ContainsFunc(m.Meta.Apps, func(a membership.App) bool { return a.Addr == b.Addr && a.Drain }):
-				o.Until = m.Since.Add(refuteTime) // the drain is that of dropFailed
+			case b.AwaitsAgent:
+				o.Until = m.Since.Add(refuteTime)
 			default:
 				o.Until = m.Since.Add(failedGrace)
 			}

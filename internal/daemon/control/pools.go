@@ -39,9 +39,9 @@ const maxBackends = 16384
 // failedGrace is how long an app may still serve after gossip has reported its agent as dead; see [dropFailed].
 const failedGrace = time.Minute
 
-// refuteTime is how long a living agent may need to refute a report of its death. A balancer that was cut off spreads such
-// reports when it returns.
-const refuteTime = 3 * time.Second
+// refuteTime is how long a living agent may need to refute a report of its death. Its host may have paused, and gossip
+// gives up sooner than health checks do. A balancer that was cut off spreads such reports, too.
+const refuteTime = 10 * time.Second
 
 // candidate is an app that may belong in a pool, with its place in the lists.
 type candidate struct {
@@ -99,10 +99,15 @@ func candidates(static []settings.Members, members []membership.Member) (all []c
 		}
 		first := len(all)
 		for nth, app := range m.Meta.Apps {
+			i, id := index[app.Pool], m.AppID(nth)
+			failing := "" // such an app stays in a pool that may panic, as one that is down
+			if app.Failing.IsValid() && i >= 0 && static[i].Panics {
+				app.Addr = app.Failing
+				failing = "its agent reports that " + cmp.Or(app.Reason, "it is not well")
+			}
 			if !app.Addr.IsValid() {
 				continue
 			}
-			i, id := index[app.Pool], m.AppID(nth)
 			var reason string
 			var kind refusalKind
 			if i < 0 {
@@ -117,6 +122,8 @@ func candidates(static []settings.Members, members []membership.Member) (all []c
 			case reason == "":
 				backup := len(static[i].BackupTags) > 0 && missingTag(m, static[i].BackupTags) == ""
 				b := ipc.Backend{ID: id, Addr: app.Addr, Weight: app.Weight, Drain: app.Drain, Backup: backup}
+				b.Failing = failing
+				b.Unreachable = failing != ""                              // for a proxy that does not know Failing
 				b.Unattended = m.Meta.Unattended && !static[i].CloseOnDown // there a drain would move the writes to another server
 				all = append(all, candidate{i, b, m.Since, failed, m.Meta.Unattended})
 			case !failed:
@@ -142,9 +149,11 @@ func noPool(static []settings.Members) string {
 // check notices it. But if more than half of a pool would go at once, gossip itself is probably broken, by a firewall
 // or a dishonest member. Then only the health checks count for [failedGrace], as they do for unattended apps.
 //
-// In a pool with close_on_down, dropping an app would end its sessions, though only this balancer may have lost it. There
-// it stays as unreachable: for failedGrace, and then for as long as another balancer sees it up. Dropping an app
-// also resets its forwarded connections, so in such a pool it first drains for [refuteTime].
+// Where dropping an app would move sticky clients or end sessions, the health checks alone count for [refuteTime]. Where
+// it would reset forwarded connections, the app drains for that time.
+//
+// In a pool with close_on_down, only this balancer may have lost the app. So it then stays as unreachable: for
+// failedGrace, and then for as long as another balancer sees it up.
 func dropFailed(all []candidate, pools []settings.Members, up func(id string) bool, now time.Time) []candidate {
 	recent := func(c candidate) bool { return now.Sub(c.since) <= failedGrace }
 	failed, present := make([]int, len(pools)), make([]int, len(pools))
@@ -157,11 +166,16 @@ func dropFailed(all []candidate, pools []settings.Members, up func(id string) bo
 	}
 	kept := all[:0]
 	for _, c := range all {
+		pool := &pools[c.pool]
+		mayRefute := c.failed && now.Sub(c.since) <= refuteTime && up(c.backend.ID)
 		switch {
 		case !c.failed, recent(c) && up(c.backend.ID) && (c.unattended || failed[c.pool] > present[c.pool]):
-		case pools[c.pool].CloseOnDown && (recent(c) || up(c.backend.ID)):
+		case mayRefute && pool.Affinity:
+			c.backend.AwaitsAgent = true
+		case pool.CloseOnDown && (recent(c) || up(c.backend.ID)):
 			c.backend.Unreachable = true
-		case pools[c.pool].Forwarded && now.Sub(c.since) <= refuteTime && up(c.backend.ID):
+		case mayRefute && pool.Forwarded:
+			c.backend.AwaitsAgent = true
 			c.backend.Drain = true
 		default:
 			continue
@@ -405,6 +419,8 @@ func idleReason(b status.Backend) string {
 		return b.Orphan.Explain()
 	case b.State == "drain":
 		return "Its agent drains it, as it does before it stops the app or ends itself."
+	case b.Avoided:
+		return "It is late to answer, so other backends get the new requests that do not stick to it."
 	case b.State != "down":
 		return ""
 	case b.CheckedAt.IsZero():

@@ -307,11 +307,16 @@ type Backend struct {
 
 	Unreachable bool `json:"unreachable,omitempty"` // gossip has lost its agent: see lbcore.BackendConfig
 	Unattended  bool `json:"-"`                     // see membership.Meta; control turns it into Drain
+	AwaitsAgent bool `json:"-"`                     // it stays only while its agent may refute a report of its death
+
+	Failing string `json:"failing,omitempty"` // see lbcore.BackendConfig
 }
 
 // Recheck tells the proxy that this node was cut off and is connected again. Health checks in the meantime say nothing
 // about the backends, so the proxy must check them at once.
-type Recheck struct{}
+type Recheck struct {
+	KeepFailures bool `json:"keep_failures,omitempty"` // it was not cut off, and only needs fresh results
+}
 
 // RelayQuery asks control to send Datagram to another balancer's advert address through other members of the cluster,
 // when the keeper's own path there is broken. Lost datagrams are neither repeated nor reported.
@@ -489,6 +494,8 @@ type ProxyState struct {
 	Warming   bool          `json:"warming,omitempty"` // the lists are partial, or a backend has not been checked yet
 	PoolCount int           `json:"pool_count,omitempty"`
 	LivePools int           `json:"live_pools,omitempty"` // pools with a backend that is up
+	Busy      int           `json:"busy,omitempty"`       // backends: see lbcore.BackendSnapshot
+	BusyPools int           `json:"busy_pools,omitempty"` // pools that are not live, but have such a backend
 	Networks  []netip.Addr  `json:"networks,omitempty"`   // one such backend of each network
 	PassedAgo time.Duration `json:"passed_ago,omitempty"` // since a check of one of them last succeeded
 

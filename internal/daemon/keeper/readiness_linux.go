@@ -47,7 +47,7 @@ func (l *loop) reconcileReadiness(now time.Time) {
 			g.log.Info("serving changed", "serving", v.Reason == "", "reason", v.Reason)
 		}
 		if v.Recheck && g == l.groups[0] { // all groups have the same backends
-			l.supervisor.Proxies.Recheck()
+			l.supervisor.Proxies.CheckNow()
 		}
 		events := r.update(v, known && l.compared(now))
 		l.reportUnsuited(g)

@@ -331,7 +331,7 @@ func (p *Process) handleCommands(ctx context.Context, g *errgroup.Group) error {
 				p.setPeerViews(m.Pools)
 				continue
 			case *ipc.Recheck:
-				p.recheck()
+				p.recheck(m)
 			case *ipc.Issue:
 				p.setCertificates(m)
 			case *ipc.AwaitFirst:

@@ -17,8 +17,12 @@ const maxNetworks = 32
 const recheckTime = 100 * time.Millisecond
 
 // recheck checks all backends now, and reports soon after.
-func (p *Process) recheck() {
-	p.core.Recheck()
+func (p *Process) recheck(m *ipc.Recheck) {
+	if m.KeepFailures {
+		p.core.CheckNow()
+	} else {
+		p.core.Recheck()
+	}
 	time.AfterFunc(recheckTime, func() {
 		select {
 		case p.stateNow <- struct{}{}:
@@ -34,9 +38,14 @@ func (p *Process) warming() bool { return p.partial.Load() || p.core.UncheckedBa
 func keeperState(s *ipc.ProxyState) *ipc.ProxyState {
 	out := &ipc.ProxyState{Up: s.Up, Total: s.Total, Listed: s.Listed, PoolCount: len(s.Pools), PassedAgo: math.MaxInt64 / 2}
 	for _, pool := range s.Pools {
-		live := false
+		var live, busy bool
 		for _, b := range pool.Backends {
-			if b.State != string(lbcore.StateUp) || pool.Present != "" && b.ID != pool.Present {
+			inUse := pool.Present == "" || b.ID == pool.Present
+			if b.Busy {
+				out.Busy++
+				busy = busy || inUse
+			}
+			if b.State != string(lbcore.StateUp) || !inUse {
 				continue
 			}
 			if live = true; b.Reason == "" {
@@ -49,6 +58,8 @@ func keeperState(s *ipc.ProxyState) *ipc.ProxyState {
 		}
 		if live {
 			out.LivePools++
+		} else if busy {
+			out.BusyPools++
 		}
 	}
 	return out

@@ -192,7 +192,8 @@ func forwards(frontends []settings.Frontend, snapshot lbcore.Snapshot) (all []ip
 				be := ipc.ForwardBackend{ID: b.ID, Addr: b.Addr, State: string(b.State), Failed: b.State == lbcore.StateDown && b.BadChecks > 0}
 				be.Spared, be.Replaced = b.Spared, pool.Present != "" && b.ID != pool.Present
 				be.Pending = b.State == lbcore.StateDown && b.CheckedAt.IsZero() && !be.Failed && !b.Drain && !be.Replaced
-				if b.State == lbcore.StateUp && !b.InReserve && !be.Replaced {
+				passedOver := b.InReserve || b.Avoided || be.Replaced
+				if b.State == lbcore.StateUp && !passedOver {
 					be.Weight = forwardWeight(b.Weight, b.Share)
 				}
 				out.Backends = append(out.Backends, be)

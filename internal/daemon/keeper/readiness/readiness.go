@@ -81,6 +81,17 @@ type Backends struct {
 	Up, Total        int
 	LivePools, Pools int       // a live pool has a backend that is up
 	PassedAt         time.Time // when a check last succeeded
+
+	// Busy are the backends that are down but answer, perhaps under the load of this balancer's clients. BusyPools have only
+	// such backends. A peer without clients may see them up, and would serve no better.
+	Busy, BusyPools int
+}
+
+// reached returns the counts by which a balancer compares itself with its peers.
+func (b Backends) reached() Backends {
+	b.Up = min(b.Up+b.Busy, b.Total)
+	b.LivePools += b.BusyPools
+	return b
 }
 
 // Track is an operator's check of this host.
@@ -194,7 +205,7 @@ func (e *Evaluator) Evaluate(now time.Time, f Facts) Verdict {
 // fitness returns the fitness by backends and tracks, and which tracks fail.
 func (f *Facts) fitness() (uint8, string) {
 	left := base
-	if b := f.Backends; b.Total > 0 {
+	if b := f.Backends.reached(); b.Total > 0 {
 		left += (255 - base) * b.Up / b.Total
 	}
 	var names []string
@@ -221,7 +232,7 @@ func (f *Facts) bestFitness() (best uint8) {
 // lag describes a pool without a backend here that has one at a peer, once that has lasted long enough. A pool that is
 // dead at all balancers says nothing about this one.
 func (e *Evaluator) lag(now time.Time, f Facts) string {
-	own := f.Backends
+	own := f.Backends.reached()
 	if own.LivePools == 0 && e.livePools > 0 {
 		e.lostAt = now
 	}

@@ -47,6 +47,8 @@ func controlStart(c *config.Config, version string, level int) ipc.ControlStart 
 	}
 	for _, p := range c.Pools {
 		p.Members.Forwarded = forwarded[p.Members.Name]
+		p.Members.Affinity = p.Affinity()
+		p.Members.Panics = p.PanicThreshold > 0
 		m.Pools = append(m.Pools, p.Members)
 	}
 	m.Templates, m.Hooks, m.Certificates = c.Templates, c.Hooks, certificatesOf(c.Frontends)

@@ -74,6 +74,7 @@ type proxy struct {
 	died             bool      // its previous process has died
 	inherits         bool      // and the first checks since then have not ended: see inheritBackends
 	listed           bool      // it has the lists of backends
+	busy, busyPools  int       // see ipc.ProxyState
 	warming          bool      // see ipc.ProxyState
 	up, total        int       // backends
 	livePools, pools int
@@ -91,6 +92,7 @@ func (p *proxy) ended() {
 		p.want = p.up
 	}
 	p.up, p.total, p.livePools, p.serveBy, p.died = 0, 0, 0, time.Time{}, true
+	p.busy, p.busyPools = 0, 0
 	p.serveSent, p.ready, p.listed, p.adopted, p.clients = false, false, false, nil, ipc.Clients{}
 }
 
@@ -266,6 +268,7 @@ func (d *Proxies) Message(ev children.Message, now time.Time) Sender {
 		d.becomeReady(p, now)
 	case *ipc.ProxyState:
 		p.up, p.total, p.livePools, p.pools, p.listed = m.Up, m.Total, m.LivePools, m.PoolCount, m.Listed
+		p.busy, p.busyPools = m.Busy, m.BusyPools
 		p.passedAt, p.warming = now.Add(-m.PassedAgo), m.Warming
 		if p.inherits = p.inherits && (!m.Listed || m.Warming); p.inherits {
 			p.forwards = inheritBackends(m, p.forwards)
@@ -339,8 +342,11 @@ func (d *Proxies) Issue(id uint64, issued settings.Issued) (told bool) {
 // ForgetIssued keeps the ordered certificates from proxies that start later.
 func (d *Proxies) ForgetIssued() { d.start.Issued = settings.Issued{} }
 
-// Recheck makes the serving proxy check its backends at once.
+// Recheck makes the serving proxy forget its failed checks, and check its backends at once.
 func (d *Proxies) Recheck() { d.current.Send(&ipc.Recheck{}) }
+
+// CheckNow is Recheck without forgetting.
+func (d *Proxies) CheckNow() { d.current.Send(&ipc.Recheck{KeepFailures: true}) }
 
 // SetPeerViews sends each proxy what the peers see of the pools, if that has changed. viewsFor returns that for the
 // serving proxy, or for another one.

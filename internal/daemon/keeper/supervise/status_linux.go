@@ -70,6 +70,7 @@ func (d *Proxies) Status() ProxyStatus {
 	s.Warm = !s.Needed || p.listed && !p.warming && d.replacement.wanted == ""
 	s.Busy = d.next != nil || d.replacement.wanted != "" || !s.CanServe()
 	s.Backends.LivePools, s.Backends.Pools = p.poolCounts(len(d.start.Pools))
+	s.Backends.Busy, s.Backends.BusyPools = p.busy, p.busyPools
 	if d.next != nil {
 		s.Connections += int(d.next.clients.Total)
 	}
