@@ -122,7 +122,7 @@ func killAll(app *node) error {
 	if err != nil {
 		return err
 	}
-	return signalAll(all, syscall.SIGKILL)
+	return site.SignalAll(all, syscall.SIGKILL)
 }
 
 // restartApp starts an app again, and waits until all apps have served calmly for two seconds.
@@ -272,7 +272,7 @@ func (n *node) command(path string, args ...string) error {
 func (n *node) endAll() error {
 	all, err := n.Processes()
 	if err == nil {
-		err = signalAll(all, syscall.SIGTERM)
+		err = site.SignalAll(all, syscall.SIGTERM)
 	}
 	for end := time.Now().Add(stopMax); err == nil && len(all) > 0; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/test/databases"
+	"github.com/tandem-lb/tandem/internal/test/kit"
 	"github.com/tandem-lb/tandem/internal/test/sessions"
 )
 
@@ -73,6 +74,11 @@ var subcommands = []subcommand{
 		name: "databases", flags: "n seed scenario fault recipes logs tandem",
 		defaults: options{n: 1, scenarios: databaseScenarios(), faults: databases.Faults()},
 		needs:    func(o options) error { return errors.Join(databases.Missing(), needLogDirAndPeers(o)) }, run: judgeDatabases,
+	},
+	{
+		name: "hiccups", flags: "n seed scenario check sites logs tandem before",
+		defaults: options{n: 1, scenarios: sceneNames()},
+		needs:    func(options) error { return kit.Missing() }, run: runHiccups,
 	},
 	{name: "copies", flags: "json n tandem", defaults: options{n: 1}, run: measureCopies},
 	{name: "soak", flags: "json minutes seed logs tandem", defaults: options{minutes: 30}, run: soak},

@@ -151,7 +151,7 @@ func kill(r role) func(faultTarget) error {
 		if err != nil {
 			return err
 		}
-		return signalAll(list, syscall.SIGKILL)
+		return site.SignalAll(list, syscall.SIGKILL)
 	}
 }
 
@@ -160,10 +160,10 @@ func (v faultTarget) startDaemons() error { return v.active.start() }
 
 // A keeper may have replaced a frozen proxy. Then there is nothing to thaw, and SIGCONT has no effect on
 // running processes.
-func (v faultTarget) freezeProxy() error { return freeze(v.proxies) }
-func (v faultTarget) thawProxy() error   { return thaw(v.active.Processes) }
-func (v faultTarget) freezeNode() error  { return freeze(v.active.Processes) }
-func (v faultTarget) thawNode() error    { return thaw(v.active.Processes) }
+func (v faultTarget) freezeProxy() error { return site.Freeze(v.proxies) }
+func (v faultTarget) thawProxy() error   { return site.Thaw(v.active.Processes) }
+func (v faultTarget) freezeNode() error  { return site.Freeze(v.active.Processes) }
+func (v faultTarget) thawNode() error    { return site.Thaw(v.active.Processes) }
 
 // hangLoop stops the busiest of the proxy's threads that wait for sockets. In a Go program that work moves from thread to
 // thread, so the stopped one may just have become a spare one. Then hangLoop tries again.
@@ -217,7 +217,7 @@ func (v faultTarget) releaseThreads() error {
 }
 
 func (v faultTarget) keepers() ([]site.Process, error) { return v.active.of(roleKeeper) }
-func (v faultTarget) freezeKeeper() error              { return freeze(v.keepers) }
+func (v faultTarget) freezeKeeper() error              { return site.Freeze(v.keepers) }
 
 func (v faultTarget) proxies() ([]site.Process, error) { return v.active.of(roleProxy) }
 

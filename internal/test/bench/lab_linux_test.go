@@ -110,19 +110,19 @@ func TestAFrozenHostStandsStillAndItsNeighbourDoesNot(t *testing.T) {
 			t.Fatalf("%s has %v, %v; want two processes", m.Name(), list, err)
 		}
 		for _, p := range list {
-			if stopped(p.PID) {
+			if site.Stopped(p.PID) {
 				stand++
 			}
 		}
 		return stand
 	}
-	if err := freeze(s.Machines[0].Processes); err != nil {
+	if err := site.Freeze(s.Machines[0].Processes); err != nil {
 		t.Fatal(err)
 	}
 	if a, b := still(s.Machines[0]), still(s.Machines[1]); a != 2 || b != 0 {
 		t.Errorf("%d of a's and %d of b's two stand still, want 2 and 0", a, b)
 	}
-	if err := thaw(s.Machines[0].Processes); err != nil {
+	if err := site.Thaw(s.Machines[0].Processes); err != nil {
 		t.Fatal(err)
 	}
 	testenv.Until(t, "the thawed machine runs", func() bool { return still(s.Machines[0]) == 0 })

@@ -33,47 +33,6 @@ const (
 	peerRemedy     = "apt-get install keepalived haproxy psmisc"
 )
 
-// keepalivedConf returns the file of balancer number i. It follows keepalived's own examples: a MASTER and a
-// BACKUP that track whether HAProxy runs. Intervals below a second need VRRP version 3; nothing else differs,
-// except for real-time priority. Script security is left out, because it would refuse the scripts: in an
-// ordinary user's lab, the system's files belong to the user nobody.
-func keepalivedConf(s setting, i int) string {
-	var b strings.Builder
-	state, priority := "MASTER", 101
-	if i > 0 {
-		state, priority = "BACKUP", 100
-	}
-	fmt.Fprintf(&b, "global_defs {\n\trouter_id %s\n\tscript_user root\n", balancers[i].name)
-	if s.advert != "1" {
-		b.WriteString("\tvrrp_version 3\n")
-	}
-	if s.realTime {
-		// By default, the limit of processor time between two sleeps is 10 ms. With it, the kernel kills
-		// keepalived again and again when it becomes active on a busy machine.
-		b.WriteString("\tvrrp_rt_priority 50\n\tvrrp_rlimit_rttime 1000000\n\tvrrp_no_swap\n")
-	}
-	fmt.Fprintf(&b, `}
-vrrp_script haproxy {
-	script "%s -0 haproxy"
-	interval 1
-}
-vrrp_instance site {
-	state %s
-	interface eth0
-	virtual_router_id 42
-	priority %d
-	advert_int %s
-	virtual_ipaddress {
-		%v/24
-	}
-	track_script {
-		haproxy
-	}
-}
-`, killallPath, state, priority, s.advert, vip)
-	return b.String()
-}
-
 // haproxyConf returns the file of balancer number i. It has Debian's defaults, the VIP, and the node's own
 // address, by which an administrator can look at a backup.
 func haproxyConf(i int) string {

@@ -8,10 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"slices"
-	"strings"
-	"syscall"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
@@ -283,62 +280,7 @@ func (n *node) of(r role) ([]site.Process, error) {
 	return out, nil
 }
 
-// stopped reports whether a process is stopped, or has ended.
-func stopped(pid int) bool {
-	s := status(pid, "State:")
-	return s == "" || strings.ContainsAny(s[:1], "TtZX")
-}
-
 // status returns a line of /proc/PID/status, or "" if the process has ended.
 func status(pid int, key string) string {
 	return site.Status(fmt.Sprintf("/proc/%d", pid), key)
-}
-
-// signalAll sends a signal to processes; those that have ended do not matter.
-func signalAll(list []site.Process, sig syscall.Signal) error {
-	var errs []error
-	for _, p := range list {
-		found, err := os.FindProcess(p.PID) // by pidfd, which cannot refer to another process later
-		if err == nil {
-			err = found.Signal(sig)
-		}
-		if err != nil && !errors.Is(err, os.ErrProcessDone) {
-			errs = append(errs, fmt.Errorf("signal %v to %v: %w", sig, p, err))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// freezeMax is how long it may take until all processes have stopped.
-const freezeMax = time.Second
-
-// freeze stops the processes that list returns. It repeats this until all have stopped, since a process may
-// have been about to start another.
-func freeze(list func() ([]site.Process, error)) error {
-	for end := time.Now().Add(freezeMax); time.Now().Before(end); {
-		all, err := list()
-		if err != nil {
-			return err
-		}
-		moving := false
-		for _, p := range all {
-			moving = moving || !stopped(p.PID)
-		}
-		if !moving {
-			return nil
-		}
-		if err := signalAll(all, syscall.SIGSTOP); err != nil {
-			return err
-		}
-	}
-	return fmt.Errorf("not everything stands still within %v of SIGSTOP", freezeMax)
-}
-
-// thaw undoes freeze.
-func thaw(list func() ([]site.Process, error)) error {
-	all, err := list()
-	if err != nil {
-		return err
-	}
-	return signalAll(all, syscall.SIGCONT)
 }

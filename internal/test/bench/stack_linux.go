@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/test/kit"
 )
 
 // A role is the task of a balancer's process.
@@ -154,7 +155,7 @@ func keepalivedWith(s setting, haproxyConf func(i int) string) *stack {
 			if err := os.MkdirAll(dir, 0o700); err != nil {
 				return nil, err
 			}
-			for file, text := range map[string]string{va: keepalivedConf(s, i), ha: haproxyConf(i)} {
+			for file, text := range map[string]string{va: kit.KeepalivedConf(i, s.advert, s.realTime), ha: haproxyConf(i)} {
 				if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 					return nil, err
 				}

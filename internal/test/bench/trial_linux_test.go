@@ -152,14 +152,14 @@ func TestAThreadStandsStillUntilItIsReleased(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !stopped(pid) {
+	if !site.Stopped(pid) {
 		t.Error("it moves while it is held")
 	}
 	if stoppedInPoll(pid) {
 		t.Error("it is said to wait for sockets, but has none")
 	}
 	g.release()
-	testenv.Until(t, "it runs again", func() bool { return !stopped(pid) })
+	testenv.Until(t, "it runs again", func() bool { return !site.Stopped(pid) })
 
 	// If it is killed while it is held, it must still end for its parent.
 	if g, err = stopThreads([]int{pid}); err != nil {

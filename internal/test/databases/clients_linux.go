@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/kit"
 )
 
 const (
@@ -20,14 +22,14 @@ const (
 // A session is a client's connection.
 type session struct {
 	net.Conn
-	protocol protocol
+	protocol kit.SQL
 }
 
 func (s session) query(sql string) ([]string, error) {
 	if err := s.SetDeadline(time.Now().Add(patience / 2)); err != nil {
 		return nil, err
 	}
-	return s.protocol.query(s.Conn, sql)
+	return s.protocol.Query(s.Conn, sql)
 }
 
 // connect logs in from the client's host.
@@ -38,7 +40,7 @@ func (r *run) connect(ctx context.Context, to netip.Addr) (session, error) {
 	if err != nil {
 		return session{}, err
 	}
-	if err := errors.Join(conn.SetDeadline(time.Now().Add(dialMax)), r.db.protocol.login(conn)); err != nil {
+	if err := errors.Join(conn.SetDeadline(time.Now().Add(dialMax)), r.db.protocol.Login(conn)); err != nil {
 		return session{}, errors.Join(err, conn.Close())
 	}
 	return session{conn, r.db.protocol}, nil
@@ -106,7 +108,7 @@ func (r *run) writeOn(ctx context.Context, s session, client int, tick <-chan ti
 				r.history.Writes, r.last[client] = append(r.history.Writes, w), w
 			case server == "" || ctx.Err() != nil:
 				over = true
-			case !errors.Is(err, errRefused):
+			case !errors.Is(err, kit.ErrRefused):
 				r.history.Ends, over = append(r.history.Ends, End{server, r.now(), fmt.Sprint(err)}), true
 			}
 			over = over || client == longSessions || renewals != r.renewals

@@ -2,8 +2,6 @@ package databases
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +18,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/site"
 	"github.com/tandem-lb/tandem/internal/test/doctest"
+	"github.com/tandem-lb/tandem/internal/test/kit"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -153,7 +152,7 @@ func (r *run) readRecipe() (others []string, err error) {
 	for _, b := range doc.Blocks[i+1:] {
 		others = append(others, b.Text())
 	}
-	files := map[string]string{"gossip.key": newKey(), "balancer.key": newKey(), "tandem.toml": conf}
+	files := map[string]string{"gossip.key": kit.NewKey(), "balancer.key": kit.NewKey(), "tandem.toml": conf}
 	for _, lb := range []string{"lb1", "lb2"} {
 		dir := filepath.Join(r.Dir, lb)
 		err = errors.Join(err, os.MkdirAll(filepath.Join(dir, "state"), 0o755))
@@ -176,12 +175,6 @@ func (r *run) applyVariant(conf string, doc doctest.Document) (string, error) {
 	r.program = blocks[1].Text()
 	conf, _, _ = strings.Cut(conf, "[pool.")
 	return conf + strings.ReplaceAll(blocks[0].Text(), "/usr/local/bin/galera-check", checkProgram), nil
-}
-
-func newKey() string {
-	key := make([]byte, 32)
-	rand.Read(key)
-	return base64.StdEncoding.EncodeToString(key) + "\n"
 }
 
 func (r *run) build(l *lab.Lab) error {

@@ -4,9 +4,10 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/test/kit"
 )
 
 // A database is a kind of cluster.
@@ -14,7 +15,7 @@ type database struct {
 	recipe   string // in docs/recipes
 	variant  string // the heading of another pool in it; "": none
 	port     uint16
-	protocol protocol
+	protocol kit.SQL
 	hostname string // an expression of SQL
 	members  int    // the first servers, which hold data
 	// script runs a server in its own folder, also after a crash. It gets the blocks of the recipe that are not Tandem's.
@@ -29,27 +30,21 @@ type database struct {
 var Names = []string{"postgresql", "mariadb", "galera"}
 
 var kinds = map[string]database{
-	"postgresql": {"postgresql", "", 5432, postgres{}, "current_setting('lab.host')", 2, patroniScript, patroniWhole, patroniSwitchover},
-	"mariadb":    {"mariadb", "", 3306, mysql{}, "@@hostname", 3, galeraScript, galeraWhole, galeraSwitchover},
-	"galera":     {"mariadb", "Three Galera nodes", 3306, mysql{}, "@@hostname", 3, galeraScript, galeraWhole, galeraSwitchover},
+	"postgresql": {"postgresql", "", 5432, kit.Postgres{}, "current_setting('lab.host')", 2, patroniScript, patroniWhole, patroniSwitchover},
+	"mariadb":    {"mariadb", "", 3306, kit.MySQL{}, "@@hostname", 3, galeraScript, galeraWhole, galeraSwitchover},
+	"galera":     {"mariadb", "Three Galera nodes", 3306, kit.MySQL{}, "@@hostname", 3, galeraScript, galeraWhole, galeraSwitchover},
 }
 
 const galeraLibrary = "/usr/lib/galera/libgalera_smm.so"
 
 // Missing returns an error with the remedy if this machine lacks a program.
 func Missing() error {
-	for _, program := range []string{postgresDir() + "/postgres", "patroni", "etcd", "curl", "/usr/sbin/mariadbd", "rsync"} {
+	for _, program := range []string{kit.PostgresDir() + "/postgres", "patroni", "etcd", "curl", "/usr/sbin/mariadbd", "rsync"} {
 		if _, err := exec.LookPath(program); err != nil {
 			return fmt.Errorf("%w: apt-get install postgresql patroni python3-etcd etcd-server curl mariadb-server galera-4 rsync", err)
 		}
 	}
 	return nil
-}
-
-func postgresDir() string {
-	const pattern = "/usr/lib/postgresql/*/bin"
-	found, _ := filepath.Glob(pattern)
-	return append(found, pattern)[0]
 }
 
 const createLedger = "CREATE TABLE IF NOT EXISTS ledger (n int PRIMARY KEY, server varchar(16))"
@@ -89,7 +84,7 @@ postgresql:
   parameters: {fsync: "off", shared_buffers: 8MB, dynamic_shared_memory_type: mmap, unix_socket_directories: /run, lab.host: %[1]s}
 END
 rm -f data/postmaster.pid
-exec patroni patroni.yml`, n.Name(), n.addr, etcd, postgresDir())
+exec patroni patroni.yml`, n.Name(), n.addr, etcd, kit.PostgresDir())
 }
 
 func patroniWhole(ctx context.Context, r *run) bool {

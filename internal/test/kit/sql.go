@@ -1,4 +1,4 @@
-package databases
+package kit
 
 import (
 	"encoding/binary"
@@ -8,15 +8,15 @@ import (
 	"net"
 )
 
-// A protocol is as much of a database's protocol as a login without a password and a query of one short column need.
+// SQL is as much of a database's protocol as a login without a password and a query of one short column need.
 // The databases' own clients would hide the moment of an acknowledgement, and connect again by themselves.
-type protocol interface {
-	login(c net.Conn) error
-	query(c net.Conn, sql string) (column []string, err error)
+type SQL interface {
+	Login(c net.Conn) error
+	Query(c net.Conn, sql string) (column []string, err error)
 }
 
-// errRefused is the answer of a server that has refused a statement, and keeps the session.
-var errRefused = errors.New("the server refuses")
+// ErrRefused is the answer of a server that has refused a statement, and keeps the session.
+var ErrRefused = errors.New("the server refuses")
 
 func readN(c net.Conn, n int) ([]byte, error) {
 	b := make([]byte, n)
@@ -24,18 +24,21 @@ func readN(c net.Conn, n int) ([]byte, error) {
 	return b, err
 }
 
-type postgres struct{}
+// Postgres is the protocol of PostgreSQL.
+type Postgres struct{}
 
-func (p postgres) login(c net.Conn) error {
+// Login implements SQL.
+func (p Postgres) Login(c net.Conn) error {
 	_, err := p.request(c, nil, "\x00\x03\x00\x00user\x00app\x00database\x00postgres\x00\x00")
 	return err
 }
 
-func (p postgres) query(c net.Conn, sql string) ([]string, error) {
+// Query implements SQL.
+func (p Postgres) Query(c net.Conn, sql string) ([]string, error) {
 	return p.request(c, []byte{'Q'}, sql+"\x00")
 }
 
-func (postgres) request(c net.Conn, kind []byte, body string) (column []string, refusal error) {
+func (Postgres) request(c net.Conn, kind []byte, body string) (column []string, refusal error) {
 	if _, err := c.Write(append(binary.BigEndian.AppendUint32(kind, uint32(4+len(body))), body...)); err != nil {
 		return nil, err
 	}
@@ -51,21 +54,22 @@ func (postgres) request(c net.Conn, kind []byte, body string) (column []string, 
 		case head[0] == 'D' && len(body) >= 6: // a row: the number of columns, and the length of the first
 			column = append(column, string(body[6:]))
 		case head[0] == 'E':
-			refusal = fmt.Errorf("%w: %q", errRefused, body)
+			refusal = fmt.Errorf("%w: %q", ErrRefused, body)
 		case head[0] == 'Z':
 			return column, refusal
 		}
 	}
 }
 
-type mysql struct{}
+// MySQL is the protocol of MySQL and MariaDB.
+type MySQL struct{}
 
-func (mysql) send(c net.Conn, sequence byte, body string) error {
+func (MySQL) send(c net.Conn, sequence byte, body string) error {
 	_, err := c.Write(append(binary.LittleEndian.AppendUint32(nil, uint32(sequence)<<24|uint32(len(body))), body...))
 	return err
 }
 
-func (mysql) receive(c net.Conn) ([]byte, error) {
+func (MySQL) receive(c net.Conn) ([]byte, error) {
 	head, err := readN(c, 4)
 	if err != nil {
 		return nil, err
@@ -77,12 +81,13 @@ func (mysql) receive(c net.Conn) ([]byte, error) {
 	case len(body) == 0:
 		return nil, io.ErrUnexpectedEOF
 	case body[0] == 0xff:
-		return nil, fmt.Errorf("%w: %q", errRefused, body[1:])
+		return nil, fmt.Errorf("%w: %q", ErrRefused, body[1:])
 	}
 	return body, nil
 }
 
-func (m mysql) login(c net.Conn) error {
+// Login implements SQL.
+func (m MySQL) Login(c net.Conn) error {
 	const capabilities = "\x09\x82\x00\x00" // long password, with a database, protocol 4.1, secure connection
 	_, err := m.receive(c)
 	if err == nil {
@@ -94,7 +99,8 @@ func (m mysql) login(c net.Conn) error {
 	return err
 }
 
-func (m mysql) query(c net.Conn, sql string) (column []string, err error) {
+// Query implements SQL.
+func (m MySQL) Query(c net.Conn, sql string) (column []string, err error) {
 	if err := m.send(c, 0, "\x03"+sql); err != nil {
 		return nil, err
 	}

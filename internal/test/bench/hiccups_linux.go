@@ -1,0 +1,145 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/tandem-lb/tandem/internal/test/kit"
+	"golang.org/x/sync/errgroup"
+)
+
+var scenes = slices.Concat(slices.Concat(backendScenes(), busyScenes())...)
+
+// site returns the first part of the scene's name.
+func (s scene) site() string {
+	site, _, _ := strings.Cut(s.name, "/")
+	return site
+}
+
+// sceneNames returns the names of the scenes, and those of their sites, which stand for all their scenes.
+func sceneNames() (names []string) {
+	for _, s := range scenes {
+		if !slices.Contains(names, s.site()) {
+			names = append(names, s.site())
+		}
+		names = append(names, s.name)
+	}
+	return names
+}
+
+// A contender is a pair of balancers. Tandem comes first, and its peer second.
+type contender struct {
+	name   string
+	binary string // see kit.Config.Tandem
+}
+
+// A take is one run of a scene, for all contenders at the same time and with the same requests.
+type take struct {
+	scene
+	seed    uint64
+	results []kit.Result
+	err     error
+}
+
+// runHiccups plays the scenes, and prints a row for each take.
+func runHiccups(ctx context.Context, o options, out, errOut io.Writer) error {
+	contenders := []contender{{"Tandem", tandemPath()}, {"keepalived+HAProxy", ""}}
+	if o.before != "" {
+		contenders = append(contenders, contender{"before", o.before})
+	}
+	var takes []*take
+	var running errgroup.Group
+	running.SetLimit(o.sites)
+	for _, s := range scenes {
+		wanted := slices.Contains(o.scenarios, s.name) || slices.Contains(o.scenarios, s.site())
+		for i := 0; wanted && i < o.n && ctx.Err() == nil; i++ {
+			t := &take{scene: s, seed: o.seed + uint64(i)}
+			takes = append(takes, t)
+			running.Go(func() error {
+				t.err = t.play(ctx, contenders, o.logs)
+				fmt.Fprintf(errOut, "%s, seed %d: %s\n", t.name, t.seed, t.verdict())
+				return t.err
+			})
+		}
+	}
+	err := errors.Join(running.Wait(), printTakes(out, contenders, takes))
+	worse := slices.ContainsFunc(takes, func(t *take) bool { return len(t.worse()) > 0 })
+	return failUnless(!o.check || !worse, err)
+}
+
+func (t *take) play(ctx context.Context, contenders []contender, logs string) error {
+	t.results = make([]kit.Result, len(contenders))
+	var running errgroup.Group
+	for i, c := range contenders {
+		running.Go(func() (err error) {
+			cfg := kit.Config{Tandem: c.binary, Seed: t.seed}
+			if logs != "" {
+				cfg.Logs = filepath.Join(logs, t.name, fmt.Sprint(c.name, "-", t.seed))
+			}
+			if cfg.Dir, err = os.MkdirTemp(os.Getenv(workVar), "site"); err != nil {
+				return err
+			}
+			defer os.RemoveAll(cfg.Dir)
+			if t.results[i], err = t.Play(ctx, cfg); err != nil {
+				return fmt.Errorf("%s with %s: %w", t.name, c.name, err)
+			}
+			return nil
+		})
+	}
+	return running.Wait()
+}
+
+// worse says where Tandem has lost more than it may.
+func (t *take) worse() []string {
+	peer := t.results[1].Losses
+	if !t.mayFail {
+		peer.Failed = 0
+	}
+	return t.results[0].Beyond(peer, t.cost)
+}
+
+func (t *take) verdict() string {
+	switch {
+	case t.err != nil:
+		return "NOT RUN: " + t.err.Error()
+	case len(t.worse()) > 0:
+		return "WORSE: " + strings.Join(t.worse(), "; ")
+	case len(t.results[0].Beyond(t.results[1].Losses, kit.Losses{})) > 0:
+		return "within its cost"
+	}
+	return "no worse"
+}
+
+func printTakes(out io.Writer, contenders []contender, takes []*take) error {
+	var names []string
+	for _, c := range contenders {
+		names = append(names, c.name)
+	}
+	fmt.Fprintln(out, "Each cell has", strings.Join(names, " / "))
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(w, "scene\trequests\t%s\tslowest (s)\tverdict\n", strings.Join(kit.LossNames, "\t"))
+	for _, t := range takes {
+		cell := func(value func(kit.Result) any) {
+			var all []string
+			for _, r := range t.results {
+				all = append(all, fmt.Sprint(value(r)))
+			}
+			fmt.Fprint(w, strings.Join(all, "/"), "\t")
+		}
+		fmt.Fprint(w, t.name, "\t")
+		cell(func(r kit.Result) any { return r.Requests })
+		for i := range kit.LossNames {
+			cell(func(r kit.Result) any { return r.Counts()[i] })
+		}
+		cell(func(r kit.Result) any { return fmt.Sprintf("%.2f", r.Slowest.Seconds()) })
+		fmt.Fprintln(w, t.verdict())
+	}
+	return w.Flush()
+}

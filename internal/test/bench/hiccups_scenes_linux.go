@@ -1,0 +1,101 @@
+package main
+
+import (
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/kit"
+)
+
+// A scene is one row of hiccups.
+type scene struct {
+	kit.Scene
+	name string
+	cost kit.Losses // what Tandem may lose beyond its peer's losses
+	// mayFail says that requests must fail with any balancer. In the other scenes none may fail with Tandem.
+	mayFail bool
+}
+
+// rows returns a scene for each fault.
+func rows(site string, setup kit.Setup, load kit.Load, faults ...kit.Fault) (all []scene) {
+	for _, f := range faults {
+		all = append(all, scene{Scene: kit.Scene{Setup: setup, Load: load, Faults: []kit.Fault{f}}, name: site + "/" + f.Name, cost: f.Cost})
+	}
+	return all
+}
+
+// failing marks scenes in which requests must fail.
+func failing(all []scene) []scene {
+	for i := range all {
+		all[i].mayFail = true
+	}
+	return all
+}
+
+func backendScenes() [][]scene {
+	const ms, s = time.Millisecond, time.Second
+	var (
+		threads      = kit.Setup{Server: kit.GunicornThreads, Backends: 3, Workers: 16}
+		sticky       = kit.Setup{Server: kit.GunicornThreads, Backends: 3, Workers: 16, Cookie: true}
+		hashed       = kit.Setup{Server: kit.Gunicorn, Backends: 3, Workers: 4, Hash: true}
+		agents       = kit.Setup{Server: kit.Gunicorn, Backends: 3, Workers: 4, Cookie: true, Agents: true}
+		panicking    = kit.Setup{Server: kit.Gunicorn, Backends: 3, Workers: 4, Agents: true, Pool: "panic_threshold = 50"}
+		outliers     = kit.Setup{Server: kit.Gunicorn, Backends: 3, Workers: 4, Cookie: true, Pool: "outlier.consecutive_errors = 3"}
+		single       = kit.Setup{Server: kit.Gunicorn, Backends: 1, Workers: 8}
+		two          = kit.Setup{Server: kit.Gunicorn, Backends: 2, Workers: 8}
+		writer       = kit.Setup{Server: kit.PostgreSQL, Backends: 2}
+		writerAgents = kit.Setup{Server: kit.PostgreSQL, Backends: 2, Agents: true}
+
+		browsing = kit.Load{Rate: 50, Work: 50 * ms, Posts: 0.2}
+		reading  = kit.Load{Rate: 50, Work: 50 * ms}
+		queries  = kit.Load{Rate: 4, Sessions: 8}
+
+		// Tandem repeats the GETs that were under way at a backend that died, or that a paused one has not acknowledged.
+		repeats = kit.Losses{RanTwice: 6}
+	)
+	return [][]scene{
+		rows("sticky", sticky, browsing, kit.Loss(0.5), kit.Loss(3), kit.BackendPause(1800*ms, kit.Queued)),
+		rows("hash", hashed, browsing, kit.LostSYNs(3), kit.Loss(1), kit.BackendPause(8*s, kit.Lost)),
+		rows("outliers", outliers, browsing, kit.BackendPause(3*s, kit.Lost)),
+		rows("web", threads, browsing, kit.Loss(0.5), kit.Loss(3), kit.BackendPause(150*ms, kit.Queued),
+			kit.BackendPause(s, kit.Queued).Costing(repeats)),
+		rows("single", single, browsing, kit.LostSYNs(1), kit.Loss(2), kit.BackendPause(5*s, kit.Lost)),
+		rows("two", two, kit.Load{Rate: 30, Even: true}, kit.Far(80*ms), kit.Far(250*ms)),
+		rows("writer", writer, queries, kit.Loss(2),
+			kit.BackendPause(1800*ms, kit.Lost), kit.BackendPause(5*s, kit.Queued), kit.BackendPause(8*s, kit.Lost)),
+		rows("writer-agents", writerAgents, queries, kit.BackendPause(5*s, kit.Lost)),
+		rows("agents", agents, browsing, kit.Unwell(700*ms), kit.Unwell(1800*ms), kit.BackendPause(5*s, kit.Lost)),
+		rows("panic", panicking, browsing, kit.Unwell(8*s)),
+
+		// A gunicorn that wakes after its keep-alive time closes its kept connections, and the POSTs on them fail with any balancer.
+		rows("gets", threads, reading, kit.AppFreeze(15*s), kit.BackendPause(5*s, kit.Queued).Costing(repeats)),
+		rows("gets", threads, reading, kit.AppKill().Costing(repeats), kit.BackendPowerLoss().Costing(repeats)),
+		rows("sticky-gets", sticky, reading, kit.BackendPause(8*s, kit.Lost), kit.BackendPowerLoss().Costing(repeats)),
+		rows("agents-gets", panicking, reading, kit.BackendPowerLoss().Costing(repeats)),
+		failing(rows("gets", threads, reading, kit.ActiveCutOff())),
+	}
+}
+
+// busyScenes have twelve workers in all, which serve 60 requests a second.
+func busyScenes() [][]scene {
+	const ms, s = time.Millisecond, time.Second
+	var (
+		workers    = kit.Setup{Server: kit.Gunicorn, Backends: 3, Workers: 4}
+		shortQueue = kit.Setup{Server: kit.Gunicorn, Backends: 3, Workers: 4, Backlog: 64}
+		limited    = kit.Setup{Server: kit.Gunicorn, Backends: 3, Workers: 4, Backlog: 64, MaxConn: 4}
+		prefork    = kit.Setup{Server: kit.Prefork, Backends: 2, Workers: 6}
+		keepAlive  = kit.Setup{Server: kit.GunicornThreads, Backends: 1, Workers: 12}
+
+		// The failures of two runs of one product differ by about a second's worth of service.
+		overload = kit.Nothing(40 * s).Costing(kit.Losses{Failed: 60})
+	)
+	demand := func(times float64) kit.Load { return kit.Load{Rate: 60 * times, Work: 200 * ms, Posts: 0.2} }
+	return [][]scene{
+		rows("demand-0.3", workers, demand(0.33), kit.Reports(9, 8*s), kit.Reports(12, 5*s)),
+		failing(rows("demand-1.2", workers, demand(1.2), overload)),
+		failing(rows("demand-1.2-impatient", workers, kit.Load{Rate: 72, Work: 200 * ms, Patience: 10 * s}, overload)),
+		failing(rows("demand-3", shortQueue, demand(3), overload)),
+		failing(rows("demand-3-maxconn", limited, demand(3), overload)),
+		rows("prefork-0.5", prefork, kit.Load{Rate: 30, Work: 200 * ms, Patience: 3 * s}, kit.Nothing(20*s), kit.Reports(30, 200*ms)),
+		rows("keep-alive", keepAlive, kit.Load{Gap: 2*s - 20*ms, Posts: 1}, kit.Far(40*ms)),
+	}
+}

@@ -1,0 +1,180 @@
+package kit
+
+import (
+	"crypto/rand"
+	"encoding/base64"
+	"fmt"
+	"net/netip"
+	"strings"
+)
+
+// VIP is the address of every site. The balancers have .11 and .12, and the backends .21 and up.
+var VIP = onSegment(42)
+
+func onSegment(last int) netip.Addr { return netip.AddrFrom4([4]byte{192, 168, 42, byte(last)}) }
+
+const (
+	sitePort = 80
+	appPort  = 3000
+)
+
+// A Server is the program on the backends.
+type Server int
+
+// The servers.
+const (
+	Gunicorn        Server = iota // with sync workers, which close each connection
+	GunicornThreads               // which keep a connection for 2 s
+	Prefork                       // Apache, whose workers each serve one connection
+	PostgreSQL                    // independent servers, of which the first is the writer
+)
+
+// A Setup describes a site. Whatever it does not name is left at each product's default.
+type Setup struct {
+	Server            Server
+	Backends, Workers int
+	Backlog           int // of the listen queue; 0: the server's default
+
+	Cookie  bool // users stick to their backend
+	Hash    bool // likewise, by a header
+	MaxConn int
+
+	// Only for Tandem.
+	Agents bool   // the backends join by agents, which make the HTTP check
+	Pool   string // further lines of the pool
+}
+
+// NewKey returns the content of a key file.
+func NewKey() string {
+	key := make([]byte, 32)
+	rand.Read(key)
+	return base64.StdEncoding.EncodeToString(key) + "\n"
+}
+
+func (s Setup) mode() string {
+	if s.Server == PostgreSQL {
+		return "tcp"
+	}
+	return "http"
+}
+
+// backend returns the address and the role of a backend, as both products write them.
+func (s Setup) backend(i int) string {
+	addr := netip.AddrPortFrom(onSegment(21+i), appPort).String()
+	if s.Server == PostgreSQL && i > 0 {
+		return addr + " backup"
+	}
+	return addr
+}
+
+func (s Setup) tandemConf() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, `[cluster]
+join = ["%v", "%v"]
+gossip_key_file = "gossip.key"
+balancer_key_file = "balancer.key"
+[[vip]]
+address = "%v"
+[[frontend]]
+listen = ":%d"
+mode = %q
+pool = "app"
+[pool.app]
+maxconn = %d
+%s
+`, onSegment(11), onSegment(12), VIP, sitePort, s.mode(), s.MaxConn, s.Pool)
+	if !s.Agents {
+		b.WriteString("backends = [")
+		for i := range s.Backends {
+			fmt.Fprintf(&b, "%q, ", s.backend(i))
+		}
+		b.WriteString("]\n")
+	}
+	switch {
+	case s.Server == PostgreSQL:
+		b.WriteString("failback = 'never'\ncheck = { postgres = true, user = 'app' }\n")
+	case !s.Agents:
+		b.WriteString("check.http = '/healthz'\n")
+	}
+	switch {
+	case s.Cookie:
+		b.WriteString("sticky.cookie = 'backend'\n")
+	case s.Hash:
+		b.WriteString("policy = 'hash'\nhash_on = 'header:X-User'\n")
+	}
+	return b.String()
+}
+
+// haproxyConf has Debian's timeouts, and lets the last retry go to another server.
+func (s Setup) haproxyConf() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, `global
+	maxconn 9000
+listen site
+	mode %s
+	bind :%d
+	timeout connect 5000
+	timeout client 50000
+	timeout server 50000
+	option redispatch
+	balance roundrobin
+	default-server check maxconn %d
+`, s.mode(), sitePort, s.MaxConn)
+	if s.Server == PostgreSQL {
+		b.WriteString("\toption pgsql-check user app\n\tstick-table type ip size 9\n\tstick on dst\n")
+		b.WriteString("\tdefault-server on-marked-down shutdown-sessions\n")
+	} else {
+		b.WriteString("\toption httpchk GET /healthz\n")
+	}
+	switch {
+	case s.Cookie:
+		b.WriteString("\tcookie backend insert indirect nocache\n")
+	case s.Hash:
+		b.WriteString("\tbalance hdr(X-User)\n\thash-type consistent\n")
+	}
+	for i := range s.Backends {
+		fmt.Fprintf(&b, "\tserver web%d %s cookie %[1]d\n", i+1, s.backend(i))
+	}
+	return b.String()
+}
+
+// KeepalivedConf returns the file of balancer number i. It follows keepalived's own examples: a MASTER and a
+// BACKUP that track whether HAProxy runs. Intervals below a second need VRRP version 3; nothing else differs,
+// except for real-time priority. Script security is left out, because it would refuse the scripts: in an
+// ordinary user's lab, the system's files belong to the user nobody.
+func KeepalivedConf(i int, advert string, realTime bool) string {
+	var b strings.Builder
+	state, priority := "MASTER", 101
+	if i > 0 {
+		state, priority = "BACKUP", 100
+	}
+	fmt.Fprintf(&b, "global_defs {\n\trouter_id lb%d\n\tscript_user root\n", i+1)
+	if advert != "1" {
+		b.WriteString("\tvrrp_version 3\n")
+	}
+	if realTime {
+		// By default, the limit of processor time between two sleeps is 10 ms. With it, the kernel kills
+		// keepalived again and again when it becomes active on a busy machine.
+		b.WriteString("\tvrrp_rt_priority 50\n\tvrrp_rlimit_rttime 1000000\n\tvrrp_no_swap\n")
+	}
+	fmt.Fprintf(&b, `}
+vrrp_script haproxy {
+	script "%s -0 haproxy"
+	interval 1
+}
+vrrp_instance site {
+	state %s
+	interface eth0
+	virtual_router_id 42
+	priority %d
+	advert_int %s
+	virtual_ipaddress {
+		%v/24
+	}
+	track_script {
+		haproxy
+	}
+}
+`, "/usr/bin/killall", state, priority, advert, VIP)
+	return b.String()
+}

@@ -1,0 +1,202 @@
+package kit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/http/cookiejar"
+	"net/netip"
+	"strings"
+	"sync"
+	"time"
+)
+
+// A Load is what the clients send. For a database, a request is a new session with one query.
+type Load struct {
+	Rate     float64       // requests a second, at random times, however slow the site is
+	Gap      time.Duration // in place of Rate: the pause between a response and the next request, give or take 2 ms
+	Work     time.Duration // that a request takes an app
+	Posts    float64       // the share of the requests that cannot be repeated
+	Sessions int           // with a database, which last for the whole scene
+	Patience time.Duration // after which a request has failed; 0: a minute
+	Even     bool          // the backends should get equal shares
+}
+
+// users is how many users share the requests. Each keeps its connections and its cookies, as a browser does.
+const users = 40
+
+type user struct {
+	site   *Site
+	number int
+	target netip.AddrPort
+	http   http.Client
+
+	// The mu of clients guards these.
+	backend string // its first one
+	moved   bool
+}
+
+func (s *Site) newUser(number int, target netip.AddrPort) *user {
+	u := &user{site: s, number: number, target: target}
+	u.http.Jar, _ = cookiejar.New(nil) // never fails
+	u.http.Transport = &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return s.client.Dial(ctx, "tcp", target)
+	}}
+	return u
+}
+
+// request returns the name of the backend that has answered.
+func (u *user) request(ctx context.Context, method, path string) (string, error) {
+	if u.site.Setup.Server == PostgreSQL {
+		return u.session(ctx, func() bool { return false })
+	}
+	req, err := http.NewRequestWithContext(ctx, method, "http://"+u.target.String()+path, nil)
+	if err != nil {
+		return "", err
+	}
+	req.Header.Set("X-User", fmt.Sprint("user-", u.number))
+	resp, err := u.http.Do(req)
+	if err != nil {
+		return "", err
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	if resp.StatusCode != http.StatusOK {
+		return "", errors.New(resp.Status)
+	}
+	return string(body), err
+}
+
+// session asks a database for its name, and does so again for as long as more returns true.
+func (u *user) session(ctx context.Context, more func() bool) (string, error) {
+	conn, err := u.site.client.Dial(ctx, "tcp", u.target)
+	if err != nil {
+		return "", err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	var db Postgres
+	if err := db.Login(conn); err != nil {
+		return "", err
+	}
+	for {
+		name, err := db.Query(conn, "SHOW lab.host")
+		if err != nil || !more() {
+			return strings.Join(name, ""), err
+		}
+	}
+}
+
+// clients send a Load, and count their losses.
+type clients struct {
+	Load
+	site    *Site
+	ctx     context.Context // ends all requests
+	users   []*user
+	running sync.WaitGroup
+
+	mu     sync.Mutex
+	result Result
+}
+
+// startClients lets each user make a first request, and then sends the load until sending ends.
+func (s *Site) startClients(ctx, sending context.Context, load Load) *clients {
+	load.Patience = cmp.Or(load.Patience, time.Minute)
+	c := &clients{Load: load, site: s, ctx: ctx}
+	for i := range users {
+		u := s.newUser(i, netip.AddrPortFrom(VIP, sitePort))
+		c.users = append(c.users, u)
+		c.send(u, "GET", 0)
+	}
+	for i := range load.Sessions {
+		c.running.Go(func() { c.hold(sending, c.users[i%users]) })
+	}
+	c.running.Go(func() { c.generate(sending) })
+	return c
+}
+
+func (c *clients) generate(sending context.Context) {
+	random := rand.New(rand.NewPCG(c.site.Seed, 0))
+	for next := time.Now(); sleep(sending, time.Until(next)) == nil; {
+		u, method := c.users[random.IntN(users)], "GET"
+		if random.Float64() < c.Posts {
+			method = "POST"
+		}
+		if c.Gap > 0 {
+			c.send(u, method, c.Work)
+			next = time.Now().Add(c.Gap + time.Duration(random.IntN(4000)-2000)*time.Microsecond)
+			continue
+		}
+		c.running.Go(func() { c.send(u, method, c.Work) })
+		next = next.Add(time.Duration(random.ExpFloat64() / c.Rate * float64(time.Second)))
+	}
+}
+
+// send makes one request, and counts its outcome.
+func (c *clients) send(u *user, method string, work time.Duration) {
+	c.mu.Lock()
+	c.result.Requests++
+	path := fmt.Sprintf("/%d/%d", c.result.Requests, work.Milliseconds())
+	c.mu.Unlock()
+
+	ctx, cancel := context.WithTimeout(c.ctx, c.Patience)
+	defer cancel()
+	began := time.Now()
+	backend, err := u.request(ctx, method, path)
+	took := time.Since(began)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err != nil {
+		c.result.Failed++
+		c.site.logf("%s %s failed after %v: %v", method, path, took, err)
+		return
+	}
+	c.result.Slowest = max(c.result.Slowest, took)
+	u.backend = cmp.Or(u.backend, backend)
+	if c.site.Setup.keepsUsers() && backend != u.backend && !u.moved {
+		u.moved = true
+		c.result.Moved++
+	}
+}
+
+// hold keeps a session until sending ends, and uses it once more then. Every second session is silent meanwhile.
+func (c *clients) hold(sending context.Context, u *user) {
+	ctx, cancel := context.WithCancel(c.ctx)
+	defer cancel()
+	context.AfterFunc(sending, func() { time.AfterFunc(c.Patience, cancel) })
+	pause := []time.Duration{100 * time.Millisecond, time.Hour}[u.number%2]
+	var ended error
+	_, err := u.session(ctx, func() bool {
+		more := ended == nil
+		ended = sleep(sending, pause)
+		return more
+	})
+	if err != nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.result.Cut++
+		c.site.logf("a session was cut: %v", err)
+	}
+}
+
+// wait returns when all requests have ended. sending must have ended.
+func (c *clients) wait() Result {
+	c.running.Wait()
+	for _, u := range c.users {
+		u.http.CloseIdleConnections()
+	}
+	return c.result
+}
+
+func (s Setup) keepsUsers() bool { return s.Cookie || s.Hash || s.Server == PostgreSQL }
+
+// logf writes to the client's log.
+func (s *Site) logf(format string, args ...any) {
+	fmt.Fprintln(&s.client.Log, time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
+}

@@ -1,0 +1,42 @@
+package kit
+
+import (
+	"fmt"
+	"time"
+)
+
+// Losses are what clients and apps have suffered in a scene.
+type Losses struct {
+	Failed   int // requests without a good response, and new sessions that failed
+	RanTwice int // runs of a request after its first
+	Cut      int // sessions that ended
+	Moved    int // users who got another backend than their first
+	VIPMoves int
+	Hung     int // workers that their server killed, since they waited too long
+	Starved  int // backends that got less than three quarters of their share; counted only if Load.Even is set
+}
+
+// LossNames name the values of Losses.Counts.
+var LossNames = []string{"failed", "ran twice", "sessions cut", "users moved", "VIP moves", "workers hung", "backends starved"}
+
+// Counts returns the fields in their order.
+func (l Losses) Counts() []int {
+	return []int{l.Failed, l.RanTwice, l.Cut, l.Moved, l.VIPMoves, l.Hung, l.Starved}
+}
+
+// Beyond describes each loss that exceeds the peer's by more than a fault's cost.
+func (l Losses) Beyond(peer, cost Losses) (worse []string) {
+	for i, n := range l.Counts() {
+		if limit := peer.Counts()[i] + cost.Counts()[i]; n > limit {
+			worse = append(worse, fmt.Sprintf("%s: got %d, want at most %d", LossNames[i], n, limit))
+		}
+	}
+	return worse
+}
+
+// Result is the outcome of a scene.
+type Result struct {
+	Losses
+	Requests int
+	Slowest  time.Duration // of the requests that succeeded
+}

@@ -1,0 +1,68 @@
+package kit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// A Scene is a site under a load that undergoes faults, one after the other.
+type Scene struct {
+	Setup  Setup
+	Load   Load
+	Faults []Fault
+}
+
+// The load runs for these times before the first fault, and after each one is undone.
+const (
+	leadTime     = time.Second
+	recoveryTime = 4 * time.Second
+)
+
+// Play builds the scene's site in a lab of its own, and returns what was lost.
+func (sc Scene) Play(ctx context.Context, c Config) (r Result, err error) {
+	s := &Site{Config: c, Setup: sc.Setup}
+	defer func() { err = errors.Join(err, s.close()) }()
+	var cabled []string
+	for _, f := range sc.Faults {
+		cabled = append(cabled, f.cabled...)
+	}
+	if err := s.build(cabled); err != nil {
+		return r, err
+	}
+	if err := s.boot(ctx); err != nil {
+		return r, err
+	}
+	sending, stop := context.WithCancel(ctx)
+	moves := make(chan int)
+	go func() { moves <- s.countMoves(sending) }()
+	s.clients = s.startClients(ctx, sending, sc.Load)
+	err = sleep(ctx, leadTime)
+	for _, f := range sc.Faults {
+		if err == nil {
+			err = s.undergo(ctx, f)
+		}
+	}
+	stop()
+	r = s.clients.wait()
+	r.VIPMoves = <-moves
+	s.addAppLosses(&r, sc.Load.Even)
+	return r, err
+}
+
+func (s *Site) undergo(ctx context.Context, f Fault) error {
+	s.logf("%s begins", f.Name)
+	undo, err := f.inject(s)
+	if err == nil {
+		err = sleep(ctx, f.lasts)
+	}
+	if err == nil && undo != nil {
+		err = undo()
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", f.Name, err)
+	}
+	s.logf("%s ends", f.Name)
+	return sleep(ctx, recoveryTime)
+}

@@ -1,0 +1,233 @@
+package kit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// Config says what runs a scene, and where.
+type Config struct {
+	Tandem string // the binary; "": keepalived and HAProxy
+	Dir    string // an empty folder
+	Logs   string // a folder for the output of each host; "": none
+	Seed   uint64
+}
+
+// A Site is a client, two balancers and the backends, on one switch.
+type Site struct {
+	Config
+	Setup Setup
+
+	lab                 *lab.Lab
+	client              *site.Machine
+	balancers, backends []*site.Machine
+	active, backup      *site.Machine // when the scene began
+	clients             *clients
+}
+
+// build makes the hosts, and starts their programs. The caller closes the site, also after an error.
+func (s *Site) build(cabled []string) (err error) {
+	if s.lab, err = lab.New(lab.Config{Cabled: cabled}); err != nil {
+		return err
+	}
+	if s.client, err = s.addHost("client", 100, nil); err != nil {
+		return err
+	}
+	gossipKey, balancerKey := NewKey(), NewKey()
+	for i := range s.Setup.Backends {
+		files := s.Setup.serverFiles()
+		files["gossip.key"] = gossipKey
+		m, err := s.addHost(fmt.Sprint("web", i+1), 21+i, files)
+		if err != nil {
+			return err
+		}
+		s.backends = append(s.backends, m)
+	}
+	for i := range 2 {
+		m, err := s.addHost(fmt.Sprint("lb", i+1), 11+i, map[string]string{
+			"gossip.key": gossipKey, "balancer.key": balancerKey, "tandem.toml": s.Setup.tandemConf(),
+			"haproxy.cfg": s.Setup.haproxyConf(), "keepalived.conf": KeepalivedConf(i, "1", false),
+		})
+		if err != nil {
+			return err
+		}
+		s.balancers = append(s.balancers, m)
+	}
+	return each(s.backends, s.startBackend)
+}
+
+func (s *Site) addHost(name string, number int, files map[string]string) (*site.Machine, error) {
+	host, err := s.lab.Host(name, netip.PrefixFrom(onSegment(number), 24))
+	if err != nil {
+		return nil, err
+	}
+	m := &site.Machine{Host: host}
+	err = os.MkdirAll(s.path(m, "state"), 0o755)
+	for name, text := range files {
+		err = errors.Join(err, os.WriteFile(s.path(m, name), []byte(text), 0o600))
+	}
+	return m, err
+}
+
+// path returns the path of a file in a host's own folder.
+func (s *Site) path(m *site.Machine, name string) string { return filepath.Join(s.Dir, m.Name(), name) }
+
+func (s *Site) command(m *site.Machine, path string, args ...string) lab.Command {
+	return lab.Command{
+		Path: path, Args: args, Dir: s.path(m, ""), Stdout: &m.Log, Stderr: &m.Log,
+		Env: []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "STATE_DIRECTORY=" + s.path(m, "state")},
+	}
+}
+
+func (s *Site) start(m *site.Machine, path string, args ...string) error {
+	_, err := m.Start(s.command(m, path, args...))
+	return err
+}
+
+func (s *Site) startBackend(m *site.Machine) error {
+	if !s.Setup.Agents || s.Tandem == "" {
+		return s.start(m, "/bin/sh", "-e", "run")
+	}
+	check := "/healthz"
+	if s.Setup.Server == PostgreSQL {
+		check = "tcp"
+	}
+	return s.start(m, s.Tandem, "agent", "--pool", "app", "--port", fmt.Sprint(appPort), "--check", check,
+		"--join", VIP.String(), "--gossip-key-file", "gossip.key", "--", "/bin/sh", "-e", "run")
+}
+
+func (s *Site) startBalancer(m *site.Machine) error {
+	if s.Tandem != "" {
+		return s.start(m, s.Tandem, "lb", "--config", s.path(m, "tandem.toml"))
+	}
+	return errors.Join(s.start(m, "/usr/sbin/haproxy", "-db", "-f", "haproxy.cfg"),
+		s.start(m, "/usr/sbin/keepalived", "--dont-fork", "--log-console", "--vrrp", "--use-file", s.path(m, "keepalived.conf")))
+}
+
+// startupTime is how long a pair behaves differently after its start: Tandem's backup is more patient, and keepalived
+// announces itself once more.
+const startupTime = 6 * time.Second
+
+// boot starts the balancers once the backends answer, and returns when the site is at rest.
+func (s *Site) boot(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, testenv.Patience)
+	defer cancel()
+	for i := range s.backends {
+		if err := s.awaitAnswer(ctx, onSegment(21+i), appPort); err != nil {
+			return err
+		}
+	}
+	if err := each(s.balancers, s.startBalancer); err != nil {
+		return err
+	}
+	for _, addr := range []netip.Addr{onSegment(11), onSegment(12), VIP} {
+		if err := s.awaitAnswer(ctx, addr, sitePort); err != nil {
+			return err
+		}
+	}
+	if err := sleep(ctx, startupTime); err != nil {
+		return err
+	}
+	owner := s.owner()
+	if owner < 0 {
+		return errors.New("the client has no balancer's MAC address for the VIP")
+	}
+	s.active, s.backup = s.balancers[owner], s.balancers[1-owner]
+	return nil
+}
+
+func (s *Site) awaitAnswer(ctx context.Context, addr netip.Addr, port uint16) (err error) {
+	u := s.newUser(0, netip.AddrPortFrom(addr, port))
+	defer u.http.CloseIdleConnections()
+	answers := testenv.Poll(ctx, func() bool {
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, err = u.request(ctx, "GET", "/healthz")
+		return err == nil
+	})
+	if !answers {
+		return fmt.Errorf("%v does not answer: %w", u.target, err)
+	}
+	return nil
+}
+
+// owner returns the index of the balancer to which the client sends its packets for the VIP, or -1.
+func (s *Site) owner() int {
+	mac, _ := s.client.Neighbour(VIP)
+	return slices.IndexFunc(s.balancers, func(m *site.Machine) bool { return slices.Equal(m.MAC(), mac) })
+}
+
+// countMoves counts the changes of the owner until ctx ends.
+func (s *Site) countMoves(ctx context.Context) (moves int) {
+	last := s.owner()
+	for sleep(ctx, 20*time.Millisecond) == nil {
+		if now := s.owner(); now >= 0 && now != last {
+			last = now
+			moves++
+		}
+	}
+	return moves
+}
+
+// addAppLosses adds what the apps have recorded.
+func (s *Site) addAppLosses(r *Result, even bool) {
+	ran := map[string]bool{}
+	for _, m := range s.backends {
+		text, _ := os.ReadFile(s.path(m, runsFile)) // a database has no such file
+		ids := strings.Fields(string(text))
+		for _, id := range ids {
+			if ran[id] {
+				r.RanTwice++
+			}
+			ran[id] = true
+		}
+		r.Hung += strings.Count(m.Log.String(), "WORKER TIMEOUT")
+		if even && 4*len(ids)*len(s.backends) < 3*r.Requests {
+			r.Starved++
+		}
+	}
+}
+
+func (s *Site) close() error {
+	if s.lab == nil {
+		return nil
+	}
+	err := s.lab.Close()
+	if s.Logs == "" || s.client == nil {
+		return err
+	}
+	return errors.Join(err, os.MkdirAll(s.Logs, 0o755), each(s.hosts(), func(m *site.Machine) error {
+		return os.WriteFile(filepath.Join(s.Logs, m.Name()+".log"), []byte(m.Log.String()), 0o644)
+	}))
+}
+
+func (s *Site) hosts() []*site.Machine {
+	return append(slices.Concat(s.balancers, s.backends), s.client)
+}
+
+func each(all []*site.Machine, f func(*site.Machine) error) (err error) {
+	for _, m := range all {
+		err = errors.Join(err, f(m))
+	}
+	return err
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-time.After(d):
+		return nil
+	}
+}
