@@ -12,6 +12,8 @@ type activeState struct {
 	verifyBy        time.Time // that check ends then at the latest; zero: there is none
 	betterSince     time.Time // since when there is a clearly better peer; zero: there is none
 	defended        time.Time // the last announcement against a stranger's claim
+	forced          bool      // see Forced
+	healedAt        time.Time // when it last began to forward to a node that had been active beside it
 	endAt           time.Time // it was asked to end while it drained; zero: it was not
 
 	retry    handoverPlan // the handover that failed and will be tried again
@@ -121,9 +123,12 @@ func (m *Machine) tickActive() {
 	m.considerYield() // the better peer may have fallen silent meanwhile
 	if m.state == Active && m.due(m.preemptAt()) {
 		m.active.betterSince = time.Time{} // in any case the next attempt waits as long again
-		m.handOver(handoverPlan{why: m.preferred(), then: Backup})
+		m.handOver(handoverPlan{why: m.preferred(), then: Backup, open: m.replacedLivingNode()})
 	}
 }
+
+// replacedLivingNode reports whether this active took over from a silent node that has come back with its connections.
+func (m *Machine) replacedLivingNode() bool { return m.active.healedAt.After(m.since) }
 
 // defend answers a stranger's claim, at most once per DEFEND_INTERVAL. The VIP is configured as ours, so it is never
 // given up to a stranger (RFC 5227, 2.4 (c)).
@@ -181,6 +186,7 @@ func (m *Machine) lose(p *peer) {
 		phase: outDraining, handoverPlan: handoverPlan{why: why.Why, then: then}, node: p.Node, boot: p.Boot, nonce: m.cfg.Boot,
 		epoch: m.claim, since: m.now, by: m.now.Add(m.cfg.DrainDeadline), left: -1,
 	}
+	m.outgoing.open = why.Why == WhyConflictLost && then == Backup
 	m.vacancy.reason = Reason{Why: WhyActiveSilent, Node: p.Node}
 	m.timer.heardHolder(m.now)
 	m.do(Drain{For: m.cfg.DrainDeadline + leaseBeyondDrain})
@@ -220,8 +226,8 @@ func (m *Machine) advertOfDraining(p *peer, was peer) {
 	m.token++
 	m.incoming = incomingHandover{
 		phase: inForwarding, node: p.Node, boot: p.Boot, nonce: p.Boot, token: m.token, heals: true,
-		by: m.now.Add(m.cfg.DrainDeadline + tableBeyondDrain),
 	}
+	m.active.healedAt = m.now
 	m.do(Prepare{Token: m.token, Node: p.Node, Boot: p.Boot, For: m.cfg.DrainDeadline})
 }
 

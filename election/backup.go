@@ -192,6 +192,7 @@ func (m *Machine) claimed(ev Claimed) {
 func (m *Machine) received(at time.Time) {
 	if w, ok := m.waiting(); ok && !m.proven(w) && !m.segment.solicited.Before(w.from) && at.Sub(m.segment.solicited) >= w.interval {
 		m.segment.listenUntil = at.Add(w.interval)
+		m.timer.provedLate(at)
 	}
 	m.segment.proof = later(m.segment.proof, at)
 	if m.state == Fault && m.reason.Why == WhyDeaf {

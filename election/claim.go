@@ -93,7 +93,7 @@ func (m *Machine) waiting() (wait, bool) {
 	if !m.eligible() {
 		return wait{}, false
 	}
-	until := later(m.timer.notBefore, m.fitterUntil())
+	until := later(m.timer.notBefore, later(m.fitterUntil(), m.lastActiveUntil()))
 	w := wait{until: until, interval: m.cfg.AdvertInterval, ordinary: until}
 	if !m.timer.yieldedWithin(m.now, activeDown(w.interval)+skew(MaxPeers, w.interval)) {
 		w.from = until.Add(-askingTime(w.interval))
@@ -133,6 +133,19 @@ func (m *Machine) fitterUntil() time.Time {
 	return until
 }
 
+// lastActiveUntil returns until when a node that was cut off leaves the VIP to the last active, or zero. That one may have been
+// cut off too, and still have the VIP and its connections. It gets the longest jitter, as long as it is heard (E12, isolation).
+func (m *Machine) lastActiveUntil() time.Time {
+	p := m.peers.find(m.lastActive)
+	if p == nil || m.kept != 0 || m.timer.rejoinedAt.IsZero() {
+		return time.Time{}
+	}
+	if mayResume := p.Group.State == Fault || p.willing(); !mayResume {
+		return time.Time{}
+	}
+	return earliest(p.detector.deadAt, m.timer.rejoinedAt.Add(longestJitter(m.cfg.AdvertInterval)))
+}
+
 // turn returns when this backup claims unless it hears something before. Its rank among the nodes that are still
 // alive when the wait ends decides (E9, rank).
 func (m *Machine) turn(w wait) time.Time {
@@ -145,6 +158,9 @@ func (m *Machine) turn(w wait) time.Time {
 // have. Its detector may take longer than this node's, but not by more than the longest jitter.
 func (m *Machine) afterDrainer(w wait) time.Time {
 	until := w.until
+	if m.kept == WhyIsolated { // this node was the active, and the drainer waits for it
+		return until
+	}
 	for _, p := range m.peers {
 		if drains := p.Group.Standby; drains && p.candidate() && p.rank().compare(m.rank()) > 0 {
 			until = later(until, earliest(p.detector.deadAt, w.until.Add(longestJitter(w.interval))))
@@ -185,10 +201,11 @@ func (m *Machine) deafAt(w wait) time.Time {
 // claimTimer says when this node has listened for long enough to conclude that no other one is active. It knows only what
 // has happened to this node; how long a peer may be silent is up to that peer's detector. Only its methods write it.
 type claimTimer struct {
-	interval  time.Duration // between this node's adverts
-	notBefore time.Time
-	yieldedAt time.Time // when the VIP was left to the backups, so that there is no active to ask for; zero: it was not
-	sleptAt   time.Time // when this node first slept since it last heard an active; zero: it has not
+	interval   time.Duration // between this node's adverts
+	notBefore  time.Time
+	yieldedAt  time.Time // when the VIP was left to the backups, so that there is no active to ask for; zero: it was not
+	rejoinedAt time.Time // when it heard the segment again; zero: it has not been cut off
+	sleptAt    time.Time // when this node first slept since it last heard an active; zero: it has not
 }
 
 // newClaimTimer returns the timer of a node that has just become a backup.
@@ -239,8 +256,12 @@ func (t *claimTimer) becameFit(now time.Time, vacant Why) {
 
 // isolationEnded waits for an active that this node could not hear until now (E12, isolation).
 func (t *claimTimer) isolationEnded(now time.Time) {
+	t.rejoinedAt = now
 	t.notBefore = later(t.notBefore, now.Add(activeDown(t.interval)))
 }
+
+// provedLate notes that this node may have been deaf until now (E5, reception).
+func (t *claimTimer) provedLate(now time.Time) { t.rejoinedAt = now }
 
 // overslept begins the wait again, since what a node did not hear while it slept proves nothing (E13, patience).
 func (t *claimTimer) overslept(now time.Time, late time.Duration) {

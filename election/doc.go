@@ -109,7 +109,8 @@
 //   - E8, epochs: each claim takes the highest epoch seen + 1. An active asks everybody each 10i (at least 100 ms), also
 //     through members, so that it meets another active whose adverts do not arrive. When two actives meet, the one with
 //     the higher (epoch, rank) stays and announces again, and once more when the other has let go. The other is mute at
-//     once. If the winner can forward to it, it drains as after a handover, and the winner announces only then. When
+//     once. If the winner can forward to it, it drains as after a handover, and the winner announces only then. Nobody
+//     has ordered that drain, so it has no deadline; nor has the winner's, if it then yields by rank (E9, rank). When
 //     two claims meet, the lower one is withdrawn.
 //   - E9, rank: fitness bucket, then priority, then the address in the adverts. An active yields to a peer that has been
 //     better for the hold-down by fitness, or with Preempt by priority. It never yields for the address alone, which no
@@ -124,6 +125,7 @@
 //     the VIP of an earlier process keeps it fenced. If another node is active, it drains to that one (E8, epochs).
 //   - E12, isolation: a node that hears no host on a segment where it once did, or that has no address of its own, goes
 //     into Fault. An active keeps the address there, fenced. Later it claims by the ordinary rule if no other node did.
+//     A node that was cut off or deaf itself leaves it up to a second for that, so a stall of the switch moves nothing.
 //   - E13, patience: a node's silence is tolerated for i + 3 × the worst lateness: what it reports of itself, how late
 //     its adverts came in the last 5 to 10 s, and how late this node itself woke up. A backup that overslept starts
 //     its wait again, for up to a second in all: what it did not hear while it slept proves nothing. An active whose

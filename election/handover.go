@@ -85,7 +85,7 @@ type Message struct {
 	Left  int           // Drained: connections that were cut
 	Lossy bool          // Answer: connections broke
 	To    string        // Ask: the node wanted, "" for any; Answer: the node that has the VIP now
-	Text  string        // Refuse, Unable, Answer: why; Ask: "force" or nothing; at most MaxText bytes
+	Text  string        // Refuse, Unable, Answer: why; Ask, Offer: "force" or nothing; at most MaxText bytes
 }
 
 // Handover asks for a planned move to the node To, "" for the best one. An active does it; another node asks the
@@ -96,6 +96,9 @@ type Handover struct {
 	// Force moves the VIP even to a node that is Unsuited.
 	Force bool
 }
+
+// LimitDrain gives a deadline to a drain that has none, since an operator wants this node empty.
+type LimitDrain struct{}
 
 // Said is a Message that came over the authenticated state channel from this node and boot.
 type Said struct {
@@ -150,7 +153,7 @@ type Prepare struct {
 	Token uint64
 	Node  string
 	Boot  uint64
-	For   time.Duration // how long the other node drains at most
+	For   time.Duration // how long an ordered drain lasts at most; the shell renews the table if it takes longer
 }
 
 // Forget deletes the table. It is slow, like Prepare, and not answered.
@@ -177,6 +180,7 @@ type HandedOver struct {
 }
 
 func (Handover) event()    {}
+func (LimitDrain) event()  {}
 func (Said) event()        {}
 func (Linked) event()      {}
 func (Lossless) event()    {}
@@ -200,9 +204,6 @@ func promise(interval time.Duration) time.Duration {
 const (
 	// leaseBeyondDrain is how long the address outlives the drain's deadline, in case this process dies.
 	leaseBeyondDrain = 10 * time.Second
-	// tableBeyondDrain is how long the table outlives that deadline, in case no message says that the drain has
-	// ended.
-	tableBeyondDrain = time.Minute
 	// drainerSilence is how long a draining node may be silent, beyond its patience, before the table towards it is
 	// useless. Then the new active tells its clients that their connections are gone.
 	drainerSilence = 2 * time.Second

@@ -7,15 +7,15 @@ import (
 
 // incomingHandover is the state of a handover on the node that takes the VIP over.
 type incomingHandover struct {
-	phase incomingPhase
-	node  string // from this one
-	boot  uint64
-	nonce uint64
-	token uint64 // of Prepare
-	drain time.Duration
-	by    time.Time // inReady: the promise ends; inForwarding: the table does
-	told  bool      // inReady: Take has come, and the claim waits for the lease (E17, majority)
-	heals bool      // inForwarding: two actives have met, and the table is being made
+	phase  incomingPhase
+	node   string // from this one
+	boot   uint64
+	nonce  uint64
+	token  uint64    // of Prepare
+	by     time.Time // inReady: the promise ends
+	told   bool      // inReady: Take has come, and the claim waits for the lease (E17, majority)
+	forced bool      // an operator has ordered it although this node is unsuited
+	heals  bool      // inForwarding: two actives have met, and the table is being made
 }
 
 type incomingPhase uint8
@@ -46,7 +46,8 @@ func (m *Machine) handleOffer(ev Said) {
 	}
 	m.token++
 	m.incoming = incomingHandover{
-		phase: inPreparing, node: ev.Node, boot: ev.Boot, nonce: ev.Message.Nonce, token: m.token, drain: ev.Message.For,
+		phase: inPreparing, node: ev.Node, boot: ev.Boot, nonce: ev.Message.Nonce, token: m.token,
+		forced: ev.Message.Text == forceText,
 	}
 	m.do(Prepare{Token: m.token, Node: ev.Node, Boot: ev.Boot, For: ev.Message.For})
 }
@@ -125,9 +126,10 @@ func (m *Machine) isPredecessor(p *peer) bool {
 
 // tookOver follows a successful claim. The table of an earlier handover stays only while its drain goes on.
 func (m *Machine) tookOver() {
+	m.active.forced = m.incoming.phase == inClaiming && m.incoming.forced
 	switch t := &m.incoming; t.phase {
 	case inClaiming:
-		t.phase, t.by = inForwarding, m.now.Add(t.drain+tableBeyondDrain)
+		t.phase = inForwarding
 		m.voluntary = true
 	case inForwarding:
 		m.watchDrain()
@@ -167,7 +169,7 @@ func (m *Machine) watchDrain() {
 	}
 	p := m.peers.find(t.node)
 	drains := p.is(t.node, t.boot) && p.mayHold() && p.aliveAt(m.now.Add(-drainerSilence))
-	if !drains || m.due(t.by) {
+	if !drains {
 		m.forgetTable()
 	}
 }
@@ -181,11 +183,10 @@ func (m *Machine) incomingDeadline() time.Time {
 	case t.phase != inForwarding || m.state != Active:
 		return time.Time{}
 	}
-	by := t.by
 	if p := m.peers.find(t.node); p != nil {
-		by = earliest(by, p.detector.deadAt.Add(drainerSilence))
+		return p.detector.deadAt.Add(drainerSilence)
 	}
-	return by
+	return m.now // it has been forgotten
 }
 
 func (m *Machine) tickIncoming() {

@@ -34,6 +34,7 @@ type handoverPlan struct {
 	to     string // "" for the best candidate
 	then   State  // Backup, or Init for a shutdown
 	must   bool   // if it cannot be done without loss, it is done with loss
+	open   bool   // the drain has no deadline: see extendDrain
 	force  bool   // it is done even if the other node is unsuited
 	detail string
 	asker  requester
@@ -137,7 +138,7 @@ func (m *Machine) handOver(w handoverPlan) {
 		m.becomeDraining(Reason{Why: w.why, Detail: w.detailWith(why.String())}, w.then)
 	case p == nil:
 		m.answer(w.asker, why.result())
-	case !w.must && m.isLastResort(p.Group.Fitness) && p.Group.Fitness < m.effectiveFitness():
+	case !w.must && m.isLessFitLastResort(p) && m.unsuited[p.Node] == "": // for an unsuited one, the operator has the last word
 		m.answer(w.asker, Refusal{Kind: RefusedUnfit, Node: p.Node}.result())
 	case m.holdsBack(w, p):
 		m.answer(w.asker, Refusal{Kind: RefusedUnsuited, Detail: m.unsuited[p.Node]}.result())
@@ -149,8 +150,16 @@ func (m *Machine) handOver(w handoverPlan) {
 		m.outgoing = outgoingHandover{
 			phase: outOffered, handoverPlan: w, node: p.Node, boot: p.Boot, nonce: m.nonce(), by: m.now.Add(m.offerTime(w, p.Node)), left: -1,
 		}
-		m.sendMessage(p.Node, p.Boot, Message{Kind: MsgOffer, Nonce: m.outgoing.nonce, Epoch: m.claim, For: m.cfg.DrainDeadline})
+		offer := Message{Kind: MsgOffer, Nonce: m.outgoing.nonce, Epoch: m.claim, For: m.cfg.DrainDeadline}
+		if w.force && m.unsuited[p.Node] != "" {
+			offer.Text = forceText
+		}
+		m.sendMessage(p.Node, p.Boot, offer)
 	}
+}
+
+func (m *Machine) isLessFitLastResort(p *peer) bool {
+	return m.isLastResort(p.Group.Fitness) && p.Group.Fitness < m.effectiveFitness()
 }
 
 // target returns the node that should take over, or why there is none. While another node drains, only that one can.
@@ -349,9 +358,29 @@ func (m *Machine) tickOutgoing() {
 	switch {
 	case g.phase == outOffered && m.due(g.by):
 		m.offerFailed(fmt.Sprintf("no answer from %s in time", g.node), 0)
-	case m.due(m.outgoingDeadline()):
+	case !m.due(m.outgoingDeadline()):
+	case g.open && g.left > 0 && g.phase == outDraining:
+		m.extendDrain()
+	default:
 		m.endDrain()
 	}
+}
+
+// extendDrain moves the deadline of a drain that nobody has ordered. This node is healthy, so there is no reason to cut
+// its connections (E8, epochs).
+func (m *Machine) extendDrain() {
+	m.outgoing.by = m.now.Add(m.cfg.DrainDeadline)
+	if m.pending == noRequest { // a Drain would undo the claim
+		m.do(Drain{For: m.cfg.DrainDeadline + leaseBeyondDrain})
+	}
+}
+
+// limitDrain lets such a drain end like an ordered one that begins now.
+func (m *Machine) limitDrain() {
+	if m.outgoing.open && m.outgoing.phase == outDraining {
+		m.extendDrain()
+	}
+	m.outgoing.open = false
 }
 
 // mustGo reports whether this node must not claim again if the other one does not take over. It releases first and

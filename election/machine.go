@@ -21,8 +21,9 @@ type Machine struct {
 	epoch uint64 // highest seen, own claims included
 	claim uint64 // of this node's own claim, while claiming, Active or Draining
 	ability
-	unknownBy time.Time // a node that is alone does not wait for its fitness any longer
-	foreign   string    // MAC of the last stranger that claimed the VIP
+	unknownBy  time.Time // a node that is alone does not wait for its fitness any longer
+	lastActive string    // the peer that was last heard as the active; "": this node has been active since
+	foreign    string    // MAC of the last stranger that claimed the VIP
 
 	deadline time.Time // as last returned
 	expected time.Time // when the shell has to wake up: deadline, but never earlier than now
@@ -149,6 +150,8 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 		m.paused(ev.For)
 	case Handover:
 		m.handleHandover(ev)
+	case LimitDrain:
+		m.limitDrain()
 	case Said:
 		m.handleMessage(ev)
 	case Linked:
@@ -306,6 +309,7 @@ func (m *Machine) handleAdvert(h Heard, via Path) *peer {
 	m.record(p, h, via)
 	m.epoch = max(m.epoch, min(h.Group.Epoch, maxEpoch))
 	if p.active() {
+		m.lastActive = p.Node
 		m.mustProbe = false // the VIP is known to be ours, so only our own nodes answer for it
 	}
 	m.reportMove(p)
@@ -360,6 +364,7 @@ func (m *Machine) setAbility(a ability) {
 // request waits for nothing.
 func (m *Machine) shutdown() {
 	m.leaving = true
+	m.limitDrain()
 	m.active.endAt = time.Time{}
 	switch {
 	case m.state == Active && m.outgoing.phase == outIdle && !m.ending():

@@ -166,9 +166,13 @@ func (m *Machine) becomeBackup(why Reason) {
 			m.vacancy.reason = Reason{Why: WhyActiveSilent, Node: p.Node}
 		}
 	}
+	wasCutOff := m.state == Fault && (m.reason.Why == WhyIsolated || m.reason.Why == WhyDeaf)
 	m.become(Backup, why)
 	m.fault.held = false
 	m.timer = newClaimTimer(m.now, m.cfg.AdvertInterval)
+	if wasCutOff {
+		m.timer.isolationEnded(m.now)
+	}
 	if !m.coldStart.over {
 		m.coldStart.endsBy = m.now.Add(m.cfg.SettleTimeout)
 	}
@@ -177,6 +181,7 @@ func (m *Machine) becomeBackup(why Reason) {
 // becomeActive follows a successful Claim. Clients come first: announce, then tell the peers.
 func (m *Machine) becomeActive() {
 	m.kept = 0
+	m.lastActive = ""
 	ending, failed := m.ending(), m.outgoing
 	if failed.phase == outTransferring {
 		m.outgoing.asker = requester{} // answered when there are no more attempts

@@ -27,6 +27,7 @@ type Status struct {
 	Preempt      bool      // as it is configured now
 	PreemptAt    time.Time // when this active yields to a better peer; zero if there is none
 	HeldUntil    time.Time // this active got the VIP by a voluntary move and makes no other one before (E9, rank); zero for none
+	OpenDrain    bool      // it drains without a deadline: see LimitDrain
 	Hearing      Hearing   // as last told
 	Wire         Wire      // Backup: how the active answers on the VIP's segment (E6, usefulness)
 	Peers        []Peer    // sorted by name, at most MaxPeers
@@ -61,7 +62,7 @@ func (m *Machine) Status() Status {
 		Epoch: m.epoch, Transitions: m.transitions,
 		Priority: m.cfg.Priority, Fitness: m.effectiveFitness(), Serving: m.serving, NotServing: m.notServing,
 		NotLossless: m.lossyBecause(), Foreign: m.foreign, Preempt: m.cfg.Preempt, PreemptAt: m.preemptAt(), HeldUntil: m.heldUntil(), Hearing: m.segment.hearing,
-		Fenced: m.Fenced(), Active: m.Active(),
+		Fenced: m.Fenced(), Active: m.Active(), OpenDrain: m.outgoing.open && m.outgoing.phase == outDraining,
 	}
 	if p := m.peers.active(m.now); p != nil && m.state != Active {
 		s.PathDegraded = p.detector.path

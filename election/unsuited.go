@@ -6,11 +6,14 @@ type Unsuited struct{ Why map[string]string }
 
 func (Unsuited) event() {}
 
-// forceText is Message.Text in the Ask of a forced handover. Versions that refuse none ignore it.
+// forceText is Message.Text in the Ask and the Offer of a forced handover. Versions that refuse none ignore it.
 const forceText = "force"
 
 // NeedsForce reports whether the handover was refused because the other node is [Unsuited].
 func (h HandedOver) NeedsForce() bool { return h.Refusal.Kind == RefusedUnsuited }
+
+// Forced reports whether this node is active because an operator has forced a handover to it, although it was [Unsuited].
+func (m *Machine) Forced() bool { return m.state == Active && m.active.forced }
 
 // plannedSuccessor returns the candidate that should get the VIP by a planned move, or nil: the best one, unless it is unsuited and
 // a suited one can serve as well.
