@@ -183,6 +183,7 @@ type Proxy struct {
 	MaxConn    int           // connections of each event loop; more have to wait
 	TotalConn  int           // connections of all event loops together; 0: no limit
 	MaxMemory  int64         // the budget in bytes; 0: half of the memory of the host or the cgroup
+	PauseTime  time.Duration // how long another balancer's host may be silent and keep its connections
 	OrphanTime time.Duration // how long the proxy serves without a keeper before it drains
 	Timeout    time.Duration // a loop without progress for this long counts as hung
 	DrainTime  time.Duration // limit for a drain: connections left after it are cut

@@ -80,7 +80,7 @@ func smallConfig() *Config {
 		}}},
 		AccessLog: AccessLog{Format: "json", Sample: 1},
 		Control:   Control{Socket: "/run/tandem/control.sock", Status: netip.AddrPortFrom(netip.Addr{}, 1936), StatusAllow: privateNetworks},
-		Proxy:     Proxy{MaxConn: 50_000, OrphanTime: 10 * time.Second, Timeout: time.Second, DrainTime: 5 * time.Minute},
+		Proxy:     Proxy{MaxConn: 50_000, OrphanTime: 10 * time.Second, Timeout: time.Second, DrainTime: 5 * time.Minute, PauseTime: 4 * time.Second},
 	}
 }
 

@@ -392,6 +392,7 @@ type rawProxy struct {
 	OrphanTime duration `toml:"orphan_time" default:"10s" min:"1s" max:"10m" reload:"live"`
 	Timeout    duration `toml:"timeout" default:"1s" min:"250ms" max:"1m" reload:"live"`
 	DrainTime  duration `toml:"drain_time" default:"5m" min:"1s" max:"24h" reload:"live"`
+	PauseTime  duration `toml:"pause_time" default:"4s" min:"500ms" max:"30s" reload:"live"`
 }
 
 type rawLogging struct {
