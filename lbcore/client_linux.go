@@ -69,6 +69,7 @@ type client struct {
 	readable, writable bool   // until a call says otherwise
 	eof                bool   // the client has closed its sending side
 	broken             bool   // the connection is gone
+	lasting            bool   // see setLasting
 	served             bool   // a request was answered, and the connection kept
 	port               uint16 // the client's
 	drained            uint16 // KiB read while lingering, each read rounded up
@@ -300,6 +301,7 @@ func (c *client) refuse(status int, reason string) {
 func (c *client) next() {
 	c.phase = phaseHead
 	c.served = true
+	c.setLasting(false)
 	wait := c.timeouts().Idle
 	if c.x != nil {
 		wait = c.timeouts().Header

@@ -177,6 +177,7 @@ type listenerConfig struct {
 	loop     int
 	frontend *frontend
 
+	http        bool
 	serverFirst bool // the server may send first
 }
 

@@ -322,6 +322,7 @@ func (h *h2session) arm() {
 		at = h.writeDeadline()
 	} else if len(h.streams) == 0 {
 		h.longestTimeout = 0
+		h.c.setLasting(false)
 	}
 	if h.partial != 0 {
 		at = min(at, h.partial+t.Header)
