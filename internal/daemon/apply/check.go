@@ -58,7 +58,8 @@ func outlineOf(bundle []byte, path string, o config.Overrides) (*outline, error)
 		out.pools[f.Name] = f.Pool
 	}
 	for _, p := range cfg.Pools {
-		out.settle["pool."+p.Name] = time.Duration(p.Check.Fall)*p.Check.Interval + p.Check.Timeout
+		c := &p.Check // checks that get no answer follow one another by their timeout
+		out.settle["pool."+p.Name] = time.Duration(c.Fall)*max(c.Interval, c.Timeout) + min(c.Interval, c.Timeout)
 	}
 	for _, t := range cfg.Tracks {
 		out.settle["track."+t.Name] = time.Duration(t.Fall)*t.Interval + t.Timeout

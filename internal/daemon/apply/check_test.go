@@ -47,10 +47,10 @@ func TestChangesThatWouldSeparateTheBalancersAreRefused(t *testing.T) {
 
 func TestAChangedCheckGetsTheTimeToFail(t *testing.T) {
 	was := outlineWith(t, balancerKey)
-	if r := was.compare(outlineWith(t, balancerKey, "[pool.web]", "[pool.web]\ncheck = { http = '/typo' }")); r.Settle != 4*time.Second || r.Restart {
+	if r := was.compare(outlineWith(t, balancerKey, "[pool.web]", "[pool.web]\ncheck = { http = '/typo' }")); r.Settle != 11500*time.Millisecond || r.Restart {
 		t.Errorf("%+v", r)
 	}
-	if r := was.compare(outlineWith(t, balancerKey, "[pool.web]", "[pool.web]\ntls = {}")); r.Settle != 4*time.Second || len(r.Changes) != 1 {
+	if r := was.compare(outlineWith(t, balancerKey, "[pool.web]", "[pool.web]\ntls = {}")); r.Settle != 11500*time.Millisecond || len(r.Changes) != 1 {
 		t.Errorf("an empty table: %+v", r)
 	}
 	if r := was.compare(outlineWith(t, balancerKey, "[pool.web]", "[pool.web]\nretries = 1")); r.Settle != 0 || len(r.Changes) != 1 {
