@@ -22,6 +22,7 @@ type Config struct {
 	Ports     []uint16 // of the frontends whose connections are shared
 	HTTP3     *handover.HTTP3
 	DrainTime time.Duration
+	PauseTime time.Duration // how long a silent host keeps its connections
 }
 
 // Input is all that a [Planner] knows of its balancer.

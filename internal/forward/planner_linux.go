@@ -19,6 +19,10 @@ const orphanTime = 45 * time.Second
 // keeper that has just started arrive before that message.
 const pathWait = time.Second
 
+// renewAfter is how long after its Lifetime a table is replaced. It knows connections for a minute beyond that, and an
+// ordered drain is over by then.
+const renewAfter = 15 * time.Second
+
 // Planner decides what one VIP group forwards. One goroutine owns it. Its zero value is ready.
 type Planner struct {
 	now time.Time
@@ -91,6 +95,7 @@ func (p *Planner) Plan(now time.Time, in Input) Output {
 	p.beginHandover()
 	p.endWatch()
 	p.chooseTable()
+	p.renewTable()
 	p.beginWatch()
 	p.shareOut()
 	p.out.Routes = p.planRoutes()
@@ -244,6 +249,18 @@ func (p *Planner) chooseTable() {
 	}
 }
 
+// renewTable replaces a table towards one peer before it forgets this balancer's connections, since a drain may last for
+// any time.
+func (p *Planner) renewTable() {
+	switch t := p.table; {
+	case t == nil || t.Shared:
+	case p.in.Election.State == election.Backup: // it has no connections
+		p.opened = p.now
+	case p.now.Sub(p.opened) >= t.Lifetime+renewAfter:
+		p.open(new(*t))
+	}
+}
+
 // tableTo describes a table towards one peer that takes no new connections.
 func (p *Planner) tableTo(node string, lifetime time.Duration) *Table {
 	m := p.in.Paths[node].Member
@@ -307,7 +324,7 @@ func (p *Planner) endWatch() {
 	switch {
 	case !p.active(), p.table.shared() && p.takesPart(w.Node) && p.spread.peers[w.Node].at.After(w.Since):
 		p.watch = Watch{}
-	case back && path.Empty && path.Boot == peer.Boot, p.now.Sub(w.Since) > limit:
+	case back && path.Empty && path.Boot == peer.Boot, p.now.Sub(w.Since) > max(limit, p.in.PauseTime):
 		p.lose(w.Node)
 	}
 }

@@ -83,6 +83,10 @@ func (f *finder) blockedPorts(group string) {
 	for _, node := range othersIn(f.c, group, "") {
 		switch r := reachOf(f.c, group, node); {
 		case r.Blocked == 0 || len(r.Drops) == 0:
+		case r.Restricted == r.Blocked:
+			d := r.Drops[0]
+			do := fmt.Sprintf("give %s and %s the same firewall rules (the last probe came from %v)", node, d.PassesAt, d.Source)
+			f.addOn(node, "port-blocked", false, do, "The host of %s %s. Other sources get through, so it looks intended, and moves no VIP.", node, r.Dropping())
 		case !slices.Contains(active, node):
 			f.addOn(node, "port-blocked", true, openPorts(r), "The host of %s %s: after a takeover these clients would get no answer.", node, r.Dropping())
 		case r.Stays == "":

@@ -313,6 +313,8 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 		return no("tandem why "+quote(writer), "%s is active, but cannot check the present server %s. Alone, it would end that server's sessions.", active, writer)
 	case g.State == "draining" && g.Left == 0:
 		return no(wait, "%s is active, but %s has not finished the handover yet.", active, v.Node)
+	case g.OpenDrain:
+		return no(maint, "%s is active, but %s keeps %s from before the takeover.", active, v.Node, plural.Count(g.Left, "connection"))
 	case g.State == "draining":
 		return no(wait, "%s is active, but %s still has %s from before the handover.", active, v.Node, plural.Count(g.Left, "connection"))
 	case g.State == "active":

@@ -56,8 +56,12 @@ func WhyVIP(entries []status.Entry, group, node string) (s status.Story, ok bool
 	if wasStillActive(s.Events, e) {
 		s.Next = []string{
 			e.Peer + " was still running: it stood still or was cut off for a while; look at its processor time and its network",
-			"if that happens often, a longer advert_interval tolerates longer pauses",
+			pauseAdvice,
 		}
+	}
+	if pause, ok := pauseBehind(entries, e); ok {
+		s.Why += fmt.Sprintf(" The machine of %s, or its keeper, stood still for %s.", pause.Subject, pause.Detail)
+		s.Next = []string{"look for a snapshot, a live migration or a CPU quota of " + pause.Subject + " at that time", pauseAdvice}
 	}
 	if o, ok := rehearsal(entries, origin); ok {
 		s.Why = fmt.Sprintf("This was a rehearsal: %s ran '%s' against %s. %s", o.Who, o.Subject, o.Node, s.Why)
@@ -68,6 +72,31 @@ func WhyVIP(entries []status.Entry, group, node string) (s status.Story, ok bool
 		s.Events = s.Events[from : from+most]
 	}
 	return s, true
+}
+
+const pauseAdvice = "its sessions outlast a pause of up to proxy.pause_time; a longer advert_interval also keeps the VIP where it is"
+
+// pauseBehind returns the pause that has led to a takeover, or to the lost conflict that followed it.
+func pauseBehind(entries []status.Entry, e status.Entry) (status.Entry, bool) {
+	successor, paused := e.Node, e.Peer
+	switch e.Reason {
+	case "active-silent":
+	case "conflict-lost":
+		successor, paused = paused, successor
+	default:
+		return status.Entry{}, false
+	}
+	inTerm := false
+	for _, o := range entries {
+		switch {
+		case o.Node != successor || o.Group != e.Group:
+		case o.Kind == timeline.KindState:
+			inTerm = o.To == "active" && o.Epoch == e.Epoch && o.Time.Sub(e.Time).Abs() < before
+		case inTerm && o.Kind == timeline.KindPause && o.Subject == paused:
+			return o, true
+		}
+	}
+	return status.Entry{}, false
 }
 
 // wasStillActive says whether the node that was taken over turned up again as an active, and lost to this claim.
@@ -127,7 +156,7 @@ var rehearsedFaults = []string{"rehearse proxy", "rehearse keeper", "rehearse po
 // one node saw fewer of them than another.
 func concerns(o, e status.Entry) bool {
 	switch o.Kind {
-	case timeline.KindState, timeline.KindServed:
+	case timeline.KindState, timeline.KindServed, timeline.KindPause:
 		return o.Group == e.Group
 	case timeline.KindBackend:
 		return e.Reason == "fitter"

@@ -42,6 +42,7 @@ type Group struct {
 	SelfTests  []SelfTest   `json:"self_tests,omitempty"` // by peer; peers that were not tested yet are missing
 	Lossy      string       `json:"lossy,omitempty"`      // why a handover would break connections
 	Left       int64        `json:"left,omitempty"`       // while draining: connections that have not ended yet
+	OpenDrain  bool         `json:"open_drain,omitempty"` // nobody has ordered that drain, so it cuts no connection
 	Spread     *Spread      `json:"spread,omitempty"`     // if all balancers carry connections
 	Routes     *Routes      `json:"routes,omitempty"`     // what is announced to routers, if there are any
 	Forwards   []Forward    `json:"forwards,omitempty"`   // frontends whose packets go to backends without the proxy

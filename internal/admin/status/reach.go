@@ -40,6 +40,9 @@ type Reach struct {
 	Closed   int    `json:"closed"`   // their probes pass nowhere
 	Untested int    `json:"untested"` // there is no result
 
+	// Restricted are those of the blocked ports that are open to some sources, and not known to drop a real client.
+	Restricted int `json:"restricted,omitempty"`
+
 	AtOwnAddress int    `json:"at_own_address,omitempty"` // open ports that could only be tried at the host's own address
 	WhyUntested  string `json:"why_untested,omitempty"`   // as a clause
 
@@ -50,12 +53,13 @@ type Reach struct {
 
 // Drop is a probe that one balancer drops, and another one lets pass.
 type Drop struct {
-	Port     Port       `json:"port"`
-	From     Origin     `json:"from"`
-	Source   netip.Addr `json:"source"`
-	PassesAt string     `json:"passes_at"`
-	Mode     string     `json:"mode"`            // proxy, nat or forward
-	Always   bool       `json:"always,omitzero"` // the active balancer drops it, and is not known to have ever passed it
+	Port       Port       `json:"port"`
+	From       Origin     `json:"from"`
+	Source     netip.Addr `json:"source"`
+	PassesAt   string     `json:"passes_at"`
+	Mode       string     `json:"mode"`                // proxy, nat or forward
+	Always     bool       `json:"always,omitzero"`     // the active balancer drops it, and is not known to have ever passed it
+	Restricted bool       `json:"restricted,omitzero"` // see Reach.Restricted
 	// AtOwnAddress says that the spare could be tried only there, so a rule for the VIP alone would be missed.
 	AtOwnAddress bool `json:"at_own_address,omitzero"`
 }
@@ -105,6 +109,8 @@ func (r Reach) Dropping() string {
 	whose := "packets"
 	if first.From == FromClient {
 		whose = "the packets of the client " + first.Source.String()
+	} else if first.Restricted {
+		whose = "packets from some sources"
 	}
 	return fmt.Sprintf("drops %s for %s, which pass at %s", whose, strings.Join(ports, " and "), first.PassesAt)
 }

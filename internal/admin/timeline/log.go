@@ -303,10 +303,11 @@ const (
 	KindProcess = "process" // a process of this balancer began to serve, was replaced or ended
 	KindReload  = "reload"  // the configuration was reloaded, or a reload was refused
 	KindServed  = "served"  // the first request after a claim was served; Epoch is that of the claim
+	KindPause   = "pause"   // a balancer that this node has replaced had only stood still; Detail says for how long
 )
 
 // Kinds lists all kinds.
-var Kinds = []string{KindState, KindMember, KindBackend, KindCommand, KindProcess, KindReload, KindServed}
+var Kinds = []string{KindState, KindMember, KindBackend, KindCommand, KindProcess, KindReload, KindServed, KindPause}
 
 // Errors of a line that is not an entry.
 var (

@@ -179,6 +179,8 @@ func (p *Process) handleKeeper(m ipc.Message, files []*os.File) {
 		p.timeline.Enqueue(func() { p.recordReload(m) })
 	case *ipc.Transition:
 		p.timeline.Enqueue(func() { p.transition(m) })
+	case *ipc.PeerPaused:
+		p.timeline.Enqueue(func() { p.timeline.Record(peerPaused(m)) })
 	case *ipc.Served:
 		p.timeline.Enqueue(func() { p.timeline.Record(served(m)) })
 	case *ipc.KeeperState:

@@ -278,3 +278,9 @@ func (d *downtime) addTo(s *status.Status, longest time.Duration) {
 		}
 	}
 }
+
+func peerPaused(m *ipc.PeerPaused) status.Entry {
+	return status.Entry{
+		Time: m.At, Kind: timeline.KindPause, Group: m.Group, Subject: m.Node, To: "stood still", Detail: m.For.String(),
+	}
+}

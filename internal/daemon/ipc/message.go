@@ -58,6 +58,7 @@ const (
 	kindPeerViews
 	kindProfileOf
 	kindDismissed
+	kindPeerPaused
 )
 
 // A new keeper may find a living proxy of an earlier version (E11), and both must understand each other. So these
@@ -107,7 +108,7 @@ var messages = []Message{
 	new(Certify), new(CertPeer), new(StoreCerts), new(CertsStored), new(RetryCerts), new(Issue), new(IssueAck),
 	new(SpeakerStart), new(Routes), new(Neighbours), new(LogDropped),
 	new(ApplierStart), new(InEffect), new(ApplyPeer), new(TryVersion), new(Restart), new(Applied), new(VersionEvent), new(CheckFile), new(Counts),
-	new(PackedState), new(PeerViews), new(ProfileOf), new(Profile), new(Dismissed),
+	new(PackedState), new(PeerViews), new(ProfileOf), new(Profile), new(Dismissed), new(PeerPaused),
 }
 
 // newMessage returns an empty message of that kind, or nil if there is no such kind.
@@ -544,6 +545,16 @@ type Transition struct {
 	Evidence status.Evidence `json:"evidence"`
 	Phases   *status.Phases  `json:"phases,omitempty"` // of a claim
 }
+
+// PeerPaused tells control that the balancer which this one has replaced had only stood still.
+type PeerPaused struct {
+	At    time.Time     `json:"at"`
+	Group string        `json:"group"`
+	Node  string        `json:"node"`
+	For   time.Duration `json:"for"`
+}
+
+func (*PeerPaused) kind() Kind { return kindPeerPaused }
 
 // Served tells control when the first request was served after a claim of this node.
 type Served struct {

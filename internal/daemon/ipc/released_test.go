@@ -17,7 +17,7 @@ func TestMessagesToAndFromAProxyKeepTheirNumbers(t *testing.T) {
 
 // A kind that is missing from messages could be sent, but not received.
 func TestEveryKindCanBeReceived(t *testing.T) {
-	for _, span := range [][2]Kind{{kindControlStart, kindDismissed}, {kindStop, kindProfile}} {
+	for _, span := range [][2]Kind{{kindControlStart, kindPeerPaused}, {kindStop, kindProfile}} {
 		for k := span[0]; k <= span[1]; k++ {
 			if m := newMessage(k); m == nil || m.kind() != k {
 				t.Errorf("kind %d gives %T", k, m)

@@ -246,6 +246,7 @@ func (l *loop) beginMaintenance(id uint64, force bool) {
 		l.log.Info("maintenance begins: this node is no candidate until 'tandem maint off'")
 		return &ipc.Outcome{ID: id, Message: join(did, l.node.name+" is in maintenance until 'tandem maint off' or a restart")}
 	}
+	l.stepAll(election.LimitDrain{})
 	var active []*group
 	for _, g := range l.groups {
 		if g.machine.State() == election.Active {

@@ -18,15 +18,6 @@ import (
 	"github.com/tandem-lb/tandem/vip"
 )
 
-const (
-	// watchRounds is how many rounds of questions, of 0.3 s each, must stay without an answer until a silent balancer's
-	// host counts as gone. After a power loss, clients with open connections wait that long. In return, a link that was
-	// down for half a second costs no connection.
-	watchRounds = 2
-	// watchInterval is the pause between questions to a host that answers.
-	watchInterval = 500 * time.Millisecond
-)
-
 // forwarding connects a group with package forward, which decides what the kernel forwards.
 type forwarding struct {
 	cfg     forward.Config
@@ -46,10 +37,6 @@ type (
 		g      *group
 		result forward.Result
 	}
-	hostGone struct {
-		g     *group
-		watch forward.Watch
-	}
 )
 
 // openForwarding creates the applier. It changes nothing yet.
@@ -59,6 +46,7 @@ func (g *group) openForwarding() {
 	g.layer4.translator = nat.New(g.name, g.resetTranslated, g.log)
 	g.forwarding.applier = forward.NewApplier(forward.ApplierConfig{
 		Group: g.name, VIPs: g.vips, Kernel: &g.forwarding.kernel, NAT: &withoutLRO{Translator: g.layer4.translator, log: g.log}, Pins: g.clients.flows.Pins, Log: g.log,
+		Disowned: g.clients.queueResets,
 		SendFlows: func(flows []dsr.Flow) {
 			for chunk := range slices.Chunk(flows, peers.MaxFlows) {
 				g.peers.Broadcast(peers.Message{Group: g.name, Flows: chunk})
@@ -155,47 +143,6 @@ func (f *forwarding) forwardError() string {
 		return err.Error()
 	}
 	return ""
-}
-
-// watchHost asks the host of a silent balancer for signs of life, until it gives none or there is another watch.
-func (g *group) watchHost(w forward.Watch) {
-	f := &g.forwarding
-	if f.stopWatch != nil {
-		f.stopWatch()
-		f.stopWatch = nil
-	}
-	if w.Node == "" {
-		return
-	}
-	if _, fenced := g.machine.Quorum(); fenced { // even if that host runs, its kernel drops the packets of the VIPs
-		g.node.goBackground(func(context.Context) { g.node.emit(hostGone{g, w}) })
-		return
-	}
-	ctx, stop := context.WithCancel(context.Background())
-	f.stopWatch = stop
-	g.node.goBackground(func(life context.Context) {
-		defer context.AfterFunc(life, stop)()
-		answered := false
-		for missed := 0; missed < watchRounds; {
-			mac, err := g.claimer.Resolve(ctx, w.Addr)
-			if ctx.Err() != nil {
-				return
-			}
-			if missed++; err != nil || mac == nil {
-				continue
-			}
-			if !answered {
-				g.log.Info("the host of the silent balancer answers; its connections are forwarded to it", "node", w.Node)
-			}
-			missed, answered = 0, true
-			select {
-			case <-ctx.Done():
-			case <-time.After(watchInterval):
-			}
-		}
-		g.log.Info("the host of the silent balancer does not answer", "node", w.Node, "after", time.Since(w.Since))
-		g.node.emit(hostGone{g, w})
-	})
 }
 
 // kernel is the real [forward.Kernel].

@@ -61,7 +61,8 @@ type group struct {
 	gate             *vip.Gate    // checked before each frame that speaks for the VIPs
 	querySocket      *net.UDPConn // for queries on the VIP's segment (E4, silence)
 	segment          segment
-	trace            trace            // causes of the next change of state
+	trace            trace // causes of the next change of state
+	activeAdvert     activeAdvert
 	transitionCounts transitionCounts // how often each state was entered, by reason
 	log              *slog.Logger
 

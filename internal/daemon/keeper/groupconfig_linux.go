@@ -73,7 +73,7 @@ func groupConfigs(c *config.Config) []groupConfig {
 				hook: v.Hook, hookTimeout: v.HookTimeout,
 				forward: forward.Config{
 					Node: c.Node.Name, Spread: v.Spread, ECMP: c.BGP.All && len(c.BGP.Neighbours) > 0, Weight: c.Node.Weight,
-					Ports: portsOf(c.Frontends), HTTP3: http3Of(c), DrainTime: c.Proxy.DrainTime,
+					Ports: portsOf(c.Frontends), HTTP3: http3Of(c), DrainTime: c.Proxy.DrainTime, PauseTime: c.Proxy.PauseTime,
 				},
 				services: servicesOf(c.Frontends),
 				election: election.Config{

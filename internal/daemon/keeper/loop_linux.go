@@ -168,6 +168,9 @@ func (l *loop) afterPause() {
 		return
 	}
 	l.log.Debug("this process was paused", "for", late)
+	for _, g := range l.groups {
+		g.segment.silence.excuse(late)
+	}
 	l.stepAll(election.Paused{For: late})
 }
 
@@ -267,6 +270,8 @@ func (l *loop) handle(ev event) {
 		l.checkFences()
 	case fenceRemoved:
 		l.fenceRemoved(ev)
+	case hostSilent:
+		ev.g.disownIdle(ev.watch)
 	case hostGone:
 		ev.g.forwarding.planner.HostGone(ev.watch)
 	case linksLost:
@@ -423,6 +428,7 @@ func (l *loop) sendAdverts() {
 		interval = min(interval, g.machine.Interval())
 	}
 	l.peers.SetAdvert(reported, interval)
+	l.serving.interval.Store(int64(interval))
 	if l.advertsDue {
 		l.peers.SendAdverts()
 		l.advertsDue = false
@@ -515,6 +521,7 @@ func (l *loop) allEnded(now time.Time) bool {
 func (l *loop) handleAdvert(n peers.Datagram) {
 	for _, g := range l.groups {
 		if ev, ok := n.For(g.name); ok && l.peers.Overlap(n.Boot(), g.name) != peers.NoVIPs {
+			l.reportPause(g, ev)
 			l.step(g, ev)
 		}
 	}
@@ -598,6 +605,8 @@ func (l *loop) handleBulk(from peers.ID, t peers.Message) error {
 			g.selfTester.handleProbe(from, *t.Probe)
 		case t.Reach != nil:
 			g.reach.tester.Receive(reach.Peer{Node: from.Node, Boot: from.Boot}, t.Reach)
+		case t.Idle != nil:
+			return g.clients.handleIdle(from, t.Idle)
 		case t.Copies != nil:
 			g.conntrackSync.runner.Receive(from.Node, t.Copies)
 		default:

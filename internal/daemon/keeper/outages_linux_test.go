@@ -82,6 +82,22 @@ func (s *site) restartBoth() time.Duration {
 	return time.Second + s.until("a balancer has the VIP", func() bool { return s.owner != nil })
 }
 
+// watchUntil cuts the power of lb1, and returns when lb2's watch of that host reports an event of this type.
+func watchUntil[E event](s *site) time.Duration {
+	s.lb1.losePower()
+	s.takeover()
+	reported, emit := false, s.lb2.node.emit
+	s.lb2.node.emit = func(ev event) {
+		if _, ok := ev.(E); ok {
+			s.after(0, func() { reported = true })
+		}
+		emit(ev)
+	}
+	s.lb2.forwarding.cfg.PauseTime = s.config.Proxy.PauseTime
+	s.lb2.watchHost(forward.Watch{Node: "lb1", Addr: s.lb1.addr})
+	return s.until("the watch reports", func() bool { return reported })
+}
+
 var outages = []outage{
 	{
 		name: "power loss", after: "it loses its power, hangs, or has a dead port or cable | up to", takes: 80 * ms,
@@ -205,19 +221,20 @@ var outages = []outage{
 		},
 	},
 	{
-		name: "clients are told to reconnect", after: "If its host stays silent for", takes: 600 * ms,
+		name: "idle clients are told to reconnect", after: "| an idle HTTP connection |", takes: 600 * ms, fault: watchUntil[hostSilent],
+	},
+	{
+		name: "other clients are told to reconnect", after: "or a long request |", takes: 4200 * ms, fault: watchUntil[hostGone],
+	},
+	{
+		name: "the switch stalls", after: "the pair is as it was within", takes: 143 * ms, cycle: 260 * ms, mostly: "a margin for the switch's ports",
 		fault: func(s *site) time.Duration {
-			s.lb1.losePower()
-			s.takeover()
-			gone, emit := false, s.lb2.node.emit
-			s.lb2.node.emit = func(ev event) {
-				if _, ok := ev.(hostGone); ok {
-					s.after(0, func() { gone = true })
-				}
-				emit(ev)
-			}
-			s.lb2.watchHost(forward.Watch{Node: "lb1", Addr: s.lb1.addr})
-			return s.until("lb1's host counts as gone", func() bool { return gone })
+			s.lb1.front, s.lb2.front = dead, dead
+			s.run(3 * time.Second)
+			s.lb1.front, s.lb2.front = port{}, port{}
+			return s.until("lb1 is active and lb2 its backup", func() bool {
+				return s.lb1.machine.State() == election.Active && s.lb2.machine.State() == election.Backup
+			})
 		},
 	},
 	{

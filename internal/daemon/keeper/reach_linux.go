@@ -97,7 +97,7 @@ func (g *group) reconcileReach() {
 		}
 	}
 	slices.SortFunc(r.peers, func(a, b reach.Peer) int { return strings.Compare(a.Node, b.Node) })
-	r.tester.SetRoles(reach.Roles{Active: g.machine.Active(), Peers: r.peers})
+	r.tester.SetRoles(reach.Roles{Active: g.machine.Active(), Peers: r.peers, Forced: g.machine.Forced()})
 }
 
 func (g *group) reachConfig() reach.Config {

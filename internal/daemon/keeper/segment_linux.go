@@ -32,6 +32,8 @@ const (
 	answeredFor         = time.Minute
 	// recheckAfter is the shortest silence after which all backends are checked again.
 	recheckAfter = 250 * time.Millisecond
+	// excuseInterval is how often a node that is cut off forgets its failed checks.
+	excuseInterval = 2 * time.Second
 	// listedFor is how long the kernel's list of hosts is used for asking for signs of life, which happens twice a
 	// second on a quiet segment.
 	listedFor = 10 * time.Second
@@ -57,6 +59,7 @@ type segment struct {
 	answered     int                             // how many of them have answered within answeredFor
 	silence      silence                         // of all hosts
 	isolated     time.Time                       // since when this node considers itself cut off; zero: it does not
+	excused      time.Time                       // when the failed checks of that time were last forgotten
 	ignored      time.Time                       // since when hosts that should answer do not, if none ever has; zero: they do
 	asked        map[peerHost]time.Time          // when each peer's hardware address was last asked for
 	macs         map[netip.Addr]net.HardwareAddr // of peers, by their own IP address
@@ -186,9 +189,17 @@ func (s *segment) pace(now time.Time) pace {
 
 // silence is a time in which no host is heard on a segment. It is pure.
 type silence struct {
-	asked time.Time // when hosts were first asked for a frame
-	last  time.Time // when they were last asked
-	asks  int
+	asked  time.Time // when hosts were first asked for a frame
+	last   time.Time // when they were last asked
+	asks   int
+	paused time.Duration // of this process since then, which does not count
+}
+
+// excuse notes a pause of this process.
+func (s *silence) excuse(pause time.Duration) {
+	if !s.asked.IsZero() {
+		s.paused += pause
+	}
 }
 
 // silenceVerdict says what to do about a silence.
@@ -216,7 +227,7 @@ func (s *silence) judge(now, newest, read time.Time, late time.Duration, p pace)
 		return allWell
 	case s.asked.IsZero():
 		s.asked = now
-	case s.asks >= p.asks && now.Sub(s.asked) >= p.lasts+3*late && read.Sub(s.last) > answerTime:
+	case s.asks >= p.asks && now.Sub(s.asked)-s.paused >= p.lasts+3*late && read.Sub(s.last) > answerTime:
 		return cutOff
 	case now.Sub(s.last) < p.every:
 		return allWell
@@ -233,7 +244,11 @@ func (s *silence) judge(now, newest, read time.Time, late time.Duration, p pace)
 // only makes this node a last resort, if a gateway or a peer should be there.
 func (s *segment) detectIsolation(p pace, now time.Time) {
 	g := s.g
-	if !s.isolated.IsZero() || !s.everAnswered && g.movedByHook { // where a program moves the VIPs, no host need answer
+	if !s.isolated.IsZero() {
+		s.awaitSegment(now)
+		return
+	}
+	if !s.everAnswered && g.movedByHook { // where a program moves the VIPs, no host need answer
 		return
 	}
 	newest := g.claimer.Stations().Newest
@@ -256,6 +271,19 @@ func (s *segment) detectIsolation(p pace, now time.Time) {
 		if len(s.hosts.Gateways) > 0 || len(s.peersHere()) > 0 {
 			s.ignored = now
 		}
+	}
+}
+
+// awaitSegment goes on asking while this node is cut off, since a quiet segment gives no sign by itself. The backends are
+// silent for the same reason, so their checks must not add up meanwhile.
+func (s *segment) awaitSegment(now time.Time) {
+	if now.Sub(s.silence.last) >= observeInterval {
+		s.silence.last = now
+		s.solicitHosts(known, maxSolicited)
+	}
+	if now.Sub(s.excused) >= excuseInterval {
+		s.excused = now
+		s.g.proxies.Recheck()
 	}
 }
 
@@ -371,7 +399,7 @@ func (s *segment) solicitHosts(which hostKind, most int) {
 			}
 		}
 	}
-	if !s.everAnswered {
+	if !s.everAnswered || !s.isolated.IsZero() {
 		heard = append(heard, s.peersHere()...)
 	}
 	hosts := s.hosts

@@ -19,6 +19,9 @@ type servingState struct {
 	start    time.Time     // stamps are monotonic durations since then
 	limit    time.Duration // for the loop's stamp
 	stamp    atomic.Int64  // when the loop last finished a round
+	interval atomic.Int64  // between two adverts, and so between two checks
+	checked  atomic.Int64  // when check was last called
+	resumed  atomic.Int64  // when it last found that the whole process had stood still
 	leaseEnd atomic.Int64  // when the first lease ends; 0: no VIP is held
 	// beats has a function for each group. It returns the last sign of life of the goroutine that answers for the VIPs,
 	// and asks for the next one. The result is zero before the first sign. beats is set before its first use, and its
@@ -36,7 +39,9 @@ const (
 )
 
 func newServingState(interval time.Duration) *servingState {
-	return &servingState{start: time.Now(), limit: max(2*interval, loopLimit)}
+	s := &servingState{start: time.Now(), limit: max(2*interval, loopLimit)}
+	s.interval.Store(int64(interval))
+	return s
 }
 
 // markAlive records that the loop is alive.
@@ -54,13 +59,24 @@ func (s *servingState) setLease(end time.Time) {
 // check returns why this node does not serve at now, or "".
 func (s *servingState) check(now time.Time) string {
 	at := now.Sub(s.start)
-	if age := at - time.Duration(s.stamp.Load()); age > s.limit {
+	justResumed := s.justResumed(at)
+	if age := at - time.Duration(s.stamp.Load()); age > s.limit && !justResumed {
 		return fmt.Sprintf("the keeper's loop has not come round for %v", age.Round(time.Millisecond))
 	}
 	if end := time.Duration(s.leaseEnd.Load()); end != 0 && at > end {
 		return "the kernel did not renew the VIP's lease"
 	}
 	return s.answering(now)
+}
+
+// justResumed reports whether the caller has stood still a moment ago. The loop has then done so too, and needs time to wake.
+func (s *servingState) justResumed(at time.Duration) bool {
+	grace := s.limit / 4
+	if last := s.checked.Load(); last != 0 && at > time.Duration(last+s.interval.Load())+grace {
+		s.resumed.Store(int64(at))
+	}
+	s.checked.Store(int64(at))
+	return at-time.Duration(s.resumed.Load()) < grace
 }
 
 // answering returns why ARP and NDP requests for the VIPs are not answered at now, or "". It asks for a sign of life
@@ -70,8 +86,11 @@ func (s *servingState) answering(now time.Time) string {
 	if last := s.asked.Load(); (last == 0 || at-last >= int64(beatInterval) || s.quiet.Load()) && s.asked.CompareAndSwap(last, at) {
 		quiet := false
 		for _, beat := range s.beats {
-			// A sign is overdue only if it was asked for last time. After a pause of the whole process it is merely old.
-			if sign := beat(); !sign.IsZero() && now.Sub(sign) > s.limit && s.start.Add(time.Duration(last)).Sub(sign) >= beatAfter {
+			// A sign is overdue only if it was asked for last time, and this process has run since.
+			sign, askedAt := beat(), s.start.Add(time.Duration(last))
+			awaited := !sign.IsZero() && askedAt.Sub(sign) >= beatAfter
+			paused := now.Sub(askedAt) > beatAfter
+			if awaited && !paused && now.Sub(sign) > s.limit {
 				quiet = true
 			}
 		}

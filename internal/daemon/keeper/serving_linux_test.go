@@ -22,17 +22,24 @@ func TestE3ServingIsWhatEachPartHasShownOfLate(t *testing.T) {
 		t.Errorf("before the first sign of life of the claimer: %q", why)
 	}
 	beat = at
+	run := func(d time.Duration, alive func()) { // the sender checks before each advert
+		for end := at.Add(d); !at.After(end); s.check(at) {
+			at = at.Add(20 * time.Millisecond)
+			alive()
+		}
+	}
 	for _, tc := range []struct {
 		what string
 		do   func()
 		want string
 	}{
 		{"all is well", func() {}, ""},
-		{"the loop hangs", func() { at = at.Add(loopLimit + time.Millisecond); beat = at }, "loop"},
+		{"the loop hangs", func() { run(loopLimit, func() { beat = at }) }, "loop"},
 		{"it goes on", func() { s.markAlive(at) }, ""},
-		{"the whole process has paused", func() { at = at.Add(loopLimit + time.Millisecond); s.markAlive(at) }, ""},
+		{"the whole process has paused", func() { at = at.Add(5 * loopLimit) }, ""},
+		{"it has paused again before anything woke up", func() { at = at.Add(5 * loopLimit) }, ""},
 		{"what answers has woken up, too", func() { beat, at = at, at.Add(beatAfter); s.markAlive(at) }, ""},
-		{"what answers hangs", func() { at = at.Add(loopLimit - beatAfter + time.Millisecond); s.markAlive(at) }, "on the wire"},
+		{"what answers hangs", func() { run(loopLimit, func() { s.markAlive(at) }) }, "on the wire"},
 		{"it goes on, too", func() { beat = at }, ""},
 		{"the lease ran out", func() { s.setLease(at.Add(-time.Millisecond)) }, "lease"},
 		{"nothing is held", func() { s.setLease(time.Time{}) }, ""},

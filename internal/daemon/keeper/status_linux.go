@@ -80,6 +80,7 @@ func (l *loop) state(now time.Time) *ipc.KeeperState {
 		}
 		if g.forwarding.out.Drain {
 			gs.Left = int64(proxy.Connections)
+			gs.OpenDrain = g.machine.Status().OpenDrain
 		}
 		s.Groups = append(s.Groups, gs)
 	}

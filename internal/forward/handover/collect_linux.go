@@ -33,15 +33,13 @@ type Collector struct {
 	vips   []netip.Addr
 	diag   *diag
 	differ *differ
+	idle   *differ // of the connections that are marked as idle
 
-	snmp   *os.File   // the kernel's counters; nil: it has none
-	text   [4096]byte // for reading them
-	counts tcpCounts  // at the time of the last list
-	listed time.Time  // when the connections were last listed
+	snmp        *os.File   // the kernel's counters; nil: it has none
+	text        [4096]byte // for reading them
+	established uint64     // at the time of the last list
+	listed      time.Time  // when the connections were last listed
 }
-
-// tcpCounts change when a connection to this host begins or ends.
-type tcpCounts struct{ accepted, established uint64 }
 
 // maxListInterval is the longest time without a list while the counts stay the same. Equal counts are no proof,
 // since as many connections may have ended as this host has opened.
@@ -62,31 +60,28 @@ func NewCollector(cfg CollectorConfig) (*Collector, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Collector{vips: unmapped(cfg.VIPs), diag: d, differ: newDiffer(cfg.Max)}
+	c := &Collector{vips: unmapped(cfg.VIPs), diag: d, differ: newDiffer(cfg.Max), idle: newDiffer(cfg.Max)}
 	if c.snmp, err = os.Open("/proc/thread-self/net/snmp"); err != nil {
 		c.snmp = nil // then every list is made
 	}
 	return c, nil
 }
 
-// Unchanged says that a list can wait, because no connection has begun or ended since the last one. This check
-// costs the kernel a hundredth of a list.
+// Unchanged says that a list can wait, because there was no connection and none has begun since. An existing one may become
+// idle or busy at any time. This check costs the kernel a hundredth of a list.
 func (c *Collector) Unchanged(now time.Time) bool {
-	counts, ok := c.count()
-	began := counts.accepted != c.counts.accepted
-	if len(c.differ.known) == 0 { // a lasting one also raises the established count; the others do not matter
-		began = false
-	}
-	same := ok && !began && counts.established == c.counts.established && !c.differ.needFull && now.Sub(c.listed) < maxListInterval
+	established, ok := c.countEstablished()
+	empty := len(c.differ.known) == 0 && !c.differ.needFull
+	same := ok && empty && established == c.established && now.Sub(c.listed) < maxListInterval
 	if !same {
-		c.counts, c.listed = counts, now // set before the list, so that a change during the list causes another one
+		c.established, c.listed = established, now // set before the list, so that a change during the list causes another one
 	}
 	return same
 }
 
-// count reads PassiveOpens and CurrEstab of the network namespace's TCP counters.
-func (c *Collector) count() (n tcpCounts, ok bool) {
-	const passiveOpens, currEstab = 5, 8 // their positions in the line
+// countEstablished reads CurrEstab of the network namespace's TCP counters.
+func (c *Collector) countEstablished() (n uint64, ok bool) {
+	const currEstab = 8 // its position in the line
 	if c.snmp == nil {
 		return n, false
 	}
@@ -105,10 +100,8 @@ func (c *Collector) count() (n tcpCounts, ok bool) {
 	if !found || len(fields) <= currEstab {
 		return n, false
 	}
-	var err, err2 error
-	n.accepted, err = strconv.ParseUint(string(fields[passiveOpens]), 10, 64)
-	n.established, err2 = strconv.ParseUint(string(fields[currEstab]), 10, 64)
-	return n, err == nil && err2 == nil
+	n, err := strconv.ParseUint(string(fields[currEstab]), 10, 64)
+	return n, err == nil
 }
 
 // Collect lists the connections and returns what has changed since the last call. The first call returns
@@ -121,28 +114,39 @@ func (c *Collector) Collect(ctx context.Context) ([][]byte, error) {
 		return nil, fmt.Errorf("handover: collect: %w", ErrClosed)
 	}
 	c.differ.begin()
+	c.idle.begin()
 	err := c.diag.list(ctx, c.vips, waitingStates|closingStates, func(s socket) error {
 		if s.state&waitingStates != 0 || s.unacked {
 			c.differ.add(s.Flow)
 		}
+		if s.idle {
+			c.idle.add(s.Flow)
+		}
 		return nil
 	})
 	if err != nil {
-		c.differ.needFull = true // half a list does not show which connections are gone
+		c.Reset() // half a list does not show which connections are gone
 		return nil, err
 	}
 	return c.differ.end(time.Now()).encode(), nil
 }
 
+// Idle returns the changes among the idle connections, in the form of Collect. Call it after each Collect that succeeds.
+func (c *Collector) Idle() [][]byte { return c.idle.end(time.Now()).encode() }
+
 // Reset makes a coming Collect return everything. Call it after a new peer came, or after messages were dropped
 // because the peer did not take them. There are at least 5 s between two full lists.
-func (c *Collector) Reset() { c.differ.needFull = true }
+func (c *Collector) Reset() {
+	c.differ.needFull = true
+	c.idle.needFull = true
+}
 
 // ResetNow is Reset for a peer that has just begun to listen. It does not wait until the next full list is
 // allowed.
 func (c *Collector) ResetNow() {
 	c.Reset()
 	c.differ.full = time.Time{}
+	c.idle.full = time.Time{}
 }
 
 // Known returns how many connections the peer was told of, and how many of the last list were left out for lack
@@ -365,12 +369,28 @@ type socket struct {
 	// unacked says, in closingStates, that the client still has to get data, or that the FIN waits for the client's
 	// window. A FIN that was sent does not count: a client that has vanished would never acknowledge it.
 	unacked bool
+	idle    bool // the proxy has marked it so, and no download is left in the kernel
+}
+
+// markedIdle looks in a socket's attributes for the proxy's mark, which is the option IP_BIND_ADDRESS_NO_PORT (see
+// markIdle in package lbcore). Linux reports it from 5.10 on.
+func markedIdle(message []byte) bool {
+	const firstAttr, attrSockopt = 72, 22 // after struct inet_diag_msg; INET_DIAG_SOCKOPT
+	for at := firstAttr; at+6 <= len(message); {
+		size, kind := binary.NativeEndian.Uint16(message[at:]), binary.NativeEndian.Uint16(message[at+2:])
+		if kind == attrSockopt {
+			return message[at+5]&1 != 0
+		}
+		at += max(4, (int(size)+3)&^3)
+	}
+	return false
 }
 
 // decodeSocket reads struct inet_diag_msg.
 func decodeSocket(data []byte) (w socket, ok bool) {
 	const state, timer, ports, source, dest, sendQueue = 1, 2, 4, 8, 8 + addrLen, 4 + socketIDLen + 8
-	const windowProbe = 4 // a value of timer
+	const windowProbe = 4           // a value of timer
+	const maxIdleUnacked = 16 << 10 // a client may delay its acknowledgement of a short response
 	if len(data) < sendQueue+4 {
 		return w, false
 	}
@@ -385,6 +405,7 @@ func decodeSocket(data []byte) (w socket, ok bool) {
 	}
 	w.state = 1 << data[state]
 	w.unacked = binary.NativeEndian.Uint32(data[sendQueue:]) > 1 || data[timer] == windowProbe // the FIN counts as one byte
+	w.idle = w.state == stateEstablished && binary.NativeEndian.Uint32(data[sendQueue:]) <= maxIdleUnacked && markedIdle(data)
 	w.Flow = Flow{
 		Server: netip.AddrPortFrom(addr(source), binary.BigEndian.Uint16(data[ports:])),
 		Client: netip.AddrPortFrom(addr(dest), binary.BigEndian.Uint16(data[ports+2:])),

@@ -63,6 +63,6 @@
 // # Goroutines, locks and namespaces
 //
 // No goroutine outlives a call. All sockets are opened by [Open], [NewCollector], [NewTickler],
-// [Reflect] and [Lossless], in the network namespace of the calling thread, and keep it. A Table, a Book and a
+// [Reflect] and [Lossless], in the network namespace of the calling thread, and keep it. A Table, a FlowTable and a
 // Tickler may be used by any goroutine, a Collector by one at a time.
 package handover

@@ -13,7 +13,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/forward/slots"
 )
 
-// Bounds of a Book.
+// Bounds of a FlowTable.
 const (
 	maxTablePeers = 16
 	maxTableFlows = 64 << 10 // of one peer

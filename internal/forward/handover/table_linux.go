@@ -177,6 +177,16 @@ func (kernel) forward(t *Table, cfg Config) error {
 	return nil
 }
 
+// Disown stops forwarding these connections of the peer. This node's kernel does not know them, and resets them.
+func (t *Table) Disown(ctx context.Context, flows []Flow) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.conn == nil {
+		return fmt.Errorf("handover: table %s: %w", t.name, ErrClosed)
+	}
+	return kernel{}.seed(ctx, t, flows)
+}
+
 // Name returns the table's name in the netdev family.
 func (t *Table) Name() string { return t.name }
 

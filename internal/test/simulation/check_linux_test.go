@@ -50,8 +50,8 @@ func (w *world) check() {
 		w.checkBalancer(n, owner)
 	}
 	w.endConnections(func(c *connection) bool {
-		if c.at.powerless { // after a power loss alone even a silent client has been told, unless the host was back at once
-			return w.round.steps > 1 || w.nodes[c.at.index].startedAt.Sub(c.at.stoppedAt) < bootTime
+		if c.at.powerless { // after a power loss alone even a silent client has been told, unless the host was back during its watch
+			return w.round.steps > 1 || w.nodes[c.at.index].startedAt.Sub(c.at.stoppedAt) < watchTime+bootTime
 		}
 		return w.mayLoseConnections() && w.deliver(c, false) != c.at
 	})

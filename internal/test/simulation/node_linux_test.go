@@ -88,7 +88,7 @@ const drainRound, idleRound = 50 * time.Millisecond, 250 * time.Millisecond
 const leftoverTime, adoptionTime = 2 * time.Second, 5 * time.Second
 
 // watchTime is how long a silent balancer's host must not answer until it counts as gone.
-const watchTime = 600 * time.Millisecond
+const watchTime = 4200 * time.Millisecond
 
 // isolationTime is how long no host must answer until a keeper takes itself for cut off.
 const isolationTime = 1200 * time.Millisecond

@@ -55,6 +55,8 @@ func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []statu
 	switch {
 	case g.Lossy != "":
 		fmt.Fprintf(w, "  handover: %s: %s\n", ink.Yellow("not lossless"), g.Lossy)
+	case g.OpenDrain:
+		fmt.Fprintf(w, "  keeps %s from when it was active, without a time limit\n", plural.Count(g.Left, "connection"))
 	case g.State == "draining":
 		fmt.Fprintf(w, "  handover: draining, %s left\n", plural.Count(g.Left, "connection"))
 	}

@@ -10,6 +10,7 @@ const (
 	offerGroup     = "*offer"  // since 1.0
 	copiesGroup    = "*copies" // since 1.0
 	poolsGroup     = "*pools"  // since 1.1
+	idleGroup      = "*idle"   // since 1.3
 )
 
 // appendWrapped appends the body of t after the version, if t is a message that travels wrapped.
@@ -28,6 +29,8 @@ func appendWrapped(b []byte, t Message) (_ []byte, ok bool) {
 		return appendFlows(as(layer4Group), t.Group, t.Flows), true
 	case t.Copies != nil:
 		return append(appendText(as(copiesGroup), t.Group), t.Copies...), true
+	case t.Idle != nil:
+		return append(appendText(as(idleGroup), t.Group), t.Idle...), true
 	}
 	return nil, false
 }
@@ -46,7 +49,11 @@ func unwrap(t Message) (Message, error) {
 	case layer4Group:
 		return parseFlows(t.Clients)
 	case copiesGroup:
-		return parseCopies(t.Clients)
+		group, body, err := cutGroup(t.Clients)
+		return Message{Group: group, Copies: body}, err
+	case idleGroup:
+		group, body, err := cutGroup(t.Clients)
+		return Message{Group: group, Idle: body}, err
 	}
 	return t, nil
 }

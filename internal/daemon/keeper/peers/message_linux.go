@@ -69,6 +69,7 @@ type Message struct {
 	Addrs     *PeerAddrs
 	Probe     *Probe
 	Clients   []byte // changes among the clients: a batch of package handover
+	Idle      []byte // the same for those whose connections are idle
 	Spread    *forward.Report
 	Readiness *Readiness
 	Offer     []byte     // what the sender serves, in all groups: see package readiness
@@ -454,12 +455,12 @@ func parseFlows(b []byte) (Message, error) {
 	return Message{Group: group, Flows: flows}, nil
 }
 
-// parseCopies reads: group (length 1) · the message.
-func parseCopies(b []byte) (Message, error) {
+// cutGroup reads: group (length 1) · the body.
+func cutGroup(b []byte) (group string, body []byte, _ error) {
 	r := messageReader{b: b}
-	group := r.text(election.MaxNameLen)
+	group = r.text(election.MaxNameLen)
 	if r.failed || len(r.b) == 0 {
-		return Message{}, fmt.Errorf("%w: of copies", ErrMalformed)
+		return "", nil, fmt.Errorf("%w: no group or no body", ErrMalformed)
 	}
-	return Message{Group: group, Copies: r.b}, nil
+	return group, r.b, nil
 }

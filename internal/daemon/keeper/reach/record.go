@@ -141,6 +141,19 @@ func (r *record) dropping(who result) (found *check) {
 	return found
 }
 
+// admitsSome reports whether a balancer that drops one kind of probe lets another kind pass. That is a policy.
+func (r *record) admitsSome(who result) bool {
+	for _, c := range r.checks() {
+		if c == &r.client && who == activeDrops {
+			continue // its address is seldom tried there: see protectClient
+		}
+		if c.result.isOpen() || (c.result.differs() && c.result != who) {
+			return true
+		}
+	}
+	return false
+}
+
 // summary returns the result that describes the port if neither balancer fails.
 func (r *record) summary() result {
 	all := r.outside.result

@@ -30,10 +30,11 @@ func (r Report) Of(node string) status.Reach { return (&status.Reachability{Node
 // that means a handover, so a blocked port is not enough.
 func (r Report) Blocked(node string, active bool) (why string, everywhere bool) {
 	n := r.Of(node)
-	if n.Blocked == 0 || active && (r.Active != node || !r.Yields) {
+	stays := active && (r.Active != node || !r.Yields)
+	if n.Blocked == n.Restricted || stays {
 		return "", false
 	}
-	return "its host " + n.Dropping(), n.Open+n.Untested == 0
+	return "its host " + n.Dropping(), n.Open+n.Untested+n.Restricted == 0
 }
 
 // tally builds a status.Reach.
@@ -45,6 +46,9 @@ func (n *tally) drop(d status.Drop, confirmed bool) {
 	}
 	if (confirmed || n.Blocked == 0) && len(n.Drops) < maxListed {
 		n.Drops = append(n.Drops, d)
+	}
+	if confirmed && d.Restricted {
+		n.Restricted++
 	}
 	if confirmed {
 		n.Blocked++
@@ -79,7 +83,11 @@ func (n *tally) add(p status.Port, c *comparison) {
 }
 
 func dropOf(p status.Port, r *record, c *check, passesAt string) status.Drop {
-	return status.Drop{Port: p, From: c.origin, Source: c.source, PassesAt: passesAt, Mode: string(r.mode), AtOwnAddress: c.withoutVIP.dropsAll && c.result == spareDrops}
+	return status.Drop{
+		Port: p, From: c.origin, Source: c.source, PassesAt: passesAt, Mode: string(r.mode),
+		AtOwnAddress: c.withoutVIP.dropsAll && c.result == spareDrops,
+		Restricted:   r.admitsSome(c.result) && r.client.result != c.result,
+	}
 }
 
 // report sums the records up. beyond is the number of ports above maxPorts.
@@ -93,7 +101,9 @@ func (t *Tracker) report(now time.Time, spares []Spare, beyond int) Report {
 		n.untested(beyond, fmt.Sprintf("only the first %d ports of a group are tried", maxPorts))
 		report.Nodes = append(report.Nodes, n.Reach)
 	}
-	if own := &report.Nodes[0]; own.Blocked > 0 {
+	own := &report.Nodes[0]
+	t.term.wasSound = t.term.wasSound || (own.Open > 0 && len(own.Drops) == 0)
+	if own.Blocked > 0 {
 		own.Stays = t.whyStay(now, report)
 		report.Yields = own.Stays == ""
 	}

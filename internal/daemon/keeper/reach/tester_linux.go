@@ -34,6 +34,7 @@ type Peer struct {
 type Roles struct {
 	Active string // "": none is known
 	Peers  []Peer
+	Forced bool // see Tracker.Forced
 }
 
 // Keeper is what a [Tester] needs of its keeper.
@@ -88,7 +89,7 @@ func (t *Tester) SetRoles(r Roles) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if r.Active != t.roles.Active || !slices.Equal(r.Peers, t.roles.Peers) {
-		t.roles = Roles{r.Active, slices.Clone(r.Peers)}
+		t.roles = Roles{r.Active, slices.Clone(r.Peers), r.Forced}
 		t.wake()
 	}
 }
@@ -252,6 +253,7 @@ func (t *Tester) round(ctx context.Context, roles Roles) time.Time {
 		}
 		spares = append(spares, s)
 	}
+	t.tracker.Forced = roles.Forced
 	report, pause := t.tracker.Round(ctx, time.Now(), t.host.site.ports, spares)
 	if _, now := t.current(); now.Active == roles.Active {
 		for _, p := range roles.Peers {

@@ -28,6 +28,9 @@ type Spare struct {
 
 // Tracker keeps the results of one group on one balancer.
 type Tracker struct {
+	// Forced says that an operator has made this balancer active in spite of its faults. It then stays, until they are mended.
+	Forced bool
+
 	node    string
 	own     OwnHost
 	sources sources
@@ -45,6 +48,7 @@ type term struct {
 	inherited []status.Drop        // its own, from the report of the former active
 	leftAt    map[string]time.Time // of blocked spares that take no part any more
 	traffic   trafficLog
+	wasSound  bool // it has had no blocked port at some time
 }
 
 // comparison has the records of one spare.

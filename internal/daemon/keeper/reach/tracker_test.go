@@ -23,18 +23,19 @@ func TestAChangedFirewall(t *testing.T) {
 		want                  string
 	}{
 		{"closed on the spare", wideOpen, wideOpen, shut, nobody, spare},
-		{"closed on the active", wideOpen, shut, wideOpen, nobody, moved},
+		{"closed on an active without clients", wideOpen, shut, wideOpen, nobody, stays},
 		{"closed on a busy active", wideOpen, shut, wideOpen, remote, moved},
 		{"closed on both", wideOpen, shut, shut, remote, well},
 		{"the spare admits only its subnet", wideOpen, wideOpen, onlySubnet, neighbour, spare},
-		{"the active admits only its subnet", wideOpen, onlySubnet, wideOpen, remote, moved},
+		{"the active admits only its subnet", wideOpen, onlySubnet, wideOpen, remote, stays},
+		{"the active drops reserved networks", wideOpen, noBogons, wideOpen, remote, stays},
 		{"the same, and it has clients there", wideOpen, onlySubnet, wideOpen, neighbour, stays},
 		{"the spare drops the VIP", wideOpen, wideOpen, exceptVIP, nobody, spare},
 		{"the spare admits only the VIP", wideOpen, wideOpen, onlyVIP, nobody, well},
 		{"the spare lacks the rule for the VIP", onlyVIP, onlyVIP, shut, nobody, spare},
 		{"ufw on the spare alone", wideOpen, wideOpen, ufw(wideOpen), nobody, well},
 		{"ufw, closed on the spare", ufw(wideOpen), ufw(wideOpen), ufw(shut), nobody, spare},
-		{"ufw, closed on the active", ufw(wideOpen), ufw(shut), ufw(wideOpen), nobody, moved},
+		{"ufw, closed on the active", ufw(wideOpen), ufw(shut), ufw(wideOpen), remote, moved},
 		{"ufw, open for the VIP", wideOpen, ufw(onlyVIP), ufw(onlyVIP), remote, "lb1 active, lb2 untested"},
 		{"ufw, closed for the VIP", ufw(wideOpen), ufw(exceptVIP), ufw(exceptVIP), remote, "lb1 active, lb2 untested"},
 		{"a subnet's port, closed on the spare", onlySubnet, onlySubnet, shut, nobody, spare},
@@ -136,6 +137,7 @@ func TestTheVIPComesToRestWhateverTheFirewallsAre(t *testing.T) {
 
 func TestAFaultThatFollowsTheVIPMovesItOnceFromEachBalancer(t *testing.T) {
 	s := newSite(t, 1, nil, nil)
+	s.clients = []netip.Addr{remote}
 	s.run(time.Minute)
 	for _, b := range s.lbs {
 		b.Firewall = at80(func(p packet) bool { return !p.Local })
@@ -147,6 +149,7 @@ func TestAFaultThatFollowsTheVIPMovesItOnceFromEachBalancer(t *testing.T) {
 
 func TestRealFaultsOneAfterTheOtherEachMoveTheVIP(t *testing.T) {
 	s := newSite(t, 1, nil, nil)
+	s.clients = []netip.Addr{remote}
 	for i := 1; i <= 6; i++ {
 		s.run(time.Minute)
 		broken := s.active
@@ -160,6 +163,7 @@ func TestRealFaultsOneAfterTheOtherEachMoveTheVIP(t *testing.T) {
 
 func TestAReloadThatDropsEverythingForSecondsDoesNothing(t *testing.T) {
 	s := newSite(t, 1, nil, nil)
+	s.clients = []netip.Addr{remote}
 	for i := range 60 {
 		s.run(time.Minute + time.Duration(i)*time.Second)
 		b := s.lbs[i%2]
@@ -176,6 +180,7 @@ func TestAReloadThatDropsEverythingForSecondsDoesNothing(t *testing.T) {
 
 func TestAFloodThatUsesUpAFirewallsLimitMovesNothing(t *testing.T) {
 	s := newSite(t, 1, nil, nil)
+	s.clients = []netip.Addr{remote}
 	s.run(time.Minute)
 	s.flood, s.active.Firewall = 20, func(packet) bool { return false }
 	s.run(time.Hour)
@@ -184,12 +189,14 @@ func TestAFloodThatUsesUpAFirewallsLimitMovesNothing(t *testing.T) {
 
 func TestAnActiveThatHasNeverPassedAnythingHandsOver(t *testing.T) {
 	s := newSite(t, 1, func(packet) bool { return false }, nil)
+	s.clients = []netip.Addr{remote}
 	s.run(noticeTime)
 	s.want("lb2 active, lb1 blocked")
 }
 
 func TestTheVIPGoesPastASpareWithTheSameFault(t *testing.T) {
 	s := newSite(t, 1, nil, nil, nil)
+	s.clients = []netip.Addr{remote}
 	s.run(time.Minute)
 	s.lbs[0].Firewall, s.lbs[1].Firewall = shut, shut
 	s.run(noticeTime)
@@ -198,6 +205,7 @@ func TestTheVIPGoesPastASpareWithTheSameFault(t *testing.T) {
 
 func TestALastResortGivesTheVIPBackAtOnce(t *testing.T) {
 	s := newSite(t, 1, nil, shut)
+	s.clients = []netip.Addr{remote}
 	s.run(time.Minute)
 	s.lbs[0].off = true
 	s.moveTo(s.lbs[1])
@@ -221,6 +229,7 @@ func TestABlockedSpareStaysBlockedThroughItsRestart(t *testing.T) {
 
 func TestUfwRulesThatNameAnAddressShowWithTheVIP(t *testing.T) {
 	s := newSite(t, 1, ufw(wideOpen), ufw(exceptVIP))
+	s.clients = []netip.Addr{remote}
 	s.run(time.Minute)
 	s.moveTo(s.lbs[1])
 	s.run(noticeTime)
@@ -313,7 +322,12 @@ func TestThousandsOfPortsCostNoMoreThan64(t *testing.T) {
 		t.Errorf("%d probes in four rounds", len(s.lbs[1].Probes))
 	}
 	s.lbs[0].Firewall = func(packet) bool { return false }
-	s.run(noticeTime)
+	for range noticeTime / time.Second {
+		for _, p := range s.ports {
+			s.active.Connect(remote, p)
+		}
+		s.run(time.Second)
+	}
 	if s.active != s.lbs[1] {
 		t.Errorf("the VIP has not moved: %+v", s.report)
 	}
@@ -322,4 +336,39 @@ func TestThousandsOfPortsCostNoMoreThan64(t *testing.T) {
 	if r := s.report.Of("lb1"); r.Open != limit || r.Untested != 1 {
 		t.Errorf("above the limit: %+v", r)
 	}
+}
+
+func TestASpareIsALastResortOnlyForAClosedPortOrARealClient(t *testing.T) {
+	for name, c := range map[string]struct {
+		spare   firewall
+		clients []netip.Addr
+		want    bool
+	}{
+		"reserved networks":              {noBogons, nil, false},
+		"its subnet, with clients there": {onlySubnet, []netip.Addr{neighbour}, false},
+		"its subnet, with other clients": {onlySubnet, []netip.Addr{remote}, true},
+		"closed":                         {shut, nil, true},
+	} {
+		s := newSite(t, 1, nil, c.spare)
+		s.clients = c.clients
+		s.run(2 * time.Minute)
+		if got := s.lastResort(s.lbs[1]); got != c.want {
+			t.Errorf("%s: got last resort=%v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestAForcedHandoverIsNotUndone(t *testing.T) {
+	s := newSite(t, 1, nil, shut)
+	s.clients = []netip.Addr{remote}
+	s.run(time.Minute)
+	s.lbs[1].tracker.Forced = true
+	s.moveTo(s.lbs[1])
+	s.run(time.Hour)
+	s.want("lb2 active, lb2 blocked")
+
+	for _, s.lbs[1].Firewall = range []firewall{wideOpen, shut} { // a new fault counts again
+		s.run(time.Minute)
+	}
+	s.want("lb1 active, lb2 blocked")
 }

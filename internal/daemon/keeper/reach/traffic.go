@@ -21,6 +21,7 @@ type trafficLog struct {
 
 type portLog struct {
 	passedAt  time.Time
+	droppedAt time.Time
 	client    netip.Addr // the last one that is known to have passed
 	turnsAway bool       // packets have come since the last round, and none has passed
 }
@@ -28,6 +29,11 @@ type portLog struct {
 // idle reports whether a port is known to have served no new client for confirmTime.
 func (l *trafficLog) idle(now time.Time, p status.Port) bool {
 	return !l.readAt.IsZero() && now.Sub(l.since) >= confirmTime && now.Sub(l.ports[p].passedAt) >= confirmTime
+}
+
+// turnsAllAway reports whether a port is idle although real clients have tried it lately.
+func (l *trafficLog) turnsAllAway(now time.Time, p status.Port) bool {
+	return l.idle(now, p) && now.Sub(l.ports[p].droppedAt) <= Interval
 }
 
 func (t *term) needsMeter() bool {
@@ -58,6 +64,9 @@ func (t *Tracker) meter(now time.Time) {
 		entry := log.ports[p]
 		if entry.turnsAway = n.Passed == 0 && n.Dropped > 0; n.Passed > 0 {
 			entry.passedAt = now
+		}
+		if entry.turnsAway {
+			entry.droppedAt = now
 		}
 		if n.Client.IsValid() {
 			entry.client = n.Client

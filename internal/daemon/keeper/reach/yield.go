@@ -10,7 +10,7 @@ import (
 // whyStay says why an active with blocked ports keeps the VIPs; "" if it should hand them over.
 func (t *Tracker) whyStay(now time.Time, report Report) string {
 	var blocked, stopped []status.Port // at the active, and not at a spare that passes all else
-	better := false
+	var better, policy bool
 	for _, spare := range report.Nodes[1:] {
 		if spare.Blocked+spare.Suspect+spare.Untested > 0 {
 			continue
@@ -20,6 +20,11 @@ func (t *Tracker) whyStay(now time.Time, report Report) string {
 			if better = better || c != nil; c == nil || !c.confirmed || c.origin == status.FromClient {
 				continue
 			}
+			servedSince := t.term.traffic.ports[p].passedAt.After(c.since)
+			if r.admitsSome(activeDrops) || servedSince {
+				policy = true
+				continue
+			}
 			nothingToLose := report.Nodes[0].Open == 0 && !r.summary().isOpen()
 			if blocked = append(blocked, p); t.hasStopped(p, r) || nothingToLose {
 				stopped = append(stopped, p)
@@ -27,6 +32,10 @@ func (t *Tracker) whyStay(now time.Time, report Report) string {
 		}
 	}
 	switch traffic := &t.term.traffic; {
+	case policy && len(blocked) == 0:
+		return "the port is open to other sources, which looks intended"
+	case t.Forced && !t.term.wasSound:
+		return "an operator has forced the handover to it"
 	case !better:
 		return "no other balancer is known to pass all that it does"
 	case len(blocked) == 0:
@@ -35,6 +44,8 @@ func (t *Tracker) whyStay(now time.Time, report Report) string {
 		return "it has dropped them ever since it started, which may be intended"
 	case !slices.ContainsFunc(stopped, func(p status.Port) bool { return traffic.idle(now, p) }):
 		return "other new clients may still get through"
+	case !slices.ContainsFunc(stopped, func(p status.Port) bool { return traffic.turnsAllAway(now, p) }):
+		return "no real client has been turned away"
 	case now.Sub(traffic.floodedAt) < confirmTime:
 		return "it drops many other packets, too, and such a flood would follow the VIP"
 	case t.holdoff.active:

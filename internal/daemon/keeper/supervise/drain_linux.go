@@ -40,8 +40,9 @@ func (d *Proxies) sendDrain(p *proxy, now time.Time) {
 
 // count records how many connections a proxy has.
 func (d *Proxies) count(p *proxy, n ipc.Clients, now time.Time) {
+	changed := n != p.clients
 	p.clients = n
-	if n.Draining && (n.Total == 0 || now.Sub(d.loggedLeftAt) >= leftInterval) {
+	if changed && n.Draining && (n.Total == 0 || now.Sub(d.loggedLeftAt) >= leftInterval) {
 		d.loggedLeftAt = now
 		d.host.Log.Info("draining", "proxy", p.Child.PID.Load(), "connections_left", n.Total, "in_flight", n.InFlight, "tunnels", n.Tunnels)
 	}

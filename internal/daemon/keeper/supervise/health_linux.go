@@ -24,6 +24,7 @@ type progress struct {
 
 	last    []uint64 // each loop's word when it last changed
 	movedAt []time.Time
+	readAt  time.Time
 }
 
 func newProgress(loops int) (*progress, error) {
@@ -65,6 +66,7 @@ func (p *progress) close() error {
 
 // restart starts watching a proxy that has just become ready.
 func (p *progress) restart(now time.Time) {
+	p.readAt = now
 	for i := range p.words {
 		p.last[i] = atomic.LoadUint64(&p.words[i])
 		p.movedAt[i] = now
@@ -131,6 +133,20 @@ func (r *stallBackoff) observe(now time.Time, still bool) {
 		r.until = now.Add(calmAfter)
 	}
 	r.stalled = still
+}
+
+// maxUnwatched is the most that counts of the time between two readings. The keeper reads twenty times a second, so for
+// the rest it has stood still itself, and probably the proxy with it.
+const maxUnwatched = 100 * time.Millisecond
+
+// skipUnwatched takes that rest out of the time for which the loops have stood still.
+func (p *progress) skipUnwatched(now time.Time) {
+	if unwatched := now.Sub(p.readAt) - maxUnwatched; unwatched > 0 {
+		for i := range p.movedAt {
+			p.movedAt[i] = p.movedAt[i].Add(unwatched)
+		}
+	}
+	p.readAt = now
 }
 
 // stuck returns the loop that has stood still for longer than timeout, and for how long.
@@ -262,6 +278,7 @@ func (d *Proxies) CheckHealth(now time.Time) (reason string) {
 	case !d.current.ready:
 		reason = ProxyStarting
 	default:
+		d.current.progress.skipUnwatched(now)
 		limit := d.stallBackoff.limit(now, d.timeout)
 		part := d.timeout / shortageParts
 		_, _, slow := d.current.progress.stuck(now, 2*part) // an idle loop moves five times a second, and its progress is noticed a little later

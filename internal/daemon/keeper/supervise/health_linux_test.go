@@ -197,3 +197,10 @@ func TestTheKernelTellsOfAProcessesTurns(t *testing.T) {
 		t.Errorf("this thread runs, and none of %v does", all)
 	}
 }
+
+func TestE3APauseOfTheMachineIsNotTheProxysFault(t *testing.T) {
+	d, now, _ := servingProxy(t)
+	if got := d.CheckHealth(now.Add(time.Minute)); got != "" {
+		t.Errorf("waking before the proxy after a minute: got %q, want no fault", got)
+	}
+}
