@@ -99,3 +99,52 @@ func busyScenes() [][]scene {
 		rows("keep-alive", keepAlive, kit.Load{Gap: 2*s - 20*ms, Posts: 1}, kit.Far(40*ms)),
 	}
 }
+
+// series returns one scene with all the faults, which may move the VIP so often.
+func series(name string, setup kit.Setup, load kit.Load, moves int, faults ...kit.Fault) []scene {
+	return []scene{{Scene: kit.Scene{Setup: setup, Load: load, Faults: faults}, name: name, cost: kit.Losses{VIPMoves: moves}}}
+}
+
+// balancerScenes shorten drain_time, so that a drain that cuts sessions does so within the scene.
+func balancerScenes() [][]scene {
+	const ms, s = time.Millisecond, time.Second
+	const shortDrain = "drain_time = '2s'\n"
+	var (
+		database  = kit.Setup{Server: kit.PostgreSQL, Backends: 2, Proxy: shortDrain}
+		patient   = kit.Setup{Server: kit.PostgreSQL, Backends: 2, Proxy: shortDrain + "pause_time = '12s'"}
+		slow      = kit.Setup{Server: kit.PostgreSQL, Backends: 2, Proxy: shortDrain, Cluster: "advert_interval = '1s'"}
+		preferred = kit.Setup{Server: kit.PostgreSQL, Backends: 2, Proxy: shortDrain, VIP: "preempt = true\n[node.lb1]\npriority = 150"}
+		web       = kit.Setup{Server: kit.GunicornThreads, Backends: 2, Workers: 40, Cookie: true, Proxy: shortDrain}
+		agents    = kit.Setup{Server: kit.GunicornThreads, Backends: 2, Workers: 40, Cookie: true, Proxy: shortDrain, Agents: true}
+
+		queries  = kit.Load{Rate: 4, Sessions: 8}
+		streams  = kit.Load{Rate: 20, Sessions: 12, Fresh: true}
+		browsers = kit.Load{Rate: 20}
+		quiet    = kit.Load{Gap: time.Hour, Sessions: 8}
+
+		// keepalived takes its VIP back, and so keeps the sessions that have sent nothing meanwhile.
+		beyondPauseTime = kit.Losses{Cut: queries.Sessions, Failed: 1}
+		// A browser sends a request again if its kept connection is reset, and the paused host may still get the first one.
+		resent = kit.Losses{VIPMoves: 1, RanTwice: 25}
+	)
+	return [][]scene{
+		rows("sessions", database, queries,
+			kit.ActivePause(100*ms, kit.Lost), kit.ActivePause(150*ms, kit.Queued), kit.ActivePause(s, kit.Lost),
+			kit.ActivePause(2500*ms, kit.Queued), kit.ActivePause(3500*ms, kit.Lost), kit.ActivePause(10*s, kit.Lost).Costing(beyondPauseTime),
+			kit.BackupPause(150*ms, kit.Lost), kit.BackupPause(2500*ms, kit.Lost), kit.BackupPause(10*s, kit.Queued),
+			kit.SwitchStall(100*ms, kit.Lost), kit.SwitchStall(500*ms, kit.Queued), kit.SwitchStall(1500*ms, kit.Lost),
+			kit.SwitchStall(3*s, kit.Queued), kit.SwitchStall(10*s, kit.Lost)),
+		rows("pause-time-12s", patient, queries, kit.ActivePause(10*s, kit.Lost), kit.ActivePause(10*s, kit.Queued)),
+		rows("adverts-1s", slow, queries, kit.ActivePause(2500*ms, kit.Queued).Costing(kit.Losses{})),
+		rows("streams", web, streams, kit.ActivePause(s, kit.Queued), kit.ActivePause(2500*ms, kit.Lost), kit.SwitchStall(1500*ms, kit.Lost)),
+		rows("streams-agents", agents, streams, kit.ActivePause(3*s, kit.Lost), kit.SwitchStall(5*s, kit.Lost)),
+		rows("browsers", web, browsers, kit.ActivePause(400*ms, kit.Queued), kit.ActivePause(2500*ms, kit.Queued).Costing(resent),
+			kit.ActivePowerLoss().Costing(kit.Losses{RanTwice: 1})),
+		rows("quiet", database, quiet, kit.ActiveFirewall("drops-reserved", "ip saddr 198.18.0.0/15 drop"),
+			kit.ActiveFirewall("admits-lan", "tcp dport 80 ip saddr != 192.168.42.0/24 drop")),
+		series("series/each-host", database, queries, 3, kit.ActivePause(s, kit.Queued), kit.ActivePause(2500*ms, kit.Lost),
+			kit.BackupPause(3*s, kit.Lost), kit.SwitchStall(1500*ms, kit.Lost), kit.ActivePause(2*s, kit.Queued)),
+		series("series/long-after", database, queries, 1, kit.ActivePause(s, kit.Lost), kit.Nothing(70*s)),
+		series("series/preempt", preferred, queries, 3, kit.Nothing(6*s), kit.ActivePause(s, kit.Lost), kit.Nothing(10*s)),
+	}
+}

@@ -66,6 +66,9 @@ var actions = []action{
 	{name: "kill-keeper", withVotes: proxied, part: "host", do: signalTo(syscall.SIGKILL, "lb")},
 	{name: "kill-keeper-and-clear-run", withVotes: proxied, part: "host", do: killAndClearRun},
 	{name: "freeze-keeper", withVotes: proxied, part: "host", do: signalTo(syscall.SIGSTOP, "lb")},
+	{name: "pause", withVotes: proxied, do: pauseHost},
+	{name: "pause-other", withVotes: proxied, toOther: true, do: pauseHost},
+	{name: "stall-switch", withVotes: proxied, do: stallSwitch},
 
 	{name: "kill-proxy", cost: proxied, do: signalTo(syscall.SIGKILL, "proxy")},
 	{name: "freeze-proxy", cost: proxied, part: "host", do: signalTo(syscall.SIGSTOP, "proxy")},
@@ -111,6 +114,37 @@ func signalTo(sig syscall.Signal, kinds ...string) func(*cluster, string) func()
 			}
 		}
 	}
+}
+
+// hiccupTime is how long a machine or the switch stands still.
+const hiccupTime = 1500 * time.Millisecond
+
+// stall lets no frame pass to or from some balancers for hiccupTime. Its end would also end another fault of the network, so
+// it is left out beside one.
+func (c *cluster) stall(lbs ...string) {
+	if slices.ContainsFunc(c.faults, func(f fault) bool { return f.part == "network" }) {
+		return
+	}
+	for _, lb := range lbs {
+		c.must(c.hosts[lb].Isolate())
+	}
+	time.Sleep(hiccupTime)
+	for _, lb := range lbs {
+		c.must(c.hosts[lb].Unisolate())
+	}
+}
+
+// pauseHost lets a balancer's machine stand still, kernel and all.
+func pauseHost(c *cluster, lb string) func() {
+	resume := signalTo(syscall.SIGSTOP, "lb", "proxy", "control")(c, lb)
+	c.stall(lb)
+	resume()
+	return nil
+}
+
+func stallSwitch(c *cluster, _ string) func() {
+	c.stall(c.balancers...)
+	return nil
 }
 
 // closePort changes a host behind Tandem's back: its firewall refuses new clients of a frontend.

@@ -167,6 +167,7 @@ var seenToFail = map[string]string{
 	"a stopping keeper is killed":                  "| active | stop +1s kill-keeper-and-clear-run/1s +3s",
 	"an orderly stop follows a killed keeper":      "groups | active | kill-keeper/1s +6s stop +4s",
 	"a keeper that shares is killed and then ends": "spread | active | kill-keeper/1s +1300ms stop +4s",
+	"each host pauses, and then the switch":        "| active | pause +2s pause-other +2s stall-switch +2s",
 }
 
 // After any sequence, the connections that docs/failover/failures.md promises still work. Then the cluster has one active balancer

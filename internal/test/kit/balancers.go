@@ -40,8 +40,8 @@ type Setup struct {
 	MaxConn int
 
 	// Only for Tandem.
-	Agents bool   // the backends join by agents, which make the HTTP check
-	Pool   string // further lines of the pool
+	Agents                    bool   // the backends join by agents, which make the HTTP check
+	Cluster, VIP, Proxy, Pool string // further lines of these tables
 }
 
 // NewKey returns the content of a key file.
@@ -73,8 +73,12 @@ func (s Setup) tandemConf() string {
 join = ["%v", "%v"]
 gossip_key_file = "gossip.key"
 balancer_key_file = "balancer.key"
+%s
+[proxy]
+%s
 [[vip]]
 address = "%v"
+%s
 [[frontend]]
 listen = ":%d"
 mode = %q
@@ -82,7 +86,7 @@ pool = "app"
 [pool.app]
 maxconn = %d
 %s
-`, onSegment(11), onSegment(12), VIP, sitePort, s.mode(), s.MaxConn, s.Pool)
+`, onSegment(11), onSegment(12), s.Cluster, s.Proxy, VIP, s.VIP, sitePort, s.mode(), s.MaxConn, s.Pool)
 	if !s.Agents {
 		b.WriteString("backends = [")
 		for i := range s.Backends {

@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"net/http/cookiejar"
 	"net/netip"
-	"strings"
 	"sync"
 	"time"
 )
@@ -22,7 +21,8 @@ type Load struct {
 	Gap      time.Duration // in place of Rate: the pause between a response and the next request, give or take 2 ms
 	Work     time.Duration // that a request takes an app
 	Posts    float64       // the share of the requests that cannot be repeated
-	Sessions int           // with a database, which last for the whole scene
+	Sessions int           // opened before each fault, and kept: with a database, or else WebSockets and uploads
+	Fresh    bool          // each request has a new connection
 	Patience time.Duration // after which a request has failed; 0: a minute
 	Even     bool          // the backends should get equal shares
 }
@@ -53,7 +53,7 @@ func (s *Site) newUser(number int, target netip.AddrPort) *user {
 // request returns the name of the backend that has answered.
 func (u *user) request(ctx context.Context, method, path string) (string, error) {
 	if u.site.Setup.Server == PostgreSQL {
-		return u.session(ctx, func() bool { return false })
+		return u.session(ctx, querySQL, func() bool { return false })
 	}
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+u.target.String()+path, nil)
 	if err != nil {
@@ -70,26 +70,6 @@ func (u *user) request(ctx context.Context, method, path string) (string, error)
 		return "", errors.New(resp.Status)
 	}
 	return string(body), err
-}
-
-// session asks a database for its name, and does so again for as long as more returns true.
-func (u *user) session(ctx context.Context, more func() bool) (string, error) {
-	conn, err := u.site.client.Dial(ctx, "tcp", u.target)
-	if err != nil {
-		return "", err
-	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	var db Postgres
-	if err := db.Login(conn); err != nil {
-		return "", err
-	}
-	for {
-		name, err := db.Query(conn, "SHOW lab.host")
-		if err != nil || !more() {
-			return strings.Join(name, ""), err
-		}
-	}
 }
 
 // clients send a Load, and count their losses.
@@ -110,12 +90,11 @@ func (s *Site) startClients(ctx, sending context.Context, load Load) *clients {
 	c := &clients{Load: load, site: s, ctx: ctx}
 	for i := range users {
 		u := s.newUser(i, netip.AddrPortFrom(VIP, sitePort))
+		u.http.Transport.(*http.Transport).DisableKeepAlives = load.Fresh
 		c.users = append(c.users, u)
 		c.send(u, "GET", 0)
 	}
-	for i := range load.Sessions {
-		c.running.Go(func() { c.hold(sending, c.users[i%users]) })
-	}
+	c.openSessions(sending)
 	c.running.Go(func() { c.generate(sending) })
 	return c
 }
@@ -162,26 +141,6 @@ func (c *clients) send(u *user, method string, work time.Duration) {
 	if c.site.Setup.keepsUsers() && backend != u.backend && !u.moved {
 		u.moved = true
 		c.result.Moved++
-	}
-}
-
-// hold keeps a session until sending ends, and uses it once more then. Every second session is silent meanwhile.
-func (c *clients) hold(sending context.Context, u *user) {
-	ctx, cancel := context.WithCancel(c.ctx)
-	defer cancel()
-	context.AfterFunc(sending, func() { time.AfterFunc(c.Patience, cancel) })
-	pause := []time.Duration{100 * time.Millisecond, time.Hour}[u.number%2]
-	var ended error
-	_, err := u.session(ctx, func() bool {
-		more := ended == nil
-		ended = sleep(sending, pause)
-		return more
-	})
-	if err != nil {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.result.Cut++
-		c.site.logf("a session was cut: %v", err)
 	}
 }
 

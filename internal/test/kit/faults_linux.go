@@ -33,7 +33,10 @@ func (f Fault) Costing(cost Losses) Fault {
 	return f
 }
 
-var backendNames = []string{"web1", "web2", "web3"}
+var (
+	backendNames  = []string{"web1", "web2", "web3"}
+	balancerNames = []string{"lb1", "lb2"}
+)
 
 // victim returns the backend of the first user, which for a database is the writer.
 func (s *Site) victim() *site.Machine {
@@ -189,4 +192,45 @@ func ActiveCutOff() Fault {
 			return nil, each(s.backends, func(m *site.Machine) error { return s.active.CutLink(m.Host) })
 		},
 	}
+}
+
+// ActivePause lets the machine of the active balancer stand still. Tandem moves the VIP for the sake of new clients.
+func ActivePause(d time.Duration, frames Frames) Fault {
+	return Fault{
+		Name: fmt.Sprintf("active-pause-%v-%s", d, frames), lasts: d, cabled: balancerNames, Cost: Losses{VIPMoves: 1},
+		inject: func(s *Site) (undo, error) { return s.pause(s.active, frames) },
+	}
+}
+
+// BackupPause does the same to the other balancer.
+func BackupPause(d time.Duration, frames Frames) Fault {
+	return Fault{
+		Name: fmt.Sprintf("backup-pause-%v-%s", d, frames), lasts: d, cabled: balancerNames,
+		inject: func(s *Site) (undo, error) { return s.pause(s.backup, frames) },
+	}
+}
+
+// SwitchStall lets the switch forward nothing.
+func SwitchStall(d time.Duration, frames Frames) Fault {
+	return Fault{
+		Name: fmt.Sprintf("switch-stall-%v-%s", d, frames), lasts: d, cabled: slices.Concat(balancerNames, backendNames),
+		inject: func(s *Site) (undo, error) { return s.stall(frames, slices.Concat(s.balancers, s.backends)...), nil },
+	}
+}
+
+// ActivePowerLoss switches the active balancer off.
+func ActivePowerLoss() Fault {
+	return Fault{Name: "power-loss", lasts: 6 * time.Second, inject: func(s *Site) (undo, error) { return nil, s.active.PowerOff() }}
+}
+
+// ActiveFirewall gives only the active balancer a rule of nftables for its input.
+func ActiveFirewall(name, rule string) Fault {
+	return Fault{Name: "active-" + name, lasts: 35 * time.Second, inject: func(s *Site) (undo, error) {
+		table := "add table inet wall { chain in { type filter hook input priority 0; " + rule + "; }; }"
+		p, err := s.active.Start(s.command(s.active, "/usr/sbin/nft", table))
+		if err != nil {
+			return nil, err
+		}
+		return nil, p.Wait()
+	}}
 }

@@ -16,7 +16,7 @@ type Scene struct {
 
 // The load runs for these times before the first fault, and after each one is undone.
 const (
-	leadTime     = time.Second
+	leadTime     = 2 * time.Second
 	recoveryTime = 4 * time.Second
 )
 
@@ -39,7 +39,11 @@ func (sc Scene) Play(ctx context.Context, c Config) (r Result, err error) {
 	go func() { moves <- s.countMoves(sending) }()
 	s.clients = s.startClients(ctx, sending, sc.Load)
 	err = sleep(ctx, leadTime)
-	for _, f := range sc.Faults {
+	for i, f := range sc.Faults {
+		if err == nil && i > 0 { // so that each balancer that has been active has sessions
+			s.clients.openSessions(sending)
+			err = sleep(ctx, leadTime)
+		}
 		if err == nil {
 			err = s.undergo(ctx, f)
 		}
@@ -52,6 +56,9 @@ func (sc Scene) Play(ctx context.Context, c Config) (r Result, err error) {
 }
 
 func (s *Site) undergo(ctx context.Context, f Fault) error {
+	if err := s.findActive(); err != nil {
+		return err
+	}
 	s.logf("%s begins", f.Name)
 	undo, err := f.inject(s)
 	if err == nil {

@@ -27,7 +27,8 @@ func PostgresDir() string {
 	return append(found, pattern)[0]
 }
 
-// The web apps answer /ID/MS with the name of their host after so many milliseconds, and append ID to the file runs.
+// The web apps answer /ID/MS with the name of their host after so many milliseconds, and append ID to the file runs. gunicorn also
+// counts the bytes of /upload, and echoes those of an upgraded connection.
 const (
 	runsFile   = "runs"
 	unwellFile = "unwell" // while it exists, gunicorn's /healthz fails
@@ -36,7 +37,15 @@ const (
 runs = open("runs", "ab", 0)
 def application(env, respond):
     status, body = "200 OK", socket.gethostname().encode()
-    if env["PATH_INFO"] != "/healthz":
+    if "HTTP_UPGRADE" in env:
+        conn = env["gunicorn.socket"]
+        conn.sendall(b"HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\n"
+                     b"Sec-WebSocket-Accept: ICX+Yqv66kxgM0FcWaLWlFLwTAI=\r\n\r\n")
+        while data := conn.recv(100):
+            conn.sendall(data)
+    elif env["PATH_INFO"] == "/upload":
+        body = b"%d" % len(env["wsgi.input"].read())
+    elif env["PATH_INFO"] != "/healthz":
         _, id, ms = env["PATH_INFO"].split("/")
         env["wsgi.input"].read()
         runs.write(id.encode() + b"\n")

@@ -32,7 +32,7 @@ type Site struct {
 	lab                 *lab.Lab
 	client              *site.Machine
 	balancers, backends []*site.Machine
-	active, backup      *site.Machine // when the scene began
+	active, backup      *site.Machine // when the present fault began
 	clients             *clients
 }
 
@@ -136,9 +136,11 @@ func (s *Site) boot(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := sleep(ctx, startupTime); err != nil {
-		return err
-	}
+	return sleep(ctx, startupTime)
+}
+
+// findActive sets s.active and s.backup.
+func (s *Site) findActive() error {
 	owner := s.owner()
 	if owner < 0 {
 		return errors.New("the client has no balancer's MAC address for the VIP")
