@@ -82,6 +82,7 @@ var recipes = map[string]recipe{
 			return err == nil, fmt.Sprint(err)
 		})
 	}},
+	"few-workers": {},
 	"pauses": {then: func(r *reader) {
 		r.expect("lb1$ sudo tandem route http://192.168.42.42/rpc/rpcproxy.dll --method RPC_IN_DATA | grep -o 'client_timeout to [0-9a-z]*'", "client_timeout to 20m0s")
 		r.expect("lb1$ sudo tandem route http://192.168.42.42/ | grep -c client_timeout", "0")
