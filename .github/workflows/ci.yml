@@ -19,7 +19,7 @@ jobs:
         steps:
           - format vet staticcheck darwin api race
           - tests
-          - demo delivery faults databases kernel user
+          - demo delivery faults hiccups databases kernel user
     uses: ./.github/workflows/steps.yml
     with:
       arguments: install ${{ matrix.steps }}
@@ -34,7 +34,7 @@ jobs:
           - e2e
           - demo delivery faults databases docker kernel
           - race daemon_race fuzz
-          - schedules mutants
+          - schedules mutants hiccups
     uses: ./.github/workflows/steps.yml
     with:
       arguments: all install ${{ matrix.steps }}

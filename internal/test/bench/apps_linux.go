@@ -176,7 +176,7 @@ type appStack struct {
 }
 
 // appTimeout is how long a client waits for a response here. It is long enough to see the slowest one.
-const appTimeout = 10 * time.Second
+const appTimeout = 20 * time.Second
 
 // appStacks returns Tandem and the peers that were asked for.
 func appStacks(peers []string) []*appStack {
