@@ -214,7 +214,9 @@ func PeerOf(fd int) Peer {
 		return Peer{}
 	}
 	p := Peer{RTT: time.Duration(info.Rtt) * time.Microsecond, Probes: int(info.Probes), Answered: info.Bytes_received > 0}
-	if info.Unacked > 0 {
+	// Bytes that the peer has room for stay unsent if this host drops them, as by its firewall.
+	dropped := info.Notsent_bytes > 0 && info.Snd_wnd >= min(info.Notsent_bytes, info.Snd_mss)
+	if info.Unacked > 0 || dropped {
 		p.Unacknowledged = time.Duration(max(info.Last_ack_recv, 1)) * time.Millisecond
 	}
 	return p
