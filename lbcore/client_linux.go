@@ -66,17 +66,26 @@ type client struct {
 	fd    int32
 	phase phase
 
-	readable, writable bool   // until a call says otherwise
-	eof                bool   // the client has closed its sending side
-	broken             bool   // the connection is gone
-	lasting            bool   // see setLasting
-	served             bool   // a request was answered, and the connection kept
+	readable, writable bool // until a call says otherwise
+	eof                bool // the client has closed its sending side
+	broken             bool // the connection is gone
+	flags              clientFlags
 	port               uint16 // the client's
 	drained            uint16 // KiB read while lingering, each read rounded up
 
 	refused     refusal // why its first request is refused; wanted: it is served
 	countedBits uint8   // as one of its source's connections, by this many bits of the address; 0: not counted
 }
+
+// clientFlags share a byte, which keeps a client within its size class.
+type clientFlags uint8
+
+const (
+	flagServed  clientFlags = 1 << iota // a request was answered, and the connection kept
+	flagLasting                         // see setLasting
+)
+
+func (c *client) has(f clientFlags) bool { return c.flags&f != 0 }
 
 func (w *worker) newClient(l *listener, fd int, peer netip.AddrPort) {
 	c := w.addClient(&client{w: w, via: l.via, f: l.f, fd: int32(fd), peer: peer.Addr().As16(), port: peer.Port(), readable: true, writable: true})
@@ -300,7 +309,7 @@ func (c *client) refuse(status int, reason string) {
 // request.
 func (c *client) next() {
 	c.phase = phaseHead
-	c.served = true
+	c.flags |= flagServed
 	c.setLasting(false)
 	wait := c.timeouts().Idle
 	if c.x != nil {
@@ -431,7 +440,7 @@ func (c *client) Expired() {
 	case c.phase == phaseBusy:
 		c.x.clientTimeout()
 		c.run()
-	case c.x == nil && c.served && c.draining():
+	case c.x == nil && c.has(flagServed) && c.draining():
 		// Its next request may be on the way: see Proxy.Drain.
 		c.w.Wheel.Set(&c.timer, c, c.w.Now()+c.timeouts().Idle)
 	case c.x == nil:

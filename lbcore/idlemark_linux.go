@@ -27,8 +27,8 @@ func markIdle(fd int, idle bool) {
 
 // setLasting takes the mark from the client's connection, or gives it back.
 func (c *client) setLasting(lasting bool) {
-	if c.lasting != lasting {
-		c.lasting = lasting
+	if c.has(flagLasting) != lasting {
+		c.flags ^= flagLasting
 		markIdle(int(c.fd), !lasting)
 	}
 }
