@@ -194,3 +194,11 @@ func TestPowerIsCutOnlyWhenTheElectionHasForgottenTheLastFault(t *testing.T) {
 		}
 	}
 }
+
+// The probe may be among the clients that wait for the backend, which would look like an outage.
+func TestNoBackendOfAHashedPoolIsCutOff(t *testing.T) {
+	steps, left := targets{backend: "web/a", hashed: true}.plan([]string{"drain", "death"})
+	if len(steps) != 1 || steps[0].Name != "drain" || len(left) != 1 {
+		t.Errorf("planning drain and death: got %d steps and the reasons %q, want only drain and one reason", len(steps), left)
+	}
+}

@@ -48,7 +48,7 @@ const (
 	stableFor = time.Second      // without a failure, before the next step may begin
 	stableMax = 30 * time.Second // limit for waiting until then
 	silentMax = 2 * time.Second  // without any answer: the rehearsal stops; during a fault this comes on top of the fault's duration
-	seenMax   = 10 * time.Second // for a health check to notice a dead backend; blockFor is longer
+	seenMax   = 14 * time.Second // for a health check to notice a dead backend; blockFor is longer
 	undoMax   = time.Minute      // for undoing everything
 	drainMax  = 6 * time.Minute  // for the last connections to end, if that matters
 	rejoinMax = 15 * time.Second // for a balancer that was cut off to know the active one again

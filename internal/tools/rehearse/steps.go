@@ -22,7 +22,7 @@ import (
 const (
 	frozenFor = 2 * time.Second
 	cutFor    = 3 * time.Second
-	blockFor  = 12 * time.Second // at most; it ends when the health check has noticed
+	blockFor  = 15 * time.Second // at most; it ends when the health check has noticed
 	drainFor  = time.Minute      // at most; usually it is undone earlier
 )
 
@@ -53,8 +53,8 @@ var Steps = []Step{
 		Row: "an app is stopped in order | nothing", run: (*run).stopApp,
 	},
 	{
-		Name: "death", Does: "cut BACKEND off from both balancers until its check has seen it", Risk: "some answers take longer",
-		Row: "its host loses power | some answers take up to 100 ms | none", run: (*run).loseBackend,
+		Name: "death", Does: "cut BACKEND off from both balancers until its check has seen it", Risk: "some answers take longer; its sticky clients wait until then",
+		Row: "its host loses power | some answers take up to 350 ms; sticky clients,", run: (*run).loseBackend,
 	},
 	{
 		Name: "proxy", Does: "kill the proxy of the active balancer", Risk: "connections through it break", Worst: 30 * time.Millisecond,
@@ -89,6 +89,7 @@ type targets struct {
 	pool        string
 	backend     string // with its pool, for commands; "": none can be spared
 	agent       string // likewise, for a backend that an agent runs; "": none
+	hashed      bool   // their pool has the policy hash
 }
 
 // Finding is a problem to fix.
@@ -154,6 +155,9 @@ func chooseTargets(c status.Cluster, vip netip.Addr, pool string) (s targets, er
 		return s, errors.New("there is no pair: one balancer must be active, and another one there")
 	}
 	s.backend, s.agent = spare(own.Status, pool)
+	s.hashed = slices.ContainsFunc(own.Status.Pools, func(p status.Pool) bool {
+		return p.Policy == "hash" && strings.HasPrefix(s.backend, p.Name+"/")
+	})
 	return s, nil
 }
 
@@ -196,6 +200,10 @@ func (s targets) plan(only []string) (steps []Step, left []string) {
 				why = "no agent runs a backend that can be spared"
 			}
 			left = append(left, step.Name+": "+why)
+			continue
+		}
+		if step.Name == "death" && s.hashed {
+			left = append(left, step.Name+": with the policy hash, clients may wait for a silent backend until it is down")
 			continue
 		}
 		step.Does = strings.Replace(step.Does, "BACKEND", strings.Replace(backend, "static ", "", 1), 1)
