@@ -36,6 +36,9 @@ func IfReachable(c status.Cluster, group, node string) string {
 
 // openPorts is the remedy for a balancer that drops probes.
 func openPorts(r status.Reach) string {
+	if d := r.Drops[0]; r.Restricted > 0 && r.Restricted == r.Blocked { // either host may have the intended rules
+		return fmt.Sprintf("give %s and %s the same firewall rules (the last probe came from %v), or set probe_frontends = false", r.Node, d.PassesAt, d.Source)
+	}
 	var rules []string
 	for _, d := range r.Drops {
 		if rule := missingRule(d); !slices.Contains(rules, rule) {
@@ -84,9 +87,7 @@ func (f *finder) blockedPorts(group string) {
 		switch r := reachOf(f.c, group, node); {
 		case r.Blocked == 0 || len(r.Drops) == 0:
 		case r.Restricted == r.Blocked:
-			d := r.Drops[0]
-			do := fmt.Sprintf("give %s and %s the same firewall rules (the last probe came from %v)", node, d.PassesAt, d.Source)
-			f.addOn(node, "port-blocked", false, do, "The host of %s %s. Other sources get through, so it looks intended, and moves no VIP.", node, r.Dropping())
+			f.addOn(node, "port-blocked", false, openPorts(r), "The host of %s %s. Other sources get through, so it looks intended, and moves no VIP.", node, r.Dropping())
 		case !slices.Contains(active, node):
 			f.addOn(node, "port-blocked", true, openPorts(r), "The host of %s %s: after a takeover these clients would get no answer.", node, r.Dropping())
 		case r.Stays == "":

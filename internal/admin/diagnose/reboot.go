@@ -189,7 +189,7 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) ruling {
 		case o.why != "":
 			obstacles = append(obstacles, o)
 		case drainer >= 0: // a handover to a third balancer would be refused
-			return no(awaitDrain, "It is active, and %s is still finishing its connections, whose packets pass through this balancer.", others[drainer])
+			return no(endDrain(c, group), "It is active, and %s is still finishing its connections, whose packets pass through this balancer.", others[drainer])
 		default:
 			return rebootActive(c, v, *g, node)
 		}
@@ -198,7 +198,7 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) ruling {
 		return no(sameFiles(c), "It is active, and no other balancer would serve all its clients: %s.", clauses(obstacles))
 	}
 	if obstacles[0].do == awaitDrain {
-		return no(awaitDrain, "It is active, and %s, whose packets pass through this balancer.", obstacles[0].why)
+		return no(endDrain(c, group), "It is active, and %s, whose packets pass through this balancer.", obstacles[0].why)
 	}
 	return no(obstacles[0].do, "It is active, and no other balancer could take over: %s.", clauses(obstacles))
 }
@@ -213,6 +213,16 @@ func rebootPartner(c status.Cluster, group string, v status.NodeView) ruling {
 }
 
 const awaitDrain = "wait until 'tandem status' says backup"
+
+// endDrain says how a drain comes to its end. One without a time limit may never end, but its balancer can have the VIP back.
+func endDrain(c status.Cluster, group string) string {
+	for _, v := range c.Nodes {
+		if g := v.Group(group); g != nil && v.Fresh() && g.OpenDrain {
+			return handovers(c, move{group, v.Node})
+		}
+	}
+	return awaitDrain
+}
 
 // successorObstacle says why a balancer is not sure to serve all clients of another one whose host is rebooted. That asks
 // for more than a takeover after a failure, where most service beats none.

@@ -74,7 +74,7 @@ func WhyVIP(entries []status.Entry, group, node string) (s status.Story, ok bool
 	return s, true
 }
 
-const pauseAdvice = "its sessions outlast a pause of up to proxy.pause_time; a longer advert_interval also keeps the VIP where it is"
+const pauseAdvice = "a pause beyond proxy.pause_time ends its sessions; a longer advert_interval keeps the VIP where it is"
 
 // pauseBehind returns the pause that has led to a takeover, or to the lost conflict that followed it.
 func pauseBehind(entries []status.Entry, e status.Entry) (status.Entry, bool) {
