@@ -126,7 +126,7 @@ func TestProbesFollowRealFirewalls(t *testing.T) {
 			t.Log("closed on the active")
 			mustShell(s, backup, f.open)
 			s.probeNow(active)
-			s.untilOwnedBy(backup)
+			s.knockUntilOwnedBy(backup)
 			s.untilServedBy("web1")
 			s.untilSays(backup, "status", "trouble: The host of "+active+" drops")
 
@@ -148,6 +148,6 @@ func TestProbesMoveTheVIPBackFromAUfwThatOpensOnlyItsOwnAddress(t *testing.T) {
 	s.untilSays(active, "status", "if the firewall of "+backup+" treats the VIP like its own address")
 	s.untilSays(active, "handover", backup+" is active")
 	s.untilOwnedBy(backup)
-	s.untilOwnedBy(active)
+	s.knockUntilOwnedBy(active)
 	s.untilSays(active, "status", "if clients can reach "+backup+", which is not tested")
 }

@@ -64,6 +64,12 @@ func routeProbes(s *site) {
 	}
 }
 
+// knockUntilOwnedBy sends clients meanwhile, since probes alone move no VIP.
+func (s *site) knockUntilOwnedBy(lb string) {
+	s.t.Helper()
+	s.loadWithin(200*time.Millisecond, func() { s.untilOwnedBy(lb) })
+}
+
 const atInput = "input priority 0"
 
 // allModes adds IPv6, and frontends for UDP, nat and forward: seven ports on each VIP.
@@ -176,6 +182,18 @@ func TestProbesMakeABlockedSpareALastResort(t *testing.T) {
 	s.untilOwnedBy(active)
 }
 
+func TestProbesLeaveTheLastWordToTheOperator(t *testing.T) {
+	s := newSite(t)
+	active := s.startProbed(probedConf("", ""))
+	backup := other(active)
+	s.wall(backup, atInput, "tcp dport 80 drop")
+	s.untilPorts(active, backup, "blocked", func(r portResults) bool { return r.Blocked == 1 })
+	s.wantRefusal(active, "drops packets for TCP 192.168.42.42:80", "handover")
+	s.untilSays(active, "handover --force", backup+" is active")
+	s.untilOwnedBy(backup)
+	s.stays(backup, 3*time.Second)
+}
+
 func TestProbesKeepABlockedHostFromPreemptingUntilItsPortIsOpen(t *testing.T) {
 	testenv.ForFullCI(t)
 	s := newSite(t)
@@ -236,7 +254,7 @@ func TestProbesLeaveTheVIPWhereNewClientsAreServed(t *testing.T) {
 				s.wall(active, "prerouting priority -200", "tcp dport 80 ip saddr 198.18.0.0/15 drop")
 				s.untilPorts(active, active, "blocked", func(r portResults) bool { return r.Blocked == 1 })
 				s.probeNow(active)
-				s.untilSays(active, "status", "It stays active, since other new clients")
+				s.untilSays(active, "status", "it looks intended, and moves no VIP", "!let the firewall")
 			})
 		})
 	}

@@ -43,7 +43,7 @@ func TestRequestsInFlightSurviveAFrozenNode(t *testing.T) {
 	s.untilKnown(other(active), 20)
 	s.signalAll(active, syscall.SIGSTOP)
 	s.untilOwnedBy(other(active))
-	time.Sleep(2 * time.Second) // longer than the new active tries to find the former one's host
+	time.Sleep(2 * time.Second) // long enough for the new active to ask the former one's host several times
 	s.signalAll(active, syscall.SIGCONT)
 	s.untilBackup(active)
 	w.answered()
