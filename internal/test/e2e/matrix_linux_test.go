@@ -95,7 +95,7 @@ func byNetworks(one, two time.Duration) func(*cell) time.Duration {
 }
 
 // ofChecks is the outage until the default health checks, or a track, know.
-const ofChecks = 5 * time.Second
+const ofChecks = 12500 * time.Millisecond
 
 // backOutage is for a fault of the port on which a balancer reaches its backends. Mode "forward" and a service on
 // the balancers do not use a second network.
