@@ -14,6 +14,7 @@ import (
 	"net/netip"
 	"os"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -664,7 +665,7 @@ func runProxy(addr string, backends []string) {
 	check(err)
 	check(p.SetPools([]lbcore.PoolConfig{{
 		Name:  "web",
-		Check: lbcore.CheckConfig{Question: byHTTP, Interval: 200 * time.Millisecond, Fall: 10},
+		Check: lbcore.CheckConfig{Question: byHTTP},
 	}}))
 	check(p.SetFrontends([]lbcore.FrontendConfig{{Name: "http", Pool: "web", Listeners: []int{fd}}}))
 	var set []lbcore.BackendConfig
@@ -725,13 +726,14 @@ func TestBackendThatLosesItsPowerUnderLoadCostsNoGET(t *testing.T) {
 	ld := &load{}
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
-	for i := range 6 {
+	// The host has acknowledged most of the slow requests, so these wait until it is down.
+	for i, work := range slices.Repeat([]string{"2ms", "500ms", "500ms"}, 6) {
 		tr := &http.Transport{DisableKeepAlives: i%2 == 1, DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			return client.Dial(ctx, network, netip.MustParseAddrPort(addr))
 		}}
 		wg.Go(func() {
 			for ctx.Err() == nil {
-				ld.one(&http.Client{Transport: tr, Timeout: testenv.Patience}, "http://10.0.0.1:80/?sleep=2ms")
+				ld.one(&http.Client{Transport: tr, Timeout: testenv.Patience}, "http://10.0.0.1:80/?sleep="+work)
 			}
 			tr.CloseIdleConnections()
 		})
