@@ -407,6 +407,7 @@ func TestOnRealSocketsADatagramGoesThereAndBackThroughAnAgent(t *testing.T) {
 	}
 	for _, c := range []*membership.Cluster{lb1, s1} {
 		testenv.Until(t, "lb2's keeper is known", func() bool { return knowsAdverts(c, to) })
+		testenv.Until(t, "all three members are known", func() bool { return len(c.Members()) == 3 })
 	}
 	answers := make(chan membership.RelayAnswer, 16)
 	var rounds []time.Duration
