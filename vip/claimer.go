@@ -49,6 +49,7 @@ type Claimer struct {
 	// mustIntroduce asks Run to introduce the addresses to the stations that are known.
 	mustIntroduce bool
 	peers         []net.HardwareAddr
+	gateways      []netip.Addr
 	strangers     map[netip.Addr]net.HardwareAddr // hosts that have answered for addresses of the group, and are no peers
 	peerHeld      bool                            // a peer has claimed an address of the group, or ExpectTakeover was called
 	muted         bool                            // Muter was asked, and st.IPv4.Mode and st.IPv6.Mode are valid
@@ -72,6 +73,7 @@ func NewClaimer(cfg Config, link Link, wire Wire, log *slog.Logger) (*Claimer, e
 	if l, ok := link.(labeller); ok {
 		l.SetLabels(cfg.Forms)
 	}
+	cfg.Budget.reserve(cfg.Addrs)
 	return &Claimer{
 		cfg:       cfg,
 		link:      link,
@@ -143,7 +145,7 @@ func (c *Claimer) claim(ctx context.Context) error {
 		link.Await(ctx, c.free())
 	}
 	if c.cfg.Mover == nil {
-		return c.announceAll(ctx)
+		return c.announceAll(ctx, claimed)
 	}
 	if !c.checkGate(time.Time{}) {
 		return fmt.Errorf("routing the addresses to this node: %w", ErrGateShut)
@@ -217,7 +219,7 @@ func (c *Claimer) Announce(ctx context.Context) error {
 		return fmt.Errorf("vip: announce: %w", ErrNotClaimed)
 	}
 	c.restartSchedule(now)
-	if err := c.announceAll(ctx); err != nil {
+	if err := c.announceAll(ctx, corrected); err != nil {
 		return fmt.Errorf("vip: announce: %w", err)
 	}
 	return nil
@@ -316,21 +318,24 @@ func (c *Claimer) del(ctx context.Context, addrs []netip.Prefix) error {
 }
 
 // announceAll announces each address, even if one fails. With a Mover there is nothing to announce.
-func (c *Claimer) announceAll(ctx context.Context) error {
+func (c *Claimer) announceAll(ctx context.Context, why occasion) error {
 	if c.cfg.Mover != nil {
 		return nil
 	}
 	var errs []error
 	for _, a := range c.free() {
-		errs = append(errs, c.announce(ctx, a, time.Time{}))
+		errs = append(errs, c.announce(ctx, a, why, time.Time{}))
 	}
 	return errors.Join(errs...)
 }
 
-// announce sends one announcement, if the gate is open.
-func (c *Claimer) announce(ctx context.Context, addr netip.Addr, triggered time.Time) error {
+// announce sends one announcement, if the gate is open. One that the budget refuses is left to the schedule.
+func (c *Claimer) announce(ctx context.Context, addr netip.Addr, why occasion, triggered time.Time) error {
 	if !c.checkGate(triggered) {
 		return fmt.Errorf("announcing %s: %w", addr, ErrGateShut)
+	}
+	if !c.cfg.Budget.takeAnnouncement(addr, why) {
+		return nil
 	}
 	err := c.wire.Announce(ctx, addr)
 	c.mu.Lock()
@@ -460,7 +465,7 @@ func (c *Claimer) Resume(ctx context.Context) error {
 	if !c.holds(time.Now()) {
 		return fmt.Errorf("vip: resume: %w", ErrNotClaimed)
 	}
-	if err := c.announceAll(ctx); err != nil {
+	if err := c.announceAll(ctx, claimed); err != nil {
 		return fmt.Errorf("vip: resume: %w", err)
 	}
 	c.becomeAnnouncing()

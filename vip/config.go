@@ -63,6 +63,9 @@ type Config struct {
 	// hosts have all addresses, nothing is skipped. Claim then asks again and fails, if SetPeers has named
 	// peers and none of them was seen to hold the group.
 	SkipTaken bool
+
+	// Budget, if it is set, limits announcements and requests. All groups of an interface should have the same one.
+	Budget *Budget
 }
 
 // Form is the subnet and the label that an address has on the interface.
@@ -198,8 +201,10 @@ const (
 	// would.
 	checkInterval = 10 * time.Second
 
-	// A new owner introduces its addresses to the stations that it knows, in batches: at most 3200 requests
-	// per second. A second later it asks those again that have not answered.
+	// A new owner introduces its addresses to the stations that it knows, in batches, as far as its budget
+	// allows. A second later it asks those again that have not answered. After introduceFor, a host's cache has
+	// corrected itself.
+	introduceFor    = time.Minute
 	introduceBatch  = 32
 	introducePause  = 10 * time.Millisecond
 	introduceAgain  = time.Second

@@ -88,7 +88,7 @@
 // seconds (RFC 5227, 2.4 (c)). Some hosts and routers ignore announcements. So after a Claim it
 // also asks each station that it knows for its hardware address, with the VIP as the sender: a
 // host that answers learns the sender. Every frame that speaks for a VIP must pass Config.Gate
-// immediately before it is sent.
+// immediately before it is sent. A [Budget] limits all frames but the answers.
 //
 // Netlink events are only hints. After each event, and every half second, the Claimer reads the
 // state of the interface and compares. So lost events, late events, and events about its own

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -117,4 +118,16 @@ func bootClock() time.Duration {
 		panic("vip: CLOCK_BOOTTIME: " + errno.Error()) // Linux has it since 2.6.39
 	}
 	return time.Duration(ts.Nano())
+}
+
+// KnownMACs returns the hardware addresses that the kernel has for the hosts of a segment. It sends nothing.
+func KnownMACs(ifi Interface) map[netip.Addr]net.HardwareAddr {
+	neighbours, _ := netlink.NeighList(ifi.Index, netlink.FAMILY_ALL) // after an error, fewer are known
+	macs := make(map[netip.Addr]net.HardwareAddr)
+	for _, n := range neighbours {
+		if addr, ok := netip.AddrFromSlice(n.IP); ok && isStation(n.HardwareAddr) {
+			macs[addr.Unmap()] = n.HardwareAddr
+		}
+	}
+	return macs
 }

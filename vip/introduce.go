@@ -1,6 +1,7 @@
 package vip
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -34,8 +35,9 @@ type introduction struct {
 }
 
 type introRequest struct {
-	vip netip.Addr
-	to  Station
+	vip     netip.Addr
+	to      Station
+	urgency Urgency
 }
 
 // introduce sends requests to the next stations, if it is time.
@@ -49,7 +51,7 @@ func (k *runner) introduce(ctx context.Context) error {
 	}
 	return k.exclusive(ctx, func() error {
 		wire, ok := k.wire.(introducer)
-		if !ok || k.cfg.Mover != nil || !k.announces(now) {
+		if !ok || k.cfg.Mover != nil || !k.announces(now) || now.Sub(i.began) > introduceFor {
 			*i = introduction{}
 			return nil
 		}
@@ -60,6 +62,10 @@ func (k *runner) introduce(ctx context.Context) error {
 		for range min(introduceBatch, len(i.left)) {
 			if !k.checkGate(time.Time{}) {
 				i.at = now.Add(gateRetry)
+				return nil
+			}
+			if !k.cfg.Budget.Take(i.left[0].urgency) {
+				i.at = now.Add(budgetRetryTime)
 				return nil
 			}
 			if err := wire.AskAs(ctx, i.left[0].vip, i.left[0].to); err != nil {
@@ -90,9 +96,8 @@ func (c *Claimer) introductionDue() bool {
 	return asked
 }
 
-// introRequests lists the requests: first to the stations that were heard last, then to those that the
-// kernel knows, at most maxStations of each. It leaves out stations that have sent a frame only to
-// this node since then, since they already know its address.
+// introRequests lists the requests: first to the gateways, then to the stations that were heard last, then to those
+// that the kernel knows, at most maxStations of each. The second round leaves out those that have answered since then.
 func (k *runner) introRequests(ctx context.Context, since time.Time) (all []introRequest) {
 	stations := k.stations.heard(nil, time.Time{})
 	if n, ok := k.link.(neighbourhood); ok {
@@ -100,19 +105,44 @@ func (k *runner) introRequests(ctx context.Context, since time.Time) (all []intr
 		k.recordError(ctx, err)
 		stations = append(stations, more[:min(len(more), maxStations)]...)
 	}
-	answered := k.stations.direct(nil, since)
+	k.mu.Lock()
+	for _, a := range k.gateways { // in case they are not among those
+		stations = append(stations, Station{Addr: a})
+	}
+	k.mu.Unlock()
+	var answered []Station
+	if k.intro.round > 0 {
+		answered = k.stations.direct(nil, since)
+	}
 	asked, free := make(map[netip.Addr]bool), k.free()
 	for _, s := range stations {
-		has := func(a Station) bool { return a.MAC == s.MAC }
+		has := func(a Station) bool { return a.MAC == s.MAC || a.Addr == s.Addr }
 		if !s.Addr.IsValid() || asked[s.Addr] || slices.Contains(k.cfg.Addrs, s.Addr) || slices.ContainsFunc(answered, has) {
 			continue
 		}
 		asked[s.Addr] = true
 		for _, vip := range free {
 			if vip.Is4() == s.Addr.Is4() {
-				all = append(all, introRequest{vip, s})
+				all = append(all, introRequest{vip, s, k.urgencyOf(s)})
 			}
 		}
 	}
+	slices.SortStableFunc(all, func(a, b introRequest) int { return cmp.Compare(a.urgency, b.urgency) })
 	return all
+}
+
+// SetGateways names the hosts to which the addresses are introduced first, since most clients come through them.
+func (c *Claimer) SetGateways(addrs []netip.Addr) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.gateways = slices.Clone(addrs)
+}
+
+func (c *Claimer) urgencyOf(s Station) Urgency {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if slices.Contains(c.gateways, s.Addr) {
+		return Prompt
+	}
+	return Routine
 }

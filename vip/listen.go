@@ -2,8 +2,8 @@ package vip
 
 import (
 	"bytes"
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -162,75 +162,6 @@ func (c *Claimer) HeardOther(than net.HardwareAddr, since time.Time) bool {
 	return c.stations.heardOther(than, since)
 }
 
-// pendingResolve is a Resolve that waits for its answer.
-type pendingResolve struct {
-	addr   netip.Addr
-	answer chan net.HardwareAddr // room for one
-}
-
-// resolved passes a station's address on to the Resolves that wait for it.
-func (c *Claimer) resolved(f Frame) {
-	c.resolveMu.Lock()
-	defer c.resolveMu.Unlock()
-	for p := range c.resolving {
-		if p.addr == f.Owner {
-			select {
-			case p.answer <- f.MAC:
-			default:
-			}
-		}
-	}
-}
-
-// Resolve asks for the hardware address of another host on the segment, such as a peer for
-// SetPeers. It asks as often, and waits as long, as Probe ([ProbeTime]), and returns nil if the
-// host does not answer. It waits until Run runs.
-func (c *Claimer) Resolve(ctx context.Context, addr netip.Addr) (net.HardwareAddr, error) {
-	addr = addr.Unmap()
-	select {
-	case <-c.listening:
-	case <-ctx.Done():
-		return nil, fmt.Errorf("vip: resolve %s before Run: %w", addr, ctx.Err())
-	}
-	p := &pendingResolve{addr: addr, answer: make(chan net.HardwareAddr, 1)}
-	c.resolveMu.Lock()
-	c.resolving[p] = true
-	c.resolveMu.Unlock()
-	defer func() {
-		c.resolveMu.Lock()
-		delete(c.resolving, p)
-		c.resolveMu.Unlock()
-	}()
-	ticker := time.NewTicker(probeInterval)
-	defer ticker.Stop()
-	for range probeNum {
-		if err := c.wire.Ask(ctx, addr); err != nil {
-			return nil, fmt.Errorf("vip: resolve: %w", err)
-		}
-		select {
-		case mac := <-p.answer:
-			return mac, nil
-		case <-ticker.C:
-		case <-ctx.Done():
-			return nil, fmt.Errorf("vip: resolve %s: %w", addr, ctx.Err())
-		}
-	}
-	return nil, nil
-}
-
-// Solicit asks each host once for its hardware address, with this node's own address as the sender.
-// It does not wait for answers: see HeardOther. It asks all of them, even after an error.
-func (c *Claimer) Solicit(ctx context.Context, addrs ...netip.Addr) error {
-	var errs []error
-	for _, a := range addrs {
-		errs = append(errs, c.wire.Ask(ctx, a.Unmap()))
-	}
-	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("vip: solicit: %w", err)
-	}
-	return nil
-}
-
 // Limits of the answers in one second. A host asks for each address once a second, so the limits
 // matter only in a flood: one broken host cannot use up all answers, and all answers together cost
 // this node a few percent of a core.
@@ -333,7 +264,7 @@ func (s *stations) heard(list []Station, since time.Time) []Station {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	macs := slices.AppendSeq(make([][6]byte, 0, maxStations), maps.Keys(s.seen))
-	slices.SortFunc(macs, func(a, b [6]byte) int { return s.seen[b].at.Compare(s.seen[a].at) })
+	slices.SortFunc(macs, func(a, b [6]byte) int { return cmp.Or(s.seen[b].at.Compare(s.seen[a].at), bytes.Compare(a[:], b[:])) })
 	for _, mac := range macs {
 		last := s.seen[mac]
 		if last.at.Before(since) {

@@ -85,8 +85,11 @@ func (k *runner) announceOwn(ctx context.Context, st LinkState) {
 		case addr.IsLinkLocalUnicast() || slices.Contains(k.cfg.Addrs, addr):
 		case a.Tentative:
 			k.tentative = append(k.tentative, addr)
-		case slices.Contains(was, addr):
+		case !slices.Contains(was, addr):
+		case k.cfg.Budget.Take(Prompt):
 			k.recordError(ctx, k.wire.Announce(ctx, addr))
+		default:
+			k.tentative = append(k.tentative, addr) // until the next reading
 		}
 	}
 }

@@ -172,7 +172,7 @@ func (k *runner) onTimer(ctx context.Context) error {
 		}
 	}
 	if now := time.Now(); k.announceDue(now) && k.announces(now) {
-		k.announceNow(ctx)
+		k.announceNow(ctx, repeated)
 	}
 	for a, due := range k.nextDefence {
 		if now := time.Now(); !now.Before(due) {
@@ -194,8 +194,8 @@ func (k *runner) onTimer(ctx context.Context) error {
 // announceNow announces the addresses. If the gate is closed, it restarts the schedule a moment
 // later: by then the gate may be open, and the neighbours may have learned something else
 // meanwhile.
-func (k *runner) announceNow(ctx context.Context) {
-	err := k.announceAll(ctx)
+func (k *runner) announceNow(ctx context.Context, why occasion) {
+	err := k.announceAll(ctx, why)
 	if errors.Is(err, ErrGateShut) {
 		k.postponeAnnouncements(time.Now().Add(gateRetry))
 		return
@@ -336,7 +336,7 @@ func (k *runner) restartAnnouncements(ctx context.Context) {
 		return
 	}
 	k.restartSchedule(now)
-	k.announceNow(ctx)
+	k.announceNow(ctx, corrected)
 }
 
 // handleClaim checks whether another station claims an address that we hold. It reports that, and defends
@@ -375,11 +375,15 @@ func (k *runner) handleClaim(ctx context.Context, f Frame) {
 // stranger that still has it answers, and that counts as a new claim. So the address is defended
 // until the stranger is gone.
 func (k *runner) defend(ctx context.Context, addr netip.Addr, triggered time.Time) error {
-	err := k.announce(ctx, addr, triggered)
+	err := k.announce(ctx, addr, corrected, triggered)
 	if errors.Is(err, ErrGateShut) {
 		return err
 	}
 	k.defended[addr] = time.Now()
+	if !k.cfg.Budget.Take(Prompt) {
+		k.nextDefence[addr] = k.defended[addr].Add(defendInterval)
+		return err
+	}
 	return errors.Join(err, k.wire.Ask(ctx, addr))
 }
 

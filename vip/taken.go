@@ -155,7 +155,7 @@ func (c *Claimer) noteOwners(ctx context.Context, asked []netip.Addr, owners map
 	c.log.Info("an address that another host had is free, and is held now", "vip", c.free())
 	if now := time.Now(); c.announces(now) {
 		c.restartSchedule(now)
-		return errors.Join(c.addAll(ctx), c.announceAll(ctx))
+		return errors.Join(c.addAll(ctx), c.announceAll(ctx, corrected))
 	}
 	return c.addAll(ctx)
 }

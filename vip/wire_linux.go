@@ -18,6 +18,7 @@ import (
 	"github.com/mdlayher/packet"
 	"golang.org/x/net/bpf"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/singleflight"
 	"golang.org/x/sys/unix"
 )
 
@@ -33,14 +34,12 @@ type kernelWire struct {
 	missed   atomic.Uint64 // since the last frame that found room
 	closed   atomic.Bool
 
-	mu     sync.Mutex // protects probes
-	probes map[*probe]bool
-}
+	budget  *Budget // for probes
+	probing singleflight.Group
 
-// probe is a Probe that waits for an answer.
-type probe struct {
-	addr   netip.Addr
-	answer chan net.HardwareAddr // room for one; later answers are not needed
+	mu         sync.Mutex // protects what follows
+	probes     map[*probe]bool
+	unanswered map[netip.Addr]time.Time // when a probe last found no owner
 }
 
 var _ Wire = (*kernelWire)(nil)
@@ -59,7 +58,10 @@ var ndpFilter = []bpf.Instruction{
 
 // OpenWire opens packet sockets in the calling thread's network namespace. It
 // needs CAP_NET_RAW.
-func OpenWire(ifi Interface) (Wire, error) {
+func OpenWire(ifi Interface) (Wire, error) { return OpenWireWithin(ifi, nil) }
+
+// OpenWireWithin is OpenWire for a Wire whose probes keep to a budget. [Config.Budget] covers the other frames.
+func OpenWireWithin(ifi Interface, budget *Budget) (Wire, error) {
 	filter, err := bpf.Assemble(ndpFilter)
 	if err != nil {
 		return nil, fmt.Errorf("vip: assembling the NDP filter: %w", err)
@@ -80,6 +82,9 @@ func OpenWire(ifi Interface) (Wire, error) {
 		running: make(chan struct{}),
 		ended:   make(chan struct{}),
 		probes:  make(map[*probe]bool),
+
+		budget:     budget,
+		unanswered: make(map[netip.Addr]time.Time),
 	}
 	w.ifi.Store(&ifi)
 	return w, nil
@@ -148,17 +153,7 @@ func (w *kernelWire) read(ctx context.Context, socket *frameSocket, decode func(
 
 // deliver passes the frame to the probes that it answers, and to the reader of Heard.
 func (w *kernelWire) deliver(f Frame) {
-	w.mu.Lock()
-	for p := range w.probes {
-		if p.addr == f.Owner {
-			select {
-			case p.answer <- f.MAC:
-			default:
-			}
-		}
-	}
-	w.mu.Unlock()
-
+	w.answerProbes(f)
 	f.Missed = w.missed.Swap(0)
 	select {
 	case w.heard <- f:
@@ -169,41 +164,6 @@ func (w *kernelWire) deliver(f Frame) {
 
 // Heard implements Wire.
 func (w *kernelWire) Heard() <-chan Frame { return w.heard }
-
-// Probe implements Wire.
-func (w *kernelWire) Probe(ctx context.Context, addr netip.Addr) (net.HardwareAddr, error) {
-	select {
-	case <-w.running:
-	case <-ctx.Done():
-		return nil, fmt.Errorf("%s: probing %s before Run: %w", w.name(), addr, ctx.Err())
-	}
-	p := &probe{addr: addr, answer: make(chan net.HardwareAddr, 1)}
-	w.mu.Lock()
-	w.probes[p] = true
-	w.mu.Unlock()
-	defer func() {
-		w.mu.Lock()
-		delete(w.probes, p)
-		w.mu.Unlock()
-	}()
-	ticker := time.NewTicker(probeInterval)
-	defer ticker.Stop()
-	for range probeNum {
-		if err := w.send(addr, arpProbe, nsProbe); err != nil {
-			return nil, w.wrap("probing "+addr.String(), err)
-		}
-		select {
-		case owner := <-p.answer:
-			return owner, nil
-		case <-ticker.C:
-		case <-w.ended: // the answers were not read, so silence proves nothing
-			return nil, fmt.Errorf("%s: probing %s: %w", w.name(), addr, ErrClosed)
-		case <-ctx.Done():
-			return nil, fmt.Errorf("%s: probing %s: %w", w.name(), addr, ctx.Err())
-		}
-	}
-	return nil, nil
-}
 
 // Announce implements Wire.
 func (w *kernelWire) Announce(ctx context.Context, addr netip.Addr) error {

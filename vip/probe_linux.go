@@ -1,0 +1,148 @@
+package vip
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"time"
+)
+
+// A fabric may answer a broadcast from its cache, in the name of a host that has given the address up (RFC 9161). It passes
+// a frame for one station on. So an owner counts only if it also answers a probe that is sent to it alone.
+
+// probe is a Probe that waits for an answer.
+type probe struct {
+	addr   netip.Addr
+	answer chan net.HardwareAddr // room for one; later answers are not needed
+}
+
+// unansweredFor is how long a probe without an answer spares the next one the wait for the budget.
+const unansweredFor = 3 * time.Second
+
+// longestProbe bounds the wait for the budget.
+const longestProbe = 30 * time.Second
+
+// Probe implements Wire.
+func (w *kernelWire) Probe(ctx context.Context, addr netip.Addr) (net.HardwareAddr, error) {
+	select {
+	case <-w.running:
+	case <-ctx.Done():
+		return nil, fmt.Errorf("%s: probing %s before Run: %w", w.name(), addr, ctx.Err())
+	}
+	// The fabric's answer to a second broadcast would look like a confirmation, so calls for one address share their frames.
+	result := w.probing.DoChan(addr.String(), func() (any, error) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), longestProbe)
+		defer cancel()
+		owner, err := w.probeAt(ctx, addr, nil)
+		if owner == nil {
+			return owner, err
+		}
+		return w.probeAt(ctx, addr, owner)
+	})
+	select {
+	case <-ctx.Done():
+		return nil, w.wrap("probing "+addr.String(), ctx.Err())
+	case r := <-result:
+		if r.Err != nil {
+			return nil, w.wrap("probing "+addr.String(), r.Err)
+		}
+		return r.Val.(net.HardwareAddr), nil
+	}
+}
+
+// probeAt probes one station, or all if that is nil. The first frame waits for the budget; the others may be left out.
+func (w *kernelWire) probeAt(ctx context.Context, addr netip.Addr, station net.HardwareAddr) (net.HardwareAddr, error) {
+	send, err := w.awaitProbe(ctx, addr, station == nil)
+	if err != nil {
+		return nil, err
+	}
+	p := &probe{addr: addr, answer: make(chan net.HardwareAddr, 1)}
+	w.mu.Lock()
+	w.probes[p] = true
+	w.mu.Unlock()
+	defer func() {
+		w.mu.Lock()
+		delete(w.probes, p)
+		w.mu.Unlock()
+	}()
+	ticker := time.NewTicker(probeInterval)
+	defer ticker.Stop()
+	for i := range probeNum {
+		if i > 0 {
+			send = w.budget.Take(Routine)
+		}
+		if send {
+			if err := w.sendProbe(addr, station); err != nil {
+				return nil, err
+			}
+		}
+		select {
+		case owner := <-p.answer:
+			return owner, nil
+		case <-ticker.C:
+		case <-w.ended: // the answers were not read, so silence proves nothing
+			return nil, ErrClosed
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+		if send && station == nil {
+			w.noteUnanswered(p)
+		}
+	}
+	return nil, nil
+}
+
+// awaitProbe waits for the budget, and reports whether a probe may be sent. A broadcast that has just gone unanswered is not
+// worth the wait.
+func (w *kernelWire) awaitProbe(ctx context.Context, addr netip.Addr, broadcast bool) (send bool, err error) {
+	err = retry(ctx, func() bool {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if broadcast && time.Since(w.unanswered[addr]) < unansweredFor {
+			send = w.budget.Take(Routine)
+			return true
+		}
+		send = w.budget.Take(Prompt)
+		return send
+	})
+	return send, err
+}
+
+func (w *kernelWire) noteUnanswered(p *probe) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	maps.DeleteFunc(w.unanswered, func(_ netip.Addr, at time.Time) bool { return time.Since(at) >= unansweredFor })
+	if len(p.answer) == 0 {
+		w.unanswered[p.addr] = time.Now()
+	}
+}
+
+func (w *kernelWire) sendProbe(addr netip.Addr, station net.HardwareAddr) error {
+	toStation := func(frame []byte) []byte {
+		copy(frame, station) // a frame begins with its destination
+		return frame
+	}
+	return w.send(addr,
+		func(mac net.HardwareAddr, addr netip.Addr) ([]byte, error) {
+			frame, err := arpProbe(mac, addr)
+			return toStation(frame), err
+		},
+		func(mac net.HardwareAddr, addr netip.Addr) []byte { return toStation(nsProbe(mac, addr)) })
+}
+
+// answerProbes passes a frame to the probes that it answers.
+func (w *kernelWire) answerProbes(f Frame) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.unanswered, f.Owner)
+	for p := range w.probes {
+		if p.addr == f.Owner {
+			select {
+			case p.answer <- f.MAC:
+			default:
+			}
+		}
+	}
+}
