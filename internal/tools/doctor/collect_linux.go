@@ -478,6 +478,9 @@ func tryUDP(ctx context.Context, at netip.AddrPort) string {
 // probes for each VIP, since one may be lost.
 const probes = 3
 
+// probeGap keeps the probes, with a balancer's own frames, below the 15 a second at which ARP inspection shuts a port.
+const probeGap = 250 * time.Millisecond
+
 // maxPackets limits the lists of VRRP routers and of a VIP's owners.
 const maxPackets = 16
 
@@ -610,16 +613,17 @@ func probe(ctx context.Context, fd int, ifi *net.Interface, vips []netip.Addr) {
 		return
 	}
 	to := unix.SockaddrLinklayer{Protocol: htons(unix.ETH_P_ARP), Ifindex: ifi.Index, Halen: 6, Addr: [8]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}}
-	for range probes {
-		for _, vip := range vips {
-			if vip.Is4() {
-				unix.Sendto(fd, arpProbe(ifi.HardwareAddr, vip), 0, &to) // after an error, the next one may get through
-			}
-		}
+	vips = slices.DeleteFunc(slices.Clone(vips), netip.Addr.Is6)
+	gap := probeGap
+	if end, ok := ctx.Deadline(); ok {
+		gap = min(gap, time.Until(end)/time.Duration(len(vips)+1)) // each is asked for at least once
+	}
+	for _, vip := range slices.Repeat(vips, probes) {
+		unix.Sendto(fd, arpProbe(ifi.HardwareAddr, vip), 0, &to) // after an error, the next one may get through
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(200 * time.Millisecond):
+		case <-time.After(gap):
 		}
 	}
 }

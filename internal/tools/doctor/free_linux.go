@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// candidates is how many addresses are tried at once.
+// candidates is how many addresses are tried, one after the other.
 const candidates = 16
 
 // Home returns the interface with this name and its IPv4 subnet. An empty name means the interface through which this
@@ -62,14 +62,15 @@ func Free(ctx context.Context, i Interface, subnet netip.Prefix, wait time.Durat
 			ask = append(ask, a)
 		}
 	}
-	taken, err := Taken(ctx, i.Name, ask, wait)
-	if err != nil {
-		return netip.Addr{}, err
-	}
 	for _, a := range ask {
-		if !slices.Contains(taken, a) {
+		taken, err := Taken(ctx, i.Name, []netip.Addr{a}, wait)
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return netip.Addr{}, err
+		}
+		if len(taken) == 0 {
 			return a, nil
 		}
+		time.Sleep(probeGap)
 	}
 	return netip.Addr{}, fmt.Errorf("the highest %d addresses of %s are all taken; name a free one with --vip", len(ask), subnet.Masked())
 }
@@ -96,6 +97,9 @@ func Taken(ctx context.Context, name string, addrs []netip.Addr, wait time.Durat
 	err = capture(ctx, ifi, unix.ETH_P_ARP, nil, func(fd int) { probe(ctx, fd, ifi, addrs) }, func(b []byte) {
 		if _, addr, ok := parseARP(b); ok && slices.Contains(addrs, addr) && !slices.Contains(taken, addr) {
 			taken = append(taken, addr)
+		}
+		if len(taken) == len(addrs) {
+			cancel()
 		}
 	})
 	return taken, err
