@@ -195,7 +195,7 @@ type Query struct {
 	Complaint Complaint // goes with the Question (E6, usefulness); the zero value means none
 }
 
-// Solicit asks the gateway and three recently heard stations on the VIP's segment (ARP, NS), so that a frame comes
+// Solicit asks the gateway or other recently heard stations on the VIP's segment (ARP, NS), so that a frame comes
 // back from a station other than the active (E5, reception): Received reports it. Like Query it is quick. It is
 // repeated each interval until there is a proof; frames count from the first Solicit on. Stations that answer also
 // count in Hearing (E6, usefulness).

@@ -124,7 +124,7 @@ func (l *loop) applierMessage(m ipc.Message) {
 		r.Try(m.Bundle, func(ctx context.Context, next *config.Config, err error) {
 			answer := &ipc.Outcome{ID: m.ID}
 			if err == nil {
-				answer.Taken, err = takenVIPs(ctx, next, running)
+				answer.Taken, err = takenVIPs(ctx, next, running, l.wires)
 			}
 			if err != nil {
 				answer.Error = err.Error()

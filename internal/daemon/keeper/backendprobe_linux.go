@@ -142,6 +142,7 @@ func (p *backendProbe) run(ctx context.Context) {
 func (p *backendProbe) probeAll(ctx context.Context, iface vip.Interface, targets map[netip.Addr][]netip.AddrPort) map[netip.Addr]netip.Addr {
 	var mu sync.Mutex
 	missing := make(map[netip.Addr]netip.Addr)
+	known := vip.KnownMACs(iface) // from the health checks
 	var probes errgroup.Group
 	probes.SetLimit(backendProbesAtOnce)
 	for addr, vips := range targets {
@@ -149,8 +150,11 @@ func (p *backendProbe) probeAll(ctx context.Context, iface vip.Interface, target
 		if own < 0 {
 			continue
 		}
-		probes.Go(func() error {
-			mac, err := p.resolve(ctx, addr)
+		probes.Go(func() (err error) {
+			mac := known[addr]
+			if mac == nil {
+				mac, err = p.resolve(ctx, addr)
+			}
 			if mac == nil {
 				return err
 			}

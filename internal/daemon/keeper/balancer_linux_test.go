@@ -74,15 +74,17 @@ func (s *site) start(name string, station *viptest.Station) *balancer {
 		name: gc.name, vips: gc.vip.Addrs, addr: station.Interface().Addr.Addr(), log: log, bound: actionTimeout,
 		node: &l.node, peers: l.peers, proxies: l.supervisor.Proxies, step: b.step, work: make(chan func(context.Context) event, workQueue),
 	}
+	g.iface.vips = gc.vips
 	g.iface.set(station.Interface())
 	g.readiness.peers = make(map[peers.ID]peers.Readiness)
 	g.segment = segment{
-		g: g, asked: make(map[peerHost]time.Time), macs: make(map[netip.Addr]net.HardwareAddr),
+		g: g, shared: new(sharedWire), asked: make(map[peerHost]time.Time), macs: make(map[netip.Addr]net.HardwareAddr),
 		listHosts: func(vip.Interface) (vip.Hosts, error) { return s.hosts, nil },
 	}
 	b.loop, b.group, l.groups = l, g, []*group{g}
 
 	var err error
+	gc.vip.Budget = &g.segment.shared.budget
 	gc.vip.Muter, gc.vip.Gate = viptest.Muted(s.t, station, g.vips...).Muter, func(time.Time) bool { return !b.fenced.Load() }
 	if g.claimer, err = vip.NewClaimer(gc.vip, station.Link(), &wire{station.Wire(), b, make(chan vip.Frame, vip.HeardQueue)}, log); err != nil {
 		s.t.Fatal(err)
@@ -296,7 +298,7 @@ func (b *balancer) apply(actions []election.Action) {
 }
 
 func (b *balancer) ask(q election.Query) {
-	if other := b.other(); q.Round > 0 && q.Addr.IsValid() && other.front == (port{}) { // the nudge
+	if other := b.other(); b.segment.takeNudge(q) && other.front == (port{}) {
 		if err := b.claimer.Solicit(b.site.t.Context(), q.Addr); err != nil {
 			b.site.t.Error(err)
 		}

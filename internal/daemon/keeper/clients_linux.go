@@ -33,11 +33,12 @@ const (
 
 // clients holds what one group tells its peers about its clients, and what it knows of theirs.
 type clients struct {
-	group string
-	iface *iface
-	vips  []netip.Addr
-	gate  *vip.Gate
-	log   *slog.Logger
+	group  string
+	iface  *iface
+	vips   []netip.Addr
+	gate   *vip.Gate
+	budget *vip.Budget
+	log    *slog.Logger
 
 	holds  holding              // whether this node has connections to the VIPs
 	active atomic.Bool          // whether it is the active balancer

@@ -107,7 +107,7 @@ type (
 )
 
 // openGroup finds the interface, opens its sockets, and creates the machine and the claimer.
-func openGroup(cfg groupConfig, boot uint64, now time.Time, log *slog.Logger) (*group, error) {
+func openGroup(cfg groupConfig, wires sharedWires, boot uint64, now time.Time, log *slog.Logger) (*group, error) {
 	g := &group{
 		bound: actionTimeout,
 		name:  cfg.name, vips: cfg.vip.Addrs, log: log.With("group", cfg.name), work: make(chan func(context.Context) event, workQueue),
@@ -123,14 +123,15 @@ func openGroup(cfg groupConfig, boot uint64, now time.Time, log *slog.Logger) (*
 	g.iface.vips = cfg.vips
 	g.routes.log, g.routes.due = g.log, make(chan struct{}, 1)
 	g.iface.set(ifi)
-	g.segment.g = g
+	g.segment.g, g.segment.shared = g, wires.of(ifi)
+	cfg.vip.Budget = &g.segment.shared.budget
 	g.index = ifi.Index
 	g.movedByHook, g.peerAddrs = cfg.hook != nil, make(map[peers.ID]*peers.PeerAddrs)
 	g.readiness.peers = make(map[peers.ID]peers.Readiness)
 	if g.link, err = vip.OpenLink(ifi); err != nil {
 		return nil, err
 	}
-	if g.wire, err = vip.OpenWire(ifi); err != nil {
+	if g.wire, err = vip.OpenWireWithin(ifi, cfg.vip.Budget); err != nil {
 		return nil, errors.Join(err, g.link.Close())
 	}
 	if cfg.hook != nil {
@@ -138,10 +139,11 @@ func openGroup(cfg groupConfig, boot uint64, now time.Time, log *slog.Logger) (*
 		cfg.vip.Mover = newMover(cfg, &g.iface, g.log)
 	}
 	cfg.vip.SkipTaken = true
-	if err := g.openClaimer(cfg); err != nil {
+	if err := g.openClaimer(cfg, wires); err != nil {
 		return nil, errors.Join(err, g.close())
 	}
 	g.clients, g.selfTester = newClients(g, cfg.vip.Addrs), newSelfTester(g, g.vips)
+	g.clients.budget = cfg.vip.Budget
 	g.layer4.probe = newBackendProbe(g.vips, g.log, g.claimer.Resolve)
 	g.conntrackSync.runner = ctsync.NewRunner(g.log)
 	g.openForwarding()
@@ -168,7 +170,7 @@ func (g *group) configure(cfg groupConfig) {
 }
 
 // openClaimer creates the claimer, its gate, and the muter that keeps the kernel silent about the VIPs.
-func (g *group) openClaimer(cfg groupConfig) error {
+func (g *group) openClaimer(cfg groupConfig, wires sharedWires) error {
 	var err error
 	if g.muter, err = vip.OpenMuter(g.iface.current(), cfg.name, g.vips...); err != nil {
 		return err
@@ -180,7 +182,7 @@ func (g *group) openClaimer(cfg groupConfig) error {
 	g.gate = vip.NewGate(max(2*interval, gateLimit), max(interval, gateLimit))
 	cfg.vip.Muter, cfg.vip.Gate = g.muter, g.gate.Allow
 	for _, s := range g.secondaries {
-		if err := s.open(g.name, cfg.vip, g.log); err != nil {
+		if err := s.open(g.name, cfg.vip, &wires.of(s.found).budget, g.log); err != nil {
 			return err
 		}
 	}
@@ -302,7 +304,7 @@ func (g *group) query(q election.Query) {
 	if err := g.peers.Query(q, g.querySocket, g.addrOnSegment(q.Node)); err != nil {
 		g.log.Error("query not sent", "err", err)
 	}
-	if ifi := g.claimer.Summary().Interface; q.Round > 0 && ifi.Index != 0 { // the peer's loop may be waiting for a processor, so nudge it as well
+	if ifi := g.claimer.Summary().Interface; ifi.Index != 0 && g.segment.takeNudge(q) {
 		if err := g.node.nudges.Send(ifi, q.Addr); err != nil {
 			g.log.Debug("a silent peer is not nudged", "err", err)
 		}

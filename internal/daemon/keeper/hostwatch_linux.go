@@ -12,7 +12,7 @@ import (
 // proxy.pause_time. The silence is counted in rounds of questions, so a pause of this host does not add to it.
 
 const (
-	// watchRound is how long one round of questions waits for an answer.
+	// watchRound is how long the first questions wait for an answer.
 	watchRound = 300 * time.Millisecond
 	// idlePauseTime is the silence after which idle connections are given up.
 	idlePauseTime = 2 * watchRound
@@ -60,10 +60,13 @@ func (g *group) pollHost(ctx context.Context, w forward.Watch, pauseTime time.Du
 		if silent == idlePauseTime {
 			g.node.emit(hostSilent{g, w})
 		}
-		next := time.After(watchRound) // a round that fails at once must not shorten the wait
-		mac, err := g.claimer.Resolve(ctx, w.Addr)
-		silent += watchRound
-		if err == nil && mac != nil {
+		round := watchRound
+		if silent >= idlePauseTime {
+			round = idlePauseTime // the next step is far, and announcements need the budget
+		}
+		next := time.After(round) // a round that fails at once must not shorten the wait
+		silent += round
+		if alive, _ := g.claimer.Ping(ctx, w.Addr, round); alive {
 			if !answered {
 				g.log.Info("the host of the silent balancer answers; its connections are forwarded to it", "node", w.Node)
 			}

@@ -95,9 +95,10 @@ func (k *Keeper) build(version string, loops int, level *slog.LevelVar) error {
 		k.log.Warn("an earlier keeper may have left routes", "did", did, "err", err)
 	}
 	k.closers = append(k.closers, l.voting.close) // runs after those of the groups
+	l.wires = make(sharedWires)
 	for _, gc := range groupConfigs(cfg) {
 		gc.vip.Adopt = k.orphans.Any() // their connections need the address
-		g, err := openGroup(gc, boot, now, k.log)
+		g, err := openGroup(gc, l.wires, boot, now, k.log)
 		if err != nil {
 			return err
 		}

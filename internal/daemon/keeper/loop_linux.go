@@ -44,6 +44,7 @@ type node struct {
 	interval time.Duration // of adverts
 	since    time.Time     // when this keeper was started
 	nudges   *vip.Nudges   // to and from peers, when adverts are missing
+	wires    sharedWires   // unchanged after the start
 	blackout blackout
 	log      *slog.Logger
 
@@ -244,7 +245,7 @@ func (l *loop) handle(ev event) {
 	case vrrpReceived:
 		ev.deliver(time.Now())
 	case hostsListed:
-		ev.g.segment.hosts, ev.g.segment.listed = ev.hosts, ev.at
+		ev.g.segment.setHosts(ev.hosts)
 	case peerMAC:
 		ev.g.segment.learnMAC(ev)
 	case election.Linked:

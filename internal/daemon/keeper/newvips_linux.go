@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/vip"
@@ -15,7 +16,7 @@ import (
 
 // takenVIPs asks on the wire for the VIPs that next has and running lacks. It returns the hardware address of each host that
 // has one of them, which may be this one.
-func takenVIPs(ctx context.Context, next, running *config.Config) (map[netip.Addr]string, error) {
+func takenVIPs(ctx context.Context, next, running *config.Config, wires sharedWires) (map[netip.Addr]string, error) {
 	interfaces, asked := map[int]vip.Interface{}, map[int][]netip.Addr{}
 	taken := map[netip.Addr]string{}
 	for _, g := range groupConfigs(next) {
@@ -38,7 +39,7 @@ func takenVIPs(ctx context.Context, next, running *config.Config) (map[netip.Add
 		}
 	}
 	for index, ifi := range interfaces {
-		owners, err := ownersOn(ctx, ifi, asked[index])
+		owners, err := ownersOn(ctx, ifi, &cmp.Or(wires[ifi.Name], new(sharedWire)).budget, asked[index])
 		if err != nil {
 			return nil, fmt.Errorf("asking whether another host has %v: %w", asked[index], err)
 		}
@@ -49,12 +50,12 @@ func takenVIPs(ctx context.Context, next, running *config.Config) (map[netip.Add
 	return taken, nil
 }
 
-// probeRounds is how often a new VIP is asked for. A host that is slow to answer gets more time than at a claim, since
+// newVIPTime is for how long a new VIP is asked for. A host that is slow to answer gets more time than at a claim, since
 // nobody waits for the VIP yet.
-const probeRounds = 4
+const newVIPTime = 4 * vip.ProbeTime
 
-func ownersOn(ctx context.Context, ifi vip.Interface, addrs []netip.Addr) (owners map[netip.Addr]net.HardwareAddr, err error) {
-	wire, err := vip.OpenWire(ifi)
+func ownersOn(ctx context.Context, ifi vip.Interface, budget *vip.Budget, addrs []netip.Addr) (owners map[netip.Addr]net.HardwareAddr, err error) {
+	wire, err := vip.OpenWireWithin(ifi, budget)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +63,7 @@ func ownersOn(ctx context.Context, ifi vip.Interface, addrs []netip.Addr) (owner
 	defer reading.Wait()
 	defer wire.Close()
 	reading.Go(func() { _ = wire.Run(ctx) }) // a probe fails if that ends early
-	for round := 0; round < probeRounds && err == nil && len(owners) == 0; round++ {
+	for end := time.Now().Add(newVIPTime); time.Now().Before(end) && err == nil && len(owners) == 0; {
 		owners, err = vip.Owners(ctx, wire, addrs...)
 	}
 	return owners, err

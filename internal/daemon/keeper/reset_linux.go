@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"net"
 	"net/netip"
 	"slices"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/conntrack"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/vip"
 )
 
 // A client whose connection is lost, and who only waits for a response, would hang until its own timeout. So it gets one
@@ -168,7 +170,18 @@ func (c *clients) tickle(ctx context.Context, flows []handover.Flow, gate func()
 }
 
 func (c *clients) resetOfPeer(ctx context.Context, flows []handover.Flow) {
-	done, err := c.tickle(ctx, flows, func() bool { return c.mayTickle(ctx) })
+	ifi := c.iface.current()
+	ready, unknown := splitByNeighbour(flows, ifi.Own, vip.KnownMACs(ifi))
+	gate := func() bool { return c.mayTickle(ctx) }
+	done, err := c.tickle(ctx, ready, gate)
+	for _, ofHost := range unknown {
+		if err != nil || !gate() || c.budget.Wait(ctx, vip.Prompt) != nil {
+			break
+		}
+		var more handover.Tickled
+		more, err = c.tickle(ctx, ofHost, gate)
+		done.Sent += more.Sent
+	}
 	c.mu.Lock()
 	c.count.Sent += uint64(done.Sent)
 	c.count.Unsent += uint64(len(flows) - done.Sent)
@@ -178,4 +191,23 @@ func (c *clients) resetOfPeer(ctx context.Context, flows []handover.Flow) {
 		return
 	}
 	c.log.Info("the clients of the lost balancer were told to reconnect", "told", done.Sent, "of", len(flows))
+}
+
+// unknownAtOnce is for how many hosts the kernel may ask beyond the budget, which is at its lowest just after a takeover.
+const unknownAtOnce = 2
+
+// splitByNeighbour holds back the flows of clients for whose hardware address the kernel would have to ask, by client.
+func splitByNeighbour(flows []handover.Flow, own []netip.Prefix, known map[netip.Addr]net.HardwareAddr) (ready []handover.Flow, unknown [][]handover.Flow) {
+	byHost := make(map[netip.Addr][]handover.Flow)
+	for _, f := range flows {
+		a := f.Client.Addr()
+		if known[a] == nil && slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Contains(a) }) {
+			byHost[a] = append(byHost[a], f)
+		} else {
+			ready = append(ready, f)
+		}
+	}
+	unknown = slices.Collect(maps.Values(byHost))
+	n := min(len(unknown), unknownAtOnce)
+	return append(ready, slices.Concat(unknown[:n]...)...), unknown[n:]
 }

@@ -71,7 +71,7 @@ func withAddrs(cfg vip.Config, addrs []netip.Addr) vip.Config {
 }
 
 // open creates the claimer. cfg is that of the group, with its gate.
-func (s *secondaryInterface) open(group string, cfg vip.Config, log *slog.Logger) (err error) {
+func (s *secondaryInterface) open(group string, cfg vip.Config, budget *vip.Budget, log *slog.Logger) (err error) {
 	if s.link, err = vip.OpenLink(s.found); err != nil {
 		return err
 	}
@@ -82,6 +82,7 @@ func (s *secondaryInterface) open(group string, cfg vip.Config, log *slog.Logger
 		return err
 	}
 	cfg = withAddrs(cfg, s.vips)
+	cfg.Budget = budget
 	cfg.Muter, cfg.SkipTaken = s.muter, false // it could not tell a peer from another host
 	s.claimer, err = vip.NewClaimer(cfg, s.link, s.wire, log)
 	return err

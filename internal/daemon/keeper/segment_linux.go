@@ -17,15 +17,14 @@ import (
 const (
 	// observeInterval is how often the stations that answer this node are counted.
 	observeInterval = 250 * time.Millisecond
-	// maxSolicited is how many hosts are asked for a sign of life at once (E5, reception).
+	// maxSolicited is how many hosts take turns in being asked for a sign of life (E5, reception).
 	maxSolicited = 4
 	// maxGateways is how many gateways are asked in addition.
 	maxGateways = 4
 	// usualAddrs is the capacity of temporary lists of addresses. Up to that length they make no garbage.
 	usualAddrs = 128
-	// reconnectHosts is how many of the hosts that did not answer the kernel are asked again when this node is back on
-	// the segment.
-	reconnectHosts = 64
+	// lastingInterval is the shortest pause between two questions in a fault that may last for days.
+	lastingInterval = 450 * time.Millisecond
 	// minHostsForFastPace is how many hosts must have answered within answeredFor. With fewer hosts, their common silence could
 	// be a coincidence.
 	minHostsForFastPace = 2
@@ -49,6 +48,8 @@ const (
 // segment is what the loop knows about the hosts on a group's segment.
 type segment struct {
 	g            *group
+	shared       *sharedWire
+	notNudged    bool                            // the budget has refused the nudge of this silence
 	observedAt   time.Time                       // when this node last checked whether it hears any host
 	counted      time.Time                       // when the stations were last counted
 	thirdStation bool                            // a host that is not a balancer was heard in the last minute
@@ -123,6 +124,9 @@ func (s *segment) observe(now time.Time) {
 		return
 	}
 	s.counted = now
+	if now.Sub(s.listed) >= listedFor || now.Sub(g.node.since) < time.Second { // the first checks fill the list
+		s.refreshHosts(now)
+	}
 	s.senders = g.claimer.SpokeTo(s.senders[:0], now.Add(-answeredFor))
 	s.answered = int(s.hearingOf(s.senders).Stations)
 	peers := g.machine.Status().Peers
@@ -143,14 +147,16 @@ func (s *segment) discoverHosts(now time.Time) {
 	}
 }
 
-// reportSilentHost tells the machine if the kernel of the silent node has answered a nudge (E19, host).
+// reportSilentHost tells the machine if the kernel of the silent node has answered a nudge (E19, host). One that
+// could not be asked gets the benefit of the doubt.
 func (s *segment) reportSilentHost(now time.Time) {
 	if now.Sub(s.nudged) > answeredFor {
 		return
 	}
 	mac := s.silentMAC()
 	s.senders = s.g.claimer.SpokeTo(s.senders[:0], s.nudged)
-	if slices.ContainsFunc(s.senders, func(st vip.Station) bool { return bytes.Equal(st.MAC[:], mac) }) {
+	answered := slices.ContainsFunc(s.senders, func(st vip.Station) bool { return bytes.Equal(st.MAC[:], mac) })
+	if answered || s.notNudged && mac != nil {
 		s.nudged = time.Time{}
 		s.g.step(election.HostAnswered{Node: s.silent})
 	}
@@ -171,7 +177,7 @@ type pace struct {
 }
 
 var (
-	normalPace = pace{quiet: 500 * time.Millisecond, every: observeInterval, asks: 2, lasts: 700 * time.Millisecond}
+	normalPace = pace{quiet: 500 * time.Millisecond, every: observeInterval, asks: 3, lasts: 700 * time.Millisecond}
 	// fastPace is the pace when the adverts of all peers stop at the same moment. Either the peers have gone, and then
 	// other hosts answer within a millisecond, or this node is deaf.
 	fastPace = pace{every: 50 * time.Millisecond, asks: 3, lasts: 150 * time.Millisecond}
@@ -181,10 +187,14 @@ var (
 func (s *segment) pace(now time.Time) pace {
 	p, interval := s.g.peers, s.g.node.interval
 	silent := now.Sub(p.HeardAt)
-	if s.answered >= minHostsForFastPace && silent > max(3*interval, p.HeardEvery+interval) && silent < time.Second && p.Late(now) < interval {
-		return fastPace
+	if justFellSilent := silent > max(3*interval, p.HeardEvery+interval) && silent < time.Second; !justFellSilent {
+		return normalPace
 	}
-	return normalPace
+	stillHears := s.g.claimer.HeardOther(nil, p.HeardAt.Add(p.HeardEvery+interval/2))
+	if stillHears || s.answered < minHostsForFastPace || p.Late(now) >= interval {
+		return normalPace
+	}
+	return fastPace
 }
 
 // silence is a time in which no host is heard on a segment. It is pure.
@@ -219,7 +229,7 @@ func (s *silence) judge(now, newest, read time.Time, late time.Duration, p pace)
 	case !s.asked.IsZero() && newest.After(s.asked):
 		lasted, asks := newest.Sub(s.asked), s.asks
 		*s = silence{}
-		if lasted >= recheckAfter && asks > 1 {
+		if lasted >= recheckAfter && asks > 2 { // one frame may be lost, or one host have left
 			return heardAgain
 		}
 		return allWell
@@ -256,9 +266,12 @@ func (s *segment) detectIsolation(p pace, now time.Time) {
 	if now.Sub(newest) >= p.quiet {
 		read = g.claimer.Beat()
 	}
+	before := s.silence
 	switch verdict := s.silence.judge(now, newest, read, g.peers.Late(now), p); {
 	case verdict == solicitNow:
-		s.solicitHosts(known, maxSolicited)
+		if !s.ask(now, s.silenceRound(p)) {
+			s.silence = before
+		}
 	case verdict == heardAgain:
 		s.reconnected()
 	case verdict == cutOff && s.everAnswered:
@@ -274,12 +287,22 @@ func (s *segment) detectIsolation(p pace, now time.Time) {
 	}
 }
 
+// silenceRound describes the round that is due in a silence.
+func (s *segment) silenceRound(p pace) solicitation {
+	switch {
+	case !s.everAnswered: // the segment may be empty for ever
+		return solicitation{urgency: vip.Routine, most: 1}
+	case p == normalPace && s.silence.asks == 1: // it is probably just quiet
+		return solicitation{urgency: vip.Prompt, most: 1}
+	}
+	return solicitation{urgency: vip.Urgent, most: 2, gatewayFirst: true}
+}
+
 // awaitSegment goes on asking while this node is cut off, since a quiet segment gives no sign by itself. The backends are
 // silent for the same reason, so their checks must not add up meanwhile.
 func (s *segment) awaitSegment(now time.Time) {
-	if now.Sub(s.silence.last) >= observeInterval {
+	if now.Sub(s.silence.last) >= observeInterval && s.ask(now, solicitation{urgency: vip.Urgent, most: 1, gatewayFirst: true}) {
 		s.silence.last = now
-		s.solicitHosts(known, maxSolicited)
 	}
 	if now.Sub(s.excused) >= excuseInterval {
 		s.excused = now
@@ -309,13 +332,12 @@ func (s *segment) peersHere() (addrs []netip.Addr) {
 }
 
 // reconnected handles the end of such a silence. Backends may seem down only because of it, so all are checked again at
-// once. The kernel waits up to a second before it asks an unresponsive host again. But it also learns from answers to
-// this node's own questions.
+// once.
 func (s *segment) reconnected() {
 	g := s.g
 	g.log.Info("back on the segment; all backends are checked again")
 	g.proxies.Recheck()
-	s.solicitHosts(unanswered, reconnectHosts)
+	s.askUnanswered()
 }
 
 // resolve asks for a peer's hardware address, outside of the loop, unless it did so recently.
@@ -371,106 +393,9 @@ func (s *segment) newSilence(actions []election.Action) {
 	for _, a := range actions {
 		if q, ok := a.(election.Query); ok && q.Round == 1 {
 			s.silent, s.solicited, s.nudged = q.Node, time.Time{}, time.Now()
+			s.notNudged = false
 		}
 	}
-}
-
-// solicit asks hosts on the segment for a frame, outside of the loop: the gateway, the hosts heard last, and those that
-// this node has talked to. All of them answer ARP and NDP.
-func (s *segment) solicit(a election.Solicit) {
-	if a.Silent != "" && a.Silent != s.silent {
-		s.silent, s.solicited = a.Silent, time.Time{}
-	}
-	if s.solicited.IsZero() { // the first request of a silence counts
-		s.solicited = time.Now()
-	}
-	s.solicitHosts(known, maxSolicited)
-}
-
-func (s *segment) solicitHosts(which hostKind, most int) {
-	g := s.g
-	var heard []netip.Addr
-	if which == known {
-		s.senders = g.claimer.Heard(s.senders[:0], time.Now().Add(-answeredFor))
-		heard = make([]netip.Addr, 0, len(s.senders))
-		for _, st := range s.senders {
-			if st.Addr.IsValid() && !s.isPeer(st.MAC[:]) {
-				heard = append(heard, st.Addr)
-			}
-		}
-	}
-	if !s.everAnswered || !s.isolated.IsZero() {
-		heard = append(heard, s.peersHere()...)
-	}
-	hosts := s.hosts
-	// The first question on a quiet segment is routine, and may use an older list, as may those on a segment that has
-	// always been empty. All others need the present hosts.
-	routine := which == known && s.solicited.IsZero() && time.Since(s.listed) < listedFor && (!s.everAnswered || s.silence.asks == 1 && len(hosts.Answered) > 0)
-	g.node.goWithTimeout(func(ctx context.Context) {
-		if !routine {
-			var err error
-			if hosts, err = s.listHosts(g.iface.current()); err != nil {
-				g.log.Debug("asking for signs of life", "err", err)
-				return
-			}
-			g.node.emit(hostsListed{g, hosts, time.Now()})
-		}
-		if err := g.claimer.Solicit(ctx, hostsToSolicit(heard, hosts, which, g.claimer.Status().Addrs, most)...); err != nil {
-			g.log.Debug("asking for signs of life", "err", err)
-		}
-	})
-}
-
-// hostKind selects hosts that the kernel knows.
-type hostKind bool
-
-const (
-	known      hostKind = false // they have answered
-	unanswered hostKind = true  // the kernel asked, and they did not answer
-)
-
-// hostsToSolicit returns the gateways and up to most other hosts of that kind, without duplicates and VIPs. It alternates
-// between the address families, since one family may only have hosts that left long ago. Those heard come
-// before those that only the kernel knows.
-func hostsToSolicit(heard []netip.Addr, h vip.Hosts, which hostKind, vips []netip.Addr, most int) []netip.Addr {
-	others := [2][]netip.Addr{heard, h.Answered}
-	if which == unanswered {
-		others = [2][]netip.Addr{h.Unanswered}
-	}
-	asked := make([]netip.Addr, 0, len(h.Gateways)+most)
-	ask := func(addr netip.Addr, bound int) {
-		if len(asked) < bound && !slices.Contains(vips, addr) && !slices.Contains(asked, addr) {
-			asked = append(asked, addr)
-		}
-	}
-	for _, addr := range h.Gateways {
-		ask(addr, maxGateways)
-	}
-	bound := len(asked) + most
-	four, six := make([]netip.Addr, 0, usualAddrs), make([]netip.Addr, 0, usualAddrs)
-	for _, addrs := range others {
-		four, six = appendByFamily(four, six, addrs)
-	}
-	for i := range max(len(four), len(six)) {
-		if i < len(four) {
-			ask(four[i], bound)
-		}
-		if i < len(six) {
-			ask(six[i], bound)
-		}
-	}
-	return asked
-}
-
-func appendByFamily(four, six, addrs []netip.Addr) (_, _ []netip.Addr) {
-	for _, a := range addrs {
-		if a.Is4() {
-			four = append(four, a)
-		} else {
-			six = append(six, a)
-		}
-	}
-	return four, six
 }
 
 // An active may be alive but useless: no host on the VIP's segment hears it, or it hears no host (E6, usefulness). So
@@ -480,7 +405,6 @@ func appendByFamily(four, six, addrs []netip.Addr) (_, _ []netip.Addr) {
 type hostsListed struct {
 	g     *group
 	hosts vip.Hosts
-	at    time.Time
 }
 
 // reportHearing tells the machine which hosts this node hears, at the start and after each change.

@@ -15,6 +15,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/vrrp"
+	"github.com/tandem-lb/tandem/vip"
 )
 
 const (
@@ -222,17 +223,16 @@ func (v *virtualRouters) explains(claimed time.Time) bool {
 // askForVIPs asks the segment for those of the addresses that are on the group's interface. The claimer takes an answer as
 // a conflict, which it reports and defends the address against.
 func (g *group) askForVIPs(addrs []netip.Addr) {
-	g.enqueue(func(ctx context.Context) event {
+	g.node.goWithTimeout(func(ctx context.Context) {
 		for _, addr := range addrs {
-			if !slices.Contains(g.vips, addr) {
+			if !slices.Contains(g.vips, addr) || g.segment.shared.budget.Wait(ctx, vip.Prompt) != nil {
 				continue
 			}
 			if err := g.wire.Ask(ctx, addr); err != nil {
 				g.log.Debug("the segment could not be asked for a VIP", "err", err)
 			}
 		}
-		return nil
-	}, "ask for the VIPs")
+	})
 }
 
 func (l *loop) stepRouter(g *group, r *virtualRouter, own vrrp.Balancers, now time.Time) {
