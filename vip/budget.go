@@ -18,6 +18,7 @@ import (
 // Its zero value is ready, and a nil Budget allows everything. Its methods may be called from any goroutine.
 type Budget struct {
 	mu        sync.Mutex
+	began     time.Time   // when the first VIPs were added
 	shared    []time.Time // the shared frames of the last second
 	vips      map[netip.Addr]announcements
 	requested map[netip.Addr]time.Time // the requests of the last repeatWithin, by target
@@ -32,7 +33,7 @@ type Urgency int
 const (
 	Urgent  Urgency = 0 // a decision waits for the answer
 	Prompt  Urgency = 2 // clients may gain by it
-	Routine Urgency = 3
+	Routine Urgency = 4
 )
 
 const (
@@ -41,6 +42,9 @@ const (
 	framesPerVIP    = 3
 	repeatWithin    = 20 * time.Millisecond // the same frame again adds nothing
 	budgetRetryTime = 20 * time.Millisecond
+
+	// At a start the kernel asks for the peers and the backends, and answers them. Routine frames then leave it more room.
+	startTime, routineAtStart = 4 * time.Second, 2
 )
 
 // Take reports whether a frame may be sent now, and then counts it.
@@ -61,12 +65,14 @@ func (b *Budget) Wait(ctx context.Context, u Urgency) error {
 func (b *Budget) takeLocked(now time.Time, u Urgency) bool {
 	b.shared = slices.DeleteFunc(b.shared, func(at time.Time) bool { return now.Sub(at) >= budgetWindow })
 	limit := max(minFrames, framesPerVIP*len(b.vips)) - len(b.vips)
-	if len(b.shared)+int(u) >= limit {
+	if len(b.shared)+int(u) >= limit || u == Routine && b.starts(now) && len(b.shared) >= routineAtStart {
 		return false
 	}
 	b.shared = append(b.shared, now)
 	return true
 }
+
+func (b *Budget) starts(now time.Time) bool { return now.Sub(b.began) < startTime }
 
 // reserve makes room for the announcements of some VIPs.
 func (b *Budget) reserve(vips []netip.Addr) {
@@ -76,7 +82,7 @@ func (b *Budget) reserve(vips []netip.Addr) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.vips == nil {
-		b.vips = make(map[netip.Addr]announcements)
+		b.began, b.vips = time.Now(), make(map[netip.Addr]announcements)
 	}
 	for _, a := range vips {
 		b.vips[a] = announcements{}
@@ -100,7 +106,9 @@ func (b *Budget) takeAnnouncement(vip netip.Addr, why occasion) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now, a, urgency := time.Now(), b.vips[vip], Urgent
-	if why == repeated {
+	if why == repeated && b.starts(now) {
+		urgency = Routine
+	} else if why == repeated {
 		urgency = Prompt
 	}
 	switch {

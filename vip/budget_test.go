@@ -15,6 +15,7 @@ func budgetFor(n int) (b *Budget, vips []netip.Addr) {
 	}
 	b = new(Budget)
 	b.reserve(vips)
+	time.Sleep(startTime)
 	return b, vips
 }
 
@@ -53,7 +54,7 @@ func TestLessUrgentFramesLeaveRoom(t *testing.T) {
 				got[i]++
 			}
 		}
-		if want := [3]int{6, 1, 2}; got != want {
+		if want := [3]int{5, 2, 2}; got != want {
 			t.Errorf("taking routine, prompt and urgent frames: got %v, want %v", got, want)
 		}
 		for i, why := range []occasion{repeated, claimed} {

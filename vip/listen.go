@@ -51,7 +51,9 @@ func (l *listener) handleFrame(ctx context.Context, f Frame) {
 	if claims { // it does not say which address is the sender's own
 		sender.Owner = netip.Addr{}
 	}
-	l.stations.record(sender)
+	if answer := f.Direct && !f.Target.IsValid(); !claims || !answer { // a fabric may answer in the name of a host that is gone
+		l.stations.record(sender)
+	}
 	l.resolved(f)
 	if !claims {
 		return

@@ -14,8 +14,9 @@ import (
 
 // probe is a Probe that waits for an answer.
 type probe struct {
-	addr   netip.Addr
-	answer chan net.HardwareAddr // room for one; later answers are not needed
+	addr     netip.Addr
+	confirms bool                  // it goes to one station
+	answer   chan net.HardwareAddr // room for one; later answers are not needed
 }
 
 // unansweredFor is how long a probe without an answer spares the next one the wait for the budget.
@@ -58,7 +59,7 @@ func (w *kernelWire) probeAt(ctx context.Context, addr netip.Addr, station net.H
 	if err != nil {
 		return nil, err
 	}
-	p := &probe{addr: addr, answer: make(chan net.HardwareAddr, 1)}
+	p := &probe{addr: addr, confirms: station != nil, answer: make(chan net.HardwareAddr, 1)}
 	w.mu.Lock()
 	w.probes[p] = true
 	w.mu.Unlock()
@@ -133,16 +134,25 @@ func (w *kernelWire) sendProbe(addr netip.Addr, station net.HardwareAddr) error 
 }
 
 // answerProbes passes a frame to the probes that it answers.
-func (w *kernelWire) answerProbes(f Frame) {
+func (w *kernelWire) answerProbes(f Frame, ofRequest bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.unanswered, f.Owner)
 	for p := range w.probes {
-		if p.addr == f.Owner {
+		if p.addr == f.Owner && !(p.confirms && ofRequest) {
 			select {
 			case p.answer <- f.MAC:
 			default:
 			}
 		}
 	}
+}
+
+// answersRequest reports whether a decoded frame answers an ordinary request, such as a broadcast of the kernel, and no probe.
+func answersRequest(f Frame, raw []byte) bool {
+	if f.Kind == ARPReply {
+		asker := netip.AddrFrom4([4]byte(raw[arpTargetMAC+6:]))
+		return !asker.IsUnspecified() && asker != f.Owner
+	}
+	return f.Kind == Advertisement && f.Direct
 }

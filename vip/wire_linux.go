@@ -147,13 +147,13 @@ func (w *kernelWire) read(ctx context.Context, socket *frameSocket, decode func(
 			continue
 		}
 		f.At, f.Direct, f.Other = at, pkttype == unix.PACKET_HOST, pkttype == unix.PACKET_OTHERHOST
+		w.answerProbes(f, answersRequest(f, b))
 		w.deliver(f)
 	}
 }
 
-// deliver passes the frame to the probes that it answers, and to the reader of Heard.
+// deliver passes the frame to the reader of Heard.
 func (w *kernelWire) deliver(f Frame) {
-	w.answerProbes(f)
 	f.Missed = w.missed.Swap(0)
 	select {
 	case w.heard <- f:
