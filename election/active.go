@@ -90,6 +90,7 @@ func (m *Machine) preferred() Why {
 	p := m.plannedSuccessor()
 	switch {
 	case p == nil || p.useless:
+	case p.Node == m.failedAt:
 	case m.cfg.Preempt && p.rank().compareMerit(m.rank()) > 0 && m.unsuited[p.Node] == "":
 		return WhyPreempted
 	case p.rank().bucket > m.rank().bucket:

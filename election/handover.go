@@ -100,6 +100,14 @@ type Handover struct {
 // LimitDrain gives a deadline to a drain that has none, since an operator wants this node empty.
 type LimitDrain struct{}
 
+// HoldDrain says whether the drain under way must go on, since clients still come here. The deadline then holds only for a node
+// that was asked to end.
+type HoldDrain struct{ Yes bool }
+
+// HandoverFailed names a node that served no clients after a handover. No voluntary move goes there (E9, rank), until the
+// next such event names another one, or none.
+type HandoverFailed struct{ To string }
+
 // Said is a Message that came over the authenticated state channel from this node and boot.
 type Said struct {
 	Node    string
@@ -179,13 +187,15 @@ type HandedOver struct {
 	Refusal Refusal // the facts behind Err, if something is wrong with the target
 }
 
-func (Handover) event()    {}
-func (LimitDrain) event()  {}
-func (Said) event()        {}
-func (Linked) event()      {}
-func (Lossless) event()    {}
-func (Prepared) event()    {}
-func (Connections) event() {}
+func (Handover) event()       {}
+func (LimitDrain) event()     {}
+func (HoldDrain) event()      {}
+func (HandoverFailed) event() {}
+func (Said) event()           {}
+func (Linked) event()         {}
+func (Lossless) event()       {}
+func (Prepared) event()       {}
+func (Connections) event()    {}
 
 func (Tell) action()        {}
 func (Prepare) action()     {}

@@ -17,6 +17,7 @@ type outgoingHandover struct {
 	epoch uint64    // of the claim that was given up; this node may have begun and withdrawn another one since
 	since time.Time // outDraining
 	left  int       // outDraining: connections, −1 if unknown
+	held  bool      // outDraining: see HoldDrain
 }
 
 type outgoingPhase uint8
@@ -359,7 +360,7 @@ func (m *Machine) tickOutgoing() {
 	case g.phase == outOffered && m.due(g.by):
 		m.offerFailed(fmt.Sprintf("no answer from %s in time", g.node), 0)
 	case !m.due(m.outgoingDeadline()):
-	case g.open && g.left > 0 && g.phase == outDraining:
+	case g.open && g.left > 0 && g.phase == outDraining, g.held && !m.leaving:
 		m.extendDrain()
 	default:
 		m.endDrain()
@@ -393,7 +394,7 @@ func (m *Machine) mustGo() bool {
 // drainEnds returns when the drain ends. It always lasts for a while, since frames still come by old ARP entries.
 func (m *Machine) drainEnds() time.Time {
 	g := &m.outgoing
-	if g.left == 0 {
+	if g.left == 0 && !g.held {
 		return earliest(g.by, g.since.Add(m.cfg.DrainLinger))
 	}
 	return g.by

@@ -39,3 +39,16 @@ func TestE8ADrainThatNobodyOrderedEndsOnlyByAnOrder(t *testing.T) {
 		}
 	}
 }
+
+func TestADrainIsHeldBeyondItsDeadlineUnlessTheNodeEnds(t *testing.T) {
+	for _, end := range []Event{Shutdown{}, HoldDrain{}} {
+		m, cutsWithin := lostConflict(t)
+		m.Step(m.now, LimitDrain{})
+		m.Step(m.now, HoldDrain{Yes: true})
+		early := cutsWithin(m.cfg.DrainDeadline * 5 / 2)
+		m.Step(m.now, end)
+		if late := cutsWithin(m.cfg.DrainDeadline); early || !late {
+			t.Errorf("a held drain: got a cut before %T: %v, and after it: %v; want only the latter", end, early, late)
+		}
+	}
+}

@@ -61,6 +61,7 @@ type Machine struct {
 	lossyRequest     requester // an operator's handover with an early release, answered once another node is active
 	forwarding       forwarding
 	unsuited         map[string]string // see Unsuited
+	failedAt         string            // see HandoverFailed
 }
 
 // New returns a machine in Init whose Deadline is now: the first Tick starts it. The error lists every fault of cfg.
@@ -152,6 +153,10 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 		m.handleHandover(ev)
 	case LimitDrain:
 		m.limitDrain()
+	case HoldDrain:
+		m.outgoing.held = ev.Yes && m.outgoing.phase == outDraining
+	case HandoverFailed:
+		m.failedAt = ev.To
 	case Said:
 		m.handleMessage(ev)
 	case Linked:

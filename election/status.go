@@ -28,6 +28,7 @@ type Status struct {
 	PreemptAt    time.Time // when this active yields to a better peer; zero if there is none
 	HeldUntil    time.Time // this active got the VIP by a voluntary move and makes no other one before (E9, rank); zero for none
 	OpenDrain    bool      // it drains without a deadline: see LimitDrain
+	ForcedMove   bool      // it drains after a Handover with Force
 	Hearing      Hearing   // as last told
 	Wire         Wire      // Backup: how the active answers on the VIP's segment (E6, usefulness)
 	Peers        []Peer    // sorted by name, at most MaxPeers
@@ -64,6 +65,7 @@ func (m *Machine) Status() Status {
 		NotLossless: m.lossyBecause(), Foreign: m.foreign, Preempt: m.cfg.Preempt, PreemptAt: m.preemptAt(), HeldUntil: m.heldUntil(), Hearing: m.segment.hearing,
 		Fenced: m.Fenced(), Active: m.Active(), OpenDrain: m.outgoing.open && m.outgoing.phase == outDraining,
 	}
+	s.ForcedMove = m.outgoing.force && m.outgoing.phase == outDraining
 	if p := m.peers.active(m.now); p != nil && m.state != Active {
 		s.PathDegraded = p.detector.path
 	}
@@ -109,6 +111,14 @@ func (m *Machine) Active() string {
 
 // State returns Status().State without allocating.
 func (m *Machine) State() State { return m.state }
+
+// Wire says how the active answers on the VIP's segment, if this node is a backup or drains.
+func (m *Machine) Wire() Wire {
+	if !m.standsBy() {
+		return WireUnknown
+	}
+	return m.wire()
+}
 
 // Fenced returns Status().Fenced without allocating.
 func (m *Machine) Fenced() bool {
