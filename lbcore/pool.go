@@ -498,6 +498,7 @@ func (p *Pool) logTierChange(old, now tiers) {
 		log.Info("enough backends are up again; sending requests only to them")
 	}
 	switch {
+	case p.present.id != "": // it is chosen by another rule, which logs itself
 	case now.onBackups && !old.onBackups:
 		log.Warn("no regular backend is up; sending requests to the backups")
 	case old.onBackups && !now.onBackups && len(now.avail) > 0:
