@@ -1,0 +1,194 @@
+package arrival
+
+import (
+	"fmt"
+	"time"
+)
+
+// Verdict is what the predecessor says of a move.
+type Verdict struct {
+	Epoch   uint64 // of the successor's claim
+	Outcome Outcome
+	Wants   Help
+	Why     string // what was seen, as a clause, if the move has failed
+}
+
+// Outcome is the result of a move so far. Its values travel between balancers.
+type Outcome uint8
+
+// The outcomes.
+const (
+	Pending     Outcome = iota
+	Unwatched           // one of the balancers does not look
+	NoClients           // no new client has come
+	Arrived             // the successor serves clients
+	Doubtful            // SYNs stay without a sequel, but may be forged
+	NotFollowed         // all clients are strays
+	Undoing             // the predecessor asks for the VIPs back
+	Undone              // it has them
+	Failed              // it did not get them
+)
+
+// Help is what the predecessor wants of the successor. Its values travel between balancers.
+type Help uint8
+
+// Each includes those before.
+const (
+	NoHelp Help = iota
+	Sightings
+	Detours
+)
+
+const (
+	// How long a command waits for the first new client, on a quiet and on a busy site. Kept connections are closed after a second.
+	quietWait, busyWait = 200 * time.Millisecond, 1500 * time.Millisecond
+	// followTime is how long the network has to follow. The announcements are repeated meanwhile.
+	followTime = 3 * time.Second
+	// doubtTime covers the third SYN of a client, and watchTime that of one who has come late.
+	doubtTime, watchTime = 5 * time.Second, 8 * time.Second
+	// inFlight is how long packets may still come that were sent before the move.
+	inFlight = 300 * time.Millisecond
+	// strayTime is how long the drain goes on after the last stray.
+	strayTime = 5 * time.Second
+	// undoTime bounds the attempts to get the VIPs back.
+	undoTime = 3 * time.Second
+)
+
+// Move describes a planned move.
+type Move struct {
+	From, To   string
+	Epoch      uint64
+	At         time.Time
+	Final      bool // it is not to be undone: it was forced, or is an undoing itself
+	Translates bool // with mode = "nat", strays are not served if their backends have followed
+}
+
+// Facts is what the predecessor knows beyond its counts.
+type Facts struct {
+	Sighting Sighting
+	Blind    bool // the successor is too old to look
+	Busy     bool // requests have come steadily until now
+	Stopping bool
+}
+
+// Predecessor judges a move on the balancer that drains. It is pure.
+type Predecessor struct {
+	Move
+	verdict Verdict
+
+	counts                Counts
+	firstStray, lastStray time.Time
+	undoneFrom            time.Time
+}
+
+// NewPredecessor begins to judge a move.
+func NewPredecessor(m Move) *Predecessor {
+	return &Predecessor{Move: m, verdict: Verdict{Epoch: m.Epoch}}
+}
+
+// Count takes in a reading of the meter.
+func (p *Predecessor) Count(c Counts) {
+	before := p.counts
+	p.counts = c
+	if before.At.Sub(p.At) < inFlight || c.Proxied+c.Unproxied == before.Proxied+before.Unproxied {
+		return
+	}
+	p.lastStray = c.At
+	if p.firstStray.IsZero() {
+		p.firstStray = c.At
+	}
+}
+
+// Judge returns the verdict at now, and whether the drain must go on.
+func (p *Predecessor) Judge(now time.Time, f Facts) (_ Verdict, hold bool) {
+	v, sees, young := &p.verdict, Blind, now.Sub(p.At) < watchTime
+	if f.Sighting.Epoch == p.Epoch {
+		sees = f.Sighting.Sees
+	}
+	mayUndo := !p.Final && !f.Stopping
+	switch why := p.whyUndo(now, sees); {
+	case v.Outcome == Undoing && now.Sub(p.undoneFrom) >= undoTime:
+		v.Outcome = Failed
+	case v.Outcome >= Undoing:
+	case why != "" && mayUndo:
+		v.Outcome, v.Why, p.undoneFrom = Undoing, why, now
+	case v.Outcome == Pending, v.Outcome == NotFollowed:
+		v.Outcome = p.outcome(now.Sub(p.At), sees, f)
+	}
+
+	allStray := p.allStray(sees) && !f.Stopping
+	switch needed := young || allStray || p.counts.Rescued.IsValid(); {
+	case !needed:
+		v.Wants = NoHelp
+	case mayUndo:
+		v.Wants = Detours
+	default:
+		v.Wants = Sightings
+	}
+	undecided := v.Outcome == Pending || v.Outcome == Undoing || sees == Unserved && young
+	return *v, undecided && mayUndo || allStray || now.Sub(p.lastStray) < strayTime
+}
+
+// allStray reports whether clients have come here again and again, and none to the successor.
+func (p *Predecessor) allStray(sees Sight) bool {
+	return p.lastStray.Sub(p.firstStray) >= retryGap && (sees == Nothing || sees == Unheard)
+}
+
+func (p *Predecessor) whyUndo(now time.Time, sees Sight) string {
+	switch {
+	case sees == Unserved && p.counts.Rescued.IsValid():
+		return fmt.Sprintf("%s served none of the clients that tried %v, while %s could", p.To, p.counts.Rescued, p.From)
+	case sees == Unheard && p.allStray(sees):
+		return fmt.Sprintf("no client reached %s, although it answered their requests for the VIP's hardware address", p.To)
+	case p.Translates && p.allStray(sees) && now.Sub(p.At) >= followTime:
+		return fmt.Sprintf("no client reached %s, since the network did not follow", p.To)
+	}
+	return ""
+}
+
+func (p *Predecessor) outcome(age time.Duration, sees Sight, f Facts) Outcome {
+	after := func(wait time.Duration, o Outcome) Outcome {
+		if age < wait {
+			return Pending
+		}
+		return o
+	}
+	switch {
+	case p.Final || f.Blind:
+		return Unwatched
+	case sees == Blind:
+		return after(followTime, Unwatched)
+	case sees == Serving:
+		return Arrived
+	case sees == Unserved:
+		return after(doubtTime, Doubtful)
+	case p.allStray(sees):
+		return after(followTime, NotFollowed)
+	case sees != OldOnly && p.counts.Proxied+p.counts.Unproxied > 0:
+		return after(followTime, NoClients)
+	case f.Busy:
+		return after(busyWait, NoClients)
+	}
+	return after(quietWait, NoClients)
+}
+
+// HasStrays reports whether clients still come here, although the network has had its time to follow.
+func (p *Predecessor) HasStrays(now time.Time) bool {
+	late := p.lastStray.Sub(p.At) >= followTime && now.Sub(p.lastStray) < strayTime
+	return late || p.verdict.Outcome == NotFollowed
+}
+
+// End returns the last verdict. active says whether this balancer has the VIPs again.
+func (p *Predecessor) End(active bool) Verdict {
+	v := p.verdict
+	v.Wants = NoHelp
+	switch {
+	case v.Outcome == Pending:
+		v.Outcome = Unwatched
+	case v.Outcome >= Undoing && active:
+		v.Outcome = Undone
+	case v.Outcome == Undoing:
+		v.Outcome = Failed
+	}
+	return v
+}
