@@ -68,7 +68,7 @@ const translatedRule = "translated connections in its forward chain (nftables: c
 // unreachable says why not all clients would get to the Tandem of a balancer.
 func unreachable(c status.Cluster, group, node string) obstacle {
 	if r := reachOf(c, group, node); len(r.Drops) > 0 {
-		return obstacle{why: node + " " + r.Dropping(), do: openPorts(r)}
+		return obstacle{why: node + " " + r.Dropping(), do: openPorts(r), intended: r.Restricted > 0 && r.Restricted == r.Blocked}
 	}
 	if v, _ := c.Find(node); v.Fresh() {
 		for _, l := range v.Status.ForeignListeners {
@@ -77,7 +77,7 @@ func unreachable(c status.Cluster, group, node string) obstacle {
 			}
 		}
 	}
-	return obstacle{}
+	return seenByPeers(c, group, node)
 }
 
 // blockedPorts reports the balancers whose hosts drop what another one lets pass.

@@ -153,6 +153,8 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) ruling {
 	advertised, byAdvert := c.AdvertisedActive(group)
 	askThere := "ask on " + v.Node + " itself: tandem status"
 	switch foreign := foreignOwner(c, group); {
+	case g != nil && v.Fresh() && slices.ContainsFunc(g.Peers, func(p status.Peer) bool { return p.Split }):
+		return no("repair the network between the balancers", "The network of the VIP has split, and %s may be the only balancer that clients reach.", v.Node)
 	case len(c.Nodes) == 1 && len(others) > 0 && hasOtherGossipKey(c, group, others[0]):
 		o := outsideGossip(c, group, others[0])
 		return no(o.do, "%s, so it is unknown whether it could take over.", o.why)
@@ -196,6 +198,9 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) ruling {
 	}
 	if len(v.Status.Config.Gaps) > 0 {
 		return no(sameFiles(c), "It is active, and no other balancer would serve all its clients: %s.", clauses(obstacles))
+	}
+	if obstacles[0].intended {
+		return no(obstacles[0].do, "It is active, and its successor might not admit the same clients: %s.", clauses(obstacles))
 	}
 	if obstacles[0].do == awaitDrain {
 		return no(endDrain(c, group), "It is active, and %s, whose packets pass through this balancer.", obstacles[0].why)
@@ -316,7 +321,9 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 		return no(restoreVoters(c, votes), "Without the vote of %s, %s would have no majority and would give the VIP up.", v.Node, active)
 	case silent:
 		return yes("It does not answer, and %s serves without it.", active)
-	case blocked.why != "" && unreachable(c, group, v.Node).why == "":
+	case g.Strays:
+		return no(leadNetwork(c, group, v.Node), "%s is active, but the network has not followed, and clients still come to %s.", active, v.Node)
+	case blocked.why != "" && !blocked.intended && unreachable(c, group, v.Node).why == "":
 		return no(blocked.do, "%s is active, but does not get all clients: %s.", active, blocked.why)
 	case a.Fresh() && uncheckedWriter(a.Status) != "":
 		writer := uncheckedWriter(a.Status)

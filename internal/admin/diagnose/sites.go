@@ -68,7 +68,9 @@ func disjoint(a, b *status.Group) bool {
 func (f *finder) election(group string) {
 	among := finder{c: electorate(f.c, group)}
 	among.blockedPorts(group)
-	among.group(group)
+	if split := among.network(group); !split { // the adverts, by which the rest is judged, do not count then
+		among.group(group)
+	}
 	f.all = append(f.all, among.all...)
 	for _, v := range f.fresh() {
 		if _, takesPart := among.c.Find(v.Node); !takesPart && !setupOf(f.c).applying {

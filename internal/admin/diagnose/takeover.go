@@ -22,6 +22,7 @@ type obstacle struct {
 	do        string
 	votes     bool // it lacks only votes
 	blocked   bool // its host drops the packets of clients
+	intended  bool // it drops only some sources, which looks like a policy
 }
 
 func newObstacle(node, predicate, do string) obstacle {
@@ -274,7 +275,8 @@ func draining(c status.Cluster, group, node string) bool {
 // HasSuccessor reports whether the answering balancer could hand a group over to one that has finished its own drain.
 func HasSuccessor(c status.Cluster, group string) bool {
 	return slices.ContainsFunc(othersIn(c, group, c.Node), func(node string) bool {
-		return obstacleOf(c, group, node).why == "" && !draining(c, group, node) && len(reachOf(c, group, node).Drops) == 0
+		reachable := len(reachOf(c, group, node).Drops) == 0 && seenByPeers(c, group, node).why == ""
+		return obstacleOf(c, group, node).why == "" && !draining(c, group, node) && reachable
 	})
 }
 

@@ -61,6 +61,9 @@ func WhyVIP(entries []status.Entry, group, node string) (s status.Story, ok bool
 	}
 	if pause, ok := pauseBehind(entries, e); ok {
 		s.Why += fmt.Sprintf(" The machine of %s, or its keeper, stood still for %s.", pause.Subject, pause.Detail)
+		if pause.Reason == timeline.ConnectionsLost {
+			s.Why += " That is longer than proxy.pause_time, so its connections were reset."
+		}
 		s.Next = []string{"look for a snapshot, a live migration or a CPU quota of " + pause.Subject + " at that time", pauseAdvice}
 	}
 	if o, ok := rehearsal(entries, origin); ok {

@@ -43,6 +43,7 @@ type Group struct {
 	Lossy      string       `json:"lossy,omitempty"`      // why a handover would break connections
 	Left       int64        `json:"left,omitempty"`       // while draining: connections that have not ended yet
 	OpenDrain  bool         `json:"open_drain,omitempty"` // nobody has ordered that drain, so it cuts no connection
+	Strays     bool         `json:"strays,omitempty"`     // while draining: clients still come here, since the network has not followed
 	Spread     *Spread      `json:"spread,omitempty"`     // if all balancers carry connections
 	Routes     *Routes      `json:"routes,omitempty"`     // what is announced to routers, if there are any
 	Forwards   []Forward    `json:"forwards,omitempty"`   // frontends whose packets go to backends without the proxy
@@ -189,6 +190,10 @@ type Peer struct {
 	CannotServe   string `json:"cannot_serve,omitempty"`   // as in the peer's own Group
 	LacksBackends bool   `json:"lacks_backends,omitempty"` // likewise
 	SignsCommands bool   `json:"signs_commands,omitempty"` // its keeper has shown over the signed channel that its version does
+
+	MissingRoute   string `json:"missing_route,omitempty"`   // a clause: it lacks a default route that this balancer has
+	FailedHandover string `json:"failed_handover,omitempty"` // a clause: why the last handover to it had to be undone
+	Split          bool   `json:"split,omitempty"`           // the two hear each other only on another network than that of the VIPs
 }
 
 // Hears reports whether the adverts of a peer arrived when this status was made. A peer at rest sends fewer of them.

@@ -306,6 +306,9 @@ const (
 	KindPause   = "pause"   // a balancer that this node has replaced had only stood still; Detail says for how long
 )
 
+// ConnectionsLost is the Reason of a pause that has outlasted proxy.pause_time.
+const ConnectionsLost = "connections-lost"
+
 // Kinds lists all kinds.
 var Kinds = []string{KindState, KindMember, KindBackend, KindCommand, KindProcess, KindReload, KindServed, KindPause}
 

@@ -159,6 +159,7 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 			h.Active, h.Lossless = true, h.Lossless && g.Lossy == ""
 			h.Spare = h.Spare && diagnose.HasSuccessor(diagnose.Alone(st), g.Name)
 		}
+		h.Draining = h.Draining || g.State == "draining"
 		h.Unfit = cmp.Or(h.Unfit, diagnose.WhyNoSuccessor(diagnose.Alone(st), g.Name))
 		if v := g.Votes; v != nil && len(next.cluster.Voters) > 0 {
 			h.Ready = h.Ready && slices.Contains(v.Ready(), st.Node) // its own voter has started

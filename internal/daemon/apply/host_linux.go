@@ -117,7 +117,10 @@ func (p *process) ReloadLive() error {
 	return err
 }
 
-func (p *process) Restart() { p.keeper.Send(&ipc.Restart{}) }
+func (p *process) Restart(ifClientsFollow bool) error {
+	_, err := p.order(func(id uint64) ipc.Message { return &ipc.Restart{ID: id, IfClientsFollow: ifClientsFollow} })
+	return err
+}
 
 func (p *process) status() (status.Status, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, statusLimit)

@@ -280,7 +280,9 @@ func (d *downtime) addTo(s *status.Status, longest time.Duration) {
 }
 
 func peerPaused(m *ipc.PeerPaused) status.Entry {
-	return status.Entry{
-		Time: m.At, Kind: timeline.KindPause, Group: m.Group, Subject: m.Node, To: "stood still", Detail: m.For.String(),
+	e := status.Entry{Time: m.At, Kind: timeline.KindPause, Group: m.Group, Subject: m.Node, To: "stood still", Detail: m.For.String()}
+	if m.Lost {
+		e.Reason = timeline.ConnectionsLost
 	}
+	return e
 }

@@ -49,8 +49,11 @@ type TryVersion struct {
 	Bundle json.RawMessage `json:"bundle"`
 }
 
-// Restart makes the keeper end as after SIGTERM, and start again.
-type Restart struct{}
+// Restart makes the keeper end as after SIGTERM, and start again. An Outcome answers it.
+type Restart struct {
+	ID              uint64 `json:"id"`
+	IfClientsFollow bool   `json:"if_clients_follow,omitempty"` // it fails if they do not arrive at the successor
+}
 
 // Applied tells the keeper how this balancer stands among the others.
 type Applied struct {

@@ -393,6 +393,8 @@ type Clients struct {
 	InFlight int64 `json:"in_flight"` // those with a running request
 	Tunnels  int64 `json:"tunnels"`   // upgraded ones, which end when either side ends them
 	Draining bool  `json:"draining"`  // its answers carry Connection: close
+
+	Answered uint64 `json:"answered,omitempty"` // requests so far
 }
 
 // AwaitFirst asks a proxy to report its next answer, because this node has just got a VIP. It is never sent to a proxy
@@ -552,6 +554,7 @@ type PeerPaused struct {
 	Group string        `json:"group"`
 	Node  string        `json:"node"`
 	For   time.Duration `json:"for"`
+	Lost  bool          `json:"lost,omitempty"` // its connections were given up meanwhile
 }
 
 func (*PeerPaused) kind() Kind { return kindPeerPaused }

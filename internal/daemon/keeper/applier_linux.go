@@ -114,11 +114,7 @@ func (l *loop) applierMessage(m ipc.Message) {
 	case *ipc.Reload:
 		a.reload = m
 	case *ipc.Restart:
-		if !l.stopping {
-			l.log.Info("restarting, since a reload cannot bring the applied configuration into effect")
-			a.restarting = true
-			a.stop()
-		}
+		l.restartForApplier(m)
 	case *ipc.TryVersion:
 		running := r.InEffect().Config
 		r.Try(m.Bundle, func(ctx context.Context, next *config.Config, err error) {

@@ -3,6 +3,7 @@ package keeper
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 )
 
-// A handover is answered when the VIPs have moved. The drain has only begun then, and may still cut connections.
+// A handover is answered when clients have arrived. The drain has only begun then, and may still cut connections.
 const drainLimit = "proxied requests, TCP sessions and WebSockets will be cut if they outlast proxy.drain_time"
 
 // commands are handovers that operators wait for, by the number of the order. Maintenance also begins with one.
@@ -27,8 +28,21 @@ type command struct {
 	kept          bool                                  // the connections of some group are known to go on
 	amongOthers   bool                                  // there are several groups, so even the unnamed one must be named
 	remedy        string                                // for failed; "": the usual one
-	end           func(did, failed string) *ipc.Outcome // for maintenance; nil: the order is only a handover
+	end           func(did, failed string) *ipc.Outcome // nil: the order is only a handover
+
+	purpose       purpose
+	remark        string // about the clients of the group that is done next
+	clientsFailed bool   // the VIPs have moved, and clients have not arrived
 }
+
+// purpose says why a command moves the VIPs.
+type purpose uint8
+
+const (
+	_ purpose = iota // for its own sake
+	forMaintenance
+	forRestart
+)
 
 // prefix returns what comes before the result of a group.
 func (o *command) prefix(g *group) string {
@@ -51,14 +65,15 @@ func (os commands) done(g *group, a election.HandedOver, compared func(g *group,
 		o.failed = join(o.failed, prefix+strings.ToValidUTF8(g.explainRefusal(a), ""))
 		if a.NeedsForce() {
 			o.remedy = "give all balancers the same configuration ('tandem status' names the differences), or move the clients anyway with --force"
-			if len(g.unreachablePeers()) > 0 || g.readiness.sent.SharedPort != 0 || g.reachReport(time.Now()).Of(g.node.name).Drops != nil {
+			if len(g.unreachablePeers()) > 0 || g.readiness.sent.SharedPort != 0 || g.lacksPeersRoute() || g.reachReport(time.Now()).Of(g.node.name).Drops != nil {
 				o.remedy = "mend that as 'tandem status' says, or move the clients anyway with --force"
 			}
 		}
 	} else {
 		fate, kept := g.fateOfConnections(a)
 		o.kept = o.kept || kept
-		o.result = join(o.result, prefix+a.To+" is active"+fate+g.fateOfClients(a, o.forced, compared)+g.fateOfPorts(a.To))
+		o.result = join(o.result, prefix+a.To+" is active"+fate+g.fateOfClients(a, o.forced, compared)+g.fateOfPorts(a.To)+o.remark)
+		o.remark = ""
 	}
 	if o.pendingGroups > 0 {
 		return nil
@@ -155,10 +170,10 @@ func (g *group) fateOfPorts(to string) string {
 	return ""
 }
 
-// enteringMaintenance says whether there is a handover because this node goes into maintenance.
-func (os commands) enteringMaintenance() bool {
+// any says whether a handover with this purpose is under way.
+func (os commands) any(p purpose) bool {
 	for _, o := range os {
-		if o.end != nil {
+		if o.purpose == p {
 			return true
 		}
 	}
@@ -230,23 +245,32 @@ func (l *loop) maintain(m *ipc.Maintain) {
 	case m.On:
 		l.beginMaintenance(m.ID, m.Force)
 	default:
-		l.maintSince = time.Time{}
-		l.log.Info("maintenance has ended")
+		l.endMaintenance()
 		l.supervisor.Control.Send(&ipc.Outcome{ID: m.ID, Message: l.node.name + " is in service again; 'tandem status' shows whether it can take over"})
 	}
 }
 
+func (l *loop) endMaintenance() {
+	if !l.maintSince.IsZero() {
+		l.maintSince = time.Time{}
+		l.log.Info("maintenance has ended")
+	}
+}
+
 func (l *loop) beginMaintenance(id uint64, force bool) {
-	o := &command{forced: force, amongOthers: len(l.groups) > 1}
+	o := &command{purpose: forMaintenance, forced: force, amongOthers: len(l.groups) > 1}
 	o.end = func(did, failed string) *ipc.Outcome {
 		if failed != "" {
 			return &ipc.Outcome{ID: id, Message: did, Error: failed + "; " + l.node.name + " is not in maintenance", Remedy: cmp.Or(o.remedy, "'tandem status' shows who is there and fit to take over")}
 		}
+		if slices.ContainsFunc(l.groups, func(g *group) bool { return g.machine.Status().OpenDrain }) {
+			did = join(did, "the connections that "+l.node.name+" has kept since the takeover will be cut if they outlast proxy.drain_time")
+		}
+		l.stepAll(election.LimitDrain{})
 		l.maintSince, l.changed = time.Now(), true
 		l.log.Info("maintenance begins: this node is no candidate until 'tandem maint off'")
 		return &ipc.Outcome{ID: id, Message: join(did, l.node.name+" is in maintenance until 'tandem maint off' or a restart")}
 	}
-	l.stepAll(election.LimitDrain{})
 	var active []*group
 	for _, g := range l.groups {
 		if g.machine.State() == election.Active {

@@ -13,6 +13,7 @@
 //
 //	package peers       adverts, sessions and state channels with other keepers
 //	package readiness   decides whether this balancer can serve
+//	package arrival     judges whether clients have followed a planned move
 //	package reach       tests whether clients would get through the host of each balancer
 //	package supervise   owns the proxies, control and the runners of hooks
 //	package reload      reads the configuration, and makes all processes use a new one

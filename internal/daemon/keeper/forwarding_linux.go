@@ -64,7 +64,7 @@ func (l *loop) reconcileForwarding(g *group, now time.Time) {
 	in := forward.Input{
 		Config: f.cfg, Election: g.machine.Status(), Actions: f.actions, Device: g.device(), Paths: g.paths(),
 		Excluded: g.readiness.verdict.Excluded, CannotForward: g.lossy(), HasVIPs: g.claimer.Summary().Held,
-		Stopping: l.stopping, Maintenance: !l.maintSince.IsZero() || l.commands.enteringMaintenance(),
+		Stopping: l.stopping, Maintenance: !l.maintSince.IsZero() || l.commands.any(forMaintenance),
 		BackendsUp: proxy.Backends.Up, Connections: proxy.Connections,
 	}
 	g.selfTester.observe(in.Election)

@@ -80,6 +80,10 @@ type group struct {
 
 	readiness      groupReadiness
 	reach          reachability
+	arrivals       arrivals
+	returnRoutes   returnRoutes
+	splits         map[string]*splitWatch // by peer, while its adverts arrive
+	routed         bool                   // routers are told of the VIPs
 	vrrp           virtualRouters
 	routes         vipRoutes
 	forwarding     forwarding
@@ -164,6 +168,7 @@ func (g *group) configure(cfg groupConfig) {
 	g.forwarding.cfg, g.layer4.services = cfg.forward, cfg.services
 	g.layer4.nat, g.layer4.ownUDP = cfg.nat, cfg.ownUDP
 	g.reach.fixed, g.reach.off = cfg.reach, cfg.noProbes
+	g.arrivals.otherPorts, g.returnRoutes.mayAppear, g.routed = cfg.otherPorts, cfg.routesMayAppear, cfg.routed
 	g.planLayer4()
 	g.routes.configure(cfg.routes)
 	g.vrrp.configure(cfg.vrrp, cfg.election)

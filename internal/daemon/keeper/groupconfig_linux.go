@@ -40,6 +40,10 @@ type groupConfig struct {
 	reach    reach.Config
 	noProbes bool
 
+	otherPorts      []uint16 // of frontends for UDP and layer 4
+	routesMayAppear bool
+	routed          bool
+
 	hook        []string      // the program that moves the VIPs; nil: none
 	hookTimeout time.Duration // for each claim or release by that program
 }
@@ -99,6 +103,7 @@ func groupConfigs(c *config.Config) []groupConfig {
 	for i := range out {
 		out[i].vips, out[i].nat, out[i].ownUDP = vips, natServicesOf(c, out[i].vip.Addrs), datagramPortsOf(c)
 		out[i].reach, out[i].noProbes = reachConfigOf(c), c.Cluster.NoProbes
+		out[i].otherPorts, out[i].routesMayAppear, out[i].routed = otherPortsOf(c.Frontends), routesMayAppear(c), len(c.BGP.Neighbours) > 0
 	}
 	return out
 }
@@ -146,6 +151,16 @@ func portsOf(frontends []settings.Frontend) (ports []uint16) {
 	for _, f := range frontends {
 		if port := f.Addr().Port(); f.Connects() && !slices.Contains(ports, port) {
 			ports = append(ports, port)
+		}
+	}
+	return ports
+}
+
+// otherPortsOf returns the ports at which clients send datagrams, or do not talk to the proxy.
+func otherPortsOf(frontends []settings.Frontend) (ports []uint16) {
+	for _, f := range frontends {
+		if !f.Connects() || f.Datagrams() {
+			ports = append(ports, f.Addr().Port())
 		}
 	}
 	return ports

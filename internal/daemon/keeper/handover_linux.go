@@ -23,7 +23,9 @@ func (l *loop) applyHandoverAction(g *group, a election.Action) bool {
 	case election.Tell:
 		g.log.Debug("handover: says", "peer", a.Node, "message", a.Message.Kind.String(), "text", a.Message.Text)
 		l.peers.Send(peers.ID{Node: a.Node, Boot: a.Boot}, peers.Message{Group: g.name, Election: &a.Message})
-	case election.Prepare, election.Forget, election.DrainProxy: // the next plan of forwarding follows them
+	case election.Prepare, election.Forget: // the next plan of forwarding follows them, and DrainProxy
+	case election.DrainProxy:
+		g.beginJudging(time.Now())
 	case election.Drain:
 		g.enqueue(func(ctx context.Context) event {
 			if err := g.claimer.Drain(ctx, a.For); err != nil && !errors.Is(err, vip.ErrNotClaimed) {
@@ -32,13 +34,14 @@ func (l *loop) applyHandoverAction(g *group, a election.Action) bool {
 			return nil
 		}, "drain")
 	case election.ResumeProxy:
+		g.endJudging()
 		left := l.supervisor.Proxies.Status().Connections
 		g.log.Info("the drain has ended", "connections_left", left)
 		if a.Cut && left > 0 && g.forwarding.out.Expire {
 			g.abortBeforeRelease()
 		}
 	case election.HandedOver:
-		l.finishHandover(g, a, l.comparedWith)
+		l.handedOver(g, a)
 	default:
 		return false
 	}

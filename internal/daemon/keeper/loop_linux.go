@@ -86,6 +86,7 @@ type loop struct {
 	poolViews    poolViews
 	voting       voting
 	leftovers    leftovers
+	moves        []*move // of commands that are not done yet
 
 	foreignListeners foreignListeners
 
@@ -254,7 +255,9 @@ func (l *loop) handle(ev event) {
 		l.handleMessage(ev)
 	case selfTestDone:
 		l.changed = true
-		l.step(ev.g, election.Lossless{To: ev.node, OK: ev.why == "", Reason: ev.why})
+		if !ev.g.isSplitFrom(ev.node) { // what counts is the way after the split has healed
+			l.step(ev.g, election.Lossless{To: ev.node, OK: ev.why == "", Reason: ev.why})
+		}
 	case reachReported:
 		ev.g.reachReported(ev.report)
 		l.reportUnsuited(ev.g)
@@ -271,9 +274,14 @@ func (l *loop) handle(ev event) {
 		l.checkFences()
 	case fenceRemoved:
 		l.fenceRemoved(ev)
+	case meterRead:
+		ev.g.meterRead(ev)
+	case peerPinged:
+		ev.g.peerPinged(ev)
 	case hostSilent:
 		ev.g.disownIdle(ev.watch)
 	case hostGone:
+		ev.g.activeAdvert.givenUp = true
 		ev.g.forwarding.planner.HostGone(ev.watch)
 	case linksLost:
 		l.lostLinks = ev
@@ -463,7 +471,11 @@ func (l *loop) reconcile(now time.Time) {
 		g.reconcileConntrackSync()
 		g.reconcileReach()
 		g.segment.observe(now)
+		g.reconcileSplits(now)
+		g.returnRoutes.check(now, g.vips)
+		l.reconcileArrivals(g, now)
 	}
+	l.reconcileMoves(now)
 	for _, g := range l.groups {
 		l.transitions.flushOverdue(&g.trace, now)
 	}
@@ -521,7 +533,7 @@ func (l *loop) allEnded(now time.Time) bool {
 // handleAdvert passes a peer's news to the machine of each group in which the two share a VIP.
 func (l *loop) handleAdvert(n peers.Datagram) {
 	for _, g := range l.groups {
-		if ev, ok := n.For(g.name); ok && l.peers.Overlap(n.Boot(), g.name) != peers.NoVIPs {
+		if ev, ok := n.For(g.name); ok && l.peers.Overlap(n.Boot(), g.name) != peers.NoVIPs && g.admits(ev) {
 			l.reportPause(g, ev)
 			l.step(g, ev)
 		}

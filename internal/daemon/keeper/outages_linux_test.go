@@ -183,7 +183,7 @@ var outages = []outage{
 		fault: moves(func(_ *site, lb1 *balancer) { lb1.front.deaf = true }),
 	},
 	{
-		name: "receives nothing, beside one host", after: "with fewer than two other hosts on the segment, up to", takes: 1320 * ms, cycle: 750 * ms,
+		name: "receives nothing, beside one host", after: "with fewer than two other hosts on the segment, up to", takes: 1340 * ms, cycle: 750 * ms,
 		hosts: 1, fault: moves(func(_ *site, lb1 *balancer) { lb1.front.deaf = true }),
 	},
 	{
@@ -227,7 +227,7 @@ var outages = []outage{
 		name: "other clients are told to reconnect", after: "or a long request |", takes: 4200 * ms, fault: watchUntil[hostGone],
 	},
 	{
-		name: "the switch stalls", after: "the pair is as it was within", takes: 343 * ms, cycle: 260 * ms, mostly: "a margin for the switch's ports",
+		name: "the switch stalls", after: "the pair is as it was within", takes: 403 * ms, cycle: 460 * ms, mostly: "a margin for the switch's ports",
 		fault: func(s *site) time.Duration {
 			s.lb1.front, s.lb2.front = dead, dead
 			s.run(3 * time.Second)
@@ -242,7 +242,7 @@ var outages = []outage{
 		fault: moves(func(s *site, lb1 *balancer) { s.twoNetworks, lb1.front = true, dead; lb1.setCarrier(false) }),
 	},
 	{
-		name: "two networks, front port dead", after: "its front port is dead, with the link up | up to", takes: 1300 * ms, cycle: 750 * ms,
+		name: "two networks, front port dead", after: "its front port is dead, with the link up | up to", takes: 1270 * ms, cycle: 750 * ms,
 		fault: moves(func(s *site, lb1 *balancer) { s.twoNetworks, lb1.front = true, dead }),
 	},
 	{
@@ -267,7 +267,7 @@ var outages = []outage{
 		fault: unnoticed(func(s *site) { s.twoNetworks, s.lb2.front = true, dead }),
 	},
 	{
-		name: "two networks, the backup's clients", after: `with ` + "`spread` or `announce = \"all\"`" + `, up to`, takes: 1520 * ms, cycle: 750 * ms,
+		name: "two networks, the backup's clients", after: `with ` + "`spread` or `announce = \"all\"`" + `, up to`, takes: 1500 * ms, cycle: 750 * ms,
 		fault: func(s *site) time.Duration {
 			s.twoNetworks, s.lb2.front = true, dead
 			return s.until("lb2 gives up its share", func() bool { return s.lb2.readiness.verdict.Excluded != "" })

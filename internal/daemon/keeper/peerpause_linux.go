@@ -14,6 +14,7 @@ import (
 type activeAdvert struct {
 	boot, seq uint64
 	at        time.Time
+	givenUp   bool // its host has been since
 }
 
 // observe returns for how long the sender of h has stood still since it was last heard as the active, or 0.
@@ -26,7 +27,7 @@ func (a *activeAdvert) observe(now time.Time, h election.Heard) (pause time.Dura
 		*a = activeAdvert{}
 	}
 	if h.Group.State == election.Active {
-		*a = activeAdvert{h.Boot, h.Seq, now}
+		*a = activeAdvert{boot: h.Boot, seq: h.Seq, at: now}
 	}
 	return pause
 }
@@ -43,9 +44,10 @@ func (l *loop) reportPause(g *group, ev election.Event) {
 		return
 	}
 	now := time.Now()
+	lost := g.activeAdvert.givenUp
 	pause := g.activeAdvert.observe(now, h).Round(10 * time.Millisecond)
 	if pause > 0 && g.machine.State() == election.Active {
-		g.log.Warn("the former active balancer had only stood still", "node", h.Node, "for", pause)
-		l.supervisor.Control.Send(&ipc.PeerPaused{At: now, Group: g.name, Node: h.Node, For: pause})
+		g.log.Warn("the former active balancer had only stood still", "node", h.Node, "for", pause, "connections_lost", lost)
+		l.supervisor.Control.Send(&ipc.PeerPaused{At: now, Group: g.name, Node: h.Node, For: pause, Lost: lost})
 	}
 }

@@ -184,6 +184,9 @@ func (g *group) unreachablePeers() map[string]string {
 
 func (g *group) addUnreachablePeers(why map[string]string) {
 	for id, r := range g.readiness.peers {
+		if missing := g.missingRoute(id); missing != "" {
+			why[id.Node] = missing
+		}
 		if r.SharedPort != 0 {
 			why[id.Node] = fmt.Sprintf("%s shares port %d with another program", id.Node, r.SharedPort)
 		}

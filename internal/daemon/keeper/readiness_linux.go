@@ -58,16 +58,32 @@ func (l *loop) reconcileReadiness(now time.Time) {
 		own := peers.Readiness{
 			LivePools: v.LivePools, Reason: v.Reason, Empty: g.empty(), VRRPSources: g.vrrp.sources(),
 			Probes: g.whyNoProbes() == "", SharedPort: l.foreignListeners.sharedPort(),
+			NoDefaultRoute: g.returnRoutes.lacks, Misses: g.missedPeers(),
+			WatchesClients: true, Sighting: g.arrivals.sighting, Verdict: g.arrivals.verdict,
 		}
 		if own != r.sent || now.Sub(r.sentAt) >= readinessInterval {
+			if m := (peers.Message{Group: g.name, Readiness: &own}); own.Misses != "" || r.sent.Misses != "" {
+				l.peers.Flood(m)
+			} else {
+				l.peers.Broadcast(m)
+			}
 			r.sent, r.sentAt = own, now
-			l.peers.Broadcast(peers.Message{Group: g.name, Readiness: &own})
 		}
 	}
 	l.notServing = facts.ProxyFault
 	if len(l.groups) > 0 {
 		l.notServing = l.groups[0].readiness.verdict.Reason
 	}
+}
+
+// of returns the run of a peer that has spoken last, and what it has said.
+func (r *groupReadiness) of(node string) (peers.ID, peers.Readiness) {
+	for id, said := range r.peers {
+		if id.Node == node {
+			return id, said
+		}
+	}
+	return peers.ID{Node: node}, peers.Readiness{}
 }
 
 // update stores a verdict, and returns what the machine must be told. The first fitness waits for the first result

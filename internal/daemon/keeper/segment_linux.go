@@ -301,7 +301,7 @@ func (s *segment) silenceRound(p pace) solicitation {
 // awaitSegment goes on asking while this node is cut off, since a quiet segment gives no sign by itself. The backends are
 // silent for the same reason, so their checks must not add up meanwhile.
 func (s *segment) awaitSegment(now time.Time) {
-	if now.Sub(s.silence.last) >= observeInterval && s.ask(now, solicitation{urgency: vip.Urgent, most: 1, gatewayFirst: true}) {
+	if now.Sub(s.silence.last) >= lastingInterval && s.ask(now, solicitation{urgency: vip.Urgent, most: 1, gatewayFirst: true}) {
 		s.silence.last = now
 	}
 	if now.Sub(s.excused) >= excuseInterval {

@@ -49,7 +49,7 @@ func (s *segment) solicit(a election.Solicit) {
 	if lasting := a.Silent != ""; lasting && now.Sub(s.shared.roster.askedAt) < lastingInterval {
 		return
 	}
-	q := solicitation{urgency: vip.Routine, most: 2, gatewayFirst: true}
+	q := solicitation{urgency: vip.Routine, most: 1, gatewayFirst: true}
 	if hostIsSilent := again && !s.nudged.IsZero(); hostIsSilent || !s.activeHasTime(now) {
 		q.urgency = vip.Urgent
 	}
@@ -146,7 +146,7 @@ func (s *segment) setHosts(h vip.Hosts) {
 	more := len(h.Gateways)+len(h.Answered) > len(s.hosts.Gateways)+len(s.hosts.Answered)
 	s.hosts = h
 	if more && !s.everAnswered && !s.g.movedByHook {
-		s.ask(time.Now(), solicitation{urgency: vip.Prompt, most: 2, gatewayFirst: true})
+		s.ask(time.Now(), solicitation{urgency: vip.Prompt, most: 1, gatewayFirst: true})
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 	"github.com/tandem-lb/tandem/internal/sys/logqueue"
 	"github.com/tandem-lb/tandem/vip"
 )
@@ -125,6 +126,7 @@ func (g *group) state(now time.Time) status.Group {
 		State: st.State.String(), Since: onWallClock(st.Since, now), Reason: st.Reason.String(), ReasonKind: st.Reason.Why.String(), Active: st.Active,
 		Epoch: st.Epoch, Priority: st.Priority, Preempt: st.Preempt, Fitness: st.Fitness,
 	}
+	out.Strays = g.arrivals.predecessor != nil && g.arrivals.predecessor.HasStrays(now)
 	out.Transitions = g.transitionCounts.byState()
 	out.Fenced, out.Degraded = st.Fenced, st.PathDegraded.String()
 	out.Answers, out.Lossy = answers(held), st.NotLossless
@@ -154,7 +156,8 @@ func (g *group) state(now time.Time) status.Group {
 		out.Peers = append(out.Peers, status.Peer{
 			Node: p.Node, Addr: p.Addr, State: p.State.String(), Priority: p.Priority,
 			Epoch: p.Epoch, Fitness: p.Fitness, HeardAgo: now.Sub(p.Heard), CannotServe: g.peerReason(p), SignsCommands: g.signsCommands(p),
-			LacksBackends: g.peerLags(p),
+			LacksBackends: g.peerLags(p), MissingRoute: g.missingRoute(peers.ID{Node: p.Node, Boot: p.Boot}), FailedHandover: g.arrivals.failureAt(p.Node),
+			Split: g.misses(p.Node) && g.isMissedBy(p.Node),
 		})
 	}
 	return out

@@ -26,7 +26,7 @@ func (l *loop) startHandover(g *group, h election.Handover) {
 	alone := !slices.ContainsFunc(st.Peers, func(p election.Peer) bool { return !p.Silent })
 	gives := h.To == status.VRRPTarget || h.To == "" && alone && st.State == election.Active
 	if len(g.vrrp.all) == 0 || !gives && g.vrrp.master == "" {
-		l.step(g, h)
+		l.beginMove(g, h)
 		return
 	}
 	l.dirty = true

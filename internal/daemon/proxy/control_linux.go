@@ -183,8 +183,8 @@ func (p *Process) report(ctx context.Context) error {
 		}
 		if due {
 			before := served
-			served = p.core.Answered()
-			quiet := clients == ipc.Clients{} && served == before && !p.relays.any()
+			served = clients.Answered
+			quiet := clients == ipc.Clients{Answered: before} && !p.relays.any()
 			if heartbeatOnly = quiet && !changed && !heartbeatOnly; heartbeatOnly {
 				p.sendControl(&clients)
 			} else {
@@ -198,7 +198,7 @@ func (p *Process) report(ctx context.Context) error {
 
 func (p *Process) clients() ipc.Clients {
 	n := p.core.Connections()
-	return ipc.Clients{Total: n.Total, InFlight: n.InFlight, Draining: p.draining.Load()}
+	return ipc.Clients{Total: n.Total, InFlight: n.InFlight, Draining: p.draining.Load(), Answered: p.core.Answered()}
 }
 
 // sendState reports to keeper and control, if they are connected. If one of them misses a report, the next one

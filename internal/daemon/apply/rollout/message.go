@@ -79,6 +79,7 @@ type Health struct {
 	Ready       bool     `json:"ready,omitempty"`  // its frontends listen, and all else here is about the files in effect
 	Active      bool     `json:"active,omitempty"` // it holds a VIP
 	Spare       bool     `json:"spare,omitempty"`  // another balancer can take each VIP that it holds
+	Draining    bool     `json:"draining,omitempty"`
 	Needed      bool     `json:"needed,omitempty"` // without its vote there is no majority
 	Lossless    bool     `json:"lossless,omitempty"`
 	Maintenance bool     `json:"maintenance,omitempty"`

@@ -49,8 +49,9 @@ type Host interface {
 	Reload() error
 	// ReloadLive puts those tables of the installed files into effect that never need a restart, such as frontends and pools.
 	ReloadLive() error
-	// Restart makes the balancer hand over, end and start again. It may return before that.
-	Restart()
+	// Restart makes the balancer hand over, end and start again. It may return before that. With ifClientsFollow, it fails
+	// and the balancer stays if they do not arrive at its successor.
+	Restart(ifClientsFollow bool) error
 	Health() Health
 
 	// Ask sends a request to all peers, and returns the answers of those that give one.

@@ -151,12 +151,18 @@ func (c *Coordinator) mayRestart(all answers, r Result) error {
 // foresee says what a restart would wait for in vain, if the balancers stay as they are. An apply itself does wait, since
 // a voter may be just starting. A missing spare is only a note: the backups change first, which may make them fit.
 func (c *Coordinator) foresee(all answers, r Result) error {
+	spareDrains := false // its own restart ends that
+	for _, a := range all {
+		spareDrains = spareDrains || a.Health.Draining && a.Health.Unfit == ""
+	}
 	for _, p := range r.Balancers {
 		switch h := all[p.Node].Health; {
 		case !p.Restart:
 		case h.Needed:
 			return fmt.Errorf("%s must restart, and without its vote no balancer has a majority; bring the other voters back", p.Node)
-		case h.Active && !h.Spare && len(c.Nodes) > 1:
+		case h.Draining && len(h.Open) > 0:
+			c.Note(fmt.Sprintf("%s must restart, and still has %s; what outlasts %v is cut", p.Node, strings.Join(h.Open, " and "), h.Drain))
+		case h.Active && !h.Spare && !spareDrains && len(c.Nodes) > 1:
 			c.Note(fmt.Sprintf("%s must restart, and at present no other balancer can take over; if none can after %v, the version is undone", p.Node, spareWait))
 		}
 	}

@@ -105,10 +105,16 @@ func (n *Node) restartInTurn(t *Trial) error {
 	n.mu.Lock()
 	n.leaving, n.leftAt, n.waits = n.ledger.Want == n.installed, n.host.Now(), ""
 	n.mu.Unlock()
-	if n.leaving {
-		n.host.Restart()
+	if !n.leaving {
+		return nil
 	}
-	return nil
+	err := n.host.Restart(t != nil && !t.Force && own.Active) // going back is not refused
+	if err != nil && !errors.Is(err, ErrEnding) {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.leaving = false
+	}
+	return err
 }
 
 func (n *Node) setTurn(t Turn) {

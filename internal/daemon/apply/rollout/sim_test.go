@@ -228,12 +228,13 @@ func (m *machine) ReloadLive() error {
 // In a restart a machine drains for a second or more, is gone, and then has to find its backends again.
 const goneFor, warmsFor = 3 * time.Second, 2 * time.Second
 
-func (m *machine) Restart() {
+func (m *machine) Restart(bool) error {
 	m.backAt, m.active, m.w.order = m.w.now.Add(time.Second+m.drain+goneFor), false, append(m.w.order, m.name+" "+m.disk)
 	m.warmAt = m.backAt.Add(warmsFor)
 	if m.w.elect(); !slices.ContainsFunc(m.w.machines, (*machine).serves) {
 		m.w.outages++
 	}
+	return nil
 }
 
 func (m *machine) Health() Health {

@@ -143,7 +143,7 @@ func unpolled(conn *net.UDPConn) (*os.File, error) {
 
 // receive passes all datagrams that have arrived to deliver, and does not wait. It answers questions and greetings
 // itself. Only one goroutine at a time may call it, and deliver must not keep its argument.
-func (s *advertSocket) receive(deliver func(arrival)) {
+func (s *advertSocket) receive(deliver func(news)) {
 	s.control(func(fd uintptr) {
 		for range 1024 { // more than fits into the kernel's default buffer
 			if !s.in.receive(fd) {
@@ -160,7 +160,7 @@ func (s *advertSocket) receive(deliver func(arrival)) {
 }
 
 // accept opens a datagram and returns its content, or nil. Datagrams that are not authentic are counted by reason.
-func (s *advertSocket) accept(b []byte, from netip.AddrPort) arrival {
+func (s *advertSocket) accept(b []byte, from netip.AddrPort) news {
 	if s.other != nil && s.other(b, from) {
 		return nil
 	}

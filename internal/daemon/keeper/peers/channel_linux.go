@@ -595,6 +595,15 @@ func (c *Channel) Broadcast(t Message) (lost int) {
 	return lost
 }
 
+// Flood sends a message to all peers by every network, since the usual one is in doubt. It never blocks.
+func (c *Channel) Flood(t Message) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, l := range c.up {
+		l.enqueue(t)
+	}
+}
+
 // connTo returns the connection to use for a peer, or nil. There is one for each network between the two. That to the
 // address in the peer's adverts comes first: it is on the VIP's segment, without which no handover works anyway. Next is
 // the youngest, since a peer with a new address may still have a connection to its previous one. The caller holds c.mu.

@@ -28,7 +28,7 @@ func TestAnAdvertIsSentWithoutGarbage(t *testing.T) {
 		Node: "lb1", Boot: 1, Addr: netip.MustParseAddr("192.0.2.1"), Interval: time.Second, Groups: []election.GroupAdvert{{Name: "web"}},
 	})
 	allocs := testing.AllocsPerRun(100, func() {
-		sock.receive(func(arrival) {})
+		sock.receive(func(news) {})
 		s.sendNow()
 	})
 	if allocs > 0 {

@@ -8,10 +8,8 @@ import (
 	"fmt"
 	"hash"
 	"io"
-	"math"
 	"net"
 	"net/netip"
-	"slices"
 	"strings"
 	"time"
 
@@ -330,50 +328,6 @@ const (
 
 // MaxPools bounds Message.Pools, and MaxReach bounds Message.Reach.
 const MaxPools, MaxReach = handover.MaxBatch, handover.MaxBatch
-
-// Readiness is what a balancer says of its own verdict (package readiness), beyond the fitness in its adverts.
-type Readiness struct {
-	LivePools int
-	Reason    string // why it cannot serve; "": it can
-	Empty     bool   // its host has no connection to the VIPs; false if it may have some, or is too old to say
-	// VRRPSources are the addresses from which it sends VRRP adverts, separated by spaces.
-	VRRPSources string
-	Probes      bool   // it reads messages of package reach
-	SharedPort  uint16 // of a frontend at which another program gets clients of a VIP; 0: there is none
-}
-
-// appendReadiness appends the encoded form: version 1 · group (length 1) · live pools 4 · reason (length 1) · empty 1 ·
-// VRRP sources (length 1) · probes 1 · shared port 2. Fields at the end are left out while they are zero, and later versions may add more.
-func appendReadiness(b []byte, group string, r *Readiness) []byte {
-	b = binary.BigEndian.AppendUint32(appendText(append(b, readinessVersion), group), uint32(r.LivePools))
-	b = appendText(b, r.Reason[:min(len(r.Reason), election.MaxText)])
-	flag := map[bool][]byte{false: {0}, true: {1}}
-	optional := [][]byte{
-		flag[r.Empty], appendText(nil, r.VRRPSources[:min(len(r.VRRPSources), math.MaxUint8)]), flag[r.Probes], binary.BigEndian.AppendUint16(nil, r.SharedPort),
-	}
-	for len(optional) > 0 && slices.Max(optional[len(optional)-1]) == 0 {
-		optional = optional[:len(optional)-1]
-	}
-	return append(b, slices.Concat(optional...)...)
-}
-
-func parseReadiness(b []byte) (Message, error) {
-	r := messageReader{b: b}
-	version, group := r.byte(), r.text(election.MaxNameLen)
-	ready := &Readiness{LivePools: int(r.uint32()), Reason: strings.ToValidUTF8(r.text(election.MaxText), "?")}
-	ready.Empty = len(r.b) > 0 && r.byte() == 1
-	if len(r.b) > 0 {
-		ready.VRRPSources = r.text(math.MaxUint8)
-	}
-	ready.Probes = len(r.b) > 0 && r.byte() == 1
-	if len(r.b) > 1 {
-		ready.SharedPort = binary.BigEndian.Uint16(r.bytes(2))
-	}
-	if r.failed || version != readinessVersion {
-		return Message{}, fmt.Errorf("%w: of readiness", ErrMalformed)
-	}
-	return Message{Group: group, Readiness: ready}, nil
-}
 
 // appendSpread appends the encoded form: version 1 · group (length 1) · wants 1 · weight 2 · slots 2 · left 4 · up 4 · why
 // not (length 1) · shares (length 2) · metric 4 · lost (length 1). Later versions may add fields at the end. The first

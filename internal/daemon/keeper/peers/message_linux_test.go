@@ -15,6 +15,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/arrival"
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/dsr"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
@@ -53,7 +54,7 @@ func aProbe(kind int) Message {
 var compareMessages = cmpopts.EquateComparable(netip.Addr{}, netip.AddrPort{})
 
 func TestTalkRoundTrip(t *testing.T) {
-	for _, want := range []Message{anElectionMessage(), somePeerAddrs(), someClients(), aProbe(1), aProbe(2), aProbe(3), aSpread(), aReadiness(), {Group: "web", Readiness: &Readiness{Empty: true}}, {Group: "web", Readiness: &Readiness{VRRPSources: "fe80::1 10.0.0.1"}}, {Group: "web", Readiness: &Readiness{Probes: true}}, {Group: "web", Readiness: &Readiness{SharedPort: 256}}, {Group: "web", Reach: []byte("{}")}, someFlows(), someCopies()} {
+	for _, want := range []Message{anElectionMessage(), somePeerAddrs(), someClients(), aProbe(1), aProbe(2), aProbe(3), aSpread(), aReadiness(), aVerdict(), {Group: "web", Readiness: &Readiness{Empty: true}}, {Group: "web", Readiness: &Readiness{VRRPSources: "fe80::1 10.0.0.1"}}, {Group: "web", Readiness: &Readiness{Probes: true}}, {Group: "web", Readiness: &Readiness{SharedPort: 256}}, {Group: "web", Reach: []byte("{}")}, someFlows(), someCopies()} {
 		got, err := parseMessage(appendMessage(nil, want))
 		if diff := cmp.Diff(want, got, compareMessages); err != nil || diff != "" {
 			t.Errorf("%v\n%s", err, diff)
@@ -305,4 +306,11 @@ func FuzzParseLater(f *testing.F) {
 			t.Errorf("%+v becomes %+v, %v", got, again, err)
 		}
 	})
+}
+
+func aVerdict() Message {
+	return Message{Group: "web", Readiness: &Readiness{
+		NoDefaultRoute: ipv6, Misses: "lb1 lb3", WatchesClients: true, Sighting: arrival.Sighting{Epoch: 6, Sees: arrival.Unserved},
+		Verdict: arrival.Verdict{Epoch: 7, Outcome: arrival.Undone, Wants: arrival.Detours, Why: "lb2 served nobody"},
+	}}
 }

@@ -59,10 +59,10 @@ type Datagram interface {
 }
 
 // Arrival is an event for the loop, which passes it to [Peers.Take].
-type Arrival struct{ arrival }
+type Arrival struct{ news }
 
-// arrival is one of *receivedAdvert, *queryAnswer, *complained and *agreed.
-type arrival any
+// news is one of *receivedAdvert, *queryAnswer, *complained and *agreed.
+type news any
 
 // Peers knows the other balancers and talks to them. It belongs to the keeper's loop.
 type Peers struct {
@@ -133,9 +133,9 @@ func (p *Peers) Run(ctx context.Context) error {
 func (p *Peers) Receive() { p.socket.receive(p.take) }
 
 // Take handles an event that another goroutine has brought to the loop.
-func (p *Peers) Take(a Arrival) { p.take(a.arrival) }
+func (p *Peers) Take(a Arrival) { p.take(a.news) }
 
-func (p *Peers) take(a arrival) {
+func (p *Peers) take(a news) {
 	switch a := a.(type) {
 	case *newSession:
 		p.handleSession(a)

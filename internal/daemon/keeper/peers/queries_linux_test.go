@@ -43,7 +43,7 @@ func TestAQuestionIsAnsweredByTheAddressThatWasAsked(t *testing.T) {
 		answer, n := make([]byte, 16), 0
 		testenv.Until(t, asked+" answers", func() (bool, string) {
 			c.Write(question)
-			s.receive(func(arrival) {})
+			s.receive(func(news) {})
 			c.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
 			n, _ = c.Read(answer)
 			return n > 0, fmt.Sprint("refused: ", s.refused)

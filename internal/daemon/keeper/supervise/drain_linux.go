@@ -40,10 +40,19 @@ func (d *Proxies) sendDrain(p *proxy, now time.Time) {
 
 // count records how many connections a proxy has.
 func (d *Proxies) count(p *proxy, n ipc.Clients, now time.Time) {
+	if n.Answered != p.clients.Answered {
+		d.answeredAt = [2]time.Time{d.answeredAt[1], now}
+		p.clients.Answered = n.Answered
+	}
 	changed := n != p.clients
 	p.clients = n
 	if changed && n.Draining && (n.Total == 0 || now.Sub(d.loggedLeftAt) >= leftInterval) {
 		d.loggedLeftAt = now
 		d.host.Log.Info("draining", "proxy", p.Child.PID.Load(), "connections_left", n.Total, "in_flight", n.InFlight, "tunnels", n.Tunnels)
 	}
+}
+
+// HasSteadyClients reports whether requests have come about once a second, or more often.
+func (d *Proxies) HasSteadyClients(now time.Time) bool {
+	return now.Sub(d.answeredAt[0]) < 4*time.Second
 }

@@ -1,0 +1,69 @@
+package diagnose
+
+import (
+	"slices"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
+// seenByPeers returns what the other balancers have found out about the way between clients and this one.
+func seenByPeers(c status.Cluster, group, node string) obstacle {
+	for _, v := range c.Nodes {
+		g := v.Group(group)
+		if g == nil || !v.Fresh() {
+			continue
+		}
+		for _, p := range g.Peers {
+			switch {
+			case p.Node != node || !v.Status.Hears(p):
+			case p.MissingRoute != "":
+				return obstacle{why: p.MissingRoute, do: addRoute(node)}
+			case p.FailedHandover != "":
+				return obstacle{why: node + " has failed in the last handover, since " + p.FailedHandover, do: retryHandover(c, group, node)}
+			}
+		}
+	}
+	return obstacle{}
+}
+
+func addRoute(node string) string {
+	return "give " + node + " that route; compare 'ip route' and 'ip -6 route' on both"
+}
+
+func retryHandover(c status.Cluster, group, node string) string {
+	return "on " + node + ", look at its routes, its firewall, the published ports of containers and its switch port; then: " + handovers(c, move{group, node})
+}
+
+func leadNetwork(c status.Cluster, group, back string) string {
+	return handovers(c, move{group, back}) + "; then have the switches accept and pass on gratuitous ARP for the VIP (docs/start/production.md)"
+}
+
+// network reports what keeps clients from a balancer that is well itself. It returns whether the VIP's network has split.
+func (f *finder) network(group string) (split bool) {
+	var routeless []string
+	for _, v := range f.fresh() {
+		g := v.Group(group)
+		if g == nil {
+			continue
+		}
+		if g.Strays {
+			f.addOn(v.Node, "not-followed", true, leadNetwork(f.c, group, v.Node),
+				"The network has not followed the handover of %s to %s: clients still come to %s, which keeps the VIP for them.", vipsOf(*g), g.Active, v.Node)
+		}
+		for _, p := range g.Peers {
+			switch {
+			case p.Split && !split:
+				split = true
+				f.add("segment-split", true, "look at the switches between their interfaces "+g.Interface+", and at their uplinks",
+					"%s and %s no longer hear each other on the network of %s, but only on another one: clients may reach just one of them.", v.Node, p.Node, vipsOf(*g))
+			case !v.Status.Hears(p):
+			case p.MissingRoute != "" && !slices.Contains(routeless, p.Node):
+				routeless = append(routeless, p.Node)
+				f.addOn(p.Node, "no-return-route", true, addRoute(p.Node), "%s: it cannot answer clients behind a router.", p.MissingRoute)
+			case p.FailedHandover != "":
+				f.addOn(p.Node, "handover-failed", true, retryHandover(f.c, group, p.Node), "The last handover of %s has failed: %s.", vipsOf(*g), p.FailedHandover)
+			}
+		}
+	}
+	return split
+}

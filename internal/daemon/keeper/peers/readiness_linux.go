@@ -1,0 +1,104 @@
+package peers
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/arrival"
+)
+
+// Readiness is what a balancer says of its own verdict (package readiness), beyond the fitness in its adverts.
+type Readiness struct {
+	LivePools int
+	Reason    string // why it cannot serve; "": it can
+	Empty     bool   // its host has no connection to the VIPs; false if it may have some, or is too old to say
+	// VRRPSources are the addresses from which it sends VRRP adverts, separated by spaces.
+	VRRPSources string
+	Probes      bool   // it reads messages of package reach
+	SharedPort  uint16 // of a frontend at which another program gets clients of a VIP; 0: there is none
+
+	NoDefaultRoute Families
+	Misses         string // the peers that it no longer hears on the VIPs' segment, separated by spaces
+	WatchesClients bool   // it sends the next two
+	Sighting       arrival.Sighting
+	Verdict        arrival.Verdict
+}
+
+// Families is a set of address families.
+type Families uint8
+
+const ipv4, ipv6 Families = 1, 2
+
+// FamilyOf returns the set with an address's family.
+func FamilyOf(a netip.Addr) Families {
+	if a.Is4() {
+		return ipv4
+	}
+	return ipv6
+}
+
+func (f Families) String() string {
+	return [...]string{"", ipv4: "IPv4", ipv6: "IPv6", ipv4 | ipv6: "IPv4 and IPv6"}[f&(ipv4|ipv6)]
+}
+
+// appendReadiness appends the encoded form: version 1 · group (length 1) · live pools 4 · reason (length 1) · empty 1 ·
+// VRRP sources (length 1) · probes 1 · shared port 2 · no default route 1 · misses (length 1) · watches clients 1 · sighting: epoch 8,
+// sight 1 · verdict: epoch 8, outcome 1, wants 1, why (length 1). Fields at the end are left out while they are zero,
+// and later versions may add more.
+func appendReadiness(b []byte, group string, r *Readiness) []byte {
+	b = binary.BigEndian.AppendUint32(appendText(append(b, readinessVersion), group), uint32(r.LivePools))
+	b = appendText(b, r.Reason[:min(len(r.Reason), election.MaxText)])
+	flag := map[bool][]byte{false: {0}, true: {1}}
+	optional := [][]byte{
+		flag[r.Empty], appendText(nil, r.VRRPSources[:min(len(r.VRRPSources), math.MaxUint8)]), flag[r.Probes], binary.BigEndian.AppendUint16(nil, r.SharedPort),
+		{byte(r.NoDefaultRoute)},
+		appendText(nil, r.Misses[:min(len(r.Misses), math.MaxUint8)]), flag[r.WatchesClients],
+		append(binary.BigEndian.AppendUint64(nil, r.Sighting.Epoch), byte(r.Sighting.Sees)), encodeVerdict(r.Verdict),
+	}
+	for len(optional) > 0 && slices.Max(optional[len(optional)-1]) == 0 {
+		optional = optional[:len(optional)-1]
+	}
+	return append(b, slices.Concat(optional...)...)
+}
+
+func encodeVerdict(v arrival.Verdict) []byte {
+	b := append(binary.BigEndian.AppendUint64(nil, v.Epoch), byte(v.Outcome), byte(v.Wants))
+	return appendText(b, v.Why[:min(len(v.Why), math.MaxUint8)])
+}
+
+func parseReadiness(b []byte) (Message, error) {
+	r := messageReader{b: b}
+	version, group := r.byte(), r.text(election.MaxNameLen)
+	ready := &Readiness{LivePools: int(r.uint32()), Reason: strings.ToValidUTF8(r.text(election.MaxText), "?")}
+	ready.Empty = len(r.b) > 0 && r.byte() == 1
+	if len(r.b) > 0 {
+		ready.VRRPSources = r.text(math.MaxUint8)
+	}
+	ready.Probes = len(r.b) > 0 && r.byte() == 1
+	if len(r.b) > 1 {
+		ready.SharedPort = binary.BigEndian.Uint16(r.bytes(2))
+	}
+	if len(r.b) > 0 {
+		ready.NoDefaultRoute = Families(r.byte())
+	}
+	if len(r.b) > 0 {
+		ready.Misses = r.text(math.MaxUint8)
+	}
+	ready.WatchesClients = len(r.b) > 0 && r.byte() == 1
+	if len(r.b) > 0 {
+		ready.Sighting = arrival.Sighting{Epoch: r.uint64(), Sees: arrival.Sight(r.byte())}
+	}
+	if len(r.b) > 0 {
+		ready.Verdict = arrival.Verdict{Epoch: r.uint64(), Outcome: arrival.Outcome(r.byte()), Wants: arrival.Help(r.byte())}
+		ready.Verdict.Why = strings.ToValidUTF8(r.text(math.MaxUint8), "?")
+	}
+	if r.failed || version != readinessVersion {
+		return Message{}, fmt.Errorf("%w: of readiness", ErrMalformed)
+	}
+	return Message{Group: group, Readiness: ready}, nil
+}

@@ -1,0 +1,71 @@
+package keeper
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
+	"github.com/tandem-lb/tandem/internal/hook"
+	"github.com/tandem-lb/tandem/internal/sys/iproute"
+)
+
+// A balancer without a default route gets the packets of distant clients, and cannot answer them. A site may have no such
+// clients, so only a difference between two balancers counts.
+
+// returnRoutes says for which address families of a group's VIPs this host has a default route.
+type returnRoutes struct {
+	mayAppear  bool // with the VIPs
+	has, lacks peers.Families
+	checkedAt  time.Time
+}
+
+// routesMayAppear reports whether a balancer may get routes when it becomes active.
+func routesMayAppear(c *config.Config) bool {
+	for _, h := range c.Hooks {
+		if slices.Contains(h.Events, hook.Active) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(c.VIPs, func(v config.VIP) bool { return len(v.Routes) > 0 || v.Hook != nil })
+}
+
+// check asks the kernel once a second.
+func (r *returnRoutes) check(now time.Time, vips []netip.Addr) {
+	if now.Sub(r.checkedAt) < readinessInterval {
+		return
+	}
+	r.has, r.lacks, r.checkedAt = 0, 0, now
+	for _, a := range vips {
+		family := peers.FamilyOf(a)
+		if (r.has|r.lacks)&family != 0 || r.mayAppear {
+			continue
+		}
+		if found, err := iproute.HasDefault(a); found {
+			r.has |= family
+		} else if err == nil {
+			r.lacks |= family
+		}
+	}
+}
+
+// missingRoute says which default route a peer lacks that this balancer has; "" if there is none.
+func (g *group) missingRoute(peer peers.ID) string {
+	missing := g.readiness.peers[peer].NoDefaultRoute & g.returnRoutes.has
+	if missing == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s has no default route for %v, which %s has", peer.Node, missing, g.node.name)
+}
+
+// lacksPeersRoute reports whether this balancer lacks a default route that a peer does not lack.
+func (g *group) lacksPeersRoute() bool {
+	for _, said := range g.readiness.peers {
+		if said.WatchesClients && g.returnRoutes.lacks&^said.NoDefaultRoute != 0 {
+			return true
+		}
+	}
+	return false
+}
