@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-var scenes = slices.Concat(slices.Concat(backendScenes(), busyScenes(), balancerScenes())...)
+var scenes = slices.Concat(slices.Concat(backendScenes(), busyScenes(), balancerScenes(), networkScenes())...)
 
 // site returns the first part of the scene's name.
 func (s scene) site() string {
@@ -102,7 +102,12 @@ func (t *take) worse() []string {
 	if !t.mayFail {
 		peer.Failed = 0
 	}
-	return t.results[0].Beyond(peer, t.cost)
+	worse := t.results[0].Beyond(peer, t.cost)
+	most := func(r kit.Result) int { return max(r.ARPAtStart, r.ARP) }
+	if got, limit := most(t.results[0]), max(kit.InspectionLimit, most(t.results[1])); got > limit && t.Setup.Gateway { // the cables of other sites bunch frames
+		worse = append(worse, fmt.Sprintf("ARP frames in a second: got %d, want at most %d", got, limit))
+	}
+	return worse
 }
 
 func (t *take) verdict() string {
@@ -124,7 +129,7 @@ func printTakes(out io.Writer, contenders []contender, takes []*take) error {
 	}
 	fmt.Fprintln(out, "Each cell has", strings.Join(names, " / "))
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "scene\trequests\t%s\tslowest (s)\tverdict\n", strings.Join(kit.LossNames, "\t"))
+	fmt.Fprintf(w, "scene\trequests\t%s\tslowest (s)\tARP/s at start\tARP/s\tverdict\n", strings.Join(kit.LossNames, "\t"))
 	for _, t := range takes {
 		cell := func(value func(kit.Result) any) {
 			var all []string
@@ -139,6 +144,8 @@ func printTakes(out io.Writer, contenders []contender, takes []*take) error {
 			cell(func(r kit.Result) any { return r.Counts()[i] })
 		}
 		cell(func(r kit.Result) any { return fmt.Sprintf("%.2f", r.Slowest.Seconds()) })
+		cell(func(r kit.Result) any { return r.ARPAtStart })
+		cell(func(r kit.Result) any { return r.ARP })
 		fmt.Fprintln(w, t.verdict())
 	}
 	return w.Flush()

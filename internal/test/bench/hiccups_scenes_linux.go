@@ -53,7 +53,7 @@ func backendScenes() [][]scene {
 		repeats = kit.Losses{RanTwice: 6}
 	)
 	return [][]scene{
-		rows("sticky", sticky, browsing, kit.Loss(0.5), kit.Loss(3), kit.BackendPause(1800*ms, kit.Queued)),
+		rows("sticky", sticky, browsing, kit.Loss(0.5), kit.Loss(3), kit.BackendPause(900*ms, kit.Queued)),
 		rows("hash", hashed, browsing, kit.LostSYNs(3), kit.Loss(1), kit.BackendPause(8*s, kit.Lost)),
 		rows("outliers", outliers, browsing, kit.BackendPause(3*s, kit.Lost)),
 		rows("web", threads, browsing, kit.Loss(0.5), kit.Loss(3), kit.BackendPause(150*ms, kit.Queued),
@@ -69,7 +69,8 @@ func backendScenes() [][]scene {
 		// A gunicorn that wakes after its keep-alive time closes its kept connections, and the POSTs on them fail with any balancer.
 		rows("gets", threads, reading, kit.AppFreeze(15*s), kit.BackendPause(5*s, kit.Queued).Costing(repeats)),
 		rows("gets", threads, reading, kit.AppKill().Costing(repeats), kit.BackendPowerLoss().Costing(repeats)),
-		rows("sticky-gets", sticky, reading, kit.BackendPause(8*s, kit.Lost), kit.BackendPowerLoss().Costing(repeats)),
+		rows("sticky-gets", sticky, reading, kit.BackendPause(1800*ms, kit.Queued), kit.BackendPause(8*s, kit.Lost),
+			kit.BackendPowerLoss().Costing(repeats)),
 		rows("agents-gets", panicking, reading, kit.BackendPowerLoss().Costing(repeats)),
 		failing(rows("gets", threads, reading, kit.ActiveCutOff())),
 	}
@@ -113,7 +114,7 @@ func balancerScenes() [][]scene {
 		database  = kit.Setup{Server: kit.PostgreSQL, Backends: 2, Proxy: shortDrain}
 		patient   = kit.Setup{Server: kit.PostgreSQL, Backends: 2, Proxy: shortDrain + "pause_time = '12s'"}
 		slow      = kit.Setup{Server: kit.PostgreSQL, Backends: 2, Proxy: shortDrain, Cluster: "advert_interval = '1s'"}
-		preferred = kit.Setup{Server: kit.PostgreSQL, Backends: 2, Proxy: shortDrain, VIP: "preempt = true\n[node.lb1]\npriority = 150"}
+		preferred = kit.Setup{Server: kit.PostgreSQL, Backends: 2, Proxy: shortDrain, InOrder: true, VIP: "preempt = true\n[node.lb1]\npriority = 150"}
 		web       = kit.Setup{Server: kit.GunicornThreads, Backends: 2, Workers: 40, Cookie: true, Proxy: shortDrain}
 		agents    = kit.Setup{Server: kit.GunicornThreads, Backends: 2, Workers: 40, Cookie: true, Proxy: shortDrain, Agents: true}
 
@@ -145,6 +146,27 @@ func balancerScenes() [][]scene {
 		series("series/each-host", database, queries, 3, kit.ActivePause(s, kit.Queued), kit.ActivePause(2500*ms, kit.Lost),
 			kit.BackupPause(3*s, kit.Lost), kit.SwitchStall(1500*ms, kit.Lost), kit.ActivePause(2*s, kit.Queued)),
 		series("series/long-after", database, queries, 1, kit.ActivePause(s, kit.Lost), kit.Nothing(70*s)),
-		series("series/preempt", preferred, queries, 3, kit.Nothing(6*s), kit.ActivePause(s, kit.Lost), kit.Nothing(10*s)),
+		series("series/preempt", preferred, queries, 2, kit.ActivePause(s, kit.Lost), kit.Nothing(10*s)),
+	}
+}
+
+func networkScenes() [][]scene {
+	var (
+		plain     = kit.Setup{Server: kit.Gunicorn, Backends: 2, Workers: 4}
+		inspected = kit.Setup{Server: kit.Gunicorn, Backends: 2, Workers: 4, Gateway: true, Inspection: true}
+		crowded   = kit.Setup{Server: kit.Gunicorn, Backends: 2, Workers: 4, Gateway: true, Neighbours: 50, MoreVIPs: 2}
+		large     = kit.Setup{Server: kit.Gunicorn, Backends: 2, Workers: 4, Gateway: true, Neighbours: 50, MoreVIPs: 19}
+		fabric    = kit.Setup{Server: kit.Gunicorn, Backends: 2, Workers: 4, Gateway: true, TwoNetworks: true}
+
+		visitors = kit.Load{Rate: 10, Fresh: true, Patience: 6 * time.Second}
+
+		powerLoss = kit.ActivePowerLoss().Costing(kit.Losses{Failed: 1}) // the request that is under way
+	)
+	return [][]scene{
+		rows("inspection", inspected, visitors, kit.Nothing(10*time.Second), kit.Handover(), kit.BackupPowerLoss(), powerLoss),
+		rows("hosts-50-vips-3", crowded, visitors, kit.Handover(), powerLoss),
+		rows("hosts-50-vips-20", large, visitors, powerLoss),
+		rows("spare", plain, visitors, kit.HandoverUnheard(), kit.HandoverToContainer(), kit.HandoverWithoutRoute()),
+		failing(rows("fabric", fabric, visitors, kit.ActiveUplinkLoss(), kit.BackupUplinkLoss(), kit.StartBesideCache())),
 	}
 }

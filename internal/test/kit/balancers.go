@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+
+	"github.com/tandem-lb/tandem/vip"
 )
 
 // VIP is the address of every site. The balancers have .11 and .12, and the backends .21 and up.
@@ -14,8 +16,9 @@ var VIP = onSegment(42)
 func onSegment(last int) netip.Addr { return netip.AddrFrom4([4]byte{192, 168, 42, byte(last)}) }
 
 const (
-	sitePort = 80
-	appPort  = 3000
+	sitePort     = 80
+	appPort      = 3000
+	clientNumber = 100
 )
 
 // A Server is the program on the backends.
@@ -39,6 +42,14 @@ type Setup struct {
 	Hash    bool // likewise, by a header
 	MaxConn int
 
+	Gateway     bool // the balancers have one
+	Neighbours  int  // further hosts that their kernels know; it needs Gateway
+	MoreVIPs    int
+	Inspection  bool // the switch shuts a balancer's port beyond InspectionLimit
+	TwoNetworks bool // the backends and Tandem's join are on a second one
+
+	InOrder bool // the second balancer starts when the first has the VIP
+
 	// Only for Tandem.
 	Agents                    bool   // the backends join by agents, which make the HTTP check
 	Cluster, VIP, Proxy, Pool string // further lines of these tables
@@ -58,9 +69,17 @@ func (s Setup) mode() string {
 	return "http"
 }
 
+// inner returns the address by which the balancers know a host.
+func (s Setup) inner(number int) netip.Addr {
+	if s.TwoNetworks {
+		return netip.AddrFrom4([4]byte{10, 1, 0, byte(number)})
+	}
+	return onSegment(number)
+}
+
 // backend returns the address and the role of a backend, as both products write them.
 func (s Setup) backend(i int) string {
-	addr := netip.AddrPortFrom(onSegment(21+i), appPort).String()
+	addr := netip.AddrPortFrom(s.inner(21+i), appPort).String()
 	if s.Server == PostgreSQL && i > 0 {
 		return addr + " backup"
 	}
@@ -86,7 +105,7 @@ pool = "app"
 [pool.app]
 maxconn = %d
 %s
-`, onSegment(11), onSegment(12), s.Cluster, s.Proxy, VIP, s.VIP, sitePort, s.mode(), s.MaxConn, s.Pool)
+`, s.inner(11), s.inner(12), s.Cluster, s.Proxy, VIP, s.VIP, sitePort, s.mode(), s.MaxConn, s.Pool)
 	if !s.Agents {
 		b.WriteString("backends = [")
 		for i := range s.Backends {
@@ -105,6 +124,12 @@ maxconn = %d
 		b.WriteString("sticky.cookie = 'backend'\n")
 	case s.Hash:
 		b.WriteString("policy = 'hash'\nhash_on = 'header:X-User'\n")
+	}
+	for i := 1; i <= s.MoreVIPs; i++ {
+		fmt.Fprintf(&b, "[[vip]]\naddress = '%v'\n", onSegment(42+i))
+		if i >= vip.MaxAddrs {
+			b.WriteString("group = 'more'\n")
+		}
 	}
 	return b.String()
 }
@@ -140,6 +165,15 @@ listen site
 		fmt.Fprintf(&b, "\tserver web%d %s cookie %[1]d\n", i+1, s.backend(i))
 	}
 	return b.String()
+}
+
+func (s Setup) keepalivedConf(balancer int) string {
+	const list = "virtual_ipaddress {\n"
+	more := list
+	for i := 1; i <= s.MoreVIPs; i++ {
+		more += fmt.Sprintf("\t\t%v/24\n", onSegment(42+i))
+	}
+	return strings.Replace(KeepalivedConf(balancer, "1", false), list, more, 1)
 }
 
 // KeepalivedConf returns the file of balancer number i. It follows keepalived's own examples: a MASTER and a

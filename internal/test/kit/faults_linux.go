@@ -226,11 +226,6 @@ func ActivePowerLoss() Fault {
 // ActiveFirewall gives only the active balancer a rule of nftables for its input.
 func ActiveFirewall(name, rule string) Fault {
 	return Fault{Name: "active-" + name, lasts: 35 * time.Second, inject: func(s *Site) (undo, error) {
-		table := "add table inet wall { chain in { type filter hook input priority 0; " + rule + "; }; }"
-		p, err := s.active.Start(s.command(s.active, "/usr/sbin/nft", table))
-		if err != nil {
-			return nil, err
-		}
-		return nil, p.Wait()
+		return nil, s.shell(s.active, "nft 'add table inet wall { chain in { type filter hook input priority 0; "+rule+"; }; }'")
 	}}
 }

@@ -39,4 +39,6 @@ type Result struct {
 	Losses
 	Requests int
 	Slowest  time.Duration // of the requests that succeeded
+
+	ARPAtStart, ARP int // the most ARP and NDP frames of a balancer's host in a second, before and under the load
 }

@@ -34,6 +34,7 @@ func (sc Scene) Play(ctx context.Context, c Config) (r Result, err error) {
 	if err := s.boot(ctx); err != nil {
 		return r, err
 	}
+	atStart := s.mostARP()
 	sending, stop := context.WithCancel(ctx)
 	moves := make(chan int)
 	go func() { moves <- s.countMoves(sending) }()
@@ -51,6 +52,7 @@ func (sc Scene) Play(ctx context.Context, c Config) (r Result, err error) {
 	stop()
 	r = s.clients.wait()
 	r.VIPMoves = <-moves
+	r.ARPAtStart, r.ARP = atStart, s.mostARP()
 	s.addAppLosses(&r, sc.Load.Even)
 	return r, err
 }

@@ -34,14 +34,18 @@ type Site struct {
 	balancers, backends []*site.Machine
 	active, backup      *site.Machine // when the present fault began
 	clients             *clients
+	gateway             *site.Machine                  // nil: there is none
+	arp                 []*lab.ARPCounter              // by balancer
+	holders             map[*site.Machine]*lab.Process // keepalived
 }
 
 // build makes the hosts, and starts their programs. The caller closes the site, also after an error.
 func (s *Site) build(cabled []string) (err error) {
-	if s.lab, err = lab.New(lab.Config{Cabled: cabled}); err != nil {
+	s.holders = make(map[*site.Machine]*lab.Process)
+	if s.lab, err = lab.New(lab.Config{Segments: []string{"lan", "back"}, Cabled: cabled}); err != nil {
 		return err
 	}
-	if s.client, err = s.addHost("client", 100, nil); err != nil {
+	if s.client, err = s.addHost("client", clientNumber, nil); err != nil {
 		return err
 	}
 	gossipKey, balancerKey := NewKey(), NewKey()
@@ -57,14 +61,14 @@ func (s *Site) build(cabled []string) (err error) {
 	for i := range 2 {
 		m, err := s.addHost(fmt.Sprint("lb", i+1), 11+i, map[string]string{
 			"gossip.key": gossipKey, "balancer.key": balancerKey, "tandem.toml": s.Setup.tandemConf(),
-			"haproxy.cfg": s.Setup.haproxyConf(), "keepalived.conf": KeepalivedConf(i, "1", false),
+			"haproxy.cfg": s.Setup.haproxyConf(), "keepalived.conf": s.Setup.keepalivedConf(i),
 		})
 		if err != nil {
 			return err
 		}
 		s.balancers = append(s.balancers, m)
 	}
-	return each(s.backends, s.startBackend)
+	return errors.Join(s.buildNetwork(), each(s.backends, s.startBackend))
 }
 
 func (s *Site) addHost(name string, number int, files map[string]string) (*site.Machine, error) {
@@ -73,7 +77,7 @@ func (s *Site) addHost(name string, number int, files map[string]string) (*site.
 		return nil, err
 	}
 	m := &site.Machine{Host: host}
-	err = os.MkdirAll(s.path(m, "state"), 0o755)
+	err = errors.Join(s.attachBack(m, number), os.MkdirAll(s.path(m, "state"), 0o755))
 	for name, text := range files {
 		err = errors.Join(err, os.WriteFile(s.path(m, name), []byte(text), 0o600))
 	}
@@ -95,6 +99,15 @@ func (s *Site) start(m *site.Machine, path string, args ...string) error {
 	return err
 }
 
+// shell runs a script to its end.
+func (s *Site) shell(m *site.Machine, script string) error {
+	p, err := m.Start(s.command(m, "/bin/sh", "-ec", script))
+	if err != nil {
+		return err
+	}
+	return p.Wait()
+}
+
 func (s *Site) startBackend(m *site.Machine) error {
 	if !s.Setup.Agents || s.Tandem == "" {
 		return s.start(m, "/bin/sh", "-e", "run")
@@ -111,8 +124,12 @@ func (s *Site) startBalancer(m *site.Machine) error {
 	if s.Tandem != "" {
 		return s.start(m, s.Tandem, "lb", "--config", s.path(m, "tandem.toml"))
 	}
-	return errors.Join(s.start(m, "/usr/sbin/haproxy", "-db", "-f", "haproxy.cfg"),
-		s.start(m, "/usr/sbin/keepalived", "--dont-fork", "--log-console", "--vrrp", "--use-file", s.path(m, "keepalived.conf")))
+	if err := s.start(m, "/usr/sbin/haproxy", "-db", "-f", "haproxy.cfg"); err != nil {
+		return err
+	}
+	p, err := m.Start(s.command(m, "/usr/sbin/keepalived", "--dont-fork", "--log-console", "--vrrp", "--use-file", s.path(m, "keepalived.conf")))
+	s.holders[m] = p
+	return err
 }
 
 // startupTime is how long a pair behaves differently after its start: Tandem's backup is more patient, and keepalived
@@ -128,8 +145,14 @@ func (s *Site) boot(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := each(s.balancers, s.startBalancer); err != nil {
-		return err
+	for _, m := range s.balancers {
+		err := s.startBalancer(m)
+		if err == nil && s.Setup.InOrder {
+			err = s.awaitAnswer(ctx, VIP, sitePort)
+		}
+		if err != nil {
+			return err
+		}
 	}
 	for _, addr := range []netip.Addr{onSegment(11), onSegment(12), VIP} {
 		if err := s.awaitAnswer(ctx, addr, sitePort); err != nil {
