@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/test/kit"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -326,6 +328,7 @@ func BenchmarkMatrix(b *testing.B) {
 
 // undergo lets an event happen to a healthy site, checks what was lost, and undoes the event. It returns the outage.
 func (c *cell) undergo(e incident) (outage time.Duration) {
+	defer c.countARP()()
 	c.startBalancers()
 	if !e.early {
 		c.untilSteady()
@@ -383,6 +386,29 @@ func (c *cell) undergo(e incident) (outage time.Duration) {
 		c.until("keepalived does not have the VIP", func() (bool, string) { return !c.hasVIP(cellPartner), "" })
 	}
 	return outage
+}
+
+// countARP lets the switch count the balancers' frames. The result checks that ARP inspection would have shut no port.
+func (c *cell) countARP() (check func()) {
+	counters := map[string]*lab.ARPCounter{}
+	for _, lb := range c.balancers {
+		var err error
+		counters[lb], err = c.hosts[lb].CountARP(0)
+		c.must(err)
+	}
+	limit := kit.InspectionLimit
+	if c.near { // the kernel must ask for each client's address
+		limit += len(c.sources)
+	}
+	return func() {
+		for lb, counter := range counters {
+			most := counter.Most()
+			c.t.Logf("%s has sent up to %d ARP and NDP frames in a second", lb, most)
+			if most == 0 || most > limit {
+				c.t.Errorf("the most frames of %s in a second: got %d, want 1 to %d", lb, most, limit)
+			}
+		}
+	}
 }
 
 // untilUnable waits until a balancer says that it cannot serve, and another one is active.

@@ -1,0 +1,196 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+var routedIPv4, routedIPv6 = surroundings{name: "ipv4"}, surroundings{name: "ipv6", ipv6: true}
+
+// healthyPair starts the balancers of a cell, and returns them once a handover would be lossless.
+func (c *cell) healthyPair() (active, spare string) {
+	c.startBalancers()
+	c.untilSteady()
+	active = c.untilHealthy()
+	c.untilLossless(active)
+	return active, other(active)
+}
+
+// dropAnswers lets no answer of a balancer's port 80 out, which no probe foresees.
+func (s *site) dropAnswers(lb string) {
+	s.nft(lb, "table inet spoiled { chain out { type filter hook output priority 0; oif != lo tcp sport 80 drop; }; }")
+}
+
+// dropFrames drops some frames before a host sees them, as a switch would.
+func (s *site) dropFrames(host, match string) {
+	s.nft(host, "table netdev switch { chain in { type filter hook ingress device eth0 priority -500; "+match+" drop; }; }")
+}
+
+func TestAHandoverThatServesNobodyIsUndone(t *testing.T) {
+	t.Parallel()
+	for _, network := range []surroundings{routedIPv4, routedIPv6} {
+		t.Run(network.name, func(t *testing.T) {
+			if network.ipv6 {
+				testenv.ForFullCI(t)
+			}
+			c := newCell(t, modes[0], network)
+			active, spare := c.healthyPair()
+			clients := c.startClients()
+			clients.untilServed()
+			c.dropAnswers(spare)
+
+			c.wantRefusal(active, "the handover was undone", "maint", "on")
+			c.untilSays(spare, "status", spare+" served none of the clients that tried", "no other balancer could take over")
+			c.wantRefusal(spare, "the handover was undone", "handover")
+			clients.untilServed()
+			clients.checkStreams()
+
+			c.runNft(spare, "delete table inet spoiled")
+			c.mustRun(active, "handover")
+			clients.stop()
+			c.untilHealthy()
+			if out := c.mustRun(active, "status"); strings.Contains(out, "served none") {
+				t.Errorf("the status after a good handover: got\n%s\nwant no word of the failed one", out)
+			}
+		})
+	}
+}
+
+func TestForgedSYNsUndoNoHandover(t *testing.T) {
+	c := newCell(t, modes[0], routedIPv4)
+	active, spare := c.healthyPair()
+	c.dropFrames("router", "tcp sport 80") // to the balancers, a client who gets no answer looks like a forged one
+	go func() {
+		for t.Context().Err() == nil {
+			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+			connect(ctx, c.client, c.sources[0], netip.AddrPortFrom(c.vip, 80))
+			cancel()
+		}
+	}()
+	c.mustRun(active, "handover")
+	if got := c.untilHealthy(); got != spare {
+		t.Errorf("the active after a handover under forged SYNs: got %s, want %s", got, spare)
+	}
+}
+
+// stuckClients starts a pair, and clients behind a router that hears no ARP of the spare for the VIP.
+func (c *cell) stuckClients() (active string, _ *cellClients) {
+	active, spare := c.healthyPair()
+	clients := c.startClients()
+	c.ip("router", fmt.Sprintf("neighbour replace %v lladdr %v dev eth0", c.vip, c.hosts[active].MAC()))
+	c.dropFrames("router", fmt.Sprintf("ether saddr %v arp saddr ip %v", c.hosts[spare].MAC(), c.vip))
+	clients.untilServed()
+	return active, clients
+}
+
+func TestClientsThatDoNotFollowAreServed(t *testing.T) {
+	c := newCell(t, modes[0], routedIPv4)
+	active, clients := c.stuckClients()
+	c.wantRefusal(active, "the network has not followed", "handover")
+	c.untilSays(other(active), "status", "The network has not followed")
+	clients.untilServed()
+	clients.checkRequests()
+
+	c.ip("router", fmt.Sprintf("neighbour delete %v dev eth0", c.vip)) // now it asks, and hears no answer
+	c.untilState(active, "active")
+	clients.untilServed()
+}
+
+func TestTranslatedClientsThatDoNotFollowGetTheVIPBack(t *testing.T) {
+	testenv.ForFullCI(t)
+	c := newCell(t, mode{name: "nat", frontend: "nat"}, routedIPv4)
+	active, clients := c.stuckClients()
+	c.wantRefusal(active, "the handover was undone", "handover")
+	clients.untilServed()
+	clients.checkStreams()
+}
+
+func TestASpareWithoutADefaultRouteGetsNoHandover(t *testing.T) {
+	t.Parallel()
+	for flag, network := range map[string]surroundings{"-4": routedIPv4, "-6": routedIPv6} {
+		t.Run(network.name, func(t *testing.T) {
+			if network.ipv6 {
+				testenv.ForFullCI(t)
+			}
+			c := newCell(t, modes[0], network)
+			active, spare := c.healthyPair()
+			c.ip(spare, flag+" route delete default")
+			c.untilSays(spare, "status", spare+" has no default route for IPv"+flag[1:])
+			c.wantRefusal(active, "clients would not be served", "handover")
+
+			// Policy routing will do.
+			c.ip(spare, fmt.Sprintf("%s rule add from %v table 7", flag, c.vip))
+			c.ip(spare, fmt.Sprintf("%s route add default via %v table 7", flag, c.onLAN("router")))
+			c.until("the handover succeeds", func() (bool, string) { out, err := c.tandem(active, "handover"); return err == nil, out })
+		})
+	}
+}
+
+func TestPreemptionIsUndoneOnce(t *testing.T) {
+	testenv.ForFullCI(t)
+	c := newCell(t, modes[0], routedIPv4)
+	write(t, c.file, strings.Replace(c.conf, "[[vip]]\n", "[[vip]]\npreempt = true\n", 1)+"[node.lb2]\npriority = 200\n")
+	c.dropAnswers("lb2")
+	c.startBalancer("lb1")
+	clients := c.startClients()
+	c.startBalancer("lb2")
+	c.untilSays("lb1", "status", "The last handover")
+	c.untilState("lb1", "active")
+	epoch := c.group("lb1").Epoch
+	for range 12 { // longer than the hold-down
+		clients.untilServed()
+	}
+	if got := c.group("lb1").Epoch; got != epoch {
+		t.Errorf("the epoch after a preemption was undone: got %d, want still %d", got, epoch)
+	}
+}
+
+func TestApplyDoesNotRestartTheOnlyBalancerThatServes(t *testing.T) {
+	testenv.ForFullCI(t)
+	p := newApplyPair(newSite(t))
+	active := p.ready()
+	p.dropAnswers(other(active))
+	p.put(p.file(active), p.conf+secondVIP)
+	p.loadWithin(time.Second, func() { p.wantRefusal(active, "served none of the clients", "apply") })
+	p.untilServedBy("web1")
+}
+
+func TestEachHalfOfASplitFrontNetworkHasAnActive(t *testing.T) {
+	c := newCell(t, modes[0], allSurroundings[1])
+	active, spare := c.healthyPair()
+
+	// A firewall between the two is no split.
+	for _, lb := range c.balancers {
+		c.dropFrames(lb, "udp dport 7947")
+	}
+	clients := c.startClients()
+	for range 5 {
+		clients.untilServed()
+	}
+	if got := c.group(spare).State; got != "backup" {
+		t.Fatalf("the spare behind a firewall: got %s, want backup", got)
+	}
+
+	// The spare's half has no clients, though a gateway answers there.
+	c.dropFrames("router", fmt.Sprintf("ether saddr %v arp saddr ip %v", c.hosts[spare].MAC(), c.vip))
+	for _, lb := range c.balancers {
+		c.dropFrames(lb, fmt.Sprint("ether saddr ", c.hosts[other(lb)].MAC()))
+	}
+	c.untilState(spare, "active")
+	c.untilSays(active, "status", "no longer hear each other", "may be the only balancer that clients reach")
+	clients.untilServed()
+
+	for _, lb := range c.balancers {
+		c.runNft(lb, "delete table netdev switch")
+	}
+	c.untilState(active, "draining")
+	c.runNft("router", "delete table netdev switch")
+	clients.untilServed()
+	clients.checkStreams()
+}
