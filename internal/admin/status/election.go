@@ -44,6 +44,7 @@ type Group struct {
 	Left       int64        `json:"left,omitempty"`       // while draining: connections that have not ended yet
 	OpenDrain  bool         `json:"open_drain,omitempty"` // nobody has ordered that drain, so it cuts no connection
 	Strays     bool         `json:"strays,omitempty"`     // while draining: clients still come here, since the network has not followed
+	Unvisited  bool         `json:"unvisited,omitempty"`  // it has taken the VIPs from a peer, and has served no HTTP request since
 	Spread     *Spread      `json:"spread,omitempty"`     // if all balancers carry connections
 	Routes     *Routes      `json:"routes,omitempty"`     // what is announced to routers, if there are any
 	Forwards   []Forward    `json:"forwards,omitempty"`   // frontends whose packets go to backends without the proxy

@@ -56,6 +56,8 @@ const (
 	SignalPaused      SignalKind = "paused"       // for how long this node stood still
 	SignalNotServing  SignalKind = "not-serving"  // why this node does not serve
 	SignalRemark      SignalKind = "remark"       // a clause that is only shown
+	SignalUndone      SignalKind = "undone"       // a clause: why this node has undone its handover
+	SignalSplit       SignalKind = "split"        // a clause: a peer is heard only beside the VIP's network
 )
 
 // Clause returns the signal for people. node is what to call the node that has observed it.

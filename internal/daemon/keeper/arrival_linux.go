@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/arrival"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 )
@@ -16,6 +17,7 @@ const undoInterval = 250 * time.Millisecond
 // arrivals connects a group with package arrival, which finds out whether clients have followed a planned move.
 type arrivals struct {
 	otherPorts []uint16       // of frontends for UDP and layer 4
+	onlyHTTP   bool           // all frontends count requests
 	meter      *arrival.Meter // nil: none runs
 	stopMeter  context.CancelFunc
 
@@ -45,6 +47,12 @@ type meterRead struct {
 func (g *group) canWatchClients() bool {
 	f := &g.forwarding
 	return len(f.cfg.Ports)+len(g.arrivals.otherPorts) > 0 && !f.cfg.Spread && !f.cfg.ECMP && !g.movedByHook
+}
+
+// unvisited reports whether this balancer has taken the VIPs from a peer, and its proxy shows no sign of clients since.
+func (g *group) unvisited(st election.Status) bool {
+	tookOver := st.State == election.Active && st.Reason.Node != ""
+	return tookOver && g.proxies.ServedAt()[2].Before(st.Since) && g.proxies.Status().Connections == 0
 }
 
 // beginJudging follows the start of a drain.
@@ -137,7 +145,7 @@ func (l *loop) reconcileArrivals(g *group, now time.Time) {
 func (l *loop) judgeMove(g *group, now time.Time) (hold bool) {
 	a, was := &g.arrivals, g.arrivals.verdict.Outcome
 	successor, said := g.readiness.of(a.predecessor.To)
-	facts := arrival.Facts{Blind: !said.WatchesClients, Busy: l.supervisor.Proxies.HasSteadyClients(now), Stopping: l.stopping}
+	facts := arrival.Facts{Blind: !said.WatchesClients, ServedAt: g.proxies.ServedAt(), Stopping: l.stopping}
 	if g.machine.Active() == successor.Node {
 		facts.Sighting = said.Sighting
 	}
@@ -148,7 +156,7 @@ func (l *loop) judgeMove(g *group, now time.Time) (hold bool) {
 		g.log.Warn("the network has not followed the handover; this balancer serves the clients that still come to it", "peer", successor.Node)
 	case outcome == arrival.Undoing && was != outcome:
 		g.log.Warn("the handover is being undone: " + a.verdict.Why)
-		g.trace.remark(now, "the handover was undone, since "+a.verdict.Why)
+		g.trace.signal(now, status.SignalUndone, a.verdict.Why)
 		a.failedAt, a.failure = successor, a.verdict.Why
 		l.step(g, election.HandoverFailed{To: successor.Node})
 		l.endMaintenance()

@@ -31,7 +31,7 @@ type command struct {
 	end           func(did, failed string) *ipc.Outcome // nil: the order is only a handover
 
 	purpose       purpose
-	remark        string // about the clients of the group that is done next
+	remark        string // about the arrival of clients
 	clientsFailed bool   // the VIPs have moved, and clients have not arrived
 }
 
@@ -72,8 +72,7 @@ func (os commands) done(g *group, a election.HandedOver, compared func(g *group,
 	} else {
 		fate, kept := g.fateOfConnections(a)
 		o.kept = o.kept || kept
-		o.result = join(o.result, prefix+a.To+" is active"+fate+g.fateOfClients(a, o.forced, compared)+g.fateOfPorts(a.To)+o.remark)
-		o.remark = ""
+		o.result = join(o.result, prefix+a.To+" is active"+fate+g.fateOfClients(a, o.forced, compared)+g.fateOfPorts(a.To))
 	}
 	if o.pendingGroups > 0 {
 		return nil
@@ -82,6 +81,7 @@ func (os commands) done(g *group, a election.HandedOver, compared func(g *group,
 	if o.kept {
 		o.result = join(o.result, drainLimit)
 	}
+	o.result += o.remark
 	if o.failed != "" && o.result != "" { // of a failed command, only the error is shown and recorded
 		o.failed += "; other groups have moved: " + o.result
 	}

@@ -168,7 +168,8 @@ func (g *group) configure(cfg groupConfig) {
 	g.forwarding.cfg, g.layer4.services = cfg.forward, cfg.services
 	g.layer4.nat, g.layer4.ownUDP = cfg.nat, cfg.ownUDP
 	g.reach.fixed, g.reach.off = cfg.reach, cfg.noProbes
-	g.arrivals.otherPorts, g.returnRoutes.mayAppear, g.routed = cfg.otherPorts, cfg.routesMayAppear, cfg.routed
+	g.arrivals.otherPorts, g.arrivals.onlyHTTP = cfg.otherPorts, cfg.onlyHTTP
+	g.returnRoutes.mayAppear, g.routed = cfg.routesMayAppear, cfg.routed
 	g.planLayer4()
 	g.routes.configure(cfg.routes)
 	g.vrrp.configure(cfg.vrrp, cfg.election)

@@ -41,6 +41,7 @@ type groupConfig struct {
 	noProbes bool
 
 	otherPorts      []uint16 // of frontends for UDP and layer 4
+	onlyHTTP        bool
 	routesMayAppear bool
 	routed          bool
 
@@ -103,7 +104,8 @@ func groupConfigs(c *config.Config) []groupConfig {
 	for i := range out {
 		out[i].vips, out[i].nat, out[i].ownUDP = vips, natServicesOf(c, out[i].vip.Addrs), datagramPortsOf(c)
 		out[i].reach, out[i].noProbes = reachConfigOf(c), c.Cluster.NoProbes
-		out[i].otherPorts, out[i].routesMayAppear, out[i].routed = otherPortsOf(c.Frontends), routesMayAppear(c), len(c.BGP.Neighbours) > 0
+		out[i].onlyHTTP = len(c.Frontends) > 0 && !slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool { return cmp.Or(f.Mode, "http") != "http" })
+		out[i].otherPorts, out[i].routesMayAppear, out[i].routed = otherPortsOf(c.Served()), routesMayAppear(c), len(c.BGP.Neighbours) > 0
 	}
 	return out
 }

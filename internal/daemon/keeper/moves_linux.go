@@ -55,9 +55,11 @@ func (l *loop) reconcileMoves(now time.Time) {
 			return false
 		}
 		if o := l.commands[m.id]; o != nil && m.result.Err == "" {
-			o.remark, m.result.Err = m.describe(v)
-			if m.result.Err != "" {
+			if remark, failure := m.describe(v); failure != "" {
+				m.result.Err = failure
 				o.clientsFailed, o.remedy = true, "'tandem status' says what to look at"
+			} else if remark != "" {
+				o.remark += "; " + o.prefix(m.g) + remark
 			}
 		}
 		l.finishHandover(m.g, m.result, l.comparedWith)
@@ -69,9 +71,9 @@ func (l *loop) reconcileMoves(now time.Time) {
 func (m *move) describe(v arrival.Verdict) (remark, failure string) {
 	switch to := m.result.To; v.Outcome {
 	case arrival.NoClients:
-		return "; no new client has come yet", ""
+		return "no new client has come yet", ""
 	case arrival.Doubtful:
-		return "; but a port has answered none of the attempts to connect, which may be forged or meant to be dropped", ""
+		return "no attempt to connect to one of its ports has succeeded, but these may be forged or meant to be dropped", ""
 	case arrival.NotFollowed:
 		return "", fmt.Sprintf("%s is active, but the network has not followed: clients still come to %s, which goes on serving them", to, m.from)
 	case arrival.Undone:

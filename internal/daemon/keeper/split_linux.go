@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/peers"
 )
 
@@ -32,6 +33,8 @@ type splitWatch struct {
 	pinging   bool
 	pingAt    time.Time // the next ping is not before then
 	missed    int
+	// returnBy is set while this node has taken the VIPs for a half without clients, and lasts a little longer.
+	returnBy time.Time
 }
 
 func (w *splitWatch) unheard() bool { return w.missed >= splitPings }
@@ -109,6 +112,7 @@ func (g *group) missedPeers() string {
 func (g *group) reconcileSplits(now time.Time) {
 	maps.DeleteFunc(g.splits, func(_ string, w *splitWatch) bool { return now.After(w.advertDue) || g.segment.unanswered() })
 	for node, w := range g.splits {
+		g.returnAfterSplit(node, w, now)
 		if w.pinging || now.Before(w.pingAt) || g.movedByHook {
 			continue
 		}
@@ -122,6 +126,30 @@ func (g *group) reconcileSplits(now time.Time) {
 				answered, err := g.claimer.Ping(ctx, addrs[0], splitPingTime)
 				g.node.emit(peerPinged{g, w, answered || err != nil}) // a ping that was not sent proves nothing
 			})
+		}
+	}
+}
+
+// returnAfterSplit gives the VIPs back to the half that had the clients. The later claim wins when the halves meet, but its
+// uplink has just failed, and may do so again.
+func (g *group) returnAfterSplit(node string, w *splitWatch, now time.Time) {
+	const returnTime = 3 * time.Second
+	if len(g.forwarding.cfg.Ports) == 0 { // only the proxy shows clients
+		return
+	}
+	if g.isSplitFrom(node) {
+		if st := g.machine.Status(); g.unvisited(st) && st.Reason == (election.Reason{Why: election.WhyActiveSilent, Node: node}) {
+			w.returnBy = now.Add(returnTime)
+		} else {
+			w.returnBy = time.Time{}
+		}
+		return
+	}
+	for p := range g.machine.Peers() {
+		if p.Node == node && p.State == election.Draining && now.Before(w.returnBy) && g.forwarding.planner.Result().Target == node {
+			w.returnBy = time.Time{}
+			g.step(election.Handover{ID: newCommandID(), To: node})
+			return
 		}
 	}
 }
@@ -145,7 +173,7 @@ func (g *group) peerPinged(ev peerPinged) {
 	switch is := ev.watch.unheard(); {
 	case is && !was:
 		g.log.Warn("a peer's adverts arrive, but it is no longer heard on the VIP's segment", "peers", g.missedPeers())
-		g.trace.remark(now, "the VIP's network had split, so the adverts that came by another way did not count")
+		g.trace.signal(now, status.SignalSplit, g.missedPeers()+" was heard only on another network than that of the VIP")
 	case was && !is:
 		g.log.Info("a peer is heard on the VIP's segment again")
 		g.selfTester.retest()

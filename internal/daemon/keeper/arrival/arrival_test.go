@@ -38,6 +38,12 @@ func (p *pair) connect(a Attempt, real, works bool) {
 	}
 }
 
+// servedEvery lets the predecessor serve requests at this interval, of which one was at the move.
+func (p *pair) servedEvery(gap time.Duration) {
+	last := p.old.At.Add(-p.age % gap)
+	p.facts.ServedAt = [3]time.Time{last.Add(-2 * gap), last.Add(-gap), last}
+}
+
 func (p *pair) eachSecond() bool { return p.age%time.Second == 0 }
 
 // story is what has become of a move within 20 s.
@@ -86,7 +92,7 @@ func TestVerdicts(t *testing.T) {
 	}{
 		"healthy":            {Move{}, healthy, story{Arrived, 0, 0}},
 		"idle":               {Move{}, func(*pair) {}, story{NoClients, 200 * ms, 200 * ms}},
-		"kept connections":   {Move{}, func(p *pair) { p.new.Proxied++; p.facts.Busy = true }, story{NoClients, 1500 * ms, 1500 * ms}},
+		"kept connections":   {Move{}, func(p *pair) { p.new.Proxied++; p.servedEvery(s) }, story{NoClients, 1500 * ms, 1500 * ms}},
 		"an older successor": {Move{}, func(p *pair) { p.facts.Blind = true }, story{Unwatched, 0, 0}},
 		"broken":             {Move{}, broken, story{Undoing, 2 * s, 2*s + tick}},
 		"one port broken":    {Move{}, func(p *pair) { healthy(p); broken(p) }, story{Undoing, 2 * s, 2*s + tick}},
@@ -97,6 +103,7 @@ func TestVerdicts(t *testing.T) {
 		"translated strays":  {Move{Translates: true}, strays, story{Undoing, 3 * s, 3*s + tick}},
 		"strays that ask":    {Move{}, func(p *pair) { strays(p); p.answers = uint64(p.age / s) }, story{Undoing, 2400 * ms, 2450 * ms}},
 		"only questions":     {Move{}, func(p *pair) { p.answers++ }, story{NoClients, 200 * ms, 200 * ms}},
+		"rare strays":        {Move{}, func(p *pair) { p.servedEvery(7 * s); p.old.Proxied = uint64(p.age / (7 * s)) }, story{NotFollowed, 14 * s, always}},
 		"one answer is lost": {Move{}, func(p *pair) {
 			if p.eachSecond() {
 				p.connect(Attempt{client, web}, true, p.age > 0)

@@ -50,6 +50,8 @@ const (
 	inFlight = 300 * time.Millisecond
 	// strayTime is how long the drain goes on after the last stray.
 	strayTime = 5 * time.Second
+	// longestGap is the longest time between two clients for which a drain waits.
+	longestGap = 16 * time.Second
 	// undoTime bounds the attempts to get the VIPs back.
 	undoTime = 3 * time.Second
 )
@@ -67,8 +69,17 @@ type Move struct {
 type Facts struct {
 	Sighting Sighting
 	Blind    bool // the successor is too old to look
-	Busy     bool // requests have come steadily until now
 	Stopping bool
+	ServedAt [3]time.Time // the last three seconds in which this balancer has served requests, the oldest first
+}
+
+// busy reports whether requests have come about once a second, or more often.
+func (f Facts) busy(now time.Time) bool { return now.Sub(f.ServedAt[1]) < 4*time.Second }
+
+// expectsClient reports whether the next client of a quiet site is still to come, judging by the last ones.
+func (f Facts) expectsClient(now time.Time) bool {
+	gap := min(f.ServedAt[1].Sub(f.ServedAt[0]), f.ServedAt[2].Sub(f.ServedAt[1]))
+	return !f.ServedAt[0].IsZero() && gap <= longestGap && now.Sub(f.ServedAt[2]) < 2*gap
 }
 
 // Predecessor judges a move on the balancer that drains. It is pure.
@@ -78,12 +89,13 @@ type Predecessor struct {
 
 	counts                Counts
 	firstStray, lastStray time.Time
+	watchedFrom           time.Time // the move, or when the first client was last awaited
 	undoneFrom            time.Time
 }
 
 // NewPredecessor begins to judge a move.
 func NewPredecessor(m Move) *Predecessor {
-	return &Predecessor{Move: m, verdict: Verdict{Epoch: m.Epoch}}
+	return &Predecessor{Move: m, watchedFrom: m.At, verdict: Verdict{Epoch: m.Epoch}}
 }
 
 // Count takes in a reading of the meter.
@@ -101,19 +113,24 @@ func (p *Predecessor) Count(c Counts) {
 
 // Judge returns the verdict at now, and whether the drain must go on.
 func (p *Predecessor) Judge(now time.Time, f Facts) (_ Verdict, hold bool) {
-	v, sees, young := &p.verdict, Blind, now.Sub(p.At) < watchTime
+	v, sees := &p.verdict, Blind
 	if f.Sighting.Epoch == p.Epoch {
 		sees = f.Sighting.Sees
 	}
 	mayUndo := !p.Final && !f.Stopping
+	awaited := mayUndo && sees == Nothing && f.expectsClient(now)
+	if awaited {
+		p.watchedFrom = now
+	}
+	young := now.Sub(p.watchedFrom) < watchTime
 	switch why := p.whyUndo(now, sees); {
 	case v.Outcome == Undoing && now.Sub(p.undoneFrom) >= undoTime:
 		v.Outcome = Failed
 	case v.Outcome >= Undoing:
 	case why != "" && mayUndo:
 		v.Outcome, v.Why, p.undoneFrom = Undoing, why, now
-	case v.Outcome == Pending, v.Outcome == NotFollowed:
-		v.Outcome = p.outcome(now.Sub(p.At), sees, f)
+	case v.Outcome == Pending, v.Outcome == NotFollowed, p.allStray(sees):
+		v.Outcome = p.outcome(now, sees, f)
 	}
 
 	allStray := p.allStray(sees) && !f.Stopping
@@ -125,7 +142,7 @@ func (p *Predecessor) Judge(now time.Time, f Facts) (_ Verdict, hold bool) {
 	default:
 		v.Wants = Sightings
 	}
-	undecided := v.Outcome == Pending || v.Outcome == Undoing || sees == Unserved && young
+	undecided := awaited || v.Outcome == Pending || v.Outcome == Undoing || sees == Unserved && young
 	return *v, undecided && mayUndo || allStray || now.Sub(p.lastStray) < strayTime
 }
 
@@ -139,16 +156,16 @@ func (p *Predecessor) whyUndo(now time.Time, sees Sight) string {
 	case sees == Unserved && p.counts.Rescued.IsValid():
 		return fmt.Sprintf("%s served none of the clients that tried %v, while %s could", p.To, p.counts.Rescued, p.From)
 	case sees == Unheard && p.allStray(sees):
-		return fmt.Sprintf("no client reached %s, although it answered their requests for the VIP's hardware address", p.To)
+		return fmt.Sprintf("no client reached %s, since its answers to ARP or NDP did not get to them", p.To)
 	case p.Translates && p.allStray(sees) && now.Sub(p.At) >= followTime:
 		return fmt.Sprintf("no client reached %s, since the network did not follow", p.To)
 	}
 	return ""
 }
 
-func (p *Predecessor) outcome(age time.Duration, sees Sight, f Facts) Outcome {
+func (p *Predecessor) outcome(now time.Time, sees Sight, f Facts) Outcome {
 	after := func(wait time.Duration, o Outcome) Outcome {
-		if age < wait {
+		if now.Sub(p.At) < wait {
 			return Pending
 		}
 		return o
@@ -166,7 +183,7 @@ func (p *Predecessor) outcome(age time.Duration, sees Sight, f Facts) Outcome {
 		return after(followTime, NotFollowed)
 	case sees != OldOnly && p.counts.Proxied+p.counts.Unproxied > 0:
 		return after(followTime, NoClients)
-	case f.Busy:
+	case f.busy(now):
 		return after(busyWait, NoClients)
 	}
 	return after(quietWait, NoClients)

@@ -41,7 +41,7 @@ func (d *Proxies) sendDrain(p *proxy, now time.Time) {
 // count records how many connections a proxy has.
 func (d *Proxies) count(p *proxy, n ipc.Clients, now time.Time) {
 	if n.Answered != p.clients.Answered {
-		d.answeredAt = [2]time.Time{d.answeredAt[1], now}
+		d.answeredAt = [3]time.Time{d.answeredAt[1], d.answeredAt[2], now}
 		p.clients.Answered = n.Answered
 	}
 	changed := n != p.clients
@@ -52,7 +52,5 @@ func (d *Proxies) count(p *proxy, n ipc.Clients, now time.Time) {
 	}
 }
 
-// HasSteadyClients reports whether requests have come about once a second, or more often.
-func (d *Proxies) HasSteadyClients(now time.Time) bool {
-	return now.Sub(d.answeredAt[0]) < 4*time.Second
-}
+// ServedAt returns when a proxy has last reported new requests, and the two times before, the oldest first. It reports once a second.
+func (d *Proxies) ServedAt() [3]time.Time { return d.answeredAt }

@@ -53,7 +53,7 @@ type Proxies struct {
 	drainAt      time.Time    // when to start ending connections; zero: no drain
 	drainVIPs    []netip.Addr // only connections to these end; none: all
 	loggedLeftAt time.Time    // when the log last said how many connections are left
-	answeredAt   [2]time.Time // the last two reports with new requests
+	answeredAt   [3]time.Time // see ServedAt
 	stuck        stuckProxy
 	stallBackoff stallBackoff
 	cpuShortage  cpuShortage
