@@ -19,7 +19,7 @@ func seenByPeers(c status.Cluster, group, node string) obstacle {
 			case p.MissingRoute != "":
 				return obstacle{why: p.MissingRoute, do: addRoute(node)}
 			case p.FailedHandover != "":
-				return obstacle{why: node + " has failed in the last handover, since " + p.FailedHandover, do: retryHandover(c, group, node)}
+				return obstacle{why: node + " has served no clients after the last handover", do: retryHandover(c, group, node)}
 			}
 		}
 	}
@@ -31,11 +31,15 @@ func addRoute(node string) string {
 }
 
 func retryHandover(c status.Cluster, group, node string) string {
-	return "on " + node + ", look at its routes, its firewall, the published ports of containers and its switch port; then: " + handovers(c, move{group, node})
+	return "on " + node + ", look at its routes, its firewall, the published ports of containers, and ARP inspection at its switch port; then: " + handovers(c, move{group, node})
 }
 
 func leadNetwork(c status.Cluster, group, back string) string {
-	return handovers(c, move{group, back}) + "; then have the switches accept and pass on gratuitous ARP for the VIP (docs/start/production.md)"
+	first := handovers(c, move{group, back})
+	if v, _ := c.Find(back); v.Fresh() && !v.Status.Maint.IsZero() {
+		first = "tandem maint off, on " + back + "; " + first
+	}
+	return first + "; then look for ARP inspection, or turn ARP suppression off at the balancers' switches (Linux: neigh_suppress off)"
 }
 
 // network reports what keeps clients from a balancer that is well itself. It returns whether the VIP's network has split.

@@ -305,6 +305,8 @@ func foreignOwner(c status.Cluster, group string) (mac string) {
 	return mac
 }
 
+const unvisitedClause = "holds the VIP, but has served no request since it took over, so check that clients reach it"
+
 // rebootBeside judges a node while another one is active.
 func rebootBeside(c status.Cluster, group string, v status.NodeView, active string) ruling {
 	const wait = "wait until 'tandem status' says backup; a graceful stop waits as well"
@@ -312,6 +314,7 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 	a, _ := c.Find(active)
 	g, ag, votes := v.Group(group), a.Group(group), votesOf(c, group, active)
 	silent, blocked := g == nil || !v.Fresh(), unreachable(c, group, active)
+	unvisited := ag != nil && a.Fresh() && ag.Unvisited
 	switch {
 	case silent && mayCarry(c, group, v, ag):
 		return no("ask on "+v.Node+" itself: tandem status", "%s is active, but %s has sent no status lately, and may still have connections.", active, v.Node)
@@ -319,6 +322,8 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 		return no(askDoctor(active), "%s is active, but cannot serve: %s.", active, ag.CannotServe)
 	case votes != nil && !KeepsMajority(votes, v.Node):
 		return no(restoreVoters(c, votes), "Without the vote of %s, %s would have no majority and would give the VIP up.", v.Node, active)
+	case silent && unvisited:
+		return yes("It does not answer, and %s "+unvisitedClause+".", active)
 	case silent:
 		return yes("It does not answer, and %s serves without it.", active)
 	case g.Strays:
@@ -350,6 +355,9 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 	}
 	if r := reachOf(c, group, active); r.Closed > 0 && r.Open == 0 {
 		return yes("%s holds the VIP without it, though all its ports are closed to the probes. %s", active, meanwhile)
+	}
+	if unvisited {
+		return yes("%s "+unvisitedClause+". %s", active, meanwhile)
 	}
 	return yes("%s serves all clients without it. %s", active, meanwhile)
 }

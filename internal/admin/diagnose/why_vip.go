@@ -53,11 +53,16 @@ func WhyVIP(entries []status.Entry, group, node string) (s status.Story, ok bool
 	}) {
 		s.Why += " Then it was shut down."
 	}
-	if wasStillActive(s.Events, e) {
+	if claimedAfter(e, "active-silent", status.SignalSplit) { // the election's own figures are about adverts that it did not get to see
+		s.Sure, s.Took = []string{"each had missed the other's answers to ARP or NDP, while their adverts passed on another network"}, nil
+	} else if wasStillActive(s.Events, e) {
 		s.Next = []string{
 			e.Peer + " was still running: it stood still or was cut off for a while; look at its processor time and its network",
 			pauseAdvice,
 		}
+	}
+	if e.Reason == "handover" && slices.ContainsFunc(s.Events[is:], func(o status.Entry) bool { return o.Kind == timeline.KindCommand && o.To == "refused" }) {
+		s.Next = []string{"a command has failed after this change; 'tandem status' says whether anything is still wrong"}
 	}
 	if pause, ok := pauseBehind(entries, e); ok {
 		s.Why += fmt.Sprintf(" The machine of %s, or its keeper, stood still for %s.", pause.Subject, pause.Detail)
@@ -237,7 +242,7 @@ func Because(e status.Entry) string { return because(e, nodeOf(e)) }
 
 func because(e status.Entry, node string) string {
 	peer := peerOf(e)
-	text, known := reasons[e.Reason]
+	text, known := reasonOf(e)
 	if !known {
 		return "The reason was " + e.Reason + "."
 	}
@@ -252,6 +257,26 @@ func because(e status.Entry, node string) string {
 		out = strings.TrimSuffix(out, ".") + " (" + e.Detail + ")."
 	}
 	return out
+}
+
+// reasonOf explains a change. For two kinds of claim, the keeper knows more than its election.
+func reasonOf(e status.Entry) (r reason, known bool) {
+	switch {
+	case claimedAfter(e, "handover", status.SignalUndone):
+		return reason{because: "NODE undid its handover, since PEER served no clients.", next: []string{"'tandem status' says what to look at on PEER"}}, true
+	case claimedAfter(e, "active-silent", status.SignalSplit):
+		return reason{
+			because: "The VIP's network had split between NODE and PEER, so NODE took the VIP for its own half.",
+			next:    []string{"look at the switches between the two, and at their uplinks"},
+		}, true
+	}
+	r, known = reasons[e.Reason]
+	return r, known
+}
+
+func claimedAfter(e status.Entry, reason string, signal status.SignalKind) bool {
+	return e.To == "active" && e.Reason == reason && e.Evidence != nil &&
+		slices.ContainsFunc(e.Evidence.Observed, func(s status.Signal) bool { return s.Kind == signal })
 }
 
 // keeperEnded says whether the other node's keeper has ended. The node itself may still run.
@@ -275,7 +300,8 @@ func peerOf(e status.Entry) string {
 }
 
 func next(e status.Entry) []string {
-	lines := reasons[e.Reason].next
+	text, _ := reasonOf(e)
+	lines := text.next
 	if keeperEnded(e) {
 		lines = []string{"PEER itself may be well: look at the log of its tandem at that time", "is it started again? 'tandem status --node PEER'"}
 	}

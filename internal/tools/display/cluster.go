@@ -116,7 +116,7 @@ func printActive(w io.Writer, c status.Cluster) {
 				continue
 			}
 			known[g.Name] = true
-			fmt.Fprintf(w, "%s: %s\n", color.To(w).Bold(addrs(heldVIPs(c, g))), strings.Join(activeIn(c, g.Name), "; "))
+			fmt.Fprintf(w, "%s: %s\n", color.To(w).Bold(addrs(heldVIPs(c, g))), strings.Join(activeIn(c, g.Name), "\n  "))
 		}
 	}
 	if len(known) > 0 {
