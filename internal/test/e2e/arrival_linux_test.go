@@ -32,6 +32,18 @@ func (s *site) dropFrames(host, match string) {
 	s.nft(host, "table netdev switch { chain in { type filter hook ingress device eth0 priority -500; "+match+" drop; }; }")
 }
 
+// keepConnecting tries a port twenty times a second, until the test ends.
+func (s *site) keepConnecting(from netip.Addr, to netip.AddrPort) {
+	for s.t.Context().Err() == nil {
+		ctx, cancel := context.WithTimeout(s.t.Context(), 50*time.Millisecond)
+		if conn, err := connect(ctx, s.client, from, to); err == nil {
+			conn.Close()
+		}
+		<-ctx.Done()
+		cancel()
+	}
+}
+
 func TestAHandoverThatServesNobodyIsUndone(t *testing.T) {
 	t.Parallel()
 	for _, network := range []surroundings{routedIPv4, routedIPv6} {
@@ -47,6 +59,7 @@ func TestAHandoverThatServesNobodyIsUndone(t *testing.T) {
 
 			c.wantRefusal(active, "the handover was undone", "maint", "on")
 			c.untilSays(spare, "status", spare+" served none of the clients that tried", "no other balancer could take over")
+			c.untilSays(active, "why", active+" undid its handover")
 			c.wantRefusal(spare, "the handover was undone", "handover")
 			clients.untilServed()
 			clients.checkStreams()
@@ -66,13 +79,7 @@ func TestForgedSYNsUndoNoHandover(t *testing.T) {
 	c := newCell(t, modes[0], routedIPv4)
 	active, spare := c.healthyPair()
 	c.dropFrames("router", "tcp sport 80") // to the balancers, a client who gets no answer looks like a forged one
-	go func() {
-		for t.Context().Err() == nil {
-			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
-			connect(ctx, c.client, c.sources[0], netip.AddrPortFrom(c.vip, 80))
-			cancel()
-		}
-	}()
+	go c.keepConnecting(c.sources[0], netip.AddrPortFrom(c.vip, 80))
 	c.mustRun(active, "handover")
 	if got := c.untilHealthy(); got != spare {
 		t.Errorf("the active after a handover under forged SYNs: got %s, want %s", got, spare)
@@ -184,12 +191,13 @@ func TestEachHalfOfASplitFrontNetworkHasAnActive(t *testing.T) {
 	}
 	c.untilState(spare, "active")
 	c.untilSays(active, "status", "no longer hear each other", "may be the only balancer that clients reach")
+	c.untilSays(spare, "why", "The VIP's network had split")
 	clients.untilServed()
 
 	for _, lb := range c.balancers {
 		c.runNft(lb, "delete table netdev switch")
 	}
-	c.untilState(active, "draining")
+	c.untilState(spare, "backup")
 	c.runNft("router", "delete table netdev switch")
 	clients.untilServed()
 	clients.checkStreams()

@@ -297,6 +297,7 @@ func prepareWalkthrough(s *site) {
 	})
 	s.power("lb1", false)
 	s.untilOwnedBy("lb2")
+	s.untilServedBy("web1", "web3")
 	s.untilPrints("lb2", "gossip has found out", "lb1: failed", "timeline", "--kind", "member", "--node", "lb2")
 	s.power("lb1", true)
 	start("lb1")

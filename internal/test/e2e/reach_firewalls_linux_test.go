@@ -146,7 +146,7 @@ func TestProbesMoveTheVIPBackFromAUfwThatOpensOnlyItsOwnAddress(t *testing.T) {
 	backup := other(active)
 	mustShell(s, backup, fmt.Sprintf("ufw allow to 192.168.42.%d port 80 proto tcp; ufw delete allow 80/tcp", numbers[backup]))
 	s.untilSays(active, "status", "if the firewall of "+backup+" treats the VIP like its own address")
-	s.untilSays(active, "handover", backup+" is active")
+	s.untilSays(active, "handover --force", backup+" is active") // or the move would be undone before the probes know
 	s.untilOwnedBy(backup)
 	s.knockUntilOwnedBy(active)
 	s.untilSays(active, "status", "if clients can reach "+backup+", which is not tested")

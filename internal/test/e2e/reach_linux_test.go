@@ -179,6 +179,7 @@ func TestProbesMakeABlockedSpareALastResort(t *testing.T) {
 	s.untilSays(backup, "status", "The host of "+backup+" drops packets for TCP 192.168.42.42:81", "It stays active")
 	s.power(active, true)
 	s.startLB(active)
+	go s.keepConnecting(netip.IPv4Unspecified(), netip.AddrPortFrom(vip, 81)) // the VIP moves only if real clients are turned away
 	s.untilOwnedBy(active)
 }
 

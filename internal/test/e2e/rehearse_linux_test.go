@@ -201,12 +201,11 @@ func TestARehearsalNamesAnAppThatIgnoresSIGTERM(t *testing.T) {
 	s.untilServedBy("web1", "web2")
 }
 
-// The backup's firewall lets the balancers talk, but drops the answers to clients. Only a switch to the backup shows
-// that.
+// The backup's firewall lets clients connect, but drops the responses. Only a client sees that.
 func TestARehearsalStopsAndSwitchesBackWhenTheBackupServesNobody(t *testing.T) {
 	s := keyedPair(t, "", "", "web1", "web2")
 	s.must(s.handOver("lb1"))
-	s.nft("lb2", "table inet firewall {\n chain out {\n type filter hook output priority 0\n tcp sport 80 drop\n }\n}\n")
+	s.nft("lb2", "table inet firewall {\n chain out {\n type filter hook output priority 0\n tcp sport 80 ip length > 80 drop\n }\n}\n")
 	r, good := rehearse(s, "lb1", "switch,power")
 	r.found(t, good, "did not answer", "while lb2 was active")
 	if len(r.Steps) != 1 {
