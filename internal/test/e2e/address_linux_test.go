@@ -272,6 +272,7 @@ func TestAKeepalivedWithTheSameVIPIsNamedAndClientsComeBack(t *testing.T) {
 	}
 	s.untilServedBy("web1")
 
+	<-old.Done() // or the next one finds its pid file
 	keepalived(7)
 	s.untilPrints("lb2", "the status says that there are two", ") answers for "+vip.String()+", too", "status")
 	// Tandem may answer keepalived's announcements before any client has sent something, so this one learns by hand.
