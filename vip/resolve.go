@@ -33,6 +33,11 @@ func (c *Claimer) resolved(f Frame) {
 // SetPeers. It asks as often, and waits as long, as Probe ([ProbeTime]), and returns nil if the
 // host does not answer. It waits until Run runs.
 func (c *Claimer) Resolve(ctx context.Context, addr netip.Addr) (mac net.HardwareAddr, err error) {
+	if c.cfg.Budget != nil { // at a start, the kernels have just asked each other
+		if s, heard := c.stationAt(addr.Unmap(), time.Now().Add(-time.Second)); heard {
+			return s.MAC[:], nil
+		}
+	}
 	for i := 0; i < probeNum && mac == nil && err == nil; i++ {
 		mac, err = c.request(ctx, Station{Addr: addr.Unmap()}, Prompt, probeInterval)
 	}

@@ -13,6 +13,9 @@ import (
 // This file asks hosts on a segment for signs of life, within the interface's budget of ARP and NDP frames. The rule is that a
 // question which the budget refuses has not been asked, so no silence is concluded from it.
 
+// maxNudges is how many go out in a second. The answers count at the port of a peer that may be late all the time.
+const maxNudges = 4
+
 // sharedWire is what the groups on one interface share. All of them hear each answer, so one question serves them all.
 type sharedWire struct {
 	budget vip.Budget
@@ -20,7 +23,7 @@ type sharedWire struct {
 	// The loop owns the rest.
 	roster   roster
 	nudged   netip.Addr
-	nudgedAt time.Time
+	nudgedAt [maxNudges]time.Time // the latest first
 }
 
 // sharedWires has that of each interface, by its name at the start.
@@ -173,12 +176,13 @@ func (s *segment) takeNudge(q election.Query) bool {
 	due := q.Round == firstNudge || q.Round == lostNudge && !answered || q.Round == lateNudge && answered
 	switch w := s.shared; {
 	case !due || !q.Addr.IsValid():
-	case w.nudged == q.Addr && now.Sub(w.nudgedAt) < answerTime: // by another group
+	case w.nudged == q.Addr && now.Sub(w.nudgedAt[0]) < answerTime: // by another group
 		if q.Round == firstNudge {
-			s.nudged = w.nudgedAt
+			s.nudged = w.nudgedAt[0]
 		}
-	case w.budget.Take(vip.Prompt):
-		w.nudged, w.nudgedAt = q.Addr, now
+	case now.Sub(w.nudgedAt[maxNudges-1]) >= time.Second && w.budget.Take(vip.Prompt):
+		copy(w.nudgedAt[1:], w.nudgedAt[:])
+		w.nudged, w.nudgedAt[0] = q.Addr, now
 		return true
 	case q.Round == firstNudge:
 		s.notNudged = true
