@@ -328,7 +328,7 @@ func BenchmarkMatrix(b *testing.B) {
 
 // undergo lets an event happen to a healthy site, checks what was lost, and undoes the event. It returns the outage.
 func (c *cell) undergo(e incident) (outage time.Duration) {
-	defer c.countARP()()
+	defer c.countARP(e)()
 	c.startBalancers()
 	if !e.early {
 		c.untilSteady()
@@ -388,8 +388,8 @@ func (c *cell) undergo(e incident) (outage time.Duration) {
 	return outage
 }
 
-// countARP lets the switch count the balancers' frames. The result checks that ARP inspection would have shut no port.
-func (c *cell) countARP() (check func()) {
+// countARP lets the switch count the balancers' frames. The result checks the highest counts.
+func (c *cell) countARP(e incident) (check func()) {
 	counters := map[string]*lab.ARPCounter{}
 	for _, lb := range c.balancers {
 		var err error
@@ -397,6 +397,9 @@ func (c *cell) countARP() (check func()) {
 		c.must(err)
 	}
 	limit := kit.InspectionLimit
+	if !c.timed || e.early { // a host that is busy, or starts, answers up to four requests of each peer in a second
+		limit += 4 * (len(c.balancers) - 1)
+	}
 	if c.near { // the kernel must ask for each client's address
 		limit += len(c.sources)
 	}
