@@ -242,7 +242,7 @@ var outages = []outage{
 		fault: moves(func(s *site, lb1 *balancer) { s.twoNetworks, lb1.front = true, dead; lb1.setCarrier(false) }),
 	},
 	{
-		name: "two networks, front port dead", after: "its front port is dead, with the link up | up to", takes: 1270 * ms, cycle: 750 * ms,
+		name: "two networks, front port dead", after: "its front port is dead, with the link up | up to", takes: 1230 * ms, cycle: 750 * ms,
 		fault: moves(func(s *site, lb1 *balancer) { s.twoNetworks, lb1.front = true, dead }),
 	},
 	{

@@ -82,6 +82,9 @@ func (s *segment) ask(now time.Time, q solicitation) bool {
 		s.refreshHosts(now)
 	}
 	wanted := r.choose(now, s.candidates(now), s.hosts.Gateways, q)
+	if starts := now.Sub(g.node.since) < time.Second; starts && len(wanted) > 1 { // the kernel is asking for the backends
+		wanted = wanted[:1]
+	}
 	hosts := s.shared.afford(wanted, q.urgency)
 	if len(hosts) == 0 {
 		return len(wanted) == 0
