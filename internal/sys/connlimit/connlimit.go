@@ -17,6 +17,10 @@ import (
 // logInterval is the shortest time between two log lines about one port.
 const logInterval = time.Minute
 
+// The bytes of an evicted connection take memory until they are collected. So after such an eviction, strangers who have sent
+// more than bulkBytes wait for evictionPause.
+const bulkBytes, evictionPause = 64 << 10, 100 * time.Millisecond
+
 // Config describes the limits of a port. Only Conns is required.
 type Config struct {
 	Name  string // of the port, for the log
@@ -41,6 +45,7 @@ type Limiter struct {
 	freed   sync.Cond
 	dropped uint64
 	logged  time.Time
+	evicted time.Time // when a connection last was, for its bytes
 }
 
 // New returns a Limiter.
@@ -137,12 +142,25 @@ func (c *Conn) Read(b []byte) (int, error) {
 	if l := c.limiter; n > 0 && l.cfg.Bytes > 0 {
 		l.mu.Lock()
 		evicted := l.table.read(&c.entry, n)
+		if len(evicted) > 0 {
+			l.evicted = time.Now()
+		}
+		pause := l.pauseOf(&c.entry)
 		l.mu.Unlock()
 		for _, e := range evicted {
 			l.Drop(e.conn, "too many bytes")
 		}
+		time.Sleep(pause)
 	}
 	return n, err
+}
+
+// pauseOf returns how long a connection waits before its next read. The caller holds mu.
+func (l *Limiter) pauseOf(e *entry) time.Duration {
+	if e.usage == nil || e.usage.source.known || e.bytes <= bulkBytes*strangerByteCost {
+		return 0
+	}
+	return evictionPause - time.Since(l.evicted)
 }
 
 // SetAuthenticated exempts the connection from eviction, and from the limit of bytes.
