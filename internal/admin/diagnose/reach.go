@@ -34,9 +34,12 @@ func IfReachable(c status.Cluster, group, node string) string {
 	return ""
 }
 
+// onlyRestricted reports whether ports are blocked, and all of them count as restricted.
+func onlyRestricted(r status.Reach) bool { return r.Restricted > 0 && r.Restricted == r.Blocked }
+
 // openPorts is the remedy for a balancer that drops probes.
 func openPorts(r status.Reach) string {
-	if d := r.Drops[0]; r.Restricted > 0 && r.Restricted == r.Blocked { // either host may have the intended rules
+	if d := r.Drops[0]; onlyRestricted(r) { // either host may have the intended rules
 		return fmt.Sprintf("give %s and %s the same firewall rules (the last probe came from %v), or set probe_frontends = false", r.Node, d.PassesAt, d.Source)
 	}
 	var rules []string
@@ -68,7 +71,7 @@ const translatedRule = "translated connections in its forward chain (nftables: c
 // unreachable says why not all clients would get to the Tandem of a balancer.
 func unreachable(c status.Cluster, group, node string) obstacle {
 	if r := reachOf(c, group, node); len(r.Drops) > 0 {
-		return obstacle{why: node + " " + r.Dropping(), do: openPorts(r), intended: r.Restricted > 0 && r.Restricted == r.Blocked}
+		return obstacle{why: node + " " + r.Dropping(), do: openPorts(r), intended: onlyRestricted(r)}
 	}
 	if v, _ := c.Find(node); v.Fresh() {
 		for _, l := range v.Status.ForeignListeners {

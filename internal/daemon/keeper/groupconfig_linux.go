@@ -161,7 +161,7 @@ func portsOf(frontends []settings.Frontend) (ports []uint16) {
 // otherPortsOf returns the ports at which clients send datagrams, or do not talk to the proxy.
 func otherPortsOf(frontends []settings.Frontend) (ports []uint16) {
 	for _, f := range frontends {
-		if !f.Connects() || f.Datagrams() {
+		if !f.Connects() {
 			ports = append(ports, f.Addr().Port())
 		}
 	}

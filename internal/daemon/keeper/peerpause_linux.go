@@ -14,7 +14,7 @@ import (
 type activeAdvert struct {
 	boot, seq uint64
 	at        time.Time
-	givenUp   bool // its host has been since
+	givenUp   bool // its host was given up since then
 }
 
 // observe returns for how long the sender of h has stood still since it was last heard as the active, or 0.
