@@ -11,6 +11,7 @@ import (
 // logRecord collects what the access log needs to know about an exchange. The zero value knows nothing yet.
 type logRecord struct {
 	captured       bool          // text says what the client has asked for
+	counted        bool          // countOutcome has been called
 	startAt        time.Duration // when the request's first byte came
 	firstAttemptAt time.Duration // when the first attempt began; 0: never
 	connectedAt    time.Duration // when there was a connection to the backend; 0: never
@@ -94,8 +95,9 @@ func (r *logRecord) field(i int) []byte {
 	return r.text[from:r.ends[i]]
 }
 
-// log writes the line of an exchange that has ended.
+// log records an exchange that has ended: its outcome, its span and its line.
 func (x *exchange) log() {
+	x.countOutcome()
 	r, w := &x.rec, x.w
 	if r.trace.Sampled {
 		x.endSpan()

@@ -110,6 +110,7 @@ type backendCounts struct {
 	accepted                                      atomic.Uint64 // of connects
 	current, conns                                atomic.Int64
 	latency                                       lazyHistogram
+	outcomes                                      outcomeCounts
 
 	errConnect, errDied, errResponse, errTimeout atomic.Uint64
 }
@@ -333,6 +334,7 @@ func (c *BackendCounters) add(n *backendCounts) {
 		c.Responses[i] += n.responses[i].Load()
 	}
 	n.latency.addTo(&c.Latency)
+	c.Outcomes.add(&n.outcomes)
 	c.Errors.Connect += n.errConnect.Load()
 	c.Errors.Died += n.errDied.Load()
 	c.Errors.Response += n.errResponse.Load()

@@ -64,3 +64,5 @@ func (*engine) memorySnapshot() MemorySnapshot { return MemorySnapshot{} }
 func (*engine) now() time.Duration             { return 0 }
 func (*engine) goAway()                        {}
 func (*engine) connections() ConnCounts        { return ConnCounts{} }
+
+func (*engine) backlogs() map[string]int { return nil }

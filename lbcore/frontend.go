@@ -57,6 +57,7 @@ type frontendSlot struct {
 	responses                                      [6]atomic.Uint64
 	current, tunnels                               atomic.Int64
 	latency                                        histogram
+	outcomes                                       outcomeCounts
 
 	tls        tlsCounts
 	http2      http2Counts
@@ -148,6 +149,7 @@ func (c *FrontendCounters) add(n *frontendSlot) {
 		c.Responses[i] += n.responses[i].Load()
 	}
 	n.latency.addTo(&c.Latency)
+	c.Outcomes.add(&n.outcomes)
 	c.TLS.add(&n.tls)
 	c.HTTP2.add(&n.http2)
 	c.HTTP3.add(&n.http3)

@@ -75,6 +75,7 @@ type poolSlot struct {
 	retryWindow                     retryWindow // of the retry budget; the loop's alone
 	responses                       [6]atomic.Uint64
 	latency                         histogram
+	outcomes                        outcomeCounts
 	_                               [64]byte // keeps the next slot, of another core, out of the cache line
 }
 
@@ -405,6 +406,7 @@ func (c *PoolCounters) add(n *poolSlot) {
 		c.Responses[i] += n.responses[i].Load()
 	}
 	n.latency.addTo(&c.Latency)
+	c.Outcomes.add(&n.outcomes)
 }
 
 // healthChanged is called by the checker after a backend went up or down.

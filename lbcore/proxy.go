@@ -238,8 +238,11 @@ func (p *Proxy) snapshot(of func(*Pool) PoolSnapshot) Snapshot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := Snapshot{AccessLog: AccessLogCounters{Lines: p.sink.lines.Load(), Lost: p.sink.lost.Load()}, Memory: p.engine.memorySnapshot()}
+	backlogs := p.engine.backlogs()
 	for _, f := range p.frontends {
-		s.Frontends = append(s.Frontends, f.snapshot())
+		one := f.snapshot()
+		one.Counters.Backlog = backlogs[f.name]
+		s.Frontends = append(s.Frontends, one)
 	}
 	s.Pools = slices.Grow(s.Pools, len(p.pools))
 	for _, name := range slices.Sorted(maps.Keys(p.pools)) {

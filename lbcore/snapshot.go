@@ -118,6 +118,8 @@ type FrontendCounters struct {
 	HTTP3   HTTP2Counters // a stream is a request; limits on floods are quic-go's
 
 	Compression CompressionCounters
+	Outcomes    Outcomes
+	Backlog     int // current: connections that wait in the kernel to be accepted
 }
 
 // FrontendErrors counts by kind.
@@ -156,6 +158,7 @@ type PoolCounters struct {
 	Queued, QueueFull, QueueTimeout uint64
 	Sticky                          StickyCounters
 	Latency                         Histogram // as in BackendCounters
+	Outcomes                        Outcomes
 }
 
 // StickyCounters count requests by their cookie. Kept: it named a backend that gets requests. Lost: it named
@@ -177,6 +180,8 @@ type BackendCounters struct {
 	// a new connection. Interim responses are left out.
 	Latency Histogram
 	Errors  BackendErrors
+
+	Outcomes Outcomes // of the requests whose last attempt was here
 }
 
 // BackendErrors counts by kind.

@@ -72,6 +72,7 @@ func (x *exchange) pumpTunnel() bool {
 	case x.tunnel.clientShut && x.tunnel.clientDone:
 		x.c.close()
 	default:
+		x.countTunnelOutcome()
 		return more
 	}
 	return false

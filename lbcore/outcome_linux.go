@@ -1,0 +1,102 @@
+package lbcore
+
+import "time"
+
+// A request gets its outcome when it ends. A tunnel may last for days, so it gets its own as soon as that is known.
+
+// minPatience is how long a client must have waited to count as one that gave up. Browsers cancel many requests sooner,
+// and some clients close their sending side right after the request.
+const minPatience = 500 * time.Millisecond
+
+// countOutcome counts the exchange for its frontend, pool and backend. Only the first call has an effect.
+func (x *exchange) countOutcome() {
+	if x.rec.counted {
+		return
+	}
+	x.rec.counted = true
+	o := x.outcome()
+	if o == outcomeNone {
+		return
+	}
+	x.c.count().outcomes[o].Add(1)
+	if x.pool != nil {
+		x.pool.slots[x.w.slot].outcomes[o].Add(1)
+	}
+	if b := x.rec.backend; b != nil {
+		b.slots[x.w.slot].count.outcomes[o].Add(1)
+	}
+}
+
+// countTunnelOutcome counts a tunnel once its client has got a byte, or one side has ended.
+func (x *exchange) countTunnelOutcome() {
+	unanswered := x.tunnel.backendDone && x.rec.in > 0
+	if x.rec.out > 0 || x.tunnel.clientDone || unanswered {
+		x.countOutcome()
+	}
+}
+
+func (x *exchange) outcome() outcome {
+	r := &x.rec
+	who, phase := r.flags[0], r.flags[1]
+	switch {
+	case x.raw && x.tunnel.open:
+		return x.tcpOutcome()
+	case x.gaveUp():
+		return outcomeGaveUp
+	case r.reason == "no_backend" && x.pool != nil && x.pool.pool.keepsShare.Load():
+		return outcomeNone
+	case r.reason == "no_backend":
+		return outcomeNoBackend
+	case phase == inQueue:
+		return outcomeQueueLimit
+	case who == byServerTimeout:
+		return outcomeTimeout
+	case who == byServer, r.reason == "bad_gateway":
+		return outcomeBadGateway
+	case who == byProxy && r.status == 503, r.reason == "memory" && x.headDoneAt != 0:
+		return outcomeProxyError
+	case r.status == 0, r.responseAt == 0 && r.status >= 400: // no response, or a refusal of our own
+		return outcomeNone
+	case r.status >= 500:
+		return outcomeAppError
+	}
+	return outcomeServed
+}
+
+// gaveUp reports whether the client went away while it waited for the head of the response.
+func (x *exchange) gaveUp() bool {
+	if x.headDoneAt == 0 && !x.raw {
+		return false
+	}
+	began := max(x.headDoneAt, x.rec.startAt)
+	if x.responseStarted { // a response is still sent to a client that has closed its side
+		closedAt := x.halfCloseDeadline - x.view.cfg.Timeouts.HalfClose
+		return x.halfCloseDeadline != 0 && closedAt-began >= minPatience
+	}
+	left := x.rec.flags[0] == byClient || x.rec.flags[0] == byClientTimeout
+	connected := x.up != nil && !x.up.connecting
+	uploading := connected && !x.toBackend.done && !x.upstreamPending()
+	return left && !uploading && x.w.Now()-began >= minPatience
+}
+
+// tcpOutcome judges a connection of an unknown protocol. It has failed if the client has sent bytes and got none, from a
+// backend that has answered others. Some protocols, such as syslog, never answer.
+func (x *exchange) tcpOutcome() outcome {
+	r := &x.rec
+	answers := r.backend.slots[x.w.slot].count.bytesIn.Load() > 0
+	switch {
+	case r.out > 0:
+		return outcomeServed
+	case r.flags[0] == byServer:
+		return outcomeBadGateway
+	case r.in == 0:
+		return outcomeNone
+	case !answers:
+		return outcomeServed
+	case x.tunnel.backendDone:
+		return outcomeBadGateway
+	case x.w.Now()-r.firstAttemptAt >= minPatience:
+		return outcomeGaveUp
+	}
+	return outcomeNone
+}
