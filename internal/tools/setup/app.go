@@ -43,7 +43,12 @@ func (s *Setup) inviteApp(ctx context.Context, cfg *config.Config) error {
 func (s *Setup) filesForApp(cfg *config.Config) (enroll.Files, error) {
 	i := appInvitation{Join: seedsForApp(cfg), Pool: s.Pool}
 	if pools := poolNames(cfg); !slices.Contains(pools, s.Pool) {
-		return nil, usage("%s has no pool %q; name one of these with --pool: %s", s.path(configName), s.Pool, strings.Join(pools, ", "))
+		load := "sudo tandem apply"
+		if !cfg.Cluster.Apply {
+			load = "sudo tandem reload; do both on each balancer"
+		}
+		return nil, usage("%s has no pool %q; name one of these with --pool: %s\nfor a new pool, add the line [pool.%s] at the end of that file, and run: %s",
+			s.path(configName), s.Pool, strings.Join(pools, ", "), s.Pool, load)
 	}
 	if len(i.Join) == 0 {
 		return nil, fmt.Errorf("an agent would not find the balancers: list them in 'join' of [cluster] in %s", s.path(configName))

@@ -67,22 +67,7 @@ func (s *Setup) checkNoConfig() error {
 
 // hasSettings reports whether a file exists and has more than comments.
 func (s *Setup) hasSettings(name string) (bool, error) {
-	data, err := os.ReadFile(s.path(name))
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	if err != nil {
-		return false, err
-	}
-	if text, err := textfile.Decode(data); err == nil {
-		data = text
-	}
-	for line := range bytes.Lines(data) {
-		if line = bytes.TrimSpace(line); len(line) > 0 && line[0] != '#' {
-			return true, nil
-		}
-	}
-	return false, nil
+	return textfile.HasSettings(s.path(name))
 }
 
 // keepComments copies a file with only comments aside before it is replaced, unless it is the package's own.

@@ -1,0 +1,28 @@
+package textfile
+
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"os"
+)
+
+// HasSettings reports whether a file exists, and has more than comments. The files of the packages have only comments.
+func HasSettings(path string) (bool, error) {
+	data, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	if text, err := Decode(data); err == nil {
+		data = text
+	}
+	for line := range bytes.Lines(data) {
+		if line = bytes.TrimSpace(line); len(line) > 0 && line[0] != '#' {
+			return true, nil
+		}
+	}
+	return false, nil
+}
