@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -107,11 +106,13 @@ func (a *applying) file(c *rollout.Coordinator, file, home string) (rollout.Resu
 		a.order.Note = "certbot"
 	}
 	r, err := c.Apply(a.order)
-	kept, _ := os.ReadFile(home + apply.RejectedSuffix) // usually there is none
-	if own, _ := os.ReadFile(file); err != nil && bytes.Equal(kept, b.Text) && !bytes.Equal(own, b.Text) && file == home {
-		err = fmt.Errorf("%w\nthe file that was refused is kept as %s", err, home+apply.RejectedSuffix)
+	if err != nil {
+		return r, apply.NextStep(err, apply.Rejected(b, file, home))
 	}
-	return r, err
+	if _, missing := os.Stat(file + apply.RejectedSuffix); missing == nil && a.order.Force && !r.Changed {
+		a.Note("an edit that was refused earlier is not in this file, but in " + file + apply.RejectedSuffix)
+	}
+	return r, nil
 }
 
 func (a *applying) review(c *rollout.Coordinator, home string) apply.Review {
@@ -148,7 +149,8 @@ While a version waits for 'tandem confirm', that one is undone.`,
 				if a.order.Review = review.Warn; !old {
 					a.order.Renew = review.Renew
 				}
-				return c.Rollback(number, a.order)
+				r, err := c.Rollback(number, a.order)
+				return r, apply.NextStep(err, nil)
 			})
 		},
 	}

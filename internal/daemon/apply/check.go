@@ -28,6 +28,7 @@ type outline struct {
 	drain   time.Duration
 	pools   map[string]string        // by frontend
 	settle  map[string]time.Duration // by the key of a pool or a track: how long it takes to find a failure
+	uses    map[string]poolUse
 
 	stateDir string
 	keyNames config.KeyFiles
@@ -51,7 +52,7 @@ func outlineOf(bundle []byte, path string, o config.Overrides) (*outline, error)
 	}
 	out := &outline{
 		summary: cfg.Summary(), cluster: cfg.Cluster, socket: cfg.Control.Socket, vips: cfg.VIPs, drain: cfg.Proxy.DrainTime,
-		pools: map[string]string{}, settle: map[string]time.Duration{},
+		pools: map[string]string{}, settle: map[string]time.Duration{}, uses: poolUses(cfg),
 		stateDir: cfg.Control.StateDir, keyNames: cfg.KeyFiles(), keyFiles: keyFilesOf(b, cfg.KeyFiles()),
 	}
 	for _, f := range cfg.Frontends {
@@ -90,6 +91,7 @@ func (o *outline) compare(next *outline) (r rollout.Report) {
 			}
 		}
 	}
+	r.NewPools = poolsForNewApps(o.uses, next.uses)
 	if r.Restart {
 		r.Drain = max(o.drain, next.drain)
 	}
@@ -191,7 +193,7 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 	for _, p := range st.Pools {
 		if _, own := o.settle["pool."+p.Name]; own && !slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.State == "up" }) {
 			if empty[p.Name] = true; !p.InMaintenance { // which would be a new fault after a renaming
-				h.Faults = append(h.Faults, "the pool "+p.Name+" has no backend that is up")
+				h.Faults = append(h.Faults, rollout.EmptyPool(p.Name))
 			}
 		}
 	}

@@ -79,7 +79,8 @@ func (t *attempt) activate(node, sum string) error {
 	if _, err := t.call(node, Request{Op: OpActivate, ID: t.id}); err != nil {
 		return err
 	}
-	var loaded, since time.Time // in effect; and ready, too
+	newPools := t.checked[t.Self].Report.NewPools // an older balancer does not name them
+	var loaded, since time.Time                   // in effect; and ready, too
 	for end := t.Now().Add(limit); ; {
 		a, err := t.poll(node, report.Restart)
 		if err != nil {
@@ -93,22 +94,41 @@ func (t *attempt) activate(node, sum string) error {
 		}
 		if inEffect && a.Health.Ready {
 			since = cmp.Or(since, now)
-			faults := a.Health.faultsSince(was.Health)
+			faults := a.Health.faultsSince(was.Health.withEmptyPools(newPools))
 			switch late := now.Sub(since) > report.Settle+warmup; {
 			case len(faults) == 0 && now.Sub(since) >= report.Settle:
 				t.Say(node + ": in effect")
+				if node == t.Self {
+					t.noteEmptyPools(newPools, a.Health)
+				}
 				return nil
 			case late && t.force:
 				t.Say(node + ": in effect, although " + strings.Join(faults, "; "))
 				return nil
 			case late:
-				return fmt.Errorf("%s: %s\n--force applies it all the same", node, strings.Join(faults, "; "))
+				return &UnhealthyError{node, faults}
 			}
 		} else if now.After(end) {
 			return fmt.Errorf("%s does not come to serve with the new version; its log may say why", node)
 		}
 		if err := t.Sleep(pollInterval); err != nil {
 			return err
+		}
+	}
+}
+
+// UnhealthyError says that a balancer serves worse with the new version. Order.Force accepts that.
+type UnhealthyError struct {
+	Node   string
+	Faults []string
+}
+
+func (e *UnhealthyError) Error() string { return e.Node + ": " + strings.Join(e.Faults, "; ") }
+
+func (t *attempt) noteEmptyPools(pools []string, h Health) {
+	for _, name := range pools {
+		if slices.Contains(h.Faults, EmptyPool(name)) {
+			t.Note(fmt.Sprintf("requests for the new pool %s fail until an app joins it: sudo tandem init --invite --pool %[1]s --app-port PORT", name))
 		}
 	}
 }

@@ -96,6 +96,18 @@ type Health struct {
 	Previous   string   `json:"previous,omitempty"`    // the sum of the files that it served with before; empty after a start
 }
 
+// EmptyPool returns the fault of a pool without a backend.
+func EmptyPool(name string) string { return "the pool " + name + " has no backend that is up" }
+
+// withEmptyPools returns h as if it had had these pools already, without backends.
+func (h Health) withEmptyPools(pools []string) Health {
+	h.Faults = slices.Clone(h.Faults)
+	for _, name := range pools {
+		h.Faults = append(h.Faults, EmptyPool(name))
+	}
+	return h
+}
+
 // faultsSince returns what is worse than before.
 func (h Health) faultsSince(before Health) []string {
 	faults := slices.DeleteFunc(slices.Clone(h.Faults), func(f string) bool { return slices.Contains(before.Faults, f) })
@@ -119,6 +131,7 @@ type Report struct {
 	Settle   time.Duration `json:"settle,omitempty"` // how long changed health checks need to find a backend down
 	Cuts     bool          `json:"cuts,omitempty"`   // a change breaks open connections
 	Keys     KeyStep       `json:"keys,omitempty"`
+	NewPools []string      `json:"new_pools,omitempty"` // they wait for their apps, so they may be empty
 
 	Taken map[netip.Addr]string `json:"taken,omitempty"` // the MACs of hosts that answer for its new VIPs
 	Edits []Edit                `json:"edits,omitempty"`
