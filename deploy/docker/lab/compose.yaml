@@ -36,7 +36,6 @@ services:
   mine:
     build: lab/mine
     image: tandem-lab-mine
-    hostname: mine
     group_add: ["61900"]
     secrets: ["gossip_key"]
     networks: ["site"]
