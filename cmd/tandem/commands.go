@@ -27,10 +27,10 @@ var completeTime = 2 * time.Second
 
 const backendHelp = `
 
-BACKEND is a name or an address as in 'tandem status'. The host is enough (web1 for web1-3000)
+BACKEND is a name or an address as in 'tandem status --verbose'. The host is enough (web1 for web1-3000)
 if only one backend fits; write POOL/BACKEND if it is in two pools. It applies on all
 balancers, also on those that join later, until you undo it; with a state directory also after
-a restart. 'tandem status' shows who did it and when.`
+a restart. 'tandem status --verbose' shows who did it and when.`
 
 func newDrain() *cobra.Command {
 	return stateCommand("drain", "give a backend no new requests",
@@ -312,7 +312,7 @@ other one would not serve all clients. From then on this balancer takes no VIP, 
 others fail; connections that it still has go on. With [[vrrp]], keepalived gets the VIPs if
 no other balancer is heard.
 
-'tandem maint off', or a restart of the balancer, ends the maintenance. 'tandem status' shows
+'tandem maint off', or a restart of the balancer, ends the maintenance. 'tandem status --verbose' shows
 it. With --node it is about another balancer.` + otherNodeHelp,
 		Example: "  tandem maint on\n  tandem maint on --node lb2",
 	}

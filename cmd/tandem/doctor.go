@@ -2,20 +2,23 @@ package main
 
 import (
 	"cmp"
-	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/sys/textfile"
 	"github.com/tandem-lb/tandem/internal/tools/display"
 	"github.com/tandem-lb/tandem/internal/tools/doctor"
 	"github.com/tandem-lb/tandem/internal/tools/doctor/collect"
 )
 
-// defaultConfig is the path of the configuration in packages and in the unit.
-const defaultConfig = "/etc/tandem/tandem.toml"
+// The paths of the configurations in the packages and in the units.
+const (
+	defaultConfig      = "/etc/tandem/tandem.toml"
+	defaultAgentConfig = "/etc/tandem/agent.toml"
+)
 
 func newDoctor() *cobra.Command {
 	var (
@@ -50,6 +53,7 @@ are the same as for 'tandem lb'.
 The exit code is 0 if there is no error; warnings do not count. Run it as root: otherwise it
 cannot check everything, and says so.
 
+On a host that is set up only for an agent, it checks the apps of agent.toml instead.
 With --docker it only shows what 'tandem agent --docker' would announce, and why it would
 leave other containers out.`,
 		Example: `  sudo tandem doctor
@@ -58,7 +62,7 @@ leave other containers out.`,
   sudo tandem doctor --json | jq '.[] | select(.level == "error")'`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if docker != "" {
-				return doctorOfDocker(cmd, docker, flags.Advertise, opts.json)
+				return printFindings(cmd, collect.DockerFindings(cmd.Context(), docker, flags.Advertise), opts.json)
 			}
 			cfg, err := doctorConfig(file, flags, cluster)
 			if err != nil {
@@ -67,6 +71,10 @@ leave other containers out.`,
 			running, err := collect.Running(cmd.Context(), cmp.Or(opts.socket, cfg.Control.Socket))
 			if err != nil {
 				return err
+			}
+			balancer := running != nil || file != "" || len(flags.VIPs) > 0 || isSetUp(defaultConfig)
+			if !balancer && isSetUp(defaultAgentConfig) {
+				return doctorOfAgent(cmd, opts.json)
 			}
 			want := collect.Wanted(cmd.Context(), cfg)
 			if running != nil && len(want.VIPs) == 0 { // the balancer was started with flags only
@@ -100,7 +108,7 @@ leave other containers out.`,
 
 // doctorConfig reads the configuration that the balancer is started with.
 func doctorConfig(file string, flags config.Flags, cluster *pflag.FlagSet) (*config.Config, error) {
-	if _, err := os.Stat(defaultConfig); err == nil && file == "" && len(flags.VIPs) == 0 {
+	if isSetUp(defaultConfig) && file == "" && len(flags.VIPs) == 0 {
 		if err := noneSet(cluster, defaultConfig, "give --vip, too, to do without the file"); err != nil {
 			return nil, err
 		}
@@ -119,9 +127,22 @@ func dockerFlag(f *pflag.FlagSet, socket *string, usage string) {
 	f.Lookup("docker").NoOptDefVal = defaultDocker
 }
 
-// doctorOfDocker prints its findings, and returns the same errors as 'tandem doctor'.
-func doctorOfDocker(cmd *cobra.Command, socket, advertise string, asJSON bool) error {
-	found := collect.DockerFindings(cmd.Context(), socket, advertise)
+// isSetUp reports whether a configuration has been written. If it cannot be read, loading it will say so.
+func isSetUp(path string) bool {
+	has, err := textfile.HasSettings(path)
+	return has || err != nil
+}
+
+func doctorOfAgent(cmd *cobra.Command, asJSON bool) error {
+	cfg, err := config.CheckAgent(defaultAgentConfig)
+	if err != nil {
+		return err
+	}
+	return printFindings(cmd, collect.AgentFindings(cmd.Context(), cfg), asJSON)
+}
+
+// printFindings returns the same errors as 'tandem doctor' on a balancer.
+func printFindings(cmd *cobra.Command, found []doctor.Finding, asJSON bool) error {
 	var err error
 	if asJSON {
 		err = display.JSON(cmd.OutOrStdout(), found)

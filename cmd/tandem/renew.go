@@ -22,7 +22,7 @@ func newRenew() *cobra.Command {
 		},
 		Long: `Repeat failed orders of certificates now, without waiting for the end of their pause. Any
 balancer accepts it. Certificates that are not due stay as they are, and the limits on orders
-for one name still apply. 'tandem status' shows the result.
+for one name still apply. 'tandem status --verbose' shows the result.
 
 With --new-key, the certificates for the NAMEs, or else all, are ordered now with new keys,
 although they are not due. The old ones are served until then, and are not revoked.`,

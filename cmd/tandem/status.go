@@ -12,17 +12,21 @@ import (
 
 func newStatus() *cobra.Command {
 	var (
-		opts clientFlags
-		node string
-		all  bool
-		more watchFlag
+		opts    clientFlags
+		node    string
+		all     bool
+		verbose bool
+		more    watchFlag
 	)
 	cmd := &cobra.Command{
 		Use:     "status",
-		Short:   "show who is active, the processes, and the backends",
+		Short:   "show what clients get, who is active, and the backends",
 		GroupID: groupShow,
 		Args:    cobra.NoArgs,
-		Long: `Show first what is wrong, the worst on top, and what to do about it. Then show:
+		Long: `Show first what is wrong, the worst on top, and what to do about it. On a terminal, a few
+lines on the traffic, the balancers and the pools follow.
+
+With --verbose or --node, and in a pipe, it shows instead:
 
   - which balancer is active, since when and why
   - a line for each balancer, how old its report is (after 3 s it is "unknown"), and
@@ -32,12 +36,18 @@ func newStatus() *cobra.Command {
 
 --json prints everything, with every counter.`,
 		Example: `  tandem status
+  tandem status --verbose
   tandem status --node lb2
   tandem status --cluster --watch
   tandem status --json | jq '.groups[] | {name, state, active}'`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := api.NewClient(opts.socket)
+			details := verbose || all || node != ""
+			brief := !details && !opts.json && display.IsTerminal(cmd.OutOrStdout())
 			return more.run(cmd, opts.json, func(ctx context.Context, w io.Writer) error {
+				if brief {
+					return display.Summary(ctx, w, client)
+				}
 				return display.Status(ctx, w, client, node, all, opts.json)
 			})
 		},
@@ -45,6 +55,7 @@ func newStatus() *cobra.Command {
 	opts.add(cmd)
 	cmd.Flags().StringVar(&node, "node", "", "balancer to show (default the one that answers)")
 	cmd.Flags().BoolVar(&all, "cluster", false, "show only the overview of all balancers")
+	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "show the details on a terminal, too")
 	more.add(cmd)
 	return cmd
 }

@@ -191,7 +191,7 @@ func TestColoursAreForATerminalThatShowsThem(t *testing.T) {
 		code int
 		want []string // parts of the output, with colours
 	}{
-		{"status", 0, []string{"\x1b[32mactive\x1b[0m", "\x1b[33munknown (was active)\x1b[0m", "\x1b[31mdown\x1b[0m", "\x1b[1mBALANCER\x1b[0m  ", "\x1b[33mafter a handover\x1b[0m", "\x1b[33mrefused:\x1b[0m", "  backup  "}},
+		{"status --verbose", 0, []string{"\x1b[32mactive\x1b[0m", "\x1b[33munknown (was active)\x1b[0m", "\x1b[31mdown\x1b[0m", "\x1b[1mBALANCER\x1b[0m  ", "\x1b[33mafter a handover\x1b[0m", "\x1b[33mrefused:\x1b[0m", "  backup  "}},
 		{"status --cluster", 0, []string{"\x1b[32myes\x1b[0m"}},
 		{"backends", 0, []string{"\x1b[31mup on lb1, down on lb2\x1b[0m"}},
 		{"members --node lb2", 0, []string{"\x1b[33msuspect\x1b[0m"}},
@@ -390,4 +390,23 @@ func TestTopInATerminal(t *testing.T) {
 		e.press("q")
 		e.endsWell()
 	})
+}
+
+func TestTheStatusIsBriefOnATerminalAndWholeInAPipe(t *testing.T) {
+	socket := serving(t, &api.Server{
+		Status: statustest.Status, Cluster: func(context.Context) status.Cluster { return statustest.Busy() }, MembersOf: exampleMembers,
+		Timeline: exampleTimeline, Why: exampleWhy, Routes: exampleRoutes,
+	})
+	brief := inTerminal(t, []string{"NO_COLOR=1"}, "status", "--socket", socket).all(0)
+	if !regexp.MustCompile(`(?s)^OK: .*\ntraffic: .*\nBALANCER .*\nPOOL .*--verbose\n$`).MatchString(brief) {
+		t.Errorf("got this, want the verdict, the traffic, the balancers and the pools:\n%s", brief)
+	}
+	for line := range strings.SplitSeq(brief, "\n") {
+		if color.Width(line) > 100 {
+			t.Errorf("got a line of more than 100 columns: %s", line)
+		}
+	}
+	if got, want := piped(t, "status", "--socket", socket), piped(t, "status", "--verbose", "--socket", socket); got != want {
+		t.Errorf("in a pipe: got\n%s\nwant\n%s", got, want)
+	}
 }

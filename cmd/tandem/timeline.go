@@ -10,10 +10,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/admin/timeline"
 	"github.com/tandem-lb/tandem/internal/tools/display"
 )
-
-var timelineKinds = []string{"state", "member", "backend", "order", "process", "reload", "served"}
 
 func newTimeline() *cobra.Command {
 	var (
@@ -29,7 +28,8 @@ func newTimeline() *cobra.Command {
 		Args:    cobra.NoArgs,
 		Long: `Show what happened on all balancers, or on --node alone, oldest first: which balancer took
 or lost the VIP, why, and how long each phase took; members that came and went; backends
-that went up and down; processes that were replaced or ended; commands of operators.
+and tracks that went up and down; when clients were not served; processes that were replaced
+or ended; commands of operators.
 A normal start is one line; --kind, --last, --watch and --json show its steps, too.
 
 You can ask any balancer: it asks the others. The first lines say which balancers have
@@ -43,8 +43,8 @@ The timeline survives a restart if the balancer has a state directory (--state).
   tandem timeline --watch --node lb2`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			for _, k := range query.Kinds {
-				if !slices.Contains(timelineKinds, k) {
-					return usage("--kind %q: want %s", k, strings.Join(timelineKinds, ", "))
+				if !slices.Contains(timeline.Kinds, k) {
+					return usage("--kind %q: want %s", k, strings.Join(timeline.Kinds, ", "))
 				}
 			}
 			var err error
@@ -64,12 +64,12 @@ The timeline survives a restart if the balancer has a state directory (--state).
 	f.StringVar(&since, "since", "", "only what is newer: 15m, 24h, or a time such as 2026-11-22T23:00:00Z")
 	f.StringVar(&until, "until", "", "only what is older, likewise")
 	f.StringVar(&query.Node, "node", "", "only this balancer's part (default all)")
-	f.StringSliceVar(&query.Kinds, "kind", nil, "only these kinds: "+strings.Join(timelineKinds, ", "))
+	f.StringSliceVar(&query.Kinds, "kind", nil, "only these kinds: "+strings.Join(timeline.Kinds, ", "))
 	f.StringVar(&query.Group, "group", "", "only this VIP group, or pool")
 	f.IntVar(&query.Limit, "last", 0, "show only this many of the newest entries (default all)")
 	f.BoolVar(&watch, "watch", false, "go on with what happens, until interrupted; with --json an entry a line")
 	cmd.MarkFlagsMutuallyExclusive("until", "watch")
-	completeFlag(cmd, "kind", func(status.Status) []string { return timelineKinds })
+	completeFlag(cmd, "kind", func(status.Status) []string { return timeline.Kinds })
 	completeFlag(cmd, "group", groupNames)
 	completeFlag(cmd, "node", peerNames)
 	return cmd

@@ -110,13 +110,13 @@ tests:
         alertname: TandemNotMuted
         exp_alerts:
           - exp_labels: {severity: warning, job: tandem, instance: lb1, group: default, family: ipv4}
-            exp_annotations: {summary: "lb1: the kernel answers for the ipv4 VIPs of group default", action: "A killed keeper would go on owning them until the lease ends. tandem status says why."}
+            exp_annotations: {summary: "lb1: the kernel answers for the ipv4 VIPs of group default", action: "A killed keeper would go on owning them until the lease ends. tandem status --verbose says why."}
       - {eval_time: 10m, alertname: TandemHandoverWouldLoseConnections, exp_alerts: []}
       - eval_time: 16m
         alertname: TandemHandoverWouldLoseConnections
         exp_alerts:
           - exp_labels: {severity: warning, job: tandem, instance: lb1, group: default, peer: lb2}
-            exp_annotations: {summary: "lb1: a handover to lb2 would break connections", action: "Before the next maintenance: tandem status says what stands in the way."}
+            exp_annotations: {summary: "lb1: a handover to lb2 would break connections", action: "Before the next maintenance: tandem status --verbose says what stands in the way."}
       - eval_time: 1m
         alertname: TandemPathDegraded
         exp_alerts:
@@ -233,7 +233,7 @@ tests:
         alertname: TandemPoolDown
         exp_alerts:
           - exp_labels: {severity: critical, job: tandem, pool: web}
-            exp_annotations: {summary: "tandem: no backend of pool web is up", action: "tandem status shows the last check of each; tandem members who has left."}
+            exp_annotations: {summary: "tandem: no backend of pool web is up", action: "tandem status --verbose shows the last check of each; tandem members who has left."}
       - eval_time: 8m
         alertname: TandemBackendDown
         exp_alerts:
@@ -330,7 +330,7 @@ tests:
         alertname: TandemVoterSilent
         exp_alerts:
           - exp_labels: {severity: warning, job: tandem, voter: judge}
-            exp_annotations: {summary: "tandem: the voter judge does not answer", action: "Without a majority no balancer holds the VIP. tandem status says how many more voters may fail."}
+            exp_annotations: {summary: "tandem: the voter judge does not answer", action: "Without a majority no balancer holds the VIP. tandem status --verbose says how many more voters may fail."}
       - {eval_time: 4m, alertname: TandemNoBackup, exp_alerts: []}
       - eval_time: 9m
         alertname: TandemNoBackup
@@ -371,7 +371,7 @@ tests:
         alertname: TandemNatCopiesBehind
         exp_alerts:
           - exp_labels: {severity: warning, job: tandem, group: default, peer: lb2}
-            exp_annotations: {summary: "tandem: lb2 lacks copies of the translated connections", action: "They would not survive a failover. tandem status says whether copying fails; the standby needs as much room for connection tracking as the active."}
+            exp_annotations: {summary: "tandem: lb2 lacks copies of the translated connections", action: "They would not survive a failover. tandem status --verbose says whether copying fails; the standby needs as much room for connection tracking as the active."}
       - {eval_time: 4m, alertname: TandemNatPortsRunOut, exp_alerts: []}
       - eval_time: 9m
         alertname: TandemNatPortsRunOut
@@ -384,3 +384,38 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: tandem, instance: lb1}
             exp_annotations: {summary: "lb1: 90% of the connection tracking table is in use", action: "The kernel drops new connections when it is full. Raise the sysctl net.netfilter.nf_conntrack_max."}
+
+  - name: clients and tracks
+    interval: 10s
+    input_series:
+      - {series: 'tandem_pool_unserved_ratio{job="tandem",instance="lb1",pool="web"}', values: "0.5x30"}
+      - {series: 'tandem_pool_unserved_ratio{job="tandem",instance="lb2",pool="web"}', values: "0x30"}
+      - {series: 'tandem_pool_unserved_ratio{job="tandem",instance="lb1",pool="one burst"}', values: "0x6 1x5 0x20"}
+      - {series: 'tandem_frontend_unserved_ratio{job="tandem",instance="lb1",frontend=":80"}', values: "0.25x30"}
+      - {series: 'tandem_track_failing{job="tandem",instance="lb1",track="api"}', values: "1x30"}
+      - {series: 'tandem_track_failing{job="tandem",instance="lb2",track="api"}', values: "0x12 1x18"}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: TandemClientsUnserved
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tandem, pool: web}
+            exp_annotations: {summary: "tandem: pool web does not serve 50% of its clients", action: "tandem status names the commonest cause, and the next step."}
+          - exp_labels: {severity: critical, job: tandem, frontend: ":80"}
+            exp_annotations: {summary: "tandem: frontend :80 does not serve 25% of its clients", action: "tandem status names the commonest cause, and the next step."}
+      - {eval_time: 2m, alertname: TandemTrackFails, exp_alerts: []}
+      - eval_time: 4m
+        alertname: TandemTrackFails
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tandem, track: api}
+            exp_annotations: {summary: "tandem: the track api succeeds on no balancer", action: "Its service is down everywhere, or the track is broken. tandem status says how it fails."}
+
+  - name: a pool in maintenance wakes nobody
+    interval: 1m
+    input_series:
+      - {series: 'tandem_pool_backends{job="tandem",instance="lb1",pool="web",state="up"}', values: "0x10"}
+      - {series: 'tandem_pool_maintenance{job="tandem",instance="lb1",pool="web"}', values: "1x10"}
+      - {series: 'tandem_frontend_responses_total{job="tandem",instance="lb1",frontend=":80",class="5xx"}', values: "0+100x10"}
+      - {series: 'tandem_frontend_unserved_total{job="tandem",instance="lb1",frontend=":80"}', values: "3x10"}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: TandemPoolDown, exp_alerts: []}
+      - {eval_time: 9m, alertname: TandemErrors, exp_alerts: []}

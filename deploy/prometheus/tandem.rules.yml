@@ -45,7 +45,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: the voter {{ $labels.voter }} does not answer"
-          action: "Without a majority no balancer holds the VIP. tandem status says how many more voters may fail."
+          action: "Without a majority no balancer holds the VIP. tandem status --verbose says how many more voters may fail."
 
       - alert: TandemFault
         expr: tandem_vip_state{state="fault"} == 1
@@ -68,7 +68,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the kernel answers for the {{ $labels.family }} VIPs of group {{ $labels.group }}"
-          action: "A killed keeper would go on owning them until the lease ends. tandem status says why."
+          action: "A killed keeper would go on owning them until the lease ends. tandem status --verbose says why."
 
       - alert: TandemHandoverWouldLoseConnections
         expr: tandem_vip_lossless == 0
@@ -76,7 +76,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: a handover to {{ $labels.peer }} would break connections"
-          action: "Before the next maintenance: tandem status says what stands in the way."
+          action: "Before the next maintenance: tandem status --verbose says what stands in the way."
 
       # ── The balancers themselves ───────────────────────────────────────────
       - alert: TandemBalancerDown
@@ -186,13 +186,30 @@ groups:
           action: "tandem status shows the error of its template, check or reload command."
 
       # ── What clients get ───────────────────────────────────────────────────
+      - alert: TandemClientsUnserved
+        # On a quiet site one burst of errors stays in these metrics for a minute. That alone wakes nobody.
+        expr: max by (job, pool) (tandem_pool_unserved_ratio) > 0 or max by (job, frontend) (tandem_frontend_unserved_ratio) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: {{ with $labels.pool }}pool {{ . }}{{ else }}frontend {{ $labels.frontend }}{{ end }} does not serve {{ $value | humanizePercentage }} of its clients"
+          action: "tandem status names the commonest cause, and the next step."
+
+      - alert: TandemTrackFails
+        expr: min by (job, track) (tandem_track_failing) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: the track {{ $labels.track }} succeeds on no balancer"
+          action: "Its service is down everywhere, or the track is broken. tandem status says how it fails."
+
       - alert: TandemPoolDown
-        expr: max by (job, pool) (tandem_pool_backends{state="up"}) == 0
+        expr: max by (job, pool) (tandem_pool_backends{state="up"}) == 0 unless on (job, pool) tandem_pool_maintenance == 1
         for: 10s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }}: no backend of pool {{ $labels.pool }} is up"
-          action: "tandem status shows the last check of each; tandem members who has left."
+          action: "tandem status --verbose shows the last check of each; tandem members who has left."
 
       - alert: TandemCertificateEnds
         expr: min by (job, frontend) (tandem_certificate_expiry_time_seconds > 0) - time() < 2 * 86400
@@ -243,7 +260,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: {{ $labels.peer }} lacks copies of the translated connections"
-          action: "They would not survive a failover. tandem status says whether copying fails; the standby needs as much room for connection tracking as the active."
+          action: "They would not survive a failover. tandem status --verbose says whether copying fails; the standby needs as much room for connection tracking as the active."
 
       - alert: TandemNatPortsRunOut
         expr: tandem_nat_ports_used_ratio > 0.8
@@ -262,9 +279,12 @@ groups:
           action: "The kernel drops new connections when it is full. Raise the sysctl net.netfilter.nf_conntrack_max."
 
       - alert: TandemErrors
+        # It leaves out a balancer whose only errors are refusals that were ordered, such as a maintenance page.
         expr: |
-          sum by (job, frontend) (rate(tandem_frontend_responses_total{class="5xx"}[5m]))
-            > 0.01 * sum by (job, frontend) (rate(tandem_frontend_responses_total[5m]))
+          sum by (job, frontend) (
+              rate(tandem_frontend_responses_total{class="5xx"}[5m])
+                unless on (job, instance, frontend) rate(tandem_frontend_unserved_total[5m]) == 0
+            ) > 0.01 * sum by (job, frontend) (rate(tandem_frontend_responses_total[5m]))
         for: 2m
         labels: {severity: warning}
         annotations:

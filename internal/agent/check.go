@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/lbcore/check"
 )
@@ -124,6 +125,11 @@ func newProbe(cfg settings.Check, addr netip.Addr, port uint16) probe {
 	}
 	asker, _ := check.New(cfg.Question)
 	return probe{checker: asker, tls: tlsOf(cfg.TLS), target: netip.AddrPortFrom(addr, port), timeout: cfg.Timeout}
+}
+
+// CheckOnce makes the check of an app as its agent would, and returns why it failed.
+func CheckOnce(ctx context.Context, app config.App) error {
+	return newProbe(app.Check, app.Addr, app.Port).run(ctx)
 }
 
 // tlsOf returns a check's TLS settings; nil: no TLS. Sessions are not resumed, so that each check sees the certificate.

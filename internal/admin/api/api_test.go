@@ -79,8 +79,8 @@ func TestAnUnreachableBalancerIsNamedWithARemedy(t *testing.T) {
 	l.Close()
 	for _, path := range []string{filepath.Join(dir, "none.sock"), dead} {
 		_, err := api.NewClient(path).Status(t.Context())
-		if !errors.Is(err, api.ErrUnreachable) || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), "tandem lb") {
-			t.Errorf("Status() = %v; want ErrUnreachable naming %s and 'tandem lb'", err, path)
+		if !errors.Is(err, api.ErrUnreachable) || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), "start the balancer") {
+			t.Errorf("Status() = %v; want ErrUnreachable naming %s and 'start the balancer'", err, path)
 		}
 	}
 }

@@ -181,9 +181,9 @@ func (c *Client) explain(err error) error {
 	why, remedy := err.Error(), "look at the balancer's log"
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		why, remedy = "there is no such socket", "start one with 'tandem lb', or name its socket with --socket"
+		why, remedy = "there is no such socket", howToStart(c.socket, "/")
 	case errors.Is(err, syscall.ECONNREFUSED):
-		why, remedy = "nothing listens there", "start one with 'tandem lb', or name its socket with --socket"
+		why, remedy = "nothing listens there", howToStart(c.socket, "/")
 	case errors.Is(err, fs.ErrPermission):
 		why, remedy = "permission denied", "use sudo, or join the group that owns the socket"
 	}

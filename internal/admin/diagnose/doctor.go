@@ -168,7 +168,7 @@ func (d *doctor) adverts() {
 		for _, node := range d.balancers("alive") {
 			if _, takesPart := among.Find(node); takesPart && !hears(d.own.Status, g, node) {
 				d.add("peer-unheard", Error, fmt.Sprintf("gossip knows the balancer %s, but its adverts for %s do not arrive", node, vipsOf(g)),
-					"before a takeover the balancers can ask each other only through others, which is slower", "open UDP and TCP of advert_port (7947) between them, both ways; 'tandem status' says what else answers")
+					"before a takeover the balancers can ask each other only through others, which is slower", "open UDP and TCP of advert_port (7947) between them, both ways; 'tandem status --verbose' says what else answers")
 			}
 		}
 		for _, v := range among.Nodes {
@@ -211,7 +211,7 @@ func (d *doctor) group(g status.Group) {
 func (d *doctor) handovers(g status.Group) {
 	if g.Lossy != "" {
 		d.add("handover-lossy", Warning, fmt.Sprintf("a handover of %s breaks connections: %s", vipsOf(g), g.Lossy), "a planned switch ends the open connections, as a crash does",
-			"open TCP of the advert port (7947) between the balancers, both ways, and see what 'tandem status' says of who answers for the VIP")
+			"open TCP of the advert port (7947) between the balancers, both ways, and see what 'tandem status --verbose' says of who answers for the VIP")
 	}
 	for _, t := range Handovers(d.c, d.own, g) {
 		switch {

@@ -110,7 +110,8 @@ func (f *finder) spares(group, vips, active string) {
 	case speaksVRRP(f.c, group):
 		f.add("spare-unseen", false, "look at keepalived and its proxy on the other host", "Only keepalived can take over %s. A VRRP backup sends nothing, so %s cannot see whether it runs.", vips, active)
 	case len(obstacles) == 0:
-		f.add("no-spare", true, "start 'tandem lb' on a second machine", "No spare for %s: the next failure is an outage (there is no other balancer).", vips)
+		do := either(setupOf(f.c).apply, "start the second balancer; to set one up: sudo tandem init --invite", "start 'tandem lb' on a second machine")
+		f.add("no-spare", true, do, "No spare for %s: the next failure is an outage (there is no other balancer).", vips)
 	case f.lacksSpareVote(group) && !slices.ContainsFunc(obstacles, func(o obstacle) bool { return !o.votes }): // that is reported, and says more
 	case !slices.ContainsFunc(obstacles, func(o obstacle) bool { return !o.blocked }): // likewise
 	default:

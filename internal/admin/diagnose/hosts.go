@@ -123,7 +123,7 @@ func (f *finder) dependencies() {
 		for _, g := range v.Status.Groups {
 			f.forwarding(v.Node, g)
 			if r := g.Routes; r != nil && r.All && r.Why != "" && v.Status.Maint.IsZero() {
-				f.addOn(v.Node, "router-elsewhere", false, "tandem status, on "+v.Node, "Routers send no clients to %s: %s.", v.Node, r.Why)
+				f.addOn(v.Node, "router-elsewhere", false, "tandem status --verbose, on "+v.Node, "Routers send no clients to %s: %s.", v.Node, r.Why)
 			}
 		}
 	}
@@ -147,7 +147,7 @@ func (f *finder) forwarding(node string, g status.Group) {
 	}
 	for _, fw := range g.Forwards {
 		if fw.Error != "" && fw.Error != g.ForwardError {
-			f.addOn(node, "forwarding-outdated", true, "tandem status, on "+node, "%s cannot update its forwarding to backends: %s.", node, fw.Error)
+			f.addOn(node, "forwarding-outdated", true, "tandem status --verbose, on "+node, "%s cannot update its forwarding to backends: %s.", node, fw.Error)
 		}
 		problems := fw.AllProblems()
 		for _, id := range slices.Sorted(maps.Keys(problems)) {

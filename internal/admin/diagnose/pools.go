@@ -9,6 +9,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
 )
 
 // Missing returns how many more backends of a pool should be up, as one balancer sees it. Backends that were taken out
@@ -21,7 +22,7 @@ func Missing(p status.Pool) int {
 		}
 	}
 	if p.Expected == 0 {
-		return down
+		return down + p.AppsDown
 	}
 	return max(0, p.Expected-(len(p.Backends)+p.MoreUp-down))
 }
@@ -40,6 +41,8 @@ type pool struct {
 	expected, missing int
 	minimum, mostUp   int    // its min_backends, and the most backends that a balancer sees up
 	refused           bool   // there were requests, but no backend for them
+	appsDown          int    // withdrawn by their agents, and so not in down
+	panics            bool   // backends that are down get requests, too
 	inMaintenance     bool   // as a whole
 	unchecked         bool   // a backend awaits its first check
 	moreUp            bool   // a report had no room for its backends
@@ -116,6 +119,8 @@ func (f *finder) poolsOf() (all []*pool) {
 			p.refused, p.moreUp = p.refused || reported.NoBackend > 0 || refused[p.name], p.moreUp || reported.MoreUp > 0
 			p.expected, p.missing = max(p.expected, reported.Expected), max(p.missing, Missing(reported))
 			p.minimum, p.mostUp = max(p.minimum, reported.Minimum), max(p.mostUp, reported.Up())
+			p.appsDown = max(p.appsDown, reported.AppsDown)
+			p.panics = p.panics || reported.Panic
 			if reported.Up() == 0 {
 				p.emptyAt = append(p.emptyAt, v.Node)
 			}
@@ -139,7 +144,7 @@ func (f *finder) poolsOf() (all []*pool) {
 				}
 				if b.Live != nil {
 					sum := p.rates[key[1]]
-					p.rates[key[1]] = status.Live{Requests: sum.Requests + b.Live.Requests, Errors: sum.Errors + b.Live.Errors}
+					p.rates[key[1]] = status.Live{Requests: sum.Requests + b.Live.Requests, Errors: sum.Errors + b.Live.AllErrors()}
 				}
 				switch b.State {
 				case "up":
@@ -179,7 +184,7 @@ func (f *finder) backends() {
 	reported := 0
 	var notes []Trouble // limited separately, so that they displace nothing worse
 	for _, p := range f.poolsOf() {
-		if t, found := f.pool(p, len(failed[p.name]), len(outside[p.name])); found && reported < maxPools {
+		if t, found := f.pool(p, len(failed[p.name]), max(len(outside[p.name]), p.appsDown)); found && reported < maxPools {
 			t.ID, t.Pool = "backends-missing", p.name
 			f.all, reported = append(f.all, t), reported+1
 		}
@@ -188,7 +193,8 @@ func (f *finder) backends() {
 			t := Trouble{ID: "backend-full", Bad: true, Pool: p.name, What: what, Do: "end idle sessions on that server, or raise its max_connections"}
 			f.all, reported = append(f.all, t), reported+1
 		}
-		if failing := p.failing(); len(failing) > 0 && len(notes) < maxPools {
+		unserved := slices.ContainsFunc(f.all, func(t Trouble) bool { return t.ID == ClientsUnserved && t.Pool == p.name })
+		if failing := p.failing(); len(failing) > 0 && !unserved && len(notes) < maxPools {
 			what := fmt.Sprintf("%s of pool %s %s requests fail.", names(failing), p.name, either(len(failing) == 1, "is up, but most of its", "are up, but most of their"))
 			t := Trouble{ID: "backend-failing", Pool: p.name, What: what, Do: "tandem why " + quote(p.name+"/"+failing[0])}
 			notes = append(notes, t)
@@ -235,11 +241,19 @@ func AddBackend(pool string) string {
 func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
 	all := len(p.up) + len(p.paused) + len(p.down)
 	t = Trouble{Bad: true, Do: AddBackend(p.name)}
+	if all == 0 && setupOf(f.c).apply && !strings.HasSuffix(p.name, settings.LabelSuffix) { // as 'tandem init' sets a site up
+		t.Do = fmt.Sprintf("start its agents; to add an app: sudo tandem init --invite --pool %s --app-port PORT", quote(p.name))
+	}
 	if len(p.down) > 0 {
 		t.Do = "tandem why " + quote(p.down[0])
 	}
 	disputed := p.disputed()
 	switch {
+	case p.inMaintenance && len(p.up) == 0:
+		return Trouble{What: fmt.Sprintf("Pool %s is in maintenance: requests for it fail.", p.name), Do: "tandem ready " + p.undo}, true
+	case all == 0 && p.appsDown > 0 && !p.moreUp:
+		t.What = fmt.Sprintf("No backend of pool %s is up: its requests fail. %s down.", p.name, plural.Count(p.appsDown, "app is", "apps are"))
+		t.Do = "tandem why " + quote(p.name)
 	case all == 0 && (f.justStarted() || p.moreUp || outside > 0):
 		return t, false
 	case p.unchecked && len(p.up)+len(p.down) == 0:
@@ -248,12 +262,11 @@ func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
 		t.Bad, t.What = p.refused || failed > 0 || p.expected > 0 || p.minimum > 0, fmt.Sprintf("Pool %s has no backends: requests for it fail.", p.name)
 	case len(p.up) == 0 && len(p.down) == 0:
 		t.Bad, t.What, t.Do = p.refused, fmt.Sprintf("All backends of pool %s are %s: requests for it fail.", p.name, p.howPaused()), "tandem backends "+p.name
-		if p.inMaintenance {
-			t.What = fmt.Sprintf("Pool %s is in maintenance: requests for it fail.", p.name)
-		}
 		if p.undo != "" {
 			t.Do = "tandem ready " + p.undo
 		}
+	case len(p.up) == 0 && p.panics:
+		t.What = fmt.Sprintf("No backend of pool %s passes its checks (%s), so all get requests, as its panic_threshold says.", p.name, names(p.down))
 	case len(p.up) == 0 && disputed != "":
 		t.What, t.Do = fmt.Sprintf("No backend of pool %s passes the checks of all balancers.", p.name), "tandem why "+quote(p.name+"/"+disputed)
 		if len(p.emptyAt) > 0 {

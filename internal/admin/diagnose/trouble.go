@@ -20,6 +20,8 @@ type Trouble struct {
 	Node string `json:"node,omitempty"` // the balancer, if it concerns only one
 	Pool string `json:"pool,omitempty"` // the pool concerned
 	Slow bool   `json:"slow,omitempty"` // a host is short of processor time
+
+	Frontend string `json:"frontend,omitempty"` // the frontend concerned
 }
 
 // detailed stands for the ID of a trouble about which the doctor has more exact findings of its own.
@@ -37,6 +39,7 @@ const (
 // Of returns all problems, the worst first. If there is none, all is well.
 func Of(c status.Cluster) []Trouble {
 	f := &finder{c: c, all: []Trouble{}}
+	f.clients()
 	f.otherSites()
 	f.clonedAgents()
 	for _, name := range groupsOf(c) {
@@ -53,6 +56,7 @@ func Of(c status.Cluster) []Trouble {
 	f.gossipKeyFiles()
 	f.paths()
 	f.dependencies()
+	f.tracks()
 	f.hooks()
 	f.templates()
 	f.clocks()

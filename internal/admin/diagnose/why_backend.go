@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -67,7 +68,8 @@ func matches(name string, names []string, host bool) bool {
 }
 
 // WhyBackend explains why a backend gets no requests, or says that it gets some. If a name matches several backends,
-// the story is about the first one without requests. An app whose agent has left counts only if nothing else matches.
+// the story is about the one that fails most clients, or else the first one without requests.
+// An app whose agent has left counts only if nothing else matches.
 // ok is false if no balancer knows the name.
 func WhyBackend(c status.Cluster, name string, all []status.Entry) (story status.Story, ok bool) {
 	for _, host := range []bool{false, true} {
@@ -77,11 +79,13 @@ func WhyBackend(c status.Cluster, name string, all []status.Entry) (story status
 		for _, o := range outsideOf(own) {
 			of := slices.ContainsFunc(seen, func(s backendView) bool { return s.id() == o.Pool+"/"+o.App })
 			switch {
+			case o.Pool == name && len(seen) == 0 && !o.Left:
+				return WithClients(outsideStory(own, o, all), c, o.Pool), true
 			case of || !matches(name, outsideNames(o), host):
 			case o.Left:
 				left = append(left, o)
 			default:
-				return outsideStory(own, o, all), true
+				return WithClients(outsideStory(own, o, all), c, o.Pool), true
 			}
 		}
 		if len(seen) > 0 {
@@ -141,12 +145,33 @@ func backendViews(c status.Cluster, which func(backendView) bool) (seen []backen
 	return seen
 }
 
+// firstWithoutRequests returns the first of all if each gets requests.
+func firstWithoutRequests(seen []backendView) backendView {
+	return seen[max(0, slices.IndexFunc(seen, func(s backendView) bool { return s.b.Why != "" }))]
+}
+
+// unserved returns how many recent clients the backend has failed; 0 if these are stray errors.
+func (s backendView) unserved() uint64 {
+	if !IsOutage(s.b.Recent) {
+		return 0
+	}
+	return s.b.Recent.Unserved()
+}
+
+func recentOf(same []backendView) (sum status.Recent) {
+	for _, s := range same {
+		sum.Merge(s.b.Recent)
+	}
+	return sum
+}
+
 func storyOf(c status.Cluster, name string, seen []backendView, all []status.Entry) status.Story {
-	first := seen[0]
-	if i := slices.IndexFunc(seen, func(s backendView) bool { return s.b.Why != "" }); i >= 0 {
-		first = seen[i]
+	first := firstWithoutRequests(seen)
+	if worst := slices.MaxFunc(seen, func(a, b backendView) int { return cmp.Compare(a.unserved(), b.unserved()) }); worst.unserved() > 0 {
+		first = worst
 	}
 	same := slices.DeleteFunc(slices.Clone(seen), func(s backendView) bool { return s.id() != first.id() })
+	first = firstWithoutRequests(same)
 	ofPool := slices.DeleteFunc(slices.Clone(all), func(e status.Entry) bool {
 		return e.Kind == timeline.KindBackend && e.Group != "" && e.Group != first.pool
 	})
@@ -173,7 +198,7 @@ func storyOf(c status.Cluster, name string, seen []backendView, all []status.Ent
 	if len(others) > 0 {
 		story.Next = append(story.Next, fmt.Sprintf("%s matches other backends, too; 'tandem why' explains each of them by its name: %s", name, strings.Join(others[:min(len(others), 8)], ", ")))
 	}
-	return story
+	return WithClients(story, c, first.pool)
 }
 
 // verdict sums up the story in two sentences.
@@ -186,17 +211,22 @@ func verdict(c status.Cluster, first backendView, same []backendView, rate statu
 			without++
 		}
 	}
+	recent := recentOf(same)
 	switch {
 	case without == len(same):
 		return who + " gets no requests", first.b.Why
 	case without > 0:
 		return fmt.Sprintf("%s gets no requests from %s", who, first.node), first.b.Why + " The other balancers see it up."
+	case first.b.State == "down":
+		return who + " is down, but gets requests", "Too few backends pass their checks, so the pool uses all of them, as its panic_threshold says."
 	case first.b.Orphan != nil:
 		return who + " is up, but has no agent", first.b.Orphan.Explain()
 	case first.b.Full:
 		return who + " turns new clients away", "It has too many connections. It counts as up, so that it keeps its sessions and its role."
 	case rate.Errors > 0:
 		return fmt.Sprintf("%s fails %.1f requests a second", who, rate.Errors), "It is up" + lastFailure(same)
+	case recent.Unserved() > 0:
+		return who + either(IsOutage(&recent), " is up, but fails its clients", " is up, with a few errors"), "It did not serve " + failures(recent) + "."
 	case rate.Requests > 0:
 		return fmt.Sprintf("%s gets requests: %.1f a second", who, rate.Requests), "Nothing is wrong with it."
 	case current > 0:
@@ -327,7 +357,7 @@ func nextFor(s backendView, same []backendView) []string {
 		present := quote(s.pool + "/" + strings.TrimPrefix(s.present, status.StaticPrefix))
 		return []string{fmt.Sprintf("'tandem drain %s' ends the present server's sessions, and the first server that is up takes over; 'tandem ready %[1]s' undoes the drain", present)}
 	}
-	if slices.ContainsFunc(same, func(o backendView) bool { return o.b.Live != nil && o.b.Live.Errors > 0 }) {
+	if recentOf(same).Unserved() > 0 || slices.ContainsFunc(same, func(o backendView) bool { return o.b.Live != nil && o.b.Live.Errors > 0 }) {
 		log := "read the log of the app at " + s.b.Endpoint()
 		if member != "" {
 			log += fmt.Sprintf("; 'tandem logs %s' shows it if its agent runs the app", member)

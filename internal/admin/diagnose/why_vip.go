@@ -73,7 +73,7 @@ func WhyVIP(entries []status.Entry, group, node string) (s status.Story, ok bool
 	}
 	if o, ok := rehearsal(entries, origin); ok {
 		s.Why = fmt.Sprintf("This was a rehearsal: %s ran '%s' against %s. %s", o.Who, o.Subject, o.Node, s.Why)
-		s.Next = []string{"nothing needs to be done; 'tandem status' shows the result of the rehearsal"}
+		s.Next = []string{"nothing needs to be done; 'tandem status --verbose' shows the result of the rehearsal"}
 	}
 	if over := len(s.Events) - most; over > 0 {
 		from := min(max(0, is-most+4), over)
@@ -473,7 +473,7 @@ var reasons = map[string]reason{
 	},
 	"conflict-lost": {
 		because: "PEER was active, too, and had the better claim. So NODE gave the VIP up at once, and finishes its connections.",
-		next:    []string{"the balancers did not hear each other: look at the network between them, and whether one of them stood still", "'tandem status' shows whether a path is degraded"},
+		next:    []string{"the balancers did not hear each other: look at the network between them, and whether one of them stood still", "'tandem status --verbose' shows whether a path is degraded"},
 	},
 	"adopted": {
 		because: "The keeper of NODE had ended and left connections behind. PEER is active, so the new keeper lets these connections finish.",

@@ -72,6 +72,7 @@ func full() status.Status {
 		Certificates:  []status.Certificate{{Frontend: "https", NotAfter: noon}},
 		Expiries:      []status.Expiry{{Kind: "authority", File: "ca.pem", Due: noon, NotAfter: noon}},
 		Hooks:         []status.Hook{{Name: "notify", Runs: 3, Failed: 1}},
+		Tracks:        []status.Track{{Name: "api", State: "down"}},
 		Templates:     []status.Template{{Target: "/etc/haproxy/haproxy.cfg", Changed: 3, Failed: 1, LastErr: "exit status 1"}},
 		Config:        status.Config{Hash: "0123456789abcdef", Others: []string{"lb2"}, Since: noon.Add(-time.Minute), Loaded: 4, Refused: 1},
 		Pools: []status.Pool{{Name: "web", Latency: took, Queue: map[string]uint64{"full": 1}, Sticky: map[string]uint64{"kept": 1}, Status: map[string]uint64{"2xx": 9}, Backends: []status.Backend{
@@ -112,7 +113,7 @@ func TestEveryMetricOfTheListIsThereAndOfGoodForm(t *testing.T) {
 	}
 	for _, l := range all {
 		if !slices.Contains([]string{
-			"version", "process", "group", "state", "reason", "family", "peer", "known", "result", "role", "frontend", "class", "pool", "backend", "hook", "target", "rule", "neighbour", "port", "voter", "kind", "file",
+			"version", "process", "group", "state", "reason", "family", "peer", "known", "result", "role", "frontend", "class", "pool", "backend", "hook", "target", "rule", "neighbour", "port", "voter", "track", "kind", "file",
 		}, l) {
 			t.Errorf("the label %s is none of those whose values are known to be few", l)
 		}

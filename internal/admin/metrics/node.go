@@ -179,6 +179,14 @@ var configFamilies = []family{
 	perTemplate("tandem_template_changed_total", counter, "Times that the file of a template was written, since the control process started.", func(t *status.Template) float64 { return float64(t.Changed) }),
 	perTemplate("tandem_template_failed_total", counter, "Times that the file of a template could not be written, or its check or reload failed.", func(t *status.Template) float64 { return float64(t.Failed) }),
 	perTemplate("tandem_template_failing", gauge, "1 when the last attempt has failed: the file is out of date.", func(t *status.Template) float64 { return truth(t.LastErr != "") }),
+	{
+		"tandem_track_failing", gauge, "1 while a track fails.", labels("track"),
+		func(s *status.Status, add func(float64, ...string)) {
+			for _, t := range s.Tracks {
+				add(truth(t.State == "down"), t.Name)
+			}
+		},
+	},
 }
 
 func perTemplate(name string, kind prometheus.ValueType, help string, value func(*status.Template) float64) family {

@@ -36,6 +36,14 @@ var frontendFamilies = []family{
 		eachFrontendMap(func(f status.Frontend) map[string]uint64 { return f.Errors }),
 	},
 	{
+		"tandem_frontend_unserved_total", counter, "Requests and TCP connections that were not served, for any reason but a refusal that was ordered.", labels("frontend"),
+		eachFrontend(func(f status.Frontend) float64 { return float64(f.Outcomes.Unserved()) }),
+	},
+	{
+		"tandem_frontend_unserved_ratio", gauge, "The part of the recent clients that were not served, if the status calls that trouble; otherwise 0.", labels("frontend"),
+		eachFrontend(func(f status.Frontend) float64 { return outageShare(f.Recent) }),
+	},
+	{
 		"tandem_frontend_retries_total", counter, "Requests that were sent again, to another backend.", labels("frontend"),
 		eachFrontend(func(f status.Frontend) float64 { return float64(f.Retries) }),
 	},
@@ -274,15 +282,22 @@ var ruleFamilies = []family{
 	},
 }
 
+func outageShare(r *status.Recent) float64 {
+	if !diagnose.IsOutage(r) {
+		return 0
+	}
+	return r.Share()
+}
+
 var backendStates = []string{"up", "down", "drain", "maint"}
 
 // poolFamilies count from the start of the serving proxy.
 var poolFamilies = []family{
 	{
-		"tandem_pool_backends", gauge, "Backends of a pool by state.", labels("pool", "state"),
+		"tandem_pool_backends", gauge, "Backends of a pool by state. An app that its agent finds not well is down.", labels("pool", "state"),
 		func(s *status.Status, add func(float64, ...string)) {
 			for _, p := range s.Pools {
-				n := make(map[string]int)
+				n := map[string]int{"down": p.AppsDown}
 				for _, b := range p.Backends {
 					n[b.State]++
 				}
@@ -295,6 +310,14 @@ var poolFamilies = []family{
 	{
 		"tandem_pool_backends_missing", gauge, "How many more backends of a pool should be up: those that are down, or with expected_backends the shortfall.", labels("pool"),
 		eachPool(func(p status.Pool) float64 { return float64(diagnose.Missing(p)) }),
+	},
+	{
+		"tandem_pool_unserved_ratio", gauge, "The part of the pool's recent clients that were not served, if the status calls that trouble; otherwise 0.", labels("pool"),
+		eachPool(func(p status.Pool) float64 { return outageShare(p.Recent) }),
+	},
+	{
+		"tandem_pool_maintenance", gauge, "1 while an operator has put the whole pool into maintenance.", labels("pool"),
+		eachPool(func(p status.Pool) float64 { return truth(p.InMaintenance) }),
 	},
 	{
 		"tandem_pool_failed_apps", gauge, "Apps whose agents have vanished without leaving, until they return, are replaced or are dismissed.", labels("pool"),

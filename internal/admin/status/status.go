@@ -234,6 +234,9 @@ type Outside struct {
 	Left   bool           `json:"left,omitempty"` // its agent has left in order, so it is not missed
 
 	Refused bool `json:"refused,omitempty"` // it is healthy, but the pool does not take it
+
+	Down  bool      `json:"down,omitempty"` // its agent runs, and finds it not well; it counts as a backend that is down
+	Since time.Time `json:"since,omitzero"` // of Down
 }
 
 // FailedApp is an app whose agent has vanished without leaving. It is listed until it returns, is replaced or is dismissed.

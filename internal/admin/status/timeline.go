@@ -7,7 +7,7 @@ type Entry struct {
 	Seq      uint64    `json:"seq"` // number of the entry on its node; later ones are higher, also after a restart
 	Time     time.Time `json:"time"`
 	Node     string    `json:"node"`
-	Kind     string    `json:"kind"`              // state, member, backend, order, process, reload or served
+	Kind     string    `json:"kind"`              // one of timeline.Kinds
 	Group    string    `json:"group,omitempty"`   // VIP group; for a backend: its pool
 	Subject  string    `json:"subject,omitempty"` // the member, backend, process or order
 	From     string    `json:"from,omitempty"`
@@ -90,4 +90,6 @@ type Story struct {
 	Next     []string       `json:"next"`           // what to look at
 	Complete bool           `json:"complete"`       // the timeline goes back far enough
 	Nodes    []NodeTimeline `json:"nodes"`          // the balancers whose entries were used
+
+	Unserved []Finding `json:"unserved,omitempty"` // the clients that are not served now
 }

@@ -26,6 +26,10 @@ type Frontend struct {
 	Rules   []Rule            `json:"rules,omitempty"` // in order
 
 	Compression *Compression `json:"compression,omitempty"` // nil: nothing was compressed yet
+
+	Outcomes Outcomes `json:"outcomes,omitzero"`
+	Recent   *Recent  `json:"recent,omitempty"`  // nil: it has had no clients of late
+	Backlog  int      `json:"backlog,omitempty"` // connections that wait in the kernel to be accepted
 }
 
 // Refusals are the reasons in a frontend's Errors that come from limits in its configuration. Each has the name of its
@@ -102,6 +106,10 @@ type Pool struct {
 	Live             *Live             `json:"live,omitempty"`
 
 	Override *Override `json:"by_hand,omitempty"` // nil: there are no overrides
+
+	Outcomes Outcomes `json:"outcomes,omitzero"`
+	Recent   *Recent  `json:"recent,omitempty"`    // nil: it has had no clients of late
+	AppsDown int      `json:"apps_down,omitempty"` // not in Backends: see Outside.Down
 }
 
 // Up returns the number of backends that are up.
@@ -165,6 +173,9 @@ type Backend struct {
 	DownTime time.Duration `json:"down_time,omitempty"` // total since the control process started, including the present outage
 
 	Orphan *Orphan `json:"orphan,omitempty"` // nil: its agent announces it, or it needs none
+
+	Outcomes Outcomes `json:"outcomes,omitzero"`
+	Recent   *Recent  `json:"recent,omitempty"` // nil: it has had no clients of late
 }
 
 // Endpoint returns where the backend listens.
@@ -198,6 +209,9 @@ type Live struct {
 	P50      time.Duration `json:"p50"` // half of the requests were at least this fast; 0: there were none
 	P95      time.Duration `json:"p95"`
 	P99      time.Duration `json:"p99"`
+
+	// OtherErrors are requests that were not served and are not part of Errors, such as a backend's own 5xx.
+	OtherErrors float64 `json:"other_errors_per_s,omitempty"`
 }
 
 // Histogram counts requests by their duration. A [Status] contains the limits of the buckets. Buckets before From and

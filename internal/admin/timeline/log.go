@@ -304,13 +304,15 @@ const (
 	KindReload  = "reload"  // the configuration was reloaded, or a reload was refused
 	KindServed  = "served"  // the first request after a claim was served; Epoch is that of the claim
 	KindPause   = "pause"   // a balancer that this node has replaced had only stood still; Detail says for how long
+	KindClients = "clients" // the clients of a frontend or pool began to fail, or that ended
+	KindTrack   = "track"   // a track began to fail, or succeeds again
 )
 
 // ConnectionsLost is the Reason of a pause that has outlasted proxy.pause_time.
 const ConnectionsLost = "connections-lost"
 
 // Kinds lists all kinds.
-var Kinds = []string{KindState, KindMember, KindBackend, KindCommand, KindProcess, KindReload, KindServed, KindPause}
+var Kinds = []string{KindState, KindMember, KindBackend, KindCommand, KindProcess, KindReload, KindServed, KindPause, KindClients, KindTrack}
 
 // Errors of a line that is not an entry.
 var (

@@ -186,7 +186,7 @@ func (p *Process) handleKeeper(m ipc.Message, files []*os.File) {
 	case *ipc.KeeperState:
 		p.observed.setKeeper(m)
 		wake(p.keeperReported)
-		p.timeline.Enqueue(func() { p.timeline.RecordProcesses(m) })
+		p.timeline.Enqueue(func() { p.timeline.RecordProcesses(m); p.timeline.RecordTracks(m.Tracks) })
 	}
 	for _, f := range files {
 		f.Close()

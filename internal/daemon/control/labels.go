@@ -55,7 +55,7 @@ func addLabelled(lists *ipc.Pools, refused []refusal, cfg settings.Labels, pools
 			if id := m.AppID(i); made[app.Pool] {
 				why[id] = refusal{}
 			} else if _, there := why[id]; !there && app.Pool != "" {
-				why[id] = refusal{Kind: noRouter, Reason: "no router that is in effect leads to it; 'tandem status' says why"}
+				why[id] = refusal{Kind: noRouter, Reason: "no router that is in effect leads to it; 'tandem status --verbose' says why"}
 			}
 		}
 	}

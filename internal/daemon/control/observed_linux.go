@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/daemon/control/recent"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/membership"
 )
@@ -13,6 +14,7 @@ import (
 // never changed once it is stored.
 type observed struct {
 	keeperKnown chan struct{} // closed after the keeper's first report
+	outcomes    recent.Window
 
 	mu      sync.Mutex // protects what follows
 	latest  snapshot
@@ -25,6 +27,7 @@ type proxyLink struct {
 	conn   *ipc.Conn
 	noted  *ipc.ProxyState // its last report as the newest proxy
 	recent reportWindow
+	totals recent.Totals
 }
 
 func (o *observed) snapshot() snapshot {
@@ -68,7 +71,9 @@ func (o *observed) setProxy(conn *ipc.Conn, s *ipc.ProxyState) (was *ipc.ProxySt
 	l, now := o.proxies[i], time.Now()
 	l.reported = s
 	live := l.recent.add(s, now)
+	l.totals = o.outcomes.Add(l.totals, s.Frontends, s.Pools, now)
 	if i == len(o.proxies)-1 {
+		o.outcomes.SetBacklogs(s.Frontends, now)
 		was, l.noted = l.noted, s
 		o.latest.proxy, o.latest.proxyAt, o.latest.live = s, now, live
 	}

@@ -60,6 +60,8 @@ func (p *Process) status() status.Status {
 	s.Rehearsal, s.Consul = p.lastRehearsal.Load(), p.catalog.Status()
 	s.Labels = p.pools.labels.Status()
 	pools.orphans.addTo(&s)
+	pools.down.addTo(&s)
+	p.observed.outcomes.AddTo(&s)
 	addIdleReasons(&s)
 	p.down.addTo(&s, time.Since(p.began))
 	p.programs.AddTo(&s)

@@ -338,8 +338,10 @@ func outside(members []membership.Member, refused []refusal, lists *ipc.Pools) [
 				one.Left = true
 			case !app.Addr.IsValid() && app.Reason != "":
 				one.Why = "Its agent does not announce it, since " + app.Reason + "."
+				one.Down = !app.Drain
 			case !app.Addr.IsValid():
 				one.Why = "Its agent does not announce it: the app does not run there, or its check fails."
+				one.Down = !app.Drain
 			default:
 				one.Why = status.AnnouncedNow
 			}
@@ -391,6 +393,8 @@ func addIdleReasons(s *status.Status) {
 		for j := range s.Pools[i].Backends {
 			b := &s.Pools[i].Backends[j]
 			switch present := s.Pools[i].Present; {
+			case s.Pools[i].Panic && usedInPanic(b):
+				b.Why = ""
 			case idleReason(*b) != "" || b.ID == present:
 				b.Why = idleReason(*b)
 			case present != "":
@@ -402,6 +406,13 @@ func addIdleReasons(s *status.Status) {
 			}
 		}
 	}
+}
+
+// usedInPanic reports whether a backend that is down gets requests while its pool is below its panic_threshold.
+func usedInPanic(b *status.Backend) bool {
+	drained := b.Override != nil && b.Override.State != ""
+	failsChecks := b.State == "down" && !b.CheckedAt.IsZero()
+	return failsChecks && !drained && !b.Backup && !b.Avoided
 }
 
 // idleReason returns why a backend gets no new requests; "" if it may get some.

@@ -44,6 +44,7 @@ type poolState struct {
 	known    *ipc.Pools       // before the overrides
 	listed   *ipc.Pools       // after them, without the changes of the present reload
 	outside  []status.Outside // apps that are in no pool
+	down     downApps         // those of them that are not well, without a limit
 	orphans  orphans          // apps that are in a pool without their agent
 	names    []string         // hosts in labels that need certificates
 	complete bool             // listed was computed after every seed had been tried
@@ -100,6 +101,7 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 	}
 	s.inherit(lists, views, seen.members)
 	unlisted := withoutUnwanted(outside(seen.members, refused, lists), refused, s.labels)
+	s.current.down = s.current.down.next(unlisted, now)
 	s.current.known, s.current.outside = lists, unlisted[:min(len(unlisted), maxOutside)]
 	s.current.orphans = findOrphans(lists, s.configured, seen.members, &s.restarts)
 	s.overrides.Prune(now, lists, seen.seedsTried && now.Sub(s.began) > inheritTime)
@@ -188,7 +190,7 @@ func (s *poolSet) find(name string) (known *ipc.Pools, pool string, b ipc.Backen
 		return nil, "", b, &api.Error{Message: "this balancer is still starting", Remedy: "try again in a moment"}
 	}
 	if pool, b, err = find(known, name); err != nil {
-		err = &api.Error{Message: err.Error(), Remedy: "'tandem status' shows all backends; write POOL/BACKEND where a name is in two pools"}
+		err = &api.Error{Message: err.Error(), Remedy: "'tandem status --verbose' shows all backends; write POOL/BACKEND where a name is in two pools"}
 	}
 	return known, pool, b, err
 }

@@ -23,19 +23,20 @@ type liveKey struct{ pool, backend, frontend string }
 type counters struct {
 	requests, errors, in, out uint64
 	latency                   status.Histogram
-	refused                   uint64
+	refused, otherErrors      uint64
 }
 
 func frontendCounters(f *status.Frontend) counters {
-	return counters{f.Requests, f.Status["5xx"] + f.Errors["cut"], f.BytesIn, f.BytesOut, f.Latency, status.Refused(f.Errors)}
+	return counters{f.Requests, f.Status["5xx"] + f.Errors["cut"], f.BytesIn, f.BytesOut, f.Latency, status.Refused(f.Errors), f.Outcomes.GaveUp}
 }
 
 func backendCounters(b *status.Backend) counters {
-	return counters{requests: b.Requests, errors: b.Errors, in: b.BytesIn, out: b.BytesOut, latency: b.Latency}
+	return counters{requests: b.Requests, errors: b.Errors, otherErrors: b.AllErrors() - b.Errors, in: b.BytesIn, out: b.BytesOut, latency: b.Latency}
 }
 
 func poolCounters(p *status.Pool) counters {
 	sum := counters{requests: p.Requests, errors: p.NoBackend, latency: p.Latency}
+	sum.otherErrors = p.Outcomes.AppError + p.Outcomes.GaveUp + p.Outcomes.QueueLimit
 	for i := range p.Backends {
 		b := &p.Backends[i]
 		sum.errors, sum.in, sum.out = sum.errors+b.Errors, sum.in+b.BytesIn, sum.out+b.BytesOut
@@ -133,6 +134,7 @@ func (r *liveRates) of(key liveKey, now counters) *status.Live {
 	l := &status.Live{
 		Window: r.took, Requests: rate(then.requests, now.requests), Errors: rate(then.errors, now.errors),
 		Refused: rate(then.refused, now.refused), BytesIn: rate(then.in, now.in), BytesOut: rate(then.out, now.out),
+		OtherErrors: rate(then.otherErrors, now.otherErrors),
 	}
 	h := now.latency.Sub(then.latency)
 	l.P50, l.P95, l.P99 = h.Quantile(0.50, r.bounds), h.Quantile(0.95, r.bounds), h.Quantile(0.99, r.bounds)

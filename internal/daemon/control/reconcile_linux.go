@@ -29,7 +29,7 @@ func (p *Process) watchCluster(ctx context.Context) error {
 	tried := p.cluster.SeedsTried()
 	seedsTried := false
 	var pace throttle
-	r := reconciler{Process: p}
+	r := reconciler{Process: p, outages: outageLog{}}
 	for {
 		if began := time.Now(); pace.due(began) {
 			r.reconcile(seedsTried, began)
@@ -43,6 +43,7 @@ func (p *Process) watchCluster(ctx context.Context) error {
 		case now := <-tick.C: // apart from messages, only this wakes an idle control process
 			p.views.tick(now)
 			p.recordHistory(now)
+			r.recordOutages(now)
 		case <-p.listsStale:
 		case <-tried:
 			seedsTried, tried = true, nil
@@ -112,6 +113,8 @@ type reconciler struct {
 	refused refusalLog
 	drift   configDrift
 	silence stallLog
+	outages outageLog
+	known   *ipc.Pools   // the lists of the last round
 	sent    *ipc.Cluster // what was last sent to the keeper
 	sentAt  time.Time
 }
@@ -127,6 +130,7 @@ func (r *reconciler) reconcile(seedsTried bool, now time.Time) {
 		r.log.Warn("app not taken into a pool", "app", one.App, "pool", one.Pool, "reason", one.Reason)
 	}
 	pools := r.pools.state()
+	r.recordDownApps(pools)
 	r.retireApps(members, pools.known, now)
 	r.sendCluster(&ipc.Cluster{SeedsTried: pools.informed, Balancers: balancers(members), LabelNames: pools.names}, now) // no VIP before the routes
 	if left := r.refused.leftOut; left > 0 {

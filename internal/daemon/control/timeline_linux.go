@@ -65,6 +65,34 @@ func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 	}
 }
 
+// recordDownApps records the apps that their agents have just withdrawn.
+func (r *reconciler) recordDownApps(pools poolState) {
+	for _, o := range pools.down.among(r.known) {
+		r.log.Warn("backend down", "pool", o.Pool, "backend", o.App, "reason", o.Why)
+		r.timeline.Record(status.Entry{Kind: timeline.KindBackend, Group: o.Pool, Subject: o.App, From: "up", To: "down", Detail: o.Why})
+	}
+	r.known = pools.known
+}
+
+// recordOutages records when this balancer's clients begin to fail, and when that ends.
+func (r *reconciler) recordOutages(now time.Time) {
+	var troubles []diagnose.Trouble
+	if r.observed.outcomes.HasFailures() {
+		s := status.Status{At: now}
+		addProxy(&s, r.observed.snapshot().proxy, nil)
+		r.observed.outcomes.AddTo(&s)
+		troubles = diagnose.Unserved(diagnose.Alone(&s))
+	}
+	for _, e := range r.outages.update(troubles, now) {
+		r.timeline.Record(e)
+		if e.To == outageBegan {
+			r.log.Warn("clients are not served", "what", e.Detail)
+		} else {
+			r.log.Info("clients no longer fail", "of", e.Subject)
+		}
+	}
+}
+
 // agentFailed reports whether gossip has lost the agent of an app.
 func (p *Process) agentFailed(app string) bool {
 	members := p.observed.snapshot().members
@@ -167,9 +195,7 @@ func (p *Process) why(ctx context.Context, of, node string) (status.Story, error
 	}
 	group, isGroup := p.groupOf(of)
 	cluster := sync.OnceValue(func() status.Cluster { return p.freshClusterView(ctx) })
-	if !isGroup || node != "" {
-		go cluster()
-	}
+	go cluster()
 	nodes, parts, err := p.gather(ctx, api.TimelineQuery{})
 	if err != nil {
 		return status.Story{}, err
@@ -182,7 +208,8 @@ func (p *Process) why(ctx context.Context, of, node string) (status.Story, error
 		story, err = changed(diagnose.WhyBalancer(cluster(), group, node, all))
 	default:
 		story, err = changed(diagnose.WhyVIP(all, group, ""))
-		story = diagnose.WithPartner(story, p.clusterView(), group)
+		story = diagnose.WithPartner(story, cluster(), group)
+		story = diagnose.WithClients(story, cluster(), "")
 	}
 	if err != nil {
 		return status.Story{}, err
@@ -201,7 +228,7 @@ func storyOfName(c status.Cluster, name string, all []status.Entry) (status.Stor
 	}
 	return status.Story{}, &api.Error{
 		Message: fmt.Sprintf("there is no VIP, group, backend, pool or member %q here", name),
-		Remedy:  "'tandem status' and 'tandem members' name them; an app that never joined is known to its own host alone: look at the log of its agent there",
+		Remedy:  "'tandem status --verbose' and 'tandem members' name them; an app that never joined is known to its own host alone: look at the log of its agent there",
 	}
 }
 

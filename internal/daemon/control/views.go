@@ -281,11 +281,12 @@ func withoutCounters(pools []status.Pool) []status.Pool {
 			}
 			b.Since, b.CheckedAt, b.LastAt = b.Since.Truncate(time.Second), time.Time{}, time.Time{}
 			b.CheckTook, b.Checks, b.BadChecks, b.Conns, b.Connects, b.Reused, b.BytesIn, b.BytesOut = 0, 0, 0, 0, 0, 0, 0, 0
+			b.Outcomes = status.Outcomes{}
 			if l := b.Live; l != nil {
 				const exact = 100 * time.Microsecond
 				b.Live = &status.Live{
 					Window: l.Window.Round(time.Second), Requests: math.Round(10*l.Requests) / 10, Errors: math.Round(10*l.Errors) / 10,
-					P50: l.P50.Round(exact), P95: l.P95.Round(exact), P99: l.P99.Round(exact),
+					P50: l.P50.Round(exact), P95: l.P95.Round(exact), P99: l.P99.Round(exact), OtherErrors: math.Round(10*l.OtherErrors) / 10,
 				}
 			}
 		}

@@ -261,7 +261,7 @@ func (c *certifier) retry(m *ipc.RetryCerts) *ipc.Outcome {
 		return &ipc.Outcome{ID: m.ID, Message: "no order has failed, so none is repeated"}
 	}
 	c.Send(m)
-	return &ipc.Outcome{ID: m.ID, Message: "asked for a new attempt for " + strings.Join(failed, ", ") + "; 'tandem status' shows the result"}
+	return &ipc.Outcome{ID: m.ID, Message: "asked for a new attempt for " + strings.Join(failed, ", ") + "; 'tandem status --verbose' shows the result"}
 }
 
 // replaceKeys has certificates ordered again, and returns the answer to the operator.
@@ -269,14 +269,14 @@ func (c *certifier) replaceKeys(m *ipc.RetryCerts) *ipc.Outcome {
 	ordered := c.names()
 	for i, name := range m.Names {
 		if m.Names[i] = strings.ToLower(strings.TrimSuffix(name, ".")); !slices.Contains(ordered, m.Names[i]) {
-			return &ipc.Outcome{ID: m.ID, Error: fmt.Sprintf("no certificate is ordered for %q", name), Remedy: "'tandem status' lists the names"}
+			return &ipc.Outcome{ID: m.ID, Error: fmt.Sprintf("no certificate is ordered for %q", name), Remedy: "'tandem status --verbose' lists the names"}
 		}
 	}
 	if len(m.Names) == 0 {
 		m.Names = ordered
 	}
 	c.Send(m)
-	return &ipc.Outcome{ID: m.ID, Message: "asked for " + plural.Count(len(m.Names), "certificate") + " with a new key; 'tandem status' shows the result. No certificate is revoked"}
+	return &ipc.Outcome{ID: m.ID, Message: "asked for " + plural.Count(len(m.Names), "certificate") + " with a new key; 'tandem status --verbose' shows the result. No certificate is revoked"}
 }
 
 // orderedStates returns the status of ordered certificates, for each frontend that uses them.

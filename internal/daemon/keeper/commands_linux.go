@@ -208,7 +208,7 @@ func (l *loop) handOver(m *ipc.HandOver) {
 	case o.unmoved != "":
 		l.supervisor.Control.Send(&ipc.Outcome{ID: m.ID, Message: o.unmoved})
 	default:
-		l.supervisor.Control.Send(&ipc.Outcome{ID: m.ID, Error: "there is no VIP group " + m.Group, Remedy: "'tandem status' names them"})
+		l.supervisor.Control.Send(&ipc.Outcome{ID: m.ID, Error: "there is no VIP group " + m.Group, Remedy: "'tandem status --verbose' names them"})
 	}
 	for _, g := range groups {
 		l.startHandover(g, election.Handover{ID: m.ID, To: m.To, Force: m.Force})

@@ -26,7 +26,7 @@ func (p *Process) state(s lbcore.Snapshot) *ipc.ProxyState {
 		out.Frontends = append(out.Frontends, status.Frontend{
 			Name: f.Name, Connections: c.Accepted, Current: c.Current, Requests: c.Requests,
 			BytesIn: c.BytesIn, BytesOut: c.BytesOut, Status: classes(c.Responses),
-			Tunnels: c.Tunnels, Retries: c.Retries,
+			Tunnels: c.Tunnels, Retries: c.Retries, Outcomes: outcomes(c.Outcomes), Backlog: c.Backlog,
 			Errors: map[string]uint64{
 				"bad_request": c.Errors.BadRequest, "max_body_bytes": c.Errors.LargeBody, "no_rule": c.Errors.NoRule, "no_backend": c.Errors.NoBackend, "bad_gateway": c.Errors.BadGateway,
 				"timeout": c.Errors.Timeout, "client_timeout": c.Errors.HeaderTime, "aborted": c.Errors.Aborted, "cut": c.Errors.Cut,
@@ -75,7 +75,7 @@ func poolState(p *lbcore.PoolSnapshot, backends []status.Backend) status.Pool {
 		Name: p.Name, Policy: p.Policy, Check: p.Check, OnBackup: p.OnBackup, Panic: p.Panic, Present: p.Present, Backends: backends,
 		Waiting: p.Waiting, Queued: c.Queued, Queue: refusals, Sticky: stickyCounts(c.Sticky),
 		RetriesRefused: c.RetriesRefused, EjectionsRefused: c.EjectionsRefused,
-		Requests: c.Requests, Status: classes(c.Responses),
+		Requests: c.Requests, Status: classes(c.Responses), Outcomes: outcomes(c.Outcomes),
 		NoBackend: c.NoBackend, Retries: c.Retries, Latency: histogram(&c.Latency),
 	}
 }
@@ -94,7 +94,14 @@ func backendState(b *lbcore.BackendSnapshot) status.Backend {
 		Current: c.Current, Requests: c.Requests, Status: classes(c.Responses), Errors: failed, ErrorsBy: reasons,
 		Conns: c.Conns, Connects: c.Connects, Reused: c.Reused, BytesIn: c.BytesIn, BytesOut: c.BytesOut,
 		CheckedAt: b.CheckedAt, CheckTook: b.CheckTook, Checks: b.Checks, BadChecks: b.BadChecks, LastError: b.LastError, LastAt: b.LastErrorAt,
-		Latency: histogram(&c.Latency),
+		Latency: histogram(&c.Latency), Outcomes: outcomes(c.Outcomes),
+	}
+}
+
+func outcomes(o lbcore.Outcomes) status.Outcomes {
+	return status.Outcomes{
+		Served: o.Served, AppError: o.AppError, BadGateway: o.BadGateway, Timeout: o.Timeout, GaveUp: o.GaveUp,
+		NoBackend: o.NoBackend, QueueLimit: o.QueueLimit, ProxyError: o.ProxyError,
 	}
 }
 

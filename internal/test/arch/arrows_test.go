@@ -29,7 +29,8 @@ var parts = []part{
 	{"cmd/tandem", imports(`daemon/keeper daemon/keeper/children daemon/keeper/reload daemon/control daemon/proxy daemon/runner daemon/acme daemon/bgp daemon/ipc
 		daemon/apply daemon/apply/rollout
 		agent agent/witness admin/api admin/diagnose admin/status admin/web config config/settings hook hook/template lab lbcore/route tools/demo tools/doctor
-		tools/display tools/doctor/collect tools/setup tools/shortname tools/rehearse tools/importer tools/compare tools/webapp tools/color sys/profile`), "flags and exit codes only: it starts what internal packages do"},
+		tools/display tools/doctor/collect tools/setup tools/shortname tools/rehearse tools/importer tools/compare tools/webapp tools/color sys/profile
+		admin/timeline sys/textfile`), "flags and exit codes only: it starts what internal packages do"},
 	{"cmd/webapp", imports("tools/webapp"), "three lines around the app"},
 	{"deploy/release", nil, "builds on any system, and knows the program only as a command"},
 	{"deploy/systemd", nil, "only files"},
@@ -102,7 +103,7 @@ var parts = []part{
 	{"internal/config/settings", imports("lbcore/route lbcore/check lbcore/option"), "what the processes are told; rules, checks and options are passed as they are"},
 
 	{"internal/admin/status", nil, "the same between processes, on the control socket and in the metrics"},
-	{"internal/admin/api", imports("config/settings admin/status lbcore/route sys/profile"), "the control socket; rules are passed as they are"},
+	{"internal/admin/api", imports("config/settings admin/status lbcore/route sys/profile sys/textfile"), "the control socket; rules are passed as they are"},
 	{"internal/admin/web", nil, "the status page is handed what it shows"},
 	{"internal/admin/diagnose", imports("admin/status admin/timeline config config/settings membership"), "pure: interprets the status; it asks the schema which keys need a restart, and membership how apps are named"},
 	{"internal/admin/metrics", imports("admin/diagnose admin/status"), "shows to Prometheus what the status shows to people"},

@@ -22,10 +22,10 @@ func TestTheReferenceListsTheTroubles(t *testing.T) {
 	diagnose, doctor, collect := readFlow(t, "internal/admin/diagnose"), readFlow(t, "internal/tools/doctor"), readFlow(t, "internal/tools/doctor/collect")
 	trouble := diagnose.member("Trouble", "ID")
 	checkTables(t, "troubles.md", map[string]rows{
-		"Troubles of the cluster":     named(diagnose.constants(trouble)),
-		"Findings about the balancer": named(diagnose.constants(diagnose.member("Finding", "ID"), trouble)),
-		"Findings about the host":     named(doctor.constants(importedField("ID"), doctor.elements("icmp.Echo")...)),
-		"Findings about containers":   named(collect.constants(importedField("ID"), collect.elements("doctor.Router")...)),
+		"Troubles of the cluster":            named(diagnose.constants(trouble)),
+		"Findings about the balancer":        named(diagnose.constants(diagnose.member("Finding", "ID"), trouble)),
+		"Findings about the host":            named(doctor.constants(importedField("ID"), doctor.elements("icmp.Echo")...)),
+		"Findings about apps and containers": named(collect.constants(importedField("ID"), collect.elements("doctor.Router")...)),
 	})
 }
 

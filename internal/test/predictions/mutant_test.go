@@ -24,7 +24,7 @@ var mutants = []struct{ name, kind, file, old, new, sequence string }{
 	{"a spare need not be ready", "takeover", "groups.go", "\t\tif o.why != \"\" {", "\t\tif o.votes {", "try-takeover | backup | maint-on"},
 	{"a blocked port is no trouble", "takeover", "sites.go", "\tamong.blockedPorts(group)\n", "", "try-takeover with-backup-walled | active |"},
 	{"a failed app is no trouble", "well", "pools.go", "\tf.failedApps(failed)\n", "", ""},
-	{"a backend that is down is no trouble", "well", "pools.go", "\t\treturn down\n", "\t\treturn 0\n", "try-well with-backend-dead | active |"},
+	{"a backend that is down is no trouble", "well", "pools.go", "\t\treturn down + p.AppsDown\n", "\t\treturn 0\n", "try-well with-backend-dead | active |"},
 	{"a remedy names the wrong balancer", "remedy", "takeover.go", `"tandem maint off, on "+node`, `"tandem maint off, on " + c.Node`, "try-remedy | backup | maint-on"},
 }
 

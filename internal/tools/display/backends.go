@@ -57,6 +57,8 @@ type backendRow struct {
 	Errors   float64           `json:"errors_per_s"`
 	Current  int64             `json:"current"`
 	Why      string            `json:"why,omitempty"` // why it gets no requests, or none from some balancer
+
+	OtherErrors float64 `json:"other_errors_per_s,omitempty"` // see status.Live
 }
 
 // poolRow adds up what the balancers have withheld from the backends of a pool so far. Balancers that are not heard are
@@ -122,7 +124,7 @@ func backendsOf(c status.Cluster) (out BackendList) {
 		for _, b := range p.children {
 			row := backendRow{
 				Pool: p.Name, Backend: strings.TrimPrefix(b.Name, "static "), Addr: b.addr, State: b.State, SeenBy: map[string]string{}, Weight: b.weight,
-				Requests: b.Live.Requests, Errors: b.Live.Errors, Current: b.Current, Why: b.why,
+				Requests: b.Live.Requests, Errors: b.Live.Errors, OtherErrors: b.Live.OtherErrors, Current: b.Current, Why: b.why,
 			}
 			for _, s := range b.seen {
 				row.SeenBy[s.node] = s.state
@@ -133,7 +135,7 @@ func backendsOf(c status.Cluster) (out BackendList) {
 	for _, v := range c.Nodes {
 		if v.Status != nil && (v.Node == c.Node || len(c.Nodes) == 1) {
 			for _, o := range v.Status.Outside {
-				if !slices.ContainsFunc(out.Backends, func(b backendRow) bool { return b.Pool == o.Pool && b.Backend == o.App }) {
+				if o.Down || !slices.ContainsFunc(out.Backends, func(b backendRow) bool { return b.Pool == o.Pool && b.Backend == o.App }) {
 					out.Outside = append(out.Outside, o)
 				}
 			}
@@ -168,7 +170,7 @@ func (l *BackendList) print(w io.Writer, c status.Cluster) error {
 	}
 	t := newTable(w, "POOL", "BACKEND", "ADDRESS", "STATE", "WEIGHT", "REQ/S", "ERR/S", "NOW", "WHY NO REQUESTS")
 	for _, b := range l.Backends {
-		t.row(b.Pool, b.Backend, b.Addr, State(t.ink, b.State), fmt.Sprint(b.Weight), perSecond(b.Requests), errorRate(t.ink, b.Errors), fmt.Sprint(b.Current), b.Why)
+		t.row(b.Pool, b.Backend, b.Addr, State(t.ink, b.State), fmt.Sprint(b.Weight), perSecond(b.Requests), errorRate(t.ink, b.Errors+b.OtherErrors), fmt.Sprint(b.Current), b.Why)
 	}
 	err := t.flush()
 	for _, p := range l.Pools {

@@ -3,6 +3,7 @@ package display
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,7 +12,8 @@ import (
 	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
-func printPool(w io.Writer, p status.Pool, failed []status.FailedApp, now time.Time) error {
+func printPool(w io.Writer, p status.Pool, s *status.Status) error {
+	now := s.At
 	about := p.Policy
 	if p.Expected > 0 {
 		about += fmt.Sprintf(", %d up, %d expected", p.Up(), p.Expected)
@@ -23,11 +25,14 @@ func printPool(w io.Writer, p status.Pool, failed []status.FailedApp, now time.T
 	t := newTable(w, "BACKEND", "ADDRESS", "STATE", "SINCE", "WEIGHT", "REQUESTS", "NOW", "ERRORS", "LAST CHECK")
 	for _, b := range p.Backends {
 		t.row(b.ID, b.Endpoint(), State(t.ink, b.State)+either(b.Backup, ", backup", ""), ago(now, b.Since), weight(b), fmt.Sprint(b.Requests),
-			inFlight(b), counted(t.ink, b.Errors, fmt.Sprint(b.Errors)), b.Reason)
+			inFlight(b), counted(t.ink, b.AllErrors(), fmt.Sprint(b.AllErrors())), b.Reason)
 	}
-	for _, a := range failed {
+	for _, b := range downRows(p, s.Outside) {
+		t.row(b.ID, "", State(t.ink, b.State), ago(now, b.Since), "", "", "", "", b.Why)
+	}
+	for _, a := range s.Failed {
 		if b := failedRow(a); a.Pool == p.Name {
-			t.row(b.ID, either(b.Addr.IsValid(), b.Endpoint(), ""), State(t.ink, b.State), ago(now, b.Since), "", "", "", "", "")
+			t.row(b.ID, endpoint(b), State(t.ink, b.State), ago(now, b.Since), "", "", "", "", "")
 		}
 	}
 	if err := t.flush(); err != nil {
@@ -44,6 +49,21 @@ func printPool(w io.Writer, p status.Pool, failed []status.FailedApp, now time.T
 // failedRow returns an app that has failed as a row of its pool.
 func failedRow(a status.FailedApp) status.Backend {
 	return status.Backend{ID: a.App, Addr: a.Addr, State: "failed", Since: a.Since, Why: "Its agent vanished without leaving."}
+}
+
+// downRows returns the apps of a pool that their agents find not well, as rows of it.
+func downRows(p status.Pool, outside []status.Outside) (rows []status.Backend) {
+	for _, o := range outside {
+		if o.Down && o.Pool == p.Name && !slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.ID == o.App }) {
+			rows = append(rows, status.Backend{ID: o.App, State: "down", Since: o.Since, Why: o.Why})
+		}
+	}
+	return rows
+}
+
+// endpoint returns where a backend listens; "" if that is not known.
+func endpoint(b status.Backend) string {
+	return either(b.Addr.IsValid() || b.Socket != "", b.Endpoint(), "")
 }
 
 // exceptional returns what is unusual about a pool.

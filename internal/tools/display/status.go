@@ -140,7 +140,7 @@ func printStatus(w io.Writer, c status.Cluster, v status.NodeView) error {
 		}
 	}
 	for _, p := range s.Pools {
-		if err := printPool(w, p, s.Failed, s.At); err != nil {
+		if err := printPool(w, p, &s); err != nil {
 			return err
 		}
 	}

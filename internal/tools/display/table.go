@@ -11,9 +11,10 @@ import (
 
 // table aligns cells below a heading. Each column is as wide as its visible text. An empty cell is shown as a dash.
 type table struct {
-	w    io.Writer
-	ink  color.Ink
-	rows [][]string // all of the same length
+	w     io.Writer
+	ink   color.Ink
+	rows  [][]string // all of the same length
+	width int        // at which lines are cut; 0: they are not
 }
 
 func newTable(w io.Writer, heading ...string) *table {
@@ -43,13 +44,18 @@ func (t *table) flush() error {
 	}
 	b := bufio.NewWriter(t.w)
 	for _, r := range t.rows {
+		var cells strings.Builder
 		for i, c := range r {
-			b.WriteString(c)
+			cells.WriteString(c)
 			if i < len(r)-1 {
-				b.WriteString(strings.Repeat(" ", widths[i]-color.Width(c)+gap))
+				cells.WriteString(strings.Repeat(" ", widths[i]-color.Width(c)+gap))
 			}
 		}
-		b.WriteByte('\n')
+		line := cells.String()
+		if t.width > 0 {
+			line = color.Cut(line, t.width)
+		}
+		b.WriteString(line + "\n")
 	}
 	return b.Flush()
 }

@@ -206,6 +206,11 @@ func Story(w io.Writer, s status.Story) {
 			fmt.Fprintf(w, "  %s\n", l)
 		}
 	}
+	var unserved []string
+	for _, f := range s.Unserved {
+		unserved = append(unserved, fmt.Sprintf("%s %s Next: %s.", ink.Red("trouble:"), f.What, f.Do))
+	}
+	section("What clients get now", unserved)
 	var events []string
 	for _, e := range s.Events {
 		events = append(events, entryLine(ink, e))

@@ -150,7 +150,7 @@ func (m *topModel) print(w io.Writer) error {
 	fmt.Fprintln(w)
 	t := newTable(w, "FRONTEND", "REQ/S", "ERR/S", "REFUSED/S", "P50", "P95", "P99", "CONNECTIONS", "IN/S", "OUT/S")
 	for _, f := range frontends {
-		t.row(f.Name, perSecond(f.Live.Requests), errorRate(t.ink, f.Live.Errors), refusedRate(t.ink, f.Live.Refused), briefly(f.Live.P50), briefly(f.Live.P95), briefly(f.Live.P99),
+		t.row(f.Name, perSecond(f.Live.Requests), errorRate(t.ink, f.Live.AllErrors()), refusedRate(t.ink, f.Live.Refused), briefly(f.Live.P50), briefly(f.Live.P95), briefly(f.Live.P99),
 			fmt.Sprint(f.Current), bytesPerSecond(f.Live.BytesIn), bytesPerSecond(f.Live.BytesOut))
 	}
 	if err := t.flush(); err != nil {
@@ -168,5 +168,5 @@ func (m *topModel) print(w io.Writer) error {
 }
 
 func (t *table) topRow(name string, r *topRow) {
-	t.row(name, r.colored(t.ink), perSecond(r.Live.Requests), errorRate(t.ink, r.Live.Errors), briefly(r.Live.P50), briefly(r.Live.P95), briefly(r.Live.P99), fmt.Sprint(r.Current))
+	t.row(name, r.colored(t.ink), perSecond(r.Live.Requests), errorRate(t.ink, r.Live.AllErrors()), briefly(r.Live.P50), briefly(r.Live.P95), briefly(r.Live.P99), fmt.Sprint(r.Current))
 }

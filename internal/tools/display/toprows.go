@@ -18,6 +18,7 @@ type topRow struct {
 	State    string      `json:"state,omitempty"` // for a backend: its state; for a pool: how many backends are up
 	Live     status.Live `json:"live"`
 	Current  int64       `json:"current"` // for a frontend: connections; for a backend: running requests
+	recent   status.Recent
 	busiest  float64     // rate of the balancer whose latencies are shown
 	order    int         // position in the configuration
 	children []*topRow   // backends of a pool
@@ -31,7 +32,8 @@ type topRow struct {
 type seenState struct{ node, state string }
 
 // add adds the report of one balancer.
-func (r *topRow) add(l *status.Live, current int64) {
+func (r *topRow) add(l *status.Live, recent *status.Recent, current int64) {
+	r.recent.Merge(recent)
 	r.Current += current
 	if l == nil {
 		return
@@ -41,6 +43,7 @@ func (r *topRow) add(l *status.Live, current int64) {
 	}
 	r.Live.Requests += l.Requests
 	r.Live.Errors += l.Errors
+	r.Live.OtherErrors += l.OtherErrors
 	r.Live.Refused += l.Refused
 	r.Live.BytesIn += l.BytesIn
 	r.Live.BytesOut += l.BytesOut
@@ -61,12 +64,12 @@ func topRows(c status.Cluster) (frontends, pools []*topRow) {
 			continue
 		}
 		for _, f := range v.Status.Frontends {
-			get(fs, f.Name).add(f.Live, f.Current)
+			get(fs, f.Name).add(f.Live, f.Recent, f.Current)
 		}
 		for _, p := range v.Status.Pools {
 			pool := get(ps, p.Name)
-			pool.add(p.Live, 0)
-			for _, b := range p.Backends {
+			pool.add(p.Live, p.Recent, 0)
+			for _, b := range slices.Concat(p.Backends, downRows(p, v.Status.Outside)) {
 				pool.backend(v.Node, b)
 			}
 		}
@@ -110,9 +113,9 @@ func (r *topRow) backend(node string, b status.Backend) {
 		r.children = append(r.children, &topRow{Name: b.ID, Pool: r.Name, order: i})
 	}
 	one := r.children[i]
-	one.add(b.Live, b.Current)
+	one.add(b.Live, b.Recent, b.Current)
 	one.seen = append(one.seen, seenState{node, b.State})
-	one.addr, one.weight, one.why = b.Endpoint(), b.Weight, cmp.Or(one.why, b.Why)
+	one.addr, one.weight, one.why = endpoint(b), b.Weight, cmp.Or(one.why, b.Why)
 	r.Current += b.Current
 }
 
@@ -154,7 +157,7 @@ func sortRows(rows []*topRow, by string) []*topRow {
 		case "requests":
 			n = cmp.Compare(b.Live.Requests, a.Live.Requests)
 		case "errors":
-			n = cmp.Compare(b.Live.Errors, a.Live.Errors)
+			n = cmp.Compare(b.Live.AllErrors(), a.Live.AllErrors())
 		case "p99":
 			n = cmp.Compare(b.Live.P99, a.Live.P99)
 		}

@@ -19,11 +19,14 @@ const refreshInterval = time.Second
 
 // Watch prints the output of show again and again, until ctx ends.
 func Watch(ctx context.Context, w io.Writer, asJSON bool, show func(ctx context.Context, w io.Writer) error) error {
-	p := page{out: w, json: asJSON}
-	if f, ok := w.(*os.File); ok {
-		p.terminal = term.IsTerminal(int(f.Fd()))
-	}
+	p := page{out: w, json: asJSON, terminal: IsTerminal(w)}
 	return p.watch(ctx, show)
+}
+
+// IsTerminal reports whether a person reads w, and not a script.
+func IsTerminal(w io.Writer) bool {
+	f, ok := w.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
 }
 
 // page repeats the whole output. On a terminal it replaces the previous one, elsewhere it follows below.

@@ -202,3 +202,10 @@ func TestNoBackendOfAHashedPoolIsCutOff(t *testing.T) {
 		t.Errorf("planning drain and death: got %d steps and the reasons %q, want only drain and one reason", len(steps), left)
 	}
 }
+
+func TestAnOutageAboveTheDocumentedOneIsNotCalledThat(t *testing.T) {
+	got := judge(Step{Worst: 30 * time.Millisecond}, measurement{Requests: 100, Gap: 51 * time.Millisecond}, nil).line()
+	if want := "21ms over, but the probe is only exact to 30ms"; !strings.HasSuffix(got, want) {
+		t.Errorf("51 ms beside 30: got %q, want %q", got, want)
+	}
+}

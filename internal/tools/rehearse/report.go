@@ -81,7 +81,15 @@ func (p StepResult) line() string {
 	if p.Outage > 0 {
 		outage = fmt.Sprintf("no answer for %v", short(p.Outage))
 	}
-	return fmt.Sprintf("%s, %d of %d requests failed: %s", outage, p.Failed, p.Requests, p.Verdict)
+	return fmt.Sprintf("%s, %d of %d requests failed: %s", outage, p.Failed, p.Requests, p.verdictText())
+}
+
+// verdictText says so if the outage is longer than documented, but by less than the probe can tell apart.
+func (p StepResult) verdictText() string {
+	if over := short(p.Outage) - p.Documented; p.Verdict == Documented && over > 0 {
+		return fmt.Sprintf("%v over, but the probe is only exact to %v", over, resolution)
+	}
+	return p.Verdict
 }
 
 func short(d time.Duration) time.Duration { return d.Round(time.Millisecond) }
@@ -147,7 +155,7 @@ func (r *Report) Print(w io.Writer) {
 		fmt.Fprintf(w, "\n%s\n\n", ink.Bold(fmt.Sprintf("Rehearsal of %v on %s, %s", r.VIP, r.Node, r.At.Format("2006-01-02 15:04 MST"))))
 		fmt.Fprintf(w, "%-8s %-12s %-14s %-12s %s\n", "STEP", "OUTAGE", "FAILED", "DOCUMENTED", "")
 		for _, p := range r.Steps {
-			verdict := map[string]func(string) string{Documented: ink.Green, Slower: ink.Yellow, Failed: ink.Red, LeftOut: ink.Dim}[p.Verdict](p.Verdict)
+			verdict := map[string]func(string) string{Documented: ink.Green, Slower: ink.Yellow, Failed: ink.Red, LeftOut: ink.Dim}[p.Verdict](p.verdictText())
 			fmt.Fprintf(w, "%-8s %-12s %-14s %-12s %s\n", p.Name, length(p.Outage), fmt.Sprintf("%d of %d", p.Failed, p.Requests), length(p.Documented), verdict)
 		}
 	}

@@ -46,7 +46,7 @@ func one(what, typed string, fit, all []string) (string, error) {
 		if len(known) > many && config.Nearest(typed, known) == "" {
 			hint = ""
 		}
-		return "", fmt.Errorf("there is no %s %q; %s", what, typed, strings.TrimSpace(hint+" 'tandem status' shows all"))
+		return "", fmt.Errorf("there is no %s %q; %s", what, typed, strings.TrimSpace(hint+" 'tandem status --verbose' shows all"))
 	case 1:
 		return fit[0], nil
 	}

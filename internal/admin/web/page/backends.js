@@ -1,7 +1,7 @@
 // The backends of all pools: what is broken comes first, and a filter finds one among hundreds.
 
 import { el, svgEl, text, cls, sync, badge, table, row } from "./dom.js";
-import { heard } from "./cluster.js";
+import { heard, errorRate } from "./cluster.js";
 import { duration, since, rate, count, counted, tone } from "./words.js";
 import { spark } from "./charts.js";
 import { dismissApp, steerBackend, steerButton } from "./admin.js";
@@ -38,8 +38,12 @@ function backendsOf(c) {
     if (!backends.has(a.app)) backends.set(a.app, { pool: a.pool, id: a.app, at: own.at, seen: [] });
     backends.get(a.app).seen.push({ node: c.node, b });
   }
+  for (const o of own.outside ?? []) {
+    const backends = pools.get(o.pool)?.backends, b = { id: o.app, addr: "", state: "down", since: o.since, why: o.why };
+    if (o.down && backends && !backends.has(o.app)) backends.set(o.app, { pool: o.pool, id: o.app, at: own.at, withdrawn: true, seen: [{ node: c.node, b }] });
+  }
   for (const pool of pools.values()) {
-    const content = pool.expected > 0 && !(c.trouble ?? []).some((t) => t.pool === pool.name);
+    const content = pool.expected > 0 && !(c.trouble ?? []).some((t) => t.pool === pool.name && t.id !== "clients-unserved");
     pool.all = [...pool.backends.values()];
     for (const one of pool.all) one.state = one.seen.every((s) => s.b.state === one.seen[0].b.state) ? one.seen[0].b.state : "mixed";
     for (const one of pool.all) if (content && one.state === "down") one.state = "standby";
@@ -128,10 +132,12 @@ function showPool(e, p) {
   }, showBackend);
 }
 
-function showBackend(tr, { pool, id, at, state, seen }) {
+const errorCount = (b) => (b.errors ?? 0) + (b.outcomes?.app_error ?? 0) + (b.outcomes?.gave_up ?? 0);
+
+function showBackend(tr, { pool, id, at, state, seen, withdrawn }) {
   const b = seen.reduce((most, s) => ((s.b.live?.requests_per_s ?? 0) > (most.live?.requests_per_s ?? 0) ? s.b : most), seen[0].b);
   const sum = (of) => seen.reduce((n, s) => n + (of(s.b) ?? 0), 0);
-  const requests = sum((b) => b.live?.requests_per_s), errors = sum((b) => b.live?.errors_per_s);
+  const requests = sum((b) => b.live?.requests_per_s), errors = sum(errorRate);
   cls(tr, state === "failed" ? "failed" : "");
   if (state === "mixed") badge(tr.badge, "warn", seen.map((s) => `${s.b.state} on ${s.node}`).join(", "));
   else if (state === "standby") badge(tr.badge, "calm", "down, as expected");
@@ -145,9 +151,10 @@ function showBackend(tr, { pool, id, at, state, seen }) {
   const check = (seen.find((s) => s.b.why)?.b.why ?? "") || (state === "up" ? "" : b.reason || b.last_error) || (b.checked_at ? `good, ${duration(b.check_took)}` : "");
   text(tr.name, id.replace(/^static /, ""));
   text(tr.addr, tr.name.textContent === b.addr ? "" : b.addr);
-  [null, null, since(at, b.since), check, rate(requests), null, rate(errors), duration(b.live?.p50), duration(b.live?.p99), count(sum((b) => b.current)), b.weight, count(sum((b) => b.requests)), count(sum((b) => b.errors)), duration(down)]
-    .forEach((v, i) => { if (v !== null) text(tr.cells[i], state === "failed" && i > 3 ? "–" : v); });
+  [null, null, since(at, b.since), check, rate(requests), null, rate(errors), duration(b.live?.p50), duration(b.live?.p99), count(sum((b) => b.current)), b.weight, count(sum((b) => b.requests)), count(sum(errorCount)), duration(down)]
+    .forEach((v, i) => { if (v !== null) text(tr.cells[i], (state === "failed" || withdrawn) && i > 3 ? "–" : v); });
   tr.weight = b.weight;
+  tr.cells[14].style.visibility = withdrawn ? "hidden" : "";
   cls(tr.cells[6], errors > 0 ? "r bad" : "r");
 }
 
@@ -156,7 +163,9 @@ const outsideColumns = [["app", ""], ["pool", ""], ["address", "mono"], ["why", 
 // showOutside lists the apps of members that no pool has.
 function showOutside(c) {
   const s = c.nodes.find((v) => v.node === c.node).status, e = $("outside");
-  const all = (s.outside ?? []).filter((o) => !o.left && !(s.failed ?? []).some((a) => a.pool === o.pool && a.app === o.app)); // those are in their pools
+  const failed = (o) => (s.failed ?? []).some((a) => a.pool === o.pool && a.app === o.app);
+  const down = (o) => o.down && (s.pools ?? []).some((p) => p.name === o.pool);
+  const all = (s.outside ?? []).filter((o) => !o.left && !failed(o) && !down(o)); // the last two are in their pools
   e.hidden = all.length === 0;
   if (!e.table) {
     e.table = table(outsideColumns, `Apps that get no requests, and why, as ${s.node} sees it.`);

@@ -23,3 +23,6 @@ export function advertisedActive(c, name) {
 // vrrpMaster is the VRRP partner that has a group's VIPs, as any balancer hears it.
 export const vrrpMaster = (c, name) =>
   c.nodes.filter(heard).flatMap((v) => (v.status.groups ?? []).find((g) => g.name === name)?.vrrp ?? []).find((r) => r.partner?.master)?.partner;
+
+// errorRate returns the errors a second of a frontend or backend, whatever their cause.
+export const errorRate = (of) => (of.live?.errors_per_s ?? 0) + (of.live?.other_errors_per_s ?? 0);

@@ -65,14 +65,16 @@ function showTrouble(c) {
   const all = c.trouble ?? [], bad = all.filter((t) => t.bad).length;
   $("exposure").hidden = !c.exposure;
   text($("exposure"), (c.exposure ?? []).map((t) => `${t.what} Next: ${t.do}.`).join(" "));
-  sync($("wrong"), all, (t) => t.what.replace(/\d+(\.\d+)?(ms|s|m|h)+/g, ""), (t) => {
+  const unserved = (t) => t.id === "clients-unserved";
+  const key = (t) => (unserved(t) ? `${t.pool} ${t.frontend}` : t.what.replace(/\d+(\.\d+)?(ms|s|m|h)+/g, ""));
+  sync($("wrong"), all, key, (t) => {
     const e = el("li");
     e.what = el("strong"); e.next = el("span", "next");
     e.append(e.what, e.next);
     if (t.pool) {
-      const b = el("button", "quiet", "Show them");
-      b.setAttribute("aria-label", `Show the backends of pool ${t.pool} that are not up`);
-      b.onclick = () => filterTo(t.pool, "not up");
+      const b = el("button", "quiet", unserved(t) ? "Show the pool" : "Show them");
+      b.setAttribute("aria-label", `Show the backends of pool ${t.pool}${unserved(t) ? "" : " that are not up"}`);
+      b.onclick = () => filterTo(t.pool, unserved(t) ? "" : "not up");
       e.append(b);
     }
     return e;

@@ -1,7 +1,7 @@
 // The traffic of each frontend: its present figures, and charts of five minutes, an hour or a day.
 
 import { el, text, cls, sync } from "./dom.js";
-import { heard } from "./cluster.js";
+import { heard, errorRate } from "./cluster.js";
 import { duration, rate, count, counted, bytes } from "./words.js";
 import { chart, stacked, lines } from "./charts.js";
 
@@ -41,7 +41,7 @@ function showFrontend(e, name, reports, c) {
   const range = ranges[$("range").value];
   const past = history.filter((l) => l.frontend === name).map((l) => ({ ...range.of(l), node: l.node })).filter((s) => s.at?.length);
   const sum = (of) => reports.reduce((n, f) => n + (of(f) ?? 0), 0);
-  const requests = sum((f) => f.live?.requests_per_s), errors = sum((f) => f.live?.errors_per_s), refusals = sum((f) => f.live?.refused_per_s);
+  const requests = sum((f) => f.live?.requests_per_s), errors = sum(errorRate), refusals = sum((f) => f.live?.refused_per_s);
   const connections = sum((f) => f.current), soFar = counted(sum((f) => f.requests), "request");
   const idle = past.length === 0 && requests + errors + refusals === 0;
   cls(e, idle ? "card idle" : "card");

@@ -86,6 +86,8 @@ export function what(e) {
     case "state": return [`${e.node} ${became[e.to] ?? `became ${e.to}`}`, [e.why?.replace(/\.$/, "") || reason(e), `${e.group === "default" ? "" : `group ${e.group}, `}${e.from} → ${e.to}`, took(e.phases)].filter(Boolean).join(" · ")];
     case "start": return [`${e.node} was started`, e.detail];
     case "pause": return [`${e.subject} stood still`, `for ${e.detail}`];
+    case "clients": return [`Clients of ${e.subject} are ${e.to}`, e.detail];
+    case "track": return [`The track ${e.subject} is ${e.to}`, e.detail];
     case "served": return [`${e.node} served its first request`, e.phases ? `${duration(e.phases.serve)} after the VIP was on the interface` : ""];
     case "member": return [`${e.subject} ${joined[e.to] ?? e.to}`, e.detail];
     case "backend": return [`${e.subject.replace(/^static /, "")} of pool ${e.group} ${backendIs[e.to] ?? `is ${e.to || "gone"}`}`, e.detail];

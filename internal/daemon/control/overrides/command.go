@@ -81,7 +81,7 @@ func (h *Override) changePool(o api.BackendCommand) (did string, err error) {
 			return fmt.Sprintf("pool %s is in service again; its backends keep their own settings", h.Pool), nil
 		}
 	}
-	return "", &api.Error{Message: "only maint and ready apply to a whole pool", Remedy: "name a backend, as in 'tandem status'"}
+	return "", &api.Error{Message: "only maint and ready apply to a whole pool", Remedy: "name a backend, as in 'tandem status --verbose'"}
 }
 
 // change runs a command about the backend b, and says what is new about b.

@@ -29,11 +29,12 @@ type Recorder struct {
 	entries *timeline.Log
 	node    string
 	log     *slog.Logger
-	files   []*os.File       // in state_dir
-	queue   chan func()      // queued work, in order
-	missed  atomic.Uint64    // events that found no room in queue
-	dirty   chan struct{}    // signals that there are entries to write
-	seen    *ipc.KeeperState // the last state that was recorded
+	files   []*os.File        // in state_dir
+	queue   chan func()       // queued work, in order
+	missed  atomic.Uint64     // events that found no room in queue
+	dirty   chan struct{}     // signals that there are entries to write
+	seen    *ipc.KeeperState  // the last state that was recorded
+	tracks  map[string]string // their states, likewise
 }
 
 // fsyncInterval is how long an entry may wait to be synced to the disk. A power failure destroys no more.
@@ -182,6 +183,18 @@ func (d *Recorder) RecordProcesses(is *ipc.KeeperState) {
 	for _, pid := range slices.Sorted(maps.Keys(before)) {
 		if _, there := now[pid]; !there && pid != 0 {
 			d.Record(status.Entry{Kind: timeline.KindProcess, Subject: before[pid].Name, From: activity(before[pid]), To: "ended", Detail: fmt.Sprintf("process %d, %s at the last count", pid, plural.Count(before[pid].Clients, "connection"))})
+		}
+	}
+}
+
+// RecordTracks records the tracks that have begun to fail, or succeed again.
+func (d *Recorder) RecordTracks(tracks []status.Track) {
+	before := d.tracks
+	d.tracks = make(map[string]string, len(tracks))
+	for _, t := range tracks {
+		d.tracks[t.Name] = t.State
+		if was := before[t.Name]; (was == "down") != (t.State == "down") {
+			d.Record(status.Entry{Time: t.Since, Kind: timeline.KindTrack, Subject: t.Name, From: was, To: t.State, Detail: t.Reason})
 		}
 	}
 }

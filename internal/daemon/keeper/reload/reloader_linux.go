@@ -244,7 +244,7 @@ func (r *Reloader) loaded(ev configLoaded) {
 	case (len(cfg.ACME.Names) > 0 || cfg.ACME.ForLabels) && !r.host.KeepsCertificates:
 		r.fail(ErrNoStateDir.Error(), "nothing has changed")
 	case r.supervisor.Proxies.Status().Busy:
-		r.fail("the proxy is being started or replaced", "try again when 'tandem status' shows one that is ready")
+		r.fail("the proxy is being started or replaced", "try again when 'tandem status --verbose' shows one that is ready")
 	case !r.supervisor.Control.Connected() || !r.supervisor.Control.Ready():
 		r.fail("the control process is starting", "try again in a moment")
 	default:

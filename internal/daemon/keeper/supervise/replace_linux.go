@@ -49,13 +49,13 @@ func (d *Proxies) Replace(id uint64, reloading bool, now time.Time) {
 		d.outcome(id, "there is no proxy, since the configuration has neither frontends nor pools", "")
 		return
 	case d.next != nil:
-		d.outcome(id, "a replacement of the proxy is under way already", "wait until it is done; 'tandem status' shows it")
+		d.outcome(id, "a replacement of the proxy is under way already", "wait until it is done; 'tandem status --verbose' shows it")
 		return
 	case reloading:
 		d.outcome(id, "the configuration is being reloaded", "try again when that is done")
 		return
 	case !d.current.ready:
-		d.outcome(id, "the proxy is only starting", "try again when 'tandem status' says that it is ready")
+		d.outcome(id, "the proxy is only starting", "try again when 'tandem status --verbose' says that it is ready")
 		return
 	}
 	next, err := d.newProxy()

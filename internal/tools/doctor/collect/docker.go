@@ -48,7 +48,7 @@ func DockerFindings(ctx context.Context, socket, advertise string) []doctor.Find
 		}
 		found = append(found, doctor.Finding{
 			ID: "traefik-rules", Level: doctor.Note, What: "Traefik's labels say which requests a container gets.",
-			Why: "Balancers follow them only for the hosts that a frontend allows. 'tandem status' on a balancer shows what it has made of them, with the containers of other hosts.",
+			Why: "Balancers follow them only for the hosts that a frontend allows. 'tandem status --verbose' on a balancer shows what it has made of them, with the containers of other hosts.",
 			Fix: fix,
 		})
 	}

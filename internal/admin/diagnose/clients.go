@@ -1,0 +1,207 @@
+package diagnose
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
+// A frontend or pool is judged by what its recent clients have got, whatever the checks say. Only then is the cause named.
+// The verdict is for people: nothing acts on it.
+
+// ClientsUnserved is the ID of that trouble.
+const ClientsUnserved = "clients-unserved"
+
+// Stray errors stay below one of these.
+const (
+	minUnserved      = 5
+	minUnservedShare = 0.05
+)
+
+// IsOutage reports whether more clients were not served than stray errors explain. r may be nil.
+func IsOutage(r *status.Recent) bool {
+	return r != nil && r.Unserved() >= minUnserved && r.Share() >= minUnservedShare
+}
+
+// service is what the clients of a frontend or a pool have got, over all balancers.
+type service struct {
+	status.Recent
+	name     string
+	isPool   bool
+	limited  bool                     // its backends have a maxconn
+	queueing bool                     // requests wait for room on them
+	backends map[string]status.Recent // by the name that an operator types
+}
+
+// failingServices returns the pools and the frontends that have an outage, each with the worst first.
+func failingServices(c status.Cluster) (pools, frontends []*service) {
+	byPool, byFrontend := map[string]*service{}, map[string]*service{}
+	merge := func(all map[string]*service, name string, r *status.Recent) *service {
+		if all[name] == nil {
+			all[name] = &service{name: name, backends: map[string]status.Recent{}}
+		}
+		all[name].Merge(r)
+		return all[name]
+	}
+	for _, v := range c.Nodes {
+		if !v.Fresh() {
+			continue
+		}
+		for _, f := range v.Status.Frontends {
+			merge(byFrontend, f.Name, f.Recent)
+		}
+		for i := range v.Status.Pools {
+			if p := &v.Status.Pools[i]; p.Recent != nil {
+				merge(byPool, p.Name, p.Recent).addPool(p)
+			}
+		}
+	}
+	return outages(byPool), outages(byFrontend)
+}
+
+func (s *service) addPool(p *status.Pool) {
+	s.isPool = true
+	s.queueing = s.queueing || p.Waiting > 0
+	for i := range p.Backends {
+		b := &p.Backends[i]
+		s.limited = s.limited || b.MaxConn > 0
+		if b.Recent != nil {
+			name := strings.TrimPrefix(b.ID, status.StaticPrefix)
+			sum := s.backends[name]
+			sum.Merge(b.Recent)
+			s.backends[name] = sum
+		}
+	}
+}
+
+func outages(byName map[string]*service) []*service {
+	all := slices.DeleteFunc(slices.Collect(maps.Values(byName)), func(s *service) bool { return !IsOutage(&s.Recent) })
+	slices.SortFunc(all, func(a, b *service) int {
+		return cmp.Or(cmp.Compare(b.Unserved(), a.Unserved()), cmp.Compare(a.name, b.name))
+	})
+	return all
+}
+
+// Unserved returns a trouble for each pool whose clients are not served, and for each such frontend whose failures these
+// pools do not explain.
+func Unserved(c status.Cluster) (all []Trouble) {
+	pools, frontends := failingServices(c)
+	explained := map[status.Outcome]uint64{}
+	for _, s := range pools {
+		all = append(all, s.trouble(c))
+		for outcome, n := range s.All() {
+			explained[outcome] += n
+		}
+	}
+	for _, s := range frontends {
+		if cause, n := s.Cause(); explained[cause] < (n+1)/2 {
+			all = append(all, s.trouble(c))
+		}
+	}
+	return all
+}
+
+func (f *finder) clients() {
+	all := Unserved(f.c)
+	f.all = append(f.all, all[:min(len(all), maxPools)]...)
+}
+
+func (s *service) trouble(c status.Cluster) Trouble {
+	t := Trouble{ID: ClientsUnserved, Bad: true}
+	if s.isPool {
+		t.Pool = s.name
+	} else {
+		t.Frontend = s.name
+	}
+	t.What = fmt.Sprintf("%s %s did not serve %s.", either(s.isPool, "Pool", "Frontend"), s.name, failures(s.Recent))
+	if culprits := s.culprits(); len(culprits) > 0 {
+		t.What += fmt.Sprintf(" %s %s out.", names(culprits), either(len(culprits) == 1, "stands", "stand"))
+		t.Do = "tandem why " + quote(s.name+"/"+culprits[0])
+	} else {
+		t.Do = s.remedy(c)
+	}
+	return t
+}
+
+var causes = map[status.Outcome]string{
+	status.AppError:    "the app responded with a 5xx status",
+	status.BadGateway:  "the app refused the connection, or gave no valid response",
+	status.Timeout:     "the app did not respond in time",
+	status.GaveUp:      "the clients gave up waiting",
+	status.NoBackend:   "no backend was up",
+	status.QueueLimit:  "all backends were at their maxconn, and the queue was full or too slow",
+	status.ProxyError:  "the proxy lacked memory, or could not check a sign-in",
+	status.NotAccepted: "new connections are not accepted, since too many are open",
+}
+
+// failures says how many requests were not served, and why.
+func failures(r status.Recent) string {
+	cause, n := r.Cause()
+	return fmt.Sprintf("%d of %d requests in the last %.0f s: %s%s",
+		r.Unserved(), r.Total(), r.Window.Seconds(), either(n < r.Unserved(), "most often ", ""), causes[cause])
+}
+
+// standsOut is how many times as often as the others a backend must fail to be named.
+const standsOut = 4
+
+// culprits returns the backends that have most of the failures while the others do far better, the worst first.
+func (s *service) culprits() (worst []string) {
+	var theirs, others status.Outcomes
+	for name, r := range s.backends {
+		switch {
+		case r.Idle && !s.Idle: // it no longer gets requests
+		case r.Share() > s.Share():
+			worst = append(worst, name)
+			theirs = theirs.Plus(r.Outcomes)
+		default:
+			others = others.Plus(r.Outcomes)
+		}
+	}
+	// With errors at random, some backends have more than others. So the others must have been spared a good number.
+	spared := theirs.Share() * float64(others.Total())
+	clear := spared >= minUnserved-1 && theirs.Share() >= standsOut*others.Share()
+	most := 2*theirs.Unserved() > s.Unserved() && theirs.Unserved() >= uint64(minUnserved*len(worst))
+	if !clear || !most {
+		return nil
+	}
+	slices.SortFunc(worst, func(a, b string) int {
+		return cmp.Or(cmp.Compare(s.backends[b].Share(), s.backends[a].Share()), cmp.Compare(a, b))
+	})
+	return worst
+}
+
+// remedy returns the next step if no backend stands out.
+func (s *service) remedy(c status.Cluster) string {
+	cause, _ := s.Cause()
+	slow := cause == status.Timeout || cause == status.GaveUp
+	switch {
+	case cause == status.NotAccepted:
+		return change(c, "raise the frontend's maxconn or, if it has none, proxy.maxconn", "frontend.maxconn")
+	case cause == status.ProxyError:
+		return "see the field reason in the access log"
+	case !s.isPool:
+		return "'tandem top' shows which pools have the errors"
+	case cause == status.NoBackend:
+		return "tandem backends " + quote(s.name)
+	case cause == status.QueueLimit, slow && s.queueing:
+		return "add backends, or find what slows the apps; if they can take more, " + change(c, "raise the pool's maxconn", "pool.maxconn")
+	case slow && !s.limited:
+		return "find what slows the apps; if they are overloaded, add backends, or " +
+			change(c, "set the pool's maxconn to the number of workers of one app", "pool.maxconn")
+	}
+	return "read the logs of the apps, and check what they all depend on, such as a database"
+}
+
+// WithClients adds to a story which clients are not served now. If a pool is named, only its clients count.
+func WithClients(story status.Story, c status.Cluster, pool string) status.Story {
+	for _, t := range Unserved(c) {
+		if (pool == "" || t.Pool == pool) && len(story.Unserved) < maxPools {
+			story.Unserved = append(story.Unserved, status.Finding{What: t.What, Do: t.Do})
+		}
+	}
+	return story
+}

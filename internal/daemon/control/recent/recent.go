@@ -1,0 +1,169 @@
+// Package recent keeps what the clients of each frontend, pool and backend have got of late.
+//
+// That is the last ten seconds. A quiet site has too few requests in that time to tell an outage from a stray error, so
+// there it goes back to the tenth request, but by a minute at most. It stops at a failure after which all were
+// served: that outage is over.
+package recent
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
+)
+
+const (
+	enoughRequests = 10
+	maxWindow      = time.Minute
+	// step is the least time between two buckets, which bounds their number.
+	step = 900 * time.Millisecond
+	// acceptTime is how long a connection may wait in the kernel before it counts as not served.
+	acceptTime = 3 * time.Second
+)
+
+// key names a frontend, a pool, or a backend of a pool.
+type key struct{ frontend, pool, backend string }
+
+type bucket struct {
+	at time.Time
+	status.Outcomes
+}
+
+// Window adds up the reports of all proxies of a balancer. The zero value is ready, and it is safe for concurrent use.
+type Window struct {
+	mu       sync.Mutex
+	buckets  map[key][]bucket // oldest first; none is empty
+	backlogs map[string]backlog
+}
+
+// Totals are the counters in one report of a proxy.
+type Totals map[key]status.Outcomes
+
+// Add counts what a proxy has done since its last report, and returns the totals for the next call. Of the first report,
+// for which last is nil, nothing counts: its requests may be of any age.
+func (w *Window) Add(last Totals, frontends []status.Frontend, pools []status.Pool, now time.Time) Totals {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.buckets == nil {
+		w.buckets = map[key][]bucket{}
+	}
+	totals := make(Totals, len(last))
+	each(frontends, pools, func(k key, total status.Outcomes, _ **status.Recent) {
+		if total.Total() == 0 {
+			return
+		}
+		totals[k] = total
+		if change := total.Since(last[k]); last != nil && change.Total() > 0 {
+			w.buckets[k] = appendTo(w.buckets[k], change, now)
+		}
+	})
+	for k, all := range w.buckets {
+		if kept, _ := newest(all, now); len(kept) == 0 {
+			delete(w.buckets, k)
+		} else {
+			w.buckets[k] = kept
+		}
+	}
+	return totals
+}
+
+func appendTo(all []bucket, change status.Outcomes, now time.Time) []bucket {
+	if n := len(all); n > 0 && now.Sub(all[n-1].at) < step {
+		all[n-1].Outcomes = all[n-1].Plus(change)
+		return all
+	}
+	return append(all, bucket{now, change})
+}
+
+// newest returns the buckets that count, and their sum.
+func newest(all []bucket, now time.Time) (kept []bucket, sum status.Outcomes) {
+	for i, b := range slices.Backward(all) {
+		age := now.Sub(b.at)
+		recovered := b.Unserved() > 0 && sum.Served > 0 && sum.Unserved() == 0
+		conclusive := recovered || sum.Total() >= enoughRequests
+		if age >= maxWindow || (age >= status.RecentWindow && conclusive) {
+			return all[i+1:], sum
+		}
+		sum = sum.Plus(b.Outcomes)
+	}
+	return all, sum
+}
+
+// backlog follows the connections that wait to be accepted at one frontend.
+type backlog struct {
+	at      time.Time
+	arrived uint64 // the connections until then, accepted or not
+	overdue uint64 // those that had arrived acceptTime earlier
+	stuck   uint64 // how many of the latter still wait
+}
+
+// SetBacklogs notes the connections that the serving proxy does not accept.
+func (w *Window) SetBacklogs(frontends []status.Frontend, now time.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	last := w.backlogs
+	w.backlogs = map[string]backlog{}
+	for i := range frontends {
+		f := &frontends[i]
+		if f.Backlog == 0 {
+			continue
+		}
+		b := last[f.Name]
+		arrived := f.Connections + uint64(f.Backlog)
+		if arrived < b.arrived { // a new proxy counts from 0
+			b = backlog{}
+		}
+		if now.Sub(b.at) >= acceptTime {
+			b = backlog{at: now, arrived: arrived, overdue: b.arrived}
+		}
+		b.stuck = b.overdue - min(b.overdue, f.Connections)
+		w.backlogs[f.Name] = b
+	}
+}
+
+// AddTo sets the field Recent of all that has had clients.
+func (w *Window) AddTo(s *status.Status) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	each(s.Frontends, s.Pools, func(k key, _ status.Outcomes, field **status.Recent) {
+		kept, sum := newest(w.buckets[k], s.At)
+		sum.NotAccepted = w.backlogs[k.frontend].stuck
+		if sum.Total() == 0 {
+			return
+		}
+		r := &status.Recent{Outcomes: sum, Window: status.RecentWindow}
+		if n := len(kept); n > 0 {
+			r.Window = max(r.Window, s.At.Sub(kept[0].at).Truncate(time.Second)+time.Second)
+			r.Idle = s.At.Sub(kept[n-1].at) >= status.RecentWindow && sum.NotAccepted == 0
+		}
+		*field = r
+	})
+}
+
+// HasFailures reports whether any client was not served of late. It costs less than a status.
+func (w *Window) HasFailures() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for k, all := range w.buckets {
+		if k.backend == "" && slices.ContainsFunc(all, func(b bucket) bool { return b.Unserved() > 0 }) {
+			return true
+		}
+	}
+	return len(w.backlogs) > 0
+}
+
+func each(frontends []status.Frontend, pools []status.Pool, visit func(k key, total status.Outcomes, field **status.Recent)) {
+	for i := range frontends {
+		f := &frontends[i]
+		visit(key{frontend: f.Name}, f.Outcomes, &f.Recent)
+	}
+	for i := range pools {
+		p := &pools[i]
+		visit(key{pool: p.Name}, p.Outcomes, &p.Recent)
+		for j := range p.Backends {
+			b := &p.Backends[j]
+			visit(key{pool: p.Name, backend: b.ID}, b.Outcomes, &b.Recent)
+		}
+	}
+}

@@ -1,0 +1,167 @@
+package display
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/diagnose"
+	"github.com/tandem-lb/tandem/internal/admin/status"
+	"github.com/tandem-lb/tandem/internal/sys/plural"
+	"github.com/tandem-lb/tandem/internal/tools/color"
+)
+
+// The limits of the summary.
+const (
+	summaryWidth    = 100
+	summaryTroubles = 5
+	summaryPools    = 8
+)
+
+// Summary shows the status as a person reads it at a glance: the verdict, the traffic, the balancers and the pools.
+func Summary(ctx context.Context, w io.Writer, client *api.Client) error {
+	c, err := client.Cluster(ctx)
+	if err != nil {
+		return err
+	}
+	return printSummary(w, c)
+}
+
+func printSummary(w io.Writer, c status.Cluster) error {
+	frontends, pools := topRows(c)
+	printVerdict(w, c)
+	if words := traffic(c, frontends); words != "" {
+		printWrapped(w, "traffic: "+words)
+	}
+	if err := printBalancers(w, c); err != nil {
+		return err
+	}
+	if err := printPools(w, pools); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(w, "\n"+color.To(w).Dim("The rest: tandem status --verbose"))
+	return err
+}
+
+func printVerdict(w io.Writer, c status.Cluster) {
+	ink := color.To(w)
+	all := append(diagnose.Of(c), diagnose.Exposure(c)...)
+	if !slices.ContainsFunc(all, func(t diagnose.Trouble) bool { return t.Bad }) {
+		fmt.Fprintf(w, "%s no trouble%s.\n", ink.Green("OK:"), either(len(all) > 0, ", but "+plural.Count(len(all), "note"), ""))
+	}
+	for _, t := range all[:min(len(all), summaryTroubles)] {
+		printWrapped(w, either(t.Bad, ink.Red("trouble: "), ink.Yellow("note: "))+t.What)
+		printWrapped(w, "  Next: "+t.Do)
+	}
+	if more := len(all) - summaryTroubles; more > 0 {
+		fmt.Fprintf(w, "… and %d more\n", more)
+	}
+	if len(all) > 0 {
+		fmt.Fprintln(w)
+	}
+}
+
+// printWrapped breaks a text between words, and indents the further lines.
+func printWrapped(w io.Writer, text string) {
+	words := strings.Split(text, " ")
+	line := words[0]
+	for _, word := range words[1:] {
+		if color.Width(line+" "+word) > summaryWidth {
+			fmt.Fprintln(w, line)
+			line = " "
+		}
+		line += " " + word
+	}
+	fmt.Fprintln(w, line)
+}
+
+// traffic says what the clients of all frontends get; "" if there is no frontend.
+func traffic(c status.Cluster, frontends []*topRow) string {
+	var (
+		sum    topRow
+		recent status.Recent
+		parts  []string
+	)
+	for _, f := range frontends {
+		sum.add(&f.Live, nil, f.Current)
+		recent.Outcomes = recent.Plus(f.recent.Outcomes)
+		recent.Window = max(recent.Window, f.recent.Window)
+	}
+	if recent.Total() > 0 {
+		parts = append(parts, fmt.Sprintf("%d of %d served in the last %.0f s", recent.Served, recent.Total(), recent.Window.Seconds()))
+	}
+	if len(frontends) > 0 {
+		parts = append(parts, perSecond(sum.Live.Requests)+" requests/s", plural.Count(sum.Current, "connection"))
+	}
+	if sum.Live.Refused > 0 {
+		parts = append(parts, perSecond(sum.Live.Refused)+"/s refused by your limits")
+	}
+	if slices.ContainsFunc(c.Nodes, forwardsPackets) {
+		parts = append(parts, "clients whose packets the kernel forwards are not counted")
+	}
+	return strings.Join(parts, "; ")
+}
+
+func forwardsPackets(v status.NodeView) bool {
+	return v.Fresh() && slices.ContainsFunc(v.Status.Groups, func(g status.Group) bool { return len(g.Forwards) > 0 })
+}
+
+func printBalancers(w io.Writer, c status.Cluster) error {
+	fmt.Fprintln(w)
+	t := newTable(w, "BALANCER", "VIP", "STATE", "SINCE", "SAFE TO REBOOT")
+	t.width = summaryWidth
+	for _, v := range c.Nodes {
+		if v.Status == nil || len(v.Status.Groups) == 0 {
+			state := either(v.Fresh(), "up", either(v.Member == "left", "stopped", "unknown"))
+			t.row(v.Node, "", State(t.ink, state), "", safe(t.ink, v.Reboot))
+			continue
+		}
+		for _, g := range v.Status.Groups {
+			vips := addrs(g.VIPs[:min(1, len(g.VIPs))])
+			if len(g.VIPs) > 1 {
+				vips += fmt.Sprintf(" and %d more", len(g.VIPs)-1)
+			}
+			t.row(v.Node, vips, State(t.ink, diagnose.State(c, v, g)), either(v.Fresh(), ago(v.Status.At, g.Since), ""), safe(t.ink, v.Reboot))
+		}
+	}
+	return t.flush()
+}
+
+// printPools begins with the pools that fail clients or lack backends, and then come the busiest.
+func printPools(w io.Writer, pools []*topRow) error {
+	if len(pools) == 0 {
+		return nil
+	}
+	slices.SortStableFunc(pools, func(a, b *topRow) int {
+		return cmp.Or(
+			cmp.Compare(b.recent.Unserved(), a.recent.Unserved()),
+			cmp.Compare(len(b.children)-b.up, len(a.children)-a.up),
+			cmp.Compare(b.recent.Served, a.recent.Served),
+		)
+	})
+	fmt.Fprintln(w)
+	t := newTable(w, "POOL", "BACKENDS", "REQ/S", "P95", "NOT SERVED", "NOT UP")
+	t.width = summaryWidth
+	for _, p := range pools[:min(len(pools), summaryPools)] {
+		var notUp []string
+		for _, b := range p.children {
+			if b.State != "up" {
+				notUp = append(notUp, fmt.Sprintf("%s (%s)", strings.TrimPrefix(b.Name, status.StaticPrefix), b.State))
+			}
+		}
+		unserved := ""
+		if r := p.recent; r.Total() > 0 {
+			unserved = counted(t.ink, r.Unserved(), fmt.Sprintf("%d of %d", r.Unserved(), r.Total()))
+		}
+		t.row(p.Name, cmp.Or(p.colored(t.ink), "none"), perSecond(p.Live.Requests), briefly(p.Live.P95), unserved, strings.Join(notUp, ", "))
+	}
+	err := t.flush()
+	if more := len(pools) - summaryPools; more > 0 {
+		fmt.Fprintf(w, "… and %s\n", plural.Count(more, "more pool"))
+	}
+	return err
+}
