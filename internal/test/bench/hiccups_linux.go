@@ -96,13 +96,16 @@ func (t *take) play(ctx context.Context, contenders []contender, logs string) er
 	return running.Wait()
 }
 
-// worse says where Tandem has lost more than it may.
+// worse says where Tandem has lost more than it may, or its status was wrong.
 func (t *take) worse() []string {
 	peer := t.results[1].Losses
 	if !t.mayFail {
 		peer.Failed = 0
 	}
 	worse := t.results[0].Beyond(peer, t.cost)
+	if wrong := t.results[0].Status.Wrong; len(wrong) > 0 {
+		worse = append(worse, wrong[0])
+	}
 	most := func(r kit.Result) int { return max(r.ARPAtStart, r.ARP) }
 	if got, limit := most(t.results[0]), max(kit.InspectionLimit, most(t.results[1])); got > limit && t.Setup.Gateway { // the cables of other sites bunch frames
 		worse = append(worse, fmt.Sprintf("ARP frames in a second: got %d, want at most %d", got, limit))
@@ -129,7 +132,7 @@ func printTakes(out io.Writer, contenders []contender, takes []*take) error {
 	}
 	fmt.Fprintln(out, "Each cell has", strings.Join(names, " / "))
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "scene\trequests\t%s\tslowest (s)\tARP/s at start\tARP/s\tverdict\n", strings.Join(kit.LossNames, "\t"))
+	fmt.Fprintf(w, "scene\trequests\t%s\tslowest (s)\tARP/s at start\tARP/s\tstatus right\tverdict\n", strings.Join(kit.LossNames, "\t"))
 	for _, t := range takes {
 		cell := func(value func(kit.Result) any) {
 			var all []string
@@ -146,6 +149,8 @@ func printTakes(out io.Writer, contenders []contender, takes []*take) error {
 		cell(func(r kit.Result) any { return fmt.Sprintf("%.2f", r.Slowest.Seconds()) })
 		cell(func(r kit.Result) any { return r.ARPAtStart })
 		cell(func(r kit.Result) any { return r.ARP })
+		v := t.results[0].Status
+		fmt.Fprintf(w, "%d of %d, %d in an outage\t", v.Failing+v.Serving-len(v.Wrong), v.Failing+v.Serving, v.Failing)
 		fmt.Fprintln(w, t.verdict())
 	}
 	return w.Flush()

@@ -51,6 +51,8 @@ func backendScenes() [][]scene {
 
 		// Tandem repeats the GETs that were under way at a backend that died, or that a paused one has not acknowledged.
 		repeats = kit.Losses{RanTwice: 6}
+		// A fault begins and ends a few requests apart on the two sites.
+		timing = kit.Losses{Failed: 25}
 	)
 	return [][]scene{
 		rows("sticky", sticky, browsing, kit.Loss(0.5), kit.Loss(3), kit.BackendPause(900*ms, kit.Queued)),
@@ -73,6 +75,7 @@ func backendScenes() [][]scene {
 			kit.BackendPowerLoss().Costing(repeats)),
 		rows("agents-gets", panicking, reading, kit.BackendPowerLoss().Costing(repeats)),
 		failing(rows("gets", threads, reading, kit.ActiveCutOff())),
+		failing(rows("two", two, reading, kit.Broken(1).Costing(timing), kit.Broken(2).Costing(timing))),
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/kit"
 )
 
 // serveEcho sends back what it gets, on a backend's layer4Port.
@@ -129,4 +131,43 @@ func (h *heldConnections) close() {
 		conn.Close()
 	}
 	h.talkers.Wait()
+}
+
+// auditStatus makes new connections and reads the status, until end is called. That says whether the two disagreed.
+func (c *cluster) auditStatus() (end func() error) {
+	var (
+		audit   kit.Audit
+		running sync.WaitGroup
+	)
+	ctx, stop := context.WithCancel(c.t.Context())
+	request := func() {
+		attempt, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+		conn, err := c.client.Dial(attempt, "tcp", netip.AddrPortFrom(c.vip, proxiedPort))
+		if err == nil {
+			context.AfterFunc(attempt, func() { conn.Close() })
+			err = roundTrip(conn, 100)
+		}
+		audit.Request(err == nil)
+	}
+	addrs := []netip.Addr{c.vip}
+	for _, lb := range c.balancers {
+		addrs = append(addrs, place(lb).Addrs[0].Addr())
+	}
+	running.Go(func() { audit.Watch(ctx, c.client.Dial, addrs...) })
+	running.Go(func() {
+		for tick := time.Tick(250 * time.Millisecond); ctx.Err() == nil; <-tick {
+			running.Go(request)
+		}
+	})
+	return func() error {
+		stop()
+		running.Wait()
+		v := audit.Verdict()
+		c.t.Logf("the status was read %d times while clients were served, and %d times while they failed", v.Serving, v.Failing)
+		if len(v.Wrong) > 0 {
+			return errors.New(v.Wrong[0])
+		}
+		return nil
+	}
 }

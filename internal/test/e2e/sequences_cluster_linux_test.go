@@ -201,6 +201,7 @@ func (c *cluster) keepConnections(q sequence) error {
 	}
 	held := c.hold(q.cost())
 	defer held.close()
+	endAudit := c.auditStatus()
 	for _, m := range q.moves {
 		lb := victim
 		if m.toOther {
@@ -218,7 +219,7 @@ func (c *cluster) keepConnections(q sequence) error {
 		c.pause(m.pause)
 	}
 	c.endFaults(func(fault) bool { return true })
-	return held.check()
+	return errors.Join(endAudit(), held.check())
 }
 
 // heal takes back the operator's commands, waits until the cluster is sound, and returns the first group's active.

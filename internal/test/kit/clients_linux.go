@@ -128,6 +128,7 @@ func (c *clients) send(u *user, method string, work time.Duration) {
 	began := time.Now()
 	backend, err := u.request(ctx, method, path)
 	took := time.Since(began)
+	c.site.audit.Request(err == nil)
 
 	c.mu.Lock()
 	defer c.mu.Unlock()

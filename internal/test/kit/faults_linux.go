@@ -162,10 +162,21 @@ func Reports(n int, d time.Duration) Fault {
 // Unwell lets /healthz fail on all backends, while they go on serving.
 func Unwell(d time.Duration) Fault {
 	return Fault{Name: "unwell-" + d.String(), lasts: d, inject: func(s *Site) (undo, error) {
-		create := func(m *site.Machine) error { return os.WriteFile(s.path(m, unwellFile), nil, 0o644) }
-		remove := func(m *site.Machine) error { return os.Remove(s.path(m, unwellFile)) }
-		return func() error { return each(s.backends, remove) }, each(s.backends, create)
+		return s.createFile(unwellFile, s.backends)
 	}}
+}
+
+// Broken lets n backends respond with 500, while they pass their checks.
+func Broken(n int) Fault {
+	return Fault{Name: fmt.Sprint("broken-", n), lasts: 14 * time.Second, inject: func(s *Site) (undo, error) {
+		return s.createFile(brokenFile, s.backends[:n])
+	}}
+}
+
+func (s *Site) createFile(name string, hosts []*site.Machine) (undo, error) {
+	create := func(m *site.Machine) error { return os.WriteFile(s.path(m, name), nil, 0o644) }
+	remove := func(m *site.Machine) error { return os.Remove(s.path(m, name)) }
+	return func() error { return each(hosts, remove) }, each(hosts, create)
 }
 
 // AppKill kills the processes of one backend.

@@ -39,6 +39,7 @@ type Result struct {
 	Losses
 	Requests int
 	Slowest  time.Duration // of the requests that succeeded
+	Status   Verdict
 
 	ARPAtStart, ARP int // the most ARP and NDP frames of a balancer's host in a second, before and under the load
 }

@@ -39,6 +39,9 @@ func (sc Scene) Play(ctx context.Context, c Config) (r Result, err error) {
 	moves := make(chan int)
 	go func() { moves <- s.countMoves(sending) }()
 	s.clients = s.startClients(ctx, sending, sc.Load)
+	if s.Tandem != "" {
+		s.clients.running.Go(func() { s.audit.Watch(sending, s.client.Dial, VIP, onSegment(11), onSegment(12)) })
+	}
 	err = sleep(ctx, leadTime)
 	for i, f := range sc.Faults {
 		if err == nil && i > 0 { // so that each balancer that has been active has sessions
@@ -52,6 +55,10 @@ func (sc Scene) Play(ctx context.Context, c Config) (r Result, err error) {
 	stop()
 	r = s.clients.wait()
 	r.VIPMoves = <-moves
+	r.Status = s.audit.Verdict()
+	for _, one := range s.audit.readings {
+		s.logf("the troubles at %s: %s", one.at.Format(time.TimeOnly), one.text)
+	}
 	r.ARPAtStart, r.ARP = atStart, s.mostARP()
 	s.addAppLosses(&r, sc.Load.Even)
 	return r, err

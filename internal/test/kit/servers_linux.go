@@ -32,6 +32,7 @@ func PostgresDir() string {
 const (
 	runsFile   = "runs"
 	unwellFile = "unwell" // while it exists, gunicorn's /healthz fails
+	brokenFile = "broken" // while it exists, all else fails
 
 	wsgiApp = `import os, socket, time
 runs = open("runs", "ab", 0)
@@ -50,6 +51,8 @@ def application(env, respond):
         env["wsgi.input"].read()
         runs.write(id.encode() + b"\n")
         time.sleep(int(ms) / 1000)
+        if os.path.exists("broken"):
+            status = "500 Broken"
     elif os.path.exists("unwell"):
         status = "500 Unwell"
     respond(status, [("Content-Length", str(len(body)))])

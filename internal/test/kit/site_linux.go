@@ -34,6 +34,7 @@ type Site struct {
 	balancers, backends []*site.Machine
 	active, backup      *site.Machine // when the present fault began
 	clients             *clients
+	audit               Audit
 	gateway             *site.Machine                  // nil: there is none
 	arp                 []*lab.ARPCounter              // by balancer
 	holders             map[*site.Machine]*lab.Process // keepalived

@@ -1,0 +1,194 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+// The apps on web1 for these outages. The last digits of a port are the status that it responds with; 3000 never does.
+const (
+	goodApp, brokenApp, deadBehindNginx = `"192.168.42.21:3200"`, `"192.168.42.21:3500"`, `"192.168.42.21:3502"`
+	stuckApp                            = `"192.168.42.21:3000"`
+)
+
+// outages has a frontend and a pool of the same name for each. They listen on firstOutagePort and up.
+var outages = []struct {
+	name, frontend, pool string
+	says                 string // a pattern for the status
+	alert                string // the labels of ALERTS; "": no clients fail
+}{
+	{"nginx", "", "backends = [" + deadBehindNginx + "]", `Pool nginx did not serve .* 5xx status`, `pool="nginx"`},
+	{"half", "", "backends = [" + goodApp + "," + brokenApp + "]", `Pool half did not serve .* 192.168.42.21:3500 stands out`, `pool="half"`},
+	{"queue", "", "maxconn = 1\nqueue = 1\nbackends = [" + stuckApp + "]", `Pool queue did not serve .* queue was full`, `pool="queue"`},
+	{"slow", "", "backends = [" + stuckApp + "]", `Pool slow did not serve .* gave up waiting.* set the pool's maxconn`, `pool="slow"`},
+	{"full", "maxconn = 1", "backends = [" + stuckApp + "]", `Frontend full did not serve .* not accepted`, `frontend="full"`},
+	{"crashed", "", "", `(?s)Pool crashed did not serve .*No backend of pool crashed is up: its requests fail`, `pool="crashed"`},
+	{"panic", "", "panic_threshold = 50\ncheck.http = '/unwell'\nbackends = [" + goodApp + "]", `pool panic passes its checks .* all get requests`, ""},
+	{"denied", "deny = ['192.168.42.100/32']", "backends = [" + goodApp + "]", `refused: \d+ by network`, ""},
+	{"closed", "", "backends = [" + goodApp + "]", `note: Pool closed is in maintenance`, ""},
+}
+
+const firstOutagePort = 8000
+
+func TestTheCommonOutagesAreReportedEverywhere(t *testing.T) {
+	s := newSite(t)
+	s.conf = onePool + "[track.service]\ncommand = ['/bin/false']\nweight = 10\n"
+	for i, o := range outages {
+		s.conf += fmt.Sprintf("[[frontend]]\nname = %q\npool = %[1]q\nlisten = ':%d'\n%s\n[pool.%[1]s]\n%[4]s\n", o.name, firstOutagePort+i, o.frontend, o.pool)
+	}
+	for _, code := range []int{0, 200, 500, 502} {
+		s.serveStatus("web1", code)
+	}
+	crash := s.serveStatus("web2", 200)
+	s.start("web2", "agent", "--pool", "crashed", "--port", "3200", "--join", "192.168.42.11")
+	s.startApp("web3")
+	s.startLB(balancers...)
+	s.untilServedBy("web3")
+	active := s.untilOwnedBy("")
+	s.untilSays(active, "timeline --kind backend", "web2-3200 in crashed")
+	s.run(active, "maint", "closed/*")
+	crash()
+	s.untilSays(active, "timeline", "up → down (Its agent does not announce it", "track    service")
+
+	s.requestOutages()
+	for _, lb := range balancers {
+		for _, o := range outages {
+			s.until(lb+" says "+o.says, func() (bool, string) {
+				out, _ := s.tandem(lb, "status", "--node", active)
+				blamed := strings.Contains(out, o.name+" did not serve")
+				return regexp.MustCompile(o.says).MatchString(out) && blamed == (o.alert != ""), out
+			})
+		}
+		s.untilSays(lb, "top", "Pool nginx did not serve", "0 of 1 up", "The track service fails on lb1 and lb2")
+		s.untilSays(lb, "why", "Pool nginx did not serve")
+		s.untilSays(lb, "why half", "192.168.42.21:3500 in pool half is up, but fails its clients")
+		s.untilSays(lb, "why crashed", "Its agent does not announce it")
+		s.untilSays(lb, "why panic", "is down, but gets requests")
+		s.untilSays(lb, "timeline", "pool nginx: failing", "frontend full: failing")
+	}
+	s.wantOutageAlerts()
+	s.run(active, "handover")
+}
+
+// serveStatus starts one of the apps, and returns what ends it.
+func (s *site) serveStatus(host string, code int) (end func()) {
+	l, err := s.hosts[host].Listen("tcp", netip.AddrPortFrom(netip.IPv4Unspecified(), uint16(3000+code)))
+	s.must(err)
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case code == 0:
+			<-r.Context().Done()
+		case r.URL.Path == "/unwell":
+			w.WriteHeader(http.StatusServiceUnavailable)
+		default:
+			w.WriteHeader(code)
+		}
+	})}
+	go server.Serve(l)
+	end = func() { server.Close() }
+	s.t.Cleanup(end)
+	return end
+}
+
+// getWithin returns the body of a response to the client, or the error.
+func (s *site) getWithin(timeout time.Duration, url string) string {
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		return s.client.Dial(ctx, network, netip.MustParseAddrPort(addr))
+	}
+	c := http.Client{Timeout: timeout, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
+	resp, err := c.Get(url)
+	if err != nil {
+		return err.Error()
+	}
+	defer resp.Body.Close()
+	body, _ := io.ReadAll(resp.Body)
+	return string(body)
+}
+
+// requestOutages sends requests to each frontend until the test ends.
+func (s *site) requestOutages() {
+	var running sync.WaitGroup
+	s.t.Cleanup(running.Wait)
+	running.Go(func() {
+		for tick := time.Tick(250 * time.Millisecond); s.t.Context().Err() == nil; <-tick {
+			for i := range outages {
+				running.Go(func() { s.getWithin(2*time.Second, fmt.Sprintf("http://%v:%d/", vip, firstOutagePort+i)) })
+			}
+		}
+	})
+}
+
+// wantOutageAlerts runs Prometheus with the shipped rules. Only with -long does it wait until the pending alerts fire.
+func (s *site) wantOutageAlerts() {
+	program, err := exec.LookPath("prometheus")
+	if err != nil {
+		testenv.Missing(s.t, "Prometheus: %v", err)
+	}
+	rules, err := filepath.Abs("../../../deploy/prometheus/tandem.rules.yml")
+	s.must(err)
+	dir := s.t.TempDir()
+	s.must(os.WriteFile(filepath.Join(dir, "prometheus.yml"), fmt.Appendf(nil, `global: {scrape_interval: 2s, evaluation_interval: 2s}
+rule_files: [%q]
+scrape_configs: [{job_name: tandem, static_configs: [{targets: ["192.168.42.11:1936", "192.168.42.12:1936"]}]}]
+`, rules), 0o600))
+	args := []string{"--config.file=prometheus.yml", "--storage.tsdb.path=data"}
+	_, err = s.hosts["web3"].Start(lab.Command{Path: program, Args: args, Dir: dir})
+	s.must(err)
+
+	query := func(labels string) (bool, string) {
+		out := s.getWithin(patience, "http://192.168.42.23:9090/api/v1/query?query="+url.QueryEscape("ALERTS{"+labels+"}"))
+		return strings.Contains(out, "alertstate"), out
+	}
+	wanted := []string{`alertname="TandemPoolDown",pool="crashed"`, `alertname="TandemTrackFails"`}
+	for _, o := range outages {
+		if o.alert != "" {
+			wanted = append(wanted, `alertname="TandemClientsUnserved",`+o.alert)
+		}
+	}
+	for _, labels := range append(wanted, `alertname="TandemBackendDown",pool="crashed"`) {
+		if *long {
+			labels += `,alertstate="firing"`
+		}
+		s.until("Prometheus has the alert "+labels, func() (bool, string) { return query(labels) })
+	}
+	for _, labels := range []string{`pool=~"closed|denied"`, `frontend=~"closed|denied|panic",alertname!="TandemSlow"`} {
+		if found, out := query(labels); found {
+			s.t.Errorf("got %s, want no alert with %s", out, labels)
+		}
+	}
+}
+
+func TestASecondAppNeedsNoForceAndAdviceWorksAsTyped(t *testing.T) {
+	p := newApplyPair(newSite(t))
+	lb := p.ready()
+	second := p.conf + "[[frontend]]\nlisten = ':81'\npool = 'api'\n[pool.api]\n"
+	p.put(p.file(lb), second)
+	p.run(lb, "tandem init --invite --pool api", "apply")
+
+	dead := second + "[pool.dead]\nbackends = ['192.168.42.21:1']\n"
+	p.put(p.file(lb), dead)
+	_, err := p.tandem(lb, "apply")
+	advice := regexp.MustCompile(`get your edit back: sudo (.*)\n.*--force`).FindStringSubmatch(fmt.Sprint(err))
+	if advice == nil {
+		t.Fatalf("apply with a dead backend: got %v, want a refusal that says how to go on", err)
+	}
+	p.run(lb, "refused earlier is not in this file", "apply", "--force")
+	p.command(lb, "/bin/sh", "-c", advice[1])
+	p.run(lb, "although the pool dead", "apply", "--force")
+}
