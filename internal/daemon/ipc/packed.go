@@ -84,6 +84,7 @@ func (c *coder) pool(p, before *status.Pool) {
 	c.counts(&p.Sticky, before.Sticky)
 	c.counts(&p.Queue, before.Queue)
 	c.histogram(&p.Latency)
+	c.outcomes(&p.Outcomes)
 }
 
 func (c *coder) backend(b, before *status.Backend) {
@@ -109,6 +110,13 @@ func (c *coder) backend(b, before *status.Backend) {
 	c.counts(&b.Status, before.Status)
 	c.counts(&b.ErrorsBy, before.ErrorsBy)
 	c.histogram(&b.Latency)
+	c.outcomes(&b.Outcomes)
+}
+
+func (c *coder) outcomes(o *status.Outcomes) {
+	if !c.is(*o == status.Outcomes{}) {
+		numbers(c, &o.Served, &o.AppError, &o.BadGateway, &o.Timeout, &o.GaveUp, &o.NoBackend, &o.QueueLimit, &o.ProxyError, &o.NotAccepted)
+	}
 }
 
 // number writes n, or ignores it and reads one. Either way it returns the number that data has.

@@ -153,7 +153,7 @@ scrape_configs: [{job_name: tandem, static_configs: [{targets: ["192.168.42.11:1
 
 	query := func(labels string) (bool, string) {
 		out := s.getWithin(patience, "http://192.168.42.23:9090/api/v1/query?query="+url.QueryEscape("ALERTS{"+labels+"}"))
-		return strings.Contains(out, "alertstate"), out
+		return strings.Contains(out, `"__name__":"ALERTS"`), out
 	}
 	wanted := []string{`alertname="TandemPoolDown",pool="crashed"`, `alertname="TandemTrackFails"`}
 	for _, o := range outages {
@@ -168,7 +168,7 @@ scrape_configs: [{job_name: tandem, static_configs: [{targets: ["192.168.42.11:1
 		s.until("Prometheus has the alert "+labels, func() (bool, string) { return query(labels) })
 	}
 	for _, labels := range []string{`pool=~"closed|denied"`, `frontend=~"closed|denied|panic",alertname!="TandemSlow"`} {
-		if found, out := query(labels); found {
+		if _, out := query(labels); !strings.Contains(out, `"result":[]`) {
 			s.t.Errorf("got %s, want no alert with %s", out, labels)
 		}
 	}
