@@ -86,6 +86,11 @@ func (c *Config) interfaceOf(vip netip.Addr) *Interface {
 	return nil
 }
 
+// mayProbe reports whether a probe for a VIP may have this destination.
+func (ifi *Interface) mayProbe(vip, to netip.Addr) bool {
+	return to == vip || to == decoy(vip) || ifi.ownFor(vip).Contains(to)
+}
+
 // ownFor returns the address of the interface that is nearest to a VIP; invalid if it has none of that family.
 func (ifi *Interface) ownFor(vip netip.Addr) (best netip.Prefix) {
 	for _, p := range ifi.Own {

@@ -8,6 +8,9 @@
 // Only a difference between two hosts counts, since nothing else tells an intended rule from a mistake. The result is a
 // [Report], which all balancers get, and of which package readiness takes one fact.
 //
+// A probe is one packet. A trial is the few probes that compare both hosts at one port, from one source. A round has the
+// trials that are due. A check has the results of one origin over time, and a record the three checks of a port.
+//
 //	trial.go     which probes decide about one port, and what their outcomes mean
 //	sources.go   whose addresses the probes bear
 //	record.go    when a difference is believed

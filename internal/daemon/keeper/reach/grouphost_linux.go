@@ -90,7 +90,7 @@ func (h *groupHost) Send(_ context.Context, probes []Probe) error {
 	for _, p := range probes {
 		addr, to := p.Port.Addr.Addr(), p.To.Addr()
 		ifi := h.site.interfaceOf(addr)
-		if p.malformed() || ifi == nil || to != addr && to != decoy(addr) && !ifi.ownFor(addr).Contains(to) {
+		if p.malformed() || ifi == nil || !ifi.mayProbe(addr, to) {
 			return fmt.Errorf("%v is not on the segment of a VIP", to)
 		}
 		if err := h.kernel.send(ifi, p); err != nil {

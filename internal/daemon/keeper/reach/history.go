@@ -46,7 +46,9 @@ func (h *History) HasPassed(p status.Port, o status.Origin) bool { return h.pass
 
 // Complete adds what the history knows to a port's endpoint, at the beginning of a round.
 func (h *History) Complete(p status.Port, e Endpoint) Endpoint {
-	if e.Served, e.OwnOnly = h.ports[p].served, h.ports[p].ownOnly; e.Served.IsValid() {
+	e.Served = h.ports[p].served
+	e.OwnOnly = h.ports[p].ownOnly
+	if e.Served.IsValid() {
 		delete(h.ports, p)
 	}
 	return e

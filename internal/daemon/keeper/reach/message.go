@@ -63,7 +63,8 @@ func decode(b []byte) (m message, err error) {
 
 func (p Probe) malformed() bool {
 	bits := p.Port.Addr.Addr().BitLen()
-	return bits == 0 || p.From.Addr().BitLen() != bits || p.To.Addr().BitLen() != bits || len(p.MAC) != macLen || !slices.Contains(origins, p.Origin)
+	oneFamily := bits != 0 && p.From.Addr().BitLen() == bits && p.To.Addr().BitLen() == bits
+	return !oneFamily || len(p.MAC) != macLen || !slices.Contains(origins, p.Origin)
 }
 
 // serve carries out a request at this host.

@@ -7,17 +7,26 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
+// This file says when a port counts as blocked at a balancer. It does as soon as all of this holds:
+//
+//  1. That balancer drops a probe which the other one lets pass (result.differs).
+//  2. Four trials in a row have shown that, over ten seconds or more (lastsLongEnough). Each recent flap asks for two more.
+//     With the address of a real client, two trials suffice.
+//  3. If it is a spare, it does not let a real client of the same origin pass (dropping).
+//
+// A trial without a comparison changes nothing, unless three come in a row.
+
 const (
 	// confirmTime is how long a difference must last. A firewall may drop everything for some seconds of its reload.
 	confirmTime = 10 * time.Second
 	// confirmTrials is how many trials in a row must show it. A client's address is used seldom, so it needs fewer.
 	confirmTrials, confirmTrialsOfClient = 4, 2
-	// maxLapses bounds how much longer that takes after differences that did not last.
-	maxLapses = 12
+	// maxFlaps bounds how much longer that takes after differences that did not last.
+	maxFlaps = 12
 	// maxMisses is how many rounds in a row must end without a comparison until the last result is given up.
 	maxMisses = 3
-	// restTime is the pause between probes that a healthy firewall is known to drop, and perhaps logs.
-	restTime = 10 * time.Minute
+	// probeBackoff is the pause between probes that a healthy firewall is known to drop, and perhaps logs.
+	probeBackoff = 10 * time.Minute
 )
 
 var origins = []status.Origin{status.FromOutside, status.FromSubnet, status.FromClient}
@@ -31,51 +40,79 @@ type check struct {
 	trials     int       // how many have had it
 	confirmed  bool
 	misses     int
-	lapses     int // differences that have ended unconfirmed, as under a rule that fits only some sources
-	lapsedAt   time.Time
+	flaps      int // differences that have ended unconfirmed, as under a rule that fits only some sources
+	flappedAt  time.Time
 	withoutVIP withoutVIP
 	activeAt   time.Time // of the last probe at the active
 	fullAt     time.Time // of the last trial that took no shortcut
 }
 
 func (c *check) add(now time.Time, t *trial) {
-	if t.result == lost || t.result == failed || t.result == notServed {
-		if c.misses++; c.misses < maxMisses {
-			return
-		}
+	if missed := t.result == lost || t.result == failed || t.result == notServed; missed {
+		c.misses++
 	} else {
 		c.misses = 0
 	}
-	if now.Sub(c.lapsedAt) > restTime {
-		c.lapses = 0
+	if c.isRetrying() {
+		return
 	}
-	c.source, c.withoutVIP = t.source, c.withoutVIP.after(t, c.result)
+	if now.Sub(c.flappedAt) > probeBackoff {
+		c.flaps = 0
+	}
+	c.source = t.source
+	c.withoutVIP = c.withoutVIP.after(t, c.result)
 	if t.result != c.result {
-		if c.result.differs() && !c.confirmed {
-			c.lapses, c.lapsedAt = min(c.lapses+1, maxLapses), now
-		}
-		c.result, c.since, c.trials, c.confirmed = t.result, now, 0, false
+		c.changeTo(now, t.result)
 	}
 	if _, probed := t.outcomes[activeVIP]; probed {
 		c.activeAt = now
 	}
-	c.trials++
-	enough := c.trials >= confirmTrials+2*c.lapses || c.origin == status.FromClient && c.trials >= confirmTrialsOfClient
-	c.confirmed = c.confirmed || enough && now.Sub(c.since) >= confirmTime
 	if !t.hints.ownFirst {
 		c.fullAt = now
 	}
+	c.trials++
+	c.confirmed = c.confirmed || c.lastsLongEnough(now)
+}
+
+// isRetrying reports whether the last trial gave no comparison, and the result before it still counts.
+func (c *check) isRetrying() bool { return c.misses > 0 && c.misses < maxMisses }
+
+func (c *check) changeTo(now time.Time, r result) {
+	if c.result.differs() && !c.confirmed {
+		c.flaps = min(c.flaps+1, maxFlaps)
+		c.flappedAt = now
+	}
+	c.result = r
+	c.since = now
+	c.trials = 0
+	c.confirmed = false
+}
+
+func (c *check) lastsLongEnough(now time.Time) bool {
+	needed := confirmTrials + 2*c.flaps
+	if c.origin == status.FromClient {
+		needed = confirmTrialsOfClient
+	}
+	return c.trials >= needed && now.Sub(c.since) >= confirmTime
+}
+
+// surerThan reports whether c is better evidence than another check, which may be nil.
+func (c *check) surerThan(other *check) bool {
+	return other == nil || (c.confirmed && !other.confirmed)
 }
 
 // protectClient limits how often a trial uses a real client's address at the active, and reports whether it can run at all. A
 // firewall that limits each source counts dropped packets, too, so probes could keep that client locked out.
 func (c *check) protectClient(now time.Time, t *trial, traffic portLog) bool {
 	age := now.Sub(c.activeAt)
-	if (c.result == activeDrops || c.result == closed) && !traffic.passedAt.After(c.activeAt) {
-		return !c.confirmed || age >= restTime
+	droppedAtActive := c.result == activeDrops || c.result == closed
+	servedSince := traffic.passedAt.After(c.activeAt)
+	if droppedAtActive && !servedSince {
+		return !c.confirmed || age >= probeBackoff
 	}
 	t.spareOnly = !traffic.turnsAway || age < time.Minute
-	t.trustActive = t.spareOnly && c.result == spareDrops && c.confirmed && age < restTime
+	spareBlocked := c.result == spareDrops && c.confirmed
+	t.trustActive = t.spareOnly && spareBlocked && age < probeBackoff
 	return true
 }
 
@@ -113,9 +150,9 @@ func (r *record) standIn(client netip.Addr) *check {
 	return &r.outside
 }
 
-// tellingClient returns the first of some clients whose probe would tell more than a made-up source; invalid if there is
+// usefulClient returns the first of some clients whose probe would tell more than a made-up source; invalid if there is
 // none. Where the port is open to all of its kind, it would only show that this one client is banned.
-func (r *record) tellingClient(clients ...netip.Addr) netip.Addr {
+func (r *record) usefulClient(clients ...netip.Addr) netip.Addr {
 	for _, a := range clients {
 		if a.IsValid() && !r.standIn(a).result.isOpen() {
 			return a
@@ -126,7 +163,8 @@ func (r *record) tellingClient(clients ...netip.Addr) netip.Addr {
 
 // needsMore reports whether the probes from outside leave open what real clients get.
 func (r *record) needsMore() bool {
-	return r.outside.result.compared() && !r.outside.result.isOpen() || r.outside.result >= needsVIP
+	outside := r.outside.result
+	return outside == closed || outside.differs() || outside.inconclusive()
 }
 
 // dropping returns the check by which one of the two balancers fails, or nil. A made-up source does not count against a
@@ -134,7 +172,7 @@ func (r *record) needsMore() bool {
 func (r *record) dropping(who result) (found *check) {
 	for _, c := range r.checks() {
 		excused := who == spareDrops && r.client.result.isOpen() && c == r.standIn(r.client.source)
-		if c.result == who && !excused && (found == nil || c.confirmed && !found.confirmed) {
+		if c.result == who && !excused && c.surerThan(found) {
 			found = c
 		}
 	}
@@ -168,22 +206,23 @@ func (r *record) summary() result {
 	return all
 }
 
-// pause returns how soon the port should be tried again.
-func (r *record) pause() time.Duration {
-	pause := Interval
+// interval returns how soon the port should be tried again.
+func (r *record) interval() time.Duration {
+	interval := Interval
 	for _, c := range r.checks() {
 		switch fails := c == r.dropping(spareDrops) || c == r.dropping(activeDrops); {
-		case fails && !c.confirmed, c.misses > 0 && c.misses < maxMisses:
+		case fails && !c.confirmed, c.isRetrying():
 			return retryInterval
 		case fails:
-			pause = blockedInterval
+			interval = blockedInterval
 		}
 	}
-	return pause
+	return interval
 }
 
-// rests reports whether a check can be left out for now, since its probes would only fill a firewall's log.
-func (r *record) rests(now time.Time, c *check) bool {
-	covered := c.result == closed && r.summary().isOpen() && r.pause() == Interval
-	return (covered || c.result == needsVIP) && c.confirmed && now.Sub(c.fullAt) < restTime
+// backsOff reports whether a check can be left out for now, since its probes would only fill a firewall's log.
+func (r *record) backsOff(now time.Time, c *check) bool {
+	openToOthers := r.summary().isOpen() && r.interval() == Interval
+	dropIsExpected := c.result == needsVIP || (c.result == closed && openToOthers)
+	return dropIsExpected && c.confirmed && now.Sub(c.fullAt) < probeBackoff
 }

@@ -59,7 +59,8 @@ func (n *tally) drop(d status.Drop, confirmed bool) {
 
 func (n *tally) untested(ports int, why string) {
 	if ports > 0 {
-		n.Untested, n.WhyUntested = n.Untested+ports, cmp.Or(n.WhyUntested, why)
+		n.Untested += ports
+		n.WhyUntested = cmp.Or(n.WhyUntested, why)
 	}
 }
 
@@ -68,11 +69,13 @@ func (n *tally) add(p status.Port, c *comparison) {
 	r := c.records[p]
 	switch result := r.summary(); {
 	case result.isOpen() || r.dropping(spareDrops) != nil || r.dropping(activeDrops) != nil:
-		if n.Open++; result == openAtOwnAddress {
+		n.Open++
+		if result == openAtOwnAddress {
 			n.AtOwnAddress++
 		}
 	case result == closed:
-		if n.Closed++; len(n.ClosedPorts) < maxListed {
+		n.Closed++
+		if len(n.ClosedPorts) < maxListed {
 			n.ClosedPorts = append(n.ClosedPorts, p)
 		}
 	case result == failed && c.err != nil:
@@ -102,7 +105,7 @@ func (t *Tracker) report(now time.Time, spares []Spare, beyond int) Report {
 		report.Nodes = append(report.Nodes, n.Reach)
 	}
 	own := &report.Nodes[0]
-	t.term.wasSound = t.term.wasSound || (own.Open > 0 && len(own.Drops) == 0)
+	t.term.wasHealthy = t.term.wasHealthy || (own.Open > 0 && len(own.Drops) == 0)
 	if own.Blocked > 0 {
 		own.Stays = t.whyStay(now, report)
 		report.Yields = own.Stays == ""
@@ -116,7 +119,8 @@ func (t *Tracker) keepDeparted(now time.Time, report *Report) {
 	leftAt := make(map[string]time.Time)
 	for _, n := range t.last.Nodes {
 		since := cmp.Or(t.term.leftAt[n.Node], now)
-		if n.Blocked > 0 && n.Node != t.node && t.term.spares[n.Node] == nil && now.Sub(since) < ReportLife {
+		departed := n.Node != t.node && t.term.spares[n.Node] == nil
+		if n.Blocked > 0 && departed && now.Sub(since) < ReportLife {
 			leftAt[n.Node] = since
 			report.Nodes = append(slices.DeleteFunc(report.Nodes, func(o status.Reach) bool { return o.Node == n.Node }), n)
 		}
@@ -131,7 +135,7 @@ func (t *Tracker) ownDrop(p status.Port, spares []Spare) (d status.Drop, found *
 			continue
 		}
 		r := t.term.spares[s.Name].records[p]
-		if c := r.dropping(activeDrops); c != nil && (found == nil || c.confirmed && !found.confirmed) {
+		if c := r.dropping(activeDrops); c != nil && c.surerThan(found) {
 			d, found = dropOf(p, r, c, s.Name), c
 			d.Always = !t.hasStopped(p, r)
 		}
@@ -142,7 +146,8 @@ func (t *Tracker) ownDrop(p status.Port, spares []Spare) (d status.Drop, found *
 // hasStopped reports whether the active drops probes for a port of which clients may know that it was open.
 func (t *Tracker) hasStopped(p status.Port, r *record) bool {
 	for _, c := range r.checks() {
-		if c.result == activeDrops && (c.origin == status.FromClient || t.own.HasPassed(p, c.origin) || t.term.inherits(p, c.origin)) {
+		wasOpen := c.origin == status.FromClient || t.own.HasPassed(p, c.origin) || t.term.inherits(p, c.origin)
+		if c.result == activeDrops && wasOpen {
 			return true
 		}
 	}

@@ -11,6 +11,14 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
+// This file runs one round. It sets both traps, and then takes the origins in turn: outside, the VIP's subnet, a real client.
+// For each of them it
+//
+//  1. plans a trial for each port that needs this origin (plan),
+//  2. sends the probes of all trials together, to the spare and the active in turn (send),
+//  3. repeats the trials with a surprising result, from another source (needRetry),
+//  4. and adds the results to the records.
+
 // round tries some ports at the active balancer and one spare.
 type round struct {
 	*Tracker
@@ -22,61 +30,70 @@ type round struct {
 
 func (r *round) run(ctx context.Context, ports []status.Port) {
 	r.inUse = sync.OnceValue(r.own.InUse)
-	maps.DeleteFunc(r.lentAt, func(_ netip.Addr, at time.Time) bool { return r.now.Sub(at) >= Interval })
+	maps.DeleteFunc(r.clientProbedAt, func(_ netip.Addr, at time.Time) bool { return r.now.Sub(at) >= Interval })
 	// Where a firewall limits the rate of packets, the same ports must not always come last.
 	r.sources.rand.Shuffle(len(ports), func(i, j int) { ports[i], ports[j] = ports[j], ports[i] })
-	blanks := r.prepare(ctx, ports)
+	templates := r.prepare(ctx, ports)
 	for _, origin := range origins {
 		var trials []*trial
-		for _, blank := range blanks {
-			if t := r.plan(blank, origin); t != nil {
+		for _, template := range templates {
+			if t := r.plan(template, origin); t != nil {
 				trials = append(trials, t)
 			}
 		}
-		r.conduct(ctx, trials)
-		r.conduct(ctx, r.doubtful(trials))
+		r.send(ctx, trials)
+		r.send(ctx, r.needRetry(trials))
 		for _, t := range trials {
 			c := r.records[t.port].check(origin)
 			c.add(r.now, t)
-			c.confirmed = c.confirmed || c.result == activeDrops && r.term.inherits(t.port, origin)
+			if c.result == activeDrops && r.term.inherits(t.port, origin) {
+				c.confirmed = true
+			}
 		}
 	}
 }
 
 // prepare sets both traps, and returns a trial without a source for each port.
-func (r *round) prepare(ctx context.Context, ports []status.Port) (blanks []trial) {
+func (r *round) prepare(ctx context.Context, ports []status.Port) (templates []trial) {
 	var active, spare []Endpoint
-	if active, r.err = r.own.Prepare(ctx, ports); r.err == nil {
+	active, r.err = r.own.Prepare(ctx, ports)
+	if r.err == nil {
 		spare, r.err = r.spare.Prepare(ctx, ports)
 	}
 	for i, p := range ports {
-		t, rec := trial{port: p}, r.records[p]
-		if rec.triedAt = r.now; r.err == nil {
+		t := trial{port: p}
+		rec := r.records[p]
+		rec.triedAt = r.now
+		if r.err == nil {
 			t.active, t.spare = active[i], spare[i]
-			rec.network, rec.mode = t.active.Own, t.active.Mode
+			rec.network = t.active.Own
+			rec.mode = t.active.Mode
 		}
-		blanks = append(blanks, t)
+		templates = append(templates, t)
 	}
-	return blanks
+	return templates
 }
 
 // plan returns the trial of a port from one origin; nil if none is due.
 func (r *round) plan(t trial, origin status.Origin) *trial {
 	rec := r.records[t.port]
 	c := rec.check(origin)
-	t.origin, t.source, t.hints = origin, c.source, rec.hintsFor(r.now, c, t.spare)
-	if t.source = r.nextSource(&t); !t.source.IsValid() {
+	t.origin = origin
+	t.source = c.source
+	t.hints = rec.hintsFor(r.now, c, t.spare)
+	t.source = r.nextSource(&t)
+	if !t.source.IsValid() {
 		*c = check{origin: origin}
 		return nil
 	}
-	if _, lent := r.lentAt[t.source]; lent || rec.rests(r.now, c) {
+	if _, usedLately := r.clientProbedAt[t.source]; usedLately || rec.backsOff(r.now, c) {
 		return nil
 	}
 	if origin == status.FromClient {
 		if !c.protectClient(r.now, &t, r.term.traffic.ports[t.port]) {
 			return nil
 		}
-		r.lentAt[t.source] = r.now
+		r.clientProbedAt[t.source] = r.now
 	}
 	return &t
 }
@@ -89,9 +106,9 @@ func (r *round) nextSource(t *trial) netip.Addr {
 	case t.origin == status.FromClient:
 		client := r.term.traffic.ports[t.port].client
 		if client == t.spare.Own.Addr() || client == t.port.Addr.Addr() { // a host drops packets from its own addresses
-			return rec.tellingClient(t.source)
+			return rec.usefulClient(t.source)
 		}
-		return rec.tellingClient(client, t.source)
+		return rec.usefulClient(client, t.source)
 	case rec.servedLastRound(rec.check(t.origin), t.spare):
 		return t.spare.Served
 	}
@@ -103,19 +120,20 @@ func (r *round) draw(t *trial) netip.Addr {
 	if t.origin == status.FromOutside {
 		return r.sources.outside(t.port.Addr.Addr())
 	}
-	return r.sources.unused(r.records[t.port].network, func(a netip.Addr) bool { return a == t.source || a == t.spare.Own.Addr() || r.inUse()[a] })
+	taken := func(a netip.Addr) bool { return a == t.source || a == t.spare.Own.Addr() || r.inUse()[a] }
+	return r.sources.unused(r.records[t.port].network, taken)
 }
 
-// doubtful gives another source to the trials that speak for a new difference, or against a confirmed one, and returns them.
+// needRetry gives another source to the trials that speak for a new difference, or against a confirmed one, and returns them.
 // A rule may have singled out the first source.
-func (r *round) doubtful(trials []*trial) (again []*trial) {
+func (r *round) needRetry(trials []*trial) (again []*trial) {
 	for _, t := range trials {
 		c := r.records[t.port].check(t.origin)
-		doubt := t.result.differs()
+		surprising := t.result.differs()
 		if c.confirmed && c.result.differs() {
-			doubt = t.result != c.result
+			surprising = t.result != c.result
 		}
-		if !doubt || t.origin == status.FromClient {
+		if !surprising || t.origin == status.FromClient {
 			continue
 		}
 		if source := r.draw(t); source.IsValid() {
@@ -126,8 +144,8 @@ func (r *round) doubtful(trials []*trial) (again []*trial) {
 	return again
 }
 
-// conduct sends probes until each trial has its result.
-func (r *round) conduct(ctx context.Context, trials []*trial) {
+// send sends probes until each trial has its result.
+func (r *round) send(ctx context.Context, trials []*trial) {
 	ports := make(map[*trial][]uint16)
 	for _, t := range trials {
 		t.outcomes = make(map[step]Outcome)
@@ -141,7 +159,8 @@ func (r *round) conduct(ctx context.Context, trials []*trial) {
 		var waiting []*trial
 		for _, t := range unfinished {
 			if s := t.next(); s != done && s.atActive() == atActive {
-				probes, waiting = append(probes, t.probe(s, ports[t][s])), append(waiting, t)
+				probes = append(probes, t.probe(s, ports[t][s]))
+				waiting = append(waiting, t)
 			}
 		}
 		for i, outcome := range r.exchange(ctx, probes, atActive) {
@@ -163,7 +182,8 @@ func (r *round) exchange(ctx context.Context, probes []Probe, atActive bool) (ou
 	if atActive {
 		from, to = to, from
 	}
-	if r.err = from.Send(ctx, probes); r.err == nil {
+	r.err = from.Send(ctx, probes)
+	if r.err == nil {
 		outcomes, r.err = to.Collect(ctx, probes)
 	}
 	return outcomes

@@ -43,19 +43,19 @@ type Tracker struct {
 
 // term is what a balancer has learned since it became active.
 type term struct {
-	ports     []status.Port
-	spares    map[string]*comparison
-	inherited []status.Drop        // its own, from the report of the former active
-	leftAt    map[string]time.Time // of blocked spares that take no part any more
-	traffic   trafficLog
-	wasSound  bool // it has had no blocked port at some time
+	ports      []status.Port
+	spares     map[string]*comparison
+	inherited  []status.Drop        // its own, from the report of the former active
+	leftAt     map[string]time.Time // of blocked spares that take no part any more
+	traffic    trafficLog
+	wasHealthy bool // it has had no blocked port at some time
 }
 
 // comparison has the records of one spare.
 type comparison struct {
-	records map[status.Port]*record
-	lentAt  map[netip.Addr]time.Time // when probes last bore a real client's address
-	err     error                    // of the last round
+	records        map[status.Port]*record
+	clientProbedAt map[netip.Addr]time.Time // when probes last bore a real client's address
+	err            error                    // of the last round
 }
 
 func (c *comparison) record(p status.Port) *record {
@@ -100,7 +100,7 @@ func (t *Tracker) Round(ctx context.Context, now time.Time, ports []status.Port,
 		if c := t.term.spares[s.Name]; s.Host != nil && len(ports) > 0 {
 			r := round{Tracker: t, comparison: c, now: now, spare: s.Host}
 			r.run(ctx, c.due(t.term.ports))
-			pause = min(pause, c.pause())
+			pause = min(pause, c.interval())
 		}
 	}
 	if t.term.needsMeter() && t.term.traffic.readAt.IsZero() {
@@ -114,7 +114,8 @@ func (t *Tracker) Round(ctx context.Context, now time.Time, ports []status.Port,
 
 // beginTerm takes over what the former active has found. Otherwise a blocked balancer would be fit again after each move.
 func (t *Tracker) beginTerm(now time.Time) {
-	if t.term = new(term); now.Sub(t.lastAt) > ReportLife {
+	t.term = new(term)
+	if now.Sub(t.lastAt) > ReportLife {
 		t.last = Report{}
 	}
 	if own := t.last.Of(t.node); own.Blocked > 0 {
@@ -124,11 +125,13 @@ func (t *Tracker) beginTerm(now time.Time) {
 
 // newComparison begins with the blocked ports of a spare's last result.
 func newComparison(last status.Reach) *comparison {
-	c := &comparison{records: make(map[status.Port]*record), lentAt: make(map[netip.Addr]time.Time)}
+	c := &comparison{records: make(map[status.Port]*record), clientProbedAt: make(map[netip.Addr]time.Time)}
 	for _, d := range last.Drops {
 		if last.Blocked > 0 {
 			check := c.record(d.Port).check(d.From)
-			check.result, check.source, check.confirmed = spareDrops, d.Source, true
+			check.result = spareDrops
+			check.source = d.Source
+			check.confirmed = true
 		}
 	}
 	return c
@@ -145,7 +148,8 @@ func (t *term) update(ports []status.Port, spares []Spare, last Report) {
 		if !known {
 			c = newComparison(last.Of(s.Name))
 		}
-		if present[s.Name] = c; !known || !slices.Equal(ports, t.ports) {
+		present[s.Name] = c
+		if !known || !slices.Equal(ports, t.ports) {
 			kept := make(map[status.Port]*record, len(ports))
 			for _, p := range ports {
 				kept[p] = c.record(p)
@@ -182,7 +186,7 @@ func (t *term) forgetRefuted() {
 func (c *comparison) due(ports []status.Port) (due []status.Port) {
 	var others []status.Port
 	for _, p := range ports {
-		if len(due) < maxBatch/2 && c.records[p].pause() < Interval {
+		if len(due) < maxBatch/2 && c.records[p].interval() < Interval {
 			due = append(due, p)
 		} else {
 			others = append(others, p)
@@ -192,12 +196,13 @@ func (c *comparison) due(ports []status.Port) (due []status.Port) {
 	return append(due, others[:min(len(others), maxBatch-len(due))]...)
 }
 
-func (c *comparison) pause() time.Duration {
-	pause := Interval
+func (c *comparison) interval() time.Duration {
+	shortest := Interval
 	for _, r := range c.records {
-		if pause = min(pause, r.pause()); r.triedAt.IsZero() {
+		if r.triedAt.IsZero() {
 			return retryInterval
 		}
+		shortest = min(shortest, r.interval())
 	}
-	return pause
+	return shortest
 }

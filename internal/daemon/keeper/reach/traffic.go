@@ -62,7 +62,8 @@ func (t *Tracker) meter(now time.Time) {
 	unexplained := counted.Dropped
 	for p, n := range counted.Ports {
 		entry := log.ports[p]
-		if entry.turnsAway = n.Passed == 0 && n.Dropped > 0; n.Passed > 0 {
+		entry.turnsAway = n.Passed == 0 && n.Dropped > 0
+		if n.Passed > 0 {
 			entry.passedAt = now
 		}
 		if entry.turnsAway {
@@ -71,7 +72,8 @@ func (t *Tracker) meter(now time.Time) {
 		if n.Client.IsValid() {
 			entry.client = n.Client
 		}
-		if log.ports[p] = entry; entry.turnsAway && !t.term.closedEverywhere(p) {
+		log.ports[p] = entry
+		if entry.turnsAway && !t.term.closedEverywhere(p) {
 			unexplained -= n.Dropped // these are the clients of a blocked port
 		}
 	}

@@ -42,6 +42,9 @@ func (r result) isOpen() bool   { return r == open || r == openAtOwnAddress }
 func (r result) differs() bool  { return r == spareDrops || r == activeDrops }
 func (r result) compared() bool { return r != untried && r < lost }
 
+// inconclusive reports whether the probes have arrived, but the hosts differ in a way that need not be a fault.
+func (r result) inconclusive() bool { return r == needsVIP || r == needsRoutes || r == otherPaths }
+
 // step is one probe of a trial.
 type step uint8
 
@@ -84,7 +87,8 @@ func (t *trial) next() (missing step) {
 		if !known && missing == done {
 			missing = s
 		}
-		anyLost = anyLost || known && outcome != Passed && outcome != Dropped
+		arrived := outcome == Passed || outcome == Dropped
+		anyLost = anyLost || (known && !arrived)
 		return outcome == Passed
 	})
 	if anyLost {
@@ -94,6 +98,7 @@ func (t *trial) next() (missing step) {
 	return missing
 }
 
+// judge returns the result. Each call of passes asks for a probe, so the order of the calls is that of the probes.
 func (t *trial) judge(passes func(step) bool) result {
 	switch {
 	case t.active.Mode == "" || t.spare.Mode == "":
@@ -101,10 +106,12 @@ func (t *trial) judge(passes func(step) bool) result {
 	case !t.active.Own.Contains(t.spare.Own.Addr()):
 		return apart
 	}
+	needsRoute := t.spare.Mode == NAT || !t.spare.Own.Contains(t.source)
+	localBackend := t.active.HasBackend || t.spare.HasBackend
 	switch r := t.compare(passes); {
-	case r == spareDrops && t.spare.LacksRoutes && (t.spare.Mode == NAT || !t.spare.Own.Contains(t.source)):
+	case r == spareDrops && t.spare.LacksRoutes && needsRoute:
 		return needsRoutes
-	case r.differs() && t.origin != status.FromClient && (t.active.HasBackend || t.spare.HasBackend):
+	case r.differs() && t.origin != status.FromClient && localBackend:
 		return otherPaths
 	default:
 		return r
@@ -112,11 +119,12 @@ func (t *trial) judge(passes func(step) bool) result {
 }
 
 func (t *trial) compare(passes func(step) bool) result {
+	activePasses := func() bool { return t.spareOnly || passes(activeVIP) }
 	switch {
-	case t.hints.ownFirst && passes(spareOwn) && (t.spareOnly || passes(activeVIP)):
+	case t.hints.ownFirst && passes(spareOwn) && activePasses():
 		return openAtOwnAddress
 	case passes(spareVIP):
-		if t.spareOnly || passes(activeVIP) {
+		if activePasses() {
 			return open
 		}
 		return activeDrops

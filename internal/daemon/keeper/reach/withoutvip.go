@@ -16,7 +16,7 @@ type hints struct {
 // hintsFor returns the hints for the next trial of a check.
 func (r *record) hintsFor(now time.Time, c *check, spare Endpoint) hints {
 	return hints{
-		ownFirst:    c.result == openAtOwnAddress && now.Sub(c.fullAt) < restTime,
+		ownFirst:    c.result == openAtOwnAddress && now.Sub(c.fullAt) < probeBackoff,
 		ownMisleads: r.neededVIPBefore(c),
 		justServed:  c.withoutVIP.justServed || r.servedLastRound(c, spare),
 	}
@@ -61,7 +61,8 @@ func (t *trial) compareWithoutVIP(passes func(step) bool) result {
 		if !passes(activeVIP) {
 			return closed
 		}
-		if passes(spareState) || !t.hints.justServed && !t.hints.ownMisleads && passes(activeOwn) {
+		ownStandsForVIP := !t.hints.justServed && !t.hints.ownMisleads
+		if passes(spareState) || (ownStandsForVIP && passes(activeOwn)) {
 			return spareDrops
 		}
 		return needsVIP // the port may be open for the VIP alone

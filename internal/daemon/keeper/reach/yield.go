@@ -7,6 +7,15 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
+// This file says when an active with a blocked port hands the VIPs over. It does so as soon as all of this holds:
+//
+//  1. A spare passes all probes.
+//  2. The port drops all sources, so it is no policy, and no ban of one client.
+//  3. The port has been open here before, or no port is open.
+//  4. Real clients have tried it, and none has got through for ten seconds.
+//  5. The host is not flooded, since a flood would follow the VIPs.
+//  6. No operator has forced the VIPs here, and no earlier handover for such a fault has been in vain (holdoff).
+
 // whyStay says why an active with blocked ports keeps the VIPs; "" if it should hand them over.
 func (t *Tracker) whyStay(now time.Time, report Report) string {
 	var blocked, stopped []status.Port // at the active, and not at a spare that passes all else
@@ -17,7 +26,8 @@ func (t *Tracker) whyStay(now time.Time, report Report) string {
 		}
 		for p, r := range t.term.spares[spare.Node].records {
 			c := r.dropping(activeDrops)
-			if better = better || c != nil; c == nil || !c.confirmed || c.origin == status.FromClient {
+			better = better || c != nil
+			if c == nil || !c.confirmed || c.origin == status.FromClient {
 				continue
 			}
 			servedSince := t.term.traffic.ports[p].passedAt.After(c.since)
@@ -26,7 +36,8 @@ func (t *Tracker) whyStay(now time.Time, report Report) string {
 				continue
 			}
 			nothingToLose := report.Nodes[0].Open == 0 && !r.summary().isOpen()
-			if blocked = append(blocked, p); t.hasStopped(p, r) || nothingToLose {
+			blocked = append(blocked, p)
+			if t.hasStopped(p, r) || nothingToLose {
 				stopped = append(stopped, p)
 			}
 		}
@@ -34,7 +45,7 @@ func (t *Tracker) whyStay(now time.Time, report Report) string {
 	switch traffic := &t.term.traffic; {
 	case policy && len(blocked) == 0:
 		return "the port is open to other sources, which looks intended"
-	case t.Forced && !t.term.wasSound:
+	case t.Forced && !t.term.wasHealthy:
 		return "an operator has forced the handover to it"
 	case !better:
 		return "no other balancer is known to pass all that it does"
