@@ -191,8 +191,7 @@ func (m *Machine) claimed(ev Claimed) {
 // It then listens for another interval, in which an active that lives is heard.
 func (m *Machine) received(at time.Time) {
 	if w, ok := m.waiting(); ok && !m.proven(w) && !m.segment.solicited.Before(w.from) && at.Sub(m.segment.solicited) >= w.interval {
-		m.segment.listenUntil = at.Add(w.interval)
-		m.timer.provedLate(at)
+		m.timer.provedLate(at, w.interval)
 	}
 	m.segment.proof = later(m.segment.proof, at)
 	if m.state == Fault && m.reason.Why == WhyDeaf {

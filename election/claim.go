@@ -150,7 +150,7 @@ func (m *Machine) lastActiveUntil() time.Time {
 // alive when the wait ends decides (E9, rank).
 func (m *Machine) turn(w wait) time.Time {
 	rank := m.rankAt(w.until)
-	return m.afterBetterNodes(later(m.afterDrainer(w), m.segment.listenUntil).Add(skew(rank, w.interval)), rank)
+	return m.afterBetterNodes(later(m.afterDrainer(w), m.timer.relistenEnd).Add(skew(rank, w.interval)), rank)
 }
 
 // afterDrainer returns the end of the wait, or a later time while a better candidate is alive that drains. A node can
@@ -201,11 +201,12 @@ func (m *Machine) deafAt(w wait) time.Time {
 // claimTimer says when this node has listened for long enough to conclude that no other one is active. It knows only what
 // has happened to this node; how long a peer may be silent is up to that peer's detector. Only its methods write it.
 type claimTimer struct {
-	interval   time.Duration // between this node's adverts
-	notBefore  time.Time
-	yieldedAt  time.Time // when the VIP was left to the backups, so that there is no active to ask for; zero: it was not
-	rejoinedAt time.Time // when it heard the segment again; zero: it has not been cut off
-	sleptAt    time.Time // when this node first slept since it last heard an active; zero: it has not
+	interval    time.Duration // between this node's adverts
+	notBefore   time.Time
+	yieldedAt   time.Time // when the VIP was left to the backups, so that there is no active to ask for; zero: it was not
+	rejoinedAt  time.Time // when it heard the segment again; zero: it has not been cut off
+	relistenEnd time.Time // after a proof that came late, when the active has had its time to be heard
+	sleptAt     time.Time // when this node first slept since it last heard an active; zero: it has not
 }
 
 // newClaimTimer returns the timer of a node that has just become a backup.
@@ -260,8 +261,11 @@ func (t *claimTimer) isolationEnded(now time.Time) {
 	t.notBefore = later(t.notBefore, now.Add(activeDown(t.interval)))
 }
 
-// provedLate notes that this node may have been deaf until now (E5, reception).
-func (t *claimTimer) provedLate(now time.Time) { t.rejoinedAt = now }
+// provedLate notes that this node may have been deaf until now (E5, reception). It listens for one more of the active's intervals.
+func (t *claimTimer) provedLate(now time.Time, interval time.Duration) {
+	t.rejoinedAt = now
+	t.relistenEnd = now.Add(interval)
+}
 
 // overslept begins the wait again, since what a node did not hear while it slept proves nothing (E13, patience).
 func (t *claimTimer) overslept(now time.Time, late time.Duration) {

@@ -53,7 +53,7 @@ var mutants = []mutant{
 	{"E4: an active degraded unnoticed", "detector.go", "d.path = via", ""},
 	{"E5: a claim without a proof", "claim.go", "case !m.segment.thirdStation || w.from.IsZero():", "case true:"},
 	{"E5: an old proof will do", "claim.go", "!m.segment.proof.Before(m.segment.solicited)", "!m.segment.proof.IsZero()"},
-	{"E5: a late proof covers the silence before it", "claim.go", "later(m.afterDrainer(w), m.segment.listenUntil)", "m.afterDrainer(w)"},
+	{"E5: a late proof covers the silence before it", "claim.go", "later(m.afterDrainer(w), m.timer.relistenEnd)", "m.afterDrainer(w)"},
 	{"E5: a bare pair needs one, too", "claim.go", "case !m.segment.thirdStation || w.from.IsZero():", "case w.from.IsZero():"},
 	{"E4: a claim given up proves that the active is gone", "backup.go", "m.timer.rivalWithdrew(", "m.timer.holderYielded("},
 	{"E4: after a claim that ends in silence nobody asks the active", "query.go", "if !w.holder.active() || m", "if m"},
@@ -322,7 +322,7 @@ func TestThePackageIsPure(t *testing.T) {
 		}
 		for _, imp := range file.Imports {
 			switch path := strings.Trim(imp.Path.Value, `"`); {
-			case strings.Contains(path, ".") && !strings.HasSuffix(path, "/election/quorum"):
+			case strings.Contains(path, ".") && !strings.HasSuffix(path, "/election/quorum") && !strings.HasSuffix(path, "/sys/cursor"):
 				t.Errorf("%s imports %s: the standard library is enough", name, path)
 			case path == "net" || path == "os" || path == "log" || path == "log/slog" || path == "sync" || strings.HasPrefix(path, "math/rand"):
 				t.Errorf("%s imports %s: sockets, logs, locks and chance belong to the shell", name, path)

@@ -11,7 +11,6 @@ type segmentState struct {
 	solicited    time.Time // when this node first asked for a proof that it hears, in this silence
 	solicitAt    time.Time // when it may ask again
 	proof        time.Time // when it last got one
-	listenUntil  time.Time // after a proof that came late, when the active has had its time to be heard
 	unheard      bool      // it hears no other host
 	noAddress    bool      // it has no address by which others could reach it
 	isolated     bool      // unheard or noAddress, or it lacks a majority (E17, majority)

@@ -66,6 +66,13 @@ type Connections struct {
 	CutUnforwarded bool // those that no table forwards: to VIPs on other interfaces, and of this host's own clients
 }
 
+// begin and cancel take in the election's orders.
+func (d *drain) begin()  { d.order = ordered }
+func (d *drain) cancel() { d.order = notOrdered }
+
+// needsNoWait reports whether the election still waits for connections that can go on here.
+func (d *drain) needsNoWait() bool { return d.order == waived && d.phase == draining }
+
 // advance takes in the present facts.
 func (d *drain) advance(f drainFacts) Connections {
 	if d.order == ordered && f.keeps {

@@ -115,7 +115,7 @@ func (p *Planner) advanceDrain() {
 		routed: p.in.ECMP, spreads: p.spreads(), shares: p.table.shared(),
 		keeps: p.keepsConnections(), mayKeep: p.mayKeepConnections(), leaves: p.leaves(),
 	})
-	if p.drain.order == waived && st.State == election.Draining {
+	if p.drain.needsNoWait() {
 		p.emit(election.Connections{Left: 0})
 	}
 }
@@ -147,9 +147,9 @@ func (p *Planner) handle(a election.Action) {
 	case election.Forget:
 		p.endHandover()
 	case election.DrainProxy:
-		p.drain.order = ordered
+		p.drain.begin()
 	case election.ResumeProxy:
-		p.drain.order = notOrdered
+		p.drain.cancel()
 	case election.Changed:
 		if a.To == election.Active {
 			p.tookOver(a.Reason)
