@@ -10,6 +10,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/cursor"
 )
 
 // The datagram, big-endian. What stands in brackets occurs once per group.
@@ -202,96 +204,70 @@ func parseBody(b []byte, flags byte) (Advert, error) {
 	if flags&(flagQuestion|flagHello) != 0 {
 		return Advert{}, ErrKind
 	}
-	r := reader{b: b}
-	a := Advert{Boot: r.uint64(), Session: r.uint64(), Seq: r.uint64()}
+	r := newReader(b)
+	a := Advert{Boot: r.Uint64(), Session: r.Uint64(), Seq: r.Uint64()}
 	if flags&flagAnswer != 0 {
 		a.Echo = r.nonce()
 	}
-	a.Addr = netip.AddrFrom16([16]byte(r.bytes(16))).Unmap()
-	a.Interval = time.Duration(r.uint32()) * time.Microsecond
-	a.Late = time.Duration(r.uint32()) * time.Microsecond
+	a.Addr = netip.AddrFrom16(r.Array16()).Unmap()
+	a.Interval = time.Duration(r.Uint32()) * time.Microsecond
+	a.Late = time.Duration(r.Uint32()) * time.Microsecond
 	a.Node = r.name()
-	n := int(r.byte())
-	if r.err == nil && n > MaxGroups {
+	n := int(r.Byte())
+	if r.Err() == nil && n > MaxGroups {
 		return Advert{}, ErrGroups
 	}
 	a.Groups = slices.Grow(a.Groups, n)
 	for range n {
-		g := GroupAdvert{State: State(r.byte())}
+		g := GroupAdvert{State: State(r.Byte())}
 		flags := r.flags(groupClaiming | groupWire | groupStandby)
 		g.Claiming, g.Standby, g.Wire = flags&groupClaiming != 0, flags&groupStandby != 0, Wire(flags&groupWire>>wireShift)
-		g.Priority, g.Fitness, g.Hearing, g.Epoch, g.Name = r.byte(), r.byte(), r.hearing(), r.uint64(), r.name()
-		if r.err != nil {
+		g.Priority, g.Fitness, g.Hearing, g.Epoch, g.Name = r.Byte(), r.Byte(), r.hearing(), r.Uint64(), r.name()
+		if r.Err() != nil {
 			break
 		}
 		a.Groups = append(a.Groups, g)
 	}
-	if r.err == nil && len(r.b) > 0 {
-		r.err = ErrLong
-	}
-	if r.err == nil {
-		r.err = a.check()
-	}
-	if r.err != nil {
-		return Advert{}, r.err
+	if err := r.end(a.check); err != nil {
+		return Advert{}, err
 	}
 	return a, nil
 }
 
-// reader reads values one after another. After the first error it returns zeros.
-type reader struct {
-	b   []byte
-	err error
-}
+// reader reads the fields of the election's datagrams.
+type reader struct{ cursor.Cursor }
 
-var zeros [MaxNameLen]byte
+func newReader(b []byte) reader { return reader{cursor.New(b, ErrShort)} }
 
-func (r *reader) bytes(n int) []byte {
-	if r.err == nil && len(r.b) < n {
-		r.err = ErrShort
+// end returns the first error of a datagram that should have been read to its end. check judges its values.
+func (r *reader) end(check func() error) error {
+	if !r.Require(r.Len() == 0, ErrLong) {
+		return r.Err()
 	}
-	if r.err != nil {
-		return zeros[:n]
-	}
-	v := r.b[:n]
-	r.b = r.b[n:]
-	return v
+	return check()
 }
-
-func (r *reader) byte() byte     { return r.bytes(1)[0] }
-func (r *reader) uint32() uint32 { return binary.BigEndian.Uint32(r.bytes(4)) }
-func (r *reader) uint64() uint64 { return binary.BigEndian.Uint64(r.bytes(8)) }
 
 // flags refuses all bits but the known ones.
 func (r *reader) flags(known byte) byte {
-	v := r.byte()
-	if r.err == nil && v&^known != 0 {
-		r.err = ErrFlags
-	}
+	v := r.Byte()
+	r.Require(v&^known == 0, ErrFlags)
 	return v
 }
 
 func (r *reader) hearing() Hearing {
 	v := r.flags(hearGateway | hearPeer)
-	return Hearing{Gateway: v&hearGateway != 0, Peer: v&hearPeer != 0, Stations: r.byte()}
+	return Hearing{Gateway: v&hearGateway != 0, Peer: v&hearPeer != 0, Stations: r.Byte()}
 }
 
 func (r *reader) name() string {
-	n := int(r.byte())
-	if r.err == nil && n > MaxNameLen {
-		r.err = ErrName
-	}
-	if r.err != nil {
-		return ""
-	}
-	return string(r.bytes(n))
+	n := int(r.Byte())
+	r.Require(n <= MaxNameLen, ErrName)
+	return string(r.Bytes(n))
 }
 
 func (r *reader) nonce() uint64 {
-	v := r.uint64()
-	if r.err == nil && v == 0 {
-		r.err = ErrNonce
-	}
+	v := r.Uint64()
+	r.Require(v != 0, ErrNonce)
 	return v
 }
 
@@ -411,22 +387,16 @@ func parseQuestion(b []byte, flags byte) (Question, error) {
 	if flags&flagQuestion == 0 {
 		return Question{}, ErrKind
 	}
-	r := reader{b: b}
-	q := Question{Boot: r.uint64(), Session: r.uint64(), Nonce: r.nonce(), Node: r.name(), Target: r.name()}
+	r := newReader(b)
+	q := Question{Boot: r.Uint64(), Session: r.Uint64(), Nonce: r.nonce(), Node: r.name(), Target: r.name()}
 	if flags&flagComplaint != 0 {
-		c := Complaint{Seq: r.uint64(), For: time.Duration(r.uint32()) * time.Microsecond, Hearing: r.hearing(), Group: r.name()}
-		if q.Complaint = c; r.err == nil {
-			r.err = c.check()
-		}
+		c := Complaint{Seq: r.Uint64(), For: time.Duration(r.Uint32()) * time.Microsecond, Hearing: r.hearing(), Group: r.name()}
+		q.Complaint = c
+		err := c.check()
+		r.Require(err == nil, err)
 	}
-	if r.err == nil && len(r.b) > 0 {
-		r.err = ErrLong
-	}
-	if r.err == nil {
-		r.err = q.check()
-	}
-	if r.err != nil {
-		return Question{}, r.err
+	if err := r.end(q.check); err != nil {
+		return Question{}, err
 	}
 	return q, nil
 }
@@ -491,8 +461,8 @@ func BootOf(b []byte) uint64 {
 	if _, err := parseHead(b); err != nil {
 		return 0
 	}
-	r := reader{b: b[headLen:]}
-	return r.uint64()
+	r := newReader(b[headLen:])
+	return r.Uint64()
 }
 
 // unseal returns what stands between head and tag, if the tag is right.

@@ -325,12 +325,12 @@ func parseHello(b []byte, flags byte) (hello, error) {
 	if flags&(flagHello|flagSealed) != flagHello|flagSealed {
 		return hello{}, ErrKind
 	}
-	r := reader{b: b}
-	h := hello{boot: r.uint64(), nonce: r.uint64(), echo: r.uint64(), node: r.name()}
+	r := newReader(b)
+	h := hello{boot: r.Uint64(), nonce: r.Uint64(), echo: r.Uint64(), node: r.name()}
 	switch {
-	case r.err != nil:
-		return hello{}, r.err
-	case len(r.b) > 0:
+	case r.Err() != nil:
+		return hello{}, r.Err()
+	case r.Len() > 0:
 		return hello{}, ErrLong
 	case h.boot == 0:
 		return hello{}, ErrBoot

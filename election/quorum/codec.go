@@ -8,6 +8,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/sys/cursor"
 )
 
 // A datagram, with numbers in network byte order, times in nanoseconds, and a length byte before each name:
@@ -68,7 +70,7 @@ func (v Vote) Seal(key []byte) []byte {
 // OpenRequest reads a request that is sealed with one of this voter's keys, and returns that key for the vote.
 func OpenRequest(b []byte, keys [][]byte) (Request, []byte, error) {
 	d := newDecoder(b, requestMagic)
-	r := Request{Round: d.round(), Ticket: d.number(), Wish: Wish(d.take(1)[0]), Lease: time.Duration(d.number()), List: d.number()}
+	r := Request{Round: d.round(), Ticket: d.Uint64(), Wish: Wish(d.Byte()), Lease: time.Duration(d.Uint64()), List: d.Uint64()}
 	if !d.atTag() || r.Wish >= numWishes || r.Lease < MinLease || r.Lease > MaxLease {
 		return Request{}, nil, ErrFormat
 	}
@@ -83,7 +85,7 @@ func OpenRequest(b []byte, keys [][]byte) (Request, []byte, error) {
 // tried.
 func OpenVote(b []byte, keys map[string][][]byte) (Vote, error) {
 	d := newDecoder(b, voteMagic)
-	v := Vote{Round: d.round(), Ticket: d.number(), Answer: Answer(d.take(1)[0]), Holder: d.name()}
+	v := Vote{Round: d.round(), Ticket: d.Uint64(), Answer: Answer(d.Byte()), Holder: d.name()}
 	if !d.atTag() || v.Answer >= numAnswers || len(v.Holder) > MaxNameLen {
 		return Vote{}, ErrFormat
 	}
@@ -128,36 +130,23 @@ func sealedWith(b []byte, keys [][]byte) []byte {
 	return nil
 }
 
-// decoder reads fields in order. Beyond the end it returns zeros, and remembers the fault.
-type decoder struct {
-	rest []byte
-	bad  bool
-}
+// decoder reads the fields of requests and votes.
+type decoder struct{ cursor.Cursor }
 
 func newDecoder(b []byte, magic string) *decoder {
-	rest, ok := bytes.CutPrefix(b, []byte(magic))
-	return &decoder{rest: rest, bad: !ok}
+	d := &decoder{cursor.New(b, ErrFormat)}
+	d.Require(string(d.Bytes(len(magic))) == magic, ErrFormat)
+	return d
 }
 
-func (d *decoder) take(n int) []byte {
-	if n > len(d.rest) {
-		d.bad = true
-		return make([]byte, n)
-	}
-	field := d.rest[:n]
-	d.rest = d.rest[n:]
-	return field
-}
-
-func (d *decoder) number() uint64 { return binary.BigEndian.Uint64(d.take(8)) }
-
-func (d *decoder) name() string { return string(d.take(int(d.take(1)[0]))) }
+func (d *decoder) name() string { return string(d.Bytes8()) }
 
 func (d *decoder) round() Round {
-	r := Round{Voter: d.name(), Group: d.name(), Node: d.name(), Boot: d.number(), Sent: time.Duration(d.number())}
-	d.bad = d.bad || !isName(r.Voter) || !isName(r.Group) || !isName(r.Node) || r.Boot == 0 || r.Sent <= 0
+	r := Round{Voter: d.name(), Group: d.name(), Node: d.name(), Boot: d.Uint64(), Sent: time.Duration(d.Uint64())}
+	named := isName(r.Voter) && isName(r.Group) && isName(r.Node)
+	d.Require(named && r.Boot != 0 && r.Sent > 0, ErrFormat)
 	return r
 }
 
 // atTag reports whether all fields were sound, and only the tag is left.
-func (d *decoder) atTag() bool { return !d.bad && len(d.rest) == tagLen }
+func (d *decoder) atTag() bool { return d.Err() == nil && d.Len() == tagLen }

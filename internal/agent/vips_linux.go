@@ -1,20 +1,17 @@
 package agent
 
 import (
-	"bufio"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"os"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/sys/sockdiag"
 	"github.com/tandem-lb/tandem/vip"
 )
 
@@ -94,53 +91,18 @@ func holdVIP(ctx context.Context, a netip.Addr, log *slog.Logger) (err error) {
 	}
 }
 
-// connected reports whether any client has a TCP connection to an app at a VIP, from the files of proc(5). It stops at
-// the first one, since a busy host has many.
-func connected(vips []netip.Addr, apps []config.App) bool {
+// connected reports whether any client has a TCP connection to an app at a VIP. If the kernel does not say, there may be one.
+func connected(vips []netip.Addr, apps []config.App) (found bool) {
 	if len(vips) == 0 {
 		return false
 	}
-	places := map[string]bool{}
-	for _, vip := range vips {
-		for _, app := range apps {
-			places[procAddr(vip.AsSlice(), app.Port)] = true
-			mapped := vip.As16()
-			places[procAddr(mapped[:], app.Port)] = true // a socket for both families has IPv4 addresses in this form
+	err := sockdiag.Each(context.Background(), vips, sockdiag.Established|sockdiag.ClosedHere, func(s sockdiag.Socket) error {
+		live := s.State == sockdiag.Established || s.Undelivered()
+		toApp := slices.ContainsFunc(apps, func(app config.App) bool { return app.Port == s.Local.Port() })
+		if live && toApp && s.Remote.Addr() != s.Local.Addr() { // otherwise this host talks to itself
+			found = true
 		}
-	}
-	for _, name := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
-		file, err := os.Open(name)
-		if err != nil {
-			continue
-		}
-		defer file.Close()
-		for lines := bufio.NewScanner(file); lines.Scan(); {
-			f := strings.Fields(lines.Text()) // number: local address, remote address, state, queues …
-			if len(f) < 5 || !live(f[3], f[4]) || !places[f[1]] {
-				continue
-			}
-			own, _, _ := strings.Cut(f[1], ":")
-			if client, _, _ := strings.Cut(f[2], ":"); client != own { // otherwise this host talks to itself
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// live reports whether a connection is open, or was closed while the kernel still has data to send. Its FIN counts as
-// one byte of the send queue.
-func live(state, queues string) bool {
-	const established, finWait1, lastAck, closing = "01", "04", "09", "0B"
-	sendQueue, _, _ := strings.Cut(queues, ":")
-	return state == established || (state == finWait1 || state == lastAck || state == closing) && sendQueue > "00000001"
-}
-
-// procAddr returns an address as /proc/net/tcp shows it: words in the byte order of the machine.
-func procAddr(ip []byte, port uint16) string {
-	var text strings.Builder
-	for word := range slices.Chunk(ip, 4) {
-		fmt.Fprintf(&text, "%08X", binary.NativeEndian.Uint32(word))
-	}
-	return fmt.Sprintf("%s:%04X", text.String(), port)
+		return nil
+	})
+	return found || err != nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/tandem-lb/tandem/internal/sys/nft"
+	"github.com/tandem-lb/tandem/internal/sys/sockdiag"
 )
 
 // Step holds what a test changes or does while Open runs.
@@ -47,18 +48,12 @@ func (s stepped) list(ctx context.Context, cfg Config) ([]Flow, error) {
 // ListFlows returns this node's connections in any state of LiveStates, and how many sockets
 // the kernel's filter let through.
 func ListFlows(vips []netip.Addr, each func(Flow)) (sockets int, err error) {
-	d, err := openDiag()
-	if err != nil {
-		return 0, err
-	}
-	defer d.close()
-	if err := d.request(liveStates, vipFilter(vips)); err != nil {
-		return 0, err
-	}
-	if err := d.readResponses(context.Background(), func([]byte) error { sockets++; return nil }); err != nil {
-		return 0, err
-	}
-	return sockets, d.list(context.Background(), vips, liveStates, func(s socket) error { each(s.Flow); return nil })
+	err = listFlows(context.Background(), vips, liveStates, func(s sockdiag.Socket) error {
+		sockets++
+		each(flowOf(s))
+		return nil
+	})
+	return sockets, err
 }
 
 // Gone checks whether the kernel has removed a closed table.

@@ -207,7 +207,8 @@ func listLinks() ([]link, error) {
 		return nil, err
 	}
 	defer conn.Close()
-	if err := conn.SetDeadline(time.Now().Add(diagTimeout)); err != nil {
+	const readTimeout = 2 * time.Second
+	if err := conn.SetDeadline(time.Now().Add(readTimeout)); err != nil {
 		return nil, err
 	}
 	msgs, err := conn.Execute(netlink.Message{

@@ -4,26 +4,79 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"math"
 	"net/netip"
+	"slices"
 
 	"github.com/mdlayher/netlink"
+	"github.com/tandem-lb/tandem/internal/sys/sockdiag"
 	"golang.org/x/sys/unix"
 )
+
+const (
+	// waitingStates are those in which a client may wait for an answer.
+	waitingStates = sockdiag.Established | sockdiag.CloseWait
+	// liveStates are the states in which a connection breaks if its packets reach a kernel that does not know
+	// it. A listening socket is no connection. One in TIME_WAIT is over, and its client may since have opened
+	// another one from the same port, to the other node.
+	liveStates = waitingStates | sockdiag.ClosedHere | sockdiag.SynSent | sockdiag.SynReceived | sockdiag.FinWait2
+)
+
+func flowOf(s sockdiag.Socket) Flow { return Flow{Server: s.Local, Client: s.Remote} }
+
+func listFlows(ctx context.Context, vips []netip.Addr, states sockdiag.State, each func(sockdiag.Socket) error) error {
+	return explainDiag(sockdiag.Each(ctx, vips, states, each))
+}
+
+// explainDiag completes an error of the kernel, and leaves others as they are.
+func explainDiag(err error) error {
+	switch errno, _ := errors.AsType[unix.Errno](err); errno {
+	case 0:
+		return err
+	case unix.ENOENT, unix.EPROTONOSUPPORT, unix.EOPNOTSUPP:
+		err = fmt.Errorf("%w: %w", ErrUnsupported, err)
+	}
+	return fmt.Errorf("handover: list sockets: %w", err)
+}
+
+// Closing counts the connections to the VIPs that a program has closed, and whose data the client has not all
+// acknowledged. They break if the VIPs are removed, or if their packets are no longer forwarded to this node. It looks
+// in the calling thread's network namespace, needs no rights, and takes the kernel 2 to 10 ms.
+func Closing(ctx context.Context, vips []netip.Addr) (n int, err error) {
+	err = listFlows(ctx, unmapped(vips), sockdiag.ClosedHere, func(s sockdiag.Socket) error {
+		if s.Undelivered() {
+			n++
+		}
+		return nil
+	})
+	return n, err
+}
+
+// Unfinished counts the connections to these ports of the VIPs that have not ended, including those that [Closing] counts.
+func Unfinished(ctx context.Context, vips []netip.Addr, ports []uint16) (n int, err error) {
+	err = listFlows(ctx, unmapped(vips), liveStates, func(s sockdiag.Socket) error {
+		if slices.Contains(ports, s.Local.Port()) && (s.State&sockdiag.ClosedHere == 0 || s.Undelivered()) {
+			n++
+		}
+		return nil
+	})
+	return n, err
+}
 
 // Connections returns the TCP connections whose end on this host has one of the VIPs. That end is their Server.
 func Connections(ctx context.Context, vips []netip.Addr) (all map[Flow]bool, _ error) {
 	all = make(map[Flow]bool)
-	return all, listFlows(ctx, unmapped(vips), liveStates, func(s socket) error {
-		all[s.Flow] = true
+	return all, listFlows(ctx, unmapped(vips), liveStates, func(s sockdiag.Socket) error {
+		all[flowOf(s)] = true
 		return nil
 	})
 }
 
 // EachEstablished calls f with those of [Connections] whose handshake is complete, and that this host has not closed.
 func EachEstablished(ctx context.Context, vips []netip.Addr, f func(Flow)) error {
-	return listFlows(ctx, unmapped(vips), waitingStates, func(s socket) error {
-		f(s.Flow)
+	return listFlows(ctx, unmapped(vips), waitingStates, func(s sockdiag.Socket) error {
+		f(flowOf(s))
 		return nil
 	})
 }
@@ -57,7 +110,7 @@ func Abort(ctx context.Context, vips []netip.Addr, unwanted func(Flow) bool) (n 
 // requestFor returns the struct inet_diag_req_v2 that names one socket.
 func requestFor(f Flow) []byte {
 	b := []byte{unix.AF_INET6, unix.IPPROTO_TCP, 0, 0}
-	b = binary.NativeEndian.AppendUint32(b, liveStates)
+	b = binary.NativeEndian.AppendUint32(b, uint32(liveStates))
 	b = binary.BigEndian.AppendUint16(b, f.Server.Port())
 	b = binary.BigEndian.AppendUint16(b, f.Client.Port())
 	own, other := f.Server.Addr().As16(), f.Client.Addr().As16() // the kernel takes mapped addresses for IPv4

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tandem-lb/tandem/internal/sys/nft"
+	"github.com/tandem-lb/tandem/internal/sys/sockdiag"
 )
 
 // TablePrefix begins the name of every table of this package.
@@ -126,11 +127,11 @@ func explain(err error) error {
 }
 
 func (kernel) list(ctx context.Context, cfg Config) (flows []Flow, err error) {
-	err = listFlows(ctx, cfg.VIPs, liveStates, func(s socket) error {
+	err = listFlows(ctx, cfg.VIPs, liveStates, func(s sockdiag.Socket) error {
 		if len(flows) == 2*cfg.MaxFlows {
 			return fmt.Errorf("handover: this node has more than %d: %w", 2*cfg.MaxFlows, ErrTooMany)
 		}
-		flows = append(flows, s.Flow)
+		flows = append(flows, flowOf(s))
 		return nil
 	})
 	return flows, err

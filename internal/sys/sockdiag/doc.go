@@ -1,2 +1,2 @@
-// Package sockdiag asks the kernel which sockets of this host listen.
+// Package sockdiag asks the kernel which sockets of this host listen, and which connections it has (sock_diag(7)).
 package sockdiag

@@ -62,11 +62,7 @@ func Listeners(withUDP bool) (all []Listener, _ error) {
 
 // decode reads a struct inet_diag_msg and its attributes.
 func decode(b []byte, udp bool) Listener {
-	addr := netip.AddrFrom16([16]byte(b[8:])).Unmap()
-	if b[0] == unix.AF_INET {
-		addr = netip.AddrFrom4([4]byte(b[8:]))
-	}
-	l := Listener{Addr: netip.AddrPortFrom(addr, binary.BigEndian.Uint16(b[4:])), UDP: udp, Inode: binary.NativeEndian.Uint32(b[68:])}
+	l := Listener{Addr: endpoint(b, 0), UDP: udp, Inode: binary.NativeEndian.Uint32(b[68:])}
 	for ad, err := netlink.NewAttributeDecoder(b[diagMessageLen:]); err == nil && ad.Next(); {
 		switch ad.Type() {
 		case diagV6Only:

@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/cursor"
 )
 
 // MaxLen bounds the bytes of a ClientHello with its record headers. Browsers send less than 2 KB, even with
@@ -96,56 +98,30 @@ func checkHeader(b []byte) error {
 	return nil
 }
 
-// cursor are read from the front. Once something was missing, ok stays false.
-type cursor struct {
-	b  []byte
-	ok bool
-}
-
-// vector reads a length of lengthBytes bytes, and then as many bytes as it says.
-func (s *cursor) vector(lengthBytes int) []byte {
-	n := 0
-	for _, c := range s.take(lengthBytes) {
-		n = n<<8 | int(c)
-	}
-	return s.take(n)
-}
-
-func (s *cursor) take(n int) []byte {
-	if len(s.b) < n {
-		s.b, s.ok = nil, false
-		return nil
-	}
-	out := s.b[:n]
-	s.b = s.b[n:]
-	return out
-}
-
 // sni reads a ClientHello (RFC 8446, 4.1.2).
 func sni(message []byte) (name string, ok bool) {
-	s := cursor{message, true}
-	s.take(2 + 32) // legacy_version, random
-	s.vector(1)    // legacy_session_id
-	suites := s.vector(2)
-	methods := s.vector(1)
-	if !s.ok || len(suites) == 0 || len(suites)%2 != 0 || len(methods) == 0 {
+	s := cursor.New(message, ErrMalformed)
+	s.Bytes(2 + 32) // legacy_version, random
+	s.Bytes8()      // legacy_session_id
+	suites := s.Bytes16()
+	methods := s.Bytes8()
+	if s.Err() != nil || len(suites) == 0 || len(suites)%2 != 0 || len(methods) == 0 {
 		return "", false
 	}
-	if len(s.b) == 0 {
+	if s.Len() == 0 {
 		return "", true // TLS 1.2 without extensions
 	}
-	list := cursor{s.vector(2), true}
-	if !s.ok || len(s.b) > 0 {
+	list := cursor.New(s.Bytes16(), ErrMalformed)
+	if s.Err() != nil || s.Len() > 0 {
 		return "", false
 	}
 	seen := make(map[uint16]bool)
-	for len(list.b) > 0 {
-		head := list.take(2)
-		body := list.vector(2)
-		if !list.ok {
+	for list.Len() > 0 {
+		kind := list.Uint16()
+		body := list.Bytes16()
+		if list.Err() != nil {
 			return "", false
 		}
-		kind := binary.BigEndian.Uint16(head)
 		if seen[kind] {
 			return "", false
 		}
@@ -156,20 +132,20 @@ func sni(message []byte) (name string, ok bool) {
 			}
 		}
 	}
-	return name, list.ok
+	return name, true
 }
 
 // hostName reads the extension. It must be a list of one host (RFC 6066, 3: there is only one type, and no two
 // hosts may be of one type).
 func hostName(body []byte) (string, bool) {
-	s := cursor{body, true}
-	list := cursor{s.vector(2), true}
-	if !s.ok || len(s.b) > 0 {
+	s := cursor.New(body, ErrMalformed)
+	list := cursor.New(s.Bytes16(), ErrMalformed)
+	if s.Err() != nil || s.Len() > 0 {
 		return "", false
 	}
-	kind := list.take(1)
-	name := list.vector(2)
-	if !list.ok || len(list.b) > 0 || kind[0] != nameTypeHost || !plausible(name) {
+	kind := list.Byte()
+	name := list.Bytes16()
+	if list.Err() != nil || list.Len() > 0 || kind != nameTypeHost || !plausible(name) {
 		return "", false
 	}
 	return strings.ToLower(string(name)), true

@@ -17,6 +17,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/dsr"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
+	"github.com/tandem-lb/tandem/internal/sys/cursor"
 )
 
 // Messages on a state channel go from the keeper that connected to the one that listens. A frame:
@@ -140,11 +141,11 @@ func appendText(b []byte, s string) []byte { return append(append(b, byte(len(s)
 
 // parseMessage parses a body.
 func parseMessage(b []byte) (Message, error) {
-	r := messageReader{b: b}
-	if v := r.byte(); v != messageVersion {
+	r := newMessageReader(b)
+	if v := r.Byte(); v != messageVersion {
 		return Message{}, fmt.Errorf("%w: version %d", ErrMalformed, v)
 	}
-	what := r.byte()
+	what := r.Byte()
 	t := Message{Group: r.text(election.MaxNameLen)}
 	switch what {
 	case kindElection:
@@ -154,16 +155,16 @@ func parseMessage(b []byte) (Message, error) {
 	case kindProbeRequest, kindProbeReply, kindProbeFailed:
 		t.Probe = r.probe(what)
 	case kindReach:
-		t.Reach = r.bytes(len(r.b))
+		t.Reach = r.Bytes(r.Len())
 	case kindClients:
-		t.Clients = r.bytes(len(r.b))
-		r.failed = r.failed || len(t.Clients) == 0
+		t.Clients = r.Bytes(r.Len())
+		r.Require(len(t.Clients) > 0, ErrMalformed)
 	default:
-		if !r.failed {
+		if r.Err() == nil {
 			return Message{}, errUnknownKind
 		}
 	}
-	if r.failed || len(r.b) > 0 || t.Group == "" {
+	if r.Err() != nil || r.Len() > 0 || t.Group == "" {
 		return Message{}, ErrMalformed
 	}
 	if what == kindClients {
@@ -172,58 +173,42 @@ func parseMessage(b []byte) (Message, error) {
 	return t, nil
 }
 
-// messageReader reads values from b. After the first failure it returns zeros.
-type messageReader struct {
-	b      []byte
-	failed bool
-}
+// messageReader reads the fields of a message.
+type messageReader struct{ cursor.Cursor }
 
-func (r *messageReader) bytes(n int) []byte {
-	if r.failed = r.failed || len(r.b) < n; r.failed {
-		return make([]byte, n)
-	}
-	v := r.b[:n]
-	r.b = r.b[n:]
-	return v
-}
-
-func (r *messageReader) byte() byte     { return r.bytes(1)[0] }
-func (r *messageReader) uint32() uint32 { return binary.BigEndian.Uint32(r.bytes(4)) }
-func (r *messageReader) uint64() uint64 { return binary.BigEndian.Uint64(r.bytes(8)) }
+func newMessageReader(b []byte) messageReader { return messageReader{cursor.New(b, ErrMalformed)} }
 
 func (r *messageReader) text(most int) string {
-	n := int(r.byte())
-	if r.failed = r.failed || n > most; r.failed {
-		return ""
-	}
-	return string(r.bytes(n))
+	b := r.Bytes8()
+	r.Require(len(b) <= most, ErrMalformed)
+	return string(b)
 }
 
 func (r *messageReader) election() *election.Message {
-	m := &election.Message{Kind: election.MessageKind(r.byte())}
-	flags := r.byte()
-	m.Lossy, m.Nonce, m.Epoch = flags&flagLossy != 0, r.uint64(), r.uint64()
-	m.For, m.Left = time.Duration(r.uint64()), int(int32(r.uint32()))
+	m := &election.Message{Kind: election.MessageKind(r.Byte())}
+	flags := r.Byte()
+	m.Lossy, m.Nonce, m.Epoch = flags&flagLossy != 0, r.Uint64(), r.Uint64()
+	m.For, m.Left = time.Duration(r.Uint64()), int(int32(r.Uint32()))
 	m.To, m.Text = r.text(election.MaxNameLen), r.text(election.MaxText)
-	r.failed = r.failed || flags&^flagLossy != 0 || !m.Valid()
+	r.Require(flags&^flagLossy == 0 && m.Valid(), ErrMalformed)
 	return m
 }
 
 func (r *messageReader) peerAddrs() *PeerAddrs {
 	w := new(PeerAddrs)
-	n := int(r.byte())
-	if r.failed = r.failed || n > maxPeerMACs; r.failed {
+	n := int(r.Byte())
+	if !r.Require(n <= maxPeerMACs, ErrMalformed) {
 		return w
 	}
 	for range n {
-		w.MACs = append(w.MACs, net.HardwareAddr(append([]byte(nil), r.bytes(6)...)))
+		w.MACs = append(w.MACs, net.HardwareAddr(append([]byte(nil), r.Bytes(6)...)))
 	}
-	n = int(r.byte())
-	if r.failed = r.failed || n > maxPeerAddrs; r.failed {
+	n = int(r.Byte())
+	if !r.Require(n <= maxPeerAddrs, ErrMalformed) {
 		return w
 	}
 	for range n {
-		w.Addrs = append(w.Addrs, netip.AddrFrom16([16]byte(r.bytes(16))).Unmap())
+		w.Addrs = append(w.Addrs, netip.AddrFrom16(r.Array16()).Unmap())
 	}
 	return w
 }
@@ -251,7 +236,7 @@ func (p *Probe) append(b []byte, group string) []byte {
 }
 
 func (r *messageReader) probe(what byte) *Probe {
-	p := &Probe{Nonce: r.uint64()}
+	p := &Probe{Nonce: r.Uint64()}
 	var err error
 	switch what {
 	case kindProbeFailed:
@@ -259,12 +244,12 @@ func (r *messageReader) probe(what byte) *Probe {
 		return p
 	case kindProbeRequest:
 		p.Request = new(handover.ProbeRequest)
-		err = p.Request.UnmarshalBinary(r.b)
+		err = p.Request.UnmarshalBinary(r.Bytes(r.Len()))
 	case kindProbeReply:
 		p.Reply = new(handover.ProbeReply)
-		err = p.Reply.UnmarshalBinary(r.b)
+		err = p.Reply.UnmarshalBinary(r.Bytes(r.Len()))
 	}
-	r.b, r.failed = nil, r.failed || err != nil
+	r.Require(err == nil, ErrMalformed)
 	return p
 }
 
@@ -348,23 +333,23 @@ func appendSpread(b []byte, group string, s *forward.Report) []byte {
 }
 
 func parseSpread(b []byte) (Message, error) {
-	r, s := messageReader{b: b}, new(forward.Report)
-	version := r.byte()
+	r, s := newMessageReader(b), new(forward.Report)
+	version := r.Byte()
 	group := r.text(election.MaxNameLen)
-	s.Spreads = r.byte() == 1
-	s.Weight, s.SlotsGiven = int(binary.BigEndian.Uint16(r.bytes(2))), int(binary.BigEndian.Uint16(r.bytes(2)))
-	s.Connections, s.BackendsUp = int(r.uint32()), int(r.uint32())
+	s.Spreads = r.Byte() == 1
+	s.Weight, s.SlotsGiven = int(r.Uint16()), int(r.Uint16())
+	s.Connections, s.BackendsUp = int(r.Uint32()), int(r.Uint32())
 	s.Excluded = strings.ToValidUTF8(r.text(election.MaxText), "?")
-	if !r.failed && len(r.b) > 0 {
-		s.Shares = strings.ToValidUTF8(string(r.bytes(int(binary.BigEndian.Uint16(r.bytes(2))))), "?")
+	if r.Err() == nil && r.Len() > 0 {
+		s.Shares = strings.ToValidUTF8(string(r.Bytes16()), "?")
 	}
-	if !r.failed && len(r.b) > 0 {
-		s.Metric = r.uint32()
+	if r.Err() == nil && r.Len() > 0 {
+		s.Metric = r.Uint32()
 	}
-	if !r.failed && len(r.b) > 0 {
+	if r.Err() == nil && r.Len() > 0 {
 		s.Lost = r.text(election.MaxNameLen)
 	}
-	if r.failed || version != spreadVersion {
+	if r.Err() != nil || version != spreadVersion {
 		return Message{}, fmt.Errorf("%w: of spreading", ErrMalformed)
 	}
 	return Message{Group: group, Spread: s}, nil
@@ -391,19 +376,19 @@ func appendFlows(b []byte, group string, flows []dsr.Flow) []byte {
 }
 
 func parseFlows(b []byte) (Message, error) {
-	r, flows := messageReader{b: b}, []dsr.Flow{}
-	version := r.byte()
+	r, flows := newMessageReader(b), []dsr.Flow{}
+	version := r.Byte()
 	group := r.text(election.MaxNameLen)
-	addr := func() netip.Addr { return netip.AddrFrom16([16]byte(r.bytes(16))).Unmap() }
-	for !r.failed && len(r.b) > 0 {
+	addr := func() netip.Addr { return netip.AddrFrom16(r.Array16()).Unmap() }
+	for r.Err() == nil && r.Len() > 0 {
 		var x dsr.Flow
-		x.UDP, x.Port = r.byte() == 1, binary.BigEndian.Uint16(r.bytes(2))
+		x.UDP, x.Port = r.Byte() == 1, r.Uint16()
 		client := addr()
-		x.Client = netip.AddrPortFrom(client, binary.BigEndian.Uint16(r.bytes(2)))
+		x.Client = netip.AddrPortFrom(client, r.Uint16())
 		x.VIP, x.Backend = addr(), addr()
 		flows = append(flows, x)
 	}
-	if r.failed || version != layer4Version {
+	if r.Err() != nil || version != layer4Version {
 		return Message{}, fmt.Errorf("%w: of flows", ErrMalformed)
 	}
 	return Message{Group: group, Flows: flows}, nil
@@ -411,10 +396,10 @@ func parseFlows(b []byte) (Message, error) {
 
 // cutGroup reads: group (length 1) · the body.
 func cutGroup(b []byte) (group string, body []byte, _ error) {
-	r := messageReader{b: b}
+	r := newMessageReader(b)
 	group = r.text(election.MaxNameLen)
-	if r.failed || len(r.b) == 0 {
+	if r.Err() != nil || r.Len() == 0 {
 		return "", nil, fmt.Errorf("%w: no group or no body", ErrMalformed)
 	}
-	return group, r.b, nil
+	return group, r.Bytes(r.Len()), nil
 }

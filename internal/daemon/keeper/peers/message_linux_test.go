@@ -251,8 +251,8 @@ func someFlows() Message {
 // Earlier versions cannot read these messages. They must treat them as clients of a group that they do not have.
 func TestEarlierVersionsIgnoreWhatIsNew(t *testing.T) {
 	for group, said := range map[string]Message{spreadGroup: aSpread(), layer4Group: someFlows(), readinessGroup: aReadiness(), copiesGroup: someCopies()} {
-		r := messageReader{b: appendMessage(nil, said)}
-		if version, what, name := r.byte(), r.byte(), r.text(63); version != messageVersion || what != kindClients || name != group {
+		r := newMessageReader(appendMessage(nil, said))
+		if version, what, name := r.Byte(), r.Byte(), r.text(63); version != messageVersion || what != kindClients || name != group {
 			t.Errorf("version %d, kind %d, group %q", version, what, name)
 		}
 		if group[0] != '*' {

@@ -72,32 +72,32 @@ func encodeVerdict(v arrival.Verdict) []byte {
 }
 
 func parseReadiness(b []byte) (Message, error) {
-	r := messageReader{b: b}
-	version, group := r.byte(), r.text(election.MaxNameLen)
-	ready := &Readiness{LivePools: int(r.uint32()), Reason: strings.ToValidUTF8(r.text(election.MaxText), "?")}
-	ready.Empty = len(r.b) > 0 && r.byte() == 1
-	if len(r.b) > 0 {
+	r := newMessageReader(b)
+	version, group := r.Byte(), r.text(election.MaxNameLen)
+	ready := &Readiness{LivePools: int(r.Uint32()), Reason: strings.ToValidUTF8(r.text(election.MaxText), "?")}
+	ready.Empty = r.Len() > 0 && r.Byte() == 1
+	if r.Len() > 0 {
 		ready.VRRPSources = r.text(math.MaxUint8)
 	}
-	ready.Probes = len(r.b) > 0 && r.byte() == 1
-	if len(r.b) > 1 {
-		ready.SharedPort = binary.BigEndian.Uint16(r.bytes(2))
+	ready.Probes = r.Len() > 0 && r.Byte() == 1
+	if r.Len() > 1 {
+		ready.SharedPort = r.Uint16()
 	}
-	if len(r.b) > 0 {
-		ready.NoDefaultRoute = Families(r.byte())
+	if r.Len() > 0 {
+		ready.NoDefaultRoute = Families(r.Byte())
 	}
-	if len(r.b) > 0 {
+	if r.Len() > 0 {
 		ready.Misses = r.text(math.MaxUint8)
 	}
-	ready.WatchesClients = len(r.b) > 0 && r.byte() == 1
-	if len(r.b) > 0 {
-		ready.Sighting = arrival.Sighting{Epoch: r.uint64(), Sees: arrival.Sight(r.byte())}
+	ready.WatchesClients = r.Len() > 0 && r.Byte() == 1
+	if r.Len() > 0 {
+		ready.Sighting = arrival.Sighting{Epoch: r.Uint64(), Sees: arrival.Sight(r.Byte())}
 	}
-	if len(r.b) > 0 {
-		ready.Verdict = arrival.Verdict{Epoch: r.uint64(), Outcome: arrival.Outcome(r.byte()), Wants: arrival.Help(r.byte())}
+	if r.Len() > 0 {
+		ready.Verdict = arrival.Verdict{Epoch: r.Uint64(), Outcome: arrival.Outcome(r.Byte()), Wants: arrival.Help(r.Byte())}
 		ready.Verdict.Why = strings.ToValidUTF8(r.text(math.MaxUint8), "?")
 	}
-	if r.failed || version != readinessVersion {
+	if r.Err() != nil || version != readinessVersion {
 		return Message{}, fmt.Errorf("%w: of readiness", ErrMalformed)
 	}
 	return Message{Group: group, Readiness: ready}, nil
