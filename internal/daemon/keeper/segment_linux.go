@@ -57,6 +57,7 @@ type segment struct {
 	solicited    time.Time                       // since when a frame is awaited; zero: none is
 	nudged       time.Time                       // since when a frame from the silent node's kernel is awaited; zero: none is
 	everAnswered bool                            // a host that is not a balancer has answered this node once
+	firstAnswer  vip.Station                     // that host
 	answered     int                             // how many of them have answered within answeredFor
 	silence      silence                         // of all hosts
 	isolated     time.Time                       // since when this node considers itself cut off; zero: it does not
@@ -363,6 +364,7 @@ func (s *segment) learnMAC(ev peerMAC) {
 		clear(s.asked)
 	}
 	macs[ev.addr] = ev.mac
+	s.noteAnswers(s.g.claimer.SpokeTo(nil, time.Now().Add(-answeredFor)))
 	all := make([]net.HardwareAddr, 0, len(macs))
 	for _, mac := range macs {
 		all = append(all, mac)
@@ -411,9 +413,23 @@ type hostsListed struct {
 func (s *segment) reportHearing(now time.Time) {
 	g := s.g
 	s.senders = g.claimer.SpokeTo(s.senders[:0], now.Add(-election.UsefulAfter(g.node.interval)))
+	s.noteAnswers(s.senders)
 	if h := s.hearingOf(s.senders); h != s.hearing || !s.reported {
-		s.hearing, s.reported, s.everAnswered = h, true, s.everAnswered || h.Stations > 0
+		s.hearing, s.reported = h, true
 		g.step(h)
+	}
+}
+
+// noteAnswers sets everAnswered. A peer counts as any other host until its hardware address is known, so that is taken back
+// then. Otherwise a pair that is alone on its segment would miss a host that was never there.
+func (s *segment) noteAnswers(spoke []vip.Station) {
+	if s.everAnswered && !s.isPeer(s.firstAnswer.MAC[:]) {
+		return
+	}
+	i := slices.IndexFunc(spoke, func(st vip.Station) bool { return !s.isPeer(st.MAC[:]) })
+	s.everAnswered = i >= 0
+	if s.everAnswered {
+		s.firstAnswer = spoke[i]
 	}
 }
 

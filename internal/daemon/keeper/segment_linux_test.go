@@ -144,3 +144,17 @@ func TestASilenceIsFoundAlthoughSignsOfLifeComeALookLate(t *testing.T) {
 	}
 	t.Errorf("after a second of silence and %d questions it is not found", s.asks)
 }
+
+func TestAPeerThatAnswersBeforeItIsKnownIsNoOtherHost(t *testing.T) {
+	peer, other := vip.Station{MAC: [6]byte{2, 1}}, vip.Station{MAC: [6]byte{2, 2}}
+	for _, spoke := range [][]vip.Station{{peer}, {peer, other}, {other, peer}} {
+		var s segment
+		s.noteAnswers(spoke)
+		s.macs = map[netip.Addr]net.HardwareAddr{netip.MustParseAddr("192.0.2.1"): peer.MAC[:]}
+		s.noteAnswers(spoke)
+		s.noteAnswers(nil)
+		if want := len(spoke) > 1; s.everAnswered != want {
+			t.Errorf("after answers of %v: got everAnswered %v, want %v", spoke, s.everAnswered, want)
+		}
+	}
+}
