@@ -429,6 +429,9 @@ func (c *client) Expired() {
 	case c.phase == phaseProxyHeader || c.phase == phaseServerName:
 		c.count().headerTime.Add(1)
 		c.close()
+	case c.phase == phaseTunnel && c.x.awaitsOutcome():
+		c.x.countOutcome()
+		c.run()
 	case c.phase == phaseTunnel:
 		c.count().headerTime.Add(1)
 		c.x.rec.setTermination(byClientTimeout, inData, "client_timeout")

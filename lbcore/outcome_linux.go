@@ -27,12 +27,28 @@ func (x *exchange) countOutcome() {
 	}
 }
 
-// countTunnelOutcome counts a tunnel once its client has got a byte, or one side has ended.
+// countTunnelOutcome counts a tunnel once its client has got a byte, or can get none any more. If the client stops waiting
+// first, the backend gets the time of a half-close to end its side, too.
 func (x *exchange) countTunnelOutcome() {
-	unanswered := x.tunnel.backendDone && x.rec.in > 0
-	if x.rec.out > 0 || x.tunnel.clientDone || unanswered {
+	switch t := &x.tunnel; {
+	case x.rec.counted:
+	case x.rec.out > 0, t.backendDone && x.rec.in > 0:
 		x.countOutcome()
+	case t.clientDone && x.halfCloseDeadline == 0:
+		x.halfCloseDeadline = x.w.Now() + x.view.cfg.Timeouts.HalfClose
 	}
+}
+
+// awaitsOutcome reports whether a tunnel is counted at its halfCloseDeadline.
+func (x *exchange) awaitsOutcome() bool { return !x.rec.counted && x.halfCloseDeadline != 0 }
+
+// waited returns for how long the client has waited until it closed its side, or else until now.
+func (x *exchange) waited() time.Duration {
+	end := x.w.Now()
+	if x.halfCloseDeadline != 0 {
+		end = x.halfCloseDeadline - x.view.cfg.Timeouts.HalfClose
+	}
+	return end - max(x.headDoneAt, x.rec.startAt)
 }
 
 func (x *exchange) outcome() outcome {
@@ -68,22 +84,20 @@ func (x *exchange) gaveUp() bool {
 	if x.headDoneAt == 0 && !x.raw {
 		return false
 	}
-	began := max(x.headDoneAt, x.rec.startAt)
 	if x.responseStarted { // a response is still sent to a client that has closed its side
-		closedAt := x.halfCloseDeadline - x.view.cfg.Timeouts.HalfClose
-		return x.halfCloseDeadline != 0 && closedAt-began >= minPatience
+		return x.halfCloseDeadline != 0 && x.waited() >= minPatience
 	}
 	left := x.rec.flags[0] == byClient || x.rec.flags[0] == byClientTimeout
 	connected := x.up != nil && !x.up.connecting
 	uploading := connected && !x.toBackend.done && !x.upstreamPending()
-	return left && !uploading && x.w.Now()-began >= minPatience
+	return left && !uploading && x.w.Now()-max(x.headDoneAt, x.rec.startAt) >= minPatience
 }
 
-// tcpOutcome judges a connection of an unknown protocol. It has failed if the client has sent bytes and got none, from a
-// backend that has answered others. Some protocols, such as syslog, never answer.
+// tcpOutcome judges a connection of an unknown protocol. It has failed if the client has sent bytes and got none. Some
+// protocols, such as syslog, never answer: their servers only close the connection after the client.
 func (x *exchange) tcpOutcome() outcome {
-	r := &x.rec
-	answers := r.backend.slots[x.w.slot].count.bytesIn.Load() > 0
+	r, t := &x.rec, &x.tunnel
+	neverAnswers := r.backend.slots[x.w.slot].count.bytesIn.Load() == 0
 	switch {
 	case r.out > 0:
 		return outcomeServed
@@ -91,11 +105,11 @@ func (x *exchange) tcpOutcome() outcome {
 		return outcomeBadGateway
 	case r.in == 0:
 		return outcomeNone
-	case !answers:
-		return outcomeServed
-	case x.tunnel.backendDone:
+	case t.backendDone && !t.clientDone:
 		return outcomeBadGateway
-	case x.w.Now()-r.firstAttemptAt >= minPatience:
+	case neverAnswers && (t.backendDone || !t.clientDone):
+		return outcomeNone
+	case x.waited() >= minPatience:
 		return outcomeGaveUp
 	}
 	return outcomeNone

@@ -100,16 +100,28 @@ func TestATCPConnectionCountsOnceItIsAnsweredOrGivenUp(t *testing.T) {
 		l.advance(time.Second)
 		return client, app
 	}
-	client, _ := open()
-	client.Close() // so far, this may be a protocol without answers
-	l.wantOutcomes(lbcore.Outcomes{Served: 1})
-	_, app := open()
-	app.send("hello")
-	l.wantOutcomes(lbcore.Outcomes{Served: 2})
-	client, _ = open()
+	client, app := open() // a protocol without answers
 	client.Close()
-	l.wantOutcomes(lbcore.Outcomes{Served: 2, GaveUp: 1})
+	app.ended(t)
+	app.Close()
+	testenv.Until(t, "the connection has ended", func() bool { return l.counters().Current == 0 })
+	l.wantOutcomes(lbcore.Outcomes{})
+
+	client, app = open() // a server that hangs, and has never answered here
+	client.CloseWrite()
+	app.ended(t)
+	l.advance(3 * time.Second)
+	l.wantOutcomes(lbcore.Outcomes{GaveUp: 1})
+	app.send("late")
+	app.Close()
+	if got := client.ended(t); got != "late" {
+		t.Errorf("after it was counted, the connection delivered %q, want late", got)
+	}
+
+	_, app = open()
+	app.send("hello")
+	l.wantOutcomes(lbcore.Outcomes{Served: 1, GaveUp: 1})
 	_, app = open()
 	app.Close()
-	l.wantOutcomes(lbcore.Outcomes{Served: 2, GaveUp: 1, BadGateway: 1})
+	l.wantOutcomes(lbcore.Outcomes{Served: 1, GaveUp: 1, BadGateway: 1})
 }

@@ -190,6 +190,9 @@ func (x *exchange) tunnelDown() (more, ok bool) {
 
 // tunnelDeadline returns when a tunnel without traffic is closed.
 func (x *exchange) tunnelDeadline() time.Duration {
+	if x.awaitsOutcome() {
+		return x.halfCloseDeadline
+	}
 	return max(x.lastActivity, x.up.lastActivity) + x.view.cfg.Timeouts.Tunnel
 }
 

@@ -18,7 +18,7 @@ const ClientsUnserved = "clients-unserved"
 
 // Stray errors stay below one of these.
 const (
-	minUnserved      = 5
+	minUnserved      = status.MinUnserved
 	minUnservedShare = 0.05
 )
 
@@ -69,7 +69,7 @@ func (s *service) addPool(p *status.Pool) {
 	for i := range p.Backends {
 		b := &p.Backends[i]
 		s.limited = s.limited || b.MaxConn > 0
-		if b.Recent != nil {
+		if b.Recent != nil && (b.State == "up" || !b.Recent.Idle) { // otherwise it no longer gets requests
 			name := strings.TrimPrefix(b.ID, status.StaticPrefix)
 			sum := s.backends[name]
 			sum.Merge(b.Recent)
@@ -112,6 +112,7 @@ func (f *finder) clients() {
 
 func (s *service) trouble(c status.Cluster) Trouble {
 	t := Trouble{ID: ClientsUnserved, Bad: true}
+	t.Cause, _ = s.Cause()
 	if s.isPool {
 		t.Pool = s.name
 	} else {
@@ -152,20 +153,18 @@ const standsOut = 4
 func (s *service) culprits() (worst []string) {
 	var theirs, others status.Outcomes
 	for name, r := range s.backends {
-		switch {
-		case r.Idle && !s.Idle: // it no longer gets requests
-		case r.Share() > s.Share():
+		if r.Share() > s.Share() {
 			worst = append(worst, name)
 			theirs = theirs.Plus(r.Outcomes)
-		default:
+		} else {
 			others = others.Plus(r.Outcomes)
 		}
 	}
 	// With errors at random, some backends have more than others. So the others must have been spared a good number.
 	spared := theirs.Share() * float64(others.Total())
-	clear := spared >= minUnserved-1 && theirs.Share() >= standsOut*others.Share()
+	distinct := spared >= minUnserved-1 && theirs.Share() >= standsOut*others.Share()
 	most := 2*theirs.Unserved() > s.Unserved() && theirs.Unserved() >= uint64(minUnserved*len(worst))
-	if !clear || !most {
+	if !distinct || !most {
 		return nil
 	}
 	slices.SortFunc(worst, func(a, b string) int {

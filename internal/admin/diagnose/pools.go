@@ -184,8 +184,12 @@ func (f *finder) backends() {
 	reported := 0
 	var notes []Trouble // limited separately, so that they displace nothing worse
 	for _, p := range f.poolsOf() {
-		if t, found := f.pool(p, len(failed[p.name]), max(len(outside[p.name]), p.appsDown)); found && reported < maxPools {
+		unserved := slices.IndexFunc(f.all, func(t Trouble) bool { return t.ID == ClientsUnserved && t.Pool == p.name })
+		if t, found := f.pool(p, len(failed[p.name]), outside[p.name]); found && reported < maxPools {
 			t.ID, t.Pool = "backends-missing", p.name
+			if unserved >= 0 && f.all[unserved].Cause == status.NoBackend { // one cause has one remedy
+				f.all[unserved].Do = t.Do
+			}
 			f.all, reported = append(f.all, t), reported+1
 		}
 		if len(p.full) > 0 && reported < maxPools {
@@ -193,8 +197,7 @@ func (f *finder) backends() {
 			t := Trouble{ID: "backend-full", Bad: true, Pool: p.name, What: what, Do: "end idle sessions on that server, or raise its max_connections"}
 			f.all, reported = append(f.all, t), reported+1
 		}
-		unserved := slices.ContainsFunc(f.all, func(t Trouble) bool { return t.ID == ClientsUnserved && t.Pool == p.name })
-		if failing := p.failing(); len(failing) > 0 && !unserved && len(notes) < maxPools {
+		if failing := p.failing(); len(failing) > 0 && unserved < 0 && len(notes) < maxPools {
 			what := fmt.Sprintf("%s of pool %s %s requests fail.", names(failing), p.name, either(len(failing) == 1, "is up, but most of its", "are up, but most of their"))
 			t := Trouble{ID: "backend-failing", Pool: p.name, What: what, Do: "tandem why " + quote(p.name+"/"+failing[0])}
 			notes = append(notes, t)
@@ -237,8 +240,9 @@ func AddBackend(pool string) string {
 	return fmt.Sprintf("start 'tandem agent --pool %s' beside an app, or list its address in [pool.%[1]s]", pool)
 }
 
-// pool judges one pool, of which so many apps have failed or are outside. Those are reported by themselves.
-func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
+// pool judges one pool, of which so many apps have failed, and these are outside. Those are reported by themselves.
+func (f *finder) pool(p *pool, failed int, apps []status.Outside) (t Trouble, found bool) {
+	outside := max(len(apps), p.appsDown)
 	all := len(p.up) + len(p.paused) + len(p.down)
 	t = Trouble{Bad: true, Do: AddBackend(p.name)}
 	if all == 0 && setupOf(f.c).apply && !strings.HasSuffix(p.name, settings.LabelSuffix) { // as 'tandem init' sets a site up
@@ -253,7 +257,10 @@ func (f *finder) pool(p *pool, failed, outside int) (t Trouble, found bool) {
 		return Trouble{What: fmt.Sprintf("Pool %s is in maintenance: requests for it fail.", p.name), Do: "tandem ready " + p.undo}, true
 	case all == 0 && p.appsDown > 0 && !p.moreUp:
 		t.What = fmt.Sprintf("No backend of pool %s is up: its requests fail. %s down.", p.name, plural.Count(p.appsDown, "app is", "apps are"))
-		t.Do = "tandem why " + quote(p.name)
+		t.Do = "tandem members"
+		if len(apps) > 0 {
+			t.Do = "tandem why " + quote(apps[0].App)
+		}
 	case all == 0 && (f.justStarted() || p.moreUp || outside > 0):
 		return t, false
 	case p.unchecked && len(p.up)+len(p.down) == 0:

@@ -21,7 +21,8 @@ type Trouble struct {
 	Pool string `json:"pool,omitempty"` // the pool concerned
 	Slow bool   `json:"slow,omitempty"` // a host is short of processor time
 
-	Frontend string `json:"frontend,omitempty"` // the frontend concerned
+	Frontend string         `json:"frontend,omitempty"` // the frontend concerned
+	Cause    status.Outcome `json:"cause,omitempty"`    // of ClientsUnserved
 }
 
 // detailed stands for the ID of a trouble about which the doctor has more exact findings of its own.

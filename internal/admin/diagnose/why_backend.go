@@ -386,7 +386,7 @@ func failedReason(a status.FailedApp, now time.Time) string {
 func outsideStory(v status.NodeView, o status.Outside, all []status.Entry) status.Story {
 	next := []string{fmt.Sprintf("is the host of %s up, and its agent? 'tandem members' shows what is known of it", o.Member), fmt.Sprintf("'tandem logs %s' shows what it prints", o.Member)}
 	if slices.ContainsFunc(v.Status.Members, func(m status.Member) bool { return m.Name == o.Member && m.State == "alive" }) && !o.Addr.IsValid() {
-		next[0] = "compare the port and the check's path with what the app serves: port and check in agent.toml, or the agent's --port and --check. " +
+		next[0] = "start the app; if it runs, compare the port and the check's path with what the app serves: port and check in agent.toml, or the agent's --port and --check. " +
 			"If the app does not listen on loopback, name its address: addr, or --addr"
 	}
 	if o.Left {

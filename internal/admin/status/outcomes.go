@@ -98,10 +98,14 @@ func (o Outcomes) Cause() (cause Outcome, most uint64) {
 	return cause, most
 }
 
-// RecentWindow is how far back [Recent] goes on a busy site.
-const RecentWindow = 10 * time.Second
+const (
+	// RecentWindow is how far back [Recent] goes on a busy site.
+	RecentWindow = 10 * time.Second
+	// MinUnserved is how many failures can be told from stray errors.
+	MinUnserved = 5
+)
 
-// Recent has the outcomes of the last RecentWindow. On a quiet site it goes back further, by up to a minute.
+// Recent has the outcomes of the last RecentWindow. On a quiet site it goes back further.
 type Recent struct {
 	Outcomes
 	Window time.Duration `json:"window"`

@@ -2,10 +2,13 @@ package control
 
 import (
 	"cmp"
+	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/membership"
 )
 
 // An agent withdraws an app that has crashed, so no proxy sees it go down. This file counts it as a backend that is down.
@@ -56,4 +59,34 @@ func (d downApps) addTo(s *status.Status) {
 			}
 		}
 	}
+}
+
+// lastAddrs has the last addresses of the apps of each member with several. Such an app is named after its port, which its
+// agent no longer announces once it has crashed.
+type lastAddrs map[string][]netip.AddrPort
+
+// complete returns a copy of the members in which these apps have their names, and remembers the present addresses.
+func (l *lastAddrs) complete(members []membership.Member) []membership.Member {
+	last := *l
+	*l = lastAddrs{}
+	for i, m := range members {
+		if len(m.Meta.Apps) < 2 {
+			continue
+		}
+		if len(*l) == 0 {
+			members = slices.Clone(members)
+		}
+		apps := slices.Clone(m.Meta.Apps)
+		addrs := last[m.Name]
+		if len(addrs) != len(apps) {
+			addrs = make([]netip.AddrPort, len(apps))
+		}
+		for j := range apps {
+			addrs[j] = cmp.Or(apps[j].Addr, apps[j].Failing, addrs[j])
+			apps[j].Failing = addrs[j]
+		}
+		members[i].Meta.Apps = apps
+		(*l)[m.Name] = addrs
+	}
+	return members
 }

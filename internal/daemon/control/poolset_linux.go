@@ -31,6 +31,7 @@ type poolSet struct {
 	mu                 sync.Mutex // protects what follows
 	resolver           *resolver
 	restarts           restarts
+	lastAddrs          lastAddrs
 	configured         []settings.Members
 	static, nextStatic staticLists    // of configured, and of prepare
 	prepare            *ipc.Prepare   // the present reload; nil: there is none
@@ -100,7 +101,7 @@ func (s *poolSet) refresh(now time.Time) []refusal {
 		s.relabelled = s.relabelled || len(views) > 0
 	}
 	s.inherit(lists, views, seen.members)
-	unlisted := withoutUnwanted(outside(seen.members, refused, lists), refused, s.labels)
+	unlisted := withoutUnwanted(outside(s.lastAddrs.complete(seen.members), refused, lists), refused, s.labels)
 	s.current.down = s.current.down.next(unlisted, now)
 	s.current.known, s.current.outside = lists, unlisted[:min(len(unlisted), maxOutside)]
 	s.current.orphans = findOrphans(lists, s.configured, seen.members, &s.restarts)

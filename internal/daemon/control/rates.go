@@ -27,7 +27,11 @@ type counters struct {
 }
 
 func frontendCounters(f *status.Frontend) counters {
-	return counters{f.Requests, f.Status["5xx"] + f.Errors["cut"], f.BytesIn, f.BytesOut, f.Latency, status.Refused(f.Errors), f.Outcomes.GaveUp}
+	other := f.Outcomes.GaveUp
+	if f.Requests == 0 { // mode tcp, whose failures have no status
+		other = f.Outcomes.Unserved()
+	}
+	return counters{f.Requests, f.Status["5xx"] + f.Errors["cut"], f.BytesIn, f.BytesOut, f.Latency, status.Refused(f.Errors), other}
 }
 
 func backendCounters(b *status.Backend) counters {

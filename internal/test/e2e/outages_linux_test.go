@@ -55,16 +55,17 @@ func TestTheCommonOutagesAreReportedEverywhere(t *testing.T) {
 	for _, code := range []int{0, 200, 500, 502} {
 		s.serveStatus("web1", code)
 	}
+	s.serveStatus("web2", 500)
 	crash := s.serveStatus("web2", 200)
-	s.start("web2", "agent", "--pool", "crashed", "--port", "3200", "--join", "192.168.42.11")
+	s.start("web2", "agent", "--pool", "crashed", "--port", "3200", "--pool", "closed", "--port", "3500", "--join", "192.168.42.11")
 	s.startApp("web3")
 	s.startLB(balancers...)
 	s.untilServedBy("web3")
 	active := s.untilOwnedBy("")
-	s.untilSays(active, "timeline --kind backend", "web2-3200 in crashed")
+	s.untilSays(active, "timeline --kind backend", "web2-3200:3200 in crashed")
 	s.run(active, "maint", "closed/*")
 	crash()
-	s.untilSays(active, "timeline", "up → down (Its agent does not announce it", "track    service")
+	s.untilSays(active, "timeline", "web2-3200:3200 in crashed: up → down (Its agent does not announce it", "track    service")
 
 	s.requestOutages()
 	for _, lb := range balancers {

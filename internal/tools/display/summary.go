@@ -34,7 +34,7 @@ func Summary(ctx context.Context, w io.Writer, client *api.Client) error {
 func printSummary(w io.Writer, c status.Cluster) error {
 	frontends, pools := topRows(c)
 	printVerdict(w, c)
-	if words := traffic(c, frontends); words != "" {
+	if words := traffic(c, frontends, pools); words != "" {
 		printWrapped(w, "traffic: "+words)
 	}
 	if err := printBalancers(w, c); err != nil {
@@ -49,7 +49,7 @@ func printSummary(w io.Writer, c status.Cluster) error {
 
 func printVerdict(w io.Writer, c status.Cluster) {
 	ink := color.To(w)
-	all := append(diagnose.Of(c), diagnose.Exposure(c)...)
+	all := append(joinedByRemedy(diagnose.Of(c)), diagnose.Exposure(c)...)
 	if !slices.ContainsFunc(all, func(t diagnose.Trouble) bool { return t.Bad }) {
 		fmt.Fprintf(w, "%s no trouble%s.\n", ink.Green("OK:"), either(len(all) > 0, ", but "+plural.Count(len(all), "note"), ""))
 	}
@@ -63,6 +63,19 @@ func printVerdict(w io.Writer, c status.Cluster) {
 	if len(all) > 0 {
 		fmt.Fprintln(w)
 	}
+}
+
+// joinedByRemedy makes one trouble of those of a pool that have the same next step.
+func joinedByRemedy(all []diagnose.Trouble) (joined []diagnose.Trouble) {
+	for _, t := range all {
+		i := slices.IndexFunc(joined, func(o diagnose.Trouble) bool { return o.Pool != "" && o.Pool == t.Pool && o.Do == t.Do })
+		if i < 0 {
+			joined = append(joined, t)
+		} else {
+			joined[i].What += " " + t.What
+		}
+	}
+	return joined
 }
 
 // printWrapped breaks a text between words, and indents the further lines.
@@ -80,22 +93,21 @@ func printWrapped(w io.Writer, text string) {
 }
 
 // traffic says what the clients of all frontends get; "" if there is no frontend.
-func traffic(c status.Cluster, frontends []*topRow) string {
+func traffic(c status.Cluster, frontends, pools []*topRow) string {
 	var (
-		sum    topRow
-		recent status.Recent
-		parts  []string
+		sum, ofPools topRow
+		parts        []string
 	)
 	for _, f := range frontends {
 		sum.add(&f.Live, nil, f.Current)
-		recent.Outcomes = recent.Plus(f.recent.Outcomes)
-		recent.Window = max(recent.Window, f.recent.Window)
 	}
-	if recent.Total() > 0 {
-		parts = append(parts, fmt.Sprintf("%d of %d served in the last %.0f s", recent.Served, recent.Total(), recent.Window.Seconds()))
+	for _, p := range pools {
+		ofPools.add(&p.Live, nil, 0)
 	}
 	if len(frontends) > 0 {
-		parts = append(parts, perSecond(sum.Live.Requests)+" requests/s", plural.Count(sum.Current, "connection"))
+		requests := max(sum.Live.Requests, ofPools.Live.Requests) // only pools count TCP connections as requests
+		rates := fmt.Sprintf("%s requests/s, %s errors/s", perSecond(requests), perSecond(sum.Live.AllErrors()))
+		parts = append(parts, rates, plural.Count(sum.Current, "connection"))
 	}
 	if sum.Live.Refused > 0 {
 		parts = append(parts, perSecond(sum.Live.Refused)+"/s refused by your limits")
@@ -140,7 +152,7 @@ func printPools(w io.Writer, pools []*topRow) error {
 		return cmp.Or(
 			cmp.Compare(b.recent.Unserved(), a.recent.Unserved()),
 			cmp.Compare(len(b.children)-b.up, len(a.children)-a.up),
-			cmp.Compare(b.recent.Served, a.recent.Served),
+			cmp.Compare(b.Live.Requests, a.Live.Requests),
 		)
 	})
 	fmt.Fprintln(w)
@@ -155,7 +167,7 @@ func printPools(w io.Writer, pools []*topRow) error {
 		}
 		unserved := ""
 		if r := p.recent; r.Total() > 0 {
-			unserved = counted(t.ink, r.Unserved(), fmt.Sprintf("%d of %d", r.Unserved(), r.Total()))
+			unserved = counted(t.ink, r.Unserved(), fmt.Sprintf("%d of %d in %.0f s", r.Unserved(), r.Total(), r.Window.Seconds()))
 		}
 		t.row(p.Name, cmp.Or(p.colored(t.ink), "none"), perSecond(p.Live.Requests), briefly(p.Live.P95), unserved, strings.Join(notUp, ", "))
 	}

@@ -89,7 +89,8 @@ func (s *Setup) joinApp(ctx context.Context, in io.Reader) error {
 	if there, err := s.hasSettings(agentName); err != nil {
 		return err
 	} else if there {
-		return fmt.Errorf("%s already exists, and stays as it is; a further app is another [[app]] in it", s.path(agentName))
+		return fmt.Errorf("%s already exists, and stays as it is; a further app is another [[app]] in it, and needs no invitation.\n"+
+			"Add these lines with its pool, and restart the agent:\n\n[[app]]\npool = \"POOL\"\nport = %d", s.path(agentName), s.AppPort)
 	}
 	files, balancer, err := s.fetch(ctx, in)
 	if err != nil {

@@ -49,7 +49,8 @@ function backendsOf(c) {
     for (const one of pool.all) if (content && one.state === "down") one.state = "standby";
     pool.all.sort((a, b) => (ranks[a.state] ?? 0) - (ranks[b.state] ?? 0) || a.id.localeCompare(b.id, undefined, { numeric: true }));
   }
-  return [...pools.values()].sort((a, b) => (ranks[a.all[0]?.state] ?? 9) - (ranks[b.all[0]?.state] ?? 9));
+  const inTrouble = (p) => (c.trouble ?? []).some((t) => t.bad && t.pool === p.name);
+  return [...pools.values()].sort((a, b) => inTrouble(b) - inTrouble(a) || (ranks[a.all[0]?.state] ?? 9) - (ranks[b.all[0]?.state] ?? 9));
 }
 
 // fits says whether the filter lets a backend through.

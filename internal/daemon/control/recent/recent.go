@@ -1,11 +1,12 @@
 // Package recent keeps what the clients of each frontend, pool and backend have got of late.
 //
 // That is the last ten seconds. A quiet site has too few requests in that time to tell an outage from a stray error, so
-// there it goes back to the tenth request, but by a minute at most. It stops at a failure after which all were
-// served: that outage is over.
+// there it goes back to the fifth failure, but by 100 requests and five minutes at most. Failures are forgotten once they
+// are over: when so many requests in a row were served as would hardly happen otherwise, or a minute after the last one.
 package recent
 
 import (
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -14,8 +15,10 @@ import (
 )
 
 const (
-	enoughRequests = 10
-	maxWindow      = time.Minute
+	minRequests, maxRequests = 10, 100
+	maxWindow                = 5 * time.Minute
+	overAfter                = time.Minute
+	hardly                   = 0.01 // a probability
 	// step is the least time between two buckets, which bounds their number.
 	step = 900 * time.Millisecond
 	// acceptTime is how long a connection may wait in the kernel before it counts as not served.
@@ -78,10 +81,15 @@ func appendTo(all []bucket, change status.Outcomes, now time.Time) []bucket {
 
 // newest returns the buckets that count, and their sum.
 func newest(all []bucket, now time.Time) (kept []bucket, sum status.Outcomes) {
+	all = withoutPastFailures(all, now)
+	firstFailure := slices.IndexFunc(all, bucket.hasFailures)
 	for i, b := range slices.Backward(all) {
+		wanted := uint64(minRequests)
+		if firstFailure >= 0 && firstFailure <= i {
+			wanted = maxRequests
+		}
 		age := now.Sub(b.at)
-		recovered := b.Unserved() > 0 && sum.Served > 0 && sum.Unserved() == 0
-		conclusive := recovered || sum.Total() >= enoughRequests
+		conclusive := sum.Unserved() >= status.MinUnserved || sum.Total() >= wanted
 		if age >= maxWindow || (age >= status.RecentWindow && conclusive) {
 			return all[i+1:], sum
 		}
@@ -89,6 +97,33 @@ func newest(all []bucket, now time.Time) (kept []bucket, sum status.Outcomes) {
 	}
 	return all, sum
 }
+
+// withoutPastFailures returns the buckets after the last failure, if the failures are over.
+func withoutPastFailures(all []bucket, now time.Time) []bucket {
+	var during, since status.Outcomes // from the first failure to the last, and after that
+	last := -1
+	for i, b := range all {
+		if b.hasFailures() {
+			during = during.Plus(since).Plus(b.Outcomes)
+			since = status.Outcomes{}
+			last = i
+		} else if last >= 0 {
+			since.Served += b.Served
+		}
+	}
+	if last < 0 {
+		return all
+	}
+	age := now.Sub(all[last].at)
+	byChance := math.Pow(1-during.Share(), float64(since.Served))
+	recovered := during.Unserved() >= status.MinUnserved && byChance < hardly
+	if age >= overAfter || (age >= status.RecentWindow && recovered) {
+		return all[last+1:]
+	}
+	return all
+}
+
+func (b bucket) hasFailures() bool { return b.Unserved() > 0 }
 
 // backlog follows the connections that wait to be accepted at one frontend.
 type backlog struct {
@@ -146,7 +181,7 @@ func (w *Window) HasFailures() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for k, all := range w.buckets {
-		if k.backend == "" && slices.ContainsFunc(all, func(b bucket) bool { return b.Unserved() > 0 }) {
+		if k.backend == "" && slices.ContainsFunc(all, bucket.hasFailures) {
 			return true
 		}
 	}

@@ -25,7 +25,10 @@ func TestTheWindowFollowsTheTraffic(t *testing.T) {
 		served, unserved uint64
 	}{
 		"busy":                      {times("X", 30), 0, 200},
-		"quiet":                     {times(".........x", 9), 0, 6},
+		"quiet":                     {times(".........x", 9), 0, 5},
+		"every third":               {times("oox", 30), 8, 5},
+		"quiet, and every second":   {times("x......o......", 20), 5, 5},
+		"every second, and mended":  {times("xo", 20) + times("o", 10), 10, 0},
 		"over for ten seconds":      {"XXX" + times(".", 9) + "o", 1, 0},
 		"nobody has tried since":    {"XXX" + times(".", 30), 0, 20},
 		"a minute ago":              {"XXX" + times(".", 60), 0, 0},
