@@ -30,11 +30,12 @@ func IsOutage(r *status.Recent) bool {
 // service is what the clients of a frontend or a pool have got, over all balancers.
 type service struct {
 	status.Recent
-	name     string
-	isPool   bool
-	limited  bool                     // its backends have a maxconn
-	queueing bool                     // requests wait for room on them
-	backends map[string]status.Recent // by the name that an operator types
+	name       string
+	isPool     bool
+	limited    bool                     // its backends have a maxconn
+	overloaded bool                     // see isOverloaded; which backend fails is then chance
+	queueing   bool                     // requests wait for room on them
+	backends   map[string]status.Recent // by the name that an operator types
 }
 
 // failingServices returns the pools and the frontends that have an outage, each with the worst first.
@@ -69,6 +70,7 @@ func (s *service) addPool(p *status.Pool) {
 	for i := range p.Backends {
 		b := &p.Backends[i]
 		s.limited = s.limited || b.MaxConn > 0
+		s.overloaded = s.overloaded || isOverloaded(b)
 		if b.Recent != nil && (b.State == "up" || !b.Recent.Idle) { // otherwise it no longer gets requests
 			name := strings.TrimPrefix(b.ID, status.StaticPrefix)
 			sum := s.backends[name]
@@ -119,7 +121,7 @@ func (s *service) trouble(c status.Cluster) Trouble {
 		t.Frontend = s.name
 	}
 	t.What = fmt.Sprintf("%s %s did not serve %s.", either(s.isPool, "Pool", "Frontend"), s.name, failures(s.Recent))
-	if culprits := s.culprits(); len(culprits) > 0 {
+	if culprits := s.culprits(); len(culprits) > 0 && !s.overloaded {
 		t.What += fmt.Sprintf(" %s %s out.", names(culprits), either(len(culprits) == 1, "stands", "stand"))
 		t.Do = "tandem why " + quote(s.name+"/"+culprits[0])
 	} else {
@@ -188,11 +190,16 @@ func (s *service) remedy(c status.Cluster) string {
 		return "tandem backends " + quote(s.name)
 	case cause == status.QueueLimit, slow && s.queueing:
 		return "add backends, or find what slows the apps; if they can take more, " + change(c, "raise the pool's maxconn", "pool.maxconn")
-	case slow && !s.limited:
-		return "find what slows the apps; if they are overloaded, add backends, or " +
-			change(c, "set the pool's maxconn to the number of workers of one app", "pool.maxconn")
+	case slow:
+		return relieve(c, s.limited)
 	}
 	return "read the logs of the apps, and check what they all depend on, such as a database"
+}
+
+// relieve is the remedy for slow apps. limited says that their pool has a maxconn.
+func relieve(c status.Cluster, limited bool) string {
+	edit := either(limited, "lower", "set") + " the pool's maxconn to the number of workers of one app"
+	return "find what slows the apps; if they are overloaded, add backends, or " + change(c, edit, "pool.maxconn")
 }
 
 // WithClients adds to a story which clients are not served now. If a pool is named, only its clients count.

@@ -3,8 +3,10 @@ package diagnose
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
@@ -80,6 +82,24 @@ func TestATrackIsTroubleOnlyIfItSucceedsNowhere(t *testing.T) {
 		c.Nodes[1].Status.Tracks = []status.Track{{Name: "api", State: other}}
 		if got := strings.Contains(fmt.Sprint(Of(c)), "track-fails"); got != want {
 			t.Errorf("down on one balancer and %s on the other: got trouble %v, want %v", other, got, want)
+		}
+	}
+}
+
+func TestOverloadedAppsAreNotBlamedOnABalancer(t *testing.T) {
+	c := pair()
+	pool := &c.Nodes[0].Status.Pools[0]
+	pool.Recent = &status.Recent{Outcomes: status.Outcomes{NoBackend: 50}}
+	pool.Backends = slices.Clone(pool.Backends)
+	for i := range pool.Backends {
+		b := &pool.Backends[i]
+		*b = status.Backend{ID: b.ID, State: "down", Busy: true, CheckedAt: time.Unix(1, 0), Failure: status.CheckFailure{Cause: status.CauseTimeout}}
+	}
+	all := Of(c)
+	says(t, fmt.Sprint(all), "did not serve 50 of 50", "look overloaded")
+	for _, got := range all {
+		if strings.Contains(got.What, "lb1") || !strings.Contains(got.Do, "maxconn") {
+			t.Errorf("got %+v, want no balancer named, and maxconn as the remedy", got)
 		}
 	}
 }

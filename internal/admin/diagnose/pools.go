@@ -29,6 +29,9 @@ func Missing(p status.Pool) int {
 
 func isDown(b status.Backend) bool { return b.State == "down" && !b.CheckedAt.IsZero() }
 
+// isOverloaded reports whether a backend is too slow for its checks, while it works on this balancer's requests.
+func isOverloaded(b *status.Backend) bool { return b.Busy && b.Failure.Cause == status.CauseTimeout }
+
 // pool is what all balancers say of one pool. A backend is down if any of them finds it so, since the clients of that
 // balancer notice it.
 type pool struct {
@@ -42,6 +45,8 @@ type pool struct {
 	minimum, mostUp   int    // its min_backends, and the most backends that a balancer sees up
 	refused           bool   // there were requests, but no backend for them
 	appsDown          int    // withdrawn by their agents, and so not in down
+	overloaded        bool   // a backend is down, but answers, and its requests may be the cause
+	limited           bool   // its backends have a maxconn
 	panics            bool   // backends that are down get requests, too
 	inMaintenance     bool   // as a whole
 	unchecked         bool   // a backend awaits its first check
@@ -136,6 +141,8 @@ func (f *finder) poolsOf() (all []*pool) {
 				if b.State == "down" && !slices.Contains(p.reasons, b.Reason) {
 					p.reasons = append(p.reasons, b.Reason)
 				}
+				p.overloaded = p.overloaded || isOverloaded(&b)
+				p.limited = p.limited || b.MaxConn > 0
 				if b.State == "up" && b.Full && !slices.Contains(p.full, key[1]) {
 					p.full = append(p.full, key[1])
 				}
@@ -252,6 +259,10 @@ func (f *finder) pool(p *pool, failed int, apps []status.Outside) (t Trouble, fo
 		t.Do = "tandem why " + quote(p.down[0])
 	}
 	disputed := p.disputed()
+	if p.overloaded { // a balancer without clients may see them up, but would do no better
+		disputed = ""
+		t.Do = relieve(f.c, p.limited)
+	}
 	switch {
 	case p.inMaintenance && len(p.up) == 0:
 		return Trouble{What: fmt.Sprintf("Pool %s is in maintenance: requests for it fail.", p.name), Do: "tandem ready " + p.undo}, true
@@ -274,6 +285,8 @@ func (f *finder) pool(p *pool, failed int, apps []status.Outside) (t Trouble, fo
 		}
 	case len(p.up) == 0 && p.panics:
 		t.What = fmt.Sprintf("No backend of pool %s passes its checks (%s), so all get requests, as its panic_threshold says.", p.name, names(p.down))
+	case len(p.up) == 0 && p.overloaded:
+		t.What = fmt.Sprintf("The backends of pool %s look overloaded: they are too slow for their checks (%s).", p.name, names(p.down))
 	case len(p.up) == 0 && disputed != "":
 		t.What, t.Do = fmt.Sprintf("No backend of pool %s passes the checks of all balancers.", p.name), "tandem why "+quote(p.name+"/"+disputed)
 		if len(p.emptyAt) > 0 {
