@@ -76,8 +76,8 @@ A voter is refused until it has left cluster.voters.`,
 				names = append(names, cobra.CompletionWithDesc(a.App, "failed, pool "+a.Pool))
 			}
 			for _, m := range s.Members {
-				if m.Role == "balancer" && (m.State == "failed" || m.State == "left") {
-					names = append(names, cobra.CompletionWithDesc(m.Name, m.State+", balancer"))
+				if m.Role == "balancer" && (m.State == status.MemberFailed || m.State == status.MemberLeft) {
+					names = append(names, cobra.CompletionWithDesc(m.Name, string(m.State)+", balancer"))
 				}
 			}
 			return names
@@ -174,7 +174,7 @@ func backendCommand(cmd *cobra.Command, command func(context.Context, *api.Clien
 func backendNames(s status.Status) (names []string) {
 	for _, p := range s.Pools {
 		for _, b := range p.Backends {
-			names = append(names, cobra.CompletionWithDesc(strings.TrimPrefix(b.ID, "static "), b.State+", pool "+p.Name))
+			names = append(names, cobra.CompletionWithDesc(strings.TrimPrefix(b.ID, "static "), string(b.State)+", pool "+p.Name))
 		}
 	}
 	return names
@@ -206,7 +206,7 @@ func completeFlag(cmd *cobra.Command, flag string, of func(status.Status) []stri
 func peerNames(s status.Status) (names []string) {
 	for _, m := range s.Members {
 		if m.Role == "balancer" {
-			names = append(names, cobra.CompletionWithDesc(m.Name, m.State))
+			names = append(names, cobra.CompletionWithDesc(m.Name, string(m.State)))
 		}
 	}
 	return names
@@ -223,7 +223,7 @@ func handoverTargets(s status.Status) []string {
 
 func groupNames(s status.Status) (names []string) {
 	for _, g := range s.Groups {
-		names = append(names, cobra.CompletionWithDesc(g.Name, g.State))
+		names = append(names, cobra.CompletionWithDesc(g.Name, string(g.State)))
 	}
 	return names
 }

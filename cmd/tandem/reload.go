@@ -179,9 +179,9 @@ func (r reloading) differences(ctx context.Context) (others []diagnose.Trouble, 
 func (r reloading) each(ctx context.Context, c status.Cluster, dry bool) (answers []nodeReload) {
 	for _, v := range c.Nodes {
 		switch v.Member {
-		case "left":
+		case status.MemberLeft:
 			continue
-		case "failed":
+		case status.MemberFailed:
 			answers = append(answers, nodeReload{Node: v.Node, Error: notThere})
 			continue
 		}

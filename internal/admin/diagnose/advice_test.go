@@ -299,7 +299,7 @@ func TestABackendInMaintenanceIsNotCalledDrained(t *testing.T) {
 	for other, want := range map[string]string{"down": "a is in maintenance.", "maint": "web are in maintenance:", "drain": "web are drained or in maintenance:"} {
 		c := pair()
 		for _, v := range c.Nodes {
-			v.Status.Pools[0].Backends = []status.Backend{{ID: "a", State: "maint"}, {ID: "b", State: other, CheckedAt: time.Unix(1, 0)}}
+			v.Status.Pools[0].Backends = []status.Backend{{ID: "a", State: "maint"}, {ID: "b", State: status.BackendState(other), CheckedAt: time.Unix(1, 0)}}
 		}
 		says(t, advice(c), want)
 	}

@@ -71,7 +71,7 @@ func (s *service) addPool(p *status.Pool) {
 		b := &p.Backends[i]
 		s.limited = s.limited || b.MaxConn > 0
 		s.overloaded = s.overloaded || isOverloaded(b)
-		if b.Recent != nil && (b.State == "up" || !b.Recent.Idle) { // otherwise it no longer gets requests
+		if b.Recent != nil && (b.State == status.BackendUp || !b.Recent.Idle) { // otherwise it no longer gets requests
 			name := strings.TrimPrefix(b.ID, status.StaticPrefix)
 			sum := s.backends[name]
 			sum.Merge(b.Recent)

@@ -79,7 +79,7 @@ func TestATrackIsTroubleOnlyIfItSucceedsNowhere(t *testing.T) {
 	for other, want := range map[string]bool{"up": false, "unknown": false, "down": true} {
 		c := pair()
 		c.Nodes[0].Status.Tracks = []status.Track{{Name: "api", State: "down"}}
-		c.Nodes[1].Status.Tracks = []status.Track{{Name: "api", State: other}}
+		c.Nodes[1].Status.Tracks = []status.Track{{Name: "api", State: status.TrackState(other)}}
 		if got := strings.Contains(fmt.Sprint(Of(c)), "track-fails"); got != want {
 			t.Errorf("down on one balancer and %s on the other: got trouble %v, want %v", other, got, want)
 		}

@@ -132,7 +132,7 @@ func hears(s *status.Status, g status.Group, node string) bool {
 }
 
 // balancers returns the other balancers that gossip sees in a state.
-func (d *doctor) balancers(state string) (names []string) {
+func (d *doctor) balancers(state status.MemberState) (names []string) {
 	for _, v := range d.c.Nodes {
 		if v.Node != d.c.Node && v.Member == state {
 			names = append(names, v.Node)
@@ -144,7 +144,7 @@ func (d *doctor) balancers(state string) (names []string) {
 // otherKeys returns the hosts with another balancer key. It returns none if all known balancers are heard, because such
 // hosts then belong to another cluster nearby.
 func (d *doctor) otherKeys() []netip.Addr {
-	s, alive := d.own.Status, d.balancers("alive")
+	s, alive := d.own.Status, d.balancers(status.MemberAlive)
 	unheard := func(node string) bool {
 		return slices.ContainsFunc(s.Groups, func(g status.Group) bool { return !hears(s, g, node) })
 	}
@@ -156,7 +156,7 @@ func (d *doctor) otherKeys() []netip.Addr {
 
 // adverts checks whether this balancer and those that gossip knows hear each other.
 func (d *doctor) adverts() {
-	for _, node := range d.balancers("failed") {
+	for _, node := range d.balancers(status.MemberFailed) {
 		d.add("balancer-gone", Error, "the balancer "+node+" has failed, or is cut off",
 			"without another balancer there is no takeover", "look at its power, its network and its log; 'tandem why --node "+node+"' shows what happened to it"+orDismiss(d.c, node))
 	}
@@ -165,7 +165,7 @@ func (d *doctor) adverts() {
 	}
 	for _, g := range d.own.Status.Groups {
 		among := electorate(d.c, g.Name)
-		for _, node := range d.balancers("alive") {
+		for _, node := range d.balancers(status.MemberAlive) {
 			if _, takesPart := among.Find(node); takesPart && !hears(d.own.Status, g, node) {
 				d.add("peer-unheard", Error, fmt.Sprintf("gossip knows the balancer %s, but its adverts for %s do not arrive", node, vipsOf(g)),
 					"before a takeover the balancers can ask each other only through others, which is slower", "open UDP and TCP of advert_port (7947) between them, both ways; 'tandem status --verbose' says what else answers")
@@ -195,7 +195,7 @@ func (d *doctor) keys() {
 
 // group checks whether this balancer can hold the VIPs of a group, and let them go.
 func (d *doctor) group(g status.Group) {
-	if g.State == "fault" && (g.Foreign == "" || g.Active != "") { // otherwise the other host is reported as the cause
+	if g.State == status.GroupFault && (g.Foreign == "" || g.Active != "") { // otherwise the other host is reported as the cause
 		d.add("fault", Error, fmt.Sprintf("this balancer is in fault for %s: %s", vipsOf(g), g.Reason), "it cannot take the VIP", "'tandem why' shows what happened")
 	}
 	if g.CannotServe != "" {

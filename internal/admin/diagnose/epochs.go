@@ -17,7 +17,7 @@ func countsAnew(entries []status.Entry, at int) bool {
 		case e.Kind != timeline.KindState || e.Node != claim.Node || e.Group != claim.Group:
 		case e.Epoch > 0:
 			return started && claim.Epoch <= e.Epoch
-		case e.From == "init":
+		case e.Leaves(status.GroupInit):
 			started = true
 		}
 	}

@@ -60,7 +60,7 @@ func outsiders(c status.Cluster) (all []string) {
 	}
 	subnets = append(subnets, own.Status.Gossip.Subnets...)
 	for _, m := range own.Status.Members {
-		if len(subnets) == 0 || m.Name == c.Node || m.State != "alive" && m.State != "suspect" {
+		if len(subnets) == 0 || m.Name == c.Node || m.State != status.MemberAlive && m.State != status.MemberSuspect {
 			continue
 		}
 		addrs := []netip.Addr{m.Addr.Addr()}

@@ -11,7 +11,7 @@ import (
 
 func TestMissingKeysAndMembersFromOutsideAreNamed(t *testing.T) {
 	member := func(name, state, addr string, apps ...status.App) status.Member {
-		return status.Member{Name: name, State: state, Addr: netip.MustParseAddrPort(addr), Apps: apps}
+		return status.Member{Name: name, State: status.MemberState(state), Addr: netip.MustParseAddrPort(addr), Apps: apps}
 	}
 	const outside = "Joined without a key from outside the balancers' subnets: far (203.0.113.9) and sly (203.0.113.7)."
 	for _, c := range []struct {

@@ -174,7 +174,7 @@ func (f *finder) paths() {
 		if !v.Fresh() || len(v.Status.Groups) == 0 {
 			continue
 		}
-		if g := v.Status.Groups[0]; g.Degraded != "" && g.State != "active" {
+		if g := v.Status.Groups[0]; g.Degraded != "" && g.State != status.GroupActive {
 			deaf = append(deaf, v.Node)
 		}
 		for _, o := range f.c.Nodes {
@@ -198,7 +198,7 @@ func (f *finder) paths() {
 func isCutOff(c status.Cluster, group string) bool {
 	own, _ := c.Find(c.Node)
 	g := own.Group(group)
-	unheard := func(v status.NodeView) bool { return !v.Fresh() && v.Member != "left" }
-	return g != nil && g.State == "fault" && (g.ReasonKind == "isolated" || g.ReasonKind == "no-majority") &&
+	unheard := func(v status.NodeView) bool { return !v.Fresh() && v.Member != status.MemberLeft }
+	return g != nil && g.State == status.GroupFault && (g.ReasonKind == "isolated" || g.ReasonKind == "no-majority") &&
 		slices.ContainsFunc(c.Nodes, unheard)
 }

@@ -183,7 +183,7 @@ func (f *finder) wrongGossipKeys() {
 	joined := map[netip.Addr]bool{}
 	if own, _ := f.c.Find(f.c.Node); own.Status != nil {
 		for _, m := range own.Status.Members {
-			if m.State == "alive" && own.Status.At.Sub(m.Since) <= strangerFor+status.StaleAfter {
+			if m.State == status.MemberAlive && own.Status.At.Sub(m.Since) <= strangerFor+status.StaleAfter {
 				joined[m.Addr.Addr().Unmap()] = true
 			}
 		}

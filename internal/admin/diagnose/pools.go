@@ -27,7 +27,7 @@ func Missing(p status.Pool) int {
 	return max(0, p.Expected-(len(p.Backends)+p.MoreUp-down))
 }
 
-func isDown(b status.Backend) bool { return b.State == "down" && !b.CheckedAt.IsZero() }
+func isDown(b status.Backend) bool { return b.State == status.BackendDown && !b.CheckedAt.IsZero() }
 
 // isOverloaded reports whether a backend is too slow for its checks, while it works on this balancer's requests.
 func isOverloaded(b *status.Backend) bool { return b.Busy && b.Failure.Cause == status.CauseTimeout }
@@ -108,7 +108,7 @@ func refusedByFrontends(s *status.Status) map[string]bool {
 // poolsOf merges the reports. Pools without a backend that is up come first.
 func (f *finder) poolsOf() (all []*pool) {
 	byName := map[string]*pool{}
-	states := map[[2]string]string{}
+	states := map[[2]string]status.BackendState{}
 	var ids [][2]string
 	for _, v := range f.fresh() {
 		if v.Status.ProxyAge > status.StaleAfter {
@@ -133,20 +133,20 @@ func (f *finder) poolsOf() (all []*pool) {
 				p.inMaintenance, p.undo = true, quote(p.name+"/*")
 			}
 			for _, b := range reported.Backends {
-				if b.State == "down" && !isDown(b) {
+				if b.State == status.BackendDown && !isDown(b) {
 					p.unchecked = true
 					continue
 				}
 				key := [2]string{p.name, strings.TrimPrefix(b.ID, status.StaticPrefix)}
-				if b.State == "down" && !slices.Contains(p.reasons, b.Reason) {
+				if b.State == status.BackendDown && !slices.Contains(p.reasons, b.Reason) {
 					p.reasons = append(p.reasons, b.Reason)
 				}
 				p.overloaded = p.overloaded || isOverloaded(&b)
 				p.limited = p.limited || b.MaxConn > 0
-				if b.State == "up" && b.Full && !slices.Contains(p.full, key[1]) {
+				if b.State == status.BackendUp && b.Full && !slices.Contains(p.full, key[1]) {
 					p.full = append(p.full, key[1])
 				}
-				if b.State != "down" && b.Override != nil && b.Override.State != "" && p.undo == "" {
+				if b.State != status.BackendDown && b.Override != nil && b.Override.State != "" && p.undo == "" {
 					p.undo = quote(p.name + "/" + key[1])
 				}
 				if b.Live != nil {
@@ -154,16 +154,16 @@ func (f *finder) poolsOf() (all []*pool) {
 					p.rates[key[1]] = status.Live{Requests: sum.Requests + b.Live.Requests, Errors: sum.Errors + b.Live.AllErrors()}
 				}
 				switch b.State {
-				case "up":
+				case status.BackendUp:
 					p.upAt[key[1]] = append(p.upAt[key[1]], v.Node)
-				case "down":
+				case status.BackendDown:
 					p.downAt[key[1]] = append(p.downAt[key[1]], v.Node)
 				}
 				was, known := states[key]
 				if !known {
 					ids = append(ids, key)
 				}
-				if was != "down" {
+				if was != status.BackendDown {
 					states[key] = b.State
 				}
 			}
@@ -171,11 +171,11 @@ func (f *finder) poolsOf() (all []*pool) {
 	}
 	for _, key := range ids {
 		switch p := byName[key[0]]; states[key] {
-		case "up":
+		case status.BackendUp:
 			p.up = append(p.up, key[1])
-		case "down":
+		case status.BackendDown:
 			p.down = append(p.down, key[1])
-		case "maint":
+		case status.BackendMaint:
 			p.paused, p.inMaint = append(p.paused, key[1]), append(p.inMaint, key[1])
 		default:
 			p.paused = append(p.paused, key[1])
@@ -227,7 +227,7 @@ func (f *finder) orphans() {
 	for _, p := range v.Status.Pools {
 		i := slices.IndexFunc(p.Backends, func(b status.Backend) bool {
 			o := b.Orphan
-			return o != nil && !o.Until.IsZero() && (o.EndsSessions || o.Vanished && b.State == "up")
+			return o != nil && !o.Until.IsZero() && (o.EndsSessions || o.Vanished && b.State == status.BackendUp)
 		})
 		if i < 0 || reported == maxPools {
 			continue
@@ -371,7 +371,7 @@ func (f *finder) outside() map[string][]status.Outside {
 	}
 	there := map[string]bool{}
 	for _, m := range v.Status.Members {
-		there[m.Name] = m.State == "alive" || m.State == "suspect"
+		there[m.Name] = m.State == status.MemberAlive || m.State == status.MemberSuspect
 	}
 	by := map[string][]status.Outside{}
 	for _, o := range v.Status.Outside {

@@ -13,7 +13,7 @@ import (
 func reachOf(c status.Cluster, group, node string) status.Reach {
 	var known *status.Reachability
 	for _, v := range c.Nodes {
-		if g := v.Group(group); g != nil && v.Fresh() && g.Reach != nil && (known == nil || c.StateOf(v, *g) == "active") {
+		if g := v.Group(group); g != nil && v.Fresh() && g.Reach != nil && (known == nil || c.StateOf(v, *g) == status.GroupActive) {
 			known = g.Reach
 		}
 	}

@@ -123,7 +123,7 @@ func withApps(r status.Reboot, c status.Cluster, v status.NodeView) status.Reboo
 	if r.Safe == status.RebootNo || !v.Addr.IsValid() || v.Addr.Addr().IsLoopback() {
 		return r
 	}
-	elsewhere := func(b status.Backend) bool { return b.State == "up" && b.Addr.Addr() != v.Addr.Addr() }
+	elsewhere := func(b status.Backend) bool { return b.State == status.BackendUp && b.Addr.Addr() != v.Addr.Addr() }
 	for _, o := range c.Nodes {
 		if o.Node == v.Node || !o.Fresh() {
 			continue
@@ -134,7 +134,7 @@ func withApps(r status.Reboot, c status.Cluster, v status.NodeView) status.Reboo
 				r.AppsOnly = true
 				return r
 			}
-			if slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.ID == p.Present && b.State == "up" && !elsewhere(b) }) {
+			if slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.ID == p.Present && b.State == status.BackendUp && !elsewhere(b) }) {
 				writer := quote(p.Name + "/" + strings.TrimPrefix(p.Present, status.StaticPrefix))
 				r = refusal("tandem drain "+writer+", which ends its sessions; after the reboot: tandem ready "+writer,
 					"The present server of pool %s runs on this host, and gets all its sessions. Tandem alone can be restarted there.", p.Name)
@@ -167,7 +167,7 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) ruling {
 		return rebootPartner(c, group, v)
 	case vrrpMaster(c, group) != nil:
 		return yes("keepalived at %v has the VIP. Whether its proxy serves is not known here.", vrrpMaster(c, group).Addr)
-	case len(others) == 0 && g != nil && len(g.VRRP) > 0 && c.StateOf(v, *g) == "active":
+	case len(others) == 0 && g != nil && len(g.VRRP) > 0 && c.StateOf(v, *g) == status.GroupActive:
 		return ruling{need: needsGiving, why: "It is active, and cannot see whether keepalived could take over.", move: move{group, status.VRRPTarget}}
 	case foreign != "" && !byAdvert:
 		return no("'tandem doctor' helps to find that host", "Another host (%s) has the VIP, and %s may be needed when that one gives it up.", foreign, v.Node)
@@ -177,7 +177,7 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) ruling {
 		return no(askThere, "%v; %s has no status from it, and does not know who could take over.", advertised, c.Node)
 	case g == nil || !answers(c, group, v):
 		return no(askThere, "%s does not answer, and no other balancer is known to be active.", v.Node)
-	case c.StateOf(v, *g) != "active":
+	case c.StateOf(v, *g) != status.GroupActive:
 		return no("tandem why", "No balancer is active: %s is in state %s.", v.Node, g.State)
 	}
 	drainer := slices.IndexFunc(others, func(node string) bool {
@@ -296,7 +296,7 @@ func foreignOwner(c status.Cluster, group string) (mac string) {
 		g := v.Group(group)
 		switch {
 		case g == nil || !v.Fresh():
-		case c.StateOf(v, *g) == "active":
+		case c.StateOf(v, *g) == status.GroupActive:
 			return ""
 		default:
 			mac = cmp.Or(mac, g.Foreign)
@@ -333,13 +333,13 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 	case a.Fresh() && uncheckedWriter(a.Status) != "":
 		writer := uncheckedWriter(a.Status)
 		return no("tandem why "+quote(writer), "%s is active, but cannot check the present server %s. Alone, it would end that server's sessions.", active, writer)
-	case g.State == "draining" && g.Left == 0:
+	case g.State == status.GroupDraining && g.Left == 0:
 		return no(wait, "%s is active, but %s has not finished the handover yet.", active, v.Node)
 	case g.OpenDrain:
 		return no(maint, "%s is active, but %s keeps %s from before the takeover.", active, v.Node, plural.Count(g.Left, "connection"))
-	case g.State == "draining":
+	case g.State == status.GroupDraining:
 		return no(wait, "%s is active, but %s still has %s from before the handover.", active, v.Node, plural.Count(g.Left, "connection"))
-	case g.State == "active":
+	case g.State == status.GroupActive:
 		return no("look again in a moment; if both stay active: tandem why", "It and %s are both active, or %[1]s has just taken over.", active)
 	case g.Spread != nil && len(g.Spread.Carriers) > 0 && g.Spread.Carriers[0].Connections > 0:
 		return no(maint, "%s is active, but %s carries %s itself.", active, v.Node, plural.Count(g.Spread.Carriers[0].Connections, "connection"))
@@ -370,7 +370,7 @@ func withoutVoter(votes *status.Votes, name string) *status.Votes {
 // mayCarry reports whether there are signs that a balancer without a recent report has clients. active is the group as
 // the active balancer reports it, or nil.
 func mayCarry(c status.Cluster, group string, v status.NodeView, active *status.Group) bool {
-	if advert, fresh := c.Advert(group, v.Node); fresh && (advert.State == "draining" || v.Group(group).Routed()) {
+	if advert, fresh := c.Advert(group, v.Node); fresh && (advert.State == status.GroupDraining || v.Group(group).Routed()) {
 		return true
 	}
 	return active != nil && active.Spread != nil && slices.ContainsFunc(active.Spread.Carriers, func(o status.Carrier) bool {

@@ -16,7 +16,7 @@ func pairOf(states ...string) status.Cluster {
 		name, peer := []string{"lb1", "lb2"}[i], []string{"lb2", "lb1"}[i]
 		c.Nodes = append(c.Nodes, status.NodeView{Node: name, Member: "alive", Status: &status.Status{
 			Node:   name,
-			Groups: []status.Group{{Name: "default", State: state, Reason: "a reason", Fitness: 255, SelfTests: []status.SelfTest{{Peer: peer, Lossless: true}}}},
+			Groups: []status.Group{{Name: "default", State: status.GroupState(state), Reason: "a reason", Fitness: 255, SelfTests: []status.SelfTest{{Peer: peer, Lossless: true}}}},
 			Pools:  []status.Pool{{Name: "web", Backends: []status.Backend{{ID: "web1", State: "up"}}}},
 		}})
 	}

@@ -147,7 +147,7 @@ func restoreVoter(c status.Cluster, voter status.Voter) string {
 		return fmt.Sprintf("wait some seconds until %s, which has just started, votes", voter.Name)
 	case voter.Answers:
 		return ""
-	case balancer && slices.Contains([]string{"left", "failed"}, v.Member):
+	case balancer && slices.Contains([]status.MemberState{status.MemberLeft, status.MemberFailed}, v.Member):
 		return "bring " + voter.Name + " back"
 	case balancer:
 		return fmt.Sprintf("see whether %s runs, and open UDP port %d there", voter.Name, voter.Addr.Port())

@@ -49,11 +49,11 @@ func StartSteps(entries []status.Entry) []bool {
 func cameUp(e status.Entry) bool {
 	switch e.Kind {
 	case timeline.KindProcess:
-		return e.To == "serving" && e.FirstRun
+		return e.To == string(status.ProxyServing) && e.FirstRun
 	case timeline.KindMember:
-		return e.To == "alive"
+		return e.To == string(status.MemberAlive)
 	case timeline.KindBackend:
-		return e.To == "up"
+		return e.To == string(status.BackendUp)
 	}
 	return false
 }

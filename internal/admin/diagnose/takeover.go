@@ -12,7 +12,7 @@ import (
 
 // Alone returns the cluster as far as the status of one balancer shows it. The others are known by their adverts.
 func Alone(s *status.Status) status.Cluster {
-	return status.Cluster{Node: s.Node, At: s.At, Nodes: []status.NodeView{{Node: s.Node, Member: "alive", Status: s}}}
+	return status.Cluster{Node: s.Node, At: s.At, Nodes: []status.NodeView{{Node: s.Node, Member: status.MemberAlive, Status: s}}}
 }
 
 // obstacle is what keeps a balancer from holding the VIPs of a group. Its zero value means that nothing does.
@@ -36,17 +36,17 @@ func obstacleOf(c status.Cluster, group, node string) obstacle {
 	advert, heard := c.Advert(group, node)
 	switch {
 	case g == nil || !answers(c, group, v):
-		if heard && advertisesReadiness(advert) && (!known || v.Member == "alive" || v.Member == "suspect") {
+		if heard && advertisesReadiness(advert) && (!known || v.Member == status.MemberAlive || v.Member == status.MemberSuspect) {
 			return obstacle{}
 		}
 		return absence(c, group, node)
-	case g.State == "active" && c.StateOf(v, *g) != "active": // another balancer has claimed the VIPs since this report
+	case g.State == status.GroupActive && c.StateOf(v, *g) != status.GroupActive: // another balancer has claimed the VIPs since this report
 		o := absence(c, group, node)
 		o.why = node + " was active and " + o.predicate
 		return o
 	case !v.Status.Maint.IsZero():
 		return newObstacle(node, "is in maintenance", "tandem maint off, on "+node)
-	case g.State != "backup" && g.State != "draining":
+	case g.State != status.GroupBackup && g.State != status.GroupDraining:
 		why := strings.TrimSuffix(cmp.Or(g.Why, g.Reason), ".")
 		return obstacle{why: fmt.Sprintf("%s is in state %s (%s)", node, g.State, why), do: "tandem why --node " + node}
 	case g.Unfit() != "":
@@ -115,7 +115,7 @@ func uncheckedWriter(s *status.Status) string {
 
 // advertisesReadiness reports whether a peer's adverts describe a balancer that would take the VIPs and can serve.
 func advertisesReadiness(p status.Peer) bool {
-	return (p.State == "backup" || p.State == "draining") && p.Priority > 0 && p.Fitness > 0 && p.CannotServe == ""
+	return (p.State == status.GroupBackup || p.State == status.GroupDraining) && p.Priority > 0 && p.Fitness > 0 && p.CannotServe == ""
 }
 
 // lateReport is the age beyond which a report no longer proves that its balancer runs: while somebody looks, one is
@@ -143,17 +143,17 @@ func absence(c status.Cluster, group, node string) obstacle {
 	back := "bring " + node + " back; 'tandem why --node " + node + "' shows what happened to it"
 	_, apart := runsApart(c, group, v)
 	switch advert, heard := c.Advert(group, node); {
-	case v.Member == "left" && setupOf(c).applying && !setupOf(c).unconfirmed:
+	case v.Member == status.MemberLeft && setupOf(c).applying && !setupOf(c).unconfirmed:
 		return newObstacle(node, "has been stopped, perhaps to restart with another configuration", "wait until the change that is being applied is done; if it is not back then, start Tandem on "+node)
-	case apart, v.Member == "failed" && hasOtherGossipKey(c, group, node):
+	case apart, v.Member == status.MemberFailed && hasOtherGossipKey(c, group, node):
 		return outsideGossip(c, group, node)
-	case v.Member == "left":
+	case v.Member == status.MemberLeft:
 		return newObstacle(node, "has been stopped", "start Tandem on "+node+orDismiss(c, node))
 	case heard && advert.CannotServe != "":
 		return cannotServe(c, group, node, advert.CannotServe, advert.LacksBackends)
-	case heard && (advert.State == "fault" || v.Member == "failed"):
+	case heard && (advert.State == status.GroupFault || v.Member == status.MemberFailed):
 		return newObstacle(node, "is deaf: its adverts arrive, but it answers nothing", "look at the port, the cable and the firewall of "+node)
-	case v.Member == "failed":
+	case v.Member == status.MemberFailed:
 		return newObstacle(node, "has failed", back+orDismiss(c, node))
 	}
 	return newObstacle(node, "does not answer", back)
@@ -161,25 +161,25 @@ func absence(c status.Cluster, group, node string) obstacle {
 
 // State names the state of a balancer in a group. If its report is old, the words say what is still known.
 func State(c status.Cluster, v status.NodeView, g status.Group) string {
-	if state := c.StateOf(v, g); state != "unknown" {
-		return state
+	if state := c.StateOf(v, g); state != status.GroupUnknown {
+		return string(state)
 	}
 	switch advert, apart := runsApart(c, g.Name, v); {
 	case apart:
-		return advert.State + " (by its adverts)"
-	case v.Member == "left":
+		return string(advert.State) + " (by its adverts)"
+	case v.Member == status.MemberLeft:
 		return "stopped"
-	case g.State == "init": // it was just starting or stopping
+	case g.State == status.GroupInit: // it was just starting or stopping
 		return "unknown"
 	}
-	return "unknown (was " + g.State + ")"
+	return "unknown (was " + string(g.State) + ")"
 }
 
 // runsApart returns the advert of a balancer that has left the cluster, and has been started again without rejoining it.
 func runsApart(c status.Cluster, group string, v status.NodeView) (status.Peer, bool) {
 	advert, heard := c.Advert(group, v.Node)
-	stopping := v.Age <= status.StaleAfter || advert.Priority == 0 || advert.State == "draining" || advert.State == "init"
-	return advert, heard && v.Member == "left" && !stopping
+	stopping := v.Age <= status.StaleAfter || advert.Priority == 0 || advert.State == status.GroupDraining || advert.State == status.GroupInit
+	return advert, heard && v.Member == status.MemberLeft && !stopping
 }
 
 // outsideGossip says why gossip does not know a balancer whose adverts arrive.
@@ -226,7 +226,7 @@ func votesOf(c status.Cluster, group, node string) (votes *status.Votes) {
 	}
 	present := &status.Votes{Majority: votes.Majority, Voters: slices.Clone(votes.Voters)}
 	for i, voter := range present.Voters { // the last answer of one that has just stopped would count for a moment longer
-		if v, _ := c.Find(voter.Name); v.Member == "left" {
+		if v, _ := c.Find(voter.Name); v.Member == status.MemberLeft {
 			present.Voters[i].Answers = false
 		}
 	}
@@ -266,10 +266,10 @@ func othersIn(c status.Cluster, group, node string) (all []string) {
 // draining reports whether a balancer is still finishing the connections from before a handover.
 func draining(c status.Cluster, group, node string) bool {
 	if v, _ := c.Find(node); v.Fresh() && v.Group(group) != nil {
-		return v.Group(group).State == "draining"
+		return v.Group(group).State == status.GroupDraining
 	}
 	advert, _ := c.Advert(group, node)
-	return advert.State == "draining"
+	return advert.State == status.GroupDraining
 }
 
 // HasSuccessor reports whether the answering balancer could hand a group over to one that has finished its own drain.
@@ -325,8 +325,10 @@ func Handovers(c status.Cluster, v status.NodeView, g status.Group) (all []statu
 	for _, t := range g.SelfTests {
 		advert, heard := c.Advert(g.Name, t.Peer)
 		peer, _ := c.Find(t.Peer)
-		serves := heard && advert.State == "active" && advert.CannotServe == ""
-		if slices.ContainsFunc(g.Peers, func(p status.Peer) bool { return p.Node != t.Peer && p.State == "draining" && v.Status.Hears(p) }) {
+		serves := heard && advert.State == status.GroupActive && advert.CannotServe == ""
+		if slices.ContainsFunc(g.Peers, func(p status.Peer) bool {
+			return p.Node != t.Peer && p.State == status.GroupDraining && v.Status.Hears(p)
+		}) {
 			continue // until that one has finished its connections, the VIPs can only go back to it
 		}
 		if slices.ContainsFunc(g.Peers, func(p status.Peer) bool { return p.Node == t.Peer && !v.Status.Hears(p) }) {
@@ -372,7 +374,7 @@ func HandoverRemedy(c status.Cluster, group, to string) string {
 // activeIn returns the balancers that hold the VIPs of a group, by their own reports or by their adverts.
 func activeIn(c status.Cluster, group string) (active []string) {
 	for _, v := range c.Nodes {
-		if g := v.Group(group); g != nil && c.StateOf(v, *g) == "active" && answers(c, group, v) {
+		if g := v.Group(group); g != nil && c.StateOf(v, *g) == status.GroupActive && answers(c, group, v) {
 			active = append(active, v.Node)
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
 // tracks reports those that succeed on no balancer. One that fails on only some does its job: it steers the VIP.
@@ -13,7 +15,7 @@ func (f *finder) tracks() {
 	mayPass := map[string]bool{}
 	for _, v := range f.fresh() {
 		for _, t := range v.Status.Tracks {
-			if t.State != "down" {
+			if t.State != status.TrackDown {
 				mayPass[t.Name] = true
 				continue
 			}

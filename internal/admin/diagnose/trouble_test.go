@@ -15,7 +15,7 @@ func pair() status.Cluster {
 	node := func(name, state string) status.NodeView {
 		s := &status.Status{
 			Node: name, AdvertInterval: 20 * time.Millisecond, At: time.Unix(1000, 0),
-			Groups: []status.Group{{Name: "default", VIPs: []netip.Addr{netip.MustParseAddr("192.168.42.42")}, State: state, Active: "lb1", Fitness: 200}},
+			Groups: []status.Group{{Name: "default", VIPs: []netip.Addr{netip.MustParseAddr("192.168.42.42")}, State: status.GroupState(state), Active: "lb1", Fitness: 200}},
 			Pools:  []status.Pool{{Name: "web"}},
 		}
 		for i := range 5 {
@@ -332,7 +332,7 @@ func TestABackendThatFailsMostRequestsIsNoted(t *testing.T) {
 		c.Node = "lb2"
 		for i, live := range []status.Live{test.lb1, test.lb2} {
 			b := &c.Nodes[i].Status.Pools[0].Backends[1]
-			b.State, b.Live = test.state, &live
+			b.State, b.Live = status.BackendState(test.state), &live
 		}
 		if got := Of(c); len(got) != test.notes || len(got) > 0 && got[0] != note {
 			t.Errorf("%s: got %+v, want %d of %+v", name, got, test.notes, note)

@@ -75,7 +75,7 @@ func obstacleBesidePartner(node string, g status.Group) obstacle {
 	switch {
 	case g.CannotServe != "":
 		return obstacle{why: node + " cannot serve: " + g.CannotServe, do: askDoctor(node)}
-	case g.State == "fault" && g.Foreign == "":
+	case g.State == status.GroupFault && g.Foreign == "":
 		return obstacle{why: node + " is in fault: " + g.Reason, do: "tandem why"}
 	}
 	return obstacle{}

@@ -116,7 +116,7 @@ func agentStory(c status.Cluster, name string, all []status.Entry) (story status
 		}
 	}
 	for _, e := range slices.Backward(all) {
-		if e.Kind == timeline.KindMember && e.Group != "" && meant(e.Subject) && (e.To == "failed" || e.To == "left") {
+		if e.Kind == timeline.KindMember && e.Group != "" && meant(e.Subject) && (e.To == string(status.MemberFailed) || e.To == string(status.MemberLeft)) {
 			return status.Story{
 				Headline: e.Subject + " gets no requests: it is no member any more", Complete: true, Events: eventsOf([]string{e.Subject}, all),
 				Why:  fmt.Sprintf("Its agent %s at %s.", e.To, e.Time.Format("2006-01-02 15:04:05 MST")),
@@ -217,7 +217,7 @@ func verdict(c status.Cluster, first backendView, same []backendView, rate statu
 		return who + " gets no requests", first.b.Why
 	case without > 0:
 		return fmt.Sprintf("%s gets no requests from %s", who, first.node), first.b.Why + " The other balancers see it up."
-	case first.b.State == "down":
+	case first.b.State == status.BackendDown:
 		return who + " is down, but gets requests", "Too few backends pass their checks, so the pool uses all of them, as its panic_threshold says."
 	case first.b.Orphan != nil:
 		return who + " is up, but has no agent", first.b.Orphan.Explain()
@@ -264,7 +264,7 @@ func forwardVerdict(c status.Cluster, who, id string) (headline, why string) {
 		for _, g := range v.Status.Groups {
 			for _, f := range g.Forwards {
 				switch share, listed := f.Backends[id]; {
-				case g.State != "active":
+				case g.State != status.GroupActive:
 				case f.AllProblems()[id] != "":
 					return fmt.Sprintf("clients of %s do not get through to %s", f.Frontend, who), fmt.Sprintf("%s reports: %s.", v.Node, f.AllProblems()[id])
 				case f.LeftOut[id] != "":
@@ -326,14 +326,14 @@ func nextFor(s backendView, same []backendView) []string {
 		return []string{fmt.Sprintf("start the agent %s again; if it runs, look at its log, and at the network from %s to it", member, s.node)}
 	}
 	switch s.b.State {
-	case "maint", "drain":
+	case status.BackendMaint, status.BackendDrain:
 		if s.b.Override != nil && s.b.Override.State != "" {
 			return []string{fmt.Sprintf("'tandem ready %s' gives it requests again", name)}
 		}
 		return []string{fmt.Sprintf("'tandem members' shows what its agent announces; 'tandem logs %s' shows what the app prints", member)}
-	case "down":
+	case status.BackendDown:
 		next := []string{fmt.Sprintf("does the app run, and answer at %s? ask it from a balancer", s.b.Endpoint())}
-		if i := slices.IndexFunc(same, func(o backendView) bool { return o.b.State == "up" }); i >= 0 && isDown(s.b) && !s.b.Addr.Addr().IsLoopback() {
+		if i := slices.IndexFunc(same, func(o backendView) bool { return o.b.State == status.BackendUp }); i >= 0 && isDown(s.b) && !s.b.Addr.Addr().IsLoopback() {
 			next[0] = fmt.Sprintf("it passes the checks of %s: look at the network from %s to %s, and whether the app and its firewall admit %[2]s", same[i].node, s.node, s.b.Endpoint())
 		}
 		if s.b.Socket != "" {
@@ -385,7 +385,7 @@ func failedReason(a status.FailedApp, now time.Time) string {
 
 func outsideStory(v status.NodeView, o status.Outside, all []status.Entry) status.Story {
 	next := []string{fmt.Sprintf("is the host of %s up, and its agent? 'tandem members' shows what is known of it", o.Member), fmt.Sprintf("'tandem logs %s' shows what it prints", o.Member)}
-	if slices.ContainsFunc(v.Status.Members, func(m status.Member) bool { return m.Name == o.Member && m.State == "alive" }) && !o.Addr.IsValid() {
+	if slices.ContainsFunc(v.Status.Members, func(m status.Member) bool { return m.Name == o.Member && m.State == status.MemberAlive }) && !o.Addr.IsValid() {
 		next[0] = "start the app; if it runs, compare the port and the check's path with what the app serves: port and check in agent.toml, or the agent's --port and --check. " +
 			"If the app does not listen on loopback, name its address: addr, or --addr"
 	}

@@ -13,7 +13,7 @@ import (
 func WhyBalancer(c status.Cluster, group, node string, all []status.Entry) (s status.Story, ok bool) {
 	last, ok := WhyVIP(all, group, node)
 	v, known := c.Find(node)
-	if !known || node == c.Node || v.Member != "failed" && v.Member != "left" {
+	if !known || node == c.Node || v.Member != status.MemberFailed && v.Member != status.MemberLeft {
 		return last, ok
 	}
 	if groups := groupsOf(c); group == "" && len(groups) > 0 {
@@ -24,7 +24,7 @@ func WhyBalancer(c status.Cluster, group, node string, all []status.Entry) (s st
 	switch _, heard := c.Advert(group, node); {
 	case heard:
 		s.Why = "Its adverts arrive, but it is no longer a member of the cluster."
-	case v.Member == "left":
+	case v.Member == status.MemberLeft:
 		s.Why = "It left the cluster in order."
 	default:
 		s.Why = "It vanished without leaving the cluster: its host may be off or cut off, or Tandem was killed there."

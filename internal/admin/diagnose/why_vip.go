@@ -49,7 +49,7 @@ func WhyVIP(entries []status.Entry, group, node string) (s status.Story, ok bool
 	}
 	s.Sure = evidence(e, s.Events)
 	if origin.Reason == "handover" && slices.ContainsFunc(s.Events, func(o status.Entry) bool {
-		return o.Kind == timeline.KindMember && o.Node == e.Node && o.Subject == e.Peer && e.Peer != "" && o.To == "left" && !o.Time.Before(e.Time)
+		return o.Kind == timeline.KindMember && o.Node == e.Node && o.Subject == e.Peer && e.Peer != "" && o.To == string(status.MemberLeft) && !o.Time.Before(e.Time)
 	}) {
 		s.Why += " Then it was shut down."
 	}
@@ -99,7 +99,7 @@ func pauseBehind(entries []status.Entry, e status.Entry) (status.Entry, bool) {
 		switch {
 		case o.Node != successor || o.Group != e.Group:
 		case o.Kind == timeline.KindState:
-			inTerm = o.To == "active" && o.Epoch == e.Epoch && o.Time.Sub(e.Time).Abs() < before
+			inTerm = o.Enters(status.GroupActive) && o.Epoch == e.Epoch && o.Time.Sub(e.Time).Abs() < before
 		case inTerm && o.Kind == timeline.KindPause && o.Subject == paused:
 			return o, true
 		}
@@ -109,8 +109,8 @@ func pauseBehind(entries []status.Entry, e status.Entry) (status.Entry, bool) {
 
 // wasStillActive says whether the node that was taken over turned up again as an active, and lost to this claim.
 func wasStillActive(around []status.Entry, claim status.Entry) bool {
-	return claim.To == "active" && slices.ContainsFunc(around, func(o status.Entry) bool {
-		return o.Node == claim.Peer && o.From == "active" && o.Reason == "conflict-lost" && o.Epoch == claim.Epoch
+	return claim.Enters(status.GroupActive) && slices.ContainsFunc(around, func(o status.Entry) bool {
+		return o.Node == claim.Peer && o.Leaves(status.GroupActive) && o.Reason == "conflict-lost" && o.Epoch == claim.Epoch
 	})
 }
 
@@ -121,12 +121,12 @@ const maxEntrySkew = 30 * time.Second
 // the peer's entry has the reason. If an operator asked for the handover, there is no further reason.
 func cause(entries []status.Entry, at int) (c status.Entry, ok bool) {
 	e := entries[at]
-	if e.To != "active" || e.Peer == "" || e.Reason != "handover" && e.Reason != "yielded" {
+	if !e.Enters(status.GroupActive) || e.Peer == "" || e.Reason != "handover" && e.Reason != "yielded" {
 		return c, false
 	}
 	for _, o := range entries {
 		apart := o.Time.Sub(e.Time).Abs()
-		if o.Kind != timeline.KindState || o.Group != e.Group || o.Node != e.Peer || o.From != "active" || apart > maxEntrySkew {
+		if o.Kind != timeline.KindState || o.Group != e.Group || o.Node != e.Peer || !o.Leaves(status.GroupActive) || apart > maxEntrySkew {
 			continue
 		}
 		if !ok || apart < c.Time.Sub(e.Time).Abs() {
@@ -142,7 +142,7 @@ const rehearsalAge = 5 * time.Second
 // rehearsal returns the order of the rehearsed fault that caused a change, if there is one.
 func rehearsal(entries []status.Entry, e status.Entry) (command status.Entry, ok bool) {
 	victim := e.Node
-	if e.To == "active" {
+	if e.Enters(status.GroupActive) {
 		victim = e.Peer
 	}
 	for _, o := range entries {
@@ -190,7 +190,7 @@ func lastChange(entries []status.Entry, group, node string) int {
 		return e.Kind == timeline.KindState && (group == "" || e.Group == group) && (node == "" || e.Node == node)
 	}
 	for i, e := range entries {
-		if concerned(e) && e.To == "active" && (claim < 0 || e.Group != entries[claim].Group || e.Epoch >= entries[claim].Epoch || countsAnew(entries, i)) {
+		if concerned(e) && e.Enters(status.GroupActive) && (claim < 0 || e.Group != entries[claim].Group || e.Epoch >= entries[claim].Epoch || countsAnew(entries, i)) {
 			claim = i
 		}
 	}
@@ -198,11 +198,11 @@ func lastChange(entries []status.Entry, group, node string) int {
 		if !concerned(e) {
 			continue
 		}
-		gaveUp := e.From == "active" && (claim < 0 || e.Group != entries[claim].Group || e.Node == entries[claim].Node && e.Epoch >= entries[claim].Epoch)
-		if i == claim || gaveUp || node != "" && e.To == "fault" {
+		gaveUp := e.Leaves(status.GroupActive) && (claim < 0 || e.Group != entries[claim].Group || e.Node == entries[claim].Node && e.Epoch >= entries[claim].Epoch)
+		if i == claim || gaveUp || node != "" && e.Enters(status.GroupFault) {
 			return i
 		}
-		if e.To == "fault" && fault < 0 {
+		if e.Enters(status.GroupFault) && fault < 0 {
 			fault = i
 		}
 		if any < 0 {
@@ -225,9 +225,9 @@ func complete(entries []status.Entry, e status.Entry) bool {
 func headline(e status.Entry) string {
 	became := "became " + e.To
 	switch {
-	case e.From == "active":
+	case e.Leaves(status.GroupActive):
 		became = fmt.Sprintf("gave up being active and went into state %s", e.To)
-	case e.From == "draining" && e.To == "active":
+	case e.Leaves(status.GroupDraining) && e.Enters(status.GroupActive):
 		became = "became active again"
 	}
 	if e.Group != status.DefaultGroup {
@@ -247,7 +247,7 @@ func because(e status.Entry, node string) string {
 		return "The reason was " + e.Reason + "."
 	}
 	switch {
-	case e.To == "active" && text.active != "":
+	case e.Enters(status.GroupActive) && text.active != "":
 		text.because = text.active
 	case keeperEnded(e):
 		text.because = text.ended
@@ -275,7 +275,7 @@ func reasonOf(e status.Entry) (r reason, known bool) {
 }
 
 func claimedAfter(e status.Entry, reason string, signal status.SignalKind) bool {
-	return e.To == "active" && e.Reason == reason && e.Evidence != nil &&
+	return e.Enters(status.GroupActive) && e.Reason == reason && e.Evidence != nil &&
 		slices.ContainsFunc(e.Evidence.Observed, func(s status.Signal) bool { return s.Kind == signal })
 }
 
@@ -328,7 +328,7 @@ func firstServed(entries []status.Entry, e status.Entry) time.Duration {
 
 func took(e status.Entry, served time.Duration) []string {
 	p := e.Phases
-	if p == nil || e.To != "active" {
+	if p == nil || !e.Enters(status.GroupActive) {
 		return nil
 	}
 	var out []string
@@ -400,12 +400,12 @@ func evidence(e status.Entry, around []status.Entry) []string {
 	// What came before the peer's last start, or before it got the VIP, belongs to an earlier change.
 	first := 0
 	for i, o := range around {
-		if o.Node == e.Peer && (o.Reason == "started" || o.To == "active" && e.To == "active") && o.Time.Before(e.Time) {
+		if o.Node == e.Peer && (o.Reason == "started" || o.Enters(status.GroupActive) && e.Enters(status.GroupActive)) && o.Time.Before(e.Time) {
 			first = i
 		}
 	}
 	for _, o := range around[first:] {
-		if o.Kind == timeline.KindMember && o.Node == e.Node && o.Subject == e.Peer && (o.To == "failed" || o.To == "left") && e.Peer != "" {
+		if o.Kind == timeline.KindMember && o.Node == e.Node && o.Subject == e.Peer && (o.To == string(status.MemberFailed) || o.To == string(status.MemberLeft)) && e.Peer != "" {
 			out = append(out, fmt.Sprintf("gossip reported %s as %s %v %s", o.Subject, o.To, round(max(o.Time.Sub(e.Time), e.Time.Sub(o.Time))), either(o.Time.After(e.Time), "later", "before")))
 		}
 		if o.Kind == timeline.KindCommand && movesVIP(o.Subject) && o.To == "asked" && !o.Time.After(e.Time.Add(time.Second)) {

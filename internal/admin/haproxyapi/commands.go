@@ -311,7 +311,7 @@ func (a *API) weight(ctx context.Context, name, value string) (string, error) {
 	case n == 0 && out && b.Override.Who == callerOfWeight:
 		return "", nil
 	case n == 0 && out: // it stays out, without a time limit, and the next weight does not change that
-		return a.state(ctx, name, b.Override.State)
+		return a.state(ctx, name, string(b.Override.State))
 	case n == 0:
 		return a.state(api.WithCaller(ctx, callerOfWeight), name, "drain") // in HAProxy, too, a weight of 0 drains a server
 	case percent:

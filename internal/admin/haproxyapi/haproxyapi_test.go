@@ -180,14 +180,14 @@ func TestTheNextWeightEndsADrainByWeightZeroAndNoOther(t *testing.T) {
 			}
 			if by.Who = api.Caller(ctx); o.Weight != nil {
 				by.Weight, b.Weight = *o.Weight, *o.Weight
-			} else if b.State, by.State = o.State, o.State; o.State == "ready" {
+			} else if b.State, by.State = status.BackendState(o.State), status.BackendState(o.State); o.State == "ready" {
 				b.State, by.State = "up", ""
 			}
 			b.Override = &by
 			return api.Done{}, nil
 		}}
 		reply := a.Do(t.Context(), c.say)
-		if strings.TrimSpace(reply) != "" || b.State != c.state || b.Weight != c.weight {
+		if strings.TrimSpace(reply) != "" || string(b.State) != c.state || b.Weight != c.weight {
 			t.Errorf("%s: %q, and the server is %s with weight %d; want %s with %d", c.say, reply, b.State, b.Weight, c.state, c.weight)
 		}
 	}

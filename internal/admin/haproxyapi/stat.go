@@ -102,7 +102,7 @@ type poolTotals struct {
 }
 
 func (t *poolTotals) add(b status.Backend) {
-	if b.State == "up" {
+	if b.State == status.BackendUp {
 		if b.Backup {
 			t.backup++
 		} else {
@@ -167,7 +167,7 @@ func checkStatus(b status.Backend, kind string) (word, code string) {
 		layer = "L7"
 	}
 	switch {
-	case b.Failure.Stage == "" && b.State != "down", !b.EjectedUntil.IsZero(), b.State == "maint", b.State == "drain":
+	case b.Failure.Stage == "" && b.State != status.BackendDown, !b.EjectedUntil.IsZero(), b.State == status.BackendMaint, b.State == status.BackendDrain:
 		return layer + "OK", ""
 	case b.Failure.Stage == status.CheckConnect:
 		layer = "L4"
@@ -193,10 +193,10 @@ func seconds(d time.Duration) uint64 { return uint64(max(d, 0) / time.Second) }
 // serverStatus returns HAProxy's word for a backend's state.
 func serverStatus(b status.Backend) string {
 	switch {
-	case b.State == "up" && b.Checks == 0 && b.CheckedAt.IsZero():
+	case b.State == status.BackendUp && b.Checks == 0 && b.CheckedAt.IsZero():
 		return "no check"
-	case b.State == "maint", b.State == "drain", b.State == "down", b.State == "up":
-		return strings.ToUpper(b.State)
+	case b.State == status.BackendMaint, b.State == status.BackendDrain, b.State == status.BackendDown, b.State == status.BackendUp:
+		return strings.ToUpper(string(b.State))
 	}
 	return "DOWN"
 }
@@ -248,7 +248,7 @@ func Info(s status.Status) string {
 	add("Nbproc", 1)
 	add("Process_num", 1)
 	for _, p := range s.Processes {
-		if p.Name == "proxy" && p.Doing != "draining" {
+		if p.Name == "proxy" && p.Doing != status.ProxyDraining {
 			up := s.At.Sub(p.Since)
 			add("Pid", p.PID)
 			add("Uptime", fmt.Sprintf("%dd %dh%02dm%02ds", int(up.Hours())/24, int(up.Hours())%24, int(up.Minutes())%60, int(up.Seconds())%60))
@@ -277,9 +277,9 @@ func ServersState(s status.Status, pool string) string {
 			continue
 		}
 		for j, srv := range p.Backends {
-			op := map[bool]int{true: 2, false: 0}[srv.State == "up" || srv.State == "drain"] // running or stopped
-			admin := map[string]int{"maint": 1, "drain": 8}[srv.State]                       // as forced by an operator
-			well := map[bool]int{true: 3, false: 2}[srv.State != "down"]                     // the last check's result
+			op := map[bool]int{true: 2, false: 0}[srv.State == status.BackendUp || srv.State == status.BackendDrain] // running or stopped
+			admin := map[status.BackendState]int{status.BackendMaint: 1, status.BackendDrain: 8}[srv.State]          // as forced by an operator
+			well := map[bool]int{true: 3, false: 2}[srv.State != status.BackendDown]                                 // the last check's result
 			addr := srv.Addr.Addr().String()
 			if srv.Socket != "" {
 				addr = "-"

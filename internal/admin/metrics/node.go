@@ -113,7 +113,7 @@ func ofMemory(name string, kind prometheus.ValueType, help string, value func(*s
 func eachProcess(value func(status.Process) float64) func(*status.Status, func(float64, ...string)) {
 	return func(s *status.Status, add func(float64, ...string)) {
 		for _, p := range s.Processes {
-			if p.Doing == "" || p.Doing == "serving" {
+			if p.Doing == "" || p.Doing == status.ProxyServing {
 				add(value(p), p.Name)
 			}
 		}
@@ -122,7 +122,7 @@ func eachProcess(value func(status.Process) float64) func(*status.Status, func(f
 
 func draining(s *status.Status) (processes int, connections int64) {
 	for _, p := range s.Processes {
-		if p.Doing == "draining" {
+		if p.Doing == status.ProxyDraining {
 			processes++
 			connections += p.Clients
 		}
@@ -183,7 +183,7 @@ var configFamilies = []family{
 		"tandem_track_failing", gauge, "1 while a track fails.", labels("track"),
 		func(s *status.Status, add func(float64, ...string)) {
 			for _, t := range s.Tracks {
-				add(truth(t.State == "down"), t.Name)
+				add(truth(t.State == status.TrackDown), t.Name)
 			}
 		},
 	},
@@ -227,7 +227,7 @@ var clusterFamilies = []family{
 		func(s *status.Status, add func(float64, ...string)) {
 			n := make(map[[2]string]int)
 			for _, m := range s.Members {
-				n[[2]string{m.Role, m.State}]++
+				n[[2]string{m.Role, string(m.State)}]++
 			}
 			for _, role := range memberRoles {
 				for _, state := range memberStates {

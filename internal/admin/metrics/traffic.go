@@ -299,7 +299,7 @@ var poolFamilies = []family{
 			for _, p := range s.Pools {
 				n := map[string]int{"down": p.AppsDown}
 				for _, b := range p.Backends {
-					n[b.State]++
+					n[string(b.State)]++
 				}
 				for _, state := range backendStates {
 					add(float64(n[state]), p.Name, state)
@@ -406,7 +406,7 @@ var poolFamilies = []family{
 	},
 	{
 		"tandem_backend_up", gauge, "1 when a backend is given requests.", labels("pool", "backend"),
-		eachBackend(func(b status.Backend) float64 { return truth(b.State == "up") }),
+		eachBackend(func(b status.Backend) float64 { return truth(b.State == status.BackendUp) }),
 	},
 	{
 		"tandem_backend_ejected", gauge, "1 while a backend is ejected as an outlier.", labels("pool", "backend"),

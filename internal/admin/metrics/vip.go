@@ -110,7 +110,7 @@ var vipFamilies = []family{
 		"tandem_vip_spare_balancers", gauge, "On the active node: how many balancers would take over if its host failed.", labels("group"),
 		func(s *status.Status, add func(float64, ...string)) {
 			for _, g := range s.Groups {
-				if stateOf(s, g) == "active" {
+				if stateOf(s, g) == string(status.GroupActive) {
 					add(float64(len(diagnose.Spares(diagnose.Alone(s), g.Name, s.Node))), g.Name)
 				}
 			}
@@ -206,10 +206,10 @@ func eachGroup(value func(status.Group) float64) func(*status.Status, func(float
 
 // stateOf returns the group's state, as long as the keeper continues to report it.
 func stateOf(s *status.Status, g status.Group) string {
-	if s.KeeperAge > StaleAfter || !slices.Contains(groupStates, g.State) {
+	if s.KeeperAge > StaleAfter || !slices.Contains(groupStates, string(g.State)) {
 		return unknown
 	}
-	return g.State
+	return string(g.State)
 }
 
 func leaseLeft(now, until time.Time) time.Duration {
@@ -270,7 +270,7 @@ var electionFamilies = []family{
 		func(s *status.Status, add func(float64, ...string)) {
 			for _, g := range s.Groups {
 				for _, p := range g.Peers {
-					state := p.State
+					state := string(p.State)
 					if p.HeardAgo+s.KeeperAge > max(StaleAfter, 5*s.AdvertInterval) || !slices.Contains(groupStates, state) {
 						state = unknown
 					}

@@ -15,19 +15,19 @@ type Cluster struct {
 
 // StateOf returns the state of a node's group, as far as it is reliable. It is "unknown" if the node is not heard, or
 // if the node last reported "active" and another one has claimed the group since.
-func (c Cluster) StateOf(v NodeView, g Group) string {
+func (c Cluster) StateOf(v NodeView, g Group) GroupState {
 	if !v.Fresh() {
-		return "unknown"
+		return GroupUnknown
 	}
 	word := v.Age + v.Status.KeeperAge
 	for _, o := range c.Nodes {
-		if g.State != "active" || o.Node == v.Node || !o.Fresh() {
+		if g.State != GroupActive || o.Node == v.Node || !o.Fresh() {
 			continue
 		}
 		for _, og := range o.Status.Groups {
 			claimed := o.Age + o.Status.At.Sub(og.Since)
-			if og.Name == g.Name && og.State == "active" && og.Epoch > g.Epoch && claimed < word {
-				return "unknown"
+			if og.Name == g.Name && og.State == GroupActive && og.Epoch > g.Epoch && claimed < word {
+				return GroupUnknown
 			}
 		}
 	}
@@ -66,7 +66,7 @@ func (c Cluster) Find(node string) (NodeView, bool) {
 type NodeView struct {
 	Node   string         `json:"node"`
 	Addr   netip.AddrPort `json:"addr"`            // its gossip address
-	Member string         `json:"member"`          // alive, suspect, failed or left, according to gossip
+	Member MemberState    `json:"member"`          // alive, suspect, failed or left, according to gossip
 	Age    time.Duration  `json:"age"`             // of Status, by the answering node's clock; 0 for that node itself
 	Error  string         `json:"error,omitempty"` // why there is no newer report
 	Status *Status        `json:"status,omitempty"`
@@ -81,7 +81,7 @@ type NodeView struct {
 
 // Fresh says whether the report is recent enough to be reliable.
 func (v NodeView) Fresh() bool {
-	return v.Status != nil && v.Age <= StaleAfter && v.Status.KeeperAge <= StaleAfter && v.Member != "failed" && v.Member != "left"
+	return v.Status != nil && v.Age <= StaleAfter && v.Status.KeeperAge <= StaleAfter && v.Member != MemberFailed && v.Member != MemberLeft
 }
 
 // Group returns the node's group of that name; nil if the node has not reported it.

@@ -21,7 +21,7 @@ type Group struct {
 	Name       string       `json:"name"`
 	VIPs       []netip.Addr `json:"vips"`
 	Interface  string       `json:"interface"`
-	State      string       `json:"state"` // init, backup, active, draining or fault
+	State      GroupState   `json:"state"` // init, backup, active, draining or fault
 	Since      time.Time    `json:"since"`
 	Reason     string       `json:"reason"`                // why this node is in that state
 	ReasonKind string       `json:"reason_kind,omitempty"` // its fixed word, as in the timeline
@@ -159,12 +159,12 @@ type SelfTest struct {
 // Track is the result of an operator's check program for this node. While it is down, Weight is subtracted from the
 // fitness of its groups.
 type Track struct {
-	Name   string    `json:"name"`
-	State  string    `json:"state"` // up or down; unknown before its first run
-	Since  time.Time `json:"since,omitzero"`
-	Weight int       `json:"weight"`
-	Reason string    `json:"reason,omitempty"` // why it is down
-	Groups []string  `json:"groups,omitempty"` // the VIP groups for which it counts; none: all
+	Name   string     `json:"name"`
+	State  TrackState `json:"state"` // up or down; unknown before its first run
+	Since  time.Time  `json:"since,omitzero"`
+	Weight int        `json:"weight"`
+	Reason string     `json:"reason,omitempty"` // why it is down
+	Groups []string   `json:"groups,omitempty"` // the VIP groups for which it counts; none: all
 }
 
 // Answers says what answers ARP and NDP for a group's VIPs. "keeper": the kernel is silent, so a dead or frozen keeper
@@ -182,7 +182,7 @@ type Answers struct {
 type Peer struct {
 	Node     string        `json:"node"`
 	Addr     netip.Addr    `json:"addr"`
-	State    string        `json:"state"`
+	State    GroupState    `json:"state"`
 	Priority uint8         `json:"priority"`
 	Epoch    uint64        `json:"epoch"`
 	Fitness  uint8         `json:"fitness"`

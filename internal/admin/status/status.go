@@ -194,7 +194,7 @@ type Process struct {
 	NoNewPriv bool          `json:"no_new_privs"`
 	RSSBytes  int64         `json:"rss_bytes"`
 	CPU       time.Duration `json:"cpu"`               // processor time used so far
-	Doing     string        `json:"doing,omitempty"`   // for a proxy: serving, warming up, or draining
+	Doing     ProxyState    `json:"doing,omitempty"`   // for a proxy: serving, warming up, or draining
 	Clients   int64         `json:"clients,omitempty"` // for a proxy: its connections
 
 	LogDropped uint64 `json:"log_dropped,omitempty"` // lines of its log that standard error did not take
@@ -204,7 +204,7 @@ type Process struct {
 type Member struct {
 	Name  string         `json:"name"`
 	Role  string         `json:"role"`
-	State string         `json:"state"` // alive, suspect, failed or left
+	State MemberState    `json:"state"` // alive, suspect, failed or left
 	Addr  netip.AddrPort `json:"addr"`
 	Since time.Time      `json:"since"`
 	Apps  []App          `json:"apps,omitempty"` // for an agent

@@ -43,7 +43,7 @@ type Evidence struct {
 	Observed    []Signal       `json:"observed,omitempty"`   // the same for programs
 	Fitness     int            `json:"fitness"`              // of this node
 	PeerFitness int            `json:"peer_fitness"`         // from the peer's last report; -1: no peer
-	PeerState   string         `json:"peer_state,omitempty"` // likewise
+	PeerState   GroupState     `json:"peer_state,omitempty"` // likewise
 }
 
 // Phases contains the duration of each step of a claim, by the clock of one node.

@@ -116,7 +116,7 @@ type Pool struct {
 func (p Pool) Up() int {
 	n := p.MoreUp
 	for _, b := range p.Backends {
-		if b.State == "up" {
+		if b.State == BackendUp {
 			n++
 		}
 	}
@@ -132,7 +132,7 @@ type Backend struct {
 	Name         string         `json:"name,omitempty"` // from the configuration
 	Addr         netip.AddrPort `json:"addr"`
 	Socket       string         `json:"socket,omitempty"` // path of a Unix socket on the balancer, instead of Addr
-	State        string         `json:"state"`
+	State        BackendState   `json:"state"`
 	Since        time.Time      `json:"since"`
 	Reason       string         `json:"reason"`
 	Failure      CheckFailure   `json:"failure,omitzero"` // of the last check
@@ -188,7 +188,7 @@ func (b *Backend) Endpoint() string {
 
 // Override contains the settings that operators have made for a backend.
 type Override struct {
-	State     string         `json:"state,omitempty"`   // drain or maint; empty: none
+	State     BackendState   `json:"state,omitempty"`   // drain or maint; empty: none
 	Weight    int            `json:"weight,omitempty"`  // 0: none
 	MaxConn   int            `json:"maxconn,omitempty"` // 0: none
 	Addr      netip.AddrPort `json:"addr,omitzero"`     // instead of the configured address; zero: none

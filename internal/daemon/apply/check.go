@@ -152,16 +152,16 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 	h := rollout.Health{Ready: max(st.KeeperAge, st.ProxyAge) < min(age, status.StaleAfter), Spare: true, Lossless: true, Maintenance: !st.Maint.IsZero()}
 	h.Ready = h.Ready && hasReports(st, o)
 	for _, p := range st.Processes {
-		h.Ready = h.Ready && (p.Ready || p.Name != "proxy" || p.Doing == "draining")
+		h.Ready = h.Ready && (p.Ready || p.Name != "proxy" || p.Doing == status.ProxyDraining)
 	}
 	for _, g := range st.Groups {
-		h.Ready = h.Ready && g.State != "init"
+		h.Ready = h.Ready && g.State != status.GroupInit
 		stays := slices.ContainsFunc(next.vips, func(v config.VIP) bool { return slices.Contains(g.VIPs, v.Address) })
-		if g.State == "active" && stays { // nobody needs to take over addresses that are removed
+		if g.State == status.GroupActive && stays { // nobody needs to take over addresses that are removed
 			h.Active, h.Lossless = true, h.Lossless && g.Lossy == ""
 			h.Spare = h.Spare && diagnose.HasSuccessor(diagnose.Alone(st), g.Name)
 		}
-		h.Draining = h.Draining || g.State == "draining"
+		h.Draining = h.Draining || g.State == status.GroupDraining
 		h.Unfit = cmp.Or(h.Unfit, diagnose.WhyNoSuccessor(diagnose.Alone(st), g.Name))
 		if v := g.Votes; v != nil && len(next.cluster.Voters) > 0 {
 			h.Ready = h.Ready && slices.Contains(v.Ready(), st.Node) // its own voter has started
@@ -180,7 +180,7 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 	}
 	h.Open, h.Drain, h.GossipKeys = openConnections(st), o.drain, st.Gossip.Keys.InUse
 	for _, t := range st.Tracks {
-		if t.State != "up" {
+		if t.State != status.TrackUp {
 			h.Faults = append(h.Faults, "the track "+t.Name+" fails")
 		}
 	}
@@ -191,7 +191,7 @@ func healthOf(st *status.Status, o, next *outline, age time.Duration) rollout.He
 	}
 	empty := map[string]bool{}
 	for _, p := range st.Pools {
-		if _, own := o.settle["pool."+p.Name]; own && !slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.State == "up" }) {
+		if _, own := o.settle["pool."+p.Name]; own && !slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.State == status.BackendUp }) {
 			if empty[p.Name] = true; !p.InMaintenance { // which would be a new fault after a renaming
 				h.Faults = append(h.Faults, rollout.EmptyPool(p.Name))
 			}

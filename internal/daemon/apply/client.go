@@ -146,14 +146,14 @@ func balancersOf(st *status.Status) (names map[netip.Addr]string, running map[st
 	names, running = map[netip.Addr]string{}, map[string]bool{}
 	for _, m := range st.Members {
 		if addr := m.Addr.Addr(); m.Role == "balancer" {
-			names[addr], running[m.Name] = m.Name, len(st.Groups) == 0 && m.State == "alive"
+			names[addr], running[m.Name] = m.Name, len(st.Groups) == 0 && m.State == status.MemberAlive
 		} else if _, known := names[addr]; !known {
 			names[addr] = ""
 		}
 	}
 	for _, g := range st.Groups {
 		for _, p := range g.Peers {
-			names[p.Addr], running[p.Node] = p.Node, running[p.Node] || st.Hears(p) && p.State != "init"
+			names[p.Addr], running[p.Node] = p.Node, running[p.Node] || st.Hears(p) && p.State != status.GroupInit
 		}
 	}
 	return names, running

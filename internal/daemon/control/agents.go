@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/agent/protocol"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/membership"
@@ -40,7 +41,7 @@ func inFlight(name string, proxies []proxyView) protocol.InFlight {
 					continue
 				}
 				answer.Requests += int(b.Current)
-				if b.State == "up" {
+				if b.State == status.BackendUp {
 					answer.Accepting = true
 				}
 			}

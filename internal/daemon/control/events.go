@@ -48,7 +48,7 @@ func userEvent(ev membership.UserEvent) hook.Event {
 // check, which is not an event. A removed backend counts as down.
 func backendEvents(was, is *ipc.ProxyState, now time.Time) []hook.Event {
 	type key struct{ pool, id string }
-	before := make(map[key]string) // states
+	before := make(map[key]status.BackendState)
 	for _, pool := range was.Pools {
 		for _, b := range pool.Backends {
 			before[key{pool.Name, b.ID}] = b.State
@@ -64,16 +64,16 @@ func backendEvents(was, is *ipc.ProxyState, now time.Time) []hook.Event {
 			delete(before, key{pool.Name, b.ID})
 			switch {
 			case b.State == old:
-			case b.State == "up":
+			case b.State == status.BackendUp:
 				add(hook.BackendUp, pool.Name, b)
-			case b.State == "down" && known:
+			case b.State == status.BackendDown && known:
 				add(hook.BackendDown, pool.Name, b)
 			}
 		}
 	}
 	for _, pool := range was.Pools {
 		for _, b := range pool.Backends {
-			if gone, ok := before[key{pool.Name, b.ID}]; ok && gone != "down" {
+			if gone, ok := before[key{pool.Name, b.ID}]; ok && gone != status.BackendDown {
 				b.Since, b.Reason = now, "it is no longer in the pool"
 				add(hook.BackendDown, pool.Name, b)
 			}
@@ -105,7 +105,7 @@ func templateData(node string, seen snapshot, lists *ipc.Pools) template.Data {
 	if seen.proxy != nil {
 		for _, p := range seen.proxy.Pools {
 			for _, b := range p.Backends {
-				states[[2]string{p.Name, b.ID}] = b.State
+				states[[2]string{p.Name, b.ID}] = string(b.State)
 			}
 		}
 	}

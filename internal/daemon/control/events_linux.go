@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/hook"
 	"github.com/tandem-lb/tandem/internal/hook/template"
@@ -47,7 +48,7 @@ func (p *Process) raiseState(t *ipc.Transition) {
 	if cleanup := p.cleanups.includes(t); slices.Contains(hook.States, t.To) && !(safety && cleanup) {
 		p.raise(e)
 	}
-	if t.To == "init" { // only a shutdown leads there
+	if t.To == string(status.GroupInit) { // only a shutdown leads there
 		e.Name = hook.Stop
 		p.raise(e)
 	}
@@ -92,7 +93,7 @@ func (p *Process) upNow() (up map[string]int, active, known bool) {
 	up = make(map[string]int)
 	for _, pool := range proxy.Pools {
 		for _, b := range pool.Backends {
-			if b.State == "up" {
+			if b.State == status.BackendUp {
 				up[pool.Name]++
 			}
 		}

@@ -19,7 +19,7 @@ func proxyWith(backends ...status.Backend) *ipc.ProxyState {
 }
 
 func backendIn(id, state string) status.Backend {
-	return status.Backend{ID: id, State: state, Addr: netip.MustParseAddrPort("10.0.0.1:80")}
+	return status.Backend{ID: id, State: status.BackendState(state), Addr: netip.MustParseAddrPort("10.0.0.1:80")}
 }
 
 func TestABackendIsUpOrDownWhenThatIsNews(t *testing.T) {

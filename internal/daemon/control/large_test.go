@@ -77,7 +77,7 @@ func TestChangedBackendsCauseTheEventsOfWholeReports(t *testing.T) {
 				p := status.Pool{Name: name}
 				for id := range 6 {
 					if random.IntN(6) > 0 {
-						p.Backends = append(p.Backends, status.Backend{ID: fmt.Sprint(id), State: []string{"up", "up", "up", "down", "drain"}[random.IntN(5)]})
+						p.Backends = append(p.Backends, status.Backend{ID: fmt.Sprint(id), State: []status.BackendState{"up", "up", "up", "down", "drain"}[random.IntN(5)]})
 					}
 				}
 				if random.IntN(6) > 0 {

@@ -74,7 +74,7 @@ func (p *Process) status() status.Status {
 	}
 	p.timeline.AddTo(&s)
 	for i, g := range s.Groups {
-		s.Groups[i].Why = p.stateReason(g.Name, g.State)
+		s.Groups[i].Why = p.stateReason(g.Name, string(g.State))
 	}
 	return s
 }

@@ -220,7 +220,7 @@ func inherit(lists *ipc.Pools, reported []status.Pool, members []membership.Memb
 	apps := map[string][]*status.Backend{} // by pool
 	for i := range reported {
 		for j := range reported[i].Backends {
-			if b := &reported[i].Backends[j]; b.State == "up" && !strings.HasPrefix(b.ID, staticPrefix) {
+			if b := &reported[i].Backends[j]; b.State == status.BackendUp && !strings.HasPrefix(b.ID, staticPrefix) {
 				apps[reported[i].Name] = append(apps[reported[i].Name], b)
 			}
 		}
@@ -411,7 +411,7 @@ func addIdleReasons(s *status.Status) {
 // usedInPanic reports whether a backend that is down gets requests while its pool is below its panic_threshold.
 func usedInPanic(b *status.Backend) bool {
 	drained := b.Override != nil && b.Override.State != ""
-	failsChecks := b.State == "down" && !b.CheckedAt.IsZero()
+	failsChecks := b.State == status.BackendDown && !b.CheckedAt.IsZero()
 	return failsChecks && !drained && !b.Backup && !b.Avoided
 }
 
@@ -422,17 +422,17 @@ func idleReason(b status.Backend) string {
 		by = fmt.Sprintf("by %s on %s at %s", cmp.Or(h.Who, "somebody"), h.Node, h.At.Format("2006-01-02 15:04:05 MST"))
 	}
 	switch {
-	case b.State == "maint":
+	case b.State == status.BackendMaint:
 		return "It was put into maintenance by hand, " + by + "."
-	case b.State == "drain" && by != "":
+	case b.State == status.BackendDrain && by != "":
 		return "It was drained by hand, " + by + "."
-	case b.State == "drain" && b.Orphan != nil:
+	case b.State == status.BackendDrain && b.Orphan != nil:
 		return b.Orphan.Explain()
-	case b.State == "drain":
+	case b.State == status.BackendDrain:
 		return "Its agent drains it, as it does before it stops the app or ends itself."
 	case b.Avoided:
 		return "It is late to answer, so other backends get the new requests that do not stick to it."
-	case b.State != "down":
+	case b.State != status.BackendDown:
 		return ""
 	case b.CheckedAt.IsZero():
 		return "It has not been checked yet."

@@ -40,7 +40,7 @@ func (p snapshot) healthy() func(id string) bool {
 		up := make(map[string]bool)
 		for _, pool := range p.proxy.Pools {
 			for _, b := range pool.Backends {
-				up[b.ID] = up[b.ID] || b.State != "down" || b.Spared
+				up[b.ID] = up[b.ID] || b.State != status.BackendDown || b.Spared
 			}
 		}
 		return up
@@ -72,7 +72,7 @@ func (p snapshot) status(start *ipc.ControlStart, now time.Time) status.Status {
 	}
 	if s.ProxyAge > status.StaleAfter {
 		for i := range s.Processes {
-			if one := &s.Processes[i]; one.Name == "proxy" && (one.Doing == "" || one.Doing == "serving") {
+			if one := &s.Processes[i]; one.Name == "proxy" && (one.Doing == "" || one.Doing == status.ProxyServing) {
 				one.Ready = false // it may serve, but nothing proves that, and it may not know new apps
 			}
 		}
@@ -84,7 +84,7 @@ func (p snapshot) status(start *ipc.ControlStart, now time.Time) status.Status {
 // this host.
 func (p snapshot) needsNoProxy() bool {
 	return p.keeper != nil && len(p.keeper.Processes) > 0 &&
-		!slices.ContainsFunc(p.keeper.Processes, func(one status.Process) bool { return one.Name == "proxy" && one.Doing != "draining" })
+		!slices.ContainsFunc(p.keeper.Processes, func(one status.Process) bool { return one.Name == "proxy" && one.Doing != status.ProxyDraining })
 }
 
 func addKeeper(s *status.Status, k *ipc.KeeperState) {
@@ -141,7 +141,7 @@ func countDraining(s *status.Status, proxies []*ipc.ProxyState) {
 
 func member(m membership.Member) status.Member {
 	out := status.Member{
-		Name: m.Name, Role: m.Meta.Role.String(), State: m.State.String(),
+		Name: m.Name, Role: m.Meta.Role.String(), State: status.MemberState(m.State.String()),
 		Addr: netip.AddrPortFrom(m.Addr, m.Port), Since: m.Since, Tags: m.Meta.Tags, Version: m.Meta.Version, Namesake: m.Namesake,
 	}
 	for _, a := range m.Meta.Apps {
@@ -272,7 +272,7 @@ func (d *downtime) addTo(s *status.Status, longest time.Duration) {
 		for i := range p.Backends {
 			b := &p.Backends[i]
 			b.DownTime = d.of[[2]string{p.Name, b.ID}]
-			if b.State == "down" && !b.Since.IsZero() && !b.CheckedAt.IsZero() {
+			if b.State == status.BackendDown && !b.Since.IsZero() && !b.CheckedAt.IsZero() {
 				b.DownTime += max(0, min(s.At.Sub(b.Since), longest))
 			}
 		}

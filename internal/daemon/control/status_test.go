@@ -179,7 +179,7 @@ func TestOutagesOfABackendAddUp(t *testing.T) {
 	var d downtime
 	now := time.Unix(1000, 0)
 	s := func(state string) time.Duration {
-		one := status.Status{At: now, Pools: []status.Pool{{Name: "web", Backends: []status.Backend{{ID: "web1", State: state, Since: now.Add(-time.Minute), CheckedAt: now}}}}}
+		one := status.Status{At: now, Pools: []status.Pool{{Name: "web", Backends: []status.Backend{{ID: "web1", State: status.BackendState(state), Since: now.Add(-time.Minute), CheckedAt: now}}}}}
 		d.addTo(&one, time.Hour)
 		return one.Pools[0].Backends[0].DownTime
 	}

@@ -33,7 +33,7 @@ func (p *Process) transition(t *ipc.Transition) {
 func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 	type key struct{ pool, id string }
 	type state struct {
-		State   string
+		State   status.BackendState
 		Since   time.Time
 		Checked bool
 	}
@@ -49,13 +49,13 @@ func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 			if from.State == b.State {
 				continue
 			}
-			if !known && b.State == "down" && b.CheckedAt.IsZero() && p.agentFailed(b.ID) { // gossip's news is the event
+			if !known && b.State == status.BackendDown && b.CheckedAt.IsZero() && p.agentFailed(b.ID) { // gossip's news is the event
 				continue
 			}
-			if from.State == "down" && (from.Checked || b.BadChecks > 0) { // waiting for the first check is no outage
+			if from.State == status.BackendDown && (from.Checked || b.BadChecks > 0) { // waiting for the first check is no outage
 				p.down.ended(pool.Name, b.ID, b.Since.Sub(from.Since), time.Since(p.began))
 			}
-			e := status.Entry{Kind: timeline.KindBackend, Group: pool.Name, Subject: b.ID, From: from.State, To: b.State, Detail: b.Reason}
+			e := status.Entry{Kind: timeline.KindBackend, Group: pool.Name, Subject: b.ID, From: string(from.State), To: string(b.State), Detail: b.Reason}
 			e.Unchecked = b.CheckedAt.IsZero() && b.Reason != "" // one that needs no check has no reason
 			if !known || b.Since.After(from.Since) {             // otherwise the backend was up all along, and has just begun to drain
 				e.Time = b.Since
@@ -172,9 +172,9 @@ func (p *Process) gather(ctx context.Context, q api.TimelineQuery) ([]status.Nod
 func (p *Process) fetchTimeline(ctx context.Context, v status.NodeView, q timelineRequest) (peerTimeline, status.NodeTimeline) {
 	t, err := peerTimeline{}, errors.New("it has failed, or is cut off")
 	switch v.Member {
-	case "left":
+	case status.MemberLeft:
 		err = errors.New("it has left the cluster")
-	case "alive", "suspect":
+	case status.MemberAlive, status.MemberSuspect:
 		t, err = queryTimeline(ctx, p.cluster, v.Node, q)
 	}
 	if err == nil {

@@ -12,7 +12,7 @@ func TestTranslatedConnectionsAreCountedOnceAndHoldADrain(t *testing.T) {
 	const app = "s1:3000"
 	for state, want := range map[string]int64{"active": 13, "backup": 1} {
 		n := &status.NAT{Pool: "db", TCPByBackend: map[string]int{app: 12, "s2:3000": 5}, Accepting: []string{"s2:3000"}}
-		s := status.Status{Groups: []status.Group{{State: state, Forwards: []status.Forward{{}, {NAT: n}}}}}
+		s := status.Status{Groups: []status.Group{{State: status.GroupState(state), Forwards: []status.Forward{{}, {NAT: n}}}}}
 		for _, name := range []string{"web", "db"} {
 			s.Pools = append(s.Pools, status.Pool{Name: name, Backends: []status.Backend{{ID: app, Current: 1}}})
 		}

@@ -185,7 +185,7 @@ func (v *views) list(now time.Time) (out []status.NodeView) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, m := range others[:min(len(others), maxViews)] {
-		one := status.NodeView{Node: m.Name, Member: m.State.String(), Addr: netip.AddrPortFrom(m.Addr, m.Port)}
+		one := status.NodeView{Node: m.Name, Member: status.MemberState(m.State.String()), Addr: netip.AddrPortFrom(m.Addr, m.Port)}
 		if n := v.nodes[m.Name]; n != nil {
 			one.Error = n.err
 			if !n.at.IsZero() {
@@ -276,7 +276,7 @@ func withoutCounters(pools []status.Pool) []status.Pool {
 		p.Backends = slices.Clone(p.Backends)
 		for j := range p.Backends {
 			b := &p.Backends[j]
-			if b.State != "up" {
+			if b.State != status.BackendUp {
 				continue
 			}
 			b.Since, b.CheckedAt, b.LastAt = b.Since.Truncate(time.Second), time.Time{}, time.Time{}

@@ -16,7 +16,7 @@ import (
 // clusterView returns what this node knows of all balancers now.
 func (p *Process) clusterView() status.Cluster {
 	now, own := time.Now(), p.status()
-	self := status.NodeView{Node: p.initial.Node, Member: "alive", Status: &own, Newest: p.newest()}
+	self := status.NodeView{Node: p.initial.Node, Member: status.MemberAlive, Status: &own, Newest: p.newest()}
 	for _, m := range own.Members {
 		if m.Name == self.Node {
 			self.Addr = m.Addr

@@ -49,7 +49,7 @@ func TestWhyABackendGetsNoRequests(t *testing.T) {
 	})
 	by := func(state string) status.Backend {
 		return with(func(b *status.Backend) {
-			b.State, b.Override = state, &status.Override{State: state, Who: "uid 0", Node: "lb2", At: time.Unix(0, 0).UTC()}
+			b.State, b.Override = status.BackendState(state), &status.Override{State: status.BackendState(state), Who: "uid 0", Node: "lb2", At: time.Unix(0, 0).UTC()}
 		})
 	}
 	for _, c := range []struct {

@@ -91,7 +91,7 @@ func (c *coder) backend(b, before *status.Backend) {
 	c.text(&b.ID, before.ID)
 	c.address(&b.Addr)
 	c.text(&b.Socket, before.Socket)
-	c.text(&b.State, before.State)
+	c.text((*string)(&b.State), string(before.State))
 	c.text(&b.Reason, before.Reason)
 	c.text((*string)(&b.Failure.Stage), string(before.Failure.Stage))
 	c.text((*string)(&b.Failure.Cause), string(before.Failure.Cause))

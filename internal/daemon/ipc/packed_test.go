@@ -25,7 +25,7 @@ func fillFields(t testing.TB, v reflect.Value, n *int) {
 		*p = netip.MustParseAddrPort([]string{"192.0.2.1:80", "[2001:db8::1]:443", "[fe80::1%eth0]:1"}[*n%3])
 	case *map[string]uint64:
 		*p = map[string]uint64{"zero": 0, fmt.Sprint(*n): uint64(*n)}
-	case *string, *status.CheckStage, *status.CheckCause:
+	case *string, *status.CheckStage, *status.BackendState, *status.CheckCause:
 		v.SetString(fmt.Sprint("text ", *n))
 	case *bool:
 		*p = true

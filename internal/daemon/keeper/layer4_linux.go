@@ -84,7 +84,7 @@ func forwardState(f ipc.Forward, unreachable func(ipc.ForwardBackend) status.Fin
 	sum := 0
 	for _, b := range f.Backends {
 		switch mistake := unreachable(b); {
-		case b.State != "up" && b.State != "drain":
+		case b.State != string(status.BackendUp) && b.State != string(status.BackendDrain):
 			state.LeftOut[b.ID] = "it is " + b.State
 		case mistake.What != "":
 			state.LeftOut[b.ID] = mistake.String()

@@ -123,7 +123,7 @@ func (g *group) state(now time.Time) status.Group {
 	st, held := g.machine.Status(), g.claimer.Status()
 	out := status.Group{
 		Name: g.name, VIPs: held.Addrs, Interface: g.iface.current().Name,
-		State: st.State.String(), Since: onWallClock(st.Since, now), Reason: st.Reason.String(), ReasonKind: st.Reason.Why.String(), Active: st.Active,
+		State: status.GroupState(st.State.String()), Since: onWallClock(st.Since, now), Reason: st.Reason.String(), ReasonKind: st.Reason.Why.String(), Active: st.Active,
 		Epoch: st.Epoch, Priority: st.Priority, Preempt: st.Preempt, Fitness: st.Fitness,
 	}
 	out.Strays = g.arrivals.predecessor != nil && g.arrivals.predecessor.HasStrays(now)
@@ -155,7 +155,7 @@ func (g *group) state(now time.Time) status.Group {
 	}
 	for _, p := range st.Peers {
 		out.Peers = append(out.Peers, status.Peer{
-			Node: p.Node, Addr: p.Addr, State: p.State.String(), Priority: p.Priority,
+			Node: p.Node, Addr: p.Addr, State: status.GroupState(p.State.String()), Priority: p.Priority,
 			Epoch: p.Epoch, Fitness: p.Fitness, HeardAgo: now.Sub(p.Heard), CannotServe: g.peerReason(p), SignsCommands: g.signsCommands(p),
 			LacksBackends: g.peerLags(p), MissingRoute: g.missingRoute(peers.ID{Node: p.Node, Boot: p.Boot}), FailedHandover: g.arrivals.failureAt(p.Node),
 			Split: g.misses(p.Node) && g.isMissedBy(p.Node),

@@ -168,7 +168,7 @@ func (t *trace) changed(c election.Changed, st election.Status, interval time.Du
 	}
 	if i >= 0 {
 		p := st.Peers[i]
-		out.Evidence.PeerFitness, out.Evidence.PeerState = int(p.Fitness), p.State.String()
+		out.Evidence.PeerFitness, out.Evidence.PeerState = int(p.Fitness), status.GroupState(p.State.String())
 		if p.Interval > 0 {
 			interval = p.Interval
 		}

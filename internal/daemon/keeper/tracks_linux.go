@@ -110,12 +110,12 @@ func (d *tracks) ran(now time.Time, ev trackRan) (changed bool) {
 // states returns the tracks for the status.
 func (d *tracks) states() (out []status.Track) {
 	for _, t := range d.all {
-		s := status.Track{Name: t.cfg.Name, State: "unknown", Weight: t.cfg.Weight, Since: t.since, Groups: t.cfg.Groups}
+		s := status.Track{Name: t.cfg.Name, State: status.TrackUnknown, Weight: t.cfg.Weight, Since: t.since, Groups: t.cfg.Groups}
 		switch {
 		case t.failing:
-			s.State, s.Reason = "down", t.reason
+			s.State, s.Reason = status.TrackDown, t.reason
 		case t.known:
-			s.State = "up"
+			s.State = status.TrackUp
 		}
 		out = append(out, s)
 	}

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
-	"github.com/tandem-lb/tandem/lbcore"
 )
 
 // maxNetworks bounds the networks of backends whose links the keeper watches.
@@ -45,7 +45,7 @@ func keeperState(s *ipc.ProxyState) *ipc.ProxyState {
 				out.Busy++
 				busy = busy || inUse
 			}
-			if b.State != string(lbcore.StateUp) || !inUse {
+			if b.State != status.BackendUp || !inUse {
 				continue
 			}
 			if live = true; b.Reason == "" {

@@ -87,7 +87,7 @@ func backendState(b *lbcore.BackendSnapshot) status.Backend {
 		reasons = map[string]uint64{"connect": e.Connect, "died": e.Died, "response": e.Response, "timeout": e.Timeout}
 	}
 	return status.Backend{
-		ID: b.ID, Addr: b.Addr, Socket: b.Socket, State: string(b.State), Since: b.Since, Reason: b.Reason, Weight: b.Weight,
+		ID: b.ID, Addr: b.Addr, Socket: b.Socket, State: status.BackendState(b.State), Since: b.Since, Reason: b.Reason, Weight: b.Weight,
 		Failure: status.CheckFailure{Stage: status.CheckStage(b.Failure.Stage), Cause: status.CheckCause(b.Failure.Cause), Status: b.Failure.Status},
 		Share:   share(b), Backup: b.Backup, Spared: b.Spared, Full: b.Full, MaxConn: b.MaxConn, EjectedUntil: b.EjectedUntil, Ejections: b.Ejections,
 		Suspect: b.Suspect, Avoided: b.Avoided, Busy: b.Busy,

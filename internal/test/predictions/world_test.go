@@ -293,7 +293,7 @@ func (w *world) stateOf(b *balancer) string {
 // status returns what a balancer reports now.
 func (w *world) status(b *balancer) *status.Status {
 	g := status.Group{
-		Name: "default", VIPs: []netip.Addr{netip.MustParseAddr("10.0.0.42")}, State: w.stateOf(b), Since: w.now,
+		Name: "default", VIPs: []netip.Addr{netip.MustParseAddr("10.0.0.42")}, State: status.GroupState(w.stateOf(b)), Since: w.now,
 		Fitness: b.verdict.Fitness, CannotServe: b.verdict.Reason, LacksBackends: b.verdict.Lags, Reach: &status.Reachability{Nodes: w.report.Nodes},
 	}
 	for _, o := range w.balancers {
@@ -301,7 +301,7 @@ func (w *world) status(b *balancer) *status.Status {
 			continue
 		}
 		g.SelfTests = append(g.SelfTests, status.SelfTest{Peer: o.name, Lossless: !b.lossy && !o.lossy}) // a result outlives its peer
-		peer := status.Peer{Node: o.name, State: w.stateOf(o), Priority: 100, Fitness: o.verdict.Fitness, CannotServe: o.verdict.Reason, LacksBackends: o.verdict.Lags}
+		peer := status.Peer{Node: o.name, State: status.GroupState(w.stateOf(o)), Priority: 100, Fitness: o.verdict.Fitness, CannotServe: o.verdict.Reason, LacksBackends: o.verdict.Lags}
 		if !o.on() {
 			peer.HeardAgo = w.now.Sub(o.offAt)
 		}

@@ -25,7 +25,8 @@ var alarms = map[string]alarm{
 }
 
 // State colours a list of states by the worst one: if one balancer sees a backend down, it is not well.
-func State(ink color.Ink, words string) string {
+func State[S ~string](ink color.Ink, states S) string {
+	words := string(states)
 	worst := plain
 	for _, w := range strings.FieldsFunc(words, func(r rune) bool { return !unicode.IsLetter(r) }) {
 		worst = max(worst, alarms[w])

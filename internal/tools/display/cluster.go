@@ -33,7 +33,7 @@ func printCluster(w io.Writer, c status.Cluster) error {
 	t := newTable(w, "BALANCER", "VIP", "STATE", "SINCE", "EPOCH", "FITNESS", "SAFE TO REBOOT", "REPORT")
 	for _, v := range c.Nodes {
 		if v.Status == nil {
-			t.row(v.Node, "", State(t.ink, either(v.Member == "left", "stopped", "unknown")), "", "", "", safe(t.ink, v.Reboot), noReport(v))
+			t.row(v.Node, "", State(t.ink, either(v.Member == status.MemberLeft, "stopped", "unknown")), "", "", "", safe(t.ink, v.Reboot), noReport(v))
 			continue
 		}
 		for _, g := range v.Status.Groups {
@@ -127,7 +127,7 @@ func printActive(w io.Writer, c status.Cluster) {
 // heldVIPs returns the VIPs that a group has on its active balancer, whose file may differ. Without one, they are those of g.
 func heldVIPs(c status.Cluster, g status.Group) []netip.Addr {
 	for _, v := range c.Nodes {
-		if there := v.Group(g.Name); there != nil && v.Fresh() && c.StateOf(v, *there) == "active" {
+		if there := v.Group(g.Name); there != nil && v.Fresh() && c.StateOf(v, *there) == status.GroupActive {
 			return there.VIPs
 		}
 	}
@@ -146,7 +146,7 @@ func activeIn(c status.Cluster, group string) (all []string) {
 			if g.Name == group {
 				foreign, master = cmp.Or(foreign, g.Foreign), cmp.Or(master, g.Master())
 			}
-			if g.Name == group && c.StateOf(v, g) == "active" {
+			if g.Name == group && c.StateOf(v, g) == status.GroupActive {
 				why := cmp.Or(g.Why, "The reason was "+g.Reason+".")
 				all = append(all, fmt.Sprintf("%s is active since %s (%s ago). %s", v.Node, g.Since.Local().Format("2006-01-02 15:04:05 MST"), ago(v.Status.At, g.Since), why))
 			}
@@ -185,8 +185,8 @@ func reportAge(c status.Cluster, v status.NodeView) string {
 	if v.Status.ProxyAge > status.StaleAfter {
 		words = append(words, "proxy silent for "+v.Status.ProxyAge.Round(time.Second).String())
 	}
-	if v.Member != "alive" {
-		words = append(words, v.Member)
+	if v.Member != status.MemberAlive {
+		words = append(words, string(v.Member))
 	}
 	return strings.Join(words, ", ")
 }
@@ -195,7 +195,7 @@ func noReport(v status.NodeView) string {
 	if v.Error != "" {
 		return "nothing: " + v.Error
 	}
-	return "nothing yet, " + v.Member
+	return "nothing yet, " + string(v.Member)
 }
 
 // pick returns the status of one balancer; if node is empty, of the answering one.

@@ -21,7 +21,7 @@ func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []statu
 		active = ink.Red("none")
 	}
 	reason := ""
-	if g.State != "active" { // for the active node, the reason is already above, as a sentence
+	if g.State != status.GroupActive { // for the active node, the reason is already above, as a sentence
 		reason = " (" + g.Reason + ")"
 	}
 	fmt.Fprintf(w, "vip %s on %s: %s since %s%s; active is %s, epoch %d, priority %d, fitness %d\n",
@@ -57,7 +57,7 @@ func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []statu
 		fmt.Fprintf(w, "  handover: %s: %s\n", ink.Yellow("not lossless"), g.Lossy)
 	case g.OpenDrain:
 		fmt.Fprintf(w, "  keeps %s from when it was active, without a time limit\n", plural.Count(g.Left, "connection"))
-	case g.State == "draining":
+	case g.State == status.GroupDraining:
 		fmt.Fprintf(w, "  handover: draining, %s left\n", plural.Count(g.Left, "connection"))
 	}
 	for _, t := range handovers {
@@ -80,7 +80,7 @@ func printGroup(w io.Writer, s *status.Status, g status.Group, handovers []statu
 	if t := g.Tickle; t.Told+t.Known > 0 || t.Sent+t.Unsent > 0 {
 		fmt.Fprintf(w, "  reconnecting clients after a crash: the others know %s of this balancer; it knows %d of theirs, and has prompted %s to reconnect\n", plural.Count(t.Told, "connection"), t.Known, plural.Count(t.Sent, "client"))
 	}
-	if g.Fenced && g.State != "draining" { // a balancer that drains never answers for the VIP
+	if g.Fenced && g.State != status.GroupDraining { // a balancer that drains never answers for the VIP
 		fmt.Fprintln(w, ink.Yellow("  fenced:")+" this balancer stood still, hears no other host, or lacks votes; it does not answer for the VIP until it knows more")
 	}
 	if g.Degraded != "" {

@@ -13,6 +13,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/tools/shortname"
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
+	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
 )
 
@@ -103,7 +104,7 @@ func (l *Logs) agents(ctx context.Context) ([]string, error) {
 	members, err := l.Client.Members(ctx, "")
 	var names []string
 	for _, m := range members {
-		if m.Role == "agent" && (m.State == "alive" || m.State == "suspect") {
+		if m.Role == "agent" && (m.State == status.MemberAlive || m.State == status.MemberSuspect) {
 			names = append(names, m.Name)
 		}
 	}

@@ -96,7 +96,7 @@ func changes(before, now []status.Member) []MemberChange {
 		delete(old, m.Name)
 		switch {
 		case !known || was.State != m.State:
-			all = append(all, MemberChange{at, m.State, m})
+			all = append(all, MemberChange{at, string(m.State), m})
 		case !reflect.DeepEqual(was, m):
 			all = append(all, MemberChange{at, "update", m})
 		}

@@ -48,14 +48,14 @@ func printPool(w io.Writer, p status.Pool, s *status.Status) error {
 
 // failedRow returns an app that has failed as a row of its pool.
 func failedRow(a status.FailedApp) status.Backend {
-	return status.Backend{ID: a.App, Addr: a.Addr, State: "failed", Since: a.Since, Why: "Its agent vanished without leaving."}
+	return status.Backend{ID: a.App, Addr: a.Addr, State: status.BackendFailed, Since: a.Since, Why: "Its agent vanished without leaving."}
 }
 
 // downRows returns the apps of a pool that their agents find not well, as rows of it.
 func downRows(p status.Pool, outside []status.Outside) (rows []status.Backend) {
 	for _, o := range outside {
 		if o.Down && o.Pool == p.Name && !slices.ContainsFunc(p.Backends, func(b status.Backend) bool { return b.ID == o.App }) {
-			rows = append(rows, status.Backend{ID: o.App, State: "down", Since: o.Since, Why: o.Why})
+			rows = append(rows, status.Backend{ID: o.App, State: status.BackendDown, Since: o.Since, Why: o.Why})
 		}
 	}
 	return rows
@@ -109,7 +109,7 @@ func weight(b status.Backend) string {
 func describeOverride(b status.Backend, now time.Time) string {
 	var what []string
 	if b.Override.State != "" {
-		what = append(what, b.Override.State)
+		what = append(what, string(b.Override.State))
 	}
 	if b.Override.Weight != 0 {
 		what = append(what, fmt.Sprintf("weight %d", b.Override.Weight))

@@ -77,13 +77,13 @@ func printStatus(w io.Writer, c status.Cluster, v status.NodeView) error {
 	}
 	for _, t := range s.Tracks {
 		switch t.State {
-		case "down":
+		case status.TrackDown:
 			groups := ""
 			if len(t.Groups) > 0 {
 				groups = " for " + strings.Join(t.Groups, ", ")
 			}
 			fmt.Fprintf(w, "track %s: %s since %s, which costs %d of the fitness%s: %s\n", t.Name, ink.Red("down"), ago(s.At, t.Since), t.Weight, groups, t.Reason)
-		case "up":
+		case status.TrackUp:
 			fmt.Fprintf(w, "track %s: %s since %s\n", t.Name, ink.Green("up"), ago(s.At, t.Since))
 		default:
 			fmt.Fprintf(w, "track %s: not known yet\n", t.Name)
@@ -111,7 +111,7 @@ func printStatus(w io.Writer, c status.Cluster, v status.NodeView) error {
 			uid += " (" + p.UserNote + ")"
 		}
 		name := p.Name
-		if p.Doing != "" && p.Doing != "serving" {
+		if p.Doing != "" && p.Doing != status.ProxyServing {
 			name = fmt.Sprintf("%s, %s, %s", p.Name, p.Doing, plural.Count(p.Clients, "client"))
 		}
 		t.row(name, fmt.Sprint(p.PID), ago(s.At, p.Since), fmt.Sprint(p.Restarts), either(p.Ready, "yes", ink.Yellow("no")),

@@ -128,7 +128,7 @@ func printBalancers(w io.Writer, c status.Cluster) error {
 	t.width = summaryWidth
 	for _, v := range c.Nodes {
 		if v.Status == nil || len(v.Status.Groups) == 0 {
-			state := either(v.Fresh(), "up", either(v.Member == "left", "stopped", "unknown"))
+			state := either(v.Fresh(), "up", either(v.Member == status.MemberLeft, "stopped", "unknown"))
 			t.row(v.Node, "", State(t.ink, state), "", safe(t.ink, v.Reboot))
 			continue
 		}
@@ -161,7 +161,7 @@ func printPools(w io.Writer, pools []*topRow) error {
 	for _, p := range pools[:min(len(pools), summaryPools)] {
 		var notUp []string
 		for _, b := range p.children {
-			if b.State != "up" {
+			if b.State != string(status.BackendUp) {
 				notUp = append(notUp, fmt.Sprintf("%s (%s)", strings.TrimPrefix(b.Name, status.StaticPrefix), b.State))
 			}
 		}

@@ -146,16 +146,16 @@ func entryLine(ink color.Ink, e status.Entry) string {
 
 // became says what a change of state means for the VIP.
 func became(state string) string {
-	switch state {
-	case "active":
+	switch status.GroupState(state) {
+	case status.GroupActive:
 		return "took the VIP"
-	case "backup":
+	case status.GroupBackup:
 		return "is a backup"
-	case "draining":
+	case status.GroupDraining:
 		return "gives up the VIP"
-	case "fault":
+	case status.GroupFault:
 		return "cannot hold the VIP"
-	case "init":
+	case status.GroupInit:
 		return "leaves the election"
 	}
 	return "became " + state

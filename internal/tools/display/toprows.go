@@ -94,7 +94,7 @@ func inOrder(all map[string]*topRow) []*topRow {
 	for _, r := range out {
 		for _, b := range r.children {
 			b.State = b.seenAs()
-			if b.State == "up" {
+			if b.State == string(status.BackendUp) {
 				r.up++
 			}
 		}
@@ -114,7 +114,7 @@ func (r *topRow) backend(node string, b status.Backend) {
 	}
 	one := r.children[i]
 	one.add(b.Live, b.Recent, b.Current)
-	one.seen = append(one.seen, seenState{node, b.State})
+	one.seen = append(one.seen, seenState{node, string(b.State)})
 	one.addr, one.weight, one.why = endpoint(b), b.Weight, cmp.Or(one.why, b.Why)
 	r.Current += b.Current
 }

@@ -53,8 +53,8 @@ func served() Facts {
 		return status.NodeView{Node: name, Member: "alive", Addr: netip.AddrPortFrom(other, 7946), Status: &status.Status{
 			Node: name, At: time.Unix(1000, 0), Authenticated: true, Encrypted: true,
 			Groups: []status.Group{{
-				Name: "default", VIPs: []netip.Addr{vip}, State: state, Active: "lb1", Fitness: 255, Answers: status.Answers{IPv4: "keeper"},
-				Peers:     []status.Peer{{Node: peer, Addr: other, State: peerState, Priority: 100, Fitness: 255}},
+				Name: "default", VIPs: []netip.Addr{vip}, State: status.GroupState(state), Active: "lb1", Fitness: 255, Answers: status.Answers{IPv4: "keeper"},
+				Peers:     []status.Peer{{Node: peer, Addr: other, State: status.GroupState(peerState), Priority: 100, Fitness: 255}},
 				SelfTests: []status.SelfTest{{Peer: peer, Lossless: true}},
 			}},
 		}}

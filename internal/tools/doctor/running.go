@@ -71,7 +71,7 @@ func (r *Running) Complete(w *Wanted) {
 func (r *Running) balancers() map[netip.Addr]string {
 	all := map[netip.Addr]string{}
 	for _, v := range r.Cluster.Nodes {
-		if v.Member == "alive" && v.Node != r.Cluster.Node {
+		if v.Member == status.MemberAlive && v.Node != r.Cluster.Node {
 			all[v.Addr.Addr().Unmap()] = v.Node
 		}
 	}
@@ -92,7 +92,7 @@ func (r *Running) advertisers() map[netip.Addr]string {
 // pid returns the ID of the keeper, or of the proxy that serves; 0 if there is none.
 func (r *Running) pid(name string) int {
 	for _, p := range r.own().Processes {
-		if p.Name == name && (name != "proxy" || p.Doing == "serving") {
+		if p.Name == name && (name != "proxy" || p.Doing == status.ProxyServing) {
 			return p.PID
 		}
 	}

@@ -71,7 +71,7 @@ func probeAgents(c status.Cluster, s targets) (all []string) {
 	var disturbed []string
 	for _, m := range own.Status.Members {
 		switch {
-		case m.Role != "agent" || m.State != "alive" || balancer[m.Addr.Addr()]:
+		case m.Role != "agent" || m.State != status.MemberAlive || balancer[m.Addr.Addr()]:
 		case strings.Contains(s.backend+" "+s.agent+" ", "/"+m.Name+" "), strings.Contains(s.backend+s.agent, "/"+m.Name+":"):
 			disturbed = append(disturbed, m.Name)
 		default:

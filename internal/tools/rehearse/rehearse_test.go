@@ -135,7 +135,7 @@ func (r routes) Routes(context.Context) ([]settings.Routes, error) { return r.al
 func TestThePageIsAskedForAtTheVIP(t *testing.T) {
 	vip := netip.MustParseAddr("192.168.42.42")
 	group := func(state string) *status.Status {
-		return &status.Status{Groups: []status.Group{{Name: "default", VIPs: []netip.Addr{vip}, State: state}}}
+		return &status.Status{Groups: []status.Group{{Name: "default", VIPs: []netip.Addr{vip}, State: status.GroupState(state)}}}
 	}
 	pair := status.Cluster{Node: "lb1", Nodes: []status.NodeView{{Node: "lb1", Status: group("active")}, {Node: "lb2", Status: group("backup")}}}
 	plain := settings.Routes{Frontend: ":80", Listen: ":80", Pool: "web"}

@@ -230,7 +230,7 @@ func failing(before, after status.Cluster) string {
 			}
 			for _, p := range v.Status.Pools {
 				for _, b := range p.Backends {
-					if b.State == "up" {
+					if b.State == status.BackendUp {
 						n[strings.Replace(p.Name+"/"+b.ID, "static ", "", 1)] += b.Errors + b.Status["5xx"]
 					}
 				}
@@ -377,7 +377,7 @@ func (r *run) activeIn(c status.Cluster) string {
 			continue
 		}
 		for _, g := range v.Status.Groups {
-			if g.Name == r.targets.group && c.StateOf(v, g) == "active" {
+			if g.Name == r.targets.group && c.StateOf(v, g) == status.GroupActive {
 				return v.Node
 			}
 		}
@@ -413,7 +413,7 @@ func (r *run) makeActive(node string) error {
 // drains reports whether this balancer still has connections of a VIP that it has handed over.
 func (r *run) drains(c status.Cluster) bool {
 	v, _ := c.Find(r.targets.here)
-	return v.Status != nil && slices.ContainsFunc(v.Status.Groups, func(g status.Group) bool { return g.State == "draining" })
+	return v.Status != nil && slices.ContainsFunc(v.Status.Groups, func(g status.Group) bool { return g.State == status.GroupDraining })
 }
 
 // awaitDrained waits until this balancer has no connections and therefore no VIP any more. Until then, a probe on this host
@@ -507,7 +507,7 @@ func (r *run) electionSteady(c status.Cluster) bool {
 func proxyOf(c status.Cluster, node string) (pid int) {
 	if v, _ := c.Find(node); v.Status != nil {
 		for _, p := range v.Status.Processes {
-			if p.Doing == "serving" {
+			if p.Doing == status.ProxyServing {
 				pid = p.PID
 			}
 		}
@@ -516,7 +516,7 @@ func proxyOf(c status.Cluster, node string) (pid int) {
 }
 
 // stateOf returns a backend's state as seen by this balancer.
-func (r *run) stateOf(c status.Cluster, backend string) string {
+func (r *run) stateOf(c status.Cluster, backend string) status.BackendState {
 	v, _ := c.Find(r.targets.here)
 	if v.Status == nil {
 		return ""
@@ -532,7 +532,7 @@ func (r *run) stateOf(c status.Cluster, backend string) string {
 }
 
 func (r *run) untilUp(backend string) error {
-	err := r.until(stableMax, func(c status.Cluster) bool { return r.stateOf(c, backend) == "up" })
+	err := r.until(stableMax, func(c status.Cluster) bool { return r.stateOf(c, backend) == status.BackendUp })
 	if err != nil {
 		return fmt.Errorf("%s is not up again: %w", backend, err)
 	}
@@ -545,7 +545,7 @@ func (r *run) drain() (*Finding, error) {
 	if _, err := r.pair.SetBackend(r.ctx, api.BackendCommand{Backend: r.drained, State: "drain", For: drainFor}); err != nil {
 		return nil, err
 	}
-	if err := r.until(stableMax, func(c status.Cluster) bool { return r.stateOf(c, r.drained) == "drain" }); err != nil {
+	if err := r.until(stableMax, func(c status.Cluster) bool { return r.stateOf(c, r.drained) == status.BackendDrain }); err != nil {
 		return nil, fmt.Errorf("%s does not drain: %w", r.drained, err)
 	}
 	r.lastCommand = r.probe.clock()
@@ -592,7 +592,7 @@ func (r *run) loseBackend() (*Finding, error) {
 		}
 	}
 	var f *Finding
-	err := r.until(seenMax, func(c status.Cluster) bool { return r.stateOf(c, b) == "down" })
+	err := r.until(seenMax, func(c status.Cluster) bool { return r.stateOf(c, b) == status.BackendDown })
 	if errors.Is(err, errTimeout) {
 		f = finding("let the pool's check ask the app itself, every few seconds, and no static backend have 'nocheck'",
 			"The check of %s never fails: for %v nothing reached it, and it still counted as up.", strings.Replace(b, "static ", "", 1), seenMax)

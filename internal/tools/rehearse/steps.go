@@ -144,7 +144,7 @@ func chooseTargets(c status.Cluster, vip netip.Addr, pool string) (s targets, er
 			if g.Name != s.group {
 				continue
 			}
-			if c.StateOf(v, g) == "active" {
+			if c.StateOf(v, g) == status.GroupActive {
 				s.active = v.Node
 			}
 			if v.Node != s.here && (s.other == "" || s.active == v.Node) {
@@ -167,7 +167,7 @@ func spare(st *status.Status, pool string) (any, agent string) {
 	for _, p := range st.Pools {
 		var up []status.Backend
 		for _, b := range p.Backends {
-			if b.State == "up" && !b.Backup && b.Socket == "" { // packets to a Unix socket cannot be blocked
+			if b.State == status.BackendUp && !b.Backup && b.Socket == "" { // packets to a Unix socket cannot be blocked
 				up = append(up, b)
 			}
 		}

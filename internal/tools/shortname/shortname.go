@@ -76,7 +76,7 @@ func Members(typed string, members []status.Member) []string {
 		case m.Name == typed:
 			return []string{typed}
 		case !isShortFor(typed, m.Name):
-		case m.State == "alive" || m.State == "suspect":
+		case m.State == status.MemberAlive || m.State == status.MemberSuspect:
 			living = append(living, m.Name)
 		default:
 			gone = append(gone, m.Name)

@@ -92,7 +92,7 @@ func TestAFloodOfSourcesPushesOnlyItsOwnKindOutOfTheLedger(t *testing.T) {
 
 func TestConnectionsOfAPeerCountOnlyWhileItGetsNewClients(t *testing.T) {
 	group := func(own, peer string, change func(*status.Group)) status.Group {
-		g := status.Group{State: own, Peers: []status.Peer{{Node: "lb2", State: peer, Priority: 100}}}
+		g := status.Group{State: status.GroupState(own), Peers: []status.Peer{{Node: "lb2", State: status.GroupState(peer), Priority: 100}}}
 		if change != nil {
 			change(&g)
 		}

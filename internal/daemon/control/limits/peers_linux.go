@@ -47,10 +47,10 @@ func carriesBeside(groups []status.Group, peer string) bool {
 			continue
 		}
 		p := g.Peers[i]
-		if p.HeardAgo > time.Second || p.Priority == 0 || p.State == "draining" || p.CannotServe != "" {
+		if p.HeardAgo > time.Second || p.Priority == 0 || p.State == status.GroupDraining || p.CannotServe != "" {
 			return false
 		}
-		activeHere, activeThere = activeHere || g.State == "active", activeThere || p.State == "active" && g.State != "active"
+		activeHere, activeThere = activeHere || g.State == status.GroupActive, activeThere || p.State == status.GroupActive && g.State != status.GroupActive
 		shared = shared || g.Routed() || g.Spread != nil && g.Spread.On &&
 			slices.ContainsFunc(g.Spread.Carriers, func(c status.Carrier) bool { return c.Node == peer && c.Percent > 0 })
 	}

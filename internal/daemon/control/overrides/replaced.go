@@ -83,7 +83,7 @@ func (hs table) takeCensus(v View) map[string]*census {
 	for i := range v.Checked {
 		if p := &v.Checked[i]; all[p.Name] != nil && len(all[p.Name].marks) > 0 {
 			for j := range p.Backends {
-				up[overrideKey{p.Name, p.Backends[j].ID}] = p.Backends[j].State != "down"
+				up[overrideKey{p.Name, p.Backends[j].ID}] = p.Backends[j].State != status.BackendDown
 			}
 		}
 	}

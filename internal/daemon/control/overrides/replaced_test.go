@@ -37,7 +37,7 @@ func (s *scaling) reconcile() {
 		m := s.agents[name]
 		if members = append(members, m); m.State.Present() {
 			list.Backends = append(list.Backends, ipc.Backend{ID: name, Addr: m.Meta.Apps[0].Addr})
-			checked.Backends = append(checked.Backends, status.Backend{ID: name, State: map[bool]string{true: "down", false: "up"}[name == "sick"]})
+			checked.Backends = append(checked.Backends, status.Backend{ID: name, State: map[bool]status.BackendState{true: "down", false: "up"}[name == "sick"]})
 		}
 	}
 	s.store.MarkFailures(s.view.Members, members, s.view.Lists, time.Now())

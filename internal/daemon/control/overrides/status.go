@@ -43,7 +43,7 @@ func addOverrides(s *status.Status, hs table, known *ipc.Pools) {
 				at = len(pool.Backends)
 				pool.Backends = append(pool.Backends, status.Backend{
 					ID: b.ID, Name: b.Name, Addr: b.Addr, Socket: b.Socket, Weight: cmp.Or(h.Weight, b.Weight),
-					State: "down", Reason: "not checked yet", Since: changed,
+					State: status.BackendDown, Reason: "not checked yet", Since: changed,
 				})
 			}
 			if h.undone() {
@@ -55,7 +55,7 @@ func addOverrides(s *status.Status, hs table, known *ipc.Pools) {
 			case stateDrain:
 				pool.Backends[at].Since = h.At
 			}
-			pool.Backends[at].Override = &status.Override{State: h.State, Weight: h.Weight, MaxConn: h.MaxConn, Addr: h.Addr, OwnWeight: b.Weight, Who: h.Who, Node: h.Node, At: h.At}
+			pool.Backends[at].Override = &status.Override{State: status.BackendState(h.State), Weight: h.Weight, MaxConn: h.MaxConn, Addr: h.Addr, OwnWeight: b.Weight, Who: h.Who, Node: h.Node, At: h.At}
 		}
 	}
 }

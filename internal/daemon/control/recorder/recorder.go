@@ -29,12 +29,12 @@ type Recorder struct {
 	entries *timeline.Log
 	node    string
 	log     *slog.Logger
-	files   []*os.File        // in state_dir
-	queue   chan func()       // queued work, in order
-	missed  atomic.Uint64     // events that found no room in queue
-	dirty   chan struct{}     // signals that there are entries to write
-	seen    *ipc.KeeperState  // the last state that was recorded
-	tracks  map[string]string // their states, likewise
+	files   []*os.File                   // in state_dir
+	queue   chan func()                  // queued work, in order
+	missed  atomic.Uint64                // events that found no room in queue
+	dirty   chan struct{}                // signals that there are entries to write
+	seen    *ipc.KeeperState             // the last state that was recorded
+	tracks  map[string]status.TrackState // their states, likewise
 }
 
 // fsyncInterval is how long an entry may wait to be synced to the disk. A power failure destroys no more.
@@ -190,11 +190,11 @@ func (d *Recorder) RecordProcesses(is *ipc.KeeperState) {
 // RecordTracks records the tracks that have begun to fail, or succeed again.
 func (d *Recorder) RecordTracks(tracks []status.Track) {
 	before := d.tracks
-	d.tracks = make(map[string]string, len(tracks))
+	d.tracks = make(map[string]status.TrackState, len(tracks))
 	for _, t := range tracks {
 		d.tracks[t.Name] = t.State
-		if was := before[t.Name]; (was == "down") != (t.State == "down") {
-			d.Record(status.Entry{Time: t.Since, Kind: timeline.KindTrack, Subject: t.Name, From: was, To: t.State, Detail: t.Reason})
+		if was := before[t.Name]; (was == status.TrackDown) != (t.State == status.TrackDown) {
+			d.Record(status.Entry{Time: t.Since, Kind: timeline.KindTrack, Subject: t.Name, From: string(was), To: string(t.State), Detail: t.Reason})
 		}
 	}
 }
@@ -202,8 +202,8 @@ func (d *Recorder) RecordTracks(tracks []status.Track) {
 // activity says what a process does; "" if nothing yet.
 func activity(p status.Process) string {
 	switch {
-	case p.Doing != "" && p.Doing != "serving":
-		return p.Doing
+	case p.Doing != "" && p.Doing != status.ProxyServing:
+		return string(p.Doing)
 	case p.Ready:
 		return "serving"
 	}
