@@ -88,7 +88,10 @@ func (f *finder) blockedPorts(group string) {
 	active := activeIn(f.c, group)
 	for _, node := range othersIn(f.c, group, "") {
 		switch r := reachOf(f.c, group, node); {
-		case r.Blocked == 0 || len(r.Drops) == 0:
+		case len(r.Drops) == 0:
+		case r.Blocked == 0 && slices.Contains(active, node):
+			f.addOn(node, "port-blocked", false, "if it lasts, "+openPorts(r), "The host of %s %s. That is not confirmed yet.", node, r.Dropping())
+		case r.Blocked == 0:
 		case r.Restricted == r.Blocked:
 			f.addOn(node, "port-blocked", false, openPorts(r), "The host of %s %s. Other sources get through, so it looks intended, and moves no VIP.", node, r.Dropping())
 		case !slices.Contains(active, node):

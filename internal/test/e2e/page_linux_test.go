@@ -183,8 +183,11 @@ func (b *browser) size() (width, height int64) {
 // over, without a reload. Metrics and 'tandem status' of the same node show the same.
 func TestTheStatusPageOfABackupShowsAFailoverAsItHappens(t *testing.T) {
 	s := newSite(t)
-	if *shots != "" { // the pictures show how long the takeover took
-		s.conf = pairConf(`advert_interval = "20ms"`)
+	if *shots != "" { // the pictures show a pair with keys and the default timing
+		gossip, balancer := filepath.Join(t.TempDir(), "gossip.key"), filepath.Join(t.TempDir(), "balancer.key")
+		s.run("client", "keygen", gossip, balancer)
+		s.conf = pairConf(fmt.Sprintf("advert_interval = \"20ms\"\ngossip_key_file = %q\nbalancer_key_file = %q", gossip, balancer))
+		s.agent = []string{"--gossip-key-file", gossip}
 	}
 	active := s.pair()
 	backup := other(active)

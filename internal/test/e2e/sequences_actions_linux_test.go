@@ -149,6 +149,7 @@ func stallSwitch(c *cluster, _ string) func() {
 
 // closePort changes a host behind Tandem's back: its firewall refuses new clients of a frontend.
 func closePort(c *cluster, lb string) func() {
+	c.audit.Excuse(15*time.Second + noticeTime) // until the next probe, as the known limits say
 	c.wall(lb, atInput, fmt.Sprintf("tcp dport %d tcp flags & (syn | ack) == syn drop", proxiedPort))
 	return func() { c.wall(lb, atInput, "") }
 }

@@ -10,8 +10,6 @@ import (
 	"net/netip"
 	"sync"
 	"time"
-
-	"github.com/tandem-lb/tandem/internal/test/kit"
 )
 
 // serveEcho sends back what it gets, on a backend's layer4Port.
@@ -135,10 +133,8 @@ func (h *heldConnections) close() {
 
 // auditStatus makes new connections and reads the status, until end is called. That says whether the two disagreed.
 func (c *cluster) auditStatus() (end func() error) {
-	var (
-		audit   kit.Audit
-		running sync.WaitGroup
-	)
+	var running sync.WaitGroup
+	audit := &c.audit
 	ctx, stop := context.WithCancel(c.t.Context())
 	request := func() {
 		attempt, cancel := context.WithTimeout(ctx, 2*time.Second)

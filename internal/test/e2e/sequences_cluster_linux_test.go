@@ -20,6 +20,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
+	"github.com/tandem-lb/tandem/internal/test/kit"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -32,6 +33,7 @@ type cluster struct {
 	faults   []fault      // in force
 	stopping *lab.Process // the keeper that was last told to stop
 	edits    int          // of files, so far
+	audit    kit.Audit
 }
 
 type fault struct {

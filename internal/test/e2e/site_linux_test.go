@@ -53,6 +53,7 @@ type site struct {
 	procs  map[string]*lab.Process
 	logs   map[string]*testsite.Tail
 	extra  []string          // flags added to every tandem lb
+	agent  []string          // flags added to the agents of startApp
 	env    []string          // of every tandem; nil: the test's own
 	conf   string            // configuration of every tandem lb, in place of flags
 	exes   map[string]string // by host: the tandem that runs there; none: the one under test
@@ -174,8 +175,8 @@ func (s *site) startAppJoining(seeds string, hosts ...string) {
 func (s *site) startFor(pool, seeds string, hosts ...string) {
 	s.t.Helper()
 	for _, h := range hosts {
-		s.start(h, "agent", "--pool", pool, "--port", "3000", "--join", seeds,
-			"--", os.Getenv(binaryVar), "webapp", "--listen", ":3000", "--name", h)
+		agent := append([]string{"agent", "--pool", pool, "--port", "3000", "--join", seeds}, s.agent...)
+		s.start(h, append(agent, "--", os.Getenv(binaryVar), "webapp", "--listen", ":3000", "--name", h)...)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/netip"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -20,6 +21,7 @@ type Audit struct {
 	mu       sync.Mutex
 	requests []ended
 	readings []reading
+	blind    [][2]time.Time
 }
 
 type ended struct {
@@ -51,6 +53,11 @@ func (a *Audit) Request(served bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.requests = append(a.requests, ended{time.Now(), served})
+}
+
+// Excuse says that the status cannot know of a fault that begins now, for so long. It must be called before Verdict.
+func (a *Audit) Excuse(d time.Duration) {
+	a.blind = append(a.blind, [2]time.Time{time.Now(), time.Now().Add(d)})
 }
 
 // A Dialer connects from the clients' host.
@@ -127,6 +134,7 @@ func (a *Audit) Verdict() (v Verdict) {
 			v.Wrong = append(v.Wrong, fmt.Sprintf("at %s the clients %s, and the status said %s", r.at.Format(time.TimeOnly), clients, r.text))
 		}
 		switch {
+		case slices.ContainsFunc(a.blind, func(span [2]time.Time) bool { return r.at.After(span[0]) && r.at.Before(span[1]) }):
 		case a.failing(r.at):
 			v.Failing++
 			if !claimed && !explainsFailure.MatchString(r.text) {
