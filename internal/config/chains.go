@@ -2,8 +2,8 @@ package config
 
 import (
 	"bytes"
+	"crypto/tls"
 	"crypto/x509"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -23,6 +23,8 @@ type chainSet struct {
 	Kind    ExpiryKind
 	Listen  string   // of a frontend, whose clients stay if it is renamed
 	Ordered []string // names of a frontend
+	NeedRSA bool     // see certchain.Clients
+	Damaged bool     // a part of a file with authorities is unreadable
 	Files   []chainFile
 }
 
@@ -51,7 +53,10 @@ func chainSetsOf(c *Config) (all []chainSet) {
 	}
 	for _, f := range c.Frontends {
 		if f.TLS != nil {
-			add(chainSet{Key: "frontend." + f.Name + ".tls.certificates", Kind: FrontendCertificate, Listen: f.Listen, Ordered: f.TLS.Names}, f.TLS.Certificates...)
+			add(chainSet{
+				Key: "frontend." + f.Name + ".tls.certificates", Kind: FrontendCertificate, Listen: f.Listen,
+				Ordered: f.TLS.Names, NeedRSA: needRSA(f.TLS.CipherSuites),
+			}, f.TLS.Certificates...)
 		}
 	}
 	for _, p := range c.Pools {
@@ -65,11 +70,20 @@ func chainSetsOf(c *Config) (all []chainSet) {
 	return all
 }
 
+// needRSA reports whether some cipher suites are chosen, and all of them need an RSA key.
+func needRSA(suites []uint16) bool {
+	forCurves := func(id uint16) bool { return strings.Contains(tls.CipherSuiteName(id), "_ECDSA_") }
+	return len(suites) > 0 && !slices.ContainsFunc(suites, forCurves)
+}
+
 // clientAuthoritiesOf returns a set for each client_ca_file. It has one file, without a name.
 func clientAuthoritiesOf(c *Config) (all []chainSet) {
 	for _, f := range c.Frontends {
 		if f.TLS != nil && f.TLS.ClientCAs != nil {
-			all = append(all, chainSet{Key: "frontend." + f.Name + ".tls.client_ca_file", Kind: Authority, Listen: f.Listen, Files: []chainFile{{PEM: f.TLS.ClientCAs}}})
+			all = append(all, chainSet{
+				Key: "frontend." + f.Name + ".tls.client_ca_file", Kind: Authority, Listen: f.Listen,
+				Files: []chainFile{{PEM: f.TLS.ClientCAs}}, Damaged: slices.Contains(c.damagedCAs, Digest(f.TLS.ClientCAs)),
+			})
 		}
 	}
 	return all
@@ -116,6 +130,12 @@ func (k ExpiryKind) clients() certchain.Clients {
 	return certchain.Clients{Now: time.Now(), Usage: k.usage(), Public: publicRoots}
 }
 
+func (s chainSet) clients() certchain.Clients {
+	clients := s.Kind.clients()
+	clients.NeedRSA = s.NeedRSA
+	return clients
+}
+
 // Refusals says why clients that accept the certificates of s would refuse those of new, or be refused.
 func (s *Summary) Refusals(new *Summary) (all []string) {
 	for _, is := range new.Chains {
@@ -129,10 +149,13 @@ func (s *Summary) Refusals(new *Summary) (all []string) {
 }
 
 func (s chainSet) refusals(next chainSet) []string {
-	clients := next.Kind.clients()
+	clients := next.clients()
 	if next.Kind == Authority {
 		if why := clients.Lockout(slices.Concat(s.chains()...), slices.Concat(next.chains()...)); why != "" {
 			return []string{why}
+		}
+		if next.Damaged && len(s.Files) > 0 && certchain.Unrevoked(s.Files[0].PEM, next.Files[0].PEM) > 0 {
+			return []string{"a part of the file is damaged, so revoked certificates would be accepted again"}
 		}
 		return nil
 	}
@@ -176,8 +199,8 @@ func (s *Summary) FindFlaws(before *Summary) map[string]string {
 		for i, f := range set.Files {
 			old := was.file(f.Name)
 			flaw := old.Flaw
-			if !old.equal(f) {
-				flaw = certchain.Parse(f.PEM).Flaw(set.Kind.usage(), certchain.Parse(old.lastSound()))
+			if flaw != "" || !old.equal(f) { // this machine may have come to trust its root
+				flaw = set.clients().Flaw(certchain.Parse(f.PEM), certchain.Parse(old.lastSound()))
 			}
 			if set.Files[i].Flaw = flaw; flaw != "" {
 				flaws[f.Name], set.Files[i].Sound = flaw, old.lastSound()
@@ -191,8 +214,9 @@ func (s *Summary) FindFlaws(before *Summary) map[string]string {
 func (c *Config) Notes() (all []string) {
 	for _, set := range chainSetsOf(c) {
 		for i, chain := range set.chains() {
-			if set.Kind != PoolCertificate && chain.LacksIssuer() && chain.Flaw(set.Kind.usage(), nil) == "" {
-				all = append(all, fmt.Sprintf("%s has no intermediate certificate, so only clients that trust %q itself accept it", set.Files[i].Name, certchain.Name(chain[0].Issuer)))
+			doubt := set.clients().Doubt(chain)
+			if set.Kind != PoolCertificate && doubt != "" && set.clients().Flaw(chain, nil) == "" {
+				all = append(all, set.Files[i].Name+" "+doubt)
 			}
 		}
 	}

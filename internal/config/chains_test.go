@@ -1,7 +1,9 @@
 package config
 
 import (
+	"encoding/pem"
 	"fmt"
+	"net"
 	"strings"
 	"testing"
 
@@ -25,6 +27,8 @@ func TestAChangeOfTheClientsAuthoritiesIsDescribedAndJudged(t *testing.T) {
 	sameKey := func(c *ct.Cert) { c.Key = a.Key }
 	expired, sub := ct.Issue(nil, "A", ct.CA, sameKey, ct.Valid(-9*ct.Day, -ct.Day)), ct.Issue(a, "Sub", ct.CA)
 	revoked := ct.PEM(a) + a.Revoke(ct.Day, sub)
+	block, _ := pem.Decode([]byte(a.Revoke(ct.Day, sub)))
+	der := string(block.Bytes)
 	for i, c := range []struct{ was, is, difference, refusal string }{
 		{ct.PEM(a), ct.PEM(a, b), `adds "B"`, ""},
 		{ct.PEM(a, b), ct.PEM(b), `removes "A"`, ""},
@@ -33,6 +37,11 @@ func TestAChangeOfTheClientsAuthoritiesIsDescribedAndJudged(t *testing.T) {
 		{ct.PEM(expired), ct.PEM(b), `adds "B"`, ""},
 		{ct.PEM(a), ct.PEM(sub), `adds "Sub"`, ""},
 		{ct.PEM(a), revoked, "revoked certificates 0 → 1", ""},
+		{revoked, ct.PEM(a) + der, "revoked certificates 1 → 1", ""},
+		{revoked, der + ct.PEM(a), "revoked certificates 1 → 1", ""},
+		{revoked, "\ufeff" + strings.TrimSpace(ct.PEM(b)) + der + der + ct.PEM(a), "revoked certificates 1 → 1", ""},
+		{revoked, ct.PEM(a) + der[:len(der)/2], "1 no longer revoked", "damaged"},
+		{revoked, revoked[:len(revoked)-50], "1 no longer revoked", "damaged"},
 		{revoked, ct.PEM(a), "1 no longer revoked", ""},
 		{ct.PEM(a), ct.PEM(expired), `removes "A"`, "it expired"},
 		{ct.PEM(a, b), ct.PEM(expired, b), `removes "A"`, "it expired"},
@@ -69,5 +78,17 @@ func TestALoneCertificateOfANewIssuerIsAFlawWithAWayBack(t *testing.T) {
 		if now.Refusals(with(stranger, stranger)) == nil {
 			t.Error("another root is accepted")
 		}
+	}
+}
+
+func TestACertificateForAnAddressCausesNoWarning(t *testing.T) {
+	site := ct.Issue(nil, "", ct.Hosts(), func(c *ct.Cert) { c.IPAddresses = []net.IP{{192, 0, 2, 1}} })
+	const conf = "frontend = [{ listen = ':443', pool = 'web', tls.certificates = ['site.pem'] }]\n[pool.web]"
+	cfg, err := Parse("tandem.toml", []byte(conf), func(string) ([]byte, error) { return []byte(site.File()), nil })
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(cfg.Warnings) > 0 {
+		t.Errorf("got %v, want no warning", cfg.Warnings)
 	}
 }

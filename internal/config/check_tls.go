@@ -46,6 +46,9 @@ func (c *checker) tls(raw *rawFrontendTLS, labelled bool) *settings.TLS {
 		c.add(raw.Certificates.At, "the list of certificates is empty", "name one file at least, or leave [frontend.tls] out")
 	}
 	t.ClientCAs = c.authorities(raw.ClientCAFile, true)
+	if slices.Contains(c.damaged, raw.ClientCAFile.V) {
+		c.cfg.damagedCAs = append(c.cfg.damagedCAs, Digest(t.ClientCAs))
+	}
 	switch {
 	case raw.ClientCAFile.Set:
 		t.ClientCerts = raw.ClientCertificate.V
@@ -118,16 +121,21 @@ func pemBlocks(text []byte) (blocks []*pem.Block, damaged int) {
 	return blocks, damaged
 }
 
-// readPEM reads a file of certificates, and perhaps keys. If it contains a key, other users must not be able to read
-// it.
+// readPEM reads a file of certificates, and perhaps keys and revocation lists. The latter may be in DER form. If it contains a
+// key, other users must not be able to read it.
 func (f *files) readPEM(t text, file string) (blocks []*pem.Block, ok bool) {
-	data, err := f.text(file)
-	if errors.Is(err, textfile.ErrZeros) { // DER and PKCS #12 are explained below
-		err = nil
-	}
+	data, err := f.read(file)
 	damaged := 0
 	if len(data) <= maxPEMFile {
+		var lists [][]byte
+		data, lists = certchain.CutCRLs(data)
+		if text, err := textfile.Decode(data); err == nil { // other DER and PKCS #12 are explained below
+			data = text
+		}
 		blocks, damaged = pemBlocks(data)
+		for _, der := range lists {
+			blocks = append(blocks, &pem.Block{Type: certchain.CRLBlock, Bytes: der})
+		}
 	}
 	if errors.Is(err, errTooOpen) && !holdsKey(blocks) {
 		err = nil
@@ -159,13 +167,19 @@ func (f *files) readPEM(t text, file string) (blocks []*pem.Block, ok bool) {
 		f.add(t.At, fmt.Sprintf("%s contains no PEM data", file), "a PEM file has lines such as -----BEGIN CERTIFICATE-----; convert DER with openssl x509 -inform der, and .pfx or .p12 with openssl pkcs12 -nodes")
 		return nil, false
 	case damaged > 0:
-		f.warn(t.At, fmt.Sprintf("%s: the PEM block on line %d is damaged, and is left out", file, damaged), "copy it there again, from -----BEGIN to -----END")
+		f.warnDamaged(t, fmt.Sprintf("%s: the PEM block on line %d is damaged, and is left out", file, damaged), "copy it there again, from -----BEGIN to -----END")
 	}
 	if at := bytes.IndexByte(data, asn1.TagOID); at >= 0 { // all DER has this byte, and no text does
-		f.warn(t.At, fmt.Sprintf("%s: the binary data near line %d is left out, so a revocation list or certificate in it has no effect", file, 1+bytes.Count(data[:at], []byte("\n"))),
-			"convert DER before you append it: openssl crl -inform der, or openssl x509 -inform der")
+		f.warnDamaged(t, fmt.Sprintf("%s: the binary data near line %d is left out, so a revocation list or certificate in it has no effect", file, 1+bytes.Count(data[:at], []byte("\n"))),
+			"if it is a revocation list, it is damaged: fetch it again; convert a certificate with openssl x509 -inform der")
 	}
 	return blocks, true
+}
+
+// warnDamaged warns that a part of the file that t names is left out.
+func (f *files) warnDamaged(t text, msg, remedy string) {
+	f.damaged = append(f.damaged, t.V)
+	f.warn(t.At, msg, remedy)
 }
 
 func holdsKey(blocks []*pem.Block) bool {
@@ -186,10 +200,11 @@ func (f *files) certificate(t text, kind ExpiryKind) (cert settings.Certificate,
 	}
 	chain := certchain.Parse(cert.Chain)
 	f.watchChain(t.At, kind, cert.File, chain)
-	if flaw := chain.Flaw(kind.usage(), nil); flaw != "" {
-		f.warn(t.At, fmt.Sprintf("the certificate in %s may be refused: %s", cert.File, flaw), "the file needs a certificate for TLS, followed by that of its issuer, as in certbot's fullchain.pem")
+	if flaw := kind.clients().Flaw(chain, nil); flaw != "" {
+		f.warn(t.At, fmt.Sprintf("the certificate in %s may be refused: %s", cert.File, flaw),
+			"the file needs a certificate for TLS and all issuers up to a root, as in certbot's fullchain.pem; append a private root, too")
 	}
-	if len(chain[0].DNSNames) == 0 && kind != PoolCertificate {
+	if len(chain.Hosts()) == 0 && kind != PoolCertificate {
 		f.warn(t.At, fmt.Sprintf("the certificate in %s names no host in its subjectAltName: browsers refuse it", cert.File), "get a new one that has it")
 	}
 	return cert, true
@@ -314,7 +329,7 @@ func (f *files) authorities(t text, enforcesCRLs bool) []byte {
 		all = append(all, cert)
 	}
 	if out.Len() == 0 {
-		f.add(t.At, fmt.Sprintf("%s holds no certificate", t.V), "it must contain the certificates of the trusted authorities, in PEM form")
+		f.add(t.At, fmt.Sprintf("%s holds no certificate", t.V), "it must contain the certificates of the trusted authorities, in PEM form; append revocation lists to them")
 		return nil
 	}
 	first, last := certchain.Ends(all)
@@ -334,7 +349,7 @@ func (f *files) revocationLists(t text, blocks []*pem.Block) (out []byte) {
 	for _, b := range blocks {
 		l, err := certchain.ParseCRL(b.Bytes)
 		if err != nil {
-			f.warn(t.At, fmt.Sprintf("%s: a revocation list is damaged, so the certificates on it are accepted", t.V), "see: openssl crl -noout -text -in "+t.V)
+			f.warnDamaged(t, fmt.Sprintf("%s: a revocation list is damaged, so the certificates on it are accepted", t.V), "see: openssl crl -noout -text -in "+t.V)
 			continue
 		}
 		out = append(out, pem.EncodeToMemory(b)...)

@@ -51,9 +51,10 @@ type Config struct {
 	// order of the file.
 	Warnings Errors
 
-	settings []setting // what differs from the defaults, in the order of the schema
-	bundle   *Bundle   // see [Config.Bundle]
-	expiries []Expiry
+	settings   []setting // what differs from the defaults, in the order of the schema
+	bundle     *Bundle   // see [Config.Bundle]
+	damagedCAs []string  // the digests of those ClientCAs whose files have an unreadable part
+	expiries   []Expiry
 
 	passedOver []string // see files.passedOver
 	waiting    []string // see [Config.WaitingRenewals]

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"crypto/x509"
 	"encoding/pem"
 	"fmt"
 	"io/fs"
@@ -26,6 +27,12 @@ control.status_certificate = "status.pem"
 	file := func(o ct.Option) string { return ct.Issue(one, "www", o).File(one) }
 	public := ct.Issue(one, "www", func(c *ct.Cert) { c.IssuingCertificateURL = []string{"http://ca.example/one"} })
 	der, _ := pem.Decode([]byte(root.Revoke(ct.Day, one)))
+	private := ct.Issue(ct.Issue(nil, "Company", ct.CA), "Private", ct.CA)
+	trusted := x509.NewCertPool()
+	trusted.AddCert(root.Certificate)
+	system := publicRoots
+	publicRoots = func() *x509.CertPool { return trusted }
+	t.Cleanup(func() { publicRoots = system })
 	for i, c := range []struct {
 		files disk
 		says  string
@@ -45,7 +52,8 @@ control.status_certificate = "status.pem"
 		{disk{"clients.pem": ct.PEM(root) + root.Revoke(-ct.Day)}, "it still counts"},
 		{disk{"clients.pem": ct.PEM(root) + "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n"}, "list is damaged"},
 		{disk{"backends.pem": ct.PEM(root) + root.Revoke(ct.Day)}, "has no effect"},
-		{disk{"clients.pem": ct.PEM(root) + string(der.Bytes)}, "binary data"},
+		{disk{"clients.pem": ct.PEM(root) + string(der.Bytes[:99])}, "binary data"},
+		{disk{"site.pem": ct.Issue(private, "www").File(private)}, "leads to no root that this machine trusts"},
 		{disk{"backends.pem": ct.PEM(old)}, "backends.pem expired"},
 		{disk{"backends.pem": strings.Repeat(ct.PEM(root), 30) + ct.PEM(old)}, ""},
 		{disk{"own.pem": file(expired)}, "own.pem expired"},

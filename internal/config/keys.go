@@ -70,6 +70,7 @@ type files struct {
 	read func(string) ([]byte, error) // errTooOpen comes together with the data
 
 	expiries   []Expiry // of what was read
+	damaged    []string // files of which a part is unreadable
 	passedOver []string // key files that were tried in vain, once for each try
 }
 

@@ -24,7 +24,7 @@ func (b *Bundle) Renewed(later *Bundle, home string) (_ *Bundle, renewed []strin
 			if _, inLater := later.Files[old.Name]; !inLater {
 				read = diskAt(home)
 			}
-			if parts := old.renewal(set.Kind, read); parts != nil && !slices.Contains(renewed, old.Name) {
+			if parts := old.renewal(set.clients(), read); parts != nil && !slices.Contains(renewed, old.Name) {
 				renewed = append(renewed, old.Name)
 				maps.Copy(files, parts)
 			}
@@ -61,7 +61,7 @@ func renewalsOnDisk(cfg *Config, home string, wanted func(name string) bool) map
 			if !wanted(old.Name) {
 				continue
 			}
-			if parts := old.renewal(set.Kind, diskAt(home)); parts != nil {
+			if parts := old.renewal(set.clients(), diskAt(home)); parts != nil {
 				all[old.Name] = parts
 			}
 		}
@@ -97,8 +97,8 @@ func diskAt(home string) func(string) ([]byte, error) {
 }
 
 // renewal returns the files of the certificate and its key if read finds it renewed, and else nil.
-func (f chainFile) renewal(kind ExpiryKind, read func(string) ([]byte, error)) map[string]File {
-	if newer, parts := readChain(f.Name, read); newer != nil && renews(newer, certchain.Parse(f.PEM), kind.clients()) {
+func (f chainFile) renewal(clients certchain.Clients, read func(string) ([]byte, error)) map[string]File {
+	if newer, parts := readChain(f.Name, read); newer != nil && renews(newer, certchain.Parse(f.PEM), clients) {
 		return parts
 	}
 	return nil

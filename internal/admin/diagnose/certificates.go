@@ -34,6 +34,7 @@ func (f *finder) certificates() {
 type fileFinding struct {
 	id, subject, predicate, edit string
 	bad                          bool
+	refusal                      string // why the files on disk should not be loaded as they are
 }
 
 // certificateFiles looks at the certificates from files. It names the balancers that have a finding, unless all do.
@@ -60,17 +61,21 @@ func (f *finder) certificateFiles() {
 		}
 		remedy := change(f.c, one.edit, "frontend.tls.certificates")
 		if one.edit == "" {
-			remedy = f.loadRenewal(nodes[one][0])
+			remedy = f.loadRenewal(nodes[one][0], one.refusal)
 		}
 		f.add(one.id, one.bad, remedy, "The %s%s %s.", one.subject, where, one.predicate)
 	}
 }
 
 // loadRenewal is the remedy for a file that is renewed on a node.
-func (f *finder) loadRenewal(node string) string {
+func (f *finder) loadRenewal(node, refusal string) string {
 	switch s := setupOf(f.c); {
 	case s.wait() != "":
 		return s.wait()
+	case refusal != "" && s.apply:
+		return fmt.Sprintf("tandem apply refuses all files on %s until you correct this, or accept it with --force: %s", node, refusal)
+	case refusal != "":
+		return fmt.Sprintf("correct this on %s before you reload: %s", node, refusal)
 	case s.apply:
 		return "on " + node + ": tandem apply"
 	default:
@@ -81,16 +86,21 @@ func (f *finder) loadRenewal(node string) string {
 // fileFindings returns those of one balancer. Their edit is empty if the file only has to be loaded.
 func fileFindings(s *status.Status) (all []fileFinding) {
 	var renewed []string
+	var refusal string
 	if s.Config.File != nil {
 		renewed = s.Config.File.Renewed
+		refusal = strings.Join(s.Config.File.Refusals, "; ")
 	}
 	for _, file := range renewed {
-		all = append(all, fileFinding{id: "certificate-not-applied", subject: "file " + file, predicate: "was renewed on disk and not applied"})
+		all = append(all, fileFinding{
+			id: "certificate-not-applied", subject: "file " + file, predicate: "was renewed on disk and not applied", refusal: refusal,
+		})
 	}
 	expires := func(subject, effect string, e status.Expiry) {
 		one := fileFinding{id: "certificate-expires", subject: subject, edit: "renew it"}
 		if slices.Contains(renewed, e.File) {
 			one.edit = ""
+			one.refusal = refusal
 		}
 		switch left := e.NotAfter.Sub(s.At); {
 		case left <= 0:

@@ -52,6 +52,8 @@ type File struct {
 	Error   string   `json:"error,omitempty"`   // why it is broken
 	Changed []string `json:"changed,omitempty"` // the first keys in which a good one differs from what is in effect
 	Renewed []string `json:"renewed,omitempty"` // the first files whose certificates last longer than those in effect
+
+	Refusals []string `json:"refusals,omitempty"` // the first reasons for which 'tandem apply' would refuse its certificates
 }
 
 // GapOf returns what a node lacks to serve a group as this balancer does.

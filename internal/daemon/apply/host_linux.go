@@ -184,7 +184,11 @@ func (p *process) Record(e rollout.Event) {
 	if rest := cmp.Or(e.Why, strings.Join(details, ", ")); rest != "" {
 		detail += ": " + rest
 	}
+	subject := "configuration"
+	if v.Number > 0 {
+		subject += fmt.Sprintf(" version %d", v.Number)
+	}
 	p.keeper.Send(&ipc.VersionEvent{Entry: &status.Entry{
-		Kind: timeline.KindReload, Subject: fmt.Sprintf("configuration version %d", v.Number), To: e.What, Who: v.User, Detail: detail,
+		Kind: timeline.KindReload, Subject: subject, To: e.What, Who: v.User, Detail: detail,
 	}})
 }

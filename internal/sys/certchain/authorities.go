@@ -61,19 +61,24 @@ func AuthorityDifference(was, is []byte) string {
 	old, next := Parse(was), Parse(is)
 	only("removes", old, next)
 	only("adds", next, old)
-	from, to, freed := revokedIn(was), revokedIn(is), 0
-	for id := range from {
-		if !to[id] {
-			freed++
-		}
-	}
 	if HasCRL(was) || HasCRL(is) {
-		parts = append(parts, fmt.Sprintf("revoked certificates %d → %d", len(from), len(to)))
+		parts = append(parts, fmt.Sprintf("revoked certificates %d → %d", len(revokedIn(was)), len(revokedIn(is))))
 	}
-	if freed > 0 {
+	if freed := Unrevoked(was, is); freed > 0 {
 		parts = append(parts, fmt.Sprintf("%d no longer revoked", freed))
 	}
 	return cmp.Or(strings.Join(parts, "; "), "the same authorities")
+}
+
+// Unrevoked counts the certificates that the lists of one PEM text revoke, and those of the next do not.
+func Unrevoked(was, is []byte) (n int) {
+	still := revokedIn(is)
+	for id := range revokedIn(was) {
+		if !still[id] {
+			n++
+		}
+	}
+	return n
 }
 
 type certificateID struct{ issuer, serial string }

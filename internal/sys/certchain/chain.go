@@ -4,11 +4,9 @@ package certchain
 import (
 	"bytes"
 	"cmp"
-	"crypto/rsa"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
-	"fmt"
 	"iter"
 	"slices"
 	"strings"
@@ -96,49 +94,8 @@ func selfIssued(c *x509.Certificate) bool {
 // mayBeSameKey compares two key identifiers, which are optional.
 func mayBeSameKey(a, b []byte) bool { return len(a) == 0 || len(b) == 0 || bytes.Equal(a, b) }
 
-// LacksIssuer reports whether the certificate comes without that of its issuer. That is right if the issuer is a root.
-func (c Chain) LacksIssuer() bool { return !selfIssued(c[0]) && len(c.path()) == 1 }
-
-// Flaw says why clients would refuse the chain whatever the date, as a clause, or returns "". known is the chain that it
-// replaces, if any, which shows whom clients trust.
-func (c Chain) Flaw(usage x509.ExtKeyUsage, known Chain) string {
-	return cmp.Or(leafFlaw(c[0], usage), c.issuerFlaw(known), c.unknownIssuer(known))
-}
-
-// unknownIssuer is the flaw of a lone certificate with a new issuer, which may be an intermediate or another root.
-func (c Chain) unknownIssuer(known Chain) string {
-	if len(known) == 0 || selfIssued(known[0]) || !c.LacksIssuer() {
-		return ""
-	}
-	if path := known.path(); sameIssuer(path[len(path)-1], c[0]) {
-		return ""
-	}
-	return fmt.Sprintf("it comes without the certificate of its new issuer %q", Name(c[0].Issuer))
-}
-
-func leafFlaw(leaf *x509.Certificate, usage x509.ExtKeyUsage) string {
-	key, isRSA := leaf.PublicKey.(*rsa.PublicKey)
-	restricted := len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0 && !slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny)
-	switch {
-	case restricted && !slices.Contains(leaf.ExtKeyUsage, usage):
-		return fmt.Sprintf("its extended key usage lacks %v", usage)
-	case leaf.KeyUsage != 0 && leaf.KeyUsage&x509.KeyUsageDigitalSignature == 0 && !selfIssued(leaf):
-		return "its key usage lacks digitalSignature"
-	case isRSA && key.N.BitLen() < minRSABits:
-		return fmt.Sprintf("its RSA key has only %d bits", key.N.BitLen())
-	}
-	return ""
-}
-
-func (c Chain) issuerFlaw(known Chain) string {
-	leaf := c[0]
-	switch {
-	case !c.LacksIssuer():
-		return ""
-	case slices.ContainsFunc(c, func(other *x509.Certificate) bool { return !other.Equal(leaf) }):
-		return fmt.Sprintf("it comes with a wrong intermediate certificate, and needs that of its issuer %q", Name(leaf.Issuer))
-	case len(leaf.IssuingCertificateURL) > 0, len(slices.Concat(c, known).Intermediates()) > 0: // public authorities always give that URL
-		return fmt.Sprintf("it comes without the certificate of its issuer %q", Name(leaf.Issuer))
-	}
-	return ""
+// top returns the last certificate on the way to a root.
+func (c Chain) top() *x509.Certificate {
+	path := c.path()
+	return path[len(path)-1]
 }

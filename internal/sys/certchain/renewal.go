@@ -19,7 +19,9 @@ import (
 type Clients struct {
 	Now    time.Time
 	Usage  x509.ExtKeyUsage
-	Public func() *x509.CertPool // returns the public roots
+	Public func() *x509.CertPool // returns the public roots, and others that this machine trusts
+
+	NeedRSA bool // the server's cipher suites for TLS 1.2 work with no other key
 }
 
 // Refusals says why some of the clients would refuse a server that replaces its certificates, with a clause for each
@@ -47,7 +49,7 @@ func (cl Clients) Refusals(present, next []Chain, ordered []string) (all []strin
 				verdicts[pair] = why
 			}
 			if why == "" && supportOf(renewed[0]) < needs {
-				why = fmt.Sprintf("its key is %s, which fewer clients know than %s", keyType(renewed[0]), keyType(old[0]))
+				why = cl.keyRefusal(old[0], renewed[0])
 			}
 			if why != "" {
 				refused[why] = append(refused[why], host)
@@ -119,6 +121,17 @@ func supportOf(c *x509.Certificate) keySupport {
 	return rareKey
 }
 
+// keyRefusal judges a change to a type of key with less support. Clients of TLS 1.2 and later know the common curves.
+func (cl Clients) keyRefusal(old, renewed *x509.Certificate) string {
+	switch {
+	case supportOf(renewed) == rareKey:
+		return fmt.Sprintf("its key is %s, which fewer clients know than %s", keyType(renewed), keyType(old))
+	case cl.NeedRSA:
+		return fmt.Sprintf("its key is %s, and all ciphers of the frontend need RSA", keyType(renewed))
+	}
+	return ""
+}
+
 func (cl Clients) outOfDate(c *x509.Certificate) string {
 	switch {
 	case cl.Now.After(c.NotAfter):
@@ -143,8 +156,8 @@ func (cl Clients) refusal(old, renewed Chain) string {
 	if selfIssued(old[0]) {
 		return ""
 	}
-	oldPath, newPath := old.path(), renewed.path()
-	oldTop, newTop := oldPath[len(oldPath)-1], newPath[len(newPath)-1]
+	oldTop := old.top()
+	newTop := renewed.top()
 	// The root itself is seldom in a file, so the certificates that it has issued stand in for it.
 	anchors := renewed.where(func(c *x509.Certificate) bool { return sameIssuer(oldTop, c) })
 	err := cl.verify(renewed, anchors.pool())
@@ -167,7 +180,7 @@ func (cl Clients) refusal(old, renewed Chain) string {
 	case !selfIssued(newTop):
 		why = fmt.Sprintf("the issuer %q is not in the file, and is neither a public root nor %q, at which the present chain ends", Name(newTop.Issuer), Name(oldTop.Issuer))
 	}
-	return cmp.Or(renewed.issuerFlaw(old), why)
+	return cmp.Or(renewed.gap(old), why)
 }
 
 func sameIssuer(top, c *x509.Certificate) bool {

@@ -102,12 +102,14 @@ func TestTheVerdictOnARenewalIsThatOfCurl(t *testing.T) {
 		{"a root of the same name", present, leaf(ct.Issue(nil, "Root", ct.CA)).File(), "another key", ""},
 		{"self-signed", present, leaf(nil).File(), "self-signed", ""},
 		{"a short key", present, full(one, key(weakKey)), "1024 bits", "--ciphers DEFAULT@SECLEVEL=2"},
-		{"from RSA", full(one, key(rsaKey)), present, "fewer clients", "--tls-max 1.2 --ciphers aRSA"},
+		{"from RSA", full(one, key(rsaKey)), present, "", "--tls-max 1.2"},
+		{"from RSA, with only its ciphers", full(one, key(rsaKey)), present, "need RSA", "--tls-max 1.2 --ciphers aRSA"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if !curlAccepts(t, c.was, roots, strings.Fields(c.flags)) {
 				t.Fatal("curl refuses the present certificate")
 			}
+			clients.NeedRSA = strings.HasSuffix(c.flags, "aRSA")
 			got := strings.Join(clients.Refusals(chainsOf(c.was), chainsOf(c.is), nil), "\n")
 			if accepts := curlAccepts(t, c.is, roots, strings.Fields(c.flags)); accepts != (got == "") || accepts != (c.says == "") || !strings.Contains(got, c.says) {
 				t.Errorf("curl accepts it: %v; the verdict is %q, want %q", accepts, got, c.says)
@@ -139,5 +141,40 @@ func TestAllCertificatesOfAFrontendAreJudgedTogether(t *testing.T) {
 		if got := clients.Refusals(c.was, c.is, c.ordered); (got != nil) != c.refused {
 			t.Errorf("%s: %q", name, got)
 		}
+	}
+}
+
+func TestAChainHasAFlawIfCurlFindsNoWayToARoot(t *testing.T) {
+	if _, err := exec.LookPath("curl"); err != nil {
+		testenv.Missing(t, "curl: apt-get install curl")
+	}
+	url := func(c *ct.Cert) { c.IssuingCertificateURL = []string{"http://ca.invalid/"} }
+	root := ct.Issue(nil, "Root", ct.CA)
+	young := ct.Issue(root, "Young", ct.CA, url)
+	issuer := ct.Issue(young, "Issuer", ct.CA, url)
+	leaf := ct.Issue(issuer, www, ct.Hosts(www, shop), url)
+	crossSigned := ct.Issue(ct.Issue(nil, "Retired", ct.CA), "Root", ct.CA, url, func(c *ct.Cert) { c.Key = root.Key })
+	roots := filepath.Join(t.TempDir(), "roots.pem")
+	must(t, os.WriteFile(roots, []byte(ct.PEM(root)), 0o600))
+	clients := Clients{Now: time.Now(), Usage: x509.ExtKeyUsageServerAuth, Public: Chain{root.Certificate}.pool}
+	for name, c := range map[string]struct{ file, says string }{
+		"alone":              {leaf.File(), `its issuer "Issuer"`},
+		"with its issuer":    {leaf.File(issuer), `"Young", the issuer of "Issuer"`},
+		"without the middle": {leaf.File(issuer, root), `"Young", the issuer of "Issuer"`},
+		"without its issuer": {leaf.File(young), "wrong intermediate"},
+		"whole":              {leaf.File(issuer, young), ""},
+		"in another order":   {leaf.File(young, issuer), ""},
+		"beyond the root":    {leaf.File(issuer, young, crossSigned), ""},
+		"by the root itself": {ct.Issue(root, www, ct.Hosts(www, shop), url).File(), ""},
+	} {
+		got := clients.Flaw(Parse([]byte(c.file)), nil)
+		if accepts := curlAccepts(t, c.file, roots, nil); accepts != (got == "") || !strings.Contains(got, c.says) {
+			t.Errorf("%s: curl accepts it: %v; the flaw is %q, want %q", name, accepts, got, c.says)
+		}
+	}
+	clients.Public = x509.NewCertPool
+	private := Parse([]byte(leaf.File(issuer, young, root)))
+	if flaw, doubt := clients.Flaw(private, nil), clients.Doubt(private); flaw != "" || !strings.Contains(doubt, `"Root"`) {
+		t.Errorf("with a private root in the file, the flaw is %q and the doubt %q; want only a doubt", flaw, doubt)
 	}
 }

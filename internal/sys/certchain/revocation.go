@@ -9,6 +9,9 @@ import (
 	"math/big"
 	"slices"
 	"time"
+
+	"golang.org/x/crypto/cryptobyte"
+	tags "golang.org/x/crypto/cryptobyte/asn1"
 )
 
 // CRLBlock is the type of a revocation list in PEM.
@@ -53,6 +56,33 @@ func ParseCRL(der []byte) (*CRL, error) {
 		l.keyID = v2.AuthorityKeyId
 	}
 	return l, nil
+}
+
+// CutCRLs takes the revocation lists in DER form out of a file, wherever they stand between its other parts.
+func CutCRLs(file []byte) (rest []byte, lists [][]byte) {
+	for len(file) > 0 {
+		if der := leadingCRL(file); der != nil {
+			lists = append(lists, der)
+			file = file[len(der):]
+		} else {
+			rest = append(rest, file[0])
+			file = file[1:]
+		}
+	}
+	return rest, lists
+}
+
+// leadingCRL returns the revocation list in DER form with which data begins, or nil.
+func leadingCRL(data []byte) []byte {
+	input := cryptobyte.String(data)
+	var der cryptobyte.String
+	if !input.ReadASN1Element(&der, tags.SEQUENCE) {
+		return nil
+	}
+	if _, err := ParseCRL(der); err != nil {
+		return nil
+	}
+	return der
 }
 
 // HasCRL reports whether a PEM text has a revocation list.

@@ -182,7 +182,7 @@ func (c *Coordinator) Apply(o Order) (Result, error) {
 	}
 	checked, err := c.callAll(Request{Op: OpCheck, Bundle: o.Bundle})
 	if err != nil {
-		return Result{}, fmt.Errorf("%w\nnothing has changed", err)
+		return Result{}, c.refuse(o, err)
 	}
 	r := c.show(before, checked, o.Sum)
 	err = errors.Join(c.objection(before, o.Sum), o.review(o.Bundle, before[c.Self].Line), c.unapplied(before, checked, o), c.harm(before, checked, r), c.refusedByClients(checked, o))
@@ -190,7 +190,7 @@ func (c *Coordinator) Apply(o Order) (Result, error) {
 		err = errors.Join(err, c.foresee(before, r))
 	}
 	if err != nil && !o.Force {
-		return r, fmt.Errorf("%w\nnothing has changed", err)
+		return r, c.refuse(o, err)
 	}
 	c.sayEdits(checked)
 	if o.Confirm > 0 && checked[c.Self].Report.Keys != "" {

@@ -22,6 +22,7 @@ const (
 	OpHold     Op = "hold"     // ID, For
 	OpCommit   Op = "commit"   // ID
 	OpAbort    Op = "abort"    // ID, Why
+	OpRefused  Op = "refused"  // User, Why: a command has refused some files, which is only recorded
 )
 
 // Request is a question or an order to a balancer.
@@ -33,6 +34,7 @@ type Request struct {
 	Line   Line            `json:"line,omitzero"`
 	For    time.Duration   `json:"for,omitempty"`
 	Why    string          `json:"why,omitempty"`
+	User   string          `json:"user,omitempty"`
 	Force  bool            `json:"force,omitempty"`
 	Health bool            `json:"health,omitempty"`
 	Disk   bool            `json:"disk,omitempty"`

@@ -72,7 +72,7 @@ type State struct {
 
 // Event is something for the timeline.
 type Event struct {
-	What    string // applied, fetched, given up (this balancer must still go back) or undone
+	What    string // refused (the version has no number), applied, fetched, given up (this balancer must still go back) or undone
 	Version Version
 	Why     string // why it was given up
 	Echo    bool   // the balancer on which the version was applied has the same event
@@ -127,6 +127,8 @@ func (n *Node) Handle(q Request) Response {
 		} else {
 			a.Report, err = n.host.Check(q.Bundle)
 		}
+	case OpRefused:
+		n.host.Record(Event{What: "refused", Version: Version{User: q.User, Node: n.name}, Why: q.Why})
 	case OpBegin:
 		err = n.begin(q, nil)
 	case OpActivate, OpHold, OpCommit, OpAbort:

@@ -12,6 +12,15 @@ import (
 
 // These are the reasons for which a command changes nothing, unless it is forced.
 
+// refuse ends a command before it has changed anything. The timeline gets the reason, since nobody reads the output of a
+// renewal's hook.
+func (c *Coordinator) refuse(o Order, why error) error {
+	if !o.DryRun {
+		_, _ = c.Call(c.Self, Request{Op: OpRefused, User: o.User, Why: FirstLine(why.Error())}) // an older balancer does not know it
+	}
+	return fmt.Errorf("%w\nnothing has changed", why)
+}
+
 // objection says why a version from this balancer would overwrite what its operator may not know.
 func (c *Coordinator) objection(all answers, sum string) error {
 	own := all[c.Self]

@@ -18,7 +18,7 @@ import (
 const (
 	goodFileFor   = 10 * time.Minute
 	brokenFileFor = 10 * time.Second // the remedy may be in a file that is not known yet
-	// maxChangedKeys limits status.File.Changed and Renewed.
+	// maxChangedKeys limits status.File.Changed, Renewed and Refusals.
 	maxChangedKeys = 8
 )
 
@@ -129,6 +129,7 @@ func (r *Reloader) beginFileCheck() {
 			stamps = keepStamps(stamps, append([]string{q.Source.File}, p.Config.Files...))
 			result.Changed = firstKeys(p.Changed)
 			result.Renewed = firstKeys(slices.Concat(p.Renewed, p.Waiting))
+			result.Refusals = firstKeys(p.Refusals)
 			err = r.host.WouldStart(p.Config, running.Config)
 		}
 		if err != nil {
