@@ -17,7 +17,7 @@ import (
 // A refused HTTP request is answered with 403 or 429. A connection that begins with TLS is reset before the
 // handshake, and so is one of ModeTCP.
 type SourceLimits struct {
-	// Allow and Deny are networks, at most MaxNetworks each. A source in Deny is refused. If Allow is not
+	// Allow and Deny are networks, at most route.MaxNetworks each. A source in Deny is refused. If Allow is not
 	// empty, a source that is not in it is refused, too.
 	Allow, Deny []netip.Prefix
 	// Rate bounds the requests of each source, or its connections with ModeTCP; nil: there is no bound. All
@@ -34,7 +34,7 @@ type SourceLimits struct {
 	Remembered int
 }
 
-// MaxNetworks bounds SourceLimits.Allow and Deny.
+// MaxNetworks is how many networks all versions take in SourceLimits.Allow and Deny. This one takes [route.MaxNetworks].
 const MaxNetworks = 1000
 
 func (c *FrontendConfig) checkSources(bad func(string, ...any)) {
@@ -60,8 +60,8 @@ func (c *FrontendConfig) checkSources(bad func(string, ...any)) {
 		}
 	}
 	for _, list := range [][]netip.Prefix{s.Allow, s.Deny} {
-		if len(list) > MaxNetworks {
-			bad("%d networks: want at most %d", len(list), MaxNetworks)
+		if len(list) > route.MaxNetworks {
+			bad("%d networks: want at most %d", len(list), route.MaxNetworks)
 		}
 		for _, p := range list {
 			if msg := route.BadNetwork(p); msg != "" {

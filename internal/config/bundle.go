@@ -88,8 +88,8 @@ func parseBundle(path string, text []byte, read func(string) ([]byte, error)) (*
 	}
 	size := len(text)
 	for name, f := range b.Files {
-		if size += len(f.Data); len(f.Data) > maxPEMFile {
-			return nil, nil, Errors{{File: path, Msg: fmt.Sprintf("%s is larger than %d bytes, too large for 'tandem apply'", name, maxPEMFile), Remedy: "make it smaller, or set apply = false"}}
+		if size += len(f.Data); len(f.Data) > maxNamedFile {
+			return nil, nil, Errors{{File: path, Msg: fmt.Sprintf("%s is larger than %d bytes, too large for 'tandem apply'", name, maxNamedFile), Remedy: "make it smaller, or set apply = false"}}
 		}
 	}
 	if size > MaxBundle {

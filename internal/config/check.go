@@ -28,7 +28,8 @@ import (
 // checker turns the raw values of a balancer's file into checked ones. It has a method for each table.
 type checker struct {
 	files
-	cfg *Config // the result so far
+	cfg    *Config // the result so far
+	listed int     // networks so far in the lists that have files
 }
 
 // check turns a complete raw configuration into a checked one. The order matters: later checks use c.cfg.

@@ -22,6 +22,8 @@ func (c *frontendChecker) filters() (all []route.Filter) {
 			c.ownPool(t)
 		}
 		f.Name = raw.name(i)
+		c.sourceFiles("filter."+f.Name, &raw.rawEntry, &f.Rule)
+		c.accessFiles("filter."+f.Name, &raw.rawAccessFiles, &f.Allow, &f.Deny)
 		at := raw.Key
 		if raw.OwnName.Set {
 			at = raw.OwnName.At
@@ -34,7 +36,7 @@ func (c *frontendChecker) filters() (all []route.Filter) {
 		if max(len(f.SetRequest)+len(f.AddRequest)+len(f.RemoveRequest), len(f.SetResponse)+len(f.AddResponse)+len(f.RemoveResponse)) > maxHeaders {
 			c.add(raw.Key, fmt.Sprintf("filter %s changes more than %d headers of a message", f.Name, maxHeaders), "make two filters of it")
 		}
-		if allow := raw.listOf(&raw.Allow); allow.Set && !allow.Bad && len(allow.V) == 0 {
+		if allow := raw.listOf(&raw.Allow); allow.Set && !allow.Bad && len(allow.V)+len(raw.AllowFiles.V) == 0 {
 			c.warn(allow.At, "an empty allow lets every client in", `to refuse all, write deny = ["0.0.0.0/0", "::/0"]`)
 		}
 		all = append(all, f)

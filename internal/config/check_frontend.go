@@ -63,6 +63,7 @@ func (c *frontendChecker) frontend() settings.Frontend {
 	f.RequestID = c.addedHeader(raw.RequestID, "X-Request-ID")
 	f.HostHeader = c.addedHeader(raw.HostHeader, "X-Forwarded-Host")
 	f.SNI, f.Sources, f.HTTP2 = c.sniPools(), raw.Sources, c.http2()
+	c.accessFiles("", &raw.rawAccessFiles, &f.Sources.Allow, &f.Sources.Deny)
 	f.Sources.Rate = c.rate(raw.SourceRate)
 	f.TLS, f.Compression = c.tls(&raw.TLS, len(raw.LabelHosts.V) > 0), c.compression()
 	f.Rules, f.Filters, f.Auth = c.rules(), c.filters(), c.auth()
@@ -262,7 +263,7 @@ func (c *frontendChecker) mode(f *settings.Frontend) {
 	if f.Forwards() {
 		remedy = "leave it out: forwarded packets do not pass through the proxy"
 		if !f.NAT() {
-			c.noEffect(why, remedy, raw.leafOf(&raw.Allow), raw.leafOf(&raw.Deny))
+			c.noEffect(why, remedy, raw.leafOf(&raw.Allow), raw.leafOf(&raw.Deny), raw.AllowFiles, raw.DenyFiles)
 		}
 		c.noEffect(why, remedy, raw.leafOf(&raw.MaxConn))
 	} else {
@@ -492,6 +493,7 @@ func (c *frontendChecker) rules() (all []route.Rule) {
 	for i, rr := range c.raw.Rule {
 		r := c.rule(rr)
 		r.Name = rr.name(i)
+		c.sourceFiles("rule."+r.Name, &rr.rawEntry, &r)
 		at := rr.Key
 		if rr.OwnName.Set {
 			at = rr.OwnName.At

@@ -53,6 +53,7 @@ type Config struct {
 
 	settings   []setting // what differs from the defaults, in the order of the schema
 	bundle     *Bundle   // see [Config.Bundle]
+	lists      []content // of the keys that name files of networks
 	damagedCAs []string  // the digests of those ClientCAs whose files have an unreadable part
 	expiries   []Expiry
 

@@ -21,7 +21,7 @@ type Change struct {
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
 	What string `json:"what"` // added, removed, changed
-	// Detail says how the certificates in a named file have changed.
+	// Detail says how the certificates or networks in a named file have changed.
 	Detail string `json:"detail,omitempty"`
 	// Live says that a reload is enough; otherwise the balancer must be restarted.
 	Live bool `json:"live"`
@@ -107,15 +107,19 @@ func (s *Summary) Diff(new *Summary) []Change {
 	changes = append(changes, nodeChanges(&s.Node, &new.Node)...)
 	walk(new.Settings, before, "added")
 	walk(s.Settings, after, "removed")
-	held := make(map[string][]byte)
+	held := make(map[string]content)
 	for _, c := range s.Contents {
-		held[c.Key] = c.Sum
+		held[c.Key] = c
 	}
 	for _, is := range new.Contents {
 		was, known := held[is.Key]
 		covered := func(c Change) bool { return c.Key == is.Key || strings.HasPrefix(is.Key, c.Key+".") }
-		if known && !bytes.Equal(was, is.Sum) && !slices.ContainsFunc(changes, covered) {
-			changes = append(changes, Change{Key: is.Key, What: "changed", Detail: s.chainDifference(new, is.Key), Live: true})
+		if known && !bytes.Equal(was.Sum, is.Sum) && !slices.ContainsFunc(changes, covered) {
+			detail := s.chainDifference(new, is.Key)
+			if was.Networks != is.Networks {
+				detail = fmt.Sprintf("networks %d → %d", was.Networks, is.Networks)
+			}
+			changes = append(changes, Change{Key: is.Key, What: "changed", Detail: detail, Live: true})
 		}
 	}
 	for i := range changes { // whether there is a key or a certificate at all is decided at the start

@@ -77,4 +77,4 @@ func (c *Config) Inventory() settings.Inventory {
 }
 
 // unguessable are the ends of the keys whose files are public, or have a random key in them.
-var unguessable = []string{".certificates", ".certificate", "ca_file", ".error_pages", ".source", ".balancer_key_file"}
+var unguessable = []string{".certificates", ".certificate", "ca_file", ".error_pages", ".source", "_files", ".balancer_key_file"}

@@ -19,13 +19,15 @@ import (
 	"unicode/utf8"
 
 	"github.com/tandem-lb/tandem/internal/sys/mount"
+	"github.com/tandem-lb/tandem/internal/sys/netlist"
 	"github.com/tandem-lb/tandem/internal/sys/textfile"
 )
 
 const (
-	maxKeyFile = 64 << 10 // bytes
-	maxPEMFile = 1 << 20  // bytes; the common authorities need 220 KB
-	maxKeys    = 16       // a rotation needs far fewer
+	maxKeyFile   = 64 << 10         // bytes
+	maxPEMFile   = 1 << 20          // bytes; the common authorities need 220 KB
+	maxNamedFile = netlist.MaxBytes // no kind of file may be larger
+	maxKeys      = 16               // a rotation needs far fewer
 )
 
 // ReadKeys reads a key file named by a flag, for an agent without a configuration file. Each key has 16, 24 or 32
@@ -57,7 +59,7 @@ func readKeyFile(path string) ([]byte, error) {
 	if !info.Mode().IsRegular() {
 		return nil, errNotRegular
 	}
-	data, err := io.ReadAll(io.LimitReader(f, maxPEMFile+1))
+	data, err := io.ReadAll(io.LimitReader(f, maxNamedFile+1))
 	if err == nil && runtime.GOOS != "windows" && info.Mode().Perm()&0o007 != 0 {
 		err = errTooOpen
 	}
@@ -77,7 +79,7 @@ type files struct {
 // text reads a text file, whatever its encoding and line ends.
 func (f *files) text(name string) ([]byte, error) {
 	data, err := f.read(name)
-	if len(data) > maxPEMFile { // the file was cut
+	if len(data) > maxNamedFile { // the file was cut
 		return data, err
 	}
 	text, binary := textfile.Decode(data)

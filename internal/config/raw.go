@@ -88,8 +88,15 @@ type rawVIP struct {
 	HookTimeout duration `toml:"hook_timeout" default:"10s" min:"100ms" max:"45s"`
 }
 
+// rawAccessFiles names the files whose networks are added to allow and deny.
+type rawAccessFiles struct {
+	AllowFiles list `toml:"allow_files" max:"100"`
+	DenyFiles  list `toml:"deny_files" max:"100"`
+}
+
 type rawFrontend struct {
 	table
+	rawAccessFiles
 	settings.Frontend
 	settings.Sources `json:"-"` // for go vet: its JSON has a name that Frontend has, too
 
@@ -137,6 +144,9 @@ type rawEntry struct {
 	OwnName    text `toml:"name"`
 	SourceRate text `toml:"source_rate"`
 	UserList   text `toml:"auth"`
+
+	SourceFiles    list `toml:"source_files" max:"100"`
+	NotSourceFiles list `toml:"not_source_files" max:"100"`
 }
 
 type rawRule struct {
@@ -158,6 +168,7 @@ type rawRule struct {
 
 type rawFilter struct {
 	rawEntry
+	rawAccessFiles
 	route.Filter
 
 	ForwardAuth        text     `toml:"forward_auth"`

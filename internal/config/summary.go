@@ -34,6 +34,8 @@ type Summary struct {
 type content struct {
 	Key string // the key that names the file
 	Sum []byte
+
+	Networks int // in a list of them
 }
 
 // listener says who carries the connections of a frontend.
@@ -131,7 +133,7 @@ func digest[T any](key string, tables ...T) content {
 	}
 	slices.SortFunc(sums, bytes.Compare)
 	sum := sha256.Sum256(bytes.Join(sums, nil))
-	return content{key, sum[:]}
+	return content{Key: key, Sum: sum[:]}
 }
 
 // contentsOf returns the digests of all files whose contents belong to the configuration.
@@ -142,7 +144,7 @@ func contentsOf(c *Config) (all []content) {
 			fmt.Fprintf(h, "%d ", len(part))
 			h.Write(part)
 		}
-		all = append(all, content{key, h.Sum(nil)})
+		all = append(all, content{Key: key, Sum: h.Sum(nil)})
 	}
 	certificates := func(key string, list ...settings.Certificate) {
 		var parts [][]byte
@@ -198,7 +200,7 @@ func contentsOf(c *Config) (all []content) {
 	for _, t := range c.Templates {
 		add("template."+t.Target+".source", []byte(t.Sum))
 	}
-	return all
+	return append(all, c.lists...)
 }
 
 // setting is one key whose value is not the default, or one optional table. Its name is that of the key. For

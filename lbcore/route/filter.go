@@ -164,14 +164,6 @@ func (f *Filter) ChangesForwarded() bool {
 	return slices.ContainsFunc(f.SetRequest, line) || slices.ContainsFunc(f.FormatRequest, line) || slices.ContainsFunc(f.RemoveRequest, isForwarded)
 }
 
-func (c *checker) networks(key string, list []netip.Prefix) {
-	for i, p := range list {
-		if msg := BadNetwork(p); msg != "" {
-			c.add(key, i, `for example "10.0.0.0/8"`, "%s", msg)
-		}
-	}
-}
-
 func (c *checker) edits(key string, edits []HeaderEdit, forbidden []string) {
 	c.atMost(key, len(edits))
 	for i, e := range edits {
@@ -211,8 +203,8 @@ func (f *Filter) effects() []string {
 	}
 	add(f.HasCORS(), "allows CORS for %s", strings.Join(f.AllowOrigins, " and "))
 	add(f.AllowCredentials, "allows CORS with credentials")
-	add(len(f.Deny) > 0, "denies %s", joinNetworks(f.Deny))
-	add(len(f.Allow) > 0, "allows only %s", joinNetworks(f.Allow))
+	add(len(f.Deny) > 0, "denies %s", joinNetworks(f.Deny, " and "))
+	add(len(f.Allow) > 0, "allows only %s", joinNetworks(f.Allow, " and "))
 	if r := f.Rate; r != nil {
 		add(true, "limits each source to %d in %v", r.Count, r.Per)
 	}
@@ -246,14 +238,6 @@ func (f *Filter) effects() []string {
 	add(f.ClientTimeout != 0, "sets client_timeout to %v", f.ClientTimeout)
 	add(f.ServerTimeout != 0, "sets server_timeout to %v", f.ServerTimeout)
 	return all
-}
-
-func joinNetworks(list []netip.Prefix) string {
-	words := make([]string, len(list))
-	for i, p := range list {
-		words[i] = p.String()
-	}
-	return strings.Join(words, " and ")
 }
 
 // Filters is a list of filters, ready for use. It is immutable.

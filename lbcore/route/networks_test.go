@@ -1,12 +1,14 @@
 package route
 
 import (
+	"encoding/binary"
 	"math/rand/v2"
 	"net/netip"
+	"strconv"
 	"testing"
 )
 
-// The sorted set gives the same result as a look at each network.
+// The set gives the same result as a look at each network.
 func TestNetworksHoldWhatEachOfThemHolds(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	addr := func() netip.Addr { // from a small space, so that networks are often hit
@@ -47,5 +49,26 @@ func TestNetworksHoldWhatEachOfThemHolds(t *testing.T) {
 	all := NewNetworks([]netip.Prefix{netip.MustParsePrefix("::/0")})
 	if !all.Contains(netip.MustParseAddr("2001:db8::1")) || all.Contains(netip.Addr{}) || all.Contains(netip.MustParseAddr("10.0.0.1")) || !(Networks{}).Empty() {
 		t.Error("::/0 does not hold 2001:db8::1, or holds IPv4 or what is no address, or nothing is not empty")
+	}
+}
+
+func BenchmarkNetworks(b *testing.B) {
+	r := rand.New(rand.NewPCG(1, 2))
+	addr := func() netip.Addr { return netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, r.Uint32()))) }
+	var clients [1 << 16]netip.Addr
+	for i := range clients {
+		clients[i] = addr()
+	}
+	for _, n := range []int{10, 200_000} {
+		list := make([]netip.Prefix, n)
+		for i := range list {
+			list[i] = netip.PrefixFrom(addr(), 20+r.IntN(13)).Masked()
+		}
+		set := NewNetworks(list)
+		b.Run(strconv.Itoa(n), func(b *testing.B) {
+			for i := 0; b.Loop(); i++ {
+				set.Contains(clients[i%len(clients)])
+			}
+		})
 	}
 }

@@ -3,7 +3,6 @@ package route
 import (
 	"bytes"
 	"cmp"
-	"net/netip"
 	"slices"
 	"strings"
 )
@@ -137,7 +136,7 @@ func (c *rule) overlaps(o *rule) bool {
 	case c.byHost && o.byHost && !c.sharesHost(o) && !o.sharesHost(c),
 		c.byPath && o.byPath && !c.sharesPath(o) && !o.sharesPath(c),
 		len(c.Methods) > 0 && len(o.Methods) > 0 && !slices.ContainsFunc(c.Methods, func(m string) bool { return slices.Contains(o.Methods, m) }),
-		len(c.Sources) > 0 && len(o.Sources) > 0 && !slices.ContainsFunc(c.Sources, func(p netip.Prefix) bool { return slices.ContainsFunc(o.Sources, p.Overlaps) }):
+		len(c.Sources) > 0 && len(o.Sources) > 0 && !c.sharesSource(o):
 		return false
 	}
 	return !excludes(c, o) && !excludes(o, c)
@@ -192,12 +191,10 @@ func (c *rule) covers(o *rule) bool {
 	hosts := !c.byHost || o.byHost && (o.HostRegex == "" || o.HostRegex == c.HostRegex) && every(o.hosts, c.coversHost)
 	paths := !c.byPath || o.byPath && every(o.paths, c.matchesPath) && every(o.prefixes, below) &&
 		(o.Regex == c.Regex || o.regex == nil && every(o.begins, below))
-	sources := len(c.Sources) == 0 || len(o.Sources) > 0 && every(o.Sources, func(p netip.Prefix) bool {
-		return slices.ContainsFunc(c.Sources, func(q netip.Prefix) bool { return q.Bits() <= p.Bits() && q.Overlaps(p) })
-	})
-	return hosts && paths && sources && len(c.except) == 0 && !c.byCertificate &&
+	return hosts && paths && len(c.except) == 0 && !c.byCertificate &&
 		(len(c.Methods) == 0 || len(o.Methods) > 0 && subset(o.Methods, c.Methods)) &&
-		subset(c.Headers, o.Headers) && subset(c.HeaderRegex, o.HeaderRegex) && subset(c.QueryRegex, o.QueryRegex)
+		subset(c.Headers, o.Headers) && subset(c.HeaderRegex, o.HeaderRegex) && subset(c.QueryRegex, o.QueryRegex) &&
+		(len(c.Sources) == 0 || len(o.Sources) > 0 && c.coversSources(o))
 }
 
 func every[T any](list []T, is func(T) bool) bool {

@@ -1,7 +1,6 @@
 package route
 
 import (
-	"bytes"
 	"fmt"
 	"net/netip"
 	"regexp"
@@ -120,7 +119,7 @@ func (r *Rule) Negates() bool { return len(r.exceptions()) > 0 }
 // Bounds of a Rule.
 const (
 	MaxRules   = 10_000 // of a frontend
-	MaxItems   = 100    // of each list
+	MaxItems   = 100    // of each list, except those of networks
 	MaxText    = 4096   // bytes of a path, target or header value
 	MaxRegex   = 1024   // bytes
 	MaxProgram = 1000   // instructions of a compiled regular expression: each byte of a path costs at most so many steps
@@ -180,86 +179,6 @@ func (r *Rate) problem(maxPer time.Duration) string {
 		return fmt.Sprintf("requests in %v: want %v to %v", r.Per, MinPer, maxPer)
 	}
 	return ""
-}
-
-// Networks is a set of networks, ready for use: looking an address up takes a handful of
-// comparisons, however many there are. It is immutable; the zero value holds nothing.
-type Networks struct{ four, six []span }
-
-// span is the range of a network, both ends included, in the form of netip.Addr.As16.
-type span struct{ from, to [16]byte }
-
-// NewNetworks makes a set of valid prefixes, which may overlap.
-func NewNetworks(list []netip.Prefix) (n Networks) {
-	for _, p := range list {
-		if s := spanOf(p); p.Addr().Is4() {
-			n.four = append(n.four, s)
-		} else {
-			n.six = append(n.six, s)
-		}
-	}
-	n.four, n.six = sorted(n.four), sorted(n.six)
-	return n
-}
-
-// sorted sorts spans, and drops those that lie in another one. Networks cannot overlap in any other way.
-func sorted(all []span) []span {
-	slices.SortFunc(all, func(a, b span) int { return bytes.Compare(a.from[:], b.from[:]) })
-	kept := all[:0]
-	for _, s := range all {
-		if last := len(kept) - 1; last >= 0 && bytes.Compare(s.to[:], kept[last].to[:]) <= 0 {
-			continue
-		}
-		if last := len(kept) - 1; last >= 0 && s.from == kept[last].from { // and reaches further
-			kept = kept[:last]
-		}
-		kept = append(kept, s)
-	}
-	return kept
-}
-
-func spanOf(p netip.Prefix) span {
-	first := p.Masked().Addr()
-	s := span{from: first.As16(), to: first.As16()}
-	for i := p.Bits() + 128 - first.BitLen(); i < 128; i++ {
-		s.to[i/8] |= 1 << (7 - i%8)
-	}
-	return s
-}
-
-// Empty reports whether it holds nothing.
-func (n Networks) Empty() bool { return len(n.four)+len(n.six) == 0 }
-
-// Contains reports whether the address is in one of the networks. An IPv4 address may have the form of IPv6.
-func (n Networks) Contains(a netip.Addr) bool {
-	spans := n.six
-	switch {
-	case !a.IsValid():
-		return false
-	case a.Is4() || a.Is4In6():
-		spans = n.four
-	}
-	b := a.As16()
-	i, found := slices.BinarySearchFunc(spans, b, func(s span, b [16]byte) int { return bytes.Compare(s.from[:], b[:]) })
-	return found || i > 0 && bytes.Compare(b[:], spans[i-1].to[:]) <= 0
-}
-
-// BadNetwork says why p is no network. It returns "" if it is one.
-func BadNetwork(p netip.Prefix) string {
-	if !p.IsValid() || p.Addr().Is4In6() || p != p.Masked() {
-		return fmt.Sprintf("%v is not a network", p)
-	}
-	return ""
-}
-
-// Holder returns the first network of list that has the address.
-func Holder(list []netip.Prefix, a netip.Addr) (netip.Prefix, bool) {
-	for _, p := range list {
-		if p.Contains(a.Unmap()) {
-			return p, true
-		}
-	}
-	return netip.Prefix{}, false
 }
 
 // Problem is one thing wrong with a Rule.
@@ -322,12 +241,7 @@ func (c *checker) conditions() {
 	}
 	c.regex("host_regex", r.HostRegex)
 	c.regex("path_regex", r.Regex)
-	c.atMost("source", len(r.Sources))
-	for i, p := range r.Sources {
-		if msg := BadNetwork(p); msg != "" {
-			c.add("source", i, `for example "10.0.0.0/8"`, "%s", msg)
-		}
-	}
+	c.networks("source", r.Sources)
 	if r.BodyLimit < 0 {
 		c.add("max_body_bytes", 0, "", "the size %d is negative", r.BodyLimit)
 	}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"net/netip"
 	"regexp"
 	"strings"
 )
@@ -507,9 +506,9 @@ func (c *rule) explain(r mismatch, host string, req *Request, path string) strin
 		return fmt.Sprintf("path is %q, not %s", path, strings.Join(want, " or "))
 	case otherSource:
 		if !req.Source.IsValid() {
-			return "it is for clients in " + networkList(c.Sources)
+			return "it is for clients in " + joinNetworks(c.Sources, " or ")
 		}
-		return fmt.Sprintf("the client, %s, is not in %s", req.Source, networkList(c.Sources))
+		return fmt.Sprintf("the client, %s, is not in %s", req.Source, joinNetworks(c.Sources, " or "))
 	case otherCertificate:
 		if req.Certificate == nil {
 			return "it is for clients with a certificate"
@@ -548,14 +547,6 @@ func (c *rule) missing(r *Request) (name, value string) {
 		}
 	}
 	return "", ""
-}
-
-func networkList(all []netip.Prefix) string {
-	words := make([]string, len(all))
-	for i, p := range all {
-		words[i] = p.String()
-	}
-	return strings.Join(words, " or ")
 }
 
 func list(words []string) string {

@@ -23,6 +23,7 @@ const (
 	FeatureHashFallback       Feature = "hash_fallback"
 	FeatureALPN               Feature = "alpn"
 	FeatureForgeryGuards      Feature = "forgery_guards"
+	FeatureLongLists          Feature = "long_lists"
 )
 
 // ProxyPrepared returns the response of this release's proxy to a [Prepare]. A keeper of release 1.0 reads no list of
@@ -44,6 +45,7 @@ func ProxyPrepared(id uint64) *Prepared {
 		FeatureHashFallback,
 		FeatureALPN,
 		FeatureForgeryGuards,
+		FeatureLongLists,
 	}
 	return &Prepared{ID: id, Features: features, KnowsFilters: true, KnowsFormats: true}
 }

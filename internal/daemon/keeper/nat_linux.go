@@ -26,7 +26,8 @@ func natServicesOf(c *config.Config, vips []netip.Addr) (all []nat.Service) {
 		}
 		s := nat.Service{
 			Name: f.Listen, Pool: f.Pool, VIPs: served, Port: f.Addr().Port(), KeepClient: f.NATSource == settings.NATFromClient,
-			Allow: f.Sources.Allow, Deny: f.Sources.Deny, TCP: f.Tunnel, UDP: f.Idle, ByAddress: f.NATByAddress, CloseOnDown: f.NATCloseOnDown,
+			Allow: nat.ClientsIn(f.Sources.Allow), Deny: nat.ClientsIn(f.Sources.Deny),
+			TCP: f.Tunnel, UDP: f.Idle, ByAddress: f.NATByAddress, CloseOnDown: f.NATCloseOnDown,
 		}
 		s.Source, _ = netip.ParseAddr(f.NATSource) // invalid for the two words
 		all = append(all, s)

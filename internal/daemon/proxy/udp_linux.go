@@ -17,6 +17,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/proxy/udp"
 	"github.com/tandem-lb/tandem/lbcore"
+	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
 // linger is how long a relay that ends still passes on responses from backends.
@@ -70,6 +71,7 @@ func (r *udpFrontends) set(frontends []settings.Frontend, files func(listen stri
 func (r *udpFrontends) start(f settings.Frontend, files []*os.File) (*udpFrontend, error) {
 	ctx, stop := context.WithCancel(context.Background())
 	one := &udpFrontend{frontend: f, stop: stop}
+	allow := allowed(f.Sources)
 	for _, file := range files {
 		fd, err := ipc.Copy(file)
 		if err != nil {
@@ -77,7 +79,7 @@ func (r *udpFrontends) start(f settings.Frontend, files []*os.File) (*udpFronten
 			return nil, err
 		}
 		part, err := udp.New(udp.Config{
-			Socket: fd, Idle: f.Idle, Linger: linger, Flows: (f.MaxConn + len(files) - 1) / len(files), Allow: allowed(f.Sources),
+			Socket: fd, Idle: f.Idle, Linger: linger, Flows: (f.MaxConn + len(files) - 1) / len(files), Allow: allow,
 			MemoryLow: r.core.MemoryLow,
 			Pick:      func(client netip.Addr) (udp.Lease, error) { return r.pick(f.Pool, client) },
 		})
@@ -97,11 +99,10 @@ func (r *udpFrontends) start(f settings.Frontend, files []*os.File) (*udpFronten
 
 // allowed returns a function that says whether a client may use the frontend.
 func allowed(s settings.Sources) func(netip.Addr) bool {
-	in := func(nets []netip.Prefix, a netip.Addr) bool {
-		return slices.ContainsFunc(nets, func(p netip.Prefix) bool { return p.Contains(a) })
-	}
+	allow := route.NewNetworks(s.Allow)
+	deny := route.NewNetworks(s.Deny)
 	return func(client netip.Addr) bool {
-		return !in(s.Deny, client) && (len(s.Allow) == 0 || in(s.Allow, client))
+		return !deny.Contains(client) && (allow.Empty() || allow.Contains(client))
 	}
 }
 

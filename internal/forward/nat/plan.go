@@ -46,10 +46,10 @@ type Service struct {
 	KeepClient bool
 	Source     netip.Addr
 
-	ByAddress   bool           // the client's port does not count for the choice of a backend
-	Allow, Deny []netip.Prefix // of clients; without Allow, all are allowed that are not in Deny
-	TCP, UDP    time.Duration  // how long a silent connection or flow is remembered
-	CloseOnDown bool           // the TCP connections of a backend end when it fails
+	ByAddress   bool          // the client's port does not count for the choice of a backend
+	Allow, Deny Clients       // without Allow, all are allowed that are not in Deny
+	TCP, UDP    time.Duration // how long a silent connection or flow is remembered
+	CloseOnDown bool          // the TCP connections of a backend end when it fails
 }
 
 // Serves reports whether a packet for this address and port belongs to the service.

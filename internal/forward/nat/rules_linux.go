@@ -2,6 +2,7 @@ package nat
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -17,7 +18,7 @@ import (
 //	chain choose4 { ip daddr VIP th dport PORT goto admitN_4 }
 //	chain admitN_4 {
 //		FLOW @closed4 accept
-//		ip saddr DENIED goto denied4;  ip saddr ALLOWED goto pickN_4
+//		ip saddr & MASK @DENIED goto denied4;  ip saddr & MASK @ALLOWED goto pickN_4
 //	}
 //	chain pickN_4 { ct timeout set …;  ct event set …;  dnat to jhash CLIENT mod 997 map @slotsN_4 }
 //	chain postrouting { SERVICE @services4 goto source4 }
@@ -210,15 +211,8 @@ func (b builder) serviceRules(f *nft.IP, i int, extras bool) {
 
 	b.chain(admit)
 	b.rule(admit, closed(f), nft.Accept)
-	from := func(networks []netip.Prefix, chain string) {
-		for _, p := range networks {
-			if nft.IPOf(p.Addr()) == f {
-				b.rule(admit, f.Packets(), f.Source.Within(p), nft.Goto(chain))
-			}
-		}
-	}
-	from(s.Deny, denied)
-	from(s.Allow, pick)
+	b.clientRules(f, admit, s.Deny, denied)
+	b.clientRules(f, admit, s.Allow, pick)
 	if len(s.Allow) > 0 {
 		b.rule(admit, nft.Goto(denied))
 	} else {
@@ -227,6 +221,23 @@ func (b builder) serviceRules(f *nft.IP, i int, extras bool) {
 	for _, vip := range vipsOf(s, f) {
 		b.add(setServices+f.Name, [][]byte{addrPortKey(netip.AddrPortFrom(vip, s.Port))})
 		b.rule("choose"+f.Name, f.Packets(), t.Server.Is(vip.AsSlice()), t.ToPort(s.Port), nft.Goto(admit))
+	}
+}
+
+// clientRules send some clients from one chain to another. Each prefix length has a hash set, so the number of lookups does
+// not grow with the list.
+func (b builder) clientRules(f *nft.IP, chain string, clients Clients, to string) {
+	byLength := map[int][][]byte{}
+	for p := range clients.All() {
+		if nft.IPOf(p.Addr()) == f {
+			byLength[p.Bits()] = append(byLength[p.Bits()], p.Addr().AsSlice())
+		}
+	}
+	for _, bits := range slices.Sorted(maps.Keys(byLength)) {
+		set := fmt.Sprintf("%s_%s_%d", chain, to, bits)
+		b.set(nft.KeySet{Name: set, Key: []nft.Field{f.Addr}})
+		b.add(set, byLength[bits])
+		b.rule(chain, f.Packets(), f.Source.PrefixIn(set, bits), nft.Goto(to))
 	}
 }
 

@@ -75,6 +75,14 @@ func (l Load) Within(network netip.Prefix) Part { return l.inNetwork(expr.CmpOpE
 // Outside matches if it is not.
 func (l Load) Outside(network netip.Prefix) Part { return l.inNetwork(expr.CmpOpNeq, network) }
 
+// PrefixIn matches if a set has the network with this prefix length in which the address lies.
+func (l Load) PrefixIn(set string, bits int) Part {
+	mask := net.CIDRMask(bits, 8*int(l.Len))
+	return append(l.into(reg), Known(
+		&expr.Bitwise{SourceRegister: reg, DestRegister: reg, Len: l.Len, Mask: mask, Xor: make([]byte, l.Len)},
+		&expr.Lookup{SourceRegister: reg, SetName: set})...)
+}
+
 func (l Load) inNetwork(op expr.CmpOp, p netip.Prefix) Part {
 	return masked(op, l.Base, l.Offset, net.CIDRMask(p.Bits(), p.Addr().BitLen()), p.Masked().Addr().AsSlice())
 }

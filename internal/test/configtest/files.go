@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"encoding/pem"
 	"math/big"
+	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
@@ -80,6 +81,13 @@ prefix = 24
 listen = ":80"
 redirect = "https"
 allow = ["10.0.0.0/8"]
+allow_files = ["a.list"]
+deny_files = ["b.list"]
+[[frontend]]
+listen = ":82"
+pool = "web"
+rule = [{ name = "c", source_files = ["c.list"], not_source_files = ["d.list"] }]
+filter = [{ name = "d", source_files = ["e.list"], not_source_files = ["f.list"], allow_files = ["g.list"], deny_files = ["h.list"] }]
 [[frontend]]
 listen = ":81"
 pool = "web"
@@ -145,6 +153,8 @@ func Contents(name string, edition int64) []byte {
 	switch {
 	case strings.HasSuffix(name, ".headers"):
 		line = "Authorization: " + line
+	case strings.HasSuffix(name, ".list"):
+		line = netip.AddrFrom4([4]byte(sum[:])).String()
 	case name == "eab.key":
 		line = base64.RawURLEncoding.EncodeToString(sum[:24])
 	}

@@ -40,6 +40,7 @@ var features = []struct {
 	})},
 	{ipc.FeatureSignInConditions, "conditions on what a sign-in service says", usesSignInConditions},
 	{ipc.FeatureForgeryGuards, "refusals of clients that send one of the forward_auth_headers", usesForgeryGuards},
+	{ipc.FeatureLongLists, "files of networks", (*config.Config).HasNetworkFiles},
 }
 
 // featuresOf returns the features that a configuration uses.

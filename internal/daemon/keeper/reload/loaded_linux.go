@@ -117,6 +117,10 @@ func keeperPart(c *config.Config) *config.Config {
 	for i := range o.Frontends {
 		f := &o.Frontends[i]
 		f.Rules, f.Filters, f.Auth, f.ErrorPages, f.SNI = nil, nil, nil, nil, nil
+		if !f.NAT() {
+			f.Sources.Allow = nil
+			f.Sources.Deny = nil
+		}
 		if f.TLS != nil {
 			f.TLS = &settings.TLS{Names: f.TLS.Names}
 		}

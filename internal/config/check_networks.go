@@ -1,0 +1,92 @@
+package config
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/netip"
+
+	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/internal/sys/netlist"
+	"github.com/tandem-lb/tandem/lbcore/route"
+)
+
+// noClient stands in a condition whose files are empty, since one without any network would fit every client.
+var noClient = netip.PrefixFrom(netip.IPv6Unspecified(), 128)
+
+// accessFiles adds the networks of allow_files and deny_files. table names a filter, or is empty for the frontend itself.
+func (c *frontendChecker) accessFiles(table string, raw *rawAccessFiles, allow, deny *[]netip.Prefix) {
+	c.addNetworks(table, raw.DenyFiles, deny)
+	if c.addNetworks(table, raw.AllowFiles, allow) && len(*allow) == 0 {
+		c.add(raw.AllowFiles.At, raw.AllowFiles.V[0].V+" has no network, so every client would be refused",
+			`if that is meant, write deny = ["0.0.0.0/0", "::/0"] instead`)
+	}
+}
+
+// sourceFiles adds the networks of source_files and not_source_files to the conditions of a rule or filter.
+func (c *frontendChecker) sourceFiles(table string, raw *rawEntry, rule *route.Rule) {
+	add := func(names list, to *[]netip.Prefix) {
+		c.addNetworks(table, names, to)
+		if len(names.V) > 0 && len(*to) == 0 {
+			*to = []netip.Prefix{noClient}
+		}
+	}
+	add(raw.SourceFiles, &rule.Sources)
+	add(raw.NotSourceFiles, &rule.NotSources)
+}
+
+// addNetworks appends the networks of some files to a list. It reports whether there are files, and all of them are good.
+func (c *frontendChecker) addNetworks(table string, names list, to *[]netip.Prefix) bool {
+	if len(names.V) == 0 {
+		return false
+	}
+	c.listed += len(*to)
+	for _, name := range names.V {
+		networks, ok := c.networkFile(name)
+		if !ok {
+			return false
+		}
+		if c.listed+len(networks) > route.MaxNetworks {
+			c.add(name.At, fmt.Sprintf("with %s, all lists together have more than %d networks", name.V, route.MaxNetworks),
+				"a file counts each time that it is named; name it in one filter instead of several rules")
+			return false
+		}
+		c.listed += len(networks)
+		*to = append(*to, networks...)
+	}
+	frontend := "frontend." + cmp.Or(c.raw.Name.V, c.raw.Listen.V+settings.Suffix(c.raw.Mode.V))
+	c.cfg.lists = append(c.cfg.lists, content{Key: join(frontend, join(table, names.key)), Sum: sumOfNetworks(*to), Networks: len(*to)})
+	return true
+}
+
+func (f *files) networkFile(name text) (_ []netip.Prefix, ok bool) {
+	data, err := f.read(name.V)
+	if err != nil && !errors.Is(err, errTooOpen) {
+		f.add(name.At, fmt.Sprintf("cannot read %s: %v", name.V, withoutPath(err)),
+			"check the name; a relative path starts at the directory of this file")
+		return nil, false
+	}
+	networks, err := netlist.Parse(data)
+	if err != nil {
+		remedy := ""
+		if line, is := errors.AsType[*netlist.LineError](err); is {
+			remedy = fmt.Sprintf("it has %.60q; write one on each line, such as 192.0.2.7, 10.0.0.0/8 or 2001:db8::/32", line.Text)
+		}
+		f.add(name.At, fmt.Sprintf("%s: %v", name.V, err), remedy)
+	}
+	return networks, err == nil
+}
+
+func sumOfNetworks(all []netip.Prefix) []byte {
+	h := sha256.New()
+	var line []byte
+	for _, p := range all {
+		line = append(p.AppendTo(line[:0]), '\n')
+		h.Write(line)
+	}
+	return h.Sum(nil)
+}
+
+// HasNetworkFiles reports whether the configuration takes networks from files.
+func (c *Config) HasNetworkFiles() bool { return len(c.lists) > 0 }
