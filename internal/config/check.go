@@ -315,6 +315,9 @@ func (c *checker) track(name string, raw *rawTrack) Track {
 		Name: name, Command: words(raw.Command), Interval: raw.Interval.V, Timeout: raw.Timeout.V,
 		Rise: raw.Rise.V, Fall: raw.Fall.V, Weight: raw.Weight.V, Groups: words(raw.Groups),
 	}
+	if user := c.user(raw.User); user != DefaultUser {
+		t.User = user
+	}
 	switch {
 	case raw.Command.Bad:
 	case len(t.Command) == 0:

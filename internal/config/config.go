@@ -144,6 +144,7 @@ const FileWord = "{file}"
 type Track struct {
 	Name     string
 	Command  []string // an absolute path, and arguments
+	User     string   `json:",omitempty"` // empty: DefaultUser, so that older versions have the same digest
 	Interval time.Duration
 	Timeout  time.Duration // after that the program is killed, which counts as a failure
 	Rise     int           // successes in a row until a failing track counts as well

@@ -312,6 +312,7 @@ type rawStep struct {
 type rawTrack struct {
 	table
 	Command  list     `toml:"command" max:"32" need:"/path/of/program"`
+	User     text     `toml:"user" default:"tandem-hook"`
 	Interval duration `toml:"interval" default:"1s" min:"100ms" max:"1h"`
 	Timeout  duration `toml:"timeout" default:"1s" min:"10ms" max:"1m"`
 	Rise     number   `toml:"rise" default:"2" min:"1" max:"100"`

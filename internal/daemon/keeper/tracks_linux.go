@@ -15,12 +15,10 @@ import (
 	"github.com/tandem-lb/tandem/internal/hook"
 )
 
-// tracks runs the operator's check programs, one goroutine for each. Like the programs that move a VIP, they run as a
-// separate user without any rights.
+// tracks runs the operator's check programs, one goroutine for each. They have no capabilities, whichever user they run as.
 type tracks struct {
-	identity children.Identity
-	all      []*trackState
-	stop     map[*trackState]context.CancelFunc
+	all  []*trackState
+	stop map[*trackState]context.CancelFunc
 	*node
 }
 
@@ -31,7 +29,7 @@ type trackRan struct {
 }
 
 func newTracks(n *node) *tracks {
-	return &tracks{node: n, identity: supervise.Identity(supervise.HookName), stop: make(map[*trackState]context.CancelFunc)}
+	return &tracks{node: n, stop: make(map[*trackState]context.CancelFunc)}
 }
 
 // set applies a new list. Tracks that run as before continue, with their state.
@@ -86,11 +84,15 @@ func (d *tracks) begin(t *trackState) {
 
 // once runs the program.
 func (d *tracks) once(ctx context.Context, cfg config.Track) error {
+	who, err := supervise.TrackIdentity(cfg)
+	if err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(ctx, cfg.Timeout)
 	defer cancel()
 	return hook.Run(ctx, hook.Program{
 		Argv: cfg.Command, Env: []string{hook.Path, "TANDEM_TRACK=" + cfg.Name, "TANDEM_NODE=" + d.name},
-		Start: func(cmd *exec.Cmd) error { return children.Start(cmd, d.identity) }, Wait: children.Wait,
+		Start: func(cmd *exec.Cmd) error { return children.Start(cmd, who) }, Wait: children.Wait,
 	}).Error()
 }
 

@@ -68,7 +68,7 @@ func (c *Change) Open() error {
 		c.log, logErr = OpenAccessLog(c.proxy.Start.LogFile)
 	}
 	c.runners, usersErr = newRunners(c.newUsers, c.cfg, c.s.host.Log)
-	return errors.Join(append(errs, logErr, usersErr)...)
+	return errors.Join(append(errs, logErr, usersErr, checkTrackUsers(c.cfg))...)
 }
 
 // Close closes what Open has opened, unless it was applied. c may be nil.

@@ -38,6 +38,9 @@ type Supervisor struct {
 // New adds control and the runners to the proxies. Control is started with the message start and these files. New starts
 // nothing.
 func New(proxies *Proxies, cfg *config.Config, start *ipc.Encoded, files []*os.File) (*Supervisor, error) {
+	if err := checkTrackUsers(cfg); err != nil {
+		return nil, err
+	}
 	host := proxies.host
 	all, err := newRunners(runnerStarts(cfg, 0), cfg, host.Log)
 	if err != nil {

@@ -50,8 +50,25 @@ func identityOf(name string) (children.Identity, error) {
 	return children.IdentityOf(u, fallbackUIDs[HookName])
 }
 
-// CheckUsers returns an error if a hook, template or check command of a configuration names a user that does not exist.
+// TrackIdentity looks up the user of a track. That is too slow for the loop.
+func TrackIdentity(t config.Track) (children.Identity, error) {
+	if t.User == "" {
+		return Identity(HookName), nil
+	}
+	return identityOf(t.User)
+}
+
+func checkTrackUsers(c *config.Config) error {
+	for _, t := range c.Tracks {
+		if _, err := TrackIdentity(t); err != nil {
+			return fmt.Errorf("track %s: %w", t.Name, err)
+		}
+	}
+	return nil
+}
+
+// CheckUsers returns an error if a track, hook, template or check command of a configuration names a user that does not exist.
 func CheckUsers(c *config.Config) error {
 	_, err := newRunners(runnerStarts(c, 0), c, slog.New(slog.DiscardHandler))
-	return err
+	return errors.Join(err, checkTrackUsers(c))
 }
