@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"encoding/pem"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -82,7 +83,9 @@ func TestARenewalThatCurlRefusesNeedsForceAndIsRolledBack(t *testing.T) {
 		p.run("lb1", "changed by hand", "rollback")
 		p.curl(true)
 	}
+	p.run("lb2", "wrong intermediate", "timeline", "--kind", "reload")
 	p.save("site.pem", p.leaf().File())
+	p.statusSays("accept it with --force")
 	p.run("lb1", "intermediates \"One\" → none", "apply", "--force")
 	p.curl(false)
 	p.statusSays("may be refused: it comes without")
@@ -109,6 +112,11 @@ func TestRevokedAndExpiredClientsAreRefusedAndCanBeFound(t *testing.T) {
 	ann, bob := p.save("ann.pem", ct.Issue(p.root, "ann").File()), p.save("bob.pem", leaked.File())
 	p.curl(true, "--cert", bob)
 	p.save("clients.pem", ct.PEM(p.root)+p.root.Revoke(30*ct.Day, leaked))
+	p.run("lb1", "is in effect", "apply")
+	p.curl(true, "--cert", ann)
+	p.curl(false, "--cert", bob)
+	der, _ := pem.Decode([]byte(p.root.Revoke(30*ct.Day, leaked)))
+	p.save("clients.pem", ct.PEM(p.root)+string(der.Bytes))
 	p.run("lb1", "is in effect", "apply")
 	p.curl(true, "--cert", ann)
 	p.curl(false, "--cert", bob)
