@@ -13,7 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/sys/netlist"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
+	"github.com/tandem-lb/tandem/internal/sys/program"
 	"github.com/tandem-lb/tandem/internal/tools/compare"
 	"github.com/tandem-lb/tandem/internal/tools/display"
 	"github.com/tandem-lb/tandem/internal/tools/importer"
@@ -68,7 +70,7 @@ Then make the key files: tandem keygen.`,
 			}
 			var sources []importer.Source
 			for _, name := range args {
-				data, err := readBounded(name)
+				data, err := readBounded(name, maxImport)
 				if err != nil {
 					return err
 				}
@@ -78,7 +80,10 @@ Then make the key files: tandem keygen.`,
 			if err != nil {
 				return err
 			}
-			o := importer.Options{Node: node, ReadFile: readBounded, Glob: filepath.Glob, Getenv: os.LookupEnv, Dir: here}
+			o := importer.Options{
+				Node: node, Glob: filepath.Glob, Getenv: os.LookupEnv, Dir: here, Replaceable: program.Replaceable,
+				ReadFile: func(name string) ([]byte, error) { return readBounded(name, netlist.MaxBytes) },
+			}
 			r, err := importer.Import(sources, o)
 			if err != nil {
 				return err
@@ -152,15 +157,15 @@ func checkAccepted(report []importer.Item, accepted []string) error {
 	return errors.Join(errs...)
 }
 
-func readBounded(name string) ([]byte, error) {
+func readBounded(name string, limit int) ([]byte, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, maxImport+1))
-	if err == nil && len(data) > maxImport {
-		err = fmt.Errorf("%s is larger than %d bytes; is it the right file?", name, maxImport)
+	data, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
+	if err == nil && len(data) > limit {
+		err = fmt.Errorf("%s is larger than %d bytes; is it the right file?", name, limit)
 	}
 	return data, err
 }

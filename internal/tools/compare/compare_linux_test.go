@@ -74,6 +74,7 @@ func cheapHash(password string) (string, error) {
 func sameInBoth(t *testing.T, text string) (o Options, requests int) {
 	t.Helper()
 	o = Options{Sources: []importer.Source{{Name: "haproxy.cfg", Data: []byte(text)}}, Tandem: os.Getenv(tandemVar)}
+	o.Import.ReadFile = os.ReadFile
 	became, err := importer.Import(o.Sources, o.Import)
 	if err != nil {
 		t.Fatal(err)

@@ -3,7 +3,6 @@ package importer
 import (
 	"errors"
 	"fmt"
-	"net/netip"
 	"regexp"
 	"regexp/syntax"
 	"slices"
@@ -34,7 +33,7 @@ type reader struct {
 	at        position    // the http-request line with the condition; zero: the condition comes after all of these
 	before    []directive // lines of the frontend, if body belongs to a backend
 	upstream  []directive // lines of the backends, if body belongs to a frontend and its conditions may test responses
-	readFile  func(string) ([]byte, error)
+	patterns  *patternFiles
 }
 
 // appliesToBackend reports whether the lines of a section apply to requests that go to its servers. HAProxy skips them if it is the
@@ -167,11 +166,11 @@ func (r reader) named(name string) (l literal, err error) {
 func mergeMatches(all []match) (out []match) {
 	for _, m := range all {
 		alike := func(o match) bool {
-			return m.equals(match{sources: m.sources}) && o.equals(match{sources: o.sources}) && len(o.sources) > 0 ||
+			return m.bySourcesAlone() && o.bySourcesAlone() ||
 				m.equals(match{paths: m.paths}) && o.equals(match{paths: o.paths}) && len(o.paths) > 0
 		}
 		if i := slices.IndexFunc(out, alike); i >= 0 && !m.all() {
-			out[i].sources, out[i].paths = union(out[i].sources, m.sources), append(slices.Clone(out[i].paths), m.paths...)
+			out[i].sources, out[i].paths = out[i].sources.or(m.sources), append(slices.Clone(out[i].paths), m.paths...)
 		} else {
 			out = append(out, m)
 		}
@@ -187,8 +186,9 @@ type sample struct {
 	fold     bool   // ignore case
 	exact    int    // how many of the patterns come before -i, and are compared with case
 	patterns []string
-	listed   bool // the patterns come from a list that may be empty
-	lower    bool // they are compared with a text in lower case
+	files    []*networkFile // with more patterns, of src
+	listed   bool           // the patterns come from a list that may be empty
+	lower    bool           // they are compared with a text in lower case
 }
 
 // fetchName splits "hdr_beg(host),lower" into its parts.
@@ -248,6 +248,13 @@ func (r reader) sample(w []string) (s sample, err error) {
 		case w[i] == "-m" && i+1 < len(w):
 			i++
 			s.how = w[i]
+		case w[i] == "-f" && i+1 < len(w) && s.fetch == "src":
+			i++
+			file, err := r.patterns.networkFile(w[i])
+			if err != nil {
+				return s, err
+			}
+			s.files = append(s.files, file)
 		case w[i] == "-f" && i+1 < len(w):
 			i++
 			lines, err := r.patternFile(w[i])
@@ -268,7 +275,7 @@ func (r reader) sample(w []string) (s sample, err error) {
 
 // patternFile reads a file with a pattern on each line (configuration.txt, 7.1).
 func (r reader) patternFile(name string) (lines []string, err error) {
-	data, err := readText(r.readFile, name)
+	data, err := readText(r.patterns.read, name)
 	if err != nil {
 		return nil, err
 	}
@@ -313,6 +320,8 @@ func (r reader) criterion(w []string) ([]match, error) {
 		return []match{{shown: userSetKey(s)}}, nil
 	case !r.passwords && strings.HasPrefix(s.fetch, "http_auth") && r.signedIn(s):
 		return []match{{}}, nil
+	case s.fetch == "src" && (s.how == "" || s.how == "ip") && len(s.patterns)+len(s.files) > 0:
+		return s.sources(what)
 	case len(s.patterns) == 0 && s.listed:
 		return nil, nil // it never matches
 	case len(s.patterns) == 0:
@@ -325,8 +334,6 @@ func (r reader) criterion(w []string) ([]match, error) {
 		case "1", "eq 1":
 			return []match{{fields: []string{s.arg + ": ^[^,]*$"}}}, nil
 		}
-	case s.fetch == "src" && s.how == "":
-		return sources(s.patterns, what)
 	case s.fetch == "dst_port" && s.how == "" && r.port != "":
 		if p := s.patterns; p[0] == "eq" {
 			s.patterns = p[1:]
@@ -404,19 +411,6 @@ func (r reader) rewritten(s sample) (d directive, is bool) {
 		}
 	}
 	return d, false
-}
-
-func sources(patterns []string, what string) ([]match, error) {
-	var m match
-	for _, p := range patterns {
-		n, ok := network(p)
-		if !ok {
-			return nil, fmt.Errorf("%q is neither an address nor a network (%s)", p, what)
-		}
-		m.sources = append(m.sources, netip.MustParsePrefix(n))
-	}
-	m.sources = union(m.sources, nil)
-	return []match{m}, nil
 }
 
 func lines(name string, values []string) (all []match) {

@@ -135,7 +135,8 @@ type builder struct {
 	taken     map[string]bool         // pool names in use
 	bases     map[string]string       // ca-base and crt-base
 
-	late amendments
+	late     amendments
+	patterns *patternFiles
 
 	bindOptions []string // options of each bind with ssl
 	trusting    bool     // by default, servers' certificates are not verified
@@ -203,6 +204,8 @@ type Options struct {
 	Dir      string                                 // start of relative names in the files; "": they stay as they are
 	Getenv   func(name string) (string, bool)       // returns the variables in the files; nil: none has a value
 	Hash     func(password string) (string, error)  // nil: bcrypt
+
+	Replaceable func(program string) bool // reports whether another user than root could change it; nil: none could
 }
 
 func newBuilder(o Options) *builder {
@@ -210,6 +213,7 @@ func newBuilder(o Options) *builder {
 		Options: o, ruled: map[position]lineResult{}, pools: map[string]*proxy{}, names: map[string]string{}, taken: map[string]bool{}, bases: map[string]string{}, users: map[string]bool{}, reached: map[string]bool{},
 		tables: map[string]*block{}, latest: map[lineKey]int{}, guarded: map[*proxy]bool{},
 		lists: map[string]*userlist{}, cookies: map[string]*proxy{},
+		patterns: &patternFiles{read: o.ReadFile, dir: o.Dir, networks: map[string]*networkFile{}},
 	}
 }
 
@@ -393,7 +397,7 @@ func (b *builder) removeCause(e *config.Error, at map[int]origin) bool {
 
 // skipLine reports all sources of an output line as left out.
 func (b *builder) skipLine(l line, why string) {
-	if slices.Contains([]string{"allow", "deny", "users", "source_rate", "source_maxconn"}, l.key) {
+	if slices.Contains([]string{"allow", "deny", "allow_files", "deny_files", "users", "source_rate", "source_maxconn"}, l.key) {
 		why = letsIn + why
 	}
 	b.record(l.from, Left, why)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -21,8 +20,10 @@ type match struct {
 	headers []string // all of them must match
 	fields  []string // likewise; each is a name and an expression for its value
 	queries []string // likewise; each is an expression for the query
-	sources []netip.Prefix
+	sources sourceSet
 	shown   string // the users whose password was shown: see userSetKey. Only the line that asks for the password has this in its condition.
+
+	notSources sourceSet // only of decisions: see withNegatedSources
 }
 
 // target returns the match for requests whose path and query are this text (textIs), or begin with it (textBegins).
@@ -63,14 +64,10 @@ func (a match) and(b match) (c match, ok bool, err error) {
 	if c.methods, ok = common(a.methods, b.methods); !ok {
 		return c, false, nil
 	}
-	switch c.sources = intersect(a.sources, b.sources); {
-	case len(a.sources) == 0:
-		c.sources = b.sources
-	case len(b.sources) == 0:
-		c.sources = a.sources
-	case len(c.sources) == 0:
+	if c.sources, ok = a.sources.and(b.sources); !ok {
 		return c, false, nil
 	}
+	c.notSources = a.notSources.or(b.notSources)
 	if c.shown = cmp.Or(a.shown, b.shown); a.shown != "" && b.shown != "" && a.shown != b.shown {
 		return c, false, errors.New("it requires two passwords")
 	}
@@ -80,7 +77,7 @@ func (a match) and(b match) (c match, ok bool, err error) {
 }
 
 // joined returns the items in a or b.
-func joined(a, b []string) []string {
+func joined[T comparable](a, b []T) []T {
 	a = slices.Clone(a)
 	for _, s := range b {
 		if !slices.Contains(a, s) {
@@ -182,13 +179,14 @@ func (t textTest) matches(s string) bool {
 
 // all reports whether it matches every request.
 func (a match) all() bool {
-	return len(a.hosts)+len(a.methods)+len(a.paths)+len(a.headers)+len(a.fields)+len(a.queries)+len(a.sources)+len(a.shown) == 0
+	return len(a.hosts)+len(a.methods)+len(a.paths)+len(a.headers)+len(a.fields)+len(a.queries)+len(a.shown) == 0 &&
+		a.sources.empty() && a.notSources.empty()
 }
 
 func (a match) equals(b match) bool { return a.key() == b.key() }
 
 func (a match) key() string {
-	return fmt.Sprintf("%q %q %q %q %q %q %q %q", a.hosts, a.methods, a.paths, a.headers, a.fields, a.queries, a.sources, a.shown)
+	return fmt.Sprintf("%q %q %q %q %q %q %q %q %q", a.hosts, a.methods, a.paths, a.headers, a.fields, a.queries, a.sources, a.notSources, a.shown)
 }
 
 // step is a line that decides about the requests that match its condition, unless an earlier line has decided.
@@ -271,6 +269,7 @@ type decider struct {
 func (d *decider) run(steps []step, within match) error {
 	for i, s := range steps {
 		for j, c := range s.cond {
+			c = c.withNegatedSources()
 			var rest []step // the steps that decide about requests that this step lets pass
 			if s.action.allow || s.action.auth != "" || len(c.except) > 0 {
 				rest = append([]step{{s.from, s.action, s.cond[j+1:], s.routes}}, steps[i+1:]...)
@@ -343,73 +342,4 @@ func (d *decider) add(r decision) error {
 		return errMany
 	}
 	return nil
-}
-
-// Sets of addresses are lists of networks. No network in a list contains another one.
-
-func networksOf(list []netip.Prefix) []string {
-	out := make([]string, len(list))
-	for i, p := range list {
-		out[i] = p.String()
-	}
-	return out
-}
-
-// union returns the addresses in a or b, in their original order.
-func union(a, b []netip.Prefix) (out []netip.Prefix) {
-	all := append(slices.Clone(a), b...)
-	for i, p := range all {
-		held := slices.ContainsFunc(all, func(q netip.Prefix) bool { return q != p && covers(q, p) })
-		if !held && !slices.Contains(all[:i], p) {
-			out = append(out, p)
-		}
-	}
-	return out
-}
-
-func covers(q, p netip.Prefix) bool { return q.Bits() <= p.Bits() && q.Contains(p.Addr()) }
-
-// intersect returns the addresses in both a and b.
-func intersect(a, b []netip.Prefix) (out []netip.Prefix) {
-	for _, p := range a {
-		for _, q := range b {
-			switch {
-			case covers(q, p):
-				out = append(out, p)
-			case covers(p, q):
-				out = append(out, q)
-			}
-		}
-	}
-	return union(out, nil)
-}
-
-// subtract returns the addresses of a that are not in b.
-func subtract(a, b []netip.Prefix) (out []netip.Prefix) {
-	out = a
-	for _, q := range b {
-		var left []netip.Prefix
-		for _, p := range out {
-			left = append(left, without(p, q)...)
-		}
-		out = left
-	}
-	return out
-}
-
-// without splits p into halves until one of them is q, and returns all others.
-func without(p, q netip.Prefix) (out []netip.Prefix) {
-	if covers(q, p) {
-		return nil
-	}
-	if !covers(p, q) {
-		return []netip.Prefix{p}
-	}
-	for bits := p.Bits() + 1; bits <= q.Bits(); bits++ {
-		b := q.Addr().AsSlice()
-		b[(bits-1)/8] ^= 0x80 >> ((bits - 1) % 8)
-		other, _ := netip.AddrFromSlice(b) // cannot fail: the length has not changed
-		out = append(out, netip.PrefixFrom(other, bits).Masked())
-	}
-	return out
 }

@@ -26,8 +26,9 @@ type proxy struct {
 	forwardsFor    bool     // option forwardfor adds X-Forwarded-For, here or in one of its backends
 	servers        []*server
 	steps          []checkStep // of tcp-check
+	connectStep    []string    // see findConnectStep
 	stepsFrom      position
-	readFile       func(string) ([]byte, error)
+	patterns       *patternFiles
 	indexes        map[bodyKey]*bodyIndex
 	serverDefaults []string        // the options of the default-server lines so far
 	addrs          map[string]bool // of the servers so far
@@ -96,22 +97,11 @@ func (b *builder) haproxy(files []Source) error {
 	b.finishAmendments()
 	for _, p := range b.proxies {
 		for _, d := range p.body {
-			b.noteCopied(d)
+			b.noteFiles(d)
 		}
 	}
 	b.noteDefaults()
 	return nil
-}
-
-// noteCopied adds a note to a line whose patterns came from a file: Tandem does not read that file again.
-func (b *builder) noteCopied(d directive) {
-	i := slices.Index(d.words, "-f")
-	if i < 2 || i+1 == len(d.words) {
-		return
-	}
-	if became, _ := b.lastResult(d.position); became != Left {
-		b.addDifference(d.position, "the lines of "+d.words[i+1]+" as they are: import again when it changes")
-	}
 }
 
 // skipSection reports a section with all of its lines as left out.
@@ -154,7 +144,7 @@ func (b *builder) newProxy(sec *section, inherits []directive) *proxy {
 		b.skipSection(sec, "it is disabled")
 		return nil
 	}
-	p := &proxy{from: sec, readFile: b.ReadFile}
+	p := &proxy{from: sec, patterns: b.patterns}
 	_, ownPage := lastOf(sec.body, "stats")
 	for i, d := range append(slices.Clone(inherits), sec.body...) {
 		if i < len(inherits) && d.words[0] == ownPage {
@@ -184,6 +174,7 @@ func (b *builder) newProxy(sec *section, inherits []directive) *proxy {
 			p.check = ""
 		}
 	}
+	p.connectStep = p.findConnectStep()
 	if sec.kind != "frontend" {
 		p.poolName = b.poolName(sec.name)
 		b.pools[p.poolName] = p
@@ -362,25 +353,17 @@ func (p *proxy) find(word string) (last directive, found bool) {
 	return last, found
 }
 
-// upgrade turns a frontend of mode tcp into an HTTP one if all of its backends have mode http, as HAProxy does.
+// upgrade turns a frontend of mode tcp into an HTTP one if all of its backends have mode http, as HAProxy does. Its lines for
+// HTTP then apply, although HAProxy warns that it ignores them.
 func (b *builder) upgrade(p *proxy) {
-	to := b.soleBackend(p)
-	if !p.tcp || p.from.kind != "frontend" || to == nil || to.tcp {
-		return
+	if p.from.kind == "frontend" && !slices.ContainsFunc(b.backendsOf(p), func(to *proxy) bool { return to.tcp }) {
+		p.tcp = false
 	}
-	var kept []directive
-	inherited := p.own
-	for i, d := range p.body {
-		if !httpOnly(d.words[0]) {
-			kept = append(kept, d)
-			continue
-		}
-		if i < inherited {
-			p.own--
-		}
-		b.recordWorst(d.position, Taken, ignoredInTCP)
-	}
-	p.body, p.tcp = kept, false
+}
+
+// upgradesSome reports whether a section of mode tcp has a backend of mode http.
+func (b *builder) upgradesSome(p *proxy) bool {
+	return p.tcp && slices.ContainsFunc(b.backendsOf(p), func(to *proxy) bool { return !to.tcp })
 }
 
 // survey collects what the lines of one section need to know about all others.

@@ -65,7 +65,7 @@ func (b *builder) frontends(p *proxy, name string) {
 				f.lines = append(f.lines, b.bufsize)
 			}
 			tls := slices.Contains(d.words, "ssl")
-			read := reader{front: p, body: p.body, tls: tls, port: strconv.Itoa(int(at.Port())), readFile: b.ReadFile}
+			read := reader{front: p, body: p.body, tls: tls, port: strconv.Itoa(int(at.Port())), patterns: b.patterns}
 			if p.tcp {
 				if !b.byHello(p, f, read, pool) {
 					continue
@@ -302,7 +302,7 @@ func (b *builder) certificatesIn(name string) []string {
 // certificateList adds the certificates of a list file. Each line names one, perhaps with options and the names that it
 // is for. protected are the entries whose names need a client certificate.
 func (b *builder) certificateList(t *block, file string, from position) (note string, protected []protectedNames) {
-	lines, err := reader{readFile: b.ReadFile}.patternFile(file)
+	lines, err := reader{patterns: b.patterns}.patternFile(file)
 	if err != nil {
 		return err.Error(), nil
 	}

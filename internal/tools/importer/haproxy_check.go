@@ -114,7 +114,7 @@ func (p *proxy) finishCheck(checked bool) {
 	if p.pool.has("check.command") { // the program makes the connection
 		timeout = min(timeout, 30*time.Second)
 		p.pool.lines = slices.DeleteFunc(p.pool.lines, func(l line) bool {
-			return slices.Contains([]string{"check.port", "check.tls", "check.verify", "check.server_name", "check.ca_file"}, l.key)
+			return slices.Contains([]string{"check.port", "check.tls", "check.verify", "check.verify_name", "check.server_name", "check.ca_file"}, l.key)
 		})
 	}
 	putTimeout(p.pool, "pool.check.timeout", timeout, from)
@@ -374,7 +374,7 @@ func (p *proxy) checkConnect(d directive, w []string) (string, string) {
 		case "port", "sni":
 			p.pool.set(map[string]string{"port": "check.port", "sni": "check.server_name"}[w[i]], number(next), d.position)
 			i++
-		case "default":
+		case "default", "send-proxy": // see checkLink
 		case "alpn", "proto", "addr", "via-socks4", "comment":
 			note = w[i] + " is not there"
 			i++
@@ -533,39 +533,4 @@ func (p *proxy) tcpCheck(d directive) (string, string) {
 		return Taken, "it is only a comment"
 	}
 	return Left, "there is no such step in a check"
-}
-
-// serverCheck takes over the check settings of a server line. All servers of a pool are checked in the same way.
-func (p *proxy) serverCheck(word, value string, d directive, tls bool) (note string) {
-	once := func(key, value string) {
-		for _, l := range p.pool.lines {
-			if l.key == key && l.value != value {
-				note = fmt.Sprintf("all backends of a pool are checked alike: %s is %s", key, l.value)
-				return
-			}
-		}
-		p.pool.set(key, value, d.position)
-	}
-	if !tls && slices.Contains([]string{"check-sni", "ca-file", "verify"}, word) {
-		return word + " has no effect without check-ssl"
-	}
-	switch word {
-	case "check-ssl":
-		once("check.tls", "true")
-	case "plain": // on its own port, the check uses TLS only if it is told to
-		once("check.tls", "false")
-	case "check-sni":
-		once("check.server_name", quote(value))
-	case "port":
-		once("check.port", number(value))
-	case "ca-file":
-		once("check.ca_file", quote(value))
-	case "verify":
-		if value == "none" {
-			once("check.verify", "false")
-		}
-	default:
-		note = word + " is not there"
-	}
-	return note
 }

@@ -68,11 +68,8 @@ func (p *proxy) clientHeader(d directive, again bool) (c clientHeader, acls []po
 	if len(cond) > 0 {
 		cond = append([]string{d.words[3]}, cond...)
 	}
-	alone := &proxy{readFile: p.readFile, body: slices.DeleteFunc(slices.Clone(p.body), func(o directive) bool { return o.words[0] != "acl" })}
-	networks, negated, more, ok := alone.networks(cond, false)
-	if negated {
-		networks = subtract(everywhere, networks)
-	}
+	alone := &proxy{patterns: p.patterns, body: slices.DeleteFunc(slices.Clone(p.body), func(o directive) bool { return o.words[0] != "acl" })}
+	networks, more, ok := alone.networks(cond, false)
 	if !ok || len(networks) > clampNumber("frontend.trusted", len(networks)) {
 		return c, nil, fmt.Errorf("trusted is a list of up to %d networks, and its condition is not", clampNumber("frontend.trusted", 1<<30))
 	}

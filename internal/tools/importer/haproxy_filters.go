@@ -75,7 +75,7 @@ func (f *filter) require(m match) {
 	f.condition("header", m.headers...)
 	f.condition("header_regex", m.fields...)
 	f.condition("query_regex", m.queries...)
-	f.condition("source", networksOf(m.sources)...)
+	m.sources.write("source", f.condition)
 }
 
 func (f *filter) exclude(all []match) error {
@@ -92,7 +92,7 @@ func (f *filter) exclude(all []match) error {
 		case m.equals(match{headers: m.headers}) && len(m.headers) == 1:
 			f.condition("not_header", m.headers...)
 		case m.equals(match{sources: m.sources}):
-			f.condition("not_source", networksOf(m.sources)...)
+			m.sources.write("not_source", f.condition)
 		default:
 			return errException
 		}

@@ -16,7 +16,7 @@ type limits struct {
 	lines   []line // for its frontends
 	results map[position]lineResult
 
-	denied, admitted []netip.Prefix         // from the lines; admitted is nil for all networks
+	denied, admitted sourceSet              // from the lines; admitted is empty for all networks
 	proxies          []netip.Prefix         // whose connections begin with a PROXY header
 	bounds           map[string]sourceLimit // of source_rate and source_maxconn
 }
@@ -103,13 +103,10 @@ func (l *limits) expect(p *proxy, bind directive) {
 		if len(d.words) < 4 || strings.Join(d.words[:4], " ") != "tcp-request connection expect-proxy layer4" {
 			continue
 		}
-		networks, negated, acls, ok := p.networks(d.words[4:], true)
+		networks, acls, ok := p.networks(d.words[4:], true)
 		if !ok {
 			l.results[d.position] = lineResult{Left, "its condition is not understood: write the networks of the proxies in front into accept_proxy"}
 			continue
-		}
-		if negated {
-			networks = subtract(everywhere, networks)
 		}
 		l.proxies = union(l.proxies, networks)
 		l.results[d.position] = lineResult{Taken, "frontend.accept_proxy"}
@@ -144,7 +141,7 @@ func (b *builder) backendLimits(p *proxy) {
 		if to == nil || to == p || sole != nil && sole != to {
 			continue
 		}
-		alone := &proxy{from: to.from, tcp: true, readFile: to.readFile}
+		alone := &proxy{from: to.from, tcp: true, patterns: to.patterns}
 		for _, d := range to.body {
 			if d.words[0] == "acl" || d.words[0] == "tcp-request" && len(d.words) > 1 && d.words[1] == "content" { // others are about clients that connect to the section itself
 				alone.body = append(alone.body, d)
@@ -152,7 +149,7 @@ func (b *builder) backendLimits(p *proxy) {
 		}
 		l := b.limits(alone, directive{})
 		both := slices.ContainsFunc(l.lines, func(x line) bool {
-			return slices.ContainsFunc(p.limits.lines, func(o line) bool { return o.key == x.key })
+			return slices.ContainsFunc(p.limits.lines, func(o line) bool { return strings.TrimSuffix(o.key, "_files") == strings.TrimSuffix(x.key, "_files") })
 		})
 		if !both && to == sole {
 			p.limits.lines = append(p.limits.lines, l.lines...)
@@ -177,13 +174,13 @@ func (l *limits) set(key, value string, from position, v lineResult) {
 // ruleList is one of HAProxy's lists of rules, as far as it was read. The first match decides, and accept or allow ends the
 // list.
 type ruleList struct {
-	http     bool           // its lines can also become rules
-	tls      bool           // clients speak TLS
-	proxies  bool           // it sees the addresses of proxies in front, and not those of the clients that they name
-	accepted []netip.Prefix // allowed, whatever follows
-	unclear  *position      // an accept with a condition that is not understood
-	waits    bool           // no refusal has followed that accept yet
-	answers  bool           // a rule answers some requests before the following lines refuse them
+	http     bool      // its lines can also become rules
+	tls      bool      // clients speak TLS
+	proxies  bool      // it sees the addresses of proxies in front, and not those of the clients that they name
+	accepted sourceSet // allowed, whatever follows
+	unclear  *position // an accept with a condition that is not understood
+	waits    bool      // no refusal has followed that accept yet
+	answers  bool      // a rule answers some requests before the following lines refuse them
 }
 
 // parseAccessLine parses a line that allows or refuses. It returns the line's list, its effect, and its condition.
@@ -199,10 +196,10 @@ func parseAccessLine(w []string) (name, does string, cond []string) {
 
 // except handles a line that allows.
 func (x *ruleList) except(p *proxy, d directive, cond []string, l *limits) {
-	networks, negated, acls, ok := p.networks(cond, !x.http)
+	clients, negated, acls, ok := p.sources(cond, !x.http)
 	switch {
 	case ok && !negated:
-		x.accepted = union(x.accepted, networks)
+		x.accepted = x.accepted.or(clients)
 		if !x.http {
 			l.results[d.position] = lineResult{Taken, "the deny rules after it exempt these networks"}
 			l.take(acls)
@@ -238,39 +235,50 @@ func (b *builder) refusal(p *proxy, x *ruleList, d directive, cond []string, l *
 	if x.http && drops[d.words[1]] != "" {
 		status = "" // a rule does this
 	}
-	networks, negated, acls, pure := p.networks(cond, !x.http)
+	clients, negated, acls, pure := p.sources(cond, !x.http)
 	c, counts := condition{}, false
 	if len(cond) > 1 {
 		c, counts = p.condition(cond[1:])
 		c.negated = c.negated != (cond[0] == "unless")
 	}
-	overlaps := len(intersect(networks, x.accepted)) > 0
+	exempt := clients.or(x.accepted) // if the condition is negated
+	overlaps := len(intersect(clients.present(), x.accepted.present())) > 0
+	mayOverlap := overlaps || !x.accepted.empty() && len(exempt.files) > 0
+	narrowsFiles := !l.admitted.empty() && len(l.admitted.or(exempt).files) > 0
+	needsRule := !negated && mayOverlap || negated && narrowsFiles
 	switch {
 	case x.unclear != nil && (!x.http || counts):
 		x.waits = false
 		l.results[d.position] = lineResult{Left, letsIn + "an accept or allow before it may let some through: write allow and deny of the frontend by hand"}
-	case counts && (c.negated || len(x.accepted) > 0):
+	case counts && (c.negated || !x.accepted.empty()):
 		l.results[d.position] = lineResult{Left, letsIn + "it refuses clients below a threshold, or an earlier accept or allow exempts some: source_rate and source_maxconn apply equally to every source"}
 	case counts:
 		b.counted(p, c, d, l)
 		if l.results[d.position].became != Left {
 			l.take(placesOf(c.acls))
 		}
-	case x.proxies && pure && negated && len(networks)+len(x.accepted) > 0:
-		l.proxies = intersect(l.proxies, union(networks, x.accepted))
+	case x.proxies && pure && negated && !exempt.empty():
+		l.proxies = intersect(l.proxies, exempt.copied())
 		l.results[d.position] = lineResult{Left, letsIn + "connections from other networks, which have no PROXY header then: allow applies to the client addresses that proxies report, so let a firewall refuse these connections"}
 		l.take(acls)
-	case x.proxies && pure && len(intersect(networks, l.proxies)) > 0:
+	case x.proxies && pure && len(intersect(clients.present(), l.proxies)) > 0:
 		l.results[d.position] = lineResult{Left, letsIn + "deny applies to the client addresses that proxies report, not to the proxies: list those that you trust in accept_proxy"}
-	case x.unclear != nil, x.http && (x.answers || !pure || status != "403" || !negated && overlaps):
+	case x.unclear != nil, x.http && (x.answers || !pure || status != "403" || needsRule):
 		x.answers = true // a rule can do this
 	case !pure:
 		l.results[d.position] = lineResult{Left, letsIn + "its condition is not understood: allow, deny, source_rate and source_maxconn of the frontend refuse by address"}
 	case negated:
-		l.admit(union(networks, x.accepted), d.position)
+		l.admit(exempt, d.position)
+		l.take(acls)
+	case overlaps && exempt.copyable():
+		l.deny(sourceSet{networks: subtract(clients.copied(), x.accepted.copied())}, d.position)
 		l.take(acls)
 	default:
-		l.deny(subtract(networks, x.accepted), d.position)
+		l.deny(clients, d.position)
+		if mayOverlap {
+			note := "frontend.deny, which also refuses a client that an earlier line accepts"
+			l.results[d.position] = lineResult{Changed, note + choose(overlaps, "; "+acceptedAndDenied, "; none is in both lists now")}
+		}
 		l.take(acls)
 	}
 	if v := l.results[d.position]; !p.tcp && strings.HasPrefix(v.note, "frontend.") && x.http == x.tls { // without TLS, Tandem answers 403; with TLS, it resets the connection
@@ -291,57 +299,76 @@ func placesOf(lines []directive) (all []position) {
 // everywhere contains all addresses.
 var everywhere = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
 
-// deny adds networks to the denied ones.
-func (l *limits) deny(networks []netip.Prefix, from position) {
-	if l.denied = union(l.denied, networks); len(networks) == 0 {
+// deny adds clients to the denied ones.
+func (l *limits) deny(clients sourceSet, from position) {
+	if clients.empty() {
 		l.results[from] = lineResult{Taken, "no remaining client matches it"}
 		return
 	}
-	l.set("deny", quoteList(networksOf(l.denied)), from, lineResult{Taken, "frontend.deny"})
+	l.denied = l.denied.or(clients)
+	l.setSources("deny", l.denied, from)
 }
 
-// admit restricts the allowed clients to these networks.
-func (l *limits) admit(networks []netip.Prefix, from position) {
-	if l.admitted != nil {
-		networks = intersect(l.admitted, networks)
-	}
-	if len(networks) == 0 { // no list can express that
-		l.deny(everywhere, from)
+// admit restricts the allowed clients to these.
+func (l *limits) admit(clients sourceSet, from position) {
+	both, _ := l.admitted.and(clients)
+	if clients.empty() || len(both.present()) == 0 { // no list can express that
+		clients.copied()
+		l.deny(sourceSet{networks: everywhere}, from)
 		return
 	}
-	l.admitted = networks
-	l.set("allow", quoteList(networksOf(networks)), from, lineResult{Taken, "frontend.allow"})
+	l.admitted = both
+	l.setSources("allow", both, from)
 }
 
-// networks parses a condition that depends only on the client's address. A missing condition is always true, which is
-// the same as "not in an empty list of networks".
-func (p *proxy) networks(cond []string, raw bool) (networks []netip.Prefix, negated bool, acls []position, ok bool) {
-	if len(cond) == 0 {
-		return nil, true, nil, true
+func (l *limits) setSources(key string, clients sourceSet, from position) {
+	l.lines = slices.DeleteFunc(l.lines, func(x line) bool { return x.key == key+"_files" })
+	clients.write(key, func(key string, values ...string) {
+		l.set(key, quoteList(values), from, lineResult{Taken, "frontend." + key})
+	})
+}
+
+// networks returns the networks for which a condition is true, for a key that cannot name files.
+func (p *proxy) networks(cond []string, raw bool) (_ []netip.Prefix, acls []position, ok bool) {
+	clients, negated, acls, ok := p.sources(cond, raw)
+	switch {
+	case !ok || !clients.copyable():
+		return nil, nil, false
+	case negated:
+		return subtract(everywhere, clients.copied()), acls, true
 	}
-	alternatives, err := reader{body: p.body, raw: raw, readFile: p.readFile}.condition(cond[1:], cond[0] == "unless")
+	return clients.copied(), acls, true
+}
+
+// sources parses a condition that depends only on the client's address. A missing condition is always true, which is
+// the same as "not in an empty list of networks".
+func (p *proxy) sources(cond []string, raw bool) (clients sourceSet, negated bool, acls []position, ok bool) {
+	if len(cond) == 0 {
+		return sourceSet{}, true, nil, true
+	}
+	alternatives, err := reader{body: p.body, raw: raw, patterns: p.patterns}.condition(cond[1:], cond[0] == "unless")
 	if err != nil || cond[0] != "if" && cond[0] != "unless" {
-		return nil, false, nil, false
+		return sourceSet{}, false, nil, false
 	}
 	negated = alternatives[0][0].negated
 	for _, a := range alternatives {
 		if len(a) > 1 && !negated || len(alternatives) > 1 && negated {
-			return nil, false, nil, false
+			return sourceSet{}, false, nil, false
 		}
 		for _, x := range a {
 			if x.negated != negated || len(x.any) == 0 {
-				return nil, false, nil, false
+				return sourceSet{}, false, nil, false
 			}
 			for _, m := range x.any {
-				if len(m.sources) == 0 || !(match{sources: m.sources}).equals(m) {
-					return nil, false, nil, false
+				if !m.bySourcesAlone() {
+					return sourceSet{}, false, nil, false
 				}
-				networks = union(networks, m.sources)
+				clients = clients.or(m.sources)
 			}
 			acls = append(acls, x.acls...)
 		}
 	}
-	return networks, negated, acls, true
+	return clients, negated, acls, true
 }
 
 // counted takes over a limit for a counter of a stick table.
@@ -429,15 +456,6 @@ func (c *condition) criterion(w []string) bool {
 	}
 	c.counter, c.table, c.most = m[1], m[2], n
 	return err == nil && n > 0 && (w[1] == "gt" || w[1] == "ge")
-}
-
-// network writes an address or a network as a network.
-func network(s string) (string, bool) {
-	if a, err := netip.ParseAddr(s); err == nil && a.Zone() == "" {
-		return netip.PrefixFrom(a, a.BitLen()).String(), true
-	}
-	n, err := netip.ParsePrefix(s)
-	return n.Masked().String(), err == nil
 }
 
 // stickTable finds the stick table for a counter, the line that tracks the source in it, and the period of the counter.

@@ -226,6 +226,9 @@ func (b *builder) proxyLine(p *proxy, d directive) (became, note string) {
 	if refuses(w) && len(p.binds()) == 0 && !b.anywhere && !b.reached[p.from.name] {
 		return Taken, unreachableNote
 	}
+	if httpOnly(w[0]) && b.upgradesSome(p) {
+		return Left, choose(refuses(w), letsIn, "") + "HAProxy applies it for backends of mode http: give those a frontend of that mode"
+	}
 	if p.tcp && httpOnly(w[0]) {
 		return Taken, ignoredInTCP
 	}

@@ -109,7 +109,7 @@ func (c *responseCondition) header(r reader, d directive, w []string, negated bo
 	if fetch == nil {
 		return errResponseCondition
 	}
-	all, err := reader{front: r.front, readFile: r.readFile}.criterion(append([]string{fetch[1]}, w[1:]...))
+	all, err := reader{front: r.front, patterns: r.patterns}.criterion(append([]string{fetch[1]}, w[1:]...))
 	if err != nil || len(all) != 1 || len(all[0].headers)+len(all[0].fields) != 1 || negated && len(all[0].fields) > 0 {
 		return errResponseCondition
 	}

@@ -567,9 +567,12 @@ func (b *builder) ruleParts(all []decision, to string, h headers) {
 func split(d decision) (out []decision) {
 	for _, hosts := range pieces(d.hosts) {
 		for _, paths := range pieces(d.paths) {
-			for _, sources := range chunks(d.sources, route.MaxItems) {
+			for i, networks := range chunks(d.sources.networks, route.MaxItems) {
 				one := d
-				one.hosts, one.paths, one.sources = hosts, paths, sources
+				one.hosts, one.paths, one.sources.networks = hosts, paths, networks
+				if i > 0 {
+					one.sources.files = nil
+				}
 				out = append(out, one)
 			}
 		}
@@ -618,7 +621,7 @@ func (m match) byHostsAlone() bool {
 // rule writes one rule. to is the pool that gets its requests.
 func (b *builder) rule(d decision, to string, h headers) {
 	blk := b.add(ruleHead, d.from)
-	list := func(key string, values []string) {
+	list := func(key string, values ...string) {
 		for _, v := range values {
 			blk.append(key, quote(v), d.from)
 		}
@@ -632,16 +635,17 @@ func (b *builder) rule(d decision, to string, h headers) {
 		}
 	}
 	whole, expression := keysOf(d.hosts)
-	list("host", whole)
+	list("host", whole...)
 	one("host_regex", expression)
-	list("method", d.methods)
+	list("method", d.methods...)
 	whole, expression = keysOf(d.paths)
-	list("path", whole)
+	list("path", whole...)
 	one("path_regex", expression)
-	list("header", d.headers)
-	list("header_regex", d.fields)
-	list("query_regex", d.queries)
-	list("source", networksOf(d.sources))
+	list("header", d.headers...)
+	list("header_regex", d.fields...)
+	list("query_regex", d.queries...)
+	d.sources.write("source", list)
+	d.notSources.write("not_source", list)
 	one("redirect", d.redirect)
 	if d.status != 0 {
 		blk.setRequired("status", strconv.Itoa(d.status), d.from)

@@ -29,9 +29,9 @@ type server struct {
 	checked bool
 	proto   string // PROXY header for it, or "none"
 	tls     serverTLS
-	port    bool // the check has its own port
 
-	relative bool // its port is the client's port, plus or minus an offset
+	proxiedCheck bool // its check sends the PROXY header to its own port
+	relative     bool // its port is the client's port, plus or minus an offset
 
 	shared map[string]string // keys that must be the same for all backends of a pool, with this server's values
 }
@@ -90,8 +90,8 @@ func (b *builder) server(p *proxy, d directive) (became, note string) {
 		s.note("its name is looked up again when its TTL expires")
 	}
 	options := slices.Concat(p.serverDefaults, w[3:])
-	s.tls.on, s.tls.check = isOn(options, "ssl"), isOn(options, "check-ssl")
-	s.port = slices.Contains(options, "port")
+	s.tls.on = isOn(options, "ssl")
+	link := p.checkLink(options)
 	for i := 0; i < len(options); {
 		next := ""
 		if i+1 < len(options) {
@@ -103,7 +103,7 @@ func (b *builder) server(p *proxy, d directive) (became, note string) {
 		}
 		i += n
 	}
-	if s.tls.verify == "" && b.trusting && (s.tls.on || s.tls.check) {
+	if s.tls.verify == "" && b.trusting && (s.tls.on || link.tls) {
 		s.tls.verify = "none"
 	}
 	s.tls.caFile, s.tls.cert = b.file("ca-base", s.tls.caFile, d.position), b.file("crt-base", s.tls.cert, d.position)
@@ -116,6 +116,10 @@ func (b *builder) server(p *proxy, d directive) (became, note string) {
 	s.share()
 	if why := b.setProtocol(s); why != "" {
 		return Left, why
+	}
+	if s.checked {
+		s.checkTLS(link)
+		s.checkProxyHeader(link)
 	}
 	if p.addrs == nil {
 		p.addrs = map[string]bool{}
@@ -188,9 +192,13 @@ func (p *proxy) finish() {
 			backups++
 		}
 	}
+	stepPort := p.has("check.port")
+	if !slices.ContainsFunc(p.servers, func(s *server) bool { return s.checked && !s.proxiedCheck }) {
+		p.pool.lines = slices.DeleteFunc(p.pool.lines, func(l line) bool { return l.key == "check.port" })
+	}
 	for _, s := range p.servers {
 		words := slices.Clone(s.words)
-		if p.has("check.port") { // the port in a connect line of the check overrides the server's port
+		if stepPort || s.proxiedCheck { // the port in a connect line of the check overrides the server's port
 			words = slices.DeleteFunc(words, func(w string) bool { return strings.HasPrefix(w, "check_port=") })
 		}
 		if p.cookieValues && option.IsCookieValue(s.cookie) && s.from.words[0] == "server" && !strings.HasPrefix(s.addr, "_") {
@@ -277,13 +285,11 @@ func (b *builder) serverOption(s *server, word, next string) (n int, why string)
 	case "maxconn":
 		s.word("maxconn", next)
 	case "port":
-		if s.port && next != "" && !strings.HasPrefix(s.addr, unixPrefix) {
+		if next != "" && !strings.HasPrefix(s.addr, unixPrefix) {
 			s.word("check_port", next)
 		}
-	case "check-sni", "check-alpn", "check-proto":
-		if what := s.p.serverCheck(word, next, s.from, s.tls.on || s.tls.check); what != "" {
-			s.note(what)
-		}
+	case "check-sni":
+		s.tls.checkSNI = next
 	case "on-marked-down":
 		if next == "shutdown-sessions" {
 			s.p.pool.set("close_on_down", "true", s.from.position)
@@ -297,7 +303,7 @@ func (b *builder) serverOption(s *server, word, next string) (n int, why string)
 	case "socks4":
 		return 2, "Tandem does not connect through a SOCKS proxy"
 	case "observe", "error-limit", "on-error", "id", "minconn", "pool-max-conn", "pool-purge-delay", "pool-low-conn", "max-reuse", "track", "source", "agent-port",
-		"agent-inter", "agent-addr", "addr", "maxqueue", "log-proto", "tcp-ut", "namespace", "redir":
+		"agent-inter", "agent-addr", "addr", "maxqueue", "log-proto", "tcp-ut", "namespace", "redir", "check-alpn", "check-proto":
 		s.note(word + " is not there")
 	default:
 		s.note(word + " is not understood")
@@ -342,11 +348,7 @@ func (b *builder) setProtocol(s *server) (why string) {
 	if p.protocolSet == nil && s.tls.on {
 		b.poolTLS(p, keys, s.from.position)
 	}
-	if s.tls.on && !s.tls.check && s.port {
-		p.serverCheck("plain", "", s.from, true)
-	}
 	p.proto, p.protocolSet = s.proto, &keys
-	s.checkTrust()
 	return ""
 }
 
@@ -357,10 +359,10 @@ func addBackend(pool *block, addr netip.AddrPort, words string, from position) {
 
 // serverTLS contains the TLS settings of a server line.
 type serverTLS struct {
-	on    bool // for connections to the server
-	check bool // check-ssl: for its check, in any case
+	on bool // for connections to the server
 
 	verify, caFile, sni, host, cert string
+	checkSNI                        string
 	h2                              bool // alpn contains only h2
 	other                           []string
 }
@@ -387,6 +389,9 @@ func (t *serverTLS) option(word, next string) int {
 	case "crt":
 		t.cert = next
 	case "alpn", "proto":
+		if word == "alpn" && !t.on { // it is a part of the handshake
+			break
+		}
 		t.h2 = next == "h2"
 		if !t.h2 && next != "h1" && next != "http/1.1" {
 			t.other = append(t.other, word+" is not supported: Tandem uses HTTP/1.1, or HTTP/2 with protocol = \"h2\"")
@@ -433,39 +438,6 @@ func (t *serverTLS) keys(s *server) (k tlsKeys, why string) {
 		s.note("as in HAProxy, its certificate may have any name; to demand one, put server_name in the place of verify_name = false")
 	}
 	return k, ""
-}
-
-// checkTrust takes over which certificates a check over TLS accepts, if the pool has no TLS.
-func (s *server) checkTrust() {
-	t := &s.tls
-	for _, o := range [][2]string{{"verify", t.verify}, {"ca-file", t.caFile}} {
-		if o[1] == "" || t.on || o[0] == "ca-file" && t.verify == "none" {
-			continue
-		}
-		if what := s.p.serverCheck(o[0], o[1], s.from, t.check); what != "" {
-			s.note(what)
-		}
-	}
-	if t.check && !t.on {
-		s.p.serverCheck("check-ssl", "", s.from, true)
-		s.checkName()
-	}
-}
-
-// checkName takes over which name such a check demands: that of check-sni, else that of verifyhost, else none.
-func (s *server) checkName() {
-	for _, l := range s.p.pool.lines {
-		if l.key == "check.server_name" {
-			return
-		}
-	}
-	switch t := &s.tls; {
-	case t.verify == "none" || t.caFile == "":
-	case t.host != "":
-		s.p.serverCheck("check-sni", t.host, s.from, true)
-	default:
-		s.p.pool.set("check.verify_name", "false", s.from.position)
-	}
 }
 
 // poolTLS writes the table.

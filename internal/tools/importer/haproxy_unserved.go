@@ -11,6 +11,12 @@ const (
 	onlyIPv6     = "it is for IPv6 alone"
 )
 
+// Notes for other lines that are taken over with a loss.
+const (
+	acceptedAndDenied = "some clients are in both lists: take them out of the refused ones"
+	checkMayFail      = "the server is down if its check needs "
+)
+
 // Reasons for leaving out a server without a loss for clients.
 const (
 	disabledServer = "disabled: Tandem has no equivalent, and without it the server would get what it should not"
@@ -50,8 +56,10 @@ func (b *builder) markUnserved(report []Item) []Item {
 		}
 	}
 	for n, i := range report {
-		lost := i.Became == Left && i.Note != disabledServer && i.Note != repeatedServer || strings.Contains(i.Note, notListening) || strings.Contains(i.Note, onlyIPv6)
-		report[n].Unserved = lost && serving[lineKey{i.File, i.Line}]
+		lost := i.Became == Left && i.Note != disabledServer && i.Note != repeatedServer
+		says := func(note string) bool { return strings.Contains(i.Note, note) }
+		lost = lost || says(notListening) || says(onlyIPv6) || says(checkMayFail)
+		report[n].Unserved = lost && serving[lineKey{i.File, i.Line}] || says(acceptedAndDenied)
 	}
 	return report
 }

@@ -239,16 +239,16 @@ func fields(s string) []string {
 	return words
 }
 
-// The new configuration contains the patterns of files that HAProxy reads at each start.
-func TestPatternsOfFilesAreTakenAsTheyAre(t *testing.T) {
+// The new configuration names the files of networks that HAProxy reads at each start.
+func TestFilesOfNetworksAreNamed(t *testing.T) {
 	files := map[string]string{"bad.lst": "\uFEFF203.0.113.9\r\n", "empty.lst": "# nobody yet\n"}
 	readFile := func(name string) ([]byte, error) { return []byte(files[filepath.Base(name)]), nil }
 	r, err := Import([]Source{{"haproxy.cfg", []byte("defaults\n mode http\nfrontend f\n bind :80\n http-request deny if { src -f bad.lst }\n http-request deny if { src -f empty.lst }\n")}}, Options{ReadFile: readFile})
-	if err != nil || !strings.Contains(r.TOML, `deny = ["203.0.113.9/32"]`) {
+	if err != nil || !strings.Contains(r.TOML, `deny_files = ["bad.lst", "empty.lst"]`) {
 		t.Fatalf("%s\n%v", r.TOML, err)
 	}
 	for _, i := range r.Report[len(r.Report)-2:] {
-		if i.Became != Changed || i.LetsIn || !strings.Contains(i.Note, "import again when it changes") {
+		if i.Became != Changed || i.LetsIn || !strings.Contains(i.Note, "run tandem apply when it changes") {
 			t.Errorf("%+v", i)
 		}
 	}

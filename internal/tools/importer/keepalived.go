@@ -1,7 +1,6 @@
 package importer
 
 import (
-	"bytes"
 	"cmp"
 	"net/netip"
 	"slices"
@@ -23,7 +22,6 @@ type keepalivedImport struct {
 	*layout
 	watched    *watched
 	priorities nodePriorities
-	scriptUser string     // runs the notify programs
 	shared     []position // lines with several statements
 	moved      []movedRoute
 	defs       *statement // all lines of global_defs
@@ -37,15 +35,9 @@ func (b *builder) keepalived(src Source, node string) (finish func()) {
 	all := b.statements(src)
 	k := &keepalivedImport{
 		builder: b, layout: layoutOf(all), watched: watches(all), priorities: nodePriorities{node: label(node), groups: map[string]string{}},
-		defs: globalDefs(all), scriptUser: "root", shared: sharedLines(all), forwarded: map[netip.AddrPort]bool{},
-	}
-	if is, _ := b.hasUser(defaultUser); is {
-		k.scriptUser = defaultUser
+		defs: globalDefs(all), shared: sharedLines(all), forwarded: map[netip.AddrPort]bool{},
 	}
 	for _, s := range all {
-		if g := s.child("script_user"); s.words[0] == "global_defs" && g.arg(1) != "" {
-			k.scriptUser = g.arg(1)
-		}
 		if p := priorityOf(s); s.words[0] == "vrrp_instance" && k.priorities.usual == "" && p != nil {
 			k.priorities.usual = priorityValue(p)
 		}
@@ -85,7 +77,9 @@ func (k *keepalivedImport) globals(s *statement) {
 	for _, c := range s.body {
 		switch word := c.words[0]; {
 		case word == "script_user":
-			k.record(c.position, Taken, "user of the hooks")
+			k.record(c.position, Taken, "user of the tracks and hooks")
+		case word == "enable_script_security":
+			k.record(c.position, Changed, "the import applies it when it chooses the users; Tandem does not look at the owners of programs later")
 		case word == "vrrp_strict" && len(k.vips) > 0:
 			k.skip(c, acceptsAll)
 		case word == "vrrp_version" || word == "v3_checksum_as_v2":
@@ -158,18 +152,6 @@ func (k *keepalivedImport) finish() {
 			k.record(at, became, strings.Join(notes, "; "))
 		}
 	}
-}
-
-// defaultUser runs the programs of keepalived on machines that have this user.
-const defaultUser = "keepalived_script"
-
-// hasUser reports whether /etc/passwd has a user. known is false if it cannot be read.
-func (b *builder) hasUser(name string) (is, known bool) {
-	if b.ReadFile == nil {
-		return false, false
-	}
-	users, err := b.ReadFile("/etc/passwd")
-	return bytes.Contains(slices.Concat([]byte("\n"), users), []byte("\n"+name+":")), err == nil
 }
 
 // syncGroup turns instances that move together into one VIP group. If they have different interfaces, each gets its own

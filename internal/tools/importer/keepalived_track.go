@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 )
 
@@ -26,11 +27,12 @@ var (
 // signalNothing matches a command that checks whether a process lives, as most scripts do.
 var signalNothing = lazyregexp.New(`^(?:(?:/\S*/)?sudo )?(?:/\S*/)?(killall|pkill) ((?:-[qxf] )*)-0 ((?:-[qxf] )*)([A-Za-z0-9_./-]+)$`)
 
-// Programs that fail in a track, since it has no rights.
+// Programs that fail in a track, since it has no capabilities, and sees only a part of the files.
 var (
 	signals = lazyregexp.New(`(?m)^[^#\n]*\b(?:kill|killall|pkill)\b[^\n|;&]* -0\b`)
 	sudo    = lazyregexp.New(`(?m)^[^#\n]*\bsudo\b`)
 	ping    = lazyregexp.New(`(?m)^[^#\n]*\bping6? `)
+	homes   = lazyregexp.New(`(?m)^(?:[^#\n]*[\s="'])?(?:/root|/home|/tmp|~|\$HOME)/`)
 )
 
 // checkedProcess returns a command that finds the same processes without a signal; nil if the command does something else.
@@ -67,6 +69,9 @@ func lacks(program string) (why string) {
 	}
 	if ping().MatchString(program) {
 		why += "; ping works there only if net.ipv4.ping_group_range allows it"
+	}
+	if homes().MatchString(program) {
+		why += "; under systemd it does not see the files in /root, /home and /tmp, so move them"
 	}
 	return why
 }
@@ -329,7 +334,7 @@ func (b *builder) programOf(command []string) (file, text string, err error) {
 }
 
 // script returns the keys of a track that runs a vrrp_script; nil if it is left out.
-func (b *builder) script(s *statement) *block {
+func (k *keepalivedImport) script(s *statement) *block {
 	var command []string
 	loose := false // its arguments are not in quotes
 	if c := s.child("script"); c != nil {
@@ -341,33 +346,42 @@ func (b *builder) script(s *statement) *block {
 	}
 	text := strings.Join(command, " ")
 	if len(command) == 0 {
-		b.skip(s, "it names no program")
+		k.skip(s, "it names no program")
 		return nil
 	}
 	if strings.ContainsAny(text, "“”„") {
-		b.skip(s, "keepalived does not treat these as quotes: it finds no such program, and ignores the script")
+		k.skip(s, "keepalived does not treat these as quotes: it finds no such program, and ignores the script")
 		return nil
 	}
-	if b.replaced && strings.Contains(text, "haproxy") {
-		b.skip(s, ownProxy)
+	if k.replaced && strings.Contains(text, "haproxy") {
+		k.skip(s, ownProxy)
 		return nil
 	}
-	file, program, err := b.programOf(command)
-	if b.replaced && strings.Contains(program, "haproxy") {
-		b.skip(s, file+" looks for HAProxy, without which no host could have the VIP: "+ownProxy)
+	file, program, err := k.programOf(command)
+	if k.replaced && strings.Contains(program, "haproxy") {
+		k.skip(s, file+" looks for HAProxy, without which no host could have the VIP: "+ownProxy)
 		return nil
 	}
-	ran := asHook
+	var own []string
+	if c := s.child("user"); c != nil {
+		own = c.words[1:]
+	}
+	user, ran := k.userOf(cmp.Or(file, command[0]), own)
+	found := checkedProcess(strings.TrimPrefix(text, "/bin/sh -c "))
+	if found != nil { // pgrep needs no rights
+		user = config.DefaultUser
+		ran = asHook
+	}
 	if loose {
 		ran += "; keepalived runs it without its arguments, since quotes do not hold them together"
 	}
 	switch {
-	case b.replaced && err != nil:
+	case k.replaced && err != nil:
 		ran += "; it cannot be read here: if it looks for HAProxy, which does not run any more, remove the track"
 	case strings.Contains(text+program, "haproxy"):
 		ran += "; it looks for HAProxy: remove the track when Tandem takes its place"
 	}
-	if found := checkedProcess(strings.TrimPrefix(text, "/bin/sh -c ")); found != nil {
+	if found != nil {
 		command = found
 	} else if errors.Is(err, fs.ErrNotExist) {
 		ran += "; this machine does not have " + file + ": keepalived ignores such a script, and here it fails"
@@ -377,37 +391,40 @@ func (b *builder) script(s *statement) *block {
 	}
 	ran += lacks(strings.Join(command, " ") + "\n" + program)
 	t := newTrack(command, s.child("script").position)
+	if user != config.DefaultUser {
+		t.set("user", quote(user), s.child("script").position)
+	}
 	if i := s.child("interval"); i != nil && seconds().MatchString(i.arg(1)) { // a run may take as long as the interval
 		t.set("timeout", quote(trackTime("timeout", i.arg(1))), i.position)
 	}
-	b.record(s.position, Taken, "track."+label(s.arg(1)))
+	k.record(s.position, Taken, "track."+label(s.arg(1)))
 	for _, c := range s.body {
 		v := c.arg(1)
 		switch word := c.words[0]; {
 		case word == "script" && command[0] == "/bin/sh":
-			b.record(c.position, Changed, "command, by a shell; it runs "+ran)
+			k.record(c.position, Changed, "command, by a shell; it runs "+ran)
 		case word == "script":
-			b.record(c.position, Changed, "command; it runs "+ran)
+			k.record(c.position, Changed, "command; it runs "+ran)
 		case (word == "interval" || word == "timeout") && seconds().MatchString(v):
 			takes := trackTime(word, v)
 			t.set(word, quote(takes), c.position)
 			switch longest := trackTime("timeout", v); {
 			case takes != v+"s":
-				b.record(c.position, Changed, word+" = "+takes)
+				k.record(c.position, Changed, word+" = "+takes)
 			case word == "interval" && s.child("timeout") == nil && longest != takes:
-				b.record(c.position, Changed, "interval; the program may take "+longest)
+				k.record(c.position, Changed, "interval; the program may take "+longest)
 			default:
-				b.record(c.position, Taken, word)
+				k.record(c.position, Taken, word)
 			}
 		case (word == "rise" || word == "fall") && seconds().MatchString(v):
 			t.set(word, v, c.position)
-			b.record(c.position, Taken, "")
+			k.record(c.position, Taken, "")
 		case word == "weight":
-			b.weight(c)
+			k.weight(c)
 		case word == "user":
-			b.record(c.position, Left, "tracks run "+asHook)
+			k.record(c.position, choose(user == v, Taken, Changed), "the track runs as "+user)
 		default:
-			b.skip(c, "Tandem has no equivalent")
+			k.skip(c, "Tandem has no equivalent")
 		}
 	}
 	return t
@@ -514,19 +531,18 @@ var runsHAProxy = lazyregexp.New(`(?m)^[^#\n]*(?:\b(?:re)?(?:start|load)\b|\bsto
 
 // notify imports notify programs as hooks. kind and name are the arguments that keepalived would pass to the program.
 func (k *keepalivedImport) notify(s *statement, kind, name, group, priority string, in scope) {
-	command, user := argv(s.words[1:min(2, len(s.words))]), k.scriptUser
-	if s.arg(2) != "" { // after the command comes its user; the command's arguments are in the same quotes as the command
-		user = s.arg(2)
-	}
+	command := argv(s.words[1:min(2, len(s.words))])
 	word := s.words[0]
 	if len(command) == 0 {
 		k.record(s.position, Left, "it names no program")
 		return
 	}
-	if file, program, _ := k.programOf(command); k.replaced && runsHAProxy().MatchString(strings.Join(command, " ")+"\n"+program) {
+	file, program, _ := k.programOf(command)
+	if k.replaced && runsHAProxy().MatchString(strings.Join(command, " ")+"\n"+program) {
 		k.record(s.position, Left, strings.TrimSpace(file+" starts or stops HAProxy, which Tandem replaces: write a [[hook]] for what else it does"))
 		return
 	}
+	user, ran := k.userOf(cmp.Or(file, command[0]), s.words[2:]) // the arguments are in the same quotes as the command
 	states := map[string]string{"active": "MASTER", "backup": "BACKUP", "fault": "FAULT", "stop": "STOP"}
 	events, prefix := []string{notifyEvents[word]}, ""
 	if word == "notify" {
@@ -551,10 +567,8 @@ func (k *keepalivedImport) notify(s *statement, kind, name, group, priority stri
 		h.set("user", quote(user), s.position)
 		h.set("timeout", quote("1h"), s.position) // keepalived sets no limit
 	}
-	note := fmt.Sprintf("hook on %s: it runs as %s, for an hour at most, without capabilities, and writes only where the unit allows it (ReadWritePaths=)", strings.Join(events, ", "), user)
-	if is, known := k.hasUser(user); known && !is {
-		note += "; /etc/passwd has no such user: without one keepalived ignores the program, and Tandem does not start"
-	}
+	note := fmt.Sprintf("hook on %s: it runs %s", strings.Join(events, ", "), ran)
+	note += "; it may take an hour, and writes only where the unit allows it (ReadWritePaths=)"
 	if slices.Contains(events, "backup") {
 		note += "; after a handover it comes when the drain has ended, at least 2 s after the peer has become active"
 	}

@@ -8,6 +8,8 @@ import (
 	"regexp/syntax"
 	"slices"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/netlist"
 )
 
 // TestRequest is a request that HAProxy with the old file and Tandem with the new one should answer in the same way.
@@ -79,7 +81,7 @@ func (b *builder) variations(p *proxy, base TestRequest) []TestRequest {
 		seen.addTarget(uri)
 		seen.paths = append(seen.paths, uri+";csv")
 	}
-	read := reader{body: lines, readFile: b.ReadFile}
+	read := reader{body: lines, patterns: b.patterns}
 	for _, d := range lines {
 		w := d.words
 		if w[0] == "acl" && len(w) > 2 {
@@ -222,6 +224,9 @@ func (n *conditionValues) add(read reader, w []string) {
 		n.addParameters(s)
 		return
 	}
+	for _, file := range s.files {
+		s.patterns = append(s.patterns, file.examples()...)
+	}
 	for _, p := range s.patterns {
 		text := p
 		switch s.how {
@@ -242,8 +247,7 @@ func (n *conditionValues) add(read reader, w []string) {
 		case s.fetch == "method" && p != "CONNECT": // it has a question of its own
 			n.methods = append(n.methods, p)
 		case s.fetch == "src":
-			if text, ok := network(p); ok {
-				in := netip.MustParsePrefix(text)
+			if in, ok := netlist.Network(p); ok {
 				if from := in.Addr().Next(); in.Contains(from) && in.Bits() > 0 {
 					n.sources = append(n.sources, from)
 				} else if in.Bits() > 0 {

@@ -207,7 +207,7 @@ func (a *TestPlan) addServer(b *builder, p *proxy, server string, options []stri
 		}
 		s.AsksForCertificate = s.AsksForCertificate || slices.Contains(options, "crt")
 		sni := strings.TrimSuffix(strings.TrimPrefix(optionOf(options, "sni"), "str("), ")")
-		s.Names = append(s.Names, host, sni, optionOf(options, "verifyhost"), optionOf(options, "check-sni"))
+		s.Names = append(s.Names, host, sni, optionOf(options, "verifyhost"), optionOf(options, "check-sni"), optionOf(p.connectStep, "sni"))
 		s.Backup = s.Backup || slices.Contains(options, "backup")
 		if checks {
 			s.expect(p, options)
@@ -258,7 +258,7 @@ func (s *TestServer) expect(p *proxy, options []string) {
 		s.Check = p.check
 	}
 	sends := !slices.Contains([]string{"", "tcp-check", "external-check", "mysql-check"}, p.check)
-	defer func() { s.Sends = s.Sends || sends || slices.Contains(options, "check-ssl") }()
+	defer func() { s.Sends = s.Sends || sends || p.checkLink(options).tls }()
 	for _, d := range p.body {
 		w := d.words
 		if w[0] == "tcp-check" && len(w) > 1 && p.check == "tcp-check" {
