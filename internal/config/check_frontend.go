@@ -374,7 +374,10 @@ func (c *frontendChecker) http2() settings.HTTP2 {
 	case !h.Enabled && !h.H2C && (h.leafOf(&h.MaxStreams).Set || h.leafOf(&h.StreamWindow).Set || h.leafOf(&h.Window).Set):
 		c.warn(h.Key, "HTTP/2 is off here, so its limits have no effect", "leave them out")
 	}
-	return h.HTTP2
+	out := h.HTTP2
+	out.StreamWindowSet = h.leafOf(&h.StreamWindow).Set
+	out.WindowSet = h.leafOf(&h.Window).Set
+	return out
 }
 
 // maxHeaders limits the headers that are added to answers.

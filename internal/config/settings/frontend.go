@@ -139,6 +139,10 @@ type HTTP2 struct {
 	MaxStreams   int  `json:"max_concurrent_streams" toml:"max_concurrent_streams" default:"100" min:"1" max:"1000"` // running requests on one connection; more are refused
 	StreamWindow int  `json:"stream_window" toml:"stream_window_bytes" default:"262144" min:"65535" max:"16777216"`  // bytes of one request's body that may be sent ahead
 	Window       int  `json:"window" toml:"window_bytes" default:"8388608" min:"65535" max:"16777216"`               // the same for all requests of a connection together
+
+	// A window that the file sets does not grow.
+	StreamWindowSet bool `json:"stream_window_set,omitempty"`
+	WindowSet       bool `json:"window_set,omitempty"`
 }
 
 // HTTP3 has the settings for HTTP/3 that HTTP/2 does not have.

@@ -231,7 +231,15 @@ func tlsState(c lbcore.TLSCounters) *status.TLS {
 }
 
 func http2Config(c settings.HTTP2) lbcore.HTTP2Config {
-	return lbcore.HTTP2Config{TLS: c.Enabled, H2C: c.H2C, MaxStreams: c.MaxStreams, StreamWindow: c.StreamWindow, Window: c.Window}
+	out := lbcore.HTTP2Config{TLS: c.Enabled, H2C: c.H2C, MaxStreams: c.MaxStreams}
+	// A window that is left out grows. An older keeper does not say which ones the file sets.
+	if c.StreamWindowSet || c.StreamWindow != lbcore.DefaultH2Stream {
+		out.StreamWindow = c.StreamWindow
+	}
+	if c.WindowSet || c.Window != lbcore.DefaultH2Window || out.StreamWindow != 0 {
+		out.Window = c.Window
+	}
+	return out
 }
 
 // http2State returns nil if the frontend has had no such connection.
