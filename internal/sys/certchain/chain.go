@@ -8,6 +8,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"iter"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -42,14 +43,22 @@ func blocks(text []byte, kind string) iter.Seq[[]byte] {
 }
 
 // Hosts returns the names, in lower case, and the addresses that the certificate is for.
-func (c Chain) Hosts() (hosts []string) {
-	for _, name := range c[0].DNSNames {
-		hosts = append(hosts, strings.ToLower(name))
-	}
+func (c Chain) Hosts() []string {
+	hosts := c.names()
 	for _, ip := range c[0].IPAddresses {
 		hosts = append(hosts, ip.String())
 	}
 	return hosts
+}
+
+// names leaves out an address that is written as a name, since clients do not look for it there.
+func (c Chain) names() (all []string) {
+	for _, name := range c[0].DNSNames {
+		if _, err := netip.ParseAddr(name); err != nil {
+			all = append(all, strings.ToLower(name))
+		}
+	}
+	return all
 }
 
 // Name returns a subject or an issuer as people know it.

@@ -61,10 +61,11 @@ func (c Chain) gap(known Chain) string {
 	hasOthers := slices.ContainsFunc(c, func(other *x509.Certificate) bool { return !other.Equal(top) })
 	namesIssuer := len(top.IssuingCertificateURL) > 0 // as public authorities always do
 	wasIntermediate := len(append(Chain{top}, known...).Intermediates()) > 0
+	missesItsRoot := slices.ContainsFunc(c, selfIssued)
 	switch {
 	case top == c[0] && hasOthers:
 		return "it comes with a wrong intermediate certificate, and needs that of " + missing
-	case namesIssuer, wasIntermediate:
+	case namesIssuer, wasIntermediate, missesItsRoot:
 		return "it comes without the certificate of " + missing
 	}
 	return ""

@@ -75,8 +75,8 @@ func (cl Clients) byHost(chains []Chain) map[string][]Chain {
 		hosts := c.Hosts()
 		switch {
 		case i > 0: // a client of an address sends no name, and gets the first certificate
-			hosts = hosts[:len(c[0].DNSNames)]
-		case hosts == nil && c[0].Subject.CommonName != "": // OpenSSL still accepts that
+			hosts = c.names()
+		case len(c[0].DNSNames)+len(hosts) == 0 && c[0].Subject.CommonName != "": // OpenSSL still accepts that
 			hosts = []string{strings.ToLower(c[0].Subject.CommonName)}
 		}
 		for _, host := range hosts {

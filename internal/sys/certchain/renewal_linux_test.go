@@ -9,6 +9,7 @@ import (
 	"crypto/x509"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -122,6 +123,7 @@ func TestAllCertificatesOfAFrontendAreJudgedTogether(t *testing.T) {
 	root := ct.Issue(nil, "Root", ct.CA)
 	file := func(name string, o ...ct.Option) string { return ct.Issue(root, name, o...).File() }
 	both, expired := chainsOf(file(www, ct.Hosts(www, shop))), ct.Valid(-9*ct.Day, -ct.Day)
+	address := func(c *ct.Cert) { c.IPAddresses = []net.IP{{192, 0, 2, 1}} }
 	rare := func(c *ct.Cert) { c.Key = ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)) }
 	clients := Clients{Now: time.Now(), Usage: x509.ExtKeyUsageServerAuth, Public: x509.NewCertPool}
 	for name, c := range map[string]struct {
@@ -136,6 +138,7 @@ func TestAllCertificatesOfAFrontendAreJudgedTogether(t *testing.T) {
 		"self-signed as before": {chainsOf(ct.Issue(nil, www).File()), chainsOf(ct.Issue(nil, www).File()), nil, false},
 		"a rare key as well":    {both, append(chainsOf(file(www, rare)), both...), nil, false},
 		"only a rare key":       {both, chainsOf(file(www, rare), file(shop)), nil, true},
+		"an address as a name":  {chainsOf(file(www, address)), chainsOf(file(www, ct.Hosts(www, "192.0.2.1"))), nil, true},
 		"a bad one comes first": {both, append(chainsOf(ct.Issue(nil, www).File()), both...), nil, true},
 	} {
 		if got := clients.Refusals(c.was, c.is, c.ordered); (got != nil) != c.refused {
@@ -153,6 +156,7 @@ func TestAChainHasAFlawIfCurlFindsNoWayToARoot(t *testing.T) {
 	young := ct.Issue(root, "Young", ct.CA, url)
 	issuer := ct.Issue(young, "Issuer", ct.CA, url)
 	leaf := ct.Issue(issuer, www, ct.Hosts(www, shop), url)
+	quiet := ct.Issue(young, "Quiet", ct.CA)
 	crossSigned := ct.Issue(ct.Issue(nil, "Retired", ct.CA), "Root", ct.CA, url, func(c *ct.Cert) { c.Key = root.Key })
 	roots := filepath.Join(t.TempDir(), "roots.pem")
 	must(t, os.WriteFile(roots, []byte(ct.PEM(root)), 0o600))
@@ -162,6 +166,7 @@ func TestAChainHasAFlawIfCurlFindsNoWayToARoot(t *testing.T) {
 		"with its issuer":    {leaf.File(issuer), `"Young", the issuer of "Issuer"`},
 		"without the middle": {leaf.File(issuer, root), `"Young", the issuer of "Issuer"`},
 		"without its issuer": {leaf.File(young), "wrong intermediate"},
+		"the same, no URL":   {ct.Issue(quiet, www, ct.Hosts(www, shop)).File(quiet, root), `"Young", the issuer of "Quiet"`},
 		"whole":              {leaf.File(issuer, young), ""},
 		"in another order":   {leaf.File(young, issuer), ""},
 		"beyond the root":    {leaf.File(issuer, young, crossSigned), ""},
