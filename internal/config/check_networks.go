@@ -82,7 +82,7 @@ func sumOfNetworks(all []netip.Prefix) []byte {
 	h := sha256.New()
 	var line []byte
 	for _, p := range all {
-		line = append(p.AppendTo(line[:0]), '\n')
+		line, _ = p.AppendBinary(append(line[:0], byte(p.Addr().BitLen()))) // it never fails
 		h.Write(line)
 	}
 	return h.Sum(nil)

@@ -69,7 +69,7 @@ func (r Review) Stale(file string, force bool) func([]byte, rollout.Line) error 
 			return nil
 		}
 		had := r.lastHad(file, line)
-		a := findBase(cfg.Facts(), line.Versions, r.facts, had)
+		a := findBase(cfg.Facts(), line.Versions, r.factsReader(), had)
 		var refused []string
 		for _, v := range a.lacks {
 			what := fmt.Sprintf("version %d, by %s", v.Number, strings.TrimSpace(v.User+" on "+v.Node))
@@ -124,19 +124,32 @@ func (r Review) lastHad(file string, line rollout.Line) string {
 }
 
 // text returns the configuration of a version, or nil if no balancer has it.
-func (r Review) text(v rollout.Version) []byte {
-	bundle, _ := r.Files(v.Sum)
-	b, _ := decodeBundle(bundle)
-	return b.Text
+func (r Review) text(v rollout.Version) []byte { return r.bundle(v).Text }
+
+// bundle returns the files of a version. They are empty if no balancer has them.
+func (r Review) bundle(v rollout.Version) *config.Bundle {
+	if _, b, err := (store{r.Home}).files(v.Sum); err == nil {
+		return b
+	}
+	data, _ := r.Files(v.Sum)
+	b, _ := decodeBundle(data)
+	return b
 }
 
-// facts returns the settings of a version, or nil if they cannot be read.
-func (r Review) facts(v rollout.Version) facts {
-	bundle, _ := r.Files(v.Sum)
-	if cfg := r.parse(bundle); cfg != nil {
-		return cfg.Facts()
+// factsReader returns a function that gives the settings of a version, or nil if they cannot be read. A list that is updated
+// daily fills the history with large versions of one text, which is parsed only once.
+func (r Review) factsReader() func(rollout.Version) facts {
+	byText := map[string]facts{}
+	return func(v rollout.Version) facts {
+		b := r.bundle(v)
+		text := string(b.Text)
+		if byText[text] == nil {
+			if cfg, err := b.Parse(r.Home); err == nil {
+				byText[text] = cfg.Facts()
+			}
+		}
+		return byText[text]
 	}
-	return nil
 }
 
 // Merge returns the rollout.Order.Merge of an apply of a file.

@@ -36,8 +36,11 @@ func Parse(file []byte) (all []netip.Prefix, err error) {
 	if err != nil {
 		return nil, err
 	}
+	lines := strings.ReplaceAll(string(text), "\r\n", "\n")
+	lines = strings.ReplaceAll(lines, "\r", "\n") // a list that was joined from several may have each kind of line end
+	all = make([]netip.Prefix, 0, min(strings.Count(lines, "\n")+1, MaxNetworks))
 	number := 0
-	for line := range strings.Lines(lineEnds.Replace(string(text))) {
+	for line := range strings.SplitSeq(lines, "\n") {
 		number++
 		entry := withoutComment(line)
 		if entry == "" {
@@ -54,9 +57,6 @@ func Parse(file []byte) (all []netip.Prefix, err error) {
 	}
 	return all, nil
 }
-
-// lineEnds may be mixed in a list that was joined from several.
-var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 
 // withoutComment keeps a semicolon between two networks, which is a separator that must not hide the second.
 func withoutComment(line string) string {

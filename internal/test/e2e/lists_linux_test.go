@@ -15,6 +15,7 @@ func TestApplyCarriesTheLongestListOfNetworks(t *testing.T) {
 	if _, err := exec.LookPath("curl"); err != nil {
 		testenv.Missing(t, "curl: apt-get install curl")
 	}
+	testenv.ForFullCI(t)
 	var others strings.Builder
 	for i := range netlist.MaxNetworks - 1 {
 		fmt.Fprintf(&others, "%d.%d.%d.0/%d\r\n", 10+i>>16, byte(i>>8), byte(i), 25+i%8)

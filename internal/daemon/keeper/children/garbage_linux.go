@@ -47,6 +47,17 @@ func CollectSmallHeap(ctx context.Context) {
 	}
 }
 
+// CollectAfter frees what the decoding of a message of this size has left, if that is much. The runtime would let the heap grow to
+// many times its peak. With one processor, CollectAlone sees to it.
+func CollectAfter(size int) {
+	if size <= smallHeap || runtime.NumCPU() == 1 {
+		return
+	}
+	collecting.Lock()
+	defer collecting.Unlock()
+	debug.FreeOSMemory()
+}
+
 // CollectAlone makes all collections, until ctx ends: at the intervals above, and whenever the heap has grown by growth
 // bytes. It is for hosts with one processor, where the Go runtime must not collect by itself: its sweeping thread waits for
 // another thread in a loop, for a whole time slice, which is 0.1 s at real-time priority. CollectAlone lets only one thread

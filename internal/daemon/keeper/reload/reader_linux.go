@@ -105,6 +105,7 @@ func readInChild(ctx context.Context, q *readRequest) (*Loaded, error) {
 	ctx, cancel := context.WithTimeout(ctx, readLimit)
 	defer cancel()
 	reported, err := children.RunOnce(ctx, readerName, asked)
+	defer children.CollectAfter(len(reported))
 	if errors.Is(err, context.DeadlineExceeded) {
 		return nil, fmt.Errorf("the configuration could not be read within %v", readLimit)
 	}
