@@ -116,6 +116,8 @@ func TestFilesOfNetworksStayFilesAndMeanTheSame(t *testing.T) {
 		"http-request allow if { src -f DIR/narrow }; http-request deny if { src -f DIR/wide }; SERVER",
 		"http-request deny unless { src -f DIR/narrow }; http-request deny unless { src -f DIR/wide }; SERVER",
 		"http-request deny if { path /a } !{ src -f DIR/empty }; http-request deny if { path /b } { src -f DIR/empty }; SERVER",
+		"tcp-request connection accept if { src -f DIR/narrow }; tcp-request connection reject if { src -f DIR/wide }; SERVER",
+		"tcp-request content reject if { src -f DIR/wide } !{ src -f DIR/narrow }; redirect location /b if { path /a }; SERVER",
 		"http-request set-header A b if { src -m ip -f DIR/wide } !{ src -f DIR/narrow }; SERVER",
 	))
 	if strings.Contains(o.TOML, "198.18.") {

@@ -111,7 +111,10 @@ func (b *block) has(key string) bool {
 
 // refuses reports whether the block is a rule that refuses requests.
 func (b *block) refuses() bool {
-	return b.head == filterHead && b.has("source_rate") || b.head == ruleHead && b.value("status") >= "400" && b.value("redirect") == ""
+	if b.head == filterHead {
+		return b.has("source_rate") || b.has("deny")
+	}
+	return b.head == ruleHead && b.value("status") >= "400" && b.value("redirect") == ""
 }
 
 // protects reports whether the block is a rule that refuses requests or asks for a password.
@@ -386,7 +389,7 @@ func (b *builder) removeCause(e *config.Error, at map[int]origin) bool {
 			l.apart = true // the next error will then name the item
 			return true
 		}
-		b.record(l.items[o.item].from, Left, choose(l.key == "deny", letsIn, "")+e.Msg)
+		b.record(l.items[o.item].from, Left, choose(l.key == "deny" || strings.HasSuffix(l.key, "_files"), letsIn, "")+e.Msg)
 		l.items = slices.Delete(l.items, o.item, o.item+1)
 		return true
 	}

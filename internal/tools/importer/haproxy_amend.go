@@ -37,8 +37,9 @@ func (b *builder) amendFrontend(f *block, bind directive, read reader) {
 		return
 	}
 	b.trustClientHeader(f, read.front)
+	denials := read.front.limits.newFilters()
 	headers := b.headerPlan(f, read).filters
-	b.emitFilters(f, read.front, slices.Concat(b.monitorFilters(read), b.rateFilters(read, len(headers)), headers))
+	b.emitFilters(f, read.front, slices.Concat(denials, b.monitorFilters(read), b.rateFilters(read, len(denials)+len(headers)), headers))
 }
 
 // finishAmendments runs when all sections are imported.

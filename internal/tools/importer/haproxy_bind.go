@@ -39,6 +39,12 @@ func (b *builder) frontends(p *proxy, name string) {
 				lost = fmt.Sprintf(notListening+"%s: an IP address and a port are needed, or a range of at most %d ports", addr, maxRange)
 				continue
 			}
+			if p.coveredByWildcard(d, at) {
+				if count == made {
+					b.record(d.position, Taken, "the section listens on all addresses with this port")
+				}
+				continue
+			}
 			f := b.add("[[frontend]]", d.position)
 			if count++; count == 1 {
 				f.set("name", quote(name), p.from.position)
@@ -98,6 +104,17 @@ func (b *builder) frontends(p *proxy, name string) {
 			b.addDifference(d.position, lost)
 		}
 	}
+}
+
+// coveredByWildcard reports whether a section also binds all addresses with the port and the options of one address.
+func (p *proxy) coveredByWildcard(d directive, at netip.AddrPort) bool {
+	covers := func(addr string) bool {
+		all, ok := listenOf(addr)
+		return ok && all.Addr().IsUnspecified() && all.Port() == at.Port() && all.Addr().Is4() == at.Addr().Is4()
+	}
+	return !at.Addr().IsUnspecified() && slices.ContainsFunc(p.binds(), func(o directive) bool {
+		return slices.Equal(o.words[2:], d.words[2:]) && slices.ContainsFunc(eachPort(strings.Split(o.words[1], ",")), covers)
+	})
 }
 
 // binds returns the lines that say where a section listens.

@@ -132,7 +132,7 @@ func (b *builder) emitFilters(f *block, p *proxy, all []*filter) {
 	}
 	for i, x := range all {
 		if i >= route.MaxFilters {
-			b.amend(x.from, Left, choose(x.has("source_rate"), letsIn, "")+errManyFilters.Error())
+			b.amend(x.from, Left, choose(x.refuses(), letsIn, "")+errManyFilters.Error())
 			continue
 		}
 		if x.responses && answers && !x.has("pools") { // HAProxy does not change its own responses

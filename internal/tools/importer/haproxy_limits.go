@@ -13,7 +13,8 @@ import (
 
 // limits contains the limits of one bind for its clients' sources that have a key.
 type limits struct {
-	lines   []line // for its frontends
+	lines   []line    // for its frontends
+	filters []*filter // likewise
 	results map[position]lineResult
 
 	denied, admitted sourceSet              // from the lines; admitted is empty for all networks
@@ -265,6 +266,7 @@ func (b *builder) refusal(p *proxy, x *ruleList, d directive, cond []string, l *
 		l.results[d.position] = lineResult{Left, letsIn + "deny applies to the client addresses that proxies report, not to the proxies: list those that you trust in accept_proxy"}
 	case x.unclear != nil, x.http && (x.answers || !pure || status != "403" || needsRule):
 		x.answers = true // a rule can do this
+	case (!pure || needsRule) && l.denyByFilter(p, x, d, cond):
 	case !pure:
 		l.results[d.position] = lineResult{Left, letsIn + "its condition is not understood: allow, deny, source_rate and source_maxconn of the frontend refuse by address"}
 	case negated:
@@ -319,6 +321,42 @@ func (l *limits) admit(clients sourceSet, from position) {
 	}
 	l.admitted = both
 	l.setSources("allow", both, from)
+}
+
+// denyByFilter takes over a line of tcp-request that combines files of networks in a way that the frontend's own keys cannot. It
+// reports whether that was possible.
+func (l *limits) denyByFilter(p *proxy, x *ruleList, d directive, cond []string) bool {
+	if p.tcp || x.proxies {
+		return false
+	}
+	s, acls, err := reader{body: p.body, raw: true, patterns: p.patterns}.step(d.position, ruleAction{}, cond)
+	if err != nil || len(s.cond) != 1 {
+		return false
+	}
+	c := s.cond[0]
+	if !x.accepted.empty() {
+		c.except = append(c.except, match{sources: x.accepted})
+	}
+	needsRequest := func(m match) bool { return !m.equals(match{sources: m.sources}) }
+	filters, err := newFilters([]conjunction{c}, nil, d.position)
+	if err != nil || !c.hasFiles() || slices.ContainsFunc(slices.Concat(c.is, c.except), needsRequest) {
+		return false
+	}
+	for _, f := range filters {
+		f.condition("deny", networksOf(everywhere)...)
+	}
+	l.filters = append(l.filters, filters...)
+	l.results[d.position] = lineResult{Changed, "a filter with deny" + notClosedNote}
+	l.take(acls)
+	return true
+}
+
+// newFilters returns a copy of the filters for one frontend.
+func (l *limits) newFilters() (all []*filter) {
+	for _, f := range l.filters {
+		all = append(all, &filter{block: block{head: f.head, from: f.from, lines: slices.Clone(f.lines)}})
+	}
+	return all
 }
 
 func (l *limits) setSources(key string, clients sourceSet, from position) {

@@ -452,6 +452,9 @@ func (b *builder) stickyCookie(p *proxy, name string, from position) string {
 // appCookie finds the cookie that a stick line reads, in requests or answers.
 var appCookie = lazyregexp.New(`^(?:on|match|store-request|store-response) (?:req\.|res\.)?(?:cook|cookie|scook|set-cookie)\(([^()]+)\)`)
 
+// sameForAll matches the keys of a stick table with which people keep all clients at one server.
+var sameForAll = lazyregexp.New(`^(?:dst|dst_port|be_id|always_true|(?:int|str)\([^()]*\))$`)
+
 // stick makes sessions sticky that depended on the client's address.
 func (b *builder) stick(p *proxy, d directive) (became, note string) {
 	if d.words[0] == "stick-table" {
@@ -459,6 +462,10 @@ func (b *builder) stick(p *proxy, d directive) (became, note string) {
 	}
 	if m := appCookie().FindStringSubmatch(strings.Join(d.words[1:], " ")); m != nil && p.pool != nil && !p.tcp {
 		return b.replaceAppCookie(p, m[1], d)
+	}
+	if p.pool != nil && len(d.words) == 3 && d.words[1] == "on" && sameForAll().MatchString(d.words[2]) {
+		p.pool.set("failback", quote("never"), d.position)
+		return Changed, `failback = "never": one server has all connections until it fails, which ends them; it is the same on all balancers`
 	}
 	if p.pool == nil || !byAddress(d) {
 		return Left, "Tandem has no equivalent: sessions are sticky by a cookie (sticky) or by the source (policy = \"hash\")"

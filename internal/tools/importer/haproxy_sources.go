@@ -137,11 +137,14 @@ func (m match) bySourcesAlone() bool {
 	return !m.sources.empty() && m.equals(match{sources: m.sources})
 }
 
+func (c conjunction) hasFiles() bool {
+	return slices.ContainsFunc(slices.Concat(c.is, c.except), func(m match) bool { return len(m.sources.files) > 0 })
+}
+
 // withNegatedSources turns the exceptions for clients into not_source, if the condition has files. Otherwise these would be
 // intersected with other lists, or named in a copy of each later rule.
 func (c conjunction) withNegatedSources() conjunction {
-	hasFiles := func(m match) bool { return len(m.sources.files) > 0 }
-	if !slices.ContainsFunc(c.is, hasFiles) && !slices.ContainsFunc(c.except, hasFiles) {
+	if !c.hasFiles() {
 		return c
 	}
 	out := conjunction{is: slices.Clone(c.is)}

@@ -32,6 +32,7 @@ var (
 	signals = lazyregexp.New(`(?m)^[^#\n]*\b(?:kill|killall|pkill)\b[^\n|;&]* -0\b`)
 	sudo    = lazyregexp.New(`(?m)^[^#\n]*\bsudo\b`)
 	ping    = lazyregexp.New(`(?m)^[^#\n]*\bping6? `)
+	capable = lazyregexp.New(`(?m)^[^#\n]*\b(nft|ip6?tables|ipvsadm|ipset|conntrack|arping|su|runuser) `)
 	homes   = lazyregexp.New(`(?m)^(?:[^#\n]*[\s="'])?(?:/root|/home|/tmp|~|\$HOME)/`)
 )
 
@@ -69,6 +70,9 @@ func lacks(program string) (why string) {
 	}
 	if ping().MatchString(program) {
 		why += "; ping works there only if net.ipv4.ping_group_range allows it"
+	}
+	if m := capable().FindStringSubmatch(program); m != nil {
+		why += "; " + m[1] + " fails there, since it needs a capability"
 	}
 	if homes().MatchString(program) {
 		why += "; under systemd it does not see the files in /root, /home and /tmp, so move them"
