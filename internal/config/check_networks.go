@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"strings"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/sys/netlist"
@@ -71,7 +72,10 @@ func (f *files) networkFile(name text) (_ []netip.Prefix, ok bool) {
 	if err != nil {
 		remedy := ""
 		if line, is := errors.AsType[*netlist.LineError](err); is {
-			remedy = fmt.Sprintf("it has %.60q; write one on each line, such as 192.0.2.7, 10.0.0.0/8 or 2001:db8::/32", line.Text)
+			remedy = "write one on each line, such as 192.0.2.7, 10.0.0.0/8 or 2001:db8::/32"
+			if strings.ContainsAny(line.Text, ".:<") { // a key has none of these
+				remedy = fmt.Sprintf("it has %.60q; %s", line.Text, remedy)
+			}
 		}
 		f.add(name.At, fmt.Sprintf("%s: %v", name.V, err), remedy)
 	}

@@ -119,7 +119,7 @@ func (s *Summary) Diff(new *Summary) []Change {
 			if was.Networks != is.Networks {
 				detail = fmt.Sprintf("networks %d → %d", was.Networks, is.Networks)
 			}
-			changes = append(changes, Change{Key: is.Key, What: "changed", Detail: detail, Live: true})
+			changes = append(changes, Change{Key: is.Key, What: "changed", From: was.State, To: is.State, Detail: detail, Live: true})
 		}
 	}
 	for i := range changes { // whether there is a key or a certificate at all is decided at the start

@@ -35,7 +35,8 @@ type content struct {
 	Key string // the key that names the file
 	Sum []byte
 
-	Networks int // in a list of them
+	Networks int    // in a list of them
+	State    string // in words, if it stands for no file
 }
 
 // listener says who carries the connections of a frontend.
@@ -60,6 +61,9 @@ func (c *Config) Summary() *Summary {
 	}
 	slices.Sort(s.Cutting)
 	for _, f := range c.Frontends {
+		s.Contents = append(s.Contents,
+			windowOf("frontend."+f.Name+".http2.stream_window_bytes", f.HTTP2.StreamWindowSet),
+			windowOf("frontend."+f.Name+".http2.window_bytes", f.HTTP2.WindowSet))
 		l := listener{"frontend." + strings.TrimSuffix(f.Name, settings.Suffix(f.Mode)), f.Addr(), "proxy", f.Pool}
 		if f.Forwards() {
 			l.Carrier = f.Mode
@@ -73,6 +77,16 @@ func (c *Config) Summary() *Summary {
 		}
 	}
 	return s
+}
+
+// windowOf tells a window that is set to its default from one that is left out. That is no setting, since older balancers must
+// have the same ones.
+func windowOf(key string, set bool) content {
+	state := "growing"
+	if set {
+		state = "fixed"
+	}
+	return content{Key: key, Sum: []byte(state), State: state}
 }
 
 // rename gives the settings of a frontend another name. Those of two frontends for TCP and UDP on one port have the same.

@@ -117,6 +117,8 @@ func another(section, key, value string) string {
 		}
 	}
 	switch {
+	case strings.HasSuffix(key, "_files"):
+		return `["other.list"]`
 	case strings.HasPrefix(value, "["):
 		return `["192.168.45.0/24"]`
 	case strings.HasPrefix(value, `":`):
@@ -148,6 +150,9 @@ func loadReference(t *testing.T, text string) (*config.Config, error) {
 		}
 		if strings.HasSuffix(name, ".headers") {
 			return []byte("Authorization: Bearer " + name), nil
+		}
+		if strings.HasSuffix(name, ".list") {
+			return []byte("192.168.45.0/24"), nil
 		}
 		key := slices.Repeat([]byte(name), 8)[:32]
 		return []byte(base64.StdEncoding.EncodeToString(key)), nil

@@ -30,15 +30,14 @@ func (cl Clients) Doubt(c Chain) string {
 	return fmt.Sprintf("%s, so only clients that trust %q itself accept it", what, Name(c.top().Issuer))
 }
 
-// reachesRoot reports whether the chain leads to a public root, whatever the dates of its first certificate are.
+// reachesRoot reports whether the chain leads to a public root, whatever its own dates are.
 func (cl Clients) reachesRoot(c Chain) bool {
 	cl.Usage = x509.ExtKeyUsageAny
 	for _, link := range slices.Backward(c.path()) {
-		then := cl
-		if cl.outOfDate(link) != "" {
-			then.Now = link.NotBefore
-		}
-		if then.verify(append(Chain{link}, c...), cl.Public()) == nil {
+		timeless := *link
+		timeless.NotBefore = cl.Now
+		timeless.NotAfter = cl.Now
+		if cl.verify(append(Chain{&timeless}, c...), cl.Public()) == nil {
 			return true
 		}
 	}

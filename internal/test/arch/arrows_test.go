@@ -26,7 +26,7 @@ func imports(list string) (all []string) {
 }
 
 var parts = []part{
-	{"cmd/tandem", imports(`daemon/keeper daemon/keeper/children daemon/keeper/reload daemon/control daemon/proxy daemon/runner daemon/acme daemon/bgp daemon/ipc
+	{"cmd/tandem", imports(`sys/netlist sys/program daemon/keeper daemon/keeper/children daemon/keeper/reload daemon/control daemon/proxy daemon/runner daemon/acme daemon/bgp daemon/ipc
 		daemon/apply daemon/apply/rollout
 		agent agent/witness admin/api admin/diagnose admin/status admin/web config config/settings hook hook/template lab lbcore/route tools/demo tools/doctor
 		tools/display tools/doctor/collect tools/setup tools/shortname tools/rehearse tools/importer tools/compare tools/webapp tools/color sys/profile
@@ -99,7 +99,7 @@ var parts = []part{
 	{"internal/discovery/traefik", imports("config/settings lbcore/route lbcore/password"), "pure: labels mean the same to agents and to all balancers"},
 	{"internal/discovery/consul", imports("discovery config/settings admin/status"), "a source"},
 
-	{"internal/config", imports("sys/mount election sys/iproute sys/textfile sys/lazyregexp config/settings lbcore/route lbcore/check lbcore/option lbcore/password"), "values are checked by the code that will use them"},
+	{"internal/config", imports("sys/mount election sys/iproute sys/netlist sys/textfile sys/lazyregexp config/settings lbcore/route lbcore/check lbcore/option lbcore/password"), "values are checked by the code that will use them"},
 	{"internal/config/settings", imports("lbcore/route lbcore/check lbcore/option"), "what the processes are told; rules, checks and options are passed as they are"},
 
 	{"internal/admin/status", nil, "the same between processes, on the control socket and in the metrics"},
@@ -120,7 +120,7 @@ var parts = []part{
 	{"internal/tools/doctor", imports("sys/nft lbcore/check admin/diagnose admin/status"), "examines the machine and its backends; what a balancer reports is left to the diagnosis"},
 	{"internal/tools/doctor/collect", imports("admin/api admin/diagnose admin/status agent config config/settings discovery/traefik tools/doctor lbcore/check"), "keeps the configuration and the agent out of the doctor"},
 	{"internal/tools/enroll", nil, "hands files to a machine that shows a token, and does not know what they are"},
-	{"internal/tools/importer", imports("election sys/textfile sys/lazyregexp config config/settings lbcore/check lbcore/option lbcore/password lbcore/route sys/iproute"), "writes what config reads, within the same limits"},
+	{"internal/tools/importer", imports("election sys/netlist sys/textfile sys/lazyregexp config config/settings lbcore/check lbcore/option lbcore/password lbcore/route sys/iproute"), "writes what config reads, within the same limits"},
 	{"internal/tools/rehearse", imports("admin/api admin/diagnose admin/status agent/httpprobe tools/color config/settings"), "gives commands as an operator does"},
 	{"internal/tools/setup", imports("admin/api admin/status config daemon/apply deploy/systemd sys/statefile sys/textfile tools/color tools/display tools/doctor tools/enroll"), "writes files as apply does, and starts nothing"},
 	{"internal/tools/shortname", imports("admin/api admin/status config"), "only reads what a balancer reports"},
@@ -136,6 +136,7 @@ var parts = []part{
 	{"internal/sys/logformat", nil, "a leaf"},
 	{"internal/sys/logqueue", nil, "a leaf"},
 	{"internal/sys/mount", nil, "a leaf"},
+	{"internal/sys/netlist", imports("sys/textfile"), "reads a list in the same way for config and the importer"},
 	{"internal/sys/program", nil, "a leaf"},
 	{"internal/sys/nft", nil, "a leaf"},
 	{"internal/sys/certchain", nil, "a leaf"},

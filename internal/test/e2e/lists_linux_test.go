@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tandem-lb/tandem/internal/sys/netlist"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -17,7 +16,7 @@ func TestApplyCarriesTheLongestListOfNetworks(t *testing.T) {
 	}
 	testenv.ForFullCI(t)
 	var others strings.Builder
-	for i := range netlist.MaxNetworks - 1 {
+	for i := range 199_999 {
 		fmt.Fprintf(&others, "%d.%d.%d.0/%d\r\n", 10+i>>16, byte(i>>8), byte(i), 25+i%8)
 	}
 	p := newApplyPair(newSite(t))
