@@ -350,6 +350,9 @@ func (c *client) linger(as phase) {
 
 // drain reads and drops what a client sends after its last response.
 func (c *client) drain() bool {
+	if c.tlsPending() && c.writable && c.flushTLS() {
+		c.closeWrite() // the socket had no room for the end of the stream
+	}
 	if !c.readable {
 		return false
 	}
@@ -416,6 +419,13 @@ func (c *client) close() {
 
 // Expired implements loop.Expirer.
 func (c *client) Expired() {
+	if !c.grantReprieve() {
+		c.timedOut()
+	}
+}
+
+// timedOut acts when the time of the connection's phase is over.
+func (c *client) timedOut() {
 	switch {
 	case c.phase == phaseLinger || c.phase == phaseUpload:
 		c.close()

@@ -26,6 +26,7 @@ type engine struct {
 	acceptStopped atomic.Bool                        // another process serves the listeners
 	nextLoop      atomic.Uint64                      // which loop gets the next connection of HTTP/3
 	http3         http3Servers                       // guarded by Proxy.mu
+	arriving      atomic.Int64                       // clients of HTTP/3 that no loop has yet
 	memory        governor
 	piped         atomic.Int64 // bytes that the pipes of all loops can hold
 	clock         *loop.Clock  // of all loops
@@ -138,6 +139,7 @@ func (e *engine) setAccepting(on bool) {
 }
 
 func (e *engine) connections() (n ConnCounts) {
+	n.Total = e.arriving.Load()
 	for _, w := range e.workers {
 		n.Total += w.total.Load()
 		n.InFlight += w.inFlight.Load()

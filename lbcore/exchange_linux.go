@@ -77,6 +77,7 @@ type requestState struct {
 	toClient          relay
 	keepAlive         bool          // the client's connection stays open after this
 	clientRate        rateMeter     // of the client
+	delivery          delivery      // to the client, while it is waited for
 	lastActivity      time.Duration // when the client last sent or took something
 	halfCloseDeadline time.Duration // when a client that closed its sending side is given up
 
@@ -171,7 +172,7 @@ func (x *exchange) arm() {
 	x.clientRate.advance(now, forClient, minRate)
 	switch {
 	case forClient:
-		x.w.Wheel.Set(&c.timer, c, now+timeout-x.clientRate.lag)
+		x.w.Wheel.Set(&c.timer, c, min(now+timeout-x.clientRate.lag, x.delivery.nextCheck(now, timeout)))
 	case c.eof && !x.responseStarted:
 		if x.halfCloseDeadline == 0 {
 			x.halfCloseDeadline = now + x.view.cfg.Timeouts.HalfClose
@@ -198,8 +199,12 @@ func (x *exchange) arm() {
 	}
 }
 
-// clientTimeout is called when the client took too long.
+// clientTimeout is called when the client may have taken too long.
 func (x *exchange) clientTimeout() {
+	if x.clientKeepsUp() {
+		return
+	}
+	x.delivery = delivery{}
 	x.clientRate = rateMeter{} // the client gets new time to take our response
 	if s := x.c.via.stream; s != nil && s.starvedByOthers(x.clientLimits()) {
 		return

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/h2"
+	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 	"golang.org/x/net/http2"
 )
 
@@ -12,8 +13,12 @@ const (
 	// h2MaxOut is how many bytes may wait for a client before we stop reading from it. So a client that does not
 	// take our responses cannot ask for more.
 	h2MaxOut = h2.MaxOut
-	// goAwayTimeout is how long a client that was asked to leave may still open streams, if it does not answer.
+	// goAwayTimeout is how long a client that was asked to leave may still open streams, if it does not answer. It
+	// begins anew while the request to leave may wait behind other bytes.
 	goAwayTimeout = time.Second
+	// windowUpdatesFrom is how many bytes of bodies a client must have got to acknowledge them by frames: half of the
+	// usual smallest window.
+	windowUpdatesFrom = 32 << 10
 	// resetAfter is how long after an early response the rest of its stream is reset (RFC 9113, 8.1). If the
 	// reset comes together with the response, curl 7.88 reports an error instead of the response.
 	resetAfter = 50 * time.Millisecond
@@ -32,15 +37,16 @@ type h2session struct {
 	unparsed   bool // in has bytes that have not been parsed yet
 	readClosed bool // nothing more is read
 
-	lastWrite   time.Duration // when the client last took something, or had taken everything
-	idle        time.Duration // since when it has had no stream
-	partial     time.Duration // since when a header block, or a frame other than DATA, is incomplete; 0: none is
-	goAwayAt    time.Duration // when the client was asked to leave; 0: it was not
-	goAwayFinal bool          // and streams that it opens now are not served
-	counted     h2.Stats      // the part of conn's Stats that the frontend's counters include
+	lastWrite time.Duration // when the client last took something, or had taken everything
+	delivery  delivery      // since the last write
+	idle      time.Duration // since when it has had no stream
+	partial   time.Duration // since when a header block, or a frame other than DATA, is incomplete; 0: none is
+	goAwayAt  time.Duration // when the client was asked to leave; 0: it was not
+	finalAt   time.Duration // from when on the streams that it opens are not served; 0: not asked, or that has happened
+	counted   h2.Stats      // the part of conn's Stats that the frontend's counters include
 
 	// longestTimeout is the longest time that a filter has given a stream since the connection was last idle. It outlasts its
-	// stream, whose last bytes may still wait in conn.Out.
+	// stream, whose last bytes may still be on their way.
 	longestTimeout time.Duration
 
 	late   int // streams to reset at lateAt, because their response ended before the request did
@@ -247,7 +253,7 @@ func (h *h2session) flush() (room bool) {
 	full := len(h.conn.Out) >= h2MaxOut
 	for c.writable && !c.broken {
 		if c.tlsPending() {
-			h.lastWrite = c.w.Now()
+			h.wrote()
 			if !c.flushTLS() {
 				break
 			}
@@ -258,7 +264,7 @@ func (h *h2session) flush() (room bool) {
 		}
 		n := c.write(out, false)
 		if n > 0 {
-			h.lastWrite = c.w.Now()
+			h.wrote()
 		}
 		h.conn.Out = out[:copy(out, out[n:])]
 	}
@@ -270,6 +276,11 @@ func (h *h2session) flush() (room bool) {
 	return room
 }
 
+func (h *h2session) wrote() {
+	h.lastWrite = h.c.w.Now()
+	h.delivery = delivery{}
+}
+
 // pending reports whether something waits for the client.
 func (h *h2session) pending() bool { return len(h.conn.Out) > 0 || h.c.tlsPending() }
 
@@ -277,7 +288,8 @@ func (h *h2session) pending() bool { return len(h.conn.Out) > 0 || h.c.tlsPendin
 // side, since a reset could destroy bytes that the client has not read yet.
 func (h *h2session) finish() bool {
 	c := h.c
-	if h.readClosed {
+	inOrder := !h.readClosed
+	if !inOrder {
 		h.abortStreams()
 	}
 	if h.pending() && !c.eof {
@@ -290,6 +302,11 @@ func (h *h2session) finish() bool {
 	}
 	c.closeWrite()
 	c.linger(phaseLinger)
+	if inOrder && h.conn.Sent >= windowUpdatesFrom {
+		// The client sends frames for as long as it reads, even from its own kernel's buffer.
+		r := &reprieve{c: c, timeout: max(h.clientTimeout(), lingerTime), minRate: -1}
+		r.begin()
+	}
 	return true
 }
 
@@ -299,37 +316,60 @@ func (h *h2session) goAway() {
 		h.goAwayAt = h.c.w.Now()
 		h.c.count().http2Of(h.c.via).leaves.Add(1)
 		if in := h.c.via.h3; in != nil {
-			h.goAwayFinal = true // an HTTP/3 client is told by in.GoAway, and then this connection ends
-			in.GoAway()
+			in.GoAway() // this connection ends with that of the client
 			return
 		}
+		h.finalAt = h.goAwayAt + goAwayTimeout
 		h.conn.BeginShutdown()
 		h.wake(nil, false)
 	}
 }
 
-// writeDeadline returns when a client that takes nothing is given up. A client may pause one response by not reading
+// clientTimeout returns for how long the client may take nothing. A client may pause one response by not reading
 // the connection at all.
-func (h *h2session) writeDeadline() time.Duration {
-	return h.lastWrite + max(h.c.timeouts().Client, h.longestTimeout)
+func (h *h2session) clientTimeout() time.Duration {
+	return max(h.c.timeouts().Client, h.longestTimeout)
+}
+
+// stalled reports whether it has taken nothing for that long.
+func (h *h2session) stalled() bool {
+	if !h.pending() {
+		return false
+	}
+	now := h.c.w.Now()
+	if h.delivery.check(h.c) > 0 {
+		h.lastWrite = now
+	}
+	return now >= h.lastWrite+h.clientTimeout()
+}
+
+// finishGoAway refuses further streams, unless the client may not know yet that it should leave.
+func (h *h2session) finishGoAway() {
+	now := h.c.w.Now()
+	underWay := h.pending() || loop.SendQueueOf(int(h.c.fd)).Undelivered > 0
+	if underWay && now < h.goAwayAt+h.clientTimeout() {
+		h.finalAt = now + goAwayTimeout
+		return
+	}
+	h.finalAt = 0
+	h.conn.GoAway()
 }
 
 // arm sets the timer for what the connection waits for now.
 func (h *h2session) arm() {
 	t := h.c.timeouts()
-	at := time.Duration(1<<63 - 1)
+	at := never
 	if h.pending() {
-		at = h.writeDeadline()
+		at = min(h.lastWrite+h.clientTimeout(), h.delivery.nextCheck(h.c.w.Now(), t.Client))
 	} else if len(h.streams) == 0 {
-		h.longestTimeout = 0
 		h.c.setLasting(false)
 	}
 	if h.partial != 0 {
 		at = min(at, h.partial+t.Header)
 	}
 	switch {
-	case h.goAwayAt != 0 && !h.goAwayFinal:
-		at = min(at, h.goAwayAt+goAwayTimeout)
+	case h.finalAt != 0:
+		at = min(at, h.finalAt)
 	case h.goAwayAt == 0 && len(h.streams) == 0:
 		at = min(at, h.idle+t.Idle)
 	}
@@ -339,7 +379,7 @@ func (h *h2session) arm() {
 	if h.late > 0 {
 		at = min(at, h.lateAt)
 	}
-	if at == 1<<63-1 {
+	if at == never {
 		h.c.w.Wheel.Stop(&h.c.timer)
 		return
 	}
@@ -349,7 +389,7 @@ func (h *h2session) arm() {
 // expired is called when the client took too long.
 func (h *h2session) expired() {
 	c, t, now := h.c, h.c.timeouts(), h.c.w.Now()
-	stalled := h.pending() && now >= h.writeDeadline() // the resets below have not been offered to the client yet
+	stalled := h.stalled() // the resets below have not been offered to the client yet
 	if h.late > 0 && now >= h.lateAt {
 		h.conn.ResetLate(h.late)
 		h.late = 0
@@ -363,9 +403,8 @@ func (h *h2session) expired() {
 		c.count().headerTime.Add(1)
 		h.conn.GoAway()
 		h.readClosed = true
-	case h.goAwayAt != 0 && now >= h.goAwayAt+goAwayTimeout:
-		h.conn.GoAway()
-		h.goAwayFinal = true
+	case h.finalAt != 0 && now >= h.finalAt:
+		h.finishGoAway()
 	case len(h.streams) == 0 && now >= h.idle+t.Idle:
 		h.goAway()
 	}
@@ -433,6 +472,9 @@ type streamClient struct {
 // open makes a client for a stream that has begun.
 func (h *h2session) open(s *h2.Stream) {
 	c := h.c
+	if len(h.streams) == 0 && !h.pending() {
+		h.longestTimeout = 0
+	}
 	var all *streamClient
 	if k := len(c.w.streams); k > 0 {
 		all, c.w.streams = c.w.streams[k-1], c.w.streams[:k-1]
@@ -487,9 +529,7 @@ func (c *client) writeStream(buf []byte) int {
 	if n < len(buf) {
 		c.writable = false
 	}
-	if c.touch(n); c.x != nil {
-		c.x.rec.out += uint64(n)
-	}
+	c.wrote(n)
 	return n
 }
 

@@ -97,7 +97,7 @@ func (e *engine) newHTTP3(f *frontend, c *HTTP3Config) (*http3Server, error) {
 	port := strconv.AppendUint(nil, uint64(c.Port), 10)
 	s.Server, err = h3.New(h3.Config{
 		Socket: socket, Node: c.Node, Secret: c.Secret, Log: e.workers[0].log,
-		MemoryLow: e.memoryLow, Paused: e.memory.paused.Load,
+		MemoryLow: e.memoryLow, Paused: e.memory.paused.Load, Arriving: &e.arriving,
 		Settings: func() h3.Settings { return s.f.Load().http3Settings() },
 		Open:     func(from *h3.Client) (*net.UnixConn, error) { return e.openBridge(s.f.Load(), port, from) },
 		HandshakeFailed: func(from netip.AddrPort, err error) {
@@ -172,7 +172,9 @@ func (e *engine) openBridge(f *frontend, port []byte, from *h3.Client) (*net.Uni
 	if len(from.Certificates) > 0 && via.server != nil {
 		via.verifiedBy = via.server.requiredCAs
 	}
+	e.arriving.Add(1) // until the loop counts it
 	if !w.Post(func() { w.newBridgeClient(f, ends[1], via, from.Resumed) }) {
+		e.arriving.Add(-1)
 		loop.Close(ends[1])
 		conn.Close()
 		return nil, errors.New("the proxy has ended")
@@ -183,6 +185,7 @@ func (e *engine) openBridge(f *frontend, port []byte, from *h3.Client) (*net.Uni
 // newBridgeClient is newClient for such a connection.
 func (w *worker) newBridgeClient(f *frontend, fd int, via *transport, resumed bool) {
 	c := w.addClient(&client{w: w, via: via, f: f, fd: int32(fd), peer: via.src.Addr().As16(), port: via.src.Port(), readable: true, writable: true})
+	w.engine.arriving.Add(-1)
 	n := &c.count().tls
 	n.handshakes.Add(1)
 	if resumed {

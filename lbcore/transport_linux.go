@@ -115,8 +115,14 @@ func (c *client) countIn(n int) {
 
 func (c *client) countOut(n int) {
 	c.count().bytesOut.Add(uint64(n))
-	if c.touch(n); c.x != nil {
+	c.wrote(n)
+}
+
+// wrote records that n bytes of the response are on their way.
+func (c *client) wrote(n int) {
+	if c.touch(n); c.x != nil && n > 0 {
 		c.x.rec.out += uint64(n)
+		c.x.delivery = delivery{}
 	}
 }
 

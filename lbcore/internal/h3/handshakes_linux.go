@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"os"
+	"time"
 
 	"github.com/quic-go/quic-go"
 )
@@ -18,7 +19,10 @@ const (
 	lowHandshakes = 2 * retryFrom // while memory is low
 )
 
-var errManyHandshakes = errors.New("too many handshakes")
+var (
+	errManyHandshakes = errors.New("too many handshakes")
+	errRetired        = errors.New("the server has retired")
+)
 
 // handshakeKey finds the function that stops counting a connection's handshake, in the connection's context.
 type handshakeKey struct{}
@@ -27,22 +31,41 @@ func (s *Server) needsRetry(net.Addr) bool { return s.handshakes.Load() >= retry
 
 // beginHandshake counts a handshake until endHandshake, or until it fails.
 func (s *Server) beginHandshake(ctx context.Context, client *quic.ClientInfo) (context.Context, error) {
+	if s.refusing.Load() {
+		return nil, errRetired
+	}
 	if n := s.handshakes.Load(); n >= maxHandshakes || n >= lowHandshakes && s.cfg.MemoryLow() {
 		return nil, errManyHandshakes
 	}
-	s.handshakes.Add(1)
+	s.countHandshake(1)
 	stop := context.AfterFunc(ctx, func() {
-		s.handshakes.Add(-1)
+		s.countHandshake(-1)
 		if err := handshakeError(context.Cause(ctx)); err != nil && s.cfg.HandshakeFailed != nil {
 			s.cfg.HandshakeFailed(addrPort(client.RemoteAddr), err)
 		}
 	})
 	end := func() {
 		if stop() {
-			s.handshakes.Add(-1)
+			s.countHandshake(-1)
 		}
 	}
 	return context.WithValue(ctx, handshakeKey{}, end), nil
+}
+
+func (s *Server) countHandshake(n int64) {
+	s.handshakes.Add(n)
+	s.cfg.Arriving.Add(n)
+}
+
+// awaitHandshakes returns when those under way have ended or timed out. Closing the listener would refuse them.
+func (s *Server) awaitHandshakes() {
+	if !s.refusing.Load() {
+		time.Sleep(closeTime) // for the packets that were read already, and the clients that were sent a Retry
+		s.refusing.Store(true)
+	}
+	for s.handshakes.Load() > 0 {
+		time.Sleep(closeGrace)
+	}
 }
 
 // handshakeError translates why a connection has ended before it was accepted. It returns nil if one side has just closed it.

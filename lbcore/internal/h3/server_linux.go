@@ -26,9 +26,6 @@ const (
 	// leave that without a response.
 	keepAlive = 15 * time.Second
 	deadAfter = 40 * time.Second
-	// goAwayTimeout is how long a client may stay after it was asked to leave and has all its responses. Then its
-	// connection is closed, and everything that it has not acknowledged is lost.
-	goAwayTimeout = 5 * time.Second
 	// closeTime bounds how long Close waits for responses under way, and settled is how long the last of them may take.
 	closeTime  = time.Second
 	closeGrace = 100 * time.Millisecond
@@ -46,6 +43,8 @@ type Config struct {
 	Settings func() Settings
 	// Open returns the other end of a client's connection, which speaks HTTP/2.
 	Open func(*Client) (*net.UnixConn, error)
+	// Arriving counts the clients from their first packet until Open has returned. Servers may share it.
+	Arriving *atomic.Int64
 	// HandshakeFailed, if it is set, gets the error that the handshake would have had over TCP.
 	HandshakeFailed func(from netip.AddrPort, err error)
 	// MemoryLow lowers the bound of handshakes. While Paused, new clients get no response, and try again.
@@ -88,6 +87,7 @@ type Server struct {
 	listener   *quic.Listener
 	running    sync.WaitGroup
 	handshakes atomic.Int64 // under way
+	refusing   atomic.Bool  // no more handshakes begin
 
 	mu       sync.Mutex // protects what follows
 	sessions map[*session]struct{}
@@ -155,7 +155,6 @@ func (s *Server) accept() {
 		if err != nil {
 			return // closed
 		}
-		endHandshake(conn)
 		s.running.Go(func() {
 			if err := s.serve(conn); err != nil {
 				s.cfg.Log.Debug("an HTTP/3 connection has ended", "client", conn.RemoteAddr(), "err", err)
@@ -174,6 +173,7 @@ func (s *Server) serve(conn *quic.Conn) error {
 		From: addrPort(conn.RemoteAddr()), To: addrPort(conn.LocalAddr()), Resumed: state.DidResume, ServerName: state.ServerName, Certificates: state.PeerCertificates,
 		GoAway: one.goAway, Abort: one.abort, Progress: one.progress,
 	})
+	endHandshake(conn)
 	if err == nil {
 		err = one.connect(inner)
 	}
@@ -203,14 +203,18 @@ func (s *Server) Retire(succeeded bool) {
 	if succeeded {
 		s.socket.leave()
 	}
-	s.listener.Close()
+	s.refusing.Store(!succeeded)
 	s.mu.Lock()
 	s.retired = true
 	for one := range s.sessions {
 		one.goAway()
 	}
 	s.mu.Unlock()
-	go s.end()
+	go func() {
+		s.awaitHandshakes()
+		s.listener.Close()
+		s.end()
+	}()
 }
 
 // Close ends all connections, and tells the clients. Responses that the core has given already get a moment to

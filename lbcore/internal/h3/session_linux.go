@@ -27,12 +27,15 @@ type session struct {
 	inFlight       atomic.Int64 // requests in flight
 	lastResponse   atomic.Int64 // when the last one was answered, in nanoseconds of Unix time
 	sent, received atomic.Int64 // bytes of messages
-	leaving        sync.Once
-	left           atomic.Bool
+
+	requested             chan struct{} // closed by the first request
+	firstRequest, leaving sync.Once
+	innerEnded            atomic.Bool
+	readUntil             atomic.Int64 // see allowReading; in nanoseconds of Unix time
 }
 
 func newSession(conn *quic.Conn, set Settings) *session {
-	s := &session{conn: conn, set: set}
+	s := &session{conn: conn, set: set, requested: make(chan struct{})}
 	s.server = &http3.Server{Handler: s, MaxHeaderBytes: set.Head}
 	return s
 }
@@ -57,21 +60,11 @@ func (s *session) connect(inner *net.UnixConn) error {
 	}
 	s.inner.SetStateHook(func(cc *http.ClientConn) {
 		if cc.Err() != nil { // the core has ended it
+			s.innerEnded.Store(true)
 			s.goAway()
 		}
 	})
 	return nil
-}
-
-// goAway asks the client to make no more requests here. The connection is closed when all have been answered.
-func (s *session) goAway() {
-	s.leaving.Do(func() {
-		go s.server.Shutdown(context.Background()) // returns when the connection has ended
-		s.left.Store(true)
-		if s.inFlight.Load() == 0 {
-			s.closeSoon()
-		}
-	})
 }
 
 func (s *session) abort() {
@@ -97,22 +90,14 @@ func headSize(r *http.Request) int64 {
 	return int64(n)
 }
 
-func (s *session) closeSoon() {
-	time.AfterFunc(goAwayTimeout, func() {
-		if s.inFlight.Load() == 0 {
-			s.conn.CloseWithError(quic.ApplicationErrorCode(http3.ErrCodeNoError), "")
-		}
-	})
-}
-
 // ServeHTTP passes a request on to the core, and its response back.
 func (s *session) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.inFlight.Add(1)
+	s.firstRequest.Do(func() { close(s.requested) })
 	defer func() {
 		s.lastResponse.Store(time.Now().UnixNano())
-		if s.inFlight.Add(-1) == 0 && s.left.Load() {
-			s.closeSoon()
-		}
+		s.allowReading(quietTime)
+		s.inFlight.Add(-1)
 	}()
 	s.received.Add(headSize(r))
 	body := &requestBody{stream: r.Body, control: http.NewResponseController(w), length: r.ContentLength, received: &s.received}
@@ -220,6 +205,9 @@ func (s *session) copyBody(w http.ResponseWriter, resp *http.Response, timeout t
 		}
 		switch {
 		case errors.Is(err, io.EOF):
+			if resp.ContentLength-left >= largeResponse {
+				s.allowReading(timeout)
+			}
 			return nil
 		case err != nil:
 			return err

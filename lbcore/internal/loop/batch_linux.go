@@ -18,9 +18,9 @@ import (
 // The methods below keep the order of all bytes, so that a handler sees no difference. Without io_uring, each
 // call is made at once.
 const (
-	fewWrites    = 16      // sent together; more would keep the other side waiting
-	pieceSize    = 4 << 10 // the most that one of these reads or writes moves
-	flushTimeout = 10 * time.Second
+	fewWrites    = 16               // sent together; more would keep the other side waiting
+	pieceSize    = 4 << 10          // the most that one of these reads or writes moves
+	flushTimeout = 30 * time.Second // for the peer of a closingSocket to acknowledge anything
 )
 
 // FewEvents is the number of events up to which a round makes each call by itself. Tests change it.
@@ -339,6 +339,7 @@ type closingSocket struct {
 	loop  *Loop
 	token Token
 	timer Timer
+	acked int64 // when the timer was set
 }
 
 // deferClose turns the socket of an entry into a closingSocket, if it still has bytes to write.
@@ -346,7 +347,7 @@ func (l *Loop) deferClose(t Token, e *entry) bool {
 	if _, late := e.handler.(*closingSocket); late || l.Push(int(e.fd)) {
 		return false
 	}
-	d := &closingSocket{loop: l, token: t}
+	d := &closingSocket{loop: l, token: t, acked: SendQueueOf(int(e.fd)).Acked}
 	e.handler = d
 	l.Wheel.Set(&d.timer, d, l.now+flushTimeout)
 	return true
@@ -355,12 +356,22 @@ func (l *Loop) deferClose(t Token, e *entry) bool {
 // Ready implements Handler. If possible, the bytes that were left have been written before this call.
 func (d *closingSocket) Ready(ev Events) {
 	if e := d.loop.lookup(d.token); ev&Broken != 0 || d.loop.Push(int(e.fd)) {
-		d.Expired()
+		d.close()
 	}
 }
 
 // Expired implements Expirer.
 func (d *closingSocket) Expired() {
+	acked := SendQueueOf(int(d.loop.lookup(d.token).fd)).Acked
+	if acked == d.acked {
+		d.close()
+		return
+	}
+	d.acked = acked
+	d.loop.Wheel.Set(&d.timer, d, d.loop.now+flushTimeout)
+}
+
+func (d *closingSocket) close() {
 	d.loop.Wheel.Stop(&d.timer)
 	d.loop.Close(d.token)
 }

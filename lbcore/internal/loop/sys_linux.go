@@ -240,6 +240,28 @@ func Moved(fd int) int64 {
 	return int64(info.Bytes_acked + info.Bytes_received)
 }
 
+// SendQueue is what has become of the bytes that were written to a TCP socket.
+type SendQueue struct {
+	Acked int64 // by the peer, so far
+	// Undelivered is the rest. It is 0 if that is one segment on its first way, since a peer may delay that acknowledgement.
+	Undelivered int64
+	Stalled     time.Duration // for how long nothing was sent, or nothing acknowledged
+}
+
+// SendQueueOf returns the zero SendQueue for a socket that is not TCP.
+func SendQueueOf(fd int) SendQueue {
+	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
+	if err != nil {
+		return SendQueue{}
+	}
+	q := SendQueue{Acked: int64(info.Bytes_acked), Stalled: time.Duration(max(info.Last_data_sent, info.Last_ack_recv)) * time.Millisecond}
+	rest, _ := unix.IoctlGetUint32(fd, unix.SIOCOUTQ) // fails only for a listener
+	if rest > info.Snd_mss || info.Notsent_bytes > 0 || info.Retransmits > 0 {
+		q.Undelivered = int64(rest)
+	}
+	return q
+}
+
 // Buffered returns how much memory the kernel uses for the bytes that wait in a socket, in both directions.
 func Buffered(fd int) int64 {
 	var info [unix.SK_MEMINFO_VARS]uint32

@@ -47,6 +47,7 @@ func (w *Wheel) Set(t *Timer, owner Expirer, at time.Duration) {
 	deadline := max(int64((at+tick-1)/tick), w.now+1)
 	if t.next != nil {
 		if t.deadline == deadline {
+			t.owner = owner
 			return
 		}
 		w.Stop(t)
