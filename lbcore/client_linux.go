@@ -88,6 +88,11 @@ const (
 func (c *client) has(f clientFlags) bool { return c.flags&f != 0 }
 
 func (w *worker) newClient(l *listener, fd int, peer netip.AddrPort) {
+	if w.engine.memory.refuse() {
+		loop.Reset(fd)
+		loop.Close(fd)
+		return
+	}
 	c := w.addClient(&client{w: w, via: l.via, f: l.f, fd: int32(fd), peer: peer.Addr().As16(), port: peer.Port(), readable: true, writable: true})
 	if w.engine.memoryLow() {
 		c.limitUnsent()

@@ -41,8 +41,8 @@ type Config struct {
 	// bounds them. Loops that accept at the same moment may exceed it, by one each.
 	TotalMaxConns int
 	// Memory, if not nil, gives the process a memory budget. It is called up to 50 times a second. Near the budget, the
-	// Proxy reads less ahead, compresses nothing, and forces garbage collections. Then it closes the slowest
-	// connections, and lets new ones wait.
+	// Proxy reads less ahead, compresses nothing, and forces garbage collections. Then it closes slow
+	// connections that have a backlog. If others fill the budget, it refuses new ones.
 	Memory func() MemoryLimits
 	// Log receives what an operator should know. nil means slog.Default().
 	Log *slog.Logger

@@ -36,6 +36,7 @@ type h2session struct {
 	queued     bool // will be pumped in this round
 	unparsed   bool // in has bytes that have not been parsed yet
 	readClosed bool // nothing more is read
+	ahead      int  // unsent bytes that the kernel should hold; 0: any number
 
 	lastWrite time.Duration // when the client last took something, or had taken everything
 	delivery  delivery      // since the last write
@@ -63,10 +64,15 @@ func (c *client) startHTTP2(in []byte) {
 		list = h3MaxHead
 	}
 	h := &h2session{c: c, streams: make(map[*client]struct{}), lastWrite: c.w.Now(), idle: c.w.Now(), partial: c.w.Now()}
-	h.conn = h2.New(h2.Config{
-		Server: true, MaxStreams: uint32(t.MaxStreams),
-		StreamWindow: int32(t.StreamWindow), ConnWindow: int32(t.Window), HeaderList: list,
-	})
+	stream, conn := t.windows()
+	cfg := h2.Config{
+		Server: true, MaxStreams: uint32(t.MaxStreams), HeaderList: list, Start: c.w.Now(),
+		StreamWindow: int32(stream), ConnWindow: int32(conn), FixedConnWindow: t.Window != 0,
+	}
+	if t.StreamWindow == 0 && c.via.h3 == nil {
+		cfg.Growth = c.w.engine.windowGrowth
+	}
+	h.conn = h2.New(cfg)
 	if len(in) > 0 {
 		h.in, h.unparsed = append(c.w.get(bigBuffer), in...), true
 	}
@@ -250,7 +256,8 @@ func (h *h2session) wake(v *client, again bool) {
 // streams had to wait, and these can go on.
 func (h *h2session) flush() (room bool) {
 	c := h.c
-	full := len(h.conn.Out) >= h2MaxOut
+	full := h.conn.Full()
+	h.pace()
 	for c.writable && !c.broken {
 		if c.tlsPending() {
 			h.wrote()
@@ -268,12 +275,27 @@ func (h *h2session) flush() (room bool) {
 		}
 		h.conn.Out = out[:copy(out, out[n:])]
 	}
-	room = full && len(h.conn.Out) < h2MaxOut
+	room = full && !h.conn.Full()
 	if len(h.conn.Out) == 0 {
 		c.w.put(h.conn.Out)
 		h.conn.Out = nil
 	}
 	return room
+}
+
+// pace keeps so little unsent data in the kernel that an urgent response can overtake a download.
+func (h *h2session) pace() {
+	c := h.c
+	if c.via.h3 != nil || len(h.conn.Out) == 0 {
+		return
+	}
+	if ahead, changed := h.conn.Pace(c.w.Now()); changed {
+		h.ahead = ahead
+		if c.w.engine.memoryLow() {
+			ahead = min(ahead, lowUnsent)
+		}
+		loop.LimitUnsent(int(c.fd), ahead)
+	}
 }
 
 func (h *h2session) wrote() {
@@ -512,7 +534,7 @@ func (c *client) resetAtClose() {
 // readStream is client.read for a stream. Its bytes were counted when they came.
 func (c *client) readStream(buf []byte) (n int, ok bool) {
 	s := c.via.stream.s
-	n = s.Read(buf)
+	n = s.Read(c.w.Now(), buf)
 	c.readable = s.Readable()
 	if c.touch(n); c.x != nil {
 		c.x.rec.in += uint64(n)
@@ -536,6 +558,11 @@ func (c *client) writeStream(buf []byte) int {
 // readLimit returns how much to read from the backend for this stream: a little more than it can send now. The rest
 // makes the exchange wait for the client, perhaps for long, and fits a small buffer.
 func (t *h2stream) readLimit() int { return t.s.Available() + smallBuffer/2 }
+
+// mayHaveGrown reports whether the client's window may have grown, after it has sent that much. quic-go does not tell.
+func (t *h2stream) mayHaveGrown(received uint64) bool {
+	return t.s.Grown() || t.h.c.via.h3 != nil && received > DefaultH2Stream
+}
 
 // starvedByOthers reports whether the stream only waits for its turn: since the last call, the client has taken the bodies of
 // other streams at the lowest rate or faster. Heads and responses to PING do not count, since they need no window.

@@ -9,13 +9,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/h2"
+	"github.com/tandem-lb/tandem/lbcore/internal/loop"
 )
 
 // Limits of a connection to a backend. Its window is as large as those of all its streams together. So a client
 // that does not take its response blocks no other response.
 const (
 	h2UpstreamStreams      = 100
-	h2UpstreamStreamWindow = 128 << 10 // bytes that a backend may send before the client has taken them
+	h2UpstreamStreamWindow = 128 << 10 // bytes that a backend may send before the client has taken them, at first
 	h2UpstreamWindow       = h2UpstreamStreams * h2UpstreamStreamWindow
 	h2UpstreamHeaderList   = 64 << 10
 )
@@ -49,6 +50,7 @@ func (u *upstream) startHTTP2() {
 	t := &h2UpstreamConn{u: u, streams: make(map[*upstream]struct{})}
 	t.conn = h2.New(h2.Config{
 		TLS: u.tls != nil, StreamWindow: h2UpstreamStreamWindow, ConnWindow: h2UpstreamWindow, HeaderList: h2UpstreamHeaderList,
+		Growth: u.w.engine.windowGrowth, RTT: loop.PeerOf(int(u.fd)).RTT, Start: u.w.Now(),
 	})
 	u.h2, u.x, x.up = t, nil, nil
 	u.unlink()
@@ -184,7 +186,7 @@ func (t *h2UpstreamConn) resume() {
 // they were so many that streams had to wait, and these can go on, or the backend has stopped reading.
 func (t *h2UpstreamConn) flush() (more bool) {
 	u := t.u
-	full, wasWritable := len(t.conn.Out) >= h2MaxOut, !t.upstreamWriteClosed
+	full, wasWritable := t.conn.Full(), !t.upstreamWriteClosed
 	for u.writable && !t.dead && !t.upstreamWriteClosed {
 		if u.tlsPending() {
 			done, ok := u.flushTLS()
@@ -208,7 +210,7 @@ func (t *h2UpstreamConn) flush() (more bool) {
 	if t.upstreamWriteClosed {
 		t.conn.Out = t.conn.Out[:0]
 	}
-	more = full && len(t.conn.Out) < h2MaxOut || wasWritable && t.upstreamWriteClosed
+	more = full && !t.conn.Full() || wasWritable && t.upstreamWriteClosed
 	if len(t.conn.Out) == 0 {
 		u.w.put(t.conn.Out)
 		t.conn.Out = nil
@@ -264,7 +266,10 @@ func (t *h2UpstreamConn) end() {
 // readStream is upstream.read for a stream.
 func (u *upstream) readStream(buf []byte) (n int, ok bool, errno syscall.Errno) {
 	c := u.stream
-	n = c.s.Read(buf)
+	n = c.s.Read(u.w.Now(), buf)
+	if x := u.x; c.s.Grown() && x.c.via.stream == nil {
+		x.toClient.throttle(x.c.fd)
+	}
 	reset, refused := c.s.Reset()
 	if n == 0 {
 		switch {

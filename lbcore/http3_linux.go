@@ -97,8 +97,8 @@ func (e *engine) newHTTP3(f *frontend, c *HTTP3Config) (*http3Server, error) {
 	port := strconv.AppendUint(nil, uint64(c.Port), 10)
 	s.Server, err = h3.New(h3.Config{
 		Socket: socket, Node: c.Node, Secret: c.Secret, Log: e.workers[0].log,
-		MemoryLow: e.memoryLow, Paused: e.memory.paused.Load, Arriving: &e.arriving,
-		Settings: func() h3.Settings { return s.f.Load().http3Settings() },
+		MemoryLow: e.memoryLow, Paused: e.memory.paused.Load, Refuse: e.memory.refuse, Arriving: &e.arriving,
+		Settings: func() h3.Settings { return s.f.Load().http3Settings(e.windowGrowth()) },
 		Open:     func(from *h3.Client) (*net.UnixConn, error) { return e.openBridge(s.f.Load(), port, from) },
 		HandshakeFailed: func(from netip.AddrPort, err error) {
 			f := s.f.Load()
@@ -129,16 +129,17 @@ func copyUDP(fd int) (*net.UDPConn, error) {
 }
 
 // http3Settings returns the settings for the next connection.
-func (f *frontend) http3Settings() h3.Settings {
+func (f *frontend) http3Settings(growth int64) h3.Settings {
 	v := f.view.Load()
 	rate := v.cfg.Limits.MinRate
 	if rate <= 0 {
 		rate = DefaultMinRate
 	}
+	stream, conn := v.cfg.HTTP2.quicWindows(int(growth))
 	return h3.Settings{
 		TLS: v.http3TLS, Handshake: v.cfg.Timeouts.Handshake, Head: h3MaxHead,
 		Client: v.cfg.Timeouts.Client, MinRate: rate,
-		Streams: v.cfg.HTTP2.MaxStreams, StreamWindow: v.cfg.HTTP2.StreamWindow, Window: v.cfg.HTTP2.Window,
+		Streams: v.cfg.HTTP2.MaxStreams, StreamWindow: stream, Window: conn,
 	}
 }
 

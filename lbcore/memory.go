@@ -13,9 +13,10 @@ type MemoryLimits struct {
 type MemorySnapshot struct {
 	Budget int64
 	// Used includes the kernel's buffers only while all sockets of the host together could make memory low.
-	Used int64
-	Low  bool   // the Proxy is near its budget, or was in the last minute
-	Shed uint64 // connections that were closed to stay within the budget
+	Used    int64
+	Low     bool   // the Proxy is near its budget, or was in the last minute
+	Shed    uint64 // connections that were closed to stay within the budget
+	Refused uint64 // new connections for which it had no room
 }
 
 // MemoryLow reports whether the Proxy is near its memory budget now. Other parts of the process should then not grow.

@@ -35,8 +35,9 @@ type governor struct {
 	limits func() MemoryLimits // nil: there is no budget
 	log    *slog.Logger
 
-	low, paused atomic.Bool // read by the loops
-	last        atomic.Pointer[MemorySnapshot]
+	low, paused, refusing atomic.Bool // read by the loops
+	refused               atomic.Uint64
+	last                  atomic.Pointer[MemorySnapshot]
 
 	current            MemoryLimits
 	limitsAt           time.Time
@@ -48,6 +49,23 @@ type governor struct {
 }
 
 func (e *engine) memoryLow() bool { return e.memory.low.Load() }
+
+// windowGrowth returns by how many bytes the windows of one connection may grow now.
+func (e *engine) windowGrowth() int64 {
+	if s := e.memory.last.Load(); s != nil {
+		return budget.Budget(s.Budget).Growth(s.Used)
+	}
+	return budget.MaxGrowth
+}
+
+// refuse reports whether a new connection must be refused, and counts it.
+func (g *governor) refuse() bool {
+	refusing := g.refusing.Load()
+	if refusing {
+		g.refused.Add(1)
+	}
+	return refusing
+}
 
 func (e *engine) memorySnapshot() MemorySnapshot {
 	if s := e.memory.last.Load(); s != nil {
@@ -87,10 +105,11 @@ func (g *governor) step() time.Duration {
 		g.sweepAt = time.Now().Add(restFactor * time.Since(began))
 		b, used, plan = g.plan()
 	}
-	if began := time.Now(); len(plan.Shed) > 0 || b.Low(used) && began.After(g.collectAt) {
+	harms := len(plan.Shed) > 0 || plan.Refuse && !g.refusing.Load()
+	if began := time.Now(); harms || b.Low(used) && began.After(g.collectAt) {
 		g.low.Store(true)
-		g.paused.Store(plan.Pause)
-		debug.FreeOSMemory() // garbage is no reason to close a connection, or to warn
+		g.paused.Store(plan.Pause || plan.Refuse)
+		debug.FreeOSMemory() // garbage is no reason to close or refuse a connection, or to warn
 		g.collectAt = time.Now().Add(max(time.Second, restFactor*time.Since(began)))
 		g.current = g.limits()
 		if b, used, plan = g.plan(); b.Low(used) {
@@ -124,18 +143,20 @@ func (g *governor) plan() (b budget.Budget, used int64, p budget.Plan) {
 // apply executes a plan, and reports.
 func (g *governor) apply(b budget.Budget, used int64, plan budget.Plan) {
 	g.low.Store(b.Low(used))
+	g.refusing.Store(plan.Refuse)
 	g.paused.Store(plan.Pause)
 	if len(plan.Shed) > 0 {
 		g.shed += g.sweep.shed(plan.Shed)
 		g.sweep.kernel, g.sweepAt = 0, time.Time{}
 	}
 	was, is := g.e.memorySnapshot(), MemorySnapshot{Budget: int64(b), Used: used, Low: time.Since(g.lowAt) < lowReported, Shed: g.shed}
+	is.Refused = g.refused.Load()
 	g.last.Store(&is)
 	switch {
 	case is.Low && !was.Low:
-		g.log.Warn("memory is low; reading less ahead, and closing the slowest connections if that is not enough", "used", used, "budget", is.Budget)
+		g.log.Warn("memory is low; reading less ahead, and closing connections with a backlog or refusing new ones if that is not enough", "used", used, "budget", is.Budget)
 	case was.Low && !is.Low:
-		g.log.Info("memory is no longer low", "used", used, "budget", is.Budget, "closed_since_start", is.Shed)
+		g.log.Info("memory is no longer low", "used", used, "budget", is.Budget, "closed_since_start", is.Shed, "refused_since_start", is.Refused)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"io"
 	"math"
+	"net"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -128,4 +129,45 @@ func TestIncompleteHTTP3HeadsAreShed(t *testing.T) {
 		}
 	}
 	testenv.Until(t, "the proxy is within its budget", func() bool { m := l.Snapshot().Memory; return m.Used < m.Budget })
+}
+
+func TestAFullBudgetRefusesNewcomersAndKeepsSessions(t *testing.T) {
+	var budget atomic.Int64
+	budget.Store(math.MaxInt64 / 8)
+	echo := tcpBackend(t, "b", func(c *net.TCPConn) {
+		_, _ = io.CopyBuffer(struct{ io.Writer }{c}, struct{ io.Reader }{c}, make([]byte, 1))
+	})
+	l := newRealTimeTestbed(t, one(echo), tcpMode, longChecks, func(c *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+		f.TLS = &lbcore.TLSConfig{Certificates: []tls.Certificate{newAuthority(t).sign("example.com")}}
+		c.Memory = func() lbcore.MemoryLimits {
+			return lbcore.MemoryLimits{Budget: budget.Load(), Available: math.MaxInt64}
+		}
+	})
+	echoes := func(c net.Conn) bool {
+		_, _ = c.Write([]byte{1})
+		n, _ := c.Read(make([]byte, 1))
+		return n == 1
+	}
+	var sessions []net.Conn
+	open := func() bool {
+		c, err := tls.Dial("tcp", l.addr, &tls.Config{InsecureSkipVerify: true})
+		if err != nil {
+			return false
+		}
+		t.Cleanup(func() { c.Close() })
+		sessions = append(sessions, c)
+		return echoes(c)
+	}
+	for range lbcore.LiveMemory() / (64 << 10) { // so that they hold a good part of the budget
+		open()
+	}
+	budget.Store(lbcore.LiveMemory() * 100 / 82)
+	testenv.Until(t, "a newcomer is refused", func() bool { return l.MemoryLow() && !open() && l.Snapshot().Memory.Refused > 0 })
+	for i, c := range sessions {
+		if !echoes(c) {
+			t.Fatalf("session %d of %d has ended: %+v", i, len(sessions), l.Snapshot().Memory)
+		}
+		c.Close()
+	}
+	testenv.Until(t, "a newcomer is served again", open)
 }

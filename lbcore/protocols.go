@@ -1,6 +1,7 @@
 package lbcore
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -30,25 +31,39 @@ type HTTP2Config struct {
 	// requests are refused in such a way that clients may send them again.
 	MaxStreams int
 	// StreamWindow and Window are how many bytes of request bodies a client may send ahead: of one request, and
-	// of all requests on a connection. MinH2Window to MaxH2Window; 0 means DefaultH2Stream and DefaultH2Window.
+	// of all requests on a connection. MinH2Window to MaxH2Window; 0 means DefaultH2Stream and DefaultH2Window,
+	// which grow while the backend keeps up with a distant client.
 	StreamWindow, Window int
+}
+
+// windows returns the sizes before any growth.
+func (c *HTTP2Config) windows() (stream, conn int) {
+	stream = cmp.Or(c.StreamWindow, DefaultH2Stream)
+	return stream, cmp.Or(c.Window, max(DefaultH2Window, stream))
+}
+
+// quicWindows returns the sizes up to which the windows of HTTP/3 grow, if they may gain that much together. quic-go never
+// shrinks a window, so one stream gets only a quarter.
+func (c *HTTP2Config) quicWindows(growth int) (stream, conn int) {
+	stream, conn = c.windows()
+	switch {
+	case c.StreamWindow != 0:
+		return stream, conn
+	case c.Window != 0:
+		return stream + min(growth, conn)/4, conn
+	}
+	return stream + growth/4, conn + growth
 }
 
 func (c *HTTP2Config) check(bad func(string, ...any)) {
 	if c.MaxStreams == 0 {
 		c.MaxStreams = 100
 	}
-	if c.StreamWindow == 0 {
-		c.StreamWindow = DefaultH2Stream
-	}
-	if c.Window == 0 {
-		c.Window = max(DefaultH2Window, c.StreamWindow)
-	}
 	if c.MaxStreams < 1 || c.MaxStreams > MaxH2Streams {
 		bad("%d streams of HTTP/2: want 1 to %d", c.MaxStreams, MaxH2Streams)
 	}
-	if min(c.StreamWindow, c.Window) < MinH2Window || max(c.StreamWindow, c.Window) > MaxH2Window {
-		bad("HTTP/2 windows of %d and %d bytes: want %d to %d", c.StreamWindow, c.Window, MinH2Window, MaxH2Window)
+	if stream, conn := c.windows(); min(stream, conn) < MinH2Window || max(stream, conn) > MaxH2Window {
+		bad("HTTP/2 windows of %d and %d bytes: want %d to %d", stream, conn, MinH2Window, MaxH2Window)
 	}
 }
 

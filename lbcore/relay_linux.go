@@ -8,9 +8,10 @@ import (
 // relay is one direction of an exchange. It frames the body that comes from one side for the other, and keeps what the
 // other side has not taken yet.
 type relay struct {
-	body    http1.BodyReader
-	framing http1.BodyKind // as the receiver gets it
-	done    bool           // everything has come; a response of our own is complete at once
+	body      http1.BodyReader
+	framing   http1.BodyKind // as the receiver gets it
+	done      bool           // everything has come; a response of our own is complete at once
+	throttled bool           // see throttle
 
 	filter bodyFilter // nil: the body is passed on as it is
 
@@ -27,6 +28,15 @@ func (r *relay) reset(w *worker) {
 		r.filter.release()
 	}
 	*r = relay{}
+}
+
+// throttle keeps the receiver's socket from swallowing megabytes. That would look like a fast receiver, and make the
+// window of a sending stream grow.
+func (r *relay) throttle(receiver int32) {
+	if !r.throttled {
+		r.throttled = true
+		loop.LimitUnsent(int(receiver), lowUnsent)
+	}
 }
 
 // pending reports whether something waits for the receiver.

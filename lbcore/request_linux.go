@@ -223,6 +223,9 @@ func (x *exchange) readBody() bool {
 		}
 		return c.broken
 	}
+	if s := c.via.stream; s != nil && x.up.stream == nil && s.mayHaveGrown(x.rec.in) {
+		x.toBackend.throttle(x.up.fd)
+	}
 	x.replayable = false
 	x.toBackend.free(x.w)
 	out, rest, err := x.toBackend.frame(x.w.wbuf[:0], x.w.rbuf[:n], false)

@@ -6,7 +6,6 @@ import (
 
 	"github.com/tandem-lb/tandem/lbcore/internal/budget"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
-	"golang.org/x/sys/unix"
 )
 
 // Estimates of what a connection holds besides its buffers, in bytes. They only decide which connections are closed,
@@ -186,7 +185,11 @@ func (m *meter) exchange(x *exchange) {
 
 // limitUnsent makes the proxy stop reading from the backend soon after the client stops reading.
 func (c *client) limitUnsent() {
-	loop.SetInt(int(c.fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, lowUnsent)
+	n := lowUnsent
+	if h := c.via.h2; h != nil && h.ahead != 0 {
+		n = min(n, h.ahead)
+	}
+	loop.LimitUnsent(int(c.fd), n)
 }
 
 // shed closes the connections with these indices, and returns how many of them were still open.

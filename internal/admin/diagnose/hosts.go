@@ -25,8 +25,8 @@ func (f *finder) nodes() {
 			f.addOn(v.Node, "short-of-cpu", false, "see what takes the processor (top)", "%s was short of processor time %v ago: its proxy waited for a processor more than it worked.", v.Node, max(0, s.At.Sub(at)).Round(time.Second))
 		}
 		if m := s.Memory; m != nil && m.Low {
-			f.addOn(v.Node, "short-of-memory", false, "look for slow clients in the access log (reason memory), or raise proxy.max_memory_bytes",
-				"The proxy on %s is short of memory: it uses %d of %d MiB, and has closed %s.", v.Node, m.Used>>20, m.Budget>>20, plural.Count(m.Shed, "slow connection"))
+			done, next := memoryMeasures(m)
+			f.addOn(v.Node, "short-of-memory", false, next, "The proxy on %s is short of memory: it uses %d of %d MiB%s.", v.Node, m.Used>>20, m.Budget>>20, done)
 		}
 		if s.ProxyAge > status.StaleAfter {
 			f.addOn(v.Node, "proxy-silent", true, "see "+logOf(v), "The proxy of %s has not reported for %v: it may not know of new apps.", v.Node, s.ProxyAge.Round(time.Second))
@@ -207,4 +207,19 @@ func (f *finder) wrongGossipKeys() {
 	if len(hosts) > 0 {
 		f.add("gossip-stranger", false, do, "Within the last minute %s tried to join with another gossip key, or without one.", names(hosts))
 	}
+}
+
+// memoryMeasures says what a proxy has done for lack of memory, and what the operator can do.
+func memoryMeasures(m *status.Memory) (done, next string) {
+	next = "raise proxy.max_memory_bytes"
+	if m.Refused > 0 {
+		done = ", and has refused " + plural.Count(m.Refused, "new connection") + " to keep the open ones"
+	}
+	if m.Shed > 0 {
+		done += ", and has closed " + plural.Count(m.Shed, "slow connection")
+	}
+	if m.Shed > m.Refused {
+		next = "look for slow clients in the access log (reason memory), or " + next
+	}
+	return done, next
 }

@@ -88,6 +88,9 @@ func TestWhatIsWrongComesWithTheWorstFirst(t *testing.T) {
 		{"a proxy near its memory budget", func(c *status.Cluster) {
 			c.Nodes[0].Status.Memory, c.Nodes[1].Status.Memory = &status.Memory{Budget: 64 << 20, Used: 60 << 20, Low: true, Shed: 1}, &status.Memory{Budget: 64 << 20}
 		}, []string{"The proxy on lb1 is short of memory: it uses 60 of 64 MiB, and has closed 1 slow connection."}},
+		{"a memory budget that open connections fill", func(c *status.Cluster) {
+			c.Nodes[0].Status.Memory = &status.Memory{Budget: 64 << 20, Used: 50 << 20, Low: true, Refused: 2}
+		}, []string{"The proxy on lb1 is short of memory: it uses 50 of 64 MiB, and has refused 2 new connections to keep the open ones."}},
 		{"a stalled log", func(c *status.Cluster) { c.Nodes[0].Status.Processes = []status.Process{{LogDropped: 1}} }, []string{"lb1 has dropped 1 line of its log"}},
 		{"a state file is cut", func(c *status.Cluster) { c.Nodes[0].Status.DamagedFiles = []string{"the file backends is cut"} }, []string{"lb1 has lost stored state: the file backends is cut."}},
 		{"a drain after a handover", func(c *status.Cluster) { c.Nodes[1].Status.Groups[0].State = "draining" }, nil},

@@ -71,6 +71,7 @@ var nodeFamilies = []family{
 	ofMemory("tandem_proxy_memory_used_bytes", gauge, "How much of its memory budget the proxy uses.", func(m *status.Memory) float64 { return float64(m.Used) }),
 	ofMemory("tandem_proxy_memory_low", gauge, "1 while the proxy is near its memory budget, or was in the last minute.", func(m *status.Memory) float64 { return truth(m.Low) }),
 	ofMemory("tandem_proxy_memory_shed_connections_total", counter, "Connections that the proxy closed to stay within its memory budget.", func(m *status.Memory) float64 { return float64(m.Shed) }),
+	ofMemory("tandem_proxy_memory_refused_connections_total", counter, "New connections that the proxy refused because open ones filled its memory budget.", func(m *status.Memory) float64 { return float64(m.Refused) }),
 	{
 		"tandem_rehearsal_time_seconds", gauge, "When a rehearsal that was started here last ended (tandem rehearse), as Unix time; 0: none is remembered.", nil,
 		func(s *status.Status, add func(float64, ...string)) {

@@ -170,6 +170,8 @@ type Memory struct {
 	Used   int64  `json:"used"`
 	Low    bool   `json:"low,omitempty"` // the proxy is near its budget, or was in the last minute
 	Shed   uint64 `json:"shed"`          // connections that were closed to stay within the budget
+
+	Refused uint64 `json:"refused,omitempty"` // new connections for which it had no room
 }
 
 // TimelineFile is the state of the timeline itself.

@@ -15,7 +15,7 @@ import (
 func (p *Process) state(s lbcore.Snapshot) *ipc.ProxyState {
 	out := &ipc.ProxyState{LatencyBounds: latencyBounds, LogLines: s.AccessLog.Lines, LogLost: s.AccessLog.Lost, Retired: p.retired.Load()}
 	if m := s.Memory; m.Budget > 0 {
-		out.Memory = &status.Memory{Budget: m.Budget, Used: m.Used, Low: m.Low, Shed: m.Shed}
+		out.Memory = &status.Memory{Budget: m.Budget, Used: m.Used, Low: m.Low, Shed: m.Shed, Refused: m.Refused}
 	}
 	for _, f := range s.Frontends {
 		c := f.Counters

@@ -10,11 +10,12 @@ import (
 
 // Budget is how much memory the proxy may use.
 //
-//	0 ─────────── low ─── full ─── Budget
-//	              60 %    80 %
+//	0 ─────────── low ─── crowded ─── full ─── Budget
+//	              60 %     75 %       80 %
 //
-// From low on, the proxy reads less ahead. From full on, it closes connections until it is back at low. The rest is
-// for what arrives between two measurements.
+// From low on, the proxy reads less ahead. From full on, it closes connections with a backlog until it is back at low.
+// The others stay: if they alone make it crowded, new ones are refused. The rest is for what arrives between two
+// measurements.
 type Budget int64
 
 // Of returns the budget of a process that uses used, if other processes leave it available more. The configured budget
@@ -24,6 +25,14 @@ func Of(configured, used, available int64) Budget {
 }
 
 func (b Budget) low() int64 { return int64(b) / 5 * 3 }
+
+func (b Budget) crowded() int64 { return int64(b) / 4 * 3 }
+
+// MaxGrowth is the Growth of a large budget. Half of it carries a gigabit per second at a round trip of 100 ms.
+const MaxGrowth = 32 << 20
+
+// Growth returns by how much the windows of one connection may grow.
+func (b Budget) Growth(used int64) int64 { return min(max(0, b.low()-used)/4, MaxGrowth) }
 
 // Low reports whether the proxy must read less ahead.
 func (b Budget) Low(used int64) bool { return used >= b.low() }
@@ -56,9 +65,12 @@ const (
 	maxQuiet   = time.Second
 )
 
-// Slow reports whether the connection holds memory without making use of it.
+// Backlogged reports whether more than a few messages wait.
+func (c Conn) Backlogged() bool { return c.Backlog >= minBacklog }
+
+// Slow reports whether the connection has a backlog that does not move on.
 func (c Conn) Slow() bool {
-	return c.Quiet >= maxQuiet || c.Backlog >= minBacklog && c.Moved < c.Backlog
+	return c.Backlogged() && (c.Quiet >= maxQuiet || c.Moved < c.Backlog)
 }
 
 // waste grows with the time that the connection needs to move what it holds.
@@ -66,40 +78,70 @@ func (c Conn) waste() float64 { return float64(c.Held) / float64(c.Moved+minBack
 
 // Plan is what to do until the next measurement.
 type Plan struct {
-	Shed  []int // the indices of the connections to close
-	Pause bool  // new connections must wait
+	Shed   []int // the indices of the connections to close
+	Pause  bool  // new connections must wait, until those are closed
+	Refuse bool  // there is no room for new connections, and none will be made
 }
 
-// Plan sheds slow connections first, and among these the ones that waste most. It sheds others only while connections
-// hold more than a quarter of the budget. So if a large configuration alone fills the budget, clients are still served.
+// Plan sheds slow connections first, and among these the ones that waste most. It sheds or refuses others only while
+// connections of their kind hold more than a quarter of the budget. So if a large configuration alone fills the budget,
+// clients are still served. A connection without a backlog is shed only while the whole budget is exceeded.
 func (b Budget) Plan(used int64, conns []Conn) (p Plan) {
+	if used < b.crowded() {
+		return p
+	}
+	var backlogged, settled int64 // held by the connections with a backlog, and without
+	for _, c := range conns {
+		if c.Backlogged() {
+			backlogged += c.Held
+		} else {
+			settled += c.Held
+		}
+	}
+	share := int64(b) / 4
+	p.Refuse = settled > share && used-backlogged >= b.crowded()
 	if !b.Full(used) {
 		return p
 	}
-	var held int64
-	order := make([]int, len(conns))
-	for i, c := range conns {
-		order[i] = i
-		held += c.Held
-	}
-	slices.SortFunc(order, func(i, j int) int {
-		switch x, y := conns[i], conns[j]; {
-		case x.Slow() == y.Slow():
-			return cmp.Compare(y.waste(), x.waste())
-		case x.Slow():
-			return -1
-		}
-		return 1
-	})
-	share := int64(b) / 4
-	p.Pause = held > share
-	for _, i := range order {
+	p.Pause = backlogged > share && !p.Refuse
+	for _, i := range shedOrder(conns) {
 		c := conns[i]
-		if used <= b.low() || !c.Slow() && held <= share {
-			break
+		switch {
+		case used <= b.low():
+			return p
+		case c.Slow(), c.Backlogged() && backlogged > share:
+			backlogged -= c.Held
+		case used > int64(b) && backlogged+settled > share:
+			settled -= c.Held // from here on, only the sum matters
+		default:
+			return p
 		}
 		p.Shed = append(p.Shed, i)
-		used, held = used-c.Held, held-c.Held
+		used -= c.Held
 	}
 	return p
+}
+
+// rank is lower for a connection that is shed earlier.
+func (c Conn) rank() int {
+	switch {
+	case c.Slow():
+		return 0
+	case c.Backlogged():
+		return 1
+	}
+	return 2
+}
+
+// shedOrder returns the indices of the connections.
+func shedOrder(conns []Conn) []int {
+	order := make([]int, len(conns))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortFunc(order, func(i, j int) int {
+		x, y := conns[i], conns[j]
+		return cmp.Or(cmp.Compare(x.rank(), y.rank()), cmp.Compare(y.waste(), x.waste()))
+	})
+	return order
 }

@@ -40,23 +40,34 @@ func TestAPlanShedsTheSlowestAndNoMoreThanNeeded(t *testing.T) {
 		if p.Pause && held <= int64(b)/4 {
 			t.Fatalf("seed %d: a pause that cannot help", seed)
 		}
+		var backlogged int64
+		for _, c := range conns {
+			if c.Backlogged() {
+				backlogged += c.Held
+			}
+		}
+		mustGo := func(c Conn) bool {
+			exceeded := base+held > int64(b) && held > int64(b)/4
+			return exceeded || base+held > b.low() && (c.Slow() || c.Backlogged() && backlogged > int64(b)/4)
+		}
 		for _, i := range p.Shed {
-			if base+held <= b.low() || !conns[i].Slow() && held <= int64(b)/4 {
+			if !mustGo(conns[i]) {
 				t.Fatalf("seed %d: %+v is shed without need", seed, conns[i])
 			}
 			held -= conns[i].Held
+			backlogged -= conns[i].Held
 		}
 		for k, kept := range conns {
 			if slices.Contains(p.Shed, k) {
 				continue
 			}
-			if base+held > b.low() && (kept.Slow() || held > int64(b)/4) {
+			if mustGo(kept) {
 				t.Fatalf("seed %d: %+v is kept although memory is short", seed, kept)
 			}
 			for _, i := range p.Shed {
 				shed := conns[i]
 				worse := kept.Held > shed.Held && kept.Moved <= shed.Moved
-				if kept.Slow() && !shed.Slow() || kept.Slow() == shed.Slow() && worse {
+				if kept.rank() < shed.rank() || kept.rank() == shed.rank() && worse {
 					t.Fatalf("seed %d: %+v is shed before %+v", seed, shed, kept)
 				}
 			}
@@ -110,5 +121,28 @@ func TestBounds(t *testing.T) {
 	}
 	if far, over := Budget(1<<40).Interval(0), Budget(1<<26).Interval(1<<40); far != maxInterval || over != minInterval {
 		t.Errorf("intervals of %v and %v", far, over)
+	}
+}
+
+func TestConnectionsWithoutABacklogStay(t *testing.T) {
+	const b, base = Budget(100 << 20), 10
+	idle := Conn{Held: 1 << 20, Backlog: 2 << 10, Quiet: time.Hour}
+	stalled := Conn{Held: 1 << 20, Backlog: 1 << 20}
+	for _, tc := range []struct {
+		idle, stalled, shed int
+		refuse              bool
+	}{{64, 0, 0, false}, {65, 0, 0, true}, {90, 0, 0, true}, {93, 0, 3, true}, {70, 5, 5, true}, {60, 15, 15, false}} {
+		conns := append(slices.Repeat([]Conn{idle}, tc.idle), slices.Repeat([]Conn{stalled}, tc.stalled)...)
+		if p := b.Plan(int64(base+len(conns))<<20, conns); len(p.Shed) != tc.shed || p.Refuse != tc.refuse {
+			t.Errorf("got %+v, want %+v", p, tc)
+		}
+	}
+}
+
+func TestWindowsGrowOnlyIntoFreeMemory(t *testing.T) {
+	for used, want := range map[int64]int64{0: MaxGrowth, 560 << 20: 10 << 20, 600 << 20: 0, 900 << 20: 0} {
+		if got := Budget(1000 << 20).Growth(used); got != want {
+			t.Errorf("with %d MiB in use, windows grow by %d, want %d", used>>20, got, want)
+		}
 	}
 }

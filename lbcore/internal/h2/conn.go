@@ -23,7 +23,7 @@ const (
 
 // Implementation constants.
 const (
-	// MaxOut is how many bytes may wait in Out before all streams must stop writing.
+	// MaxOut is how many bytes may wait in Out before the owner must stop reading.
 	MaxOut = 64 << 10
 	// maxSettings bounds the entries of one SETTINGS frame.
 	maxSettings = 64
@@ -49,6 +49,12 @@ type Config struct {
 	// StreamWindow and ConnWindow are how many bytes of bodies the peer may send ahead, 65535 to 2^31-1. A client
 	// may send only 65535 bytes of a request before Stream.Widen, so that many requests can wait.
 	StreamWindow, ConnWindow int32
+	// Growth returns by how many bytes the windows of all streams together may exceed StreamWindow now; nil: by none.
+	// ConnWindow grows with them, unless it is fixed.
+	Growth          func() int64
+	FixedConnWindow bool
+	// RTT is the round trip to the peer. If it is 0, it is the time from Start until the peer has acknowledged our SETTINGS.
+	RTT, Start time.Duration
 	// HeaderList bounds the fields of one message, in bytes. Each field counts for 32 bytes more (6.5.2).
 	HeaderList int
 }
@@ -93,8 +99,14 @@ type Conn struct {
 
 	sendWindow int64 // of the connection
 	recvWindow int64
-	unreturned int64 // bytes that were passed on, but not yet given back to the peer's window
+	unreturned int64         // bytes that were passed on, but not yet given back to the peer's window
+	growth     int64         // of the windows of all streams
+	rtt        time.Duration // 0: not known yet
 	peer       peerSettings
+
+	pace  pace
+	fill  int  // how far streams may fill Out
+	turns uint // that Writable has given
 
 	preface        int  // bytes of the client's preface that have come
 	gotSettings    bool // the peer's SETTINGS have come
@@ -134,6 +146,8 @@ func New(cfg Config) *Conn {
 		streams:    make(map[uint32]*Stream),
 		interned:   make(map[string]string),
 		nextID:     1,
+		rtt:        cfg.RTT,
+		fill:       maxFill,
 		sendWindow: initialWindow,
 		recvWindow: int64(cfg.ConnWindow),
 		peer:       peerSettings{window: initialWindow, frame: maxFrame, streams: 100},
@@ -266,6 +280,8 @@ func (c *Conn) frame(f http2.Frame) (*Stream, *Error) {
 		if f.StreamDep == f.StreamID {
 			return c.streamError(f.StreamID, http2.ErrCodeProtocol)
 		}
+	case *http2.PriorityUpdateFrame:
+		c.reprioritize(f)
 	case *http2.PushPromiseFrame:
 		return nil, c.fail(http2.ErrCodeProtocol, "PUSH_PROMISE")
 	}
@@ -276,6 +292,9 @@ func (c *Conn) settings(f *http2.SettingsFrame) *Error {
 	if f.IsAck() {
 		if !c.gotSettings {
 			return c.fail(http2.ErrCodeProtocol, "does not begin with SETTINGS")
+		}
+		if c.rtt == 0 {
+			c.rtt = c.now - c.cfg.Start
 		}
 		return c.spend()
 	}
@@ -411,7 +430,7 @@ func (c *Conn) resizeWindows(size int64) *Error {
 
 // Available returns how much of a body the windows and Out have room for.
 func (s *Stream) Available() int {
-	return int(max(0, min(s.sendWindow, s.c.sendWindow, int64(MaxOut-len(s.c.Out)))))
+	return int(max(0, min(s.sendWindow, s.c.sendWindow, int64(s.c.fill-len(s.c.Out)))))
 }
 
 // room returns how much of a body the stream may send now, at most a frame. If that is 0, the stream must wait.
@@ -451,21 +470,21 @@ func (s *Stream) queue() {
 	}
 }
 
-// Writable returns a stream that had to wait and may write now. The one that has waited longest comes first. It
-// returns nil if there is none.
+// Writable returns a stream that had to wait and may write now. It returns nil if there is none.
 func (c *Conn) Writable() *Stream {
-	for i := 0; i < len(c.waiting) && len(c.Out) < MaxOut; {
-		s := c.waiting[i]
-		if s.headSent && c.sendWindow <= 0 {
-			i++ // a stream that has a head to send needs no window
-			continue
+	for !c.Full() {
+		i := c.nextTurn()
+		if i < 0 {
+			break
 		}
+		s := c.waiting[i]
 		c.waiting = slices.Delete(c.waiting, i, i+1)
 		s.queued = false
 		if s.headSent && s.sendWindow <= 0 {
 			continue // its window has shrunk, so the stream waits for that again
 		}
 		s.blocked = false
+		c.turns++
 		return s
 	}
 	return nil

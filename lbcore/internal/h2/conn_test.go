@@ -58,7 +58,7 @@ func read(s *Stream) string {
 	var all []byte
 	buf := make([]byte, 100)
 	for {
-		n := s.Read(buf)
+		n := s.Read(0, buf)
 		if n == 0 {
 			return string(all)
 		}
@@ -202,7 +202,7 @@ func TestTheWindowOfAStreamOpensOnRequest(t *testing.T) {
 		t.Errorf("%d bytes are sent while the request waits, want 65535", n)
 	}
 	s := p.changed[0]
-	taken := s.Read(make([]byte, 1000)) - len(head)
+	taken := s.Read(0, make([]byte, 1000)) - len(head)
 	p.exchange()
 	if n := fill(); n != 0 {
 		t.Errorf("%d bytes are sent after the first %d were read, want none", n, taken)

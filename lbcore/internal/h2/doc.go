@@ -20,12 +20,13 @@
 //     package http1 after that.
 //   - Real flow control: bytes of a body are given back to a window when they were passed on, not when they
 //     came. So a connection can make us hold no more than its window, and 64 KiB of frames to be sent.
+//   - Windows grow with the distance (window.go), and urgent responses overtake others (priority.go, pace.go).
 //   - A header block is decoded as it comes, and never yields more than the limits allow.
 //   - Fields with secrets are never put into the shared table of the other side (RFC 7541, 7.1.3).
 //   - A peer that causes too much work is disconnected: see budget.
 //
 // # Not here
 //
-// Server push, priorities (read and ignored), CONNECT and extended CONNECT, upgrades from HTTP/1.1 (h2c by
+// Server push, the priorities of RFC 7540 (read and ignored), CONNECT and extended CONNECT, upgrades from HTTP/1.1 (h2c by
 // Upgrade).
 package h2

@@ -34,7 +34,7 @@ func FuzzServer(f *testing.F) {
 			n, s, err := c.Next(0, in)
 			in = in[n:]
 			if s != nil && len(texts[s]) < 1<<16 {
-				for k := s.Read(buf); k > 0; k = s.Read(buf) {
+				for k := s.Read(0, buf); k > 0; k = s.Read(0, buf) {
 					texts[s] = append(texts[s], buf[:k]...)
 				}
 				if i%int(step%7+1) == 0 {

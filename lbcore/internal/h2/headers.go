@@ -137,6 +137,7 @@ func (c *Conn) open(b *block) (*Stream, *Error) {
 	}
 	s := c.newStream(b.id)
 	s.gotHead = true
+	s.urgency = urgencyOf(b.fields)
 	if b.large {
 		s.TooLarge, s.recvEnded = true, b.ended
 		return s, nil

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 	"golang.org/x/net/http2"
@@ -42,7 +43,11 @@ type Stream struct {
 	narrow                             bool // a client's stream has only its first window: see Widen
 	blocked, queued                    bool
 
+	tuning tuning
+
 	// Our message.
+	urgency  uint8
+	sent     int64 // bytes of its body
 	headSent bool
 	started  bool // its final head was sent
 	req      http1.Request
@@ -59,6 +64,7 @@ func (c *Conn) newStream(id uint32) *Stream {
 	}
 	s.c, s.id, s.sendWindow, s.recvWindow = c, id, c.peer.window, int64(c.firstWindow())
 	s.unreturned, s.narrow = int64(c.cfg.StreamWindow)-s.recvWindow, c.cfg.Server
+	s.urgency = defaultUrgency
 	c.streams[id] = s
 	return s
 }
@@ -215,7 +221,10 @@ func (s *Stream) Widen() {
 }
 
 // release gives the window of unread bytes back to the peer.
-func (s *Stream) release() { s.c.credit(s.src.drop()) }
+func (s *Stream) release() {
+	s.setGrowth(0)
+	s.c.credit(s.src.drop())
+}
 
 // reset handles the peer's RST_STREAM.
 func (c *Conn) reset(f *http2.RSTStreamFrame) (*Stream, *Error) {
@@ -433,9 +442,12 @@ func (s *inbound) readBody(buf []byte) (n, body int) {
 	return n, body
 }
 
+// unread returns how many bytes of the body wait.
+func (s *inbound) unread() int { return len(s.body) - s.off }
+
 // drop forgets the text that waits, and returns how much of it was body.
 func (s *inbound) drop() int {
-	n := len(s.body) - s.off
+	n := s.unread()
 	s.head, s.body, s.off, s.tail = nil, s.body[:0], 0, nil
 	s.closed = true
 	return n
@@ -450,9 +462,10 @@ func appendEnd(dst, trailers []byte) []byte {
 
 // Read fills buf with the peer's message as HTTP/1.1 text. 0 means that nothing has come, or that the message
 // has ended. The peer may then send as many bytes of the body as were read.
-func (s *Stream) Read(buf []byte) int {
+func (s *Stream) Read(now time.Duration, buf []byte) int {
 	n, body := s.src.read(buf)
 	if body > 0 {
+		s.tune(now, body)
 		s.credit(body)
 	}
 	return n
@@ -479,7 +492,7 @@ func (s *Stream) Write(p []byte) (n int, ok bool) {
 			if n += k; !ok || k == 0 {
 				return n, ok
 			}
-		case len(s.c.Out) >= MaxOut:
+		case s.c.Full():
 			s.wait()
 			return n, true
 		default:
@@ -683,6 +696,7 @@ func (s *Stream) writeData(p []byte, ends bool) {
 	c.Out = append(c.Out, p...)
 	s.sendWindow -= int64(len(p))
 	c.sendWindow -= int64(len(p))
+	s.sent += int64(len(p))
 	c.Sent += uint64(len(p))
 	c.frameBudget.earn(frameGain)
 }

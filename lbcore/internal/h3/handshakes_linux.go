@@ -34,6 +34,9 @@ func (s *Server) beginHandshake(ctx context.Context, client *quic.ClientInfo) (c
 	if s.refusing.Load() {
 		return nil, errRetired
 	}
+	if s.cfg.Refuse() {
+		return nil, ErrFull
+	}
 	if n := s.handshakes.Load(); n >= maxHandshakes || n >= lowHandshakes && s.cfg.MemoryLow() {
 		return nil, errManyHandshakes
 	}

@@ -49,7 +49,9 @@ type Config struct {
 	HandshakeFailed func(from netip.AddrPort, err error)
 	// MemoryLow lowers the bound of handshakes. While Paused, new clients get no response, and try again.
 	MemoryLow, Paused func() bool
-	Log               *slog.Logger
+	// Refuse is asked about each new client.
+	Refuse func() bool
+	Log    *slog.Logger
 }
 
 // Settings are how one connection is served.

@@ -262,6 +262,9 @@ func SendQueueOf(fd int) SendQueue {
 	return q
 }
 
+// LimitUnsent makes a TCP socket take no more while n bytes wait that it could not send yet.
+func LimitUnsent(fd, n int) { SetInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, n) }
+
 // Buffered returns how much memory the kernel uses for the bytes that wait in a socket, in both directions.
 func Buffered(fd int) int64 {
 	var info [unix.SK_MEMINFO_VARS]uint32
