@@ -112,6 +112,9 @@
 // The peer for HTTP/3 is Debian's caddy, which neither checks the backend nor counts. In h2-unread and h3-unread, the
 // client takes 64 KiB of each response and no more; the figure is the growth of the proxy's resident memory.
 //
+// In the scenarios that begin with far, a cable of the lab with a delay and a rate leads to the client or to the backend.
+// They measure a rate or a wait, beside all three peers. No process is pinned, and --for has no effect.
+//
 // The scenarios latency-50, latency and latency-99.9 are percentiles of the same requests, which come at random times.
 // Their generator is the backend too, and never sleeps. Requests during which it lost its processor are left out, and
 // counted. HAProxy runs twice, the second time as "control": a difference between proxies counts only if it is greater

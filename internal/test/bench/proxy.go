@@ -17,6 +17,8 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/lab"
 )
 
 // ourProxy is this build's name among the proxies, and beforeProxy that of another build. bareRelay is a
@@ -29,13 +31,13 @@ const (
 )
 
 // proxyRemedy names the Debian packages of the peers.
-const proxyRemedy = "apt-get install haproxy nginx-light nghttp2-client caddy"
+const proxyRemedy = "apt-get install haproxy nginx-light nghttp2-client caddy chromium"
 
 // A scenario is one kind of load on a proxy.
 type scenario struct {
 	name  string
 	what  string // for the table of docs/about/measured.md
-	unit  string // of its figure; less is better
+	unit  string // of its figure; less is better, except for Mbit/s
 	mode  loadMode
 	conns int
 	rate  int  // requests/s; 0: as many as possible
@@ -52,6 +54,26 @@ type scenario struct {
 	quantile float64 // with loadLatency: the one that is the figure
 	loops    int     // event loops or threads, which may use both processors; 0: one, on a processor of its own
 	shared   bool    // with loops: they share leastconn, limits and a log; see sharedBackends
+
+	line    *lab.Quality // between the client and the proxy; nil: they share a host
+	farPool bool         // the line is between the proxy and the backend instead
+	h2Pool  bool         // these two speak HTTP/2
+}
+
+// backend returns the address of the only backend.
+func (s scenario) backend() string {
+	if s.farPool {
+		return netip.AddrPortFrom(farHost.Addr(), backendPort).String()
+	}
+	return proxyAddr(backendPort)
+}
+
+// forH2Pool returns the text if the backend speaks HTTP/2.
+func (s scenario) forH2Pool(text string) string {
+	if s.h2Pool {
+		return text
+	}
+	return ""
 }
 
 // loadMode is what the generator does.
@@ -68,7 +90,9 @@ const (
 	loadUnread  loadMode = "unread"  // streams whose bodies of 1 MiB are not read
 )
 
-var scenarios = []scenario{
+var scenarios = slices.Concat(nearScenarios, farScenarios)
+
+var nearScenarios = []scenario{
 	{name: "keepalive-64", what: "small request, 64 kept connections", unit: "µs/request", mode: loadKeep, conns: 64},
 	{name: "keepalive-512", what: "small request, 512 kept connections", unit: "µs/request", mode: loadKeep, conns: 512},
 	{name: "keepalive-1", what: "small request, one connection", unit: "µs/request", mode: loadKeep, conns: 1},
@@ -361,7 +385,8 @@ func writeCertificate(dir string) error {
 // The proxies' host. Generator and backend run there too, and all use its loopback device.
 var (
 	proxyHost = netip.MustParsePrefix("10.9.0.1/24")
-	proxyVIP  = netip.MustParseAddr("10.9.0.42") // Tandem must have one; it gets no requests here
+	farHost   = netip.MustParsePrefix("10.9.0.2/24") // at the other end of a scenario's line
+	proxyVIP  = netip.MustParseAddr("10.9.0.42")     // Tandem must have one; it gets no requests here
 )
 
 const (
@@ -423,7 +448,7 @@ const haproxyLog = "\toption httplog\n\tlog stdout format raw local0\n"
 // are spliced.
 func haproxyProxyConf(dir string, s scenario) string {
 	more, bind, mode := "", "", "http"
-	servers := fmt.Sprintf("\tserver s1 %s check inter 1s\n", proxyAddr(backendPort))
+	servers := fmt.Sprintf("\tserver s1 %s check inter 1s%s\n", s.backend(), s.forH2Pool(" proto h2"))
 	switch {
 	case s.tls:
 		bind = " ssl crt " + certificatePath(dir) + " ciphersuites TLS_AES_128_GCM_SHA256"
@@ -487,7 +512,7 @@ func nginxProxyConf(dir string, s scenario) string {
 			tls = " http2" + tls
 		}
 	}
-	log, servers, paths := "off", fmt.Sprintf("\t\tserver %s;\n", proxyAddr(backendPort)), []string{"/"}
+	log, servers, paths := "off", fmt.Sprintf("\t\tserver %s;\n", s.backend()), []string{"/"}
 	if s.site {
 		log = accessLogPath(dir) + " combined buffer=64k flush=1s"
 		servers = each(siteBackends, func(i int) string { return fmt.Sprintf("\t\tserver %s;\n", siteBackend(i)) })
@@ -519,6 +544,7 @@ http {
 	fastcgi_temp_path %[1]s/fastcgi;
 	uwsgi_temp_path %[1]s/uwsgi;
 	scgi_temp_path %[1]s/scgi;
+	client_max_body_size 0;
 	proxy_max_temp_file_size 0;
 	proxy_buffers 16 32k;
 	keepalive_timeout 60s;
@@ -535,7 +561,7 @@ http {
 }
 
 // caddyProxyConf keeps as many backend connections as nginx. Caddy asks nobody for or about a certificate.
-func caddyProxyConf(dir string) string {
+func caddyProxyConf(dir string, s scenario) string {
 	return fmt.Sprintf(`{
 	admin off
 	auto_https off
@@ -546,15 +572,16 @@ https://:%d {
 	reverse_proxy %[3]s {
 		transport http {
 			keepalive_idle_conns_per_host 600
+			%[4]s
 		}
 	}
 }
-`, proxyPort, certificatePath(dir), proxyAddr(backendPort))
+`, proxyPort, certificatePath(dir), s.backend(), s.forH2Pool("versions h2c"))
 }
 
 // tandemProxyConf is a configuration file for scenarios that flags cannot express.
 func tandemProxyConf(dir string, s scenario) string {
-	frontend, rules, more, backends := "", "", "", fmt.Sprintf("%q", proxyAddr(backendPort))
+	frontend, rules, more, backends := "", "", s.forH2Pool("protocol = \"h2\"\n"), fmt.Sprintf("%q", s.backend())
 	log := fmt.Sprintf("\n[access_log]\nfile = %q\n", accessLogPath(dir))
 	list := func(n int) string {
 		return strings.TrimSuffix(each(n, func(i int) string { return fmt.Sprintf("%q, ", siteBackend(i)) }), ", ")

@@ -44,6 +44,9 @@ func proxyMissing(o options) error {
 	if slices.ContainsFunc(scenariosNamed(o.scenarios), func(s scenario) bool { return s.h2 > 0 }) {
 		paths = append(paths, h2loadPath)
 	}
+	if slices.ContainsFunc(scenariosNamed(o.scenarios), func(s scenario) bool { return s.mode == loadPage }) {
+		paths = append(paths, chromiumPath)
+	}
 	for _, path := range paths {
 		if _, err := os.Stat(path); err != nil {
 			missing = append(missing, path)
@@ -69,13 +72,13 @@ func (p proxyUnderTest) supports(s scenario) bool {
 	}
 	switch p.name {
 	case "caddy":
-		return s.h3 > 0
+		return s.h3 > 0 || s.line != nil
 	case "haproxy":
 		return s.h3 == 0
 	case controlProxy:
 		return s.mode == loadLatency
 	case "nginx":
-		return s.h3 == 0 && !s.tcp && s.loops == 0
+		return s.h3 == 0 && !s.tcp && s.loops == 0 && !s.h2Pool
 	case bareRelay:
 		return s.loops == 0 && !s.tls && !s.site && s.mode != loadBig && s.mode != loadClose
 	}
@@ -113,10 +116,10 @@ func proxiesUnderTest(o options) []proxyUnderTest {
 			}})
 			out = append(out, proxyUnderTest{controlProxy, out[len(out)-1].args})
 		case "caddy":
-			out = append(out, proxyUnderTest{p, func(dir string, _ scenario) ([]string, error) {
+			out = append(out, proxyUnderTest{p, func(dir string, s scenario) ([]string, error) {
 				file := filepath.Join(dir, "Caddyfile")
 				argv := []string{"/usr/bin/env", "XDG_CONFIG_HOME=" + dir, "XDG_DATA_HOME=" + dir, caddyPath, "run", "--config", file}
-				return argv, os.WriteFile(file, []byte(caddyProxyConf(dir)), 0o644)
+				return argv, os.WriteFile(file, []byte(caddyProxyConf(dir, s)), 0o644)
 			}})
 		case "nginx":
 			out = append(out, proxyUnderTest{p, func(dir string, s scenario) ([]string, error) {
@@ -200,7 +203,7 @@ func proxyTrial(ctx context.Context, p proxyUnderTest, s scenario, d time.Durati
 		return t, err
 	}
 	defer os.RemoveAll(dir)
-	l, err := lab.New(lab.Config{})
+	l, err := lab.New(lab.Config{Cabled: []string{"far"}})
 	if err != nil {
 		return t, err
 	}
@@ -217,6 +220,9 @@ func proxyTrial(ctx context.Context, p proxyUnderTest, s scenario, d time.Durati
 	argv, err := p.args(dir, s)
 	if err != nil {
 		return t, err
+	}
+	if s.line != nil {
+		return measureFar(ctx, l, h, s, dir, argv)
 	}
 	if s.loops > 0 {
 		cpus[0] += "," + cpus[1]

@@ -32,7 +32,7 @@ func TestGeneratorCountsAnswersAndProcessorTime(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	for _, s := range scenarios {
+	for _, s := range nearScenarios {
 		if s.h2 > 0 || s.h3 > 0 || s.mode == loadLatency {
 			continue // the backend speaks only HTTP/1.1, and a latencyGenerator has its own
 		}
