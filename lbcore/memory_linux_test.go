@@ -161,7 +161,7 @@ func TestAFullBudgetRefusesNewcomersAndKeepsSessions(t *testing.T) {
 	for range lbcore.LiveMemory() / (64 << 10) { // so that they hold a good part of the budget
 		open()
 	}
-	budget.Store(lbcore.LiveMemory() * 100 / 82)
+	budget.Store(lbcore.LiveMemory() * 100 / 85)
 	testenv.Until(t, "a newcomer is refused", func() bool { return l.MemoryLow() && !open() && l.Snapshot().Memory.Refused > 0 })
 	for i, c := range sessions {
 		if !echoes(c) {

@@ -38,7 +38,7 @@ func TestADownloadOnASlowLineOutlivesADrain(t *testing.T) {
 	for _, client := range []string{"h2", "h3", "grpc"} {
 		for _, event := range []string{"handover", "reload"} {
 			t.Run(client+"/"+event, func(t *testing.T) {
-				if client != "grpc" || event != "handover" {
+				if client != "h2" || event != "handover" {
 					testenv.ForFullCI(t)
 				}
 				downloadThrough(t, client, event)

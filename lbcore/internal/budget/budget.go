@@ -10,11 +10,11 @@ import (
 
 // Budget is how much memory the proxy may use.
 //
-//	0 ─────────── low ─── crowded ─── full ─── Budget
-//	              60 %     75 %       80 %
+//	0 ─────────── low ─── full ─── Budget
+//	              60 %    80 %
 //
 // From low on, the proxy reads less ahead. From full on, it closes connections with a backlog until it is back at low.
-// The others stay: if they alone make it crowded, new ones are refused. The rest is for what arrives between two
+// The others stay: if they alone make it full, new ones are refused. The rest is for what arrives between two
 // measurements.
 type Budget int64
 
@@ -26,7 +26,8 @@ func Of(configured, used, available int64) Budget {
 
 func (b Budget) low() int64 { return int64(b) / 5 * 3 }
 
-func (b Budget) crowded() int64 { return int64(b) / 4 * 3 }
+// backlogRoom is what connections with a backlog may hold even beyond full. Each healthy download has one.
+func (b Budget) backlogRoom() int64 { return int64(b) / 20 }
 
 // MaxGrowth is the Growth of a large budget. Half of it carries a gigabit per second at a round trip of 100 ms.
 const MaxGrowth = 32 << 20
@@ -87,7 +88,7 @@ type Plan struct {
 // connections of their kind hold more than a quarter of the budget. So if a large configuration alone fills the budget,
 // clients are still served. A connection without a backlog is shed only while the whole budget is exceeded.
 func (b Budget) Plan(used int64, conns []Conn) (p Plan) {
-	if used < b.crowded() {
+	if !b.Full(used) {
 		return p
 	}
 	var backlogged, settled int64 // held by the connections with a backlog, and without
@@ -99,8 +100,8 @@ func (b Budget) Plan(used int64, conns []Conn) (p Plan) {
 		}
 	}
 	share := int64(b) / 4
-	p.Refuse = settled > share && used-backlogged >= b.crowded()
-	if !b.Full(used) {
+	p.Refuse = settled > share && b.Full(used-backlogged)
+	if backlogged <= b.backlogRoom() && used <= int64(b) {
 		return p
 	}
 	p.Pause = backlogged > share && !p.Refuse

@@ -46,6 +46,9 @@ func TestAPlanShedsTheSlowestAndNoMoreThanNeeded(t *testing.T) {
 				backlogged += c.Held
 			}
 		}
+		if backlogged <= b.backlogRoom() && base+held <= int64(b) && len(p.Shed) == 0 {
+			continue
+		}
 		mustGo := func(c Conn) bool {
 			exceeded := base+held > int64(b) && held > int64(b)/4
 			return exceeded || base+held > b.low() && (c.Slow() || c.Backlogged() && backlogged > int64(b)/4)
@@ -131,7 +134,7 @@ func TestConnectionsWithoutABacklogStay(t *testing.T) {
 	for _, tc := range []struct {
 		idle, stalled, shed int
 		refuse              bool
-	}{{64, 0, 0, false}, {65, 0, 0, true}, {90, 0, 0, true}, {93, 0, 3, true}, {70, 5, 5, true}, {60, 15, 15, false}} {
+	}{{69, 0, 0, false}, {70, 0, 0, true}, {90, 0, 0, true}, {93, 0, 3, true}, {70, 5, 0, true}, {70, 6, 6, true}, {60, 15, 15, false}} {
 		conns := append(slices.Repeat([]Conn{idle}, tc.idle), slices.Repeat([]Conn{stalled}, tc.stalled)...)
 		if p := b.Plan(int64(base+len(conns))<<20, conns); len(p.Shed) != tc.shed || p.Refuse != tc.refuse {
 			t.Errorf("got %+v, want %+v", p, tc)
