@@ -443,3 +443,36 @@ func otherEnd(t *testing.T, c *rawConn) int {
 	t.Fatalf("no socket at %v", want)
 	return -1
 }
+
+func TestTheWindowOfADistantUploadGrowsUnlessItIsSet(t *testing.T) {
+	for _, set := range []int{0, lbcore.DefaultH2Stream} {
+		l := newTestbed(t, one(httpBackend(t, "s1", hello("s1"))), withHTTP2, func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+			f.HTTP2.StreamWindow = set
+		})
+		f := l.dialFrames()
+		f.send()
+		_, err := f.ReadFrame()
+		must(t, err)
+		l.advance(100 * time.Millisecond)
+		must(t, f.WriteSettingsAck())
+		f.request(1, "POST", "/")
+		window, largest := lbcore.MinH2Window, 0
+		piece := make([]byte, 16<<10)
+		for sent := 0; sent < 4<<20; sent += len(piece) {
+			for window < len(piece) {
+				frame, err := f.ReadFrame()
+				must(t, err)
+				if update, ok := frame.(*http2.WindowUpdateFrame); ok && update.StreamID == 1 {
+					window += int(update.Increment)
+					largest = max(largest, window)
+				}
+			}
+			must(t, f.WriteData(1, false, piece))
+			f.send()
+			window -= len(piece)
+		}
+		if grown := largest > lbcore.DefaultH2Stream; grown != (set == 0) {
+			t.Errorf("with a StreamWindow of %d, the window has reached %d", set, largest)
+		}
+	}
+}

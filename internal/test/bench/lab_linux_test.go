@@ -127,3 +127,20 @@ func TestAFrozenHostStandsStillAndItsNeighbourDoesNot(t *testing.T) {
 	}
 	testenv.Until(t, "the thawed machine runs", func() bool { return still(s.Machines[0]) == 0 })
 }
+
+func TestADistantUploadIsMeasuredBesideCaddy(t *testing.T) {
+	testenv.ForFullCI(t)
+	labtest.Need(t)
+	o := options{n: 1, scenarios: []string{"far-h3-upload"}, peers: []string{"caddy"}}
+	if err := proxyMissing(o); err != nil {
+		testenv.Missing(t, "the peer: %v", err)
+	}
+	t.Setenv(workVar, t.TempDir())
+	if err := testenv.Tandem(tandemPath()); err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	if err := runProxies(t.Context(), o, &out, &out); err != nil {
+		t.Errorf("%v:\n%s", err, &out)
+	}
+}

@@ -135,7 +135,7 @@ func FuzzUrgency(f *testing.F) {
 
 func TestUnsentBytesFollowTheSpeedOfTheLine(t *testing.T) {
 	p := newPair(t)
-	for _, tc := range []struct{ bitsPerSecond, want int }{{0, 0}, {1e6, minAhead}, {100e6, 128 << 10}, {2e9, maxAhead}, {1e6, minAhead}} {
+	for _, tc := range []struct{ bitsPerSecond, want int }{{0, 0}, {1e6, minAhead}, {100e6, 512 << 10}, {2e9, maxAhead}, {1e6, minAhead}} {
 		var got int
 		for range 100 {
 			p.now += 10 * time.Millisecond

@@ -7,8 +7,8 @@ import "time"
 const (
 	pacePeriod = 100 * time.Millisecond
 	// aheadTime is for how long the bytes that wait should keep the line busy, at most.
-	aheadTime = 20 * time.Millisecond
-	minAhead  = 8 << 10
+	aheadTime = 50 * time.Millisecond
+	minAhead  = 16 << 10
 	maxAhead  = 4 << 20
 	// paceFrom is how much a connection may send before it is paced. Until then Out is the only bound.
 	paceFrom = 16 << 10
