@@ -205,3 +205,30 @@ func TestASmallResponseOvertakesADownload(t *testing.T) {
 	}
 	t.Errorf("the small response waits behind more than %d bytes", fitsTheKernel/2)
 }
+
+// To the proxy, a response that is not read looks like one that waits for its turn.
+func TestAnHTTP3ResponseMayWaitForMoreUrgentOnes(t *testing.T) {
+	testenv.ForFullCI(t)
+	const timeout = 5 * time.Second
+	var at string
+	l := newRealTimeTestbed(t, one(httpBackend(t, "b", endless)), withHTTP3(t, &at),
+		func(_ *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) { f.Timeouts.Client = timeout })
+	c := h3Client(t)
+	open := func(priority string) io.Reader {
+		req, err := http.NewRequest("GET", "https://"+at+"/endless", nil)
+		must(t, err)
+		req.Header.Set("Priority", priority)
+		resp, err := c.Do(req)
+		must(t, err)
+		return resp.Body
+	}
+	waiting, urgent := open("u=5"), open("u=0")
+	for began := time.Now(); time.Since(began) < 3*timeout; {
+		_, err := io.CopyN(io.Discard, urgent, 1<<10)
+		must(t, err)
+	}
+	if _, err := io.CopyN(io.Discard, waiting, 1<<10); err != nil {
+		t.Errorf("the response that has waited: %v", err)
+	}
+	testenv.Until(t, "both are given up when neither is read", func() bool { return l.Connections().InFlight == 0 })
+}

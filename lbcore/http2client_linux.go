@@ -569,7 +569,9 @@ func (t *h2stream) mayHaveGrown(received uint64) bool {
 func (t *h2stream) starvedByOthers(timeout time.Duration, minRate int) bool {
 	sent := t.h.conn.Sent - t.sent
 	t.sent = t.h.conn.Sent
-	return t.s.Queued() && sent > uint64(max(0, minRate))*uint64(timeout/time.Second)
+	// Package h3 gives the turns of its clients, and has timers of its own.
+	waits := t.s.Queued() || t.h.c.via.h3 != nil && t.all.x.clientPending()
+	return waits && sent > uint64(max(0, minRate))*uint64(timeout/time.Second)
 }
 
 // end is the part of close that is specific to a stream.

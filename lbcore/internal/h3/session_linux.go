@@ -27,6 +27,7 @@ type session struct {
 	inFlight       atomic.Int64 // requests in flight
 	lastResponse   atomic.Int64 // when the last one was answered, in nanoseconds of Unix time
 	sent, received atomic.Int64 // bytes of messages
+	prioritized    atomic.Bool  // the client has named a priority
 
 	requested             chan struct{} // closed by the first request
 	firstRequest, leaving sync.Once
@@ -99,6 +100,9 @@ func (s *session) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.allowReading(quietTime)
 		s.inFlight.Add(-1)
 	}()
+	if r.Header["Priority"] != nil {
+		s.prioritized.Store(true)
+	}
 	s.received.Add(headSize(r))
 	body := &requestBody{stream: r.Body, control: http.NewResponseController(w), length: r.ContentLength, received: &s.received}
 	resp, err := s.inner.RoundTrip(s.request(w, r, body))
@@ -107,6 +111,9 @@ func (s *session) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	defer resp.Body.Close()
 	timeout := s.takeTimeout(resp.Header)
+	if s.prioritized.Load() {
+		s.awaitTurns(r.Context(), w, timeout)
+	}
 	h := w.Header()
 	h["Date"], h["Content-Type"] = nil, nil // otherwise the server would add them where the response has none
 	for name, values := range resp.Header {

@@ -1,6 +1,7 @@
 package h3
 
 import (
+	"context"
 	"crypto/rand"
 	"net/http"
 	"strconv"
@@ -26,4 +27,25 @@ func (s *session) takeTimeout(h http.Header) time.Duration {
 	delete(h, timeoutField)
 	d, _ := strconv.ParseInt(values[0], 10, 64) // AppendTimeout wrote it
 	return time.Duration(d)
+}
+
+// awaitTurns renews the write deadline of a response while the client takes others at the lowest rate or faster. quic-go
+// follows priorities strictly, so a response may have to wait for a whole download. ctx ends with the stream.
+func (s *session) awaitTurns(ctx context.Context, w http.ResponseWriter, timeout time.Duration) {
+	period, before := timeout/4, s.sent.Load()
+	timer := time.AfterFunc(period, func() {
+		for ticks := time.Tick(period); ; {
+			sent := s.sent.Load()
+			if float64(sent-before) >= float64(s.set.MinRate)*period.Seconds() {
+				beginWrite(w, timeout)
+			}
+			before = sent
+			select {
+			case <-ticks:
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	context.AfterFunc(ctx, func() { timer.Stop() })
 }
