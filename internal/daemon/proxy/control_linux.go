@@ -198,7 +198,7 @@ func (p *Process) report(ctx context.Context) error {
 
 func (p *Process) clients() ipc.Clients {
 	n := p.core.Connections()
-	return ipc.Clients{Total: n.Total, InFlight: n.InFlight, Draining: p.draining.Load(), Answered: p.core.Answered()}
+	return ipc.Clients{Total: n.Total, InFlight: n.InFlight, Tunnels: n.Tunnels, Draining: p.draining.Load(), Answered: p.core.Answered()}
 }
 
 // sendState reports to keeper and control, if they are connected. If one of them misses a report, the next one
