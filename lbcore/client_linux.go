@@ -89,6 +89,7 @@ func (c *client) has(f clientFlags) bool { return c.flags&f != 0 }
 
 func (w *worker) newClient(l *listener, fd int, peer netip.AddrPort) {
 	if w.engine.memory.refuse() {
+		l.f.slots[w.slot].outcomes[outcomeProxyError].Add(1)
 		loop.Reset(fd)
 		loop.Close(fd)
 		return

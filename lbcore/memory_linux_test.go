@@ -163,6 +163,7 @@ func TestAFullBudgetRefusesNewcomersAndKeepsSessions(t *testing.T) {
 	}
 	budget.Store(lbcore.LiveMemory() * 100 / 85)
 	testenv.Until(t, "a newcomer is refused", func() bool { return l.MemoryLow() && !open() && l.Snapshot().Memory.Refused > 0 })
+	testenv.Until(t, "it counts as not served", func() bool { return l.counters().Outcomes.ProxyError > 0 })
 	for i, c := range sessions {
 		if !echoes(c) {
 			t.Fatalf("session %d of %d has ended: %+v", i, len(sessions), l.Snapshot().Memory)

@@ -183,7 +183,7 @@ func (s *service) remedy(c status.Cluster) string {
 	case cause == status.NotAccepted:
 		return change(c, "raise the frontend's maxconn or, if it has none, proxy.maxconn", "frontend.maxconn")
 	case cause == status.ProxyError:
-		return "see the field reason in the access log"
+		return "if the status says that memory is short, raise proxy.max_memory_bytes; otherwise see the field reason in the access log"
 	case !s.isPool:
 		return "'tandem top' shows which pools have the errors"
 	case cause == status.NoBackend:
