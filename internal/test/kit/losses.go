@@ -43,3 +43,9 @@ type Result struct {
 
 	ARPAtStart, ARP int // the most ARP and NDP frames of a balancer's host in a second, before and under the load
 }
+
+// Verdict is the result of an audit. Readings that fall into neither case are not judged.
+type Verdict struct {
+	Failing, Serving int      // readings while clients failed, and while they were served
+	Wrong            []string // a sentence for each false one
+}

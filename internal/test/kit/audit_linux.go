@@ -120,12 +120,6 @@ func (a *Audit) count(from, to time.Time) (served, failed int) {
 	return served, failed
 }
 
-// Verdict is the result of an audit. Readings that fall into neither case are not judged.
-type Verdict struct {
-	Failing, Serving int      // readings while clients failed, and while they were served
-	Wrong            []string // a sentence for each false one
-}
-
 // Verdict may be called once Watch has returned.
 func (a *Audit) Verdict() (v Verdict) {
 	for _, r := range a.readings {
