@@ -132,16 +132,19 @@ func TestIncompleteHTTP3HeadsAreShed(t *testing.T) {
 }
 
 func TestAFullBudgetRefusesNewcomersAndKeepsSessions(t *testing.T) {
-	var budget atomic.Int64
-	budget.Store(math.MaxInt64 / 8)
+	var full atomic.Bool
+	limits := func() lbcore.MemoryLimits {
+		if !full.Load() {
+			return lbcore.MemoryLimits{Budget: 1 << 50, Available: math.MaxInt64}
+		}
+		return lbcore.MemoryLimits{Budget: lbcore.LiveMemory() * 100 / 85, Available: math.MaxInt64}
+	}
 	echo := tcpBackend(t, "b", func(c *net.TCPConn) {
 		_, _ = io.CopyBuffer(struct{ io.Writer }{c}, struct{ io.Reader }{c}, make([]byte, 1))
 	})
 	l := newRealTimeTestbed(t, one(echo), tcpMode, longChecks, func(c *lbcore.Config, f *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
 		f.TLS = &lbcore.TLSConfig{Certificates: []tls.Certificate{newAuthority(t).sign("example.com")}}
-		c.Memory = func() lbcore.MemoryLimits {
-			return lbcore.MemoryLimits{Budget: budget.Load(), Available: math.MaxInt64}
-		}
+		c.Memory = limits
 	})
 	echoes := func(c net.Conn) bool {
 		_, _ = c.Write([]byte{1})
@@ -161,7 +164,7 @@ func TestAFullBudgetRefusesNewcomersAndKeepsSessions(t *testing.T) {
 	for range lbcore.LiveMemory() / (64 << 10) { // so that they hold a good part of the budget
 		open()
 	}
-	budget.Store(lbcore.LiveMemory() * 100 / 85)
+	full.Store(true)
 	testenv.Until(t, "a newcomer is refused", func() bool { return l.MemoryLow() && !open() && l.Snapshot().Memory.Refused > 0 })
 	testenv.Until(t, "it counts as not served", func() bool { return l.counters().Outcomes.ProxyError > 0 })
 	for i, c := range sessions {

@@ -212,6 +212,10 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 	x.pool.slots[x.w.slot].responses[class].Add(1)
 	if final {
 		x.responseStarted = true
+		if !x.toBackend.pending() { // the request is never sent again
+			x.replayable = false
+			x.toBackend.free(x.w)
+		}
 		x.up.b.observeResponse(class, &x.pool.cfg.Outlier)
 		x.rec.status, x.rec.responseAt = p.Status, x.w.Now()
 		took := x.w.Now() - x.since

@@ -199,6 +199,13 @@ func SocketError(fd int) syscall.Errno {
 	return syscall.Errno(v)
 }
 
+// tcpInfo is unix.GetsockoptTCPInfo without its allocation.
+func tcpInfo(fd int) (info unix.TCPInfo, ok bool) {
+	size := uint32(unsafe.Sizeof(info))
+	_, _, e := unix.RawSyscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.IPPROTO_TCP, unix.TCP_INFO, uintptr(unsafe.Pointer(&info)), uintptr(unsafe.Pointer(&size)), 0)
+	return info, e == 0
+}
+
 // Peer is what the kernel knows of the other end of a TCP connection.
 type Peer struct {
 	RTT            time.Duration // of a packet to the peer and back
@@ -209,8 +216,8 @@ type Peer struct {
 
 // PeerOf returns the zero Peer for a socket that is not TCP.
 func PeerOf(fd int) Peer {
-	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
-	if err != nil {
+	info, ok := tcpInfo(fd)
+	if !ok {
 		return Peer{}
 	}
 	p := Peer{RTT: time.Duration(info.Rtt) * time.Microsecond, Probes: int(info.Probes), Answered: info.Bytes_received > 0}
@@ -233,8 +240,8 @@ func ProbePeer(fd int) {
 
 // Moved returns how many bytes the peer of a TCP socket has sent or acknowledged so far.
 func Moved(fd int) int64 {
-	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
-	if err != nil {
+	info, ok := tcpInfo(fd)
+	if !ok {
 		return 0
 	}
 	return int64(info.Bytes_acked + info.Bytes_received)
@@ -250,8 +257,8 @@ type SendQueue struct {
 
 // SendQueueOf returns the zero SendQueue for a socket that is not TCP.
 func SendQueueOf(fd int) SendQueue {
-	info, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO)
-	if err != nil {
+	info, ok := tcpInfo(fd)
+	if !ok {
 		return SendQueue{}
 	}
 	q := SendQueue{Acked: int64(info.Bytes_acked), Stalled: time.Duration(max(info.Last_data_sent, info.Last_ack_recv)) * time.Millisecond}
