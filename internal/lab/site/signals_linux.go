@@ -33,6 +33,9 @@ func SignalAll(list []Process, sig syscall.Signal) error {
 // freezeMax is how long it may take until all processes have stopped.
 const freezeMax = time.Second
 
+// ErrStillRunning says that Freeze has sent its signals, and a process has yet to stop.
+var ErrStillRunning = fmt.Errorf("not everything stands still within %v of SIGSTOP", freezeMax)
+
 // Freeze stops the processes that list returns. It repeats this until all have stopped, since a process may
 // have been about to start another.
 func Freeze(list func() ([]Process, error)) error {
@@ -52,7 +55,7 @@ func Freeze(list func() ([]Process, error)) error {
 			return err
 		}
 	}
-	return fmt.Errorf("not everything stands still within %v of SIGSTOP", freezeMax)
+	return ErrStillRunning
 }
 
 // Thaw undoes Freeze.
