@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab/client"
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
@@ -94,7 +95,8 @@ type runner struct {
 
 	windows   []window
 	printedAt time.Duration // when the last live line was printed
-	lost      string        // the host that lost its power
+	victim    *machine      // of the last fault
+	undo      fault.Undo    // ends that fault
 }
 
 func (r *runner) run(ctx context.Context) (err error) {
@@ -173,20 +175,28 @@ func (r *runner) inject(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	step, err := steppers[name](s, active, r.lost)
-	if err != nil {
-		return err
+	step := steps[name]
+	if step.toApp {
+		r.victim = find(s.machines, apps[0].name)
+	} else if step.fault != nil {
+		r.victim = find(s.machines, active)
 	}
+	if r.victim == nil {
+		return errors.New("not exactly one host is active")
+	}
+	over := s.overcome(step, r.victim)
 	if s.Log.Now()-r.printedAt >= 100*time.Millisecond {
 		r.live() // so that no line covers the time both before and after the fault
 	}
-	r.view.fault(s.Log.Now(), name, step.does)
+	r.view.fault(s.Log.Now(), name, fmt.Sprintf(step.does, r.victim.name))
 	w := window{name: name, from: s.Log.Now(), before: active}
-	if err := step.hit(); err != nil {
-		return err
+	if step.fault != nil {
+		r.undo, err = step.fault(fault.Target{Victim: r.victim.host()})
+	} else {
+		err = r.undo()
 	}
-	if name == PowerLoss {
-		r.lost = active
+	if err != nil {
+		return err
 	}
 	if r.opt.afterFault != nil {
 		if err := r.opt.afterFault(s, name); err != nil {
@@ -196,7 +206,7 @@ func (r *runner) inject(ctx context.Context, name string) error {
 	enough := expectation{fmt.Sprint(requestsMin, " requests"), func() bool {
 		return client.Count(s.Log.Since(w.from), client.Window{From: w.from, To: s.Log.Now()}).Requests >= requestsMin
 	}}
-	if w.waited, err = s.wait(ctx, append(step.over, enough), windowMin, windowMax, r.tick); err != nil {
+	if w.waited, err = s.wait(ctx, append(over, enough), windowMin, windowMax, r.tick); err != nil {
 		return err
 	}
 	w.calm = s.Log.Now()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab/client"
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 	"github.com/tandem-lb/tandem/internal/lab/owners"
 )
 
@@ -16,11 +17,20 @@ const (
 	faultGap  = 20 * time.Millisecond   // between a window's calm end and the next fault
 )
 
-// step is one fault: what it does, and when it is overcome.
+// step is one fault, or the end of the one before it.
 type step struct {
-	does string        // what happens, in words
-	hit  func() error  // injects the fault
-	over []expectation // all of them must hold at the window's end
+	does  string      // what happens, in words; %s is the victim
+	fault fault.Fault // nil: the last fault is undone
+	toApp bool        // the victim is the first app, and not the active balancer
+	ends  string      // the daemon that must end, if any
+}
+
+var steps = map[string]step{
+	PowerLoss:     {does: "%s, the active balancer, loses power", fault: fault.PowerLoss},
+	PowerBack:     {does: "%s has power again and starts its daemons"},
+	AppStop:       {does: "SIGTERM to the agent of %s, which leaves in order", fault: fault.Stop, toApp: true, ends: "the agent of"},
+	AppStart:      {does: "the agent of %s is started again", toApp: true},
+	CleanShutdown: {does: "SIGTERM to %s, the active balancer", fault: fault.Stop, ends: "the balancer on"},
 }
 
 // expectation is a condition to wait for.
@@ -29,86 +39,21 @@ type expectation struct {
 	met  func() bool
 }
 
-// stepper prepares a fault. It gets the active balancer, and the host that lost its power earlier.
-type stepper func(s *demoSite, active, lost string) (step, error)
-
-var steppers = map[string]stepper{
-	PowerLoss:     powerLoss,
-	PowerBack:     powerBack,
-	AppStop:       appStop,
-	AppStart:      appStart,
-	CleanShutdown: cleanShutdown,
-}
-
-func powerLoss(s *demoSite, active, _ string) (step, error) {
-	m := find(s.machines, active)
-	if m == nil {
-		return step{}, fmt.Errorf("cannot cut the active balancer's power: not exactly one host is active")
+// overcome returns what must hold at the end of a step's window.
+func (s *demoSite) overcome(st step, victim *machine) []expectation {
+	all := s.served(appsWithout())
+	switch {
+	case st.fault != nil && st.toApp:
+		all = s.served(appsWithout(victim.name))
+	case st.fault != nil:
+		all = append(all, expectation{"another host to be active", func() bool { return s.Owner() != victim.name }})
+	case !st.toApp:
+		all = append(all, s.serves(victim))
 	}
-	return step{
-		does: active + ", the active balancer, loses power",
-		hit:  m.PowerOff,
-		over: append(s.served(appsWithout()), expectation{
-			"another host to be active",
-			func() bool { return s.Owner() != active },
-		}),
-	}, nil
-}
-
-func powerBack(s *demoSite, _, lost string) (step, error) {
-	m := find(s.machines, lost)
-	if m == nil {
-		return step{}, fmt.Errorf("no host is without power")
+	if st.ends != "" {
+		all = append(all, expectation{st.ends + " " + victim.name + " to end", func() bool { return !victim.running() }})
 	}
-	return step{
-		does: lost + " has power again and starts its daemons",
-		hit:  m.powerOn,
-		over: append(s.served(appsWithout()), s.serves(m)),
-	}, nil
-}
-
-// theApp is the app that is stopped and started.
-var theApp = apps[0].name
-
-func appStop(s *demoSite, _, _ string) (step, error) {
-	m := find(s.machines, theApp)
-	return step{
-		does: "SIGTERM to the agent of " + theApp + ", which leaves in order",
-		hit:  m.terminate,
-		over: append(s.served(appsWithout(theApp)), expectation{
-			"the agent of " + theApp + " to end",
-			func() bool { return !m.running() },
-		}),
-	}, nil
-}
-
-func appStart(s *demoSite, _, _ string) (step, error) {
-	m := find(s.machines, theApp)
-	return step{
-		does: "the agent of " + theApp + " is started again",
-		hit:  m.start,
-		over: s.served(appsWithout()),
-	}, nil
-}
-
-func cleanShutdown(s *demoSite, active, _ string) (step, error) {
-	m := find(s.machines, active)
-	if m == nil {
-		return step{}, fmt.Errorf("cannot shut down the active balancer: not exactly one host is active")
-	}
-	return step{
-		does: "SIGTERM to " + active + ", the active balancer",
-		hit:  m.terminate,
-		over: append(s.served(appsWithout()),
-			expectation{
-				"another host to be active",
-				func() bool { return s.Owner() != active },
-			},
-			expectation{
-				"the balancer on " + active + " to end",
-				func() bool { return !m.running() },
-			}),
-	}, nil
+	return all
 }
 
 // served expects exactly one active balancer and good answers from these apps, from now on.

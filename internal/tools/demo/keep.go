@@ -144,7 +144,7 @@ func (r *runner) command(ctx context.Context, words []string) error {
 	case "off":
 		return m.PowerOff()
 	case "on":
-		return m.powerOn()
+		return m.host().PowerBack()
 	case "stop":
 		return m.terminate()
 	case "start":

@@ -18,6 +18,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/client"
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 	"github.com/tandem-lb/tandem/internal/lab/site"
 )
 
@@ -136,12 +137,8 @@ func (m *machine) running() bool {
 	}
 }
 
-// powerOn switches the host on again, and starts its daemon.
-func (m *machine) powerOn() error {
-	if err := m.PowerOn(); err != nil {
-		return err
-	}
-	return m.start()
+func (m *machine) host() fault.Host {
+	return fault.Host{Machine: m.Machine, Boot: m.start, Terminate: m.terminate, Revive: m.start}
 }
 
 // listens asks the host's kernel whether something accepts connections on a port.
