@@ -96,7 +96,7 @@ func (s *testbed) runEvent(ctx context.Context, st *appStack, app *node, e appEv
 	case "power":
 		if err = s.restartApp(ctx, app); err == nil {
 			from = s.Log.Now()
-			err = app.powerOff()
+			err = app.PowerOff()
 		}
 	}
 	if err != nil {
@@ -213,7 +213,6 @@ func serfStack() *appStack {
 			app: func(p hostAddr) unit {
 				return sh(tandemPath() + " " + strings.Join(webapp(p), " ") + " & exec " + serfCommand(p, "web"))
 			},
-			role: func([]string) role { return roleOther },
 		},
 		quit: func(app *node) error {
 			for _, u := range app.services {
@@ -243,8 +242,7 @@ func retryStack() *appStack {
 				err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(cfg, []byte(retryConf()), 0o600))
 				return []unit{{path: haproxyPath, args: []string{"-q", "-db", "-f", cfg}}}, err
 			},
-			app:  func(p hostAddr) unit { return unit{path: tandemPath(), args: webapp(p)} },
-			role: func([]string) role { return roleOther },
+			app: func(p hostAddr) unit { return unit{path: tandemPath(), args: webapp(p)} },
 		},
 		quit: (*node).stop,
 	}

@@ -118,7 +118,7 @@ func copiesOnce(ctx context.Context, st *stack) (r CopiesResult, err error) {
 	}{
 		{"nothing happens", 0, func() error { return sleep(ctx, 2*time.Second) }},
 		{"the connections are opened", copiedConnections, func() (err error) { held, err = s.openCopied(ctx); return err }},
-		{"the standby boots", copiedConnections, func() error { return errors.Join(standby.powerOff(), standby.powerOn()) }},
+		{"the standby boots", copiedConnections, func() error { return errors.Join(standby.PowerOff(), standby.powerOn()) }},
 	} {
 		phase, err := watchCopies(ctx, active, standby, p.copies, p.do)
 		if err != nil {
@@ -127,7 +127,7 @@ func copiesOnce(ctx context.Context, st *stack) (r CopiesResult, err error) {
 		phase.Name = p.name
 		r.Phases = append(r.Phases, phase)
 	}
-	if err := active.powerOff(); err != nil {
+	if err := active.PowerOff(); err != nil {
 		return r, err
 	}
 	r.Held, r.Lost = len(held), countLost(held)

@@ -16,7 +16,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/client"
 	"github.com/tandem-lb/tandem/internal/lab/owners"
 	"github.com/tandem-lb/tandem/internal/lab/site"
@@ -349,20 +348,9 @@ const commandMax = time.Minute
 
 // tandem runs one of Tandem's commands on a node, and returns its output.
 func (n *node) tandem(args ...string) (string, error) {
-	var out, errs site.Tail
-	c, err := n.Start(lab.Command{Path: tandemPath(), Args: args, Stdout: &out, Stderr: &errs})
-	if err != nil {
-		return "", err
-	}
-	select {
-	case <-c.Done():
-	case <-time.After(commandMax):
-		return "", fmt.Errorf("tandem %v in %s: no end within %v", args, n.name, commandMax)
-	}
-	if err := c.Wait(); err != nil {
-		return "", fmt.Errorf("tandem %v in %s: %w: %s", args, n.name, err, &errs)
-	}
-	return out.String(), nil
+	ctx, cancel := context.WithTimeout(context.Background(), commandMax)
+	defer cancel()
+	return site.Run(ctx, n.Host, tandemPath(), args...)
 }
 
 // peerMoves stops the active node gracefully and starts it again. It then takes the VIP back, as keepalived
@@ -456,7 +444,7 @@ func crash(p *handoverRun) error {
 	if err := p.rest(syncDelay); err != nil {
 		return err
 	}
-	if err := p.movedTo(p.other(active), active.powerOff); err != nil {
+	if err := p.movedTo(p.other(active), active.PowerOff); err != nil {
 		return err
 	}
 	for range waitingClients {

@@ -70,11 +70,11 @@ func backendScenes() [][]scene {
 
 		// A gunicorn that wakes after its keep-alive time closes its kept connections, and the POSTs on them fail with any balancer.
 		rows("gets", threads, reading, kit.AppFreeze(15*s), kit.BackendPause(5*s, kit.Queued).Costing(repeats)),
-		rows("gets", threads, reading, kit.AppKill().Costing(repeats), kit.BackendPowerLoss().Costing(repeats)),
+		rows("gets", threads, reading, kit.AppKill.Costing(repeats), kit.BackendPowerLoss.Costing(repeats)),
 		rows("sticky-gets", sticky, reading, kit.BackendPause(1800*ms, kit.Queued), kit.BackendPause(8*s, kit.Lost),
-			kit.BackendPowerLoss().Costing(repeats)),
-		rows("agents-gets", panicking, reading, kit.BackendPowerLoss().Costing(repeats)),
-		failing(rows("gets", threads, reading, kit.ActiveCutOff())),
+			kit.BackendPowerLoss.Costing(repeats)),
+		rows("agents-gets", panicking, reading, kit.BackendPowerLoss.Costing(repeats)),
+		failing(rows("gets", threads, reading, kit.ActiveCutOff)),
 		failing(rows("two", two, reading, kit.Broken(1).Costing(timing), kit.Broken(2).Costing(timing))),
 	}
 }
@@ -143,7 +143,7 @@ func balancerScenes() [][]scene {
 		rows("streams", web, streams, kit.ActivePause(s, kit.Queued), kit.ActivePause(2500*ms, kit.Lost), kit.SwitchStall(1500*ms, kit.Lost)),
 		rows("streams-agents", agents, streams, kit.ActivePause(3*s, kit.Lost), kit.SwitchStall(5*s, kit.Lost)),
 		rows("browsers", web, browsers, kit.ActivePause(400*ms, kit.Queued), kit.ActivePause(2500*ms, kit.Queued).Costing(resent),
-			kit.ActivePowerLoss().Costing(kit.Losses{RanTwice: 1})),
+			kit.ActivePowerLoss.Costing(kit.Losses{RanTwice: 1})),
 		rows("quiet", database, quiet, kit.ActiveFirewall("drops-reserved", "ip saddr 198.18.0.0/15 drop"),
 			kit.ActiveFirewall("admits-lan", "tcp dport 80 ip saddr != 192.168.42.0/24 drop")),
 		series("series/each-host", database, queries, 3, kit.ActivePause(s, kit.Queued), kit.ActivePause(2500*ms, kit.Lost),
@@ -163,13 +163,13 @@ func networkScenes() [][]scene {
 
 		visitors = kit.Load{Rate: 10, Fresh: true, Patience: 6 * time.Second}
 
-		powerLoss = kit.ActivePowerLoss().Costing(kit.Losses{Failed: 1}) // the request that is under way
+		powerLoss = kit.ActivePowerLoss.Costing(kit.Losses{Failed: 1}) // the request that is under way
 	)
 	return [][]scene{
-		rows("inspection", inspected, visitors, kit.Nothing(10*time.Second), kit.Handover(), kit.BackupPowerLoss(), powerLoss),
+		rows("inspection", inspected, visitors, kit.Nothing(10*time.Second), kit.Handover(), kit.BackupPowerLoss, powerLoss),
 		rows("hosts-50-vips-3", crowded, visitors, kit.Handover(), powerLoss),
 		rows("hosts-50-vips-20", large, visitors, powerLoss),
 		rows("spare", plain, visitors, kit.HandoverUnheard(), kit.HandoverToContainer(), kit.HandoverWithoutRoute()),
-		failing(rows("fabric", fabric, visitors, kit.ActiveUplinkLoss(), kit.BackupUplinkLoss(), kit.StartBesideCache())),
+		failing(rows("fabric", fabric, visitors, kit.ActiveUplinkLoss, kit.BackupUplinkLoss, kit.StartBesideCache())),
 	}
 }

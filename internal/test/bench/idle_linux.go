@@ -132,7 +132,7 @@ func (s *testbed) idleUsage(active string) (all []IdleResult, err error) {
 			if !s.stack.has(r) {
 				continue
 			}
-			list, err := n.of(r)
+			list, err := n.Find(r)
 			if err != nil {
 				return nil, err
 			}

@@ -274,7 +274,7 @@ func (n *node) canServe() bool {
 
 // takePower switches the active balancer off at a random moment, and waits for the other one to own the VIP.
 func (s *testbed) takePower(ctx context.Context, active *node) error {
-	if err := errors.Join(sleep(ctx, rand.N(phaseMax)), active.powerOff()); err != nil {
+	if err := errors.Join(sleep(ctx, rand.N(phaseMax)), active.PowerOff()); err != nil {
 		return err
 	}
 	moved, err := s.wait(ctx, 0, startMax, func() bool { n := s.active(); return n != nil && n != active })

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/client"
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 	"github.com/tandem-lb/tandem/internal/lab/site"
 )
 
@@ -214,71 +214,13 @@ func (n *node) stop() error {
 	return errors.Join(errs...)
 }
 
-// Where Debian has programs for administrators, and how long they may take.
-const (
-	nftPath     = "/usr/sbin/nft" // nftables
-	ipPath      = "/usr/sbin/ip"  // iproute2
-	setprivPath = "/usr/bin/setpriv"
-	runMax      = 10 * time.Second
-)
-
-// nft changes the host's firewall, as an administrator would.
-func (n *node) nft(command string) error { return runAdminTool(n.Host, nftPath, command) }
-
-// runAdminTool runs one of these programs in a host.
-func runAdminTool(h *lab.Host, path string, args ...string) error {
-	var output site.Tail
-	p, err := h.Start(lab.Command{Path: path, Args: args, Stdout: &output, Stderr: &output})
-	if err != nil {
-		return fmt.Errorf("%s in %s (apt-get install nftables iproute2): %w", path, h.Name(), err)
-	}
-	select {
-	case <-p.Done():
-	case <-time.After(runMax):
-		return fmt.Errorf("%s in %s: no end within %v", path, h.Name(), runMax)
-	}
-	if err := p.Wait(); err != nil {
-		return fmt.Errorf("%s %v in %s: %w: %s", path, args, h.Name(), err, &output)
-	}
-	return nil
+func (n *node) host() fault.Host {
+	boot := func() error { return errors.Join(n.site.stack.setUp(n), n.start()) }
+	return fault.Host{Machine: n.Machine, Boot: boot, Terminate: n.stop, Revive: n.start}
 }
 
-// powerOff cuts the power of the node.
-func (n *node) powerOff() error {
-	for _, s := range n.services {
-		s.unsupervise()
-	}
-	return n.PowerOff()
-}
-
-// powerOn restores the power, and starts the daemons that ran before.
-func (n *node) powerOn() error {
-	if err := n.PowerOn(); err != nil {
-		return err
-	}
-	if err := n.site.stack.setUp(n); err != nil {
-		return err
-	}
-	return n.start()
-}
-
-// of returns the node's processes of a role.
-func (n *node) of(r role) ([]site.Process, error) {
-	all, err := n.Processes()
-	if err != nil {
-		return nil, err
-	}
-	var out []site.Process
-	for _, p := range all {
-		if n.site.stack.role(p.Args) == r {
-			out = append(out, p)
-		}
-	}
-	if len(out) == 0 {
-		return nil, fmt.Errorf("%s has no process that is %s's %s; it has %v", n.name, n.site.stack.name, r, all)
-	}
-	return out, nil
-}
+// powerOn restores the power, and starts the daemons.
+func (n *node) powerOn() error { return n.host().PowerBack() }
 
 // status returns a line of /proc/PID/status, or "" if the process has ended.
 func status(pid int, key string) string {

@@ -242,7 +242,7 @@ func (s *testbed) sample(use map[role]*SoakUse) error {
 	for _, kind := range []role{roleKeeper, roleControl, roleProxy} {
 		mb, files := 0.0, 0.0
 		for _, n := range s.lbs {
-			list, err := n.of(kind)
+			list, err := n.Find(kind)
 			if err != nil {
 				return err
 			}

@@ -136,7 +136,7 @@ func lose(ctx context.Context, gone *node, all []*keptClient) (broken int, stall
 	for _, g := range all {
 		g.resetLongest()
 	}
-	if err := gone.powerOff(); err != nil {
+	if err := gone.PowerOff(); err != nil {
 		return 0, 0, err
 	}
 	if err := sleep(ctx, keptClientAfter); err != nil {

@@ -10,7 +10,6 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,22 +18,23 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/lab/site"
 	"github.com/tandem-lb/tandem/internal/test/kit"
 )
 
 // A role is the task of a balancer's process.
-type role string
+type role = site.Role
 
 const (
-	roleKeeper  role = "keeper" // holds the VIP
-	roleProxy   role = "proxy"
-	roleControl role = "control" // Tandem only
+	roleKeeper       = site.Keeper
+	roleProxy        = site.Proxy
+	roleControl      = site.Control
 	roleChannel role = "channel" // a TCP connection between the balancers, not a process; Tandem only
 	roleRules   role = "rules"   // nftables rules, not a process; Tandem only
 	roleOther   role = ""
 )
 
-// A stack is a product under test: the programs on the hosts, and the role of each process.
+// A stack is a product under test: the programs on the hosts.
 type stack struct {
 	name          string
 	roles         []role                              // roles that its balancers have
@@ -49,7 +49,6 @@ type stack struct {
 	setUp         func(n *node) error                 // prepares a balancer's fresh host
 	balancer      func(i int) (units []unit, e error) // of balancer number i, in the order in which they start
 	app           func(p hostAddr) unit
-	role          func(args []string) role // returns the role of a process, from its command line
 }
 
 // has reports whether the stack's balancers have a process of this role.
@@ -124,12 +123,6 @@ func tandem(advert time.Duration) *stack {
 				"agent", "--pool", "web", "--port", fmt.Sprint(appPort), "--join", vip.String(), "--", tandemPath(),
 			}, webapp(p)...)}
 		},
-		role: func(args []string) role {
-			if len(args) < 2 {
-				return roleOther
-			}
-			return map[string]role{"lb": roleKeeper, "proxy": roleProxy, "control": roleControl}[args[1]]
-		},
 	}
 }
 
@@ -169,9 +162,6 @@ func keepalivedWith(s setting, haproxyConf func(i int) string) *stack {
 			}, nil
 		},
 		app: func(p hostAddr) unit { return unit{path: tandemPath(), args: webapp(p)} },
-		role: func(args []string) role {
-			return map[string]role{"keepalived": roleKeeper, "haproxy": roleProxy}[path.Base(args[0])]
-		},
 	}
 }
 
@@ -243,7 +233,7 @@ func (s *service) supervise(p *lab.Process) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.wanted && s.proc == p {
-		if err := s.launch(); err != nil {
+		if err := s.launch(); err != nil && !errors.Is(err, lab.ErrOff) {
 			fmt.Fprintln(&s.node.Log, "bench:", err)
 		}
 	}

@@ -47,7 +47,6 @@ func trial(ctx context.Context, o options, st *stack, name string, phase time.Du
 
 // runFault does one repetition on a site that has just been started. It delays the fault by phase.
 func (s *testbed) runFault(ctx context.Context, o options, name string, phase time.Duration) (t Trial, moments []timestamp, err error) {
-	f := faults[name]
 	h, _ := faultSpecOf(name)
 	now := func(what string) time.Duration {
 		m := timestamp{what, s.Log.Now(), time.Now()}
@@ -64,14 +63,14 @@ func (s *testbed) runFault(ctx context.Context, o options, name string, phase ti
 	if err := s.serve(ctx, warm+phase, s.lbs...); err != nil {
 		return t, moments, err
 	}
-	v := faultTarget{testbed: s, active: s.active(), held: new(held)}
+	v := faultTarget{testbed: s, active: s.active()}
 	if v.active == nil {
 		return t, moments, errors.New("nobody is active any more")
 	}
 	v.backup = s.lbs[1-slices.Index(s.lbs, v.active)]
 	t.Before = v.active.name
 	if h.singleNode {
-		if err := v.backup.powerOff(); err != nil {
+		if err := v.backup.PowerOff(); err != nil {
 			return t, moments, err
 		}
 		if err := s.serve(ctx, warm, v.active); err != nil {
@@ -85,7 +84,8 @@ func (s *testbed) runFault(ctx context.Context, o options, name string, phase ti
 	}
 
 	from := now("fault")
-	if err := f.inject(v); err != nil {
+	repair, err := v.inject(name)
+	if err != nil {
 		return t, moments, err
 	}
 	now("injected")
@@ -95,12 +95,10 @@ func (s *testbed) runFault(ctx context.Context, o options, name string, phase ti
 	}
 	t.Held = s.activeName()
 	undo := now("undo")
-	if f.undo != nil {
-		if err := f.undo(v); err != nil {
-			return t, moments, err
-		}
-		now("undone")
+	if err := repair.Run(); err != nil {
+		return t, moments, err
 	}
+	now("undone")
 	if t.Calm, err = s.waitCalm(ctx, o.watch); err != nil {
 		return t, moments, err
 	}
@@ -122,7 +120,7 @@ func (s *testbed) runFault(ctx context.Context, o options, name string, phase ti
 
 // rebootActive takes the active through a power loss, and hands the VIP back to it as soon as it can take it.
 func (v faultTarget) rebootActive(ctx context.Context) error {
-	if err := errors.Join(v.powerLoss(), v.serve(ctx, calmFor, v.backup), v.powerBack(), v.serve(ctx, 0, v.lbs...)); err != nil {
+	if err := errors.Join(v.active.PowerOff(), v.serve(ctx, calmFor, v.backup), v.active.powerOn(), v.serve(ctx, 0, v.lbs...)); err != nil {
 		return err
 	}
 	var refused error

@@ -54,8 +54,9 @@ func TestAFaultThatAStackCannotHaveIsNotInTheTable(t *testing.T) {
 }
 
 func TestEveryFaultOfTheCommandLineExists(t *testing.T) {
+	faults := faultTarget{}.faults()
 	for _, name := range faultNames() {
-		if faults[name].inject == nil {
+		if faults[name] == nil {
 			t.Errorf("nothing is known of %s", name)
 		}
 	}

@@ -1,7 +1,6 @@
 package kit
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -10,10 +9,11 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 	"github.com/tandem-lb/tandem/internal/lab/site"
 )
 
-// A Fault is something that happens to a site. This file is the table of them.
+// A Fault is something that happens in a scene, with its name and duration. Most are rows of package fault.
 type Fault struct {
 	Name string
 	// Cost is what Tandem may lose beyond what keepalived and HAProxy lose.
@@ -21,11 +21,39 @@ type Fault struct {
 
 	lasts  time.Duration
 	cabled []string // the hosts that need a lab.Cable
-	inject func(*Site) (undo, error)
+	inject func(*Site) (fault.Undo, error)
 }
 
-// undo ends a fault. It is nil for one that stays, or ends by itself.
-type undo func() error
+// inject lets a fault happen to a host.
+func (s *Site) inject(f fault.Fault, victim *site.Machine) (fault.Undo, error) {
+	hosts := func(machines ...*site.Machine) (all []fault.Host) {
+		for _, m := range machines {
+			boot := func() error { return s.startBalancer(m) }
+			if slices.Contains(s.backends, m) {
+				boot = func() error { return s.startBackend(m) }
+			}
+			revive := func() error { <-s.holders[m].Done(); return s.startHolder(m) }
+			if m != nil {
+				all = append(all, fault.Host{Machine: m, Boot: boot, Terminate: func() error { return s.terminate(m) }, Revive: revive})
+			}
+		}
+		return all
+	}
+	return f(fault.Target{
+		Victim: hosts(victim)[0], Balancers: hosts(s.balancers...), Backends: hosts(s.backends...),
+		Gateways: hosts(s.gateway), Clients: hosts(s.client), Seed: s.Seed,
+	})
+}
+
+// OfActive makes a fault of the active balancer part of a scene. cabled names the hosts that need a lab.Cable.
+func OfActive(name string, lasts time.Duration, f fault.Fault, cabled ...string) Fault {
+	return Fault{Name: name, lasts: lasts, cabled: cabled, inject: func(s *Site) (fault.Undo, error) { return s.inject(f, s.active) }}
+}
+
+// OfBackend does the same for a fault of one backend.
+func OfBackend(name string, lasts time.Duration, f fault.Fault, cabled ...string) Fault {
+	return Fault{Name: name, lasts: lasts, cabled: cabled, inject: func(s *Site) (fault.Undo, error) { return s.inject(f, s.victim()) }}
+}
 
 // Costing returns the fault with a Cost.
 func (f Fault) Costing(cost Losses) Fault {
@@ -46,41 +74,37 @@ func (s *Site) victim() *site.Machine {
 	return s.backends[max(i, 0)]
 }
 
+// The faults without parameters.
+var (
+	AppKill          = OfBackend("app-kill", 6*time.Second, fault.KillAll)
+	BackendPowerLoss = OfBackend("backend-power-loss", 14*time.Second, fault.PowerLoss.ForGood())
+	ActivePowerLoss  = OfActive("power-loss", 6*time.Second, fault.PowerLoss.ForGood())
+	BackupPowerLoss  = OfActive("backup-power-loss", 3*time.Second, fault.PowerLoss.On(fault.Peers).ForGood())
+	ActiveCutOff     = OfActive("active-cut-off", 20*time.Second, fault.BackendsLost.ForGood()).Costing(oneMove)
+	ActiveUplinkLoss = OfActive("active-uplink-loss", 10*time.Second, fault.UplinkLoss)
+	BackupUplinkLoss = OfActive("backup-uplink-loss", 10*time.Second, fault.UplinkLoss.On(fault.Peers)).Costing(oneMove)
+
+	oneMove = Losses{VIPMoves: 1}
+)
+
 // Nothing leaves the site alone with its load.
 func Nothing(d time.Duration) Fault {
-	return Fault{Name: "for-" + d.String(), lasts: d, inject: func(*Site) (undo, error) { return nil, nil }}
-}
-
-// impair sets the cables of some hosts.
-func (s *Site) impair(q lab.Quality, hosts ...*site.Machine) undo {
-	for i, m := range hosts {
-		q.Seed = s.Seed + uint64(i)
-		m.Cable().Set(q)
-	}
-	return func() error {
-		s.impair(lab.Quality{}, hosts...)
-		return nil
-	}
+	return OfActive("for-"+d.String(), d, fault.Nothing)
 }
 
 // Loss loses a share of the frames to and from all backends.
 func Loss(percent float64) Fault {
-	return Fault{
-		Name: fmt.Sprintf("loss-%g%%", percent), lasts: 15 * time.Second, cabled: backendNames,
-		inject: func(s *Site) (undo, error) { return s.impair(lab.Quality{Loss: percent / 100}, s.backends...), nil },
-	}
+	lossy := fault.Impair(lab.Quality{Loss: percent / 100})
+	return OfBackend(fmt.Sprintf("loss-%g%%", percent), 15*time.Second, lossy.On(fault.Backends), backendNames...)
 }
 
 // LostSYNs loses the next n packets that open a connection to a backend.
 func LostSYNs(n int32) Fault {
-	return Fault{
-		Name: fmt.Sprintf("lost-syns-%d", n), lasts: 4 * time.Second, cabled: backendNames,
-		inject: func(s *Site) (undo, error) {
-			var seen atomic.Int32
-			drop := func(frame []byte) bool { return isSYN(frame) && seen.Add(1) <= n }
-			return s.impair(lab.Quality{Drop: drop}, s.backends...), nil
-		},
-	}
+	return OfBackend(fmt.Sprint("lost-syns-", n), 4*time.Second, func(t fault.Target) (fault.Undo, error) {
+		var seen atomic.Int32
+		drop := func(frame []byte) bool { return isSYN(frame) && seen.Add(1) <= n }
+		return fault.Impair(lab.Quality{Drop: drop}).On(fault.Backends)(t)
+	}, backendNames...)
 }
 
 // isSYN recognises the first packet of a TCP connection, in IPv4 without options.
@@ -91,13 +115,8 @@ func isSYN(frame []byte) bool {
 
 // Far puts one backend at a distance, behind a link of 10 Mbit/s.
 func Far(roundTrip time.Duration) Fault {
-	return Fault{
-		Name: "far-" + roundTrip.String(), lasts: 15 * time.Second, cabled: backendNames,
-		inject: func(s *Site) (undo, error) {
-			s.impair(lab.Quality{Delay: roundTrip / 2, Rate: 10e6}, s.victim())
-			return nil, nil
-		},
-	}
+	far := fault.Impair(lab.Quality{Delay: roundTrip / 2, Rate: 10e6})
+	return OfBackend("far-"+roundTrip.String(), 15*time.Second, far.ForGood(), backendNames...)
 }
 
 // Frames says what becomes of the frames for a machine that stands still.
@@ -109,48 +128,30 @@ const (
 	Lost   Frames = "lost"
 )
 
-// stall lets no frame pass to or from some hosts.
-func (s *Site) stall(frames Frames, hosts ...*site.Machine) undo {
-	if frames == Lost {
-		return s.impair(lab.Quality{Loss: 1}, hosts...)
+// stall lets no frame pass to or from a host.
+func (f Frames) stall() fault.Fault {
+	if f == Lost {
+		return fault.Impair(lab.Quality{Loss: 1})
 	}
-	for _, m := range hosts {
-		m.Cable().Hold()
-	}
-	return func() error {
-		for _, m := range hosts {
-			m.Cable().Release()
-		}
-		return nil
-	}
+	return fault.HoldFrames
 }
 
 // pause lets a machine stand still. Its clock goes on, like that of a guest whose clock jumps when it wakes.
-func (s *Site) pause(m *site.Machine, frames Frames) (undo, error) {
-	err := site.Freeze(m.Processes)
-	resume := s.stall(frames, m)
-	return func() error { return errors.Join(resume(), site.Thaw(m.Processes)) }, err
-}
+func (f Frames) pause() fault.Fault { return fault.All(fault.Freeze(), f.stall()) }
 
 // BackendPause lets the machine of one backend stand still.
 func BackendPause(d time.Duration, frames Frames) Fault {
-	return Fault{
-		Name: fmt.Sprintf("backend-pause-%v-%s", d, frames), lasts: d, cabled: backendNames,
-		inject: func(s *Site) (undo, error) { return s.pause(s.victim(), frames) },
-	}
+	return OfBackend(fmt.Sprintf("backend-pause-%v-%s", d, frames), d, frames.pause(), backendNames...)
 }
 
 // AppFreeze stops the processes of one backend, while its kernel goes on.
 func AppFreeze(d time.Duration) Fault {
-	return Fault{Name: "app-freeze-" + d.String(), lasts: d, inject: func(s *Site) (undo, error) {
-		processes := s.victim().Processes
-		return func() error { return site.Thaw(processes) }, site.Freeze(processes)
-	}}
+	return OfBackend("app-freeze-"+d.String(), d, fault.Freeze())
 }
 
 // Reports sends n long requests at once.
 func Reports(n int, d time.Duration) Fault {
-	return Fault{Name: fmt.Sprintf("reports-%dx%v", n, d), lasts: d, inject: func(s *Site) (undo, error) {
+	return Fault{Name: fmt.Sprintf("reports-%dx%v", n, d), lasts: d, inject: func(s *Site) (fault.Undo, error) {
 		c := s.clients
 		for _, u := range c.users[:n] {
 			c.running.Go(func() { c.send(u, "GET", d) })
@@ -161,82 +162,41 @@ func Reports(n int, d time.Duration) Fault {
 
 // Unwell lets /healthz fail on all backends, while they go on serving.
 func Unwell(d time.Duration) Fault {
-	return Fault{Name: "unwell-" + d.String(), lasts: d, inject: func(s *Site) (undo, error) {
+	return Fault{Name: "unwell-" + d.String(), lasts: d, inject: func(s *Site) (fault.Undo, error) {
 		return s.createFile(unwellFile, s.backends)
 	}}
 }
 
 // Broken lets n backends respond with 500, while they pass their checks.
 func Broken(n int) Fault {
-	return Fault{Name: fmt.Sprint("broken-", n), lasts: 14 * time.Second, inject: func(s *Site) (undo, error) {
+	return Fault{Name: fmt.Sprint("broken-", n), lasts: 14 * time.Second, inject: func(s *Site) (fault.Undo, error) {
 		return s.createFile(brokenFile, s.backends[:n])
 	}}
 }
 
-func (s *Site) createFile(name string, hosts []*site.Machine) (undo, error) {
+func (s *Site) createFile(name string, hosts []*site.Machine) (fault.Undo, error) {
 	create := func(m *site.Machine) error { return os.WriteFile(s.path(m, name), nil, 0o644) }
 	remove := func(m *site.Machine) error { return os.Remove(s.path(m, name)) }
 	return func() error { return each(hosts, remove) }, each(hosts, create)
 }
 
-// AppKill kills the processes of one backend.
-func AppKill() Fault {
-	return Fault{Name: "app-kill", lasts: 6 * time.Second, inject: func(s *Site) (undo, error) {
-		all, err := s.victim().Processes()
-		slices.Reverse(all) // parents first, or they would start new children
-		return nil, errors.Join(err, site.SignalAll(all, syscall.SIGKILL))
-	}}
-}
-
-// BackendPowerLoss switches one backend off.
-func BackendPowerLoss() Fault {
-	return Fault{Name: "backend-power-loss", lasts: 14 * time.Second, inject: func(s *Site) (undo, error) {
-		return nil, s.victim().PowerOff()
-	}}
-}
-
-// ActiveCutOff lets nothing pass between the active balancer and the backends.
-func ActiveCutOff() Fault {
-	return Fault{
-		Name: "active-cut-off", lasts: 20 * time.Second, Cost: Losses{VIPMoves: 1},
-		inject: func(s *Site) (undo, error) {
-			return nil, each(s.backends, func(m *site.Machine) error { return s.active.CutLink(m.Host) })
-		},
-	}
-}
-
 // ActivePause lets the machine of the active balancer stand still. Tandem moves the VIP for the sake of new clients.
 func ActivePause(d time.Duration, frames Frames) Fault {
-	return Fault{
-		Name: fmt.Sprintf("active-pause-%v-%s", d, frames), lasts: d, cabled: balancerNames, Cost: Losses{VIPMoves: 1},
-		inject: func(s *Site) (undo, error) { return s.pause(s.active, frames) },
-	}
+	return OfActive(fmt.Sprintf("active-pause-%v-%s", d, frames), d, frames.pause(), balancerNames...).Costing(oneMove)
 }
 
 // BackupPause does the same to the other balancer.
 func BackupPause(d time.Duration, frames Frames) Fault {
-	return Fault{
-		Name: fmt.Sprintf("backup-pause-%v-%s", d, frames), lasts: d, cabled: balancerNames,
-		inject: func(s *Site) (undo, error) { return s.pause(s.backup, frames) },
-	}
+	return OfActive(fmt.Sprintf("backup-pause-%v-%s", d, frames), d, frames.pause().On(fault.Peers), balancerNames...)
 }
 
 // SwitchStall lets the switch forward nothing.
 func SwitchStall(d time.Duration, frames Frames) Fault {
-	return Fault{
-		Name: fmt.Sprintf("switch-stall-%v-%s", d, frames), lasts: d, cabled: slices.Concat(balancerNames, backendNames),
-		inject: func(s *Site) (undo, error) { return s.stall(frames, slices.Concat(s.balancers, s.backends)...), nil },
-	}
-}
-
-// ActivePowerLoss switches the active balancer off.
-func ActivePowerLoss() Fault {
-	return Fault{Name: "power-loss", lasts: 6 * time.Second, inject: func(s *Site) (undo, error) { return nil, s.active.PowerOff() }}
+	stall := frames.stall().On(func(t fault.Target) []fault.Host { return slices.Concat(t.Balancers, t.Backends) })
+	return OfActive(fmt.Sprintf("switch-stall-%v-%s", d, frames), d, stall, slices.Concat(balancerNames, backendNames)...)
 }
 
 // ActiveFirewall gives only the active balancer a rule of nftables for its input.
 func ActiveFirewall(name, rule string) Fault {
-	return Fault{Name: "active-" + name, lasts: 35 * time.Second, inject: func(s *Site) (undo, error) {
-		return nil, s.shell(s.active, "nft 'add table inet wall { chain in { type filter hook input priority 0; "+rule+"; }; }'")
-	}}
+	return OfActive("active-"+name, 35*time.Second, fault.Firewall(rule).ForGood())
 }

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
@@ -37,7 +38,7 @@ type Site struct {
 	audit               Audit
 	gateway             *site.Machine                  // nil: there is none
 	arp                 []*lab.ARPCounter              // by balancer
-	holders             map[*site.Machine]*lab.Process // keepalived
+	holders             map[*site.Machine]*lab.Process // of the VIP: keepalived, or Tandem's keeper
 }
 
 // build makes the hosts, and starts their programs. The caller closes the site, also after an error.
@@ -121,17 +122,23 @@ func (s *Site) startBackend(m *site.Machine) error {
 		"--join", VIP.String(), "--gossip-key-file", "gossip.key", "--", "/bin/sh", "-e", "run")
 }
 
-func (s *Site) startBalancer(m *site.Machine) error {
-	if s.Tandem != "" {
-		return s.start(m, s.Tandem, "lb", "--config", s.path(m, "tandem.toml"))
+func (s *Site) startBalancer(m *site.Machine) (err error) {
+	if s.Tandem == "" {
+		err = s.start(m, "/usr/sbin/haproxy", "-db", "-f", "haproxy.cfg")
 	}
-	if err := s.start(m, "/usr/sbin/haproxy", "-db", "-f", "haproxy.cfg"); err != nil {
-		return err
+	return errors.Join(err, s.startHolder(m))
+}
+
+func (s *Site) startHolder(m *site.Machine) (err error) {
+	command := s.command(m, s.Tandem, "lb", "--config", s.path(m, "tandem.toml"))
+	if s.Tandem == "" {
+		command = s.command(m, "/usr/sbin/keepalived", "--dont-fork", "--log-console", "--vrrp", "--use-file", s.path(m, "keepalived.conf"))
 	}
-	p, err := m.Start(s.command(m, "/usr/sbin/keepalived", "--dont-fork", "--log-console", "--vrrp", "--use-file", s.path(m, "keepalived.conf")))
-	s.holders[m] = p
+	s.holders[m], err = m.Start(command)
 	return err
 }
+
+func (s *Site) terminate(m *site.Machine) error { return s.holders[m].Signal(syscall.SIGTERM) }
 
 // startupTime is how long a pair behaves differently after its start: Tandem's backup is more patient, and keepalived
 // announces itself once more.
