@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"github.com/tandem-lb/tandem/internal/lab/site"
 )
 
 // status is what a run needs of 'tandem status --json'. It serves to know when a step is over, and not to judge.
@@ -30,7 +32,7 @@ type status struct {
 
 // status returns the zero value for a balancer that does not answer.
 func (r *run) status(ctx context.Context, lb *node) (s status) {
-	out, _ := r.command(ctx, lb.Host, r.Tandem, "status", "--json")
+	out, _ := site.Run(ctx, lb.Host, r.Tandem, "status", "--json")
 	if json.Unmarshal([]byte(out), &s) != nil {
 		return status{}
 	}
@@ -75,7 +77,7 @@ func (s status) checksOf(server netip.Addr) (n uint64) {
 
 // order types a command until it succeeds: a starved balancer may refuse it for a moment.
 func (r *run) order(ctx context.Context, lb *node, args ...string) (err error) {
-	if r.until(ctx, "", func() bool { _, err = r.command(ctx, lb.Host, r.Tandem, args...); return err == nil }) == nil {
+	if r.until(ctx, "", func() bool { _, err = site.Run(ctx, lb.Host, r.Tandem, args...); return err == nil }) == nil {
 		return nil
 	}
 	return err

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 	"github.com/tandem-lb/tandem/internal/lab/site"
 	"github.com/tandem-lb/tandem/internal/test/doctest"
 	"github.com/tandem-lb/tandem/internal/test/kit"
@@ -63,17 +64,17 @@ type node struct {
 	daemon  lab.Command
 	program string // is installed as checkProgram
 	process *lab.Process
-	off     bool
 }
 
-// start also restores the power.
+func (n *node) host() fault.Host {
+	revive := func() error { <-n.process.Done(); return n.start() }
+	return fault.Host{Machine: n.Machine, Boot: n.start, Terminate: n.terminate, Revive: revive}
+}
+
+func (n *node) terminate() error { return n.process.Signal(syscall.SIGTERM) }
+
 func (n *node) start() (err error) {
-	if n.off {
-		if err := n.PowerOn(); err != nil {
-			return err
-		}
-	}
-	if n.off = false; n.program != "" {
+	if n.program != "" {
 		path, err := n.File(checkProgram)
 		if err != nil {
 			return err
@@ -91,7 +92,7 @@ func (n *node) ended() bool {
 	case <-n.process.Done():
 		return true
 	default:
-		return n.off
+		return false
 	}
 }
 
@@ -285,21 +286,5 @@ func (r *run) untilAllWrite(ctx context.Context) error {
 }
 
 func (r *run) stop(ctx context.Context, n *node) error {
-	return errors.Join(n.process.Signal(syscall.SIGTERM), r.until(ctx, n.Name()+" has stopped", n.ended))
-}
-
-// command runs a program on a host, and returns its standard output.
-func (r *run) command(ctx context.Context, host *lab.Host, path string, args ...string) (string, error) {
-	var out, errOut site.Tail
-	p, err := host.Start(lab.Command{Path: path, Args: args, Stdout: &out, Stderr: &errOut})
-	if err != nil {
-		return "", err
-	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	defer context.AfterFunc(ctx, func() { _ = p.Signal(syscall.SIGKILL) })()
-	if err := p.Wait(); err != nil {
-		return out.String(), fmt.Errorf("%s %v: %w: %s%s", filepath.Base(path), args, err, &out, &errOut)
-	}
-	return out.String(), nil
+	return errors.Join(n.terminate(), r.until(ctx, n.Name()+" has stopped", n.ended))
 }

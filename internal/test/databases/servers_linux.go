@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tandem-lb/tandem/internal/lab/site"
 	"github.com/tandem-lb/tandem/internal/test/kit"
 )
 
@@ -89,13 +90,13 @@ exec patroni patroni.yml`, n.Name(), n.addr, etcd, kit.PostgresDir())
 
 func patroniWhole(ctx context.Context, r *run) bool {
 	return slices.ContainsFunc(r.members(), func(n *node) bool {
-		_, err := r.command(ctx, r.client, "/usr/bin/curl", "-qsf", "--noproxy", "*", "-m", "5", fmt.Sprintf("http://%v:8008/synchronous", n.addr))
+		_, err := site.Run(ctx, r.client, "/usr/bin/curl", "-qsf", "--noproxy", "*", "-m", "5", fmt.Sprintf("http://%v:8008/synchronous", n.addr))
 		return err == nil
 	})
 }
 
 func patroniSwitchover(ctx context.Context, r *run, from *node) error {
-	_, err := r.command(ctx, r.client, "/usr/bin/curl", "-qsS", "--fail-with-body", "--noproxy", "*", "-d", fmt.Sprintf(`{"leader": %q}`, from.Name()),
+	_, err := site.Run(ctx, r.client, "/usr/bin/curl", "-qsS", "--fail-with-body", "--noproxy", "*", "-d", fmt.Sprintf(`{"leader": %q}`, from.Name()),
 		fmt.Sprintf("http://%v:8008/switchover", from.addr))
 	return err
 }

@@ -5,29 +5,34 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"syscall"
+
+	"github.com/tandem-lb/tandem/internal/lab/fault"
+	"github.com/tandem-lb/tandem/internal/lab/site"
 )
 
-// A fault is done to the writer or to the active balancer. Then the run undoes it, in a step of its own.
-type fault struct {
+// An event happens to the writer or to the active balancer. Then the run undoes it, in a step of its own.
+type event struct {
 	name     string
 	toWriter bool
 	moves    bool // another server becomes the writer
 	cutsTCP  bool // docs/failover/failures.md: connections through the proxy are lost
-	do       func(ctx context.Context, r *run, n *node) error
+	// brief says that the fault ends once the other balancer is active. A session that waited for an answer learns of
+	// its end from the returned host, at the latest.
+	brief bool
+	fault fault.Fault
+	do    func(ctx context.Context, r *run, n *node) error // in place of a fault
 }
 
-var faults = []fault{
+var faults = []event{
 	{name: "switchover", toWriter: true, moves: true, do: func(ctx context.Context, r *run, n *node) error { return r.db.switchover(ctx, r, n) }},
 	{name: "server-kill", toWriter: true, moves: true, do: killServer},
-	{name: "server-power-loss", toWriter: true, moves: true, do: powerOff},
+	{name: "server-power-loss", toWriter: true, moves: true, fault: fault.PowerLoss},
 	{name: "server-full", toWriter: true, do: fill},
 	{name: "handover", do: func(ctx context.Context, r *run, n *node) error { return r.order(ctx, n, "handover") }},
-	{name: "power-loss", cutsTCP: true, do: powerOff},
-	{name: "back-port-dead", do: cutFromServers},
-	{name: "keeper-kill", do: killKeeper},
+	{name: "power-loss", cutsTCP: true, brief: true, fault: fault.PowerLoss},
+	{name: "back-port-dead", brief: true, fault: fault.BackendsLost},
+	{name: "keeper-kill", brief: true, fault: fault.KeeperKill},
 	{name: "replace-proxy", do: func(ctx context.Context, r *run, n *node) error { return r.order(ctx, n, "reload", "--proxy") }},
 	{name: "restart", do: restart},
 }
@@ -41,7 +46,7 @@ func Faults() (names []string) {
 }
 
 // draw returns each of the named faults once in each round, in the order of the seed.
-func draw(c Config) (all []fault) {
+func draw(c Config) (all []event) {
 	random := rand.New(rand.NewPCG(c.Seed, 0))
 	for range c.Rounds {
 		for _, i := range random.Perm(len(faults)) {
@@ -53,21 +58,26 @@ func draw(c Config) (all []fault) {
 	return all
 }
 
-func powerOff(_ context.Context, _ *run, n *node) error {
-	n.off = true
-	return n.PowerOff()
+func (r *run) inject(ctx context.Context, e event, victim *node) (fault.Undo, error) {
+	if e.fault == nil {
+		return nil, e.do(ctx, r, victim)
+	}
+	t := fault.Target{Victim: victim.host(), Balancers: []fault.Host{r.balancers[0].host(), r.balancers[1].host()}}
+	for _, n := range r.servers {
+		t.Backends = append(t.Backends, n.host())
+	}
+	undo, err := e.fault(t)
+	if err != nil || !e.brief {
+		return undo, err
+	}
+	return nil, errors.Join(r.untilReplaced(ctx, victim), undo.Run())
 }
 
-// killServer kills all processes of a host, whose kernel then resets their connections.
+// killServer goes on until no process is left, since one may just have started another.
 func killServer(ctx context.Context, r *run, n *node) error {
 	return r.until(ctx, "the processes have ended", func() bool {
-		all, err := n.Processes()
-		for _, p := range all {
-			if found, err := os.FindProcess(p.PID); err == nil {
-				_ = found.Kill() // it may have ended
-			}
-		}
-		return err == nil && len(all) == 0 && n.ended()
+		_, err := fault.KillAll(fault.Target{Victim: n.host()})
+		return errors.Is(err, site.ErrNoProcess) && n.ended()
 	})
 }
 
@@ -101,31 +111,10 @@ func fill(ctx context.Context, r *run, n *node) error {
 	})
 }
 
-// cutFromServers lets no frame pass between a balancer and the servers, with the link up, until the other one is active.
-func cutFromServers(ctx context.Context, r *run, n *node) (err error) {
-	for _, s := range r.servers {
-		err = errors.Join(err, n.CutLink(s.Host))
-	}
-	err = errors.Join(err, r.untilReplaced(ctx, n))
-	for _, s := range r.servers {
-		err = errors.Join(err, n.HealLink(s.Host))
-	}
-	return err
-}
-
-// killKeeper starts the next keeper at once, as systemd does.
-func killKeeper(ctx context.Context, r *run, n *node) error {
-	if err := n.process.Signal(syscall.SIGKILL); err != nil {
-		return err
-	}
-	<-n.process.Done()
-	return errors.Join(r.untilReplaced(ctx, n), n.start())
-}
-
 // restart stops a balancer in order. It would wait for the sessions through its proxy until drain_time, so in mode "tcp"
 // the clients close them after they have written through the draining balancer.
 func restart(ctx context.Context, r *run, n *node) error {
-	if err := errors.Join(n.process.Signal(syscall.SIGTERM), r.untilReplaced(ctx, n), r.untilAllWrite(ctx)); err != nil {
+	if err := errors.Join(n.terminate(), r.untilReplaced(ctx, n), r.untilAllWrite(ctx)); err != nil {
 		return err
 	}
 	if r.Mode == "tcp" {
@@ -135,13 +124,14 @@ func restart(ctx context.Context, r *run, n *node) error {
 }
 
 // undergo does a fault and undoes it. Each of the two steps ends when all clients have written again.
-func (r *run) undergo(ctx context.Context, f fault) error {
+func (r *run) undergo(ctx context.Context, f event) error {
 	victim := r.active
 	if f.toWriter {
 		victim = r.writer()
 	}
 	r.step(Step{Name: fmt.Sprint(f.name, " of ", victim.Name()), Moves: f.moves, Cuts: f.cutsTCP && r.Mode == "tcp"})
-	if err := f.do(ctx, r, victim); err != nil {
+	undo, err := r.inject(ctx, f, victim)
+	if err != nil {
 		return err
 	}
 	if f.moves {
@@ -149,19 +139,15 @@ func (r *run) undergo(ctx context.Context, f fault) error {
 			return err
 		}
 	}
-	if victim.off && !f.toWriter { // a session that waited for an answer learns of its end from the host, at the latest
-		if err := errors.Join(r.untilReplaced(ctx, victim), victim.start()); err != nil {
-			return err
-		}
-	}
 	if err := r.untilAllWrite(ctx); err != nil {
 		return err
 	}
 	r.step(Step{Name: "recovery from " + f.name, Moves: f.moves && r.failsBack})
-	if victim.ended() {
-		if err := victim.start(); err != nil {
-			return err
-		}
+	if undo == nil && victim.ended() {
+		undo = victim.start
+	}
+	if err := undo.Run(); err != nil {
+		return err
 	}
 	return r.untilSound(ctx)
 }
