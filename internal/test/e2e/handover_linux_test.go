@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 )
 
 // A planned move breaks no connection, whichever node gets the order, and also when the VIP moves
@@ -201,33 +203,19 @@ pool = "web"
 drain_time = "3s"
 `
 
-// A failure strikes while a hands over to b.
+// A failure strikes a balancer while it hands over.
 type failure struct {
 	name   string
-	strike func(s *site, a, b string) (undo func())
+	strike fault.Fault
 }
 
 var failures = []failure{
-	{"keeper of the old", func(s *site, a, _ string) func() { return killKeeperFor(s, a) }},
-	{"keeper of the new", func(s *site, _, b string) func() { return killKeeperFor(s, b) }},
-	{"proxy of the old", func(s *site, a, _ string) func() { s.kill(s.process(a, "proxy")); return func() {} }},
-	{"proxy of the new", func(s *site, _, b string) func() { s.kill(s.process(b, "proxy")); return func() {} }},
-	{"path between them", func(s *site, a, b string) func() {
-		s.must(s.hosts[a].CutLink(s.hosts[b]))
-		return func() { s.must(s.hosts[a].HealLink(s.hosts[b])) }
-	}},
-	{"all of the old stands still", func(s *site, a, _ string) func() {
-		s.signalAll(a, syscall.SIGSTOP)
-		return func() { s.signalAll(a, syscall.SIGCONT) }
-	}},
-}
-
-// killKeeperFor kills a keeper. undo starts it again.
-func killKeeperFor(s *site, lb string) (undo func()) {
-	s.t.Helper()
-	s.kill(s.process(lb, "keeper"))
-	_ = s.ended(lb) // by SIGKILL
-	return func() { s.startLB(lb) }
+	{"keeper of the old", fault.KeeperKill},
+	{"keeper of the new", fault.KeeperKill.On(fault.Peers)},
+	{"proxy of the old", fault.ProxyKill},
+	{"proxy of the new", fault.ProxyKill.On(fault.Peers)},
+	{"path between them", fault.PeersLost},
+	{"all of the old stands still", fault.TandemFreeze},
 }
 
 // Something fails at any moment of a handover. There are never two owners, there is one again,
@@ -256,7 +244,6 @@ func TestAHandoverIsInterruptedAtAnyMoment(t *testing.T) {
 // balancer when all is well again.
 func interrupted(s *site, f failure, a string, moment time.Duration) (active string) {
 	s.t.Helper()
-	b := other(a)
 	conns := s.keepAlives(5)
 	defer func() {
 		for _, k := range conns {
@@ -270,7 +257,7 @@ func interrupted(s *site, f failure, a string, moment time.Duration) (active str
 		said <- fmt.Sprint(strings.TrimSpace(out), " ", err)
 	}()
 	time.Sleep(moment) // it may be any moment
-	undo := f.strike(s, a, b)
+	undo := s.injected(f.strike(s.faultTarget(a)))
 	time.Sleep(700 * time.Millisecond) // longer than any step of a handover waits
 	undo()
 	s.t.Logf("%v after the order to %s; the operator was told: %s", moment, a, <-said)

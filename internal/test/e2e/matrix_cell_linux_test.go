@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 )
 
@@ -310,13 +311,23 @@ func (c *cell) loseBackends(lb string) (string, func()) {
 		write(c.t, flag, "")
 		return "", func() { c.must(os.Remove(flag)) }
 	}
-	each := func(f func(*lab.Host) error) {
-		for _, name := range cellBackends {
-			c.must(f(c.hosts[name]))
-		}
+	return inCell(fault.BackendsLost)(c, lb)
+}
+
+// faultTarget describes the cell to a fault of one host. boot and start are those of faultHosts, for the balancers.
+func (c *cell) faultTarget(host string, boot, start func(lb string)) fault.Target {
+	t := fault.Target{
+		Victim: c.faultHosts(boot, start, host)[0], Balancers: c.faultHosts(boot, start, c.balancers...),
+		Backends: c.faultHosts(c.prepareBackend, nil, cellBackends...), Gateways: c.faultHosts(nil, nil, "router"),
+		Clients: []fault.Host{{Machine: &testsite.Machine{Host: c.client}}},
 	}
-	each(c.hosts[lb].CutLink)
-	return "", func() { each(c.hosts[lb].HealLink) }
+	if host == cellPartner {
+		t.Victim.Boot = func() error { c.bootPartner(); return nil }
+	}
+	if c.back {
+		t.BackSegment = "back"
+	}
+	return t
 }
 
 // groupState is what a balancer says of the VIP.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 	"github.com/tandem-lb/tandem/internal/test/kit"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
@@ -112,10 +113,7 @@ func backOutage(one, two time.Duration) func(*cell) time.Duration {
 
 var events = []incident{
 	{name: "handover", onOlderKernel: true, outage: always(0), do: func(c *cell, lb string) (string, func()) { return c.mustRun(lb, "handover"), func() {} }},
-	{name: "stop", outage: always(0), do: func(c *cell, lb string) (string, func()) {
-		c.signal(lb, syscall.SIGTERM)
-		return "", func() { c.must(c.ended(lb)); c.startBalancer(lb) }
-	}},
+	{name: "stop", outage: always(0), do: inCell(fault.Stop)},
 	{name: "reload", outage: always(0), do: func(c *cell, lb string) (string, func()) {
 		write(c.t, c.file, c.conf+"[[frontend]]\nlisten = \":81\"\npool = \"more\"\n[pool.more]\nbackends = "+c.backendList()+"\n")
 		if c.frontend == "" {
@@ -126,12 +124,12 @@ var events = []incident{
 		}
 		return c.mustRun(lb, "reload"), func() {}
 	}},
-	{name: "power-loss", onOlderKernel: true, outage: always(100 * time.Millisecond), do: (*cell).losePower},
-	{name: "front-link-down", unable: true, outage: byNetworks(100*time.Millisecond, 500*time.Millisecond), do: unplug(front)},
-	{name: "front-port-dead", unable: true, outage: byNetworks(150*time.Millisecond, 2*time.Second), do: cutOff(front)},
-	{name: "back-link-down", unable: true, outage: backOutage(100*time.Millisecond, 500*time.Millisecond), do: unplug(back)},
-	{name: "back-port-dead", unable: true, outage: backOutage(150*time.Millisecond, ofChecks), do: cutOff(back)},
-	{name: "backups-front-port-dead", backup: true, unable: true, do: cutOff(front), outage: func(c *cell) time.Duration {
+	{name: "power-loss", onOlderKernel: true, outage: always(100 * time.Millisecond), do: inCell(fault.PowerLoss)},
+	{name: "front-link-down", unable: true, outage: byNetworks(100*time.Millisecond, 500*time.Millisecond), do: inCell(fault.FrontLinkDown)},
+	{name: "front-port-dead", unable: true, outage: byNetworks(150*time.Millisecond, 2*time.Second), do: inCell(fault.FrontPortDead)},
+	{name: "back-link-down", unable: true, outage: backOutage(100*time.Millisecond, 500*time.Millisecond), do: inCell(fault.BackLinkDown)},
+	{name: "back-port-dead", unable: true, outage: backOutage(150*time.Millisecond, ofChecks), do: inCell(fault.BackPortDead)},
+	{name: "backups-front-port-dead", backup: true, unable: true, do: inCell(fault.FrontPortDead), outage: func(c *cell) time.Duration {
 		if !c.everyBalancerCarries() {
 			return 0
 		}
@@ -140,36 +138,15 @@ var events = []incident{
 	{name: "backends-lost", unable: true, outage: always(ofChecks), do: (*cell).loseBackends},
 }
 
-func (c *cell) losePower(lb string) (string, func()) {
-	c.must(c.hosts[lb].PowerOff())
-	return "", func() { c.must(c.hosts[lb].PowerOn()); c.prepareBalancer(lb); c.startBalancer(lb) }
+func inCell(f fault.Fault) func(*cell, string) (string, func()) {
+	return func(c *cell, host string) (string, func()) {
+		boot := func(lb string) { c.prepareBalancer(lb); c.startBalancer(lb) }
+		return "", c.injected(f(c.faultTarget(host, boot, c.startBalancer)))
+	}
 }
 
 // earlyPowerLoss does not depend on the mode.
-var earlyPowerLoss = incident{name: "early-power-loss", early: true, outage: always(150 * time.Millisecond), do: (*cell).losePower}
-
-func front(*cell) string { return "lan" }
-
-func back(c *cell) string {
-	if c.back {
-		return "back"
-	}
-	return "lan"
-}
-
-func unplug(segment func(*cell) string) func(*cell, string) (string, func()) {
-	return func(c *cell, lb string) (string, func()) {
-		c.must(c.hosts[lb].Unplug(segment(c)))
-		return "", func() { c.must(c.hosts[lb].Replug(segment(c))) }
-	}
-}
-
-func cutOff(segment func(*cell) string) func(*cell, string) (string, func()) {
-	return func(c *cell, lb string) (string, func()) {
-		c.must(c.hosts[lb].CutOff(segment(c)))
-		return "", func() { c.must(c.hosts[lb].Reattach(segment(c))) }
-	}
-}
+var earlyPowerLoss = incident{name: "early-power-loss", early: true, outage: always(150 * time.Millisecond), do: inCell(fault.PowerLoss)}
 
 // sessionShut is for the modes with BGP.
 var sessionShut = incident{name: "session-shut", unable: true, outage: always(500 * time.Millisecond), do: func(c *cell, lb string) (string, func()) {

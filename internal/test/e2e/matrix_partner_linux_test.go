@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 )
 
@@ -25,8 +26,8 @@ const (
 // partnerEvents happen while keepalived has the VIP.
 var partnerEvents = []incident{
 	{name: "partner-stop", partner: true, outage: always(vrrpSkew), do: signalPartner(syscall.SIGTERM)},
-	{name: "partner-power-loss", partner: true, outage: always(vrrpMasterDown), do: powerOffPartner},
-	{name: "partner-link-down", partner: true, outage: always(vrrpMasterDown), do: unplugPartner},
+	{name: "partner-power-loss", partner: true, outage: always(vrrpMasterDown), do: inCell(fault.PowerLoss)},
+	{name: "partner-link-down", partner: true, outage: always(vrrpMasterDown), do: inCell(fault.FrontLinkDown)},
 	{name: "partner-frozen", partner: true, leavesVIP: true, outage: always(vrrpMasterDown), do: signalPartner(syscall.SIGSTOP)},
 	{name: "partner-killed", partner: true, leavesVIP: true, outage: always(vrrpMasterDown), do: signalPartner(syscall.SIGKILL)},
 }
@@ -34,21 +35,13 @@ var partnerEvents = []incident{
 // signalPartner sends a signal to both processes of keepalived. They are frozen first, so that neither cleans up after the other.
 func signalPartner(sig syscall.Signal) func(*cell, string) (string, func()) {
 	return func(c *cell, _ string) (string, func()) {
-		var pids []int
+		var both []testsite.Process
 		c.until("keepalived has started its child", func() (bool, string) {
-			pids = nil
-			c.each(cellPartner, func(pid int, args []string) {
-				if filepath.Base(args[0]) == "keepalived" {
-					pids = append(pids, pid)
-				}
-			})
-			return len(pids) == 2, fmt.Sprint(pids)
+			var err error
+			both, err = (&testsite.Machine{Host: c.hosts[cellPartner]}).Find(testsite.Keeper)
+			return len(both) == 2, fmt.Sprint(both, err)
 		})
-		send := func(sig syscall.Signal) {
-			for _, pid := range pids {
-				syscall.Kill(pid, sig) // it may just have ended
-			}
-		}
+		send := func(sig syscall.Signal) { c.must(testsite.SignalAll(both, sig)) }
 		if send(syscall.SIGSTOP); sig == syscall.SIGSTOP {
 			return "", func() { send(syscall.SIGCONT) }
 		}
@@ -57,13 +50,6 @@ func signalPartner(sig syscall.Signal) func(*cell, string) (string, func()) {
 		return "", func() { c.ended(cellPartner); c.startKeepalived() }
 	}
 }
-
-func powerOffPartner(c *cell, _ string) (string, func()) {
-	c.must(c.hosts[cellPartner].PowerOff())
-	return "", func() { c.must(c.hosts[cellPartner].PowerOn()); c.bootPartner() }
-}
-
-func unplugPartner(c *cell, _ string) (string, func()) { return unplug(front)(c, cellPartner) }
 
 // addPartner adds keepalived's host, and waits until it has the VIP.
 func (c *cell) addPartner() {

@@ -2,11 +2,12 @@ package e2e
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"slices"
-	"syscall"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/lab/fault"
+	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 )
 
 // cost is which connections docs/failover/failures.md lets an action lose.
@@ -60,29 +61,29 @@ var actions = []action{
 	{name: "maint-off", do: onVictim("maint", "off")},
 	{name: "stop", do: stopOnce},
 	{name: "quiet", anywhere: true, do: func(c *cluster, _ string) func() { c.pause(quietTime); return nil }},
-	{name: "flush-ruleset", do: func(c *cluster, lb string) func() { c.nft(lb, "flush ruleset"); return nil }},
+	{name: "flush-ruleset", do: inCluster(fault.FlushRuleset)},
 	{name: "close-port", part: "firewall", do: closePort},
-	{name: "kill-control", do: signalTo(syscall.SIGKILL, "control")},
-	{name: "kill-keeper", withVotes: proxied, part: "host", do: signalTo(syscall.SIGKILL, "lb")},
+	{name: "kill-control", do: inCluster(fault.ControlKill)},
+	{name: "kill-keeper", withVotes: proxied, part: "host", do: inCluster(fault.KeeperKill)},
 	{name: "kill-keeper-and-clear-run", withVotes: proxied, part: "host", do: killAndClearRun},
-	{name: "freeze-keeper", withVotes: proxied, part: "host", do: signalTo(syscall.SIGSTOP, "lb")},
+	{name: "freeze-keeper", withVotes: proxied, part: "host", do: inCluster(fault.KeeperFreeze)},
 	{name: "pause", withVotes: proxied, do: pauseHost},
 	{name: "pause-other", withVotes: proxied, toOther: true, do: pauseHost},
 	{name: "stall-switch", withVotes: proxied, do: stallSwitch},
 
-	{name: "kill-proxy", cost: proxied, do: signalTo(syscall.SIGKILL, "proxy")},
-	{name: "freeze-proxy", cost: proxied, part: "host", do: signalTo(syscall.SIGSTOP, "proxy")},
-	{name: "freeze-all", cost: proxied, part: "host", do: signalTo(syscall.SIGSTOP, "lb", "proxy", "control")},
+	{name: "kill-proxy", cost: proxied, do: inCluster(fault.ProxyKill)},
+	{name: "freeze-proxy", cost: proxied, part: "host", do: inCluster(fault.ProxyFreeze)},
+	{name: "freeze-all", cost: proxied, part: "host", do: inCluster(fault.TandemFreeze)},
 	{name: "power-off", cost: proxied, part: "host", do: powerOff},
-	{name: "front-link-down", cost: proxied, part: "network", do: ofMatrix(unplug(front))},
-	{name: "front-port-dead", cost: proxied, part: "network", do: ofMatrix(cutOff(front))},
-	{name: "back-link-down", cost: proxied, part: "network", do: ofMatrix(unplug(back))},
-	{name: "back-port-dead", cost: proxied, part: "network", do: ofMatrix(cutOff(back))},
+	{name: "front-link-down", cost: proxied, part: "network", do: inCluster(fault.FrontLinkDown)},
+	{name: "front-port-dead", cost: proxied, part: "network", do: inCluster(fault.FrontPortDead)},
+	{name: "back-link-down", cost: proxied, part: "network", do: inCluster(fault.BackLinkDown)},
+	{name: "back-port-dead", cost: proxied, part: "network", do: inCluster(fault.BackPortDead)},
 
-	{name: "backends-lost", cost: everything, part: "network", do: ofMatrix((*cell).loseBackends)},
-	{name: "split", cost: everything, part: "network", do: split},
+	{name: "backends-lost", cost: everything, part: "network", do: inCluster(fault.BackendsLost)},
+	{name: "split", cost: everything, part: "network", do: inCluster(fault.Split)},
 	{name: "power-off-other", cost: everything, part: "host", toOther: true, do: powerOff},
-	{name: "kill-other-keeper", cost: everything, part: "host", toOther: true, do: signalTo(syscall.SIGKILL, "lb")},
+	{name: "kill-other-keeper", cost: everything, part: "host", toOther: true, do: inCluster(fault.KeeperKill)},
 }
 
 func byOperator(args ...string) func(*cluster, string) func() {
@@ -97,23 +98,17 @@ func ofMatrix(do func(*cell, string) (string, func())) func(*cluster, string) fu
 	return func(c *cluster, lb string) func() { _, undo := do(c.cell, lb); return undo }
 }
 
-// signalTo sends a signal to the processes of these kinds. Those that it has stopped go on when the fault ends.
-func signalTo(sig syscall.Signal, kinds ...string) func(*cluster, string) func() {
-	return func(c *cluster, lb string) func() {
-		var pids []int
-		c.each(lb, func(pid int, args []string) {
-			if slices.Contains(kinds, args[1]) && syscall.Kill(pid, sig) == nil { // it may just have ended
-				pids = append(pids, pid)
-			}
-		})
-		return func() {
-			for _, pid := range pids {
-				if sig == syscall.SIGSTOP {
-					syscall.Kill(pid, syscall.SIGCONT)
-				}
-			}
-		}
+func inCluster(f fault.Fault) func(*cluster, string) func() {
+	return func(c *cluster, lb string) func() { return c.inject(f, lb) }
+}
+
+// inject lets a fault happen to a host. Its end starts no keeper, since endFaults does that.
+func (c *cluster) inject(f fault.Fault, host string) func() {
+	undo, err := f(c.faultTarget(host, c.boot, nil))
+	if errors.Is(err, testsite.ErrNoProcess) || errors.Is(err, os.ErrProcessDone) { // an earlier step has ended it
+		err = nil
 	}
+	return c.injected(undo, err)
 }
 
 // hiccupTime is how long a machine or the switch stands still.
@@ -121,37 +116,32 @@ const hiccupTime = 1500 * time.Millisecond
 
 // stall lets no frame pass to or from some balancers for hiccupTime. Its end would also end another fault of the network, so
 // it is left out beside one.
-func (c *cluster) stall(lbs ...string) {
-	if slices.ContainsFunc(c.faults, func(f fault) bool { return f.part == "network" }) {
+func (c *cluster) stall(isolate fault.Fault, lb string) {
+	if slices.ContainsFunc(c.faults, func(f openFault) bool { return f.part == "network" }) {
 		return
 	}
-	for _, lb := range lbs {
-		c.must(c.hosts[lb].Isolate())
-	}
+	undo := c.inject(isolate, lb)
 	time.Sleep(hiccupTime)
-	for _, lb := range lbs {
-		c.must(c.hosts[lb].Unisolate())
-	}
+	undo()
 }
 
 // pauseHost lets a balancer's machine stand still, kernel and all.
 func pauseHost(c *cluster, lb string) func() {
-	resume := signalTo(syscall.SIGSTOP, "lb", "proxy", "control")(c, lb)
-	c.stall(lb)
+	resume := c.inject(fault.TandemFreeze, lb)
+	c.stall(fault.Isolate, lb)
 	resume()
 	return nil
 }
 
-func stallSwitch(c *cluster, _ string) func() {
-	c.stall(c.balancers...)
+func stallSwitch(c *cluster, lb string) func() {
+	c.stall(fault.Isolate.On(fault.Balancers), lb)
 	return nil
 }
 
 // closePort changes a host behind Tandem's back: its firewall refuses new clients of a frontend.
 func closePort(c *cluster, lb string) func() {
 	c.audit.Excuse(15*time.Second + noticeTime) // until the next probe, as the known limits say
-	c.wall(lb, atInput, fmt.Sprintf("tcp dport %d tcp flags & (syn | ack) == syn drop", proxiedPort))
-	return func() { c.wall(lb, atInput, "") }
+	return c.inject(fault.ClosePort(proxiedPort), lb)
 }
 
 // stopOnce sends a keeper one SIGTERM at most, as systemd does. A second one would cut the connections that drain.
@@ -160,12 +150,12 @@ func stopOnce(c *cluster, lb string) func() {
 		return nil
 	}
 	c.stopping = c.procs[lb]
-	return signalTo(syscall.SIGTERM, "lb")(c, lb)
+	return c.inject(fault.Stop, lb)
 }
 
 // killAndClearRun kills a keeper that systemd is stopping, which then removes the service's runtime directory.
 func killAndClearRun(c *cluster, lb string) func() {
-	undo := signalTo(syscall.SIGKILL, "lb")(c, lb)
+	undo := c.inject(fault.KeeperKill, lb)
 	c.ended(lb)
 	dir, err := c.hosts[lb].File("/run/tandem")
 	c.must(errors.Join(err, os.RemoveAll(dir)))
@@ -173,24 +163,6 @@ func killAndClearRun(c *cluster, lb string) func() {
 }
 
 func powerOff(c *cluster, lb string) func() {
-	c.endFaults(func(f fault) bool { return f.lb == lb && f.part != "host" }) // a boot brings its links up, and resets its firewall
-	c.must(c.hosts[lb].PowerOff())
-	return func() { c.must(c.hosts[lb].PowerOn()); c.boot(lb) }
-}
-
-// split leaves a balancer alone with the second backend.
-func split(c *cluster, lb string) func() {
-	each := func(cut bool) {
-		for _, here := range []string{lb, "web2"} {
-			for _, there := range append(c.besides(lb), "web1", "router") {
-				if cut {
-					c.must(c.hosts[here].CutLink(c.hosts[there]))
-				} else {
-					c.must(c.hosts[here].HealLink(c.hosts[there]))
-				}
-			}
-		}
-	}
-	each(true)
-	return func() { each(false) }
+	c.endFaults(func(f openFault) bool { return f.lb == lb && f.part != "host" }) // a boot brings its links up, and resets its firewall
+	return c.inject(fault.PowerLoss, lb)
 }

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
@@ -34,22 +35,22 @@ var experiments = map[string]struct {
 }
 
 // lastingFaults leave the site serving. They are given a backup.
-var lastingFaults = map[string]func(c *cluster, backup string) fault{
-	"with-backup-off": func(c *cluster, lb string) fault { return fault{lb: lb, part: "host", undo: powerOff(c, lb)} },
-	"with-backup-unplugged": func(c *cluster, lb string) fault {
-		return fault{lb: lb, part: "network", undo: ofMatrix(unplug(front))(c, lb)}
+var lastingFaults = map[string]func(c *cluster, backup string) openFault{
+	"with-backup-off": func(c *cluster, lb string) openFault { return openFault{lb: lb, part: "host", undo: powerOff(c, lb)} },
+	"with-backup-unplugged": func(c *cluster, lb string) openFault {
+		return openFault{lb: lb, part: "network", undo: c.inject(fault.FrontLinkDown, lb)}
 	},
-	"with-backup-walled": func(c *cluster, lb string) fault {
+	"with-backup-walled": func(c *cluster, lb string) openFault {
 		undo := closePort(c, lb)
 		c.untilPorts(c.active(), lb, "blocked", func(r portResults) bool { return r.Blocked > 0 })
-		return fault{lb: lb, part: "firewall", undo: undo}
+		return openFault{lb: lb, part: "firewall", undo: undo}
 	},
-	"with-backend-dead": func(c *cluster, _ string) fault {
-		c.nft("web1", "table inet dead { chain input { type filter hook input priority 0; meta l4proto tcp drop; }; }")
+	"with-backend-dead": func(c *cluster, _ string) openFault {
+		undo := c.inject(fault.Firewall("meta l4proto tcp drop"), "web1")
 		for _, lb := range c.balancers {
 			c.untilSays(lb, "backends --node "+lb+" web", "Its check fails")
 		}
-		return fault{undo: func() { c.nft("web1", "delete table inet dead") }}
+		return openFault{undo: undo}
 	},
 }
 
@@ -94,8 +95,8 @@ func (c *cluster) tryClaims(q sequence) error {
 	}
 	experiment, undisturbed := experiments[q.features[i]], len(q.moves) == 0
 	c.untilCalm()
-	c.faults = append(c.faults, fault{undo: func() {}}) // with a fault in force, hold does not ask every balancer
-	defer c.endFaults(func(fault) bool { return true })
+	c.faults = append(c.faults, openFault{undo: func() {}}) // with a fault in force, hold does not ask every balancer
+	defer c.endFaults(func(openFault) bool { return true })
 	for _, feature := range q.features {
 		if begin := lastingFaults[feature]; begin != nil {
 			c.faults, undisturbed = append(c.faults, begin(c, c.besides(c.active())[0])), false
@@ -214,12 +215,11 @@ func (c *cluster) tryReboot(words []string, held *heldConnections) error {
 // cutPower switches a balancer off until the faults end.
 func (c *cluster) cutPower(lb string) {
 	if c.harmed(lb, "network") || c.harmed(lb, "firewall") { // the host must have its links when it boots
-		i := slices.IndexFunc(c.faults, func(f fault) bool { return f.lb == lb })
+		i := slices.IndexFunc(c.faults, func(f openFault) bool { return f.lb == lb })
 		c.faults[i].undo()
 		c.faults = slices.Delete(c.faults, i, i+1)
 	}
-	c.must(c.hosts[lb].PowerOff())
-	c.faults = append(c.faults, fault{lb: lb, part: "host", undo: func() { c.must(c.hosts[lb].PowerOn()); c.boot(lb) }})
+	c.faults = append(c.faults, openFault{lb: lb, part: "host", undo: c.inject(fault.PowerLoss, lb)})
 }
 
 // claimsLossless returns a balancer to which the first group is said to move without loss.

@@ -30,13 +30,13 @@ type cluster struct {
 	*cell
 	vips     []netip.Addr // one for each group
 	layer4   string       // "nat", "forward" or ""
-	faults   []fault      // in force
+	faults   []openFault  // in force
 	stopping *lab.Process // the keeper that was last told to stop
 	edits    int          // of files, so far
 	audit    kit.Audit
 }
 
-type fault struct {
+type openFault struct {
 	lb, part string
 	until    time.Time
 	undo     func()
@@ -46,6 +46,7 @@ const proxiedPort, layer4Port = 5432, 7000
 
 func newCluster(t *testing.T, q sequence) *cluster {
 	t.Helper()
+	requireProgram(t, "nft", "nftables")
 	c := &cluster{}
 	for _, mode := range []string{"nat", "forward"} {
 		if q.has(mode) {
@@ -122,7 +123,7 @@ func (c *cluster) firstBackend() string {
 }
 
 func (c *cluster) harmed(lb, part string) bool {
-	return slices.ContainsFunc(c.faults, func(f fault) bool { return f.lb == lb && f.part == part })
+	return slices.ContainsFunc(c.faults, func(f openFault) bool { return f.lb == lb && f.part == part })
 }
 
 // operator returns a balancer on which a command can be typed, if there is one.
@@ -140,8 +141,8 @@ func (c *cluster) typeIn(lb string, args ...string) {
 }
 
 // endFaults undoes the faults that are due. Then it starts the keepers that have ended, as systemd would.
-func (c *cluster) endFaults(due func(fault) bool) {
-	c.faults = slices.DeleteFunc(c.faults, func(f fault) bool {
+func (c *cluster) endFaults(due func(openFault) bool) {
+	c.faults = slices.DeleteFunc(c.faults, func(f openFault) bool {
 		if !due(f) {
 			return false
 		}
@@ -162,7 +163,7 @@ func (c *cluster) endFaults(due func(fault) bool) {
 // pause lets time pass, in which faults end.
 func (c *cluster) pause(d time.Duration) {
 	for end := time.Now().Add(d); ; time.Sleep(10 * time.Millisecond) {
-		if c.endFaults(func(f fault) bool { return time.Now().After(f.until) }); time.Now().After(end) {
+		if c.endFaults(func(f openFault) bool { return time.Now().After(f.until) }); time.Now().After(end) {
 			return
 		}
 	}
@@ -215,12 +216,12 @@ func (c *cluster) keepConnections(q sequence) error {
 		if m.anywhere || !c.harmed(lb, "host") && !c.harmed(lb, m.part) {
 			c.t.Logf("%s: %s, victim %s", time.Now().Format("15:04:05.000"), m.name, lb)
 			if undo := m.do(c, lb); m.part != "" {
-				c.faults = append(c.faults, fault{lb, m.part, time.Now().Add(m.lasts), undo})
+				c.faults = append(c.faults, openFault{lb, m.part, time.Now().Add(m.lasts), undo})
 			}
 		}
 		c.pause(m.pause)
 	}
-	c.endFaults(func(fault) bool { return true })
+	c.endFaults(func(openFault) bool { return true })
 	return errors.Join(endAudit(), held.check())
 }
 
@@ -351,7 +352,7 @@ func (c *cluster) untilCopied(conns []net.Conn) {
 func (c *cluster) proveSpare(active string) error {
 	held := c.hold(proxied)
 	defer held.close()
-	c.faults = append(c.faults, fault{lb: active, part: "host"})
+	c.faults = append(c.faults, openFault{lb: active, part: "host"})
 	c.must(c.hosts[active].PowerOff())
 	c.hold(free).close()
 	if err := held.check(); err != nil {

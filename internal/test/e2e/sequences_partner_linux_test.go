@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"syscall"
+
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 )
 
 // With the feature "vrrp", the first group has a keepalived as its partner. A sequence begins and ends when a handover has
@@ -14,11 +16,11 @@ import (
 var partnerActions = []action{
 	{name: "stop-partner", part: "host", toPartner: true, do: ofMatrix(signalPartner(syscall.SIGTERM))},
 	{name: "kill-partner", part: "host", toPartner: true, do: ofMatrix(signalPartner(syscall.SIGKILL))},
-	{name: "power-off-partner", part: "host", toPartner: true, do: ofMatrix(powerOffPartner)},
+	{name: "power-off-partner", part: "host", toPartner: true, do: inCluster(fault.PowerLoss)},
 
 	// A keepalived that resumes or is cut off has missed adverts, and takes the VIP.
 	{name: "freeze-partner", cost: everything, part: "host", toPartner: true, do: ofMatrix(signalPartner(syscall.SIGSTOP))},
-	{name: "partner-port-dead", cost: everything, part: "host", toPartner: true, do: ofMatrix(cutOff(front))},
+	{name: "partner-port-dead", cost: everything, part: "host", toPartner: true, do: inCluster(fault.FrontPortDead)},
 	{name: "handover-to-partner", cost: everything, anywhere: true, do: func(c *cluster, _ string) func() {
 		for _, lb := range c.balancers { // all but the active one refuse
 			c.typeIn(lb, "handover", "--group", "default", "--to", "keepalived")

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 )
 
@@ -216,4 +218,44 @@ func (s *site) startIn(procs, host string, args ...string) {
 		s.t.Fatal(err)
 	}
 	s.logs[host], s.procs[host] = log, p
+}
+
+// faultTarget describes a pair to a fault of one balancer.
+func (s *site) faultTarget(lb string) fault.Target {
+	start := func(name string) { s.startLB(name) }
+	hosts := s.faultHosts(start, start, lb, other(lb))
+	return fault.Target{Victim: hosts[0], Balancers: hosts}
+}
+
+// faultHosts returns hosts that call boot after a power loss, and start after the end of their daemon.
+// A nil start leaves it ended.
+func (s *site) faultHosts(boot, start func(name string), names ...string) (all []fault.Host) {
+	for _, name := range names {
+		terminated := false
+		all = append(all, fault.Host{
+			Machine:   &testsite.Machine{Host: s.hosts[name]},
+			Boot:      func() error { boot(name); return nil },
+			Terminate: func() error { terminated = true; return s.procs[name].Signal(syscall.SIGTERM) },
+			Revive: func() error {
+				if start == nil {
+					return nil
+				}
+				if err := s.ended(name); err != nil && terminated {
+					return err
+				}
+				start(name)
+				return nil
+			},
+		})
+	}
+	return all
+}
+
+// injected takes the results of a fault. On a starved machine, a process may stop late.
+func (s *site) injected(undo fault.Undo, err error) func() {
+	s.t.Helper()
+	if !errors.Is(err, testsite.ErrStillRunning) {
+		s.must(err)
+	}
+	return func() { s.must(undo.Run()) }
 }
