@@ -3,7 +3,6 @@ package e2e
 import (
 	"fmt"
 	"io"
-	"net/http"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -188,18 +187,13 @@ func TestAProxyRunsOnlyWhereThereIsAFrontend(t *testing.T) {
 	s.startApp("web1", "web2")
 	s.untilServedBy("web1", "web2")
 	user := s.keepAlives(1)[0]
-	if _, err := fmt.Fprintf(user.conn, "GET /stream?n=20&ms=100 HTTP/1.1\r\nHost: %s\r\n\r\n", vip); err != nil {
-		t.Fatal(err)
-	}
-	resp, err := http.ReadResponse(user.in, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	resp, err := user.open("/stream?n=20&ms=100")
+	s.must(err)
 	reload(address)
 	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
 		t.Errorf("an answer that was under way breaks off: %v", err)
 	}
-	user.conn.Close()
+	user.Close()
 	for _, app := range []string{"web1", "web2"} { // no pool has them any more
 		s.signal(app, syscall.SIGTERM)
 		_ = s.ended(app) // at once: no balancer could send it another request

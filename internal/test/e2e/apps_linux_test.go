@@ -155,14 +155,8 @@ command = ["/bin/sh", "-c", "echo here I am; exec sleep 1000"]
 		t.Fatal(err)
 	}
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(patience))
-	if _, err := fmt.Fprintf(c, "GET /stream?n=20&ms=100 HTTP/1.1\r\nHost: %s\r\n\r\n", vip); err != nil {
-		t.Fatal(err)
-	}
-	stream, err := http.ReadResponse(c.r, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	stream, err := c.open("/stream?n=20&ms=100")
+	s.must(err)
 	lines := bufio.NewScanner(stream.Body)
 	if !lines.Scan() {
 		t.Fatal("the stream has no first line")

@@ -1,19 +1,15 @@
 package e2e
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
-	"net/http"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/tandem-lb/tandem/internal/test/pinned"
-	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 const twoStatic = `backends = ["192.168.42.21:3000", "192.168.42.22:3000"]` + "\n"
@@ -156,9 +152,7 @@ func TestHundredsOfBackendsAreDrainedOnBothBalancers(t *testing.T) {
 	}
 	socket, err := s.hosts["lb1"].File("/run/tandem/control.sock")
 	s.must(err)
-	c := http.Client{Timeout: testenv.Patience, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", socket)
-	}}}
+	c := httpAt(socket)
 	defer c.CloseIdleConnections()
 	for _, addr := range addrs {
 		resp, err := c.Post("http://lb1/v1/backend", "application/json", strings.NewReader(fmt.Sprintf(`{"backend": %q, "state": "drain"}`, addr)))

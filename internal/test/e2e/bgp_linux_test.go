@@ -271,15 +271,12 @@ func comeAndGo(s *site, f func()) (made, broken int64) {
 }
 
 func comeOnce(s *site) error {
-	v := new(clientConn)
-	if err := s.client.Do(func() (err error) {
-		v.conn, err = net.DialTimeout("tcp", netip.AddrPortFrom(vip, 80).String(), patience)
-		return err
-	}); err != nil {
+	c, err := dialHTTP(s.client, nil, netip.AddrPortFrom(vip, 80))
+	if err != nil {
 		return err
 	}
-	defer v.conn.Close()
-	v.in = bufio.NewReader(v.conn)
+	defer c.Close()
+	v := clientConn{conn: c}
 	for range 3 {
 		if _, err := v.get(); err != nil || v.last {
 			return err

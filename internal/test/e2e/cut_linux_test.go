@@ -34,7 +34,7 @@ func TestClientsThatOutlastAStopWithSpreadDoNotHang(t *testing.T) {
 	s.conf = briefly(spreadConf())
 	s.untilSpread(s.pair())
 	first := s.openClients(vip, []netip.Addr{place("client").Addrs[0].Addr()})[0]
-	first.conn.Close()
+	first.Close()
 	w := s.wait(3, time.Minute)
 	s.untilKnown(other(first.carrier), 3)
 	s.signal(first.carrier, syscall.SIGTERM)

@@ -1,8 +1,6 @@
 package e2e
 
 import (
-	"bufio"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -44,9 +42,7 @@ func TestASlowDownloadOutlivesTheProxysSocket(t *testing.T) {
 			s.must(err)
 			defer c.Close()
 			s.must(c.(*net.TCPConn).SetReadBuffer(32 << 10))
-			s.must(c.SetDeadline(time.Now().Add(patience)))
-			fmt.Fprintf(c, "GET /large HTTP/1.1\r\nHost: %v\r\nConnection: close\r\n\r\n", vip)
-			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+			resp, err := newConn(c, vip.String()).open("/large", "Connection: close")
 			s.must(err)
 			got := int64(0)
 			read := func() error {

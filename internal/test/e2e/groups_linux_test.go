@@ -150,15 +150,13 @@ backends = ["192.168.42.21:3000 nocheck"]
 	s.untilServedBy("web1")
 	s.untilLinked("lb1")
 	user := s.keepAlives(1)[0]
-	defer user.conn.Close()
-	if _, err := fmt.Fprintf(user.conn, "GET /stream?n=1000&ms=200 HTTP/1.1\r\nHost: %s\r\n\r\n", vip); err != nil {
-		t.Fatal(err)
-	}
+	defer user.Close()
+	s.must(user.request("/stream?n=1000&ms=200"))
 
 	write(t, filepath.Join(dir, "lb1"), "")
 	s.untilStates("active backup", "backup active")
 	s.untilPrints("lb1", "the status names the group", "of the fitness for mail", "status")
-	user.conn.Close()
+	user.Close()
 
 	reloadWith(s, file, conf(`"default", "mail"`))
 	s.untilStates("backup backup", "active active")

@@ -88,7 +88,7 @@ func TestASecondSIGTERMEndsABalancerAtOnce(t *testing.T) {
 	if err := s.ended(active); err != nil {
 		t.Errorf("it ended with %v", err)
 	}
-	if err := conns[0].get(); err == nil {
+	if _, err := conns[0].get("/"); err == nil {
 		t.Error("a connection of a balancer that has ended goes on")
 	}
 	s.untilServedBy("web1", "web2")
@@ -247,7 +247,7 @@ func interrupted(s *site, f failure, a string, moment time.Duration) (active str
 	conns := s.keepAlives(5)
 	defer func() {
 		for _, k := range conns {
-			k.conn.Close()
+			k.Close()
 		}
 	}()
 	began := time.Now()
@@ -263,7 +263,7 @@ func interrupted(s *site, f failure, a string, moment time.Duration) (active str
 	s.t.Logf("%v after the order to %s; the operator was told: %s", moment, a, <-said)
 	s.untilServedBy("web1", "web2")
 	for _, k := range conns {
-		k.conn.Close() // so that a drain need not wait for its deadline
+		k.Close() // so that a drain need not wait for its deadline
 	}
 	active = untilSettled(s)
 	if most := s.mostOwners(began); most > 1 {

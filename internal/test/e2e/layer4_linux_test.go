@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"maps"
@@ -92,13 +91,8 @@ func TestSixtyFourFrontendsForward(t *testing.T) {
 	s.untilOwnedBy("lb1")
 	for port := uint16(3000); port < 3064; port++ {
 		s.until(fmt.Sprintf("port %d is forwarded", port), func() (bool, string) {
-			c, err := s.client.Dial(t.Context(), "tcp", netip.AddrPortFrom(vip, port))
-			if err != nil {
-				return false, err.Error()
-			}
-			defer c.Close()
-			by, err := (&forwardedConn{Conn: c, in: bufio.NewReader(c)}).get()
-			return by == "web1", fmt.Sprint(by, err)
+			r, err := s.fetchOnce(netip.AddrPortFrom(vip, port), vip.String())
+			return r.by == "web1", fmt.Sprint(r.by, err)
 		})
 	}
 }

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"bufio"
 	"fmt"
 	"net"
 	"net/http"
@@ -54,9 +53,7 @@ func tryLimit(s *site, at netip.AddrPort, path string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.SetDeadline(time.Now().Add(patience))
-	fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: www\r\n\r\n", path)
-	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+	resp, err := newConn(c, "www").open(path)
 	if err != nil || resp.StatusCode == http.StatusTooManyRequests {
 		c.Close()
 		return nil, err

@@ -1,10 +1,8 @@
 package e2e
 
 import (
-	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -78,10 +76,7 @@ func stall(s *site, p *logPipe) {
 // some 1,500 fill its queue. They are sent side by side, since on a busy machine each waits for several processes.
 func sendEvents(socket string) int {
 	const senders, each = 16, 32
-	c := http.Client{Timeout: patience, Transport: &http.Transport{
-		MaxIdleConnsPerHost: senders,
-		DialContext:         func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", socket) },
-	}}
+	c := httpAt(socket)
 	defer c.CloseIdleConnections()
 	var taken atomic.Int64
 	var wg sync.WaitGroup

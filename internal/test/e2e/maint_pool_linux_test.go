@@ -1,35 +1,23 @@
 package e2e
 
 import (
-	"bufio"
 	"fmt"
-	"io"
-	"net/http"
 	"net/netip"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 )
 
 // untilPage waits until the VIP responds with this status and body.
 func untilPage(s *site, want string) {
 	s.t.Helper()
 	s.until("the VIP responds with "+want, func() (bool, string) {
-		c, err := connect(s.t.Context(), s.client, netip.Addr{}, netip.AddrPortFrom(vip, 80))
+		r, err := s.fetchOnce(netip.AddrPortFrom(vip, 80), "site")
 		if err != nil {
 			return false, err.Error()
 		}
-		defer c.Close()
-		c.SetDeadline(time.Now().Add(patience))
-		fmt.Fprint(c, "GET / HTTP/1.1\r\nHost: site\r\n\r\n")
-		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-		if err != nil {
-			return false, err.Error()
-		}
-		body, _ := io.ReadAll(resp.Body)
-		got := fmt.Sprint(resp.StatusCode, " ", string(body))
+		got := fmt.Sprint(r.StatusCode, " ", r.text)
 		return got == want, got
 	})
 }

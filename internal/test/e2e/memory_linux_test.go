@@ -267,12 +267,7 @@ func holdIdle(s *site, ctx context.Context, port uint16) {
 
 // scrapeMemory scrapes lb1 from a host of its own, as Prometheus does, and returns the metrics about the proxy's memory.
 func scrapeMemory(s *site) map[string]float64 {
-	c := &http.Client{Timeout: patience, Transport: &http.Transport{
-		DisableKeepAlives: true,
-		DialContext: func(ctx context.Context, _, to string) (net.Conn, error) {
-			return s.hosts["web2"].Dial(ctx, "tcp", netip.MustParseAddrPort(to))
-		},
-	}}
+	c := httpFrom(s.hosts["web2"], patience)
 	var resp *http.Response
 	s.until("a scrape gets through", func() (bool, string) { // one that is slow to send its request counts as an idle connection
 		var err error

@@ -317,7 +317,7 @@ func TestABlipOfTheOnlyBalancersPortLosesNoConnection(t *testing.T) {
 	s.must(s.hosts["lb1"].PortUp())
 	s.untilServedBy("web1") // in time only if the checks start anew
 	for i, k := range conns {
-		if err := k.get(); err != nil {
+		if _, err := k.get("/"); err != nil {
 			t.Errorf("connection %d after the blip: %v", i, err)
 		}
 	}

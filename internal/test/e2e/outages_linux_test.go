@@ -1,10 +1,8 @@
 package e2e
 
 import (
-	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -109,11 +107,7 @@ func (s *site) serveStatus(host string, code int) (end func()) {
 
 // getWithin returns the body of a response to the client, or the error.
 func (s *site) getWithin(timeout time.Duration, url string) string {
-	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
-		return s.client.Dial(ctx, network, netip.MustParseAddrPort(addr))
-	}
-	c := http.Client{Timeout: timeout, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
-	resp, err := c.Get(url)
+	resp, err := httpFrom(s.client, timeout).Get(url)
 	if err != nil {
 		return err.Error()
 	}

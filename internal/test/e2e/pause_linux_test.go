@@ -18,7 +18,7 @@ func TestAPauseEndsOnlyIdleConnections(t *testing.T) {
 	s.untilLossless(backup)
 	busy := s.wait(5, 15*time.Second)
 	s.untilKnown(backup, 5)
-	var idle []*keepAlive
+	var idle []*conn
 	for range 3 { // each takes a round of the list, in which the requests get older
 		idle = append(idle, s.keepAlives(1)...)
 		s.untilKnown(backup, 5+len(idle))
@@ -26,8 +26,8 @@ func TestAPauseEndsOnlyIdleConnections(t *testing.T) {
 
 	s.signalAll(active, syscall.SIGSTOP)
 	s.must(s.hosts[active].Isolate())
-	s.must(idle[0].conn.(*net.TCPConn).SetKeepAlive(false))
-	s.must(idle[0].conn.SetDeadline(time.Now().Add(patience)))
+	s.must(idle[0].Conn.(*net.TCPConn).SetKeepAlive(false))
+	s.must(idle[0].SetDeadline(time.Now().Add(patience)))
 	if _, err := idle[0].in.ReadByte(); !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("reading from an idle connection: got %v, want a reset", err)
 	}

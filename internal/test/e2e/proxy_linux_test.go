@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"bufio"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -10,6 +9,7 @@ import (
 	"encoding/pem"
 	"fmt"
 	"math/big"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -360,10 +360,6 @@ func tlsFile(t testing.TB, file string, serial int64) *x509.CertPool {
 	return roots
 }
 
-type discard struct{}
-
-func (discard) Write(p []byte) (int, error) { return len(p), nil }
-
 // TLS at the VIP: a reload brings a renewed certificate and breaks nothing. After a power loss, the
 // peer resumes the sessions of the lost node. HTTP/3 survives a new proxy and a handover. There are
 // also a frontend that redirects, and one that forwards TCP.
@@ -408,18 +404,13 @@ mode = "tcp"
 	if err != nil {
 		t.Fatal(err)
 	}
-	if resp, err := kept.get(); err != nil || resp.StatusCode != 200 || resp.Header.Get("Strict-Transport-Security") == "" {
+	if resp, err := kept.get("/"); err != nil || resp.Header.Get("Strict-Transport-Security") == "" {
 		t.Fatalf("over TLS: %v, %v", resp, err)
 	}
 	for port, want := range map[uint16]string{81: "301 Moved Permanently", 8080: "200 OK"} {
-		c, err := s.dialVIP(port)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if resp, err := (&tlsClient{c, bufio.NewReader(c)}).get(); err != nil || resp.Status != want {
+		if resp, err := s.fetchOnce(netip.AddrPortFrom(vip, port), "www.example"); err != nil || resp.Status != want {
 			t.Errorf("port %d: %v, %v; want %s", port, resp, err, want)
 		}
-		c.Close()
 	}
 
 	renewed := tlsFile(t, cert, 2)
@@ -428,7 +419,7 @@ mode = "tcp"
 			t.Fatalf("reload of %s: %q, %v", lb, out, err)
 		}
 	}
-	if resp, err := kept.get(); err != nil || resp.StatusCode != 200 || resp.Close {
+	if resp, err := kept.get("/"); err != nil || resp.Close {
 		t.Errorf("a connection from before the renewal: %v, %v", resp, err)
 	}
 	cfg = &tls.Config{RootCAs: renewed, ServerName: "www.example", ClientSessionCache: tls.NewLRUClientSessionCache(4)}

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"bufio"
 	"cmp"
 	"fmt"
 	"net"
@@ -132,19 +131,11 @@ var ownAddress = netip.MustParseAddr("192.168.42.11")
 
 // request sends one request, and expects a status, or the name of the app that has served it.
 func (m *managed) request(to netip.Addr, want string) error {
-	c, err := m.client.Dial(m.t.Context(), "tcp", netip.AddrPortFrom(to, 80))
+	r, err := m.fetchOnce(netip.AddrPortFrom(to, 80), "example.com")
 	if err != nil {
 		return err
 	}
-	defer c.Close()
-	c.SetDeadline(time.Now().Add(testenv.Patience))
-	fmt.Fprint(c, "GET / HTTP/1.1\r\nHost: example.com\r\n\r\n")
-	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-	if err != nil {
-		return err
-	}
-	resp.Body.Close()
-	if got := cmp.Or(resp.Header.Get("X-Served-By"), resp.Status); got != want {
+	if got := cmp.Or(r.by, r.Status); got != want {
 		return fmt.Errorf("the first request after READY was answered by %q, want %q", got, want)
 	}
 	return nil

@@ -143,7 +143,7 @@ func mixedSpread(s *site, old string) {
 	bothCarry := func() {
 		s.untilSpread(s.untilOwnedBy(""))
 		for _, v := range all {
-			v.conn.Close()
+			v.Close()
 		}
 		all = s.openClients(vip, from)
 		s.carriers(all)
@@ -164,7 +164,7 @@ func mixedSpread(s *site, old string) {
 		bothCarry()
 	}
 	for _, v := range all {
-		v.conn.Close()
+		v.Close()
 	}
 	s.noneFailed(s.load(func() { upgradeAndRollBack(s, old, func() { s.untilSpread(s.untilOwnedBy("")) }) }))
 }

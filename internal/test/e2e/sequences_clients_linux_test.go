@@ -8,7 +8,9 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
+	"testing"
 	"time"
 )
 
@@ -34,12 +36,44 @@ func (c *cluster) serveEcho(host string) {
 	}()
 }
 
-// heldConnections stay open through a sequence. Every second one is busy, and the others are silent.
+// heldConnections to an echo stay open through faults.
 type heldConnections struct {
+	t       testing.TB
 	conns   []net.Conn
-	errs    []error // of the busy ones, once they have stopped
-	stop    context.CancelFunc
+	checks  []func() error // by connection
 	talkers sync.WaitGroup
+}
+
+func (h *heldConnections) addSilent(conn net.Conn) {
+	h.conns = append(h.conns, conn)
+	h.checks = append(h.checks, func() error { return roundTrip(conn, 100) })
+}
+
+// keepBusy lets connection i send every 20 ms, until it breaks or is closed. Its check waits for three more echoes.
+func (h *heldConnections) keepBusy(i int) {
+	conn := h.conns[i]
+	echoes := make(chan struct{})
+	var broken error
+	h.talkers.Go(func() {
+		defer close(echoes)
+		for tick := time.Tick(20 * time.Millisecond); ; <-tick {
+			if broken = roundTrip(conn, 100); broken != nil {
+				return
+			}
+			select {
+			case echoes <- struct{}{}:
+			default:
+			}
+		}
+	})
+	h.checks[i] = func() error {
+		for range 3 {
+			if _, open := <-echoes; !open {
+				return fmt.Errorf("busy: %w", broken)
+			}
+		}
+		return nil
+	}
 }
 
 // roundTrip sends n bytes, and waits until they are back.
@@ -54,7 +88,7 @@ func roundTrip(conn net.Conn, n int) error {
 }
 
 // hold opens the connections that must outlive something of that cost: one from each client to each of their ports. Each
-// first moves more than an unscaled TCP window.
+// first moves more than an unscaled TCP window. Every second one is busy, and the others are silent.
 func (c *cluster) hold(through cost) *heldConnections {
 	c.t.Helper()
 	var ports []netip.AddrPort
@@ -66,13 +100,12 @@ func (c *cluster) hold(through cost) *heldConnections {
 	if c.layer4 != "" && through <= proxied {
 		ports = append(ports, netip.AddrPortFrom(c.vip, layer4Port))
 	}
-	ctx, stop := context.WithCancel(c.t.Context())
-	h := &heldConnections{errs: make([]error, len(ports)*len(c.sources)), stop: stop}
+	h := &heldConnections{t: c.t}
 	for _, to := range ports {
 		for _, source := range c.sources {
 			c.until(fmt.Sprintf("%v is served at %v", source, to), func() (bool, string) {
 				dialer := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0)), KeepAlive: -1, Timeout: unacknowledged}
-				conn, err := c.client.DialWith(ctx, dialer, "tcp", to)
+				conn, err := c.client.DialWith(c.t.Context(), dialer, "tcp", to)
 				if err != nil {
 					return false, err.Error()
 				}
@@ -83,7 +116,7 @@ func (c *cluster) hold(through cost) *heldConnections {
 					conn.Close()
 					return false, err.Error()
 				}
-				h.conns = append(h.conns, conn)
+				h.addSilent(conn)
 				return true, ""
 			})
 		}
@@ -92,31 +125,28 @@ func (c *cluster) hold(through cost) *heldConnections {
 		c.untilCopied(h.conns)
 	}
 	for i := 0; i < len(h.conns); i += 2 {
-		h.talkers.Go(func() {
-			for tick := time.Tick(20 * time.Millisecond); ctx.Err() == nil && h.errs[i] == nil; <-tick {
-				h.errs[i] = roundTrip(h.conns[i], 100)
-			}
-		})
+		h.keepBusy(i)
 	}
 	return h
 }
 
+// wantAlive ends the test unless all connections still work.
+func (h *heldConnections) wantAlive(after string) {
+	h.t.Helper()
+	if err := h.check(); err != nil {
+		h.t.Fatalf("after %s, %v", after, err)
+	}
+}
+
 // check returns an error unless all connections still work.
 func (h *heldConnections) check() error {
-	h.stop()
-	h.talkers.Wait()
-	for i, conn := range h.conns {
-		if h.errs[i] == nil {
-			h.talkers.Go(func() { h.errs[i] = roundTrip(conn, 100) })
-		}
+	var checking sync.WaitGroup
+	lost := make([]error, len(h.checks))
+	for i, check := range h.checks {
+		checking.Go(func() { lost[i] = check() })
 	}
-	h.talkers.Wait()
-	var lost []error
-	for i, err := range h.errs {
-		if err != nil {
-			lost = append(lost, fmt.Errorf("%s: %w", []string{"busy", "silent"}[i%2], err))
-		}
-	}
+	checking.Wait()
+	lost = slices.DeleteFunc(lost, func(err error) bool { return err == nil })
 	if len(lost) > 0 {
 		return fmt.Errorf("%d of %d connections are lost:\n%w", len(lost), len(h.conns), errors.Join(lost...))
 	}
@@ -124,7 +154,6 @@ func (h *heldConnections) check() error {
 }
 
 func (h *heldConnections) close() {
-	h.stop()
 	for _, conn := range h.conns {
 		conn.Close()
 	}

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -76,11 +75,7 @@ func (s *site) wait(n int, takes time.Duration) *waiters {
 	s.t.Helper()
 	w := &waiters{s: s, ends: make(chan error, n), n: n}
 	for range n {
-		c, err := s.dial()
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		s.t.Cleanup(func() { c.Close() })
+		c := s.kept(s.dial())
 		s.must(c.Conn.(*net.TCPConn).SetKeepAlive(false)) // a probe would find out by itself that the connection is gone
 		go func() {
 			_, err := c.get(fmt.Sprintf("/slow?ms=%d", takes.Milliseconds()))
@@ -92,27 +87,19 @@ func (s *site) wait(n int, takes time.Duration) *waiters {
 
 // clientConn is a client with its own address and one lasting connection.
 type clientConn struct {
+	*conn
 	from    netip.Addr
-	conn    net.Conn
-	in      *bufio.Reader
 	carrier string // the balancer that sent its first answer
-	last    bool   // the balancer has announced the end of the connection
 }
 
 // get sends a request, and returns the balancer through which it reached the app.
 func (v *clientConn) get() (carrier string, err error) {
-	v.conn.SetDeadline(time.Now().Add(patience))
-	if _, err := fmt.Fprint(v.conn, "GET /whoami HTTP/1.1\r\nHost: vip\r\n\r\n"); err != nil {
-		return "", err
-	}
-	resp, err := http.ReadResponse(v.in, nil)
+	r, err := v.conn.get("/whoami")
 	if err != nil {
 		return "", err
 	}
-	defer resp.Body.Close()
-	v.last = resp.Close
 	var who struct{ Remote string }
-	if err := json.NewDecoder(resp.Body).Decode(&who); err != nil {
+	if err := json.Unmarshal([]byte(r.text), &who); err != nil {
 		return "", err
 	}
 	for _, lb := range threeBalancers {
@@ -127,19 +114,8 @@ func (v *clientConn) get() (carrier string, err error) {
 func (s *site) openClients(vip netip.Addr, from []netip.Addr) (all []*clientConn) {
 	s.t.Helper()
 	for _, a := range from {
-		v := &clientConn{from: a}
-		err := s.client.Do(func() (err error) {
-			ctx, cancel := context.WithTimeout(context.Background(), patience)
-			defer cancel()
-			d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(a, 0))}
-			v.conn, err = d.DialContext(ctx, "tcp", netip.AddrPortFrom(vip, 80).String())
-			return err
-		})
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		s.t.Cleanup(func() { v.conn.Close() })
-		v.in = bufio.NewReader(v.conn)
+		c, err := dialHTTP(s.client, &net.TCPAddr{IP: a.AsSlice()}, netip.AddrPortFrom(vip, 80))
+		v := &clientConn{conn: s.kept(c, err), from: a}
 		if v.carrier, err = v.get(); err != nil {
 			s.t.Fatalf("%v: %v", a, err)
 		}
@@ -199,53 +175,19 @@ func (s *site) untilEnded(all []*clientConn, ending string) {
 	})
 }
 
-// keepAlive is a client's connection to the VIP that stays open between requests.
-type keepAlive struct {
-	conn net.Conn
-	in   *bufio.Reader
-}
-
-// get sends a request and reads its answer, which must be 200.
-func (k *keepAlive) get() error {
-	if err := k.conn.SetDeadline(time.Now().Add(patience)); err != nil {
-		return err
-	}
-	if _, err := fmt.Fprintf(k.conn, "GET / HTTP/1.1\r\nHost: %s\r\n\r\n", vip); err != nil {
-		return err
-	}
-	resp, err := http.ReadResponse(k.in, nil)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
-		return err
-	}
-	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("answered %s", resp.Status)
-	}
-	return nil
-}
-
-// keepAlives opens connections and sends a request on each.
-func (s *site) keepAlives(n int) []*keepAlive {
+// keepAlivesAt opens connections to a port of the VIP, and sends a request on each.
+func (s *site) keepAlivesAt(port uint16, n int) (all []*conn) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	conns := make([]*keepAlive, n)
-	for i := range conns {
-		c, err := s.client.Dial(ctx, "tcp", netip.AddrPortFrom(vip, 80))
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		s.t.Cleanup(func() { c.Close() })
-		conns[i] = &keepAlive{conn: c, in: bufio.NewReader(c)}
-		if err := conns[i].get(); err != nil {
-			s.t.Fatal(err)
-		}
+	for range n {
+		c := s.kept(dialHTTP(s.client, nil, netip.AddrPortFrom(vip, port)))
+		_, err := c.get("/")
+		s.must(err)
+		all = append(all, c)
 	}
-	return conns
+	return all
 }
+
+func (s *site) keepAlives(n int) []*conn { return s.keepAlivesAt(80, n) }
 
 // crowd runs f while clients hold connections of every kind to a VIP. Then each client finishes its
 // work, and all of them must have got their answers.
@@ -309,52 +251,112 @@ func (s *site) noneFailed(tally client.Tally) {
 	}
 }
 
-// conn is a client's connection to the VIP for many requests.
+// conn is a client's connection for many requests of HTTP/1.1.
 type conn struct {
 	net.Conn
-	r *bufio.Reader
+	in   *bufio.Reader
+	host string // of its requests
+	by   string // the app that has sent the first response
+	last bool   // the server has announced the end of the connection
 }
 
-// get asks for path and reads the whole answer. last means that the server will close this
-// connection.
-func (c *conn) get(path string) (last bool, err error) {
-	if err := c.request(path); err != nil {
-		return false, err
-	}
-	return c.response()
+func newConn(c net.Conn, host string) *conn {
+	return &conn{Conn: c, in: bufio.NewReader(c), host: host}
 }
 
-func (c *conn) request(path string) error {
+// reply is a whole response.
+type reply struct {
+	*http.Response
+	text string
+	by   string // the app
+}
+
+// request sends a GET with some more header fields.
+func (c *conn) request(path string, fields ...string) error {
 	c.SetDeadline(time.Now().Add(patience))
-	_, err := fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: %s\r\n\r\n", path, vip)
+	_, err := fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: %s\r\n%s\r\n", path, c.host, strings.Join(append(fields, ""), "\r\n"))
 	return err
 }
 
-func (c *conn) response() (last bool, err error) {
-	resp, err := http.ReadResponse(c.r, nil)
-	if err != nil {
-		return false, err
+// open sends a request, and reads the head of its response.
+func (c *conn) open(path string, fields ...string) (*http.Response, error) {
+	if err := c.request(path, fields...); err != nil {
+		return nil, err
 	}
-	defer resp.Body.Close()
-	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
-		return false, err
-	}
-	if resp.StatusCode != http.StatusOK {
-		return false, fmt.Errorf("status %s", resp.Status)
-	}
-	return resp.Close, nil
+	return http.ReadResponse(c.in, nil)
 }
+
+// finish reads the body of a response.
+func (c *conn) finish(resp *http.Response, err error) (reply, error) {
+	if err != nil {
+		return reply{}, err
+	}
+	body, err := io.ReadAll(resp.Body)
+	r := reply{resp, string(body), resp.Header.Get("X-Served-By")}
+	c.by = cmp.Or(c.by, r.by)
+	c.last = resp.Close
+	return r, err
+}
+
+// wantOK makes an error of any status but 200.
+func wantOK(r reply, err error) (reply, error) {
+	if err == nil && r.StatusCode != http.StatusOK {
+		err = fmt.Errorf("status %s", r.Status)
+	}
+	return r, err
+}
+
+func (c *conn) fetch(path string) (reply, error) { return c.finish(c.open(path)) }
+func (c *conn) get(path string) (reply, error)   { return wantOK(c.fetch(path)) }
+func (c *conn) response() (reply, error)         { return wantOK(c.finish(http.ReadResponse(c.in, nil))) }
 
 func (s *site) dial() (*conn, error) { return s.dialFrom(s.client) }
 
 func (s *site) dialFrom(h *lab.Host) (*conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	c, err := h.Dial(ctx, "tcp", netip.AddrPortFrom(cmp.Or(s.target, vip), 80))
+	return dialHTTP(h, nil, netip.AddrPortFrom(cmp.Or(s.target, vip), 80))
+}
+
+// dialHTTP connects from a host, and from a local address unless that is nil.
+func dialHTTP(h *lab.Host, local net.Addr, to netip.AddrPort) (*conn, error) {
+	c, err := h.DialWith(context.Background(), net.Dialer{LocalAddr: local, Timeout: patience}, "tcp", to)
 	if err != nil {
 		return nil, err
 	}
-	return &conn{c, bufio.NewReader(c)}, nil
+	return newConn(c, vip.String()), nil
+}
+
+// kept takes the results of a dial, and keeps the connection until the test ends.
+func (s *site) kept(c *conn, err error) *conn {
+	s.t.Helper()
+	s.must(err)
+	s.t.Cleanup(func() { c.Close() })
+	return c
+}
+
+// fetchOnce asks for "/" on a new connection.
+func (s *site) fetchOnce(to netip.AddrPort, host string) (reply, error) {
+	c, err := connect(s.t.Context(), s.client, netip.Addr{}, to)
+	if err != nil {
+		return reply{}, err
+	}
+	defer c.Close()
+	return newConn(c, host).fetch("/")
+}
+
+// httpFrom returns a client on a host, with a new connection for each request. Its URLs need an address and a port.
+func httpFrom(h *lab.Host, timeout time.Duration) *http.Client {
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		return h.Dial(ctx, network, netip.MustParseAddrPort(addr))
+	}
+	return &http.Client{Timeout: timeout, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
+}
+
+// httpAt returns a client of a Unix socket. The caller closes its idle connections.
+func httpAt(socket string) *http.Client {
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", socket)
+	}
+	return &http.Client{Timeout: patience, Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 16}}
 }
 
 // backgroundClients is a set of clients that keep their connections open, as browsers do.
@@ -390,7 +392,8 @@ func (c *backgroundClients) keep(n int, path string, pause time.Duration) {
 					k, err = c.s.dial()
 				}
 				if err == nil {
-					last, err = k.get(path)
+					_, err = k.get(path)
+					last = err == nil && k.last
 				}
 				c.note(last, err)
 				if k != nil && (last || err != nil) {
@@ -459,32 +462,14 @@ func (s *site) dialVIP(port uint16) (net.Conn, error) {
 	return c, err
 }
 
-// tlsClient is a connection that stays open.
-type tlsClient struct {
-	net.Conn
-	r *bufio.Reader
-}
-
-func (a *tlsClient) get() (*http.Response, error) {
-	if _, err := fmt.Fprint(a, "GET / HTTP/1.1\r\nHost: www.example\r\n\r\n"); err != nil {
-		return nil, err
-	}
-	resp, err := http.ReadResponse(a.r, nil)
-	if err != nil {
-		return nil, err
-	}
-	_, err = bufio.NewReader(resp.Body).WriteTo(discard{})
-	return resp, err
-}
-
-func (s *site) tlsVIP(cfg *tls.Config) (*tlsClient, tls.ConnectionState, error) {
+func (s *site) tlsVIP(cfg *tls.Config) (*conn, tls.ConnectionState, error) {
 	c, err := s.dialVIP(443)
 	if err != nil {
 		return nil, tls.ConnectionState{}, err
 	}
 	conn := tls.Client(c, cfg)
-	a := &tlsClient{conn, bufio.NewReader(conn)}
-	if _, err = a.get(); err != nil {
+	a := newConn(conn, "www.example")
+	if _, err = a.fetch("/"); err != nil {
 		c.Close()
 		return nil, tls.ConnectionState{}, err
 	}
@@ -603,25 +588,16 @@ func (s *site) getFrom(vip netip.Addr) (app string, err error) {
 		return "", err
 	}
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(patience))
-	if _, err := fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", netip.AddrPortFrom(vip, 80)); err != nil {
+	k := newConn(c, netip.AddrPortFrom(vip, 80).String())
+	r, err := wantOK(k.finish(k.open("/", "Connection: close")))
+	if err != nil {
 		return "", err
 	}
-	var answer bytes.Buffer
-	if _, err := answer.ReadFrom(c); err != nil {
-		return "", err
+	if r.by == "" {
+		return "", fmt.Errorf("the answer names no app: %v", r.Header)
 	}
-	head, _, _ := strings.Cut(answer.String(), "\r\n\r\n")
-	line, fields, _ := strings.Cut(head, "\r\n")
-	if !strings.HasPrefix(line, "HTTP/1.1 200 ") {
-		return "", fmt.Errorf("answer %q", line)
-	}
-	for field := range strings.SplitSeq(fields, "\r\n") {
-		if name, value, _ := strings.Cut(field, ": "); strings.EqualFold(name, "X-Served-By") {
-			return value, nil
-		}
-	}
-	return "", fmt.Errorf("the answer names no app: %q", head)
+	_, err = io.Copy(io.Discard, k.in) // the connection must end in order
+	return r.by, err
 }
 
 // untilServedBy waits until several answers in a row come from exactly these apps.

@@ -2,13 +2,10 @@ package e2e
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"net/netip"
 	"strings"
 	"time"
 
@@ -221,11 +218,7 @@ func (s *site) untilAllOpen(lb string) {
 // fetch returns the body at url, as the client gets it.
 func (s *site) fetch(url string) string {
 	s.t.Helper()
-	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
-		return s.client.Dial(ctx, network, netip.MustParseAddrPort(addr))
-	}
-	c := http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}, Timeout: patience}
-	resp, err := c.Get(url)
+	resp, err := httpFrom(s.client, patience).Get(url)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -321,9 +314,8 @@ func (s *site) getJSON(host, question string, into any) error {
 	if err != nil {
 		return err
 	}
-	c := http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", socket)
-	}}}
+	c := httpAt(socket)
+	c.Transport.(*http.Transport).DisableKeepAlives = true
 	resp, err := c.Get("http://" + host + question)
 	if err != nil {
 		return err

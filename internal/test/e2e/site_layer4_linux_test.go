@@ -4,9 +4,7 @@ import (
 	"bufio"
 	"errors"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -28,50 +26,15 @@ func (s *site) startDirect(hosts ...string) {
 	}
 }
 
-// forwardedConn is a connection to an app without a proxy in between.
-type forwardedConn struct {
-	net.Conn
-	in *bufio.Reader
-	by string // the app that answered first
-}
-
-func (k *forwardedConn) get() (by string, err error) {
-	k.SetDeadline(time.Now().Add(patience))
-	if _, err := fmt.Fprintf(k, "GET / HTTP/1.1\r\nHost: %v\r\n\r\n", vip); err != nil {
-		return "", err
-	}
-	resp, err := http.ReadResponse(k.in, nil)
-	if err != nil {
-		return "", err
-	}
-	defer resp.Body.Close()
-	_, err = io.Copy(io.Discard, resp.Body)
-	return resp.Header.Get("X-Served-By"), err
-}
-
-func (s *site) openForwarded(n int) (all []*forwardedConn) {
-	s.t.Helper()
-	for range n {
-		c, err := s.client.Dial(s.t.Context(), "tcp", netip.AddrPortFrom(vip, 3000))
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		s.t.Cleanup(func() { c.Close() })
-		k := &forwardedConn{Conn: c, in: bufio.NewReader(c)}
-		if k.by, err = k.get(); err != nil {
-			s.t.Fatal(err)
-		}
-		all = append(all, k)
-	}
-	return all
-}
+// openForwarded opens connections to apps without a proxy in between.
+func (s *site) openForwarded(n int) []*conn { return s.keepAlivesAt(3000, n) }
 
 // checkForwarded fails unless each connection is still answered by the same app.
-func (s *site) checkForwarded(all []*forwardedConn) {
+func (s *site) checkForwarded(all []*conn) {
 	s.t.Helper()
 	for _, k := range all {
-		if by, err := k.get(); err != nil || by != k.by {
-			s.t.Errorf("%v: %s has answered before, and then %q, %v", k.LocalAddr(), k.by, by, err)
+		if r, err := k.get("/"); err != nil || r.by != k.by {
+			s.t.Errorf("%v: %s has answered before, and then %q, %v", k.LocalAddr(), k.by, r.by, err)
 		}
 	}
 }
@@ -91,7 +54,7 @@ func (s *site) untilForwarded(n int) {
 }
 
 // untilFlowsKnown waits until a balancer's kernel knows the flows to web1. Its table no longer assigns new flows to web1.
-func (s *site) untilFlowsKnown(lb string, all []*forwardedConn) {
+func (s *site) untilFlowsKnown(lb string, all []*conn) {
 	s.t.Helper()
 	s.until(lb+" knows the connections to web1", func() (bool, string) {
 		rules := s.runNft(lb, "list", "ruleset")

@@ -203,7 +203,7 @@ func (s *site) sharesNothing() {
 		s.untilOwnedBy(other(active))
 		s.checkConnections(all, "")
 		for _, v := range all {
-			v.conn.Close()
+			v.Close()
 		}
 		s.untilDrained(active)
 		active = other(active)

@@ -18,7 +18,7 @@ func TestRequestsInFlightSurviveAKilledKeeper(t *testing.T) {
 	s.untilKnown(other(active), 20)
 	s.kill(s.process(active, "keeper"))
 	s.untilOwnedBy(other(active))
-	if err := s.keepAlives(1)[0].get(); err != nil {
+	if _, err := s.keepAlives(1)[0].get("/"); err != nil {
 		t.Errorf("a new client: %v", err)
 	}
 	w.answered()

@@ -1,9 +1,6 @@
 package e2e
 
 import (
-	"bufio"
-	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -11,11 +8,8 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/tandem-lb/tandem/internal/test/pinned"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
@@ -24,43 +18,22 @@ import (
 // These tests take away a table's keeper, or flush the ruleset, while connections are busy. If a table is missing for only
 // some milliseconds, the host resets them.
 
-// busyConnections are one for each client. Each waits for the echo of a line, or sends the next one within busyPause.
-type busyConnections struct {
-	c       *cell
-	answers []atomic.Int64
-	errs    []atomic.Pointer[error]
-	stop    func()
-}
-
-const busyPause = 20 * time.Millisecond
-
-func (c *cell) keepBusy() *busyConnections {
+// keepBusy holds a busy connection for each client.
+func (c *cell) keepBusy() *heldConnections {
 	c.t.Helper()
-	ctx, cancel := context.WithCancel(context.Background())
-	var tasks sync.WaitGroup
-	b := &busyConnections{c, make([]atomic.Int64, len(c.sources)), make([]atomic.Pointer[error], len(c.sources)), func() { cancel(); tasks.Wait() }}
-	c.t.Cleanup(b.stop)
+	ctx := c.t.Context()
+	b := &heldConnections{t: c.t}
+	c.t.Cleanup(b.close)
 	for i, source := range c.sources {
 		c.until("a client is served", func() (bool, string) { err := (&cellClients{c: c}).page(ctx, i); return err == nil, fmt.Sprint(err) })
 		conn, err := connect(ctx, c.client, source, netip.AddrPortFrom(c.vip, 80))
 		c.must(err)
-		context.AfterFunc(ctx, func() { conn.Close() })
-		io.WriteString(conn, "GET /echo HTTP/1.1\r\nHost: site\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
-		answers := bufio.NewReader(conn)
-		if resp, err := http.ReadResponse(answers, nil); err != nil || resp.StatusCode != http.StatusSwitchingProtocols {
+		b.addSilent(conn)
+		resp, err := newConn(conn, "site").open("/echo", "Connection: upgrade", "Upgrade: websocket")
+		if err != nil || resp.StatusCode != http.StatusSwitchingProtocols {
 			c.t.Fatalf("no echo: %v, %v", resp, err)
 		}
-		tasks.Go(func() {
-			for tick := time.Tick(busyPause); ; <-tick {
-				_, sent := io.WriteString(conn, "line\n")
-				_, received := answers.ReadString('\n')
-				if err := errors.Join(sent, received); err != nil {
-					b.errs[i].Store(&err)
-					return
-				}
-				b.answers[i].Add(1)
-			}
-		})
+		b.keepBusy(i)
 	}
 	b.wantAlive("the start")
 	return b
@@ -72,24 +45,6 @@ func echoUpgraded(w http.ResponseWriter) {
 		defer conn.Close()
 		io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")
 		io.Copy(conn, from.Reader)
-	}
-}
-
-// wantAlive ends the test unless each connection gets further answers.
-func (b *busyConnections) wantAlive(after string) {
-	b.c.t.Helper()
-	var broken []error
-	for i := range b.answers {
-		want := b.answers[i].Load() + 3
-		b.c.until("a connection goes on or breaks after "+after, func() (bool, string) {
-			return b.answers[i].Load() >= want || b.errs[i].Load() != nil, "it hangs"
-		})
-		if err := b.errs[i].Load(); err != nil {
-			broken = append(broken, *err)
-		}
-	}
-	if len(broken) > 0 {
-		b.c.t.Fatalf("%d of %d busy connections broke after %s; the first: %v", len(broken), len(b.answers), after, broken[0])
 	}
 }
 
@@ -161,7 +116,7 @@ func TestBusyConnectionsOutliveAFlushedRulesetAndThenTheirKeeper(t *testing.T) {
 					t.Fatalf("a flush has moved the VIP: %+v", g)
 				}
 			} else { // docs/reference/known-limits.md promises only that it serves again
-				busy.stop()
+				busy.close()
 				lb = c.untilHealthy()
 				busy = c.keepBusy()
 			}
@@ -256,7 +211,7 @@ func TestThisKeeperAndTheReleasedOneTakeOverEachOthersTables(t *testing.T) {
 				c.startBalancer(lb)
 				c.mustRun(c.untilHealthy(), "handover", "--to", lb)
 				c.untilHealthy()
-				c.keepBusy().stop()
+				c.keepBusy().close()
 			}
 			c.stopWithoutTables(lb)
 		})

@@ -418,8 +418,8 @@ func TestAnAdoptedProxyDrainsMuteWhileThePeerIsActive(t *testing.T) {
 	}
 	s.power(other(active), false)
 	s.untilOwnedBy(active)
-	if last, err := k.get("/"); err != nil || last {
-		t.Errorf("on the connection from before: %v, ended %v; want that it goes on", err, last)
+	if _, err := k.get("/"); err != nil || k.last {
+		t.Errorf("on the connection from before: %v, ended %v; want that it goes on", err, k.last)
 	}
 	s.untilServedBy("web1", "web2")
 }
@@ -569,7 +569,7 @@ func TestClientsOfALostBalancerDoNotHang(t *testing.T) {
 			crash(s, active)
 			s.untilOwnedBy(other(active))
 			w.reset()
-			if err := s.keepAlives(1)[0].get(); err != nil {
+			if _, err := s.keepAlives(1)[0].get("/"); err != nil {
 				t.Errorf("a client that comes again: %v", err)
 			}
 			s.until("it is counted", func() (bool, string) {

@@ -1,11 +1,9 @@
 package e2e
 
 import (
-	"bufio"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"net/netip"
 	"slices"
 	"syscall"
@@ -83,21 +81,18 @@ func TestAStoppingAgentWaitsForTranslatedConnections(t *testing.T) {
 	s.startApp("web1")
 	s.untilTranslation("lb1", "the app gets connections", func(tr translation) bool { return len(tr.Backends) == 1 })
 	s.untilOwnedBy("lb1")
-	var c *whoClient
+	var c *conn
 	s.until("a client connects", func() (bool, string) {
-		conn, err := s.client.Dial(s.t.Context(), "tcp", netip.AddrPortFrom(vip, 7))
-		c = &whoClient{Conn: conn}
+		var err error
+		c, err = dialHTTP(s.client, nil, netip.AddrPortFrom(vip, 7))
 		return err == nil, fmt.Sprint(err)
 	})
 	defer c.Close()
-	answers := bufio.NewReader(c)
 	untilCounted := func(state string) {
 		t.Helper()
 		s.until("tandem backends counts the connection", func() (bool, string) {
-			fmt.Fprint(c, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-			response, err := http.ReadResponse(answers, nil)
+			_, err := c.fetch("/")
 			s.must(err)
-			s.must(response.Body.Close())
 			var list struct {
 				Backends []struct {
 					State   string
