@@ -165,3 +165,12 @@ func (a *Audit) serving(at time.Time) bool {
 	_, failed := a.count(at.Add(-memoryTime), at.Add(auditStep))
 	return failed == 0
 }
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-time.After(d):
+		return nil
+	}
+}

@@ -255,12 +255,3 @@ func each(all []*site.Machine, f func(*site.Machine) error) (err error) {
 	}
 	return err
 }
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-time.After(d):
-		return nil
-	}
-}
