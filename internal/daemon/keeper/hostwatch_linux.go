@@ -12,10 +12,10 @@ import (
 // proxy.pause_time. The silence is counted in rounds of questions, so a pause of this host does not add to it.
 
 const (
-	// watchRound is how long the first questions wait for an answer.
-	watchRound = 300 * time.Millisecond
-	// idlePauseTime is the silence after which idle connections are given up.
-	idlePauseTime = 2 * watchRound
+	// idlePauseTime is the silence after which idle connections are given up, and the length of the later rounds.
+	idlePauseTime = 600 * time.Millisecond
+	// lastChance is how long before that the host is asked again. One that is back by then gives no sign by itself.
+	lastChance = 80 * time.Millisecond
 	// watchInterval is the pause between questions to a host that answers.
 	watchInterval = 500 * time.Millisecond
 )
@@ -60,9 +60,11 @@ func (g *group) pollHost(ctx context.Context, w forward.Watch, pauseTime time.Du
 		if silent == idlePauseTime {
 			g.node.emit(hostSilent{g, w})
 		}
-		round := watchRound
-		if silent >= idlePauseTime {
-			round = idlePauseTime // the next step is far, and announcements need the budget
+		round := idlePauseTime
+		if silent == 0 {
+			round = idlePauseTime - lastChance
+		} else if silent < idlePauseTime {
+			round = lastChance
 		}
 		next := time.After(round) // a round that fails at once must not shorten the wait
 		silent += round

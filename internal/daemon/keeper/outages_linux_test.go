@@ -442,3 +442,24 @@ func findTime(t *testing.T, file, pattern string) time.Duration {
 	}
 	return d
 }
+
+func TestAHostThatIsBackAfterHalfASecondKeepsItsIdleClients(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newPair(t, "", 3, 0)
+		s.lb1.losePower()
+		s.takeover()
+		emit := s.lb2.node.emit
+		s.lb2.node.emit = func(ev event) {
+			if _, silent := ev.(hostSilent); silent {
+				t.Errorf("the host was away for 500 ms, and its idle clients are given up; want them kept for %v", idlePauseTime)
+			}
+			emit(ev)
+		}
+		s.lb2.forwarding.cfg.PauseTime = s.config.Proxy.PauseTime
+		s.lb2.watchHost(forward.Watch{Node: "lb1", Addr: s.lb1.addr})
+		s.run(500 * ms)
+		s.lb1.front = port{}
+		s.lb1.setCarrier(true)
+		s.run(time.Second)
+	})
+}
