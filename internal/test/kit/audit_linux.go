@@ -44,7 +44,7 @@ const (
 
 // What a reader takes to mean that clients fail now, and what explains that some do.
 var (
-	claimsFailure   = regexp.MustCompile(`did not serve|its requests fail|requests for it fail|clients get no answer`)
+	claimsFailure   = regexp.MustCompile(`did not serve|: its requests fail|requests for it fail|clients get no answer`)
 	explainsFailure = regexp.MustCompile(`cannot serve|clients reach|drops packets|No balancer holds`)
 )
 
@@ -122,8 +122,10 @@ func (a *Audit) count(from, to time.Time) (served, failed int) {
 
 // Verdict may be called once Watch has returned.
 func (a *Audit) Verdict() (v Verdict) {
-	for _, r := range a.readings {
+	for i, r := range a.readings {
 		claimed := claimsFailure.MatchString(r.text)
+		// One reading may rightly fall into a stall that is too short for the clients to show.
+		lasts := claimed && i > 0 && claimsFailure.MatchString(a.readings[i-1].text)
 		wrong := func(clients string) {
 			v.Wrong = append(v.Wrong, fmt.Sprintf("at %s the clients %s, and the status said %s", r.at.Format(time.TimeOnly), clients, r.text))
 		}
@@ -136,7 +138,7 @@ func (a *Audit) Verdict() (v Verdict) {
 			}
 		case a.serving(r.at):
 			v.Serving++
-			if claimed {
+			if lasts {
 				wrong("were served")
 			}
 		}

@@ -13,7 +13,7 @@ func TestAnAuditFindsFalseReadingsOfBothKinds(t *testing.T) {
 		wrong  int
 	}{{true, "", 0}, {true, outage, 1}, {false, "", 1}, {false, outage, 0}} {
 		var began time.Time
-		a := Audit{readings: []reading{{began.Add(12 * time.Second), c.says}}}
+		a := Audit{readings: []reading{{began, c.says}, {began.Add(12 * time.Second), c.says}}}
 		for i := range 100 {
 			a.requests = append(a.requests, ended{began.Add(time.Duration(i) * 200 * time.Millisecond), c.served})
 		}
