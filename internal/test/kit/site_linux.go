@@ -187,6 +187,9 @@ func (s *Site) awaitAnswer(ctx context.Context, addr netip.Addr, port uint16) (e
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_, err = u.request(ctx, "GET", "/healthz")
+		if port == sitePort { // the status counts these, too
+			s.audit.Request(err == nil)
+		}
 		return err == nil
 	})
 	if !answers {
