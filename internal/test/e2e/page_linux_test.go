@@ -341,11 +341,11 @@ func TestTheStatusPageRunsCommandsWithTheToken(t *testing.T) {
 	s.untilServedBy("web2")
 	s.untilPrints("lb2", "lb2 drains it as well", "drained by hand, by status page, from 192.168.42.100 on lb1", "why", "web1")
 
-	// An app that fails its check is in no pool, and the page says why. One that has left is not missed.
+	// An app that fails its check is down, and the page says why. One that has left is not missed.
 	s.signal("web2", syscall.SIGTERM)
 	s.must(s.ended("web2"))
 	s.start("web2", "agent", "--pool", "web", "--port", "3001", "--join", vip.String())
-	b.until(s, "#outside td", "its check fails: no connection")
+	b.until(s, "#pools td", "its check fails: no connection")
 	if shown := b.reads("#outside"); strings.Contains(shown, "web2-3000") {
 		t.Errorf("an app that has left is reported: %s", shown)
 	}
