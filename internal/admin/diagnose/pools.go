@@ -204,7 +204,7 @@ func (f *finder) backends() {
 			t := Trouble{ID: "backend-full", Bad: true, Pool: p.name, What: what, Do: "end idle sessions on that server, or raise its max_connections"}
 			f.all, reported = append(f.all, t), reported+1
 		}
-		if failing := p.failing(); len(failing) > 0 && unserved < 0 && len(notes) < maxPools {
+		if failing := p.failing(); len(failing) > 0 && len(notes) < maxPools {
 			what := fmt.Sprintf("%s of pool %s %s requests fail.", names(failing), p.name, either(len(failing) == 1, "is up, but most of its", "are up, but most of their"))
 			t := Trouble{ID: "backend-failing", Pool: p.name, What: what, Do: "tandem why " + quote(p.name+"/"+failing[0])}
 			notes = append(notes, t)
