@@ -1,6 +1,6 @@
 package lbcore
 
-import "golang.org/x/sys/unix"
+import "github.com/tandem-lb/tandem/lbcore/internal/loop"
 
 // backlogs returns how many connections wait in the kernel to be accepted, by the name of their frontend.
 func (e *engine) backlogs() map[string]int {
@@ -26,9 +26,5 @@ func (l *listener) backlog() int {
 	if l.closed {
 		return 0
 	}
-	info, err := unix.GetsockoptTCPInfo(l.fd, unix.IPPROTO_TCP, unix.TCP_INFO)
-	if err != nil {
-		return 0
-	}
-	return int(info.Unacked) // of a listening socket, this is the length of its queue
+	return loop.Backlog(l.fd)
 }

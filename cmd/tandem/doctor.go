@@ -72,8 +72,8 @@ leave other containers out.`,
 			if err != nil {
 				return err
 			}
-			balancer := running != nil || file != "" || len(flags.VIPs) > 0 || isSetUp(defaultConfig)
-			if !balancer && isSetUp(defaultAgentConfig) {
+			balancer := running != nil || file != "" || len(flags.VIPs) > 0 || textfile.MayHaveSettings(defaultConfig)
+			if !balancer && textfile.MayHaveSettings(defaultAgentConfig) {
 				return doctorOfAgent(cmd, opts.json)
 			}
 			want := collect.Wanted(cmd.Context(), cfg)
@@ -108,7 +108,7 @@ leave other containers out.`,
 
 // doctorConfig reads the configuration that the balancer is started with.
 func doctorConfig(file string, flags config.Flags, cluster *pflag.FlagSet) (*config.Config, error) {
-	if isSetUp(defaultConfig) && file == "" && len(flags.VIPs) == 0 {
+	if textfile.MayHaveSettings(defaultConfig) && file == "" && len(flags.VIPs) == 0 {
 		if err := noneSet(cluster, defaultConfig, "give --vip, too, to do without the file"); err != nil {
 			return nil, err
 		}
@@ -125,12 +125,6 @@ const defaultDocker = "/run/docker.sock"
 func dockerFlag(f *pflag.FlagSet, socket *string, usage string) {
 	f.StringVar(socket, "docker", "", usage+"; another socket is --docker=PATH")
 	f.Lookup("docker").NoOptDefVal = defaultDocker
-}
-
-// isSetUp reports whether a configuration has been written. If it cannot be read, loading it will say so.
-func isSetUp(path string) bool {
-	has, err := textfile.HasSettings(path)
-	return has || err != nil
 }
 
 func doctorOfAgent(cmd *cobra.Command, asJSON bool) error {

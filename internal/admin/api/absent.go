@@ -16,10 +16,7 @@ func howToStart(socket, root string) string {
 		_, err := os.Stat(filepath.Join(root, path))
 		return err == nil
 	}
-	configured := func(path string) bool {
-		has, err := textfile.HasSettings(filepath.Join(root, path))
-		return has || err != nil // only root may read it
-	}
+	configured := func(path string) bool { return textfile.MayHaveSettings(filepath.Join(root, path)) }
 	units := []string{"/etc/systemd/system/tandem.service", "/lib/systemd/system/tandem.service"}
 	hasService := exists("/run/systemd/system") && slices.ContainsFunc(units, exists)
 	const orSocket = ", or name its socket with --socket"

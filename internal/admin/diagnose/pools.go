@@ -191,9 +191,9 @@ func (f *finder) backends() {
 	reported := 0
 	var notes []Trouble // limited separately, so that they displace nothing worse
 	for _, p := range f.poolsOf() {
-		unserved := slices.IndexFunc(f.all, func(t Trouble) bool { return t.ID == ClientsUnserved && t.Pool == p.name })
 		if t, found := f.pool(p, len(failed[p.name]), outside[p.name]); found && reported < maxPools {
 			t.ID, t.Pool = "backends-missing", p.name
+			unserved := slices.IndexFunc(f.all, func(t Trouble) bool { return t.ID == ClientsUnserved && t.Pool == p.name })
 			if unserved >= 0 && f.all[unserved].Cause == status.NoBackend { // one cause has one remedy
 				f.all[unserved].Do = t.Do
 			}

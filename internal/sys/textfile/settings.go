@@ -26,3 +26,9 @@ func HasSettings(path string) (bool, error) {
 	}
 	return false, nil
 }
+
+// MayHaveSettings is like HasSettings, but takes a file that cannot be read, such as one of root's, as written.
+func MayHaveSettings(path string) bool {
+	has, err := HasSettings(path)
+	return has || err != nil
+}

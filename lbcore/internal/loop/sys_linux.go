@@ -247,6 +247,12 @@ func Moved(fd int) int64 {
 	return int64(info.Bytes_acked + info.Bytes_received)
 }
 
+// Backlog returns how many connections wait at a listening TCP socket to be accepted.
+func Backlog(fd int) int {
+	info, _ := tcpInfo(fd) // all is zero after an error
+	return int(info.Unacked)
+}
+
 // SendQueue is what has become of the bytes that were written to a TCP socket.
 type SendQueue struct {
 	Acked int64 // by the peer, so far
