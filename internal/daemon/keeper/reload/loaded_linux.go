@@ -131,7 +131,10 @@ func keeperPart(c *config.Config) *config.Config {
 // ProxyConfig returns the configuration of proxies with this number of loops.
 func (l *Loaded) ProxyConfig(loops int) supervise.ProxyConfig {
 	c := l.Config
-	return supervise.ProxyConfig{Start: proxyStart(c, loops, int(c.Log.Level)), Encoded: l.Proxy, Timeout: c.Proxy.Timeout, DrainTime: c.Proxy.DrainTime}
+	return supervise.ProxyConfig{
+		Start: proxyStart(c, loops, int(c.Log.Level)), Encoded: l.Proxy,
+		Timeout: c.Proxy.Timeout, PauseTime: c.Proxy.PauseTime, DrainTime: c.Proxy.DrainTime,
+	}
 }
 
 // pack compresses a summary to about a tenth, since it contains the same keys many times.

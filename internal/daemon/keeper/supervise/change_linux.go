@@ -104,7 +104,7 @@ func (c *Change) Apply() {
 	if c.otherLog {
 		d.SetLog(c.log)
 	}
-	d.timeout, d.drainTime = c.proxy.Timeout, c.proxy.DrainTime
+	d.timeout, d.pauseTime, d.drainTime = c.proxy.Timeout, c.proxy.PauseTime, c.proxy.DrainTime
 	c.s.Control.start = c.control
 	c.s.runners.commit(c.id)
 	c.fresh, c.log = nil, nil

@@ -291,7 +291,9 @@ func (d *Proxies) CheckHealth(now time.Time) (reason string) {
 		if stuck {
 			reason = "loop " + strconv.Itoa(loop) + " of the proxy stands still"
 		}
-		if d.stuck.shouldKill(now, stuck && !short, limit) {
+		// A kill ends all connections, so a proxy may pause for as long as a whole machine may.
+		grace := max(limit, d.pauseTime-limit)
+		if d.stuck.shouldKill(now, stuck && !short, grace) {
 			d.host.Log.Error("the proxy does not recover; killing it", "pid", d.current.Child.PID.Load(), "reason", reason)
 			d.kill(d.current)
 		}

@@ -138,6 +138,24 @@ func TestE3AProxyThatWaitsForAProcessorIsNotKilled(t *testing.T) {
 	}
 }
 
+func TestE3AProxyMayPauseForAsLongAsAMachine(t *testing.T) {
+	const ms = time.Millisecond
+	for pauseTime, want := range map[time.Duration]time.Duration{500 * ms: 2050 * ms, 4000 * ms: 4050 * ms, 30000 * ms: 30050 * ms} {
+		d, began, killed := servingProxy(t)
+		d.pauseTime = pauseTime
+		var still time.Duration
+		for !killed() && still < time.Minute {
+			still += 50 * ms
+			if reason := d.CheckHealth(began.Add(still)); (reason != "") != (still > d.timeout) {
+				t.Fatalf("pause_time %v: after %v the fault is %q, want one only after the timeout", pauseTime, still, reason)
+			}
+		}
+		if still != want {
+			t.Errorf("pause_time %v: killed after %v, want %v", pauseTime, still, want)
+		}
+	}
+}
+
 // Only a proxy that goes on by itself was slow. One that was killed says nothing about the next.
 func TestE3EachHungProxyIsNoticedAsSoonAsTheFirst(t *testing.T) {
 	d, now, _ := servingProxy(t)

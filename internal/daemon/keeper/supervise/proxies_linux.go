@@ -46,6 +46,7 @@ type Proxies struct {
 	adoptionSocket *os.File      // where a later keeper finds the serving proxy; nil: there is no such socket
 	adoptionPath   string        // of that socket
 	timeout        time.Duration // for a loop's progress
+	pauseTime      time.Duration
 	drainTime      time.Duration
 	identity       children.Identity // of all proxies
 	kill           func(*proxy)      // ends a process that does not answer
@@ -102,6 +103,7 @@ type ProxyConfig struct {
 	Start     ipc.ProxyStart // the part that the keeper uses
 	Encoded   *ipc.Encoded   // the whole ipc.ProxyStart, without issued certificates
 	Timeout   time.Duration  // for a loop's progress
+	PauseTime time.Duration  // a proxy that stands still for no longer is not killed
 	DrainTime time.Duration
 }
 
@@ -110,7 +112,7 @@ type ProxyConfig struct {
 func NewProxies(cfg ProxyConfig, orphans *Orphans, host Host) (*Proxies, error) {
 	d := &Proxies{
 		host: host, identity: Identity(ProxyName), adoptionPath: orphans.path,
-		start: cfg.Start, encodedConfig: cfg.Encoded, timeout: cfg.Timeout, drainTime: cfg.DrainTime,
+		start: cfg.Start, encodedConfig: cfg.Encoded, timeout: cfg.Timeout, pauseTime: cfg.PauseTime, drainTime: cfg.DrainTime,
 		kill: func(p *proxy) { p.Disconnect() }, cpuShortage: cpuShortage{threads: threadSchedStats, log: host.Log},
 	}
 	var err error
