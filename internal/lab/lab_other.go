@@ -82,6 +82,12 @@ func (h *Host) PortDown() error { return problem }
 // PortUp fails here.
 func (h *Host) PortUp() error { return problem }
 
+// Unplug fails here.
+func (h *Host) Unplug(string) error { return problem }
+
+// Replug fails here.
+func (h *Host) Replug(string) error { return problem }
+
 // Drop fails here.
 func (h *Host) Drop(*Host) error { return problem }
 

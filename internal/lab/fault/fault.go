@@ -1,7 +1,7 @@
 // Package fault is the table of what can go wrong with a site, and of how it is undone. The demo, the benchmarks and the
-// end-to-end tests share it. Each describes its site as a [Target], and states what a fault may cost there.
+// end-to-end tests share it. Each describes its site as a [Target].
 //
-// A new fault is a row in table_linux.go. It happens to one host; [Fault.On] and [All] make the variants:
+// A new fault is a row of [Table]. It happens to one host; [Fault.On] and [All] make the variants:
 //
 //	All(Freeze(), Isolate).On(Peers) // the machines of the other balancers stand still
 package fault
@@ -40,6 +40,7 @@ type Target struct {
 	Victim                                 Host
 	Balancers, Backends, Gateways, Clients []Host
 	BackSegment                            string // on which the balancers reach the backends, if it is not the VIP's
+	Port                                   uint16 // of the frontend
 	Seed                                   uint64
 }
 
@@ -106,12 +107,6 @@ func (f Fault) ForGood() Fault {
 func toggle(do, undo func(Host) error) Fault {
 	return func(t Target) (Undo, error) { return func() error { return undo(t.Victim) }, do(t.Victim) }
 }
-
-// These rows of the table are built for every system, as the demo is.
-var (
-	PowerLoss = toggle(Host.PowerOff, Host.PowerBack)
-	Stop      = toggle(func(h Host) error { return h.Terminate() }, func(h Host) error { return h.Revive() })
-)
 
 // PowerBack switches a host on, and boots it.
 func (h Host) PowerBack() error {

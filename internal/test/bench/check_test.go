@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 )
 
 func TestABrokenPromiseIsNamed(t *testing.T) {
@@ -97,14 +99,9 @@ func TestOneChangeMustNameTheFault(t *testing.T) {
 }
 
 func TestEachFaultThatMovesSomethingHasAName(t *testing.T) {
-	for _, h := range faultSpecs {
-		if _, known := faultKeywords[h.name]; !known && !h.stays {
-			t.Errorf("nothing says what %s is called in the timeline", h.name)
-		}
-	}
-	for name := range faultKeywords {
-		if _, known := faultSpecOf(name); !known {
-			t.Errorf("there is no fault %s", name)
+	for _, r := range allFaults {
+		if len(r.Keywords) == 0 && r.VIP != fault.Stays {
+			t.Errorf("nothing says what %s is called in the timeline", r.Name)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func TestAWrongCommandLineIsRefusedWithItsReason(t *testing.T) {
 	for line, want := range map[string]string{
 		"":                               "usage:",
 		"fail":                           "usage:",
-		"failover --fault fire":          `unknown fault "fire"; choose from nothing, `,
+		"failover --fault fire":          `unknown fault "fire"; choose from power-loss, `,
 		"failover --fault stop,":         `unknown fault ""`,
 		"failover --peer ucarp":          `unknown peer "ucarp"`,
 		"failover --peer ,keepaliv":      `unknown peer ""`,

@@ -37,7 +37,7 @@
 //
 // A client sends a request to the VIP on a new connection every 2 ms (internal/lab/client), and a watcher sees
 // which host owns the VIP (internal/lab/owners). Neither of them asks a daemon anything. A repetition has these
-// steps: build a fresh site, wait until it serves calmly, inject the fault (faults_linux.go), hold it, undo it,
+// steps: build a fresh site, wait until it serves calmly, inject the fault (faults.go), hold it, undo it,
 // and wait until the site serves calmly again. Tandem gets its fault only after it has served for 5 s. Before
 // that, a backup waits longer for an active node that hangs: a second.
 //

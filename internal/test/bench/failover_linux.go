@@ -62,7 +62,8 @@ func newTable(o options, stacks []*stack) table {
 	t := table{find: map[[2]string]*Result{}}
 	for _, name := range o.faults {
 		for _, st := range stacks {
-			if st.has(faultNeeds[name]) && (o.named || st.runsByDefault(name)) {
+			applies := !st.peer || !faultSpecOf(name).OnlyTandem
+			if applies && (o.named || st.runsByDefault(name)) {
 				r := &Result{Fault: name, Stack: st.name}
 				t.results = append(t.results, r)
 				t.find[[2]string{name, st.name}] = r

@@ -16,68 +16,30 @@ type faultTarget struct {
 	active, backup *node
 }
 
-// faultNeeds has the faults that only a stack with some role can have.
-var faultNeeds = map[string]role{
-	"control-kill": roleControl, "control-kill-alone": roleControl, "state-port": roleChannel, "nft-flush": roleRules,
-	"power-loss-again": roleControl, "check-fails-first": roleControl, "no-rights-first": roleControl,
-}
-
-// faults returns what happens to the active for each of faultSpecs.
-func (v faultTarget) faults() map[string]fault.Fault {
-	// A host's network configuration may have left the VIP there.
-	strayVIP := fault.Shell(fmt.Sprintf("ip address add %v/24 dev eth0", vip), "")
-	// Only a question to the host itself corrects its ARP cache.
-	ignoreGARP := fault.Rules("arp bench", "filter hook input priority 0", fmt.Sprintf("arp saddr ip %v arp daddr ip %[1]v drop", vip))
+// ownFaults returns the variants that need more than a fault.Target.
+func (v faultTarget) ownFaults() map[string]fault.Fault {
 	// The backup gets its power back first.
 	bothOff := fault.All(fault.PowerLoss, fault.PowerLoss.On(fault.Peers))
 	return map[string]fault.Fault{
-		"nothing":            fault.Nothing,
-		"power-loss":         fault.PowerLoss,
-		"power-loss-again":   fault.PowerLoss,
-		"proxy-kill":         fault.ProxyKill,
-		"proxy-freeze":       fault.ProxyFreeze,
-		"loop-stuck":         hangLoop,
-		"keeper-kill":        fault.KeeperKill,
-		"keeper-stuck":       fault.KeeperFreeze,
-		"control-kill":       fault.ControlKill,
-		"proxy-kill-alone":   fault.ProxyKill,
-		"keeper-kill-alone":  fault.KeeperKill,
-		"control-kill-alone": fault.ControlKill,
-		"node-freeze":        fault.Freeze(),
-		"stop":               fault.Stop,
-		"advert-path-cut":    fault.PeersLost,
-		"adverts-filtered":   fault.AdvertsFiltered.On(fault.Peers),
-		"cut-to-backup":      fault.MuteToPeers,
-		"cut-to-active":      fault.MuteToPeers.On(fault.Peers),
-		"partition":          fault.Split.On(fault.Peers),
-		"deaf-backup":        fault.Deaf.On(fault.Peers),
-		"deaf-active":        fault.Deaf,
-		"mute-active":        fault.Mute,
-		"isolate-active":     fault.Isolate,
-		"link-blip":          fault.LinksDown,
-		"link-down-up":       fault.LinksDown,
-		"state-port":         fault.ChannelRejected.On(fault.Balancers),
-		"port-closed":        fault.ClosePort(sitePort),
-		"nft-flush":          fault.FlushRuleset,
-		"restart-both":       fault.PowerLoss.On(fault.Balancers),
-		"restart-alone":      fault.PowerLoss,
-		"vip-on-backup":      fault.All(strayVIP.On(fault.Peers), fault.PowerLoss),
-		"backup-no-address":  v.removeAddress,
-		"client-ignores":     fault.All(ignoreGARP.On(fault.Clients).ForGood(), fault.PowerLoss),
-		"check-fails-first":  fault.All(bothOff, v.addFailingTrack),
-		"no-rights-first":    fault.All(bothOff, v.dropNetAdmin),
+		"loop-stuck":        hangLoop,
+		"backup-no-address": v.removeAddress,
+		"check-fails-first": fault.All(bothOff, v.addFailingTrack),
+		"no-rights-first":   fault.All(bothOff, v.dropNetAdmin),
 	}
 }
 
 func (v faultTarget) inject(name string) (fault.Undo, error) {
 	t := fault.Target{
 		Victim: v.active.host(), Balancers: []fault.Host{v.active.host(), v.backup.host()},
-		Clients: []fault.Host{{Machine: &site.Machine{Host: v.Client}}},
+		Clients: []fault.Host{{Machine: &site.Machine{Host: v.Client}}}, Port: sitePort,
 	}
 	for _, n := range v.apps {
 		t.Backends = append(t.Backends, n.host())
 	}
-	return v.faults()[name](t)
+	if f := faultSpecOf(name).Fault; f != nil {
+		return f(t)
+	}
+	return v.ownFaults()[name](t)
 }
 
 // removeAddress removes the backup's own address, as a restart of the network does.

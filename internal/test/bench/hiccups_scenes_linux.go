@@ -3,6 +3,7 @@ package main
 import (
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 	"github.com/tandem-lb/tandem/internal/test/kit"
 )
 
@@ -172,4 +173,26 @@ func networkScenes() [][]scene {
 		rows("spare", plain, visitors, kit.HandoverUnheard(), kit.HandoverToContainer(), kit.HandoverWithoutRoute()),
 		failing(rows("fabric", fabric, visitors, kit.ActiveUplinkLoss, kit.BackupUplinkLoss, kit.StartBesideCache())),
 	}
+}
+
+// tableScenes lets each fault of the table last for two seconds, which is less than keepalived needs to notice a silence.
+func tableScenes() (all [][]scene) {
+	database := kit.Setup{Server: kit.PostgreSQL, Backends: 2}
+	for _, r := range fault.Table {
+		queries := kit.Load{Rate: 4, Sessions: 8}
+		if r.Name == "stop" { // it would wait for the sessions until drain_time
+			queries.Sessions = 0
+		}
+		f := kit.OfActive(r.Name, 2*time.Second, r.Fault)
+		if r.VIP != fault.Stays {
+			f.Cost.VIPMoves = 1
+		}
+		if r.Cost != fault.Free {
+			f.Cost.Failed = 1 // the request that is under way
+		}
+		if !r.OnlyTandem {
+			all = append(all, failing(rows("brief", database, queries, f)))
+		}
+	}
+	return all
 }

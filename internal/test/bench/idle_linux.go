@@ -129,7 +129,7 @@ func (s *testbed) idleUsage(active string) (all []IdleResult, err error) {
 		}
 		var processes []int
 		for _, r := range []role{roleKeeper, roleControl, roleProxy} {
-			if !s.stack.has(r) {
+			if r == roleControl && s.stack.peer {
 				continue
 			}
 			list, err := n.Find(r)

@@ -203,7 +203,7 @@ const statusMax = 10 * time.Second
 
 // status asks a balancer for its status. It returns false if the balancer is not Tandem's, or does not answer.
 func (s *testbed) status(n *node) (st tandemStatus, ok bool) {
-	if !s.stack.has(roleControl) {
+	if s.stack.peer {
 		return st, false
 	}
 	var out bytes.Buffer

@@ -56,7 +56,7 @@ var promises = []promise{
 	promised("the only balancer's proxy is killed |", outageOf("proxy-kill-alone")),
 	promised("the only balancer's keeper is killed |", figureOf("keeper-kill-alone", ", without an answer to ARP", func(t Trial) float64 { return t.NoneMS })),
 
-	promised("apps and clients reach both |", outageOf("advert-path-cut")),
+	promised("agents and clients reach both |", outageOf("advert-path-cut")),
 	promised("resets the keepers' TCP port |", outageOf("adverts-filtered"), outageOf("state-port")),
 	promised("with apps in both |", outageOf("partition")),
 	promised("the split heals |", figureOf("partition", ", when it heals", func(t Trial) float64 { return t.ReturnMS })),

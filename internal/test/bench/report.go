@@ -222,8 +222,8 @@ func (r Report) writeMarkdown(w io.Writer) error {
 	for _, x := range r.Results {
 		fault := ""
 		if x.Fault != last {
-			h, _ := faultSpecOf(x.Fault)
-			fault = fmt.Sprintf("**%s**: %s", x.Fault, h.description)
+			h := faultSpecOf(x.Fault)
+			fault = fmt.Sprintf("**%s**: %s", x.Fault, h.Description)
 		}
 		last = x.Fault
 		fmt.Fprintf(&b, "| %s | %s | %d%s |%s\n", fault, x.Stack, x.N, x.caveats(), x.markdownCells())

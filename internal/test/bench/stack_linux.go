@@ -26,18 +26,14 @@ import (
 type role = site.Role
 
 const (
-	roleKeeper       = site.Keeper
-	roleProxy        = site.Proxy
-	roleControl      = site.Control
-	roleChannel role = "channel" // a TCP connection between the balancers, not a process; Tandem only
-	roleRules   role = "rules"   // nftables rules, not a process; Tandem only
-	roleOther   role = ""
+	roleKeeper  = site.Keeper
+	roleProxy   = site.Proxy
+	roleControl = site.Control
 )
 
 // A stack is a product under test: the programs on the hosts.
 type stack struct {
 	name          string
-	roles         []role                              // roles that its balancers have
 	peer          bool                                // it is not Tandem
 	notice        time.Duration                       // how long it takes to notice a fault and act, if it notices it at all
 	after         time.Duration                       // how long it takes until the effects of a recovery begin
@@ -51,16 +47,13 @@ type stack struct {
 	app           func(p hostAddr) unit
 }
 
-// has reports whether the stack's balancers have a process of this role.
-func (s *stack) has(r role) bool { return r == roleOther || slices.Contains(s.roles, r) }
-
 // maxOpen is how many open requests the client may have at once. That is enough for a patient client. 0 means
 // the client's default.
 func (s *stack) maxOpen() int { return int(s.clientTimeout/(2*time.Millisecond)) * 6 / 5 }
 
 // runsByDefault reports whether the stack goes through a fault that the command line does not name.
 func (s *stack) runsByDefault(fault string) bool {
-	h, _ := faultSpecOf(fault)
+	h := faultSpecOf(fault)
 	return !s.peer || h.peers == allPeers || h.peers == defaultPeer && s.name == settings[0].name
 }
 
@@ -104,8 +97,7 @@ func tandem(advert time.Duration) *stack {
 		name += "-" + advert.String()
 	}
 	return &stack{
-		name:  name,
-		roles: []role{roleKeeper, roleProxy, roleControl, roleChannel, roleRules},
+		name: name,
 		// It takes 1 s to notice a stuck proxy, and 1.2 s to notice that an active is deaf.
 		notice: 2 * time.Second,
 		after:  1500 * time.Millisecond,
@@ -133,9 +125,8 @@ func keepalived(s setting) *stack { return keepalivedWith(s, haproxyConf) }
 func keepalivedWith(s setting, haproxyConf func(i int) string) *stack {
 	const haproxyRestart = 100 * time.Millisecond // Restart=always in Debian's unit, and systemd's RestartSec
 	return &stack{
-		name:  s.name,
-		roles: []role{roleKeeper, roleProxy},
-		peer:  true,
+		name: s.name,
+		peer: true,
 		// Three adverts and the skew, or the script's interval of 1 s and the skew.
 		notice: s.notice,
 		after:  s.notice + 500*time.Millisecond,

@@ -47,7 +47,7 @@ func trial(ctx context.Context, o options, st *stack, name string, phase time.Du
 
 // runFault does one repetition on a site that has just been started. It delays the fault by phase.
 func (s *testbed) runFault(ctx context.Context, o options, name string, phase time.Duration) (t Trial, moments []timestamp, err error) {
-	h, _ := faultSpecOf(name)
+	h := faultSpecOf(name)
 	now := func(what string) time.Duration {
 		m := timestamp{what, s.Log.Now(), time.Now()}
 		moments = append(moments, m)

@@ -54,14 +54,16 @@ func TestAFaultThatAStackCannotHaveIsNotInTheTable(t *testing.T) {
 }
 
 func TestEveryFaultOfTheCommandLineExists(t *testing.T) {
-	faults := faultTarget{}.faults()
-	for _, name := range faultNames() {
-		if faults[name] == nil {
-			t.Errorf("nothing is known of %s", name)
+	own := faultTarget{}.ownFaults()
+	for _, r := range allFaults {
+		if (r.Fault == nil) == (own[r.Name] == nil) {
+			t.Errorf("%s must be defined exactly once", r.Name)
 		}
 	}
-	if len(faults) != len(faultNames()) {
-		t.Errorf("%d faults, %d of them can be named", len(faults), len(faultNames()))
+	for name := range methods {
+		if !slices.Contains(faultNames(), name) {
+			t.Errorf("there is a method for %s, but no such fault", name)
+		}
 	}
 }
 

@@ -16,7 +16,7 @@ type event struct {
 	name     string
 	toWriter bool
 	moves    bool // another server becomes the writer
-	cutsTCP  bool // docs/failover/failures.md: connections through the proxy are lost
+	cost     fault.Cost
 	// brief says that the fault ends once the other balancer is active. A session that waited for an answer learns of
 	// its end from the returned host, at the latest.
 	brief bool
@@ -24,17 +24,26 @@ type event struct {
 	do    func(ctx context.Context, r *run, n *node) error // in place of a fault
 }
 
-var faults = []event{
+var faults = append([]event{
 	{name: "switchover", toWriter: true, moves: true, do: func(ctx context.Context, r *run, n *node) error { return r.db.switchover(ctx, r, n) }},
 	{name: "server-kill", toWriter: true, moves: true, do: killServer},
 	{name: "server-power-loss", toWriter: true, moves: true, fault: fault.PowerLoss},
 	{name: "server-full", toWriter: true, do: fill},
 	{name: "handover", do: func(ctx context.Context, r *run, n *node) error { return r.order(ctx, n, "handover") }},
-	{name: "power-loss", cutsTCP: true, brief: true, fault: fault.PowerLoss},
-	{name: "back-port-dead", brief: true, fault: fault.BackendsLost},
-	{name: "keeper-kill", brief: true, fault: fault.KeeperKill},
 	{name: "replace-proxy", do: func(ctx context.Context, r *run, n *node) error { return r.order(ctx, n, "reload", "--proxy") }},
-	{name: "restart", do: restart},
+}, balancerFaults()...)
+
+// balancerFaults returns the rows of the table. It leaves out a split, in which each half chooses a writer.
+func balancerFaults() (all []event) {
+	for _, r := range fault.Table {
+		switch {
+		case r.Name == "stop":
+			all = append(all, event{name: r.Name, do: restart})
+		case r.VIP != fault.TwoOwners:
+			all = append(all, event{name: r.Name, cost: r.Cost, brief: r.VIP == fault.Moves, fault: r.Fault})
+		}
+	}
+	return all
 }
 
 // Faults returns the names of the faults.
@@ -62,7 +71,7 @@ func (r *run) inject(ctx context.Context, e event, victim *node) (fault.Undo, er
 	if e.fault == nil {
 		return nil, e.do(ctx, r, victim)
 	}
-	t := fault.Target{Victim: victim.host(), Balancers: []fault.Host{r.balancers[0].host(), r.balancers[1].host()}}
+	t := fault.Target{Victim: victim.host(), Balancers: []fault.Host{r.balancers[0].host(), r.balancers[1].host()}, Port: r.db.port}
 	for _, n := range r.servers {
 		t.Backends = append(t.Backends, n.host())
 	}
@@ -129,7 +138,7 @@ func (r *run) undergo(ctx context.Context, f event) error {
 	if f.toWriter {
 		victim = r.writer()
 	}
-	r.step(Step{Name: fmt.Sprint(f.name, " of ", victim.Name()), Moves: f.moves, Cuts: f.cutsTCP && r.Mode == "tcp"})
+	r.step(Step{Name: fmt.Sprint(f.name, " of ", victim.Name()), Moves: f.moves, Cuts: f.cost > fault.Free && r.Mode == "tcp"})
 	undo, err := r.inject(ctx, f, victim)
 	if err != nil {
 		return err

@@ -319,7 +319,7 @@ func (c *cell) faultTarget(host string, boot, start func(lb string)) fault.Targe
 	t := fault.Target{
 		Victim: c.faultHosts(boot, start, host)[0], Balancers: c.faultHosts(boot, start, c.balancers...),
 		Backends: c.faultHosts(c.prepareBackend, nil, cellBackends...), Gateways: c.faultHosts(nil, nil, "router"),
-		Clients: []fault.Host{{Machine: &testsite.Machine{Host: c.client}}},
+		Clients: []fault.Host{{Machine: &testsite.Machine{Host: c.client}}}, Port: 80,
 	}
 	if host == cellPartner {
 		t.Victim.Boot = func() error { c.bootPartner(); return nil }

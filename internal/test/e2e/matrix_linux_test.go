@@ -75,6 +75,8 @@ type incident struct {
 	do func(c *cell, lb string) (printed string, undo func())
 	// outage returns the time that docs/failover/failures.md gives. With 0, no connection may be lost unless Tandem has said so.
 	outage func(c *cell) time.Duration
+	// keepsStreams says that connections through the proxy outlive the outage.
+	keepsStreams bool
 	// unable says that the balancer runs on, cannot serve, and must say so.
 	unable bool
 	// partner says that it happens to keepalived instead, and leavesVIP that the address stays on its host.
@@ -193,6 +195,26 @@ func combinations() (all []combination) {
 	return all
 }
 
+// tableCombinations returns a cell with the proxy and one with NAT for each fault of the table that is none of the events.
+// Their outages are left to 'bench promises'. A split promises nothing that a cell could check.
+func tableCombinations() (all []combination) {
+	for _, r := range fault.Table {
+		if r.Cost == fault.Everything || slices.ContainsFunc(events, func(e incident) bool { return e.name == r.Name }) {
+			continue
+		}
+		e := incident{name: r.Name, do: inCell(r.Fault), outage: always(patience), keepsStreams: r.Cost == fault.Free}
+		if r.VIP == fault.Stays {
+			e.outage = always(0)
+		}
+		for _, m := range modes {
+			if m.name == "proxy" || m.name == "nat" {
+				all = append(all, combination{m, allSurroundings[0], e})
+			}
+		}
+	}
+	return all
+}
+
 // shortCombinations returns the cells of the short tier. It takes two for each mode, and then one for each event that is
 // still missing. Each time it takes the cell whose event, and then whose surroundings, it has used least.
 func shortCombinations() (chosen []combination) {
@@ -261,7 +283,7 @@ func TestEveryPairOfValuesMeetsInTheMatrix(t *testing.T) {
 func TestMatrix(t *testing.T) {
 	t.Parallel()
 	short := shortCombinations()
-	for _, combined := range combinations() {
+	for _, combined := range slices.Concat(combinations(), tableCombinations()) {
 		t.Run(combined.String(), func(t *testing.T) {
 			if !combined.in(short) {
 				testenv.ForFullCI(t)
@@ -349,7 +371,7 @@ func (c *cell) undergo(e incident) (outage time.Duration) {
 		clients.checkRequests()
 	case planned && c.frontend != "":
 		c.t.Errorf("Tandem does not promise to lose nothing here: %s", printed)
-	case c.frontend == "forward" || c.frontend == "nat":
+	case e.keepsStreams || c.frontend == "forward" || c.frontend == "nat":
 		clients.checkStreams()
 	}
 	clients.stop()

@@ -10,23 +10,13 @@ import (
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 )
 
-// cost is which connections docs/failover/failures.md lets an action lose.
-type cost int
-
-const (
-	free       cost = iota
-	proxied         // those through a proxy; those at layer 4 live on
-	everything      // two balancers are harmed, or the network splits
-)
-
-// action is a command or a fault. A new one adds a row to actions.
+// action is a command or a fault.
 type action struct {
 	name string
-	cost cost
+	cost fault.Cost
 	// withVotes is its cost with policy "safety", if that is higher.
-	withVotes cost
-	// part is what a fault breaks for some time: "host", "network" or "firewall". A balancer has one fault of each at most.
-	part string
+	withVotes fault.Cost
+	part      fault.Part
 	// anywhere says that it needs no certain balancer. Other actions are left out while their host has a fault.
 	anywhere bool
 	// toOther says that it happens to another balancer than the victim.
@@ -37,7 +27,7 @@ type action struct {
 	do func(c *cluster, lb string) (undo func())
 }
 
-func (a action) costIn(q sequence) cost {
+func (a action) costIn(q sequence) fault.Cost {
 	if q.has("safety") {
 		return max(a.cost, a.withVotes)
 	}
@@ -47,7 +37,7 @@ func (a action) costIn(q sequence) cost {
 // quietTime is longer than the timeouts of connection tracking that a cluster shortens.
 const quietTime = 12 * time.Second
 
-var actions = []action{
+var actions = append([]action{
 	{name: "handover", anywhere: true, do: byOperator("handover")},
 	{name: "handover-one-group", anywhere: true, do: byOperator("handover", "--group", "default")},
 	{name: "drain-backend", anywhere: true, do: func(c *cluster, _ string) func() { c.typeIn(c.operator(), "drain", c.firstBackend()); return nil }},
@@ -59,31 +49,32 @@ var actions = []action{
 	{name: "replace-proxy", do: onVictim("reload", "--proxy")},
 	{name: "maint-on", do: onVictim("maint", "on")},
 	{name: "maint-off", do: onVictim("maint", "off")},
-	{name: "stop", do: stopOnce},
 	{name: "quiet", anywhere: true, do: func(c *cluster, _ string) func() { c.pause(quietTime); return nil }},
-	{name: "flush-ruleset", do: inCluster(fault.FlushRuleset)},
-	{name: "close-port", part: "firewall", do: closePort},
-	{name: "kill-control", do: inCluster(fault.ControlKill)},
-	{name: "kill-keeper", withVotes: proxied, part: "host", do: inCluster(fault.KeeperKill)},
-	{name: "kill-keeper-and-clear-run", withVotes: proxied, part: "host", do: killAndClearRun},
-	{name: "freeze-keeper", withVotes: proxied, part: "host", do: inCluster(fault.KeeperFreeze)},
-	{name: "pause", withVotes: proxied, do: pauseHost},
-	{name: "pause-other", withVotes: proxied, toOther: true, do: pauseHost},
-	{name: "stall-switch", withVotes: proxied, do: stallSwitch},
+	{name: "keeper-kill-and-clear-run", withVotes: fault.Proxied, part: fault.InHost, do: killAndClearRun},
+	{name: "pause", withVotes: fault.Proxied, do: pauseHost},
+	{name: "pause-other", withVotes: fault.Proxied, toOther: true, do: pauseHost},
+	{name: "stall-switch", withVotes: fault.Proxied, do: stallSwitch},
 
-	{name: "kill-proxy", cost: proxied, do: inCluster(fault.ProxyKill)},
-	{name: "freeze-proxy", cost: proxied, part: "host", do: inCluster(fault.ProxyFreeze)},
-	{name: "freeze-all", cost: proxied, part: "host", do: inCluster(fault.TandemFreeze)},
-	{name: "power-off", cost: proxied, part: "host", do: powerOff},
-	{name: "front-link-down", cost: proxied, part: "network", do: inCluster(fault.FrontLinkDown)},
-	{name: "front-port-dead", cost: proxied, part: "network", do: inCluster(fault.FrontPortDead)},
-	{name: "back-link-down", cost: proxied, part: "network", do: inCluster(fault.BackLinkDown)},
-	{name: "back-port-dead", cost: proxied, part: "network", do: inCluster(fault.BackPortDead)},
+	{name: "front-link-down", cost: fault.Proxied, part: fault.InNetwork, do: inCluster(fault.FrontLinkDown)},
+	{name: "front-port-dead", cost: fault.Proxied, part: fault.InNetwork, do: inCluster(fault.FrontPortDead)},
+	{name: "back-link-down", cost: fault.Proxied, part: fault.InNetwork, do: inCluster(fault.BackLinkDown)},
+	{name: "back-port-dead", cost: fault.Proxied, part: fault.InNetwork, do: inCluster(fault.BackPortDead)},
 
-	{name: "backends-lost", cost: everything, part: "network", do: inCluster(fault.BackendsLost)},
-	{name: "split", cost: everything, part: "network", do: inCluster(fault.Split)},
-	{name: "power-off-other", cost: everything, part: "host", toOther: true, do: powerOff},
-	{name: "kill-other-keeper", cost: everything, part: "host", toOther: true, do: inCluster(fault.KeeperKill)},
+	{name: "power-loss-other", cost: fault.Everything, part: fault.InHost, toOther: true, do: powerOff},
+	{name: "keeper-kill-other", cost: fault.Everything, part: fault.InHost, toOther: true, do: inCluster(fault.KeeperKill)},
+}, tableActions()...)
+
+// tableActions returns the rows of the table. A few need care for the steps before them.
+func tableActions() (all []action) {
+	careful := map[string]func(*cluster, string) func(){"stop": stopOnce, "port-closed": closePort, "power-loss": powerOff}
+	for _, r := range fault.Table {
+		do, ok := careful[r.Name]
+		if !ok {
+			do = inCluster(r.Fault)
+		}
+		all = append(all, action{name: r.Name, cost: max(r.Cost, r.CostInSequence), withVotes: r.CostWithVotes, part: r.Breaks, do: do})
+	}
+	return all
 }
 
 func byOperator(args ...string) func(*cluster, string) func() {
@@ -104,7 +95,9 @@ func inCluster(f fault.Fault) func(*cluster, string) func() {
 
 // inject lets a fault happen to a host. Its end starts no keeper, since endFaults does that.
 func (c *cluster) inject(f fault.Fault, host string) func() {
-	undo, err := f(c.faultTarget(host, c.boot, nil))
+	target := c.faultTarget(host, c.boot, nil)
+	target.Port = proxiedPort
+	undo, err := f(target)
 	if errors.Is(err, testsite.ErrNoProcess) || errors.Is(err, os.ErrProcessDone) { // an earlier step has ended it
 		err = nil
 	}
@@ -117,7 +110,7 @@ const hiccupTime = 1500 * time.Millisecond
 // stall lets no frame pass to or from some balancers for hiccupTime. Its end would also end another fault of the network, so
 // it is left out beside one.
 func (c *cluster) stall(isolate fault.Fault, lb string) {
-	if slices.ContainsFunc(c.faults, func(f openFault) bool { return f.part == "network" }) {
+	if slices.ContainsFunc(c.faults, func(f openFault) bool { return f.part == fault.InNetwork }) {
 		return
 	}
 	undo := c.inject(isolate, lb)
@@ -141,7 +134,7 @@ func stallSwitch(c *cluster, lb string) func() {
 // closePort changes a host behind Tandem's back: its firewall refuses new clients of a frontend.
 func closePort(c *cluster, lb string) func() {
 	c.audit.Excuse(15*time.Second + noticeTime) // until the next probe, as the known limits say
-	return c.inject(fault.ClosePort(proxiedPort), lb)
+	return c.inject(fault.ClosePort, lb)
 }
 
 // stopOnce sends a keeper one SIGTERM at most, as systemd does. A second one would cut the connections that drain.
@@ -163,6 +156,6 @@ func killAndClearRun(c *cluster, lb string) func() {
 }
 
 func powerOff(c *cluster, lb string) func() {
-	c.endFaults(func(f openFault) bool { return f.lb == lb && f.part != "host" }) // a boot brings its links up, and resets its firewall
+	c.endFaults(func(f openFault) bool { return f.lb == lb && f.part != fault.InHost }) // a boot brings its links up, and resets its firewall
 	return c.inject(fault.PowerLoss, lb)
 }

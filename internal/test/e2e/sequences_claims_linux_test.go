@@ -36,14 +36,16 @@ var experiments = map[string]struct {
 
 // lastingFaults leave the site serving. They are given a backup.
 var lastingFaults = map[string]func(c *cluster, backup string) openFault{
-	"with-backup-off": func(c *cluster, lb string) openFault { return openFault{lb: lb, part: "host", undo: powerOff(c, lb)} },
+	"with-backup-off": func(c *cluster, lb string) openFault {
+		return openFault{lb: lb, part: fault.InHost, undo: powerOff(c, lb)}
+	},
 	"with-backup-unplugged": func(c *cluster, lb string) openFault {
-		return openFault{lb: lb, part: "network", undo: c.inject(fault.FrontLinkDown, lb)}
+		return openFault{lb: lb, part: fault.InNetwork, undo: c.inject(fault.FrontLinkDown, lb)}
 	},
 	"with-backup-walled": func(c *cluster, lb string) openFault {
 		undo := closePort(c, lb)
 		c.untilPorts(c.active(), lb, "blocked", func(r portResults) bool { return r.Blocked > 0 })
-		return openFault{lb: lb, part: "firewall", undo: undo}
+		return openFault{lb: lb, part: fault.InFirewall, undo: undo}
 	},
 	"with-backend-dead": func(c *cluster, _ string) openFault {
 		undo := c.inject(fault.Firewall("meta l4proto tcp drop"), "web1")
@@ -61,7 +63,7 @@ var claimsToTry = map[string]string{
 	"lossless":                       "try-lossless | active |",
 	"a spare takes over":             "try-takeover | active |",
 	"a walled spare is passed over":  "three safety try-lossless with-backup-walled | active |",
-	"a walled active hands over":     "spread preempt try-well | active | close-port/32s +34s",
+	"a walled active hands over":     "spread preempt try-well | active | port-closed/32s +34s",
 	"all is well":                    "try-well | active |",
 	"a remedy makes the files equal": "try-remedy | backup | apply rollback edit-and-reload",
 	"a remedy ends a maintenance":    "try-remedy | backup | maint-on",
@@ -103,7 +105,7 @@ func (c *cluster) tryClaims(q sequence) error {
 			c.notice()
 		}
 	}
-	held := c.hold(free)
+	held := c.hold(fault.Free)
 	defer held.close()
 	c.notice()
 	var (
@@ -153,7 +155,7 @@ func (c *cluster) active() (lb string) {
 			return false, fmt.Sprint(err)
 		}
 		lb = st.Groups[0].Active
-		return lb != "" && !c.harmed(lb, "host"), lb
+		return lb != "" && !c.harmed(lb, fault.InHost), lb
 	})
 	return lb
 }
@@ -214,12 +216,12 @@ func (c *cluster) tryReboot(words []string, held *heldConnections) error {
 
 // cutPower switches a balancer off until the faults end.
 func (c *cluster) cutPower(lb string) {
-	if c.harmed(lb, "network") || c.harmed(lb, "firewall") { // the host must have its links when it boots
+	if c.harmed(lb, fault.InNetwork) || c.harmed(lb, fault.InFirewall) { // the host must have its links when it boots
 		i := slices.IndexFunc(c.faults, func(f openFault) bool { return f.lb == lb })
 		c.faults[i].undo()
 		c.faults = slices.Delete(c.faults, i, i+1)
 	}
-	c.faults = append(c.faults, openFault{lb: lb, part: "host", undo: c.inject(fault.PowerLoss, lb)})
+	c.faults = append(c.faults, openFault{lb: lb, part: fault.InHost, undo: c.inject(fault.PowerLoss, lb)})
 }
 
 // claimsLossless returns a balancer to which the first group is said to move without loss.
@@ -293,7 +295,7 @@ func (c *cluster) equalFiles(remedy string) error {
 	}
 	right, err := os.ReadFile(c.fileOf(active))
 	for _, lb := range c.balancers {
-		if write(c.t, c.fileOf(lb), string(right)); err == nil && !c.harmed(lb, "host") {
+		if write(c.t, c.fileOf(lb), string(right)); err == nil && !c.harmed(lb, fault.InHost) {
 			_, err = c.tandem(lb, "reload")
 		}
 	}

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 )
 
 // serveEcho sends back what it gets, on a backend's layer4Port.
@@ -89,15 +91,15 @@ func roundTrip(conn net.Conn, n int) error {
 
 // hold opens the connections that must outlive something of that cost: one from each client to each of their ports. Each
 // first moves more than an unscaled TCP window. Every second one is busy, and the others are silent.
-func (c *cluster) hold(through cost) *heldConnections {
+func (c *cluster) hold(through fault.Cost) *heldConnections {
 	c.t.Helper()
 	var ports []netip.AddrPort
 	for _, vip := range c.vips {
-		if through == free {
+		if through == fault.Free {
 			ports = append(ports, netip.AddrPortFrom(vip, proxiedPort))
 		}
 	}
-	if c.layer4 != "" && through <= proxied {
+	if c.layer4 != "" && through <= fault.Proxied {
 		ports = append(ports, netip.AddrPortFrom(c.vip, layer4Port))
 	}
 	h := &heldConnections{t: c.t}

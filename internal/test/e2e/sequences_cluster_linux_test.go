@@ -19,6 +19,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/forward/dsr"
 	"github.com/tandem-lb/tandem/internal/forward/handover"
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"github.com/tandem-lb/tandem/internal/test/kit"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
@@ -37,9 +38,10 @@ type cluster struct {
 }
 
 type openFault struct {
-	lb, part string
-	until    time.Time
-	undo     func()
+	lb    string
+	part  fault.Part
+	until time.Time
+	undo  func()
 }
 
 const proxiedPort, layer4Port = 5432, 7000
@@ -122,19 +124,19 @@ func (c *cluster) firstBackend() string {
 	return fmt.Sprintf("echo/%s:%d", address, layer4Port)
 }
 
-func (c *cluster) harmed(lb, part string) bool {
+func (c *cluster) harmed(lb string, part fault.Part) bool {
 	return slices.ContainsFunc(c.faults, func(f openFault) bool { return f.lb == lb && f.part == part })
 }
 
 // operator returns a balancer on which a command can be typed, if there is one.
 func (c *cluster) operator() string {
-	i := slices.IndexFunc(c.balancers, func(lb string) bool { return !c.harmed(lb, "host") && !c.harmed(lb, "network") })
+	i := slices.IndexFunc(c.balancers, func(lb string) bool { return !c.harmed(lb, fault.InHost) && !c.harmed(lb, fault.InNetwork) })
 	return c.balancers[max(i, 0)]
 }
 
 // typeIn runs a command, which Tandem may refuse.
 func (c *cluster) typeIn(lb string, args ...string) {
-	if !c.harmed(lb, "host") {
+	if !c.harmed(lb, fault.InHost) {
 		out, err := c.tandem(lb, args...)
 		c.t.Logf("%s$ tandem %s: %s (%v)", lb, strings.Join(args, " "), strings.TrimSpace(out), err)
 	}
@@ -152,7 +154,7 @@ func (c *cluster) endFaults(due func(openFault) bool) {
 	for _, lb := range c.balancers {
 		select {
 		case <-c.procs[lb].Done():
-			if !c.harmed(lb, "host") {
+			if !c.harmed(lb, fault.InHost) {
 				c.startBalancer(lb)
 			}
 		default:
@@ -213,7 +215,7 @@ func (c *cluster) keepConnections(q sequence) error {
 		if m.toPartner {
 			lb = cellPartner
 		}
-		if m.anywhere || !c.harmed(lb, "host") && !c.harmed(lb, m.part) {
+		if m.anywhere || !c.harmed(lb, fault.InHost) && !c.harmed(lb, m.part) {
 			c.t.Logf("%s: %s, victim %s", time.Now().Format("15:04:05.000"), m.name, lb)
 			if undo := m.do(c, lb); m.part != "" {
 				c.faults = append(c.faults, openFault{lb, m.part, time.Now().Add(m.lasts), undo})
@@ -350,11 +352,11 @@ func (c *cluster) untilCopied(conns []net.Conn) {
 
 // proveSpare cuts the active's power. Connections at layer 4 must live on, and new ones must be served.
 func (c *cluster) proveSpare(active string) error {
-	held := c.hold(proxied)
+	held := c.hold(fault.Proxied)
 	defer held.close()
-	c.faults = append(c.faults, openFault{lb: active, part: "host"})
+	c.faults = append(c.faults, openFault{lb: active, part: fault.InHost})
 	c.must(c.hosts[active].PowerOff())
-	c.hold(free).close()
+	c.hold(fault.Free).close()
 	if err := held.check(); err != nil {
 		return fmt.Errorf("after the healing, %s lost its power: %w", active, err)
 	}

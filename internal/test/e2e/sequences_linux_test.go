@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/lab/fault"
 	"github.com/tandem-lb/tandem/internal/test/pinned"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
@@ -17,7 +18,7 @@ import (
 // A sequence is what happens to a sound cluster until it is sound again: faults and commands that overlap. Connections
 // are held throughout, and the costliest step says which of them may be lost. In writing, a sequence is one line:
 //
-//	nat groups | active | handover +1s kill-keeper/1s +4s
+//	nat groups | active | handover +1s keeper-kill/1s +4s
 //
 // The first part has the features of the cluster. The second says which balancer is the victim of the faults: the one that
 // is active at the beginning, or a backup. In the third, a fault has its duration after a slash, and a plus sign begins a
@@ -57,7 +58,7 @@ func (q sequence) actions() []action {
 }
 
 // cost returns what the sequence may lose.
-func (q sequence) cost() (most cost) {
+func (q sequence) cost() (most fault.Cost) {
 	for _, m := range q.moves {
 		most = max(most, m.costIn(q))
 	}
@@ -126,7 +127,7 @@ func drawSequence(seed uint64) (q sequence) {
 	}
 	actions := q.actions()
 	q.onActive = r.IntN(3) > 0
-	limit := []cost{free, free, proxied, everything}[r.IntN(4)]
+	limit := []fault.Cost{fault.Free, fault.Free, fault.Proxied, fault.Everything}[r.IntN(4)]
 	durations := []time.Duration{100 * time.Millisecond, 700 * time.Millisecond, 1500 * time.Millisecond, 3 * time.Second, 6 * time.Second}
 	pauses := []time.Duration{0, 50 * time.Millisecond, 300 * time.Millisecond, time.Second, 2 * time.Second, 4 * time.Second}
 	for length := 5 + r.IntN(4); len(q.moves) < length; {
@@ -158,15 +159,15 @@ func (q sequence) shortest(fails func(sequence) bool) sequence {
 // seenToFail has sequences that have lost connections, or have left something behind.
 var seenToFail = map[string]string{
 	"silent forwarded connections and a drain":     "forward | active | handover +300ms drain-backend +1s",
-	"the same after two takeovers":                 "forward | active | power-off/1s +2s drain-backend +4s handover +3s",
-	"the keeper is killed with its tables":         "forward | backup | handover +1s kill-keeper/1s +4s",
-	"the draining keeper is killed":                "three | active | handover +1s kill-keeper/1s +300ms handover +4s",
-	"the draining keeper is frozen":                "| active | handover +1s freeze-keeper/3s +5s",
-	"a retired proxy outlives its keeper":          "| active | replace-proxy +1s kill-keeper/1s +4s",
-	"a keeper that was frozen is killed":           "| active | freeze-keeper/3s +5s handover +1s kill-keeper/2s +4s",
-	"a stopping keeper is killed":                  "| active | stop +1s kill-keeper-and-clear-run/1s +3s",
-	"an orderly stop follows a killed keeper":      "groups | active | kill-keeper/1s +6s stop +4s",
-	"a keeper that shares is killed and then ends": "spread | active | kill-keeper/1s +1300ms stop +4s",
+	"the same after two takeovers":                 "forward | active | power-loss/1s +2s drain-backend +4s handover +3s",
+	"the keeper is killed with its tables":         "forward | backup | handover +1s keeper-kill/1s +4s",
+	"the draining keeper is killed":                "three | active | handover +1s keeper-kill/1s +300ms handover +4s",
+	"the draining keeper is frozen":                "| active | handover +1s keeper-stuck/3s +5s",
+	"a retired proxy outlives its keeper":          "| active | replace-proxy +1s keeper-kill/1s +4s",
+	"a keeper that was frozen is killed":           "| active | keeper-stuck/3s +5s handover +1s keeper-kill/2s +4s",
+	"a stopping keeper is killed":                  "| active | stop +1s keeper-kill-and-clear-run/1s +3s",
+	"an orderly stop follows a killed keeper":      "groups | active | keeper-kill/1s +6s stop +4s",
+	"a keeper that shares is killed and then ends": "spread | active | keeper-kill/1s +1300ms stop +4s",
 	"each host pauses, and then the switch":        "| active | pause +2s pause-other +2s stall-switch +2s",
 }
 
@@ -229,7 +230,7 @@ func TestThisVersionAndTheReleasedOneAreAPairForAKilledKeeper(t *testing.T) {
 	for _, old := range balancers {
 		t.Run(old, func(t *testing.T) {
 			needLab(t)
-			q := parseSequence(t, "| active | kill-keeper/1s +5s")
+			q := parseSequence(t, "| active | keeper-kill/1s +5s")
 			c := newCluster(t, q)
 			c.exes = map[string]string{old: c.needReleased(pinned.Last())}
 			if err := c.keepConnections(q); err != nil {
@@ -248,11 +249,11 @@ func TestASequenceIsReadAsItIsWritten(t *testing.T) {
 }
 
 func TestTheShortestSequenceHasOnlyTheStepsThatMatter(t *testing.T) {
-	q := parseSequence(t, "nat | active | quiet handover +1s reload kill-keeper/1s stop")
+	q := parseSequence(t, "nat | active | quiet handover +1s reload keeper-kill/1s stop")
 	got := q.shortest(func(q sequence) bool {
-		return strings.Contains(q.String(), "handover") && strings.Contains(q.String(), "kill-keeper")
+		return strings.Contains(q.String(), "handover") && strings.Contains(q.String(), "keeper-kill")
 	})
-	if want := "nat | active | handover +1s kill-keeper/1s"; got.String() != want {
+	if want := "nat | active | handover +1s keeper-kill/1s"; got.String() != want {
 		t.Errorf("it is %q, want %q", got, want)
 	}
 }

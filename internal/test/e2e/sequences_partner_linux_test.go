@@ -14,14 +14,14 @@ import (
 
 // partnerActions need that feature. A fault of keepalived costs nothing while it is the backup.
 var partnerActions = []action{
-	{name: "stop-partner", part: "host", toPartner: true, do: ofMatrix(signalPartner(syscall.SIGTERM))},
-	{name: "kill-partner", part: "host", toPartner: true, do: ofMatrix(signalPartner(syscall.SIGKILL))},
-	{name: "power-off-partner", part: "host", toPartner: true, do: inCluster(fault.PowerLoss)},
+	{name: "stop-partner", part: fault.InHost, toPartner: true, do: ofMatrix(signalPartner(syscall.SIGTERM))},
+	{name: "kill-partner", part: fault.InHost, toPartner: true, do: ofMatrix(signalPartner(syscall.SIGKILL))},
+	{name: "power-loss-partner", part: fault.InHost, toPartner: true, do: inCluster(fault.PowerLoss)},
 
 	// A keepalived that resumes or is cut off has missed adverts, and takes the VIP.
-	{name: "freeze-partner", cost: everything, part: "host", toPartner: true, do: ofMatrix(signalPartner(syscall.SIGSTOP))},
-	{name: "partner-port-dead", cost: everything, part: "host", toPartner: true, do: inCluster(fault.FrontPortDead)},
-	{name: "handover-to-partner", cost: everything, anywhere: true, do: func(c *cluster, _ string) func() {
+	{name: "freeze-partner", cost: fault.Everything, part: fault.InHost, toPartner: true, do: ofMatrix(signalPartner(syscall.SIGSTOP))},
+	{name: "partner-port-dead", cost: fault.Everything, part: fault.InHost, toPartner: true, do: inCluster(fault.FrontPortDead)},
+	{name: "handover-to-partner", cost: fault.Everything, anywhere: true, do: func(c *cluster, _ string) func() {
 		for _, lb := range c.balancers { // all but the active one refuse
 			c.typeIn(lb, "handover", "--group", "default", "--to", "keepalived")
 		}
@@ -31,10 +31,10 @@ var partnerActions = []action{
 
 // withPartner has sequences in which the VIP must stay with the balancers, or moves between them and keepalived.
 var withPartner = map[string]string{
-	"keepalived stays out while keepers fail":     "vrrp | active | freeze-keeper/3s +5s kill-keeper/1s +5s",
-	"a keeper that has just started gets the VIP": "vrrp | backup | kill-keeper/100ms +600ms handover +5s",
-	"a balancer fails after keepalived":           "vrrp | active | handover-to-partner +1s kill-partner/7s +5s power-off/1s +3s",
-	"keepalived outlives both balancers":          "vrrp | active | power-off-other/6s power-off/6s +7s",
+	"keepalived stays out while keepers fail":     "vrrp | active | keeper-stuck/3s +5s keeper-kill/1s +5s",
+	"a keeper that has just started gets the VIP": "vrrp | backup | keeper-kill/100ms +600ms handover +5s",
+	"a balancer fails after keepalived":           "vrrp | active | handover-to-partner +1s kill-partner/7s +5s power-loss/1s +3s",
+	"keepalived outlives both balancers":          "vrrp | active | power-loss-other/6s power-loss/6s +7s",
 }
 
 // oneSideServes returns an error unless either keepalived or the balancers have the VIP, and a client is served.

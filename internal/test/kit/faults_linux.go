@@ -13,7 +13,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/lab/site"
 )
 
-// A Fault is something that happens in a scene, with its name and duration. Most are rows of package fault.
+// A Fault is something that happens in a scene, with its name and duration. Most are made of package fault.
 type Fault struct {
 	Name string
 	// Cost is what Tandem may lose beyond what keepalived and HAProxy lose.
@@ -41,7 +41,7 @@ func (s *Site) inject(f fault.Fault, victim *site.Machine) (fault.Undo, error) {
 	}
 	return f(fault.Target{
 		Victim: hosts(victim)[0], Balancers: hosts(s.balancers...), Backends: hosts(s.backends...),
-		Gateways: hosts(s.gateway), Clients: hosts(s.client), Seed: s.Seed,
+		Gateways: hosts(s.gateway), Clients: hosts(s.client), Port: sitePort, Seed: s.Seed,
 	})
 }
 

@@ -15,17 +15,16 @@ import (
 
 // The faults without parameters. A link that is down has no carrier; a dead port has one, and passes no frame.
 var (
-	Nothing = All()
+	Nothing   = All()
+	PowerLoss = toggle(Host.PowerOff, Host.PowerBack)
+	Stop      = toggle(func(h Host) error { return h.Terminate() }, func(h Host) error { return h.Revive() })
 
 	KeeperKill   = kill(site.Keeper)
 	ProxyKill    = kill(site.Proxy)
 	ControlKill  = kill(site.Control)
-	KeeperFreeze = Freeze(site.Keeper)
-	ProxyFreeze  = Freeze(site.Proxy)
 	TandemFreeze = Freeze(site.Keeper, site.Proxy, site.Control)
 
 	Deaf          = toggle(Host.Deafen, Host.Undeafen)
-	Mute          = toggle(Host.Silence, Host.Unsilence)
 	Isolate       = toggle(Host.Isolate, Host.Unisolate)
 	LinksDown     = toggle(Host.PortDown, Host.PortUp)
 	FrontLinkDown = onPort(front, Host.Unplug, Host.Replug)
@@ -36,7 +35,6 @@ var (
 	PeersLost     = onPaths(Peers, Host.CutLink)
 	MuteToPeers   = onPaths(Peers, Host.Drop)
 
-	FlushRuleset    = Shell("nft flush ruleset", "")
 	AdvertsFiltered = Firewall("udp dport 7947 drop", "ip protocol 112 drop") // Tandem's, and VRRP
 	// Both directions, so that it affects an existing state channel, whichever side opened it.
 	ChannelRejected = Firewall("tcp dport 7947 reject with tcp reset", "tcp sport 7947 reject with tcp reset")
@@ -98,22 +96,6 @@ var UplinkLoss Fault = func(t Target) (Undo, error) {
 	return All(DropFrames("ether saddr != "+t.Gateways[0].MAC().String()), DropFrames("ether saddr "+t.Victim.MAC().String()).On(others))(t)
 }
 
-// Impair gives a quality to the victim's lab.Cable.
-func Impair(q lab.Quality) Fault {
-	return func(t Target) (Undo, error) {
-		seeded := q
-		seeded.Seed = t.Seed
-		t.Victim.Cable().Set(seeded)
-		return func() error { t.Victim.Cable().Set(lab.Quality{}); return nil }, nil
-	}
-}
-
-// HoldFrames queues all frames in the victim's lab.Cable.
-var HoldFrames Fault = func(t Target) (Undo, error) {
-	t.Victim.Cable().Hold()
-	return func() error { t.Victim.Cable().Release(); return nil }, nil
-}
-
 // Shell is a fault of two scripts, of which the second may be empty.
 func Shell(do, undo string) Fault {
 	run := func(script string) func(Host) error {
@@ -136,9 +118,10 @@ func Firewall(rules ...string) Fault {
 	return Rules("inet wall", "filter hook input priority 0", rules...)
 }
 
-// ClosePort drops new connections to a port.
-func ClosePort(port int) Fault {
-	return Firewall(fmt.Sprintf("tcp dport %d tcp flags & (syn | ack) == syn drop", port))
+// ClosePort drops new connections to the frontend, whether they are for a proxy or are translated.
+var ClosePort Fault = func(t Target) (Undo, error) {
+	rule := fmt.Sprintf("tcp dport %d tcp flags & (syn | ack) == syn drop", t.Port)
+	return All(Firewall(rule), Rules("inet routed", "filter hook forward priority 0", rule))(t)
 }
 
 // DropFrames drops some frames before the victim sees them, as if the switch had.
