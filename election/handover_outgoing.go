@@ -10,14 +10,15 @@ import (
 type outgoingHandover struct {
 	phase outgoingPhase
 	handoverPlan
-	node  string // to this one
-	boot  uint64
-	nonce uint64
-	by    time.Time // outOffered: the answer must have come; outDraining: the deadline
-	epoch uint64    // of the claim that was given up; this node may have begun and withdrawn another one since
-	since time.Time // outDraining
-	left  int       // outDraining: connections, −1 if unknown
-	held  bool      // outDraining: see HoldDrain
+	node    string // to this one
+	boot    uint64
+	nonce   uint64
+	by      time.Time // outOffered: the answer must have come; outDraining: the deadline
+	epoch   uint64    // of the claim that was given up; this node may have begun and withdrawn another one since
+	since   time.Time // outDraining
+	left    int       // outDraining: connections, −1 if unknown
+	held    bool      // outDraining: see HoldDrain
+	limited bool      // see LimitDrain
 }
 
 type outgoingPhase uint8
@@ -35,7 +36,7 @@ type handoverPlan struct {
 	to     string // "" for the best candidate
 	then   State  // Backup, or Init for a shutdown
 	must   bool   // if it cannot be done without loss, it is done with loss
-	open   bool   // the drain has no deadline: see extendDrain
+	open   bool   // it follows a needless takeover: see drainIsOpen
 	force  bool   // it is done even if the other node is unsuited
 	detail string
 	asker  requester
@@ -360,15 +361,28 @@ func (m *Machine) tickOutgoing() {
 	case g.phase == outOffered && m.due(g.by):
 		m.offerFailed(fmt.Sprintf("no answer from %s in time", g.node), 0)
 	case !m.due(m.outgoingDeadline()):
-	case g.open && g.left > 0 && g.phase == outDraining, g.held && !m.leaving:
+	case m.drainIsOpen() && g.left > 0, g.held && !m.leaving:
 		m.extendDrain()
 	default:
 		m.endDrain()
 	}
 }
 
-// extendDrain moves the deadline of a drain that nobody has ordered. This node is healthy, so there is no reason to cut
-// its connections (E8, epochs).
+// drainIsOpen reports whether the drain has no deadline. Nobody has ordered it, and this node is healthy, so there is no
+// reason to cut its connections (E8, epochs).
+func (m *Machine) drainIsOpen() bool {
+	g := &m.outgoing
+	forAFault := g.why == WhyNotServing || g.why == WhyFitter
+	return g.phase == outDraining && !g.limited && (g.open || forAFault && m.isAsFitAs(g.node))
+}
+
+// isAsFitAs reports whether this node could serve, and the other one could not do so clearly better.
+func (m *Machine) isAsFitAs(node string) bool {
+	p := m.peers.find(node)
+	return m.fit() && (p == nil || !m.outrankedBy(p) && m.rank().bucket >= p.rank().bucket)
+}
+
+// extendDrain lets the time of the drain begin again.
 func (m *Machine) extendDrain() {
 	m.outgoing.by = m.now.Add(m.cfg.DrainDeadline)
 	if m.pending == noRequest { // a Drain would undo the claim
@@ -376,12 +390,12 @@ func (m *Machine) extendDrain() {
 	}
 }
 
-// limitDrain lets such a drain end like an ordered one that begins now.
+// limitDrain lets an open drain end like an ordered one that begins now.
 func (m *Machine) limitDrain() {
-	if m.outgoing.open && m.outgoing.phase == outDraining {
+	if m.drainIsOpen() {
 		m.extendDrain()
 	}
-	m.outgoing.open = false
+	m.outgoing.limited = true
 }
 
 // mustGo reports whether this node must not claim again if the other one does not take over. It releases first and

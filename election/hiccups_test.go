@@ -12,7 +12,12 @@ func lostConflict(t *testing.T) (m *Machine, cutsWithin func(time.Duration) bool
 	winner := m.peers.find(b.name).Heard
 	winner.Group.State, winner.Group.Epoch = Active, m.epoch+1
 	m.Step(m.now, winner)
-	return m, func(d time.Duration) bool {
+	return m, draining(m, winner)
+}
+
+// draining returns that function for a machine that drains to the sender of an advert.
+func draining(m *Machine, winner Heard) (cutsWithin func(time.Duration) bool) {
+	return func(d time.Duration) bool {
 		for end := m.now.Add(d); m.now.Before(end); {
 			m.Step(m.now.Add(m.cfg.AdvertInterval), winner)
 			m.Step(m.now, Connections{Left: 1})
@@ -36,6 +41,39 @@ func TestE8ADrainThatNobodyOrderedEndsOnlyByAnOrder(t *testing.T) {
 		m.Step(m.now, order)
 		if early, late := cutsWithin(deadline*9/10), cutsWithin(deadline/5); early || !late {
 			t.Errorf("after %T: got a cut before the deadline: %v, and at it: %v; want only the latter", order, early, late)
+		}
+	}
+}
+
+func TestE8ADrainForAFaultHasADeadlineOnlyWhileTheFaultLasts(t *testing.T) {
+	stalled, serves := Serving{Alive: true, Reason: "the proxy stands still"}, Serving{OK: true}
+	for _, tc := range []struct {
+		fault Event
+		later []Event
+		cuts  bool
+	}{
+		{stalled, nil, true},
+		{stalled, []Event{serves}, false},
+		{stalled, []Event{serves, stalled}, true},
+		{stalled, []Event{LimitDrain{}, serves}, true},
+		{stalled, []Event{serves, Shutdown{}}, true},
+		{Fitness{Value: 130}, nil, true},
+		{Fitness{Value: 130}, []Event{Fitness{Value: 255}}, false},
+	} {
+		w, a, b := newPair(t, 1, 2)
+		m := a.machine
+		a.step(tc.fault)
+		for end := w.now.Add(2 * m.cfg.HoldDown); m.outgoing.phase != outDraining; w.run(w.now.Add(w.interval)) {
+			if w.now.After(end) || w.err != nil {
+				t.Fatalf("after %+v: got %+v and %v, want a drain", tc.fault, m.Status(), w.err)
+			}
+		}
+		for _, ev := range tc.later {
+			m.Step(m.now, ev)
+		}
+		open := m.Status().OpenDrain
+		if cuts := draining(m, m.peers.find(b.name).Heard)(3 * m.cfg.DrainDeadline); cuts != tc.cuts || open == cuts {
+			t.Errorf("%+v, then %#v: got a cut: %v, and an open drain: %v; want a cut: %v", tc.fault, tc.later, cuts, open, tc.cuts)
 		}
 	}
 }

@@ -63,7 +63,7 @@ func (m *Machine) Status() Status {
 		Epoch: m.epoch, Transitions: m.transitions,
 		Priority: m.cfg.Priority, Fitness: m.effectiveFitness(), Serving: m.serving, NotServing: m.notServing,
 		NotLossless: m.lossyBecause(), Foreign: m.foreign, Preempt: m.cfg.Preempt, PreemptAt: m.preemptAt(), HeldUntil: m.heldUntil(), Hearing: m.segment.hearing,
-		Fenced: m.Fenced(), Active: m.Active(), OpenDrain: m.outgoing.open && m.outgoing.phase == outDraining,
+		Fenced: m.Fenced(), Active: m.Active(), OpenDrain: m.drainIsOpen(),
 	}
 	s.ForcedMove = m.outgoing.force && m.outgoing.phase == outDraining
 	if p := m.peers.active(m.now); p != nil && m.state != Active {

@@ -176,12 +176,16 @@ func networkScenes() [][]scene {
 }
 
 // tableScenes lets each fault of the table last for two seconds, which is less than keepalived needs to notice a silence.
+// A drain that cuts sessions does so within the scene.
 func tableScenes() (all [][]scene) {
-	database := kit.Setup{Server: kit.PostgreSQL, Backends: 2}
 	for _, r := range fault.Table {
+		database := kit.Setup{Server: kit.PostgreSQL, Backends: 2, Proxy: "drain_time = '3s'"}
 		queries := kit.Load{Rate: 4, Sessions: 8}
-		if r.Name == "stop" { // it would wait for the sessions until drain_time
+		switch r.Name { // these cut the sessions after drain_time, whereas keepalived loses them at once
+		case "stop":
 			queries.Sessions = 0
+		case "keeper-kill":
+			database.Proxy = ""
 		}
 		f := kit.OfActive(r.Name, 2*time.Second, r.Fault)
 		if r.VIP != fault.Stays {
