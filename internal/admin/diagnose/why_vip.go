@@ -404,11 +404,13 @@ func evidence(e status.Entry, around []status.Entry) []string {
 			first = i
 		}
 	}
-	for _, o := range around[first:] {
+	around = around[first:]
+	for i, o := range around {
 		if o.Kind == timeline.KindMember && o.Node == e.Node && o.Subject == e.Peer && (o.To == string(status.MemberFailed) || o.To == string(status.MemberLeft)) && e.Peer != "" {
 			out = append(out, fmt.Sprintf("gossip reported %s as %s %v %s", o.Subject, o.To, round(max(o.Time.Sub(e.Time), e.Time.Sub(o.Time))), either(o.Time.After(e.Time), "later", "before")))
 		}
-		if o.Kind == timeline.KindCommand && movesVIP(o.Subject) && o.To == "asked" && !o.Time.After(e.Time.Add(time.Second)) {
+		askedBefore := o.Kind == timeline.KindCommand && o.To == "asked" && !o.Time.After(e.Time.Add(time.Second))
+		if askedBefore && movesVIP(o.Subject) && !refusedBefore(e.Time, o, around[i+1:]) {
 			out = append(out, fmt.Sprintf("%s asked on %s for: %s", o.Who, o.Node, o.Subject))
 		}
 	}
@@ -416,6 +418,14 @@ func evidence(e status.Entry, around []status.Entry) []string {
 		out = append(out, fmt.Sprintf("%s had fitness %d; %s last reported %d and the state %s", nodeOf(e), ev.Fitness, peerOf(e), ev.PeerFitness, ev.PeerState))
 	}
 	return out
+}
+
+// refusedBefore reports whether a command had been refused by a time, so that it cannot have caused a change then.
+func refusedBefore(t time.Time, command status.Entry, later []status.Entry) bool {
+	i := slices.IndexFunc(later, func(o status.Entry) bool {
+		return o.Kind == command.Kind && o.Node == command.Node && o.Subject == command.Subject && o.Who == command.Who
+	})
+	return i >= 0 && later[i].To == "refused" && later[i].Time.Before(t)
 }
 
 // paths names the ways on which answers came.

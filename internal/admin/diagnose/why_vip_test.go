@@ -60,6 +60,20 @@ func TestWhyExplainsTheLossAndNotTheReturnToBackup(t *testing.T) {
 	}
 }
 
+func TestWhyDoesNotBlameACommandThatWasRefused(t *testing.T) {
+	command := func(at time.Duration, who, outcome string) status.Entry {
+		return status.Entry{Time: noon.Add(at), Node: "lb1", Kind: timeline.KindCommand, Subject: "handover", To: outcome, Who: who}
+	}
+	s, _ := WhyVIP([]status.Entry{
+		command(-3*time.Second, "uid 7", "asked"), command(-2*time.Second, "uid 7", "refused"), command(-time.Second, "uid 8", "asked"),
+		{Time: noon, Node: "lb1", Kind: timeline.KindState, Group: "default", From: "active", To: "draining", Reason: "handover", Peer: "lb2", Evidence: &status.Evidence{PeerFitness: -1}},
+		command(time.Second, "uid 8", "refused"), // as when no client arrives
+	}, "", "")
+	if got := strings.Join(s.Sure, "\n"); strings.Contains(got, "uid 7") || !strings.Contains(got, "uid 8") {
+		t.Errorf("got the evidence %q, want only the command of uid 8", got)
+	}
+}
+
 // Each reason of election needs a sentence in this package, which may not import election.
 func TestEachReasonOfTheElectionHasItsSentence(t *testing.T) {
 	source, err := os.ReadFile("../../../election/state.go")
