@@ -182,7 +182,11 @@ func (d *Recorder) RecordProcesses(is *ipc.KeeperState) {
 	}
 	for _, pid := range slices.Sorted(maps.Keys(before)) {
 		if _, there := now[pid]; !there && pid != 0 {
-			d.Record(status.Entry{Kind: timeline.KindProcess, Subject: before[pid].Name, From: activity(before[pid]), To: "ended", Detail: fmt.Sprintf("process %d, %s at the last count", pid, plural.Count(before[pid].Clients, "connection"))})
+			last, detail := before[pid], fmt.Sprint("process ", pid)
+			if last.Doing == status.ProxyDraining { // the count of a proxy that serves can be of any age
+				detail += ", " + plural.Count(last.Clients, "connection") + " at the last count"
+			}
+			d.Record(status.Entry{Kind: timeline.KindProcess, Subject: last.Name, From: activity(last), To: "ended", Detail: detail})
 		}
 	}
 }

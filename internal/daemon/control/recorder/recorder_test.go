@@ -11,6 +11,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
+	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -86,5 +87,20 @@ func TestDeletedFilesAreNoticed(t *testing.T) {
 	}
 	if !(&Recorder{files: []*os.File{f}}).deleted() || new(Recorder).deleted() {
 		t.Error("a deleted file is not noticed, or one where there are none")
+	}
+}
+
+func TestOnlyADrainingProxyEndsWithACountOfConnections(t *testing.T) {
+	log, err := timeline.Open()
+	if err != nil {
+		t.Fatal(err)
+	}
+	d := Recorder{entries: log, log: slog.New(slog.DiscardHandler), seen: &ipc.KeeperState{Processes: []status.Process{
+		{Name: "proxy", PID: 1, Doing: status.ProxyServing}, {Name: "proxy", PID: 2, Doing: status.ProxyDraining, Clients: 4},
+	}}}
+	d.RecordProcesses(&ipc.KeeperState{})
+	got := d.Query(timeline.Filter{})
+	if len(got) != 2 || got[0].Detail != "process 1" || got[1].Detail != "process 2, 4 connections at the last count" {
+		t.Errorf("got %+v, want a count only for process 2", got)
 	}
 }
