@@ -38,8 +38,8 @@ func (a action) costIn(q sequence) fault.Cost {
 const quietTime = 12 * time.Second
 
 var actions = append([]action{
-	{name: "handover", anywhere: true, do: byOperator("handover")},
-	{name: "handover-one-group", anywhere: true, do: byOperator("handover", "--group", "default")},
+	{name: "handover", anywhere: true, do: amongBalancers("handover")},
+	{name: "handover-one-group", anywhere: true, do: amongBalancers("handover", "--group", "default")},
 	{name: "drain-backend", anywhere: true, do: func(c *cluster, _ string) func() { c.typeIn(c.operator(), "drain", c.firstBackend()); return nil }},
 	{name: "ready-backend", anywhere: true, do: func(c *cluster, _ string) func() { c.typeIn(c.operator(), "ready", c.firstBackend()); return nil }},
 	{name: "apply", anywhere: true, do: func(c *cluster, _ string) func() { c.edit(c.operator()); c.typeIn(c.operator(), "apply"); return nil }},
@@ -79,6 +79,17 @@ func tableActions() (all []action) {
 
 func byOperator(args ...string) func(*cluster, string) func() {
 	return func(c *cluster, _ string) func() { c.typeIn(c.operator(), args...); return nil }
+}
+
+// amongBalancers keeps a handover from going to keepalived, as it does while no balancer can take over.
+func amongBalancers(args ...string) func(*cluster, string) func() {
+	return func(c *cluster, lb string) func() {
+		var to []string
+		if c.vrrp && !c.harmed(c.operator(), fault.InHost) {
+			to = []string{"--to", c.besides(c.group(c.operator()).Active)[0]}
+		}
+		return byOperator(slices.Concat(args, to)...)(c, lb)
+	}
 }
 
 func onVictim(args ...string) func(*cluster, string) func() {
