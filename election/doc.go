@@ -110,8 +110,8 @@
 //     through members, so that it meets another active whose adverts do not arrive. When two actives meet, the one with
 //     the higher (epoch, rank) stays and announces again, and once more when the other has let go. The other is mute at
 //     once. If the winner can forward to it, it drains as after a handover, and the winner announces only then. Nobody
-//     has ordered that drain, so it has no deadline; nor has the winner's, if it then yields by rank (E9, rank). When
-//     two claims meet, the lower one is withdrawn.
+//     has ordered that drain, so it has no deadline; nor has the winner's, if it then yields by rank (E9, rank), nor
+//     that of a node which yielded for a fault and has recovered. When two claims meet, the lower one is withdrawn.
 //   - E9, rank: fitness bucket, then priority, then the address in the adverts. An active yields to a peer that has been
 //     better for the hold-down by fitness, or with Preempt by priority. It never yields for the address alone, which no
 //     client notices. A node that got the VIP by a voluntary move (this one, or E6) starts no other one until the
