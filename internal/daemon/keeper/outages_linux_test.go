@@ -299,7 +299,7 @@ var outages = []outage{
 		},
 	},
 	{
-		name: "no direct path", after: "nothing passes between the balancers, but apps and clients reach both |",
+		name: "no direct path", after: "nothing passes between the balancers, but agents and clients reach both |",
 		fault: unnoticed(func(s *site) { s.noDirect = true }),
 	},
 	{
