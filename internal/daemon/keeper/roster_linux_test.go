@@ -49,3 +49,13 @@ func TestASilenceAsksEveryCandidate(t *testing.T) {
 		t.Errorf("the requests of a silence: got %v, want the gateway first, and each host once", asked)
 	}
 }
+
+// An active that a peer calls useless has a few rounds to find a third host. Otherwise it gives the VIP up.
+func TestAPeersAddressesDoNotDisplaceThirdHosts(t *testing.T) {
+	peer, dead, app := addrs("10.0.0.11", "fd00::11", "fe80::11"), addrs("10.0.0.250"), addrs("10.0.0.21")
+	hosts := withPeers(slices.Concat(dead, app), slices.Concat(peer, dead))
+	asked := slices.Concat(playRounds(&roster{askedAt: time.Now()}, 3, solicitation{most: 1}, hosts, slices.Concat(peer, app))...)
+	if !slices.Contains(asked, app[0]) || !slices.Contains(asked, peer[0]) {
+		t.Errorf("three rounds: got %v, want the app and the peer", asked)
+	}
+}

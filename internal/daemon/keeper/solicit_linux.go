@@ -119,14 +119,24 @@ func (s *segment) candidates(now time.Time) []netip.Addr {
 		}
 	}
 	except := slices.Clone(s.g.iface.vips)
-	if !s.everAnswered || !s.isolated.IsZero() {
-		heard = append(heard, s.peersHere()...)
-	} else {
-		for p := range s.g.machine.Peers() {
-			except = append(append(except, p.Addr), s.g.segmentAddrs(p)...)
-		}
+	for p := range s.g.machine.Peers() {
+		except = append(append(except, p.Addr), s.g.segmentAddrs(p)...)
 	}
-	return hostsToSolicit(heard, s.hosts, known, except, maxSolicited)
+	thirdHosts := hostsToSolicit(heard, s.hosts, known, except, maxSolicited)
+	if s.everAnswered && s.isolated.IsZero() {
+		return thirdHosts
+	}
+	return withPeers(thirdHosts, hostsToSolicit(append(heard, s.peersHere()...), s.hosts, known, s.g.iface.vips, maxSolicited))
+}
+
+// withPeers adds the balancers among anyHosts to the third hosts. Only a third host's answer shows that this node is useful,
+// so a peer's many addresses must not displace them. But a peer may be all that lives here, so one address comes early.
+func withPeers(thirdHosts, anyHosts []netip.Addr) []netip.Addr {
+	peers := slices.DeleteFunc(anyHosts, func(a netip.Addr) bool { return slices.Contains(thirdHosts, a) })
+	if len(thirdHosts) == 0 || len(peers) == 0 {
+		return append(thirdHosts, peers...)
+	}
+	return slices.Concat(thirdHosts[:1], peers[:1], thirdHosts[1:], peers[1:])
 }
 
 // refreshHosts reads the kernel's list, outside of the loop.
