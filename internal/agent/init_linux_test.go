@@ -128,7 +128,7 @@ func TestTheAppDiesWithItsAgent(t *testing.T) {
 func TestOutputIsPassedOnUnchanged(t *testing.T) {
 	f := start(t, "", func(_ *fixture, cfg *agent.Config) {
 		cfg.Processes = []config.Process{{Name: "app", StopTimeout: time.Hour}}
-		cfg.Processes[0].Command = []string{"/bin/sh", "-c", `printf 'one\r\ntwo \033[1m'; printf 'three\n' >&2; sleep 1000`}
+		cfg.Processes[0].Command = []string{"/bin/sh", "-c", `printf 'one\r\ntwo \033[1m'; printf 'three\n' >&2; exec sleep 1000`}
 	})
 	f.await("all of it", func() bool {
 		out := f.out.String()

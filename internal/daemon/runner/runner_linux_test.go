@@ -173,7 +173,7 @@ func TestARunnerThatIsToldToStopLetsWhatRunsEndAndNotForLong(t *testing.T) {
 
 func TestWhatRunsIsKilledWhenTheKeeperIsGone(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "pid")
-	b := newFixture(t, script("long", `echo $$ > `+file+`; sleep 1000`))
+	b := newFixture(t, script("long", `echo $$ > `+file+`; exec sleep 1000`))
 	b.send(b.control, &ipc.RunHook{ID: 1, Hook: "long"})
 	var pid string
 	testenv.Until(t, "the program has begun", func() bool {
