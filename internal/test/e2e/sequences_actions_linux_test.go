@@ -81,11 +81,13 @@ func byOperator(args ...string) func(*cluster, string) func() {
 	return func(c *cluster, _ string) func() { c.typeIn(c.operator(), args...); return nil }
 }
 
-// amongBalancers keeps a handover from going to keepalived, as it does while no balancer can take over.
+// amongBalancers names the successor while a balancer has a fault, since the VIP may then rightly go to keepalived.
+// Otherwise Tandem must choose a balancer by itself.
 func amongBalancers(args ...string) func(*cluster, string) func() {
 	return func(c *cluster, lb string) func() {
 		var to []string
-		if c.vrrp && !c.harmed(c.operator(), fault.InHost) {
+		oneIsHarmed := slices.ContainsFunc(c.faults, func(f openFault) bool { return f.lb != cellPartner })
+		if c.vrrp && oneIsHarmed && !c.harmed(c.operator(), fault.InHost) {
 			to = []string{"--to", c.besides(c.group(c.operator()).Active)[0]}
 		}
 		return byOperator(slices.Concat(args, to)...)(c, lb)
