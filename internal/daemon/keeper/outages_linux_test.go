@@ -13,6 +13,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/readiness"
 	"github.com/tandem-lb/tandem/internal/forward"
+	"github.com/tandem-lb/tandem/vip"
 	"github.com/tandem-lb/tandem/vip/viptest"
 )
 
@@ -82,6 +83,16 @@ func (s *site) restartBoth() time.Duration {
 	return time.Second + s.until("a balancer has the VIP", func() bool { return s.owner != nil })
 }
 
+// withYoungActive restarts the pair, and returns just after an advert of an lb1 that has been active for a second.
+func (s *site) withYoungActive() {
+	s.restartBoth()
+	if s.owner != s.lb1 {
+		s.lb1, s.lb2 = s.lb2, s.lb1
+	}
+	s.run(time.Second)
+	s.untilAdvert()
+}
+
 // watchUntil cuts the power of lb1, and returns when lb2's watch of that host reports an event of this type.
 func watchUntil[E event](s *site) time.Duration {
 	s.lb1.losePower()
@@ -106,12 +117,17 @@ var outages = []outage{
 	{
 		name: "power loss after a restart", after: "or after another fault | up to", takes: 80 * ms,
 		fault: func(s *site) time.Duration {
-			s.restartBoth()
-			if s.owner != s.lb1 {
-				s.lb1, s.lb2 = s.lb2, s.lb1
+			s.withYoungActive()
+			s.lb1.losePower()
+			return s.takeover()
+		},
+	},
+	{
+		name: "power loss after the backup has sent many announcements", after: "or after another fault | up to", takes: 80 * ms,
+		fault: func(s *site) time.Duration {
+			s.withYoungActive()
+			for s.lb2.segment.shared.budget.Take(vip.Prompt) {
 			}
-			s.run(time.Second)
-			s.untilAdvert()
 			s.lb1.losePower()
 			return s.takeover()
 		},

@@ -182,6 +182,15 @@ const (
 	lateNudge  = 5 // if it has, and its loop still waits for a processor
 )
 
+// nudgeUrgency puts the first nudge of a silence before the announcements that follow an earlier takeover, since a dead
+// host that is not asked gets the extra time of a slow one. It leaves a frame for the proof of reception.
+func nudgeUrgency(q election.Query) vip.Urgency {
+	if q.Round == firstNudge {
+		return vip.Urgent + 1
+	}
+	return vip.Prompt
+}
+
 // takeNudge reports whether a query goes with a nudge, and takes that from the budget. A nudge wakes the loop of a silent peer,
 // and asks its kernel for a sign of life (E19, host).
 func (s *segment) takeNudge(q election.Query) bool {
@@ -193,7 +202,7 @@ func (s *segment) takeNudge(q election.Query) bool {
 		if q.Round == firstNudge {
 			s.nudged = w.nudgedAt[0]
 		}
-	case now.Sub(w.nudgedAt[maxNudges-1]) >= time.Second && w.budget.Take(vip.Prompt):
+	case now.Sub(w.nudgedAt[maxNudges-1]) >= time.Second && w.budget.Take(nudgeUrgency(q)):
 		copy(w.nudgedAt[1:], w.nudgedAt[:])
 		w.nudged, w.nudgedAt[0] = q.Addr, now
 		return true
