@@ -81,6 +81,9 @@ func dockerResult(step string, reqs []client.Request, w client.Window, calmAt ti
 func (r DockerReport) broken() (out []string) {
 	for _, x := range r.Steps {
 		step := dockerSteps[slices.IndexFunc(dockerSteps, func(s dockerStep) bool { return s.name == x.Step })]
+		if x.Requests == 0 {
+			out = append(out, x.Step+" was not measured: the client's record has no request of that time")
+		}
 		if step.free && x.Failed > 0 {
 			out = append(out, fmt.Sprintf("%s cost %d of %d requests (%s); want none", x.Step, x.Failed, x.Requests, kindsText(x.Kinds)))
 		}

@@ -104,6 +104,7 @@ func TestARunOfDockerKnowsWhichPromisesItSawBroken(t *testing.T) {
 		"a crash costs requests":        {func(r *DockerReport) { r.Steps[at("lb-kill")].Failed = 9 }, ""},
 		"a planned stop costs one":      {func(r *DockerReport) { r.Steps[at("lb-stop")].Failed = 1 }, "lb-stop cost 1 of 100"},
 		"a crash costs too much time":   {func(r *DockerReport) { r.Steps[at("lb-kill")].OutageMS = 2001 }, "lb-kill cost an outage of 2.001s"},
+		"a step has no requests":        {func(r *DockerReport) { r.Steps[at("lb-stop")].Requests = 0 }, "lb-stop was not measured"},
 		"a key is in the image":         {func(r *DockerReport) { r.Secrets = []string{"x in docker history"} }, "a key can be read in x"},
 		"nobody saw an app that joined": {func(r *DockerReport) { r.JoinMS = nil }, "no app"},
 	} {
