@@ -65,6 +65,9 @@ func runHiccups(ctx context.Context, o options, out, errOut io.Writer) error {
 			running.Go(func() error {
 				t.err = t.play(ctx, contenders, o.logs)
 				fmt.Fprintf(errOut, "%s, seed %d: %s\n", t.name, t.seed, t.verdict())
+				if failure := t.results[0].FirstFailure; failure != "" && len(t.worse()) > 0 {
+					fmt.Fprintln(errOut, "  the first failure:", failure)
+				}
 				return t.err
 			})
 		}

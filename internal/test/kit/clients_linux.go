@@ -134,7 +134,9 @@ func (c *clients) send(u *user, method string, work time.Duration) {
 	defer c.mu.Unlock()
 	if err != nil {
 		c.result.Failed++
-		c.site.logf("%s %s failed after %v: %v", method, path, took, err)
+		failure := fmt.Sprintf("%s %s failed after %v: %v", method, path, took, err)
+		c.result.FirstFailure = cmp.Or(c.result.FirstFailure, failure)
+		c.site.logf("%s", failure)
 		return
 	}
 	c.result.Slowest = max(c.result.Slowest, took)

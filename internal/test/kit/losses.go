@@ -41,6 +41,8 @@ type Result struct {
 	Slowest  time.Duration // of the requests that succeeded
 	Status   Verdict
 
+	FirstFailure string // of a request; "": none has failed
+
 	ARPAtStart, ARP int // the most ARP and NDP frames of a balancer's host in a second, before and under the load
 }
 
