@@ -34,7 +34,7 @@ type stepped struct {
 	at Step
 }
 
-func (s stepped) list(ctx context.Context, cfg Config) ([]Flow, error) {
+func (s stepped) list(ctx context.Context, cfg Config) (localFlows, error) {
 	if s.at.AfterWatch != nil {
 		s.at.AfterWatch()
 	}
@@ -42,7 +42,8 @@ func (s stepped) list(ctx context.Context, cfg Config) ([]Flow, error) {
 	if s.at.AfterList != nil {
 		s.at.AfterList()
 	}
-	return append(flows, s.at.More...), err
+	flows.all = append(flows.all, s.at.More...)
+	return flows, err
 }
 
 // ListFlows returns this node's connections in any state of LiveStates, and how many sockets

@@ -32,10 +32,12 @@ func (r *recorder) watch(context.Context, Config) (*Table, error) {
 	return &Table{name: "test"}, r.do("watch")
 }
 
-func (r *recorder) list(context.Context, Config) ([]Flow, error) { return r.flows, r.do("list") }
+func (r *recorder) list(context.Context, Config) (localFlows, error) {
+	return localFlows{all: r.flows}, r.do("list")
+}
 
-func (r *recorder) seed(_ context.Context, _ *Table, flows []Flow) error {
-	if !slices.Equal(flows, r.flows) {
+func (r *recorder) seed(_ context.Context, _ *Table, flows localFlows) error {
+	if !slices.Equal(flows.all, r.flows) {
 		return errors.New("other flows than were listed")
 	}
 	return r.do("seed")

@@ -131,7 +131,7 @@ func peerMaps(b *nft.Batch, table string, cfg Config) {
 	const fam = nft.Netdev
 	b.KeySet(fam, table, nft.KeySet{Name: setShares, Key: []nft.Field{nft.Number}, Value: &nft.Number, Size: 2 * slots.Slots})
 	for _, f := range cfg.families() {
-		flow := []nft.Field{f.Addr, nft.Service, f.Addr, nft.Service}
+		flow := f.flowFields()
 		b.KeySet(fam, table, nft.KeySet{Name: setPeers + f.Name, Key: []nft.Field{nft.Number}, Value: &f.Addr, Size: maxSpreadPeers})
 		b.KeySet(fam, table, nft.KeySet{Name: setAssigned + f.Name, Key: flow, Value: &nft.Number, Timeout: assignedTimeout, Size: uint32(cfg.MaxFlows)})
 		b.KeySet(fam, table, nft.KeySet{Name: setPins + f.Name, Key: flow, Value: &nft.Number, Size: 2 * MaxPins})

@@ -49,9 +49,15 @@ func Open(ctx context.Context, cfg Config) (*Table, error) {
 // steps are what Open asks the kernel for, in this order.
 type steps interface {
 	watch(ctx context.Context, cfg Config) (*Table, error)
-	list(ctx context.Context, cfg Config) ([]Flow, error)
-	seed(ctx context.Context, t *Table, flows []Flow) error
+	list(ctx context.Context, cfg Config) (localFlows, error)
+	seed(ctx context.Context, t *Table, flows localFlows) error
 	forward(t *Table, cfg Config) error
+}
+
+// localFlows are this node's connections.
+type localFlows struct {
+	all     []Flow
+	opening []Flow // those among them whose handshake is not over
 }
 
 func open(ctx context.Context, cfg Config, k steps) (*Table, error) {
@@ -76,7 +82,7 @@ func open(ctx context.Context, cfg Config, k steps) (*Table, error) {
 	if err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
-	t.seeded = len(flows)
+	t.seeded = len(flows.all)
 	return t, nil
 }
 
@@ -126,19 +132,30 @@ func explain(err error) error {
 	return err
 }
 
-func (kernel) list(ctx context.Context, cfg Config) (flows []Flow, err error) {
+func (kernel) list(ctx context.Context, cfg Config) (flows localFlows, err error) {
 	err = listFlows(ctx, cfg.VIPs, liveStates, func(s sockdiag.Socket) error {
-		if len(flows) == 2*cfg.MaxFlows {
+		if len(flows.all) == 2*cfg.MaxFlows {
 			return fmt.Errorf("handover: this node has more than %d: %w", 2*cfg.MaxFlows, ErrTooMany)
 		}
-		flows = append(flows, flowOf(s))
+		flows.all = append(flows.all, flowOf(s))
+		if s.State == sockdiag.SynReceived {
+			flows.opening = append(flows.opening, flowOf(s))
+		}
 		return nil
 	})
 	return flows, err
 }
 
 // seed adds this node's own connections to the sets.
-func (kernel) seed(ctx context.Context, t *Table, flows []Flow) error {
+func (kernel) seed(ctx context.Context, t *Table, flows localFlows) error {
+	if err := t.add(ctx, setLocal, flows.all); err != nil {
+		return err
+	}
+	return t.add(ctx, setOpening, flows.opening)
+}
+
+// add puts each connection into the set of that name for its address family.
+func (t *Table) add(ctx context.Context, set string, flows []Flow) error {
 	keys := map[family][][]byte{}
 	for _, w := range flows {
 		f := familyOf(w.Server.Addr())
@@ -150,7 +167,7 @@ func (kernel) seed(ctx context.Context, t *Table, flows []Flow) error {
 				return err
 			}
 			var b nft.Batch
-			b.Elements(nft.Netdev, t.name, setLocal+f.Name, part)
+			b.Elements(nft.Netdev, t.name, set+f.Name, part)
 			if err := t.conn.Commit(&b); err != nil {
 				return fmt.Errorf("handover: record %d connections of this node: %w", len(all), err)
 			}
@@ -175,7 +192,7 @@ func (kernel) forward(t *Table, cfg Config) error {
 	if err := t.conn.Commit(&b); err != nil {
 		return fmt.Errorf("handover: forward to %v: %w", cfg.Peers, explain(err))
 	}
-	return nil
+	return t.watchHandshakes(cfg)
 }
 
 // Disown stops forwarding these connections of the peer. This node's kernel does not know them, and resets them.
@@ -185,7 +202,7 @@ func (t *Table) Disown(ctx context.Context, flows []Flow) error {
 	if t.conn == nil {
 		return fmt.Errorf("handover: table %s: %w", t.name, ErrClosed)
 	}
-	return kernel{}.seed(ctx, t, flows)
+	return t.add(ctx, setLocal, flows)
 }
 
 // Name returns the table's name in the netdev family.
@@ -267,6 +284,11 @@ const (
 	setLocal       = "local"
 )
 
+// flowFields are the type of a set of connections.
+func (f family) flowFields() []nft.Field {
+	return []nft.Field{f.Addr, nft.Service, f.Addr, nft.Service}
+}
+
 // flow is the key of the set, as it stands in a TCP segment from the client.
 func (f family) flow() []nft.Load { return keyOf(f.Tuple()) }
 
@@ -321,7 +343,7 @@ func watchRules(b *nft.Batch, table string, cfg Config) {
 	for _, f := range cfg.families() {
 		set, tcp, errs := setLocal+f.Name, chainTCP+f.Name, chainErrors+f.Name
 		b.KeySet(fam, table, nft.KeySet{
-			Name: set, Key: []nft.Field{f.Addr, nft.Service, f.Addr, nft.Service},
+			Name: set, Key: f.flowFields(),
 			Timeout: cfg.Drain + timeoutMargin, Size: uint32(cfg.MaxFlows),
 		})
 		b.SubChain(fam, table, tcp)
@@ -332,6 +354,7 @@ func watchRules(b *nft.Batch, table string, cfg Config) {
 		default:
 			f.assignRules(b, table)
 		}
+		f.openingRules(b, table, cfg)
 		b.Rule(fam, table, tcp, nft.SYN, nft.AddTo(set, f.flow()...), nft.Accept)
 		b.Rule(fam, table, tcp, nft.In(set, f.flow()...), nft.Accept)
 		if cfg.HTTP3 != nil {

@@ -58,9 +58,12 @@ func IPOf(a netip.Addr) *IP {
 	return IP6
 }
 
+// Any matches all packets of this version.
+func (ip *IP) Any() Part { return EtherType(ip.etherType) }
+
 // To matches packets for an address.
 func (ip *IP) To(a netip.Addr) Part {
-	return append(EtherType(ip.etherType), Equal(NetworkHeader, ip.Dest.Offset, a.AsSlice())...)
+	return append(ip.Any(), Equal(NetworkHeader, ip.Dest.Offset, a.AsSlice())...)
 }
 
 // SetDest overwrites the packet's destination. It does not correct the transport's checksum.
@@ -85,6 +88,12 @@ func (ip *IP) Tuple() Tuple {
 	return Tuple{ip.Source, Load{TransportHeader, 0, 2}, ip.Dest, Load{TransportHeader, 2, 2}}
 }
 
+// ReplyTuple is for a TCP or UDP packet from the server.
+func (ip *IP) ReplyTuple() Tuple {
+	t := ip.Tuple()
+	return Tuple{t.Server, t.ServerPort, t.Client, t.ClientPort}
+}
+
 // QuotedTuple is for an ICMP error that quotes a TCP or UDP packet from the server.
 func (ip *IP) QuotedTuple() Tuple {
 	quoted := func(offset, length uint32) Load { return Load{TransportHeader, icmpHeader + offset, length} }
@@ -101,6 +110,8 @@ func Port(p uint16) []byte { return binary.BigEndian.AppendUint16(nil, p) }
 var (
 	SYN    = Masked(TransportHeader, 13, []byte{0x12}, []byte{0x02})
 	NotSYN = NotMasked(TransportHeader, 13, []byte{0x12}, []byte{0x02})
+	// SYNACK matches the answer to a SYN.
+	SYNACK = Masked(TransportHeader, 13, []byte{0x12}, []byte{0x12})
 	// Closing matches a segment with FIN or RST.
 	Closing    = NotMasked(TransportHeader, 13, []byte{0x05}, []byte{0})
 	NotClosing = Masked(TransportHeader, 13, []byte{0x05}, []byte{0})

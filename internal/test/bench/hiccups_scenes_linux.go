@@ -149,6 +149,8 @@ func balancerScenes() [][]scene {
 			kit.ActiveFirewall("admits-lan", "tcp dport 80 ip saddr != 192.168.42.0/24 drop")),
 		series("series/each-host", database, queries, 3, kit.ActivePause(s, kit.Queued), kit.ActivePause(2500*ms, kit.Lost),
 			kit.BackupPause(3*s, kit.Lost), kit.SwitchStall(1500*ms, kit.Lost), kit.ActivePause(2*s, kit.Queued)),
+		// The pause ends while the clients' second SYNs are on their way, so both balancers answer.
+		series("series/far-clients", web, kit.Load{Rate: 100, Fresh: true}, 1, kit.FarClients(100*ms), kit.ActivePause(s, kit.Queued)),
 		series("series/long-after", database, queries, 1, kit.ActivePause(s, kit.Lost), kit.Nothing(70*s)),
 		series("series/preempt", preferred, queries, 2, kit.ActivePause(s, kit.Lost), kit.Nothing(10*s)),
 	}

@@ -119,6 +119,12 @@ func Far(roundTrip time.Duration) Fault {
 	return OfBackend("far-"+roundTrip.String(), 15*time.Second, far.ForGood(), backendNames...)
 }
 
+// FarClients puts the clients at a distance, for the rest of the scene.
+func FarClients(roundTrip time.Duration) Fault {
+	far := fault.Impair(lab.Quality{Delay: roundTrip / 2}).On(fault.Clients)
+	return OfActive("far-clients-"+roundTrip.String(), 0, far.ForGood(), "client")
+}
+
 // Frames says what becomes of the frames for a machine that stands still.
 type Frames string
 

@@ -55,7 +55,7 @@ func features(f Facts) (all []Finding) {
 	if (w.NAT || w.Forward) && !slices.Contains(f.Lacks, OwnedTables) {
 		add("kernel-twin-tables", Note, "each table is kept twice, so packets at layer 4 take more processor time; no connection is lost by that", PersistentTables)
 	}
-	add("kernel-no-rehearsal", Note, "'tandem rehearse' cannot cut a link", OwnedTables, Egress)
+	add("kernel-no-rehearsal", Note, "'tandem rehearse' cannot cut a link, and a pause of the other balancer can reset clients that are connecting", OwnedTables, Egress)
 	return all
 }
 

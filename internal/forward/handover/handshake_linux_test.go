@@ -1,0 +1,54 @@
+package handover_test
+
+import (
+	"errors"
+	"net/netip"
+	"syscall"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/forward/segment"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+)
+
+func TestAClientThatBothNodesAnswerStaysWithTheFirst(t *testing.T) {
+	bed := newTestbed(t)
+	table := bed.forward(bed.b, bed.a)
+	for _, web := range webs {
+		bed.point(bed.a)
+		k := bed.dial(web)
+		bed.point(bed.b)
+		resets := counter(t, bed.b, "snmp", "Tcp", "OutRsts")
+		bed.frame(bed.b.MAC(), segment.Build(addrPort(k.LocalAddr()), web, segment.SYN, 1, 0))
+		testenv.Until(t, "B's kernel refuses the client's ACK", func() bool {
+			return counter(t, bed.b, "snmp", "Tcp", "OutRsts") > resets
+		})
+		k.wantServer(bed.a)
+
+		// B's kernel still waits for the ACK, so the next table finds the connection among B's own.
+		next := bed.forward(bed.b, bed.a)
+		check(t, table.Close())
+		table = next
+		k.wantServer(bed.a)
+	}
+}
+
+func TestTheResetsOfThisNodesOwnConnectionsPass(t *testing.T) {
+	bed := newTestbed(t)
+	table := bed.forward(bed.b, bed.a)
+	bed.point(bed.b)
+	for _, web := range webs {
+		if _, err := bed.client.Dial(t.Context(), "tcp", netip.AddrPortFrom(web.Addr(), 81)); !errors.Is(err, syscall.ECONNREFUSED) {
+			t.Errorf("%v: a closed port: got %v, want a refusal", web.Addr(), err)
+		}
+		k := bed.dial(web)
+		k.wantServer(bed.b)
+		check(t, bed.accepted(bed.b, addrPort(k.LocalAddr())).Close())
+		testenv.Until(t, "the client learns that the connection is closed", func() bool {
+			_, err := k.Write([]byte("hello"))
+			return err != nil
+		})
+	}
+	if st := stats(t, table); st.Forwarded != 0 {
+		t.Errorf("%d packets went to the peer, want none", st.Forwarded)
+	}
+}
