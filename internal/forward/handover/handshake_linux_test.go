@@ -6,12 +6,35 @@ import (
 	"syscall"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/tandem-lb/tandem/internal/forward/segment"
+	"github.com/tandem-lb/tandem/internal/sys/nft"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
+func needEgressHook(t *testing.T, on node) {
+	t.Helper()
+	err := on.Do(func() error {
+		c, err := nft.Open()
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		var b nft.Batch
+		b.Table(nft.Netdev, "test", 0)
+		b.Chain(nft.Netdev, "test", nft.Chain{Name: "out", Hook: unix.NF_NETDEV_EGRESS, Device: "eth0"})
+		return c.Check(&b)
+	})
+	if errors.Is(err, nft.ErrUnsupported) {
+		testenv.Missing(t, "the egress hook; it needs Linux 5.16")
+	}
+	check(t, err)
+}
+
 func TestAClientThatBothNodesAnswerStaysWithTheFirst(t *testing.T) {
 	bed := newTestbed(t)
+	needEgressHook(t, bed.b)
 	table := bed.forward(bed.b, bed.a)
 	for _, web := range webs {
 		bed.point(bed.a)
