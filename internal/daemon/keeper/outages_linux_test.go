@@ -123,6 +123,16 @@ var outages = []outage{
 		},
 	},
 	{
+		name: "power loss when the backup has no ARP budget", after: "to ask its kernel | up to", takes: 1000 * ms,
+		fault: func(s *site) time.Duration {
+			s.withYoungActive()
+			for s.lb2.segment.shared.budget.Take(vip.Urgent) {
+			}
+			s.lb1.losePower()
+			return s.takeover()
+		},
+	},
+	{
 		name: "power loss after the backup has sent many announcements", after: "or after another fault | up to", takes: 80 * ms,
 		fault: func(s *site) time.Duration {
 			s.withYoungActive()

@@ -30,6 +30,8 @@ type method struct {
 	singleNode bool
 	// second: the active has just come back from a power loss, and taken over.
 	second bool
+	// rest is how long the site serves between that and the fault.
+	rest time.Duration
 }
 
 // A peerSet is how many peers share a fault.
@@ -48,6 +50,7 @@ var methods = map[string]method{
 	"nothing":            {},
 	"power-loss":         {peers: allPeers, hold: time.Second, calm: true},
 	"power-loss-again":   {hold: time.Second, calm: true, second: true},
+	"power-loss-later":   {hold: time.Second, calm: true, second: true, rest: time.Second},
 	"proxy-kill":         {peers: allPeers, calm: true},
 	"proxy-freeze":       {peers: defaultPeer},
 	"loop-stuck":         {peers: defaultPeer},
@@ -93,6 +96,7 @@ var variants = []fault.Row{
 	{Name: "nothing", Description: "nothing", Fault: fault.Nothing, VIP: fault.Stays},
 
 	{Name: "power-loss-again", Description: "a power loss as soon as the active has come back from one, and been handed the VIP", Fault: fault.PowerLoss, Keywords: silent, OnlyTandem: true},
+	{Name: "power-loss-later", Description: "as power-loss-again, but a second later, when the backup has its ARP budget back", Fault: fault.PowerLoss, Keywords: silent, OnlyTandem: true},
 	{Name: "vip-on-backup", Description: "the active loses its power, and the backup's interface has the VIP already", Fault: fault.All(strayVIP.On(fault.Peers), fault.PowerLoss), Keywords: silent},
 	{Name: "client-ignores", Description: "the active loses its power, and the client heeds no gratuitous ARP", Fault: fault.All(ignoreGARP.On(fault.Clients).ForGood(), fault.PowerLoss), Keywords: silent},
 	{Name: "loop-stuck", Description: "one thread of the active's proxy, its busiest, stands still for a while", Keywords: []string{"of the proxy stands still"}},

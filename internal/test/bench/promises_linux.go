@@ -30,8 +30,9 @@ var promises = []promise{
 	promised(nothingMeans, outageOf("nothing")),
 
 	promised("or has a dead port or cable |", outageOf("power-loss"), outageOf("node-freeze"), outageOf("link-down-up"), cellOf("nat,one-network,power-loss")),
-	promised("or after another fault |", outageOf("power-loss-again"), cellOf("proxy,one-network,early-power-loss"), cellOf("proxy,ipv6,early-power-loss"),
+	promised("or after another fault |", outageOf("power-loss-later"), cellOf("proxy,one-network,early-power-loss"), cellOf("proxy,ipv6,early-power-loss"),
 		simulated("power loss just after the backup's start"), simulated("power loss just before the backup finds a backend")),
+	promised("to ask its kernel |", outageOf("power-loss-again")),
 	promised("while the backup is still starting |", simulated("power loss while the backup starts")),
 	promised("until its votes have run out |", cellOf("safety,ipv6,power-loss")),
 	promised("it is cut off, with the link up |", outageOf("isolate-active"), outageOf("mute-active")),

@@ -78,7 +78,7 @@ func (s *testbed) runFault(ctx context.Context, o options, name string, phase ti
 		}
 	}
 	if h.second {
-		if err := v.rebootActive(ctx); err != nil {
+		if err := v.rebootActive(ctx, h.rest); err != nil {
 			return t, moments, err
 		}
 	}
@@ -119,7 +119,7 @@ func (s *testbed) runFault(ctx context.Context, o options, name string, phase ti
 }
 
 // rebootActive takes the active through a power loss, and hands the VIP back to it as soon as it can take it.
-func (v faultTarget) rebootActive(ctx context.Context) error {
+func (v faultTarget) rebootActive(ctx context.Context, rest time.Duration) error {
 	if err := errors.Join(v.active.PowerOff(), v.serve(ctx, calmFor, v.backup), v.active.powerOn(), v.serve(ctx, 0, v.lbs...)); err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (v faultTarget) rebootActive(ctx context.Context) error {
 		_, refused = v.backup.tandem("handover")
 		return refused == nil
 	})
-	return errors.Join(err, refused, v.serve(ctx, ownerStableFor))
+	return errors.Join(err, refused, v.serve(ctx, ownerStableFor+rest))
 }
 
 // duration returns how long a fault lasts on a stack, at least and at most.
