@@ -1,6 +1,8 @@
 package client
 
 import (
+	"context"
+	"fmt"
 	"sync"
 	"time"
 )
@@ -80,6 +82,21 @@ func (l *Log) Settled() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.settled
+}
+
+// AwaitSettled waits until the record is complete up to t, for a minute at most. A count that ends at [Log.Settled]
+// leaves out a request that hangs, and all that came after it.
+func (l *Log) AwaitSettled(ctx context.Context, t time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for l.Settled() < t {
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("wait for the last requests: %w", ctx.Err())
+		case <-time.After(defaultInterval):
+		}
+	}
+	return nil
 }
 
 func (l *Log) add(r Request) {

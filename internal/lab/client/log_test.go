@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -158,4 +159,17 @@ func TestLogKeepsTheLatestAndSinceReturnsTheTail(t *testing.T) {
 			t.Fatalf("the last %d differ: %s", n, d)
 		}
 	}
+}
+
+func TestAwaitSettledWaitsForARequestThatHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := NewLog(time.Now())
+		time.AfterFunc(20*time.Second, func() { l.setSettled(l.Now()) })
+		if err := l.AwaitSettled(t.Context(), time.Second); err != nil || l.Now() < 20*time.Second {
+			t.Errorf("got %v after %v, want no error after 20s", err, l.Now())
+		}
+		if err := l.AwaitSettled(t.Context(), time.Hour); err == nil {
+			t.Error("got no error for a load that has ended")
+		}
+	})
 }

@@ -616,8 +616,8 @@ func dockerClientMain(target string) error {
 	if _, err := io.Copy(io.Discard, os.Stdin); err != nil {
 		return err
 	}
-	for last := log.Now(); log.Settled() < last; {
-		time.Sleep(dockerEvery)
+	if err := log.AwaitSettled(ctx, log.Now()); err != nil {
+		return err
 	}
 	stop()
 	return errors.Join(<-ended, json.NewEncoder(os.Stdout).Encode(clientRecord{zero, log.Settled(), log.Requests()}))

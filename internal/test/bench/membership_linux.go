@@ -344,7 +344,11 @@ func (x *agentCluster) phase(ctx context.Context, name string, do func() error, 
 	}
 	p.AgentCPU = usedSince(cpu).Seconds()
 	p.Suspected, p.Refuted, p.Declared = x.logCounts.count(logSuspect)-suspected, x.logCounts.count(logRefuted)-refuted, x.logCounts.count(logFailed)-declared
-	count := client.Count(x.log.Requests(), client.Window{From: from, To: x.log.Settled()})
+	end := x.log.Now()
+	if err := x.log.AwaitSettled(ctx, end); err != nil {
+		return p, err
+	}
+	count := client.Count(x.log.Requests(), client.Window{From: from, To: end})
 	p.Requests, p.Failed = count.Requests, count.Failed
 	for _, r := range x.log.Since(from) {
 		if r.Good() && r.Due >= from {

@@ -148,7 +148,7 @@ func (s *testbed) runSoak(ctx context.Context, o options, r *SoakReport, errOut 
 		}
 	}
 	// Clients that are still at work may end before the load does.
-	err = errors.Join(err, sleep(ctx, time.Second))
+	err = errors.Join(err, sleep(ctx, time.Second), log.AwaitSettled(ctx, log.Now()))
 	r.count(log, &counted)
 	stop()
 	<-crowdEnded
