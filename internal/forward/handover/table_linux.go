@@ -329,6 +329,7 @@ func flowKey(w Flow) []byte {
 // frames for addresses that it does not know. It ignores frames from the peer, because the peer only forwards
 // packets that are not for its own connections. The VIP is in the key, since one client may talk to two VIPs
 // from the same port. When the set is full, a new connection goes to the peer, which still serves.
+// The rules for handshakes are shown in handshake_linux.go.
 func watchRules(b *nft.Batch, table string, cfg Config) {
 	const fam = nft.Netdev
 	b.Keep(fam, table, nft.AllChains)
