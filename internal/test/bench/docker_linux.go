@@ -476,7 +476,12 @@ func (d *dockerSite) killApps(ctx context.Context) error {
 	if _, err := d.docker(ctx, append([]string{"kill"}, d.running(ctx, strings.Fields(ids))...)...); err != nil {
 		return err
 	}
-	if err := d.untilServed(ctx, 0); err != nil {
+	// The backup has no requests that fail, so the apps may be back before its checks have given them up.
+	err = d.until(ctx, "two apps run again", func() (bool, string) {
+		n := len(d.running(ctx, strings.Fields(ids)))
+		return n == 2, fmt.Sprintf("%d run", n)
+	})
+	if err != nil {
 		return err
 	}
 	return d.untilServed(ctx, 2)
