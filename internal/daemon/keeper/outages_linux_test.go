@@ -93,6 +93,17 @@ func (s *site) withYoungActive() {
 	s.untilAdvert()
 }
 
+// powerLossWithoutBudget cuts the power of a young active when the backup has no ARP frame of that urgency left.
+func powerLossWithoutBudget(u vip.Urgency) func(*site) time.Duration {
+	return func(s *site) time.Duration {
+		s.withYoungActive()
+		for s.lb2.segment.shared.budget.Take(u) {
+		}
+		s.lb1.losePower()
+		return s.takeover()
+	}
+}
+
 // watchUntil cuts the power of lb1, and returns when lb2's watch of that host reports an event of this type.
 func watchUntil[E event](s *site) time.Duration {
 	s.lb1.losePower()
@@ -124,23 +135,11 @@ var outages = []outage{
 	},
 	{
 		name: "power loss when the backup has no ARP budget", after: "to ask its kernel | up to", takes: 1000 * ms,
-		fault: func(s *site) time.Duration {
-			s.withYoungActive()
-			for s.lb2.segment.shared.budget.Take(vip.Urgent) {
-			}
-			s.lb1.losePower()
-			return s.takeover()
-		},
+		fault: powerLossWithoutBudget(vip.Urgent),
 	},
 	{
 		name: "power loss after the backup has sent many announcements", after: "or after another fault | up to", takes: 80 * ms,
-		fault: func(s *site) time.Duration {
-			s.withYoungActive()
-			for s.lb2.segment.shared.budget.Take(vip.Prompt) {
-			}
-			s.lb1.losePower()
-			return s.takeover()
-		},
+		fault: powerLossWithoutBudget(vip.Prompt),
 	},
 	{
 		name: "power loss just after the backup's start", after: "or after another fault | up to", takes: 80 * ms,

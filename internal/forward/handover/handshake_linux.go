@@ -50,7 +50,7 @@ func (t *Table) watchHandshakes(cfg Config) error {
 	var b nft.Batch
 	b.Chain(fam, t.name, nft.Chain{Name: chainEgress, Hook: unix.NF_NETDEV_EGRESS, Device: cfg.Device})
 	for _, f := range cfg.families() {
-		chain, opening, flow := chainHandshake+f.Name, setOpening+f.Name, keyOf(f.ReplyTuple())
+		chain, opening, flow := chainHandshake+f.Name, setOpening+f.Name, keyOf(f.Tuple().Reversed())
 		b.SubChain(fam, t.name, chain)
 		b.Rule(fam, t.name, chain, nft.SYNACK, nft.Accept)
 		b.Rule(fam, t.name, chain, nft.BareReset, nft.DeleteFrom(setLocal+f.Name, flow...), nft.Drop)

@@ -52,7 +52,7 @@ func (b builder) hostHooks() {
 	for _, f := range families {
 		t := f.Tuple()
 		toVIP, fromVIP := nft.In(setVIPs+f.Name, f.Dest), nft.In(setVIPs+f.Name, f.Source)
-		back := nft.Tuple{Client: t.Server, ClientPort: t.ServerPort, Server: t.Client, ServerPort: t.ClientPort}
+		back := t.Reversed()
 		for _, protocol := range []nft.Part{tcp, udp} {
 			b.rule("zone_in", f.Packets(), protocol, fromVIP, toPublished(f), nft.NotFromLocal, nft.Accept)
 			for _, ours := range []func(*nft.IP, nft.Tuple) nft.Part{toService, fromBackend} {

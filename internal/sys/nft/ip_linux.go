@@ -88,17 +88,14 @@ func (ip *IP) Tuple() Tuple {
 	return Tuple{ip.Source, Load{TransportHeader, 0, 2}, ip.Dest, Load{TransportHeader, 2, 2}}
 }
 
-// ReplyTuple is for a TCP or UDP packet from the server.
-func (ip *IP) ReplyTuple() Tuple {
-	t := ip.Tuple()
-	return Tuple{t.Server, t.ServerPort, t.Client, t.ClientPort}
-}
-
 // QuotedTuple is for an ICMP error that quotes a TCP or UDP packet from the server.
 func (ip *IP) QuotedTuple() Tuple {
 	quoted := func(offset, length uint32) Load { return Load{TransportHeader, icmpHeader + offset, length} }
 	return Tuple{quoted(ip.Dest.Offset, ip.Dest.Len), quoted(ip.headerLen+2, 2), quoted(ip.Source.Offset, ip.Source.Len), quoted(ip.headerLen, 2)}
 }
+
+// Reversed is for a packet in the other direction.
+func (t Tuple) Reversed() Tuple { return Tuple{t.Server, t.ServerPort, t.Client, t.ClientPort} }
 
 // ToPort matches if the server's port is p.
 func (t Tuple) ToPort(p uint16) Part { return Equal(t.ServerPort.Base, t.ServerPort.Offset, Port(p)) }

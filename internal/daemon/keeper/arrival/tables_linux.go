@@ -52,7 +52,7 @@ func (c *Config) meterRules(b builder) {
 	b.rule(unproxied, nft.Count)
 	for _, f := range families {
 		in := f.Tuple()
-		out := nft.Tuple{Client: in.Server, ClientPort: in.ServerPort, Server: in.Client, ServerPort: in.ClientPort}
+		out := in.Reversed()
 		b.clientSets(f)
 		b.set(setServed+f.Name, f.Addr, nft.Service)
 		b.set(setRescued+f.Name, f.Addr, nft.Service)
