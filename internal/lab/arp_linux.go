@@ -16,14 +16,49 @@ import (
 
 // An ARPCounter counts the ARP frames and the neighbour solicitations and advertisements that the switch gets from a host's eth0.
 type ARPCounter struct {
-	host   *Host
-	limit  int
+	host     *Host
+	limit    int
+	all, own peakRate
+}
+
+// Most returns the highest count of any second since the last call.
+func (c *ARPCounter) Most() int { return int(c.all.most.Swap(0)) }
+
+// MostOwn does the same for the frames that a program has sent of its own accord. The kernel's do not count, nor do answers.
+func (c *ARPCounter) MostOwn() int { return int(c.own.most.Swap(0)) }
+
+// peakRate finds the most events in any second.
+type peakRate struct {
 	recent []time.Time // those of the last second
 	most   atomic.Int32
 }
 
-// Most returns the highest count of any second since the last call.
-func (c *ARPCounter) Most() int { return int(c.most.Swap(0)) }
+func (r *peakRate) count(at time.Time) {
+	r.recent = append(slices.DeleteFunc(r.recent, func(t time.Time) bool { return at.Sub(t) >= time.Second }), at)
+	r.most.Store(max(r.most.Load(), int32(len(r.recent))))
+}
+
+const (
+	// minFrame is the length to which a program pads its ARP frames. The kernel leaves that to a network card.
+	minFrame = 60
+	// kernelClass is the traffic class by which the lab's kernels mark their neighbour discovery.
+	kernelClass = 0x10
+)
+
+// isOwn reports whether a frame counts for MostOwn.
+func isOwn(frame []byte) bool {
+	const etherType, ipv6Class, arpOperation, ndpFlags = 12, 14, 21, 58 // offsets
+	const request, solicited = 1, 0x40
+	switch {
+	case len(frame) < minFrame:
+		return false
+	case binary.BigEndian.Uint16(frame[etherType:]) == unix.ETH_P_ARP:
+		toAll := frame[0]&1 != 0
+		return toAll || frame[arpOperation] == request
+	}
+	class := uint8(binary.BigEndian.Uint16(frame[ipv6Class:]) >> 4)
+	return class != kernelClass && frame[ndpFlags]&solicited == 0
+}
 
 // CountARP begins to count, until the lab is closed. With a limit above 0 the switch takes the host's ports down at a higher
 // count, as ARP inspection does.
@@ -63,7 +98,7 @@ func listenForARP(fd int, mac []byte) error {
 		{Code: loadByte, K: 54},
 		{Code: ifEqual, K: 135, Jt: 1},
 		{Code: ifEqual, K: 136, Jf: 1},
-		{Code: result, K: 1},
+		{Code: result, K: minFrame},
 		{Code: result},
 	}
 	if err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}); err != nil {
@@ -85,8 +120,9 @@ func arrivalTime(fd uintptr) time.Time {
 
 // readAll counts the frames that wait. The bridge and a cable show each frame again, so only the port counts.
 func (c *ARPCounter) readAll(fd uintptr) (done bool) {
+	frame := make([]byte, minFrame)
 	for {
-		_, from, err := unix.Recvfrom(int(fd), make([]byte, 1), 0)
+		n, from, err := unix.Recvfrom(int(fd), frame, 0)
 		if err != nil {
 			return false
 		}
@@ -94,15 +130,17 @@ func (c *ARPCounter) readAll(fd uintptr) (done bool) {
 		atPort := slices.Contains(c.host.ports, from.(*unix.SockaddrLinklayer).Ifindex)
 		c.host.mu.Unlock()
 		if atPort {
-			c.count(arrivalTime(fd))
+			c.count(frame[:n], arrivalTime(fd))
 		}
 	}
 }
 
-func (c *ARPCounter) count(at time.Time) {
-	c.recent = append(slices.DeleteFunc(c.recent, func(t time.Time) bool { return at.Sub(t) >= time.Second }), at)
-	c.most.Store(max(c.most.Load(), int32(len(c.recent))))
-	if c.limit > 0 && len(c.recent) > c.limit {
+func (c *ARPCounter) count(frame []byte, at time.Time) {
+	c.all.count(at)
+	if isOwn(frame) {
+		c.own.count(at)
+	}
+	if c.limit > 0 && len(c.all.recent) > c.limit {
 		_ = c.host.PortDown() // it fails only when the lab is being closed
 	}
 }

@@ -510,6 +510,7 @@ func setupHost(role, name string) error {
 		"net.ipv6.conf.all.router_solicitations", "net.ipv6.conf.default.router_solicitations")
 	// A new network inherits this setting from the system, which may be a router, for example because of Docker. A host that
 	// forwards packets that reached it by mistake would hide the mistake when outages are measured.
+	writeSysctls(fmt.Sprint(kernelClass), "net.ipv6.conf.default.ndisc_tclass")
 	writeSysctls("0", "net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding", "net.ipv6.conf.default.forwarding")
 	return loUp()
 }

@@ -387,7 +387,8 @@ func (c *cell) undergo(e incident) (outage time.Duration) {
 	return outage
 }
 
-// countARP lets the switch count the balancers' frames. The result checks the highest counts.
+// countARP lets the switch count the balancers' frames. The result holds Tandem's own to its budget, and reports the
+// host's total, which also has answers and the kernel's frames.
 func (c *cell) countARP(e incident) (check func()) {
 	counters := map[string]*lab.ARPCounter{}
 	for _, lb := range c.balancers {
@@ -395,19 +396,16 @@ func (c *cell) countARP(e incident) (check func()) {
 		counters[lb], err = c.hosts[lb].CountARP(0)
 		c.must(err)
 	}
-	limit := kit.InspectionLimit
-	if !c.timed || e.early { // a host that is busy, or starts, answers up to four requests of each peer in a second
-		limit += 4 * (len(c.balancers) - 1)
-	}
-	if c.near { // the kernel must ask for each client's address
-		limit += len(c.sources)
-	}
 	return func() {
+		const budget = 10 + 1 // as in docs/failover/networks.md: the announcement of a claim comes on top
 		for lb, counter := range counters {
-			most := counter.Most()
-			c.t.Logf("%s has sent up to %d ARP and NDP frames in a second", lb, most)
-			if most == 0 || most > limit {
-				c.t.Errorf("the most frames of %s in a second: got %d, want 1 to %d", lb, most, limit)
+			own, total := counter.MostOwn(), counter.Most()
+			c.t.Logf("%s has sent up to %d ARP and NDP frames of its own in a second, and its host %d; switches allow %d", lb, own, total, kit.InspectionLimit)
+			if own == 0 || own > budget {
+				c.t.Errorf("the most frames of %s's own in a second: got %d, want 1 to %d", lb, own, budget)
+			}
+			if atRest := c.timed && !e.early && !c.near; atRest && total > kit.InspectionLimit {
+				c.t.Errorf("the most frames of %s's host in a second: got %d, want at most %d", lb, total, kit.InspectionLimit)
 			}
 		}
 	}
