@@ -105,7 +105,7 @@ func (t *take) worse() []string {
 	if !t.mayFail {
 		peer.Failed = 0
 	}
-	worse := t.results[0].Beyond(peer, t.cost)
+	worse := append(t.results[0].Beyond(peer, t.cost, t.noise), t.results[0].Status.Lacks(t.readings)...)
 	if wrong := t.results[0].Status.Wrong; len(wrong) > 0 {
 		worse = append(worse, wrong[0])
 	}
@@ -117,13 +117,16 @@ func (t *take) worse() []string {
 }
 
 func (t *take) verdict() string {
+	tandem, peer := t.results[0].Losses, t.results[1].Losses
 	switch {
 	case t.err != nil:
 		return "NOT RUN: " + t.err.Error()
 	case len(t.worse()) > 0:
 		return "WORSE: " + strings.Join(t.worse(), "; ")
-	case len(t.results[0].Beyond(t.results[1].Losses, kit.Losses{})) > 0:
-		return "within its cost"
+	case len(tandem.Beyond(peer, t.noise)) > 0:
+		return "behind, by a known loss"
+	case len(tandem.Beyond(peer)) > 0:
+		return "within the noise"
 	}
 	return "no worse"
 }
@@ -135,7 +138,7 @@ func printTakes(out io.Writer, contenders []contender, takes []*take) error {
 	}
 	fmt.Fprintln(out, "Each cell has", strings.Join(names, " / "))
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "scene\trequests\t%s\tslowest (s)\tARP/s at start\tARP/s\tstatus right\tverdict\n", strings.Join(kit.LossNames, "\t"))
+	fmt.Fprintf(w, "scene\trequests\t%s\tslowest (s)\tslowest order (s)\tARP/s at start\tARP/s\tstatus right\tverdict\n", strings.Join(kit.LossNames, "\t"))
 	for _, t := range takes {
 		cell := func(value func(kit.Result) any) {
 			var all []string
@@ -150,6 +153,7 @@ func printTakes(out io.Writer, contenders []contender, takes []*take) error {
 			cell(func(r kit.Result) any { return r.Counts()[i] })
 		}
 		cell(func(r kit.Result) any { return fmt.Sprintf("%.2f", r.Slowest.Seconds()) })
+		cell(func(r kit.Result) any { return fmt.Sprintf("%.2f", r.SlowestOrder.Seconds()) })
 		cell(func(r kit.Result) any { return r.ARPAtStart })
 		cell(func(r kit.Result) any { return r.ARP })
 		v := t.results[0].Status

@@ -10,8 +10,9 @@ import (
 // A scene is one row of hiccups.
 type scene struct {
 	kit.Scene
-	name string
-	cost kit.Losses // what Tandem may lose beyond its peer's losses
+	name        string
+	cost, noise kit.Losses  // see kit.Fault
+	readings    kit.Verdict // that the audit must have judged
 	// mayFail says that requests must fail with any balancer. In the other scenes none may fail with Tandem.
 	mayFail bool
 }
@@ -19,7 +20,10 @@ type scene struct {
 // rows returns a scene for each fault.
 func rows(site string, setup kit.Setup, load kit.Load, faults ...kit.Fault) (all []scene) {
 	for _, f := range faults {
-		all = append(all, scene{Scene: kit.Scene{Setup: setup, Load: load, Faults: []kit.Fault{f}}, name: site + "/" + f.Name, cost: f.Cost})
+		all = append(all, scene{
+			Scene: kit.Scene{Setup: setup, Load: load, Faults: []kit.Fault{f}},
+			name:  site + "/" + f.Name, cost: f.Cost, noise: f.Noise,
+		})
 	}
 	return all
 }
@@ -28,6 +32,20 @@ func rows(site string, setup kit.Setup, load kit.Load, faults ...kit.Fault) (all
 func failing(all []scene) []scene {
 	for i := range all {
 		all[i].mayFail = true
+	}
+	return all
+}
+
+// What a scene is meant to show of the status.
+var (
+	showsOutage = kit.Verdict{Failing: 1}
+	showsHealth = kit.Verdict{Serving: 2}
+)
+
+// audited marks scenes that fail without these readings of the status.
+func audited(readings kit.Verdict, all []scene) []scene {
+	for i := range all {
+		all[i].readings = readings
 	}
 	return all
 }
@@ -76,7 +94,8 @@ func backendScenes() [][]scene {
 			kit.BackendPowerLoss.Costing(repeats)),
 		rows("agents-gets", panicking, reading, kit.BackendPowerLoss.Costing(repeats)),
 		failing(rows("gets", threads, reading, kit.ActiveCutOff)),
-		failing(rows("two", two, reading, kit.Broken(1).Costing(timing), kit.Broken(2).Costing(timing))),
+		audited(showsOutage, failing(rows("two", two, reading, kit.Broken(1).Varying(timing), kit.Broken(2).Varying(timing)))),
+		audited(showsHealth, rows("two", two, reading, kit.Nothing(20*s))),
 	}
 }
 
@@ -91,7 +110,7 @@ func busyScenes() [][]scene {
 		keepAlive  = kit.Setup{Server: kit.GunicornThreads, Backends: 1, Workers: 12}
 
 		// The failures of two runs of one product differ by about a second's worth of service.
-		overload = kit.Nothing(40 * s).Costing(kit.Losses{Failed: 60})
+		overload = kit.Nothing(40 * s).Varying(kit.Losses{Failed: 60})
 	)
 	demand := func(times float64) kit.Load { return kit.Load{Rate: 60 * times, Work: 200 * ms, Posts: 0.2} }
 	return [][]scene{
@@ -120,17 +139,24 @@ func balancerScenes() [][]scene {
 		slow      = kit.Setup{Server: kit.PostgreSQL, Backends: 2, Proxy: shortDrain, Cluster: "advert_interval = '1s'"}
 		preferred = kit.Setup{Server: kit.PostgreSQL, Backends: 2, Proxy: shortDrain, InOrder: true, VIP: "preempt = true\n[node.lb1]\npriority = 150"}
 		web       = kit.Setup{Server: kit.GunicornThreads, Backends: 2, Workers: 40, Cookie: true, Proxy: shortDrain}
+		impatient = kit.Setup{Server: kit.GunicornThreads, Backends: 2, Workers: 40, Proxy: "pause_time = '500ms'"}
 		agents    = kit.Setup{Server: kit.GunicornThreads, Backends: 2, Workers: 40, Cookie: true, Proxy: shortDrain, Agents: true}
 
 		queries  = kit.Load{Rate: 4, Sessions: 8}
 		streams  = kit.Load{Rate: 20, Sessions: 12, Fresh: true}
 		browsers = kit.Load{Rate: 20}
-		quiet    = kit.Load{Gap: time.Hour, Sessions: 8}
+		quiet    = kit.Load{Gap: time.Hour, Sessions: 8, Alone: true}
+		checked  = kit.Load{Gap: time.Hour, Sessions: 8} // only port checks come to its port
 
 		// keepalived takes its VIP back, and so keeps the sessions that have sent nothing meanwhile.
 		beyondPauseTime = kit.Losses{Cut: queries.Sessions, Failed: 1}
-		// A browser sends a request again if its kept connection is reset, and the paused host may still get the first one.
-		resent = kit.Losses{VIPMoves: 1, RanTwice: 25}
+		// A browser sends the request that is under way again.
+		underWay = kit.Losses{RanTwice: 1}
+
+		againstProbes = []kit.Fault{
+			kit.ActiveFirewall("drops-reserved", "ip saddr 198.18.0.0/15 drop"),
+			kit.ActiveFirewall("admits-lan", "tcp dport 80 ip saddr != 192.168.42.0/24 drop"),
+		}
 	)
 	return [][]scene{
 		rows("sessions", database, queries,
@@ -143,10 +169,12 @@ func balancerScenes() [][]scene {
 		rows("adverts-1s", slow, queries, kit.ActivePause(2500*ms, kit.Queued).Costing(kit.Losses{})),
 		rows("streams", web, streams, kit.ActivePause(s, kit.Queued), kit.ActivePause(2500*ms, kit.Lost), kit.SwitchStall(1500*ms, kit.Lost)),
 		rows("streams-agents", agents, streams, kit.ActivePause(3*s, kit.Lost), kit.SwitchStall(5*s, kit.Lost)),
-		rows("browsers", web, browsers, kit.ActivePause(400*ms, kit.Queued), kit.ActivePause(2500*ms, kit.Queued).Costing(resent),
-			kit.ActivePowerLoss.Costing(kit.Losses{RanTwice: 1})),
-		rows("quiet", database, quiet, kit.ActiveFirewall("drops-reserved", "ip saddr 198.18.0.0/15 drop"),
-			kit.ActiveFirewall("admits-lan", "tcp dport 80 ip saddr != 192.168.42.0/24 drop")),
+		rows("browsers", web, browsers, kit.ActivePause(400*ms, kit.Queued), kit.ActivePause(2500*ms, kit.Queued),
+			kit.ActivePowerLoss.Varying(underWay)),
+		rows("pause-time-500ms", impatient, browsers, kit.ActivePowerLoss.Varying(underWay)),
+		rows("quiet", database, quiet, againstProbes...),
+		rows("port-checks", database, checked, againstProbes...),
+		rows("port-checks", web, kit.Load{Gap: 4 * s, Fresh: true}, kit.Handover()),
 		series("series/each-host", database, queries, 3, kit.ActivePause(s, kit.Queued), kit.ActivePause(2500*ms, kit.Lost),
 			kit.BackupPause(3*s, kit.Lost), kit.SwitchStall(1500*ms, kit.Lost), kit.ActivePause(2*s, kit.Queued)),
 		// The pause ends while the clients' second SYNs are on their way, so both balancers answer.
@@ -166,7 +194,7 @@ func networkScenes() [][]scene {
 
 		visitors = kit.Load{Rate: 10, Fresh: true, Patience: 6 * time.Second}
 
-		powerLoss = kit.ActivePowerLoss.Costing(kit.Losses{Failed: 1}) // the request that is under way
+		powerLoss = kit.ActivePowerLoss.Varying(kit.Losses{Failed: 1}) // the request that is under way
 	)
 	return [][]scene{
 		rows("inspection", inspected, visitors, kit.Nothing(10*time.Second), kit.Handover(), kit.BackupPowerLoss, powerLoss),
@@ -194,7 +222,7 @@ func tableScenes() (all [][]scene) {
 			f.Cost.VIPMoves = 1
 		}
 		if r.Cost != fault.Free {
-			f.Cost.Failed = 1 // the request that is under way
+			f.Noise.Failed = 1 // the request that is under way
 		}
 		if !r.OnlyTandem {
 			all = append(all, failing(rows("brief", database, queries, f)))

@@ -181,6 +181,7 @@ func (c *cluster) auditStatus() (end func() error) {
 	for _, lb := range c.balancers {
 		addrs = append(addrs, place(lb).Addrs[0].Addr())
 	}
+	c.must(c.eventually(func() error { return audit.Read(ctx, c.client.Dial, addrs...) }))
 	running.Go(func() { audit.Watch(ctx, c.client.Dial, addrs...) })
 	running.Go(func() {
 		for tick := time.Tick(250 * time.Millisecond); ctx.Err() == nil; <-tick {

@@ -63,17 +63,24 @@ func (a *Audit) Excuse(d time.Duration) {
 // A Dialer connects from the clients' host.
 type Dialer func(ctx context.Context, network string, to netip.AddrPort) (net.Conn, error)
 
-// Watch reads the status page at the first address that answers, until ctx ends. It leaves a quiet site alone.
+// Read reads the status page at the first address that answers. Call it while the site is well, and before Watch, which
+// cannot tell a page that is unreadable from one that a fault has taken away.
+func (a *Audit) Read(ctx context.Context, dial Dialer, addrs ...netip.Addr) (err error) {
+	for _, addr := range addrs {
+		var text string
+		if text, err = readTroubles(ctx, dial, addr); err == nil {
+			a.readings = append(a.readings, reading{time.Now(), text})
+			return nil
+		}
+	}
+	return fmt.Errorf("the audit cannot read the status page: %w", err)
+}
+
+// Watch reads the page again and again, until ctx ends. It leaves a quiet site alone.
 func (a *Audit) Watch(ctx context.Context, dial Dialer, addrs ...netip.Addr) {
 	for sleep(ctx, auditStep) == nil {
-		if served, failed := a.count(time.Now().Add(-auditStep), time.Now()); served+failed == 0 {
-			continue
-		}
-		for _, addr := range addrs {
-			if text, err := readTroubles(ctx, dial, addr); err == nil {
-				a.readings = append(a.readings, reading{time.Now(), text})
-				break
-			}
+		if served, failed := a.count(time.Now().Add(-auditStep), time.Now()); served+failed > 0 {
+			_ = a.Read(ctx, dial, addrs...)
 		}
 	}
 }

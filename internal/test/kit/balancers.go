@@ -18,6 +18,8 @@ func onSegment(last int) netip.Addr { return netip.AddrFrom4([4]byte{192, 168, 4
 const (
 	sitePort     = 80
 	appPort      = 3000
+	shopPort     = 8080
+	shopAppPort  = 3001
 	clientNumber = 100
 )
 
@@ -125,6 +127,11 @@ maxconn = %d
 	case s.Hash:
 		b.WriteString("policy = 'hash'\nhash_on = 'header:X-User'\n")
 	}
+	fmt.Fprintf(&b, "[[frontend]]\nlisten = ':%d'\npool = 'shop'\n[pool.shop]\ncheck.http = '/healthz'\nbackends = [", shopPort)
+	for i := range s.Backends {
+		fmt.Fprintf(&b, "'%v:%d', ", s.inner(21+i), shopAppPort)
+	}
+	b.WriteString("]\n")
 	for i := 1; i <= s.MoreVIPs; i++ {
 		fmt.Fprintf(&b, "[[vip]]\naddress = '%v'\n", onSegment(42+i))
 		if i >= vip.MaxAddrs {
@@ -139,14 +146,15 @@ func (s Setup) haproxyConf() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, `global
 	maxconn 9000
-listen site
-	mode %s
-	bind :%d
+defaults
 	timeout connect 5000
 	timeout client 50000
 	timeout server 50000
 	option redispatch
 	balance roundrobin
+listen site
+	mode %s
+	bind :%d
 	default-server check maxconn %d
 `, s.mode(), sitePort, s.MaxConn)
 	if s.Server == PostgreSQL {
@@ -163,6 +171,10 @@ listen site
 	}
 	for i := range s.Backends {
 		fmt.Fprintf(&b, "\tserver web%d %s cookie %[1]d\n", i+1, s.backend(i))
+	}
+	fmt.Fprintf(&b, "listen shop\n\tmode http\n\tbind :%d\n\toption httpchk GET /healthz\n", shopPort)
+	for i := range s.Backends {
+		fmt.Fprintf(&b, "\tserver web%d %v:%d check\n", i+1, s.inner(21+i), shopAppPort)
 	}
 	return b.String()
 }

@@ -12,6 +12,7 @@ import (
 	"net/http/cookiejar"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -25,6 +26,7 @@ type Load struct {
 	Fresh    bool          // each request has a new connection
 	Patience time.Duration // after which a request has failed; 0: a minute
 	Even     bool          // the backends should get equal shares
+	Alone    bool          // without the ordinary load, to see a quiet site
 }
 
 // users is how many users share the requests. Each keeps its connections and its cookies, as a browser does.
@@ -35,6 +37,8 @@ type user struct {
 	number int
 	target netip.AddrPort
 	http   http.Client
+	// resends says that it sends even a POST again if its kept connection is reset, as Chromium and Java do.
+	resends bool
 
 	// The mu of clients guards these.
 	backend string // its first one
@@ -50,9 +54,14 @@ func (s *Site) newUser(number int, target netip.AddrPort) *user {
 	return u
 }
 
+func (u *user) speaksSQL() bool {
+	port := u.target.Port()
+	return u.site.Setup.Server == PostgreSQL && (port == sitePort || port == appPort)
+}
+
 // request returns the name of the backend that has answered.
 func (u *user) request(ctx context.Context, method, path string) (string, error) {
-	if u.site.Setup.Server == PostgreSQL {
+	if u.speaksSQL() {
 		return u.session(ctx, querySQL, func() bool { return false })
 	}
 	req, err := http.NewRequestWithContext(ctx, method, "http://"+u.target.String()+path, nil)
@@ -60,6 +69,9 @@ func (u *user) request(ctx context.Context, method, path string) (string, error)
 		return "", err
 	}
 	req.Header.Set("X-User", fmt.Sprint("user-", u.number))
+	if u.resends {
+		req.Header["Idempotency-Key"] = nil // net/http heeds it, and does not send it
+	}
 	resp, err := u.http.Do(req)
 	if err != nil {
 		return "", err
@@ -80,6 +92,11 @@ type clients struct {
 	users   []*user
 	running sync.WaitGroup
 
+	orders atomic.Int64
+	// ordering lets a fault begin between two orders. Any balancer may lose the one that is under way, and chance would decide
+	// which site has one.
+	ordering sync.RWMutex
+
 	mu     sync.Mutex
 	result Result
 }
@@ -95,6 +112,9 @@ func (s *Site) startClients(ctx, sending context.Context, load Load) *clients {
 		c.send(u, "GET", 0)
 	}
 	c.openSessions(sending)
+	if !load.Alone {
+		c.startOrdinary(sending)
+	}
 	c.running.Go(func() { c.generate(sending) })
 	return c
 }
@@ -134,9 +154,7 @@ func (c *clients) send(u *user, method string, work time.Duration) {
 	defer c.mu.Unlock()
 	if err != nil {
 		c.result.Failed++
-		failure := fmt.Sprintf("%s %s failed after %v: %v", method, path, took, err)
-		c.result.FirstFailure = cmp.Or(c.result.FirstFailure, failure)
-		c.site.logf("%s", failure)
+		c.noteFailure(method+" "+path, took, err)
 		return
 	}
 	c.result.Slowest = max(c.result.Slowest, took)
@@ -145,6 +163,13 @@ func (c *clients) send(u *user, method string, work time.Duration) {
 		u.moved = true
 		c.result.Moved++
 	}
+}
+
+// noteFailure needs c.mu.
+func (c *clients) noteFailure(request string, took time.Duration, err error) {
+	failure := fmt.Sprintf("%s failed after %v: %v", request, took, err)
+	c.result.FirstFailure = cmp.Or(c.result.FirstFailure, failure)
+	c.site.logf("%s", failure)
 }
 
 // wait returns when all requests have ended. sending must have ended.

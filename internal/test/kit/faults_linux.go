@@ -1,6 +1,7 @@
 package kit
 
 import (
+	"encoding/binary"
 	"fmt"
 	"os"
 	"slices"
@@ -16,8 +17,10 @@ import (
 // A Fault is something that happens in a scene, with its name and duration. Most are made of package fault.
 type Fault struct {
 	Name string
-	// Cost is what Tandem may lose beyond what keepalived and HAProxy lose.
+	// Cost is what Tandem is known to lose beyond what keepalived and HAProxy lose.
 	Cost Losses
+	// Noise is by how much two runs of the same product may differ.
+	Noise Losses
 
 	lasts  time.Duration
 	cabled []string // the hosts that need a lab.Cable
@@ -58,6 +61,12 @@ func OfBackend(name string, lasts time.Duration, f fault.Fault, cabled ...string
 // Costing returns the fault with a Cost.
 func (f Fault) Costing(cost Losses) Fault {
 	f.Cost = cost
+	return f
+}
+
+// Varying returns the fault with a Noise.
+func (f Fault) Varying(noise Losses) Fault {
+	f.Noise = noise
 	return f
 }
 
@@ -107,10 +116,11 @@ func LostSYNs(n int32) Fault {
 	}, backendNames...)
 }
 
-// isSYN recognises the first packet of a TCP connection, in IPv4 without options.
+// isSYN recognises the first packet of a TCP connection to the scene's own app, in IPv4 without options.
 func isSYN(frame []byte) bool {
 	const ip, tcp, syn = 14, 34, 2
-	return len(frame) >= tcp+20 && frame[ip] == 0x45 && frame[ip+9] == syscall.IPPROTO_TCP && frame[tcp+13] == syn
+	isTCP := len(frame) >= tcp+20 && frame[ip] == 0x45 && frame[ip+9] == syscall.IPPROTO_TCP
+	return isTCP && binary.BigEndian.Uint16(frame[tcp+2:]) == appPort && frame[tcp+13] == syn
 }
 
 // Far puts one backend at a distance, behind a link of 10 Mbit/s.

@@ -7,27 +7,36 @@ import (
 
 // Losses are what clients and apps have suffered in a scene.
 type Losses struct {
-	Failed   int // requests without a good response, and new sessions that failed
-	RanTwice int // runs of a request after its first
-	Cut      int // sessions that ended
-	Moved    int // users who got another backend than their first
-	VIPMoves int
-	Hung     int // workers that their server killed, since they waited too long
-	Starved  int // backends that got less than three quarters of their share; counted only if Load.Even is set
+	Failed        int // requests without a good response, and new sessions that failed
+	OrdersFailed  int // the same for the POSTs of the ordinary load
+	RanTwice      int // runs of a GET after its first
+	POSTsRanTwice int
+	Cut           int // sessions that ended
+	Moved         int // users who got another backend than their first
+	VIPMoves      int
+	Hung          int // workers that their server killed, since they waited too long
+	Starved       int // backends that got less than three quarters of their share; counted only if Load.Even is set
 }
 
 // LossNames name the values of Losses.Counts.
-var LossNames = []string{"failed", "ran twice", "sessions cut", "users moved", "VIP moves", "workers hung", "backends starved"}
+var LossNames = []string{
+	"failed", "orders failed", "GETs twice", "POSTs twice", "sessions cut", "users moved", "VIP moves", "workers hung", "backends starved",
+}
 
 // Counts returns the fields in their order.
 func (l Losses) Counts() []int {
-	return []int{l.Failed, l.RanTwice, l.Cut, l.Moved, l.VIPMoves, l.Hung, l.Starved}
+	return []int{l.Failed, l.OrdersFailed, l.RanTwice, l.POSTsRanTwice, l.Cut, l.Moved, l.VIPMoves, l.Hung, l.Starved}
 }
 
-// Beyond describes each loss that exceeds the peer's by more than a fault's cost.
-func (l Losses) Beyond(peer, cost Losses) (worse []string) {
+// Beyond describes each loss that exceeds the peer's by more than the allowances. None covers a POST that runs twice.
+func (l Losses) Beyond(peer Losses, allowances ...Losses) (worse []string) {
 	for i, n := range l.Counts() {
-		if limit := peer.Counts()[i] + cost.Counts()[i]; n > limit {
+		limit := peer.Counts()[i]
+		for _, a := range allowances {
+			a.POSTsRanTwice = 0
+			limit += a.Counts()[i]
+		}
+		if n > limit {
 			worse = append(worse, fmt.Sprintf("%s: got %d, want at most %d", LossNames[i], n, limit))
 		}
 	}
@@ -37,9 +46,10 @@ func (l Losses) Beyond(peer, cost Losses) (worse []string) {
 // Result is the outcome of a scene.
 type Result struct {
 	Losses
-	Requests int
-	Slowest  time.Duration // of the requests that succeeded
-	Status   Verdict
+	Requests     int
+	Slowest      time.Duration // of the requests that succeeded
+	SlowestOrder time.Duration // until its response or its error
+	Status       Verdict
 
 	FirstFailure string // of a request; "": none has failed
 
@@ -50,4 +60,15 @@ type Result struct {
 type Verdict struct {
 	Failing, Serving int      // readings while clients failed, and while they were served
 	Wrong            []string // a sentence for each false one
+}
+
+// Lacks says which readings an audit has not judged, of those that a scene is meant for.
+func (v Verdict) Lacks(least Verdict) (missing []string) {
+	if v.Failing < least.Failing {
+		missing = append(missing, fmt.Sprintf("readings of the status in an outage: got %d, want at least %d", v.Failing, least.Failing))
+	}
+	if v.Serving < least.Serving {
+		missing = append(missing, fmt.Sprintf("readings of a healthy site's status: got %d, want at least %d", v.Serving, least.Serving))
+	}
+	return missing
 }

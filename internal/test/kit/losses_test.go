@@ -13,8 +13,11 @@ func TestEachLossIsJudged(t *testing.T) {
 		if got := one.Beyond(Losses{}, Losses{}); len(got) != 1 || !strings.HasPrefix(got[0], LossNames[i]) {
 			t.Errorf("%+v beside no loss: got %q, want %s", one, got, LossNames[i])
 		}
-		if got := append(one.Beyond(one, Losses{}), one.Beyond(Losses{}, one)...); len(got) != 0 {
-			t.Errorf("%+v beside the same loss or cost: got %q, want nothing", one, got)
+		if got := one.Beyond(one); len(got) != 0 {
+			t.Errorf("%+v beside the same loss: got %q, want nothing", one, got)
+		}
+		if got := one.Beyond(Losses{}, one); len(got) != one.POSTsRanTwice {
+			t.Errorf("%+v with that allowance: got %q, want only a POST that ran twice", one, got)
 		}
 	}
 }

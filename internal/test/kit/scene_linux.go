@@ -34,7 +34,17 @@ func (sc Scene) Play(ctx context.Context, c Config) (r Result, err error) {
 	if err := s.boot(ctx); err != nil {
 		return r, err
 	}
+	if s.Tandem != "" {
+		if err := s.audit.Read(ctx, s.client.Dial, VIP); err != nil {
+			return r, err
+		}
+	}
 	atStart := s.mostARP()
+	if !sc.Load.Alone {
+		if err := s.start(s.client, "/usr/sbin/haproxy", "-db", "-f", "front.cfg"); err != nil {
+			return r, err
+		}
+	}
 	sending, stop := context.WithCancel(ctx)
 	moves := make(chan int)
 	go func() { moves <- s.countMoves(sending) }()
@@ -68,8 +78,10 @@ func (s *Site) undergo(ctx context.Context, f Fault) error {
 	if err := s.findActive(); err != nil {
 		return err
 	}
+	s.clients.ordering.Lock()
 	s.logf("%s begins", f.Name)
 	undo, err := f.inject(s)
+	s.clients.ordering.Unlock()
 	if err == nil {
 		err = sleep(ctx, f.lasts)
 	}

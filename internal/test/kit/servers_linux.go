@@ -27,8 +27,8 @@ func PostgresDir() string {
 	return append(found, pattern)[0]
 }
 
-// The web apps answer /ID/MS with the name of their host after so many milliseconds, and append ID to the file runs. gunicorn also
-// counts the bytes of /upload, and echoes those of an upgraded connection.
+// The web apps answer /ID/MS with the name of their host after so many milliseconds, and append METHOD-ID to the file runs. gunicorn
+// also counts the bytes of /upload, lets /poll wait, and echoes those of an upgraded connection.
 const (
 	runsFile   = "runs"
 	unwellFile = "unwell" // while it exists, gunicorn's /healthz fails
@@ -46,10 +46,12 @@ def application(env, respond):
             conn.sendall(data)
     elif env["PATH_INFO"] == "/upload":
         body = b"%d" % len(env["wsgi.input"].read())
+    elif env["PATH_INFO"] == "/poll":
+        time.sleep(4)
     elif env["PATH_INFO"] != "/healthz":
         _, id, ms = env["PATH_INFO"].split("/")
         env["wsgi.input"].read()
-        runs.write(id.encode() + b"\n")
+        runs.write(f"{env['REQUEST_METHOD']}-{id}\n".encode())
         time.sleep(int(ms) / 1000)
         if os.path.exists("broken"):
             status = "500 Broken"
@@ -62,7 +64,7 @@ def application(env, respond):
   local id, ms = r.uri:match("^/(%d+)/(%d+)")
   if id then
     local runs = io.open(r.document_root .. "/runs", "a")
-    runs:write(id .. "\n")
+    runs:write(r.method .. "-" .. id .. "\n")
     runs:close()
     r.usleep(ms * 1000)
   end
@@ -86,6 +88,11 @@ LuaMapHandler ^/ ${PWD}/app.lua
 
 // notRoot runs a program as another user than root, which the servers demand.
 const notRoot = "unshare --map-user=65534 --map-group=65534 "
+
+// shopDir is the folder of a backend's second app, which serves the ordinary load.
+const shopDir = "shop/"
+
+var runShop = fmt.Sprintf("cd %s; exec gunicorn app --bind :%d --threads 32 --keep-alive 75 --worker-tmp-dir /run", shopDir, shopAppPort)
 
 // serverFiles returns the files of a backend. The shell script run starts its server.
 func (s Setup) serverFiles() map[string]string {

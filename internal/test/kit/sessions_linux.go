@@ -24,7 +24,7 @@ func (c *clients) hold(sending context.Context, u *user) {
 	context.AfterFunc(sending, func() { time.AfterFunc(c.Patience, cancel) })
 	pause := []time.Duration{100 * time.Millisecond, time.Hour}[u.number%2]
 	talk := []protocol{echoWebSocket, echoWebSocket, upload, echoWebSocket}[u.number%4]
-	if c.site.Setup.Server == PostgreSQL {
+	if u.speaksSQL() {
 		talk = querySQL
 	}
 	var ended error

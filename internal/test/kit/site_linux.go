@@ -47,13 +47,14 @@ func (s *Site) build(cabled []string) (err error) {
 	if s.lab, err = lab.New(lab.Config{Segments: []string{"lan", "back"}, Cabled: cabled}); err != nil {
 		return err
 	}
-	if s.client, err = s.addHost("client", clientNumber, nil); err != nil {
+	if s.client, err = s.addHost("client", clientNumber, map[string]string{"front.cfg": portChecksConf}); err != nil {
 		return err
 	}
 	gossipKey, balancerKey := NewKey(), NewKey()
 	for i := range s.Setup.Backends {
 		files := s.Setup.serverFiles()
 		files["gossip.key"] = gossipKey
+		files[shopDir+"app.py"] = wsgiApp
 		m, err := s.addHost(fmt.Sprint("web", i+1), 21+i, files)
 		if err != nil {
 			return err
@@ -81,7 +82,7 @@ func (s *Site) addHost(name string, number int, files map[string]string) (*site.
 	m := &site.Machine{Host: host}
 	err = errors.Join(s.attachBack(m, number), os.MkdirAll(s.path(m, "state"), 0o755))
 	for name, text := range files {
-		err = errors.Join(err, os.WriteFile(s.path(m, name), []byte(text), 0o600))
+		err = errors.Join(err, os.MkdirAll(filepath.Dir(s.path(m, name)), 0o755), os.WriteFile(s.path(m, name), []byte(text), 0o600))
 	}
 	return m, err
 }
@@ -111,6 +112,9 @@ func (s *Site) shell(m *site.Machine, script string) error {
 }
 
 func (s *Site) startBackend(m *site.Machine) error {
+	if err := s.start(m, "/bin/sh", "-ec", runShop); err != nil {
+		return err
+	}
 	if !s.Setup.Agents || s.Tandem == "" {
 		return s.start(m, "/bin/sh", "-e", "run")
 	}
@@ -149,7 +153,8 @@ func (s *Site) boot(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, testenv.Patience)
 	defer cancel()
 	for i := range s.backends {
-		if err := s.awaitAnswer(ctx, onSegment(21+i), appPort); err != nil {
+		addr := onSegment(21 + i)
+		if err := errors.Join(s.awaitAnswer(ctx, addr, appPort), s.awaitAnswer(ctx, addr, shopAppPort)); err != nil {
 			return err
 		}
 	}
@@ -220,10 +225,13 @@ func (s *Site) countMoves(ctx context.Context) (moves int) {
 func (s *Site) addAppLosses(r *Result, even bool) {
 	ran := map[string]bool{}
 	for _, m := range s.backends {
-		text, _ := os.ReadFile(s.path(m, runsFile)) // a database has no such file
-		ids := strings.Fields(string(text))
-		for _, id := range ids {
-			if ran[id] {
+		ids := s.runsIn(m, "")
+		for _, id := range slices.Concat(ids, s.runsIn(m, shopDir)) {
+			switch {
+			case !ran[id]:
+			case strings.HasPrefix(id, "POST-"):
+				r.POSTsRanTwice++
+			default:
 				r.RanTwice++
 			}
 			ran[id] = true
@@ -233,6 +241,12 @@ func (s *Site) addAppLosses(r *Result, even bool) {
 			r.Starved++
 		}
 	}
+}
+
+// runsIn returns the requests that the app in a folder has run.
+func (s *Site) runsIn(m *site.Machine, dir string) []string {
+	text, _ := os.ReadFile(s.path(m, dir+runsFile)) // a database has no such file
+	return strings.Fields(string(text))
 }
 
 func (s *Site) close() error {

@@ -1,0 +1,81 @@
+package kit
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"time"
+)
+
+// Beside its own Load, a scene has the ordinary load of any site: POSTs on kept connections, a WebSocket, a long poll that its
+// client cancels, and the port checks of an HAProxy in front. These clients use the shop, a second app on the same backends
+// with a frontend of its own, since a database or a few sync workers could not serve them.
+
+const (
+	shoppers   = 8 // every second one is a browser
+	orderPause = 700 * time.Millisecond
+	pollTime   = 2 * time.Second // the app would answer after twice that
+)
+
+// startOrdinary sends the ordinary load until sending ends.
+func (c *clients) startOrdinary(sending context.Context) {
+	shop := netip.AddrPortFrom(VIP, shopPort)
+	for i := range shoppers {
+		u := c.site.newUser(i, shop)
+		u.resends = i%2 == 0
+		c.running.Go(func() { c.keepOrdering(sending, u) })
+	}
+	c.running.Go(func() { c.hold(sending, c.site.newUser(0, shop)) })
+	c.running.Go(func() { c.site.newUser(0, shop).keepPolling(sending) })
+}
+
+// keepOrdering sends one POST after the other on a kept connection.
+func (c *clients) keepOrdering(sending context.Context, u *user) {
+	defer u.http.CloseIdleConnections()
+	for pause := orderPause * time.Duration(u.number) / shoppers; sleep(sending, pause) == nil; pause = orderPause {
+		c.order(u)
+	}
+}
+
+func (c *clients) order(u *user) {
+	c.ordering.RLock()
+	defer c.ordering.RUnlock()
+	ctx, cancel := context.WithTimeout(c.ctx, c.Patience)
+	defer cancel()
+	path := fmt.Sprintf("/order-%d/0", c.orders.Add(1))
+	began := time.Now()
+	_, err := u.request(ctx, "POST", path)
+	took := time.Since(began)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.result.SlowestOrder = max(c.result.SlowestOrder, took)
+	if err != nil {
+		c.result.OrdersFailed++
+		c.site.audit.Request(false) // a good order is not noted, as it would hide that the scene's own clients wait
+		c.noteFailure("POST "+path, took, err)
+	}
+}
+
+// keepPolling makes long polls, and leaves each before its answer.
+func (u *user) keepPolling(sending context.Context) {
+	for sending.Err() == nil {
+		ctx, cancel := context.WithTimeout(sending, pollTime)
+		_, _ = u.request(ctx, "GET", "/poll")
+		<-ctx.Done()
+		cancel()
+	}
+}
+
+// portChecksConf is the file of the HAProxy in front. It ends each check with a reset, before the handshake is complete.
+var portChecksConf = fmt.Sprintf(`global
+	maxconn 10
+	nbthread 1
+listen front
+	bind 127.0.0.1:%[2]d
+	timeout connect 5s
+	timeout client 5s
+	timeout server 5s
+	server site %[1]v:%[2]d check inter 500
+	server shop %[1]v:%[3]d check inter 500
+`, VIP, sitePort, shopPort)
