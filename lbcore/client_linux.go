@@ -66,26 +66,16 @@ type client struct {
 	fd    int32
 	phase phase
 
-	readable, writable bool // until a call says otherwise
-	eof                bool // the client has closed its sending side
-	broken             bool // the connection is gone
-	flags              clientFlags
+	readable, writable bool   // until a call says otherwise
+	eof                bool   // the client has closed its sending side
+	broken             bool   // the connection is gone
+	served             bool   // a request was answered, and the connection kept
 	port               uint16 // the client's
 	drained            uint16 // KiB read while lingering, each read rounded up
 
 	refused     refusal // why its first request is refused; wanted: it is served
 	countedBits uint8   // as one of its source's connections, by this many bits of the address; 0: not counted
 }
-
-// clientFlags share a byte, which keeps a client within its size class.
-type clientFlags uint8
-
-const (
-	flagServed  clientFlags = 1 << iota // a request was answered, and the connection kept
-	flagLasting                         // see setLasting
-)
-
-func (c *client) has(f clientFlags) bool { return c.flags&f != 0 }
 
 func (w *worker) newClient(l *listener, fd int, peer netip.AddrPort) {
 	if w.engine.memory.refuse() {
@@ -315,8 +305,7 @@ func (c *client) refuse(status int, reason string) {
 // request.
 func (c *client) next() {
 	c.phase = phaseHead
-	c.flags |= flagServed
-	c.setLasting(false)
+	c.served = true
 	wait := c.timeouts().Idle
 	if c.x != nil {
 		wait = c.timeouts().Header
@@ -459,7 +448,7 @@ func (c *client) timedOut() {
 	case c.phase == phaseBusy:
 		c.x.clientTimeout()
 		c.run()
-	case c.x == nil && c.has(flagServed) && c.draining():
+	case c.x == nil && c.served && c.draining():
 		// Its next request may be on the way: see Proxy.Drain.
 		c.w.Wheel.Set(&c.timer, c, c.w.Now()+c.timeouts().Idle)
 	case c.x == nil:

@@ -96,7 +96,7 @@ func (c *client) grantReprieve() bool {
 	case c.phase == phaseTunnel:
 		idle := c.x.view.cfg.Timeouts.Tunnel
 		r = reprieve{c: c, timeout: idle, minRate: -1, then: idle}
-	case c.phase == phaseHead && c.x == nil && c.has(flagServed):
+	case c.phase == phaseHead && c.x == nil && c.served:
 		r.then = cfg.Timeouts.Idle
 	default:
 		return false

@@ -115,7 +115,6 @@ func (e *engine) setListeners(set []listenerConfig) error {
 	e.listening.Store(&all)
 	for _, c := range set {
 		deferAccept(c.fd, c.serverFirst)
-		markIdle(c.fd, c.http)
 		l := next[c.fd]
 		if !l.w.Post(func() { l.serve(c.frontend) }) {
 			return errors.New("the proxy has ended")

@@ -163,9 +163,6 @@ func (x *exchange) flush() bool {
 // arm sets the timers for whatever the exchange waits for now.
 func (x *exchange) arm() {
 	c, u, now := x.c, x.up, x.w.Now()
-	if x.mayLast() {
-		c.conn().setLasting(true)
-	}
 	open := x.grpc && !x.toBackend.done // either side may speak next
 	forClient := x.clientPending() || !open && u != nil && !u.connecting && !x.toBackend.done && !x.upstreamWriteClosed && !x.upstreamPending()
 	timeout, minRate := x.clientLimits()

@@ -179,7 +179,6 @@ type listenerConfig struct {
 	loop     int
 	frontend *frontend
 
-	http        bool
 	serverFirst bool // the server may send first
 }
 

@@ -99,7 +99,7 @@ var h2cStart = []byte("PRI * HTTP/2.0")
 // detectH2C turns the connection to HTTP/2 if buf, the first bytes of a plain connection, begins like that
 // (RFC 9113, 3.3), and the frontend allows it.
 func (c *client) detectH2C(buf []byte, v *frontendView) bool {
-	if !v.cfg.HTTP2.H2C || c.has(flagServed) || c.refused != notRefused || c.via.tls != nil || c.via.stream != nil || !bytes.HasPrefix(buf, h2cStart) {
+	if !v.cfg.HTTP2.H2C || c.served || c.refused != notRefused || c.via.tls != nil || c.via.stream != nil || !bytes.HasPrefix(buf, h2cStart) {
 		return false
 	}
 	x := c.x
@@ -384,7 +384,6 @@ func (h *h2session) arm() {
 	if h.pending() {
 		at = min(h.lastWrite+h.clientTimeout(), h.delivery.nextCheck(h.c.w.Now(), t.Client))
 	} else if len(h.streams) == 0 {
-		h.c.setLasting(false)
 	}
 	if h.partial != 0 {
 		at = min(at, h.partial+t.Header)

@@ -159,7 +159,7 @@ func (p *Proxy) SetFrontends(frontends []FrontendConfig) error {
 		next[c.Name] = f
 		for i, fd := range c.Listeners {
 			listeners = append(listeners, listenerConfig{
-				fd: fd, loop: i % p.cfg.Loops, frontend: f, http: c.Mode != ModeTCP, serverFirst: c.serverSpeaksFirst(),
+				fd: fd, loop: i % p.cfg.Loops, frontend: f, serverFirst: c.serverSpeaksFirst(),
 			})
 		}
 	}

@@ -35,7 +35,6 @@ func (x *exchange) openTunnel() {
 	x.tunnel = tunnel{open: true}
 	if !x.raw {
 		x.countLatency()
-		x.c.conn().setLasting(true)
 	}
 	x.c.phase = phaseTunnel
 	x.w.inFlight.Add(-1)

@@ -44,7 +44,6 @@ type Kernel interface {
 type PeerTable interface {
 	AssignSlots(slots []uint32) error
 	Share([]handover.SpreadPeer, []handover.Pin) error
-	Disown(context.Context, []handover.Flow) error
 	Intact() bool
 	Close() error
 }
@@ -75,11 +74,10 @@ type ApplierConfig struct {
 	NAT       Translator                                               // needed only if a plan translates
 	Pins      func(members []string, table slots.Table) []handover.Pin // the peers' connections that are not where their slot is
 	SendFlows func([]dsr.Flow)                                         // to all peers
-	Disowned  func([]handover.Flow)                                    // see Applier.Disown
 	Log       *slog.Logger
 }
 
-// Applier makes the kernel follow the newest plan. Any goroutine may call Submit, KeepFlows, Disown and CheckTables.
+// Applier makes the kernel follow the newest plan. Any goroutine may call Submit, KeepFlows and CheckTables.
 type Applier struct {
 	cfg  ApplierConfig
 	wake chan struct{}
@@ -88,7 +86,6 @@ type Applier struct {
 	newest Plan
 	flows  []dsr.Flow
 	check  bool // a table may have been removed
-	disown []handover.Flow
 
 	result      Result
 	refreshedAt time.Time
@@ -139,25 +136,6 @@ func (a *Applier) KeepFlows(flows []dsr.Flow) {
 	}
 }
 
-// Disown makes the next pass stop forwarding some connections of a peer, and then call Disowned with them. It never blocks.
-func (a *Applier) Disown(flows []handover.Flow) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.disown = flows
-	a.signal()
-}
-
-func (a *Applier) applyDisown(ctx context.Context, flows []handover.Flow) {
-	if len(flows) == 0 || a.table == nil {
-		return
-	}
-	if err := a.table.Disown(ctx, flows); err != nil {
-		a.cfg.Log.Warn("the idle clients of a silent balancer must wait as long as the others", "err", err)
-		return
-	}
-	a.cfg.Disowned(flows)
-}
-
 // CheckTables makes the next pass replace the tables that another program has removed. It never blocks.
 func (a *Applier) CheckTables() {
 	a.mu.Lock()
@@ -199,9 +177,8 @@ func (a *Applier) Run(ctx context.Context, report func(Result)) error {
 // Apply is one pass of Run. next is when the next one is due if nothing changes; 0: never.
 func (a *Applier) Apply(ctx context.Context, now time.Time) (_ Result, next time.Duration) {
 	a.mu.Lock()
-	p, check, disown := a.newest, a.check, a.disown
+	p, check := a.newest, a.check
 	a.check = false
-	a.disown = nil
 	changed, refresh := p.Seq != a.result.Seq, now.Sub(a.refreshedAt) >= refreshInterval
 	var flows []dsr.Flow
 	if changed || refresh || p.Active || p.ECMP { // storing them reads the table, so a backup that gets no packets puts that off
@@ -221,7 +198,6 @@ func (a *Applier) Apply(ctx context.Context, now time.Time) (_ Result, next time
 	a.vipRetry.try(now, changed, a.cfg.Log, "this balancer cannot carry connections while another one is active", func() error { return a.holdVIPs(ctx, now, p) })
 	a.directRetry.try(now, changed, a.cfg.Log, "packets cannot be forwarded to backends", func() error { return a.applyDirect(p.Direct) })
 	a.natRetry.try(now, changed, a.cfg.Log, "addresses cannot be translated", func() error { return a.applyNAT(p) })
-	a.applyDisown(ctx, disown)
 	a.copyFlows(p, flows, refresh)
 	a.result = Result{
 		Seq: p.Seq, Target: a.tableIs.target(), TableErr: a.tableRetry.err,

@@ -18,8 +18,7 @@
 //   - Handover. The election has asked for a table towards the balancer that drains.
 //   - Watch. The keeper of the former active, or of the balancer that drains, has fallen silent or was restarted, while
 //     its proxy may serve on. The table stays until that host stops answering or says that it has no connections. Then its
-//     clients are told to reconnect; those of idle connections earlier ([Applier.Disown]). If the keeper comes back with
-//     connections, it drains them as after a handover.
+//     clients are told to reconnect. If the keeper comes back with connections, it drains them as after a handover.
 //   - Standby. A backup keeps a table towards the active, so that it is in force at the moment of a takeover.
 //
 // In a pair, a connection that is not here is at the other balancer. With more, the table finds the owner by the

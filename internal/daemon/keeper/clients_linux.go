@@ -45,7 +45,6 @@ type clients struct {
 	served atomic.Bool          // whether it gets clients, also by spread
 	gone   chan []handover.Flow // connections whose clients must be told
 	flows  handover.FlowTable   // of the peers' connections
-	idle   handover.FlowTable   // of those among them that are idle
 
 	mu    sync.Mutex        // protects what follows
 	boots map[string]uint64 // of each peer in flows; at most peers.Max
@@ -74,7 +73,7 @@ func newClients(g *group, vips []netip.Addr) *clients {
 	return &clients{
 		group: g.name, iface: &g.iface, vips: vips, gate: g.gate, log: g.log,
 		holds: holding{changed: make(chan struct{}, 1)},
-		gone:  make(chan []handover.Flow, 2), boots: make(map[string]uint64),
+		gone:  make(chan []handover.Flow, 1), boots: make(map[string]uint64),
 	}
 }
 
@@ -126,7 +125,6 @@ func (c *clients) publishOnce(ctx context.Context, t *publishState, ch *peers.Ch
 	case !holds && held:
 		t.close()
 		ch.Broadcast(peers.Message{Group: c.group, Clients: handover.NoClients()})
-		ch.Broadcast(peers.Message{Group: c.group, Idle: handover.NoClients()})
 		c.countPublished(0, 0, 0)
 		return nil
 	case !holds:
@@ -161,9 +159,6 @@ func (c *clients) publishOnce(ctx context.Context, t *publishState, ch *peers.Ch
 	for _, b := range batches {
 		lost += ch.Broadcast(peers.Message{Group: c.group, Clients: b})
 	}
-	for _, b := range t.collector.Idle() {
-		lost += ch.Broadcast(peers.Message{Group: c.group, Idle: b})
-	}
 	if lost > 0 { // some changes were lost, so the rest is useless: start again with the whole list
 		t.collector.Reset()
 	}
@@ -191,13 +186,6 @@ func (c *clients) countPublished(told, leftOut, lost int) {
 
 // handleBatch handles a peer's message about its clients. It may be called from any goroutine.
 func (c *clients) handleBatch(from peers.ID, batch []byte) error {
-	return c.apply(&c.flows, from, batch)
-}
-
-// handleIdle does the same for its idle clients.
-func (c *clients) handleIdle(from peers.ID, batch []byte) error { return c.apply(&c.idle, from, batch) }
-
-func (c *clients) apply(table *handover.FlowTable, from peers.ID, batch []byte) error {
 	node, boot := from.Node, from.Boot
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -206,10 +194,9 @@ func (c *clients) apply(table *handover.FlowTable, from peers.ID, batch []byte) 
 			return nil
 		}
 		c.flows.Forget(node) // connections of an earlier run are gone
-		c.idle.Forget(node)
 		c.boots[node] = boot
 	}
-	if err := table.Apply(node, batch); err != nil {
+	if err := c.flows.Apply(node, batch); err != nil {
 		return fmt.Errorf("%w: %w", peers.ErrMalformed, err)
 	}
 	return nil

@@ -46,7 +46,6 @@ func (g *group) openForwarding() {
 	g.layer4.translator = nat.New(g.name, g.resetTranslated, g.log)
 	g.forwarding.applier = forward.NewApplier(forward.ApplierConfig{
 		Group: g.name, VIPs: g.vips, Kernel: &g.forwarding.kernel, NAT: &withoutLRO{Translator: g.layer4.translator, log: g.log}, Pins: g.clients.flows.Pins, Log: g.log,
-		Disowned: g.clients.queueResets,
 		SendFlows: func(flows []dsr.Flow) {
 			for chunk := range slices.Chunk(flows, peers.MaxFlows) {
 				g.peers.Broadcast(peers.Message{Group: g.name, Flows: chunk})

@@ -278,8 +278,6 @@ func (l *loop) handle(ev event) {
 		ev.g.meterRead(ev)
 	case peerPinged:
 		ev.g.peerPinged(ev)
-	case hostSilent:
-		ev.g.disownIdle(ev.watch)
 	case hostGone:
 		ev.g.activeAdvert.givenUp = true
 		ev.g.forwarding.planner.HostGone(ev.watch)
@@ -618,8 +616,6 @@ func (l *loop) handleBulk(from peers.ID, t peers.Message) error {
 			g.selfTester.handleProbe(from, *t.Probe)
 		case t.Reach != nil:
 			g.reach.tester.Receive(reach.Peer{Node: from.Node, Boot: from.Boot}, t.Reach)
-		case t.Idle != nil:
-			return g.clients.handleIdle(from, t.Idle)
 		case t.Copies != nil:
 			g.conntrackSync.runner.Receive(from.Node, t.Copies)
 		default:

@@ -104,20 +104,24 @@ func powerLossWithoutBudget(u vip.Urgency) func(*site) time.Duration {
 	}
 }
 
-// watchUntil cuts the power of lb1, and returns when lb2's watch of that host reports an event of this type.
-func watchUntil[E event](s *site) time.Duration {
+// watchSilentHost cuts the power of lb1, and lets lb2 watch that host. The result reports whether lb2 has given it up.
+func (s *site) watchSilentHost(pauseTime time.Duration) (givenUp func() bool) {
 	s.lb1.losePower()
 	s.takeover()
-	reported, emit := false, s.lb2.node.emit
+	gone, emit := false, s.lb2.node.emit
 	s.lb2.node.emit = func(ev event) {
-		if _, ok := ev.(E); ok {
-			s.after(0, func() { reported = true })
+		if _, ok := ev.(hostGone); ok {
+			s.after(0, func() { gone = true })
 		}
 		emit(ev)
 	}
-	s.lb2.forwarding.cfg.PauseTime = s.config.Proxy.PauseTime
+	s.lb2.forwarding.cfg.PauseTime = pauseTime
 	s.lb2.watchHost(forward.Watch{Node: "lb1", Addr: s.lb1.addr})
-	return s.until("the watch reports", func() bool { return reported })
+	return func() bool { return gone }
+}
+
+func untilGivenUp(s *site) time.Duration {
+	return s.until("the host is given up", s.watchSilentHost(s.config.Proxy.PauseTime))
 }
 
 var outages = []outage{
@@ -246,10 +250,7 @@ var outages = []outage{
 		},
 	},
 	{
-		name: "idle clients are told to reconnect", after: "| an idle HTTP connection |", takes: 600 * ms, fault: watchUntil[hostSilent],
-	},
-	{
-		name: "other clients are told to reconnect", after: "or a long request |", takes: 4200 * ms, fault: watchUntil[hostGone],
+		name: "clients are told to reconnect", after: "It tells their clients to reconnect after a silence of", takes: 4000 * ms, fault: untilGivenUp,
 	},
 	{
 		name: "the switch stalls", after: "the pair is as it was within", takes: 403 * ms, cycle: 460 * ms, mostly: "a margin for the switch's ports",
@@ -468,23 +469,20 @@ func findTime(t *testing.T, file, pattern string) time.Duration {
 	return d
 }
 
-func TestAHostThatIsBackAfterHalfASecondKeepsItsIdleClients(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newPair(t, "", 3, 0)
-		s.lb1.losePower()
-		s.takeover()
-		emit := s.lb2.node.emit
-		s.lb2.node.emit = func(ev event) {
-			if _, silent := ev.(hostSilent); silent {
-				t.Errorf("the host was away for 500 ms, and its idle clients are given up; want them kept for %v", idlePauseTime)
-			}
-			emit(ev)
+func TestAHostKeepsItsConnectionsForJustPauseTime(t *testing.T) {
+	const takeover = 80 * ms
+	for _, pauseTime := range []time.Duration{500 * ms, 1300 * ms, 4000 * ms, 30000 * ms} {
+		for pause, want := range map[time.Duration]bool{pauseTime - 10*ms: false, pauseTime + 10*ms: true} {
+			synctest.Test(t, func(t *testing.T) {
+				s := newPair(t, "", 3, 0)
+				givenUp := s.watchSilentHost(pauseTime)
+				s.run(pause - takeover)
+				s.lb1.front = port{}
+				s.lb1.setCarrier(true)
+				if s.run(time.Second); givenUp() != want {
+					t.Errorf("given up in a pause of %v, with pause_time %v: got %v, want %v", pause, pauseTime, givenUp(), want)
+				}
+			})
 		}
-		s.lb2.forwarding.cfg.PauseTime = s.config.Proxy.PauseTime
-		s.lb2.watchHost(forward.Watch{Node: "lb1", Addr: s.lb1.addr})
-		s.run(500 * ms)
-		s.lb1.front = port{}
-		s.lb1.setCarrier(true)
-		s.run(time.Second)
-	})
+	}
 }

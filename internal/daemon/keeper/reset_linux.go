@@ -117,13 +117,9 @@ func (c *clients) resetClientsOf(lost forward.Loss) {
 	if !known || boot == lost.ExceptBoot {
 		return
 	}
-	c.queueResets(c.flows.Take(lost.Node, c.vips))
-}
-
-func (c *clients) queueResets(flows []handover.Flow) {
 	select {
-	case c.gone <- flows:
-	default: // the previous lists are still being sent; a second takeover at the same time needs no other one
+	case c.gone <- c.flows.Take(lost.Node, c.vips):
+	default: // the previous list is still being sent; a second takeover at the same time needs no other one
 	}
 }
 

@@ -32,13 +32,15 @@ type Collector struct {
 	vips   []netip.Addr
 	diag   *sockdiag.Conn
 	differ *differ
-	idle   *differ // of the connections that are marked as idle
 
-	snmp        *os.File   // the kernel's counters; nil: it has none
-	text        [4096]byte // for reading them
-	established uint64     // at the time of the last list
-	listed      time.Time  // when the connections were last listed
+	snmp   *os.File   // the kernel's counters; nil: it has none
+	text   [4096]byte // for reading them
+	counts tcpCounts  // at the time of the last list
+	listed time.Time  // when the connections were last listed
 }
+
+// tcpCounts change when a connection to this host begins or ends.
+type tcpCounts struct{ accepted, established uint64 }
 
 // maxListInterval is the longest time without a list while the counts stay the same. Equal counts are no proof,
 // since as many connections may have ended as this host has opened.
@@ -59,28 +61,31 @@ func NewCollector(cfg CollectorConfig) (*Collector, error) {
 	if err != nil {
 		return nil, explainDiag(err)
 	}
-	c := &Collector{vips: unmapped(cfg.VIPs), diag: d, differ: newDiffer(cfg.Max), idle: newDiffer(cfg.Max)}
+	c := &Collector{vips: unmapped(cfg.VIPs), diag: d, differ: newDiffer(cfg.Max)}
 	if c.snmp, err = os.Open("/proc/thread-self/net/snmp"); err != nil {
 		c.snmp = nil // then every list is made
 	}
 	return c, nil
 }
 
-// Unchanged says that a list can wait, because there was no connection and none has begun since. An existing one may become
-// idle or busy at any time. This check costs the kernel a hundredth of a list.
+// Unchanged says that a list can wait, because no connection has begun or ended since the last one. This check
+// costs the kernel a hundredth of a list.
 func (c *Collector) Unchanged(now time.Time) bool {
-	established, ok := c.countEstablished()
-	empty := len(c.differ.known) == 0 && !c.differ.needFull
-	same := ok && empty && established == c.established && now.Sub(c.listed) < maxListInterval
+	counts, ok := c.count()
+	began := counts.accepted != c.counts.accepted
+	if len(c.differ.known) == 0 { // a lasting one also raises the established count; the others do not matter
+		began = false
+	}
+	same := ok && !began && counts.established == c.counts.established && !c.differ.needFull && now.Sub(c.listed) < maxListInterval
 	if !same {
-		c.established, c.listed = established, now // set before the list, so that a change during the list causes another one
+		c.counts, c.listed = counts, now // set before the list, so that a change during the list causes another one
 	}
 	return same
 }
 
-// countEstablished reads CurrEstab of the network namespace's TCP counters.
-func (c *Collector) countEstablished() (n uint64, ok bool) {
-	const currEstab = 8 // its position in the line
+// count reads PassiveOpens and CurrEstab of the network namespace's TCP counters.
+func (c *Collector) count() (n tcpCounts, ok bool) {
+	const passiveOpens, currEstab = 5, 8 // their positions in the line
 	if c.snmp == nil {
 		return n, false
 	}
@@ -99,8 +104,10 @@ func (c *Collector) countEstablished() (n uint64, ok bool) {
 	if !found || len(fields) <= currEstab {
 		return n, false
 	}
-	n, err := strconv.ParseUint(string(fields[currEstab]), 10, 64)
-	return n, err == nil
+	var err, err2 error
+	n.accepted, err = strconv.ParseUint(string(fields[passiveOpens]), 10, 64)
+	n.established, err2 = strconv.ParseUint(string(fields[currEstab]), 10, 64)
+	return n, err == nil && err2 == nil
 }
 
 // Collect lists the connections and returns what has changed since the last call. The first call returns
@@ -113,13 +120,9 @@ func (c *Collector) Collect(ctx context.Context) ([][]byte, error) {
 		return nil, fmt.Errorf("handover: collect: %w", ErrClosed)
 	}
 	c.differ.begin()
-	c.idle.begin()
 	err := c.diag.Each(ctx, c.vips, waitingStates|sockdiag.ClosedHere, func(s sockdiag.Socket) error {
 		if s.State&waitingStates != 0 || s.Undelivered() {
 			c.differ.add(flowOf(s))
-		}
-		if isIdle(s) {
-			c.idle.add(flowOf(s))
 		}
 		return nil
 	})
@@ -130,22 +133,15 @@ func (c *Collector) Collect(ctx context.Context) ([][]byte, error) {
 	return c.differ.end(time.Now()).encode(), nil
 }
 
-// Idle returns the changes among the idle connections, in the form of Collect. Call it after each Collect that succeeds.
-func (c *Collector) Idle() [][]byte { return c.idle.end(time.Now()).encode() }
-
 // Reset makes a coming Collect return everything. Call it after a new peer came, or after messages were dropped
 // because the peer did not take them. There are at least 5 s between two full lists.
-func (c *Collector) Reset() {
-	c.differ.needFull = true
-	c.idle.needFull = true
-}
+func (c *Collector) Reset() { c.differ.needFull = true }
 
 // ResetNow is Reset for a peer that has just begun to listen. It does not wait until the next full list is
 // allowed.
 func (c *Collector) ResetNow() {
 	c.Reset()
 	c.differ.full = time.Time{}
-	c.idle.full = time.Time{}
 }
 
 // Known returns how many connections the peer was told of, and how many of the last list were left out for lack
@@ -163,11 +159,4 @@ func (c *Collector) Close() error {
 		err = errors.Join(err, c.snmp.Close())
 	}
 	return err
-}
-
-// isIdle reports whether the proxy has marked a connection so (see markIdle in package lbcore), and no download is left in
-// the kernel.
-func isIdle(s sockdiag.Socket) bool {
-	const maxUnacked = 16 << 10 // a client may delay its acknowledgement of a short response
-	return s.State == sockdiag.Established && s.SendQueue <= maxUnacked && s.BindNoPort
 }

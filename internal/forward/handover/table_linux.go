@@ -195,16 +195,6 @@ func (kernel) forward(t *Table, cfg Config) error {
 	return t.watchHandshakes(cfg)
 }
 
-// Disown stops forwarding these connections of the peer. This node's kernel does not know them, and resets them.
-func (t *Table) Disown(ctx context.Context, flows []Flow) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.conn == nil {
-		return fmt.Errorf("handover: table %s: %w", t.name, ErrClosed)
-	}
-	return t.add(ctx, setLocal, flows)
-}
-
 // Name returns the table's name in the netdev family.
 func (t *Table) Name() string { return t.name }
 

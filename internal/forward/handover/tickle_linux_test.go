@@ -187,19 +187,19 @@ func TestACollectorReportsChanges(t *testing.T) {
 	check(t, second.Close())
 	testenv.Until(t, "the peer knows that one has gone", func() bool { report(t, c, book); return known() == 1 })
 	c.Unchanged(time.Now())
-	if c.Unchanged(time.Now()) {
-		t.Error("no list is due, though the first connection may have become idle")
-	}
-	check(t, first.Close())
-	testenv.Until(t, "no list is due without connections", func() bool { report(t, c, book); return c.Unchanged(time.Now()) })
-	if c.Unchanged(time.Now().Add(time.Minute)) {
-		t.Error("no list is due after a minute")
+	if !c.Unchanged(time.Now()) {
+		t.Error("a list is due though nobody has connected")
 	}
 	third := bed.dial(web4)
 	third.wantServer(bed.a)
 	if c.Unchanged(time.Now()) {
 		t.Error("no list is due after a new connection")
 	}
+	if !c.Unchanged(time.Now()) || c.Unchanged(time.Now().Add(time.Minute)) {
+		t.Error("a list is due after a minute, and not before")
+	}
+	check(t, third.Close())
+	testenv.Until(t, "a list is due since one has ended", func() bool { return !c.Unchanged(time.Now()) })
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if all, err := c.Collect(ctx); !errors.Is(err, context.Canceled) || all != nil {

@@ -35,7 +35,6 @@ type Socket struct {
 	State         State
 	SendQueue     uint32 // bytes that are not acknowledged; a FIN counts as one
 	ZeroWindow    bool   // it waits for the peer to have room
-	BindNoPort    bool   // it has the option IP_BIND_ADDRESS_NO_PORT, which Linux reports from 5.10 on
 }
 
 // Undelivered says, in ClosedHere, that the peer still has to get data, or that the FIN waits for its window. A FIN that
@@ -187,7 +186,7 @@ func decodeSocket(b []byte) Socket {
 	const windowProbe = 4 // a value of timer
 	return Socket{
 		Local: endpoint(b, 0), Remote: endpoint(b, 1), State: 1 << b[state],
-		SendQueue: binary.NativeEndian.Uint32(b[sendQueue:]), ZeroWindow: b[timer] == windowProbe, BindNoPort: bindsWithoutPort(b),
+		SendQueue: binary.NativeEndian.Uint32(b[sendQueue:]), ZeroWindow: b[timer] == windowProbe,
 	}
 }
 
@@ -200,18 +199,6 @@ func endpoint(b []byte, end int) netip.AddrPort {
 		addr = netip.AddrFrom4([4]byte(raw))
 	}
 	return netip.AddrPortFrom(addr, binary.BigEndian.Uint16(b[ports+2*end:]))
-}
-
-func bindsWithoutPort(message []byte) bool {
-	const firstAttr, attrSockopt = 72, 22 // after struct inet_diag_msg; INET_DIAG_SOCKOPT
-	for at := firstAttr; at+6 <= len(message); {
-		size, kind := binary.NativeEndian.Uint16(message[at:]), binary.NativeEndian.Uint16(message[at+2:])
-		if kind == attrSockopt {
-			return message[at+5]&1 != 0
-		}
-		at += max(4, (int(size)+3)&^3)
-	}
-	return false
 }
 
 // addrFilter is a program for the kernel (linux/inet_diag.h). It selects the sockets whose own address is one of

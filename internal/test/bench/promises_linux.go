@@ -45,8 +45,7 @@ var promises = []promise{
 	promised("and start a second later |", outageOf("restart-both")),
 	promised("is silent, a start takes", simulated("both restart, and a seed is silent")),
 	promised("serves on, and hands over after", simulated("fewer backends"), simulated("a track fails")),
-	promised("| an idle HTTP connection |", simulated("idle clients are told to reconnect")),
-	promised("or a long request |", simulated("other clients are told to reconnect")),
+	promised("It tells their clients to reconnect after a silence of", simulated("clients are told to reconnect")),
 	promised("the pair is as it was within", simulated("the switch stalls")),
 
 	promised("proxy crashes or is killed |", outageOf("proxy-kill")),

@@ -574,8 +574,7 @@ func TestClientsOfALostBalancerDoNotHang(t *testing.T) {
 			}
 			s.until("it is counted", func() (bool, string) {
 				st, err := s.status(other(active))
-				sent := st.Groups[0].Tickle.Sent // a request that had only just begun is first told with the idle clients
-				return err == nil && sent >= 20 && sent <= 2*20, fmt.Sprintf("%+v, %v", st.Groups[0].Tickle, err)
+				return err == nil && st.Groups[0].Tickle.Sent == 20, fmt.Sprintf("%+v, %v", st.Groups[0].Tickle, err)
 			})
 		})
 	}

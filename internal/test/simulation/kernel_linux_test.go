@@ -94,9 +94,6 @@ func (t *peerTable) AssignSlots(slots []uint32) error {
 	return t.Share([]handover.SpreadPeer{{Addrs: t.cfg.Peers, Slots: slots}}, nil)
 }
 
-// Disown is not called, since the simulated connections are never idle.
-func (t *peerTable) Disown(context.Context, []handover.Flow) error { return errors.ErrUnsupported }
-
 func (t *peerTable) Close() error {
 	if t.k.table == t {
 		t.k.table = nil

@@ -3,6 +3,7 @@ package peers
 // The releases before 1.0 (fe7f843 and 5ffb9af) close the state channel over a kind of message that they do not know. So
 // these messages are wrapped: they are sent as the clients of a group with an impossible name, which every release
 // ignores if it does not know it. Release 1.0 skips unknown kinds, but expects these messages in their wrapping.
+// The name "*idle" is taken: release 1.3 sends such a list, which is ignored.
 const (
 	spreadGroup    = "*spread" // read since 5ffb9af
 	layer4Group    = "*layer4" // since 5ffb9af
@@ -10,7 +11,6 @@ const (
 	offerGroup     = "*offer"  // since 1.0
 	copiesGroup    = "*copies" // since 1.0
 	poolsGroup     = "*pools"  // since 1.1
-	idleGroup      = "*idle"   // since 1.3
 )
 
 // appendWrapped appends the body of t after the version, if t is a message that travels wrapped.
@@ -29,8 +29,6 @@ func appendWrapped(b []byte, t Message) (_ []byte, ok bool) {
 		return appendFlows(as(layer4Group), t.Group, t.Flows), true
 	case t.Copies != nil:
 		return append(appendText(as(copiesGroup), t.Group), t.Copies...), true
-	case t.Idle != nil:
-		return append(appendText(as(idleGroup), t.Group), t.Idle...), true
 	}
 	return nil, false
 }
@@ -51,9 +49,6 @@ func unwrap(t Message) (Message, error) {
 	case copiesGroup:
 		group, body, err := cutGroup(t.Clients)
 		return Message{Group: group, Copies: body}, err
-	case idleGroup:
-		group, body, err := cutGroup(t.Clients)
-		return Message{Group: group, Idle: body}, err
 	}
 	return t, nil
 }

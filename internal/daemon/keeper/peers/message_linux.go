@@ -68,7 +68,6 @@ type Message struct {
 	Addrs     *PeerAddrs
 	Probe     *Probe
 	Clients   []byte // changes among the clients: a batch of package handover
-	Idle      []byte // the same for those whose connections are idle
 	Spread    *forward.Report
 	Readiness *Readiness
 	Offer     []byte     // what the sender serves, in all groups: see package readiness
