@@ -19,7 +19,7 @@ func seenByPeers(c status.Cluster, group, node string) obstacle {
 			case p.MissingRoute != "":
 				return obstacle{why: p.MissingRoute, do: addRoute(node)}
 			case p.FailedHandover != "":
-				return obstacle{why: node + " has served no clients after the last handover", do: retryHandover(c, group, node)}
+				return obstacle{why: node + " has served no clients after the last handover", do: mendHandover(c, group, v.Node, node)}
 			}
 		}
 	}
@@ -30,16 +30,28 @@ func addRoute(node string) string {
 	return "give " + node + " that route; compare 'ip route' and 'ip -6 route' on both"
 }
 
-func retryHandover(c status.Cluster, group, node string) string {
-	return "on " + node + ", look at its routes, its firewall, the published ports of containers, and ARP inspection at its switch port; then: " + handovers(c, move{group, node})
+func inspectPath(node string) string {
+	return "on " + node + ", look at its routes, its firewall, the published ports of containers, and ARP inspection at its switch port"
+}
+
+// mendHandover says what to do about a handover that has failed, whether or not it was undone.
+func mendHandover(c status.Cluster, group, from, to string) string {
+	if isAt(c, group, to) {
+		return handBack(c, group, from) + "; then " + inspectPath(to)
+	}
+	return inspectPath(to) + "; then: " + handovers(c, move{group, to})
+}
+
+func handBack(c status.Cluster, group, to string) string {
+	command := handovers(c, move{group, to})
+	if v, _ := c.Find(to); v.Fresh() && !v.Status.Maint.IsZero() {
+		return "tandem maint off, on " + to + "; " + command
+	}
+	return command
 }
 
 func leadNetwork(c status.Cluster, group, back string) string {
-	first := handovers(c, move{group, back})
-	if v, _ := c.Find(back); v.Fresh() && !v.Status.Maint.IsZero() {
-		first = "tandem maint off, on " + back + "; " + first
-	}
-	return first + "; then look for ARP inspection, or turn ARP suppression off at the balancers' switches (Linux: neigh_suppress off)"
+	return handBack(c, group, back) + "; then look for ARP inspection, or turn ARP suppression off at the balancers' switches (Linux: neigh_suppress off)"
 }
 
 // network reports what keeps clients from a balancer that is well itself. It returns whether the VIP's network has split.
@@ -65,7 +77,7 @@ func (f *finder) network(group string) (split bool) {
 				routeless = append(routeless, p.Node)
 				f.addOn(p.Node, "no-return-route", true, addRoute(p.Node), "%s: it cannot answer clients behind a router.", p.MissingRoute)
 			case p.FailedHandover != "":
-				f.addOn(p.Node, "handover-failed", true, retryHandover(f.c, group, p.Node), "The last handover of %s has failed: %s.", vipsOf(*g), p.FailedHandover)
+				f.addOn(p.Node, "handover-failed", true, mendHandover(f.c, group, v.Node, p.Node), "The last handover of %s has failed: %s.", vipsOf(*g), p.FailedHandover)
 			}
 		}
 	}

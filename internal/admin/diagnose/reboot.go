@@ -328,6 +328,8 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 		return yes("It does not answer, and %s serves without it.", active)
 	case g.Strays:
 		return no(leadNetwork(c, group, v.Node), "%s is active, but the network has not followed, and clients still come to %s.", active, v.Node)
+	case slices.ContainsFunc(g.Peers, func(p status.Peer) bool { return p.Node == active && p.FailedHandover != "" }):
+		return no(mendHandover(c, group, v.Node, active), "%s is active, but the handover to it has failed.", active)
 	case blocked.why != "" && !blocked.intended && unreachable(c, group, v.Node).why == "":
 		return no(blocked.do, "%s is active, but does not get all clients: %s.", active, blocked.why)
 	case a.Fresh() && uncheckedWriter(a.Status) != "":

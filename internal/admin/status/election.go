@@ -193,7 +193,7 @@ type Peer struct {
 	SignsCommands bool   `json:"signs_commands,omitempty"` // its keeper has shown over the signed channel that its version does
 
 	MissingRoute   string `json:"missing_route,omitempty"`   // a clause: it lacks a default route that this balancer has
-	FailedHandover string `json:"failed_handover,omitempty"` // a clause: why the last handover to it had to be undone
+	FailedHandover string `json:"failed_handover,omitempty"` // a clause: why the last handover to it has failed
 	Split          bool   `json:"split,omitempty"`           // the two hear each other only on another network than that of the VIPs
 }
 

@@ -68,6 +68,7 @@ func (g *group) beginJudging(now time.Time) {
 	a.verdict.Outcome = arrival.Pending
 	a.predecessor = arrival.NewPredecessor(arrival.Move{
 		From: g.node.name, To: st.Reason.Node, Epoch: st.Epoch, At: now,
+		Ordered: st.Reason.Why == election.WhyHandover, SeveralPorts: len(g.forwarding.cfg.Ports) > 1,
 		Final: st.ForcedMove && !g.node.commands.any(forRestart), Translates: len(g.layer4.nat) > 0,
 	})
 	g.startMeter(election.Peer{})
@@ -143,32 +144,38 @@ func (l *loop) reconcileArrivals(g *group, now time.Time) {
 
 // judgeMove acts on the verdict, and returns whether the drain must go on.
 func (l *loop) judgeMove(g *group, now time.Time) (hold bool) {
-	a, was := &g.arrivals, g.arrivals.verdict.Outcome
+	a, was := &g.arrivals, g.arrivals.verdict
 	successor, said := g.readiness.of(a.predecessor.To)
-	facts := arrival.Facts{Blind: !said.WatchesClients, ServedAt: g.proxies.ServedAt(), Stopping: l.stopping}
+	facts := arrival.Facts{
+		Blind: !said.WatchesClients, ServedAt: g.proxies.ServedAt(), Stopping: l.stopping, Maintenance: !l.maintSince.IsZero(),
+	}
 	if g.machine.Active() == successor.Node {
 		facts.Sighting = said.Sighting
 	}
 	a.verdict, hold = a.predecessor.Judge(now, facts)
-	l.changed = l.changed || a.verdict.Outcome != was
+	l.changed = l.changed || a.verdict != was
 	switch outcome := a.verdict.Outcome; {
-	case outcome == arrival.NotFollowed && was != outcome:
+	case outcome == arrival.NotFollowed && was.Outcome != outcome:
 		g.log.Warn("the network has not followed the handover; this balancer serves the clients that still come to it", "peer", successor.Node)
-	case outcome == arrival.Undoing && was != outcome:
+	case outcome == arrival.Undoing && was.Outcome != outcome:
 		g.log.Warn("the handover is being undone: " + a.verdict.Why)
 		g.trace.signal(now, status.SignalUndone, a.verdict.Why)
 		a.failedAt, a.failure = successor, a.verdict.Why
 		l.step(g, election.HandoverFailed{To: successor.Node})
-		l.endMaintenance()
 	case outcome == arrival.Undoing && now.Sub(a.askedBackAt) >= undoInterval:
 		a.askedBackAt = now
 		l.step(g, election.Handover{ID: newCommandID(), To: l.name, Force: true})
+	case a.verdict.Why != "" && was.Why == "":
+		g.log.Warn("the handover has failed, and it is too late to undo it: " + a.verdict.Why)
 	}
 	return hold && a.predecessor != nil
 }
 
 // failureAt says how the last move to a peer has failed; "" if it has not.
 func (a *arrivals) failureAt(node string) string {
+	if a.predecessor != nil && a.predecessor.To == node {
+		return a.verdict.Why
+	}
 	if a.failedAt.Node != node {
 		return ""
 	}

@@ -245,15 +245,9 @@ func (l *loop) maintain(m *ipc.Maintain) {
 	case m.On:
 		l.beginMaintenance(m.ID, m.Force)
 	default:
-		l.endMaintenance()
-		l.supervisor.Control.Send(&ipc.Outcome{ID: m.ID, Message: l.node.name + " is in service again; 'tandem status' shows whether it can take over"})
-	}
-}
-
-func (l *loop) endMaintenance() {
-	if !l.maintSince.IsZero() {
 		l.maintSince = time.Time{}
 		l.log.Info("maintenance has ended")
+		l.supervisor.Control.Send(&ipc.Outcome{ID: m.ID, Message: l.node.name + " is in service again; 'tandem status' shows whether it can take over"})
 	}
 }
 

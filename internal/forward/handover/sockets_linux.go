@@ -73,14 +73,6 @@ func Connections(ctx context.Context, vips []netip.Addr) (all map[Flow]bool, _ e
 	})
 }
 
-// EachEstablished calls f with those of [Connections] whose handshake is complete, and that this host has not closed.
-func EachEstablished(ctx context.Context, vips []netip.Addr, f func(Flow)) error {
-	return listFlows(ctx, unmapped(vips), waitingStates, func(s sockdiag.Socket) error {
-		f(flowOf(s))
-		return nil
-	})
-}
-
 // Abort ends those of [Connections] that unwanted selects, and returns how many. Their programs get ECONNABORTED at once,
 // also if the VIP has left this host. It needs CAP_NET_ADMIN, and a kernel with CONFIG_INET_DIAG_DESTROY.
 func Abort(ctx context.Context, vips []netip.Addr, unwanted func(Flow) bool) (n int, failed error) {

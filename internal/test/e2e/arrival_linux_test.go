@@ -75,6 +75,42 @@ func TestAHandoverThatServesNobodyIsUndone(t *testing.T) {
 	}
 }
 
+func TestAFailureAfterTheCommandIsReportedAndNotUndone(t *testing.T) {
+	c := newCell(t, modes[0], routedIPv4)
+	active, spare := c.healthyPair()
+	idle, err := connect(t.Context(), c.client, c.sources[0], netip.AddrPortFrom(c.vip, 80))
+	c.must(err)
+	_, err = fmt.Fprint(idle, "GET / HTTP/1.1\r\nHost: site\r\n\r\n") // it keeps the drain going
+	c.must(err)
+	c.dropAnswers(spare)
+	c.mustRun(active, "maint", "on")
+
+	go c.keepConnecting(c.sources[0], netip.AddrPortFrom(c.vip, 80))
+	c.untilSays(spare, "status", spare+" served none of the clients", "tandem maint off, on "+active+"; tandem handover --to "+active)
+	c.runNft(spare, "delete table inet spoiled")
+	idle.Close()
+	c.until("the drain has ended", func() (bool, string) { g := c.group(active); return g.State != "draining", string(g.State) })
+	if got := c.group(spare).State; got != "active" {
+		t.Errorf("the successor after a command that has succeeded: got %s, want it still active", got)
+	}
+}
+
+func TestPortChecksCountAsClientsThatHaveArrived(t *testing.T) {
+	t.Parallel()
+	for _, network := range []surroundings{routedIPv4, routedIPv6} {
+		t.Run(network.name, func(t *testing.T) {
+			c := newCell(t, modes[0], network)
+			active, _ := c.healthyPair()
+			// As with HAProxy's check, the server gets a reset in place of the end of the handshake.
+			c.nft("router", "table inet checks { chain back { type filter hook forward priority 0; tcp sport 80 reject with tcp reset; }; }")
+			go c.keepConnecting(c.sources[0], netip.AddrPortFrom(c.vip, 80))
+			if out := c.mustRun(active, "handover"); strings.Contains(out, "no attempt to connect") {
+				t.Errorf("a handover under port checks: got %q, want no doubt", out)
+			}
+		})
+	}
+}
+
 func TestForgedSYNsUndoNoHandover(t *testing.T) {
 	c := newCell(t, modes[0], routedIPv4)
 	active, spare := c.healthyPair()

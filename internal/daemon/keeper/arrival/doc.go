@@ -6,6 +6,8 @@
 // Clients that still come to the predecessor are strays: the network has not followed. The drain goes on for them.
 //
 // A move is undone only on evidence that forged packets cannot give. If a port of the successor serves nobody, a client that
-// has tried it in vain gets a detour to the predecessor. If that one serves it, the client is real, and the fault is the
+// got no answer there gets a detour to the predecessor. If that one serves it, the client is real, and the fault is the
 // successor's. A move is also undone if all clients are strays that the predecessor cannot go on serving.
+//
+// Once a command has reported success, its operator may be rebooting the predecessor. So later evidence is only reported.
 package arrival

@@ -52,7 +52,6 @@ func (m *Meter) Run(ctx context.Context, report func(Counts)) error {
 	if err := meter.create(m.meterRules); err != nil {
 		return err
 	}
-	served := make(map[netip.AddrPort]bool)
 	for began := time.Now(); ; {
 		select {
 		case <-ctx.Done():
@@ -60,26 +59,11 @@ func (m *Meter) Run(ctx context.Context, report func(Counts)) error {
 		case <-time.After(min(max(time.Since(began)/8, minPause), maxPause)):
 		}
 		c, err := m.read(&meter)
-		if err = errors.Join(err, m.addSilentClients(ctx, &c, served), m.applyDetours(&detour)); err != nil {
+		if err = errors.Join(err, m.applyDetours(&detour)); err != nil {
 			return err
 		}
 		report(c)
 	}
-}
-
-// addSilentClients counts a port as served if it has had a connection, even one on which nothing was sent yet. seen keeps
-// these ports from one reading to the next.
-func (m *Meter) addSilentClients(ctx context.Context, c *Counts, seen map[netip.AddrPort]bool) (err error) {
-	for a := range c.Tried {
-		if len(m.Predecessor) > 0 && !c.Served[a.Port] && !seen[a.Port] {
-			err = handover.EachEstablished(ctx, m.VIPs, func(f handover.Flow) { seen[f.Server] = true })
-			break
-		}
-	}
-	for port := range seen {
-		c.Served[port] = true
-	}
-	return err
 }
 
 func (m *Meter) applyDetours(t *table) error {

@@ -10,7 +10,7 @@ type Verdict struct {
 	Epoch   uint64 // of the successor's claim
 	Outcome Outcome
 	Wants   Help
-	Why     string // what was seen, as a clause, if the move has failed
+	Why     string // what was seen, as a clause, if the move has failed; with a good Outcome, it was seen too late to undo it
 }
 
 // Outcome is the result of a move so far. Its values travel between balancers.
@@ -28,6 +28,9 @@ const (
 	Undone              // it has them
 	Failed              // it did not get them
 )
+
+// good reports whether a command takes the outcome for a success.
+func (o Outcome) good() bool { return o > Pending && o < NotFollowed }
 
 // Help is what the predecessor wants of the successor. Its values travel between balancers.
 type Help uint8
@@ -58,19 +61,22 @@ const (
 
 // Move describes a planned move.
 type Move struct {
-	From, To   string
-	Epoch      uint64
-	At         time.Time
-	Final      bool // it is not to be undone: it was forced, or is an undoing itself
-	Translates bool // with mode = "nat", strays are not served if their backends have followed
+	From, To     string
+	Epoch        uint64
+	At           time.Time
+	Ordered      bool // a command reports the first verdict
+	SeveralPorts bool // so the first client does not speak for all
+	Final        bool // it is not to be undone: it was forced, or is an undoing itself
+	Translates   bool // with mode = "nat", strays are not served if their backends have followed
 }
 
 // Facts is what the predecessor knows beyond its counts.
 type Facts struct {
-	Sighting Sighting
-	Blind    bool // the successor is too old to look
-	Stopping bool
-	ServedAt [3]time.Time // the last three seconds in which this balancer has served requests, the oldest first
+	Sighting    Sighting
+	Blind       bool // the successor is too old to look
+	Stopping    bool
+	Maintenance bool
+	ServedAt    [3]time.Time // the last three seconds in which this balancer has served requests, the oldest first
 }
 
 // busy reports whether requests have come about once a second, or more often.
@@ -85,7 +91,8 @@ func (f Facts) expectsClient(now time.Time) bool {
 // Predecessor judges a move on the balancer that drains. It is pure.
 type Predecessor struct {
 	Move
-	verdict Verdict
+	verdict  Verdict
+	reported bool // as a success, by a command
 
 	counts                Counts
 	firstStray, lastStray time.Time
@@ -117,33 +124,39 @@ func (p *Predecessor) Judge(now time.Time, f Facts) (_ Verdict, hold bool) {
 	if f.Sighting.Epoch == p.Epoch {
 		sees = f.Sighting.Sees
 	}
-	mayUndo := !p.Final && !f.Stopping
-	awaited := mayUndo && sees == Nothing && f.expectsClient(now)
+	judges := !p.Final && !f.Stopping
+	mayUndo := judges && !p.reported && !f.Maintenance
+	awaited := judges && sees == Nothing && f.expectsClient(now)
 	if awaited {
 		p.watchedFrom = now
 	}
 	young := now.Sub(p.watchedFrom) < watchTime
-	switch why := p.whyUndo(now, sees); {
+	if v.Outcome < Undoing {
+		v.Why = p.failure(now, sees)
+	}
+	failed := v.Why != ""
+	switch {
 	case v.Outcome == Undoing && now.Sub(p.undoneFrom) >= undoTime:
 		v.Outcome = Failed
 	case v.Outcome >= Undoing:
-	case why != "" && mayUndo:
-		v.Outcome, v.Why, p.undoneFrom = Undoing, why, now
+	case failed && mayUndo:
+		v.Outcome, p.undoneFrom = Undoing, now
 	case v.Outcome == Pending, v.Outcome == NotFollowed, p.allStray(sees):
 		v.Outcome = p.outcome(now, sees, f)
 	}
+	p.reported = p.reported || p.Ordered && v.Outcome.good()
 
 	allStray := p.allStray(sees) && !f.Stopping
 	switch needed := young || allStray || p.counts.Rescued.IsValid(); {
 	case !needed:
 		v.Wants = NoHelp
-	case mayUndo:
+	case mayUndo, judges && !failed: // if detours went on, the successor could never show that it is mended
 		v.Wants = Detours
 	default:
 		v.Wants = Sightings
 	}
-	undecided := awaited || v.Outcome == Pending || v.Outcome == Undoing || sees == Unserved && young
-	return *v, undecided && mayUndo || allStray || now.Sub(p.lastStray) < strayTime
+	undecided := awaited || v.Outcome == Pending || v.Outcome == Undoing || sees == Unserved && (young || failed)
+	return *v, undecided && judges || allStray || now.Sub(p.lastStray) < strayTime
 }
 
 // allStray reports whether clients have come here again and again, and none to the successor.
@@ -151,7 +164,8 @@ func (p *Predecessor) allStray(sees Sight) bool {
 	return p.lastStray.Sub(p.firstStray) >= retryGap && (sees == Nothing || sees == Unheard)
 }
 
-func (p *Predecessor) whyUndo(now time.Time, sees Sight) string {
+// failure returns the evidence that the move has failed, or "".
+func (p *Predecessor) failure(now time.Time, sees Sight) string {
 	switch {
 	case sees == Unserved && p.counts.Rescued.IsValid():
 		return fmt.Sprintf("%s served none of the clients that tried %v, while %s could", p.To, p.counts.Rescued, p.From)
@@ -170,11 +184,17 @@ func (p *Predecessor) outcome(now time.Time, sees Sight, f Facts) Outcome {
 		}
 		return o
 	}
+	clientWait := quietWait
+	if f.busy(now) {
+		clientWait = busyWait
+	}
 	switch {
 	case p.Final || f.Blind:
 		return Unwatched
 	case sees == Blind:
 		return after(followTime, Unwatched)
+	case sees == Serving && p.SeveralPorts:
+		return after(clientWait, Arrived)
 	case sees == Serving:
 		return Arrived
 	case sees == Unserved:
@@ -183,10 +203,8 @@ func (p *Predecessor) outcome(now time.Time, sees Sight, f Facts) Outcome {
 		return after(followTime, NotFollowed)
 	case sees != OldOnly && p.counts.Proxied+p.counts.Unproxied > 0:
 		return after(followTime, NoClients)
-	case f.busy(now):
-		return after(busyWait, NoClients)
 	}
-	return after(quietWait, NoClients)
+	return after(clientWait, NoClients)
 }
 
 // HasStrays reports whether clients still come here, although the network has had its time to follow.

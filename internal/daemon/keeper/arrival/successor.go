@@ -11,7 +11,7 @@ type Counts struct {
 	Proxied   uint64                  // packets for the proxy's TCP ports that no peer has forwarded
 	Unproxied uint64                  // the same for UDP and layer 4, where nothing shows here whether clients are served
 	Tried     map[Attempt]uint64      // the SYNs among the proxied packets
-	Served    map[netip.AddrPort]bool // ports that have had a connection
+	Served    map[netip.AddrPort]bool // ports whose answer has reached a client
 	Rescued   netip.AddrPort          // a port that has served a connection which a peer had passed on
 }
 

@@ -23,6 +23,7 @@ const (
 	chainIngress, chainOutput, chainPeer, chainSent = "arriving", "output", "from_peer", "sent"
 	proxied, unproxied                              = "proxied", "unproxied" // a chain, and a set of ports
 	setTried, setPassed, setServed, setRescued      = "tried", "passed", "served", "rescued"
+	chainInput, setAnswered                         = "input", "answered"
 )
 
 const etherSource = 6 // its offset in a frame
@@ -37,7 +38,8 @@ var (
 func attemptKey(t nft.Tuple) []nft.Load { return []nft.Load{t.Server, t.ServerPort, t.Client} }
 func flowKey(t nft.Tuple) []nft.Load    { return append(attemptKey(t), t.ClientPort) }
 
-// meterRules count, and let every packet pass.
+// meterRules count, and let every packet pass. A port has served a client if that has replied to its SYN-ACK, be it with the
+// reset of a port check. A flood of SYNs may fill the set for that, so it also counts if the port has sent data.
 func (c *Config) meterRules(b builder) {
 	for name, ports := range map[string][]uint16{proxied: c.Proxied, unproxied: c.Others} {
 		b.KeySet(b.family, b.table, nft.KeySet{Name: name, Key: []nft.Field{nft.Service}})
@@ -48,21 +50,27 @@ func (c *Config) meterRules(b builder) {
 	for _, name := range []string{proxied, unproxied, chainPeer, chainSent} {
 		b.SubChain(b.family, b.table, name)
 	}
+	b.Chain(b.family, b.table, nft.Chain{Name: chainInput, Hook: nft.HookIn}) // a reply on a detour does not get here
+	b.Chain(b.family, b.table, nft.Chain{Name: chainOutput, Hook: nft.HookOut})
 	b.rule(proxied, nft.Count)
 	b.rule(unproxied, nft.Count)
 	for _, f := range families {
 		in := f.Tuple()
 		out := in.Reversed()
 		b.clientSets(f)
+		b.set(setAnswered+f.Name, f.Addr, nft.Service, f.Addr, nft.Service)
 		b.set(setServed+f.Name, f.Addr, nft.Service)
 		b.set(setRescued+f.Name, f.Addr, nft.Service)
 		b.rule(proxied, f.Packets(), tcp, nft.SYN, nft.CountIn(setTried+f.Name, attemptKey(in)...))
+		b.rule(chainOutput, f.Packets(), tcp, nft.SYNACK, nft.In(setTried+f.Name, attemptKey(out)...),
+			nft.AddTo(setAnswered+f.Name, flowKey(out)...))
+		b.rule(chainInput, f.Packets(), tcp, nft.NotSYN, nft.In(setAnswered+f.Name, flowKey(in)...),
+			nft.AddTo(setServed+f.Name, in.Server, in.ServerPort))
 		b.rule(chainPeer, f.Packets(), tcp, nft.SYN, nft.In(proxied, in.ServerPort), nft.AddTo(setPassed+f.Name, flowKey(in)...))
 		b.rule(chainSent, f.Packets(), nft.AddTo(setServed+f.Name, out.Server, out.ServerPort))
 		b.rule(chainSent, f.Packets(), nft.In(setPassed+f.Name, flowKey(out)...), nft.AddTo(setRescued+f.Name, out.Server, out.ServerPort))
 	}
 	c.ingress(b, nft.HookInetIngress, meterPriority, nft.Goto(chainPeer))
-	b.Chain(b.family, b.table, nft.Chain{Name: chainOutput, Hook: nft.HookOut})
 	for _, vip := range c.VIPs {
 		f := nft.IPOf(vip)
 		source, dest := f.Tuple().ClientPort, f.Tuple().ServerPort
