@@ -18,6 +18,7 @@ type need int
 const (
 	needsNothing  need = iota
 	needsHandover      // to another balancer
+	needsDrain         // of the connections that it has kept since a takeover
 	needsGiving        // to keepalived
 	needsTaking        // from keepalived
 	needsRemedy
@@ -73,6 +74,8 @@ func sumUp(c status.Cluster, v status.NodeView, all []ruling) status.Reboot {
 			r.First += "; after that: "
 		}
 		r.Safe, r.Why, r.First = status.RebootHandover, whyByGroup(all), r.First+vacate(c, v, moves)
+	case needsDrain:
+		r.Safe = status.RebootDrain
 	case needsGiving:
 		r.First = handovers(c, moves...) + ", which fails unless keepalived takes the VIP"
 	case needsTaking:
@@ -184,17 +187,16 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) ruling {
 		o, _ := c.Find(node)
 		return answers(c, group, o) && draining(c, group, node)
 	})
+	if drainer >= 0 { // a handover to a third balancer would be refused
+		others = others[drainer : drainer+1]
+	}
 	var obstacles []obstacle
 	for _, node := range others {
 		o := successorObstacle(c, group, v, node)
-		switch {
-		case o.why != "":
-			obstacles = append(obstacles, o)
-		case drainer >= 0: // a handover to a third balancer would be refused
-			return no(endDrain(c, group), "It is active, and %s is still finishing its connections, whose packets pass through this balancer.", others[drainer])
-		default:
+		if o.why == "" {
 			return rebootActive(c, v, *g, node)
 		}
+		obstacles = append(obstacles, o)
 	}
 	if len(v.Status.Config.Gaps) > 0 {
 		return no(sameFiles(c), "It is active, and no other balancer would serve all its clients: %s.", clauses(obstacles))
@@ -203,7 +205,7 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) ruling {
 		return no(obstacles[0].do, "It is active, and its successor might not admit the same clients: %s.", clauses(obstacles))
 	}
 	if obstacles[0].do == awaitDrain {
-		return no(endDrain(c, group), "It is active, and %s, whose packets pass through this balancer.", obstacles[0].why)
+		return no(awaitDrain, "It is active, and %s, whose packets pass through this balancer.", obstacles[0].why)
 	}
 	return no(obstacles[0].do, "It is active, and no other balancer could take over: %s.", clauses(obstacles))
 }
@@ -219,14 +221,10 @@ func rebootPartner(c status.Cluster, group string, v status.NodeView) ruling {
 
 const awaitDrain = "wait until 'tandem status' says backup"
 
-// endDrain says how a drain comes to its end. One without a time limit may never end, but its balancer can have the VIP back.
-func endDrain(c status.Cluster, group string) string {
-	for _, v := range c.Nodes {
-		if g := v.Group(group); g != nil && v.Fresh() && g.OpenDrain {
-			return handovers(c, move{group, v.Node})
-		}
-	}
-	return awaitDrain
+// drainsWithoutEnd reports whether it is no use to wait for a balancer's drain. That balancer can have the VIP back.
+func drainsWithoutEnd(v status.NodeView, group string) bool {
+	g := v.Group(group)
+	return g != nil && g.OpenDrain
 }
 
 // successorObstacle says why a balancer is not sure to serve all clients of another one whose host is rebooted. That asks
@@ -238,7 +236,7 @@ func successorObstacle(c status.Cluster, group string, from status.NodeView, nod
 	switch to, _ := c.Find(node); {
 	case !answers(c, group, to):
 		return obstacle{why: node + " has sent no status lately", do: lookAgain}
-	case draining(c, group, node):
+	case draining(c, group, node) && !drainsWithoutEnd(to, group):
 		return obstacle{why: node + " is still finishing its connections", do: awaitDrain}
 	}
 	return obstacle{}
@@ -338,7 +336,8 @@ func rebootBeside(c status.Cluster, group string, v status.NodeView, active stri
 	case g.State == status.GroupDraining && g.Left == 0:
 		return no(wait, "%s is active, but %s has not finished the handover yet.", active, v.Node)
 	case g.OpenDrain:
-		return no(maint, "%s is active, but %s keeps %s from before the takeover.", active, v.Node, plural.Count(g.Left, "connection"))
+		const why = "%s is active, and %s keeps %s from before the takeover. A drain cuts those that outlast proxy.drain_time."
+		return ruling{need: needsDrain, first: maint, why: fmt.Sprintf(why, active, v.Node, plural.Count(g.Left, "connection"))}
 	case g.State == status.GroupDraining:
 		return no(wait, "%s is active, but %s still has %s from before the handover.", active, v.Node, plural.Count(g.Left, "connection"))
 	case g.State == status.GroupActive:

@@ -97,6 +97,9 @@ func TestWhetherABalancerCanBeRebooted(t *testing.T) {
 		}, "no: lb2 does not answer", "yes: "},
 		{"it drains its last moments", []string{"draining", "active"}, nil, "no: lb1 has not finished the handover yet", "no: "},
 		{"it drains", []string{"draining", "active"}, func(a, _ *status.NodeView) { a.Status.Groups[0].Left = 3 }, "no: lb1 still has 3 connections", "no: lb1 is still finishing"},
+		{"it keeps a session since a pause", []string{"draining", "active"}, func(a, _ *status.NodeView) {
+			a.Status.Groups[0].Left, a.Status.Groups[0].OpenDrain = 1, true
+		}, "after a drain: lb1 keeps 1 connection|tandem maint on, on lb1", "after a handover: lb1 can take over without loss|tandem handover"},
 		{"two groups, the worse one counts", []string{"backup", "active"}, func(a, b *status.NodeView) {
 			a.Status.Groups = append(a.Status.Groups, status.Group{Name: "two", State: "active"})
 			b.Status.Groups = append(b.Status.Groups, status.Group{Name: "two", State: "fault", Reason: "deaf"})

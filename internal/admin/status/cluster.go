@@ -101,12 +101,13 @@ func (v NodeView) Group(name string) *Group {
 const (
 	RebootYes      = "yes"
 	RebootHandover = "after a handover" // an orderly stop includes the handover
+	RebootDrain    = "after a drain"    // an orderly stop includes that, too
 	RebootNo       = "no"
 )
 
 // Reboot says whether a node can be rebooted, and what that costs.
 type Reboot struct {
-	Safe  string `json:"safe"`            // RebootYes, RebootHandover or RebootNo
+	Safe  string `json:"safe"`            // RebootYes, RebootHandover, RebootDrain or RebootNo
 	Why   string `json:"why"`             // as a sentence
 	First string `json:"first,omitempty"` // what to do before the reboot
 	// AppsOnly says that only the apps on its host speak against a reboot, so Tandem itself can be restarted.

@@ -1,40 +1,58 @@
 package e2e
 
 import (
-	"errors"
-	"net"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 )
 
-// While the active's machine stands still, an idle client is told to reconnect. Requests outlast the pause, and drain_time, too.
-func TestAPauseEndsOnlyIdleConnections(t *testing.T) {
-	s := newSite(t)
+// pausedPair lets the active's machine stand still for two seconds after the takeover. A client sends a request on its idle
+// connection meanwhile, and must get the response.
+func pausedPair(s *site, before func()) (woken string) {
 	s.conf = strings.Replace(briefly(pairConf("")), "[proxy]\n", "[proxy]\npause_time = '30s'\n", 1)
-	active := s.pair()
-	backup := other(active)
-	s.untilLossless(backup)
-	busy := s.wait(5, 15*time.Second)
-	s.untilKnown(backup, 5)
-	var idle []*conn
-	for range 3 { // each takes a round of the list, in which the requests get older
-		idle = append(idle, s.keepAlives(1)...)
-		s.untilKnown(backup, 5+len(idle))
-	}
+	woken = s.pair()
+	s.untilLossless(other(woken))
+	kept := s.keepAlives(1)[0]
+	s.untilKnown(other(woken), 1)
+	before()
 
-	s.signalAll(active, syscall.SIGSTOP)
-	s.must(s.hosts[active].Isolate())
-	s.must(idle[0].Conn.(*net.TCPConn).SetKeepAlive(false))
-	s.must(idle[0].SetDeadline(time.Now().Add(patience)))
-	if _, err := idle[0].in.ReadByte(); !errors.Is(err, syscall.ECONNRESET) {
-		t.Errorf("reading from an idle connection: got %v, want a reset", err)
+	s.signalAll(woken, syscall.SIGSTOP)
+	s.must(s.hosts[woken].Isolate())
+	s.must(kept.request("/"))
+	s.untilState(other(woken), "active")
+	time.Sleep(2 * time.Second) // the pause
+	s.must(s.hosts[woken].Unisolate())
+	s.signalAll(woken, syscall.SIGCONT)
+	if _, err := kept.response(); err != nil {
+		s.t.Errorf("a request on a kept connection to a paused balancer: got %v, want its response", err)
 	}
-	s.must(s.hosts[active].Unisolate())
-	s.signalAll(active, syscall.SIGCONT)
+	return woken
+}
 
-	s.untilSays(backup, "status", "First: tandem handover") // waiting for the drain might take for ever
+// Requests outlast the pause, and drain_time, too.
+func TestAPauseEndsNoConnection(t *testing.T) {
+	s := newSite(t)
+	var busy *waiters
+	woken := pausedPair(s, func() { busy = s.wait(5, 15*time.Second) })
 	busy.answered()
-	s.untilSays(backup, "why", "The machine of "+active+", or its keeper, stood still for")
+	s.untilSays(other(woken), "why", "The machine of "+woken+", or its keeper, stood still for")
+}
+
+func TestEitherBalancerCanBeRebootedAfterAPause(t *testing.T) {
+	t.Parallel()
+	t.Run("the one that woke", func(t *testing.T) {
+		s := newSite(t)
+		woken := pausedPair(s, func() { s.keepAlives(1) })
+		followRebootAdvice(s, woken, "after a drain")
+	})
+	t.Run("the active one", func(t *testing.T) {
+		s := newSite(t)
+		var idle *conn
+		woken := pausedPair(s, func() { idle = s.keepAlives(1)[0] })
+		followRebootAdvice(s, other(woken), "after a handover")
+		if _, err := idle.get("/"); err != nil {
+			t.Errorf("a connection from before the pause: got %v, want it kept", err)
+		}
+	})
 }
