@@ -97,8 +97,8 @@
 //   - E6, usefulness: a backup also asks the active on the VIP's segment, four times in u = UsefulAfter (1 s, or 10i if
 //     that is more), and twenty times once an answer is missing. It complains, by every path, if no answer has come for
 //     u although stations there have answered it and it hears more than the active says that it hears. The active then
-//     asks the stations itself for u/4. If it still hears less, it yields. "More" means the gateway, or more than twice
-//     as many stations. So a node that can only hear, or only send, has no say, and nothing moves if just two nodes
+//     asks the stations itself for u/4. If it still hears less, it yields. "More" means the gateway, or any station
+//     against none. So a node that can only hear, or only send, has no say, and nothing moves if just two nodes
 //     cannot hear each other. After such a yield, hearing comes before rank. Nothing is forwarded to a node that is out
 //     of reach: it releases the VIP, and its clients learn that their connections are gone.
 //   - E7, signals: some events shorten the wait. When an active yields, the VIP goes off first, then the yield is sent

@@ -67,7 +67,7 @@ var mutants = []mutant{
 	{"E6: any answer is one on the segment", "query.go", "if ev.Path == PathWire {", "if true {"},
 	{"E6: what was not asked in time counts", "useful.go", "if m.slept || m.now.Sub(v.asked) > after/wireLapsed {", "if false {"},
 	{"E6: the gateway is one of many", "useful.go", "if h.Gateway != other.Gateway {", "if false {"},
-	{"E6: one station more is enough", "useful.go", "2*int(other.Stations)", "int(other.Stations)"},
+	{"E6: the number of stations counts", "useful.go", "h.Stations > 0 && other.Stations == 0", "int(h.Stations) > 2*int(other.Stations)"},
 	{"E6: the active believes at once", "useful.go", "case m.now.Sub(v.since) < after/wireBeat:", "case false:"},
 	{"E6: it does not look around", "useful.go", "\t\tm.do(Solicit{})\n", ""},
 	{"E6: it believes whatever it hears itself", "useful.go", " || !ev.Hearing.beats(m.segment.hearing)", ""},

@@ -56,12 +56,12 @@ func (v *wireWatch) silentFor(now time.Time) time.Duration {
 }
 
 // beats reports whether a node that hears h is of more use than one that hears other. The gateway outweighs all else.
-// A difference of a few hosts, which come and go, does not count.
+// Of the other hosts, only none against some counts: their number says how many a node has asked, not how many it reaches.
 func (h Hearing) beats(other Hearing) bool {
 	if h.Gateway != other.Gateway {
 		return h.Gateway
 	}
-	return int(h.Stations) > 2*int(other.Stations)
+	return h.Stations > 0 && other.Stations == 0
 }
 
 // watchAt returns when a backup next asks the active on the segment, or zero for never.
@@ -215,7 +215,7 @@ func (m *Machine) handleComplaint(ev Complained) {
 	switch again := m.now.Sub(v.last) <= after/complaintGap; {
 	case ev.Seq <= v.seq:
 		return // repeated, or overtaken
-	case !p.candidate() || !ev.Hearing.beats(m.segment.hearing), m.refutesDrainer(p, ev.Hearing):
+	case !p.candidate() || !ev.Hearing.beats(m.segment.hearing):
 		*v = complaintRecord{seq: ev.Seq}
 		return
 	case v.since.IsZero() || !again:
@@ -228,13 +228,6 @@ func (m *Machine) handleComplaint(ev Complained) {
 	case !held.After(m.now):
 		m.becomeDraining(Reason{Why: WhyNotUseful, Node: p.Node, Detail: "silent on the wire for " + ev.For.String()}, Backup)
 	}
-}
-
-// refutesDrainer reports whether the complaint of a node that drains is unfounded. Such a node hears its clients, and
-// in older versions it does not ask on the segment. It counts only if this node misses the gateway, or every station.
-func (m *Machine) refutesDrainer(p *peer, hears Hearing) bool {
-	own := m.segment.hearing
-	return p.Group.State == Draining && own.Stations > 0 && own.Gateway == hears.Gateway
 }
 
 // askWhoComplains asks all balancers for their state, since the adverts of the complaining node do not arrive.

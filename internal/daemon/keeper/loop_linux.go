@@ -533,7 +533,7 @@ func (l *loop) handleAdvert(n peers.Datagram) {
 	for _, g := range l.groups {
 		if ev, ok := n.For(g.name); ok && l.peers.Overlap(n.Boot(), g.name) != peers.NoVIPs && g.admits(ev) {
 			l.reportPause(g, ev)
-			l.step(g, g.discountComplaint(ev))
+			l.step(g, ev)
 		}
 	}
 }

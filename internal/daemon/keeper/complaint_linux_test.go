@@ -1,0 +1,38 @@
+package keeper
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tandem-lb/tandem/election"
+)
+
+func TestAPeerThatHasAskedMoreHostsDoesNotDriveOffAWorkingActive(t *testing.T) {
+	for _, tc := range []struct {
+		name   string
+		front  port
+		yields bool
+	}{
+		{name: "hosts answer the active"},
+		{name: "no host hears it", front: port{mute: true}, yields: true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newPair(t, "", 3, 0)
+				active := s.lb1
+				s.twoNetworks, active.front = true, tc.front
+				for seq := range uint64(40) {
+					active.after(0, func() {
+						complaint := election.Complaint{Group: active.name, Seq: 1000 + seq, For: time.Second, Hearing: election.Hearing{Gateway: true, Stations: 9}}
+						active.step(election.Complained{Node: "lb2", Boot: s.lb2.boot, Complaint: complaint})
+					})
+					s.run(50 * ms)
+				}
+				if got := active.machine.Status(); (got.Reason.Why == election.WhyNotUseful) != tc.yields {
+					t.Errorf("after two seconds of complaints it is %v (%v); want that it yields: %v", got.State, got.Reason, tc.yields)
+				}
+			})
+		})
+	}
+}
