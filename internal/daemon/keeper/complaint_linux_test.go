@@ -36,3 +36,19 @@ func TestAPeerThatHasAskedMoreHostsDoesNotDriveOffAWorkingActive(t *testing.T) {
 		})
 	}
 }
+
+// With slow adverts, it has only three rounds before it believes a complaint. The first hosts that it asks may have left.
+func TestAnActiveAsksEveryCandidateBeforeItYields(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newPair(t, `advert_interval = "500ms"`, 5, 0)
+		segment := &s.lb1.segment
+		s.lb1.front, segment.shared.roster = port{mute: true}, roster{}
+		for range 3 {
+			segment.solicit(election.Solicit{})
+			s.run(10 * ms)
+		}
+		if asked := segment.shared.roster.hosts; len(asked) != 5 {
+			t.Errorf("the hosts that it has asked: got %v, want all five", asked)
+		}
+	})
+}

@@ -56,6 +56,9 @@ func (s *segment) solicit(a election.Solicit) {
 	if hostIsSilent := again && !s.nudged.IsZero(); hostIsSilent || !s.activeHasTime(now) {
 		q.urgency = vip.Urgent
 	}
+	if s.g.machine.State() == election.Active { // it yields if none answers, and has as few as three rounds
+		q.most = 3
+	}
 	s.ask(now, q)
 }
 
