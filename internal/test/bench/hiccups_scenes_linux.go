@@ -72,6 +72,11 @@ func backendScenes() [][]scene {
 		repeats = kit.Losses{RanTwice: 6}
 		// A fault begins and ends a few requests apart on the two sites.
 		timing = kit.Losses{Failed: 25}
+		// Chance decides whether the WebSocket and the next orders go to the backend that dies.
+		chance = kit.Losses{Cut: 1, OrdersFailed: 2}
+
+		appKill   = kit.AppKill.Costing(repeats).Varying(chance)
+		powerLoss = kit.BackendPowerLoss.Costing(repeats).Varying(chance)
 	)
 	return [][]scene{
 		rows("sticky", sticky, browsing, kit.Loss(0.5), kit.Loss(3), kit.BackendPause(900*ms, kit.Queued)),
@@ -89,10 +94,10 @@ func backendScenes() [][]scene {
 
 		// A gunicorn that wakes after its keep-alive time closes its kept connections, and the POSTs on them fail with any balancer.
 		rows("gets", threads, reading, kit.AppFreeze(15*s), kit.BackendPause(5*s, kit.Queued).Costing(repeats)),
-		rows("gets", threads, reading, kit.AppKill.Costing(repeats), kit.BackendPowerLoss.Costing(repeats)),
+		rows("gets", threads, reading, appKill, powerLoss),
 		rows("sticky-gets", sticky, reading, kit.BackendPause(1800*ms, kit.Queued), kit.BackendPause(8*s, kit.Lost),
-			kit.BackendPowerLoss.Costing(repeats)),
-		rows("agents-gets", panicking, reading, kit.BackendPowerLoss.Costing(repeats)),
+			powerLoss),
+		rows("agents-gets", panicking, reading, powerLoss),
 		failing(rows("gets", threads, reading, kit.ActiveCutOff)),
 		audited(showsOutage, failing(rows("two", two, reading, kit.Broken(1).Varying(timing), kit.Broken(2).Varying(timing)))),
 		audited(showsHealth, rows("two", two, reading, kit.Nothing(20*s))),
@@ -116,8 +121,9 @@ func busyScenes() [][]scene {
 	return [][]scene{
 		rows("demand-0.3", workers, demand(0.33), kit.Reports(9, 8*s), kit.Reports(12, 5*s)),
 		failing(rows("demand-1.2", workers, demand(1.2), overload)),
-		failing(rows("demand-1.2-impatient", workers, kit.Load{Rate: 72, Work: 200 * ms, Patience: 10 * s}, overload)),
-		failing(rows("demand-3", shortQueue, demand(3), overload)),
+		audited(showsOutage, failing(rows("demand-1.2-impatient", workers, kit.Load{Rate: 72, Work: 200 * ms, Patience: 10 * s},
+			kit.Nothing(70*s).Varying(overload.Noise)))),
+		audited(showsOutage, failing(rows("demand-3", shortQueue, demand(3), overload))),
 		failing(rows("demand-3-maxconn", limited, demand(3), overload)),
 		rows("prefork-0.5", prefork, kit.Load{Rate: 30, Work: 200 * ms, Patience: 3 * s}, kit.Nothing(20*s), kit.Reports(30, 200*ms)),
 		rows("keep-alive", keepAlive, kit.Load{Gap: 2*s - 20*ms, Posts: 1}, kit.Far(40*ms)),
@@ -194,14 +200,15 @@ func networkScenes() [][]scene {
 
 		visitors = kit.Load{Rate: 10, Fresh: true, Patience: 6 * time.Second}
 
-		powerLoss = kit.ActivePowerLoss.Varying(kit.Losses{Failed: 1}) // the request that is under way
+		underWay  = kit.Losses{Failed: 1}
+		powerLoss = kit.ActivePowerLoss.Varying(underWay)
 	)
 	return [][]scene{
 		rows("inspection", inspected, visitors, kit.Nothing(10*time.Second), kit.Handover(), kit.BackupPowerLoss, powerLoss),
 		rows("hosts-50-vips-3", crowded, visitors, kit.Handover(), powerLoss),
 		rows("hosts-50-vips-20", large, visitors, powerLoss),
 		rows("spare", plain, visitors, kit.HandoverUnheard(), kit.HandoverToContainer(), kit.HandoverWithoutRoute()),
-		failing(rows("fabric", fabric, visitors, kit.ActiveUplinkLoss, kit.BackupUplinkLoss, kit.StartBesideCache())),
+		failing(rows("fabric", fabric, visitors, kit.ActiveUplinkLoss, kit.BackupUplinkLoss, kit.StartBesideCache().Varying(underWay))),
 	}
 }
 
