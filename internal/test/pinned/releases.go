@@ -19,6 +19,7 @@ var Releases = []string{
 	"140785cc", // version 1.0
 	"b5204b93", // version 1.1
 	"aa68c477", // version 1.2
+	"62486b9a", // version 1.3
 }
 
 // Last returns the newest release.
