@@ -54,7 +54,7 @@ type RuleSnapshot struct {
 
 // effectiveRules returns the rules as they apply before any sign-in service has answered.
 func (c *FrontendConfig) effectiveRules() []route.Rule {
-	return route.SignInHeadersOf(c.Filters).FailClosed(c.Rules)
+	return route.FailClosed(c.Rules, c.Filters)
 }
 
 // newRules makes the rules of a view, or returns nil if there are none. was are the current rules.

@@ -125,7 +125,7 @@ func TestNoHeaderOfAClientChangesWhoItIsTakenFor(t *testing.T) {
 	})
 }
 
-func TestAGuardRefusesForgersAndNotThoseWhoHaveSignedIn(t *testing.T) {
+func TestOnlyAGuardOfTheWholeSiteAdmitsUsersWhoHaveItsHeader(t *testing.T) {
 	const bob = "200 X-Client: <bob>\nX-User: bob"
 	at := func(name string, r route.Rule) route.Rule {
 		r.Name, r.Prefixes = name, []string{"/" + name}
@@ -135,6 +135,7 @@ func TestAGuardRefusesForgersAndNotThoseWhoHaveSignedIn(t *testing.T) {
 	overEachVersion(t, func(t *testing.T, version int) {
 		b := newGroupBed(t)
 		b.fe.Rules = []route.Rule{at("rule", route.Rule{Headers: anyUser, Status: 403})}
+		plain := slices.Clip(b.fe.Filters)
 		b.fe.Filters = append(b.fe.Filters,
 			route.Filter{Rule: at("filter", route.Rule{Headers: anyUser}), Deny: everybody},
 			route.Filter{Rule: at("regex", route.Rule{HeaderRegex: [][2]string{{"x-user", ".+"}}}), Deny: everybody},
@@ -145,14 +146,25 @@ func TestAGuardRefusesForgersAndNotThoseWhoHaveSignedIn(t *testing.T) {
 		)
 		must(t, b.SetFrontends([]lbcore.FrontendConfig{b.fe}))
 		v := b.visitor(version, "www", tls.Certificate{}, nil)
-		for _, guarded := range []string{"/rule", "/filter", "/regex"} {
-			v.expect(t, bob, "www", guarded, "Cookie", "bob")
-			v.expect(t, "403", "www", guarded, "Cookie", "bob", "X-User", "ann")
-			v.expect(t, "302", "www", guarded)
+		for _, part := range []string{"/rule", "/filter", "/regex"} {
+			v.expect(t, "403", "www", part, "Cookie", "bob")
 		}
-		for _, byService := range []string{"/banned", "/value", "/but-bob", "/negated"} {
+		v.expect(t, bob, "www", "/banned", "Cookie", "bob")
+		v.expect(t, "403", "www", "/banned", "Cookie", "bob", "X-Banned", "yes")
+		v.expect(t, "403", "www", "/banned", "Cookie", "mallory")
+		for _, byService := range []string{"/value", "/but-bob", "/negated"} {
 			v.expect(t, bob, "www", byService, "Cookie", "bob", "X-User", "mallory", "X-Banned", "yes")
 			v.expect(t, "403", "www", byService, "Cookie", "mallory")
+		}
+
+		byRule, byFilter := b.fe, b.fe
+		byRule.Rules, byRule.Filters = []route.Rule{{Name: "guard", Headers: anyUser, Status: 403}}, plain
+		byFilter.Filters = append(plain, route.Filter{Rule: route.Rule{Name: "guard", Headers: anyUser}, Deny: everybody})
+		for _, guarded := range []lbcore.FrontendConfig{byRule, byFilter} {
+			must(t, b.SetFrontends([]lbcore.FrontendConfig{guarded}))
+			v.expect(t, bob, "www", "/", "Cookie", "bob")
+			v.expect(t, "403", "www", "/", "Cookie", "bob", "X-User", "ann")
+			v.expect(t, "302", "www", "/")
 		}
 	})
 }

@@ -2,7 +2,6 @@ package config
 
 import (
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -33,9 +32,12 @@ func (c *frontendChecker) identity(f *settings.Frontend) {
 	}
 	passwords := slices.ContainsFunc(f.Rules, func(r route.Rule) bool { return r.Auth != "" }) ||
 		slices.ContainsFunc(f.Filters, func(f route.Filter) bool { return f.Auth != "" })
+	inEffect, siteWide := route.FailClosed(f.Rules, f.Filters), route.SiteWideHeadersOf(f.Filters)
 	for i, raw := range c.raw.Rule[:min(len(c.raw.Rule), len(f.Rules))] {
 		entry(raw.Key, &f.Rules[i], f.Rules[i].ReadsCertificate())
-		c.signInRule(raw.Key, &f.Rules[i], signIn)
+		if !signIn.IsGuardRule(&inEffect[i]) {
+			c.signInRule(raw.Key, &f.Rules[i], signIn)
+		}
 	}
 	for i, raw := range c.raw.Filter[:min(len(c.raw.Filter), len(f.Filters))] {
 		filter := &f.Filters[i]
@@ -46,7 +48,9 @@ func (c *frontendChecker) identity(f *settings.Frontend) {
 			c.warn(raw.Key, fmt.Sprintf("key_rate_by reads %s as the client sent it, so each address that a client makes up has a new allowance", name), "use source_rate to limit each address")
 		}
 		c.signInFilter(raw.Key, filter, signIn)
-		c.signInRefusal(raw.Key, filter, signIn)
+		if !siteWide.IsGuardFilter(filter) {
+			c.signInRefusal(raw.Key, filter, signIn)
+		}
 		switch {
 		case passwords:
 		case filter.UsesUser() && signIn.UserHeader() == "":
@@ -60,17 +64,19 @@ func (c *frontendChecker) identity(f *settings.Frontend) {
 
 const twoFilters = "put the condition into a filter of its own, which is decided after the sign-in"
 
+const noGuardNeeded = "if this is meant against forgery, delete it, since Tandem removes a client's own copy anyway"
+
 // signInRule says what becomes of a rule with a condition on a header of a sign-in service.
 func (c *frontendChecker) signInRule(at position, r *route.Rule, signIn route.IdentityHeaders) {
 	name, outcome := signIn.ReadBy(r), "fits no request"
-	if name == "" || signIn.IsGuardRule(r) {
+	if name == "" {
 		return
 	}
 	if signIn.Restricts(r) {
 		outcome = "turns away every request that fits its other conditions"
 	}
 	c.warn(at, fmt.Sprintf("rules are chosen before the sign-in service has set %s, so this one %s", name, outcome),
-		"route by host or path, and keep users out by a filter with not_header and deny")
+		"route by host or path, and keep users out by a filter with not_header and deny; "+noGuardNeeded)
 }
 
 // signInFilter does the same for those parts of a filter that cannot wait for the service.
@@ -85,23 +91,20 @@ func (c *frontendChecker) signInFilter(at position, f *route.Filter, signIn rout
 }
 
 // signInRefusal says whose header counts for a filter that refuses by its mere presence, where the author may have meant
-// either. Only a guard of the whole frontend leaves no doubt.
+// either.
 func (c *frontendChecker) signInRefusal(at position, f *route.Filter, signIn route.IdentityHeaders) {
 	tested := signIn.TestedForPresence(&f.Rule)
 	if len(tested) == 0 || len(f.Deny)+len(f.Allow) == 0 {
 		return
 	}
-	const needless = "Tandem removes a client's own copy anyway, so that needs no filter; "
-	headers := strings.Join(tested, " and ")
-	onlyHeaders := route.Rule{Name: f.Name, Headers: f.Headers, HeaderRegex: f.HeaderRegex}
-	switch {
-	case !signIn.IsGuardFilter(f):
-		c.warn(at, fmt.Sprintf("this applies to each user for whom the sign-in service sets %s, and not to clients that send it", headers),
-			needless+"if you mean these users, name the header's value")
-	case len(f.Pools) > 0 || !reflect.DeepEqual(f.Rule, onlyHeaders):
-		c.warn(at, fmt.Sprintf("this refuses clients that send %s, and not the users for whom the sign-in service sets it", headers),
-			needless+`to refuse users who have signed in, name the header's value, or write user = ["*"] for all`)
+	what := "this applies to each user for whom the sign-in service sets %s, and not to clients that send it"
+	if signIn.DeniesForPresence(f) {
+		what = "this refuses each user for whom the sign-in service sets %s, and each client that sends it; " +
+			"version 1.3 may admit those users"
 	}
+	c.warn(at, fmt.Sprintf(what, strings.Join(tested, " and ")),
+		fmt.Sprintf(`if you mean those users, write header = ["%s: VALUE"], or header_regex = ["%[1]s: ^.|^$"] for any value; %s`,
+			tested[0], noGuardNeeded))
 }
 
 // certificateHosts checks client_certificate_hosts.

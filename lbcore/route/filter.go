@@ -249,6 +249,7 @@ type Filters struct {
 
 	signInRules []rule // the conditions that rules lack: see AfterSignIn
 	afterSignIn uint64
+	byPresence  uint64 // those of them that also fit a client that sends the headers
 }
 
 // CompileFilters makes Filters. The error has all [Problem]s of all filters.
@@ -268,10 +269,10 @@ func CompileFilters(filters []Filter) (*Filters, error) {
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
-	t := new(Filters)
+	t, siteWide := new(Filters), SiteWideHeadersOf(filters)
 	for i, f := range filters {
 		names := signInHeaders(filters, !f.ActsBeforeSignIn())
-		guard := names.IsGuardFilter(&f)
+		guard := siteWide.IsGuardFilter(&f)
 		if guard {
 			names = nil // none of its conditions waits for a service
 		}
@@ -280,6 +281,9 @@ func CompileFilters(filters []Filter) (*Filters, error) {
 		t.rules[i].refusal = guard
 		if !f.Attached && names.ReadBy(&f.Rule) != "" {
 			t.afterSignIn |= 1 << i
+		}
+		if names.DeniesForPresence(&f) {
+			t.byPresence |= 1 << i
 		}
 		if f.Attached {
 			t.attached |= 1 << i

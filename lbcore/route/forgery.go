@@ -4,28 +4,17 @@ import (
 	"net/netip"
 	"regexp"
 	"slices"
-	"strings"
 )
 
-// A condition on a header of a sign-in service is about the service's value, with one exception. A rule or filter that
-// refuses every request with the user's name, whatever the name is, cannot mean that: nobody could sign in. It is a guard
-// against forgery, and sees what the client sent.
-//
-// A header such as X-Banned is different. The service may set it for only some users, and those must stay locked out.
+// A refusal for the mere presence of a sign-in service's header may mean the users for whom the service sets it, or the
+// clients that forge it. Both are refused. The exception is a guard against forgery, which sees only what the client sent:
+// it is one if the first reading would certainly lock every user out of the whole site.
 
-// identityWords are those from which services make the names of the headers that they set for each user.
-var identityWords = strings.Fields(`x auth request remote forwarded preferred access
-	user username name id uid email group groups role roles tenant token jwt`)
-
-// describesEveryUser reports whether a header's name has only such words, and those of the header that names the user.
-// Any other word, as in X-Blocked-User, may single some users out.
-func (names IdentityHeaders) describesEveryUser(header string) bool {
-	known := slices.Concat(identityWords, wordsOf(names.UserHeader()))
-	return !slices.ContainsFunc(wordsOf(header), func(word string) bool { return !slices.Contains(known, word) })
-}
-
-func wordsOf(header string) []string {
-	return strings.FieldsFunc(strings.ToLower(header), func(r rune) bool { return !isAlphanumeric(byte(r)) })
+// userHeaders are those that sign-in services are known to set for every user. The form of a name proves nothing, as
+// X-Blocked-User shows.
+var userHeaders = IdentityHeaders{
+	"Remote-User", "X-Remote-User", "X-User", "X-Auth-User", "X-Auth-Request-User", "X-Forwarded-User",
+	"X-Authentik-Username", "X-Vouch-User", "X-WebAuth-User",
 }
 
 // wildcardRegex matches the usual ways to write "any value" as a regular expression.
@@ -53,27 +42,48 @@ func (names IdentityHeaders) TestedForPresence(r *Rule) (tested []string) {
 	return tested
 }
 
-// fitEveryUser reports whether r has conditions on these headers, and each user who has signed in would fit them.
-func (names IdentityHeaders) fitEveryUser(r *Rule) bool {
-	tested := names.TestedForPresence(r)
-	for _, header := range tested {
-		if !names.describesEveryUser(header) {
-			return false
-		}
-	}
-	return len(tested) > 0
+// fitsAll reports whether r would fit every request, but for its conditions on these headers.
+func (names IdentityHeaders) fitsAll(r Rule) bool {
+	r, _ = names.split(r)
+	anyPath := slices.Contains(r.Prefixes, "/") || len(r.Paths)+len(r.Prefixes)+len(r.Regex) == 0
+	others := len(r.Hosts) + len(r.HostRegex) + len(r.Methods) + len(r.Sources) +
+		len(r.Headers) + len(r.HeaderRegex) + len(r.QueryRegex)
+	return anyPath && others == 0 && !r.Negates() && !r.needsCertificate()
 }
 
-// IsGuardRule reports whether r refuses clients for sending one of these headers themselves.
+// fitEveryUser reports whether r has conditions on these headers, and each request of each user would fit it.
+func (names IdentityHeaders) fitEveryUser(r *Rule) bool {
+	tested := names.TestedForPresence(r)
+	known := every(tested, func(name string) bool { return userHeaders.Contains([]byte(name)) })
+	return len(tested) > 0 && known && names.fitsAll(*r)
+}
+
+// SiteWideHeadersOf returns the headers of those sign-in services that protect the whole frontend. Some paths may be
+// exempt, as the service's own pages must be.
+func SiteWideHeadersOf(filters []Filter) IdentityHeaders {
+	all := SignInHeadersOf(filters)
+	return SignInHeadersOf(slices.DeleteFunc(slices.Clone(filters), func(f Filter) bool {
+		f.NotPaths, f.NotPrefixes = nil, nil
+		return len(f.Pools) > 0 || f.ReadsUser() || !all.fitsAll(f.Rule)
+	}))
+}
+
+// IsGuardRule reports whether r refuses only the clients that send one of these headers, if it is the first rule.
 func (names IdentityHeaders) IsGuardRule(r *Rule) bool { return r.refuses() && names.fitEveryUser(r) }
 
-// IsGuardFilter reports the same of a filter.
+// IsGuardFilter reports whether f refuses only those clients. The names are those of [SiteWideHeadersOf].
 func (names IdentityHeaders) IsGuardFilter(f *Filter) bool {
+	everywhere := len(f.Pools) == 0 && slices.Contains(f.Deny, netip.PrefixFrom(netip.IPv4Unspecified(), 0))
+	return everywhere && names.DeniesForPresence(f) && names.fitEveryUser(&f.Rule)
+}
+
+// DeniesForPresence reports whether f denies all addresses of a family for the mere presence of these headers.
+func (names IdentityHeaders) DeniesForPresence(f *Filter) bool {
 	if f.ActsBeforeSignIn() || f.ReadsUser() {
 		return false
 	}
 	deniesAll := slices.ContainsFunc(f.Deny, func(p netip.Prefix) bool { return p.Bits() == 0 })
-	return deniesAll && names.fitEveryUser(&f.Rule)
+	return deniesAll && len(names.TestedForPresence(&f.Rule)) > 0
 }
 
 func (r *Rule) refuses() bool { return r.Status >= 400 }

@@ -74,16 +74,27 @@ func (names IdentityHeaders) Restricts(r *Rule) bool {
 
 // FailClosed returns the rules for requests that lack these headers, since no service has been asked yet. A rule that
 // [IdentityHeaders.Restricts] ends each request that fits its other conditions: with its own refusal or redirect, or else
-// with a 403. Any other rule that reads them fits no such request. A guard stays as it is: see
-// [IdentityHeaders.IsGuardRule].
-func (names IdentityHeaders) FailClosed(rules []Rule) []Rule {
+// with a 403. Any other rule that reads them fits no such request. A guard stays as it is, unless an earlier rule
+// serves a part of the site: see [IdentityHeaders.IsGuardRule].
+func (names IdentityHeaders) FailClosed(rules []Rule) []Rule { return names.failClosed(rules, nil) }
+
+// FailClosed is [IdentityHeaders.FailClosed] for a frontend. The pages of its sign-in services are no part of the site.
+func FailClosed(rules []Rule, filters []Filter) []Rule {
+	return SignInHeadersOf(filters).failClosed(rules, filters)
+}
+
+func (names IdentityHeaders) failClosed(rules []Rule, filters []Filter) []Rule {
 	if len(names) == 0 {
 		return rules
+	}
+	servesSite := func(r Rule) bool {
+		asksPool := func(f Filter) bool { return f.ForwardAuth != nil && f.ForwardAuth.Pool == r.Pool }
+		return r.forwards() && !slices.ContainsFunc(filters, asksPool)
 	}
 	rules = slices.Clone(rules)
 	for i := range rules {
 		r := &rules[i]
-		if !names.Restricts(r) || names.IsGuardRule(r) {
+		if !names.Restricts(r) || names.IsGuardRule(r) && !slices.ContainsFunc(rules[:i], servesSite) {
 			continue
 		}
 		if *r, _ = names.split(*r); !r.refuses() && r.Redirect == "" {
@@ -102,10 +113,14 @@ func (f *Filter) ActsBeforeSignIn() bool { return f.Auth != "" || f.ForwardAuth 
 // to [Filters.MatchSignIn].
 func (t *Filters) AfterSignIn() uint64 { return t.afterSignIn }
 
-// MatchSignIn returns the filters of a set that fit what the sign-in services have said.
+// MatchSignIn returns the filters of a set that fit what the sign-in services have said, or that refuse a forger.
 func (t *Filters) MatchSignIn(set uint64, r *Request) uint64 {
 	for rest := set & t.afterSignIn; rest != 0; rest &= rest - 1 {
-		if i := bits.TrailingZeros64(rest); t.signInRules[i].mismatch(r, nil, nil) != matches {
+		i := bits.TrailingZeros64(rest)
+		c := &t.signInRules[i]
+		forged := t.byPresence&(1<<i) != 0 && r.SentFields != nil &&
+			every(c.headers, func(h header) bool { return h.matches(r.SentFields) })
+		if !forged && c.mismatch(r, nil, nil) != matches {
 			set &^= 1 << i
 		}
 	}

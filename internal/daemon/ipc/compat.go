@@ -24,6 +24,7 @@ const (
 	FeatureALPN               Feature = "alpn"
 	FeatureForgeryGuards      Feature = "forgery_guards"
 	FeatureLongLists          Feature = "long_lists"
+	FeatureDenyForPresence    Feature = "deny_for_presence"
 )
 
 // ProxyPrepared returns the response of this release's proxy to a [Prepare]. A keeper of release 1.0 reads no list of
@@ -46,6 +47,7 @@ func ProxyPrepared(id uint64) *Prepared {
 		FeatureALPN,
 		FeatureForgeryGuards,
 		FeatureLongLists,
+		FeatureDenyForPresence,
 	}
 	return &Prepared{ID: id, Features: features, KnowsFilters: true, KnowsFormats: true}
 }

@@ -244,7 +244,7 @@ func (q *request) explain(f settings.Routes) (*Result, error) {
 	signIn := route.SignInHeadersOf(f.Filters)
 	q.r.SentFields = q.fields
 	q.r.Fields = slices.DeleteFunc(slices.Clone(q.fields), func(h [2]string) bool { return signIn.Contains([]byte(h[0])) })
-	table, err := route.CompileFrontend(signIn.FailClosed(f.Rules), f.Pool, f.RawPaths)
+	table, err := route.CompileFrontend(route.FailClosed(f.Rules, f.Filters), f.Pool, f.RawPaths)
 	if err != nil {
 		return nil, err
 	}

@@ -41,6 +41,7 @@ var features = []struct {
 	{ipc.FeatureSignInConditions, "conditions on what a sign-in service says", usesSignInConditions},
 	{ipc.FeatureForgeryGuards, "refusals of clients that send one of the forward_auth_headers", usesForgeryGuards},
 	{ipc.FeatureLongLists, "files of networks", (*config.Config).HasNetworkFiles},
+	{ipc.FeatureDenyForPresence, "refusals of users who have one of the forward_auth_headers", deniesForPresence},
 }
 
 // featuresOf returns the features that a configuration uses.
@@ -132,5 +133,15 @@ func usesForgeryGuards(c *config.Config) bool {
 		names := route.SignInHeadersOf(f.Filters)
 		return slices.ContainsFunc(f.Rules, func(r route.Rule) bool { return names.IsGuardRule(&r) }) ||
 			slices.ContainsFunc(f.Filters, func(f route.Filter) bool { return names.IsGuardFilter(&f) })
+	})
+}
+
+// deniesForPresence reports whether a filter refuses users whom a proxy of version 1.3 may admit.
+func deniesForPresence(c *config.Config) bool {
+	return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool {
+		names, siteWide := route.SignInHeadersOf(f.Filters), route.SiteWideHeadersOf(f.Filters)
+		return slices.ContainsFunc(f.Filters, func(f route.Filter) bool {
+			return names.DeniesForPresence(&f) && !siteWide.IsGuardFilter(&f)
+		})
 	})
 }
