@@ -12,6 +12,7 @@ import (
 type logRecord struct {
 	captured       bool          // text says what the client has asked for
 	counted        bool          // countOutcome has been called
+	eventStream    bool          // the response is one, so it may be silent for any time
 	startAt        time.Duration // when the request's first byte came
 	firstAttemptAt time.Duration // when the first attempt began; 0: never
 	connectedAt    time.Duration // when there was a connection to the backend; 0: never

@@ -49,6 +49,8 @@ type Backend struct {
 	// guarded by Pool.mu.
 	slots []backendSlot
 
+	departures departures
+
 	lastError atomic.Pointer[requestError] // the last, nil if there was none
 
 	// What the checker has been told, and has not handled yet. More of each would say the same.

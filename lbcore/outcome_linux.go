@@ -1,6 +1,11 @@
 package lbcore
 
-import "time"
+import (
+	"bytes"
+	"time"
+
+	"github.com/tandem-lb/tandem/lbcore/internal/http1"
+)
 
 // A request gets its outcome when it ends. A tunnel may last for days, so it gets its own as soon as that is known.
 
@@ -15,7 +20,7 @@ func (x *exchange) countOutcome() {
 	}
 	x.rec.counted = true
 	o := x.outcome()
-	if o == outcomeNone {
+	if o == outcomeNone || x.mayBeHarmless(o) && !x.pool.pool.addDeparture(x.rec.backend, x.w.Now()) {
 		return
 	}
 	x.c.count().outcomes[o].Add(1)
@@ -25,6 +30,19 @@ func (x *exchange) countOutcome() {
 	if b := x.rec.backend; b != nil {
 		b.slots[x.w.slot].count.outcomes[o].Add(1)
 	}
+}
+
+// mayBeHarmless reports whether a healthy app has such outcomes: a client leaves while the app has its request, or a
+// response of unknown length falls silent.
+func (x *exchange) mayBeHarmless(o outcome) bool {
+	if x.rec.connectedAt == 0 || x.rec.backend == nil {
+		return false
+	}
+	return o == outcomeGaveUp || o == outcomeTimeout && x.rec.responseAt != 0 && x.resp.Body.Kind != http1.Length
+}
+
+func isEventStream(p *http1.Response) bool {
+	return p.Status == 200 && bytes.HasPrefix(p.Get("content-type"), []byte("text/event-stream"))
 }
 
 // countTunnelOutcome counts a tunnel once its client has got a byte, or can get none any more. If the client stops waiting
@@ -65,7 +83,7 @@ func (x *exchange) outcome() outcome {
 		return outcomeNoBackend
 	case phase == inQueue:
 		return outcomeQueueLimit
-	case who == byServerTimeout:
+	case who == byServerTimeout && !r.eventStream:
 		return outcomeTimeout
 	case who == byServer, r.reason == "bad_gateway":
 		return outcomeBadGateway

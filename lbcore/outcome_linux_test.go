@@ -44,27 +44,42 @@ func TestARequestCountsByWhatItsClientGot(t *testing.T) {
 			app.send(emptyOK)
 		}
 	}
+	fallsSilent := func(header string) script {
+		return func(l *testbed, client, app *rawConn) {
+			app.send("HTTP/1.1 200 OK\r\n" + header + "\r\n\r\n")
+			_, err := client.r.Peek(1)
+			must(l.t, err)
+			l.advance(time.Minute)
+		}
+	}
+	// Each is played twice, since one client that leaves is no failure.
 	for name, c := range map[string]struct {
 		play script
 		want lbcore.Outcomes
 	}{
-		"404":                 {responds("HTTP/1.1 404 No\r\nContent-Length: 0\r\n\r\n"), lbcore.Outcomes{Served: 1}},
-		"the app's 502":       {responds("HTTP/1.1 502 No\r\nContent-Length: 0\r\n\r\n"), lbcore.Outcomes{AppError: 1}},
-		"malformed":           {responds("nonsense\r\n\r\n"), lbcore.Outcomes{BadGateway: 1}},
-		"cut":                 {responds("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nab"), lbcore.Outcomes{BadGateway: 1}},
-		"silence":             {func(l *testbed, _, _ *rawConn) { l.advance(time.Minute) }, lbcore.Outcomes{Timeout: 1}},
+		"404":                 {responds("HTTP/1.1 404 No\r\nContent-Length: 0\r\n\r\n"), lbcore.Outcomes{Served: 2}},
+		"the app's 502":       {responds("HTTP/1.1 502 No\r\nContent-Length: 0\r\n\r\n"), lbcore.Outcomes{AppError: 2}},
+		"malformed":           {responds("nonsense\r\n\r\n"), lbcore.Outcomes{BadGateway: 2}},
+		"cut":                 {responds("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nab"), lbcore.Outcomes{BadGateway: 2}},
+		"silence":             {func(l *testbed, _, _ *rawConn) { l.advance(time.Minute) }, lbcore.Outcomes{Timeout: 2}},
 		"cancelled at once":   {resetsAfter(100 * time.Millisecond), lbcore.Outcomes{}},
 		"given up":            {resetsAfter(time.Second), lbcore.Outcomes{GaveUp: 1}},
-		"half closed at once": {closesAfter(0), lbcore.Outcomes{Served: 1}},
+		"half closed at once": {closesAfter(0), lbcore.Outcomes{Served: 2}},
+		"quiet event stream":  {fallsSilent("Content-Type: text/event-stream"), lbcore.Outcomes{Served: 2}},
+		"other quiet stream":  {fallsSilent("Transfer-Encoding: chunked"), lbcore.Outcomes{Timeout: 1}},
+		"stalled download":    {fallsSilent("Content-Length: 9"), lbcore.Outcomes{Timeout: 2}},
 		"answered too late":   {closesAfter(time.Second), lbcore.Outcomes{GaveUp: 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b, apps := heldBackend(t, "s1")
 			l := newTestbed(t, []lbcore.BackendConfig{b}, oneLoop)
-			client := l.dial()
-			client.send(plainGET)
-			c.play(l, client, <-apps)
-			testenv.Until(t, "the request has ended", func() bool { return l.poolState().Backends[0].Counters.Current == 0 })
+			for range 2 {
+				client := l.dial()
+				client.send(plainGET)
+				c.play(l, client, <-apps)
+				testenv.Until(t, "the request has ended", func() bool { return l.poolState().Backends[0].Counters.Current == 0 })
+				l.advance(time.Minute) // which also closes the idle connection to the app
+			}
 			l.wantOutcomes(c.want)
 			lbcore.Settle(l.Proxy)
 			if got := l.poolState().Backends[0].Counters.Outcomes; got != c.want {
@@ -107,10 +122,12 @@ func TestATCPConnectionCountsOnceItIsAnsweredOrGivenUp(t *testing.T) {
 	testenv.Until(t, "the connection has ended", func() bool { return l.counters().Current == 0 })
 	l.wantOutcomes(lbcore.Outcomes{})
 
-	client, app = open() // a server that hangs, and has never answered here
-	client.CloseWrite()
-	app.ended(t)
-	l.advance(3 * time.Second)
+	for range 2 { // a server that hangs, and has never answered here
+		client, app = open()
+		client.CloseWrite()
+		app.ended(t)
+		l.advance(3 * time.Second)
+	}
 	l.wantOutcomes(lbcore.Outcomes{GaveUp: 1})
 	app.send("late")
 	app.Close()

@@ -21,6 +21,8 @@ type Pool struct {
 	view  atomic.Pointer[poolView] // what loops read
 	slots []poolSlot               // one per loop
 
+	departures departures
+
 	waiting      atomic.Int64 // requests in the queues of all loops
 	ejectRefused atomic.Uint64
 	keepsShare   atomic.Bool   // see KeepShare

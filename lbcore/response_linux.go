@@ -218,6 +218,7 @@ func (x *exchange) forwardResponseHead(out []byte) []byte {
 		}
 		x.up.b.observeResponse(class, &x.pool.cfg.Outlier)
 		x.rec.status, x.rec.responseAt = p.Status, x.w.Now()
+		x.rec.eventStream = body.Kind != http1.Length && isEventStream(p)
 		took := x.w.Now() - x.since
 		x.up.observeResponseTime(took)
 		x.up.count().latency.observe(took)

@@ -392,6 +392,14 @@ tests:
       - {series: 'tandem_pool_unserved_ratio{job="tandem",instance="lb2",pool="web"}', values: "0x30"}
       - {series: 'tandem_pool_unserved_ratio{job="tandem",instance="lb1",pool="one burst"}', values: "0x6 1x5 0x20"}
       - {series: 'tandem_frontend_unserved_ratio{job="tandem",instance="lb1",frontend=":80"}', values: "0.25x30"}
+      - {series: 'tandem_frontend_requests_total{job="tandem",instance="lb1",frontend=":80"}', values: "0+100x30"}
+      - {series: 'tandem_pool_requests_total{job="tandem",instance="lb1",pool="web"}', values: "0+100x30"}
+      - {series: 'tandem_pool_unserved_ratio{job="tandem",instance="lb1",pool="few"}', values: "0.1x30"}
+      - {series: 'tandem_pool_requests_total{job="tandem",instance="lb1",pool="few"}', values: "0+100x30"}
+      - {series: 'tandem_pool_unserved_ratio{job="tandem",instance="lb1",pool="quiet"}', values: "0.5x30"}
+      - {series: 'tandem_pool_requests_total{job="tandem",instance="lb1",pool="quiet"}', values: "0+5x30"}
+      - {series: 'tandem_pool_unserved_ratio{job="tandem",instance="lb1",pool="dead"}', values: "1x30"}
+      - {series: 'tandem_pool_requests_total{job="tandem",instance="lb1",pool="dead"}', values: "0+1x30"}
       - {series: 'tandem_track_failing{job="tandem",instance="lb1",track="api"}', values: "1x30"}
       - {series: 'tandem_track_failing{job="tandem",instance="lb2",track="api"}', values: "0x12 1x18"}
     alert_rule_test:
@@ -402,6 +410,15 @@ tests:
             exp_annotations: {summary: "tandem: pool web does not serve 50% of its clients", action: "tandem status names the commonest cause, and the next step."}
           - exp_labels: {severity: critical, job: tandem, frontend: ":80"}
             exp_annotations: {summary: "tandem: frontend :80 does not serve 25% of its clients", action: "tandem status names the commonest cause, and the next step."}
+          - exp_labels: {severity: critical, job: tandem, pool: dead}
+            exp_annotations: {summary: "tandem: pool dead does not serve 100% of its clients", action: "tandem status names the commonest cause, and the next step."}
+      - eval_time: 4m
+        alertname: TandemSomeClientsUnserved
+        exp_alerts:
+          - exp_labels: {severity: warning, job: tandem, pool: few}
+            exp_annotations: {summary: "tandem: pool few does not serve 10% of its clients", action: "tandem status names the commonest cause, and the next step."}
+          - exp_labels: {severity: warning, job: tandem, pool: quiet}
+            exp_annotations: {summary: "tandem: pool quiet does not serve 50% of its clients", action: "tandem status names the commonest cause, and the next step."}
       - {eval_time: 2m, alertname: TandemTrackFails, exp_alerts: []}
       - eval_time: 4m
         alertname: TandemTrackFails

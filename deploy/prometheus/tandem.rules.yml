@@ -188,9 +188,27 @@ groups:
       # ── What clients get ───────────────────────────────────────────────────
       - alert: TandemClientsUnserved
         # On a quiet site one burst of errors stays in these metrics for a minute. That alone wakes nobody.
-        expr: max by (job, pool) (tandem_pool_unserved_ratio) > 0 or max by (job, frontend) (tandem_frontend_unserved_ratio) > 0
+        # With fewer than two requests a second, one broken URL can be a large share, so there nearly all must fail.
+        expr: |
+          max by (job, pool, frontend) (
+               tandem_pool_unserved_ratio >= 0.9
+            or tandem_pool_unserved_ratio >= 0.25 and rate(tandem_pool_requests_total[2m]) >= 2
+            or tandem_frontend_unserved_ratio >= 0.9
+            or tandem_frontend_unserved_ratio >= 0.25
+              and (rate(tandem_frontend_requests_total[2m]) >= 2 or rate(tandem_frontend_connections_total[2m]) >= 2)
+          )
         for: 1m
         labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: {{ with $labels.pool }}pool {{ . }}{{ else }}frontend {{ $labels.frontend }}{{ end }} does not serve {{ $value | humanizePercentage }} of its clients"
+          action: "tandem status names the commonest cause, and the next step."
+
+      - alert: TandemSomeClientsUnserved
+        expr: |
+          max by (job, pool, frontend) (tandem_pool_unserved_ratio or tandem_frontend_unserved_ratio) > 0
+            unless on (job, pool, frontend) ALERTS{alertname="TandemClientsUnserved",alertstate="firing"}
+        for: 2m
+        labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: {{ with $labels.pool }}pool {{ . }}{{ else }}frontend {{ $labels.frontend }}{{ end }} does not serve {{ $value | humanizePercentage }} of its clients"
           action: "tandem status names the commonest cause, and the next step."

@@ -199,7 +199,8 @@ func (s *service) remedy(c status.Cluster) string {
 // relieve is the remedy for slow apps. limited says that their pool has a maxconn.
 func relieve(c status.Cluster, limited bool) string {
 	edit := either(limited, "lower", "set") + " the pool's maxconn to the number of workers of one app"
-	return "find what slows the apps; if they are overloaded, add backends, or " + change(c, edit, "pool.maxconn")
+	return "find what slows the apps; if they are overloaded, add backends or, unless they hold long polls or streams, " +
+		change(c, edit, "pool.maxconn")
 }
 
 // WithClients adds to a story which clients are not served now. If a pool is named, only its clients count.

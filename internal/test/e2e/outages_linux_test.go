@@ -35,6 +35,7 @@ var outages = []struct {
 	{"half", "", "backends = [" + goodApp + "," + brokenApp + "]", `Pool half did not serve .* 192.168.42.21:3500 stands out`, `pool="half"`},
 	{"queue", "", "maxconn = 1\nqueue = 1\nbackends = [" + stuckApp + "]", `Pool queue did not serve .* queue was full`, `pool="queue"`},
 	{"slow", "", "backends = [" + stuckApp + "]", `Pool slow did not serve .* gave up waiting.* set the pool's maxconn`, `pool="slow"`},
+	{"hung", "", "backends = [" + goodApp + "," + stuckApp + "]", `Pool hung did not serve .* 192.168.42.21:3000 stands out`, `pool="hung"`},
 	{"full", "maxconn = 1", "backends = [" + stuckApp + "]", `Frontend full did not serve .* not accepted`, `frontend="full"`},
 	{"crashed", "", "", `(?s)Pool crashed did not serve .*No backend of pool crashed is up: its requests fail`, `pool="crashed"`},
 	{"panic", "", "panic_threshold = 50\ncheck.http = '/unwell'\nbackends = [" + goodApp + "]", `pool panic passes its checks .* all get requests`, ""},
@@ -91,8 +92,14 @@ func (s *site) serveStatus(host string, code int) (end func()) {
 	s.must(err)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case code == 0:
+		case code == 0, r.URL.Path == "/poll":
 			<-r.Context().Done()
+		case r.URL.Path == "/events":
+			w.Header().Set("Content-Type", "text/event-stream")
+			w.(http.Flusher).Flush()
+			<-r.Context().Done()
+		case r.URL.Path == "/search": // it responds to a client that has left
+			time.Sleep(1500 * time.Millisecond)
 		case r.URL.Path == "/unwell":
 			w.WriteHeader(http.StatusServiceUnavailable)
 		default:
@@ -129,8 +136,8 @@ func (s *site) requestOutages() {
 	})
 }
 
-// wantOutageAlerts runs Prometheus with the shipped rules. Only with -long does it wait until the pending alerts fire.
-func (s *site) wantOutageAlerts() {
+// startPrometheus runs it with the shipped rules. The result says whether an expression has a value.
+func (s *site) startPrometheus() (query func(expr string) (bool, string)) {
 	program, err := exec.LookPath("prometheus")
 	if err != nil {
 		testenv.Missing(s.t, "Prometheus: %v", err)
@@ -146,10 +153,16 @@ scrape_configs: [{job_name: tandem, static_configs: [{targets: ["192.168.42.11:1
 	_, err = s.hosts["web3"].Start(lab.Command{Path: program, Args: args, Dir: dir})
 	s.must(err)
 
-	query := func(labels string) (bool, string) {
-		out := s.getWithin(patience, "http://192.168.42.23:9090/api/v1/query?query="+url.QueryEscape("ALERTS{"+labels+"}"))
-		return strings.Contains(out, `"__name__":"ALERTS"`), out
+	return func(expr string) (bool, string) {
+		out := s.getWithin(patience, "http://192.168.42.23:9090/api/v1/query?query="+url.QueryEscape(expr))
+		return strings.Contains(out, `"metric":`), out
 	}
+}
+
+// wantOutageAlerts waits until the alerts are pending, or with -long until they fire.
+func (s *site) wantOutageAlerts() {
+	prometheus := s.startPrometheus()
+	query := func(labels string) (bool, string) { return prometheus("ALERTS{" + labels + "}") }
 	wanted := []string{`alertname="TandemPoolDown",pool="crashed"`, `alertname="TandemTrackFails"`}
 	for _, o := range outages {
 		if o.alert != "" {
@@ -165,6 +178,64 @@ scrape_configs: [{job_name: tandem, static_configs: [{targets: ["192.168.42.11:1
 	for _, labels := range []string{`pool=~"closed|denied"`, `frontend=~"closed|denied|panic",alertname!="TandemSlow"`} {
 		if _, out := query(labels); !strings.Contains(out, `"result":[]`) {
 			s.t.Errorf("got %s, want no alert with %s", out, labels)
+		}
+	}
+}
+
+func TestHealthySitesRaiseNoCriticalAlert(t *testing.T) {
+	const ms = time.Millisecond
+	sites := []struct {
+		name, pool    string
+		paths         string // requested in turn
+		gap, patience time.Duration
+	}{
+		{"polls", "", "/ /poll /poll", 200 * ms, 2000 * ms},
+		{"type-ahead", "", "/ /search /search /search /search", 300 * ms, 700 * ms},
+		{"events", "server_timeout = '1s'", "/events", 300 * ms, patience},
+		{"broken-url", "", "/ /unwell", 1000 * ms, patience},
+	}
+	s := newSite(t)
+	s.conf = onePool
+	for i, c := range sites {
+		s.conf += fmt.Sprintf("[[frontend]]\nname = %q\npool = %[1]q\nlisten = ':%d'\n", c.name, firstOutagePort+i)
+		s.conf += fmt.Sprintf("[pool.%s]\nbackends = [%s]\n%s\n", c.name, goodApp, c.pool)
+	}
+	s.serveStatus("web1", 200)
+	s.startApp("web3")
+	s.startLB(balancers...)
+	s.untilServedBy("web3")
+	query := s.startPrometheus()
+
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	for i, c := range sites {
+		running.Go(func() {
+			paths, tick := strings.Fields(c.paths), time.Tick(c.gap)
+			for n := 0; t.Context().Err() == nil; n++ {
+				target := fmt.Sprintf("http://%v:%d%s", vip, firstOutagePort+i, paths[n%len(paths)])
+				running.Go(func() { s.getWithin(c.patience, target) })
+				<-tick
+			}
+		})
+	}
+	// The broken URL is the last to have enough failures, so its warning shows that all have been judged.
+	warning := `alertname="TandemSomeClientsUnserved",pool="broken-url"`
+	s.until("Prometheus has seen the broken URL for a while", func() (bool, string) {
+		return query("count_over_time(ALERTS{" + warning + "}[1h]) >= 3")
+	})
+	if *long {
+		s.until("half of its time has passed", func() (bool, string) {
+			return query("count_over_time(ALERTS{" + warning + "}[1h]) >= 30")
+		})
+		s.until("the warning fires", func() (bool, string) { return query(`ALERTS{alertstate="firing",` + warning + "}") })
+	}
+	for _, labels := range []string{
+		`alertname="TandemClientsUnserved"`,
+		`alertname="TandemSomeClientsUnserved",pool!="broken-url",frontend!="broken-url"`,
+		`severity="critical",alertstate="firing"`,
+	} {
+		if _, out := query("count_over_time(ALERTS{" + labels + "}[1h])"); !strings.Contains(out, `"result":[]`) {
+			t.Errorf("got %s, want no alert with %s", out, labels)
 		}
 	}
 }
