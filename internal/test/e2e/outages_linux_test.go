@@ -163,10 +163,14 @@ scrape_configs: [{job_name: tandem, static_configs: [{targets: ["192.168.42.11:1
 func (s *site) wantOutageAlerts() {
 	prometheus := s.startPrometheus()
 	query := func(labels string) (bool, string) { return prometheus("ALERTS{" + labels + "}") }
+	unserved := `alertname="TandemClientsUnserved",`
+	if !*long { // a new Prometheus takes a minute to see that a site is not quiet
+		unserved = `alertname=~"Tandem(Some)?ClientsUnserved",`
+	}
 	wanted := []string{`alertname="TandemPoolDown",pool="crashed"`, `alertname="TandemTrackFails"`}
 	for _, o := range outages {
 		if o.alert != "" {
-			wanted = append(wanted, `alertname="TandemClientsUnserved",`+o.alert)
+			wanted = append(wanted, unserved+o.alert)
 		}
 	}
 	for _, labels := range append(wanted, `alertname="TandemBackendDown",pool="crashed"`) {
