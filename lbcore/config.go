@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"runtime"
 	"slices"
@@ -56,7 +57,12 @@ type FrontendConfig struct {
 	// serves listener i. If there are several, they must be made with SO_REUSEPORT. The Proxy makes none
 	// itself. It owns them from the moment SetFrontends succeeds, and sets O_NONBLOCK and TCP_NODELAY. When a
 	// later set leaves a listener out, the Proxy accepts the connections that are queued on it, and closes it.
+	//
+	// Do not pass the Fd of an os.File, which the garbage collector closes. Use NetListeners instead.
 	Listeners []int
+	// NetListeners are further listeners, as net.Listen returns them for TCP. When SetFrontends succeeds, the Proxy
+	// has taken their sockets over, and they are closed for the caller. To keep one, name it in each later set.
+	NetListeners []net.Listener `json:"-"`
 	// Pool names the pool that serves the requests. If there is no such pool, they are answered with 503.
 	Pool     string
 	Limits   Limits
@@ -233,8 +239,13 @@ func (c FrontendConfig) withDefaults() (FrontendConfig, error) {
 	if c.Name == "" {
 		bad("has no name")
 	}
-	if len(c.Listeners) == 0 {
+	if len(c.Listeners)+len(c.NetListeners) == 0 {
 		bad("has no listener")
+	}
+	for _, l := range c.NetListeners {
+		if _, ok := l.(*net.TCPListener); !ok { // the loops read the socket itself, and would bypass a wrapper
+			bad("listener of type %T: want a *net.TCPListener", l)
+		}
 	}
 	option.SetDefaults(&c.Limits)
 	if c.Limits.Head < 1<<10 || c.Limits.Head > 1<<16-1 {

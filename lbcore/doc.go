@@ -58,7 +58,7 @@
 //
 //	p, err := lbcore.New(lbcore.Config{Log: log})
 //	err = p.SetPools([]lbcore.PoolConfig{{Name: "web"}})
-//	err = p.SetFrontends([]lbcore.FrontendConfig{{Name: "http", Listeners: fds, Pool: "web"}})
+//	err = p.SetFrontends([]lbcore.FrontendConfig{{Name: "http", NetListeners: []net.Listener{listener}, Pool: "web"}})
 //	p.Pool("web").Set([]lbcore.BackendConfig{{ID: "s1", Addr: addr}})
 //	err = p.Run(ctx) // until ctx ends
 //

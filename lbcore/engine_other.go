@@ -5,6 +5,7 @@ package lbcore
 import (
 	"context"
 	"errors"
+	"net"
 	"net/netip"
 	"sync/atomic"
 	"time"
@@ -66,3 +67,6 @@ func (*engine) goAway()                        {}
 func (*engine) connections() ConnCounts        { return ConnCounts{} }
 
 func (*engine) backlogs() map[string]int { return nil }
+
+func duplicate(*net.TCPListener) (int, error) { return 0, errors.ErrUnsupported }
+func closeDescriptor(int)                     {}

@@ -11,8 +11,6 @@ import (
 	"net/netip"
 	"os"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/tandem-lb/tandem/lbcore"
 )
 
@@ -28,21 +26,13 @@ func Example() {
 	}))
 	defer app.Close()
 
-	// The proxy will close its listening socket, so it gets a descriptor of its own.
-	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	check(err)
-	file, err := listener.File()
-	check(err)
-	fd, err := unix.FcntlInt(file.Fd(), unix.F_DUPFD_CLOEXEC, 0)
-	check(err)
-	file.Close()
-	listener.Close()
-
 	proxy, err := lbcore.New(lbcore.Config{Loops: 1})
 	check(err)
 	check(proxy.SetPools([]lbcore.PoolConfig{{Name: "web"}}))
 	check(proxy.Pool("web").Set([]lbcore.BackendConfig{{ID: "app", Addr: netip.MustParseAddrPort(app.Listener.Addr().String())}}))
-	check(proxy.SetFrontends([]lbcore.FrontendConfig{{Name: "http", Listeners: []int{fd}, Pool: "web"}}))
+	check(proxy.SetFrontends([]lbcore.FrontendConfig{{Name: "http", NetListeners: []net.Listener{listener}, Pool: "web"}}))
 	ctx, stop := context.WithCancel(context.Background())
 	ended := make(chan error)
 	go func() { ended <- proxy.Run(ctx) }()

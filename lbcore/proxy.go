@@ -33,6 +33,7 @@ type Proxy struct {
 	ended     bool
 	pools     map[string]*Pool
 	frontends map[string]*frontend
+	adopted   netListeners
 	limits    sharedLimits
 }
 
@@ -149,6 +150,23 @@ func (p *Proxy) SetFrontends(frontends []FrontendConfig) error {
 	if p.ended {
 		return errors.New("lbcore: the proxy has ended")
 	}
+	adopted, err := p.adopted.resolve(set)
+	if err != nil {
+		return fmt.Errorf("lbcore: %w", err)
+	}
+	if err := p.setFrontends(set); err != nil {
+		p.adopted.discard(adopted)
+		return err
+	}
+	for l := range adopted {
+		l.Close() // the Proxy's own descriptor keeps the socket open
+	}
+	p.adopted = adopted
+	return nil
+}
+
+// setFrontends brings a valid set into effect. The caller holds p.mu.
+func (p *Proxy) setFrontends(set []FrontendConfig) error {
 	next := make(map[string]*frontend, len(set))
 	var listeners []listenerConfig
 	for _, c := range set {

@@ -1,0 +1,47 @@
+package lbcore
+
+import (
+	"fmt"
+	"net"
+	"slices"
+)
+
+// netListeners has the Proxy's own descriptor for each of FrontendConfig.NetListeners.
+type netListeners map[net.Listener]int
+
+// resolve adds the descriptors of each frontend's NetListeners to its Listeners, and returns them. A listener that is
+// not known yet gets a new descriptor.
+func (known netListeners) resolve(set []FrontendConfig) (netListeners, error) {
+	next := netListeners{}
+	for i, c := range set {
+		for _, l := range c.NetListeners {
+			fd, err := known.descriptor(l, next)
+			if err != nil {
+				known.discard(next)
+				return nil, fmt.Errorf("frontend %q: %w", c.Name, err)
+			}
+			next[l] = fd
+			set[i].Listeners = append(slices.Clip(set[i].Listeners), fd)
+		}
+	}
+	return next, nil
+}
+
+func (known netListeners) descriptor(l net.Listener, next netListeners) (int, error) {
+	if _, twice := next[l]; twice {
+		return 0, fmt.Errorf("the listener at %v is given twice", l.Addr())
+	}
+	if fd, ok := known[l]; ok {
+		return fd, nil
+	}
+	return duplicate(l.(*net.TCPListener))
+}
+
+// discard closes the new descriptors of a set that was refused.
+func (known netListeners) discard(next netListeners) {
+	for l, fd := range next {
+		if _, ok := known[l]; !ok {
+			closeDescriptor(fd)
+		}
+	}
+}
