@@ -169,6 +169,7 @@ type Send struct{}
 type Probe struct{ Token uint64 }
 
 // Claim puts the VIP on this node. Claiming a VIP that is already held is no error. Answer with Claimed.
+// It may speak for the VIP despite an earlier [Fence].
 type Claim struct {
 	Token uint64
 	Epoch uint64 // of this claim: goes with every announcement
@@ -204,7 +205,10 @@ type Solicit struct {
 }
 
 // Fence stops everything that this node says about the VIP on its segment, ARP and NDP answers and announcements,
-// until Unfence. The address stays. The shell does it on the spot, before anything else happens.
+// until Unfence or the next Claim. The address stays. The shell does it on the spot, before anything else happens.
+//
+// No Unfence comes before that Claim. So a shell with a gate, such as that of package vip, sets it by [Machine.Fenced]
+// after each Step and Tick, before it starts their actions. It then needs neither Fence nor Unfence.
 type Fence struct{}
 
 // Unfence ends a Fence.

@@ -120,7 +120,7 @@ func (m *Machine) Wire() Wire {
 	return m.wire()
 }
 
-// Fenced returns Status().Fenced without allocating.
+// Fenced reports whether this node must be silent about the VIP now, as Status().Fenced does. See [Fence].
 func (m *Machine) Fenced() bool {
 	mayHaveVIP := m.state == Active || m.state == Draining || m.fault.held || m.kept != 0
 	return m.fenced && m.pending != claiming && mayHaveVIP
