@@ -34,7 +34,7 @@
 //
 // Action says in which order the actions must be carried out. A zero Deadline after Changed{To: Init} is the end. A
 // shell that never sends Answered, HostAnswered, Received, Stations, Hearing, Isolated, Address, Gone or Paused gets an
-// election by adverts alone.
+// election by adverts alone. The folder internal/tools/minilb has such a shell, in a whole balancer.
 //
 // # Guarantees
 //

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"errors"
 	"net/netip"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
@@ -14,6 +16,7 @@ import (
 
 func newDemo() *cobra.Command {
 	var opt demo.Options
+	var full bool
 	cmd := &cobra.Command{
 		Use:     "demo",
 		Short:   "show a failover on this machine, without root, in under 40 s",
@@ -27,10 +30,19 @@ stop and start an app, shut a balancer down, and print what the client saw.
 It needs no root, no Docker and no other program, changes nothing outside its own
 namespaces, and cleans up after itself.
 
+Where namespaces are not allowed, as in a default container, it shows one failover on
+loopback instead, in which no address moves. With --full or --keep it fails there.
+
 On a busy machine it takes longer. If the machine's own delays explain a bad result,
 it says that the machine is too busy, and exits with 1.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := lab.Preflight(); err != nil {
+			err := lab.Preflight()
+			if problem, ok := errors.AsType[*lab.Problem](err); ok && !full && !opt.Keep {
+				ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGTERM, syscall.SIGINT)
+				defer stop()
+				return demo.RunOnLoopback(ctx, opt, problem, cmd.OutOrStdout(), cmd.ErrOrStderr())
+			}
+			if err != nil {
 				return err
 			}
 			inside, code, err := lab.Enter()
@@ -52,6 +64,7 @@ it says that the machine is too busy, and exits with 1.`,
 	}
 	f := cmd.Flags()
 	f.BoolVar(&opt.JSON, "json", false, "print the result as JSON and nothing else")
+	f.BoolVar(&full, "full", false, "fail where only the demo on loopback could run")
 	f.BoolVar(&opt.Keep, "keep", false, "leave everything running afterwards, to look around")
 	return cmd
 }
@@ -97,4 +110,20 @@ func newDemoClient() *cobra.Command {
 	}
 	cmd.Flags().DurationVar(&interval, "interval", 2*time.Millisecond, "between two requests")
 	return cmd
+}
+
+func newDemoBalancer() *cobra.Command {
+	return &cobra.Command{
+		Use:    "demo-balancer NAME GOSSIP SEEDS SHARED",
+		Short:  "a balancer of the demo on loopback",
+		Hidden: true,
+		Args:   cobra.ExactArgs(4),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			gossip, err := netip.ParseAddrPort(args[1])
+			if err != nil {
+				return usage("%q is not an address and a port: %w", args[1], err)
+			}
+			return demo.RunBalancer(cmd.Context(), args[0], gossip, strings.Split(args[2], ","), args[3])
+		},
+	}
 }

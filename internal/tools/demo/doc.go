@@ -27,4 +27,7 @@
 //
 // [Run] must be called inside a lab (lab.Enter). It owns every goroutine and
 // process that it starts, and has ended them when it returns.
+//
+// Where no lab can be built, [RunOnLoopback] shows one failover without a VIP. Its
+// balancers are those of package minilb.
 package demo

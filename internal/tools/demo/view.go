@@ -101,7 +101,7 @@ func (v view) table(r Report) {
 		v.line("%s %v", v.ink.Red("no result:"), tooBusy{r.punctuality()})
 		return
 	}
-	v.busy(r)
+	v.busy(r.punctuality())
 	v.line("")
 	if r.OK {
 		v.line("%s", v.ink.Green("ok: the site survived all of it"))
@@ -114,8 +114,8 @@ func (v view) table(r Report) {
 }
 
 // busy prints a note if the machine could not keep up with the client.
-func (v view) busy(r Report) {
-	if p := r.punctuality(); p.busy() {
+func (v view) busy(p punctuality) {
+	if p.busy() {
 		v.line("")
 		v.line("This machine was busy: %d of %d requests were sent late or not at all.", p.late, p.due)
 		v.line("The times above include this machine's own delays.")
