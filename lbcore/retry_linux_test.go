@@ -439,7 +439,11 @@ func (p *pausable) Check(ctx context.Context, _ netip.AddrPort) error {
 func (c *rawConn) dropAll(t *testing.T) {
 	c.control(func(fd int) {
 		drop := unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}
-		must(t, unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &drop}))
+		err := unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: 1, Filter: &drop})
+		if err == unix.EPERM { // some kernels ask for this to filter a TCP socket
+			testenv.NeedCapability(t, unix.CAP_NET_ADMIN, "NET_ADMIN")
+		}
+		must(t, err)
 	})
 }
 

@@ -19,6 +19,9 @@ func TestADatagramComesWithItsSender(t *testing.T) {
 		{"0.0.0.0:0", "127.0.0.1", "[::]:0"},
 	} {
 		t.Run(c.from+" to "+c.at+" at "+c.listen, func(t *testing.T) {
+			if c.at == "::1" {
+				testenv.NeedIPv6(t)
+			}
 			to, toPort := opened(t, c.listen)
 			from, fromPort := opened(t, c.from)
 			at := netip.MustParseAddr(c.at)

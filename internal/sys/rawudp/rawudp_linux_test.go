@@ -17,6 +17,9 @@ func TestADatagramArrivesWithItsSender(t *testing.T) {
 		{"udp", "[::]:0", "::1"},
 	} {
 		t.Run(tc.network+" "+tc.to, func(t *testing.T) {
+			if tc.to == "::1" {
+				testenv.NeedIPv6(t)
+			}
 			a, b := listen(t, tc.network, tc.from), listen(t, tc.network, tc.from)
 			to := netip.AddrPortFrom(netip.MustParseAddr(tc.to), b.port)
 			if errno := rawudp.Send(a.fd, tc.network == "udp4", []byte("hello"), to, 0); errno != 0 {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // disks returns a file on a full disk, and one on a disk with room.
@@ -91,6 +92,7 @@ func TestSettingsAreStoredWhenAFullDiskHasRoomAgain(t *testing.T) {
 }
 
 func TestAFileOfOverridesThatIsEmptyOrCutShowsInTheStatus(t *testing.T) {
+	testenv.NeedBirthTimes(t)
 	whole := encodeOverrides([]Override{{Pool: "web", Backend: "a", State: stateDrain, Node: "lb1", At: time.Now()}})
 	for name, c := range map[string]struct {
 		content []byte // nil: the file is new

@@ -6,12 +6,14 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/admin/timeline"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/membership"
 )
 
@@ -84,6 +86,10 @@ func TestDeletedFilesAreNoticed(t *testing.T) {
 	}
 	if err := os.Remove(f.Name()); err != nil {
 		t.Fatal(err)
+	}
+	var stat syscall.Stat_t
+	if err := syscall.Fstat(int(f.Fd()), &stat); err != nil || stat.Nlink > 0 {
+		testenv.Missing(t, "a file system that counts no link for a deleted file: set TMPDIR to a folder on ext4")
 	}
 	if !(&Recorder{files: []*os.File{f}}).deleted() || new(Recorder).deleted() {
 		t.Error("a deleted file is not noticed, or one where there are none")

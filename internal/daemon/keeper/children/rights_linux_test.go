@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"golang.org/x/sys/unix"
 )
 
@@ -87,6 +88,8 @@ func TestAChildOfUIDZeroWithoutSETPCAPGainsNothing(t *testing.T) {
 	if os.Geteuid() != 0 {
 		return // an exec as another user gains nothing anyway
 	}
+	testenv.NeedCapability(t, unix.CAP_NET_ADMIN, "NET_ADMIN")
+	testenv.NeedCapability(t, unix.CAP_NET_RAW, "NET_RAW")
 	cmd := exec.Command("/bin/cat", "/proc/self/status")
 	var out bytes.Buffer
 	cmd.Stdout, cmd.SysProcAttr = &out, &syscall.SysProcAttr{}

@@ -156,6 +156,7 @@ func (a testClient) roundTrip(text string) (who string) {
 }
 
 func TestAFlowStaysWithItsBackendAndIsAnsweredFromWhereItAsked(t *testing.T) {
+	testenv.NeedIPv6(t)
 	p := &pool{backends: []*backend{newBackend(t, "b1"), newBackend(t, "b2")}}
 	r, port := start(t, p, Config{})
 	var seen []string
@@ -224,6 +225,7 @@ func TestSilentFlowsEndAndMakeRoom(t *testing.T) {
 }
 
 func TestWhoMayNotComeIsNotHeard(t *testing.T) {
+	testenv.NeedIPv6(t)
 	p := &pool{backends: []*backend{newBackend(t, "b1")}}
 	r, port := start(t, p, Config{Allow: func(a netip.Addr) bool { return a.Is6() }})
 	dialClient(t, "::1", port).roundTrip("hello")
