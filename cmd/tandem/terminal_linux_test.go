@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -67,6 +68,11 @@ type terminal struct {
 // inTerminal runs tandem in a terminal.
 func inTerminal(t *testing.T, env []string, args ...string) *terminal {
 	t.Helper()
+	return inTerminalOf(t, 100, env, args...)
+}
+
+func inTerminalOf(t *testing.T, columns uint16, env []string, args ...string) *terminal {
+	t.Helper()
 	var err error
 	e := &terminal{t: t, ended: make(chan error, 1)}
 	if e.master, err = os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0); err != nil {
@@ -84,7 +90,7 @@ func inTerminal(t *testing.T, env []string, args ...string) *terminal {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { e.slave.Close() })
-	e.resize(100, 30)
+	e.resize(columns, 30)
 	e.before = e.modes()
 	self, err := os.Executable()
 	if err != nil {
@@ -210,7 +216,7 @@ func TestColoursAreForATerminalThatShowsThem(t *testing.T) {
 			if colour.MatchString(plain) {
 				t.Errorf("colours in a pipe: %q", plain)
 			}
-			got := inTerminal(t, []string{"TERM=xterm", "NO_COLOR="}, args...).all(tc.code)
+			got := inTerminalOf(t, 1000, []string{"TERM=xterm", "NO_COLOR="}, args...).all(tc.code) // no line is wrapped
 			for _, part := range tc.want {
 				if !strings.Contains(got, part) {
 					t.Errorf("%q is missing in %q", part, got)
@@ -408,5 +414,25 @@ func TestTheStatusIsBriefOnATerminalAndWholeInAPipe(t *testing.T) {
 	}
 	if got, want := piped(t, "status", "--socket", socket), piped(t, "status", "--verbose", "--socket", socket); got != want {
 		t.Errorf("in a pipe: got\n%s\nwant\n%s", got, want)
+	}
+}
+
+func TestStatusAndWhyFollowTheWidthOfTheTerminal(t *testing.T) {
+	socket := serving(t, &api.Server{
+		Status: statustest.Status, Cluster: func(context.Context) status.Cluster { return statustest.Busy() }, Why: exampleWhy,
+	})
+	for _, command := range []string{"status", "status --verbose", "why"} {
+		args := append(strings.Fields(command), "--socket", socket)
+		for _, columns := range []uint16{60, 80} {
+			got := inTerminalOf(t, columns, []string{"NO_COLOR=1"}, args...).all(0)
+			for line := range strings.SplitSeq(got, "\n") {
+				if color.Width(line) > int(columns) {
+					t.Errorf("%s: got a line of more than %d columns: %s", command, columns, line)
+				}
+			}
+			if command != "status" && !slices.Equal(strings.Fields(got), strings.Fields(piped(t, args...))) {
+				t.Errorf("%s: got other words than in a pipe:\n%s", command, got)
+			}
+		}
 	}
 }

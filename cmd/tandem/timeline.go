@@ -1,6 +1,7 @@
 package main
 
 import (
+	"io"
 	"os/signal"
 	"slices"
 	"strings"
@@ -119,8 +120,10 @@ how each balancer sees it, and what happened to it.`,
 			if opts.json {
 				return display.JSON(cmd.OutOrStdout(), s)
 			}
-			display.Story(cmd.OutOrStdout(), s)
-			return nil
+			return display.Wrapped(cmd.OutOrStdout(), display.Columns(cmd.OutOrStdout()), func(w io.Writer) error {
+				display.Story(w, s)
+				return nil
+			})
 		},
 	}
 	opts.add(cmd)

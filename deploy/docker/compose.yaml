@@ -29,7 +29,7 @@ services:
     stop_grace_period: 45s
     restart: unless-stopped
     healthcheck:
-      test: ["CMD", "/usr/bin/tandem", "status", "--json"]
+      test: ["CMD", "/usr/bin/tandem", "status", "--health"]
       interval: 5s
       timeout: 3s
       retries: 3

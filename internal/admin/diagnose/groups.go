@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
@@ -57,11 +58,13 @@ func (f *finder) group(name string) {
 		f.add("vip-taken", true, find, "Another host (%s) has %s: clients reach that one, and no balancer.", foreign, vips)
 	case len(active) == 0 && f.justStarted():
 		f.add("nobody-active", false, "look again in a moment", "No balancer holds %s yet: one has only just started.", vips)
+		f.all[len(f.all)-1].NotServing = true
 	case len(active) == 0 && isCutOff(f.c, name):
 		f.add("nobody-active", true, "tandem status, on another balancer; then look at the network of "+f.c.Node,
 			"No balancer holds %s as far as %s can see. It may be cut off itself, while another balancer serves.", vips, f.c.Node)
 	case len(active) == 0:
-		f.add("nobody-active", true, "tandem why", "No balancer holds %s: clients get no answer.", vips)
+		why, do := vacancy(f.c, name)
+		f.add("nobody-active", true, cmp.Or(do, "tandem why"), "No balancer holds %s: %s", vips, strings.TrimSpace("clients get no answer. "+why))
 	case len(active) > 1:
 		f.add("two-active", true, "look at the network between them; 'tandem doctor' on each tries the ports", "%s hold %s at the same time: some clients reach one, some the other.", names(active), vips)
 	default:

@@ -71,6 +71,10 @@ func (p *pool) failing() []string {
 	})
 }
 
+func (p *pool) empty() bool {
+	return len(p.up)+len(p.down)+len(p.paused) == 0 && !p.unchecked && !p.moreUp
+}
+
 // howPaused names the state of the paused backends.
 func (p *pool) howPaused() string {
 	switch len(p.inMaint) {
@@ -190,9 +194,12 @@ func (f *finder) backends() {
 	outside, failed := f.outside(), f.failed()
 	reported := 0
 	var notes []Trouble // limited separately, so that they displace nothing worse
-	for _, p := range f.poolsOf() {
+	pools := f.poolsOf()
+	deserted := f.deserted(pools)
+	for _, p := range pools {
 		if t, found := f.pool(p, len(failed[p.name]), outside[p.name]); found && reported < maxPools {
 			t.ID, t.Pool = "backends-missing", p.name
+			t.Bad, t.NotServing = t.Bad || deserted, len(p.up) == 0
 			unserved := slices.IndexFunc(f.all, func(t Trouble) bool { return t.ID == ClientsUnserved && t.Pool == p.name })
 			if unserved >= 0 && f.all[unserved].Cause == status.NoBackend { // one cause has one remedy
 				f.all[unserved].Do = t.Do
@@ -214,6 +221,19 @@ func (f *finder) backends() {
 	f.orphans()
 	f.failedApps(failed)
 	f.apps(outside)
+}
+
+// deserted reports whether a site that was in use has no backend left. One empty pool among others may be meant, as after
+// a deployment, and a new site has yet to get its apps.
+func (f *finder) deserted(pools []*pool) bool {
+	if slices.ContainsFunc(pools, func(p *pool) bool { return !p.empty() || p.inMaintenance }) {
+		return false
+	}
+	hadRequests := func(p status.Pool) bool { return p.Requests > 0 }
+	agentLeft := func(m status.Member) bool { return m.Role == "agent" && m.State == status.MemberLeft }
+	return slices.ContainsFunc(f.fresh(), func(v status.NodeView) bool {
+		return slices.ContainsFunc(v.Status.Pools, hadRequests) || slices.ContainsFunc(v.Status.Members, agentLeft)
+	})
 }
 
 // orphans reports the apps that the answering balancer is about to give up, since their agents are gone. It names the

@@ -23,6 +23,9 @@ type Trouble struct {
 
 	Frontend string         `json:"frontend,omitempty"` // the frontend concerned
 	Cause    status.Outcome `json:"cause,omitempty"`    // of ClientsUnserved
+
+	// NotServing marks a note about a VIP or a pool that would fail a client now. It can wait, but all is not well.
+	NotServing bool `json:"-"`
 }
 
 // detailed stands for the ID of a trouble about which the doctor has more exact findings of its own.

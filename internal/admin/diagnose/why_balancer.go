@@ -2,6 +2,7 @@ package diagnose
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
@@ -14,7 +15,7 @@ func WhyBalancer(c status.Cluster, group, node string, all []status.Entry) (s st
 	last, ok := WhyVIP(all, group, node)
 	v, known := c.Find(node)
 	if !known || node == c.Node || v.Member != status.MemberFailed && v.Member != status.MemberLeft {
-		return last, ok
+		return withUnfitness(last, c, group, v), ok
 	}
 	if groups := groupsOf(c); group == "" && len(groups) > 0 {
 		group = groups[0]
@@ -46,4 +47,19 @@ func WhyBalancer(c status.Cluster, group, node string, all []status.Entry) (s st
 	}
 	s.Events = s.Events[max(0, len(s.Events)-most):]
 	return s, true
+}
+
+// withUnfitness adds why a backup cannot serve now, if its last change seems to need no action.
+func withUnfitness(s status.Story, c status.Cluster, group string, v status.NodeView) status.Story {
+	if !v.Fresh() || !slices.Contains(s.Next, noAction) {
+		return s
+	}
+	for _, g := range v.Status.Groups {
+		o := obstacleOf(c, g.Name, v.Node)
+		if (group == "" || group == g.Name) && g.State == status.GroupBackup && g.Unfit() != "" && o.why != "" {
+			s.Why, s.Next = s.Why+" Now "+o.why+".", []string{o.do}
+			break
+		}
+	}
+	return s
 }

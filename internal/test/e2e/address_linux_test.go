@@ -141,6 +141,18 @@ func TestABalancerWithoutNetAdminDoesNotCountAsFit(t *testing.T) {
 		out, err := s.tandem("lb2", "status")
 		return err == nil && strings.Contains(out, "CAP_NET_ADMIN"), fmt.Sprint(out, err)
 	})
+	s.untilSays("lb1", "why lb2", "CAP_NET_ADMIN")
+	for lb, healthy := range map[string]bool{"lb1": true, "lb2": false} {
+		if out, err := s.tandem(lb, "status", "--health"); (err == nil) != healthy {
+			t.Errorf("the health check of %s: %q, %v", lb, out, err)
+		}
+	}
+
+	if err := s.hosts["lb1"].PowerOff(); err != nil {
+		t.Fatal(err)
+	}
+	s.untilSays("lb2", "status", "clients get no answer. lb2 cannot serve")
+	s.untilSays("lb2", "why", "CAP_NET_ADMIN")
 }
 
 // If the VIP is for a service of the host itself, a proxy has nothing to do, and that is no fault. A proxy runs from

@@ -23,24 +23,26 @@ const (
 )
 
 // Summary shows the status as a person reads it at a glance: the verdict, the traffic, the balancers and the pools.
-func Summary(ctx context.Context, w io.Writer, client *api.Client) error {
+// columns is the width of the terminal, or 0.
+func Summary(ctx context.Context, w io.Writer, client *api.Client, columns int) error {
 	c, err := client.Cluster(ctx)
 	if err != nil {
 		return err
 	}
-	return printSummary(w, c)
+	width := min(cmp.Or(columns, summaryWidth), summaryWidth)
+	return Wrapped(w, width, func(w io.Writer) error { return printSummary(w, c, width) })
 }
 
-func printSummary(w io.Writer, c status.Cluster) error {
+func printSummary(w io.Writer, c status.Cluster, width int) error {
 	frontends, pools := topRows(c)
 	printVerdict(w, c)
 	if words := traffic(c, frontends, pools); words != "" {
-		printWrapped(w, "traffic: "+words)
+		fmt.Fprintln(w, "traffic: "+words)
 	}
-	if err := printBalancers(w, c); err != nil {
+	if err := printBalancers(w, c, width); err != nil {
 		return err
 	}
-	if err := printPools(w, pools); err != nil {
+	if err := printPools(w, pools, width); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintln(w, "\n"+color.To(w).Dim("The rest: tandem status --verbose"))
@@ -50,12 +52,12 @@ func printSummary(w io.Writer, c status.Cluster) error {
 func printVerdict(w io.Writer, c status.Cluster) {
 	ink := color.To(w)
 	all := append(joinedByRemedy(diagnose.Of(c)), diagnose.Exposure(c)...)
-	if !slices.ContainsFunc(all, func(t diagnose.Trouble) bool { return t.Bad }) {
+	if !slices.ContainsFunc(all, func(t diagnose.Trouble) bool { return t.Bad || t.NotServing }) {
 		fmt.Fprintf(w, "%s no trouble%s.\n", ink.Green("OK:"), either(len(all) > 0, ", but "+plural.Count(len(all), "note"), ""))
 	}
 	for _, t := range all[:min(len(all), summaryTroubles)] {
-		printWrapped(w, either(t.Bad, ink.Red("trouble: "), ink.Yellow("note: "))+t.What)
-		printWrapped(w, "  Next: "+t.Do)
+		fmt.Fprintln(w, either(t.Bad, ink.Red("trouble: "), ink.Yellow("note: "))+t.What)
+		fmt.Fprintln(w, "  Next: "+t.Do)
 	}
 	if more := len(all) - summaryTroubles; more > 0 {
 		fmt.Fprintf(w, "… and %d more\n", more)
@@ -76,20 +78,6 @@ func joinedByRemedy(all []diagnose.Trouble) (joined []diagnose.Trouble) {
 		}
 	}
 	return joined
-}
-
-// printWrapped breaks a text between words, and indents the further lines.
-func printWrapped(w io.Writer, text string) {
-	words := strings.Split(text, " ")
-	line := words[0]
-	for _, word := range words[1:] {
-		if color.Width(line+" "+word) > summaryWidth {
-			fmt.Fprintln(w, line)
-			line = " "
-		}
-		line += " " + word
-	}
-	fmt.Fprintln(w, line)
 }
 
 // traffic says what the clients of all frontends get; "" if there is no frontend.
@@ -122,10 +110,10 @@ func forwardsPackets(v status.NodeView) bool {
 	return v.Fresh() && slices.ContainsFunc(v.Status.Groups, func(g status.Group) bool { return len(g.Forwards) > 0 })
 }
 
-func printBalancers(w io.Writer, c status.Cluster) error {
+func printBalancers(w io.Writer, c status.Cluster, width int) error {
 	fmt.Fprintln(w)
 	t := newTable(w, "BALANCER", "VIP", "STATE", "SINCE", "SAFE TO REBOOT")
-	t.width = summaryWidth
+	t.width = width
 	for _, v := range c.Nodes {
 		if v.Status == nil || len(v.Status.Groups) == 0 {
 			state := either(v.Fresh(), "up", either(v.Member == status.MemberLeft, "stopped", "unknown"))
@@ -144,7 +132,7 @@ func printBalancers(w io.Writer, c status.Cluster) error {
 }
 
 // printPools begins with the pools that fail clients or lack backends, and then come the busiest.
-func printPools(w io.Writer, pools []*topRow) error {
+func printPools(w io.Writer, pools []*topRow, width int) error {
 	if len(pools) == 0 {
 		return nil
 	}
@@ -157,7 +145,7 @@ func printPools(w io.Writer, pools []*topRow) error {
 	})
 	fmt.Fprintln(w)
 	t := newTable(w, "POOL", "BACKENDS", "REQ/S", "P95", "NOT SERVED", "NOT UP")
-	t.width = summaryWidth
+	t.width = width
 	for _, p := range pools[:min(len(pools), summaryPools)] {
 		var notUp []string
 		for _, b := range p.children {
