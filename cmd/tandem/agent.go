@@ -16,6 +16,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/agent"
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/sys/textfile"
 )
 
 func newAgent() *cobra.Command {
@@ -49,7 +50,10 @@ With --docker each container of this host that has the label tandem.pool is anno
 			}
 			return nil
 		},
-		RunE: func(_ *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 && !anySet(cmd.Flags()) && textfile.MayHaveSettings(defaultAgentConfig) {
+				file = defaultAgentConfig
+			}
 			flags.Command = args
 			cfg, err := config.LoadAgent(file, flags)
 			switch {
@@ -66,7 +70,7 @@ With --docker each container of this host that has the label tandem.pool is anno
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&file, "config", "", "file with apps, processes and logs; a flag overrides its key in the file")
+	f.StringVar(&file, "config", "", "file with apps, processes and logs; a flag overrides its key in the file (without arguments: "+defaultAgentConfig+")")
 	f.StringArrayVar(&flags.Pools, "pool", nil, "pool that the app serves")
 	f.StringArrayVar(&flags.Ports, "port", nil, "port that the app listens on; may be repeated")
 	f.StringArrayVar(&flags.Weights, "weight", nil, "share of the requests, 1 to 256 (default 100)")

@@ -9,6 +9,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/reload"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
+	"github.com/tandem-lb/tandem/internal/sys/textfile"
 	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
@@ -29,7 +30,8 @@ active; that one holds the VIP, and passes requests on to the apps. The command 
 foreground and logs to standard error.
 
 The settings come from a file or from flags. Only --name, --interface, --priority, --advertise
-and --log-level can be used together with --config.
+and --log-level can be used together with --config. Without any other flag, the file is
+` + defaultConfig + `, which 'tandem init' writes.
 
 SIGTERM hands the VIP over, waits until the connections have ended (drain_time at most) and
 stops. It stops at once if no other balancer can take over, or at a second SIGTERM.
@@ -38,6 +40,9 @@ SIGUSR1 reopens the access log, for log rotation.`,
 		Example: `  tandem lb --vip 192.168.42.42 --join 192.168.42.11,192.168.42.12 --listen :80 --pool web
   tandem lb --config /etc/tandem/tandem.toml`,
 		RunE: func(*cobra.Command, []string) error {
+			if file == "" && !anySet(cluster) && textfile.MayHaveSettings(defaultConfig) {
+				file = defaultConfig
+			}
 			if file != "" { // first, since it may start this program again, and a large file should be read only once
 				if err := dropPrivileges(); err != nil {
 					return err
@@ -104,6 +109,24 @@ func loadConfig(file string, flags config.Flags, cluster *pflag.FlagSet) (*confi
 	return cfg, cfg.Apply(flags.Overrides)
 }
 
+func anySet(flags *pflag.FlagSet) (set bool) {
+	flags.VisitAll(func(f *pflag.Flag) { set = set || f.Changed })
+	return set
+}
+
+// defaultFile returns the file that 'tandem init' has written on this machine, and whether it is an agent's.
+func defaultFile(onlyAgent bool) (file string, isAgents bool, err error) {
+	switch {
+	case onlyAgent:
+		return defaultAgentConfig, true, nil
+	case textfile.MayHaveSettings(defaultConfig):
+		return defaultConfig, false, nil
+	case textfile.MayHaveSettings(defaultAgentConfig):
+		return defaultAgentConfig, true, nil
+	}
+	return "", false, usage("there are no settings in %s: name a file, or let 'tandem init' write that one", defaultConfig)
+}
+
 // noneSet returns an error if one of these flags was given beside a file. otherwise says how to do without the file.
 func noneSet(cluster *pflag.FlagSet, file, otherwise string) (err error) {
 	cluster.VisitAll(func(f *pflag.Flag) {
@@ -117,15 +140,22 @@ func noneSet(cluster *pflag.FlagSet, file, otherwise string) (err error) {
 func newCheck() *cobra.Command {
 	var agents bool
 	cmd := &cobra.Command{
-		Use:     "check FILE",
+		Use:     "check [FILE]",
 		Short:   "check a configuration file",
 		GroupID: groupSetup,
-		Args:    cobra.ExactArgs(1),
+		Args:    cobra.MaximumNArgs(1),
 		Long: `Read a configuration file and report everything that is wrong with it: the line, and how to
 correct it. As root it also checks that the balancer's own user can read the keys and
-certificates.`,
-		Example: "  tandem check /etc/tandem/tandem.toml\n  tandem check --agent /etc/tandem/agent.toml",
+certificates. Without FILE it reads the one that 'tandem init' has written on this machine.`,
+		Example: "  tandem check\n  tandem check /etc/tandem/tandem.toml\n  tandem check --agent /etc/tandem/agent.toml",
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				file, isAgents, err := defaultFile(agents)
+				if err != nil {
+					return err
+				}
+				args, agents = []string{file}, isAgents
+			}
 			ink := color.To(cmd.OutOrStdout())
 			if agents {
 				a, err := config.CheckAgent(args[0])
