@@ -53,20 +53,26 @@ command -v curl > /dev/null || fail "this needs curl"
 # prints what a balancer is: active, backup, …; nothing if it does not answer.
 docker_site() {
 	compose() { deploy/docker/compose.sh "$@"; }
-	declare -gA id=()
-	local b
-	for b in lb1 lb2; do
-		id[$b]=$(compose ps -q "$b")
-		[[ -n ${id[$b]} ]] || fail "$b does not run: deploy/docker/up.sh"
-	done
+	declare -gA id=() address=()
+	local container name command
+	container=$(compose ps -q lb1)
+	[[ -n $container ]] || fail "lb1 does not run: deploy/docker/up.sh"
 	vip=172.30.42.42
-	declare -gA address=([lb1]=172.30.42.11 [lb2]=172.30.42.12)
-	network=$(docker inspect -f '{{range $name, $_ := .NetworkSettings.Networks}}{{$name}}{{end}}' "${id[lb1]}")
-	project=$(docker inspect -f '{{index .Config.Labels "com.docker.compose.project"}}' "${id[lb1]}")
+	network=$(docker inspect -f '{{range $name, $_ := .NetworkSettings.Networks}}{{$name}}{{end}}' "$container")
+	project=$(docker inspect -f '{{index .Config.Labels "com.docker.compose.project"}}' "$container")
+	# The balancers are the containers in lb1's network whose host name is lb and a number, or whose command is lb.
+	for container in $(docker ps -q -f "network=$network"); do
+		read -r name command < <(docker inspect -f '{{.Config.Hostname}} {{json .Config.Cmd}}' "$container") || continue
+		[[ $name == lb[0-9]* || $command == '["lb"'* ]] || continue
+		balancers+=("$name")
+		id[$name]=$container
+		address[$name]=$(docker inspect -f "{{(index .NetworkSettings.Networks \"$network\").IPAddress}}" "$container")
+	done
+	((${#balancers[@]} > 1)) || fail "fewer than two balancers run: deploy/docker/up.sh"
 
 	on() { docker exec -i "${id[$1]}" "/usr/bin/$2" "${@:3}"; }
 	state() { on "$1" tandem status < /dev/null 2> /dev/null | sed -n 's/^vip [^:]*: \([a-z]*\).*/\1/p'; }
-	fetch_tandem() { docker cp -L "${id[lb1]}:/usr/bin/tandem" "$1" > /dev/null; }
+	fetch_tandem() { docker cp -L "${id[${balancers[0]}]}:/usr/bin/tandem" "$1" > /dev/null; }
 	harm_stop() { docker stop "${id[$1]}"; }
 	heal_stop() { docker start "${id[$1]}"; }
 	harm_kill() { docker kill "${id[$1]}"; }
@@ -95,6 +101,7 @@ client_site() {
 	while read -r name; do
 		if on "$name" true < /dev/null 2> "$work/error"; then
 			machines+=("$name")
+			[[ $name != lb* ]] || balancers+=("$name")
 		elif [[ $name == lb* ]]; then
 			fail "$name cannot be reached: $(< "$work/error")"$'\n'"Start it: vagrant up --provision $name"
 		fi
@@ -128,16 +135,21 @@ client_site() {
 	}
 }
 
-# find_roles sets active and other. It asks both each time, since on a busy host the VIP may move meanwhile.
+# find_roles sets active and backups. It asks all each time, since on a busy host the VIP may move meanwhile.
 find_roles() {
-	local states deadline=$((SECONDS + patience))
+	local name now states deadline=$((SECONDS + patience))
 	while :; do
-		states="'$(state lb1)' and '$(state lb2)'" || true
-		case $states in
-		"'active' and 'backup'") active=lb1 other=lb2 && return ;;
-		"'backup' and 'active'") active=lb2 other=lb1 && return ;;
-		esac
-		((SECONDS < deadline)) || fail "one balancer must be active and one a backup, but after $patience s lb1 and lb2 are $states"
+		active='' backups=() states=''
+		for name in "${balancers[@]}"; do
+			now=$(state "$name") || true
+			states+=", $name is '${now:-silent}'"
+			case $now in
+			active) active=$name ;;
+			backup) backups+=("$name") ;;
+			esac
+		done
+		if [[ -n $active ]] && ((${#backups[@]} == ${#balancers[@]} - 1)); then return; fi
+		((SECONDS < deadline)) || fail "one balancer must be active and the others backups, but after $patience s$states"
 		sleep 0.5
 	done
 }
@@ -176,13 +188,16 @@ until_served() {
 	done
 }
 
-# until_taken_over waits until the other balancer is active. It returns 1 if the site serves without that:
-# the harmed balancer may be back, and have the VIP again, before the other one is asked.
+# until_taken_over waits until a backup is active, and sets other to it. It returns 1 if the site serves without that:
+# the harmed balancer may be back, and have the VIP again, before the backups are asked.
 until_taken_over() {
-	local now began=$SECONDS
-	until now=$(state "$other") && [[ $now == active ]]; do
+	local began=$SECONDS
+	while :; do
+		for other in "${backups[@]}"; do
+			[[ $(state "$other") != active ]] || return 0
+		done
 		if ((SECONDS - began > patience / 6)) && served; then return 1; fi
-		((SECONDS - began < patience)) || fail "$other has not become active within $patience s: it is '${now:-silent}'"
+		((SECONDS - began < patience)) || fail "no backup (${backups[*]}) has become active within $patience s"
 		sleep 0.5
 	done
 }
@@ -226,6 +241,7 @@ declare -A what=(
 	[disconnect]="the active is taken off the network"
 )
 work=$(mktemp -d)
+balancers=()
 client=
 pending= # the last shielded command
 harmed=  # the balancer that an interrupted step must bring back
@@ -286,7 +302,7 @@ for step in "${steps[@]}"; do
 		moves[-1]+=" > $other"
 		say "$other is active"
 	else
-		say "$other was not seen to be active, but the site serves"
+		say "no backup was seen to be active, but the site serves"
 	fi
 	collect "$step" "$other" || true # a report that times out must not end the run
 	shielded "heal_$step" "$victim"

@@ -50,6 +50,7 @@ func TestTheFailoverScriptUndoesItsFaultAndPrintsItsTableWhateverHappens(t *test
 		calls, table  string
 	}{
 		{"none", "pause kill", 0, onlyThePause + "kill lb2\nstart lb2\n", `pause +lb1 → lb2 +0 .*\nkill +lb2 → lb1 +0 `},
+		{"third", "pause kill", 0, onlyThePause + "kill lb3\nstart lb3\n", `pause +lb1 → lb3 +0 .*\nkill +lb3 → lb2 +0 `},
 		{"move-back", "pause kill", 0, onlyThePause + "kill lb1\nstart lb1\n", `pause +lb1 → lb2 → lb1 .*\nkill +lb1 → lb2 → lb1 `},
 		{"no-takeover", "kill", 0, "kill lb1\nstart lb1\n", `kill +lb1 +0 `},
 		{"interrupt-fault", "pause kill", 130, onlyThePause, `pause +lb1 .*\nThe step pause was cut short`},
