@@ -18,7 +18,7 @@ jobs:
       matrix:
         steps:
           - format vet staticcheck darwin api race
-          - tests
+          - tests container
           - demo delivery faults hiccups databases kernel user
     uses: ./.github/workflows/steps.yml
     with:
@@ -30,7 +30,7 @@ jobs:
       fail-fast: false
       matrix:
         steps:
-          - format vet staticcheck darwin api tests long user
+          - format vet staticcheck darwin api tests container long user
           - e2e
           - demo delivery faults databases docker kernel
           - race daemon_race fuzz

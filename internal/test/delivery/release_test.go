@@ -215,7 +215,7 @@ func TestTheScriptsAreClean(t *testing.T) {
 	t.Parallel()
 	need(t, "shellcheck", "shellcheck")
 	var scripts []string
-	for _, pattern := range []string{"deploy/*.sh", "deploy/*/*.sh", "deploy/docker/lab/*.sh", "deploy/docker/lab/*/*.sh", "deploy/docker/lab/bin/*", "deploy/deb/p*inst", "deploy/deb/p*rm", "deploy/rpm/*", ".ci/run"} {
+	for _, pattern := range []string{"deploy/*.sh", "deploy/*/*.sh", "deploy/docker/lab/*.sh", "deploy/docker/lab/*/*.sh", "deploy/docker/lab/bin/*", "deploy/deb/p*inst", "deploy/deb/p*rm", "deploy/rpm/*", ".ci/run", ".ci/container"} {
 		found, err := filepath.Glob(filepath.Join("../../..", pattern))
 		if err != nil || len(found) == 0 {
 			t.Fatal(pattern, found, err)
