@@ -38,8 +38,12 @@ func TestTheReadmesFirstMinuteIsWordForWord(t *testing.T) {
 	asked(t)
 	d := yourDesk(t, "desk")
 	line := commands(t, "README.md", "See it in a minute")[0]
-	if out, err := d.try("/home/you/in another place", line); err != nil && !strings.Contains(fmt.Sprint(out, err), "This machine was busy") {
+	out, err := d.try("/home/you/in another place", line)
+	if err != nil && !strings.Contains(fmt.Sprint(out, err), "This machine was busy") {
 		t.Fatal(err)
+	}
+	if !strings.Contains(fmt.Sprint(out, err), "power-loss") {
+		t.Errorf("this is not the full demo:\n%s", out)
 	}
 	t.Logf("%6v  in all", d.took.Round(10*time.Millisecond))
 }
@@ -112,6 +116,7 @@ func TestTheReadmeIsWordForWord(t *testing.T) {
 	}
 	endApp := web1.background("node server.js")
 	for _, line := range commands(t, "README.md", "Run it") {
+		line, _, _ = strings.Cut(line, " #") // the comment says where to type it
 		switch {
 		case strings.Contains(line, "--app-port"):
 			lb1.invite(line, web1)
@@ -130,6 +135,8 @@ func TestTheReadmeIsWordForWord(t *testing.T) {
 		}
 	}
 	web1.untilServed()
+	lb1.run("tandem check | grep '^/etc/tandem/tandem.toml is good'")
+	web1.run("tandem check | grep '^/etc/tandem/agent.toml is good'")
 	lb1.write("/etc/tandem/tandem.toml", documentedFile(t), 0o644)
 	lb1.until("both balancers would take the file", func() (bool, string) {
 		out, err := lb1.try("tandem apply --dry-run 2>&1")
@@ -143,10 +150,16 @@ func TestTheReadmeIsWordForWord(t *testing.T) {
 		lb1.typed(line)
 	}
 	web1.run("systemctl stop tandem-agent")
-	endApp()
 	for _, m := range []*machine{lb1, lb2} {
 		m.run("systemctl stop tandem")
 	}
+
+	// Without arguments, both daemons find the files of tandem init.
+	endBalancer, endAgent := lb1.background("sudo tandem lb"), web1.background("sudo tandem agent")
+	web1.untilServed()
+	endAgent()
+	endBalancer()
+	endApp()
 
 	for _, line := range commands(t, installPage, "Try it without keys") {
 		if strings.HasPrefix(line, "sudo tandem lb ") {
