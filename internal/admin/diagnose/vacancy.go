@@ -13,10 +13,16 @@ import (
 // answering balancer. Both are empty if the reports show no obstacle.
 func vacancy(c status.Cluster, group string) (why, do string) {
 	var sentences []string
+	var last obstacle
 	for _, node := range slices.Insert(othersIn(c, group, c.Node), 0, c.Node) {
-		if o := obstacleOf(c, group, node); o.why != "" && len(sentences) < maxNames {
-			sentences, do = append(sentences, o.why+"."), cmp.Or(do, o.do)
+		o := obstacleOf(c, group, node)
+		if o.why == "" || len(sentences) == maxNames {
+			continue
 		}
+		if o.predicate != "" && o.predicate == last.predicate {
+			o.why = "The same is true of " + node
+		}
+		sentences, do, last = append(sentences, o.why+"."), cmp.Or(do, o.do), o
 	}
 	return strings.Join(sentences, " "), do
 }

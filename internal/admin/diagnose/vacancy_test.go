@@ -25,7 +25,7 @@ func TestStatusAndWhySayWhyNobodyIsActive(t *testing.T) {
 			g.State, g.Active = status.GroupBackup, ""
 			spoil(v.Status, g)
 		}
-		says(t, Of(c)[0].What, "No balancer holds", reason)
+		says(t, Of(c)[0].What, "No balancer holds", reason, "lb1", "lb2")
 		says(t, fmt.Sprint(WithVacancy(started(), c, "")), "No balancer holds", reason, "!needs no action")
 		says(t, fmt.Sprint(WithVacancy(started(), c, "other")), "!No balancer holds")
 	}
