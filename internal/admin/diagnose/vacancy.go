@@ -40,7 +40,7 @@ func WithVacancy(s status.Story, c status.Cluster, group string) status.Story {
 		}
 		s.Sure, s.Took = []string{fmt.Sprintf("the last change: %s. %s", s.Headline, s.Why)}, nil
 		s.Headline, s.Why = fmt.Sprintf("No balancer holds %s, as far as %s can see", vipsOf(*own.Group(name)), c.Node), why
-		s.Next = append([]string{do}, slices.DeleteFunc(s.Next, func(next string) bool { return next == noAction })...)
+		s.Next = []string{do}
 		break
 	}
 	return s

@@ -9,7 +9,9 @@ import (
 )
 
 func TestStatusAndWhySayWhyNobodyIsActive(t *testing.T) {
-	started := func() status.Story { return status.Story{Headline: "lb1 became backup", Next: []string{noAction}} }
+	started := func() status.Story {
+		return status.Story{Headline: "lb1 became backup", Next: []string{"this change needs no action"}}
+	}
 	for reason, spoil := range map[string]func(*status.Status, *status.Group){
 		"grant CAP_NET_ADMIN":    func(_ *status.Status, g *status.Group) { g.Blocked = "grant CAP_NET_ADMIN" },
 		"the track uplink fails": func(_ *status.Status, g *status.Group) { g.CannotServe = "the track uplink fails" },

@@ -2,7 +2,6 @@ package diagnose
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
@@ -49,9 +48,9 @@ func WhyBalancer(c status.Cluster, group, node string, all []status.Entry) (s st
 	return s, true
 }
 
-// withUnfitness adds why a backup cannot serve now, if its last change seems to need no action.
+// withUnfitness adds why a backup cannot serve now, which its last change need not show.
 func withUnfitness(s status.Story, c status.Cluster, group string, v status.NodeView) status.Story {
-	if !v.Fresh() || !slices.Contains(s.Next, noAction) {
+	if !v.Fresh() {
 		return s
 	}
 	for _, g := range v.Status.Groups {

@@ -299,8 +299,6 @@ func peerOf(e status.Entry) string {
 	return e.Peer
 }
 
-const noAction = "this change needs no action; 'tandem status' shows whether anything is wrong now, and 'tandem timeline' what came before"
-
 func next(e status.Entry) []string {
 	text, _ := reasonOf(e)
 	lines := text.next
@@ -312,7 +310,7 @@ func next(e status.Entry) []string {
 		out = append(out, strings.NewReplacer("PEER", peerOf(e), "NODE", nodeOf(e), "HANDOVER", HandoverCommand(e.Group, e.Node)).Replace(line))
 	}
 	if len(out) == 0 {
-		out = append(out, noAction)
+		out = append(out, "this change needs no action; 'tandem status' shows whether anything is wrong now, and 'tandem timeline' what came before")
 	}
 	return out
 }
