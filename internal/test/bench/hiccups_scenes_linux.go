@@ -121,10 +121,9 @@ func busyScenes() [][]scene {
 	return [][]scene{
 		rows("demand-0.3", workers, demand(0.33), kit.Reports(9, 8*s), kit.Reports(12, 5*s)),
 		failing(rows("demand-1.2", workers, demand(1.2), overload)),
-		audited(showsOutage, failing(rows("demand-1.2-impatient", workers, kit.Load{Rate: 72, Work: 200 * ms, Patience: 10 * s},
-			kit.Nothing(70*s).Varying(overload.Noise)))),
-		audited(showsOutage, failing(rows("demand-3", shortQueue, demand(3), overload))),
-		failing(rows("demand-3-maxconn", limited, demand(3), overload)),
+		failing(rows("demand-1.2-impatient", workers, kit.Load{Rate: 72, Work: 200 * ms, Patience: 10 * s}, overload)),
+		failing(rows("demand-3", shortQueue, demand(3), overload)),
+		audited(showsOutage, failing(rows("demand-3-maxconn", limited, demand(3), overload))),
 		rows("prefork-0.5", prefork, kit.Load{Rate: 30, Work: 200 * ms, Patience: 3 * s}, kit.Nothing(20*s), kit.Reports(30, 200*ms)),
 		rows("keep-alive", keepAlive, kit.Load{Gap: 2*s - 20*ms, Posts: 1}, kit.Far(40*ms)),
 	}
