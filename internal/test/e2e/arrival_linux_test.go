@@ -89,6 +89,7 @@ func TestAFailureAfterTheCommandIsReportedAndNotUndone(t *testing.T) {
 	c.untilSays(spare, "status", spare+" served none of the clients", "tandem maint off, on "+active+"; tandem handover --to "+active)
 	c.runNft(spare, "delete table inet spoiled")
 	idle.Close()
+	go c.keepConnecting(c.sources[1], netip.AddrPortFrom(c.vip, 80)) // the first client still takes the detour
 	c.until("the drain has ended", func() (bool, string) { g := c.group(active); return g.State != "draining", string(g.State) })
 	if got := c.group(spare).State; got != "active" {
 		t.Errorf("the successor after a command that has succeeded: got %s, want it still active", got)

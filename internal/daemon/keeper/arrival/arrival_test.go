@@ -110,16 +110,21 @@ func TestVerdicts(t *testing.T) {
 		"found after the command":  {Move{Ordered: true}, after(s, broken), story{NoClients, 200 * ms, always}},
 		"found in maintenance":     {Move{}, after(s, func(p *pair) { p.facts.Maintenance = true; broken(p) }), story{NoClients, 200 * ms, always}},
 		"strays after the command": {Move{Ordered: true, Translates: true}, after(3*s, strays), story{NotFollowed, 3500 * ms, always}},
-		"mended after the command": {Move{Ordered: true}, after(s, func(p *pair) { p.connect(Attempt{client, web}, true, p.age >= 12*s) }), story{NoClients, 200 * ms, 12 * s}},
-		"the rarer port broken":    {Move{Ordered: true, SeveralPorts: true}, func(p *pair) { p.servedEvery(s); healthy(p); after(s, broken)(p) }, story{Undoing, 3 * s, 3*s + tick}},
-		"broken, but forced":       {Move{Final: true}, broken, story{Unwatched, 0, 0}},
-		"forged":                   {Move{}, func(p *pair) { p.connect(Attempt{client, web}, false, true) }, story{Doubtful, 5 * s, 8 * s}},
-		"strays":                   {Move{}, strays, story{NotFollowed, 3 * s, always}},
-		"forced, and strays":       {Move{Final: true}, strays, story{Unwatched, 0, always}},
-		"translated strays":        {Move{Translates: true}, strays, story{Undoing, 3 * s, 3*s + tick}},
-		"strays that ask":          {Move{}, func(p *pair) { strays(p); p.answers = uint64(p.age / s) }, story{Undoing, 2400 * ms, 2450 * ms}},
-		"only questions":           {Move{}, func(p *pair) { p.answers++ }, story{NoClients, 200 * ms, 200 * ms}},
-		"rare strays":              {Move{}, func(p *pair) { p.servedEvery(7 * s); p.old.Proxied = uint64(p.age / (7 * s)) }, story{NotFollowed, 14 * s, always}},
+		"mended after the command": {Move{Ordered: true}, after(s, func(p *pair) {
+			broken(p)
+			if p.age >= 12*s {
+				p.connect(Attempt{client.Next(), web}, true, true)
+			}
+		}), story{NoClients, 200 * ms, 12 * s}},
+		"the rarer port broken": {Move{Ordered: true, SeveralPorts: true}, func(p *pair) { healthy(p); after(s, broken)(p) }, story{Undoing, 3 * s, 3*s + tick}},
+		"broken, but forced":    {Move{Final: true}, broken, story{Unwatched, 0, 0}},
+		"forged":                {Move{}, func(p *pair) { p.connect(Attempt{client, web}, false, true) }, story{Doubtful, 5 * s, 8 * s}},
+		"strays":                {Move{}, strays, story{NotFollowed, 3 * s, always}},
+		"forced, and strays":    {Move{Final: true}, strays, story{Unwatched, 0, always}},
+		"translated strays":     {Move{Translates: true}, strays, story{Undoing, 3 * s, 3*s + tick}},
+		"strays that ask":       {Move{}, func(p *pair) { strays(p); p.answers = uint64(p.age / s) }, story{Undoing, 2400 * ms, 2450 * ms}},
+		"only questions":        {Move{}, func(p *pair) { p.answers++ }, story{NoClients, 200 * ms, 200 * ms}},
+		"rare strays":           {Move{}, func(p *pair) { p.servedEvery(7 * s); p.old.Proxied = uint64(p.age / (7 * s)) }, story{NotFollowed, 14 * s, always}},
 		"one answer is lost": {Move{}, func(p *pair) {
 			if p.eachSecond() {
 				p.connect(Attempt{client, web}, true, p.age > 0)

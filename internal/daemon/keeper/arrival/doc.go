@@ -9,5 +9,6 @@
 // got no answer there gets a detour to the predecessor. If that one serves it, the client is real, and the fault is the
 // successor's. A move is also undone if all clients are strays that the predecessor cannot go on serving.
 //
-// Once a command has reported success, its operator may be rebooting the predecessor. So later evidence is only reported.
+// Once a command has reported success, its operator may be rebooting the predecessor. So later evidence is only reported, and
+// the detours go on.
 package arrival

@@ -150,7 +150,7 @@ func (p *Predecessor) Judge(now time.Time, f Facts) (_ Verdict, hold bool) {
 	switch needed := young || allStray || p.counts.Rescued.IsValid(); {
 	case !needed:
 		v.Wants = NoHelp
-	case mayUndo, judges && !failed: // if detours went on, the successor could never show that it is mended
+	case judges:
 		v.Wants = Detours
 	default:
 		v.Wants = Sightings
@@ -185,7 +185,7 @@ func (p *Predecessor) outcome(now time.Time, sees Sight, f Facts) Outcome {
 		return o
 	}
 	clientWait := quietWait
-	if f.busy(now) {
+	if f.busy(now) || sees == OldOnly || sees == Serving {
 		clientWait = busyWait
 	}
 	switch {
