@@ -47,8 +47,8 @@ func (m *Machine) tickBackup() {
 	case m.proven(w):
 		m.beginClaim()
 	case !m.due(m.deafAt(w)):
-	case m.state == Draining: // it has connections to keep, so it tries again
-		m.timer.startedListening(m.now)
+	case m.state == Draining: // it has connections to keep, so it tries again, like a node that was cut off
+		m.timer.isolationEnded(m.now)
 	default:
 		m.becomeFault(Reason{Why: WhyDeaf})
 	}

@@ -90,3 +90,25 @@ func TestADrainIsHeldBeyondItsDeadlineUnlessTheNodeEnds(t *testing.T) {
 		}
 	}
 }
+
+func TestE12ANodeThatDrainsLeavesTheVIPToTheLastActiveAfterAStall(t *testing.T) {
+	const ms = time.Millisecond
+	for stall := 1500 * ms; stall < 1600*ms; stall += 10 * ms {
+		m, _ := lostConflict(t)
+		m.Step(m.now, Stations{Third: true})
+		cutOff := m.peers.find(m.lastActive).Heard
+		cutOff.Group.State = Fault
+		over := m.now.Add(stall)
+		for m.pending == noRequest && m.now.Sub(over) < time.Minute {
+			m.Step(m.now, Connections{Left: 1})
+			m.Tick(m.now.Add(5 * ms))
+			if m.now.After(over) {
+				m.Step(m.now, cutOff)
+				m.Step(m.now, Received{At: m.now})
+			}
+		}
+		if waited := m.now.Sub(over); waited < 850*ms || waited > 1100*ms {
+			t.Errorf("after a stall of %v: got a claim after %v, want it after about a second", stall, waited)
+		}
+	}
+}

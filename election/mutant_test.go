@@ -132,6 +132,7 @@ var mutants = []mutant{
 	{"E8: a node that has recovered cuts", "handover_outgoing.go", "forAFault && m.isAsFitAs(g.node)", "forAFault && false"},
 	{"E8: a node with a fault drains for ever", "handover_outgoing.go", "forAFault && m.isAsFitAs(g.node)", "forAFault"},
 	{"E8: a shutdown leaves the drain open", "handover_outgoing.go", "m.outgoing.limited = true", ""},
+	{"E12: a stall of the switch gives the VIP to a node that drains", "claim.go", "m.timer.isolationEnded(m.now)", "m.timer.startedListening(m.now)"},
 	{"E12: a stall of the switch moves the VIP", "claim.go", "p := m.peers.find(m.lastActive)", "p := m.peers.find(m.cfg.Node)"},
 	{"handover: the VIP goes back to a node that ends", "adverts.go", "if m.ending() { // nobody", "if false { // nobody"},
 	{"handover: a node that ends takes the VIP over", "handover_incoming.go", "\tcase m.leaving:\n\t\treturn MsgRefuse,", "\tcase false:\n\t\treturn MsgRefuse,"},
