@@ -1,0 +1,40 @@
+package main
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tandem-lb/tandem/internal/test/kit"
+)
+
+func TestVerdictsOfAScene(t *testing.T) {
+	s := scene{cost: kit.Losses{VIPMoves: 1, POSTsRanTwice: 9}, noise: kit.Losses{Cut: 1}, readings: showsOutage}
+	for want, r := range map[string]kit.Result{
+		"no worse":           {Status: showsOutage},
+		"within the noise":   {Status: showsOutage, Losses: kit.Losses{Cut: 1}},
+		"behind":             {Status: showsOutage, Losses: kit.Losses{Cut: 1, VIPMoves: 1}},
+		"WORSE: VIP moves":   {Status: showsOutage, Losses: kit.Losses{VIPMoves: 2}},
+		"WORSE: POSTs twice": {Status: showsOutage, Losses: kit.Losses{POSTsRanTwice: 1}},
+		"WORSE: readings":    {},
+	} {
+		if got := (&take{scene: s, results: []kit.Result{r, {}}}).verdict(); !strings.HasPrefix(got, want) {
+			t.Errorf("%+v: got %q, want %q", r, got, want)
+		}
+	}
+}
+
+func TestTheManualShowsEachKindOfKnownLoss(t *testing.T) {
+	manual, err := os.ReadFile("../../../docs/about/measured.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, loss := range kit.LossNames {
+		costly := slices.DeleteFunc(slices.Clone(scenes), func(s scene) bool { return s.cost.Counts()[i] == 0 })
+		shown := func(s scene) bool { return strings.Contains(string(manual), "`"+s.name+"`") }
+		if len(costly) > 0 && !slices.ContainsFunc(costly, shown) {
+			t.Errorf("%s: got no such scene in the manual, want one like %s", loss, costly[0].name)
+		}
+	}
+}
