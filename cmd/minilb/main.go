@@ -3,6 +3,8 @@
 //
 //	minilb -addr 192.168.42.11 -vip 192.168.42.42 -join 192.168.42.11,192.168.42.12
 //	tandem agent --pool web --port 3000 --join 192.168.42.11,192.168.42.12
+//
+// A balancer that is killed leaves the VIP on its interface for up to a minute, but its host answers no ARP for it.
 package main
 
 import (
