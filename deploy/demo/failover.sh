@@ -237,7 +237,7 @@ END
 declare -A what=(
 	[stop]="the active is stopped, and hands over first"
 	[kill]="the active is killed"
-	[pause]="the active stands still for 3 s, and goes on"
+	[pause]="the active stands still for at least 3 s, and goes on"
 	[disconnect]="the active is taken off the network"
 )
 work=$(mktemp -d)
@@ -274,7 +274,7 @@ esac
 # A site that has just been started may not serve yet.
 deadline=$((SECONDS + patience))
 until curl -sf -o /dev/null -m 5 "http://$vip/"; do
-	((SECONDS < deadline)) || fail "http://$vip/ does not answer"
+	((SECONDS < deadline)) || fail "http://$vip/ does not answer; 'tandem status' on a balancer says why"
 	sleep 0.5
 done
 

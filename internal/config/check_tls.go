@@ -143,7 +143,7 @@ func (f *files) readPEM(t text, file string) (blocks []*pem.Block, ok bool) {
 	switch {
 	case err != nil:
 		remedy := readRemedy(file, err)
-		if remedy == keyRemedy(file) { // tandem keygen makes no certificates
+		if errors.Is(err, fs.ErrNotExist) { // tandem keygen makes no certificates
 			remedy = "check the name; a relative path starts at the directory of this file"
 			if strings.HasSuffix(file, ".key") {
 				remedy = "the private key is looked for there and in " + t.V + ".key, since it is not in " + t.V

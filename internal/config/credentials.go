@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/netip"
 	"net/url"
 	"slices"
@@ -34,7 +35,7 @@ func (f *files) credentials(t text) string {
 		return string(data)
 	}
 	remedy := readRemedy(t.V, err)
-	if remedy == keyRemedy(t.V) { // tandem keygen cannot make these
+	if errors.Is(err, fs.ErrNotExist) { // tandem keygen cannot make these
 		remedy = "put the credentials into a file, and name it here; a relative path starts at the directory of this file"
 	}
 	f.add(t.At, fmt.Sprintf("cannot read %s: %v", t.V, withoutPath(err)), remedy)

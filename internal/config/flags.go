@@ -46,7 +46,7 @@ type Flags struct {
 func FromFlags(f Flags) (*Config, error) {
 	c := &checker{files: files{read: readKeyFile}}
 	if f.Pool == "" && !f.addressOnly() {
-		c.add(position{file: "--pool"}, "is needed where there is no configuration file", "name the file with --config, or the pool that the apps join: --pool web")
+		c.add(position{file: "--pool"}, "is needed where there is no configuration file", "write one with 'tandem init', name it with --config, or name the pool that the apps join: --pool web")
 		f.Pool = "unnamed"
 	}
 	cfg := c.config("", f.tree())

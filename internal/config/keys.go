@@ -134,7 +134,12 @@ func withoutPath(err error) error {
 	return err
 }
 
+// readRemedy says what to do about a file that cannot be read. Its command names the path that was tried, since a name in the
+// configuration is relative to that file, and not to the user's folder.
 func readRemedy(path string, err error) string {
+	if tried, ok := errors.AsType[*fs.PathError](err); ok {
+		path = tried.Path
+	}
 	switch {
 	case errors.Is(err, errTooOpen) && mount.Of(path) != mount.Plain:
 		return "on the host, change the file that is mounted here: chmod o-rwx FILE"
@@ -143,17 +148,12 @@ func readRemedy(path string, err error) string {
 	case errors.Is(err, errTooOpen):
 		return "chmod 600 " + path
 	case errors.Is(err, fs.ErrNotExist):
-		return keyRemedy(path)
+		return "make one: tandem keygen " + path
 	case errors.Is(err, fs.ErrPermission):
 		return "run this as root, or let a group of this user read the file: chgrp GROUP " + path + ", chmod 640 " + path
 	default:
 		return ""
 	}
-}
-
-// keyRemedy says how to create a valid key.
-func keyRemedy(path string) string {
-	return fmt.Sprintf("make one: tandem keygen %s", path)
 }
 
 // parseKeys reads base64 keys, one on each line. It skips empty lines and comments, which begin with #. The first key
