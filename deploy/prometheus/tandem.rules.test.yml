@@ -426,6 +426,19 @@ tests:
           - exp_labels: {severity: critical, job: tandem, track: api}
             exp_annotations: {summary: "tandem: the track api succeeds on no balancer", action: "Its service is down everywhere, or the track is broken. tandem status says how it fails."}
 
+  - name: the last requests of a former active wake nobody, but a backup that goes on failing does
+    interval: 30s
+    input_series:
+      - {series: 'tandem_vip_state{job="tandem",instance="lb1",group="default",state="active"}', values: "1 0x20"}
+      - {series: 'tandem_pool_unserved_ratio{job="tandem",instance="lb1",pool="web"}', values: "0 1x20"}
+    alert_rule_test:
+      - {eval_time: 2m30s, alertname: TandemClientsUnserved, exp_alerts: []}
+      - eval_time: 6m
+        alertname: TandemClientsUnserved
+        exp_alerts:
+          - exp_labels: {severity: critical, job: tandem, pool: web}
+            exp_annotations: {summary: "tandem: pool web does not serve 100% of its clients", action: "tandem status names the commonest cause, and the next step."}
+
   - name: a pool in maintenance wakes nobody
     interval: 1m
     input_series:

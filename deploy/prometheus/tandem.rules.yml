@@ -189,13 +189,20 @@ groups:
       - alert: TandemClientsUnserved
         # On a quiet site one burst of errors stays in these metrics for a minute. That alone wakes nobody.
         # With fewer than two requests a second, one broken URL can be a large share, so there nearly all must fail.
+        # A balancer that has just lost the VIP is left with only its slowest requests, so it does not count.
         expr: |
           max by (job, pool, frontend) (
-               tandem_pool_unserved_ratio >= 0.9
-            or tandem_pool_unserved_ratio >= 0.25 and rate(tandem_pool_requests_total[2m]) >= 2
-            or tandem_frontend_unserved_ratio >= 0.9
-            or tandem_frontend_unserved_ratio >= 0.25
-              and (rate(tandem_frontend_requests_total[2m]) >= 2 or rate(tandem_frontend_connections_total[2m]) >= 2)
+            (
+                 tandem_pool_unserved_ratio >= 0.9
+              or tandem_pool_unserved_ratio >= 0.25 and rate(tandem_pool_requests_total[2m]) >= 2
+              or tandem_frontend_unserved_ratio >= 0.9
+              or tandem_frontend_unserved_ratio >= 0.25
+                and (rate(tandem_frontend_requests_total[2m]) >= 2 or rate(tandem_frontend_connections_total[2m]) >= 2)
+            )
+            unless on (job, instance) (
+              max by (job, instance) (tandem_vip_state{state="active"}) == 0
+                and max by (job, instance) (max_over_time(tandem_vip_state{state="active"}[3m])) == 1
+            )
           )
         for: 1m
         labels: {severity: critical}
