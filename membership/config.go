@@ -266,19 +266,28 @@ func chooseAdvertise(cfg Config) (netip.Addr, error) {
 	if err != nil {
 		return netip.Addr{}, err
 	}
-	return hostNetwork{own, sourceFor, func(s seed) ([]netip.AddrPort, error) {
-		ctx, cancel := context.WithTimeout(context.Background(), lookupTime)
-		defer cancel()
-		return s.addrs(ctx, cfg.Resolve)
-	}}.choose(cfg)
+	return hostNetwork{own, sourceFor, cfg.lookUp}.choose(cfg)
+}
+
+// lookUp returns the addresses of a seed.
+func (cfg Config) lookUp(s seed) ([]netip.AddrPort, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), lookupTime)
+	defer cancel()
+	return s.addrs(ctx, cfg.Resolve)
+}
+
+// givenAddr returns the address to advertise, if the Config names it.
+func (cfg Config) givenAddr() (netip.Addr, bool) {
+	if cfg.Advertise.IsValid() {
+		return cfg.Advertise.Unmap(), true
+	}
+	bind := cfg.Bind.Addr()
+	return bind.Unmap(), bind.IsValid() && !bind.IsUnspecified()
 }
 
 func (s hostNetwork) choose(cfg Config) (netip.Addr, error) {
-	if cfg.Advertise.IsValid() {
-		return cfg.Advertise.Unmap(), nil
-	}
-	if bind := cfg.Bind.Addr(); bind.IsValid() && !bind.IsUnspecified() {
-		return bind.Unmap(), nil
+	if addr, ok := cfg.givenAddr(); ok {
+		return addr, nil
 	}
 	if addr, ok := s.named(cfg.Seeds); ok {
 		return addr, nil
@@ -409,7 +418,10 @@ func bestOf(own []netip.Prefix) (netip.Addr, bool) {
 }
 
 // hostAddrs returns the addresses of all interfaces that are up.
-func hostAddrs() ([]netip.Prefix, error) {
+func hostAddrs() ([]netip.Prefix, error) { return addrsOf(func(net.Interface) bool { return true }) }
+
+// addrsOf is hostAddrs for some interfaces.
+func addrsOf(wanted func(net.Interface) bool) ([]netip.Prefix, error) {
 	ifs, err := net.Interfaces()
 	if err != nil {
 		return nil, err
@@ -417,7 +429,7 @@ func hostAddrs() ([]netip.Prefix, error) {
 	var own []netip.Prefix
 	for _, i := range ifs {
 		addrs, err := i.Addrs()
-		if err != nil || i.Flags&net.FlagUp == 0 {
+		if err != nil || i.Flags&net.FlagUp == 0 || !wanted(i) {
 			continue
 		}
 		for _, a := range addrs {

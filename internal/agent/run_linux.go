@@ -42,6 +42,9 @@ func Run(ctx context.Context, cfg Config, signals <-chan os.Signal) (exitCode in
 	if err := cfg.complete(); err != nil {
 		return 1, err
 	}
+	if !awaitNetwork(ctx, &cfg, signals) {
+		return 0, nil
+	}
 	a := newAgent(cfg)
 	if a.output.sender, err = cfg.collector(); err != nil {
 		return 1, err
