@@ -36,6 +36,8 @@ type Claimer struct {
 	events    chan Event    // sent and closed by Run
 	ran       atomic.Bool
 
+	muteLease muteLease
+
 	stations stations
 	sending  chan struct{} // held by the listener while it answers
 
@@ -291,11 +293,16 @@ func (c *Claimer) end() { <-c.op }
 // The following methods may be called only after begin.
 
 func (c *Claimer) addAll(ctx context.Context) error {
+	lease := c.lease()
+	end := time.Now().Add(lease)
+	c.muteLease.cover(end)
+	c.renewMuting(end)
 	for _, a := range c.free() {
-		if err := c.link.Add(ctx, c.form(a), c.lease()); err != nil {
+		if err := c.link.Add(ctx, c.form(a), lease); err != nil {
 			return err
 		}
 	}
+	c.muteLease.addrsEnd = time.Now().Add(lease)
 	return nil
 }
 
@@ -304,7 +311,11 @@ func (c *Claimer) delAll(ctx context.Context) error {
 	for _, a := range c.cfg.Addrs {
 		all = append(all, c.form(a))
 	}
-	return c.del(ctx, all)
+	err := c.del(ctx, all)
+	if err == nil {
+		c.muteLease.addrsEnd = time.Time{}
+	}
+	return err
 }
 
 // del tries each address, even if ctx was cancelled.
@@ -492,7 +503,7 @@ func (c *Claimer) Unmute(ctx context.Context) error {
 		if foreign := c.findAddrs(st).foreign; len(foreign) > 0 {
 			c.log.Warn("another program has put these addresses on this node, so the kernel is left silent about them; 'tandem release' ends that",
 				"addresses", foreign)
-			return nil
+			return c.muteForGood()
 		}
 	}
 	if err := c.cfg.Muter.Unmute(ctx); err != nil {
@@ -500,7 +511,7 @@ func (c *Claimer) Unmute(ctx context.Context) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.muted = false
+	c.muted, c.muteLease = false, muteLease{}
 	return nil
 }
 

@@ -52,6 +52,10 @@ type Config struct {
 	// cleans up after a crash. Linux removes an address up to 0.3 s after its lease has ended.
 	Lease time.Duration
 
+	// LeaseLimit, unless it is zero, bounds MutedLease and the lease of a Drain. It suits a process whose connections
+	// end with it. It is cut to whole seconds, and is at least MinLease.
+	LeaseLimit time.Duration
+
 	// Adopt makes Run take over the addresses that an earlier run left on the interface, if the whole group
 	// is there. They then count as claimed, and are renewed. They are announced, and answered for if the
 	// kernel is mute, only after a Claim. Without Adopt, Run removes them.
@@ -66,6 +70,14 @@ type Config struct {
 
 	// Budget, if it is set, limits announcements and requests. All groups of an interface should have the same one.
 	Budget *Budget
+}
+
+// limit applies LeaseLimit to a lease.
+func (c Config) limit(lease time.Duration) time.Duration {
+	if c.LeaseLimit == 0 {
+		return lease
+	}
+	return min(lease, max(MinLease, c.LeaseLimit.Truncate(time.Second)))
 }
 
 // Form is the subnet and the label that an address has on the interface.

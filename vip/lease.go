@@ -119,11 +119,11 @@ func (c *Claimer) lease() time.Duration {
 func (c *Claimer) leaseLocked() time.Duration {
 	switch {
 	case !c.drainUntil.IsZero():
-		return c.drainLease(time.Now())
+		return c.cfg.limit(c.drainLease(time.Now()))
 	case c.cfg.Lease != 0:
 		return c.cfg.Lease
 	case c.muteLocked():
-		return MutedLease
+		return c.cfg.limit(MutedLease)
 	}
 	return DefaultLease
 }

@@ -46,7 +46,8 @@ type kernelMuter struct {
 	mu     sync.Mutex // protects what follows; held across system calls
 	conn   *nft.Conn  // nil: nftables is not available
 	closed bool
-	wanted bool // between Mute and Unmute
+	wanted bool      // between Mute and Unmute
+	until  time.Time // see MuteUntil
 }
 
 var _ Muter = (*kernelMuter)(nil)
@@ -80,8 +81,8 @@ func OpenMuter(ifi Interface, group string, addrs ...netip.Addr) (Muter, error) 
 func newKernelMuter(ifi Interface, group string, addrs []netip.Addr) *kernelMuter {
 	m := &kernelMuter{
 		table:   tableName(group),
-		four:    muteFamily{family: nft.ARP, rules: arpRules},
-		six:     muteFamily{family: nft.IPv6, rules: ndpRules},
+		four:    muteFamily{family: nft.ARP, hook: nft.HookARPOut, rules: arpRules},
+		six:     muteFamily{family: nft.IPv6, hook: nft.HookOut, rules: ndpRules},
 		recheck: make(chan struct{}, 1),
 	}
 	for _, a := range addrs {
@@ -208,6 +209,8 @@ func (m *kernelMuter) fill(f *muteFamily, exists bool) error {
 	commit := func(b *nft.Batch) error {
 		b.Keep(f.family, m.table, nil)
 		b.Flush(f.family, m.table)
+		b.Chain(f.family, m.table, nft.Chain{Name: chainOut, Hook: f.hook})
+		m.leaseRule(b, f)
 		f.rules(b, m.table, f.vips, f.noRewrite)
 		return m.commit(f, b)
 	}
@@ -355,7 +358,7 @@ func (m *kernelMuter) Unmute(ctx context.Context) error {
 	if !m.wanted {
 		return nil
 	}
-	m.wanted = false
+	m.wanted, m.until = false, time.Time{}
 	var errs []error
 	for _, f := range m.families() {
 		if f.muted {
@@ -388,6 +391,7 @@ func (m *kernelMuter) State() MuteState {
 // muteFamily is one family's table.
 type muteFamily struct {
 	family nft.Family
+	hook   uint32
 	vips   []mutedVIP
 	rules  func(b *nft.Batch, table string, vips []mutedVIP, noRewrite bool)
 	// noRewrite means that the kernel's requests with a VIP as the sender go out unchanged: since Linux
@@ -447,7 +451,6 @@ const (
 // If they were dropped, the kernel could not find the hosts that it asks for.
 func arpRules(b *nft.Batch, table string, vips []mutedVIP, noRewrite bool) {
 	reply := binary.BigEndian.AppendUint16(nil, uint16(arp.OperationReply))
-	b.Chain(nft.ARP, table, nft.Chain{Name: chainOut, Hook: nft.HookARPOut})
 	for _, v := range vips {
 		own := v.own
 		if !own.IsValid() {
@@ -483,7 +486,6 @@ func ndpRules(b *nft.Batch, table string, vips []mutedVIP, noRewrite bool) {
 	kind := func(t byte) nft.Part {
 		return append(nft.Protocol(protoICMPv6), nft.Equal(nft.TransportHeader, ndpType, []byte{t})...)
 	}
-	b.Chain(nft.IPv6, table, nft.Chain{Name: chainOut, Hook: nft.HookOut})
 	for _, v := range vips {
 		addr := v.addr.AsSlice()
 		rewrite := nft.Drop // the node has no own address of this family to ask with

@@ -227,7 +227,8 @@ func (k *runner) linkChanged(ctx context.Context, change LinkEvent) error {
 func (k *runner) reconcile(ctx context.Context) error {
 	asked := time.Now()
 	k.reconcileAt = asked.Add(min(k.renewal(), reconcileInterval))
-	due := k.renewalDue(k.reconcileAt) // before the next comparison
+	due := k.renewalDue(k.reconcileAt)          // before the next comparison
+	k.renewMuting(k.reconcileAt.Add(k.lease())) // so that a Claim need not wait for it
 	if k.expired(asked) {
 		k.expire(ctx, asked)
 	}

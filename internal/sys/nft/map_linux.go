@@ -33,6 +33,9 @@ func (b *Batch) Entries(f Family, table, set string, entries []Entry) {
 			for _, e := range entries {
 				ae.Nested(unix.NFTA_LIST_ELEM, func(ae *netlink.AttributeEncoder) error {
 					for kind, value := range map[uint16][]byte{unix.NFTA_SET_ELEM_KEY: e.Key, unix.NFTA_SET_ELEM_DATA: e.Value} {
+						if value == nil { // a key of a set
+							continue
+						}
 						ae.Nested(kind, func(ae *netlink.AttributeEncoder) error {
 							ae.Bytes(unix.NFTA_DATA_VALUE, value)
 							return nil
@@ -193,4 +196,19 @@ func ForwardMarked(device int, set string, family Family) Part {
 		&expr.Lookup{SourceRegister: value, DestRegister: value, IsDestRegSet: true, SetName: set},
 		&expr.Immediate{Register: reg, Data: binary.NativeEndian.AppendUint32(nil, uint32(device))},
 	)...), forward{device: reg, address: value, family: family})
+}
+
+// OnZero applies an expression that reads register 1 to the Number 0. That is written as "meta mark & 0", since nft cannot
+// list a lookup of a constant.
+func OnZero(e expr.Any) Part {
+	return Known(
+		&expr.Meta{Key: expr.MetaKeyMARK, Register: reg},
+		&expr.Bitwise{SourceRegister: reg, DestRegister: reg, Len: 4, Mask: make([]byte, 4), Xor: make([]byte, 4)},
+		e,
+	)
+}
+
+// LacksZero matches while a set does not have the Number 0. With a timeout, that key is a lease that the kernel ends.
+func LacksZero(set string) Part {
+	return OnZero(&expr.Lookup{SourceRegister: reg, SetName: set, Invert: true})
 }

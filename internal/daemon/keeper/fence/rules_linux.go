@@ -46,7 +46,7 @@ func (f *Fence) rules(cfg Config, mark uint32) *nft.Batch {
 	b.KeySet(nft.Inet, f.table, nft.KeySet{Name: leaseSet, Key: []nft.Field{nft.Number}, Timeout: tick})
 	b.KeySet(nft.Inet, f.table, nft.KeySet{Name: ticketSet, Key: []nft.Field{nft.Number}, Timeout: ticketLife})
 	f.orderRules(b, mark)
-	noLease := onLease(&expr.Lookup{SourceRegister: register, SetName: leaseSet, Invert: true})
+	noLease := nft.LacksZero(leaseSet)
 	for _, c := range []struct {
 		nft.Chain
 		source, onlyLocal bool
@@ -87,21 +87,11 @@ func (f *Fence) orderRules(b *nft.Batch, mark uint32) {
 	b.Chain(nft.Inet, f.table, nft.Chain{Name: chain, Hook: nft.HookOut, Priority: first})
 	b.Rule(nft.Inet, f.table, chain, meta(expr.MetaKeyMARK, expr.CmpOpNeq, nft.NumberKey(mark)), nft.Accept)
 	order(orderTicket, nft.AddTo(ticketSet, ticket))
-	order(orderShut, onLease(&expr.Dynset{SrcRegKey: register, SetName: leaseSet, Operation: deleteKey}))
+	order(orderShut, nft.OnZero(&expr.Dynset{SrcRegKey: register, SetName: leaseSet, Operation: deleteKey}))
 	for n := byte(1); n <= steps; n++ {
 		renew := &expr.Dynset{SrcRegKey: register, SetName: leaseSet, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: time.Duration(n) * f.step}
-		order(n, nft.In(ticketSet, ticket), onLease(renew))
+		order(n, nft.In(ticketSet, ticket), nft.OnZero(renew))
 	}
-}
-
-// onLease applies an expression to the only key of the lease's set, 0. It is written as "meta mark & 0", since nft
-// cannot list a lookup of a constant.
-func onLease(e expr.Any) nft.Part {
-	return nft.Known(
-		&expr.Meta{Key: expr.MetaKeyMARK, Register: register},
-		&expr.Bitwise{SourceRegister: register, DestRegister: register, Len: 4, Mask: make([]byte, 4), Xor: make([]byte, 4)},
-		e,
-	)
 }
 
 func meta(key expr.MetaKey, op expr.CmpOp, value []byte) nft.Part {
