@@ -56,7 +56,7 @@ func (x *exchange) pick() pickResult {
 func (x *exchange) dispatchTo(got pickResult) {
 	switch {
 	case got.b != nil:
-		if len(x.tried) > 0 {
+		if x.isRetry() {
 			x.countRetry()
 		}
 		x.startAttempt(got)
@@ -80,6 +80,8 @@ func (x *exchange) mayRetry() bool {
 	n.retriesRefused.Add(1)
 	return false
 }
+
+func (x *exchange) isRetry() bool { return len(x.tried) > 0 || x.pausedFor > 0 }
 
 func (x *exchange) countRetry() {
 	x.rec.retries++
@@ -127,6 +129,24 @@ func (x *exchange) pickSlow(failed *Backend) pickResult {
 	v := x.pool.pool.view.Load()
 	for _, b := range slices.Concat(v.avail, v.avoided) {
 		if b == failed || b != x.slow && contains(x.tried, b) {
+			continue
+		}
+		if ok, held := b.reserve(); ok {
+			return pickResult{b: b, reserved: held}
+		}
+	}
+	return pickResult{}
+}
+
+// pickSpare returns a backup for a request that was refused and cannot wait any longer, if all ordinary backends are suspect.
+func (x *exchange) pickSpare(failed *Backend) pickResult {
+	v := x.pool.pool.view.Load()
+	trusted := func(b *Backend) bool { return b != failed && !b.status.Load().suspect }
+	if !x.replayable || *v.cfg.Retries == 0 || slices.ContainsFunc(v.avail, trusted) {
+		return pickResult{}
+	}
+	for _, b := range v.spares {
+		if b == failed || contains(x.tried, b) {
 			continue
 		}
 		if ok, held := b.reserve(); ok {
@@ -195,7 +215,7 @@ func (x *exchange) userTimeout() time.Duration {
 // idleConn returns an idle connection to b, or nil. A retry gets a new connection, since all idle ones may have failed
 // together. So does a request that could not be repeated if the idle connection turns out to be closing.
 func (x *exchange) idleConn(b *Backend) *upstream {
-	if len(x.tried) > 0 || x.raw || x.pool.cfg.SendProxy != 0 {
+	if x.isRetry() || x.raw || x.pool.cfg.SendProxy != 0 {
 		return nil
 	}
 	if x.pool.cfg.http2() {
@@ -242,9 +262,17 @@ func (x *exchange) failed(kind failureKind, err error) {
 		replayable:  x.replayable,
 		attempts:    len(x.tried) + 1, resent: x.resent,
 		pinned: x.pinnedTo(b), silence: kind.isSilence(err), backendGone: b.gone(),
+		refused: kind == connectFailed && isRefusal(err),
 	}
 	v := decideRetry(f, *x.pool.cfg.Retries)
-	next := x.pickForRetry(b, v)
+	mayPause := x.mayPause(f, v)
+	var next pickResult
+	if awaitsOwn := mayPause && f.refused && f.pinned; !awaitsOwn {
+		next = x.pickForRetry(b, v)
+	}
+	if next == (pickResult{}) && f.refused && !mayPause {
+		next = x.pickSpare(b)
+	}
 	if x.hedgedConn != nil || (kind == unacked && !f.backendGone) {
 		next.full = false // another attempt is still running: wait for it, not for a free place
 	}
@@ -269,7 +297,11 @@ func (x *exchange) failed(kind failureKind, err error) {
 		x.up, x.hedgedConn = x.hedgedConn, nil
 		return
 	}
-	if x.passReset(code) || v.retry && x.pauseForRetry(b, kind) {
+	if x.passReset(code) {
+		return
+	}
+	if mayPause {
+		x.pauseForRetry(b, f)
 		return
 	}
 	if v.status == 504 {

@@ -268,6 +268,8 @@ func (b *Backend) recordFailure(n *backendCounts, outlier *OutlierConfig, kind f
 	ours := errors.Is(err, syscall.EADDRNOTAVAIL) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 	switch {
 	case ours, kind == unacked: // the latter is only a suspicion
+	case isRefusal(err) && b.status.Load().suspect: // the requests that wait for it meet one refusal again and again
+		b.reportFailure(err)
 	case kind.isSilence(err):
 		now := b.pool.proxy.engine.now()
 		b.observeSilence(outlier, max(now-took, 0), now)

@@ -33,8 +33,8 @@ type CheckConfig struct {
 	// Rise is how many good checks in a row bring a backend up again that was down (default 2). A new backend
 	// needs one.
 	Rise int
-	// Fall is how many bad checks in a row take a backend down (default 3). A refused connection attempt of a
-	// request counts as a bad check.
+	// Fall is how many bad checks in a row take a backend down (default 3). A backend that has refused a request's
+	// connection is down if it passes no check for Fall intervals, or for 10 s.
 	Fall int
 	// Checker, if not nil, is a check of the caller's own that replaces Question.
 	Checker Checker
@@ -276,7 +276,7 @@ func (p *checkSchedule) next(random *rand.Rand, interval time.Duration, jitter i
 	return max(pause-took, recheckGap)
 }
 
-// errRequestFailed marks a request's refused connection, which counts like a failed check.
+// errRequestFailed marks a request's refused connection.
 var errRequestFailed = errors.New("a request's connection failed")
 
 // checkTimeout is the error of a check that has taken that long.

@@ -227,7 +227,7 @@ func (c *checker) due(b *Backend) {
 	switch s, because := &b.checking, b.downBecause.Load(); {
 	case because != nil:
 		s.phase = checkIdle
-		s.health.streak = s.health.fall // this failure is enough
+		s.health.condemn()
 		b.checks.Add(1)
 		b.failedChecks.Add(1)
 		c.record(b, errors.New(*because), 0)
@@ -342,6 +342,7 @@ func (c *checker) finish(b *Backend, err error, took time.Duration) {
 func (c *checker) record(b *Backend, err error, took time.Duration) {
 	s, cfg := &b.checking, b.pool.view.Load().cfg
 	s.health.rise, s.health.fall = cfg.Check.Rise, cfg.Check.Fall
+	s.health.advance(c.now())
 	b.recordResult(&s.health, err, took)
 	if !s.ramping && (cfg.SlowStart > 0 || b.weight.Load() != b.configuredWeight.Load()) {
 		c.rampUp(b)
@@ -363,7 +364,7 @@ func (c *checker) handleFailure(b *Backend) {
 		return
 	}
 	err := *b.failure.Swap(nil)
-	if b.unchecked.Load() {
+	if b.unchecked.Load() || !s.health.beginRestart(c.now(), &b.pool.view.Load().cfg.Check) {
 		return
 	}
 	c.record(b, fmt.Errorf("%w: %w", errRequestFailed, err), 0)

@@ -386,8 +386,12 @@ type PoolConfig struct {
 	Retries *int
 	// RetryBudget bounds the retries of all requests together; nil: only Retries bounds them.
 	RetryBudget *RetryBudget
-	// RetryDelay is how long a request that no backend has accepted waits for its next retry. With 0 it fails instead.
+	// RetryDelay is how long a request that no backend has accepted waits for its next retry. With 0 it fails instead,
+	// unless RestartWait is set.
 	RetryDelay time.Duration
+	// RestartWait is about how long a refused request keeps trying, if no other backend is left or its client sticks to
+	// this one. It has no effect beside a RetryDelay, or with 0 Retries.
+	RestartWait time.Duration
 	// Outlier ejects backends that fail requests.
 	Outlier OutlierConfig
 	// OneBackup means that only the first backup that is up gets requests, in the order of Pool.Set.

@@ -246,6 +246,7 @@ type worker struct {
 	scratch    []*Backend
 
 	queues      map[*Pool]*queue // requests that wait for a free place
+	paused      int              // requests in a retryPause
 	wakePosted  atomic.Bool      // serveQueues is posted
 	serveQueues func()           // serveWaiting, made once
 

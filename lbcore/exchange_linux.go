@@ -60,12 +60,13 @@ type requestState struct {
 	grpc       bool // a gRPC call: both sides may send at any time
 
 	attempt
-	queued     queueEntry  // for a free place on a backend
-	pause      *retryPause // nil unless it waits for its next retry
-	resent     bool        // it was repeated although a backend may have received it
-	slow       *Backend    // the last one that it left only because it took too long
-	hedgedConn *upstream   // another connection that is being made for it: see hedge
-	connAuth   bool        // it signs its user in on the connection: see upstream.makePrivate
+	queued     queueEntry    // for a free place on a backend
+	pause      *retryPause   // nil unless it waits for its next retry
+	pausedFor  time.Duration // the sum of its pauses
+	resent     bool          // it was repeated although a backend may have received it
+	slow       *Backend      // the last one that it left only because it took too long
+	hedgedConn *upstream     // another connection that is being made for it: see hedge
+	connAuth   bool          // it signs its user in on the connection: see upstream.makePrivate
 
 	// From the backend.
 	partialHead     []byte // part of a response's head

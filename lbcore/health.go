@@ -17,7 +17,10 @@ import (
 // undone waits until the backend is down: moving a sticky client, ending a session, choosing another writer.
 //
 // Only checks count a silence towards fall. They follow one another, so it takes fall timeouts, however many requests
-// have met it. A refusal is an answer, and counts whether a check or a request has got it.
+// have met it.
+//
+// A backend that refuses a request's connection is suspect too, since its app may be restarting. It is checked often, so
+// that it is used as soon as it is back. It goes down only after the time that fall regular checks would take.
 //
 //	new ──1 pass──► up ◄──1 pass─── suspect
 //	                │ ───silence──►   │
@@ -33,6 +36,8 @@ type health struct {
 	streak     int  // passes in a row while down, failures while up
 
 	passTook time.Duration // the duration of the last check that passed
+
+	restartBy time.Duration // on the checker's clock: until then its failures do not count; 0: it is not restarting
 }
 
 // evidence is what a check or a request has found out about a backend.
@@ -40,7 +45,7 @@ type evidence uint8
 
 const (
 	passed   evidence = iota // a check has got a good answer
-	refused                  // a check or a request has got a refusal, or a check a bad answer
+	refused                  // a check has got a refusal, or a bad answer
 	timedOut                 // a check has got no answer in its time
 	late                     // an answer is overdue, and may still come
 )
@@ -61,8 +66,19 @@ func isSilence(err error) bool {
 	return check.FailureOf(err).Cause == check.CauseTimeout || errors.Is(err, syscall.EHOSTUNREACH)
 }
 
+// isRefusal reports whether an attempt to connect has found that nothing listens. An app removes its Unix socket.
+func isRefusal(err error) bool {
+	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.ENOENT)
+}
+
 // observe records evidence, and reports whether the backend has gone up or down.
 func (h *health) observe(e evidence) (changed bool) {
+	if e == passed {
+		h.restartBy = 0
+	}
+	if h.restarting() {
+		return false
+	}
 	if e != refused {
 		h.suspect = h.up && e != passed
 	}
@@ -84,6 +100,35 @@ func (h *health) observe(e evidence) (changed bool) {
 	return true
 }
 
+const (
+	// restartInterval is the pace of the checks of a backend that may be restarting.
+	restartInterval = 100 * time.Millisecond
+	// maxRestartTime bounds how long that goes on.
+	maxRestartTime = 10 * time.Second
+)
+
+func (h *health) restarting() bool { return h.restartBy != 0 }
+
+// beginRestart records that a request's connection was refused, and reports whether that is news.
+func (h *health) beginRestart(now time.Duration, c *CheckConfig) bool {
+	if !h.up || h.restarting() {
+		return false
+	}
+	untilDown := c.Interval + time.Duration(c.Fall-1)*cmp.Or(c.FastInterval, c.Interval)
+	h.restartBy, h.suspect = now+min(untilDown, maxRestartTime), true
+	return true
+}
+
+// advance lets time pass, before the result of a check is observed.
+func (h *health) advance(now time.Duration) {
+	if h.restarting() && now >= h.restartBy {
+		h.condemn()
+	}
+}
+
+// condemn makes the next failure take the backend down.
+func (h *health) condemn() { h.restartBy, h.streak = 0, h.fall }
+
 // needed returns how many results in a row change the state.
 func (h *health) needed() int {
 	switch {
@@ -104,6 +149,8 @@ func (h *health) checkLateAfter() time.Duration { return max(minCheckLate, 3*h.p
 // interval returns the time from this check to the next.
 func (h *health) interval(c *CheckConfig) time.Duration {
 	switch {
+	case h.restarting():
+		return min(restartInterval, c.Interval)
 	case h.streak > 0:
 		return cmp.Or(c.FastInterval, c.Interval)
 	case !h.up:
@@ -115,7 +162,7 @@ func (h *health) interval(c *CheckConfig) time.Duration {
 // resetFailures forgets failed checks that were not the backend's fault. A backend that is up then goes down only
 // after fall new failures. One that is down counts as new.
 func (h *health) resetFailures() {
-	h.streak = 0
+	h.streak, h.restartBy = 0, 0
 	if !h.up {
 		h.wasUp = false
 	}

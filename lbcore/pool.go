@@ -287,7 +287,7 @@ type Lease struct {
 func (l *Lease) Backend() *Backend { return l.b }
 
 // Done ends the lease. err says how the request went. An error that says that the connection was refused
-// counts as a failed check. Calls after the first do nothing.
+// makes the backend suspect. Calls after the first do nothing.
 func (l *Lease) Done(err error) {
 	if l.done.Swap(true) {
 		return
@@ -434,6 +434,7 @@ type tiers struct {
 
 	stickOnly  []*Backend // get requests that stick to them, and no others
 	avoided    []*Backend // suspects: they get the requests that stick to them, and those that no other is left for
+	spares     []*Backend // backups that are up, but not in use: the last resort of a request that was refused
 	allSuspect bool       // so none is avoided
 }
 
@@ -485,6 +486,8 @@ func tiersOf(backends []*Backend, threshold int) (t tiers) {
 		t.avail, t.onBackups = backups, true
 	case up*100 < threshold*len(known):
 		t.avail, t.panicMode = known, true
+	default:
+		t.spares = backups
 	}
 	return t
 }

@@ -31,6 +31,8 @@ type failure struct {
 	pinned bool
 	// silence says that no answer has come, not even a refusal.
 	silence bool
+	// refused says that nothing listens at the backend's address.
+	refused bool
 	// backendGone says that the backend is down, or has left its pool.
 	backendGone bool
 }
@@ -124,7 +126,7 @@ type retryDecision struct {
 //
 // A backend may close a kept connection at any time, which is no sign of overload. So that retry needs no budget. A
 // request has at most one such retry, since only its first attempt uses a kept connection. Nor do the requests that
-// have had to wait for a silent backend: they all leave it at once.
+// have had to wait for their backend: they all leave it at once.
 //
 // A pinned request stays with its backend after a failure that a healthy backend can cause, but its last retry goes
 // elsewhere.
@@ -148,12 +150,27 @@ func decideRetry(f failure, retries int) retryDecision {
 	if untouched || f.repeatable && !f.resent {
 		v.retry = true
 		v.same = f.kind == connClosed && f.reused
-		waited := f.silence && (f.pinned || f.backendGone)
+		waited := f.silence && f.backendGone || f.pinned && (f.silence || f.refused)
 		v.free = waited || (v.same && !f.streamReset)
 		harmless := f.kind == connectTimeout || v.same
 		v.stay = f.pinned && harmless && f.attempts < retries
 	}
 	return v
+}
+
+// The pauses within PoolConfig.RestartWait grow from the first of these to the second.
+const minRestartPause, maxRestartPause = 50 * time.Millisecond, 500 * time.Millisecond
+
+// pauseAfter returns the next pause of a request that no backend accepts, and that has paused so long in all. 0 means that it
+// has waited enough.
+func (c *PoolConfig) pauseAfter(paused time.Duration) time.Duration {
+	switch {
+	case c.RetryDelay > 0 && paused < time.Duration(*c.Retries)*c.RetryDelay:
+		return c.RetryDelay
+	case c.RetryDelay > 0, *c.Retries == 0, paused >= c.RestartWait:
+		return 0
+	}
+	return min(max(paused, minRestartPause), maxRestartPause)
 }
 
 // RetryBudget bounds how many requests of a pool are sent again, so that retries do not finish off overloaded

@@ -2,29 +2,51 @@ package lbcore
 
 import "github.com/tandem-lb/tandem/lbcore/internal/loop"
 
-// retryPause is the wait of a request that no backend has accepted: see PoolConfig.RetryDelay. Such retries need no
-// budget, since the delay bounds their rate.
+// A request that a backend has not accepted may wait and try again, since the app may be restarting. It does so if no
+// other backend is left, or if its client sticks to that one. Such retries need no budget, since the pauses bound their
+// rate. See PoolConfig.RestartWait and PoolConfig.RetryDelay.
+
+// maxPaused is how many requests of one loop may wait like this.
+const maxPaused = 4096
+
+// retryPause is one pause of a request.
 type retryPause struct {
 	x     *exchange
 	last  *Backend // on which it failed last
 	timer loop.Timer
 }
 
-// pauseForRetry reports whether the request waits, after its attempt on b has failed and no other backend is left.
-func (x *exchange) pauseForRetry(b *Backend, kind failureKind) bool {
-	delay := x.pool.cfg.RetryDelay
-	if delay <= 0 || kind != connectFailed && kind != connectTimeout {
+// mayPause reports whether the request may wait after this failure.
+func (x *exchange) mayPause(f failure, v retryDecision) bool {
+	cfg := x.pool.cfg
+	switch {
+	case x.w.paused >= maxPaused, cfg.pauseAfter(x.pausedFor) == 0:
 		return false
+	case f.refused:
+		return f.replayable
 	}
+	unaccepted := f.kind == connectFailed || f.kind == connectTimeout
+	return unaccepted && v.retry && cfg.RetryDelay > 0
+}
+
+// pauseForRetry lets the request wait after its attempt on b. A refusal takes no time, so after one, all backends may be tried again.
+func (x *exchange) pauseForRetry(b *Backend, f failure) {
+	if f.refused {
+		clear(x.tried)
+		x.tried = x.tried[:0]
+	}
+	delay := x.pool.cfg.pauseAfter(x.pausedFor)
 	x.pause = &retryPause{x: x, last: b}
+	x.pausedFor += delay
+	x.w.paused++
 	x.w.Wheel.Set(&x.pause.timer, x.pause, x.w.Now()+delay)
-	return true
 }
 
 // endPause is called whenever the request stops waiting, for any reason.
 func (x *exchange) endPause() {
 	if x.pause != nil {
 		x.w.Wheel.Stop(&x.pause.timer)
+		x.w.paused--
 		x.pause = nil
 	}
 }

@@ -18,6 +18,8 @@ type subrequest struct {
 	// otherwise use up all the time.
 	hedgeAfter time.Duration
 
+	pausedFor time.Duration // the sum of its pauses between attempts
+
 	attempts int
 	last     *Backend // of the attempt that ended last; nil: none began
 	tried    []*Backend
@@ -80,15 +82,16 @@ func (s *subrequest) retry(ctx context.Context, received bool) {
 	}
 }
 
-// retryAfterDelay tries all backends again: see PoolConfig.RetryDelay.
+// retryAfterDelay tries all backends again: see PoolConfig.RetryDelay and PoolConfig.RestartWait.
 func (s *subrequest) retryAfterDelay(ctx context.Context) {
-	cfg := s.pool.view.Load().cfg
-	if cfg.RetryDelay <= 0 || s.attempts > *cfg.Retries {
+	delay := s.pool.view.Load().cfg.pauseAfter(s.pausedFor)
+	if delay == 0 {
 		return
 	}
+	s.pausedFor += delay
 	select {
 	case <-ctx.Done():
-	case <-time.After(cfg.RetryDelay):
+	case <-time.After(delay):
 		s.tried = nil
 		s.start(ctx)
 	}

@@ -49,6 +49,9 @@ func (c *checker) pool(name string, raw *rawPool) Pool {
 		}
 	}
 	p.RetryBudget = &settings.RetryBudget{Percent: raw.RetryBudget.V, PerSecond: raw.RetryBudgetFloor.V}
+	if raw.leaves[&raw.RetryDelay] == nil {
+		p.RestartWait = restartWait
+	}
 	p.Outlier = raw.Outlier.Outlier
 	p.Outlier.MaxEjectionTime = max(p.Outlier.MaxEjectionTime, p.Outlier.EjectionTime)
 	p.Sticky = c.sticky(name, &raw.Sticky)
@@ -57,6 +60,9 @@ func (c *checker) pool(name string, raw *rawPool) Pool {
 	p.Members.AllowTags, p.Members.BackupTags = c.tags(raw.AllowTags), c.tags(raw.BackupTags)
 	return p
 }
+
+// restartWait is as long as HAProxy's three retries take.
+const restartWait = 3 * time.Second
 
 // poolTLS checks [pool.NAME.tls]; nil if there is none.
 func (c *checker) poolTLS(name string, raw *rawPoolTLS) *settings.PoolTLS {

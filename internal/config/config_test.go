@@ -75,6 +75,7 @@ func smallConfig() *Config {
 			Name: "web", Policy: "roundrobin", Protocol: "http1", Retries: 2,
 			PoolTimeouts: settings.PoolTimeouts{Connect: 20 * time.Second, Server: 30 * time.Second, Idle: time.Second},
 			MaxIdle:      1000, Queue: 1000, QueueTimeout: 5 * time.Second, RetryBudget: &settings.RetryBudget{Percent: 20, PerSecond: 10},
+			RestartWait: 3 * time.Second,
 			Outlier: settings.Outlier{EjectionTime: 30 * time.Second, MaxEjectionTime: 5 * time.Minute, MaxEjected: 10},
 			Check:   settings.Check{Question: check.Question{Kind: check.HTTP, Method: "GET", Path: "/", Status: check.Statuses{{200, 399}}}, Interval: 2 * time.Second, Jitter: 10, Timeout: 3500 * time.Millisecond, Rise: 2, Fall: 3},
 		}}},

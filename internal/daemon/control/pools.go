@@ -430,6 +430,8 @@ func idleReason(b status.Backend) string {
 		return b.Orphan.Explain()
 	case b.State == status.BackendDrain:
 		return "Its agent drains it, as it does before it stops the app or ends itself."
+	case b.Avoided && b.Reason != "":
+		return "Its last check has failed (" + b.Reason + "), so other backends get the new requests that do not stick to it."
 	case b.Avoided:
 		return "It is late to answer, so other backends get the new requests that do not stick to it."
 	case b.State != status.BackendDown:
