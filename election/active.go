@@ -14,7 +14,7 @@ type activeState struct {
 	defended        time.Time // the last announcement against a stranger's claim
 	forced          bool      // see Forced
 	healedAt        time.Time // when it last began to forward to a node that had been active beside it
-	endAt           time.Time // it was asked to end while it drained; zero: it was not
+	endAt           time.Time // when its shutdown goes on; zero: it does not stand in
 
 	retry    handoverPlan // the handover that failed and will be tried again
 	retryDue time.Time    // zero: there is none
@@ -34,6 +34,9 @@ func (m *Machine) advertInActive(p *peer, was peer) {
 	}
 	if m.state == Active {
 		m.advertOfDraining(p, was)
+	}
+	if m.standsIn() && m.canHandOverWithoutLoss() {
+		m.endStandIn()
 	}
 	if m.state == Active && was.mayHaveHeld && !p.mayHaveHeld {
 		m.announce() // it has let go, so the segment now learns that the VIP is here (E14, pauses)

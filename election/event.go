@@ -119,6 +119,9 @@ type Serving struct {
 // Init} is the end. A second Shutdown ends the machine at once, even in the middle of something.
 type Shutdown struct{}
 
+// Hurry ends the drain of a Shutdown as if its deadline had come. Without a Shutdown it does nothing.
+type Hurry struct{}
+
 // Configured changes the settings that may change while a machine lives. All of them are given. If one is out of the
 // bounds of Config, nothing changes. A drain under way keeps its deadline.
 type Configured struct {
@@ -129,6 +132,7 @@ type Configured struct {
 }
 
 func (Configured) event()     {}
+func (Hurry) event()          {}
 func (Heard) event()          {}
 func (SeedsTried) event()     {}
 func (Probed) event()         {}

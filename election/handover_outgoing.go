@@ -61,7 +61,8 @@ type requester struct {
 
 // ending reports whether this node was asked to end and hands over first.
 func (m *Machine) ending() bool {
-	return m.outgoing.phase != outIdle && m.outgoing.then == Init || m.retries() && m.active.retry.then == Init
+	handsOver := m.outgoing.phase != outIdle && m.outgoing.then == Init
+	return handsOver || m.standsIn() || m.retries() && m.active.retry.then == Init
 }
 
 // standsBy reports whether this node may claim, if it is fit. A draining node is like a backup that still has the
@@ -127,6 +128,9 @@ func (m *Machine) answer(who requester, how HandedOver) {
 // handOver begins a planned move; every voluntary move takes this way. It ends with an answer to the plan's asker.
 func (m *Machine) handOver(w handoverPlan) {
 	p, why := m.target(w.to)
+	if p != nil && m.standsIn() { // any move continues the shutdown
+		w.then, w.must, m.active.endAt = Init, true, time.Time{}
+	}
 	switch {
 	case m.state != Active:
 		m.answer(w.asker, HandedOver{Err: m.cfg.Node + " is not active any more"})
@@ -361,6 +365,8 @@ func (m *Machine) tickOutgoing() {
 	case g.phase == outOffered && m.due(g.by):
 		m.offerFailed(fmt.Sprintf("no answer from %s in time", g.node), 0)
 	case !m.due(m.outgoingDeadline()):
+	case m.due(m.leaveBy):
+		m.endDrain()
 	case m.drainIsOpen() && g.left > 0, g.held && !m.leaving:
 		m.extendDrain()
 	default:
@@ -409,9 +415,9 @@ func (m *Machine) mustGo() bool {
 func (m *Machine) drainEnds() time.Time {
 	g := &m.outgoing
 	if g.left == 0 && !g.held {
-		return earliest(g.by, g.since.Add(m.cfg.DrainLinger))
+		return earliest(g.by, m.leaveBy, g.since.Add(m.cfg.DrainLinger))
 	}
-	return g.by
+	return earliest(g.by, m.leaveBy)
 }
 
 // outgoingDeadline returns when this part wants a Tick, or zero for never.
@@ -438,6 +444,9 @@ func (m *Machine) outgoingDeadline() time.Time {
 func (m *Machine) connections(left int) {
 	if m.outgoing.phase == outDraining {
 		m.outgoing.left = left
+	}
+	if left == 0 {
+		m.endStandIn()
 	}
 }
 

@@ -41,6 +41,8 @@ type Machine struct {
 	voluntary bool // the last active did not have to yield, or this node got the VIP by such a move (E9, rank)
 	leaving   bool // it was asked to end
 
+	leaveBy time.Time // no drain of this shutdown lasts longer; zero: each has its own deadline
+
 	adverts advertState
 	queries queryState
 	segment segmentState
@@ -153,6 +155,8 @@ func (m *Machine) Step(now time.Time, ev Event) []Action {
 		m.handleHandover(ev)
 	case LimitDrain:
 		m.limitDrain()
+	case Hurry:
+		m.hurry()
 	case HoldDrain:
 		m.outgoing.held = ev.Yes && m.outgoing.phase == outDraining
 	case HandoverFailed:
@@ -362,29 +366,6 @@ func (m *Machine) setAbility(a ability) {
 		m.timer.becameFit(m.now, m.vacancy.reason.Why)
 	case m.pending != noRequest:
 		m.withdraw(Reason{Why: WhyNotServing, Detail: m.notServing})
-	}
-}
-
-// shutdown makes an active hand over and drain. A node that may have the VIP otherwise releases it first. A second
-// request waits for nothing.
-func (m *Machine) shutdown() {
-	m.leaving = true
-	m.limitDrain()
-	m.active.endAt = time.Time{}
-	switch {
-	case m.state == Active && m.outgoing.phase == outIdle && !m.ending():
-		m.cancelRetry(m.cfg.Node + " ends")
-		m.handOver(handoverPlan{why: WhyShutdown, then: Init, must: true})
-	case m.outgoing.phase != outIdle && m.outgoing.then != Init:
-		m.outgoing.then, m.outgoing.must = Init, true
-	case m.state == Active: // the second request: do not even wait for an answer to the offer
-		m.becomeDraining(Reason{Why: WhyShutdown}, Init)
-	case m.state == Draining && m.outgoing.phase == outIdle && m.draining.next != Init:
-		m.draining.next = Init
-	case m.state == Backup && m.pending == claiming, m.state == Fault && m.fault.held, m.kept != 0 && m.state != Draining:
-		m.becomeDraining(Reason{Why: WhyShutdown}, Init)
-	default:
-		m.becomeInit()
 	}
 }
 

@@ -199,7 +199,7 @@ func (m *Machine) becomeActive() {
 	switch {
 	case failed.phase == outTransferring && m.scheduleRetry(failed.handoverPlan):
 	case ending:
-		m.active.endAt = m.now
+		m.standIn(failed)
 	case failed.phase == outTransferring:
 		m.answer(failed.asker, HandedOver{Err: failed.node + " did not take over"})
 	}

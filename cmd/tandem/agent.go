@@ -16,6 +16,7 @@ import (
 
 	"github.com/tandem-lb/tandem/internal/agent"
 	"github.com/tandem-lb/tandem/internal/config"
+	"github.com/tandem-lb/tandem/internal/sys/container"
 	"github.com/tandem-lb/tandem/internal/sys/textfile"
 )
 
@@ -66,7 +67,7 @@ With --docker each container of this host that has the label tandem.pool is anno
 			for _, w := range cfg.Warnings {
 				log.Warn(w.Error())
 			}
-			return runAgent(agent.Config{Agent: *cfg, Version: version, Log: log, Stdout: logQueues.stdout.Relay(), Stderr: logQueues.stderr.Relay(), InContainer: inContainer()})
+			return runAgent(agent.Config{Agent: *cfg, Version: version, Log: log, Stdout: logQueues.stdout.Relay(), Stderr: logQueues.stderr.Relay(), InContainer: container.IsMainProcess()})
 		},
 	}
 	f := cmd.Flags()
@@ -149,10 +150,4 @@ func systemdNotifier(log *slog.Logger) func(state string) {
 			log.Warn("cannot tell systemd the state of this process", "state", state, "err", err)
 		}
 	}
-}
-
-// inContainer reports whether this is the main process of a container, or the child of the init that Docker adds.
-func inContainer() bool {
-	_, err := os.Stat("/sbin/docker-init")
-	return os.Getpid() == 1 || os.Getppid() == 1 && err == nil
 }

@@ -60,6 +60,7 @@ var copied = []struct {
 	{from: "internal/config/*reference.toml", to: docDir + "/examples/"},
 	{from: "deploy/grafana/*", to: docDir + "/examples/grafana/"},
 	{from: "deploy/prometheus/*", to: docDir + "/examples/prometheus/"},
+	{from: "deploy/deb/needrestart.conf", to: "/etc/needrestart/conf.d/tandem.conf", only: deb},
 	{from: "deploy/deb/apparmor", to: shareDir + "/", only: deb},
 	{from: "deploy/deb/copyright", to: docDir + "/", only: deb},
 	{from: "deploy/deb/lintian-overrides", to: "/usr/share/lintian/overrides/tandem", only: deb},

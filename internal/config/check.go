@@ -41,7 +41,7 @@ func (c *checker) check(path string, raw *rawConfig) {
 	cfg.Proxy = Proxy{
 		Loops: raw.Proxy.Loops.V, MaxConn: raw.Proxy.MaxConn.V, TotalConn: raw.Proxy.TotalConn.V, MaxMemory: c.maxMemory(raw.Proxy.MaxMemory),
 		OrphanTime: raw.Proxy.OrphanTime.V, Timeout: raw.Proxy.Timeout.V, DrainTime: raw.Proxy.DrainTime.V,
-		PauseTime: raw.Proxy.PauseTime.V,
+		PauseTime: raw.Proxy.PauseTime.V, DrainTimeSet: raw.Proxy.DrainTime.Set,
 	}
 	for _, name := range slices.Sorted(maps.Keys(raw.Node)) {
 		n := raw.Node[name]

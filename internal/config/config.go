@@ -190,6 +190,8 @@ type Proxy struct {
 	OrphanTime time.Duration // how long the proxy serves without a keeper before it drains
 	Timeout    time.Duration // a loop without progress for this long counts as hung
 	DrainTime  time.Duration // limit for a drain: connections left after it are cut
+
+	DrainTimeSet bool // the file sets DrainTime, so it holds also when the host shuts down
 }
 
 // Log has the settings for what the processes write to standard error.

@@ -84,6 +84,7 @@ func (k *Keeper) build(version string, loops int, level *slog.LevelVar) error {
 		links:   newBackendLinks(),
 		serving: newServingState(cfg.Cluster.AdvertInterval),
 	}
+	l.drainTimeSet = cfg.Proxy.DrainTimeSet
 	l.tracks = newTracks(&l.node)
 	boot := newBoot()
 	l.transitions.boot = boot
@@ -98,6 +99,7 @@ func (k *Keeper) build(version string, loops int, level *slog.LevelVar) error {
 	l.wires = make(sharedWires)
 	for _, gc := range groupConfigs(cfg) {
 		gc.vip.Adopt = k.orphans.Any() // their connections need the address
+		gc.vip.LeaseLimit = leaseLimit(cfg)
 		g, err := openGroup(gc, l.wires, boot, now, k.log)
 		if err != nil {
 			return err

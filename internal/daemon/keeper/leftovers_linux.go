@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/election"
+	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/reach"
 	"github.com/tandem-lb/tandem/internal/forward"
 	"github.com/tandem-lb/tandem/internal/forward/nat"
+	"github.com/tandem-lb/tandem/internal/sys/container"
 )
 
 // A killed keeper leaves its VIPs, about which the kernel stays silent, and its forward tables. The next keeper keeps
@@ -24,6 +26,16 @@ const (
 	// VIPs. Without a decision it would cut their connections.
 	adoptionTime = 5 * time.Second
 )
+
+// leaseLimit returns vip.Config.LeaseLimit. A container's proxy ends with its keeper, so no connection needs the VIPs any
+// longer, and they would keep the host's own programs from the site. They must still outlast a pause.
+func leaseLimit(cfg *config.Config) time.Duration {
+	const least = 8 * time.Second
+	if !container.IsMainProcess() {
+		return 0
+	}
+	return max(least, 2*cfg.Proxy.PauseTime)
+}
 
 // leftovers are the forward tables of an earlier keeper.
 type leftovers struct {

@@ -95,6 +95,9 @@ type loop struct {
 	reconciledAt time.Time // when everything was last checked
 	dirty        bool      // an event has come since then
 
+	drainTimeSet bool // the file sets drain_time
+	hurried      bool // the shutdown waits for no connection any more
+
 	seedsTried bool
 	advertsDue bool      // adverts must be sent after the present events
 	reported   time.Time // when control was last told the state
@@ -140,8 +143,8 @@ func (l *loop) run(ctx context.Context, force <-chan struct{}, broken <-chan str
 		default:
 		}
 		if ctx.Err() != nil && !l.stopping && !l.adopts(time.Now()) {
-			l.stopping, bound = true, time.After(l.endBound())
-			l.stepAll(election.Shutdown{})
+			bound = time.After(l.endBound())
+			l.beginShutdown()
 		}
 		l.finishIteration(time.Now())
 		if l.stopping && l.allEnded(time.Now()) {
@@ -281,6 +284,8 @@ func (l *loop) handle(ev event) {
 	case hostGone:
 		ev.g.activeAdvert.givenUp = true
 		ev.g.forwarding.planner.HostGone(ev.watch)
+	case hostShutsDown:
+		l.hurry()
 	case linksLost:
 		l.lostLinks = ev
 	case announced:
@@ -338,6 +343,7 @@ func (l *loop) handleClaimerEvent(g *group, ev vip.Event) {
 
 // configureGroups passes changed settings to the election machines.
 func (l *loop) configureGroups(cfg *config.Config) {
+	l.drainTimeSet = cfg.Proxy.DrainTimeSet
 	for _, gc := range groupConfigs(cfg) {
 		if i := slices.IndexFunc(l.groups, func(g *group) bool { return g.name == gc.name }); i >= 0 {
 			l.groups[i].configure(gc)
@@ -524,7 +530,7 @@ func (l *loop) allEnded(now time.Time) bool {
 			return true
 		}
 		left, known := l.connectionsLeft(g, now)
-		return g.forwarding.out.Carries && (!known || left > 0)
+		return g.forwarding.out.Carries && !l.hurried && (!known || left > 0)
 	})
 }
 
