@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-var scenes = slices.Concat(slices.Concat(backendScenes(), busyScenes(), balancerScenes(), networkScenes(), tableScenes())...)
+var scenes = slices.Concat(slices.Concat(backendScenes(), busyScenes(), balancerScenes(), routineScenes(), networkScenes(), tableScenes())...)
 
 // site returns the first part of the scene's name.
 func (s scene) site() string {

@@ -189,6 +189,35 @@ func balancerScenes() [][]scene {
 	}
 }
 
+// routineScenes have reboots, restarts and deploys in which nobody types a command of Tandem's.
+func routineScenes() [][]scene {
+	const ms, s = time.Millisecond, time.Second
+	var (
+		single   = kit.Setup{Server: kit.Gunicorn, Backends: 1, Workers: 2}
+		two      = kit.Setup{Server: kit.Gunicorn, Backends: 2, Workers: 2}
+		sticky   = kit.Setup{Server: kit.Gunicorn, Backends: 2, Workers: 2, Cookie: true}
+		backup   = kit.Setup{Server: kit.Gunicorn, Backends: 2, Workers: 2, Backups: true}
+		ownUnits = kit.Setup{Server: kit.Gunicorn, Backends: 2, Workers: 2, Agents: true, OwnUnit: true, Cookie: true}
+		agents   = kit.Setup{Server: kit.Gunicorn, Backends: 2, Workers: 2, Agents: true}
+		agent    = kit.Setup{Server: kit.Gunicorn, Backends: 1, Workers: 2, Agents: true}
+		draining = kit.Setup{Server: kit.Gunicorn, Backends: 2, Workers: 2, Proxy: "drain_time = '15s'"}
+
+		browsing = kit.Load{Rate: 20, Posts: 0.2}
+		visitors = kit.Load{Rate: 10, Fresh: true, Patience: 6 * s}
+	)
+	return [][]scene{
+		rows("deploy-single", single, browsing, kit.RestartApps(1, 500*ms), kit.RestartApps(1, 2*s)),
+		rows("deploy", two, browsing, kit.RestartApps(2, 500*ms), kit.RestartApps(2, 3*s)),
+		rows("deploy-sticky", sticky, browsing, kit.RestartApps(2, 500*ms), kit.StopApp),
+		rows("deploy-backup", backup, browsing, kit.RestartApps(1, 500*ms), kit.StopApp),
+		rows("deploy-beside-agents", ownUnits, browsing, kit.RestartApps(2, 500*ms), kit.RestartApps(2, 2*s)),
+		rows("deploy-agents", agents, browsing, kit.RestartApps(2, 500*ms)),
+		rows("deploy-agent", agent, browsing, kit.RestartApps(1, 500*ms)),
+		rows("routine", two, visitors, kit.RebootBalancers(45*s)),
+		rows("routine", draining, visitors, kit.RestartBalancers(0), kit.RestartBalancers(5*s)),
+	}
+}
+
 func networkScenes() [][]scene {
 	var (
 		plain     = kit.Setup{Server: kit.Gunicorn, Backends: 2, Workers: 4}

@@ -42,6 +42,7 @@ type Setup struct {
 
 	Cookie  bool // users stick to their backend
 	Hash    bool // likewise, by a header
+	Backups bool // all backends but the first are backups
 	MaxConn int
 
 	Gateway     bool // the balancers have one
@@ -54,6 +55,7 @@ type Setup struct {
 
 	// Only for Tandem.
 	Agents                    bool   // the backends join by agents, which make the HTTP check
+	OwnUnit                   bool   // the agents do not run the apps
 	Cluster, VIP, Proxy, Pool string // further lines of these tables
 }
 
@@ -82,7 +84,7 @@ func (s Setup) inner(number int) netip.Addr {
 // backend returns the address and the role of a backend, as both products write them.
 func (s Setup) backend(i int) string {
 	addr := netip.AddrPortFrom(s.inner(21+i), appPort).String()
-	if s.Server == PostgreSQL && i > 0 {
+	if (s.Server == PostgreSQL || s.Backups) && i > 0 {
 		return addr + " backup"
 	}
 	return addr

@@ -35,7 +35,7 @@ func (s *Site) inject(f fault.Fault, victim *site.Machine) (fault.Undo, error) {
 			if slices.Contains(s.backends, m) {
 				boot = func() error { return s.startBackend(m) }
 			}
-			revive := func() error { <-s.holders[m].Done(); return s.startHolder(m) }
+			revive := func() error { <-s.holder(m).Done(); return s.startHolder(m) }
 			if m != nil {
 				all = append(all, fault.Host{Machine: m, Boot: boot, Terminate: func() error { return s.terminate(m) }, Revive: revive})
 			}

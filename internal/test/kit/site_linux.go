@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -38,12 +39,16 @@ type Site struct {
 	audit               Audit
 	gateway             *site.Machine                  // nil: there is none
 	arp                 []*lab.ARPCounter              // by balancer
-	holders             map[*site.Machine]*lab.Process // of the VIP: keepalived, or Tandem's keeper
+	apps                map[*site.Machine]*lab.Process // the server, or the agent that runs it
+
+	mu      sync.Mutex                     // guards holders
+	holders map[*site.Machine]*lab.Process // of the VIP: keepalived, or Tandem's keeper
 }
 
 // build makes the hosts, and starts their programs. The caller closes the site, also after an error.
 func (s *Site) build(cabled []string) (err error) {
 	s.holders = make(map[*site.Machine]*lab.Process)
+	s.apps = make(map[*site.Machine]*lab.Process)
 	if s.lab, err = lab.New(lab.Config{Segments: []string{"lan", "back"}, Cabled: cabled}); err != nil {
 		return err
 	}
@@ -93,7 +98,7 @@ func (s *Site) path(m *site.Machine, name string) string { return filepath.Join(
 func (s *Site) command(m *site.Machine, path string, args ...string) lab.Command {
 	return lab.Command{
 		Path: path, Args: args, Dir: s.path(m, ""), Stdout: &m.Log, Stderr: &m.Log,
-		Env: []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "STATE_DIRECTORY=" + s.path(m, "state")},
+		Env: []string{"PATH=" + s.path(m, "") + ":/usr/sbin:/usr/bin:/sbin:/bin", "STATE_DIRECTORY=" + s.path(m, "state")},
 	}
 }
 
@@ -112,18 +117,32 @@ func (s *Site) shell(m *site.Machine, script string) error {
 }
 
 func (s *Site) startBackend(m *site.Machine) error {
-	if err := s.start(m, "/bin/sh", "-ec", runShop); err != nil {
-		return err
+	err := errors.Join(s.start(m, "/bin/sh", "-ec", runShop), s.startApp(m))
+	if s.hasAgents() && s.Setup.OwnUnit {
+		err = errors.Join(err, s.start(m, s.Tandem, s.agentArgs()...))
 	}
-	if !s.Setup.Agents || s.Tandem == "" {
-		return s.start(m, "/bin/sh", "-e", "run")
+	return err
+}
+
+func (s *Site) hasAgents() bool { return s.Setup.Agents && s.Tandem != "" }
+
+func (s *Site) startApp(m *site.Machine) (err error) {
+	command := s.command(m, "/bin/sh", "-e", "run")
+	if s.hasAgents() && !s.Setup.OwnUnit {
+		command = s.command(m, s.Tandem, append(s.agentArgs(), "--", "/bin/sh", "-e", "run")...)
 	}
+	s.apps[m], err = m.Start(command)
+	return err
+}
+
+func (s *Site) agentArgs() []string {
 	check := "/healthz"
 	if s.Setup.Server == PostgreSQL {
 		check = "tcp"
 	}
-	return s.start(m, s.Tandem, "agent", "--pool", "app", "--port", fmt.Sprint(appPort), "--check", check,
-		"--join", VIP.String(), "--gossip-key-file", "gossip.key", "--", "/bin/sh", "-e", "run")
+	return []string{
+		"agent", "--pool", "app", "--port", fmt.Sprint(appPort), "--check", check, "--join", VIP.String(), "--gossip-key-file", "gossip.key",
+	}
 }
 
 func (s *Site) startBalancer(m *site.Machine) (err error) {
@@ -138,11 +157,19 @@ func (s *Site) startHolder(m *site.Machine) (err error) {
 	if s.Tandem == "" {
 		command = s.command(m, "/usr/sbin/keepalived", "--dont-fork", "--log-console", "--vrrp", "--use-file", s.path(m, "keepalived.conf"))
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.holders[m], err = m.Start(command)
 	return err
 }
 
-func (s *Site) terminate(m *site.Machine) error { return s.holders[m].Signal(syscall.SIGTERM) }
+func (s *Site) holder(m *site.Machine) *lab.Process {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.holders[m]
+}
+
+func (s *Site) terminate(m *site.Machine) error { return s.holder(m).Signal(syscall.SIGTERM) }
 
 // startupTime is how long a pair behaves differently after its start: Tandem's backup is more patient, and keepalived
 // announces itself once more.
