@@ -25,6 +25,7 @@ type Backend struct {
 	configuredWeight  atomic.Int32           // the weight given to Pool.Set
 	weight            atomic.Int32           // the weight that policies use: less during a slow start
 	drain             atomic.Bool
+	maint             atomic.Bool // see maintenance.go
 	backup            atomic.Bool
 	stickOnly         atomic.Bool                  // BackendConfig.StickyOnly
 	unchecked         atomic.Bool                  // BackendConfig.Unchecked
@@ -94,6 +95,10 @@ type healthStatus struct {
 	answers uint64 // Backend.answers at that time
 }
 
+func notChecked(now time.Time) *healthStatus {
+	return &healthStatus{since: now, reason: "not checked yet"}
+}
+
 // backendSlot is a loop's own part of a backend.
 type backendSlot struct {
 	credit       int           // RoundRobin's
@@ -126,7 +131,7 @@ func newBackend(p *Pool, c BackendConfig, slots int, now time.Time) *Backend {
 		pool:   p,
 		slots:  make([]backendSlot, slots),
 	}
-	b.status.Store(&healthStatus{since: now, reason: "not checked yet"})
+	b.status.Store(notChecked(now))
 	b.closed.Store(c.Closed)
 	b.unchecked.Store(c.Unchecked)
 	b.downBecause.Store(c.downBecause())
@@ -177,6 +182,8 @@ func (b *Backend) Weight() int { return int(b.configuredWeight.Load()) }
 // State returns its current state.
 func (b *Backend) State() State {
 	switch {
+	case b.maint.Load():
+		return StateMaint
 	case !b.healthy():
 		return StateDown
 	case b.drain.Load():
@@ -196,8 +203,8 @@ func (b *Backend) inFlight() (n int64) {
 // available reports whether it gets new requests.
 func (b *Backend) available() bool { return b.State() == StateUp }
 
-// gone reports whether it is down by its checks, or has left its pool.
-func (b *Backend) gone() bool { return b.retired.Load() || !b.status.Load().up }
+// gone reports whether it is down by its checks, is in maintenance, or has left its pool.
+func (b *Backend) gone() bool { return b.retired.Load() || b.maint.Load() || !b.status.Load().up }
 
 // answers counts the connections that it has accepted, and the responses that it has sent.
 func (b *Backend) answers() (n uint64) {
@@ -313,6 +320,9 @@ func (b *Backend) snapshot() BackendSnapshot {
 		if st.up {
 			s.Since, s.Reason = e.since, e.String()
 		}
+	}
+	if s.State == StateMaint {
+		s.CheckedAt, s.Busy, s.Suspect = time.Time{}, false, false
 	}
 	if t := b.lastError.Load(); t != nil {
 		s.LastError, s.LastErrorAt = t.kind.String(), t.at

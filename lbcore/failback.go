@@ -124,7 +124,8 @@ func (p *Pool) presentTiers(t tiers) tiers {
 func (p *Pool) closeLost() {
 	for _, b := range p.backends {
 		st := b.status.Load()
-		lost := p.cfg.CloseOnDown && !st.up && !b.spared(st) || p.replaced(b.address)
+		failed := !st.up && !st.checked.IsZero() && !b.spared(st)
+		lost := p.cfg.CloseOnDown && failed || p.replaced(b.address)
 		if lost && !b.lost {
 			p.proxy.engine.closeBackend(b)
 		}

@@ -340,7 +340,7 @@ func (c *h2UpstreamStream) end(u *upstream) {
 	c.s.Close(http2.ErrCodeCancel)
 	c.s = h2.Gone
 	if len(t.streams) == 0 {
-		if !t.u.b.status.Load().up || t.u.b.retired.Load() {
+		if t.u.b.gone() {
 			t.retired = true
 		}
 		t.u.w.Wheel.Set(&t.u.timer, t.u, t.u.w.Now()+t.u.b.pool.view.Load().cfg.Timeouts.Idle)

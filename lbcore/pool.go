@@ -40,7 +40,7 @@ type Pool struct {
 	former          []formerBackend // the newest last
 	closed          bool
 	peers           PeerView
-	maintenance     []BackendConfig // see SetMaintenance
+	maintenance     []BackendConfig // see SetMaintenance; they are the last of backends
 	nextMaintenance []BackendConfig // it takes effect with the next Set
 	lingering       []*Backend      // they have left, but CloseOnDown spares their connections so far
 	present         server          // it has all connections; zero: see Failback
@@ -141,12 +141,20 @@ func (p *Pool) Set(backends []BackendConfig) error {
 	if p.closed {
 		return fmt.Errorf("lbcore: pool %q was removed", p.name)
 	}
+	p.maintenance = nil
+	for _, c := range p.nextMaintenance {
+		if !seen[c.ID] {
+			seen[c.ID] = true
+			p.maintenance = append(p.maintenance, c)
+		}
+	}
 	p.replace(set)
 	return nil
 }
 
-// SetMaintenance names the backends that Set leaves out only for a time. With CloseOnDown their connections finish all the
-// same, unless another backend becomes the present one. Call it before Set.
+// SetMaintenance names the backends that Set leaves out only for a time. They stay in the pool with their counters, but get
+// no requests and no checks. With CloseOnDown their connections finish all the same, unless another backend becomes the
+// present one. Call it before Set.
 func (p *Pool) SetMaintenance(backends []BackendConfig) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -157,7 +165,7 @@ func (p *Pool) SetMaintenance(backends []BackendConfig) {
 // should get a 503 and not another pool. Turn it on before Set takes the backends away.
 func (p *Pool) KeepShare(on bool) { p.keepsShare.Store(on) }
 
-// inMaintenance returns the backends whose connections CloseOnDown spares although they are left out. p.mu is held.
+// inMaintenance returns the backends in maintenance whose connections CloseOnDown spares. p.mu is held.
 func (p *Pool) inMaintenance() []BackendConfig {
 	if !p.cfg.CloseOnDown {
 		return nil
@@ -173,7 +181,11 @@ func (p *Pool) replace(set []BackendConfig) {
 	}
 	next := make([]*Backend, 0, len(set))
 	var added []*Backend
-	for _, c := range set {
+	for i, c := range slices.Concat(set, p.maintenance) {
+		maint := i >= len(set)
+		if maint {
+			c = c.forMaintenance()
+		}
 		b := old[c.ID]
 		if b == nil || b.addr != c.Addr || b.socket != c.Socket || b.host != c.Host {
 			b = newBackend(p, c, p.proxy.slots(), time.Now())
@@ -183,13 +195,14 @@ func (p *Pool) replace(set []BackendConfig) {
 			b.updateWeight(time.Now())
 			delete(old, c.ID)
 		}
+		b.setMaintenance(maint)
 		next = append(next, b)
 	}
 	for _, b := range old {
 		b.retired.Store(true)
 		p.rememberFormer(b)
 	}
-	p.backends, p.maintenance = next, p.nextMaintenance
+	p.backends = next
 	p.linger(old)
 	p.publish()
 	if c := p.proxy.checks; len(added)+len(old) > 0 {
@@ -272,7 +285,7 @@ func (p *Pool) reconfigure(cfg PoolConfig) {
 func (p *Pool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.closed = true
+	p.closed, p.maintenance = true, nil
 	p.replace(nil)
 }
 
@@ -414,6 +427,9 @@ func (c *PoolCounters) add(n *poolSlot) {
 // healthChanged is called by the checker after a backend went up or down.
 func (p *Pool) healthChanged(b *Backend, st *healthStatus, since time.Time) {
 	p.refresh()
+	if b.maint.Load() { // no check has said so
+		return
+	}
 	attrs := []any{"pool", p.name, "backend", b.id, "addr", b.address(), "after", st.since.Sub(since).Round(time.Millisecond)}
 	if st.up {
 		p.proxy.log.Info("backend up", attrs...)

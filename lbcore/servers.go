@@ -2,7 +2,7 @@ package lbcore
 
 import "slices"
 
-// A server outlives its Backend when it goes into maintenance, gets another ID, or its pool gets another name. This file
+// A server outlives its Backend when it gets another ID, or its pool gets another name. This file
 // knows it again by its address, so that it stays the present one and its connections end at the right time.
 
 // server is the ID of a backend, and its address or socket if that is known.
@@ -37,9 +37,6 @@ func (p *Pool) find(s server) server {
 	}
 	for _, b := range p.backends {
 		consider(server{b.id, b.address()}, !b.drain.Load())
-	}
-	for _, c := range p.maintenance {
-		consider(server{c.ID, c.address()}, false)
 	}
 	return found
 }
@@ -86,11 +83,8 @@ func (p *Pool) closeLingering() {
 		return
 	}
 	stays := map[string]bool{}
-	for _, c := range p.inMaintenance() {
-		stays[c.address()] = true
-	}
 	for _, b := range p.backends {
-		if !b.lost || b.status.Load().checked.IsZero() && !p.replaced(b.address) {
+		if !b.lost {
 			stays[b.address()] = true
 		}
 	}

@@ -17,6 +17,7 @@ const (
 	StateUp    State = "up"
 	StateDown  State = "down"
 	StateDrain State = "drain"
+	StateMaint State = "maint" // see Pool.SetMaintenance
 )
 
 // Snapshot is everything there is to see, at about one moment: counters are
@@ -44,13 +45,13 @@ type PoolSnapshot struct {
 	Waiting  int64             // requests that wait for room on one
 	OnBackup bool              // only backups get requests
 	Panic    bool              // all backends get requests, since fewer than PanicThreshold are up
-	Backends []BackendSnapshot // in the order of Pool.Set
+	Backends []BackendSnapshot // in the order of Pool.Set, and then those in maintenance
 	Counters PoolCounters
 
 	CloseOnDown bool
 	Present     string // ID of the backend that has all connections; "": see Failback
 
-	InMaintenance []BackendConfig // not in Backends, but CloseOnDown spares their connections: see Pool.SetMaintenance
+	InMaintenance []BackendConfig // the backends in maintenance whose connections CloseOnDown spares
 }
 
 // BackendSnapshot is one backend.

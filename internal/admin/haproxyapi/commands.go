@@ -34,6 +34,8 @@ type API struct {
 	SetMaxConn func(ctx context.Context, frontend string, most int) error
 	Users      func() []settings.User // users of the page; none: it needs no password
 	Admins     func() []settings.User // those who may change servers on the page; may be nil
+
+	own ownStates
 }
 
 // refusal is HAProxy's text for a refused command. Scripts search for these words.
@@ -117,7 +119,7 @@ const help = `These of HAProxy's commands are known here:
   set server <backend>/<server> addr <ip> [port <port>]: where it is to be found
   set maxconn server <backend>/<server> <n>: requests that it may have under way
   set maxconn frontend <frontend> <n>     : connections that it may have on this balancer, until a reload changes something
-  shutdown sessions server <backend>/<server>: close its connections
+  shutdown sessions server <backend>/<server>: close its connections on this balancer
   enable server <backend>/<server>        : the same as state ready
   disable server <backend>/<server>       : the same as state maint
   set timeout cli <delay>                 : how long this connection may be idle, at most a minute
@@ -134,7 +136,7 @@ func (a *API) command(ctx context.Context, w []string) (string, error) {
 		return Info(a.Status()), nil
 	case is("show", "servers", "state"):
 		pool := strings.Join(w[3:], " ")
-		s := a.Status()
+		s := a.own.view(a.Status)
 		if pool != "" && !slices.ContainsFunc(s.Pools, func(p status.Pool) bool { return p.Name == pool }) {
 			return "", refusal("Can't find backend.")
 		}
@@ -149,7 +151,7 @@ func (a *API) command(ctx context.Context, w []string) (string, error) {
 		return a.Status().Version + "\n", nil
 	case is("get", "weight") && len(w) == 3:
 		b, _, err := a.server(w[2])
-		return fmt.Sprintf("%d (initial %d)\n", b.Weight, ownWeight(b)), err
+		return fmt.Sprintf("%d (initial %d)\n", weightOf(b), ownWeight(b)), err
 	case is("set", "weight") && len(w) == 4:
 		return a.weight(ctx, w[2], w[3])
 	case is("set", "server") && len(w) == 5 && w[3] == "weight":
@@ -181,7 +183,7 @@ func (a *API) command(ctx context.Context, w []string) (string, error) {
 // stat filters like "show stat PROXY TYPE SERVER". PROXY is a number or a name, TYPE a sum of 1, 2 and 4, SERVER a
 // number; -1 means all.
 func (a *API) stat(w []string) (string, error) {
-	rows := Rows(a.Status())
+	rows := Rows(a.own.view(a.Status))
 	if len(w) == 0 {
 		return Stat(rows), nil
 	}
@@ -201,7 +203,7 @@ func (a *API) stat(w []string) (string, error) {
 // server finds BACKEND/SERVER, and returns the ID that orders use for it.
 func (a *API) server(name string) (b status.Backend, id string, err error) {
 	pool, server, _ := strings.Cut(name, "/")
-	for _, p := range a.Status().Pools {
+	for _, p := range a.own.view(a.Status).Pools {
 		if p.Name != pool {
 			continue
 		}
@@ -225,6 +227,9 @@ func (a *API) setBackend(ctx context.Context, name string, o api.BackendCommand)
 	if o.Backend = id; err == nil {
 		_, err = a.SetBackend(ctx, o)
 	}
+	if err == nil && o.State != "" {
+		a.own.set(id, status.BackendState(o.State))
+	}
 	return "", err
 }
 
@@ -235,6 +240,9 @@ func (a *API) maxConn(ctx context.Context, name, value string) (string, error) {
 	n, err := strconv.Atoi(value)
 	if err != nil || n < 0 {
 		return "", refusal("maxconn string empty or preceded by garbage")
+	}
+	if n == 0 || n > maxMaxConn { // no limit; to Tandem, 0 would mean the configured one
+		n = maxMaxConn
 	}
 	return a.setBackend(ctx, name, api.BackendCommand{MaxConn: &n})
 }
@@ -260,7 +268,7 @@ func (a *API) frontendMaxConn(ctx context.Context, w []string) error {
 	return a.SetMaxConn(ctx, w[0], n)
 }
 
-// maxMaxConn is the greatest maxconn that the configuration accepts for a frontend.
+// maxMaxConn is the greatest maxconn that the configuration accepts.
 const maxMaxConn = 1_000_000
 
 // move expects an address, optionally followed by the word "port" and a port.
@@ -304,20 +312,21 @@ func (a *API) weight(ctx context.Context, name, value string) (string, error) {
 	}
 	number, percent := strings.CutSuffix(value, "%")
 	n, err := strconv.Atoi(number)
+	if percent && n > 0 {
+		n = min(ownWeight(b)*min(n, 25600)/100, 256)
+	}
 	out := b.Override != nil && b.Override.State != ""
 	switch {
 	case err != nil || n < 0 || n > 256:
 		return "", refusal("Absolute weight can only be between 0 and 256 inclusive.")
-	case n == 0 && out && b.Override.Who == callerOfWeight:
+	case n == 0 && drainedByWeight(b):
 		return "", nil
 	case n == 0 && out: // it stays out, without a time limit, and the next weight does not change that
 		return a.state(ctx, name, string(b.Override.State))
 	case n == 0:
 		return a.state(api.WithCaller(ctx, callerOfWeight), name, "drain") // in HAProxy, too, a weight of 0 drains a server
-	case percent:
-		n = min(max(1, ownWeight(b)*n/100), 256)
 	}
-	if _, err = a.SetBackend(ctx, api.BackendCommand{Backend: id, Weight: &n}); err == nil && out && b.Override.Who == callerOfWeight {
+	if _, err = a.SetBackend(ctx, api.BackendCommand{Backend: id, Weight: &n}); err == nil && drainedByWeight(b) {
 		return a.state(ctx, name, "ready")
 	}
 	return "", err
@@ -325,10 +334,26 @@ func (a *API) weight(ctx context.Context, name, value string) (string, error) {
 
 // ownWeight returns the weight that the server has without overrides.
 func ownWeight(b status.Backend) int {
-	if b.Override != nil {
+	switch {
+	case b.ZeroWeight:
+		return 0
+	case b.Override != nil:
 		return b.Override.OwnWeight
 	}
 	return b.Weight
+}
+
+// weightOf returns the server's present weight, which for HAProxy may be 0.
+func weightOf(b status.Backend) int {
+	overridden := b.Override != nil && b.Override.Weight > 0
+	if drainedByWeight(b) || b.ZeroWeight && !overridden {
+		return 0
+	}
+	return b.Weight
+}
+
+func drainedByWeight(b status.Backend) bool {
+	return b.Override != nil && b.Override.State != "" && b.Override.Who == callerOfWeight
 }
 
 // Bounds of the runtime socket.

@@ -25,6 +25,9 @@ const (
 	BackendFailed BackendState = "failed"
 )
 
+// Healthy reports whether a backend in this state passes its checks.
+func (s BackendState) Healthy() bool { return s == BackendUp || s == BackendDrain }
+
 // MemberState is what gossip says of a member.
 type MemberState string
 

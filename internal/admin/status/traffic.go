@@ -170,6 +170,8 @@ type Backend struct {
 
 	Override *Override `json:"by_hand,omitempty"` // settings made by operators; nil: none
 
+	ZeroWeight bool `json:"zero_weight,omitempty"` // its own weight is 0: without an override it gets only sticky clients
+
 	DownTime time.Duration `json:"down_time,omitempty"` // total since the control process started, including the present outage
 
 	Orphan *Orphan `json:"orphan,omitempty"` // nil: its agent announces it, or it needs none

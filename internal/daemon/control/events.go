@@ -45,7 +45,7 @@ func userEvent(ev membership.UserEvent) hook.Event {
 }
 
 // backendEvents compares two reports of a proxy and returns the changes. A new backend counts as down until its first
-// check, which is not an event. A removed backend counts as down.
+// check, which is not an event. A removed backend counts as down, and so does one in maintenance.
 func backendEvents(was, is *ipc.ProxyState, now time.Time) []hook.Event {
 	type key struct{ pool, id string }
 	before := make(map[key]status.BackendState)
@@ -60,20 +60,23 @@ func backendEvents(was, is *ipc.ProxyState, now time.Time) []hook.Event {
 	}
 	for _, pool := range is.Pools {
 		for _, b := range pool.Backends {
-			old, known := before[key{pool.Name, b.ID}]
+			if b.State == status.BackendMaint {
+				continue
+			}
+			old := before[key{pool.Name, b.ID}]
 			delete(before, key{pool.Name, b.ID})
 			switch {
 			case b.State == old:
 			case b.State == status.BackendUp:
 				add(hook.BackendUp, pool.Name, b)
-			case b.State == status.BackendDown && known:
+			case b.State == status.BackendDown && old.Healthy():
 				add(hook.BackendDown, pool.Name, b)
 			}
 		}
 	}
 	for _, pool := range was.Pools {
 		for _, b := range pool.Backends {
-			if gone, ok := before[key{pool.Name, b.ID}]; ok && gone != status.BackendDown {
+			if before[key{pool.Name, b.ID}].Healthy() {
 				b.Since, b.Reason = now, "it is no longer in the pool"
 				add(hook.BackendDown, pool.Name, b)
 			}
@@ -116,7 +119,7 @@ func templateData(node string, seen snapshot, lists *ipc.Pools) template.Data {
 		out := template.Pool{Name: p.Name, Backends: []template.Backend{}}
 		for _, b := range p.Backends {
 			state, known := states[[2]string{p.Name, b.ID}]
-			if !known {
+			if !known || state == string(status.BackendMaint) {
 				state = "down" // until its first check
 			}
 			host := b.Addr.Addr().String()

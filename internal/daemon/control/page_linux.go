@@ -180,7 +180,7 @@ func (p *Process) serveStats(ctx context.Context, g *errgroup.Group, socket net.
 	a := &haproxyapi.API{
 		Status: p.status, Users: func() []settings.User { return p.config.Load().Statistics.Users },
 		Admins:     func() []settings.User { return p.config.Load().Statistics.Admins },
-		SetBackend: p.setBackend, SetMaxConn: p.setMaxConn,
+		SetBackend: p.setBackendForScript, SetMaxConn: p.setMaxConn,
 	}
 	if socket != nil {
 		g.Go(func() error { return a.ServeSocket(ctx, socket) })

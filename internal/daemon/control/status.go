@@ -33,14 +33,14 @@ func (p snapshot) isPresent(pool, id string) bool {
 	return p.proxy != nil && slices.ContainsFunc(p.proxy.Pools, func(s status.Pool) bool { return s.Name == pool && s.Present == id })
 }
 
-// healthy returns a function that says whether the newest proxy sees a backend as anything but down, or knows that
+// healthy returns a function that says whether the newest proxy sees a backend as healthy, or knows that
 // another balancer sees it up.
 func (p snapshot) healthy() func(id string) bool {
 	up := sync.OnceValue(func() map[string]bool {
 		up := make(map[string]bool)
 		for _, pool := range p.proxy.Pools {
 			for _, b := range pool.Backends {
-				up[b.ID] = up[b.ID] || b.State != status.BackendDown || b.Spared
+				up[b.ID] = up[b.ID] || b.State.Healthy() || b.Spared
 			}
 		}
 		return up

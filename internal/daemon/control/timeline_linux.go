@@ -33,14 +33,15 @@ func (p *Process) transition(t *ipc.Transition) {
 func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 	type key struct{ pool, id string }
 	type state struct {
-		State   status.BackendState
-		Since   time.Time
-		Checked bool
+		State     status.BackendState
+		Since     time.Time
+		Checked   bool
+		BadChecks uint64
 	}
 	before := make(map[key]state)
 	for _, pool := range was.Pools {
 		for _, b := range pool.Backends {
-			before[key{pool.Name, b.ID}] = state{b.State, b.Since, !b.CheckedAt.IsZero()}
+			before[key{pool.Name, b.ID}] = state{b.State, b.Since, !b.CheckedAt.IsZero(), b.BadChecks}
 		}
 	}
 	for _, pool := range is.Pools {
@@ -52,8 +53,14 @@ func (p *Process) recordBackends(was, is *ipc.ProxyState) {
 			if !known && b.State == status.BackendDown && b.CheckedAt.IsZero() && p.agentFailed(b.ID) { // gossip's news is the event
 				continue
 			}
-			if from.State == status.BackendDown && (from.Checked || b.BadChecks > 0) { // waiting for the first check is no outage
+			if b.State == status.BackendMaint {
+				b.Since = time.Now()
+			}
+			if from.State == status.BackendDown && (from.Checked || b.BadChecks > from.BadChecks) { // waiting for the first check is no outage
 				p.down.ended(pool.Name, b.ID, b.Since.Sub(from.Since), time.Since(p.began))
+			}
+			if b.State == status.BackendMaint { // the command is the event
+				continue
 			}
 			e := status.Entry{Kind: timeline.KindBackend, Group: pool.Name, Subject: b.ID, From: string(from.State), To: string(b.State), Detail: b.Reason}
 			e.Unchecked = b.CheckedAt.IsZero() && b.Reason != "" // one that needs no check has no reason

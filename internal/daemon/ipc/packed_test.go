@@ -13,7 +13,7 @@ import (
 )
 
 // ofControl are the fields of pools and backends that no proxy sets.
-var ofControl = []string{"Pool.MoreUp", "Pool.Live", "Pool.Recent", "Pool.AppsDown", "Backend.Recent", "Pool.Override", "Pool.Expected", "Pool.Minimum", "Pool.InMaintenance", "Backend.Name", "Backend.Why", "Backend.Live", "Backend.Override", "Backend.DownTime", "Backend.Orphan"}
+var ofControl = []string{"Pool.MoreUp", "Pool.Live", "Pool.Recent", "Pool.AppsDown", "Backend.Recent", "Pool.Override", "Pool.Expected", "Pool.Minimum", "Pool.InMaintenance", "Backend.Name", "Backend.Why", "Backend.ZeroWeight", "Backend.Live", "Backend.Override", "Backend.DownTime", "Backend.Orphan"}
 
 // fillFields gives each field a value of its own, so that a field that is new in package status cannot get lost.
 func fillFields(t testing.TB, v reflect.Value, n *int) {

@@ -26,12 +26,9 @@ func (p *Process) allPoolViews(summary lbcore.Snapshot) map[string]ipc.PoolView 
 		}
 		v := ipc.PoolView{Present: pool.Present}
 		for b := range p.backendsOf(pool.Name) {
-			if b.State != lbcore.StateDown && b.Reason == "" {
+			if b.State != lbcore.StateDown && b.State != lbcore.StateMaint && b.Reason == "" {
 				v.Up = append(v.Up, b.ID)
 			}
-			v.Servers = appendServers(v.Servers, b.ID)
-		}
-		for _, b := range pool.InMaintenance {
 			v.Servers = appendServers(v.Servers, b.ID)
 		}
 		views[pool.Name] = v

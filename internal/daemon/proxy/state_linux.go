@@ -45,7 +45,7 @@ func (p *Process) state(s lbcore.Snapshot) *ipc.ProxyState {
 			continue
 		}
 		for b := range p.backendsOf(pool.Name) {
-			if b.State != lbcore.StateDrain { // a draining backend is not expected to take requests
+			if b.State == lbcore.StateUp || b.State == lbcore.StateDown { // the others are not expected to take requests
 				out.Total++
 			}
 			if b.State == lbcore.StateUp {

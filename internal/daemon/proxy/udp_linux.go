@@ -126,10 +126,9 @@ type lease struct{ *lbcore.Lease }
 
 func (l lease) Addr() netip.AddrPort { return l.Backend().Addr() }
 
-// Healthy is true for a draining backend too, so that its flows go on.
+// Healthy is true during a drain or maintenance too, so that its flows go on.
 func (l lease) Healthy() bool {
-	s := l.Backend().State()
-	return s == lbcore.StateUp || s == lbcore.StateDrain
+	return l.Backend().State() != lbcore.StateDown
 }
 
 // states returns what control shows of the UDP frontends. A flow counts as a connection, and a client's
@@ -187,12 +186,13 @@ func forwards(frontends []settings.Frontend, snapshot lbcore.Snapshot) (all []ip
 		if i >= 0 {
 			pool := &snapshot.Pools[i]
 			for _, b := range pool.Backends {
-				if isSecondID(pool, &b) {
+				if b.State == lbcore.StateMaint || isSecondID(pool, &b) {
 					continue
 				}
-				be := ipc.ForwardBackend{ID: b.ID, Addr: b.Addr, State: string(b.State), Failed: b.State == lbcore.StateDown && b.BadChecks > 0}
+				be := ipc.ForwardBackend{ID: b.ID, Addr: b.Addr, State: string(b.State)}
+				be.Failed = b.State == lbcore.StateDown && b.BadChecks > 0 && !b.CheckedAt.IsZero()
 				be.Spared, be.Replaced = b.Spared, pool.Present != "" && b.ID != pool.Present
-				be.Pending = b.State == lbcore.StateDown && b.CheckedAt.IsZero() && !be.Failed && !b.Drain && !be.Replaced
+				be.Pending = b.State == lbcore.StateDown && b.CheckedAt.IsZero() && !b.Drain && !be.Replaced
 				passedOver := b.InReserve || b.Avoided || be.Replaced
 				if b.State == lbcore.StateUp && !passedOver {
 					be.Weight = forwardWeight(b.Weight, b.Share)

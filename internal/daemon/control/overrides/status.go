@@ -2,6 +2,7 @@ package overrides
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
@@ -15,8 +16,8 @@ func (s *Store) AddTo(st *status.Status, members []membership.Member, known *ipc
 	st.Failed = all.failedApps(members, known)
 }
 
-// addOverrides adds the overrides of backends. It also adds backends that no proxy knows because they are in
-// maintenance, or have only just left it.
+// addOverrides adds the overrides of backends. An adopted proxy of release 1.3 or earlier does not report backends in
+// maintenance, so these are added.
 func addOverrides(s *status.Status, hs table, known *ipc.Pools) {
 	if known == nil {
 		return
@@ -29,6 +30,7 @@ func addOverrides(s *status.Status, hs table, known *ipc.Pools) {
 		pool := &s.Pools[i]
 		whole := hs[overrideKey{pool.Name, WholePool}]
 		pool.InMaintenance = whole.State == stateMaint
+		restoreOrder(pool.Backends, lists[pool.Name])
 		index := make(map[string]int, len(pool.Backends))
 		for at, b := range pool.Backends {
 			index[b.ID] = at
@@ -36,7 +38,11 @@ func addOverrides(s *status.Status, hs table, known *ipc.Pools) {
 		for _, b := range lists[pool.Name] {
 			at, there := index[b.ID]
 			if there {
-				pool.Backends[at].Name = b.Name
+				shown := &pool.Backends[at]
+				shown.Name, shown.ZeroWeight = b.Name, b.StickyOnly
+				if shown.State == stateMaint { // whether that still holds is decided below
+					shown.State, shown.Reason = status.BackendDown, "not checked yet"
+				}
 			}
 			h := hs.of(pool.Name, b.ID)
 			if changed := cmp.Or(h.At, whole.At); !there && (!h.undone() || !changed.IsZero()) {
@@ -52,10 +58,24 @@ func addOverrides(s *status.Status, hs table, known *ipc.Pools) {
 			switch h.State {
 			case stateMaint:
 				pool.Backends[at].State, pool.Backends[at].Reason = stateMaint, ""
+				pool.Backends[at].Since = h.At
 			case stateDrain:
 				pool.Backends[at].Since = h.At
 			}
 			pool.Backends[at].Override = &status.Override{State: status.BackendState(h.State), Weight: h.Weight, MaxConn: h.MaxConn, Addr: h.Addr, OwnWeight: b.Weight, Who: h.Who, Node: h.Node, At: h.At}
 		}
 	}
+}
+
+// restoreOrder gives the backends in maintenance, which the proxy reports last, their places in the list. HAProxy's tools
+// know a server by its number.
+func restoreOrder(reported []status.Backend, list []ipc.Backend) {
+	if n := len(reported); n == 0 || reported[n-1].State != stateMaint {
+		return
+	}
+	place := make(map[string]int, len(list))
+	for i, b := range list {
+		place[b.ID] = i
+	}
+	slices.SortStableFunc(reported, func(a, b status.Backend) int { return place[a.ID] - place[b.ID] })
 }

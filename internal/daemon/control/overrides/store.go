@@ -30,11 +30,12 @@ type Store struct {
 	file  *os.File      // nil: they are not stored
 	dirty chan struct{} // signals that they must be stored
 
-	mu       sync.Mutex // protects what follows
-	all      table
-	sizes    map[string]sizeHistory // by pool
-	writeErr string                 // why the file lacks the latest ones; "" if it has them
-	damage   string                 // what was wrong with the file at the start, until it is written again
+	mu         sync.Mutex // protects what follows
+	all        table
+	closedHere map[overrideKey]uint64 // adds to Override.Closed; neither stored nor shared
+	sizes      map[string]sizeHistory // by pool
+	writeErr   string                 // why the file lacks the latest ones; "" if it has them
+	damage     string                 // what was wrong with the file at the start, until it is written again
 }
 
 // NewStore returns an empty store.
@@ -68,7 +69,27 @@ func (s *Store) snapshot() table {
 }
 
 // Apply returns the lists with the operators' settings. It does not change lists.
-func (s *Store) Apply(lists *ipc.Pools) *ipc.Pools { return s.snapshot().apply(lists) }
+func (s *Store) Apply(lists *ipc.Pools) *ipc.Pools {
+	all := s.snapshot()
+	s.mu.Lock()
+	for key, n := range s.closedHere {
+		h := all[key]
+		h.Closed += n
+		all[key] = h
+	}
+	s.mu.Unlock()
+	return all.apply(lists)
+}
+
+// CloseHere closes the connections to a backend on this balancer alone.
+func (s *Store) CloseHere(pool, backend string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closedHere == nil || len(s.closedHere) >= maxOverrides {
+		s.closedHere = map[overrideKey]uint64{}
+	}
+	s.closedHere[overrideKey{pool, backend}]++
+}
 
 // Problems returns why the overrides are not stored, and what was wrong with their file.
 func (s *Store) Problems() (writeErr, damage string) {

@@ -256,12 +256,13 @@ func (hs table) apply(lists *ipc.Pools) *ipc.Pools {
 			if h.Addr.IsValid() {
 				b.Addr = h.Addr
 			}
+			b.Weight, b.MaxConn, b.Closed = cmp.Or(h.Weight, b.Weight), cmp.Or(h.MaxConn, b.MaxConn), h.Closed
+			b.StickyOnly = b.StickyOnly && h.Weight == 0 // it stands for the weight 0
 			if h.State == stateMaint {
 				pool.Maint = append(pool.Maint, b)
 				continue
 			}
 			b.Drain = b.Drain || h.State == stateDrain
-			b.Weight, b.MaxConn, b.Closed = cmp.Or(h.Weight, b.Weight), cmp.Or(h.MaxConn, b.MaxConn), h.Closed
 			backends = append(backends, b)
 		}
 		pool.Backends, pool.InMaintenance = backends, hs[overrideKey{pool.Name, WholePool}].State == stateMaint
