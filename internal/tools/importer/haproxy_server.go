@@ -17,7 +17,8 @@ import (
 
 // server is a server line during parsing.
 type server struct {
-	failsBack bool // on-marked-up shutdown-backup-sessions
+	failsBack   bool // on-marked-up shutdown-backup-sessions
+	exactWeight bool // tools set or read its weight, so the number counts, and not only the proportion
 
 	p       *proxy
 	from    directive
@@ -113,6 +114,7 @@ func (b *builder) server(p *proxy, d directive) (became, note string) {
 	if c, _ := p.find("cookie"); !p.tcp && len(c.words) > 1 && s.cookie != "" && slices.Contains(s.words, "backup") {
 		s.note("clients leave this backup when another server is up again, where HAProxy keeps those with its cookie")
 	}
+	s.exactWeight = b.called && (s.weight != 1 || b.hasSocket())
 	s.share()
 	if why := b.setProtocol(s); why != "" {
 		return Left, why
@@ -187,6 +189,7 @@ func (p *proxy) finish() {
 			p.pool.set("queue", config.LimitsOf("pool.queue").Max, s.from.position) // HAProxy's queues have no limit
 		}
 		weighted = weighted || s.weight != p.servers[0].weight || s.weight == 0
+		weighted = weighted || s.exactWeight
 		checked = checked || s.checked
 		if slices.Contains(s.words, "backup") {
 			backups++

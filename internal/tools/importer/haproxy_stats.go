@@ -29,6 +29,20 @@ func (p *proxy) statistics() (uri string, from position, ok bool) {
 	return uri, from, ok
 }
 
+// isMonitored reports whether a section has the page or the exporter, which name the servers of all sections.
+func (p *proxy) isMonitored() bool {
+	_, _, shows := p.statistics()
+	return shows || slices.ContainsFunc(p.body, func(d directive) bool {
+		return len(d.words) > 2 && slices.Equal(d.words[1:3], exporter)
+	})
+}
+
+// hasSocket reports whether scripts can send commands.
+func (b *builder) hasSocket() bool {
+	i := slices.IndexFunc(b.blocks, func(t *block) bool { return t.head == "[stats]" })
+	return i >= 0 && b.blocks[i].value("socket") != ""
+}
+
 // showStats adds the step that answers with the page. It comes between http-request and redirect, as in HAProxy.
 func (r *rules) showStats(p *proxy, reach []conjunction) {
 	uri, from, ok := p.statistics()
@@ -66,6 +80,7 @@ func (p *proxy) pageUsers() (all []directive) {
 func (b *builder) separatePages() {
 	users, sets := map[*proxy]string{}, map[string]bool{}
 	for _, p := range b.proxies {
+		b.called = b.called || p.isMonitored()
 		if _, _, shows := p.statistics(); !shows {
 			continue
 		}
