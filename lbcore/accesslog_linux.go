@@ -99,6 +99,7 @@ func (r *logRecord) field(i int) []byte {
 // log records an exchange that has ended: its outcome, its span and its line.
 func (x *exchange) log() {
 	x.countOutcome()
+	x.countEnding()
 	r, w := &x.rec, x.w
 	if r.trace.Sampled {
 		x.endSpan()

@@ -22,7 +22,7 @@ type Backend struct {
 
 	name              atomic.Pointer[string] // BackendConfig.Name
 	withoutSNI        atomic.Bool            // see tlsClient.check
-	configuredWeight  atomic.Int32           // the weight given to Pool.Set
+	configuredWeight  atomic.Int32           // the weight given to Pool.Set, times weightScale
 	weight            atomic.Int32           // the weight that policies use: less during a slow start
 	drain             atomic.Bool
 	maint             atomic.Bool // see maintenance.go
@@ -41,6 +41,7 @@ type Backend struct {
 	ejections         atomic.Uint64                // so far
 	checks            atomic.Uint64                // made so far
 	failedChecks      atomic.Uint64                // of these, bad ones
+	falls             atomic.Pointer[falls]        // nil: its health has never changed
 	consecutive5xx    atomic.Int32                 // 5xx responses in a row, on all loops
 	consecutiveErrors atomic.Int32                 // errors in a row, on all loops
 	retired           atomic.Bool                  // no longer in the set: keep no connection to it
@@ -118,6 +119,7 @@ type backendCounts struct {
 	current, conns                                atomic.Int64
 	latency                                       lazyHistogram
 	outcomes                                      outcomeCounts
+	endings                                       endingCounts
 
 	errConnect, errDied, errResponse, errTimeout atomic.Uint64
 }
@@ -140,8 +142,8 @@ func newBackend(p *Pool, c BackendConfig, slots int, now time.Time) *Backend {
 }
 
 func (b *Backend) configure(c BackendConfig) {
-	b.configuredWeight.Store(int32(c.Weight))
-	b.weight.Store(int32(c.Weight))
+	b.configuredWeight.Store(int32(c.Weight * weightScale))
+	b.weight.Store(int32(c.Weight * weightScale))
 	b.drain.Store(c.Drain)
 	b.backup.Store(c.Backup)
 	if old := b.name.Load(); old == nil || *old != c.Name {
@@ -177,7 +179,7 @@ func (b *Backend) address() string {
 }
 
 // Weight returns the weight that was given, 1 to MaxWeight.
-func (b *Backend) Weight() int { return int(b.configuredWeight.Load()) }
+func (b *Backend) Weight() int { return int(b.configuredWeight.Load()) / weightScale }
 
 // State returns its current state.
 func (b *Backend) State() State {
@@ -308,12 +310,14 @@ var errUnacked = errors.New("does not acknowledge TCP data")
 func (b *Backend) snapshot() BackendSnapshot {
 	st := b.status.Load()
 	s := BackendSnapshot{
-		ID: b.id, Addr: b.addr, Socket: b.socket, Weight: b.Weight(), Share: int(b.weight.Load()), Backup: b.backup.Load(), MaxConn: int(b.maxConn()), State: b.State(),
+		ID: b.id, Addr: b.addr, Socket: b.socket, Weight: b.Weight(), Share: max(1, int(b.weight.Load())/weightScale), Backup: b.backup.Load(), MaxConn: int(b.maxConn()), State: b.State(),
 		Since: st.since, Reason: st.reason, Failure: st.failure, CheckedAt: st.checked, CheckTook: st.took, Drain: b.drain.Load(),
 	}
 	s.Ejections, s.Spared, s.Full = b.ejections.Load(), b.spared(st), st.full
 	s.Suspect = st.suspect
 	s.Busy = b.busy(st)
+	f := b.fallsNow()
+	s.Falls, s.BadChecksWhenUp = f.count, f.failedWhenUp
 	s.Checks, s.BadChecks = b.checks.Load(), b.failedChecks.Load()
 	if e := b.ejection.Load(); e != nil {
 		s.EjectedUntil = e.until
@@ -349,11 +353,15 @@ func (c *BackendCounters) add(n *backendCounts) {
 	}
 	n.latency.addTo(&c.Latency)
 	c.Outcomes.add(&n.outcomes)
+	c.Endings.add(&n.endings)
 	c.Errors.Connect += n.errConnect.Load()
 	c.Errors.Died += n.errDied.Load()
 	c.Errors.Response += n.errResponse.Load()
 	c.Errors.Timeout += n.errTimeout.Load()
 }
+
+// weightScale multiplies the weights that policies use, so that a weight of 1 can start slowly, too.
+const weightScale = 16
 
 // rampSteps is the number of steps in which a weight grows. minRampStep is the shortest time between two steps.
 const (
@@ -375,7 +383,7 @@ func rampWeight(weight int, up, over time.Duration) int {
 // updateWeight sets the weight that policies use. It returns after how long to call it again; 0 means never. Any
 // goroutine may call it.
 func (b *Backend) updateWeight(now time.Time) (again time.Duration) {
-	w := b.Weight()
+	w := int(b.configuredWeight.Load())
 	if b.pool != nil {
 		over := b.pool.view.Load().cfg.SlowStart
 		if st := b.status.Load(); st.up && now.Sub(st.since) < over {

@@ -24,7 +24,10 @@ func (b *Backend) setMaintenance(on bool) {
 	c := b.pool.proxy.checks
 	if on {
 		b.maint.Store(true)
-		c.post(func() { b.pool.proxy.engine.backendGone(b) })
+		c.post(func() {
+			b.countChange(false)
+			b.pool.proxy.engine.backendGone(b)
+		})
 		return
 	}
 	b.status.Store(notChecked(time.Now()))

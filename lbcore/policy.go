@@ -295,7 +295,7 @@ func (t *strideScheduler) next(avail []*Backend) *Backend {
 	return b
 }
 
-func stride(b *Backend) uint64 { return turnLength / uint64(b.weight.Load()) }
+func stride(b *Backend) uint64 { return turnLength * weightScale / uint64(b.weight.Load()) }
 
 // reset replaces the list by avail. A backend that was there before keeps its place. One that is new, or was
 // away, is due now, and has no turns to make up for.
@@ -397,7 +397,7 @@ func (l *weightTable) draw() (i int) {
 		n := l.rng.Uint32N(l.sums[len(l.sums)-1])
 		i = sort.Search(len(l.sums), func(i int) bool { return l.sums[i] > n })
 		b := l.list[i]
-		if w := b.weight.Load(); w >= int32(b.Weight()) || l.rng.Int32N(int32(b.Weight())) < w {
+		if w, full := b.weight.Load(), b.configuredWeight.Load(); w >= full || l.rng.Int32N(full) < w {
 			break
 		}
 	}

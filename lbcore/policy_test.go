@@ -497,7 +497,7 @@ func TestRandomNeverPicksTwiceTheSameOfTwo(t *testing.T) {
 // A backend in its slow start gets few keys at first.
 func TestHashHeedsASlowStart(t *testing.T) {
 	list := named(2, nil)
-	list[1].weight.Store(10)
+	list[1].weight.Store(10 * weightScale)
 	got, h := 0, hashOf(list, 0)
 	for key := range uint64(10_000) {
 		if h.Pick(list, mix(key)) == list[1] {

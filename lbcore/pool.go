@@ -40,6 +40,7 @@ type Pool struct {
 	former          []formerBackend // the newest last
 	closed          bool
 	peers           PeerView
+	outages         Outages
 	maintenance     []BackendConfig // see SetMaintenance; they are the last of backends
 	nextMaintenance []BackendConfig // it takes effect with the next Set
 	lingering       []*Backend      // they have left, but CloseOnDown spares their connections so far
@@ -78,6 +79,7 @@ type poolSlot struct {
 	responses                       [6]atomic.Uint64
 	latency                         histogram
 	outcomes                        outcomeCounts
+	endings                         endingCounts
 	_                               [64]byte // keeps the next slot, of another core, out of the cache line
 }
 
@@ -244,6 +246,7 @@ func (p *Pool) publish() {
 		v.policies = withTable(v.policies, newMaglev(v.avail))
 	}
 	p.view.Store(v)
+	p.outages.observe(len(v.avail) == 0, time.Now())
 	p.closeLost()
 	p.wakeQueues()
 }
@@ -402,6 +405,7 @@ func (p *Pool) totals() PoolSnapshot {
 	for i := range p.slots {
 		s.Counters.add(&p.slots[i])
 	}
+	s.Outages = p.outages
 	s.Counters.EjectionsRefused = p.ejectRefused.Load()
 	return s
 }
@@ -422,6 +426,7 @@ func (c *PoolCounters) add(n *poolSlot) {
 	}
 	n.latency.addTo(&c.Latency)
 	c.Outcomes.add(&n.outcomes)
+	c.Endings.add(&n.endings)
 }
 
 // healthChanged is called by the checker after a backend went up or down.
@@ -430,6 +435,7 @@ func (p *Pool) healthChanged(b *Backend, st *healthStatus, since time.Time) {
 	if b.maint.Load() { // no check has said so
 		return
 	}
+	b.countChange(st.up)
 	attrs := []any{"pool", p.name, "backend", b.id, "addr", b.address(), "after", st.since.Sub(since).Round(time.Millisecond)}
 	if st.up {
 		p.proxy.log.Info("backend up", attrs...)

@@ -47,6 +47,7 @@ type PoolSnapshot struct {
 	Panic    bool              // all backends get requests, since fewer than PanicThreshold are up
 	Backends []BackendSnapshot // in the order of Pool.Set, and then those in maintenance
 	Counters PoolCounters
+	Outages  Outages
 
 	CloseOnDown bool
 	Present     string // ID of the backend that has all connections; "": see Failback
@@ -74,6 +75,8 @@ type BackendSnapshot struct {
 	CheckedAt time.Time
 	// Checks counts all checks, BadChecks those that failed.
 	Checks, BadChecks uint64
+	// BadChecksWhenUp leaves out those of a backend that was down already. Falls counts how often it has ceased to be up.
+	BadChecksWhenUp, Falls uint64
 	// CheckTook is how long the last check took.
 	CheckTook time.Duration
 	// LastError says how the last request that failed here did so; "" if none has failed. That request may have
@@ -160,6 +163,7 @@ type PoolCounters struct {
 	Sticky                          StickyCounters
 	Latency                         Histogram // as in BackendCounters
 	Outcomes                        Outcomes
+	Endings                         Endings
 }
 
 // StickyCounters count requests by their cookie. Kept: it named a backend that gets requests. Lost: it named
@@ -183,6 +187,7 @@ type BackendCounters struct {
 	Errors  BackendErrors
 
 	Outcomes Outcomes // of the requests whose last attempt was here
+	Endings  Endings
 }
 
 // BackendErrors counts by kind.

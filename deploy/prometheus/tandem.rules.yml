@@ -56,7 +56,7 @@ groups:
           action: "On it: tandem why."
 
       - alert: TandemFailsOverAgainAndAgain
-        expr: sum by (job, group) (increase(tandem_vip_transitions_total{state="active"}[15m])) > 3
+        expr: round(sum by (job, group) (increase(tandem_vip_transitions_total{state="active"}[15m]))) > 3
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }}: group {{ $labels.group }} changed its balancer {{ $value | printf \"%.0f\" }} times in 15 minutes"

@@ -43,10 +43,12 @@ type refusal string
 
 func (r refusal) Error() string { return string(r) }
 
-// The authors of commands, as 'tandem status' shows them. The next weight ends a drain by weight 0, but no other drain.
+// The authors of commands, as 'tandem status' shows them. Tandem has no weight 0, and drains such a server. To HAProxy
+// weight and state are independent, so the author says which of them keeps the server out.
 const (
 	caller         = "HAProxy's runtime socket"
 	callerOfWeight = "HAProxy's runtime socket, by weight 0"
+	callerOfBoth   = "HAProxy's runtime socket, also by weight 0"
 )
 
 // Do runs one line, which may contain several commands separated by ";".
@@ -200,15 +202,16 @@ func (a *API) stat(w []string) (string, error) {
 	})), nil
 }
 
-// server finds BACKEND/SERVER, and returns the ID that orders use for it.
+// server finds BACKEND/SERVER, each by its name or as #NUMBER, and returns the ID that orders use for it.
 func (a *API) server(name string) (b status.Backend, id string, err error) {
 	pool, server, _ := strings.Cut(name, "/")
-	for _, p := range a.own.view(a.Status).Pools {
-		if p.Name != pool {
+	s := a.Status()
+	for i, p := range s.Pools {
+		if pool != p.Name && pool != fmt.Sprint("#", poolID(&s, i)) {
 			continue
 		}
-		for _, b := range p.Backends {
-			if server == ServerName(b) || server == b.Endpoint() {
+		for j, name := range serverNames(&p) {
+			if b := p.Backends[j]; server == name || server == b.Endpoint() || server == fmt.Sprint("#", j+1) {
 				return b, p.Name + "/" + b.ID, nil
 			}
 		}
@@ -218,7 +221,19 @@ func (a *API) server(name string) (b status.Backend, id string, err error) {
 }
 
 func (a *API) state(ctx context.Context, name, state string) (string, error) {
-	return a.setBackend(ctx, name, api.BackendCommand{State: state})
+	switch b, _, err := a.server(name); {
+	case err != nil:
+		return "", err
+	case !setToZero(b):
+		return a.stateBy(ctx, caller, name, state)
+	case state == "ready":
+		return a.stateBy(ctx, callerOfWeight, name, "drain")
+	}
+	return a.stateBy(ctx, callerOfBoth, name, state)
+}
+
+func (a *API) stateBy(ctx context.Context, who, name, state string) (string, error) {
+	return a.setBackend(api.WithCaller(ctx, who), name, api.BackendCommand{State: state})
 }
 
 // setBackend runs one command for the named server.
@@ -322,14 +337,17 @@ func (a *API) weight(ctx context.Context, name, value string) (string, error) {
 	case n == 0 && drainedByWeight(b):
 		return "", nil
 	case n == 0 && out: // it stays out, without a time limit, and the next weight does not change that
-		return a.state(ctx, name, string(b.Override.State))
+		return a.stateBy(ctx, callerOfBoth, name, string(b.Override.State))
 	case n == 0:
-		return a.state(api.WithCaller(ctx, callerOfWeight), name, "drain") // in HAProxy, too, a weight of 0 drains a server
+		return a.stateBy(ctx, callerOfWeight, name, "drain")
 	}
-	if _, err = a.SetBackend(ctx, api.BackendCommand{Backend: id, Weight: &n}); err == nil && drainedByWeight(b) {
-		return a.state(ctx, name, "ready")
+	if _, err = a.SetBackend(ctx, api.BackendCommand{Backend: id, Weight: &n}); err != nil || !setToZero(b) {
+		return "", err
 	}
-	return "", err
+	if drainedByWeight(b) {
+		return a.stateBy(ctx, caller, name, "ready")
+	}
+	return a.stateBy(ctx, caller, name, string(b.Override.State))
 }
 
 // ownWeight returns the weight that the server has without overrides.
@@ -346,14 +364,19 @@ func ownWeight(b status.Backend) int {
 // weightOf returns the server's present weight, which for HAProxy may be 0.
 func weightOf(b status.Backend) int {
 	overridden := b.Override != nil && b.Override.Weight > 0
-	if drainedByWeight(b) || b.ZeroWeight && !overridden {
+	if setToZero(b) || b.ZeroWeight && !overridden {
 		return 0
 	}
 	return b.Weight
 }
 
-func drainedByWeight(b status.Backend) bool {
-	return b.Override != nil && b.Override.State != "" && b.Override.Who == callerOfWeight
+func drainedByWeight(b status.Backend) bool { return keptOutBy(b, callerOfWeight) }
+
+func setToZero(b status.Backend) bool { return keptOutBy(b, callerOfWeight, callerOfBoth) }
+
+// keptOutBy reports whether one of these authors has given b a state.
+func keptOutBy(b status.Backend, authors ...string) bool {
+	return b.Override != nil && b.Override.State != "" && slices.Contains(authors, b.Override.Who)
 }
 
 // Bounds of the runtime socket.

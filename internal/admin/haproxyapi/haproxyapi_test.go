@@ -73,7 +73,7 @@ func TestToolsFindTheirColumns(t *testing.T) {
 		t.Errorf("%q", servers)
 	}
 	down := rows[2]
-	for column, want := range map[string]string{"last_chk": `said "no", and closed`, "downtime": "7", "chkfail": "2", "weight": "50", "type": "2", "addr": "10.0.0.2:80", "qtime": ""} {
+	for column, want := range map[string]string{"last_chk": "said 'no'; and closed", "downtime": "7", "chkfail": "2", "weight": "50", "type": "2", "addr": "10.0.0.2:80", "qtime": ""} {
 		if down[column] != want {
 			t.Errorf("%s is %q, want %q", column, down[column], want)
 		}
@@ -125,6 +125,8 @@ func TestHAProxyCommandsBecomeBackendCommands(t *testing.T) {
 		{"set server web/nine state ready", "No such server.\n\n", ""},
 		{"set server shop/one state ready", "No such backend.\n\n", ""},
 		{"set maxconn server web/one 7", "\n", "web/static 10.0.0.1:80 maxconn 7"},
+		{"set maxconn server web/one 0", "\n", "web/static 10.0.0.1:80 maxconn 1000000"},
+		{"disable server #3/#2", "\n", "web/static 10.0.0.2:80 maint"},
 		{"set maxconn server web/one x", "maxconn string empty or preceded by garbage\n\n", ""},
 		{"set maxconn server web/one", "Require <maxconn>.\n\n", ""},
 		{"set server web/one addr 10.0.0.9", "IP changed from '10.0.0.1' to '10.0.0.9' by 'stats socket command'\n\n", "web/static 10.0.0.1:80 at 10.0.0.9:80"},
@@ -166,6 +168,9 @@ func TestTheNextWeightEndsADrainByWeightZeroAndNoOther(t *testing.T) {
 		{"set weight web/one 0; set weight web/one 0; set weight web/one 50%", "up", 50},
 		{"set weight web/one 50%; set weight web/one 100%", "up", 100},
 		{"set weight web/one 20; set weight web/one 200%", "up", 200},
+		{"disable server web/one; set weight web/one 0; enable server web/one", "drain", 100},
+		{"set weight web/one 0; disable server web/one; enable server web/one; set weight web/one 5", "up", 5},
+		{"set weight web/one 0; disable server web/one; set weight web/one 5; enable server web/one", "up", 5},
 		{"set weight web/one 256%", "up", 256},
 		{"set server web/one state drain; set weight web/one 100", "drain", 100},
 		{"set server web/one state drain; set weight web/one 0; set weight web/one 100", "drain", 100},

@@ -36,7 +36,7 @@ func (o *ownStates) view(read func() status.Status) status.Status {
 	for _, p := range s.Pools {
 		for i := range p.Backends {
 			b := &p.Backends[i]
-			if b.Override == nil || b.Override.State == "" || b.Override.Who != caller {
+			if !keptOutBy(*b, caller, callerOfBoth) {
 				continue
 			}
 			id := p.Name + "/" + b.ID

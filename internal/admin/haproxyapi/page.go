@@ -93,7 +93,8 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		Rows         []Row
 		Here, Result string
 		Admin        bool
-	}{s, Rows(s), here(r), lastResult(r), admin || len(p.admins()) > 0 && len(p.API.Users()) == 0}); err != nil {
+		Process      Row
+	}{s, Rows(s), here(r), lastResult(r), admin || len(p.admins()) > 0 && len(p.API.Users()) == 0, Process(s)}); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
@@ -138,6 +139,7 @@ td:nth-child(-n+3), th:nth-child(-n+3) { text-align: left } tr { border-bottom: 
 .DOWN { color: #d33; font-weight: 600 } .MAINT, .DRAIN { color: #b80 }
 </style>
 <h1>Statistics of {{.Node}}</h1>
+<p>Tandem stands in for HAProxy version {{.Process.Version}}, and has been up for {{.Process.Uptime}}.</p>
 <p>The same as text: <a href="{{.Here}};csv">CSV</a>.</p>
 {{with .Result}}<p role="status"><b>{{.}}</b></p>{{end}}
 <table><tr><th>Proxy<th>Server<th>State<th>Weight<th>Now<th>Requests<th>Bytes in<th>Bytes out<th>Errors<th>Down for (s)<th>Last check{{if .Admin}}<th>Set to{{end}}</tr>

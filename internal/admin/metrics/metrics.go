@@ -47,9 +47,22 @@ func Handler(read func() status.Status) (http.Handler, error) {
 	if err != nil {
 		return nil, err
 	}
+	return serve(r), nil
+}
+
+// HandlerWithHAProxy is like Handler, and also has the metrics of HAProxy's exporter.
+func HandlerWithHAProxy(read func() status.Status) (http.Handler, error) {
+	r := prometheus.NewRegistry()
+	if err := r.Register(haproxyCollector{newCollector(read)}); err != nil {
+		return nil, fmt.Errorf("metrics: %w", err)
+	}
+	return serve(r), nil
+}
+
+func serve(r *prometheus.Registry) http.Handler {
 	return promhttp.HandlerFor(r, promhttp.HandlerOpts{
 		ErrorHandling: promhttp.HTTPErrorOnError, MaxRequestsInFlight: maxScrapes, Timeout: scrapeTimeout,
-	}), nil
+	})
 }
 
 const (
@@ -117,8 +130,9 @@ func (c *collector) Describe(out chan<- *prometheus.Desc) {
 	}
 }
 
-func (c *collector) Collect(out chan<- prometheus.Metric) {
-	s := c.read()
+func (c *collector) Collect(out chan<- prometheus.Metric) { c.collect(c.read(), out) }
+
+func (c *collector) collect(s status.Status, out chan<- prometheus.Metric) {
 	for i, f := range c.families {
 		f.emit(&s, func(v float64, labels ...string) {
 			m, err := prometheus.NewConstMetric(c.descs[i], f.kind, v, labels...)

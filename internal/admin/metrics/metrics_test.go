@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
+	"github.com/tandem-lb/tandem/election"
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
@@ -284,4 +285,44 @@ func row(b *strings.Builder, name, kind string, labels []string, help string) {
 		names = append(names, "`"+l+"`")
 	}
 	fmt.Fprintf(b, "| `%s` | %s | %s | %s |\n", name, kind, strings.Join(names, ", "), help)
+}
+
+func TestCountersOfRareEventsBeginAtZero(t *testing.T) {
+	s := full()
+	s.Groups[0].Transitions, s.Adverts.Refused = nil, nil
+	got := series(t, s, "tandem_vip_transitions_total")
+	if n, there := got["group=default reason=active-silent state=active"]; !there || n != 0 {
+		t.Errorf("before the first failover: %v", got)
+	}
+	for why := election.WhyStarted; !strings.HasPrefix(why.String(), "why("); why++ {
+		if !strings.Contains(fmt.Sprint(got), "reason="+why.String()+" ") {
+			t.Errorf("no series for the reason %v", why)
+		}
+	}
+	if _, there := series(t, s, "tandem_adverts_refused_total")["reason="+election.ErrTag.Error()]; !there {
+		t.Error("no series for adverts with another key")
+	}
+}
+
+func TestHAProxysMetricsHaveEachServerOnceAndNothingThatIsNotMeasured(t *testing.T) {
+	s := full() // as from an older proxy
+	for i := range MaxBackends + 5 {
+		s.Pools[0].Backends = append(s.Pools[0].Backends, status.Backend{ID: fmt.Sprint("b", i), Name: "same", State: "up"})
+	}
+	h, err := HandlerWithHAProxy(func() status.Status { return s })
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
+	for name, want := range map[string]int{
+		"tandem_build_info":                             1,
+		"haproxy_server_status":                         len(haproxyServerStates) * len(s.Pools[0].Backends),
+		"haproxy_server_weight":                         MaxBackends,
+		"haproxy_backend_response_time_average_seconds": 0,
+	} {
+		if got := strings.Count(w.Body.String(), "\n"+name+"{"); got != want {
+			t.Errorf("%d series of %s, want %d", got, name, want)
+		}
+	}
 }

@@ -1,7 +1,6 @@
 package metrics
 
 import (
-	"maps"
 	"slices"
 	"time"
 
@@ -34,10 +33,8 @@ var vipFamilies = []family{
 		"tandem_vip_transitions_total", counter, "Changes of state since the keeper started, by the state entered and why.", labels("group", "state", "reason"),
 		func(s *status.Status, add func(float64, ...string)) {
 			for _, g := range s.Groups {
-				for _, state := range slices.Sorted(maps.Keys(g.Transitions)) {
-					for why, n := range g.Transitions[state] {
-						add(float64(n), g.Name, state, why)
-					}
+				for state, reasons := range transitionReasons {
+					eachKey(withZeros(g.Transitions[state.String()], reasons), add, g.Name, state.String())
 				}
 			}
 		},
@@ -244,9 +241,7 @@ var electionFamilies = []family{
 	{
 		"tandem_adverts_refused_total", counter, "Datagrams on the adverts' port that were refused.", labels("reason"),
 		func(s *status.Status, add func(float64, ...string)) {
-			for _, reason := range slices.Sorted(maps.Keys(s.Adverts.Refused)) {
-				add(float64(s.Adverts.Refused[reason]), reason)
-			}
+			eachKey(withZeros(s.Adverts.Refused, advertRefusals), add)
 		},
 	},
 	{

@@ -50,7 +50,8 @@ type Status struct {
 	Timeline       TimelineFile      `json:"timeline"`
 	AccessLog      AccessLog         `json:"access_log"`
 	Tracing        Tracing           `json:"tracing,omitzero"`
-	Memory         *Memory           `json:"memory,omitempty"` // of the proxy; nil: it has not reported any
+	MaxConn        int               `json:"maxconn,omitempty"` // the proxy's limit for all connections
+	Memory         *Memory           `json:"memory,omitempty"`  // of the proxy; nil: it has not reported any
 
 	Neighbours   []Neighbour   `json:"neighbours,omitempty"`   // BGP neighbours
 	Consul       *Consul       `json:"consul,omitempty"`       // nil: it was not queried

@@ -18,18 +18,22 @@ type Frontend struct {
 	Tunnels int64             `json:"tunnels"`          // part of Current: upgraded to another protocol
 	Retries uint64            `json:"retries"`          // requests sent again to another backend
 	Errors  map[string]uint64 `json:"errors"`           // by reason, which is a fixed word
-	TLS     *TLS              `json:"tls,omitempty"`    // handshakes; nil: none yet
-	HTTP2   *HTTP2            `json:"http2,omitempty"`  // nil: no client has used it yet
+	TLS     *TLS              `json:"tls,omitempty"`    // handshakes; nil: it has no TLS
+	HTTP2   *HTTP2            `json:"http2,omitempty"`  // nil: it is off
 	HTTP3   *HTTP2            `json:"http3,omitempty"`  // likewise
 	Latency Histogram         `json:"latency,omitzero"` // not in the JSON of a [Status]
 	Live    *Live             `json:"live,omitempty"`
 	Rules   []Rule            `json:"rules,omitempty"` // in order
 
-	Compression *Compression `json:"compression,omitempty"` // nil: nothing was compressed yet
+	Compression *Compression `json:"compression,omitempty"` // nil: it is off
 
 	Outcomes Outcomes `json:"outcomes,omitzero"`
 	Recent   *Recent  `json:"recent,omitempty"`  // nil: it has had no clients of late
 	Backlog  int      `json:"backlog,omitempty"` // connections that wait in the kernel to be accepted
+
+	Mode    string `json:"mode,omitempty"`    // http, tcp or udp; empty: the proxy is of release 1.3 or earlier
+	MaxConn int    `json:"maxconn,omitempty"` // the limit for Current: its own, or else that of the proxy
+	Denied  uint64 `json:"denied,omitempty"`  // requests that a rule has answered with 403 or 429
 }
 
 // Refusals are the reasons in a frontend's Errors that come from limits in its configuration. Each has the name of its
@@ -110,6 +114,13 @@ type Pool struct {
 	Outcomes Outcomes `json:"outcomes,omitzero"`
 	Recent   *Recent  `json:"recent,omitempty"`    // nil: it has had no clients of late
 	AppsDown int      `json:"apps_down,omitempty"` // not in Backends: see Outside.Down
+
+	// A proxy of release 1.3 or earlier reports none of these, nor its backends' Endings, Falls and BadChecksWhenUp.
+	Mode    string  `json:"mode,omitempty"` // that of its frontends: http, or tcp for all others
+	Rise    int     `json:"rise,omitempty"` // of its check
+	Fall    int     `json:"fall,omitempty"`
+	Endings Endings `json:"endings,omitzero"`
+	Outages Outages `json:"outages,omitzero"`
 }
 
 // Up returns the number of backends that are up.
@@ -170,6 +181,10 @@ type Backend struct {
 
 	Override *Override `json:"by_hand,omitempty"` // settings made by operators; nil: none
 
+	Endings         Endings `json:"endings,omitzero"`
+	Falls           uint64  `json:"falls,omitempty"`              // how often it has ceased to be up
+	BadChecksWhenUp uint64  `json:"bad_checks_when_up,omitempty"` // part of BadChecks
+
 	ZeroWeight bool `json:"zero_weight,omitempty"` // its own weight is 0: without an override it gets only sticky clients
 
 	DownTime time.Duration `json:"down_time,omitempty"` // total since the control process started, including the present outage
@@ -211,6 +226,8 @@ type Live struct {
 	P50      time.Duration `json:"p50"` // half of the requests were at least this fast; 0: there were none
 	P95      time.Duration `json:"p95"`
 	P99      time.Duration `json:"p99"`
+
+	Connections float64 `json:"connections_per_s,omitempty"` // for a frontend
 
 	// OtherErrors are requests that were not served and are not part of Errors, such as a backend's own 5xx.
 	OtherErrors float64 `json:"other_errors_per_s,omitempty"`

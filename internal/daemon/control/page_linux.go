@@ -185,7 +185,7 @@ func (p *Process) serveStats(ctx context.Context, g *errgroup.Group, socket net.
 	if socket != nil {
 		g.Go(func() error { return a.ServeSocket(ctx, socket) })
 	}
-	scrapes, err := metrics.Handler(p.status)
+	scrapes, err := metrics.HandlerWithHAProxy(p.status)
 	if err != nil {
 		p.log.Error("the statistics have no metrics", "err", err)
 	}

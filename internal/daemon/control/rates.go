@@ -24,6 +24,7 @@ type counters struct {
 	requests, errors, in, out uint64
 	latency                   status.Histogram
 	refused, otherErrors      uint64
+	connections               uint64
 }
 
 func frontendCounters(f *status.Frontend) counters {
@@ -31,7 +32,7 @@ func frontendCounters(f *status.Frontend) counters {
 	if f.Requests == 0 { // mode tcp, whose failures have no status
 		other = f.Outcomes.Unserved()
 	}
-	return counters{f.Requests, f.Status["5xx"] + f.Errors["cut"], f.BytesIn, f.BytesOut, f.Latency, status.Refused(f.Errors), other}
+	return counters{f.Requests, f.Status["5xx"] + f.Errors["cut"], f.BytesIn, f.BytesOut, f.Latency, status.Refused(f.Errors), other, f.Connections}
 }
 
 func backendCounters(b *status.Backend) counters {
@@ -62,7 +63,7 @@ type keyedCounters struct {
 func sampleOf(s *ipc.ProxyState, now time.Time, room int) sample {
 	out := sample{at: now, pools: make([]keyedCounters, 0, room)}
 	add := func(to *[]keyedCounters, key liveKey, c counters) {
-		if c.requests|c.errors|c.in|c.out|c.refused != 0 || len(c.latency.Counts) > 0 {
+		if c.requests|c.errors|c.in|c.out|c.refused|c.connections != 0 || len(c.latency.Counts) > 0 {
 			*to = append(*to, keyedCounters{key, c})
 		}
 	}
@@ -138,7 +139,7 @@ func (r *liveRates) of(key liveKey, now counters) *status.Live {
 	l := &status.Live{
 		Window: r.took, Requests: rate(then.requests, now.requests), Errors: rate(then.errors, now.errors),
 		Refused: rate(then.refused, now.refused), BytesIn: rate(then.in, now.in), BytesOut: rate(then.out, now.out),
-		OtherErrors: rate(then.otherErrors, now.otherErrors),
+		OtherErrors: rate(then.otherErrors, now.otherErrors), Connections: rate(then.connections, now.connections),
 	}
 	h := now.latency.Sub(then.latency)
 	l.P50, l.P95, l.P99 = h.Quantile(0.50, r.bounds), h.Quantile(0.95, r.bounds), h.Quantile(0.99, r.bounds)

@@ -261,9 +261,10 @@ func withoutDetails(pools []status.Pool) []status.Pool {
 		bs := make([]status.Backend, len(p.Backends))
 		for j, b := range p.Backends {
 			b.Status, b.ErrorsBy, b.LastError = nil, nil, ""
+			b.Endings, b.Falls, b.BadChecksWhenUp = status.Endings{}, 0, 0
 			bs[j] = b
 		}
-		p.Backends = bs
+		p.Backends, p.Endings, p.Outages = bs, status.Endings{}, status.Outages{}
 		out[i] = p
 	}
 	return out

@@ -488,7 +488,8 @@ type ProxyState struct {
 	LogLost   uint64            `json:"log_lost,omitempty"`  // lines of the access log that were lost
 	Spans     uint64            `json:"spans,omitempty"`     // of requests, received by a collector
 	SpansLost uint64            `json:"spans_lost,omitempty"`
-	Memory    *status.Memory    `json:"memory,omitempty"` // nil: an older proxy
+	Memory    *status.Memory    `json:"memory,omitempty"`  // nil: an older proxy
+	MaxConn   int               `json:"maxconn,omitempty"` // of all frontends together
 
 	SharesCounts bool `json:"shares_counts,omitempty"` // it knows [Counts]
 	Retired      bool `json:"retired,omitempty"`       // it only drains

@@ -85,6 +85,13 @@ func (c *coder) pool(p, before *status.Pool) {
 	c.counts(&p.Queue, before.Queue)
 	c.histogram(&p.Latency)
 	c.outcomes(&p.Outcomes)
+	c.text(&p.Mode, before.Mode)
+	numbers(c, &p.Rise, &p.Fall)
+	c.endings(&p.Endings)
+	numbers(c, &p.Outages.Count)
+	numbers(c, &p.Outages.Ended)
+	c.flag(&p.Outages.Ongoing)
+	c.times(&p.Outages.Since)
 }
 
 func (c *coder) backend(b, before *status.Backend) {
@@ -111,6 +118,18 @@ func (c *coder) backend(b, before *status.Backend) {
 	c.counts(&b.ErrorsBy, before.ErrorsBy)
 	c.histogram(&b.Latency)
 	c.outcomes(&b.Outcomes)
+	numbers(c, &b.Falls, &b.BadChecksWhenUp)
+	c.endings(&b.Endings)
+}
+
+func (c *coder) endings(e *status.Endings) {
+	if c.is(*e == status.Endings{}) {
+		return
+	}
+	numbers(c, &e.NotConnected, &e.OwnErrors, &e.ClientAborts, &e.ServerAborts, &e.Repeated, &e.Moved)
+	for _, t := range []*status.Times{&e.Mean, &e.Max} {
+		numbers(c, &t.Queue, &t.Connect, &t.Response, &t.Total)
+	}
 }
 
 func (c *coder) outcomes(o *status.Outcomes) {

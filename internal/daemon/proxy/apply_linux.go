@@ -221,6 +221,10 @@ func tlsState(c lbcore.TLSCounters) *status.TLS {
 	if c.Handshakes == 0 && c.Failed.Total() == 0 {
 		return nil
 	}
+	return tlsCounts(c)
+}
+
+func tlsCounts(c lbcore.TLSCounters) *status.TLS {
 	f := c.Failed
 	return &status.TLS{
 		Handshakes: c.Handshakes, Resumed: c.Resumed,
@@ -248,6 +252,10 @@ func http2State(c lbcore.HTTP2Counters) *status.HTTP2 {
 	if c.Connections == 0 {
 		return nil
 	}
+	return http2Counts(c)
+}
+
+func http2Counts(c lbcore.HTTP2Counters) *status.HTTP2 {
 	return &status.HTTP2{
 		Connections: c.Connections, Current: c.Current, Streams: c.Streams,
 		Resets: map[string]uint64{"client": c.ResetsIn, "refused": c.Refused, "own": c.ResetsOut - c.Refused},

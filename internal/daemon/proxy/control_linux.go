@@ -90,6 +90,7 @@ func (p *Process) setBackends(m *ipc.Pools) {
 	for name, maxConn := range m.MaxConn {
 		p.core.SetMaxConn(name, maxConn)
 	}
+	p.maxConns.Store(new(m.MaxConn))
 	wasPartial := p.partial.Swap(m.Partial)
 	p.reloadPartial.Store(m.ReloadPartial)
 	p.listedFor.Store(m.Reload)
@@ -216,6 +217,7 @@ func (p *Process) sendState() {
 	}
 	s.Listed, s.SharesCounts = listed, true
 	s.Frontends = append(s.Frontends, p.relays.states()...)
+	p.addSetup(s)
 	brief := keeperState(s)
 	brief.Warming = warming
 	forwarded := p.relays.forwarded()

@@ -55,7 +55,9 @@ type Process struct {
 	rendezvous             *net.UnixListener             // the shared one; nil unless this proxy serves
 	newKeepers             chan *net.UnixConn
 
-	backendCount atomic.Int64 // in the last report
+	backendCount atomic.Int64                   // in the last report
+	setup        atomic.Pointer[setup]          // what reports say of the configuration
+	maxConns     atomic.Pointer[map[string]int] // ipc.Pools.MaxConn
 
 	labelled     labelled
 	labelUpdates chan labelUpdate
@@ -123,6 +125,7 @@ func (p *Process) run(ctx context.Context) error {
 		return fmt.Errorf("the keeper's first message is %T, not the configuration", first.m)
 	}
 	p.start, p.files = start, first.files
+	p.setup.Store(newSetup(start))
 	if err := p.build(); err != nil {
 		return err
 	}

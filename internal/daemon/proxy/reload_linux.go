@@ -160,6 +160,7 @@ func (p *Process) commit(m *ipc.Commit) error {
 		return err
 	}
 	p.start, p.listeners = r.start, listeners
+	p.setup.Store(newSetup(r.start))
 	if err := p.commitPools(); err != nil {
 		return err
 	}

@@ -77,6 +77,7 @@ func poolState(p *lbcore.PoolSnapshot, backends []status.Backend) status.Pool {
 		RetriesRefused: c.RetriesRefused, EjectionsRefused: c.EjectionsRefused,
 		Requests: c.Requests, Status: classes(c.Responses), Outcomes: outcomes(c.Outcomes),
 		NoBackend: c.NoBackend, Retries: c.Retries, Latency: histogram(&c.Latency),
+		Endings: endings(&c.Endings), Outages: status.Outages(p.Outages),
 	}
 }
 
@@ -95,6 +96,14 @@ func backendState(b *lbcore.BackendSnapshot) status.Backend {
 		Conns: c.Conns, Connects: c.Connects, Reused: c.Reused, BytesIn: c.BytesIn, BytesOut: c.BytesOut,
 		CheckedAt: b.CheckedAt, CheckTook: b.CheckTook, Checks: b.Checks, BadChecks: b.BadChecks, LastError: b.LastError, LastAt: b.LastErrorAt,
 		Latency: histogram(&c.Latency), Outcomes: outcomes(c.Outcomes),
+		Endings: endings(&c.Endings), Falls: b.Falls, BadChecksWhenUp: b.BadChecksWhenUp,
+	}
+}
+
+func endings(e *lbcore.Endings) status.Endings {
+	return status.Endings{
+		NotConnected: e.NotConnected, OwnErrors: e.OwnErrors, ClientAborts: e.ClientAborts, ServerAborts: e.ServerAborts,
+		Repeated: e.Repeated, Moved: e.Moved, Mean: status.Times(e.Mean), Max: status.Times(e.Max),
 	}
 }
 

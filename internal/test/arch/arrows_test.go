@@ -107,7 +107,7 @@ var parts = []part{
 	{"internal/admin/api", imports("config/settings admin/status lbcore/route sys/profile sys/textfile"), "the control socket; rules are passed as they are"},
 	{"internal/admin/web", nil, "the status page is handed what it shows"},
 	{"internal/admin/diagnose", imports("admin/status admin/timeline config config/settings membership"), "pure: interprets the status; it asks the schema which keys need a restart, and membership how apps are named"},
-	{"internal/admin/metrics", imports("admin/diagnose admin/status"), "shows to Prometheus what the status shows to people"},
+	{"internal/admin/metrics", imports("election admin/diagnose admin/status admin/haproxyapi"), "shows to Prometheus what the status shows to people"},
 	{"internal/admin/timeline", imports("admin/status"), "stores what happened"},
 	{"internal/admin/haproxyapi", imports("config/settings admin/status admin/api lbcore/password"), "the status and the commands, in HAProxy's words"},
 

@@ -1,0 +1,38 @@
+package lbcore
+
+import (
+	"testing"
+	"time"
+)
+
+func TestMeanTimesAreThoseOfTheLatestRequestsOfAllLoops(t *testing.T) {
+	var one, two endingCounts
+	want := func(mean, longest time.Duration) {
+		t.Helper()
+		var e Endings
+		e.add(&one)
+		if e.add(&two); e.Mean.Total != mean || e.Max.Total != longest {
+			t.Errorf("%+v, want the mean %v and the maximum %v", e, mean, longest)
+		}
+	}
+	one.observe(&Times{Total: time.Second})
+	one.observe(&Times{Total: time.Second})
+	two.observe(&Times{Total: 4 * time.Second})
+	want(2*time.Second, 4*time.Second)
+	for range 10 * meanWindow {
+		one.observe(&Times{Total: 3 * time.Millisecond})
+		two.observe(&Times{Total: 3 * time.Millisecond})
+	}
+	want(3*time.Millisecond, 4*time.Second)
+}
+
+func TestAWeightOfOneStartsSlowly(t *testing.T) {
+	p, now := new(Pool), time.Now()
+	p.view.Store(&poolView{cfg: &PoolConfig{SlowStart: 4 * time.Second}})
+	old, young := newBackend(p, BackendConfig{Weight: 1}, 1, now), newBackend(p, BackendConfig{Weight: 1}, 1, now)
+	young.status.Store(&healthStatus{up: true, since: now})
+	young.updateWeight(now.Add(time.Second))
+	if got, full := young.weight.Load(), old.weight.Load(); 4*got != full {
+		t.Errorf("after a quarter of the time it has %d of %d", got, full)
+	}
+}
