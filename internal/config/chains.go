@@ -157,7 +157,7 @@ func (s chainSet) refusals(next chainSet) []string {
 		if next.Damaged && len(s.Files) > 0 && certchain.Unrevoked(s.Files[0].PEM, next.Files[0].PEM) > 0 {
 			return []string{"a part of the file is damaged, so revoked certificates would be accepted again"}
 		}
-		return nil
+		return s.newStrayLists(next)
 	}
 	if clients.Refusals(s.chains(), next.chains(), next.Ordered) == nil {
 		return nil
@@ -167,6 +167,17 @@ func (s chainSet) refusals(next chainSet) []string {
 		sound = append(sound, certchain.Parse(f.lastSound()))
 	}
 	return clients.Refusals(sound, next.chains(), next.Ordered)
+}
+
+// newStrayLists describes the revocation lists of next that match no authority, unless s has such a list of that issuer.
+func (s chainSet) newStrayLists(next chainSet) (all []string) {
+	known := certchain.StrayLists(s.file("").PEM)
+	for _, issuer := range certchain.StrayLists(next.file("").PEM) {
+		if !slices.Contains(known, issuer) {
+			all = append(all, strayList(issuer))
+		}
+	}
+	return all
 }
 
 // chainDifference says how the certificates that a key names have changed; "" if it names none.

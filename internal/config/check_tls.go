@@ -337,10 +337,17 @@ func (f *files) authorities(t text, enforcesCRLs bool) []byte {
 	lists := slices.DeleteFunc(blocks, func(b *pem.Block) bool { return b.Type != certchain.CRLBlock })
 	if enforcesCRLs {
 		out.Write(f.revocationLists(t, lists))
+		for _, issuer := range certchain.StrayLists(out.Bytes()) {
+			f.warn(t.At, t.V+": "+strayList(issuer), "append the list that your authority has signed with its present key; if this one is of an intermediate authority, add its certificate")
+		}
 	} else if len(lists) > 0 {
 		f.warn(t.At, fmt.Sprintf("the revocation list in %s has no effect here", t.V), "only those in client_ca_file are enforced")
 	}
 	return out.Bytes()
+}
+
+func strayList(issuer string) string {
+	return fmt.Sprintf("the revocation list of %q matches no authority in the file, so revoked clients may be accepted", issuer)
 }
 
 // revocationLists returns the readable ones as PEM.

@@ -50,6 +50,7 @@ control.status_certificate = "status.pem"
 		{disk{"clients.pem": ct.PEM(old, ct.Issue(root, "Old", ct.CA))}, ""},
 		{disk{"clients.pem": ct.PEM(root) + root.Revoke(5*ct.Day)}, ""},
 		{disk{"clients.pem": ct.PEM(root) + root.Revoke(-ct.Day)}, "it still counts"},
+		{disk{"clients.pem": ct.PEM(root) + ct.Issue(nil, "Stranger", ct.CA).Revoke(5*ct.Day)}, "matches no authority"},
 		{disk{"clients.pem": ct.PEM(root) + "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n"}, "list is damaged"},
 		{disk{"backends.pem": ct.PEM(root) + root.Revoke(ct.Day)}, "has no effect"},
 		{disk{"clients.pem": ct.PEM(root) + string(der.Bytes[:99])}, "binary data"},

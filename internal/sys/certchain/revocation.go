@@ -1,13 +1,13 @@
 package certchain
 
 import (
-	"bytes"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/asn1"
 	"fmt"
 	"math/big"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/crypto/cryptobyte"
@@ -88,9 +88,45 @@ func leadingCRL(data []byte) []byte {
 // HasCRL reports whether a PEM text has a revocation list.
 func HasCRL(text []byte) bool { return len(slices.Collect(blocks(text, CRLBlock))) > 0 }
 
-// revokes spares a root, whose serial number is often chosen apart from those that it gives out.
-func (l *CRL) revokes(c *x509.Certificate) bool {
-	return !selfIssued(c) && bytes.Equal(l.rawIssuer, c.RawIssuer) && mayBeSameKey(l.keyID, c.AuthorityKeyId) && l.serials[c.SerialNumber.String()]
+// isFrom reports whether the list is that of the authority with this name and key.
+func (l *CRL) isFrom(name pkix.Name, keyID []byte) bool {
+	return slices.EqualFunc(l.Issuer.Names, name.Names, sameAttribute) && mayBeSameKey(l.keyID, keyID)
+}
+
+// sameAttribute ignores the encoding, the case and repeated spaces (RFC 5280, 7.1).
+func sameAttribute(a, b pkix.AttributeTypeAndValue) bool {
+	words := func(v any) []string { return strings.Fields(fmt.Sprint(v)) }
+	return a.Type.Equal(b.Type) && slices.EqualFunc(words(a.Value), words(b.Value), strings.EqualFold)
+}
+
+// matches reports whether the list is that of one of the authorities, or of an issuer of theirs.
+func (l *CRL) matches(authorities Chain) bool {
+	return slices.ContainsFunc(authorities, func(a *x509.Certificate) bool {
+		return l.isFrom(a.Subject, a.SubjectKeyId) || !selfIssued(a) && l.isFrom(a.Issuer, a.AuthorityKeyId)
+	})
+}
+
+// StrayLists returns the issuers of the revocation lists in a PEM text that match none of its authorities.
+func StrayLists(text []byte) (issuers []string) {
+	authorities := Parse(text)
+	for der := range blocks(text, CRLBlock) {
+		if l, err := ParseCRL(der); err == nil && !l.matches(authorities) {
+			issuers = append(issuers, Name(l.Issuer))
+		}
+	}
+	return issuers
+}
+
+// A serial number with more bits than this is random, so that no two authorities give it out.
+const countedSerialBits = 48
+
+// revokes spares a root, whose serial number is often chosen apart from those that it gives out. A list that matches none
+// of the authorities still counts where a serial number can mean only one certificate.
+func (l *CRL) revokes(c *x509.Certificate, authorities Chain) bool {
+	if selfIssued(c) || !l.serials[c.SerialNumber.String()] {
+		return false
+	}
+	return l.isFrom(c.Issuer, c.AuthorityKeyId) || c.SerialNumber.BitLen() > countedSerialBits && !l.matches(authorities)
 }
 
 // Revocations returns a check that refuses a verified chain if a revocation list in a PEM text names one of its
@@ -113,7 +149,7 @@ func Revocations(text []byte) (check func(chain []*x509.Certificate) error, _ er
 	}
 	return func(chain []*x509.Certificate) error {
 		for _, c := range slices.Concat(Chain(chain), above[string(chain[len(chain)-1].Raw)]) {
-			if slices.ContainsFunc(lists, func(l *CRL) bool { return l.revokes(c) }) {
+			if slices.ContainsFunc(lists, func(l *CRL) bool { return l.revokes(c, authorities) }) {
 				return fmt.Errorf("the certificate of %s, serial %02X, is revoked", Name(c.Subject), c.SerialNumber.Bytes())
 			}
 		}

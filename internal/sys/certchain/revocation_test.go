@@ -66,3 +66,29 @@ func TestASerialIsWrittenAsOpenSSLDoes(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestAListWithAnotherIssuerCountsWhereItCanMeanNobodyElse(t *testing.T) {
+	root := ct.Issue(nil, "Our Root", ct.CA)
+	respelled := ct.Issue(nil, "our  root", ct.CA, func(c *ct.Cert) { c.Key = root.Key })
+	rekeyed, stranger := ct.Issue(nil, "Our Root", ct.CA), ct.Issue(nil, "Stranger", ct.CA)
+	random, counted := ct.Issue(root, "ann"), ct.Issue(root, "bob", func(c *ct.Cert) { c.SerialNumber = big.NewInt(2) })
+	for i, c := range []struct {
+		issuer, client *ct.Cert
+		stray, revoked bool
+	}{
+		{respelled, counted, false, true},
+		{rekeyed, random, true, true},
+		{stranger, random, true, true},
+		{stranger, counted, true, false},
+	} {
+		text := []byte(ct.PEM(root) + c.issuer.Revoke(ct.Day, c.client))
+		check, err := Revocations(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = check(Chain{c.client.Certificate, root.Certificate})
+		if stray := StrayLists(text); (err != nil) != c.revoked || (stray != nil) != c.stray {
+			t.Errorf("case %d: %v, stray lists %q", i, err, stray)
+		}
+	}
+}
