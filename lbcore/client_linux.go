@@ -470,7 +470,7 @@ func (c *client) timedOut() {
 func (c *client) begin(peer netip.Addr) {
 	v := c.f.view.Load()
 	switch {
-	case len(v.cfg.AcceptProxy) > 0 && v.expectsProxyHeader(peer.Unmap()):
+	case len(v.cfg.AcceptProxy) > 0 && v.expectsProxyHeader(peer.Unmap()) && c.mayConnect(v.limiter):
 		c.phase = phaseProxyHeader
 		c.w.Wheel.Set(&c.timer, c, c.w.Now()+v.cfg.Timeouts.Header)
 	default:
@@ -539,6 +539,7 @@ func (c *client) readProxyHeader() bool {
 	c.readable = true
 	if !h.Local {
 		via := &transport{port: strconv.AppendUint(nil, uint64(h.Dst.Port()), 10), proto: c.via.proto, src: h.Src, dst: h.Dst}
+		via.proxy = netip.AddrFrom16(c.peer)
 		if h.TLS {
 			via.proto = protoHTTPS
 		}

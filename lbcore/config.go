@@ -70,7 +70,7 @@ type FrontendConfig struct {
 	// Forwarded says which fields tell backends the client's address: "x-forwarded" (the default), "forwarded",
 	// "both" or "none". What clients write there about themselves is dropped in any case.
 	Forwarded string
-	// Trusted are the networks of proxies in front of this one, at most MaxTrusted. What they write into those
+	// Trusted are the networks of proxies in front of this one, at most route.MaxNetworks. What they write into those
 	// fields goes on, with our own entry after it.
 	Trusted []netip.Prefix
 	// Via is the pseudonym that requests get in the field Via (RFC 9110, 7.6.3), at most MaxVia bytes of

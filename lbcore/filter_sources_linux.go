@@ -30,10 +30,23 @@ func (c *client) checkSource(v *frontendView) bool {
 	return false
 }
 
+// mayConnect applies SourceLimits.ConnectFrom. g may be nil.
+func (c *client) mayConnect(g *sourceLimiter) bool {
+	if g == nil || g.connectFrom.Empty() {
+		return true
+	}
+	if proxy := c.connection().via.proxy; proxy.IsValid() {
+		return g.connectFrom.Contains(proxy)
+	}
+	return g.connectFrom.Contains(netip.AddrFrom16(c.peer))
+}
+
 // admit decides whether to accept a connection, and counts it.
 func (c *client) admit(v *frontendView) refusal {
 	g, a := v.limiter, netip.AddrFrom16(c.peer).Unmap()
 	switch tcp := v.cfg.Mode == ModeTCP; {
+	case !c.mayConnect(g):
+		return sourceDenied
 	case !tcp && v.forwarded.trusts(a):
 		return notRefused // the source of each request is checked later
 	case !g.allows(a):
@@ -71,7 +84,7 @@ func newSourceFilter(v *frontendView) filter {
 		}
 		x.source = v.forwarded.source(netip.AddrFrom16(c.peer).Unmap(), &x.req)
 		switch {
-		case !g.allows(x.source):
+		case !g.allows(x.source), !c.mayConnect(g): // the lists may have changed since it connected
 			return x.refuseSource(sourceDenied)
 		case g.rate.On():
 			return x.limitRate(g.rate, 0)

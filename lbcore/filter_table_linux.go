@@ -108,6 +108,9 @@ func (x *exchange) requestChanges() *http1.Fields {
 	for _, name := range [...]string{fwd.addrField, fwd.idField, fwd.hostField} {
 		x.req.Drop(name) // so that no substitution brings the client's value back
 	}
+	for e := range t.each(x.fitting) { // likewise
+		x.req.DropMatching(e.request.dropped)
+	}
 	x.dropForgedIdentity()
 	f.Reset(true)
 	f.Merge(t.identity)
@@ -136,6 +139,9 @@ func (x *exchange) responseChanges(p *http1.Response) *http1.Fields {
 	f.Merge(x.responseEdits)
 	if p != nil {
 		f.Merge(x.signInResponse)
+		for e := range x.view.table.each(x.fitting) {
+			p.DropMatching(e.response.dropped)
+		}
 	}
 	for e := range x.view.table.each(x.fitting) {
 		f.Merge(e.response.fields)

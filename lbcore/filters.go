@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"iter"
 	"math/bits"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -44,6 +45,7 @@ type filterEntry struct {
 
 // headerChanges is what an entry does to one head.
 type headerChanges struct {
+	dropped       []*regexp.Regexp // names of received headers
 	fields        *http1.Fields
 	formatted     []formattedHeader
 	substitutions []http1.Substitution
@@ -55,6 +57,14 @@ func newHeaderChanges(e http1.Edit, edits []route.HeaderEdit, requests bool) (c 
 	}
 	c.fields, err = http1.NewEdit(e, requests)
 	return c, err
+}
+
+// namePatterns compiles valid expressions for names of headers.
+func namePatterns(expressions []string) (all []*regexp.Regexp) {
+	for _, e := range expressions {
+		all = append(all, regexp.MustCompile("(?i)"+e))
+	}
+	return all
 }
 
 // newFilterTable returns nil if there are no filters. The rates have no IDs yet.
@@ -77,6 +87,7 @@ func newFilterTable(c *FrontendConfig, pools map[string]*Pool) (*filterTable, er
 		if e.response, err = newHeaderChanges(http1.Edit{Set: f.SetResponse, Add: f.AddResponse, Remove: f.RemoveResponse}, f.EditResponse, false); err != nil {
 			return nil, fmt.Errorf("filter %q: %w", f.Name, err)
 		}
+		e.request.dropped, e.response.dropped = namePatterns(f.RemoveRequestRegex), namePatterns(f.RemoveResponseRegex)
 		e.request.formatted = newFormattedHeaders(f.FormatRequest, logformat.InRequest)
 		e.response.formatted = newFormattedHeaders(f.FormatResponse, logformat.InResponse)
 		if f.Auth != "" {

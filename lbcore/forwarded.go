@@ -18,8 +18,8 @@ const (
 
 // Bounds of FrontendConfig.
 const (
-	MaxTrusted = 100
-	MaxVia     = 64 // bytes
+	MaxTrusted = 100 // in all versions; this one takes [route.MaxNetworks]
+	MaxVia     = 64  // bytes
 )
 
 var (
@@ -31,7 +31,7 @@ var (
 type forwardedHeaders struct {
 	xForwarded, standard bool
 	via                  []byte
-	trusted              []netip.Prefix
+	trusted              route.Networks
 	trustedField         []byte // FrontendConfig.TrustedHeader
 	addrField            string // FrontendConfig.ClientAddressHeader
 	idField              string // FrontendConfig.RequestIDHeader
@@ -43,7 +43,7 @@ func newForwardedHeaders(c *FrontendConfig) forwardedHeaders {
 		xForwarded: c.Forwarded == ForwardedX || c.Forwarded == ForwardedBoth,
 		standard:   c.Forwarded == ForwardedStandard || c.Forwarded == ForwardedBoth,
 		via:        []byte(c.Via),
-		trusted:    c.Trusted,
+		trusted:    route.NewNetworks(c.Trusted),
 
 		trustedField: []byte(c.TrustedHeader),
 		addrField:    c.ClientAddressHeader,
@@ -54,12 +54,7 @@ func newForwardedHeaders(c *FrontendConfig) forwardedHeaders {
 
 // trusts reports whether a is a trusted proxy, which may name its own clients.
 func (t *forwardedHeaders) trusts(a netip.Addr) bool {
-	for _, p := range t.trusted {
-		if p.Contains(a) {
-			return true
-		}
-	}
-	return false
+	return t.trusted.Contains(a)
 }
 
 // redirectsAll reports whether RedirectHTTPS leaves no request, since no proxy in front can have ended TLS.
@@ -89,8 +84,8 @@ func (c *FrontendConfig) checkForwarded(bad func(string, ...any)) {
 	if len(c.Via) > MaxVia || !visible(c.Via) {
 		bad("via %q: want at most %d visible ASCII characters", c.Via, MaxVia)
 	}
-	if len(c.Trusted) > MaxTrusted {
-		bad("%d trusted networks: want at most %d", len(c.Trusted), MaxTrusted)
+	if len(c.Trusted) > route.MaxNetworks {
+		bad("%d trusted networks: want at most %d", len(c.Trusted), route.MaxNetworks)
 	}
 	for _, p := range c.Trusted {
 		if !p.IsValid() || p.Addr().Is4In6() || p != p.Masked() {

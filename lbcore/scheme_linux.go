@@ -8,7 +8,7 @@ import (
 
 // readScheme remembers the scheme that a trusted proxy names, since the response needs it, too.
 func (x *exchange) readScheme() {
-	if fwd := &x.view.forwarded; len(fwd.trusted) > 0 && fwd.trusts(netip.AddrFrom16(x.c.peer).Unmap()) {
+	if fwd := &x.view.forwarded; !fwd.trusted.Empty() && fwd.trusts(netip.AddrFrom16(x.c.peer).Unmap()) {
 		s := fwd.scheme(&x.req)
 		x.schemeNamed, x.namedHTTPS = s != nil, bytes.Equal(s, protoHTTPS)
 	}

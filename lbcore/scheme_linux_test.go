@@ -1,6 +1,7 @@
 package lbcore_test
 
 import (
+	"bufio"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -8,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
 	"github.com/tandem-lb/tandem/lbcore/route"
 )
@@ -79,5 +81,43 @@ func TestFiltersSetAndRemoveForwardedHeaders(t *testing.T) {
 		if _, body := l.expectStatus(t, 200, "a", path, sent); body != want {
 			t.Errorf("%s: %s, want %s", path, body, want)
 		}
+	}
+}
+
+func TestOnlyTheCDNMayConnectAndItsVisitorsCanBeBlocked(t *testing.T) {
+	l := behindCDN(t)
+	l.fe.Sources = lbcore.SourceLimits{ConnectFrom: networks("127.0.0.0/8"), Deny: networks("198.51.100.7/32")}
+	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
+	l.expectStatus(t, 200, "a", "/", "X-Forwarded-For: 192.0.2.1\r\n")
+	l.expectStatus(t, 403, "a", "/", "X-Forwarded-For: 198.51.100.7\r\n")
+	l.fe.Sources.ConnectFrom = networks("192.0.2.0/24")
+	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
+	l.expectStatus(t, 403, "a", "/", "X-Forwarded-For: 192.0.2.1\r\n")
+}
+
+func TestConnectFromSeesWhoSendsAPROXYHeader(t *testing.T) {
+	l := behindCDN(t)
+	l.fe.AcceptProxy, l.fe.Sources.ConnectFrom = networks("127.0.0.0/8"), networks("127.0.0.2/32")
+	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
+	for from, client := range map[string]string{"127.0.0.2": "192.0.2.1", "127.0.0.3": "127.0.0.2"} {
+		conn := testenv.DialFrom(t, from, l.addr)
+		fmt.Fprintf(conn, "PROXY TCP4 %s 192.0.2.2 4711 80\r\nGET / HTTP/1.0\r\n\r\n", client)
+		status, _ := bufio.NewReader(conn).ReadString('\n')
+		if strings.Contains(status, " 200 ") != (from == "127.0.0.2") {
+			t.Errorf("%s names %s, and gets %q", from, client, status)
+		}
+	}
+}
+
+func TestHeadersAreRemovedByAnExpression(t *testing.T) {
+	l := behindCDN(t)
+	l.fe.Filters = []route.Filter{{
+		Rule:               route.Rule{Name: "all", AddRequest: [][2]string{{"X-Real-IP", "ours"}}},
+		RemoveRequestRegex: []string{"^x-", "host"}, RemoveResponseRegex: []string{"^content-"},
+	}}
+	must(t, l.SetFrontends([]lbcore.FrontendConfig{l.fe}))
+	h, body := l.expectStatus(t, 200, "a", "/", "X-REAL-IP: forged\r\nX-Forwarded-For: forged\r\nX-Forwarded-Host: forged\r\n")
+	if !strings.HasSuffix(body, "[127.0.0.1] [] [ours]") || h.Get("Content-Type") != "" || h.Get("Content-Length") == "" {
+		t.Errorf("the app got %s, and the client %v", body, h)
 	}
 }

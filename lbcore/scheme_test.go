@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"strconv"
 	"testing"
+
+	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
 type headerList [][2][]byte
@@ -15,7 +17,7 @@ func (h headerList) Field(i int) (name, value []byte) { return h[i][0], h[i][1] 
 func FuzzSchemeAndPort(f *testing.F) {
 	f.Add([]byte(`for=1.2.3.4;proto="https", for=10.0.0.1;proto=http`))
 	f.Add([]byte("[::1]:8443"))
-	fwd := forwardedHeaders{trusted: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}
+	fwd := forwardedHeaders{trusted: route.NewNetworks([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")})}
 	f.Fuzz(func(t *testing.T, value []byte) {
 		s := fwd.scheme(headerList{{forwarded, value}, {forwardedProto, value}})
 		if s != nil && !bytes.Equal(s, protoHTTP) && !bytes.Equal(s, protoHTTPS) {

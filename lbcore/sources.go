@@ -12,7 +12,7 @@ import (
 // A source is an IPv4 address, or a network of IPv6 addresses. For a request, it is the client's address as a
 // proxy in FrontendConfig.Trusted reports it. Without such a report, it is the address in the PROXY header, if
 // there must be one. Otherwise it is that of the connection. Only the requests on a trusted proxy's connection
-// tell which clients it stands for, so such connections are neither counted nor refused.
+// tell which clients it stands for, so such connections are not counted, and only ConnectFrom refuses them.
 //
 // A refused HTTP request is answered with 403 or 429. A connection that begins with TLS is reset before the
 // handshake, and so is one of ModeTCP.
@@ -32,6 +32,9 @@ type SourceLimits struct {
 	// Remembered is how many sources are remembered, for Rate and the rates of rules together: 1024 to 4194304,
 	// at 32 bytes each; 0 means 65536. Package limit says what happens if there are more.
 	Remembered int
+	// ConnectFrom are the networks from which connections may come, at most route.MaxNetworks; empty: all. Unlike in
+	// Allow, the address of the connection itself counts, whichever client a proxy names.
+	ConnectFrom []netip.Prefix
 }
 
 // MaxNetworks is how many networks all versions take in SourceLimits.Allow and Deny. This one takes [route.MaxNetworks].
@@ -59,7 +62,7 @@ func (c *FrontendConfig) checkSources(bad func(string, ...any)) {
 			bad("rate of each source: %s", msg)
 		}
 	}
-	for _, list := range [][]netip.Prefix{s.Allow, s.Deny} {
+	for _, list := range [][]netip.Prefix{s.Allow, s.Deny, s.ConnectFrom} {
 		if len(list) > route.MaxNetworks {
 			bad("%d networks: want at most %d", len(list), route.MaxNetworks)
 		}
@@ -75,6 +78,7 @@ func (c *FrontendConfig) checkSources(bad func(string, ...any)) {
 // counts.
 type sourceLimiter struct {
 	allow, deny route.Networks
+	connectFrom route.Networks
 	rate        limit.Rate
 	buckets     *limit.Buckets // for this rate and those of the rules; nil: there is no rate
 	maxConn     int
@@ -86,6 +90,7 @@ type sourceLimiter struct {
 func (f *frontend) newSourceLimiter(v *frontendView) *sourceLimiter {
 	s := &v.cfg.Sources
 	g := &sourceLimiter{allow: route.NewNetworks(s.Allow), deny: route.NewNetworks(s.Deny), rate: limit.NewRate(s.Rate), maxConn: s.MaxConn, prefix6: s.Prefix6}
+	g.connectFrom = route.NewNetworks(s.ConnectFrom)
 	rates, bySource := g.rate.On(), len(v.cfg.Trusted) > 0 && (v.cfg.TrustedHeader != "" || v.logLine != nil)
 	if v.rules != nil {
 		bySource = bySource || v.rules.table.BySource()
@@ -103,7 +108,7 @@ func (f *frontend) newSourceLimiter(v *frontendView) *sourceLimiter {
 		f.buckets, f.tableSize = limit.NewBuckets(s.Remembered), s.Remembered
 	}
 	g.buckets = f.buckets
-	if !rates && !bySource && g.maxConn == 0 && g.allow.Empty() && g.deny.Empty() {
+	if !rates && !bySource && g.maxConn == 0 && g.allow.Empty() && len(s.Deny)+len(s.ConnectFrom) == 0 {
 		return nil
 	}
 	return g

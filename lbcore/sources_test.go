@@ -2,8 +2,11 @@ package lbcore
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/tandem-lb/tandem/lbcore/route"
 )
 
 func TestAHopNamesItsClient(t *testing.T) {
@@ -24,9 +27,9 @@ func TestWhatABackendCannotBeToldIsRefused(t *testing.T) {
 	}.withDefaults()
 	wantError(t, err, `forwarded "x"`, `via "a b"`, "trusted invalid Prefix", "trusted 10.0.0.1/8", "trusted ::ffff:10.0.0.0/104")
 	_, err = FrontendConfig{
-		Name: "http", Listeners: []int{3}, Via: strings.Repeat("v", MaxVia+1), Trusted: make([]netip.Prefix, MaxTrusted+1),
+		Name: "http", Listeners: []int{3}, Via: strings.Repeat("v", MaxVia+1), Trusted: slices.Repeat([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, route.MaxNetworks+1),
 	}.withDefaults()
-	wantError(t, err, "at most 64", "at most 100")
+	wantError(t, err, "at most 64", "at most 1000000")
 	f, err := FrontendConfig{Name: "http", Listeners: []int{3}}.withDefaults()
 	if err != nil || f.Forwarded != ForwardedX {
 		t.Errorf("%q, %v", f.Forwarded, err)

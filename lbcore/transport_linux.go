@@ -25,6 +25,7 @@ type transport struct {
 	proto      []byte         // http or https, for backends
 	tls        *tlsConn       // nil: no TLS
 	src, dst   netip.AddrPort // from a PROXY header; else invalid
+	proxy      netip.Addr     // which has sent that header
 	verifiedBy *x509.CertPool // who signed the certificate that the client had to show; nil: it was not asked for one
 	server     *tlsServer     // that made the handshake; nil: none did, or this is a stream
 	peer       *tlsPeer       // nil until client.tlsPeer is called

@@ -72,6 +72,7 @@ func protections(f *settings.Frontend) map[string][]string {
 				}
 			}
 			add(f.TLS != nil && f.TLS.ClientCerts != "", "client certificates")
+			add(len(f.Sources.ConnectFrom) > 0, "connect_from")
 			add(len(f.Sources.Allow)+len(f.Sources.Deny) > 0, "allow or deny")
 			add(r.Auth != "", "a password")
 			add(r.Rate != nil, "a rate limit")

@@ -52,6 +52,8 @@ type frontendChecker struct {
 	raw   *rawFrontend
 	pools map[string]bool          // existing pools
 	auths map[string]settings.Auth // by name
+
+	behindProxy bool // also by trusted_files
 }
 
 func (c *frontendChecker) frontend() settings.Frontend {
@@ -64,10 +66,14 @@ func (c *frontendChecker) frontend() settings.Frontend {
 	f.HostHeader = c.addedHeader(raw.HostHeader, "X-Forwarded-Host")
 	f.SNI, f.Sources, f.HTTP2 = c.sniPools(), raw.Sources, c.http2()
 	c.accessFiles("", &raw.rawAccessFiles, &f.Sources.Allow, &f.Sources.Deny)
+	c.addNetworks("", raw.TrustedFiles, &f.Trusted)
+	c.behindProxy = f.BehindProxy()
+	c.addAllowed("", raw.ConnectFromFiles, &f.Sources.ConnectFrom)
 	f.Sources.Rate = c.rate(raw.SourceRate)
 	f.TLS, f.Compression = c.tls(&raw.TLS, len(raw.LabelHosts.V) > 0), c.compression()
 	f.Rules, f.Filters, f.Auth = c.rules(), c.filters(), c.auth()
 	c.identity(&f)
+	c.warnAllowedProxies(&f)
 	c.alpn(&f)
 	f.KeySecret = c.keySecret(f.Filters)
 	f.ErrorPages, f.ResponseHeaders = c.errorPages(raw.ErrorPages), c.responseHeaders(raw.ResponseHeaders)
@@ -128,7 +134,7 @@ func (c *frontendChecker) poolOf(f *settings.Frontend) {
 
 // redirectsAll reports whether redirect leaves no request, since no proxy in front can have ended TLS.
 func (c *frontendChecker) redirectsAll() bool {
-	return c.raw.Redirect.V == "https" && !c.raw.BehindProxy()
+	return c.raw.Redirect.V == "https" && !c.behindProxy
 }
 
 // maxVia limits a pseudonym, which is part of every request.
@@ -270,6 +276,7 @@ func (c *frontendChecker) mode(f *settings.Frontend) {
 		c.noEffect(why, remedy, raw.leafOf(&raw.Tunnel))
 	}
 	c.noEffect(why, remedy, raw.leafOf(&raw.AcceptProxy), raw.leafOf(&raw.Header), raw.leafOf(&raw.Conns), raw.SourceRate)
+	c.noEffect(why, remedy, raw.leafOf(&raw.ConnectFrom), raw.ConnectFromFiles)
 	if raw.TLS.Key != (position{}) {
 		c.add(raw.TLS.Key, "[frontend.tls] "+why, remedy)
 	}
@@ -316,7 +323,7 @@ func (c *frontendChecker) trustedHeader() string {
 	case !t.Set || t.Bad:
 	case len((&route.Rule{Headers: [][2]string{{t.V}}}).Problems()) > 0 || strings.EqualFold(t.V, "forwarded"):
 		c.add(t.At, fmt.Sprintf("%q is not the name of a header with an address", t.V), `for example "CF-Connecting-IP"`)
-	case len(c.raw.listOf(&c.raw.Trusted).V) == 0 && !c.partial:
+	case len(c.raw.listOf(&c.raw.Trusted).V)+len(c.raw.TrustedFiles.V) == 0 && !c.partial:
 		c.warn(t.At, "trusted_header has no effect without trusted", "list the networks of the proxies that send it in trusted")
 	}
 	return t.V
@@ -525,6 +532,9 @@ func (c *frontendChecker) rules() (all []route.Rule) {
 }
 
 func matchesAll(r *route.Rule) bool {
+	if r.ReadsCertificate() {
+		return false
+	}
 	return len(r.Hosts)+len(r.Methods)+len(r.Paths)+len(r.Prefixes)+len(r.Headers)+len(r.HeaderRegex)+len(r.QueryRegex)+len(r.Sources) == 0 && r.Regex+r.HostRegex == "" && !r.Negates()
 }
 

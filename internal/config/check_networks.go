@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
@@ -19,9 +20,33 @@ var noClient = netip.PrefixFrom(netip.IPv6Unspecified(), 128)
 // accessFiles adds the networks of allow_files and deny_files. table names a filter, or is empty for the frontend itself.
 func (c *frontendChecker) accessFiles(table string, raw *rawAccessFiles, allow, deny *[]netip.Prefix) {
 	c.addNetworks(table, raw.DenyFiles, deny)
-	if c.addNetworks(table, raw.AllowFiles, allow) && len(*allow) == 0 {
-		c.add(raw.AllowFiles.At, raw.AllowFiles.V[0].V+" has no network, so every client would be refused",
+	c.addAllowed(table, raw.AllowFiles, allow)
+}
+
+// addAllowed is addNetworks for a list that must not stay empty, since it would then admit everybody.
+func (c *frontendChecker) addAllowed(table string, names list, to *[]netip.Prefix) {
+	if c.addNetworks(table, names, to) && len(*to) == 0 {
+		c.add(names.At, names.V[0].V+" has no network, so every client would be refused",
 			`if that is meant, write deny = ["0.0.0.0/0", "::/0"] instead`)
+	}
+}
+
+// warnAllowedProxies warns of an allow that names a network of the proxies in front, and so seems to be meant for their
+// connections.
+func (c *frontendChecker) warnAllowedProxies(f *settings.Frontend) {
+	proxies := map[netip.Prefix]bool{}
+	for _, p := range slices.Concat(f.Trusted, f.AcceptProxy) {
+		proxies[p] = p.Bits() > 0
+	}
+	check := func(at position, allow []netip.Prefix) {
+		if i := slices.IndexFunc(allow, func(p netip.Prefix) bool { return proxies[p] }); i >= 0 {
+			c.warn(at, fmt.Sprintf("allow has %s, a network of your proxies, but it applies to the visitors that they name: those from elsewhere are refused", allow[i]),
+				"to let only the proxies connect, use connect_from or connect_from_files of the frontend instead")
+		}
+	}
+	check(c.raw.Key, f.Sources.Allow)
+	for i, raw := range c.raw.Filter[:min(len(c.raw.Filter), len(f.Filters))] {
+		check(raw.Key, f.Filters[i].Allow)
 	}
 }
 

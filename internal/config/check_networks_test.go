@@ -60,12 +60,33 @@ func TestTheLimitsOfFilesWithNetworks(t *testing.T) {
 		{"deny_files = ['l']", full + "::2", "more than 200000 networks"},
 		{"deny_files = ['l']", strings.Repeat("#", netlist.MaxBytes+1), "larger than"},
 		{"deny_files = ['l']", "", "<nil>"},
+		{"connect_from_files = ['l']", "", "every client would be refused"},
+		{"connect_from_files = ['l']\nmode = 'udp'", "::1", "only to proxied connections"},
+		{"trusted_files = ['l']\nredirect = 'https'", "::1", "<nil>"},
 		{"allow_files = ['l']", "", "every client would be refused"},
 		{"allow_files = ['l']", "::1\nnot found", "l: line 2 is neither"},
 		{"deny_files = ['l']\nmode = 'forward'", "::1", "only to proxied connections"},
 	} {
 		if _, err := withList(c.keys, c.file); !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s with %.20q: got %v, want %s", c.keys, c.file, err, c.want)
+		}
+	}
+}
+
+func TestAnAllowWithTheNetworksOfTheProxiesGetsAWarning(t *testing.T) {
+	for keys, warns := range map[string]bool{
+		"trusted = ['203.0.113.0/24']\nallow_files = ['l']":               true,
+		"accept_proxy = ['203.0.113.0/24']\nallow_files = ['l']":          true,
+		"trusted_files = ['l']\n[[frontend.filter]]\nallow_files = ['l']": true,
+		"trusted_files = ['l']\nconnect_from_files = ['l']":               false,
+		"trusted = ['203.0.113.7/32']\nallow_files = ['l']":               false,
+	} {
+		cfg, err := withList(keys, "203.0.113.0/24")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(fmt.Sprint(cfg.Warnings), "connect_from") != warns {
+			t.Errorf("%s: the warnings are %v", keys, cfg.Warnings)
 		}
 	}
 }

@@ -109,6 +109,9 @@ type rawFrontend struct {
 	RequestID     text `toml:"request_id_header" only:"http"`
 	HostHeader    text `toml:"host_header" only:"http"`
 
+	TrustedFiles     list `toml:"trusted_files" max:"100" only:"http"`
+	ConnectFromFiles list `toml:"connect_from_files" max:"100"`
+
 	Mode             text           `toml:"mode" default:"http" oneof:"http,tcp,udp,forward,nat"`
 	NATSource        text           `toml:"nat_source" default:"vip"`
 	SNIPools         list           `toml:"sni_pools" max:"1000"`

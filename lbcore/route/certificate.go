@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -12,13 +13,17 @@ import (
 	"strings"
 )
 
-// Certificate is a client's verified certificate, as conditions, headers and the log show it. All its texts are
+// Certificate is a client's verified certificate, as conditions, headers and the log show it. Its texts are
 // printable ASCII: any other byte is written as a backslash and two hexadecimal digits.
 type Certificate struct {
 	Subject, Issuer string // as in RFC 4514: "CN=ann,O=Example"
 	SANs            string // with commas between them, and none within: "DNS:a.example.com,email:ann@example.com"
 	Fingerprint     string // SHA-256, in lower case and without colons
 	Encoded         string // DER in base64
+
+	// These are as HAProxy writes them, so they keep UTF-8. Only control characters are escaped.
+	SlashedSubject, SlashedIssuer string // "/O=Example/CN=ann"
+	CommonName                    string // the first of the subject
 }
 
 // NewCertificate describes c.
@@ -41,7 +46,41 @@ func NewCertificate(c *x509.Certificate) *Certificate {
 	return &Certificate{
 		Subject: distinguishedName(c.RawSubject), Issuer: distinguishedName(c.RawIssuer), SANs: strings.Join(sans, ","),
 		Fingerprint: hex.EncodeToString(sum[:]), Encoded: base64.StdEncoding.EncodeToString(c.Raw),
+		SlashedSubject: slashedName(c.Subject), SlashedIssuer: slashedName(c.Issuer), CommonName: firstCommonName(c.Subject),
 	}
+}
+
+func slashedName(name pkix.Name) string {
+	var out strings.Builder
+	for _, a := range name.Names {
+		kind := a.Type.String()
+		fmt.Fprintf(&out, "/%s=%v", cmp.Or(attributeNames[kind], kind), a.Value)
+	}
+	return escapeControls(out.String())
+}
+
+// firstCommonName differs from name.CommonName, which is the last one.
+func firstCommonName(name pkix.Name) string {
+	for _, a := range name.Names {
+		if attributeNames[a.Type.String()] == "CN" {
+			return escapeControls(fmt.Sprint(a.Value))
+		}
+	}
+	return ""
+}
+
+// escapeControls escapes what a header cannot have or would lose: control characters, and a space at either end.
+func escapeControls(s string) string {
+	var out []byte
+	for i, c := range []byte(s) {
+		atEnd := i == 0 || i == len(s)-1
+		if c < ' ' || c == 0x7f || c == ' ' && atEnd {
+			out = fmt.Appendf(out, `\%02X`, c)
+		} else {
+			out = append(out, c)
+		}
+	}
+	return string(out)
 }
 
 // attributeNames are OpenSSL's names of the usual attributes. Others are shown by their numbers.

@@ -63,3 +63,11 @@ func FuzzACertificateStaysText(f *testing.F) {
 		}
 	})
 }
+
+func TestNamesInHAProxysFormCannotEndAHeader(t *testing.T) {
+	cn := []int{2, 5, 4, 3}
+	c := NewCertificate(&x509.Certificate{Subject: pkix.Name{Names: []pkix.AttributeTypeAndValue{{Type: cn, Value: "zoë\r\nA: b"}, {Type: cn, Value: "ann "}}}})
+	if c.SlashedSubject != `/CN=zoë\0D\0AA: b/CN=ann\20` || c.CommonName != `zoë\0D\0AA: b` {
+		t.Errorf("subject %q, common name %q", c.SlashedSubject, c.CommonName)
+	}
+}

@@ -49,6 +49,11 @@ type Filter struct {
 	FormatRequest  [][2]string `json:"format_request_headers,omitempty" toml:"format_request_headers" max:"64"`
 	FormatResponse [][2]string `json:"format_response_headers,omitempty" toml:"format_response_headers" max:"64"`
 
+	// Expressions for names of headers, without regard to case. They remove what the client or the backend has sent, and
+	// not what rules and filters set.
+	RemoveRequestRegex  []string `json:"remove_request_headers_regex,omitempty" toml:"remove_request_headers_regex" max:"64"`
+	RemoveResponseRegex []string `json:"remove_response_headers_regex,omitempty" toml:"remove_response_headers_regex" max:"64"`
+
 	ForwardAuth *ForwardAuth `json:"forward_auth,omitempty"`
 
 	CORS // of the filters that fit and have it, the last one decides alone
@@ -125,6 +130,8 @@ func (f *Filter) Problems() []Problem {
 	reserved := append([]string{"host"}, reservedInRequests...)
 	c.edits("edit_request_headers", f.EditRequest, reserved)
 	c.edits("edit_response_headers", f.EditResponse, reservedInResponses)
+	c.namePatterns("remove_request_headers_regex", f.RemoveRequestRegex)
+	c.namePatterns("remove_response_headers_regex", f.RemoveResponseRegex)
 	for i, e := range f.EditRequest {
 		if strings.HasPrefix(strings.ReplaceAll(strings.ToLower(e.Name), "_", "-"), "x-forwarded-") {
 			c.add("edit_request_headers", i, "use set_request_headers", "%s cannot be edited: only trusted proxies may send it", e.Name)
@@ -175,6 +182,16 @@ func (c *checker) edits(key string, edits []HeaderEdit, forbidden []string) {
 	}
 }
 
+func (c *checker) namePatterns(key string, patterns []string) {
+	c.atMost(key, len(patterns))
+	for i, p := range patterns {
+		c.regex(key, p)
+		if p == "" {
+			c.add(key, i, `for example "^x-auth-"`, "an empty expression would remove every header")
+		}
+	}
+}
+
 func (c *checker) formats(key string, lines [][2]string, forbidden []string, use logformat.Use) {
 	c.lines(key, lines, forbidden)
 	for i, l := range lines {
@@ -189,7 +206,7 @@ func (e HeaderEdit) Regexp() *regexp.Regexp { return regexp.MustCompile(e.Patter
 
 // protects reports whether the filter can refuse a request, or changes what the backend believes about it.
 func (f *Filter) protects() bool {
-	return f.Auth != "" || f.Rate != nil || f.KeyRate != nil || f.ForwardAuth != nil || f.HasCORS() ||
+	return f.Auth != "" || f.Rate != nil || f.KeyRate != nil || f.ForwardAuth != nil || f.HasCORS() || len(f.RemoveRequestRegex) > 0 ||
 		len(f.Allow)+len(f.Deny)+len(f.SetRequest)+len(f.AddRequest)+len(f.RemoveRequest)+len(f.EditRequest)+len(f.FormatRequest) > 0
 }
 
@@ -227,6 +244,8 @@ func (f *Filter) effects() []string {
 			add(true, "edits %s header %s", of, e.Name)
 		}
 	}
+	add(len(f.RemoveRequestRegex) > 0, "removes request headers that match %s", strings.Join(f.RemoveRequestRegex, " or "))
+	add(len(f.RemoveResponseRegex) > 0, "removes response headers that match %s", strings.Join(f.RemoveResponseRegex, " or "))
 	headers("request", f.SetRequest, f.AddRequest, f.RemoveRequest, f.EditRequest)
 	headers("response", f.SetResponse, f.AddResponse, f.RemoveResponse, f.EditResponse)
 	headers("request", f.FormatRequest, nil, nil, nil)

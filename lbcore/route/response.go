@@ -62,7 +62,7 @@ func (c *checker) responseConditions(f *Filter) {
 	}
 	request := *f
 	request.SetResponse, request.AddResponse, request.RemoveResponse, request.FormatResponse, request.EditResponse = nil, nil, nil, nil, nil
-	request.NoCompression = false
+	request.RemoveResponseRegex, request.NoCompression = nil, false
 	if effects := request.effects(); len(effects) > 0 {
 		c.add(f.responseConditions()[0].key, 0, "make two filters of it", "the filter %s, which happens before there is a response", effects[0])
 	}

@@ -32,5 +32,6 @@ func (f *Filter) SkippedShares(r *Rule) []string {
 func (f *Filter) RefusesClients() bool {
 	rest := *f
 	rest.SetRequest, rest.AddRequest, rest.RemoveRequest, rest.EditRequest, rest.FormatRequest = nil, nil, nil, nil, nil
+	rest.RemoveRequestRegex = nil
 	return rest.protects()
 }

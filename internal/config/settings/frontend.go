@@ -130,6 +130,8 @@ type Sources struct {
 	Rate    *route.Rate    `json:"rate,omitempty"`                                                            // requests of one source, or connections in mode tcp; nil: no limit
 	Prefix6 int            `json:"prefix6" toml:"source_prefix6" default:"64" min:"32" max:"128"`             // how many bits of an IPv6 address identify a source
 	Table   int            `json:"table" toml:"source_table" default:"65536" min:"1024" max:"4194304"`        // how many sources are remembered
+
+	ConnectFrom []netip.Prefix `json:"connect_from,omitempty" toml:"connect_from" max:"1000"` // of the connections themselves; empty: all
 }
 
 // HTTP2 has the settings for HTTP/2 with clients.

@@ -25,6 +25,9 @@ const (
 	FeatureForgeryGuards      Feature = "forgery_guards"
 	FeatureLongLists          Feature = "long_lists"
 	FeatureDenyForPresence    Feature = "deny_for_presence"
+	FeatureConnectFrom        Feature = "connect_from"
+	FeatureHeaderPatterns     Feature = "header_patterns"
+	FeatureSlashedNames       Feature = "slashed_names"
 )
 
 // ProxyPrepared returns the response of this release's proxy to a [Prepare]. A keeper of release 1.0 reads no list of
@@ -48,6 +51,9 @@ func ProxyPrepared(id uint64) *Prepared {
 		FeatureForgeryGuards,
 		FeatureLongLists,
 		FeatureDenyForPresence,
+		FeatureConnectFrom,
+		FeatureHeaderPatterns,
+		FeatureSlashedNames,
 	}
 	return &Prepared{ID: id, Features: features, KnowsFilters: true, KnowsFormats: true}
 }

@@ -104,7 +104,7 @@ func frontendConfigs(frontends []settings.Frontend, listeners []int, loops int) 
 			MaxConn: f.MaxConn, KeySecret: f.KeySecret,
 			Sources: lbcore.SourceLimits{
 				Allow: f.Sources.Allow, Deny: f.Sources.Deny, Rate: f.Sources.Rate, MaxConn: f.Sources.Conns,
-				Prefix6: f.Sources.Prefix6, Remembered: f.Sources.Table,
+				Prefix6: f.Sources.Prefix6, Remembered: f.Sources.Table, ConnectFrom: f.Sources.ConnectFrom,
 			},
 		})
 	}

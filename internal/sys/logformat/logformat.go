@@ -32,10 +32,14 @@ const (
 	SANs        = "client_san"
 	Fingerprint = "client_fingerprint"
 	Certificate = "client_certificate"
+
+	SlashedSubject = "ssl_c_s_dn" // as HAProxy writes it
+	SlashedIssuer  = "ssl_c_i_dn"
+	CommonName     = "ssl_c_s_dn(cn)"
 )
 
 // CertificateNames are those of them that come from the client's certificate.
-var CertificateNames = []string{Subject, Issuer, SANs, Fingerprint, Certificate}
+var CertificateNames = []string{Subject, Issuer, SANs, Fingerprint, Certificate, SlashedSubject, SlashedIssuer, CommonName}
 
 // Format is a parsed format.
 type Format []Part
@@ -80,6 +84,7 @@ var fetches = map[string]string{
 	"date": "Ts", "date()": "Ts", "ssl_fc_protocol": "sslv", "ssl_fc_cipher": "sslc", sni: sni, "status": "ST",
 	"method": "HM", "capture.req.method": "HM", "url": "HU", "capture.req.uri": "HU", "pathq": "HU", "path": "HPO", "capture.req.ver": "HV",
 	User: User, Subject: Subject, Issuer: Issuer, SANs: SANs, Fingerprint: Fingerprint, Certificate: Certificate,
+	SlashedSubject: SlashedSubject, SlashedIssuer: SlashedIssuer, CommonName: CommonName, "ssl_c_s_dn(CN)": CommonName,
 }
 
 // Parse parses a format. For the log, "httplog" and "tcplog" stand for HTTPLog and TCPLog.

@@ -83,8 +83,11 @@ redirect = "https"
 allow = ["10.0.0.0/8"]
 allow_files = ["a.list"]
 deny_files = ["b.list"]
+connect_from = ["10.0.0.0/8"]
+connect_from_files = ["i.list"]
 [[frontend]]
 listen = ":82"
+trusted_files = ["j.list"]
 pool = "web"
 rule = [{ name = "c", source_files = ["c.list"], not_source_files = ["d.list"] }]
 filter = [{ name = "d", source_files = ["e.list"], not_source_files = ["f.list"], allow_files = ["g.list"], deny_files = ["h.list"] }]

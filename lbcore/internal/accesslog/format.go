@@ -232,6 +232,12 @@ func (e *Entry) certificateText(name string) string {
 		return c.Subject
 	case name == logformat.Issuer:
 		return c.Issuer
+	case name == logformat.SlashedSubject:
+		return c.SlashedSubject
+	case name == logformat.SlashedIssuer:
+		return c.SlashedIssuer
+	case name == logformat.CommonName:
+		return c.CommonName
 	case name == logformat.SANs:
 		return c.SANs
 	case name == logformat.Fingerprint:

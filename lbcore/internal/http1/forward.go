@@ -204,7 +204,7 @@ func (r *Request) appendEarlier(dst []byte, id fieldID, trusted bool) []byte {
 		return dst
 	}
 	for i := range r.fields {
-		if r.fields[i].id != id {
+		if r.fields[i].id != id || r.fields[i].named {
 			continue
 		}
 		if _, v := r.Field(i); len(v) > 0 {

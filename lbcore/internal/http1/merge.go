@@ -109,3 +109,28 @@ func (r *Request) DropField(i int) { r.fields[i].named = true }
 
 // Remove makes f remove a field. lower is its name in lower case.
 func (f *Fields) Remove(lower string) { f.Merge(&Fields{names: []string{lower}}) }
+
+// DropMatching keeps the fields whose names match a pattern from being sent on, except those that this package needs. A
+// name in a request also counts with "-" for its punctuation, since apps with CGI variables cannot tell the two apart.
+func (h *head) DropMatching(patterns []*regexp.Regexp) {
+	const needed = hopByHop | rewritten | 1<<fieldDate
+	for _, p := range patterns {
+		for i := range h.fields {
+			name, _ := h.Field(i)
+			if f := &h.fields[i]; !needed.has(f.id) && (p.Match(name) || !h.response && matchesWithDashes(p, name)) {
+				f.named = true
+			}
+		}
+	}
+}
+
+func matchesWithDashes(p *regexp.Regexp, name []byte) bool {
+	const punctuation = "!#$%&'*+.^_`|~"
+	dash := func(r rune) rune {
+		if strings.ContainsRune(punctuation, r) {
+			return '-'
+		}
+		return r
+	}
+	return bytes.ContainsAny(name, punctuation) && p.Match(bytes.Map(dash, name))
+}

@@ -42,6 +42,13 @@ var features = []struct {
 	{ipc.FeatureForgeryGuards, "refusals of clients that send one of the forward_auth_headers", usesForgeryGuards},
 	{ipc.FeatureLongLists, "files of networks", (*config.Config).HasNetworkFiles},
 	{ipc.FeatureDenyForPresence, "refusals of users who have one of the forward_auth_headers", deniesForPresence},
+	{ipc.FeatureConnectFrom, "connect_from", func(c *config.Config) bool {
+		return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool { return len(f.Sources.ConnectFrom) > 0 })
+	}},
+	{ipc.FeatureHeaderPatterns, "expressions for the headers to remove", anyFilter(func(f *route.Filter) bool {
+		return len(f.RemoveRequestRegex)+len(f.RemoveResponseRegex) > 0
+	})},
+	{ipc.FeatureSlashedNames, "the placeholders ssl_c_s_dn and ssl_c_i_dn", usesSlashedNames},
 }
 
 // featuresOf returns the features that a configuration uses.
@@ -100,6 +107,18 @@ func usesIdentity(c *config.Config) bool {
 		return f.TLS != nil && len(f.TLS.ClientCertHosts) > 0 || line.HasIdentity() || slices.ContainsFunc(f.Filters, filter) ||
 			slices.ContainsFunc(f.Rules, func(r route.Rule) bool { return r.ReadsCertificate() })
 	})
+}
+
+// usesSlashedNames reports whether a header or the log shows a name of a certificate as HAProxy writes it.
+func usesSlashedNames(c *config.Config) bool {
+	shows := func(text string) bool {
+		format, _ := logformat.Parse(text, logformat.Anywhere)
+		return format.Has(logformat.SlashedSubject, logformat.SlashedIssuer, logformat.CommonName)
+	}
+	inHeader := anyFilter(func(f *route.Filter) bool {
+		return slices.ContainsFunc(slices.Concat(f.FormatRequest, f.FormatResponse), func(h [2]string) bool { return shows(h[1]) })
+	})
+	return inHeader(c) || slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool { return shows(f.LogLine) })
 }
 
 // usesFormats reports whether the configuration has keys that came with formats.

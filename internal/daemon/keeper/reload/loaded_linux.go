@@ -117,6 +117,7 @@ func keeperPart(c *config.Config) *config.Config {
 	for i := range o.Frontends {
 		f := &o.Frontends[i]
 		f.Rules, f.Filters, f.Auth, f.ErrorPages, f.SNI = nil, nil, nil, nil, nil
+		f.Sources.ConnectFrom = nil
 		if !f.NAT() {
 			f.Sources.Allow = nil
 			f.Sources.Deny = nil
