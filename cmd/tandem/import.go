@@ -49,10 +49,8 @@ Variables in the files come from the environment of this command, so run it with
 service (systemd: EnvironmentFile). Relative names of certificates and other files are looked
 up beside the file that names them.
 
-The exit code is 1 if a line was left out that refuses requests, or asks for a certificate or
-a password: the new file would let in more than the old one. It is also 1 if the new file
-would not serve what the old one served, because an address, a server, a route, a redirect or
-a rewrite is missing. When you have dealt with such a line, accept it by --accept FILE:LINE.
+The exit code is 1 if anything is left out of either file, unless it is known to be harmless,
+as tuning is. When you have dealt with such a line, accept it by --accept FILE:LINE.
 Then make the key files: tandem keygen.`,
 		Example: `  tandem import /etc/haproxy/haproxy.cfg /etc/keepalived/keepalived.conf > tandem.toml
   tandem import --compare /etc/haproxy/haproxy.cfg > tandem.toml
@@ -107,7 +105,7 @@ Then make the key files: tandem keygen.`,
 	f.BoolVar(&asJSON, "json", false, "print configuration and report as JSON")
 	f.BoolVar(&all, "all", false, "report what was taken, too")
 	f.BoolVar(&comparison, "compare", false, "ask HAProxy and Tandem the same requests, and show what differs")
-	f.StringArrayVar(&accepted, "accept", nil, "a line, as FILE:LINE, that may let in more or serve less than before")
+	f.StringArrayVar(&accepted, "accept", nil, "a line, as FILE:LINE, whose loss you agree to")
 	return cmd
 }
 
@@ -134,10 +132,10 @@ func compared(cmd *cobra.Command, o compare.Options) error {
 	return r.Print(cmd.ErrOrStderr())
 }
 
-// checkAccepted returns an error if the new configuration refuses or serves less than its sources did. So a script does
+// checkAccepted returns an error if the new configuration lacks something important of its sources. So a script does
 // not use it by accident.
 func checkAccepted(report []importer.Item, accepted []string) error {
-	var open, unserved []string
+	var open, unserved, lost []string
 	for _, i := range report {
 		switch at := fmt.Sprintf("%s:%d", i.File, i.Line); {
 		case slices.Contains(accepted, at):
@@ -145,6 +143,8 @@ func checkAccepted(report []importer.Item, accepted []string) error {
 			open = append(open, at)
 		case i.Unserved:
 			unserved = append(unserved, at)
+		case i.Lost:
+			lost = append(lost, at)
 		}
 	}
 	var errs []error
@@ -153,6 +153,9 @@ func checkAccepted(report []importer.Item, accepted []string) error {
 	}
 	if len(unserved) > 0 {
 		errs = append(errs, fmt.Errorf("the new configuration does not serve what %s served: see the report, add what is missing, then import again with --accept %s", strings.Join(unserved, ", "), unserved[0]))
+	}
+	if len(lost) > 0 {
+		errs = append(errs, fmt.Errorf("the new configuration does not do what %s did, which may let in more or hide a failure: see the report, add what you need, then import again with --accept %s", strings.Join(lost, ", "), lost[0]))
 	}
 	return errors.Join(errs...)
 }

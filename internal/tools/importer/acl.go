@@ -27,6 +27,7 @@ type reader struct {
 	front     *proxy // the section with the bind
 	body      []directive
 	tls       bool        // the bind uses TLS
+	certified tristate    // its clients have shown a certificate
 	port      string      // port of the bind
 	raw       bool        // the conditions are evaluated before any http-request line
 	passwords bool        // the conditions may ask for a password
@@ -202,6 +203,9 @@ func (r reader) sampleOf(w []string) (s sample, err error) {
 	if s, err = r.sample(w); s.lower && s.how != "reg" && len(s.patterns) > 0 {
 		s.patterns, s.listed = slices.DeleteFunc(slices.Clone(s.patterns), neverMatchesLower), true
 	}
+	if err == nil && s.lower && s.how == "reg" && slices.ContainsFunc(s.patterns, hasCapital) {
+		return s, unsupportedError{"its expression has capitals, and is compared with lower case"}
+	}
 	if s.fetch == "url" && len(s.patterns) > 0 && !slices.ContainsFunc(s.patterns, func(p string) bool { return !beginsPath(s.how, p) }) {
 		s.fetch = "path"
 	}
@@ -210,6 +214,24 @@ func (r reader) sampleOf(w []string) (s sample, err error) {
 
 // neverMatchesLower reports whether a pattern matches no text in lower case.
 func neverMatchesLower(p string) bool { return p != strings.ToLower(p) }
+
+// caseless matches the parts of an expression whose capitals do not demand one.
+var caseless = lazyregexp.New(`\\.|a-zA-Z|A-Za-z`)
+
+func hasCapital(expr string) bool { return neverMatchesLower(caseless().ReplaceAllString(expr, "")) }
+
+// countsOne matches a test for exactly one value of a header. The group is its name.
+var countsOne = lazyregexp.New(`\bhdr_cnt\(([^()]+)\) (?:-m int )?(?:eq )?1(?: |$)`)
+
+// noteCounts reports such a test, which a rule can make only for each line by itself. Tandem refuses a repeated Host anyway.
+func (b *builder) noteCounts(d directive) {
+	became, _ := b.lastResult(d.position)
+	for _, m := range countsOne().FindAllStringSubmatch(strings.Join(d.words, " "), -1) {
+		if became != Left && !strings.EqualFold(m[1], "host") {
+			b.losePart(d.position, "it also holds if a request has several lines of "+m[1])
+		}
+	}
+}
 
 func beginsPath(how, p string) bool {
 	if how == "reg" {
@@ -306,6 +328,9 @@ func (r reader) criterion(w []string) ([]match, error) {
 	switch {
 	case s.fetch == "nbsrv":
 		return nil, errors.New("a rule does not know how many servers are up: add the fallback servers to the pool, with \"backup\" after their address")
+	case s.fetch == "ssl_c_used", s.fetch == "ssl_c_verify":
+		return r.certificateCriterion(s)
+	case s.fetch == "ssl_fc" && (r.front == nil || s.how != "" && s.how != "bool"): // the bind is not known, or it tests something else
 	case s.fetch == "always_true", s.fetch == "ssl_fc" && r.tls && len(s.patterns) == 0:
 		return []match{{}}, nil
 	case s.fetch == "always_false", s.fetch == "ssl_fc" && len(s.patterns) == 0:
@@ -313,7 +338,7 @@ func (r reader) criterion(w []string) ([]match, error) {
 	case isHeader && s.arg != "" && !strings.Contains(s.arg, ",") && s.how == "found" && len(s.patterns) == 0:
 		return []match{{headers: []string{s.arg}}}, nil
 	case s.fetch == "cook" && s.how == "found" && s.arg != "" && len(s.patterns) == 0:
-		return []match{{fields: []string{"Cookie: " + `(^|;)[ \t]*` + regexp.QuoteMeta(s.arg) + "="}}}, nil
+		return []match{{fields: []string{"Cookie: " + "(^|[" + cookieEnds + `])[ \t]*` + regexp.QuoteMeta(s.arg) + `[ \t]*=`}}}, nil
 	case s.isParameter() && s.how == "found" && len(s.patterns) == 0:
 		return []match{{queries: []string{"[" + parameterEnds + "]" + regexp.QuoteMeta(s.arg) + "="}}}, nil
 	case r.passwords && (s.fetch == "http_auth" && len(s.patterns) == 0 || s.fetch == "http_auth_group" && len(s.patterns) > 0) && s.arg != "":
@@ -398,7 +423,7 @@ func (r reader) rewritten(s sample) (d directive, is bool) {
 		case len(d.words) < 3 || (d.words[0] != "http-request" || r.raw) && d.words[0] != "tcp-request":
 			return false
 		}
-		touches := strings.HasSuffix(d.words[1], "-header") && header != "" && strings.EqualFold(d.words[2], header)
+		touches := header != "" && changesHeader(d.words, header)
 		return touches || slices.Contains(rewrites[s.fetch], d.words[1]) || slices.Contains(rewrites[s.fetch], d.words[2])
 	}
 	ahead := r.index(r.body).changers
@@ -536,6 +561,9 @@ func (s sample) test(p string) (t textTest, ok bool) {
 // parameterEnds are the characters that HAProxy finds between the parameters of a query.
 const parameterEnds = "?&;"
 
+// cookieEnds are those that it finds between cookies.
+const cookieEnds = ";,"
+
 // isParameter reports whether the sample is a parameter of the query, with a name and without a separator of its own.
 func (s sample) isParameter() bool {
 	return s.fetch == "urlp" && s.arg != "" && !strings.ContainsAny(s.arg, ",="+parameterEnds)
@@ -546,7 +574,7 @@ func (s sample) fields() (all []match, ok bool) {
 	name, separators, begin := s.arg, ",", "" // hdr checks each of several values separately
 	switch s.fetch {
 	case "cook":
-		name, separators, begin = "Cookie", ";", regexp.QuoteMeta(s.arg)+"="
+		name, separators, begin = "Cookie", cookieEnds, regexp.QuoteMeta(s.arg)+`[ \t]*=[ \t]*`
 	case "urlp":
 		separators, begin = parameterEnds, regexp.QuoteMeta(s.arg)+"="
 	}

@@ -127,6 +127,7 @@ type builder struct {
 	tables    map[string]*block // the first that was added with each head
 	items     []Item
 	latest    map[lineKey]int         // index of each line's last item
+	lostParts map[lineKey]string      // see losePart
 	guarded   map[*proxy]bool         // sections whose rules refuse ambiguous paths
 	maxFields line                    // tune.http.maxhdr, like bufsize
 	bound     []netip.AddrPort        // see listens
@@ -215,7 +216,7 @@ func newBuilder(o Options) *builder {
 	return &builder{
 		Options: o, ruled: map[position]lineResult{}, pools: map[string]*proxy{}, names: map[string]string{}, taken: map[string]bool{}, bases: map[string]string{}, users: map[string]bool{}, reached: map[string]bool{},
 		tables: map[string]*block{}, latest: map[lineKey]int{}, guarded: map[*proxy]bool{},
-		lists: map[string]*userlist{}, cookies: map[string]*proxy{},
+		lists: map[string]*userlist{}, cookies: map[string]*proxy{}, lostParts: map[lineKey]string{},
 		patterns: &patternFiles{read: o.ReadFile, dir: o.Dir, networks: map[string]*networkFile{}},
 	}
 }
@@ -261,7 +262,8 @@ func Import(sources []Source, o Options) (Result, error) {
 	for _, f := range finish {
 		f()
 	}
-	return Result{TOML: text, Report: sanitize(b.markUnserved(sorted(b.items, b.files)))}, nil
+	report := b.markLost(b.markUnserved(sorted(b.items, b.files)), sources)
+	return Result{TOML: text, Report: sanitize(report)}, nil
 }
 
 // repair removes parts that package config does not accept, until it accepts the rest.
@@ -400,7 +402,7 @@ func (b *builder) removeCause(e *config.Error, at map[int]origin) bool {
 
 // skipLine reports all sources of an output line as left out.
 func (b *builder) skipLine(l line, why string) {
-	if slices.Contains([]string{"allow", "deny", "allow_files", "deny_files", "users", "source_rate", "source_maxconn"}, l.key) {
+	if slices.Contains([]string{"allow", "deny", "allow_files", "deny_files", "connect_from", "users", "source_rate", "source_maxconn"}, l.key) {
 		why = letsIn + why
 	}
 	b.record(l.from, Left, why)
@@ -434,6 +436,11 @@ func (b *builder) drop(blk *block, why string) {
 	}
 	for _, x := range b.blocks[from:to] {
 		x.gone = true
+		if blk.head == filterHead { // several lines may share it
+			for _, l := range x.lines {
+				b.skipLine(l, why)
+			}
+		}
 		b.record(x.from, Left, choose(x.protects(), letsIn, "")+why)
 	}
 	b.blocks = slices.Delete(b.blocks, from, to)

@@ -23,6 +23,7 @@ type match struct {
 	sources sourceSet
 	shown   string // the users whose password was shown: see userSetKey. Only the line that asks for the password has this in its condition.
 
+	certified  bool      // the client has shown a certificate
 	notSources sourceSet // only of decisions: see withNegatedSources
 }
 
@@ -67,6 +68,7 @@ func (a match) and(b match) (c match, ok bool, err error) {
 	if c.sources, ok = a.sources.and(b.sources); !ok {
 		return c, false, nil
 	}
+	c.certified = a.certified || b.certified
 	c.notSources = a.notSources.or(b.notSources)
 	if c.shown = cmp.Or(a.shown, b.shown); a.shown != "" && b.shown != "" && a.shown != b.shown {
 		return c, false, errors.New("it requires two passwords")
@@ -180,13 +182,13 @@ func (t textTest) matches(s string) bool {
 // all reports whether it matches every request.
 func (a match) all() bool {
 	return len(a.hosts)+len(a.methods)+len(a.paths)+len(a.headers)+len(a.fields)+len(a.queries)+len(a.shown) == 0 &&
-		a.sources.empty() && a.notSources.empty()
+		a.sources.empty() && a.notSources.empty() && !a.certified
 }
 
 func (a match) equals(b match) bool { return a.key() == b.key() }
 
 func (a match) key() string {
-	return fmt.Sprintf("%q %q %q %q %q %q %q %q %q", a.hosts, a.methods, a.paths, a.headers, a.fields, a.queries, a.sources, a.notSources, a.shown)
+	return fmt.Sprintf("%q %q %q %q %q %q %q %q %q %t", a.hosts, a.methods, a.paths, a.headers, a.fields, a.queries, a.sources, a.notSources, a.shown, a.certified)
 }
 
 // step is a line that decides about the requests that match its condition, unless an earlier line has decided.

@@ -13,6 +13,7 @@ import (
 type proxy struct {
 	from           *section
 	body           []directive // the lines of its defaults come first
+	removed        []directive // lines that were taken out of body
 	own            int         // how many lines of body are inherited
 	pool           *block
 	poolName       string
@@ -32,6 +33,7 @@ type proxy struct {
 	indexes        map[bodyKey]*bodyIndex
 	serverDefaults []string        // the options of the default-server lines so far
 	addrs          map[string]bool // of the servers so far
+	client         *clientHeader   // nil: the client's address is that of the connection
 	pageAuth       string          // the table with the users of its statistics, if pages have different users
 }
 
@@ -96,8 +98,9 @@ func (b *builder) haproxy(files []Source) error {
 	}
 	b.finishAmendments()
 	for _, p := range b.proxies {
-		for _, d := range p.body {
+		for _, d := range slices.Concat(p.body, p.removed) {
 			b.noteFiles(d)
+			b.noteCounts(d)
 		}
 	}
 	b.noteDefaults()
@@ -120,7 +123,7 @@ func (b *builder) skipDirective(d directive, why string) {
 // oldRefusals are the lines before HAProxy 2.1 that refuse requests, or answers, by an expression for a header line.
 var oldRefusals = []string{"reqdeny", "reqideny", "reqtarpit", "reqitarpit", "rspdeny", "rspideny"}
 
-// refuses reports whether a line refuses requests.
+// refuses reports whether a line is known to refuse requests. Other lines may do so, too: see markLost.
 func refuses(w []string) bool {
 	if slices.Contains(oldRefusals, w[0]) {
 		return true
@@ -319,8 +322,8 @@ func (b *builder) proxy(p *proxy) {
 	}
 	for i, d := range p.body {
 		became, note := b.proxyLine(p, d)
-		if i < p.own && became != Changed && b.recorded(d.position) {
-			continue // another section uses or used it
+		if i < p.own && b.keepsResult(d, lineResult{became, note}) {
+			continue
 		}
 		b.record(d.position, became, note)
 	}
@@ -329,10 +332,16 @@ func (b *builder) proxy(p *proxy) {
 	}
 }
 
-// recorded reports whether a line of defaults was taken over for another section.
-func (b *builder) recorded(at position) bool {
-	became, note := b.lastResult(at)
-	return became != Left || note == ""
+// keepsResult reports whether a line of defaults has a result for another section that matters more than this one.
+func (b *builder) keepsResult(d directive, now lineResult) bool {
+	isLoss := func(became, note string) bool {
+		return became == Left && !isHarmlessReason(note) && !isHarmlessDirective(d.words)
+	}
+	became, note := b.lastResult(d.position)
+	if was := isLoss(became, note); was || isLoss(now.became, now.note) {
+		return was
+	}
+	return now.became != Changed && became != Left
 }
 
 // serves reports whether a listen section has servers, or lines that send requests to it.
@@ -364,6 +373,20 @@ func (b *builder) upgrade(p *proxy) {
 // upgradesSome reports whether a section of mode tcp has a backend of mode http.
 func (b *builder) upgradesSome(p *proxy) bool {
 	return p.tcp && slices.ContainsFunc(b.backendsOf(p), func(to *proxy) bool { return !to.tcp })
+}
+
+// noteBypassedLines reports the lines of backends for HTTP that do not apply to the connections of a section of mode tcp.
+func (b *builder) noteBypassedLines(p *proxy) {
+	if !p.tcp {
+		return
+	}
+	for _, to := range b.backendsOf(p) {
+		for _, d := range to.body {
+			if !to.tcp && (httpOnly(d.words[0]) || d.words[0] == "redirect" || optionOf(d.words, "option") == "forwardfor") {
+				b.losePart(d.position, "it does not apply to the clients of "+p.from.name+", whose mode is tcp")
+			}
+		}
+	}
 }
 
 // survey collects what the lines of one section need to know about all others.

@@ -14,14 +14,13 @@ import (
 type amendments struct {
 	results map[position]lineResult
 	headers map[*block]*headerPlan // by frontend
-	clients map[*proxy]clientHeader
 	logs    accessLog
 	admins  map[string]bool // of the statistics, with their passwords
 }
 
 // prepareAmendments runs before any section is imported.
 func (b *builder) prepareAmendments() {
-	b.late = amendments{results: map[position]lineResult{}, headers: map[*block]*headerPlan{}, clients: map[*proxy]clientHeader{}, admins: map[string]bool{}}
+	b.late = amendments{results: map[position]lineResult{}, headers: map[*block]*headerPlan{}, admins: map[string]bool{}}
 	for _, p := range b.proxies {
 		b.findClientHeader(p)
 		b.called = b.called || slices.ContainsFunc(p.body, func(d directive) bool { return optionOf(d.words, "stats") == "admin" })
@@ -49,6 +48,7 @@ func (b *builder) finishAmendments() {
 	pages := b.frontendPages()
 	for _, p := range b.proxies {
 		b.statsAdmins(p)
+		b.noteBypassedLines(p)
 		if p.pool != nil {
 			b.poolPages(p, pages)
 			b.nameservers(p)
@@ -95,6 +95,16 @@ var (
 	variableUse  = lazyregexp.New(`(^|[ \[,])(set-|unset-)?var(-fmt)?[ (]`)
 	converterUse = lazyregexp.New(`(%\[|\{ |^acl \S+ |^http-\S+ set-(src|var\S*) )[a-z0-9_.]+(\([^()]*\))?,[a-z]`)
 )
+
+// isScriptingNote reports whether explainScripts has added this part of a note.
+func isScriptingNote(clause string) bool {
+	for _, s := range scripting {
+		if clause == "Tandem has no "+s.name {
+			return true
+		}
+	}
+	return false
+}
 
 // explainScripts says of each line that was left out whether it needs Lua, variables or converters.
 func (b *builder) explainScripts() {

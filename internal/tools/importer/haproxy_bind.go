@@ -71,7 +71,7 @@ func (b *builder) frontends(p *proxy, name string) {
 				f.lines = append(f.lines, b.bufsize)
 			}
 			tls := slices.Contains(d.words, "ssl")
-			read := reader{front: p, body: p.body, tls: tls, port: strconv.Itoa(int(at.Port())), patterns: b.patterns}
+			read := reader{front: p, body: p.body, tls: tls, certified: b.certified(d), port: strconv.Itoa(int(at.Port())), patterns: b.patterns}
 			if p.tcp {
 				if !b.byHello(p, f, read, pool) {
 					continue
@@ -197,8 +197,8 @@ func (b *builder) bindTLS(p *proxy, f *block, d directive) {
 	if name := optionOf(d.words[2:], "interface"); name != "" {
 		record(letsIn + "clients at all interfaces: give the address of " + name + " to listen")
 	}
-	for _, word := range []string{"accept-netscaler-cip", "namespace", "tcp-md5sig", "transparent"} {
-		if slices.Contains(d.words[2:], word) {
+	for _, word := range optionNames(d.words[2:]) {
+		if word == "transparent" || !readBindOptions.has(word) && !harmlessOptions.has(word) {
 			record(word + " is not there")
 		}
 	}
@@ -239,7 +239,7 @@ func (b *builder) bindTLS(p *proxy, f *block, d directive) {
 				t.append("certificates", quote(file), d.position)
 			}
 		case "crt-list":
-			what, protected := b.certificateList(t, b.file("", next, d.position), d.position)
+			what, protected := b.certificateList(t, b.file("", next, d.position), d)
 			record(what)
 			switch {
 			case len(protected) == 0 || optionOf(d.words[2:], "verify") == "required":
@@ -318,7 +318,8 @@ func (b *builder) certificatesIn(name string) []string {
 
 // certificateList adds the certificates of a list file. Each line names one, perhaps with options and the names that it
 // is for. protected are the entries whose names need a client certificate.
-func (b *builder) certificateList(t *block, file string, from position) (note string, protected []protectedNames) {
+func (b *builder) certificateList(t *block, file string, bind directive) (note string, protected []protectedNames) {
+	from := bind.position
 	lines, err := reader{patterns: b.patterns}.patternFile(file)
 	if err != nil {
 		return err.Error(), nil
@@ -333,11 +334,47 @@ func (b *builder) certificateList(t *block, file string, from position) (note st
 		if words != "" {
 			options = "; its options in brackets are left out, apart from verify required"
 		}
+		if option := lostEntryOption(strings.Fields(words), bind); option != "" {
+			b.losePart(from, option+" in "+file+" has no effect")
+		}
 		if w := strings.Fields(words); optionOf(w, "verify") == "required" {
 			protected = append(protected, protectedNames{strings.Fields(names), optionOf(w, "ca-file"), isDefault})
 		}
 	}
 	return "the certificates in " + file + " as it is: import again when it changes; a client gets the certificate for its server name, and the file's filters are ignored" + options, protected
+}
+
+// lostEntryOption returns an important option in the brackets of such an entry that is not taken over, or "".
+func lostEntryOption(words []string, bind directive) string {
+	asksAlone := optionOf(words, "verify") == "required" && optionOf(bind.words, "verify") != "required"
+	for _, name := range optionNames(words) {
+		value := optionOf(words, name)
+		switch {
+		case value != "" && value == optionOf(bind.words, name):
+		case asksAlone && (name == "verify" || name == "ca-file"):
+		case !harmlessOptions.has(name), name == "ssl-min-ver" && value == "TLSv1.3":
+			return name
+		}
+	}
+	return ""
+}
+
+// bindFlags are the options of bind without a value.
+var bindFlags = keywordsOf(`accept-proxy allow-0rtt defer-accept force-* generate-certificates no-* prefer-client-ciphers ssl strict-sni
+	tfo transparent v4v6 v6only`)
+
+// readBindOptions are the options that are taken over, or have a note of their own.
+var readBindOptions = keywordsOf(`accept-proxy ca-file ca-ignore-err crl-file crt crt-ignore-err crt-list force-tlsv13 interface maxconn
+	no-tlsv12 no-tlsv13 proto ssl strict-sni v4v6 v6only verify`)
+
+// optionNames returns the options of a bind without their values.
+func optionNames(words []string) (names []string) {
+	for i := 0; i < len(words); i++ {
+		if names = append(names, words[i]); !bindFlags.has(words[i]) {
+			i++
+		}
+	}
+	return names
 }
 
 // protectedNames is an entry of a list of certificates with verify required.

@@ -1,8 +1,8 @@
 package importer
 
 import (
+	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -11,16 +11,17 @@ import (
 
 // clientHeader is the header from which a section takes the client's address, for requests from some networks.
 type clientHeader struct {
-	name     string
-	networks []netip.Prefix
-	from     position
+	name    string
+	trusted sourceSet
+	from    position
+	early   limits // of the lines that see the address of the connection
 }
 
 // addressHeader matches a fetch of the last address in a header.
 var addressHeader = lazyregexp.New(`^(?:req\.)?hdr(?:_ip)?\(([A-Za-z0-9-]+)(?:,-1)?\)$`)
 
 // findClientHeader takes over http-request set-src. It removes the line from the section, since Tandem's conditions see
-// that address anyway.
+// that address anyway, and the lines that become connect_from.
 func (b *builder) findClientHeader(p *proxy) {
 	sets := func(d directive) bool {
 		return len(d.words) > 2 && d.words[0] == "http-request" && d.words[1] == "set-src"
@@ -31,22 +32,49 @@ func (b *builder) findClientHeader(p *proxy) {
 	}
 	d := p.body[i]
 	c, acls, err := p.clientHeader(d, slices.ContainsFunc(p.body[i+1:], sets))
+	if err == nil {
+		c.early, err = b.connectionLimits(p, i)
+	}
 	if err != nil {
 		b.amend(d.position, Left, "the client's address stays that of the connection: "+err.Error())
 		return
 	}
+	if slices.ContainsFunc(p.body[:i], func(o directive) bool { return optionOf(o.words, "http-request") == "allow" }) {
+		b.losePart(d.position, "it also applies to the requests that an earlier line allows")
+	}
+	for n, o := range slices.Backward(p.body) {
+		_, early := c.early.results[o.position]
+		if early {
+			b.amend(o.position, choose(refuses(o.words), Changed, Taken), choose(refuses(o.words), connectFromNote, ""))
+		}
+		if n == i || early && o.words[0] != "acl" {
+			p.removeLine(n)
+		}
+	}
+	note := "frontend.trusted and trusted_header"
+	if only := c.early.admitted; slices.Equal(c.trusted.networks, everywhere) {
+		if only.empty() || !fitsTrusted(only) {
+			note += "; as in HAProxy, any client can claim any address: it is safer to list the networks of the proxies in front"
+		} else {
+			c.trusted = only
+		}
+	}
+	p.client = &c
+	b.takeACLs(acls)
+	b.amend(d.position, choose(strings.Contains(note, ";"), Changed, Taken), note)
+}
+
+const connectFromNote = "frontend.connect_from; a refused client gets 403, or a reset if it speaks TLS"
+
+func (p *proxy) removeLine(i int) {
+	p.removed = append(p.removed, p.body[i])
 	if p.body = slices.Delete(p.body, i, i+1); i < p.own {
 		p.own--
 	}
-	b.late.clients[p] = c
-	b.takeACLs(acls)
-	note := "frontend.trusted and trusted_header"
-	if slices.Equal(c.networks, everywhere) {
-		note += "; as in HAProxy, any client can claim any address: it is safer to list the networks of the proxies in front"
-	} else if slices.ContainsFunc(p.body, func(o directive) bool { return slices.Contains(acls, o.position) && slices.Contains(o.words, "-f") }) || slices.Contains(d.words, "-f") {
-		note += "; the networks are those in the file now: import again when it changes"
-	}
-	b.amend(d.position, choose(strings.Contains(note, ";"), Changed, Taken), note)
+}
+
+func fitsTrusted(s sourceSet) bool {
+	return len(s.networks) <= clampNumber("frontend.trusted", len(s.networks))
 }
 
 func (p *proxy) clientHeader(d directive, again bool) (c clientHeader, acls []position, err error) {
@@ -69,37 +97,77 @@ func (p *proxy) clientHeader(d directive, again bool) (c clientHeader, acls []po
 		cond = append([]string{d.words[3]}, cond...)
 	}
 	alone := &proxy{patterns: p.patterns, body: slices.DeleteFunc(slices.Clone(p.body), func(o directive) bool { return o.words[0] != "acl" })}
-	networks, more, ok := alone.networks(cond, false)
-	if !ok || len(networks) > clampNumber("frontend.trusted", len(networks)) {
+	trusted, negated, more, ok := alone.sources(cond, false)
+	if negated {
+		trusted = sourceSet{}
+		trusted.networks, _, ok = alone.networks(cond, false)
+	}
+	if !ok || !fitsTrusted(trusted) {
 		return c, nil, fmt.Errorf("trusted is a list of up to %d networks, and its condition is not", clampNumber("frontend.trusted", 1<<30))
 	}
-	if o, is := p.readsSourceBefore(d); is {
-		return c, nil, fmt.Errorf("line %d looks at the proxy's address, and with trusted_header all conditions see the client's", o.line)
+	if o, is := (reader{body: p.body, at: d.position}).rewritten(sample{fetch: "hdr", arg: m[1]}); is {
+		return c, nil, fmt.Errorf("line %d modifies that header, and trusted_header reads it as it came", o.line)
 	}
-	return clientHeader{m[1], networks, d.position}, append(acls, more...), nil
+	return clientHeader{name: m[1], trusted: trusted, from: d.position}, append(acls, more...), nil
 }
 
-// readsSourceBefore finds a line that decides by the address of the connection, before d replaces it.
-func (p *proxy) readsSourceBefore(d directive) (directive, bool) {
-	for _, o := range p.body {
-		if o.words[0] != "tcp-request" && (o.words[0] != "http-request" || o.line >= d.line) || slices.Contains(o.words, "expect-proxy") {
-			continue
-		}
-		reads := slices.ContainsFunc(o.words, func(w string) bool { return w == "src" || strings.Contains(w, "%[src]") || strings.Contains(w, "%ci") })
-		for _, x := range partsOf(p.body, conditionOf(o.words)) {
-			reads = reads || x.name == "LOCALHOST" || slices.ContainsFunc(x.criteria, func(w []string) bool { return strings.HasPrefix(w[0], "src") })
-		}
+// connectionLimits reads the lines that look at the address of the connection, before the line with that index replaces it.
+// All that they may do is to admit only some networks.
+func (b *builder) connectionLimits(p *proxy, setSrc int) (limits, error) {
+	alone := &proxy{from: p.from, patterns: p.patterns}
+	var readers []directive
+	for i, d := range p.body {
+		early := d.words[0] == "tcp-request" || d.words[0] == "http-request" && i < setSrc
+		reads := early && p.readsSource(d) && !slices.Contains(d.words, "expect-proxy")
 		if reads {
-			return o, true
+			readers = append(readers, d)
+		}
+		_, does, cond := parseAccessLine(d.words)
+		decides := does == "accept" || does == "allow" || does == "reject" && len(cond) == 0
+		if reads || early && decides || d.words[0] == "acl" || d.words[0] == "monitor-uri" {
+			alone.body = append(alone.body, d)
 		}
 	}
-	return d, false
+	if len(readers) == 0 {
+		return limits{}, nil
+	}
+	l := b.limits(alone, directive{})
+	onlyAdmits := !l.admitted.empty() && l.denied.empty() && len(l.filters)+len(l.bounds) == 0
+	for _, d := range p.body {
+		v, has := l.results[d.position]
+		needed := slices.Contains(placesOf(readers), d.position)
+		switch {
+		case v.became == Left, needed && !(has && onlyAdmits):
+			return l, fmt.Errorf("line %d looks at the proxy's address, and with trusted_header only connect_from does", d.line)
+		case slices.Contains(d.words, "accept-proxy"), slices.Contains(d.words, "expect-proxy"):
+			return l, errors.New("earlier lines look at the address in the PROXY header, which trusted_header hides")
+		case refuses(d.words) && !has && d.words[0] == "tcp-request":
+			return l, fmt.Errorf("line %d refuses connections in a way that connect_from cannot", d.line)
+		}
+	}
+	return l, nil
+}
+
+// readsSource reports whether a line uses the client's address.
+func (p *proxy) readsSource(d directive) bool {
+	reads := slices.ContainsFunc(d.words, func(w string) bool {
+		return w == "src" || strings.HasPrefix(w, "src,") || strings.Contains(w, "[src") || strings.Contains(w, "%ci")
+	})
+	for _, x := range partsOf(p.body, conditionOf(d.words)) {
+		reads = reads || x.name == "LOCALHOST" || slices.ContainsFunc(x.criteria, func(w []string) bool { return strings.HasPrefix(w[0], "src") })
+	}
+	return reads
 }
 
 // trustClientHeader writes the keys for a frontend's set-src.
 func (b *builder) trustClientHeader(f *block, p *proxy) {
-	if c, has := b.late.clients[p]; has {
-		f.set("trusted", quoteList(networksOf(c.networks)), c.from)
-		f.set("trusted_header", quote(c.name), c.from)
+	c := p.client
+	if c == nil {
+		return
+	}
+	c.trusted.write("trusted", func(key string, values ...string) { f.set(key, quoteList(values), c.from) })
+	f.set("trusted_header", quote(c.name), c.from)
+	for _, l := range c.early.lines {
+		f.set(strings.Replace(l.key, "allow", "connect_from", 1), l.value, l.from)
 	}
 }

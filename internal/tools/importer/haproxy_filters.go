@@ -76,6 +76,9 @@ func (f *filter) require(m match) {
 	f.condition("header_regex", m.fields...)
 	f.condition("query_regex", m.queries...)
 	m.sources.write("source", f.condition)
+	if m.certified {
+		f.condition("client_subject", "*")
+	}
 }
 
 func (f *filter) exclude(all []match) error {
@@ -91,6 +94,8 @@ func (f *filter) exclude(all []match) error {
 			paths = append(paths, m.paths...)
 		case m.equals(match{headers: m.headers}) && len(m.headers) == 1:
 			f.condition("not_header", m.headers...)
+		case m.equals(match{certified: true}):
+			f.condition("not_client_subject", "*")
 		case m.equals(match{sources: m.sources}):
 			m.sources.write("not_source", f.condition)
 		default:

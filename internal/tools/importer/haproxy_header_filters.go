@@ -63,6 +63,7 @@ func (b *builder) headerPlan(f *block, read reader) *headerPlan {
 			}
 			if allowed && !s.response {
 				s.note += "; it also applies to the requests that an earlier line allows"
+				b.noteSkipped(s.edit)
 			}
 			if kind := sourceFetches[s.value]; s.forwarded && forwardedAs[kind] == "" {
 				forwardedAs[kind] = s.header()
@@ -77,12 +78,51 @@ func (b *builder) headerPlan(f *block, read reader) *headerPlan {
 		}
 	}
 	begun := map[string]bool{}
-	for _, s := range append(steps, last...) {
+	steps = append(steps, last...)
+	for i, s := range steps {
+		b.noteKeptHeaders(s, steps[:i])
 		if begun[s.header()] = begun[s.header()] || s.needed || s.forwarded && needed[s.header()]; begun[s.header()] {
 			b.planStep(plan, s)
 		}
 	}
 	return plan
+}
+
+// delMatching is the edit of del-header with -m. Its name is an expression.
+const delMatching = "del-matching"
+
+// removedNames returns the expression for the names of such a line; nil for any other line.
+func removedNames(w []string) *regexp.Regexp {
+	if len(w) < 5 || w[0] != "http-request" && w[0] != "http-response" || w[1] != "del-header" || w[3] != "-m" {
+		return nil
+	}
+	text := regexp.QuoteMeta(strings.ToLower(w[2]))
+	expr := map[string]string{"beg": "^" + text, "end": text + "$", "sub": text, "reg": w[2]}[w[4]]
+	if re, err := regexp.Compile(expr); err == nil && expr != "" {
+		return re
+	}
+	return nil
+}
+
+// changesHeader reports whether a line of http-request or http-response may change the header of that name.
+func changesHeader(w []string, name string) bool {
+	if names := removedNames(w); names != nil {
+		return names.MatchString(strings.ToLower(name))
+	}
+	return (strings.HasSuffix(w[1], "-header") || w[1] == "replace-value") && strings.EqualFold(w[2], name)
+}
+
+// noteKeptHeaders reports a line that removes by an expression what an earlier line sets.
+func (b *builder) noteKeptHeaders(s *headerStep, earlier []*headerStep) {
+	if s.how != delMatching {
+		return
+	}
+	names := regexp.MustCompile(s.name)
+	for _, o := range earlier {
+		if (o.how == "set" || o.how == "add") && o.response == s.response && names.MatchString(strings.ToLower(o.name)) {
+			b.losePart(s.from, fmt.Sprintf("the %s of line %d stays", o.name, o.from.line))
+		}
+	}
 }
 
 // planStep adds the filters of a line. It shares the last one if that has the same conditions, and changes other headers.
@@ -113,6 +153,9 @@ func (b *builder) planStep(plan *headerPlan, s *headerStep) {
 // headerStep reads a line about a header. It returns nil for any other line, and for one that has no effect here.
 func (r reader) headerStep(d directive, backend *proxy) (*headerStep, error) {
 	e, cond, ok := headerLine(d)
+	if names := removedNames(d.words); names != nil {
+		e, cond, ok = edit{response: d.words[0] == "http-response", how: delMatching, name: names.String(), from: d.position}, d.words[5:], true
+	}
 	if w := d.words; !ok && len(w) > 4 && w[1] == "replace-header" && (w[0] == "http-request" || w[0] == "http-response") {
 		e, cond, ok = edit{response: w[0] == "http-response", how: "replace", name: w[2], value: w[4], from: d.position}, w[5:], true
 	}
@@ -123,7 +166,11 @@ func (r reader) headerStep(d directive, backend *proxy) (*headerStep, error) {
 	holds, known := r.always(cond)
 	_, sent := alwaysSent(e, r)
 	switch {
-	case known && !holds, sent && known && !e.describesClient(), r.precedesForwardFor(e) && (e.how == "del" || sent && known):
+	case known && !holds && e.how != delMatching:
+		return nil, nil
+	case r.keepsForwarded(e) && r.precedesForwardFor(e) && (sent || e.how == "del"):
+		e.how, e.value = "set", "%[src]"
+	case sent && known && !e.describesClient(), r.precedesForwardFor(e) && (e.how == "del" || sent && known):
 		return nil, nil
 	case r.precedesForwardFor(e):
 		return nil, errors.New("option forwardfor adds the client's address after it, and a filter can only replace the whole header")
@@ -137,7 +184,7 @@ func (r reader) headerStep(d directive, backend *proxy) (*headerStep, error) {
 		return nil, err
 	}
 	if e.describesClient() { // what Tandem sends anyway needs a filter only after an earlier one
-		s.needed, s.forwarded = !sent || !known, false
+		s.needed, s.forwarded = !sent || !known || r.keepsForwarded(e), false
 		s.note = choose(e.how == "add", "; it replaces any other "+e.name, "")
 	}
 	var onResponse responseCondition
@@ -174,6 +221,9 @@ func (s *headerStep) effect(r reader, d directive, backend *proxy) error {
 	plain = plain && !strings.Contains(text, backendName)
 	var f route.Filter // for its checks
 	switch {
+	case s.how == delMatching:
+		s.key, s.item, s.needed = "remove"+what+"_regex", s.name, true
+		return nil
 	case s.how == "del":
 		s.key, s.item = "remove"+what, s.name
 		f.SetRequest = [][2]string{{s.name, "x"}}
@@ -198,6 +248,9 @@ func (s *headerStep) effect(r reader, d directive, backend *proxy) error {
 		s.forwarded = !s.response && !s.needed && (sourceFetches[s.value] || hostFetches().MatchString(s.value))
 		s.key, s.item, s.needed = "format"+what, s.name+": "+s.value, !s.forwarded && (s.needed || !isPlain(s.value))
 		s.note = choose(s.how == "add", "; it replaces a client's own "+s.name, "")
+		if format, _ := logformat.Parse(s.value, logformat.InRequest); format.HasIdentity() && r.certified != yes {
+			s.note += "; without a certificate, there is no such header"
+		}
 		f.SetRequest = [][2]string{{s.name, s.value}}
 	}
 	if s.response {
@@ -228,11 +281,11 @@ func (p *proxy) tells(name string) bool {
 // constants fills in the placeholders of a value that are the same for all requests to a bind, and renames that
 // of the client's certificate.
 func (r reader) constants(value string) string {
-	if !strings.Contains(value, "%[") {
+	if !strings.Contains(value, "%") {
 		return value
 	}
-	return strings.NewReplacer("%[ssl_fc]", choose(r.tls, "1", "0"), "%[ssl_fc,iif(https,http)]", choose(r.tls, "https", "http"), "%[dst_port]", r.port,
-		"%[ssl_c_der,base64]", "%[client_certificate]").Replace(value)
+	value = strings.ReplaceAll(value, "%{+Q}[", "%[") // HAProxy 2.6 puts no quotes around a sample in a header
+	return strings.NewReplacer("%[ssl_fc]", choose(r.tls, "1", "0"), "%[ssl_fc,iif(https,http)]", choose(r.tls, "https", "http"), "%[dst_port]", r.port).Replace(r.certificateConstants(value))
 }
 
 // computable says why Tandem would not compute a value as HAProxy does.

@@ -47,6 +47,9 @@ func headerLine(d directive) (e edit, cond []string, ok bool) {
 		}
 		e.value, rest = rest[0], rest[1:]
 	case "del":
+		if len(rest) > 1 && rest[0] == "-m" && rest[1] == "str" {
+			rest = rest[2:]
+		}
 	default:
 		return e, nil, false
 	}
@@ -86,13 +89,13 @@ func (b *builder) edits(f *block, p *proxy, read reader) (all []edit) {
 		e.value = read.constants(e.value)
 		forwarded, is := alwaysSent(e, read)
 		switch {
-		case read.precedesForwardFor(e) && e.how == "del":
+		case read.precedesForwardFor(e) && e.how == "del" && !read.keepsForwarded(e):
 			b.recordWorst(d.position, Taken, "it is always removed, unless the client is in trusted; option forwardfor adds the client's address afterwards")
 		case !known:
 			b.recordWorst(d.position, Left, fmt.Sprint("it cannot become a filter: ", plan.why[d.position]))
 		case !holds:
 			b.recordWorst(d.position, Taken, "no request to that address matches its condition")
-		case is:
+		case is && !read.keepsForwarded(e):
 			b.recordWorst(d.position, Taken, forwarded)
 		case e.describesClient():
 			b.recordWorst(d.position, Left, fmt.Sprint("it cannot become a filter: ", plan.why[d.position]))
@@ -117,18 +120,24 @@ func (b *builder) edits(f *block, p *proxy, read reader) (all []edit) {
 			e.value = text
 			all = append(all, e)
 			switch {
-			case e.how == "del" && d.words[0] != strings.Fields(d.text)[0] && !strings.Contains(d.text, ":"): // reqdel and rspdel looked at the beginning of a line
-				b.recordWorst(d.position, Changed, "the header "+e.name+" is removed, but other headers with that prefix are not")
 			case e.response:
 				b.recordWorst(d.position, Taken, "response headers")
 			case allow > 0:
 				b.recordWorst(d.position, Changed, fmt.Sprintf("request headers, also of the requests that line %d allows", allow))
+				b.noteSkipped(e)
 			default:
 				b.recordWorst(d.position, Taken, "request headers")
 			}
 		}
 	}
 	return all
+}
+
+// noteSkipped is for an edit that HAProxy skips for the requests that an earlier line allows.
+func (b *builder) noteSkipped(e edit) {
+	if (e.how == "set" || e.how == "add") && !e.describesClient() && isPlain(e.value) {
+		b.losePart(e.from, "make sure that "+e.name+" grants them nothing")
+	}
 }
 
 // setForwardedHeader makes a frontend tell its backends the client's address, or the host, in the header of an edit. There is one
@@ -231,6 +240,11 @@ func (r reader) setsHost(at position) bool {
 // change these.
 func (e edit) describesClient() bool {
 	return !e.response && (&route.Filter{Rule: route.Rule{RemoveRequest: []string{e.name}}}).ChangesForwarded()
+}
+
+// keepsForwarded reports whether an edit removes a value that Tandem would pass on, since it comes from a trusted proxy.
+func (r reader) keepsForwarded(e edit) bool {
+	return r.front.client != nil && e.describesClient() && e.how != "add"
 }
 
 // precedesForwardFor reports whether option forwardfor adds the header of an edit, which it does after all such lines.

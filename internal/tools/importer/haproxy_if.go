@@ -12,6 +12,8 @@ type conditions []branch
 type branch struct {
 	now  tristate
 	done tristate
+
+	guessed bool // one of its conditions has a variable that the service may have, and the import has not
 }
 
 // tristate is what is known about a condition. Some conditions depend on how HAProxy was built.
@@ -37,35 +39,41 @@ func (c conditions) skips() bool {
 
 func (c conditions) unclear() bool {
 	for _, b := range c {
-		if b.now == no {
+		if b.now == no && !b.guessed {
 			return false
 		}
 	}
 	return true
 }
 
+// doubtfulLine is the reason for leaving out the lines of such a block. The line with the condition reports the loss.
+const doubtfulLine = "the enclosing condition may hold where HAProxy runs"
+
 func (c conditions) became() string { return choose(c.unclear(), Left, Taken) }
 
 func (c conditions) note() string {
-	return choose(c.unclear(), "the enclosing condition depends on that HAProxy's build: write what you need without .if", "the enclosing condition is false")
+	return choose(c.unclear(), doubtfulLine, "the enclosing condition is false")
 }
 
 // line reads a line that begins with a dot.
 func (c *conditions) line(x *lexer, d directive) (became, note string) {
 	text := strings.Join(d.words[1:], " ")
-	n := len(*c)
+	n, t := len(*c), yes
+	if d.words[0] == ".if" || d.words[0] == ".elif" {
+		t = (&expression{x: x, rest: text}).whole()
+	}
 	switch word := d.words[0]; {
 	case word == ".if":
-		t := (&expression{x: x, rest: text}).whole()
-		*c = append(*c, branch{now: t, done: t})
+		*c = append(*c, branch{now: t, done: t, guessed: x.absent != ""})
 	case n == 0 && (word == ".elif" || word == ".else" || word == ".endif"):
 		return Left, "there is no .if before it"
 	case word == ".elif", word == ".else":
 		b := &(*c)[n-1]
-		t := yes
-		if word == ".elif" {
-			t = (&expression{x: x, rest: text}).whole()
+		if b.done == yes { // this condition does not matter
+			b.now = no
+			return Taken, ""
 		}
+		b.guessed = b.guessed || x.absent != ""
 		b.now = min(b.done.not(), t)
 		b.done = max(b.done, t)
 	case word == ".endif":
@@ -73,8 +81,12 @@ func (c *conditions) line(x *lexer, d directive) (became, note string) {
 	default:
 		return Taken, "it only prints a message"
 	}
-	if n = len(*c); n > 0 && (*c)[n-1].now == unknown {
-		return Left, c.note()
+	switch enclosing := (*c)[:max(0, len(*c)-1)]; {
+	case enclosing.skips():
+	case t == unknown:
+		return Left, "it depends on that HAProxy's build: write what you need without .if"
+	case x.absent != "":
+		return Left, "the variable " + x.absent + " has no value here: if the service's environment has one, set it and import again"
 	}
 	return Taken, ""
 }

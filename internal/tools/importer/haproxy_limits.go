@@ -18,6 +18,7 @@ type limits struct {
 	results map[position]lineResult
 
 	denied, admitted sourceSet              // from the lines; admitted is empty for all networks
+	connecting       sourceSet              // like admitted, for the connections of proxies
 	proxies          []netip.Prefix         // whose connections begin with a PROXY header
 	bounds           map[string]sourceLimit // of source_rate and source_maxconn
 }
@@ -259,8 +260,10 @@ func (b *builder) refusal(p *proxy, x *ruleList, d directive, cond []string, l *
 			l.take(placesOf(c.acls))
 		}
 	case x.proxies && pure && negated && !exempt.empty():
-		l.proxies = intersect(l.proxies, exempt.copied())
-		l.results[d.position] = lineResult{Left, letsIn + "connections from other networks, which have no PROXY header then: allow applies to the client addresses that proxies report, so let a firewall refuse these connections"}
+		if len(exempt.files) == 0 {
+			l.proxies = intersect(l.proxies, exempt.networks)
+		}
+		l.narrow("connect_from", &l.connecting, exempt, d.position)
 		l.take(acls)
 	case x.proxies && pure && len(intersect(clients.present(), l.proxies)) > 0:
 		l.results[d.position] = lineResult{Left, letsIn + "deny applies to the client addresses that proxies report, not to the proxies: list those that you trust in accept_proxy"}
@@ -270,7 +273,7 @@ func (b *builder) refusal(p *proxy, x *ruleList, d directive, cond []string, l *
 	case !pure:
 		l.results[d.position] = lineResult{Left, letsIn + "its condition is not understood: allow, deny, source_rate and source_maxconn of the frontend refuse by address"}
 	case negated:
-		l.admit(exempt, d.position)
+		l.narrow("allow", &l.admitted, exempt, d.position)
 		l.take(acls)
 	case overlaps && exempt.copyable():
 		l.deny(sourceSet{networks: subtract(clients.copied(), x.accepted.copied())}, d.position)
@@ -311,16 +314,16 @@ func (l *limits) deny(clients sourceSet, from position) {
 	l.setSources("deny", l.denied, from)
 }
 
-// admit restricts the allowed clients to these.
-func (l *limits) admit(clients sourceSet, from position) {
-	both, _ := l.admitted.and(clients)
+// narrow restricts the clients that a key admits to these.
+func (l *limits) narrow(key string, admitted *sourceSet, clients sourceSet, from position) {
+	both, _ := admitted.and(clients)
 	if clients.empty() || len(both.present()) == 0 { // no list can express that
 		clients.copied()
 		l.deny(sourceSet{networks: everywhere}, from)
 		return
 	}
-	l.admitted = both
-	l.setSources("allow", both, from)
+	*admitted = both
+	l.setSources(key, both, from)
 }
 
 // denyByFilter takes over a line of tcp-request that combines files of networks in a way that the frontend's own keys cannot. It

@@ -206,6 +206,12 @@ func httpOnly(word string) bool {
 	return word == "http-request" || word == "http-response" || word == "http-after-response" || word == "errorfile" || slices.Contains(oldRefusals, word)
 }
 
+// Reasons for leaving out a line that does nothing by itself.
+const (
+	unusedLine = "no imported line uses it"
+	unusedID   = "only a frontend for HTTP with both unique-id-format and unique-id-header tells backends an id"
+)
+
 const ignoredInTCP = "it applies only to HTTP, and the mode is tcp: HAProxy ignores it, too"
 
 // proxyLine returns the result for a line of a section. It also adds settings for the pool to it.
@@ -240,6 +246,10 @@ func (b *builder) proxyLine(p *proxy, d directive) (became, note string) {
 		return Taken, ""
 	case "description", "id", "enabled":
 		return Taken, "it changes nothing for clients"
+	case "maxconn":
+		if p.from.kind == "backend" {
+			return Left, unusedLine
+		}
 	case "redispatch":
 		return Taken, "this is always the case"
 	case "hash-type":
@@ -250,7 +260,7 @@ func (b *builder) proxyLine(p *proxy, d directive) (became, note string) {
 		}
 		return Left, "it needs a status, a file, and a section that listens"
 	case "acl":
-		return Left, "no imported line uses it"
+		return Left, unusedLine
 	case "tcp-request":
 		switch {
 		case arg(1) == "inspect-delay" || arg(2) == "accept" && strings.Contains(d.text, "ssl_hello_type"):
@@ -299,7 +309,7 @@ func (b *builder) proxyLine(p *proxy, d directive) (became, note string) {
 		return Taken, ""
 	case "unique-id-format", "unique-id-header":
 		if id, _ := p.requestID(); id == "" || p.tcp || p.from.kind == "backend" {
-			return Left, "only a frontend for HTTP with both unique-id-format and unique-id-header tells backends an id"
+			return Left, unusedID
 		}
 		return Changed, "frontend.request_id_header: the id is 32 random hexadecimal digits, and takes the place of the client's; it is not in the log"
 	case "redirect", "http-request", "http-response":
@@ -312,6 +322,9 @@ func (b *builder) proxyLine(p *proxy, d directive) (became, note string) {
 	case "use_backend":
 		return Left, "these requests go to the default_backend: rules of a frontend route by host, path, method, header and source; for TCP, sni_pools by the server name"
 	case "stats":
+		if !p.tcp && (arg(1) == "scope" || arg(1) == "http-request" && arg(2) != "allow") {
+			b.losePart(d.position, "its visitors may see more than before")
+		}
 		return b.statsLine(p, d)
 	case "log":
 		return Left, "it logs to standard error, for journald; [access_log] with format = \"haproxy\" writes the lines of requests"
@@ -458,7 +471,7 @@ var sameForAll = lazyregexp.New(`^(?:dst|dst_port|be_id|always_true|(?:int|str)\
 // stick makes sessions sticky that depended on the client's address.
 func (b *builder) stick(p *proxy, d directive) (became, note string) {
 	if d.words[0] == "stick-table" {
-		return Left, "no imported line uses it"
+		return Left, unusedLine
 	}
 	if m := appCookie().FindStringSubmatch(strings.Join(d.words[1:], " ")); m != nil && p.pool != nil && !p.tcp {
 		return b.replaceAppCookie(p, m[1], d)
@@ -466,6 +479,9 @@ func (b *builder) stick(p *proxy, d directive) (became, note string) {
 	if p.pool != nil && len(d.words) == 3 && d.words[1] == "on" && sameForAll().MatchString(d.words[2]) {
 		p.pool.set("failback", quote("never"), d.position)
 		return Changed, `failback = "never": one server has all connections until it fails, which ends them; it is the same on all balancers`
+	}
+	if slices.Equal(d.words[1:], []string{"store-request", "src"}) && slices.ContainsFunc(p.body, byAddress) {
+		return Taken, `policy = "hash" needs no table`
 	}
 	if p.pool == nil || !byAddress(d) {
 		return Left, "Tandem has no equivalent: sessions are sticky by a cookie (sticky) or by the source (policy = \"hash\")"

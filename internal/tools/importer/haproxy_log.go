@@ -308,6 +308,9 @@ func (b *builder) writeLogs() {
 		}
 	}
 	for _, sec := range b.all {
+		if sec.kind == "log-forward" { // its messages are those of other programs
+			continue
+		}
 		for _, d := range sec.body {
 			if _, has := b.late.results[d.position]; !has && d.wrong == "" && (d.words[0] == "log" || d.words[0] == "log-format" || d.words[0] == "log-tag") {
 				b.amend(d.position, Left, "no request is logged by it; "+ownMessages)

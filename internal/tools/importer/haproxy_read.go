@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"encoding/hex"
 	"fmt"
 	"slices"
 	"strings"
@@ -34,20 +35,28 @@ type lexer struct {
 	getenv func(string) (string, bool)
 	set    map[string]string // by setenv and presetenv in global
 	unset  map[string]bool   // by unsetenv
+	absent string            // a variable of the present line that the environment lacks
 }
 
 func (x *lexer) lookup(name string) (string, bool) {
 	if v, ok := x.set[name]; ok {
 		return v, true
 	}
-	if x.unset[name] || x.getenv == nil {
+	if x.unset[name] {
 		return "", false
 	}
-	return x.getenv(name)
+	if x.getenv != nil {
+		if v, ok := x.getenv(name); ok {
+			return v, true
+		}
+	}
+	x.absent = name
+	return "", false
 }
 
 // line splits a line into words. missing is the first variable without a value.
 func (x *lexer) line(s string) (words []string, missing string) {
+	x.absent = ""
 	var w strings.Builder
 	open := false // a word has begun, even if it is still empty
 	end := func() {
@@ -73,7 +82,7 @@ func (x *lexer) line(s string) (words []string, missing string) {
 			open = true
 			i++
 			if i < len(s) {
-				w.WriteString(unescaped(s[i]))
+				i += writeEscape(&w, s[i:]) - 1
 			}
 		case '\'':
 			open = true
@@ -88,14 +97,19 @@ func (x *lexer) line(s string) (words []string, missing string) {
 			for i++; i < len(s) && s[i] != '"'; i++ {
 				switch {
 				case s[i] == '\\' && i+1 < len(s):
-					i++
-					w.WriteString(unescaped(s[i]))
+					i += writeEscape(&w, s[i+1:])
 				case s[i] == '$':
 					v, n, ok := x.variable(s[i:])
 					if !ok && missing == "" {
 						missing = strings.Trim(s[i:i+n], "${}")
 					}
-					w.WriteString(v)
+					for k, word := range wordsOf(s[i:i+n], v) {
+						if k > 0 {
+							end()
+						}
+						open = true
+						w.WriteString(word)
+					}
 					i += max(n, 1) - 1
 				default:
 					w.WriteByte(s[i])
@@ -138,6 +152,26 @@ func (x *lexer) variable(s string) (value string, n int, ok bool) {
 		value, ok = other, true
 	}
 	return value, to + end + 1, ok
+}
+
+// wordsOf returns the value of a variable, which ${NAME[*]} splits into words.
+func wordsOf(variable, value string) []string {
+	if strings.Contains(variable, "[*]") {
+		return strings.Fields(value)
+	}
+	return []string{value}
+}
+
+// writeEscape writes the meaning of a backslash before s, and returns how many bytes of s belong to it.
+func writeEscape(w *strings.Builder, s string) int {
+	if len(s) > 2 && s[0] == 'x' {
+		if c, err := hex.DecodeString(s[1:3]); err == nil {
+			w.Write(c)
+			return 3
+		}
+	}
+	w.WriteString(unescaped(s[0]))
+	return 1
 }
 
 // unescaped returns the meaning of a backslash before c. HAProxy keeps the backslash if the combination has no meaning,
@@ -252,7 +286,11 @@ func modernize(w []string) []string {
 		}
 	case "reqdel", "reqidel", "rspdel", "rspidel":
 		if m := headerNamed().FindStringSubmatch(w[1]); m != nil {
-			return append([]string{list, "del-header", m[1]}, w[2:]...)
+			line := []string{list, "del-header", m[1]}
+			if !strings.Contains(w[1], ":") { // the name may go on
+				line = append(line, "-m", choose(w[1][0] == '^', "beg", "sub"))
+			}
+			return append(line, w[2:]...)
 		}
 	}
 	return w

@@ -119,7 +119,7 @@ func (c *responseCondition) header(r reader, d directive, w []string, negated bo
 	}
 	c.keys = append(c.keys, k)
 	name, _, _ := strings.Cut(k.value, ":")
-	return r.unchanged(d, func(w []string) bool { return strings.EqualFold(w[2], name) })
+	return r.unchanged(d, func(w []string) bool { return changesHeader(w, name) })
 }
 
 // addTo makes a filter depend on the condition.

@@ -646,6 +646,9 @@ func (b *builder) rule(d decision, to string, h headers) {
 	list("query_regex", d.queries...)
 	d.sources.write("source", list)
 	d.notSources.write("not_source", list)
+	if d.certified {
+		list("client_subject", "*")
+	}
 	one("redirect", d.redirect)
 	if d.status != 0 {
 		blk.setRequired("status", strconv.Itoa(d.status), d.from)

@@ -23,7 +23,11 @@ type Item struct {
 	LetsIn bool   `json:"lets_in,omitempty"` // it refused requests that are no longer refused
 
 	Unserved bool `json:"unserved,omitempty"` // some of what it served is no longer served, or not by the same servers
+	Lost     bool `json:"lost,omitempty"`     // something else of it is missing, which is not known to be harmless
 }
+
+// NeedsAccept reports whether somebody must agree to what has become of the line.
+func (i Item) NeedsAccept() bool { return i.LetsIn || i.Unserved || i.Lost }
 
 // letsIn begins the reason for leaving out a line that refused something.
 const letsIn = "the traffic that it refused is now allowed: "
