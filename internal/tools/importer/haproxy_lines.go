@@ -480,9 +480,6 @@ func (b *builder) stick(p *proxy, d directive) (became, note string) {
 		p.pool.set("failback", quote("never"), d.position)
 		return Changed, `failback = "never": one server has all connections until it fails, which ends them; it is the same on all balancers`
 	}
-	if slices.Equal(d.words[1:], []string{"store-request", "src"}) && slices.ContainsFunc(p.body, byAddress) {
-		return Taken, `policy = "hash" needs no table`
-	}
 	if p.pool == nil || !byAddress(d) {
 		return Left, "Tandem has no equivalent: sessions are sticky by a cookie (sticky) or by the source (policy = \"hash\")"
 	}

@@ -50,6 +50,7 @@ var harmlessPairs = map[string]keywords{
 	"http-response": {"capture", "set-log-level", "set-nice"},
 	"option":        {"http-ignore-probes", "httpslog", "idle-close-on-response", "independent-streams"},
 	"stats":         {"bind-process", "maxconn", "timeout"},
+	"stick":         {"store-request", "store-response"}, // the lines that read the table are judged
 	"timeout":       {"resolve", "retry", "server-fin", "tarpit"},
 }
 
