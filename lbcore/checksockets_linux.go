@@ -103,8 +103,8 @@ func (s *checkSockets) start(b *Backend, v *poolView) (direct bool) {
 	if d.update(b, v); d.question == nil {
 		return false
 	}
-	// An orderly end would wake the app, and leave a socket in TIME_WAIT for a minute: 300,000 for 5,000 backends.
-	d.sent, d.brief = false, d.question.Request == nil && s.checker.many()
+	// A whole handshake would wake the app, which may log the empty connection, or hold it against this host.
+	d.sent, d.brief = false, d.question.Request == nil
 	if errno := s.open(d); errno != 0 {
 		s.checker.finish(b, d.question.NoConnection(errno), s.checker.now()-b.checking.began)
 		return true
@@ -126,9 +126,7 @@ func (s *checkSockets) open(d *directCheck) syscall.Errno {
 	if errno != 0 {
 		return errno
 	}
-	if d.brief || d.question.Request != nil {
-		loop.SetInt(fd, unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, 1) // in a client, this holds back the last packet of the handshake
-	}
+	loop.SetInt(fd, unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, 1) // in a client, this holds back the last packet of the handshake
 	s.lastID++
 	d.socket = checkSocket{int32(fd), s.lastID}
 	if errno = epollControl(s.epoll, unix.EPOLL_CTL_ADD, fd, s.lastID, uint32(loop.Edge)); errno != 0 {
@@ -217,7 +215,7 @@ func (s *checkSockets) read(b *Backend) {
 	*r = availableBytes{fd: fd, got: r.got[:0]}
 	n, _ := r.Read(s.first[:]) // the next read has the same error
 	if s.passes(q, s.first[:n]) {
-		d.brief = s.checker.many()
+		d.brief = s.checker.many() // an orderly end leaves a socket in TIME_WAIT for a minute: 300,000 for 5,000 backends
 		s.finish(b, nil)
 		return
 	}
@@ -287,12 +285,13 @@ func (s *checkSockets) finish(b *Backend, err error) {
 	s.checker.finish(b, err, took)
 }
 
-// release ends the connection of the check under way. The socket of a brief check is used again, since making and closing
-// one costs as much as the handshake.
+// release ends the connection of the check under way. Among many backends the socket of a brief check is used again,
+// since making and closing one costs as much as the handshake.
 func (s *checkSockets) release(b *Backend) {
 	d := &b.checking.direct
 	delete(s.pending, d.socket.id)
-	if spare := s.spareFor(d); d.brief && loop.Disconnect(int(d.socket.fd)) == 0 && len(*spare) < maxNewChecks {
+	reset := d.brief && loop.Disconnect(int(d.socket.fd)) == 0
+	if spare := s.spareFor(d); reset && s.checker.many() && len(*spare) < maxNewChecks {
 		*spare = append(*spare, d.socket)
 		return
 	}

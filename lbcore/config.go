@@ -491,6 +491,7 @@ func (c PoolConfig) withDefaults() (PoolConfig, error) {
 	}
 	if c.SendProxy > 0 && c.Check.Port == 0 { // the server on another port may not want it
 		c.Check.Preface = string(proxyproto.Append(nil, c.SendProxy, &proxyproto.Header{Local: true}))
+		c.Check.NameAddresses = c.SendProxy == 1
 	}
 	c.Check = c.Check.withDefaults(bad)
 	return c, errors.Join(errs...)

@@ -919,8 +919,12 @@ func TestAnIdleTCPConnectionOutlivesTheOtherTimeouts(t *testing.T) {
 
 // If a backend needs a PROXY header, checks must send one, too.
 func TestChecksSendAPROXYHeader(t *testing.T) {
-	for version, begins := range map[int]string{1: "PROXY UNKNOWN\r\n", 2: "\r\n\r\n\x00\r\nQUIT\n\x20\x00\x00\x00"} {
+	for version, begins := range map[int]string{1: "PROXY TCP4 127.0.0.1 127.0.0.1 ", 2: "\r\n\r\n\x00\r\nQUIT\n\x20\x00\x00\x00"} {
 		b := rawBackend(t, "s1", func(_ int, c *rawConn) {
+			begins := begins
+			if version == 1 {
+				begins += fmt.Sprintf("%d %d\r\n", c.RemoteAddr().(*net.TCPAddr).Port, c.LocalAddr().(*net.TCPAddr).Port)
+			}
 			head := make([]byte, len(begins))
 			if _, err := io.ReadFull(c.r, head); err != nil || string(head) != begins {
 				return

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// connectOnly connects to addr, and closes the connection. Most checks do only that, once a second for each backend.
-// So it leaves out everything that only a connection in use needs.
+// connectOnly finds out whether a program listens at addr. It sends a reset in place of the last packet of the handshake.
+// So the program never accepts a connection, which it might log, or hold against this host.
 func connectOnly(ctx context.Context, addr netip.AddrPort) error {
 	family, to := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Port: int(addr.Port()), Addr: addr.Addr().As16()})
 	if a := addr.Addr().Unmap(); a.Is4() {
@@ -20,6 +20,9 @@ func connectOnly(ctx context.Context, addr netip.AddrPort) error {
 	if err != nil {
 		return os.NewSyscallError("socket", err)
 	}
+	// Without these two options the result is the same. In a client, the first one holds back that packet.
+	_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_DEFER_ACCEPT, 1)
+	_ = unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 	failed := unix.Connect(fd, to)
 	f := os.NewFile(uintptr(fd), "check")
 	defer f.Close()

@@ -147,6 +147,10 @@ func TestMariaDB(t *testing.T) {
 	for range 120 {
 		wantReason(t, "only connects", probe(t, Question{}, addr, nil), "")
 	}
+	wantReason(t, "not blocked", probe(t, Question{Kind: MySQL}, addr, nil), "")
+	for range 120 {
+		_ = probe(t, Question{Pattern: "."}, addr, nil) // it leaves after the greeting
+	}
 	d.expectReason(Question{Kind: MySQL}, addr, "MySQL error 1129")
 	wantReason(t, "blocked", probe(t, Question{Kind: MySQL, User: "lb"}, addr, nil), "MySQL error 1129")
 	sql("FLUSH HOSTS")

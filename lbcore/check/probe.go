@@ -30,7 +30,11 @@ func (a *Asker) Ask(ctx context.Context, addr netip.AddrPort, cfg *tls.Config) e
 		}
 		return nil
 	}
-	return a.probe(ctx, endpoint{"tcp", addr.String(), addr.String(), addr.Addr().String()}, cfg)
+	network := "tcp"
+	if a.q.Kind == DNS && cfg == nil && a.q.Preface == "" {
+		network = "udp"
+	}
+	return a.probe(ctx, endpoint{network, addr.String(), addr.String(), addr.Addr().String()}, cfg)
 }
 
 // MaxSocket bounds the path of a Unix socket, in bytes (unix(7)).
@@ -74,6 +78,7 @@ var probes = map[Kind]func(a *Asker, ctx context.Context, c net.Conn, host strin
 	HTTP: (*Asker).probeHTTP,
 	GRPC: (*Asker).probeGRPC,
 	LDAP: (*Asker).probeLDAP,
+	DNS:  (*Asker).probeDNS,
 
 	MySQL:    (*Asker).probeMySQL,
 	Postgres: (*Asker).probePostgres,
@@ -96,7 +101,7 @@ func (a *Asker) dial(ctx context.Context, at endpoint, cfg *tls.Config) (net.Con
 		return nil, fmt.Errorf("%w%s", a.dialError(ctx, err), at.hint(err))
 	}
 	if a.q.Preface != "" {
-		if _, err := io.WriteString(c, a.q.Preface); err != nil {
+		if _, err := io.WriteString(c, a.preface(c)); err != nil {
 			c.Close()
 			return nil, fmt.Errorf("cannot send: %w", failureCause(ctx, err))
 		}
@@ -126,6 +131,20 @@ func (a *Asker) dial(ctx context.Context, at endpoint, cfg *tls.Config) (net.Con
 		return nil, fmt.Errorf("%w: %w", errHandshake, failureCause(ctx, err))
 	}
 	return secured, nil
+}
+
+// preface returns what to send first on c.
+func (a *Asker) preface(c net.Conn) string {
+	from, overTCP := c.LocalAddr().(*net.TCPAddr)
+	to, _ := c.RemoteAddr().(*net.TCPAddr)
+	if !a.q.NameAddresses || !overTCP {
+		return a.q.Preface
+	}
+	family := "TCP6"
+	if to.IP.To4() != nil {
+		family = "TCP4"
+	}
+	return fmt.Sprintf("PROXY %s %s %s %d %d\r\n", family, from.IP, to.IP, from.Port, to.Port)
 }
 
 func (a *Asker) dialError(ctx context.Context, err error) error {

@@ -11,6 +11,7 @@
 package check
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -33,6 +34,7 @@ const (
 	HTTP Kind = "http" // a request, HTTP/1.1 or HTTP/2
 	GRPC Kind = "grpc" // grpc.health.v1.Health/Check, over HTTP/2
 	LDAP Kind = "ldap" // an anonymous bind, which must succeed
+	DNS  Kind = "dns"  // a query, whose response must have no error; by UDP, unless there is TLS or a Preface
 
 	MySQL    Kind = "mysql"    // a login to MySQL or MariaDB, without a password
 	Postgres Kind = "postgres" // the start of a session with PostgreSQL
@@ -81,6 +83,9 @@ type Question struct {
 
 	// Preface is sent before everything else, even the TLS handshake. It is a header of the PROXY protocol.
 	Preface string `json:"-"`
+	// NameAddresses replaces the Preface over TCP by a header of version 1 with the connection's own addresses. That
+	// version has no word for a check, and some servers refuse its "UNKNOWN".
+	NameAddresses bool `json:"-"`
 
 	// Steps are a conversation over one TCP connection. They replace Send, Expect and Pattern.
 	Steps []Step `json:"steps,omitempty"`
@@ -91,6 +96,10 @@ type Question struct {
 	// User is the name that MySQL and Postgres log in with. With MySQL that login must succeed; if User is empty, the
 	// server may also deny access.
 	User string `json:"user,omitempty"`
+
+	// Domain (default ".") and Record (default "A") are the name and the type that DNS asks for.
+	Domain string `json:"domain,omitempty"`
+	Record string `json:"record,omitempty"`
 }
 
 // Step is a part of a conversation over TCP. It sends something, and then waits for a response, if one is
@@ -131,6 +140,7 @@ type Asker struct {
 	url     *url.URL // of HTTP and GRPC, without scheme and host
 	pattern *regexp.Regexp
 	steps   []*Asker // one for each of Question.Steps
+	query   []byte   // of DNS, with the ID 0
 }
 
 // New fills in the defaults of q. The error names everything that is wrong with q.
@@ -146,6 +156,11 @@ func New(q Question) (*Asker, error) {
 	if a.q.Pattern != "" {
 		if a.pattern, err = regexp.Compile(a.q.Pattern); err != nil {
 			bad("check pattern: %w", err)
+		}
+	}
+	if a.q.Kind == DNS {
+		if a.query, err = dnsQuery(a.q.Domain, a.q.Record); err != nil {
+			bad("%w", err)
 		}
 	}
 	a.validate(bad)
@@ -178,6 +193,9 @@ func (a *Asker) defaults() {
 	}
 	if q.ExpectBytes == 0 {
 		q.ExpectBytes = DefaultExpectBytes
+	}
+	if q.Kind == DNS {
+		q.Domain, q.Record = cmp.Or(q.Domain, "."), cmp.Or(q.Record, "A")
 	}
 	if q.Kind == GRPC {
 		q.Method, q.Path, q.HTTP2 = http.MethodPost, healthPath, true
