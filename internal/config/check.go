@@ -69,6 +69,7 @@ func (c *checker) check(path string, raw *rawConfig) {
 	cfg.CheckCommands = checkCommands(cfg.Pools)
 	c.priorities(raw)
 	c.trackGroups(raw)
+	c.splitGateways(raw)
 	c.ports(raw)
 	c.coverage(raw)
 	c.proxyLoops(raw)
@@ -221,7 +222,9 @@ func (c *checker) vips(raws []*rawVIP) []VIP {
 		if first, ok := groups[raw.Group.V]; ok {
 			requireSameInGroup(c, "preempt", raw.Preempt, first.Preempt, raw.Group.V)
 			requireSameInGroup(c, "spread", raw.Spread, first.Spread, raw.Group.V)
-			requireSameInGroup(c, "interface", raw.Interface, first.Interface, raw.Group.V)
+			if raw.Interface.V == "" || first.Interface.V == "" || v.Hook != nil { // otherwise the group spans both
+				requireSameInGroup(c, "interface", raw.Interface, first.Interface, raw.Group.V)
+			}
 			requireSameInGroup(c, "claim", raw.Claim, first.Claim, raw.Group.V)
 			requireSameInGroup(c, "hook", joined(raw.Hook), joined(first.Hook), raw.Group.V)
 			requireSameInGroup(c, "hook_timeout", raw.HookTimeout, first.HookTimeout, raw.Group.V)
@@ -313,7 +316,7 @@ func (c *checker) track(name string, raw *rawTrack) Track {
 	c.name(text{V: name, Set: true, At: raw.Key}, "the track's name")
 	t := Track{
 		Name: name, Command: words(raw.Command), Interval: raw.Interval.V, Timeout: raw.Timeout.V,
-		Rise: raw.Rise.V, Fall: raw.Fall.V, Weight: raw.Weight.V, Groups: words(raw.Groups),
+		Rise: raw.Rise.V, Fall: raw.Fall.V, Weight: raw.Weight.V, Groups: words(raw.Groups), OneHost: raw.OneHost.V,
 	}
 	if user := c.user(raw.User); user != DefaultUser {
 		t.User = user
@@ -365,28 +368,21 @@ func (c *checker) ports(raw *rawConfig) {
 	}
 }
 
-// coverage reports VIPs on which no frontend listens.
+// coverage warns of VIPs on which no frontend listens. They may be meant for another program of the host.
 func (c *checker) coverage(raw *rawConfig) {
 	if c.partial {
 		return
 	}
-	if len(c.cfg.Frontends) == 0 {
-		for _, v := range raw.VIP {
-			if v.Spread.V {
-				c.add(v.Spread.At, "there is no frontend whose connections could be spread", "add a [[frontend]], or leave spread out")
-			}
-		}
-		return
-	}
 	for i, v := range c.cfg.VIPs {
-		covered := !v.Address.IsValid() || c.translatesIn(v.Group)
-		for _, f := range c.cfg.Frontends {
-			// A frontend without a port is an error that was reported before. It may have been meant for this VIP.
-			covered = covered || f.Listen == "" || settings.Covers(f.Addr().Addr(), v.Address)
-		}
-		if !covered {
-			c.add(raw.VIP[i].Address.At, fmt.Sprintf("no frontend listens on the VIP %s", v.Address),
-				fmt.Sprintf(`add one with listen = %q, or let one listen on all addresses: ":80"`, netip.AddrPortFrom(v.Address, 80)))
+		switch {
+		case !v.Address.IsValid():
+		case v.Spread && !c.cfg.HasFrontend(v.Group):
+			c.add(raw.VIP[i].Spread.At, "there is no frontend whose connections could be spread", "add a [[frontend]], or leave spread out")
+		case c.cfg.forwardsOnSecondary(v):
+			c.add(raw.VIP[i].Interface.At, `mode "forward" serves only the interface of a group's first VIP`, "put this VIP first, or give it a group of its own")
+		case len(c.cfg.Frontends) > 0 && !c.cfg.listensOn(v) && !c.translatesIn(v.Group):
+			c.warn(raw.VIP[i].Address.At, fmt.Sprintf("no frontend listens on the VIP %s", v.Address),
+				fmt.Sprintf(`unless it is for another program, add one with listen = %q, or let one listen on all addresses: ":80"`, netip.AddrPortFrom(v.Address, 80)))
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tandem-lb/tandem/internal/config/settings"
+	"github.com/tandem-lb/tandem/lbcore/check"
 )
 
 // maxCommandTimeout leaves a check time to wait for its turn.
@@ -13,7 +14,7 @@ const maxCommandTimeout = 30 * time.Second
 // checkCommand checks a [pool.NAME.check] that runs a program.
 func (c *checker) checkCommand(raw *rawPoolCheck, ch *settings.Check) {
 	ch.Command = c.argv(raw.Command, "command")
-	if raw.HTTP.Set || raw.GRPC.V || raw.LDAP.V || raw.MySQL.V || raw.Postgres.V || raw.TCP.V || len(raw.Steps) > 0 || raw.Port.V != 0 {
+	if ch.Kind != check.TCP || raw.TCP.V || len(raw.Steps) > 0 || raw.Port.V != 0 {
 		c.add(raw.Command.At, "a check that runs a command makes no connection of its own", "leave out its other kind, steps and port")
 	}
 	c.noEffect("has no effect in a check that runs a command", "leave it out", raw.Send, raw.Expect, raw.ExpectRegex, raw.TLS, raw.ServerName, raw.CAFile, raw.Verify, raw.VerifyName)

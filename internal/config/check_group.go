@@ -1,9 +1,12 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
+	"github.com/tandem-lb/tandem/internal/config/settings"
 	"github.com/tandem-lb/tandem/internal/sys/iproute"
 )
 
@@ -47,4 +50,59 @@ func (c *checker) requireGroup(at position, group string) {
 // CountsFor reports whether a failure of the track lowers the fitness for this VIP group.
 func (t Track) CountsFor(group string) bool {
 	return len(t.Groups) == 0 || slices.Contains(t.Groups, group)
+}
+
+// HasFrontend reports whether a frontend listens on a VIP of the group. If none does, the group is for a service of the host.
+func (c *Config) HasFrontend(group string) bool {
+	return slices.ContainsFunc(c.VIPs, func(v VIP) bool { return v.Group == group && c.listensOn(v) })
+}
+
+func (c *Config) listensOn(v VIP) bool {
+	return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool {
+		// A frontend without a port is an error of its own. It may have been meant for this VIP.
+		return f.Listen == "" || settings.Covers(f.Addr().Addr(), v.Address)
+	})
+}
+
+// forwardsOnSecondary reports whether a VIP with mode "forward" names another interface than the first VIP of its group.
+func (c *Config) forwardsOnSecondary(v VIP) bool {
+	first := c.VIPs[slices.IndexFunc(c.VIPs, func(o VIP) bool { return o.Group == v.Group })]
+	return v.Interface != first.Interface && slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool {
+		return f.Forwards() && !f.NAT() && settings.Covers(f.Addr().Addr(), v.Address)
+	})
+}
+
+// TiedTo returns an earlier group that is evidently meant to move with this one, as the two sides of a gateway are; "" if there
+// is none. Such groups have different interfaces, track each other's links, and have the same priority.
+func (c *Config) TiedTo(group string) string {
+	priority := func(v VIP) uint8 { return cmp.Or(c.Node.Priorities[v.Group], c.Node.Priority) }
+	first := slices.IndexFunc(c.VIPs, func(v VIP) bool { return v.Group == group })
+	for _, other := range c.VIPs[:max(first, 0)] {
+		own := c.VIPs[first]
+		if c.tracksOtherLink(group, other.Interface) && c.tracksOtherLink(other.Group, own.Interface) && priority(own) == priority(other) {
+			return other.Group
+		}
+	}
+	return ""
+}
+
+// tracksOtherLink reports whether a track of a group reads the state of an interface on which the group has no VIP.
+func (c *Config) tracksOtherLink(group, iface string) bool {
+	isThere := func(v VIP) bool { return v.Group == group && v.Interface == iface }
+	reads := func(t Track) bool {
+		return t.CountsFor(group) && strings.Contains(strings.Join(t.Command, " "), "/sys/class/net/"+iface+"/")
+	}
+	return slices.ContainsFunc(c.Tracks, reads) && !slices.ContainsFunc(c.VIPs, isThere)
+}
+
+// splitGateways warns of the first group that is tied to another one.
+func (c *checker) splitGateways(raw *rawConfig) {
+	for i, v := range c.cfg.VIPs {
+		if other := c.cfg.TiedTo(v.Group); other != "" && !c.cfg.HasFrontend(v.Group) {
+			c.warn(raw.VIP[i].Address.At,
+				fmt.Sprintf("the groups %q and %q track each other's links, but can end up on different balancers", other, v.Group),
+				"give the VIPs of a gateway one group")
+			return
+		}
+	}
 }

@@ -34,3 +34,30 @@ func TestRoutesAndGroupsOfTracksAreChecked(t *testing.T) {
 		}
 	}
 }
+
+func TestGroupsOverSeveralInterfacesAndWithoutAFrontend(t *testing.T) {
+	const (
+		two   = "[[vip]]\naddress = '10.0.0.9'\ninterface = 'eth0'\n[[vip]]\naddress = '10.1.0.9'\n"
+		eth1  = "interface = 'eth1'\n"
+		web   = "[pool.web]\n[[frontend]]\npool = 'web'\n"
+		links = "[track.links]\ncommand = ['/bin/cat', '/sys/class/net/eth0/carrier', '/sys/class/net/eth1/carrier']\n"
+	)
+	for rest, want := range map[string]string{
+		eth1 + links:                                    "nothing",
+		eth1 + "group = 'b'\n":                          "nothing",
+		eth1 + "group = 'b'\n" + links:                  "warning: the groups",
+		eth1 + web + "listen = '10.0.0.9:80'":           "warning: no frontend listens on the VIP 10.1.0.9",
+		eth1 + web + "listen = ':80'\nmode = 'forward'": "only the interface of a group's first VIP",
+		"": "not given for another VIP",
+	} {
+		got := "nothing"
+		if cfg, err := Parse("tandem.toml", []byte(two+rest), readTestKey); err != nil {
+			got = err.Error()
+		} else if len(cfg.Warnings) > 0 {
+			got = "warning: " + cfg.Warnings[0].Msg
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("%s\ngot %s, want %s", rest, got, want)
+		}
+	}
+}

@@ -396,6 +396,12 @@ func (r *report) healthCheck(raw *rawCheck) settings.Check {
 			r.add(raw.User.At, fmt.Sprintf("%q is not the name of a user", q.User), "")
 		}
 		return ch
+	case check.DNS:
+		q.Domain, q.Record = raw.DNS.V, raw.DNSType.V
+		if _, err := check.New(check.Question{Kind: check.DNS, Domain: q.Domain}); err != nil {
+			r.add(raw.DNS.At, err.Error(), `for example "www.example.com"`)
+		}
+		return ch
 	case check.LDAP:
 		return ch
 	}
@@ -420,6 +426,7 @@ func (r *report) checkKind(raw *rawCheck, ch *settings.Check) {
 	}{
 		{check.HTTP, raw.HTTP.Set, raw.HTTP.At},
 		{check.GRPC, raw.GRPC.V, raw.GRPC.At},
+		{check.DNS, raw.DNS.Set, raw.DNS.At},
 		{check.LDAP, raw.LDAP.V, raw.LDAP.At},
 		{check.MySQL, raw.MySQL.V, raw.MySQL.At},
 		{check.Postgres, raw.Postgres.V, raw.Postgres.At},
@@ -434,7 +441,7 @@ func (r *report) checkKind(raw *rawCheck, ch *settings.Check) {
 	}
 	switch {
 	case len(setAt) > 1:
-		r.add(setAt[len(setAt)-1], "a check is one of http, grpc, ldap, mysql, postgres and tcp", "leave the others out")
+		r.add(setAt[len(setAt)-1], "a check is one of http, grpc, dns, ldap, mysql, postgres and tcp", "leave the others out")
 	case len(setAt) == 0 && raw.TCP.Set && !raw.TCP.Bad:
 		r.add(raw.TCP.At, "tcp = false leaves no check", `write http = "/", or leave tcp out`)
 	}
@@ -452,6 +459,9 @@ func (r *report) strayKeys(raw *rawCheck, kind check.Kind) {
 	}
 	if kind != check.GRPC {
 		r.noEffect("applies only to a grpc check", "add grpc = true, or leave it out", &raw.Service)
+	}
+	if kind != check.DNS {
+		r.noEffect("applies only to a dns check", `add dns = "www.example.com", or leave it out`, &raw.DNSType)
 	}
 	if kind != check.MySQL && kind != check.Postgres {
 		r.noEffect("applies only to a mysql or postgres check", "add mysql = true or postgres = true, or leave it out", &raw.User)

@@ -151,6 +151,7 @@ type Track struct {
 	Fall     int           // failures in a row until a track counts as failing
 	Weight   int           // subtracted from the node's fitness, which is 255 at best, while the track fails
 	Groups   []string      // the VIP groups for which it counts; none: all
+	OneHost  bool          `json:",omitempty"` // it is meant to fail on all balancers but one
 }
 
 // AccessLog says where and how requests are logged.

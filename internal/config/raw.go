@@ -272,6 +272,9 @@ type rawCheck struct {
 	LDAP    boolean `toml:"ldap" default:"false"`
 	Service text    `toml:"service"`
 
+	DNS     text `toml:"dns"`
+	DNSType text `toml:"dns_type" default:"A" oneof:"A,AAAA,CNAME,MX,NS,PTR,SOA,SRV,TXT"`
+
 	MySQL    boolean `toml:"mysql" default:"false"`
 	Postgres boolean `toml:"postgres" default:"false"`
 	User     text    `toml:"user"`
@@ -322,6 +325,7 @@ type rawTrack struct {
 	Fall     number   `toml:"fall" default:"3" min:"1" max:"100"`
 	Weight   number   `toml:"weight" default:"64" min:"1" max:"255"`
 	Groups   list     `toml:"groups" max:"64"`
+	OneHost  boolean  `toml:"one_host" default:"false"`
 }
 
 type rawHook struct {

@@ -90,7 +90,7 @@ func (r reference) documentedKeys() []documented {
 			comment = append(comment, strings.TrimSpace(strings.TrimPrefix(text, "#")))
 			continue
 		case strings.HasPrefix(text, "["):
-			header = strings.NewReplacer("pool.web", "pool.NAME", "pool.cache", "pool.NAME", "pool.rpc", "pool.NAME", "pool.db", "pool.NAME", "pool.galera", "pool.NAME", "pool.redis", "pool.NAME", "pool.smtp", "pool.NAME", "node.lb1", "node.NAME", "track.uplink", "track.NAME", "auth.staff", "auth.NAME", "process.shop", "process.NAME", "process.forwarder", "process.NAME").Replace(text)
+			header = strings.NewReplacer("pool.web", "pool.NAME", "pool.cache", "pool.NAME", "pool.resolvers", "pool.NAME", "pool.rpc", "pool.NAME", "pool.db", "pool.NAME", "pool.galera", "pool.NAME", "pool.redis", "pool.NAME", "pool.smtp", "pool.NAME", "node.lb1", "node.NAME", "track.uplink", "track.NAME", "auth.staff", "auth.NAME", "process.shop", "process.NAME", "process.forwarder", "process.NAME").Replace(text)
 		case keyLine.MatchString(text):
 			name := keyLine.FindStringSubmatch(text)[1]
 			if !seen[header+name] {
@@ -203,6 +203,7 @@ func TestAnOptionalKeyMayBeLeftOut(t *testing.T) {
 	eachReference(t, func(t *testing.T, r reference) {
 		for _, doc := range r.documentedKeys() {
 			if strings.Contains(doc.comment, "Required.") || neededByOthers[doc.name] || doc.header == "[process.NAME.ready]" ||
+				doc.name == "dns" && doc.header != "[acme]" ||
 				doc.name == "cert_file" || doc.name == "key_file" || doc.header == "[syslog]" && doc.name == "to" { // other keys next to it need it
 				continue
 			}

@@ -2,6 +2,7 @@ package hook
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -45,6 +46,8 @@ type Stats struct {
 	LastErr  string    // error of the newest failure; empty: none so far
 	Failing  bool      // the newest run has failed
 	Silent   bool      // it has failed without any output
+
+	RunningSince time.Time // when the oldest running program began
 }
 
 // Scheduler contains the waiting events and the running programs of hooks. It is pure; one goroutine owns it.
@@ -62,6 +65,7 @@ type Scheduler struct {
 type queue struct {
 	rule    Rule
 	waiting []Event
+	began   map[uint64]time.Time // by running program
 	stats   Stats
 }
 
@@ -85,7 +89,7 @@ func (s *Scheduler) Set(rules []Rule) (dropped map[string]int) {
 	for i, r := range rules {
 		d := before[r.Name]
 		if d == nil {
-			d = &queue{stats: Stats{Name: r.Name}}
+			d = &queue{stats: Stats{Name: r.Name}, began: make(map[uint64]time.Time)}
 		}
 		delete(before, r.Name)
 		d.rule, s.queues[i] = r, d
@@ -157,6 +161,9 @@ func (s *Scheduler) Start(ready func(rule int) bool) []Started {
 	return out
 }
 
+// Began records when a program that [Scheduler.Start] has returned began.
+func (s *Scheduler) Began(id uint64, now time.Time) { s.running[id].began[id] = now }
+
 // Ended records the result of a program. It returns the hook's name, or "" if no such program was running.
 func (s *Scheduler) Ended(id uint64, r Result) string {
 	d := s.running[id]
@@ -164,6 +171,7 @@ func (s *Scheduler) Ended(id uint64, r Result) string {
 		return ""
 	}
 	delete(s.running, id)
+	delete(d.began, id)
 	st := &d.stats
 	st.Running--
 	st.Runs++
@@ -190,6 +198,9 @@ func (s *Scheduler) Stats() []Stats {
 	for i, d := range s.queues {
 		out[i] = d.stats
 		out[i].Waiting = len(d.waiting)
+		if len(d.began) > 0 {
+			out[i].RunningSince = slices.MinFunc(slices.Collect(maps.Values(d.began)), time.Time.Compare)
+		}
 	}
 	return out
 }

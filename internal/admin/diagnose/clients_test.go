@@ -75,7 +75,7 @@ func TestFailuresOfABalancerThatTheClientsHaveLeftDoNotCount(t *testing.T) {
 	}
 }
 
-func TestATrackIsTroubleOnlyIfItSucceedsNowhere(t *testing.T) {
+func TestATrackThatSucceedsNowhereHasItsOwnTrouble(t *testing.T) {
 	for other, want := range map[string]bool{"up": false, "unknown": false, "down": true} {
 		c := pair()
 		c.Nodes[0].Status.Tracks = []status.Track{{Name: "api", State: "down"}}

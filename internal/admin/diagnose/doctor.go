@@ -198,7 +198,7 @@ func (d *doctor) group(g status.Group) {
 	if g.State == status.GroupFault && (g.Foreign == "" || g.Active != "") { // otherwise the other host is reported as the cause
 		d.add("fault", Error, fmt.Sprintf("this balancer is in fault for %s: %s", vipsOf(g), g.Reason), "it cannot take the VIP", "'tandem why' shows what happened")
 	}
-	if g.CannotServe != "" {
+	if g.CannotServe != "" && (!g.AwaitsRole || g.State == status.GroupActive) {
 		d.add("cannot-serve", Warning, fmt.Sprintf("this balancer cannot serve %s: %s", vipsOf(g), g.CannotServe),
 			"it cannot stand in for another one, and clients that reach it get no answer", d.ownAdvice(cannotServe(d.c, g.Name, d.c.Node, g.CannotServe, g.LacksBackends).do))
 	}

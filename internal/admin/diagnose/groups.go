@@ -94,7 +94,7 @@ func (f *finder) spares(group, vips, active string) {
 	)
 	for _, node := range othersIn(f.c, group, active) {
 		o := obstacleWithout(f.c, group, node, active)
-		if o.why != "" {
+		if !o.leavesSpare() {
 			obstacles = append(obstacles, o)
 			continue
 		}
@@ -119,6 +119,21 @@ func (f *finder) spares(group, vips, active string) {
 	case !slices.ContainsFunc(obstacles, func(o obstacle) bool { return !o.blocked }): // likewise
 	default:
 		f.add("no-spare", true, obstacles[0].do, "No spare for %s: the next failure is an outage (%s).", vips, clauses(obstacles))
+	}
+}
+
+// tiedGroups looks for the two sides of a gateway on different balancers. A proxy needs no packet to pass from one to the other.
+func (f *finder) tiedGroups(name string) {
+	for _, v := range f.fresh() {
+		g := v.Group(name)
+		if g == nil || g.TiedTo == "" || !slices.Contains(activeIn(f.c, name), v.Node) {
+			continue
+		}
+		if others := activeIn(f.c, g.TiedTo); len(others) == 1 && others[0] != v.Node {
+			do := "tandem handover --to " + quote(others[0]) + " --group " + quote(name) + "; then " + change(f.c, "give these VIPs one group", "vip.group")
+			f.add("groups-apart", len(v.Status.Frontends) == 0, do,
+				"%s has the group %s, but %s has %s. If they are the two sides of a gateway, its traffic may not get through.", v.Node, name, others[0], g.TiedTo)
+		}
 	}
 }
 

@@ -23,7 +23,11 @@ type obstacle struct {
 	votes     bool // it lacks only votes
 	blocked   bool // its host drops the packets of clients
 	intended  bool // it drops only some sources, which looks like a policy
+	role      bool // it lacks only the role that a track with one_host asks for
 }
+
+// leavesSpare reports whether the balancer would take over after a failure. A role moves then, too.
+func (o obstacle) leavesSpare() bool { return o.why == "" || o.role }
 
 func newObstacle(node, predicate, do string) obstacle {
 	return obstacle{why: node + " " + predicate, predicate: predicate, do: do}
@@ -49,6 +53,8 @@ func obstacleOf(c status.Cluster, group, node string) obstacle {
 	case g.State != status.GroupBackup && g.State != status.GroupDraining:
 		why := strings.TrimSuffix(cmp.Or(g.Why, g.Reason), ".")
 		return obstacle{why: fmt.Sprintf("%s is in state %s (%s)", node, g.State, why), do: "tandem why --node " + node}
+	case g.AwaitsRole:
+		return awaitsRole(node, g.CannotServe)
 	case g.Unfit() != "":
 		return cannotServe(c, group, node, g.Unfit(), g.LacksBackends)
 	case uncheckedWriter(v.Status) != "":
@@ -149,6 +155,8 @@ func absence(c status.Cluster, group, node string) obstacle {
 		return outsideGossip(c, group, node)
 	case v.Member == status.MemberLeft:
 		return newObstacle(node, "has been stopped", "start Tandem on "+node+orDismiss(c, node))
+	case heard && advert.AwaitsRole && advert.State != status.GroupFault && v.Member != status.MemberFailed:
+		return awaitsRole(node, advert.CannotServe)
 	case heard && advert.CannotServe != "":
 		return cannotServe(c, group, node, advert.CannotServe, advert.LacksBackends)
 	case heard && (advert.State == status.GroupFault || v.Member == status.MemberFailed):
@@ -199,18 +207,19 @@ func hasOtherGossipKey(c status.Cluster, group, node string) bool {
 
 // obstacleWithout says why a balancer could not hold the VIPs of a group if the host of another one were gone.
 func obstacleWithout(c status.Cluster, group, node, gone string) obstacle {
-	if o := obstacleOf(c, group, node); o.why != "" {
+	o := obstacleOf(c, group, node)
+	if !o.leavesSpare() {
 		return o
 	}
 	if votes := votesOf(c, group, node); votes != nil && !KeepsMajority(votes, gone) {
 		return obstacle{why: fmt.Sprintf("%s would have no majority of the voters without %s", node, gone), do: restoreVoters(c, votes), votes: true}
 	}
-	return obstacle{}
+	return o
 }
 
 // Spares returns the balancers that would take a group over if the host of the active one failed.
 func Spares(c status.Cluster, group, active string) []string {
-	return slices.DeleteFunc(othersIn(c, group, active), func(node string) bool { return obstacleWithout(c, group, node, active).why != "" })
+	return slices.DeleteFunc(othersIn(c, group, active), func(node string) bool { return !obstacleWithout(c, group, node, active).leavesSpare() })
 }
 
 // votesOf returns the voters as a balancer sees them, or as another one does if it has not reported lately. It returns
@@ -303,6 +312,9 @@ func lacks(c status.Cluster, group string, from status.NodeView, node string) ob
 	to, _ := c.Find(node)
 	if !to.Fresh() {
 		return obstacle{}
+	}
+	if t, found := failsOnlyAt(to.Status, from.Status, group); found {
+		return newObstacle(node, "fails its track "+t.Name, mendTrack(c, t.Name))
 	}
 	up := map[string]int{}
 	for _, p := range to.Status.Pools {

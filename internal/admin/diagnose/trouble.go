@@ -52,6 +52,7 @@ func Of(c status.Cluster) []Trouble {
 		}
 		f.votes(name)
 		f.subnets(name)
+		f.tiedGroups(name)
 	}
 	f.sharedPorts()
 	f.nodes()
@@ -62,6 +63,7 @@ func Of(c status.Cluster) []Trouble {
 	f.dependencies()
 	f.tracks()
 	f.hooks()
+	f.hangingHooks()
 	f.templates()
 	f.clocks()
 	f.certificates()

@@ -80,6 +80,27 @@ func TestWhatIsWrongComesWithTheWorstFirst(t *testing.T) {
 		{"the spare cannot serve", func(c *status.Cluster) {
 			c.Nodes[1].Status.Groups[0].Fitness, c.Nodes[1].Status.Groups[0].CannotServe = 2, "it has no BGP session"
 		}, []string{"!No spare for 192.168.42.42: the next failure is an outage (lb2 cannot serve: it has no BGP session)"}},
+		{"a track fails on the spare", func(c *status.Cluster) {
+			c.Nodes[0].Status.Tracks = []status.Track{{Name: "dns", State: "up"}}
+			c.Nodes[1].Status.Tracks = []status.Track{{Name: "dns", State: "down", Reason: "exit status 9"}}
+		}, []string{"!The track dns fails on lb2: exit status 9."}},
+		{"a track for one host fails on the spare", func(c *status.Cluster) {
+			c.Nodes[0].Status.Tracks = []status.Track{{Name: "primary", State: "up", OneHost: true}}
+			c.Nodes[1].Status.Tracks = []status.Track{{Name: "primary", State: "down", OneHost: true}}
+			c.Nodes[1].Status.Groups[0].CannotServe, c.Nodes[1].Status.Groups[0].AwaitsRole = "its track primary fails", true
+		}, nil},
+		{"hooks do not end", func(c *status.Cluster) {
+			c.Nodes[0].Status.Hooks = []status.Hook{
+				{Name: "idle"},
+				{Name: "young", RunningSince: time.Unix(970, 0), Waiting: 1},
+				{Name: "slow", RunningSince: time.Unix(960, 0)},
+				{Name: "blocking", RunningSince: time.Unix(960, 0), Waiting: 2},
+				{Name: "old", RunningSince: time.Unix(400, 0)},
+			}
+		}, []string{
+			"!The hook blocking on lb1 has been running for 40s, and 2 events wait for it.",
+			"!The hook old on lb1 has been running for 10m0s.", "The hook slow on lb1 has been running for 40s.",
+		}},
 		{"the active cannot serve", func(c *status.Cluster) { c.Nodes[0].Status.Groups[0].CannotServe = "the track uplink fails" }, []string{"!lb1 holds 192.168.42.42, but cannot serve: the track uplink fails."}},
 		{"the kernel does not forward", func(c *status.Cluster) {
 			g := &c.Nodes[0].Status.Groups[0]

@@ -52,6 +52,7 @@ type Group struct {
 
 	CannotServe   string `json:"cannot_serve,omitempty"`   // why this node would not serve clients now; empty: nothing speaks against it
 	LacksBackends bool   `json:"lacks_backends,omitempty"` // that is because a peer has backends up in more pools
+	AwaitsRole    bool   `json:"awaits_role,omitempty"`    // that is only because of a track with one_host
 	ForwardError  string `json:"forward_error,omitempty"`  // why the kernel does not forward as planned; it is tried again
 
 	Reach *Reachability `json:"reach,omitempty"` // missing before version 1.2
@@ -61,6 +62,9 @@ type Group struct {
 
 	Tracking *Tracking `json:"tracking,omitempty"` // if frontends have mode = "nat"
 	Copies   *Copies   `json:"copies,omitempty"`   // the same
+
+	// TiedTo is a group that should be on the same balancer, since the two track each other's links.
+	TiedTo string `json:"tied_to,omitempty"`
 
 	// Taken are the VIPs without which this node holds the group, since other hosts have them.
 	Taken []TakenVIP `json:"taken,omitempty"`
@@ -165,6 +169,8 @@ type Track struct {
 	Weight int        `json:"weight"`
 	Reason string     `json:"reason,omitempty"` // why it is down
 	Groups []string   `json:"groups,omitempty"` // the VIP groups for which it counts; none: all
+
+	OneHost bool `json:"one_host,omitempty"` // it is meant to be down on all balancers but one
 }
 
 // Answers says what answers ARP and NDP for a group's VIPs. "keeper": the kernel is silent, so a dead or frozen keeper
@@ -190,6 +196,7 @@ type Peer struct {
 
 	CannotServe   string `json:"cannot_serve,omitempty"`   // as in the peer's own Group
 	LacksBackends bool   `json:"lacks_backends,omitempty"` // likewise
+	AwaitsRole    bool   `json:"awaits_role,omitempty"`    // likewise
 	SignsCommands bool   `json:"signs_commands,omitempty"` // its keeper has shown over the signed channel that its version does
 
 	MissingRoute   string `json:"missing_route,omitempty"`   // a clause: it lacks a default route that this balancer has

@@ -266,6 +266,8 @@ type Hook struct {
 	LastErr  string    `json:"last_error,omitempty"` // of the newest failure
 	Failing  bool      `json:"failing,omitempty"`    // the newest run has failed
 	Silent   bool      `json:"silent,omitempty"`     // it has failed without any output
+
+	RunningSince time.Time `json:"running_since,omitzero"` // when the oldest running program began
 }
 
 // Template contains the results of one template since the control process started.

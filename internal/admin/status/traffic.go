@@ -83,7 +83,7 @@ type Compression struct {
 type Pool struct {
 	Name     string    `json:"name"`
 	Policy   string    `json:"policy"`
-	Check    string    `json:"check,omitempty"`     // the kind of its health check: tcp, tls, expect, http, grpc, ldap, mysql, postgres or command
+	Check    string    `json:"check,omitempty"`     // the kind of its health check: tcp, tls, expect, http, grpc, dns, ldap, mysql, postgres or command
 	OnBackup bool      `json:"on_backup,omitempty"` // only backups are up, so they get the requests
 	Panic    bool      `json:"panic,omitempty"`     // too few backends are up, so all get requests
 	Backends []Backend `json:"backends"`

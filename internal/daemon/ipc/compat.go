@@ -22,6 +22,7 @@ const (
 	FeatureCookieValues       Feature = "cookie_values"
 	FeatureHashFallback       Feature = "hash_fallback"
 	FeatureALPN               Feature = "alpn"
+	FeatureDNSCheck           Feature = "dns_check"
 	FeatureForgeryGuards      Feature = "forgery_guards"
 	FeatureLongLists          Feature = "long_lists"
 	FeatureDenyForPresence    Feature = "deny_for_presence"
@@ -48,6 +49,7 @@ func ProxyPrepared(id uint64) *Prepared {
 		FeatureCookieValues,
 		FeatureHashFallback,
 		FeatureALPN,
+		FeatureDNSCheck,
 		FeatureForgeryGuards,
 		FeatureLongLists,
 		FeatureDenyForPresence,

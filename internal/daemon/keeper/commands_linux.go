@@ -128,7 +128,7 @@ func (g *group) fateOfConnections(a election.HandedOver) (fate string, kept bool
 	switch test := g.selfTester.result(other); {
 	case a.Lossy:
 		return "; connections were not kept", false
-	case !g.proxies.Status().Needed:
+	case g.readiness.noFrontend:
 		return fmt.Sprintf("; there is no frontend, so connections to the former active's services end in %v", election.DefaultDrainLinger), false
 	case test == nil || !test.Lossless:
 		return "; old connections are forwarded, but no self-test has shown that they arrive", false

@@ -50,7 +50,8 @@ type group struct {
 	muter   vip.Muter
 
 	secondaries   []*secondaryInterface // VIPs on other interfaces, which are not in vips
-	oneIface      bool                  // the configuration allows no secondary interfaces
+	fixedIfaces   bool                  // the VIPs' subnets do not decide their interfaces
+	tiedTo        string                // see config.Config.TiedTo
 	lateSecondary string                // names VIPs that should be on a secondary interface; empty: there are none
 
 	node    *node
@@ -121,8 +122,9 @@ func openGroup(cfg groupConfig, wires sharedWires, boot uint64, now time.Time, l
 	if err != nil {
 		return nil, err
 	}
-	if g.oneIface = cfg.oneIface; !g.oneIface {
-		g.vips, g.secondaries = splitByInterface(ifi, g.vips, vip.Find)
+	g.fixedIfaces = cfg.fixedIfaces
+	if g.vips, g.secondaries, err = cfg.place(ifi, g.vips); err != nil {
+		return nil, err
 	}
 	g.iface.vips = cfg.vips
 	g.routes.log, g.routes.due = g.log, make(chan struct{}, 1)
@@ -169,6 +171,7 @@ func (g *group) configure(cfg groupConfig) {
 	g.layer4.nat, g.layer4.ownUDP = cfg.nat, cfg.ownUDP
 	g.reach.fixed, g.reach.off = cfg.reach, cfg.noProbes
 	g.arrivals.otherPorts, g.arrivals.onlyHTTP = cfg.otherPorts, cfg.onlyHTTP
+	g.readiness.noFrontend, g.tiedTo = cfg.noFrontend, cfg.tiedTo
 	g.returnRoutes.mayAppear, g.routed = cfg.routesMayAppear, cfg.routed
 	g.planLayer4()
 	g.routes.configure(cfg.routes)

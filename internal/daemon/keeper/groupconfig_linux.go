@@ -23,14 +23,15 @@ import (
 
 // groupConfig is the configuration of one VIP group, in the form that each package needs.
 type groupConfig struct {
-	name     string
-	iface    string
-	oneIface bool // all VIPs are on it, whatever their subnets
-	vip      vip.Config
-	vips     []netip.Addr // of all groups
-	election election.Config
-	routes   []iproute.Route // are there while this node has the VIPs
-	vrrp     []config.VRRP
+	name        string
+	iface       string
+	fixedIfaces bool                  // the VIPs' subnets do not decide their interfaces
+	elsewhere   map[netip.Addr]string // the VIPs that name another interface
+	vip         vip.Config
+	vips        []netip.Addr // of all groups
+	election    election.Config
+	routes      []iproute.Route // are there while this node has the VIPs
+	vrrp        []config.VRRP
 
 	forward  forward.Config
 	services []dsr.Service // frontends whose packets go to backends without the proxy
@@ -44,6 +45,8 @@ type groupConfig struct {
 	onlyHTTP        bool
 	routesMayAppear bool
 	routed          bool
+	noFrontend      bool
+	tiedTo          string
 
 	hook        []string      // the program that moves the VIPs; nil: none
 	hookTimeout time.Duration // for each claim or release by that program
@@ -74,7 +77,8 @@ func groupConfigs(c *config.Config) []groupConfig {
 			}
 			out = append(out, groupConfig{
 				name:  v.Group,
-				iface: iface, oneIface: v.Interface != "" || v.Hook != nil,
+				iface: iface, fixedIfaces: v.Interface != "" || v.Hook != nil,
+				elsewhere: make(map[netip.Addr]string), noFrontend: !c.HasFrontend(v.Group), tiedTo: c.TiedTo(v.Group),
 				hook: v.Hook, hookTimeout: v.HookTimeout,
 				forward: forward.Config{
 					Node: c.Node.Name, Spread: v.Spread, ECMP: c.BGP.All && len(c.BGP.Neighbours) > 0, Weight: c.Node.Weight,
@@ -90,6 +94,9 @@ func groupConfigs(c *config.Config) []groupConfig {
 			})
 		}
 		out[i].vip.Addrs = append(out[i].vip.Addrs, v.Address)
+		if v.Interface != "" && v.Interface != out[i].iface {
+			out[i].elsewhere[v.Address] = v.Interface
+		}
 		out[i].routes = append(out[i].routes, v.Routes...)
 		if v.Prefix != 0 || v.Label != "" {
 			if out[i].vip.Forms == nil {
@@ -104,7 +111,7 @@ func groupConfigs(c *config.Config) []groupConfig {
 	for i := range out {
 		out[i].vips, out[i].nat, out[i].ownUDP = vips, natServicesOf(c, out[i].vip.Addrs), datagramPortsOf(c)
 		out[i].reach, out[i].noProbes = reachConfigOf(c), c.Cluster.NoProbes
-		out[i].onlyHTTP = len(c.Frontends) > 0 && !slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool { return cmp.Or(f.Mode, "http") != "http" })
+		out[i].onlyHTTP = !out[i].noFrontend && !slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool { return cmp.Or(f.Mode, "http") != "http" })
 		out[i].otherPorts, out[i].routesMayAppear, out[i].routed = otherPortsOf(c.Served()), routesMayAppear(c), len(c.BGP.Neighbours) > 0
 	}
 	return out

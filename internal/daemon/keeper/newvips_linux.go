@@ -28,8 +28,12 @@ func takenVIPs(ctx context.Context, next, running *config.Config, wires sharedWi
 			if g.hook != nil || slices.ContainsFunc(running.VIPs, func(v config.VIP) bool { return v.Address == a }) {
 				continue
 			}
+			_, secondaries, err := g.place(home, []netip.Addr{g.vip.Addrs[0], a})
+			if err != nil {
+				return nil, err
+			}
 			ifi := home
-			if _, secondaries := splitByInterface(home, []netip.Addr{g.vip.Addrs[0], a}, vip.Find); !g.oneIface && secondaries != nil {
+			if secondaries != nil {
 				ifi = secondaries[0].found
 			}
 			interfaces[ifi.Index], asked[ifi.Index] = ifi, append(asked[ifi.Index], a)

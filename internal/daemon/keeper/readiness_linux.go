@@ -16,6 +16,8 @@ const readinessInterval = time.Second
 
 // groupReadiness connects a group with package readiness, which decides whether this node can serve it.
 type groupReadiness struct {
+	noFrontend bool
+
 	evaluator readiness.Evaluator
 	verdict   readiness.Verdict
 	measured  bool              // the machine has a fitness
@@ -36,6 +38,7 @@ func (l *loop) reconcileReadiness(now time.Time) {
 		Maintenance: !l.maintSince.IsZero(), ProxyFault: cmp.Or(proxyFault, l.serving.answering(now)),
 		Backends: proxy.Backends,
 	}
+	rechecked := false
 	for _, g := range l.groups {
 		l.reconcileVRRP(g, now)
 		r := &g.readiness
@@ -46,7 +49,8 @@ func (l *loop) reconcileReadiness(now time.Time) {
 			l.changed = true
 			g.log.Info("serving changed", "serving", v.Reason == "", "reason", v.Reason)
 		}
-		if v.Recheck && g == l.groups[0] { // all groups have the same backends
+		if v.Recheck && !rechecked { // all groups have the same backends
+			rechecked = true
 			l.supervisor.Proxies.CheckNow()
 		}
 		events := r.update(v, known && l.compared(now))
@@ -56,7 +60,7 @@ func (l *loop) reconcileReadiness(now time.Time) {
 		}
 		l.probeForPartner(g)
 		own := peers.Readiness{
-			LivePools: v.LivePools, Reason: v.Reason, Empty: g.empty(), VRRPSources: g.vrrp.sources(),
+			LivePools: v.LivePools, Reason: v.Reason, AwaitsRole: v.AwaitsRole, Empty: g.empty(), VRRPSources: g.vrrp.sources(),
 			Probes: g.whyNoProbes() == "", SharedPort: l.foreignListeners.sharedPort(),
 			NoDefaultRoute: g.returnRoutes.lacks, Misses: g.missedPeers(),
 			WatchesClients: true, Sighting: g.arrivals.sighting, Verdict: g.arrivals.verdict,
@@ -110,6 +114,7 @@ func (l *loop) factsOf(g *group, f readiness.Facts) readiness.Facts {
 	ifi := g.iface.current()
 	f.Active, f.ClaimFault = g.machine.State() == election.Active, cmp.Or(g.blocked(), l.voting.fenceFault(g))
 	f.Outdated, f.Copying, f.Partner = l.applier.outdated(), g.conntrackSync.joining, g.vrrp.master
+	f.NoFrontend = g.readiness.noFrontend
 	f.Group, f.Needs = g.name, l.reloads.InEffect().Service.Needs
 	f.Blocked, f.AllBlocked = g.reachReport(time.Now()).Blocked(l.name, f.Active)
 	if !g.downAt.IsZero() {

@@ -49,13 +49,39 @@ func splitByInterface(own vip.Interface, vips []netip.Addr, find func(netip.Addr
 			here = append(here, a)
 			continue
 		}
-		at := slices.IndexFunc(secondaries, func(s *secondaryInterface) bool { return s.found.Index == ifi.Index })
-		if at < 0 {
-			at, secondaries = len(secondaries), append(secondaries, &secondaryInterface{found: ifi})
-		}
-		secondaries[at].vips = append(secondaries[at].vips, a)
+		secondaries = withSecondary(secondaries, ifi, a)
 	}
 	return here, secondaries
+}
+
+// place does the same for some VIPs of a group, by the interfaces that they name if they do.
+func (c *groupConfig) place(own vip.Interface, vips []netip.Addr) (here []netip.Addr, secondaries []*secondaryInterface, _ error) {
+	if !c.fixedIfaces {
+		here, secondaries = splitByInterface(own, vips, vip.Find)
+		return here, secondaries, nil
+	}
+	for _, a := range vips {
+		if c.elsewhere[a] == "" {
+			here = append(here, a)
+			continue
+		}
+		ifi, err := vip.Find(a, c.elsewhere[a])
+		if err != nil {
+			return nil, nil, err
+		}
+		secondaries = withSecondary(secondaries, ifi, a)
+	}
+	return here, secondaries, nil
+}
+
+// withSecondary adds a VIP to its interface.
+func withSecondary(all []*secondaryInterface, ifi vip.Interface, a netip.Addr) []*secondaryInterface {
+	at := slices.IndexFunc(all, func(s *secondaryInterface) bool { return s.found.Index == ifi.Index })
+	if at < 0 {
+		at, all = len(all), append(all, &secondaryInterface{found: ifi})
+	}
+	all[at].vips = append(all[at].vips, a)
+	return all
 }
 
 // withAddrs returns the configuration for some of its addresses.
@@ -157,7 +183,7 @@ func (g *group) followSecondaries(ctx context.Context, announced bool) <-chan ti
 
 // findLateSecondaries notices VIPs that belong on an interface which was not set up yet at the start.
 func (g *group) findLateSecondaries() {
-	if g.lateSecondary = ""; g.oneIface || len(g.vips) == 1 {
+	if g.lateSecondary = ""; g.fixedIfaces || len(g.vips) == 1 {
 		return
 	}
 	if _, late := splitByInterface(g.iface.current(), g.vips, vip.Find); len(late) > 0 {

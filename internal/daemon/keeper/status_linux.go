@@ -73,7 +73,7 @@ func (l *loop) state(now time.Time) *ipc.KeeperState {
 		secondaries, held := g.secondaryVIPs()
 		gs.VIPs, gs.Holding = slices.Concat(gs.VIPs, secondaries), slices.Concat(gs.Holding, held)
 		gs.CannotServe, gs.ForwardError = g.readiness.verdict.Reason, cmp.Or(g.forwarding.forwardError(), g.secondaryError())
-		gs.LacksBackends = g.readiness.verdict.Lags
+		gs.LacksBackends, gs.AwaitsRole, gs.TiedTo = g.readiness.verdict.Lags, g.readiness.verdict.AwaitsRole, g.tiedTo
 		gs.MissingRoutes, gs.Copies = g.routes.missing(), g.conntrackSync.state()
 		gs.Votes, gs.VRRP, gs.Reach = l.voting.state(g, now), g.vrrp.state(now), g.reachState(now)
 		if routes := g.forwarding.out.Routes.Routes; l.speaker != nil {
@@ -157,6 +157,7 @@ func (g *group) state(now time.Time) status.Group {
 		out.Peers = append(out.Peers, status.Peer{
 			Node: p.Node, Addr: p.Addr, State: status.GroupState(p.State.String()), Priority: p.Priority,
 			Epoch: p.Epoch, Fitness: p.Fitness, HeardAgo: now.Sub(p.Heard), CannotServe: g.peerReason(p), SignsCommands: g.signsCommands(p),
+			AwaitsRole:    g.readiness.peers[peers.ID{Node: p.Node, Boot: p.Boot}].AwaitsRole,
 			LacksBackends: g.peerLags(p), MissingRoute: g.missingRoute(peers.ID{Node: p.Node, Boot: p.Boot}), FailedHandover: g.arrivals.failureAt(p.Node),
 			Split: g.misses(p.Node) && g.isMissedBy(p.Node),
 		})

@@ -57,7 +57,7 @@ func (d *tracks) set(cfgs []config.Track) {
 
 // runsAlike reports whether two tracks differ at most in what their failure means.
 func runsAlike(a, b config.Track) bool {
-	a.Groups, a.Weight = b.Groups, b.Weight
+	a.Groups, a.Weight, a.OneHost = b.Groups, b.Weight, b.OneHost
 	return reflect.DeepEqual(a, b)
 }
 
@@ -112,7 +112,7 @@ func (d *tracks) ran(now time.Time, ev trackRan) (changed bool) {
 // states returns the tracks for the status.
 func (d *tracks) states() (out []status.Track) {
 	for _, t := range d.all {
-		s := status.Track{Name: t.cfg.Name, State: status.TrackUnknown, Weight: t.cfg.Weight, Since: t.since, Groups: t.cfg.Groups}
+		s := status.Track{Name: t.cfg.Name, State: status.TrackUnknown, Weight: t.cfg.Weight, Since: t.since, Groups: t.cfg.Groups, OneHost: t.cfg.OneHost}
 		switch {
 		case t.failing:
 			s.State, s.Reason = status.TrackDown, t.reason
@@ -169,7 +169,7 @@ func (d *tracks) failing(group string) (failing []readiness.Track, known bool) {
 			continue
 		}
 		if known = known && t.known; t.failing {
-			failing = append(failing, readiness.Track{Name: t.cfg.Name, Weight: t.cfg.Weight})
+			failing = append(failing, readiness.Track{Name: t.cfg.Name, Weight: t.cfg.Weight, OneHost: t.cfg.OneHost})
 		}
 	}
 	return failing, known

@@ -70,7 +70,7 @@ func bareChecks(f Facts) (all []Finding) {
 		}
 		all = append(all, Finding{
 			ID: "mysql-bare-check", Level: Warning, What: backend + " greets like MySQL, and its check does not log in",
-			Why: "if this host's address has a name, the server counts each check as an error, and blocks the host at max_connect_errors", Fix: fix,
+			Why: "if this host's address has a name, the server counts connections without a login, and blocks the host at max_connect_errors; this check neither prevents nor sees that", Fix: fix,
 		})
 	}
 	return all

@@ -234,6 +234,7 @@ func (p *Manager) startDue() {
 	ready := func(rule int) bool { return p.runners[p.start.Hooks[rule].User] != nil }
 	for _, run := range p.sched.Start(ready) {
 		h := p.start.Hooks[run.Rule]
+		p.sched.Began(run.ID, time.Now())
 		p.ran[run.ID] = p.runners[h.User]
 		in, err := run.Event.Input(hook.Format(h.Format), hook.Self{Name: p.start.Node, Tags: h.SerfTags})
 		if err == nil {

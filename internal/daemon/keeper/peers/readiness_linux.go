@@ -27,6 +27,8 @@ type Readiness struct {
 	WatchesClients bool   // it sends the next two
 	Sighting       arrival.Sighting
 	Verdict        arrival.Verdict
+
+	AwaitsRole bool // Reason is only a track for one host
 }
 
 // Families is a set of address families.
@@ -48,7 +50,7 @@ func (f Families) String() string {
 
 // appendReadiness appends the encoded form: version 1 · group (length 1) · live pools 4 · reason (length 1) · empty 1 ·
 // VRRP sources (length 1) · probes 1 · shared port 2 · no default route 1 · misses (length 1) · watches clients 1 · sighting: epoch 8,
-// sight 1 · verdict: epoch 8, outcome 1, wants 1, why (length 1). Fields at the end are left out while they are zero,
+// sight 1 · verdict: epoch 8, outcome 1, wants 1, why (length 1) · awaits role 1. Fields at the end are left out while they are zero,
 // and later versions may add more.
 func appendReadiness(b []byte, group string, r *Readiness) []byte {
 	b = binary.BigEndian.AppendUint32(appendText(append(b, readinessVersion), group), uint32(r.LivePools))
@@ -59,6 +61,7 @@ func appendReadiness(b []byte, group string, r *Readiness) []byte {
 		{byte(r.NoDefaultRoute)},
 		appendText(nil, r.Misses[:min(len(r.Misses), math.MaxUint8)]), flag[r.WatchesClients],
 		append(binary.BigEndian.AppendUint64(nil, r.Sighting.Epoch), byte(r.Sighting.Sees)), encodeVerdict(r.Verdict),
+		flag[r.AwaitsRole],
 	}
 	for len(optional) > 0 && slices.Max(optional[len(optional)-1]) == 0 {
 		optional = optional[:len(optional)-1]
@@ -97,6 +100,7 @@ func parseReadiness(b []byte) (Message, error) {
 		ready.Verdict = arrival.Verdict{Epoch: r.Uint64(), Outcome: arrival.Outcome(r.Byte()), Wants: arrival.Help(r.Byte())}
 		ready.Verdict.Why = strings.ToValidUTF8(r.text(math.MaxUint8), "?")
 	}
+	ready.AwaitsRole = r.Len() > 0 && r.Byte() == 1
 	if r.Err() != nil || version != readinessVersion {
 		return Message{}, fmt.Errorf("%w: of readiness", ErrMalformed)
 	}

@@ -13,6 +13,7 @@ package readiness
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 )
@@ -22,7 +23,7 @@ import (
 const (
 	Unable      = 0 // never takes the VIP
 	Unreachable = 1 // clients cannot reach it
-	NoBackend   = 2 // it cannot reach the backends
+	NoBackend   = 2 // it cannot reach the backends; without a frontend: its failing tracks use up its fitness
 	TracksFail  = 3 // its failing tracks outweigh all else
 
 	// LastResort is the highest of these (election.Config).
@@ -32,6 +33,8 @@ const (
 	base = 128
 	// neverWeight is the weight of a track whose failure makes a balancer Unable.
 	neverWeight = 255
+	// movingWeight lowers base by one of the election's bands, so that the VIP moves.
+	movingWeight = 64
 )
 
 // The balancers check the backends independently, so one of them is always the first to notice a change. These are the
@@ -52,6 +55,7 @@ const InMaintenance = "it is in maintenance"
 // Facts are what a balancer has seen. The zero value is a healthy backup without backends.
 type Facts struct {
 	Active      bool // it holds the VIPs
+	NoFrontend  bool // the VIPs are for a service of the host, of which only the tracks know
 	Maintenance bool
 	ProxyFault  string // why the proxy does not serve
 	ClaimFault  string // why the VIPs cannot be put on the interface
@@ -96,8 +100,9 @@ func (b Backends) reached() Backends {
 
 // Track is an operator's check of this host.
 type Track struct {
-	Name   string
-	Weight int
+	Name    string
+	Weight  int
+	OneHost bool // it is meant to pass on only one host, such as that of a database's primary
 }
 
 // Peer is another balancer.
@@ -123,6 +128,8 @@ type Verdict struct {
 	Reason  string // why it cannot serve, as a clause; "": nothing speaks against it
 	Down    bool   // the reason is certain, and no client would get an answer
 	Lags    bool   // the reason is that a peer has backends up in more pools
+	// AwaitsRole says that the only reason is a track for one host. The balancer is a good spare all the same.
+	AwaitsRole bool
 	// Excluded is Reason if the balancer must get no share of the clients, by spread or by routes. It is "" for one that
 	// cannot serve but is the best that there is.
 	Excluded string
@@ -151,7 +158,28 @@ type Evaluator struct {
 
 // Evaluate returns the verdict on the facts at now. Call it again when they change, and several times a second.
 func (e *Evaluator) Evaluate(now time.Time, f Facts) Verdict {
+	if f.NoFrontend { // the proxy and the backends are those of other groups
+		f.ProxyFault, f.Backends, f.LostLink = "", Backends{}, ""
+	}
 	lag := e.lag(now, f)
+	v := f.judge(now, lag)
+	v.AwaitsRole = v.Reason != "" && f.withRole().judge(now, lag).Reason == ""
+	if f.DownInterface != "" && (f.ClaimFault != "" || f.SilentInterface != "" || lag != "") && !f.Maintenance && f.ProxyFault == "" {
+		v.Lags, v.Reason = false, fmt.Sprintf("its link to the clients, %s, is down", f.DownInterface) // those faults follow from it
+	}
+	if v.Down || v.Fitness == Unable && !f.Active || f.bestFitness() > v.Fitness {
+		v.Excluded = v.Reason
+	}
+	if v.BarredBy = f.Partner; f.Partner != "" && v.Excluded == "" {
+		v.Excluded = "keepalived at " + f.Partner + " has the VIPs"
+	}
+	v.LivePools, v.Recheck = e.confirmedPools(now, f)
+	v.Gaps = f.gaps(now)
+	return v
+}
+
+// judge returns the fitness, and the gravest reason why the balancer cannot serve.
+func (f *Facts) judge(now time.Time, lag string) Verdict {
 	fitness, tracks := f.fitness()
 	var v Verdict
 	switch {
@@ -175,6 +203,8 @@ func (e *Evaluator) Evaluate(now time.Time, f Facts) Verdict {
 		v = Verdict{Fitness: NoBackend, Reason: "it cannot forward packets to the backends: " + f.ForwardFault}
 	case lag != "":
 		v = Verdict{Fitness: NoBackend, Reason: lag, Lags: true}
+	case fitness == NoBackend:
+		v = Verdict{Fitness: NoBackend, Reason: tracks}
 	case f.Blocked != "":
 		v = Verdict{Fitness: TracksFail, Reason: f.Blocked}
 	case f.Outdated != "" && !f.Active:
@@ -188,18 +218,14 @@ func (e *Evaluator) Evaluate(now time.Time, f Facts) Verdict {
 	default:
 		v = Verdict{Fitness: fitness}
 	}
-	if f.DownInterface != "" && (f.ClaimFault != "" || f.SilentInterface != "" || lag != "") && !f.Maintenance && f.ProxyFault == "" {
-		v.Lags, v.Reason = false, fmt.Sprintf("its link to the clients, %s, is down", f.DownInterface) // those faults follow from it
-	}
-	if v.Down || v.Fitness == Unable && !f.Active || f.bestFitness() > v.Fitness {
-		v.Excluded = v.Reason
-	}
-	if v.BarredBy = f.Partner; f.Partner != "" && v.Excluded == "" {
-		v.Excluded = "keepalived at " + f.Partner + " has the VIPs"
-	}
-	v.LivePools, v.Recheck = e.confirmedPools(now, f)
-	v.Gaps = f.gaps(now)
 	return v
+}
+
+// withRole returns the facts as they would be if the tracks for one host passed here.
+func (f *Facts) withRole() *Facts {
+	other := *f
+	other.FailingTracks = slices.DeleteFunc(slices.Clone(f.FailingTracks), func(t Track) bool { return t.OneHost })
+	return &other
 }
 
 // fitness returns the fitness by backends and tracks, and which tracks fail.
@@ -217,9 +243,22 @@ func (f *Facts) fitness() (uint8, string) {
 		names = append(names, t.Name)
 	}
 	if len(names) == 1 {
-		return uint8(max(left, TracksFail)), "its track " + names[0] + " fails"
+		return f.afterTracks(left), "its track " + names[0] + " fails"
 	}
-	return uint8(max(left, TracksFail)), "its tracks " + strings.Join(names, ", ") + " fail"
+	return f.afterTracks(left), "its tracks " + strings.Join(names, ", ") + " fail"
+}
+
+// afterTracks returns the fitness of which the failing tracks have left this much. Without a frontend the tracks are the
+// service, so a failure that moves the VIP makes a last resort. There are two grades of those, so that the lesser failure
+// still wins if all balancers have one.
+func (f *Facts) afterTracks(left int) uint8 {
+	switch {
+	case !f.NoFrontend || left > base-movingWeight:
+		return uint8(max(left, TracksFail))
+	case left > TracksFail:
+		return TracksFail
+	}
+	return NoBackend
 }
 
 func (f *Facts) bestFitness() (best uint8) {

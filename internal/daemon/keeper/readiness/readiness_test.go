@@ -41,11 +41,11 @@ func TestVerdicts(t *testing.T) {
 		"an old version":          {Facts{Outdated: "it lacks version 2", Backends: healthy, Peers: fitPeer}, LastResort, "lacks version 2", true},
 		"an old version, active":  {Facts{Outdated: "it lacks version 2", Active: true, Backends: healthy, Peers: fitPeer}, 255, "", false},
 		"no copies yet":           {Facts{Copying: true, Backends: healthy, Peers: fitPeer}, LastResort, "still copying", true},
-		"a light track":           {Facts{Backends: healthy, FailingTracks: []Track{{"a", 64}}}, 191, "", false},
-		"two tracks, no frontend": {Facts{FailingTracks: []Track{{"a", 64}, {"b", 64}}, Peers: []Peer{{Fitness: TracksFail}}}, TracksFail, "tracks a, b fail", false},
-		"a track of 254":          {Facts{FailingTracks: []Track{{"a", 254}}}, TracksFail, "track a fails", false},
-		"a track of 255":          {Facts{Backends: healthy, FailingTracks: []Track{{"a", 1}, {"b", 255}}}, Unable, "track b fails", true},
-		"the same on the active":  {Facts{Active: true, FailingTracks: []Track{{"b", 255}}}, Unable, "track b fails", false},
+		"a light track":           {Facts{Backends: healthy, FailingTracks: []Track{{Name: "a", Weight: 64}}}, 191, "", false},
+		"two tracks, no frontend": {Facts{FailingTracks: []Track{{Name: "a", Weight: 64}, {Name: "b", Weight: 64}}, Peers: []Peer{{Fitness: TracksFail}}}, TracksFail, "tracks a, b fail", false},
+		"a track of 254":          {Facts{FailingTracks: []Track{{Name: "a", Weight: 254}}}, TracksFail, "track a fails", false},
+		"a track of 255":          {Facts{Backends: healthy, FailingTracks: []Track{{Name: "a", Weight: 1}, {Name: "b", Weight: 255}}}, Unable, "track b fails", true},
+		"the same on the active":  {Facts{Active: true, FailingTracks: []Track{{Name: "b", Weight: 255}}}, Unable, "track b fails", false},
 	} {
 		v := new(Evaluator).Evaluate(start, c.facts)
 		if v.Fitness != c.fitness || !strings.Contains(v.Reason, c.reason) || (v.Reason == "") != (c.reason == "") || (v.Excluded != "") != c.excluded {
@@ -93,7 +93,7 @@ func TestFitnessAndReasonAgree(t *testing.T) {
 		}
 		never := false
 		for _, w := range rapid.SliceOfN(rapid.IntRange(1, 255), 0, 32).Draw(t, "weights") {
-			f.FailingTracks, never = append(f.FailingTracks, Track{"t", w}), never || w == 255
+			f.FailingTracks, never = append(f.FailingTracks, Track{Name: "t", Weight: w}), never || w == 255
 		}
 		v := new(Evaluator).Evaluate(start, f)
 		if (v.Fitness <= LastResort) != (v.Reason != "") || (v.Fitness == Unable) != never {

@@ -27,6 +27,7 @@ var features = []struct {
 	{ipc.FeatureCookieValues, "cookie= of a backend", anyPool(func(p config.Pool) bool {
 		return slices.ContainsFunc(p.Members.Backends, func(b settings.StaticBackend) bool { return b.Cookie != "" })
 	})},
+	{ipc.FeatureDNSCheck, "dns in a check", anyPool(func(p config.Pool) bool { return p.Check.Record != "" })},
 	{ipc.FeatureHashFallback, "hash_fallback", anyPool(func(p config.Pool) bool { return p.Hash.RandomFallback })},
 	{ipc.FeatureRevocation, "revocation lists in client_ca_file", func(c *config.Config) bool {
 		return slices.ContainsFunc(c.Frontends, func(f settings.Frontend) bool { return f.TLS != nil && certchain.HasCRL(f.TLS.ClientCAs) })

@@ -28,6 +28,10 @@ func Wanted(ctx context.Context, c *config.Config) doctor.Wanted {
 		if v.Interface == "" && v.Hook == nil && slices.ContainsFunc(c.VIPs[:i], func(first config.VIP) bool { return first.Group == v.Group }) {
 			w.Following = append(w.Following, v.Address)
 		}
+		if slices.ContainsFunc(c.VIPs[:i], func(first config.VIP) bool { return first.Group == v.Group && first.Interface != v.Interface }) {
+			w.Following = append(w.Following, v.Address)
+			continue
+		}
 		w.Interface, w.Hook = cmp.Or(v.Interface, w.Interface), w.Hook || v.Hook != nil
 	}
 	for _, v := range c.VRRP {
