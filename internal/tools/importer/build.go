@@ -373,12 +373,6 @@ func (b *builder) removeCause(e *config.Error, at map[int]origin) bool {
 		return b.complete(e)
 	}
 	blk := o.block
-	if strings.HasPrefix(blk.head, "[[vip]]") && strings.Contains(e.Msg, "frontend") {
-		if !b.has("[[frontend]]") {
-			return b.complete(e)
-		}
-		e.Msg += ", so that no host would have it: " + e.Remedy
-	}
 	if o.line < 0 || blk.lines[o.line].required && len(blk.lines[o.line].items) < 2 {
 		if o.line >= 0 {
 			b.record(blk.lines[o.line].from, Left, e.Msg)

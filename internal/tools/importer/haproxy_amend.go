@@ -53,6 +53,7 @@ func (b *builder) finishAmendments() {
 			b.poolPages(p, pages)
 			b.nameservers(p)
 			b.externalPath(p)
+			b.expectedBackends(p)
 		}
 	}
 	for at, v := range b.late.results {

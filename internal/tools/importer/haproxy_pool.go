@@ -5,7 +5,10 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
+
+	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 )
 
 // lastErrorFiles returns a section's errorfile lines that count: the last one for each status.
@@ -117,6 +120,34 @@ func (b *builder) externalPath(p *proxy) {
 			p.pool.list("check.command", d.position).value = `["/usr/bin/env", ` + quote("PATH="+d.words[2]) + ", " + command[1:]
 			b.amend(d.position, Taken, "check.command")
 		}
+	}
+}
+
+// The usual checks for the role of a database: what Redis must answer, and the paths of Patroni.
+var (
+	primaryCheck = lazyregexp.New(`role:master|^"/(primary|master|leader|read-write|standby[-_]leader)["?]`)
+	replicaCheck = lazyregexp.New(`role:slave|^"/replica["?]`)
+)
+
+// expectedBackends says how many servers can pass a check for a role. The others are healthy, and no trouble.
+func (b *builder) expectedBackends(p *proxy) {
+	if !p.pool.has("backends") {
+		return
+	}
+	servers := len(p.pool.list("backends", position{}).items)
+	for _, l := range p.pool.lines {
+		expected := 1
+		switch {
+		case !strings.HasPrefix(l.key, "check."):
+			continue
+		case primaryCheck().MatchString(l.value) == replicaCheck().MatchString(l.value): // no role, or either one
+			continue
+		case replicaCheck().MatchString(l.value):
+			expected = max(servers-1, 1)
+		}
+		p.pool.set("expected_backends", strconv.Itoa(expected), l.from)
+		b.addDifference(l.from, fmt.Sprintf("expected_backends = %d, since the check asks for a role: it is no trouble that the others are down", expected))
+		return
 	}
 }
 

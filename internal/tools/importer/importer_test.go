@@ -359,14 +359,12 @@ func TestTheDefaultsOfTLSHoldForEachBind(t *testing.T) {
 	}
 }
 
-// If frontends have their own addresses, a VIP used only by another service is left out. The report must make that
-// clear.
-func TestTheReportSaysWhatKeepsAVIP(t *testing.T) {
+func TestAVIPWithoutAFrontendIsTakenOver(t *testing.T) {
 	r, err := Import([]Source{
 		{"keepalived.conf", []byte("vrrp_instance mail {\n interface eth0\n virtual_ipaddress {\n  10.0.0.9\n }\n}\n")},
 		{"haproxy.cfg", []byte("defaults\n mode http\nlisten web\n bind 10.0.0.8:80\n server a 10.0.0.1:80\n")},
 	}, Options{ReadFile: noFile})
-	if report := written(r); err != nil || !strings.Contains(report, `so that no host would have it: add one with listen = "10.0.0.9:80"`) {
+	if report := written(r); err != nil || !strings.Contains(r.TOML, `address = "10.0.0.9"`) {
 		t.Errorf("%v\n%s", err, report)
 	}
 }

@@ -154,7 +154,7 @@ func (k *keepalivedImport) finish() {
 	}
 }
 
-// syncGroup turns instances that move together into one VIP group. If they have different interfaces, each gets its own
+// syncGroup turns instances that move together into one VIP group. If that cannot span their interfaces, each gets its own
 // group. Then a track of each interface makes a node lose all of them when one interface fails.
 func (k *keepalivedImport) syncGroup(s *statement) {
 	members, in := k.members[s], k.scope(s, k.watched)
@@ -331,8 +331,8 @@ func (k *keepalivedImport) vip(a address, instance *statement, in scope) *block 
 		k.skip(s, "it is not an address")
 		return nil
 	}
-	if a.apart {
-		k.carrier(homeOf(instance), use{from: s.position}, in)
+	if a.apart || a.follows {
+		k.carrier(cmp.Or(k.homes[a.group], homeOf(instance)), use{from: s.position}, in)
 		k.carrier(a.device, use{from: s.position}, in)
 	}
 	v := k.add("[[vip]]", s.position)
@@ -355,6 +355,10 @@ func (k *keepalivedImport) vip(a address, instance *statement, in scope) *block 
 	switch {
 	case a.apart:
 		k.record(s.position, Changed, "VIP "+s.words[0]+" in the group "+a.group+", since it has another interface"+separateElections)
+	case a.follows:
+		k.record(s.position, Changed, "VIP "+a.addr.String()+", which follows the election on "+k.homes[a.group]+
+			"; a track of each interface moves the group when a link fails"+
+			choose(k.replaced, "; a handover ends the connections to this VIP, which a group of its own would keep", ""))
 	case a.gateway:
 		k.gateways = append(k.gateways, v)
 		k.record(s.position, Changed, "VIP "+a.addr.String()+" in the group "+a.group+", as the servers' gateway; to route their other traffic, the host still needs ip_forward")

@@ -8,8 +8,8 @@ import (
 // With lb_kind NAT the servers answer through the balancer, by an address on their own network that moves with the VIP.
 // Its takeover must be that of the VIP, so both get one group, although they have different interfaces.
 
-// translatedVIPs returns the addresses of the virtual servers that get mode = "nat".
-func translatedVIPs(all []*statement) (translated []netip.Addr) {
+// vipsWithMode returns the addresses of the virtual servers that get one of these modes.
+func vipsWithMode(all []*statement, modes ...string) (found []netip.Addr) {
 	var vips []netip.Addr
 	for _, s := range all {
 		if s.words[0] == "vrrp_instance" {
@@ -20,12 +20,22 @@ func translatedVIPs(all []*statement) (translated []netip.Addr) {
 	}
 	for _, s := range all {
 		if at, _, ok := service(s); ok && s.words[0] == "virtual_server" {
-			if mode, _ := frontendMode(s, all, vips); mode == "nat" {
-				translated = append(translated, at.Addr())
+			if mode, _ := frontendMode(s, all, vips); slices.Contains(modes, mode) {
+				found = append(found, at.Addr())
 			}
 		}
 	}
-	return translated
+	return found
+}
+
+// spans reports whether all that moves with an instance or a sync group can be one VIP group, whatever its interfaces are. Each
+// address must name its interface for that. The kernel's modes serve only the first interface of a group.
+func (l *layout) spans(s *statement) bool {
+	instances, _ := l.together(s)
+	hinders := func(a address) bool {
+		return a.addr.IsValid() && (a.device == "" || slices.Contains(l.inKernel, a.addr))
+	}
+	return !slices.ContainsFunc(instances, func(m *statement) bool { return slices.ContainsFunc(addressesOf(m, ""), hinders) })
 }
 
 // frontOf returns the interface with the translated VIPs of an instance or a sync group, if what moves with them has

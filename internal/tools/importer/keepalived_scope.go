@@ -30,10 +30,11 @@ type address struct {
 	apart    bool // an earlier address of the instance has another interface
 	gateway  bool // it is on the servers' side of a translated VIP, and in its group
 	routed   bool // its group has gateways, so its subnet decides its interface
+	follows  bool // its group is elected on another interface
 }
 
-// addressesOf returns an instance's addresses. The VIPs of a group share an interface, so an address with another
-// interface than the first gets another group.
+// addressesOf returns an instance's addresses. An address with another interface than the first gets another group,
+// which layoutOf undoes where it can.
 func addressesOf(instance *statement, group string) (all []address) {
 	usual, home := instance.child("interface"), ""
 	for _, c := range instance.body {
@@ -70,14 +71,17 @@ type layout struct {
 	addresses  map[*statement][]address    // of each instance
 	members    map[*statement][]*statement // the instances of each sync group
 	syncOf     map[*statement]*statement   // the sync group of an instance
+	homes      map[string]string           // by group that may span interfaces: the one on which it is elected
 	vips       []netip.Addr
 	translated []netip.Addr // the VIPs of frontends with mode = "nat"
+	inKernel   []netip.Addr // those, and the VIPs with mode = "forward"
 }
 
 func layoutOf(all []*statement) *layout {
 	l := &layout{
-		groups: map[*statement]string{}, addresses: map[*statement][]address{},
-		members: map[*statement][]*statement{}, syncOf: map[*statement]*statement{}, translated: translatedVIPs(all),
+		groups: map[*statement]string{}, addresses: map[*statement][]address{}, homes: map[string]string{},
+		members: map[*statement][]*statement{}, syncOf: map[*statement]*statement{},
+		translated: vipsWithMode(all, "nat"), inKernel: vipsWithMode(all, "nat", "forward"),
 	}
 	named := map[string]*statement{}
 	for _, s := range all {
@@ -112,6 +116,12 @@ func layoutOf(all []*statement) *layout {
 			a := &l.addresses[s][i]
 			if front != "" {
 				a.group, a.apart, a.routed, a.gateway = l.groups[s], false, true, a.device != front
+			} else if l.spans(s) {
+				a.group, a.apart = l.groups[s], false
+				if a.addr.IsValid() {
+					l.homes[a.group] = cmp.Or(l.homes[a.group], a.device)
+					a.follows = a.device != l.homes[a.group]
+				}
 			}
 			if a.addr.IsValid() {
 				l.vips = append(l.vips, a.addr)
@@ -121,10 +131,10 @@ func layoutOf(all []*statement) *layout {
 	return l
 }
 
-// split reports whether the instances of a sync group have different interfaces, so that each needs a VIP group.
+// split reports whether the instances of a sync group have different interfaces that one VIP group cannot span.
 func (l *layout) split(sync *statement) bool {
 	members := l.members[sync]
-	return l.frontOf(sync) == "" && slices.ContainsFunc(members, func(m *statement) bool { return homeOf(m) != homeOf(members[0]) })
+	return !l.spans(sync) && l.frontOf(sync) == "" && slices.ContainsFunc(members, func(m *statement) bool { return homeOf(m) != homeOf(members[0]) })
 }
 
 // homeOf returns the interface of an instance's first address.

@@ -228,7 +228,7 @@ func (b *builder) realServer(s, vs *statement, pool *block, mode string) {
 	}
 	s.body = slices.DeleteFunc(s.body, func(c *statement) bool {
 		named := func(url *statement) bool { return url.words[0] == "url" && url.child("path").arg(1) != "" }
-		ignored := (c.words[0] == "HTTP_GET" || c.words[0] == "SSL_GET") && !slices.ContainsFunc(c.body, named)
+		ignored := isHTTPChecker(c) && !slices.ContainsFunc(c.body, named)
 		if ignored {
 			b.skip(c, "it names no path, and keepalived ignores it")
 		}
@@ -241,8 +241,10 @@ func (b *builder) realServer(s, vs *statement, pool *block, mode string) {
 	if port := checkedPort(s, addr); port != "" {
 		became, note = Changed, "backend; DR and TUN do not change the port of packets, so "+port+" is only for its check"
 	}
+	byProgram := checkedByPrograms(vs)
+	isCheck := func(word string) bool { return checkers[word] || byProgram && word == "MISC_CHECK" }
 	switch words := weightIn(s, vs); {
-	case has(func(word string) bool { return checkers[word] }):
+	case has(isCheck):
 		addBackend(pool, addr, words, s.position)
 		b.record(s.position, became, note)
 	case !has(otherCheck):
@@ -262,13 +264,18 @@ func (b *builder) realServer(s, vs *statement, pool *block, mode string) {
 			b.record(c.position, Taken, choose(word == "weight", "", "applied to its checks"))
 		case word == "weight":
 			b.record(c.position, Taken, choose(usesWeights(vs), "", "lb_algo "+algorithm(vs)+" ignores it, unless it is 0"))
-		case checkers[word] && checked:
+		case isCheck(word) && checked:
 			b.skip(c, "a backend has only one check: let one path of the app report its overall health")
-		case checkers[word]:
+		case isCheck(word):
 			checked = true
 			b.checker(c, []*statement{c, s, vs}, pool, addr)
 		case word == "lb_kind" || word == "lvs_method":
 			b.forwarding(c, mode)
+		case word == "MISC_CHECK":
+			b.skip(c, "a pool has one kind of check: it runs programs only if each of its servers with a check has a misc_path, and no other check")
+		case word == "notify_down" && c.arg(1) != "":
+			_, program, _ := b.programOf(c.words[1:])
+			b.skip(c, virtualServerSkipReasons[word]+reliesOnKeepalived(c.arg(1)+"\n"+program))
 		case otherCheck(word):
 			b.skip(c, "there is no such check: check.command of the pool can run a program, which finds the server in TANDEM_BACKEND_HOST and TANDEM_BACKEND_PORT")
 		case virtualServerSkipReasons[word] != "":
@@ -355,7 +362,7 @@ func (b *builder) sorryServer(s, vs *statement, pool *block) {
 }
 
 // checkers are keepalived's checkers that can become a pool's check.
-var checkers = map[string]bool{"HTTP_GET": true, "SSL_GET": true, "TCP_CHECK": true}
+var checkers = map[string]bool{"HTTP_GET": true, "SSL_GET": true, "TCP_CHECK": true, "DNS_CHECK": true}
 
 // inherited are statements of a virtual_server or real_server that apply to the checks in it.
 var inherited = map[string]bool{"connect_timeout": true, "retry": true, "nb_get_retry": true, "virtualhost": true, "alpha": true}
@@ -365,7 +372,7 @@ const (
 	checkedOnce = "the backends of a pool are checked alike, as the first one is"
 )
 
-// checker converts HTTP_GET, SSL_GET or TCP_CHECK into a check. levels are the checker, its real_server and its
+// checker converts one of the checkers, or MISC_CHECK, into a check. levels are the checker, its real_server and its
 // virtual_server. A setting missing in one is taken from the next. The first checker of a virtual_server becomes the
 // pool's check.
 func (b *builder) checker(s *statement, levels []*statement, pool *block, addr netip.AddrPort) {
@@ -374,22 +381,22 @@ func (b *builder) checker(s *statement, levels []*statement, pool *block, addr n
 	if find(levels, "retry", "nb_get_retry").arg(1) != "0" {
 		b.addDifference(s.position, retriesCome)
 	}
-	if s.words[0] != "TCP_CHECK" && s.child("http_protocol") == nil {
+	if isHTTPChecker(s) && s.child("http_protocol") == nil {
 		b.addDifference(s.position, "it asks with HTTP/1.1 instead of 1.0")
 	}
 	check.set("check.rise", "1", s.position)
-	if port := checkedPort(levels[1], addr); port != "" {
+	if port := checkedPort(levels[1], addr); port != "" && s.words[0] != "MISC_CHECK" {
 		check.set("check.port", number(port), levels[1].position)
 	}
 	b.checkLines(s, check, addr)
-	if s.words[0] != "TCP_CHECK" {
+	if isHTTPChecker(s) {
 		b.url(s, levels, check)
 	}
 	if s.words[0] == "SSL_GET" {
 		check.set("check.tls", "true", s.position)
 		check.set("check.verify", "false", s.position)
 	}
-	retry, word := find(levels, "retry", "nb_get_retry"), "1"
+	retry, word := find(levels, "retry", "nb_get_retry"), cmp.Or(defaultRetries[s.words[0]], "1")
 	at := s.position
 	if retry != nil {
 		word, at = retry.arg(1), retry.position
@@ -400,6 +407,12 @@ func (b *builder) checker(s *statement, levels []*statement, pool *block, addr n
 	check.set("check.timeout", quote("5s"), s.position) // the default
 	if t := find(levels, "connect_timeout"); t != nil && seconds().MatchString(t.arg(1)) {
 		check.set("check.timeout", quote(t.arg(1)+"s"), t.position)
+	}
+	switch s.words[0] {
+	case "DNS_CHECK":
+		b.dnsCheck(s, check)
+	case "MISC_CHECK":
+		b.miscCheck(s, levels, check)
 	}
 	if !slices.ContainsFunc(pool.lines, func(l line) bool { return strings.HasPrefix(l.key, "check.") && l.key != "check.interval" }) {
 		interval := slices.ContainsFunc(check.lines, func(l line) bool { return l.key == "check.interval" })
@@ -475,11 +488,13 @@ func (b *builder) checkLines(s *statement, check *block, addr netip.AddrPort) {
 		case "alpha", "fast_recovery":
 			b.record(c.position, Taken, "this is always the case")
 		case "url", "virtualhost", "enable_sni", "http_protocol":
-			if s.words[0] == "TCP_CHECK" {
-				b.skip(c, "a TCP check only connects")
+			if !isHTTPChecker(s) {
+				b.skip(c, "this check sends no HTTP request")
 			}
 		default:
-			b.skip(c, "Tandem has no equivalent")
+			if !slices.Contains(ownLines[s.words[0]], word) {
+				b.skip(c, "Tandem has no equivalent")
+			}
 		}
 	}
 }

@@ -15,7 +15,6 @@ import (
 )
 
 // Track scripts, interfaces and processes of keepalived become tracks of the VIP groups that use them.
-// Notify programs become hooks.
 
 // Whole seconds and fractions of a second, in keepalived's form.
 var (
@@ -79,6 +78,35 @@ func lacks(program string) (why string) {
 	}
 	return why
 }
+
+// What a program may do that has another effect without keepalived.
+var (
+	endsKeepalived = lazyregexp.New(`(?im)^(?:[^#\n]|\S#)*(?:` +
+		`\b(?:(?:systemctl|supervisorctl|docker|monit)\b[^\n;&|]*(?:stop|restart|--now)|killall|pkill)\b[^\n;&|]*\bkeepalived(?:\.service|\.pid)?(?:[^\w/.-]|$)` +
+		`|\bkill\b[^\n;&]*\bkeepalived\b` +
+		`|(?:service\s+|\.d/)keepalived\s+(?:stop|restart)\b` +
+		`|\bkeepalived\b[^\n;&]*\bxargs\b[^\n;&]*\bkill\b)`)
+	nullSignal  = lazyregexp.New(`\b(?:kill|killall|pkill) +(?:-[a-z] +)*-0\b`)
+	looksForVIP = lazyregexp.New(`(?m)^[^#\n]*\b(?:ip +(?:-\S+ +)*a(?:dd?r?|ddress)?|ifconfig|hostname +-I)\b[^\n]*\| *\S*grep\b`)
+)
+
+// stopsKeepalived is said of such a program. The import fails for it.
+const stopsKeepalived = "it stops keepalived, which no longer moves the VIP: let the program of a track end with exit 1 instead"
+
+// reliesOnKeepalived says what must change in a program.
+func reliesOnKeepalived(program string) (why string) {
+	if endsKeepalived().MatchString(nullSignal().ReplaceAllString(program, "")) {
+		why += "; " + stopsKeepalived
+	}
+	if looksForVIP().MatchString(program) {
+		why += "; if it looks for the VIP on an interface, it finds it on both hosts during a drain: " +
+			`ask tandem status --json | jq -e '.groups[0].state == "active"'`
+	}
+	return why
+}
+
+// asksForPrimary matches the usual questions to Patroni, PostgreSQL and Redis.
+var asksForPrimary = lazyregexp.New(`(?m)^[^#\n]*(?::[0-9]+/(?:primary|master|leader|read-write)\b|pg_is_in_recovery|role:master)`)
 
 // signalPID matches the same check with a file that contains the process's ID.
 var signalPID = lazyregexp.New("(?:/\\S*/)?kill -0 (`cat [^`]+`|\\$\\(cat [^)]+\\))")
@@ -208,7 +236,7 @@ func (u use) differs(in scope) string {
 	if in.stays {
 		return "; with nopreempt its failure does not move the VIP, as in keepalived; a weight of 64 or more would"
 	}
-	return "; when it has failed for 10 s, the VIP goes to a peer on which fewer tracks fail, whatever the priorities and weights are" +
+	return "; when it fails, the VIP goes to a peer on which fewer tracks fail, whatever the priorities and weights are: at once without a frontend, else after 10 s" +
 		"; if it fails on all balancers, one of them still has the VIP"
 }
 
@@ -294,6 +322,8 @@ func (t *block) reverse() {
 		switch l := &t.lines[i]; l.key {
 		case "command":
 			l.value = `["/bin/sh", "-c", "! \"$@\"", "sh", ` + strings.TrimPrefix(l.value, "[")
+		case "one_host":
+			l.value = "false"
 		case "rise":
 			l.key = "fall"
 		case "fall":
@@ -393,8 +423,16 @@ func (k *keepalivedImport) script(s *statement) *block {
 	for i, word := range command {
 		command[i] = signalPID().ReplaceAllString(word, "test -d /proc/$1")
 	}
-	ran += lacks(strings.Join(command, " ") + "\n" + program)
+	text = strings.Join(command, " ") + "\n" + program
+	ran += lacks(text) + reliesOnKeepalived(text)
+	if err != nil && found == nil {
+		ran += "; make sure that it reports a failure by its exit code, and not by stopping keepalived"
+	}
 	t := newTrack(command, s.child("script").position)
+	if asksForPrimary().MatchString(text) {
+		t.set("one_host", "true", s.child("script").position)
+		ran += "; it seems to ask for the primary of a database, so one_host = true lets it fail on the other hosts"
+	}
 	if user != config.DefaultUser {
 		t.set("user", quote(user), s.child("script").position)
 	}
@@ -525,65 +563,4 @@ func (k *keepalivedImport) carrier(name string, u use, in scope) string {
 		return ""
 	}
 	return k.trackOf(subject{"track_interface", name}, newTrack([]string{"/bin/grep", "-q", "1", "/sys/class/net/" + name + "/carrier"}, u.from), u, in)
-}
-
-// notifyEvents maps the notify programs of an instance or a sync group to events.
-var notifyEvents = map[string]string{"notify_master": "active", "notify_backup": "backup", "notify_fault": "fault", "notify_stop": "stop"}
-
-// runsHAProxy matches a line that starts or stops HAProxy, as in most notify programs.
-var runsHAProxy = lazyregexp.New(`(?m)^[^#\n]*(?:\b(?:re)?(?:start|load)\b|\bstop\b)[^\n]*\bhaproxy\b|^[^#\n]*\bhaproxy\b[^\n]*(?:\b(?:re)?(?:start|load)\b|\bstop\b)`)
-
-// notify imports notify programs as hooks. kind and name are the arguments that keepalived would pass to the program.
-func (k *keepalivedImport) notify(s *statement, kind, name, group, priority string, in scope) {
-	command := argv(s.words[1:min(2, len(s.words))])
-	word := s.words[0]
-	if len(command) == 0 {
-		k.record(s.position, Left, "it names no program")
-		return
-	}
-	file, program, _ := k.programOf(command)
-	if k.replaced && runsHAProxy().MatchString(strings.Join(command, " ")+"\n"+program) {
-		k.record(s.position, Left, strings.TrimSpace(file+" starts or stops HAProxy, which Tandem replaces: write a [[hook]] for what else it does"))
-		return
-	}
-	user, ran := k.userOf(cmp.Or(file, command[0]), s.words[2:]) // the arguments are in the same quotes as the command
-	states := map[string]string{"active": "MASTER", "backup": "BACKUP", "fault": "FAULT", "stop": "STOP"}
-	events, prefix := []string{notifyEvents[word]}, ""
-	if word == "notify" {
-		events, prefix = []string{"active", "backup", "fault", "stop"}, "notify-" // it may be used in addition to the others
-	}
-	for _, event := range events {
-		args := command
-		if word == "notify" {
-			hookArgs := []string{kind, name, states[event], priority}
-			if args = append(slices.Clone(command), hookArgs...); len(command) == 3 && command[0] == "/bin/sh" && command[1] == "-c" {
-				args = []string{"/bin/sh", "-c", command[2] + ` "$@"`, "sh"}
-				args = append(args, hookArgs...)
-			}
-		}
-		if len(k.groups) > 1 || len(in.groups) > 1 { // a hook gets the events of every group
-			args = append([]string{"/bin/sh", "-c", `test "$TANDEM_GROUP" != "$0" || exec "$@"`, group}, args...)
-		}
-		h := k.add("[[hook]]", s.position)
-		h.set("name", quote(label(name+"-"+prefix+event)), s.position)
-		h.setRequired("events", quoteList([]string{event}), s.position)
-		h.setRequired("command", quoteList(args), s.position)
-		h.set("user", quote(user), s.position)
-		h.set("timeout", quote("1h"), s.position) // keepalived sets no limit
-	}
-	note := fmt.Sprintf("hook on %s: it runs %s", strings.Join(events, ", "), ran)
-	note += "; it may take an hour, and writes only where the unit allows it (ReadWritePaths=)"
-	if slices.Contains(events, "backup") {
-		note += "; after a handover it comes when the drain has ended, at least 2 s after the peer has become active"
-	}
-	if slices.Contains(events, "fault") {
-		note += "; it is also a fault if no other host answers on the segment"
-	}
-	if slices.Contains(events, "stop") {
-		note += "; at a stop it is killed if it takes more than a second"
-	}
-	if in.strict && (slices.Contains(events, "backup") || slices.Contains(events, "fault")) {
-		note += "; while a track fails the state is backup, where keepalived's is FAULT"
-	}
-	k.record(s.position, Changed, note)
 }

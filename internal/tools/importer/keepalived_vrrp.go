@@ -63,7 +63,7 @@ func (k *keepalivedImport) virtualRouter(instance *statement, in scope) {
 	if first.group != "" {
 		r.table.setRequired("group", quote(first.group), at)
 	}
-	if i := instance.child("interface"); i.arg(1) != "" && (i.arg(1) != first.device || first.routed) {
+	if i := instance.child("interface"); i.arg(1) != "" && (i.arg(1) != first.device || first.routed || first.follows) {
 		r.table.set("interface", quote(i.arg(1)), i.position)
 	}
 	for _, a := range r.advertised {

@@ -29,7 +29,6 @@ func TestAnInstanceBecomesAVirtualRouter(t *testing.T) {
 		{"unicast without a source", "", "unicast_peer {\n10.0.0.2\n}", "peers = [\"10.0.0.2\"]\n", "add the address of this one"},
 		{"a source alone", "", "unicast_src_ip 10.0.0.1", "", ""},
 		{"an excluded address", "", "virtual_ipaddress_excluded {\n10.0.0.43\n}", "", ""},
-		{"a VIP without a frontend", "", "virtual_ipaddress {\n10.0.0.43\n}", "", "10.0.0.43 is left out"},
 		{"a virtual MAC", "", "use_vmac", "", "changes its MAC"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
