@@ -23,14 +23,14 @@ const suite = "bookworm"
 const bare = "systemd,systemd-sysv,dbus,iproute2,iputils-ping,procps,ca-certificates,curl,nftables,sudo"
 
 // furniture lists the packages that other documents than the README expect: a pair with keepalived and HAProxy, hosts
-// for Ansible, a clone, a Docker client, rpm.
-const furniture = "keepalived haproxy psmisc openssh-server openssh-client python3-apt ansible-core git docker-compose rpm"
+// for Ansible, a clone, a Docker client, rpm, a mail server.
+const furniture = "keepalived haproxy psmisc openssh-server openssh-client python3-apt ansible-core git docker-compose rpm postfix"
 
 // furnish installs them in the second layer, and disables the services that Debian has enabled. It removes apt's lists,
 // which each later apt would read.
 const furnish = `export DEBIAN_FRONTEND=noninteractive
 apt-get update -qq; apt-get install -qq --no-install-recommends ` + furniture + `; apt-get clean; rm -rf /var/lib/apt/lists/*
-systemctl disable keepalived haproxy
+systemctl disable keepalived haproxy postfix
 ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519; cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys
 echo 'StrictHostKeyChecking no' > /root/.ssh/config`
 

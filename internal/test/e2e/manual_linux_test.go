@@ -18,6 +18,7 @@ import (
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
 	"github.com/tandem-lb/tandem/internal/test/acmetest"
 	"github.com/tandem-lb/tandem/internal/test/doctest"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // Each file in testdata/manual runs blocks of the manual on a site of its own, and checks their effects. It is a session and
@@ -26,6 +27,8 @@ import (
 //
 //	host$ command    runs once, and must succeed; if lines of output follow, it is repeated until it shows them
 //	host& command    runs in the background
+//	host! words      cuts the power of the host
+//	# needs: …       root, the full tier, or a program and its package
 //	# comment
 //
 // web1 and web2 serve [echo] on the ports 3000, 5432 and 15432. All hosts share one folder, which stands for /etc/tandem and the like.
@@ -33,6 +36,7 @@ func TestTheExamplesOfTheManual(t *testing.T) {
 	t.Parallel()
 	for name, text := range manualSessions(t, func(doctest.Block) {}) {
 		t.Run(name, func(t *testing.T) {
+			requireForSession(t, text)
 			e := newExample(t)
 			if strings.Contains(text, "$ACME") {
 				text = strings.NewReplacer("$ACME_DIR", e.authority(), "$ACME_URL", fmt.Sprintf("https://%s:14000%s", authorityAddr, acmetest.DirectoryPath)).Replace(text)
@@ -41,6 +45,19 @@ func TestTheExamplesOfTheManual(t *testing.T) {
 			e.unpack(session.Files)
 			e.follow(string(session.Comment))
 		})
+	}
+}
+
+func requireForSession(t *testing.T, session string) {
+	for _, m := range regexp.MustCompile(`(?m)^# needs: (.*)`).FindAllStringSubmatch(session, -1) {
+		switch program, pkg, _ := strings.Cut(m[1], " "); m[1] {
+		case "root":
+			testenv.NeedRoot(t, "a server that changes its user")
+		case "the full tier":
+			testenv.ForFullCI(t)
+		default:
+			requireProgram(t, program, pkg)
+		}
 	}
 }
 
@@ -74,7 +91,7 @@ func TestEveryConfigurationInTheManualIsRun(t *testing.T) {
 
 var (
 	quotation     = regexp.MustCompile(`([«‹])([\w/-]+): (.+?)[»›]`)
-	sessionPrompt = regexp.MustCompile(`^(lb\d|web\d|client)([$&]) (.*)`)
+	sessionPrompt = regexp.MustCompile(`^(lb\d|web\d|client)([$&!]) (.*)`)
 	systemFolders = regexp.MustCompile(`/etc/(tandem|haproxy|letsencrypt)/|/usr/local/bin/|/var/log/tandem/`)
 )
 
@@ -182,6 +199,10 @@ func (e example) follow(session string) {
 		}
 		m, want := sessionPrompt.FindStringSubmatch(lines[0]), lines[1:end]
 		lines = lines[end:]
+		if m[2] == "!" {
+			e.power(m[1], false)
+			continue
+		}
 		if m[2] == "&" {
 			e.logs[m[0]] = new(testsite.Tail)
 			e.shell(m[1], m[3], e.logs[m[0]])

@@ -129,8 +129,9 @@ var recipes = map[string]recipe{
 func TestTheRecipes(t *testing.T) {
 	t.Parallel()
 	pages, err := filepath.Glob("../../../docs/recipes/[a-z]*.md")
-	if err != nil || len(pages) != len(recipes) {
-		t.Fatalf("%d pages for %d recipes: %v", len(pages), len(recipes), err)
+	sessions, _ := filepath.Glob("testdata/manual/recipe-*.txtar") // TestTheExamplesOfTheManual follows these
+	if err != nil || len(pages) != len(recipes)+len(sessions) {
+		t.Fatalf("%d pages for %d recipes: %v", len(pages), len(recipes)+len(sessions), err)
 	}
 	for name, recipe := range recipes {
 		t.Run(name, func(t *testing.T) {
