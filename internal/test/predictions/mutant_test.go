@@ -21,7 +21,7 @@ var mutants = []struct{ name, kind, file, old, new, sequence string }{
 	{"a reboot ignores the votes", "reboot", "reboot.go", "case votes != nil && !KeepsMajority(votes, v.Node):", "case false:", "safety try-reboot with-backup-off | active |"},
 	{"a reboot ignores the apps", "reboot", "reboot.go", "if p.Up() > 0 && p.MoreUp == 0", "if p.Up() < 0 && p.MoreUp == 0", ""},
 	{"a self-test outlives its peer", "lossless", "takeover.go", "if !serves && (", "if false && (", "try-lossless | backup | maint-on"},
-	{"a spare need not be ready", "takeover", "groups.go", "\t\tif o.why != \"\" {", "\t\tif o.votes {", "try-takeover | backup | maint-on"},
+	{"a spare need not be ready", "takeover", "groups.go", "\t\tif !o.leavesSpare() {", "\t\tif o.votes {", "try-takeover | backup | maint-on"},
 	{"a blocked port is no trouble", "takeover", "sites.go", "\tamong.blockedPorts(group)\n", "", "try-takeover with-backup-walled | active |"},
 	{"a failed app is no trouble", "well", "pools.go", "\tf.failedApps(failed)\n", "", ""},
 	{"a backend that is down is no trouble", "well", "pools.go", "\t\treturn down + p.AppsDown\n", "\t\treturn 0\n", "try-well with-backend-dead | active |"},
