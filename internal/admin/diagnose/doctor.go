@@ -216,7 +216,7 @@ func (d *doctor) handovers(g status.Group) {
 	for _, t := range Handovers(d.c, d.own, g) {
 		switch {
 		case t.Lossless:
-			d.add("handover", Good, fmt.Sprintf("%s can be handed over to %s without loss%s", vipsOf(g), t.Peer, ExceptTunnels(d.c, g.Name)+IfReachable(d.c, g.Name, t.Peer)), "", "")
+			d.add("handover", Good, fmt.Sprintf("%s can be handed over to %s without loss%s", vipsOf(g), t.Peer, Exceptions(d.c, g)+IfReachable(d.c, g.Name, t.Peer)), "", "")
 		case slices.Contains(g.SelfTests, t): // otherwise the peer lacks something, which is a trouble of its own
 			d.add("self-test", Warning, fmt.Sprintf("%s cannot be handed over to %s without loss: %s", vipsOf(g), t.Peer, cmp.Or(t.Why, "the test failed")),
 				"packets that the new active balancer forwards do not reach the old one", "allow forged source addresses between them (hypervisors: MAC spoofing, forged transmits), turn LRO off, and put both on one segment")

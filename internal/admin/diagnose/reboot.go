@@ -262,7 +262,7 @@ func lossOf(c status.Cluster, v status.NodeView, g status.Group, to string) stri
 		switch {
 		case t.Peer != to:
 		case t.Lossless:
-			return " without loss" + ExceptTunnels(c, g.Name)
+			return " without loss" + Exceptions(c, g)
 		default:
 			return ", but not without breaking connections: " + t.Why
 		}
@@ -270,9 +270,19 @@ func lossOf(c status.Cluster, v status.NodeView, g status.Group, to string) stri
 	return "; whether that loses connections has not been tried yet"
 }
 
-// ExceptTunnels returns the clause that must follow each promise of a lossless handover, or "". It counts the active
-// balancer's connections that a draining proxy cannot ask to end, such as the sessions of a database.
-func ExceptTunnels(c status.Cluster, group string) string {
+// Exceptions returns the clauses that must follow each promise of a lossless handover, or "".
+func Exceptions(c status.Cluster, g status.Group) string {
+	switch {
+	case g.NoFrontend:
+		return ", except for open connections to the host's own services"
+	case len(g.Unforwarded) > 0:
+		return " (but not for connections through the proxy to " + strings.Trim(fmt.Sprint(g.Unforwarded), "[]") + ")" + exceptTunnels(c, g.Name)
+	}
+	return exceptTunnels(c, g.Name)
+}
+
+// exceptTunnels counts the active balancer's connections that a draining proxy cannot ask to end, such as the sessions of a database.
+func exceptTunnels(c status.Cluster, group string) string {
 	var open int64
 	for _, node := range activeIn(c, group) {
 		if v, _ := c.Find(node); v.Fresh() {

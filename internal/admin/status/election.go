@@ -65,6 +65,10 @@ type Group struct {
 
 	// TiedTo is a group that should be on the same balancer, since the two track each other's links.
 	TiedTo string `json:"tied_to,omitempty"`
+	// NoFrontend says that the VIPs are for the host's own services.
+	NoFrontend bool `json:"no_frontend,omitempty"`
+	// Unforwarded are the VIPs on further interfaces, if the proxy may have connections to them. A handover ends those.
+	Unforwarded []netip.Addr `json:"unforwarded,omitempty"`
 
 	// Taken are the VIPs without which this node holds the group, since other hosts have them.
 	Taken []TakenVIP `json:"taken,omitempty"`

@@ -74,6 +74,10 @@ func (l *loop) state(now time.Time) *ipc.KeeperState {
 		gs.VIPs, gs.Holding = slices.Concat(gs.VIPs, secondaries), slices.Concat(gs.Holding, held)
 		gs.CannotServe, gs.ForwardError = g.readiness.verdict.Reason, cmp.Or(g.forwarding.forwardError(), g.secondaryError())
 		gs.LacksBackends, gs.AwaitsRole, gs.TiedTo = g.readiness.verdict.Lags, g.readiness.verdict.AwaitsRole, g.tiedTo
+		gs.NoFrontend = g.readiness.noFrontend
+		if len(g.forwarding.cfg.Ports) > 0 {
+			gs.Unforwarded = secondaries
+		}
 		gs.MissingRoutes, gs.Copies = g.routes.missing(), g.conntrackSync.state()
 		gs.Votes, gs.VRRP, gs.Reach = l.voting.state(g, now), g.vrrp.state(now), g.reachState(now)
 		if routes := g.forwarding.out.Routes.Routes; l.speaker != nil {

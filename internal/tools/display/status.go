@@ -71,7 +71,7 @@ func printStatus(w io.Writer, c status.Cluster, v status.NodeView) error {
 	}
 	for _, g := range s.Groups {
 		printGroup(w, &s, g, diagnose.Handovers(c, v, g), func(peer string) string {
-			return diagnose.ExceptTunnels(c, g.Name) + diagnose.IfReachable(c, g.Name, peer)
+			return diagnose.Exceptions(c, g) + diagnose.IfReachable(c, g.Name, peer)
 		})
 		printCopies(w, s.Node, g)
 	}
