@@ -80,26 +80,46 @@ func TestChecksKeepTheirInterval(t *testing.T) {
 	})
 }
 
-func TestFailedConnectionsTakeAKilledBackendDownWithoutWaitingForTheInterval(t *testing.T) {
+func TestABackendThatRefusesRequestsIsSuspectForAsLongAsItsChecksWouldTake(t *testing.T) {
+	for want, cfg := range map[time.Duration]CheckConfig{
+		3 * time.Second:  {},
+		time.Second:      {Fall: 1},
+		4 * time.Second:  {Interval: 2 * time.Second, FastInterval: time.Second},
+		10 * time.Second: {Interval: time.Hour},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &script{}
+			_, b := checkedBackend(t, s, cfg)
+			synctest.Wait()
+			s.fail(errors.New("refused"))
+			for end := time.Now().Add(want); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+				b.reportFailure(errors.New("refused"))
+			}
+			if snap := b.snapshot(); snap.State != StateUp || !snap.Suspect {
+				t.Errorf("after %v: got %+v, want a suspect", want, snap)
+			}
+			time.Sleep(restartInterval)
+			if b.State() != StateDown {
+				t.Errorf("one check after %v: got %s, want down", want, b.State())
+			}
+		})
+	}
+}
+
+func TestABackendThatHasRestartedIsTrustedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{}
-		p, b := checkedBackend(t, s, CheckConfig{})
+		_, b := checkedBackend(t, s, CheckConfig{})
 		synctest.Wait()
-		for len(p.Changes()) > 0 {
-			<-p.Changes()
-		}
-		killed := time.Now()
-		s.fail(errors.New("refused"))
 		for range 3 {
+			s.fail(errors.New("refused"))
 			b.reportFailure(errors.New("refused"))
-			b.reportFailure(errors.New("refused")) // both count once
-			time.Sleep(recheckGap + time.Millisecond)
-		}
-		if b.State() != StateDown || time.Since(killed) > 100*time.Millisecond {
-			t.Errorf("state %s after %v", b.State(), time.Since(killed))
-		}
-		if len(p.Changes()) != 1 {
-			t.Error("the change was not told")
+			time.Sleep(2800 * time.Millisecond)
+			s.err.Store(nil)
+			time.Sleep(restartInterval)
+			if snap := b.snapshot(); snap.State != StateUp || snap.Suspect {
+				t.Fatalf("got %+v, want it up and not suspect", snap)
+			}
 		}
 	})
 }

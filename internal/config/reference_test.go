@@ -191,7 +191,8 @@ func TestADocumentedDefaultIsTheDefault(t *testing.T) {
 				with := r.mustParse(t, doc.above+doc.name+" = "+literal[1]+"\n"+doc.below)
 				without := r.mustParse(t, doc.above+"\n"+doc.below)
 				growth := cmpopts.IgnoreFields(settings.HTTP2{}, "StreamWindowSet", "WindowSet") // a set window is fixed, as documented
-				if diff := cmp.Diff(with, without, compare, growth); diff != "" {
+				shutdown := cmpopts.IgnoreFields(Proxy{}, "DrainTimeSet")                        // a set time holds for a reboot too, as documented
+				if diff := cmp.Diff(with, without, compare, growth, shutdown); diff != "" {
 					t.Errorf("- with the documented default written down, + with the key left out:\n%s", diff)
 				}
 			})

@@ -60,6 +60,10 @@ func (c *Config) Summary() *Summary {
 		}
 	}
 	slices.Sort(s.Cutting)
+	s.Contents = append(s.Contents, presenceOf("proxy.drain_time", c.Proxy.DrainTimeSet, "set", "left out"))
+	for _, p := range c.Pools {
+		s.Contents = append(s.Contents, presenceOf("pool."+p.Name+".retry_delay", p.RestartWait == 0, "set", "left out"))
+	}
 	for _, f := range c.Frontends {
 		s.Contents = append(s.Contents,
 			windowOf("frontend."+f.Name+".http2.stream_window_bytes", f.HTTP2.StreamWindowSet),
@@ -79,12 +83,14 @@ func (c *Config) Summary() *Summary {
 	return s
 }
 
-// windowOf tells a window that is set to its default from one that is left out. That is no setting, since older balancers must
+func windowOf(key string, set bool) content { return presenceOf(key, set, "fixed", "growing") }
+
+// presenceOf tells a key that is set to its default from one that is left out. That is no setting, since older balancers must
 // have the same ones.
-func windowOf(key string, set bool) content {
-	state := "growing"
+func presenceOf(key string, set bool, ifSet, ifLeftOut string) content {
+	state := ifLeftOut
 	if set {
-		state = "fixed"
+		state = ifSet
 	}
 	return content{Key: key, Sum: []byte(state), State: state}
 }

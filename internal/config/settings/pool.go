@@ -14,9 +14,9 @@ type Pool struct {
 	Name           string        `json:"name"`
 	Policy         string        `json:"policy" toml:"policy" default:"roundrobin" oneof:"roundrobin,leastconn,random,hash,first"` // roundrobin, leastconn, random, hash or first
 	Hash           Hash          `json:"hash,omitzero"`
-	RetryBudget    *RetryBudget  `json:"retry_budget,omitempty"`                                                   // nil: none
-	RetryDelay     time.Duration `json:"retry_delay,omitempty" toml:"retry_delay" default:"0s" min:"0s" max:"10s"` // 0: see RestartWait
-	RestartWait    time.Duration `json:"restart_wait,omitempty"`                                                   // how long a refused request keeps trying; 0 if the file sets retry_delay
+	RetryBudget    *RetryBudget  `json:"retry_budget,omitempty"`                                      // nil: none
+	RetryDelay     time.Duration `json:"retry_delay,omitempty" toml:"retry_delay" min:"0s" max:"10s"` // 0: see RestartWait
+	RestartWait    time.Duration `json:"restart_wait,omitempty"`                                      // how long a refused request keeps trying; 0 if the file sets retry_delay
 	Outlier        Outlier       `json:"outlier,omitzero"`
 	Sticky         *Sticky       `json:"sticky,omitempty"`                                                    // nil: clients get any backend
 	SlowStart      time.Duration `json:"slowstart,omitempty" toml:"slowstart" default:"0s" min:"0s" max:"1h"` // how long the weight of a backend grows after it came up; 0: it does not

@@ -343,7 +343,7 @@ func takenRule(s step) lineResult {
 	case s.action.allow:
 		return lineResult{Taken, "the deny rules after it exempt these requests"}
 	case s.action.pool == settings.MetricsPool:
-		return lineResult{Changed, `the pool "@metrics" answers with Tandem's own metrics, which have other names`}
+		return lineResult{Changed, `the pool "@metrics" answers with HAProxy's names; what Tandem does not measure is absent`}
 	case s.action.pool != "":
 		note += "pool = " + s.action.pool
 	default:
