@@ -62,6 +62,8 @@ func (x *exchange) dispatchTo(got pickResult) {
 		x.startAttempt(got)
 	case got.full:
 		x.enqueue()
+	case x.w.Now() < x.pool.returnBy && x.canPause():
+		x.pauseForRetry(nil)
 	default:
 		x.pool.slots[x.w.slot].noBackend.Add(1)
 		x.c.count().noBackend.Add(1)
@@ -301,7 +303,11 @@ func (x *exchange) failed(kind failureKind, err error) {
 		return
 	}
 	if mayPause {
-		x.pauseForRetry(b, f)
+		if f.refused { // that took no time, so all backends may be tried again
+			clear(x.tried)
+			x.tried = x.tried[:0]
+		}
+		x.pauseForRetry(b)
 		return
 	}
 	if v.status == 504 {

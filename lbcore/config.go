@@ -390,7 +390,8 @@ type PoolConfig struct {
 	// unless RestartWait is set.
 	RetryDelay time.Duration
 	// RestartWait is about how long a refused request keeps trying, if no other backend is left or its client sticks to
-	// this one. It has no effect beside a RetryDelay, or with 0 Retries.
+	// this one. Requests also wait for that long after the last backend has drained or left.
+	// It has no effect beside a RetryDelay, or with 0 Retries.
 	RestartWait time.Duration
 	// Outlier ejects backends that fail requests.
 	Outlier OutlierConfig

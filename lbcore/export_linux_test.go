@@ -257,3 +257,15 @@ func ForgetDistances(p *Pool) {
 		b.setHedgeDelay(hedgeAfter)
 	}
 }
+
+const MaxPaused = maxPaused
+
+// Paused counts the requests that wait before a retry.
+func Paused(p *Proxy) (n int) {
+	eachHandler(p, func(h loop.Handler) {
+		if c, ok := h.(*client); ok && c.x != nil && c.x.pause != nil {
+			n++
+		}
+	})
+	return n
+}

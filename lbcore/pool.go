@@ -66,6 +66,8 @@ type poolView struct {
 	tiers
 	sticky *stickyView // nil: no sticky sessions
 	slots  []poolSlot  // shared with the Pool: unlike the rest of this view, these counters change
+
+	returnBy time.Duration // on the loops' clock: until then requests wait for the last backend, which has left
 }
 
 // poolSlot is a loop's own part of a pool.
@@ -236,6 +238,7 @@ func (p *Pool) publish() {
 	}
 	if old := p.view.Load(); old != nil {
 		p.logTierChange(old.tiers, v.tiers)
+		v.returnBy = p.returnBy(old, v)
 	}
 	v.sticky = newSticky(p.cfg, append(v.avail[:len(v.avail):len(v.avail)], v.stickOnly...))
 	v.sticky.addAbsent(p)

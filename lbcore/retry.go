@@ -158,21 +158,6 @@ func decideRetry(f failure, retries int) retryDecision {
 	return v
 }
 
-// The pauses within PoolConfig.RestartWait grow from the first of these to the second.
-const minRestartPause, maxRestartPause = 50 * time.Millisecond, 500 * time.Millisecond
-
-// pauseAfter returns the next pause of a request that no backend accepts, and that has paused so long in all. 0 means that it
-// has waited enough.
-func (c *PoolConfig) pauseAfter(paused time.Duration) time.Duration {
-	switch {
-	case c.RetryDelay > 0 && paused < time.Duration(*c.Retries)*c.RetryDelay:
-		return c.RetryDelay
-	case c.RetryDelay > 0, *c.Retries == 0, paused >= c.RestartWait:
-		return 0
-	}
-	return min(max(paused, minRestartPause), maxRestartPause)
-}
-
 // RetryBudget bounds how many requests of a pool are sent again, so that retries do not finish off overloaded
 // backends. Over the last ten seconds, these may be Percent of the requests, and PerSecond more for each
 // second.

@@ -18,23 +18,23 @@ type retryPause struct {
 
 // mayPause reports whether the request may wait after this failure.
 func (x *exchange) mayPause(f failure, v retryDecision) bool {
-	cfg := x.pool.cfg
 	switch {
-	case x.w.paused >= maxPaused, cfg.pauseAfter(x.pausedFor) == 0:
+	case !x.canPause():
 		return false
 	case f.refused:
 		return f.replayable
 	}
 	unaccepted := f.kind == connectFailed || f.kind == connectTimeout
-	return unaccepted && v.retry && cfg.RetryDelay > 0
+	return unaccepted && v.retry && x.pool.cfg.RetryDelay > 0
 }
 
-// pauseForRetry lets the request wait after its attempt on b. A refusal takes no time, so after one, all backends may be tried again.
-func (x *exchange) pauseForRetry(b *Backend, f failure) {
-	if f.refused {
-		clear(x.tried)
-		x.tried = x.tried[:0]
-	}
+// canPause reports whether the request has time left to wait, and its loop has room for it.
+func (x *exchange) canPause() bool {
+	return x.w.paused < maxPaused && x.pool.cfg.pauseAfter(x.pausedFor) > 0
+}
+
+// pauseForRetry lets the request wait after its attempt on b, which is nil if there was no backend to try.
+func (x *exchange) pauseForRetry(b *Backend) {
 	delay := x.pool.cfg.pauseAfter(x.pausedFor)
 	x.pause = &retryPause{x: x, last: b}
 	x.pausedFor += delay
@@ -58,7 +58,8 @@ func (p *retryPause) Expired() {
 	x.endPause()
 	x.pool = x.pool.pool.view.Load()
 	got := x.pool.pick(pickRequest{slot: x.w.slot, key: x.key, preferred: x.preferred, scratch: &x.w.scratch})
-	if got.b == nil && !got.full && !p.last.retired.Load() && !p.last.drain.Load() && !x.pool.cfg.CloseOnDown {
+	stillThere := p.last != nil && !p.last.retired.Load() && !p.last.drain.Load()
+	if got == (pickResult{}) && stillThere && !x.pool.cfg.CloseOnDown {
 		if ok, held := p.last.reserve(); ok {
 			got = pickResult{b: p.last, reserved: held}
 		}

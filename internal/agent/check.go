@@ -176,6 +176,8 @@ type health struct {
 	healthy    bool
 	fresh      bool // no check has succeeded since the app started: one is enough
 	streak     int  // results in a row that contradict the present state
+
+	refusesSince time.Time // zero: no check was refused since the last good one
 }
 
 // begin resets the state, since the app is new or gone.
@@ -185,6 +187,22 @@ func (h *health) begin() { h.healthy, h.fresh, h.streak = false, true, 0 }
 // its sessions might end, and another server would take its writes.
 func (h *health) passes(err error) bool {
 	return err == nil || h.healthy && errors.Is(err, check.ErrFull)
+}
+
+// maxRestartTime bounds how long an app that does not listen stays announced.
+const maxRestartTime = 10 * time.Second
+
+// restarts reports whether a result must not count, since the app may be restarting. An app that refuses is checked very
+// often, but it has as much time as fall regular checks would take. Balancers follow the same rule.
+func (h *health) restarts(now time.Time, err error, interval time.Duration) bool {
+	if err == nil || !h.healthy {
+		h.refusesSince = time.Time{}
+		return false
+	}
+	if hasEnded(err) && h.refusesSince.IsZero() {
+		h.refusesSince = now
+	}
+	return now.Before(h.refusesSince.Add(min(time.Duration(h.fall)*interval, maxRestartTime)))
 }
 
 // observe records the result of a check and reports whether the app is well.

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -117,5 +118,25 @@ func TestAnAppThatSpeaksTLSIsAskedByTLS(t *testing.T) {
 				t.Errorf("found %v, want %q", err, tc.want)
 			}
 		})
+	}
+}
+
+func TestAnAppThatRefusesHasTheTimeOfItsRegularChecks(t *testing.T) {
+	h, began := health{fall: 3, healthy: true}, time.Now()
+	for _, step := range []struct {
+		ms       time.Duration
+		err      error
+		restarts bool
+	}{
+		{0, syscall.ECONNRESET, false},
+		{1000, syscall.ECONNREFUSED, true},
+		{3999, syscall.ECONNRESET, true},
+		{4000, syscall.ECONNREFUSED, false},
+		{4050, nil, false},
+		{5000, syscall.ECONNREFUSED, true},
+	} {
+		if got := h.restarts(began.Add(step.ms*time.Millisecond), step.err, time.Second); got != step.restarts {
+			t.Errorf("%+v: got %v", step, got)
+		}
 	}
 }

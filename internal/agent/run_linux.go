@@ -538,6 +538,8 @@ func (a *agent) checked(res checkResult) {
 		return
 	case a.away && !app.health.healthy: // another container may have its port by now
 		return
+	case app.health.restarts(time.Now(), res.err, app.Check.Interval):
+		return
 	}
 	app.listens = !hasEnded(res.err)
 	was := app.health.healthy

@@ -1,0 +1,115 @@
+package lbcore_test
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/tandem-lb/tandem/internal/test/testenv"
+	"github.com/tandem-lb/tandem/lbcore"
+)
+
+func restartWait(_ *lbcore.Config, _ *lbcore.FrontendConfig, p *lbcore.PoolConfig) {
+	p.RestartWait = 3 * time.Second
+	p.Sticky = &lbcore.StickyConfig{Cookie: "lb", Secrets: [][]byte{make([]byte, 16)}}
+}
+
+// serveID lets a stopped backend respond with its ID.
+func serveID(t *testing.T, b lbcore.BackendConfig) {
+	ln, err := net.Listen("tcp", b.Addr.String())
+	must(t, err)
+	t.Cleanup(func() { ln.Close() })
+	go http.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, b.ID) }))
+}
+
+func (l *testbed) untilPaused() {
+	l.t.Helper()
+	testenv.Until(l.t, "the request pauses", func() bool { return lbcore.Paused(l.Proxy) == 1 })
+}
+
+// wholeWait are the pauses of a request that is refused each time.
+var wholeWait = []time.Duration{50, 50, 100, 200, 400, 500, 500, 500, 500, 500}
+
+func TestARefusedRequestWaitsForItsApp(t *testing.T) {
+	const request = "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n"
+	for name, tc := range map[string]struct {
+		other    lbcore.BackendConfig
+		cookie   string
+		fallback bool // the other backend gets the request in the end
+	}{
+		"alone":           {other: lbcore.BackendConfig{StickyOnly: true}},
+		"beside a backup": {other: lbcore.BackendConfig{Backup: true}, fallback: true},
+		"sticky":          {cookie: "Cookie: lb=own\r\n", fallback: true},
+	} {
+		for _, returns := range []bool{true, false} {
+			t.Run(name, func(t *testing.T) {
+				own, stop := stoppable(t, "own")
+				other, stopOther := stoppable(t, "other")
+				stopOther()
+				serveID(t, other)
+				l := newTestbed(t, []lbcore.BackendConfig{own, other}, longChecks, restartWait)
+				own.Cookie, other.Backup, other.StickyOnly = "own", tc.other.Backup, tc.other.StickyOnly
+				must(t, l.Pool(l.poolState().Name).Set([]lbcore.BackendConfig{own, other}))
+				stop()
+				c := l.dial()
+				c.send(request + tc.cookie + "\r\n")
+				for i, pause := range wholeWait {
+					if l.untilPaused(); returns && i == len(wholeWait)-1 {
+						serveID(t, own)
+					}
+					l.after(pause*time.Millisecond, "a retry", func() bool { return l.counters().Retries > uint64(i) })
+				}
+				switch resp, body := c.response(t, "POST"); {
+				case returns && string(body) != "own":
+					t.Errorf("got %q, want the app that has returned", body)
+				case !returns && tc.fallback && string(body) != "other":
+					t.Errorf("got %q, want the other backend", body)
+				case !returns && !tc.fallback && resp.StatusCode != 502:
+					t.Errorf("got %d, want 502", resp.StatusCode)
+				}
+			})
+		}
+	}
+}
+
+func TestRequestsWaitOnlyBrieflyAfterTheLastAppHasLeft(t *testing.T) {
+	only, stop := stoppable(t, "only")
+	stop()
+	serveID(t, only)
+	l := newTestbed(t, []lbcore.BackendConfig{only}, longChecks, restartWait)
+	pool := l.Pool(l.poolState().Name)
+	must(t, pool.Set(nil))
+	c := l.dial()
+	c.send(get)
+	l.untilPaused()
+	must(t, pool.Set([]lbcore.BackendConfig{only}))
+	l.advance(time.Second)
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 200 {
+		t.Errorf("after its return: got %d, want 200", resp.StatusCode)
+	}
+	must(t, pool.Set(nil))
+	l.advance(3 * time.Second)
+	c.send(get)
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 503 {
+		t.Errorf("3 s after it has left: got %d, want 503", resp.StatusCode)
+	}
+}
+
+func TestOnlySoManyRequestsWaitForAnApp(t *testing.T) {
+	only, stop := stoppable(t, "only")
+	l := newTestbed(t, []lbcore.BackendConfig{only}, longChecks, restartWait, func(c *lbcore.Config, _ *lbcore.FrontendConfig, _ *lbcore.PoolConfig) {
+		c.Loops = 1
+	})
+	stop()
+	for range lbcore.MaxPaused {
+		l.dial().send(get)
+	}
+	testenv.Until(t, "all of them pause", func() bool { return lbcore.Paused(l.Proxy) == lbcore.MaxPaused })
+	c := l.dial()
+	c.send(get)
+	if resp, _ := c.response(t, "GET"); resp.StatusCode != 502 {
+		t.Errorf("one more: got %d, want 502", resp.StatusCode)
+	}
+}
