@@ -280,8 +280,9 @@ func (m *Machine) offerFailed(why string, how MessageKind) {
 	g := m.outgoing
 	m.outgoing = outgoingHandover{}
 	m.active.betterSince = time.Time{}
+	restarted := !m.peers.find(g.node).is(g.node, g.boot) // its new run has not seen the offer
 	switch {
-	case how == MsgRefuse && m.scheduleRetry(g.handoverPlan):
+	case (how == MsgRefuse || restarted) && m.scheduleRetry(g.handoverPlan):
 	case m.obsolete(g.handoverPlan):
 	case g.must || how == MsgUnable:
 		m.releaseFirst(g.handoverPlan, g.node, why)

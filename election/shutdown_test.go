@@ -78,3 +78,19 @@ func TestANodeThatStandsInHandsOverAsSoonAsThatLosesNothing(t *testing.T) {
 		t.Errorf("got %+v, want an offer, and then the end", m.outgoing)
 	}
 }
+
+func TestAnOfferToANodeThatHasRestartedIsMadeAgain(t *testing.T) {
+	_, a, _ := newPair(t, 1, 2)
+	m := a.machine
+	m.Step(m.now, Shutdown{})
+	next := m.peers[0].Heard
+	next.Boot++
+	for m.state == Active && m.outgoing.boot != next.Boot {
+		m.Step(m.Deadline(), next)
+		m.Step(m.now, Linked{Node: next.Node, Boot: next.Boot, Up: true})
+		m.Tick(m.now)
+	}
+	if m.state != Active {
+		t.Errorf("got %v (%v), want an offer to the new run", m.state, m.reason)
+	}
+}
