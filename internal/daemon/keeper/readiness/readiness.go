@@ -292,8 +292,10 @@ func (e *Evaluator) lag(now time.Time, f Facts) string {
 	case own.LivePools > 0:
 		allowed = lagOfSomePools
 	case !f.Active: // no VIP moves for this
-	case now.Sub(e.lostAt) < lagAfterRecovery:
+	case now.Sub(e.lostAt) < lagAfterLoss:
 		allowed = lagAfterLoss - now.Sub(e.lostAt)
+	case now.Sub(e.lostAt) < lagAfterRecovery: // the peer's check was slow, or it is the first to see a backend return
+		allowed = lagAfterLoss
 	default:
 		allowed = lagAfterRecovery
 	}
