@@ -185,6 +185,31 @@ func TestACrashedRunsTableIsTakenOverWithoutAnUnmutedMoment(t *testing.T) {
 	})
 }
 
+func TestTheMutingOfACrashedRunOutlastsItsAddressesAndThenEnds(t *testing.T) {
+	t.Parallel()
+	h := kernelHosts(t, 2)
+	a, client := h[0], h[1]
+	cfg := viptest.Muted(t, a, bothVIPs...)
+	cfg.LeaseLimit = 3 * time.Second
+	node := viptest.Start(t, a, cfg)
+	check(t, node.Claim(t.Context()))
+	check(t, node.Drain(t.Context(), time.Hour))
+	later := node.Status().LeaseUntil.Add(cfg.LeaseLimit)
+	testenv.Until(t, "the first leases have been renewed", func() bool {
+		kernelSilent(t, client)
+		return node.Status().Renewed.After(later)
+	})
+	node.Crash(t)
+	testenv.Until(t, "the addresses are gone", func() bool {
+		kernelSilent(t, client)
+		return !viptest.Has(t, a, viptest.VIP4) && !viptest.Has(t, a, viptest.VIP6)
+	})
+	for _, addr := range bothVIPs {
+		check(t, a.AddAddr(netip.PrefixFrom(addr, addr.BitLen())))
+		testenv.Until(t, "the kernel answers for another program's address", func() bool { return viptest.Answers(t, client, addr) != nil })
+	}
+}
+
 func TestReleaseAllClearsWhatAGoneTandemLeft(t *testing.T) {
 	t.Parallel()
 	kinds(t, func(t *testing.T, a, client *kernelHost, node *viptest.Node, cfg vip.Config) {

@@ -175,7 +175,7 @@ type Muter interface {
 	// Unmute lets the kernel answer again, at an orderly end. Calling it twice is no error.
 	Unmute(ctx context.Context) error
 	// Close closes the sockets. The kernel stays muted, as after a crash, and the next run takes
-	// that over.
+	// that over. A Claimer lets the muting of [OpenMuter] end soon after its addresses.
 	Close() error
 }
 

@@ -204,17 +204,28 @@ func routineScenes() [][]scene {
 
 		browsing = kit.Load{Rate: 20, Posts: 0.2}
 		visitors = kit.Load{Rate: 10, Fresh: true, Patience: 6 * s}
+
+		// A stopping gunicorn resets the connections that reach it in its last 100 to 200 ms.
+		resets = kit.Losses{Failed: 4}
+		// The request that is under way when a balancer has nobody to hand over to.
+		underWay = kit.Losses{Failed: 1}
+		// On the other site only keepalived restarts, and HAProxy keeps its WebSocket.
+		wholeRestart = kit.Losses{Cut: 1, VIPMoves: 1}
+
+		stopApp = kit.StopApp.Varying(resets)
 	)
+	restart := func(n int, d time.Duration) kit.Fault { return kit.RestartApps(n, d).Varying(resets) }
 	return [][]scene{
-		rows("deploy-single", single, browsing, kit.RestartApps(1, 500*ms), kit.RestartApps(1, 2*s)),
-		rows("deploy", two, browsing, kit.RestartApps(2, 500*ms), kit.RestartApps(2, 3*s)),
-		rows("deploy-sticky", sticky, browsing, kit.RestartApps(2, 500*ms), kit.StopApp),
-		rows("deploy-backup", backup, browsing, kit.RestartApps(1, 500*ms), kit.StopApp),
-		rows("deploy-beside-agents", ownUnits, browsing, kit.RestartApps(2, 500*ms), kit.RestartApps(2, 2*s)),
+		failing(rows("deploy-single", single, browsing, restart(1, 500*ms), restart(1, 2*s))),
+		failing(rows("deploy", two, browsing, restart(2, 500*ms), restart(2, 3*s))),
+		failing(rows("deploy-sticky", sticky, browsing, restart(2, 500*ms), stopApp)),
+		failing(rows("deploy-backup", backup, browsing, restart(1, 500*ms), stopApp)),
+		failing(rows("deploy-beside-agents", ownUnits, browsing, restart(2, 500*ms), restart(2, 2*s))),
 		rows("deploy-agents", agents, browsing, kit.RestartApps(2, 500*ms)),
 		rows("deploy-agent", agent, browsing, kit.RestartApps(1, 500*ms)),
 		rows("routine", two, visitors, kit.RebootBalancers(45*s)),
-		rows("routine", draining, visitors, kit.RestartBalancers(0), kit.RestartBalancers(5*s)),
+		failing(rows("routine", draining, visitors,
+			kit.RestartBalancers(0).Costing(wholeRestart).Varying(underWay), kit.RestartBalancers(5*s).Costing(wholeRestart).Varying(underWay))),
 	}
 }
 

@@ -68,3 +68,20 @@ func restartAgent(s *site, mode string) {
 		s.until("a session ends", func() (bool, string) { by, _, err := c.ask(patience); return err != nil, by })
 	}
 }
+
+func TestAnAgentThatStartsBeforeItsAddressWaitsForIt(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.startLB(balancers...)
+	s.untilOwnedBy("")
+	s.ip("web1", "-4 addr flush dev eth0")
+	s.ip("web1", "link add docker0 up type bridge")
+	s.ip("web1", "addr add 172.17.0.1/16 dev docker0")
+	s.startApp("web1")
+	s.until("the agent waits", func() (bool, string) {
+		log := s.machine("web1").Log.String()
+		return strings.Contains(log, "waiting for the network"), log
+	})
+	s.ip("web1", "addr add 192.168.42.21/24 dev eth0")
+	s.untilServedBy("web1")
+}

@@ -96,7 +96,8 @@ var runShop = fmt.Sprintf("cd %s; exec gunicorn app --bind :%d --threads 32 --ke
 
 // serverFiles returns the files of a backend. The shell script run starts its server.
 func (s Setup) serverFiles() map[string]string {
-	gunicorn := fmt.Sprintf("exec gunicorn app --bind :%d --backlog %d --worker-tmp-dir /run", appPort, cmp.Or(s.Backlog, 2048))
+	// It can lose a SIGTERM if a worker ends while it logs that signal.
+	gunicorn := fmt.Sprintf("exec gunicorn app --log-level error --bind :%d --backlog %d --worker-tmp-dir /run", appPort, cmp.Or(s.Backlog, 2048))
 	switch s.Server {
 	case Gunicorn:
 		return map[string]string{"app.py": wsgiApp, "run": fmt.Sprint(gunicorn, " --workers ", s.Workers)}
