@@ -139,6 +139,8 @@ type builder struct {
 	taken     map[string]bool         // pool names in use
 	bases     map[string]string       // ca-base and crt-base
 
+	lostOptions lostOptions
+
 	late     amendments
 	patterns *patternFiles
 
@@ -216,7 +218,7 @@ func newBuilder(o Options) *builder {
 	return &builder{
 		Options: o, ruled: map[position]lineResult{}, pools: map[string]*proxy{}, names: map[string]string{}, taken: map[string]bool{}, bases: map[string]string{}, users: map[string]bool{}, reached: map[string]bool{},
 		tables: map[string]*block{}, latest: map[lineKey]int{}, guarded: map[*proxy]bool{},
-		lists: map[string]*userlist{}, cookies: map[string]*proxy{}, lostParts: map[lineKey]string{},
+		lists: map[string]*userlist{}, cookies: map[string]*proxy{}, lostParts: map[lineKey]string{}, lostOptions: lostOptions{},
 		patterns: &patternFiles{read: o.ReadFile, dir: o.Dir, networks: map[string]*networkFile{}},
 	}
 }

@@ -35,6 +35,8 @@ type proxy struct {
 	addrs          map[string]bool // of the servers so far
 	client         *clientHeader   // nil: the client's address is that of the connection
 	pageAuth       string          // the table with the users of its statistics, if pages have different users
+
+	lostOptions lostOptions // shared with the builder
 }
 
 // haproxy imports HAProxy files. Like HAProxy, it treats several files as one: defaults apply across them.
@@ -62,7 +64,7 @@ func (b *builder) haproxy(files []Source) error {
 		case "defaults":
 			b.record(sec.position, Taken, "applied to each section that uses it")
 			for _, d := range sec.body {
-				b.record(d.position, Left, "no section uses it")
+				b.record(d.position, needless, "no section uses it")
 			}
 			if sec.from == "" {
 				inherits = nil // each section starts with HAProxy's own defaults
@@ -111,13 +113,13 @@ func (b *builder) haproxy(files []Source) error {
 func (b *builder) skipSection(sec *section, why string) {
 	b.record(sec.position, Left, why)
 	for _, d := range sec.body {
-		b.skipDirective(d, why)
+		b.skipDirective(d, blockLoss, why)
 	}
 }
 
 // skipDirective reports a line as left out, and whether it used to refuse something.
-func (b *builder) skipDirective(d directive, why string) {
-	b.record(d.position, Left, choose(refuses(d.words), letsIn, "")+why)
+func (b *builder) skipDirective(d directive, l loss, why string) {
+	b.leaveOut(d.position, l, choose(refuses(d.words), letsIn, "")+why)
 }
 
 // oldRefusals are the lines before HAProxy 2.1 that refuse requests, or answers, by an expression for a header line.
@@ -147,14 +149,14 @@ func (b *builder) newProxy(sec *section, inherits []directive) *proxy {
 		b.skipSection(sec, "it is disabled")
 		return nil
 	}
-	p := &proxy{from: sec, patterns: b.patterns}
+	p := &proxy{lostOptions: b.lostOptions, from: sec, patterns: b.patterns}
 	_, ownPage := lastOf(sec.body, "stats")
 	for i, d := range append(slices.Clone(inherits), sec.body...) {
 		if i < len(inherits) && d.words[0] == ownPage {
 			continue // a section's first line about the page discards all those of defaults
 		}
 		if d.wrong != "" {
-			b.skipDirective(d, d.wrong)
+			b.skipDirective(d, ownLoss, d.wrong)
 			continue
 		}
 		if i < len(inherits) {
@@ -334,12 +336,10 @@ func (b *builder) proxy(p *proxy) {
 
 // keepsResult reports whether a line of defaults has a result for another section that matters more than this one.
 func (b *builder) keepsResult(d directive, now lineResult) bool {
-	isLoss := func(became, note string) bool {
-		return became == Left && !isHarmlessReason(note) && !isHarmlessDirective(d.words)
-	}
-	became, note := b.lastResult(d.position)
-	if was := isLoss(became, note); was || isLoss(now.became, now.note) {
-		return was
+	became, _ := b.lastResult(d.position)
+	wasLost := became == Left && b.lossOf(d.position) != noLoss
+	if (wasLost || now.became == Left) && !isHarmlessDirective(d.words) {
+		return wasLost
 	}
 	return now.became != Changed && became != Left
 }

@@ -97,16 +97,6 @@ var (
 	converterUse = lazyregexp.New(`(%\[|\{ |^acl \S+ |^http-\S+ set-(src|var\S*) )[a-z0-9_.]+(\([^()]*\))?,[a-z]`)
 )
 
-// isScriptingNote reports whether explainScripts has added this part of a note.
-func isScriptingNote(clause string) bool {
-	for _, s := range scripting {
-		if clause == "Tandem has no "+s.name {
-			return true
-		}
-	}
-	return false
-}
-
 // explainScripts says of each line that was left out whether it needs Lua, variables or converters.
 func (b *builder) explainScripts() {
 	type place struct {
@@ -130,7 +120,7 @@ func (b *builder) explainScripts() {
 				}
 			}
 			if note != i.Note {
-				b.record(d.position, Left, note)
+				b.leaveOut(d.position, i.loss, note)
 			}
 		}
 	}

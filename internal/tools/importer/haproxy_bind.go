@@ -199,6 +199,7 @@ func (b *builder) bindTLS(p *proxy, f *block, d directive) {
 	}
 	for _, word := range optionNames(d.words[2:]) {
 		if word == "transparent" || !readBindOptions.has(word) && !harmlessOptions.has(word) {
+			b.lostOptions.add(d.position, word)
 			record(word + " is not there")
 		}
 	}
@@ -253,6 +254,7 @@ func (b *builder) bindTLS(p *proxy, f *block, d directive) {
 		case "verify":
 			verify = next
 		case "ca-ignore-err", "crt-ignore-err":
+			b.lostOptions.add(d.position, word)
 			record("clients with an invalid certificate are refused (" + word + ")")
 		case "crl-file":
 			record(letsIn + "revoked certificates are not checked (crl-file): append the list to client_ca_file")

@@ -21,7 +21,7 @@ var checkOptions = map[string]bool{
 // checkOption takes over the option that counts.
 func (p *proxy) checkOption(d directive, what string) (became, note string) {
 	if p.pool == nil {
-		return Left, "no section with servers uses it"
+		return needless, "no section with servers uses it"
 	}
 	if p.check != what {
 		return Taken, "a later line says how servers are checked"
@@ -71,6 +71,7 @@ func (p *proxy) checkOption(d directive, what string) (became, note string) {
 		}
 		return Taken, key + " and check.user"
 	}
+	p.lostOptions.add(d.position, what)
 	return Changed, "there is no such check: the check only connects"
 }
 
@@ -237,7 +238,7 @@ func (p *proxy) httpCheck(d directive) (string, string) {
 		return Left, "not understood"
 	}
 	if p.pool == nil {
-		return Left, "no section with servers uses it"
+		return needless, "no section with servers uses it"
 	}
 	if p.check != "httpchk" {
 		return Taken, "servers are not checked by HTTP"
@@ -338,20 +339,21 @@ func (p *proxy) checkSend(d directive, w []string) (string, string) {
 		case "uri":
 			p.pool.set("check.http", quote(next), d.position)
 		case "meth":
-			note = p.method(next, d)
+			note = joinNotes(note, p.method(next, d))
 		case "hdr":
 			if i+2 >= len(w) {
 				return Left, "a header has a name and a value"
 			}
 			if p.header(next, w[i+2], d); strings.Contains(w[i+2], "%") {
-				note = "the value of " + next + " is sent literally"
+				note = joinNotes(note, "the value of "+next+" is sent literally")
 			}
 			i++
 		case "body":
 			p.pool.set("check.send", quote(next), d.position)
 		case "ver", "comment":
 		default:
-			note = w[i] + " is not there"
+			p.lostOptions.add(d.position, w[i])
+			note = joinNotes(note, w[i]+" is not there")
 		}
 	}
 	if note != "" {
@@ -375,11 +377,13 @@ func (p *proxy) checkConnect(d directive, w []string) (string, string) {
 			p.pool.set(map[string]string{"port": "check.port", "sni": "check.server_name"}[w[i]], number(next), d.position)
 			i++
 		case "default", "send-proxy": // see checkLink
-		case "alpn", "proto", "addr", "via-socks4", "comment":
-			note = w[i] + " is not there"
+		case "alpn", "proto", "addr", "comment":
+			p.lostOptions.add(d.position, w[i])
+			note = joinNotes(note, w[i]+" is not there")
 			i++
 		default:
-			note = w[i] + " is not there"
+			p.lostOptions.add(d.position, w[i])
+			note = joinNotes(note, w[i]+" is not there")
 		}
 	}
 	if note != "" {

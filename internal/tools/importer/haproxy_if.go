@@ -49,7 +49,7 @@ func (c conditions) unclear() bool {
 // doubtfulLine is the reason for leaving out the lines of such a block. The line with the condition reports the loss.
 const doubtfulLine = "the enclosing condition may hold where HAProxy runs"
 
-func (c conditions) became() string { return choose(c.unclear(), Left, Taken) }
+func (c conditions) became() string { return choose(c.unclear(), needless, Taken) }
 
 func (c conditions) note() string {
 	return choose(c.unclear(), doubtfulLine, "the enclosing condition is false")

@@ -248,7 +248,7 @@ func (b *builder) proxyLine(p *proxy, d directive) (became, note string) {
 		return Taken, "it changes nothing for clients"
 	case "maxconn":
 		if p.from.kind == "backend" {
-			return Left, unusedLine
+			return needless, unusedLine
 		}
 	case "redispatch":
 		return Taken, "this is always the case"
@@ -260,7 +260,7 @@ func (b *builder) proxyLine(p *proxy, d directive) (became, note string) {
 		}
 		return Left, "it needs a status, a file, and a section that listens"
 	case "acl":
-		return Left, unusedLine
+		return needless, unusedLine
 	case "tcp-request":
 		switch {
 		case arg(1) == "inspect-delay" || arg(2) == "accept" && strings.Contains(d.text, "ssl_hello_type"):
@@ -290,13 +290,13 @@ func (b *builder) proxyLine(p *proxy, d directive) (became, note string) {
 			p.serverDefaults = append(p.serverDefaults, w[1:]...)
 			return Taken, "applied to each server below"
 		}
-		return Left, "no section with servers uses it"
+		return needless, "no section with servers uses it"
 	case "retries":
 		if n, err := strconv.Atoi(arg(1)); err == nil && p.pool != nil {
 			p.pool.set("retries", strconv.Itoa(min(n, 10)), d.position)
 			return choose(n > 10, Changed, Taken), choose(n > 10, "it is reduced to 10, the maximum", "")
 		}
-		return Left, "no section with servers uses it"
+		return needless, "no section with servers uses it"
 	case "option":
 		return p.option(d, arg(1))
 	case "http-check":
@@ -309,7 +309,7 @@ func (b *builder) proxyLine(p *proxy, d directive) (became, note string) {
 		return Taken, ""
 	case "unique-id-format", "unique-id-header":
 		if id, _ := p.requestID(); id == "" || p.tcp || p.from.kind == "backend" {
-			return Left, unusedID
+			return needless, unusedID
 		}
 		return Changed, "frontend.request_id_header: the id is 32 random hexadecimal digits, and takes the place of the client's; it is not in the log"
 	case "redirect", "http-request", "http-response":
@@ -350,7 +350,7 @@ func (b *builder) addDifference(at position, how string) {
 func (b *builder) cookie(p *proxy, d directive) (became, note string) {
 	switch {
 	case p.pool == nil || len(d.words) < 2:
-		return Left, "it belongs to a backend"
+		return needless, "it belongs to a backend"
 	case p.tcp:
 		return Taken, ignoredInTCP
 	case d.words[0] == "cookie" && !slices.Contains(d.words, "dynamic") && !slices.ContainsFunc(p.body, hasCookie):
@@ -471,7 +471,7 @@ var sameForAll = lazyregexp.New(`^(?:dst|dst_port|be_id|always_true|(?:int|str)\
 // stick makes sessions sticky that depended on the client's address.
 func (b *builder) stick(p *proxy, d directive) (became, note string) {
 	if d.words[0] == "stick-table" {
-		return Left, unusedLine
+		return needless, unusedLine
 	}
 	if m := appCookie().FindStringSubmatch(strings.Join(d.words[1:], " ")); m != nil && p.pool != nil && !p.tcp {
 		return b.replaceAppCookie(p, m[1], d)
@@ -497,7 +497,7 @@ func (p *proxy) balance(d directive, how string) (string, string) {
 	last, _ := p.find("balance")
 	switch {
 	case p.pool == nil:
-		return Left, "it belongs to a backend"
+		return needless, "it belongs to a backend"
 	case last.position != d.position:
 		return Taken, "a later line says how servers are chosen"
 	case slices.ContainsFunc(p.body, byAddress):
@@ -533,6 +533,7 @@ func (p *proxy) balance(d directive, how string) (string, string) {
 		return hash("", "; it hashes the client's address instead of "+name)
 	}
 	p.pool.set("policy", quote("roundrobin"), d.position)
+	p.lostOptions.add(d.position, how)
 	return Changed, "the policies are roundrobin, leastconn, first, random and hash; roundrobin replaces " + how
 }
 
@@ -545,7 +546,7 @@ func (p *proxy) option(d directive, what string) (string, string) {
 		return p.forwardFor(d)
 	case "allbackups":
 		if p.pool == nil {
-			return Left, "it belongs to a backend"
+			return needless, "it belongs to a backend"
 		}
 		return Taken, "all backups serve at once"
 	case "http-buffer-request":
@@ -566,7 +567,7 @@ func (p *proxy) option(d directive, what string) (string, string) {
 // forwardFor parses option forwardfor [except NETWORK] [header NAME] [if-none].
 func (p *proxy) forwardFor(d directive) (string, string) {
 	if p.tcp {
-		return Left, "it applies only to HTTP, and the mode is tcp"
+		return needless, "it applies only to HTTP, and the mode is tcp"
 	}
 	if slices.Contains(d.words, "header") {
 		return Taken, "frontend.client_address_header"

@@ -98,6 +98,9 @@ func (b *builder) server(p *proxy, d directive) (became, note string) {
 		if i+1 < len(options) {
 			next = options[i+1]
 		}
+		if options[i] == "disabled" {
+			return needless, disabledServer
+		}
 		n, why := b.serverOption(s, options[i], next)
 		if why != "" {
 			return Left, why
@@ -109,7 +112,7 @@ func (b *builder) server(p *proxy, d directive) (became, note string) {
 	}
 	s.tls.caFile, s.tls.cert = b.file("ca-base", s.tls.caFile, d.position), b.file("crt-base", s.tls.cert, d.position)
 	if p.addrs[s.addr] {
-		return Left, repeatedServer
+		return needless, repeatedServer
 	}
 	if c, _ := p.find("cookie"); !p.tcp && len(c.words) > 1 && s.cookie != "" && slices.Contains(s.words, "backup") {
 		s.note("clients leave this backup when another server is up again, where HAProxy keeps those with its cookie")
@@ -238,6 +241,15 @@ func (s *server) note(what string) {
 	}
 }
 
+// lose records that an option is left out.
+func (s *server) lose(option, note string) {
+	s.p.lostOptions.add(s.from.position, option)
+	s.note(note)
+}
+
+// unsupported is an option that is left out, with what Tandem does instead.
+type unsupported struct{ option, instead string }
+
 // word sets an option after the address, once.
 func (s *server) word(key, value string) {
 	s.words = slices.DeleteFunc(s.words, func(w string) bool { return strings.HasPrefix(w+"=", key+"=") })
@@ -255,7 +267,7 @@ func (b *builder) serverOption(s *server, word, next string) (n int, why string)
 		return 1, ""
 	case "send-proxy-v2-ssl", "send-proxy-v2-ssl-cn":
 		s.proto = "v2"
-		s.note("the PROXY header says nothing about TLS")
+		s.lose(word, "the PROXY header says nothing about TLS")
 		return 1, ""
 	case "backup":
 		s.word("backup", "")
@@ -263,8 +275,6 @@ func (b *builder) serverOption(s *server, word, next string) (n int, why string)
 	case "no-backup":
 		s.words = slices.DeleteFunc(s.words, func(w string) bool { return w == "backup" })
 		return 1, ""
-	case "disabled":
-		return 1, disabledServer
 	case "check", "no-check":
 		s.checked = word == "check"
 		return 1, ""
@@ -307,9 +317,9 @@ func (b *builder) serverOption(s *server, word, next string) (n int, why string)
 		return 2, "Tandem does not connect through a SOCKS proxy"
 	case "observe", "error-limit", "on-error", "id", "minconn", "pool-max-conn", "pool-purge-delay", "pool-low-conn", "max-reuse", "track", "source", "agent-port",
 		"agent-inter", "agent-addr", "addr", "maxqueue", "log-proto", "tcp-ut", "namespace", "redir", "check-alpn", "check-proto":
-		s.note(word + " is not there")
+		s.lose(word, word+" is not there")
 	default:
-		s.note(word + " is not understood")
+		s.lose(word, word+" is not understood")
 		return 1, ""
 	}
 	return 2, ""
@@ -367,7 +377,7 @@ type serverTLS struct {
 	verify, caFile, sni, host, cert string
 	checkSNI                        string
 	h2                              bool // alpn contains only h2
-	other                           []string
+	other                           []unsupported
 }
 
 // tlsKeys are the values for [pool.NAME.tls]. The zero value means no TLS.
@@ -397,10 +407,10 @@ func (t *serverTLS) option(word, next string) int {
 		}
 		t.h2 = next == "h2"
 		if !t.h2 && next != "h1" && next != "http/1.1" {
-			t.other = append(t.other, word+" is not supported: Tandem uses HTTP/1.1, or HTTP/2 with protocol = \"h2\"")
+			t.other = append(t.other, unsupported{word, `Tandem uses HTTP/1.1, or HTTP/2 with protocol = "h2"`})
 		}
 	case "ssl-min-ver", "ssl-max-ver", "ciphers", "ciphersuites", "crl-file":
-		t.other = append(t.other, word+" is not supported: Tandem uses TLS 1.2 and 1.3, and min_version can raise the minimum")
+		t.other = append(t.other, unsupported{word, "Tandem uses TLS 1.2 and 1.3, and min_version can raise the minimum"})
 	default:
 		return 0
 	}
@@ -411,7 +421,7 @@ func (t *serverTLS) option(word, next string) int {
 // since connections to it would work differently.
 func (t *serverTLS) keys(s *server) (k tlsKeys, why string) {
 	for _, o := range t.other {
-		s.note(o)
+		s.lose(o.option, o.option+" is not supported: "+o.instead)
 	}
 	if t.h2 {
 		k.alpn = "h2"

@@ -134,7 +134,7 @@ func (b *builder) pageTable(p *proxy) (name string) {
 func (b *builder) statsLine(p *proxy, d directive) (became, note string) {
 	switch w := d.words; {
 	case len(w) < 2 || p.tcp:
-		return Left, "a frontend of mode tcp shows no page"
+		return needless, "a frontend of mode tcp shows no page"
 	case w[1] == "auth" && p.pageAuth != "":
 		return Taken, "auth." + p.pageAuth + ", with the password as a bcrypt hash"
 	case w[1] == "auth" && len(w) > 2:

@@ -56,7 +56,7 @@ func (b *builder) markUnserved(report []Item) []Item {
 		}
 	}
 	for n, i := range report {
-		lost := i.Became == Left && i.Note != disabledServer && i.Note != repeatedServer
+		lost := i.Became == Left && i.loss != noLoss
 		says := func(note string) bool { return strings.Contains(i.Note, note) }
 		lost = lost || says(notListening) || says(onlyIPv6) || says(checkMayFail)
 		report[n].Unserved = lost && serving[lineKey{i.File, i.Line}] || says(acceptedAndDenied) || says(stopsKeepalived) || says(programMayFail)

@@ -4,11 +4,9 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-
-	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
 )
 
-// This file lists all that may be left out without asking. Nothing belongs here that decides who gets in, what an app is told,
+// This file lists the words that may be left out without asking. Nothing belongs here that decides who gets in, what an app is told,
 // which server is up, or who hears of a failure.
 
 // keywords is a list of words. One that ends with * stands for all that begin like it.
@@ -117,33 +115,4 @@ func isHarmlessStatement(block string, s *statement, m mail) bool {
 		return block == "vrrp_instance"
 	}
 	return block == "notification_email" || harmlessStatements.has(s.words[0])
-}
-
-// harmlessReasons say that a line had no effect before either, that Tandem does its job, or that another line reports the loss.
-var harmlessReasons = []string{
-	unusedLine, unusedID, doubtfulLine, disabledServer, repeatedServer,
-	"no section uses it",
-	"no section with servers uses it",
-	"it belongs to a backend",
-	"it applies only to HTTP, and the mode is tcp",
-	"a frontend of mode tcp shows no page",
-
-	ownProxy, noAddress, instanceSkipReasons["authentication"],
-	"a later line replaces it",
-	"it counts for no VIP",
-	"there is no script or process of that name",
-}
-
-// harmlessClause matches the reasons whose words vary. A script that starts HAProxy may do more, but systemctl does not.
-var harmlessClause = lazyregexp.New(`keepalived ignores| looks for HAProxy, |^(?:\S*/)?(?:systemctl|service|init\.d/haproxy) starts or stops HAProxy`)
-
-// isHarmlessReason reports whether a note consists of such reasons. A line with several statements has one for each.
-func isHarmlessReason(note string) bool {
-	for clause := range strings.SplitSeq(note, "; ") {
-		listed := slices.ContainsFunc(harmlessReasons, func(reason string) bool { return slices.Contains(strings.Split(reason, "; "), clause) })
-		if !listed && !isScriptingNote(clause) && !harmlessClause().MatchString(clause) {
-			return false
-		}
-	}
-	return true
 }

@@ -9,10 +9,15 @@ import (
 )
 
 // skip reports a statement with everything in it as left out.
-func (b *builder) skip(s *statement, why string) {
-	b.record(s.position, Left, why)
+func (b *builder) skip(s *statement, why string) { b.skipWith(s, ownLoss, why) }
+
+// skipNeedless is like skip, for a statement that is needless.
+func (b *builder) skipNeedless(s *statement, why string) { b.skipWith(s, noLoss, why) }
+
+func (b *builder) skipWith(s *statement, l loss, why string) {
+	b.leaveOut(s.position, l, why)
 	for _, c := range s.body {
-		b.skip(c, why)
+		b.skipWith(c, max(l, blockLoss), why)
 	}
 }
 
@@ -136,11 +141,9 @@ func (k *keepalivedImport) finish() {
 		}
 	}
 	for _, at := range k.shared {
-		became, notes := Changed, []string(nil)
+		left, worst, notes := false, noLoss, []string(nil)
 		for _, i := range shared[position{file: at.file, line: at.line}] {
-			if i.Became == Left {
-				became = Left
-			}
+			left, worst = left || i.Became == Left, min(worst, i.loss)
 			notes = slices.DeleteFunc(notes, func(n string) bool { return strings.HasPrefix(i.Note, n) })
 			if i.LetsIn {
 				notes = slices.Insert(notes, 0, i.Note)
@@ -148,8 +151,10 @@ func (k *keepalivedImport) finish() {
 				notes = append(notes, i.Note)
 			}
 		}
-		if len(notes) > 0 {
-			k.record(at, became, strings.Join(notes, "; "))
+		if left {
+			k.leaveOut(at, worst, strings.Join(notes, "; "))
+		} else if len(notes) > 0 {
+			k.record(at, Changed, strings.Join(notes, "; "))
 		}
 	}
 }
@@ -159,7 +164,7 @@ func (k *keepalivedImport) finish() {
 func (k *keepalivedImport) syncGroup(s *statement) {
 	members, in := k.members[s], k.scope(s, k.watched)
 	if len(members) == 0 {
-		k.skip(s, "its group { } names no instance, and keepalived ignores it")
+		k.skipNeedless(s, "its group { } names no instance, and keepalived ignores it")
 		return
 	}
 	k.record(s.position, Taken, "VIPs of one group move together")
@@ -208,7 +213,6 @@ const separateElections = "; a track of each interface has all of them move when
 // instanceSkipReasons contains the reasons why lines of an instance are left out.
 var instanceSkipReasons = map[string]string{
 	"virtual_rules":     "rules do not move with the VIP: set them on both hosts, and let the routes of their table move",
-	"authentication":    "make keys: tandem keygen balancer.key, and name it in cluster.balancer_key_file",
 	"state":             "the election decides the initial state",
 	"garp_master_delay": "announcements have a schedule of their own",
 	"preempt_delay":     "a balancer preempts only after it has been the better one for 10 s",
@@ -253,7 +257,7 @@ func (k *keepalivedImport) instance(s *statement) {
 	}
 	for _, c := range s.body {
 		if word := c.words[0]; (word == "priority" || word == "interface") && c != s.child(word) {
-			k.record(c.position, Left, "a later line replaces it")
+			k.record(c.position, needless, "a later line replaces it")
 			continue
 		}
 		switch c.words[0] {
@@ -266,7 +270,7 @@ func (k *keepalivedImport) instance(s *statement) {
 		case "nopreempt", "preempt":
 			k.preempt(c, s, in)
 		case "virtual_router_id":
-			k.record(c.position, Left, "a later line replaces it") // virtualRouter reports the last one
+			k.record(c.position, needless, "a later line replaces it") // virtualRouter reports the last one
 		case "unicast_peer":
 			k.peers(c)
 		case "unicast_src_ip":
@@ -281,6 +285,8 @@ func (k *keepalivedImport) instance(s *statement) {
 			k.notify(c, "INSTANCE", s.arg(1), k.groups[s], cmp.Or(priorityOf(s).arg(1), "100"), in)
 		case "advert_int":
 			k.record(c.position, Changed, ownAdverts)
+		case "authentication":
+			k.skipNeedless(c, "make keys: tandem keygen balancer.key, and name it in cluster.balancer_key_file")
 		case "accept":
 			k.record(c.position, Taken, "this is always the case")
 		default:
@@ -318,7 +324,7 @@ func (k *keepalivedImport) preempt(s, instance *statement, in scope) {
 	case !wanted && preemptsAnyway(instance):
 		k.record(s.position, Changed, "keepalived ignores it beside state MASTER, and takes the VIP back; so does preempt = true: remove that to leave the VIP where it is")
 	case wanted != preempts(instance):
-		k.record(s.position, Left, "a later line replaces it")
+		k.record(s.position, needless, "a later line replaces it")
 	default:
 		k.record(s.position, Changed, "preempt = true, since another instance of the group takes the VIPs back, and they move together")
 	}
@@ -375,6 +381,9 @@ func (k *keepalivedImport) vip(a address, instance *statement, in scope) *block 
 	for i, w := range s.words[1:] {
 		if addressOptions[w] && !(w == "scope" && s.arg(i+2) == "global") {
 			k.addDifference(s.position, "it has no "+w)
+		}
+		if w == "use_vmac" {
+			k.lostOptions.add(s.position, w)
 		}
 	}
 	return v

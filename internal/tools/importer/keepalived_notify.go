@@ -18,6 +18,9 @@ var notifyEvents = map[string]string{"notify_master": "active", "notify_backup":
 // runsHAProxy matches a line that starts or stops HAProxy, as in most notify programs.
 var runsHAProxy = lazyregexp.New(`(?m)^[^#\n]*(?:\b(?:re)?(?:start|load)\b|\bstop\b)[^\n]*\bhaproxy\b|^[^#\n]*\bhaproxy\b[^\n]*(?:\b(?:re)?(?:start|load)\b|\bstop\b)`)
 
+// onlyRunsHAProxy matches a command that does nothing else. A script may do more.
+var onlyRunsHAProxy = lazyregexp.New(`^(?:/bin/sh -c )?[\w/]*\b(?:systemctl [\w-]+ haproxy(?:\.service)?|(?:service |init\.d/)haproxy [\w-]+)$`)
+
 // notify imports notify programs as hooks. kind and name are the arguments that keepalived would pass to the program.
 func (k *keepalivedImport) notify(s *statement, kind, name, group, priority string, in scope) {
 	command := argv(s.words[1:min(2, len(s.words))])
@@ -28,7 +31,8 @@ func (k *keepalivedImport) notify(s *statement, kind, name, group, priority stri
 	}
 	file, program, _ := k.programOf(command)
 	if k.replaced && runsHAProxy().MatchString(strings.Join(command, " ")+"\n"+program) {
-		k.record(s.position, Left, strings.TrimSpace(file+" starts or stops HAProxy, which Tandem replaces: write a [[hook]] for what else it does"))
+		became := choose(onlyRunsHAProxy().MatchString(strings.Join(command, " ")), needless, Left)
+		k.record(s.position, became, strings.TrimSpace(file+" starts or stops HAProxy, which Tandem replaces: write a [[hook]] for what else it does"))
 		return
 	}
 	user, ran := k.userOf(cmp.Or(file, command[0]), s.words[2:]) // the arguments are in the same quotes as the command

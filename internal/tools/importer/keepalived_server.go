@@ -98,7 +98,7 @@ func (k *keepalivedImport) virtualServer(s *statement, all []*statement) {
 		k.skip(s, "a frontend is an address and a port of TCP or UDP")
 		return
 	case s.child("real_server") == nil:
-		k.skip(s, "it has no real_server, and keepalived ignores it")
+		k.skipNeedless(s, "it has no real_server, and keepalived ignores it")
 		return
 	case k.forwarded[at]:
 		k.skip(s, "an earlier virtual_server has the same servers: its frontend forwards both TCP and UDP, by its checks")
@@ -230,7 +230,7 @@ func (b *builder) realServer(s, vs *statement, pool *block, mode string) {
 		named := func(url *statement) bool { return url.words[0] == "url" && url.child("path").arg(1) != "" }
 		ignored := isHTTPChecker(c) && !slices.ContainsFunc(c.body, named)
 		if ignored {
-			b.skip(c, "it names no path, and keepalived ignores it")
+			b.skipNeedless(c, "it names no path, and keepalived ignores it")
 		}
 		return ignored
 	})

@@ -199,7 +199,7 @@ func (w *watched) strict(s *statement) bool {
 func (k *keepalivedImport) unused() {
 	for what, s := range k.watched.definitions {
 		if _, used := k.watched.programs[what]; !used {
-			k.skip(s, "it counts for no VIP")
+			k.skipNeedless(s, "it counts for no VIP")
 		}
 	}
 }
@@ -250,16 +250,16 @@ func (k *keepalivedImport) track(s *statement, in scope) {
 		u := useOf(c, def)
 		switch {
 		case def == nil:
-			k.skip(c, "there is no script or process of that name")
+			k.skipNeedless(c, "there is no script or process of that name")
 		case seen[what.name]:
-			k.skip(c, "an earlier line names it, and keepalived ignores this one")
+			k.skipNeedless(c, "an earlier line names it, and keepalived ignores this one")
 		case u.weight != 0 && in.ignoresWeights != "":
-			k.skip(c, "keepalived ignores a track with a weight "+in.ignoresWeights)
+			k.skipNeedless(c, "keepalived ignores a track with a weight "+in.ignoresWeights)
 		case k.countsForNothing(in):
-			k.skip(c, noAddress)
+			k.skipNeedless(c, noAddress)
 		case k.program(what, def) == nil:
 			_, why := k.lastResult(def.position)
-			k.skip(c, why)
+			k.skipWith(c, k.lossOf(def.position), why)
 		default:
 			name := k.trackOf(what, k.program(what, def), u, in)
 			k.record(c.position, Changed, "track."+name+choose(u.reverse, " fails while the program succeeds", "")+u.differs(in))
@@ -388,12 +388,12 @@ func (k *keepalivedImport) script(s *statement) *block {
 		return nil
 	}
 	if k.replaced && strings.Contains(text, "haproxy") {
-		k.skip(s, ownProxy)
+		k.skipNeedless(s, ownProxy)
 		return nil
 	}
 	file, program, err := k.programOf(command)
 	if k.replaced && strings.Contains(program, "haproxy") {
-		k.skip(s, file+" looks for HAProxy, without which no host could have the VIP: "+ownProxy)
+		k.skipNeedless(s, file+" looks for HAProxy, without which no host could have the VIP: "+ownProxy)
 		return nil
 	}
 	var own []string
@@ -522,7 +522,7 @@ func (b *builder) process(s *statement) *block {
 		b.skip(s, "it names no process that pgrep could look for")
 		return nil
 	case b.replaced && strings.Contains(p.arg(1), "haproxy"):
-		b.skip(s, ownProxy)
+		b.skipNeedless(s, ownProxy)
 		return nil
 	}
 	b.record(s.position, Taken, "track."+label(s.arg(1)))
@@ -550,7 +550,7 @@ func (k *keepalivedImport) trackInterfaces(s *statement, in scope) {
 		case !interfaceName().MatchString(name):
 			k.skip(c, "it is not an interface")
 		case k.countsForNothing(in):
-			k.skip(c, noAddress)
+			k.skipNeedless(c, noAddress)
 		default:
 			k.record(c.position, Changed, "track."+k.carrier(name, u, in)+" checks once a second that it has "+choose(u.reverse, "no", "a")+" carrier"+u.differs(in))
 		}

@@ -132,11 +132,11 @@ func (k *keepalivedImport) vrrpPassword(r *virtualRouter) {
 	}
 	switch kind, password := s.child("auth_type").arg(1), s.child("auth_pass"); {
 	case r.version3() || switchedOn(r.setting("strict_mode", "vrrp_strict")):
-		k.skip(s, "keepalived ignores it in version 3 and in strict mode")
+		k.skipNeedless(s, "keepalived ignores it in version 3 and in strict mode")
 	case kind == "AH":
 		k.skip(s, "Tandem has no AH, so it and keepalived do not hear each other, and both may have the VIP: change to auth_type PASS on all hosts first")
 	case kind != "PASS" || password.arg(1) == "":
-		k.skip(s, "keepalived ignores it unless it has both a type and a secret")
+		k.skipNeedless(s, "keepalived ignores it unless it has both a type and a secret")
 	default:
 		r.table.set("password", quote(password.arg(1)), password.position)
 		for _, c := range s.body {

@@ -1,12 +1,32 @@
 package importer
 
-import (
-	"slices"
-	"strings"
+import "strings"
+
+// Whatever is left out of a file counts as lost, unless it is recorded as needless or harmless.go lists it. So a line that
+// nobody has thought of stops the import.
+
+// loss says what is missing without a line that is left out. The worst comes first.
+type loss int
+
+const (
+	ownLoss   loss = iota // whatever the line did
+	blockLoss             // a part of what its block did, which is left out as a whole
+	noLoss                // see needless
 )
 
-// Whatever is left out of a file counts as lost, unless harmless.go knows better. So a line that nobody has thought of stops
-// the import.
+// leaveOut reports a line as left out.
+func (b *builder) leaveOut(at position, l loss, why string) {
+	b.record(at, Left, why)
+	b.items[len(b.items)-1].loss = l
+}
+
+// lossOf returns the loss in the present result for a line.
+func (b *builder) lossOf(at position) loss {
+	if i, is := b.latest[at.key()]; is {
+		return b.items[i].loss
+	}
+	return ownLoss
+}
 
 // losses is what the sources say about the lines of a report.
 type losses struct {
@@ -21,6 +41,16 @@ func (i Item) key() lineKey { return lineKey{i.File, i.Line} }
 // losePart notes that something important is missing of a line, whatever becomes of the rest of it.
 func (b *builder) losePart(at position, what string) { b.lostParts[at.key()] = what }
 
+// lostOptions are the lines that are taken over without an option that matters. Their own notes name it.
+type lostOptions map[lineKey]bool
+
+// add records that an option of a line is left out.
+func (l lostOptions) add(at position, option string) {
+	if !harmlessOptions.has(option) {
+		l[at.key()] = true
+	}
+}
+
 // markLost marks the lines that must be accepted, and have no more exact mark. Where a whole block is left out, its head stands
 // for all of it.
 func (b *builder) markLost(report []Item, sources []Source) []Item {
@@ -34,42 +64,29 @@ func (b *builder) markLost(report []Item, sources []Source) []Item {
 			l.addStatements(&statement{words: []string{""}, body: all}, mailOf(all))
 		}
 	}
-	reasons := map[lineKey]string{} // of the lines that are left out and lost
+	gone := map[lineKey]bool{} // the lines that are left out and lost
 	for n := range report {
 		i := &report[n]
 		part := b.lostParts[i.key()]
 		if part != "" && i.Became != Left {
 			i.Became, i.Note = Changed, strings.TrimPrefix(i.Note+"; "+part, "; ")
 		}
-		if l.harmless[i.key()] || part == "" && !i.lacksSomething() {
+		if l.harmless[i.key()] || part == "" && !b.lacksSomething(i) {
 			continue
 		}
-		headReason, headLost := reasons[l.within[i.key()]]
-		withHead := headLost && strings.HasPrefix(i.Note, headReason)
+		withHead := i.loss == blockLoss && gone[l.within[i.key()]]
 		i.Lost = !withHead && !i.LetsIn && !i.Unserved
-		if i.Became == Left {
-			reasons[i.key()] = i.Note
-		}
+		gone[i.key()] = i.Became == Left
 	}
 	return report
 }
 
-// lacksSomething reports whether the line, or one of its options, had an effect that is missing now.
-func (i Item) lacksSomething() bool {
+// lacksSomething reports whether a line, or one of its options, had an effect that is missing now.
+func (b *builder) lacksSomething(i *Item) bool {
 	if i.Became == Left {
-		return !isHarmlessReason(i.Note)
+		return i.loss != noLoss
 	}
-	return i.Line > 0 && i.Became == Changed && slices.ContainsFunc(strings.Split(i.Note, "; "), isLostOption)
-}
-
-// isLostOption reports whether a part of a note says that an option or a check is left out.
-func isLostOption(clause string) bool {
-	clause, _, _ = strings.Cut(clause, ": ")
-	switch option, verdict, _ := strings.Cut(clause, " "); verdict {
-	case "is not there", "is not understood", "is not supported":
-		return !harmlessOptions.has(option)
-	}
-	return clause == "there is no such check" || clause == "the PROXY header says nothing about TLS"
+	return b.lostOptions[i.key()]
 }
 
 func (l *losses) addSection(sec *section, unreached bool) {

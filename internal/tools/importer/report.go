@@ -13,6 +13,10 @@ const (
 	Left    = "left"    // it was left out
 )
 
+// needless is the result for a line that is left out without a loss: it had no effect before either, Tandem does its job, or
+// another line reports the loss. The report shows it as Left.
+const needless = "needless"
+
 // Item is the result for one line of a source.
 type Item struct {
 	File   string `json:"file"`
@@ -24,6 +28,8 @@ type Item struct {
 
 	Unserved bool `json:"unserved,omitempty"` // some of what it served is no longer served, or not by the same servers
 	Lost     bool `json:"lost,omitempty"`     // something else of it is missing, which is not known to be harmless
+
+	loss loss // if it is left out
 }
 
 // NeedsAccept reports whether somebody must agree to what has become of the line.
@@ -49,10 +55,14 @@ type position struct {
 const maxText = 200
 
 func (p position) item(became, note string) Item {
-	return Item{
+	i := Item{
 		File: p.file, Line: p.line, Text: p.text, Became: became, Note: note,
 		LetsIn: strings.HasPrefix(note, letsIn),
 	}
+	if became == needless {
+		i.Became, i.loss = Left, noLoss
+	}
+	return i
 }
 
 func cut(s string) string {
@@ -77,3 +87,6 @@ func sorted(all []Item, files []string) []Item {
 	}
 	return out
 }
+
+// joinNotes makes one note of two, each of which may be empty.
+func joinNotes(a, b string) string { return a + choose(a != "" && b != "", "; ", "") + b }
