@@ -111,6 +111,8 @@ func isHarmlessStatement(block string, s *statement, m mail) bool {
 		return !m.configured || keywords{"off", "no", "false"}.has(s.arg(1))
 	case word == "smtp_server":
 		return !m.configured || !m.realServers
+	case word == "quorum": // one is enough in Tandem, too, and keepalived reads 0 as 1
+		return s.arg(1) == "0" || s.arg(1) == "1"
 	case word == "priority": // either host can serve
 		return block == "vrrp_instance"
 	}

@@ -74,6 +74,7 @@ func TestWhatIsLeftOutOfKeepalivedsFileMustBeAccepted(t *testing.T) {
 	for _, c := range []struct{ before, inside string }{
 		{mail, "garp_master_delay 5"},
 		{mail, "smtp_alert #!"},
+		{"vrrp_track_process a {\n process a\n quorum 1\n quorum 2 #!\n}\n", "track_process {\n a\n }"},
 		{"", "virtual_ipaddress_excluded {\n 192.0.2.2 use_vmac #!\n }"},
 		{"", `notify_master "/bin/systemctl restart haproxy nginx" #!`},
 		{"", `notify_master "service haproxy start"`},
