@@ -30,7 +30,7 @@ var parts = []part{
 		daemon/apply daemon/apply/rollout
 		agent agent/witness admin/api admin/diagnose admin/status admin/web config config/settings hook hook/template lab lbcore/route tools/demo tools/doctor
 		tools/display tools/doctor/collect tools/setup tools/shortname tools/rehearse tools/importer tools/compare tools/webapp tools/color sys/profile
-		admin/timeline sys/textfile`), "flags and exit codes only: it starts what internal packages do"},
+		admin/timeline sys/container sys/textfile`), "flags and exit codes only: it starts what internal packages do"},
 	{"cmd/minilb", imports("tools/minilb lbcore membership vip"), "gives the example its flags, its port and its VIP"},
 	{"cmd/webapp", imports("tools/webapp"), "three lines around the app"},
 	{"deploy/release", nil, "builds on any system, and knows the program only as a command"},
@@ -47,7 +47,7 @@ var parts = []part{
 	{"vip/viptest", imports("vip test/testenv"), "tests holders of addresses, and waits as all tests do"},
 
 	{
-		"internal/daemon/keeper", imports(`sys/iproute sys/nft sys/alarm daemon/keeper/children daemon/keeper/listen daemon/keeper/peers daemon/keeper/fault daemon/keeper/fence
+		"internal/daemon/keeper", imports(`sys/iproute sys/nft sys/alarm sys/container daemon/keeper/children daemon/keeper/listen daemon/keeper/peers daemon/keeper/fault daemon/keeper/fence
 		daemon/keeper/arrival daemon/keeper/reach daemon/keeper/readiness daemon/keeper/reload daemon/keeper/supervise daemon/keeper/vrrp daemon/ipc election vip config config/settings admin/status forward forward/ctsync forward/handover forward/dsr forward/nat forward/conntrack hook`),
 		"the privileged process: no gossip and no client's byte comes near it",
 	},
@@ -130,6 +130,7 @@ var parts = []part{
 
 	{"internal/sys/alarm", nil, "a leaf"},
 	{"internal/sys/backoff", nil, "a leaf"},
+	{"internal/sys/container", nil, "a leaf"},
 	{"internal/sys/connlimit", nil, "a leaf"},
 	{"internal/sys/siteid", nil, "a leaf"},
 	{"internal/sys/keytls", nil, "a leaf"},
