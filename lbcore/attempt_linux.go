@@ -166,11 +166,11 @@ func (x *exchange) startAttempt(on pickResult) {
 	if s := x.c.via.stream; s != nil {
 		s.s.Widen()
 	}
+	x.countAttempt(b)
 	if x.rec.backend = b; x.rec.firstAttemptAt == 0 {
 		x.rec.firstAttemptAt = x.since
 	}
 	n := &b.slots[x.w.slot].count
-	n.requests.Add(1)
 	n.current.Add(1)
 	u := x.idleConn(b)
 	if u != nil {

@@ -337,6 +337,7 @@ func (b *Backend) snapshot() BackendSnapshot {
 	for i := range b.slots {
 		s.Counters.add(&b.slots[i].count)
 	}
+	s.Counters.Requests += s.Counters.Endings.Repeated // see countAttempt
 	return s
 }
 

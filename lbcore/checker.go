@@ -1,6 +1,7 @@
 package lbcore
 
 import (
+	"cmp"
 	"container/heap"
 	"context"
 	"errors"
@@ -67,6 +68,7 @@ type checkState struct {
 	health    health
 	schedule  checkSchedule
 	ejections ejectionHistory
+	countAt   time.Duration // while it restarts: when the next regular check would be
 
 	cfg          *CheckConfig // of the check under way
 	dueAt, began time.Duration
@@ -328,14 +330,26 @@ func (c *checker) finish(b *Backend, err error, took time.Duration) {
 	case errors.Is(err, ErrNotChecked) && !b.status.Load().checked.IsZero():
 		c.plan(b, cfg, cfg.Interval, took)
 	default:
-		b.checks.Add(1)
-		if err != nil {
-			b.failedChecks.Add(1)
-		}
+		c.count(b, cfg, err)
 		c.record(b, err, took)
 		c.plan(b, cfg, s.health.interval(cfg), took)
 	}
 	c.handleFailure(b)
+}
+
+// count adds a check to the counters. The frequent checks of a restarting backend count as failures only at the regular pace.
+func (c *checker) count(b *Backend, cfg *CheckConfig, err error) {
+	s := &b.checking
+	if err != nil && s.health.restarting() {
+		if c.now() < min(s.countAt, s.health.restartBy) {
+			return
+		}
+		s.countAt += cmp.Or(cfg.FastInterval, cfg.Interval)
+	}
+	b.checks.Add(1)
+	if err != nil {
+		b.failedChecks.Add(1)
+	}
 }
 
 // record handles the result of a check, or of a request's connection attempt. For the latter, took is 0.
@@ -367,6 +381,7 @@ func (c *checker) handleFailure(b *Backend) {
 	if b.unchecked.Load() || !s.health.beginRestart(c.now(), &b.pool.view.Load().cfg.Check) {
 		return
 	}
+	s.countAt = c.now() + b.pool.view.Load().cfg.Check.Interval
 	c.record(b, fmt.Errorf("%w: %w", errRequestFailed, err), 0)
 	if s.phase != checkWaiting {
 		c.pause(b, recheckGap)

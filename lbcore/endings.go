@@ -6,7 +6,7 @@ import (
 )
 
 // Endings describe the requests and TCP connections of a pool or backend that have ended. Unlike BackendErrors, which
-// count attempts, the failures here are those that a client has seen.
+// count attempts, the failures here are those that a client has seen. Repeated and Moved count when the next attempt begins.
 type Endings struct {
 	NotConnected uint64 // it got no connection; for a pool also because no backend was up or had room
 	OwnErrors    uint64 // the proxy itself answered with a status of 500 or above

@@ -1,26 +1,34 @@
 package lbcore
 
-// countEnding adds an exchange that has ended to the Endings of its pool and its backends.
+// countEnding adds an exchange that has ended to the Endings of its pool and its backend.
 func (x *exchange) countEnding() {
 	if x.pool == nil {
 		return
 	}
-	r, pool := &x.rec, &x.pool.slots[x.w.slot].endings
-	repeated := r.retries
-	for _, b := range x.tried {
-		if b != r.backend && repeated > 0 {
-			repeated--
-			pool.moved.Add(1)
-			b.slots[x.w.slot].count.endings.moved.Add(1)
-		}
-	}
-	x.countEndingIn(pool, repeated)
-	if r.backend != nil {
-		x.countEndingIn(&r.backend.slots[x.w.slot].count.endings, repeated)
+	x.countEndingIn(&x.pool.slots[x.w.slot].endings)
+	if b := x.rec.backend; b != nil {
+		x.countEndingIn(&b.slots[x.w.slot].count.endings)
 	}
 }
 
-func (x *exchange) countEndingIn(n *endingCounts, repeated int) {
+// countAttempt counts an attempt on b that is about to begin. It adds to either requests or repeated, and a snapshot sums them.
+// So the difference between its Requests and Repeated never falls.
+func (x *exchange) countAttempt(b *Backend) {
+	pool, n := &x.pool.slots[x.w.slot].endings, &b.slots[x.w.slot].count
+	switch last := x.rec.backend; {
+	case last == nil, !x.isRetry():
+		n.requests.Add(1)
+	case last == b:
+		pool.repeated.Add(1)
+		n.endings.repeated.Add(1)
+	default:
+		pool.moved.Add(1)
+		last.slots[x.w.slot].count.endings.moved.Add(1)
+		n.requests.Add(1)
+	}
+}
+
+func (x *exchange) countEndingIn(n *endingCounts) {
 	r := &x.rec
 	switch who, phase := r.flags[0], r.flags[1]; {
 	case who == byClient:
@@ -33,9 +41,6 @@ func (x *exchange) countEndingIn(n *endingCounts, repeated int) {
 	}
 	if r.status >= 500 && r.responseAt == 0 {
 		n.ownErrors.Add(1)
-	}
-	if repeated > 0 {
-		n.repeated.Add(uint64(repeated))
 	}
 	if r.connectedAt != 0 {
 		began := max(x.headDoneAt, r.startAt)

@@ -1,7 +1,12 @@
 package lbcore
 
 import (
+	"context"
+	"net/netip"
+	"sync/atomic"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -35,4 +40,27 @@ func TestAWeightOfOneStartsSlowly(t *testing.T) {
 	if got, full := young.weight.Load(), old.weight.Load(); 4*got != full {
 		t.Errorf("after a quarter of the time it has %d of %d", got, full)
 	}
+}
+
+type killableApp struct{ killed atomic.Bool }
+
+func (a *killableApp) Check(context.Context, netip.AddrPort) error {
+	if a.killed.Load() {
+		return syscall.ECONNREFUSED
+	}
+	return nil
+}
+
+func TestAKilledAppFailsAsManyChecksAsFallSays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		app := new(killableApp)
+		_, b := checkedBackend(t, app, CheckConfig{Interval: 2 * time.Second, Fall: 3})
+		synctest.Wait()
+		app.killed.Store(true)
+		b.reportFailure(syscall.ECONNREFUSED)
+		time.Sleep(time.Minute)
+		if got := b.snapshot(); got.State != StateDown || got.BadChecksWhenUp != 3 {
+			t.Errorf("it is %s after %d failed checks, want down after 3", got.State, got.BadChecksWhenUp)
+		}
+	})
 }
