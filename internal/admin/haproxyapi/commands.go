@@ -124,6 +124,7 @@ const help = `These of HAProxy's commands are known here:
   shutdown sessions server <backend>/<server>: close its connections on this balancer
   enable server <backend>/<server>        : the same as state ready
   disable server <backend>/<server>       : the same as state maint
+  enable|disable health <backend>/<server>: changes nothing: the configuration decides about checks
   set timeout cli <delay>                 : how long this connection may be idle, at most a minute
   prompt, quit                            : stay connected for more commands, or end
 All else is set in the configuration: change it there, and run 'tandem reload'.
@@ -178,8 +179,27 @@ func (a *API) command(ctx context.Context, w []string) (string, error) {
 		return a.state(ctx, w[2], "ready")
 	case is("disable", "server") && len(w) == 3:
 		return a.state(ctx, w[2], "maint")
+	case len(w) == 3 && (is("enable") || is("disable")) && (w[1] == "health" || w[1] == "agent"):
+		return "", a.switchChecks(w[2], w[1], is("enable"))
 	}
 	return "Unknown command. " + help, nil
+}
+
+// switchChecks answers the commands that turn checks on or off. They change nothing, so they succeed only if they ask for
+// what holds already. Playbooks send them on one line with "disable server" or "enable server", which runs all the same.
+func (a *API) switchChecks(name, kind string, on bool) error {
+	b, _, err := a.server(name)
+	switch checked := serverStatus(b) != statusUnchecked; {
+	case err != nil:
+		return err
+	case kind == "agent" && on:
+		return refusal("Agent was not configured on this server, cannot enable.")
+	case kind == "health" && on && !checked:
+		return refusal("Health checks are not configured on this server, cannot enable.")
+	case kind == "health" && !on && checked:
+		return refusal("Health checks stay on. 'disable server' keeps the server out, whatever they find.")
+	}
+	return nil
 }
 
 // stat filters like "show stat PROXY TYPE SERVER". PROXY is a number or a name, TYPE a sum of 1, 2 and 4, SERVER a

@@ -107,6 +107,10 @@ func TestHAProxyCommandsBecomeBackendCommands(t *testing.T) {
 	}}
 	name := example().Frontends[0].Name
 	for _, c := range []struct{ say, hear, order string }{
+		{"disable agent web/one; disable health web/one; disable server web/one", "\nHealth checks stay on. 'disable server' keeps the server out, whatever they find.\n\n\n", "web/static 10.0.0.1:80 maint"},
+		{"enable server web/one; enable health web/one", "\n\n", "web/static 10.0.0.1:80 ready"},
+		{"enable agent web/one", "Agent was not configured on this server, cannot enable.\n\n", ""},
+		{"enable health web/none", "No such server.\n\n", ""},
 		{"set maxconn frontend " + name + " 7", "\n", name + " maxconn 7"},
 		{"set maxconn frontend " + name, "Integer value expected.\n\n", ""},
 		{"set maxconn frontend " + name + " -1", "Value out of range.\n\n", ""},
