@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/sys/netlist"
 	"github.com/tandem-lb/tandem/internal/sys/plural"
@@ -36,9 +37,10 @@ func newImport() *cobra.Command {
 		GroupID: groupSetup,
 		Args:    cobra.MinimumNArgs(1),
 		Long: `Read haproxy.cfg, keepalived.conf or both, and write a Tandem configuration that does the
-same to standard output. It always passes 'tandem check'. The report on standard error says
-what became of each line: "changed" lines now mean something slightly different, and "left"
-lines have no counterpart. --all also lists the lines that were converted.
+same to standard output. The report on standard error says what became of each line:
+"changed" lines now mean something slightly different, and "left" lines have no counterpart.
+--all also lists the lines that were converted. A warning follows if 'tandem check' would
+refuse the result, as for a private key that every user may read.
 
 --compare tests the result, if haproxy is installed: it starts HAProxy with the old file and
 Tandem with the new one, in namespaces with a mock in place of each server. It sends both the
@@ -51,7 +53,7 @@ up beside the file that names them.
 
 The exit code is 1 if anything is left out of either file, unless it is known to be harmless,
 as tuning is. When you have dealt with such a line, accept it by --accept FILE:LINE.
-Then make the key files: tandem keygen.`,
+Repeat the flag for each line. Then make the key files: tandem keygen.`,
 		Example: `  tandem import /etc/haproxy/haproxy.cfg /etc/keepalived/keepalived.conf > tandem.toml
   tandem import --compare /etc/haproxy/haproxy.cfg > tandem.toml
   tandem import --node lb1 keepalived.conf`,
@@ -86,16 +88,21 @@ Then make the key files: tandem keygen.`,
 			if err != nil {
 				return err
 			}
+			accepted, warnings := resolveAccepted(r.Report, accepted)
+			warnings = append(warnings, checkWarnings(r.TOML)...)
 			if asJSON {
 				err = display.JSON(cmd.OutOrStdout(), r)
 			} else if _, err = io.WriteString(cmd.OutOrStdout(), r.TOML); err == nil {
-				err = printImport(cmd.ErrOrStderr(), r.Report, all)
+				err = printImport(cmd.ErrOrStderr(), r.Report, accepted, all)
 			}
 			if err == nil && comparison {
 				err = compared(cmd, compare.Options{Sources: sources, Import: o, TOML: r.TOML})
 			}
 			if err != nil {
 				return err
+			}
+			for _, w := range warnings {
+				fmt.Fprintln(cmd.ErrOrStderr(), "warning:", w)
 			}
 			return checkAccepted(r.Report, accepted)
 		},
@@ -105,7 +112,7 @@ Then make the key files: tandem keygen.`,
 	f.BoolVar(&asJSON, "json", false, "print configuration and report as JSON")
 	f.BoolVar(&all, "all", false, "report what was taken, too")
 	f.BoolVar(&comparison, "compare", false, "ask HAProxy and Tandem the same requests, and show what differs")
-	f.StringArrayVar(&accepted, "accept", nil, "a line, as FILE:LINE, whose loss you agree to")
+	f.StringArrayVar(&accepted, "accept", nil, "a line, as FILE:LINE, whose loss you agree to; repeat it for each line")
 	return cmd
 }
 
@@ -132,12 +139,78 @@ func compared(cmd *cobra.Command, o compare.Options) error {
 	return r.Print(cmd.ErrOrStderr())
 }
 
+// checkWarnings says why 'tandem check' would refuse a configuration. Unlike the import, it looks at the modes of files.
+func checkWarnings(text string) (warnings []string) {
+	err := loadText(text)
+	refusals, refused := errors.AsType[config.Errors](err)
+	if err != nil && !refused {
+		return []string{"run 'tandem check' on the result, which was not possible here: " + err.Error()}
+	}
+	for _, e := range refusals {
+		warnings = append(warnings, fmt.Sprintf("'tandem check' will refuse the result: %s; %s", e.Msg, e.Remedy))
+	}
+	return warnings
+}
+
+func loadText(text string) error {
+	dir, err := os.MkdirTemp("", "tandem-import")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	path := filepath.Join(dir, "tandem.toml")
+	if err = os.WriteFile(path, []byte(text), 0o600); err == nil {
+		_, err = config.Load(path)
+	}
+	return err
+}
+
+func placeOf(i importer.Item) string { return fmt.Sprintf("%s:%d", i.File, i.Line) }
+
+// resolveAccepted returns the lines that --accept names, as the report writes them, and a warning for each other value.
+func resolveAccepted(report []importer.Item, given []string) (accepted, warnings []string) {
+	for _, at := range given {
+		colon := strings.LastIndexByte(at, ':')
+		files := filesCalled(report, at[:colon])
+		named := func(i importer.Item) bool { return i.NeedsAccept() && placeOf(i) == files[0]+at[colon:] }
+		switch {
+		case len(files) != 1:
+			warnings = append(warnings, fmt.Sprintf("--accept %s has no effect: %d of the imported files have that name", at, len(files)))
+		case !slices.ContainsFunc(report, named):
+			warnings = append(warnings, fmt.Sprintf("--accept %s has no effect: that line does not need it", at))
+		default:
+			accepted = append(accepted, files[0]+at[colon:])
+		}
+	}
+	return accepted, warnings
+}
+
+// filesCalled returns the file of a report to which a path leads, or else those whose paths end with it.
+func filesCalled(report []importer.Item, name string) []string {
+	var files []string
+	for _, i := range report {
+		if i.File == name {
+			return []string{name}
+		}
+		if !slices.Contains(files, i.File) {
+			files = append(files, i.File)
+		}
+	}
+	wanted, _ := os.Stat(name) // nil is the same as no file
+	for _, file := range files {
+		if info, err := os.Stat(file); err == nil && os.SameFile(info, wanted) {
+			return []string{file}
+		}
+	}
+	return slices.DeleteFunc(files, func(file string) bool { return !strings.HasSuffix(file, string(filepath.Separator)+name) })
+}
+
 // checkAccepted returns an error if the new configuration lacks something important of its sources. So a script does
 // not use it by accident.
 func checkAccepted(report []importer.Item, accepted []string) error {
 	var open, unserved, lost []string
 	for _, i := range report {
-		switch at := fmt.Sprintf("%s:%d", i.File, i.Line); {
+		switch at := placeOf(i); {
 		case slices.Contains(accepted, at):
 		case i.LetsIn:
 			open = append(open, at)
@@ -149,13 +222,17 @@ func checkAccepted(report []importer.Item, accepted []string) error {
 	}
 	var errs []error
 	if len(open) > 0 {
-		errs = append(errs, fmt.Errorf("the new configuration lets in more than %s did: see the report, add allow, deny or rules to the frontend, then import again with --accept %s", strings.Join(open, ", "), open[0]))
+		errs = append(errs, fmt.Errorf("the new configuration lets in more than %s did", strings.Join(open, ", ")))
 	}
 	if len(unserved) > 0 {
-		errs = append(errs, fmt.Errorf("the new configuration does not serve what %s served: see the report, add what is missing, then import again with --accept %s", strings.Join(unserved, ", "), unserved[0]))
+		errs = append(errs, fmt.Errorf("the new configuration does not serve what %s served", strings.Join(unserved, ", ")))
 	}
 	if len(lost) > 0 {
-		errs = append(errs, fmt.Errorf("the new configuration does not do what %s did, which may let in more or hide a failure: see the report, add what you need, then import again with --accept %s", strings.Join(lost, ", "), lost[0]))
+		errs = append(errs, fmt.Errorf("the new configuration does not do what %s did, which may let in more or hide a failure", strings.Join(lost, ", ")))
+	}
+	if len(errs) > 0 {
+		all := strings.Join(slices.Concat(accepted, open, unserved, lost), " --accept ")
+		errs = append(errs, fmt.Errorf("read what the report says about each line, import again with --accept %s, and add what you need to the result", all))
 	}
 	return errors.Join(errs...)
 }
@@ -173,8 +250,8 @@ func readBounded(name string, limit int) ([]byte, error) {
 	return data, err
 }
 
-func printImport(w io.Writer, report []importer.Item, all bool) error {
-	counts := map[string]int{}
+func printImport(w io.Writer, report []importer.Item, accepted []string, all bool) error {
+	counts, blocking := map[string]int{}, 0
 	note := "" // consecutive lines with the same note share it
 	flushNote := func(next string) {
 		if note != "" && next != note {
@@ -184,17 +261,21 @@ func printImport(w io.Writer, report []importer.Item, all bool) error {
 	}
 	for _, i := range report {
 		counts[i.Became]++
-		if i.Became == importer.Taken && !all {
+		mark := ""
+		if i.NeedsAccept() && !slices.Contains(accepted, placeOf(i)) {
+			mark = "  [needs --accept]"
+			blocking++
+		} else if i.Became == importer.Taken && !all {
 			continue
 		}
 		flushNote(i.Note)
 		if i.Line > 0 {
-			fmt.Fprintf(w, "%s:%d: %s: %s\n", i.File, i.Line, i.Became, i.Text)
+			fmt.Fprintf(w, "%s:%d: %s: %s%s\n", i.File, i.Line, i.Became, i.Text, mark)
 		} else {
 			fmt.Fprintf(w, "%s:\n", i.Became)
 		}
 	}
 	flushNote("")
-	_, err := fmt.Fprintf(w, "%s taken, %d changed, %d left\n", plural.Count(counts[importer.Taken], "line"), counts[importer.Changed], counts[importer.Left])
+	_, err := fmt.Fprintf(w, "%s taken, %d changed, %d left; %d to accept\n", plural.Count(counts[importer.Taken], "line"), counts[importer.Changed], counts[importer.Left], blocking)
 	return err
 }

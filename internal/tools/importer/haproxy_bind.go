@@ -200,7 +200,7 @@ func (b *builder) bindTLS(p *proxy, f *block, d directive) {
 	for _, word := range optionNames(d.words[2:]) {
 		if word == "transparent" || !readBindOptions.has(word) && !harmlessOptions.has(word) {
 			b.lostOptions.add(d.position, word)
-			record(word + " is not there")
+			record(word + " is not supported")
 		}
 	}
 	tcp := f.value("mode") == quote("tcp")
@@ -303,7 +303,7 @@ func (b *builder) bindTLS(p *proxy, f *block, d directive) {
 	if protocols == "" && !tcp {
 		record("clients may use HTTP/2, too")
 	}
-	record("TLS 1.2 and 1.3 are supported; other options of TLS are in [frontend.tls]")
+	record(choose(newest, "only TLS 1.3 is accepted", "TLS 1.2 and 1.3 are supported") + "; other options of TLS are in [frontend.tls]")
 	b.record(d.position, became, note)
 }
 

@@ -353,7 +353,7 @@ func (p *proxy) checkSend(d directive, w []string) (string, string) {
 		case "ver", "comment":
 		default:
 			p.lostOptions.add(d.position, w[i])
-			note = joinNotes(note, w[i]+" is not there")
+			note = joinNotes(note, w[i]+" is not supported")
 		}
 	}
 	if note != "" {
@@ -379,11 +379,11 @@ func (p *proxy) checkConnect(d directive, w []string) (string, string) {
 		case "default", "send-proxy": // see checkLink
 		case "alpn", "proto", "addr", "comment":
 			p.lostOptions.add(d.position, w[i])
-			note = joinNotes(note, w[i]+" is not there")
+			note = joinNotes(note, w[i]+" is not supported")
 			i++
 		default:
 			p.lostOptions.add(d.position, w[i])
-			note = joinNotes(note, w[i]+" is not there")
+			note = joinNotes(note, w[i]+" is not supported")
 		}
 	}
 	if note != "" {

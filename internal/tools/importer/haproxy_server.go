@@ -17,6 +17,7 @@ import (
 
 // server is a server line during parsing.
 type server struct {
+	disabled    bool // it starts in maintenance
 	failsBack   bool // on-marked-up shutdown-backup-sessions
 	exactWeight bool // tools set or read its weight, so the number counts, and not only the proportion
 
@@ -98,20 +99,24 @@ func (b *builder) server(p *proxy, d directive) (became, note string) {
 		if i+1 < len(options) {
 			next = options[i+1]
 		}
-		if options[i] == "disabled" {
-			return needless, disabledServer
-		}
 		n, why := b.serverOption(s, options[i], next)
 		if why != "" {
 			return Left, why
 		}
 		i += n
 	}
+	if s.disabled {
+		b.losePart(d.position, disabledServer)
+		return needless, disabledServer
+	}
 	if s.tls.verify == "" && b.trusting && (s.tls.on || link.tls) {
 		s.tls.verify = "none"
 	}
 	s.tls.caFile, s.tls.cert = b.file("ca-base", s.tls.caFile, d.position), b.file("crt-base", s.tls.cert, d.position)
 	if p.addrs[s.addr] {
+		if b.hasSocket() { // scripts may use its name
+			b.losePart(d.position, repeatedServer)
+		}
 		return needless, repeatedServer
 	}
 	if c, _ := p.find("cookie"); !p.tcp && len(c.words) > 1 && s.cookie != "" && slices.Contains(s.words, "backup") {
@@ -278,7 +283,10 @@ func (b *builder) serverOption(s *server, word, next string) (n int, why string)
 	case "check", "no-check":
 		s.checked = word == "check"
 		return 1, ""
-	case "check-ssl", "no-check-ssl", "no-ssl", "enabled", "check-send-proxy":
+	case "disabled", "enabled":
+		s.disabled = word == "disabled"
+		return 1, ""
+	case "check-ssl", "no-check-ssl", "no-ssl", "check-send-proxy":
 		return 1, ""
 	case "inter", "fastinter", "downinter", "slowstart":
 		key := map[string]string{"inter": "check.interval", "fastinter": "check.fast_interval", "downinter": "check.down_interval", "slowstart": "slowstart"}[word]
@@ -317,7 +325,7 @@ func (b *builder) serverOption(s *server, word, next string) (n int, why string)
 		return 2, "Tandem does not connect through a SOCKS proxy"
 	case "observe", "error-limit", "on-error", "id", "minconn", "pool-max-conn", "pool-purge-delay", "pool-low-conn", "max-reuse", "track", "source", "agent-port",
 		"agent-inter", "agent-addr", "addr", "maxqueue", "log-proto", "tcp-ut", "namespace", "redir", "check-alpn", "check-proto":
-		s.lose(word, word+" is not there")
+		s.lose(word, word+" is not supported")
 	default:
 		s.lose(word, word+" is not understood")
 		return 1, ""
@@ -409,7 +417,9 @@ func (t *serverTLS) option(word, next string) int {
 		if !t.h2 && next != "h1" && next != "http/1.1" {
 			t.other = append(t.other, unsupported{word, `Tandem uses HTTP/1.1, or HTTP/2 with protocol = "h2"`})
 		}
-	case "ssl-min-ver", "ssl-max-ver", "ciphers", "ciphersuites", "crl-file":
+	case "crl-file":
+		t.other = append(t.other, unsupported{word, "this list of revoked certificates is not read"})
+	case "ssl-min-ver", "ssl-max-ver", "ciphers", "ciphersuites":
 		t.other = append(t.other, unsupported{word, "Tandem uses TLS 1.2 and 1.3, and min_version can raise the minimum"})
 	default:
 		return 0

@@ -19,7 +19,7 @@ const (
 
 // Reasons for leaving out a server without a loss for clients.
 const (
-	disabledServer = "disabled: Tandem has no equivalent, and without it the server would get what it should not"
+	disabledServer = "the server is removed, since none can start disabled, so 'enable server' will not find it: add it to backends when it is needed"
 	repeatedServer = "an earlier server has this address: raise its weight instead"
 )
 

@@ -387,13 +387,9 @@ func (k *keepalivedImport) script(s *statement) *block {
 		k.skip(s, "keepalived does not treat these as quotes: it finds no such program, and ignores the script")
 		return nil
 	}
-	if k.replaced && strings.Contains(text, "haproxy") {
-		k.skipNeedless(s, ownProxy)
-		return nil
-	}
 	file, program, err := k.programOf(command)
-	if k.replaced && strings.Contains(program, "haproxy") {
-		k.skipNeedless(s, file+" looks for HAProxy, without which no host could have the VIP: "+ownProxy)
+	if k.replaced && strings.Contains(text+program, "haproxy") {
+		k.skipHAProxyCheck(s, text, file, program)
 		return nil
 	}
 	var own []string
@@ -521,8 +517,11 @@ func (b *builder) process(s *statement) *block {
 	case !processName().MatchString(p.arg(1)):
 		b.skip(s, "it names no process that pgrep could look for")
 		return nil
-	case b.replaced && strings.Contains(p.arg(1), "haproxy"):
+	case b.replaced && processIn(p.arg(1)) == "haproxy":
 		b.skipNeedless(s, ownProxy)
+		return nil
+	case b.replaced && strings.Contains(p.arg(1), "haproxy"):
+		b.skip(s, "this process may end with HAProxy: if it stays, write a [track.NAME] with pgrep")
 		return nil
 	}
 	b.record(s.position, Taken, "track."+label(s.arg(1)))
