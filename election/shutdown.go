@@ -46,10 +46,13 @@ func (m *Machine) endStandIn() {
 	}
 }
 
-// canHandOverWithoutLoss reports whether a peer could take the VIP, and forward this node's connections.
+// canHandOverWithoutLoss reports whether a peer could serve as well as this node, and forward its connections.
 func (m *Machine) canHandOverWithoutLoss() bool {
 	p, _ := m.target("")
-	return p != nil && m.forwarding.links(p) && m.forwarding.lossy(p.Node) == ""
+	if p == nil || m.isLessFitLastResort(p) || p.rank().bucket < m.rank().bucket {
+		return false
+	}
+	return m.forwarding.links(p) && m.forwarding.lossy(p.Node) == ""
 }
 
 // hurry handles Hurry.

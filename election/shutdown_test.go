@@ -73,6 +73,12 @@ func TestANodeThatStandsInHandsOverAsSoonAsThatLosesNothing(t *testing.T) {
 		t.Fatal("it has given the VIP up before there is a state channel")
 	}
 	m.Step(m.now, Linked{Node: back.Node, Boot: back.Boot, Up: true})
+	cold := back
+	cold.Group.Fitness = 2
+	m.Step(m.now, cold)
+	if m.Tick(m.now); m.outgoing.phase != outIdle {
+		t.Fatal("it hands over to a node that has no backend yet")
+	}
 	m.Step(m.now, back)
 	if m.Tick(m.now); m.outgoing.phase != outOffered || !m.ending() || !m.drainEnds().Equal(earliest(m.outgoing.by, end)) {
 		t.Errorf("got %+v, want an offer, and then the end", m.outgoing)

@@ -53,7 +53,7 @@ func (l *loop) applyHandoverAction(g *group, a election.Action) bool {
 func (l *loop) reconcileProxyDrain(now time.Time) {
 	var vips []netip.Addr
 	for _, g := range l.groups {
-		if g.forwarding.out.Drain || g.standsIn() {
+		if g.forwarding.out.Drain || l.standsIn(g) {
 			vips = append(vips, g.vips...)
 		}
 	}
@@ -68,13 +68,13 @@ func (l *loop) reconcileProxyDrain(now time.Time) {
 }
 
 // standsIn reports whether this node has the VIPs although it stops. Its drain goes on, so that it ends no later for that.
-func (g *group) standsIn() bool { return g.node.stopping && g.machine.State() == election.Active }
+func (l *loop) standsIn(g *group) bool { return l.stopping && g.machine.State() == election.Active }
 
 // reportConnectionsLeft tells the draining groups how many connections are left.
 func (l *loop) reportConnectionsLeft(now time.Time) {
 	for _, g := range l.groups {
 		drains := g.forwarding.out.Drain && g.machine.State() == election.Draining
-		if !drains && !g.standsIn() {
+		if !drains && !l.standsIn(g) {
 			continue
 		}
 		if left, known := l.connectionsLeft(g, now); known {
