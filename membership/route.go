@@ -30,7 +30,9 @@ func (s hostNetwork) reaches(seeds []string, uplink bool) bool {
 		}
 		addrs, _ := s.resolve(parsed)
 		for _, addr := range addrs {
-			if _, ok := s.source(addr); ok {
+			from, routed := s.source(addr)
+			makeshift := from.IsLinkLocalUnicast() && !addr.Addr().IsLinkLocalUnicast() // as while DHCP is late
+			if routed && !makeshift {
 				return true
 			}
 		}

@@ -34,3 +34,12 @@ func TestTheNetworkIsUpWhenASeedHasARoute(t *testing.T) {
 		}
 	}
 }
+
+func TestALinkLocalAddressReachesOnlyLinkLocalSeeds(t *testing.T) {
+	host := hostNetwork{resolve: Config{}.lookUp, source: func(netip.AddrPort) (netip.Addr, bool) { return netip.MustParseAddr("169.254.7.7"), true }}
+	for seed, want := range map[string]bool{"192.0.2.1": false, "169.254.7.8": true} {
+		if got := host.reaches([]string{seed}, false); got != want {
+			t.Errorf("%s: got %v, want %v", seed, got, want)
+		}
+	}
+}
