@@ -62,7 +62,7 @@ func (x *exchange) dispatchTo(got pickResult) {
 		x.startAttempt(got)
 	case got.full:
 		x.enqueue()
-	case x.w.Now() < x.pool.returnBy && x.canPause():
+	case x.w.Now() < x.pool.awaitedUntil && x.canPause():
 		x.pauseForRetry(nil)
 	default:
 		x.pool.slots[x.w.slot].noBackend.Add(1)
@@ -143,8 +143,7 @@ func (x *exchange) pickSlow(failed *Backend) pickResult {
 // pickSpare returns a backup for a request that was refused and cannot wait any longer, if all ordinary backends are suspect.
 func (x *exchange) pickSpare(failed *Backend) pickResult {
 	v := x.pool.pool.view.Load()
-	trusted := func(b *Backend) bool { return b != failed && !b.status.Load().suspect }
-	if !x.replayable || *v.cfg.Retries == 0 || slices.ContainsFunc(v.avail, trusted) {
+	if !x.replayable || *v.cfg.Retries == 0 || v.trustsAnotherThan(failed) {
 		return pickResult{}
 	}
 	for _, b := range v.spares {

@@ -34,7 +34,8 @@ type CheckConfig struct {
 	// needs one.
 	Rise int
 	// Fall is how many bad checks in a row take a backend down (default 3). A backend that has refused a request's
-	// connection is down if it passes no check for Fall intervals, or for 10 s.
+	// connection is down if it passes no check for Fall intervals, or for 10 s. The last one of a pool has twice
+	// as many intervals, up to 6 s.
 	Fall int
 	// Checker, if not nil, is a check of the caller's own that replaces Question.
 	Checker Checker

@@ -80,11 +80,18 @@ func TestChecksKeepTheirInterval(t *testing.T) {
 	})
 }
 
-func TestABackendThatRefusesRequestsIsSuspectForAsLongAsItsChecksWouldTake(t *testing.T) {
+func TestABackendThatRefusesRequestsHasTheTimeOfItsRegularChecks(t *testing.T) {
+	h := health{up: true}
+	if h.beginRestart(0, &CheckConfig{Interval: time.Second, Fall: 3}, false); h.restartBy != 3*time.Second {
+		t.Errorf("got %v, want 3s", h.restartBy)
+	}
+}
+
+func TestTheOnlyBackendIsSuspectForLonger(t *testing.T) {
 	for want, cfg := range map[time.Duration]CheckConfig{
-		3 * time.Second:  {},
-		time.Second:      {Fall: 1},
-		4 * time.Second:  {Interval: 2 * time.Second, FastInterval: time.Second},
+		6 * time.Second:  {},
+		2 * time.Second:  {Fall: 1},
+		7 * time.Second:  {Interval: 5 * time.Second, FastInterval: time.Second},
 		10 * time.Second: {Interval: time.Hour},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -378,10 +378,11 @@ func (c *checker) handleFailure(b *Backend) {
 		return
 	}
 	err := *b.failure.Swap(nil)
-	if b.unchecked.Load() || !s.health.beginRestart(c.now(), &b.pool.view.Load().cfg.Check) {
+	v := b.pool.view.Load()
+	if b.unchecked.Load() || !s.health.beginRestart(c.now(), &v.cfg.Check, v.isLastHope(b)) {
 		return
 	}
-	s.countAt = c.now() + b.pool.view.Load().cfg.Check.Interval
+	s.countAt = c.now() + v.cfg.Check.Interval
 	c.record(b, fmt.Errorf("%w: %w", errRequestFailed, err), 0)
 	if s.phase != checkWaiting {
 		c.pause(b, recheckGap)

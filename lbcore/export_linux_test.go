@@ -269,3 +269,5 @@ func Paused(p *Proxy) (n int) {
 	})
 	return n
 }
+
+func AwaitsBackend(p *Pool) bool { return p.proxy.engine.now() < p.view.Load().awaitedUntil }

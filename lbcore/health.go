@@ -20,7 +20,8 @@ import (
 // have met it.
 //
 // A backend that refuses a request's connection is suspect too, since its app may be restarting. It is checked often, so
-// that it is used as soon as it is back. It goes down only after the time that fall regular checks would take.
+// that it is used as soon as it is back. It goes down only after the time that fall regular checks would take, or
+// later if no other backend could have its clients.
 //
 //	new ──1 pass──► up ◄──1 pass─── suspect
 //	                │ ───silence──►   │
@@ -105,16 +106,21 @@ const (
 	restartInterval = 100 * time.Millisecond
 	// maxRestartTime bounds how long that goes on.
 	maxRestartTime = 10 * time.Second
+	// lastHopeTime is how long HAProxy's default checks take at most. The last hope of a pool has twice its time, up to this.
+	lastHopeTime = 6 * time.Second
 )
 
 func (h *health) restarting() bool { return h.restartBy != 0 }
 
 // beginRestart records that a request's connection was refused, and reports whether that is news.
-func (h *health) beginRestart(now time.Duration, c *CheckConfig) bool {
+func (h *health) beginRestart(now time.Duration, c *CheckConfig, lastHope bool) bool {
 	if !h.up || h.restarting() {
 		return false
 	}
 	untilDown := c.Interval + time.Duration(c.Fall-1)*cmp.Or(c.FastInterval, c.Interval)
+	if lastHope && untilDown < lastHopeTime {
+		untilDown = min(2*untilDown, lastHopeTime)
+	}
 	h.restartBy, h.suspect = now+min(untilDown, maxRestartTime), true
 	return true
 }

@@ -67,7 +67,8 @@ type poolView struct {
 	sticky *stickyView // nil: no sticky sessions
 	slots  []poolSlot  // shared with the Pool: unlike the rest of this view, these counters change
 
-	returnBy time.Duration // on the loops' clock: until then requests wait for the last backend, which has left
+	listed       bool          // Set was called
+	awaitedUntil time.Duration // on the loops' clock: until then a request that finds no backend waits for one
 }
 
 // poolSlot is a loop's own part of a pool.
@@ -236,10 +237,12 @@ func (p *Pool) publish() {
 	} else {
 		p.present = server{}
 	}
-	if old := p.view.Load(); old != nil {
+	old := p.view.Load()
+	if old != nil {
 		p.logTierChange(old.tiers, v.tiers)
-		v.returnBy = p.returnBy(old, v)
 	}
+	v.listed = p.backends != nil
+	v.awaitedUntil = p.awaitedUntil(old, v)
 	v.sticky = newSticky(p.cfg, append(v.avail[:len(v.avail):len(v.avail)], v.stickOnly...))
 	v.sticky.addAbsent(p)
 	if !p.cfg.hashesClients() {

@@ -113,3 +113,15 @@ func TestOnlySoManyRequestsWaitForAnApp(t *testing.T) {
 		t.Errorf("one more: got %d, want 502", resp.StatusCode)
 	}
 }
+
+func TestRequestsWaitForAPoolsFirstList(t *testing.T) {
+	l := newTestbed(t, nil, longChecks, restartWait)
+	must(t, l.SetPools([]lbcore.PoolConfig{{Name: l.poolState().Name}, {Name: "new", RestartWait: time.Second}}))
+	pool := l.Pool("new")
+	if !lbcore.AwaitsBackend(pool) {
+		t.Error("requests do not wait before the first list")
+	}
+	if must(t, pool.Set(nil)); lbcore.AwaitsBackend(pool) {
+		t.Error("requests wait although the list is empty")
+	}
+}

@@ -57,6 +57,8 @@ type pool struct {
 	upAt, downAt map[string][]string // by backend, the balancers that see it so
 
 	rates map[string]status.Live // by backend, its requests and errors summed over the balancers
+
+	restarting []string // the backends that are suspect, and have failed their last check
 }
 
 // minErrorRate is the errors per second below which a backend is not reported, so that one failed request in a quiet
@@ -153,6 +155,9 @@ func (f *finder) poolsOf() (all []*pool) {
 				if b.State != status.BackendDown && b.Override != nil && b.Override.State != "" && p.undo == "" {
 					p.undo = quote(p.name + "/" + key[1])
 				}
+				if b.Suspect && b.Reason != "" {
+					p.restarting = append(p.restarting, key[1])
+				}
 				if b.Live != nil {
 					sum := p.rates[key[1]]
 					p.rates[key[1]] = status.Live{Requests: sum.Requests + b.Live.Requests, Errors: sum.Errors + b.Live.AllErrors()}
@@ -213,6 +218,9 @@ func (f *finder) backends() {
 		}
 		if failing := p.failing(); len(failing) > 0 && len(notes) < maxPools {
 			what := fmt.Sprintf("%s of pool %s %s requests fail.", names(failing), p.name, either(len(failing) == 1, "is up, but most of its", "are up, but most of their"))
+			if len(failing) == 1 && slices.Contains(p.restarting, failing[0]) { // its errors are attempts of requests that still wait
+				what = fmt.Sprintf("%s of pool %s does not answer just now. It may be restarting.", failing[0], p.name)
+			}
 			t := Trouble{ID: "backend-failing", Pool: p.name, What: what, Do: "tandem why " + quote(p.name+"/"+failing[0])}
 			notes = append(notes, t)
 		}

@@ -339,6 +339,15 @@ func TestWhatIsWrongComesWithTheWorstFirst(t *testing.T) {
 	}
 }
 
+func TestABackendThatRestartsIsNotSaidToFailItsRequests(t *testing.T) {
+	c := pair()
+	b := &c.Nodes[0].Status.Pools[0].Backends[1]
+	b.Suspect, b.Reason, b.Live = true, "connection refused", &status.Live{Requests: 22, Errors: 22}
+	if got := Of(c); len(got) != 1 || got[0].Bad || !strings.HasSuffix(got[0].What, "It may be restarting.") {
+		t.Errorf("got %+v, want one note of a restart", got)
+	}
+}
+
 func TestABackendThatFailsMostRequestsIsNoted(t *testing.T) {
 	note := Trouble{ID: "backend-failing", Pool: "web", What: "web2 of pool web is up, but most of its requests fail.", Do: "tandem why web/web2"}
 	for name, test := range map[string]struct {

@@ -216,7 +216,7 @@ func routineScenes() [][]scene {
 	)
 	restart := func(n int, d time.Duration) kit.Fault { return kit.RestartApps(n, d).Varying(resets) }
 	return [][]scene{
-		failing(rows("deploy-single", single, browsing, restart(1, 500*ms), restart(1, 2*s))),
+		failing(rows("deploy-single", single, browsing, restart(1, 500*ms), restart(1, 2*s), restart(1, 3200*ms))),
 		failing(rows("deploy", two, browsing, restart(2, 500*ms), restart(2, 3*s))),
 		failing(rows("deploy-sticky", sticky, browsing, restart(2, 500*ms), stopApp)),
 		failing(rows("deploy-backup", backup, browsing, restart(1, 500*ms), stopApp)),
