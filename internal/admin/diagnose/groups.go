@@ -108,18 +108,27 @@ func (f *finder) spares(group, vips, active string) {
 		f.add("spare-missing", false, obstacles[0].do, "%s; %s can still take over.", clauses(obstacles), names(spares))
 	case len(spares) > 0:
 	case len(obstacles) > 0 && speaksVRRP(f.c, group):
-		f.add("spare-unseen", false, unlessKeepalived(obstacles[0].do),
-			"Only keepalived could take over %s (%s). A VRRP backup sends nothing, so %s cannot see whether it runs.", vips, clauses(obstacles), active)
+		f.add("no-spare", true, unlessKeepalived(obstacles[0].do),
+			"No spare for %s is known (%s). The file has [[vrrp]], but %s cannot see whether any keepalived stands by.", vips, clauses(obstacles), active)
 	case speaksVRRP(f.c, group):
 		f.add("spare-unseen", false, "look at keepalived and its proxy on the other host", "Only keepalived can take over %s. A VRRP backup sends nothing, so %s cannot see whether it runs.", vips, active)
 	case len(obstacles) == 0:
 		do := either(setupOf(f.c).apply, "start the second balancer; to set one up: sudo tandem init --invite", "start 'tandem lb' on a second machine")
-		f.add("no-spare", true, do, "No spare for %s: the next failure is an outage (there is no other balancer).", vips)
+		f.add("no-spare", true, do, "%s (there is no other balancer).", noSpare(f.c, group, vips, active))
 	case f.lacksSpareVote(group) && !slices.ContainsFunc(obstacles, func(o obstacle) bool { return !o.votes }): // that is reported, and says more
 	case !slices.ContainsFunc(obstacles, func(o obstacle) bool { return !o.blocked }): // likewise
 	default:
-		f.add("no-spare", true, obstacles[0].do, "No spare for %s: the next failure is an outage (%s).", vips, clauses(obstacles))
+		f.add("no-spare", true, obstacles[0].do, "%s (%s).", noSpare(f.c, group, vips, active), clauses(obstacles))
 	}
+}
+
+// noSpare begins the report that no balancer could take over. It warns of the next failure only while the active one serves.
+func noSpare(c status.Cluster, group, vips, active string) string {
+	v, _ := c.Find(active)
+	if g := v.Group(group); g != nil && g.CannotServe != "" {
+		return "No spare for " + vips
+	}
+	return "No spare for " + vips + ": the next failure is an outage"
 }
 
 // tiedGroups looks for the two sides of a gateway on different balancers. A proxy needs no packet to pass from one to the other.
@@ -216,7 +225,16 @@ func (f *finder) paths() {
 func isCutOff(c status.Cluster, group string) bool {
 	own, _ := c.Find(c.Node)
 	g := own.Group(group)
-	unheard := func(v status.NodeView) bool { return !v.Fresh() && v.Member != status.MemberLeft }
 	return g != nil && g.State == status.GroupFault && (g.ReasonKind == "isolated" || g.ReasonKind == "no-majority") &&
-		slices.ContainsFunc(c.Nodes, unheard)
+		len(silentBalancers(c)) > 0
+}
+
+// silentBalancers returns those that send no reports, but may still run.
+func silentBalancers(c status.Cluster) (all []string) {
+	for _, v := range c.Nodes {
+		if !v.Fresh() && v.Member != status.MemberLeft {
+			all = append(all, v.Node)
+		}
+	}
+	return all
 }

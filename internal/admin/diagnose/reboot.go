@@ -169,7 +169,7 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) ruling {
 	case vrrpMaster(c, group) != nil && (!answers(c, group, v) || vrrpMaster(c, group).Addr == v.Addr.Addr()):
 		return rebootPartner(c, group, v)
 	case vrrpMaster(c, group) != nil:
-		return yes("keepalived at %v has the VIP. Whether its proxy serves is not known here.", vrrpMaster(c, group).Addr)
+		return yes("%s has the VIP. Whether its proxy serves is not known here.", PartnerName(c, vrrpMaster(c, group)))
 	case len(others) == 0 && g != nil && len(g.VRRP) > 0 && c.StateOf(v, *g) == status.GroupActive:
 		return ruling{need: needsGiving, why: "It is active, and cannot see whether keepalived could take over.", move: move{group, status.VRRPTarget}}
 	case foreign != "" && !byAdvert:
@@ -212,7 +212,7 @@ func rebootIn(c status.Cluster, group string, v status.NodeView) ruling {
 
 // rebootPartner judges a host on which the keepalived that has a group may run.
 func rebootPartner(c status.Cluster, group string, v status.NodeView) ruling {
-	why := fmt.Sprintf("keepalived at %v has the VIP, and may run on that host.", vrrpMaster(c, group).Addr)
+	why := fmt.Sprintf("%s has the VIP, and may run on that host.", PartnerName(c, vrrpMaster(c, group)))
 	if to := partnersSuccessor(c, group, v.Node); to != "" {
 		return ruling{need: needsTaking, why: why, move: move{group, to}}
 	}

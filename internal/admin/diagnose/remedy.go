@@ -70,7 +70,7 @@ const (
 func askDoctor(where string) string { return "tandem doctor, on " + where }
 
 func unlessKeepalived(do string) string {
-	return "look at keepalived on the other host; if none runs: " + do
+	return "unless keepalived runs on another host: " + do
 }
 
 func (s setup) reload() string {

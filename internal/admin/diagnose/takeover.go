@@ -314,7 +314,7 @@ func lacks(c status.Cluster, group string, from status.NodeView, node string) ob
 		return obstacle{}
 	}
 	if t, found := failsOnlyAt(to.Status, from.Status, group); found {
-		return newObstacle(node, "fails its track "+t.Name, mendTrack(c, t.Name))
+		return newObstacle(node, "fails its track "+t.Name, mendTrack)
 	}
 	up := map[string]int{}
 	for _, p := range to.Status.Pools {

@@ -8,36 +8,55 @@ import (
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
 
-// tracks reports those that fail. One with one_host must only succeed somewhere.
-func (f *finder) tracks() {
-	failsOn := map[string][]string{}
-	reasons := map[string]string{}
-	mayPass := map[string]bool{}
-	oneHost := map[string]bool{}
-	for _, v := range f.fresh() {
-		for _, t := range v.Status.Tracks {
-			oneHost[t.Name] = oneHost[t.Name] || t.OneHost
-			if t.State != status.TrackDown {
-				mayPass[t.Name] = true
-				continue
-			}
-			failsOn[t.Name] = append(failsOn[t.Name], v.Node)
-			reasons[t.Name] = strings.TrimSuffix(t.Reason, ".")
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(failsOn)) {
-		switch {
-		case !mayPass[name]:
-			f.add("track-fails", true, "start the service that it watches; if that runs, try the track's command as the track's user",
-				"The track %s fails on %s, and succeeds nowhere, so the VIP cannot follow its service: %s.", name, names(failsOn[name]), reasons[name])
-		case !oneHost[name]:
-			f.add("track-down", true, mendTrack(f.c, name), "The track %s fails on %s: %s.", name, names(failsOn[name]), reasons[name])
-		}
-	}
+// trackResults is what the balancers that answer say of one track.
+type trackResults struct {
+	up, down []string // balancers
+	pending  bool     // one has no result yet
+	oneHost  bool
+	reason   string // of a failure
 }
 
-func mendTrack(c status.Cluster, name string) string {
-	return "start the service that it watches; if it should pass on only one host, " + change(c, "set one_host = true in [track."+name+"]", "track")
+func (f *finder) trackResults() map[string]trackResults {
+	all := map[string]trackResults{}
+	for _, v := range f.fresh() {
+		for _, t := range v.Status.Tracks {
+			r := all[t.Name]
+			r.oneHost = r.oneHost || t.OneHost
+			switch t.State {
+			case status.TrackUp:
+				r.up = append(r.up, v.Node)
+			case status.TrackDown:
+				r.down, r.reason = append(r.down, v.Node), strings.TrimSuffix(t.Reason, ".")
+			default:
+				r.pending = true
+			}
+			all[t.Name] = r
+		}
+	}
+	return all
+}
+
+const mendTrack = "mend what the track checks, such as a service or a link; if that works, try the track's command as the track's user"
+
+// tracks reports those that fail. One with one_host must succeed on exactly one balancer.
+func (f *finder) tracks() {
+	all, silent := f.trackResults(), silentBalancers(f.c)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		r := all[name]
+		allFail := len(r.up) == 0 && !r.pending
+		switch {
+		case allFail && len(silent) > 0:
+			f.add("track-fails", true, mendTrack, "The track %s fails on %s, and its result on %s is unknown: %s.", name, names(r.down), names(silent), r.reason)
+		case allFail:
+			f.add("track-fails", true, mendTrack,
+				"The track %s fails on %s, and succeeds nowhere, so the VIP cannot follow its service: %s.", name, names(r.down), r.reason)
+		case r.oneHost && len(r.up) > 1:
+			f.add("track-on-several", true, "if a database has several primaries, demote all but one; otherwise correct the track",
+				"The track %s should succeed on only one host, but does on %s.", name, names(r.up))
+		case !r.oneHost && len(r.down) > 0:
+			f.add("track-down", true, mendTrack, "The track %s fails on %s: %s.", name, names(r.down), r.reason)
+		}
+	}
 }
 
 // awaitsRole describes a balancer on which a track with one_host fails.

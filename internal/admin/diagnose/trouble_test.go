@@ -89,6 +89,30 @@ func TestWhatIsWrongComesWithTheWorstFirst(t *testing.T) {
 			c.Nodes[1].Status.Tracks = []status.Track{{Name: "primary", State: "down", OneHost: true}}
 			c.Nodes[1].Status.Groups[0].CannotServe, c.Nodes[1].Status.Groups[0].AwaitsRole = "its track primary fails", true
 		}, nil},
+		{"two primaries", func(c *status.Cluster) {
+			for _, v := range c.Nodes {
+				v.Status.Tracks = []status.Track{{Name: "primary", State: "up", OneHost: true}, {Name: "dns", State: "up"}}
+			}
+		}, []string{"!The track primary should succeed on only one host, but does on lb1 and lb2."}},
+		{"a track fails, and the peer is silent", func(c *status.Cluster) {
+			c.Nodes[0].Status.Tracks, c.Nodes[1].Member = []status.Track{{Name: "eth0", State: "down"}}, "failed"
+		}, []string{"!No spare", "!The track eth0 fails on lb1, and its result on lb2 is unknown"}},
+		{"neither can serve", func(c *status.Cluster) {
+			for _, v := range c.Nodes {
+				v.Status.Groups[0].Fitness, v.Status.Groups[0].CannotServe = 3, "its track dns fails"
+			}
+		}, []string{"!lb1 holds 192.168.42.42, but cannot serve", "!No spare for 192.168.42.42 (lb2 cannot serve"}},
+		{"alone with [[vrrp]]", func(c *status.Cluster) {
+			c.Nodes[0].Status.Groups[0].VRRP, c.Nodes = []status.VRRP{{}}, c.Nodes[:1]
+		}, []string{"Only keepalived can take over"}},
+		{"the spare has died, with [[vrrp]]", func(c *status.Cluster) {
+			c.Nodes[0].Status.Groups[0].VRRP, c.Nodes[1].Member = []status.VRRP{{}}, "failed"
+		}, []string{"!No spare for 192.168.42.42 is known (lb2 has failed)"}},
+		{"VRRP adverts that may be a silent balancer's", func(c *status.Cluster) {
+			g := &c.Nodes[0].Status.Groups[0]
+			g.State, g.CannotServe, c.Nodes[1].Member = "fault", "eth0 is down", "failed"
+			g.VRRP = []status.VRRP{{Partner: &status.VRRPPartner{Addr: netip.MustParseAddr("10.1.0.12"), Master: true}}}
+		}, []string{"!No spare for 192.168.42.42, which 10.1.0.12 (lb2 or keepalived) has"}},
 		{"hooks do not end", func(c *status.Cluster) {
 			c.Nodes[0].Status.Hooks = []status.Hook{
 				{Name: "idle"},

@@ -3,6 +3,7 @@ package diagnose
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/tandem-lb/tandem/internal/admin/status"
 )
@@ -17,6 +18,14 @@ func vrrpMaster(c status.Cluster, group string) *status.VRRPPartner {
 	return nil
 }
 
+// PartnerName names the sender of VRRP adverts. Those of a silent balancer look like keepalived's.
+func PartnerName(c status.Cluster, p *status.VRRPPartner) string {
+	if silent := silentBalancers(c); len(silent) > 0 {
+		return fmt.Sprintf("%v (%s or keepalived)", p.Addr, strings.Join(silent, ", "))
+	}
+	return fmt.Sprintf("keepalived at %v", p.Addr)
+}
+
 // WithPartner adds to the story of a group ("" for any) that the VRRP partner has its VIPs, of which the timeline may say nothing.
 func WithPartner(s status.Story, c status.Cluster, group string) status.Story {
 	own, _ := c.Find(c.Node)
@@ -25,7 +34,7 @@ func WithPartner(s status.Story, c status.Cluster, group string) status.Story {
 	}
 	for _, g := range own.Status.Groups {
 		if master := vrrpMaster(c, g.Name); master != nil && (group == "" || group == g.Name) {
-			s.Why += fmt.Sprintf(" Now keepalived at %v has %s, as the VRRP partner with priority %d.", master.Addr, vipsOf(g), master.Priority)
+			s.Why += fmt.Sprintf(" Now %s has %s, as the VRRP partner with priority %d.", PartnerName(c, master), vipsOf(g), master.Priority)
 		}
 	}
 	return s
@@ -48,10 +57,10 @@ func (f *finder) vrrp(node string, g status.Group) {
 		case p == nil || !p.Master:
 		case p.Mismatch != "":
 			f.add("vrrp-mismatch", true, change(f.c, "make [[vrrp]] say what keepalived.conf says there", "vrrp.id"),
-				"keepalived at %v discards the VRRP adverts of %s, since %s. So %s leaves %s to it, even if its proxy fails.", p.Addr, node, p.Mismatch, node, vipsOf(g))
+				"%s discards the VRRP adverts of %s, since %s. So %s leaves %s to it, even if its proxy fails.", PartnerName(f.c, p), node, p.Mismatch, node, vipsOf(g))
 		case p.Deaf:
 			f.add("vrrp-deaf", true, "let IP protocol 112 pass to that host, and compare peers of [[vrrp]] with its unicast_peer; then: "+takeFromPartner(f.c, move{g.Name, node}),
-				"keepalived at %v does not react to the VRRP adverts of %s. So %s leaves %s to it, even if its proxy fails.", p.Addr, node, node, vipsOf(g))
+				"%s does not react to the VRRP adverts of %s. So %s leaves %s to it, even if its proxy fails.", PartnerName(f.c, p), node, node, vipsOf(g))
 		}
 	}
 }
@@ -67,7 +76,7 @@ func (f *finder) besidePartner(group, vips string, master *status.VRRPPartner) {
 	if slices.Contains(obstacles, obstacle{}) {
 		return
 	}
-	f.add("no-spare", true, obstacles[0].do, "No spare for %s, which keepalived at %v has: its next failure is an outage (%s).", vips, master.Addr, clauses(obstacles))
+	f.add("no-spare", true, obstacles[0].do, "No spare for %s, which %s has: its next failure is an outage (%s).", vips, PartnerName(f.c, master), clauses(obstacles))
 }
 
 // obstacleBesidePartner says why a balancer could not take a group from the VRRP partner.

@@ -98,12 +98,13 @@ func (d *tracks) once(ctx context.Context, cfg config.Track) error {
 
 // ran records a result, and reports whether a track changed its state.
 func (d *tracks) ran(now time.Time, ev trackRan) (changed bool) {
+	failed := ev.t.failing
 	if !slices.Contains(d.all, ev.t) || !ev.t.result(now, ev.err) { // the track may have been removed since
 		return false
 	}
 	if t := ev.t; t.failing {
 		d.log.Warn("a track fails; this node is less fit", "track", t.cfg.Name, "weight", t.cfg.Weight, "err", t.reason)
-	} else {
+	} else if failed {
 		d.log.Info("a track succeeds again", "track", t.cfg.Name)
 	}
 	return true

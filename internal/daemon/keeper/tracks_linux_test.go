@@ -159,3 +159,15 @@ func TestE10ATrackThatFailsFromTheStartCounts(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyATrackThatHasFailedSucceedsAgain(t *testing.T) {
+	var log strings.Builder
+	d := newTracks(&node{log: slog.New(slog.NewTextHandler(&log, nil))})
+	d.all = []*trackState{{}}
+	for _, err := range []error{nil, errors.New("down"), nil} {
+		d.ran(time.Unix(1, 0), trackRan{d.all[0], err})
+	}
+	if strings.Count(log.String(), "succeeds again") != 1 {
+		t.Error(log.String())
+	}
+}

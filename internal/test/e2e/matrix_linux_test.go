@@ -432,7 +432,7 @@ func (c *cell) checkSaysUnable(lb string) {
 	}
 	c.until("the status says that there is no spare", func() (bool, string) {
 		out, _ := c.tandem(healthy, "status")
-		return strings.Contains(out, map[bool]string{false: "No spare", true: "Only keepalived could take over"}[c.vrrp]), out
+		return strings.Contains(out, "No spare"), out
 	})
 }
 
