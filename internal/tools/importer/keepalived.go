@@ -33,6 +33,7 @@ type keepalivedImport struct {
 	routers    []*virtualRouter
 	gateways   []*block                // see gatewaysLast
 	forwarded  map[netip.AddrPort]bool // frontends that the kernel carries
+	balances   bool                    // the sources have frontends
 }
 
 // keepalived imports a keepalived.conf. Call the result when the configuration is complete: it finishes the report.
@@ -41,6 +42,7 @@ func (b *builder) keepalived(src Source, node string) (finish func()) {
 	k := &keepalivedImport{
 		builder: b, layout: layoutOf(all), watched: watches(all), priorities: nodePriorities{node: label(node), groups: map[string]string{}},
 		defs: globalDefs(all), shared: sharedLines(all), forwarded: map[netip.AddrPort]bool{},
+		balances: b.replaced || slices.ContainsFunc(all, func(s *statement) bool { return s.words[0] == "virtual_server" }),
 	}
 	for _, s := range all {
 		if p := priorityOf(s); s.words[0] == "vrrp_instance" && k.priorities.usual == "" && p != nil {
@@ -77,7 +79,7 @@ const acceptsAll = letsIn + "keepalived drops packets that are addressed to the 
 const syncsItself = `with mode = "nat" or "forward", connections outlive their balancer without it; through the proxy they never do`
 
 func (k *keepalivedImport) globals(s *statement) {
-	const unrelated = "Tandem sends no mail: a [[hook]] can report a failover; the rest applies only to keepalived and VRRP"
+	const unrelated = "it applies only to keepalived and VRRP"
 	k.record(s.position, Left, unrelated)
 	for _, c := range s.body {
 		switch word := c.words[0]; {
@@ -89,6 +91,8 @@ func (k *keepalivedImport) globals(s *statement) {
 			k.skip(c, acceptsAll)
 		case word == "vrrp_version" || word == "v3_checksum_as_v2":
 			k.record(c.position, Taken, "in each [[vrrp]] that it applies to")
+		case strings.HasPrefix(word, "smtp_") || strings.HasPrefix(word, "notification_email"):
+			k.skip(c, "Tandem sends no mail: a [[hook]] can report a failover")
 		case word == "lvs_sync_daemon":
 			k.skip(c, syncsItself)
 		case strings.HasSuffix(word, "_script"):

@@ -72,7 +72,7 @@ func (b *builder) miscCheck(s *statement, levels []*statement, check *block) {
 	if err != nil {
 		doubts += "; " + file + " cannot be read here"
 	}
-	b.record(path.position, Changed, "check.command; it runs "+asHook+choose(doubts != "", "; "+programMayFail+doubts, "")+reliesOnKeepalived(program))
+	b.record(path.position, Changed, withChanges("check.command; it runs "+asHook+choose(doubts != "", "; "+programMayFail+doubts, ""), program))
 
 	limit := cmp.Or(s.child("misc_timeout"), find(levels, "delay_loop"))
 	n, err := strconv.Atoi(limit.arg(1))

@@ -79,7 +79,7 @@ func (k *keepalivedImport) notify(s *statement, kind, name, group, priority stri
 			choose(mails, "its mail hangs or is lost", "can use neither sudo nor sendmail") + ", unless root runs it by systemd-run --wait"
 	}
 	note := fmt.Sprintf("hook on %s: it runs %s; it may take an hour", strings.Join(events, ", "), ran)
-	k.record(s.position, Changed, note+hookDifferences(events, in)+reliesOnKeepalived(text))
+	k.record(s.position, Changed, withChanges(note+hookDifferences(events, in), text))
 }
 
 // hookDifferences says when hooks for these events run otherwise than keepalived's programs.

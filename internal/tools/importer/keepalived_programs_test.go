@@ -56,7 +56,7 @@ func TestAProgramThatStopsKeepalivedFailsTheImport(t *testing.T) {
 			instanceWith("notify_fault /opt/program"),
 		} {
 			_, r := importWithProgram(t, file, script)
-			if got := slices.ContainsFunc(r.Report, func(i Item) bool { return i.Unserved }); got != want {
+			if got := slices.ContainsFunc(r.Report, func(i Item) bool { return i.Unserved && strings.HasPrefix(i.Note, stopsKeepalived) }); got != want {
 				t.Errorf("%s: fails: %v\n%s", script, got, written(r))
 			}
 		}
@@ -101,6 +101,31 @@ func TestACheckForARoleExpectsOnlyTheServersWithIt(t *testing.T) {
 			"\n server a 10.0.0.1:6379 check\n server b 10.0.0.2:6379 check\n server c 10.0.0.3:6379 check\n", "")
 		if _, rest, _ := strings.Cut(r.TOML, "expected_backends = "); rest[:min(1, len(rest))] != want {
 			t.Errorf("%s: want %q\n%s", check, want, r.TOML)
+		}
+	}
+}
+
+func TestAWeightedScriptMayFailForTwoAdverts(t *testing.T) {
+	const balanced = "virtual_server 10.0.0.9 80 {\n real_server 10.0.0.1 80 {\n}\n}\n"
+	for _, c := range []struct {
+		script, instance, rest string
+		fall                   int
+	}{
+		{"weight -10", "", "", 3},
+		{"weight 10\n interval 2\n fall 2", "", "", 3},
+		{"weight -10\n interval 3", "", "", 1},
+		{"weight -10\n timeout 2", "", "", 2},
+		{"weight -10 reverse\n rise 4", "", "", 6},
+		{"weight -10", "advert_int 0.5", "", 2},
+		{"weight -10", "advert_int 200", "", 100},
+		{"weight -10", "nopreempt", "", 1},
+		{"weight -10", "", balanced, 1},
+		{"", "", "", 1},
+	} {
+		script := "vrrp_script alive {\n script /opt/program\n" + c.script + "\n}\n"
+		cfg, _ := importWithProgram(t, script+instanceWith(c.instance+"\ntrack_script {\n alive\n}")+c.rest, "")
+		if got := cfg.Tracks[0].Fall; got != c.fall {
+			t.Errorf("%+v: fall = %d", c, got)
 		}
 	}
 }

@@ -275,7 +275,7 @@ func (b *builder) realServer(s, vs *statement, pool *block, mode string) {
 			b.skip(c, "a pool has one kind of check: it runs programs only if each of its servers with a check has a misc_path, and no other check")
 		case word == "notify_down" && c.arg(1) != "":
 			_, program, _ := b.programOf(c.words[1:])
-			b.skip(c, virtualServerSkipReasons[word]+reliesOnKeepalived(c.arg(1)+"\n"+program))
+			b.skip(c, withChanges(virtualServerSkipReasons[word], c.arg(1)+"\n"+program))
 		case otherCheck(word):
 			b.skip(c, "there is no such check: check.command of the pool can run a program, which finds the server in TANDEM_BACKEND_HOST and TANDEM_BACKEND_PORT")
 		case virtualServerSkipReasons[word] != "":

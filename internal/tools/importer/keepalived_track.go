@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/tandem-lb/tandem/internal/config"
 	"github.com/tandem-lb/tandem/internal/sys/lazyregexp"
@@ -93,16 +94,16 @@ var (
 // stopsKeepalived is said of such a program. The import fails for it.
 const stopsKeepalived = "it stops keepalived, which no longer moves the VIP: let the program of a track end with exit 1 instead"
 
-// reliesOnKeepalived says what must change in a program.
-func reliesOnKeepalived(program string) (why string) {
+// withChanges adds to a note what must change in a program. What fails the import comes first.
+func withChanges(note, program string) string {
 	if endsKeepalived().MatchString(nullSignal().ReplaceAllString(program, "")) {
-		why += "; " + stopsKeepalived
+		note = stopsKeepalived + ". Apart from that: " + note
 	}
 	if looksForVIP().MatchString(program) {
-		why += "; if it looks for the VIP on an interface, it finds it on both hosts during a drain: " +
+		note += "; if it looks for the VIP on an interface, it finds it on both hosts during a drain: " +
 			`ask tandem status --json | jq -e '.groups[0].state == "active"'`
 	}
-	return why
+	return note
 }
 
 // asksForPrimary matches the usual questions to Patroni, PostgreSQL and Redis.
@@ -160,6 +161,7 @@ type subject struct {
 type variant struct {
 	subject
 	weight  string
+	grace   int // runs that are added to its fall
 	reverse bool
 }
 
@@ -236,7 +238,7 @@ func (u use) differs(in scope) string {
 	if in.stays {
 		return "; with nopreempt its failure does not move the VIP, as in keepalived; a weight of 64 or more would"
 	}
-	return "; when it fails, the VIP goes to a peer on which fewer tracks fail, whatever the priorities and weights are: at once without a frontend, else after 10 s" +
+	return "; when it fails, the VIP goes to a peer on which fewer tracks fail, whatever the priorities and weights are: without a frontend after its fall, which includes up to two of keepalived's adverts, else after 10 s" +
 		"; if it fails on all balancers, one of them still has the VIP"
 }
 
@@ -292,7 +294,7 @@ func (k *keepalivedImport) program(what subject, def *statement) *block {
 
 // trackOf makes a program count for the groups of a scope, and returns the name of its track.
 func (k *keepalivedImport) trackOf(what subject, program *block, u use, in scope) string {
-	v := variant{what, trackWeight(u.weight, in.stays), u.reverse}
+	v := variant{what, trackWeight(u.weight, in.stays), k.graceRuns(program, u, in), u.reverse}
 	name := k.watched.tracks[v]
 	if name == "" {
 		first := cmp.Or(label(what.name), "track")
@@ -307,6 +309,9 @@ func (k *keepalivedImport) trackOf(what subject, program *block, u use, in scope
 		if u.reverse {
 			t.reverse()
 		}
+		if fall, err := strconv.Atoi(t.value("fall")); err == nil && v.grace > 0 {
+			t.set("fall", strconv.Itoa(min(fall+v.grace, maxFall)), u.from)
+		}
 	}
 	t := k.table(trackHead(name), u.from)
 	for _, group := range in.groups {
@@ -314,6 +319,22 @@ func (k *keepalivedImport) trackOf(what subject, program *block, u use, in scope
 		t.list("groups", u.from).required = true // without it the track would count for all groups
 	}
 	return name
+}
+
+// maxFall is the highest fall that a track can have.
+const maxFall = 100
+
+// graceRuns returns how many more runs of a weighted track fit into the time that keepalived's peer needs to preempt.
+// That is three adverts from the last good one, and so at least two. With a frontend, Tandem waits longer anyway.
+func (k *keepalivedImport) graceRuns(program *block, u use, in scope) int {
+	if u.weight == 0 || in.stays || k.balances {
+		return 0
+	}
+	duration := func(key string) time.Duration {
+		d, _ := time.ParseDuration(strings.Trim(program.value(key), `"`))
+		return cmp.Or(d, time.Second)
+	}
+	return int(2 * in.advert / max(duration("interval"), duration("timeout")))
 }
 
 // reverse makes a track fail while its program succeeds.
@@ -420,7 +441,7 @@ func (k *keepalivedImport) script(s *statement) *block {
 		command[i] = signalPID().ReplaceAllString(word, "test -d /proc/$1")
 	}
 	text = strings.Join(command, " ") + "\n" + program
-	ran += lacks(text) + reliesOnKeepalived(text)
+	ran += lacks(text)
 	if err != nil && found == nil {
 		ran += "; make sure that it reports a failure by its exit code, and not by stopping keepalived"
 	}
@@ -440,9 +461,9 @@ func (k *keepalivedImport) script(s *statement) *block {
 		v := c.arg(1)
 		switch word := c.words[0]; {
 		case word == "script" && command[0] == "/bin/sh":
-			k.record(c.position, Changed, "command, by a shell; it runs "+ran)
+			k.record(c.position, Changed, withChanges("command, by a shell; it runs "+ran, text))
 		case word == "script":
-			k.record(c.position, Changed, "command; it runs "+ran)
+			k.record(c.position, Changed, withChanges("command; it runs "+ran, text))
 		case (word == "interval" || word == "timeout") && seconds().MatchString(v):
 			takes := trackTime(word, v)
 			t.set(word, quote(takes), c.position)
