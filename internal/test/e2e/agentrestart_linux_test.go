@@ -70,7 +70,6 @@ func restartAgent(s *site, mode string) {
 }
 
 func TestAnAgentThatStartsBeforeItsAddressWaitsForIt(t *testing.T) {
-	t.Parallel()
 	s := newSite(t)
 	s.startLB(balancers...)
 	s.untilOwnedBy("")

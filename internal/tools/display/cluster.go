@@ -156,7 +156,7 @@ func activeIn(c status.Cluster, group string) (all []string) {
 		return []string{fmt.Sprintf("%v; %s has no report from %s", h, c.Node, h.Active)}
 	}
 	if len(all) == 0 && master != nil {
-		line := fmt.Sprintf("keepalived at %v has the VIP", master.Addr)
+		line := diagnose.PartnerName(c, master) + " has the VIP"
 		if how := diagnose.HowToTake(c, group); how != "" {
 			line += "; to take it: " + how
 		}
