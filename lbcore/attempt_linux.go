@@ -63,7 +63,7 @@ func (x *exchange) dispatchTo(got pickResult) {
 	case got.full:
 		x.enqueue()
 	case x.w.Now() < x.pool.awaitedUntil && x.canPause():
-		x.pauseForRetry(nil)
+		x.pauseForRetry(nil, failure{})
 	default:
 		x.pool.slots[x.w.slot].noBackend.Add(1)
 		x.c.count().noBackend.Add(1)
@@ -264,11 +264,12 @@ func (x *exchange) failed(kind failureKind, err error) {
 		attempts:    len(x.tried) + 1, resent: x.resent,
 		pinned: x.pinnedTo(b), silence: kind.isSilence(err), backendGone: b.gone(),
 		refused: kind == connectFailed && isRefusal(err),
+		unread:  kind == connClosed && !u.reused && errors.Is(err, unix.ECONNRESET),
 	}
 	v := decideRetry(f, *x.pool.cfg.Retries)
 	mayPause := x.mayPause(f, v)
 	var next pickResult
-	if awaitsOwn := mayPause && f.refused && f.pinned; !awaitsOwn {
+	if awaitsOwn := mayPause && f.pinned && (f.refused || f.unread); !awaitsOwn {
 		next = x.pickForRetry(b, v)
 	}
 	if next == (pickResult{}) && f.refused && !mayPause {
@@ -302,11 +303,7 @@ func (x *exchange) failed(kind failureKind, err error) {
 		return
 	}
 	if mayPause {
-		if f.refused { // that took no time, so all backends may be tried again
-			clear(x.tried)
-			x.tried = x.tried[:0]
-		}
-		x.pauseForRetry(b)
+		x.pauseForRetry(b, f)
 		return
 	}
 	if v.status == 504 {

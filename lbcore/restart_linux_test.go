@@ -125,3 +125,22 @@ func TestRequestsWaitForAPoolsFirstList(t *testing.T) {
 		t.Error("requests wait although the list is empty")
 	}
 }
+
+func TestOnlyARepeatableRequestOutlivesTheListenQueueOfItsApp(t *testing.T) {
+	for request, want := range map[string]int{get: 200, post(5): 502} {
+		only, stop := stoppable(t, "only")
+		l := newTestbed(t, []lbcore.BackendConfig{only}, longChecks, restartWait)
+		c := l.dial()
+		c.send(request)
+		testenv.Until(t, "the request is sent", func() bool { return l.poolState().Backends[0].Counters.BytesOut > 0 })
+		stop()
+		serveID(t, only)
+		if request == get {
+			l.untilPaused()
+			l.advance(500 * time.Millisecond)
+		}
+		if resp, _ := c.response(t, "GET"); resp.StatusCode != want {
+			t.Errorf("%q: got %d, want %d", request, resp.StatusCode, want)
+		}
+	}
+}

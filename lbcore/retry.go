@@ -33,6 +33,8 @@ type failure struct {
 	silence bool
 	// refused says that nothing listens at the backend's address.
 	refused bool
+	// unread says that a new connection was reset, as are those in the listen queue of an app that stops.
+	unread bool
 	// backendGone says that the backend is down, or has left its pool.
 	backendGone bool
 }

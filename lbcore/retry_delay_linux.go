@@ -23,6 +23,8 @@ func (x *exchange) mayPause(f failure, v retryDecision) bool {
 		return false
 	case f.refused:
 		return f.replayable
+	case f.unread:
+		return v.retry
 	}
 	unaccepted := f.kind == connectFailed || f.kind == connectTimeout
 	return unaccepted && v.retry && x.pool.cfg.RetryDelay > 0
@@ -34,8 +36,15 @@ func (x *exchange) canPause() bool {
 }
 
 // pauseForRetry lets the request wait after its attempt on b, which is nil if there was no backend to try.
-func (x *exchange) pauseForRetry(b *Backend) {
+func (x *exchange) pauseForRetry(b *Backend, f failure) {
 	delay := x.pool.cfg.pauseAfter(x.pausedFor)
+	if f.unread { // it is repeated only once, so the app must have closed its port by then
+		delay = max(delay, maxRestartPause)
+	}
+	if f.refused { // that took no time, so all backends may be tried again
+		clear(x.tried)
+		x.tried = x.tried[:0]
+	}
 	x.pause = &retryPause{x: x, last: b}
 	x.pausedFor += delay
 	x.w.paused++

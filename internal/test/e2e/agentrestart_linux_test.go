@@ -78,7 +78,7 @@ func TestAnAgentThatStartsBeforeItsAddressWaitsForIt(t *testing.T) {
 	s.ip("web1", "addr add 172.17.0.1/16 dev docker0")
 	s.startApp("web1")
 	s.until("the agent waits", func() (bool, string) {
-		log := s.machine("web1").Log.String()
+		log := s.logs["web1"].String()
 		return strings.Contains(log, "waiting for the network"), log
 	})
 	s.ip("web1", "addr add 192.168.42.21/24 dev eth0")
