@@ -354,7 +354,7 @@ func TestMembersOfAHealedPartitionFindEachOtherAgain(t *testing.T) {
 
 // newTwoSegmentPair returns a pair with keys. Its balancers have a second segment for themselves,
 // beside the VIP's.
-func newTwoSegmentPair(t *testing.T) (s *site, active string) {
+func newTwoSegmentPair(t *testing.T, flags ...string) (s *site, active string) {
 	s = newSiteOn(t, lab.Config{Segments: []string{"front", "back"}})
 	for _, lb := range balancers {
 		if err := s.hosts[lb].Attach("back", netip.MustParsePrefix(fmt.Sprintf("10.9.0.%d/24", numbers[lb]))); err != nil {
@@ -362,6 +362,7 @@ func newTwoSegmentPair(t *testing.T) (s *site, active string) {
 		}
 	}
 	s.extra = []string{"--join", "10.9.0.11,10.9.0.12", "--balancer-key-file", s.keyFile("key", key('a'))}
+	s.extra = append(s.extra, flags...)
 	return s, s.pair()
 }
 
@@ -391,7 +392,8 @@ func TestE8TwoActivesAgreeOnEachSegment(t *testing.T) {
 // The adverts of an active arrive, but its frames on the VIP's segment do not. It yields properly,
 // and says why (E6). It still hears the others' broadcasts there, so it is not isolated (E12).
 func TestE6AnActiveThatIsOfNoUseYields(t *testing.T) {
-	s, active := newTwoSegmentPair(t)
+	// It gives the agents up at about the same time. A listed backend stays up for longer, so that no other rule moves the VIP.
+	s, active := newTwoSegmentPair(t, "--backend", "192.168.42.21:3000")
 	cut := time.Now()
 	if err := s.hosts[active].SilenceOn("front"); err != nil {
 		t.Fatal(err)

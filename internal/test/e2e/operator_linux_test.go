@@ -542,7 +542,7 @@ mode = "tcp"
 pool = "db"
 
 [pool.db]
-backends = ["192.168.42.21:8080 nocheck", "192.168.42.22:5432 nocheck"]
+backends = ["192.168.42.21:8080 nocheck", "192.168.42.22:5432 nocheck", "192.168.42.21:6379 nocheck"]
 
 [cluster]
 join = ["192.168.42.11", "192.168.42.12"]

@@ -37,7 +37,7 @@ func (s *site) settled() (active string) {
 				up++
 			}
 		}
-		return st.Groups[0].State == "backup" && st.Groups[0].Active == active && up == 2, fmt.Sprintf("%s owns it; %+v", active, st)
+		return st.Groups[0].State == "backup" && st.Groups[0].Active == active && up >= 2, fmt.Sprintf("%s owns it; %+v", active, st)
 	})
 	return active
 }
