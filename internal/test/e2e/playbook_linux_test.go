@@ -27,8 +27,8 @@ func (s *site) runtimeSocket(host string) string {
 	return path
 }
 
-// tell sends a line to that socket, and returns the answer or the error.
-func (s *site) tell(host, line string) string {
+// runtimeCommand sends a line to that socket, and returns the answer or the error.
+func (s *site) runtimeCommand(host, line string) string {
 	c, err := net.Dial("unix", s.runtimeSocket(host))
 	if err != nil {
 		return err.Error()
@@ -43,7 +43,7 @@ func (s *site) tell(host, line string) string {
 // statistics returns the cells of "show stat" by "PROXY/SERVER COLUMN". Like most tools, it splits lines at each comma.
 func (s *site) statistics(host string) map[string]string {
 	cells := map[string]string{}
-	lines := strings.Split(s.tell(host, "show stat"), "\n")
+	lines := strings.Split(s.runtimeCommand(host, "show stat"), "\n")
 	columns := strings.Split(lines[0], ",")
 	for _, line := range lines[1:] {
 		row := strings.Split(line, ",")
@@ -128,7 +128,7 @@ func TestEachRuntimeSocketShowsWhatItWasToldAndItsOwnSessions(t *testing.T) {
 	d := newDeployment(t)
 	step := func(lb, line, want string) {
 		t.Helper()
-		if answer := d.tell(lb, line); answer != "" {
+		if answer := d.runtimeCommand(lb, line); answer != "" {
 			t.Fatalf("%s: %s", line, answer)
 		}
 		d.untilShown(lb, want)

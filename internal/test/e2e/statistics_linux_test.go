@@ -115,7 +115,7 @@ frontend metrics
 	}
 	tell := func(line string) {
 		t.Helper()
-		if theirs, ours := w.tell("lb1", line), w.tell("lb2", line); theirs != ours {
+		if theirs, ours := w.runtimeCommand("lb1", line), w.runtimeCommand("lb2", line); theirs != ours {
 			t.Errorf("%s: %q, in HAProxy %q", line, ours, theirs)
 		}
 	}
