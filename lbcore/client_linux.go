@@ -85,9 +85,6 @@ func (w *worker) newClient(l *listener, fd int, peer netip.AddrPort) {
 		return
 	}
 	c := w.addClient(&client{w: w, via: l.via, f: l.f, fd: int32(fd), peer: peer.Addr().As16(), port: peer.Port(), readable: true, writable: true})
-	if w.engine.memoryLow() {
-		c.limitUnsent()
-	}
 	c.begin(peer.Addr())
 	c.run()
 }
@@ -185,8 +182,10 @@ func (c *client) run() {
 	}
 	switch c.phase {
 	case phaseBusy:
+		c.x.endTurn()
 		c.x.arm()
 	case phaseTunnel:
+		c.x.endTurn()
 		c.w.Wheel.Set(&c.timer, c, c.x.tunnelDeadline())
 	case phaseHTTP2:
 		c.via.h2.arm()

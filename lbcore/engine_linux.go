@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tandem-lb/tandem/lbcore/internal/budget"
 	"github.com/tandem-lb/tandem/lbcore/internal/compress"
 	"github.com/tandem-lb/tandem/lbcore/internal/http1"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
@@ -29,6 +30,7 @@ type engine struct {
 	arriving      atomic.Int64                       // clients of HTTP/3 that no loop has yet
 	memory        governor
 	piped         atomic.Int64 // bytes that the pipes of all loops can hold
+	busyRelays    atomic.Int64 // of all loops: see readAhead.endTurn
 	clock         *loop.Clock  // of all loops
 }
 
@@ -209,16 +211,8 @@ func (e *engine) goAway() {
 	}
 }
 
-// Sizes of memory. There is one read buffer for each loop. A connection owns buffers only while something waits
-// in them.
-const (
-	readSize    = 64 << 10
-	firstRead   = 16 << 10 // of a response: bytes that come with its head are copied, the rest may be spliced
-	smallBuffer = 4 << 10
-	bigBuffer   = readSize + 8<<10 // one read, plus the fields and chunk lines that we add
-	keptBuffers = 256              // of each size, per loop
-	keptStructs = 1024             // exchanges, per loop
-)
+// keptStructs is how many unused exchanges, and streams, a loop keeps.
+const keptStructs = 1024
 
 // worker is one loop with everything that belongs to it. Everything below runs on its thread.
 type worker struct {
@@ -238,7 +232,7 @@ type worker struct {
 	total, inFlight, tunnels atomic.Int64                  // client connections: see ConnCounts
 
 	rbuf, wbuf []byte
-	small, big [][]byte
+	buffers    [len(bufferSizes)][][]byte // not in use
 	exchanges  []*exchange
 	streams    []*streamClient // not in use
 	pipes      []*loop.Pipe    // all pipes
@@ -259,7 +253,7 @@ type worker struct {
 	handshakesStopped bool // no more handshakes begin
 	sessions          map[*h2session]struct{}
 
-	progress map[*client]progress // as of the last sweep; nil while there are none
+	histories map[*client]budget.History // as of the last sweep; nil while there are none
 
 	sink     *logSink // the proxy's
 	access   logState
@@ -299,46 +293,6 @@ func newWorker(l *loop.Loop, slot int, cfg Config, draining *atomic.Pointer[[]ne
 	}
 	w.serveQueues = w.serveWaiting
 	return w
-}
-
-// get returns an empty buffer for at least n bytes, n ≤ bigBuffer.
-func (w *worker) get(n int) []byte {
-	list, size := &w.big, bigBuffer
-	if n <= smallBuffer {
-		list, size = &w.small, smallBuffer
-	}
-	if k := len(*list); k > 0 {
-		b := (*list)[k-1]
-		*list = (*list)[:k-1]
-		return b
-	}
-	return make([]byte, 0, size)
-}
-
-// put takes a buffer back. b may be nil.
-func (w *worker) put(b []byte) {
-	switch c := cap(b); {
-	case c == smallBuffer && len(w.small) < keptBuffers:
-		w.small = append(w.small, b[:0])
-	case c == bigBuffer && len(w.big) < keptBuffers/4:
-		w.big = append(w.big, b[:0])
-	}
-}
-
-// grow moves the content of b to a buffer with room for n more bytes.
-func (w *worker) grow(b []byte, n int) []byte {
-	if cap(b)-len(b) >= n {
-		return b
-	}
-	c := append(w.get(len(b)+n), b...)
-	w.put(b)
-	return c
-}
-
-// growOut makes room in the output of an HTTP/2 connection for as much of n bytes as a stream may write now. If the
-// buffer grew in small steps, large bodies would cause several times as much garbage.
-func (w *worker) growOut(out []byte, n int) []byte {
-	return w.grow(out, min(n, max(0, h2MaxOut-len(out)))+smallBuffer/4)
 }
 
 // newExchange returns an exchange for c.

@@ -91,6 +91,11 @@ func Unread(p *Proxy) (total int) {
 	return total
 }
 
+// Buffered returns the memory of the proxy's sockets and pipes.
+func Buffered(p *Proxy) int64 { return p.engine.sweep().kernel }
+
+func BusyRelays(p *Proxy) int64 { return p.engine.busyRelays.Load() }
+
 // Unacknowledged returns the longest time for which, by the kernel's clock, a backend has owed an acknowledgement.
 func Unacknowledged(p *Proxy) (longest time.Duration) {
 	eachHandler(p, func(h loop.Handler) {

@@ -36,7 +36,6 @@ type h2session struct {
 	queued     bool // will be pumped in this round
 	unparsed   bool // in has bytes that have not been parsed yet
 	readClosed bool // nothing more is read
-	ahead      int  // unsent bytes that the kernel should hold; 0: any number
 
 	lastWrite time.Duration // when the client last took something, or had taken everything
 	delivery  delivery      // since the last write
@@ -289,11 +288,7 @@ func (h *h2session) pace() {
 	if c.via.h3 != nil || len(h.conn.Out) == 0 {
 		return
 	}
-	if ahead, changed := h.conn.Pace(c.w.Now()); changed {
-		h.ahead = ahead
-		if c.w.engine.memoryLow() {
-			ahead = min(ahead, lowUnsent)
-		}
+	if ahead, changed := h.conn.Pace(c.w.Now(), c.w.engine.readAheadShare()); changed {
 		loop.LimitUnsent(int(c.fd), ahead)
 	}
 }
@@ -557,11 +552,6 @@ func (c *client) writeStream(buf []byte) int {
 // readLimit returns how much to read from the backend for this stream: a little more than it can send now. The rest
 // makes the exchange wait for the client, perhaps for long, and fits a small buffer.
 func (t *h2stream) readLimit() int { return t.s.Available() + smallBuffer/2 }
-
-// mayHaveGrown reports whether the client's window may have grown, after it has sent that much. quic-go does not tell.
-func (t *h2stream) mayHaveGrown(received uint64) bool {
-	return t.s.Grown() || t.h.c.via.h3 != nil && received > DefaultH2Stream
-}
 
 // starvedByOthers reports whether the stream only waits for its turn: since the last call, the client has taken the bodies of
 // other streams at the lowest rate or faster. Heads and responses to PING do not count, since they need no window.

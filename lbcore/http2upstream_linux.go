@@ -267,9 +267,6 @@ func (t *h2UpstreamConn) end() {
 func (u *upstream) readStream(buf []byte) (n int, ok bool, errno syscall.Errno) {
 	c := u.stream
 	n = c.s.Read(u.w.Now(), buf)
-	if x := u.x; c.s.Grown() && x.c.via.stream == nil {
-		x.toClient.throttle(x.c.fd)
-	}
 	reset, refused := c.s.Reset()
 	if n == 0 {
 		switch {

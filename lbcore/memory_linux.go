@@ -58,6 +58,14 @@ func (e *engine) windowGrowth() int64 {
 	return budget.MaxGrowth
 }
 
+// readAheadShare returns how far one transfer may read ahead now.
+func (e *engine) readAheadShare() int {
+	if s := e.memory.last.Load(); s != nil {
+		return budget.Budget(s.Budget).Share(s.Used, e.busyRelays.Load())
+	}
+	return budget.MaxAhead
+}
+
 // refuse reports whether a new connection must be refused, and counts it.
 func (g *governor) refuse() bool {
 	refusing := g.refusing.Load()
@@ -154,7 +162,7 @@ func (g *governor) apply(b budget.Budget, used int64, plan budget.Plan) {
 	g.last.Store(&is)
 	switch {
 	case is.Low && !was.Low:
-		g.log.Warn("memory is low; reading less ahead, and closing connections with a backlog or refusing new ones if that is not enough", "used", used, "budget", is.Budget)
+		g.log.Warn("memory is low; reading less ahead, and closing stalled connections or refusing new ones if that is not enough", "used", used, "budget", is.Budget)
 	case was.Low && !is.Low:
 		g.log.Info("memory is no longer low", "used", used, "budget", is.Budget, "closed_since_start", is.Shed, "refused_since_start", is.Refused)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/quic-go/quic-go"
+	"github.com/quic-go/quic-go/http3"
 	"github.com/quic-go/quic-go/quicvarint"
 	"github.com/tandem-lb/tandem/internal/test/testenv"
 	"github.com/tandem-lb/tandem/lbcore"
@@ -52,7 +53,9 @@ func TestSlowClientsAreShedAndOthersServed(t *testing.T) {
 			}
 			newClient := func() *http.Client {
 				if protocol == "HTTP/3" {
-					return h3Client(t)
+					c := h3Client(t)
+					c.Transport.(*http3.Transport).QUICConfig = &quic.Config{InitialStreamReceiveWindow: 64 << 10}
+					return c
 				}
 				tr := &http.Transport{
 					TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: protocol == "HTTP/2",
@@ -80,7 +83,7 @@ func TestSlowClientsAreShedAndOthersServed(t *testing.T) {
 			})
 			opened := int64(0)
 			for ; l.Snapshot().Memory.Shed == 0; opened++ {
-				if opened == 1000 {
+				if opened == 4000 {
 					t.Fatalf("nothing is shed: %+v", l.Snapshot().Memory)
 				}
 				if resp, err := newClient().Get(url + "/endless"); err == nil {

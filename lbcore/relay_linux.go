@@ -8,10 +8,10 @@ import (
 // relay is one direction of an exchange. It frames the body that comes from one side for the other, and keeps what the
 // other side has not taken yet.
 type relay struct {
-	body      http1.BodyReader
-	framing   http1.BodyKind // as the receiver gets it
-	done      bool           // everything has come; a response of our own is complete at once
-	throttled bool           // see throttle
+	body    http1.BodyReader
+	framing http1.BodyKind // as the receiver gets it
+	done    bool           // everything has come; a response of our own is complete at once
+	readAhead
 
 	filter bodyFilter // nil: the body is passed on as it is
 
@@ -23,20 +23,12 @@ type relay struct {
 // reset forgets everything.
 func (r *relay) reset(w *worker) {
 	r.free(w)
+	r.setBusy(w, false)
 	w.putPipe(r.pipe)
 	if r.filter != nil {
 		r.filter.release()
 	}
 	*r = relay{}
-}
-
-// throttle keeps the receiver's socket from swallowing megabytes. That would look like a fast receiver, and make the
-// window of a sending stream grow.
-func (r *relay) throttle(receiver int32) {
-	if !r.throttled {
-		r.throttled = true
-		loop.LimitUnsent(int(receiver), lowUnsent)
-	}
 }
 
 // pending reports whether something waits for the receiver.

@@ -212,19 +212,17 @@ func (x *exchange) stopWritingUpstream() {
 
 // readBody passes on more of the request's body. Nothing is waiting to be sent.
 func (x *exchange) readBody() bool {
-	if more, ok := x.spliceBody(); ok {
+	limit := x.uploadLimit()
+	if more, ok := x.spliceBody(limit); ok {
 		return more
 	}
 	c := x.c
-	n, ok := c.read(x.w.rbuf)
+	n, ok := c.read(x.w.readBuffer(limit))
 	if !ok {
 		if c.eof {
 			c.abort() // the body was cut off
 		}
 		return c.broken
-	}
-	if s := c.via.stream; s != nil && x.up.stream == nil && s.mayHaveGrown(x.rec.in) {
-		x.toBackend.throttle(x.up.fd)
 	}
 	x.replayable = false
 	x.toBackend.free(x.w)

@@ -78,17 +78,18 @@ var (
 // readResponse reads from the backend, and passes on the response. It is called only when nothing waits for the
 // client, so that a slow client stops the backend. It reports whether there may be more to do.
 func (x *exchange) readResponse() bool {
-	if more, ok := x.spliceResponse(); ok {
+	limit := x.downloadLimit()
+	if more, ok := x.spliceResponse(limit); ok {
 		return more
 	}
 	u := x.up
-	buf := x.w.rbuf
 	if !x.responseStarted || x.toClient.filter != nil {
-		buf = buf[:firstRead]
+		limit = min(limit, firstRead)
 	}
 	if s := x.c.via.stream; s != nil {
-		buf = buf[:min(len(buf), s.readLimit())]
+		limit = min(limit, s.readLimit())
 	}
+	buf := x.w.readBuffer(limit)
 	if len(x.partialHead) > 0 {
 		x.partialHead = x.w.grow(x.partialHead, smallBuffer/4)
 		buf = x.partialHead[len(x.partialHead):cap(x.partialHead)]

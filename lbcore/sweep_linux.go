@@ -2,7 +2,6 @@ package lbcore
 
 import (
 	"slices"
-	"time"
 
 	"github.com/tandem-lb/tandem/lbcore/internal/budget"
 	"github.com/tandem-lb/tandem/lbcore/internal/loop"
@@ -20,28 +19,14 @@ const (
 	h3RequestCost = 80 << 10
 )
 
-const (
-	// sweepBatch is how many descriptors a loop measures before it serves its clients again.
-	sweepBatch = 512
-	// minProgress is how many bytes a client must move to count as not quiet.
-	minProgress = 1 << 10
-	// lowUnsent is how many bytes the kernel takes beyond the client's window while memory is low. Otherwise it takes
-	// several megabytes.
-	lowUnsent = 64 << 10
-)
+// sweepBatch is how many descriptors a loop measures before it serves its clients again.
+const sweepBatch = 512
 
 // sweep is a measurement of all client connections.
 type sweep struct {
 	clients []*client // only their loops may use them
 	conns   []budget.Conn
 	kernel  int64 // the buffers of their sockets and pipes, in bytes
-}
-
-// progress is what a loop remembers about a connection from one sweep to the next.
-type progress struct {
-	moved  int64         // bytes to and from the client so far
-	mark   int64         // moved at markAt
-	markAt time.Duration // when the connection was last found not to be quiet
 }
 
 // call runs f on the loop and waits for it. It returns false if the loop has ended.
@@ -58,7 +43,7 @@ func (w *worker) call(f func()) bool {
 func (e *engine) sweep() sweep {
 	s := sweep{conns: []budget.Conn{}}
 	for _, w := range e.workers {
-		next := map[*client]progress{}
+		next := map[*client]budget.History{}
 		for from, more := 0, true; more; from += sweepBatch {
 			more = w.call(func() {
 				more = w.EachHandler(from, sweepBatch, func(h loop.Handler) {
@@ -67,7 +52,7 @@ func (e *engine) sweep() sweep {
 					}
 				})
 				if !more {
-					w.progress = next
+					w.histories = next
 				}
 			}) && more
 		}
@@ -78,15 +63,12 @@ func (e *engine) sweep() sweep {
 // endSweeps lets the loops forget the connections of the last sweep.
 func (e *engine) endSweeps() {
 	for _, w := range e.workers {
-		w.Post(func() { w.progress = nil })
+		w.Post(func() { w.histories = nil })
 	}
 }
 
 // add measures a connection.
-func (s *sweep) add(c *client) progress {
-	if c.w.engine.memoryLow() {
-		c.limitUnsent()
-	}
+func (s *sweep) add(c *client) budget.History {
 	m := meter{heap: connCost}
 	m.socket(c.fd)
 	m.exchange(c.x)
@@ -106,23 +88,16 @@ func (s *sweep) add(c *client) progress {
 	} else {
 		moved = loop.Moved(int(c.fd))
 	}
-	now := c.w.Now()
-	p, known := c.w.progress[c]
-	if !known || moved-p.mark >= minProgress || m.awaitsBackend && !m.awaitsClient {
-		p.mark, p.markAt = moved, now
-	}
+	history := c.w.histories[c]
 	s.clients, s.kernel = append(s.clients, c), s.kernel+m.kernel
-	s.conns = append(s.conns, budget.Conn{Held: m.heap + m.kernel, Backlog: m.backlog, Moved: moved - p.moved, Quiet: now - p.markAt})
-	p.moved = moved
-	return p
+	s.conns = append(s.conns, history.Add(c.w.Now(), budget.Sample{Held: m.heap + m.kernel, Backlog: m.backlog, Moved: moved}))
+	return history
 }
 
 // meter adds up what one connection holds.
 type meter struct {
 	heap, kernel int64
 	backlog      int64 // the part of both that waits to be passed on
-
-	awaitsBackend, awaitsClient bool // one of its requests does
 }
 
 func (m *meter) socket(fd int32) {
@@ -176,20 +151,6 @@ func (m *meter) exchange(x *exchange) {
 			m.buffer(u.tls.ciphertext)
 		}
 	}
-	if x.c.phase == phaseBusy && !x.clientPending() && (x.toBackend.done || x.up == nil || x.up.connecting || x.upstreamPending()) {
-		m.awaitsBackend = true
-	} else {
-		m.awaitsClient = true
-	}
-}
-
-// limitUnsent makes the proxy stop reading from the backend soon after the client stops reading.
-func (c *client) limitUnsent() {
-	n := lowUnsent
-	if h := c.via.h2; h != nil && h.ahead != 0 {
-		n = min(n, h.ahead)
-	}
-	loop.LimitUnsent(int(c.fd), n)
 }
 
 // shed closes the connections with these indices, and returns how many of them were still open.

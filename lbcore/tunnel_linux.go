@@ -92,12 +92,13 @@ func (x *exchange) tunnelUp() (more, ok bool) {
 	case !c.readable:
 		return false, true
 	}
+	limit := x.uploadLimit()
 	if t.spliceUp {
-		if more, ok, done := x.spliceUp(); done {
+		if more, ok, done := x.spliceUp(limit); done {
 			return more, ok
 		}
 	}
-	n, got := c.read(x.w.rbuf)
+	n, got := c.read(x.w.readBuffer(limit))
 	if !got {
 		return c.eof && !c.readable, true
 	}
@@ -129,9 +130,9 @@ func (x *exchange) flushUp() (more, ok bool) {
 }
 
 // spliceUp is tunnelUp through a pipe. done is false if no pipe is free.
-func (x *exchange) spliceUp() (more, ok, done bool) {
+func (x *exchange) spliceUp(limit int) (more, ok, done bool) {
 	c := x.c
-	p, got := c.fill(loop.PipeSize)
+	p, got := c.fill(int64(limit))
 	switch {
 	case !got:
 		return false, true, false
@@ -158,8 +159,9 @@ func (x *exchange) tunnelDown() (more, ok bool) {
 	case !u.readable:
 		return false, true
 	}
+	limit := x.downloadLimit()
 	if t.spliceDown {
-		if p, ended, got, errno := u.fill(loop.PipeSize); got {
+		if p, ended, got, errno := u.fill(int64(limit)); got {
 			switch {
 			case ended:
 				t.backendDone = errno == 0
@@ -172,7 +174,7 @@ func (x *exchange) tunnelDown() (more, ok bool) {
 			return true, true
 		}
 	}
-	n, got, errno := u.read(x.w.rbuf)
+	n, got, errno := u.read(x.w.readBuffer(limit))
 	switch {
 	case !got:
 		return false, true
@@ -342,11 +344,12 @@ func (x *exchange) canSplice() bool {
 }
 
 // spliceResponse passes on a part of a large body through a pipe. ok is false if the body must be copied.
-func (x *exchange) spliceResponse() (more, ok bool) {
-	if !x.canSplice() || !x.responseStarted || x.toClient.framing == http1.Chunked || len(x.partialHead) > 0 || x.toClient.body.Raw() < spliceMin {
+func (x *exchange) spliceResponse(limit int) (more, ok bool) {
+	size := min(x.toClient.body.Raw(), int64(limit))
+	if !x.canSplice() || !x.responseStarted || x.toClient.framing == http1.Chunked || len(x.partialHead) > 0 || size < spliceMin {
 		return false, false
 	}
-	p, ended, ok, errno := x.up.fill(x.toClient.body.Raw())
+	p, ended, ok, errno := x.up.fill(size)
 	switch {
 	case !ok:
 		return false, false
@@ -362,12 +365,13 @@ func (x *exchange) spliceResponse() (more, ok bool) {
 }
 
 // spliceBody passes on a part of a large request body through a pipe. ok is false if the body must be copied.
-func (x *exchange) spliceBody() (more, ok bool) {
-	if !x.canSplice() || x.toBackend.framing == http1.Chunked || x.toBackend.body.Raw() < spliceMin {
+func (x *exchange) spliceBody(limit int) (more, ok bool) {
+	size := min(x.toBackend.body.Raw(), int64(limit))
+	if !x.canSplice() || x.toBackend.framing == http1.Chunked || size < spliceMin {
 		return false, false
 	}
 	c := x.c
-	p, ok := c.fill(x.toBackend.body.Raw())
+	p, ok := c.fill(size)
 	switch {
 	case !ok:
 		return false, false

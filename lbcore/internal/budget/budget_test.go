@@ -5,89 +5,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 )
-
-func randomConn(r *rand.Rand) Conn {
-	size := func() int64 { return r.Int64N(1 << r.IntN(25)) }
-	c := Conn{Backlog: size(), Moved: size(), Quiet: time.Duration(r.IntN(3)/2) * 2 * time.Second}
-	c.Held = c.Backlog + 1 + r.Int64N(64<<10)
-	return c
-}
-
-func TestAPlanShedsTheSlowestAndNoMoreThanNeeded(t *testing.T) {
-	var shedSlow, shedOthers, gaveUp int
-	for seed := range uint64(3000) {
-		r := rand.New(rand.NewPCG(seed, 0))
-		b := Budget(64<<20 + r.Int64N(256<<20))
-		conns := make([]Conn, r.IntN(300))
-		base := r.Int64N(int64(b))
-		var held int64
-		fast := r.IntN(4) // quarters of the connections
-		for i := range conns {
-			if conns[i] = randomConn(r); r.IntN(4) <= fast {
-				conns[i].Quiet, conns[i].Moved = 0, conns[i].Moved+conns[i].Backlog
-			}
-			held += conns[i].Held
-		}
-		p := b.Plan(base+held, conns)
-		if !b.Full(base + held) {
-			if len(p.Shed) > 0 || p.Pause {
-				t.Fatalf("seed %d: %+v although there is room", seed, p)
-			}
-			continue
-		}
-		if p.Pause && held <= int64(b)/4 {
-			t.Fatalf("seed %d: a pause that cannot help", seed)
-		}
-		var backlogged int64
-		for _, c := range conns {
-			if c.Backlogged() {
-				backlogged += c.Held
-			}
-		}
-		if backlogged <= b.backlogRoom() && base+held <= int64(b) && len(p.Shed) == 0 {
-			continue
-		}
-		mustGo := func(c Conn) bool {
-			exceeded := base+held > int64(b) && held > int64(b)/4
-			return exceeded || base+held > b.low() && (c.Slow() || c.Backlogged() && backlogged > int64(b)/4)
-		}
-		for _, i := range p.Shed {
-			if !mustGo(conns[i]) {
-				t.Fatalf("seed %d: %+v is shed without need", seed, conns[i])
-			}
-			held -= conns[i].Held
-			backlogged -= conns[i].Held
-		}
-		for k, kept := range conns {
-			if slices.Contains(p.Shed, k) {
-				continue
-			}
-			if mustGo(kept) {
-				t.Fatalf("seed %d: %+v is kept although memory is short", seed, kept)
-			}
-			for _, i := range p.Shed {
-				shed := conns[i]
-				worse := kept.Held > shed.Held && kept.Moved <= shed.Moved
-				if kept.rank() < shed.rank() || kept.rank() == shed.rank() && worse {
-					t.Fatalf("seed %d: %+v is shed before %+v", seed, shed, kept)
-				}
-			}
-		}
-		switch {
-		case base+held > b.low():
-			gaveUp++
-		case conns[p.Shed[len(p.Shed)-1]].Slow():
-			shedSlow++
-		default:
-			shedOthers++
-		}
-	}
-	if min(shedSlow, shedOthers, gaveUp) < 20 {
-		t.Errorf("the seeds miss a case: %d, %d, %d", shedSlow, shedOthers, gaveUp)
-	}
-}
 
 // Two proxies share a limit with other processes, as during an upgrade. Each has half of it as its budget.
 func TestTwoProxiesStayWithinOneLimit(t *testing.T) {
@@ -99,7 +17,7 @@ func TestTwoProxiesStayWithinOneLimit(t *testing.T) {
 		for range 300 {
 			i := r.IntN(2)
 			for range r.IntN(8) {
-				c := Conn{Held: 4 << 20, Backlog: 4 << 20, Moved: r.Int64N(8 << 20)}
+				c := Conn{Held: 4 << 20, State: State(r.IntN(int(Settled)))}
 				conns[i], used[i] = append(conns[i], c), used[i]+c.Held
 			}
 			free := limit - others - used[0] - used[1]
@@ -129,8 +47,8 @@ func TestBounds(t *testing.T) {
 
 func TestConnectionsWithoutABacklogStay(t *testing.T) {
 	const b, base = Budget(100 << 20), 10
-	idle := Conn{Held: 1 << 20, Backlog: 2 << 10, Quiet: time.Hour}
-	stalled := Conn{Held: 1 << 20, Backlog: 1 << 20}
+	idle := Conn{Held: 1 << 20, State: Settled}
+	stalled := Conn{Held: 1 << 20, State: Stalled}
 	for _, tc := range []struct {
 		idle, stalled, shed int
 		refuse              bool

@@ -135,12 +135,12 @@ func FuzzUrgency(f *testing.F) {
 
 func TestUnsentBytesFollowTheSpeedOfTheLine(t *testing.T) {
 	p := newPair(t)
-	for _, tc := range []struct{ bitsPerSecond, want int }{{0, 0}, {1e6, minAhead}, {100e6, 512 << 10}, {2e9, maxAhead}, {1e6, minAhead}} {
+	for _, tc := range []struct{ bitsPerSecond, want int }{{0, 0}, {1e6, minAhead}, {100e6, 512 << 10}, {2e9, 1 << 20}, {1e6, minAhead}} {
 		var got int
 		for range 100 {
 			p.now += 10 * time.Millisecond
 			p.server.Sent += uint64(tc.bitsPerSecond / 800)
-			got, _ = p.server.Pace(p.now)
+			got, _ = p.server.Pace(p.now, 1<<20)
 		}
 		if got != tc.want {
 			t.Errorf("at %d bit/s, %d bytes may wait; want %d", tc.bitsPerSecond, got, tc.want)

@@ -9,7 +9,6 @@ const (
 	// aheadTime is for how long the bytes that wait should keep the line busy, at most.
 	aheadTime = 50 * time.Millisecond
 	minAhead  = 16 << 10
-	maxAhead  = 4 << 20
 	// paceFrom is how much a connection may send before it is paced. Until then Out is the only bound.
 	paceFrom = 16 << 10
 	// maxFill is how far streams fill Out. The rest is for control frames, so that a slow reader is still heard.
@@ -24,8 +23,8 @@ type pace struct {
 }
 
 // Pace adapts Out to the speed of the line. It returns how many unsent bytes the kernel should hold, and whether that is
-// new. Call it before Out is sent.
-func (c *Conn) Pace(now time.Duration) (ahead int, changed bool) {
+// new. It grows no further than most. Call it before Out is sent.
+func (c *Conn) Pace(now time.Duration, most int) (ahead int, changed bool) {
 	p := &c.pace
 	if c.Sent < paceFrom {
 		return 0, false
@@ -38,7 +37,7 @@ func (c *Conn) Pace(now time.Duration) (ahead int, changed bool) {
 		p.since = now
 		p.sent = c.Sent
 	}
-	for ahead < maxAhead && uint64(2*ahead) <= wanted {
+	for ahead < most && uint64(2*ahead) <= wanted {
 		ahead *= 2
 	}
 	changed = ahead != p.ahead

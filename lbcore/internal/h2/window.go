@@ -16,9 +16,6 @@ type tuning struct {
 	since  time.Duration // when it began
 }
 
-// Grown reports whether the stream's window is larger than Config.StreamWindow.
-func (s *Stream) Grown() bool { return s.tuning.growth > 0 }
-
 // tune is called when n bytes of the body were read.
 func (s *Stream) tune(now time.Duration, n int) {
 	c, t := s.c, &s.tuning

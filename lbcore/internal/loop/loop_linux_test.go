@@ -340,7 +340,7 @@ func TestConnectAcceptAndQuiet(t *testing.T) {
 			t.Fatal(err)
 		}
 		to := LocalAddr(ln)
-		fd, errno := Connect(to, 1000)
+		fd, errno := Connect(to, 1000, DefaultWindow)
 		if errno != 0 && errno != unix.EINPROGRESS {
 			t.Fatal(errno)
 		}
@@ -364,7 +364,7 @@ func TestConnectAcceptAndQuiet(t *testing.T) {
 		testenv.Until(t, "the end disturbs the quiet", func() bool { return !Quiet(fd) })
 		Close(fd)
 		Close(ln)
-		fd, errno = Connect(to, 1000)
+		fd, errno = Connect(to, 1000, DefaultWindow)
 		if errno == unix.EINPROGRESS {
 			testenv.Until(t, "refused", func() bool { return SocketError(fd) == unix.ECONNREFUSED })
 			Close(fd)

@@ -41,6 +41,11 @@ func Read(fd int, buf []byte) (n int, errno syscall.Errno) {
 
 // Write sends as much of buf as the socket takes, without SIGPIPE.
 func Write(fd int, buf []byte) (n int, errno syscall.Errno) {
+	// The kernel adds to its last packet of up to 64 KiB, whatever LimitUnsent says. So a write of the size that goes
+	// with a small limit ends that packet.
+	if pieceSize < len(buf) && len(buf) < 20<<10 {
+		return send(fd, buf, unix.MSG_EOR)
+	}
 	return send(fd, buf, 0)
 }
 
@@ -111,14 +116,17 @@ func swap(port uint16) uint16 {
 
 // Connect makes a non-blocking TCP socket with TCP_NODELAY and SO_KEEPALIVE, and begins to connect it. errno is 0
 // if it is connected already, and EINPROGRESS if an event will report the result. After any other errno, the
-// socket is closed and fd is -1.
-func Connect(to netip.AddrPort, userTimeoutMs int) (fd int, errno syscall.Errno) {
+// socket is closed and fd is -1. Its receive window begins no larger than maxWindow.
+func Connect(to netip.AddrPort, userTimeoutMs, maxWindow int) (fd int, errno syscall.Errno) {
 	if fd, errno = Socket(to); errno != 0 {
 		return -1, errno
 	}
 	SetInt(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1)
 	SetInt(fd, unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, userTimeoutMs)
 	SetInt(fd, unix.SOL_SOCKET, unix.SO_KEEPALIVE, 1)
+	if maxWindow < DefaultWindow {
+		shrinkWindow(fd, maxWindow)
+	}
 	if errno = ConnectSocket(fd, to); errno != 0 && errno != unix.EINPROGRESS {
 		Close(fd)
 		return -1, errno
@@ -273,18 +281,6 @@ func SendQueueOf(fd int) SendQueue {
 		q.Undelivered = int64(rest)
 	}
 	return q
-}
-
-// LimitUnsent makes a TCP socket take no more while n bytes wait that it could not send yet.
-func LimitUnsent(fd, n int) { SetInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, n) }
-
-// Buffered returns how much memory the kernel uses for the bytes that wait in a socket, in both directions.
-func Buffered(fd int) int64 {
-	var info [unix.SK_MEMINFO_VARS]uint32
-	size := uint32(unsafe.Sizeof(info))
-	_, _, _ = unix.RawSyscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_SOCKET, unix.SO_MEMINFO, uintptr(unsafe.Pointer(&info)), uintptr(unsafe.Pointer(&size)), 0)
-	// A Unix socket has no queue for sending, but is charged for what its peer has not read.
-	return int64(info[unix.SK_MEMINFO_RMEM_ALLOC]) + int64(max(info[unix.SK_MEMINFO_WMEM_QUEUED], info[unix.SK_MEMINFO_WMEM_ALLOC]))
 }
 
 // LocalAddr returns the address that the peer has connected to.

@@ -1,0 +1,64 @@
+package budget
+
+import (
+	"testing"
+	"time"
+)
+
+// transfer moves data in steps of a millisecond, as fast as its receiver and its window allow.
+type transfer struct {
+	Pace
+	Progress
+	rtt    time.Duration
+	window int
+}
+
+// run returns the bytes per second of the last step.
+func (x *transfer) run(receiver int64, d time.Duration) (rate int64) {
+	for end := x.Now + d; x.Now < end; x.Now += time.Millisecond {
+		if x.Due(x.Progress) {
+			x.window = x.Update(x.Progress, x.rtt)
+		}
+		rate = min(receiver, int64(float64(max(x.window, MinAhead))/x.rtt.Seconds()))
+		x.Moved += rate / 1000
+		x.Waited = rate == receiver
+	}
+	return rate
+}
+
+func TestReadAheadFollowsPaceAndDistance(t *testing.T) {
+	for _, rtt := range []time.Duration{100 * time.Microsecond, 5 * time.Millisecond, 40 * time.Millisecond, 200 * time.Millisecond} {
+		x := transfer{rtt: rtt, Progress: Progress{Share: MaxAhead}}
+		for _, receiver := range []int64{200e3, 125e6, 20e3, 12e6, 200e3} {
+			if got := x.run(receiver, time.Second); got != receiver {
+				t.Errorf("round trip %v: a receiver of %d bytes/s gets %d", rtt, receiver, got)
+			}
+			needed := slowAhead + int(float64(receiver)*(aheadTime+windowGain*rtt).Seconds())
+			if x.window > needed {
+				t.Errorf("round trip %v, %d bytes/s: a window of %d, want at most %d", rtt, receiver, x.window, needed)
+			}
+		}
+	}
+}
+
+func TestASilentSenderIsNotTakenForASlowReceiver(t *testing.T) {
+	var p Pace
+	p.Update(Progress{Moved: paceFrom, Share: MaxAhead}, time.Millisecond)
+	if got := p.Update(Progress{Now: time.Hour, Moved: paceFrom, Share: MaxAhead}, time.Millisecond); got != MaxAhead {
+		t.Errorf("a window of %d", got)
+	}
+}
+
+func TestABurstOfTransfersFitsTheBudget(t *testing.T) {
+	const b, idle = Budget(128 << 20), 16 << 20
+	used := int64(idle)
+	for busy := range int64(1000) {
+		used += 4 * int64(b.Share(idle, busy)) // the sender's socket holds up to twice its window
+	}
+	if b.Full(used) {
+		t.Errorf("1,000 transfers that start between two measurements take %d MiB", used>>20)
+	}
+	if got := b.Share(int64(b), 1); got < MaxAhead {
+		t.Errorf("the only transfer of a full proxy gets %d", got)
+	}
+}

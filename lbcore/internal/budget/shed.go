@@ -1,0 +1,115 @@
+package budget
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// State says how a connection deals with the bytes that wait in it. Connections are shed in this order.
+type State uint8
+
+const (
+	Stalled  State = iota // its backlog has hardly moved for stallTime
+	Starting              // it has a backlog, and has moved less than startBytes, so its client loses little
+	Moving                // it has a backlog, and makes progress
+	Settled               // no more than a few messages wait, so closing it frees little
+	states
+)
+
+const (
+	minBacklog = 16 << 10
+	startBytes = 1 << 20
+	// stallTime is long, since the kernel of a slow reader asks for more only when 100 kB or so have been read.
+	stallTime = 5 * time.Second
+	// progressPart is the part of its backlog that a connection must move in stallTime.
+	progressPart = 8
+)
+
+// Sample is one measurement of a client's connection, with its requests and their connections to backends.
+type Sample struct {
+	Held    int64 // the memory that closing it frees
+	Backlog int64 // the part of Held that waits to be passed on
+	Moved   int64 // to and from the client, in total
+}
+
+// History is what must be remembered of a connection's samples.
+type History struct {
+	backlogged bool
+	progressAt time.Duration
+	moved      int64 // at progressAt
+}
+
+// Conn is a connection as a Plan needs it.
+type Conn struct {
+	Held  int64
+	State State
+}
+
+// Add judges a connection by its latest sample.
+func (h *History) Add(now time.Duration, s Sample) Conn {
+	if s.Backlog < minBacklog {
+		*h = History{}
+		return Conn{s.Held, Settled}
+	}
+	if !h.backlogged || s.Moved-h.moved >= s.Backlog/progressPart {
+		*h = History{backlogged: true, progressAt: now, moved: s.Moved}
+	}
+	switch {
+	case now-h.progressAt >= stallTime:
+		return Conn{s.Held, Stalled}
+	case s.Moved < startBytes:
+		return Conn{s.Held, Starting}
+	}
+	return Conn{s.Held, Moving}
+}
+
+// Plan is what to do until the next measurement.
+type Plan struct {
+	Shed   []int // the indices of the connections to close
+	Pause  bool  // new connections must wait, until those are closed
+	Refuse bool  // there is no room for new connections, and none will be made
+}
+
+// Plan sheds stalled connections first. Next go transfers that have just begun, so that small requests are still served.
+// The others go only if the whole budget is exceeded. Among equals the largest goes first.
+//
+// Connections that are not stalled may always hold a quarter of the budget. So if a large configuration alone fills the
+// budget, clients are still served.
+func (b Budget) Plan(used int64, conns []Conn) (p Plan) {
+	if !b.Full(used) {
+		return p
+	}
+	var held [states]int64
+	var indices [states][]int
+	for i, c := range conns {
+		held[c.State] += c.Held
+		indices[c.State] = append(indices[c.State], i)
+	}
+	quarter := int64(b) / 4
+	p.Refuse = held[Settled] > quarter && b.Full(used-held[Stalled]-held[Starting]-held[Moving])
+	all := held[Stalled] + held[Starting] + held[Moving] + held[Settled]
+	// shed closes connections if the proxy uses more than from, until it uses no more than to, or all hold no more than keep.
+	shed := func(s State, from, to, keep int64) {
+		if used <= from {
+			return
+		}
+		slices.SortFunc(indices[s], func(i, j int) int { return cmp.Compare(conns[j].Held, conns[i].Held) })
+		for _, i := range indices[s] {
+			if used <= to || all <= keep {
+				return
+			}
+			p.Shed = append(p.Shed, i)
+			used -= conns[i].Held
+			all -= conns[i].Held
+		}
+	}
+	if held[Stalled] > b.backlogRoom() || used > b.critical() {
+		shed(Stalled, b.low(), b.low(), 0)
+	}
+	shed(Starting, b.critical(), b.full(), quarter)
+	shed(Moving, int64(b), int64(b), quarter)
+	shed(Settled, int64(b), int64(b), quarter)
+	p.Pause = len(p.Shed) > 0 && !p.Refuse
+	return p
+}

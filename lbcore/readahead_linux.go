@@ -1,0 +1,96 @@
+package lbcore
+
+import (
+	"github.com/tandem-lb/tandem/lbcore/internal/budget"
+	"github.com/tandem-lb/tandem/lbcore/internal/loop"
+)
+
+// Each read of a body or a tunnel first asks how much it may take. budget.Pace decides that, and this file sizes the
+// buffers of the two sockets to match. A stream has no socket of its own; its window does the same job.
+
+// readAhead is that part of a relay.
+type readAhead struct {
+	pace budget.Pace
+
+	// As of the end of the last turn:
+	moved   uint64
+	waiting bool // for the receiver
+	busy    bool // counted in engine.busyRelays
+}
+
+// noSocket stands for the socket of a stream.
+const noSocket = -1
+
+func (c *client) ownSocket() int {
+	if c.via.stream != nil {
+		return noSocket
+	}
+	return int(c.fd)
+}
+
+func (u *upstream) ownSocket() int {
+	if u.stream != nil {
+		return noSocket
+	}
+	return int(u.fd)
+}
+
+// downloadLimit returns how much to read from the backend now.
+func (x *exchange) downloadLimit() int {
+	return x.toClient.readLimit(x.w, x.rec.out, x.up.ownSocket(), x.c.ownSocket())
+}
+
+// uploadLimit returns how much to read from the client now.
+func (x *exchange) uploadLimit() int {
+	return x.toBackend.readLimit(x.w, x.rec.in, x.c.ownSocket(), x.up.ownSocket())
+}
+
+func (r *readAhead) readLimit(w *worker, moved uint64, sender, receiver int) int {
+	t := budget.Progress{Now: w.Now(), Moved: int64(moved), Waited: r.waiting, Share: w.engine.readAheadShare()}
+	if r.pace.Due(t) {
+		buffer, isTCP := loop.ReceiveBufferOf(sender)
+		if window := r.pace.Update(t, buffer.RTT); isTCP {
+			buffer.Fit(window)
+		}
+		if receiver != noSocket {
+			loop.LimitUnsent(receiver, r.pace.Ahead(t.Share))
+		}
+	}
+	return r.pace.Ahead(t.Share)
+}
+
+// readBuffer returns the loop's buffer for a read of at most limit bytes.
+func (w *worker) readBuffer(limit int) []byte { return w.rbuf[:min(limit, readSize)] }
+
+// endTurn is called when the exchange has done all that it can for now.
+func (x *exchange) endTurn() {
+	x.toClient.endTurn(x.w, x.rec.out, x.clientPending())
+	x.toBackend.endTurn(x.w, x.rec.in, x.up != nil && x.upstreamPending())
+}
+
+// endTurn counts a relay as busy while it waits for its receiver or moves data in bulk. So quiet tunnels do not lessen
+// the share of the others.
+func (r *readAhead) endTurn(w *worker, moved uint64, waiting bool) {
+	r.setBusy(w, waiting || r.pace.Large() && moved-r.moved >= budget.MinAhead)
+	r.waiting, r.moved = waiting, moved
+}
+
+func (r *readAhead) setBusy(w *worker, busy bool) {
+	switch {
+	case busy && !r.busy:
+		w.engine.busyRelays.Add(1)
+	case !busy && r.busy:
+		w.engine.busyRelays.Add(-1)
+	}
+	r.busy = busy
+}
+
+// restoreWindow keeps a slow receiver from slowing down the next request on the sender's connection.
+func (r *readAhead) restoreWindow(w *worker, sender int) {
+	if !r.pace.Slowed() {
+		return
+	}
+	if buffer, isTCP := loop.ReceiveBufferOf(sender); isTCP {
+		buffer.Fit(w.engine.readAheadShare())
+	}
+}
