@@ -115,6 +115,9 @@
 // In the scenarios that begin with far, a cable of the lab with a delay and a rate leads to the client or to the backend.
 // They measure a rate or a wait, beside all three peers. No process is pinned, and --for has no effect.
 //
+// In the scenarios that begin with capped, the proxy runs in a cgroup of 256 MiB, which needs root. They count the slow
+// transfers that it keeps at their rate, or the memory of each, the kernel's included. Each run takes 15 s.
+//
 // The scenarios latency-50, latency and latency-99.9 are percentiles of the same requests, which come at random times.
 // Their generator is the backend too, and never sleeps. Requests during which it lost its processor are left out, and
 // counted. HAProxy runs twice, the second time as "control": a difference between proxies counts only if it is greater

@@ -37,7 +37,7 @@ const proxyRemedy = "apt-get install haproxy nginx-light nghttp2-client caddy ch
 type scenario struct {
 	name  string
 	what  string // for the table of docs/about/measured.md
-	unit  string // of its figure; less is better, except for Mbit/s
+	unit  string // of its figure; less is better, except for Mbit/s and steadyTransfers
 	mode  loadMode
 	conns int
 	rate  int  // requests/s; 0: as many as possible
@@ -58,11 +58,13 @@ type scenario struct {
 	line    *lab.Quality // between the client and the proxy; nil: they share a host
 	farPool bool         // the line is between the proxy and the backend instead
 	h2Pool  bool         // these two speak HTTP/2
+
+	capped bool // the proxy has little memory: see memoryCap
 }
 
 // backend returns the address of the only backend.
 func (s scenario) backend() string {
-	if s.farPool {
+	if s.farPool || s.capped {
 		return netip.AddrPortFrom(farHost.Addr(), backendPort).String()
 	}
 	return proxyAddr(backendPort)
@@ -90,7 +92,7 @@ const (
 	loadUnread  loadMode = "unread"  // streams whose bodies of 1 MiB are not read
 )
 
-var scenarios = slices.Concat(nearScenarios, farScenarios)
+var scenarios = slices.Concat(nearScenarios, farScenarios, cappedScenarios)
 
 var nearScenarios = []scenario{
 	{name: "keepalive-64", what: "small request, 64 kept connections", unit: "µs/request", mode: loadKeep, conns: 64},
@@ -520,6 +522,10 @@ func nginxProxyConf(dir string, s scenario) string {
 			paths = append(paths, fmt.Sprintf("/app%d/", i))
 		}
 	}
+	buffers := "16 32k"
+	if s.capped {
+		buffers = "8 4k" // the default, which needs less memory
+	}
 	locations := each(len(paths), func(i int) string {
 		return "\t\tlocation " + paths[i] + ` {
 			proxy_pass http://web;
@@ -546,7 +552,7 @@ http {
 	scgi_temp_path %[1]s/scgi;
 	client_max_body_size 0;
 	proxy_max_temp_file_size 0;
-	proxy_buffers 16 32k;
+	proxy_buffers %[7]s;
 	keepalive_timeout 60s;
 	keepalive_requests 1000000000;
 	upstream web {
@@ -557,7 +563,7 @@ http {
 		listen %[3]d%[4]s;
 %[6]s	}
 }
-`, dir, servers, proxyPort, tls, log, locations)
+`, dir, servers, proxyPort, tls, log, locations, buffers)
 }
 
 // caddyProxyConf keeps as many backend connections as nginx. Caddy asks nobody for or about a certificate.

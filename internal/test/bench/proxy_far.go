@@ -24,6 +24,7 @@ var farScenarios = []scenario{
 	{name: "far-upload", what: "upload over HTTP/1.1", unit: "Mbit/s", mode: loadUpload, tls: true, line: fastLine},
 	{name: "far-h2-upload", what: "upload over HTTP/2", unit: "Mbit/s", mode: loadUpload, tls: true, h2: 1, line: fastLine},
 	{name: "far-h3-upload", what: "upload over HTTP/3", unit: "Mbit/s", mode: loadUpload, tls: true, h3: 1, line: fastLine},
+	{name: "far-download", what: "download over HTTP/1.1", unit: "Mbit/s", mode: loadDownload, tls: true, line: fastLine},
 	{name: "far-h2-download", what: "download over HTTP/2", unit: "Mbit/s", mode: loadDownload, tls: true, h2: 1, line: fastLine},
 	{name: "far-pool", what: "download from a distant pool", unit: "Mbit/s", mode: loadDownload, tls: true, line: poolLine, farPool: true},
 	{name: "far-h2-pool", what: "the same from an `h2` pool", unit: "Mbit/s", mode: loadDownload, tls: true, line: poolLine, farPool: true, h2Pool: true},

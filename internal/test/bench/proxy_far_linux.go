@@ -142,11 +142,17 @@ func (f *farTrial) newTransport(ctx context.Context) http.RoundTripper {
 	return t
 }
 
-func farURL(path string) string { return fmt.Sprintf("https://bench.example:%d%s", proxyPort, path) }
+func (s scenario) url(path string) string {
+	scheme := "http"
+	if s.tls {
+		scheme = "https"
+	}
+	return fmt.Sprintf("%s://bench.example:%d%s", scheme, proxyPort, path)
+}
 
 // do returns how many bytes of the response have come.
 func (f *farTrial) do(ctx context.Context, method, path string, body []byte) (int64, error) {
-	req, err := http.NewRequestWithContext(ctx, method, farURL(path), bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, method, f.url(path), bytes.NewReader(body))
 	if err != nil {
 		return 0, err
 	}
@@ -165,11 +171,18 @@ func (f *farTrial) get(ctx context.Context, size int) (int64, error) {
 	return f.do(ctx, http.MethodGet, fmt.Sprint("/bytes/", size), nil)
 }
 
-func (f *farTrial) measure(ctx context.Context) (float64, error) {
+func (f *farTrial) untilServed(ctx context.Context) error {
 	for _, err := f.get(ctx, 1); err != nil; _, err = f.get(ctx, 1) {
 		if sleep(ctx, 50*time.Millisecond) != nil {
-			return 0, fmt.Errorf("the proxy does not answer: %w", err)
+			return fmt.Errorf("the proxy does not answer: %w", err)
 		}
+	}
+	return nil
+}
+
+func (f *farTrial) measure(ctx context.Context) (float64, error) {
+	if err := f.untilServed(ctx); err != nil {
+		return 0, err
 	}
 	switch f.mode {
 	case loadBeside:
@@ -226,7 +239,7 @@ func (f *farTrial) page(ctx context.Context) (float64, error) {
 	browser, err := f.host.Start(lab.Command{Path: chromiumPath, Stderr: output, Args: []string{
 		"--headless", "--no-sandbox", "--disable-gpu", "--disable-quic", "--disable-background-networking", "--no-proxy-server",
 		"--ignore-certificate-errors", "--remote-debugging-port=0", "--user-data-dir=" + f.dir + "/chromium",
-		fmt.Sprintf("--host-resolver-rules=MAP bench.example %v, MAP * ~NOTFOUND", proxyHost.Addr()), farURL("/"),
+		fmt.Sprintf("--host-resolver-rules=MAP bench.example %v, MAP * ~NOTFOUND", proxyHost.Addr()), f.url("/"),
 	}})
 	if err != nil {
 		return 0, err

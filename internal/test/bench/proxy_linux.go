@@ -78,9 +78,12 @@ func (p proxyUnderTest) supports(s scenario) bool {
 	case controlProxy:
 		return s.mode == loadLatency
 	case "nginx":
+		if s.capped && s.mode == loadUpload {
+			return false // it stores the whole body on the disk first
+		}
 		return s.h3 == 0 && !s.tcp && s.loops == 0 && !s.h2Pool
 	case bareRelay:
-		return s.loops == 0 && !s.tls && !s.site && s.mode != loadBig && s.mode != loadClose
+		return s.loops == 0 && !s.tls && !s.site && !s.capped && s.mode != loadBig && s.mode != loadClose
 	}
 	return true
 }
@@ -92,7 +95,7 @@ func proxiesUnderTest(o options) []proxyUnderTest {
 			switch {
 			case s.large:
 				return []string{binary, "lb", "--config", file}, writeLargeConf(dir, 0)
-			case !s.tls && !s.tcp && !s.site && s.loops == 0:
+			case !s.tls && !s.tcp && !s.site && !s.capped && s.loops == 0:
 				return append([]string{binary}, tandemProxyArgs()...), nil
 			}
 			return []string{binary, "lb", "--config", file}, os.WriteFile(file, []byte(tandemProxyConf(dir, s)), 0o644)
@@ -223,6 +226,9 @@ func proxyTrial(ctx context.Context, p proxyUnderTest, s scenario, d time.Durati
 	}
 	if s.line != nil {
 		return measureFar(ctx, l, h, s, dir, argv)
+	}
+	if s.capped {
+		return measureCapped(ctx, l, h, s, argv)
 	}
 	if s.loops > 0 {
 		cpus[0] += "," + cpus[1]

@@ -22,6 +22,7 @@ import (
 	"github.com/quic-go/quic-go/http3"
 
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 const (
@@ -62,9 +63,13 @@ timeout = "4s"
 `)
 	s.serveEndless("web1")
 	file := filepath.Join(dir, "tandem.toml")
-	if procs, err := memoryCgroup(s); err == nil {
+	if group, err := testenv.NewMemoryCgroup(memoryLimit); err == nil {
+		t.Cleanup(func() {
+			_ = s.machine("lb1").PowerOff() // if this fails, the cgroup stays busy
+			s.until("the cgroup is removed", func() (bool, string) { err := os.Remove(string(group)); return err == nil, fmt.Sprint(err) })
+		})
 		write(t, file, conf)
-		s.startIn(procs, "lb1", "lb", "--config", file)
+		s.startIn(group, "lb1", "lb", "--config", file)
 	} else {
 		t.Logf("no cgroup, so the key sets the budget: %v", err)
 		write(t, file, conf+fmt.Sprintln("max_memory_bytes =", memoryLimit/2))
@@ -126,39 +131,6 @@ timeout = "4s"
 	if !strings.Contains(s.logs["lb1"].String(), "memory is low") {
 		t.Error("the log does not say that memory is low")
 	}
-}
-
-// memoryCgroup makes a cgroup with memoryLimit below the test's own, and returns its file cgroup.procs.
-func memoryCgroup(s *site) (procs string, err error) {
-	own, err := os.ReadFile("/proc/self/cgroup")
-	if err != nil {
-		return "", err
-	}
-	mount, limit := "/sys/fs/cgroup/memory", "memory.limit_in_bytes"
-	_, parent, found := strings.Cut(string(own), ":memory:")
-	if !found {
-		mount, limit = "/sys/fs/cgroup", "memory.max"
-		_, parent, _ = strings.Cut(string(own), "0::")
-	}
-	parent, _, _ = strings.Cut(parent, "\n")
-	dir, err := os.MkdirTemp(filepath.Join(mount, parent), "tandem-test")
-	if err != nil {
-		return "", err
-	}
-	s.t.Cleanup(func() {
-		_ = s.machine("lb1").PowerOff() // if this fails, the cgroup stays busy
-		s.until("the cgroup is removed", func() (bool, string) { err := os.Remove(dir); return err == nil, fmt.Sprint(err) })
-	})
-	if err := os.Chmod(dir, 0o755); err != nil {
-		return "", err
-	}
-	f, err := os.OpenFile(filepath.Join(dir, limit), os.O_WRONLY, 0)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	_, err = fmt.Fprint(f, memoryLimit)
-	return filepath.Join(dir, "cgroup.procs"), err
 }
 
 // peakMemory returns a balancer's processes, and the sum of the most memory that each has had.

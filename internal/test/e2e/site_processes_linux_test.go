@@ -12,6 +12,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/lab"
 	"github.com/tandem-lb/tandem/internal/lab/fault"
 	testsite "github.com/tandem-lb/tandem/internal/lab/site"
+	"github.com/tandem-lb/tandem/internal/test/testenv"
 )
 
 // The part of a site that deals with the processes of a host: finding, signalling and restarting them.
@@ -210,9 +211,9 @@ func (s *site) each(lb string, f func(pid int, args []string)) {
 }
 
 // startIn is start within a cgroup.
-func (s *site) startIn(procs, host string, args ...string) {
+func (s *site) startIn(group testenv.MemoryCgroup, host string, args ...string) {
 	log := new(testsite.Tail)
-	args = append([]string{"-c", `echo 0 >"$0" && exec "$@"`, procs, s.exe(host)}, args...)
+	args = append(group.ShellArgs(s.exe(host)), args...)
 	p, err := s.hosts[host].Start(lab.Command{Path: "/bin/sh", Args: args, Stdout: log, Stderr: log})
 	if err != nil {
 		s.t.Fatal(err)
