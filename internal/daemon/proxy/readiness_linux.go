@@ -37,6 +37,9 @@ func (p *Process) warming() bool { return p.partial.Load() || p.core.UncheckedBa
 // keeperState returns the part of a state by which the keeper judges whether this balancer can serve.
 func keeperState(s *ipc.ProxyState) *ipc.ProxyState {
 	out := &ipc.ProxyState{Up: s.Up, Total: s.Total, Listed: s.Listed, PoolCount: len(s.Pools), PassedAgo: math.MaxInt64 / 2}
+	if s.Memory != nil && s.Memory.Low {
+		out.Memory = &status.Memory{Low: true}
+	}
 	for _, pool := range s.Pools {
 		var live, busy bool
 		for _, b := range pool.Backends {

@@ -186,6 +186,7 @@ type cpuShortage struct {
 	threads func(pid int) (map[string]schedStat, error)
 	log     *slog.Logger
 
+	memoryLow bool                 // as the proxy has last reported
 	lastStall time.Time            // when a loop was last slow
 	pid       int                  // the proxy whose waiting times are in before; 0: none were read recently
 	at        time.Time            // of the last reading
@@ -213,8 +214,8 @@ func (s *cpuShortage) observe(now time.Time, pid int, slow bool, every time.Dura
 	known := err == nil && pid == s.pid
 	share := float64(waitedSince(s.before, threads, span)) / float64(span)
 	s.pid, s.at, s.before, s.short = pid, now, threads, known && share >= shortageShare
-	if !s.short {
-		return false
+	if !s.short || s.memoryLow { // freeing memory keeps threads waiting too, and the proxy has named that cause
+		return s.short
 	}
 	s.seen = now
 	if now.Sub(s.loggedAt) >= shortageLogInterval {

@@ -222,3 +222,18 @@ func TestE3APauseOfTheMachineIsNotTheProxysFault(t *testing.T) {
 		t.Errorf("waking before the proxy after a minute: got %q, want no fault", got)
 	}
 }
+
+func TestAShortageOfMemoryIsNotBlamedOnTheProcessor(t *testing.T) {
+	for _, memoryLow := range []bool{false, true} {
+		s := cpuShortage{memoryLow: memoryLow, log: slog.New(slog.DiscardHandler), threads: func(int) (map[string]schedStat, error) {
+			return map[string]schedStat{"1": {runnable: true}}, nil
+		}}
+		s.observe(time.Unix(1000, 0), 1, true, time.Second)
+		if !s.observe(time.Unix(1001, 0), 1, true, time.Second) {
+			t.Errorf("memory low: %v; the waiting proxy gets no more time", memoryLow)
+		}
+		if s.seen.IsZero() != memoryLow || s.loggedAt.IsZero() != memoryLow {
+			t.Errorf("memory low: %v; the processor was blamed at %v, and in the log at %v", memoryLow, s.seen, s.loggedAt)
+		}
+	}
+}

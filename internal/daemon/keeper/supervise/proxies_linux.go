@@ -272,6 +272,9 @@ func (d *Proxies) Message(ev children.Message, now time.Time) Sender {
 	case *ipc.ProxyState:
 		p.up, p.total, p.livePools, p.pools, p.listed = m.Up, m.Total, m.LivePools, m.PoolCount, m.Listed
 		p.busy, p.busyPools = m.Busy, m.BusyPools
+		if p == d.current {
+			d.cpuShortage.memoryLow = m.Memory != nil && m.Memory.Low
+		}
 		p.passedAt, p.warming = now.Add(-m.PassedAgo), m.Warming
 		if p.inherits = p.inherits && (!m.Listed || m.Warming); p.inherits {
 			p.forwards = inheritBackends(m, p.forwards)
