@@ -16,11 +16,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/tandem-lb/tandem/internal/admin/api"
 	"github.com/tandem-lb/tandem/internal/lab"
+	"github.com/tandem-lb/tandem/internal/sys/limits"
 	"github.com/tandem-lb/tandem/internal/tools/color"
 )
 
 func main() {
 	lab.Init() // a helper process of the lab never returns from here
+	limits.FitRuntime()
 	code := execute(os.Args[1:], os.Stdout, withPriority(os.Stderr))
 	flushLogs()
 	os.Exit(code)

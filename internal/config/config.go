@@ -183,7 +183,7 @@ type Stats struct {
 
 // Proxy has the settings of the proxy process.
 type Proxy struct {
-	Loops      int           // event loops; 0: one per CPU
+	Loops      int           // event loops; 0: see limits.Processors
 	MaxConn    int           // connections of each event loop; more have to wait
 	TotalConn  int           // connections of all event loops together; 0: no limit
 	MaxMemory  int64         // the budget in bytes; 0: half of the memory of the host or the cgroup

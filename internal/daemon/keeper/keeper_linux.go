@@ -27,6 +27,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/reload"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/supervise"
 	"github.com/tandem-lb/tandem/internal/sys/alarm"
+	"github.com/tandem-lb/tandem/internal/sys/limits"
 	"github.com/tandem-lb/tandem/vip"
 )
 
@@ -276,7 +277,7 @@ const (
 // timers were up to 42 ms late while tables were changed, and 20 ms with two or more. Garbage is collected rarely,
 // since each collection stops all threads several times.
 func tuneRuntime() {
-	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), runtime.NumCPU()+sparePs))
+	runtime.GOMAXPROCS(max(runtime.GOMAXPROCS(0), limits.Processors()+sparePs))
 	if old := debug.SetGCPercent(spareHeap); old != 100 {
 		debug.SetGCPercent(old) // GOGC is set in the environment
 	}

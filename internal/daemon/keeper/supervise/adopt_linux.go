@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/tandem-lb/tandem/internal/daemon/ipc"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/children"
 	"github.com/tandem-lb/tandem/internal/daemon/keeper/listen"
+	"github.com/tandem-lb/tandem/internal/sys/limits"
 	"golang.org/x/sys/unix"
 )
 
@@ -255,10 +255,10 @@ func CheckListenerCount(loops, frontends int) error {
 	return fmt.Errorf("%d frontends with a socket for each of the proxy's %d loops are more than the %d sockets that it can have", frontends, loops, maxListeners)
 }
 
-// Loops returns the number of the proxy's loops: as configured, or one for each CPU. An adopted proxy keeps its
-// number, since each loop has a socket whose queue must not be lost.
+// Loops returns the number of the proxy's loops: as configured, or one for each processor that it should use. An
+// adopted proxy keeps its number, since each loop has a socket whose queue must not be lost.
 func (o *Orphans) Loops(configured, frontends int) int {
-	loops := loopsFor(cmp.Or(configured, runtime.NumCPU()), frontends)
+	loops := loopsFor(cmp.Or(configured, limits.Processors()), frontends)
 	switch {
 	case o.serving != nil && o.serving.hello.Start.Loops != loops:
 		o.log.Warn("the number of the proxy's loops changes when the balancer is restarted", "loops", o.serving.hello.Start.Loops, "configured", loops)

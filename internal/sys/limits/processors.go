@@ -1,0 +1,32 @@
+package limits
+
+import (
+	"io/fs"
+	"os"
+	"runtime"
+)
+
+const (
+	// memoryPerProcessor is for the buffers and pipes of one event loop, in two proxies.
+	memoryPerProcessor = 64 << 20
+	// tasksPerProcessor is one thread of the keeper, two of each of two proxies during an upgrade, and one each of three helpers.
+	tasksPerProcessor = 8
+	// baseTasks is for the threads that a balancer has on any machine, and for its hooks.
+	baseTasks = 64
+)
+
+// Processors returns how many processors a balancer should use. In a small container on a large host that is fewer
+// than there are, since each one takes memory and threads. A Go program that cannot start a thread crashes.
+func Processors() int { return processors(os.DirFS("/"), runtime.NumCPU()) }
+
+func processors(root fs.FS, cpus int) int {
+	memory, _ := Memory(root)
+	return int(max(1, min(int64(cpus), memory/memoryPerProcessor, (tasks(root)-baseTasks)/tasksPerProcessor)))
+}
+
+// FitRuntime keeps the Go runtime from starting threads for more than those processors.
+func FitRuntime() {
+	if n := Processors(); n < runtime.NumCPU() {
+		runtime.GOMAXPROCS(min(runtime.GOMAXPROCS(0), n))
+	}
+}
