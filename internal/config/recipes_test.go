@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -28,30 +29,31 @@ type canaryHeader struct{}
 func (canaryHeader) NumFields() int                 { return 1 }
 func (canaryHeader) Field(int) (name, value []byte) { return []byte("X-Canary"), []byte("yes") }
 
-func TestTheRecipeForSignInCombinesWithOthersInAnyOrder(t *testing.T) {
+// The manual puts the sign-in service's rule first. A reader who appends it instead must be warned.
+func TestTheRecipeForSignInCombinesWithOthers(t *testing.T) {
 	const rest = `FILTER; forward_auth = "signin"; not_path_prefix = ["/oauth2"]; [pool.signin]; [pool.canary]; [pool.preview]`
 	signIn := rulesOfRecipe(t, "sign-in")
+	aboutARule := func(w *Error) bool { return strings.HasPrefix(w.Msg, "rule ") }
 	for _, name := range []string{"hosts", "canary", "maintenance"} {
 		other := rulesOfRecipe(t, name)
-		for _, text := range []string{other + signIn, signIn + other} {
-			cfg, err := parseEntries(text + rest)
-			if err != nil {
-				t.Fatalf("%s: %v", name, err)
-			}
-			for _, w := range cfg.Warnings {
-				if strings.HasPrefix(w.Msg, "rule ") {
-					t.Errorf("%s: %s", name, w.Msg)
-				}
-			}
-			table, err := route.Compile(cfg.Frontends[0].Rules)
-			if err != nil {
-				t.Fatal(err)
-			}
-			for _, host := range []string{"www.example.com", "api.example.com"} {
-				r := route.Request{Method: []byte("GET"), Host: []byte(host), Path: []byte("/oauth2/callback"), Fields: canaryHeader{}, Source: netip.MustParseAddr("192.168.42.100")}
-				if i, _ := table.Match(&r, new(route.Scratch)); i < 0 || table.Rule(i).Pool != "signin" {
-					t.Errorf("%s: the callback of %s meets rule %d of\n%s", name, host, i+1, text)
-				}
+		if cfg, err := parseEntries(other + signIn + rest); err == nil && !slices.ContainsFunc(cfg.Warnings, aboutARule) {
+			t.Errorf("%s: the wrong order is accepted without a warning", name)
+		}
+		cfg, err := parseEntries(signIn + other + rest)
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		if slices.ContainsFunc(cfg.Warnings, aboutARule) {
+			t.Errorf("%s: %v", name, cfg.Warnings)
+		}
+		table, err := route.Compile(cfg.Frontends[0].Rules)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, host := range []string{"www.example.com", "api.example.com"} {
+			r := route.Request{Method: []byte("GET"), Host: []byte(host), Path: []byte("/oauth2/callback"), Fields: canaryHeader{}, Source: netip.MustParseAddr("192.168.42.100")}
+			if i, _ := table.Match(&r, new(route.Scratch)); i < 0 || table.Rule(i).Pool != "signin" {
+				t.Errorf("%s: the callback of %s meets rule %d", name, host, i+1)
 			}
 		}
 	}
