@@ -11,7 +11,7 @@ type OutlierConfig struct {
 	// Consecutive5xx is how many responses in a row with a status of 500 or more eject a backend; 0: none do.
 	Consecutive5xx int
 	// ConsecutiveErrors is how many errors in a row eject a backend; 0: none do. An error is no connection, no
-	// good response, or no response in time. Requests that wait in vain at the same time are one error.
+	// good response, or no response in time. Concurrent requests that time out are one error.
 	ConsecutiveErrors int
 	// EjectionTime is how long the first ejection lasts. The second in a row lasts twice as long and so on, up
 	// to MaxEjectionTime. The defaults are 30 s and 5 min; 100 ms to 24 h are allowed.

@@ -28,18 +28,16 @@ func newAgent() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "agent --pool POOL --port PORT --join SEED,… [flags] [-- COMMAND ARG…]",
-		Short:   "run beside a web app, or as its parent, and announce it",
+		Short:   "register an app with the balancers, and optionally run it",
 		GroupID: groupRun,
-		Long: `Announce a web app to the balancers as soon as its check passes; it gets requests at once.
-With a command the agent also starts the app, and restarts it when it ends.
+		Long: `Register an app with the balancers. It gets requests as soon as its health check passes. If
+you give a command, the agent also starts the app, and restarts it when it exits.
 
-On SIGTERM the app gets no new requests, finishes those under way, and is stopped; then the
-agent leaves the cluster. A second SIGTERM stops everything at once.
+On SIGTERM, the agent drains the app, stops it and leaves the cluster. A second SIGTERM stops
+everything immediately.
 
-For several apps repeat --port, and also --pool, --weight and --check if they differ, in the
-same order. A file (--config) can also name more processes, and where their output goes.
-
-With --docker each container of this host that has the label tandem.pool is announced, too.`,
+For several apps, repeat --port. Repeat --pool, --weight and --check in the same order if they
+differ. To run more processes or redirect their output, use --config.`,
 		Example: `  tandem agent --pool web --port 3000 --join 192.168.42.42 -- node server.js
   tandem agent --pool web --port 8080 --join lb1,lb2 --check /healthz
   tandem agent --pool web --port 3000 --pool admin --port 3001 --join lb1 -- ./shop
@@ -71,34 +69,34 @@ With --docker each container of this host that has the label tandem.pool is anno
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&file, "config", "", "file with apps, processes and logs; a flag overrides its key in the file (without arguments: "+defaultAgentConfig+")")
+	f.StringVar(&file, "config", "", "configuration file; flags override its settings (without arguments: "+defaultAgentConfig+")")
 	f.StringArrayVar(&flags.Pools, "pool", nil, "pool that the app serves")
 	f.StringArrayVar(&flags.Ports, "port", nil, "port that the app listens on; may be repeated")
 	f.StringArrayVar(&flags.Weights, "weight", nil, "share of the requests, 1 to 256 (default 100)")
-	f.StringArrayVar(&flags.Checks, "check", nil, "path of an HTTP check, or tcp: the app accepts a connection (default tcp)")
-	f.StringVar(&flags.Addr, "addr", "", "address where balancers reach the app (default: the one of gossip; another needs speak_for in the pool)")
-	f.BoolVar(&flags.CheckTLS, "check-tls", false, "the check uses TLS, and verifies the app's certificate")
+	f.StringArrayVar(&flags.Checks, "check", nil, "health check: an HTTP path, or tcp (default tcp)")
+	f.StringVar(&flags.Addr, "addr", "", "address of the app (default the gossip address; any other requires speak_for in the pool)")
+	f.BoolVar(&flags.CheckTLS, "check-tls", false, "use TLS for the check, and verify the app's certificate")
 	f.StringVar(&flags.CheckServerName, "check-server-name", "", "name that the certificate must have (default: the address that is checked)")
-	f.StringVar(&flags.CheckCAFile, "check-ca-file", "", "file with the authorities to trust, in PEM form (default: those of the system)")
-	f.StringVar(&flags.CheckInterval, "check-interval", "", "between two checks (default 1s)")
+	f.StringVar(&flags.CheckCAFile, "check-ca-file", "", "PEM file of trusted CAs (default the system's)")
+	f.StringVar(&flags.CheckInterval, "check-interval", "", "time between checks (default 1s)")
 	f.StringVar(&flags.CheckTimeout, "check-timeout", "", "how long a check may take (default 3.5s)")
-	f.StringVar(&flags.Rise, "rise", "", "checks that must pass in a row after failures (default 2; a new app needs one)")
-	f.StringVar(&flags.Fall, "fall", "", "checks that must fail in a row (default 3)")
-	f.StringSliceVar(&flags.Join, "join", nil, "balancers or members to join; the VIP will do")
+	f.StringVar(&flags.Rise, "rise", "", "consecutive successes before a failed app is up (default 2; a new app needs one)")
+	f.StringVar(&flags.Fall, "fall", "", "consecutive failures before the app is down (default 3)")
+	f.StringSliceVar(&flags.Join, "join", nil, "addresses of cluster members, or the VIP")
 	f.StringVar(&flags.Name, "name", "", "this member's name (default: host name and port)")
 	f.StringSliceVar(&flags.Tags, "tag", nil, "tags to announce: key=value")
 	f.StringVar(&flags.Gossip, "gossip", "", "address:port of gossip (default all addresses, 7946 or a free port)")
 	f.StringVar(&flags.Advertise, "advertise", "", "address that the others use for this member (default: detected)")
 	f.StringVar(&flags.GossipKeyFile, "gossip-key-file", "", "file with the key that encrypts gossip")
-	f.StringVar(&flags.Keyring, "keyring", "", "file that keeps the gossip keys when they are rotated (default: one in $STATE_DIRECTORY, if that is set)")
-	f.StringVar(&flags.Snapshot, "snapshot", "", "file that keeps the VIPs and the members for the next start (default: one in $STATE_DIRECTORY, if that is set)")
+	f.StringVar(&flags.Keyring, "keyring", "", "file that stores rotated gossip keys (default in $STATE_DIRECTORY, if set)")
+	f.StringVar(&flags.Snapshot, "snapshot", "", "file that stores known VIPs and members (default in $STATE_DIRECTORY, if set)")
 	f.StringVar(&flags.Socket, "socket", "", "unix socket on which the app can change its weight, and drain (default none)")
-	f.StringVar(&flags.DrainTime, "drain-time", "", "how long to wait for requests under way before the app is stopped (default 20s)")
-	f.StringVar(&flags.StopTimeout, "stop-timeout", "", "between SIGTERM and SIGKILL for the app (default 10s)")
-	f.StringVar(&flags.Restart, "restart", "", "when the command is started again: always, on-failure or never (default always)")
-	f.StringVar(&flags.RestartLimit, "restart-limit", "", "restarts in a row, then the agent ends with the command's exit code (default no limit)")
-	f.StringVar(&flags.Prefix, "prefix", "", "begin lines with the process's name: auto, always or never (default auto: with several processes)")
-	f.StringVar(&flags.Syslog, "syslog", "", "collector of the app's lines: tls://HOST, tcp://HOST or udp://HOST, with :PORT")
+	f.StringVar(&flags.DrainTime, "drain-time", "", "how long to wait for open requests before stopping the app (default 20s)")
+	f.StringVar(&flags.StopTimeout, "stop-timeout", "", "time between SIGTERM and SIGKILL for the app (default 10s)")
+	f.StringVar(&flags.Restart, "restart", "", "restart policy: always, on-failure or never (default always)")
+	f.StringVar(&flags.RestartLimit, "restart-limit", "", "exit with the app's exit code after this many consecutive restarts (default no limit)")
+	f.StringVar(&flags.Prefix, "prefix", "", "prefix output with the process name: auto, always or never (default auto: if there are several)")
+	f.StringVar(&flags.Syslog, "syslog", "", "syslog server for the app's output: tls://HOST, tcp://HOST or udp://HOST, with :PORT")
 	dockerFlag(f, &flags.Docker, "announce this host's containers that have the label tandem.pool")
 	f.TextVar(&level, "log-level", slog.LevelInfo, "debug, info, warn or error")
 	return cmd

@@ -51,28 +51,30 @@ type applyOutput struct {
 func (a *applying) addFlags(cmd *cobra.Command) {
 	a.add(cmd)
 	f := cmd.Flags()
-	f.DurationVar(&a.order.Confirm, "confirm", 0, "go back after this time, 1s to 24h, unless 'tandem confirm' follows")
-	f.BoolVar(&a.order.DryRun, "dry-run", false, "only show what would change, and have each balancer check it")
-	f.BoolVar(&a.order.Force, "force", false, "overwrite the work of others, accept pools without backends, taken VIPs, broken connections and certificates that clients would refuse, and restart without a spare")
+	f.DurationVar(&a.order.Confirm, "confirm", 0, "roll back after this time (1s to 24h) unless you run 'tandem confirm'")
+	f.BoolVar(&a.order.DryRun, "dry-run", false, "validate on every balancer and show the changes, without applying them")
+	f.BoolVar(&a.order.Force, "force", false, "override the safety checks (see 'tandem apply --help')")
 }
 
 func newApply() *cobra.Command {
 	var a applying
 	cmd := &cobra.Command{
 		Use:     "apply [FILE]",
-		Short:   "make a configuration that of all balancers, or of none",
+		Short:   "roll out a configuration to all balancers",
 		GroupID: groupControl,
 		Args:    cobra.MaximumNArgs(1),
-		Long: `Make FILE, and the certificates, keys and pages that it names, the configuration of all
-balancers. Without FILE it is the file of the balancer on this host, as it is on disk now.
+		Long: `Copy FILE to all balancers, with the certificates, keys and pages that it refers to, and put
+it into effect. The default is this balancer's own configuration file.
 
-Each balancer checks it first. Then it takes effect on the backups, and on the active one
-when those serve with it. If a change needs a restart, they restart one after the other and
-lose no request. If any step fails, all go back. A balancer that is away gets the version
-when it returns. A file that lacks a colleague's newer changes is refused, with the command
-that merges them.
+Every balancer validates the file first. They then reload or restart one at a time, the active
+one last. If any step fails, all of them roll back. An offline balancer catches up when it
+returns.
 
-Each balancer's own file must say apply = true in [cluster], as 'tandem init' writes it.`,
+--force lets you overwrite a colleague's newer change, leave a pool without backends, add a
+VIP that is in use, break open connections, install a certificate that clients would reject,
+or restart a balancer that has no backup.
+
+Every balancer needs apply = true in [cluster]. 'tandem init' sets this.`,
 		Example: `  sudo tandem apply
   sudo tandem apply --dry-run new.toml
   sudo tandem apply --confirm 5m
@@ -126,15 +128,15 @@ func newRollback() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "rollback [N]",
-		Short:   "apply an earlier version of the configuration",
+		Short:   "restore an earlier configuration on all balancers",
 		GroupID: groupControl,
 		Args:    cobra.MaximumNArgs(1),
-		Long: `Apply version N of 'tandem history' again, with the files that it had. The gossip key and the
-balancer key stay as they are, and so do certificates that have been renewed since then. It
-becomes a new version, by the steps and with the checks of 'tandem apply'. Without N, the last apply
-or reload is undone. A renewal that clients would refuse goes back, too. If the last change has
-only changed keys or brought good renewals, nothing changes, and the command says what to type.
-While a version waits for 'tandem confirm', that one is undone.`,
+		Long: `Undo the last apply or reload, or restore version N from 'tandem history'. The result is
+validated and rolled out as a new version. If a change is waiting for 'tandem confirm', that
+change is undone.
+
+The gossip key and the balancer key are never rolled back. Renewed certificates are kept too,
+unless clients would reject them or you add --old-certificates.`,
 		Example: "  sudo tandem rollback\n  sudo tandem rollback 7",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			number := 0
@@ -155,7 +157,7 @@ While a version waits for 'tandem confirm', that one is undone.`,
 		},
 	}
 	a.addFlags(cmd)
-	cmd.Flags().BoolVar(&old, "old-certificates", false, "also go back to certificates that have been renewed since")
+	cmd.Flags().BoolVar(&old, "old-certificates", false, "also roll back renewed certificates")
 	return cmd
 }
 
@@ -163,11 +165,11 @@ func newConfirm() *cobra.Command {
 	var a applying
 	cmd := &cobra.Command{
 		Use:     "confirm",
-		Short:   "keep the configuration that was applied with --confirm",
+		Short:   "keep a change made with 'apply --confirm'",
 		GroupID: groupControl,
 		Args:    cobra.NoArgs,
-		Long: `Keep the version that 'tandem apply --confirm' has put into effect, so that the balancers do not
-go back. It works on any balancer.`,
+		Long: `Keep the change made with 'tandem apply --confirm', and cancel its automatic rollback. Run
+this on any balancer.`,
 		Example: "  sudo tandem confirm",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.run(cmd, false, func(_ *apply.Client, c *rollout.Coordinator) (rollout.Result, error) { return c.Confirm() })
@@ -268,11 +270,11 @@ func newHistory() *cobra.Command {
 	var opts clientFlags
 	cmd := &cobra.Command{
 		Use:     "history",
-		Short:   "list the versions of the configuration",
+		Short:   "list recent versions of the configuration",
 		GroupID: groupShow,
 		Args:    cobra.NoArgs,
-		Long: fmt.Sprintf(`List the last %d versions that 'tandem apply' has made, the newest first: when, by whom, and
-what changed. 'tandem rollback' takes their numbers.`, rollout.MaxVersions),
+		Long: fmt.Sprintf(`List the last %d applied versions, newest first, with their time, user and changes. To restore
+one, pass its number to 'tandem rollback'.`, rollout.MaxVersions),
 		Example: "  sudo tandem history",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client, err := apply.Connect(cmd.Context(), opts.socket, nil)

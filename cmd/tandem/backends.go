@@ -19,14 +19,13 @@ func newBackends() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "backends [POOL…]",
-		Short:   "show every backend, and why one gets no requests",
+		Short:   "show the state and load of each backend",
 		GroupID: groupShow,
-		Long: `Show the backends of all pools, or of the pools that you name: their state as all balancers
-see it (or --node alone), their load, and why one gets no requests. Then, for each pool:
-retries that were refused because the retry budget was spent, and ejected outliers.
+		Long: `Show the state and load of the backends in all pools, or in the pools that you name. If a
+backend gets no requests, the last column says why.
 
-Last come the apps that are in no pool: their member is gone, their check fails, or
-the pool does not accept them. 'tandem why BACKEND' explains one backend.`,
+The output also lists ejected outliers, retries denied by the retry budget, and apps that are
+not in any pool. For details of one backend, run 'tandem why BACKEND'.`,
 		Example: `  tandem backends
   tandem backends web --node lb2
   tandem backends --watch

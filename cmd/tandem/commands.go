@@ -27,43 +27,40 @@ var completeTime = 2 * time.Second
 
 const backendHelp = `
 
-BACKEND is a name or an address as in 'tandem status --verbose'. The host is enough (web1 for web1-3000)
-if only one backend fits; write POOL/BACKEND if it is in two pools. It applies on all
-balancers, also on those that join later, until you undo it; with a state directory also after
-a restart. 'tandem status --verbose' shows who did it and when.`
+BACKEND is a name or address from 'tandem backends', or a host name (web1 for web1-3000) if
+that is unambiguous. Use POOL/BACKEND to select one pool. The setting applies to all balancers
+until you undo it, and survives restarts if they have a state directory.`
 
 func newDrain() *cobra.Command {
-	return stateCommand("drain", "give a backend no new requests",
-		"Give a backend no new requests, and let those under way finish. It is still checked.\n'tandem ready' undoes it."+presentNote)
+	return stateCommand("drain", "stop sending new requests to a backend",
+		"Stop sending new requests to a backend, and let open ones finish. Health checks continue.\nThe command does not wait for the drain. Undo it with 'tandem ready'."+presentNote)
 }
 
-const presentNote = "\nIn a pool with failback \"all\" or \"never\", the present server's sessions end when another one takes over."
+const presentNote = "\n\nIn a pool with failback \"all\" or \"never\", the current writer's sessions are closed when\nanother server takes over."
 
 func backendMaint() *cobra.Command {
-	return stateCommand("maint", "take a backend, a pool, or this balancer (on, off) out of service",
-		"Give a backend no new requests, let those under way finish, and stop checking it.\n'tandem ready' undoes it; the backend is checked before it gets requests again.\nWith a pool's name, all its clients get the page for 503. Write 'POOL/*' if a backend has that name too.\n'tandem maint on' and 'off' are about this balancer itself."+presentNote)
+	return stateCommand("maint", "take a backend, pool or balancer out of service",
+		"Drain a backend and stop its health checks. Undo it with 'tandem ready'.\n\nIf you name a pool, all its requests get a 503; write 'POOL/*' if a backend has the same name.\nFor the balancer itself, use 'tandem maint on' and 'tandem maint off'."+presentNote)
 }
 
 func newReady() *cobra.Command {
-	return stateCommand("ready", "undo drain and maint of a backend, or maint of a pool",
-		"Give a backend requests again as soon as it is up. A weight set by hand stays.")
+	return stateCommand("ready", "put a backend or pool back into service",
+		"End a drain or maintenance. The backend gets requests as soon as it is healthy, and keeps\nany weight that you have set.")
 }
 
 func newDismiss() *cobra.Command {
 	cmd := doneCommand(&cobra.Command{
 		Use:     "dismiss APP|BALANCER…",
-		Short:   "stop reporting an app or a balancer that will not return",
+		Short:   "stop reporting an app or balancer that is gone for good",
 		GroupID: groupControl,
 		Args:    cobra.MinimumNArgs(1),
-		Long: `An app whose agent has vanished without leaving is trouble until it returns or is replaced.
-Dismiss it if it is gone for good. This applies on all balancers. If the app does return, it
-serves as before.
+		Long: `Stop reporting a failed app or balancer, on all balancers. A dismissed app can still rejoin.
 
-APP is a name or an address as in 'tandem backends', or a host (web1 for web1-3000). Write
-POOL/APP for the app in one pool, and 'POOL/*' for all failed apps of a pool.
+APP is a name or address from 'tandem backends', or a host name (web1 for web1-3000). Use
+POOL/APP to select one pool, or 'POOL/*' for all failed apps in a pool.
 
-BALANCER is the name of one that has failed or was stopped. Take it out of cluster.join, too.
-A voter is refused until it has left cluster.voters.`,
+BALANCER must have failed or stopped. Remove it from cluster.join too. If it is a voter,
+remove it from cluster.voters first.`,
 		Example: "  tandem dismiss web1-3000\n  tandem dismiss 'web/*'\n  tandem dismiss lb1",
 	}, func(ctx context.Context, c *api.Client, args []string) (api.Done, error) {
 		return eachBackend(args, func(name string) (api.Done, error) {
@@ -132,7 +129,8 @@ func newWeight() *cobra.Command {
 			_, err := parseWeight(args[1])
 			return err
 		},
-		Long:    "Set the weight of a backend, 1 to 256: its share of the requests beside the others, which\nhave 100 by default. \"own\" goes back to the weight that the backend itself announces." + backendHelp,
+		Long: `Set a backend's weight, from 1 to 256. The default is 100. Use "own" to restore the weight
+from the configuration or the agent.` + backendHelp,
 		Example: "  tandem weight web1 50\n  tandem weight web1 own",
 	}, func(ctx context.Context, c *api.Client, args []string) (api.Done, error) {
 		n, err := parseWeight(args[1])
@@ -236,26 +234,23 @@ func newHandover() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "handover",
-		Short:   "move the VIP to another balancer, losing no connection",
+		Short:   "move the VIPs to another balancer",
 		GroupID: groupControl,
 		Args:    cobra.NoArgs,
-		Long: `Move the VIPs to another balancer. New connections go there at once. The old balancer keeps
-its connections, which the new one forwards to it, and closes each after its next answer.
+		Long: `Move the VIPs to another balancer. Run this on any balancer. New connections go to the new one
+immediately. Existing connections get drain_time to finish on the old one; until they have, a
+second handover can only move the VIPs back.
 
-Without --to, each VIP group leaves the balancer that has it, so groups on different balancers
-may swap places. With --to, a group that is there already stays, which is no error. To take
-all groups off one balancer and keep them off, use 'tandem maint on'.
+Without --to, every VIP group moves, so groups on different balancers may swap places. To move
+all groups off a balancer and keep them off, use 'tandem maint on'.
 
-You can ask any balancer. The command ends when the new one is active. While the old one
-still has connections, the VIP can only go back to it.
+The command refuses if the other balancer lacks a VIP, frontend, certificate or pool that
+clients use. If existing connections cannot be preserved, it moves the VIPs anyway and tells
+you.
 
-If the VIPs cannot move without breaking connections, they move all the same, and the answer
-says so. But they stay if the other balancer lacks a VIP, a frontend, a certificate or a pool
-that the clients use, unless you add --force.
-
-With [[vrrp]], this also takes the VIPs from keepalived, to the balancer that you ask. On the
-active balancer it gives them to keepalived if no other balancer is heard, or with --to
-keepalived. Connections do not survive a move to or from keepalived.`,
+With [[vrrp]], the command takes the VIPs from keepalived. On the active balancer, it gives
+them to keepalived if you use --to keepalived or no other balancer is reachable. Connections
+do not survive a move to or from keepalived.`,
 		Example: `  tandem handover
   tandem handover --to lb2
   tandem handover --to lb2 --group mail
@@ -273,7 +268,7 @@ keepalived. Connections do not survive a move to or from keepalived.`,
 		},
 	}
 	opts.add(cmd)
-	cmd.Flags().StringVar(&to, "to", "", "the balancer that is to be active, or keepalived (default the best one)")
+	cmd.Flags().StringVar(&to, "to", "", "target balancer, or keepalived (default the best candidate)")
 	cmd.Flags().StringVar(&group, "group", "", "VIP group (default all)")
 	cmd.Flags().BoolVar(&force, "force", false, forceHelp)
 	completeFlag(cmd, "to", handoverTargets)
@@ -281,7 +276,7 @@ keepalived. Connections do not survive a move to or from keepalived.`,
 	return cmd
 }
 
-const forceHelp = "move the clients even to a balancer that would not serve all of them"
+const forceHelp = "hand over even if the target cannot serve all clients"
 
 func newMaint() *cobra.Command {
 	cmd := backendMaint()
@@ -304,21 +299,18 @@ func nodeMaint(on bool) *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "on",
-		Short: "hand the VIPs over, and take none until 'maint off'",
+		Short: "take this balancer out of service",
 		Args:  cobra.NoArgs,
-		Long: `Take this balancer out of service. Its VIPs are handed over first, without loss if that is
-possible. If no other balancer can take them, nothing changes; nor without --force if the
-other one would not serve all clients. From then on this balancer takes no VIP, even if all
-others fail; connections that it still has go on. With [[vrrp]], keepalived gets the VIPs if
-no other balancer is heard.
+		Long: `Hand over this balancer's VIPs and drain its connections. It then takes no VIP, even if all
+other balancers fail, until you run 'tandem maint off' or restart it.
 
-'tandem maint off', or a restart of the balancer, ends the maintenance. 'tandem status --verbose' shows
-it. With --node it is about another balancer.` + otherNodeHelp,
+The command refuses if no other balancer can take over and serve all clients. With [[vrrp]],
+keepalived gets the VIPs if no other balancer is reachable.` + otherNodeHelp,
 		Example: "  tandem maint on\n  tandem maint on --node lb2",
 	}
 	if !on {
-		cmd.Use, cmd.Short = "off", "let this balancer take the VIPs again"
-		cmd.Long = "End the maintenance of this balancer, or of --node. No VIP moves because of it, unless preempt\nis on and that balancer has the higher priority." + otherNodeHelp
+		cmd.Use, cmd.Short = "off", "put this balancer back into service"
+		cmd.Long = "Let this balancer become active again. It takes the VIPs back only if it is clearly\nhealthier than the active balancer, or has a higher priority with preempt on." + otherNodeHelp
 		cmd.Example = "  tandem maint off\n  tandem maint off --node lb2"
 	} else {
 		cmd.Flags().BoolVar(&force, "force", false, forceHelp)
@@ -336,14 +328,13 @@ it. With --node it is about another balancer.` + otherNodeHelp,
 		return printDone(cmd.OutOrStdout(), done, opts.json)
 	}
 	opts.add(cmd)
-	targetNodeFlag(cmd, &node, "the balancer (default the one that answers)")
+	targetNodeFlag(cmd, &node, "balancer to act on (default this one)")
 	return cmd
 }
 
 const otherNodeHelp = `
 
-Balancers accept commands from each other only if they have a balancer key (tandem keygen). The
-timeline shows who ran a command, and where.`
+--node requires a balancer key (see 'tandem keygen').`
 
 // targetNodeFlag adds a flag that sends a command to another balancer.
 func targetNodeFlag(cmd *cobra.Command, node *string, help string) {
@@ -354,12 +345,14 @@ func targetNodeFlag(cmd *cobra.Command, node *string, help string) {
 func newJoin() *cobra.Command {
 	return doneCommand(&cobra.Command{
 		Use:     "join SEED…",
-		Short:   "make a running balancer contact other members now",
+		Short:   "connect this balancer to other cluster members",
 		GroupID: groupControl,
 		Args:    cobra.MinimumNArgs(1),
-		Long: `Make the balancer on this host contact each SEED now: an address or a name, with a port if
-it is not 7946. One that answers is enough: it names all others. The seeds are not kept.
-Those of the configuration, and earlier members, are always tried again without this.`,
+		Long: `Make this balancer contact each SEED now. A seed is the address or host name of a cluster
+member, with a port if it is not 7946. One reachable seed is enough.
+
+These seeds are not saved. The balancer retries configured seeds and former members
+automatically.`,
 		Example: "  tandem join 192.168.42.12",
 	}, func(ctx context.Context, c *api.Client, args []string) (api.Done, error) { return c.Join(ctx, args) })
 }
@@ -370,18 +363,16 @@ const agentConfig = "/etc/tandem/agent.toml"
 func newLeave() *cobra.Command {
 	cmd := doneCommand(&cobra.Command{
 		Use:     "leave --socket AGENT",
-		Short:   "stop an agent and its apps, losing no request",
+		Short:   "drain and stop an agent and its apps",
 		GroupID: groupControl,
 		Args:    cobra.NoArgs,
-		Long: `Stop an agent gracefully, as SIGTERM does: its apps get no new requests, finish those
-under way, and are stopped; then the agent leaves the cluster and ends. This command returns
-when it has ended. After Ctrl-C the agent goes on leaving.
+		Long: `Drain an agent's apps, stop them, and shut the agent down, as SIGTERM does. The command waits
+until the agent has exited. Ctrl-C does not cancel the shutdown.
 
---socket is the socket of the agent. The default is TANDEM_SOCKET, which is set for an agent's
-own processes; else the socket that /etc/tandem/agent.toml names; else ` + api.DefaultSocket + `.
+The socket defaults to $TANDEM_SOCKET, which the agent sets for its own processes, then to the
+socket in /etc/tandem/agent.toml, and finally to ` + api.DefaultSocket + `.
 
-This is not for balancers: one leaves when you stop it (systemctl stop tandem), and hands its
-VIP over first. 'tandem maint on' takes one out of service without stopping it.`,
+For a balancer, use 'systemctl stop tandem' or 'tandem maint on' instead.`,
 		Example: "  tandem leave --socket /run/tandem-agent/agent.sock",
 	}, func(ctx context.Context, c *api.Client, _ []string) (api.Done, error) {
 		ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
@@ -407,12 +398,13 @@ VIP over first. 'tandem maint on' takes one out of service without stopping it.`
 func newEvent() *cobra.Command {
 	return doneCommand(&cobra.Command{
 		Use:     "event NAME [PAYLOAD]",
-		Short:   "send an event of your own to every member",
+		Short:   "send a custom event to all members",
 		GroupID: groupControl,
 		Args:    cobra.RangeArgs(1, 2),
-		Long: `Send an event to every balancer and agent. Each gets it exactly once for each command. The
-command returns when all have it, or names those that have not. NAME has letters, digits, dots, underscores and dashes; the payload at
-most 8 KiB. Each member writes it to its log, but not the payload.`,
+		Long: `Send an event to every balancer and agent. Each receives it once, and logs it without the
+payload. The command waits for delivery, and lists any members that it could not reach.
+
+NAME may contain letters, digits, dots, underscores and dashes. PAYLOAD is limited to 8 KiB.`,
 		Example: "  tandem event deploy v1.2.3",
 	}, func(ctx context.Context, c *api.Client, args []string) (api.Done, error) {
 		e := api.Event{Name: args[0]}
@@ -441,15 +433,14 @@ func newRelease() *cobra.Command {
 	var socket string
 	cmd := &cobra.Command{
 		Use:     "release [VIP…]",
-		Short:   "remove what a killed balancer left on this host",
+		Short:   "clean up after a balancer that was killed",
 		GroupID: groupSetup,
-		Long: `Remove what a killed balancer left on this host: its VIPs, their routes, and its nftables
-tables, which keep the kernel from answering for the VIPs. Name the VIPs if the balancer ran
-without nftables, or if one is an IPv6 address with a prefix.
+		Long: `Remove the VIPs, routes and nftables tables that a killed balancer left on this host. You need
+this only if another program will use the VIP here: a balancer cleans up when it starts and
+when it stops normally.
 
-You need this only if no balancer will run here any more, and another program on this host
-is to use the VIP. Otherwise the next 'tandem lb' cleans up. A balancer that was stopped
-gracefully leaves nothing.`,
+List the VIPs if the balancer ran without nftables, or if a VIP is an IPv6 address with a
+prefix.`,
 		Example: "  tandem release 192.168.42.42",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var vips []netip.Addr
@@ -470,6 +461,6 @@ gracefully leaves nothing.`,
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&socket, "socket", api.DefaultSocket, "control socket of the balancer that must not be running")
+	cmd.Flags().StringVar(&socket, "socket", api.DefaultSocket, "control socket, used to check that the balancer is not running")
 	return cmd
 }

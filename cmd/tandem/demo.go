@@ -23,18 +23,15 @@ func newDemo() *cobra.Command {
 		GroupID: groupRun,
 		Example: "  tandem demo\n  tandem demo --keep",
 		Args:    cobra.NoArgs,
-		Long: `Build a network of namespaces on this machine: two balancers with a VIP, three web
-apps, a client. Then cut the active balancer's power under load, bring it back,
-stop and start an app, shut a balancer down, and print what the client saw.
+		Long: `Start two balancers, three apps and a client in network namespaces. Under load, cut the active
+balancer's power, restore it, restart an app and shut down a balancer. Then print what the
+client saw.
 
-It needs no root, no Docker and no other program, changes nothing outside its own
-namespaces, and cleans up after itself.
+The demo needs no root or other software, and changes nothing outside its namespaces. Where
+namespaces are not allowed, as in a default container, it shows one failover on loopback
+without moving an address; --full and --keep fail there.
 
-Where namespaces are not allowed, as in a default container, it shows one failover on
-loopback instead, in which no address moves. With --full or --keep it fails there.
-
-On a busy machine it takes longer. If the machine's own delays explain a bad result,
-it says that the machine is too busy, and exits with 1.`,
+If the machine is too busy for a valid result, the demo says so and exits with 1.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			err := lab.Preflight()
 			if problem, ok := errors.AsType[*lab.Problem](err); ok && !full && !opt.Keep {
@@ -64,8 +61,8 @@ it says that the machine is too busy, and exits with 1.`,
 	}
 	f := cmd.Flags()
 	f.BoolVar(&opt.JSON, "json", false, "print the result as JSON and nothing else")
-	f.BoolVar(&full, "full", false, "fail where only the demo on loopback could run")
-	f.BoolVar(&opt.Keep, "keep", false, "leave everything running afterwards, to look around")
+	f.BoolVar(&full, "full", false, "fail if network namespaces are unavailable")
+	f.BoolVar(&opt.Keep, "keep", false, "keep the demo running afterwards")
 	return cmd
 }
 

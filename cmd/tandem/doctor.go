@@ -34,28 +34,23 @@ func newDoctor() *cobra.Command {
 		Short:   "check this host and its network for problems",
 		GroupID: groupSetup,
 		Args:    cobra.NoArgs,
-		Long: `Check this host and its network before you start a balancer, or while it runs. Each finding
-says what is there, why it matters and what to do. It checks:
+		Long: `Check this host and its network, and suggest a fix for each problem. Run it as root, whether
+or not a balancer is running. It checks:
 
-  - rights, kernel, limits, clocks and ports that are taken
-  - the interface and subnet of the VIPs, and which hosts answer for them
-  - other VRRP routers on the network, and whether [[vrrp]] matches them
-  - whether the other balancers answer, hear this one, and get large packets
-  - keys and configurations that differ
-  - what 'tandem status' reports as trouble, such as voters and backends that are missing
-  - MySQL servers whose check only connects
+  - privileges, kernel features, limits, clocks and port conflicts
+  - each VIP's interface and subnet, and which hosts answer for it
+  - other VRRP routers, and whether [[vrrp]] matches them
+  - connectivity and MTU between the balancers
+  - mismatched keys and configurations
+  - problems that 'tandem status' reports
+  - MySQL servers that have only a TCP health check
 
-Nothing is changed. It sends an ARP probe for each VIP, and connects to the other balancers
-and pings them. It connects to backends of TCP services, and tries to log in to those that
-greet like MySQL. The VIPs and balancers are those of the configuration, or of the flags, which
-are the same as for 'tandem lb'.
+It changes nothing, but it sends ARP probes, contacts the other balancers and TCP backends,
+and tries to log in to MySQL servers. It reads the configuration file, or the same flags as
+'tandem lb'. Warnings alone do not make it fail.
 
-The exit code is 0 if there is no error; warnings do not count. Run it as root: otherwise it
-cannot check everything, and says so.
-
-On a host that is set up only for an agent, it checks the apps of agent.toml instead.
-With --docker it only shows what 'tandem agent --docker' would announce, and why it would
-leave other containers out.`,
+On an app server, it checks the apps in agent.toml instead. With --docker, it shows which
+containers an agent would register, and why it would skip the others.`,
 		Example: `  sudo tandem doctor
   sudo tandem doctor --vip 192.168.42.42 --join 192.168.42.12
   sudo tandem doctor --docker
@@ -101,8 +96,8 @@ leave other containers out.`,
 	f.StringVarP(&file, "config", "c", "", "configuration file (default "+defaultConfig+", if it is there)")
 	nodeFlags(f, &flags.Overrides)
 	f.AddFlagSet(cluster)
-	dockerFlag(f, &docker, "look at this host's containers instead")
-	f.DurationVar(&listen, "wire", 3*time.Second, "how long to listen on the wire")
+	dockerFlag(f, &docker, "check this host's containers instead")
+	f.DurationVar(&listen, "wire", 3*time.Second, "how long to listen for network traffic")
 	return cmd
 }
 
@@ -123,7 +118,7 @@ const defaultDocker = "/run/docker.sock"
 
 // dockerFlag adds --docker. Without a value it means the default socket.
 func dockerFlag(f *pflag.FlagSet, socket *string, usage string) {
-	f.StringVar(socket, "docker", "", usage+"; another socket is --docker=PATH")
+	f.StringVar(socket, "docker", "", usage+"; use --docker=PATH for another socket")
 	f.Lookup("docker").NoOptDefVal = defaultDocker
 }
 

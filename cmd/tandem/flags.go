@@ -33,7 +33,7 @@ func nodeFlag(cmd *cobra.Command, node *string) {
 type watchFlag struct{ watch bool }
 
 func (a *watchFlag) add(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&a.watch, "watch", false, "show it again every second, until Ctrl-C; with --json one object a line")
+	cmd.Flags().BoolVar(&a.watch, "watch", false, "refresh every second; with --json, print one object per line")
 }
 
 // run calls show once, or repeatedly until Ctrl-C or SIGTERM, which is not an error.

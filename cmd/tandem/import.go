@@ -33,27 +33,21 @@ func newImport() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "import FILE…",
-		Short:   "turn haproxy.cfg and keepalived.conf into a configuration",
+		Short:   "convert haproxy.cfg and keepalived.conf",
 		GroupID: groupSetup,
 		Args:    cobra.MinimumNArgs(1),
-		Long: `Read haproxy.cfg, keepalived.conf or both, and write a Tandem configuration that does the
-same to standard output. The report on standard error says what became of each line:
-"changed" lines now mean something slightly different, and "left" lines have no counterpart.
---all also lists the lines that were converted. A warning follows if 'tandem check' would
-refuse the result, as for a private key that every user may read.
+		Long: `Convert haproxy.cfg, keepalived.conf or both, and print the Tandem configuration. A report on
+standard error marks lines as "changed" if they now behave slightly differently, or "left" if
+they were left out. Afterwards, create the keys with 'tandem keygen'.
 
---compare tests the result, if haproxy is installed: it starts HAProxy with the old file and
-Tandem with the new one, in namespaces with a mock in place of each server. It sends both the
-same requests, shows where clients or servers see a difference, and lists what it could not
-ask. It needs no root, but must be able to read the certificates.
+The exit code is 1 if a line was left out, unless it is harmless, such as tuning. Once you
+have dealt with such a line, pass --accept FILE:LINE.
 
-Variables in the files come from the environment of this command, so run it with that of the
-service (systemd: EnvironmentFile). Relative names of certificates and other files are looked
-up beside the file that names them.
+--compare runs HAProxy and Tandem against mock servers, sends both the same requests, and
+shows the differences. It needs haproxy and read access to the certificates, but not root.
 
-The exit code is 1 if anything is left out of either file, unless it is known to be harmless,
-as tuning is. When you have dealt with such a line, accept it by --accept FILE:LINE.
-Repeat the flag for each line. Then make the key files: tandem keygen.`,
+If the files use environment variables, set them as the service does. Relative paths are
+resolved from the file that contains them.`,
 		Example: `  tandem import /etc/haproxy/haproxy.cfg /etc/keepalived/keepalived.conf > tandem.toml
   tandem import --compare /etc/haproxy/haproxy.cfg > tandem.toml
   tandem import --node lb1 keepalived.conf`,
@@ -110,9 +104,9 @@ Repeat the flag for each line. Then make the key files: tandem keygen.`,
 	f := cmd.Flags()
 	f.StringVar(&node, "node", "", "name of the balancer that keepalived.conf is from, for its priority")
 	f.BoolVar(&asJSON, "json", false, "print configuration and report as JSON")
-	f.BoolVar(&all, "all", false, "report what was taken, too")
-	f.BoolVar(&comparison, "compare", false, "ask HAProxy and Tandem the same requests, and show what differs")
-	f.StringArrayVar(&accepted, "accept", nil, "a line, as FILE:LINE, whose loss you agree to; repeat it for each line")
+	f.BoolVar(&all, "all", false, "also list the lines that were converted")
+	f.BoolVar(&comparison, "compare", false, "send the same requests to HAProxy and Tandem, and show the differences")
+	f.StringArrayVar(&accepted, "accept", nil, "accept that FILE:LINE is left out; may be repeated")
 	return cmd
 }
 

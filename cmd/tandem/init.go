@@ -26,23 +26,18 @@ func newInit() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "init",
-		Short:   "set up a pair of balancers: configuration, keys, and the second machine",
+		Short:   "set up a pair of balancers, or invite another host",
 		GroupID: groupSetup,
 		Args:    cobra.NoArgs,
-		Long: `Write a small configuration for this network, and both keys. The VIP is a free address of
-the subnet, which is checked on the wire; --vip names another. Keep your DHCP server from
-giving it to others.
+		Long: `Create a configuration and keys, with a free address in this subnet as the VIP. Exclude that
+address from your DHCP range.
 
-Then init prints a command for the second machine, and waits for it. With the token in that
-command the second machine gets the same files. The token works once, and only while init
-waits. 'tandem init --invite' prints another one, also for a third machine.
+init then prints a command to run on the second host, which copies the files there. The token
+in that command works once, and only while init is waiting. Use --invite to get another token.
+Add --app-port to invite an app server, which gets only the gossip key and an agent.toml.
 
-The second machine also gets the certificates and pages that the configuration names. A
-configuration that exists is not overwritten, unless it has only comments, as the package's
-has. If systemd lacks the unit or its users, they are installed. Nothing is started.
-
-With --app-port the invited machine has an app. It gets only the gossip key, and an
-agent.toml that announces this port.`,
+init installs the systemd unit, its users and /usr/bin/tandem if they are missing. It starts
+nothing, and never overwrites existing settings.`,
 		Example: `  sudo tandem init
   echo TOKEN | sudo tandem init --join
   sudo tandem init --invite
@@ -72,14 +67,14 @@ agent.toml that announces this port.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&s.Dir, "dir", "/etc/tandem", "directory of the configuration and the keys")
-	f.StringVar(&s.VIP, "vip", "", "address that clients use (default a free one of the subnet)")
-	f.StringVar(&s.Interface, "interface", "", "interface of the clients' network (default the one of --vip, or of the default route)")
+	f.StringVar(&s.VIP, "vip", "", "virtual IP address (default a free address in the subnet)")
+	f.StringVar(&s.Interface, "interface", "", "client-facing interface (default chosen by --vip or the default route)")
 	f.StringVar(&s.Pool, "pool", "web", "pool that the apps join")
 	f.BoolVar(&join, "join", false, "get the files from the first machine; the token is read from standard input")
-	f.BoolVar(&inviting, "invite", false, "write no new configuration, and wait for a further machine")
-	f.Uint16Var(&s.AppPort, "app-port", 0, "with --invite or --join: the new machine is no balancer, but has an app on this port")
-	f.DurationVar(&s.Wait, "wait", 15*time.Minute, "how long to wait for the second machine; 0: not at all")
-	f.Uint16Var(&s.Port, "port", 7946, "TCP port on which to wait; 7948 if that is taken, or else a free one")
+	f.BoolVar(&inviting, "invite", false, "invite another host to the existing cluster")
+	f.Uint16Var(&s.AppPort, "app-port", 0, "with --invite or --join: set up an app server whose app uses this port")
+	f.DurationVar(&s.Wait, "wait", 15*time.Minute, "how long to wait for the other host; 0 skips the invitation")
+	f.Uint16Var(&s.Port, "port", 7946, "TCP port for the invitation; if it is in use, 7948 or any free port")
 	cmd.MarkFlagsMutuallyExclusive("join", "invite")
 	return cmd
 }

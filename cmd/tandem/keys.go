@@ -17,32 +17,30 @@ import (
 func newKeys() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "keys",
-		Short:   "show and rotate the gossip keys of the whole cluster",
+		Short:   "list and rotate the cluster's gossip keys",
 		GroupID: groupSetup,
-		Long: `Replace the gossip key while the cluster runs. You can ask any balancer; it passes each step
-on to all members. The steps are always the same:
+		Long: `Rotate the gossip key without downtime. Run these steps on any balancer:
 
-  tandem keygen new.key         make a new key
-  tandem keys add new.key       every member accepts it, beside the old one
-  tandem keys use FINGERPRINT   every member encrypts with it
-  tandem keys remove OLD        no member accepts the old one any more
+  tandem keygen new.key         create a key
+  tandem keys add new.key       accept it on all members
+  tandem keys use FINGERPRINT   encrypt with it
+  tandem keys remove OLD        stop accepting the old key
 
-A step that would cut a member off is refused, and names that member. Members that are away
-during the change cannot come back with the old key: before the last step, put the new key in
-place of the old one in the gossip key file of every machine. Keep its line that begins with
-"balancer". After the last step run 'tandem apply', or 'tandem reload' on every balancer.
-Keys are named by their fingerprints and never shown.
+Before the last step, replace the old key in the gossip key file on every host, including
+offline ones. Keep the line that starts with "balancer". After the last step, run
+'tandem apply', or 'tandem reload' on every balancer. Tandem refuses any step that would cut
+off a running member.
 
-After a restart a balancer with state_dir, and an agent with --keyring, still use the new
-keys. Others (KEPT is "no") read their key file again. If that file has changed since the
-last start, it always wins.`,
+Balancers with state_dir and agents with --keyring remember the new keys after a restart.
+Other members (KEPT is "no") read their key file again. A key file that has changed since the
+last start always takes precedence.`,
 		Example: "  tandem keys list\n  tandem keys add new.key",
 		Args:    cobra.NoArgs,
 		RunE:    func(*cobra.Command, []string) error { return usage("say what to do: list, add, use or remove") },
 	}
 	list := keysCommand("list", "show which keys each member has", cobra.NoArgs,
 		func([]string) ([]api.KeyCommand, error) { return []api.KeyCommand{{Do: "list"}}, nil })
-	add := keysCommand("add FILE", "make every member accept the keys in a file, too", cobra.ExactArgs(1), func(args []string) ([]api.KeyCommand, error) {
+	add := keysCommand("add FILE", "add the keys in a file to every member", cobra.ExactArgs(1), func(args []string) ([]api.KeyCommand, error) {
 		keys, err := config.ReadKeys("FILE", args[0])
 		var commands []api.KeyCommand
 		for _, k := range keys {
@@ -56,8 +54,8 @@ last start, it always wins.`,
 		}
 	}
 	cmd.AddCommand(list, add,
-		keysCommand("use FINGERPRINT", "make every member encrypt with a key that all have", cobra.ExactArgs(1), named("use")),
-		keysCommand("remove FINGERPRINT", "make every member reject a key", cobra.ExactArgs(1), named("remove")))
+		keysCommand("use FINGERPRINT", "switch every member to a key that you have added", cobra.ExactArgs(1), named("use")),
+		keysCommand("remove FINGERPRINT", "remove a key from every member", cobra.ExactArgs(1), named("remove")))
 	return cmd
 }
 
@@ -66,7 +64,7 @@ func keysCommand(use, short string, args cobra.PositionalArgs, commands func([]s
 	var opts clientFlags
 	cmd := &cobra.Command{
 		Use: use, Short: short, Args: args,
-		Long:    "One of the steps that 'tandem keys --help' explains: " + short + ".\nPrint which keys each member has afterwards.",
+		Long:    "This step of a key rotation (see 'tandem keys --help') will\n" + short + ". The output lists keys by fingerprint.",
 		Example: "  tandem keys " + strings.NewReplacer("FILE", "new.key", "FINGERPRINT", "0b6c5a8d1e2f3a4b").Replace(use),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			list, err := commands(args)
@@ -110,25 +108,20 @@ func newKeygen() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "keygen [FILE…]",
-		Short:   "make keys",
+		Short:   "generate keys",
 		GroupID: groupSetup,
-		Long: `Make a key in each FILE, which only its owner can read. Existing files stay as they are.
-Without FILE, make both keys of a cluster in the current directory:
+		Long: `Write a new key to each FILE, readable only by its owner. Existing keys are not overwritten.
+Without FILE, create both cluster keys in the current directory:
 
-  gossip.key    encrypts gossip: copy it to every balancer and every agent
-  balancer.key  authorizes moving the VIP: copy it only to the balancers
+  gossip.key    encrypts gossip; copy it to every balancer and agent
+  balancer.key  authorizes moving the VIP; copy it only to the balancers
 
-'tandem lb' takes them as gossip_key_file and balancer_key_file, or with
---gossip-key-file and --balancer-key-file. 'tandem keys' replaces the gossip key while the
-cluster runs.
+For 'tandem logs' to work, the gossip key file must also contain the public half of the
+balancer key. keygen adds it if both files are in one directory, with "gossip" and "balancer"
+in their names. Otherwise, append the output of --public yourself.
 
-An agent shows its log only to balancers. It knows them by the public half of the balancer key:
-a line in the gossip key file that begins with "balancer". keygen adds that line if both files
-are in one directory and have "gossip" and "balancer" in their names. Otherwise --public prints
-it, and you add it to the gossip key file.
-
---witness makes the key of a voter of policy "safety" from the balancer key, in FILE or in
-witness.key. Copy it only to that witness.`,
+--witness derives a witness's key from the balancer key, and writes it to FILE or witness.key.
+Copy it only to that witness.`,
 		Example: `  tandem keygen
   tandem keygen new-gossip.key
   tandem keygen --public balancer.key >> gossip.key
@@ -164,8 +157,8 @@ witness.key. Copy it only to that witness.`,
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	cmd.Flags().StringVar(&public, "public", "", "print the public line of each key in this balancer key file, and make nothing")
-	cmd.Flags().StringVar(&witness, "witness", "", "make the key of the witness that has this name among the voters")
+	cmd.Flags().StringVar(&public, "public", "", "only print the public half of each key in this balancer key file")
+	cmd.Flags().StringVar(&witness, "witness", "", "generate a key for the witness with this name")
 	cmd.Flags().StringVar(&balancerKeyFile, "balancer-key-file", "balancer.key", "with --witness: file with the balancer key")
 	cmd.MarkFlagsMutuallyExclusive("witness", "public")
 	return cmd

@@ -25,18 +25,16 @@ func newLB() *cobra.Command {
 		Short:   "run a balancer",
 		GroupID: groupRun,
 		Args:    cobra.NoArgs,
-		Long: `Run a balancer. It finds the other balancers and the apps. The balancers agree which one is
-active; that one holds the VIP, and passes requests on to the apps. The command stays in the
-foreground and logs to standard error.
+		Long: `Run a balancer in the foreground, logging to standard error.
 
-The settings come from a file or from flags. Only --name, --interface, --priority, --advertise
-and --log-level can be used together with --config. Without any other flag, the file is
-` + defaultConfig + `, which 'tandem init' writes.
+Configure it with either a file or flags. The default file is ` + defaultConfig + `. Only --name,
+--interface, --priority, --advertise and --log-level can be combined with a file.
 
-SIGTERM hands the VIP over, waits until the connections have ended (drain_time at most) and
-stops. It stops at once if no other balancer can take over, or at a second SIGTERM.
-SIGHUP loads the file again, as 'tandem reload' does.
-SIGUSR1 reopens the access log, for log rotation.`,
+  SIGTERM  hands over the VIP, drains for up to drain_time, and exits
+  SIGHUP   reloads the configuration
+  SIGUSR1  reopens the access log
+
+The balancer exits without draining on a second SIGTERM, or if no peer can take over.`,
 		Example: `  tandem lb --vip 192.168.42.42 --join 192.168.42.11,192.168.42.12 --listen :80 --pool web
   tandem lb --config /etc/tandem/tandem.toml`,
 		RunE: func(*cobra.Command, []string) error {
@@ -65,18 +63,18 @@ SIGUSR1 reopens the access log, for log rotation.`,
 // clusterFlags returns the flags that replace a file.
 func clusterFlags(flags *config.Flags) *pflag.FlagSet {
 	f := pflag.NewFlagSet("", pflag.ContinueOnError)
-	f.StringSliceVar(&flags.VIPs, "vip", nil, "address that clients use and the active balancer holds")
+	f.StringSliceVar(&flags.VIPs, "vip", nil, "virtual IP address")
 	f.StringSliceVar(&flags.Join, "join", nil, "balancers to join: addresses or names")
 	f.StringSliceVar(&flags.Listen, "listen", nil, "where the proxy listens (default :80)")
 	f.StringVar(&flags.Pool, "pool", "", "pool that serves the requests")
-	f.StringSliceVar(&flags.Backends, "backend", nil, "apps that do not join by themselves: address:port")
+	f.StringSliceVar(&flags.Backends, "backend", nil, "static backends, as address:port")
 	f.StringVar(&flags.Check, "check", "", `how apps are checked: "tcp" or the path of an HTTP check (default tcp)`)
 	f.StringVar(&flags.Gossip, "gossip", "", "address:port of gossip (default all addresses, 7946)")
 	f.StringVar(&flags.GossipKeyFile, "gossip-key-file", "", "file with the key that encrypts gossip")
 	f.StringVar(&flags.BalancerKeyFile, "balancer-key-file", "", "file with the key that signs messages between balancers")
 	f.StringVar(&flags.AdvertPort, "advert-port", "", "UDP port of adverts (default 7947)")
 	f.StringVar(&flags.AdvertInterval, "advert-interval", "", "time between adverts, 5ms to 10s (default 20ms)")
-	f.StringVar(&flags.StateDir, "state", "", "directory for what is remembered: members, gossip keys and timeline (default systemd's StateDirectory, else none)")
+	f.StringVar(&flags.StateDir, "state", "", "state directory for members, gossip keys and the timeline (default systemd's StateDirectory, if any)")
 	f.StringVar(&flags.Status, "status", "", `address:port of the status page and metrics, or "off" (default all addresses, 1936)`)
 	return f
 }
@@ -141,12 +139,12 @@ func newCheck() *cobra.Command {
 	var agents bool
 	cmd := &cobra.Command{
 		Use:     "check [FILE]",
-		Short:   "check a configuration file",
+		Short:   "validate a configuration file",
 		GroupID: groupSetup,
 		Args:    cobra.MaximumNArgs(1),
-		Long: `Read a configuration file and report everything that is wrong with it: the line, and how to
-correct it. As root it also checks that the balancer's own user can read the keys and
-certificates. Without FILE it reads the one that 'tandem init' has written on this machine.`,
+		Long: `Report every error in a configuration file, with its line and a suggested fix. As root, also
+check that the balancer's user can read the keys and certificates. The default is the file
+that 'tandem init' wrote on this host.`,
 		Example: "  tandem check\n  tandem check /etc/tandem/tandem.toml\n  tandem check --agent /etc/tandem/agent.toml",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
@@ -186,6 +184,6 @@ certificates. Without FILE it reads the one that 'tandem init' has written on th
 			return err
 		},
 	}
-	cmd.Flags().BoolVar(&agents, "agent", false, "it is an agent's file, not a balancer's")
+	cmd.Flags().BoolVar(&agents, "agent", false, "validate an agent's configuration")
 	return cmd
 }

@@ -19,14 +19,13 @@ func newLogs() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "logs [NODE…]",
-		Short:   "show what the apps have printed",
+		Short:   "show the output of apps that agents run",
 		GroupID: groupShow,
-		Long: `Show the newest lines that apps have printed, of the agents that you name or of all. The
-balancer on this host fetches them. Each agent keeps the newest 256 KiB (keep_bytes in its
-file). With --follow it goes on, until Ctrl-C.
+		Long: `Show recent app output from all agents, or from those that you name. Run this on a balancer.
+Each agent keeps the last 256 KiB (keep_bytes).
 
-An agent shows its log only if gossip is encrypted, and only to balancers. It knows them by
-the public half of the balancer key in its gossip key file (see 'tandem keygen --help').`,
+The agents need a gossip key file that includes the public half of the balancer key. See
+'tandem keygen --help'.`,
 		Example: `  tandem logs web1 --follow
   tandem logs --last 20 --process app`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -45,8 +44,8 @@ the public half of the balancer key in its gossip key file (see 'tandem keygen -
 	}
 	opts.add(cmd)
 	f := cmd.Flags()
-	f.BoolVarP(&follow, "follow", "f", false, "go on with what is printed, until interrupted")
-	f.IntVar(&query.Last, "last", 100, "how many of the newest lines to show for each agent")
-	f.StringVar(&query.Process, "process", "", "only of this process")
+	f.BoolVarP(&follow, "follow", "f", false, "keep printing new lines")
+	f.IntVar(&query.Last, "last", 100, "number of lines to show per agent")
+	f.StringVar(&query.Process, "process", "", "show only this process")
 	return cmd
 }

@@ -18,12 +18,11 @@ func newMembers() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "members",
-		Short:   "show the members of the cluster, and their versions",
+		Short:   "list the cluster members and their versions",
 		GroupID: groupShow,
 		Args:    cobra.NoArgs,
-		Long: `Show the members of the cluster as the balancer on this host sees them, or --node. Below
-are the apps that are in no pool, with the reason. With --watch print a line for each
-member, and then one for each change, until Ctrl-C; with --json each line is an object.`,
+		Long: `List the balancers and agents in the cluster. Apps that are not in any pool are listed below
+them, with the reason.`,
 		Example: "  tandem members\n  tandem members --watch --json\n  tandem members --node lb2",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client := api.NewClient(opts.socket)
@@ -36,8 +35,8 @@ member, and then one for each change, until Ctrl-C; with --json each line is an 
 		},
 	}
 	opts.add(cmd)
-	cmd.Flags().BoolVar(&watch, "watch", false, "go on, and print each change")
-	cmd.Flags().StringVar(&node, "node", "", "as this balancer sees them (default the one that answers)")
+	cmd.Flags().BoolVar(&watch, "watch", false, "keep printing changes; with --json, one object per line")
+	cmd.Flags().StringVar(&node, "node", "", "show the view of this balancer (default the local one)")
 	completeFlag(cmd, "node", peerNames)
 	return cmd
 }

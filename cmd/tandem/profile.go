@@ -18,13 +18,20 @@ func newProfile() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:       "profile cpu|heap|goroutine [PROCESS]",
-		Short:     "write a profile of a process, for 'go tool pprof'",
+		Short:     "profile a process, for 'go tool pprof'",
 		GroupID:   groupShow,
 		Args:      cobra.RangeArgs(1, 2),
 		ValidArgs: []string{string(profile.CPU), string(profile.Heap), string(profile.Goroutine)},
-		Long: `Write a profile of one process of this host's balancer to standard output. Only root may
-do that. PROCESS is keeper, control, proxy, runner, acme, applier, speaker or a process id,
-and by default the serving proxy. With an agent's socket, the profile is of that agent.`,
+		Long: `Write a profile of a local process to standard output. This requires root. A process can take
+one profile at a time.
+
+  cpu        where it spends CPU time during the next --seconds
+  heap       its memory at a recent garbage collection, possibly minutes ago
+  goroutine  the stacks of all goroutines
+
+PROCESS is proxy (the default), keeper, control, runner, acme, applier, speaker, or a PID from
+'tandem status --json'. To profile an agent, set agent.socket, restart the agent, and pass
+that path to --socket.`,
 		Example: `  tandem profile cpu --seconds 20 > cpu.pprof
   tandem profile heap control > heap.pprof`,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -38,21 +38,19 @@ func newRehearse() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "rehearse",
-		Short:   "disturb the pair on purpose, and report what users noticed",
+		Short:   "test failover on the live pair, and measure each outage",
 		GroupID: groupControl,
 		Args:    cobra.NoArgs,
-		Long: `Go through the faults that this pair is built for, before they come by themselves. A client on
-the machine of an app asks for a page at the VIP all the time. Meanwhile the VIP is handed over
-and back, a backend is drained, one is stopped and one is cut off; then the active balancer
-loses its proxy, its links and its keeper. The report compares each outage with the documents,
-and says what to fix first. The exit code is 1 if a step failed or was slower than documented.
+		Long: `Inject faults into the live pair while a test client on an app server sends requests to the
+VIP. The rehearsal hands the VIP over and back, and drains, stops and disconnects a backend.
+It then fails the active balancer's proxy, links and keeper process. The exit code is 1 if a
+step fails or an outage is longer than documented.
 
-Nothing is done before you agree, nor while the pair is not fit. The rehearsal stops at the
-first thing that is not as it should be, and at Ctrl-C, and puts everything back. Each
-disturbance also ends by itself, on the machine where it is, even if this command is killed.
+It asks for confirmation, and runs only on a healthy pair. On any unexpected result or Ctrl-C,
+it stops and restores everything. Each fault also expires by itself if the command is killed.
 
-Run it on a balancer, as root; the balancers need a balancer key. --every has systemd repeat
-it, in working hours.`,
+Run it as root on a balancer. It requires a balancer key. --every schedules regular rehearsals
+during working hours.`,
 		Example: `  sudo tandem rehearse --dry-run
   sudo tandem rehearse
   sudo tandem rehearse --only switch,power --url https://www.example.com/login
@@ -106,11 +104,11 @@ it, in working hours.`,
 	opts.add(cmd)
 	f := cmd.Flags()
 	f.StringSliceVar(&only, "only", nil, "only these steps: "+strings.Join(rehearse.Names(), ", "))
-	f.StringVar(&url, "url", "", "page to ask for at the VIP (default the first site that is served)")
+	f.StringVar(&url, "url", "", "URL to request at the VIP (default the first site served)")
 	f.StringVar(&urlFile, "url-file", "", "file with that URL, so that a password in it stays out of the process list")
-	f.BoolVar(&yes, "yes", false, "do not ask")
-	f.BoolVar(&dry, "dry-run", false, "say what would be done, and do nothing")
-	f.StringVar(&every, "every", "", "have systemd repeat it every 7d, 30d or 90d; \"never\" ends that")
+	f.BoolVar(&yes, "yes", false, "skip the confirmation")
+	f.BoolVar(&dry, "dry-run", false, "show the steps without running them")
+	f.StringVar(&every, "every", "", "install a systemd timer: 7d, 30d or 90d; \"never\" removes it")
 	f.StringVar(&unitDir, "unit-dir", "/etc/systemd/system", "where --every puts its units")
 	f.Lookup("unit-dir").Hidden = true
 	cmd.MarkFlagsMutuallyExclusive("url", "url-file")

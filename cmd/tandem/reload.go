@@ -27,22 +27,19 @@ func newReload() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "reload",
-		Short:   "bring the changed configuration into effect, losing no request",
+		Short:   "reload a balancer's configuration file",
 		GroupID: groupControl,
 		Args:    cobra.NoArgs,
-		Long: `Have the balancer on this host, or --node, load its configuration file and key files
-again, as SIGHUP does. Either all of it takes effect or nothing does: after an error in the
-file, an address that is taken, or a change that needs a restart (each is named) everything
-stays as it was. Connections go on. Backends that stay keep their state and counters; new
-ones are checked before they get requests.
+		Long: `Reload this balancer's configuration and key files, as SIGHUP does. Backends keep their state
+and counters, and new ones are checked before they get requests. Nothing changes if the file
+has an error, an address is in use, or a change needs a restart.
 
-With --node all every balancer reloads, one after the other. Each first says what would
-change; if one refuses, none reloads. Each loads its own file. Differences that remain are
-named, and the command fails if one balancer would not serve the clients of another.` + otherNodeHelp + `
+With --node all, each balancer reloads its own file; if one rejects its file, none reloads.
+The command lists any remaining differences, and fails if they would affect clients after a
+failover.` + otherNodeHelp + `
 
-With --proxy the configuration stays the same, and a new proxy process replaces the one that
-serves, on the same listening sockets. The old one takes no new connections, closes each
-that it has after its next answer, and ends when none is left, or after drain_time.`,
+--proxy starts a new proxy process on the same sockets, without reloading the configuration.
+The old process drains its connections for up to drain_time.`,
 		Example: `  tandem reload --dry-run
   tandem reload
   tandem reload --node all
@@ -61,8 +58,8 @@ that it has after its next answer, and ends when none is left, or after drain_ti
 	}
 	opts.add(cmd)
 	cmd.Flags().BoolVar(&dry, "dry-run", false, "only show what would change")
-	cmd.Flags().BoolVar(&proxy, "proxy", false, "replace the proxy process, and leave the configuration")
-	targetNodeFlag(cmd, &node, "the balancer, or all of them (default the one that answers)")
+	cmd.Flags().BoolVar(&proxy, "proxy", false, "replace the proxy process without reloading the configuration")
+	targetNodeFlag(cmd, &node, "balancer to reload, or all (default this one)")
 	cmd.MarkFlagsMutuallyExclusive("dry-run", "proxy")
 	return cmd
 }

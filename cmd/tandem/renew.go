@@ -12,7 +12,7 @@ func newRenew() *cobra.Command {
 	var newKey bool
 	cmd := doneCommand(&cobra.Command{
 		Use:     "renew [--new-key [NAME...]]",
-		Short:   "repeat failed orders of certificates now, or replace their keys",
+		Short:   "retry failed certificate orders, or replace certificate keys",
 		GroupID: groupControl,
 		Args: func(cmd *cobra.Command, names []string) error {
 			if newKey {
@@ -20,12 +20,12 @@ func newRenew() *cobra.Command {
 			}
 			return cobra.NoArgs(cmd, names)
 		},
-		Long: `Repeat failed orders of certificates now, without waiting for the end of their pause. Any
-balancer accepts it. Certificates that are not due stay as they are, and the limits on orders
-for one name still apply. 'tandem status --verbose' shows the result.
+		Long: `Retry failed ACME orders now. Run this on any balancer, and see the result in
+'tandem status --verbose'. Certificates that are not due are skipped, and rate limits still
+apply.
 
-With --new-key, the certificates for the NAMEs, or else all, are ordered now with new keys,
-although they are not due. The old ones are served until then, and are not revoked.`,
+With --new-key, order certificates with new private keys for each NAME, or for all names, even
+if they are not due. The old certificates are served until then, and are not revoked.`,
 		Example: "  tandem renew\n  tandem renew --new-key www.example.com",
 	}, func(ctx context.Context, c *api.Client, names []string) (api.Done, error) {
 		if newKey {
@@ -33,6 +33,6 @@ although they are not due. The old ones are served until then, and are not revok
 		}
 		return c.RetryCertificates(ctx)
 	})
-	cmd.Flags().BoolVar(&newKey, "new-key", false, "order certificates with new keys now, as after a leak")
+	cmd.Flags().BoolVar(&newKey, "new-key", false, "order certificates with new keys, for example after a leak")
 	return cmd
 }

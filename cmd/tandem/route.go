@@ -25,13 +25,11 @@ func newRoute() *cobra.Command {
 		Short:   "show where a request would go, and why",
 		GroupID: groupShow,
 		Args:    cobra.ExactArgs(1),
-		Long: `Show which rule a request for URL matches, where it goes, and why the rules before do not
-match. The filters that apply are listed, too. Nothing is sent.
+		Long: `Show the rule and filters that match URL, and why earlier rules do not match. No request is
+sent, and rate and connection limits are ignored.
 
-The rules are those of the balancer on this host, or of the file that --config names; then no
-balancer needs to run. The frontend is the one that listens on the port of the URL, or
---frontend. --from is the address of the client, for rules about networks (allow, deny,
-source). Limits on rates and connections are left out: they depend on the current load.`,
+The command uses the running balancer's rules. To test a file without a balancer, use
+--config.`,
 		Example: `  tandem route https://www.example.com/api/items
   tandem route http://www.example.com/ --method POST --header 'X-Beta: yes'
   tandem route http://www.example.com/admin --from 192.0.2.7
@@ -60,7 +58,7 @@ source). Limits on rates and connections are left out: they depend on the curren
 	f.StringVar(&method, "method", "GET", "method of the request")
 	f.StringArrayVar(&headers, "header", nil, `header of the request, "Name: value"; may be repeated`)
 	f.StringVarP(&file, "config", "c", "", "take the rules from this file, without a balancer")
-	f.StringVar(&from, "from", "", "address of the client (default one in no network that the configuration names)")
+	f.StringVar(&from, "from", "", "client IP address (default one outside all configured networks)")
 	f.StringVar(&frontend, "frontend", "", "name of the frontend (default the one on the URL's port)")
 	return cmd
 }

@@ -22,21 +22,20 @@ func newStatus() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "status",
-		Short:   "show what clients get, who is active, and the backends",
+		Short:   "show problems, the active balancer and the backends",
 		GroupID: groupShow,
 		Args:    cobra.NoArgs,
-		Long: `Show first what is wrong, the worst on top, and what to do about it. On a terminal, a few
-lines on the traffic, the balancers and the pools follow.
+		Long: `List any problems, the most serious first, with what to do about each. Then summarize the
+traffic, balancers and pools.
 
-With --verbose or --node, and in a pipe, it shows instead:
+With --verbose or --node, or in a pipe, the output also shows:
 
-  - which balancer is active, since when and why
-  - a line for each balancer, how old its report is (after 3 s it is "unknown"), and
-    whether you can reboot it now
-  - details of one balancer, the one on this host or --node: its handover test, its
-    processes, frontends, pools and backends
+  - why the active balancer is active
+  - why each balancer is or is not safe to reboot
+  - the age of each balancer's report; after 3 s, its state is "unknown"
+  - one balancer's handover test, processes, frontends and backends
 
---json prints everything, with every counter. --health is for a container's health check.`,
+--json includes every counter. Use --health as a container's health check.`,
 		Example: `  tandem status
   tandem status --verbose
   tandem status --node lb2
@@ -66,10 +65,10 @@ With --verbose or --node, and in a pipe, it shows instead:
 		},
 	}
 	opts.add(cmd)
-	cmd.Flags().StringVar(&node, "node", "", "balancer to show (default the one that answers)")
+	cmd.Flags().StringVar(&node, "node", "", "balancer to show (default the local one)")
 	cmd.Flags().BoolVar(&all, "cluster", false, "show only the overview of all balancers")
-	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "show the details on a terminal, too")
-	cmd.Flags().BoolVar(&health, "health", false, "show nothing, but fail if this balancer could not hold a VIP")
+	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "show all details")
+	cmd.Flags().BoolVar(&health, "health", false, "print nothing; fail if this balancer is unreachable or unable to add a VIP")
 	more.add(cmd)
 	for _, other := range []string{"json", "node", "cluster", "verbose", "watch"} {
 		cmd.MarkFlagsMutuallyExclusive("health", other)

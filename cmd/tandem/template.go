@@ -14,11 +14,10 @@ import (
 func newTemplate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "template",
-		Short:   "try a template",
+		Short:   "preview a template or its data",
 		GroupID: groupShow,
-		Long: `A [[template]] of the configuration writes a file from the current members, pools and backends,
-and writes it again when they change. These commands show the data that a template gets, and
-what it makes of them, without writing anything.`,
+		Long: `A [[template]] keeps a file up to date with the current members, pools and backends. These
+commands preview its input and output without writing anything.`,
 		Example: "  tandem template render /etc/tandem/haproxy.cfg.tmpl",
 		Args:    cobra.NoArgs,
 		RunE:    func(*cobra.Command, []string) error { return usage("say what to do: render FILE, or data") },
@@ -31,10 +30,9 @@ func newTemplateRender() *cobra.Command {
 	var socket string
 	cmd := &cobra.Command{
 		Use:   "render FILE",
-		Short: "print what a template makes of the current members, pools and backends",
-		Long: `Print what comes out of the template in FILE with the data of the balancer on this host.
-Nothing is written, checked or reloaded: a [[template]] in the configuration does that.
-'tandem template data' prints what a template sees.`,
+		Short: "render a template to standard output",
+		Long: `Render the template in FILE with this balancer's current data, and print the result. Nothing
+is written or reloaded. To see the input, run 'tandem template data'.`,
 		Example: "  tandem template render deploy/examples/haproxy.cfg.tmpl",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -62,9 +60,9 @@ func newTemplateData() *cobra.Command {
 	var opts clientFlags
 	cmd := &cobra.Command{
 		Use:   "data",
-		Short: "print what templates see now, as JSON",
-		Long: `Print what a template sees on the balancer of this host: this node, its VIPs, the members
-of the cluster, and the pools with their backends. Always JSON, with or without --json.`,
+		Short: "print the data available to templates",
+		Long: `Print the data available to templates on this balancer: the node, its VIPs, the cluster
+members, and the pools with their backends. The output is always JSON.`,
 		Example: "  tandem template data | jq '.pools[].backends[].name'",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -24,21 +24,17 @@ func newTimeline() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "timeline",
-		Short:   "show what happened on all balancers, and why",
+		Short:   "show recent events on all balancers",
 		GroupID: groupShow,
 		Args:    cobra.NoArgs,
-		Long: `Show what happened on all balancers, or on --node alone, oldest first: which balancer took
-or lost the VIP, why, and how long each phase took; members that came and went; backends
-and tracks that went up and down; when clients were not served; processes that were replaced
-or ended; commands of operators.
-A normal start is one line; --kind, --last, --watch and --json show its steps, too.
+		Long: `Show events on all balancers, oldest first: VIP moves, membership and health changes, client
+failures, process restarts and operator commands. A normal start appears as one line, unless
+you use --kind, --last, --watch or --json.
 
-You can ask any balancer: it asks the others. The first lines say which balancers have
-answered; of a dead one you see what it reported last. Times of all balancers are converted
-to the clock of the one that answers. Events on two balancers may be in the wrong order if
-they are closer together than the clocks are known. Durations are exact.
+For a failed balancer, you see what it last reported. Times are converted to this balancer's
+clock, so nearly simultaneous events on different hosts may appear out of order.
 
-The timeline survives a restart if the balancer has a state directory (--state).`,
+The timeline survives a restart if the balancer has a state directory.`,
 		Example: `  tandem timeline --since 12h --kind state,order
   tandem timeline --since "2026-11-22 22:00" --until "2026-11-23 06:00"
   tandem timeline --watch --node lb2`,
@@ -62,13 +58,13 @@ The timeline survives a restart if the balancer has a state directory (--state).
 	}
 	opts.add(cmd)
 	f := cmd.Flags()
-	f.StringVar(&since, "since", "", "only what is newer: 15m, 24h, or a time such as 2026-11-22T23:00:00Z")
-	f.StringVar(&until, "until", "", "only what is older, likewise")
-	f.StringVar(&query.Node, "node", "", "only this balancer's part (default all)")
+	f.StringVar(&since, "since", "", "start of the period: 15m, 24h, or a time such as 2026-11-22T23:00:00Z")
+	f.StringVar(&until, "until", "", "end of the period, in the same format as --since")
+	f.StringVar(&query.Node, "node", "", "only this balancer's events (default all)")
 	f.StringSliceVar(&query.Kinds, "kind", nil, "only these kinds: "+strings.Join(timeline.Kinds, ", "))
 	f.StringVar(&query.Group, "group", "", "only this VIP group, or pool")
 	f.IntVar(&query.Limit, "last", 0, "show only this many of the newest entries (default all)")
-	f.BoolVar(&watch, "watch", false, "go on with what happens, until interrupted; with --json an entry a line")
+	f.BoolVar(&watch, "watch", false, "keep printing new events; with --json, one per line")
 	cmd.MarkFlagsMutuallyExclusive("until", "watch")
 	completeFlag(cmd, "kind", func(status.Status) []string { return timeline.Kinds })
 	completeFlag(cmd, "group", groupNames)
@@ -102,13 +98,11 @@ func newWhy() *cobra.Command {
 		Short:   "explain why a balancer is active, or why a backend gets no requests",
 		GroupID: groupShow,
 		Args:    cobra.MaximumNArgs(1),
-		Long: `Explain the last change of a VIP: what happened, why, how sure that is, how long each phase
-took, and what to look at next. You can ask any balancer; it knows the whole cluster. --node
-asks for the last change of one balancer or, if it is gone, what is known of that. Its name
-alone does the same, unless apps are named after its host.
+		Long: `Explain the last VIP move: its cause, the evidence, how long it took, and what to check next.
+Run this on any balancer.
 
-With the name or address of a backend, its host or its pool, explain why it gets no requests:
-how each balancer sees it, and what happened to it.`,
+Name a backend, its host or its pool to see why it gets no requests. Name a balancer to see
+its last state change; use --node if apps run on a host of the same name.`,
 		Example: `  tandem why
   tandem why 192.168.42.42
   tandem why web1`,
@@ -127,7 +121,7 @@ how each balancer sees it, and what happened to it.`,
 		},
 	}
 	opts.add(cmd)
-	cmd.Flags().StringVar(&node, "node", "", "the last change of this balancer alone (default of any)")
+	cmd.Flags().StringVar(&node, "node", "", "explain this balancer's last state change")
 	completeFlag(cmd, "node", peerNames)
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, _ []string, _ string) ([]string, cobra.ShellCompDirective) {
 		return namesFromCluster(cmd, func(s status.Status) []string { return append(groupNames(s), backendNames(s)...) })

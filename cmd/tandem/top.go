@@ -19,17 +19,14 @@ func newTop() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:     "top",
-		Short:   "watch requests, errors and latencies as they come",
+		Short:   "show live requests, errors and latency",
 		GroupID: groupShow,
 		Args:    cobra.NoArgs,
-		Long: `Show what is wrong, which balancer is active, and then for each frontend, pool and backend:
-requests and errors a second, requests refused by limits, latency (half of the requests
-took no longer than p50, one in a hundred longer than p99) and connections. Figures are
-over the last 5 s, of all balancers together or of --node.
+		Long: `Show request and error rates, requests rejected by limits, latency and connections for each
+frontend, pool and backend. The figures cover the last 5 s on all balancers.
 
-In a terminal it goes on until Ctrl-C. Elsewhere it prints once. With -n it prints so many
-times. With --json each time is one line, an object as 'tandem status --cluster --json'
-prints it.`,
+In a terminal, the display updates until Ctrl-C. In a pipe, it prints once. With --json, each
+update is one line in the format of 'tandem status --cluster --json'.`,
 		Example: `  tandem top
   tandem top -n 60 --json >> load.json`,
 		RunE: func(cmd *cobra.Command, _ []string) error {

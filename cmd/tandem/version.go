@@ -102,12 +102,11 @@ func newVersion() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:     "version",
-		Short:   "print the version, and how this binary was built",
+		Short:   "print the version and build information",
 		GroupID: groupSetup,
 		Args:    cobra.NoArgs,
-		Long: `Print the version, the commit that this binary was built from and its date, Go's
-version, the platform, and the modules linked in. It reads what the compiler has
-stamped; a binary that was built without the repository knows no commit.`,
+		Long: `Print the version, commit, commit date, Go version, platform and linked modules. An untagged
+build has its commit in the version, or "+dev" if it was built outside the repository.`,
 		Example: "  tandem version\n  tandem version --json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			b := readBuild()

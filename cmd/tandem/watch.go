@@ -35,19 +35,16 @@ func newWatch() *cobra.Command {
 	w := watching{format: string(hook.JSON)}
 	cmd := &cobra.Command{
 		Use:     "watch [EVENT…] [-- PROGRAM ARG…]",
-		Short:   "run a program, or print a line, when something happens",
+		Short:   "print events, or run a program for each",
 		GroupID: groupShow,
-		Long: `Wait for events and run PROGRAM for each, or print each event if you name no program. Name
-the kinds of events that you want, or none for all.
+		Long: `Print each event, or run PROGRAM for it. Name the events that you want; the default is all.
 
-PROGRAM gets the event as JSON on its standard input, and the most important facts in its
-environment, as a [[hook]] of the configuration does. It runs on this machine, as you.
-Events that come while it runs wait, at most 256.
+PROGRAM runs locally as your user. Like a [[hook]], it gets the event as JSON on standard
+input, and the main fields in its environment. Up to 256 events are queued while it runs.
 
-It works on any machine that reaches the socket of a balancer, for example through ssh -L.
-If a balancer is gone, watch tries it again until it is back. Each balancer reports what it
-sees itself, so name the sockets of all. With --active you get each event once, from the
-active balancer. After a failure an event may come twice, but none is lost.
+Each balancer reports only what it sees, so pass --socket for each one, forwarded with ssh -L
+if necessary. Add --active to avoid duplicates. The command reconnects automatically. After a
+failure, an event may be delivered twice, but none is lost.
 
 The events: ` + strings.Join(hook.Names, ", ") + `.`,
 		Example: `  tandem watch pool-below-minimum -- docker compose up -d --no-recreate --scale webapp=3
@@ -69,11 +66,11 @@ The events: ` + strings.Join(hook.Names, ", ") + `.`,
 	}
 	f := cmd.Flags()
 	f.StringArrayVar(&w.sockets, "socket", []string{api.DefaultSocket}, "control socket of a balancer; may be repeated")
-	f.BoolVar(&w.json, "json", false, "print JSON, an object a line")
-	f.BoolVar(&w.query.ActiveOnly, "active", false, "only events of the balancer that is active")
-	f.StringVar(&w.format, "format", w.format, "how PROGRAM gets the event: json, or serf for one that was written for Serf")
-	f.DurationVar(&w.timeout, "timeout", 10*time.Minute, "PROGRAM is killed after so long")
-	f.IntVar(&w.concurrency, "concurrency", 1, "how many of PROGRAM may run at one time, 1 to 16")
+	f.BoolVar(&w.json, "json", false, "print one JSON object per line")
+	f.BoolVar(&w.query.ActiveOnly, "active", false, "only events from the active balancer")
+	f.StringVar(&w.format, "format", w.format, "input format for PROGRAM: json, or serf for Serf event handlers")
+	f.DurationVar(&w.timeout, "timeout", 10*time.Minute, "kill PROGRAM after this time")
+	f.IntVar(&w.concurrency, "concurrency", 1, "maximum parallel runs of PROGRAM, 1 to 16")
 	return cmd
 }
 

@@ -23,15 +23,15 @@ func newWitness() *cobra.Command {
 	var keyFile, listen string
 	cmd := &cobra.Command{
 		Use:     "witness --key-file FILE [flags]",
-		Short:   `be the third voter of a pair with policy "safety"`,
+		Short:   `run a third voter for a pair with policy "safety"`,
 		GroupID: groupRun,
-		Long: `With policy = "safety" only a balancer that a majority of the voters backs holds the VIP. A pair
-of balancers needs a third voter. A witness is one that does nothing else. It needs no rights,
-stores nothing, and may be in another subnet. It votes 2 s after its start.
+		Long: `Run a witness. With policy = "safety", a balancer needs a majority of votes to hold the VIP,
+so a pair needs a third voter. A witness needs no privileges, stores nothing, and can be in
+another subnet. It starts voting after 2 s.
 
-Add its name and address to the voters in the balancers' configuration. Make its key on a
-balancer with 'tandem keygen --witness NAME'. That key is good for this one vote, and cannot
-command a balancer. An agent can be a witness, too: see [witness] in its file.`,
+Add its name and address to cluster.voters, and create its key on a balancer with
+'tandem keygen --witness NAME'. That key can only vote. An agent can also be a witness: see
+[witness] in its configuration.`,
 		Example: "  tandem witness --key-file /etc/tandem/witness.key",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

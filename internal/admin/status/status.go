@@ -130,8 +130,8 @@ type Config struct {
 	// Digest is like Hash, but also covers the contents of named files, such as certificates. Older versions have none.
 	Digest      string        `json:"digest,omitempty"`
 	Differences []Differences `json:"differences,omitempty"` // for those of Others that have said where they differ
-	Gaps        []Gap         `json:"gaps,omitempty"`
-	File        *File         `json:"file,omitempty"` // nil: the configuration came from flags, or the version does not tell
+	Gaps        []Gap         `json:"gaps,omitempty"`        // what each other balancer lacks to serve this one's clients
+	File        *File         `json:"file,omitempty"`        // nil: the configuration came from flags, or the version does not tell
 	// Since is when the configuration was loaded: by a reload, or at the start of the control process, which also
 	// counts the reloads.
 	Since   time.Time `json:"since"`

@@ -1,4 +1,4 @@
-// Package apply makes one configuration that of all balancers: it is both ends of 'tandem apply'. Package rollout decides,
+// Package apply rolls a configuration out to all balancers: it is both ends of 'tandem apply'. Package rollout decides,
 // and this package gives it files, sockets and a clock.
 //
 // The applier ([Run]) is a child of the keeper that exists only if the configuration says apply = true. It has no

@@ -170,7 +170,7 @@ func (c *Coordinator) survey() (answers, error) {
 	}
 }
 
-// Apply makes a version that of all balancers, or of none.
+// Apply rolls a version out to all balancers. If one of them fails, all roll back.
 func (c *Coordinator) Apply(o Order) (Result, error) {
 	before, err := c.survey()
 	if err != nil {
