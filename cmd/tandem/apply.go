@@ -133,7 +133,7 @@ func newRollback() *cobra.Command {
 		Args:    cobra.MaximumNArgs(1),
 		Long: `Undo the last apply or reload, or restore version N from 'tandem history'. The result is
 validated and rolled out as a new version. If a change is waiting for 'tandem confirm', that
-change is undone.
+change is undone. A second rollback undoes the first; use N to go further back.
 
 The gossip key and the balancer key are never rolled back. Renewed certificates are kept too,
 unless clients would reject them or you add --old-certificates.`,

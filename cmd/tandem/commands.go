@@ -45,7 +45,7 @@ func backendMaint() *cobra.Command {
 
 func newReady() *cobra.Command {
 	return stateCommand("ready", "put a backend or pool back into service",
-		"End a drain or maintenance. The backend gets requests as soon as it is healthy, and keeps\nany weight that you have set.")
+		"End a drain or maintenance. The backend gets requests as soon as it is healthy, and keeps\nany weight that you have set. Naming a pool ends only the maintenance of the pool itself.")
 }
 
 func newDismiss() *cobra.Command {
@@ -238,8 +238,8 @@ func newHandover() *cobra.Command {
 		GroupID: groupControl,
 		Args:    cobra.NoArgs,
 		Long: `Move the VIPs to another balancer. Run this on any balancer. New connections go to the new one
-immediately. Existing connections get drain_time to finish on the old one; until they have, a
-second handover can only move the VIPs back.
+immediately. Existing connections get drain_time to finish on the old one. During that drain,
+a second handover can only move the VIPs back.
 
 Without --to, every VIP group moves, so groups on different balancers may swap places. To move
 all groups off a balancer and keep them off, use 'tandem maint on'.

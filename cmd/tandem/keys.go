@@ -32,8 +32,8 @@ offline ones. Keep the line that starts with "balancer". After the last step, ru
 off a running member.
 
 Balancers with state_dir and agents with --keyring remember the new keys after a restart.
-Other members (KEPT is "no") read their key file again. A key file that has changed since the
-last start always takes precedence.`,
+Other members (KEPT is "no" in 'tandem keys list') read their key file again. A key file that
+has changed since the last start always takes precedence.`,
 		Example: "  tandem keys list\n  tandem keys add new.key",
 		Args:    cobra.NoArgs,
 		RunE:    func(*cobra.Command, []string) error { return usage("say what to do: list, add, use or remove") },
@@ -64,7 +64,7 @@ func keysCommand(use, short string, args cobra.PositionalArgs, commands func([]s
 	var opts clientFlags
 	cmd := &cobra.Command{
 		Use: use, Short: short, Args: args,
-		Long:    "This step of a key rotation (see 'tandem keys --help') will\n" + short + ". The output lists keys by fingerprint.",
+		Long:    strings.ToUpper(short[:1]) + short[1:] + ". The output lists keys by fingerprint.\nSee 'tandem keys --help' for the steps of a key rotation.",
 		Example: "  tandem keys " + strings.NewReplacer("FILE", "new.key", "FINGERPRINT", "0b6c5a8d1e2f3a4b").Replace(use),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			list, err := commands(args)

@@ -43,8 +43,8 @@ func newRehearse() *cobra.Command {
 		Args:    cobra.NoArgs,
 		Long: `Inject faults into the live pair while a test client on an app server sends requests to the
 VIP. The rehearsal hands the VIP over and back, and drains, stops and disconnects a backend.
-It then fails the active balancer's proxy, links and keeper process. The exit code is 1 if a
-step fails or an outage is longer than documented.
+It then kills the active balancer's proxy, cuts its links, and freezes the keeper process,
+which holds the VIP. The exit code is 1 if a step fails or an outage is longer than documented.
 
 It asks for confirmation, and runs only on a healthy pair. On any unexpected result or Ctrl-C,
 it stops and restores everything. Each fault also expires by itself if the command is killed.

@@ -25,7 +25,7 @@ func newRenew() *cobra.Command {
 apply.
 
 With --new-key, order certificates with new private keys for each NAME, or for all names, even
-if they are not due. The old certificates are served until then, and are not revoked.`,
+if they are not due. The old certificates are served in the meantime, and are not revoked.`,
 		Example: "  tandem renew\n  tandem renew --new-key www.example.com",
 	}, func(ctx context.Context, c *api.Client, names []string) (api.Done, error) {
 		if newKey {

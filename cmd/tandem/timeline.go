@@ -28,8 +28,8 @@ func newTimeline() *cobra.Command {
 		GroupID: groupShow,
 		Args:    cobra.NoArgs,
 		Long: `Show events on all balancers, oldest first: VIP moves, membership and health changes, client
-failures, process restarts and operator commands. A normal start appears as one line, unless
-you use --kind, --last, --watch or --json.
+failures, process restarts and operator commands (the kind "order"). A normal start appears
+as one line, unless you use --kind, --last, --watch or --json.
 
 For a failed balancer, you see what it last reported. Times are converted to this balancer's
 clock, so nearly simultaneous events on different hosts may appear out of order.
@@ -62,7 +62,7 @@ The timeline survives a restart if the balancer has a state directory.`,
 	f.StringVar(&until, "until", "", "end of the period, in the same format as --since")
 	f.StringVar(&query.Node, "node", "", "only this balancer's events (default all)")
 	f.StringSliceVar(&query.Kinds, "kind", nil, "only these kinds: "+strings.Join(timeline.Kinds, ", "))
-	f.StringVar(&query.Group, "group", "", "only this VIP group, or pool")
+	f.StringVar(&query.Group, "group", "", "only this VIP group or pool")
 	f.IntVar(&query.Limit, "last", 0, "show only this many of the newest entries (default all)")
 	f.BoolVar(&watch, "watch", false, "keep printing new events; with --json, one per line")
 	cmd.MarkFlagsMutuallyExclusive("until", "watch")
